@@ -27,7 +27,7 @@ var (
 	goCalled = regexp.MustCompile(`\bgo (?:build|run|test)(?: -(?:run|bench) (\w+)| -o \S+)? (\./[\w/]+)`)
 )
 
-// pages returns the text of each page of the documentation, by its file.
+// pages returns the text of each documentation page, by file name.
 func pages(t *testing.T) map[string]string {
 	t.Helper()
 	texts := map[string]string{}
@@ -47,7 +47,7 @@ func pages(t *testing.T) map[string]string {
 	return texts
 }
 
-// anchors returns what links to the headings of a page end with, as GitHub makes it.
+// anchors returns GitHub's URL fragments for the headings of a page.
 func anchors(page string) (all []string) {
 	for _, m := range heading.FindAllStringSubmatch(fenced.ReplaceAllString(page, ""), -1) {
 		anchor := strings.Map(func(r rune) rune {
@@ -64,8 +64,8 @@ func anchors(page string) (all []string) {
 	return all
 }
 
-// TestDocsNameWhatExists follows the links of the documentation, and looks for the files that it names.
-func TestDocsNameWhatExists(t *testing.T) {
+// TestDocsLinksAndPathsExist checks the links and file paths in the documentation.
+func TestDocsLinksAndPathsExist(t *testing.T) {
 	texts := pages(t)
 	for page, text := range texts {
 		for _, m := range link.FindAllStringSubmatch(text, -1) {
@@ -152,8 +152,8 @@ func TestTasksInDocsExist(t *testing.T) {
 	}
 }
 
-// TestGoCommandsInDocs looks for the packages that "go build", "go run" and
-// "go test" are given, and for what the last is to run: it passes if there is none.
+// TestGoCommandsInDocs checks that the packages and tests in documented go
+// commands exist, because "go test" passes if its pattern matches nothing.
 func TestGoCommandsInDocs(t *testing.T) {
 	n := 0
 	for page, text := range pages(t) {
@@ -174,7 +174,8 @@ func TestGoCommandsInDocs(t *testing.T) {
 	}
 }
 
-// TestFieldsOfServicesAreTested wants a test for each line of docs/use/services.md, which is named in docs/develop/testing.md.
+// TestFieldsOfServicesAreTested requires docs/develop/testing.md to name a test
+// for each row of docs/use/services.md.
 func TestFieldsOfServicesAreTested(t *testing.T) {
 	texts, tested := pages(t), map[string]bool{}
 	for line := range strings.Lines(texts["docs/develop/testing.md"]) {

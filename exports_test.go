@@ -9,15 +9,15 @@ import (
 	"testing"
 )
 
-// mostExports is how many names a room of the agent may export, methods aside.
-const mostExports = 15
+// maxExports limits the exported names of an agent package, excluding methods.
+const maxExports = 15
 
-// TestRoomsHaveSmallDoors keeps what the agent's parts can know of each other
+// TestAgentPackagesLimitExports keeps the APIs between the agent's parts
 // small enough to read at a glance.
-func TestRoomsHaveSmallDoors(t *testing.T) {
-	doors := map[string][]string{}
+func TestAgentPackagesLimitExports(t *testing.T) {
+	exported := map[string][]string{}
 	for _, f := range goFiles(t) {
-		// agent/api is no room: it has a type for each answer of the local API.
+		// agent/api is exempt: it has a type for each response of the local API.
 		if f.test() || path.Dir(f.folder()) != "agent" || f.folder() == "agent/api" {
 			continue
 		}
@@ -25,16 +25,16 @@ func TestRoomsHaveSmallDoors(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		doors[f.folder()] = append(doors[f.folder()], exports(parsed)...)
+		exported[f.folder()] = append(exported[f.folder()], exports(parsed)...)
 	}
-	if !slices.Contains(doors["agent/pods"], "New") {
-		t.Fatalf("the rooms were not found: %v", doors)
+	if !slices.Contains(exported["agent/pods"], "New") {
+		t.Fatalf("the agent packages were not found: %v", exported)
 	}
-	for room, names := range doors {
+	for pkg, names := range exported {
 		slices.Sort(names)
 		// Files for different systems declare the same names.
-		if names = slices.Compact(names); len(names) > mostExports {
-			t.Errorf("%s exports %d names, and may export %d: hide what only it uses, or split it: %v", room, len(names), mostExports, names)
+		if names = slices.Compact(names); len(names) > maxExports {
+			t.Errorf("%s exports %d names, and may export %d: unexport names that only it uses, or split it: %v", pkg, len(names), maxExports, names)
 		}
 	}
 }

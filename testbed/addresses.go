@@ -24,7 +24,7 @@ func (u Underlay) validate() error {
 	return fmt.Errorf("invalid underlay %q: must be ipv4 or ipv6", string(u))
 }
 
-// other is the underlay that is not of this family.
+// other returns the opposite address family.
 func (u Underlay) other() Underlay {
 	if u == UnderlayIPv6 {
 		return UnderlayIPv4

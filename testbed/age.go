@@ -18,7 +18,7 @@ import (
 const (
 	// DefaultTurnover is the default of [AgeOptions.Turnover].
 	DefaultTurnover = 2
-	// fixedTableSize is that of agents up to 0.4.0, which do not report it.
+	// fixedTableSize is the table size of agents up to 0.4.0, which do not report it.
 	fixedTableSize = 128 << 10
 )
 
@@ -31,7 +31,7 @@ var connectionTables = []string{
 type AgeOptions struct {
 	// Turnover is the number of connections per table, in multiples of its capacity.
 	Turnover int
-	// Connections, if not zero, is that number itself.
+	// Connections, if not zero, sets that number directly.
 	Connections int
 	// Progress, if set, is called after each tenth of the connections.
 	Progress func(Event)
@@ -110,7 +110,8 @@ func (a *Ager) readResources(ctx context.Context) []api.ResourceUsage {
 type agingPath struct {
 	conngen.Generator
 	name string
-	// eighths is its part of a table's connections. Several paths share the NAT table.
+	// eighths is the path's share of a table's connections. Several paths share the
+	// NAT table.
 	eighths int
 }
 

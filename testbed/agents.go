@@ -24,20 +24,21 @@ type agentRunner struct {
 	store *stateStore
 }
 
-// writeAgentConfig writes the configuration of a node's agent. Which clusters it is joined with is in its cluster's store.
+// writeAgentConfig writes an agent's configuration. Peers are not part of it: they
+// are in etcd.
 func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o *Options) error {
 	cfg := agent.Config{
 		Cluster: agent.ClusterConfig{
 			Name: c.Name, ID: c.ID,
 			PodCIDRs:     c.PodCIDRs(),
-			ServiceCIDRs: c.inFamilies(plan.ClusterServiceCIDRs(c.rangesID())),
+			ServiceCIDRs: c.inFamilies(plan.ClusterServiceCIDRs(c.cidrsID())),
 			Chained:      c.Chained,
 		},
 		Node:    agent.NodeConfig{Name: n.Name, Address: n.Address, OtherAddress: n.OtherAddress, PodCIDRs: n.PodCIDRs},
 		KVStore: ar.kvstoreConfig(c, ar.nodePKI(c.Name, n.Name)),
-		// The mesh is named by the bed's ID, so that two beds never mix.
+		// The bed's ID is the mesh name, which keeps two beds apart.
 		Gossip: agent.GossipConfig{KeyFile: ar.gossipKey(c.Name, n.Name), Mesh: ar.id},
-		// A process that is WireGuard stays when its agent is killed, and goes with its node.
+		// The WireGuard process survives a killed agent, and exits with its node.
 		Encryption: agent.EncryptionConfig{
 			Mode: c.Encryption, DeviceName: ar.wireGuardName(c.ID, nodeNumber(n.Name)),
 			Cgroup: s.cgroup(plan.CgroupWireGuard(c.Name, n.Name)),
@@ -81,7 +82,7 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 
 func (l layout) agentConfig(cluster, n string) string { return l.path(cluster, n, "agent.yaml") }
 
-// kvstoreConfig is how agents reach the store of a cluster, with the certificate in a directory.
+// kvstoreConfig returns the agents' etcd configuration, given a certificate directory.
 func (l layout) kvstoreConfig(c ClusterState, pki string) agent.KVStoreConfig {
 	return agent.KVStoreConfig{
 		Endpoints: []string{"https://" + plan.KVStoreEndpoint(c.KVStore.Address)},
@@ -91,9 +92,9 @@ func (l layout) kvstoreConfig(c ClusterState, pki string) agent.KVStoreConfig {
 	}
 }
 
-// giveCertificate brings a node what its agent needs to reach its cluster's store, as one brings it to a machine. The agent
-// renews it by itself.
-func (l layout) giveCertificate(cluster, node string) error {
+// installCertificate installs a node's etcd client certificate, as an administrator
+// would. The agent renews it.
+func (l layout) installCertificate(cluster, node string) error {
 	dir := l.nodePKI(cluster, node)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
@@ -118,7 +119,7 @@ func (ar *agentRunner) launchAgent(ctx context.Context, s *State, cluster, node 
 			return nil, err
 		}
 	}
-	// A killed agent leaves its socket, which would look like one that does not answer.
+	// A killed agent leaves a stale socket, which would look like a hung agent.
 	if err := os.Remove(ar.socket(cluster, node)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
 	}
@@ -143,15 +144,15 @@ func (ar *agentRunner) launchAgent(ctx context.Context, s *State, cluster, node 
 	})
 }
 
-// waitAgent waits until the agent is well and has synced with all the stores.
+// waitAgent waits until the agent is healthy and has synced with every cluster's etcd.
 func (ar *agentRunner) waitAgent(ctx context.Context, cluster, node string, p *Process, stores int) error {
 	return ar.pollAgent(ctx, cluster, node, p, func(ctx context.Context, c *api.Client) string {
 		return agentProblem(ctx, c, stores)
 	})
 }
 
-// waitAgentAnswers waits until the agent answers, however it is: it may be cut off from a store.
-func (ar *agentRunner) waitAgentAnswers(ctx context.Context, cluster, node string, p *Process) error {
+// waitAgentResponds waits until the agent responds, even if it cannot reach an etcd.
+func (ar *agentRunner) waitAgentResponds(ctx context.Context, cluster, node string, p *Process) error {
 	return ar.pollAgent(ctx, cluster, node, p, func(ctx context.Context, c *api.Client) string {
 		if _, err := c.Status(ctx); err != nil {
 			return err.Error()
@@ -160,7 +161,7 @@ func (ar *agentRunner) waitAgentAnswers(ctx context.Context, cluster, node strin
 	})
 }
 
-// pollAgent asks an agent until it has no problem, has ended, or ctx has.
+// pollAgent polls an agent until it has no problem, it exits, or ctx ends.
 func (ar *agentRunner) pollAgent(
 	ctx context.Context, cluster, node string, p *Process, problemOf func(context.Context, *api.Client) string,
 ) error {
@@ -172,7 +173,7 @@ func (ar *agentRunner) pollAgent(
 		if now == "" {
 			return nil
 		}
-		// A question that the end of ctx cuts off says nothing of the agent.
+		// A request canceled by ctx is no evidence about the agent.
 		if ctx.Err() == nil || problem == "" {
 			problem = now
 		}
@@ -192,7 +193,7 @@ func (ar *agentRunner) pollAgent(
 	}
 }
 
-// agentProblem asks an agent how it is; empty is well.
+// agentProblem returns an agent's problem, or "" if it is healthy.
 func agentProblem(ctx context.Context, client *api.Client, stores int) string {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()

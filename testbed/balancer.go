@@ -99,7 +99,7 @@ func (fb *fabric) startBalancer(ctx context.Context, s *State, c *ClusterState) 
 	if err != nil {
 		return err
 	}
-	return waitWell(ctx, "load balancer of cluster "+c.Name, log, p, func(ctx context.Context) error {
+	return waitHealthy(ctx, "load balancer of cluster "+c.Name, log, p, func(ctx context.Context) error {
 		conn, err := dialIn(ctx, ns, "tcp", lb.Address.String())
 		if err == nil {
 			conn.Close()

@@ -13,21 +13,23 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// A bare bed has Kubernetes clusters as people have them before they install Causeway: no agents, no store, and nodes that are not ready as they have no network, unless other CNI plugins
-// are their network. What is installed finds on each node directories of that node alone, although all nodes are on one machine.
+// A bare bed has Kubernetes clusters without Causeway: no agents and no etcd. Its
+// nodes are NotReady unless another CNI plugin provides the pod network. Although
+// all nodes share one machine, each has its own host directories.
 
-// errBare says that the bed has no such thing.
+// errBare reports a component that a bare bed does not have.
 var errBare = errors.New("this test-bed is bare: agents and etcd run as pods once Causeway is installed; see kubectl -n causeway-system get pods")
 
-// ofBare tells whether something is a bed's to kill and to start.
-func (v Victim) ofBare() bool {
+// checkManaged checks that the bed manages a component, and so can kill and start it.
+func (v Victim) checkManaged() bool {
 	return !slices.Contains([]string{kindAgent, kindKVStore, kindWireGuard, kindProxy}, v.Kind)
 }
 
-// host is a directory of a node that pods know by another path.
+// host returns a node's directory behind a hostPath.
 func (l kubeLayout) host(cluster, n, name string) string { return l.path(cluster, n, "host", name) }
 
-// hostPaths are what hostPath volumes and persistent ones have of a node, less what is the machine's, as flags of a kubelet.
+// hostPaths returns the kubelet flags that map hostPath and persistent volumes to
+// a node's directories. Other paths are shared with the machine.
 func (kr *kubeletRunner) hostPaths(s *State, cluster, n string) (flags []string) {
 	for _, p := range [][2]string{
 		{"/etc/cni/net.d", kr.kube().cni(cluster, n, "conf")},
@@ -49,7 +51,8 @@ func (kr *kubeletRunner) hostPaths(s *State, cluster, n string) (flags []string)
 	return flags
 }
 
-// prepareBareNode makes a node's own directories. The agent that is installed has its socket where the bed's commands look for one.
+// prepareBareNode creates a node's directories, so that the bed's commands find
+// the socket of an installed agent.
 func (pn *podNetworking) prepareBareNode(cluster, n string) error {
 	if err := os.MkdirAll(pn.kube().host(cluster, n, "run"), 0o700); err != nil {
 		return err
@@ -57,7 +60,8 @@ func (pn *podNetworking) prepareBareNode(cluster, n string) error {
 	return os.Symlink(filepath.Join("host", "run", "agent.sock"), pn.socket(cluster, n))
 }
 
-// startBareNodes starts the kubelets, and waits until all is well but that there may be no network yet.
+// startBareNodes starts the kubelets, and waits until the cluster is healthy
+// except for a missing pod network.
 func (kr *kubeletRunner) startBareNodes(ctx context.Context, s *State) error {
 	if err := eachNode(ctx, s, kr.startKubelet); err != nil {
 		return err
@@ -72,7 +76,7 @@ func (kr *kubeletRunner) startBareNodes(ctx context.Context, s *State) error {
 		if err != nil {
 			return err
 		}
-		return waitWell(ctx, "kubelet of "+c.Name+
+		return waitHealthy(ctx, "kubelet of "+c.Name+
 			"/"+c.Nodes[0].Name, kr.kube().kubeletLog(c.Name, c.Nodes[0].Name), first, func(ctx context.Context) error {
 			problems, err := notReady(ctx, client, c)
 			if err != nil {
@@ -89,12 +93,12 @@ func (kr *kubeletRunner) startBareNodes(ctx context.Context, s *State) error {
 	})
 }
 
-// withoutNetwork tells whether a problem of a cluster is that it has no network.
+// withoutNetwork reports whether a problem is due to a missing pod network.
 func withoutNetwork(problem string) bool {
 	return strings.Contains(problem, "NetworkPluginNotReady") || problem == dnsProblem
 }
 
-// kubeletOf returns the process of a node's kubelet as it is now.
+// kubeletOf returns a node's current kubelet process.
 func (kr *kubeletRunner) kubeletOf(cluster, node string) (*Process, error) {
 	s, err := kr.readState()
 	if err != nil {
@@ -117,7 +121,7 @@ data:
   ClusterConfiguration: '{{.Kubeadm}}'
 `
 
-// kubeadmConfig is what kubeadm leaves in a cluster that it has made, as far as others read it: its ranges.
+// kubeadmConfig is the part of kubeadm's ConfigMap that other tools read: the CIDRs.
 func kubeadmConfig(c *ClusterState) (string, error) {
 	config, err := json.Marshal(map[string]any{
 		"apiVersion": "kubeadm.k8s.io/v1beta4", "kind": "ClusterConfiguration", "clusterName": c.Name,

@@ -225,7 +225,8 @@ func (b *Bed) AgentLog(cluster, node string) string { return b.agentLog(cluster,
 // Down tears the test-bed down; see [Clean].
 func (b *Bed) Down(ctx context.Context) error { return Clean(ctx, b.dir) }
 
-// exitCodes remembers how the children of this process ended: the kernel tells it once.
+// exitCodes caches the exit codes of child processes, which the kernel reports
+// only once.
 type exitCodes struct {
 	mu    sync.Mutex
 	codes map[Process]int
@@ -248,11 +249,11 @@ func (e *exitCodes) of(p Process) (int, bool) {
 	return code, ok
 }
 
-// marker is a file that makes a directory a bed's. It says what the bed made outside of the
-// directory without its ID in the name.
+// marker is the file that identifies a bed's directory. It lists the external
+// resources whose names lack the bed's ID.
 type marker struct {
 	ID string `json:"id"`
-	// Dirs that were made to hold the bed, innermost first.
+	// Dirs lists the directories created for the bed, innermost first.
 	Dirs []string `json:"dirs"`
 }
 
@@ -262,7 +263,7 @@ func (l layout) readMarker() (marker, error) {
 	if err != nil {
 		return m, err
 	}
-	// A damaged one still marks the directory.
+	// A corrupt marker still identifies the directory.
 	_ = json.Unmarshal(b, &m)
 	return m, nil
 }

@@ -15,7 +15,7 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// run executes a command at a target and returns what it printed.
+// run executes a command at a target and returns its output.
 func run(t *testing.T, b *Bed, target string, argv ...string) (string, int) {
 	t.Helper()
 	at, err := ParseTarget(target)
@@ -30,7 +30,7 @@ func run(t *testing.T, b *Bed, target string, argv ...string) (string, int) {
 	return out.String(), code
 }
 
-func TestBedComesUpAndGoes(t *testing.T) {
+func TestUpAndDown(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	testenv.Tools(t, "ip")
 	testenv.Bed(t)
@@ -74,17 +74,18 @@ func TestBedComesUpAndGoes(t *testing.T) {
 	}
 }
 
-// reaches tells whether a place gets answers from an address; a machine that refuses a connection is there. An answer that is expected
-// may take its time on a busy machine.
+// reaches reports whether an address responds to a target; a refused connection
+// counts. An expected response gets a long timeout, for busy machines.
 func reaches(t *testing.T, b *Bed, from, to string, expected bool) bool {
 	t.Helper()
-	patience := "0.5"
+	timeScale := "0.5"
 	if expected {
-		patience = "5"
+		timeScale = "5"
 	}
-	// An attempt may end by "No route to host" although the machine has come back: the kernel gives up asking for its link address, which it began before.
+	// An attempt can fail with "No route to host" after the machine is back, when an
+	// earlier neighbor lookup times out.
 	try := "until e=$({ exec 3<>/dev/tcp/" + to + "/2379; } 2>&1) || [[ $e == *refused* ]]; do sleep 0.1; done"
-	_, code := run(t, b, from, "timeout", patience, "bash", "-c", try)
+	_, code := run(t, b, from, "timeout", timeScale, "bash", "-c", try)
 	return code == 0
 }
 
@@ -126,7 +127,7 @@ func TestExec(t *testing.T) {
 	}
 }
 
-// What an earlier bed left is found by name when its records are gone.
+// An earlier bed's leftovers are found by name if its state is lost.
 func TestCleanWithoutRecords(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	testenv.Tools(t, "ip")
@@ -137,7 +138,7 @@ func TestCleanWithoutRecords(t *testing.T) {
 		"marker missing": func(t *testing.T, b *Bed) { os.Remove(b.marker()) },
 		"marker unfinished": func(t *testing.T, b *Bed) {
 			os.Remove(b.stateFile())
-			os.Rename(b.marker(), b.marker()+unfinished)
+			os.Rename(b.marker(), b.marker()+tempSuffix)
 		},
 		"agents killed": func(t *testing.T, b *Bed) {
 			if err := host.KillCgroup(t.Context(), mustState(t, b).CgroupRoot); err != nil {
@@ -153,7 +154,7 @@ func TestCleanWithoutRecords(t *testing.T) {
 			}
 		},
 		"user inside": func(t *testing.T, b *Bed) {
-			// A shell of the user in a namespace and on a mount holds both; the names go all the same.
+			// A user's shell keeps a namespace and a mount busy. Their names are still removed.
 			cmd := exec.Command("ip", "netns", "exec", b.nodeNS("east", "node1"), "sleep", "60")
 			cmd.Dir = b.bpffs("east", "node1")
 			if err := cmd.Start(); err != nil {
@@ -185,7 +186,7 @@ func mustState(t *testing.T, b *Bed) *State {
 	return s
 }
 
-// Two beds at once know only what is theirs.
+// Concurrent beds see only their own resources.
 func TestTwoBeds(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	t.Parallel()
@@ -237,7 +238,7 @@ func TestInterruptedUpLeavesNothing(t *testing.T) {
 	dir := dirs.New(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	// In the midst of it: the first thing that is told is there, and nothing after it.
+	// Interrupt right after the first progress event.
 	interrupt := func(Event) { cancel() }
 	if _, err := Up(ctx, Options{Dir: dir, Clusters: []string{"east", "west"}, Nodes: 2, Progress: interrupt}); !errors.Is(err, context.Canceled) {
 		t.Errorf("an interrupted up says %v", err)

@@ -11,8 +11,9 @@ import (
 	"causeway/kvstore"
 )
 
-// A cluster's certificates, in its pki directory. Its store makes them, by "clustermesh kvstore --pki". Each cluster has an
-// authority of its own, so a cluster lets another one in by a certificate and a user for it, and by nothing else.
+// A cluster's certificates, which "clustermesh kvstore --pki" creates in its pki
+// directory. Each cluster has its own CA, so a peer has access only through a
+// certificate and an etcd user issued for it.
 //
 //	ca.crt ca.key          the cluster's authority
 //	server.crt server.key  its etcd
@@ -22,7 +23,7 @@ const (
 	agentFile = pki.FileAgent
 )
 
-// expiredFor is how long ago a certificate ends that Expire makes.
+// expiredFor is how far in the past Expire sets a certificate's expiry.
 const expiredFor = time.Minute
 
 // Expire replaces a cluster's client certificate for peer with an expired one,
@@ -64,7 +65,7 @@ func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer str
 	if err != nil {
 		return err
 	}
-	// It was signed long ago for exactly so long.
+	// Backdate it, so that its lifetime has passed.
 	signed := time.Now().Add(-pki.LeafValidity)
 	pair, err := authority.Issue(pki.Request{User: leaf.Subject.CommonName, Validity: pki.LeafValidity - expiredFor}, signed)
 	if err != nil {
@@ -74,7 +75,7 @@ func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer str
 	return store.CompareAndSwap(ctx, key, entry.Revision, peering.EncodePeer(record))
 }
 
-// storeOf opens a cluster's store as root.
+// storeOf opens a cluster's etcd as root.
 func (kr *kvstoreRunner) storeOf(ctx context.Context, c *ClusterState) (kvstore.Store, error) {
 	root, err := kr.rootConfig(c)
 	if err != nil {

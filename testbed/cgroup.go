@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// dirAttr is set on the bed's cgroup to the bed's directory: it tells whose the
-// cgroup is, and leads from inside a namespace to the bed.
+// dirAttr is an xattr on the bed's cgroup that holds the bed's directory. It
+// identifies the owner, and lets a process in a namespace find its bed.
 const dirAttr = "trusted.causeway.dir"
 
-// findCgroupMount returns where the machine has mounted the cgroup v2 hierarchy, "" if nowhere.
+// findCgroupMount returns the host's cgroup v2 mount point, or "".
 func findCgroupMount() (string, error) {
 	mounts, err := readMounts()
 	if err != nil {
@@ -48,7 +48,7 @@ func (l layout) cgroupMount() (string, error) {
 	return own, nil
 }
 
-// makeCgroupRoot makes the bed's own cgroup and writes on it whose it is.
+// makeCgroupRoot creates the bed's cgroup and records its owner.
 func (l layout) makeCgroupRoot(root string) error {
 	if err := os.Mkdir(root, 0o755); err != nil && !errors.Is(err, fs.ErrExist) {
 		return fmt.Errorf("creating the cgroup %s: %w", root, err)
@@ -63,7 +63,7 @@ func (l layout) makeCgroupRoot(root string) error {
 	return nil
 }
 
-// cgroupOwner returns the directory of the bed that a cgroup is marked with, "" without a mark.
+// cgroupOwner returns the directory of the bed that owns a cgroup, or "".
 func cgroupOwner(root string) string {
 	buf := make([]byte, unix.PathMax)
 	n, err := unix.Getxattr(root, dirAttr, buf)

@@ -14,8 +14,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// check tells what this machine lacks for a test-bed, and what to do about it. What the data path needs it
-// tells itself, once there is a cgroup file system.
+// check reports the test-bed's missing prerequisites and how to fix them. The
+// datapath checks its own, once a cgroup file system is mounted.
 func check() error {
 	if os.Geteuid() != 0 {
 		return errors.New("the test-bed needs root to create network namespaces and load BPF programs: run it with sudo")
@@ -40,7 +40,8 @@ func checkFileSystems() error {
 	return nil
 }
 
-// checkBridge makes a bridge in a namespace that is gone at the end; other kinds of link are the data path's to check.
+// checkBridge creates a bridge in a temporary namespace. The datapath checks the
+// other interface types.
 func checkBridge() error {
 	return host.OnThread(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {

@@ -23,13 +23,13 @@ func (b *Bed) SetClock(ctx context.Context, place string, offset time.Duration) 
 	return b.changeClocks(ctx, func(s *State) ([]identity.NodeName, error) { return s.nodesOf(place) }, offset)
 }
 
-// healClocks ends every offset.
+// healClocks clears all clock offsets.
 func (b *Bed) healClocks(ctx context.Context) error {
-	return b.changeClocks(ctx, func(s *State) ([]identity.NodeName, error) { return s.wrongClocks(), nil }, 0)
+	return b.changeClocks(ctx, func(s *State) ([]identity.NodeName, error) { return s.skewedNodes(), nil }, 0)
 }
 
-// wrongClocks returns the nodes whose agents have an offset.
-func (s *State) wrongClocks() (nodes []identity.NodeName) {
+// skewedNodes returns the nodes whose agents have an offset.
+func (s *State) skewedNodes() (nodes []identity.NodeName) {
 	for _, c := range s.Clusters {
 		for _, n := range c.Nodes {
 			if n.ClockOffset != 0 {
@@ -40,7 +40,7 @@ func (s *State) wrongClocks() (nodes []identity.NodeName) {
 	return nodes
 }
 
-// changeClocks records the offset of nodes, then restarts their agents so that they have it.
+// changeClocks records the nodes' offset, and restarts their agents to apply it.
 func (b *Bed) changeClocks(ctx context.Context, choose func(*State) ([]identity.NodeName, error), offset time.Duration) error {
 	return b.store.within(ctx, func(s *State) error {
 		nodes, err := choose(s)
@@ -60,12 +60,12 @@ func (b *Bed) changeClocks(ctx context.Context, choose func(*State) ([]identity.
 		if err != nil {
 			return err
 		}
-		return b.renewAgents(ctx, s, nodes)
+		return b.restartAgents(ctx, s, nodes)
 	})
 }
 
-// renewAgents kills those of the nodes' agents that run, all of them first, then starts them again.
-func (b *Bed) renewAgents(ctx context.Context, s *State, nodes []identity.NodeName) error {
+// restartAgents kills all running agents of the nodes, and then restarts them.
+func (b *Bed) restartAgents(ctx context.Context, s *State, nodes []identity.NodeName) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("not healthy within %v", startTimeout))
 	defer cancel()
 	var killed []identity.NodeName
@@ -115,7 +115,7 @@ func (s *State) nodesOf(place string) (nodes []identity.NodeName, err error) {
 	return nodes, nil
 }
 
-// agentEnviron is the environment of a node's agent, with the offset of its clock as it is recorded now.
+// agentEnviron returns an agent's environment, including its current clock offset.
 func (ar *agentRunner) agentEnviron(cluster, node string) ([]string, error) {
 	env := ar.environ(ar.socket(cluster, node))
 	s, err := ar.readState()

@@ -11,7 +11,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// offsets returns what the agents that run have in their environment for their clock, by node.
+// offsets returns the clock offset in each running agent's environment, by node.
 func offsets(t *testing.T, b *Bed) map[string]string {
 	t.Helper()
 	s, err := b.State()
@@ -40,7 +40,7 @@ func offsets(t *testing.T, b *Bed) map[string]string {
 
 func TestSetClock(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
-	// What this process has itself is not passed on.
+	// This process's own offset is not inherited.
 	t.Setenv(agent.ClockOffsetEnv, "7h")
 	b := mustUp(t, Options{})
 	want := func(want string) {
@@ -69,7 +69,7 @@ func TestSetClock(t *testing.T) {
 		t.Errorf("status shows %+v, %v", st.Clusters, err)
 	}
 
-	// It stays when the agent is started again, and comes to one that does not run when that is started.
+	// The offset survives a restart, and applies to a stopped agent when it starts.
 	victim := Victim{Kind: kindAgent, Cluster: "east", Node: "node1"}
 	if err := b.Kill(t.Context(), victim); err != nil {
 		t.Fatal(err)

@@ -7,8 +7,8 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// collector runs functions at the same time and keeps all of their errors, where an
-// errgroup keeps the first: what cleans up goes on.
+// collector runs functions concurrently. Unlike an errgroup it keeps all errors,
+// so that cleanup continues after a failure.
 type collector struct {
 	group errgroup.Group
 	limit sync.Once

@@ -87,7 +87,7 @@ func (cr *controlPlaneRunner) waitController(ctx context.Context, cluster string
 		return err
 	}
 	socket, degraded := cr.kube().controllerSocket(cluster), s.withoutAPIServer(cluster) || !c.KVStore.Process.alive()
-	return waitWell(ctx, "controller of cluster "+
+	return waitHealthy(ctx, "controller of cluster "+
 		cluster, cr.kube().partLog(cluster, partController), p, func(ctx context.Context) error {
 		if err := controller.Ready(ctx, socket); !degraded || !errors.Is(err, controller.ErrNotReady) {
 			return err
@@ -96,7 +96,7 @@ func (cr *controlPlaneRunner) waitController(ctx context.Context, cluster string
 	})
 }
 
-// bringUpController installs what the enabled features need, and starts a
+// bringUpController installs the objects for the enabled features, and starts a
 // cluster's controller.
 func (cr *controlPlaneRunner) bringUpController(ctx context.Context, s *State, c *ClusterState) error {
 	rules, err := json.Marshal(install.ControllerRules(c.Kubernetes.Gateway))

@@ -47,10 +47,10 @@ func (kr *kvstoreRunner) holderFlags(c *ClusterState) (flags []string) {
 	return flags
 }
 
-// admit gives a node what it needs to authenticate for the first time.
+// admit gives a node its bootstrap credentials.
 func (ar *agentRunner) admit(ctx context.Context, c *ClusterState, node string) error {
 	if c.Credentials == nil {
-		return ar.giveCertificate(c.Name, node)
+		return ar.installCertificate(c.Name, node)
 	}
 	return ar.giveJoinToken(ctx, c.Name, api.JoinTokenRequest{Node: node})
 }

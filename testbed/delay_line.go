@@ -42,8 +42,8 @@ func (dl delayLine) program() string {
 	return dl.binary()
 }
 
-// apply makes the underlay delay what s says, and records a new process in s.
-// The caller holds the state's lock.
+// apply configures the delays of s, and records a new process in s. The caller
+// holds the state's lock.
 func (dl delayLine) apply(ctx context.Context, s *State, f *fault.Faults) error {
 	links, err := s.delayLinks()
 	if err != nil {
@@ -88,7 +88,7 @@ func (dl delayLine) start(ctx context.Context, s *State) error {
 	}
 	p, err := spawn(spec{
 		argv: []string{dl.program(), "testbed", "delay-line", dl.socket()},
-		env:  dl.environ(""), netns: dl.underlayNS(), cgroup: cgroup, log: dl.log(), lax: true,
+		env:  dl.environ(""), netns: dl.underlayNS(), cgroup: cgroup, log: dl.log(), timerSlack: true,
 	})
 	if err != nil {
 		return err
@@ -96,7 +96,7 @@ func (dl delayLine) start(ctx context.Context, s *State) error {
 	s.DelayLine = p
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	return waitWell(ctx, "delay line", dl.log(), p, func(ctx context.Context) error {
+	return waitHealthy(ctx, "delay line", dl.log(), p, func(ctx context.Context) error {
 		_, err := delay.ReadCounters(ctx, dl.socket())
 		return err
 	})

@@ -63,8 +63,8 @@ type DemoResult struct {
 	CleanedUp bool `json:"cleanedUp"`
 }
 
-// demoClusters, their nodes and the pods on them. The first cluster's backends go away and come back; endpoints
-// are added in the last to see when the first knows them.
+// The demo's clusters, nodes and pods. The first cluster's backends are removed
+// and restored. Propagation is measured from the last cluster to the first.
 var demoClusters = []string{"east", "west"}
 
 const (
@@ -72,7 +72,7 @@ const (
 	// shopPort is the service's port, backendPort that of the servers behind it.
 	shopPort    = 80
 	backendPort = 8080
-	// settleTimeout bounds the wait for news to reach every node's kernel.
+	// settleTimeout limits the wait for a change to reach every node's BPF maps.
 	settleTimeout = 10 * time.Second
 )
 
@@ -94,9 +94,9 @@ spec:
 type demo struct {
 	o      DemoOptions
 	bed    *Bed
-	kernel *demoKernel
+	kernel *demoMaps
 	result DemoResult
-	// shop is the address of the service that each cluster has given it.
+	// shop holds the service's address in each cluster.
 	shop map[string]netip.Addr
 }
 
@@ -113,7 +113,7 @@ func Demo(ctx context.Context, o DemoOptions) (DemoResult, error) {
 		err = errors.Join(err, d.kernel.close())
 	}
 	if d.bed != nil {
-		// Also when ctx has ended: Ctrl-C must not leave anything.
+		// Clean up even if ctx has ended, as after Ctrl-C.
 		err = errors.Join(err, d.step(context.WithoutCancel(ctx), "take everything down", d.takeDown))
 	}
 	d.result.OK = err == nil
@@ -138,7 +138,7 @@ func (d *demo) run(ctx context.Context) error {
 	return d.step(ctx, propagationStep, d.measurePropagation)
 }
 
-// step runs one step of the demo and reports it. A step's function returns what there is to say about it.
+// step runs and reports one step. Its function returns the detail to print.
 func (d *demo) step(ctx context.Context, text string, fn func(context.Context) (string, error)) error {
 	began := time.Now()
 	d.report(DemoEvent{Step: text})
@@ -156,7 +156,7 @@ func (d *demo) report(e DemoEvent) {
 	}
 }
 
-// explain adds what the agents last complained about, which is gone with the bed.
+// explain adds the agents' last warnings, because their logs are removed with the bed.
 func (d *demo) explain(ctx context.Context, err error) error {
 	if d.bed == nil || ctx.Err() != nil {
 		return err
@@ -164,7 +164,7 @@ func (d *demo) explain(ctx context.Context, err error) error {
 	for _, c := range demoClusters {
 		for n := 1; n <= demoNodes; n++ {
 			path := d.bed.AgentLog(c, nodeName(n))
-			for _, line := range complaints(path) {
+			for _, line := range recentWarnings(path) {
 				err = fmt.Errorf("%w\n  %s/%s: %s", err, c, nodeName(n), line)
 			}
 		}
@@ -172,8 +172,8 @@ func (d *demo) explain(ctx context.Context, err error) error {
 	return err
 }
 
-// complaints returns the last warnings and errors in an agent's log.
-func complaints(path string) (lines []string) {
+// recentWarnings returns the last warnings and errors in an agent's log.
+func recentWarnings(path string) (lines []string) {
 	for _, line := range logTail(path, 50) {
 		if strings.Contains(line, "level=WARN") || strings.Contains(line, "level=ERROR") {
 			lines = append(lines, strings.TrimSpace(line))
@@ -260,14 +260,14 @@ func (d *demo) applyService(ctx context.Context) (string, error) {
 		}
 	}
 	var err error
-	if d.kernel, err = openDemoKernel(d.bed); err != nil {
+	if d.kernel, err = openDemoMaps(d.bed); err != nil {
 		return "", err
 	}
 	detail := fmt.Sprintf("east reaches it at %s, west at %s", d.shop["east"], d.shop["west"])
 	return detail, d.waitServers(ctx, map[string]int{"east": demoNodes, "west": demoNodes})
 }
 
-// serviceAddress returns the address of one family that a cluster has given the one service that was applied.
+// serviceAddress returns a cluster's address of one family for the applied service.
 func serviceAddress(results []api.ServiceResult, ipv6 bool) (netip.Addr, error) {
 	if len(results) == 1 {
 		for _, text := range results[0].ClusterIPs {
@@ -283,7 +283,7 @@ func serviceAddress(results []api.ServiceResult, ipv6 bool) (netip.Addr, error) 
 	return netip.Addr{}, fmt.Errorf("the agent assigned no %s address to the service: %+v", family, results)
 }
 
-// takeDown removes the bed, and then looks for what may be left.
+// takeDown removes the bed and checks for leftovers.
 func (d *demo) takeDown(ctx context.Context) (string, error) {
 	if err := d.bed.Down(ctx); err != nil {
 		return "", err
@@ -310,7 +310,7 @@ func processesFrom(dir string) (list []string, err error) {
 		return nil, err
 	}
 	for _, link := range programs {
-		// A process that has ended meanwhile, or one of the kernel, has none.
+		// Exited processes and kernel threads have no executable.
 		if program, err := os.Readlink(link); err == nil && strings.HasPrefix(program, dir+"/") {
 			list = append(list, "process "+string(bytes.TrimSuffix([]byte(link[len("/proc/"):]), []byte("/exe"))))
 		}

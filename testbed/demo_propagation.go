@@ -15,11 +15,11 @@ import (
 )
 
 const (
-	// lookInterval is how often the kernel's map is read while it is waited for: it bounds the error of a sample.
-	lookInterval = 250 * time.Microsecond
-	// sampleTimeout is when a sample is given up, and the demo with it.
+	// mapPollInterval is the polling interval for the BPF map, which bounds a sample's error.
+	mapPollInterval = 250 * time.Microsecond
+	// sampleTimeout limits one sample. Exceeding it fails the demo.
 	sampleTimeout = 10 * time.Second
-	// reportEvery so many samples the demo says how far it is.
+	// reportEvery is the number of samples between progress reports.
 	reportEvery = 20
 
 	propagationStep = "measure endpoint propagation from west to east's datapath"
@@ -33,7 +33,8 @@ type DemoPropagation struct {
 	Samples int     `json:"samples"`
 }
 
-// measurePropagation adds endpoints in west, one after the other, and looks into the maps of a node in east.
+// measurePropagation adds endpoints in west one at a time, and polls the BPF maps
+// of a node in east.
 func (d *demo) measurePropagation(ctx context.Context) (string, error) {
 	client := d.bed.Client("west", nodeName(1))
 	defer client.Close()
@@ -54,7 +55,7 @@ func (d *demo) measurePropagation(ctx context.Context) (string, error) {
 	return fmt.Sprintf("p50 %.1f ms, p99 %.1f ms of %d", p.P50, p.P99, p.Samples), nil
 }
 
-// sample measures one endpoint, and takes it away again.
+// sample measures one endpoint and then removes it.
 func (d *demo) sample(ctx context.Context, client *api.Client, maps *datapath.Maps, name string) (took time.Duration, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, sampleTimeout, fmt.Errorf("%s is not in the datapath after %v", name, sampleTimeout))
 	defer cancel()
@@ -63,7 +64,7 @@ func (d *demo) sample(ctx context.Context, client *api.Client, maps *datapath.Ma
 		return 0, err
 	}
 	defer func() { err = errors.Join(err, deleteNS(ns)) }()
-	prefix, took, err := d.addAndLook(ctx, client, maps, api.EndpointRequest{
+	prefix, took, err := d.addAndTime(ctx, client, maps, api.EndpointRequest{
 		Namespace: "default", Name: name, Labels: map[string]string{"app": "probe"}, NetNS: host.NetnsPath(ns),
 	})
 	if err != nil {
@@ -75,10 +76,10 @@ func (d *demo) sample(ctx context.Context, client *api.Client, maps *datapath.Ma
 	return took, waitUnknown(ctx, maps, prefix)
 }
 
-// addAndLook adds an endpoint and returns its address, and how long it took from before the request until the
-// address was in the map. The agent says which address it is only in its answer, perhaps after that has
-// appeared, so the time is kept for every one that is new.
-func (d *demo) addAndLook(ctx context.Context, client *api.Client, maps *datapath.Maps, req api.EndpointRequest) (netip.Prefix, time.Duration, error) {
+// addAndTime adds an endpoint, and returns its address and the time until that was
+// in the map. The address can appear before the agent's response names it, so
+// every new address is timestamped.
+func (d *demo) addAndTime(ctx context.Context, client *api.Client, maps *datapath.Maps, req api.EndpointRequest) (netip.Prefix, time.Duration, error) {
 	seen := map[netip.Prefix]time.Duration{}
 	if err := note(maps, seen, 0); err != nil {
 		return netip.Prefix{}, 0, err
@@ -107,7 +108,7 @@ func (d *demo) addAndLook(ctx context.Context, client *api.Client, maps *datapat
 			prefix = netip.PrefixFrom(a.endpoint.Address, a.endpoint.Address.BitLen())
 		case <-ctx.Done():
 			return prefix, 0, context.Cause(ctx)
-		case <-time.After(lookInterval):
+		case <-time.After(mapPollInterval):
 		}
 	}
 }
@@ -118,7 +119,7 @@ type addition struct {
 	err      error
 }
 
-// note writes down when the prefixes that are in the map were first seen.
+// note records when each prefix in the map was first seen.
 func note(maps *datapath.Maps, seen map[netip.Prefix]time.Duration, now time.Duration) error {
 	entries, err := maps.ListAddresses()
 	for _, e := range entries {
@@ -129,7 +130,7 @@ func note(maps *datapath.Maps, seen map[netip.Prefix]time.Duration, now time.Dur
 	return err
 }
 
-// waitUnknown waits until the map has forgotten an address.
+// waitUnknown waits until an address is removed from the map.
 func waitUnknown(ctx context.Context, maps *datapath.Maps, prefix netip.Prefix) error {
 	for {
 		_, known, err := maps.LookupAddress(prefix)
@@ -139,7 +140,7 @@ func waitUnknown(ctx context.Context, maps *datapath.Maps, prefix netip.Prefix) 
 		select {
 		case <-ctx.Done():
 			return fmt.Errorf("%s is still in the datapath: %w", prefix, context.Cause(ctx))
-		case <-time.After(lookInterval):
+		case <-time.After(mapPollInterval):
 		}
 	}
 }

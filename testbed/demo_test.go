@@ -54,28 +54,28 @@ func TestPercentile(t *testing.T) {
 	}
 }
 
-// TestCountServers has one backend in several slots, as it may be seen while the kernel is being written.
+// TestCountServers includes a backend in several slots, as seen during a map update.
 func TestCountServers(t *testing.T) {
 	at := func(addr string) netip.AddrPort { return netip.MustParseAddrPort(addr) }
 	got := countServers([]datapath.BackendEntry{
 		{Address: at("10.1.1.2:8080"), Owner: 1}, {Address: at("10.2.1.2:8080"), Owner: 2},
 		{Address: at("10.2.2.2:8080"), Owner: 2}, {Address: at("10.2.2.2:8080"), Owner: 2},
 	})
-	if answers(got) != "east 1, west 2" {
+	if responseCounts(got) != "east 1, west 2" {
 		t.Errorf("got %v", got)
 	}
 }
 
-func TestComplaintsAreTheLastWarningsAndErrors(t *testing.T) {
+func TestRecentWarnings(t *testing.T) {
 	log := filepath.Join(t.TempDir(), "agent.log")
 	lines := []string{"level=WARN msg=1", "level=INFO msg=2", "level=ERROR msg=3", "level=WARN msg=4", "level=DEBUG msg=5", "level=WARN msg=6"}
 	if err := os.WriteFile(log, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := complaints(log), []string{lines[2], lines[3], lines[5]}; !slices.Equal(got, want) {
+	if got, want := recentWarnings(log), []string{lines[2], lines[3], lines[5]}; !slices.Equal(got, want) {
 		t.Errorf("got %q, want %q", got, want)
 	}
-	if got := complaints(log + ".missing"); len(got) != 0 {
+	if got := recentWarnings(log + ".missing"); len(got) != 0 {
 		t.Errorf("of a missing log: got %q", got)
 	}
 }

@@ -22,7 +22,7 @@ import (
 // Phases of the demo's traffic.
 const (
 	phaseBoth     = "both"      // both clusters have servers
-	phaseEastDown = "east-down" // only west has
+	phaseEastDown = "east-down" // only west has servers
 	phaseRestored = "restored"  // both again
 )
 
@@ -68,26 +68,27 @@ func (d *demo) traffic(ctx context.Context) error {
 	return nil
 }
 
-// phase sends requests from each cluster's client, and checks that exactly the clusters with servers answered.
+// phase sends requests from each cluster's client, and checks that exactly the
+// clusters with servers responded.
 func (d *demo) phase(name string, servers map[string]int) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) {
 		var details []string
 		var errs []error
 		for _, c := range demoClusters {
-			t, err := d.ask(ctx, name, c)
+			t, err := d.sendRequest(ctx, name, c)
 			if err != nil {
 				return "", err
 			}
 			d.result.Traffic = append(d.result.Traffic, t.DemoTraffic)
-			details = append(details, c+"'s client got "+answers(t.By))
+			details = append(details, c+"'s client got "+responseCounts(t.By))
 			errs = append(errs, t.check(servers))
 		}
 		return strings.Join(details, "; "), errors.Join(errs...)
 	}
 }
 
-// answers counts in words who answered how often: "east 103, west 97".
-func answers(by map[string]int) string {
+// responseCounts formats the response counts: "east 103, west 97".
+func responseCounts(by map[string]int) string {
 	var parts []string
 	for _, cluster := range slices.Sorted(maps.Keys(by)) {
 		parts = append(parts, cluster+" "+strconv.Itoa(by[cluster]))
@@ -95,7 +96,7 @@ func answers(by map[string]int) string {
 	return strings.Join(parts, ", ")
 }
 
-// demoRun is traffic with what went wrong in it.
+// demoRun is a phase's traffic and its errors.
 type demoRun struct {
 	DemoTraffic
 	errors map[string]int // by reason
@@ -103,7 +104,7 @@ type demoRun struct {
 
 func (t *demoRun) check(servers map[string]int) error {
 	if t.Failed > 0 {
-		return fmt.Errorf("%d of %d requests of %s's client failed: %s", t.Failed, t.Requests, t.Client, answers(t.errors))
+		return fmt.Errorf("%d of %d requests of %s's client failed: %s", t.Failed, t.Requests, t.Client, responseCounts(t.errors))
 	}
 	for cluster, n := range t.By {
 		if (n > 0) != (servers[cluster] > 0) {
@@ -113,8 +114,8 @@ func (t *demoRun) check(servers map[string]int) error {
 	return nil
 }
 
-// ask sends the requests of one client, each on a connection of its own.
-func (d *demo) ask(ctx context.Context, phase, cluster string) (*demoRun, error) {
+// sendRequest sends the requests of one client, each on a connection of its own.
+func (d *demo) sendRequest(ctx context.Context, phase, cluster string) (*demoRun, error) {
 	url := "http://" + netip.AddrPortFrom(d.shop[cluster], shopPort).String() + "/"
 	var out, stderr bytes.Buffer
 	code, err := d.bed.Exec(ctx, Target{Cluster: cluster, Pod: "client"},
@@ -137,8 +138,8 @@ func (d *demo) ask(ctx context.Context, phase, cluster string) (*demoRun, error)
 	return run, nil
 }
 
-// demoKernel is what the kernel of every node holds, read without its agent.
-type demoKernel struct {
+// demoMaps reads every node's BPF maps directly, without the agents.
+type demoMaps struct {
 	nodes []demoNode
 }
 
@@ -147,8 +148,8 @@ type demoNode struct {
 	maps *datapath.Maps
 }
 
-func openDemoKernel(b *Bed) (*demoKernel, error) {
-	k := new(demoKernel)
+func openDemoMaps(b *Bed) (*demoMaps, error) {
+	k := new(demoMaps)
 	for _, c := range demoClusters {
 		for n := 1; n <= demoNodes; n++ {
 			maps, err := datapath.OpenMaps(b.PinDir(c, nodeName(n)))
@@ -161,7 +162,7 @@ func openDemoKernel(b *Bed) (*demoKernel, error) {
 	return k, nil
 }
 
-func (k *demoKernel) close() error {
+func (k *demoMaps) close() error {
 	var errs []error
 	for _, n := range k.nodes {
 		errs = append(errs, n.maps.Close())
@@ -169,7 +170,8 @@ func (k *demoKernel) close() error {
 	return errors.Join(errs...)
 }
 
-// waitServers waits until every node's kernel translates each of the service's addresses to exactly so many servers of each cluster.
+// waitServers waits until, on every node, each service address has exactly the
+// given number of backends per cluster.
 func (d *demo) waitServers(ctx context.Context, want map[string]int) error {
 	ctx, cancel := context.WithTimeout(ctx, settleTimeout)
 	defer cancel()
@@ -186,7 +188,7 @@ func (d *demo) waitServers(ctx context.Context, want map[string]int) error {
 	}
 }
 
-// shopFrontends are the service's, from its addresses by cluster.
+// shopFrontends returns the service's frontends, given its addresses by cluster.
 func shopFrontends(addresses map[string]netip.Addr) (keys []lb.FrontendKey) {
 	for _, a := range addresses {
 		keys = append(keys, lb.FrontendKey{Address: a, Port: shopPort, Protocol: lb.TCP})
@@ -194,7 +196,8 @@ func shopFrontends(addresses map[string]netip.Addr) (keys []lb.FrontendKey) {
 	return keys
 }
 
-// missingServers says which node's kernel differs from what is wanted, and how; empty if none does.
+// missingServers describes a node whose BPF maps differ from the expected state,
+// or returns "".
 func (d *demo) missingServers(want map[string]int) (string, error) {
 	for _, n := range d.kernel.nodes {
 		frontends, err := n.maps.FindFrontends(shopFrontends(d.shop)...)
@@ -207,7 +210,7 @@ func (d *demo) missingServers(want map[string]int) (string, error) {
 				return fmt.Sprintf("the datapath of %s has no entry for the service address %s", n.name, addr), nil
 			}
 			if got := countServers(frontends[i].Backends); !maps.Equal(got, want) {
-				return fmt.Sprintf("the datapath of %s has backends %q for %s, expected %q", n.name, answers(got), addr, answers(want)), nil
+				return fmt.Sprintf("the datapath of %s has backends %q for %s, expected %q", n.name, responseCounts(got), addr, responseCounts(want)), nil
 			}
 		}
 	}

@@ -17,8 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// killPatience is how long killed processes may take to be gone.
-const killPatience = 10 * time.Second
+// killTimeout limits the wait for killed processes to exit.
+const killTimeout = 10 * time.Second
 
 // Clean removes all resources of the test-bed in dir, even if it was
 // interrupted or its directory is corrupt or missing. It is idempotent. The
@@ -89,13 +89,14 @@ func Leftovers(dir string) ([]string, error) {
 	return left, nil
 }
 
-// ownsDir tells whether the files in the bed's directory are a bed's. A directory that somebody named by mistake is not.
+// ownsDir reports whether the directory belongs to a bed, which protects one that
+// was named by mistake.
 func (t teardown) ownsDir() bool {
 	if _, err := os.Stat(t.dir); err != nil {
 		return false
 	}
-	// A bed that was killed at its very beginning has not finished its marker.
-	if fileExists(t.marker()) || fileExists(t.marker()+unfinished) || t.isDefault() {
+	// A bed that was killed very early has an incomplete marker.
+	if fileExists(t.marker()) || fileExists(t.marker()+tempSuffix) || t.isDefault() {
 		return true
 	}
 	_, err := t.readState()
@@ -121,7 +122,8 @@ func (t teardown) cgroupRoots() []string {
 	return roots
 }
 
-// wipe removes everything of the bed but its directory and marker, for which see removeDir.
+// wipe removes all of the bed's resources except its directory and marker; see
+// removeDir.
 func (t teardown) wipe(ctx context.Context) error {
 	s, stateErr := t.readState()
 	if stateErr == nil && s.Phase != PhaseStopping {
@@ -129,7 +131,8 @@ func (t teardown) wipe(ctx context.Context) error {
 		// A full disk must not keep anything from being removed.
 		_ = t.writeState(s)
 	}
-	// Processes first: everything else is held by them. If one does not end, the rest goes all the same.
+	// Kill processes first, because they hold the other resources. Continue even if
+	// one does not exit.
 	killErr := t.killAll(ctx, s)
 	errs := new(collector)
 	errs.add(killErr)
@@ -148,7 +151,7 @@ func (t teardown) wipe(ctx context.Context) error {
 	if err := errs.wait(); err != nil {
 		return err
 	}
-	// The cgroups are gone only now, and their file system with them.
+	// The cgroup file system can be unmounted only after the cgroups are removed.
 	if err := t.unmountAll(ctx, func(string) bool { return true }); err != nil {
 		return err
 	}
@@ -158,9 +161,9 @@ func (t teardown) wipe(ctx context.Context) error {
 	return t.removeFiles()
 }
 
-// killAll kills every process of the bed, by cgroup and by what the state has recorded.
+// killAll kills every process of the bed, by cgroup and by recorded PID.
 func (t teardown) killAll(ctx context.Context, s *State) error {
-	ctx, cancel := context.WithTimeout(ctx, killPatience)
+	ctx, cancel := context.WithTimeout(ctx, killTimeout)
 	defer cancel()
 	var errs []error
 	for _, root := range t.cgroupRoots() {
@@ -217,7 +220,8 @@ func (t teardown) unmountAll(ctx context.Context, which func(string) bool) error
 	return errs.wait()
 }
 
-// removeFiles empties the bed's directory but for its marker. It must not reach into a mount.
+// removeFiles empties the bed's directory except for its marker. It must not
+// descend into a mount.
 func (t teardown) removeFiles() error {
 	if points, err := mountsBelow(t.dir); err != nil || len(points) > 0 {
 		return errors.Join(err, fmt.Errorf("still mounted in the test-bed's directory: %v", points))
@@ -246,10 +250,10 @@ func (t teardown) removeDir(m marker) error {
 		dirs = append(dirs, t.dir)
 	}
 	if common := filepath.Dir(DefaultDir); strings.HasPrefix(t.dir, common+"/") {
-		dirs = append(dirs, common) // whichever of several beds has made it
+		dirs = append(dirs, common) // another bed may have created it
 	}
 	for _, d := range dirs {
-		// Only if empty: others may have come to use it.
+		// Only if empty: it may be in use by now.
 		if err := os.Remove(d); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ENOTEMPTY) {
 			return err
 		}

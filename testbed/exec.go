@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// execGrace is how long a command may take to end once its context has.
+// execGrace is how long a command may take to exit after its context ends.
 const execGrace = 2 * time.Second
 
 // Stdio holds a command's standard streams. Nil means /dev/null.
@@ -73,7 +73,7 @@ func (ex executor) startExec(ctx context.Context, t Target, argv []string, io St
 	cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cg.Fd())}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	cmd.WaitDelay = execGrace
-	// Only the fork must happen inside: the threads that copy input and output are anywhere.
+	// Only the fork must run in the namespace, not the threads that copy I/O.
 	if err := host.InNS(pl.netns, cmd.Start); err != nil {
 		return nil, fmt.Errorf("running %s at %s: %w", argv[0], t, err)
 	}

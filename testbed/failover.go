@@ -17,21 +17,23 @@ const (
 	// FailoverDir is the directory of the test-bed that failover is measured on.
 	FailoverDir = "/run/causeway/failover"
 
-	// outInterval is how often the kernels are read: it bounds the error of a measured time. Reading them more often takes a good part of the
-	// processors that the clusters share.
-	outInterval = 10 * time.Millisecond
-	// outTimeout is when a kernel is no longer waited for.
-	outTimeout = 15 * time.Second
-	// leadTime and trailTime are for how long requests are sent before a kill and after it is out of every kernel.
+	// removalPollInterval is the polling interval for the BPF maps, which bounds the
+	// measurement error. Faster polling would take significant CPU from the clusters.
+	removalPollInterval = 10 * time.Millisecond
+	// removalTimeout limits the wait for a node's BPF maps.
+	removalTimeout = 15 * time.Second
+	// leadTime is how long requests are sent before a kill, and trailTime how long
+	// after every node has removed the victim.
 	leadTime  = 300 * time.Millisecond
 	trailTime = 500 * time.Millisecond
-	// maxLate kernels in a row of rounds end the measurement: nothing seems to notice.
+	// maxLate consecutive rounds with late nodes abort the measurement: failure
+	// detection is not working.
 	maxLate = 3
-	// spareClient sends where the first client would be killed.
+	// spareClient replaces the first client when that is on the victim.
 	spareClient = "client-2"
 )
 
-// settledAgain is what has to hold before the next kill.
+// settledAgain is the precondition for the next kill.
 const settledAgain = "all is well; exactly the running servers in every kernel; every node is alive in every view; nothing is quarantined in any view"
 
 // FailoverOptions configures [Failover]. Numeric fields have no defaults.
@@ -117,7 +119,7 @@ func Failover(ctx context.Context, o FailoverOptions) (*FailoverResult, error) {
 		}
 		err = errors.Join(err, f.world.close())
 	}
-	// Also when ctx has ended: Ctrl-C must not leave anything.
+	// Clean up even if ctx has ended, as after Ctrl-C.
 	err = errors.Join(err, bed.Down(context.WithoutCancel(ctx)))
 	result.conclude()
 	return result, err
@@ -146,13 +148,13 @@ func (f *failover) rounds(ctx context.Context, result *FailoverResult) error {
 			late = 0
 		}
 		if late >= maxLate {
-			return fmt.Errorf("%s is still in the datapath of %v after %v; giving up", round.Victim, round.Late, outTimeout)
+			return fmt.Errorf("%s is still in the datapath of %v after %v; giving up", round.Victim, round.Late, removalTimeout)
 		}
 	}
 	return nil
 }
 
-// victim chooses who is killed in round n: a node first, then clusters.
+// victim chooses the victim of round n: nodes first, then clusters.
 func (f *failover) victim(n int) Victim {
 	node := f.world.nodes()[rand.IntN(f.o.Clusters*f.o.Nodes)]
 	if n >= f.o.Kills {
@@ -161,7 +163,7 @@ func (f *failover) victim(n int) Victim {
 	return Victim{Kind: kindNode, Cluster: node.Cluster, Node: node.Node}
 }
 
-// hits tells whether a node is killed with a victim.
+// hits reports whether killing the victim kills a node.
 func (v Victim) hits(n identity.NodeName) bool {
 	return n.Cluster == v.Cluster && (v.Node == "" || v.Node == n.Node)
 }
@@ -186,8 +188,8 @@ func (f *failover) round(ctx context.Context, v Victim) (*FailoverRound, error) 
 	return round, f.world.await(ctx, settledAgain)
 }
 
-// send has a client of every cluster that is left send requests, from a node that is left. It returns those nodes, and what
-// ends it and hands over the results.
+// send starts a client on a surviving node of each cluster. It returns those
+// nodes, and a function that stops the clients and returns their results.
 func (f *failover) send(v Victim) (map[string]identity.NodeName, func(func(string, *LoadResult)) error, error) {
 	clients := map[string]identity.NodeName{}
 	stops := map[string]func() (*LoadResult, error){}
@@ -209,7 +211,7 @@ func (f *failover) send(v Victim) (map[string]identity.NodeName, func(func(strin
 	return clients, stop, nil
 }
 
-// endAll ends the sending of all clusters at once.
+// endAll stops all clients concurrently.
 func endAll(stops map[string]func() (*LoadResult, error), each func(string, *LoadResult)) error {
 	errs := new(collector)
 	var mu sync.Mutex
@@ -227,7 +229,8 @@ func endAll(stops map[string]func() (*LoadResult, error), each func(string, *Loa
 	return errs.wait()
 }
 
-// killAndWatch kills the victim and returns when each kernel that is left had nothing of it any more.
+// killAndWatch kills the victim, and returns the time at which each surviving node
+// had removed its backends.
 func (f *failover) killAndWatch(ctx context.Context, v Victim, round *FailoverRound) (map[identity.NodeName]time.Time, error) {
 	if err := wait.SleepErr(ctx, leadTime); err != nil {
 		return nil, err
@@ -253,7 +256,8 @@ func (f *failover) killAndWatch(ctx context.Context, v Victim, round *FailoverRo
 	return out, wait.SleepErr(ctx, trailTime)
 }
 
-// startAndWatch starts the victim again, and notes when each kernel had all of it back.
+// startAndWatch restarts the victim, and records when each node had restored all
+// its backends.
 func (f *failover) startAndWatch(ctx context.Context, v Victim, round *FailoverRound) error {
 	back, err := makeEvery(arguments{round.Victim, ""}, &f.world.setup)
 	if err != nil {
@@ -262,7 +266,7 @@ func (f *failover) startAndWatch(ctx context.Context, v Victim, round *FailoverR
 	var up time.Time
 	seen, err := f.watch(ctx, v, back, func() error { return f.world.start(ctx, v, func(at time.Time) { up = at }) })
 	for n, at := range seen {
-		// Where it was never out it is not back either.
+		// A node that never removed the backends has no recovery time.
 		if round.OutMS[n.String()] > 0 {
 			round.BackMS[n.String()] = milliseconds(at.Sub(up))
 		}
@@ -270,15 +274,15 @@ func (f *failover) startAndWatch(ctx context.Context, v Victim, round *FailoverR
 	return err
 }
 
-// left are the nodes that are not killed with a victim.
+// left returns the nodes that survive the victim.
 func (f *failover) left(v Victim) []identity.NodeName {
 	return slices.DeleteFunc(f.world.nodes(), v.hits)
 }
 
-// watch runs do, and meanwhile reads the kernels of the nodes that are left until a condition holds in each, or time is over. It
-// returns when it did.
+// watch runs do while polling the surviving nodes' BPF maps. It returns the time
+// at which a condition first held on each, up to a timeout.
 func (f *failover) watch(ctx context.Context, v Victim, c condition, do func() error) (map[identity.NodeName]time.Time, error) {
-	ctx, cancel := context.WithTimeout(ctx, outTimeout)
+	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	done := make(chan error, 1)
 	go func() {
@@ -290,9 +294,9 @@ func (f *failover) watch(ctx context.Context, v Victim, c condition, do func() e
 	}()
 	met, waiting := map[identity.NodeName]time.Time{}, f.left(v)
 	for len(waiting) > 0 && ctx.Err() == nil {
-		next := time.Now().Add(outInterval)
+		next := time.Now().Add(removalPollInterval)
 		waiting = slices.DeleteFunc(waiting, func(n identity.NodeName) bool {
-			at, holds := f.lookAt(n, c)
+			at, holds := f.checkMaps(n, c)
 			if holds {
 				met[n] = at
 			}
@@ -303,15 +307,17 @@ func (f *failover) watch(ctx context.Context, v Victim, c condition, do func() e
 	return met, <-done
 }
 
-// lookAt tells whether a condition holds in one node's kernel, and when that was.
-func (f *failover) lookAt(n identity.NodeName, c condition) (time.Time, bool) {
-	s := &sight{kernels: map[identity.NodeName][]frontend{n: f.world.kernel(n)}}
-	f.world.snapshot(s)
+// checkMaps reports whether a condition holds in a node's BPF maps, and when they
+// were read.
+func (f *failover) checkMaps(n identity.NodeName, c condition) (time.Time, bool) {
+	s := &snapshot{kernels: map[identity.NodeName][]frontend{n: f.world.kernel(n)}}
+	f.world.copyServers(s)
 	holds := c.problem(s) == ""
 	return time.Now(), holds
 }
 
-// count adds the requests of a client, whose kernel had nothing of the victim any more at a time; the zero time: never.
+// count adds a client's requests, given the time at which its node removed the
+// victim. The zero time means never.
 func (r *FailoverRound) count(l *LoadResult, out time.Time) {
 	r.Requests += l.Requests
 	r.Failed += l.Failed
@@ -320,7 +326,7 @@ func (r *FailoverRound) count(l *LoadResult, out time.Time) {
 	}
 	for _, failed := range l.Failures {
 		early := failed.Sent.Before(r.At.Add(-beforeFault))
-		late := !out.IsZero() && failed.Sent.After(out.Add(outInterval))
+		late := !out.IsZero() && failed.Sent.After(out.Add(removalPollInterval))
 		if early || late {
 			r.Stray++
 		}

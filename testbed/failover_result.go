@@ -13,7 +13,7 @@ import (
 	"causeway/testbed/internal/traffic"
 )
 
-// What is promised, at the 99th percentile.
+// Targets for the 99th percentile.
 const (
 	nodeOutLimit     = 2 * time.Second
 	clusterOutLimit  = 5 * time.Second
@@ -60,8 +60,8 @@ func (r *FailoverResult) conclude() {
 	r.Node, r.Cluster = summary(r.Rounds, kindNode), summary(r.Rounds, kindCluster)
 	r.Broken = []string{}
 	check := func(what string, d Distribution, late int, limit time.Duration) {
-		if late > 0 && late*100 > d.Samples+late { // more than the hundredth part
-			r.Broken = append(r.Broken, fmt.Sprintf("%s: %d of %d not within %v", what, late, d.Samples+late, outTimeout))
+		if late > 0 && late*100 > d.Samples+late { // more than 1%
+			r.Broken = append(r.Broken, fmt.Sprintf("%s: %d of %d not within %v", what, late, d.Samples+late, removalTimeout))
 		} else if d.P99 > milliseconds(limit) {
 			r.Broken = append(r.Broken, fmt.Sprintf("%s: p99 is %.0f ms, above the target of %.0f ms", what, d.P99, milliseconds(limit)))
 		}
@@ -136,7 +136,7 @@ func (d Distribution) Histogram() string {
 // happened.
 func (r *FailoverResult) WriteCSV(w io.Writer) error {
 	out := csv.NewWriter(w)
-	_ = out.Write([]string{"kill", "kind", "victim", "kernel", "outMs", "backMs"}) // Error tells
+	_ = out.Write([]string{"kill", "kind", "victim", "kernel", "outMs", "backMs"}) // reported by Error
 	for i, round := range r.Rounds {
 		for _, node := range slices.Sorted(maps.Keys(round.OutMS)) {
 			_ = out.Write([]string{strconv.Itoa(i + 1), round.Kind, round.Victim, node, cell(round.OutMS, node), cell(round.BackMS, node)})

@@ -38,7 +38,8 @@ func TestVictimHits(t *testing.T) {
 	}
 }
 
-// A failed request is the kill's if it was sent shortly before it or until the client's own kernel had nothing of the victim.
+// A failure is attributed to the kill if the request was sent between shortly
+// before it and the victim's removal on the client's node.
 func TestStrayFailures(t *testing.T) {
 	at := time.Now()
 	var l LoadResult
@@ -55,7 +56,8 @@ func TestStrayFailures(t *testing.T) {
 	}
 }
 
-// rounds has node kills with the times at which they were out of one kernel, in milliseconds, and one cluster kill.
+// rounds returns one cluster kill, and node kills with the given removal times in
+// milliseconds.
 func failoverRounds(outs ...float64) *FailoverResult {
 	r := new(FailoverResult)
 	for _, ms := range outs {

@@ -16,8 +16,8 @@ type faultInjector struct {
 	store *stateStore
 }
 
-// applyFaults makes the underlay lose what losses and mtus say and nothing
-// else, and applies the delays of s.
+// applyFaults replaces the underlay's packet loss and MTU limits, and applies the
+// delays of s.
 func (fi *faultInjector) applyFaults(
 	ctx context.Context, s *State, losses map[fault.Flow]float64, mtus map[path]int,
 ) (err error) {
@@ -29,7 +29,7 @@ func (fi *faultInjector) applyFaults(
 	return errors.Join(applyLosses(f, losses), applyMTUs(f, mtus), delayLine{fi.layout}.apply(ctx, s, f))
 }
 
-// applyLosses makes flows lose what want says, and the others nothing.
+// applyLosses sets the loss of the flows in want, and clears all others.
 func applyLosses(f *fault.Faults, want map[fault.Flow]float64) error {
 	now, err := f.List()
 	if err != nil {
@@ -56,8 +56,8 @@ func applyLosses(f *fault.Faults, want map[fault.Flow]float64) error {
 	return nil
 }
 
-// openFaults makes sure that every port of the underlay has the program that loses packets. It is
-// there only in a bed that has been partitioned.
+// openFaults attaches the packet-loss program to every underlay port. It is loaded
+// only on the first fault.
 func (fi *faultInjector) openFaults() (*fault.Faults, error) {
 	if err := mountBPF(fi.faultsDir()); err != nil {
 		return nil, err
@@ -83,7 +83,8 @@ func (fi *faultInjector) openFaults() (*fault.Faults, error) {
 	return f, nil
 }
 
-// partitions returns the recorded partitions, and the loss on all links, with what each has lost.
+// partitions returns the recorded partitions, and the loss on all links, with
+// their drop counts.
 func (fi *faultInjector) partitions(s *State) ([]Partition, Loss, error) {
 	list, everyLink := append([]Partition{}, s.Partitions...), Loss{Percent: s.Loss}
 	if len(list) == 0 && s.Loss == 0 {
@@ -106,7 +107,7 @@ func (fi *faultInjector) partitions(s *State) ([]Partition, Loss, error) {
 	return list, everyLink, nil
 }
 
-// lost returns how many packets of each flow the underlay has lost.
+// lost returns the number of dropped packets per flow.
 func (fi *faultInjector) lost() (map[fault.Flow]uint64, error) {
 	f, err := fault.Open(fi.faultsDir())
 	if err != nil {

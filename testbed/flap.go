@@ -31,7 +31,7 @@ func (o FlapOptions) validate() error {
 	return nil
 }
 
-// again tells whether the link goes down once more, after so many times in so long.
+// again reports whether another flap is due, given the count and time so far.
 func (o FlapOptions) again(times int, elapsed time.Duration) bool {
 	return (o.Times <= 0 || times < o.Times) && (o.Duration <= 0 || elapsed < o.Duration)
 }
@@ -65,8 +65,9 @@ func (fi *faultInjector) flapOnce(ctx context.Context, node identity.NodeName, o
 	return wait.SleepErr(ctx, o.Up)
 }
 
-// setLink sets the link of a node that is not killed. It holds the state's lock, under which a kill is recorded before the
-// link is cut, so that no link of a killed node comes up.
+// setLink sets a running node's interface up or down. It holds the state lock,
+// under which kills are recorded first, so a killed node's interface never comes
+// up.
 func (fi *faultInjector) setLink(ctx context.Context, node identity.NodeName, up bool) error {
 	return fi.store.within(ctx, func(*State) error {
 		return fi.store.update(ctx, func(s *State) error {

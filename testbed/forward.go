@@ -14,10 +14,10 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// forwardFile is the descriptor that the forwarder's listener is handed over as: the first after those of standard input and output.
+// forwardFile is the descriptor of the inherited listener: the first after stderr.
 const forwardFile = 3
 
-// acceptRetry is how long the forwarder waits when it cannot take connections.
+// acceptRetry is the delay after a failed accept.
 const acceptRetry = 100 * time.Millisecond
 
 // Forward proxies connections from the listener inherited as file descriptor 3
@@ -30,7 +30,7 @@ func Forward(ctx context.Context, netns, to string) error {
 	return forward(ctx, ln, func(ctx context.Context) (net.Conn, error) { return dialIn(ctx, netns, "tcp", to) })
 }
 
-// inheritedListener is what a test-bed hands over to processes that it starts.
+// inheritedListener returns the listener that the test-bed passed to this process.
 func inheritedListener() (net.Listener, error) {
 	f := os.NewFile(forwardFile, "listener")
 	defer f.Close()
@@ -41,7 +41,8 @@ func inheritedListener() (net.Listener, error) {
 	return ln, nil
 }
 
-// forward copies each connection of a listener to one that dial makes, until ctx ends and all of them have.
+// forward proxies each accepted connection through dial. It returns once ctx has
+// ended and all connections are closed.
 func forward(ctx context.Context, ln net.Listener, dial func(context.Context) (net.Conn, error)) error {
 	defer context.AfterFunc(ctx, func() { ln.Close() })()
 	var all sync.WaitGroup
@@ -57,7 +58,7 @@ func forward(ctx context.Context, ln net.Listener, dial func(context.Context) (n
 		if errors.Is(err, net.ErrClosed) {
 			return err
 		}
-		if err != nil { // too many open files: those connections that are there go on, and will end
+		if err != nil { // too many open files: wait for existing connections to close
 			fmt.Fprintln(os.Stderr, err)
 			select {
 			case <-ctx.Done():
@@ -79,7 +80,7 @@ func forward(ctx context.Context, ln net.Listener, dial func(context.Context) (n
 	}
 }
 
-// join copies both ways until both are at their end; one direction may end before the other.
+// join copies in both directions until both reach EOF. It supports half-close.
 func join(a, b net.Conn) {
 	var both sync.WaitGroup
 	for _, way := range [2][2]net.Conn{{a, b}, {b, a}} {
@@ -97,8 +98,8 @@ func join(a, b net.Conn) {
 	both.Wait()
 }
 
-// startForward starts the process that makes a cluster's API server reachable at 127.0.0.1 of the machine, at the port that it had before if it
-// had one.
+// startForward starts the process that exposes a cluster's API server on the
+// host's 127.0.0.1. It reuses any previous port.
 func (cr *controlPlaneRunner) startForward(ctx context.Context, s *State, c *ClusterState) error {
 	cgroup := s.cgroup(cgroupPart(c.Name, partForward))
 	if err := host.MakeCgroup(cgroup); err != nil {

@@ -18,7 +18,7 @@ func listenLoopback(t *testing.T) net.Listener {
 	return ln
 }
 
-func TestForwardCopiesBothWaysAndEndsEachByItself(t *testing.T) {
+func TestForwardSupportsHalfClose(t *testing.T) {
 	server, ln := listenLoopback(t), listenLoopback(t)
 	go func() {
 		for {
@@ -26,7 +26,7 @@ func TestForwardCopiesBothWaysAndEndsEachByItself(t *testing.T) {
 			if err != nil {
 				return
 			}
-			// It answers when it has heard all: the end of one direction must come through while the other is open.
+			// The server responds after EOF, so the half-close must be forwarded.
 			all, _ := io.ReadAll(c)
 			_, _ = c.Write(append([]byte("heard "), all...))
 			c.Close()
@@ -59,20 +59,20 @@ func TestForwardCopiesBothWaysAndEndsEachByItself(t *testing.T) {
 	if err := <-ended; err != nil {
 		t.Errorf("ended with %v", err)
 	}
-	// A connection that is open ends with it.
+	// Stopping the forwarder closes open connections.
 	if got, _ := io.ReadAll(open); len(got) > 0 {
 		t.Errorf("answered %q", got)
 	}
 }
 
-func TestForwardWithNobodyThere(t *testing.T) {
+func TestForwardSurvivesDialFailure(t *testing.T) {
 	ln := listenLoopback(t)
 	ended := make(chan error)
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		ended <- forward(ctx, ln, func(context.Context) (net.Conn, error) { return nil, errors.New("connection refused") })
 	}()
-	for range 2 { // the first one that fails does not end it
+	for range 2 { // one failure does not stop the forwarder
 		c, err := net.Dial("tcp", ln.Addr().String())
 		if err != nil {
 			t.Fatal(err)

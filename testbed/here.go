@@ -32,7 +32,8 @@ func SocketHere() (string, bool) {
 	return "", false
 }
 
-// socketOfNS returns the agent's socket for a node's namespace ID-PLACE. The cgroup of a bed says where the bed is.
+// socketOfNS returns the agent's socket for a node's namespace ID-PLACE. The bed's
+// cgroup records its directory.
 func socketOfNS(id, place string) (string, bool) {
 	for _, dir := range bedDirs(id) {
 		l, err := newLayout(dir)

@@ -97,7 +97,7 @@ func (i internals) KubernetesAPI(c *ClusterState) (*kubeapi.Client, error) {
 // a cluster, and the address of the cluster's DNS.
 func (internals) ExtraNode(c *ClusterState, name string, n int) (NodeState, netip.Addr) {
 	return NodeState{
-		Name: name, Address: UnderlayIPv4.nodeAddress(c.ID, n), PodCIDRs: plan.NodePodCIDRs(c.rangesID(), n),
+		Name: name, Address: UnderlayIPv4.nodeAddress(c.ID, n), PodCIDRs: plan.NodePodCIDRs(c.cidrsID(), n),
 	}, c.dnsAddress()
 }
 
@@ -130,7 +130,7 @@ func (internals) BuildKubernetesCommands(ctx context.Context, dir string, packag
 func (i internals) Stage(ctx context.Context, setup Setup, slack int) (stage, error) {
 	w, err := newBedWorld(ctx, i.b, setup)
 	if err == nil {
-		w.patience = slack
+		w.timeScale = slack
 	}
 	return stage{w}, err
 }
@@ -140,7 +140,7 @@ type stage struct{ w *bedWorld }
 // Run runs a scenario. Its error includes the agents' warnings.
 func (s stage) Run(ctx context.Context, scenario *Scenario, report func(ScenarioEvent)) error {
 	began := time.Now()
-	scenario.patience = s.w.patience
+	scenario.timeScale = s.w.timeScale
 	if err := scenario.run(ctx, s.w, report); err != nil {
 		return s.w.explain(err, began)
 	}

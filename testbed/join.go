@@ -10,7 +10,8 @@ import (
 	"causeway/agent/api"
 )
 
-// connectAll joins all clusters as people do: a token of the first one for each of the others, one after the other, who learn of each other by it.
+// connectAll connects the clusters as a user would: each redeems a token from the
+// first, and discovers the others through it.
 func (b builder) connectAll(ctx context.Context, s *State) error {
 	// Nobody could use the token of a cluster that only dials out.
 	first := s.Clusters[max(0, slices.IndexFunc(s.Clusters, func(c ClusterState) bool { return c.Router == nil || c.Router.NAT != NATDialOut }))]

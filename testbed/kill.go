@@ -14,11 +14,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// startTimeout bounds the wait for something that was started again. One that ends meanwhile is told
-// of at once, and on a busy machine an API server takes more than a minute.
+// startTimeout limits the wait for a restarted component. An API server can take
+// over a minute on a busy machine. An early exit is reported immediately.
 const startTimeout = 5 * time.Minute
 
-// Kinds of what can be killed and started.
+// Kinds of components that can be killed and started.
 const (
 	kindAgent   = "agent"
 	kindKVStore = kvstoreName
@@ -28,7 +28,7 @@ const (
 	kindWireGuard = "wireguard"
 	kindProxy     = "proxy"
 	kindTransit   = "transit"
-	// What Kubernetes adds.
+	// Kubernetes components.
 	kindKubelet           = "kubelet"
 	kindAPIServer         = partAPIServer
 	kindControllerManager = partControllerManager
@@ -84,14 +84,14 @@ type supervisor struct {
 	pods          *podRunner
 }
 
-// killAt is Kill; it also returns the moment just before anything was taken away.
+// killAt is like Kill, and also returns the time just before the fault.
 func (sv *supervisor) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
 	err = sv.store.within(ctx, func(s *State) error {
 		c, err := s.cluster(v.Cluster)
 		if err != nil {
 			return err
 		}
-		if s.Bare && !v.ofBare() {
+		if s.Bare && !v.checkManaged() {
 			return errBare
 		}
 		at = time.Now()
@@ -146,14 +146,15 @@ func (sv *supervisor) killProcess(ctx context.Context, cgroup string, p *Process
 	return nil
 }
 
-// machines are the nodes of one cluster, and perhaps its store, that a power cut hits.
+// machines are the nodes of one cluster, and optionally its etcd, that lose power
+// together.
 type machines struct {
 	cluster *ClusterState
 	nodes   []*NodeState
 	store   bool
 }
 
-// machines returns those that v means and that are down, or that are not.
+// machines returns v's machines that are down, or those that are up.
 func (s *State) machines(v Victim, down bool) (machines, error) {
 	c, err := s.cluster(v.Cluster)
 	if err != nil {
@@ -177,7 +178,7 @@ func (s *State) machines(v Victim, down bool) (machines, error) {
 
 func (m machines) none() bool { return len(m.nodes) == 0 && !m.store }
 
-// ports that the machines are plugged into.
+// ports returns the machines' bridge ports.
 func (m machines) ports() (names []string) {
 	for _, n := range m.nodes {
 		names = append(names, m.cluster.nodePorts(n)...)
@@ -188,13 +189,14 @@ func (m machines) ports() (names []string) {
 	return names
 }
 
-// powerOff takes the machines' links down, then all of their processes, and returns the moment just before the first link.
+// powerOff takes the machines' interfaces down and kills their processes. It
+// returns the time just before the first interface went down.
 func (sv *supervisor) powerOff(ctx context.Context, s *State, m machines) (time.Time, error) {
 	if err := sv.setDown(ctx, m, true); err != nil {
 		return time.Time{}, err
 	}
 	at := time.Now()
-	// The links first, so that no dying process says goodbye.
+	// Interfaces first, so that no FIN or RST leaves the machine.
 	if err := errors.Join(sv.underlay().setPorts(m.ports(), false), sv.setPublicPorts(m.ports(), false)); err != nil {
 		return at, err
 	}
@@ -214,7 +216,7 @@ func (sv *supervisor) powerOff(ctx context.Context, s *State, m machines) (time.
 	return at, err
 }
 
-// processes of the machines that the bed has started.
+// processes returns the processes that the bed started on the machines.
 func (m machines) processes() (ps []*Process) {
 	for _, n := range m.nodes {
 		ps = append(ps, n.Agent, n.Kubelet)
@@ -230,7 +232,7 @@ func (m machines) processes() (ps []*Process) {
 	return slices.DeleteFunc(ps, func(p *Process) bool { return p == nil })
 }
 
-// setDown records that the machines are down, or no more.
+// setDown records whether the machines are down.
 func (sv *supervisor) setDown(ctx context.Context, m machines, down bool) error {
 	return sv.store.update(ctx, func(s *State) error {
 		for _, n := range m.nodes {
@@ -254,7 +256,8 @@ func (b *Bed) Start(ctx context.Context, v Victim) error {
 	return b.supervisor.startAt(ctx, v, func(time.Time) {})
 }
 
-// startAt is Start; begun is told the moment when the links are up again, or the process is there.
+// startAt is like Start. It calls begun with the time at which the interfaces came
+// up or the process started.
 func (sv *supervisor) startAt(ctx context.Context, v Victim, begun func(time.Time)) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, startTimeout, fmt.Errorf("%v was not healthy within %v", v, startTimeout))
 	defer cancel()
@@ -263,7 +266,7 @@ func (sv *supervisor) startAt(ctx context.Context, v Victim, begun func(time.Tim
 		if err != nil {
 			return err
 		}
-		if s.Bare && !v.ofBare() {
+		if s.Bare && !v.checkManaged() {
 			return errBare
 		}
 		switch v.Kind {
@@ -315,7 +318,7 @@ func (sv *supervisor) restartKVStore(
 	return sv.kvstores.startKVStore(ctx, s, c)
 }
 
-// powerOn plugs machines in again.
+// powerOn reconnects the machines.
 func (sv *supervisor) powerOn(ctx context.Context, m machines) error {
 	if err := errors.Join(sv.underlay().setPorts(m.ports(), true), sv.setPublicPorts(m.ports(), true)); err != nil {
 		return err
@@ -323,7 +326,7 @@ func (sv *supervisor) powerOn(ctx context.Context, m machines) error {
 	return sv.setDown(ctx, m, false)
 }
 
-// restartAgent waits for the agent itself, not for stores: one that is down is no fault of the agent.
+// restartAgent waits only for the agent, because an etcd may be down on purpose.
 func (ar *agentRunner) restartAgent(ctx context.Context, s *State, cluster, node string) error {
 	p, err := ar.launchAgent(ctx, s, cluster, node)
 	if err != nil {
@@ -340,17 +343,18 @@ func (ar *agentRunner) restartAgent(ctx context.Context, s *State, cluster, node
 		}
 	}
 	if stores < len(now.Clusters) || now.faulty() || now.missing(cluster, node) || now.withoutAPIServer(cluster) {
-		return ar.waitAgentAnswers(ctx, cluster, node, p)
+		return ar.waitAgentResponds(ctx, cluster, node, p)
 	}
-	return ar.waitAgent(ctx, cluster, node, p, 1) // its own; which clusters it is joined with is not the bed's to know
+	return ar.waitAgent(ctx, cluster, node, p, 1) // only the local one: the bed does not track peers
 }
 
-// faulty tells whether there is a fault that an agent would rightly complain about.
+// faulty reports whether an injected fault justifies a problem in an agent's status.
 func (s *State) faulty() bool {
-	return len(s.Partitions) > 0 || len(s.PathMTUs) > 0 || s.Loss > 0 || len(s.wrongClocks()) > 0
+	return len(s.Partitions) > 0 || len(s.PathMTUs) > 0 || s.Loss > 0 || len(s.skewedNodes()) > 0
 }
 
-// missing tells whether anybody else is down, which the agent of a node would rightly complain about.
+// missing reports whether another component is down, which justifies a problem in
+// the status of the node's agent.
 func (s *State) missing(cluster, node string) bool {
 	for _, c := range s.Clusters {
 		for _, n := range c.Nodes {
@@ -362,13 +366,14 @@ func (s *State) missing(cluster, node string) bool {
 	return false
 }
 
-// withoutAPIServer tells whether the API server that a cluster's agents complain about does not run.
+// withoutAPIServer reports whether a cluster's API server is stopped.
 func (s *State) withoutAPIServer(cluster string) bool {
 	c, err := s.cluster(cluster)
 	return err == nil && c.Kubernetes != nil && !c.Kubernetes.Processes[partAPIServer].alive()
 }
 
-// startNode brings a node back: its pods' commands before its link, so that no connection finds a pod without its server.
+// startNode restarts a node. Its pods start before its interface comes up, so that
+// no connection reaches a pod without its server.
 func (sv *supervisor) startNode(ctx context.Context, s *State, v Victim, begun func(time.Time)) error {
 	m, err := s.machines(v, true)
 	if err != nil {
@@ -384,7 +389,7 @@ func (sv *supervisor) startNode(ctx context.Context, s *State, v Victim, begun f
 	return sv.restartNode(ctx, s, m.cluster, m.nodes[0])
 }
 
-// restartNode starts what of a node does not run but its pods: its agent, then its kubelet.
+// restartNode starts a node's agent and then its kubelet, unless they are running.
 func (sv *supervisor) restartNode(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
 	if !s.Bare && !n.Agent.alive() {
 		if err := sv.agents.restartAgent(ctx, s, c.Name, n.Name); err != nil {
@@ -397,8 +402,9 @@ func (sv *supervisor) restartNode(ctx context.Context, s *State, c *ClusterState
 	return sv.kubelets.startKubelet(ctx, s, c, n)
 }
 
-// startCluster starts all of a cluster that does not run, at once, as machines do that have power again: agents wait for no store. What was on machines
-// that are down comes in the order of startNode.
+// startCluster starts a cluster's stopped components concurrently, as after a
+// power failure: agents do not wait for etcd. Each machine follows startNode's
+// order.
 func (sv *supervisor) startCluster(ctx context.Context, s *State, v Victim, begun func(time.Time)) error {
 	m, err := s.machines(v, true)
 	if err != nil {
@@ -424,7 +430,8 @@ func (sv *supervisor) startCluster(ctx context.Context, s *State, v Victim, begu
 	begun(time.Now())
 	store := m.cluster.KVStore.Process
 	if !storeRuns {
-		// It is recorded before any agent starts, which is well only when it has synced with the stores that run.
+		// Record it before any agent starts: a healthy agent must have synced with every
+		// running etcd.
 		if store, err = sv.kvstores.launchKVStore(ctx, s, m.cluster); err != nil {
 			return err
 		}

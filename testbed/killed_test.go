@@ -11,7 +11,7 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// An up that is killed at any moment leaves nothing that the next command does not remove.
+// Whenever Up is killed, the next command removes all its leftovers.
 func TestKilledUp(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	t.Parallel()
@@ -41,7 +41,7 @@ func TestKilledUp(t *testing.T) {
 	}
 }
 
-// A bed that was cut off in the middle is no obstacle for the next one.
+// An interrupted bed does not block the next one.
 func TestUpAfterKilledUp(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	t.Parallel()

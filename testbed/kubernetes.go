@@ -26,14 +26,16 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// The control plane of a cluster's Kubernetes runs on the machine that the cluster's store is on: in its network namespace, at its address. Nodes
-// reach the API server there; people reach it at 127.0.0.1, through a process that listens in the machine's own namespace (forward.go).
+// A Kubernetes control plane shares the network namespace and address of the
+// cluster's etcd. Nodes reach the API server there. Users reach it on the host's
+// 127.0.0.1, through a forwarder (forward.go).
 
 const (
 	clusterDomain = "cluster.local"
 	apiServerPort = 6443
 	kubeletPort   = 10250
-	// Ports at loopback of the control plane's machine, whose store has 2379 at its address.
+	// Loopback ports on the control plane's machine. Causeway's etcd uses 2379 on its
+	// external address.
 	etcdPort, etcdPeerPort = 2389, 2390
 	controllerManagerPort  = 10257
 	schedulerPort          = 10259
@@ -41,12 +43,13 @@ const (
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})
 
-// kubernetesNames are the programs that the one program is.
+// kubernetesNames are the commands of the multi-call binary.
 var kubernetesNames = []string{
 	"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy", "etcd", "etcdctl", "etcdutl", "kubelet", "kubectl", "coredns",
 }
 
-// Parts of a cluster's Kubernetes, each a process; those but etcd and the forwarder can be killed and started by these names.
+// Control plane processes. All except etcd and the forwarder can be killed and
+// started by these names.
 const (
 	partEtcd              = "etcd"
 	partAPIServer         = "apiserver"
@@ -55,10 +58,10 @@ const (
 	partForward           = "forward"
 )
 
-// etcdName is that of a cluster's only etcd member.
+// etcdName names a cluster's only etcd member.
 const etcdName = "kubernetes"
 
-// controlPlane are the parts on the cluster's machine, in the order of their start.
+// controlPlane lists the components on the cluster's machine, in start order.
 var controlPlane = []string{partEtcd, partAPIServer, partControllerManager, partScheduler}
 
 // KubernetesState is the persisted state of a cluster's control plane.
@@ -101,7 +104,8 @@ func (l kubeLayout) kubernetes(cluster string, parts ...string) string {
 func (l kubeLayout) etcdData(cluster string) string      { return l.kubernetes(cluster, "etcd") }
 func (l kubeLayout) partLog(cluster, part string) string { return l.kubernetes(cluster, part+".log") }
 
-// cgroupPart is the cgroup of a part. The forwarder and the proxy to nodes are no processes of the cluster's machine, and outlive it.
+// cgroupPart returns a component's cgroup. The forwarder and the egress proxy are
+// outside the cluster's machine, and outlive it.
 func cgroupPart(cluster, part string) string {
 	if part == partForward || part == partEgress {
 		return filepath.Join(cluster, part)
@@ -109,16 +113,18 @@ func cgroupPart(cluster, part string) string {
 	return filepath.Join(cluster, kvstoreName, part)
 }
 
-// serviceCIDRs of a cluster as Kubernetes wants them: the family of the API server's own address first.
+// serviceCIDRs returns a cluster's Service CIDRs with the API server's family
+// first, as Kubernetes requires.
 func (c *ClusterState) serviceCIDRs() []netip.Prefix {
-	cidrs := c.inFamilies(plan.ClusterServiceCIDRs(c.rangesID()))
+	cidrs := c.inFamilies(plan.ClusterServiceCIDRs(c.cidrsID()))
 	if c.KVStore.Address.Is6() {
 		slices.Reverse(cidrs)
 	}
 	return cidrs
 }
 
-// dnsAddress is that of the Service kube-system/kube-dns: the tenth of the first range.
+// dnsAddress returns the IP of kube-system/kube-dns: the tenth in the first
+// Service CIDR.
 func (c *ClusterState) dnsAddress() netip.Addr {
 	a := c.serviceCIDRs()[0].Addr()
 	for range 10 {
@@ -142,7 +148,8 @@ func (cr *controlPlaneRunner) partCommand(c *ClusterState, part string) []string
 	program := func(name string, args ...string) []string {
 		return append([]string{filepath.Join(cr.binDir(), name)}, args...)
 	}
-	// manager is what controller-manager and scheduler have in common. They are alone, so there is no leader to elect.
+	// manager holds the flags common to the controller manager and the scheduler. Each
+	// has one replica, so leader election is off.
 	manager := func(name, kubeconfig string, port uint16, args ...string) []string {
 		return program(name, append([]string{
 			"--kubeconfig=" + kubeconfig, "--authentication-kubeconfig=" + kubeconfig, "--authorization-kubeconfig=" + kubeconfig,
@@ -157,7 +164,7 @@ func (cr *controlPlaneRunner) partCommand(c *ClusterState, part string) []string
 		return program("etcd", "--name="+etcdName, "--data-dir="+cr.kube().etcdData(c.Name),
 			"--listen-client-urls="+urlAt(etcdPort), "--advertise-client-urls="+urlAt(etcdPort),
 			"--listen-peer-urls="+peer, "--initial-advertise-peer-urls="+peer, "--initial-cluster="+etcdName+"="+peer,
-			// A killed process loses nothing that it has written; only a machine could.
+			// Killing a process loses no writes, so fsync is unnecessary.
 			"--unsafe-no-fsync", "--log-level=warn")
 	case partAPIServer:
 		return program("kube-apiserver",
@@ -169,7 +176,8 @@ func (cr *controlPlaneRunner) partCommand(c *ClusterState, part string) []string
 			"--authorization-mode=Node,RBAC", "--enable-admission-plugins=NodeRestriction", "--allow-privileged",
 			"--service-account-issuer=https://kubernetes.default.svc."+clusterDomain,
 			"--service-account-key-file="+cert(serviceAccountCert)+".crt", "--service-account-signing-key-file="+cert(serviceAccountCert)+".key",
-			// Webhooks and extension API servers are asked at their pods: services' addresses mean nothing on this machine, which is no node.
+			// Call webhooks and extension API servers at their pod IPs: Service IPs work only
+			// on nodes.
 			"--service-cluster-ip-range="+joined(c.serviceCIDRs()), "--enable-aggregator-routing",
 			"--kubelet-certificate-authority="+cert(kubernetesCA)+".crt", "--kubelet-preferred-address-types=InternalIP",
 			"--kubelet-client-certificate="+cert(kubeletClientCert)+".crt", "--kubelet-client-key="+cert(kubeletClientCert)+".key",
@@ -183,7 +191,7 @@ func (cr *controlPlaneRunner) partCommand(c *ClusterState, part string) []string
 		command := manager("kube-controller-manager", cr.kube().managerKubeconfig(c.Name), controllerManagerPort,
 			"--use-service-account-credentials", "--service-account-private-key-file="+cert(serviceAccountCert)+".key", "--root-ca-file="+cert(kubernetesCA)+".crt",
 			"--cluster-signing-cert-file="+cert(kubernetesCA)+".crt", "--cluster-signing-key-file="+cert(kubernetesCA)+".key",
-			// The bed gives each node its ranges; the kubelet says them.
+			// The bed assigns the nodes' pod CIDRs.
 			"--allocate-node-cidrs=false", "--cluster-cidr="+joined(c.PodCIDRs()), "--service-cluster-ip-range="+joined(c.serviceCIDRs()))
 		if grace := c.Kubernetes.NodeGrace; grace > 0 {
 			command = append(command, "--node-monitor-grace-period="+grace.String())
@@ -207,7 +215,7 @@ func joined[T fmt.Stringer](all []T) string {
 	return strings.Join(s, ",")
 }
 
-// authenticationConfig lets nobody in without a certificate or a token, but for questions whether the API server is well.
+// authenticationConfig allows anonymous requests only for health checks.
 const authenticationConfig = `apiVersion: apiserver.config.k8s.io/v1
 kind: AuthenticationConfiguration
 anonymous:
@@ -215,7 +223,8 @@ anonymous:
   conditions: [{path: /livez}, {path: /readyz}, {path: /healthz}]
 `
 
-// auditPolicy has the API server write down what Causeway's agents and stores ask for, whether they are the bed's or installed.
+// auditPolicy logs the requests of Causeway's agents and etcd, whether the bed or
+// the installer started them.
 const auditPolicy = `apiVersion: audit.k8s.io/v1
 kind: Policy
 omitStages: [RequestReceived]
@@ -230,7 +239,7 @@ func (b *Bed) AuditLog(cluster string) string { return b.kube().auditLog(cluster
 
 func (l kubeLayout) auditLog(cluster string) string { return l.kubernetes(cluster, "audit.log") }
 
-// partHealth is the URL that answers with 200 if a part is well.
+// partHealth returns the URL of a component's health check.
 func partHealth(c *ClusterState, part string) string {
 	switch part {
 	case partEtcd:
@@ -243,7 +252,7 @@ func partHealth(c *ClusterState, part string) string {
 	return apiServerURL(c.KVStore.Address, apiServerPort) + "/readyz"
 }
 
-// prepareKubernetes makes each cluster's API server reachable, then what all that runs reads.
+// prepareKubernetes exposes each cluster's API server, and writes the components' files.
 func (cr *controlPlaneRunner) prepareKubernetes(ctx context.Context, s *State) error {
 	for _, c := range s.Clusters {
 		if err := os.MkdirAll(cr.kube().volumes(c.Name), 0o700); err != nil {
@@ -268,7 +277,8 @@ func (cr *controlPlaneRunner) prepareKubernetes(ctx context.Context, s *State) e
 	return kubeIssuer{cr.kube()}.certifyKubernetes(s)
 }
 
-// startControlPlane starts all of a cluster's control plane that does not run and waits until it is well.
+// startControlPlane starts the stopped control plane components, and waits until
+// they are healthy.
 func (cr *controlPlaneRunner) startControlPlane(ctx context.Context, s *State, c *ClusterState) error {
 	if err := cr.startParts(ctx, s, c, partEtcd); err != nil {
 		return err
@@ -279,7 +289,7 @@ func (cr *controlPlaneRunner) startControlPlane(ctx context.Context, s *State, c
 	return cr.startParts(ctx, s, c, partControllerManager, partScheduler)
 }
 
-// startParts starts those of the parts that do not run, and waits until all of them are well.
+// startParts starts the given components if needed, and waits until all are healthy.
 func (cr *controlPlaneRunner) startParts(ctx context.Context, s *State, c *ClusterState, parts ...string) error {
 	g, ctx := errgroup.WithContext(ctx)
 	for _, part := range parts {
@@ -304,10 +314,10 @@ func (cr *controlPlaneRunner) startPart(ctx context.Context, s *State, c *Cluste
 	}
 	argv := cr.partCommand(c, part)
 	if part == partControllerManager && (!s.Bare || c.Chained) {
-		argv = append(argv, "--enable-hostpath-provisioner") // elsewhere, what makes volumes is pods, which have no network yet
+		argv = append(argv, "--enable-hostpath-provisioner") // otherwise the provisioner is a pod, which has no network yet
 	}
 	sp := spec{
-		argv: argv, env: host.Sharing(cr.environ("")), lax: true, netns: cr.kvstoreNS(c.Name), cgroup: cgroup,
+		argv: argv, env: host.Sharing(cr.environ("")), timerSlack: true, netns: cr.kvstoreNS(c.Name), cgroup: cgroup,
 		log: cr.kube().partLog(c.Name, part),
 	}
 	if part == partControllerManager {
@@ -334,7 +344,7 @@ func (cr *controlPlaneRunner) recordPart(ctx context.Context, cluster, part stri
 	})
 }
 
-// waitPart asks a part for its health until it is well.
+// waitPart polls a component until it is healthy.
 func (cr *controlPlaneRunner) waitPart(ctx context.Context, c *ClusterState, part string, p *Process) error {
 	if part == partController {
 		return cr.waitController(ctx, c.Name, p)
@@ -345,15 +355,15 @@ func (cr *controlPlaneRunner) waitPart(ctx context.Context, c *ClusterState, par
 	}
 	defer client.CloseIdleConnections()
 	what := fmt.Sprintf("Kubernetes %s of cluster %s", part, c.Name)
-	return waitWell(ctx, what, cr.kube().partLog(c.Name, part), p, func(ctx context.Context) error {
-		return askHealth(ctx, client, partHealth(c, part))
+	return waitHealthy(ctx, what, cr.kube().partLog(c.Name, part), p, func(ctx context.Context) error {
+		return checkHealth(ctx, client, partHealth(c, part))
 	})
 }
 
-// waitWell asks until there is no error, the process has ended, or ctx has.
-func waitWell(ctx context.Context, what, log string, p *Process, ask func(context.Context) error) error {
+// waitHealthy polls until the check passes, the process exits, or ctx ends.
+func waitHealthy(ctx context.Context, what, log string, p *Process, probe func(context.Context) error) error {
 	for {
-		err := ask(ctx)
+		err := probe(ctx)
 		if err == nil {
 			return nil
 		}
@@ -371,7 +381,8 @@ func waitWell(ctx context.Context, what, log string, p *Process, ask func(contex
 	}
 }
 
-// kubernetesHTTP returns a client that speaks to a cluster's control plane as its administrator, from within its namespace.
+// kubernetesHTTP returns an administrator's client that dials from the control
+// plane's namespace.
 func (cr *controlPlaneRunner) kubernetesHTTP(c *ClusterState) (*http.Client, error) {
 	k, err := readKubeconfig(cr.kube().adminKubeconfig(c.Name))
 	if err != nil {
@@ -424,7 +435,7 @@ type KubernetesStatus struct {
 	Problems []string `json:"problems"`
 }
 
-// kubernetesStatus asks a cluster's API server how it and its nodes are.
+// kubernetesStatus queries the status of a cluster's API server and nodes.
 func (cr *controlPlaneRunner) kubernetesStatus(ctx context.Context, c *ClusterState) *KubernetesStatus {
 	st := &KubernetesStatus{Server: apiServerURL(loopback, c.Kubernetes.Port), Parts: map[string]ProcessStatus{}, Problems: []string{}}
 	for _, part := range c.Kubernetes.parts() {
@@ -459,10 +470,10 @@ func (cr *controlPlaneRunner) kubernetesStatus(ctx context.Context, c *ClusterSt
 	return st
 }
 
-// dnsProblem says that nobody resolves a cluster's names.
+// dnsProblem reports that cluster DNS is unavailable.
 const dnsProblem = "cluster DNS is not available"
 
-// notReady returns what of a cluster's nodes and DNS is not ready, as the API server says it.
+// notReady lists the nodes and cluster DNS if the API server reports them as not ready.
 func notReady(ctx context.Context, client *http.Client, c *ClusterState) (problems []string, err error) {
 	type condition struct{ Type, Status, Message string }
 	var nodes struct {
@@ -508,10 +519,11 @@ func notReady(ctx context.Context, client *http.Client, c *ClusterState) (proble
 //go:embed kubernetes.yaml
 var kubernetesManifest string
 
-// afterAgents is the line of the manifest after what is for the bed's own agents.
+// afterAgents is the manifest line that ends the objects for the bed's own agents.
 const afterAgents = "# What follows bare clusters have too.\n"
 
-// bringUpKubernetes starts a cluster's control plane for the first time, and applies what the cluster has from the start.
+// bringUpKubernetes starts a cluster's control plane for the first time, and
+// applies its initial objects.
 func (cr *controlPlaneRunner) bringUpKubernetes(ctx context.Context, s *State, c *ClusterState) error {
 	if err := cr.startControlPlane(ctx, s, c); err != nil {
 		return err
@@ -536,7 +548,7 @@ func (cr *controlPlaneRunner) bringUpKubernetes(ctx context.Context, s *State, c
 	if err != nil {
 		return err
 	}
-	// Definitions first: cluster DNS watches ServiceImports from its start.
+	// CRDs first: cluster DNS watches ServiceImports from its start.
 	if err := cr.executor.runTool(ctx, c.Name, c.initialCRDs()+"\n---\n"+manifest+nodes, "kubectl", "apply",
 		"--server-side", "--field-manager=testbed", "-f", "-"); err != nil {
 		return fmt.Errorf("applying the initial Kubernetes objects of cluster %s: %w", c.Name, err)
@@ -552,5 +564,5 @@ func (ex executor) kubeconfigOf(s *State, cluster string) string {
 	return ex.kube().adminKubeconfig(cluster)
 }
 
-// hasKubernetes tells whether the bed's clusters are Kubernetes clusters.
+// hasKubernetes reports whether the bed's clusters are Kubernetes clusters.
 func (s *State) hasKubernetes() bool { return s.Clusters[0].Kubernetes != nil }

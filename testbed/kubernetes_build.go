@@ -23,29 +23,32 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A Kubernetes for the test-bed is built from the module in testbed/kubernetes when it is first needed, and kept in the user's cache by what it
-// was built from. The product's own module knows nothing of it.
+// The test-bed's Kubernetes is built on first use from the module in
+// testbed/kubernetes, and cached by a hash of its sources. The main module does
+// not depend on it.
 
 const (
-	// kubernetesProgram is the program that is all of Kubernetes, by the name that it is called by.
+	// kubernetesProgram is the multi-call binary with all Kubernetes components.
 	kubernetesProgram = "kubernetes"
-	// agnhostProgram is what Kubernetes' own tests run in pods.
+	// agnhostProgram is the workload of Kubernetes' e2e tests.
 	agnhostProgram = "agnhost"
-	// echoProgram answers HTTP and gRPC with what it was asked: Gateway API's, a program of its own that is built along.
+	// echoProgram is Gateway API's HTTP and gRPC echo server, a separate binary.
 	echoProgram = "echo-basic"
-	// conntrackProgram is what one of Kubernetes' tests of a network connects to: it sends packets that belong to no connection.
+	// conntrackProgram is the server of a Kubernetes network test. It sends packets
+	// that belong to no connection.
 	conntrackProgram = "regression-issue-74839"
-	// networkSuite is Kubernetes' tests of a network, a program of this module that ginkgo runs.
+	// networkSuite is the Ginkgo binary with Kubernetes' network tests.
 	networkSuite = "signetwork"
-	// conformanceSuite is the package of MCS-API's conformance tests, of which a program is built along; ginkgo runs it.
+	// conformanceSuite is the package of the MCS-API conformance tests, built as a
+	// Ginkgo binary.
 	conformanceSuite = "sigs.k8s.io/mcs-api/conformance"
-	// kubernetesModule is where its source is, from the root of this module.
+	// kubernetesModule is the source directory, relative to this module's root.
 	kubernetesModule = "testbed/kubernetes"
-	// keepBuilds is how many programs stay in the cache: those of other checkouts are in use too.
+	// keepBuilds is the number of cached builds. Other checkouts share the cache.
 	keepBuilds = 4
 )
 
-// kubernetesBuild says how the program is built.
+// kubernetesBuild holds the build settings.
 type kubernetesBuild struct {
 	source string // the directory of its module
 	cache  string // the directory that has a subdirectory for each build
@@ -95,7 +98,7 @@ func findKubernetesSource(dir string) (string, error) {
 	}
 }
 
-// program returns the built program; it builds it if it is not there yet.
+// program returns the binary's path, and builds it if necessary.
 func (k *kubernetesBuild) program(ctx context.Context) (string, error) {
 	key, err := k.key(ctx)
 	if err != nil {
@@ -131,7 +134,8 @@ func (k *kubernetesBuild) cached(ctx context.Context, key string, build func(ctx
 	return dir, removeOldBuilds(k.cache, keepBuilds)
 }
 
-// key is a hash of all that the program is built from: the module's own files, which name all others by hash, and the compiler.
+// key hashes the build's inputs: the compiler and the module's files, which pin
+// all dependencies.
 func (k *kubernetesBuild) key(ctx context.Context) (string, error) {
 	compiler, err := k.goOutput(ctx, "env", "GOVERSION", "GOOS", "GOARCH")
 	if err != nil {
@@ -153,7 +157,7 @@ func (k *kubernetesBuild) key(ctx context.Context) (string, error) {
 	return hex.EncodeToString(sum.Sum(nil)[:8]), nil
 }
 
-// flags of go build for a version of Kubernetes, which the programs say they are.
+// flags returns the go build flags, which stamp the Kubernetes version.
 func (k *kubernetesBuild) flags(version string) []string {
 	const stamped = "k8s.io/component-base/version"
 	major, minor, _ := strings.Cut(strings.TrimPrefix(version, "v"), ".")
@@ -173,7 +177,7 @@ func (k *kubernetesBuild) build(ctx context.Context, dir string) error {
 	}
 	k.tell("building Kubernetes %s from source (first use only; takes a few minutes)", version)
 	part := dir + ".part"
-	if err := os.RemoveAll(part); err != nil { // of a build that was cut off
+	if err := os.RemoveAll(part); err != nil { // left by an interrupted build
 		return err
 	}
 	defer os.RemoveAll(part)
@@ -197,15 +201,16 @@ func (k *kubernetesBuild) build(ctx context.Context, dir string) error {
 	return nil
 }
 
-// goOutput runs the go command in the module and returns what it printed.
+// goOutput runs the go command in the module and returns its output.
 func (k *kubernetesBuild) goOutput(ctx context.Context, args ...string) (string, error) {
 	cmd := exec.CommandContext(ctx, "go", args...)
 	cmd.Dir = k.source
-	// Without C the programs run on any machine and in any root; a workspace or a vendor directory of the caller's is not this module's.
+	// Without cgo the binaries run in any root file system. The caller's workspace and
+	// vendor settings must not apply.
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=-mod=readonly")
 	var out, problems bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &problems
-	// Its compilers end with it.
+	// Kill the compilers together with the go command.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = execGrace
@@ -221,7 +226,7 @@ func (k *kubernetesBuild) goOutput(ctx context.Context, args ...string) (string,
 	return strings.TrimSpace(out.String()), nil
 }
 
-// removeOldBuilds removes all but the builds that were used last, and what was cut off.
+// removeOldBuilds removes interrupted builds and the least recently used ones.
 func removeOldBuilds(cache string, keep int) error {
 	entries, err := os.ReadDir(cache)
 	if err != nil {
@@ -247,7 +252,8 @@ func removeOldBuilds(cache string, keep int) error {
 	return errors.Join(errs...)
 }
 
-// installKubernetes puts the program into the bed, and gives it the names that it is called by. The other programs come along if they are beside it, where agnhost has to be.
+// installKubernetes installs the binary in the bed under each command name, along
+// with the programs next to it. Of those, only agnhost is required.
 func (b builder) installKubernetes(program string) error {
 	if err := host.PlaceProgram(program, filepath.Join(b.binDir(), kubernetesProgram)); err != nil {
 		return err

@@ -14,7 +14,8 @@ import (
 	"causeway/testbed/internal/bedtest"
 )
 
-// fakeGo puts a go command first in PATH that tells what it was asked for in the file it returns, and builds a program that says "built".
+// fakeGo puts a fake go command first in PATH, and returns the file that logs its
+// arguments. The program that it builds prints "built".
 func fakeGo(t *testing.T, build string) (calls string) {
 	t.Helper()
 	dir := t.TempDir()
@@ -87,7 +88,7 @@ func TestKubernetesIsBuiltOnce(t *testing.T) {
 	}
 }
 
-func TestKubernetesThatDoesNotBuild(t *testing.T) {
+func TestKubernetesBuildFailure(t *testing.T) {
 	fakeGo(t, "echo kubelet.go:1: syntax error >&2; exit 1")
 	k, _ := testBuild(t)
 	if _, err := k.program(t.Context()); err == nil || !strings.Contains(err.Error(), "kubelet.go:1: syntax error") {

@@ -13,28 +13,29 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Certificates of a cluster's Kubernetes, in its kubernetes/pki directory. They have an authority of their own: what may ask the API server is
-// nobody in the cluster's store, and the other way round.
+// Certificates in a cluster's kubernetes/pki directory. They have their own CA, so
+// credentials for the API server and for Causeway's etcd are not interchangeable.
 const (
 	kubernetesCA       = "ca"
 	apiServerCert      = "apiserver"
-	kubeletClientCert  = "apiserver-kubelet-client" // the API server's, at kubelets
-	managersCert       = "managers"                 // of controller-manager and scheduler, for what asks them
+	kubeletClientCert  = "apiserver-kubelet-client" // the API server's client certificate for kubelets
+	managersCert       = "managers"                 // served by the controller manager and the scheduler
 	serviceAccountCert = "service-accounts"         // signs the tokens of service accounts
-	// What the API server is to extension API servers, which believe it whom it asks for. The authority is for nothing else.
+	// The API server's front-proxy certificate. Extension API servers trust the user
+	// names that it forwards, so it has a dedicated CA.
 	frontProxyCA, frontProxyCert = "front-proxy-ca", "front-proxy-client"
 )
 
-// Users of Kubernetes that have a kubeconfig; its groups are Kubernetes' own.
+// Kubernetes users that have a kubeconfig. The groups are built in.
 var (
 	userAdmin             = pki.Request{User: "kubernetes-admin", Groups: []string{"system:masters"}}
 	userControllerManager = pki.Request{User: "system:kube-controller-manager", Groups: []string{"system:kube-controller-manager"}}
 	userScheduler         = pki.Request{User: "system:kube-scheduler", Groups: []string{"system:kube-scheduler"}}
-	// userAgent has only what kubernetes.yaml grants it.
+	// userAgent has only the RBAC rules in kubernetes.yaml.
 	userAgent = pki.Request{User: "causeway-agent", Groups: []string{"causeway:agents"}}
 )
 
-// userNode is a kubelet, which the API server lets change its own node and pods alone.
+// userNode is a kubelet, which may change only its own Node and pods.
 func userNode(node string) pki.Request {
 	return pki.Request{User: "system:node:" + node, Groups: []string{"system:nodes"}}
 }
@@ -43,7 +44,7 @@ func (l kubeLayout) kubernetesPKI(cluster, name string) string {
 	return l.kubernetes(cluster, "pki", name)
 }
 
-// kubeconfigs of a cluster; the one of its agents and kubelet is in each node's directory.
+// A cluster's kubeconfigs. Those of agents and kubelets are in the nodes' directories.
 func (l kubeLayout) adminKubeconfig(cluster string) string {
 	return l.kubernetes(cluster, "admin.kubeconfig")
 }
@@ -66,7 +67,7 @@ func (l kubeLayout) kubeletCert(cluster, node string) string {
 // kubeIssuer writes the certificates and kubeconfigs of Kubernetes clusters.
 type kubeIssuer struct{ kubeLayout }
 
-// certifyKubernetes makes all certificates and kubeconfigs of the bed's clusters.
+// certifyKubernetes creates all certificates and kubeconfigs of the bed's clusters.
 func (ki kubeIssuer) certifyKubernetes(s *State) error {
 	now := time.Now()
 	inside, outside := newKubeconfig(), newKubeconfig()
@@ -102,12 +103,12 @@ func (ki kubeIssuer) certifyKubernetes(s *State) error {
 	return outside.write(ki.kubeconfig())
 }
 
-// certifyControlPlane makes what a cluster's control plane has.
+// certifyControlPlane issues the control plane's credentials.
 func (ki kubeIssuer) certifyControlPlane(c *ClusterState, authority *pki.Authority, now time.Time) error {
 	if err := os.MkdirAll(ki.kubernetes(c.Name, "pki"), 0o700); err != nil {
 		return err
 	}
-	// The managers sign for others, as a kubelet's certificate that it asks for.
+	// The controller manager signs CSRs, such as a kubelet's.
 	ca := pki.Pair{Cert: authority.CertPEM(), Key: authority.KeyPEM()}
 	if err := writePair(ki.kubernetesPKI(c.Name, kubernetesCA), ca); err != nil {
 		return err
@@ -123,7 +124,7 @@ func (ki kubeIssuer) certifyControlPlane(c *ClusterState, authority *pki.Authori
 	for _, domain := range []string{"default", "default.svc", "default.svc." + clusterDomain} {
 		hosts = append(hosts, "kubernetes."+domain)
 	}
-	for _, services := range plan.ClusterServiceCIDRs(c.rangesID()) {
+	for _, services := range plan.ClusterServiceCIDRs(c.cidrsID()) {
 		hosts = append(hosts, services.Addr().Next().String()) // of the Service default/kubernetes
 	}
 	for _, cert := range []struct {
@@ -168,7 +169,7 @@ func (ki kubeIssuer) certifyNewNode(c *ClusterState, n *NodeState) error {
 	return ki.certifyNode(c, n, authority, time.Now())
 }
 
-// certifyNode makes what a node's agent and its kubelet have.
+// certifyNode issues the credentials of a node's agent and kubelet.
 func (ki kubeIssuer) certifyNode(c *ClusterState, n *NodeState, authority *pki.Authority, now time.Time) error {
 	if err := os.MkdirAll(ki.path(c.Name, n.Name, "kubernetes"), 0o700); err != nil {
 		return err
@@ -198,7 +199,7 @@ func writePair(path string, p pki.Pair) error {
 	return writeFile(path+".key", p.Key, 0o600)
 }
 
-// writeKubeconfig writes one for a user of a cluster's API server at its own address.
+// writeKubeconfig writes a user's kubeconfig with the API server's underlay address.
 func writeKubeconfig(file string, c *ClusterState, authority *pki.Authority, user pki.Request, now time.Time) error {
 	pair, err := authority.Issue(user, now)
 	if err != nil {

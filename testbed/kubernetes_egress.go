@@ -12,12 +12,14 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-// The control plane's machine knows no way to pods, as where a cloud runs it. The API server reaches kubelets, pods and webhooks through a proxy that dials from a node, as Konnectivity's agents do:
+// The control plane's machine has no route to pods, as in managed Kubernetes. The
+// API server reaches kubelets, pods and webhooks through a proxy that dials from a
+// node, as Konnectivity's agents do:
 // https://kubernetes.io/docs/tasks/extend-kubernetes/setup-konnectivity/
 
 const partEgress = "egress"
 
-// egressDial bounds how long one node is waited for.
+// egressDial is the dial timeout per node.
 const egressDial = 3 * time.Second
 
 // egressSocket is where the API server finds the proxy.
@@ -42,7 +44,7 @@ func (cr *controlPlaneRunner) startEgress(ctx context.Context, s *State, c *Clus
 	if err != nil {
 		return fmt.Errorf("starting the proxy to the nodes of cluster %s for its API server: %w", c.Name, err)
 	}
-	ln.SetUnlinkOnClose(false) // it is the process that listens from now on
+	ln.SetUnlinkOnClose(false) // the child process now owns the listener
 	defer ln.Close()
 	f, err := ln.File()
 	if err != nil {

@@ -15,14 +15,14 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// errNoKubernetes says that a bed was brought up without.
+// errNoKubernetes reports that the bed was started without Kubernetes.
 var errNoKubernetes = errors.New("this test-bed has no Kubernetes: start one with clustermesh testbed up --kubernetes")
 
-// revisionBump is how far the revisions of a restored store are ahead of its snapshot's. Kubernetes' clients take a revision for a point in time;
-// so those that are ahead of the snapshot are told that theirs is gone, and list anew.
+// revisionBump is added to the revision of a restored etcd. Clients that are ahead
+// of the snapshot then find their revision compacted, and list again.
 const revisionBump = 1_000_000_000
 
-// killPart ends one part of a cluster's Kubernetes.
+// killPart kills a control plane component.
 func (sv *supervisor) killPart(ctx context.Context, s *State, c *ClusterState, v Victim) error {
 	if c.Kubernetes == nil {
 		return errNoKubernetes
@@ -33,7 +33,7 @@ func (sv *supervisor) killPart(ctx context.Context, s *State, c *ClusterState, v
 	return sv.killProcess(ctx, s.cgroup(cgroupPart(c.Name, v.Kind)), c.Kubernetes.Processes[v.Kind], v)
 }
 
-// restartPart starts one part again, and what the API server needs if it is that.
+// restartPart restarts a component and, for the API server, its dependencies.
 func (cr *controlPlaneRunner) restartPart(
 	ctx context.Context, s *State, c *ClusterState, v Victim, begun func(time.Time),
 ) error {
@@ -56,7 +56,7 @@ func (cr *controlPlaneRunner) restartPart(
 	return cr.startParts(ctx, s, c, v.Kind)
 }
 
-// restartKubernetes starts all of a cluster's control plane that does not run; nothing if the cluster has none.
+// restartKubernetes starts a cluster's stopped control plane components, if any.
 func (cr *controlPlaneRunner) restartKubernetes(ctx context.Context, s *State, c *ClusterState) error {
 	if c.Kubernetes == nil {
 		return nil
@@ -72,7 +72,7 @@ func (cr *controlPlaneRunner) restartKubernetes(ctx context.Context, s *State, c
 	return cr.startParts(ctx, s, c, partController)
 }
 
-// stopped returns the parts of a cluster's Kubernetes that do not run.
+// stopped returns the control plane components that are not running.
 func (k *KubernetesState) stopped() (parts []string) {
 	if k == nil {
 		return nil
@@ -85,7 +85,7 @@ func (k *KubernetesState) stopped() (parts []string) {
 	return parts
 }
 
-// storeCgroups are those of all that runs on a cluster's own machine.
+// storeCgroups returns the cgroups of all processes on a cluster's etcd machine.
 func (s *State) storeCgroups(c *ClusterState) []string {
 	cgroups := []string{s.cgroup(plan.CgroupKVStore(c.Name))}
 	if c.Kubernetes != nil {
@@ -133,7 +133,7 @@ func (b *Bed) RestoreKubernetes(ctx context.Context, cluster, file string) error
 		if err != nil {
 			return err
 		}
-		// Beside the old one, so that a file that is no snapshot changes nothing.
+		// Restore to a new directory, so that an invalid snapshot changes nothing.
 		restored := b.kube().etcdData(cluster) + ".restored"
 		if err := os.RemoveAll(restored); err != nil {
 			return err
@@ -172,7 +172,8 @@ func (s *State) kubernetesCluster(name string) (*ClusterState, error) {
 	return c, err
 }
 
-// runTool runs one of the bed's programs on a cluster's machine, with a text as its input; what it said is in the error if it fails.
+// runTool runs one of the bed's programs on a cluster's machine, with the given
+// stdin. An error includes its output.
 func (ex executor) runTool(ctx context.Context, cluster, input string, argv ...string) error {
 	var out bytes.Buffer
 	code, err := ex.run(ctx, Target{Cluster: cluster}, argv, Stdio{In: strings.NewReader(input), Out: &out, Err: &out})

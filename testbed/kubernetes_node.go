@@ -18,7 +18,7 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// cniPlugin is the name that the bed's program is called by as a CNI plugin.
+// cniPlugin is the name under which the bed's binary acts as a CNI plugin.
 const cniPlugin = "causeway-cni"
 
 func (l kubeLayout) kubeletLog(cluster, n string) string { return l.path(cluster, n, "kubelet.log") }
@@ -32,7 +32,7 @@ func (l layout) kubeletDir(cluster, n string) string { return l.path(cluster, n,
 
 func cgroupKubelet(cluster, n string) string { return filepath.Join(cluster, n, "kubelet") }
 
-// image says what runs in a container instead of an image: nothing is downloaded here, and every machine has a shell.
+// image maps a container image to a local command, because the bed pulls no images.
 type image struct {
 	// Image is a pattern of names, in which * is any text.
 	Image string `json:"image"`
@@ -53,10 +53,10 @@ type kubeletRunner struct {
 	networks      *podNetworking
 }
 
-// images of the bed, of which the first that matches counts.
+// images returns the bed's image table. The first match applies.
 func (kr *kubeletRunner) images() []image {
 	program := func(name string) []string { return []string{filepath.Join(kr.binDir(), name)} }
-	// What Kubernetes' own tests look for in their image.
+	// Files that Kubernetes' e2e tests expect in their image.
 	agnhost := map[string]string{
 		"/agnhost": filepath.Join(kr.binDir(), agnhostProgram), "/coredns": filepath.Join(kr.binDir(), "coredns"),
 		"/localhost.crt": kr.kube().imagesCert() + ".crt", "/localhost.key": kr.kube().imagesCert() + ".key",
@@ -87,7 +87,7 @@ func (kr *kubeletRunner) images() []image {
 		images[i].Env = map[string]string{
 			"PATH": kr.binDir() + ":/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin",
 		}
-		// What the bed's other processes are told of their share of the machine.
+		// Pass on the resource limits of the bed's other processes.
 		for _, name := range []string{"GOMAXPROCS", "GOGC"} {
 			if value, set := os.LookupEnv(name); set {
 				images[i].Env[name] = value
@@ -265,7 +265,7 @@ func (kr *kubeletRunner) startKubelet(ctx context.Context, s *State, c *ClusterS
 	})
 }
 
-// waitKubernetes waits until every node of a cluster is ready and its DNS answers.
+// waitKubernetes waits until every node of a cluster is ready and its DNS responds.
 func (kr *kubeletRunner) waitKubernetes(ctx context.Context, _ *State, c *ClusterState) error {
 	client, err := kr.controlPlanes.kubernetesHTTP(c)
 	if err != nil {
@@ -280,7 +280,7 @@ func (kr *kubeletRunner) waitKubernetes(ctx context.Context, _ *State, c *Cluste
 	if err != nil {
 		return err
 	}
-	return waitWell(ctx, "kubelet of "+c.Name+
+	return waitHealthy(ctx, "kubelet of "+c.Name+
 		"/"+now.Name, kr.kube().kubeletLog(c.Name, now.Name), now.Kubelet, func(ctx context.Context) error {
 		return readiness(ctx, client, c)
 	})

@@ -19,7 +19,7 @@ type kvstoreRunner struct {
 	store *stateStore
 }
 
-// startKVStore starts a cluster's etcd and waits until it answers.
+// startKVStore starts a cluster's etcd and waits until it responds.
 func (kr *kvstoreRunner) startKVStore(ctx context.Context, s *State, c *ClusterState) error {
 	p, err := kr.launchKVStore(ctx, s, c)
 	if err != nil {
@@ -39,7 +39,7 @@ func (kr *kvstoreRunner) launchKVStore(ctx context.Context, s *State, c *Cluster
 			"--data-dir", kr.path(c.Name, kvstoreName, "data"),
 			"--listen-client", plan.KVStoreEndpoint(c.KVStore.Address),
 			"--pki", kr.pki(c.Name), "--cluster", c.Name,
-			// A killed process loses nothing that it has written; only a machine could.
+			// Killing a process loses no writes, so fsync is unnecessary.
 			"--unsafe-no-fsync"}, kr.holderFlags(c)...),
 		env: kr.environ(""), netns: kr.kvstoreNS(c.Name), cgroup: cgroup, log: kr.kvstoreLog(c.Name),
 		mounts: kr.hostsMount(),
@@ -56,18 +56,18 @@ func (kr *kvstoreRunner) launchKVStore(ctx context.Context, s *State, c *Cluster
 	})
 }
 
-// waitKVStore asks the store for its health until it is well.
+// waitKVStore polls etcd until it is healthy.
 func (kr *kvstoreRunner) waitKVStore(ctx context.Context, c *ClusterState, p *Process) error {
 	var client *http.Client
 	for {
 		var err error
-		if client == nil { // The store makes the certificates for it when it starts first.
+		if client == nil { // etcd creates the certificates on its first start.
 			if client, err = kr.kvstoreHTTP(c); err == nil {
 				defer client.CloseIdleConnections()
 			}
 		}
 		if client != nil {
-			err = askHealth(ctx, client, "https://"+plan.KVStoreEndpoint(c.KVStore.Address)+"/health")
+			err = checkHealth(ctx, client, "https://"+plan.KVStoreEndpoint(c.KVStore.Address)+"/health")
 		}
 		if err == nil {
 			return nil
@@ -88,7 +88,7 @@ func (kr *kvstoreRunner) waitKVStore(ctx context.Context, c *ClusterState, p *Pr
 	}
 }
 
-// kvstoreHTTP returns a client that speaks to a store from within the store's namespace.
+// kvstoreHTTP returns a client that dials from etcd's namespace.
 func (kr *kvstoreRunner) kvstoreHTTP(c *ClusterState) (*http.Client, error) {
 	root, err := kr.rootConfig(c)
 	if err != nil {
@@ -112,7 +112,7 @@ func dialIn(ctx context.Context, ns, network, address string) (conn net.Conn, er
 	return conn, err
 }
 
-func askHealth(ctx context.Context, client *http.Client, url string) error {
+func checkHealth(ctx context.Context, client *http.Client, url string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
 	if err != nil {
 		return err

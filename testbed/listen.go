@@ -14,8 +14,9 @@ import (
 // inetDiag is the length of struct inet_diag_req_v2, of linux/inet_diag.h.
 const inetDiag = 56
 
-// listens tells whether any socket of a network namespace listens on a TCP port. It asks for listeners alone, which /proc/net/tcp can't: that has the kernel
-// look through its table of connections, for milliseconds, however few there are.
+// listens reports whether a socket in a network namespace listens on a TCP port.
+// It queries only listeners: reading /proc/net/tcp scans the whole connection
+// table, which takes milliseconds even if that is empty.
 func listens(ns string, port uint16) (found bool, err error) {
 	err = host.InNS(ns, func() error {
 		for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {

@@ -19,11 +19,11 @@ import (
 )
 
 const (
-	// maxInFlight bounds the requests that wait for an answer; beyond it the load is less than asked for.
+	// maxInFlight limits outstanding requests. At the limit, the rate drops.
 	maxInFlight = 2000
-	// defaultLoadTimeout of one request, connecting included.
+	// defaultLoadTimeout limits one request, including the dial.
 	defaultLoadTimeout = 5 * time.Second
-	// maxFailures that are told one by one.
+	// maxFailures limits the failures that are reported individually.
 	maxFailures = 10_000
 )
 
@@ -90,7 +90,7 @@ func Load(ctx context.Context, o LoadOptions) (*LoadResult, error) {
 	if err := o.validate(); err != nil {
 		return nil, err
 	}
-	ask, closeAll, err := o.asker()
+	sendRequest, closeAll, err := o.requester()
 	if err != nil {
 		return nil, err
 	}
@@ -108,7 +108,7 @@ func Load(ctx context.Context, o LoadOptions) (*LoadResult, error) {
 		wg.Go(func() {
 			defer func() { <-slots }()
 			sent := time.Now()
-			by, err := ask(i)
+			by, err := sendRequest(i)
 			tally.add(by, err, sent, time.Since(sent))
 		})
 	}
@@ -160,8 +160,8 @@ func (o *LoadOptions) due(ctx context.Context, began time.Time, i int) bool {
 	return ctx.Err() == nil
 }
 
-// dialer makes connections that keep to AckTimeout. Linux does so from the first
-// SYN on, although tcp(7) speaks of established connections only.
+// dialer returns a dialer that enforces AckTimeout. Linux applies it from the
+// first SYN, although tcp(7) mentions only established connections.
 func (o *LoadOptions) dialer() *net.Dialer {
 	return &net.Dialer{Timeout: o.Timeout, Control: func(_, _ string, c syscall.RawConn) error {
 		if o.AckTimeout == 0 {
@@ -184,7 +184,7 @@ func (o *LoadOptions) client() (*http.Client, func()) {
 		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := dialer.DialContext(ctx, network, address)
 			if tcp, ok := conn.(*net.TCPConn); ok {
-				// Ports must not pile up in TIME_WAIT: a minute of them is more than there are.
+				// A minute of sockets in TIME_WAIT would exhaust the ephemeral ports.
 				_ = tcp.SetLinger(0)
 			}
 			return conn, err
@@ -196,8 +196,8 @@ func (o *LoadOptions) client() (*http.Client, func()) {
 	return &http.Client{Transport: t, Timeout: o.Timeout}, t.CloseIdleConnections
 }
 
-// ask sends one request and returns who answered.
-func ask(client *http.Client, url string) (string, error) {
+// sendRequest sends one request and returns the server's name.
+func sendRequest(client *http.Client, url string) (string, error) {
 	resp, err := client.Get(url)
 	if err != nil {
 		return "", err
@@ -212,7 +212,7 @@ func ask(client *http.Client, url string) (string, error) {
 	return resp.Header.Get(ServedByHeader), nil
 }
 
-// tally counts answers as they come.
+// tally counts responses.
 type tally struct {
 	mu        sync.Mutex
 	result    LoadResult
@@ -251,7 +251,8 @@ func (t *tally) finish(elapsed time.Duration) *LoadResult {
 	return &t.result
 }
 
-// loadError names an error without what differs from request to request, so that equal ones are counted together.
+// loadError strips per-request details from an error, so that equal errors are
+// counted together.
 func loadError(err error) string {
 	var errno syscall.Errno
 	var netErr net.Error

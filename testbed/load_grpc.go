@@ -21,11 +21,12 @@ const (
 	ProtocolGRPC  = "grpc"
 )
 
-// asker returns what sends request i and says who answered, and what closes its connections.
-func (o *LoadOptions) asker() (ask1 func(i int) (string, error), closeAll func(), err error) {
+// requester returns a function that sends request i and returns the server's name, and
+// one that closes the connections.
+func (o *LoadOptions) requester() (ask1 func(i int) (string, error), closeAll func(), err error) {
 	if o.Protocol != ProtocolGRPC {
 		client, closeIdle := o.client()
-		return func(int) (string, error) { return ask(client, o.URL) }, closeIdle, nil
+		return func(int) (string, error) { return sendRequest(client, o.URL) }, closeIdle, nil
 	}
 	u, err := url.Parse(o.URL)
 	if err != nil {
@@ -37,7 +38,7 @@ func (o *LoadOptions) asker() (ask1 func(i int) (string, error), closeAll func()
 			c.Close()
 		}
 	}
-	// What the client would repeat by itself, or be told to by DNS, is to be seen here as a failure.
+	// Disable retries and service configs from DNS, which would hide failures.
 	options := []grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig()}
 	if o.AckTimeout != 0 { // only then: with a dialer of ours gRPC ignores HTTPS_PROXY
 		options = append(options, grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) {
@@ -55,7 +56,7 @@ func (o *LoadOptions) asker() (ask1 func(i int) (string, error), closeAll func()
 	return func(i int) (string, error) { return o.call(conns[i%len(conns)]) }, closeAll, nil
 }
 
-// call makes a unary call and returns who answered.
+// call makes a unary call and returns the server's name.
 func (o *LoadOptions) call(c *grpc.ClientConn) (string, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), o.Timeout)
 	defer cancel()

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// lockRetry is how often a lock that somebody holds is tried again.
+// lockRetry is the polling interval for a contended lock.
 const lockRetry = 20 * time.Millisecond
 
 // fileLock is an flock; the kernel drops it when its holder dies.
@@ -62,7 +62,7 @@ func lock(ctx context.Context, path string, flags, how int) (*fileLock, error) {
 	}
 }
 
-// sameFile tells whether path still names the file that f is open on.
+// sameFile reports whether path still names the file that f is open on.
 func sameFile(f *os.File, path string) bool {
 	a, err := f.Stat()
 	if err != nil {

@@ -26,7 +26,7 @@ func (e *ProcessError) Error() string {
 
 func (e *ProcessError) Unwrap() error { return e.Err }
 
-// withLog adds what a process last said to an error about it.
+// withLog adds the end of a process's log to an error.
 func withLog(err error, log string) error {
 	return &ProcessError{Err: err, Log: log, Tail: logTail(log, logTailLines)}
 }

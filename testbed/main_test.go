@@ -28,14 +28,14 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// The test's own binary plays the clustermesh of its beds: real stores, and agents that only answer.
+// The test binary acts as its beds' clustermesh, with real etcd and fake agents.
 func TestMain(m *testing.M) {
 	if len(os.Args) > 1 {
 		switch os.Args[1] {
 		case "kvstore":
-			os.Exit(report(playKVStore(flags(os.Args[2:]))))
+			os.Exit(report(runTestKVStore(flags(os.Args[2:]))))
 		case "agent":
-			os.Exit(report(playAgent(flags(os.Args[2:])["config"])))
+			os.Exit(report(runFakeAgent(flags(os.Args[2:])["config"])))
 		case "serve":
 			ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 			defer stop()
@@ -73,7 +73,7 @@ func flags(args []string) map[string]string {
 	return m
 }
 
-func playKVStore(f map[string]string) error {
+func runTestKVStore(f map[string]string) error {
 	host, _, err := net.SplitHostPort(f["listen-client"])
 	if err != nil {
 		return err
@@ -87,11 +87,13 @@ func playKVStore(f map[string]string) error {
 	})
 }
 
-// playedServices, after the name of its socket, is a file with what a played agent lists.
-const playedServices = ".services"
+// fakeServicesSuffix is appended to a fake agent's socket path to name the file with
+// its services.
+const fakeServicesSuffix = ".services"
 
-// playAgent answers on the socket like an agent that is well. A label "refuse" makes it refuse an endpoint.
-func playAgent(config string) error {
+// runFakeAgent serves the API of a healthy agent. It rejects endpoints with the label
+// "refuse".
+func runFakeAgent(config string) error {
 	b, err := os.ReadFile(config)
 	if err != nil {
 		return err
@@ -119,7 +121,7 @@ func playAgent(config string) error {
 		answer(w, 200, api.Endpoint{})
 	})
 	mux.HandleFunc("GET "+api.PathServices, func(w http.ResponseWriter, r *http.Request) {
-		services, _ := os.ReadFile(cfg.Socket + playedServices)
+		services, _ := os.ReadFile(cfg.Socket + fakeServicesSuffix)
 		answer(w, 200, json.RawMessage(cmp.Or(string(services), "[]")))
 	})
 	ln, err := net.Listen("unix", cfg.Socket)
@@ -147,7 +149,7 @@ func mustUp(t *testing.T, o Options) *Bed {
 	if o.Nodes == 0 {
 		o.Nodes = 2
 	}
-	// A played agent cannot be joined with others.
+	// A fake agent cannot connect to peers.
 	o.Unconnected = o.Unconnected || o.Binary == ""
 	b, err := Up(t.Context(), o)
 	if err != nil {

@@ -117,7 +117,7 @@ func mountsBelow(dir string) ([]string, error) {
 	return points, nil
 }
 
-// unmount takes a mount away; one that stays busy is detached, and goes with its last user.
+// unmount removes a mount. If it stays busy, it is detached lazily.
 func unmount(ctx context.Context, point string) error {
 	err := host.RetryBusy(ctx, func() error { return unix.Unmount(point, 0) })
 	if errors.Is(err, unix.EBUSY) {

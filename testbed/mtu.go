@@ -68,7 +68,7 @@ func (b *Bed) SetPathMTU(ctx context.Context, p PathMTU) error {
 // path is one direction between two addresses of the underlay; it has no port.
 type path = fault.Flow
 
-// mtus returns what limits mean for each path; where several meet, the smallest counts.
+// mtus returns each path's MTU: the smallest limit that covers it.
 func (s *State) mtus(limits []PathMTU) (map[path]int, error) {
 	mtus := map[path]int{}
 	for _, p := range limits {
@@ -85,7 +85,7 @@ func (s *State) mtus(limits []PathMTU) (map[path]int, error) {
 	return mtus, nil
 }
 
-// applyMTUs makes the underlay's paths carry what want says, and the others everything.
+// applyMTUs sets the MTUs of the paths in want, and clears all others.
 func applyMTUs(f *fault.Faults, want map[path]int) error {
 	now, err := f.ListMTUs()
 	if err != nil {
@@ -113,7 +113,7 @@ func applyMTUs(f *fault.Faults, want map[path]int) error {
 	return nil
 }
 
-// pathMTUs returns the recorded limits with what each has lost.
+// pathMTUs returns the recorded limits with their drop counts.
 func (fi *faultInjector) pathMTUs(s *State) ([]PathMTU, error) {
 	list := append([]PathMTU{}, s.PathMTUs...)
 	if len(list) == 0 {

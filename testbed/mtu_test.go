@@ -48,8 +48,9 @@ func TestMTUs(t *testing.T) {
 	}
 }
 
-// passes tells whether an IP packet of so many bytes gets from a node to an address: nobody listens there, and a small packet says so.
-// An answer that is expected is waited for as long as a busy machine may take.
+// passes reports whether an IP packet of the given size gets from a node to an
+// address. The port is closed, so a small ICMP error confirms delivery. An
+// expected response gets a long timeout, for busy machines.
 func passes(t *testing.T, b *Bed, from, to string, size int, expected bool) bool {
 	t.Helper()
 	node, err := ParseNode(from)
@@ -104,7 +105,7 @@ func TestSetMTU(t *testing.T) {
 	if err != nil || len(st.PathMTUs) != 1 || st.PathMTUs[0].Lost != 2 || len(st.Partitions) != 0 || st.PathMTUs[0].String() != "east <-> west loses packets over 1400 bytes" {
 		t.Errorf("status shows %+v, %+v, %v", st.PathMTUs, st.Partitions, err)
 	}
-	// It is replaced, and stands beside a partition.
+	// A limit can be replaced, and coexists with a partition.
 	if err := b.SetMTU(t.Context(), "west", "east", 1300); err != nil {
 		t.Fatal(err)
 	}

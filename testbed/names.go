@@ -28,7 +28,7 @@ const (
 
 	maxClusterName = 32
 	maxPodName     = 63
-	// maxSocketPath is what fits into sockaddr_un without its final NUL.
+	// maxSocketPath is the longest path in sockaddr_un without its final NUL.
 	maxSocketPath = 107
 
 	kvstoreName  = "kvstore"
@@ -119,7 +119,7 @@ func (l layout) podNS(cluster, pod string) string {
 
 var ownedNS = regexp.MustCompile(`^(underlay|world|[a-z0-9-]+-(node[0-9]+|kvstore|vm|router)|[a-z0-9-]+-pod-[a-z0-9-]+)$`)
 
-// ownsNS tells whether a namespace's name is one that this bed would give.
+// ownsNS reports whether a namespace name belongs to this bed.
 func (l layout) ownsNS(name string) bool {
 	rest, ok := strings.CutPrefix(name, l.id+"-")
 	return ok && ownedNS.MatchString(rest)
@@ -128,7 +128,7 @@ func (l layout) ownsNS(name string) bool {
 // Node n (from 1) of a cluster.
 func nodeName(n int) string { return "node" + strconv.Itoa(n) }
 
-// nodeNumber is the reverse of nodeName; 0 for a name that is none.
+// nodeNumber is the inverse of nodeName. It returns 0 for an invalid name.
 func nodeNumber(name string) int {
 	n, _ := strconv.Atoi(strings.TrimPrefix(name, "node"))
 	return n
@@ -180,7 +180,7 @@ func ParseNode(s string) (identity.NodeName, error) {
 	return identity.NodeName{Cluster: c, Node: n}, nil
 }
 
-// validate checks what Up is asked for, before anything is made.
+// validate checks the options before Up creates anything.
 func (o *Options) validate(l layout) error {
 	if len(o.Clusters) == 0 || len(o.Clusters) > MaxClusters {
 		return fmt.Errorf("%d clusters: a test-bed has 1 to %d", len(o.Clusters), MaxClusters)

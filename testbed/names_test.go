@@ -32,7 +32,7 @@ func TestBedIDs(t *testing.T) {
 	}
 }
 
-// A bed takes no namespace for its own that another bed, or somebody else, has made.
+// A bed never claims a namespace that it did not create.
 func TestOwnsNS(t *testing.T) {
 	l, _ := newLayout(DefaultDir)
 	for name, want := range map[string]bool{
@@ -71,7 +71,7 @@ func TestAddresses(t *testing.T) {
 	}
 }
 
-// Each device of the machine has a name of its own, which the kernel takes, and which leads back to its bed.
+// Each host interface has a unique, valid name that identifies its bed.
 func TestWireGuardNames(t *testing.T) {
 	seen := map[string]bool{}
 	for _, dir := range []string{DefaultDir, DemoDir, "/tmp/a"} {
@@ -224,7 +224,7 @@ nonsense
 	}
 }
 
-func TestProcessIsItselfOnly(t *testing.T) {
+func TestProcessDetectsPIDReuse(t *testing.T) {
 	self, err := processOf(os.Getpid())
 	if err != nil || !self.alive() {
 		t.Fatalf("%+v, %v", self, err)

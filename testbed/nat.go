@@ -16,7 +16,7 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// NAT says how a cluster's private network is reached from other clusters.
+// NAT is how a cluster's private network is reached from other clusters.
 type NAT string
 
 const (
@@ -85,7 +85,7 @@ func (o *Options) validateNAT() error {
 	return nil
 }
 
-// planNAT gives a new cluster its router, and decides about its addresses.
+// planNAT gives a new cluster its router, and assigns its addresses.
 func (o *Options) planNAT(underlay Underlay, c *ClusterState) {
 	nat := o.NATFor(c.Name)
 	if nat == NATNone {
@@ -106,7 +106,7 @@ func (o *Options) planNAT(underlay Underlay, c *ClusterState) {
 	}
 }
 
-// configureNAT tells an agent how peers reach its cluster.
+// configureNAT sets the addresses at which peers reach an agent's cluster.
 func (c *ClusterState) configureNAT(cfg *agent.Config, n NodeState) {
 	if c.Router == nil {
 		return

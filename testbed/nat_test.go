@@ -15,7 +15,7 @@ import (
 	"causeway/tunnel/transit"
 )
 
-// reflector answers TCP and UDP on a node with the node's name and the source
+// reflector responds to TCP and UDP on a node with the node's name and the source
 // address that it sees.
 func reflector(t *testing.T, b *Bed, cluster, node string) {
 	t.Helper()
@@ -45,8 +45,8 @@ func reflector(t *testing.T, b *Bed, cluster, node string) {
 	}()
 }
 
-func reflect1(conn net.Conn, patience time.Duration) (node string, seen netip.AddrPort) {
-	_ = conn.SetDeadline(time.Now().Add(patience))
+func reflect1(conn net.Conn, timeScale time.Duration) (node string, seen netip.AddrPort) {
+	_ = conn.SetDeadline(time.Now().Add(timeScale))
 	if _, udp := conn.(*net.UDPConn); udp {
 		_, _ = conn.Write([]byte{0})
 	}
@@ -87,7 +87,7 @@ func testNATRouters(t *testing.T, underlay Underlay) {
 		}
 	}
 	at := func(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, transit.DefaultPort) }
-	ask := func(from, network string, to netip.AddrPort) (string, netip.AddrPort) {
+	sendRequest := func(from, network string, to netip.AddrPort) (string, netip.AddrPort) {
 		ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
 		defer cancel()
 		conn, err := dialIn(ctx, b.nodeNS(from, "node1"), network, to.String())
@@ -101,7 +101,7 @@ func testNATRouters(t *testing.T, underlay Underlay) {
 	want := func(from, network string, to netip.AddrPort, node string, source netip.Addr) {
 		t.Helper()
 		for deadline := time.Now().Add(time.Minute); ; {
-			got, seen := ask(from, network, to)
+			got, seen := sendRequest(from, network, to)
 			if got == node && seen.Addr() == source {
 				return
 			}

@@ -12,10 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// madeAttr on /run/netns says what of it we made: "mount", or "dir" for both. It outlives any one bed.
-const madeAttr = "trusted.causeway.made"
+// createdAttr is an xattr on /run/netns that records whether a bed created the
+// "mount", or the "dir" too. It outlives that bed.
+const createdAttr = "trusted.causeway.made"
 
-// withNetnsDir runs fn while /run/netns is there and no bed that goes down can remove it.
+// withNetnsDir runs fn while /run/netns exists and is locked against removal.
 func withNetnsDir(ctx context.Context, fn func() error) error {
 	for {
 		if err := makeNetnsDir(); err != nil {
@@ -43,7 +44,7 @@ func makeNetnsDir() error {
 	}
 	if err == nil {
 		// A file system without such attributes only means that an empty directory stays.
-		_ = unix.Setxattr(host.NetnsDir, madeAttr, []byte("dir"), 0)
+		_ = unix.Setxattr(host.NetnsDir, createdAttr, []byte("dir"), 0)
 	}
 	return err
 }
@@ -54,8 +55,8 @@ func shareNetnsDir() error {
 	share := func() error { return unix.Mount("", host.NetnsDir, "none", unix.MS_SHARED|unix.MS_REC, "") }
 	err := share()
 	if errors.Is(err, unix.EINVAL) { // not a mount point yet
-		// If we made the directory too, it says so already.
-		_ = unix.Setxattr(host.NetnsDir, madeAttr, []byte("mount"), unix.XATTR_CREATE)
+		// If we also created the directory, the xattr is already set.
+		_ = unix.Setxattr(host.NetnsDir, createdAttr, []byte("mount"), unix.XATTR_CREATE)
 		if err := unix.Mount(host.NetnsDir, host.NetnsDir, "none", unix.MS_BIND|unix.MS_REC, ""); err != nil {
 			return fmt.Errorf("mounting %s on itself: %w", host.NetnsDir, err)
 		}
@@ -67,10 +68,11 @@ func shareNetnsDir() error {
 	return nil
 }
 
-// releaseNetnsDir undoes withNetnsDir once nobody has a namespace in /run/netns. A bed that comes up just now keeps it.
+// releaseNetnsDir undoes withNetnsDir once /run/netns is empty, unless another bed
+// is starting.
 func releaseNetnsDir() {
 	buf := make([]byte, 16)
-	n, err := unix.Getxattr(host.NetnsDir, madeAttr, buf)
+	n, err := unix.Getxattr(host.NetnsDir, createdAttr, buf)
 	if err != nil {
 		return
 	}
@@ -91,7 +93,7 @@ func releaseNetnsDir() {
 	if string(buf[:n]) == "dir" {
 		os.Remove(host.NetnsDir)
 	} else {
-		_ = unix.Removexattr(host.NetnsDir, madeAttr)
+		_ = unix.Removexattr(host.NetnsDir, createdAttr)
 	}
 }
 
@@ -116,7 +118,8 @@ func createNS(name string) error {
 	return host.WithHandle(name, loopbackUp)
 }
 
-// deleteNS removes a name; the namespace goes as soon as no process is in it. A name that isn't there is no error.
+// deleteNS removes a namespace's name, if it exists. The kernel frees the
+// namespace when its last process exits.
 func deleteNS(name string) error {
 	path := host.NetnsPath(name)
 	for {

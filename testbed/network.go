@@ -43,8 +43,8 @@ const (
 	NetworkCalico Network = "calico"
 )
 
-// podNetwork is what a [Network] adds to a cluster. Every hook is optional.
-// They run in the order of their fields.
+// podNetwork implements a [Network]. Every hook is optional. They run in the order
+// of their fields.
 type podNetwork struct {
 	// needs maps the commands that the network runs to their Debian packages.
 	needs map[string]string
@@ -125,7 +125,7 @@ func (c *ClusterState) PodCIDRs() []netip.Prefix {
 	if cidrs := c.network().podCIDRs; cidrs != nil {
 		return cidrs(c)
 	}
-	return c.inFamilies(plan.ClusterPodCIDRs(c.rangesID()))
+	return c.inFamilies(plan.ClusterPodCIDRs(c.cidrsID()))
 }
 
 // inFamilies removes the IPv6 CIDR of a pair if the cluster is single-stack.

@@ -78,11 +78,11 @@ func azureOverlayNetwork() podNetwork {
 func subnetCIDRs(c *ClusterState) []netip.Prefix { return []netip.Prefix{c.subnet()} }
 
 func subnetPools(c *ClusterState, _ *NodeState, _ int) []netip.Prefix {
-	return []netip.Prefix{plan.VPCPods(c.rangesID())}
+	return []netip.Prefix{plan.VPCPods(c.cidrsID())}
 }
 
 func overlayCIDR(c *ClusterState, n *NodeState) netip.Prefix {
-	return plan.NodePodCIDRs(c.rangesID(), nodeNumber(n.Name))[0]
+	return plan.NodePodCIDRs(c.cidrsID(), nodeNumber(n.Name))[0]
 }
 
 func addAzurePod(ctx context.Context, pn *podNetworking, a attachment) ([]byte, error) {

@@ -29,8 +29,9 @@ func bridgeNetwork() podNetwork {
 	}
 }
 
-// bridgePlugin returns the object of a node's network configuration that has pods on a bridge, with addresses of the node's ranges, behind which all that leaves the node has
-// the node's address.
+// bridgePlugin returns the CNI configuration that attaches pods to a bridge,
+// assigns addresses from the node's CIDRs, and masquerades traffic that leaves the
+// node.
 func (pn *podNetworking) bridgePlugin(c ClusterState, n NodeState) map[string]any {
 	var ranges, routes []any
 	for _, pods := range n.PodCIDRs {

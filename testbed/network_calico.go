@@ -93,7 +93,7 @@ func calicoNetwork() podNetwork {
 // calicoBlock returns a node's IPAM block. The node's VXLAN device has the
 // block's first address.
 func calicoBlock(c *ClusterState, n *NodeState) netip.Prefix {
-	return plan.CalicoBlock(c.rangesID(), nodeNumber(n.Name))
+	return plan.CalicoBlock(c.cidrsID(), nodeNumber(n.Name))
 }
 
 // calicoPools makes every second pod of a node borrow an address from the next

@@ -26,7 +26,7 @@ const (
 
 const (
 	ciliumModule = "testbed/cilium"
-	// ciliumRunDir is where Cilium's agent and CNI plugin meet.
+	// ciliumRunDir is shared by Cilium's agent and CNI plugin.
 	ciliumRunDir = "/var/run/cilium"
 	// ciliumClang compiles Cilium's BPF programs at run time. It needs 18 or later.
 	ciliumClang = "clang-19"

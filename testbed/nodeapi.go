@@ -82,7 +82,7 @@ func (b *Bed) TrustDomain(cluster string) string { return b.trustDomain(cluster)
 
 func (l layout) trustDomain(cluster string) string { return svid.TrustDomain(cluster, l.id) }
 
-// bringUpNodeAPI creates what an installation has for the node API. The bed's
+// bringUpNodeAPI creates the installer's objects for the node API. The bed's
 // agents are not pods, so each one's token is bound to a placeholder on its node.
 func (cr *controlPlaneRunner) bringUpNodeAPI(ctx context.Context, c *ClusterState) error {
 	objects := install.NodeAPIObjects(install.DefaultNamespace)

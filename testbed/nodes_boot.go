@@ -130,7 +130,7 @@ func (p NodePool) boot(ctx context.Context, s *State, c *ClusterState, n *NodeSt
 		if err != nil {
 			return err
 		}
-		if err := p.bed.agents.waitAgentAnswers(ctx, c.Name, n.Name, agent); err != nil {
+		if err := p.bed.agents.waitAgentResponds(ctx, c.Name, n.Name, agent); err != nil {
 			return err
 		}
 	}
@@ -152,7 +152,7 @@ func (p NodePool) waitReported(ctx context.Context, cluster, node string) error 
 	}
 	defer client.CloseIdleConnections()
 	log := p.bed.kube().kubeletLog(cluster, node)
-	return waitWell(ctx, "kubelet of "+cluster+"/"+node, log, n.Kubelet, func(ctx context.Context) error {
+	return waitHealthy(ctx, "kubelet of "+cluster+"/"+node, log, n.Kubelet, func(ctx context.Context) error {
 		var object struct {
 			Status struct {
 				NodeInfo struct{ KubeletVersion string }

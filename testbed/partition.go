@@ -148,7 +148,7 @@ func (fi *faultInjector) changeFaults(ctx context.Context, change func(*State) e
 			if err != nil {
 				return err
 			}
-			// What may have been set must be on record, should this process end here.
+			// Record the faults before applying them, in case this process exits.
 			if err := fi.writeState(s); err != nil {
 				return err
 			}
@@ -161,10 +161,11 @@ func (fi *faultInjector) changeFaults(ctx context.Context, change func(*State) e
 	})
 }
 
-// everywhere is what a loss on all links is about: one entry, whatever the number of nodes.
+// everywhere is the wildcard flow for loss on all links, which takes one entry for
+// any number of nodes.
 var everywhere = fault.Flow{}
 
-// losses returns what partitions mean for each flow; where several meet, the worst counts.
+// losses returns each flow's loss: the highest of the partitions that cover it.
 func (s *State) losses(partitions []Partition) (map[fault.Flow]float64, error) {
 	losses := map[fault.Flow]float64{}
 	for _, p := range partitions {
@@ -180,7 +181,7 @@ func (s *State) losses(partitions []Partition) (map[fault.Flow]float64, error) {
 	return losses, nil
 }
 
-// checkPlaces checks that two places are in the bed, and not one.
+// checkPlaces checks that two places exist and differ.
 func (s *State) checkPlaces(x, y string) error {
 	paths, err := s.paths(x, y, true)
 	if err == nil && len(paths) == 0 {
@@ -189,7 +190,7 @@ func (s *State) checkPlaces(x, y string) error {
 	return err
 }
 
-// paths returns the ways from every address of a place to every one of another, and back.
+// paths returns the address pairs between two places, in both directions.
 func (s *State) paths(x, y string, oneWay bool) (paths []path, err error) {
 	as, bs, err := s.addressesBetween(x, y)
 	if err != nil {

@@ -144,7 +144,7 @@ func TestLossEverywhere(t *testing.T) {
 	}
 }
 
-// Only one port is cut off: whoever listens on another one is still there.
+// Only one port is blocked, and the others stay reachable.
 func TestPartitionOfAPort(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	t.Parallel()

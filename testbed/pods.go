@@ -19,7 +19,7 @@ import (
 const (
 	// readyTimeout bounds the wait for a pod's port.
 	readyTimeout = 10 * time.Second
-	// earlyExit is how long a new pod's command is watched for failing at once.
+	// earlyExit is how long a new pod's command is watched for an immediate failure.
 	earlyExit = 100 * time.Millisecond
 	// DefaultGrace is a pod's grace period between SIGTERM and SIGKILL.
 	DefaultGrace = 5 * time.Second
@@ -121,7 +121,7 @@ type podRunner struct {
 	networks *podNetworking
 }
 
-// recordPod takes the pod's name, before anything of it is made.
+// recordPod reserves the pod's name before its resources are created.
 func (pr *podRunner) recordPod(ctx context.Context, spec *PodSpec) error {
 	return pr.store.update(ctx, func(s *State) error {
 		n, err := s.node(spec.Cluster, spec.Node)
@@ -206,11 +206,11 @@ func (pr *podRunner) startPod(ctx context.Context, s *State, pod *PodState) (*Pr
 
 // waitPod waits until the pod listens on its port, or if it has none just long enough to see it fail at once.
 func (pr *podRunner) waitPod(ctx context.Context, s *State, pod *PodState, p *Process) error {
-	patience := earlyExit
+	timeScale := earlyExit
 	if pod.ReadyPort != 0 {
-		patience = readyTimeout
+		timeScale = readyTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeScale)
 	defer cancel()
 	for {
 		if pod.ReadyPort != 0 {
@@ -235,7 +235,8 @@ func (pr *podRunner) waitPod(ctx context.Context, s *State, pod *PodState, p *Pr
 	}
 }
 
-// podEnded tells what is wrong about a pod whose command has ended early: a command that puts itself into the background is well.
+// podEnded returns the error for a pod whose command exited early. A command that
+// daemonizes is healthy.
 func (pr *podRunner) podEnded(s *State, pod *PodState, p *Process) error {
 	code, known := pr.exits.of(*p)
 	populated, err := host.CgroupPopulated(s.cgroup(plan.CgroupPod(pod.Cluster, pod.Node, pod.Name)))
@@ -279,7 +280,7 @@ func (b *Bed) DeletePod(ctx context.Context, cluster, name string, grace time.Du
 	return warning, err
 }
 
-// endPod lets the pod's command end by itself, for as long as grace.
+// endPod gives the pod's command the grace period to exit.
 func endPod(ctx context.Context, s *State, pod *PodState, grace time.Duration) error {
 	if err := pod.Process.signal(unix.SIGTERM); err != nil {
 		return err
@@ -292,7 +293,7 @@ func endPod(ctx context.Context, s *State, pod *PodState, grace time.Duration) e
 	return ctx.Err()
 }
 
-// removePod removes whatever there is of a pod.
+// removePod removes a pod's resources, even if it is incomplete.
 func (pr *podRunner) removePod(ctx context.Context, s *State, cluster, node, namespace, name string) error {
 	cgroup := s.cgroup(plan.CgroupPod(cluster, node, name))
 	if err := host.KillCgroup(ctx, cgroup); err != nil {

@@ -114,7 +114,8 @@ func TestPods(t *testing.T) {
 	})
 }
 
-// TestListens: a pod counts as ready when somebody listens on its port, at whichever address, and not when a connection is from it.
+// TestListens checks that a listener on any address makes a pod ready, and that a
+// connection from its port does not.
 func TestListens(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	t.Parallel()
@@ -204,7 +205,8 @@ func TestKillAndStart(t *testing.T) {
 	}
 }
 
-// A cluster goes as a whole, whatever of it was down before, and comes back as a whole with its pods.
+// A cluster is killed and restarted as a whole, with its pods, even if parts were
+// already down.
 func TestKillAndStartCluster(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	t.Parallel()
@@ -281,7 +283,7 @@ func TestSocketHere(t *testing.T) {
 	for target, want := range map[string]string{"east/node1": b.socket("east", "node1"), "east/kvstore": ""} {
 		at, _ := ParseTarget(target)
 		var out strings.Builder
-		// Only namespaces tell: the environment that Exec gives does not matter here.
+		// Only the namespace matters, not the environment that Exec sets.
 		if _, err := b.Exec(context.Background(), at, []string{os.Args[0], "here"}, Stdio{Out: &out}); err != nil {
 			t.Fatal(err)
 		}

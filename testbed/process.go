@@ -61,7 +61,7 @@ func cutLast(s, sep string) (before, after string, found bool) {
 	return s[:i], s[i+len(sep):], true
 }
 
-// alive tells whether the process runs; one that waits to be reaped does not.
+// alive reports whether the process is running. A zombie is not.
 func (p *Process) alive() bool {
 	if p == nil || p.PID <= 0 {
 		return false
@@ -70,7 +70,8 @@ func (p *Process) alive() bool {
 	return err == nil && start == p.Start && state != 'Z' && state != 'X'
 }
 
-// signal reaches this very process or nobody; a process that is gone is no error.
+// signal signals the process, and never one that reuses its PID. It ignores a
+// process that has exited.
 func (p *Process) signal(sig unix.Signal) error {
 	if p == nil || p.PID <= 1 || p.PID == os.Getpid() {
 		return nil
@@ -92,7 +93,7 @@ func (p *Process) signal(sig unix.Signal) error {
 	return nil
 }
 
-// waitGone waits until the process has ended or ctx has; it tells which.
+// waitGone reports whether the process exits before ctx ends.
 func (p *Process) waitGone(ctx context.Context) bool {
 	for p.alive() {
 		select {
@@ -104,7 +105,7 @@ func (p *Process) waitGone(ctx context.Context) bool {
 	return true
 }
 
-// spec of a process that outlives us.
+// spec describes a process that outlives this one.
 type spec struct {
 	argv   []string
 	env    []string
@@ -113,11 +114,11 @@ type spec struct {
 	log    string     // file that gets its output, appended
 	binDir string     // searched for argv[0] before PATH
 	files  []*os.File // inherited, from descriptor 3 on
-	// mounts, if set, mounts what the process has besides the machine's mounts.
+	// mounts, if set, adds private mounts for the process.
 	mounts func() error
-	// lax: its timers may be a millisecond late. Go's runtime sleeps for 20 µs at a
-	// time, which is a tenth of what a control plane costs on a virtual machine.
-	lax bool
+	// timerSlack allows 1 ms of timer slack. The Go runtime's 20 µs sleeps otherwise account
+	// for a tenth of a control plane's CPU in a VM.
+	timerSlack bool
 }
 
 // spawn starts a process in a session of its own. The caller should reap it if it stays around; otherwise init does.
@@ -143,7 +144,7 @@ func spawn(s spec) (*Process, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(cg.Fd())}
 	start := cmd.Start
 	// The child inherits the timer slack and the namespaces of the thread that forks it.
-	if s.lax {
+	if s.timerSlack {
 		start = func() error { return withTimerSlack(time.Millisecond, cmd.Start) }
 	}
 	if s.netns != "" {

@@ -22,11 +22,11 @@ const (
 
 	// sliceEndpoints is how many endpoints Kubernetes' controller puts into an EndpointSlice.
 	sliceEndpoints = 100
-	// scaleWriters write to the API server at once.
+	// scaleWriters is the number of concurrent writers to the API server.
 	scaleWriters = 16
-	// fillTimeout bounds the writing, and the reading by the agents.
+	// fillTimeout limits writing the objects and syncing the agents.
 	fillTimeout = 30 * time.Minute
-	// maxLargest is how many addresses of the cluster's pods are handed out, so no service can have more.
+	// maxLargest is the number of available pod addresses, which limits a Service's size.
 	maxLargest = 60_000
 )
 
@@ -142,7 +142,7 @@ func Scale(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
 		return nil, err
 	}
 	result, err := scaleBench{bed}.measureScale(ctx, "west", o)
-	// Also when ctx has ended: Ctrl-C must not leave anything.
+	// Clean up even if ctx has ended, as after Ctrl-C.
 	return result, errors.Join(err, bed.Down(context.WithoutCancel(ctx)))
 }
 
@@ -167,7 +167,7 @@ func (b scaleBench) measureScale(ctx context.Context, cluster string, o ScaleOpt
 	api.HTTP.Timeout = time.Minute
 	api.HTTP.Transport.(*http.Transport).MaxIdleConnsPerHost = scaleWriters
 	tell := progress(o.Progress)
-	f := &filling{o: o, api: api, cluster: c}
+	f := &scaleObjects{o: o, api: api, cluster: c}
 	frontend, err := f.write(ctx)
 	if err != nil {
 		return nil, err
@@ -185,7 +185,7 @@ func (b scaleBench) measureScale(ctx context.Context, cluster string, o ScaleOpt
 	return m.run(ctx, tell)
 }
 
-// waitFilled waits until every agent has all endpoints in its kernel.
+// waitFilled waits until every agent has all endpoints in its BPF maps.
 func (b scaleBench) waitFilled(ctx context.Context, s *State, o ScaleOptions) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("not every agent had all endpoints within %v", fillTimeout))
 	defer cancel()
@@ -219,15 +219,15 @@ func (b scaleBench) pollScale(ctx context.Context, n identity.NodeName, rows map
 	}
 }
 
-// filling is what is written to a cluster's API server.
-type filling struct {
+// scaleObjects generates the objects for a cluster's API server.
+type scaleObjects struct {
 	o       ScaleOptions
 	api     *kubeapi.Client
 	cluster *ClusterState
 }
 
-// write makes all services and endpoints, and returns where the largest service is reached.
-func (f *filling) write(ctx context.Context) (frontend netip.AddrPort, err error) {
+// write creates all Services and endpoints, and returns the largest Service's address.
+func (f *scaleObjects) write(ctx context.Context) (frontend netip.AddrPort, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("not all objects were written within %v", fillTimeout))
 	defer cancel()
 	namespace := map[string]any{"metadata": map[string]any{"name": plan.ScaleNamespace}}
@@ -237,7 +237,8 @@ func (f *filling) write(ctx context.Context) (frontend netip.AddrPort, err error
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(scaleWriters)
 	others := f.o.Endpoints - f.o.Largest
-	// before is how many endpoints the services 1 to n have, which share the rest in equal parts.
+	// before returns the total endpoint count of Services 1 to n, which split the
+	// remainder equally.
 	before := func(n int) int { return others * n / max(f.o.Services-1, 1) }
 	for i := range f.o.Services {
 		from, size := 0, f.o.Largest
@@ -260,7 +261,7 @@ const jsonType = "application/json"
 func serviceNumber(i int) string { return fmt.Sprintf("shop-%05d", i) }
 
 // service writes one service with the endpoints from..from+size, and returns its address.
-func (f *filling) service(ctx context.Context, number, from, size int) (netip.Addr, error) {
+func (f *scaleObjects) service(ctx context.Context, number, from, size int) (netip.Addr, error) {
 	name := serviceNumber(number)
 	var made struct {
 		Spec struct{ ClusterIP netip.Addr }
@@ -284,8 +285,9 @@ const slicesPath = "/apis/discovery.k8s.io/v1/namespaces/" + plan.ScaleNamespace
 
 func sliceOf(service string, n int) string { return fmt.Sprintf("%s-%03d", service, n) }
 
-// slice is an EndpointSlice as Kubernetes' controller would write it for pods, but for their nodes: the bed's have no room for so many.
-func (f *filling) slice(service string, n, from, size int) map[string]any {
+// slice returns an EndpointSlice like those of Kubernetes' controller, except for
+// the nodes: the bed's cannot hold that many pods.
+func (f *scaleObjects) slice(service string, n, from, size int) map[string]any {
 	endpoints := make([]any, size)
 	for i := range endpoints {
 		number := from + i
@@ -302,15 +304,16 @@ func (f *filling) slice(service string, n, from, size int) map[string]any {
 	}
 }
 
-// address of an endpoint is one of the cluster's pods, beyond the ranges of its nodes. There are fewer addresses than endpoints may be, so services share them.
-func (f *filling) address(number int) netip.Addr {
+// address returns an endpoint's IP in the cluster's pod CIDR, outside the nodes'
+// CIDRs. Services share addresses, because endpoints may outnumber them.
+func (f *scaleObjects) address(number int) netip.Addr {
 	base := f.cluster.Nodes[0].PodCIDRs[0].Addr().As4()
 	offset := 16<<8 + number%maxLargest
 	return netip.AddrFrom4([4]byte{base[0], base[1], byte(offset >> 8), byte(offset)})
 }
 
-// change takes an endpoint of the largest service out, or back in.
-func (f *filling) change(ctx context.Context, endpoint int, ready bool) error {
+// change removes or restores an endpoint of the largest Service.
+func (f *scaleObjects) change(ctx context.Context, endpoint int, ready bool) error {
 	path := slicesPath + "/" + sliceOf(serviceNumber(0), endpoint/sliceEndpoints)
 	at := fmt.Sprintf("/endpoints/%d/conditions/", endpoint%sliceEndpoints)
 	return f.api.Send(ctx, http.MethodPatch, path, "application/json-patch+json", []any{

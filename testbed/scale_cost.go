@@ -26,18 +26,19 @@ import (
 )
 
 const (
-	// aloneWindow is for how long is counted what one change costs, and as long what is used without one. All of a change is done in a tenth of it, and
-	// the shorter it is, the less of what is counted is something else.
-	aloneWindow = 250 * time.Millisecond
-	// idleWindows is how often what is used without a change is counted at least.
+	// singleChangeWindow is the measurement window for one change, and for its idle baseline.
+	// A change takes a tenth of it; a longer window would add noise.
+	singleChangeWindow = 250 * time.Millisecond
+	// idleWindows is the minimum number of idle samples.
 	idleWindows = 20
-	// rowTail is how long after the last change of a row is counted what is still under way.
-	rowTail = 500 * time.Millisecond
-	// quietShare of a processor is what agents must get below before anything is measured, within quietTimeout.
-	quietShare, quietTimeout = 0.1, time.Minute
+	// burstTail is how long measurement continues after a burst's last change.
+	burstTail = 500 * time.Millisecond
+	// idleCPU is the CPU fraction below which agents count as idle. Measurement
+	// waits up to quietTimeout for that.
+	idleCPU, quietTimeout = 0.1, time.Minute
 )
 
-// scaleMeasurement changes endpoints, and counts what agents use.
+// scaleMeasurement changes endpoints, and measures the agents' resource usage.
 type scaleMeasurement struct {
 	bed   *Bed
 	state *State
@@ -48,7 +49,7 @@ type scaleMeasurement struct {
 	agents   []*measuredAgent
 }
 
-// measuredAgent is one whose use is counted.
+// measuredAgent is an agent whose resource usage is measured.
 type measuredAgent struct {
 	node    identity.NodeName
 	part    string
@@ -58,7 +59,7 @@ type measuredAgent struct {
 	netns   string
 }
 
-// watch finds out who has which part.
+// watch determines each agent's role.
 func (m *scaleMeasurement) watch(ctx context.Context, home *ClusterState) error {
 	client := m.bed.Client(home.Name, home.Nodes[0].Name)
 	defer client.Close()
@@ -111,7 +112,7 @@ func (m *scaleMeasurement) close() {
 	}
 }
 
-// run measures all that is asked for.
+// run takes the requested measurements.
 func (m *scaleMeasurement) run(ctx context.Context, tell func(string, ...any)) (*ScaleResult, error) {
 	if err := m.waitQuiet(ctx); err != nil {
 		return nil, err
@@ -128,7 +129,7 @@ func (m *scaleMeasurement) run(ctx context.Context, tell func(string, ...any)) (
 		}
 		result.Agents = append(result.Agents, ScaleAgent{Node: a.node.String(), Part: a.part, RSSBytes: rss, MapBytes: inKernel})
 	}
-	idle, err := m.alone(ctx, result)
+	idle, err := m.measureSingle(ctx, result)
 	if err != nil {
 		return nil, err
 	}
@@ -165,30 +166,31 @@ func (m *scaleMeasurement) saveBundle(ctx context.Context) error {
 	return errors.Join(err, burst.Wait())
 }
 
-// waitQuiet waits until the agents have done what follows from the filling, but not for ever: what they do all the time is theirs.
+// waitQuiet waits until the agents have processed the initial load. Usage that
+// persists beyond the timeout counts as their baseline.
 func (m *scaleMeasurement) waitQuiet(ctx context.Context) error {
 	for until := time.Now().Add(quietTimeout); time.Now().Before(until); {
 		used, err := m.during(func() error { return wait.SleepErr(ctx, 3*time.Second) })
 		if err != nil {
 			return err
 		}
-		if !slices.ContainsFunc(used, func(u usage) bool { return u.share() > quietShare }) {
+		if !slices.ContainsFunc(used, func(u usage) bool { return u.share() > idleCPU }) {
 			return nil
 		}
 	}
 	return nil
 }
 
-// usage is what an agent has used in some time.
+// usage is an agent's resource usage over an interval.
 type usage struct {
 	over time.Duration
 	cpu  time.Duration
-	sent uint64 // bytes of TCP to the stores
+	sent uint64 // TCP bytes sent to etcd
 }
 
 func (u usage) share() float64 { return u.cpu.Seconds() / u.over.Seconds() }
 
-// count returns what an agent has used since it began.
+// count returns an agent's usage since it started.
 func (a *measuredAgent) count() (u usage, err error) {
 	if u.cpu, err = a.process.cpuTime(); err != nil {
 		return u, err
@@ -197,7 +199,7 @@ func (a *measuredAgent) count() (u usage, err error) {
 	return u, err
 }
 
-// during returns what each agent has used while do ran.
+// during returns each agent's usage while do runs.
 func (m *scaleMeasurement) during(do func() error) ([]usage, error) {
 	used, began := make([]usage, len(m.agents)), time.Now()
 	for i, a := range m.agents {
@@ -219,14 +221,15 @@ func (m *scaleMeasurement) during(do func() error) ([]usage, error) {
 	return used, nil
 }
 
-// alone measures single changes, each beside as long a time without one, so that whatever else the machine does meets both. Which of the two comes first
-// is left to chance, as agents do many things at even intervals. It returns what each agent uses without changes.
-func (m *scaleMeasurement) alone(ctx context.Context, result *ScaleResult) (idle []usage, err error) {
+// measureSingle measures single changes, and returns each agent's idle usage. Each change
+// is paired with an idle window, so that background load affects both. Their order
+// is random, because agents have periodic tasks.
+func (m *scaleMeasurement) measureSingle(ctx context.Context, result *ScaleResult) (idle []usage, err error) {
 	idle = make([]usage, len(m.agents))
 	with, without := make([][]usage, len(m.agents)), make([][]usage, len(m.agents))
 	times := make([][]time.Duration, len(m.agents))
 	quiet := func() error {
-		used, err := m.during(func() error { return wait.SleepErr(ctx, aloneWindow) })
+		used, err := m.during(func() error { return wait.SleepErr(ctx, singleChangeWindow) })
 		for i, u := range used {
 			without[i] = append(without[i], u)
 			idle[i] = usage{idle[i].over + u.over, idle[i].cpu + u.cpu, idle[i].sent + u.sent}
@@ -240,7 +243,7 @@ func (m *scaleMeasurement) alone(ctx context.Context, result *ScaleResult) (idle
 			endpoint = rand.IntN(m.o.Largest)
 		}
 		used, err := m.during(func() error {
-			next := time.Now().Add(aloneWindow)
+			next := time.Now().Add(singleChangeWindow)
 			took, err := m.change(ctx, endpoint, back)
 			for i, d := range took {
 				times[i] = append(times[i], d)
@@ -298,7 +301,8 @@ func median(all []usage, of func(usage) float64) float64 {
 	return (values[(len(values)-1)/2] + values[len(values)/2]) / 2
 }
 
-// change takes an endpoint out or back in, and returns how long it took until each kernel had that.
+// change removes or restores an endpoint, and returns the latency to each node's
+// BPF maps.
 func (m *scaleMeasurement) change(ctx context.Context, endpoint int, ready bool) ([]time.Duration, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, sampleTimeout, fmt.Errorf("an endpoint change did not reach every datapath within %v", sampleTimeout))
 	defer cancel()
@@ -329,7 +333,7 @@ func (m *scaleMeasurement) change(ctx context.Context, endpoint int, ready bool)
 	return took, g.Wait()
 }
 
-// burst makes changes one right after the other, of endpoints all over the service, each of which comes back.
+// burst removes and restores endpoints across the Service in quick succession.
 func (m *scaleMeasurement) burst(ctx context.Context) error {
 	g, writing := errgroup.WithContext(ctx)
 	g.SetLimit(scaleWriters)
@@ -338,7 +342,8 @@ func (m *scaleMeasurement) burst(ctx context.Context) error {
 		if writing.Err() != nil {
 			break
 		}
-		// Out in one round over the slices and back in the next, so that no two writes of one slice are under way at once.
+		// Remove in one pass over the slices and restore in the next, so that writes to a
+		// slice never overlap.
 		all := (m.o.Largest + sliceEndpoints - 1) / sliceEndpoints
 		g.Go(func() error { return m.setReady(writing, n%all*sliceEndpoints, n/all%2 == 1) })
 		next = next.Add(time.Duration(float64(time.Second) / m.o.Rate))
@@ -349,7 +354,7 @@ func (m *scaleMeasurement) burst(ctx context.Context) error {
 	if err := g.Wait(); err != nil {
 		return err
 	}
-	return wait.SleepErr(ctx, rowTail)
+	return wait.SleepErr(ctx, burstTail)
 }
 
 // row measures a burst.
@@ -367,7 +372,7 @@ func (m *scaleMeasurement) row(ctx context.Context, result *ScaleResult, idle []
 	return nil
 }
 
-// cpuTime is the CPU time that a process has used since it began, of all its threads; see clock_getcpuclockid(3).
+// cpuTime returns the total CPU time of a process's threads; see clock_getcpuclockid(3).
 func (p *Process) cpuTime() (time.Duration, error) {
 	const schedClock = 2
 	var t unix.Timespec
@@ -391,7 +396,7 @@ func (p *Process) memory(field string) (uint64, error) {
 	return kib << 10, nil
 }
 
-// sentTo returns how many bytes the connections from a network namespace to stores have sent so far.
+// sentTo returns the bytes sent to etcd by a network namespace's connections.
 func sentTo(netns string, stores []netip.Addr) (sent uint64, err error) {
 	family := uint8(unix.AF_INET)
 	if stores[0].Is6() {

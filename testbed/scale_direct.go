@@ -54,7 +54,7 @@ func scaleDirect(ctx context.Context, o ScaleOptions) (*ScaleResult, error) {
 	}
 	bed, err := Up(ctx, Options{
 		Dir: o.Dir, Clusters: clusters, Nodes: 1, Binary: o.Binary, Ephemeral: true, Progress: o.Progress,
-		// The made-up nodes could not complete a handshake.
+		// The synthetic nodes could not complete a handshake.
 		Encryption: identity.EncryptOff, configure: o.raiseLimits,
 	})
 	if err != nil {
@@ -94,9 +94,9 @@ func (b scaleBench) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleRe
 		}
 		defer p.store.Close()
 	}
-	g, filling := errgroup.WithContext(ctx)
+	g, scaleObjects := errgroup.WithContext(ctx)
 	for _, p := range peers {
-		g.Go(func() error { return p.fill(filling) })
+		g.Go(func() error { return p.fill(scaleObjects) })
 	}
 	if err := g.Wait(); err != nil {
 		return nil, err
@@ -181,7 +181,7 @@ func (b scaleBench) syncMeasured(ctx context.Context, s *State, o ScaleOptions) 
 }
 
 // waitInService waits until the agent has heard from every peer. Gossip must find
-// a peer's one real node among the made-up ones, and may quarantine its backends
+// a peer's one real node among the synthetic ones, and may quarantine its backends
 // meanwhile, even after the sync.
 func (m *scaleMeasurement) waitInService(ctx context.Context) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, 3*time.Minute, errors.New("a peer remains unreachable, or its backends quarantined"))

@@ -23,9 +23,9 @@ const (
 	maxPeerNodes                                      = 8_000
 )
 
-// directPeer generates what a Kubernetes cluster's agents would write to etcd:
-// nodes, an identity and slices for each Service, and for each endpoint an
-// address and its node's reference to the identity. Names are as long, and as
+// directPeer generates the entries that a Kubernetes cluster's agents would write
+// to etcd: nodes, an identity and slices for each Service, and for each endpoint
+// an address and its node's reference to the identity. Names are as long, and as
 // unlike each other, as real ones.
 type directPeer struct {
 	cluster *ClusterState
@@ -78,15 +78,15 @@ func (p *directPeer) clusterIP(service int) netip.Addr {
 
 var nameEncoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567")
 
-// madeUp returns n letters and digits that depend on seed.
-func madeUp(n int, seed ...any) string {
+// syntheticName returns n letters and digits that depend on seed.
+func syntheticName(n int, seed ...any) string {
 	sum := sha256.Sum256(fmt.Appendln(nil, seed...))
 	return nameEncoding.EncodeToString(sum[:10])[:n]
 }
 
 func (p *directPeer) serviceName(service int) lb.Name {
 	n := p.first + service
-	return lb.Name{Namespace: "team-" + madeUp(6, n/50), Name: "app-" + madeUp(12, "service", n)}
+	return lb.Name{Namespace: "team-" + syntheticName(6, n/50), Name: "app-" + syntheticName(12, "service", n)}
 }
 
 func (p *directPeer) node(n int) identity.Node {
@@ -95,11 +95,11 @@ func (p *directPeer) node(n int) identity.Node {
 	b := address.As4()
 	return identity.Node{
 		Cluster: p.cluster.Name, ClusterID: p.cluster.ID, Name: fmt.Sprintf("ip-%d-%d-%d-%d", b[0], b[1], b[2], b[3]), Address: address,
-		PodCIDRs: []netip.Prefix{netip.PrefixFrom(offset(p.podCIDR().Addr(), n<<7), 25)}, Instance: madeUp(12, address), Version: madeUpVersion(n, 1),
+		PodCIDRs: []netip.Prefix{netip.PrefixFrom(offset(p.podCIDR().Addr(), n<<7), 25)}, Instance: syntheticName(12, address), Version: syntheticVersion(n, 1),
 	}
 }
 
-func madeUpVersion(writer int, sequence uint64) identity.Version {
+func syntheticVersion(writer int, sequence uint64) identity.Version {
 	return identity.Version{Incarnation: 1_790_000_000_000_000_000 + uint64(writer)*987_654_321_987, Sequence: sequence}
 }
 
@@ -108,15 +108,15 @@ func madeUpVersion(writer int, sequence uint64) identity.Version {
 func (p *directPeer) pod(name lb.Name, n int) lb.SliceBackend {
 	node := p.node(n % p.nodes)
 	return lb.SliceBackend{
-		Address: offset(node.PodCIDRs[0].Addr(), 4+n/p.nodes), Node: node.Name, Endpoint: name.String() + "-" + madeUp(10, name) + "-" + madeUp(5, n),
+		Address: offset(node.PodCIDRs[0].Addr(), 4+n/p.nodes), Node: node.Name, Endpoint: name.String() + "-" + syntheticName(10, name) + "-" + syntheticName(5, n),
 	}
 }
 
 // slice returns a Service's nth slice. from is the Service's first endpoint.
 func (p *directPeer) slice(service, n, from int) lb.Slice {
-	name, version := p.serviceName(service), madeUpVersion(0, p.sequence)
+	name, version := p.serviceName(service), syntheticVersion(0, p.sequence)
 	s := lb.Slice{
-		Cluster: p.cluster.Name, ClusterID: uint8(p.cluster.ID), Service: name, Slice: lb.ClusterSliceName(name.Name + "-" + madeUp(8, name, n)),
+		Cluster: p.cluster.Name, ClusterID: uint8(p.cluster.ID), Service: name, Slice: lb.ClusterSliceName(name.Name + "-" + syntheticName(8, name, n)),
 		Incarnation: version.Incarnation, Sequence: version.Sequence, Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
 	}
 	for i := n * sliceEndpoints; i < min((n+1)*sliceEndpoints, p.sizes[service]); i++ {
@@ -151,7 +151,7 @@ func (p *directPeer) each(put func(key string, value []byte)) {
 			pod := p.pod(name, from+i)
 			put(identity.AddressKey(cluster, pod.Address), identity.EncodeAddress(identity.Address{
 				Cluster: cluster, Prefix: netip.PrefixFrom(pod.Address, 32), Identity: id.Number, Node: pod.Node, Endpoint: pod.Endpoint,
-				Workload: "Deployment/" + name.Name, Version: madeUpVersion((from+i)%p.nodes, uint64(2+(from+i)/p.nodes)),
+				Workload: "Deployment/" + name.Name, Version: syntheticVersion((from+i)%p.nodes, uint64(2+(from+i)/p.nodes)),
 			}))
 			if i < p.nodes {
 				put(identity.RefKey(cluster, id.Number, pod.Node), fmt.Appendf(nil, `{"node":%q}`, pod.Node))

@@ -17,14 +17,13 @@ type Scenario struct {
 	Name  string
 	Setup Setup
 	steps []step
-	// patience is how many times as long as it says anything may take, for machines
-	// that do much else; 0: no longer.
-	patience int
+	// timeScale multiplies all deadlines, for busy machines. Zero leaves them unchanged.
+	timeScale int
 }
 
-// bound is how long something may take that the scenario allows a time.
+// bound returns the effective limit for a duration in the scenario.
 func (s *Scenario) bound(d time.Duration) time.Duration {
-	return d*time.Duration(max(1, s.patience)) + s.Setup.extraTime()
+	return d*time.Duration(max(1, s.timeScale)) + s.Setup.extraTime()
 }
 
 // Setup describes the test-bed that a scenario needs. Scenarios with equal
@@ -48,15 +47,15 @@ type Setup struct {
 // Steps returns how many steps there are.
 func (s *Scenario) Steps() int { return len(s.steps) }
 
-// mode says when the conditions of a step are looked at.
+// mode selects when a step's conditions are checked.
 type mode int
 
 const (
 	doing    mode = iota // no conditions, an action
 	now                  // once
-	within               // until they hold, at most so long after the last action
-	lasting              // all the time for so long
-	fromHere             // all the time until upToHere, or the end
+	within               // until they hold, with a deadline from the last action
+	lasting              // continuously for a duration
+	fromHere             // continuously until upToHere or the end
 	upToHere
 )
 
@@ -114,7 +113,7 @@ type parser struct {
 	soak     bool
 }
 
-// soakDuration is how a step says that it lasts longer in a soak: "15s, or 10m in a soak".
+// soakDuration matches a step's alternative duration: "15s, or 10m in a soak".
 var soakDuration = regexp.MustCompile(`(\S+), or (\S+) in a soak`)
 
 func (p *parser) line(number int, text string) error {
@@ -154,7 +153,7 @@ func (p *parser) choose(text string) ([]string, error) {
 	return splitWords(soakDuration.ReplaceAllString(text, take))
 }
 
-// declare reads a line that describes the bed; false if it is none.
+// declare parses a setup line. It returns false for any other line.
 func (p *parser) declare(words []string) (bool, error) {
 	s := &p.scenario.Setup
 	var err error
@@ -186,7 +185,7 @@ func (p *parser) declare(words []string) (bool, error) {
 	return true, err
 }
 
-// missing tells what the description of the bed lacks.
+// missing reports an incomplete setup.
 func (p *parser) missing() error {
 	s := p.scenario.Setup
 	for what, lacks := range map[string]bool{"clusters NAME…": s.Clusters == "", "nodes N": s.Nodes == 0, "service NAME on every node": s.Service == ""} {
@@ -204,7 +203,7 @@ func (p *parser) missing() error {
 
 func (s *Setup) clusters() []string { return strings.Fields(s.Clusters) }
 
-// step reads a line that is a step.
+// step parses a step line.
 func (p *parser) step(words []string) (st step, err error) {
 	text := strings.Join(words, " ")
 	prefix, rest, expects := strings.Cut(text, ": ")
@@ -227,7 +226,7 @@ func (p *parser) step(words []string) (st step, err error) {
 		}
 	}
 	st.conditions, err = p.conditions(rest)
-	if err == nil && slices.ContainsFunc(st.conditions, func(c condition) bool { return c.needs&lookTraffic != 0 }) {
+	if err == nil && slices.ContainsFunc(st.conditions, func(c condition) bool { return c.needs&readTraffic != 0 }) {
 		err = errors.New("requests are counted after the traffic stops: put this condition, without a time, after: stop traffic")
 	}
 	return st, err
@@ -245,7 +244,7 @@ func (p *parser) checkOpen() error {
 	return errors.New(`there is no "from here on:" above for this step to end`)
 }
 
-// plain reads an action, or conditions that are looked at once.
+// plain parses an action, or conditions that are checked once.
 func (p *parser) plain(words []string) (st step, err error) {
 	if isPhrase(actions, words) {
 		st.action, err = parsePhrase(actions, words, &p.scenario.Setup)
@@ -256,7 +255,7 @@ func (p *parser) plain(words []string) (st step, err error) {
 	return st, err
 }
 
-// conditions reads one or several, with ";" between.
+// conditions parses a list separated by ";".
 func (p *parser) conditions(text string) (list []condition, err error) {
 	for _, part := range splitConditions(text) {
 		words, err := splitWords(part)

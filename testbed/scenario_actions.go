@@ -12,17 +12,18 @@ import (
 	"causeway/internal/wait"
 )
 
-// action is something that is done to a bed.
+// action is an operation on a bed.
 type action struct {
-	// fault: requests may fail by it.
+	// fault is set if the action may cause requests to fail.
 	fault bool
 	// starts is set if something boots, which takes longer over transit.
 	starts bool
-	// do calls begun, if it takes effect before it returns, with the moment of that; steps go on from then.
+	// do runs the action. If that takes effect before do returns, it calls begun with
+	// the time, and the next steps proceed.
 	do func(ctx context.Context, r *scenarioRun, begun func(time.Time)) error
 }
 
-// actions of the language; docs/develop/scenarios.md says what each does.
+// actions lists the language's actions; see docs/develop/scenarios.md.
 var actions = []phrase[action]{
 	{"traffic RATE from every cluster", makeTraffic},
 	{"traffic RATE from CLUSTER", makeTraffic},
@@ -45,7 +46,7 @@ var actions = []phrase[action]{
 	{"wait DURATION", makeWait},
 }
 
-// plainAction is one that takes effect when it returns.
+// plainAction returns an action that takes effect when it returns.
 func plainAction(fault bool, do func(*scenarioRun, context.Context) error) func(arguments, *Setup) (action, error) {
 	return func(arguments, *Setup) (action, error) { return simply(fault, do), nil }
 }
@@ -162,7 +163,7 @@ func makeFlap(a arguments, s *Setup) (action, error) {
 	return simply(true, func(r *scenarioRun, ctx context.Context) error { return r.world.flap(ctx, node, o) }), nil
 }
 
-// serverTimeout is within what a server must be up, also while a store is down.
+// serverTimeout limits a server's start, even while an etcd is down.
 const serverTimeout = 10 * time.Second
 
 func makeRunServer(a arguments, s *Setup) (action, error) {

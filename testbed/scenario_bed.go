@@ -19,42 +19,43 @@ import (
 )
 
 const (
-	// viewTimeout bounds the wait for one agent's answer.
+	// viewTimeout bounds the wait for one agent's response.
 	viewTimeout = time.Second
 	clientName  = "client"
-	// quiesceTimeout bounds the wait for a bed that is to be as it was before.
+	// quiesceTimeout limits the wait for a bed to return to its initial state.
 	quiesceTimeout = 20 * time.Second
 )
 
-// bedWorld is a bed as scenarios act on it and look at it. What it does itself it remembers, so that a look
-// costs no more than what is read.
+// bedWorld implements world with a real bed. It tracks its own actions, so that a
+// snapshot reads only the state under test.
 type bedWorld struct {
 	bed   *Bed
 	setup Setup
-	// patience is that of the scenario which runs: its requests may take as many times longer.
-	patience int
+	// timeScale is the running scenario's multiplier, applied to request timeouts.
+	timeScale int
 	// maps and clients by node, addresses of the service by cluster.
 	maps      map[identity.NodeName]*datapath.Maps
 	clients   map[identity.NodeName]*api.Client
 	addresses map[string]netip.Addr
 	names     localNames
 
-	// reading guards what was last read of the kernels, which is not changed any more.
+	// reading guards the last reading of the BPF maps, which is immutable.
 	reading sync.Mutex
 	readAt  time.Time
 	read    map[identity.NodeName][]frontend
 
 	mu      sync.Mutex
 	servers map[string]server
-	// off are the nodes that are down, and mute those whose agent does not run besides.
+	// off holds the nodes that are down, and mute the others whose agent is stopped.
 	off  map[identity.NodeName]bool
 	mute map[identity.NodeName]bool
-	// stores that do not run.
+	// stores holds the stopped etcd servers.
 	stores map[string]bool
 }
 
-// newBedWorld puts a scenario's service on a bed: a server on each node, a client in each cluster on its first node, and
-// waits until each node's kernel knows them all. Its close is the caller's.
+// newBedWorld deploys a scenario's service, with a server on each node and a
+// client on each cluster's first node. It waits until every node has all backends.
+// The caller must close it.
 func newBedWorld(ctx context.Context, b *Bed, setup Setup) (*bedWorld, error) {
 	w := &bedWorld{
 		bed: b, setup: setup, maps: map[identity.NodeName]*datapath.Maps{}, clients: map[identity.NodeName]*api.Client{}, addresses: map[string]netip.Addr{},
@@ -123,7 +124,7 @@ func (w *bedWorld) declare(ctx context.Context, cluster string) error {
 	return err
 }
 
-// open opens the maps of every node's kernel and a client for its agent.
+// open opens each node's BPF maps and a client for its agent.
 func (w *bedWorld) open() error {
 	for _, n := range w.nodes() {
 		maps, err := datapath.OpenMaps(w.bed.PinDir(n.Cluster, n.Node))
@@ -146,12 +147,12 @@ func (w *bedWorld) close() error {
 	return errors.Join(errs...)
 }
 
-// mark remembers that what v names does not run, or does again.
+// mark records whether v is running.
 func (w *bedWorld) mark(v Victim, dead bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if v.Kind == kindWireGuard {
-		return // the agent answers, and starts it
+		return // the agent keeps responding, and restarts it
 	}
 	if v.Kind == kindKVStore || v.Kind == kindCluster {
 		w.stores[v.Cluster] = dead
@@ -172,7 +173,7 @@ func (w *bedWorld) mark(v Victim, dead bool) {
 }
 
 func (w *bedWorld) kill(ctx context.Context, v Victim) (time.Time, error) {
-	// What is about to die is not looked at any more.
+	// Stop observing the victim before it is killed.
 	w.mark(v, true)
 	return w.bed.supervisor.killAt(ctx, v)
 }
@@ -195,10 +196,10 @@ func (w *bedWorld) clock(ctx context.Context, place string, offset time.Duration
 }
 
 func (w *bedWorld) heal(ctx context.Context) error {
-	return w.renew(func(s *State) ([]identity.NodeName, error) { return s.wrongClocks(), nil }, func() error { return w.bed.HealAll(ctx) })
+	return w.renew(func(s *State) ([]identity.NodeName, error) { return s.skewedNodes(), nil }, func() error { return w.bed.HealAll(ctx) })
 }
 
-// renew does what restarts the agents of nodes, which are not looked at meanwhile.
+// renew runs an action that restarts agents, and does not observe them meanwhile.
 func (w *bedWorld) renew(choose func(*State) ([]identity.NodeName, error), restart func() error) error {
 	s, err := w.bed.State()
 	if err != nil {
@@ -221,7 +222,7 @@ func (w *bedWorld) renew(choose func(*State) ([]identity.NodeName, error), resta
 	return nil
 }
 
-// silent tells whether the node's agent does not run.
+// silent reports whether the node's agent is stopped.
 func (w *bedWorld) silent(n identity.NodeName) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -251,7 +252,7 @@ func (w *bedWorld) runServer(ctx context.Context, node identity.NodeName, name s
 func (w *bedWorld) deleteServer(ctx context.Context, name string) error {
 	w.mu.Lock()
 	if s, ok := w.servers[name]; ok {
-		s.runs = false // it is expected no more from now on; the name stays, for messages
+		s.runs = false // no longer expected; the name stays for messages
 		w.servers[name] = s
 	}
 	w.mu.Unlock()
@@ -269,24 +270,24 @@ func (w *bedWorld) traffic(_ context.Context, cluster string, rate float64) (fun
 	return w.send(Target{Cluster: cluster, Pod: clientName}, rate)
 }
 
-// look takes a sight of the nodes whose agent runs.
-func (w *bedWorld) look(ctx context.Context, what looks) *sight {
-	s := &sight{at: time.Now()}
-	live := w.snapshot(s)
-	if what&lookKernels != 0 {
-		w.lookKernels(live, what&lookAgain != 0, s)
+// observe takes a snapshot of the nodes with a running agent.
+func (w *bedWorld) observe(ctx context.Context, what sources) *snapshot {
+	s := &snapshot{at: time.Now()}
+	live := w.copyServers(s)
+	if what&readMaps != 0 {
+		w.readMaps(live, what&forceRefresh != 0, s)
 	}
-	if what&lookViews != 0 {
-		w.lookViews(ctx, live, s)
+	if what&readViews != 0 {
+		w.readViews(ctx, live, s)
 	}
-	if what&lookStatus != 0 {
-		w.lookStatus(ctx, s)
+	if what&readStatus != 0 {
+		w.readStatus(ctx, s)
 	}
 	return s
 }
 
-// snapshot copies the servers into a sight, and returns the nodes whose agent runs.
-func (w *bedWorld) snapshot(s *sight) (live []identity.NodeName) {
+// copyServers copies the servers into a snapshot, and returns the nodes whose agent runs.
+func (w *bedWorld) copyServers(s *snapshot) (live []identity.NodeName) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, server := range w.servers {
@@ -301,8 +302,9 @@ func (w *bedWorld) snapshot(s *sight) (live []identity.NodeName) {
 	return live
 }
 
-// lookKernels reads the kernels, or takes what was read just now: several expectations may look at the same time.
-func (w *bedWorld) lookKernels(live []identity.NodeName, again bool, s *sight) {
+// readMaps reads the BPF maps. It reuses a recent reading, because several
+// expectations may poll concurrently.
+func (w *bedWorld) readMaps(live []identity.NodeName, again bool, s *snapshot) {
 	w.reading.Lock()
 	defer w.reading.Unlock()
 	if again || time.Since(w.readAt) > kernelInterval/2 {
@@ -338,7 +340,7 @@ func (w *bedWorld) kernel(n identity.NodeName) (list []frontend) {
 	return list
 }
 
-func (w *bedWorld) lookViews(ctx context.Context, live []identity.NodeName, s *sight) {
+func (w *bedWorld) readViews(ctx context.Context, live []identity.NodeName, s *snapshot) {
 	ctx, cancel := context.WithTimeout(ctx, viewTimeout)
 	defer cancel()
 	s.views = map[identity.NodeName]*api.Members{}
@@ -359,21 +361,21 @@ func (w *bedWorld) lookViews(ctx context.Context, live []identity.NodeName, s *s
 	group.Wait()
 }
 
-func (w *bedWorld) lookStatus(ctx context.Context, s *sight) {
+func (w *bedWorld) readStatus(ctx context.Context, s *snapshot) {
 	s.problems = map[identity.NodeName][]string{}
 	st, err := w.bed.Status(ctx)
 	if err != nil {
-		s.unwell = append(s.unwell, err.Error())
+		s.bedProblems = append(s.bedProblems, err.Error())
 		return
 	}
 	for _, c := range st.Clusters {
 		if !c.KVStore.Alive {
-			s.unwell = append(s.unwell, "the etcd of "+c.Name+" is not running")
+			s.bedProblems = append(s.bedProblems, "the etcd of "+c.Name+" is not running")
 		}
 		for _, n := range c.Nodes {
 			s.problems[identity.NodeName{Cluster: c.Name, Node: n.Name}] = n.Problems
 			if !n.OK {
-				s.unwell = append(s.unwell, fmt.Sprintf("%s/%s: %s", c.Name, n.Name, strings.Join(n.Problems, "; ")))
+				s.bedProblems = append(s.bedProblems, fmt.Sprintf("%s/%s: %s", c.Name, n.Name, strings.Join(n.Problems, "; ")))
 			}
 		}
 	}
@@ -389,7 +391,7 @@ func (w *bedWorld) await(ctx context.Context, text string) error {
 	ctx, cancel := context.WithTimeout(ctx, quiesceTimeout)
 	defer cancel()
 	for {
-		problem := firstProblem(list, w.look(ctx, needs(list)), true)
+		problem := firstProblem(list, w.observe(ctx, needs(list)), true)
 		if problem == "" {
 			return nil
 		}
@@ -399,7 +401,8 @@ func (w *bedWorld) await(ctx context.Context, text string) error {
 	}
 }
 
-// restore heals and starts everything, removes what a scenario has run, and waits until the bed is as it was before.
+// restore heals all faults, restarts stopped components, removes the scenario's
+// servers, and waits for the initial state.
 func (w *bedWorld) restore(ctx context.Context, s *Scenario) error {
 	if err := w.heal(ctx); err != nil {
 		return err
@@ -417,21 +420,21 @@ func (w *bedWorld) restore(ctx context.Context, s *Scenario) error {
 		}
 	}
 	settled := "all is well; exactly the running servers in every kernel"
-	if s.needs()&lookViews != 0 {
+	if s.needs()&readViews != 0 {
 		settled += "; every node is alive in every view; nothing is quarantined in any view"
 	}
 	return w.await(ctx, settled)
 }
 
-// needs of all of a scenario's conditions.
-func (s *Scenario) needs() (all looks) {
+// needs returns the sources that a scenario's conditions read.
+func (s *Scenario) needs() (all sources) {
 	for _, st := range s.steps {
 		all |= needs(st.conditions)
 	}
 	return all
 }
 
-// dead tells whether anything of a cluster does not run.
+// dead reports whether any component of a cluster is stopped.
 func (w *bedWorld) dead(cluster string) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -446,7 +449,7 @@ func (w *bedWorld) dead(cluster string) bool {
 	return false
 }
 
-// extra are the servers that are not of the setup.
+// extra returns the servers that are not part of the setup.
 func (w *bedWorld) extra() (names []string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -14,15 +14,15 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// condition is something that may hold of a bed or not.
+// condition is a predicate on a bed's state.
 type condition struct {
 	text  string
-	needs looks
-	// problem says what is otherwise; empty if it holds. It is a function of the sight alone.
-	problem func(*sight) string
+	needs sources
+	// problem describes the violation, or returns "". It depends only on the snapshot.
+	problem func(*snapshot) string
 }
 
-// conditions of the language; docs/develop/scenarios.md says what each means.
+// conditions lists the language's conditions; see docs/develop/scenarios.md.
 var conditions = []phrase[condition]{
 	{"N backends in every kernel [of PLACE]", makeCount},
 	{"every backend [of PLACE] in every kernel [of PLACE]", makeEvery},
@@ -35,7 +35,7 @@ var conditions = []phrase[condition]{
 	{"cluster CLUSTER is STATES in every view [of PLACE]", makeClusterState},
 	{"nothing is quarantined in any view [of PLACE]", makeNothingQuarantined},
 	{"no transitions [but of PLACE] in any view [of PLACE]", makeNoTransitions},
-	{"all is well", makeWell},
+	{"all is well", makeHealthy},
 	{"node NODE says TEXT", makeNodeSays},
 	{"some node says TEXT", makeSomeSays(true)},
 	{"no node says TEXT", makeSomeSays(false)},
@@ -49,7 +49,7 @@ func makeCount(a arguments, s *Setup) (condition, error) {
 	if err != nil || n < 0 {
 		return condition{}, fmt.Errorf("invalid number of backends %q", a[0])
 	}
-	return aboutKernels(a[1], s, func(s *sight, f frontend) string {
+	return mapCondition(a[1], s, func(s *snapshot, f frontend) string {
 		if got := len(distinct(f.backends)); got != n {
 			return fmt.Sprintf("has %d backends%s", got, s.difference(f))
 		}
@@ -57,8 +57,9 @@ func makeCount(a arguments, s *Setup) (condition, error) {
 	})
 }
 
-// difference says what a frontend has beyond the servers that run, and lacks of them.
-func (s *sight) difference(f frontend) (text string) {
+// difference describes a frontend's extra and missing backends, compared with the
+// running servers.
+func (s *snapshot) difference(f frontend) (text string) {
 	var extra []string
 	for _, b := range distinct(f.backends) {
 		if !slices.ContainsFunc(s.servers, func(sv server) bool { return sv.runs && sv.address == b }) {
@@ -79,7 +80,7 @@ func makeEvery(a arguments, s *Setup) (condition, error) {
 	if err != nil {
 		return condition{}, err
 	}
-	return aboutKernels(a[1], s, func(s *sight, f frontend) string {
+	return mapCondition(a[1], s, func(s *snapshot, f frontend) string {
 		if lacks := s.lacking(f, func(sv server) bool { return of.has(sv.node) }); len(lacks) > 0 {
 			return "lacks " + strings.Join(lacks, ", ")
 		}
@@ -92,7 +93,7 @@ func makeNone(a arguments, s *Setup) (condition, error) {
 	if err != nil {
 		return condition{}, err
 	}
-	return aboutKernels(a[1], s, func(s *sight, f frontend) string {
+	return mapCondition(a[1], s, func(s *snapshot, f frontend) string {
 		for _, b := range f.backends {
 			if of.Contains(b.Addr()) {
 				return "has " + s.nameOf(b)
@@ -102,7 +103,7 @@ func makeNone(a arguments, s *Setup) (condition, error) {
 	})
 }
 
-// podCIDR returns the range of the pods of a place: also of pods that nobody knows any more.
+// podCIDR returns a place's pod CIDR, which also covers deleted pods.
 func (s *Setup) podCIDR(place string) (netip.Prefix, error) {
 	at, err := s.scope(place)
 	if err != nil {
@@ -118,7 +119,7 @@ func (s *Setup) podCIDR(place string) (netip.Prefix, error) {
 }
 
 func makeExactly(a arguments, s *Setup) (condition, error) {
-	return aboutKernels(a[0], s, func(s *sight, f frontend) string {
+	return mapCondition(a[0], s, func(s *snapshot, f frontend) string {
 		if d := s.difference(f); d != "" {
 			return "has backends that differ from the running servers" + d
 		}
@@ -134,7 +135,7 @@ func makeServer(in bool) func(arguments, *Setup) (condition, error) {
 		if err := s.checkServer(a[0]); err != nil {
 			return condition{}, err
 		}
-		return aboutKernels(a[1], s, func(s *sight, f frontend) string {
+		return mapCondition(a[1], s, func(s *snapshot, f frontend) string {
 			has := slices.ContainsFunc(f.backends, func(b netip.AddrPort) bool { return s.nameOf(b) == a[0] })
 			switch {
 			case in && !has:
@@ -156,18 +157,18 @@ func (s *Setup) checkServer(text string) error {
 	return cmp.Or(s.checkCluster(n.Cluster), validateName("server", n.Node, maxPodName))
 }
 
-// aboutKernels is a condition on each of the service's addresses in the kernels of a place.
-func aboutKernels(place string, s *Setup, problem func(*sight, frontend) string) (condition, error) {
+// mapCondition returns a condition on each service address in the BPF maps of a place.
+func mapCondition(place string, s *Setup, problem func(*snapshot, frontend) string) (condition, error) {
 	in, err := s.scope(place)
-	return condition{needs: lookKernels, problem: func(s *sight) string {
+	return condition{needs: readMaps, problem: func(s *snapshot) string {
 		return s.frontendsIn(in, func(f frontend) string { return problem(s, f) })
 	}}, err
 }
 
-// aboutViews is a condition on what the agents of a place tell.
-func aboutViews(place string, s *Setup, problem func(*sight, *api.Members) string) (condition, error) {
+// viewCondition returns a condition on the membership views of a place's agents.
+func viewCondition(place string, s *Setup, problem func(*snapshot, *api.Members) string) (condition, error) {
 	in, err := s.scope(place)
-	return condition{needs: lookViews, problem: func(s *sight) string {
+	return condition{needs: readViews, problem: func(s *snapshot) string {
 		return s.viewsIn(in, func(m *api.Members) string { return problem(s, m) })
 	}}, err
 }
@@ -196,10 +197,10 @@ func makeNodeState(a arguments, s *Setup) (condition, error) {
 	if err != nil {
 		return condition{}, err
 	}
-	return aboutViews(a[2], s, func(_ *sight, m *api.Members) string { return nodeState(m, node, states) })
+	return viewCondition(a[2], s, func(_ *snapshot, m *api.Members) string { return nodeState(m, node, states) })
 }
 
-// nodeState says which other state a view has a node in.
+// nodeState describes a node's state in a view, if it is unexpected.
 func nodeState(m *api.Members, node identity.NodeName, states []string) string {
 	for _, n := range m.Nodes {
 		if n.NodeName() != node {
@@ -231,7 +232,7 @@ func makeNodeStates(a arguments, s *Setup) (condition, error) {
 			nodes = append(nodes, identity.NodeName{Cluster: c, Node: nodeName(n)})
 		}
 	}
-	return aboutViews(a[1], s, func(_ *sight, m *api.Members) string {
+	return viewCondition(a[1], s, func(_ *snapshot, m *api.Members) string {
 		for _, node := range nodes {
 			if problem := nodeState(m, node, states); problem != "" {
 				return problem
@@ -246,10 +247,11 @@ func makeClusterState(a arguments, s *Setup) (condition, error) {
 	if err = cmp.Or(s.checkCluster(a[0]), err); err != nil {
 		return condition{}, err
 	}
-	return aboutViews(a[2], s, func(_ *sight, m *api.Members) string { return clusterState(m, a[0], states) })
+	return viewCondition(a[2], s, func(_ *snapshot, m *api.Members) string { return clusterState(m, a[0], states) })
 }
 
-// clusterState says which other state a view has a cluster in. A cluster's own view of itself says nothing.
+// clusterState describes a cluster's state in a view, if it is unexpected. A
+// cluster's view of itself is ignored.
 func clusterState(m *api.Members, cluster string, states []string) string {
 	for _, c := range m.Clusters {
 		if c.Cluster != cluster {
@@ -264,7 +266,7 @@ func clusterState(m *api.Members, cluster string, states []string) string {
 }
 
 func makeNothingQuarantined(a arguments, s *Setup) (condition, error) {
-	return aboutViews(a[0], s, func(_ *sight, m *api.Members) string {
+	return viewCondition(a[0], s, func(_ *snapshot, m *api.Members) string {
 		for _, n := range m.Nodes {
 			if n.Quarantined && !n.Accused && !n.ProbeFailed.IsZero() {
 				return fmt.Sprintf("has %v quarantined, because its own probes do not reach it", n.NodeName())
@@ -293,9 +295,9 @@ func makeNoTransitions(a arguments, s *Setup) (condition, error) {
 			return subject == place.String() || strings.HasPrefix(subject, place.String()+"/")
 		}
 	}
-	return aboutViews(a[1], s, func(s *sight, m *api.Members) string {
+	return viewCondition(a[1], s, func(s *snapshot, m *api.Members) string {
 		for _, t := range m.Transitions {
-			// What was not known before has not changed: an agent that is started learns everything anew.
+			// A first observation is not a transition: a restarted agent learns all members again.
 			if t.At.Before(s.since) || t.From == string(identity.ReachUnknown) || but != nil && but(t.Subject) {
 				continue
 			}
@@ -305,8 +307,8 @@ func makeNoTransitions(a arguments, s *Setup) (condition, error) {
 	})
 }
 
-func makeWell(arguments, *Setup) (condition, error) {
-	return condition{needs: lookStatus, problem: func(s *sight) string { return strings.Join(s.unwell, "; ") }}, nil
+func makeHealthy(arguments, *Setup) (condition, error) {
+	return condition{needs: readStatus, problem: func(s *snapshot) string { return strings.Join(s.bedProblems, "; ") }}, nil
 }
 
 func parseText(s string) (string, error) {
@@ -323,7 +325,7 @@ func makeNodeSays(a arguments, s *Setup) (condition, error) {
 		return condition{}, err
 	}
 	text, err := parseText(a[1])
-	return condition{needs: lookStatus, problem: func(s *sight) string {
+	return condition{needs: readStatus, problem: func(s *snapshot) string {
 		if said := strings.Join(s.problems[node], "; "); !strings.Contains(said, text) {
 			return fmt.Sprintf("%v says %q", node, said)
 		}
@@ -334,7 +336,7 @@ func makeNodeSays(a arguments, s *Setup) (condition, error) {
 func makeSomeSays(want bool) func(arguments, *Setup) (condition, error) {
 	return func(a arguments, _ *Setup) (condition, error) {
 		text, err := parseText(a[0])
-		return condition{needs: lookStatus, problem: func(s *sight) string {
+		return condition{needs: readStatus, problem: func(s *snapshot) string {
 			for _, node := range sortedNodes(s.problems) {
 				said := strings.Join(s.problems[node], "; ")
 				if !strings.Contains(said, text) {
@@ -346,7 +348,7 @@ func makeSomeSays(want bool) func(arguments, *Setup) (condition, error) {
 				return fmt.Sprintf("%v says %q", node, said)
 			}
 			if want {
-				return fmt.Sprintf("the nodes report %q", s.unwell)
+				return fmt.Sprintf("the nodes report %q", s.bedProblems)
 			}
 			return ""
 		}}, err
@@ -354,15 +356,16 @@ func makeSomeSays(want bool) func(arguments, *Setup) (condition, error) {
 }
 
 func makeNoFailures(arguments, *Setup) (condition, error) {
-	return aboutTraffic(func(_ *sight, cluster string, r *LoadResult) string {
+	return trafficCondition(func(_ *snapshot, cluster string, r *LoadResult) string {
 		if r.Failed > 0 {
-			return fmt.Sprintf("%d of %d from %s failed: %s", r.Failed, r.Requests, cluster, answers(r.Errors))
+			return fmt.Sprintf("%d of %d from %s failed: %s", r.Failed, r.Requests, cluster, responseCounts(r.Errors))
 		}
 		return ""
 	})
 }
 
-// beforeFault is how long before a fault a request may have been sent that fails by it: a request takes so long.
+// beforeFault is a request's duration: one sent this long before a fault can still
+// fail because of it.
 const beforeFault = 250 * time.Millisecond
 
 func makeFailuresOnly(a arguments, _ *Setup) (condition, error) {
@@ -370,7 +373,7 @@ func makeFailuresOnly(a arguments, _ *Setup) (condition, error) {
 	if err != nil {
 		return condition{}, err
 	}
-	return aboutTraffic(func(s *sight, cluster string, r *LoadResult) string {
+	return trafficCondition(func(s *snapshot, cluster string, r *LoadResult) string {
 		for _, f := range r.Failures {
 			if !s.excused(f.Sent, d) {
 				return fmt.Sprintf("a request from %s failed (%s); it was sent at %s, %s", cluster, f.Error, f.Sent.Format("15:04:05.000"), s.sinceFault(f.Sent))
@@ -380,14 +383,15 @@ func makeFailuresOnly(a arguments, _ *Setup) (condition, error) {
 	})
 }
 
-// excused tells whether a fault explains that a request which was sent at a time failed.
-func (s *sight) excused(sent time.Time, after time.Duration) bool {
+// excused reports whether a fault explains the failure of a request sent at the
+// given time.
+func (s *snapshot) excused(sent time.Time, after time.Duration) bool {
 	return slices.ContainsFunc(s.faults, func(f interval) bool {
 		return sent.After(f.from.Add(-beforeFault-s.extraRequestTime)) && sent.Before(f.to.Add(s.bound(after)))
 	})
 }
 
-func (s *sight) sinceFault(sent time.Time) string {
+func (s *snapshot) sinceFault(sent time.Time) string {
 	for _, f := range slices.Backward(s.faults) {
 		if f.from.Before(sent) {
 			return fmt.Sprintf("%v after a fault", sent.Sub(f.to).Round(time.Millisecond))
@@ -400,19 +404,19 @@ func makeAnswered(a arguments, s *Setup) (condition, error) {
 	if err := cmp.Or(s.checkServer(a[0]), s.checkCluster(a[1])); err != nil {
 		return condition{}, err
 	}
-	return condition{needs: lookTraffic, problem: func(s *sight) string {
+	return condition{needs: readTraffic, problem: func(s *snapshot) string {
 		if r := s.traffic[a[1]]; r == nil {
 			return fmt.Sprintf("no traffic from %s has ended", a[1])
 		} else if r.Servers[a[0]] == 0 {
-			return fmt.Sprintf("%d requests were served by %s", r.Requests-r.Failed, answers(r.Servers))
+			return fmt.Sprintf("%d requests were served by %s", r.Requests-r.Failed, responseCounts(r.Servers))
 		}
 		return ""
 	}}, nil
 }
 
-// aboutTraffic is a condition on the traffic of each cluster that has ended.
-func aboutTraffic(problem func(*sight, string, *LoadResult) string) (condition, error) {
-	return condition{needs: lookTraffic, problem: func(s *sight) string {
+// trafficCondition returns a condition on each cluster's completed traffic.
+func trafficCondition(problem func(*snapshot, string, *LoadResult) string) (condition, error) {
+	return condition{needs: readTraffic, problem: func(s *snapshot) string {
 		if len(s.traffic) == 0 {
 			return "no traffic has ended"
 		}

@@ -8,9 +8,9 @@ import (
 )
 
 const (
-	// extraRoundTrips is how many RTTs a scenario's deadlines grow by at a
-	// distance: two for a connection with one request, and two for news of a
-	// failure to be confirmed and passed on.
+	// extraRoundTrips is how many RTTs a scenario's deadlines grow by at a distance:
+	// two for a connection with one request, and two for a failure to be confirmed and
+	// propagated.
 	extraRoundTrips = 4
 	// Over transit, a restarted node first needs a link: the transit process
 	// starts, the other side redials, and they exchange a hello and a probe.
@@ -32,12 +32,12 @@ func (s Setup) Options() (Options, error) {
 	return o, o.validateDistance()
 }
 
-// extraTime is what the distance adds to each deadline.
+// extraTime is the time that the distance adds to each deadline.
 func (s *Setup) extraTime() time.Duration {
 	return extraRoundTrips * (s.Distance.RTT + s.Distance.Jitter)
 }
 
-// extraStartTime is what the path adds to the deadlines after a start.
+// extraStartTime is the time that the path adds to the deadlines after a start.
 func (s *Setup) extraStartTime() time.Duration {
 	if !s.Transit {
 		return 0

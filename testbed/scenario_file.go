@@ -72,7 +72,7 @@ func RunScenario(ctx context.Context, o ScenarioOptions) error {
 	if o.Keep {
 		return err
 	}
-	// Also when ctx has ended: Ctrl-C must not leave anything.
+	// Clean up even if ctx has ended, as after Ctrl-C.
 	return errors.Join(err, reported(o.Report, "take everything down", func() error { return bed.Down(context.WithoutCancel(ctx)) }))
 }
 
@@ -93,10 +93,11 @@ func (s *Scenario) on(ctx context.Context, bed *Bed, report func(ScenarioEvent))
 	return w.close()
 }
 
-// explain adds what the agents have complained about since, which may be gone with the bed.
+// explain adds the agents' recent warnings, because their logs may be removed with
+// the bed.
 func (w *bedWorld) explain(err error, since time.Time) error {
 	for _, n := range w.nodes() {
-		for _, line := range complaints(w.bed.AgentLog(n.Cluster, n.Node)) {
+		for _, line := range recentWarnings(w.bed.AgentLog(n.Cluster, n.Node)) {
 			if loggedAt(line).Before(since) {
 				continue
 			}
@@ -113,7 +114,7 @@ func loggedAt(line string) time.Time {
 	return at
 }
 
-// reported does what is not in a scenario's file and reports it as a step.
+// reported runs an operation that is not in the file, and reports it as a step.
 func reported(report func(ScenarioEvent), text string, do func() error) error {
 	began := time.Now()
 	report(ScenarioEvent{Step: text})

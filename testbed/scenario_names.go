@@ -63,7 +63,7 @@ func (names localNames) lack(pod PodStatus) bool {
 }
 
 // distinct returns the IPv4 address that a pod of a cluster would have if all
-// ranges differed. Scenarios know pods by it, whatever each kernel calls them.
+// CIDRs differed. Scenarios identify pods by it, regardless of aliases.
 func (s *Setup) distinct(cluster string, pod netip.AddrPort) netip.AddrPort {
 	if !s.SameRanges {
 		return pod
@@ -73,7 +73,7 @@ func (s *Setup) distinct(cluster string, pod netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(netip.AddrFrom4(a), pod.Port())
 }
 
-// backendIn returns the distinct address of what a cluster's kernels have as a backend.
+// backendIn returns the distinct address of a backend in a cluster's BPF maps.
 func (w *bedWorld) backendIn(cluster string, backend netip.AddrPort) netip.AddrPort {
 	for peer, aliases := range w.names[cluster] {
 		if real, ok := aliases.Real(backend.Addr()); ok {

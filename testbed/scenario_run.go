@@ -11,11 +11,12 @@ import (
 	"causeway/internal/wait"
 )
 
-// world is what a scenario acts on and looks at: a bed, or a fake of one.
+// world is the system that a scenario changes and observes: a bed or a fake.
 type world interface {
-	// kill returns the moment just before anything was taken away.
+	// kill returns the time just before the fault.
 	kill(context.Context, Victim) (time.Time, error)
-	// start tells begun when the links are up, or the process is there, and returns when all is well.
+	// start calls begun once the interfaces are up or the process has started, and
+	// returns when it is healthy.
 	start(ctx context.Context, v Victim, begun func(time.Time)) error
 	partition(context.Context, Partition) error
 	lose(ctx context.Context, percent float64) error
@@ -29,11 +30,13 @@ type world interface {
 	deleteServer(ctx context.Context, name string) error
 	// traffic sends requests from a cluster's client until stop, which returns nil if the client was killed.
 	traffic(ctx context.Context, cluster string, rate float64) (stop func() (*LoadResult, error), err error)
-	// look takes a sight, of what is asked for alone. Unless it is to be a new one, it may be half a kernelInterval old.
-	look(context.Context, looks) *sight
+	// observe takes a snapshot of the requested sources. Unless a fresh one is requested,
+	// it may be half a kernelInterval old.
+	observe(context.Context, sources) *snapshot
 }
 
-// How often a bed is looked at, by what is looked at. Looking takes what the clusters have to share with it: reading nine kernels every 8 ms made a cluster that starts half a second later.
+// Polling intervals by source. Polling competes with the clusters for CPU: reading
+// nine nodes' maps every 8 ms delays a cluster's start by half a second.
 const (
 	kernelInterval = 50 * time.Millisecond
 	viewInterval   = 200 * time.Millisecond
@@ -59,13 +62,13 @@ type scenarioRun struct {
 	world    world
 	report   func(ScenarioEvent)
 	fail     context.CancelCauseFunc
-	// since is when the last action took effect; faults are those that did.
+	// since is when the last action took effect; faults holds the times of the faults.
 	since   time.Time
 	faults  []interval
 	pending *pendingAction
 	// started is set if the last action was a start.
 	started bool
-	// watches of "from here on", not ended yet.
+	// watches are the active "from here on" steps.
 	watches []*watch
 	sending map[string]func() (*LoadResult, error)
 	traffic map[string]*LoadResult
@@ -75,13 +78,13 @@ type scenarioRun struct {
 	churn *churn
 }
 
-// pendingAction has taken effect and goes on in the background.
+// pendingAction has taken effect and continues in the background.
 type pendingAction struct {
 	step step
 	done chan error
 }
 
-// run does the steps of a scenario. The error is a *StepError, unless ctx has ended.
+// run executes the steps of a scenario. The error is a *StepError, unless ctx has ended.
 func (s *Scenario) run(ctx context.Context, w world, report func(ScenarioEvent)) (err error) {
 	if report == nil {
 		report = func(ScenarioEvent) {}
@@ -93,7 +96,7 @@ func (s *Scenario) run(ctx context.Context, w world, report func(ScenarioEvent))
 		sending: map[string]func() (*LoadResult, error){}, traffic: map[string]*LoadResult{},
 	}
 	err = r.steps(ctx)
-	// What a watch has seen comes before what it interrupted.
+	// A watch's failure takes precedence over the step that it interrupted.
 	var seen *StepError
 	if cause := context.Cause(ctx); errors.As(cause, &seen) {
 		err = seen
@@ -105,7 +108,7 @@ func (r *scenarioRun) steps(ctx context.Context) error {
 	steps := r.scenario.steps
 	for len(steps) > 0 {
 		n := 1
-		// Expectations of the same moment are looked at together, so that none is late because of another.
+		// Expectations with the same start are polled together, so that none delays another.
 		for steps[0].mode == within && n < len(steps) && steps[n].mode == within {
 			n++
 		}
@@ -146,7 +149,8 @@ func (r *scenarioRun) step(ctx context.Context, st step) (detail string, err err
 	return "", r.endWatches(ctx)
 }
 
-// act does an action and returns when it has taken effect. What goes on then is waited for before the next action.
+// act starts an action and returns when it has taken effect. The next action waits
+// for it to finish.
 func (r *scenarioRun) act(ctx context.Context, st step) error {
 	if err := r.join(ctx); err != nil {
 		return err
@@ -176,7 +180,7 @@ func (r *scenarioRun) act(ctx context.Context, st step) error {
 	return nil
 }
 
-// join waits for an action that goes on in the background.
+// join waits for an action that continues in the background.
 func (r *scenarioRun) join(ctx context.Context) error {
 	if r.pending == nil {
 		return nil
@@ -189,7 +193,7 @@ func (r *scenarioRun) join(ctx context.Context) error {
 	return nil
 }
 
-// stepError says that a step could not be done, unless it was interrupted.
+// stepError reports a step that could not run, unless it was interrupted.
 func (r *scenarioRun) stepError(ctx context.Context, st step, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -197,30 +201,31 @@ func (r *scenarioRun) stepError(ctx context.Context, st step, err error) error {
 	return &StepError{File: r.scenario.Name, Line: st.line, Step: st.text, Err: err}
 }
 
-// unexpected says that a step's expectation was not met.
+// unexpected reports that a step's expectation was not met.
 func (r *scenarioRun) unexpected(st step, actual string) *StepError {
 	return &StepError{File: r.scenario.Name, Line: st.line, Step: st.text, Actual: actual}
 }
 
-// look takes a sight and adds what the run itself knows.
-func (r *scenarioRun) look(ctx context.Context, what looks, since time.Time) *sight {
-	s := r.world.look(ctx, what)
+// observe takes a snapshot and adds the run's own state.
+func (r *scenarioRun) observe(ctx context.Context, what sources, since time.Time) *snapshot {
+	s := r.world.observe(ctx, what)
 	s.since, s.traffic, s.faults, s.bound = since, r.traffic, r.faults, r.scenario.bound
 	s.extraRequestTime = r.scenario.Setup.extraRequestTime()
 	return s
 }
 
-// needs of several conditions.
-func needs(list []condition) (all looks) {
+// needs returns the sources that the conditions read.
+func needs(list []condition) (all sources) {
 	for _, c := range list {
 		all |= c.needs
 	}
 	return all
 }
 
-// firstProblem returns that of the first condition that does not hold. In a strict sight an agent that does not answer is a problem.
-func firstProblem(list []condition, s *sight, strict bool) string {
-	if strict && len(s.silent) > 0 && needs(list)&lookViews != 0 {
+// firstProblem describes the first violated condition. In strict mode, an
+// unresponsive agent is a violation too.
+func firstProblem(list []condition, s *snapshot, strict bool) string {
+	if strict && len(s.silent) > 0 && needs(list)&readViews != 0 {
 		return "does not respond: " + s.silent[0]
 	}
 	for _, c := range list {
@@ -232,13 +237,13 @@ func firstProblem(list []condition, s *sight, strict bool) string {
 }
 
 func (r *scenarioRun) now(ctx context.Context, st step) error {
-	if p := firstProblem(st.conditions, r.look(ctx, needs(st.conditions), r.since), true); p != "" {
+	if p := firstProblem(st.conditions, r.observe(ctx, needs(st.conditions), r.since), true); p != "" {
 		return r.unexpected(st, p)
 	}
 	return nil
 }
 
-// lasting looks all the time for the step's duration.
+// lasting checks the conditions continuously for the step's duration.
 func (r *scenarioRun) lasting(ctx context.Context, st step) (string, error) {
 	w := r.watch(ctx, st)
 	err := wait.SleepErr(ctx, st.duration)
@@ -271,7 +276,7 @@ func seenBy(ctx context.Context, w *watch) error {
 	return nil
 }
 
-// end lets nothing of the run go on.
+// end stops the run's background work.
 func (r *scenarioRun) end(failed bool) error {
 	for _, w := range r.watches {
 		w.end()
@@ -285,12 +290,13 @@ func (r *scenarioRun) end(failed bool) error {
 		err = errors.Join(err, stopErr)
 	}
 	if failed {
-		return nil // that is what there is to say
+		return nil // this error takes precedence
 	}
 	return err
 }
 
-// within looks until the conditions of the steps have held, each once, in time after the last action.
+// within polls until each condition of the steps has held once. Deadlines count
+// from the last action.
 func (r *scenarioRun) within(ctx context.Context, steps []step) error {
 	var waiting []*awaited
 	for _, st := range steps {
@@ -299,8 +305,8 @@ func (r *scenarioRun) within(ctx context.Context, steps []step) error {
 	}
 	for {
 		next := time.Now().Add(kernelInterval)
-		for _, what := range []looks{lookKernels, lookViews, lookStatus} {
-			if err := r.lookFor(ctx, waiting, what); err != nil {
+		for _, what := range []sources{readMaps, readViews, readStatus} {
+			if err := r.pollSource(ctx, waiting, what); err != nil {
 				return err
 			}
 		}
@@ -313,12 +319,12 @@ func (r *scenarioRun) within(ctx context.Context, steps []step) error {
 	}
 }
 
-// awaited is a step of which conditions have not held yet.
+// awaited is a step with conditions that have not held yet.
 type awaited struct {
 	step    step
 	left    []condition
 	problem string
-	looked  map[looks]time.Time
+	looked  map[sources]time.Time
 }
 
 func allMet(waiting []*awaited) bool {
@@ -330,26 +336,26 @@ func allMet(waiting []*awaited) bool {
 	return true
 }
 
-// intervalOf says how often something is looked at.
-func intervalOf(what looks) time.Duration {
+// intervalOf returns a source's polling interval.
+func intervalOf(what sources) time.Duration {
 	switch {
-	case what&lookKernels != 0:
+	case what&readMaps != 0:
 		return kernelInterval
-	case what&lookViews != 0:
+	case what&readViews != 0:
 		return viewInterval
 	}
 	return statusInterval
 }
 
-// lookFor looks at one kind of thing, if anything waits for it and it is time, and settles what it tells.
-func (r *scenarioRun) lookFor(ctx context.Context, waiting []*awaited, what looks) error {
-	var s *sight
+// pollSource polls one source if it is needed and due, and evaluates its conditions.
+func (r *scenarioRun) pollSource(ctx context.Context, waiting []*awaited, what sources) error {
+	var s *snapshot
 	for _, a := range waiting {
 		if needs(a.left)&what == 0 || time.Since(a.looked[what]) < intervalOf(what) {
 			continue
 		}
 		if s == nil {
-			s = r.look(ctx, what, r.since)
+			s = r.observe(ctx, what, r.since)
 		}
 		if err := r.settle(ctx, a, what, s); err != nil {
 			return err
@@ -358,10 +364,10 @@ func (r *scenarioRun) lookFor(ctx context.Context, waiting []*awaited, what look
 	return nil
 }
 
-// settle takes off the conditions that a sight shows to hold, and fails a step whose time is over.
-func (r *scenarioRun) settle(ctx context.Context, a *awaited, what looks, s *sight) error {
+// settle removes the conditions that hold in a snapshot, and fails overdue steps.
+func (r *scenarioRun) settle(ctx context.Context, a *awaited, what sources, s *snapshot) error {
 	if a.looked == nil {
-		a.looked = map[looks]time.Time{}
+		a.looked = map[sources]time.Time{}
 	}
 	a.looked[what] = time.Now()
 	took, most := s.at.Sub(r.since), r.scenario.bound(a.step.duration)

@@ -18,15 +18,16 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// fakeWorld is two clusters of two nodes whose agents learn of a dead node after a while. It can be told to fail.
+// fakeWorld is two clusters of two nodes whose agents learn of a dead node after a
+// while. It supports injected failures.
 type fakeWorld struct {
 	mu      sync.Mutex
-	notice  time.Duration // how long a death takes to be known
+	notice  time.Duration // failure detection time
 	killed  map[identity.NodeName]time.Time
 	servers map[string]server
-	// flicker takes a backend out of the kernel once, at this look at it.
+	// flicker omits a backend from the snapshot with this number.
 	flicker, looked int
-	deaf            string // an agent that does not answer
+	deaf            string // an agent that does not respond
 	startTakes      time.Duration
 	startFails      error
 	result          *LoadResult
@@ -115,10 +116,10 @@ func (w *fakeWorld) traffic(_ context.Context, cluster string, rate float64) (fu
 	return func() (*LoadResult, error) { w.did("end %s", cluster); return w.result, nil }, nil
 }
 
-func (w *fakeWorld) look(_ context.Context, what looks) *sight {
+func (w *fakeWorld) observe(_ context.Context, what sources) *snapshot {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	s := &sight{at: time.Now(), kernels: map[identity.NodeName][]frontend{}, views: map[identity.NodeName]*api.Members{}}
+	s := &snapshot{at: time.Now(), kernels: map[identity.NodeName][]frontend{}, views: map[identity.NodeName]*api.Members{}}
 	f := frontend{address: addr("100.64.64.1"), known: true}
 	m := &api.Members{Enabled: true, Transitions: []api.Transition{{At: s.at, Subject: "west", From: "unknown", To: "reachable"}}}
 	for _, n := range w.nodes() {
@@ -137,7 +138,7 @@ func (w *fakeWorld) look(_ context.Context, what looks) *sight {
 			f.backends = append(f.backends, server.address)
 		}
 	}
-	if w.looked++; what&lookKernels != 0 && w.looked == w.flicker {
+	if w.looked++; what&readMaps != 0 && w.looked == w.flicker {
 		f.backends = f.backends[1:]
 	}
 	for _, n := range w.nodes() {
@@ -223,7 +224,7 @@ func TestScenarioFaults(t *testing.T) {
 	}
 }
 
-// Each kind of expectation fails with its line, what was expected and what there was.
+// Each kind of expectation fails with its line, and the expected and actual state.
 func TestScenarioFails(t *testing.T) {
 	failures := &LoadResult{Requests: 10, Failed: 1, Errors: map[string]int{"timeout": 1}, Servers: map[string]int{"west/shop-node1": 9}}
 	for _, tc := range []struct {
@@ -276,8 +277,8 @@ func TestScenarioFails(t *testing.T) {
 	}
 }
 
-// A map that is read while it is written may lack an entry in one look; that is no withdrawal.
-func TestOneLookIsNoProof(t *testing.T) {
+// A map that is read during an update may miss an entry once. That is not a withdrawal.
+func TestTransientMapMissIsIgnored(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
 		w.flicker = 3
@@ -287,8 +288,8 @@ func TestOneLookIsNoProof(t *testing.T) {
 	})
 }
 
-// An agent that is being started says nothing of others.
-func TestSilenceIsNoNews(t *testing.T) {
+// A starting agent's silence is no evidence about other nodes.
+func TestUnresponsiveAgentIsIgnored(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
 		w.deaf = "east/node2"
@@ -308,7 +309,7 @@ func TestChurn(t *testing.T) {
 	})
 }
 
-// Whatever a scenario has begun is ended with it, also when it is interrupted.
+// A scenario stops its background work, even if it is interrupted.
 func TestScenarioIsInterrupted(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		w := newFakeWorld()
@@ -324,14 +325,14 @@ func TestScenarioIsInterrupted(t *testing.T) {
 	})
 }
 
-// TestScenarioHasPatience: a machine that does much else gets more time for the same.
-func TestScenarioHasPatience(t *testing.T) {
+// TestScenarioScalesDeadlines checks that deadlines can be extended for busy machines.
+func TestScenarioScalesDeadlines(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		for patience, enough := range map[int]bool{0: false, 5: true} {
+		for timeScale, enough := range map[int]bool{0: false, 5: true} {
 			s := mustParse(t, "kill node west/node2\nwithin 300ms: no backend of west/node2 in any kernel\n", false)
-			s.patience = patience
+			s.timeScale = timeScale
 			if err := s.run(t.Context(), newFakeWorld(), nil); (err == nil) != enough {
-				t.Errorf("with patience %d: %v", patience, err)
+				t.Errorf("with patience %d: %v", timeScale, err)
 			}
 		}
 	})
@@ -339,7 +340,7 @@ func TestScenarioHasPatience(t *testing.T) {
 
 func TestFailuresAreExcusedByFaults(t *testing.T) {
 	began := time.Now()
-	s := &sight{faults: []interval{{began.Add(10 * time.Second), began.Add(12 * time.Second)}}, bound: (&Scenario{}).bound}
+	s := &snapshot{faults: []interval{{began.Add(10 * time.Second), began.Add(12 * time.Second)}}, bound: (&Scenario{}).bound}
 	for sent, want := range map[time.Duration]bool{
 		9 * time.Second: false, 9900 * time.Millisecond: true, 11 * time.Second: true, 13900 * time.Millisecond: true, 14100 * time.Millisecond: false,
 	} {

@@ -9,12 +9,12 @@ import (
 	"time"
 )
 
-// described is the description of a bed, of three lines.
-const described = "clusters east west\nnodes 2\nservice shop on every node\n"
+// setupLines is a three-line setup.
+const setupLines = "clusters east west\nnodes 2\nservice shop on every node\n"
 
 func mustParse(t *testing.T, steps string, soak bool) *Scenario {
 	t.Helper()
-	s, err := ParseScenario("x.txt", []byte(described+steps), soak)
+	s, err := ParseScenario("x.txt", []byte(setupLines+steps), soak)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,10 +36,10 @@ some node says "one; two # three"
 		t.Errorf("%+v", kill)
 	}
 	if expect.line != 7 || expect.mode != within || expect.duration != 2*time.Second || len(expect.conditions) != 2 ||
-		expect.conditions[0].needs != lookKernels || expect.conditions[1].needs != lookViews {
+		expect.conditions[0].needs != readMaps || expect.conditions[1].needs != readViews {
 		t.Errorf("%+v", expect)
 	}
-	if said.mode != now || len(said.conditions) != 1 || said.conditions[0].needs != lookStatus {
+	if said.mode != now || len(said.conditions) != 1 || said.conditions[0].needs != readStatus {
 		t.Errorf("%+v", said)
 	}
 }
@@ -53,7 +53,7 @@ func TestSoakTakesTheLongerDuration(t *testing.T) {
 	}
 }
 
-// Whatever is not understood is refused with its line, and with what could stand there.
+// Invalid input is rejected with its line and the expected syntax.
 func TestScenarioIsStrict(t *testing.T) {
 	for steps, want := range map[string]string{
 		"kil node west/node2":                                        `no step begins with "kil"`,
@@ -108,7 +108,7 @@ func TestScenarioIsStrict(t *testing.T) {
 		"no transitions but of east or west in any view":             "unknown step",
 		"every backend of west/pod:client in every kernel of nobody": "no node",
 	} {
-		_, err := ParseScenario("x.txt", []byte(described+steps), false)
+		_, err := ParseScenario("x.txt", []byte(setupLines+steps), false)
 		if err == nil || !strings.Contains(err.Error(), want) || !regexp.MustCompile(`^x\.txt:[4-6]: `).MatchString(err.Error()) {
 			t.Errorf("%q: %v, want %q", steps, err, want)
 		}
@@ -131,7 +131,7 @@ func TestScenarioIsStrict(t *testing.T) {
 	}
 }
 
-// The scenarios that are there can be read, in both ways.
+// All scenario files parse, with and without soak.
 func TestScenarioFilesAreValid(t *testing.T) {
 	files, err := filepath.Glob("testdata/scenarios/*.txt")
 	if err != nil || len(files) < 10 {
@@ -146,7 +146,7 @@ func TestScenarioFilesAreValid(t *testing.T) {
 	}
 }
 
-// The documentation has each step that there is, and examples that can be read.
+// The documentation covers every step, and its examples parse.
 func TestScenarioDocs(t *testing.T) {
 	text, err := os.ReadFile("../docs/develop/scenarios.md")
 	if err != nil {

@@ -66,7 +66,7 @@ func (r *scenarioRun) startChurn(ctx context.Context, cluster string, every time
 	return nil
 }
 
-// churnOnce runs a server for a while. When it ends early the server is deleted all the same.
+// churnOnce runs a server for a while. It deletes the server even if interrupted.
 func (r *scenarioRun) churnOnce(ctx context.Context, node identity.NodeName, name string, alive time.Duration) error {
 	ctx, early := context.WithoutCancel(ctx), ctx
 	if err := r.runServer(ctx, node, name); err != nil {
@@ -79,7 +79,7 @@ func (r *scenarioRun) churnOnce(ctx context.Context, node identity.NodeName, nam
 	return nil
 }
 
-// stopChurn ends the churn, and returns what went wrong in it.
+// stopChurn stops the churn and returns its error.
 func (r *scenarioRun) stopChurn() error {
 	if r.churn == nil {
 		return nil

@@ -10,21 +10,21 @@ import (
 	"causeway/internal/wait"
 )
 
-// watch looks again and again whether the conditions of a step hold, and fails the run if one does not.
+// watch polls a step's conditions, and fails the run if one is violated.
 type watch struct {
-	step  step
-	began time.Time
-	stop  context.CancelFunc
-	group sync.WaitGroup
-	looks atomic.Int64
+	step    step
+	began   time.Time
+	stop    context.CancelFunc
+	group   sync.WaitGroup
+	sources atomic.Int64
 }
 
-// watch begins to look. What is read at different costs is read at different intervals.
+// watch starts polling. Each source has its own interval, according to its cost.
 func (r *scenarioRun) watch(ctx context.Context, st step) *watch {
 	ctx, stop := context.WithCancel(ctx)
 	w := &watch{step: st, began: time.Now(), stop: stop}
 	since := w.began
-	for _, what := range []looks{lookKernels, lookViews, lookStatus} {
+	for _, what := range []sources{readMaps, readViews, readStatus} {
 		var list []condition
 		for _, c := range st.conditions {
 			if c.needs == what {
@@ -32,25 +32,25 @@ func (r *scenarioRun) watch(ctx context.Context, st step) *watch {
 			}
 		}
 		if len(list) > 0 {
-			w.group.Go(func() { r.keepLooking(ctx, w, list, what, since) })
+			w.group.Go(func() { r.keepPolling(ctx, w, list, what, since) })
 		}
 	}
 	return w
 }
 
-// end stops looking, after a last look, and says how often it was looked.
+// end stops polling after a final check, and reports the number of checks.
 func (w *watch) end() string {
 	w.stop()
 	w.group.Wait()
-	text := fmt.Sprintf("%d checks in %.1f s", w.looks.Load(), time.Since(w.began).Seconds())
+	text := fmt.Sprintf("%d checks in %.1f s", w.sources.Load(), time.Since(w.began).Seconds())
 	if d := time.Since(w.began); d >= time.Minute {
-		// Of something that did not happen in a time t the rate is below 3/t with a certainty of 95 %.
+		// With no event in a time t, the rate is below 3/t at 95% confidence.
 		text += fmt.Sprintf("; 0 times in %v means less than once in %v, with 95 %% confidence", d.Round(time.Second), (d / 3).Round(time.Second))
 	}
 	return text
 }
 
-func (r *scenarioRun) keepLooking(ctx context.Context, w *watch, list []condition, what looks, since time.Time) {
+func (r *scenarioRun) keepPolling(ctx context.Context, w *watch, list []condition, what sources, since time.Time) {
 	told := false
 	for {
 		next := time.Now().Add(intervalOf(what))
@@ -71,23 +71,24 @@ func (r *scenarioRun) keepLooking(ctx context.Context, w *watch, list []conditio
 	}
 }
 
-// confirmLooks in a row must show a problem: a listing of a map that is being written may miss an entry.
-const confirmLooks = 3
+// confirmSnapshots consecutive snapshots must show a problem, because iterating over a
+// map during an update may miss an entry.
+const confirmSnapshots = 3
 
-// confirmed looks for a problem; silent is true if no agent has told its view. An agent that is being started, or a machine that
-// is too busy to answer, is no news of others.
-func (r *scenarioRun) confirmed(ctx context.Context, w *watch, list []condition, what looks, since time.Time) (problem string, silent bool) {
-	for range confirmLooks {
-		w.looks.Add(1)
-		s := r.world.look(ctx, what)
-		if what&lookViews != 0 && len(s.views) == 0 {
+// confirmed checks for a persistent problem. silent is true if no agent reported
+// its view: a starting or overloaded agent is no evidence about other nodes.
+func (r *scenarioRun) confirmed(ctx context.Context, w *watch, list []condition, what sources, since time.Time) (problem string, silent bool) {
+	for range confirmSnapshots {
+		w.sources.Add(1)
+		s := r.world.observe(ctx, what)
+		if what&readViews != 0 && len(s.views) == 0 {
 			return "", true
 		}
 		s.since = since
 		if problem = firstProblem(list, s, false); problem == "" {
 			return "", false
 		}
-		what |= lookAgain
+		what |= forceRefresh
 	}
 	return problem, false
 }

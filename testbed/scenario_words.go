@@ -12,17 +12,17 @@ import (
 	"causeway/identity"
 )
 
-// phrase is a sentence of the scenario language. In its pattern words in capitals stand for something, and what is in
-// brackets may be left out.
+// phrase is a sentence of the scenario language. In its pattern, upper-case words
+// are placeholders and bracketed parts are optional.
 type phrase[T any] struct {
 	pattern string
 	make    func(arguments, *Setup) (T, error)
 }
 
-// arguments are what stood for the words in capitals, in their order; what was left out is "".
+// arguments are the placeholders' values in order. Omitted ones are "".
 type arguments []string
 
-// splitWords splits a line at blanks, but not within double quotes, and leaves out the comment that "#" begins.
+// splitWords splits a line at spaces outside double quotes, and strips "#" comments.
 func splitWords(line string) (words []string, err error) {
 	rest := strings.TrimSpace(line)
 	for rest != "" && rest[0] != '#' {
@@ -58,7 +58,7 @@ func splitConditions(text string) (parts []string) {
 	return append(parts, text[start:])
 }
 
-// variants writes out a pattern: with and without each part in brackets.
+// variants expands a pattern into all combinations of its optional parts.
 func variants(pattern string) []string {
 	before, rest, ok := strings.Cut(pattern, "[")
 	if !ok {
@@ -120,12 +120,13 @@ func alternatives(words []string) int {
 	return n
 }
 
-// isPhrase tells whether words begin like one of the phrases.
+// isPhrase reports whether words begin like one of the phrases.
 func isPhrase[T any](phrases []phrase[T], words []string) bool {
 	return slices.ContainsFunc(phrases, func(p phrase[T]) bool { return p.begins(words[0]) })
 }
 
-// begins tells whether the phrase may begin with a word. What stands for something at its beginning is a number.
+// begins reports whether the phrase can start with a word. A leading placeholder
+// matches a number.
 func (p phrase[T]) begins(word string) bool {
 	first, _, _ := strings.Cut(p.pattern, " ")
 	if isPlaceholder(first) {
@@ -135,7 +136,8 @@ func (p phrase[T]) begins(word string) bool {
 	return first == word
 }
 
-// parsePhrase finds the phrase that words are. The error says which there are that begin alike.
+// parsePhrase finds the phrase that matches words. The error lists those with the
+// same start.
 func parsePhrase[T any](phrases []phrase[T], words []string, s *Setup) (result T, err error) {
 	var alike []string
 	for _, p := range phrases {
@@ -163,7 +165,7 @@ func parseDuration(s string) (time.Duration, error) {
 	return d, nil
 }
 
-// number reads what stands before a unit, as in "5%" and "50/s".
+// number parses the value before a unit, as in "5%" and "50/s".
 func number(s, unit string) (float64, error) {
 	digits, ok := strings.CutSuffix(s, unit)
 	n, err := strconv.ParseFloat(digits, 64)
@@ -218,7 +220,7 @@ func (s scope) has(n identity.NodeName) bool {
 
 func (s scope) String() string { return strings.Trim(s.cluster+"/"+s.node, "/") }
 
-// places checks the two that a fault is between.
+// places validates both ends of a fault.
 func (s *Setup) places(a, b string) error {
 	err := cmp.Or(s.place(a), s.place(b))
 	if err == nil && a == b {
@@ -227,7 +229,7 @@ func (s *Setup) places(a, b string) error {
 	return err
 }
 
-// place checks what a partition is between: also CLUSTER/kvstore.
+// place validates one end of a partition, which may also be CLUSTER/kvstore.
 func (s *Setup) place(text string) error {
 	if cluster, ok := strings.CutSuffix(text, "/"+kvstoreName); ok {
 		return s.checkCluster(cluster)

@@ -14,9 +14,11 @@ import (
 )
 
 const (
-	// sendTimeout of one request. A new connection to a dead node would wait for minutes.
+	// sendTimeout limits one request. A new connection to a dead node would wait for
+	// minutes.
 	sendTimeout = 2 * time.Second
-	// sendEnd is what a client gets to count the requests in flight when it is told to end, beyond their timeout.
+	// sendEnd is a stopping client's time to count in-flight requests, in addition to
+	// their timeout.
 	sendEnd = 8 * time.Second
 )
 
@@ -24,9 +26,9 @@ const (
 // function that it returns is called. That returns nil if the client was killed.
 func (w *bedWorld) send(from Target, rate float64) (stop func() (*LoadResult, error), err error) {
 	url := "http://" + w.addresses[from.Cluster].String() + "/"
-	timeout := sendTimeout*time.Duration(max(1, w.patience)) + w.setup.extraRequestTime()
+	timeout := sendTimeout*time.Duration(max(1, w.timeScale)) + w.setup.extraRequestTime()
 	var out, stderr bytes.Buffer
-	// It ends by a signal of ours alone, so that what it has counted is not lost with a context.
+	// Only our signal stops it, so that a canceled context does not lose its counts.
 	cmd, err := w.bed.executor.startExec(context.Background(), from, []string{
 		"clustermesh", "testbed", "load", "--url", url, "--rate", strconv.FormatFloat(rate, 'g', -1, 64),
 		"--duration", "24h", "--timeout", timeout.String(), "-o", "json",

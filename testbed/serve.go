@@ -17,7 +17,7 @@ import (
 // ServedByHeader identifies the server in every response from [Serve].
 const ServedByHeader = "X-Served-By"
 
-// drainTime is what requests in flight get when a server is told to end.
+// drainTime is the grace period for in-flight requests at shutdown.
 const drainTime = 2 * time.Second
 
 // Served is the body of a response from [Serve].
@@ -59,7 +59,7 @@ func serveAndDrain(ctx context.Context, name, listen string, drainTime time.Dura
 	server := &http.Server{Handler: (&pod{name: name}).handler(), ReadHeaderTimeout: 10 * time.Second, Protocols: new(http.Protocols)}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
-	newcomers := watchNewcomers(server)
+	pendingConns := trackPendingConns(server)
 	ended := make(chan error, 1)
 	go func() { ended <- server.Serve(ln) }()
 	if ready != nil {
@@ -75,7 +75,7 @@ func serveAndDrain(ctx context.Context, name, listen string, drainTime time.Dura
 	waitWhile(drain, func() bool { return hasBacklog(ln.(*net.TCPListener)) })
 	ln.Close()
 	<-ended
-	waitWhile(drain, newcomers.left)
+	waitWhile(drain, pendingConns.left)
 	err = server.Shutdown(drain)
 	if err != nil {
 		server.Close() // requests that take longer than drainTime
@@ -83,7 +83,7 @@ func serveAndDrain(ctx context.Context, name, listen string, drainTime time.Dura
 	return err
 }
 
-// served is what the server saw of a request.
+// served describes a request as the server received it.
 func (p *pod) served(r *http.Request) Served {
 	hostname, _ := os.Hostname()
 	served := Served{

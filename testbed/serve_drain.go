@@ -12,22 +12,22 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// newcomers are the connections whose first request has not reached the
-// handler. http.Server.Shutdown hangs up on them without an answer, so a
-// server that is to lose no request waits for them first.
-type newcomers struct{ conns sync.Map }
+// pendingConns are the connections whose first request has not reached the handler.
+// http.Server.Shutdown closes them without a response, so a graceful shutdown
+// waits for them first.
+type pendingConns struct{ conns sync.Map }
 
 type connKey struct{}
 
-// watchNewcomers takes server's hooks and wraps its handler.
-func watchNewcomers(server *http.Server) *newcomers {
-	n, handler := new(newcomers), server.Handler
+// trackPendingConns sets the server's hooks and wraps its handler.
+func trackPendingConns(server *http.Server) *pendingConns {
+	n, handler := new(pendingConns), server.Handler
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		n.conns.Store(c, nil)
 		return context.WithValue(ctx, connKey{}, c)
 	}
 	server.ConnState = func(c net.Conn, state http.ConnState) {
-		// One of HTTP/2 is idle after its preface, and will be told to go away.
+		// An HTTP/2 connection is idle after its preface, and will get a GOAWAY.
 		if state != http.StateNew && state != http.StateActive {
 			n.conns.Delete(c)
 		}
@@ -39,14 +39,14 @@ func watchNewcomers(server *http.Server) *newcomers {
 	return n
 }
 
-func (n *newcomers) left() bool {
+func (n *pendingConns) left() bool {
 	for range n.conns.Range {
 		return true
 	}
 	return false
 }
 
-// hasBacklog tells whether connections wait to be accepted: closing the
+// hasBacklog reports whether connections wait to be accepted: closing the
 // listener would reset them.
 func hasBacklog(ln *net.TCPListener) (waiting bool) {
 	if raw, err := ln.SyscallConn(); err == nil {
@@ -58,7 +58,7 @@ func hasBacklog(ln *net.TCPListener) (waiting bool) {
 	return waiting
 }
 
-// waitWhile returns when busy says no, or ctx has ended.
+// waitWhile waits until busy returns false or ctx ends.
 func waitWhile(ctx context.Context, busy func() bool) {
 	for busy() && wait.SleepErr(ctx, time.Millisecond) == nil {
 	}

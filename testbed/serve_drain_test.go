@@ -13,7 +13,7 @@ import (
 )
 
 // On a busy machine a request may come, or be read, long after its connection.
-func TestServeAnswersWhoConnectedBeforeItsEnd(t *testing.T) {
+func TestServeDrainsAcceptedConnections(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
 	clients, ended := make(chan net.Conn, 50), make(chan error, 1)
@@ -37,7 +37,7 @@ func TestServeAnswersWhoConnectedBeforeItsEnd(t *testing.T) {
 	if len(waiting) != cap(clients) {
 		t.Fatalf("%d of %d clients have connected", len(waiting), cap(clients))
 	}
-	// The requests go once it takes no more connections.
+	// Send the requests once the server has stopped accepting connections.
 	for began := time.Now(); ; time.Sleep(time.Millisecond) {
 		conn, err := net.Dial("tcp", at)
 		if err != nil {

@@ -21,7 +21,7 @@ const (
 	GRPCBidi = "/causeway.testbed.Echo/Bidi"
 )
 
-// grpc answers calls; who does is in the headers as x-served-by.
+// grpc serves gRPC calls, with the server's name in the x-served-by header.
 func (p *pod) grpc() *grpc.Server {
 	named := func() metadata.MD { return metadata.Pairs(ServedByHeader, p.name) }
 	s := grpc.NewServer()
@@ -62,7 +62,7 @@ func (p *pod) grpc() *grpc.Server {
 	return s
 }
 
-// podHealth is gRPC's health service, by what /sick and /well said.
+// podHealth is the gRPC health service, controlled by /sick and /well.
 type podHealth struct {
 	grpc_health_v1.UnimplementedHealthServer
 	pod *pod

@@ -12,13 +12,13 @@ import (
 	"time"
 )
 
-// pod is what a server of [Serve] answers with.
+// pod holds the state of a [Serve] server.
 type pod struct {
 	name string
 	sick atomic.Bool
 }
 
-// handler answers what the tests of L7 balancing ask, and everything else with [Served]:
+// handler serves these paths for the L7 tests, and [Served] for all others:
 //
 //	/status/CODE  that status
 //	/slow?ms=N    after N milliseconds
@@ -104,5 +104,5 @@ func (p *pod) wait(r *http.Request, ms string) bool {
 func (p *pod) echo(w http.ResponseWriter, r *http.Request) {
 	served := p.served(r)
 	w.Header().Set("Content-Type", "application/json")
-	_ = json.NewEncoder(w).Encode(served) // the client has gone; nobody is left to tell
+	_ = json.NewEncoder(w).Encode(served) // the client has disconnected
 }

@@ -19,7 +19,8 @@ import (
 	"causeway/testbed/port"
 )
 
-// serving starts a server of its own and returns its address, and what ends it and returns Serve's error.
+// serving starts a server. It returns the address, and a function that stops it
+// and returns Serve's error.
 func serving(t *testing.T, name string) (string, func() error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())

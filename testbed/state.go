@@ -22,7 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// stateVersion of state.json; another one is treated like a damaged file: it can only be cleaned up.
+// stateVersion is the format of state.json. Any other version counts as corrupt,
+// and can only be cleaned up.
 const stateVersion = 2
 
 // Phases of a bed.
@@ -108,8 +109,8 @@ type ClusterState struct {
 	Kubernetes *KubernetesState `json:"kubernetes,omitempty"`
 }
 
-// rangesID is the ID that the cluster's ranges follow from.
-func (c *ClusterState) rangesID() identity.ClusterID { return cmp.Or(c.RangesOf, c.ID) }
+// cidrsID is the ID from which the cluster's CIDRs derive.
+func (c *ClusterState) cidrsID() identity.ClusterID { return cmp.Or(c.RangesOf, c.ID) }
 
 // addressesID is the ID that the cluster's node addresses follow from.
 func (c *ClusterState) addressesID() identity.ClusterID { return cmp.Or(c.AddressesOf, c.ID) }
@@ -149,7 +150,7 @@ type NodeState struct {
 // objectName returns the name of the node's Node object.
 func (n *NodeState) objectName() string { return strings.TrimSuffix(n.Name+"."+n.Domain, ".") }
 
-// addresses are those that the node has on the underlay.
+// addresses returns the node's underlay addresses.
 func (n *NodeState) addresses() []netip.Addr {
 	if n.OtherAddress.IsValid() {
 		return []netip.Addr{n.Address, n.OtherAddress}
@@ -238,7 +239,7 @@ func (s *State) planNode(c *ClusterState) NodeState {
 		PodCIDRs: []netip.Prefix{}, Transit: c.Router != nil && transit < 2,
 	}
 	if !network.noNodeCIDR {
-		n.PodCIDRs = c.inFamilies(plan.NodePodCIDRs(c.rangesID(), number))
+		n.PodCIDRs = c.inFamilies(plan.NodePodCIDRs(c.cidrsID(), number))
 	}
 	if c.Kubernetes != nil && !network.ipv4Only {
 		n.OtherAddress = s.Underlay.other().nodeAddress(c.addressesID(), number)
@@ -273,7 +274,7 @@ func (l layout) readState() (*State, error) {
 	return s, nil
 }
 
-// dirFlag is what a user has to add to a command to mean this bed.
+// dirFlag returns the flag that selects this bed in a command.
 func (l layout) dirFlag() string {
 	if l.id == "cw" {
 		return ""
@@ -289,12 +290,12 @@ func (l layout) writeState(s *State) error {
 	return writeFile(l.stateFile(), append(b, '\n'), 0o600)
 }
 
-// unfinished ends the name of a file while it is written.
-const unfinished = ".new"
+// tempSuffix is the suffix of a file that is being written.
+const tempSuffix = ".new"
 
-// writeFile replaces path at once: a reader sees the old or the new content.
+// writeFile replaces path atomically.
 func writeFile(path string, content []byte, mode os.FileMode) error {
-	tmp := path + unfinished
+	tmp := path + tempSuffix
 	if err := os.WriteFile(tmp, content, mode); err != nil {
 		return err
 	}

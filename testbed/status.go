@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// statusTimeout bounds how long one agent is waited for.
+// statusTimeout limits the wait for one agent.
 const statusTimeout = time.Second
 
 // Status is the current status of a test-bed.
@@ -105,7 +105,7 @@ func (b *Bed) Status(ctx context.Context) (*Status, error) {
 	g.SetLimit(parallel)
 	for i, c := range s.Clusters {
 		st.Clusters[i] = ClusterStatus{
-			Name: c.Name, ID: c.ID, PodCIDRs: c.PodCIDRs(), ServiceCIDRs: c.inFamilies(plan.ClusterServiceCIDRs(c.rangesID())), Encryption: c.Encryption,
+			Name: c.Name, ID: c.ID, PodCIDRs: c.PodCIDRs(), ServiceCIDRs: c.inFamilies(plan.ClusterServiceCIDRs(c.cidrsID())), Encryption: c.Encryption,
 			KVStore: processStatus(c.KVStore.Process, c.KVStore.Address, b.kvstoreNS(c.Name), b.kvstoreLog(c.Name)),
 			Nodes:   make([]NodeStatus, len(c.Nodes)),
 		}

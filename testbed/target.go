@@ -10,7 +10,7 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// errNoWorld says that there is no machine outside.
+// errNoWorld reports that the bed has no external host.
 var errNoWorld = errors.New("only a test-bed with Kubernetes has an external host: start it with --kubernetes")
 
 // Target identifies where in a test-bed to run a command.
@@ -57,7 +57,7 @@ func (t Target) String() string {
 	return t.Cluster + "/" + kvstoreName
 }
 
-// place is what a target is made of.
+// place is a resolved [Target].
 type place struct {
 	netns  string
 	cgroup string
@@ -73,7 +73,8 @@ func (pl place) environ(l layout) []string {
 		return env
 	}
 	env = slices.DeleteFunc(env, func(kv string) bool { return strings.HasPrefix(kv, "KUBECONFIG=") })
-	// What kubectl learns of an API server is that bed's alone: the next one has the same addresses.
+	// kubectl's discovery cache must be per bed, because the next bed has the same
+	// addresses.
 	return append(env, "KUBECONFIG="+pl.kubeconfig, "KUBECACHEDIR="+filepath.Join(filepath.Dir(pl.kubeconfig), "cache"))
 }
 

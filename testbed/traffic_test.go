@@ -38,7 +38,7 @@ func serve(t *testing.T, name string) string {
 	}
 }
 
-func TestServeSaysWhoAnsweredWhom(t *testing.T) {
+func TestServeReportsServerAndClient(t *testing.T) {
 	at := serve(t, "east/shop-1")
 	defer http.DefaultClient.CloseIdleConnections()
 	resp, err := http.Post("http://"+at+"/some/path?q=1", "text/plain", strings.NewReader("x"))
@@ -56,7 +56,7 @@ func TestServeSaysWhoAnsweredWhom(t *testing.T) {
 	}
 }
 
-func TestServeSendsPacketsBack(t *testing.T) {
+func TestServeEchoesUDP(t *testing.T) {
 	conn, err := net.Dial("udp", serve(t, "x"))
 	if err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestLoadCountsFailures(t *testing.T) {
 	}
 }
 
-func TestLoadTellsLossFromSlowness(t *testing.T) {
+func TestLoadDistinguishesLossFromLatency(t *testing.T) {
 	t.Parallel()
 	o := LoadOptions{Rate: 1, Requests: 1, Timeout: time.Minute, AckTimeout: time.Second}
 

@@ -44,7 +44,7 @@ func (u underlayNetwork) makeBridge(name string) error {
 	return host.WithHandle(u.ns, func(h *netlink.Handle) error {
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU = name, underlayMTU
-		// What asks for IPv6 addresses is multicast, and goes to all ports: there are no routers that would say who wants what.
+		// Flood IPv6 neighbor solicitations to all ports: there is no MLD querier.
 		snooping := false
 		if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
 			return fmt.Errorf("creating the underlay's bridge: %w", missingKind(err, "bridge", "CONFIG_BRIDGE"))
@@ -57,7 +57,7 @@ func (u underlayNetwork) makeBridge(name string) error {
 	})
 }
 
-// missingKind explains the error of a kernel that does not know a kind of link.
+// missingKind explains the error for an interface type that the kernel lacks.
 func missingKind(err error, kind, option string) error {
 	if errors.Is(err, unix.EOPNOTSUPP) {
 		return fmt.Errorf("this kernel does not support interfaces of type %s (%w): load the module %q or use a kernel with %s", kind, err, kind, option)
@@ -65,7 +65,7 @@ func missingKind(err error, kind, option string) error {
 	return err
 }
 
-// plug makes a namespace and connects it to the underlay, its side with the given address.
+// plug creates a namespace and connects it to the underlay with the given address.
 func (u underlayNetwork) plug(ns, bridge, port string, addresses ...netip.Addr) error {
 	if err := createNS(ns); err != nil {
 		return err
@@ -103,7 +103,7 @@ func (u underlayNetwork) cable(ns, device, bridge, port string, addresses ...net
 	if err != nil {
 		return fmt.Errorf("connecting %s to the underlay: %w", ns, err)
 	}
-	if err := giveAddresses(ns, device, addresses...); err != nil {
+	if err := assignAddresses(ns, device, addresses...); err != nil {
 		return fmt.Errorf("configuring %s of %s: %w", device, ns, err)
 	}
 	return nil
@@ -133,7 +133,7 @@ func deleteLinks(ns string, names []string) error {
 	})
 }
 
-// setPorts plugs ports of the underlay in or out, one right after the other.
+// setPorts sets underlay ports up or down in quick succession.
 func (u underlayNetwork) setPorts(ports []string, up bool) error {
 	return host.WithHandle(u.ns, func(h *netlink.Handle) error {
 		links := make([]netlink.Link, len(ports))

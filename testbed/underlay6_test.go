@@ -6,7 +6,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// An underlay of IPv6 alone has the same faults as one of IPv4, and comes back from them.
+// An IPv6-only underlay supports the same faults as IPv4, and recovers from them.
 func TestIPv6Underlay(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	t.Parallel()

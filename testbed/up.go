@@ -18,7 +18,7 @@ import (
 )
 
 const (
-	// parallel bounds how many things are made or removed at once.
+	// parallel limits how many resources are created or removed concurrently.
 	parallel = 32
 	// cleanTimeout bounds the cleaning up after a failed Up.
 	cleanTimeout = 30 * time.Second
@@ -46,7 +46,7 @@ func Up(ctx context.Context, o Options) (*Bed, error) {
 			o.Timeout += 90 * time.Second
 		}
 	}
-	// Ahead of the bed: it may take minutes, and needs nothing of it.
+	// Build first: it may take minutes, and does not need the bed.
 	if o.Kubernetes && o.KubernetesProgram == "" {
 		if o.KubernetesProgram, err = BuildKubernetes(ctx, o.Progress); err != nil {
 			return nil, err
@@ -62,7 +62,7 @@ func Up(ctx context.Context, o Options) (*Bed, error) {
 	}
 	defer lock.unlock()
 	if err := (builder{b}).up(ctx, &o); err != nil {
-		// Also when ctx has ended: Ctrl-C must not leave anything.
+		// Clean up even if ctx has ended, as after Ctrl-C.
 		cleanCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
 		defer cancel()
 		if cleanErr := b.teardown().clean(cleanCtx); cleanErr != nil {
@@ -76,7 +76,7 @@ func Up(ctx context.Context, o Options) (*Bed, error) {
 // builder implements [Up]: it starts a new bed's components in dependency order.
 type builder struct{ *Bed }
 
-// claim makes the directory the bed's, locks it, and removes what an earlier bed left.
+// claim marks and locks the directory, and removes an earlier bed's leftovers.
 func (b builder) claim(ctx context.Context) (*fileLock, error) {
 	for {
 		if err := b.makeDir(); err != nil {
@@ -84,7 +84,7 @@ func (b builder) claim(ctx context.Context) (*fileLock, error) {
 		}
 		lock, err := b.operate(ctx, true)
 		if errors.Is(err, fs.ErrNotExist) {
-			continue // somebody who took a bed down has removed it just now
+			continue // a concurrent teardown has just removed it
 		}
 		if err != nil {
 			return nil, err
@@ -124,11 +124,11 @@ func fileExists(path string) bool {
 	return err == nil
 }
 
-// checkFree tells whether a bed is up in the directory that must not be disturbed.
+// checkFree fails if a bed is running in the directory.
 func (b builder) checkFree() error {
 	s, err := b.readState()
 	if err != nil || s.Phase != PhaseUp {
-		return nil // none, damaged, or cut off in the middle: we hold the lock
+		return nil // missing, corrupt or interrupted: we hold the lock
 	}
 	if boot, err := bootID(); err != nil || boot != s.Boot {
 		return err
@@ -142,7 +142,7 @@ func (b builder) checkFree() error {
 	return fmt.Errorf("%w in %s; take it down with: clustermesh testbed down%s", ErrAlreadyUp, b.dir, b.dirFlag())
 }
 
-// up makes everything, in the order that its parts need each other.
+// up creates all components in dependency order.
 func (b builder) up(ctx context.Context, o *Options) error {
 	ctx, cancel := context.WithTimeoutCause(ctx, o.Timeout, fmt.Errorf("the test-bed was not ready within %v", o.Timeout))
 	defer cancel()
@@ -196,7 +196,8 @@ func (b builder) up(ctx context.Context, o *Options) error {
 	})
 }
 
-// startNodes starts what runs on the nodes, joins the clusters, and waits until all is well.
+// startNodes starts the nodes' processes, connects the clusters, and waits until
+// all are healthy.
 func (b builder) startNodes(ctx context.Context, s *State, o *Options, nodes int, tell func(string, ...any)) error {
 	if s.Bare {
 		if err := b.kubelets.startBareNodes(ctx, s); err != nil {
@@ -235,7 +236,7 @@ func (b builder) startNodes(ctx context.Context, s *State, o *Options, nodes int
 	return nil
 }
 
-// startClusters starts the clusters' stores, and the control planes of their Kubernetes beside them.
+// startClusters starts each cluster's etcd and Kubernetes control plane.
 func (b builder) startClusters(ctx context.Context, s *State, tell func(string, ...any)) error {
 	g, ctx := errgroup.WithContext(ctx)
 	if !s.Bare {
@@ -286,7 +287,7 @@ func verb(n int, one, many string) string {
 	return many
 }
 
-// prepare writes down what is going to be made, then makes what is not network: files, cgroups.
+// prepare records the planned resources, and then creates the files and cgroups.
 func (b builder) prepare(s *State, o *Options) error {
 	mount, err := b.cgroupMount()
 	if err != nil {
@@ -365,7 +366,7 @@ func (b builder) installBinary(from string) error {
 	return host.PlaceProgram(from, b.binary())
 }
 
-// makeNetwork makes the underlay and the namespace of every store and node.
+// makeNetwork creates the underlay and the namespace of every etcd and node.
 func (fb *fabric) makeNetwork(ctx context.Context, s *State) error {
 	// From the first namespace on, /run/netns stays.
 	if err := withNetnsDir(ctx, fb.underlay().makeUnderlay); err != nil {
@@ -427,8 +428,9 @@ func (b builder) startAgent(ctx context.Context, s *State, c *ClusterState, n *N
 		return err
 	}
 	if c.Kubernetes != nil {
-		// The kubelet registers the Node, without which the agent is not well, and finds an agent that connects its pods.
-		if err := b.agents.waitAgentAnswers(ctx, c.Name, n.Name, p); err != nil {
+		// The kubelet registers the Node, which the agent needs to be healthy. In turn, it
+		// needs the agent to connect its pods.
+		if err := b.agents.waitAgentResponds(ctx, c.Name, n.Name, p); err != nil {
 			return err
 		}
 		if err := b.kubelets.startKubelet(ctx, s, c, n); err != nil {

@@ -9,16 +9,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Persistent volumes of a cluster's Kubernetes are directories that its controller-manager makes in /tmp/hostpath_pv of its machine, and cannot be told to make elsewhere. So that
-// they are the bed's, go with it and are the same on all nodes, it has a directory of the bed as /tmp, and kubelets look there for them.
+// The controller manager provisions persistent volumes in the fixed path
+// /tmp/hostpath_pv. It gets a directory of the bed as /tmp, so that all kubelets
+// share the volumes and they are removed with the bed.
 
-// volumesPath is where volumes are for the controller-manager.
+// volumesPath is the volumes' directory as the controller manager sees it.
 const volumesPath = "/tmp/hostpath_pv"
 
-// volumes is what a cluster's controller-manager has as /tmp.
+// volumes returns the directory mounted at the controller manager's /tmp.
 func (l kubeLayout) volumes(cluster string) string { return l.kubernetes(cluster, "tmp") }
 
-// mountVolumes gives the calling thread's mount namespace a cluster's volumes. The bed itself stays to be seen if it lies in /tmp too.
+// mountVolumes gives the calling thread's mount namespace a cluster's volumes. The
+// bed itself stays visible if it is in /tmp too.
 func (l kubeLayout) mountVolumes(cluster string) error {
 	bed, err := unix.OpenTree(unix.AT_FDCWD, l.dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
 	if err != nil {
@@ -37,13 +39,15 @@ func (l kubeLayout) mountVolumes(cluster string) error {
 	return nil
 }
 
-// withMounts runs fn on a thread that has a mount namespace of its own, with what mount mounts in it. The thread ends with fn.
+// withMounts runs mount and then fn on a thread with its own mount namespace. The
+// thread exits afterwards.
 func withMounts(mount, fn func() error) error {
 	done := make(chan error)
 	go func() {
-		runtime.LockOSThread() // and not unlocked where it gets mounts
+		runtime.LockOSThread() // never unlocked once it has private mounts
 		if unix.Gettid() == unix.Getpid() {
-			// The main thread would stay for good, with its mounts, and /proc/self tell of these. While it is held here, another one does it.
+			// The main thread cannot exit, and /proc/self would show its mounts. Keep it
+			// locked, so that another thread does the work.
 			err := withMounts(mount, fn)
 			runtime.UnlockOSThread()
 			done <- err
@@ -53,7 +57,7 @@ func withMounts(mount, fn func() error) error {
 			if err := unix.Unshare(unix.CLONE_NEWNS); err != nil {
 				return fmt.Errorf("creating a mount namespace: %w", err)
 			}
-			// What is unmounted on the machine later goes here too; not the other way round.
+			// Unmounts propagate from the host, but not to it.
 			if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_SLAVE, ""); err != nil {
 				return fmt.Errorf("making the process's mounts private: %w", err)
 			}

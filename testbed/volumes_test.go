@@ -7,8 +7,9 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-// TestMountsOfItsOwn: whichever thread makes mounts for another process, this one's stay what they were.
-func TestMountsOfItsOwn(t *testing.T) {
+// TestChildMountsArePrivate checks that a child's mounts do not affect this process,
+// whichever thread creates them.
+func TestChildMountsArePrivate(t *testing.T) {
 	testenv.Bed(t)
 	before, err := os.Readlink("/proc/self/ns/mnt")
 	if err != nil {

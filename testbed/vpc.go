@@ -88,7 +88,7 @@ func (pn *podNetworking) makeVPC(ctx context.Context, s *State) error {
 			continue
 		}
 		router += fmt.Sprintf("address replace %s/%d dev %s\n", c.gateway(), plan.VPC.Bits(), plan.BridgeName)
-		answered = append(answered, c.gateway().String(), plan.VPCPods(c.rangesID()).String())
+		answered = append(answered, c.gateway().String(), plan.VPCPods(c.cidrsID()).String())
 		if err := pn.startVM(ctx, s, c); err != nil {
 			return fmt.Errorf("starting the VM of cluster %s: %w", c.Name, err)
 		}

@@ -19,10 +19,12 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// wireGuardDir is where WireGuard in user space has its sockets, one a device: namespaces of the network do not part them.
+// wireGuardDir holds one socket per userspace WireGuard device. All network
+// namespaces share it.
 const wireGuardDir = "/var/run/wireguard"
 
-// wireGuardName is the name of a node's WireGuard devices less the number of the slot, at most 14 bytes: cluster and node as hexadecimal numbers.
+// wireGuardName is the name of a node's WireGuard devices without the slot number,
+// at most 14 bytes: cluster and node as hexadecimal numbers.
 func (l layout) wireGuardName(c identity.ClusterID, n int) string {
 	return fmt.Sprintf("%s-%02x%02xw", l.id, int(c), n)
 }
@@ -44,7 +46,7 @@ func (t teardown) wireGuardSockets() ([]string, error) {
 	return sockets, err
 }
 
-// removeWireGuardSockets removes what killed processes have left.
+// removeWireGuardSockets removes the sockets of killed processes.
 func (t teardown) removeWireGuardSockets() error {
 	sockets, err := t.wireGuardSockets()
 	errs := []error{err}
@@ -56,7 +58,7 @@ func (t teardown) removeWireGuardSockets() error {
 	return errors.Join(errs...)
 }
 
-// wireGuardProcesses returns the processes that are WireGuard on a node; none if the kernel is, or if nothing is encrypted.
+// wireGuardProcesses returns a node's userspace WireGuard processes, if any.
 func (s *State) wireGuardProcesses(cluster, node string) ([]*Process, error) {
 	return processesIn(s.cgroup(plan.CgroupWireGuard(cluster, node)))
 }
@@ -80,7 +82,7 @@ func processesIn(cgroup string) ([]*Process, error) {
 	return ps, nil
 }
 
-// killWireGuard kills a node's WireGuard processes, which its agent starts anew.
+// killWireGuard kills a node's WireGuard processes, which its agent restarts.
 func killWireGuard(ctx context.Context, s *State, v Victim) error {
 	if _, err := s.node(v.Cluster, v.Node); err != nil {
 		return err
@@ -95,7 +97,7 @@ func killWireGuard(ctx context.Context, s *State, v Victim) error {
 	return killAll(ctx, v, ps)
 }
 
-// killAll kills processes at once, without their cgroup, and waits for their ends.
+// killAll kills processes by PID rather than by cgroup, and waits for them to exit.
 func killAll(ctx context.Context, v Victim, ps []*Process) error {
 	for _, p := range ps {
 		if err := p.signal(unix.SIGKILL); err != nil {
@@ -116,7 +118,7 @@ func (o *Options) encryptionOf(cluster string) identity.Encryption {
 		return mode
 	}
 	if o.Encryption == "" && o.NetworkFor(cluster).Chained() {
-		return identity.EncryptInterCluster // within the cluster it is not Causeway that carries packets
+		return identity.EncryptInterCluster // another CNI plugin carries traffic within the cluster
 	}
 	if o.Encryption == "" {
 		return identity.EncryptAll

@@ -13,16 +13,15 @@ import (
 )
 
 const (
-	// withdrawTimeout bounds the wait for nodes that do not hear of a withdrawal.
+	// withdrawTimeout limits the wait for a withdrawal to reach all nodes.
 	withdrawTimeout = 5 * time.Second
-	// withdrawTime is left after they have heard, for what their lists do not
-	// show: the proxies' tables, and connections that are on their way.
+	// withdrawTime is an extra delay for state that the agents do not list: the
+	// proxies' tables and connections in flight.
 	withdrawTime = 300 * time.Millisecond
 )
 
 // waitWithdrawn returns when no node sends new connections to pod any more. The
-// warning names one that still does. Behind a partition that is no surprise, so
-// nobody is waited for then.
+// warning names one that still does. It does not wait during a partition.
 func (pr *podRunner) waitWithdrawn(ctx context.Context, s *State, pod *PodState) (warning string, err error) {
 	if len(s.Partitions) > 0 {
 		return "", wait.SleepErr(ctx, withdrawTime)
@@ -53,7 +52,7 @@ func withdrawnAt(ctx context.Context, client *api.Client, pod *PodState) bool {
 	}
 }
 
-// offers tells whether a node's kernel may still take pod for a ready backend.
+// offers reports whether a node's BPF maps may still have pod as a ready backend.
 func offers(services []api.Service, pod *PodState) bool {
 	for _, s := range services {
 		for _, b := range s.Backends {

@@ -14,7 +14,7 @@ import (
 	"causeway/testbed/internal/host"
 )
 
-func TestDeleteWarnsOfANodeThatHasNotHeard(t *testing.T) {
+func TestDeleteWarnsOfStaleNode(t *testing.T) {
 	testenv.Release(t, testenv.Testbed)
 	t.Parallel()
 	b := mustUp(t, Options{Nodes: 1})
@@ -22,9 +22,9 @@ func TestDeleteWarnsOfANodeThatHasNotHeard(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// West never hears of it.
+	// West never receives the withdrawal.
 	late, _ := json.Marshal([]api.Service{{Backends: []api.Backend{{Target: lb.Target{TargetKey: lb.TargetKey{Address: pod.Address}, Cluster: "east"}}}}})
-	if err := os.WriteFile(b.Client("west", "node1").Socket()+playedServices, late, 0o600); err != nil {
+	if err := os.WriteFile(b.Client("west", "node1").Socket()+fakeServicesSuffix, late, 0o600); err != nil {
 		t.Fatal(err)
 	}
 	process, err := processOf(pod.PID)
@@ -48,7 +48,7 @@ func TestDeleteWarnsOfANodeThatHasNotHeard(t *testing.T) {
 	}
 }
 
-func TestWhoOffersAPod(t *testing.T) {
+func TestOffersDetectsReadyBackend(t *testing.T) {
 	pod := &PodState{Cluster: "east", Address: addr("10.1.1.2"), Address6: addr("fd00::2")}
 	for name, c := range map[string]struct {
 		change func(*api.Backend)

@@ -22,12 +22,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// The world is what clusters have around them: a public network that every node has a link to besides the underlay, and a machine out there. It is the nodes' way out,
-// and knows neither pods nor services, as nobody does outside of a cluster. Only beds with Kubernetes have one.
+// The world is a public network with one external host. Every node has a second
+// interface on it, with its default route. The host has no routes to pods or
+// Services. Only beds with Kubernetes have a world.
 
 const (
 	worldName = "world"
-	// publicName is the side of a node of its link to the public network.
+	// publicName is a node's interface on the public network.
 	publicName = "eth1"
 )
 
@@ -35,7 +36,8 @@ func (l layout) worldNS() string                { return l.id + "-" + worldName 
 func (l layout) worldFile(name string) string   { return l.path(worldName, name) }
 func (s *State) worldCgroup(part string) string { return s.cgroup(filepath.Join(worldName, part)) }
 
-// makeWorld makes the machine outside, which is the public network's switch too, and plugs all nodes in.
+// makeWorld creates the external host, which is also the public network's switch,
+// and connects all nodes.
 func (fb *fabric) makeWorld(s *State) error {
 	if err := createNS(fb.worldNS()); err != nil {
 		return err
@@ -49,11 +51,11 @@ func (fb *fabric) makeWorld(s *State) error {
 		if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
 			return err
 		}
-		if err := giveAddresses(fb.worldNS(), plan.BridgeName, plan.WorldRouters...); err != nil {
+		if err := assignAddresses(fb.worldNS(), plan.BridgeName, plan.WorldRouters...); err != nil {
 			return err
 		}
 		for _, a := range plan.WorldHosts {
-			if err := giveAddresses(fb.worldNS(), "lo", netip.PrefixFrom(a, a.BitLen())); err != nil {
+			if err := assignAddresses(fb.worldNS(), "lo", netip.PrefixFrom(a, a.BitLen())); err != nil {
 				return err
 			}
 		}
@@ -62,7 +64,7 @@ func (fb *fabric) makeWorld(s *State) error {
 	if err != nil {
 		return fmt.Errorf("creating the external host: %w", err)
 	}
-	// Who asks for what is not there is told so, as by any router.
+	// Like a real router, it reports unknown destinations as unreachable.
 	for _, family := range []string{"ipv4/ip_forward", "ipv6/conf/all/forwarding"} {
 		if err := host.InNS(fb.worldNS(), func() error {
 			return os.WriteFile("/proc/sys/net/"+family,
@@ -89,7 +91,7 @@ func (fb *fabric) plugIntoWorld(c *ClusterState, n *NodeState) error {
 	return nil
 }
 
-// plugPublic gives a node its second link, and its default routes there.
+// plugPublic gives a node its second interface, and its default routes there.
 func (fb *fabric) plugPublic(ns, port string, addresses []netip.Prefix) error {
 	fd, err := netns.GetFromPath(host.NetnsPath(ns))
 	if err != nil {
@@ -111,7 +113,7 @@ func (fb *fabric) plugPublic(ns, port string, addresses []netip.Prefix) error {
 	if err != nil {
 		return err
 	}
-	if err := giveAddresses(ns, publicName, addresses...); err != nil {
+	if err := assignAddresses(ns, publicName, addresses...); err != nil {
 		return err
 	}
 	return host.WithHandle(ns, func(h *netlink.Handle) error {
@@ -133,7 +135,7 @@ func (l layout) setPublicPorts(ports []string, up bool) error {
 		for _, port := range ports {
 			link, err := h.LinkByName(port)
 			if errors.As(err, &netlink.LinkNotFoundError{}) {
-				continue // a store's machine has no such link
+				continue // an etcd machine has no such interface
 			}
 			if err != nil {
 				return err
@@ -150,13 +152,13 @@ func (l layout) setPublicPorts(ports []string, up bool) error {
 	})
 }
 
-// giveAddresses assigns addresses to an interface of a namespace, and sets it up.
+// assignAddresses assigns addresses to an interface of a namespace, and sets it up.
 //
 // It disables duplicate address detection there. While the link-local address is
 // tentative, the kernel cannot resolve neighbors for forwarded packets (see package
 // settle), and a real machine is past that when its agent starts. Interfaces that
 // the agent creates keep the kernel's default.
-func giveAddresses(ns, device string, addresses ...netip.Prefix) error {
+func assignAddresses(ns, device string, addresses ...netip.Prefix) error {
 	if slices.ContainsFunc(addresses, func(a netip.Prefix) bool { return a.Addr().Is6() }) {
 		if err := setSysctls(ns, "ipv6/conf/"+device+"/accept_dad=0"); err != nil {
 			return fmt.Errorf("disabling duplicate address detection on %s: %w", device, err)
@@ -180,7 +182,7 @@ func giveAddresses(ns, device string, addresses ...netip.Prefix) error {
 	})
 }
 
-// worldZone is what the machine outside knows names of. All other names are known to be nobody's.
+// worldZone is the external host's DNS zone. All other names get NXDOMAIN.
 const worldZone = `$ORIGIN %s.
 @ 60 IN SOA ns.%[1]s. nobody.%[1]s. 1 60 60 60 5
 @ 60 IN NS ns.%[1]s.
@@ -201,7 +203,7 @@ const worldCorefile = `%s:53 {
 }
 `
 
-// startWorld starts the servers of the machine outside, and waits until they answer.
+// startWorld starts the external host's servers, and waits until they respond.
 func (fb *fabric) startWorld(ctx context.Context, s *State) error {
 	zone, corefile := fb.worldFile("zone"), fb.worldFile("Corefile")
 	for file, content := range map[string]string{
@@ -231,7 +233,7 @@ func (fb *fabric) startWorld(ctx context.Context, s *State) error {
 		if err := fb.store.update(ctx, func(s *State) error { s.World = append(s.World, p); return nil }); err != nil {
 			return err
 		}
-		err = waitWell(ctx, server.name+" server outside the clusters", log, p, func(ctx context.Context) error {
+		err = waitHealthy(ctx, server.name+" server outside the clusters", log, p, func(ctx context.Context) error {
 			conn, err := dialIn(ctx, fb.worldNS(), "tcp", netip.AddrPortFrom(plan.WorldHosts[0], server.port).String())
 			if err == nil {
 				conn.Close()
@@ -250,7 +252,7 @@ func (fb *fabric) startWorld(ctx context.Context, s *State) error {
 func World(ctx context.Context) error {
 	var echoes sync.WaitGroup
 	defer echoes.Wait()
-	for _, a := range plan.WorldHosts { // by itself, as an answer over UDP must come from where the question went
+	for _, a := range plan.WorldHosts { // bound separately: a UDP response must come from the request's destination
 		at := netip.AddrPortFrom(a, 7).String()
 		stream, err := new(net.ListenConfig).Listen(ctx, "tcp", at)
 		if err != nil {
@@ -268,7 +270,7 @@ func World(ctx context.Context) error {
 	return Serve(ctx, worldName, ":80", nil)
 }
 
-// echoStreams sends back what comes on each connection, until the listener is closed.
+// echoStreams echoes each connection, until the listener is closed.
 func echoStreams(ln net.Listener) {
 	for {
 		conn, err := ln.Accept()

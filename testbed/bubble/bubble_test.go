@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// With synctest.Test and -race this ends the process.
-func TestTimersThatAreDueAtOnce(t *testing.T) {
+// With synctest.Test and -race, this crashes the process.
+func TestSimultaneousTimers(t *testing.T) {
 	before := runtime.GOMAXPROCS(0)
 	Test(t, func(t *testing.T) {
 		var all sync.WaitGroup

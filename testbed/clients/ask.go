@@ -15,14 +15,15 @@ import (
 	"golang.org/x/net/http2"
 )
 
-// ask is a client program: it makes the request that the words say, and prints what came.
+// ask is a client program. It sends the request in its arguments, and prints the
+// response.
 func ask(kind string, words []string) error {
 	if kind == "grpc-go" {
-		return askGRPC(words)
+		return runGRPCClient(words)
 	}
 	address := words[0]
 	if kind == "raw" {
-		say(askRaw(address, words[1]))
+		printJSON(runRawClient(address, words[1]))
 		return nil
 	}
 	r, err := parseRequest(words[1:])
@@ -32,24 +33,24 @@ func ask(kind string, words []string) error {
 	switch kind {
 	case "go", "go-h2", "x-h2":
 		c := newClient(kind, r.from)
-		r.all(func() answer {
+		r.all(func() clientResult {
 			if r.method == "WS" {
-				return askWebSocket(address, r)
+				return runWebSocketClient(address, r)
 			}
 			return askHTTP(c, address, r)
 		})
 	case "curl", "curl-h2":
-		r.all(func() answer { return askCurl(kind == "curl-h2", address, r) })
+		r.all(func() clientResult { return runCurlClient(kind == "curl-h2", address, r) })
 	case "nginx", "nginx-1.1":
-		return askNginx(kind, address, r)
+		return runNginxClient(kind, address, r)
 	default:
 		return fmt.Errorf("there is no such client")
 	}
 	return nil
 }
 
-// all makes the requests, some at once.
-func (r request) all(one func() answer) {
+// all sends the requests, with the configured concurrency.
+func (r request) all(one func() clientResult) {
 	var asking sync.WaitGroup
 	began := time.Now()
 	for i := range r.parallel {
@@ -58,7 +59,7 @@ func (r request) all(one func() answer) {
 				if n >= r.parallel {
 					time.Sleep(r.pause)
 				}
-				say(one())
+				printJSON(one())
 			}
 		})
 	}
@@ -66,9 +67,9 @@ func (r request) all(one func() answer) {
 	took := time.Since(began).Seconds()
 	switch r.rate {
 	case "requests":
-		say(answer{Rate: float64(r.times) / took, Unit: "requests"})
+		printJSON(clientResult{Rate: float64(r.times) / took, Unit: "requests"})
 	case "bytes":
-		say(answer{Rate: float64(received.Load()) / took / 1e6, Unit: "MB"})
+		printJSON(clientResult{Rate: float64(received.Load()) / took / 1e6, Unit: "MB"})
 	}
 }
 
@@ -76,7 +77,8 @@ func newClient(kind, from string) *http.Client {
 	return &http.Client{Transport: transport(kind, from), CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 }
 
-// transport of Go's library, or of x/net/http2, from an address of the client's if there is one.
+// transport returns a net/http or x/net/http2 transport, bound to the client's
+// address if it has one.
 func transport(kind, from string) http.RoundTripper {
 	d := new(net.Dialer)
 	if from != "" {
@@ -100,7 +102,7 @@ func transport(kind, from string) http.RoundTripper {
 // unsized hides a body's length from net/http.
 type unsized struct{ io.Reader }
 
-func askHTTP(c *http.Client, address string, r request) (a answer) {
+func askHTTP(c *http.Client, address string, r request) (a clientResult) {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if r.leave {
@@ -118,7 +120,7 @@ func askHTTP(c *http.Client, address string, r request) (a answer) {
 	}
 	q, err := http.NewRequestWithContext(ctx, r.method, "http://"+address+r.target, body)
 	if err != nil {
-		return answer{Error: err.Error()}
+		return clientResult{Error: err.Error()}
 	}
 	for _, f := range r.fields {
 		q.Header.Add(f[0], f[1])
@@ -131,7 +133,7 @@ func askHTTP(c *http.Client, address string, r request) (a answer) {
 	}
 	response, err := c.Do(q)
 	if err != nil {
-		return answer{Error: strings.ReplaceAll(err.Error(), address, "SERVICE")}
+		return clientResult{Error: strings.ReplaceAll(err.Error(), address, "SERVICE")}
 	}
 	defer response.Body.Close()
 	a.Status = response.Status

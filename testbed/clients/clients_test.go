@@ -17,7 +17,8 @@ func TestMain(m *testing.M) {
 	os.Exit(m.Run())
 }
 
-// here are the programs that every machine has that runs the tests. (go-h2 is enough of HTTP/2, as each program that is started costs time.)
+// here lists the programs that every test machine has. go-h2 is the only HTTP/2
+// client, because each program adds start-up time.
 var here = []string{"go", "go-h2", "curl", "grpc-go", "none"}
 
 // TestClients tries a part of the table. All of it: go tool task test:clients
@@ -40,7 +41,7 @@ func TestClients(t *testing.T) {
 	}
 }
 
-// TestTable finds lines that can't be tried, or that explain nothing.
+// TestTable finds rows that cannot run, or whose explanation is empty.
 func TestTable(t *testing.T) {
 	for _, l := range lines() {
 		if _, ok := clients[l.client]; !ok {
@@ -55,7 +56,7 @@ func TestTable(t *testing.T) {
 	}
 }
 
-// TestDocumentation wants each explained row in the documentation, and no other.
+// TestDocumentation checks that the documentation lists exactly the explained rows.
 func TestDocumentation(t *testing.T) {
 	page, err := os.ReadFile("../../docs/use/l7.md")
 	if err != nil {
@@ -81,7 +82,8 @@ func TestDocumentation(t *testing.T) {
 	}
 }
 
-// TestDifferences: what differs is found, unless it is explained, and so is an explanation that is out of date.
+// TestDifferences checks that unexplained differences and stale explanations are
+// both reported.
 func TestDifferences(t *testing.T) {
 	explained := &differs{seen: map[string][2]string{"field *": {"", "*"}, "status": {"200", "50"}}}
 	for _, tc := range []struct {
@@ -106,14 +108,14 @@ func TestDifferences(t *testing.T) {
 	}
 }
 
-func TestOnlyTheDirectWayMayBeUnlucky(t *testing.T) {
+func TestOnlyDirectFailuresAreInconclusive(t *testing.T) {
 	well, broken := outcome{seen: seen{"status": "413"}}, outcome{seen: seen{"error": "cut"}}
 	for _, tc := range []struct {
 		row             row
 		direct, proxied outcome
 		again           bool
 	}{{row{}, broken, well, true}, {row{}, well, broken, false}, {row{}, broken, broken, false}, {row{differs: &differs{}}, broken, well, false}} {
-		if got := (line{row: &tc.row}).unlucky([]outcome{tc.direct, tc.proxied}); got != tc.again {
+		if got := (line{row: &tc.row}).directRunBroke([]outcome{tc.direct, tc.proxied}); got != tc.again {
 			t.Errorf("%+v: %v", tc, got)
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"syscall"
 )
 
-// askCurl makes one request by curl, on a connection of its own.
-func askCurl(h2 bool, address string, r request) answer {
+// runCurlClient makes one request by curl, on a connection of its own.
+func runCurlClient(h2 bool, address string, r request) clientResult {
 	args := []string{"-sS", "-g", "--no-buffer", "--path-as-is", "-X", r.method,
 		"-w", `%{stderr}{"status":"%{http_code}","error":"%{errormsg}","fields":%{header_json}}`}
 	if h2 {
@@ -42,7 +42,7 @@ func askCurl(h2 bool, address string, r request) answer {
 		c.Stdin = bytes.NewReader(content(r.size))
 	}
 	if err := c.Start(); err != nil {
-		return answer{Error: err.Error()}
+		return clientResult{Error: err.Error()}
 	}
 	if r.leave {
 		go func() {
@@ -52,23 +52,23 @@ func askCurl(h2 bool, address string, r request) answer {
 	}
 	failed := c.Wait()
 	if r.read >= 0 {
-		return answer{Status: "read", Body: body.String()}
+		return clientResult{Status: "read", Body: body.String()}
 	}
-	// What it complains of comes before what it was asked to write.
+	// curl's error messages precede its --write-out output.
 	var w struct {
 		Status, Error string
 		Fields        map[string][]string
 	}
 	complaint, written, found := strings.Cut(said.String(), `{"status":`)
 	if !found {
-		return answer{Error: strings.TrimSpace(complaint + " " + failed.Error())}
+		return clientResult{Error: strings.TrimSpace(complaint + " " + failed.Error())}
 	}
 	if err := json.Unmarshal([]byte(`{"status":`+written), &w); err != nil {
-		return answer{Error: "curl wrote " + strconv.Quote(written)}
+		return clientResult{Error: "curl wrote " + strconv.Quote(written)}
 	}
-	a := answer{Status: w.Status, Error: strings.ReplaceAll(w.Error, address, "SERVICE"), Body: body.String()}
+	a := clientResult{Status: w.Status, Error: strings.ReplaceAll(w.Error, address, "SERVICE"), Body: body.String()}
 	if h2 && w.Status != "000" && strings.Contains(a.Error, "Stream error in the HTTP/2 framing layer") {
-		a.Error = "" // after a whole answer: the server has said that it doesn't want the rest of the upload (RFC 9113, 8.1)
+		a.Error = "" // after a complete response: the server has declined the rest of the upload (RFC 9113, 8.1)
 	}
 	for name, values := range w.Fields {
 		a.Fields = append(a.Fields, [2]string{name, strings.Join(values, " | ")})
@@ -76,7 +76,7 @@ func askCurl(h2 bool, address string, r request) answer {
 	return a
 }
 
-// enough passes on the first bytes, and leaves then.
+// enough forwards the first bytes, and then disconnects.
 type enough struct {
 	to    io.Writer
 	rest  int

@@ -20,15 +20,16 @@ var background = context.Background()
 
 var bidirectional = &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}
 
-// askGRPC makes calls by grpc-go. A line asks for "CALL METHOD/MESSAGE …", or for one of the shows.
-func askGRPC(words []string) error {
+// runGRPCClient makes calls with grpc-go. Its arguments are "CALL METHOD/MESSAGE …", or
+// a name in shows.
+func runGRPCClient(words []string) error {
 	address := words[0]
 	if show := shows[words[1]]; show != nil {
 		a, err := show(address, words[2:])
 		if err != nil {
 			a.Status, a.Error = status.Code(err).String(), status.Convert(err).Message()
 		}
-		say(a)
+		printJSON(a)
 		return nil
 	}
 	r, err := parseRequest(words[1:])
@@ -40,7 +41,7 @@ func askGRPC(words []string) error {
 		return err
 	}
 	defer cc.Close()
-	r.all(func() answer { return call(cc, r) })
+	r.all(func() clientResult { return call(cc, r) })
 	return nil
 }
 
@@ -50,7 +51,7 @@ func dial(address string, o ...grpc.DialOption) (*grpc.ClientConn, error) {
 }
 
 // call makes one call of any kind.
-func call(cc *grpc.ClientConn, r request) answer {
+func call(cc *grpc.ClientConn, r request) clientResult {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	if r.leave {
@@ -61,7 +62,7 @@ func call(cc *grpc.ClientConn, r request) answer {
 	}
 	for _, f := range r.fields {
 		if f[0] == "timeout" {
-			d, _ := time.ParseDuration(f[1]) // the table's lines have times there
+			d, _ := time.ParseDuration(f[1]) // the table has valid durations
 			ctx, cancel = context.WithTimeout(ctx, d)
 			defer cancel()
 			continue
@@ -71,7 +72,7 @@ func call(cc *grpc.ClientConn, r request) answer {
 	name, message, _ := strings.Cut(r.target, "/")
 	body := newMeasure()
 	stream, err := converse(ctx, cc, name, strings.ReplaceAll(message, "/", " "), r, body)
-	a := answer{Status: status.Code(err).String(), Body: body.String(), Error: status.Convert(err).Message()}
+	a := clientResult{Status: status.Code(err).String(), Body: body.String(), Error: status.Convert(err).Message()}
 	if code := status.Code(err); code == codes.DeadlineExceeded || code == codes.Canceled {
 		a.Error = "" // the client's own, or the server's if that was sooner
 	}
@@ -84,14 +85,14 @@ func call(cc *grpc.ClientConn, r request) answer {
 		}
 		trailers := stream.Trailer()
 		if status.Code(err) == codes.DeadlineExceeded {
-			delete(trailers, "content-type") // It is there if the other end's timer was sooner.
+			delete(trailers, "content-type") // Present if the other end's timer fired first.
 		}
 		a.Trailers = pairs(map[string][]string(trailers))
 	}
 	return a
 }
 
-// converse sends a message, or as many as the request says, and reads what comes into body.
+// converse sends the request's messages, and reads the responses into body.
 func converse(ctx context.Context, cc *grpc.ClientConn, name, message string, r request, body io.Writer) (grpc.ClientStream, error) {
 	stream, err := cc.NewStream(ctx, bidirectional, method(name))
 	if err != nil {
@@ -117,7 +118,7 @@ func converse(ctx context.Context, cc *grpc.ClientConn, name, message string, r 
 		} else if err != nil {
 			return stream, err
 		}
-		_, _ = body.Write(out.Value) // a measure takes all
+		_, _ = body.Write(out.Value) // this writer never fails
 	}
-	return nil, nil // it leaves: what else would come is a matter of luck
+	return nil, nil // disconnect: any further messages would depend on timing
 }

@@ -16,20 +16,21 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// shop is a service of gRPC. What a call shall do says its first message, in words.
+// shop is a gRPC service. A call's first message selects its behavior.
 type shop struct {
-	quiet  bool // many calls come: only their sum is reported
+	quiet  bool // high volume: only totals are reported
 	mu     sync.Mutex
 	orders map[int64]int // how often each was executed
 }
 
-// serveGRPC has servers on as many addresses as wanted ("backends=4"), which count together.
+// serveGRPC serves on the requested number of addresses ("backends=4"), with
+// shared counters.
 func serveGRPC(words []string) error {
 	s := &shop{orders: map[int64]int{}}
 	backends, o := 1, []grpc.ServerOption{grpc.MaxRecvMsgSize(64 << 20)}
 	for _, word := range words {
 		name, value, _ := strings.Cut(word, "=")
-		n, _ := strconv.Atoi(value) // the table's lines have numbers there
+		n, _ := strconv.Atoi(value) // the table has valid numbers
 		switch name {
 		case "backends":
 			backends = n
@@ -51,7 +52,7 @@ func serveGRPC(words []string) error {
 		}
 		server := grpc.NewServer(o...)
 		server.RegisterService(&grpc.ServiceDesc{ServiceName: "shop.Shop", HandlerType: (*any)(nil), Streams: []grpc.StreamDesc{
-			{StreamName: "Say", Handler: say1},
+			{StreamName: "Say", Handler: unaryEcho},
 			{StreamName: "Order", Handler: s.order},
 			{StreamName: "Give", ServerStreams: true, Handler: give},
 			{StreamName: "Watch", ServerStreams: true, Handler: watch},
@@ -60,7 +61,7 @@ func serveGRPC(words []string) error {
 		go server.Serve(l)
 		addresses, servers = append(addresses, l.Addr().String()), append(servers, server)
 	}
-	say(event{Listening: addresses})
+	printJSON(event{Listening: addresses})
 	<-inputEnded()
 	for _, server := range servers {
 		server.GracefulStop()
@@ -71,12 +72,12 @@ func serveGRPC(words []string) error {
 	return nil
 }
 
-// observe tells the harness of a call.
+// observe reports a call to the harness.
 func (s *shop) observe(srv any, stream grpc.ServerStream, info *grpc.StreamServerInfo, handle grpc.StreamHandler) error {
 	if s.quiet {
 		return handle(srv, stream)
 	}
-	say(event{Begun: info.FullMethod})
+	printJSON(event{Begun: info.FullMethod})
 	err := handle(srv, stream)
 	e := event{Request: info.FullMethod, End: "answered"}
 	if stream.Context().Err() != nil { // it is late, or cancelled
@@ -88,7 +89,7 @@ func (s *shop) observe(srv any, stream grpc.ServerStream, info *grpc.StreamServe
 			e.Fields = append(e.Fields, [2]string{name, strings.Join(values, " | ")})
 		}
 	}
-	say(e)
+	printJSON(e)
 	return err
 }
 
@@ -100,11 +101,11 @@ func (s *shop) sum() {
 			more++
 		}
 	}
-	say(event{Request: strconv.Itoa(more) + " orders executed more than once"})
+	printJSON(event{Request: strconv.Itoa(more) + " orders executed more than once"})
 }
 
-// say1 gives the message back, or the error that it asks for: "error CODE LENGTH", "slow MS".
-func say1(_ any, stream grpc.ServerStream) error {
+// unaryEcho echoes the message, or runs its command: "error CODE LENGTH", "slow MS".
+func unaryEcho(_ any, stream grpc.ServerStream) error {
 	var in wrapperspb.StringValue
 	if err := stream.RecvMsg(&in); err != nil {
 		return err
@@ -121,7 +122,7 @@ func say1(_ any, stream grpc.ServerStream) error {
 		return status.Error(codes.Code(code), strings.Repeat("x", n))
 	case len(words) == 2 && words[0] == "slow":
 		if !wait(stream.Context(), n) {
-			// An answer could still reach a client whose own timer is late.
+			// A response could still reach a client whose own timer is late.
 			return status.FromContextError(stream.Context().Err()).Err()
 		}
 	}
@@ -143,7 +144,7 @@ func (s *shop) order(_ any, stream grpc.ServerStream) error {
 	return stream.SendMsg(&number)
 }
 
-// give sends as many bytes as it is asked for, in pieces of 64 KiB.
+// give sends the requested number of bytes in 64 KiB messages.
 func give(_ any, stream grpc.ServerStream) error {
 	var size wrapperspb.Int64Value
 	if err := stream.RecvMsg(&size); err != nil {
@@ -175,7 +176,7 @@ func watch(_ any, stream grpc.ServerStream) error {
 	}
 }
 
-// talk answers each message with the same.
+// talk echoes each message.
 func talk(_ any, stream grpc.ServerStream) error {
 	for {
 		var m wrapperspb.StringValue

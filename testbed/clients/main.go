@@ -70,7 +70,8 @@ func main() {
 	}
 }
 
-// role is for the programs in Go that are started by others of this package. It returns false if this is none.
+// role runs this process as one of the package's child programs. It returns false
+// if it is not one.
 func role(args []string) bool {
 	if len(args) < 3 {
 		return false

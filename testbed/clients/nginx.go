@@ -15,7 +15,8 @@ import (
 	"causeway/testbed/port"
 )
 
-// nginxConf has what is between its braces besides; DIR is its folder. A graceful end closes idle connections at once.
+// nginxConf is the configuration template, in which DIR is nginx's directory. A
+// graceful shutdown closes idle connections immediately.
 const nginxConf = `
 user root; worker_processes 1; daemon off; pid DIR/pid; error_log DIR/error.log;
 events { worker_connections 1024; }
@@ -28,7 +29,8 @@ http {
 }
 `
 
-// runNginx starts it on an address. stop ends it when its requests have ended, and is called once.
+// runNginx starts nginx on an address. stop shuts it down gracefully, and must be
+// called once.
 func runNginx(server string, log func(io.Reader)) (address string, stop func() error, err error) {
 	address, release, err := port.Hold()
 	if err != nil {
@@ -82,7 +84,7 @@ func runNginx(server string, log func(io.Reader)) (address string, stop func() e
 	}, listening(background, address)
 }
 
-// serveNginx has its files, and refuses large uploads as it does by default.
+// serveNginx serves files, with nginx's default upload limit.
 func serveNginx(h2 bool) error {
 	listen := "listen ADDRESS;"
 	if h2 {
@@ -91,27 +93,27 @@ func serveNginx(h2 bool) error {
 	address, stop, err := runNginx(`server { `+listen+` root DIR; location /take { return 200 "taken"; } location /host { return 200 "$http_host"; } }`, func(r io.Reader) {
 		for lines := bufio.NewScanner(r); lines.Scan(); {
 			var e event
-			if err := json.Unmarshal(lines.Bytes(), &e); err != nil || e.Request == "" { // a connection that was only tried
+			if err := json.Unmarshal(lines.Bytes(), &e); err != nil || e.Request == "" { // a readiness probe
 				continue
 			}
 			if e.End = "answered"; strings.Contains(lines.Text(), `"end":""`) {
 				e.End = "client left"
 			}
-			say(e)
+			printJSON(e)
 		}
 	})
 	if err != nil {
 		return err
 	}
-	say(event{Listening: []string{address}})
+	printJSON(event{Listening: []string{address}})
 	<-inputEnded()
 	return stop()
 }
 
-// askNginx asks through an nginx that passes requests on to the address.
-func askNginx(kind, address string, r request) error {
+// runNginxClient sends requests through an nginx reverse proxy.
+func runNginxClient(kind, address string, r request) error {
 	how := ""
-	if kind == "nginx-1.1" { // as its documents say for keeping connections
+	if kind == "nginx-1.1" { // as documented for upstream keep-alive
 		how = `proxy_http_version 1.1; proxy_set_header Connection "";`
 	}
 	own, stop, err := runNginx(`upstream shop { server `+address+`; keepalive 16; }
@@ -120,7 +122,7 @@ func askNginx(kind, address string, r request) error {
 		return err
 	}
 	c := newClient("go", "")
-	r.all(func() answer { return askHTTP(c, own, r) })
+	r.all(func() clientResult { return askHTTP(c, own, r) })
 	c.CloseIdleConnections()
 	return stop()
 }

@@ -11,13 +11,13 @@ import (
 	"time"
 )
 
-// serveOdd answers every request with the same bytes, whatever they are.
+// serveOdd responds to every request with the same raw bytes.
 func serveOdd(bytes string) error {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
-	say(event{Listening: []string{l.Addr().String()}})
+	printJSON(event{Listening: []string{l.Addr().String()}})
 	var busy sync.WaitGroup
 	go func() {
 		for {
@@ -29,14 +29,14 @@ func serveOdd(bytes string) error {
 				defer c.Close()
 				q, err := http.ReadRequest(bufio.NewReader(c))
 				if err != nil {
-					return // a connection that was only tried
+					return // a readiness probe
 				}
 				busy.Add(1)
 				defer busy.Done()
-				say(event{Request: q.Method + " " + q.RequestURI + " " + q.Proto, End: "answered"})
+				printJSON(event{Request: q.Method + " " + q.RequestURI + " " + q.Proto, End: "answered"})
 				_, _ = io.WriteString(c, bytes)
 				_ = c.(*net.TCPConn).CloseWrite()
-				_, _ = io.Copy(io.Discard, c) // else what comes yet would end in a reset, and take the answer with it
+				_, _ = io.Copy(io.Discard, c) // unread data would cause a reset, which discards the response
 			}()
 		}
 	}()
@@ -46,28 +46,28 @@ func serveOdd(bytes string) error {
 	return nil
 }
 
-// askRaw sends bytes as they are, and reads one answer.
-func askRaw(address, request string) answer {
+// runRawClient sends raw bytes and reads one response.
+func runRawClient(address, request string) clientResult {
 	c, err := net.Dial("tcp", address)
 	if err != nil {
-		return answer{Error: err.Error()}
+		return clientResult{Error: err.Error()}
 	}
 	defer c.Close()
 	_ = c.SetDeadline(time.Now().Add(time.Minute))
 	if _, err := io.WriteString(c, request); err != nil {
-		return answer{Error: err.Error()}
+		return clientResult{Error: err.Error()}
 	}
 	method, _, _ := strings.Cut(request, " ")
 	r := bufio.NewReader(c)
 	for {
 		response, err := http.ReadResponse(r, &http.Request{Method: method})
 		if err != nil {
-			return answer{Error: err.Error()}
+			return clientResult{Error: err.Error()}
 		}
 		if response.StatusCode < 200 && response.StatusCode != http.StatusSwitchingProtocols {
 			continue
 		}
-		a := answer{Status: response.Status, Fields: pairs(response.Header)}
+		a := clientResult{Status: response.Status, Fields: pairs(response.Header)}
 		body := new(bytes.Buffer)
 		if response.StatusCode == http.StatusSwitchingProtocols {
 			return a

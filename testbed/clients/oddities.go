@@ -2,7 +2,7 @@ package main
 
 import "strings"
 
-// oddRequests are sent as they stand here. What follows the request line is the same for most.
+// oddRequests are sent verbatim. Most differ only in the request line.
 func oddRequests() (rows []row) {
 	const rest = "\r\nHost: shop\r\n"
 	for _, r := range []row{
@@ -22,10 +22,10 @@ func oddRequests() (rows []row) {
 	return rows
 }
 
-// oddAnswers are what some servers send, and most clients take.
-func oddAnswers() (rows []row) {
+// oddResponses are irregular responses that most clients accept.
+func oddResponses() (rows []row) {
 	const rest = "Content-Length: 2\r\n\r\nok"
-	for _, a := range []struct{ name, answer string }{
+	for _, a := range []struct{ name, clientResult string }{
 		{"a blank before the colon of a field", "HTTP/1.1 200 OK\r\nX-A : b\r\n" + rest},
 		{"two Upgrade fields in an answer", "HTTP/1.1 200 OK\r\nUpgrade: h2,h2c\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n" + rest},
 		{"a blank behind the size of a chunk", "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2  \r\nok\r\n0\r\n\r\n"},
@@ -40,13 +40,13 @@ func oddAnswers() (rows []row) {
 		{"a status that is not known", "HTTP/1.1 599 Odd\r\n" + rest},
 	} {
 		takers := []string{"curl", "requests", "fetch"}
-		if strings.Contains(a.answer, "\r\n2 ") || strings.Contains(a.answer, "OK\n") || strings.Count(a.answer, "Length") > 1 {
+		if strings.Contains(a.clientResult, "\r\n2 ") || strings.Contains(a.clientResult, "OK\n") || strings.Count(a.clientResult, "Length") > 1 {
 			takers = takers[:2] // fetch is strict about chunks, lines and lengths
 		}
-		if strings.Contains(a.answer, " : ") {
+		if strings.Contains(a.clientResult, " : ") {
 			takers = []string{"curl", "fetch"} // requests loses the fields from there on, and has them through the proxy
 		}
-		rows = append(rows, row{name: a.name, ask: "GET /", clients: takers, servers: []string{"odd " + a.answer}})
+		rows = append(rows, row{name: a.name, ask: "GET /", clients: takers, servers: []string{"odd " + a.clientResult}})
 	}
 	return rows
 }

@@ -15,7 +15,7 @@ var sources embed.FS
 // python is Debian's, which has the libraries of its packages.
 const python = "/usr/bin/python3"
 
-// need is a program that others are made of, and the Debian package that has it.
+// need is a required program and its Debian package.
 type need struct {
 	command []string // fails if it is missing
 	debian  string
@@ -30,7 +30,8 @@ var (
 	needNginx    = need{[]string{"nginx", "-v"}, "nginx-light"}
 )
 
-// program is how a client or a server is started. Without a command it is one in Go, of this package.
+// program describes how to start a client or server. Without a command, it is
+// built into this package.
 type program struct {
 	command []string
 	needs   []need
@@ -59,7 +60,7 @@ var servers = map[string]program{
 	"nginx-h2": {nil, []need{needNginx}},
 }
 
-// arguments that start a program of some kind; role is "ask" or "serve".
+// arguments returns a program's command line; role is "ask" or "serve".
 func (p program) arguments(role, kind string, words ...string) []string {
 	if p.command == nil {
 		return slices.Concat([]string{os.Args[0], role, kind}, words)
@@ -67,7 +68,7 @@ func (p program) arguments(role, kind string, words ...string) []string {
 	return slices.Concat(p.command, []string{kind}, words)
 }
 
-// missing returns the Debian packages without which a line can't be tried.
+// missing returns the Debian packages that a line needs and the machine lacks.
 func (l line) missing() (packages []string) {
 	for _, n := range slices.Concat(clients[l.client].needs, servers[l.serverKind()].needs) {
 		if exec.Command(n.command[0], n.command[1:]...).Run() != nil {
@@ -77,7 +78,7 @@ func (l line) missing() (packages []string) {
 	return packages
 }
 
-// unpack writes the sources of programs to dir, and compiles what has to be.
+// unpack writes the programs' sources to dir, and compiles them if necessary.
 func unpack(dir string) error {
 	if err := os.CopyFS(dir, sources); err != nil {
 		return err

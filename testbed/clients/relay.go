@@ -6,15 +6,16 @@ import (
 	"time"
 )
 
-// route is what lies before the servers, if it is not just the loopback.
+// route describes the impairments on the path to the servers.
 type route struct {
-	// away is the round trip.
+	// away is the RTT.
 	away time.Duration
-	// cut is after how many bytes from the server each connection breaks, silent after how many the first one goes dead without a word.
+	// cut breaks each connection after this many bytes from the server. silent
+	// blackholes the first connection instead.
 	cut, silent int64
 }
 
-// relay returns addresses that lead to the given ones by the path.
+// relay returns addresses that forward to the given ones with the route's impairments.
 func (s *stage) relay(to []string, p route) (addresses []string, err error) {
 	var accepted atomic.Int64
 	for _, address := range to {
@@ -44,13 +45,13 @@ func (s *stage) relay(to []string, p route) (addresses []string, err error) {
 	return addresses, nil
 }
 
-// connect takes a whole round trip, and what is sent then half of one.
+// connect delays the connection by one RTT, and its data by half.
 func (p route) connect(client *net.TCPConn, address string) {
 	defer client.Close()
 	time.Sleep(p.away)
 	conn, err := net.Dial("tcp", address)
 	if err != nil {
-		_ = client.SetLinger(0) // a reset is as near to a refusal as can be
+		_ = client.SetLinger(0) // a reset is the closest equivalent of a refused connection
 		return
 	}
 	server := conn.(*net.TCPConn)
@@ -68,14 +69,14 @@ func (p route) connect(client *net.TCPConn, address string) {
 	<-done
 }
 
-// piece is what was read at once; the last has an error.
+// piece is the result of one read. The last one has an error.
 type piece struct {
 	due  time.Time
 	data []byte
 	err  error
 }
 
-// carry from one side to the other, until that ends or the limits are reached.
+// carry copies one direction until EOF or a limit.
 func (p route) carry(to, from *net.TCPConn, dead *atomic.Bool, limits route) {
 	pieces := make(chan piece, 1<<12) // more than a window
 	go func() {

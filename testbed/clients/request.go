@@ -14,20 +14,21 @@ import (
 	"time"
 )
 
-// request is what a line of the table asks for: "POST /take size=1000 times=3". Client programs get its words.
+// request is a parsed table entry, such as "POST /take size=1000 times=3". Client
+// programs get it as arguments.
 type request struct {
 	method, target string
 	size           int  // of the body; -1: there is none
-	chunked        bool // its length isn't said before
+	chunked        bool // the length is not declared
 	fields         [][2]string
 	trailers       [][2]string
-	times          int // one after the other
-	parallel       int // so many of them at once
+	times          int // sequential requests
+	parallel       int // concurrent requests
 	pause          time.Duration
-	leave          bool   // when standard input ends, as the server has begun then
-	read           int    // leave when so many bytes of the answer have come; -1: read all
+	leave          bool   // at EOF on stdin, which signals that the server has started
+	read           int    // disconnect after this many response bytes; -1 reads all
 	from           string // the client's own address
-	rate           string // what its rate is given in: "bytes" or "requests"; empty: it has none
+	rate           string // the rate's unit: "bytes", "requests", or empty for no rate
 }
 
 func parseRequest(words []string) (r request, err error) {
@@ -73,7 +74,7 @@ func parseRequest(words []string) (r request, err error) {
 	return r, nil
 }
 
-// pattern is what bodies consist of, in all languages.
+// pattern is the content of bodies, in all programs.
 const pattern = "0123456789abcdef"
 
 // content returns the first size bytes of a body.
@@ -89,7 +90,7 @@ type measure struct {
 
 func newMeasure() *measure { return &measure{Hash: sha256.New()} }
 
-// received is what all measures of this process have got.
+// received is the total of all measures in this process.
 var received atomic.Int64
 
 func (m *measure) Write(b []byte) (int, error) {
@@ -107,15 +108,15 @@ func (m *measure) String() string {
 
 var printing sync.Mutex
 
-// say prints a line of JSON.
-func say(v any) {
+// printJSON prints a line of JSON.
+func printJSON(v any) {
 	line, err := json.Marshal(v)
 	if err != nil {
 		panic(err) // they are structs of strings
 	}
 	printing.Lock()
 	defer printing.Unlock()
-	_, _ = os.Stdout.Write(append(line, '\n')) // nobody listens any more
+	_, _ = os.Stdout.Write(append(line, '\n')) // the harness has exited
 }
 
 // inputEnded is closed when the harness has closed the program's standard input.

@@ -9,14 +9,14 @@ import (
 	"strings"
 )
 
-// answer is what a client program prints for each request: a line of JSON.
-type answer struct {
+// clientResult is the JSON line that a client prints for each request.
+type clientResult struct {
 	Status   string      `json:"status,omitempty"` // of HTTP or gRPC
 	Fields   [][2]string `json:"fields,omitempty"`
 	Body     string      `json:"body,omitempty"` // its length and hash
 	Trailers [][2]string `json:"trailers,omitempty"`
-	Error    string      `json:"error,omitempty"` // what the client's library says
-	// Rate is shown, and compared with some tolerance: so many a second.
+	Error    string      `json:"error,omitempty"` // the client library's error
+	// Rate is per second, and is compared with a tolerance.
 	Rate float64 `json:"rate,omitempty"`
 	Unit string  `json:"unit,omitempty"`
 }
@@ -25,7 +25,7 @@ type answer struct {
 type event struct {
 	// Listening comes first: the server's addresses.
 	Listening []string `json:"listening,omitempty"`
-	// Begun comes with a request's head; the rest when the server is done with it.
+	// Begun is reported on a request's headers, and the other fields when it completes.
 	Begun   string      `json:"begun,omitempty"`
 	Request string      `json:"request,omitempty"` // method, target and version
 	Fields  [][2]string `json:"fields,omitempty"`
@@ -33,22 +33,24 @@ type event struct {
 	// Trailers of the request.
 	Trailers [][2]string `json:"trailers,omitempty"`
 	Peer     string      `json:"peer,omitempty"` // its address, without the port
-	// End is "answered", or "client left" if the server was told that before it was done.
+	// End is "answered", or "client left" if the server saw a disconnect first.
 	End string `json:"end,omitempty"`
 }
 
-// seen is what both ends of a line saw, by what it is about: "status" is "200", or "200 ×3, 503" if there were four answers.
+// seen holds both ends' observations by property: "status" is "200", or "200 ×3,
+// 503" for four responses.
 type seen map[string]string
 
-// hops are fields about one connection; X-Forwarded-* are the proxy's. One line of the table has them all.
+// hops are the hop-by-hop headers and the proxy's X-Forwarded-*. One row compares
+// them too.
 var hops = []string{"connection", "keep-alive", "proxy-connection", "upgrade", "x-forwarded-for", "x-forwarded-proto"}
 
-// properties of an answer or a request.
+// properties returns the compared properties of a response or request.
 func properties(about string, all bool, fields, trailers [][2]string) seen {
 	s := seen{}
 	add := func(kind string, list [][2]string) {
 		for _, f := range list {
-			f = asHTTPHasIt(f)
+			f = normalizeHeader(f)
 			if name := strings.ToLower(f[0]); name == "date" || name == "sec-websocket-key" || !all && slices.Contains(hops, name) {
 				continue
 			}
@@ -66,13 +68,14 @@ func properties(about string, all bool, fields, trailers [][2]string) seen {
 
 var (
 	fold = regexp.MustCompile(`[ \t]*\r?\n[ \t]+`)
-	// twice are equal lengths, as clients put them together.
+	// twice matches a repeated length, as clients join it.
 	twice = regexp.MustCompile(`^(\d+)(?:(?:,| \|) \d+)+$`)
 )
 
-// asHTTPHasIt is a field without what has no meaning: a blank before its colon, a fold
-// (RFC 9112, 5.1 and 5.2), the same length once more (RFC 9110, 8.6). Some clients show it.
-func asHTTPHasIt(f [2]string) [2]string {
+// normalizeHeader removes the insignificant parts of a header: a space before its
+// colon, a fold (RFC 9112, 5.1 and 5.2), a repeated length (RFC 9110, 8.6). Some
+// clients expose them.
+func normalizeHeader(f [2]string) [2]string {
 	f[0], f[1] = strings.TrimRight(f[0], " \t"), fold.ReplaceAllString(f[1], " ")
 	if m := twice.FindStringSubmatch(f[1]); m != nil && strings.EqualFold(f[0], "content-length") {
 		f[1] = m[1]
@@ -80,7 +83,7 @@ func asHTTPHasIt(f [2]string) [2]string {
 	return f
 }
 
-func (a *answer) properties(all bool) seen {
+func (a *clientResult) properties(all bool) seen {
 	s := properties("", all, a.Fields, a.Trailers)
 	s["status"], s["body"], s["error"] = a.Status, a.Body, class(a.Error)
 	return s
@@ -95,7 +98,8 @@ func (e *event) properties(all bool) seen {
 	return s
 }
 
-// cut are the words of clients whose connection broke. Which of them one gets is a matter of luck.
+// cut lists the clients' errors for a broken connection. Which one occurs depends
+// on timing.
 var cut = regexp.MustCompile(`(?i)` + strings.Join([]string{
 	`^EOF$`, `: EOF\b`, `unexpected EOF`, `reset by peer`, `broken pipe`, `server closed idle`, // Go
 	`empty reply`, `transfer closed`, `closed with outstanding`, `bytes missing`, // curl
@@ -104,7 +108,7 @@ var cut = regexp.MustCompile(`(?i)` + strings.Join([]string{
 	`connection closed`, `header parser received no bytes`, `fixed content-length`, `chunked transfer encoding`, // Java
 }, "|"))
 
-// class of an error, or its text if it is none that has several.
+// class returns an error's class, or its text if it has none.
 func class(err string) string {
 	switch {
 	case strings.Contains(strings.ToLower(err), "refused"):
@@ -153,7 +157,7 @@ func together(all []seen) seen {
 	return s
 }
 
-// differences between what was seen directly and through a proxy.
+// differences compares the direct and the proxied observations.
 func differences(direct, proxied seen) map[string][2]string {
 	d := map[string][2]string{}
 	for _, s := range []seen{direct, proxied} {

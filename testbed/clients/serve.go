@@ -19,7 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// serve is a server program. It says where it listens, and ends when its standard input has, and all requests.
+// serve is a server program. It prints its addresses, and shuts down gracefully at
+// EOF on stdin.
 func serve(kind string, words []string) error {
 	switch kind {
 	case "go":
@@ -32,7 +33,7 @@ func serve(kind string, words []string) error {
 			return err
 		}
 		defer release()
-		say(event{Listening: []string{address}})
+		printJSON(event{Listening: []string{address}})
 		<-inputEnded()
 		return nil
 	case "odd":
@@ -46,7 +47,7 @@ func serve(kind string, words []string) error {
 // web is a server of net/http that can be replaced while it serves.
 type web struct {
 	address string
-	quiet   bool // many requests come: they are not reported
+	quiet   bool // high volume: requests are not reported
 	busy    sync.WaitGroup
 	mu      sync.Mutex
 	current *http.Server
@@ -59,7 +60,7 @@ func serveHTTP(words []string) error {
 		name, value, _ := strings.Cut(word, "=")
 		switch name {
 		case "backends":
-			backends, _ = strconv.Atoi(value) // the table's lines have numbers there
+			backends, _ = strconv.Atoi(value) // the table has valid numbers
 		case "quiet":
 			like.quiet = true
 		}
@@ -73,16 +74,16 @@ func serveHTTP(words []string) error {
 		}
 		addresses, all = append(addresses, w.address), append(all, w)
 	}
-	say(event{Listening: addresses})
+	printJSON(event{Listening: addresses})
 	<-inputEnded()
 	for _, w := range all {
 		w.busy.Wait()
-		_ = w.current.Close() // nobody asks any more
+		_ = w.current.Close() // the clients have finished
 	}
 	return nil
 }
 
-// begin to serve. A server that was there before finishes what it has, as one that is stopped does.
+// begin starts serving. Any previous server shuts down gracefully.
 func (w *web) begin() error {
 	shared := net.ListenConfig{Control: func(_, _ string, c syscall.RawConn) (err error) {
 		return errors.Join(c.Control(func(fd uintptr) { err = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_REUSEPORT, 1) }), err)
@@ -119,10 +120,10 @@ func (w *web) begin() error {
 	return nil
 }
 
-// observe answers a request, and tells the harness of it.
+// observe handles a request and reports it to the harness.
 func observe(w http.ResponseWriter, r *http.Request) {
 	what := r.Method + " " + r.RequestURI + " " + r.Proto
-	say(event{Begun: what})
+	printJSON(event{Begun: what})
 	body := newMeasure()
 	r.Body = struct {
 		io.Reader
@@ -139,7 +140,7 @@ func observe(w http.ResponseWriter, r *http.Request) {
 		for name, values := range r.Trailer {
 			e.Trailers = append(e.Trailers, [2]string{name, strings.Join(values, " | ")})
 		}
-		say(e)
+		printJSON(e)
 		if failed != nil {
 			panic(failed) // http.ErrAbortHandler
 		}
@@ -149,19 +150,19 @@ func observe(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// respond does what the path says. It returns false if the client has left before.
+// respond acts as the path specifies. It returns false if the client disconnects first.
 func respond(w http.ResponseWriter, r *http.Request) bool {
 	words := strings.Split(strings.Trim(r.URL.Path, "/"), "/")
 	number := func(i int) int {
 		if i >= len(words) {
 			return 0
 		}
-		n, _ := strconv.Atoi(words[i]) // the table's lines have numbers there
+		n, _ := strconv.Atoi(words[i]) // the table has valid numbers
 		return n
 	}
 	flush := http.NewResponseController(w).Flush
 	switch words[0] {
-	case "take": // reads all, and says that it has
+	case "take": // reads the whole body and confirms it
 		_, err := io.Copy(io.Discard, r.Body)
 		if err != nil {
 			return false
@@ -171,7 +172,7 @@ func respond(w http.ResponseWriter, r *http.Request) bool {
 		w.Header().Set("Content-Length", strconv.Itoa(number(1)))
 		_, err := w.Write(content(number(1)))
 		return err == nil
-	case "stream": // doesn't say how much comes
+	case "stream": // sends no Content-Length
 		flush()
 		for rest := number(1); rest > 0; rest -= 1600 {
 			if _, err := w.Write(content(min(rest, 1600))); err != nil {
@@ -182,7 +183,7 @@ func respond(w http.ResponseWriter, r *http.Request) bool {
 		http.NewResponseController(w).EnableFullDuplex()
 		_, err := io.Copy(w, r.Body)
 		return err == nil
-	case "early": // answers while the client still sends
+	case "early": // responds during the upload
 		w.WriteHeader(number(1))
 		io.WriteString(w, "no")
 	case "slow":
@@ -222,7 +223,7 @@ func respond(w http.ResponseWriter, r *http.Request) bool {
 	return true
 }
 
-// wait for some milliseconds, or until the client has left.
+// wait sleeps for some milliseconds, or until the client disconnects.
 func wait(ctx context.Context, ms int) bool {
 	select {
 	case <-time.After(time.Duration(ms) * time.Millisecond):

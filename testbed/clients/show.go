@@ -14,15 +14,16 @@ import (
 
 type options struct {
 	ways    []way         // the first is direct
-	long    time.Duration // of shows that go on for long
+	long    time.Duration // of long-running tests
 	verbose bool
-	// programs is the folder of those in other languages; empty: there is none, and no line that needs it.
+	// programs is the directory of the non-Go programs. It is empty if no line needs them.
 	programs string
 }
 
-// tooSlow is how many times faster the direct way may be. A proxy costs something, and a busy machine makes that
-// more; what stands still now and then, or waits for a round trip again and again, is slower by far.
-const tooSlow = 15
+// maxSlowdown is the largest accepted ratio of the direct rate to the proxied one. It
+// allows for overhead on a busy machine; stalls and repeated round trips cost far
+// more.
+const maxSlowdown = 15
 
 // verdict compares the ways of a line. It is "equal", "explained", or "DIFFERENT" with the details.
 func (l line) verdict(outcomes []outcome) (verdict string, details []string) {
@@ -39,7 +40,7 @@ func (l line) verdict(outcomes []outcome) (verdict string, details []string) {
 		return "FAILED", details
 	}
 	for _, o := range outcomes[1:] {
-		if least := outcomes[0].rate / tooSlow; o.rate < least {
+		if least := outcomes[0].rate / maxSlowdown; o.rate < least {
 			details = append(details, fmt.Sprintf("%.1f %s a second, directly %.1f", o.rate, o.unit, outcomes[0].rate))
 		}
 		got := differences(outcomes[0].seen, o.seen)
@@ -58,7 +59,7 @@ func (l line) verdict(outcomes []outcome) (verdict string, details []string) {
 	return verdict, details
 }
 
-// explains a difference if the table has it.
+// explains reports whether the table documents a difference.
 func (d *differs) explains(key string, got [2]string) bool {
 	if d == nil {
 		return false
@@ -75,8 +76,8 @@ func begins(got, want string) bool {
 	return want == "*" || want == got || want != "" && strings.HasPrefix(got, want)
 }
 
-// all tries a line in all ways. Where rates are compared it does so up to three times, as the machine may have had
-// something else to do in one of them; and where the direct way was unlucky.
+// all runs a line directly and through each proxy. It makes up to three attempts
+// if the result is inconclusive.
 func (l line) all(ctx context.Context, o options) (outcomes []outcome) {
 	for range 3 {
 		outcomes = make([]outcome, len(o.ways))
@@ -105,29 +106,29 @@ func (l line) inconclusive(outcomes []outcome) bool {
 	case "FAILED":
 		return false
 	case "DIFFERENT":
-		return l.unlucky(outcomes)
+		return l.directRunBroke(outcomes)
 	}
-	return slices.ContainsFunc(outcomes, func(o outcome) bool { return o.rate < outcomes[0].rate/tooSlow })
+	return slices.ContainsFunc(outcomes, func(o outcome) bool { return o.rate < outcomes[0].rate/maxSlowdown })
 }
 
-// unlucky tells whether the client's connection broke only without the proxy. Whether a
-// client that still sends gets to read an early answer depends on who is sooner.
-func (l line) unlucky(outcomes []outcome) bool {
+// directRunBroke reports whether the client's connection broke only without the proxy.
+// Whether a client reads an early response during its upload is a race.
+func (l line) directRunBroke(outcomes []outcome) bool {
 	broke := func(o outcome) bool { return strings.Contains(o.seen["error"], "cut") }
 	return l.differs == nil && broke(outcomes[0]) && !slices.ContainsFunc(outcomes[1:], broke)
 }
 
-// atOnce is how many lines are tried at the same time: most of them wait.
-const atOnce = 4
+// concurrency is the number of concurrent lines. Most spend their time waiting.
+const concurrency = 4
 
-// show prints the table. Its error says how much of it is not as it should be.
+// show prints the table. Its error counts the failures.
 func show(ctx context.Context, o options, only *regexp.Regexp) error {
 	chosen := slices.DeleteFunc(lines(), func(l line) bool { return !only.MatchString(l.String()) })
 	if len(chosen) == 0 {
 		return fmt.Errorf("no line matches %q; they are \"NAME, CLIENT, SERVER\"", only)
 	}
 	all := len(chosen)
-	chosen, missing := leaveOut(chosen)
+	chosen, missing := skipUnavailable(chosen)
 	left := all - len(chosen)
 	bad := 0
 	var printing sync.Mutex
@@ -140,7 +141,7 @@ func show(ctx context.Context, o options, only *regexp.Regexp) error {
 		}
 	}
 	var trying sync.WaitGroup
-	turns := make(chan struct{}, atOnce)
+	turns := make(chan struct{}, concurrency)
 	for _, l := range chosen {
 		if l.slow {
 			continue
@@ -152,7 +153,7 @@ func show(ctx context.Context, o options, only *regexp.Regexp) error {
 		})
 	}
 	trying.Wait()
-	for _, l := range chosen { // rates are compared: these have the machine for themselves
+	for _, l := range chosen { // these compare rates, so they run alone
 		if l.slow {
 			try(l)
 		}
@@ -170,8 +171,9 @@ func show(ctx context.Context, o options, only *regexp.Regexp) error {
 	return nil
 }
 
-// leaveOut the lines whose programs this machine has not. missing are the Debian packages that have them.
-func leaveOut(all []line) (able []line, missing []string) {
+// skipUnavailable removes the lines whose programs are not installed. missing lists their
+// Debian packages.
+func skipUnavailable(all []line) (able []line, missing []string) {
 	known := map[string][]string{}
 	for _, l := range all {
 		key := l.client + " " + l.serverKind()
@@ -188,7 +190,7 @@ func leaveOut(all []line) (able []line, missing []string) {
 	return able, slices.Compact(missing)
 }
 
-// print a line of the table. It returns whether all is as it should be.
+// print prints a line of the table, and reports whether it passed.
 func (l line) print(outcomes []outcome, o options) bool {
 	verdict, details := l.verdict(outcomes)
 	fmt.Printf("%-10s %-45s %-8s %s\n", verdict, l.name, l.client, l.serverKind())

@@ -16,8 +16,9 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 )
 
-// shows are what takes more than a request, by its name in the table. They get its other words.
-var shows = map[string]func(address string, words []string) (answer, error){
+// shows are the multi-request tests, by their name in the table. They get the
+// remaining arguments.
+var shows = map[string]func(address string, words []string) (clientResult, error){
 	"lockstep":  lockstep,
 	"orders":    orders,
 	"downloads": downloads,
@@ -26,8 +27,8 @@ var shows = map[string]func(address string, words []string) (answer, error){
 	"silence":   silence,
 }
 
-// lockstep has one stream on which each message waits for the answer to the one before.
-func lockstep(address string, words []string) (a answer, err error) {
+// lockstep has one stream on which each message waits for the previous response.
+func lockstep(address string, words []string) (a clientResult, err error) {
 	long, err := time.ParseDuration(words[0])
 	if err != nil {
 		return a, err
@@ -50,11 +51,11 @@ func lockstep(address string, words []string) (a answer, err error) {
 			return a, fmt.Errorf("after %d messages in %v: %w", n, time.Since(began), err)
 		}
 	}
-	return answer{Status: "no break", Rate: float64(n) / time.Since(began).Seconds(), Unit: "messages"}, nil
+	return clientResult{Status: "no break", Rate: float64(n) / time.Since(began).Seconds(), Unit: "messages"}, nil
 }
 
-// orders has 64 callers, whose calls have numbers: the servers count how often each is executed.
-func orders(address string, words []string) (a answer, err error) {
+// orders runs 64 callers with numbered calls. The servers count each call's executions.
+func orders(address string, words []string) (a clientResult, err error) {
 	long, err := time.ParseDuration(words[0])
 	if err != nil {
 		return a, err
@@ -82,15 +83,16 @@ func orders(address string, words []string) (a answer, err error) {
 		})
 	}
 	calling.Wait()
-	a = answer{Status: "every call succeeded", Rate: float64(number.Load()) / time.Since(began).Seconds(), Unit: "calls"}
+	a = clientResult{Status: "every call succeeded", Rate: float64(number.Load()) / time.Since(began).Seconds(), Unit: "calls"}
 	if len(failed) > 0 {
 		a.Status = fmt.Sprint("failed: ", failed)
 	}
 	return a, nil
 }
 
-// downloads has 50 of 1 MiB at once, again and again, by clients with windows that take them all.
-func downloads(address string, words []string) (a answer, err error) {
+// downloads repeatedly runs 50 concurrent 1 MiB downloads, with windows large
+// enough for all.
+func downloads(address string, words []string) (a clientResult, err error) {
 	times, err := strconv.Atoi(words[0])
 	if err != nil {
 		return a, err
@@ -121,7 +123,7 @@ func downloads(address string, words []string) (a answer, err error) {
 			return a, fmt.Errorf("%d of 50 downloads failed, the first: %w", len(hung), <-hung)
 		}
 	}
-	return answer{Status: "all whole", Rate: float64(50*times) / time.Since(began).Seconds(), Unit: "MiB"}, nil
+	return clientResult{Status: "all whole", Rate: float64(50*times) / time.Since(began).Seconds(), Unit: "MiB"}, nil
 }
 
 // counter counts what is written to it.
@@ -132,8 +134,9 @@ func (c *counter) Write(b []byte) (int, error) {
 	return len(b), nil
 }
 
-// watches has a long stream, and many others on its connection that are left after their first event.
-func watches(address string, words []string) (a answer, err error) {
+// watches holds one long stream, while many others on its connection are canceled
+// after their first event.
+func watches(address string, words []string) (a clientResult, err error) {
 	times, err := strconv.Atoi(words[0])
 	if err != nil {
 		return a, err
@@ -173,11 +176,11 @@ func watches(address string, words []string) (a answer, err error) {
 			return a, fmt.Errorf("the long stream, beside %d short ones: %w", times, err)
 		}
 	}
-	return answer{Status: "the long stream goes on"}, nil
+	return clientResult{Status: "the long stream goes on"}, nil
 }
 
-// beside has calls that wait while another one on the way to the same server fails with a long text.
-func beside(address string, _ []string) (a answer, err error) {
+// beside keeps calls pending while another to the same server fails with a long message.
+func beside(address string, _ []string) (a clientResult, err error) {
 	var waiting sync.WaitGroup
 	others, err := dial(address)
 	if err != nil {
@@ -207,11 +210,11 @@ func beside(address string, _ []string) (a answer, err error) {
 	if len(failed) > 0 {
 		return a, fmt.Errorf("%d of 20 calls beside it: %w", len(failed), <-failed)
 	}
-	return answer{Status: "the other calls succeed"}, nil
+	return clientResult{Status: "the other calls succeed"}, nil
 }
 
-// silence has a connection that goes dead without a word (see route.silent), under a client that looks after it as gRPC can.
-func silence(address string, _ []string) (a answer, err error) {
+// silence blackholes a connection (see route.silent) whose client uses gRPC keepalives.
+func silence(address string, _ []string) (a clientResult, err error) {
 	cc, err := dial(address, grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 10 * time.Second, Timeout: 2 * time.Second, PermitWithoutStream: true}))
 	if err != nil {
 		return a, err
@@ -223,7 +226,7 @@ func silence(address string, _ []string) (a answer, err error) {
 		_, err = converse(ctx, cc, "Say", "x", request{size: -1, read: -1}, io.Discard)
 		cancel()
 		if err == nil && silent {
-			return answer{Status: "calls work again"}, nil
+			return clientResult{Status: "calls work again"}, nil
 		}
 		silent = silent || err != nil
 	}

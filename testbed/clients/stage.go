@@ -13,28 +13,28 @@ import (
 	"syscall"
 )
 
-// stage is where one line of the table is tried in one way. What is started on it ends with it.
+// stage owns the processes and files for one direct or proxied run of a line.
 type stage struct {
 	ctx      context.Context
 	dir      string // for files
-	programs string // the folder of those in other languages
+	programs string // the directory of the non-Go programs
 	children sync.WaitGroup
 }
 
 // child is a program that was started.
 type child struct {
-	in     io.Closer // its standard input: closed when it shall finish
+	in     io.Closer // stdin, which is closed to stop it
 	lines  chan []byte
 	ended  chan struct{} // closed when err is known
 	err    error
 	stderr bytes.Buffer
 }
 
-// start a program whose output somebody reads from lines, if there is any.
+// start starts a program. The caller reads any output from lines.
 func (s *stage) start(args ...string) (*child, error) {
 	cmd := exec.CommandContext(s.ctx, args[0], args[1:]...)
 	cmd.Dir = s.programs
-	// Programs that it starts end with it, too.
+	// Its children are killed with it.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	c := &child{lines: make(chan []byte), ended: make(chan struct{})}
@@ -61,7 +61,7 @@ func (s *stage) start(args ...string) (*child, error) {
 	return c, nil
 }
 
-// read hands the child's lines on, to the end of its output.
+// read forwards the child's output lines until EOF.
 func (s *stage) read(c *child, out io.Reader) {
 	defer close(c.lines)
 	lines := bufio.NewScanner(out)
@@ -75,7 +75,7 @@ func (s *stage) read(c *child, out io.Reader) {
 	}
 }
 
-// each gives what a child says to f, until it has ended.
+// each calls f for each output line until the child exits.
 func each[T any](c *child, f func(T)) error {
 	for line := range c.lines {
 		var v T

@@ -7,21 +7,21 @@ import (
 	"causeway/lb"
 )
 
-// row is one thing that clients do. It is tried with each of its clients at each of its servers.
+// row is one client behavior. It runs with every pair of its clients and servers.
 type row struct {
 	name    string
-	ask     string   // what client programs are told: see request
+	ask     string   // the clients' arguments: see request
 	clients []string // of clients, in programs.go
-	servers []string // of servers there, with words for them
+	servers []string // of servers, with their arguments
 	route   route    // to the servers
 	app     lb.AppProtocol
-	// everyField is compared, also those about one connection.
+	// everyField also compares hop-by-hop headers.
 	everyField bool
-	// always is it tried, by "go test" too, with the clients and servers that are in Go, and curl.
+	// always includes the row in "go test", with the Go programs and curl.
 	always bool
-	// slow lines have the machine for themselves.
+	// slow lines run alone.
 	slow bool
-	// differs says what is not the same, if anything is.
+	// differs documents the expected differences, if any.
 	differs *differs
 }
 
@@ -29,7 +29,8 @@ type row struct {
 type differs struct {
 	what            string // if the row's name doesn't say it
 	direct, proxied string
-	// seen is what may differ, by patterns, and how it begins directly and through the proxy; "*" is anything.
+	// seen has patterns for the properties that may differ, and the prefixes of their
+	// direct and proxied values. "*" matches anything.
 	seen map[string][2]string
 }
 
@@ -42,10 +43,10 @@ var (
 	quietGRPC  = []string{"grpc-go quiet"}
 )
 
-// table is all that is compared.
-var table = slices.Concat(bodies, leaving, answers, connections, calls, oddRequests(), oddAnswers(), translated(), longer)
+// table lists all rows.
+var table = slices.Concat(bodies, leaving, answers, connections, calls, oddRequests(), oddResponses(), translated(), longer)
 
-// everyone asks all servers that speak what it does.
+// everyone pairs each client with all servers of its protocol.
 func everyone(name, ask string) []row {
 	return []row{
 		{always: true, name: name, ask: ask, clients: speakHTTP1, servers: []string{"go", "http", "python"}},
@@ -53,7 +54,7 @@ func everyone(name, ask string) []row {
 	}
 }
 
-// eachProtocol asks one server of each protocol.
+// eachProtocol uses one server per protocol.
 func eachProtocol(name, ask string) []row {
 	return []row{
 		{name: name, ask: ask, clients: speakHTTP1, servers: []string{"http"}},
@@ -61,7 +62,7 @@ func eachProtocol(name, ask string) []row {
 	}
 }
 
-// most is for what few clients could see otherwise than the others.
+// most is for behavior that rarely depends on the client.
 func most(name, ask string) []row {
 	return []row{
 		{name: name, ask: ask, clients: some1, servers: []string{"http"}},
@@ -69,7 +70,7 @@ func most(name, ask string) []row {
 	}
 }
 
-// far is that from a server that is 50 ms away.
+// far puts the server 50 ms away.
 func far(name, ask string) []row {
 	rows := most(name, ask)
 	for i := range rows {
@@ -89,9 +90,11 @@ var bodies = slices.Concat(
 	far("a large answer over 50 ms", "GET /give/1000000"),
 	[]row{
 		{always: true, name: "an early answer to a large upload", ask: "POST /early/413 size=5000000", clients: speakHTTP1, servers: []string{"http"}},
-		// Python's http.client mostly fails before it reads what Go's server says so. Through the proxy it gets it.
+		// Python's http.client usually fails before it reads this response from Go's
+		// server. Through the proxy, it reads it.
 		{always: true, name: "an early answer to a large upload", ask: "POST /early/413 size=5000000", clients: []string{"go", "curl", "fetch", "node", "requests", "java-1.1", "nginx-1.1"}, servers: []string{"go"}},
-		// Whether curl reads such an answer of HTTP/2 before it fails is a matter of luck, without a proxy too.
+		// Whether curl reads such an HTTP/2 response before it fails is a race, even
+		// without a proxy.
 		{always: true, name: "an early answer to a large upload", ask: "POST /early/401 size=5000000", clients: []string{"go-h2", "x-h2", "node-h2"}, servers: []string{"go", "http2"}},
 		{name: "an upload that is too large for nginx", ask: "POST /take size=5000000", clients: speakHTTP1, servers: []string{"nginx"}},
 		{name: "an upload that is too large for nginx", ask: "POST /take size=5000000", clients: []string{"go-h2", "x-h2", "node-h2"}, servers: []string{"nginx-h2"}},
@@ -129,10 +132,10 @@ var answers = slices.Concat(
 	},
 )
 
-// notNginx are clients that see what happens themselves.
+// notNginx are the clients that observe failures directly.
 var notNginx = slices.DeleteFunc(slices.Concat(speakHTTP1, speakHTTP2), func(c string) bool { return c == "nginx-1.1" })
 
-// instead of an error there is an answer of the proxy's.
+// instead documents that a proxy response replaces an error.
 func instead(status string) map[string][2]string {
 	return map[string][2]string{"status": {"*", status}, "error": {"*", ""}, "body": {"", "*"}, "field *": {"", "*"}}
 }
@@ -175,7 +178,7 @@ var calls = []row{
 		differs: &differs{seen: map[string][2]string{"error": {"refused", "connect failed"}, "trailer content-type": {"", "application/grpc"}}}},
 }
 
-// longer takes long, or compares rates.
+// longer has the rows that are slow or compare rates.
 var longer = []row{
 	{name: "a stream, one message at a time", ask: "lockstep LONG", clients: grpcGo, servers: quietGRPC, slow: true},
 	{name: "64 callers, each call executed once", ask: "orders LONG", clients: grpcGo, servers: []string{"grpc-go quiet backends=4"}, slow: true},

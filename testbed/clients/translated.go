@@ -6,7 +6,8 @@ import (
 	"causeway/lb"
 )
 
-// translated are rows whose servers are said to speak one version of HTTP alone, with clients of the other.
+// translated are rows whose servers are declared to support only one HTTP version,
+// with clients of the other.
 func translated() (rows []row) {
 	for _, r := range []row{
 		{name: "a large answer", ask: "GET /give/5000000"},

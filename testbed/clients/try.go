@@ -11,8 +11,9 @@ import (
 	"time"
 )
 
-// patience is for a line in one way on the busiest machine, besides what it takes by its nature; those that move gigabytes get more.
-const patience, muchPatience = 3 * time.Minute, time.Hour
+// runTimeout is the timeout of one run on a busy machine, in addition to its
+// intended duration. Gigabyte transfers get more.
+const runTimeout, muchPatience = 3 * time.Minute, time.Hour
 
 // line is a row with one of its clients and one of its servers.
 type line struct {
@@ -22,13 +23,13 @@ type line struct {
 
 func (l line) String() string { return l.name + ", " + l.client + ", " + l.serverKind() }
 
-// serverKind is the server without its words.
+// serverKind is the server without its arguments.
 func (l line) serverKind() string {
 	kind, _, _ := strings.Cut(l.server, " ")
 	return kind
 }
 
-// serverArguments start its server.
+// serverArguments returns the server's command line.
 func (l line) serverArguments() []string {
 	kind, rest, _ := strings.Cut(l.server, " ")
 	if kind == "odd" {
@@ -37,7 +38,7 @@ func (l line) serverArguments() []string {
 	return servers[kind].arguments("serve", kind, strings.Fields(rest)...)
 }
 
-// words for its client.
+// words returns the client's arguments.
 func (l line) words(long time.Duration) []string {
 	if l.client == "raw" {
 		return []string{l.ask}
@@ -56,22 +57,22 @@ func lines() (all []line) {
 	return all
 }
 
-// outcome of a line in one way.
+// outcome is the result of one run of a line.
 type outcome struct {
 	seen seen
-	rate float64 // of unit a second, if the line has one
+	rate float64 // in units per second, if measured
 	unit string
 	err  error // of the harness
 }
 
-// try a line in one way, from servers that are new to a client that is, too.
+// try runs a line once, with new servers and a new client.
 func (l line) try(ctx context.Context, w way, o options) outcome {
 	dir, err := os.MkdirTemp("", "causeway-clients.")
 	if err != nil {
 		return outcome{err: err}
 	}
 	defer os.RemoveAll(dir)
-	limit := patience + o.long
+	limit := runTimeout + o.long
 	if l.slow {
 		limit = muchPatience + o.long
 	}
@@ -86,7 +87,7 @@ func (l line) try(ctx context.Context, w way, o options) outcome {
 	return got
 }
 
-// play starts everything, and tells what both ends saw.
+// play starts the programs, and returns both ends' observations.
 func (l line) play(s *stage, w way, long time.Duration) (o outcome, err error) {
 	server, err := s.serve(l.serverArguments()...)
 	if err != nil {
@@ -117,7 +118,7 @@ func (l line) play(s *stage, w way, long time.Duration) (o outcome, err error) {
 		}()
 	}
 	var answers, requests []seen
-	if err := each(client, func(a answer) {
+	if err := each(client, func(a clientResult) {
 		if a.Rate > 0 {
 			o.rate, o.unit = a.Rate, a.Unit
 		}
@@ -138,7 +139,7 @@ func (l line) play(s *stage, w way, long time.Duration) (o outcome, err error) {
 	maps.Copy(o.seen, together(requests))
 	o.seen["requests at servers"] = fmt.Sprint(len(requests))
 	for key, value := range o.seen {
-		o.seen[key] = strings.ReplaceAll(value, address, "SERVICE") // it is another one each time
+		o.seen[key] = strings.ReplaceAll(value, address, "SERVICE") // it differs in each run
 	}
 	return o, err
 }

@@ -22,16 +22,16 @@ import (
 	"causeway/testbed/port"
 )
 
-// way from a client to the servers: a column of the table.
+// way is a direct or proxied path to the servers: a column of the table.
 type way struct {
 	name string
-	// program that has "proxy --standalone FILE"; empty: nothing stands between.
+	// program supports "proxy --standalone FILE". It is empty for the direct path.
 	program string
 }
 
 var direct = way{name: "direct"}
 
-// open returns the address that clients of this way ask. What it starts ends with ctx.
+// open returns the address for clients. Its processes run until ctx ends.
 func (w way) open(s *stage, r *row, backends []string) (address string, err error) {
 	if w.program == "" {
 		return backends[0], nil
@@ -71,7 +71,7 @@ func updates(frontend netip.AddrPort, r *row, backends []string) []state.Update 
 	return append(list, state.Update{Synced: true})
 }
 
-// listening waits until address takes connections.
+// listening waits until address accepts connections.
 func listening(ctx context.Context, address string) error {
 	for {
 		c, err := net.Dial("tcp", address)
@@ -86,7 +86,7 @@ func listening(ctx context.Context, address string) error {
 	}
 }
 
-// proxy is what "clustermesh proxy" does, for the tests: they don't build that program.
+// proxy replaces "clustermesh proxy" in tests, which do not build that binary.
 func proxy(args []string) error {
 	f := flag.NewFlagSet("proxy", flag.ContinueOnError)
 	file := f.String("standalone", "", "the `FILE` with the services")
@@ -97,7 +97,7 @@ func proxy(args []string) error {
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	go func() { // whoever has started it is gone
+	go func() { // the parent has exited
 		_, _ = io.Copy(io.Discard, os.Stdin)
 		stop()
 	}()

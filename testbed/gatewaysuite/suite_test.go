@@ -99,7 +99,7 @@ func (r *results) record(t *testing.T, test suite.ConformanceTest, _ *suite.Conf
 	}
 }
 
-// print writes the summary. Its prefix tells it from the suite's log.
+// print writes the summary. Its prefix distinguishes it from the suite's log.
 func (r *results) print(report *confv1.ConformanceReport, selected []suite.ConformanceTest) {
 	line := func(format string, args ...any) { fmt.Printf("summary: "+format+"\n", args...) }
 	slices.SortFunc(report.ProfileReports, func(a, b confv1.ProfileReport) int { return strings.Compare(a.Name, b.Name) })

@@ -25,7 +25,7 @@ import (
 	_ "github.com/coredns/coredns/plugin/whoami"
 )
 
-// coredns does not return when it has served; it exits by itself.
+// coredns exits the process instead of returning.
 func coredns() int {
 	coremain.Run()
 	return 0

@@ -9,19 +9,19 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdmain"
 )
 
-// etcd does not return when it has served; it exits by itself.
+// etcd exits the process instead of returning.
 func etcd() int {
 	etcdmain.Main(os.Args)
 	return 0
 }
 
-// etcdctl asks an etcd that runs, as for a snapshot.
+// etcdctl operates on a running etcd, for example to save a snapshot.
 func etcdctl() int {
 	ctlv3.MustStart()
 	return 0
 }
 
-// etcdutl works on the files of one that doesn't, as to restore a snapshot.
+// etcdutl operates on a stopped etcd's files, for example to restore a snapshot.
 func etcdUtil() int {
 	root := &cobra.Command{Use: "etcdutl", Short: "Work on the files of an etcd that does not run"}
 	root.PersistentFlags().StringVarP(&etcdutl.OutputFormat, "write-out", "w", "simple", "set the output format (fields, json, protobuf, simple, table)")

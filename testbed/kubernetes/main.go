@@ -1,7 +1,10 @@
-// Command kubernetes is a real Kubernetes for the test-bed, in one program: control plane and its etcd, kubectl, a kubelet whose containers are plain processes, and
-// cluster DNS. It is a module of its own, so that what all this depends on stays out of Causeway's.
+// Command kubernetes is a real Kubernetes for the test-bed, in one program:
+// control plane and its etcd, kubectl, a kubelet whose containers are plain
+// processes, and cluster DNS. It is a module of its own, so that its dependencies
+// stay out of Causeway's.
 //
-// It does what the name that it is called by says, or else its first argument: kubernetes kube-apiserver --help.
+// argv[0] selects the command, or else the first argument: kubernetes
+// kube-apiserver --help.
 package main
 
 import (

@@ -8,7 +8,7 @@ var (
 	grpcBackends  = []string{"127.0.0.11:18090", "127.0.0.12:18090"}
 )
 
-// serveBackends answers at all of them until one fails.
+// serveBackends serves all backends until one fails.
 func serveBackends() error {
 	failed := make(chan error, len(http1Backends)+len(grpcBackends))
 	listen := func(addresses []string, serve func(net.Conn) error) error {
@@ -26,7 +26,7 @@ func serveBackends() error {
 					}
 					go func() {
 						defer c.Close()
-						_ = serve(c) // it ends when the proxy has had enough
+						_ = serve(c) // it ends when the proxy disconnects
 					}()
 				}
 			}()

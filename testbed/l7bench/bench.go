@@ -79,7 +79,7 @@ func measureLoads(ctx context.Context, o options, proxies []proxy, loads []load)
 				if ctx.Err() != nil {
 					return regressed, context.Cause(ctx)
 				}
-				p := able[(i+round)%len(able)] // who is first changes
+				p := able[(i+round)%len(able)] // rotate the order
 				s, err := measure(ctx, l, p, o)
 				if err != nil {
 					return regressed, fmt.Errorf("%s: %w", p.name, err)

@@ -79,7 +79,8 @@ const (
 	oursEnd   = `,{"synced":true}]` + "\n"
 )
 
-// oursConf are the services that "clustermesh proxy --standalone" reads: lines of JSON, as an agent tells them.
+// oursConf are the services that "clustermesh proxy --standalone" reads: JSON
+// lines, as an agent sends them.
 func oursConf(http1, grpc string, flows bool) string {
 	var out strings.Builder
 	fmt.Fprintf(&out, `[{"reset":true},{"self":{"cluster":"east","node":"node1","flows":%t}}`, flows)

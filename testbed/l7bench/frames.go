@@ -10,15 +10,16 @@ import (
 	"golang.org/x/net/http2/hpack"
 )
 
-// frames is one end of an HTTP/2 connection that does the least it may (RFC 9113). It keeps no send windows: the messages here are
-// so short, and so few at a time, that a peer's are always open.
+// frames is one end of an HTTP/2 connection with a minimal implementation (RFC
+// 9113). It keeps no send windows: the messages here are so short, and so few at a
+// time, that a peer's are always open.
 type frames struct {
 	*http2.Framer
 	r        *bufio.Reader
 	w        *bufio.Writer
 	encoder  *hpack.Encoder
 	block    bytes.Buffer
-	received uint32 // bytes of DATA that the peer has not been given back
+	received uint32 // DATA bytes not yet returned to the peer's window
 }
 
 func newFrames(c net.Conn) *frames {
@@ -88,7 +89,7 @@ func (f *frames) settings(frame *http2.SettingsFrame) error {
 	return f.WriteSettingsAck()
 }
 
-// give opens the connection's receive window again, of 64 KiB, when a quarter is used.
+// give replenishes the connection's 64 KiB receive window once a quarter is used.
 func (f *frames) give(n uint32) error {
 	if f.received += n; f.received < 16<<10 {
 		return nil

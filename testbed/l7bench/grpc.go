@@ -33,7 +33,8 @@ func grpcRequest(path string) []hpack.HeaderField {
 	}
 }
 
-// serveGRPC answers each call with the same message when the client's is whole. It doesn't look at what is called.
+// serveGRPC responds to each complete request with the same message, whatever the
+// method.
 func serveGRPC(c net.Conn) error {
 	f := newFrames(c)
 	if _, err := io.ReadFull(f.r, make([]byte, len(http2.ClientPreface))); err != nil {
@@ -57,7 +58,8 @@ func serveGRPC(c net.Conn) error {
 	}
 }
 
-// grpcClient calls as fast as answers come, on each of grpcConns connections with grpcStreams calls at a time.
+// grpcClient makes calls in a closed loop, on each of grpcConns connections with
+// grpcStreams calls at a time.
 func grpcClient(target, path string, length time.Duration) error {
 	until := time.Now().Add(length)
 	return together(target+path, grpcConns, new(int64), func() ([]time.Duration, error) { return calls(target, path, grpcStreams, until) })
@@ -76,7 +78,7 @@ func calls(target, path string, streams int, until time.Time) (took []time.Durat
 		return nil, err
 	}
 	defer c.Close()
-	if err := c.SetDeadline(until.Add(patience)); err != nil {
+	if err := c.SetDeadline(until.Add(drainTimeout)); err != nil {
 		return nil, err
 	}
 	f := newFrames(c)

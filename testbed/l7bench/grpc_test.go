@@ -18,7 +18,7 @@ func cleartext() *http.Protocols {
 	return &p
 }
 
-func TestBackendAnswersARealClient(t *testing.T) {
+func TestBackendServesARealClient(t *testing.T) {
 	ln, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -38,7 +38,7 @@ func TestBackendAnswersARealClient(t *testing.T) {
 	}()
 	transport := &http.Transport{Protocols: cleartext()}
 	defer transport.CloseIdleConnections()
-	for range 3 { // the later ones meet what is in the header tables
+	for range 3 { // later calls use the HPACK dynamic table
 		resp, err := (&http.Client{Transport: transport}).Post("http://"+ln.Addr().String()+grpcMethod, "application/grpc", bytes.NewReader(grpcMessage))
 		if err != nil {
 			t.Fatal(err)
@@ -49,7 +49,7 @@ func TestBackendAnswersARealClient(t *testing.T) {
 			t.Errorf("answered %d, body %q, trailers %v, error %v", resp.StatusCode, body, resp.Trailer, err)
 		}
 	}
-	// How long it takes until more than the first calls have ended is up to the machine.
+	// The time needed for more than the first calls depends on the machine.
 	for d := 20 * time.Millisecond; ; d *= 2 {
 		took, err := calls(ln.Addr().String(), grpcMethod, grpcStreams, time.Now().Add(d))
 		if err != nil || len(took) <= grpcStreams && d > 10*time.Second {
@@ -61,7 +61,7 @@ func TestBackendAnswersARealClient(t *testing.T) {
 	}
 }
 
-func TestClientRefusesWhatIsNoAnswer(t *testing.T) {
+func TestClientRejectsInvalidResponses(t *testing.T) {
 	answer := func(status int, grpcStatus string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)

@@ -18,7 +18,8 @@ func http1Answer(size int) []byte {
 	return append(fmt.Appendf(nil, "HTTP/1.1 200 OK\r\nContent-Type: text/plain\r\nContent-Length: %d\r\n\r\n", size), bytes.Repeat([]byte("x"), size)...)
 }
 
-// serveHTTP1 answers whatever is asked with fixed bytes: it costs as little as can be, so that the proxies are what is measured.
+// serveHTTP1 sends fixed responses at minimal cost, so that the proxies dominate
+// the measurement.
 func serveHTTP1(c net.Conn) error {
 	r := bufio.NewReader(c)
 	for {
@@ -50,7 +51,7 @@ func (s sites) http1(target, path string) (net.Conn, session, error) {
 	request, r := http1Request(host, path), bufio.NewReaderSize(c, 32<<10)
 	return c, func(until time.Time) (took []time.Duration, err error) {
 		for sent := time.Now(); took == nil || sent.Before(until); sent = time.Now() {
-			if err := ask(c, r, request); err != nil {
+			if err := roundTrip(c, r, request); err != nil {
 				return took, err
 			}
 			took = append(took, time.Since(sent))
@@ -59,10 +60,10 @@ func (s sites) http1(target, path string) (net.Conn, session, error) {
 	}, nil
 }
 
-// patience is how long a client waits for answers when its time is over.
-const patience = 5 * time.Second
+// drainTimeout is how long a client waits for responses after the measurement ends.
+const drainTimeout = 5 * time.Second
 
-// together runs a client's connections at once, and reports what all their requests took.
+// together runs a client's connections concurrently, and reports their latencies.
 // By then *cpu is the proxy's CPU time at the start, or 0 for that of the process.
 func together(what string, conns int, cpu *int64, one func() ([]time.Duration, error)) error {
 	var mu sync.Mutex
@@ -94,8 +95,8 @@ func http1Request(host, path string) []byte {
 	return fmt.Appendf(nil, "GET %s HTTP/1.1\r\nHost: %s\r\nUser-Agent: bench\r\nAccept: */*\r\n\r\n", path, host)
 }
 
-// ask sends a request and reads its answer, which must be 200.
-func ask(w io.Writer, r *bufio.Reader, request []byte) error {
+// roundTrip sends a request and reads its response, which must be 200.
+func roundTrip(w io.Writer, r *bufio.Reader, request []byte) error {
 	if _, err := w.Write(request); err != nil {
 		return err
 	}

@@ -91,8 +91,8 @@ func withIdle(ctx context.Context, p proxy, n int) (own, files float64, err erro
 	return memory(p.pid)
 }
 
-// memory is what of a process is resident, in KiB: its own, and pages of files. The kernel keeps those once for all processes of a
-// program, as a node's agent and proxy are, and drops them when it needs room.
+// memory is a process's anonymous and file-backed RSS, in KiB. File-backed pages
+// are reclaimable, and are shared by a node's agent and proxy.
 func memory(pid int) (own, files float64, err error) {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
@@ -111,13 +111,14 @@ func memory(pid int) (own, files float64, err error) {
 	return own, files, err
 }
 
-// idleClient opens n connections, asks once on each, says that it is ready, and keeps them until its standard input ends.
+// idleClient opens n connections, sends one request on each, reports readiness,
+// and keeps them until its standard input ends.
 func idleClient(target string, n int) error {
 	request := http1Request("bench", "/small")
 	conns := make(chan net.Conn, n)
 	errs := make(chan error, n)
 	var todo sync.WaitGroup
-	slots := make(chan *bufio.Reader, 16) // so many at a time
+	slots := make(chan *bufio.Reader, 16) // the concurrency limit
 	for range cap(slots) {
 		slots <- bufio.NewReader(nil)
 	}
@@ -132,7 +133,7 @@ func idleClient(target string, n int) error {
 			}
 			conns <- c
 			r.Reset(c)
-			if err := ask(c, r, request); err != nil {
+			if err := roundTrip(c, r, request); err != nil {
 				errs <- err
 			}
 		})

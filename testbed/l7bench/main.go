@@ -67,7 +67,7 @@ func main() {
 	case "":
 		ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
 		defer stop()
-		runtime.LockOSThread() // for endWithUs
+		runtime.LockOSThread() // for killWithParent
 		switch {
 		case *inspect:
 			err = benchInspection(ctx, o)

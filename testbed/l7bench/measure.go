@@ -29,7 +29,7 @@ func report(took []time.Duration, cpu int64) error {
 	return json.NewEncoder(os.Stdout).Encode(result{len(took), at(0.5), at(0.99), cpu})
 }
 
-// speaking returns the proxies that a load can be sent through. It says so of ours if it is not among them.
+// speaking returns the proxies that support a load, and prints a note if ours does not.
 func speaking(l load, proxies []proxy) (able []proxy, err error) {
 	for _, p := range proxies {
 		if l.address(p) == "" {
@@ -47,14 +47,14 @@ func speaking(l load, proxies []proxy) (able []proxy, err error) {
 	return able, nil
 }
 
-// child is this program in another role, on the processor of clients and backends.
+// child is this program in another role, on the CPU of clients and backends.
 func child(ctx context.Context, args ...string) (*exec.Cmd, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
 	c := exec.CommandContext(ctx, "taskset", append([]string{"-c", "1", self}, args...)...)
-	c.Stderr, c.SysProcAttr = os.Stderr, endWithUs
+	c.Stderr, c.SysProcAttr = os.Stderr, killWithParent
 	return c, nil
 }
 

@@ -18,14 +18,14 @@ import (
 	"time"
 )
 
-// proxy is one that runs; an address is empty if it doesn't speak that.
+// proxy is a running proxy. The address of an unsupported protocol is empty.
 type proxy struct {
 	name, http1, grpc string
 	pid               int
 }
 
-// endWithUs has the kernel end a child when the thread that started it does, which is main's: also when we are killed.
-var endWithUs = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+// killWithParent makes the kernel kill a child when the main thread exits, even on SIGKILL.
+var killWithParent = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 
 // command is how a proxy is started.
 type command struct {
@@ -51,7 +51,7 @@ func start(ctx context.Context, dir string, o options) (proxies []proxy, stop fu
 		{proxy{"net/http", netHTTPHTTP1, "", 0}, []string{self, "-role", "net-http"}},
 	}
 	if o.program != "" {
-		// Between those that it is compared with, so that their turns are near to its own.
+		// Run ours between its competitors, so that their measurements are close in time.
 		all = slices.Insert(all, 1, command{proxy{"ours", oursHTTP1, oursGRPC, 0}, []string{o.program, "proxy", "--standalone", ours, "--log-level", "warn"}})
 		all = slices.Insert(all, 3, command{
 			proxy{withFlows, flowsHTTP1, flowsGRPC, 0},
@@ -79,7 +79,7 @@ func launch(ctx context.Context, dir string, all []command) (proxies []proxy, st
 	run := func(cpu string, args ...string) (int, error) {
 		c := exec.CommandContext(ctx, "taskset", append([]string{"-c", cpu}, args...)...)
 		c.Env = append(os.Environ(), "GOMAXPROCS=1")
-		c.SysProcAttr = endWithUs
+		c.SysProcAttr = killWithParent
 		c.Stderr = os.Stderr
 		if err := c.Start(); err != nil {
 			return 0, err
@@ -97,7 +97,7 @@ func launch(ctx context.Context, dir string, all []command) (proxies []proxy, st
 	if err != nil {
 		return nil, stop, err
 	}
-	if said, err := exec.CommandContext(ctx, "haproxy", "-c", "-f", filepath.Join(dir, haproxyFile)).CombinedOutput(); err != nil { // it is started with -q, and would say nothing
+	if said, err := exec.CommandContext(ctx, "haproxy", "-c", "-f", filepath.Join(dir, haproxyFile)).CombinedOutput(); err != nil { // with -q it would print no error
 		return nil, stop, fmt.Errorf("haproxy -c: %w\n%s", err, said)
 	}
 	if _, err := run("1", self, "-role", "backend"); err != nil {
@@ -121,7 +121,7 @@ func launch(ctx context.Context, dir string, all []command) (proxies []proxy, st
 	return proxies, stop, nil
 }
 
-// listening waits until address takes connections.
+// listening waits until address accepts connections.
 func listening(ctx context.Context, address string) error {
 	for until := time.Now().Add(time.Minute); ; {
 		c, err := net.DialTimeout("tcp", address, time.Second)

@@ -45,7 +45,7 @@ func keptAlive(open opener, target, path string, conns, pid int, length time.Dur
 			return nil, err
 		}
 		until := s.start()
-		if err := c.SetDeadline(until.Add(patience)); err != nil {
+		if err := c.SetDeadline(until.Add(drainTimeout)); err != nil {
 			return nil, err
 		}
 		return run(until)

@@ -19,10 +19,10 @@ type sites int
 
 // dial connects to a random site, offering one ALPN protocol.
 func (s sites) dial(target, protocol string) (c net.Conn, host string, err error) {
-	if c, err = net.DialTimeout("tcp", target, patience); err != nil {
+	if c, err = net.DialTimeout("tcp", target, drainTimeout); err != nil {
 		return nil, "", err
 	}
-	if err = c.SetDeadline(time.Now().Add(patience)); err != nil || s == 0 {
+	if err = c.SetDeadline(time.Now().Add(drainTimeout)); err != nil || s == 0 {
 		return c, "bench", err
 	}
 	host = hostOf(rand.N(int(s)))

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// directions are the places of a device's filters.
+// directions are an interface's tc hooks.
 var directions = []uint32{netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS}
 
 // Cilium attaches a BPF program to the ingress of a pod's interface with

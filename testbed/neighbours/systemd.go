@@ -13,7 +13,7 @@ import (
 	"github.com/vishvananda/netns"
 )
 
-// randomAddress is what the kernel says of a link whose address it has chosen (NET_ADDR_RANDOM).
+// randomAddress is NET_ADDR_RANDOM, which marks a kernel-assigned MAC address.
 const randomAddress = "1"
 
 // Systemd replaces the kernel-assigned MAC address of every new interface in a
@@ -43,9 +43,9 @@ func Systemd(ctx context.Context, namespace string, changed func(link string)) e
 	return nil
 }
 
-// rename gives a link another address, unless a program has chosen the one that it has.
+// rename changes an interface's MAC address, unless a program has set it.
 func rename(namespace, link string) error {
-	// The kernel says it in sysfs alone, which "ip netns exec" mounts as the namespace has it.
+	// Only sysfs has this, and "ip netns exec" mounts the namespace's own.
 	kind, err := exec.Command("ip", "netns", "exec", namespace, "cat", "/sys/class/net/"+link+"/addr_assign_type").Output()
 	if err != nil {
 		return err

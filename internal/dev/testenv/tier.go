@@ -9,7 +9,7 @@
 //		testenv.Tools(t, "nft")
 //
 // Unlike build tags, declarations keep every test compiled and vetted. The
-// runner in internal/cmd/runtests reads them from the source, so [Merge] and
+// runner in internal/dev/cmd/runtests reads them from the source, so [Merge] and
 // [Release] must be called by the test function itself.
 package testenv
 

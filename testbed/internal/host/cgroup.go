@@ -85,9 +85,9 @@ func PidsOf(dir string) string {
 	return strings.Join(pids, ", ")
 }
 
-// renewCgroup replaces the innermost cgroups of dir by new ones. Since Linux 6.15 a process that is cloned into a
-// cgroup that was ever killed may be killed too: clone compares the number of kills of the cgroup that it comes from
-// with that of the one that it goes to.
+// renewCgroup replaces the innermost cgroups of dir by new ones. Since Linux 6.15
+// a process that is cloned into a cgroup that was ever killed may be killed too:
+// clone compares the kill counts of the source and target cgroups.
 func renewCgroup(ctx context.Context, dir string) error {
 	entries, err := os.ReadDir(dir)
 	if err != nil {
@@ -137,9 +137,9 @@ func RemoveCgroup(ctx context.Context, dir string) error {
 	return nil
 }
 
-// RetryBusy retries fn while it fails with EBUSY, for up to busyPatience.
+// RetryBusy retries fn while it fails with EBUSY, for up to busyTimeout.
 func RetryBusy(ctx context.Context, fn func() error) error {
-	deadline := time.Now().Add(busyPatience)
+	deadline := time.Now().Add(busyTimeout)
 	for {
 		err := fn()
 		if !errors.Is(err, unix.EBUSY) || ctx.Err() != nil || time.Now().After(deadline) {
@@ -149,5 +149,5 @@ func RetryBusy(ctx context.Context, fn func() error) error {
 	}
 }
 
-// busyPatience is how long something that was just freed may stay busy while the kernel winds it up.
-const busyPatience = time.Second
+// busyTimeout is how long a released resource may stay busy during kernel cleanup.
+const busyTimeout = time.Second

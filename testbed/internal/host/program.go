@@ -23,9 +23,9 @@ func PlaceProgram(from, to string) error {
 	if err := os.Remove(to); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	// A link costs nothing, and beds share its pages. It takes one file system,
-	// and a file that no other user can change under root's processes.
-	if onlyOurs(src) && unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", src.Fd()), unix.AT_FDCWD, to, unix.AT_SYMLINK_FOLLOW) == nil {
+	// A hard link is free, and beds share its pages. It needs the same file system,
+	// and a file that no other user can modify while root runs it.
+	if safeToLink(src) && unix.Linkat(unix.AT_FDCWD, fmt.Sprint("/proc/self/fd/", src.Fd()), unix.AT_FDCWD, to, unix.AT_SYMLINK_FOLLOW) == nil {
 		return nil
 	}
 	dst, err := os.OpenFile(to, os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o755)
@@ -39,8 +39,8 @@ func PlaceProgram(from, to string) error {
 	return dst.Close()
 }
 
-// onlyOurs tells whether all may run a file, and this user alone may write it.
-func onlyOurs(f *os.File) bool {
+// safeToLink reports whether a file is world-executable, and writable only by this user.
+func safeToLink(f *os.File) bool {
 	var st unix.Stat_t
 	return unix.Fstat(int(f.Fd()), &st) == nil && int(st.Uid) == os.Geteuid() && st.Mode&0o7777 == 0o755
 }

@@ -6,7 +6,7 @@ import (
 
 const BridgeName = "br0"
 
-const UplinkName = "eth0" // the side of a node or store of its link to the underlay
+const UplinkName = "eth0" // the underlay interface of a node or etcd
 
 // WorldDomain is a zone served only by the external DNS server.
 const WorldDomain = "world.example"

@@ -30,7 +30,7 @@ func SendBack(packets net.PacketConn) {
 			return
 		}
 		if err == nil {
-			_, _ = packets.WriteTo(buf[:n], from) // who sends over UDP expects losses
+			_, _ = packets.WriteTo(buf[:n], from) // UDP senders tolerate loss
 		}
 	}
 }

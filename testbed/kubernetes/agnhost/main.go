@@ -1,5 +1,6 @@
-// Command agnhost is the program of the image that Kubernetes' own tests run in their pods, without what has nothing to do with a network or with a kubelet. It is
-// no part of the program that is all of Kubernetes: that one takes a fifth of a second to start, and where no readiness probe says otherwise, Kubernetes takes a server for ready before.
+// Command agnhost has the network and kubelet commands of Kubernetes' e2e test
+// image. It is separate from the multi-call binary, which takes 200 ms to start:
+// without a readiness probe, its pod would be Ready before it listens.
 package main
 
 import (

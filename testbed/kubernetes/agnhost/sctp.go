@@ -18,9 +18,9 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// Where the kernel has no SCTP, "porter" and "connect" send its first two packets by raw
-// sockets: INIT, and INIT ACK (RFC 9260, 3.3.2 and 3.3.3). That is what a policy judges.
-// No association follows.
+// Where the kernel has no SCTP, "porter" and "connect" send its first two packets
+// by raw sockets: INIT, and INIT ACK (RFC 9260, 3.3.2 and 3.3.3). That is enough
+// to test a policy. No association follows.
 
 const (
 	rawSCTP       = "ip:132"
@@ -53,7 +53,7 @@ func standInForSCTP(porter, connect *cobra.Command) {
 	}
 }
 
-// exitOn says a failure in agnhost's words.
+// exitOn reports a failure in agnhost's format.
 func exitOn(err error) {
 	switch {
 	case err == nil:
@@ -132,7 +132,7 @@ func sctpPacket(from, to uint16, tag uint32, chunk byte) []byte {
 	binary.BigEndian.PutUint16(p[2:], to)
 	binary.BigEndian.PutUint32(p[4:], tag)
 	p[12], p[15] = chunk, sctpPacketLen-12
-	binary.BigEndian.PutUint32(p[16:], rand.Uint32()|1) // the tag that answers are to have
+	binary.BigEndian.PutUint32(p[16:], rand.Uint32()|1) // the verification tag for responses
 	binary.BigEndian.PutUint32(p[20:], 65535)           // the window
 	p[25], p[27] = 1, 1                                 // streams each way
 	binary.LittleEndian.PutUint32(p[8:], crc32.Checksum(p, crc32.MakeTable(crc32.Castagnoli)))

@@ -8,8 +8,10 @@ import (
 	"k8s.io/kubernetes/pkg/volume"
 )
 
-// hostPaths is the plugin of hostPath volumes and of persistent volumes on a node's disk, for nodes that share one machine's file system: what lies in the directories that are its keys
-// a node has elsewhere, in the directories that are their values. The longest key that matches counts; all else is the machine's own.
+// hostPaths is the plugin of hostPath volumes and of persistent volumes on a
+// node's disk, for nodes that share one machine's file system: it maps a node's
+// directories to host directories. The longest match applies, and other paths are
+// unchanged.
 type hostPaths struct {
 	volume.VolumePlugin
 	elsewhere map[string]string

@@ -151,7 +151,8 @@ func (c config) run(ctx context.Context) error {
 	return app.Run(ctx, server, deps, utilfeature.DefaultFeatureGate)
 }
 
-// register makes the Node, if there is none, with the pods' prefixes, which a kubelet itself leaves to the controller-manager.
+// register creates the Node if needed, with the pod CIDRs that the controller
+// manager would normally assign.
 func (c config) register(ctx context.Context) error {
 	if len(c.podCIDRs) == 0 {
 		return nil
@@ -213,7 +214,8 @@ func (c config) server(endpoint string) (*options.KubeletServer, error) {
 		return nil, err
 	}
 	s.MaxOpenFiles = int64(min(uint64(s.MaxOpenFiles), files.Max))
-	// What the machine is spared: no cgroups but the runtime's, no iptables, no eviction, no watching of disks.
+	// Leave the host unchanged: no extra cgroups, iptables rules, eviction or disk
+	// monitoring.
 	s.CgroupsPerQOS, s.EnforceNodeAllocatable = false, nil
 	s.MakeIPTablesUtilChains = false
 	s.FailSwapOn = false
@@ -255,7 +257,7 @@ func (c config) dependencies(ctx context.Context, s *options.KubeletServer) (*ku
 	}, nil
 }
 
-// machine tells the kubelet what the machine has.
+// machine reports the host's resources to the kubelet.
 type machine struct{ *cadvisortest.Fake }
 
 var _ cadvisor.Interface = machine{}
@@ -277,12 +279,13 @@ func (machine) VersionInfo() (*cadvisorapi.VersionInfo, error) {
 	return &cadvisorapi.VersionInfo{KernelVersion: unix.ByteSliceToString(name.Release[:]), ContainerOsVersion: "Causeway test-bed " + version.Get().GitVersion}, err
 }
 
-// hostUtil leaves the root directory's mount as it is: nothing that is mounted in a container is to be seen outside.
+// hostUtil leaves the root directory's mount unchanged, so that containers' mounts
+// do not propagate out.
 type hostUtil struct{ *hostutil.HostUtil }
 
 func (hostUtil) MakeRShared(string) error { return nil }
 
-// subpather gives containers a part of a volume by its path.
+// subpather implements subPath volume mounts.
 type subpather struct{ subpath.FakeSubpath }
 
 func (subpather) SafeMakeDir(subdir, base string, perm os.FileMode) error {

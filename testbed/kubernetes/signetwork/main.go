@@ -44,12 +44,13 @@ func main() {
 	}
 }
 
-// outcome is for ginkgo, which expects one of Go's tests around it. The exit code says the same.
+// outcome stands in for the testing.T that Ginkgo expects. The exit code reports
+// the result.
 type outcome struct{}
 
 func (outcome) Fail() {}
 
-// describeCluster tells the framework what specs ask it: the number of nodes, and the first family of services.
+// describeCluster gives the framework the node count and the primary Service IP family.
 func describeCluster(ctx context.Context) {
 	client, err := framework.LoadClientset()
 	framework.ExpectNoError(err)
@@ -64,7 +65,8 @@ func describeCluster(ctx context.Context) {
 	}
 }
 
-// tell writes what became of a spec into the file of progress. A line is written at once, so that those of several processes do not mix.
+// tell appends a spec's result to the progress file. Each line is one write, so
+// that processes do not interleave.
 func tell(report ginkgo.SpecReport) {
 	if *progress == "" || report.LeafNodeType != types.NodeTypeIt || report.RunTime == 0 { // it was not picked
 		return

@@ -12,11 +12,12 @@ import (
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
-// What a node's agents need of a runtime: the machine's processes, its mounts that come later, programs that only their image has.
+// Node agents need hostPID, mount propagation, and programs that exist only in
+// their image.
 
 func TestHostPID(tt *testing.T) {
 	t := newTest(tt)
-	// Orphans are this process's to reap, as long as this test lasts.
+	// This process reaps orphans for the duration of the test.
 	if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil {
 		t.Fatal(err)
 	}
@@ -64,7 +65,7 @@ func TestHostPID(tt *testing.T) {
 	t.removePod()
 }
 
-// runs tells whether a process of the machine runs; one that nobody has reaped yet does not.
+// runs reports whether a host process is running. A zombie is not.
 func runs(pid int) bool {
 	b, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	return err == nil && !strings.Contains(string(b), "State:\tZ")

@@ -19,7 +19,7 @@ import (
 	"causeway/testbed/kubernetes/kubelet/cri/shim"
 )
 
-// defaultPath is PATH of containers that say none, that of other runtimes.
+// defaultPath is the default PATH of containers, as in other runtimes.
 const defaultPath = "PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 
 func notFound(kind, id string) error {
@@ -73,7 +73,8 @@ func (r *Runtime) CreateContainer(_ context.Context, req *runtimeapi.CreateConta
 	return &runtimeapi.CreateContainerResponse{ContainerId: id}, nil
 }
 
-// environment returns a container's: what the runtime adds, then the image's, then its own, the last of a name counts.
+// environment merges the runtime's, the image's and the container's variables.
+// Later ones win.
 func environment(image Image, s *sandbox, c *runtimeapi.ContainerConfig) []string {
 	env := map[string]string{}
 	order := []string{}
@@ -108,7 +109,7 @@ func environment(image Image, s *sandbox, c *runtimeapi.ContainerConfig) []strin
 	return all
 }
 
-// spec returns what the shim is to run.
+// spec returns the shim's specification of a container.
 func (r *Runtime) spec(c *container, s *sandbox) shim.Spec {
 	hostname := s.config.GetHostname()
 	if hostname == "" { // the pod has the node's network
@@ -130,12 +131,12 @@ func (r *Runtime) spec(c *container, s *sandbox) shim.Spec {
 	for _, m := range c.config.Mounts {
 		spec.Mounts = append(spec.Mounts, shim.Mount{Source: m.HostPath, Target: m.ContainerPath, ReadOnly: m.Readonly, Propagation: propagation[m.Propagation]})
 	}
-	// What lies deeper comes later.
+	// Mount parents before their children.
 	slices.SortStableFunc(spec.Mounts, func(a, b shim.Mount) int { return strings.Count(a.Target, "/") - strings.Count(b.Target, "/") })
 	return spec
 }
 
-// propagation of mounts between the machine and a container, in the kernel's words.
+// propagation converts a mount propagation mode to kernel flags.
 var propagation = map[runtimeapi.MountPropagation]uint64{
 	runtimeapi.MountPropagation_PROPAGATION_PRIVATE:           unix.MS_PRIVATE,
 	runtimeapi.MountPropagation_PROPAGATION_HOST_TO_CONTAINER: unix.MS_SLAVE,
@@ -171,7 +172,7 @@ func (r *Runtime) StartContainer(_ context.Context, req *runtimeapi.StartContain
 	return &runtimeapi.StartContainerResponse{}, nil
 }
 
-// look returns when a container started, and how it ended; nil for what has not happened.
+// look returns a container's start and exit records. Each is nil until it exists.
 func (r *Runtime) look(c *container) (*shim.Start, *shim.Exit) {
 	start, err := shim.ReadStart(c.dir)
 	started := &start
@@ -237,7 +238,7 @@ func (r *Runtime) stop(ctx context.Context, c *container, grace time.Duration) e
 	if start == nil {
 		return nil
 	}
-	// The shim tells how the container ended, then it ends.
+	// The shim records the container's exit, and then exits.
 	pidfd, err := unix.PidfdOpen(start.Shim, 0)
 	if errors.Is(err, unix.ESRCH) {
 		return nil
@@ -249,7 +250,7 @@ func (r *Runtime) stop(ctx context.Context, c *container, grace time.Duration) e
 	if !start.Alive() {
 		return nil
 	}
-	if exit != nil { // with the shim goes what keeps the cgroup
+	if exit != nil { // the shim keeps the cgroup in use
 		_, err := waitEnd(ctx, pidfd, time.Minute)
 		return err
 	}
@@ -271,7 +272,7 @@ func (r *Runtime) stop(ctx context.Context, c *container, grace time.Duration) e
 	return err
 }
 
-// waitEnd waits until a process has ended, at most so long.
+// waitEnd waits for a process to exit, with a timeout.
 func waitEnd(ctx context.Context, pidfd int, limit time.Duration) (bool, error) {
 	deadline := time.Now().Add(limit)
 	for {
@@ -291,7 +292,7 @@ func waitEnd(ctx context.Context, pidfd int, limit time.Duration) (bool, error) 
 	}
 }
 
-// RemoveContainer implements CRI. It may be repeated.
+// RemoveContainer implements CRI. It is idempotent.
 func (r *Runtime) RemoveContainer(ctx context.Context, req *runtimeapi.RemoveContainerRequest) (*runtimeapi.RemoveContainerResponse, error) {
 	c, err := r.container(req.ContainerId)
 	if err != nil {

@@ -12,19 +12,21 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Image is what a container runs whose image's name matches.
+// Image maps image names to a command.
 type Image struct {
 	// Image is a glob as of path.Match, but * also matches slashes; :latest may be left out.
 	Image string `json:"image"`
-	// Command and Args are what an image calls ENTRYPOINT and CMD: a container's command replaces both, its args only the second.
+	// Command and Args are the image's ENTRYPOINT and CMD: a container's command
+	// replaces both, its args only the second.
 	Command []string          `json:"command,omitempty"`
 	Args    []string          `json:"args,omitempty"`
 	Env     map[string]string `json:"env,omitempty"`
-	// Files are what the image has besides the machine's files: paths in it, and which file of the machine is there.
+	// Files maps additional paths in the image to host files.
 	Files map[string]string `json:"files,omitempty"`
 }
 
-// Images is a table of images, the first that matches counts. It is read at each use, so that it may be changed while kubelets run.
+// Images is a table of images, in which the first match applies. It is read at
+// each use, so that it may be changed while kubelets run.
 type Images string
 
 // find returns the image of that name; errNotFound if the table has none.
@@ -41,7 +43,7 @@ func findImage(table []byte, file, name string) (Image, error) {
 	if err := yaml.UnmarshalStrict(table, &images); err != nil {
 		return Image{}, fmt.Errorf("reading the table of images %s: %w", file, err)
 	}
-	// path.Match treats slashes apart.
+	// path.Match treats slashes specially.
 	plain := func(s string) string { return strings.ReplaceAll(strings.TrimSuffix(s, ":latest"), "/", "\x00") }
 	for _, image := range images {
 		ok, err := path.Match(plain(image.Image), plain(name))
@@ -55,7 +57,7 @@ func findImage(table []byte, file, name string) (Image, error) {
 	return Image{}, fmt.Errorf("image %q %w in the table of images %s: add an entry that matches it", name, errNotFound, file)
 }
 
-// argv returns the command of a container that says command and args of its own.
+// argv applies a container's command and args to the image's.
 func (i Image) argv(command, args []string) []string {
 	switch {
 	case len(command) > 0:
@@ -83,7 +85,7 @@ func (s imageService) ListImages(context.Context, *runtimeapi.ListImagesRequest)
 func (s imageService) ImageStatus(_ context.Context, r *runtimeapi.ImageStatusRequest) (*runtimeapi.ImageStatusResponse, error) {
 	name := r.GetImage().GetImage()
 	if _, err := s.table.find(name); err != nil {
-		return &runtimeapi.ImageStatusResponse{}, nil // so that the kubelet pulls it, which says what is wrong
+		return &runtimeapi.ImageStatusResponse{}, nil // the kubelet then pulls it, which reports the error
 	}
 	return &runtimeapi.ImageStatusResponse{Image: &runtimeapi.Image{Id: name, RepoTags: []string{name}, Size: 1, Spec: r.Image}}, nil
 }

@@ -19,7 +19,7 @@ import (
 
 const (
 	netnsDir = "/run/netns"
-	// ifName is the pod's interface, that of all runtimes.
+	// ifName is the pod's interface, as in all runtimes.
 	ifName = "eth0"
 )
 
@@ -91,7 +91,8 @@ func (n *network) add(ctx context.Context, s *sandbox) ([]string, error) {
 	return addresses, nil
 }
 
-// podAddresses returns those of the pod's interface; a result may also tell of others, as the host's end.
+// podAddresses returns the addresses of the pod's interface. A result may also
+// list others, such as the host's.
 func podAddresses(r *types100.Result) []string {
 	var all []string
 	for _, ip := range r.IPs {
@@ -103,7 +104,7 @@ func podAddresses(r *types100.Result) []string {
 	return all
 }
 
-// del disconnects a sandbox from what it was connected to, whatever the configuration says by now. It may be repeated.
+// del disconnects a sandbox with its original configuration. It is idempotent.
 func (n *network) del(ctx context.Context, s *sandbox) error {
 	lists, err := n.connected(s)
 	if err != nil {
@@ -124,7 +125,7 @@ func (n *network) connected(s *sandbox) ([]*libcni.NetworkConfigList, error) {
 		return nil, err
 	}
 	if len(attachments) == 0 {
-		// ADD failed, or DEL was done: the plugins of today are asked to clean up, if there are any.
+		// ADD failed, or DEL has run: let the current plugins, if any, clean up.
 		if list, err := n.config(); err == nil {
 			return []*libcni.NetworkConfigList{list}, nil
 		}
@@ -153,7 +154,7 @@ func (n *network) check(ctx context.Context, s *sandbox) error {
 	return nil
 }
 
-// gc has the plugins forget all sandboxes but these.
+// gc runs CNI GC, keeping only these sandboxes.
 func (n *network) gc(ctx context.Context, valid []*sandbox) error {
 	list, err := n.config()
 	if err != nil {
@@ -169,7 +170,7 @@ func (n *network) gc(ctx context.Context, valid []*sandbox) error {
 	return nil
 }
 
-// addNetNS makes a network namespace, with its loopback up, that ip netns knows by the name.
+// addNetNS creates a named network namespace with its loopback up.
 func addNetNS(path string) (err error) {
 	if err := os.MkdirAll(netnsDir, 0o755); err != nil {
 		return err

@@ -1,7 +1,8 @@
 // Package cri is a container runtime for a kubelet, with CRI v1 (the Container Runtime Interface, k8s.io/cri-api), whose containers are plain processes of this machine: see
 // [Runtime], and package shim for what a container is. Pods are connected as the CNI specification says, by libcni. Images are names that a table maps to commands: see [Images].
 //
-// What is asked of it and not done: resource limits, users, capabilities, seccomp, IPC namespaces shared with the node, PID and IPC namespaces shared in the pod, statistics.
+// Not implemented: resource limits, users, capabilities, seccomp, IPC namespaces
+// shared with the node, PID and IPC namespaces shared in the pod, statistics.
 package cri
 
 import (
@@ -32,16 +33,17 @@ import (
 )
 
 const (
-	// stopDelay is how long a container that is to stop is left alone before SIGTERM, its grace period permitting. Other runtimes take their time too; without any, a server
-	// stops listening before anybody can have heard that it will, and people would have to write preStop hooks that sleep even here.
+	// stopDelay delays SIGTERM, within the grace period. Other runtimes have similar
+	// latency. Without it, a server would stop listening before its endpoint is
+	// withdrawn, unless it had a preStop hook.
 	stopDelay = time.Second
 
 	checkInterval = time.Minute // of CNI CHECK
 )
 
-// Config says where a [Runtime] has what.
+// Config configures a [Runtime].
 type Config struct {
-	NodeName    string   // what pods with the node's network see as the machine's name
+	NodeName    string   // the host name of hostNetwork pods
 	Root        string   // directory of its state
 	Cgroup      string   // directory in a cgroup v2
 	CNIConf     string   // directory
@@ -50,7 +52,8 @@ type Config struct {
 	Images      string // file, see [Images]
 }
 
-// Runtime is a container runtime: CRI v1's RuntimeService. All that it knows is in files, so that another one goes on where it was killed.
+// Runtime implements CRI v1's RuntimeService. Its state is in files, so it
+// survives a kill.
 type Runtime struct {
 	runtimeapi.UnimplementedRuntimeServiceServer
 	conf      Config
@@ -77,7 +80,8 @@ func (s *sandbox) name() string {
 	return s.config.GetMetadata().GetNamespace() + "/" + s.config.GetMetadata().GetName()
 }
 
-// container is one run of a container; a restart makes another. Its fields are in a file; what became of it is in those of its shim.
+// container is one run of a container; a restart makes another. Its fields are in
+// a file; its status is in its shim's files.
 type container struct {
 	ID, Sandbox string
 	CreatedAt   time.Time
@@ -88,7 +92,7 @@ type container struct {
 	exit        *shim.Exit // once known
 }
 
-// New takes over what an earlier runtime left in the same directory.
+// New adopts the state of any earlier runtime in the same directory.
 func New(c Config) (*Runtime, error) {
 	r := &Runtime{
 		conf: c, images: Images(c.Images), sandboxes: map[string]*sandbox{}, containers: map[string]*container{},
@@ -113,7 +117,7 @@ func (r *Runtime) podCgroup(s *sandbox) string {
 
 const stateFile = "state.json"
 
-// saved is how sandboxes and containers are written.
+// saved is the file format of sandboxes and containers.
 type saved struct {
 	State  any             // a pointer, whose exported fields count
 	Config json.RawMessage // in protobuf's JSON
@@ -169,7 +173,7 @@ func (r *Runtime) restore() error {
 			return err
 		}
 		if _, err := os.Stat(s.NetNS); s.NetNS != "" && err != nil {
-			s.Stopped = true // the machine was started anew
+			s.Stopped = true // the machine has rebooted
 		}
 		r.sandboxes[s.ID] = s
 	}
@@ -221,7 +225,7 @@ func (r *Runtime) Serve(ctx context.Context) (string, error) {
 	return "unix://" + path, nil
 }
 
-// watchNetwork has the network's plugins forget what is gone, once, and asks them now and then whether what is there is still right.
+// watchNetwork runs CNI GC once, and CNI CHECK periodically.
 func (r *Runtime) watchNetwork(ctx context.Context) {
 	err := r.network.gc(ctx, r.networked())
 	for {
@@ -288,7 +292,7 @@ func (r *Runtime) RuntimeConfig(context.Context, *runtimeapi.RuntimeConfigReques
 	return &runtimeapi.RuntimeConfigResponse{Linux: &runtimeapi.LinuxRuntimeConfiguration{CgroupDriver: runtimeapi.CgroupDriver_CGROUPFS}}, nil
 }
 
-// UpdateRuntimeConfig implements CRI. The pods' prefix is the network's business.
+// UpdateRuntimeConfig implements CRI. The CNI plugin handles the pod CIDR.
 func (r *Runtime) UpdateRuntimeConfig(context.Context, *runtimeapi.UpdateRuntimeConfigRequest) (*runtimeapi.UpdateRuntimeConfigResponse, error) {
 	return &runtimeapi.UpdateRuntimeConfigResponse{}, nil
 }
@@ -328,18 +332,18 @@ func hostNetwork(c *runtimeapi.PodSandboxConfig) bool {
 	return c.GetLinux().GetSecurityContext().GetNamespaceOptions().GetNetwork() == runtimeapi.NamespaceMode_NODE
 }
 
-// disconnect takes a sandbox's network away; it may be repeated.
+// disconnect removes a sandbox's network. It is idempotent.
 func (r *Runtime) disconnect(ctx context.Context, s *sandbox) error {
 	if s.NetNS == "" {
 		return nil
 	}
 	if err := r.network.del(ctx, s); err != nil {
-		return err // the kubelet tries again; the namespace is kept, for plugins look into it
+		return err // the kubelet retries, and plugins need the namespace
 	}
 	return delNetNS(s.NetNS)
 }
 
-// StopPodSandbox implements CRI. It may be repeated.
+// StopPodSandbox implements CRI. It is idempotent.
 func (r *Runtime) StopPodSandbox(ctx context.Context, req *runtimeapi.StopPodSandboxRequest) (*runtimeapi.StopPodSandboxResponse, error) {
 	s, err := r.sandbox(req.PodSandboxId)
 	if err != nil {
@@ -359,7 +363,7 @@ func (r *Runtime) StopPodSandbox(ctx context.Context, req *runtimeapi.StopPodSan
 	return &runtimeapi.StopPodSandboxResponse{}, save(r.sandboxDir(s.ID), s, s.config)
 }
 
-// RemovePodSandbox implements CRI. It may be repeated.
+// RemovePodSandbox implements CRI. It is idempotent.
 func (r *Runtime) RemovePodSandbox(ctx context.Context, req *runtimeapi.RemovePodSandboxRequest) (*runtimeapi.RemovePodSandboxResponse, error) {
 	s, err := r.sandbox(req.PodSandboxId)
 	if err != nil {

@@ -23,7 +23,7 @@ import (
 	"causeway/testbed/kubernetes/kubelet/cri/shim"
 )
 
-// machineOf gives a test a runtime's directories and a CNI plugin that writes down what it is asked.
+// machineOf gives a test a runtime's directories and a CNI plugin that logs its calls.
 type machineOf struct {
 	*testing.T
 	conf   Config
@@ -360,7 +360,7 @@ func TestStop(tt *testing.T) {
 	t.removePod()
 }
 
-// A kubelet is killed and started anew: containers run on, and what happened meanwhile is known.
+// Containers survive a kubelet restart, and events in between are not lost.
 func TestRestart(tt *testing.T) {
 	t := newTest(tt)
 	stays := t.run("stays", `echo ready; while :; do sleep 0.01; done`)
@@ -394,7 +394,7 @@ func TestRestart(tt *testing.T) {
 	t.removePod()
 }
 
-// The shim is killed: the container ends with it, and that is known.
+// Killing the shim kills the container, and its status shows that.
 func TestShimKilled(tt *testing.T) {
 	t := newTest(tt)
 	id := t.run("c", `echo ready; while :; do sleep 0.01; done`)
@@ -584,7 +584,7 @@ func TestNetwork(tt *testing.T) {
 	if err := t.network.check(t.Context(), sb); err != nil {
 		t.Error(err)
 	}
-	// The network's configuration is replaced: the pod leaves by the old one, which knows it.
+	// After the CNI configuration is replaced, DEL still uses the pod's original one.
 	t.write(filepath.Join(t.conf().CNIConf, "10-test.conflist"), strings.Replace(conflist, `"test"`, `"other"`, 1))
 	t.Runtime = t.start()
 	if err := t.network.gc(t.Context(), t.networked()); err != nil {
@@ -612,7 +612,7 @@ func TestNetwork(tt *testing.T) {
 	}
 }
 
-// The plugin fails: the pod is not there, nothing is left, and the plugin was told.
+// A failed ADD leaves no pod or resources, and is followed by DEL.
 func TestNetworkFails(tt *testing.T) {
 	m := newMachine(tt)
 	r := m.start()

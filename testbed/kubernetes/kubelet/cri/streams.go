@@ -25,7 +25,7 @@ import (
 	"causeway/testbed/kubernetes/kubelet/cri/shim"
 )
 
-// Exec implements CRI: it returns where to go for the streams.
+// Exec implements CRI: it returns the streaming URL.
 func (r *Runtime) Exec(_ context.Context, req *runtimeapi.ExecRequest) (*runtimeapi.ExecResponse, error) {
 	if _, _, err := r.running(req.ContainerId); err != nil {
 		return nil, err
@@ -164,7 +164,7 @@ func (r *Runtime) execTerminal(ctx context.Context, id string, argv []string, in
 	return code, err
 }
 
-// streams is what the streaming server calls once a client is there.
+// streams implements the streaming server's callbacks.
 type streams struct{ *Runtime }
 
 func (s streams) Exec(ctx context.Context, id string, argv []string, in io.Reader, out, errOut io.WriteCloser, tty bool, resize <-chan remotecommand.TerminalSize) error {
@@ -181,7 +181,7 @@ func (s streams) Exec(ctx context.Context, id string, argv []string, in io.Reade
 	return err
 }
 
-// writer is nil, not a nil in an interface, without one.
+// writer avoids a non-nil interface that holds a nil value.
 func writer(w io.WriteCloser) io.Writer {
 	if w == nil {
 		return nil
@@ -245,7 +245,7 @@ func (s streams) Attach(ctx context.Context, id string, in io.Reader, out, errOu
 	})
 }
 
-// follow gives what is written to a log from now on, until its writer is gone.
+// follow streams new log entries until the writer exits.
 func follow(ctx context.Context, path string, alive func() bool, emit func(stream string, text []byte) error) error {
 	watcher, err := fsnotify.NewWatcher()
 	if err != nil {
@@ -266,7 +266,7 @@ func follow(ctx context.Context, path string, alive func() bool, emit func(strea
 	lines := bufio.NewReader(f)
 	var part []byte
 	for {
-		last := !alive() // before reading: what is there then is all
+		last := !alive() // checked first, so that the last read is complete
 		for {
 			b, err := lines.ReadBytes('\n')
 			part = append(part, b...)
@@ -291,7 +291,7 @@ func follow(ctx context.Context, path string, alive func() bool, emit func(strea
 		case <-watcher.Events:
 		case err := <-watcher.Errors:
 			return err
-		case <-time.After(time.Second): // the end of the shim is no event
+		case <-time.After(time.Second): // the shim's exit causes no event
 		}
 	}
 }

@@ -24,8 +24,10 @@ type execSpec struct {
 	Terminal bool // whether the standard input is to be the controlling terminal
 }
 
-// Exec returns a command that runs args in the container which spec describes and whose first process is pid. Its exit status is that of args, 128+n after signal n;
-// 127 if there is no such program and 126 if it cannot be run, with a word on the standard error. Both are killed when ctx ends.
+// Exec returns a command that runs args in the container which spec describes and
+// whose first process is pid. Its exit status is that of args, 128+n after signal
+// n; 127 if there is no such program and 126 if it cannot be run, with a message
+// on stderr. Both are killed when ctx ends.
 func Exec(ctx context.Context, pid int, spec Spec, args []string, terminal bool) (*exec.Cmd, error) {
 	b, err := json.Marshal(execSpec{PID: pid, Args: args, Env: spec.Env, Dir: spec.Dir, Cgroup: spec.Cgroup, Terminal: terminal})
 	if err != nil {

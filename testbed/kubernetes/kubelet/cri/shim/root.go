@@ -71,7 +71,7 @@ func enterDir(args, env []string, dir string) (string, error) {
 
 // enterRoot makes the root and the mounts in it, and leaves the machine's.
 func enterRoot(dir string, spec Spec) error {
-	// What comes from the machine is taken while its paths mean what they mean there, and while later mounts are told from there.
+	// Clone the host's mounts while its paths still resolve, and its mounts still propagate.
 	mounts, err := takeMounts(spec)
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func enterRoot(dir string, spec Spec) error {
 	if err := unix.Mount("", "/", "", unix.MS_REC|unix.MS_PRIVATE, ""); err != nil {
 		return fmt.Errorf("keeping the container's mounts to itself: %w", err)
 	}
-	// A tmpfs, because an overlay may not write into what it shows.
+	// A tmpfs, because an overlay's upper directory cannot be inside its lower one.
 	scratch := filepath.Join(dir, "scratch")
 	upper, work, root := filepath.Join(scratch, "upper"), filepath.Join(scratch, "work"), filepath.Join(scratch, "root")
 	if err := os.MkdirAll(scratch, 0o700); err != nil {
@@ -99,7 +99,7 @@ func enterRoot(dir string, spec Spec) error {
 	if err := os.Chdir(root); err != nil {
 		return err
 	}
-	// The old root comes to lie on the new one, and is taken away.
+	// The old root is stacked on the new one, and then detached.
 	if err := unix.PivotRoot(".", "."); err != nil {
 		return fmt.Errorf("entering the container's root: %w", err)
 	}
@@ -146,7 +146,7 @@ func systemMounts() error {
 			return err
 		}
 		err := unix.Mount(m.kind, m.target, m.kind, m.flags, m.options)
-		if errors.Is(err, unix.ENODEV) && m.kind == "mqueue" { // not every kernel has it, and hardly a program
+		if errors.Is(err, unix.ENODEV) && m.kind == "mqueue" { // optional in the kernel, and rarely used
 			continue
 		}
 		if err != nil {
@@ -176,7 +176,7 @@ func systemMounts() error {
 	return nil
 }
 
-// taken is a mount that hangs nowhere yet.
+// taken is a detached mount.
 type taken struct {
 	Mount
 	tree int // descriptor
@@ -194,7 +194,7 @@ func takeMounts(spec Spec) ([]taken, error) {
 		}
 		all = append(all, t)
 	}
-	// The overlay shows one file system. A command that lies in another is taken along.
+	// The overlay covers one file system, so a command on another needs its own mount.
 	if len(spec.Args) > 0 && filepath.IsAbs(spec.Args[0]) && exists(spec.Args[0]) {
 		t, err := take(Mount{Source: spec.Args[0], Target: spec.Args[0], ReadOnly: true})
 		if err != nil {

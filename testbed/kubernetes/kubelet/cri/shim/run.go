@@ -17,7 +17,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// report is the descriptor on which shim and init say what went wrong; closed without a word once all is well.
+// report is the descriptor for errors of the shim and init. On success it is
+// closed without data.
 const report = 3
 
 // Run starts the container that spec describes, with dir as its directory, by a shim in cgroup, and returns once its first process runs.
@@ -109,7 +110,7 @@ func hold(dir string, running func()) (Exit, error) {
 	namespaces := uintptr(unix.CLONE_NEWNS | unix.CLONE_NEWUTS | unix.CLONE_NEWIPC)
 	if !spec.HostPID {
 		namespaces |= unix.CLONE_NEWPID
-	} else if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil { // What the first process leaves is this one's to reap.
+	} else if err := unix.Prctl(unix.PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0); err != nil { // Reap the first process's orphans.
 		return Exit{}, err
 	}
 	p, err := os.StartProcess("/proc/self/exe", []string{initName, dir}, &os.ProcAttr{
@@ -167,7 +168,7 @@ func renewCgroup(dir string) {
 		for pid := 1; pid > 0; {
 			pid, _ = unix.Wait4(-1, nil, unix.WNOHANG, nil)
 		}
-		time.Sleep(10 * time.Millisecond) // the kernel winds the processes up
+		time.Sleep(10 * time.Millisecond) // the kernel is still cleaning up the processes
 	}
 }
 
@@ -247,7 +248,8 @@ func openStdio(dir string, spec Spec, log *logFile) (*stdio, error) {
 	return s, nil
 }
 
-// fromFIFO gives handle what each writer writes (those that write at once count as one), until it has had enough.
+// fromFIFO passes each writer's data to handle, until that is done. Concurrent
+// writers count as one.
 func fromFIFO(path string, handle func(io.Reader) bool) {
 	for {
 		f, err := os.Open(path) // waits for a writer
@@ -269,7 +271,7 @@ type logFile struct {
 	f    *os.File
 }
 
-// openLog opens the log, and opens it anew at SIGUSR1, for the kubelet renames it when it is long.
+// openLog opens the log, and reopens it on SIGUSR1, after the kubelet has rotated it.
 func openLog(path string) (*logFile, error) {
 	f, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o640)
 	if err != nil {
@@ -291,7 +293,7 @@ func openLog(path string) (*logFile, error) {
 	return l, nil
 }
 
-// ReopenLog has the shim open its log's path anew.
+// ReopenLog makes the shim reopen its log.
 func (s Start) ReopenLog() error {
 	if !s.Alive() {
 		return nil
@@ -329,7 +331,7 @@ func (l *logFile) copyLines(stream string, r io.Reader) {
 	}
 }
 
-// copyChunks logs r as it comes: who sits at a terminal waits for a prompt, not for the end of its line.
+// copyChunks logs r without waiting for newlines, so that a terminal shows prompts.
 func (l *logFile) copyChunks(stream string, r io.Reader) {
 	buf := make([]byte, 16<<10)
 	for {

@@ -1,11 +1,17 @@
 // Package shim holds a container's process: it gives it a root, namespaces, a cgroup, a log, and remembers how it ended, so that containers outlive the kubelet.
 //
-// It runs in processes of its own, which are this program called by the names below. They do their work while packages are initialized, before those of Kubernetes that
-// take long, and then exit: so a shim costs 4 ms of a processor to start and 3 MB to keep, where the program takes 50 ms and 30 MB. That rests on the order of the Go
-// specification (a package is initialized once those that it imports are; among the ready, by import path) and on importing little: nothing from outside but golang.org/x/sys.
+// It runs in processes of its own, which are this program called by the names
+// below. They do their work while packages are initialized, before those of
+// Kubernetes that take long, and then exit: so a shim costs 4 ms of CPU to start
+// and 3 MB to keep, where the program takes 50 ms and 30 MB. That rests on the
+// order of the Go specification (a package is initialized once those that it
+// imports are; among the ready, by import path) and on importing little: nothing
+// from outside but golang.org/x/sys.
 //
-// A container's root is the machine's /, copied on write into a tmpfs that ends with the container. PID, mount, UTS and IPC namespaces are its own; users, capabilities,
-// seccomp and resource limits are not restricted: this is for trying things out, and isolates nobody.
+// A container's root is the machine's /, copied on write into a tmpfs that ends
+// with the container. PID, mount, UTS and IPC namespaces are its own; users,
+// capabilities, seccomp and resource limits are not restricted: it is for tests,
+// and is not a security boundary.
 package shim
 
 import (
@@ -22,7 +28,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// What this program is called (argv[0]) when it is one of the processes of a container.
+// The argv[0] values that select a container's helper processes.
 const (
 	shimName = "container-shim" // waits for a container; its argument is the container's directory
 	initName = "container-init" // becomes the container's first process; the same argument
@@ -44,7 +50,7 @@ func init() {
 	default:
 		return
 	}
-	// Namespaces are a thread's: this one enters them and starts what must be in them.
+	// Namespaces are per thread, so one thread must enter them and start the children.
 	runtime.LockOSThread()
 	os.Exit(role(os.Args[1]))
 }
@@ -89,15 +95,15 @@ const (
 // Size of a terminal in characters.
 type Size struct{ Rows, Columns uint16 }
 
-// Start tells of a container that was started.
+// Start records a container's start.
 type Start struct {
 	At       time.Time
 	PID      int // of the container's first process, as the machine sees it
 	Shim     int
-	ShimTime string // when the shim started, in the kernel's ticks: tells it from a later process of the same number
+	ShimTime string // the shim's start time in clock ticks, which guards against PID reuse
 }
 
-// Exit tells how a container ended.
+// Exit records how a container ended.
 type Exit struct {
 	At      time.Time
 	Code    int // the exit status, 128+n after signal n
@@ -105,7 +111,7 @@ type Exit struct {
 	Message string `json:",omitempty"`
 }
 
-// Reasons of an [Exit], those of other runtimes.
+// Reasons of an [Exit], as in other runtimes.
 const (
 	Completed  = "Completed"
 	Failed     = "Error"
@@ -113,7 +119,7 @@ const (
 	Unknown    = "ContainerStatusUnknown"
 )
 
-// startFailed is the exit status of what could not be started, that of other runtimes.
+// startFailed is the exit status after a failed start, as in other runtimes.
 const startFailed = 128
 
 // ReadStart and ReadExit return what the shim of the container in dir has written; fs.ErrNotExist if it has not.
@@ -122,7 +128,7 @@ func ReadStart(dir string) (Start, error) { return read[Start](filepath.Join(dir
 // ReadExit is described at [ReadStart].
 func ReadExit(dir string) (Exit, error) { return read[Exit](filepath.Join(dir, exitFile)) }
 
-// Alive tells whether the shim runs.
+// Alive reports whether the shim runs.
 func (s Start) Alive() bool { return startTime(s.Shim) == s.ShimTime }
 
 func read[T any](path string) (T, error) {
@@ -137,7 +143,7 @@ func read[T any](path string) (T, error) {
 	return v, nil
 }
 
-// write replaces the file at once, so that a reader sees all of it or nothing.
+// write replaces the file atomically.
 func write(path string, v any) error {
 	b, err := json.Marshal(v)
 	if err != nil {

@@ -11,37 +11,37 @@ import (
 	"causeway/identity"
 )
 
-// looks says what has to be looked at for a condition.
-type looks uint8
+// sources is the set of data sources that a condition reads.
+type sources uint8
 
 const (
-	lookKernels looks = 1 << iota
-	lookViews
-	lookStatus
-	lookTraffic
-	// lookAgain asks for a new sight, and not for one that somebody else has just taken.
-	lookAgain
+	readMaps sources = 1 << iota
+	readViews
+	readStatus
+	readTraffic
+	// forceRefresh requests a fresh snapshot instead of a cached one.
+	forceRefresh
 )
 
-// sight is what was seen of a bed in one moment.
-type sight struct {
+// snapshot is the test-bed's observed state at one time.
+type snapshot struct {
 	at time.Time
-	// since is when the last action took effect, or when the conditions began that are to last.
+	// since is when the last action took effect, or when a continuous check began.
 	since time.Time
 	// servers of the service, those on nodes that are down included.
 	servers []server
-	// kernels of the nodes whose agent runs, what members each of these agents tells, and what is wrong with each.
+	// The BPF state, membership view and problems of each node with a running agent.
 	kernels  map[identity.NodeName][]frontend
 	views    map[identity.NodeName]*api.Members
 	problems map[identity.NodeName][]string
-	// silent are the agents that run but did not answer, each with the reason.
+	// silent holds the errors of running agents that did not respond.
 	silent []string
-	// unwell says in a sentence each what is not well in the bed as a whole.
-	unwell []string
-	// traffic that has ended, by the cluster that it came from, and the times of faults.
+	// bedProblems lists the problems of the bed as a whole.
+	bedProblems []string
+	// Completed traffic by source cluster, and the times of faults.
 	traffic map[string]*LoadResult
 	faults  []interval
-	// bound is how long the effects of a fault may last that are allowed a time.
+	// bound returns the effective limit on how long a fault's effects may last.
 	bound func(time.Duration) time.Duration
 	// extraRequestTime is how much longer a request may be in flight at a distance.
 	extraRequestTime time.Duration
@@ -56,22 +56,22 @@ type server struct {
 	runs bool
 }
 
-// frontend is one of the service's addresses as a kernel has it.
+// frontend is one of the service's addresses in a node's BPF maps.
 type frontend struct {
 	address netip.Addr
-	// known is false if the kernel does not have it, or could not be read, because of unread.
+	// known is false if the maps lack it, or if reading them failed with unread.
 	known  bool
 	unread error
 	// backends that new connections choose from, one entry a slot.
 	backends []netip.AddrPort
 }
 
-// interval is how long something was being done.
+// interval is the time span of an action.
 type interval struct{ from, to time.Time }
 
-// frontendsIn calls fn with the service's addresses in the kernels of a part of the bed, until it returns a problem. Nothing to
-// look at is a problem too.
-func (s *sight) frontendsIn(in scope, fn func(frontend) string) string {
+// frontendsIn calls fn for each frontend in a scope, until it returns a problem.
+// An empty scope is a problem too.
+func (s *snapshot) frontendsIn(in scope, fn func(frontend) string) string {
 	seen := false
 	for _, node := range sortedNodes(s.kernels) {
 		if !in.has(node) {
@@ -96,8 +96,8 @@ func (s *sight) frontendsIn(in scope, fn func(frontend) string) string {
 	return ""
 }
 
-// viewsIn calls fn with what the agents of a part of the bed tell, until it returns a problem.
-func (s *sight) viewsIn(in scope, fn func(*api.Members) string) string {
+// viewsIn calls fn for each agent's view in a scope, until it returns a problem.
+func (s *snapshot) viewsIn(in scope, fn func(*api.Members) string) string {
 	seen := false
 	for _, node := range sortedNodes(s.views) {
 		if !in.has(node) {
@@ -127,8 +127,8 @@ func sortedNodes[V any](m map[identity.NodeName]V) []identity.NodeName {
 	return nodes
 }
 
-// nameOf says who has an address, for people.
-func (s *sight) nameOf(a netip.AddrPort) string {
+// nameOf names the owner of an address, for messages.
+func (s *snapshot) nameOf(a netip.AddrPort) string {
 	for _, server := range s.servers {
 		if server.address == a {
 			return server.name
@@ -137,8 +137,8 @@ func (s *sight) nameOf(a netip.AddrPort) string {
 	return a.String()
 }
 
-// lacking returns the servers that a frontend has not.
-func (s *sight) lacking(f frontend, wanted func(server) bool) (names []string) {
+// lacking returns the servers that are missing from a frontend.
+func (s *snapshot) lacking(f frontend, wanted func(server) bool) (names []string) {
 	for _, server := range s.servers {
 		if wanted(server) && !slices.Contains(f.backends, server.address) {
 			names = append(names, server.name)
