@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/wait"
 )
 
 // ExporterConfig configures an Exporter.
@@ -103,10 +104,7 @@ func (e *Exporter) Observe(batch kv.Batch) {
 			e.observations = append(e.observations, observation{it, hashValue(ev.Kind == kv.EventPut, ev.Value)})
 		}
 	}
-	select {
-	case e.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(e.wake)
 }
 
 // takeObservations returns and clears the changes observed since the last call.

@@ -8,6 +8,7 @@ import (
 
 	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -41,10 +42,7 @@ func (f *Follower) SetImport(namespaces scope.Namespaces) {
 	f.mu.Lock()
 	f.wantedImport = namespaces
 	f.mu.Unlock()
-	select {
-	case f.imports.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(f.imports.wake)
 }
 
 // isImported reports whether an entry may be applied.

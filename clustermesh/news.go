@@ -11,6 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -35,10 +36,7 @@ func (f *Follower) Offer(n News) {
 	f.mu.Lock()
 	f.offered = append(f.offered, n)
 	f.mu.Unlock()
-	select {
-	case f.offeredCh <- struct{}{}:
-	default:
-	}
+	wait.Notify(f.offeredCh)
 }
 
 // Settled reports whether etcd has delivered the gossiped version of key or a

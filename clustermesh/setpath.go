@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // A peer's path changes in place: its nodes' rows are derived again, and all other
@@ -24,10 +25,7 @@ func (f *Follower) SetPath(path identity.Path) {
 	f.mu.Lock()
 	f.wantedPath = path
 	f.mu.Unlock()
-	select {
-	case f.pathCh <- struct{}{}:
-	default:
-	}
+	wait.Notify(f.pathCh)
 }
 
 // CheckPath returns why a node of the cluster would be rejected on a path, or nil.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"time"
+
+	"causeway/internal/wait"
 )
 
 // failureBuffer keeps the drops and failures that a Store's ring has overwritten,
@@ -21,7 +23,7 @@ func (b *failureBuffer) keep(r *Record) {
 		return
 	}
 	if b.records = append(b.records, r); len(b.records) > b.capacity {
-		b.complete = later(b.complete, b.records[0].Time)
+		b.complete = wait.Latest(b.complete, b.records[0].Time)
 		b.records[0], b.records = nil, b.records[1:]
 	}
 }
@@ -46,13 +48,6 @@ func (s *Store) failuresBefore(limit uint64) (sequences []uint64) {
 		}
 	}
 	return sequences
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // OnlyFailures reports whether q selects nothing but drops and failures, which
@@ -109,7 +104,7 @@ func (q Query) Reach(nodes []NodeState) Reach {
 		if since.After(q.Since) && !(started && q.Since.IsZero()) {
 			reach.Short = append(reach.Short, NodeReach{n.Node, since, started})
 		}
-		reach.Since = later(reach.Since, since)
+		reach.Since = wait.Latest(reach.Since, since)
 	}
 	slices.SortFunc(reach.Short, func(a, b NodeReach) int {
 		return cmp.Or(b.Since.Compare(a.Since), cmp.Compare(a.Node, b.Node))

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"causeway/internal/wait"
 )
 
 // StoreConfig configures a [Store].
@@ -72,7 +74,7 @@ func (s *Store) Add(records ...*Record) {
 		r.Node, r.Sequence = s.cfg.Node, s.next
 		slot := &s.ring[s.next%uint64(len(s.ring))]
 		if old := *slot; old != nil {
-			s.complete = later(s.complete, old.Time)
+			s.complete = wait.Latest(s.complete, old.Time)
 			s.failures.keep(old)
 		}
 		*slot = r

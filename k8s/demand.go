@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"causeway/internal/wait"
 )
 
 // demandLinger is how long a watch outlives its last use, so that replacing a
@@ -45,10 +47,7 @@ func (d *demand) touch() (running bool) {
 
 func (d *demand) extend() {
 	d.until = time.Now().Add(d.linger)
-	select {
-	case d.changed <- struct{}{}:
-	default:
-	}
+	wait.Notify(d.changed)
 }
 
 // await returns true once the need for the watch is as given, and false if ctx

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"regexp"
 	"strconv"
-	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
@@ -141,18 +140,4 @@ func partName(object string, part int) string {
 		return object
 	}
 	return object + "." + strconv.Itoa(part)
-}
-
-// partOf is the inverse of partName. It returns false if name is not a part of
-// object.
-func partOf(object, name string) (part int, ok bool) {
-	if name == object {
-		return 0, partName(object, 0) == name
-	}
-	number, found := strings.CutPrefix(name, object+".")
-	part, err := strconv.Atoi(number)
-	if !found || err != nil || part < 0 || partName(object, part) != name {
-		return 0, false
-	}
-	return part, true
 }

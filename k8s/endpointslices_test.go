@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"net/netip"
 	"reflect"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -247,4 +248,18 @@ func TestPartNames(t *testing.T) {
 			t.Errorf("%s is part %d of a", no, part)
 		}
 	}
+}
+
+// partOf is the inverse of partName. It returns false if name is not a part of
+// object.
+func partOf(object, name string) (part int, ok bool) {
+	if name == object {
+		return 0, partName(object, 0) == name
+	}
+	number, found := strings.CutPrefix(name, object+".")
+	part, err := strconv.Atoi(number)
+	if !found || err != nil || part < 0 || partName(object, part) != name {
+		return 0, false
+	}
+	return part, true
 }

@@ -18,6 +18,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
+	"causeway/internal/wait"
 	"causeway/k8s/internal/watch"
 	"causeway/policy"
 	"causeway/policy/manifest"
@@ -151,10 +152,7 @@ func (k *inspectionKind) write(replace bool, put, gone []any) error {
 		delete(k.objects, key(item))
 	}
 	maps.Copy(k.objects, objects)
-	select {
-	case k.c.changed <- struct{}{}:
-	default:
-	}
+	wait.Notify(k.c.changed)
 	return nil
 }
 

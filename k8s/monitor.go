@@ -19,6 +19,8 @@ import (
 	"k8s.io/apimachinery/pkg/version"
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
+
+	"causeway/internal/wait"
 )
 
 // Status is the state of the API server connection.
@@ -66,7 +68,7 @@ func (s *Source) Status() Status {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	status := Status{
-		Connected: c.failed == nil && !c.lastResponse.IsZero(), Synced: isClosed(s.synced), Server: s.server,
+		Connected: c.failed == nil && !c.lastResponse.IsZero(), Synced: wait.IsClosed(s.synced), Server: s.server,
 		Version: c.version,
 	}
 	if c.failed != nil {

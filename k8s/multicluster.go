@@ -14,6 +14,7 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/wait"
 	"causeway/k8s/internal/crdwatch"
 	"causeway/lb"
 )
@@ -163,10 +164,7 @@ func derivedName(o metav1.Object) lb.Name {
 // mark queues a service for reconciliation. Source.mu must be held.
 func (m *multicluster) mark(key lb.Name) {
 	m.dirty[key] = struct{}{}
-	select {
-	case m.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(m.wake)
 }
 
 // markAll queues all services of a namespace, or of all namespaces if it is "".

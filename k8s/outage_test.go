@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/wait"
 	"causeway/lb"
 
 	"github.com/cilium/statedb"
@@ -80,7 +81,7 @@ func (p *faultProxy) pipe(to, from net.Conn) {
 	buffer := make([]byte, 32<<10)
 	for {
 		n, err := from.Read(buffer)
-		if isClosed(p.silent) {
+		if wait.IsClosed(p.silent) {
 			_, _ = io.Copy(io.Discard, from) // until it is cut
 			return
 		}
@@ -181,7 +182,7 @@ func TestAway(t *testing.T) {
 		path.setCut(true)
 		late := newHarness(t, api, kubeconfig).run()
 		late.waitStatus("it does not say why", func(s Status) bool { return !s.Connected && s.LastError != "" })
-		if isClosed(late.Synced()) || late.tables.Services.NumObjects(late.tables.DB.ReadTxn()) != 0 {
+		if wait.IsClosed(late.Synced()) || late.tables.Services.NumObjects(late.tables.DB.ReadTxn()) != 0 {
 			t.Error("it has read something")
 		}
 		path.setCut(false)

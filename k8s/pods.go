@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -163,7 +164,7 @@ func (p *pods) all(_ statedb.WriteTxn, objects []*corev1.Pod) error {
 	for key := range gone {
 		p.forget(key)
 	}
-	if !isClosed(p.listed) {
+	if !wait.IsClosed(p.listed) {
 		close(p.listed)
 	}
 	p.redirects.podsChanged()

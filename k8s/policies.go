@@ -14,6 +14,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
 
+	"causeway/internal/wait"
 	"causeway/policy"
 	"causeway/policy/manifest"
 )
@@ -70,7 +71,7 @@ func (p *Policies) Listed() bool {
 			return false
 		}
 	}
-	return isClosed(p.s.synced)
+	return wait.IsClosed(p.s.synced)
 }
 
 // Follow starts watching the given kinds and reports whether all have been

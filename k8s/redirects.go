@@ -17,6 +17,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/tools/cache"
 
+	"causeway/internal/wait"
 	"causeway/k8s/internal/watch"
 	"causeway/lb"
 )
@@ -114,13 +115,13 @@ func (r *redirects) read(o *unstructured.Unstructured) {
 
 // podsChanged is called after any change to a pod. r may be nil.
 func (r *redirects) podsChanged() {
-	if r != nil && (len(r.policies) > 0 || !isClosed(r.reported)) {
+	if r != nil && (len(r.policies) > 0 || !wait.IsClosed(r.reported)) {
 		r.publish()
 	}
 }
 
 func (r *redirects) publish() {
-	if r.policies == nil || !isClosed(r.pods.listed) {
+	if r.policies == nil || !wait.IsClosed(r.pods.listed) {
 		return
 	}
 	var pods []*corev1.Pod
@@ -132,7 +133,7 @@ func (r *redirects) publish() {
 		all = append(all, p.withBackends(pods))
 	}
 	r.report(all)
-	if !isClosed(r.reported) {
+	if !wait.IsClosed(r.reported) {
 		close(r.reported)
 	}
 }

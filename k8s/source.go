@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
+	"causeway/internal/wait"
 	"causeway/k8s/internal/watch"
 	"causeway/lb"
 )
@@ -241,7 +242,7 @@ func (st *store[T]) Replace(list []any, _ string) error {
 // their backends.
 func (s *Source) replace(ctx context.Context, name string, all func(statedb.WriteTxn) error) error {
 	s.mu.Lock()
-	if isClosed(s.synced) {
+	if wait.IsClosed(s.synced) {
 		defer s.mu.Unlock()
 		return errors.Join(s.applyBatch(), s.transact(all)) // The batched changes predate the list.
 	}
@@ -326,15 +327,6 @@ func (s *Source) transact(f func(statedb.WriteTxn) error) error {
 	}
 	txn.Commit()
 	return nil
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // The slim functions strip unused fields.

@@ -17,6 +17,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -313,10 +315,7 @@ func (e *etcd) write(ctx context.Context, action, key string, conds []Condition,
 	defer cancel()
 	resp, err := e.session.write(rctx, conds, ops)
 	if errors.Is(err, rpctypes.ErrNoSpace) {
-		select {
-		case e.inspectNow <- struct{}{}:
-		default:
-		}
+		wait.Notify(e.inspectNow)
 	}
 	if err != nil {
 		return e.requestError(action, key, err)

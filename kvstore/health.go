@@ -12,6 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -62,19 +64,13 @@ func (e *etcd) nextProbe(interval time.Duration) time.Duration {
 
 func connectionChanges(ctx context.Context, conn *grpc.ClientConn, changed chan<- struct{}) {
 	for state := conn.GetState(); conn.WaitForStateChange(ctx, state); state = conn.GetState() {
-		select {
-		case changed <- struct{}{}:
-		default:
-		}
+		wait.Notify(changed)
 	}
 }
 
 // checkHealth triggers a health check without waiting for it.
 func (e *etcd) checkHealth() {
-	select {
-	case e.checkNow <- struct{}{}:
-	default:
-	}
+	wait.Notify(e.checkNow)
 }
 
 // probe checks the selected member, and fails over to another one if necessary. etcd

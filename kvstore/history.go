@@ -374,10 +374,7 @@ func (h *history) await(ctx context.Context, revision int64) error {
 		if last >= revision {
 			return nil
 		}
-		select {
-		case h.progress <- struct{}{}:
-		default:
-		}
+		wait.Notify(h.progress)
 		select {
 		case <-changed:
 		case <-again.C:

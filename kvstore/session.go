@@ -13,6 +13,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/semaphore"
+
+	"causeway/internal/wait"
 )
 
 // session owns the lease of leased keys, and remembers those keys so that it can
@@ -79,10 +81,7 @@ func newSession(client *clientv3.Client, selector *endpointSelector, cfg Config)
 
 // wake makes run refresh the lease now.
 func (s *session) wake() {
-	select {
-	case s.woken <- struct{}{}:
-	default:
-	}
+	wait.Notify(s.woken)
 }
 
 func (s *session) leaseID() clientv3.LeaseID {

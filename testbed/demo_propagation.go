@@ -10,6 +10,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/datapath"
+	"causeway/internal/wait"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/traffic"
 )
@@ -137,10 +138,8 @@ func waitUnknown(ctx context.Context, maps *datapath.Maps, prefix netip.Prefix) 
 		if err != nil || !known {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, mapPollInterval) {
 			return fmt.Errorf("%s is still in the datapath: %w", prefix, context.Cause(ctx))
-		case <-time.After(mapPollInterval):
 		}
 	}
 }

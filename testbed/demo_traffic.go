@@ -11,10 +11,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"time"
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
 )
@@ -180,10 +180,8 @@ func (d *demo) waitServers(ctx context.Context, want map[string]int) error {
 		if err != nil || missing == "" {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, host.PollInterval) {
 			return fmt.Errorf("%s: %w", missing, ctx.Err())
-		case <-time.After(host.PollInterval):
 		}
 	}
 }

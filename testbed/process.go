@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/testbed/internal/host"
 
 	"golang.org/x/sys/unix"
@@ -96,10 +97,8 @@ func (p *Process) signal(sig unix.Signal) error {
 // waitGone reports whether the process exits before ctx ends.
 func (p *Process) waitGone(ctx context.Context) bool {
 	for p.alive() {
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, 5*time.Millisecond) {
 			return false
-		case <-time.After(5 * time.Millisecond):
 		}
 	}
 	return true

@@ -24,6 +24,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -230,22 +231,13 @@ func (h *Checks) respond(w http.ResponseWriter, name lb.Name, port uint16) {
 
 // countPods returns the saved number until the tables are synced.
 func (h *Checks) countPods(name lb.Name, port uint16) int {
-	if !isClosed(h.synced) {
+	if !wait.IsClosed(h.synced) {
 		saved, _ := h.saved.get(name.String())
 		return saved.Endpoints
 	}
 	n := localBackends(h.tables.BackendsOf(h.tables.DB.ReadTxn(), name), h.cluster, h.node)
 	h.saved.set(name.String(), savedResponse{Port: port, Endpoints: n})
 	return n
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // localBackends counts a node's pods among the backends that accept new

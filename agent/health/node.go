@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/wait"
 	"causeway/k8s"
 )
 
@@ -159,7 +160,7 @@ func (p *Node) respond(w http.ResponseWriter, health proxyHealthResponse, health
 func (p *Node) health() proxyHealthResponse {
 	now := time.Now()
 	health := proxyHealthResponse{LastUpdated: now, CurrentTime: now, Healthy: true}
-	if !isClosed(p.synced) {
+	if !wait.IsClosed(p.synced) {
 		_, health.Healthy = p.saved.get(nodeKey)
 		return health
 	}

@@ -6,6 +6,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // podLinks manages the interfaces between the node and its pods. Outside tests
@@ -30,10 +31,7 @@ type Repair = func(kind, thing string, repair func() error) bool
 func (p *Pods) KeepLinks(repair Repair) error { return p.registry.keepLinks(repair) }
 
 func (r *registry) keepLinks(repair Repair) error {
-	select {
-	case r.linksChanged <- struct{}{}:
-	default:
-	}
+	wait.Notify(r.linksChanged)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.links.Keep(slices.Collect(maps.Values(r.byID)), repair)

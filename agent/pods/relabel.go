@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // relabelRetryInterval is the retry interval for allocating the identity of a
@@ -137,10 +138,7 @@ func (r *relabelQueue) put(id string, labels identity.Labels) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.pending[id] = pendingLabels{labels: labels}
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(r.wake)
 }
 
 func (r *relabelQueue) drop(id string) {

@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/policy"
 	"causeway/policy/manifest"
@@ -200,7 +201,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 	if len(e.kernel.problems) > 0 && next.IsZero() {
 		next = e.retryAt
 	}
-	return earliest(next, e.catalog.nextExpiry), nil
+	return wait.Earliest(next, e.catalog.nextExpiry), nil
 }
 
 // readCatalog returns false while objects that a policy refers to are still

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -63,19 +64,11 @@ func (s *remoteState) draining() (addresses map[netip.Addr]bool, next time.Time)
 	for _, backends := range s.Backends {
 		for a, b := range backends {
 			if !b.Until.IsZero() {
-				addresses[a], next = true, earliest(next, b.Until)
+				addresses[a], next = true, wait.Earliest(next, b.Until)
 			}
 		}
 	}
 	return addresses, next
-}
-
-// earliest returns the earlier of two deadlines; zero means none.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }
 
 // sharingClusters returns the other clusters to which a local Service is balanced.

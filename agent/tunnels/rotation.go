@@ -12,6 +12,7 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // Timing of key rotation.
@@ -145,10 +146,7 @@ func (r *rotator) Rotate(ctx context.Context) (key identity.TunnelKey, joined bo
 		return key, true, nil
 	}
 	key, err = r.begin(ctx)
-	select {
-	case r.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(r.wake)
 	return key, false, err
 }
 

@@ -16,6 +16,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/scope"
+	"causeway/internal/wait"
 )
 
 // Config configures gossip on a node.
@@ -357,10 +358,7 @@ func (g *Gossip) syncState(pool string) []byte {
 
 // wake wakes the loop without blocking.
 func (g *Gossip) wake() {
-	select {
-	case g.wakeCh <- struct{}{}:
-	default:
-	}
+	wait.Notify(g.wakeCh)
 }
 
 // Answered records a response to a datapath probe.

@@ -18,6 +18,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // Names of the pools.
@@ -130,10 +131,7 @@ func (b *inbox) push(e event) {
 	if e.kind == evAcked || e.kind == evDialed {
 		return // these are frequent and need no immediate action
 	}
-	select {
-	case b.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(b.wake)
 }
 
 func (b *inbox) take() []event {

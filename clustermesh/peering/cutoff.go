@@ -63,10 +63,7 @@ func (h *Holder) CutOff(ctx context.Context) ([]CutOffResult, error) {
 }
 
 func (h *Holder) wakeUp() {
-	select {
-	case h.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(h.wake)
 }
 
 // locked runs do while no other holder changes credentials at peers.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/cilium/statedb"
+
+	"causeway/internal/wait"
 )
 
 // Follow keeps derived state in sync with a set of tables. It reads the changes
@@ -91,20 +93,11 @@ func changeReader[T any](
 	}
 	return reader{close: changes.Close, next: func(read statedb.ReadTxn) (_ <-chan struct{}, err error) {
 		// The channel alone does not tell: it closes after a commit is visible.
-		if revision := rows.Revision(read); more == nil || revision != seen || isClosed(more) {
+		if revision := rows.Revision(read); more == nil || revision != seen || wait.IsClosed(more) {
 			seen, err = revision, drain(read)
 		}
 		return more, err
 	}}
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // When returns an Input that calls f in each iteration after the channel

@@ -1,4 +1,4 @@
-// Package wait has sleeps that end early on cancellation.
+// Package wait has cancelable sleeps, and helpers for wakeups and deadlines.
 package wait
 
 import (

@@ -6,6 +6,7 @@ import (
 	"k8s.io/client-go/tools/cache"
 
 	"causeway/internal/routing"
+	"causeway/internal/wait"
 )
 
 // Feed reports the objects that have changed. It holds only the latest version
@@ -68,10 +69,7 @@ func (r *resource) set(id routing.ID, o Object) {
 }
 
 func (f *Feed) signal() {
-	select {
-	case f.ready <- struct{}{}:
-	default:
-	}
+	wait.Notify(f.ready)
 }
 
 // Transformer strips objects while a list is being streamed.

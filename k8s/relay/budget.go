@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"causeway/internal/wait"
 )
 
 // Kubernetes stores the whole object on every write and keeps up to ten minutes
@@ -50,10 +52,8 @@ func (b budget) until(bytes int) time.Duration {
 // wait blocks until the bucket holds the given number of bytes, or ctx ends.
 func (b budget) wait(ctx context.Context, bytes int) {
 	for delay := b.until(bytes); delay > 0; delay = b.until(bytes) {
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, delay) {
 			return
-		case <-time.After(delay):
 		}
 	}
 }

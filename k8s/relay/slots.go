@@ -14,6 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/client-go/rest"
+
+	"causeway/internal/wait"
 )
 
 // AdmissionPolicy is the YAML spec of a ValidatingAdmissionPolicy for users who
@@ -59,10 +61,8 @@ func create(ctx context.Context, client rest.Interface, kind Kind, spec half) (*
 		if !apierrors.IsAlreadyExists(err) {
 			return created, err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, time.Duration(i)*5*time.Millisecond) {
 			return nil, ctx.Err()
-		case <-time.After(time.Duration(i) * 5 * time.Millisecond):
 		}
 	}
 	return nil, fmt.Errorf(

@@ -149,10 +149,10 @@ func (f *follower) attempt(ctx context.Context, s source, yield func(flow.Item) 
 	req, seen := f.req, maps.Clone(f.latest)
 	if q := &req.Query; f.resumed {
 		if q.Last > 0 || q.Since.IsZero() {
-			q.Last, q.Since = 0, later(q.Since, f.began)
+			q.Last, q.Since = 0, wait.Latest(q.Since, f.began)
 		}
 		for _, t := range seen {
-			q.Since = later(q.Since, t.Add(-resumeOverlap))
+			q.Since = wait.Latest(q.Since, t.Add(-resumeOverlap))
 		}
 		if !q.Until.IsZero() && q.Until.Before(q.Since) {
 			q.Since = q.Until
@@ -165,18 +165,11 @@ func (f *follower) attempt(ctx context.Context, s source, yield func(flow.Item) 
 			}
 			// A peer could otherwise grow the map with new names on each attempt.
 			if _, known := f.latest[r.Node]; known || len(f.latest) < maxNodes {
-				f.latest[r.Node] = later(f.latest[r.Node], r.Time)
+				f.latest[r.Node] = wait.Latest(f.latest[r.Node], r.Time)
 			}
 		}
 		return yield(item)
 	}))
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // interleave is like a followed [flow.Merge], but yields items as they arrive.

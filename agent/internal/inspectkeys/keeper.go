@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"causeway/internal/trust/inspection"
+	"causeway/internal/wait"
 	"causeway/policy"
 )
 
@@ -85,10 +86,7 @@ func (k *Keeper) Rules() []*policy.Inspection {
 
 // Refresh makes Run ask the source now.
 func (k *Keeper) Refresh() {
-	select {
-	case k.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(k.wake)
 }
 
 // Changed returns a channel that is closed when Keys or Status may change.

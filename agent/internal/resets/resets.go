@@ -20,6 +20,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 )
@@ -161,7 +162,7 @@ func (r *Resets) step(ctx context.Context, read statedb.ReadTxn, now time.Time) 
 	}
 	// Never in the past, or a slow sweep would look like a suspension.
 	now = time.Now()
-	return latest(now, earliest(r.nextSweep(), now.Add(fileRefreshInterval)))
+	return wait.Latest(now, wait.Earliest(r.nextSweep(), now.Add(fileRefreshInterval)))
 }
 
 // update starts and ends outages.
@@ -217,26 +218,11 @@ func (r *Resets) nextSweep() time.Time {
 	var next time.Time
 	for _, o := range r.outages {
 		if !o.unverified {
-			next = earliest(earliest(next, r.repeatAt), o.nextTimeout())
+			next = wait.Earliest(wait.Earliest(next, r.repeatAt), o.nextTimeout())
 		}
 	}
 	if next.IsZero() {
 		return next
 	}
-	return latest(next, r.holdUntil)
-}
-
-// earliest ignores zero times.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
-}
-
-func latest(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
+	return wait.Latest(next, r.holdUntil)
 }

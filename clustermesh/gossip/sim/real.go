@@ -61,10 +61,7 @@ func (d *deathLog) record(accused, by string) {
 		d.episodes++
 	}
 	d.declared[accused][by], d.last[accused] = now, now
-	select {
-	case d.changed <- struct{}{}:
-	default:
-	}
+	wait.Notify(d.changed)
 }
 
 // events receives one member's memberlist events.

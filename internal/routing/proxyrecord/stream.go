@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"causeway/internal/wait"
 )
 
 // A proxy sends at most budget bytes per interval, and a record counts as at
@@ -84,10 +86,7 @@ func (b *Buffer) Add(r *Record) {
 	// The agent needs an answer's names before it sees connections to its IPs.
 	// Waking it delays the response, so a repeated answer waits for the next frame.
 	if urgent {
-		select {
-		case b.urgent <- struct{}{}:
-		default:
-		}
+		wait.Notify(b.urgent)
 	}
 }
 

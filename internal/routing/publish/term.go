@@ -11,6 +11,7 @@ import (
 
 	"causeway/internal/kv"
 	"causeway/internal/routing"
+	"causeway/internal/wait"
 )
 
 // Limits of one transaction. etcd accepts 128 operations and 1.5 MiB.
@@ -65,10 +66,7 @@ func (t *Term) Write(changes []routing.Change) {
 		return
 	}
 	t.started, t.pending, t.last = true, append(t.pending, changes...), t.next
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(t.wake)
 }
 
 // Apply queues writes to keys that are not rows, under the same fence. They are
@@ -86,10 +84,7 @@ func (t *Term) Apply(ops []kv.Op) {
 	// A transaction must not have a key twice.
 	t.other = append(slices.DeleteFunc(t.other, func(op kv.Op) bool { return replaced[op.Key] }), ops...)
 	t.last = t.next
-	select {
-	case t.wake <- struct{}{}:
-	default:
-	}
+	wait.Notify(t.wake)
 }
 
 // Wait returns nil once the full sync and all earlier writes are stored.

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"causeway/internal/kv"
+	"causeway/internal/wait"
 )
 
 const (
@@ -101,10 +102,7 @@ func (r *Reporter) Set(report Report) {
 	// Others is not compared, so that a new Gateway makes only one node read etcd.
 	r.report = &Report{Served: report.Served, Unserved: report.Unserved}
 	if !reflect.DeepEqual(last, r.report) {
-		select {
-		case r.changed <- struct{}{}:
-		default:
-		}
+		wait.Notify(r.changed)
 	}
 }
 

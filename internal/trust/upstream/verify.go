@@ -14,6 +14,8 @@ import (
 	"fmt"
 	"slices"
 	"time"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -79,7 +81,7 @@ func verify(r Response, pinned string, p Profile, key *ecdsa.PrivateKey, now tim
 	if roots = slices.DeleteFunc(roots, own.Equal); len(roots) == 0 {
 		return nil, errors.New("it names no root: put the root in the item " + itemRoots)
 	}
-	path, err := tryIssuing(certs, roots, p, key, later(now, own.NotBefore))
+	path, err := tryIssuing(certs, roots, p, key, wait.Latest(now, own.NotBefore))
 	if err != nil {
 		return nil, err
 	}
@@ -186,13 +188,6 @@ func tryIssuing(
 		path = slices.MinFunc(paths, func(a, b []*x509.Certificate) int { return len(a) - len(b) })
 	}
 	return path[p.PathLen+1:], nil
-}
-
-func later(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 func timestamp(t time.Time) string { return t.UTC().Format(time.RFC3339) }

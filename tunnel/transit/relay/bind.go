@@ -10,6 +10,7 @@ import (
 
 	"golang.zx2c4.com/wireguard/conn"
 
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/internal/wire"
 )
@@ -138,7 +139,7 @@ func (r *receiver) configure(cfg *transit.Config) error {
 			return err
 		}
 		r.edge.Store(e)
-		wake(r.opened)
+		wait.Notify(r.opened)
 	}
 	return e.configure(cfg)
 }

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/internal/wire"
 )
@@ -96,7 +97,7 @@ func (d *dialer) tick() {
 	// A success also makes another try worthwhile. A link that comes and goes
 	// between two ticks leaves the count unchanged, but may leave the dialer idle.
 	if lacking != d.wasMissing || lacking > 0 && d.idle.Load() {
-		wake(d.changed)
+		wait.Notify(d.changed)
 	}
 	d.wasMissing = lacking
 }

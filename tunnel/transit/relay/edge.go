@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/internal/wire"
 )
@@ -164,17 +165,10 @@ func (e *edge) tick(now time.Time) {
 			p.ping(now, used)
 		}
 		if !u.viable() {
-			wake(u.lost)
+			wait.Notify(u.lost)
 		}
 	}
 	e.held.retry(now, e.trySend)
-}
-
-func wake(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // send sends frames from a local slot to a loopback endpoint address.

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"sync"
+
+	"causeway/internal/wait"
 )
 
 // minRecordCost makes the limit on bytes also limit the number of records.
@@ -51,7 +53,7 @@ func (q *fairQueue) push(cluster uint8, r *record) (dropped []*record) {
 	for q.cost > maxQueuedBytes {
 		dropped = append(dropped, q.take(slices.MaxFunc(q.flows, func(a, b *flow) int { return a.cost - b.cost })))
 	}
-	wake(q.ready)
+	wait.Notify(q.ready)
 	return dropped
 }
 
@@ -67,7 +69,7 @@ func (q *fairQueue) pop() (r *record, more bool) {
 	f.start += uint64(len(r.bytes))
 	q.finish[f.cluster] = f.start
 	if len(q.flows) > 0 {
-		wake(q.ready)
+		wait.Notify(q.ready)
 	}
 	return r, len(f.records) > 0
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/fsnotify/fsnotify"
 
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 )
 
@@ -77,10 +78,10 @@ func watch(dir string, changed chan struct{}) (stop func() error, err error) {
 					return
 				}
 				if filepath.Clean(event.Name) == transit.ConfigFile(dir) {
-					wake(changed)
+					wait.Notify(changed)
 				}
 			case <-watcher.Errors: // Events may have been lost.
-				wake(changed)
+				wait.Notify(changed)
 			}
 		}
 	}()

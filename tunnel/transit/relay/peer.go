@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/wait"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/internal/wire"
 )
@@ -107,7 +108,7 @@ func (p *peer) configure(cfg transit.Peer, proxy *transit.Proxy) {
 	if before.transport != now.transport || !slices.Equal(before.addresses, now.addresses) ||
 		!slices.Equal(before.keys, now.keys) || !reflect.DeepEqual(before.proxy, now.proxy) {
 		for _, d := range p.dialers {
-			wake(d.changed)
+			wait.Notify(d.changed)
 		}
 	}
 }

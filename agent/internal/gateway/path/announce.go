@@ -17,6 +17,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/internal/routing/served"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -107,7 +108,7 @@ func (a *announcer) step(
 			}
 		}
 	}
-	return earliest(a.due, a.advertise(now)), err
+	return wait.Earliest(a.due, a.advertise(now)), err
 }
 
 // waitUntil reports whether t is still to come, and if so schedules an election.
@@ -115,7 +116,7 @@ func (a *announcer) waitUntil(t, now time.Time) bool {
 	if !now.Before(t) {
 		return false
 	}
-	a.due = earliest(a.due, t)
+	a.due = wait.Earliest(a.due, t)
 	return true
 }
 
@@ -328,7 +329,7 @@ func (a *announcer) advertise(now time.Time) time.Time {
 	if err := errors.Join(a.cfg.Gateway.Advertise(adverts), a.cfg.Gateway.Probe(probes)); err != nil {
 		a.cfg.Log.Warn("neighbors may keep a previous announcer's MAC until their cache expires", "error", err)
 	}
-	return earliest(nextAdvert, nextProbe)
+	return wait.Earliest(nextAdvert, nextProbe)
 }
 
 // takeDue advances the schedules that are due.
@@ -341,7 +342,7 @@ func takeDue(all map[datapath.Announcement]*advert, now time.Time) (due []datapa
 			}
 		}
 		if ad.sent < len(advertGaps) {
-			next = earliest(next, ad.due)
+			next = wait.Earliest(next, ad.due)
 		}
 	}
 	return due, next

@@ -26,6 +26,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/internal/routing/served"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -194,7 +195,7 @@ func (p *Path) Run(ctx context.Context) error {
 		if p.announcer.stale || !due.IsZero() && !time.Now().Before(due) {
 			due = p.step(p.cfg.Tables.DB.ReadTxn(), complete, restored)
 		}
-		return earliest(due, again), nil
+		return wait.Earliest(due, again), nil
 	})
 }
 
@@ -276,7 +277,7 @@ func (p *Path) step(read statedb.ReadTxn, complete, restored bool) (again time.T
 			"some Gateway or load balancer addresses may be unreachable on this node: "+err.Error())
 	}
 	if want.contested || servingErr != nil || announcingErr != nil {
-		again = earliest(again, now.Add(recheckInterval))
+		again = wait.Earliest(again, now.Add(recheckInterval))
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -387,12 +388,4 @@ func setStatus[T any](read statedb.ReadTxn, rows table.Table[T], err error) {
 		}
 	}
 	rows.Answered()
-}
-
-// earliest ignores zero times.
-func earliest(a, b time.Time) time.Time {
-	if a.IsZero() || !b.IsZero() && b.Before(a) {
-		return b
-	}
-	return a
 }

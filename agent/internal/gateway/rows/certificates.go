@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"causeway/internal/routing"
+	"causeway/internal/wait"
 )
 
 // Certificates holds the secret rows: key pairs and password hashes. Only the
@@ -38,10 +39,7 @@ func (c *Certificates) apply(row routing.Change) {
 	}
 	for w := range c.watches {
 		w.pending[key] = struct{}{}
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
+		wait.Notify(w.wake)
 	}
 }
 
