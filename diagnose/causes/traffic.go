@@ -179,7 +179,7 @@ func (d *diagnosis) byReason(a *attempt) finding {
 		})
 	case "connect failed", "backend's node lost":
 		return unexplained(a, "the proxy cannot connect to the backends")
-	case "client gone", "timeout", "quiet for too long":
+	case "client gone", "timeout", "body timeout", "quiet for too long":
 		if _, chosen := a.backend(); !chosen {
 			return unexplained(a, "they end before a backend is chosen")
 		}
