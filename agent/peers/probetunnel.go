@@ -32,6 +32,15 @@ func (l *linkProbe) wireGuard(ctx context.Context) checkResult {
 	if !errors.Is(t.err, os.ErrDeadlineExceeded) || t.node == nil || !l.cfg.Ports.TryWireGuard(ctx, *t.node) {
 		return t
 	}
+	return l.afterHandshake(ctx, t)
+}
+
+// afterHandshake repeats a failed echo, because the new session may have fixed it.
+// Only another failure is evidence of a firewall.
+func (l *linkProbe) afterHandshake(ctx context.Context, t checkResult) checkResult {
+	if rtt, err := l.cfg.Links.Ask(ctx, *t.node, l.packetTimeout(checkTimeout/tunnelAttempts)); err == nil {
+		return checkResult{target: t.target, detail: replied(*t.node, rtt)}
+	}
 	port := l.cfg.Ports.VXLAN
 	t.target = netip.AddrPortFrom(t.node.Address, port).String() + "/udp"
 	t.cause = fmt.Sprintf("WireGuard works, but a host firewall on either node drops the decrypted "+
@@ -67,12 +76,16 @@ func (l *linkProbe) echoes(
 		t = checkResult{target: l.cfg.Ports.Target(n)}
 		rtt, err := ask(ctx, n, timeout)
 		if err == nil {
-			t.detail = fmt.Sprintf("%s replied in %s", n.NodeName(), rtt.Round(10*time.Microsecond))
+			t.detail = replied(n, rtt)
 			return t
 		}
 		t.err, t.cause, t.node = fmt.Errorf("probe to %s: %w", n.NodeName(), err), cause(n), &n
 	}
 	return t
+}
+
+func replied(n identity.Node, rtt time.Duration) string {
+	return fmt.Sprintf("%s replied in %s", n.NodeName(), rtt.Round(10*time.Microsecond))
 }
 
 // mtu sends packets of the full pod MTU. A smaller path MTU passes, because
