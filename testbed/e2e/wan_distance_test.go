@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -72,38 +73,47 @@ func TestScenariosAtADistance(t *testing.T) {
 	})
 }
 
-// The test calls t.Parallel only once its traffic flows, so that its ten minutes
+// The subtests start before t.Parallel pauses this test, so that their ten minutes
 // pass while other tests run.
 func TestNoFalseVerdictUnderLoss(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "nft", "haproxy")
+	var starting, running sync.WaitGroup
+	defer running.Wait()
 	for name, transit := range map[string]bool{"direct": false, "transit": true} {
-		t.Run(name, func(t *testing.T) {
-			o := distantOptions(testbed.Distance{RTT: 250 * time.Millisecond, Loss: 2}, transit)
-			b := newOutageBed(&mesh{T: t, bed: mustUp(t, o)}, "east/node1", "west/node2")
-			idle := slices.Collect(maps.Values(b.holdIdle("east/node1", b.nodes...)))
-			for _, node := range b.nodes {
-				b.command(node, "clustermesh", "status", "--wait", "2m")
-			}
-			began, verdicts := time.Now(), b.ownVerdicts()
-			b.sendTraffic(time.Second)
-			end := time.Now().Add(10 * time.Minute)
-			t.Parallel()
-			b.wantOpen("under loss", max(time.Until(end), 0), idle)
-			if n := b.ownVerdicts() - verdicts; n > 0 {
-				t.Errorf("probes found nodes unreachable %d times", n)
-			}
-			for _, node := range b.nodes {
-				for _, change := range b.membersOf(node).Transitions {
-					if change.At.After(began) {
-						t.Errorf("%s: %+v", node, change)
-					}
-				}
-			}
-			t.Logf("%d connections; status at the end:\n%s", len(b.clients["east/node1"].since(began)), b.statuses())
+		starting.Add(1)
+		running.Go(func() {
+			started := sync.OnceFunc(starting.Done)
+			defer started()
+			t.Run(name, func(t *testing.T) { testNoFalseVerdict(t, transit, started) })
 		})
 	}
-	t.Parallel()
+	starting.Wait()
+	parallel(t)
+}
+
+func testNoFalseVerdict(t *testing.T, transit bool, started func()) {
+	o := distantOptions(testbed.Distance{RTT: 250 * time.Millisecond, Loss: 2}, transit)
+	b := newOutageBed(&mesh{T: t, bed: mustUp(t, o)}, "east/node1", "west/node2")
+	idle := slices.Collect(maps.Values(b.holdIdle("east/node1", b.nodes...)))
+	for _, node := range b.nodes {
+		b.command(node, "clustermesh", "status", "--wait", "2m")
+	}
+	began, verdicts := time.Now(), b.ownVerdicts()
+	b.sendTraffic(time.Second)
+	started()
+	b.wantOpen("under loss", 10*time.Minute, idle)
+	if n := b.ownVerdicts() - verdicts; n > 0 {
+		t.Errorf("probes found nodes unreachable %d times", n)
+	}
+	for _, node := range b.nodes {
+		for _, change := range b.membersOf(node).Transitions {
+			if change.At.After(began) {
+				t.Errorf("%s: %+v", node, change)
+			}
+		}
+	}
+	t.Logf("%d connections; status at the end:\n%s", len(b.clients["east/node1"].since(began)), b.statuses())
 }
 
 // ownVerdicts counts how often the agents have logged unreachable nodes.

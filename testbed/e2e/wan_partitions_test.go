@@ -82,7 +82,7 @@ func (b *outageBed) wantFailover(client, lost string, all []testbed.Partition, d
 
 func TestPartialPartitions(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
-	parallel(t)
+	// Not parallel: this many nodes under traffic need a CPU of their own.
 	b := newOutageBed(&mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 4})}, "east/node1", "east/node2",
 		"east/node3", "east/node4")
 	speakers, other := b.speakers("east")

@@ -196,10 +196,7 @@ func named(name string, tier testenv.Tier, race bool, tests []test) step {
 
 // parallelism returns how many of a step's tests run at a time.
 func parallelism(tests []test) int {
-	switch {
-	case slices.ContainsFunc(tests, func(t test) bool { return t.area == testenv.Distance }):
-		return 3 // they mostly wait for timers and delayed packets
-	case slices.ContainsFunc(tests, func(t test) bool { return t.kubernetesBed() && t.area != testenv.Matrix }):
+	if slices.ContainsFunc(tests, func(t test) bool { return t.kubernetesBed() && t.area != testenv.Matrix }) {
 		return 4 // they share a test-bed, or wait for capacity to start their own
 	}
 	return 2
