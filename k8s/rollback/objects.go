@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 
 	"causeway/internal/annotations"
 	"causeway/internal/kinds"
@@ -57,13 +58,15 @@ func (c Checker) Run() error {
 
 func (c Checker) lacks(since string) bool { return version.After(since, c.Target) }
 
+var allAnnotations = sync.OnceValue(annotations.All)
+
 func (c Checker) affects(k kinds.Kind) bool {
 	onlyGateway := k.Group != "" && k.Users&^kinds.File == kinds.Gateway
 	if onlyGateway && !c.Gateway || c.Cilium && k.Group == "cilium.io" {
 		return false
 	}
 	return c.lacks(k.Since) || slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return c.lacks(f.Since) }) ||
-		slices.ContainsFunc(annotations.All(), func(a annotations.Annotation) bool {
+		slices.ContainsFunc(allAnnotations(), func(a annotations.Annotation) bool {
 			return slices.Contains(a.On, k.Name) &&
 				slices.ContainsFunc(append(slices.Collect(maps.Values(a.Added)), a.Since), c.lacks)
 		})
