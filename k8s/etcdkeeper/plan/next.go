@@ -128,6 +128,9 @@ func (w World) betterNode(index int) (better, free bool) {
 	if !w.State.OnNodes { // The scheduler chooses, and only avoids nodes that are leaving.
 		return w.fitness(own) >= Leaving, true
 	}
+	if w.fitness(own) == Unneeded && w.fitness(best) == Fit && w.Nodes[best].Risk > w.Nodes[own].Risk {
+		return false, true
+	}
 	return w.fitness(best) < w.fitness(own) && (w.Nodes[best].Ready || w.fitness(own) >= Leaving), true
 }
 

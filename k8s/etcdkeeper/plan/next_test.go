@@ -83,6 +83,8 @@ func TestNext(t *testing.T) {
 		"one leaves a drifted node":    {1, "a", "a:drifted", "slots 0@a 1@", ""},
 		"one leaves an idle node":      {1, "a", "a:idle b", "slots 0@a 1@b", ""},
 		"but not for another idle one": {1, "a", "a:idle b:idle", "wait", ""},
+		"nor for a spot node":          {3, "a b c", "a:idle b:idle c:idle d:spot", "wait", ""},
+		"idle is better than spot":     {1, "a", "a:cordoned b:spot c:idle", "slots 0@a 1@c", ""},
 		"growth spreads over zones":    {3, "a1", "a1 a2 b1 b2 c1", "slots 0@a1 1@b1 2@c1", "changing to 3"},
 		"growth avoids spot nodes":     {3, "a", "a b:spot c d", "slots 0@a 1@c 2@d", ""},
 		"shrinking keeps the listed":   {1, "a b c", "a b c:listed", "remove 0", ""},
@@ -111,6 +113,14 @@ func TestNext(t *testing.T) {
 		if got := fmt.Sprint(Describe(w)); !strings.Contains(got, tc.report) {
 			t.Errorf("%s: the report is %s, want %q", name, got, tc.report)
 		}
+	}
+}
+
+func TestMembersStayOnIdleListedNodes(t *testing.T) {
+	w := world(3, "a b c", "a:idle b:idle c:idle d e f")
+	w.Listed = []string{"a", "b", "c"}
+	if got := describeStep(Next(w)); got != "wait" {
+		t.Errorf("the next step is %s, want none", got)
 	}
 }
 

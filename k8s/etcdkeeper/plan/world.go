@@ -25,7 +25,8 @@ type Fitness int
 const (
 	listed Fitness = iota - 1
 	Fit
-	// Unneeded is a node that an autoscaler would remove, were it not for the member.
+	// Unneeded is a node that an autoscaler may remove, were it not for the member.
+	// That is a guess: it may be in a fixed pool. So the list and Risk count for more.
 	Unneeded
 	// Outdated is a node that an autoscaler wants to replace.
 	Outdated
@@ -115,7 +116,7 @@ func (w World) fitness(node string) Fitness {
 	switch n, exists := w.Nodes[node]; {
 	case !exists:
 		return gone
-	case n.Fitness == Fit && slices.Contains(w.Listed, node):
+	case n.Fitness <= Unneeded && slices.Contains(w.Listed, node):
 		return listed
 	default:
 		return n.Fitness
@@ -149,13 +150,19 @@ func (w World) bestNode(index int) string {
 	if len(free) == 0 {
 		return ""
 	}
+	certain := func(node string) Fitness {
+		if f := w.fitness(node); f != Unneeded {
+			return f
+		}
+		return Fit
+	}
 	return slices.MinFunc(free, func(a, b string) int {
 		x, y := w.Nodes[a], w.Nodes[b]
 		return cmp.Or(
-			cmp.Compare(w.fitness(a), w.fitness(b)),
+			cmp.Compare(certain(a), certain(b)),
 			cmp.Compare(slices.Index(w.Listed, a), slices.Index(w.Listed, b)),
 			cmp.Compare(count(!x.Ready), count(!y.Ready)), cmp.Compare(x.Risk, y.Risk),
-			cmp.Compare(inZone[x.Zone], inZone[y.Zone]), cmp.Compare(a, b))
+			cmp.Compare(w.fitness(a), w.fitness(b)), cmp.Compare(inZone[x.Zone], inZone[y.Zone]), cmp.Compare(a, b))
 	})
 }
 
