@@ -18,6 +18,8 @@
 
 /* If 95 % of the slots are taken, all probes fail twice in a million times. */
 #define CONN_PROBES 256
+/* How many adjacent slots are checked for a free one before the first probe. */
+#define CONN_SCAN 8
 
 /* Clients are hashed to holders, from 1. Those that collide have one share. */
 #define CONN_HOLDER_BITS 12
@@ -330,6 +332,26 @@ __noinline int conn_search_begin(__u32 ledger)
 	return true;
 }
 
+/* Reserves a free slot if a short scan finds one, which it mostly does while the agent
+ * sweeps. A probe of a used slot costs three cache misses in a row, and these overlap. */
+__noinline int conn_take_free(void)
+{
+	struct conn_work *w = conn_scratch();
+	void *ledger = w ? bpf_map_lookup_elem(&conn_ledgers, &w->ledger) : NULL;
+
+	if (!ledger)
+		return false;
+	w->previous = CONN_FREE;
+	w->slot = w->first + ((__u64)bpf_get_prandom_u32() * (w->limit - w->first) >> 32);
+	for (int i = 0; i < CONN_SCAN && w->slot < w->limit; i++, w->slot++) {
+		struct conn_slot *s = bpf_map_lookup_elem(ledger, &w->slot);
+
+		if (s && s->holder == CONN_FREE)
+			return __sync_val_compare_and_swap(&s->holder, CONN_FREE, CONN_LOCKED) == CONN_FREE;
+	}
+	return false;
+}
+
 /* Records a failed search. If a small holder finds nothing, nobody will. Returns 0. */
 __noinline int conn_search_failed(void)
 {
@@ -363,6 +385,8 @@ static __always_inline bool conn_reserve(enum conn_table table, __u32 holder, lo
 	for (int i = 0; i < CONN_SEGMENTS; i++) {
 		if (!conn_search_begin(table * CONN_SEGMENTS + i))
 			continue;
+		if (conn_take_free())
+			return true;
 		bpf_loop(CONN_PROBES, probe, NULL, 0);
 		if (w->reserved)
 			return true;
