@@ -21,7 +21,7 @@ func main() {
 	}
 }
 
-// run makes the directory anew, so that nothing is left of a file that there is no more.
+// run recreates the directory, which removes obsolete files.
 func run(dir string) error {
 	files, err := install.Chart()
 	if err != nil {

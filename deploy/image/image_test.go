@@ -15,7 +15,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
-// TestImage builds the image as a user does, unpacks it as a container runtime does, and runs what is in it with nothing else.
+// TestImage builds and unpacks the image, and runs its binary in isolation.
 func TestImage(t *testing.T) {
 	dir := t.TempDir()
 	file := filepath.Join(dir, "program")
@@ -31,7 +31,7 @@ func TestImage(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	// From the same program, later.
+	// A later build of the same binary has the same digest.
 	if image, err = pack(file, runtime.GOARCH, "1.2.3"); err != nil {
 		t.Fatal(err)
 	}
@@ -120,7 +120,7 @@ func unpack(t *testing.T, content io.Reader, root string) {
 			var f *os.File
 			if f, err = os.OpenFile(name, os.O_CREATE|os.O_WRONLY, os.FileMode(h.Mode)); err == nil {
 				_, err = io.Copy(f, r)
-				err = firstOf(err, f.Close())
+				err = firstError(err, f.Close())
 			}
 		}
 		if err != nil {
@@ -129,7 +129,7 @@ func unpack(t *testing.T, content io.Reader, root string) {
 	}
 }
 
-func firstOf(errs ...error) error {
+func firstError(errs ...error) error {
 	for _, err := range errs {
 		if err != nil {
 			return err

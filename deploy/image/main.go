@@ -30,11 +30,11 @@ import (
 
 const (
 	program = "clustermesh"
-	// plugin is the name that container runtimes call the program by: see k8s/cni.
+	// plugin is the name under which container runtimes run the binary; see k8s/cni.
 	plugin = "causeway-cni"
 )
 
-// epoch is the time of everything in the image.
+// epoch is the timestamp of the image and its files.
 var epoch = time.Unix(0, 0).UTC()
 
 func main() {
@@ -90,9 +90,9 @@ func run(output, tag string, c contents, architectures []string) error {
 	return nil
 }
 
-// build compiles the program for an architecture, so that it needs nothing of the machine that it runs on.
+// build compiles a static binary for an architecture.
 func build(source, arch, file string) error {
-	// The tag leaves out the validators of Envoy's messages, which only tests call.
+	// The tag omits the validators of Envoy's messages, which only tests call.
 	cmd := exec.Command("go", "build", "-trimpath", "-tags", "disable_pgv", "-ldflags", "-s -w", "-o", file, source)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+arch)
 	cmd.Stderr = os.Stderr
@@ -102,7 +102,7 @@ func build(source, arch, file string) error {
 	return checkStatic(file)
 }
 
-// checkStatic refuses a program that wants a loader or libraries, which the image has not.
+// checkStatic rejects a dynamically linked binary, since the image has no loader.
 func checkStatic(file string) error {
 	f, err := elf.Open(file)
 	if err != nil {
@@ -111,13 +111,13 @@ func checkStatic(file string) error {
 	defer f.Close()
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
-			return fmt.Errorf("%s is linked dynamically, and the image has nothing to load it with", file)
+			return fmt.Errorf("%s is linked dynamically, but the image has no loader", file)
 		}
 	}
 	return nil
 }
 
-// pack makes an image of a program.
+// pack builds an image from a binary.
 func pack(file, arch, version string) (v1.Image, error) {
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
 		content, err := archive(file)
@@ -151,8 +151,9 @@ func pack(file, arch, version string) (v1.Image, error) {
 	return mutate.ConfigFile(image, config)
 }
 
-// archive is the file system: the program, the link by which it is the CNI plugin, and a directory for temporary files. /var/run is /run, as on nodes: container
-// runtimes name pods' network namespaces by the one, and agents have the other of their node.
+// archive returns the root file system: the binary, its CNI plugin symlink and
+// /tmp. /var/run links to /run, because container runtimes refer to network
+// namespaces under /var/run, while agents mount the node's /run.
 func archive(file string) ([]byte, error) {
 	content, err := os.ReadFile(file)
 	if err != nil {
@@ -185,7 +186,7 @@ func archive(file string) ([]byte, error) {
 	return out.Bytes(), nil
 }
 
-// write returns the digest of what it has written.
+// write saves the images and returns the digest.
 func write(output, tag string, architectures []string, images map[string]v1.Image) (v1.Hash, error) {
 	if filepath.Ext(output) == ".tar" {
 		if len(architectures) != 1 {
@@ -202,7 +203,7 @@ func write(output, tag string, architectures []string, images map[string]v1.Imag
 		return image.Digest()
 	}
 	if entries, err := os.ReadDir(output); err == nil && len(entries) > 0 {
-		return v1.Hash{}, fmt.Errorf("%s is there and not empty: name a new directory", output)
+		return v1.Hash{}, fmt.Errorf("%s exists and is not empty: specify a new directory", output)
 	}
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, arch := range architectures {

@@ -36,7 +36,7 @@ const (
 	summary    = "One network across many Kubernetes clusters, and the machines beside them"
 )
 
-// epoch is the time of every file, so that the same source gives the same packages.
+// epoch is every file's timestamp, which makes the packages reproducible.
 var epoch = time.Unix(0, 0).UTC()
 
 func main() {
@@ -74,19 +74,19 @@ func (p *packer) run(source string, systems, architectures []string) error {
 		return err
 	}
 	defer os.RemoveAll(work)
-	here := filepath.Join(work, program)
-	if err := p.build(source, runtime.GOOS, runtime.GOARCH, here); err != nil {
+	hostBinary := filepath.Join(work, program)
+	if err := p.build(source, runtime.GOOS, runtime.GOARCH, hostBinary); err != nil {
 		return err
 	}
 	if p.work = work; p.version == "" {
-		if p.version, err = versionOf(here); err != nil {
+		if p.version, err = versionOf(hostBinary); err != nil {
 			return err
 		}
 	}
 	if p.release && !releaseVersion.MatchString(p.version) {
 		return fmt.Errorf("%s reports version %s, which is not a release's: check internal/version", source, p.version)
 	}
-	if err := p.makeFiles(here); err != nil {
+	if err := p.stageFiles(hostBinary); err != nil {
 		return err
 	}
 	if err := os.MkdirAll(p.output, 0o755); err != nil {
@@ -111,13 +111,13 @@ func (p *packer) run(source string, systems, architectures []string) error {
 	return p.writeChecksums()
 }
 
-// build compiles the program, so that it needs nothing of the machine that it runs on.
+// build compiles a static binary.
 func (p *packer) build(source, system, arch, file string) error {
 	ldflags := "-s -w"
 	if p.release {
 		ldflags += " " + releaseFlags
 	}
-	// The tag leaves out the validators of Envoy's messages, which only tests call.
+	// The tag omits the validators of Envoy's messages, which only tests call.
 	cmd := exec.Command("go", "build", "-trimpath", "-tags", "disable_pgv", "-ldflags", ldflags, "-o", file, source)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS="+system, "GOARCH="+arch)
 	cmd.Stderr = os.Stderr
@@ -132,7 +132,7 @@ var (
 	numbered    = regexp.MustCompile(`^[0-9]`)
 )
 
-// versionOf is the program's version as packages may have it: they begin with a digit.
+// versionOf returns the binary's version in package syntax, starting with a digit.
 func versionOf(file string) (string, error) {
 	out, err := exec.Command(file, "version").Output()
 	if err != nil {
@@ -140,9 +140,9 @@ func versionOf(file string) (string, error) {
 	}
 	found := versionWord.FindSubmatch(out)
 	if found == nil {
-		return "", fmt.Errorf("%s version says %q, and no version: pass one with -version", program, out)
+		return "", fmt.Errorf("%s version printed %q, which has no version: pass one with -version", program, out)
 	}
-	// Before a release comes what has a "~", for dpkg and rpm, and a "-" divides other things there.
+	// dpkg and rpm sort "~" before the release, and reserve "-" for the revision.
 	version := strings.ReplaceAll(strings.Trim(string(found[1]), "()"), "-", "~")
 	if !numbered.MatchString(version) {
 		version = "0.0.0~" + version
@@ -150,19 +150,19 @@ func versionOf(file string) (string, error) {
 	return version, nil
 }
 
-// packer makes the packages of one version.
+// packer builds the packages of one version.
 type packer struct {
 	work, output, version string
 	release               bool
-	contents              files.Contents // but the program
+	contents              files.Contents // all files except the binary
 	checksums             []string       // lines
 }
 
-// entry is a file of the packages: where its text is, where it goes, and its mode.
+// entry is a packaged file, with its source, destination and mode.
 type entry struct {
 	from, to string
 	mode     os.FileMode
-	config   bool // somebody changes it: an upgrade leaves it alone
+	config   bool // users edit it, so upgrades preserve it
 }
 
 var entries = []entry{
@@ -175,8 +175,9 @@ var entries = []entry{
 	{"fish", "/usr/share/fish/vendor_completions.d/clustermesh.fish", 0o644, false},
 }
 
-// makeFiles writes all but the program, which tells what shells complete.
-func (p *packer) makeFiles(here string) error {
+// stageFiles writes all files except the binary. It runs hostBinary to generate
+// the shell completions.
+func (p *packer) stageFiles(hostBinary string) error {
 	list, err := content.ReadDir("files")
 	if err != nil {
 		return err
@@ -191,7 +192,7 @@ func (p *packer) makeFiles(here string) error {
 		}
 	}
 	for _, shell := range []string{"bash", "zsh", "fish", "powershell"} {
-		text, err := exec.Command(here, "completion", shell).Output()
+		text, err := exec.Command(hostBinary, "completion", shell).Output()
 		if err != nil {
 			return fmt.Errorf("completions for %s: %w", shell, err)
 		}
@@ -212,7 +213,7 @@ func (p *packer) makeFiles(here string) error {
 	return nil
 }
 
-// pack makes the packages for one platform, and prints their names.
+// pack builds the packages for one platform, and prints their names.
 func (p *packer) pack(system, arch, binary string) error {
 	if system == "linux" {
 		if err := p.packLinux(arch, binary); err != nil {

@@ -10,7 +10,7 @@ import (
 	"testing"
 )
 
-// TestPackages has dpkg unpack a package, and tar an archive.
+// TestPackages unpacks a package with dpkg, and an archive with tar.
 func TestPackages(t *testing.T) {
 	dir := t.TempDir()
 	if err := (&packer{output: dir}).run("./testdata/program", []string{"linux"}, []string{"amd64", "arm64"}); err != nil {
@@ -25,7 +25,7 @@ func TestPackages(t *testing.T) {
 		}
 	}
 	if lead, err := os.ReadFile(filepath.Join(dir, "causeway-1.2.0~rc1-1.x86_64.rpm")); err != nil || !bytes.HasPrefix(lead, []byte{0xed, 0xab, 0xee, 0xdb}) {
-		t.Errorf("the rpm is none (%v)", err)
+		t.Errorf("not a valid RPM (%v)", err)
 	}
 	command := func(argv ...string) string {
 		t.Helper()
@@ -50,12 +50,12 @@ func TestPackages(t *testing.T) {
 		}
 	}
 	if out := command(filepath.Join(root, "usr/bin/clustermesh"), "version"); !strings.Contains(out, "v1.2.0-rc1") {
-		t.Errorf("the program says %q", out)
+		t.Errorf("the binary printed %q", out)
 	}
 	if info := command("dpkg-deb", "-f", deb, "Package", "Version", "Architecture"); info != "Package: causeway\nVersion: 1.2.0~rc1\nArchitecture: amd64\n" {
-		t.Errorf("the package says %q", info)
+		t.Errorf("the package's metadata is %q", info)
 	}
-	wantAsInManual(t, filepath.Base(deb), root)
+	checkManual(t, filepath.Base(deb), root)
 	control := filepath.Join(dir, "control")
 	command("dpkg-deb", "-e", deb, control)
 	if kept, err := os.ReadFile(filepath.Join(control, "conffiles")); err != nil || string(kept) != "/etc/causeway/agent.yaml\n/etc/causeway/kvstore.env\n" {
@@ -66,16 +66,16 @@ func TestPackages(t *testing.T) {
 	}
 }
 
-// wantAsInManual checks that the manual's commands name the package's file, and a
-// unit that can be enabled. TestMachine has them run on a whole machine.
-func wantAsInManual(t *testing.T, deb, root string) {
+// checkManual verifies that the manual's commands name the package's file, and a
+// unit that can be enabled. TestMachine runs them in a VM.
+func checkManual(t *testing.T, deb, root string) {
 	t.Helper()
 	page, err := os.ReadFile("../../docs/use/install-nodes.md")
 	if err != nil {
 		t.Fatal(err)
 	}
 	if install := "apt install ./" + strings.Replace(deb, "1.2.0~rc1", "VERSION", 1) + "\n"; !bytes.Contains(page, []byte(install)) {
-		t.Errorf("the manual does not say %q", install)
+		t.Errorf("the manual does not contain %q", install)
 	}
 	enable := regexp.MustCompile(`systemctl enable --now (\S+)`).FindSubmatch(page)
 	if enable == nil {

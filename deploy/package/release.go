@@ -42,7 +42,7 @@ func (p *packer) packImage(arch, binary string) error {
 	})
 }
 
-// packChart does what "helm package" does, without the time stamps.
+// packChart is like "helm package", without timestamps.
 func (p *packer) packChart(dir string) error {
 	const metadata = "Chart.yaml"
 	text, err := os.ReadFile(filepath.Join(dir, metadata))

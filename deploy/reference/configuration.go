@@ -99,7 +99,7 @@ func describe(f *ast.Field) (name, about string, err error) {
 	name, options, _ := strings.Cut(reflect.StructTag(tag).Get("json"), ",")
 	about = strings.Join(strings.Fields(f.Doc.Text()), " ")
 	if about == "" {
-		return "", "", fmt.Errorf("agent/config.go: %s has no comment: say what it does, its unit and default, and what more or less of it costs", f.Names[0].Name)
+		return "", "", fmt.Errorf("agent/config.go: %s has no comment: describe its purpose, unit, default and trade-offs", f.Names[0].Name)
 	}
 	if _, block := f.Type.(*ast.Ident); options == "" && !strings.Contains(about, "Default") && !(block && strings.HasSuffix(f.Type.(*ast.Ident).Name, "Config")) {
 		about += " Required."
@@ -107,7 +107,7 @@ func describe(f *ast.Field) (name, about string, err error) {
 	return name, strings.ReplaceAll(about, "|", `\|`), nil
 }
 
-// wrap breaks a text into lines of at most 100 columns, as all pages have them.
+// wrap wraps text at the docs' width of 100 columns.
 func wrap(text string) string {
 	var lines strings.Builder
 	column := 0

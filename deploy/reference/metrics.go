@@ -12,13 +12,13 @@ import (
 	"strings"
 )
 
-// metric is what the source says of one.
+// metric is a metric's declaration in the source.
 type metric struct {
 	name, help string
 	labels     []string
 }
 
-// metrics makes a table of all metrics that the agent and its L7 proxy have.
+// metrics returns a table of the metrics of the agent and its L7 proxy.
 func metrics(root string) (string, error) {
 	var all []metric
 	for _, dir := range []string{"agent", "lb"} {
@@ -44,9 +44,8 @@ func metrics(root string) (string, error) {
 	return table.String(), nil
 }
 
-// metricsOf finds the metrics of one package: a function there makes them by
-// prometheus.NewDesc, with the beginning of all their names, and is called for
-// each with the rest of its name, its help and its labels.
+// metricsOf finds a package's metrics. It expects a helper that adds a name prefix
+// and calls prometheus.NewDesc, with the name's suffix, help and labels as arguments.
 func metricsOf(dir string) (all []metric, err error) {
 	files, err := filepath.Glob(filepath.Join(dir, "*.go"))
 	if err != nil {
@@ -76,7 +75,7 @@ func metricsOf(dir string) (all []metric, err error) {
 			switch n := n.(type) {
 			case *ast.CallExpr:
 				if f, ok := n.Fun.(*ast.Ident); ok && prefixes[f.Name] != "" {
-					texts := texts(n.Args)
+					texts := stringLiterals(n.Args)
 					all = append(all, metric{prefixes[f.Name] + texts[0], texts[1], texts[2:]})
 				}
 			case *ast.CompositeLit: // prometheus.GaugeOpts{Name: …, Help: …}
@@ -90,7 +89,7 @@ func metricsOf(dir string) (all []metric, err error) {
 	return all, nil
 }
 
-// prefixOf returns what a function has prometheus.NewDesc begin names with; empty if it does not call that.
+// prefixOf returns the name prefix that f passes to prometheus.NewDesc, or "".
 func prefixOf(f *ast.FuncDecl) (prefix string) {
 	ast.Inspect(f, func(n ast.Node) bool {
 		call, ok := n.(*ast.CallExpr)
@@ -99,7 +98,7 @@ func prefixOf(f *ast.FuncDecl) (prefix string) {
 		}
 		if of, ok := call.Fun.(*ast.SelectorExpr); ok && of.Sel.Name == "NewDesc" {
 			if sum, ok := call.Args[0].(*ast.BinaryExpr); ok {
-				prefix = texts([]ast.Expr{sum.X})[0]
+				prefix = stringLiterals([]ast.Expr{sum.X})[0]
 			}
 		}
 		return true
@@ -110,14 +109,14 @@ func prefixOf(f *ast.FuncDecl) (prefix string) {
 func field(n *ast.CompositeLit, name string) string {
 	for _, e := range n.Elts {
 		if pair, ok := e.(*ast.KeyValueExpr); ok && pair.Key.(*ast.Ident).Name == name {
-			return texts([]ast.Expr{pair.Value})[0]
+			return stringLiterals([]ast.Expr{pair.Value})[0]
 		}
 	}
 	return ""
 }
 
-// texts returns string literals' values; what is none is empty.
-func texts(all []ast.Expr) (values []string) {
+// stringLiterals returns the values of string literals, and "" for other expressions.
+func stringLiterals(all []ast.Expr) (values []string) {
 	for _, e := range all {
 		value := ""
 		if literal, ok := e.(*ast.BasicLit); ok {

@@ -34,7 +34,7 @@ func TestPagesAreCurrent(t *testing.T) {
 	}
 }
 
-// A field that says nothing of itself would be an empty row.
+// A field without a comment would produce an empty row.
 func TestFieldWithoutComment(t *testing.T) {
 	field := &ast.Field{Names: []*ast.Ident{ast.NewIdent("Quota")}, Type: ast.NewIdent("int"), Tag: &ast.BasicLit{Value: "`json:\"quota,omitempty\"`"}}
 	if _, _, err := describe(field); err == nil || !strings.Contains(err.Error(), "Quota has no comment") {

@@ -1,5 +1,5 @@
 #!/bin/sh
-# dpkg says "remove", rpm 0; both call this for an upgrade too.
+# This also runs on upgrades. On removal, dpkg passes "remove" and rpm passes 0.
 if [ "$1" = remove ] || [ "$1" = 0 ]; then
     if [ -d /run/systemd/system ]; then
         systemctl stop causeway-agent causeway-kvstore || true

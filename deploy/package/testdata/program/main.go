@@ -1,4 +1,5 @@
-// Command program says of itself what packages need, and is built faster than the real one.
+// Command program prints a version and completions. It stands in for clustermesh,
+// which is slow to build.
 package main
 
 import (
