@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/helmvalues"
+	"causeway/internal/ports"
 	"causeway/tunnel"
 )
 
@@ -64,8 +65,8 @@ func (c *Config) setDefaults() {
 		c.Encryption.Ports = []uint16{tunnel.DefaultWireGuardPort, tunnel.DefaultWireGuardPort + 1}
 	}
 	setDefault(&c.Gossip.Mesh, "causeway")
-	setDefault(&c.Gossip.Port, 7956)
-	setDefault(&c.Gossip.MeshPort, 7957)
+	setDefault(&c.Gossip.Port, ports.Gossip)
+	setDefault(&c.Gossip.MeshPort, ports.MeshGossip)
 	setDefault(&c.Gossip.KeyFile, filepath.Join(c.StateDir, "gossip.keys"))
 	setDefault(&c.Kubernetes.Healthz, health.DefaultAddress)
 	setDefault(&c.Peering.Port, peering.DefaultPort)

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/ports"
 	"causeway/internal/trust/nodeapi"
 )
 
@@ -116,7 +117,7 @@ func (c ControlPortsConfig) ports() []uint16 {
 // storePorts returns the local etcd's ports, and the default client and member
 // ports of etcd and of "clustermesh install", which peers may use.
 func storePorts(endpoints []string) []uint16 {
-	ports := []uint16{2379, 2380, 7961, 7962}
+	ports := []uint16{2379, 2380, ports.EtcdClient, ports.EtcdPeer}
 	for _, e := range endpoints {
 		if port, err := strconv.ParseUint(strings.TrimSuffix(e[strings.LastIndex(e, ":")+1:], "/"),
 			10, 16); err == nil {

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 
 	"github.com/vishvananda/netlink"
+
+	"causeway/internal/ports"
 )
 
 const (
@@ -77,4 +79,4 @@ func (cfg *Config) vxlanPort() uint16 {
 }
 
 // defaultVXLANPort is the port assigned in RFC 7348.
-const defaultVXLANPort = 4789
+const defaultVXLANPort = ports.VXLAN

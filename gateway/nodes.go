@@ -7,6 +7,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/ports"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -31,7 +32,7 @@ func reservedPort(p routing.Port, standalone bool) string {
 		return "SSH"
 	case tcp && (n == 2379 || n == 2380):
 		return "etcd"
-	case n >= 7956 && n <= 7968, n >= 7970 && n <= 7972, !tcp && (n == 4789 || n == 8473 || n == 51871 || n == 51872):
+	case ports.Reserved(n, tcp):
 		return "Causeway"
 	case standalone:
 		return ""

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/ports"
 )
 
 // Sighting is a pod's connection as recorded by the datapath.
@@ -58,6 +59,6 @@ type Standing struct {
 // The proxy's port for connections redirected by policy, and the SO_PRIORITY of
 // its upstream connections. See datapath/bpf/lib/proxy_redirect.h.
 const (
-	DetourPort = 7965
+	DetourPort = ports.PolicyProxy
 	OnwardTag  = 0xca000004
 )

@@ -10,12 +10,14 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/ports"
 )
 
 // DefaultName and DefaultPort (RFC 7348) are the tunnel device's defaults.
 const (
 	DefaultName = "causeway0"
-	DefaultPort = 4789
+	DefaultPort = ports.VXLAN
 )
 
 // deviceAlias distinguishes our device from a foreign one with the same name.

@@ -16,6 +16,7 @@ import (
 
 	"causeway/companion"
 	"causeway/identity"
+	"causeway/internal/ports"
 )
 
 // Kinds of WireGuard devices, as configured.
@@ -29,7 +30,7 @@ const (
 // slot 0.
 const (
 	DefaultWireGuardName = "causeway-wg"
-	DefaultWireGuardPort = 51871
+	DefaultWireGuardPort = ports.WireGuard
 )
 
 // WireGuardConfig configures a node's WireGuard devices.

@@ -18,13 +18,14 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/ports"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
 
 // DefaultHolderPort is the TCP port on which a CA holder serves its
 // cluster's agents. Its calls are frozen: new ones use the node API.
-const DefaultHolderPort = 7968
+const DefaultHolderPort = ports.Holder
 
 // HolderConfig configures a [Holder].
 type HolderConfig struct {

@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/ports"
 	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/tunnel/transit"
@@ -30,7 +31,7 @@ import (
 const Protocol = 1
 
 // DefaultPort is the default TCP port of the peering API on every node.
-const DefaultPort = 7958
+const DefaultPort = ports.Peering
 
 // DefaultTTL is the default token lifetime.
 const DefaultTTL = 15 * time.Minute

@@ -24,8 +24,10 @@ func main() {
 
 // generators make the sections, by name. "annotations/ID" is a section too.
 var generators = map[string]func(root string) (string, error){
-	"configuration": configuration,
-	"metrics":       metrics,
+	"configuration":   configuration,
+	"metrics":         metrics,
+	"install-options": installOptions,
+	"ports":           portTable,
 }
 
 // A section is between these lines. The rest of a page is written by hand.

@@ -11,6 +11,8 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+
+	"causeway/internal/ports"
 )
 
 const (
@@ -24,7 +26,7 @@ const (
 
 // WireGuardPorts returns Causeway's default ports alongside Cilium. They apply
 // even if Cilium does not encrypt, so that it can be enabled later.
-func WireGuardPorts() []uint16 { return []uint16{51881, 51882} }
+func WireGuardPorts() []uint16 { return []uint16{ports.OtherWireGuard, ports.OtherWireGuard2} }
 
 // Advice for the configurations that cannot work.
 const (

@@ -8,6 +8,8 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+
+	"causeway/internal/installopt"
 )
 
 const (
@@ -67,11 +69,13 @@ func Reword(text string) string {
 // setting formats the submatches of flagPattern as a value.
 func setting(m []string) (text string, ok bool) {
 	flag, wildcard, argument, colon := m[0], m[1], cmp.Or(m[2], m[3]), m[4]
-	value, ok := OfFlag(flag)
+	option := installopt.ByFlag(flag)
+	value, ok := option.Value, option.Value != ""
+	_, isBool := option.Default.(bool)
 	switch {
 	case wildcard != "":
 		return value[:strings.LastIndexByte(value, '.')+1] + "*" + colon, ok
-	case argument == "" && colon == "" && strings.HasSuffix(values[flag], "=true"):
+	case argument == "" && colon == "" && isBool:
 		argument = "true"
 	case flag == "transit":
 		argument = map[string]string{"loadbalancer": "LoadBalancer", "nodeport": "NodePort"}[argument]
@@ -80,16 +84,4 @@ func setting(m []string) (text string, ok bool) {
 		value += "=" + argument
 	}
 	return value + colon, ok
-}
-
-// OfFlag returns the dotted name of the value for a flag, which has no dashes.
-func OfFlag(flag string) (value string, ok bool) {
-	if value, ok = values[flag]; ok {
-		return strings.TrimSuffix(value, "=true"), true
-	}
-	component, setting, _ := strings.Cut(flag, "-")
-	if value, ok = podValues[setting]; ok && (component == "agent" || component == "etcd" || component == "controller") {
-		return component + "." + value, true
-	}
-	return "", false
 }

@@ -125,12 +125,8 @@ func Chart() (map[string][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	defaults := []byte(strings.Join([]string{
-		chartValues, setupValues, workloadValues, portValues(), credentialsValues, gatewayValues,
-		limitValues, flowValues, workloadIdentityValues, tlsInspectionValues, inspectionCAValues,
-		dnsValues, globalDNSValues, transitValues, uiValues,
-	}, ""))
-	schema, err := valuesSchema(defaults)
+	defaults := []byte(valuesHead + valuesYAML("", false))
+	schema, err := valuesSchema()
 	if err != nil {
 		return nil, err
 	}
@@ -227,101 +223,6 @@ version: ` + version.Development + `
 # The tag of the default image. A release has its own version here.
 appVersion: dev
 kubeVersion: ">=` + minimumVersion + `-0"
-`
-
-const chartValues = `# Generated from k8s/install by go generate. Change it there.
-# See docs/use/install-kubernetes.md for details.
-
-# Values marked "fixed" cannot be changed after the first installation. Those marked "detected" are
-# found in the cluster at that time, unless you set them.
-
-# Cluster name in the mesh. Required, and fixed.
-clusterName: ""
-# Cluster ID, from 1 to 255; 0 picks a free one. Fixed, except that it can become 0.
-clusterID: 0
-
-# Image for agents, etcd and the controller. Default: ` + DefaultImage + ` with the chart's
-# appVersion as its tag.
-image: ""
-
-# cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin. Fixed.
-mode: ` + ModeCNI + `
-
-# true in chained mode if the plugin ignores the Nodes' spec.podCIDRs: AWS VPC CNI, Azure CNI,
-# Calico IPAM and Cilium. Detected, and fixed.
-routeByAddress: ""
-
-# kube-controller-manager's --cluster-cidr and kube-apiserver's --service-cluster-ip-range. Detected.
-podCIDRs: []
-serviceCIDRs: []
-
-# Direct address of the API server. Required without kube-proxy, also by the setup Job.
-apiServer:
-  host: ""
-  port: "6443"
-
-# WireGuard encryption: all, inter-cluster or off. Default: all; in chained mode inter-cluster.
-encryption: ""
-
-# BIG TCP for pods: off, on, or auto to enable it only while no path gets slower. Default: off.
-bigTCP: ""
-
-# Pod traffic that leaves the mesh is SNATed to the node's address. Disable that with
-# {enabled: false}, or exempt destinations with {exclude: [192.0.2.0/24]}.
-# {bpf: true} SNATs TCP in BPF, which bypasses the nodes' nftables and iptables rules.
-masquerade: {}
-
-# Unused CIDRs from which overlapping peer CIDRs get aliases.
-# Default: most of 100.64.0.0/10, and fdca:5e00::/24.
-aliases: []
-
-# UDP port for VXLAN. Detected: 4789, or 4799 if the cluster's CNI plugin uses that. Clusters may
-# use different ports.
-vxlanPort: 0
-
-# Upper limit for the MTU of the network between nodes; 0 means that of each node's interface. Pods
-# get this less the tunnels' overhead.
-mtu: 0
-
-# Agent log level: debug, info, warn or error.
-logLevel: info
-
-# Prometheus port on each node; 0 disables it. podMonitor and rules create objects for the
-# Prometheus Operator; see docs/use/alerts.md.
-metrics:
-  port: ` + "7964" + `
-  podMonitor: false
-  rules: false
-  # Labels by which a Prometheus selects those objects, such as {release: kube-prometheus-stack}.
-  labels: {}
-
-# The container runtime's directories for CNI plugins and network configurations. The defaults are
-# ` + DefaultCNIBinDir + ` (on GKE ` + gkeBinDir + `) and ` + DefaultCNIConfDir + `.
-cni:
-  binDir: ""
-  confDir: ""
-
-etcd:
-  # 1, 3 or 5, each on another node; etcd grows or shrinks when you change it. Detected: the length of
-  # nodes, or else 3, or 1 in a cluster of one or two nodes.
-  members: 0
-  # Preferred nodes, one per member, by kubernetes.io/hostname. They store the data on their disks. A
-  # member uses another node while its own is cordoned or gone.
-  nodes: []
-  # Fixed. Without a class and nodes, the data is on the disks of chosen nodes in cni mode, or if the
-  # cluster has no default class. In cni mode, a class must work without the pod network.
-  storageClass: ""
-  # It can grow, if the class allows volume expansion.
-  storageSize: ` + DefaultStorage + `
-  # Names the directory on nodes at the first installation. Default: the release name.
-  token: ""
-  # As for agents, below.
-  resources: {}
-  tolerations: []
-  nodeSelector: {}
-  podLabels: {}
-  podAnnotations: {}
-  priorityClassName: ""
 `
 
 const chartNotes = `Causeway is starting in namespace {{ .Release.Namespace }}. Check it with:

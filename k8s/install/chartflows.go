@@ -10,36 +10,6 @@ import (
 	"causeway/internal/dashboards"
 )
 
-const flowValues = `
-# Flow records; see docs/use/monitoring.md. For example:
-#   enabled: false              # record no flows
-#   buffer: 8192                # records that each node keeps
-#   metricSeries: 1024          # series per metric
-#   shareRequests: true         # show peers the paths and DNS names of shared traffic
-#   export:
-#     file: {path: /var/log/causeway/flows.json, format: hubble, maxSize: 10, maxBackups: 5, compress: true}
-#     otlp: {endpoint: "collector.example.com:4317", caSecret: otlp-ca, certSecret: otlp-cert, headersSecret: otlp-headers}
-#     include: [{verdicts: [dropped]}]
-#     exclude: [{protocols: [dns]}]
-flows: {}
-` + hubbleValues + `
-# Spans of the L7 and gateway proxies, such as {endpoint: "http://192.0.2.7:4317", sampleRate: 0.01}.
-# caSecret names a Secret with the CA of an https collector, as ca.crt.
-tracing: {}
-
-# Log each request of the gateway and L7 proxies as JSON, in the agents' container logs.
-accessLog: false
-
-# Grafana dashboards, as ConfigMaps for Grafana's sidecar.
-dashboards:
-  enabled: false
-  # Default: the release's namespace.
-  namespace: ""
-  labels:
-    grafana_dashboard: "1"
-  annotations: {}
-`
-
 func flowReplacements() []replacement {
 	items := func(placeholder, template string) replacement {
 		return replacement{regexp.MustCompile(`(?m)^( *)- ` + placeholder + `$`),

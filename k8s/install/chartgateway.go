@@ -52,20 +52,6 @@ func listItems(placeholder, template string) replacement {
 		`$1{{- range include "` + template + `" . | splitList " " | compact }}` + "\n$1- {{ quote . }}\n$1{{- end }}"}
 }
 
-const gatewayValues = `
-# Gateway API and Ingress; see docs/use/gateway.md. A hook installs the CRDs if they are missing.
-gateway:
-  enabled: false
-  # How clients reach a Gateway by default: loadbalancer, or nodes for the nodes' own addresses.
-  addresses: loadbalancer
-  # Whether Ingresses use one load balancer by default: shared or dedicated.
-  ingressMode: shared
-
-# Addresses for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST. Nodes announce them
-# with ARP and NDP.
-addressPool: []
-`
-
 const gatewayHelpers = `{{- define "causeway.controllerArgs" -}}
 {{- if ` + gatewayEnabled + ` -}}
 {{- $addresses := default "loadbalancer" .Values.gateway.addresses -}}

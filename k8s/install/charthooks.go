@@ -22,24 +22,6 @@ const (
 	generatesAuthority = `ne (dig "authority" "generate" true .Values.AsMap) false`
 )
 
-const setupValues = `
-# A Job checks the values before each install, upgrade and rollback, as the CLI checks its flags.
-setup:
-  # false skips the preflight checks, as --check=false does. Fixed values stay fixed.
-  check: true
-  # Accepts Fargate and virtual kubelet nodes, whose pods stay outside the mesh.
-  skipVirtualNodes: false
-
-# A Job generates the CA in the Secret ` + AuthorityName + `, unless that exists. Set false if another
-# tool, such as External Secrets, creates the Secret later; pods then wait for it.
-authority:
-  generate: true
-
-# Renders the Namespace, with the Pod Security level privileged. It is for helm template and Argo CD;
-# helm install has --create-namespace.
-createNamespace: false
-`
-
 const setupHelpers = `{{- define "causeway.setupArgs" -}}
 {{- if ` + generatesAuthority + ` }} --authority{{ end }}{{ if ` + gatewayEnabled + ` }} --gateway{{ end -}}
 ` + tlsInspectionTemplate + `

@@ -7,36 +7,9 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+
+	"causeway/internal/ports"
 )
-
-const workloadValues = `
-# Secrets in the release's namespace for pulling the image, such as [{name: registry}].
-imagePullSecrets: []
-
-# Agents, the controller and etcd take the same first six settings. The controller's also apply to
-# the chart's Jobs.
-agent:
-  # Replaces the default requests.
-  resources: {}
-  # Added to those for nodes without a pod network. Without any, agents tolerate every taint.
-  tolerations: []
-  nodeSelector: {}
-  # Added to Causeway's own, which they cannot replace.
-  podLabels: {}
-  podAnnotations: {}
-  # Default: system-node-critical for agents, and system-cluster-critical for the others.
-  priorityClassName: ""
-  # {type: OnDelete}, or {rollingUpdate: {maxUnavailable: 1}}. Default: 10% of the nodes at a time.
-  updateStrategy: {}
-controller:
-  resources: {}
-  tolerations: []
-  nodeSelector: {}
-  podLabels: {}
-  podAnnotations: {}
-  priorityClassName: ""
-  replicas: 2
-`
 
 // valueAt is the template expression for a dotted value. It yields "" if the
 // value is missing, as in values that an earlier chart has saved.
@@ -94,46 +67,34 @@ func workloadHelpers() string {
 		updateStrategyHelper()
 }
 
-func portValues() string {
-	text := `
-# Ports on the nodes; see docs/use/ports.md. vxlanPort, metrics.port and hubble set the others.
-# The defaults are:
-#   wireguard: [51871, 51872]
-`
-	for _, p := range new(Ports).Options() {
-		text += fmt.Sprintf("#   %-27s # %s\n", fmt.Sprint(p.Value, ": ", p.Default), p.Purpose)
-	}
-	return text + "ports: {}\n"
-}
-
 // portAt is the template expression for the port in effect.
 func portAt(value string, usual uint16) string {
 	return fmt.Sprintf("(%s | int | default %d)", valueAt(value), usual)
 }
 
 // placeholderPorts returns placeholders for the ports, and their replacements.
-func placeholderPorts() (ports Ports, replacements []replacement) {
-	for i, p := range ports.Options() {
+func placeholderPorts() (all Ports, replacements []replacement) {
+	for i, p := range all.Options() {
 		*p.Port = uint16(54401 + i)
 		replacements = append(replacements, action(strconv.Itoa(int(*p.Port)), portAt("ports."+p.Value, p.Default)))
 	}
-	return ports, replacements
+	return all, replacements
 }
 
 // checkHelper rejects the combinations of values that [Options.Check] rejects
 // and the schema cannot express.
 func checkHelper() string {
-	ports := fmt.Sprintf(`"the policy proxy" %d "vxlanPort" %s`, proxyPort, portAt("vxlanPort", DefaultVXLANPort))
+	pairs := fmt.Sprintf(`"the policy proxy" %d "vxlanPort" %s`, proxyPort, portAt("vxlanPort", DefaultVXLANPort))
 	for _, value := range []string{"metrics.port", "hubble.port", "hubble.loopbackPort"} {
-		ports += fmt.Sprintf(" %q %s", value, portAt(value, 0))
+		pairs += fmt.Sprintf(" %q %s", value, portAt(value, 0))
 	}
 	for _, p := range new(Ports).Options() {
-		ports += fmt.Sprintf(" %q %s", "ports."+p.Value, portAt("ports."+p.Value, p.Default))
+		pairs += fmt.Sprintf(" %q %s", "ports."+p.Value, portAt("ports."+p.Value, p.Default))
 	}
 	return `{{- define "causeway.check" -}}
-{{- $wireguard := ` + valueAt("ports.wireguard") + ` | default (list 51871 51872) -}}
+{{- $wireguard := ` + valueAt("ports.wireguard") + ` | default (list ` + fmt.Sprint(ports.WireGuard, ports.WireGuard2) + `) -}}
 {{- $users := dict -}}
-{{- range $name, $port := dict "ports.wireguard[0]" (first $wireguard | int) "ports.wireguard[1]" (last $wireguard | int) ` + ports + ` -}}
+{{- range $name, $port := dict "ports.wireguard[0]" (first $wireguard | int) "ports.wireguard[1]" (last $wireguard | int) ` + pairs + ` -}}
 {{- with and $port (get $users (toString $port)) }}{{ fail (printf "%s and %s are both port %d: change one of them" . $name $port) }}{{ end -}}
 {{- $_ := set $users (toString $port) $name -}}
 {{- end -}}

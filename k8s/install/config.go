@@ -1,8 +1,9 @@
 package install
 
 import (
+	"cmp"
 	"fmt"
-	"reflect"
+	"iter"
 	"regexp"
 	"strconv"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/agent/api"
+	"causeway/internal/installopt"
 )
 
 // annotationConfig holds a hash of the configuration on agent pods. Agents read
@@ -24,64 +26,25 @@ func (v values) agentConfig() *corev1.ConfigMap {
 	}
 }
 
-// An agentSetting copies an option to the agents' configuration. It is omitted
-// while the option is zero, because earlier releases reject unknown keys.
-type agentSetting struct {
-	// section is empty for a top-level key.
-	section, key string
-	// value is the dotted name of both the chart's value and the JSON of Options.
-	value string
-	// prefix, if set, is prepended to a port to form a string.
-	prefix string
-	// flag renders any value as true.
-	flag bool
-	// file, if set, is rendered in place of the name of the Secret that has it.
-	file string
-}
-
-var agentSettings = []agentSetting{
-	{key: "bigTCP", value: "bigTCP"},
-	{section: "cluster", key: "routeByAddress", value: "routeByAddress"},
-	{section: "node", key: "vxlanPort", value: "vxlanPort"},
-	{section: "node", key: "mtu", value: "mtu"},
-	{section: "kubernetes", key: "healthz", value: "ports.healthz", prefix: ":"},
-	{section: "nodeCredentials", key: "enabled", value: "nodeCredentials"},
-	{section: "encryption", key: "ports", value: "ports.wireguard"},
-	{section: "gossip", key: "port", value: "ports.gossip"},
-	{section: "gossip", key: "meshPort", value: "ports.meshGossip"},
-	{section: "peering", key: "aliases", value: "aliases"},
-	{section: "peering", key: "port", value: "ports.peering"},
-	{section: "peering", key: "transitEndpoints", value: "transit.addresses"},
-	{section: "transit", key: "expose", value: "transit.service", flag: true},
-	{section: "transit", key: "hub", value: "transit.hub"},
-	{section: "transit", key: "port", value: "ports.transit"},
-	{section: "transit", key: "clusterPort", value: "ports.transitCluster"},
-	{section: "transit", key: "forwardPort", value: "ports.transitForward"},
-	{section: "transit", key: "proxy", value: "transit.proxy"},
-	{section: "transit", key: "noProxy", value: "transit.noProxy"},
-	{section: "transit", key: "proxyCredentialsFile", value: "transit.proxySecret", file: proxyCredentialsFile},
-	{section: "transit", key: "proxyCAFile", value: "transit.proxyCASecret", file: proxyCAFile},
-	{section: "peering", key: "quota", value: "limits.peerEntries"},
-	{section: "maps", key: "addresses", value: "limits.addresses"},
-	{section: "maps", key: "backends", value: "limits.backends"},
-	{section: "maps", key: "frontends", value: "limits.frontends"},
-	{section: "maps", key: "connections", value: "limits.connections"},
-	{section: "companions", key: "memory", value: "limits.companionMemory"},
-	{section: "proxy", key: "accessLogStdout", value: "accessLog"},
-	{section: "controlPorts", key: "etcdPeer", value: "ports.etcdPeer"},
-	{section: "controlPorts", key: "nodeAPI", value: "ports.nodeAPI"},
-	{section: "controlPorts", key: "holder", value: "ports.holder"},
-	{section: "workloadIdentity", key: "enabled", value: "workloadIdentity.enabled"},
-	{section: "workloadIdentity", key: "csiDriver", value: "workloadIdentity.csiDriver"},
-	{section: "workloadIdentity", key: "port", value: "ports.workloadAPI"},
+// agentSettings yields the options that are copied to a section of the agents'
+// configuration, each with its key there.
+func agentSettings(section string) iter.Seq2[string, installopt.Option] {
+	return func(yield func(string, installopt.Option) bool) {
+		for _, o := range installopt.All {
+			if s, key := o.AgentKey(); key != "" && s == section && !yield(key, o) {
+				return
+			}
+		}
+	}
 }
 
 // agentYAML returns the agents' configuration, without the final newline.
 // Strings are quoted, because YAML reads off and no as false.
 func (v values) agentYAML() string {
-	more := func(section string) string { return v.settings(section, false) }
-	optional := func(section string) string { return v.settings(section, true) }
-	return strings.Join([]string{
+	written := map[string]bool{"globalDNS": true} // See GlobalDNS.configText.
+	more := func(section string) string { written[section] = true; return v.settings(section, false) }
+	optional := func(section string) string { written[section] = true; return v.settings(section, true) }
+	text := strings.Join([]string{
 		"cluster:",
 		"  name: " + strconv.Quote(v.clusterName),
 		"  id: " + v.clusterID,
@@ -101,42 +64,44 @@ func (v values) agentYAML() string {
 		"masquerade: " + v.masquerade + optional("gossip") + optional("peering") + optional("transit") +
 			optional("maps") + optional("companions") + optional("controlPorts"),
 		"metrics:",
-		"  listen: " + strconv.Quote(v.metricsListen),
+		"  listen: " + strconv.Quote(v.metricsListen) + more("metrics"),
 		"proxy:",
 		"  cgroup: " + companionCgroup + "/proxy" + more("proxy") + v.tracing + v.flows,
 		"logLevel: " + strconv.Quote(v.logLevel),
 		"socket: " + api.DefaultSocket,
-		"stateDir: " + stateDir + more("") + v.features + optional("nodeCredentials") + optional("workloadIdentity"),
+		"stateDir: " + stateDir + more("") + v.features,
 	}, "\n")
+	for _, o := range installopt.All {
+		if section, _ := o.AgentKey(); !written[section] {
+			text += optional(section)
+		}
+	}
+	return text
 }
 
 // AgentConfig returns the configuration shared by all agents of an installation.
 func (o *Options) AgentConfig() string { return o.values().config }
 
-// start returns the setting's line up to its value, after a line break.
-func (s agentSetting) start() string {
-	if s.section == "" {
-		return "\n" + s.key + ": "
+// settingStart returns a setting's line up to its value, after a line break.
+func settingStart(section, key string) string {
+	if section == "" {
+		return "\n" + key + ": "
 	}
-	return "\n  " + s.key + ": "
+	return "\n  " + key + ": "
 }
 
 // settingsText returns the lines of a section's agentSettings, each after a line
 // break. With header, the section's name precedes them if there are any.
 func (o *Options) settingsText(section string, header bool) (text string) {
-	for _, s := range agentSettings {
-		value := fieldAt(reflect.ValueOf(o).Elem(), s.value)
-		switch {
-		case s.section != section || value.IsZero() || value.Kind() == reflect.Slice && value.Len() == 0:
-		case s.flag:
-			text += s.start() + "true"
-		case s.file != "":
-			text += s.start() + jsonText(s.file)
-		case s.prefix != "":
-			text += s.start() + jsonText(fmt.Sprint(s.prefix, value))
-		default:
-			text += s.start() + jsonText(value.Interface())
+	for key, s := range agentSettings(section) {
+		if !s.IsSet(o) {
+			continue
 		}
+		value := cmp.Or(s.AgentValue, s.In(o).Interface())
+		if s.AgentPrefix != "" {
+			value = fmt.Sprint(s.AgentPrefix, value)
+		}
+		text += settingStart(section, key) + jsonText(value)
 	}
 	if header && text != "" {
 		text = "\n" + section + ":" + text
@@ -148,20 +113,16 @@ func (o *Options) settingsText(section string, header bool) (text string) {
 func placeholderSettings(replacements *[]replacement) func(string, bool) string {
 	return func(section string, header bool) string {
 		text, anySet := "", "or false"
-		for _, s := range agentSettings {
-			if s.section != section {
-				continue
-			}
+		for key, s := range agentSettings(section) {
 			value := "."
-			if s.prefix != "" {
-				value = fmt.Sprintf("(print %q .)", s.prefix)
-			} else if s.flag {
-				value = "true"
-			} else if s.file != "" {
-				value = strconv.Quote(s.file)
+			if s.AgentPrefix != "" {
+				value = fmt.Sprintf("(print %q .)", s.AgentPrefix)
+			} else if s.AgentValue != nil {
+				value = jsonText(s.AgentValue)
 			}
-			text += "{{ with " + valueAt(s.value) + " }}" + s.start() + "{{ toJson " + value + " }}{{ end }}"
-			anySet += " " + valueAt(s.value)
+			text += "{{ with " + valueAt(s.Value) + " }}" + settingStart(section, key) +
+				"{{ toJson " + value + " }}{{ end }}"
+			anySet += " " + valueAt(s.Value)
 		}
 		if header {
 			text = "{{ if " + anySet + " }}\n" + section + ":{{ end }}" + text

@@ -45,12 +45,6 @@ const (
 	credentialsTemplate = `{{ if ` + nodeCredentialsEnabled + ` }} ` + NodeCredentialsFlag + `{{ end }}`
 )
 
-const credentialsValues = `
-# Gives each node its own etcd user, and keeps the CA key from agents. An upgrade migrates a cluster
-# whose nodes share a certificate; see docs/use/upgrade.md.
-nodeCredentials: true
-`
-
 func credentialsReplacements() []replacement {
 	when := func(condition, lines string) replacement {
 		return replacement{regexp.MustCompile(`(?m)^( *)` + lines), "$1{{- if " + condition + " }}\n$0$1{{- end }}\n"}

@@ -14,15 +14,13 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"causeway/internal/installopt"
 	"causeway/internal/trust/svid"
 )
 
 const (
 	csiDriverKind = "CSIDriver"
 	podsVolume    = "kubelet-pods"
-	// The patterns are shared with the chart's schema.
-	csiDriverPattern  = `[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?`
-	kubeletDirPattern = `(/[-_A-Za-z0-9][-_.A-Za-z0-9]*)+`
 )
 
 // csiDriver returns the name of the volume's driver, or "" if there is none.
@@ -38,9 +36,9 @@ func (w WorkloadIdentity) checkVolume(mode string) error {
 	switch {
 	case !w.Enabled && (w.CSIDriver != "" || w.KubeletDir != ""):
 		return errors.New("--csi-driver and --kubelet-dir require --workload-identity")
-	case !valid(csiDriverPattern, w.CSIDriver):
+	case !valid(installopt.CSIDriverPattern, w.CSIDriver):
 		return fmt.Errorf("--csi-driver %q: want a lower-case DNS name of at most 63 characters, or none", w.CSIDriver)
-	case !valid(kubeletDirPattern, w.KubeletDir):
+	case !valid(installopt.KubeletDirPattern, w.KubeletDir):
 		return fmt.Errorf("--kubelet-dir %q: want an absolute path without a final slash", w.KubeletDir)
 	case w.CSIDriver == svid.NoCSIDriver && mode == ModeChained:
 		return errors.New("--csi-driver none is not supported with --mode chained, where pods need the volume")
@@ -89,12 +87,6 @@ func (v values) kubeletPaths() []hostPath {
 // csiDriverEnabled is the chart's condition for the driver.
 var csiDriverEnabled = "(and " + workloadIdentityEnabled + " (ne " + valueAt("workloadIdentity.csiDriver") +
 	` "` + svid.NoCSIDriver + `"))`
-
-const csiDriverValues = `  # Name of the CSI driver for the SVID volume, or none. Default: ` + svid.DefaultCSIDriver + `.
-  csiDriver: ""
-  # The kubelet's root directory. Default: ` + svid.DefaultKubeletDir + `.
-  kubeletDir: ""
-`
 
 func csiDriverReplacements() []replacement {
 	condition := strings.ReplaceAll(csiDriverEnabled, "$", "$$")

@@ -111,15 +111,6 @@ func (v values) dnsServer() *appsv1.Deployment {
 	}
 }
 
-const dnsValues = `
-# A DNS server for clusterset.local, for cluster DNS that can only forward the zone; see
-# docs/use/mcs.md. Its pods use the controller's resources, tolerations and node selector.
-clustersetDNS:
-  enabled: false
-  # The Service's address, in the Service CIDR. Empty: Kubernetes picks one.
-  clusterIP: ""
-`
-
 func (v values) dnsPart() chartPart {
 	return chartPart{"(.Values.clustersetDNS).enabled", v.dnsObjects("x-dnsIP-x")}
 }

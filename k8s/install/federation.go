@@ -79,18 +79,6 @@ const trustDomainTemplate = `{{ $usual := print (nospace .Values.clusterName) ".
 	`{{ if and (ne $domain $usual) (regexMatch "^[^.]+[.]` + meshName + `$" $domain) }}` +
 	`{{ fail "workloadIdentity.trustDomain is reserved for another cluster" }}{{ end }}{{ nospace $domain }}`
 
-const spiffeValues = `  # See docs/use/spiffe-federation.md for the next five. Default: CLUSTER.causeway.
-  trustDomain: ""
-  # Which pods share a SPIFFE ID: namespace, service-account or pod. Default: service-account.
-  granularity: ""
-  # The cluster's DNS domain, such as cluster.local, to add the names of a pod's Services to its SVID.
-  dnsDomain: ""
-  # The port of the SPIFFE bundle endpoint on the controller's nodes. 0 disables it.
-  bundleEndpointPort: 0
-  # A TLS Secret in this namespace, for the profile https_web. Default: https_spiffe.
-  bundleEndpointSecret: ""
-`
-
 // federationObjects include the controller's ConfigMap, whose data it owns, but
 // not the administrator's.
 func (v scope) federationObjects() []runtime.Object {

@@ -5,13 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"path"
-	"reflect"
-	"regexp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/flow"
+	"causeway/internal/installopt"
 )
 
 // Flows is "flows" in the chart's values. It equals that section of the agent
@@ -64,97 +63,7 @@ type Tracing struct {
 	CASecret string `json:"caSecret,omitempty"`
 }
 
-// A constraint restricts a setting unless it is zero. It applies to the flag
-// and, through the chart's schema, to the value. The agent would reject the
-// same values, but only by failing to start.
-type constraint struct {
-	value, flag string
-	// A string must match pattern, and a number must be from min to max.
-	pattern, want string
-	min, max      float64
-}
-
-const (
-	hostPattern   = `([A-Za-z0-9][A-Za-z0-9.-]*|\[[0-9A-Fa-f:.]+\])`
-	portPattern   = `([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5])`
-	secretPattern = `[a-z0-9]([-.a-z0-9]{0,251}[a-z0-9])?`
-	secretName    = "the name of a Secret"
-)
-
-var constraints = []constraint{
-	{value: "flows.buffer", flag: "--flow-buffer", min: 128, max: 1 << 20},
-	{value: "flows.metricSeries", flag: "--flow-metric-series", min: 64, max: 1 << 16},
-	{
-		value: "flows.export.file.path", flag: "--flow-file", pattern: `(/[A-Za-z0-9_][A-Za-z0-9._-]*){2,}`,
-		want: "the path of a file on nodes, such as /var/log/causeway/flows.json",
-	},
-	{
-		value: "flows.export.file.format", flag: "--flow-file-format", pattern: "hubble|causeway",
-		want: "hubble or causeway",
-	},
-	{value: "flows.export.file.maxSize", flag: "--flow-file-size", min: 1, max: 1 << 20},
-	{value: "flows.export.file.maxBackups", flag: "--flow-file-backups", min: 1, max: 1 << 20},
-	{
-		value: "flows.export.otlp.endpoint", flag: "--flow-otlp", pattern: hostPattern + ":" + portPattern,
-		want: "HOST:PORT",
-	},
-	{value: "flows.export.otlp.caSecret", flag: "--flow-otlp-ca-secret", pattern: secretPattern, want: secretName},
-	{value: "flows.export.otlp.certSecret", flag: "--flow-otlp-cert-secret", pattern: secretPattern, want: secretName},
-	{
-		value: "flows.export.otlp.headersSecret", flag: "--flow-otlp-headers-secret",
-		pattern: secretPattern, want: secretName,
-	},
-	{
-		value: "transit.proxy", flag: "--transit-proxy",
-		pattern: "https?://" + hostPattern + "(:" + portPattern + ")?/?",
-		want:    "http://HOST:PORT or https://HOST:PORT; it must not have credentials, which go in --transit-proxy-secret",
-	},
-	{
-		value: "transit.noProxy", flag: "--transit-no-proxy",
-		pattern: exclusionPattern + "(, *" + exclusionPattern + ")*",
-		want:    "comma-separated domains, IPs and CIDRs",
-	},
-	{value: "transit.proxySecret", flag: "--transit-proxy-secret", pattern: secretPattern, want: secretName},
-	{value: "transit.proxyCASecret", flag: "--transit-proxy-ca-secret", pattern: secretPattern, want: secretName},
-	{value: "limits.addresses", flag: "--max-addresses", min: 64, max: 1 << 24},
-	{value: "limits.backends", flag: "--max-backends", min: 64, max: 1 << 24},
-	{value: "limits.frontends", flag: "--max-frontends", min: 64, max: 1 << 24},
-	{value: "limits.connections", flag: "--max-connections", min: 256, max: 4_000_000},
-	{value: "limits.companionMemory", flag: "--max-companion-memory", min: 256, max: 1 << 24},
-	{value: "limits.peerEntries", flag: "--max-peer-entries", min: 1000, max: 1 << 26},
-	{value: "hubble.port", flag: "--hubble-port", min: 0, max: 65535},
-	{value: "hubble.loopbackPort", flag: "--hubble-loopback-port", min: 0, max: 65535},
-	{
-		value: "tracing.endpoint", flag: "--trace-otlp", pattern: "https?://" + hostPattern + ":" + portPattern,
-		want: "http://HOST:PORT or https://HOST:PORT",
-	},
-	{value: "tracing.caSecret", flag: "--trace-otlp-ca-secret", pattern: secretPattern, want: secretName},
-	{value: "tracing.sampleRate", flag: "--trace-sample-rate", min: 0, max: 1},
-}
-
-func (c constraint) anchored() string { return "^(" + c.pattern + ")?$" }
-
-func (c constraint) check(v reflect.Value) error {
-	switch v = reflect.Indirect(v); {
-	case !v.IsValid() || v.IsZero():
-	case c.pattern != "":
-		if !regexp.MustCompile(c.anchored()).MatchString(v.String()) {
-			return fmt.Errorf("%s: want %s", c.flag, c.want) // A URL may hold a password.
-		}
-	default:
-		if n := v.Convert(reflect.TypeFor[float64]()).Float(); !(n >= c.min && n <= c.max) {
-			return fmt.Errorf("%s %v: want %.0f to %.0f", c.flag, v, c.min, c.max)
-		}
-	}
-	return nil
-}
-
 func (o *Options) checkFlows() error {
-	for _, c := range constraints {
-		if err := c.check(fieldAt(reflect.ValueOf(o).Elem(), c.value)); err != nil {
-			return err
-		}
-	}
 	switch e := o.Flows.Export; {
 	case e.File.Path == "" && e.File != FlowFile{}:
 		return errors.New("the --flow-file-* flags require --flow-file")
@@ -177,7 +86,7 @@ func (o *Options) checkFlows() error {
 const (
 	hostRoot     = "/host"
 	exportVolume = "flow-export"
-	secretsDir   = "/etc/causeway-secrets/"
+	secretsDir   = installopt.SecretsDir
 	traceVolume  = "trace-ca"
 	traceCAFile  = secretsDir + traceVolume + "/ca.crt"
 )
@@ -264,7 +173,7 @@ func (f Flows) volumes(t Tracing) (volumes []corev1.Volume, mounts []corev1.Volu
 		mounts = append(mounts, corev1.VolumeMount{Name: volume, MountPath: secretsDir + volume, ReadOnly: true})
 	}
 	for _, s := range otlpSecrets {
-		addSecret(s.volume, fieldAt(reflect.ValueOf(f.Export.OTLP), s.value).String())
+		addSecret(s.volume, installopt.FieldAt(f.Export.OTLP, s.value).String())
 	}
 	addSecret(traceVolume, t.CASecret)
 	return volumes, mounts

@@ -18,6 +18,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
 	"causeway/internal/globaldns"
+	"causeway/internal/installopt"
+	"causeway/internal/ports"
 	"causeway/k8s"
 	"causeway/lb"
 )
@@ -33,9 +35,9 @@ const (
 const (
 	globalDNSComponent = "global-dns"
 	// defaultGlobalDNSPort leaves port 53 to the nodes' own resolvers.
-	defaultGlobalDNSPort = 7953
+	defaultGlobalDNSPort = ports.GlobalDNS
 	// These limits are the agent's.
-	maxDNSZones, maxDNSZoneLength, maxDNSRate = 16, 180, 1_000_000
+	maxDNSZones, maxDNSZoneLength, maxDNSRate = installopt.MaxDNSZones, 180, installopt.MaxDNSRate
 )
 
 // GlobalDNS configures the authoritative DNS servers. Except for Mode, Port and
@@ -58,12 +60,6 @@ type GlobalDNS struct {
 	RateLimit           int      `json:"rateLimit,omitempty"`
 	Resolvers           []string `json:"resolvers,omitempty"`
 	SkipDelegationCheck bool     `json:"skipDelegationCheck,omitempty"`
-}
-
-// globalDNSKeys are the values that are copied to the agents' configuration.
-var globalDNSKeys = []string{
-	"zones", "addresses", "nameServerPeers", "ttl", "probe", "acmeDomain", "rateLimit", "resolvers",
-	"skipDelegationCheck",
 }
 
 // IsZero keeps the disabled feature out of the stored options, which older CLIs
@@ -143,11 +139,11 @@ func (g GlobalDNS) checkAddresses() error {
 	return nil
 }
 
-// settings returns those of globalDNSKeys that are set.
+// settings returns the agents' settings that are not zero.
 func (g GlobalDNS) settings() map[string]any {
 	section := map[string]any{}
-	for _, key := range globalDNSKeys {
-		if v := fieldAt(reflect.ValueOf(g), key); !v.IsZero() && (v.Kind() != reflect.Slice || v.Len() > 0) {
+	for key := range agentSettings("globalDNS") {
+		if v := installopt.FieldAt(g, key); !v.IsZero() && (v.Kind() != reflect.Slice || v.Len() > 0) {
 			section[key] = v.Interface()
 		}
 	}

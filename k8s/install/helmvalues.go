@@ -6,31 +6,39 @@ import (
 	"fmt"
 	"maps"
 	"net"
+	"reflect"
 	"strconv"
 	"strings"
 
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
+
+	"causeway/internal/installopt"
 )
 
 // This file converts between Options and the chart's values. A value has the
 // JSON name of its option, unless it is converted here.
 
-// renamedValues maps values to the options that have another name.
-var renamedValues = map[string]string{
-	"cni.binDir": "cniBinDir", "cni.confDir": "cniConfDir", "metrics.port": "metricsPort",
-	"etcd.members": "members", "etcd.nodes": "storeNodes", "etcd.token": "storeToken",
-	"etcd.storageClass": "storageClass", "etcd.storageSize": "storageSize",
-	"tlsInspection.enabled": "tlsInspection", "controller.replicas": "controllerReplicas",
-	"agent.updateStrategy": "agentUpdateStrategy",
+// isRenamed reports whether an option's field and value differ only in their names.
+func isRenamed(o installopt.Option) bool {
+	return o.Field != "" && o.Field != installopt.NoField && o.Field != "apiServer"
 }
 
-// textValues hold strings, which "helm --set" turns into numbers and booleans if
-// they look like them.
-var textValues = []string{
-	"etcd.nodes", "etcd.token", "metrics.labels", "apiServer.port",
-	"agent.podLabels", "etcd.podLabels", "controller.podLabels",
-	"agent.podAnnotations", "etcd.podAnnotations", "controller.podAnnotations",
+// coerce undoes the guesses of YAML and "helm --set" about a value's type: digits
+// become numbers, on and off become booleans, and fractions stay strings.
+func coerce(value any, t reflect.Type) any {
+	if k := t.Kind(); k == reflect.Slice || k == reflect.Map || k == reflect.Pointer {
+		t = t.Elem()
+	}
+	if text, ok := value.(string); ok && t.Kind() == reflect.Float64 {
+		number, _ := strconv.ParseFloat(text, 64) // The schema has a pattern.
+		return number
+	} else if t.Kind() != reflect.String {
+		return value
+	} else if on, ok := value.(bool); ok {
+		return map[bool]string{true: "on", false: "off"}[on]
+	}
+	return asText(value)
 }
 
 // A valueTree is a JSON object whose fields are addressed by dotted names.
@@ -113,22 +121,14 @@ func parseRelease(name, namespace, values string) (r release, err error) {
 	if _, r.KeepRouting = t.get("routeByAddress").(bool); !r.KeepRouting {
 		t.take("routeByAddress")
 	}
-	for _, name := range textValues {
-		t.set(name, asText(t.take(name)))
-	}
-	for _, name := range []string{"encryption", "bigTCP"} { // YAML reads on and off as booleans.
-		if on, ok := t.get(name).(bool); ok {
-			t.set(name, map[bool]string{true: "on", false: "off"}[on])
+	for _, o := range installopt.All {
+		value := coerce(t.take(o.Value), valueType(o))
+		if isRenamed(o) {
+			delete(t, o.Field)
+			t.set(o.Field, value)
+		} else {
+			t.set(o.Value, value)
 		}
-	}
-	if rate, ok := t.get("tracing.sampleRate").(string); ok {
-		number, _ := strconv.ParseFloat(rate, 64) // The schema has a pattern.
-		t.set("tracing.sampleRate", number)
-	}
-	for value, option := range renamedValues {
-		found := t.take(value)
-		delete(t, option)
-		t.set(option, found)
 	}
 	host, _ := t.get("apiServer.host").(string)
 	port, _ := t.get("apiServer.port").(string)
@@ -157,34 +157,11 @@ func parseRelease(name, namespace, values string) (r release, err error) {
 // dropUnusedSettings clears the settings of disabled features. The chart ignores
 // them, while Check rejects the corresponding flags.
 func (o *Options) dropUnusedSettings() {
-	if !o.Gateway.Enabled {
-		o.Gateway = Gateway{}
+	for _, option := range installopt.All {
+		option.ResetDependents(o)
 	}
-	if !o.WorkloadIdentity.Enabled {
-		o.WorkloadIdentity = WorkloadIdentity{}
-	}
-	if !o.TLSInspection {
-		o.InspectionCA = InspectionCA{}
-	}
-	if !o.UI.Enabled {
-		o.UI = UI{}
-	}
-	if !o.ClustersetDNS.Enabled {
-		o.ClustersetDNS = ClustersetDNS{}
-	}
-	if g := &o.GlobalDNS; len(g.Zones) == 0 {
-		*g = GlobalDNS{}
-	} else if !g.balanced() {
+	if g := &o.GlobalDNS; !g.balanced() {
 		g.Port, g.Annotations = 0, nil
-	}
-	if t := &o.Transit; t.Service == "" {
-		t.ServicePort, t.TCPOnly, t.Annotations = 0, false, nil
-	}
-	if o.Flows.Export.File.Path == "" {
-		o.Flows.Export.File = FlowFile{}
-	}
-	if o.Flows.Export.OTLP.Endpoint == "" {
-		o.Flows.Export.OTLP = FlowOTLP{}
 	}
 	if m := &o.Masquerade; o.Mode == ModeChained {
 		*m = Masquerade{}
@@ -203,8 +180,10 @@ func (o *Options) Values() ([]byte, error) {
 	for _, option := range []string{"namespace", "helmRelease", "apiServer", "imagePullSecrets"} {
 		delete(t, option)
 	}
-	for value, option := range renamedValues {
-		t.set(value, t.take(option))
+	for _, option := range installopt.All {
+		if isRenamed(option) {
+			t.set(option.Value, t.take(option.Field))
+		}
 	}
 	maps.DeleteFunc(t, func(_ string, value any) bool { return value == nil }) // Helm would delete the default.
 	// The chart has other defaults for these.

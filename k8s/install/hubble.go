@@ -7,6 +7,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
+
+	"causeway/internal/ports"
 )
 
 // Hubble is "hubble" in the chart's values. A port of 0 disables its listener.
@@ -26,15 +28,7 @@ const (
 	hubbleSecretName  = "hubble-ui-client-certs"
 )
 
-const defaultHubblePort = 7959
-
-const hubbleValues = `
-# Hubble's API; see docs/use/hubble.md. For example:
-#   service: true               # the Service hubble-relay, and a client certificate for Hubble UI
-#   port: 7959                  # mTLS on each node; with service, this is the default
-#   loopbackPort: 4245          # no authentication, for "kubectl port-forward"
-hubble: {}
-`
+const defaultHubblePort = ports.Hubble
 
 // port returns the mTLS port in effect, or 0.
 func (h Hubble) port() int {
@@ -103,10 +97,10 @@ func hubbleReplacement() replacement {
 }
 
 // hubbleHelper is the template for [Hubble.configText].
-const hubbleHelper = `{{- define "causeway.hubble" -}}
+var hubbleHelper = `{{- define "causeway.hubble" -}}
 {{- $ports := get .Values "hubble" | default dict -}}
 {{- $section := dict -}}
-{{- if get $ports "service" }}{{ $_ := set $section "listen" "0.0.0.0:7959" }}{{ end -}}
+{{- if get $ports "service" }}{{ $_ := set $section "listen" "0.0.0.0:` + fmt.Sprint(ports.Hubble) + `" }}{{ end -}}
 {{- with get $ports "port" | int }}{{ $_ := set $section "listen" (print "0.0.0.0:" .) }}{{ end -}}
 {{- with get $ports "loopbackPort" | int }}{{ $_ := set $section "loopback" (print "127.0.0.1:" .) }}{{ end -}}
 {{- with $section }}

@@ -139,18 +139,3 @@ func issuerReplacements() (all []replacement) {
 	}
 	return all
 }
-
-func addIssuerSchemas(schemas map[string]jsonSchema) {
-	issuer := matching("(" + upstream.Pattern + ")?")
-	schemas["workloadIdentity.caIssuer"], schemas["inspectionCA.issuer"] = issuer, issuer
-	schemas["inspectionCA.secret"] = matching("(" + secretPattern + ")?")
-}
-
-const inspectionCAValues = `
-# The CA for TLS inspection; see docs/use/certificate-authorities.md. Default: a generated root.
-inspectionCA:
-  # Signs a short-lived intermediate: cert-manager:KIND/NAME or vault://HOST:PORT/MOUNT?OPTIONS.
-  issuer: ""
-  # Or a Secret in this namespace with the CA (tls.crt, tls.key, ca.crt).
-  secret: ""
-`

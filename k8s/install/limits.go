@@ -13,14 +13,3 @@ type Limits struct {
 	// CompanionMemory sets companions.memory, in MiB.
 	CompanionMemory int `json:"companionMemory,omitempty"`
 }
-
-const limitValues = `
-# Limits for large meshes; see docs/use/sizing.md. The defaults are:
-#   addresses: 524288           # pod and node IPs in the mesh
-#   backends: 262144            # backends of all Services, once for each port
-#   frontends: 65536            # Services' pairs of address and port
-#   peerEntries: 250000         # etcd entries imported from each peer
-# connections limits each connection table. By default it depends on the node's memory and CPUs.
-# companionMemory limits each proxy and tunnel process, in MiB. The default is a quarter of the node's memory.
-limits: {}
-`

@@ -5,11 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"reflect"
 	"slices"
+	"strings"
 
-	"causeway/clustermesh/peering"
-	"causeway/internal/trust/nodeapi"
-	"causeway/tunnel/transit"
+	"causeway/internal/installopt"
+	"causeway/internal/ports"
 )
 
 // Ports is "ports" in the chart's values. Zero selects the default, and is not
@@ -47,34 +48,22 @@ type PortOption struct {
 }
 
 // Options describes p's ports, except for WireGuard's, and points to them.
-func (p *Ports) Options() []PortOption {
-	return []PortOption{
-		{"gossip", "gossip-port", "gossip within the cluster", 7956, &p.Gossip, true},
-		{"meshGossip", "mesh-gossip-port", "gossip between clusters, the same mesh-wide", 7957, &p.MeshGossip, true},
-		{"peering", "peering-port", "the peering API", peering.DefaultPort, &p.Peering, false},
-		{"etcdClient", "etcd-client-port", "etcd's clients", StoreClientPort, &p.EtcdClient, false},
-		{"etcdPeer", "etcd-peer-port", "etcd's members; it cannot be changed later", StorePeerPort, &p.EtcdPeer, false},
-		{"etcdHealth", "etcd-health-port", "etcd's probes, on loopback", StoreHealthPort, &p.EtcdHealth, false},
-		{"nodeAPI", "node-api-port", "the controller's node API", nodeapi.Port, &p.NodeAPI, false},
-		{"holder", "holder-port", "the controller's peering service, within the cluster", 7968, &p.Holder, false},
-		{"workloadAPI", "workload-api-port", "the SPIFFE Workload API", 7967, &p.WorkloadAPI, false},
-		{"transit", "transit-port", "transit links from peers", transit.DefaultPort, &p.Transit, true},
-		{
-			"transitCluster", "transit-cluster-port", "transit within the cluster", transit.DefaultClusterPort,
-			&p.TransitCluster, true,
-		},
-		{
-			"transitForward", "transit-forward-port", "transit on loopback", transit.DefaultForwardPort,
-			&p.TransitForward, true,
-		},
-		{"healthz", "healthz-port", "load balancers' health checks, in cni mode", 10256, &p.Healthz, false},
+func (p *Ports) Options() (all []PortOption) {
+	for _, field := range reflect.VisibleFields(reflect.TypeFor[Ports]()) {
+		name := installopt.JSONName(field)
+		if port, ok := installopt.FieldAt(p, name).Addr().Interface().(*uint16); ok {
+			o := installopt.ByValue("ports." + name)
+			number, purpose := uint16(o.Default.(int)), strings.TrimPrefix(o.Usage, "`PORT` for ")
+			all = append(all, PortOption{name, o.Flag, purpose, number, port, ports.Lookup(number).UDP()})
+		}
 	}
+	return all
 }
 
 // WithDefaults returns the ports that are in effect.
 func (p Ports) WithDefaults() Ports {
 	if len(p.WireGuard) == 0 {
-		p.WireGuard = []uint16{51871, 51872}
+		p.WireGuard = []uint16{ports.WireGuard, ports.WireGuard2}
 	}
 	for _, o := range p.Options() {
 		setDefault(o.Port, o.Default)
@@ -83,7 +72,7 @@ func (p Ports) WithDefaults() Ports {
 }
 
 // proxyPort is where policies redirect connections. The BPF programs fix it.
-const proxyPort = 7965
+const proxyPort = ports.PolicyProxy
 
 // A listener is a port that an installation uses on nodes.
 type listener struct {
@@ -93,7 +82,7 @@ type listener struct {
 }
 
 func (o *Options) listeners() []listener {
-	ports, metrics := o.Ports.WithDefaults(), uint16(DefaultMetricsPort)
+	chosen, metrics := o.Ports.WithDefaults(), uint16(DefaultMetricsPort)
 	if o.MetricsPort != nil {
 		metrics = *o.MetricsPort
 	}
@@ -104,10 +93,10 @@ func (o *Options) listeners() []listener {
 		{"--bundle-endpoint-port", int(o.WorkloadIdentity.BundleEndpointPort), false},
 		{"--global-dns-port", o.GlobalDNS.port(), true},
 	}
-	for _, port := range ports.WireGuard {
+	for _, port := range chosen.WireGuard {
 		all = append(all, listener{"--wireguard-ports", int(port), true})
 	}
-	for _, p := range ports.Options() {
+	for _, p := range chosen.Options() {
 		all = append(all, listener{"--" + p.Flag, int(*p.Port), p.udp})
 	}
 	return slices.DeleteFunc(all, func(l listener) bool { return l.port == 0 })

@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"causeway/internal/ports"
 	"causeway/internal/trust/svid"
 	"causeway/internal/trust/upstream"
 	"causeway/k8s/etcdkeeper"
@@ -47,9 +48,9 @@ const (
 // Default ports of the etcd pods. The pods listen on node IPs, so these avoid the ports
 // of any other etcd on the node. See also the agent's ports.
 const (
-	StoreClientPort = 7961
-	StorePeerPort   = 7962
-	StoreHealthPort = 7963 // loopback only
+	StoreClientPort = ports.EtcdClient
+	StorePeerPort   = ports.EtcdPeer
+	StoreHealthPort = ports.EtcdHealth // loopback only
 )
 
 // Paths on nodes.

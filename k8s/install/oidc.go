@@ -64,17 +64,6 @@ func (v scope) oidcObjects(port int) []runtime.Object {
 	}}}
 }
 
-// jwtValues continues the section workloadIdentity.
-const jwtValues = `  # JWT-SVIDs; see docs/use/workload-jwt.md.
-  jwt:
-    # The URL in the iss claim. It also enables OIDC discovery behind the Service causeway-oidc.
-    issuer: ""
-    # Lifetime of a token, 10s to 1h. Default: 5m.
-    ttl: ""
-    # TCP port of OIDC discovery on the controller's nodes. Default: 7975.
-    port: 0
-`
-
 const (
 	jwtIssuerValue      = `(dig "workloadIdentity" "jwt" "issuer" "" .Values.AsMap)`
 	oidcPortValue       = `dig "workloadIdentity" "jwt" "port" 0 .Values.AsMap | int | default 7975`
@@ -93,10 +82,4 @@ func (v scope) oidcPart() chartPart {
 
 func oidcReplacement() replacement {
 	return replacePart(fmt.Sprint(oidcPortPlaceholder), oidcPortValue)
-}
-
-func addJWTSchemas(schemas map[string]jsonSchema) {
-	schemas["workloadIdentity.jwt.issuer"] = matching("(" + svid.IssuerPattern + ")?")
-	schemas["workloadIdentity.jwt.ttl"] = schemas["workloadIdentity.ttl"]
-	schemas["workloadIdentity.jwt.port"] = schemas["vxlanPort"]
 }

@@ -16,10 +16,11 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/installopt"
+	"causeway/internal/ports"
 	"causeway/lb"
 
 	"k8s.io/apimachinery/pkg/api/resource"
@@ -37,19 +38,19 @@ const (
 // Defaults of Options.
 const (
 	DefaultNamespace = "causeway-system"
-	DefaultImage     = "causeway/clustermesh"
-	DefaultStorage   = "2Gi"
-	DefaultMembers   = 3
+	DefaultImage     = installopt.DefaultImage
+	DefaultStorage   = installopt.DefaultStorage
+	DefaultMembers   = installopt.DefaultMembers
 	// DefaultMetricsPort is the port on which agents serve metrics at their node
 	// IPs.
-	DefaultMetricsPort = 7964
+	DefaultMetricsPort = ports.Metrics
 
 	DefaultCNIBinDir  = "/opt/cni/bin"
 	DefaultCNIConfDir = "/etc/cni/net.d"
 )
 
 // Options configures an installation. It is stored in the ConfigMap
-// [OptionsName] for upgrades.
+// [OptionsName] for upgrades. Each field has a row in [installopt.All].
 type Options struct {
 	// ClusterName and ClusterID are as in the agent configuration. ID 0 selects a
 	// free ID automatically.
@@ -180,16 +181,12 @@ func setDefault[T comparable](field *T, value T) {
 	}
 }
 
-var (
-	// imageRef roughly matches an image name with a tag or digest. The kubelet
-	// validates the rest.
-	imageRef = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._/:@-]{0,254}$`)
-	})
-	dirPath = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^(/[A-Za-z0-9][A-Za-z0-9._-]*)+$`) })
-	// tokenText also matches release names, the chart's default for the token.
-	tokenText = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$`) })
-)
+// tokenPattern also matches release names, the chart's default for the token.
+const tokenPattern = `[A-Za-z0-9][A-Za-z0-9._-]{0,63}`
+
+func matches(pattern, text string) bool {
+	return regexp.MustCompile("^(" + pattern + ")$").MatchString(text)
+}
 
 // Check validates the options. Each error names the relevant "clustermesh
 // install" flag.
@@ -221,7 +218,7 @@ func (o *Options) Check() error {
 	if err := lb.CheckName("--namespace", o.Namespace); err != nil {
 		return err
 	}
-	if !imageRef().MatchString(o.Image) {
+	if !matches(installopt.ImagePattern, o.Image) {
 		return fmt.Errorf("--image %q is not an image name, such as %s:v1", o.Image, DefaultImage)
 	}
 	if o.Mode != ModeCNI && o.Mode != ModeChained {
@@ -254,6 +251,11 @@ func (o *Options) Check() error {
 	}
 	if err := o.UI.check(); err != nil {
 		return err
+	}
+	for _, option := range installopt.All {
+		if err := option.Check(o); err != nil {
+			return err
+		}
 	}
 	if err := o.checkFlows(); err != nil {
 		return err
@@ -313,11 +315,11 @@ func (o *Options) Check() error {
 			"the data is either on the nodes' disks or in volumes of a class")
 	}
 	for _, d := range [][2]string{{"--cni-bin-dir", o.CNIBinDir}, {"--cni-conf-dir", o.CNIConfDir}} {
-		if d[1] != "" && !dirPath().MatchString(d[1]) {
+		if d[1] != "" && !matches(installopt.DirPattern, d[1]) {
 			return fmt.Errorf("%s %q: want the path of a directory on nodes, such as %s", d[0], d[1], DefaultCNIBinDir)
 		}
 	}
-	if !tokenText().MatchString(o.StoreToken) && o.Release == "" { // The chart's schema has its own rule.
+	if !matches(tokenPattern, o.StoreToken) && o.Release == "" { // The chart's schema has its own rule.
 		return fmt.Errorf("the etcd token %q is not up to 64 letters, digits and hyphens", o.StoreToken)
 	}
 	return nil
@@ -326,24 +328,14 @@ func (o *Options) Check() error {
 // CheckChange compares the installed options with wanted and rejects changes to
 // immutable ones.
 func (o *Options) CheckChange(wanted *Options) error {
-	for _, f := range []struct{ flag, has, wants, why string }{
-		{"--cluster-name", o.ClusterName, wanted.ClusterName, "its identities, keys and peers use that name"},
-		{"--namespace", o.Namespace, wanted.Namespace, "it contains the etcd volumes"},
-		{"--mode", o.Mode, wanted.Mode, "running pods were set up in that mode"},
-		{
-			"--route-by-address", fmt.Sprint(o.RouteByAddress), fmt.Sprint(wanted.RouteByAddress),
-			"nodes and peers route by it",
-		},
-		{
-			"--etcd-peer-port", fmt.Sprint(o.Ports.WithDefaults().EtcdPeer),
-			fmt.Sprint(wanted.Ports.WithDefaults().EtcdPeer), "etcd has stored its members' URLs",
-		},
-		{"--etcd-storage-class", o.StorageClass, wanted.StorageClass, "the volumes already exist"},
-	} {
-		if f.has != f.wants {
-			return fmt.Errorf("%s: cannot change the installed value %q to %q: %s; "+
+	before, after := *o, *wanted
+	before.Ports, after.Ports = o.Ports.WithDefaults(), wanted.Ports.WithDefaults()
+	namespace := installopt.Option{Flag: "namespace", Field: "namespace", Fixed: "it contains the etcd volumes"}
+	for _, f := range append([]installopt.Option{namespace}, installopt.All...) {
+		if has, wants := fmt.Sprint(f.In(&before)), fmt.Sprint(f.In(&after)); f.Fixed != "" && has != wants {
+			return fmt.Errorf("--%s: cannot change the installed value %q to %q: %s; "+
 				"uninstall with --purge first, which disconnects all other clusters",
-				f.flag, f.has, f.wants, f.why)
+				f.Flag, has, wants, f.Fixed)
 		}
 	}
 	if size, err := resource.ParseQuantity(wanted.StorageSize); err == nil && isLarger(o.StorageSize, size) {

@@ -15,6 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/apimachinery/pkg/util/validation/field"
+
+	"causeway/internal/installopt"
 )
 
 // podMeta returns the metadata of a component's pods. The user's labels and
@@ -81,7 +83,7 @@ func (w *Workload) checkPodMeta() error {
 }
 
 // DefaultControllerReplicas is the default of [Options.ControllerReplicas].
-const DefaultControllerReplicas = 2
+const DefaultControllerReplicas = installopt.DefaultReplicas
 
 // UpdateStrategy is the part of a DaemonSet's strategy that agents support. They
 // cannot surge, because a node runs only one.
@@ -97,10 +99,7 @@ type RollingUpdate struct {
 	MaxUnavailable *intstr.IntOrString `json:"maxUnavailable,omitempty"`
 }
 
-const (
-	defaultMaxUnavailable = "10%"
-	percentPattern        = `(100|[1-9][0-9]?)%`
-)
+const defaultMaxUnavailable = "10%"
 
 // ParseUpdateStrategy parses OnDelete, a number or a percentage. An empty text is
 // the default. [Options.Check] validates the result.
@@ -115,7 +114,7 @@ func ParseUpdateStrategy(text string) (s UpdateStrategy) {
 
 func (s UpdateStrategy) check() error {
 	if n := s.RollingUpdate.MaxUnavailable; n != nil && (n.Type == intstr.Int && n.IntVal < 1 ||
-		n.Type == intstr.String && !regexp.MustCompile("^"+percentPattern+"$").MatchString(n.StrVal)) {
+		n.Type == intstr.String && !regexp.MustCompile("^"+installopt.PercentPattern+"$").MatchString(n.StrVal)) {
 		return errors.New("--agent-update-strategy: want OnDelete, a positive number, or a percentage such as 25%")
 	}
 	return nil

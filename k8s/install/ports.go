@@ -15,10 +15,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
+
+	"causeway/internal/ports"
 )
 
 // DefaultVXLANPort is the agents' VXLAN port unless Options sets another.
-const DefaultVXLANPort = 4789
+const DefaultVXLANPort = ports.VXLAN
 
 // Default UDP ports of other CNI plugins.
 const (
@@ -36,8 +38,8 @@ type portUse struct {
 
 // The first ports to try if the CNI plugin uses the default ones.
 const (
-	otherVXLANPort     = 4799
-	otherWireGuardPort = 51881
+	otherVXLANPort     = ports.OtherVXLAN
+	otherWireGuardPort = ports.OtherWireGuard
 )
 
 // userOf returns the plugin that uses a port, or "".

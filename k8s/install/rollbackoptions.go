@@ -1,6 +1,10 @@
 package install
 
-import "causeway/k8s/rollback"
+import (
+	"causeway/internal/installopt"
+	"causeway/internal/version"
+	"causeway/k8s/rollback"
+)
 
 var rejectedOptions = rollback.Loss{
 	Feature: "new options", Fatal: true, Effect: "pods would not start, or not be replaced",
@@ -12,11 +16,10 @@ func (o *Options) rollbackLosses() (lost rollback.Losses) {
 	if o.Release != "" {
 		return nil // Helm resets them.
 	}
-	if o.Limits.CompanionMemory != 0 {
-		lost.Add(rejectedOptions, "--max-companion-memory")
-	}
-	if o.Limits.Connections != 0 {
-		lost.Add(rejectedOptions, "--max-connections")
+	for _, option := range installopt.All {
+		if version.After(option.Since, rollback.Target) && option.IsSet(o) {
+			lost.Add(rejectedOptions, "--"+option.Flag)
+		}
 	}
 	return lost
 }

@@ -28,7 +28,7 @@ func storeDir(token string) string { return stateDir + "/etcd/" + token }
 // RemoveStoreData deletes this node's etcd data for the installation with the
 // given token. No member may be running.
 func RemoveStoreData(token string) error {
-	if !tokenText().MatchString(token) {
+	if !matches(tokenPattern, token) {
 		return fmt.Errorf("--store-data %q is not an installation token of up to 64 letters, digits and hyphens", token)
 	}
 	return os.RemoveAll(storeDir(token))
@@ -95,7 +95,7 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (warnings []str
 	if o.Release != "" || !s.OnNodes || has == nil && o.StorageClass != "" {
 		return nil, nil
 	}
-	if tokenText().MatchString(s.Token) {
+	if matches(tokenPattern, s.Token) {
 		o.StoreToken = s.Token // so that a purge finds the directories
 	}
 	if has == nil && len(o.StoreNodes) > 0 {

@@ -69,10 +69,3 @@ const (
 	// tlsInspectionTemplate is tlsInspectionArgs as a template.
 	tlsInspectionTemplate = `{{ if ` + tlsInspectionEnabled + ` }} --tls-inspection{{ end }}`
 )
-
-const tlsInspectionValues = `
-# Lets the controller read the Secrets that network policies refer to, and issue certificates for
-# them; see docs/use/tls-inspection.md.
-tlsInspection:
-  enabled: false
-`

@@ -17,6 +17,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
+	"causeway/internal/installopt"
 	"causeway/k8s"
 	"causeway/tunnel/transit"
 )
@@ -48,8 +49,6 @@ type Transit struct {
 	TransitProxy
 }
 
-const hostPortPattern = `([A-Za-z0-9.-]+|\[[0-9A-Fa-f:.]+\]):` + portPattern
-
 func (t Transit) check() error {
 	if !slices.Contains([]corev1.ServiceType{
 		"", corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeNodePort,
@@ -63,7 +62,7 @@ func (t Transit) check() error {
 		field.NewPath("--transit-annotation")); len(problems) > 0 {
 		return problems[0]
 	}
-	shape := regexp.MustCompile("^" + hostPortPattern + "$")
+	shape := regexp.MustCompile("^" + installopt.HostPortPattern + "$")
 	for _, address := range t.Addresses {
 		_, port, _ := net.SplitHostPort(address)
 		if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 || !shape.MatchString(address) {
@@ -119,31 +118,6 @@ func (v values) transitObjects(t Transit) []runtime.Object {
 		service,
 	}
 }
-
-const transitValues = `
-# One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md. A cluster that
-# only dials out needs at most a proxy.
-transit:
-  # Type of the Service ` + k8s.TransitService + `: LoadBalancer or NodePort. Empty: no Service.
-  service: ""
-  # The load balancer's port; 0 means ports.transit.
-  servicePort: 0
-  # Leave out UDP, for load balancers that cannot serve both protocols.
-  tcpOnly: false
-  # Annotations of the Service.
-  annotations: {}
-  # What peers dial, each HOST:PORT. Default: the Service's addresses.
-  addresses: []
-  # Relay between all transit peers that agree to it; see docs/use/hubs.md.
-  hub: false
-  # HTTP proxy through which this cluster dials its peers, such as http://proxy.example.com:3128.
-  proxy: ""
-  # Comma-separated domains, IPs and CIDRs to dial without it.
-  noProxy: ""
-  # Secrets with the proxy's USER:PASSWORD under the key credentials, and with its CA as ca.crt.
-  proxySecret: ""
-  proxyCASecret: ""
-`
 
 const transitPortPlaceholder = 54399
 

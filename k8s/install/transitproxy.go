@@ -3,11 +3,11 @@ package install
 import (
 	"errors"
 	"fmt"
-	"reflect"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/internal/installopt"
 	"causeway/tunnel/transit"
 )
 
@@ -21,14 +21,6 @@ type TransitProxy struct {
 	ProxySecret   string `json:"proxySecret,omitempty"`
 	ProxyCASecret string `json:"proxyCASecret,omitempty"`
 }
-
-const (
-	proxyCredentialsFile = secretsDir + "transit-proxy/credentials"
-	proxyCAFile          = secretsDir + "transit-proxy-ca/ca.crt"
-
-	exclusionPattern = `(\*|(\*?\.)?[A-Za-z0-9_][A-Za-z0-9_.-]*(:[0-9]{1,5})?|` +
-		`[0-9A-Fa-f:.]+(/[0-9]{1,3})?|\[[0-9A-Fa-f:.]+\]:[0-9]{1,5})`
-)
 
 var proxySecrets = []struct{ value, volume string }{
 	{"transit.proxySecret", "transit-proxy"},
@@ -51,7 +43,7 @@ func (p TransitProxy) check() error {
 // addProxyVolumes mounts the proxy's Secrets in the agent.
 func (v *values) addProxyVolumes(o *Options) {
 	for _, s := range proxySecrets {
-		if name := fieldAt(reflect.ValueOf(o).Elem(), s.value).String(); name != "" {
+		if name := installopt.FieldAt(o, s.value).String(); name != "" {
 			// A missing Secret must stop only the links, and not the node's network.
 			source := corev1.SecretVolumeSource{SecretName: name, Optional: new(true), DefaultMode: new(int32(0o400))}
 			v.flowVolumes = append(v.flowVolumes, corev1.Volume{

@@ -6,8 +6,11 @@ import (
 	"fmt"
 	"net/netip"
 	"reflect"
-	"regexp"
 	"slices"
+	"strings"
+
+	"causeway/internal/installopt"
+	"causeway/internal/ports"
 )
 
 // UI configures the shared web UI. The zero value disables it and is not stored.
@@ -36,7 +39,7 @@ type UI struct {
 }
 
 // DefaultUIAgentPort is the port on which agents serve the shared UI.
-const DefaultUIAgentPort = 7969
+const DefaultUIAgentPort = ports.UIAgent
 
 // agentPort returns the port in effect, or 0.
 func (u UI) agentPort() int {
@@ -46,15 +49,6 @@ func (u UI) agentPort() int {
 	return int(cmp.Or(u.AgentPort, DefaultUIAgentPort))
 }
 
-const (
-	basePathPattern = `(/[A-Za-z0-9][A-Za-z0-9._-]*)*/?`
-	headerPattern   = `[A-Za-z0-9-]*`
-	// prefixPattern has no spaces, at which the chart splits arguments.
-	prefixPattern = `[!-#%-~]*`
-	// proxyPattern matches an IP, a CIDR without the length 0, or a DNS name.
-	proxyPattern = `[0-9A-Fa-f:.]+(/[1-9][0-9]{0,2})?|[a-z0-9][-a-z0-9.]*`
-)
-
 // A uiSetting is a string option that becomes a flag of the UI's command. The flag
 // of install has the prefix "ui-".
 type uiSetting struct {
@@ -62,22 +56,20 @@ type uiSetting struct {
 	text                       string
 }
 
-func (u UI) settings() []uiSetting {
-	const prefix = "printable ASCII without spaces and $, such as oidc:"
-	return []uiSetting{
-		{"basePath", "base-path", basePathPattern, "a path such as /causeway", u.BasePath},
-		{"userHeader", "user-header", headerPattern, "a header's name", u.UserHeader},
-		{"groupsHeader", "groups-header", headerPattern, "a header's name", u.GroupsHeader},
-		{"userPrefix", "user-prefix", prefixPattern, prefix, u.UserPrefix},
-		{"groupPrefix", "group-prefix", prefixPattern, prefix, u.GroupPrefix},
+func (u UI) settings() (all []uiSetting) {
+	for _, o := range installopt.All {
+		if value, ok := strings.CutPrefix(o.Value, "ui."); ok && valueType(o).Kind() == reflect.String {
+			pattern, text := o.Schema["pattern"].(string), installopt.FieldAt(u, value).String()
+			all = append(all, uiSetting{value, strings.TrimPrefix(o.Flag, "ui-"), pattern, o.Want, text})
+		}
 	}
+	return all
 }
 
 func (u UI) check() error {
 	if !u.Enabled && jsonText(u) != "{}" {
 		return errors.New("the flags that start with --ui- require --ui")
 	}
-	matches := func(pattern, text string) bool { return regexp.MustCompile("^(" + pattern + ")$").MatchString(text) }
 	for _, s := range u.settings() {
 		if !matches(s.pattern, s.text) {
 			return fmt.Errorf("--ui-%s %q: want %s", s.flag, s.text, s.want)
@@ -87,12 +79,12 @@ func (u UI) check() error {
 		_, notIP := netip.ParseAddr(proxy)
 		_, notCIDR := netip.ParsePrefix(proxy)
 		isName := matches(`([-a-z0-9]+\.)*[a-z][-a-z0-9]*\.?`, proxy)
-		if !matches(proxyPattern, proxy) || notIP != nil && notCIDR != nil && !isName {
+		if !matches(installopt.ProxyPattern, proxy) || notIP != nil && notCIDR != nil && !isName {
 			return fmt.Errorf("--ui-trusted-proxies %q: want an IP, a CIDR or a DNS name that only the proxy has", proxy)
 		}
 	}
 	for _, namespace := range u.AllowNamespaces {
-		if !matches(labelPattern, namespace) {
+		if !matches(installopt.LabelPattern, namespace) {
 			return fmt.Errorf("--ui-allow-namespaces %q: want a namespace's name", namespace)
 		}
 	}
@@ -126,40 +118,4 @@ func (u UI) configText() string {
 		return ""
 	}
 	return fmt.Sprintf("\nui: {listen: \"0.0.0.0:%d\"}", u.agentPort())
-}
-
-const uiValues = `
-# A web UI that teams share; see docs/use/shared-ui.md. Each user sees the namespaces in which RBAC
-# lets them list pods. Its pod uses the controller's resources, tolerations and node selector.
-ui:
-  enabled: false
-  # The path under which browsers see the UI, such as /causeway.
-  basePath: ""
-  # Sources that its NetworkPolicy admits. Without any, only kubectl port-forward reaches the UI.
-  allowNamespaces: []
-  allowCIDRs: []
-  allowGateways: false
-  # IPs, CIDRs or DNS names of the SSO proxy. Whoever has such an address can act as any user.
-  # Without any, users need a Kubernetes token.
-  trustedProxies: []
-  # Headers that the proxy always sets or removes. Default: X-Forwarded-User, and no groups.
-  userHeader: ""
-  groupsHeader: ""
-  # Prepended to the proxy's names, like the API server's OIDC prefixes.
-  userPrefix: ""
-  groupPrefix: ""
-  # Groups that may run "clustermesh observe" without pods/exec, such as system:authenticated.
-  observers: []
-  # The port on which agents serve the UI. Default: 7969.
-  agentPort: 0
-`
-
-func addUISchemas(schemas map[string]jsonSchema) {
-	for _, s := range (UI{}).settings() {
-		schemas["ui."+s.value] = matching(s.pattern)
-	}
-	schemas["ui.allowNamespaces"] = arrayOf(matching(labelPattern))
-	schemas["ui.trustedProxies"] = arrayOf(matching(proxyPattern))
-	schemas["ui.observers"] = arrayOf(matching(".+"))
-	schemas["ui.agentPort"] = schemaOf("", reflect.TypeFor[uint16]())
 }

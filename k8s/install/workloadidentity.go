@@ -103,19 +103,6 @@ func (v values) workloadIdentityObjects() []runtime.Object {
 
 const workloadIdentityEnabled = "(.Values.workloadIdentity).enabled"
 
-const workloadIdentityValues = `
-# X.509 SVIDs for pods through the SPIFFE Workload API; see docs/use/workload-identity.md.
-workloadIdentity:
-  enabled: false
-` + csiDriverValues + spiffeValues + `  # Lifetime of an SVID, 10s to 24h. Default: 1h.
-  ttl: ""
-  # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
-  caSecret: ""
-  # Or the CA that signs a short-lived intermediate: cert-manager:KIND/NAME or
-  # vault://HOST:PORT/MOUNT?OPTIONS; see docs/use/certificate-authorities.md.
-  caIssuer: ""
-` + jwtValues
-
 // workloadIdentityArgs is [WorkloadIdentity.controllerArgs] as a template.
 const workloadIdentityArgs = `{{ if ` + workloadIdentityEnabled + ` }}` +
 	`{{ if and (eq .Values.mode "` + ModeChained + `") (eq (toString .Values.workloadIdentity.csiDriver) "none") }}` +

@@ -12,14 +12,15 @@ import (
 	"net/netip"
 	"slices"
 
+	"causeway/internal/ports"
 	"causeway/tunnel/transit/internal/wire"
 )
 
 // Default ports.
 const (
-	DefaultPort        = 7970 // UDP and TCP, exposed to peers
-	DefaultClusterPort = 7971 // UDP and TCP, from nodes to their transit nodes
-	DefaultForwardPort = 7972 // UDP on loopback, from kernel WireGuard
+	DefaultPort        = ports.Transit        // UDP and TCP, exposed to peers
+	DefaultClusterPort = ports.TransitCluster // UDP and TCP, from nodes to their transit nodes
+	DefaultForwardPort = ports.TransitForward // UDP on loopback, from kernel WireGuard
 )
 
 // Overhead is the number of bytes that transit adds to a WireGuard datagram.

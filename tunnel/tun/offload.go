@@ -7,6 +7,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/ports"
 )
 
 const clonePath = "/dev/net/tun"
@@ -99,7 +101,7 @@ func probe(fd int) (beyond uint16, ok bool) {
 // documentation addresses (RFC 5737).
 func probePacket() []byte {
 	var c coalescer
-	c.port = 4789
+	c.port = ports.VXLAN
 	for n := range uint32(2) {
 		packet := make([]byte, 20+8+8+14+20+20+1)
 		packet[0], packet[8], packet[9] = 0x45, 64, protocolUDP

@@ -19,11 +19,12 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/internal/kv"
+	"causeway/internal/ports"
 	"causeway/internal/trust/svid"
 )
 
 // DefaultPort is the Workload API's TCP port.
-const DefaultPort = 7967
+const DefaultPort = ports.WorkloadAPI
 
 // Config configures a [Server].
 type Config struct {

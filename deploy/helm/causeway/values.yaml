@@ -1,340 +1,437 @@
-# Generated from k8s/install by go generate. Change it there.
-# See docs/use/install-kubernetes.md for details.
+# Generated from internal/installopt by go generate. Change it there.
+# See docs/use/install-options.md for details.
 
-# Values marked "fixed" cannot be changed after the first installation. Those marked "detected" are
+# Values marked "Fixed" cannot be changed after the first installation. Those marked "Detected" are
 # found in the cluster at that time, unless you set them.
 
-# Cluster name in the mesh. Required, and fixed.
+# Cluster name in the mesh. Required. Fixed.
 clusterName: ""
+
 # Cluster ID, from 1 to 255; 0 picks a free one. Fixed, except that it can become 0.
 clusterID: 0
 
-# Image for agents, etcd and the controller. Default: causeway/clustermesh with the chart's
-# appVersion as its tag.
+# Image for all of Causeway's pods. Default: causeway/clustermesh, tagged with the chart's
+# appVersion.
 image: ""
 
-# cni: Causeway is the CNI plugin. chained: it runs after the cluster's existing plugin. Fixed.
-mode: cni
-
-# true in chained mode if the plugin ignores the Nodes' spec.podCIDRs: AWS VPC CNI, Azure CNI,
-# Calico IPAM and Cilium. Detected, and fixed.
-routeByAddress: ""
-
-# kube-controller-manager's --cluster-cidr and kube-apiserver's --service-cluster-ip-range. Detected.
-podCIDRs: []
-serviceCIDRs: []
-
-# Direct address of the API server. Required without kube-proxy, also by the setup Job.
-apiServer:
-  host: ""
-  port: "6443"
-
-# WireGuard encryption: all, inter-cluster or off. Default: all; in chained mode inter-cluster.
-encryption: ""
-
-# BIG TCP for pods: off, on, or auto to enable it only while no path gets slower. Default: off.
-bigTCP: ""
-
-# Pod traffic that leaves the mesh is SNATed to the node's address. Disable that with
-# {enabled: false}, or exempt destinations with {exclude: [192.0.2.0/24]}.
-# {bpf: true} SNATs TCP in BPF, which bypasses the nodes' nftables and iptables rules.
-masquerade: {}
-
-# Unused CIDRs from which overlapping peer CIDRs get aliases.
-# Default: most of 100.64.0.0/10, and fdca:5e00::/24.
-aliases: []
-
-# UDP port for VXLAN. Detected: 4789, or 4799 if the cluster's CNI plugin uses that. Clusters may
-# use different ports.
-vxlanPort: 0
-
-# Upper limit for the MTU of the network between nodes; 0 means that of each node's interface. Pods
-# get this less the tunnels' overhead.
-mtu: 0
-
-# Agent log level: debug, info, warn or error.
-logLevel: info
-
-# Prometheus port on each node; 0 disables it. podMonitor and rules create objects for the
-# Prometheus Operator; see docs/use/alerts.md.
-metrics:
-  port: 7964
-  podMonitor: false
-  rules: false
-  # Labels by which a Prometheus selects those objects, such as {release: kube-prometheus-stack}.
-  labels: {}
-
-# The container runtime's directories for CNI plugins and network configurations. The defaults are
-# /opt/cni/bin (on GKE /home/kubernetes/bin) and /etc/cni/net.d.
-cni:
-  binDir: ""
-  confDir: ""
-
-etcd:
-  # 1, 3 or 5, each on another node; etcd grows or shrinks when you change it. Detected: the length of
-  # nodes, or else 3, or 1 in a cluster of one or two nodes.
-  members: 0
-  # Preferred nodes, one per member, by kubernetes.io/hostname. They store the data on their disks. A
-  # member uses another node while its own is cordoned or gone.
-  nodes: []
-  # Fixed. Without a class and nodes, the data is on the disks of chosen nodes in cni mode, or if the
-  # cluster has no default class. In cni mode, a class must work without the pod network.
-  storageClass: ""
-  # It can grow, if the class allows volume expansion.
-  storageSize: 2Gi
-  # Names the directory on nodes at the first installation. Default: the release name.
-  token: ""
-  # As for agents, below.
-  resources: {}
-  tolerations: []
-  nodeSelector: {}
-  podLabels: {}
-  podAnnotations: {}
-  priorityClassName: ""
-
-# A Job checks the values before each install, upgrade and rollback, as the CLI checks its flags.
-setup:
-  # false skips the preflight checks, as --check=false does. Fixed values stay fixed.
-  check: true
-  # Accepts Fargate and virtual kubelet nodes, whose pods stay outside the mesh.
-  skipVirtualNodes: false
-
-# A Job generates the CA in the Secret causeway-authority, unless that exists. Set false if another
-# tool, such as External Secrets, creates the Secret later; pods then wait for it.
-authority:
-  generate: true
-
-# Renders the Namespace, with the Pod Security level privileged. It is for helm template and Argo CD;
-# helm install has --create-namespace.
-createNamespace: false
-
-# Secrets in the release's namespace for pulling the image, such as [{name: registry}].
+# Secrets in Causeway's namespace for pulling the image; in Helm such as [{name: registry}].
 imagePullSecrets: []
 
-# Agents, the controller and etcd take the same first six settings. The controller's also apply to
-# the chart's Jobs.
-agent:
+# Mode: cni to provide the pod network, or chained to run after the cluster's existing
+# plugin. Fixed.
+mode: "cni"
+
+# Set to true in chained mode if the plugin ignores the Nodes' spec.podCIDRs: AWS VPC CNI,
+# Azure CNI, Calico IPAM and Cilium. Detected. Fixed.
+routeByAddress: ""
+
+# The value of kube-controller-manager's --cluster-cidr. Detected.
+podCIDRs: []
+
+# The value of kube-apiserver's --service-cluster-ip-range. Detected.
+serviceCIDRs: []
+
+apiServer:
+  # Direct address of the API server. Without kube-proxy, the chart and its setup Job require
+  # it.
+  host: ""
+  # Port at that address.
+  port: "6443"
+
+cni:
+  # The container runtime's directory for CNI plugins. Default: /opt/cni/bin, on GKE
+  # /home/kubernetes/bin.
+  binDir: ""
+  # Its directory for network configurations. Default: /etc/cni/net.d.
+  confDir: ""
+
+# Give each node its own etcd user, and keep the CA key from agents. Enabling it migrates a
+# cluster whose nodes share a certificate; see docs/use/upgrade.md.
+nodeCredentials: true
+
+# A Job checks the values before each install, upgrade and rollback. Fixed values stay
+# fixed.
+setup:
+  # Run preflight checks.
+  check: true
+  # Accept Fargate and virtual kubelet nodes, whose pods stay outside the mesh.
+  skipVirtualNodes: false
+
+authority:
+  # Generate the CA in the Secret causeway-authority, unless that exists. Set false if another
+  # tool, such as External Secrets, creates the Secret later; pods then wait for it.
+  generate: true
+
+# Render the Namespace, with the Pod Security level privileged. It is for helm template and
+# Argo CD; helm install has --create-namespace.
+createNamespace: false
+
+# Encryption mode: all, inter-cluster or off (default: all; in chained mode inter-cluster).
+encryption: ""
+
+# off (default), on, or auto to enable BIG TCP only while no path gets slower; see
+# docs/use/big-tcp.md.
+bigTCP: ""
+
+# SNAT to the node's address; see docs/use/cni.md.
+masquerade: {}
+  # # SNAT pod traffic that leaves the mesh.
+  # enabled: true
+  # # SNAT TCP in BPF, bypassing the nodes' firewalls.
+  # bpf: false
+  # # Destination CIDRs to exempt from SNAT.
+  # exclude: []
+
+# Unused CIDRs from which overlapping peer CIDRs get aliases (default: most of
+# 100.64.0.0/10, and fdca:5e00::/24).
+aliases: []
+
+# UDP port for VXLAN; install picks another if the CNI plugin uses this one.
+vxlanPort: 0
+
+# Upper limit in bytes for the MTU between nodes (default: that of each node's interface).
+mtu: 0
+
+# Ports on the nodes; see docs/use/ports.md.
+ports: {}
+  # # Two UDP ports for WireGuard (default: 51871,51872).
+  # wireguard: ...
+  # # Port for gossip within the cluster.
+  # gossip: 7956
+  # # Port for gossip between clusters, the same mesh-wide.
+  # meshGossip: 7957
+  # # Port for the peering API.
+  # peering: 7958
+  # # Port for etcd's clients.
+  # etcdClient: 7961
+  # # Port for etcd's members; it cannot be changed later. Fixed.
+  # etcdPeer: 7962
+  # # Port for etcd's probes, on loopback.
+  # etcdHealth: 7963
+  # # Port for the controller's node API.
+  # nodeAPI: 7966
+  # # Port for the controller's peering service, within the cluster.
+  # holder: 7968
+  # # Port for load balancers' health checks, in cni mode.
+  # healthz: 10256
+  # # Port for transit links from peers.
+  # transit: 7970
+  # # Port for transit within the cluster.
+  # transitCluster: 7971
+  # # Port for transit on loopback.
+  # transitForward: 7972
+  # # Port for the SPIFFE Workload API.
+  # workloadAPI: 7967
+
+etcd:
+  # 1, 3 or 5, on separate nodes; etcd grows or shrinks when you change it. Detected: the
+  # number of preferred nodes, or else 3, or 1 in a cluster of one or two nodes.
+  members: 0
+  # Preferred nodes, one per member, by kubernetes.io/hostname. They store the data on their
+  # disks. A member uses another node while its own is cordoned or gone.
+  nodes: []
+  # Without a class and nodes, the data is on the disks of chosen nodes in cni mode, or if the
+  # cluster has no default class. In cni mode, a class must work without the pod network.
+  # Fixed.
+  storageClass: ""
+  # Size of each volume. It can grow, if the class allows volume expansion.
+  storageSize: "2Gi"
+  # Names the directory on nodes at the first installation. Default: the release name.
+  token: ""
   # Replaces the default requests.
   resources: {}
   # Added to those for nodes without a pod network. Without any, agents tolerate every taint.
   tolerations: []
+  # Labels of the nodes for etcd pods.
   nodeSelector: {}
-  # Added to Causeway's own, which they cannot replace.
+  # Labels to add to etcd pods.
   podLabels: {}
+  # Annotations to add to etcd pods.
   podAnnotations: {}
   # Default: system-node-critical for agents, and system-cluster-critical for the others.
   priorityClassName: ""
-  # {type: OnDelete}, or {rollingUpdate: {maxUnavailable: 1}}. Default: 10% of the nodes at a time.
+
+agent:
+  # Agents to replace at a time; in Helm {rollingUpdate: {maxUnavailable: 1}} or {type:
+  # OnDelete}.
   updateStrategy: {}
-controller:
+  # Replaces the default requests.
   resources: {}
+  # Added to those for nodes without a pod network. Without any, agents tolerate every taint.
   tolerations: []
+  # Labels of the nodes for agent pods.
   nodeSelector: {}
+  # Labels to add to agent pods.
   podLabels: {}
+  # Annotations to add to agent pods.
   podAnnotations: {}
+  # Default: system-node-critical for agents, and system-cluster-critical for the others.
   priorityClassName: ""
+
+# The pod settings also apply to the chart's Jobs, the UI and the clusterset.local server.
+controller:
+  # Number of controller pods.
   replicas: 2
+  # Replaces the default requests.
+  resources: {}
+  # Added to those for nodes without a pod network. Without any, agents tolerate every taint.
+  tolerations: []
+  # Labels of the nodes for controller pods.
+  nodeSelector: {}
+  # Labels to add to controller pods.
+  podLabels: {}
+  # Annotations to add to controller pods.
+  podAnnotations: {}
+  # Default: system-node-critical for agents, and system-cluster-critical for the others.
+  priorityClassName: ""
 
-# Ports on the nodes; see docs/use/ports.md. vxlanPort, metrics.port and hubble set the others.
-# The defaults are:
-#   wireguard: [51871, 51872]
-#   gossip: 7956                # gossip within the cluster
-#   meshGossip: 7957            # gossip between clusters, the same mesh-wide
-#   peering: 7958               # the peering API
-#   etcdClient: 7961            # etcd's clients
-#   etcdPeer: 7962              # etcd's members; it cannot be changed later
-#   etcdHealth: 7963            # etcd's probes, on loopback
-#   nodeAPI: 7966               # the controller's node API
-#   holder: 7968                # the controller's peering service, within the cluster
-#   workloadAPI: 7967           # the SPIFFE Workload API
-#   transit: 7970               # transit links from peers
-#   transitCluster: 7971        # transit within the cluster
-#   transitForward: 7972        # transit on loopback
-#   healthz: 10256              # load balancers' health checks, in cni mode
-ports: {}
-
-# Gives each node its own etcd user, and keeps the CA key from agents. An upgrade migrates a cluster
-# whose nodes share a certificate; see docs/use/upgrade.md.
-nodeCredentials: true
-
-# Gateway API and Ingress; see docs/use/gateway.md. A hook installs the CRDs if they are missing.
+# A hook installs Gateway API's CRDs if they are missing; see docs/use/gateway.md.
 gateway:
+  # Serve Gateway API and Ingress; gateway.enabled=false removes the gateway.
   enabled: false
-  # How clients reach a Gateway by default: loadbalancer, or nodes for the nodes' own addresses.
-  addresses: loadbalancer
-  # Whether Ingresses use one load balancer by default: shared or dedicated.
-  ingressMode: shared
+  # How clients reach Gateways, mode loadbalancer or nodes.
+  addresses: "loadbalancer"
+  # Load balancer mode of Ingresses: shared or dedicated.
+  ingressMode: "shared"
 
-# Addresses for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST. Nodes announce them
-# with ARP and NDP.
+# Addresses for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST.
 addressPool: []
 
-# Limits for large meshes; see docs/use/sizing.md. The defaults are:
-#   addresses: 524288           # pod and node IPs in the mesh
-#   backends: 262144            # backends of all Services, once for each port
-#   frontends: 65536            # Services' pairs of address and port
-#   peerEntries: 250000         # etcd entries imported from each peer
-# connections limits each connection table. By default it depends on the node's memory and CPUs.
-# companionMemory limits each proxy and tunnel process, in MiB. The default is a quarter of the node's memory.
-limits: {}
-
-# Flow records; see docs/use/monitoring.md. For example:
-#   enabled: false              # record no flows
-#   buffer: 8192                # records that each node keeps
-#   metricSeries: 1024          # series per metric
-#   shareRequests: true         # show peers the paths and DNS names of shared traffic
-#   export:
-#     file: {path: /var/log/causeway/flows.json, format: hubble, maxSize: 10, maxBackups: 5, compress: true}
-#     otlp: {endpoint: "collector.example.com:4317", caSecret: otlp-ca, certSecret: otlp-cert, headersSecret: otlp-headers}
-#     include: [{verdicts: [dropped]}]
-#     exclude: [{protocols: [dns]}]
-flows: {}
-
-# Hubble's API; see docs/use/hubble.md. For example:
-#   service: true               # the Service hubble-relay, and a client certificate for Hubble UI
-#   port: 7959                  # mTLS on each node; with service, this is the default
-#   loopbackPort: 4245          # no authentication, for "kubectl port-forward"
-hubble: {}
-
-# Spans of the L7 and gateway proxies, such as {endpoint: "http://192.0.2.7:4317", sampleRate: 0.01}.
-# caSecret names a Secret with the CA of an https collector, as ca.crt.
-tracing: {}
-
-# Log each request of the gateway and L7 proxies as JSON, in the agents' container logs.
-accessLog: false
-
-# Grafana dashboards, as ConfigMaps for Grafana's sidecar.
-dashboards:
-  enabled: false
-  # Default: the release's namespace.
-  namespace: ""
-  labels:
-    grafana_dashboard: "1"
-  annotations: {}
-
-# X.509 SVIDs for pods through the SPIFFE Workload API; see docs/use/workload-identity.md.
-workloadIdentity:
-  enabled: false
-  # Name of the CSI driver for the SVID volume, or none. Default: csi.spiffe.io.
-  csiDriver: ""
-  # The kubelet's root directory. Default: /var/lib/kubelet.
-  kubeletDir: ""
-  # See docs/use/spiffe-federation.md for the next five. Default: CLUSTER.causeway.
-  trustDomain: ""
-  # Which pods share a SPIFFE ID: namespace, service-account or pod. Default: service-account.
-  granularity: ""
-  # The cluster's DNS domain, such as cluster.local, to add the names of a pod's Services to its SVID.
-  dnsDomain: ""
-  # The port of the SPIFFE bundle endpoint on the controller's nodes. 0 disables it.
-  bundleEndpointPort: 0
-  # A TLS Secret in this namespace, for the profile https_web. Default: https_spiffe.
-  bundleEndpointSecret: ""
-  # Lifetime of an SVID, 10s to 24h. Default: 1h.
-  ttl: ""
-  # A Secret in this namespace with the signing CA (tls.crt, tls.key, ca.crt). Default: a generated CA.
-  caSecret: ""
-  # Or the CA that signs a short-lived intermediate: cert-manager:KIND/NAME or
-  # vault://HOST:PORT/MOUNT?OPTIONS; see docs/use/certificate-authorities.md.
-  caIssuer: ""
-  # JWT-SVIDs; see docs/use/workload-jwt.md.
-  jwt:
-    # The URL in the iss claim. It also enables OIDC discovery behind the Service causeway-oidc.
-    issuer: ""
-    # Lifetime of a token, 10s to 1h. Default: 5m.
-    ttl: ""
-    # TCP port of OIDC discovery on the controller's nodes. Default: 7975.
-    port: 0
-
-# Lets the controller read the Secrets that network policies refer to, and issue certificates for
-# them; see docs/use/tls-inspection.md.
-tlsInspection:
-  enabled: false
-
-# The CA for TLS inspection; see docs/use/certificate-authorities.md. Default: a generated root.
-inspectionCA:
-  # Signs a short-lived intermediate: cert-manager:KIND/NAME or vault://HOST:PORT/MOUNT?OPTIONS.
-  issuer: ""
-  # Or a Secret in this namespace with the CA (tls.crt, tls.key, ca.crt).
-  secret: ""
-
-# A DNS server for clusterset.local, for cluster DNS that can only forward the zone; see
-# docs/use/mcs.md. Its pods use the controller's resources, tolerations and node selector.
-clustersetDNS:
-  enabled: false
-  # The Service's address, in the Service CIDR. Empty: Kubernetes picks one.
-  clusterIP: ""
-
-# Authoritative DNS for host names that several clusters serve; see docs/use/global-dns.md.
-globalDNS:
-  # Zones that you delegate to the clusters, such as [global.example.com]. Empty: disabled.
-  zones: []
-  # How resolvers reach the servers: loadbalancer, through the Service causeway-global-dns, or
-  # nodes, on port 53 of the nodes' IPs. Default: loadbalancer.
-  mode: ""
-  # The nodes' port behind the load balancer; 0 means 7953.
-  port: 0
-  # Annotations of the Service.
-  annotations: {}
-  # IPs for this cluster's NS record. Default: the Service's, or the first three nodes'.
-  addresses: []
-  # Peers that the NS records may name. Default: those that serve the zone and have no import scope.
-  nameServerPeers: []
-  # TTL of responses, 0s to 1h. Default: 10s.
-  ttl: ""
-  # Connect to each cluster's public address, and avoid those that do not respond.
-  probe: false
-  # Makes _acme-challenge.NAME a CNAME for NAME.DOMAIN, for DNS-01 challenges.
-  acmeDomain: ""
-  # UDP responses per second and node to one /24 or /56; -1 means no limit, and 0 means 200.
-  rateLimit: 0
-  # Resolvers for the delegation check, each IP or IP:PORT. Default: the nodes' own.
-  resolvers: []
-  # For zones that resolvers forward to the clusters, without a delegation.
-  skipDelegationCheck: false
-
-# One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md. A cluster that
-# only dials out needs at most a proxy.
+# One port for peers that cannot reach this cluster's nodes; see docs/use/nat.md.
 transit:
-  # Type of the Service causeway-transit: LoadBalancer or NodePort. Empty: no Service.
+  # Type of the Service causeway-transit: LoadBalancer or NodePort. In Helm, empty means off.
   service: ""
-  # The load balancer's port; 0 means ports.transit.
+  # Port of the transit load balancer, such as 443 (default: ports.transit).
   servicePort: 0
-  # Leave out UDP, for load balancers that cannot serve both protocols.
+  # Leave UDP out of the transit Service, for load balancers that cannot serve both protocols.
   tcpOnly: false
-  # Annotations of the Service.
+  # Annotations of the transit Service.
   annotations: {}
-  # What peers dial, each HOST:PORT. Default: the Service's addresses.
+  # HOST:PORT at which peers dial the transit port (default: the Service's addresses).
   addresses: []
   # Relay between all transit peers that agree to it; see docs/use/hubs.md.
   hub: false
-  # HTTP proxy through which this cluster dials its peers, such as http://proxy.example.com:3128.
+  # Dial peers' transit ports through the HTTP proxy at URL; empty stops that.
   proxy: ""
-  # Comma-separated domains, IPs and CIDRs to dial without it.
+  # Comma-separated list of domains, IPs and CIDRs to dial without that proxy.
   noProxy: ""
-  # Secrets with the proxy's USER:PASSWORD under the key credentials, and with its CA as ca.crt.
+  # Secret with that proxy's USER:PASSWORD under the key credentials.
   proxySecret: ""
+  # Secret with an HTTPS proxy's CA as ca.crt.
   proxyCASecret: ""
 
-# A web UI that teams share; see docs/use/shared-ui.md. Each user sees the namespaces in which RBAC
-# lets them list pods. Its pod uses the controller's resources, tolerations and node selector.
-ui:
+# Limits for large meshes; see docs/use/sizing.md.
+limits: {}
+  # # Number of pod and node IPs in the mesh that fit in a node's BPF maps.
+  # addresses: 524288
+  # # Number of backends that fit, counted once for each Service port.
+  # backends: 262144
+  # # Number of Service addresses and ports that fit.
+  # frontends: 65536
+  # # Size of each connection table. By default it depends on the node's memory and CPUs.
+  # connections: ...
+  # # Memory limit in MiB of each proxy and tunnel process. Default: a quarter of the node's
+  # # memory.
+  # companionMemory: ...
+  # # Number of etcd entries to import from each peer.
+  # peerEntries: 250000
+
+# Agent log level: debug, info, warn or error.
+logLevel: "info"
+
+# Log the proxies' requests as JSON in the agents' container logs.
+accessLog: false
+
+# Prometheus metrics and alerts; see docs/use/alerts.md.
+metrics:
+  # Prometheus port on each node; 0 disables it.
+  port: 7964
+  # Create a PodMonitor for the Prometheus Operator.
+  podMonitor: false
+  # Create a PrometheusRule with Causeway's alerts.
+  rules: false
+  # Labels by which Prometheus selects those two, such as {release: kube-prometheus-stack}.
+  labels: {}
+
+# Grafana dashboards, as ConfigMaps for Grafana's sidecar.
+dashboards:
+  # Create the dashboards' ConfigMaps.
   enabled: false
-  # The path under which browsers see the UI, such as /causeway.
+  # Their namespace. Default: the release's.
+  namespace: ""
+  # Their labels.
+  labels: {"grafana_dashboard":"1"}
+  # Their annotations.
+  annotations: {}
+
+# Flow records; see docs/use/monitoring.md.
+flows: {}
+  # # Record flows.
+  # enabled: true
+  # # Flow records that each node keeps.
+  # buffer: 8192
+  # # Maximum series of each flow metric on a node.
+  # metricSeries: 1024
+  # # Show peers the paths, trace IDs and DNS names of their traffic.
+  # shareRequests: false
+  # export:
+  #   file:
+  #     # Export flows to this path on each node; empty stops that.
+  #     path: ""
+  #     # Format of the file: hubble or causeway.
+  #     format: "hubble"
+  #     # Size in MiB at which the file is rotated.
+  #     maxSize: 10
+  #     # Rotated files to keep.
+  #     maxBackups: 5
+  #     # Compress rotated files.
+  #     compress: false
+  #   otlp:
+  #     # Export flows to the OTLP/gRPC collector at HOST:PORT; empty stops that.
+  #     endpoint: ""
+  #     # Connect to that collector without TLS.
+  #     insecure: false
+  #     # Secret with the collector's CA as ca.crt.
+  #     caSecret: ""
+  #     # Secret with a client certificate as tls.crt and tls.key.
+  #     certSecret: ""
+  #     # Secret with request headers under the key headers.
+  #     headersSecret: ""
+  #   # Export only flows that match a filter, such as '{verdicts: [dropped]}'.
+  #   include: []
+  #   # Do not export flows that match a filter.
+  #   exclude: []
+
+# Hubble's API; see docs/use/hubble.md.
+hubble: {}
+  # # Add the Service hubble-relay, and a client certificate for Hubble UI.
+  # service: false
+  # # Port for mTLS on each node. Without the Service it is off unless set (default 7959).
+  # port: 0
+  # # Serve Hubble's API without authentication on this loopback port of each node; 0 disables
+  # # it.
+  # loopbackPort: 0
+
+# Spans of the L7 and gateway proxies; see docs/use/monitoring.md.
+tracing: {}
+  # # Send the proxies' spans to the OTLP/gRPC collector at URL.
+  # endpoint: ""
+  # # Secret with the trace collector's CA as ca.crt.
+  # caSecret: ""
+  # # Fraction of requests without a traceparent to trace, 0 to 1.
+  # sampleRate: 0.01
+
+# See docs/use/workload-identity.md and docs/use/spiffe-federation.md.
+workloadIdentity:
+  # Give pods SPIFFE SVIDs; workloadIdentity.enabled=false stops that and deletes the workload
+  # CA.
+  enabled: false
+  # Name of the SVID volume's CSI driver, or none (default csi.spiffe.io).
+  csiDriver: ""
+  # The kubelet's root directory, for the SVID volume (default /var/lib/kubelet).
+  kubeletDir: ""
+  # The cluster's SPIFFE trust domain (default CLUSTER.causeway).
+  trustDomain: ""
+  # Level at which pods share a SPIFFE ID: namespace, service-account (default) or pod.
+  granularity: ""
+  # Add the names of a pod's Services in this DNS domain, such as cluster.local, to its SVID.
+  dnsDomain: ""
+  # Serve the SPIFFE bundle endpoint on this TCP port of the controller.
+  bundleEndpointPort: 0
+  # Name of a TLS Secret for the bundle endpoint, which selects the profile https_web.
+  bundleEndpointSecret: ""
+  # SVID lifetime, a duration from 10s to 24h (default 1h).
+  ttl: ""
+  # Secret in Causeway's namespace with the signing CA (tls.crt, tls.key, ca.crt). Default:
+  # generated.
+  caSecret: ""
+  # URL of the CA that signs a short-lived workload CA: cert-manager:KIND/NAME or
+  # vault://HOST:PORT/MOUNT?OPTIONS.
+  caIssuer: ""
+  # JWT-SVIDs; see docs/use/workload-jwt.md.
+  jwt:
+    # URL in the iss claim of JWT-SVIDs, at which you publish OIDC discovery.
+    issuer: ""
+    # JWT-SVID lifetime, a duration from 10s to 1h (default 5m).
+    ttl: ""
+    # TCP port of OIDC discovery, with workloadIdentity.jwt.issuer (default 7975).
+    port: 0
+
+# Lets the controller read the Secrets of policies; see docs/use/tls-inspection.md.
+tlsInspection:
+  # Let network policies use Secrets and inspect TLS; tlsInspection.enabled=false stops that
+  # and deletes the root CA.
+  enabled: false
+
+# The CA for TLS inspection; see docs/use/certificate-authorities.md.
+inspectionCA:
+  # URL of the CA that signs a short-lived CA for TLS inspection, as for
+  # workloadIdentity.caIssuer.
+  issuer: ""
+  # Secret in Causeway's namespace with the CA (tls.crt, tls.key, ca.crt). Default: a
+  # generated root.
+  secret: ""
+
+# See docs/use/mcs.md.
+clustersetDNS:
+  # Run a DNS server for clusterset.local, to which cluster DNS can forward the zone.
+  enabled: false
+  # Cluster IP of that server (default: Kubernetes picks one).
+  clusterIP: ""
+
+# Authoritative DNS for names that several clusters serve; see docs/use/global-dns.md.
+globalDNS:
+  # Serve these DNS zones, such as global.example.com; empty disables global DNS.
+  zones: []
+  # How resolvers reach the DNS servers, as mode loadbalancer or nodes.
+  mode: ""
+  # The nodes' port behind the DNS load balancer (default 7953).
+  port: 0
+  # Annotations of the DNS Service.
+  annotations: {}
+  # IPs for this cluster's NS record (default: the load balancer's, or three nodes').
+  addresses: []
+  # Peers that the NS records may name (default: those without an import scope).
+  nameServerPeers: []
+  # TTL of DNS responses, a duration from 0s to 1h (default 10s).
+  ttl: ""
+  # Avoid clusters whose public address does not accept connections.
+  probe: false
+  # Make _acme-challenge.NAME a CNAME for NAME in this domain.
+  acmeDomain: ""
+  # UDP responses per second and node to one network, or -1 for any (default 200).
+  rateLimit: 0
+  # Resolvers for the delegation check, each IP[:PORT] (default: the nodes').
+  resolvers: []
+  # Do not check the zones' delegation.
+  skipDelegationCheck: false
+
+# A web UI that teams share; see docs/use/shared-ui.md. Unless you allow a source, only
+# kubectl port-forward reaches it.
+ui:
+  # Run the shared web UI in the cluster; ui.enabled=false removes it.
+  enabled: false
+  # Path under which browsers see the UI, such as /causeway.
   basePath: ""
-  # Sources that its NetworkPolicy admits. Without any, only kubectl port-forward reaches the UI.
+  # Namespaces whose pods may connect to the UI.
   allowNamespaces: []
+  # CIDRs that may connect to the UI.
   allowCIDRs: []
+  # Let Causeway's gateways connect to the UI.
   allowGateways: false
   # IPs, CIDRs or DNS names of the SSO proxy. Whoever has such an address can act as any user.
   # Without any, users need a Kubernetes token.
   trustedProxies: []
-  # Headers that the proxy always sets or removes. Default: X-Forwarded-User, and no groups.
+  # Header with the user, which the proxy must always set or remove. Default:
+  # X-Forwarded-User.
   userHeader: ""
+  # Header with the groups, which the proxy must always set or remove. Default: no groups.
   groupsHeader: ""
-  # Prepended to the proxy's names, like the API server's OIDC prefixes.
+  # Prefix of that user's name in RBAC.
   userPrefix: ""
+  # Prefix of those groups' names in RBAC.
   groupPrefix: ""
-  # Groups that may run "clustermesh observe" without pods/exec, such as system:authenticated.
+  # Groups that may run observe through the UI, without pods/exec.
   observers: []
-  # The port on which agents serve the UI. Default: 7969.
+  # Port on which agents serve the UI.
   agentPort: 0

@@ -15,11 +15,13 @@ package nodeapi
 import (
 	"context"
 	"errors"
+
+	"causeway/internal/ports"
 )
 
 const (
 	// Port is the controller's TCP port.
-	Port = 7966
+	Port = ports.NodeAPI
 	// Audience is the audience of the agents' tokens. The API server rejects
 	// such a token as a credential, so the controller cannot act as an agent.
 	Audience = "causeway-controller"

@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/net/netutil"
 
+	"causeway/internal/ports"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/wait"
 )
@@ -25,7 +26,7 @@ const (
 )
 
 // OIDCPort is where an installation's controller serves them by default.
-const OIDCPort = 7975
+const OIDCPort = ports.OIDC
 
 // IssuerPattern matches issuer URLs. Verifiers compare them byte by byte, so it
 // admits neither escapes nor a trailing slash.

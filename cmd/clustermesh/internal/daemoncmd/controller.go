@@ -14,6 +14,7 @@ import (
 	"causeway/controller/pool"
 	"causeway/gateway"
 	"causeway/internal/globaldns"
+	"causeway/internal/installopt"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
 	"causeway/k8s/etcdkeeper"
@@ -79,7 +80,13 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	flags.StringVar(&f.ClientSecrets.Hubble, "hubble-secret", "", "keep a client certificate for Hubble's API in this `SECRET`")
 	flags.StringSliceVar(&f.Etcd.Endpoints, "etcd-endpoints", nil, "`URLS` of the cluster's etcd (required)")
 	flags.BoolVar(&f.TLSInspection.Enabled, "tls-inspection", false, "give nodes the Secrets and CAs that their pods' policies need")
-	cli.AddIssuerFlags(flags, &f.WorkloadIdentity.CAIssuer, &f.TLSInspection.CAIssuer, &f.TLSInspection.CASecret)
+	for name, value := range map[string]*string{
+		"workload-ca-issuer":   &f.WorkloadIdentity.CAIssuer,
+		"inspection-ca-issuer": &f.TLSInspection.CAIssuer,
+		"inspection-ca-secret": &f.TLSInspection.CASecret,
+	} {
+		flags.StringVar(value, name, "", installopt.ByFlag(name).Usage)
+	}
 	flags.StringVar(&f.TLSInspection.Cluster, "cluster", "", "the cluster's `NAME`, for peering and --tls-inspection")
 	flags.BoolVar(&f.Holder.NodeCredentials, "node-credentials", false, "agents have their own credentials and no CA key")
 	flags.Uint16Var(&f.Holder.Port, "holder-port", peering.DefaultHolderPort, "TCP `PORT` to which agents forward peering, with --node-credentials")

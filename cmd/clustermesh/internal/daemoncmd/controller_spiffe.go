@@ -5,16 +5,17 @@ package daemoncmd
 import (
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/controller"
+	"causeway/internal/installopt"
 	"causeway/internal/trust/svid"
 
 	"github.com/spf13/pflag"
 )
 
 func addSPIFFEControllerFlags(flags *pflag.FlagSet, s *controller.SPIFFE) {
-	flags.StringVar(&s.Granularity, "svid-granularity", "", cli.GranularityUsage)
-	flags.StringVar(&s.DNSDomain, "svid-dns-domain", "", cli.DNSDomainUsage)
-	flags.Uint16Var(&s.EndpointPort, "bundle-endpoint-port", 0, cli.EndpointPortUsage)
-	flags.StringVar(&s.EndpointSecret, "bundle-endpoint-secret", "", cli.EndpointSecretUsage)
+	flags.StringVar(&s.Granularity, "svid-granularity", "", installopt.ByFlag("svid-granularity").Usage)
+	flags.StringVar(&s.DNSDomain, "svid-dns-domain", "", installopt.ByFlag("svid-dns-domain").Usage)
+	flags.Uint16Var(&s.EndpointPort, "bundle-endpoint-port", 0, installopt.ByFlag("bundle-endpoint-port").Usage)
+	flags.StringVar(&s.EndpointSecret, "bundle-endpoint-secret", "", installopt.ByFlag("bundle-endpoint-secret").Usage)
 }
 
 func checkSPIFFEControllerFlags(cfg controller.Config) error {

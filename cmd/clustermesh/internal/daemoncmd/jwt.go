@@ -2,6 +2,7 @@ package daemoncmd
 
 import (
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/internal/installopt"
 	"causeway/internal/trust/svid"
 
 	"github.com/spf13/pflag"
@@ -9,8 +10,8 @@ import (
 
 // addJWTFlags adds the flags of a command that signs SVIDs.
 func addJWTFlags(flags *pflag.FlagSet, s *svid.JWTSettings) {
-	flags.StringVar(&s.Issuer, "jwt-issuer", "", cli.JWTIssuerUsage)
-	flags.StringVar(&s.TTL, "jwt-ttl", "", cli.JWTTTLUsage)
+	flags.StringVar(&s.Issuer, "jwt-issuer", "", installopt.ByFlag("jwt-issuer").Usage)
+	flags.StringVar(&s.TTL, "jwt-ttl", "", installopt.ByFlag("jwt-ttl").Usage)
 	flags.StringVar(&s.Listen, "oidc-listen", "", "serve OIDC discovery over HTTP on `[IP]:PORT`, with --jwt-issuer")
 }
 

@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
+	"causeway/internal/installopt"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
 	"causeway/internal/trust/svid/federation"
@@ -62,7 +63,7 @@ func (h *holderFlags) add(flags *pflag.FlagSet) {
 		"Unix socket `PATH` for commands that need the CA key, with --node-credentials")
 	flags.StringVar(&h.trustDomain, "trust-domain", "",
 		"with --node-credentials, issue SVIDs in this trust `DOMAIN`, normally CLUSTER.MESH")
-	flags.StringVar(&h.granularity, "svid-granularity", "", cli.GranularityUsage)
+	flags.StringVar(&h.granularity, "svid-granularity", "", installopt.ByFlag("svid-granularity").Usage)
 	flags.StringVar(&h.federation.Declaration, "federation-file", "", "`FILE` that declares other SPIFFE trust domains")
 	flags.StringVar(&h.federation.Listen, "bundle-endpoint", "", "serve the SPIFFE bundle endpoint on `IP:PORT`")
 	flags.StringVar(&h.federation.Cert, "bundle-endpoint-cert", "",

@@ -5,14 +5,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/netip"
 	"regexp"
 	"strings"
 	"time"
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/identity"
+	"causeway/internal/installopt"
 	"causeway/internal/version"
 	"causeway/k8s/install"
 
@@ -22,16 +21,7 @@ import (
 // installFlags are an installation's options on the command line.
 type installFlags struct {
 	kube                    cli.KubeFlags
-	o                       install.Options
-	id                      uint8
-	metrics                 uint16
-	encryption              string
-	masquerade              bool
-	unmasqueraded, aliases  []string
-	podCIDRs, serviceCIDRs  []string
-	flows                   flowInstallFlags
-	ui                      uiInstallFlags
-	pods                    podInstallFlags
+	values                  optionFlags
 	force, dry, wait, check bool
 	newCA, migrates         bool
 	skipVirtual             bool
@@ -78,7 +68,7 @@ Exit codes:
 		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.Console}.install(cmd, i, false) },
 	}
 	i.add(e, cmd)
-	cmd.Flags().BoolVar(&i.skipVirtual, "skip-virtual-nodes", false, "accept Fargate and virtual kubelet nodes, whose pods stay outside the mesh")
+	cmd.Flags().BoolVar(&i.skipVirtual, "skip-virtual-nodes", false, installopt.ByFlag("skip-virtual-nodes").Usage)
 	return cmd
 }
 
@@ -115,54 +105,10 @@ func (i *installFlags) add(e *cli.Env, cmd *cobra.Command) {
 	i.f = render.FormatTable
 	e.OutputFlag(cmd, &i.f)
 	flags := cmd.Flags()
-	flags.StringVar(&i.o.ClusterName, "cluster-name", "", "cluster `NAME` in the mesh (default: from the context's name)")
-	flags.Uint8Var(&i.id, "cluster-id", 0, "cluster `ID` in the mesh, 1 to 255 (default: a free one)")
-	flags.StringVar(&i.o.Image, "image", "", "container `IMAGE` for all of Causeway's pods (default for install: "+defaultImage()+")")
-	flags.StringVar(&i.o.Mode, "mode", install.ModeCNI, "`MODE`: cni to provide the pod network, or chained to run after the cluster's existing plugin")
-	flags.BoolVar(&i.o.RouteByAddress, "route-by-address", false, "route to each pod, for a CNI plugin that gives nodes no pod CIDR (default: detected)")
-	flags.StringSliceVar(&i.podCIDRs, "pod-cidr", nil, "pod `CIDRS` (default: detected)")
-	flags.StringSliceVar(&i.serviceCIDRs, "service-cidr", nil, "service `CIDRS` (default: detected)")
-	flags.StringVar(&i.o.APIServer, "api-server", "", "`HOST:PORT` at which nodes reach the API server (default in cni mode: from the kubeconfig)")
-	flags.StringSliceVar(&i.aliases, "aliases", nil, "unused `CIDRS` from which overlapping peer CIDRs get aliases (default: most of 100.64.0.0/10, and fdca:5e00::/24)")
-	flags.BoolVar(&i.masquerade, "masquerade", true, "SNAT pod traffic that leaves the mesh")
-	flags.BoolVar(&i.o.Masquerade.BPF, "masquerade-bpf", false, "SNAT TCP in BPF, bypassing the nodes' firewalls")
-	flags.StringSliceVar(&i.unmasqueraded, "masquerade-exclude", nil, "destination `CIDRS` to exempt from SNAT")
-	flags.StringVar(&i.encryption, "encryption", "", "encryption `MODE`: all, inter-cluster or off (default: all; in chained mode inter-cluster)")
-	flags.StringVar(&i.o.CNIBinDir, "cni-bin-dir", "", "CNI plugin `DIRECTORY` (default: detected, or "+install.DefaultCNIBinDir+")")
-	flags.StringVar(&i.o.CNIConfDir, "cni-conf-dir", "", "CNI config `DIRECTORY` (default: detected, or "+install.DefaultCNIConfDir+")")
-	flags.StringVar((*string)(&i.o.BigTCP), "big-tcp", "", "BIG TCP `MODE`: off, on, or auto to enable it only while no path gets slower (default off)")
-	flags.StringVar(&i.o.LogLevel, "log-level", "info", "agent log `LEVEL`: debug, info, warn or error")
-	flags.Uint16Var(&i.metrics, "metrics-port", install.DefaultMetricsPort, "Prometheus `PORT` on each node; 0 disables it")
-	flags.Uint16Var(&i.o.VXLANPort, "vxlan-port", install.DefaultVXLANPort, "UDP `PORT` for VXLAN; install picks another if the CNI plugin uses this one")
-	flags.BoolVar(&i.o.Gateway.Enabled, "gateway", false, "serve Gateway API and Ingress; --gateway=false removes the gateway")
-	flags.StringVar((*string)(&i.o.Gateway.Addresses), "gateway-addresses", "loadbalancer", "how clients reach Gateways, `MODE` loadbalancer or nodes")
-	flags.StringVar(&i.o.Gateway.IngressMode, "ingress-mode", install.IngressShared, "load balancer `MODE` of Ingresses: shared or dedicated")
-	flags.BoolVar(&i.o.WorkloadIdentity.Enabled, "workload-identity", false, "give pods SPIFFE SVIDs; --workload-identity=false stops that and deletes the workload CA")
-	flags.StringVar(&i.o.WorkloadIdentity.JWT.Issuer, "jwt-issuer", "", cli.JWTIssuerUsage)
-	flags.StringVar(&i.o.WorkloadIdentity.JWT.TTL, "jwt-ttl", "", cli.JWTTTLUsage)
-	flags.Uint16Var(&i.o.WorkloadIdentity.JWT.Port, "oidc-port", 0, "TCP `PORT` of OIDC discovery, with --jwt-issuer (default 7975)")
-	flags.StringVar(&i.o.WorkloadIdentity.CSIDriver, "csi-driver", "", "`NAME` of the SVID volume's CSI driver, or none (default csi.spiffe.io)")
-	flags.StringVar(&i.o.WorkloadIdentity.KubeletDir, "kubelet-dir", "", "the kubelet's root `DIR`, for the SVID volume (default /var/lib/kubelet)")
-	flags.StringVar(&i.o.WorkloadIdentity.TTL, "svid-ttl", "", "SVID lifetime, a `DURATION` from 10s to 24h (default 1h)")
-	flags.StringVar(&i.o.WorkloadIdentity.CASecret, "workload-ca-secret", "", "`NAME` of a Secret in Causeway's namespace with the CA that signs SVIDs (default: a generated CA)")
-	addSPIFFEInstallFlags(flags, &i.o.WorkloadIdentity)
-	flags.StringSliceVar(&i.o.AddressPool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services and Gateways, each a CIDR or FIRST-LAST")
-	i.flows.add(flags)
-	i.ui.add(flags)
-	addLimitFlags(flags)
-	i.pods.add(flags)
-	flags.BoolVar(&i.o.ClustersetDNS.Enabled, "clusterset-dns", false, "run a DNS server for clusterset.local, to which cluster DNS can forward the zone")
-	flags.StringVar(&i.o.ClustersetDNS.ClusterIP, "clusterset-dns-ip", "", "cluster `IP` of that server (default: Kubernetes picks one)")
-	flags.BoolVar(&i.o.TLSInspection, "tls-inspection", false, "let network policies use Secrets and inspect TLS; --tls-inspection=false stops that and deletes the root CA")
-	cli.AddIssuerFlags(flags, &i.o.WorkloadIdentity.CAIssuer, &i.o.InspectionCA.Issuer, &i.o.InspectionCA.Secret)
-	flags.BoolVar(&i.o.NodeCredentials, "node-credentials", false, "give each node its own etcd user, and keep the CA key from agents (default for install: true)")
-	flags.IntVar(&i.o.Members, "etcd-members", install.DefaultMembers, "etcd members, on separate nodes: 1, 3 or 5; a new cluster with fewer than three nodes gets 1")
-	flags.StringSliceVar(&i.o.StoreNodes, "etcd-nodes", nil, "preferred `NODES` for etcd's data, one per member (default: chosen in cni mode; chained mode uses volumes)")
-	flags.StringVar(&i.o.StorageClass, "etcd-storage-class", "", "StorageClass `NAME` for etcd volumes (default in chained mode: the cluster's default)")
-	flags.StringVar(&i.o.StorageSize, "etcd-storage-size", install.DefaultStorage, "`SIZE` of each etcd volume, which can only grow")
+	i.values = addOptionFlags(flags)
 	flags.BoolVar(&i.force, "force-conflicts", false, "take over fields that another field manager owns")
 	flags.BoolVar(&i.dry, "dry-run", false, "validate without changes; with -o yaml, print the objects")
-	flags.BoolVar(&i.check, "check", true, "run preflight checks")
+	flags.BoolVar(&i.check, "check", true, installopt.ByFlag("check").Usage)
 	flags.BoolVar(&i.wait, "wait", true, "wait until all pods are ready")
 	flags.DurationVar(&i.timeout, "timeout", 10*time.Minute, "maximum time to wait for pods")
 }
@@ -292,114 +238,13 @@ func (i *installFlags) options(
 	case upgrade:
 		i.oldImage = o.Image
 		// Earlier releases cannot migrate.
-		if i.migrates = i.o.NodeCredentials && !o.NodeCredentials; i.migrates || !reconfigures(cmd.Flags()) {
+		i.migrates = *i.values["node-credentials"].(*bool) && !o.NodeCredentials
+		if i.migrates || !reconfigures(cmd.Flags()) {
 			o.Image = upgradedImage(o.Image, version.ImageTag())
 		}
 	}
 	has := *o
-	given := cmd.Flags().Changed
-	for _, f := range []struct {
-		name string
-		set  func()
-	}{
-		{"cluster-name", func() { o.ClusterName = i.o.ClusterName }},
-		{"cluster-id", func() { o.ClusterID = identity.ClusterID(i.id) }},
-		{"image", func() { o.Image = i.o.Image }},
-		{"mode", func() { o.Mode = i.o.Mode }},
-		{"route-by-address", func() { o.RouteByAddress = i.o.RouteByAddress }},
-		{"api-server", func() { o.APIServer = i.o.APIServer }},
-		{"encryption", func() { o.Encryption = identity.Encryption(i.encryption) }},
-		{"masquerade", func() { o.Masquerade.Enabled = &i.masquerade }},
-		{"masquerade-bpf", func() { o.Masquerade.BPF = i.o.Masquerade.BPF }},
-		{"cni-bin-dir", func() { o.CNIBinDir = i.o.CNIBinDir }},
-		{"cni-conf-dir", func() { o.CNIConfDir = i.o.CNIConfDir }},
-		{"big-tcp", func() { o.BigTCP = i.o.BigTCP }},
-		{"log-level", func() { o.LogLevel = i.o.LogLevel }},
-		{"metrics-port", func() { o.MetricsPort = &i.metrics }},
-		{"vxlan-port", func() { o.VXLANPort = i.o.VXLANPort }},
-		{"gateway", func() {
-			if o.Gateway.Enabled = i.o.Gateway.Enabled; !o.Gateway.Enabled {
-				o.Gateway = install.Gateway{}
-			}
-		}},
-		{"gateway-addresses", func() { o.Gateway.Addresses = i.o.Gateway.Addresses }},
-		{"ingress-mode", func() { o.Gateway.IngressMode = i.o.Gateway.IngressMode }},
-		{"workload-identity", func() {
-			if o.WorkloadIdentity.Enabled = i.o.WorkloadIdentity.Enabled; !o.WorkloadIdentity.Enabled {
-				o.WorkloadIdentity = install.WorkloadIdentity{}
-			}
-		}},
-		{"jwt-issuer", func() { o.WorkloadIdentity.JWT.Issuer = i.o.WorkloadIdentity.JWT.Issuer }},
-		{"jwt-ttl", func() { o.WorkloadIdentity.JWT.TTL = i.o.WorkloadIdentity.JWT.TTL }},
-		{"oidc-port", func() { o.WorkloadIdentity.JWT.Port = i.o.WorkloadIdentity.JWT.Port }},
-		{"csi-driver", func() { o.WorkloadIdentity.CSIDriver = i.o.WorkloadIdentity.CSIDriver }},
-		{"kubelet-dir", func() { o.WorkloadIdentity.KubeletDir = i.o.WorkloadIdentity.KubeletDir }},
-		{"svid-ttl", func() { o.WorkloadIdentity.TTL = i.o.WorkloadIdentity.TTL }},
-		{"workload-ca-secret", func() { o.WorkloadIdentity.CASecret = i.o.WorkloadIdentity.CASecret }},
-		{"trust-domain", func() { o.WorkloadIdentity.TrustDomain = i.o.WorkloadIdentity.TrustDomain }},
-		{"svid-granularity", func() { o.WorkloadIdentity.Granularity = i.o.WorkloadIdentity.Granularity }},
-		{"svid-dns-domain", func() { o.WorkloadIdentity.DNSDomain = i.o.WorkloadIdentity.DNSDomain }},
-		{"bundle-endpoint-port", func() {
-			o.WorkloadIdentity.BundleEndpointPort = i.o.WorkloadIdentity.BundleEndpointPort
-		}},
-		{"bundle-endpoint-secret", func() {
-			o.WorkloadIdentity.BundleEndpointSecret = i.o.WorkloadIdentity.BundleEndpointSecret
-		}},
-		{"address-pool", func() { o.AddressPool = i.o.AddressPool }},
-		{"clusterset-dns", func() {
-			if o.ClustersetDNS.Enabled = i.o.ClustersetDNS.Enabled; !o.ClustersetDNS.Enabled {
-				o.ClustersetDNS.ClusterIP = ""
-			}
-		}},
-		{"clusterset-dns-ip", func() { o.ClustersetDNS.ClusterIP = i.o.ClustersetDNS.ClusterIP }},
-		{"tls-inspection", func() {
-			if o.TLSInspection = i.o.TLSInspection; !o.TLSInspection {
-				o.InspectionCA = install.InspectionCA{}
-			}
-		}},
-		{"inspection-ca-issuer", func() { o.InspectionCA.Issuer = i.o.InspectionCA.Issuer }},
-		{"inspection-ca-secret", func() { o.InspectionCA.Secret = i.o.InspectionCA.Secret }},
-		{"workload-ca-issuer", func() { o.WorkloadIdentity.CAIssuer = i.o.WorkloadIdentity.CAIssuer }},
-		{"node-credentials", func() { o.NodeCredentials = i.o.NodeCredentials }},
-		{"etcd-nodes", func() { o.StoreNodes = i.o.StoreNodes }},
-		{"etcd-members", func() { o.Members = i.o.Members }},
-		{"etcd-storage-class", func() { o.StorageClass = i.o.StorageClass }},
-		{"etcd-storage-size", func() { o.StorageSize = i.o.StorageSize }},
-	} {
-		if given(f.name) {
-			f.set()
-		}
-	}
-	for _, f := range []struct {
-		name  string
-		texts []string
-		to    *[]netip.Prefix
-	}{
-		{"pod-cidr", i.podCIDRs, &o.PodCIDRs}, {"service-cidr", i.serviceCIDRs, &o.ServiceCIDRs},
-		{"masquerade-exclude", i.unmasqueraded, &o.Masquerade.Exclude}, {"aliases", i.aliases, &o.Aliases},
-	} {
-		if !given(f.name) {
-			continue
-		}
-		*f.to = nil
-		for _, text := range f.texts {
-			p, err := netip.ParsePrefix(text)
-			if err != nil {
-				return nil, cli.UsageError("--%s %q: want a CIDR such as 10.244.0.0/16", f.name, text)
-			}
-			*f.to = append(*f.to, p)
-		}
-	}
-	if err := applyLimitFlags(cmd.Flags(), &o.Limits); err != nil {
-		return nil, err
-	}
-	if err := i.flows.apply(cmd.Flags(), o); err != nil {
-		return nil, err
-	}
-	if err := i.ui.apply(cmd.Flags(), &o.UI); err != nil {
-		return nil, err
-	}
-	if err := i.pods.apply(cmd.Flags(), o); err != nil {
+	if err := i.values.apply(cmd.Flags(), o); err != nil {
 		return nil, err
 	}
 	if o.ClusterName == "" {

@@ -40,7 +40,7 @@ var watched = map[string][]string{
 	"kubernetes":   {"k8s", "agent/pods", "agent/services", "internal/cilium", "diagnose/connectivity"},
 	"controlplane": {"k8s"},
 	"install": {
-		"k8s/install", "internal/helmvalues", "internal/kubeprobe", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
+		"k8s/install", "internal/helmvalues", "internal/installopt", "internal/ports", "internal/kubeprobe", "k8s/relay", "k8s/remote", "deploy", "controller", "internal/trust/nodeapi", "internal/trust/svid",
 		"k8s/etcdkeeper", "k8s/rollback", "internal/kinds", "internal/trust/upstream",
 		"clustermesh/nodecreds", "clustermesh/caholder", "internal/cilium", "diagnose/connectivity", "k8s/clustersetdns",
 		"agent/internal/gate",
