@@ -5,6 +5,7 @@ package testbedcmd
 import (
 	"errors"
 	"fmt"
+	"strings"
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
@@ -90,7 +91,7 @@ func printAged(p *render.Printer, r *testbed.AgeResult) {
 	p.Printf("\n")
 	t = render.NewTable("RESOURCE", "USED", "CAPACITY", "LOST")
 	for _, resource := range r.Resources {
-		if resource.Used > 0 || resource.Lost > 0 {
+		if resource.Used > 0 || resource.Lost > 0 || strings.HasSuffix(resource.Name, "-connections") {
 			t.Add(resource.Name, resource.Used, resource.Capacity, resource.Lost)
 		}
 	}
