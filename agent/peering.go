@@ -60,8 +60,10 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	r.api.Peering, r.api.Store, r.api.CAHolder = p.service, p.backups(), p.caHolderHint()
 	r.api.SetPath = p.service.SetPath
 	r.api.SetRelay = p.service.SetRelay
+	r.api.Access = p.service.Decisions
 	r.api.EditScope = p.service.EditScope
 	r.Report(api.ProblemCertificate, p.service.Problems)
+	r.Report(api.ProblemPeer, p.service.Decisions.LostPeers)
 	r.Report(api.ProblemMerge, p.service.MergeProblems)
 	r.ReportResources(p.aliasUsage)
 	r.Go(func(ctx context.Context) error { return p.service.Run(ctx, p.listener) })
@@ -75,6 +77,7 @@ func (p *peeringPart) Close() error {
 
 func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) peering.Config {
 	c, channels, member := p.cfg, p.store.channels, p.gossip.member
+	left := leftovers{tables: p.tables, channels: channels, bpf: p.datapath.bpf}
 	return peering.Config{
 		Self: p.node.info.NodeName(), Mesh: c.Gossip.Mesh, Cluster: p.node.clusterInfo, Requires: c.requires(),
 		Store: p.store.etcd, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.store.resolveEndpoints,
@@ -89,7 +92,8 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 		},
 		Report:       func(peer string) peering.Report { return p.peers.watches.Word(peer) },
 		ProbedRTT:    func(peer string) time.Duration { return p.peers.watches.ProbedRTT(peer) },
-		Forgotten:    leftovers{tables: p.tables, channels: channels, bpf: p.datapath.bpf}.await,
+		Forgotten:    left.await,
+		Applied:      func(peer string) peering.Applied { return p.peers.applied(peer, left) },
 		AnswerPolicy: p.policies.enforcer.Answer, AnswerFlows: p.flows.mesh.Answer,
 		ServeEtcdProxy: channels.ServeEtcdProxy,
 		Follows: func(cluster, user string) bool {

@@ -48,7 +48,7 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 		RenewOwn: p.credentials.renewOwn(), TryCert: p.store.tryCert,
 		Follow: p.followers.newFollower, Changed: p.changed, Networks: p.peering.networks,
 		Peering: service, DialProxy: service.DialEtcdProxy, StoreDialer: service.StoreDialer,
-		OwnTransit: service.OwnTransit, RTT: service.RTT,
+		OwnTransit: service.OwnTransit, RTT: service.RTT, WatchAccess: service.Decisions.WatchAccess,
 		Aliased:       func(ids []int) { p.node.own.SetAliased(ctx, ids) },
 		TransitStatus: func(cluster string) transit.PeerStatus { return p.transit.client.Status().Peer(cluster) },
 		Gossip:        p.gossip.member, Links: p.probes.links, Ports: p.encryption.ports, Now: p.clock.Now, Log: p.log,

@@ -71,7 +71,7 @@ func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer str
 	if err != nil {
 		return err
 	}
-	record.Cert, record.Key = string(pair.Cert), string(pair.Key)
+	record.Cert, record.Key, record.Previous = string(pair.Cert), string(pair.Key), nil
 	return store.CompareAndSwap(ctx, key, entry.Revision, peering.EncodePeer(record))
 }
 

@@ -21,6 +21,20 @@ type Backup struct {
 	At        time.Time `json:"at"`
 	// Entries holds the etcd keys, in the format of docs/develop/formats.md.
 	Entries []BackupEntry `json:"entries"`
+	// Intents has the scopes and disconnects of current and former peers. They are
+	// not among the entries, because 0.4.0 rejects a backup with an unknown key.
+	Intents []json.RawMessage `json:"intents,omitempty"`
+	// Options is set only in a request to restore the backup.
+	Options RestoreOptions `json:"options,omitzero"`
+}
+
+// RestoreOptions decide what access a backup's peers get.
+type RestoreOptions struct {
+	// Widen undoes the scopes and disconnects that are newer than the backup.
+	Widen bool `json:"widen,omitempty"`
+	// Skipped lists the peers whose records were removed from the backup. They count
+	// as disconnected, unless they are connected.
+	Skipped []string `json:"skipped,omitempty"`
 }
 
 // BackupEntry is a key with its value.
@@ -36,6 +50,8 @@ type Restored struct {
 	// Other lists the keys that exist with different values and were left
 	// unchanged.
 	Other []string `json:"other,omitempty"`
+	// Notes describes the peers whose access differs from the backup's, or was widened.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // Backup returns a backup of the cluster's etcd.

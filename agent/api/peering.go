@@ -43,6 +43,8 @@ type TokenRequest struct {
 	Via string `json:"via,omitempty"`
 	// Scope is what this cluster exports to the joining cluster and imports from it.
 	Scope scope.Scope `json:"scope,omitzero"`
+	// Widen lets Scope replace a narrower scope of an earlier connection.
+	Widen bool `json:"widen,omitempty"`
 }
 
 // Token is a newly created token. Its Text cannot be retrieved again.
@@ -58,6 +60,8 @@ type Token struct {
 	DialOnly bool     `json:"dialOnly,omitempty"`
 	// Via is the hub through which the token is valid. There are then no addresses.
 	Via string `json:"via,omitempty"`
+	// Notes says how the earlier scopes of former peers affect the token.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // TokenInfo is a token's metadata, without its secret text.
@@ -94,6 +98,8 @@ type ConnectRequest struct {
 	Isolated bool   `json:"isolated,omitempty"`
 	// Scope is what this cluster exports to the other and imports from it.
 	Scope scope.Scope `json:"scope,omitzero"`
+	// Widen lets Scope replace a narrower scope of an earlier connection.
+	Widen bool `json:"widen,omitempty"`
 	// Path forces direct, public, transit, transit-udp or transit-tcp.
 	Path string `json:"path,omitempty"`
 	// Via agrees to connect through this hub, which must be the token's.

@@ -23,6 +23,19 @@ type SetScopeRequest struct {
 
 // SetScope changes a peer's scope without reconnecting, and returns the new scope.
 func (c *Client) SetScope(ctx context.Context, name string, req SetScopeRequest) (now scope.Scope, err error) {
+	changed, err := c.ChangeScope(ctx, name, req)
+	return changed.Scope, err
+}
+
+// ChangedScope is a peer's new scope.
+type ChangedScope struct {
+	scope.Scope
+	// Widened describes what it allows beyond the previous one, if anything.
+	Widened string `json:"widened,omitempty"`
+}
+
+// ChangeScope is SetScope, and also returns what has widened.
+func (c *Client) ChangeScope(ctx context.Context, name string, req SetScopeRequest) (now ChangedScope, err error) {
 	err = c.send(ctx, http.MethodPost, namedPath(PathPeers, name)+PathSetScope, req, &now)
 	return now, err
 }

@@ -66,6 +66,9 @@ type Config struct {
 	// RTT returns the RTT to a peer, or 0 if it is unknown. It may be nil.
 	RTT func(cluster string) time.Duration
 
+	// WatchAccess is [peering.Decisions.WatchAccess]. If it is nil, the records apply as
+	// they are stored.
+	WatchAccess func(ctx context.Context, saved []byte, save func([]byte)) <-chan peering.Peers
 	// SetScopes, if not nil, is [gossip.Gossip.SetScopes].
 	SetScopes func(exports map[string]scope.Namespaces, secrets []string)
 

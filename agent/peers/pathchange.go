@@ -75,6 +75,9 @@ func changeChecks(cfg Config, peer peering.Peer) []linkCheck {
 			checks = append(checks, linkCheck{name: peering.CheckTransitUDP, try: l.transitUDP})
 		}
 	}
+	if !peer.Change.Preparing() {
+		checks = append(checks, l.everyNodeCheck())
+	}
 	for i := range checks {
 		c := &checks[i]
 		if i > 0 {

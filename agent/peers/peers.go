@@ -111,10 +111,6 @@ func loadRecords(dir string, log *slog.Logger) ([]peering.Peer, error) {
 	return records, nil
 }
 
-// restoreRetryDelay is the delay between attempts to restore the records that the
-// local etcd has lost.
-const restoreRetryDelay = 2 * time.Second
-
 // Run watches the peer records until ctx is done, then closes the channels and
 // waits for in-flight queries.
 func (p *Peers) Run(ctx context.Context) error {
@@ -127,21 +123,32 @@ func (p *Peers) Run(ctx context.Context) error {
 	return nil
 }
 
+// intentDir has the saved scopes and disconnects. 0.4.0 takes it for a former peer's
+// directory and deletes it, so that it cannot become stale during a rollback.
+const intentDir = "_intent"
+
+func (p *Peers) watchAccess(ctx context.Context) <-chan peering.Peers {
+	if p.cfg.WatchAccess == nil {
+		return peering.WatchPeers(ctx, p.cfg.Channels.own.Store)
+	}
+	file := p.cfg.file(intentDir, "intent.json")
+	saved, err := os.ReadFile(file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		p.cfg.Log.Warn("cannot read the saved scopes and disconnects; using those in etcd", "error", err)
+	}
+	return p.cfg.WatchAccess(ctx, saved, func(data []byte) {
+		_ = statefile.Save(file, data) // a failure is retried, and shown in status
+	})
+}
+
 func (p *Peers) watchRecords(ctx context.Context) {
-	lists := peering.WatchPeers(ctx, p.cfg.Channels.own.Store)
-	retry := time.NewTimer(0)
-	<-retry.C
-	var lost []peering.Peer // records to restore to etcd
+	lists := p.watchAccess(ctx)
 	var damaged map[string]error
 	for open := true; open; {
 		select {
 		case records, more := <-lists:
 			if open = more; !more {
 				break
-			}
-			if records.Lost {
-				lost = records.List
-				retry.Reset(0)
 			}
 			p.reportDamaged(damaged, records.Damaged)
 			damaged = records.Damaged
@@ -150,11 +157,6 @@ func (p *Peers) watchRecords(ctx context.Context) {
 			p.apply(p.records)
 		case <-p.again:
 			p.apply(p.records)
-		case <-retry.C:
-			if err := p.cfg.Peering.Restore(ctx, lost); err != nil {
-				p.cfg.Log.Warn("the local etcd lost its data, and the peers have not been restored yet", "error", err)
-				retry.Reset(restoreRetryDelay)
-			}
 		}
 	}
 	for _, c := range p.cfg.Channels.OfPeers() {
@@ -418,7 +420,7 @@ func (p *Peers) removeFiles(keep map[string]peering.Peer) {
 		return // nothing was saved
 	}
 	for _, d := range dirs {
-		if _, ok := keep[d.Name()]; ok || strings.HasPrefix(d.Name(), ".") {
+		if _, ok := keep[d.Name()]; ok || d.Name() == intentDir || strings.HasPrefix(d.Name(), ".") {
 			continue
 		}
 		statefile.Forget(filepath.Join(p.cfg.Dir, d.Name()))

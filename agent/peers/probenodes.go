@@ -7,7 +7,10 @@ import (
 	"slices"
 	"strings"
 
+	"golang.org/x/sync/errgroup"
+
 	"causeway/clustermesh/peering"
+	"causeway/identity"
 	"causeway/internal/endpointcheck"
 )
 
@@ -29,6 +32,48 @@ func withNodesCheck(checks []linkCheck, cfg Config, peer string, connecting bool
 		return checkResult{detail: detail}
 	}
 	return append(checks, linkCheck{name: checkNodes, try: try, needs: []string{peering.CheckPods}})
+}
+
+// maxNodeProbes limits the concurrent probes of everyNodeCheck.
+const maxNodeProbes = 512
+
+// everyNodeCheck passes once each of the peer's live nodes has replied on a new path.
+// They are listed beforehand, because a node that the path cuts off soon looks dead.
+func (l *linkProbe) everyNodeCheck() linkCheck {
+	t := l.cfg.Tables
+	var silent []string
+	read := t.DB.ReadTxn()
+	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(l.peer.Name()+"/")) {
+		name := row.Object.NodeName().String()
+		liveness, _, known := t.Liveness.Get(read, t.Liveness.ByKey(name))
+		if !known || liveness.Object.State == identity.NodeAlive || liveness.Object.State == identity.NodeAgentDown {
+			silent = append(silent, name)
+		}
+	}
+	total := len(silent)
+	return linkCheck{name: checkNodes, try: func(ctx context.Context) checkResult {
+		var probes errgroup.Group
+		probes.SetLimit(maxNodeProbes)
+		for i, name := range silent {
+			probes.Go(func() (err error) {
+				if row, _, ok := t.Nodes.Get(t.DB.ReadTxn(), t.Nodes.ByKey(name)); ok && row.Object.PodSide().IsValid() {
+					_, err = l.cfg.Links.AskPods(ctx, row.Object, l.packetTimeout(checkTimeout/tunnelAttempts))
+				}
+				if err == nil {
+					silent[i] = ""
+				}
+				return err
+			})
+		}
+		if probes.Wait() == nil {
+			return checkResult{detail: fmt.Sprintf("%d replied", total)}
+		}
+		silent = slices.DeleteFunc(silent, func(name string) bool { return name == "" })
+		return checkResult{
+			err:   fmt.Errorf("no reply from %d of %d nodes: %.300s", len(silent), total, strings.Join(silent, ", ")),
+			cause: "their pods would lose this cluster: check their agents, and the firewall rules for the new path",
+		}
+	}}
 }
 
 // blackout returns the verdict on a peer that responded on no port, or "". The first

@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/peers"
+	"causeway/clustermesh/caholder"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
@@ -88,6 +89,8 @@ type Rooms struct {
 	SetPath func(ctx context.Context, name string, o peering.PathOptions, report func(peering.Event)) error
 	// EditScope is peering.Service.EditScope. It and PeerVisible may be nil.
 	EditScope func(ctx context.Context, peer string, edit func(*scope.Scope)) (scope.Scope, error)
+	// Access is peering.Service.Decisions. It may be nil.
+	Access caholder.Access
 	// PeerVisible lists what a peer can read from the local etcd.
 	PeerVisible func(ctx context.Context, peer string) (api.PeerVisible, error)
 	// CAHolder is set if the node has no CA key. It explains where to run the

@@ -65,7 +65,8 @@ func (b Backups) Backup(ctx context.Context) (out api.Backup, err error) {
 			out.Entries = append(out.Entries, api.BackupEntry{Key: e.Key, Value: e.Value})
 		}
 	}
-	return out, nil
+	out.Intents, err = b.Peering.Decisions.BackupIntents(ctx)
+	return out, err
 }
 
 // Restore writes the entries that etcd lacks, and with overwrite those that differ.
@@ -91,7 +92,12 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 			return done, api.Invalid("the backup contains the unexpected key %q; nothing was changed", e.Key)
 		}
 	}
-	peers := map[string]peering.Peer{}
+	peers := peering.PeerBackup{
+		Intents: from.Intents, Skipped: from.Options.Skipped, Overwrite: overwrite, Widen: from.Options.Widen,
+	}
+	if err := peers.Check(); err != nil {
+		return done, api.Invalid("the backup is damaged: %v; nothing was changed", err)
+	}
 	for _, e := range from.Entries {
 		switch {
 		case e.Key == peering.AuthorityKey:
@@ -99,24 +105,30 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 				return done, err
 			}
 		case strings.HasPrefix(e.Key, peering.PeersPrefix):
-			if peers[e.Key], err = peering.DecodePeer(e.Key, e.Value); err != nil {
+			p, err := peering.DecodePeer(e.Key, e.Value)
+			if err != nil {
 				return done, api.Invalid(
 					"the backup is damaged: %v; nothing was changed; use --skip-peer to omit that peer", err)
 			}
+			peers.Records = append(peers.Records, p)
 		}
 	}
 	for _, e := range from.Entries {
-		write := func() error { return b.restoreEntry(ctx, e, overwrite, &done) }
-		if peer, ok := peers[e.Key]; ok {
-			err = b.Peering.RestorePeer(ctx, peer, overwrite, write)
-		} else {
-			err = write()
+		if strings.HasPrefix(e.Key, peering.PeersPrefix) {
+			continue
 		}
-		if err != nil {
+		if err := b.restoreEntry(ctx, e, overwrite, &done); err != nil {
 			return done, fmt.Errorf("restored %d of %d entries; try again for the rest: %w",
 				done.Written, len(from.Entries), err)
 		}
 	}
+	// The peers come last, so that policies are stored before they get access.
+	restored, err := b.Peering.Decisions.RestorePeers(ctx, peers)
+	if err != nil {
+		return done, fmt.Errorf("restored all but the peers; try again for those: %w", err)
+	}
+	done.Written, done.Same = done.Written+restored.Written, done.Same+restored.Same
+	done.Other, done.Notes = append(done.Other, restored.Different...), restored.Notes
 	return done, b.Peering.FinishRestore(ctx)
 }
 
@@ -141,6 +153,9 @@ func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite 
 		switch {
 		case err != nil:
 		case bytes.Equal(existing.Value, e.Value):
+			done.Same++
+			return nil
+		case strings.HasPrefix(e.Key, nodecreds.RevokedPrefix) && nodecreds.Supersedes(existing.Value, e.Value):
 			done.Same++
 			return nil
 		case !overwrite:

@@ -78,7 +78,8 @@ func New(cfg Config) *Holder {
 	// Holder.Connect checks the cluster's health itself.
 	Routes{
 		Peering: h.Peering, Store: backups, Problems: func() []string { return nil }, Now: time.Now,
-		SetPath: h.Peering.SetPath, SetRelay: h.Peering.SetRelay, EditScope: h.Peering.EditScope, outlivesAgents: true,
+		SetPath: h.Peering.SetPath, SetRelay: h.Peering.SetRelay, EditScope: h.Peering.EditScope, Access: h.Peering.Decisions,
+		outlivesAgents: true,
 	}.Handle(h.Mux)
 	h.Mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, api.Missing(

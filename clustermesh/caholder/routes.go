@@ -32,6 +32,7 @@ type Routes struct {
 	SetPath   SetPathFunc
 	SetRelay  func(ctx context.Context, name string, allow bool) error
 	EditScope EditScopeFunc
+	Access    Access
 	// Problems returns the reasons why the cluster cannot connect to another now.
 	Problems func() []string
 	Now      func() time.Time
@@ -44,16 +45,18 @@ type Routes struct {
 // Handle registers the routes.
 func (s Routes) Handle(mux *http.ServeMux) {
 	for pattern, handle := range map[string]http.HandlerFunc{
-		"GET " + api.PathTokens:                                s.tokens,
-		"POST " + api.PathTokens:                               s.createToken,
-		"DELETE " + api.PathTokens + "/{id}":                   s.deleteToken,
-		"POST " + api.PathConnect:                              s.connect,
-		"DELETE " + api.PathPeers + "/{name}":                  s.disconnect,
-		"POST " + api.PathBackup:                               s.backup,
-		"POST " + api.PathRestore:                              s.restore,
-		"POST " + api.PathPeers + "/{name}" + api.PathSetPath:  s.setPath,
-		"POST " + api.PathPeers + "/{name}" + api.PathRelay:    s.setRelay,
-		"POST " + api.PathPeers + "/{name}" + api.PathSetScope: s.setScope,
+		"GET " + api.PathTokens:                                  s.tokens,
+		"POST " + api.PathTokens:                                 s.createToken,
+		"DELETE " + api.PathTokens + "/{id}":                     s.deleteToken,
+		"POST " + api.PathConnect:                                s.connect,
+		"DELETE " + api.PathPeers + "/{name}":                    s.disconnect,
+		"POST " + api.PathBackup:                                 s.backup,
+		"POST " + api.PathRestore:                                s.restore,
+		"POST " + api.PathPeers + "/{name}" + api.PathSetPath:    s.setPath,
+		"POST " + api.PathPeers + "/{name}" + api.PathRelay:      s.setRelay,
+		"POST " + api.PathPeers + "/{name}" + api.PathSetScope:   s.setScope,
+		"POST " + api.PathPeers + "/{name}" + api.PathAwaitNodes: s.awaitNodes,
+		"POST " + api.PathPeers + "/{name}" + api.PathForgetPeer: s.forgetPeer,
 		"POST " + api.PathXDSCert: func(w http.ResponseWriter, r *http.Request) {
 			s.clientCertificate(w, r, pki.UserXDS)
 		},
@@ -86,16 +89,22 @@ func (s Routes) createToken(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	token, err := s.Peering.CreateToken(r.Context(), peering.TokenOptions{
+	options := peering.TokenOptions{
 		TTL: time.Duration(req.TTL) * time.Second, Isolated: req.Isolated, Via: req.Via, Scope: req.Scope,
-	})
+		Widen: req.Widen,
+	}
+	var notes []string
+	token, err := s.Peering.CreateToken(r.Context(), options)
+	if err == nil && s.Access != nil {
+		notes, err = s.Access.TokenNotes(r.Context(), options)
+	}
 	if err != nil {
 		api.Answer(w, nil, err)
 		return
 	}
 	api.Answer(w, api.Token{
 		Text: token.String(), ID: token.ID, Expires: token.Expires, Cluster: token.Cluster, Endpoints: token.Endpoints,
-		Transit: token.Transit, DialOnly: len(token.Transit) == 0, Via: token.Hub,
+		Transit: token.Transit, DialOnly: len(token.Transit) == 0, Via: token.Hub, Notes: notes,
 	}, nil)
 }
 
@@ -133,7 +142,7 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	options := peering.ConnectOptions{Isolated: req.Isolated, Scope: req.Scope, Path: peering.PathChoice(req.Path)}
-	options.Via = req.Via
+	options.Via, options.Widen = req.Via, req.Widen
 	if err := options.Path.Check(); err != nil {
 		api.Answer(w, nil, api.Invalid("%w", err))
 		return

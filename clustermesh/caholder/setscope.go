@@ -21,7 +21,9 @@ func (s Routes) setScope(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, api.Missing("this server cannot change scopes"))
 		return
 	}
+	var before scope.Scope
 	now, err := s.EditScope(r.Context(), r.PathValue("name"), func(current *scope.Scope) {
+		before = *current
 		if !req.KeepExport {
 			current.Export = req.Scope.Export
 		}
@@ -29,5 +31,5 @@ func (s Routes) setScope(w http.ResponseWriter, r *http.Request) {
 			current.Import = req.Scope.Import
 		}
 	})
-	api.Answer(w, now, err)
+	api.Answer(w, api.ChangedScope{Scope: now, Widened: now.Beyond(before)}, err)
 }

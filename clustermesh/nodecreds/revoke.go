@@ -31,6 +31,12 @@ type revocation struct {
 	steps []string
 }
 
+// Supersedes reports whether one value under RevokedPrefix is newer than another.
+func Supersedes(value, other []byte) bool {
+	var a, b revocation
+	return json.Unmarshal(value, &a) == nil && json.Unmarshal(other, &b) == nil && a.Version > b.Version
+}
+
 // maxFormerUsers bounds revocation.Users.
 const maxFormerUsers = 32
 

@@ -42,6 +42,12 @@ type ConnectOptions struct {
 	// Scope limits what this cluster shares with the token's cluster. A limited
 	// scope implies Isolated.
 	Scope scope.Scope
+	// Widen lets Scope replace a narrower scope of an earlier connection, and accepts
+	// introductions of clusters that this one has disconnected.
+	Widen bool
+
+	// declared is true for a Peering, which needs no Widen for the lists that it has.
+	declared bool
 }
 
 // connector runs connects, as the joiner.
@@ -59,9 +65,6 @@ type connector struct {
 func (n *connector) connect(
 	ctx context.Context, local *localCluster, t Token, o ConnectOptions, report func(Event),
 ) error {
-	if err := n.records.checkEnforceable(ctx, o.Scope); err != nil {
-		return err
-	}
 	lock, err := lockConnecting(ctx, local.Config)
 	if err != nil {
 		return err
@@ -76,6 +79,7 @@ func (n *connector) connect(
 		report(e)
 	}
 	c := n.newConnect(local, t, progress{ordered, began})
+	c.widen, c.declared = o.Widen, o.declared
 	c.isolated, c.choice, c.scope = o.Isolated || o.Scope.Limited(), o.Path, o.Scope
 	c.lock = lock
 	c.via, c.requested = o.Via, true
@@ -85,7 +89,7 @@ func (n *connector) connect(
 	if c.merge != nil {
 		return c.finishMerge(ctx)
 	}
-	by := &introduction{connector: n, local: local, progress: c.progress, own: c.own, peer: c.peer}
+	by := &introduction{connector: n, local: local, progress: c.progress, own: c.own, peer: c.peer, widen: o.Widen}
 	if c.own.leads {
 		return by.introduceOwnPeers(ctx)
 	}
@@ -120,9 +124,12 @@ type connect struct {
 	// requested is false in an introduction, where a peer has supplied the token.
 	requested bool
 	via       string
-	scope     scope.Scope
-	own       side
-	issuer    side
+	// scope, widen and declared are the options that lead to terms.
+	scope           scope.Scope
+	widen, declared bool
+	terms           terms
+	own             side
+	issuer          side
 	// request is the issuer's CSR for its user in the local etcd.
 	request []byte
 	// aliases are those that the issuer's CIDRs will get, unless something
@@ -211,6 +218,9 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 		return err
 	}
 	if err := c.agreeOnHub(ctx); err != nil {
+		return err
+	}
+	if err := c.connector.records.agreeOnTerms(ctx, c); err != nil {
 		return err
 	}
 	if now := c.local.Now(); now.After(c.token.Expires) {

@@ -35,8 +35,9 @@ type declaredMark struct {
 	Epoch   string    `json:"epoch,omitempty"`
 	// Rebuilt is set from the replacement of a peer's CA until the peer has rejoined.
 	Rebuilt bool `json:"rebuilt,omitempty"`
-	// Scoped is true once the declaration has had a scope.
+	// Scoped is true once the declaration has had a scope, and Relay likewise.
 	Scoped bool `json:"scoped,omitempty"`
+	Relay  bool `json:"relay,omitempty"`
 }
 
 // An Origin tells apart the declarations that have had one name.

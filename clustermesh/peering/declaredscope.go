@@ -3,12 +3,14 @@ package peering
 import (
 	"context"
 	"fmt"
+	"time"
 
 	"causeway/internal/scope"
 )
 
 // EditScope changes a peer's scope on a user's request, and returns the new one.
-// It rejects a connection that a Peering manages, which would undo the change.
+// It rejects a connection that a Peering manages, which would undo the change. edit is
+// called several times, last with the current scope.
 func (s *Service) EditScope(ctx context.Context, peer string, edit func(*scope.Scope)) (scope.Scope, error) {
 	p, _, err := s.records.get(ctx, peer) // SetScope rejects an unknown peer.
 	if err != nil {
@@ -18,8 +20,16 @@ func (s *Service) EditScope(ctx context.Context, peer string, edit func(*scope.S
 		return scope.Scope{}, fmt.Errorf("a Peering resource manages the connection with cluster %s: "+
 			"edit spec.export and spec.import with kubectl edit peering %[1]s", peer)
 	}
-	edit(&p.Scope)
-	return p.Scope, s.SetScope(ctx, peer, p.Scope)
+	// edit sets a direction if its result does not depend on the previous value.
+	all, none := scope.Scope{}, scope.Scope{Export: scope.None(), Import: scope.None()}
+	to := p.Scope
+	edit(&all)
+	edit(&none)
+	edit(&to)
+	return to, s.records.setScope(ctx, peer, to, Directions{
+		Export: all.Export == none.Export || to.Export != p.Scope.Export,
+		Import: all.Import == none.Import || to.Import != p.Scope.Import,
+	})
 }
 
 // applyScope gives a connected peer the scope of its declaration.
@@ -31,18 +41,40 @@ func (r *Reconciler) applyScope(ctx context.Context, t *declarationState, p Peer
 	if err != nil {
 		return err
 	}
-	// A Peering that adopts a connection must not lift its scope by omission.
-	if !t.Scope.Limited() && !mark.Scoped {
-		return fmt.Errorf("the connection keeps its scope (%s), which this Peering does not declare: "+
-			"add it to spec.export and spec.import, and then edit those", p.Scope)
+	// A Peering must not lift by omission a limit that it has adopted or inherited.
+	to := t.Scope
+	if !mark.Scoped {
+		to = to.Or(p.Scope)
 	}
-	if p.Scope != t.Scope {
-		if err := r.h.SetScope(ctx, t.Peer, t.Scope); err != nil {
+	if p.Scope != to {
+		if err := r.h.SetScope(ctx, t.Peer, to); err != nil {
 			return fmt.Errorf("the connection keeps its scope (%s): %w", p.Scope, err)
 		}
+		t.followed = false
+	}
+	if to != t.Scope {
+		return fmt.Errorf("the connection keeps its scope (%s), which this Peering does not declare: "+
+			"add it to spec.export and spec.import, and then edit those", to)
 	}
 	if mark.Scoped {
 		return nil
 	}
 	return r.h.updateMark(ctx, t.Peer, func(m *declaredMark) { m.Scoped = true })
+}
+
+// checkFollowed names the nodes that have not applied a declaration's limits yet.
+func (r *Reconciler) checkFollowed(ctx context.Context, t *declarationState) error {
+	if t.followed || !t.Scope.Limited() && t.Relay == nil {
+		return nil
+	}
+	p, _, err := r.h.records.get(ctx, t.Peer)
+	if err != nil {
+		return err
+	}
+	f, err := r.h.nodes.await(ctx, t.Peer, p.Applied(), time.Second)
+	if err == nil {
+		err = f.Err()
+	}
+	t.followed = err == nil
+	return err
 }

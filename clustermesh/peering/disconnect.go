@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/clustermesh/peering/internal/intent"
 	"causeway/internal/wait/rtt"
 )
 
@@ -49,7 +50,8 @@ func (d *disconnector) disconnect(ctx context.Context, name string, force bool) 
 		return done, fmt.Errorf("disconnect %s: the local etcd is required, so nothing was changed: %w", name, err)
 	}
 	if !found {
-		return done, nil
+		done.Known, err = d.remove(ctx, name)
+		return done, err
 	}
 	done.Known = true
 	notified := make(chan error, 1)
@@ -58,7 +60,7 @@ func (d *disconnector) disconnect(ctx context.Context, name string, force bool) 
 	if p.ByTransit() {
 		_ = reason() // the record keeps up the link that the call needs
 	}
-	err = d.remove(ctx, p.Peer)
+	_, err = d.remove(ctx, name)
 	if reason := reason(); reason == nil {
 		done.Told = true
 	} else {
@@ -79,18 +81,19 @@ func (d *disconnector) disconnect(ctx context.Context, name string, force bool) 
 	return done, nil
 }
 
-// remove revokes the peer's user before deleting its record, so that a failure
-// leaves a record to retry with.
-func (d *disconnector) remove(ctx context.Context, p Peer) error {
-	if err := d.records.revoke(ctx, p.User); err != nil {
-		return fmt.Errorf("disconnect %s: the peer record remains, try again: %w", p.Name(), err)
+// remove records the disconnect, which revokes the peer's user and deletes its record.
+// It also ends a connection whose record etcd has lost.
+func (d *disconnector) remove(ctx context.Context, name string) (known bool, err error) {
+	err = d.records.decide(ctx, name, func(s *peerState) error {
+		if known = s.record != nil || s.Lost || s.Link.Value.State == intent.Ended; known {
+			s.disconnect(d.Now())
+		}
+		return nil
+	}, endOfNewStore...)
+	if err != nil {
+		return known, fmt.Errorf("disconnect %s: the peer record remains, try again: %w", name, err)
 	}
-	if err := d.records.delete(ctx, p); err != nil {
-		return fmt.Errorf(
-			"disconnect %s: its etcd user was revoked, but the peer record could not be deleted, try again: %w",
-			p.Name(), err)
-	}
-	return nil
+	return known, nil
 }
 
 func (d *disconnector) notify(ctx context.Context, p Peer, force bool) error {

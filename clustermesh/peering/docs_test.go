@@ -35,7 +35,8 @@ func TestDocumentedFormats(t *testing.T) {
 	same(t, documented(t, page, `{"cluster": {"name": "west"`), EncodePeer(p))
 
 	for _, key := range []string{
-		AuthorityKey, RingKey, PeerKey("CLUSTER"), tokenKey("ID"), connectingKey, newStoreKey,
+		AuthorityKey, RingKey, PeerKey("CLUSTER"), tokenKey("ID"), connectingKey, newStoreKey, restoredKey,
+		intentPrefix + "CLUSTER",
 	} {
 		if name := "| `" + strings.TrimPrefix(key, "causeway/private/v1/") + "` |"; !strings.Contains(page, name) {
 			t.Errorf("the page hasn't %s", name)

@@ -45,7 +45,7 @@ func (c *connect) join(ctx context.Context) error {
 	if err := c.awaitOtherMerge(ctx); err != nil {
 		return err
 	}
-	old, replaces, err := c.connector.records.get(ctx, c.token.Cluster)
+	old, replaces, err := c.connector.records.toReplace(ctx, c.terms)
 	if err != nil {
 		return err
 	}
@@ -57,7 +57,7 @@ func (c *connect) join(ctx context.Context) error {
 	err = c.connector.records.administer(ctx, func(access Administrator) error {
 		// Revoke even if the outcome of GrantRead is unknown.
 		c.undo.add(func(ctx context.Context) error { return c.connector.records.revoke(ctx, user) })
-		return access.GrantRead(ctx, user, readPrefix(c.scope))
+		return access.GrantRead(ctx, user, readPrefix(c.terms.scope))
 	})
 	if err != nil {
 		return fmt.Errorf("create user %s in the local etcd: %w", user, err)
@@ -175,9 +175,10 @@ func (c *connect) buildRecord(resp *JoinResponse, key []byte, user string) error
 	c.peer = Peer{
 		Cluster: c.issuer.info, State: Joining, Since: c.local.Now(),
 		Authority: string(c.issuer.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: user,
-		UserExpires: c.peer.UserExpires, Isolated: c.isolated, Scope: c.scope,
+		UserExpires: c.peer.UserExpires, Isolated: c.isolated,
 		Restricted: c.issuer.restricted, Access: c.local.accessAt(c.issuer),
 	}
+	c.terms.apply(&c.peer)
 	c.peer.setPath(c.own.path, c.issuer, c.linkKey)
 	return nil
 }

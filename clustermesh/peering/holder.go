@@ -162,30 +162,13 @@ func release(ctx context.Context, held *kvstore.Held) {
 
 // watchPeers keeps a copy of the records, and writes it back if etcd loses them.
 func (h *Holder) watchPeers(ctx context.Context) error {
-	lists := WatchPeers(ctx, h.Store)
-	var retry <-chan time.Time
-	var list []Peer
-	for {
-		select {
-		case records, open := <-lists:
-			if !open {
-				return nil
-			}
-			list = records.List
-			h.mu.Lock()
-			h.peers = list
-			h.mu.Unlock()
-			if records.Lost {
-				retry = time.After(0)
-			}
-			h.wakeUp()
-		case <-retry:
-			if err := h.Restore(ctx, list); err != nil {
-				h.Log.Warn("the local etcd lost its data, and the peers have not been restored yet", "error", err)
-				retry = time.After(2 * time.Second)
-			}
-		}
+	for records := range h.Decisions.WatchAccess(ctx, nil, nil) {
+		h.mu.Lock()
+		h.peers = records.List
+		h.mu.Unlock()
+		h.wakeUp()
 	}
+	return nil
 }
 
 func (h *Holder) follows(cluster, user string) bool {

@@ -254,7 +254,9 @@ func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
 	if restored(genuine) {
 		t.Fatal("a node brought back a peer that was removed")
 	}
-	must(t, east.Store.Put(ctx, newStoreKey, []byte("{}")))
+	east.stopHolder() // or it would restore what it remembers
+	east.losePeer("west")
+	east.startHolder()
 	if restored(forged) {
 		t.Fatal("a node admitted another CA")
 	}

@@ -167,6 +167,11 @@ func (c *holderClient) restore(ctx context.Context, peers []Peer) error {
 	return nil
 }
 
+func (c *holderClient) restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error) {
+	err = c.call(ctx, methodRestore, restoreCall{Intent: &i}, into(&accepted))
+	return accepted, err
+}
+
 func (c *holderClient) problems() []string { return c.holders.problems() }
 
 func (c *holderClient) handleRejection(ctx context.Context, p Peer, err error) {

@@ -54,8 +54,15 @@ func (h *Holder) holderMethods() localServer {
 			h.agents.learnPeer(ctx, p.Name())
 			return h.Relocate(ctx, p.Name())
 		}),
-		methodRestore: method(func(ctx context.Context, p Peer, _ func(any)) error { return h.restoreCopy(ctx, p) }),
-		methodSign:    method(h.signServer),
+		methodRestore: method(func(ctx context.Context, c restoreCall, send func(any)) error {
+			if c.Intent == nil {
+				return h.restoreCopy(ctx, c.Peer)
+			}
+			accepted, err := h.role.restoreIntent(ctx, *c.Intent)
+			send(accepted)
+			return err
+		}),
+		methodSign: method(h.signServer),
 	}}
 }
 
@@ -172,8 +179,12 @@ func (h *Holder) restoreCopy(ctx context.Context, p Peer) error {
 	if err := checkPeer(p); err != nil {
 		return err
 	}
-	if _, err := h.Store.Get(ctx, PeerKey(p.Name())); !errors.Is(err, kvstore.ErrNotFound) {
+	if exists, err := h.records.exists(ctx, PeerKey(p.Name())); err != nil {
 		return err
+	} else if exists {
+		return h.coalescer.do(ctx, methodRestore+" "+p.Name(), joinTimeout, func(ctx context.Context) error {
+			return h.records.repairUser(ctx, p.Name())
+		})
 	}
 	_, err := h.Store.Get(ctx, newStoreKey)
 	switch {

@@ -97,11 +97,8 @@ func hubObstacle(joiner, issuer side, choice PathChoice) string {
 // checkTakeover rejects an introduced cluster that has the name of a peer behind a
 // hub, but another CA. The hub could otherwise withhold that peer's renewals until
 // its record can be replaced, and then introduce itself under the name. A name
-// that a Peering expects through a hub is reserved likewise, and that of a scoped peer.
+// that a Peering expects through a hub is reserved likewise.
 func (l *localCluster) checkTakeover(ctx context.Context, own side, name string, authority pki.Fingerprint) error {
-	if err := l.checkScopeKept(ctx, own, name); err != nil {
-		return err
-	}
 	entry, err := l.Store.Get(ctx, guestsPrefix+peeringGuest+name)
 	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return fmt.Errorf("cluster %s cannot read its etcd: %w", own.info.Name, err)

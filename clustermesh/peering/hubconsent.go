@@ -18,7 +18,7 @@ func (p *Peer) Relays(byDefault bool) bool {
 }
 
 // SetRelay lets a peer reach the other allowed peers through this cluster, or stops
-// that. The decision ends with the connection. It needs the CA key.
+// that. A denial also holds for later connections. It needs the CA key.
 func (s *Service) SetRelay(ctx context.Context, peer string, allow bool) error {
 	if err := checkClusterName(peer); err != nil {
 		return err
@@ -45,7 +45,14 @@ func (s *Service) SetRelay(ctx context.Context, peer string, allow bool) error {
 }
 
 func (r *recordStore) setRelay(ctx context.Context, p Peer, allow *bool) error {
-	if err := r.update(ctx, p, func(p *Peer) { p.Relay = allow }); err != nil {
+	err := r.decide(ctx, p.Name(), func(s *peerState) error {
+		if s.record == nil || s.record.Connection() != p.Connection() {
+			return fmt.Errorf("the connection with cluster %s changed meanwhile: try again", p.Name())
+		}
+		s.Relay.Set(allow, r.Now())
+		return nil
+	})
+	if err != nil {
 		return err
 	}
 	r.Log.Info("set whether this cluster is a hub for a peer", "cluster", p.Name(), "relay", relayText(allow))
@@ -59,10 +66,33 @@ func relayText(allow *bool) string {
 	return fmt.Sprint(*allow)
 }
 
-// applyRelay copies a declaration's decision to the peer's record.
+// applyRelay copies a declaration's decision to the peer's record. A Peering that has
+// never had one does not lift a denial.
 func (r *Reconciler) applyRelay(ctx context.Context, d Declaration, p Peer) error {
+	switch {
+	case d.Relay != nil:
+		if err := r.h.updateMark(ctx, d.Peer, func(m *declaredMark) { m.Relay = true }); err != nil {
+			return err
+		}
+	case p.Relay != nil && !*p.Relay:
+		if mark, err := r.h.readMark(ctx, d.Peer); err != nil || !mark.Relay {
+			return err
+		}
+	}
 	if relayText(d.Relay) == relayText(p.Relay) {
 		return nil
 	}
 	return r.h.records.setRelay(ctx, p, d.Relay)
+}
+
+// denyBeforeConnect stores a declaration's denial, so that the configuration's default
+// never applies to the new connection.
+func (r *recordStore) denyBeforeConnect(ctx context.Context, d Declaration) error {
+	if d.Relay == nil || *d.Relay {
+		return nil
+	}
+	return r.decide(ctx, d.Peer, func(s *peerState) error {
+		s.Relay.Update(d.Relay, r.Now())
+		return nil
+	})
 }

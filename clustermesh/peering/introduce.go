@@ -25,6 +25,8 @@ type introduction struct {
 	own side
 	// peer is the introducer.
 	peer Peer
+	// widen is as in ConnectOptions.
+	widen bool
 }
 
 // connectPeers joins the introducer's peers.
@@ -56,7 +58,19 @@ func (by *introduction) connectPeers(ctx context.Context, peers []knownPeer, loc
 	return nil
 }
 
+// connectIntroduced skips a cluster that a decision on either side keeps apart. That
+// is no failure, and a merge must not retry it.
 func (by *introduction) connectIntroduced(ctx context.Context, k knownPeer) error {
+	err := by.tryIntroduced(ctx, k)
+	if err == nil || !strings.Contains(err.Error(), notIntroduced) {
+		return err
+	}
+	text := sanitize(fmt.Sprintf("not connected with %s: %s", k.info.Name, err))
+	by.report(Event{Stage: StagePreflight, Peer: k.info.Name, Text: text, Notice: true})
+	return nil
+}
+
+func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
 	name := k.info.Name
 	var text string
 	err := by.client.call(ctx, by.peer, func(l *link) error {
@@ -83,6 +97,7 @@ func (by *introduction) connectIntroduced(ctx context.Context, k knownPeer) erro
 		return by.invite(ctx, name)
 	}
 	c := by.newConnect(by.local, t, by.progress)
+	c.widen = by.widen
 	err = c.run(ctx)
 	noPath, ok := errors.AsType[*NoPathError](err)
 	switch {

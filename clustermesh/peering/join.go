@@ -112,6 +112,10 @@ func (v *server) authenticateJoiner(
 			return t, local, joiner, issuer, v.localFailure(err)
 		}
 	}
+	if t.terms, err = v.termsOf(ctx, t, joiner.info.Name); err != nil {
+		return t, local, joiner, issuer, err
+	}
+	t.Isolated = t.Isolated || t.terms.isolated
 	joiner.hub, issuer.hub = t.Hub, t.Hub
 	return t, local, joiner, issuer, nil
 }
@@ -186,7 +190,8 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN,
 			"the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, sanitize(err.Error()))
 	}
-	p.Isolated, p.Scope = t.Isolated || req.GetIsolated(), t.Scope
+	p.Isolated = t.Isolated || req.GetIsolated()
+	t.terms.apply(&p)
 	if err := v.records.checkEnforceable(ctx, p.Scope); err != nil {
 		return nil, v.localFailure(err)
 	}
@@ -274,7 +279,7 @@ func (v *server) admit(
 		return nil, err
 	}
 	p.UserExpires = leaf.NotAfter
-	old, replaces, err := v.records.get(ctx, p.Name())
+	old, replaces, err := v.records.toReplace(ctx, t.terms)
 	if err != nil {
 		return nil, err
 	}

@@ -32,7 +32,7 @@ const (
 	methodNetworks    = "networks"     // null → []Network…
 	methodKnown       = "known"        // peer → endpoints
 	methodVerify      = "verify"       // verifyCall → Check…
-	methodReport      = "report"       // peer → Report
+	methodReport      = "report"       // peer → nodeReport
 	methodPolicy      = "policy"       // policyCall → answer
 	methodForgotten   = "forgotten"    // peer
 	methodAdopt       = "adopt"        // keys → gossip.Ring
@@ -43,7 +43,7 @@ const (
 	methodRelocate = "relocate" // peer
 	methodSettle   = "settle"   // peer
 	methodRenew    = "renew"    // peer
-	methodRestore  = "restore"  // Peer
+	methodRestore  = "restore"  // restoreCall → whether its intent is accepted
 	methodSign     = "sign"     // signCall → certificate
 )
 
@@ -77,6 +77,12 @@ type verifyCall struct {
 type policyCall struct {
 	Peer     string `json:"peer"`
 	Question []byte `json:"question"`
+}
+
+// restoreCall has a node's copy of either a record or an intent.
+type restoreCall struct {
+	Peer
+	Intent *storedIntent `json:"intent,omitempty"`
 }
 
 type signCall struct {
@@ -217,7 +223,11 @@ func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *pee
 			return local.Verify(ctx, c.Peer, c.Wait, func(check Check) { send(check) })
 		}),
 		methodReport: method(func(_ context.Context, peer string, send func(any)) error {
-			send(local.Report(peer))
+			r := nodeReport{Report: local.Report(peer)}
+			if local.Applied != nil {
+				r.Applied = new(local.Applied(peer))
+			}
+			send(r)
 			return nil
 		}),
 		methodPolicy: method(func(ctx context.Context, c policyCall, send func(any)) error {

@@ -141,7 +141,7 @@ func (by *introduction) relayed(cluster string) func(string) {
 
 // invite asks a peer of the introducer to connect to this cluster.
 func (by *introduction) invite(ctx context.Context, name string) error {
-	t, err := by.tokens.create(ctx, by.local, TokenOptions{TTL: introductionTTL}, name)
+	t, err := by.tokens.create(ctx, by.local, TokenOptions{TTL: introductionTTL, Widen: by.widen}, name)
 	if err != nil {
 		return err
 	}

@@ -137,6 +137,9 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	if !found {
 		return reject(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
 	}
+	if err := h.records.denyBeforeConnect(ctx, d); err != nil {
+		return h.api.localFailure(err)
+	}
 	options := TokenOptions{
 		TTL: pairConnectTimeout, Isolated: true, Scope: d.Scope, Via: d.Via, authority: string(req.GetAuthority()),
 	}

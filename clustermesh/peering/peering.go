@@ -1,6 +1,7 @@
 // Package peering connects clusters. It implements join tokens, the
 // inter-cluster API and peer records. Each cluster stores its peer records
-// (records.go) in its own etcd.
+// (records.go) in its own etcd, and beside them the scopes and disconnects that
+// outlive a connection (intentrules.go).
 //
 // A [Service] has one of three roles (role.go). With shared credentials, every
 // agent has the CA key and does all the work itself. With node credentials, only
@@ -99,6 +100,9 @@ type Peer struct {
 	// Scope is what this cluster exports to the peer and imports from it. The
 	// peer's own record has the scope of the other side.
 	Scope scope.Scope `json:"scope,omitzero"`
+	// Asked is set while the peer is joining. The other directions of Scope are
+	// inherited from an earlier connection.
+	Asked *Directions `json:"asked,omitempty"`
 	// Declared is true if a Peering resource manages the connection. It only selects
 	// the advice in messages.
 	Declared bool `json:"declared,omitempty"`
@@ -122,6 +126,12 @@ type Peer struct {
 	Exposed time.Time `json:"exposed,omitzero"`
 	// Seal authenticates the record when an agent returns its copy.
 	Seal string `json:"seal,omitempty"`
+}
+
+// Directions selects directions of a scope.
+type Directions struct {
+	Export bool `json:"export,omitempty"`
+	Import bool `json:"import,omitempty"`
 }
 
 // PreviousCert is a former Cert and Key of a [Peer].
@@ -303,6 +313,8 @@ type Config struct {
 	// Report returns this node's view of a peer connection, without running new
 	// checks.
 	Report func(peer string) Report
+	// Applied, if not nil, returns what this node enforces for a peer.
+	Applied func(peer string) Applied
 	// ProbedRTT, if not nil, returns the RTT of the node's probes of a peer, or 0.
 	// Timeouts grow with it.
 	ProbedRTT func(peer string) time.Duration

@@ -45,6 +45,8 @@ type declarationState struct {
 	rank *uint32
 	// applied is the Version whose transit addresses are in the record.
 	applied string
+	// followed is true once all nodes have applied the scope and the hub setting.
+	followed bool
 	// pathErr is why the declared path is not in use, and pathRetry the time of the
 	// next attempt.
 	pathErr   error
@@ -144,6 +146,12 @@ func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 		t.unpairedSince, t.probeErr = time.Time{}, nil
 	}
 	t.record, t.next = p.State, time.Time{}
+	if p.State == Connected && replaceable(p.Peer, r.h.Now()) {
+		// Pod traffic outlasts the certificates.
+		if err := errors.Join(r.applyScope(ctx, t, p.Peer), r.applyRelay(ctx, t.Declaration, p.Peer)); err != nil {
+			r.h.Log.Warn("failed to apply a Peering to an expired connection", "cluster", t.Peer, "error", err)
+		}
+	}
 	invalid := t.Check(r.h.Self.Cluster)
 	switch current := found && !replaceable(p.Peer, r.h.Now()); {
 	case current && p.State == Connected:
@@ -176,6 +184,9 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		t.last.Reason, t.last.Message = ReasonPending, sanitize("cannot apply spec.relay: "+err.Error())
 		return
 	}
+	if scopeErr == nil {
+		scopeErr = r.checkFollowed(ctx, t)
+	}
 	p = r.applyPath(ctx, t, p)
 	theirs, err := r.h.Ask(ctx, p)
 	if err == nil {
@@ -203,6 +214,9 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		t.last.Message += ", path: " + describePath(ctx, r.h.agents, p)
 		if t.Scope.Limited() {
 			t.last.Message += fmt.Sprintf(", scope: %.300s", t.Scope)
+		}
+		if t.Scope.ImportsHidden() {
+			t.last.Message += "; without spec.import, the peer can add backends to Services that it cannot see"
 		}
 		t.next, t.pause = r.h.Now().Add(checkInterval), 0
 	}
@@ -284,7 +298,10 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 			}}
 			return nil
 		}
-		options := ConnectOptions{Isolated: true, Path: path, Scope: t.Scope, Via: t.Via}
+		if failure = r.h.records.denyBeforeConnect(ctx, t.Declaration); failure != nil {
+			return nil
+		}
+		options := ConnectOptions{Isolated: true, Path: path, Scope: t.Scope, Via: t.Via, declared: true}
 		failure = r.h.Connect(ctx, resp.GetToken(), options, func(e Event) {
 			if e.Notice || e.Stage == StageRenumber {
 				r.h.Log.Info(e.Text, "cluster", t.Peer)

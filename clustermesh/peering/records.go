@@ -115,6 +115,8 @@ type TokenRecord struct {
 	Isolated bool   `json:"isolated,omitempty"`
 	// Scope is the scope that the joining cluster gets in this cluster's record.
 	Scope scope.Scope `json:"scope,omitzero"`
+	// Widen is as in [TokenOptions].
+	Widen bool `json:"widen,omitempty"`
 	// For names the only cluster that may use the token. It is set on tokens
 	// created for an introduction.
 	For string `json:"for,omitempty"`

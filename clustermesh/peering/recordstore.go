@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"causeway/clustermesh/peering/internal/intent"
 	"causeway/kvstore"
 )
 
@@ -37,11 +38,22 @@ func (r *recordStore) get(ctx context.Context, cluster string) (p storedPeer, fo
 
 // swap writes a record if it has not changed since it was read.
 func (r *recordStore) swap(ctx context.Context, p storedPeer) error {
-	r.keys.seal(&p.Peer)
-	if err := r.Store.CompareAndSwap(ctx, PeerKey(p.Name()), p.revision, EncodePeer(p.Peer)); err != nil {
-		return fmt.Errorf("write the record of peer %s: %w", p.Name(), err)
+	from, err := r.read(ctx, p.Name())
+	if err != nil {
+		return err
 	}
-	return nil
+	if from.recordRevision != p.revision {
+		return fmt.Errorf("write the record of peer %s: %w", p.Name(), kvstore.ErrConflict)
+	}
+	r.keys.seal(&p.Peer)
+	to := peerState{from.storedIntent, &p.Peer}
+	if !from.Lost { // otherwise the record is a copy that decide has yet to check
+		to.adopt(r.Now())
+	}
+	if to.Scope() != p.Scope || relayText(to.Relay.Value) != relayText(p.Relay) {
+		to.storedIntent = from.storedIntent // or the difference would look like a decision
+	}
+	return r.commit(ctx, from, to)
 }
 
 // update changes the record of a connection, and retries if another write comes
@@ -73,51 +85,52 @@ func (r *recordStore) list(ctx context.Context) (peers []Peer, err error) {
 	return peers, nil
 }
 
-// delete deletes a peer's record if it still belongs to the same
-// connection.
+// delete rolls back a connect, unless the record belongs to another connection.
 func (r *recordStore) delete(ctx context.Context, of Peer) error {
-	p, found, err := r.get(ctx, of.Name())
-	if err != nil || !found || p.Connection() != of.Connection() {
-		return err
-	}
-	key := PeerKey(of.Name())
-	err = r.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{
-		{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey},
-	})
-	if errors.Is(err, kvstore.ErrConflict) { // concurrent renewal
-		return r.delete(ctx, of)
-	}
-	return err
+	return r.decide(ctx, of.Name(), func(s *peerState) error {
+		if s.record == nil || s.record.Connection() != of.Connection() {
+			return nil
+		}
+		// This connect has replaced any earlier record.
+		if s.record = nil; s.Link.Value.State == intent.Active && !s.Lost {
+			s.Link.Amend(s.Link.Value.In(intent.Ended))
+		}
+		return nil
+	}, endOfNewStore...)
 }
 
-// markConnected marks a record as Connected.
-func (r *recordStore) markConnected(ctx context.Context, p storedPeer) error {
-	if p.State == Connected {
+// markConnected marks a record as Connected, and makes its limits the peer's intent.
+func (r *recordStore) markConnected(ctx context.Context, of storedPeer) error {
+	if of.State == Connected {
 		return nil
 	}
-	p.State, p.Since = Connected, r.Now()
-	if err := r.swap(ctx, p); err != nil {
-		return err
+	err := r.decide(ctx, of.Name(), func(s *peerState) error {
+		if s.record == nil || s.record.Connection() != of.Connection() || s.record.State == Left {
+			return fmt.Errorf("peer %s was disconnected by another command", of.Name())
+		}
+		p := *s.record
+		p.State, p.Since, s.record = Connected, r.Now(), &p
+		s.connect(p)
+		return nil
+	})
+	if err == nil {
+		r.Log.Info("Connected", "cluster", of.Name(), "scope", of.Scope)
 	}
-	r.Log.Info("Connected", "cluster", p.Name())
-	return nil
+	return err
 }
 
 // markLeft revokes a peer's user and marks its record as Left. The record of a peer
 // that never connected is deleted.
 func (r *recordStore) markLeft(ctx context.Context, p storedPeer) error {
+	r.Log.Info("a peer disconnected", "cluster", p.Name())
+	if p.State == Joining {
+		return r.delete(ctx, p.Peer)
+	}
 	// Revoke first, so that a peer marked as Left never has access.
 	if err := r.revoke(ctx, p.User); err != nil {
 		return err
 	}
-	r.Log.Info("a peer disconnected", "cluster", p.Name())
-	if p.State == Joining {
-		key := PeerKey(p.Name())
-		return r.Store.Txn(ctx, []kvstore.Condition{{Key: key, Revision: p.revision}}, []kvstore.Op{
-			{Kind: kvstore.OpDelete, Key: key}, {Kind: kvstore.OpDelete, Key: newStoreKey},
-		})
-	}
-	p.State, p.Since, p.Transit, p.Change = Left, r.Now(), nil, nil
+	p.Peer = p.left(r.Now())
 	return r.swap(ctx, p)
 }
 

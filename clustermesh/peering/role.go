@@ -65,6 +65,8 @@ type maintainer interface {
 	settle(ctx context.Context, known Peer, now identity.ClusterInfo) error
 	restore(ctx context.Context, peers []Peer) error
 	problems() []string
+	// restoreIntent merges a copy into etcd. One that is not accepted never will be.
+	restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error)
 	// handleRejection acts on the result of a call to p, if it shows that the
 	// record is outdated.
 	handleRejection(ctx context.Context, p Peer, err error)

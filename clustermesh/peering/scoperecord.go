@@ -1,7 +1,6 @@
 package peering
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"strings"
@@ -77,22 +76,4 @@ func (s storedToken) record() TokenRecord {
 		s.Secret = s.ScopedSecret
 	}
 	return s.TokenRecord
-}
-
-// checkScopeKept rejects an introduction that would replace a scoped peer's record.
-// The peer could otherwise shed its scope by disconnecting, and asking a common peer
-// to introduce it.
-func (l *localCluster) checkScopeKept(ctx context.Context, own side, name string) error {
-	if k, found := own.peer(name); !found || !k.replaceable {
-		return nil
-	}
-	entry, err := l.Store.Get(ctx, PeerKey(name))
-	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
-		return fmt.Errorf("cluster %s cannot read its etcd: %w", own.info.Name, err)
-	}
-	if p, err := DecodePeer(entry.Key, entry.Value); err == nil && p.Scope.Limited() {
-		return takeoverError{fmt.Errorf("cluster %s had a scope for %s, which an introduction cannot lift: "+
-			"connect the two with a token, or run clustermesh disconnect %[2]s in %[1]s first", own.info.Name, name)}
-	}
-	return nil
 }

@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"cmp"
 	"context"
 	"encoding/pem"
 	"errors"
@@ -108,24 +109,12 @@ func (v *server) connectionOf(ctx context.Context) (storedPeer, error) {
 		return storedPeer{}, left
 	}
 	p, found, err := v.records.get(ctx, cluster)
-	if err == nil && !found {
-		if _, err = v.Store.Get(ctx, newStoreKey); err == nil {
-			return storedPeer{}, reject(codes.Unavailable, Refusal_UNKNOWN,
-				"its etcd is new and has no record of this cluster: run clustermesh kvstore restore there, "+
-					"or disconnect and reconnect")
-		}
-		if errors.Is(err, kvstore.ErrNotFound) { // a restore may just have finished
-			p, found, err = v.records.get(ctx, cluster)
-		}
-	}
-	if err != nil {
+	switch {
+	case err != nil:
 		return storedPeer{}, v.localFailure(err)
-	}
-	if !found && v.Follows != nil && v.Follows(cluster, user) {
-		return storedPeer{}, reject(codes.Unavailable, Refusal_UNKNOWN,
-			"its etcd currently has no record of this cluster; try again")
-	}
-	if !found || p.User != user && p.FirstUser == "" || p.State == Left {
+	case !found || p.User != user && (p.FirstUser == "" || p.State == Left):
+		return storedPeer{}, cmp.Or(v.checkLost(ctx, cluster, user), left)
+	case p.State == Left:
 		return storedPeer{}, left
 	}
 	return p, nil

@@ -21,13 +21,15 @@ import (
 // operations. Self and Node must not change after [New].
 type Service struct {
 	Config
-	role role
+	Decisions *Decisions
+	role      role
 
 	network      *network
 	auth         *nodelink.Authenticator
 	holders      *holderDirectory
 	holderClient *holderClient
 	records      *recordStore
+	nodes        *nodePoller
 	tokens       *tokenStore
 	client       *peerClient
 	flows        *nodelink.FlowClient
@@ -73,6 +75,8 @@ func newService(cfg Config, r role) *Service {
 	s.holders = &holderDirectory{Config: c}
 	s.holderClient = newHolderClient(c, s.network, s.auth, s.holders)
 	s.records = &recordStore{Config: c, keys: r}
+	s.nodes = &nodePoller{Config: c, auth: s.auth, network: s.network}
+	s.Decisions = &Decisions{Config: c, role: r, records: s.records, nodes: s.nodes, memory: newMemory()}
 	s.tokens = &tokenStore{Config: c, keys: r}
 	s.client = &peerClient{
 		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,
@@ -90,7 +94,7 @@ func newService(cfg Config, r role) *Service {
 	}
 	s.connector.merger = s.merger
 	s.disconnector = &disconnector{Config: c, records: s.records, client: s.client, notifyTimeout: notifyTimeout}
-	s.paths = &pathChanger{Config: c, node: r, records: s.records, client: s.client}
+	s.paths = &pathChanger{Config: c, node: r, nodes: s.nodes, records: s.records, client: s.client}
 	s.api = &server{
 		Config: c, keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
 		locator: s.locator, rings: s.rings, connector: s.connector, verifying: make(chan struct{}, maxVerifying),
@@ -226,7 +230,7 @@ func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterIn
 }
 
 // Restore recreates peer records and users from an agent's copy after etcd has
-// lost them. Existing records are not modified. Any agent may call it.
+// lost them. Existing records and newer decisions remain. Any agent may call it.
 func (s *Service) Restore(ctx context.Context, peers []Peer) error {
 	return s.role.restore(ctx, peers)
 }
@@ -235,14 +239,16 @@ func (s *Service) Restore(ctx context.Context, peers []Peer) error {
 // the etcd users match the resulting record, because etcd stores users apart
 // from keys. overwrite is true if write replaces an existing record. It is
 // idempotent.
+//
+// Deprecated: Use [Decisions.RestorePeers], which keeps newer scopes.
 func (s *Service) RestorePeer(ctx context.Context, p Peer, overwrite bool, write func() error) error {
 	return s.records.restoreFromBackup(ctx, p, overwrite, write)
 }
 
 // FinishRestore records that a backup has been restored. Peers that still have
-// no record are then told that they are disconnected.
+// no record are then told that it lacked them.
 func (s *Service) FinishRestore(ctx context.Context) error {
-	return s.Store.Txn(ctx, nil, []kvstore.Op{{Kind: kvstore.OpDelete, Key: newStoreKey}})
+	return s.records.finishRestore(ctx)
 }
 
 // Ask requests a peer's view of the connection. It returns ErrLeft if the peer

@@ -63,6 +63,7 @@ func (s *Service) SetPath(ctx context.Context, name string, o PathOptions, repor
 type pathChanger struct {
 	*Config
 	node    nodeAccess
+	nodes   *nodePoller
 	records *recordStore
 	client  *peerClient
 	// declared returns the path that a peer's Declaration asks for. It may be nil.
@@ -353,7 +354,27 @@ func (c *pathChanger) verify(ctx context.Context, p Peer, measured time.Duration
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
+	if p.Change.Preparing() {
+		if err := c.checkNodesFollow(ctx, p); err != nil {
+			return err
+		}
+	}
 	return c.Verify(ctx, p, true, report)
+}
+
+// checkNodesFollow rejects a change that would leave a live node on the old path.
+func (c *pathChanger) checkNodesFollow(ctx context.Context, p Peer) error {
+	f, err := c.nodes.await(ctx, p.Name(), p.Applied(), followTimeout)
+	if err != nil || f.Err() == nil {
+		return err
+	}
+	for node := range f.Lagging {
+		if f.Lagging[node] != agentSilent { // the peer gets this error, and must not learn a scope
+			f.Lagging[node] = "its agent is behind"
+		}
+	}
+	return fmt.Errorf("in cluster %s, %w; their pods would lose %s: check clustermesh status on them",
+		c.Self.Cluster, f.Err(), p.Name())
 }
 
 // tryAndCommit takes the remaining steps on one connection over the new path, so that

@@ -17,7 +17,11 @@ var ErrScopeUnsupported = errors.New("this cluster cannot enforce the scope")
 // SetScope replaces the scope of a peer, without reconnecting. The peer takes no
 // part, and may be unreachable. It needs the CA key.
 func (s *Service) SetScope(ctx context.Context, peer string, to scope.Scope) error {
-	r := s.records
+	return s.records.setScope(ctx, peer, to, Directions{true, true})
+}
+
+// setScope stores the given directions of a scope.
+func (r *recordStore) setScope(ctx context.Context, peer string, to scope.Scope, which Directions) error {
 	p, found, err := r.get(ctx, peer)
 	switch {
 	case err != nil:
@@ -34,31 +38,25 @@ func (s *Service) SetScope(ctx context.Context, peer string, to scope.Scope) err
 	if err := r.checkEtcdEnforces(ctx, to); err != nil {
 		return err
 	}
-	return r.administer(ctx, func(access Administrator) error {
-		// An etcd without the filter must deny the peer whenever the record limits it.
-		if !to.Export.All() {
-			if err := access.GrantRead(ctx, p.User, kvstore.FilteredPrefix); err != nil {
-				return fmt.Errorf("restrict user %s in the local etcd: %w", p.User, err)
-			}
+	err = r.decide(ctx, peer, func(s *peerState) error {
+		if s.record == nil || s.record.State == Left || s.record.Connection() != p.Connection() {
+			return fmt.Errorf("the connection with cluster %s changed meanwhile: try again", peer)
 		}
-		if err := r.update(ctx, p.Peer, func(p *Peer) { p.Scope = to }); err != nil {
-			return err
+		if s.record.State == Joining {
+			joining := *s.record
+			joining.Scope, joining.Asked, s.record = to, &Directions{true, true}, &joining
 		}
-		now, found, err := r.get(ctx, peer)
-		if err != nil {
-			return err
-		}
-		if !found || now.State == Left || now.User != p.User {
-			// The grant above may have recreated a revoked user.
-			return errors.Join(fmt.Errorf("the connection with cluster %s changed meanwhile: try again", peer),
-				access.Revoke(ctx, p.User))
-		}
-		if err := access.GrantRead(ctx, now.User, readPrefix(now.Scope)); err != nil {
-			return fmt.Errorf("update user %s in the local etcd: %w", now.User, err)
-		}
-		r.Log.Info("set a peer's scope", "cluster", peer, "export", to.Export, "import", to.Import)
+		s.setScope(to, which, r.Now())
 		return nil
 	})
+	if err != nil {
+		return err
+	}
+	r.Log.Info("set a peer's scope", "cluster", peer, "export", to.Export, "import", to.Import)
+	if p.Scope == to {
+		return r.repairUser(ctx, peer)
+	}
+	return nil
 }
 
 // checkEnforceable rejects a scope for a new peer that this cluster would not

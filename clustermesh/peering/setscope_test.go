@@ -150,8 +150,10 @@ func TestIntroductionDoesNotLiftAScope(t *testing.T) {
 		t.Fatalf("%v\n%s", err, e)
 	}
 	must(t, second(west.Disconnect(t.Context(), "east", false)))
-	_, err := west.connect(north.token(TokenOptions{}), ConnectOptions{})
-	wantError(t, err, "an introduction cannot lift")
+	e, err := west.connect(north.token(TokenOptions{}), ConnectOptions{Widen: true})
+	if err != nil || !strings.Contains(e.String(), "had a scope for west") {
+		t.Errorf("%v\n%s", err, e)
+	}
 	if p := east.peer("west"); p.State != Left || p.Scope != limited {
 		t.Errorf("the record has state %s and scope %v", p.State, p.Scope)
 	}

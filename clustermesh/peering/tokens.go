@@ -39,6 +39,8 @@ type TokenOptions struct {
 	// Scope limits what this cluster shares with the joining cluster. A limited
 	// scope implies Isolated.
 	Scope scope.Scope
+	// Widen lets Scope replace a narrower scope that the joining cluster had before.
+	Widen bool
 	// Via makes the token valid only through this hub, and implies Isolated.
 	Via string
 	// authority, if set, is the fingerprint of the only CA that may use the token.
@@ -81,7 +83,7 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 	}
 	record := recordOf(t)
 	record.Created, record.Node, record.Isolated, record.For = now.UTC(), s.Self.Node, o.Isolated, only
-	if record.Scope = o.Scope; o.Scope.Limited() {
+	if record.Scope, record.Widen = o.Scope, o.Widen; o.Scope.Limited() {
 		record.Isolated = true
 	}
 	if o.authority != "" {
@@ -196,6 +198,8 @@ func (s *tokenStore) delete(ctx context.Context, id string) error {
 type presentedToken struct {
 	TokenRecord
 	revision int64
+	// terms is set by authenticateJoiner.
+	terms terms
 }
 
 // authenticateToken validates a client's token. Its error is suitable as the response.
@@ -250,7 +254,7 @@ func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presentedT
 		return p, fmt.Sprintf("the token expired %s ago, at %s: create a new one",
 			now.Sub(r.Expires).Round(time.Second), formatTime(r.Expires)), nil
 	}
-	return presentedToken{r, entry.Revision}, "", nil
+	return presentedToken{TokenRecord: r, revision: entry.Revision}, "", nil
 }
 
 // usedBy returns the conditional write that marks a token as used.

@@ -9,9 +9,10 @@ import (
 )
 
 func TestHubCommands(t *testing.T) {
+	const west, north = " POST /v1/peers/west/await-nodes null", " POST /v1/peers/north/await-nodes null"
 	for args, want := range map[string]string{
-		"hub allow west north":    `POST /v1/peers/west/relay {"allow":true} POST /v1/peers/north/relay {"allow":true}`,
-		"hub deny north":          `POST /v1/peers/north/relay {"allow":false}`,
+		"hub allow west north":    `POST /v1/peers/west/relay {"allow":true} POST /v1/peers/north/relay {"allow":true}` + west + north,
+		"hub deny north":          `POST /v1/peers/north/relay {"allow":false}` + north,
 		"token create --via east": `POST /v1/tokens {"ttl":900,"via":"east"}`,
 		"hub allow":               "",
 	} {

@@ -9,12 +9,13 @@ import (
 )
 
 func TestScopeFlags(t *testing.T) {
+	const await = "\nPOST /v1/peers/west/await-nodes null"
 	for args, want := range map[string]string{
 		"token create --export b,a --import none": `POST /v1/tokens {"ttl":900,"scope":{"export":["a","b"],"import":[]}}`,
 		"token create --export all":               `POST /v1/tokens {"ttl":900}`,
 		"token create --export all,":              `POST /v1/tokens {"ttl":900,"scope":{"export":["all"]}}`,
-		"peers set-scope west --export all":       `POST /v1/peers/west/scope {"keepImport":true}`,
-		"peers set-scope west --import a":         `POST /v1/peers/west/scope {"scope":{"import":["a"]},"keepExport":true}`,
+		"peers set-scope west --export all":       `POST /v1/peers/west/scope {"keepImport":true}` + await,
+		"peers set-scope west --import a":         `POST /v1/peers/west/scope {"scope":{"import":["a"]},"keepExport":true}` + await,
 
 		// Usage errors send nothing.
 		"token create --export=":             "",

@@ -133,7 +133,7 @@ func TestDisconnect(t *testing.T) {
 		if got := runCLI(t, nil, "disconnect", "west", "--force", "--socket", a.Socket); got != (result{cli.ExitOK, want, ""}) || a.Requests[0] != "DELETE /v1/peers/west?force=true " {
 			t.Errorf("got %+v, requests %q, want %q", got, a.Requests, want)
 		}
-		if got := runCLI(t, nil, "disconnect", "west", "-o", "json", "--socket", a.Socket); !strings.Contains(got.out, `"cluster": "west"`) || a.Requests[1] != "DELETE /v1/peers/west " {
+		if got := runCLI(t, nil, "disconnect", "west", "-o", "json", "--socket", a.Socket); !strings.Contains(got.out, `"cluster": "west"`) || a.Requests[2] != "DELETE /v1/peers/west " {
 			t.Errorf("got %+v, requests %q", got, a.Requests)
 		}
 	}

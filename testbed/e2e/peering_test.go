@@ -356,7 +356,7 @@ func TestPeerGoneForGood(t *testing.T) {
 	if after := m.programmedState("east"); !slices.Equal(after, before) {
 		t.Errorf("in force were\n%s\nbefore the cluster was joined, and are after it was disconnected\n%s", strings.Join(before, "\n"), strings.Join(after, "\n"))
 	}
-	if files, _ := os.ReadDir(m.bed.Internals().Path("east", "node1", "state", "peers")); len(files) > 0 {
+	if files, _ := os.ReadDir(m.bed.Internals().Path("east", "node1", "state", "peers", "west")); len(files) > 0 {
 		t.Errorf("files are left: %v", files)
 	}
 	if _, err := asWest.List(ctx, kvstore.Prefix); !errors.Is(err, kvstore.ErrDenied) {

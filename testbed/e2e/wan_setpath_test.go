@@ -178,3 +178,50 @@ func TestSetPath(t *testing.T) {
 		t.Errorf("on the underlay: %s", s)
 	}
 }
+
+func TestCommandsNameLaggingNodes(t *testing.T) {
+	testenv.Release(t, testenv.Distance)
+	testenv.Tools(t, "nft", "haproxy")
+	m := sameRanges(t, testbed.Options{
+		SharedNetwork: []string{"east", "west"},
+		NATOf:         map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATOneToOne},
+		Nodes:         2,
+	})
+	east, west := m.server("east", "node2", "shop"), m.server("west", "node1", "shop")
+	m.mustJoin("east", "west", "path: direct")
+	fails := func(cluster, command string, parts ...string) {
+		t.Helper()
+		out, code := run(t, m.bed, cluster+"/node1", strings.Fields("clustermesh "+command)...)
+		t.Log(out)
+		if m.wantPrinted(out, parts...); code != 1 {
+			t.Errorf("%s exits with %d", command, code)
+		}
+	}
+	const silent = "node2 (its agent does not respond)"
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node2"}
+	m.kill(agent)
+	fails("west", "peers set-path east transit "+allowNodes, "remains direct", "in cluster east", silent)
+	m.talk(east, west)
+	m.start(agent)
+	m.waitHealthy("east", "west")
+	m.mustSetPath("west", "east", "transit", allowNodes)
+
+	wireGuard := testbed.Port{Protocol: "UDP", Number: 51871}
+	m.inject(m.bed.Partition(t.Context(), testbed.Partition{A: "east/node2", B: "west", Port: wireGuard, Loss: 100}))
+	fails("east", "peers set-path west direct "+allowNodes, "remains transit", "east/node2")
+	m.waitPath("transit/udp")
+	m.talk(east, west)
+
+	m.command("east/node1", "clustermesh", "hub", "allow", "west")
+	m.kill(agent)
+	fails("east", "hub deny west", silent)
+	m.start(agent)
+	m.wantPrinted(m.command("east/node1", "clustermesh", "hub", "deny", "west"), "does not relay for west")
+	m.wantPrinted(m.command("east/node1", "clustermesh", "peers", "set-scope", "west", "--export", "shop"),
+		"warning: without --import")
+	m.wantPrinted(m.command("east/node1", "clustermesh", "peers", "set-scope", "west", "--export", "shop,db"),
+		"widened export from shop to db, shop")
+	m.command("east/node1", "clustermesh", "disconnect", "west")
+	m.wantPrinted(m.command("east/node1", "clustermesh", "token", "create"), "keeps its earlier limits (export db, shop")
+	m.wantPrinted(m.command("east/node1", "clustermesh", "peers", "forget", "west"), "introductions", "hub deny")
+}

@@ -47,6 +47,8 @@ type Keeper struct {
 	// mu orders the writes of Guard and Run.
 	mu  sync.Mutex
 	err error
+	// applied has the scopes of the last sync, by peer.
+	applied map[string]scope.Scope
 }
 
 // New returns a Keeper. Call Run to start it.
@@ -139,10 +141,12 @@ func (k *Keeper) sync(read statedb.ReadTxn, v *Inventory, complete bool) (finish
 		return false // An outdated row must not undo Guard. The change causes another sync.
 	}
 	var errs []error
+	k.applied = map[string]scope.Scope{}
 	listed := map[identity.ClusterID]bool{}
 	var common scope.Namespaces // exported to every peer
 	for peer := range t.Peers.Objects(read) {
 		listed[peer.ID], common = true, common.Intersect(peer.Scope.Export)
+		k.applied[peer.Name] = peer.Scope
 		errs = append(errs, k.apply(peer, v, complete))
 	}
 	errs = append(errs, k.cfg.Kernel.SetHidden(k.podsOutside(read, common), complete))
@@ -158,6 +162,19 @@ func (k *Keeper) podsOutside(read statedb.ReadTxn, namespaces scope.Namespaces) 
 		}
 	}
 	return pods
+}
+
+// Pending returns why the kernel does not have this scope for a peer, or "".
+func (k *Keeper) Pending(peer string, want scope.Scope) string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	switch {
+	case k.err != nil:
+		return k.err.Error()
+	case k.applied[peer] != want:
+		return "the scope has not reached its datapath"
+	}
+	return ""
 }
 
 // Problems returns the error of the last attempt to write the scopes.

@@ -67,7 +67,7 @@ and later releases can read it.`,
 }
 
 func newKVStoreRestoreCommand(e *cli.Env) *cobra.Command {
-	var overwrite, listPeers bool
+	var overwrite, listPeers, widen bool
 	var skip []string
 	var caDir string
 	cmd := &cobra.Command{
@@ -79,8 +79,9 @@ listed and left unchanged unless you pass --overwrite.
 If etcd was lost, start a new one that accepts the agents' existing certificates, then
 restore. Agents use their last known state in the meantime.
 
-The backup's peers regain access, including any that you disconnected after the backup.
-Check with --list-peers, and exclude them with --skip-peer. A backup made under another
+The backup's peers regain access, but later scopes and disconnects remain unless you pass
+--allow-wider-access. If etcd and all nodes have lost their disks, only the backup is left:
+check it with --list-peers, and exclude peers with --skip-peer. A backup made under another
 CA is rejected: reinstall with the CA from --extract-ca first.`,
 		Example: "  clustermesh kvstore restore east.json --context east",
 		Args:    cobra.ExactArgs(1),
@@ -108,15 +109,13 @@ CA is rejected: reinstall with the CA from --extract-ca first.`,
 			if err := skipPeers(&b, skip); err != nil {
 				return err
 			}
-			peers := backupPeers(&b)
 			if listPeers {
-				for _, name := range peers {
-					fmt.Fprintln(e.Out, name)
-				}
+				listBackupPeers(e, &b)
 				return nil
 			}
-			if len(peers) > 0 {
-				fmt.Fprintf(e.Out, "Restoring grants access to these peers: %s. To revoke it, run clustermesh disconnect NAME\n", strings.Join(peers, ", "))
+			b.Options = api.RestoreOptions{Widen: widen, Skipped: skip}
+			for _, p := range backupPeers(&b) {
+				fmt.Fprintf(e.Out, "the backup has the peer %s\n", withScope(p))
 			}
 			c, err := e.AdminClient(cmd)
 			if err != nil {
@@ -128,15 +127,19 @@ CA is rejected: reinstall with the CA from --extract-ca first.`,
 				return err
 			}
 			fmt.Fprintf(e.Out, "restored %d entries; %d were already present\n", done.Written, done.Same)
+			for _, note := range done.Notes {
+				fmt.Fprintln(e.Out, render.Printable(note))
+			}
 			if len(done.Other) > 0 {
 				fmt.Fprintf(e.Out, "skipped %d entries that exist with different values; use --overwrite to replace them:\n  %s\n", len(done.Other), render.Printable(strings.Join(done.Other, "\n  ")))
 			}
 			return nil
 		},
 	}
-	cmd.Flags().BoolVar(&listPeers, "list-peers", false, "print the peers that would regain access, and restore nothing")
+	cmd.Flags().BoolVar(&listPeers, "list-peers", false, "print the backup's peers and their scopes, and restore nothing")
 	cmd.Flags().StringSliceVar(&skip, "skip-peer", nil, "`NAMES` of peers to leave out")
 	cmd.Flags().StringVar(&caDir, "extract-ca", "", "write the backup's ca.crt and ca.key to `DIR`, and restore nothing")
+	cmd.Flags().BoolVar(&widen, "allow-wider-access", false, "undo scopes and disconnects that are newer than the backup")
 	cmd.MarkFlagsMutuallyExclusive("list-peers", "extract-ca")
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace entries that differ from the backup")
 	return cmd

@@ -29,13 +29,28 @@ func skipPeers(b *api.Backup, names []string) error {
 }
 
 // backupPeers returns the peers that restoring a backup grants access.
-func backupPeers(b *api.Backup) (names []string) {
+func backupPeers(b *api.Backup) (peers []peering.Peer) {
 	for _, e := range b.Entries {
 		if p, err := peering.DecodePeer(e.Key, e.Value); err == nil && p.State != peering.Left {
-			names = append(names, p.Name())
+			peers = append(peers, p)
 		}
 	}
-	return names
+	return peers
+}
+
+// withScope returns a peer's name and its scope.
+func withScope(p peering.Peer) string { return fmt.Sprintf("%s (%s)", p.Name(), p.Scope) }
+
+// listBackupPeers keeps the scopes out of a pipe, where scripts expect only names.
+func listBackupPeers(e *cli.Env, b *api.Backup) {
+	for _, p := range backupPeers(b) {
+		if e.Terminal {
+			fmt.Fprintln(e.Out, withScope(p))
+			continue
+		}
+		fmt.Fprintln(e.Out, p.Name())
+		fmt.Fprintln(e.Err, withScope(p))
+	}
 }
 
 // extractCA writes a backup's CA to a directory that has none.

@@ -54,6 +54,7 @@ be disconnected first. To change only its path, use "clustermesh peers set-path"
 --export and --import limit the connection to some of this cluster's namespaces, and make
 it isolated. The other cluster sets its own limits with the same flags of "token create",
 or with --to-export and --to-import. To change them later, use "peers set-scope".
+A former peer gets no more than its earlier scope, unless you pass --allow-wider-access.
 
 With --context and --to, the token is created and used through the two API servers and
 never shown. --dry-run instead prints Peering resources that connect the two clusters
@@ -99,6 +100,11 @@ Exit codes:
 			if req.Path == string(peering.ChooseAuto) {
 				req.Path = "" // Older agents reject the field.
 			}
+			if req.Widen && manifests.wanted() {
+				return cli.UsageError("--%s does not apply to Peerings: edit spec.export and spec.import", widenFlag)
+			}
+			warnOfImports(e, cmd, req.Scope, "import")
+			warnOfImports(e, cmd, kube.toScope, "to-import")
 			manifests.ends[0].Scope, manifests.ends[1].Scope = req.Scope, kube.toScope
 			if manifests.path, manifests.via = req.Path, req.Via; manifests.wanted() {
 				return connector{&e.Console}.printPeerings(cmd.Context(), manifests, kube, args, f)
@@ -125,6 +131,7 @@ Exit codes:
 	e.VerboseFlag(cmd, "show every check")
 	kube.add(cmd)
 	manifests.add(cmd)
+	cmd.Flags().BoolVar(&req.Widen, widenFlag, false, "lift the scope and disconnects of earlier connections")
 	scopeFlags(cmd, &req.Scope)
 	cmd.Flags().BoolVar(&req.Isolated, "isolated", false, "connect only to that cluster, not to its peers")
 	cmd.Flags().StringVar(&req.Path, "path", string(peering.ChooseAuto), "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")

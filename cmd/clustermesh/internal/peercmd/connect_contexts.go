@@ -93,7 +93,7 @@ func (cn connector) joinClusters(
 	}()
 	issue := func(issuer, joiner *api.Client) error {
 		token, err := issuer.CreateToken(ctx, api.TokenRequest{
-			TTL: int64((timeout + tokenMargin) / time.Second), Via: req.Via, Scope: scopes[issuer],
+			TTL: int64((timeout + tokenMargin) / time.Second), Via: req.Via, Scope: scopes[issuer], Widen: req.Widen,
 		})
 		if err != nil {
 			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), explainOldVia(scopeUnsupported(err)))
@@ -102,6 +102,7 @@ func (cn connector) joinClusters(
 		return nil
 	}
 	use := func(i int) error {
+		printNotes(cn.Err, unused[i].Token)
 		req.Token, req.Scope = unused[i].Text, scopes[unused[i].joiner]
 		err := cn.join(ctx, unused[i].joiner, req, timeout, f)
 		if err == nil {

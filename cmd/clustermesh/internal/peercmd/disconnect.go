@@ -1,6 +1,7 @@
 package peercmd
 
 import (
+	"errors"
 	"fmt"
 
 	"causeway/agent/api"
@@ -21,11 +22,14 @@ routes. This needs only the local etcd, so it works even if the peer is unreacha
 takes less than a second if the peer is nearby. Once notified, the peer shows this cluster
 as "left".
 
+The cluster keeps its scope if it reconnects, and other peers can no longer introduce it:
+see "clustermesh peers forget".
+
 Disconnecting a cluster that is not a peer succeeds.
 
 Exit codes:
-  0  the cluster is no longer a peer
-  1  failed
+  0  the cluster is no longer a peer on any node
+  1  failed, or the named nodes have not applied it within 10 s
   2  usage error, or no agent found`,
 		Example: `  clustermesh disconnect west
   clustermesh disconnect west --force --node east/node1`,
@@ -46,11 +50,12 @@ Exit codes:
 			if err != nil {
 				return err
 			}
+			lagging := awaitNodes(cmd.Context(), c, args[0], e.Err)
 			if f != render.FormatTable {
-				return render.Encode(e.Out, f, r, false)
+				return errors.Join(render.Encode(e.Out, f, r, false), lagging)
 			}
 			fmt.Fprintln(e.Out, render.Printable(disconnectText(args[0], r)))
-			return nil
+			return lagging
 		},
 	}
 	e.OutputFlag(cmd, &f)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 	"strings"
 
@@ -47,7 +46,9 @@ func newHubDenyCommand(e *cli.Env) *cobra.Command {
 		Short: "Stop relaying for peers",
 		Long: `Stop relaying between each PEER and the other peers, even with the setting transit.hub.
 Their traffic through this cluster stops at once, and resumes if you allow them again.
-They stay connected with this cluster.`,
+They stay connected with this cluster, and stay denied if they reconnect.
+
+The command fails, and names the nodes, if some have not applied it within 10 s.`,
 		Example:           "  clustermesh hub deny north",
 		Args:              cobra.MinimumNArgs(1),
 		ValidArgsFunction: completeEveryPeer(e),
@@ -71,18 +72,26 @@ func setRelay(e *cli.Env, allow bool, done string) func(*cobra.Command, []string
 		}
 		defer c.Close()
 		var failures []error // One peer's failure must not keep another from being denied.
+		var stored []string
 		for _, peer := range peers {
 			err := c.SetRelay(cmd.Context(), peer, api.RelayRequest{Allow: allow})
 			rejected, _ := errors.AsType[*api.Error](err)
 			switch {
 			case err == nil:
-				fmt.Fprintf(e.Out, done, render.Printable(peer))
+				stored = append(stored, peer)
 			case rejected == nil:
 				return err
-			case rejected.Status == http.StatusNotFound || rejected.Status == http.StatusMethodNotAllowed:
+			case unknownRoute(err):
 				return errors.New("this cluster cannot be a hub: upgrade it to 0.4.0 or later")
 			default:
 				failures = append(failures, err)
+			}
+		}
+		for _, peer := range stored {
+			if err := awaitNodes(cmd.Context(), c, peer, e.Err); err != nil {
+				failures = append(failures, err)
+			} else {
+				fmt.Fprintf(e.Out, done, render.Printable(peer))
 			}
 		}
 		return errors.Join(failures...)

@@ -66,7 +66,7 @@ Exit codes:
 	e.OutputFlag(cmd, &f)
 	cli.WatchFlag(cmd, &watching)
 	cmd.Flags().BoolVar(&visible, "visible", false, "with NAME, list what it can see even if it has no scope")
-	cmd.AddCommand(newSetPathCommand(e), newSetScopeCommand(e))
+	cmd.AddCommand(newSetPathCommand(e), newSetScopeCommand(e), newForgetCommand(e))
 	return cmd
 }
 

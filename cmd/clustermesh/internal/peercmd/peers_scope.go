@@ -3,7 +3,6 @@ package peercmd
 import (
 	"errors"
 	"fmt"
-	"net/http"
 	"strings"
 
 	"causeway/agent/api"
@@ -53,6 +52,9 @@ func scopeUnsupported(err error) error {
 	if err != nil && strings.Contains(err.Error(), `unknown field "scope"`) {
 		return errors.New("this cluster does not support --export and --import: upgrade it to 0.4.0 or later")
 	}
+	if err != nil && strings.Contains(err.Error(), `unknown field "widen"`) {
+		return errors.New("this cluster runs 0.4.0 or earlier, which keeps no earlier scopes: omit --" + widenFlag)
+	}
 	return err
 }
 
@@ -74,8 +76,8 @@ connections between the peer and the hidden namespaces.
 For a peer with a Peering resource, edit its spec.export and spec.import instead.
 
 Exit codes:
-  0  the scope is stored, and each running agent applies it at once
-  1  rejected, or no such peer
+  0  all nodes enforce the scope
+  1  rejected, no such peer, or the named nodes have not applied it within 10 s
   2  usage error, or no agent found`,
 		Example: `  clustermesh peers set-scope partner --export shop,catalog --import none
   clustermesh peers set-scope partner --export all --context east`,
@@ -93,18 +95,22 @@ Exit codes:
 				return err
 			}
 			defer c.Close()
-			now, err := c.SetScope(cmd.Context(), args[0], req)
-			rejected, _ := errors.AsType[*api.Error](err)
+			now, err := c.ChangeScope(cmd.Context(), args[0], req)
 			switch {
-			case errors.Is(err, api.ErrNotFound), rejected != nil && rejected.Status == http.StatusMethodNotAllowed:
+			case unknownRoute(err):
 				return errors.New("this cluster does not support scopes: upgrade it to 0.4.0 or later")
 			case err != nil:
 				return err
 			case f != render.FormatTable:
-				return render.Encode(e.Out, f, now, false)
+				err = render.Encode(e.Out, f, now, false)
+			case now.Widened != "":
+				_, err = fmt.Fprintf(e.Out, "scope of %s: %s\nwidened %s\n", render.Printable(args[0]), now.Scope,
+					render.Printable(now.Widened))
+			default:
+				_, err = fmt.Fprintf(e.Out, "scope of %s: %s\n", render.Printable(args[0]), now.Scope)
 			}
-			_, err = fmt.Fprintf(e.Out, "scope of %s: %s\n", render.Printable(args[0]), now)
-			return err
+			warnOfImports(e, cmd, now.Scope, "import")
+			return errors.Join(err, awaitNodes(cmd.Context(), c, args[0], e.Err))
 		},
 	}
 	e.OutputFlag(cmd, &f)

@@ -21,7 +21,7 @@ func NewTokenCommand(e *cli.Env) *cobra.Command {
 
 func newTokenCreateCommand(e *cli.Env) *cobra.Command {
 	var ttl time.Duration
-	var isolated bool
+	var isolated, widen bool
 	var via string
 	var limits scope.Scope
 	f := render.FormatTable
@@ -38,6 +38,7 @@ With --via, the other cluster connects through that hub. Do not let the hub see 
 
 --export and --import limit the connection to some of this cluster's namespaces, and make
 it isolated. They are stored here and not in the token, so its holder cannot change them.
+A former peer gets no more than its earlier scope, unless you pass --allow-wider-access.
 
 Exit codes:
   0  token created
@@ -58,10 +59,13 @@ Exit codes:
 			}
 			defer c.Close()
 			req := api.TokenRequest{TTL: int64(ttl / time.Second), Isolated: isolated, Via: via, Scope: limits}
+			req.Widen = widen
 			t, err := c.CreateToken(cmd.Context(), req)
 			if err != nil {
 				return explainOldVia(scopeUnsupported(err))
 			}
+			warnOfImports(e, cmd, limits, "import")
+			printNotes(e.Err, t)
 			return showToken(e, f, t)
 		},
 	}
@@ -69,6 +73,7 @@ Exit codes:
 	cmd.Flags().DurationVar(&ttl, "ttl", 15*time.Minute, "token lifetime, 10s to 24h")
 	cmd.Flags().StringVar(&via, "via", "", "make the token valid only through the `HUB`, a transit peer of both")
 	cmd.Flags().BoolVar(&isolated, "isolated", false, "do not introduce the joining cluster to this cluster's peers")
+	cmd.Flags().BoolVar(&widen, widenFlag, false, "replace a narrower scope that the joining cluster had before")
 	scopeFlags(cmd, &limits)
 	return cmd
 }

@@ -1,0 +1,34 @@
+package caholder
+
+import (
+	"context"
+	"net/http"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/peering"
+)
+
+// Access is implemented by [peering.Decisions].
+type Access interface {
+	AwaitNodes(ctx context.Context, peer string) (peering.Followed, error)
+	Forget(ctx context.Context, peer string) (lifted string, err error)
+	TokenNotes(ctx context.Context, o peering.TokenOptions) ([]string, error)
+}
+
+func (s Routes) awaitNodes(w http.ResponseWriter, r *http.Request) {
+	if s.Access == nil {
+		api.Answer(w, nil, api.Missing("this server cannot ask the nodes"))
+		return
+	}
+	f, err := s.Access.AwaitNodes(r.Context(), r.PathValue("name"))
+	api.Answer(w, api.Followed(f), err)
+}
+
+func (s Routes) forgetPeer(w http.ResponseWriter, r *http.Request) {
+	if s.Access == nil {
+		api.Answer(w, nil, api.Missing("this server does not remember former peers"))
+		return
+	}
+	lifted, err := s.Access.Forget(r.Context(), r.PathValue("name"))
+	api.Answer(w, api.ForgottenPeer{Lifted: lifted}, err)
+}

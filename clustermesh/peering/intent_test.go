@@ -1,0 +1,279 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"causeway/internal/dev/testenv"
+	"causeway/internal/scope"
+	"causeway/kvstore"
+)
+
+// importing limits imports, which needs no etcd with a filter.
+func importing(t testing.TB, names ...string) scope.Scope {
+	return scope.Scope{Import: exporting(t, names...).Export}
+}
+
+func (c *cluster) wantScope(peer string, want scope.Scope) {
+	c.t.Helper()
+	if got := c.peer(peer).Scope; got != want {
+		c.t.Errorf("the scope of %s is %q, want %q", peer, got, want)
+	}
+}
+
+func (c *cluster) mustDisconnect(peer string) {
+	c.t.Helper()
+	must(c.t, second(c.Disconnect(c.t.Context(), peer, false)))
+}
+
+// part ends a connection in both clusters.
+func (c *cluster) part(other *cluster) {
+	c.t.Helper()
+	c.mustDisconnect(other.Self.Cluster)
+	other.mustDisconnect(c.Self.Cluster)
+}
+
+// losePeer leaves etcd as a loss of its data does, as far as one peer is concerned.
+func (c *cluster) losePeer(peer string) {
+	ctx := c.t.Context()
+	from := mustGet[snapshot](c.t)(c.records.read(ctx, peer))
+	must(c.t, c.records.revoke(ctx, grantOf(from.record).user))
+	must(c.t, c.Store.Txn(ctx, nil, []kvstore.Op{
+		{Kind: kvstore.OpDelete, Key: PeerKey(peer)}, {Kind: kvstore.OpDelete, Key: intentPrefix + peer},
+		{Kind: kvstore.OpPut, Key: newStoreKey, Value: []byte("{}")},
+	}))
+}
+
+func (c *cluster) backUp(peer string) PeerBackup {
+	intents, err := c.Decisions.BackupIntents(c.t.Context())
+	must(c.t, err)
+	return PeerBackup{Records: []Peer{c.peer(peer)}, Intents: intents, Overwrite: true}
+}
+
+func (c *cluster) restoreBackup(b PeerBackup, note string) {
+	c.t.Helper()
+	done := mustGet[RestoredPeers](c.t)(c.Decisions.RestorePeers(c.t.Context(), b))
+	if must(c.t, c.FinishRestore(c.t.Context())); !strings.Contains(strings.Join(done.Notes, "\n"), note) {
+		c.t.Errorf("restore says %q, want %q", done.Notes, note)
+	}
+}
+
+func TestReconnectKeepsLimits(t *testing.T) {
+	t.Parallel()
+	for _, role := range []string{"issuer", "joiner"} {
+		t.Run(role, func(t *testing.T) {
+			east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+			connect := func(s scope.Scope, widen bool) error {
+				if role == "joiner" {
+					return second(east.connect(west.token(TokenOptions{}), ConnectOptions{Scope: s, Widen: widen}))
+				}
+				return second(west.connect(east.token(TokenOptions{Scope: s, Widen: widen}), ConnectOptions{}))
+			}
+			must(t, connect(importing(t, "a"), false))
+			must(t, east.SetRelay(t.Context(), "west", false))
+			east.part(west)
+			wantError(t, connect(importing(t, "a", "b"), false), widenFlag)
+
+			west.setVerify(func(context.Context, Peer) error { return errSilent })
+			wantError(t, connect(scope.Scope{}, true), errSilent.Error())
+			west.setVerify(nil)
+			must(t, connect(scope.Scope{}, false))
+			east.wantScope("west", importing(t, "a"))
+
+			east.part(west)
+			must(t, connect(scope.Scope{}, true))
+			east.wantScope("west", scope.Scope{})
+			if p := east.peer("west"); p.Relays(true) {
+				t.Error("reconnecting has lifted hub deny")
+			}
+		})
+	}
+}
+
+func TestDisconnectHoldsUntilLifted(t *testing.T) {
+	t.Parallel()
+	east, west, north := newCluster(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
+	north.mustConnect(east)
+	west.mustConnect(east)
+	spare := east.token(TokenOptions{})
+	wantError(t, second(east.Decisions.Forget(t.Context(), "west")), "still a peer")
+	east.part(west)
+	wantError(t, second(west.connect(spare, ConnectOptions{})), "since it created the token")
+
+	rejoin := func(o ConnectOptions, want State, text string) {
+		t.Helper()
+		west.part(north)
+		e, err := west.connect(north.token(TokenOptions{}), o)
+		if err != nil || east.state("west") != want || !strings.Contains(e.String(), text) {
+			t.Fatalf("west is %q in east, want %q and %q: %v\n%s", east.state("west"), want, text, err, e)
+		}
+	}
+	rejoin(ConnectOptions{Widen: true}, "", "peers forget west in east")
+	must(t, second(east.Decisions.Forget(t.Context(), "west")))
+	rejoin(ConnectOptions{}, "", "peers forget east in west")
+	rejoin(ConnectOptions{Widen: true}, Connected, "connected with east")
+}
+
+func TestOldBackupWidensOnlyOnRequest(t *testing.T) {
+	t.Parallel()
+	for _, release := range []string{"current", "0.4.0"} {
+		t.Run(release, func(t *testing.T) {
+			east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+			west.mustConnect(east)
+			old := east.backUp("west")
+			if release != "current" {
+				old.Intents = nil
+			}
+			must(t, east.SetScope(t.Context(), "west", importing(t, "a")))
+			east.restoreBackup(old, "import from a to all")
+			east.wantScope("west", importing(t, "a"))
+
+			must(t, second(east.Disconnect(t.Context(), "west", true)))
+			east.restoreBackup(old, "from disconnected to connected")
+			if east.state("west") != "" || len(east.readers()) > 0 {
+				t.Fatalf("west is back, with the users %v", east.readers())
+			}
+			old.Widen = true
+			east.restoreBackup(old, "widened the access of west")
+			east.wantScope("west", scope.Scope{})
+			must(t, second(west.Ask(t.Context(), west.peer("east"))))
+		})
+	}
+}
+
+func TestOldBackupDoesNotReadmitAPeersRevokedNode(t *testing.T) {
+	t.Parallel()
+	east, west := newCluster(t, "east", 1), newHolderCluster(t, "west", 2)
+	west.mustConnect(east)
+	old, stolen := east.backUp("west"), east.peer("west").User
+	must(t, second(west.holder.CutOff(t.Context())))
+	east.restoreBackup(old, "")
+	if users := east.readers(); len(users) != 1 || slices.Contains(users, stolen) {
+		t.Errorf("the users are %v, and the revoked node has %s", users, stolen)
+	}
+}
+
+func TestPeerThatTheBackupLacksIsNamed(t *testing.T) {
+	t.Parallel()
+	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	west.mustConnect(east)
+	ask := func() error { return second(west.Ask(t.Context(), west.peer("east"))) }
+	east.losePeer("west")
+	wantError(t, ask(), "its etcd is new")
+	east.restoreBackup(PeerBackup{}, "lacks the current connection with west")
+	wantError(t, ask(), "no restored backup had it")
+	east.watchAccess(nil)
+	testenv.Eventually(t, "status names west", func() bool { return len(east.Decisions.LostPeers()) == 1 })
+
+	east.mustDisconnect("west")
+	if err := ask(); !errors.Is(err, ErrLeft) {
+		t.Errorf("after the disconnect: %v", err)
+	}
+	testenv.Eventually(t, "status is ok", func() bool { return len(east.Decisions.LostPeers()) == 0 })
+	east.mustConnect(west)
+}
+
+// watchAccess runs WatchAccess like an agent, and returns its first list.
+func (c *cluster) watchAccess(saved []byte) []Peer {
+	first := make(chan Peers)
+	background(c.t, func(ctx context.Context) error {
+		lists := c.Decisions.WatchAccess(ctx, saved, nil)
+		first <- <-lists
+		for range lists {
+		}
+		return nil
+	})
+	return (<-first).List
+}
+
+func TestStaleNodeIsCorrected(t *testing.T) {
+	t.Parallel()
+	for _, decision := range []string{"scope", "disconnect"} {
+		t.Run(decision, func(t *testing.T) {
+			east, west, ctx := newCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+			west.mustConnect(east)
+			stale, users := east.peer("west"), 1
+			must(t, east.SetScope(ctx, "west", importing(t)))
+			if decision == "disconnect" {
+				east.mustDisconnect("west")
+				users = 0
+			}
+			saved := encode(mustGet[[]storedIntent](t)(east.records.intents(ctx)))
+			east.losePeer("west")
+			must(t, east.Restore(ctx, []Peer{stale}))
+
+			holds := func(list []Peer) bool { return len(list) == users && (users == 0 || list[0].Scope.Limited()) }
+			if !holds(east.watchAccess(saved)) {
+				t.Error("a node that knows better has applied the stale record")
+			}
+			testenv.Eventually(t, "etcd is corrected", func() bool {
+				return holds(mustGet[[]Peer](t)(east.records.list(ctx))) && len(east.readers()) == users
+			})
+		})
+	}
+}
+
+func TestHolderAcceptsOnlySealedIntents(t *testing.T) {
+	t.Parallel()
+	east, west, ctx := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+	east.mustConnect(west)
+	must(t, east.SetScope(ctx, "west", importing(t)))
+	genuine := mustGet[[]storedIntent](t)(east.records.intents(ctx))[0]
+	edited := genuine
+	edited.Import.Set(scope.Namespaces{}, east.Now())
+	for want, i := range map[bool]storedIntent{true: genuine, false: edited} {
+		if accepted, err := east.agent.role.restoreIntent(ctx, i); err != nil || accepted != want {
+			t.Errorf("accepted: %t, want %t: %v", accepted, want, err)
+		}
+	}
+	east.wantScope("west", importing(t))
+}
+
+// 0.4.0 writes only records: before an upgrade, during it, and after a rollback.
+func TestCommandsOfTheEarlierReleaseCount(t *testing.T) {
+	t.Parallel()
+	east, west, ctx := newCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+	west.mustConnect(east)
+	must(t, east.Store.Delete(ctx, intentPrefix+"west"))
+	p := east.peer("west")
+	stored := func() snapshot { return mustGet[snapshot](t)(east.records.read(ctx, "west")) }
+	for i, s := range []scope.Scope{importing(t, "a"), {}, importing(t, "b")} {
+		p.Scope = s
+		if must(t, east.Store.Put(ctx, PeerKey("west"), EncodePeer(p))); i == 0 {
+			east.watchAccess(nil)
+		}
+		testenv.Eventually(t, "the intent is "+s.String(), func() bool { return stored().Scope() == s })
+		east.wantScope("west", s)
+	}
+	must(t, east.Store.Delete(ctx, PeerKey("west")))
+	testenv.Eventually(t, "the disconnect is noted", func() bool { return stored().Link.Value.Rejects(p.User) })
+	must(t, east.Store.Put(ctx, PeerKey("west"), EncodePeer(p)))
+	testenv.Eventually(t, "a stale copy is removed", func() bool { return east.state("west") == "" })
+}
+
+func TestNewPeeringKeepsLimits(t *testing.T) {
+	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east.mustConnect(west.cluster)
+	must(t, east.SetScope(t.Context(), "west", importing(t, "a")))
+	must(t, east.SetRelay(t.Context(), "west", false))
+	east.part(west.cluster)
+	declareBoth(east, west)
+	west.want("east", ReasonConnected, "")
+	east.want("west", ReasonScopeNotApplied, "import a")
+	if p := east.peer("west"); p.Relays(true) {
+		t.Error("a Peering without spec.relay has lifted hub deny")
+	}
+
+	var applied atomic.Pointer[Applied]
+	applied.Store(new(new(east.peer("west")).Applied()))
+	east.agentConfig.Applied = func(string) Applied { return *applied.Load() }
+	east.addNode("node2", "127.0.0.1:0")
+	east.declareScope("west", importing(t, "a", "b"))
+	east.want("west", ReasonScopeNotApplied, "node2 (it still enforces export all; import a)")
+	applied.Store(new(new(east.peer("west")).Applied()))
+	east.want("west", ReasonConnected, "import a, b")
+}

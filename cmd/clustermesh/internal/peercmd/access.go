@@ -1,0 +1,92 @@
+package peercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strings"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/peering"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/scope"
+
+	"github.com/spf13/cobra"
+)
+
+const widenFlag = "allow-wider-access"
+
+// unknownRoute reports whether the server's release lacks a route.
+func unknownRoute(err error) bool {
+	rejected, ok := errors.AsType[*api.Error](err)
+	return ok && (rejected.Status == http.StatusNotFound || rejected.Status == http.StatusMethodNotAllowed)
+}
+
+// awaitNodes fails unless all nodes apply a change of a peer that is already stored.
+func awaitNodes(ctx context.Context, c *api.Client, peer string, warnings io.Writer) error {
+	f, err := c.AwaitNodes(ctx, peer)
+	switch {
+	case unknownRoute(err):
+		return nil
+	case err != nil:
+		return fmt.Errorf("the change for %s is stored, but the nodes could not be checked: %w", peer, err)
+	case len(f.Unknown) > 0:
+		fmt.Fprintf(warnings, "warning: these nodes run an older version, and cannot confirm the change: %.300s\n",
+			render.Printable(strings.Join(f.Unknown, ", ")))
+	}
+	if err := peering.Followed(f).Err(); err != nil {
+		return fmt.Errorf("the change for %s is stored, but %w. They apply it once their agents run and reach etcd: "+
+			"check clustermesh status there, and repeat this command to confirm", peer, err)
+	}
+	return nil
+}
+
+// warnOfImports warns if exports are limited and the import flag was not considered.
+func warnOfImports(e *cli.Env, cmd *cobra.Command, s scope.Scope, importFlag string) {
+	if s.ImportsHidden() && !cmd.Flags().Changed(importFlag) {
+		fmt.Fprintf(e.Err, "warning: without --%s, the peer can add backends to global Services in hidden "+
+			"namespaces too, and get their requests: pass --%[1]s with namespaces, none or all\n", importFlag)
+	}
+}
+
+func printNotes(w io.Writer, t *api.Token) {
+	for _, note := range t.Notes {
+		fmt.Fprintf(w, "note from %s: %s\n", render.Printable(t.Cluster), render.Printable(note))
+	}
+}
+
+func newForgetCommand(e *cli.Env) *cobra.Command {
+	return &cobra.Command{
+		Use:   "forget NAME",
+		Short: "Lift the limits that remain of a disconnected cluster",
+		Long: `Let a disconnected cluster connect like a new one. Until then it keeps its scope and any
+"hub deny" when it reconnects, and other peers cannot introduce it.
+
+This connects nothing. It prints the limits that it lifts.`,
+		Example:           "  clustermesh peers forget west",
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: cobra.NoFileCompletions,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			c, err := e.AdminClient(cmd)
+			if err != nil {
+				return err
+			}
+			defer c.Close()
+			done, err := c.ForgetPeer(cmd.Context(), args[0])
+			switch name := render.Printable(args[0]); {
+			case unknownRoute(err):
+				return errors.New("this cluster runs 0.4.0 or earlier, which remembers no former peers")
+			case err != nil:
+				return err
+			case done.Lifted == "":
+				fmt.Fprintf(e.Out, "%s has no limits: nothing to do\n", name)
+			default:
+				fmt.Fprintf(e.Out, "forgot %s, which lifts: %s\n", name, render.Printable(done.Lifted))
+			}
+			return nil
+		},
+	}
+}

@@ -1,0 +1,285 @@
+package e2e
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/peering"
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/scope"
+	"causeway/testbed"
+)
+
+// history runs administrative steps, and keeps its bed's model up to date.
+type history struct {
+	*historyBed
+	random  *rand.Rand
+	backups []string
+	// unconfirmed is true if commands may return before the nodes have followed.
+	unconfirmed bool
+}
+
+func newHistory(t *testing.T, seed uint64, o testbed.Options) *history {
+	return &history{historyBed: newHistoryBed(t, o), random: rand.New(rand.NewPCG(seed, 0))}
+}
+
+type historyStep struct {
+	name   string
+	weight int
+	can    bool
+	run    func()
+}
+
+func (h *history) steps() []historyStep {
+	return []historyStep{
+		{"connect", 4, !h.connected, func() { h.reconnect() }},
+		{"connect with a scope", 2, !h.connected, h.connectWithScope},
+		{"introduce", 2, !h.connected && !h.isolated, h.introduce},
+		{"scope", 4, h.connected, func() { h.changeScope(h.randomScope()) }},
+		{"narrow", 0, h.connected, func() { h.changeScope(scope.Scope{Export: h.only("shop"), Import: scope.None()}) }},
+		{"lift", 0, h.connected, func() { h.changeScope(scope.Scope{}) }},
+		{"disconnect", 2, h.connected, h.disconnectWest},
+		{"leave", 1, h.connected, func() { h.admin("west", "disconnect", "east"); h.connected = false }},
+		{"expire", 2, h.connected, h.expire},
+		{"rotate", 1, h.connected && !h.isolated, h.rotateCerts},
+		{"back up", 2, true, h.backUp},
+		{"restore", 3, len(h.backups) > 0, h.restore},
+		{"isolate", 3, !h.isolated, func() { h.cutOff("node2"); h.isolated = true }},
+		{"heal", 1, h.isolated, func() { h.must(h.bed.HealAll(h.Context())); h.isolated = false }},
+		{"lose etcd", 2, true, h.loseEtcd},
+	}
+}
+
+// play runs the named steps, and checks the result of each.
+func (h *history) play(names ...string) {
+	h.Helper()
+	for _, name := range names {
+		began, steps := time.Now(), h.steps()
+		steps[slices.IndexFunc(steps, func(s historyStep) bool { return s.name == name })].run()
+		h.settle(name)
+		h.Logf("%s (%.1fs): connected %t, %s", name, time.Since(began).Seconds(), h.connected, h.granted)
+	}
+}
+
+func (h *history) randomStep() string {
+	var names []string
+	for _, s := range h.steps() {
+		if s.can {
+			names = append(names, slices.Repeat([]string{s.name}, s.weight)...)
+		}
+	}
+	return names[h.random.IntN(len(names))]
+}
+
+func (h *history) only(names ...string) scope.Namespaces {
+	set, err := scope.Only(names...)
+	h.must(err)
+	return set
+}
+
+func (h *history) randomScope() scope.Scope {
+	sets := []scope.Namespaces{{}, h.only(), h.only("shop"), h.only("billing")}
+	return scope.Scope{Export: sets[h.random.IntN(len(sets))], Import: sets[h.random.IntN(len(sets))]}
+}
+
+func scopeArgs(s scope.Scope) []string {
+	return []string{"--export", s.Export.String(), "--import", s.Import.String()}
+}
+
+func (h *history) admin(cluster string, args ...string) string {
+	h.Helper()
+	return h.command(cluster+"/node1", append([]string{"clustermesh"}, args...)...)
+}
+
+// decide runs a command in east that must either reach node2 or name it.
+func (h *history) decide(followed func(*api.Peer) bool, args ...string) {
+	out, code := run(h.T, h.bed, "east/node1", append([]string{"clustermesh"}, args...)...)
+	if code != 0 {
+		if !h.isolated || !strings.Contains(out, "node2 (") {
+			h.Fatalf("%v exits with %d: %s", args, code, out)
+		}
+		return
+	}
+	for _, node := range h.nodesOf("east") {
+		client := h.bed.Client("east", node)
+		peers, err := client.Peers(h.Context())
+		client.Close()
+		h.must(err)
+		i := slices.IndexFunc(peers, func(p api.Peer) bool { return p.Name == "west" && p.State != "left" })
+		if i >= 0 && !followed(&peers[i]) && !h.unconfirmed {
+			h.Errorf("%v has succeeded, but %s has not followed", args, node)
+		}
+	}
+}
+
+func (h *history) changeScope(to scope.Scope) {
+	h.granted = to
+	h.decide(func(p *api.Peer) bool { return p.Scope == to },
+		append([]string{"peers", "set-scope", "west"}, scopeArgs(to)...)...)
+}
+
+func (h *history) disconnectWest() {
+	h.connected = false
+	h.decide(func(*api.Peer) bool { return false }, "disconnect", "west", fmt.Sprint("--force=", h.random.IntN(2) == 0))
+}
+
+func (h *history) token(cluster string, flags ...string) string {
+	script := `clustermesh token create "$@" 2>/dev/null`
+	return strings.TrimSpace(h.command(cluster+"/node1", append([]string{"sh", "-c", script, "sh"}, flags...)...))
+}
+
+// reconnect connects in a random direction. The flags are east's.
+func (h *history) reconnect(flags ...string) {
+	if h.random.IntN(2) == 0 {
+		h.admin("west", "connect", "--isolated", h.token("east", flags...))
+	} else {
+		h.admin("east", append([]string{"connect", "--isolated", h.token("west")}, flags...)...)
+	}
+	h.connected, h.reader = true, h.copyOfPeer("east", "west")
+}
+
+func (h *history) connectWithScope() {
+	to := h.randomScope()
+	flags := scopeArgs(to)
+	if to.Intersect(h.granted) != to {
+		flags = append(flags, "--allow-wider-access")
+	}
+	h.granted = to
+	h.reconnect(flags...)
+}
+
+// introduce has west join north, which is east's peer. That grants nothing in east.
+func (h *history) introduce() {
+	run(h.T, h.bed, "west/node1", "clustermesh", "connect", h.token("north"))
+	h.wantConnected("west", "north")
+	h.admin("west", "disconnect", "north")
+	h.admin("north", "disconnect", "west")
+}
+
+// expire lets both certificates expire, and follows the advice of status.
+func (h *history) expire() {
+	h.must(h.bed.Expire(h.Context(), "east", "west"))
+	h.must(h.bed.Expire(h.Context(), "west", "east"))
+	h.reconnect()
+}
+
+func (h *history) rotateCerts() {
+	h.admin("east", "certs", "rotate")
+	h.admin("west", "certs", "rotate")
+}
+
+func (h *history) backUp() {
+	h.backups = append(h.backups, filepath.Join(h.TempDir(), "east.json"))
+	h.admin("east", "kvstore", "backup", h.backups[len(h.backups)-1])
+}
+
+func (h *history) restore() {
+	h.admin("east", "kvstore", "restore", "--overwrite", h.backups[h.random.IntN(len(h.backups))])
+}
+
+func (h *history) cutOff(node string) {
+	h.must(h.bed.Partition(h.Context(), testbed.Partition{A: "east/" + node, B: "east/kvstore", Loss: 100}))
+	// A connect that happens to reach this node would fail with "try again".
+	port := testbed.Port{Protocol: "TCP", Number: peering.DefaultPort}
+	h.must(h.bed.Partition(h.Context(), testbed.Partition{A: "east/" + node, B: "west", Port: port, Loss: 100}))
+}
+
+// loseEtcd deletes etcd's data. An isolated node then reaches it first.
+func (h *history) loseEtcd() {
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	h.kill(etcd)
+	h.must(os.RemoveAll(h.bed.Internals().Path("east", "kvstore", "data")))
+	if h.isolated {
+		h.must(h.bed.HealAll(h.Context()))
+		h.cutOff("node1")
+	}
+	h.start(etcd)
+	north := h.asPeer("east", "north")
+	await := func(key string) {
+		h.eventually("north reads "+key, func() string {
+			if _, err := north.Get(h.Context(), key); err != nil {
+				return err.Error()
+			}
+			return ""
+		})
+	}
+	await(identity.ClusterKey)
+	await(identity.NodeKey("east", "node2"))
+	h.must(h.bed.HealAll(h.Context()))
+	h.isolated = false
+	await(identity.NodeKey("east", "node1"))
+	h.declareServices("east")
+}
+
+func TestShortAccessHistory(t *testing.T) {
+	testenv.Default(t)
+	parallel(t)
+	h := newHistory(t, 1, testbed.Options{Nodes: 1})
+	h.play("connect", "back up", "narrow", "restore", "expire", "disconnect", "restore", "connect")
+}
+
+// TestAccessHistories checks after each step that west has exactly the access that east
+// last granted. CAUSEWAY_SEED and CAUSEWAY_ROUNDS change the random part.
+func TestAccessHistories(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
+	seed := rand.Uint64N(1e9)
+	if os.Getenv(seedVariable) != "random" {
+		seed = numberFrom(t, seedVariable, 1)
+	}
+	for i, credentials := range []string{"shared", "per-node"} {
+		t.Run(credentials, func(t *testing.T) {
+			t.Logf("seed %d", seed)
+			h := newHistory(t, 2*seed+uint64(i), testbed.Options{
+				Clusters: []string{"east", "west", "north"}, Nodes: 2, NodeCredentials: credentials == "per-node",
+			})
+			h.play("connect", "back up")
+			for range numberFrom(t, roundsVariable, 30) {
+				h.play(h.randomStep())
+			}
+			// Few random histories have a stale node restore what has changed since.
+			if h.play("heal"); !h.connected {
+				h.play("connect")
+			}
+			h.play("lift", "isolate", "narrow", "lose etcd", "isolate", "expire", "lose etcd")
+			h.play("lift", "isolate", "disconnect", "lose etcd", "introduce")
+		})
+	}
+}
+
+// The commands run on node1, whose agent is rolled back and upgraded.
+func TestAccessHistoryAcrossReleases(t *testing.T) {
+	testenv.Release(t, testenv.Compat)
+	h := newHistory(t, 1, testbed.Options{Nodes: 2})
+	h.unconfirmed = true
+	rollBack := func(node string) { h.startRelease("east", node, latestRelease) }
+	upgrade := func(node string) {
+		agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: node}
+		h.kill(agent)
+		h.start(agent)
+		h.command("east/"+node, "clustermesh", "status", "--wait", "1m")
+		h.settle("the upgrade of " + node)
+	}
+	rollBack("node1")
+	rollBack("node2")
+	h.play("connect", "back up", "narrow")
+	upgrade("node2")
+	h.play("lift", "narrow")
+	upgrade("node1")
+	h.play("restore", "expire")
+	h.backups = nil
+	h.play("back up")
+	rollBack("node1")
+	h.play("restore", "expire")
+	rollBack("node2")
+	h.play("lift")
+	upgrade("node1")
+	h.play("disconnect", "restore")
+}
