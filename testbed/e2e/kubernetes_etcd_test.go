@@ -82,6 +82,12 @@ func (b *etcdBed) awaitMembers(nodes ...string) {
 	b.Logf("etcd is on %v after %.0f s", nodes, time.Since(began).Seconds())
 }
 
+// awaitAgents is needed after Helm 3, whose --wait accepts one unavailable agent.
+func (b *etcdBed) awaitAgents() {
+	b.Helper()
+	b.in("rollout", "status", "daemonset/"+install.AgentName, inTime)
+}
+
 // mark stores an entry that only etcd has: a drain of the cluster.
 func (b *etcdBed) mark() { b.must("drain", "--cluster", "east", "--context", "east") }
 
@@ -262,6 +268,7 @@ func (b *etcdBed) installRelease(release, values string) {
 	}
 	b.helm.chart = filepath.Join(source, "deploy", "helm", "causeway")
 	b.helm.install(values, "--set", "image=released")
+	b.awaitAgents()
 	b.mark()
 	b.helm.chart = helmChart
 }
@@ -315,6 +322,7 @@ func TestKubernetesRollbackWithHelm(t *testing.T) {
 	b.installRelease(latestRelease, values)
 	b.helm.offerToCLI()
 	b.helm.upgrade(values, "--set", "clustersetDNS.enabled=true", "--set", "limits.connections=100000")
+	b.awaitAgents()
 	b.wantLosses("east", "changed Helm values: clustersetDNS.enabled, limits.connections")
 	b.must("rollback", "--context", "east", "--force")
 	b.awaitMembers("node1")

@@ -22,7 +22,6 @@ var soaking = os.Getenv("CAUSEWAY_SOAK") == "1"
 // with the same setup share a test-bed while it stays healthy.
 func TestScenarios(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
-	parallel(t)
 	runScenarios(t, scenarioFiles(t))
 }
 
@@ -35,7 +34,6 @@ func TestNodeFailover(t *testing.T) {
 // Failures are detected as quickly with overlapping CIDRs.
 func TestScenariosWithSameRanges(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
-	parallel(t)
 	files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
 		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt", "kvstore-kill.txt", "partition-two-way.txt"}, s.Name)
 	})
@@ -49,7 +47,6 @@ func TestScenariosWithSameRanges(t *testing.T) {
 func TestScenariosOverTransit(t *testing.T) {
 	testenv.Release(t, testenv.Scenarios)
 	testenv.Tools(t, "nft", "haproxy")
-	parallel(t)
 	files := slices.DeleteFunc(scenarioFiles(t), func(s *testbed.Scenario) bool {
 		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt"}, s.Name)
 	})
@@ -59,15 +56,14 @@ func TestScenariosOverTransit(t *testing.T) {
 	runScenarios(t, files)
 }
 
+// runScenarios must not run in parallel: nine nodes under traffic use more than a CPU.
 func runScenarios(t *testing.T, files []*testbed.Scenario) {
 	testenv.Bed(t)
 	if len(files) == 0 {
 		t.Fatal("no scenario is selected")
 	}
-	if measurePromises {
-		if err := stopSharedKubernetes(); err != nil {
-			t.Fatal(err)
-		}
+	if err := stopSharedKubernetes(); err != nil {
+		t.Fatal(err)
 	}
 	program, err := realBinary()
 	if err != nil {
@@ -202,7 +198,7 @@ func (s *sharedBeds) restore(t *testing.T, scenario *testbed.Scenario) {
 		return // run has dropped it
 	}
 	if err := w.Restore(t.Context(), scenario); err != nil {
-		t.Errorf("the bed does not come back to be well after %s: %v", scenario.Name, err)
+		t.Errorf("the test-bed does not recover after %s: %v", scenario.Name, err)
 		bedtest.KeepLogs(t, s.dirs[scenario.Setup])
 	}
 }

@@ -19,11 +19,9 @@ import (
 // geostationary link, on the direct path and over transit.
 func eachDistance(t *testing.T, test func(t *testing.T, d testbed.Distance, transit bool)) {
 	testenv.Tools(t, "nft", "haproxy")
-	parallel(t)
 	for _, rtt := range []time.Duration{80 * time.Millisecond, 250 * time.Millisecond, 600 * time.Millisecond} {
 		for _, path := range []string{"direct", "transit"} {
 			t.Run(fmt.Sprint(rtt, "-", path), func(t *testing.T) {
-				parallel(t)
 				test(t, testbed.Distance{RTT: rtt}, path == "transit")
 			})
 		}
@@ -42,7 +40,9 @@ func distantOptions(d testbed.Distance, transit bool) testbed.Options {
 // The clusters are connected at a distance, and every pod reaches every other.
 func TestConnectivityAtADistance(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
+	parallel(t)
 	eachDistance(t, func(t *testing.T, d testbed.Distance, transit bool) {
+		parallel(t)
 		b := newOutageBed(&mesh{T: t, bed: mustUp(t, distantOptions(d, transit))})
 		for _, client := range b.nodes {
 			b.holdIdle(client, b.nodes...)
@@ -73,26 +73,19 @@ func TestScenariosAtADistance(t *testing.T) {
 	})
 }
 
-// The subtests start before t.Parallel pauses this test, so that their ten minutes
-// pass while other tests run.
+// The subtests mostly wait, so together they count as one parallel test.
 func TestNoFalseVerdictUnderLoss(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
 	testenv.Tools(t, "nft", "haproxy")
-	var starting, running sync.WaitGroup
-	defer running.Wait()
-	for name, transit := range map[string]bool{"direct": false, "transit": true} {
-		starting.Add(1)
-		running.Go(func() {
-			started := sync.OnceFunc(starting.Done)
-			defer started()
-			t.Run(name, func(t *testing.T) { testNoFalseVerdict(t, transit, started) })
-		})
-	}
-	starting.Wait()
 	parallel(t)
+	var running sync.WaitGroup
+	for name, transit := range map[string]bool{"direct": false, "transit": true} {
+		running.Go(func() { t.Run(name, func(t *testing.T) { testNoFalseVerdict(t, transit) }) })
+	}
+	running.Wait()
 }
 
-func testNoFalseVerdict(t *testing.T, transit bool, started func()) {
+func testNoFalseVerdict(t *testing.T, transit bool) {
 	o := distantOptions(testbed.Distance{RTT: 250 * time.Millisecond, Loss: 2}, transit)
 	b := newOutageBed(&mesh{T: t, bed: mustUp(t, o)}, "east/node1", "west/node2")
 	idle := slices.Collect(maps.Values(b.holdIdle("east/node1", b.nodes...)))
@@ -101,7 +94,6 @@ func testNoFalseVerdict(t *testing.T, transit bool, started func()) {
 	}
 	began, verdicts := time.Now(), b.ownVerdicts()
 	b.sendTraffic(time.Second)
-	started()
 	b.wantOpen("under loss", 10*time.Minute, idle)
 	if n := b.ownVerdicts() - verdicts; n > 0 {
 		t.Errorf("probes found nodes unreachable %d times", n)
