@@ -200,9 +200,9 @@ spec:
 		return r
 	}
 }
+
 // wantAllAnswered checks that traffic ran for at least d at about its rate,
 // without a failure.
-// wantAllAnswered checks that traffic has lasted for at least d at about its rate, and that nothing of it failed.
 func (k *kube) wantAllAnswered(what string, r *testbed.LoadResult, rate int, d time.Duration) {
 	k.Helper()
 	k.Logf("%s: %d requests in %.1f s, %d failed; p50 %.1f ms, p99 %.1f ms, longest %.1f ms", what, r.Requests, float64(r.ElapsedMS)/1000, r.Failed,
