@@ -137,6 +137,21 @@ func closeAll(conns []net.Conn) {
 	}
 }
 
+func TestDualStackPodHasOneShare(t *testing.T) {
+	n := newMesh(t, options{ranges: []int{4, 6}}, 1).nodes[0]
+	n.limitConnections(smallTable)
+	server, client := n.addPod(300), n.addPod(301).allowAll()
+	held := 0
+	for _, ip := range server.row.Addresses() {
+		at := netip.AddrPortFrom(ip, 7080)
+		server.ns.do(t, func() { serveIdentifyOn(t, at) })
+		held += len(client.ns.hoard(t, at, smallTable/2))
+	}
+	if u := n.tableUsage("policy-connections"); held > smallTable*4/5 || u.HeaviestUsed != held {
+		t.Errorf("the pod got %d of %d connections, and the usage is %+v", held, smallTable, u)
+	}
+}
+
 // Each path has a busy and a quiet client, whose connections are in a table of one node.
 func TestConnectionTablesProtectOpenConnections(t *testing.T) {
 	for name, opts := range map[string]options{"IPv4": {}, "IPv6": allIPv6} {

@@ -53,7 +53,7 @@ __noinline int nat_review(struct __sk_buff *skb, int phase)
 		return CONN_EXPIRED;
 	/* The other phases give up their port when it is needed. */
 	if (key->cluster == NAT_EXTERNAL && phase >= CONN_EXCHANGE && is_pod_side(&key->dst)) {
-		backend = conn_holder_of(&key->src) + hash_word(key->sport << 8 | key->protocol, CONN_HOLDER_BITS);
+		backend = conn_hash_address(&key->src) + hash_word(key->sport << 8 | key->protocol, CONN_HOLDER_BITS);
 		conn_tally(w, TALLY_BACKEND, backend);
 		conn_tally(w, TALLY_PAIR, backend * 31 + w->previous);
 	}

@@ -14,6 +14,7 @@
 
 #include "conn_table.h"
 #include "conn_tuple.h"
+#include "endpoints.h"
 #include "net.h"
 
 /* If 95 % of the slots are taken, all probes fail twice in a million times. */
@@ -141,13 +142,24 @@ static __always_inline __u32 conn_segment(const struct conn_work *w)
 	return w->ledger % CONN_SEGMENTS;
 }
 
-static __always_inline __u32 conn_holder_of(const struct ip_addr *client)
+static __always_inline __u32 conn_hash_address(const struct ip_addr *a)
 {
-	const __be32 *words = (const __be32 *)client->bytes;
+	const __be32 *words = (const __be32 *)a->bytes;
 	const __u32 prefix = hash_word((__u64)words[0] << 32 | words[1], 32) ^ words[2];
 
 	/* In host byte order, Fibonacci hashing keeps the addresses of a pod CIDR apart. */
 	return hash_word((__u64)prefix << 32 | bpf_ntohl(words[3]), CONN_HOLDER_BITS) ?: 1;
+}
+
+/* A local pod has one share for all its addresses. */
+__noinline int conn_holder_of(const struct ip_addr *client)
+{
+	const struct endpoint *pod;
+
+	if (!client)
+		return 1;
+	pod = endpoint_lookup(client);
+	return pod ? hash_word(pod->ifindex, CONN_HOLDER_BITS) ?: 1 : conn_hash_address(client);
 }
 
 static __always_inline struct conn_holder *conn_holder_at(const struct conn_work *w, __u32 holder)
