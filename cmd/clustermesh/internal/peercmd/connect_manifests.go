@@ -58,7 +58,8 @@ func (cn connector) printPeerings(ctx context.Context, m manifestFlags, k kubeCo
 	}
 	for i, name := range []string{k.Context, k.to} {
 		m.ends[i].Path, m.ends[i].Via = peering.PathChoice(m.path), m.via
-		if err := completeEnd(ctx, &m.ends[i], cli.KubeFlags{k.Kubeconfig, name, k.Namespace}); err != nil {
+		flags := cli.KubeFlags{Kubeconfig: k.Kubeconfig, Context: name, Namespace: k.Namespace}
+		if err := completeEnd(ctx, &m.ends[i], flags); err != nil {
 			return err
 		}
 	}
