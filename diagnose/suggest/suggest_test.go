@@ -1,4 +1,3 @@
-//
 // This package is not a stable API.
 package suggest
 
