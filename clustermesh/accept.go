@@ -88,12 +88,17 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 			f.markers[node] = time.Now()
 		}
 		return nil
-	case "numbers":
-		return nil // reservations only: the node entries have the numbers
-	case "clusterips":
-		return nil // the cluster's own cluster IP reservations; see agent/services/declare.go
+	}
+	if isReservation(key) {
+		return nil
 	}
 	return fmt.Errorf("unknown entry kind %q: written by a newer version, or manually", kind)
+}
+
+// isReservation reports whether a key only reserves a node's number or a cluster
+// IP. It has no rows, and its owner may reserve another one after etcd has lost it.
+func isReservation(key string) bool {
+	return strings.HasPrefix(key, kv.Prefix+"numbers/") || strings.HasPrefix(key, kv.Prefix+"clusterips/")
 }
 
 func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte) error {

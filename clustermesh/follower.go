@@ -290,7 +290,7 @@ func (f *Follower) apply(batch kv.Batch) {
 			}
 			delete(f.orphans, c.Key)
 			f.put(txn, c.Key, c.Value)
-		case (lost || f.scope.info == nil) && f.hasRows(c.Key):
+		case (lost || f.scope.info == nil) && f.hasRows(c.Key) && !isReservation(c.Key):
 			// etcd was wiped or restored. The owner did not withdraw the entry.
 			f.orphans[c.Key] = struct{}{}
 		case f.versions.observeDelete(c.Key, time.Now()):

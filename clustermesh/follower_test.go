@@ -189,6 +189,15 @@ func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 	}
 }
 
+func TestLostReservationsAreNotHeld(t *testing.T) {
+	m, key := stopped(t), kvstore.Prefix+"clusterips/west/100.64.64.9"
+	m.apply(100, true, clusterEvent(), putEvent(key, []byte("default/shop")))
+	m.apply(4, true, deleteEvent(key))
+	if held := m.follower.State().Held; held != 0 {
+		t.Errorf("%d entries are reported as lost, want none", held)
+	}
+}
+
 func TestAnOlderSliceDoesNotOverwriteANewerOne(t *testing.T) {
 	m := stopped(t)
 	slice := func(sequence uint64, ip string) kvstore.Event {
