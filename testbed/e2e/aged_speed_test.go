@@ -29,10 +29,10 @@ const agedSide = "aged"
 
 // recordedAged has the ratios of docs/use/performance.md, by path and then as there.
 var recordedAged = map[string][3]float64{
-	"node port, near backend": {0.87, 0.85, 0.90},
-	"node port, far backend":  {0.91, 0.89, 0.91},
-	"packets to a cluster IP": {0.89, 0.85, 0.91},
-	"under policy":            {0.85, 0.75, 0.85},
+	"node port, near backend": {0.96, 0.94, 0.96},
+	"node port, far backend":  {0.96, 0.95, 0.98},
+	"packets to a cluster IP": {0.96, 0.95, 1.00},
+	"under policy":            {0.95, 0.90, 0.94},
 }
 
 // ratePaths holds a node's generators by the name of their path.
