@@ -1,29 +1,31 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"log/slog"
 	"slices"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"causeway/agent/api"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/lb"
 )
 
-// ringInterval is how often this node checks that etcd has the newest keyring.
+// ringInterval is the time between attempts to store a keyring that etcd lacks.
 const ringInterval = 30 * time.Second
 
 // keyringPart keeps this node's gossip keyring in sync with the one in etcd. The
 // newer one wins.
 type keyringPart struct {
 	noClose
-	cfg    *Config
 	log    *slog.Logger
 	store  *storePart
 	gossip *gossipPart
@@ -38,47 +40,41 @@ func (p *keyringPart) Start(_ context.Context, r *runner) error {
 func (p *keyringPart) run(ctx context.Context) error {
 	store := p.store.etcd
 	watch := store.Watch(ctx, peering.RingKey)
-	// A change made in another cluster arrives by gossip, so no node has
-	// written it to this etcd.
 	tick := time.NewTicker(ringInterval)
 	defer tick.Stop()
-	var stored uint64 // change time of the keyring in etcd
+	var stored peering.StoredRing
 	for {
 		select {
 		case <-tick.C:
-			if ring := p.gossip.member.Ring(); ring.At > stored || stored == 0 {
-				p.write(ctx, ring)
-			}
+		case <-p.gossip.ringChanged:
 		case batch, ok := <-watch:
 			if !ok {
 				return nil
 			}
+			if !batch.Listed && len(batch.Events) == 0 {
+				continue
+			}
 			for _, ev := range batch.Events {
-				var ring peering.StoredRing
-				if stored = 0; ev.Key == peering.RingKey && lb.Unmarshal(ev.Value, &ring) == nil {
-					stored = ring.At
+				if ev.Key == peering.RingKey {
+					stored = p.learn(ev)
 				}
 			}
-			p.apply(ctx, batch)
-		case <-p.gossip.ringChanged:
-			p.write(ctx, p.gossip.member.Ring())
+		}
+		if _, due := ringToStore(p.gossip.member.Ring(), stored); due {
+			p.write(ctx)
 		}
 	}
 }
 
-func (p *keyringPart) apply(ctx context.Context, batch kvstore.Batch) {
-	if batch.Listed && len(batch.Events) == 0 {
-		p.offer(ctx) // etcd has none: this may be the cluster's first node
+// ringToStore returns a node's keyring, and whether it should replace the stored one.
+func ringToStore(own gossip.Ring, stored peering.StoredRing) (ring peering.StoredRing, due bool) {
+	ring = peering.StoredRing(own)
+	// Either etcd has no keys, or it lost this cluster's first key and a new node has
+	// stored another.
+	if own.At == stored.At && !slices.EqualFunc(own.Keys, stored.Keys, bytes.Equal) {
+		ring.At = max(own.At+1, gossip.GeneratedAt)
 	}
-	for _, ev := range batch.Events {
-		if ev.Kind == kvstore.EventDelete {
-			p.offer(ctx)
-			continue
-		}
-		if err := p.learn(ev.Value); err != nil {
-			p.log.Error("failed to sync the mesh's gossip keys from etcd", "error", err)
-		}
-	}
+	return ring, ring.At > stored.At
 }
 
 // problems reports that the node does not have its cluster's keyring yet.
@@ -89,28 +85,19 @@ func (p *keyringPart) problems() []string {
 	return []string{"gossip: this node has not read the mesh's keys from etcd yet"}
 }
 
-func (p *keyringPart) learn(value []byte) error {
-	var stored peering.StoredRing
-	if err := lb.Unmarshal(value, &stored); err != nil {
-		return fmt.Errorf("%s: %w", peering.RingKey, err)
+// learn installs the keyring in etcd if it is newer, and returns it.
+func (p *keyringPart) learn(ev kvstore.Event) (stored peering.StoredRing) {
+	if ev.Kind == kvstore.EventDelete {
+		return stored
 	}
-	return p.gossip.member.LearnRing(gossip.Ring{At: stored.At, Keys: stored.Keys})
-}
-
-// offer writes this node's keyring to etcd if there is none.
-func (p *keyringPart) offer(ctx context.Context) {
-	ring := p.gossip.member.Ring()
-	if ring.At == 0 {
-		ring.At = uint64(time.Now().UnixMilli())
-	}
-	value, err := json.Marshal(peering.StoredRing{At: ring.At, Keys: ring.Keys})
+	err := lb.Unmarshal(ev.Value, &stored)
 	if err == nil {
-		err = p.store.etcd.Create(ctx, peering.RingKey, value)
+		err = p.gossip.member.LearnRing(gossip.Ring(stored))
 	}
-	if err != nil && !errors.Is(err, kvstore.ErrConflict) && ctx.Err() == nil {
-		p.log.Warn("failed to write the mesh's gossip keys to etcd", "error", err)
+	if err != nil {
+		p.log.Error("failed to sync the mesh's gossip keys from etcd", "error", err)
 	}
-	// The stored keyring arrives through the watch.
+	return stored
 }
 
 // ringAttempts limits the attempts to store a keyring during concurrent
@@ -118,56 +105,75 @@ func (p *keyringPart) offer(ctx context.Context) {
 const ringAttempts = 5
 
 // write writes this node's keyring to etcd, unless etcd has a newer one.
-func (p *keyringPart) write(ctx context.Context, ring gossip.Ring) {
+func (p *keyringPart) write(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	var err error
 	for range ringAttempts {
-		if err = p.tryWrite(ctx, ring); !errors.Is(err, kvstore.ErrConflict) {
+		if err = p.tryWrite(ctx); !errors.Is(err, kvstore.ErrConflict) {
 			break
 		}
 	}
 	if err != nil && ctx.Err() == nil {
-		p.log.Warn(
-			"failed to write the changed gossip keys to etcd; nodes that are down now will not get them from there",
-			"error", err)
+		p.log.Warn("failed to write the gossip keys to etcd; will retry", "error", err)
 	}
 }
 
-func (p *keyringPart) tryWrite(ctx context.Context, ring gossip.Ring) error {
+func (p *keyringPart) tryWrite(ctx context.Context) error {
 	store := p.store.etcd
-	value, err := json.Marshal(peering.StoredRing{At: ring.At, Keys: ring.Keys})
-	if err != nil {
-		return err
-	}
 	entry, err := store.Get(ctx, peering.RingKey)
-	if errors.Is(err, kvstore.ErrNotFound) {
-		return store.Create(ctx, peering.RingKey, value)
-	}
-	if err != nil {
+	missing := errors.Is(err, kvstore.ErrNotFound)
+	if err != nil && !missing {
 		return err
 	}
 	var stored peering.StoredRing
-	if err := lb.Unmarshal(entry.Value, &stored); err == nil && stored.At >= ring.At {
-		return nil
+	_ = lb.Unmarshal(entry.Value, &stored) // damaged keys count as the oldest
+	ring, due := ringToStore(p.gossip.member.Ring(), stored)
+	value, err := json.Marshal(ring)
+	switch {
+	case err != nil || !due:
+		return err
+	case missing:
+		return store.Create(ctx, peering.RingKey, value)
 	}
 	return store.CompareAndSwap(ctx, peering.RingKey, entry.Revision, value)
 }
 
-// awaitApplied waits until all live nodes of the cluster have the keys, and
-// encrypt with the first.
+// ringTimeout is shorter than a step of a rotation, so that the error reaches the
+// cluster that began it.
+const ringTimeout = 10 * time.Second
+
+// awaitApplied waits until all live nodes of the cluster have the keys.
 func (p *keyringPart) awaitApplied(ctx context.Context, keys [][]byte) error {
-	applied := func(v gossip.KeyView, key []byte) bool {
-		return v.Fingerprint == gossip.Fingerprint(key) && v.Held == v.Live && (!v.Primary || v.Used == v.Live)
-	}
-	for !slices.EqualFunc(p.gossip.member.Overview().Keys, keys, applied) {
-		select {
-		case <-time.After(50 * time.Millisecond):
-		case <-ctx.Done():
-			return fmt.Errorf(
-				"not all nodes of cluster %s have the new gossip keys: see clustermesh keyring list there",
-				p.cfg.Cluster.Name)
+	ctx, cancel := context.WithTimeout(ctx, ringTimeout)
+	defer cancel()
+	return p.gossip.member.AwaitRing(ctx, keys)
+}
+
+const (
+	// repairInterval is how long a peer is silent before the keys are compared, and
+	// the pause between comparisons.
+	repairInterval = 3 * time.Second
+	// maxRepairs limits the concurrent comparisons.
+	maxRepairs = 16
+)
+
+// repairPeers has the keys compared with those of silent peers, until ctx is done.
+func (p *keyringPart) repairPeers(ctx context.Context, repair func(context.Context, string) error) error {
+	var before []string
+	for wait.Sleep(ctx, repairInterval) {
+		var calls errgroup.Group
+		calls.SetLimit(maxRepairs)
+		silent := p.gossip.member.SilentPeers()
+		for _, peer := range silent {
+			if slices.Contains(before, peer) {
+				calls.Go(func() error { return repair(ctx, peer) })
+			}
 		}
+		if err := calls.Wait(); err != nil { // status reports the peer
+			p.log.Debug("failed to compare the gossip keys with a silent peer's", "error", err)
+		}
+		before = silent
 	}
 	return nil
 }

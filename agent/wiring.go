@@ -186,7 +186,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			cfg: cfg, tables: tables, encryption: &encryption, node: &node, probes: &probes, pathCheck: &pathCheck,
 			gossip: &gossip,
 		}),
-		set(&keyring, keyringPart{cfg: cfg, log: log, store: &store, gossip: &gossip}),
+		set(&keyring, keyringPart{log: log, store: &store, gossip: &gossip}),
 		&revokedPart{cfg: cfg, store: &store, gossip: &gossip},
 		&transitLinksPart{log: log, transit: &transit, encryption: &encryption, gossip: &gossip},
 		set(&peering, peeringPart{

@@ -148,6 +148,9 @@ func (c *Client) Undrain(ctx context.Context) (*DrainResult, error) {
 // keyring.
 func (c *Client) Keyring(ctx context.Context, req KeyringRequest) (*Keyring, error) {
 	out := new(Keyring)
+	if req.Action != "list" { // a change waits for all clusters
+		return out, c.postSlow(ctx, PathKeyring, req, out)
+	}
 	return out, c.send(ctx, http.MethodPost, PathKeyring, req, out)
 }
 

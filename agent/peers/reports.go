@@ -141,13 +141,14 @@ func (p *Peers) ProbedRTT(cluster string) time.Duration {
 // Word returns this node's report on the connection to a peer, for that peer to
 // display.
 func (p *Peers) Word(cluster string) peering.Report {
-	out := peering.Report{At: p.cfg.Now(), Node: p.cfg.Self}
+	overview := p.cfg.Gossip.Overview()
+	out := peering.Report{At: p.cfg.Now(), Node: p.cfg.Self, GossipKeys: keysOf(overview)}
 	c := p.cfg.Channels.Get(cluster)
 	if c == nil || c.Local {
 		return out
 	}
 	p.recheckPorts(c)
-	status := p.describe(c, p.cfg.Gossip.Overview(), false)
+	status := p.describe(c, overview, false)
 	out.State, out.Problems = c.Peer().State, status.Why
 	out.RTT = time.Duration(status.Out.RTT * float64(time.Millisecond))
 	out.Loss = status.Out.Loss

@@ -115,6 +115,9 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		out.Gossip.Detail, last.portFailures = withoutPortAdvice(out.Gossip.Detail), nil
 	}
 	if !out.Gossip.OK {
+		if !last.stale() {
+			out.Gossip.Detail = cmp.Or(keyMismatch(keysOf(overview), last.remote), out.Gossip.Detail)
+		}
 		problem(out.Gossip.Detail)
 	}
 	for _, port := range slices.Sorted(maps.Keys(last.portFailures)) {

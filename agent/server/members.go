@@ -1,6 +1,7 @@
 package server
 
 import (
+	"context"
 	"net/http"
 
 	"causeway/agent/api"
@@ -76,7 +77,7 @@ func (s *Server) keyring(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	if err := s.changeKeyring(req); err != nil {
+	if err := s.changeKeyring(r.Context(), req); err != nil {
 		api.Answer(w, nil, err)
 		return
 	}
@@ -89,26 +90,33 @@ func (s *Server) keyring(w http.ResponseWriter, r *http.Request) {
 	api.Answer(w, ring, nil)
 }
 
-func (s *Server) changeKeyring(req api.KeyringRequest) error {
-	g := s.Gossip
-	var err error
+func (s *Server) changeKeyring(ctx context.Context, req api.KeyringRequest) (err error) {
+	var change gossip.KeyChange
 	switch req.Action {
 	case "list":
 		return nil
 	case "add":
-		key := gossip.NewKey()
-		if req.Key != "" {
-			if key, err = gossip.ParseKey(req.Key); err != nil {
+		if change.Add = gossip.NewKey(); req.Key != "" {
+			if change.Add, err = gossip.ParseKey(req.Key); err != nil {
 				return api.Invalid("%w", err)
 			}
 		}
-		err = g.AddKey(key)
 	case "use":
-		err = g.UseKey(req.Fingerprint)
+		change.Use = req.Fingerprint
 	case "remove":
-		err = g.RemoveKey(req.Fingerprint)
+		change.Remove = req.Fingerprint
 	default:
 		return api.Invalid("action %q: want list, add, use or remove", req.Action)
+	}
+	switch {
+	case s.ChangeKeys != nil:
+		err = s.ChangeKeys(ctx, change)
+	case change.Add != nil:
+		err = s.Gossip.AddKey(change.Add)
+	case change.Use != "":
+		err = s.Gossip.UseKey(change.Use)
+	default:
+		err = s.Gossip.RemoveKey(change.Remove)
 	}
 	if err != nil {
 		return api.Conflict("%w", err)

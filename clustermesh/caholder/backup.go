@@ -158,6 +158,8 @@ func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite 
 		case strings.HasPrefix(e.Key, nodecreds.RevokedPrefix) && nodecreds.Supersedes(existing.Value, e.Value):
 			done.Same++
 			return nil
+		case e.Key == peering.RingKey:
+			return b.restoreRing(ctx, existing, e.Value, done)
 		case !overwrite:
 			done.Other = append(done.Other, e.Key)
 			return nil

@@ -22,7 +22,7 @@ const (
 	kindFacts   = "facts"     // facts/CLUSTER/NODE: a node's own state
 	kindVerdict = "verdicts"  // verdicts/CLUSTER/NODE: a node's liveness, decided by its cluster
 	kindSealed  = "sealed"    // sealed/CLUSTER/NODE/HASH: an entry that only some clusters can read
-	kindKeyring = "keyring"   // keyring: the mesh's gossip keys
+	kindKeyring = "keyring"   // keyring: the gossip keys, from 0.4.0 and earlier; ignored
 )
 
 // Size limits of a delta, in bytes. An etcd value is at most 64 KiB.
@@ -93,7 +93,7 @@ func (d *Delta) subject() (identity.NodeName, bool) {
 	return identity.NodeName{Cluster: parts[1], Node: parts[2]}, true
 }
 
-// keyCluster returns the cluster in the key, or "" for a mesh-wide key.
+// keyCluster returns the cluster in the key, or "" if it has none.
 func (d *Delta) keyCluster() string {
 	parts := strings.SplitN(d.Key, "/", 3)
 	if len(parts) < 3 {
@@ -128,9 +128,6 @@ func (d *Delta) verify(key ed25519.PublicKey) error {
 func (d *Delta) authorize() error {
 	if len(d.Key) > maxKey || len(d.Value) > maxValue {
 		return fmt.Errorf("%.60q: too long (key %d bytes, value %d)", d.Key, len(d.Key), len(d.Value))
-	}
-	if kind := d.kind(); kind == kindKeyring && d.Key == kindKeyring {
-		return nil
 	}
 	if d.keyCluster() != d.Cluster {
 		return fmt.Errorf("%s: node %s may not publish for another cluster", d.Key, d.Signer())

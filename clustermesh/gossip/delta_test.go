@@ -78,7 +78,6 @@ func TestDeltaMay(t *testing.T) {
 		{"east", "n1", "verdicts/east/n2", ""},
 		{"east", "n1", "verdicts/west/n2", "another cluster"},
 		{"east", "n1", "verdicts/east", "another cluster"},
-		{"east", "n1", "keyring", ""},
 		{"east", "n1", "keyring/east/n1", "unknown kind"},
 		{"east", "n1", "services/east/web/shop", "unknown kind"},
 		{"east", "n1", "nodes/east/n1", "unknown kind"},

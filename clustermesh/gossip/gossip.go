@@ -75,9 +75,8 @@ type Config struct {
 	// Refused is called with the reason when a cluster's message is rejected.
 	Refused func(cluster, key string, reason error)
 	// RingChanged, if not nil, is called when a command on this node changes
-	// the keyring, so that it can be persisted in etcd. It runs before the
-	// command returns, with no locks held. It is not called for changes made by
-	// other nodes.
+	// the keyring. It must pass the keyring to the other nodes' LearnRing, through
+	// etcd. It runs before the command returns, with no locks held.
 	RingChanged func(Ring)
 	// Dialer connects to other members, and should tolerate path MTU black
 	// holes. If nil, a zero net.Dialer is used.
@@ -226,7 +225,7 @@ func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
 		public: map[identity.NodeName]verdict{}, private: map[identity.NodeName]verdict{},
 	}
 	g.keys = &keyManager{
-		cfg: cfg, mu: &g.mu, pools: g.pools, deltas: g.deltas, facts: g.facts, verdicts: g.verdicts,
+		cfg: cfg, mu: &g.mu, pools: g.pools, facts: g.facts, verdicts: g.verdicts,
 		keys: keys.Keys, at: keys.At, ring: ring, updated: make(chan struct{}),
 		onChange: func() {
 			g.refreshFacts(time.Now())

@@ -67,6 +67,8 @@ type node struct {
 	// with each.
 	rings  []Ring
 	onRing func(Ring)
+	// withoutEtcd keeps other nodes' keyrings from this node.
+	withoutEtcd bool
 	// seenStates records each node's observed states, in order.
 	seenStates map[string][]identity.LivenessState
 }
@@ -187,6 +189,13 @@ func (n *node) ringChanged(r Ring) {
 	n.mu.Unlock()
 	if hook != nil {
 		hook(r)
+	}
+	// This stands for etcd and the peering API.
+	for _, other := range n.mesh.nodes {
+		if other.stop != nil && !other.withoutEtcd {
+			member := other.Gossip
+			time.AfterFunc(delay, func() { _ = member.LearnRing(r) })
+		}
 	}
 }
 

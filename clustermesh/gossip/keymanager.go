@@ -13,14 +13,14 @@ import (
 )
 
 // keyManager owns this node's keyring: the key file, memberlist's copy, and the
-// steps of a rotation, which wait for the keys that other nodes report.
+// steps of a rotation, which wait for the keys that other nodes report. Gossip
+// carries only fingerprints: whoever has an old key could read a new one there.
 type keyManager struct {
 	cfg *Config
 	// mu is Gossip.mu. It guards the fields below too, so that a step is checked
 	// and taken atomically. change, changeWhen and rollBack acquire it.
 	mu       *sync.Mutex
 	pools    *poolSet
-	deltas   *replicator
 	facts    *factStore
 	verdicts *verdictStore
 	// onChange is called with mu held after this node has changed the keys.
@@ -32,11 +32,11 @@ type keyManager struct {
 	ring *memberlist.Keyring
 	// updated is closed and replaced when another node's keys may have changed.
 	updated chan struct{}
-	// err is why the last keyring from another node or etcd was not installed.
+	// err is why the last keyring from etcd was not installed.
 	err error
 }
 
-// change changes the local keyring and gossips the change.
+// change changes the local keyring and reports the change.
 func (k *keyManager) change(change func([][]byte) ([][]byte, error)) error {
 	k.mu.Lock()
 	changed, err := k.changeLocked(change)
@@ -75,16 +75,12 @@ func (k *keyManager) changeLocked(change func([][]byte) ([][]byte, error)) (*Rin
 		return nil, err
 	}
 	r := Ring{At: max(uint64(time.Now().UnixMilli()), k.at+1), Keys: keys}
-	if old := k.deltas.ledger.get(kindKeyring); old != nil {
-		r.At = max(r.At, old.Incarnation+1)
-	}
 	if err := r.check(); err != nil {
 		return nil, err
 	}
 	if err := k.install(r); err != nil {
 		return nil, err
 	}
-	k.deltas.publish(Delta{Key: kindKeyring, Incarnation: r.At, Value: encode(keys)}, true, time.Now())
 	k.onChange()
 	r = r.clone()
 	return &r, nil
@@ -109,40 +105,10 @@ func (k *keyManager) install(r Ring) error {
 	return nil
 }
 
-// learn installs a newer keyring from another node or etcd.
+// learn installs a newer keyring from etcd.
 func (k *keyManager) learn(r Ring) error {
 	k.err = k.install(r)
 	return k.err
-}
-
-// maxRingSkew is how far in the future another node's keyring may be dated. A
-// rotation must be dated later still, and etcd rejects one that is further
-// ahead than this.
-const maxRingSkew = 30 * time.Minute
-
-// accept installs another node's keyring, unless the local one is newer. It
-// reports whether the keys were replaced.
-func (k *keyManager) accept(d Delta) (installed bool, err error) {
-	var keys [][]byte
-	if err := decode(d.Value, &keys); err != nil {
-		return false, err
-	}
-	r := Ring{At: d.Incarnation, Keys: keys}
-	if err := r.check(); err != nil {
-		return false, err
-	}
-	switch {
-	case r.At < k.at && !equalKeys(keys, k.keys):
-		return false, errAlreadyKnown // this node has a newer keyring, from its file or etcd
-	case r.At <= k.at:
-		// After a merge, one mesh has the other's keys with a later time. It keeps the
-		// delta, which it would otherwise pull again after every exchange of digests.
-		return false, nil
-	case r.At > uint64(time.Now().Add(maxRingSkew).UnixMilli()):
-		return false, fmt.Errorf("the keys are dated more than %v in the future; check the nodes' clocks", maxRingSkew)
-	}
-	err = k.learn(r)
-	return err == nil, err
 }
 
 // notify wakes the goroutines that wait for other nodes' keys.
@@ -173,7 +139,7 @@ func (k *keyManager) heldByAll() []string {
 			held = append([]string{mixedKeys}, held...)
 		}
 	}
-	return held
+	return held[:min(len(held), maxKeys)] // other nodes reject facts with more
 }
 
 // mixedKeys replaces the primary key if a cluster's nodes disagree on it.

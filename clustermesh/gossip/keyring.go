@@ -149,7 +149,7 @@ func applyKeys(ring *memberlist.Keyring, keys [][]byte) error {
 	if err := ring.UseKey(keys[0]); err != nil {
 		return err
 	}
-	for _, old := range ring.GetKeys() {
+	for _, old := range slices.Clone(ring.GetKeys()) { // RemoveKey shifts the original
 		if !slices.ContainsFunc(keys, func(key []byte) bool { return bytes.Equal(key, old) }) {
 			if err := ring.RemoveKey(old); err != nil {
 				return err

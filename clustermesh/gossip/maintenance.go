@@ -14,6 +14,7 @@ func (g *Gossip) maintain(now time.Time) {
 	g.deltas.ledger.expire(now.Add(-entryRetention), func(d *Delta) bool { return g.canExpire(d, now) })
 	g.verdicts.prune(g.dir.nodes)
 	g.facts.prune(g.dir.nodes)
+	g.keys.notify() // a lagging node may have left the directory
 	g.updatePrivacy(now)
 	g.outages.refresh(now)
 	g.refreshFacts(now)
@@ -21,8 +22,6 @@ func (g *Gossip) maintain(now time.Time) {
 
 func (g *Gossip) canExpire(d *Delta, now time.Time) bool {
 	switch d.kind() {
-	case kindKeyring:
-		return false
 	case kindFacts, kindVerdict:
 		subject, _ := d.subject()
 		_, known := g.dir.nodes[subject]

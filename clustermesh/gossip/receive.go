@@ -99,7 +99,7 @@ const maxEarly = 4096
 // receive applies and forwards a delta from another member, if it is new and
 // its signer is authorized.
 func (g *Gossip) receive(d Delta, via string, now time.Time) {
-	if !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) {
+	if d.Key == kindKeyring || !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) {
 		return
 	}
 	// If a secret reaches this node after the delta does, a later pull repeats the delta.
@@ -142,7 +142,7 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 // next step of a key rotation.
 func (g *Gossip) isUrgent(d *Delta) bool {
 	if d.kind() != kindFacts {
-		return d.kind() == kindVerdict || d.kind() == kindKeyring
+		return d.kind() == kindVerdict
 	}
 	f, err := decodeFacts(d)
 	return err == nil && urgentFacts(g.facts.byNode[d.Signer()], f)
@@ -167,8 +167,6 @@ func (g *Gossip) accept(d Delta, now time.Time) error {
 			return err
 		}
 		return g.acceptVerdict(d, v)
-	case kindKeyring:
-		return g.acceptKeys(d)
 	}
 	return g.acceptEntry(d)
 }
@@ -217,19 +215,6 @@ func (g *Gossip) refute() {
 		g.verdicts.issue(issueVerdict{subject: g.Self, state: identity.NodeAlive}, time.Now())
 		g.wake()
 	}
-}
-
-func (g *Gossip) acceptKeys(d Delta) error {
-	if installed, err := g.keys.accept(d); !installed {
-		return err
-	}
-	g.facts.own.Keys = fingerprints(g.keys.keys)
-	g.deferred.add(func() {
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		g.refreshFacts(time.Now())
-	})
-	return nil
 }
 
 func (g *Gossip) acceptEntry(d Delta) error {

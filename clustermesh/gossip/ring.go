@@ -15,6 +15,10 @@ type Ring struct {
 	Keys [][]byte
 }
 
+// GeneratedAt dates the key that a new cluster generates. Any other keyring is newer,
+// so a rebuilt cluster takes that of its backup or its peers.
+const GeneratedAt = 1
+
 // clone returns a deep copy, so that callers cannot modify the keys.
 func (r Ring) clone() Ring {
 	keys := make([][]byte, len(r.Keys))
@@ -44,8 +48,7 @@ func (g *Gossip) Ring() Ring {
 }
 
 // LearnRing installs a keyring obtained outside gossip, unless it is no newer
-// than the current one. A node that was down during a key rotation uses it to
-// catch up from etcd.
+// than the current one.
 func (g *Gossip) LearnRing(r Ring) error {
 	if err := r.check(); err != nil {
 		return err
@@ -58,9 +61,7 @@ func (g *Gossip) LearnRing(r Ring) error {
 	if err := g.keys.learn(r.clone()); err != nil {
 		return err
 	}
-	if old := g.deltas.ledger.get(kindKeyring); old != nil && old.Incarnation < r.At {
-		g.deltas.ledger.drop(kindKeyring)
-	}
+	g.keys.notify()
 	g.refreshFacts(time.Now())
 	g.lastMaintenance = time.Time{} // nodes whose messages could not be decrypted may now be joined
 	g.wake()
@@ -105,6 +106,33 @@ func (g *Gossip) AdoptRing(ctx context.Context, keys [][]byte) error {
 		})
 	}
 	return nil
+}
+
+// AwaitRing returns once all live nodes in the cluster have exactly these keys. Its
+// error names a node that does not.
+func (g *Gossip) AwaitRing(ctx context.Context, keys [][]byte) error {
+	wanted := fingerprints(keys)
+	lagging := func() string {
+		return g.keys.findLaggingNode(func(held []string) bool { return slices.Equal(held, wanted) })
+	}
+	return g.keys.changeWhen(ctx, "have the keys that are in etcd", lagging,
+		func(now [][]byte) ([][]byte, error) { return now, nil })
+}
+
+// SilentPeers returns the peers that have no member in the mesh pool, which is how
+// different keys show. It returns nil unless this node is a speaker.
+func (g *Gossip) SilentPeers() []string {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	p := g.pools.active[meshPool]
+	if p == nil {
+		return nil
+	}
+	met := map[string]bool{}
+	for name := range p.snapshot() {
+		met[name.Cluster] = true
+	}
+	return slices.DeleteFunc(slices.Clone(g.Peers), func(peer string) bool { return met[peer] })
 }
 
 func equalKeys(a, b [][]byte) bool { return slices.EqualFunc(a, b, bytes.Equal) }

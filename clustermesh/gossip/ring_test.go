@@ -125,49 +125,39 @@ func TestLearnRing(t *testing.T) {
 	})
 }
 
-// A gossiped keyring that is not newer does not replace the current one.
-func TestOldRingByGossip(t *testing.T) {
-	m := newMesh(t)
-	g, other := m.add("east/n1").Gossip, m.add("east/n2").Gossip
-	g.SetNodes(m.rows())
-	now, old, next := NewKey(), NewKey(), NewKey()
-	if err := g.LearnRing(Ring{At: 100, Keys: [][]byte{now}}); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		at   uint64
-		key  []byte
-		want []byte
-	}{{50, old, now}, {100, old, now}, {101, next, next}} {
-		d := Delta{Cluster: "east", Node: "n2", Key: kindKeyring, Incarnation: c.at, Value: encode([][]byte{c.key})}
-		d.sign(other.SigningKey)
-		g.mu.Lock()
-		g.receive(d, clusterPool, time.Now())
-		g.mu.Unlock()
-		if !equalKeys(g.Ring().Keys, [][]byte{c.want}) {
-			t.Errorf("a ring of %d: %v", c.at, fingerprints(g.Ring().Keys))
+func TestKeysDoNotTravelInGossip(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := east(t)
+		n, released, away := m.nodes["east/n1"], m.nodes["east/n2"].Gossip, m.nodes["east/n3"]
+		away.withoutEtcd = true
+		if err := n.AddKey(NewKey()); err != nil {
+			t.Fatal(err)
 		}
-	}
+		released.mu.Lock()
+		released.deltas.publish(Delta{Key: kindKeyring, Incarnation: n.Ring().At, Value: encode(n.Ring().Keys)},
+			true, time.Now())
+		released.mu.Unlock()
+		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
+		defer cancel()
+		if err := n.AwaitRing(ctx, n.Ring().Keys); err == nil || !strings.Contains(err.Error(), "node east/n3") {
+			t.Errorf("got %v, want an error that names the node", err)
+		}
+		away.mu.Lock()
+		defer away.mu.Unlock()
+		if len(away.refused) > 0 {
+			t.Errorf("the keyring of 0.4.0 counts as a fault: %q", away.refused)
+		}
+	})
 }
 
-// After a merge, one mesh has the other's keys with a later time. It must keep their
-// delta, or it would pull it again after every exchange of digests.
-func TestOlderDeltaWithTheSameKeysIsKept(t *testing.T) {
-	m := newMesh(t)
-	g, other := m.add("east/n1").Gossip, m.add("east/n2").Gossip
-	g.SetNodes(m.rows())
-	keys := [][]byte{NewKey()}
-	if err := g.LearnRing(Ring{At: 100, Keys: keys}); err != nil {
+func TestAllRemovedKeysStopDecrypting(t *testing.T) {
+	g := newMesh(t).add("east/n1").Gossip
+	keys := [][]byte{NewKey(), NewKey(), NewKey(), NewKey()}
+	if err := errors.Join(g.LearnRing(Ring{1, keys}), g.LearnRing(Ring{2, keys[:1]})); err != nil {
 		t.Fatal(err)
 	}
-	d := Delta{Cluster: "east", Node: "n2", Key: kindKeyring, Incarnation: 50, Value: encode(keys)}
-	d.sign(other.SigningKey)
-	g.mu.Lock()
-	g.receive(d, clusterPool, time.Now())
-	pullsAgain := g.deltas.ledger.isNew(&d)
-	g.mu.Unlock()
-	if at := g.Ring().At; pullsAgain || at != 100 {
-		t.Errorf("the delta is still new: %t; the keys are dated %d", pullsAgain, at)
+	if got := g.keys.ring.GetKeys(); !equalKeys(got, keys[:1]) {
+		t.Errorf("memberlist accepts %v", fingerprints(got))
 	}
 }
 
@@ -255,14 +245,4 @@ func TestAdoptRingFails(t *testing.T) {
 			t.Error("an empty ring was told of")
 		}
 	})
-}
-
-// Keys dated in the future would block every later rotation.
-func TestFutureRingByGossip(t *testing.T) {
-	k := &keyManager{at: 100}
-	at := uint64(time.Now().Add(2 * maxRingSkew).UnixMilli())
-	_, err := k.accept(Delta{Key: kindKeyring, Incarnation: at, Value: encode([][]byte{NewKey()})})
-	if err == nil || !strings.Contains(err.Error(), "in the future") || k.at != 100 {
-		t.Errorf("the ring is dated %d, error %v", k.at, err)
-	}
 }

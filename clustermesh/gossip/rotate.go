@@ -5,51 +5,64 @@ import (
 	"slices"
 )
 
-// AddKey makes every node in the mesh accept an additional key. It is the first
-// step of a key rotation, followed by UseKey and RemoveKey.
-func (g *Gossip) AddKey(key []byte) error {
-	return g.keys.change(func(keys [][]byte) ([][]byte, error) {
-		keys = append(slices.Clone(keys), key)
+// KeyChange is one step of a manual rotation. Exactly one field is set.
+type KeyChange struct {
+	// Add is a key to accept.
+	Add []byte `json:"add,omitempty"`
+	// Use and Remove are fingerprints.
+	Use    string `json:"use,omitempty"`
+	Remove string `json:"remove,omitempty"`
+}
+
+// Apply returns the changed keys, primary key first.
+func (c KeyChange) Apply(keys [][]byte) ([][]byte, error) {
+	if c.Add != nil {
+		keys = append(slices.Clone(keys), c.Add)
 		return keys, checkKeys(keys)
-	})
+	}
+	i, err := indexOf(keys, c.Use+c.Remove)
+	if err != nil {
+		return nil, err
+	}
+	rest := slices.Delete(slices.Clone(keys), i, i+1)
+	switch {
+	case c.Use != "":
+		return slices.Insert(rest, 0, keys[i]), nil
+	case i == 0:
+		return nil, fmt.Errorf("key %s is in use for encryption; switch to another key first", c.Remove)
+	}
+	return rest, nil
 }
 
-// UseKey makes a key the primary key on every node. It fails unless all nodes
-// have the key.
+// AddKey accepts an additional key. It is the first step of a rotation, followed by
+// UseKey and RemoveKey. These reach other nodes only through Config.RingChanged;
+// peering.Service.ChangeKeys takes a step in the whole mesh.
+func (g *Gossip) AddKey(key []byte) error { return g.keys.change(KeyChange{Add: key}.Apply) }
+
+// UseKey makes a key the primary key. It fails unless all nodes have the key.
 func (g *Gossip) UseKey(fingerprint string) error {
-	return g.keys.change(func(keys [][]byte) ([][]byte, error) {
-		i, err := indexOf(keys, fingerprint)
-		if err != nil {
-			return nil, err
-		}
-		hasKey := func(held []string) bool { return slices.Contains(held, fingerprint) }
-		if lacking := g.keys.findLagging(hasKey); lacking != "" {
-			return nil, fmt.Errorf("not all nodes have key %s yet: %s; wait, or see: clustermesh members",
-				fingerprint, lacking)
-		}
-		used := keys[i]
-		return append([][]byte{used}, slices.Delete(slices.Clone(keys), i, i+1)...), nil
-	})
+	return g.changeIfAll(KeyChange{Use: fingerprint}, "have key", slices.Contains)
 }
 
-// RemoveKey removes a key from every node. It fails if a node may still be
-// encrypting with it.
+// RemoveKey removes a key. It fails if a node may still be encrypting with it.
 func (g *Gossip) RemoveKey(fingerprint string) error {
+	return g.changeIfAll(KeyChange{Remove: fingerprint}, "encrypt with",
+		func(held []string, primary string) bool { return slices.Index(held, primary) == 0 })
+}
+
+// changeIfAll makes a change if every node is ready for the resulting primary key.
+func (g *Gossip) changeIfAll(c KeyChange, condition string, ready func(held []string, primary string) bool) error {
 	return g.keys.change(func(keys [][]byte) ([][]byte, error) {
-		i, err := indexOf(keys, fingerprint)
+		keys, err := c.Apply(keys)
 		if err != nil {
 			return nil, err
 		}
-		if i == 0 {
-			return nil, fmt.Errorf("key %s is in use for encryption; switch to another key first", fingerprint)
+		primary := Fingerprint(keys[0])
+		if lagging := g.keys.findLagging(func(held []string) bool { return ready(held, primary) }); lagging != "" {
+			return nil, fmt.Errorf("not all nodes %s %s yet: %s; wait, or see: clustermesh members",
+				condition, primary, lagging)
 		}
-		first := Fingerprint(keys[0])
-		usesPrimary := func(held []string) bool { return len(held) > 0 && held[0] == first }
-		if using := g.keys.findLagging(usesPrimary); using != "" {
-			return nil, fmt.Errorf("not all nodes encrypt with %s yet: %s; wait, or see: clustermesh members",
-				first, using)
-		}
-		return slices.Delete(slices.Clone(keys), i, i+1), nil
+		return keys, nil
 	})
 }
 

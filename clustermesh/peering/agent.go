@@ -77,6 +77,7 @@ func (r *keyedAgent) run(ctx context.Context, s *Service, listener net.Listener)
 	tasks.Go(func() error { return r.caKey.watch(ctx) })
 	tasks.Go(func() error { return s.renewer.run(ctx) })
 	tasks.Go(func() error { return s.merger.run(ctx) })
+	tasks.Go(func() error { return s.rotator.run(ctx, &s.holders.expiry) })
 	tasks.Go(func() error { return port.Serve(ctx, listener, r.serverTLS) })
 	return tasks.Wait()
 }

@@ -145,6 +145,9 @@ func (c *peerClient) requestReport(ctx context.Context, peer Peer) (report Repor
 			Loss: min(100, max(0, r.GetLoss())),
 			MTU:  int(min(1<<16, max(0, r.GetMtu()))), State: State(sanitize(r.GetState())),
 		}
+		for _, key := range r.GetGossipKeys()[:min(len(r.GetGossipKeys()), maxRingKeys)] {
+			report.GossipKeys = append(report.GossipKeys, sanitize(key))
+		}
 		for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
 			report.Problems = append(report.Problems, sanitize(problem))
 		}

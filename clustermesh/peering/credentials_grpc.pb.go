@@ -181,7 +181,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Local connects a cluster's agents and its CA holder, in both directions. The
-// methods are listed in local.go. It is frozen: new calls use the node API.
+// methods are listed in local.go.
 type LocalClient interface {
 	Call(ctx context.Context, in *LocalRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[LocalResponse], error)
 }
@@ -218,7 +218,7 @@ type Local_CallClient = grpc.ServerStreamingClient[LocalResponse]
 // for forward compatibility.
 //
 // Local connects a cluster's agents and its CA holder, in both directions. The
-// methods are listed in local.go. It is frozen: new calls use the node API.
+// methods are listed in local.go.
 type LocalServer interface {
 	Call(*LocalRequest, grpc.ServerStreamingServer[LocalResponse]) error
 	mustEmbedUnimplementedLocalServer()

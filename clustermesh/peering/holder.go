@@ -24,7 +24,7 @@ import (
 )
 
 // DefaultHolderPort is the TCP port on which a CA holder serves its
-// cluster's agents. Its calls are frozen: new ones use the node API.
+// cluster's agents. Calls that are not about peers use the node API.
 const DefaultHolderPort = ports.Holder
 
 // HolderConfig configures a [Holder].
@@ -101,8 +101,9 @@ func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener
 	port := newPort(s, s.api.services(r.pairing), noServices)
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return s.renewer.run(ctx) })
-	tasks.Go(func() error { return s.holders.merges.watch(ctx, s.Store) })
+	tasks.Go(func() error { return s.holders.watchWork(ctx) })
 	tasks.Go(func() error { return s.merger.run(ctx) })
+	tasks.Go(func() error { return s.rotator.run(ctx, &s.holders.expiry) })
 	tasks.Go(func() error { return port.Serve(ctx, forwarded, r.serverTLS) })
 	return tasks.Wait()
 }

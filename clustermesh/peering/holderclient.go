@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/kvstore"
@@ -32,6 +33,7 @@ const (
 type holderDirectory struct {
 	*Config
 	merges pendingMerges
+	expiry watchedExpiry
 
 	mu       sync.Mutex
 	listed   bool
@@ -51,7 +53,7 @@ func (h *holderDirectory) watch(ctx context.Context) error {
 		changed := false
 		for _, e := range batch.Events {
 			switch gone := e.Kind == kvstore.EventDelete; {
-			case h.merges.apply(e):
+			case h.merges.apply(e), h.expiry.apply(e):
 			case h.applyTransit(e):
 				changed = true
 			case e.Key == rotationKey && gone:
@@ -69,6 +71,17 @@ func (h *holderDirectory) watch(ctx context.Context) error {
 		h.mu.Unlock()
 		if changed && h.TransitChanged != nil {
 			h.TransitChanged()
+		}
+	}
+	return nil
+}
+
+// watchWork is watch for a CA holder, which needs only the unfinished work.
+func (h *holderDirectory) watchWork(ctx context.Context) error {
+	for batch := range h.Store.Watch(ctx, HoldersPrefix) {
+		for _, e := range batch.Events {
+			h.merges.apply(e)
+			h.expiry.apply(e)
 		}
 	}
 	return nil
@@ -170,6 +183,14 @@ func (c *holderClient) restore(ctx context.Context, peers []Peer) error {
 func (c *holderClient) restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error) {
 	err = c.call(ctx, methodRestore, restoreCall{Intent: &i}, into(&accepted))
 	return accepted, err
+}
+
+func (c *holderClient) changeKeys(ctx context.Context, change gossip.KeyChange) error {
+	return c.callWithin(ctx, keyChangeTimeout+holderCallTimeout, methodChangeKeys, change, nil)
+}
+
+func (c *holderClient) repairKeys(ctx context.Context, peer string) error {
+	return c.callAbout(ctx, methodRepairKeys, peer)
 }
 
 func (c *holderClient) problems() []string { return c.holders.problems() }

@@ -14,6 +14,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
@@ -63,6 +64,12 @@ func (h *Holder) holderMethods() localServer {
 			return err
 		}),
 		methodSign: method(h.signServer),
+		methodChangeKeys: method(func(ctx context.Context, change gossip.KeyChange, _ func(any)) error {
+			return h.ChangeKeys(ctx, change)
+		}),
+		methodRepairKeys: forPeer(methodRepairKeys, func(ctx context.Context, p Peer) error {
+			return h.RepairKeys(ctx, p.Name())
+		}),
 	}}
 }
 

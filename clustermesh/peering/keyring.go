@@ -11,18 +11,18 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 	"causeway/lb"
 )
 
-// A revoked node can decrypt gossip, so new keys must not travel by it. They go
-// from cluster to cluster over the peering API, and to nodes through their etcd.
+// A revoked node or a former peer can decrypt gossip, so keys never travel by it. They
+// go from cluster to cluster over the peering API, and to nodes through their etcd.
+// This file has one step; keyrotation.go, keyschedule.go and keyrepair.go use it.
 
 const (
-	// rotationKey exists while the gossip keys must be replaced.
+	// rotationKey exists while a revoked node knows the gossip keys.
 	rotationKey = HoldersPrefix + "rotation"
 	// keyringTimeout bounds one step of a rotation in a cluster and in the peers that
 	// it passes the step to.
@@ -50,8 +50,10 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 	if errors.Is(err, kvstore.ErrNotFound) {
 		return nil
 	}
+	var r rotation
+	readable := lb.Unmarshal(entry.Value, &r) == nil
 	if err == nil {
-		err = h.rotate(ctx)
+		err = h.rotator.rotate(ctx, r.Problem != "")
 	}
 	if err == nil {
 		err = h.Store.Txn(ctx, []kvstore.Condition{{Key: rotationKey, Revision: entry.Revision}}, []kvstore.Op{{
@@ -62,37 +64,12 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 		h.Log.Info("rotated the gossip keys")
 		return []CutOffResult{{Done: true, Detail: "rotated the gossip keys in all clusters"}}
 	}
-	var r rotation
-	if lb.Unmarshal(entry.Value, &r) == nil && r.Problem != sanitize(err.Error()) {
+	if readable && r.Problem != sanitize(err.Error()) {
 		r.Problem = sanitize(err.Error())
 		h.Log.Warn("failed to rotate the gossip keys; will retry", "error", err)
 		_ = h.Store.CompareAndSwap(ctx, rotationKey, entry.Revision, encode(r)) // only for status
 	}
 	return []CutOffResult{{Detail: "the node can read gossip until a retry succeeds: " + sanitize(err.Error())}}
-}
-
-// rotate replaces the gossip keys in steps that keep all nodes compatible. Each
-// attempt has a new key, because gossip may have revealed an earlier attempt's.
-func (h *Holder) rotate(ctx context.Context) error {
-	if _, err := awaitUnlocked(ctx, &h.Config, "", mergeLockWait); err != nil {
-		return err
-	}
-	ring, _, err := h.rings.readRing(ctx)
-	if err != nil {
-		return err
-	}
-	old, key := ring.Keys, gossip.NewKey()
-	if len(old) >= maxRingKeys {
-		// The first two may be in use after an interrupted rotation.
-		old = old[:maxRingKeys-1]
-	}
-	for _, keys := range [][][]byte{nil, append(slices.Clip(old), key), append([][]byte{key}, old...), {key}} {
-		ring.At = max(ring.At+1, uint64(time.Now().UnixMilli()))
-		if err := h.rings.distribute(ctx, &KeyringRequest{At: ring.At, Keys: keys}); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // Keyring takes part in a peer's rotation.
@@ -115,7 +92,7 @@ func (c controlServer) Keyring(ctx context.Context, req *KeyringRequest) (*Keyri
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
 	if err := v.rings.distribute(ctx, req); err != nil {
-		return nil, reject(codes.Aborted, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
+		return nil, reject(codes.Aborted, Refusal_UNKNOWN, "%s", shownTo(p.Scope.Limited(), err.Error()))
 	}
 	return &KeyringResponse{}, nil
 }
@@ -194,7 +171,7 @@ func (u *ringUpdater) applyRing(ctx context.Context, ring StoredRing) error {
 		old, revision, err := u.readRing(ctx)
 		switch {
 		case err != nil:
-		case old.At == ring.At && slices.EqualFunc(old.Keys, ring.Keys, bytes.Equal): // it arrived by two paths
+		case old.At >= ring.At && slices.EqualFunc(old.Keys, ring.Keys, bytes.Equal): // it arrived by two paths
 		case old.At >= ring.At:
 			err = fmt.Errorf("the gossip keys of cluster %s were changed at the same time", u.Self.Cluster)
 		default:

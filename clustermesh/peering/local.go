@@ -24,8 +24,8 @@ import (
 // The methods of the service Local. A request is one JSON value, and a response
 // is any number of them.
 //
-// Local is frozen: it stays, with the CA holder's port 7968, for compatibility with
-// released agents and holders. New calls use the node API (internal/trust/nodeapi).
+// Local stays, with the CA holder's port 7968, for compatibility with released agents
+// and holders. Calls that are not about peers use the node API (internal/trust/nodeapi).
 const (
 	// A CA holder calls these on an agent.
 	methodDescribe    = "describe"     // null → Description
@@ -45,6 +45,10 @@ const (
 	methodRenew    = "renew"    // peer
 	methodRestore  = "restore"  // restoreCall → whether its intent is accepted
 	methodSign     = "sign"     // signCall → certificate
+
+	// A node may write the gossip keys in etcd, so these give it no more power.
+	methodChangeKeys = "change-keys" // gossip.KeyChange
+	methodRepairKeys = "repair-keys" // peer
 )
 
 // Description is the data that a CA holder gets from an agent.

@@ -3,6 +3,8 @@ package peering
 import (
 	"context"
 	"errors"
+
+	"causeway/clustermesh/gossip"
 )
 
 // recordMaintainer is the maintainer of a process that has the CA key, and writes
@@ -15,10 +17,11 @@ type recordMaintainer struct {
 	client  *peerClient
 	locator *locator
 	paths   *pathChanger
+	rotator *keyRotator
 }
 
 func newRecordMaintainer(s *Service) *recordMaintainer {
-	return &recordMaintainer{&s.Config, s.role, s.records, s.client, s.locator, s.paths}
+	return &recordMaintainer{&s.Config, s.role, s.records, s.client, s.locator, s.paths, s.rotator}
 }
 
 func (m *recordMaintainer) relocate(ctx context.Context, name string) error {
@@ -36,6 +39,14 @@ func (m *recordMaintainer) relocate(ctx context.Context, name string) error {
 
 func (m *recordMaintainer) restore(ctx context.Context, peers []Peer) error {
 	return m.records.restore(ctx, peers)
+}
+
+func (m *recordMaintainer) changeKeys(ctx context.Context, change gossip.KeyChange) error {
+	return m.rotator.changeKeys(ctx, change)
+}
+
+func (m *recordMaintainer) repairKeys(ctx context.Context, peer string) error {
+	return m.rotator.repairKeys(ctx, peer)
 }
 
 func (*recordMaintainer) problems() []string { return nil }

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// mergeLockKey has the ID of the merge that may change this cluster's gossip keys.
+	// mergeLockKey has the ID of the merge or rotation that may change the gossip keys.
 	// Meanwhile no other connect writes a record: its peer would miss the change.
 	mergeLockKey = kvstore.PrivatePrefix + "merging"
 	maxMergeID   = 64
@@ -22,7 +22,8 @@ const (
 )
 
 func errMerging(cluster string) error {
-	return fmt.Errorf("the mesh of cluster %s is being merged with another: try again in a minute", cluster)
+	return fmt.Errorf("the mesh of cluster %s is being merged with another, or is rotating its gossip keys: "+
+		"try again in a minute", cluster)
 }
 
 // awaitUnlocked waits until no merge has locked this cluster, except the one with

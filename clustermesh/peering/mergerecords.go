@@ -76,16 +76,6 @@ func (p *pendingMerges) apply(e kvstore.Event) bool {
 	return true
 }
 
-// watch fills the copy in a CA holder. An agent's holderDirectory does the same.
-func (p *pendingMerges) watch(ctx context.Context, store kvstore.Store) error {
-	for batch := range store.Watch(ctx, mergesPrefix) {
-		for _, e := range batch.Events {
-			p.apply(e)
-		}
-	}
-	return nil
-}
-
 // list returns the keys in order, which puts that of the gossip keys first.
 func (p *pendingMerges) list() (keys []string, records map[string]mergeRecord) {
 	p.mu.Lock()

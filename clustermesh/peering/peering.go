@@ -246,6 +246,9 @@ type Report struct {
 	// State is the requesting cluster's state in the reporting cluster's
 	// records.
 	State State
+	// GossipKeys has the fingerprints of the node's gossip keys, primary key first.
+	// It is empty before 0.5.0.
+	GossipKeys []string
 	// Transport is the current transport to a transit peer. It is not sent to
 	// the peer.
 	Transport string

@@ -1352,16 +1352,18 @@ func (*ReportRequest) Descriptor() ([]byte, []int) {
 }
 
 type ReportResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	At            int64                  `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
-	Cluster       string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Node          string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
-	Problems      []string               `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
-	Rtt           int64                  `protobuf:"varint,5,opt,name=rtt,proto3" json:"rtt,omitempty"`   // nanoseconds
-	Last          int64                  `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"` // nanoseconds
-	Loss          float64                `protobuf:"fixed64,7,opt,name=loss,proto3" json:"loss,omitempty"`
-	Mtu           int64                  `protobuf:"varint,8,opt,name=mtu,proto3" json:"mtu,omitempty"`
-	State         string                 `protobuf:"bytes,9,opt,name=state,proto3" json:"state,omitempty"`
+	state    protoimpl.MessageState `protogen:"open.v1"`
+	At       int64                  `protobuf:"varint,1,opt,name=at,proto3" json:"at,omitempty"`
+	Cluster  string                 `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Node     string                 `protobuf:"bytes,3,opt,name=node,proto3" json:"node,omitempty"`
+	Problems []string               `protobuf:"bytes,4,rep,name=problems,proto3" json:"problems,omitempty"`
+	Rtt      int64                  `protobuf:"varint,5,opt,name=rtt,proto3" json:"rtt,omitempty"`   // nanoseconds
+	Last     int64                  `protobuf:"varint,6,opt,name=last,proto3" json:"last,omitempty"` // nanoseconds
+	Loss     float64                `protobuf:"fixed64,7,opt,name=loss,proto3" json:"loss,omitempty"`
+	Mtu      int64                  `protobuf:"varint,8,opt,name=mtu,proto3" json:"mtu,omitempty"`
+	State    string                 `protobuf:"bytes,9,opt,name=state,proto3" json:"state,omitempty"`
+	// Fingerprints, primary key first. Empty before 0.5.0.
+	GossipKeys    []string `protobuf:"bytes,10,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1457,6 +1459,13 @@ func (x *ReportResponse) GetState() string {
 		return x.State
 	}
 	return ""
+}
+
+func (x *ReportResponse) GetGossipKeys() []string {
+	if x != nil {
+		return x.GossipKeys
+	}
+	return nil
 }
 
 type RenewRequest struct {
@@ -2216,7 +2225,7 @@ const file_peering_proto_rawDesc = "" +
 	"\afailure\x18\x02 \x01(\tR\afailure\"\x10\n" +
 	"\x0eConfirmRequest\"\x11\n" +
 	"\x0fConfirmResponse\"\x0f\n" +
-	"\rReportRequest\"\xcc\x01\n" +
+	"\rReportRequest\"\xed\x01\n" +
 	"\x0eReportResponse\x12\x0e\n" +
 	"\x02at\x18\x01 \x01(\x03R\x02at\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x12\n" +
@@ -2226,7 +2235,10 @@ const file_peering_proto_rawDesc = "" +
 	"\x04last\x18\x06 \x01(\x03R\x04last\x12\x12\n" +
 	"\x04loss\x18\a \x01(\x01R\x04loss\x12\x10\n" +
 	"\x03mtu\x18\b \x01(\x03R\x03mtu\x12\x14\n" +
-	"\x05state\x18\t \x01(\tR\x05state\"(\n" +
+	"\x05state\x18\t \x01(\tR\x05state\x12\x1f\n" +
+	"\vgossip_keys\x18\n" +
+	" \x03(\tR\n" +
+	"gossipKeys\"(\n" +
 	"\fRenewRequest\x12\x18\n" +
 	"\arequest\x18\x01 \x01(\fR\arequest\"1\n" +
 	"\rRenewResponse\x12 \n" +

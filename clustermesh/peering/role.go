@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"net"
 
+	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
 )
@@ -65,6 +66,8 @@ type maintainer interface {
 	settle(ctx context.Context, known Peer, now identity.ClusterInfo) error
 	restore(ctx context.Context, peers []Peer) error
 	problems() []string
+	changeKeys(ctx context.Context, change gossip.KeyChange) error
+	repairKeys(ctx context.Context, peer string) error
 	// restoreIntent merges a copy into etcd. One that is not accepted never will be.
 	restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error)
 	// handleRejection acts on the result of a call to p, if it shows that the

@@ -36,6 +36,7 @@ type Service struct {
 	renewer      *renewer
 	locator      *locator
 	rings        *ringUpdater
+	rotator      *keyRotator
 	connector    *connector
 	merger       *merger
 	disconnector *disconnector
@@ -93,6 +94,7 @@ func newService(cfg Config, r role) *Service {
 		pending: &s.holders.merges,
 	}
 	s.connector.merger = s.merger
+	s.rotator = &keyRotator{Config: c, records: s.records, client: s.client, rings: s.rings, merger: s.merger}
 	s.disconnector = &disconnector{Config: c, records: s.records, client: s.client, notifyTimeout: notifyTimeout}
 	s.paths = &pathChanger{Config: c, node: r, nodes: s.nodes, records: s.records, client: s.client}
 	s.api = &server{

@@ -22,9 +22,10 @@ func NewKeyringCommand(e *cli.Env) *cobra.Command {
 		keyringAddCommand(e),
 		keyringCommand(e, "use", "Encrypt with a key that all nodes have", 1),
 		keyringCommand(e, "remove", "Remove an unused key from all nodes", 1))
-	cmd.Long = `Manage the mesh-wide gossip encryption keys. To rotate without interruption, add a key,
-use it, then remove the old one. Each step is rejected until the previous one has
-reached all nodes. Keys are identified by fingerprint and never printed.`
+	cmd.Long = `Manage the mesh-wide gossip encryption keys. They rotate automatically every day, and after
+a disconnect or a revocation. To rotate now, add a key, use it, then remove the old one.
+Each step travels over mTLS and returns once all live nodes of all clusters have taken it.
+Keys are identified by fingerprint and never printed.`
 	return cmd
 }
 

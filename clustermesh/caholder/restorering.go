@@ -1,0 +1,39 @@
+package caholder
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering"
+	"causeway/kvstore"
+	"causeway/lb"
+)
+
+// restoreRing replaces the gossip key that a rebuilt cluster has generated. Newer keys
+// stay, and so do those of a cluster that has peers already, which may be using them.
+func (b Backups) restoreRing(ctx context.Context, existing kvstore.Entry, backup []byte, done *api.Restored) error {
+	var now, saved peering.StoredRing
+	_ = lb.Unmarshal(existing.Value, &now) // damaged keys count as the oldest
+	if err := lb.Unmarshal(backup, &saved); err != nil {
+		return fmt.Errorf("the backup's gossip keys are damaged: %w", err)
+	}
+	peers, err := b.Store.List(ctx, peering.PeersPrefix)
+	if err != nil {
+		return err
+	}
+	if saved.At = max(saved.At, gossip.GeneratedAt+1); saved.At <= now.At || len(peers) > 0 {
+		done.Same++
+		return nil
+	}
+	value, err := json.Marshal(saved)
+	if err == nil {
+		err = b.Store.CompareAndSwap(ctx, peering.RingKey, existing.Revision, value)
+	}
+	if err == nil {
+		done.Written++
+	}
+	return err
+}

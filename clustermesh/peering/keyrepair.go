@@ -1,0 +1,85 @@
+package peering
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+
+	"causeway/clustermesh/gossip"
+	"causeway/internal/wait/rtt"
+)
+
+// RepairKeys compares the gossip keys with a peer's, and sends this cluster's if they
+// are newer. Agents of both clusters call it while gossip between them is down.
+func (s *Service) RepairKeys(ctx context.Context, peer string) error {
+	return s.role.repairKeys(ctx, peer)
+}
+
+func (k *keyRotator) repairKeys(ctx context.Context, peer string) error {
+	p, found, err := k.records.get(ctx, peer)
+	if err != nil || !found || p.State != Connected {
+		return err
+	}
+	// The peer passes requests on only to the clusters that this one cannot reach.
+	peers, err := k.records.list(ctx)
+	if err != nil {
+		return err
+	}
+	covered := []string{k.Self.Cluster}
+	for _, other := range peers {
+		covered = append(covered, other.Name())
+	}
+	theirs, err := k.describePeer(ctx, p.Peer, covered)
+	if err != nil {
+		return err
+	}
+	if _, err := awaitUnlocked(ctx, k.Config, "", 0); err != nil {
+		return err
+	}
+	ring, err := k.ring(ctx)
+	switch {
+	case err != nil || bytes.Equal(ringOf(ring), theirs.ring):
+		return err
+	case cmp.Or(cmp.Compare(ring.At, theirs.ringAt), bytes.Compare(ringOf(ring), theirs.ring)) < 0:
+		return k.catchUp(ctx, p.Peer)
+	}
+	req := &KeyringRequest{At: max(ring.At, theirs.ringAt+1), Keys: ring.Keys, Covered: covered}
+	k.Log.Info("sending the gossip keys to a peer that has older ones", "cluster", peer)
+	// If the peer was rebuilt, its old disks have these keys, and it has forgotten any
+	// rotation that was due.
+	return errors.Join(k.rings.sendRing(ctx, p.Peer, req), k.Store.Put(ctx, keyExpiryKey, exposedKeys(k.Now())))
+}
+
+// describePeer returns the first member of a peer's survey, which is the peer.
+func (k *keyRotator) describePeer(ctx context.Context, p Peer, covered []string) (theirs member, err error) {
+	ctx, cancel := k.client.network.withTimeout(ctx, p.Name(), requestTimeout, rtt.Request)
+	defer cancel()
+	err = k.client.call(ctx, p, func(l *link) error {
+		events, err := NewMergesClient(l.GRPC).Survey(ctx, &SurveyRequest{Covered: covered, Isolated: true})
+		if err != nil {
+			return err
+		}
+		first, err := events.Recv()
+		if err == nil {
+			theirs, err = parseMember(first.GetMember())
+		}
+		return err
+	})
+	return theirs, err
+}
+
+// catchUp handles a peer with newer keys. One that reports their fingerprints sends them
+// by itself. 0.4.0 does neither, so the whole mesh gets a new key in a single step.
+func (k *keyRotator) catchUp(ctx context.Context, p Peer) error {
+	if report, err := k.client.requestReport(ctx, p); err != nil || len(report.GossipKeys) > 0 {
+		return err
+	}
+	return k.takeSteps(ctx, func(ring gossip.Ring, all mesh) ([][][]byte, error) {
+		if theirs, found := all.find(p.Name()); !found || bytes.Equal(theirs.ring, ringOf(ring)) {
+			return nil, nil // repaired meanwhile
+		}
+		k.Log.Info("replacing the gossip keys, because a peer cannot send its newer ones", "cluster", p.Name())
+		return [][][]byte{{gossip.NewKey()}}, nil
+	})
+}
