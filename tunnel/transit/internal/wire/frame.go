@@ -111,18 +111,24 @@ func (r Run) All() iter.Seq2[int, []byte] {
 // Len returns the number of frames.
 func (r Run) Len() int { return (len(r.Bytes) + r.Size - 1) / r.Size }
 
-// innerTag is how many bytes at the end of a WireGuard datagram the tag covers.
+// innerTag is how many bytes at the end of a long WireGuard datagram the tag covers.
 // They are WireGuard's own tag, which authenticates the rest end to end.
 const innerTag = 16
+
+// largestHandshake is the size of WireGuard's initiation. Handshakes normally end in
+// zeros. They are recognized by their size, which unlike their type is authenticated.
+const largestHandshake = 148
 
 // mac computes GMAC tags. Its buffers avoid an allocation per frame.
 type mac struct {
 	gcm   cipher.AEAD
 	nonce [12]byte
-	short [atTag + innerTag]byte
+	short [atTag + largestHandshake]byte
+	// whole is the size up to which a datagram is covered whole.
+	whole int
 }
 
-func newMAC(key [32]byte) mac {
+func newMAC(key [32]byte, whole int) mac {
 	block, err := aes.NewCipher(key[:16])
 	if err != nil {
 		panic(err) // Only a wrong key size fails.
@@ -131,7 +137,7 @@ func newMAC(key [32]byte) mac {
 	if err != nil {
 		panic(err)
 	}
-	return mac{gcm: gcm}
+	return mac{gcm: gcm, whole: whole}
 }
 
 // load sets the nonce, which is the frame's length and counter, and returns the
@@ -139,12 +145,15 @@ func newMAC(key [32]byte) mac {
 func (m *mac) load(h Header, frame []byte) []byte {
 	binary.BigEndian.PutUint32(m.nonce[:], uint32(len(frame)))
 	*(*[8]byte)(m.nonce[4:]) = [8]byte(frame[atCounter:])
-	if !h.HasDatagram() || len(frame) < HeaderSize+innerTag {
-		return slices.Concat(frame[:atTag], frame[HeaderSize:])
+	covered := frame[HeaderSize:]
+	if !h.HasDatagram() {
+		return slices.Concat(frame[:atTag], covered)
+	}
+	if len(covered) > m.whole {
+		covered = covered[len(covered)-innerTag:]
 	}
 	*(*[atTag]byte)(m.short[:]) = [atTag]byte(frame)
-	*(*[innerTag]byte)(m.short[atTag:]) = [innerTag]byte(frame[len(frame)-innerTag:])
-	return m.short[:]
+	return append(m.short[:atTag], covered...)
 }
 
 // Sealer authenticates the frames that one end of a session sends. It is safe

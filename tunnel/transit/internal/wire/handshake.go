@@ -18,12 +18,17 @@ const HandshakeSize = 112
 const (
 	atRelays = 1
 	atSlot   = 2
+	atFlags  = 3
 	atIndex  = 4
 	atKey    = 8 // In a welcome, the hello's index.
 	atNonce  = 16
 	atName   = 32
 	atMAC    = 96
 )
+
+// flagWholeHandshakes offers tags that cover WireGuard's handshakes whole. 0.4.0 neither
+// sets nor reads it, but its MAC covers it, so nobody on the path can clear it.
+const flagWholeHandshakes = 1
 
 // AnySlot in a Greeting requests the datagrams that no session for a particular
 // WireGuard slot takes.
@@ -71,7 +76,7 @@ func NewWelcome(key Key, hello *Handshake, index uint32, g Greeting) *Handshake 
 }
 
 func newHandshake(kind Kind, index uint32, g Greeting) *Handshake {
-	h := &Handshake{0: byte(kind), atRelays: g.Relays, atSlot: g.Slot}
+	h := &Handshake{0: byte(kind), atRelays: g.Relays, atSlot: g.Slot, atFlags: flagWholeHandshakes}
 	binary.BigEndian.PutUint32(h[atIndex:], index)
 	copy(h[atName:atMAC], g.Node)
 	return h
@@ -119,7 +124,10 @@ func NewSession(key Key, hello, welcome *Handshake, dialer bool) (*Sealer, *Open
 	if !dialer {
 		out, in, index = in, out, hello.Index()
 	}
-	return &Sealer{mac: newMAC(derive(key.secret[:], salt, out)), index: index}, &Opener{
-		mac: newMAC(derive(key.secret[:], salt, in)),
+	whole := innerTag
+	if hello[atFlags]&welcome[atFlags]&flagWholeHandshakes != 0 {
+		whole = largestHandshake
 	}
+	return &Sealer{mac: newMAC(derive(key.secret[:], salt, out), whole), index: index},
+		&Opener{mac: newMAC(derive(key.secret[:], salt, in), whole)}
 }

@@ -52,6 +52,31 @@ func TestTagCoversAllThatWireGuardDoesNot(t *testing.T) {
 	}
 }
 
+func TestCorruptedHandshakeDoesNotDisplaceTheOriginal(t *testing.T) {
+	hello := NewHello(testKey, 1, Greeting{})
+	welcome := NewWelcome(testKey, hello, 2, Greeting{})
+	sealer, _ := NewSession(testKey, hello, welcome, true)
+	_, opener := NewSession(testKey, hello, welcome, false)
+	for _, size := range []int{148, 92, 64} { // initiation, response and cookie reply
+		frame := Single(make([]byte, size))
+		sealer.Seal(Header{Kind: Data}, frame)
+		for i := range frame.Bytes {
+			changed := bytes.Clone(frame.Bytes)
+			if changed[i] ^= 1; open(opener, changed) == nil {
+				t.Errorf("%d bytes: a frame with byte %d changed is accepted", size, i)
+			}
+		}
+		if err := open(opener, frame.Bytes); err != nil {
+			t.Errorf("%d bytes: the original: %v", size, err)
+		}
+	}
+	oldHello, oldWelcome := *hello, *welcome
+	oldHello[atFlags], oldWelcome[atFlags] = 0, 0
+	if oldHello.Verify(testKey, nil) || oldWelcome.Verify(testKey, hello) {
+		t.Error("a handshake is accepted after its flags were cleared")
+	}
+}
+
 func TestReflectionFails(t *testing.T) {
 	hello := NewHello(testKey, 1, Greeting{Node: "node1"})
 	if hello.Verify(LinkKey([]byte("secret"), "east"), nil) {
