@@ -71,6 +71,9 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 		return err
 	}
 	p.member.SetZone(p.cfg.Node.Zone)
+	if secret, err := os.ReadFile(p.sealSecretFile()); err == nil { // otherwise etcd delivers it
+		p.member.SetSealSecret(secret)
+	}
 	r.api.Gossip, r.api.Drain = p.member, p.drain
 	r.Report(api.ProblemGossip, func() []string { return p.member.Overview().Problems }, p.liveness.problems)
 	r.Go(p.member.Run, p.follow)
@@ -202,6 +205,16 @@ func (p *gossipPart) known(e gossip.Entry) (known, gone bool) {
 		return true, false // the cluster is not watched
 	}
 	return f.Known(kvstore.Prefix+e.Key, e.Version, e.Withdrawn)
+}
+
+// sealSecretFile lets an agent that starts without etcd open sealed entries.
+func (p *gossipPart) sealSecretFile() string { return filepath.Join(p.cfg.StateDir, "seal.key") }
+
+func (p *gossipPart) setSealSecret(secret []byte) {
+	p.member.SetSealSecret(secret)
+	if err := statefile.Save(p.sealSecretFile(), secret); err != nil {
+		p.log.Warn("failed to save the secret for sealed gossip; will retry", "error", err)
+	}
 }
 
 // drainedFile exists while the node is drained, so that a drain survives restarts.

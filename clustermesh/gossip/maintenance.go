@@ -15,12 +15,17 @@ func (g *Gossip) maintain(now time.Time) {
 	g.verdicts.prune(g.dir.nodes)
 	g.facts.prune(g.dir.nodes)
 	g.keys.notify() // a lagging node may have left the directory
+	g.privacy.sealer.wraps.prune(g.dir.nodes)
 	g.updatePrivacy(now)
 	g.outages.refresh(now)
 	g.refreshFacts(now)
 }
 
 func (g *Gossip) canExpire(d *Delta, now time.Time) bool {
+	if d.isGrants() {
+		_, known := g.dir.nodes[d.Signer()]
+		return !known && d.Signer() != g.Self
+	}
 	switch d.kind() {
 	case kindFacts, kindVerdict:
 		subject, _ := d.subject()

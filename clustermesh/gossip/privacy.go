@@ -24,7 +24,13 @@ type privacy struct {
 	// sealsAll is true if no entry of this node is sent unsealed.
 	sealsAll bool
 	// readers has the public keys that the peers' speakers announce, sorted.
-	readers map[string][]string
+	readers map[string][]reader
+	// own is this cluster's key.
+	own reader
+	// granted has the public keys in this node's grants, followed by its own.
+	granted []string
+	// unopened has the latest sealed deltas for which this node had no key.
+	unopened []unopenedDelta
 	// stale is true if the stored entries were sealed for other secrets or scopes.
 	stale    bool
 	sequence uint64
@@ -34,8 +40,8 @@ type privacy struct {
 const maxReaderKeys = 3
 
 // SetScopes sets each peer's export scope. Call it before SetPeers adds the peer.
-// secrets must be known to this cluster's nodes and to no peer. Entries are sealed
-// for the first, and opened with any.
+// secrets must be known to this cluster's nodes and to no peer. They replace the seal
+// secret for 0.4.0: entries are sealed for the first, and opened with any.
 func (g *Gossip) SetScopes(exports map[string]scope.Namespaces, secrets []string) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -56,7 +62,7 @@ func (g *Gossip) SetScopes(exports map[string]scope.Namespaces, secrets []string
 // updatePrivacy applies changes of the scopes, the secrets and other nodes' facts.
 func (g *Gossip) updatePrivacy(now time.Time) {
 	p := &g.privacy
-	scoped, readers := map[string]bool{}, map[string][]string{}
+	scoped := map[string]bool{}
 	if g.facts.own.Scoped {
 		scoped[g.Self.Cluster] = true
 	}
@@ -64,20 +70,16 @@ func (g *Gossip) updatePrivacy(now time.Time) {
 		if f.Scoped && name != g.Self {
 			scoped[name.Cluster] = true
 		}
-		if f.Speaker && f.SealKey != nil && name.Cluster != g.Self.Cluster {
-			readers[name.Cluster] = append(readers[name.Cluster], string(f.SealKey))
-		}
 	}
-	for cluster, keys := range readers {
-		keys = slices.Compact(slices.Sorted(slices.Values(keys)))
-		readers[cluster] = keys[:min(len(keys), maxReaderKeys)]
-	}
+	own := g.announceOwnReader()
+	readers := g.peerReaders(own.hpke)
 	// Another cluster's scope must not cut off nodes that cannot open entries.
 	sealsAll := scoped[g.Self.Cluster] || len(scoped) > 0 && !g.dir.olderNodes
 	purge := p.stale || sealsAll != p.sealsAll || !maps.Equal(scoped, p.scoped)
-	reseal := p.stale || sealsAll && !maps.EqualFunc(readers, p.readers, slices.Equal)
+	reseal := p.stale || own != p.own || sealsAll && !maps.EqualFunc(readers, p.readers, slices.Equal)
 	p.scoped, p.readers, p.sealsAll, p.stale = scoped, readers, sealsAll, false
-	g.deltas.confined = scoped[g.Self.Cluster]
+	p.own, g.deltas.confined = own, scoped[g.Self.Cluster]
+	g.publishGrants(now)
 	if purge {
 		g.purgeEntries(now)
 	}
@@ -165,8 +167,9 @@ func (g *Gossip) publishEntry(d Delta, now time.Time) {
 	g.deltas.publish(outer, false, now)
 }
 
-// readersOf returns the public keys of the peers that may see an entry.
-func (g *Gossip) readersOf(d *Delta) (keys []string) {
+// readersOf returns the public keys of the clusters that may see an entry.
+func (g *Gossip) readersOf(d *Delta) []reader {
+	keys := []reader{g.privacy.own}
 	shown := map[scope.Namespaces]bool{}
 	for peer, export := range g.privacy.exports {
 		if _, known := shown[export]; !known {

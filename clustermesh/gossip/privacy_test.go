@@ -70,6 +70,7 @@ func meshWithSecrets(t *testing.T, older string) *mesh {
 	for _, name := range []string{"east/n1", "east/n2", "west/n1", "north/n1", "north/n2"} {
 		n := m.add(name)
 		n.row.Scopes, n.Shows = name != older, showsSlice
+		n.SetSealSecret(mac(nil, []byte(n.row.Cluster)))
 	}
 	for cluster := range m.clusters() {
 		m.setExports(cluster, scope.Namespaces{})
@@ -202,14 +203,17 @@ func TestSealedDeltaOpensOnlyForItsReaders(t *testing.T) {
 	}
 	east, north, west := sealerOf("east", "e"), sealerOf("north", "n"), sealerOf("west", "w")
 	entry := Delta{Cluster: "east", Node: "n1", Key: "addresses/east/10.0.1.5", Sequence: 7, Value: []byte("value")}
-	sealed := east.seal(entry, []string{"no valid key", string(make([]byte, 32)), string(north.publicKey())})
+	own := reader{public: string(east.publicKey())}
+	sealed := east.seal(entry, []reader{
+		own, {public: "no valid key"}, {public: string(make([]byte, 32))}, {public: string(north.publicKey())},
+	})
 	var received Delta
 	if err := decode(encode(&sealed), &received); err != nil {
 		t.Fatal(err)
 	}
 	moved, stolen := received, received
 	moved.Key, stolen.Node = east.keyOf("addresses/east/10.0.1.6"), "n2"
-	facts := east.seal(Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1"}, nil)
+	facts := east.seal(Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1"}, []reader{own})
 	if west.open(&received) || east.open(&moved) || east.open(&stolen) || east.open(&facts) {
 		t.Error("a delta opens for another cluster, under another key or signer, or without being an entry")
 	}
@@ -219,4 +223,55 @@ func TestSealedDeltaOpensOnlyForItsReaders(t *testing.T) {
 			t.Errorf("%s opened %+v", s.self, d.inner)
 		}
 	}
+}
+
+// opensWithTLSKey reports whether a cluster's secret for 0.4.0 opens a node's entry.
+func (n *node) opensWithTLSKey(key, cluster string) bool {
+	n.Gossip.mu.Lock()
+	defer n.Gossip.mu.Unlock()
+	s := newSealer(identity.NodeName{Cluster: cluster}, nil)
+	s.setSecrets([]string{"known only in " + cluster})
+	return s.open(new(*n.deltas.ledger.get(n.privacy.sealer.keyOf(key))))
+}
+
+func TestHPKEIsUsedUnlessAClusterHasAnOlderNode(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := meshWithSecrets(t, "")
+		m.setExports("east", only("web"))
+		east, rolledBack := m.nodes["east/n1"], m.nodes["north/n2"].Gossip
+		key := east.publishSlice("web")
+		for _, older := range []bool{false, true, false} {
+			rolledBack.mu.Lock()
+			rolledBack.facts.own.HPKE = !older
+			rolledBack.mu.Unlock()
+			time.Sleep(5 * time.Second)
+			if east.opensWithTLSKey(key, "north") != older || east.opensWithTLSKey(key, "west") ||
+				east.opensWithTLSKey(key, "east") {
+				t.Errorf("north has an older node: %t, and the wrong clusters have slots of 0.4.0", older)
+			}
+		}
+	})
+}
+
+func TestEntriesArriveWhileSealSecretsChange(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := meshWithSecrets(t, "")
+		m.setExports("east", only("web"))
+		time.Sleep(3 * time.Second)
+		for _, cluster := range []string{"east", "north", "east"} {
+			secret := NewKey()
+			for _, node := range []string{"n1", "n2"} { // n2 is away from etcd at first
+				m.nodes[cluster+"/"+node].SetSealSecret(secret)
+				for range 8 {
+					began, key := time.Now(), m.nodes["east/n1"].publishSlice("n"+Fingerprint(NewKey()))
+					m.awaitEntry("east/n2", key)
+					m.awaitEntry("north/n2", key)
+					if took := time.Since(began); took > 2*time.Second {
+						t.Errorf("the entry waited %v for a state sync", took)
+					}
+					time.Sleep(time.Second / 2)
+				}
+			}
+		}
+	})
 }

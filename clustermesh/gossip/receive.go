@@ -102,8 +102,8 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 	if d.Key == kindKeyring || !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) {
 		return
 	}
-	// If a secret reaches this node after the delta does, a later pull repeats the delta.
-	if d.kind() == kindSealed && !g.privacy.sealer.open(&d) {
+	if d.kind() == kindSealed && !d.isGrants() && !g.privacy.sealer.open(&d) {
+		g.privacy.keepUnopened(d, now)
 		return
 	}
 	if err := d.opened().authorize(); err != nil {
@@ -154,6 +154,11 @@ var errAlreadyKnown = errors.New("no news")
 
 // accept applies a delta.
 func (g *Gossip) accept(d Delta, now time.Time) error {
+	if d.isGrants() {
+		g.privacy.sealer.wraps.receive(&d)
+		g.retryUnopened(now)
+		return nil
+	}
 	switch d.kind() {
 	case kindFacts:
 		f, err := decodeFacts(&d)

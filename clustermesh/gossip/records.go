@@ -50,6 +50,12 @@ type facts struct {
 	// SealKey is the X25519 public key for which peers seal entries for the node's
 	// cluster.
 	SealKey []byte `cbor:"41,keyasint,omitempty"`
+	// HPKE is false before 0.5.0. HPKEKey replaces SealKey, and is set unless the node
+	// knows one in its cluster without HPKE.
+	HPKE    bool   `cbor:"42,keyasint,omitempty"`
+	HPKEKey []byte `cbor:"43,keyasint,omitempty"`
+	// SealEpoch identifies the node's latest seal secret.
+	SealEpoch string `cbor:"44,keyasint,omitempty"`
 	// Complete is true once all entries of this incarnation have been
 	// published. Older entries are left over from a previous run.
 	Complete bool `cbor:"10,keyasint,omitempty"`
@@ -90,7 +96,7 @@ func decodeFacts(d *Delta) (f facts, err error) {
 		return f, fmt.Errorf("%s: %w", d.Key, err)
 	}
 	if len(f.Votes) > 255 || len(f.Silent) > 255 || len(f.RTTs) > 255 || len(f.Blocked) > 255 ||
-		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys || len(f.SealKey) > 32 ||
+		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys || len(f.SealKey) > 32 || len(f.HPKEKey) > 32 ||
 		f.Readiness != nil && len(f.Readiness.Down) > identity.MaxSubnets {
 		return f, fmt.Errorf("%s: exceeds the limits of a mesh", d.Key)
 	}

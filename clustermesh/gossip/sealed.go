@@ -19,8 +19,14 @@ import (
 
 // Every peer has the gossip keys. An entry that some peer must not see is therefore
 // encrypted again, with a random key of its own. That key is wrapped for each cluster
-// that may read the entry, with a secret from X25519 (RFC 7748) between the sender and
-// that cluster. HPKE would add 80 bytes for each cluster, and soon exceed a packet.
+// that may read the entry; see wrapkeys.go. If either cluster has a node of 0.4.0, the
+// wrapping key is the X25519 (RFC 7748) secret of the sender and the reader instead.
+
+// reader is a cluster's public key, for HPKE or else for X25519.
+type reader struct {
+	public string
+	hpke   bool
+}
 
 // A slot is a wrapped key, followed by a hint with which its reader finds it.
 const (
@@ -51,7 +57,10 @@ type sealedEntry struct {
 type sealer struct {
 	self identity.NodeName
 	// names is the HMAC key that hides etcd keys.
-	names  []byte
+	names []byte
+	wraps wrapKeys
+
+	// The remaining fields are for 0.4.0.
 	sender *ecdh.PrivateKey
 	// cluster has the private keys that are derived from secrets.
 	secrets []string
@@ -97,6 +106,7 @@ func newSealer(self identity.NodeName, nodeKey ed25519.PrivateKey) *sealer {
 	return &sealer{
 		self: self, names: mac(nodeKey, []byte("causeway gossip name v1")),
 		sender: deriveKey(nodeKey, "causeway gossip sender v1"), shared: map[keyPair][]byte{},
+		wraps: wrapKeys{received: map[string]map[string][][]byte{}},
 	}
 }
 
@@ -122,8 +132,7 @@ func (s *sealer) publicKey() []byte {
 	return s.cluster[0].PublicKey().Bytes()
 }
 
-// pad returns the mask and the hint of a slot, or nil if the public key is invalid.
-// digest is the box's, so that no mask is used twice.
+// pad is wrapPad with an X25519 secret. It returns nil if the public key is invalid.
 func (s *sealer) pad(private *ecdh.PrivateKey, public string, digest [sha256.Size]byte) []byte {
 	secret, cached := s.shared[keyPair{private, public}]
 	if !cached {
@@ -139,7 +148,7 @@ func (s *sealer) pad(private *ecdh.PrivateKey, public string, digest [sha256.Siz
 		}
 		s.shared[keyPair{private, public}] = secret
 	}
-	return mac(secret, digest[:])[:slotSize]
+	return wrapPad(secret, digest)
 }
 
 func sealedPrefix(signer identity.NodeName) string { return kindSealed + "/" + signer.String() + "/" }
@@ -149,9 +158,9 @@ func (s *sealer) keyOf(key string) string {
 	return sealedPrefix(s.self) + hex.EncodeToString(mac(s.names, []byte(key))[:12])
 }
 
-// seal returns a delta without a version or signature that this cluster and the
-// owners of the public keys can open. It needs a secret.
-func (s *sealer) seal(d Delta, readers []string) Delta {
+// seal returns a delta without a version or signature that the readers can open. The
+// first is this cluster.
+func (s *sealer) seal(d Delta, readers []reader) Delta {
 	outer := Delta{Cluster: d.Cluster, Node: d.Node, Key: s.keyOf(d.Key), inner: &d}
 	key := make([]byte, entryKeySize)
 	_, _ = rand.Read(key) // it never fails
@@ -159,8 +168,13 @@ func (s *sealer) seal(d Delta, readers []string) Delta {
 		Key: d.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: d.Withdrawn, Value: d.Value,
 	}), []byte(outer.Key))}
 	digest := sha256.Sum256(e.Box)
-	for _, reader := range append([]string{string(s.publicKey())}, readers...) {
-		slot := s.pad(s.sender, reader, digest)
+	for _, r := range readers {
+		var slot []byte
+		if r.hpke {
+			slot = wrapPad(s.wraps.active.wrappingKey(r.public), digest)
+		} else {
+			slot = s.pad(s.sender, r.public, digest)
+		}
 		subtle.XORBytes(slot, slot, key)
 		e.Slots = append(e.Slots, slot...)
 	}
@@ -183,23 +197,30 @@ func (s *sealer) open(d *Delta) bool {
 		return false
 	}
 	digest := sha256.Sum256(e.Box)
-	for _, private := range s.cluster {
-		pad := s.pad(private, string(e.Sender), digest)
-		if pad == nil {
-			return false
+	for _, key := range s.wraps.from(d.Cluster, d.Cluster == s.self.Cluster) {
+		if e.open(d, wrapPad(key, digest)) {
+			return true
 		}
-		attempts := 0 // more than a few equal hints are no accident
-		for slot := range slices.Chunk(e.Slots, slotSize) {
-			if attempts == 4 || !bytes.Equal(slot[entryKeySize:], pad[entryKeySize:]) {
-				continue
-			}
-			attempts++
-			key := make([]byte, entryKeySize)
-			subtle.XORBytes(key, slot[:entryKeySize], pad)
-			if plain, err := newAEAD(key).Open(nil, nil, e.Box, []byte(d.Key)); err == nil {
-				d.local = len(e.Slots) == slotSize
-				return d.setInner(plain)
-			}
+	}
+	return slices.ContainsFunc(s.cluster, func(private *ecdh.PrivateKey) bool {
+		pad := s.pad(private, string(e.Sender), digest)
+		return pad != nil && e.open(d, pad)
+	})
+}
+
+// open tries the slots that have pad's hint.
+func (e *envelope) open(d *Delta, pad []byte) bool {
+	attempts := 0 // more than a few equal hints are no accident
+	for slot := range slices.Chunk(e.Slots, slotSize) {
+		if attempts == 4 || !bytes.Equal(slot[entryKeySize:], pad[entryKeySize:]) {
+			continue
+		}
+		attempts++
+		key := make([]byte, entryKeySize)
+		subtle.XORBytes(key, slot[:entryKeySize], pad)
+		if plain, err := newAEAD(key).Open(nil, nil, e.Box, []byte(d.Key)); err == nil {
+			d.local = len(e.Slots) == slotSize
+			return d.setInner(plain)
 		}
 	}
 	return false

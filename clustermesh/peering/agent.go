@@ -27,6 +27,8 @@ type NodeConfig struct {
 	// RingApplied returns when all live nodes of the cluster have these gossip
 	// keys and encrypt with the first.
 	RingApplied func(ctx context.Context, keys [][]byte) error
+	// SealSecret, if not nil, is called with the cluster's secret for sealed gossip.
+	SealSecret func(secret []byte)
 	// Credentials is nil if the agent has the CA key.
 	Credentials *NodeCredentials
 }
@@ -77,7 +79,7 @@ func (r *keyedAgent) run(ctx context.Context, s *Service, listener net.Listener)
 	tasks.Go(func() error { return r.caKey.watch(ctx) })
 	tasks.Go(func() error { return s.renewer.run(ctx) })
 	tasks.Go(func() error { return s.merger.run(ctx) })
-	tasks.Go(func() error { return s.rotator.run(ctx, &s.holders.expiry) })
+	tasks.Go(func() error { return s.rotator.run(ctx, s.holders) })
 	tasks.Go(func() error { return port.Serve(ctx, listener, r.serverTLS) })
 	return tasks.Wait()
 }

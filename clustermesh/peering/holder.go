@@ -103,7 +103,7 @@ func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener
 	tasks.Go(func() error { return s.renewer.run(ctx) })
 	tasks.Go(func() error { return s.holders.watchWork(ctx) })
 	tasks.Go(func() error { return s.merger.run(ctx) })
-	tasks.Go(func() error { return s.rotator.run(ctx, &s.holders.expiry) })
+	tasks.Go(func() error { return s.rotator.run(ctx, s.holders) })
 	tasks.Go(func() error { return port.Serve(ctx, forwarded, r.serverTLS) })
 	return tasks.Wait()
 }

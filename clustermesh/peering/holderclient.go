@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/clustermesh/gossip"
@@ -34,6 +35,8 @@ type holderDirectory struct {
 	*Config
 	merges pendingMerges
 	expiry watchedExpiry
+	// hasSealSecret is nil until etcd is listed.
+	hasSealSecret atomic.Pointer[bool]
 
 	mu       sync.Mutex
 	listed   bool
@@ -46,6 +49,7 @@ type holderDirectory struct {
 
 func (h *holderDirectory) watch(ctx context.Context) error {
 	for batch := range h.Store.Watch(ctx, HoldersPrefix) {
+		h.applySealSecret(batch)
 		h.mu.Lock()
 		if h.replicas == nil {
 			h.replicas = map[string]string{}
@@ -79,6 +83,7 @@ func (h *holderDirectory) watch(ctx context.Context) error {
 // watchWork is watch for a CA holder, which needs only the unfinished work.
 func (h *holderDirectory) watchWork(ctx context.Context) error {
 	for batch := range h.Store.Watch(ctx, HoldersPrefix) {
+		h.applySealSecret(batch)
 		for _, e := range batch.Events {
 			h.merges.apply(e)
 			h.expiry.apply(e)

@@ -175,7 +175,12 @@ func (u *ringUpdater) applyRing(ctx context.Context, ring StoredRing) error {
 		case old.At >= ring.At:
 			err = fmt.Errorf("the gossip keys of cluster %s were changed at the same time", u.Self.Cluster)
 		default:
-			err = u.Store.CompareAndSwap(ctx, RingKey, revision, encode(ring))
+			ops := []kvstore.Op{{Kind: kvstore.OpPut, Key: RingKey, Value: encode(ring)}}
+			// Not before the last step: a node that is away from etcd holds up the others.
+			if len(keysExcept(old.Keys, ring.Keys)) > 0 && len(ring.Keys) == 1 {
+				ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: sealSecretKey, Value: newSealSecret()})
+			}
+			err = u.Store.Txn(ctx, []kvstore.Condition{{Key: RingKey, Revision: revision}}, ops)
 		}
 		switch {
 		case errors.Is(err, kvstore.ErrConflict):

@@ -10,6 +10,8 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/scope"
+	"causeway/kvstore"
 )
 
 // chain returns the mesh a–b–c, in which b's scope hides c from a.
@@ -20,7 +22,7 @@ func chain(t *testing.T) (w *meshWorld, a, b, c *meshCluster) {
 		m.base.Report = func(string) Report { return Report{GossipKeys: fingerprintsOf(m.gossipKeys())} }
 	}
 	a, b, c = w.add("a", 1, reports), w.add("b", 2, reports), w.add("c", 3, reports)
-	mustGet[*events](t)(a.connect(b.token(TokenOptions{Isolated: true, Scope: exporting(t, "web")}), ConnectOptions{}))
+	mustGet[*events](t)(a.connect(b.token(TokenOptions{Isolated: true, Scope: scope.Scope{Import: scope.None()}}), ConnectOptions{}))
 	mustGet[*events](t)(c.tryJoin(b, ConnectOptions{Isolated: true}))
 	a.setRing(1, b.gossipKeys())
 	c.setRing(1, b.gossipKeys())
@@ -111,12 +113,20 @@ func TestKeysRotateAfterADisconnectOnceAllPeersRespond(t *testing.T) {
 func TestKeysRotateOnASchedule(t *testing.T) {
 	w, a, b, c := chain(t)
 	old := a.gossipKeys()
+	var secret kvstore.Entry
+	testenv.Succeeds(t, "c has a seal secret", func() (err error) {
+		secret, err = c.store.Get(t.Context(), sealSecretKey)
+		return err
+	})
 	a.clock.set(keyScheduleDelay)
 	a.awaitExpiry()
 	b.clock.set(keyLifetime)
 	c.clock.set(keyLifetime)
 	c.awaitKeysWithout(old)
 	w.want("ab bc")
+	if now, err := c.store.Get(t.Context(), sealSecretKey); err != nil || reflect.DeepEqual(now.Value, secret.Value) {
+		t.Errorf("the seal secret was not replaced: %v", err)
+	}
 }
 
 func TestNewerKeysRepairOlderOnes(t *testing.T) {

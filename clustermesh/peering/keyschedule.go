@@ -88,9 +88,10 @@ func (s *Service) KeyProblems() []string {
 
 // run rotates expired keys until ctx is done. The jitter lets one process claim the
 // record before the others try.
-func (k *keyRotator) run(ctx context.Context, watched *watchedExpiry) error {
+func (k *keyRotator) run(ctx context.Context, watched *holderDirectory) error {
 	for began := k.Now(); wait.Sleep(ctx, time.Second/2+rand.N(time.Second)); {
-		e := watched.Load()
+		k.ensureSealSecret(ctx, watched)
+		e := watched.expiry.Load()
 		if e == nil && k.Now().Sub(began) > keyScheduleDelay || e != nil && e.needsWork(k.Now()) {
 			if err := k.expire(ctx); err != nil {
 				k.Log.Debug("failed to update the expiry of the gossip keys", "error", err)
