@@ -65,9 +65,9 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	r.Report(api.ProblemCertificate, p.service.Problems)
 	r.Report(api.ProblemPeer, p.service.Decisions.LostPeers)
 	r.Report(api.ProblemMerge, p.service.MergeProblems)
-	r.api.ChangeKeys = p.service.ChangeKeys
-	r.Report(api.ProblemGossip, p.service.KeyProblems)
-	r.Go(func(ctx context.Context) error { return p.keyring.repairPeers(ctx, p.service.RepairKeys) })
+	r.api.ChangeKeys = p.service.Keys.Change
+	r.Report(api.ProblemGossip, p.service.Keys.Problems)
+	r.Go(func(ctx context.Context) error { return p.keyring.repairPeers(ctx, p.service.Keys.Repair) })
 	r.ReportResources(p.aliasUsage)
 	r.Go(func(ctx context.Context) error { return p.service.Run(ctx, p.listener) })
 	return nil

@@ -83,7 +83,7 @@ type Rooms struct {
 	// Forget removes a decommissioned node of this cluster from the mesh.
 	Forget func(ctx context.Context, node string) error
 	Store  Store
-	// ChangeKeys is peering.Service.ChangeKeys. If it is nil, Gossip changes the keys.
+	// ChangeKeys is peering.GossipKeys.Change. If it is nil, Gossip changes the keys.
 	ChangeKeys func(ctx context.Context, change gossip.KeyChange) error
 	// SetRelay is peering.Service.SetRelay. It may be nil.
 	SetRelay func(ctx context.Context, name string, allow bool) error

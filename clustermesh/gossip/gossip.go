@@ -204,7 +204,7 @@ func New(cfg Config) (*Gossip, error) {
 // wire creates the parts.
 func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
 	cfg, markDirty := &g.Config, func() { g.dirty = true }
-	g.deferred, g.privacy.sealer = &callQueue{}, newSealer(cfg.Self, cfg.SigningKey)
+	g.deferred = &callQueue{}
 	g.dir = &directory{cfg: cfg, nodes: map[identity.NodeName]identity.Node{}}
 	g.pools = &poolSet{
 		cfg: cfg, dir: g.dir, deferred: g.deferred, prober: &probeResponder{dir: g.dir}, onClosed: g.poolClosed,
@@ -245,6 +245,9 @@ func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
 		cfg: cfg, dir: g.dir, pools: g.pools, facts: g.facts, verdicts: g.verdicts, ledger: g.deltas.ledger,
 		rows: map[identity.NodeName]identity.Liveness{}, reaches: map[string]identity.Reach{},
 		unvoted: map[string]time.Time{},
+	}
+	g.privacy = privacy{
+		cfg: cfg, pools: g.pools, deltas: g.deltas, facts: g.facts, sealer: newSealer(cfg.Self, cfg.SigningKey),
 	}
 	g.outages = &outageReports{cfg: cfg, dir: g.dir, pools: g.pools, facts: g.facts, verdicts: g.verdicts}
 }

@@ -16,7 +16,12 @@ import (
 
 // privacy decides who can read this node's entries.
 type privacy struct {
+	cfg    *Config
+	pools  *poolSet
+	deltas *replicator
+	facts  *factStore
 	sealer *sealer
+
 	// exports has each peer's export scope.
 	exports map[string]scope.Namespaces
 	// scoped has the clusters, including this one, that announce an export scope.
@@ -71,15 +76,15 @@ func (g *Gossip) updatePrivacy(now time.Time) {
 			scoped[name.Cluster] = true
 		}
 	}
-	own := g.announceOwnReader()
-	readers := g.peerReaders(own.hpke)
+	own := g.privacy.announceOwnReader()
+	readers := g.privacy.peerReaders(own.hpke)
 	// Another cluster's scope must not cut off nodes that cannot open entries.
 	sealsAll := scoped[g.Self.Cluster] || len(scoped) > 0 && !g.dir.olderNodes
 	purge := p.stale || sealsAll != p.sealsAll || !maps.Equal(scoped, p.scoped)
 	reseal := p.stale || own != p.own || sealsAll && !maps.EqualFunc(readers, p.readers, slices.Equal)
 	p.scoped, p.readers, p.sealsAll, p.stale = scoped, readers, sealsAll, false
 	p.own, g.deltas.confined = own, scoped[g.Self.Cluster]
-	g.publishGrants(now)
+	g.privacy.publishGrants(now)
 	if purge {
 		g.purgeEntries(now)
 	}
@@ -98,7 +103,7 @@ func (g *Gossip) purgeEntries(now time.Time) {
 	reset := g.deltas.confined
 	for key, e := range g.deltas.ledger.entries {
 		switch {
-		case g.withholds(&e.Delta):
+		case g.privacy.withholds(&e.Delta):
 			g.deltas.ledger.drop(key)
 			if reset = true; e.Signer() == g.Self {
 				own = append(own, e.Delta)
@@ -149,7 +154,7 @@ func (g *Gossip) publishEntry(d Delta, now time.Time) {
 	if sealed != nil && !d.newer(sealed.inner) {
 		return
 	}
-	if !g.withholds(&d) {
+	if !g.privacy.withholds(&d) {
 		g.deltas.ledger.drop(sealedKey)
 		g.deltas.publish(d, false, now)
 		return
@@ -161,46 +166,45 @@ func (g *Gossip) publishEntry(d Delta, now time.Time) {
 		g.deltas.ledger.drop(d.Key)
 	}
 	// The outer version is independent, so that an entry can be sealed again.
-	outer := p.sealer.seal(d, g.readersOf(&d))
+	outer := p.sealer.seal(d, g.privacy.readersOf(&d))
 	p.sequence++
 	outer.Incarnation, outer.Sequence = g.Incarnation, p.sequence
 	g.deltas.publish(outer, false, now)
 }
 
 // readersOf returns the public keys of the clusters that may see an entry.
-func (g *Gossip) readersOf(d *Delta) []reader {
-	keys := []reader{g.privacy.own}
+func (p *privacy) readersOf(d *Delta) []reader {
+	keys := []reader{p.own}
 	shown := map[scope.Namespaces]bool{}
-	for peer, export := range g.privacy.exports {
+	for peer, export := range p.exports {
 		if _, known := shown[export]; !known {
-			shown[export] = g.shows(export, d)
+			shown[export] = p.shows(export, d)
 		}
 		if shown[export] {
-			keys = append(keys, g.privacy.readers[peer]...)
+			keys = append(keys, p.readers[peer]...)
 		}
 	}
 	return keys
 }
 
 // shows reports whether a peer with this scope may see an entry of this cluster.
-func (g *Gossip) shows(export scope.Namespaces, d *Delta) bool {
-	if g.Shows == nil {
+func (p *privacy) shows(export scope.Namespaces, d *Delta) bool {
+	if p.cfg.Shows == nil {
 		return export.All()
 	}
 	e := d.entry()
 	if d.Withdrawn {
 		e.Value = d.last
 	}
-	return g.Shows(export, e)
+	return p.cfg.Shows(export, e)
 }
 
 // withholds reports whether d is an entry that must not be passed on unsealed.
-func (g *Gossip) withholds(d *Delta) bool {
-	p := &g.privacy
-	if !d.isEntry() || d.Cluster != g.Self.Cluster {
+func (p *privacy) withholds(d *Delta) bool {
+	if !d.isEntry() || d.Cluster != p.cfg.Self.Cluster {
 		return d.isEntry() && p.scoped[d.Cluster]
 	}
 	// Without a secret the cluster has no peer.
-	return p.scoped[d.Cluster] || p.sealsAll && d.Signer() == g.Self ||
-		p.sealer.hasSecret() && !g.shows(scope.Namespaces{}, d)
+	return p.scoped[d.Cluster] || p.sealsAll && d.Signer() == p.cfg.Self ||
+		p.sealer.hasSecret() && !p.shows(scope.Namespaces{}, d)
 }

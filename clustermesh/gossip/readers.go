@@ -33,32 +33,32 @@ func (g *Gossip) SetSealSecret(secret []byte) {
 }
 
 // announceOwnReader chooses this cluster's key, and puts it into the facts.
-func (g *Gossip) announceOwnReader() reader {
-	s := g.privacy.sealer
+func (p *privacy) announceOwnReader() reader {
+	s := p.sealer
 	hpke := len(s.wraps.epochs) > 0
-	for name, f := range g.facts.byNode {
-		hpke = hpke && (f.HPKE || name.Cluster != g.Self.Cluster)
+	for name, f := range p.facts.byNode {
+		hpke = hpke && (f.HPKE || name.Cluster != p.cfg.Self.Cluster)
 	}
-	if g.facts.own.HPKEKey = nil; !hpke {
+	if p.facts.own.HPKEKey = nil; !hpke {
 		return reader{public: string(s.publicKey())}
 	}
 	// A node that is away from etcd lacks the latest secret, and depends on gossip.
 	previous := s.wraps.epochs[len(s.wraps.epochs)-1]
 	id := previous.id()
-	lags := func(n identity.NodeName) bool { return n != g.Self && g.facts.byNode[n].SealEpoch == id }
-	if s.wraps.active = s.wraps.epochs[0]; slices.ContainsFunc(g.pools.live(), lags) {
+	lags := func(n identity.NodeName) bool { return n != p.cfg.Self && p.facts.byNode[n].SealEpoch == id }
+	if s.wraps.active = s.wraps.epochs[0]; slices.ContainsFunc(p.pools.live(), lags) {
 		s.wraps.active = previous
 	}
-	g.facts.own.HPKEKey = []byte(s.wraps.active.public)
+	p.facts.own.HPKEKey = []byte(s.wraps.active.public)
 	return reader{public: s.wraps.active.public, hpke: true}
 }
 
 // peerReaders returns the keys that each peer's speakers announce.
-func (g *Gossip) peerReaders(hpke bool) map[string][]reader {
+func (p *privacy) peerReaders(hpke bool) map[string][]reader {
 	readers := map[string][]reader{}
-	for name, f := range g.facts.byNode {
+	for name, f := range p.facts.byNode {
 		switch {
-		case !f.Speaker || name.Cluster == g.Self.Cluster:
+		case !f.Speaker || name.Cluster == p.cfg.Self.Cluster:
 		case hpke && f.HPKEKey != nil:
 			readers[name.Cluster] = append(readers[name.Cluster], reader{public: string(f.HPKEKey), hpke: true})
 		case f.SealKey != nil:
@@ -74,9 +74,8 @@ func (g *Gossip) peerReaders(hpke bool) map[string][]reader {
 }
 
 // publishGrants has a speaker send the wrapping keys, if they are needed and have changed.
-func (g *Gossip) publishGrants(now time.Time) {
-	p := &g.privacy
-	if !p.sealsAll || !g.facts.own.Speaker {
+func (p *privacy) publishGrants(now time.Time) {
+	if !p.sealsAll || !p.facts.own.Speaker {
 		return
 	}
 	var readers []string
@@ -94,9 +93,9 @@ func (g *Gossip) publishGrants(now time.Time) {
 	}
 	p.granted = granted
 	p.sequence++
-	g.deltas.publish(Delta{
-		Key: grantsKey(g.Self), Incarnation: g.Incarnation, Sequence: p.sequence,
-		Value: p.sealer.wraps.grants(g.Self.Cluster, readers),
+	p.deltas.publish(Delta{
+		Key: grantsKey(p.cfg.Self), Incarnation: p.cfg.Incarnation, Sequence: p.sequence,
+		Value: p.sealer.wraps.grants(p.cfg.Self.Cluster, readers),
 	}, true, now)
 }
 

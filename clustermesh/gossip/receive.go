@@ -128,7 +128,7 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 	case err != nil:
 		g.reject(d.Cluster, d.Key, err)
 		return
-	case g.withholds(&d):
+	case g.privacy.withholds(&d):
 		return
 	}
 	if err := g.deltas.ledger.put(d, now); err != nil {
@@ -234,7 +234,7 @@ func (g *Gossip) acceptEntry(d Delta) error {
 		}
 		return errAlreadyKnown
 	}
-	if gone && !e.Withdrawn && d.Cluster == g.Self.Cluster && !g.withholds(&d) {
+	if gone && !e.Withdrawn && d.Cluster == g.Self.Cluster && !g.privacy.withholds(&d) {
 		// Send the stale entry to its owner, which then withdraws it
 		// everywhere.
 		g.pools.reply(clusterPool, netip.AddrPortFrom(g.dir.nodes[d.Signer()].Address, g.Port).String(),

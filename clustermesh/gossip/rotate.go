@@ -36,29 +36,29 @@ func (c KeyChange) Apply(keys [][]byte) ([][]byte, error) {
 
 // AddKey accepts an additional key. It is the first step of a rotation, followed by
 // UseKey and RemoveKey. These reach other nodes only through Config.RingChanged;
-// peering.Service.ChangeKeys takes a step in the whole mesh.
+// peering.GossipKeys.Change takes a step in the whole mesh.
 func (g *Gossip) AddKey(key []byte) error { return g.keys.change(KeyChange{Add: key}.Apply) }
 
 // UseKey makes a key the primary key. It fails unless all nodes have the key.
 func (g *Gossip) UseKey(fingerprint string) error {
-	return g.changeIfAll(KeyChange{Use: fingerprint}, "have key", slices.Contains)
+	return g.keys.changeIfAll(KeyChange{Use: fingerprint}, "have key", slices.Contains)
 }
 
 // RemoveKey removes a key. It fails if a node may still be encrypting with it.
 func (g *Gossip) RemoveKey(fingerprint string) error {
-	return g.changeIfAll(KeyChange{Remove: fingerprint}, "encrypt with",
+	return g.keys.changeIfAll(KeyChange{Remove: fingerprint}, "encrypt with",
 		func(held []string, primary string) bool { return slices.Index(held, primary) == 0 })
 }
 
 // changeIfAll makes a change if every node is ready for the resulting primary key.
-func (g *Gossip) changeIfAll(c KeyChange, condition string, ready func(held []string, primary string) bool) error {
-	return g.keys.change(func(keys [][]byte) ([][]byte, error) {
+func (k *keyManager) changeIfAll(c KeyChange, condition string, ready func(held []string, primary string) bool) error {
+	return k.change(func(keys [][]byte) ([][]byte, error) {
 		keys, err := c.Apply(keys)
 		if err != nil {
 			return nil, err
 		}
 		primary := Fingerprint(keys[0])
-		if lagging := g.keys.findLagging(func(held []string) bool { return ready(held, primary) }); lagging != "" {
+		if lagging := k.findLagging(func(held []string) bool { return ready(held, primary) }); lagging != "" {
 			return nil, fmt.Errorf("not all nodes %s %s yet: %s; wait, or see: clustermesh members",
 				condition, primary, lagging)
 		}

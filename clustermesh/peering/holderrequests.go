@@ -65,10 +65,10 @@ func (h *Holder) holderMethods() localServer {
 		}),
 		methodSign: method(h.signServer),
 		methodChangeKeys: method(func(ctx context.Context, change gossip.KeyChange, _ func(any)) error {
-			return h.ChangeKeys(ctx, change)
+			return h.Keys.Change(ctx, change)
 		}),
 		methodRepairKeys: forPeer(methodRepairKeys, func(ctx context.Context, p Peer) error {
-			return h.RepairKeys(ctx, p.Name())
+			return h.Keys.Repair(ctx, p.Name())
 		}),
 	}}
 }

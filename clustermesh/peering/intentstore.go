@@ -95,7 +95,9 @@ func (r *recordStore) writes(ca *pki.Authority, from, to peerState) (ops []kvsto
 	if value := encode(to.storedIntent); !bytes.Equal(value, encode(from.storedIntent)) {
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: intentPrefix + to.Peer, Value: value})
 	}
-	if from.record != nil && from.record.State == Connected && (to.record == nil || to.record.State == Left) {
+	connected := from.Link.Value.State == intent.Active && to.Link.Value.State != intent.Active || // with a lost record
+		from.record != nil && from.record.State == Connected
+	if connected && (to.record == nil || to.record.State == Left) {
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: keyExpiryKey, Value: exposedKeys(r.Now())})
 	}
 	switch {

@@ -10,10 +10,10 @@ import (
 	"causeway/internal/wait/rtt"
 )
 
-// RepairKeys compares the gossip keys with a peer's, and sends this cluster's if they
+// Repair compares the gossip keys with a peer's, and sends this cluster's if they
 // are newer. Agents of both clusters call it while gossip between them is down.
-func (s *Service) RepairKeys(ctx context.Context, peer string) error {
-	return s.role.repairKeys(ctx, peer)
+func (g GossipKeys) Repair(ctx context.Context, peer string) error {
+	return g.role.repairKeys(ctx, peer)
 }
 
 func (k *keyRotator) repairKeys(ctx context.Context, peer string) error {

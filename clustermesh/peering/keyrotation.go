@@ -29,10 +29,16 @@ type keyRotator struct {
 	merger  *merger
 }
 
-// ChangeKeys takes one step of a manual rotation. It returns once the live nodes of
+// GossipKeys manages the mesh's gossip keys, through a CA holder if necessary.
+type GossipKeys struct {
+	role    maintainer
+	holders *holderDirectory
+}
+
+// Change takes one step of a manual rotation. It returns once the live nodes of
 // all clusters have taken it, including clusters that are not peers of this one.
-func (s *Service) ChangeKeys(ctx context.Context, change gossip.KeyChange) error {
-	return s.role.changeKeys(ctx, change)
+func (g GossipKeys) Change(ctx context.Context, change gossip.KeyChange) error {
+	return g.role.changeKeys(ctx, change)
 }
 
 func (k *keyRotator) changeKeys(ctx context.Context, change gossip.KeyChange) error {

@@ -54,7 +54,7 @@ func (m *meshCluster) awaitKeysWithout(old [][]byte) {
 func TestManualKeyChangesReachClustersBehindAPeer(t *testing.T) {
 	w, a, _, c := chain(t)
 	old, key := gossip.Fingerprint(a.gossipKeys()[0]), gossip.NewKey()
-	change := func(step gossip.KeyChange) error { return a.agent.ChangeKeys(t.Context(), step) }
+	change := func(step gossip.KeyChange) error { return a.agent.Keys.Change(t.Context(), step) }
 	wantError(t, change(gossip.KeyChange{Remove: old}), "in use")
 	wantError(t, change(gossip.KeyChange{Add: key[:8]}), "8 bytes")
 	wantError(t, change(gossip.KeyChange{}), "no key")
@@ -97,14 +97,14 @@ func TestKeysRotateAfterADisconnectOnceAllPeersRespond(t *testing.T) {
 	mustGet[Disconnected](t)(b.Disconnect(t.Context(), "a", false))
 	b.awaitExpiry()
 	testenv.Eventually(t, "status names the peer", func() bool {
-		return strings.Contains(strings.Join(b.agent.KeyProblems(), ""), "cluster c")
+		return strings.Contains(strings.Join(b.agent.Keys.Problems(), ""), "cluster c")
 	})
 	if !reflect.DeepEqual(b.gossipKeys(), old) {
 		t.Error("the keys changed without c")
 	}
 	c.startHolder()
 	c.awaitKeysWithout(old)
-	testenv.Eventually(t, "status is ok", func() bool { return len(b.agent.KeyProblems()) == 0 })
+	testenv.Eventually(t, "status is ok", func() bool { return len(b.agent.Keys.Problems()) == 0 })
 	if len(keysExcept(b.gossipKeys(), a.gossipKeys())) == 0 {
 		t.Error("the disconnected cluster has the new key")
 	}
@@ -135,9 +135,9 @@ func TestNewerKeysRepairOlderOnes(t *testing.T) {
 	w.want("ab bc")
 	current := b.gossipKeys()
 	a.setRing(gossip.GeneratedAt, [][]byte{gossip.NewKey()})
-	must(t, a.agent.RepairKeys(t.Context(), "b"))
+	must(t, a.agent.Keys.Repair(t.Context(), "b"))
 	wantError(t, a.rotator.rotate(t.Context(), false), "cluster b has newer gossip keys")
-	testenv.Succeeds(t, "b is unlocked", func() error { return b.agent.RepairKeys(t.Context(), "a") })
+	testenv.Succeeds(t, "b is unlocked", func() error { return b.agent.Keys.Repair(t.Context(), "a") })
 	if !reflect.DeepEqual(a.gossipKeys(), current) {
 		t.Error("the rebuilt cluster lacks the mesh's key")
 	}

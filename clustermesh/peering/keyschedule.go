@@ -74,13 +74,13 @@ func (w *watchedExpiry) apply(event kvstore.Event) bool {
 	return true
 }
 
-// KeyProblems reports a rotation of the gossip keys that is overdue and fails.
-func (s *Service) KeyProblems() []string {
-	switch e := s.holders.expiry.Load(); {
+// Problems reports a rotation of the gossip keys that is overdue and fails.
+func (g GossipKeys) Problems() []string {
+	switch e := g.holders.expiry.Load(); {
 	case e == nil || e.Problem == "":
 	case e.Exposed:
 		return []string{"a disconnected or rebuilt cluster had the gossip keys, and rotating them is retried: " + e.Problem}
-	case s.Now().Sub(e.Due) > keyLifetime:
+	case g.holders.Now().Sub(e.Due) > keyLifetime:
 		return []string{"the daily rotation of the gossip keys is overdue, and is retried: " + e.Problem}
 	}
 	return nil

@@ -22,6 +22,7 @@ import (
 type Service struct {
 	Config
 	Decisions *Decisions
+	Keys      GossipKeys
 	role      role
 
 	network      *network
@@ -74,6 +75,7 @@ func newService(cfg Config, r role) *Service {
 		Now:     func() time.Time { return c.Now() },
 	}
 	s.holders = &holderDirectory{Config: c}
+	s.Keys = GossipKeys{role: r, holders: s.holders}
 	s.holderClient = newHolderClient(c, s.network, s.auth, s.holders)
 	s.records = &recordStore{Config: c, keys: r}
 	s.nodes = &nodePoller{Config: c, auth: s.auth, network: s.network}
