@@ -130,7 +130,7 @@ tasks:
               short=true
               case "$kvm $(basename "$kernel")" in "false linux-image-6.12"*) run=TestProgramsLoad ;; esac
             fi
-            go test -count 1 -p 1 -vet=off -timeout 110m -v -short=$short -run "$run" \
+            go test -count 1 -p 1 -parallel 1 -vet=off -timeout 110m -v -short=$short -run "$run" \
               -exec "$vm -kvm=$kvm -kernel $kernel" "$package" ||
               failed="$failed $(basename "$kernel"):$package"
           done

@@ -18,6 +18,7 @@ func (n *node) activityWith(other *node) (found datapath.NodeActivity) {
 }
 
 func TestNodeActivity(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		local, remote := m.nodes[0], m.nodes[1]

@@ -95,6 +95,7 @@ func (all flowEvents) authenticated(conn net.Conn) (kinds []string) {
 }
 
 func TestAuthenticationAcrossNodes(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, testAuthentication)
 }
 
@@ -227,6 +228,7 @@ func onward(_, _ string, c syscall.RawConn) (err error) {
 
 // A packet that the node's stack delivers has no pod's identity, whatever its source.
 func TestAuthenticationOnOneNode(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
 		client, server := n.addPod(300), n.addPod(trusted)

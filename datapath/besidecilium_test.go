@@ -18,6 +18,7 @@ import (
 // Without tcx, Cilium's filter, whose verdict is final, can preempt or remove
 // ours. Pods must still reach other clusters.
 func TestBesideCilium(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{chained: true, clsact: true}, 1, 2)
 	n := m.nodes[0]
 	client, remote := n.addChainedPod(300), m.nodes[1].addChainedPod(300)

@@ -184,6 +184,7 @@ func watchEnds(t *testing.T, whole bool, a, b namespace) []bigWatch {
 }
 
 func TestBigTCP(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
 		n := m.nodes[0]

@@ -87,6 +87,7 @@ func (n *node) addChainedPod(local uint16) *pod {
 // Pods behind a bridge reach another cluster's pods through the tunnel with
 // packets of any size, and reach each other and the node without it.
 func TestChainedPods(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		opts.chained, opts.ranges = true, []int{4, 6}
 		m := newMesh(t, opts, 1, 2)
@@ -127,6 +128,7 @@ func TestChainedPods(t *testing.T) {
 
 // The program must handle only the packets to other clusters.
 func TestChainedProgram(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		opts.chained = true
 		m := newMesh(t, opts, 1, 1, 2)

@@ -30,6 +30,7 @@ func (m *mesh) routeAsPlugin(nodes ...*node) {
 }
 
 func TestChainedNodePortsAndListeners(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{chained: true, outside: true}, 1, 1, 2)
 	n, machine := m.nodes[0], newClient(t, m)
 	here, there := n.addAnyPod(300).serveIdentify(), m.nodes[1].addAnyPod(301).serveIdentify()
@@ -91,6 +92,7 @@ func (n *node) tunnelPackets(t *testing.T) (sent uint64) {
 
 // WireGuard between two nodes proves nothing about what the primary plugin carries.
 func TestChainedAuthenticationNeedsTheTunnel(t *testing.T) {
+	t.Parallel()
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 		t.Run(d.String(), func(t *testing.T) {
 			m := newEncryptedMeshWith(t, options{chained: true}, 1, 1)

@@ -138,6 +138,7 @@ func closeAll(conns []net.Conn) {
 }
 
 func TestDualStackPodHasOneShare(t *testing.T) {
+	t.Parallel()
 	n := newMesh(t, options{ranges: []int{4, 6}}, 1).nodes[0]
 	n.limitConnections(smallTable)
 	server, client := n.addPod(300), n.addPod(301).allowAll()
@@ -154,6 +155,7 @@ func TestDualStackPodHasOneShare(t *testing.T) {
 
 // Each path has a busy and a quiet client, whose connections are in a table of one node.
 func TestConnectionTablesProtectOpenConnections(t *testing.T) {
+	t.Parallel()
 	for name, opts := range map[string]options{"IPv4": {}, "IPv6": allIPv6} {
 		t.Run(name, func(t *testing.T) {
 			m := newOutsideMesh(t, opts, 1, 1)
@@ -214,6 +216,7 @@ func TestConnectionTablesProtectOpenConnections(t *testing.T) {
 }
 
 func TestConnectionTimeouts(t *testing.T) {
+	t.Parallel()
 	m := newOutsideMesh(t, options{}, 1)
 	n, external := m.nodes[0], newClient(t, m)
 	client, server := n.addPod(300), n.addPod(301).serveIdentify().allowAll()
@@ -240,6 +243,7 @@ func TestConnectionTimeouts(t *testing.T) {
 
 // A rollback removes the ledgers, as upgrade does.
 func TestConnectionsAreAdoptedBeyondALowerLimit(t *testing.T) {
+	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
 	client, neighbor := n.addPod(300).allowAll(), n.addPod(301).allowAll()
 	at := n.openService(80, nil, n.addPod(302).serveIdentify().addr())
@@ -253,6 +257,7 @@ func TestConnectionsAreAdoptedBeyondALowerLimit(t *testing.T) {
 }
 
 func TestConnectionTablesGrowAndShrink(t *testing.T) {
+	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
 	n.limitConnections(100_000)
 	client := n.addPod(300).allowAll()

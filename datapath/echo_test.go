@@ -73,6 +73,7 @@ func echoPacket(kind uint8, nonce uint64, from, to netip.Addr) packet {
 
 // Responding needs only the maps, programs and devices.
 func TestEchoIsAnsweredWithoutAgent(t *testing.T) {
+	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 1, 2)
 		asker := m.nodes[0]
@@ -149,6 +150,7 @@ func expectReflected(t *testing.T, question, answer []byte, asker, asked netip.A
 // TestEchoIsBetweenNodesOnly sends crafted VXLAN packets and then a valid
 // request, which must be the only one answered.
 func TestEchoIsBetweenNodesOnly(t *testing.T) {
+	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -246,6 +248,7 @@ func mustWrite(t *testing.T, from namespace, to *node, datagram []byte) {
 
 // A probe from a pod's own address reaches the node's stack, where nothing listens.
 func TestPodsDontEcho(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -305,6 +308,7 @@ func sockaddr(a netip.AddrPort) unix.Sockaddr {
 
 // Only the datapath responds, and it does so again once it is restored.
 func TestEchoNeedsTheDataPath(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		asker, asked := m.nodes[0], m.nodes[1]
@@ -381,6 +385,7 @@ func (n *node) udpNoPorts() (count int) {
 
 // Unread responses are harmless, and are not delivered to a later agent.
 func TestAnswersThatNobodyReads(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	asker, asked := m.nodes[0], m.nodes[1]
 	from, at := asker.addPod(300), asked.addPod(300).echo()
@@ -403,6 +408,7 @@ func TestAnswersThatNobodyReads(t *testing.T) {
 
 // Neither the kernel nor Close waits for a slow reader.
 func TestSlowReaderLosesAnswers(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	known := goleak.IgnoreCurrent()
 	e := m.nodes[0].openEcho()
@@ -429,6 +435,7 @@ func TestSlowReaderLosesAnswers(t *testing.T) {
 }
 
 func TestEchoRefuses(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
 	e := n.openEcho()
@@ -462,6 +469,7 @@ func TestEchoRefuses(t *testing.T) {
 
 // An agent may close the two in either order.
 func TestEchoOutlivesItsDatapath(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	e := m.nodes[0].openEcho()
 	must(t, m.nodes[0].dp.Close())
@@ -471,6 +479,7 @@ func TestEchoOutlivesItsDatapath(t *testing.T) {
 
 // The pins may come from a version without probes.
 func TestUpgradeMakesTheRing(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	for _, n := range m.nodes {
 		must(t, os.Remove(filepath.Join(n.config.PinDir, "echo_answers")))

@@ -209,6 +209,7 @@ func withLength(frame []byte, length uint16) []byte {
 
 // A pod's probe to a pod-side address gets no response, whatever it claims to be.
 func TestPodsCannotAskForNodes(t *testing.T) {
+	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -365,6 +366,7 @@ func TestPodsEchoRefuses(t *testing.T) {
 
 // A datapath without a pod-side address neither sends nor answers pod probes.
 func TestWithoutPodSide(t *testing.T) {
+	t.Parallel()
 	m := newPodsMesh(t, options{}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
 	with := b.openEcho()

@@ -392,6 +392,7 @@ func (f flowMesh) testPolicy(t *testing.T) {
 }
 
 func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
+	t.Parallel()
 	m := newEncryptedMesh(t, 1, 2)
 	m.learnRanges()
 	n, outsider := m.nodes[0], newClient(t, m)
@@ -469,6 +470,7 @@ func (n *node) testProbesAreNoDrops(t *testing.T) {
 }
 
 func TestChainedFlows(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{chained: true}, 1, 2)
 	n := m.nodes[0]
 	client, near, far := n.addChainedPod(300), n.addChainedPod(301), m.nodes[1].addChainedPod(302)

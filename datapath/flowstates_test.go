@@ -87,6 +87,7 @@ func (s script) flood(t *testing.T, p packet, n int) {
 }
 
 func TestFlowStates(t *testing.T) {
+	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
 	s := script{n, n.addPod(300), n.addPod(301)}
 	for _, c := range []struct {

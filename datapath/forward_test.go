@@ -164,6 +164,7 @@ func eachAttachment(t *testing.T, test func(t *testing.T, opts options)) {
 }
 
 func TestPodsReachPods(t *testing.T) {
+	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 1, 2)
 		client := m.nodes[0].addPod(300)
@@ -180,6 +181,7 @@ func TestPodsReachPods(t *testing.T) {
 }
 
 func TestNodesAndPodsReachEachOther(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		pods := [2]*pod{m.nodes[0].addPod(300), m.nodes[1].addPod(300)}
@@ -200,6 +202,7 @@ func TestNodesAndPodsReachEachOther(t *testing.T) {
 
 // Dual-stack pods reach each other over both families, on an underlay of either.
 func TestDualStackPods(t *testing.T) {
+	t.Parallel()
 	for name, opts := range map[string]options{
 		"IPv4 underlay": {ranges: []int{4, 6}},
 		"IPv6 underlay": {ranges: []int{4, 6}, underlay6: true},
@@ -225,6 +228,7 @@ func TestDualStackPods(t *testing.T) {
 // A node may have only an IPv6 pod range on an underlay of either family. Its
 // pods then have no IPv4.
 func TestPodWithIPv6Alone(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{ranges: []int{6}}, 1, 2)
 	client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
 	client.ns.reach(t, server.echo())

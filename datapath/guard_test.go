@@ -96,6 +96,7 @@ func frame(etherType uint16, ip []byte) []byte {
 
 // TestGuardProgram runs the guard on single packets.
 func TestGuardProgram(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2, 3, 4)
 	n := m.nodes[0]
 	plain, secret, closed := m.nodes[1], m.nodes[2], m.nodes[3]
@@ -218,6 +219,7 @@ func TestGuardProgram(t *testing.T) {
 // VXLAN that should be encrypted does not reach the underlay, even as
 // fragments. All other traffic does.
 func TestGuardLetsNothingOut(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -272,6 +274,7 @@ func TestGuardLetsNothingOut(t *testing.T) {
 
 // Unencrypted VXLAN does not reach the node. All other traffic does.
 func TestGuardLetsNothingIn(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -308,6 +311,7 @@ func TestGuardLetsNothingIn(t *testing.T) {
 
 // No packet slips through while agents restart.
 func TestGuardIsReplacedWithoutGap(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -364,6 +368,7 @@ func TestGuardFollowsTheUnderlay(t *testing.T) {
 
 // VLAN frames belong to another network, but those with VLAN ID 0 do not.
 func TestGuardKnowsTags(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
 	b.guard("eth0")
@@ -385,6 +390,7 @@ func TestGuardKnowsTags(t *testing.T) {
 
 // The underlay may itself be a tunnel, whose packets start with the IP header.
 func TestGuardOfLinkWithoutEthernet(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
 		far := netip.MustParseAddr("192.0.2.2")
@@ -406,6 +412,7 @@ func TestGuardOfLinkWithoutEthernet(t *testing.T) {
 
 // Load rejects links that cannot be the underlay.
 func TestGuardRefusesLinks(t *testing.T) {
+	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
 	for name, index := range map[string]int{"none": 9999, "the tunnel": n.config.VXLANIndex, "negative": -1} {
 		cfg := n.config

@@ -179,6 +179,7 @@ func (c slotsCase) fill(t *testing.T, m, broken *Maps, f *writeBudget) *TargetMa
 // After every write of every change, connections find the right backends, and
 // the next agent finds all but the changed one intact.
 func TestAgentDiesWithinAChange(t *testing.T) {
+	t.Parallel()
 	m := newTestMaps(t, smallMaps)
 	for _, c := range slotsCases() {
 		for writes := 0; ; writes++ {

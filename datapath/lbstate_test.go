@@ -143,6 +143,7 @@ func TestChangeCostsTheSameInEveryService(t *testing.T) {
 // TestLoadBalancerAgainstModel applies random operations, including restarts,
 // and compares the kernel with the desired state.
 func TestLoadBalancerAgainstModel(t *testing.T) {
+	t.Parallel()
 	const seed = 1
 	random := rand.New(rand.NewPCG(seed, seed))
 	m := newTestMaps(t, smallMaps)

@@ -72,6 +72,7 @@ func TestResizeKeepsTraffic(t *testing.T) {
 
 // Existing entries can still change in a full map.
 func TestFullAddressMap(t *testing.T) {
+	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
 	n.config.MapSizes.Addresses = 64
 	n.restart()

@@ -89,6 +89,7 @@ func (w *world) connect(t *testing.T, from *pod, network string, inBPF bool) net
 }
 
 func TestMasqueradeInBPF(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		w := newWorld(t, opts)
 		conn := w.connect(t, w.pod, "tcp", true)
@@ -165,6 +166,7 @@ func linkIndex(t *testing.T, name string) int {
 
 // The host's sockets get the ports of ended connections when its range grows.
 func TestMasqueradeFollowsTheEphemeralPorts(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, options{})
 	idle := w.connect(t, w.pod, "tcp", true)
 	used, conn := w.pod.client().ask(t, "tcp", w.at)
@@ -183,6 +185,7 @@ func TestMasqueradeFollowsTheEphemeralPorts(t *testing.T) {
 }
 
 func TestMasqueradeTable(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, options{})
 	w.limitConnections(smallTable)
 	idle, neighbor := w.connect(t, w.pod, "tcp", true), w.addPod(301)
@@ -201,6 +204,7 @@ func TestMasqueradeTable(t *testing.T) {
 }
 
 func TestMasqueradeNeedsFreePorts(t *testing.T) {
+	t.Parallel()
 	w := newWorld(t, options{})
 	w.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", "1024 60999") })
 	w.restart(&datapath.Masquerade{})
@@ -213,6 +217,7 @@ func TestMasqueradeNeedsFreePorts(t *testing.T) {
 // The default route often uses another interface than the node's IP. The source
 // must be the one that netfilter chooses, which UDP reveals.
 func TestMasqueradeOnEachLink(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		w := newWorld(t, opts)
 		near, extra := netip.MustParsePrefix("203.0.113.1/25"), netip.MustParsePrefix("203.0.113.129/25")

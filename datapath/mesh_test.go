@@ -3,6 +3,7 @@ package datapath_test
 import (
 	"context"
 	"errors"
+	"flag"
 	"fmt"
 	"net"
 	"net/netip"
@@ -29,6 +30,11 @@ import (
 func TestMain(m *testing.M) {
 	serveIfAsked()
 	checkIfAsked()
+	// Each test's nodes have hundreds of MiB of maps, so the default must not
+	// grow with the CPUs.
+	if err := flag.Set("test.parallel", "3"); err != nil {
+		panic(err)
+	}
 	os.Exit(m.Run())
 }
 
@@ -556,6 +562,8 @@ func newCgroup(t testing.TB) string {
 func (n *node) join() {
 	t := n.mesh.t
 	t.Helper()
+	// This affects all running tests. Setenv panics in a parallel one.
+	t.Setenv("CAUSEWAY_TEST_CGROUP", n.cgroups)
 	root, err := datapath.CgroupRoot()
 	must(t, err)
 	own, err := os.ReadFile("/proc/self/cgroup")

@@ -101,6 +101,7 @@ func eachPods(t *testing.T, test func(t *testing.T, opts options)) {
 // Pods connect between tunnel addresses, for every pair of slots and while a
 // node has two keys.
 func TestPodsReachPodsInWireGuard(t *testing.T) {
+	t.Parallel()
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -138,6 +139,7 @@ func TestPodsReachPodsInWireGuard(t *testing.T) {
 // TestOverlayTakesOnlyWhatCameByItsWay sends crafted VXLAN packets from each of
 // a node's addresses, with and without the WireGuard tag.
 func TestOverlayTakesOnlyWhatCameByItsWay(t *testing.T) {
+	t.Parallel()
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		sender, receiver := m.nodes[0], m.nodes[1]
@@ -235,6 +237,7 @@ func (n *node) sendFrom(from, to netip.Addr, datagram []byte) {
 
 // Neither pods' nor the node's sockets see the WireGuard mark.
 func TestMarkEndsInTheOverlay(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
 	m.tunnelAddresses()

@@ -19,6 +19,7 @@ import (
 
 // Two clusters have their pods in the nodes' subnet, and a third has pod CIDRs.
 func TestNumberedNodes(t *testing.T) {
+	t.Parallel()
 	eachNumbered(t, func(t *testing.T, m *mesh) {
 		east, west, ordinary := m.nodes[0], m.nodes[1], m.nodes[2]
 		pods := []*pod{
@@ -192,6 +193,7 @@ func TestServerAddressMoves(t *testing.T) {
 
 // A server keeps sending to a client whose address has passed to another pod.
 func TestRepliesStayWithTheClient(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{numbered: true}, 1, 2)
 	east, west := m.nodes[0], m.nodes[1]
 	friend := east.startPod(m.options.inSubnet(7), 300).publish()

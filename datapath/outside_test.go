@@ -190,6 +190,7 @@ var outsideVariants = []string{"tcp", "udp"}
 // At a node port, a local backend sees the external client's address. A backend
 // on another node or cluster sees the node's.
 func TestNodePort(t *testing.T) {
+	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1, 2)
 		client := newClient(t, m)
@@ -284,6 +285,7 @@ func (c externalHost) askMany(t *testing.T, network string, to netip.AddrPort, t
 // With the policy Local, only the node's own backends respond, and they see the
 // client's address. A node without any rejects the connection.
 func TestNodePortLocal(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
 		client, a, b := newClient(t, m), m.nodes[0], m.nodes[1]
@@ -817,6 +819,7 @@ func TestSecondFamilyFromOutside(t *testing.T) {
 // The kernel does not know about node ports, so a node may use one as a source
 // port. It must get its response, and external clients must still be served.
 func TestAnswersToAPortOfAService(t *testing.T) {
+	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1)
 		n, client := m.nodes[0], newClient(t, m)

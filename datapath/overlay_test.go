@@ -14,6 +14,7 @@ import (
 // TestOverlayTakesOnlyWhatTheSenderMaySend sends crafted VXLAN packets from one
 // node to another.
 func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
+	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2, 1)
 		sender, receiver, third := m.nodes[0], m.nodes[1], m.nodes[2]
@@ -90,6 +91,7 @@ func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
 
 // The node's own packets enter the tunnel only for a known address.
 func TestNodeSendsNothingToNobody(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n := m.nodes[0]

@@ -85,6 +85,7 @@ func stream(t *testing.T, from namespace, to netip.AddrPort, segment int, wait t
 
 // Exactly the packets above the MTU are dropped, silently.
 func TestPathMTU(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{bare: true}, 1, 2)
 	a, b := m.nodes[0], m.nodes[1]
 	at := netip.AddrPortFrom(b.row.Address, 7000)

@@ -83,6 +83,7 @@ func (c externalHost) wantServed(t *testing.T, at netip.AddrPort, by, from netip
 }
 
 func TestClusterIPsInPackets(t *testing.T) {
+	t.Parallel()
 	for name, opts := range map[string]options{
 		"IPv4": {}, "IPv6": allIPv6, "without flows": {noFlows: true, clsact: true}, "chained": {chained: true},
 	} {
@@ -164,6 +165,7 @@ func TestOnePortToOneBackendByThreeAddresses(t *testing.T) {
 }
 
 func TestPoliciesAndFlowsSeeTheBackendOfAPacket(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
 	p, friend, stranger := n.addPod(300), m.nodes[1].addPod(301).serveIdentify(), n.addPod(302).serveIdentify()
@@ -195,6 +197,7 @@ func TestTranslatedConnectionOutlivesTheFirstPolicy(t *testing.T) {
 }
 
 func TestPacketClientsLeaveADeadBackend(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
 	p, spare, backend := n.addPod(300), n.addPod(301).serveIdentify(), m.nodes[1].addPod(301).serveIdentify()

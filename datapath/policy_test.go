@@ -38,6 +38,7 @@ func (p *pod) restrict(t testing.TB, to *pod, rules int) {
 // The test-bed covers policies in full. This test is for the kernels that it
 // does not run on.
 func TestPolicyIsJudged(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	client, other, server := m.nodes[0].addPod(300), m.nodes[0].addPod(301), m.nodes[1].addPod(300)
 	client.restrict(t, server, 2)

@@ -17,6 +17,7 @@ import (
 // A cached verdict lasts for one jiffy on one CPU, so each case repeats its steps
 // in quick succession.
 func TestCachedVerdictsAdmitNothingElse(t *testing.T) {
+	t.Parallel()
 	const rounds = 20
 	eachFamily(t, func(t *testing.T, opts options) {
 		n := newOutsideMesh(t, opts, 1).nodes[0]

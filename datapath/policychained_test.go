@@ -122,6 +122,7 @@ func TestChainedPolicyOnClusterIP(t *testing.T) {
 }
 
 func TestSecondaryNodeAddressIsNotWorld(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
 		client := n.addPod(300)

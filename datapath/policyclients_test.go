@@ -183,6 +183,7 @@ func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
 // The proxies connect from the node's pod network IP, and so does the NAT of an
 // earlier release, which sends no client address.
 func TestHiddenClientsFailClosed(t *testing.T) {
+	t.Parallel()
 	m := newPodsMesh(t, options{}, 1, 2)
 	n, other := m.nodes[0], m.nodes[1]
 	n.proxied()
@@ -240,6 +241,7 @@ func TestHiddenClientsFailClosed(t *testing.T) {
 // In chained mode, a client that a peer relays is not left to the primary plugin.
 // And a peer that claims a local pod's address for it gains nothing.
 func TestClientRelayedByPeer(t *testing.T) {
+	t.Parallel()
 	m := newOutsideMesh(t, options{chained: true}, 1, 2)
 	n, client := m.nodes[0], newClient(t, m)
 	backend := m.nodes[1].addChainedPod(300)

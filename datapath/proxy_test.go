@@ -388,6 +388,7 @@ func sourcePort(p outer) int {
 // The proxy reaches a pod on another node, with the client's identity on the
 // wire, and a pod on its own node.
 func TestProxyConnectsInTheClientsName(t *testing.T) {
+	t.Parallel()
 	proxied := func(t *testing.T, opts options, second bool) {
 		m := newPodsMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -440,6 +441,7 @@ func TestProxyConnectsInTheClientsName(t *testing.T) {
 
 // The proxy's source address accepts no connections.
 func TestNodeIsNotReachableOnThePodsSide(t *testing.T) {
+	t.Parallel()
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a, b := m.nodes[0], m.nodes[1]
@@ -456,6 +458,7 @@ func TestNodeIsNotReachableOnThePodsSide(t *testing.T) {
 // A pod can send the node's pod-side address only TCP segments that open no
 // connection.
 func TestAnswersPassToThePodsSide(t *testing.T) {
+	t.Parallel()
 	eachPods(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
 		n.proxied()
@@ -485,6 +488,7 @@ func TestAnswersPassToThePodsSide(t *testing.T) {
 
 // A pod's packet with the proxy's tag still carries the pod's own identity.
 func TestPodCannotForgeTheProxysTag(t *testing.T) {
+	t.Parallel()
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a := m.nodes[0]

@@ -19,6 +19,7 @@ const ipv6MinMTU = 1280
 // If the path is narrower than the IPv6 minimum MTU, the tunnel packet inside
 // WireGuard may be fragmented. No other packet may.
 func TestSmallIPv6PacketsAreCut(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		opts.ranges = []int{4, 6} // The tunnel addresses use the first range's family.
 		m := newMesh(t, opts, 1, 2)
@@ -87,6 +88,7 @@ func TestSmallIPv6PacketsAreCut(t *testing.T) {
 // TestNothingElseIsCut runs the pod program on a packet of the IPv6 minimum
 // MTU, where the tunnel is unencrypted or is itself IPv6.
 func TestNothingElseIsCut(t *testing.T) {
+	t.Parallel()
 	for name, c := range map[string]struct {
 		opts      options
 		encrypted bool

@@ -51,6 +51,7 @@ func (n *node) resync(pods ...*pod) {
 // Across an agent restart, no datagram is lost and an established connection
 // continues.
 func TestRestartKeepsTraffic(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
@@ -112,6 +113,7 @@ func startPings(t *testing.T, from namespace, to netip.AddrPort) (stop func() (s
 // A starting agent reuses the loaded programs. If their maps, variables or code
 // differ, it reloads them and removes the old ones.
 func TestRestartKeepsPrograms(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{outside: true}, 1, 1)
 	n := m.nodes[0]
 	programs := func() (ids [3]ebpf.ProgramID) {
@@ -174,6 +176,7 @@ func TestRestartKeepsPrograms(t *testing.T) {
 // A restarted agent with the same desired state writes no map, and gives new
 // entries fresh IDs.
 func TestRestartWritesNothing(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
 	pods := []*pod{n.addPod(300), n.addPod(301), m.nodes[1].addPod(301), m.nodes[1].addPod(301)}
@@ -227,6 +230,7 @@ func TestRestartWritesNothing(t *testing.T) {
 // configuration. Unlike a plain restart this may lose a packet, while the
 // kernel creates a device's qdisc.
 func TestRestartWithOtherAttachment(t *testing.T) {
+	t.Parallel()
 	if !hasTCX() {
 		testenv.KernelLacks(t, "tcx")
 	}
@@ -339,6 +343,7 @@ func TestOpenMapsWithoutAgent(t *testing.T) {
 }
 
 func TestMapsShowWhatIsInTheKernel(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
 	local, remote := n.addPod(300), m.nodes[1].addPod(301)

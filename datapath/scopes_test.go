@@ -62,6 +62,7 @@ func TestScopeHidesPods(t *testing.T) {
 }
 
 func TestScopeAtNodeAddresses(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		opts.outside = true
 		m := newMesh(t, opts, 1, 2)
@@ -121,6 +122,7 @@ func TestScopeSteersHiddenClients(t *testing.T) {
 
 // A restarted agent knows few identities until it has read etcd.
 func TestScopeKeepsExportsUntilTheyAreComplete(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	home, partner := m.nodes[0], m.nodes[1]
 	server, client := home.addPod(300), partner.addPod(300)

@@ -13,6 +13,7 @@ import (
 
 // A policy dry run must see open connections, however old they are.
 func TestOpenConnectionsAreSeen(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	server, near, far := m.nodes[0].addPod(300), m.nodes[0].addPod(301), m.nodes[1].addPod(300)
 	connect := func(from, to *pod, port uint16) net.Conn {

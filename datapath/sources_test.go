@@ -22,6 +22,7 @@ func (n *node) restrict(at netip.AddrPort, ranges ...netip.Prefix) {
 // An external client outside a service's source ranges gets no response. Other
 // clients and pods do.
 func TestSourceRanges(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
 		within, beside := netip.MustParsePrefix("172.29.0.0/16"), netip.MustParsePrefix("172.30.0.0/16")

@@ -151,6 +151,7 @@ func TestSplitFromOutside(t *testing.T) {
 }
 
 func TestUDPFlowFromOutsideFailsBack(t *testing.T) {
+	t.Parallel()
 	n, client, here, there := newOutsideShop(t, options{})
 	f := n.outsideFrontend(n.nodePort(), lb.UDP, false)
 	f.Split = ordered(2, 1)
@@ -190,6 +191,7 @@ func (c externalHost) askFrom(t *testing.T, to netip.AddrPort) (by []netip.Addr)
 }
 
 func TestMaglev(t *testing.T) {
+	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1, 1)
 		client, a, b := newClient(t, m), m.nodes[0], m.nodes[1]

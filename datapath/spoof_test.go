@@ -13,6 +13,7 @@ import (
 
 // A pod that writes its own headers can send only as itself.
 func TestPodCannotSpoof(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n := m.nodes[0]
@@ -44,6 +45,7 @@ func TestPodCannotSpoof(t *testing.T) {
 
 // Packets that an endpoint sends after its deletion are dropped.
 func TestDisconnectedPodIsSilent(t *testing.T) {
+	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
 	pod := n.addPod(300)
 	at := netip.AddrPortFrom(n.row.Address, 7004)

@@ -62,6 +62,7 @@ func parseTooBig(t *testing.T, b []byte, family netip.Addr) (a tooBig) {
 
 // TestTooBigIsAnswered runs the pod program on packets above the path MTU.
 func TestTooBigIsAnswered(t *testing.T) {
+	t.Parallel()
 	eachPods(t, testTooBigIsAnswered)
 }
 

@@ -40,6 +40,7 @@ func (n *node) attachWireGuard(slot uint8, name string) (err error) {
 // Only VXLAN between nodes' tunnel addresses is accepted from WireGuard, whole
 // or fragmented.
 func TestWireGuardLetsIn(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact
@@ -128,6 +129,7 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 
 // Packets from a slot's device carry its mark, even after reassembly.
 func TestWireGuardMarksBySlot(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n, far := m.nodes[0], m.nodes[1]
@@ -193,6 +195,7 @@ func (n *node) readMarks() func() uint32 {
 // Only VXLAN from the slot's address to nodes' tunnel addresses may enter
 // WireGuard.
 func TestWireGuardLetsOut(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact
@@ -268,6 +271,7 @@ func (n *node) datagram(from netip.Addr, to netip.AddrPort, payload []byte) {
 
 // AttachWireGuard is idempotent, and a new device replaces the slot's previous one.
 func TestAttachWireGuardFollowsTheDevice(t *testing.T) {
+	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n, far := m.nodes[0], m.nodes[1]
