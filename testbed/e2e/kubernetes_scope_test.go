@@ -53,7 +53,7 @@ func testScopedPeering(t *testing.T, k *kube) {
 	m.waitAnswers("east", east...)
 
 	edit(`{"export": [], "import": null}`)
-	awaitScope("export none; import all")
+	awaitScope("export none; import all; without spec.import, the peer can add backends to Services that it cannot see")
 	m.waitAnswers("west", west...)
 	m.waitAnswers("east", east...) // It has west's backends, but is hidden from them.
 
