@@ -50,7 +50,7 @@ type Restored struct {
 	// Other lists the keys that exist with different values and were left
 	// unchanged.
 	Other []string `json:"other,omitempty"`
-	// Notes describes the peers whose access differs from the backup's, or was widened.
+	// Notes describes the access that differs from the backup's, or was widened.
 	Notes []string `json:"notes,omitempty"`
 }
 

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/internal/kv"
+	"causeway/internal/kv/versioned"
 	"causeway/internal/wait"
 	"causeway/policy"
 )
@@ -17,14 +19,6 @@ import (
 // DeclaredPrefix is the etcd key prefix of documents applied through the local
 // API.
 const DeclaredPrefix = kv.PrivatePrefix + "policy/declared/"
-
-// markerKey is written with the first document. Its absence means that etcd has
-// lost the documents. Treating that as a deletion would leave every pod
-// unprotected.
-const markerKey = DeclaredPrefix + "mark"
-
-// etcd's transaction limits, with some headroom.
-const maxTxnOps, maxTxnBytes = 128, 1400 << 10
 
 // isDeclared reports whether a document was applied through the local API.
 func (v view) isDeclared(ref policy.Ref) bool {
@@ -43,48 +37,70 @@ func (v view) declared() (all []*policy.Document) {
 // declaredStore keeps the documents applied through the local API in etcd.
 type declaredStore struct {
 	cfg    Config
+	set    *versioned.Set
 	listed chan struct{}
 }
 
-// watch syncs the table with etcd until ctx is done.
+// watch syncs the table with etcd until ctx is done. It ignores a lost or outdated
+// set, which would leave pods unprotected.
 func (s *declaredStore) watch(ctx context.Context) error {
-	stored, first := map[string]bool{}, true
+	stored, listed := map[string]policy.Document{}, false
+	var mark versioned.Mark
+	reportListed := sync.OnceFunc(func() { close(s.listed) })
 	for batch := range s.cfg.Store.Watch(ctx, DeclaredPrefix) {
-		if err := s.applyBatch(batch, stored); err != nil {
-			return err
+		for _, e := range batch.Events {
+			switch path := strings.TrimPrefix(e.Key, DeclaredPrefix); {
+			case path == versioned.MarkName:
+				mark = versioned.ParseMark(e.Value)
+			case e.Kind == kv.EventDelete:
+				delete(stored, path)
+			default:
+				stored[path] = s.decode(e.Entry)
+			}
 		}
-		if first && batch.Listed {
-			first = false
-			close(s.listed)
+		if listed = listed || batch.Listed; !listed {
+			continue
 		}
-		for !stored[markerKey] && s.restoreLost(ctx) != nil && wait.Sleep(ctx, time.Second) {
+		accepted := s.set.Accept(mark)
+		if accepted || s.set.Known.Load() == 0 {
+			if err := s.setTable(stored); err != nil {
+				return err
+			}
+		}
+		reportListed()
+		for !accepted && s.set.Refill(ctx, s.replaceOps) != nil && wait.Sleep(ctx, time.Second) {
 		}
 	}
 	return nil
 }
 
-func (s *declaredStore) applyBatch(batch kv.Batch, stored map[string]bool) error {
+// decode returns the zero value for an invalid entry.
+func (s *declaredStore) decode(e kv.Entry) policy.Document {
+	v := s.cfg.view()
+	d, err := policy.DecodeDocument(v.cluster, strings.TrimPrefix(e.Key, DeclaredPrefix), e.Value)
+	if err != nil || !v.isDeclared(d.Ref) {
+		s.cfg.Log.Warn("entry rejected", "key", e.Key, "reason", err)
+		return policy.Document{}
+	}
+	return d
+}
+
+// setTable applies the stored documents, by path. An invalid one keeps its last version.
+func (s *declaredStore) setTable(stored map[string]policy.Document) error {
 	v := s.cfg.view()
 	txn := v.DB.WriteTxn(v.Documents)
 	defer txn.Commit()
-	for _, e := range batch.Events {
-		if e.Kind == kv.EventDelete {
-			delete(stored, e.Key)
+	for _, d := range stored {
+		if d.Kind == "" {
 			continue
 		}
-		if stored[e.Key] = true; e.Key == markerKey {
-			continue
-		}
-		d, err := policy.DecodeDocument(v.cluster, strings.TrimPrefix(e.Key, DeclaredPrefix), e.Value)
-		if err != nil || !v.isDeclared(d.Ref) {
-			s.cfg.Log.Warn("entry rejected", "key", e.Key, "reason", err)
-		} else if _, err := table.Put(txn, v.Documents, d, table.Equal); err != nil {
+		if _, err := table.Put(txn, v.Documents, d, table.Equal); err != nil {
 			return err
 		}
 	}
 	v.read = txn
 	for _, d := range v.declared() {
-		if stored[markerKey] && !stored[DeclaredPrefix+d.Path()] {
+		if _, ok := stored[d.Path()]; !ok {
 			if err := table.Remove(txn, v.Documents, d.Key()); err != nil {
 				return err
 			}
@@ -93,29 +109,26 @@ func (s *declaredStore) applyBatch(batch kv.Batch, stored map[string]bool) error
 	return nil
 }
 
-// restoreLost writes this node's documents back to an etcd that has lost them.
-func (s *declaredStore) restoreLost(ctx context.Context) error {
-	var ops []kv.Op
+// replaceOps replaces the stored documents with this node's.
+func (s *declaredStore) replaceOps(stored []kv.Entry) (ops []kv.Op) {
+	v := s.cfg.view()
 	var local []string
-	for _, d := range s.cfg.view().declared() {
+	for _, d := range v.declared() {
 		if ops = append(ops, putOps(d)...); d.Local {
 			local = append(local, d.Name)
 		}
 	}
-	if len(ops) == 0 {
-		return nil
+	for _, e := range stored {
+		ref := s.decode(e).Ref
+		if _, keep := v.document(ref); !keep && ref.Kind != "" {
+			ops = append(ops, deleteOps(ref)...)
+		}
 	}
-	if len(local) > 0 {
-		ops = append([]kv.Op{localNamespacesOp(s.cfg.Node.Cluster, local)}, ops...)
+	if v.kubernetes {
+		return ops
 	}
-	err := commit(ctx, s.cfg.Store, []kv.Condition{{Key: markerKey}}, append(ops, putMarker))
-	if errors.Is(err, kv.ErrConflict) {
-		return nil // Another node has restored them.
-	}
-	return err
+	return append([]kv.Op{localNamespacesOp(v.cluster, local)}, ops...)
 }
-
-var putMarker = kv.Op{Kind: kv.OpPut, Key: markerKey, Value: []byte("{}")}
 
 func putOps(d *policy.Document) []kv.Op {
 	ops := deleteOps(d.Ref)
@@ -135,38 +148,20 @@ func deleteOps(ref policy.Ref) []kv.Op {
 	}
 }
 
-// commit runs ops in as few transactions as etcd's limits allow.
-func commit(ctx context.Context, store kv.Store, conditions []kv.Condition, ops []kv.Op) error {
-	for len(ops) > 0 {
-		n := 1
-		for size := len(ops[0].Value); n < min(len(ops), maxTxnOps); n++ {
-			if size += len(ops[n].Value); size > maxTxnBytes {
-				break
-			}
-		}
-		if err := store.Txn(ctx, conditions, ops[:n]); err != nil {
-			return err
-		}
-		ops = ops[n:]
-	}
-	return nil
-}
-
 // list returns the documents that are currently in etcd.
 func (s *declaredStore) list(ctx context.Context) (map[policy.Ref]policy.Document, error) {
-	entries, err := s.cfg.Store.List(ctx, DeclaredPrefix)
+	entries, stale, err := s.set.List(ctx)
 	if err != nil {
 		return nil, err
 	}
-	all, marked := map[policy.Ref]policy.Document{}, false
+	all := map[policy.Ref]policy.Document{}
 	for _, e := range entries {
-		marked = marked || e.Key == markerKey
 		path := strings.TrimPrefix(e.Key, DeclaredPrefix)
 		if d, err := policy.DecodeDocument(s.cfg.Node.Cluster, path, e.Value); err == nil {
 			all[d.Ref] = d
 		}
 	}
-	if !marked && len(s.cfg.view().declared()) > 0 {
+	if stale {
 		return nil, api.Unavailable("etcd lost the policies and they are being restored: try again in a moment")
 	}
 	return all, nil
@@ -174,9 +169,9 @@ func (s *declaredStore) list(ctx context.Context) (map[policy.Ref]policy.Documen
 
 func checkSizes(documents []policy.Document) error {
 	for _, d := range documents {
-		if size := len(d.Encode()); size > maxTxnBytes {
+		if size := len(d.Encode()); size > versioned.MaxTxnBytes {
 			return api.Invalid("%s has %d bytes, but the limit is %d: split it into several policies",
-				d.Ref, size, maxTxnBytes)
+				d.Ref, size, versioned.MaxTxnBytes)
 		}
 	}
 	return nil
@@ -199,7 +194,7 @@ func (s *declaredStore) apply(
 		}
 		results = append(results, api.PolicyResult{Ref: d.Ref, Action: action})
 	}
-	err = commit(ctx, s.cfg.Store, nil, append([]kv.Op{putMarker}, ops...))
+	err = s.set.Change(ctx, ops)
 	return results, errors.Join(err, s.listLocalNamespaces(ctx, results))
 }
 
@@ -229,7 +224,7 @@ func (s *declaredStore) delete(ctx context.Context, names ...string) (results []
 				name, namesOf(refs[0])[0], namesOf(refs[1])[0])
 		}
 	}
-	err = commit(ctx, s.cfg.Store, nil, ops)
+	err = s.set.Change(ctx, ops)
 	return results, errors.Join(err, s.listLocalNamespaces(ctx, results))
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/internal/kv"
+	"causeway/internal/kv/versioned"
 	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/policy"
@@ -53,7 +54,7 @@ func (p *Policies) export(ctx context.Context) {
 		}
 		v := p.cfg.view()
 		_, changed = t.Documents.AllWatch(v.read)
-		if err := commit(ctx, p.cfg.Store, nil, exportOps(v, prefix, stored)); err != nil {
+		if err := versioned.Commit(ctx, p.cfg.Store, nil, exportOps(v, prefix, stored)); err != nil {
 			p.cfg.Log.Debug("failed to publish namespaces and shared policies; will retry", "error", err)
 			retry = time.After(time.Second)
 		}
@@ -64,7 +65,7 @@ func exportOps(v view, prefix string, stored map[string][]byte) (ops []kv.Op) {
 	stale := maps.Clone(stored)
 	put := func(d *policy.Document) {
 		key, value := prefix+d.Path(), d.Encode()
-		if delete(stale, key); !bytes.Equal(stored[key], value) && len(value) <= maxTxnBytes {
+		if delete(stale, key); !bytes.Equal(stored[key], value) && len(value) <= versioned.MaxTxnBytes {
 			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 		}
 	}

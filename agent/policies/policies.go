@@ -128,7 +128,7 @@ func newPolicies(cfg Config, kernel kernelMaps) (*Policies, error) {
 	if err != nil {
 		return nil, err
 	}
-	p.declared = &declaredStore{cfg: cfg, listed: make(chan struct{})}
+	p.declared = &declaredStore{cfg: cfg, set: saved.declared, listed: make(chan struct{})}
 	p.enforcer = newEnforcer(cfg, kernel, saved, p.declared.listed, func(now *snapshot) {
 		close(p.applied.Swap(now).replaced)
 	})

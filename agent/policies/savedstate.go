@@ -10,6 +10,7 @@ import (
 
 	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
+	"causeway/internal/kv/versioned"
 	"causeway/policy"
 )
 
@@ -17,6 +18,9 @@ import (
 // Kubernetes objects: without the API server, a starting agent leaves the
 // kernel unchanged, and no new pod arrives.
 type stateFile struct {
+	// Version is that of the declared documents.
+	Version int64 `json:"version,omitempty"`
+
 	Documents []policy.Document            `json:"documents,omitempty"`
 	Found     map[string][]policy.Document `json:"found,omitempty"`
 	Ports     map[string][]string          `json:"ports,omitempty"`
@@ -25,6 +29,8 @@ type stateFile struct {
 
 type savedState struct {
 	stateFile
+	declared *versioned.Set
+
 	cfg     Config
 	existed bool
 	// remoteRows are the rows of other clusters that were loaded from the file.
@@ -33,7 +39,7 @@ type savedState struct {
 
 // restore loads the saved documents into the table.
 func restore(cfg Config) (*savedState, error) {
-	k := &savedState{cfg: cfg}
+	k := &savedState{cfg: cfg, declared: &versioned.Set{Store: cfg.Store, Prefix: DeclaredPrefix}}
 	data, err := os.ReadFile(cfg.File)
 	if err == nil {
 		err = json.Unmarshal(data, &k.stateFile)
@@ -42,8 +48,9 @@ func restore(cfg Config) (*savedState, error) {
 		if !errors.Is(err, fs.ErrNotExist) {
 			cfg.Log.Warn("cannot read the saved policies; waiting for etcd", "file", cfg.File, "error", err)
 		}
-		return &savedState{cfg: cfg}, nil
+		return &savedState{cfg: cfg, declared: k.declared}, nil
 	}
+	k.declared.Known.Store(k.Version)
 	// On a read-only disk they may be older than the kernel's, so wait for etcd.
 	k.existed = !statefile.ReadOnly(cfg.File)
 	txn := cfg.Tables.DB.WriteTxn(cfg.Tables.Documents)
@@ -52,6 +59,8 @@ func restore(cfg Config) (*savedState, error) {
 		row := table.NewRow(d)
 		if d.Cluster != cfg.Node.Cluster {
 			k.remoteRows = append(k.remoteRows, row)
+		} else {
+			k.declared.Known.CompareAndSwap(0, 1) // 0.4.0 saves no version
 		}
 		if _, _, err := cfg.Tables.Documents.Insert(txn, row); err != nil {
 			return nil, err
@@ -84,7 +93,7 @@ func (k *savedState) save(v view, found map[string][]policy.Document, ports map[
 			now.Documents = append(now.Documents, *d)
 		}
 	}
-	if reflect.DeepEqual(now, k.stateFile) {
+	if now.Version = k.declared.Known.Load(); reflect.DeepEqual(now, k.stateFile) {
 		return
 	}
 	data, err := json.Marshal(now)

@@ -38,7 +38,7 @@ func BackupPrefixes(cluster string) []string {
 	return []string{
 		peering.AuthorityKey, peering.RingKey, ClusterIDKey, peering.PeersPrefix, nodecreds.RevokedPrefix,
 		policy.ExportPrefix(cluster),
-		kvstore.PrivatePrefix + "policy/declared/", kvstore.PrivatePrefix + "gateway/objects/",
+		policiesPrefix, gatewaysPrefix,
 		kvstore.PrivatePrefix + "policy/keys/",
 		lb.ServicesPrefix(cluster), kvstore.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster),
 		identity.LabelsPrefix(cluster),
@@ -113,14 +113,21 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 			peers.Records = append(peers.Records, p)
 		}
 	}
+	guard, err := b.newRestoreGuard(ctx, from, overwrite)
+	if err != nil {
+		return done, err
+	}
 	for _, e := range from.Entries {
 		if strings.HasPrefix(e.Key, peering.PeersPrefix) {
 			continue
 		}
-		if err := b.restoreEntry(ctx, e, overwrite, &done); err != nil {
+		if err := guard.restore(ctx, e, &done); err != nil {
 			return done, fmt.Errorf("restored %d of %d entries; try again for the rest: %w",
 				done.Written, len(from.Entries), err)
 		}
+	}
+	if err := guard.finish(ctx, &done); err != nil {
+		return done, fmt.Errorf("the restore is incomplete; try again: %w", err)
 	}
 	// The peers come last, so that policies are stored before they get access.
 	restored, err := b.Peering.Decisions.RestorePeers(ctx, peers)
@@ -128,7 +135,7 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 		return done, fmt.Errorf("restored all but the peers; try again for those: %w", err)
 	}
 	done.Written, done.Same = done.Written+restored.Written, done.Same+restored.Same
-	done.Other, done.Notes = append(done.Other, restored.Different...), restored.Notes
+	done.Other, done.Notes = append(done.Other, restored.Different...), append(done.Notes, restored.Notes...)
 	return done, b.Peering.FinishRestore(ctx)
 }
 

@@ -55,18 +55,17 @@ func readFile(r *http.Request) ([]gateway.Object, error) {
 
 // list reads the objects from etcd, because the watch may lag.
 func (o *Objects) list(ctx context.Context) (map[routing.ID][]byte, error) {
-	entries, err := o.cfg.Store.List(ctx, Prefix)
+	entries, stale, err := o.stored.List(ctx)
 	if err != nil {
 		return nil, err
 	}
-	stored, marked := map[routing.ID][]byte{}, false
+	stored := map[routing.ID][]byte{}
 	for _, e := range entries {
 		if id, ok := parseKey(Prefix, e.Key); ok {
 			stored[id] = e.Value
 		}
-		marked = marked || e.Key == markKey
 	}
-	if known, _ := o.current(); !marked && len(known) > 0 {
+	if stale {
 		return nil, api.Unavailable("etcd has lost the gateway objects, and the agents are restoring them: " +
 			"try again in a moment")
 	}
@@ -95,7 +94,7 @@ func (o *Objects) post(r *http.Request) (results []api.GatewayObject, err error)
 		}
 		results = append(results, api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: action})
 	}
-	if err := commit(r.Context(), o.cfg.Store, nil, append(ops, putMark)); err != nil {
+	if err := o.stored.Change(r.Context(), ops); err != nil {
 		return nil, fmt.Errorf("storing the objects: %w; some may be stored, so apply the file again", err)
 	}
 	o.awaitStatuses(r.Context(), stored, results)
@@ -166,7 +165,7 @@ func (o *Objects) del(r *http.Request) (results []api.GatewayObject, err error) 
 		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: keyOf(Prefix, id)})
 		results = append(results, api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: "deleted"})
 	}
-	return results, commit(r.Context(), o.cfg.Store, nil, ops)
+	return results, o.stored.Change(r.Context(), ops)
 }
 
 // named returns the objects that a request names, by a parameter or in a file.

@@ -14,6 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/globaldns/declare"
 	"causeway/internal/kv"
+	"causeway/internal/kv/versioned"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
 	"causeway/lb"
@@ -190,5 +191,5 @@ func (l *leader) writeStatuses(ctx context.Context) error {
 		}
 	}
 	l.written = wanted // a failure ends the term
-	return commit(ctx, l.cfg.Store, nil, ops)
+	return versioned.Commit(ctx, l.cfg.Store, nil, ops)
 }

@@ -8,10 +8,8 @@ package objects
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -20,6 +18,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/internal/kv"
+	"causeway/internal/kv/versioned"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
@@ -27,18 +26,9 @@ import (
 
 const (
 	// Prefix is the etcd prefix of the applied objects, which backups include.
-	Prefix = kv.PrivatePrefix + "gateway/objects/"
-	// markKey distinguishes an empty set of objects from a loss of etcd's data, which
-	// must not take the gateways down. It sorts after the objects, so that a
-	// restore writes it last.
-	markKey      = Prefix + "mark"
+	Prefix       = kv.PrivatePrefix + "gateway/objects/"
 	statusPrefix = kv.PrivatePrefix + "gateway/statuses/"
 )
-
-// Limits of one etcd transaction, with some room.
-const maxOps, maxBytes = 127, 1400 << 10
-
-var putMark = kv.Op{Kind: kv.OpPut, Key: markKey, Value: []byte("{}")}
 
 // Config configures [Objects].
 type Config struct {
@@ -58,7 +48,8 @@ type Config struct {
 
 // Objects manages the applied objects of a cluster.
 type Objects struct {
-	cfg Config
+	cfg    Config
+	stored *versioned.Set
 
 	mu sync.Mutex
 	// known holds etcd's objects, or its last ones if it has lost its data.
@@ -71,7 +62,10 @@ type Objects struct {
 
 // New returns Objects that have read nothing yet.
 func New(cfg Config) *Objects {
-	return &Objects{cfg: cfg, known: map[routing.ID][]byte{}, changed: make(chan struct{}), inUse: make(chan struct{})}
+	return &Objects{
+		cfg: cfg, stored: &versioned.Set{Store: cfg.Store, Prefix: Prefix},
+		known: map[routing.ID][]byte{}, changed: make(chan struct{}), inUse: make(chan struct{}),
+	}
 }
 
 // Run watches the objects and takes part in the election until ctx ends. A
@@ -112,13 +106,13 @@ func parseKey(prefix, key string) (routing.ID, bool) {
 
 // watch keeps o.known current, and writes it back to an etcd that has lost it.
 func (o *Objects) watch(ctx context.Context) {
-	stored, marked, listed := map[routing.ID][]byte{}, false, false
+	stored, mark, listed := map[routing.ID][]byte{}, versioned.Mark{}, false
 	markInUse := sync.OnceFunc(func() { close(o.inUse) })
 	for batch := range o.cfg.Store.Watch(ctx, Prefix) {
 		for _, e := range batch.Events {
 			switch id, isObject := parseKey(Prefix, e.Key); {
-			case e.Key == markKey:
-				marked = e.Kind == kv.EventPut
+			case e.Key == Prefix+versioned.MarkName:
+				mark = versioned.ParseMark(e.Value)
 			case isObject && e.Kind == kv.EventPut:
 				stored[id] = e.Value
 			case isObject:
@@ -128,12 +122,12 @@ func (o *Objects) watch(ctx context.Context) {
 		if listed = listed || batch.Listed; !listed {
 			continue
 		}
-		if marked {
+		if o.stored.Accept(mark) {
 			o.set(maps.Clone(stored))
 			markInUse()
 			continue
 		}
-		for o.refill(ctx) != nil && wait.Sleep(ctx, time.Second) {
+		for o.stored.Refill(ctx, o.replaceOps) != nil && wait.Sleep(ctx, time.Second) {
 		}
 	}
 }
@@ -153,38 +147,16 @@ func (o *Objects) current() (map[routing.ID][]byte, <-chan struct{}) {
 	return o.known, o.changed
 }
 
-func (o *Objects) refill(ctx context.Context) error {
+// replaceOps replaces the stored objects with the known ones.
+func (o *Objects) replaceOps(stored []kv.Entry) (ops []kv.Op) {
 	known, _ := o.current()
-	if len(known) == 0 {
-		return nil
-	}
-	var ops []kv.Op
 	for id, value := range known {
 		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: keyOf(Prefix, id), Value: value})
 	}
-	err := commit(ctx, o.cfg.Store, []kv.Condition{{Key: markKey}}, append(ops, putMark))
-	if errors.Is(err, kv.ErrConflict) {
-		return nil // another agent was faster
-	}
-	return err
-}
-
-// commit writes ops in order, in as few transactions as etcd accepts.
-func commit(ctx context.Context, store kv.Store, conditions []kv.Condition, ops []kv.Op) error {
-	for len(ops) > 0 {
-		size := 0
-		n := slices.IndexFunc(ops[:min(len(ops), maxOps)], func(op kv.Op) bool {
-			size += len(op.Key) + len(op.Value)
-			return size > maxBytes
-		})
-		if n < 0 {
-			n = min(len(ops), maxOps)
+	for _, e := range stored {
+		if id, ok := parseKey(Prefix, e.Key); ok && known[id] == nil {
+			ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: e.Key})
 		}
-		n = max(n, 1)
-		if err := store.Txn(ctx, conditions, ops[:n]); err != nil {
-			return err
-		}
-		ops = ops[n:]
 	}
-	return nil
+	return ops
 }

@@ -195,6 +195,23 @@ func TestTakeoverAndDataLoss(t *testing.T) {
 	})
 }
 
+func TestStaleAgentRevivesNoRoute(t *testing.T) {
+	withStore(t, func(t *testing.T, store *kvstore.Memory) {
+		current, stale := startAgent(t, store, always), startAgent(t, store, func() bool { return false })
+		etcdOf := func(a *testAgent) *kvstore.Memory { synctest.Wait(); return a.cfg.Store.(*kvstore.Memory) }
+		current.expect("POST", "", bothYAML, "created")
+		etcdOf(stale).Disconnect()
+		current.expect("DELETE", "", routeYAML, "deleted")
+		etcdOf(current).Disconnect()
+		store.Wipe()
+		etcdOf(stale).Reconnect()
+		etcdOf(current).Reconnect()
+		synctest.Wait()
+		stale.expect("DELETE", "", routeYAML, "does not exist")
+		stale.expect("POST", "", gatewayYAML, "unchanged")
+	})
+}
+
 func TestRejectedFilesChangeNothing(t *testing.T) {
 	store := kvstore.NewMemory()
 	defer store.Close()

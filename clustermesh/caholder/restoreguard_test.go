@@ -1,0 +1,64 @@
+package caholder
+
+import (
+	"strings"
+	"testing"
+
+	"causeway/internal/kv/versioned"
+	"causeway/kvstore"
+	"causeway/policy"
+)
+
+func TestRestoreKeepsWithdrawnAccess(t *testing.T) {
+	client, store, _ := start(t)
+	ctx, set := t.Context(), versioned.Set{Store: store, Prefix: policiesPrefix}
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	put := func(kind, name string, local bool) kvstore.Op {
+		d := policy.Document{Ref: policy.Ref{Cluster: "east", Kind: kind, Name: name}, Local: local}
+		return kvstore.Op{Kind: kvstore.OpPut, Key: policiesPrefix + d.Path(), Value: d.Encode()}
+	}
+	hide := func(names ...string) kvstore.Op {
+		value := policy.LocalNamespaces("east", names).Encode()
+		return kvstore.Op{Kind: kvstore.OpPut, Key: policy.LocalNamespacesKey("east"), Value: value}
+	}
+	has := func(op kvstore.Op) bool {
+		entry, _ := store.Get(ctx, op.Key)
+		return string(entry.Value) == string(op.Value)
+	}
+	consent, allow := put(policy.KindConsent, "west", false), put(policy.KindCiliumClusterwide, "allow", false)
+	must(set.Change(ctx, []kvstore.Op{consent, allow, put(policy.KindNamespace, "shop", false), hide("vault")}))
+	backup, err := client.Backup(ctx)
+	must(err)
+	restore := func(accepted bool, notes ...string) {
+		t.Helper()
+		done, err := client.Restore(ctx, backup, true)
+		if must(err); has(consent) != accepted || !has(allow) || len(done.Notes) != len(notes) {
+			t.Fatalf("accepted: %t; policy restored: %t; notes: %q", has(consent), has(allow), done.Notes)
+		}
+		for i, note := range notes {
+			if !strings.Contains(done.Notes[i], note) {
+				t.Errorf("restore says %q, want %q", done.Notes[i], note)
+			}
+		}
+	}
+
+	hidden := put(policy.KindNamespace, "shop", true)
+	must(set.Change(ctx, []kvstore.Op{
+		{Kind: kvstore.OpDelete, Key: consent.Key}, {Kind: kvstore.OpDelete, Key: allow.Key}, hidden, hide("shop"),
+	}))
+	restore(false, "policy accept west", "shop stays hidden", "NetworkPolicy/allow")
+	if !has(hidden) || !has(hide("shop", "vault")) {
+		t.Error("the restore has revealed a namespace")
+	}
+	backup.Options.Widen = true
+	restore(true, "shop stays hidden", "Consent/west")
+
+	backup.Options.Widen = false
+	store.(*kvstore.Memory).Wipe()
+	restore(true)
+}
