@@ -30,3 +30,28 @@ func (p *peersPart) applied(peer string, left leftovers) (a peering.Applied) {
 	}
 	return a
 }
+
+// members implements [peering.NodeConfig.Members].
+func (p *peeringPart) members() (m peering.Members) {
+	t, self := p.tables, p.node.info.NodeName()
+	read, seen := t.DB.ReadTxn(), map[string]bool{self.Node: true}
+	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(self.Cluster+"/")) {
+		node := row.Object
+		liveness, _, known := t.Liveness.Get(read, t.Liveness.ByKey(node.NodeName().String()))
+		switch seen[node.Name] = true; {
+		case node.Name == self.Node:
+		case known && (liveness.Object.State == identity.NodeDead || liveness.Object.State == identity.NodeLeft):
+			m.Dead = append(m.Dead, node)
+		default:
+			m.Live = append(m.Live, node)
+		}
+	}
+	for _, pool := range p.gossip.member.Overview().Pools {
+		for _, member := range pool.Members {
+			if name := member.Node; name.Cluster == self.Cluster && !seen[name.Node] {
+				m.Unregistered, seen[name.Node] = append(m.Unregistered, name.Node), true
+			}
+		}
+	}
+	return m
+}

@@ -17,6 +17,7 @@ import (
 func (p *peeringPart) nodeConfig() (*peering.NodeConfig, error) {
 	started := time.Now()
 	node := &peering.NodeConfig{
+		Members: p.members,
 		Lookup: func(name identity.NodeName) (identity.Node, bool) {
 			row, _, ok := p.tables.Nodes.Get(p.tables.DB.ReadTxn(), p.tables.Nodes.ByKey(name.String()))
 			if !ok {

@@ -63,7 +63,7 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	r.api.Access = p.service.Decisions
 	r.api.EditScope = p.service.EditScope
 	r.Report(api.ProblemCertificate, p.service.Problems)
-	r.Report(api.ProblemPeer, p.service.Decisions.LostPeers)
+	r.Report(api.ProblemPeer, p.service.Decisions.Problems)
 	r.Report(api.ProblemMerge, p.service.MergeProblems)
 	r.api.ChangeKeys = p.service.Keys.Change
 	r.Report(api.ProblemGossip, p.service.Keys.Problems)

@@ -21,6 +21,8 @@ import (
 type NodeConfig struct {
 	// Lookup returns a node of this cluster or of a peer.
 	Lookup func(identity.NodeName) (identity.Node, bool)
+	// Members may be nil in a cluster of one node.
+	Members func() Members
 	// Describe returns the part of the cluster's description that only agents
 	// know.
 	Describe func(ctx context.Context) Description

@@ -73,6 +73,11 @@ func (d *Decisions) RestorePeers(ctx context.Context, b PeerBackup) (done Restor
 	for _, p := range b.Records {
 		saved[p.Name()] = peerState{saved[p.Name()].storedIntent, &p}
 	}
+	if len(b.Records) > 0 {
+		if err := d.restoreNodesIntents(ctx, &done); err != nil {
+			return done, err
+		}
+	}
 	for _, peer := range slices.Sorted(maps.Keys(saved)) {
 		if err := d.restoreSaved(ctx, peer, saved[peer], b, &done); err != nil {
 			return done, err
@@ -86,6 +91,21 @@ func (d *Decisions) RestorePeers(ctx context.Context, b PeerBackup) (done Restor
 		}
 	}
 	return done, err
+}
+
+// restoreNodesIntents writes the decisions that only nodes know. It does not wait for
+// silent ones, because a restore is the remedy if they never return.
+func (d *Decisions) restoreNodesIntents(ctx context.Context, done *RestoredPeers) error {
+	missed, err := d.missedIntents(ctx)
+	if err != nil {
+		done.Notes = append(done.Notes, fmt.Sprintf("check the scopes with clustermesh peers, because %s", err))
+	}
+	for _, i := range missed {
+		if _, err := d.role.restoreIntent(ctx, i); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // restoreSaved restores one peer, and adds the outcome to done.
@@ -138,6 +158,7 @@ func (s *peerState) restore(p Peer, b PeerBackup, now time.Time, done *RestoredP
 	case b.Widen && writes:
 		done.Notes = append(done.Notes, fmt.Sprintf("widened the access of %s: %s", s.Peer, wider))
 		s.revertTo(p, now)
+		p.Declared = false // or the lack of a Peering would disconnect it again
 	default:
 		done.Notes = append(done.Notes, fmt.Sprintf("kept the newer limits of %s; --overwrite %s would change: %s",
 			s.Peer, widenFlag, wider))

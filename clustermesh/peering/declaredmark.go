@@ -21,6 +21,8 @@ const (
 	// restoreGrace is how long after the start of a new epoch a missing declaration
 	// may still be restored.
 	restoreGrace = 10 * time.Minute
+	// lostEpoch differs from every epoch, so that a rebuilt cluster gets that time too.
+	lostEpoch = "lost"
 )
 
 // declaredMark is the value of a key under declaredPrefix.
@@ -193,6 +195,14 @@ func (r *Reconciler) syncRecords(ctx context.Context, declared func(peer string)
 		}
 		if p.State != Left {
 			names = append(names, p.Name())
+		}
+		if p.Declared && !declared(p.Name()) {
+			// A record comes back from a node or a backup without its mark. Its Peering
+			// may have been deleted meanwhile.
+			err := r.h.Store.Create(ctx, declaredPrefix+p.Name(), encode(declaredMark{Epoch: lostEpoch}))
+			if err != nil && !errors.Is(err, kvstore.ErrConflict) {
+				return nil, err
+			}
 		}
 		// A write would fail a connect or a path change that is in progress.
 		if p.Declared != declared(p.Name()) && p.State != Joining && p.Change == nil {

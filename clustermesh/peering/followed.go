@@ -32,8 +32,14 @@ const (
 	// maxNamed limits the nodes in a message.
 	maxNamed = 10
 
-	agentSilent = "its agent does not respond"
+	// maxWitnesses is the number of nodes that are asked for the cluster's members.
+	maxWitnesses = 3
+
+	agentSilent  = "its agent does not respond"
+	unregistered = "gossip reports it as running, but it is not registered in etcd"
 )
+
+var errNodeUnreachable = errors.New("the node is unreachable")
 
 // Applied is what a node enforces for a peer.
 type Applied struct {
@@ -131,43 +137,92 @@ type nodePoller struct {
 // await asks each node at least once, and the lagging ones until timeout has passed.
 // A path change does not wait for dead nodes, which have no traffic to lose.
 func (n *nodePoller) await(ctx context.Context, peer string, want Applied, timeout time.Duration) (Followed, error) {
+	var f Followed
+	followed, running := map[string]bool{}, map[string]bool{}
+	var nodes []identity.Node
+	for began, relist := time.Now(), true; ; {
+		if relist {
+			var err error
+			if nodes, err = n.registered(ctx); err != nil {
+				return Followed{}, err
+			}
+		}
+		nodes = slices.DeleteFunc(nodes, func(node identity.Node) bool { return followed[node.Name] })
+		responses := n.askAll(ctx, nodes, peer)
+		if f.Lagging == nil {
+			running = n.runningNodes(ctx, nodes, responses)
+		}
+		f.Lagging = laggingNodes(nodes, responses, want)
+		for _, node := range nodes {
+			if a, responded := responses[node.Name]; responded && a == nil {
+				f.Unknown = append(f.Unknown, node.Name)
+			}
+			if delete(running, node.Name); f.Lagging[node.Name] == "" {
+				followed[node.Name] = true
+			}
+		}
+		pause := followPoll
+		for name := range running {
+			f.Lagging[name], pause = unregistered, time.Second
+		}
+		f.Nodes, relist = len(followed)+len(f.Lagging), len(running) > 0
+		if len(f.Lagging) == 0 || time.Since(began) >= timeout || !wait.Sleep(ctx, pause) {
+			return f, ctx.Err()
+		}
+	}
+}
+
+func (n *nodePoller) registered(ctx context.Context) (nodes []identity.Node, err error) {
 	entries, err := n.Store.List(ctx, identity.NodesPrefix(n.Self.Cluster))
 	if err != nil {
-		return Followed{}, fmt.Errorf("list the nodes: %w", err)
+		return nil, fmt.Errorf("list the nodes: %w", err)
 	}
-	var nodes []identity.Node
 	for _, e := range entries {
 		if node, err := identity.DecodeNode(e.Key, e.Value); err == nil {
 			nodes = append(nodes, node)
 		}
 	}
-	f := Followed{Nodes: len(nodes)}
-	for began := time.Now(); ; {
-		responses, dead := n.askAll(ctx, nodes, peer), map[string]bool{}
-		for _, a := range responses {
-			if a != nil && want.Change != "" {
-				for _, name := range a.Dead {
-					dead[name] = true
-				}
-			}
+	return nodes, nil
+}
+
+// runningNodes asks a few responsive nodes for the cluster's members. etcd lacks those
+// whose leases have expired, and those that have not returned since it lost its data.
+func (n *nodePoller) runningNodes(
+	ctx context.Context, nodes []identity.Node, responses map[string]*Applied,
+) map[string]bool {
+	running, asked := map[string]bool{}, 0
+	for _, node := range nodes {
+		if responses[node.Name] == nil || asked == maxWitnesses {
+			continue
 		}
-		f.Lagging = map[string]string{}
-		for _, node := range nodes {
-			switch a, responded := responses[node.Name]; {
-			case !responded && dead[node.Name]:
-			case !responded:
-				f.Lagging[node.Name] = agentSilent
-			case a == nil:
-				f.Unknown = append(f.Unknown, node.Name)
-			case a.lag(want) != "":
-				f.Lagging[node.Name] = a.lag(want)
-			}
-		}
-		nodes = slices.DeleteFunc(nodes, func(node identity.Node) bool { return f.Lagging[node.Name] == "" })
-		if len(nodes) == 0 || time.Since(began) >= timeout || !wait.Sleep(ctx, followPoll) {
-			return f, ctx.Err()
+		asked++
+		err := n.call(ctx, node, methodMembers, nil, each(func(name string) { running[sanitize(name)] = true }))
+		if err != nil {
+			n.Log.Debug("failed to ask a node for the cluster's members", "node", node.Name, "error", err)
 		}
 	}
+	return running
+}
+
+// laggingNodes returns the reason for each node that has not applied want.
+func laggingNodes(nodes []identity.Node, responses map[string]*Applied, want Applied) map[string]string {
+	lagging, dead := map[string]string{}, map[string]bool{}
+	for _, a := range responses {
+		if a != nil && want.Change != "" {
+			for _, name := range a.Dead {
+				dead[name] = true
+			}
+		}
+	}
+	for _, node := range nodes {
+		switch a, responded := responses[node.Name]; {
+		case !responded && !dead[node.Name]:
+			lagging[node.Name] = agentSilent
+		case a != nil && a.lag(want) != "":
+			lagging[node.Name] = a.lag(want)
+		}
+	}
+	return lagging
 }
 
 // askAll returns the responses by node. Those of older releases are nil.
@@ -178,10 +233,11 @@ func (n *nodePoller) askAll(ctx context.Context, nodes []identity.Node, peer str
 	calls.SetLimit(maxNodeCalls)
 	for _, node := range nodes {
 		calls.Go(func() error {
-			if a, err := n.ask(ctx, node, peer); err == nil || errors.Is(err, errors.ErrUnsupported) {
+			var r nodeReport
+			if err := n.call(ctx, node, methodReport, peer, into(&r)); err == nil || errors.Is(err, errors.ErrUnsupported) {
 				mu.Lock()
 				defer mu.Unlock()
-				responses[node.Name] = a
+				responses[node.Name] = r.Applied
 			} else {
 				n.Log.Debug("failed to ask a node about a peer", "node", node.Name, "error", err)
 			}
@@ -192,23 +248,24 @@ func (n *nodePoller) askAll(ctx context.Context, nodes []identity.Node, peer str
 	return responses
 }
 
-func (n *nodePoller) ask(ctx context.Context, node identity.Node, peer string) (*Applied, error) {
+// call calls a method of one node.
+func (n *nodePoller) call(
+	ctx context.Context, node identity.Node, method string, request any, receive func([]byte) error,
+) error {
 	if node.PeeringPort == 0 {
-		return nil, errors.ErrUnsupported
+		return errors.ErrUnsupported
 	}
 	own, err := n.auth.PinOwnNodes()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
 	at := netip.AddrPortFrom(node.Address, node.PeeringPort).String()
 	conn, err := n.network.dialer(n.network.dialTCP).Connect(ctx, own, []string{at})
 	if err != nil {
-		return nil, err
+		return fmt.Errorf("%w: %w", errNodeUnreachable, err)
 	}
 	defer conn.Close()
-	var r nodeReport
-	err = callLocal(ctx, conn, methodReport, peer, into(&r))
-	return r.Applied, err
+	return callLocal(ctx, conn, method, request, receive)
 }

@@ -79,6 +79,7 @@ func NewHolder(cfg HolderConfig) *Holder {
 	h.agents = newAgentClient(h.Service, cfg)
 	h.Verify, h.Forgotten, h.AnswerPolicy = h.agents.verify, h.agents.forgotten, h.agents.answerPolicy
 	h.Known, h.paths.declared = h.agents.directory.ofPeer, h.declaredPath
+	h.Decisions.collect = h.agents.collectIntents
 	r.caKey = &caKey{Config: &h.Config, ca: cfg.Authority}
 	r.agentClient = h.agents
 	r.recordMaintainer = newRecordMaintainer(h.Service)

@@ -126,6 +126,7 @@ func (g *holderCluster) addNode(name, address string) *Service {
 		Credentials: mustGet[*NodeCredentials](t)(NewNodeCredentials(name, private, g.authority.Cert)),
 	}
 	agent := New(cfg)
+	must(t, agent.Decisions.memory.load(nil))
 	for _, prepare := range g.prepare {
 		prepare(agent)
 	}

@@ -41,7 +41,7 @@ func (h *Holder) holderMethods() localServer {
 			})
 		})
 	}
-	admit := func(c nodelink.Caller) error {
+	admit := func(c nodelink.Caller, _ string) error {
 		if !h.agents.directory.allow(c.Node) {
 			return reject(codes.ResourceExhausted, Refusal_UNKNOWN, "node %s is making too many requests", c.Node)
 		}

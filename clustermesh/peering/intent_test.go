@@ -167,13 +167,13 @@ func TestPeerThatTheBackupLacksIsNamed(t *testing.T) {
 	east.restoreBackup(PeerBackup{}, "lacks the current connection with west")
 	wantError(t, ask(), "no restored backup had it")
 	east.watchAccess(nil)
-	testenv.Eventually(t, "status names west", func() bool { return len(east.Decisions.LostPeers()) == 1 })
+	testenv.Eventually(t, "status names west", func() bool { return len(east.Decisions.Problems()) == 1 })
 
 	east.mustDisconnect("west")
 	if err := ask(); !errors.Is(err, ErrLeft) {
 		t.Errorf("after the disconnect: %v", err)
 	}
-	testenv.Eventually(t, "status is ok", func() bool { return len(east.Decisions.LostPeers()) == 0 })
+	testenv.Eventually(t, "status is ok", func() bool { return len(east.Decisions.Problems()) == 0 })
 	east.mustConnect(west)
 }
 

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"causeway/clustermesh/peering/internal/intent"
 	"causeway/kvstore"
@@ -27,6 +28,8 @@ type memory struct {
 	latest map[string]Peer
 	// wiped is true from a loss of etcd's data until the next call of missing.
 	wiped bool
+	// loaded is true once copies has what an earlier process has saved.
+	loaded bool
 }
 
 func newMemory() *memory {
@@ -37,6 +40,9 @@ func newMemory() *memory {
 func (m *memory) load(saved []byte) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	if m.loaded = true; len(saved) == 0 {
+		return nil
+	}
 	var values []json.RawMessage
 	if err := json.Unmarshal(saved, &values); err != nil {
 		return err
@@ -49,6 +55,35 @@ func (m *memory) load(saved []byte) error {
 		m.keep(i)
 	}
 	return nil
+}
+
+func (m *memory) isLoaded() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.loaded
+}
+
+// covers reports whether another node's copy has nothing new.
+func (m *memory) covers(i storedIntent) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.known(i.Peer).Covers(i.Intent)
+}
+
+// prune drops the expired copies that etcd no longer has.
+func (m *memory) prune(now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stored == nil || m.records == nil {
+		return
+	}
+	for peer := range m.copies {
+		if _, stored := m.stored[peer]; !stored &&
+			(peerState{storedIntent{Intent: m.known(peer)}, m.record(peer)}).expired(now) {
+			delete(m.copies, peer)
+			delete(m.latest, peer)
+		}
+	}
 }
 
 func (m *memory) all() (all []storedIntent) {
@@ -72,7 +107,7 @@ func (m *memory) keep(i storedIntent) {
 func (m *memory) discard(i storedIntent) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.copies[i.Peer] = slices.DeleteFunc(m.copies[i.Peer], func(c storedIntent) bool { return c.Seal == i.Seal })
+	m.copies[i.Peer] = slices.DeleteFunc(m.copies[i.Peer], func(c storedIntent) bool { return c.key() == i.key() })
 }
 
 func (m *memory) known(peer string) intent.Intent {
@@ -159,7 +194,7 @@ func (m *memory) missing(r repairs) {
 	for peer, copies := range m.copies {
 		for _, c := range copies {
 			if m.wiped || !m.stored[peer].Covers(c.Intent) {
-				r.intents[c.Seal] = c
+				r.intents[c.key()] = c
 			}
 		}
 	}
@@ -195,13 +230,18 @@ func (m *memory) states() (all []peerState) {
 	return all
 }
 
-// LostPeers returns one sentence for each peer whose record etcd has lost. It needs
-// a running [Decisions.WatchAccess].
-func (d *Decisions) LostPeers() (all []string) {
-	for _, state := range d.memory.states() {
+// Problems names the peers whose records etcd has lost, and warns of too many former
+// peers. It needs a running [Decisions.WatchAccess].
+func (d *Decisions) Problems() []string {
+	advice := "restore a backup that has it, or run clustermesh disconnect in both clusters and connect them again"
+	if why := d.withheld.Load(); why != nil {
+		advice = fmt.Sprintf("it is not written back yet, because %s: start them, or restore a backup", *why)
+	}
+	states := d.memory.states()
+	all := formerPeersProblem(states)
+	for _, state := range states {
 		if state.Lost {
-			all = append(all, fmt.Sprintf("etcd has lost the connection with cluster %s: restore a backup that has it, "+
-				"or run clustermesh disconnect in both clusters and connect them again", state.Peer))
+			all = append(all, fmt.Sprintf("etcd has lost the connection with cluster %s: %s", state.Peer, advice))
 		}
 	}
 	return all

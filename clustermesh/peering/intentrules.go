@@ -20,6 +20,9 @@ type storedIntent struct {
 	Seal string `json:"seal"`
 }
 
+// key identifies a copy. The seal alone does not, until it has been verified.
+func (i storedIntent) key() string { return i.Seal + string(encode(i.Intent)) }
+
 // peerState is a peer's intent and its record, which is nil if there is none. The
 // record is replaced, and never modified in place.
 type peerState struct {

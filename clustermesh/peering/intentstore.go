@@ -92,6 +92,9 @@ func (r *recordStore) writes(ca *pki.Authority, from, to peerState) (ops []kvsto
 	if to.Seal != "" || to.Lost || !intentAt(to.Peer, nil).Covers(to.Intent) {
 		to.Seal = intentSeal(ca, to.Intent)
 	}
+	if to.expired(r.Now()) && from.expired(r.Now()) {
+		return []kvstore.Op{{Kind: kvstore.OpDelete, Key: intentPrefix + to.Peer}}
+	}
 	if value := encode(to.storedIntent); !bytes.Equal(value, encode(from.storedIntent)) {
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: intentPrefix + to.Peer, Value: value})
 	}

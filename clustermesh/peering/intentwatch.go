@@ -2,11 +2,13 @@ package peering
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"maps"
 	"reflect"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/internal/wait"
@@ -29,6 +31,9 @@ type Decisions struct {
 	records *recordStore
 	nodes   *nodePoller
 	memory  *memory
+	// collect is the role's collectIntents. withheld is its error while records wait for it.
+	collect  func(context.Context) ([]storedIntent, error)
+	withheld atomic.Pointer[error]
 }
 
 // WatchAccess is [WatchPeers], limited by the newest scopes and disconnects that this
@@ -37,10 +42,8 @@ type Decisions struct {
 //
 // save, if not nil, gets the data to pass as saved after a restart.
 func (d *Decisions) WatchAccess(ctx context.Context, saved []byte, save func([]byte)) <-chan Peers {
-	if len(saved) > 0 {
-		if err := d.memory.load(saved); err != nil {
-			d.Log.Warn("cannot read the saved scopes and disconnects; using those in etcd", "error", err)
-		}
+	if err := d.memory.load(saved); err != nil {
+		d.Log.Warn("cannot read the saved scopes and disconnects; using those in etcd", "error", err)
 	}
 	w := &accessWatch{
 		Decisions: d, saved: encode(d.memory.all()), save: save,
@@ -94,6 +97,7 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 			out = nil
 			continue
 		}
+		w.memory.prune(w.Now())
 		if now, ok := w.memory.effective(); ok && !reflect.DeepEqual(now, latest) {
 			latest, out = now, lists
 		}
@@ -108,7 +112,7 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 // repairs has the copies to write back. They stay until that succeeds, because a
 // failure may leave a record without its etcd user.
 type repairs struct {
-	intents map[string]storedIntent // by seal
+	intents map[string]storedIntent // by key
 	records map[string]Peer
 }
 
@@ -132,29 +136,65 @@ func (w *accessWatch) runRepairs(ctx context.Context) {
 	}
 }
 
-// writeBack restores the records even if their intents fail, as they do with a CA
-// holder of 0.4.0.
-func (w *accessWatch) writeBack(ctx context.Context, todo repairs) (failure error) {
-	done := func(err error) bool {
-		if err != nil {
-			failure = err
-		}
-		return err == nil
+// writeBack restores this process's intents, then the other nodes', and only then the
+// records, which grant access.
+func (w *accessWatch) writeBack(ctx context.Context, todo repairs) error {
+	failure := w.writeIntents(ctx, todo.intents)
+	if len(todo.records) == 0 {
+		return failure
 	}
-	maps.DeleteFunc(todo.intents, func(_ string, i storedIntent) bool {
+	missed, err := w.missedIntents(ctx)
+	others := map[string]storedIntent{}
+	for _, i := range missed {
+		others[i.key()] = i
+	}
+	if failure = cmp.Or(failure, w.writeIntents(ctx, others)); err != nil {
+		w.withheld.Store(&err)
+		return err
+	}
+	w.withheld.Store(nil)
+	maps.DeleteFunc(todo.records, func(_ string, p Peer) bool {
+		// The other records do not wait, because a CA holder of 0.4.0 rejects all intents.
+		if limitedBy(p, todo.intents) || limitedBy(p, others) {
+			return false
+		}
+		err := w.role.restore(ctx, []Peer{p})
+		failure = cmp.Or(failure, err)
+		return err == nil
+	})
+	return failure
+}
+
+// writeIntents removes from intents those that need no retry.
+func (w *accessWatch) writeIntents(ctx context.Context, intents map[string]storedIntent) (failure error) {
+	maps.DeleteFunc(intents, func(_ string, i storedIntent) bool {
 		accepted, err := w.role.restoreIntent(ctx, i)
 		if err == nil && !accepted {
 			w.Log.Warn("discarded saved decisions about a peer, which were made under another CA", "peer", i.Peer)
 			w.memory.discard(i)
 			wait.Notify(w.discarded)
 		}
-		return done(err)
+		failure = cmp.Or(failure, err)
+		return err == nil
 	})
-	maps.DeleteFunc(todo.records, func(_ string, p Peer) bool { return done(w.role.restore(ctx, []Peer{p})) })
 	return failure
 }
 
-// adoptEdits gives the records that 0.4.0 has written their intents.
+// limitedBy reports whether a record allows more than one of the intents.
+func limitedBy(p Peer, intents map[string]storedIntent) bool {
+	for _, i := range intents {
+		if i.Peer != p.Name() {
+			continue
+		}
+		if allowed, ok := p.within(i.Intent); !ok || !sameRecord(&allowed, &p) || i.Link.Value.User != p.User {
+			return true
+		}
+	}
+	return false
+}
+
+// adoptEdits gives the records that 0.4.0 has written their intents, and deletes the
+// expired ones.
 func (w *accessWatch) adoptEdits(ctx context.Context) error {
 	states := w.memory.states()
 	if len(states) == 0 {

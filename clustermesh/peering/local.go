@@ -8,6 +8,7 @@ import (
 	"io"
 	"net/netip"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -37,6 +38,10 @@ const (
 	methodForgotten   = "forgotten"    // peer
 	methodAdopt       = "adopt"        // keys → gossip.Ring
 	methodRingApplied = "ring-applied" // keys
+
+	// Agents of 0.4.0 lack these. Any node may call the second.
+	methodMembers = "members" // null → name of a live node…
+	methodIntents = "intents" // whether to ask the other nodes too → storedIntent…
 
 	// An agent calls these on a CA holder, which trusts only the peer itself.
 	methodCheck    = "check"    // peer
@@ -111,7 +116,7 @@ func method[T any](handle func(ctx context.Context, request T, send func(any)) e
 type localServer struct {
 	UnimplementedLocalServer
 	auth    *nodelink.Authenticator
-	admit   func(nodelink.Caller) error
+	admit   func(c nodelink.Caller, method string) error
 	methods map[string]localMethod
 }
 
@@ -120,12 +125,12 @@ func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[L
 	if err := l.auth.Authorize(caller); err != nil {
 		return asRefusal(err)
 	}
-	if err := l.admit(caller); err != nil {
+	if err := l.admit(caller, req.GetMethod()); err != nil {
 		return err
 	}
 	handle := l.methods[req.GetMethod()]
 	if handle == nil {
-		return reject(codes.Unimplemented, Refusal_UNKNOWN, "unknown method %.40q: run the same release on all nodes",
+		return reject(codes.Unimplemented, Refusal_UNKNOWN, unknownMethod+" %.40q: run the same release on all nodes",
 			req.GetMethod())
 	}
 	var sending sync.Mutex
@@ -139,6 +144,13 @@ func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[L
 	}
 	return nil
 }
+
+// The responses of an older release to a new method. Their codes are ambiguous: a
+// revoked node gets the same.
+const (
+	unknownMethod = "unknown method"
+	onlyForHolder = "the request is only for the cluster's CA holder"
+)
 
 // maxLocalResponse bounds the memory that a node can make a CA holder use.
 const maxLocalResponse = 16 << 20
@@ -165,7 +177,11 @@ func callLocal(ctx context.Context, l *nodelink.Conn, method string, request any
 	case status.Code(err) == codes.Aborted:
 		return errors.New(sanitize(status.Convert(err).Message()))
 	}
-	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), sanitize(status.Convert(err).Message()))
+	text := sanitize(status.Convert(err).Message())
+	if strings.HasPrefix(text, unknownMethod) || text == onlyForHolder {
+		return fmt.Errorf("call %q at %s: %w: %s", method, l.TLS.RemoteAddr(), errors.ErrUnsupported, text)
+	}
+	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), text)
 }
 
 // into decodes a response into v.
@@ -189,10 +205,10 @@ func each[T any](use func(T)) func([]byte) error {
 const networksPerMessage = 500
 
 // agentMethods answers a CA holder from this agent's Config.
-func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerClient) localServer {
-	admit := func(c nodelink.Caller) error {
-		if !c.HasCAKey {
-			return reject(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
+func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerClient, d *Decisions) localServer {
+	admit := func(c nodelink.Caller, method string) error {
+		if !c.HasCAKey && (c.Node == "" || method != methodIntents) {
+			return reject(codes.PermissionDenied, Refusal_UNKNOWN, onlyForHolder)
 		}
 		return nil
 	}
@@ -232,6 +248,17 @@ func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *pee
 				r.Applied = new(local.Applied(peer))
 			}
 			send(r)
+			return nil
+		}),
+		methodIntents: method(d.serveIntents),
+		methodMembers: method(func(_ context.Context, _ any, send func(any)) error {
+			m := local.members()
+			for _, node := range m.Live {
+				send(node.Name)
+			}
+			for _, name := range m.Unregistered {
+				send(name)
+			}
 			return nil
 		}),
 		methodPolicy: method(func(ctx context.Context, c policyCall, send func(any)) error {

@@ -2,10 +2,13 @@ package peering
 
 import (
 	"context"
+	"errors"
 
 	"google.golang.org/grpc"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/identity"
+	"causeway/kvstore"
 )
 
 // This file connects the gRPC services to the servers of the peering port.
@@ -21,6 +24,11 @@ func newPort(s *Service, api, node services) *nodelink.Server {
 	flows := nodelink.FlowServer{Auth: s.auth, Answer: s.AnswerFlows}
 	return &nodelink.Server{
 		Auth: s.auth, ServeEtcdProxy: s.ServeEtcdProxy, Log: s.Log,
+		// Store.Status takes seconds to notice a partition.
+		Ready: func(ctx context.Context) bool {
+			_, err := s.Store.Get(ctx, identity.HeartbeatKey)
+			return err == nil || errors.Is(err, kvstore.ErrNotFound)
+		},
 		RegisterFront: func(g grpc.ServiceRegistrar) {
 			RegisterFlowsServer(g, flowRejecter{flows: flows})
 			api(g)
@@ -51,7 +59,7 @@ func nodeServices(s *Service, local *localCluster) services {
 	}
 	return func(g grpc.ServiceRegistrar) {
 		RegisterPeeringServer(g, nodePeering{v: s.api})
-		RegisterLocalServer(g, agentMethods(local, s.auth, s.client))
+		RegisterLocalServer(g, agentMethods(local, s.auth, s.client, s.Decisions))
 		RegisterEgressServer(g, egressServer{cfg: &s.Config})
 	}
 }

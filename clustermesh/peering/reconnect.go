@@ -2,6 +2,7 @@ package peering
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -76,6 +77,9 @@ func (r *recordStore) agreeOnTerms(ctx context.Context, c *connect) error {
 	if err != nil {
 		return err
 	}
+	if err := r.checkRoom(ctx, earlier, !c.requested); err != nil {
+		return err
+	}
 	c.terms = termsFor(earlier, c.scope, c.widen && c.requested)
 	c.isolated = c.isolated || c.terms.isolated
 	if err := r.checkEnforceable(ctx, c.terms.scope); err != nil {
@@ -101,6 +105,13 @@ func (r *recordStore) agreeOnTerms(ctx context.Context, c *connect) error {
 // response, and names no namespace.
 func (v *server) termsOf(ctx context.Context, token presentedToken, peer string) (terms, error) {
 	earlier, err := v.records.current(ctx, peer)
+	introduced := token.For != "" && token.ForAuthority == nil
+	if err == nil {
+		err = v.records.checkRoom(ctx, earlier, introduced)
+	}
+	if errors.Is(err, errTooManyIntents) {
+		return terms{}, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", err)
+	}
 	if err != nil {
 		return terms{}, v.localFailure(err)
 	}
@@ -108,7 +119,7 @@ func (v *server) termsOf(ctx context.Context, token presentedToken, peer string)
 	disconnected := earlier.Link.Value.State == intent.Disconnected
 	switch {
 	case earlier.record != nil && !replaceable(*earlier.record, v.Now()): // the caller reports the conflict
-	case token.For != "" && token.ForAuthority == nil:
+	case introduced:
 		err = t.checkIntroduction(self, token.Widen)
 	case t.wider != "" && !token.Widen && token.ForAuthority == nil: // a Peering asks for the scope that it lists
 		err = fmt.Errorf("the token would widen the scope that cluster %s had for %s: "+

@@ -80,6 +80,7 @@ func newService(cfg Config, r role) *Service {
 	s.records = &recordStore{Config: c, keys: r}
 	s.nodes = &nodePoller{Config: c, auth: s.auth, network: s.network}
 	s.Decisions = &Decisions{Config: c, role: r, records: s.records, nodes: s.nodes, memory: newMemory()}
+	s.Decisions.collect = s.nodes.collectIntents
 	s.tokens = &tokenStore{Config: c, keys: r}
 	s.client = &peerClient{
 		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,

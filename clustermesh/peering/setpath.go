@@ -369,7 +369,8 @@ func (c *pathChanger) checkNodesFollow(ctx context.Context, p Peer) error {
 		return err
 	}
 	for node := range f.Lagging {
-		if f.Lagging[node] != agentSilent { // the peer gets this error, and must not learn a scope
+		// The peer gets this error, and must not learn a scope.
+		if why := f.Lagging[node]; why != agentSilent && why != unregistered {
 			f.Lagging[node] = "its agent is behind"
 		}
 	}

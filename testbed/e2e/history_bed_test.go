@@ -31,16 +31,20 @@ type historyBed struct {
 
 	connected bool
 	granted   scope.Scope
+	// accepted is true if east accepts the policies that west shares.
+	accepted bool
 	// isolated is true while east/node2 cannot reach etcd, and so cannot follow.
 	isolated bool
 }
 
-// newHistoryBed runs the commit in CAUSEWAY_HISTORY_RELEASE, if that is set.
+// historyRelease is the commit to run instead of the working tree, if any.
+var historyRelease = os.Getenv("CAUSEWAY_HISTORY_RELEASE")
+
 func newHistoryBed(t *testing.T, o testbed.Options) *historyBed {
 	testenv.Bed(t)
 	var err error
-	if release := os.Getenv("CAUSEWAY_HISTORY_RELEASE"); release != "" {
-		o.Binary = releasedProgram(t, release)
+	if historyRelease != "" {
+		o.Binary = releasedProgram(t, historyRelease)
 	} else if o.Binary, err = realBinary(); err != nil {
 		t.Fatal(err)
 	}
@@ -113,18 +117,11 @@ func (b *historyBed) allowed(set scope.Namespaces) []string {
 }
 
 func (b *historyBed) nodeChecks(node string) []func() string {
-	checks := []func() string{func() string { return b.importProblem(node) }}
+	checks := []func() string{
+		func() string { return b.importProblem(node) }, func() string { return b.consentProblem(node) },
+	}
 	reach := func(from, to *party, want bool) {
-		checks = append(checks, func() string {
-			conn, err := from.dial("tcp", to.at(7001), silence)
-			if err == nil {
-				conn.Close()
-			}
-			if (err == nil) != want {
-				return fmt.Sprintf("%s reaches %s: %t", from.name, to.name, err == nil)
-			}
-			return ""
-		})
+		checks = append(checks, func() string { return reachProblem(from, to, want) })
 	}
 	for _, namespace := range historyNamespaces {
 		pod := b.pods[[2]string{node, namespace}]
@@ -134,6 +131,41 @@ func (b *historyBed) nodeChecks(node string) []func() string {
 		}
 	}
 	return checks
+}
+
+func reachProblem(from, to *party, want bool) string {
+	conn, err := from.dial("tcp", to.at(7001), silence)
+	if err == nil {
+		conn.Close()
+	}
+	if (err == nil) != want {
+		return fmt.Sprintf("%s reaches %s: %t", from.name, to.name, err == nil)
+	}
+	return ""
+}
+
+// awaitLimits waits until west reaches no hidden pod on a node of east.
+func (b *historyBed) awaitLimits(node string) {
+	for _, namespace := range historyNamespaces {
+		if !slices.Contains(b.allowed(b.granted.Export), namespace) {
+			b.eventually(node+" has the newest limits", func() string {
+				return reachProblem(b.buyer, b.pods[[2]string{node, namespace}], false)
+			})
+		}
+	}
+}
+
+func (b *historyBed) consentProblem(node string) string {
+	client := b.bed.Client("east", node)
+	defer client.Close()
+	s, err := client.PolicyStatus(b.Context())
+	if err != nil {
+		return err.Error()
+	}
+	if slices.Contains(s.Accepted, "west") != b.accepted {
+		return fmt.Sprintf("east/%s accepts the policies of %v", node, s.Accepted)
+	}
+	return ""
 }
 
 func (b *historyBed) importProblem(node string) string {

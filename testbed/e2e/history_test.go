@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/scope"
@@ -28,7 +27,9 @@ type history struct {
 }
 
 func newHistory(t *testing.T, seed uint64, o testbed.Options) *history {
-	return &history{historyBed: newHistoryBed(t, o), random: rand.New(rand.NewPCG(seed, 0))}
+	return &history{
+		historyBed: newHistoryBed(t, o), random: rand.New(rand.NewPCG(seed, 0)), unconfirmed: historyRelease != "",
+	}
 }
 
 type historyStep struct {
@@ -49,7 +50,10 @@ func (h *history) steps() []historyStep {
 		{"disconnect", 2, h.connected, h.disconnectWest},
 		{"leave", 1, h.connected, func() { h.admin("west", "disconnect", "east"); h.connected = false }},
 		{"expire", 2, h.connected, h.expire},
-		{"rotate", 1, h.connected && !h.isolated, h.rotateCerts},
+		{"rotate certificates", 1, h.connected && !h.isolated, h.rotateCerts},
+		{"rotate gossip keys", 2, !h.isolated, h.rotateKeys},
+		{"accept", 1, h.connected && !h.accepted, func() { h.acceptPolicies(true) }},
+		{"withdraw", 2, h.accepted, func() { h.acceptPolicies(false) }},
 		{"back up", 2, true, h.backUp},
 		{"restore", 3, len(h.backups) > 0, h.restore},
 		{"isolate", 3, !h.isolated, func() { h.cutOff("node2"); h.isolated = true }},
@@ -136,12 +140,27 @@ func (h *history) token(cluster string, flags ...string) string {
 	return strings.TrimSpace(h.command(cluster+"/node1", append([]string{"sh", "-c", script, "sh"}, flags...)...))
 }
 
+// joinWith connects two clusters. It tries again only where the product says to wait.
+func (h *history) joinWith(joiner, issuer string, tokenFlags []string, flags ...string) {
+	h.eventually(joiner+" joins "+issuer, func() string {
+		args := append([]string{"clustermesh", "connect", h.token(issuer, tokenFlags...)}, flags...)
+		out, code := run(h.T, h.bed, joiner+"/node1", args...)
+		if code == 0 {
+			return ""
+		}
+		if !strings.Contains(out, "is rotating its gossip keys") && !strings.Contains(out, "kept in memory") {
+			h.Fatalf("%s cannot join %s: %s", joiner, issuer, out)
+		}
+		return out
+	})
+}
+
 // reconnect connects in a random direction. The flags are east's.
 func (h *history) reconnect(flags ...string) {
 	if h.random.IntN(2) == 0 {
-		h.admin("west", "connect", "--isolated", h.token("east", flags...))
+		h.joinWith("west", "east", flags, "--isolated")
 	} else {
-		h.admin("east", append([]string{"connect", "--isolated", h.token("west")}, flags...)...)
+		h.joinWith("east", "west", nil, append(flags, "--isolated")...)
 	}
 	h.connected, h.reader = true, h.copyOfPeer("east", "west")
 }
@@ -149,7 +168,7 @@ func (h *history) reconnect(flags ...string) {
 func (h *history) connectWithScope() {
 	to := h.randomScope()
 	flags := scopeArgs(to)
-	if to.Intersect(h.granted) != to {
+	if to.Intersect(h.granted) != to && historyRelease == "" {
 		flags = append(flags, "--allow-wider-access")
 	}
 	h.granted = to
@@ -158,7 +177,7 @@ func (h *history) connectWithScope() {
 
 // introduce has west join north, which is east's peer. That grants nothing in east.
 func (h *history) introduce() {
-	run(h.T, h.bed, "west/node1", "clustermesh", "connect", h.token("north"))
+	h.joinWith("west", "north", nil)
 	h.wantConnected("west", "north")
 	h.admin("west", "disconnect", "north")
 	h.admin("north", "disconnect", "west")
@@ -176,6 +195,36 @@ func (h *history) rotateCerts() {
 	h.admin("west", "certs", "rotate")
 }
 
+// rotateKeys replaces the gossip keys from east or west. Each step depends on the current
+// keys, because the automatic rotation after a disconnect may come in between.
+func (h *history) rotateKeys() {
+	cluster := []string{"east", "west"}[h.random.IntN(2)]
+	old := h.gossipKeys(cluster)
+	isOld := func(key string) bool { return slices.Contains(old, key) }
+	h.eventually("rotating the gossip keys in "+cluster, func() string {
+		keys := h.gossipKeys(cluster)
+		fresh, step := slices.DeleteFunc(slices.Clone(keys), isOld), []string{"add"}
+		switch {
+		case len(fresh) == len(keys):
+			return ""
+		case !isOld(keys[0]):
+			step = []string{"remove", keys[slices.IndexFunc(keys, isOld)]}
+		case len(fresh) > 0:
+			step = []string{"use", fresh[0]}
+		}
+		out, code := run(h.T, h.bed, cluster+"/node1", append([]string{"clustermesh", "keyring"}, step...)...)
+		if code != 0 {
+			h.Logf("keyring %v: %s", step, out)
+		}
+		return fmt.Sprint(step, out)
+	})
+}
+
+func (h *history) acceptPolicies(accept bool) {
+	h.accepted = accept
+	h.admin("east", "policy", "accept", "west", fmt.Sprint("--undo=", !accept))
+}
+
 func (h *history) backUp() {
 	h.backups = append(h.backups, filepath.Join(h.TempDir(), "east.json"))
 	h.admin("east", "kvstore", "backup", h.backups[len(h.backups)-1])
@@ -187,9 +236,6 @@ func (h *history) restore() {
 
 func (h *history) cutOff(node string) {
 	h.must(h.bed.Partition(h.Context(), testbed.Partition{A: "east/" + node, B: "east/kvstore", Loss: 100}))
-	// A connect that happens to reach this node would fail with "try again".
-	port := testbed.Port{Protocol: "TCP", Number: peering.DefaultPort}
-	h.must(h.bed.Partition(h.Context(), testbed.Partition{A: "east/" + node, B: "west", Port: port, Loss: 100}))
 }
 
 // loseEtcd deletes etcd's data. An isolated node then reaches it first.
@@ -213,6 +259,7 @@ func (h *history) loseEtcd() {
 	}
 	await(identity.ClusterKey)
 	await(identity.NodeKey("east", "node2"))
+	h.awaitLimits("node2") // although node1 may not have reached etcd yet
 	h.must(h.bed.HealAll(h.Context()))
 	h.isolated = false
 	await(identity.NodeKey("east", "node1"))
@@ -225,6 +272,9 @@ func TestShortAccessHistory(t *testing.T) {
 	h := newHistory(t, 1, testbed.Options{Nodes: 1})
 	h.play("connect", "back up", "narrow", "restore", "expire", "disconnect", "restore", "connect")
 }
+
+// stepsVariable replaces the history, to reproduce a failure in fewer steps.
+const stepsVariable = "CAUSEWAY_HISTORY_STEPS"
 
 // TestAccessHistories checks after each step that west has exactly the access that east
 // last granted. CAUSEWAY_SEED and CAUSEWAY_ROUNDS change the random part.
@@ -240,7 +290,10 @@ func TestAccessHistories(t *testing.T) {
 			h := newHistory(t, 2*seed+uint64(i), testbed.Options{
 				Clusters: []string{"east", "west", "north"}, Nodes: 2, NodeCredentials: credentials == "per-node",
 			})
-			h.play("connect", "back up")
+			if h.play("connect", "back up"); os.Getenv(stepsVariable) != "" {
+				h.play(strings.Split(os.Getenv(stepsVariable), ",")...)
+				return
+			}
 			for range numberFrom(t, roundsVariable, 30) {
 				h.play(h.randomStep())
 			}
@@ -248,7 +301,8 @@ func TestAccessHistories(t *testing.T) {
 			if h.play("heal"); !h.connected {
 				h.play("connect")
 			}
-			h.play("lift", "isolate", "narrow", "lose etcd", "isolate", "expire", "lose etcd")
+			h.play("lift", "accept", "back up", "isolate", "narrow", "withdraw", "lose etcd")
+			h.play("rotate certificates", "rotate gossip keys", "restore", "isolate", "expire", "lose etcd")
 			h.play("lift", "isolate", "disconnect", "lose etcd", "introduce")
 		})
 	}

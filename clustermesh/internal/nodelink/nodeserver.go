@@ -38,6 +38,7 @@ type nodeDispatcher struct {
 // dispatcher returns the front server's credentials.
 func (n *nodeServer) dispatcher(apiTLS TLSFunc) nodeDispatcher {
 	selectTLS := func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
+		n.yield(hello.Context(), hello.ServerName)
 		if servedByNode(n.Auth.Self.Cluster, hello.ServerName) {
 			return n.Auth.localTLS(hello)
 		}

@@ -49,6 +49,7 @@ func (p *passthrough) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthI
 	p.first.forget(raw.RemoteAddr().String()) // the holder sees the requests
 	p.running.Go(func() {
 		defer conn.Close()
+		p.server.yield(p.ctx, name)
 		if err := p.forward(conn); err != nil {
 			p.server.Log.Debug("failed to forward a peering connection", "from", raw.RemoteAddr(), "error", err)
 		}

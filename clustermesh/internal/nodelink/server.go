@@ -7,7 +7,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"time"
 
+	"golang.org/x/sync/singleflight"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 )
@@ -25,7 +27,29 @@ type Server struct {
 	// ServeEtcdProxy, if set, serves the admitted connections of the etcd proxy
 	// until ctx is done.
 	ServeEtcdProxy func(ctx context.Context, l net.Listener) error
-	Log            *slog.Logger
+	// Ready, if set, checks that this node can serve requests. See yield.
+	Ready func(ctx context.Context) bool
+	Log   *slog.Logger
+
+	checking singleflight.Group
+}
+
+// yieldDelay exceeds the stagger of a distant client, but no client's timeout.
+const yieldDelay = 750 * time.Millisecond
+
+// yield delays a handshake while this node is not ready. Clients of all releases use
+// the first endpoint that completes one, so they get another node. If there is none,
+// they still get this one's response, which says what is wrong.
+func (s *Server) yield(ctx context.Context, serverName string) {
+	if s.Ready == nil || serverName == ProxyServerName(s.Auth.Self.Cluster) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, yieldDelay)
+	defer cancel()
+	// The client is not authenticated yet, so only one check runs at a time.
+	if ready, _, _ := s.checking.Do("", func() (any, error) { return s.Ready(ctx), nil }); !ready.(bool) {
+		<-ctx.Done()
+	}
 }
 
 // TLSFunc is a [tls.Config.GetConfigForClient].
