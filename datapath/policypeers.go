@@ -1,6 +1,7 @@
 package datapath
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"errors"
@@ -89,6 +90,18 @@ func (c *classes) PutIdentity(n identity.Number, peers []policy.ID, stays func(p
 	return err
 }
 
+// AddPeers adds peers to the identities in the map for which to returns true.
+func (c *classes) AddPeers(peers []policy.ID, to func(identity.Number) bool) (err error) {
+	peers = slices.Sorted(slices.Values(peers))
+	stays := func(id policy.ID) bool { _, added := slices.BinarySearch(peers, id); return !added }
+	for n := range c.identities {
+		if to(identity.Number(n)) {
+			err = cmp.Or(err, c.PutIdentity(identity.Number(n), slices.Clone(peers), stays))
+		}
+	}
+	return err
+}
+
 // PruneIdentities removes the identities for which gone returns true.
 func (c *classes) PruneIdentities(gone func(identity.Number) bool) (err error) {
 	for n := range c.identities {
@@ -148,6 +161,9 @@ func (c *classes) putRange(prefix netip.Prefix, peers []policy.ID, stays func(po
 	c.ranges[prefix] = class
 	return nil
 }
+
+// PodCIDRs returns the pod CIDRs that match any peer. It may be called without Open.
+func (c *classes) PodCIDRs() []netip.Prefix { return slices.Collect(maps.Keys(c.podCIDRs)) }
 
 // PutPodCIDRs writes, for the pod CIDRs of all nodes, the peers of index that
 // contain each. They match the pods that connect through their node's proxy.

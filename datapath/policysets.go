@@ -68,6 +68,22 @@ func (p *Policies) PutSet(s *policy.Set) error {
 	return nil
 }
 
+// PeersInUse returns the peers of the sets that any subject has.
+func (p *Policies) PeersInUse() map[policy.ID]bool {
+	sets, peers := map[policy.ID]bool{}, map[policy.ID]bool{}
+	for _, s := range p.subjects {
+		sets[policy.ID(s.Set)], sets[policy.ID(s.Audited)] = true, true
+	}
+	for id, set := range p.sets {
+		if sets[id] {
+			for _, key := range set.keys {
+				peers[policy.ID(key.Peer)] = true
+			}
+		}
+	}
+	return peers
+}
+
 func (p *Policies) removeSet(id policy.ID) (err error) {
 	for _, key := range p.sets[id].keys {
 		err = errors.Join(err, p.View().rules.del(key))

@@ -96,7 +96,7 @@ func (c *compiler) rule(r Cited, m Match) {
 	var peers []Peer
 	for _, p := range r.Peers {
 		if peers = append(peers, p); p.Kind == Pod && r.Action == Deny {
-			peers = append(peers, Peer{Kind: Stranger})
+			peers = append(peers, Peer{Kind: Stranger}, Peer{Kind: unchecked, Pods: p.Pods})
 		}
 		c.watchDNS = c.watchDNS || p.Name != "" && r.Policy.Tier != Network
 		if r.Direction == Ingress && p.Block.IsValid() {
@@ -161,6 +161,10 @@ func (c *compiler) add(m Match, peers ...Peer) {
 		c.Matches = append(c.Matches, m)
 	}
 }
+
+// Unchecked returns the ID that marks an identity which could not be tested against
+// the peer's pod selector. Only deny rules with that selector match it.
+func (p Peer) Unchecked() ID { return Peer{Kind: unchecked, Pods: p.Pods}.id() }
 
 func (p Peer) id() ID {
 	if p.Any {

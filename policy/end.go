@@ -65,6 +65,8 @@ const (
 	// Stranger is a pod whose labels are not known yet. It matches every pod
 	// selector in a deny rule.
 	Stranger Kind = "unknown pod"
+	// unchecked is the kind of no End; see [Peer.Unchecked].
+	unchecked Kind = "unchecked pod"
 )
 
 // End is one end of a connection.

@@ -109,6 +109,30 @@ func (k *fakeKernel) PutIdentity(n identity.Number, peers []policy.ID, keep func
 	return k.write("PutIdentity", func() { k.identities[n] = peers })
 }
 
+func (k *fakeKernel) AddPeers(peers []policy.ID, to func(identity.Number) bool) error {
+	return k.write("AddPeers", func() {
+		for n, had := range k.identities {
+			if to(n) {
+				k.identities[n] = slices.Concat(had, peers)
+			}
+		}
+	})
+}
+
+func (k *fakeKernel) PodCIDRs() []netip.Prefix { return slices.Clone(k.podCIDRs) }
+
+func (k *fakeKernel) PeersInUse() map[policy.ID]bool {
+	peers := map[policy.ID]bool{}
+	for _, s := range k.subjects {
+		if set := k.sets[s.Set]; set != nil {
+			for id := range set.Peers {
+				peers[id] = true
+			}
+		}
+	}
+	return peers
+}
+
 func (k *fakeKernel) PutNodeAddresses(all map[netip.Addr]identity.Number) error {
 	return k.write("PutNodeAddresses", func() { k.nodes = all })
 }

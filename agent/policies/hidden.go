@@ -23,7 +23,7 @@ func (k *kernelSync) updatePodCIDRs(v view) {
 	if k.index == nil {
 		return
 	}
-	cidrs := v.podCIDRs()
+	cidrs := k.wantedPodCIDRs(v)
 	if slices.Equal(cidrs, k.podCIDRs) {
 		return
 	}

@@ -29,6 +29,8 @@ type kernelSync struct {
 	pods  map[int]installedSubject
 	// podCIDRs are those of all nodes, as last written.
 	podCIDRs []netip.Prefix
+	// inheritedCIDRs are the previous agent's, of nodes that are not listed yet.
+	inheritedCIDRs []netip.Prefix
 	// setsPublished is true once the table has all sets. Other goroutines read it.
 	setsPublished atomic.Bool
 
@@ -63,7 +65,9 @@ type installedSubject struct {
 }
 
 func newKernelSync(cfg Config, m kernelMaps) kernelSync {
-	return kernelSync{cfg: cfg, maps: m, problems: map[string]string{}, unenforced: map[string]error{}}
+	return kernelSync{
+		cfg: cfg, maps: m, inheritedCIDRs: m.PodCIDRs(), problems: map[string]string{}, unenforced: map[string]error{},
+	}
 }
 
 // apply installs the pods' sets. A pod whose set does not fit in the maps has
@@ -164,7 +168,7 @@ func (k *kernelSync) putPeers(v view, sets map[policy.ID]*policy.Set) error {
 	if !hasNew {
 		return nil
 	}
-	return k.putAll(v, k.keepPeer)
+	return cmp.Or(k.markUnchecked(v, peers, before), k.putAll(v, k.keepPeer))
 }
 
 // keepPeer reports whether a peer belongs only to old sets, which pods may
@@ -172,7 +176,7 @@ func (k *kernelSync) putPeers(v view, sets map[policy.ID]*policy.Set) error {
 func (k *kernelSync) keepPeer(id policy.ID) bool { return !k.index.Has(id) }
 
 func (k *kernelSync) putAll(v view, keep func(policy.ID) bool) error {
-	k.podCIDRs = v.podCIDRs()
+	k.podCIDRs = k.wantedPodCIDRs(v)
 	err := cmp.Or(k.maps.PutRanges(k.index, keep), k.maps.PutPodCIDRs(k.index, k.podCIDRs, keep))
 	for n, kind := range reserved {
 		err = cmp.Or(err, k.maps.PutIdentity(n, k.index.Of(&policy.End{Kind: kind}), keep))
@@ -299,6 +303,7 @@ func (k *kernelSync) gc(v view) time.Time {
 	if err != nil {
 		k.cfg.Log.Warn("failed to remove unused policy state from the kernel", "error", err)
 	}
+	k.pruneInheritedCIDRs()
 	k.gcRequested = time.Time{}
 	return k.gc(v)
 }

@@ -20,6 +20,7 @@ type kernelMaps interface {
 	PutRanges(index *policy.Index, keep func(policy.ID) bool) error
 	PutPodCIDRs(index *policy.Index, cidrs []netip.Prefix, keep func(policy.ID) bool) error
 	PutIdentity(n identity.Number, peers []policy.ID, keep func(policy.ID) bool) error
+	AddPeers(peers []policy.ID, to func(identity.Number) bool) error
 	PutNodeAddresses(map[netip.Addr]identity.Number) error
 	PutAuthRoles(roles map[identity.Number]datapath.AuthRole, replace bool) error
 	CacheAnswers() error
@@ -30,6 +31,8 @@ type kernelMaps interface {
 	Prune(isPod func(ifindex int) bool) error
 	PruneIdentities(gone func(identity.Number) bool) error
 
+	PeersInUse() map[policy.ID]bool
+	PodCIDRs() []netip.Prefix
 	Resolved(pod netip.Addr) (map[netip.Addr][]string, error)
 	HostAddresses() ([]netip.Addr, error)
 	NeedsFrontends() bool
