@@ -45,11 +45,13 @@ func LeaveNode() error {
 	if err := os.RemoveAll(transit.ConfigFile((&Config{StateDir: defaultStateDir}).transitDir())); err != nil {
 		return fmt.Errorf("stop the transit process: %w", err)
 	}
-	dnsfeed.StopServer(context.Background(), (&Config{StateDir: defaultStateDir}).dnsDir())
+	if err := StopPublicServers(); err != nil {
+		return err
+	}
 	if err := os.RemoveAll((&Config{StateDir: defaultStateDir}).lastKnownDir()); err != nil {
 		return fmt.Errorf("remove the mesh's last known state: %w", err)
 	}
-	if err := stopCompanions(companionCgroup); err != nil {
+	if err := stopCompanions(companionCgroup, "proxy", "wireguard", "transit"); err != nil {
 		return fmt.Errorf("stop the proxies and tunnel processes: %w", err)
 	}
 	if err := RemoveSVIDs(); err != nil {
@@ -74,6 +76,20 @@ func RemoveSVIDs() error {
 	return nil
 }
 
+// StopPublicServers stops the gateway proxy, the global DNS server and ARP and NDP
+// for load balancer IPs, which would continue until a reboot. Like [RemoveSVIDs], it
+// also applies if running pods still need the datapath.
+func StopPublicServers() error {
+	dnsfeed.StopServer(context.Background(), (&Config{StateDir: defaultStateDir}).dnsDir())
+	if err := stopCompanions(companionCgroup, "proxy"+gatewayCgroupSuffix, "dns"); err != nil {
+		return fmt.Errorf("stop the gateway proxy and the DNS server: %w", err)
+	}
+	if err := datapath.WithdrawAnnouncements(defaultBPFFS); err != nil {
+		return fmt.Errorf("stop announcing load balancer IPs: %w", err)
+	}
+	return nil
+}
+
 // IsRunning reports whether an agent listens on the default socket.
 func IsRunning() bool {
 	conn, err := net.Dial("unix", api.DefaultSocket)
@@ -90,9 +106,9 @@ func HasRun() bool {
 }
 
 // stopCompanions kills the processes in the companions' cgroups, and removes those.
-func stopCompanions(parent string) error {
+func stopCompanions(parent string, names ...string) error {
 	const attempts, interval = 100, 50 * time.Millisecond
-	for _, name := range []string{"proxy", "proxy" + gatewayCgroupSuffix, "wireguard", "transit", "dns"} {
+	for _, name := range names {
 		dir := filepath.Join(parent, name)
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {
 			continue

@@ -86,7 +86,7 @@ func (a *addresses) assign(
 			row = &routing.Announcement{ID: objects.IDOf(s), Addresses: result.Addresses, Local: local}
 		}
 		rows = a.announce(rows, objects.IDOf(s), row)
-		if updated := withAddresses(s, result.Addresses, now); updated != nil {
+		if updated := pool.WithAddresses(s, result.Addresses, now); updated != nil {
 			changes.statuses = append(changes.statuses, updated)
 		}
 		if len(result.Problems) > 0 {

@@ -12,6 +12,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"causeway/controller/pool"
 	"causeway/gateway"
 	"causeway/internal/routing"
 	"causeway/k8s"
@@ -96,7 +97,7 @@ func (g *gatewayEndpoints) needsEndpoints(s *corev1.Service) bool {
 	case class != nil:
 		return *class != gateway.PoolClass
 	}
-	return !g.hasPool || assignedByOther(s)
+	return !g.hasPool || pool.AssignedByOther(s)
 }
 
 // gatewaySlices returns a slice for each of a Service's IP families.

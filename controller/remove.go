@@ -9,6 +9,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/controller/pool"
 	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
 )
@@ -75,7 +76,7 @@ func (c *controller) removeServices(ctx context.Context) error {
 			if s, ok := o.(*corev1.Service); ok && generated(s) {
 				failures = errors.Join(failures, c.api.DeleteService(ctx, s))
 			} else if ok && c.Pool.Empty() {
-				if updated := withAddresses(s, nil, time.Now()); updated != nil {
+				if updated := pool.WithAddresses(s, nil, time.Now()); updated != nil {
 					failures = errors.Join(failures, c.api.PatchStatus(ctx, updated))
 				}
 			}

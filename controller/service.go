@@ -1,25 +1,18 @@
 package controller
 
 import (
-	"cmp"
 	"fmt"
 	"net/netip"
 	"slices"
 	"strings"
-	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/controller/pool"
 	"causeway/gateway"
 	"causeway/internal/annotations"
 )
-
-// conditionAssigned marks a Service whose addresses are from the pool. Its
-// message lists them, which reveals if another controller has replaced them.
-const conditionAssigned = "causeway.io/AddressAssigned"
 
 // requestAnnotations list requested addresses, in order of precedence.
 var requestAnnotations = annotations.Names("pool")
@@ -27,25 +20,7 @@ var requestAnnotations = annotations.Names("pool")
 // relevant reports whether a Service may need or have a load balancer IP.
 func relevant(s *corev1.Service) bool {
 	return s != nil && (s.Spec.Type == corev1.ServiceTypeLoadBalancer ||
-		meta.FindStatusCondition(s.Status.Conditions, conditionAssigned) != nil)
-}
-
-func assignedMessage(ingress []corev1.LoadBalancerIngress) string {
-	var names []string
-	for _, in := range ingress {
-		names = append(names, cmp.Or(in.IP, in.Hostname))
-	}
-	return "Assigned from the address pool: " + strings.Join(names, ", ")
-}
-
-// assignedByOther reports whether another controller wrote a Service's addresses.
-func assignedByOther(s *corev1.Service) bool {
-	ingress := s.Status.LoadBalancer.Ingress
-	if class := s.Spec.LoadBalancerClass; len(ingress) == 0 || class != nil && *class == gateway.PoolClass {
-		return false
-	}
-	marker := meta.FindStatusCondition(s.Status.Conditions, conditionAssigned)
-	return marker == nil || marker.Message != assignedMessage(ingress)
+		meta.FindStatusCondition(s.Status.Conditions, pool.ConditionAssigned) != nil)
 }
 
 // requestOf describes a Service to the allocator.
@@ -54,7 +29,7 @@ func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
 	request := pool.Service{
 		Name: s.Namespace + "/" + s.Name, Created: s.CreationTimestamp.Time,
 		Wanted: s.Spec.Type == corev1.ServiceTypeLoadBalancer && !p.Empty() &&
-			(class == nil || *class == gateway.PoolClass) && !assignedByOther(s),
+			(class == nil || *class == gateway.PoolClass) && !pool.AssignedByOther(s),
 	}
 	request.Required = s.Spec.IPFamilyPolicy != nil && *s.Spec.IPFamilyPolicy == corev1.IPFamilyPolicyRequireDualStack
 	for _, family := range s.Spec.IPFamilies {
@@ -116,32 +91,4 @@ func requestedIPs(s *corev1.Service, annotation string) (ips []netip.Addr, err e
 		ips = append(ips, ip.Unmap())
 	}
 	return ips, nil
-}
-
-// withAddresses returns a copy of a Service whose status has the pool's
-// addresses, or nil if it needs no change. It keeps another controller's.
-func withAddresses(s *corev1.Service, ips []netip.Addr, now time.Time) *corev1.Service {
-	var ingress []corev1.LoadBalancerIngress
-	for _, ip := range ips {
-		ingress = append(ingress, corev1.LoadBalancerIngress{
-			IP: ip.String(), IPMode: new(corev1.LoadBalancerIPModeVIP),
-		})
-	}
-	marker, message := meta.FindStatusCondition(s.Status.Conditions, conditionAssigned), assignedMessage(ingress)
-	if len(ips) == 0 && marker == nil || len(ips) > 0 && marker != nil && marker.Message == message &&
-		assignedMessage(s.Status.LoadBalancer.Ingress) == message {
-		return nil
-	}
-	updated := s.DeepCopy()
-	if !assignedByOther(s) {
-		updated.Status.LoadBalancer.Ingress = ingress
-	}
-	meta.RemoveStatusCondition(&updated.Status.Conditions, conditionAssigned)
-	if len(ips) > 0 {
-		updated.Status.Conditions = append(updated.Status.Conditions, metav1.Condition{
-			Type: conditionAssigned, Status: metav1.ConditionTrue, Reason: "Assigned", Message: message,
-			LastTransitionTime: metav1.NewTime(now),
-		})
-	}
-	return updated
 }

@@ -8,6 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"causeway/controller/pool"
 	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/k8s"
@@ -57,7 +58,7 @@ func (t *transitEndpoints) update(changed map[routing.ID]objects.Object) ([]rout
 			w.ApplySlice(service, slice)
 		}
 		included := slices.ContainsFunc(nodes, func(n target) bool { return !n.excluded() })
-		if len(nodes) > 0 && !included && assignedByOther(service) {
+		if len(nodes) > 0 && !included && pool.AssignedByOther(service) {
 			w.Warn(service, "TransitNodesExcluded", "All transit nodes have the label "+
 				corev1.LabelNodeExcludeBalancers+", so most load balancers send them no traffic. "+
 				"Remove it, or label other nodes with "+k8s.LabelTransit+"=true")

@@ -3,10 +3,13 @@ package datapath
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"net"
 	"net/netip"
+	"path/filepath"
 	"slices"
 
+	"github.com/cilium/ebpf"
 	"github.com/mdlayher/arp"
 	"github.com/mdlayher/ethernet"
 	"github.com/mdlayher/ndp"
@@ -39,6 +42,18 @@ func (g *Gateway) Announce(all []Announcement) error {
 		entries[bpfAnnouncedKey{Address: toIP(a.Address), Ifindex: uint32(a.Link)}] = bpfAnnounced{Mac: a.MAC}
 	}
 	return errors.Join(retain(&g.d.Maps.announced, entries), putAll(&g.d.Maps.announced, entries), g.updateUsedFlag())
+}
+
+// WithdrawAnnouncements ends all announcements of a datapath that has no agent.
+func WithdrawAnnouncements(pinDir string) error {
+	m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, bpfMapGatewayAnnounced), nil)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer m.Close()
+	return retain(&table[bpfAnnouncedKey, bpfAnnounced]{m: m}, map[bpfAnnouncedKey]bpfAnnounced{})
 }
 
 // Advertise sends a gratuitous ARP request or an unsolicited neighbor

@@ -15,10 +15,7 @@ type chartPart struct {
 }
 
 // The parentheses tolerate values that were saved by an earlier chart.
-const (
-	gatewayEnabled = "(.Values.gateway).enabled"
-	routesEnabled  = "or " + gatewayEnabled + " .Values.addressPool"
-)
+const gatewayEnabled = "(.Values.gateway).enabled"
 
 func (v values) controllerParts() []chartPart {
 	return []chartPart{

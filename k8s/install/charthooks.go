@@ -86,9 +86,6 @@ func (v values) hookParts() []chartPart {
 				[]rbacv1.PolicyRule{rule("", []string{"services"}, "delete")}),
 			v.controllerClusterRoleBinding(ControllerName + "-leftovers"),
 		}},
-		// Plain "helm template" knows no kinds, and so omits this hook, which kubectl
-		// apply would run at once.
-		{`and (` + routesEnabled + `) (.Capabilities.APIVersions.Has "batch/v1/Job")`, v.cleanupHook()},
 	}
 }
 
@@ -101,17 +98,6 @@ func nameAfterSpec(job []byte) []byte {
 		[]byte("name: "+setupName+"-{{ "+include+" | sha256sum | trunc 8 }}"), 1)
 	return fmt.Appendf(nil, "%s\n{{- %s }}\n{{- define \"causeway.setupSpec\" }}\nspec:\n%s{{- end }}\n",
 		head, include, spec)
-}
-
-func (v values) cleanupHook() []runtime.Object {
-	stop := v.unprivilegedPod("stop", []string{"prepare-gateway", "--undo", "--namespace=" + v.namespace}).Containers
-	return append(hook("pre-delete", 0,
-		v.controllerClusterRole(cleanupName, []rbacv1.PolicyRule{
-			named(rule("apps", []string{"deployments"}, "get", "list", "watch", "delete"), ControllerName),
-			named(rule(gatewayGroup, []string{"gatewayclasses"}, "list", "watch", "delete"), gateway.ClassName),
-		}),
-		v.controllerClusterRoleBinding(cleanupName),
-	), hook("pre-delete", 1, v.cleanupJob(nil, stop...).Unstructured)...)
 }
 
 // hook makes objects a Helm hook. Helm creates those of a lower weight first.

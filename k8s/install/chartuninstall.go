@@ -8,11 +8,14 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+
+	"causeway/gateway"
 )
 
 // The uninstall hook runs "clustermesh clean-nodes". It runs after the deletion,
 // so that its failure, as with an image that does not exist, cannot keep a release
-// installed.
+// installed. The chart must have no pre-delete hook: Argo CD runs both kinds even for
+// a deletion that does not cascade, which a hook can tell only afterwards.
 const (
 	uninstallName      = "causeway-uninstall"
 	uninstallComponent = "uninstall"
@@ -33,6 +36,8 @@ func uninstallPart(v values) chartPart {
 			v.controllerClusterRole(uninstallName, append([]rbacv1.PolicyRule{
 				rule("", []string{"nodes"}, "list", "patch"), rule("", []string{"events"}, "create"),
 				named(rule("apps", []string{"daemonsets"}, "list"), AgentName),
+				rule("", []string{"services"}, "list", "delete"), rule("", []string{"services/status"}, "update"),
+				named(rule(gatewayGroup, []string{"gatewayclasses"}, "get", "list", "watch", "delete"), gateway.ClassName),
 			}, uninstalledPeeringRules()...)),
 			binding,
 		},

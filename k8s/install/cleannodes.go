@@ -45,7 +45,9 @@ func (c *Cluster) CleanNodes(ctx context.Context, o Options, report func(Step)) 
 	})
 }
 
-// CleanRelease is CleanNodes for the chart's post-delete hook, which runs image.
+// CleanRelease is CleanNodes for the chart's post-delete hook, which runs image. It
+// also removes what the controller has left in Kubernetes. Routes stay in etcd's data
+// until the next installation's controller replaces them.
 func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, report func(Step)) error {
 	return c.unlessInstalled(ctx, report, func() error {
 		c.markPeeringsUninstalled(ctx, report)
@@ -56,8 +58,12 @@ func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, rep
 		if err != nil {
 			return err
 		}
+		// The nodes come first, since no pod starts until they are clean.
 		o.Image = image
-		return c.CleanNodes(ctx, *o, report)
+		if err = c.CleanNodes(ctx, *o, report); !o.hasRoutes() {
+			return err
+		}
+		return errors.Join(err, c.api.releaseServices(ctx, report), c.api.deleteGatewayClass(ctx, report))
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -13,7 +14,10 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+	"k8s.io/client-go/rest"
+	"k8s.io/client-go/util/retry"
 
+	"causeway/controller/pool"
 	"causeway/gateway"
 )
 
@@ -31,9 +35,8 @@ var errCleanup = errors.New("the controller's routes and addresses could not be 
 
 // cleanupJob deletes the routes and generated Services. It also releases the
 // pool's addresses, unless args name a pool that stays in use.
-func (v values) cleanupJob(args []string, init ...corev1.Container) entry {
+func (v values) cleanupJob(args []string) entry {
 	pod := v.controllerPod(append([]string{"--remove"}, args...))
-	pod.InitContainers = init
 	return v.job(cleanupName, cleanupComponent, pod)
 }
 
@@ -167,24 +170,47 @@ func condition(object *unstructured.Unstructured, kind string) (message string, 
 // must remain removable, so a failed Job is only a warning.
 func (c *Cluster) uninstallController(ctx context.Context, v values, report func(Step)) error {
 	err := c.cleanUp(ctx, v, nil, report)
-	if !errors.Is(err, errCleanup) {
+	if errors.Is(err, errCleanup) {
+		report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})
+	} else if err != nil {
 		return err
 	}
-	report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})
-	services, err := listObjects[corev1.Service](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{
-		LabelSelector: gateway.LabelServiceProxy + "=" + gateway.ServiceProxyName,
-	})
-	if err != nil {
-		return fmt.Errorf("listing generated Services at %s: %w", c.api.host, err)
-	}
-	for i := range services {
-		e, err := asEntry(&services[i])
-		if err == nil {
-			err = c.api.delete(ctx, e, report)
-		}
+	// The Job does not run if a Helm release is already gone.
+	return c.api.releaseServices(ctx, report)
+}
+
+// releaseServices deletes the generated Services, and takes the pool's addresses from
+// the others. It does not wait for a cloud's load balancers to be deleted.
+func (c *apiClient) releaseServices(ctx context.Context, report func(Step)) error {
+	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
+		services, err := listObjects[corev1.Service](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
 		if err != nil {
-			return err
+			return fmt.Errorf("the API server %s: list Services: %w", c.host, err)
 		}
+		for i := range services {
+			err = errors.Join(err, c.releaseService(ctx, &services[i], report))
+		}
+		return err
+	})
+}
+
+func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, report func(Step)) error {
+	object := "Service " + s.Namespace + "/" + s.Name
+	var request *rest.Request
+	switch released := pool.WithAddresses(s, nil, time.Now()); {
+	case s.DeletionTimestamp != nil:
+		return nil
+	case s.Labels[gateway.LabelServiceProxy] == gateway.ServiceProxyName:
+		request = c.core.Delete()
+	case released != nil:
+		request, object = c.core.Put().SubResource("status").Body(released), "the pool's addresses of "+object
+	default:
+		return nil
 	}
+	err := request.Namespace(s.Namespace).Resource("services").Name(s.Name).Do(ctx).Error()
+	if err != nil && !apierrors.IsNotFound(err) {
+		return fmt.Errorf("the API server %s: delete %s: %w", c.host, object, err)
+	}
+	report(Step{Object: object, Did: Deleted})
 	return nil
 }

@@ -96,13 +96,18 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 			return err
 		}
 	}
+	return c.api.deleteGatewayClass(ctx, report)
+}
+
+// deleteGatewayClass keeps a class that the user has created.
+func (c *apiClient) deleteGatewayClass(ctx context.Context, report func(Step)) error {
 	class := gatewayClass()
-	switch has, err := c.api.resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
+	switch has, err := c.resource(class).Get(ctx, class.GetName(), metav1.GetOptions{}); {
 	case apierrors.IsNotFound(err):
 	case err != nil:
-		return c.api.explain(class, err)
+		return c.explain(class, err)
 	case installedByUs(has):
-		return c.api.delete(ctx, class, report)
+		return c.delete(ctx, class, report)
 	}
 	return nil
 }
@@ -134,7 +139,8 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(Step)) error {
 }
 
 // StopGateway deletes the controller's Deployment and the GatewayClass. It rejects
-// a Deployment from kubectl apply, which runs a pre-delete hook at once.
+// a Deployment from kubectl apply, which runs the pre-delete hook of charts before
+// 0.5.0 at once.
 func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(Step)) error {
 	controller, err := asEntry(values{scope: scope{namespace}}.controller())
 	if err != nil {

@@ -75,15 +75,22 @@ func TestSetupJobIsNamedAfterItsSpec(t *testing.T) {
 	}
 }
 
-func TestCleanupHookNeedsACluster(t *testing.T) {
+// Argo CD runs such a hook even if it then deletes nothing.
+func TestChartHasNoPreDeleteHook(t *testing.T) {
 	defer func(v chartutil.VersionSet) {
 		chartutil.DefaultCapabilities.APIVersions = v
 	}(chartutil.DefaultCapabilities.APIVersions)
 	chartutil.DefaultCapabilities.APIVersions = chartutil.VersionSet{"batch/v1/Job"}
 	o := testOptions()
 	o.Gateway.Enabled = true
-	if job := jsonText(render(t, o)["Job "+o.Namespace+"/"+cleanupName]); !strings.Contains(job, `"pre-delete"`) {
-		t.Errorf("the cleanup Job is %s", job)
+	objects := render(t, o)
+	if job := jsonText(objects["Job "+o.Namespace+"/"+uninstallName]); !strings.Contains(job, `"post-delete"`) {
+		t.Errorf("the uninstall Job is %s", job)
+	}
+	for name, object := range objects {
+		if strings.Contains(jsonText(object), "pre-delete") {
+			t.Errorf("%s is a pre-delete hook", name)
+		}
 	}
 }
 

@@ -47,6 +47,29 @@ func (k *kube) leftOn(node string) (left []string) {
 	return left
 }
 
+// runDeleteHooks does what Argo CD does for a deletion that does not cascade: it runs
+// the hooks, and deletes only those.
+func (h *helm) runDeleteHooks() {
+	h.k.Helper()
+	var access, jobs string
+	for object := range strings.SplitSeq(h.must("get", "hooks", h.release), "\n---\n") {
+		switch {
+		case !strings.Contains(object, "pre-delete") && !strings.Contains(object, "post-delete"):
+		case strings.Contains(object, "\nkind: Job\n"):
+			jobs += object + "\n---\n"
+		default:
+			access += object + "\n---\n"
+		}
+	}
+	for _, step := range [][]string{
+		{access + jobs, "create"}, {jobs, "wait", "--for=condition=Complete", inTime}, {jobs + access, "delete"},
+	} {
+		if _, err := h.k.try(step[0], append(step[1:], "--context", h.cluster, "-f", "-")...); err != nil {
+			h.k.Fatalf("%v\n%s", err, h.hookLogs())
+		}
+	}
+}
+
 func TestKubernetesHelmUninstallCleansNodes(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "iptables")
@@ -90,7 +113,26 @@ func TestKubernetesHelmUninstallCleansNodes(t *testing.T) {
 	isClean("node2")
 
 	t.Log("a release that works is uninstalled while a node is down")
-	helm4.install(values)
+	helm4.install(values + "gateway: {enabled: true}\naddressPool: [172.29.1.200-172.29.1.210]\n")
+	k.apply("east", `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge},
+  spec: {gatewayClassName: causeway, listeners: [{name: http, port: 80, protocol: HTTP}]}}`)
+	k.kubectl("create", "service", "loadbalancer", "plain", "--tcp=80")
+	gateways := func() string {
+		return k.kubectl("get", "gatewayclasses,services", "-o",
+			`jsonpath={range .items[*]}{.metadata.name}={.status.loadBalancer.ingress[*].ip},{end}`)
+	}
+	k.eventually("two addresses from the pool", func() string {
+		if got := gateways(); strings.Count(got, "=172.29.1.2") != 2 {
+			return got
+		}
+		return ""
+	})
+	before := gateways()
+	helm4.runDeleteHooks()
+	k.kubectl("-n", install.DefaultNamespace, "get", "deployment", install.ControllerName)
+	if after := gateways(); after != before {
+		t.Errorf("the hooks alone changed %q to %q", before, after)
+	}
 	podStarts("node1")
 	if left := k.leftOn("node1"); len(left) < 6 {
 		t.Fatalf("the test sees only this of an installation: %q", left)
@@ -101,6 +143,9 @@ func TestKubernetesHelmUninstallCleansNodes(t *testing.T) {
 	}
 	k.kubectl("wait", "--for=condition=Ready=Unknown", "node/node2", inTime)
 	helm4.uninstall()
+	if got := gateways(); got != "kubernetes=,plain=," {
+		t.Errorf("left of the gateway and the pool: %s", got)
+	}
 	// The test-bed's runtime deletes pods with their cached configuration, as CRI-O does.
 	const plugin = "bin/causeway-cni"
 	isClean("node1", plugin)

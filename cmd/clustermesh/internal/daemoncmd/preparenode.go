@@ -122,7 +122,7 @@ func cleanNode(f install.NodeFiles, ifOther, dataPath bool) (remains string, err
 		}
 		if !given && agent.HasRun() {
 			if dataPath && !agent.IsRunning() {
-				err = agent.RemoveSVIDs()
+				err = errors.Join(agent.RemoveSVIDs(), agent.StopPublicServers())
 			}
 			return "there is no other CNI plugin, so Causeway's plugin and datapath stay for the running pods: " +
 				"install another one, and run clustermesh uninstall again", err

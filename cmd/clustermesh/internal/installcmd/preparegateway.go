@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// NewPrepareGatewayCommand returns the command of the Helm chart's pre-delete hook.
+// NewPrepareGatewayCommand returns "clustermesh prepare-gateway".
 func NewPrepareGatewayCommand(e *cli.Env) *cobra.Command {
 	var k cli.KubeFlags
 	var undo bool
@@ -17,8 +17,8 @@ func NewPrepareGatewayCommand(e *cli.Env) *cobra.Command {
 		Long: `Install Gateway API's CRDs and the GatewayClass causeway. CRDs that other software manages are
 left unchanged. Neither install --gateway nor the Helm chart needs this step.
 
---undo deletes the GatewayClass and the controller's Deployment, and keeps the CRDs. The chart
-runs it on helm uninstall.`,
+--undo deletes the GatewayClass and the controller's Deployment, and keeps the CRDs. Charts
+before 0.5.0 run it on helm uninstall.`,
 		Example: "  clustermesh prepare-gateway --context east",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
