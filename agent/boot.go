@@ -202,7 +202,7 @@ func (c *Config) bootClient() (*k8s.Boot, error) {
 func (c *Config) newGate(cluster *k8s.Boot, log *slog.Logger) *gate.Gate {
 	byAddress, pins := c.Cluster.RouteByAddress, c.BPFFS
 	return gate.New(gate.Config{
-		Cluster: cluster, Marker: api.OptionalMarker(c.Socket), Log: log,
+		Cluster: cluster, Mode: c.Policy.mode(), Marker: api.OptionalMarker(c.Socket), Log: log,
 		// The configuration of an agent that fails says nothing about the loaded
 		// datapath, but routeByAddress cannot be changed.
 		Exposed: func() bool {

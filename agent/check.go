@@ -52,6 +52,9 @@ func (c *Config) check() error {
 	if err := c.Maps.check(); err != nil {
 		return err
 	}
+	if err := c.Policy.Mode.Check(); err != nil {
+		return fmt.Errorf("policy.mode: %w", err)
+	}
 	if err := c.BigTCP.Check(); err != nil {
 		return fmt.Errorf("bigTCP: %w", err)
 	}

@@ -6,6 +6,7 @@ import (
 	"causeway/agent/api"
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/policy"
 )
 
 //go:generate go run causeway/deploy/reference ..
@@ -35,6 +36,8 @@ type Config struct {
 	// limits of the node's interfaces. With auto, it is enabled only while it slows
 	// down no path. Default off.
 	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
+	// How network policies are enforced.
+	Policy PolicyConfig `json:"policy,omitzero"`
 	// The Prometheus endpoint.
 	Metrics MetricsConfig `json:"metrics,omitzero"`
 	// Flow records: connections, drops, policy verdicts, requests and DNS
@@ -117,6 +120,19 @@ type ClusterConfig struct {
 	// and node.podCIDRs is not used. Default false.
 	RouteByAddress bool `json:"routeByAddress,omitempty"`
 }
+
+// PolicyConfig holds the policy mode, which should be the same on all nodes.
+type PolicyConfig struct {
+	// The [policy mode](policy-modes.md): default, always to isolate pods without a
+	// policy too, or never to ignore policies. If unset, it is default, or Cilium's
+	// mode alongside Cilium.
+	Mode policy.Enforcement `json:"mode,omitempty"`
+	// Reports the traffic that policies or the mode would deny, and allows it.
+	// Default false.
+	Audit bool `json:"audit,omitempty"`
+}
+
+func (c PolicyConfig) mode() policy.Mode { return policy.Mode{Enforcement: c.Mode, Audit: c.Audit} }
 
 // maxZoneLength is the limit of a Kubernetes label value, in bytes.
 const maxZoneLength = 63

@@ -47,7 +47,7 @@ func (p *policiesPart) Start(ctx context.Context, r *runner) (err error) {
 		Tables: p.tables, Node: p.node.info, Kernel: p.datapath.bpf.Policies(), Sightings: p.datapath.bpf.Sightings,
 		Store: p.store.etcd, Listed: p.store.listed, Mesh: p.store.channels,
 		File: filepath.Join(c.StateDir, "policies.json"), Log: p.log, Cilium: p.cilium.primary,
-		Keys: p.inspection.keys, Secrets: p.inspection.secrets,
+		Keys: p.inspection.keys, Secrets: p.inspection.secrets, Mode: c.Policy.mode(),
 		MeshPorts:      append(meshPorts, c.Encryption.Ports...),
 		StorePorts:     append(storePorts(c.KVStore.Endpoints), c.ControlPorts.ports()...),
 		WireGuardPorts: c.Encryption.Ports, TransitPort: c.Transit.Port, PeerPorts: c.peerPorts(),
@@ -73,7 +73,7 @@ func (p *policiesPart) Start(ctx context.Context, r *runner) (err error) {
 	if p.enforcer, err = policies.New(cfg); err != nil {
 		return err
 	}
-	r.api.Policies, r.api.PolicyRules = p.enforcer, p.enforcer.AllRules
+	r.api.Policies, r.api.PolicyRules, r.api.PolicyMode = p.enforcer, p.enforcer.AllRules, p.enforcer.Mode
 	r.Report(api.ProblemPolicy, p.enforcer.Problems)
 	r.reconcilers.OnPrune(p.enforcer.Settle)
 	r.Go(p.enforcer.Run)

@@ -26,6 +26,7 @@ type Policies struct {
 	s      *Source
 	client dynamic.Interface
 	kinds  map[string]*policyKind
+	cilium *ciliumWatch // nil unless its mode is followed
 
 	mu sync.Mutex
 	// known holds the state that Tell needs for each policy.
@@ -61,6 +62,9 @@ func (s *Source) Policies() (*Policies, error) {
 func (p *Policies) run(ctx context.Context, tasks *errgroup.Group) {
 	for _, k := range p.kinds {
 		tasks.Go(func() error { k.run(ctx); return nil })
+	}
+	if p.cilium != nil {
+		p.cilium.run(ctx, tasks, p.s)
 	}
 }
 

@@ -161,6 +161,8 @@ type kind[T object] struct {
 	all  func(statedb.WriteTxn, []T) error
 	put  func(statedb.WriteTxn, T) error
 	drop func(statedb.WriteTxn, T) error
+	// requested, if set, gets the outcome of each request, with Source.mu held.
+	requested func(error)
 	// tables means that the kind writes rows or affects their meaning.
 	tables bool
 }
@@ -172,7 +174,13 @@ func follow[T object](ctx context.Context, tasks *errgroup.Group, s *Source, cli
 	if k.fields != nil {
 		selected = k.fields.String()
 	}
-	note := func(err error) { s.api.noteKind(k.name, err) }
+	note := func(err error) {
+		if s.api.noteKind(k.name, err); k.requested != nil {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			k.requested(err)
+		}
+	}
 	tasks.Go(func() error {
 		watch.Run(ctx, watch.Kind{
 			Name: k.name, Example: example, From: watch.From(client, k.name, k.labels, selected),

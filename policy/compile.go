@@ -22,11 +22,22 @@ func Compile(policies []*Policy, subject *End, others Receivers) *Set {
 	c := compiler{subject: subject, others: others, Set: Set{Names: map[ID]Pattern{}, Peers: map[ID]Peer{}}}
 	for _, d := range []Direction{Egress, Ingress} {
 		rules, isolating := rulesOf(policies, subject, d)
-		if len(isolating) > 0 {
+		// Isolation in the Baseline tier is that tier's last rule.
+		late := len(isolating) > 0 && !skipsBaseline(isolating)
+		if late {
+			c.add(Match{Direction: d, Effect: Effect{Baseline: ranked(len(rules), Deny)}}, Peer{Any: true})
+		} else if len(isolating) > 0 {
 			c.add(Match{Direction: d, Effect: Effect{Flags: flagIsolated}}, Peer{Any: true})
 		}
 		for place, r := range rules {
-			c.rule(r, Match{Direction: d, Effect: effectOf(r, place), L7: r.L7})
+			effect := effectOf(r, place)
+			switch {
+			case late && r.Policy.Tier == Baseline && r.Action == Pass:
+				effect.Baseline = ranked(place, Deny)
+			case late && r.L7 != nil:
+				effect.Flags |= flagIsolated // L7 rules restrict only an isolated pod.
+			}
+			c.rule(r, Match{Direction: d, Effect: effect, L7: r.L7})
 		}
 	}
 	if c.ingressCIDRs {

@@ -96,7 +96,7 @@ func (w *world) policy() *Policy {
 		}
 		return r
 	})}
-	spec.Isolates = [2]bool{p.Tier == Network && w.IntN(2) == 0, p.Tier == Network && w.IntN(2) == 0}
+	spec.Isolates = [2]bool{p.Tier != Admin && w.IntN(2) == 0, p.Tier != Admin && w.IntN(2) == 0}
 	p.Specs = []Spec{spec}
 	return p
 }

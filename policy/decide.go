@@ -89,13 +89,18 @@ func Decide(policies []*Policy, d Direction, c *Connection) (v Verdict) {
 		v.authenticated = v.Allowed && slices.ContainsFunc(matching[Network], func(r Cited) bool { return r.Authenticated })
 		return v
 	}
+	if baseline := matching[Baseline]; len(baseline) > 0 && baseline[0].Action != Pass && !skipsBaseline(isolating) {
+		return by(baseline[0])
+	}
 	if len(isolating) > 0 {
 		return Verdict{Reason: Isolated, Isolating: isolating, Near: nearest(rules, peer, c)}
 	}
-	if baseline := matching[Baseline]; len(baseline) > 0 && baseline[0].Action != Pass {
-		return by(baseline[0])
-	}
 	return Verdict{Allowed: true, Reason: Open}
+}
+
+// skipsBaseline reports whether a subject's default deny precedes the Baseline tier.
+func skipsBaseline(isolating []*Policy) bool {
+	return slices.ContainsFunc(isolating, func(p *Policy) bool { return p.Tier != Baseline })
 }
 
 func by(r Cited) Verdict { return Verdict{Allowed: r.Action == Allow, Reason: ByRule, By: []Cited{r}} }

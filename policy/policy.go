@@ -61,7 +61,8 @@ type Spec struct {
 	Subject Selector
 	// Nodes, if set, selects nodes instead of pods. Resolve converts it to Subject.
 	Nodes *Reference
-	// Isolates enables default deny, by Direction.
+	// Isolates enables default deny, by Direction. In the Baseline tier, it applies
+	// after that tier's rules.
 	Isolates [2]bool
 	Rules    []Rule
 }

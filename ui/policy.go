@@ -227,6 +227,7 @@ type clusterPolicies struct {
 	Notices     []notice
 	Problems    []string
 	Rows        []policyRow
+	Mode        policy.Mode
 	Hidden      int
 	// Restricted is set if the user does not see all policies.
 	Restricted bool
@@ -247,6 +248,7 @@ func (s *server) policiesPage(r *request) (*page, error) {
 		all := res.value.Policies
 		c := clusterPolicies{clusterTag: r.mesh.tag(v.cluster()), Unavailable: unavailable(res, "policies"), Hidden: max(0, len(all)-maxPolicies)}
 		c.Notices, c.Restricted = outdated(res, "policies"), r.restricted()
+		c.Mode = res.value.Mode
 		c.Problems = slices.Concat(res.value.Problems, res.value.Waiting)
 		c.Problems = c.Problems[:min(len(c.Problems), maxMessages)]
 		for _, p := range all[:len(all)-c.Hidden] {
@@ -262,6 +264,8 @@ func policyRowOf(p api.Policy) policyRow {
 	switch {
 	case p.Offered:
 		row.State, row.Tone = "not accepted", idle
+	case p.Ignored:
+		row.State, row.Tone = "not enforced", warn
 	case p.Refused != "":
 		row.State, row.Tone = "not fully enforced", bad
 	case p.Audit:

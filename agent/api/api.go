@@ -11,6 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/policy"
 	"causeway/tunnel/transit"
 )
 
@@ -229,6 +230,8 @@ type Status struct {
 	PodRanges  []netip.Prefix `json:"podRanges,omitempty"`
 	// Encryption is a summary. PathEncryption serves the details.
 	Encryption EncryptionSummary `json:"encryption"`
+	// PolicyMode is absent in earlier releases, and until policies have been read.
+	PolicyMode policy.Mode `json:"policyMode,omitzero"`
 	// BigTCP is absent in earlier releases.
 	BigTCP BigTCP `json:"bigTCP,omitzero"`
 	// DNSDelegations has the last check of each global DNS zone.

@@ -24,6 +24,8 @@ const (
 type PolicyStatus struct {
 	Cluster  string   `json:"cluster"`
 	Policies []Policy `json:"policies"`
+	// Mode is that of the responding node. It is absent in earlier releases.
+	Mode policy.Mode `json:"mode,omitzero"`
 	// Accepted lists the clusters whose shared policies apply here.
 	Accepted []string `json:"accepted,omitempty"`
 	// Nodes counts the nodes that are not marked dead.
@@ -39,6 +41,9 @@ type Policy struct {
 	policy.Ref
 	Version policy.ID `json:"version,string"`
 	Audit   bool      `json:"audit,omitempty"`
+	// Ignored is set in the mode "never". So is Audit, or earlier clients would show
+	// the policy as enforced.
+	Ignored bool `json:"ignored,omitempty"`
 	// Offered is true if the policy is not enforced because its cluster is not
 	// accepted.
 	Offered bool `json:"offered,omitempty"`
@@ -136,6 +141,8 @@ type PolicySide struct {
 	Nearly []string `json:"nearly,omitempty"`
 	// Audit explains why policies in audit mode would deny the connection.
 	Audit string `json:"audit,omitempty"`
+	// Mode describes the policy mode of Node's cluster, unless it is the default.
+	Mode string `json:"mode,omitempty"`
 }
 
 // PolicyFlow aggregates connections that a policy affected or would affect.

@@ -10,7 +10,8 @@ import (
 // PolicyRules describes a policy of any kind in one form, for display.
 type PolicyRules struct {
 	policy.Ref
-	Audit bool `json:"audit,omitempty"`
+	Audit   bool `json:"audit,omitempty"`
+	Ignored bool `json:"ignored,omitempty"`
 	// Offered and Refused are as in [Policy]. An offered policy has no Specs.
 	Offered bool         `json:"offered,omitempty"`
 	Refused string       `json:"refused,omitempty"`

@@ -25,6 +25,8 @@ type entry struct {
 	// The object kinds and label keys that the policy refers to.
 	kinds, labelKeys map[string]bool
 	selectsNodes     bool
+	// ignored is true in the mode "never".
+	ignored bool
 }
 
 func newEntry(cluster string, d policy.Document, accepted bool) *entry {
@@ -58,6 +60,9 @@ func newEntry(cluster string, d policy.Document, accepted bool) *entry {
 // catalog holds all entries, by document key.
 type catalog struct {
 	entries map[string]*entry
+	mode    policy.Mode
+	// isolation is the built-in policy of the mode "always", or nil.
+	isolation *entry
 	// references holds the last result of each reference. byAddress marks the
 	// referenced Services whose backends are matched by address.
 	references map[string][]policy.Document
@@ -85,16 +90,23 @@ func (c *catalog) update(v view, changed map[policy.Ref]bool) {
 	}
 	for ref := range changed {
 		if d, ok := v.document(ref); ok {
-			c.entries[ref.Key()] = newEntry(v.cluster, d, v.accepts(ref.Cluster))
+			c.entries[ref.Key()] = newEntry(v.cluster, d, v.accepts(ref.Cluster)).under(c.mode)
 		} else {
 			delete(c.entries, ref.Key())
 		}
 	}
 }
 
+// all iterates over the entries and the built-in isolation, whose key is empty.
+func (c *catalog) all(yield func(string, *entry) bool) {
+	if c.isolation == nil || yield("", c.isolation) {
+		maps.All(c.entries)(yield)
+	}
+}
+
 // refersTo reports whether any policy refers to objects of a kind.
 func (c *catalog) refersTo(kind string) bool {
-	for _, e := range c.entries {
+	for _, e := range c.all {
 		if _, ok := e.kinds[kind]; ok {
 			return true
 		}
@@ -127,7 +139,7 @@ func (c *catalog) resolve(v view, synced bool) {
 	}
 	exemptions := c.exemptions.resolved
 	c.exemptions.resolved = nil
-	for key, e := range c.entries {
+	for key, e := range c.all {
 		if e.selectsNodes && c.exemptions.resolved == nil {
 			c.exemptions.resolved = withPublicPeers(v, c.exemptions.parsed, c.wireGuardPorts).Resolve(v.cluster, find)
 			if reflect.DeepEqual(exemptions, c.exemptions.resolved) {
@@ -140,7 +152,11 @@ func (c *catalog) resolve(v view, synced bool) {
 		resolved := e.parsed.WithAliases(aliases).Resolve(v.cluster, find)
 		if !reflect.DeepEqual(resolved, e.resolved) {
 			now := *e
-			now.resolved, c.entries[key] = resolved, &now
+			if now.resolved = resolved; e == c.isolation {
+				c.isolation = &now
+			} else {
+				c.entries[key] = &now
+			}
 		}
 	}
 	c.draining, c.nextExpiry = c.remote.draining()
@@ -163,12 +179,15 @@ func (c *catalog) addRemoteBackends(
 }
 
 // active returns the policies in effect, and a digest that is equal on all
-// nodes with the same policies.
+// nodes with the same policies and mode.
 func (c *catalog) active(v view) (all []*policy.Policy, digest policy.ID) {
 	for _, key := range slices.Sorted(maps.Keys(c.entries)) {
-		if e := c.entries[key]; e.resolved != nil {
+		if e := c.entries[key]; e.resolved != nil && !e.ignored {
 			all, digest = append(all, e.resolved), digest+e.version
 		}
+	}
+	if c.isolation != nil {
+		all = append(all, c.isolation.resolved)
 	}
 	if c.exemptions.resolved != nil {
 		all = append(all, c.exemptions.resolved)
@@ -176,5 +195,5 @@ func (c *catalog) active(v view) (all []*policy.Policy, digest policy.ID) {
 	for group := range v.localDocuments(policy.KindCIDRGroup) {
 		digest += group.Version()
 	}
-	return all, digest
+	return all, digest + c.mode.Version()
 }

@@ -14,7 +14,7 @@ func (e *enforcer) canSkipPeers() bool {
 	}
 	e.catalog.update(e.cfg.view(), e.changed.policies)
 	clear(e.changed.policies)
-	for _, one := range e.catalog.entries {
+	for _, one := range e.catalog.all {
 		if one.parseErr != nil || one.selectsNodes || one.parsed != nil && !onlyAllowsPods(one.parsed) {
 			return false
 		}

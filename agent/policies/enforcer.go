@@ -35,6 +35,8 @@ type enforcer struct {
 	listed      <-chan struct{} // closed when the local etcd's documents have been read
 	publish     func(*snapshot)
 	started     time.Time
+	// ciliumMode is nil unless Cilium's mode is followed.
+	ciliumMode func() (policy.Mode, bool)
 
 	saved    *savedState
 	catalog  catalog
@@ -102,6 +104,9 @@ func newEnforcer(
 			c.referred[policy.KindNode], c.pods = true, c.pods || cfg.Node.Chained
 		}),
 	)
+	if cfg.Cilium && cfg.Kubernetes != nil && cfg.Mode.Enforcement == "" {
+		e.ciliumMode = cfg.Kubernetes.FollowCilium(e.follow.Again)
+	}
 	return e
 }
 
@@ -150,7 +155,8 @@ func (e *enforcer) acceptsSharedPolicies() bool {
 func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 	v, c, first := e.cfg.view(), &e.changed, e.state.entries == nil
 	// The listing may have arrived after this step's snapshot was taken.
-	if first && (!e.readyToApply() || v.Documents.Revision(read) != v.Documents.Revision(v.DB.ReadTxn())) {
+	if !e.syncMode() ||
+		first && (!e.readyToApply() || v.Documents.Revision(read) != v.Documents.Revision(v.DB.ReadTxn())) {
 		return time.Now().Add(max(pollInterval, min(time.Since(e.started)/20, time.Second))), nil
 	}
 	synced := v.kubernetes || e.cfg.Mesh.Settled(v.cluster)
@@ -179,6 +185,8 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 		if e.state.primary = ciliumPrimary; !e.cfg.Cilium {
 			e.state.primary = findPrimary(v, e.cfg.Node.Chained, e.kernel.maps)
 		}
+		e.state.mode = e.catalog.mode
+		e.state.mode.BetweenClusters = e.state.primary == ciliumPrimary
 		e.markOptional()
 		e.syncAuthentication(v) // first, so that no rule waits for its tunnel
 		e.kernel.apply(v, e.desiredSubjects(v))
@@ -211,7 +219,7 @@ func (e *enforcer) readCatalog(v view, synced bool) bool {
 	clear(e.changed.policies)
 	if k := e.cfg.Kubernetes; k != nil {
 		keys, kinds := map[string]bool{}, map[string]bool{}
-		for _, one := range e.catalog.entries {
+		for _, one := range e.catalog.all {
 			maps.Copy(keys, one.labelKeys)
 			for kind, needed := range one.kinds {
 				kinds[kind] = kinds[kind] || needed

@@ -91,6 +91,9 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 	if audited := decide(e.snapshot.policies); enforced.Allowed && !audited.Allowed {
 		enforced.Audit = audited.Why
 	}
+	if mode := e.snapshot.mode; enforced.Node != "" && !mode.IsDefault() {
+		enforced.Mode = mode.Describe()
+	}
 	return enforced, nil
 }
 

@@ -99,7 +99,11 @@ func (p *Policies) syncConditions(ctx context.Context) {
 			if one.NeedsKeys && !keysKnown {
 				one.AwaitsKey = "etcd is unavailable, so the nodes' reports cannot be read"
 			}
-			if err := p.cfg.Kubernetes.Tell(ctx, one.Ref, conditionsOf(one)); err != nil {
+			conditions := conditionsOf(one)
+			if now.mode.Suspends(one.Ref) {
+				conditions[0].Message += "; it is not enforced, because the policy mode is " + now.mode.String()
+			}
+			if err := p.cfg.Kubernetes.Tell(ctx, one.Ref, conditions); err != nil {
 				p.cfg.Log.Debug("failed to write a policy's status; will retry", "policy", one.Ref, "error", err)
 			}
 		}

@@ -56,6 +56,9 @@ func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]b
 	default:
 		var s api.PolicyStatus
 		s, err = p.statusOf(ctx, now)
+		if !now.mode.Enforces() { // As a problem, which earlier releases understand.
+			s.Problems = []string{"it is not enforced, because the policy mode is " + now.mode.String()}
+		}
 		a.Status = api.PolicyStatus{
 			Policies: slices.DeleteFunc(s.Policies, func(one api.Policy) bool { return one.Cluster != cluster }),
 			Waiting:  s.Waiting[:min(len(s.Waiting), 1)], Problems: s.Problems[:min(len(s.Problems), 1)],

@@ -34,6 +34,8 @@ type Config struct {
 	Kernel *datapath.Policies
 	// Cilium means that Cilium is known to be the primary CNI plugin.
 	Cilium bool
+	// Mode is the configured mode. Without an Enforcement, Cilium's is followed.
+	Mode policy.Mode
 	// OptionalMarker, if set, is the file that lets pods start without the agent.
 	// It is written only with NoTransit, which keeps them out of other clusters.
 	OptionalMarker string
@@ -103,6 +105,7 @@ type snapshot struct {
 	entries  map[string]*entry
 	policies []*policy.Policy
 	digest   policy.ID
+	mode     policy.Mode
 	history  history
 	primary  primaryCNI
 	auth     authRules
@@ -165,7 +168,7 @@ func (p *Policies) Problems() []string {
 
 func (f *snapshot) listProblems() []string {
 	const maxProblems = 5
-	all := slices.Sorted(maps.Values(f.problems))
+	all := append(modeProblems(f.mode), slices.Sorted(maps.Values(f.problems))...)
 	return all[:min(len(all), maxProblems)]
 }
 

@@ -22,6 +22,9 @@ func (p *Policies) getRules(r *http.Request) (any, error) {
 		Name: q.Get("name"),
 	}
 	e := now.entries[ref.Key()]
+	if isolation := now.mode.Isolation(p.cfg.Node.Cluster); isolation != nil && isolation.Ref == ref {
+		e = &entry{parsed: isolation} // Flows name it.
+	}
 	if e == nil {
 		return nil, api.Missing("cluster %s has no policy %.300q; clustermesh policy status lists its policies",
 			p.cfg.Node.Cluster, ref.Key())
@@ -41,7 +44,7 @@ func (p *Policies) AllRules() []api.PolicyRules {
 
 func describeEntry(ref policy.Ref, e *entry) api.PolicyRules {
 	rules := api.PolicyRules{
-		Ref: ref, Audit: e.document.Audit == "true", Offered: e.parsed == nil, Specs: []api.PolicySpec{},
+		Ref: ref, Audit: e.audited(), Ignored: e.ignored, Offered: e.parsed == nil, Specs: []api.PolicySpec{},
 	}
 	if e.parseErr != nil {
 		rules.Refused = e.parseErr.Error()

@@ -1,6 +1,7 @@
 package policies
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -29,6 +30,8 @@ type nodeReport struct {
 	Addresses []netip.Addr `json:"addresses,omitempty"`
 	// Keys is nil for a release without TLS inspection.
 	Keys *inspection.Status `json:"keys,omitempty"`
+	// Mode is the mode's name. Releases without it have the default.
+	Mode string `json:"mode,omitempty"`
 }
 
 // minReportInterval is the minimum time between two reports of a node.
@@ -41,7 +44,7 @@ const addressCheckInterval = 2 * time.Second
 func (p *Policies) publishReports(ctx context.Context) {
 	for last := ""; ctx.Err() == nil; {
 		now, keys := p.applied.Load(), p.cfg.Keys.Changed()
-		report := nodeReport{now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status())}
+		report := nodeReport{now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status()), now.mode.String()}
 		value, _ := json.Marshal(report) // cannot fail
 		if now.entries != nil && string(value) != last {
 			if err := p.cfg.Store.Put(ctx, reportsPrefix+p.cfg.Node.Name, value, kv.Leased); err != nil {
@@ -111,7 +114,7 @@ func (p *Policies) isBehind(ctx context.Context) (bool, error) {
 // as this one.
 func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatus, error) {
 	v := p.cfg.view()
-	s := api.PolicyStatus{Cluster: v.cluster, Policies: now.list(v)}
+	s := api.PolicyStatus{Cluster: v.cluster, Mode: now.mode, Policies: now.list(v)}
 	for consent := range v.localDocuments(policy.KindConsent) {
 		s.Accepted = append(s.Accepted, consent.Name)
 	}
@@ -130,7 +133,11 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 			addKeyStatus(&s, n.Name, r.Keys)
 		case ok:
 			markKeysPending(s.Policies, n.Name)
-			s.Waiting = append(s.Waiting, "node "+n.Name+" has different policies")
+			what := "different policies"
+			if mode := cmp.Or(r.Mode, string(policy.EnforceDefault)); mode != now.mode.String() {
+				what = "the policy mode " + mode
+			}
+			s.Waiting = append(s.Waiting, "node "+n.Name+" has "+what)
 		default:
 			s.Waiting = append(s.Waiting,
 				"node "+n.Name+" has no policies: its agent is starting, or runs 0.1.0")
@@ -149,15 +156,18 @@ func (f *snapshot) list(v view) []api.Policy {
 	for _, key := range slices.Sorted(maps.Keys(f.entries)) {
 		e := f.entries[key]
 		one := api.Policy{
-			Ref: e.document.Ref, Version: e.version, Audit: e.document.Audit == "true", Offered: e.parsed == nil,
+			Ref: e.document.Ref, Version: e.version, Audit: e.audited(), Ignored: e.ignored, Offered: e.parsed == nil,
 		}
 		if e.parseErr != nil {
 			one.Refused = e.parseErr.Error()
 		}
 		if e.parsed != nil {
 			notes := slices.Concat(warnings(e.parsed, v.cluster, plain), v.clusterWarnings(e.parsed),
-				f.primary.warnings(e.resolved))
-			if v.lacksDNSRule(e.resolved, f.policies) {
+				modeWarnings(f.mode, e))
+			if !f.mode.Suspends(one.Ref) {
+				notes = append(notes, f.primary.warnings(e.resolved)...)
+			}
+			if !e.ignored && v.lacksDNSRule(e.resolved, f.policies) {
 				notes = append(notes, "toFQDNs matches nothing for pods without a DNS rule: "+
 					"add rules.dns to the rule that allows port 53")
 			}

@@ -75,7 +75,7 @@ func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.
 }
 
 // candidatePolicies returns the policies that would be enforced if candidates
-// were applied.
+// were applied, and the mode did not suspend them.
 func (p *Policies) candidatePolicies(
 	ctx context.Context, now *snapshot, candidates map[policy.Ref]policy.Document,
 ) (all []*policy.Policy, err error) {
@@ -110,9 +110,12 @@ func (p *Policies) candidatePolicies(
 		return found
 	}
 	for _, e := range entries {
-		if e.parsed != nil && !e.parsed.Audit {
+		if e.parsed != nil && e.document.Audit != "true" {
 			all = append(all, e.parsed.WithAliases(now.remote.allAliases()).Resolve(v.cluster, find))
 		}
+	}
+	if isolation := now.mode.Isolation(v.cluster); isolation != nil {
+		all = append(all, isolation.Resolve(v.cluster, find))
 	}
 	return all, nil
 }

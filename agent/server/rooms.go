@@ -21,6 +21,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/scope"
 	"causeway/lb"
+	"causeway/policy"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"
 )
@@ -76,6 +77,8 @@ type Rooms struct {
 
 	// PolicyRules lists the node's policies for a bundle. It may be nil.
 	PolicyRules func() []api.PolicyRules
+	// PolicyMode may be nil.
+	PolicyMode func() policy.Mode
 
 	// Drain drains or undrains this node's backends across the mesh and returns
 	// the number of nodes notified.

@@ -52,6 +52,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 			out.Federated = w.Federated
 		}
 	}
+	if s.PolicyMode != nil {
+		out.PolicyMode = s.PolicyMode()
+	}
 	if s.BigTCP != nil {
 		out.BigTCP = s.BigTCP()
 	}

@@ -28,7 +28,7 @@ func (r *run) mergedName(a, b *site) string {
 // plan gives a cluster global Services for each cluster's pods, so that a request
 // has no local backend to fall back to, and one that it shares with each peer.
 func (r *run) plan(s *site) Plan {
-	p := Plan{Namespace: r.Namespace, Cluster: s.name, Keep: r.Keep}
+	p := Plan{Namespace: r.Namespace, Cluster: s.name, Keep: r.Keep, Isolated: s.status.PolicyMode.Closed()}
 	for _, of := range r.sites {
 		if of != s {
 			p.Peers = append(p.Peers, of.name)

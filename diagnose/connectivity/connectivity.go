@@ -150,6 +150,8 @@ type Plan struct {
 	Peers    []string
 	Services []Service
 	Keep     bool
+	// Isolated means that the pods need a policy to connect at all.
+	Isolated bool
 }
 
 // Service is a Service for the probe pods' probe.Port.

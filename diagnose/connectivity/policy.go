@@ -17,6 +17,15 @@ func (r *run) checkPolicies(ctx context.Context, paths []*path) error {
 			r.begin(p, PolicyIngress, p.to.name+" admits one remote pod and denies the other"),
 			r.begin(p, PolicyEgress, p.from.name+" lets pods reach one remote pod and not the other"))
 	}
+	for _, t := range trials {
+		enforcer := t.path.from
+		if t.Check == PolicyIngress {
+			enforcer = t.path.to
+		}
+		if mode := enforcer.status.PolicyMode; !mode.Enforces() {
+			t.skip("the policy mode of " + enforcer.name + " is " + mode.String())
+		}
+	}
 	round := func(steps func(t *trial, port uint16)) error {
 		for _, t := range trials {
 			t.steps = nil

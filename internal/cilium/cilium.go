@@ -22,6 +22,9 @@ const (
 	WireGuardPort = 51871
 	// MeshService is the Service of Cilium's ClusterMesh API server.
 	MeshService = "clustermesh-apiserver"
+	// ConfigName is Cilium's ConfigMap. PolicyKey and AuditKey set its policy mode.
+	ConfigName          = "cilium-config"
+	PolicyKey, AuditKey = "enable-policy", "policy-audit-mode"
 )
 
 // WireGuardPorts returns Causeway's default ports alongside Cilium. They apply

@@ -77,6 +77,13 @@ var All = slices.Concat([]Option{
 		Schema: OneOf("", "auto", "on", "off", true, false),
 		Usage:  "BIG TCP `MODE`: off, on, or auto to enable it only while no path gets slower (default off)",
 		Doc:    "off (default), on, or auto to enable BIG TCP only while no path gets slower; see docs/use/big-tcp.md"},
+	{Flag: "policy-mode", Value: "policy.mode", Since: "0.5.0", Field: "policyMode", Agent: "policy.mode",
+		Pattern: "default|always|never", Want: "default, always or never",
+		Usage: "network policy `MODE`: default, always or never; if empty, Cilium's mode or else default",
+		Doc: "default, always to isolate pods without a policy too, or never to ignore policies. " +
+			"If empty, it is default, or Cilium's mode alongside Cilium"},
+	{Flag: "policy-audit", Value: "policy.audit", Since: "0.5.0", Field: "policyAudit", Agent: "policy.audit",
+		Default: false, Usage: "report the traffic that network policies would deny, and allow it"},
 	{Flag: "masquerade", Value: "masquerade.enabled", Since: "0.2.0", Default: true,
 		Usage: "SNAT pod traffic that leaves the mesh"},
 	{Flag: "masquerade-bpf", Value: "masquerade.bpf", Since: "0.4.0", Default: false,
@@ -433,6 +440,7 @@ func podOptions(name string) []Option {
 var Sections = map[string]Section{
 	"setup":      {Doc: "A Job checks the values before each install, upgrade and rollback. Fixed values stay fixed"},
 	"masquerade": {Doc: "SNAT to the node's address; see docs/use/cni.md", Empty: true},
+	"policy":     {Doc: "Enforcement of network policies; see docs/use/policy-modes.md", Empty: true},
 	"ports":      {Doc: "Ports on the nodes; see docs/use/ports.md", Empty: true},
 	"controller": {Doc: "The pod settings also apply to the chart's Jobs, the UI and the clusterset.local server"},
 	"gateway":    {Doc: "A hook installs Gateway API's CRDs if they are missing; see docs/use/gateway.md"},

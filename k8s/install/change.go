@@ -70,6 +70,9 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	o.SetDefaults()
 	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.envoyWarnings(ctx, *o)...)
+	if err := c.detector.describePolicyMode(ctx, *o, &f); err != nil {
+		return f, err
+	}
 	if o.Release != "" {
 		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
 		// Default directories that have worked so far are not questioned.

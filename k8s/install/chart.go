@@ -142,7 +142,9 @@ func Chart() (map[string][]byte, error) {
 	}
 	always := chartPart{objects: v.objects()}
 	driver := chartPart{csiDriverEnabled, v.csiDriverObjects()}
-	parts := slices.Concat(v.controllerParts(), v.uiParts(), v.hookParts(), []chartPart{uninstallPart(v), driver, always})
+	chained := chartPart{`eq .Values.mode "` + ModeChained + `"`, v.ciliumAccess()}
+	parts := slices.Concat(v.controllerParts(), v.uiParts(), v.hookParts(),
+		[]chartPart{uninstallPart(v), driver, chained, always})
 	for _, p := range parts {
 		all, err := entries(withKinds(p.objects))
 		if err != nil {

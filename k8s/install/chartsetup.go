@@ -115,6 +115,7 @@ func pluginRules() []rbacv1.PolicyRule {
 		rule("crd.projectcalico.org", []string{"globalnetworkpolicies", "networkpolicies"}, "list"),
 		rule("acn.azure.com", []string{"nodenetworkconfigs"}, "list"),
 		rule("vpcresources.k8s.aws", []string{"securitygrouppolicies"}, "list"),
+		rule("cilium.io", []string{"ciliumnodeconfigs"}, "list"),
 		// Whether Cilium's ClusterMesh is enabled.
 		named(rule("", []string{"services"}, "get"), cilium.MeshService),
 		named(rule("", []string{"secrets"}, "get"), ciliumPeersName),

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -22,7 +23,7 @@ func (f NodeFiles) alongsideCilium() bool {
 }
 
 const (
-	ciliumConfigName = "cilium-config"
+	ciliumConfigName = cilium.ConfigName
 	ciliumPeersName  = "cilium-clustermesh"
 	// gkeCiliumName is the DaemonSet of GKE Dataplane V2.
 	gkeCiliumName = "anetd"
@@ -31,7 +32,7 @@ const (
 // ciliumAgents is a cluster's Cilium: self-managed, or that of AKS or GKE.
 type ciliumAgents struct {
 	*appsv1.DaemonSet
-	// config is empty if the user may not read it.
+	// config is nil if it is missing, or the user may not read it.
 	config map[string]string
 }
 
@@ -55,7 +56,8 @@ func (det detector) findCilium(ctx context.Context) (*ciliumAgents, error) {
 	found := &ciliumAgents{DaemonSet: &daemons[i]}
 	config, err := getObject[corev1.ConfigMap](ctx, det.api, found.Namespace, ciliumConfigName)
 	if err == nil {
-		found.config = config.Data
+		found.config = map[string]string{}
+		maps.Copy(found.config, config.Data)
 	} else if !unreadable(err) {
 		return nil, fmt.Errorf("the API server %s: ConfigMap %s/%s: %w",
 			det.api.host, found.Namespace, ciliumConfigName, err)

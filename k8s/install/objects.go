@@ -208,7 +208,7 @@ func Objects(o Options) ([]runtime.Object, error) {
 // optionalObjects are those that an upgrade deletes when their option is off.
 func (o *Options) optionalObjects() []runtime.Object {
 	return slices.Concat(o.monitoringObjects(), o.controllerObjects(), o.dnsObjects(), o.transitObjects(),
-		o.hubbleObjects(), o.uiObjects(), o.globalDNSObjects())
+		o.hubbleObjects(), o.uiObjects(), o.globalDNSObjects(), o.ciliumObjects())
 }
 
 // objects returns the objects shared with the chart, which leaves the namespace

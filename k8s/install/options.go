@@ -76,6 +76,9 @@ type Options struct {
 	Encryption identity.Encryption `json:"encryption"`
 	// BigTCP sets bigTCP in the agent configuration. Empty means off.
 	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
+	// PolicyMode and PolicyAudit set policy in the agent configuration.
+	PolicyMode  string `json:"policyMode,omitempty"`
+	PolicyAudit bool   `json:"policyAudit,omitempty"`
 	// LogLevel of the agents: debug, info, warn or error.
 	LogLevel string `json:"logLevel,omitempty"`
 	// Aliases sets peering.aliases in the agent configuration. Empty selects the

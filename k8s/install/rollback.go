@@ -34,13 +34,14 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Optio
 		Target: rollback.Target, Losses: &lost, Chained: o.Mode == ModeChained, Gateway: o.Gateway.Enabled,
 		List: func(k kinds.Kind, each func(rollback.Object)) error { return c.api.scan(ctx, k, each) },
 	}
+	var cilium *ciliumAgents
 	if checker.Chained {
-		cilium, err := c.detector.findCilium(ctx)
-		if err != nil {
+		if cilium, err = c.detector.findCilium(ctx); err != nil {
 			return nil, nil, err
 		}
 		checker.Cilium = cilium != nil
 	}
+	o.addPolicyModeLoss(&lost, cilium)
 	err = checker.Run()
 	return o, lost, err
 }

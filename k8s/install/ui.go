@@ -15,7 +15,7 @@ import (
 
 const (
 	// UIName names the objects of the shared UI.
-	UIName = "causeway-ui"
+	UIName = "causeway-ui" // also policy.UIPolicy
 	// ObserverName names the ClusterRole that lets users read flows through the UI.
 	ObserverName = "causeway-observer"
 	// UIFlowsProxy is the UI's port for flows, as the API server's service proxy

@@ -41,6 +41,11 @@ func (c *Cluster) Deploy(ctx context.Context, plan connectivity.Plan) (d connect
 	}); err != nil {
 		return d, err
 	}
+	if plan.Isolated {
+		if err := c.create(ctx, "networking.k8s.io/v1", "networkpolicies", openPolicy(plan.Peers)); err != nil {
+			return d, err
+		}
+	}
 	agent := newest(c.agents)
 	secrets, err := c.copyPullSecrets(ctx, agent)
 	if err != nil {
@@ -219,5 +224,14 @@ func podState(pod corev1.Pod) (state string, hopeless bool) {
 
 // Restrict implements [connectivity.Probes].
 func (c *Cluster) Restrict(ctx context.Context) error {
-	return c.create(ctx, "networking.k8s.io/v1", "networkpolicies", policy(c.plan.Peers))
+	err := c.create(ctx, "networking.k8s.io/v1", "networkpolicies", policy(c.plan.Peers))
+	if err != nil || !c.plan.Isolated {
+		return err
+	}
+	err = c.core.Delete().AbsPath("/apis/networking.k8s.io/v1/namespaces", c.plan.Namespace, "networkpolicies", openName).
+		Do(ctx).Error()
+	if err != nil {
+		return explain("delete networkpolicies", err)
+	}
+	return nil
 }

@@ -143,3 +143,12 @@ func policy(peers []string) *networkingv1.NetworkPolicy {
 		},
 	}
 }
+
+const openName = "probe-open"
+
+// openPolicy allows the ports of policy for every peer.
+func openPolicy(peers []string) *networkingv1.NetworkPolicy {
+	p := policy(peers)
+	p.Name, p.Spec.Ingress[1].From, p.Spec.Egress[1].To = openName, nil, nil
+	return p
+}

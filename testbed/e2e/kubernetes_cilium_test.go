@@ -60,12 +60,11 @@ type ciliumMesh struct {
 	replacesKubeProxy bool
 }
 
-// testAlongsideCilium installs Causeway in a running cluster, uses it, restarts
-// both and uninstalls it.
-func testAlongsideCilium(t *testing.T, network testbed.Network) {
+// newCiliumMesh starts the clusters and their workloads, without Causeway.
+func newCiliumMesh(t *testing.T, network testbed.Network, nodes int) *ciliumMesh {
 	testenv.Tools(t, "clang-19", "iptables")
 	k := ownKubernetes(t, testbed.Options{
-		Clusters: []string{"east", "west"}, Nodes: 2, Bare: true,
+		Clusters: []string{"east", "west"}, Nodes: nodes, Bare: true,
 		Network: testbed.NetworkChained, NetworkOf: map[string]testbed.Network{"west": network},
 	})
 	// Unlike k.mesh, this deletes nothing afterwards, when east is down.
@@ -78,6 +77,14 @@ func testAlongsideCilium(t *testing.T, network testbed.Network) {
 		m.in(c, "wait", "--for=condition=Ready", "pod/client", inTime)
 	}
 	m.east, m.west = m.pods("east"), m.pods("west")
+	return m
+}
+
+// testAlongsideCilium installs Causeway in a running cluster, uses it, restarts
+// both and uninstalls it.
+func testAlongsideCilium(t *testing.T, network testbed.Network) {
+	m := newCiliumMesh(t, network, 2)
+	k := m.kube
 	part := func(name string, check func(*ciliumMesh)) bool {
 		return t.Run(name, func(t *testing.T) {
 			mesh := &kubeMesh{kube: &kube{T: t, bed: k.bed}, namespace: m.namespace}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"causeway/k8s"
+	"causeway/policy"
 )
 
 // Cluster reads from the API server. It is implemented by k8s.Boot.
@@ -28,6 +29,7 @@ type Cluster interface {
 // Config holds the dependencies of a Gate.
 type Config struct {
 	Cluster Cluster
+	Mode    policy.Mode
 	// Exposed reports whether an unattached pod could reach other clusters, where
 	// masquerading would give it its node's identity.
 	Exposed func() bool
@@ -80,6 +82,11 @@ func (g *Gate) Admit(ctx context.Context, namespace, name, uid string, shared bo
 	}
 	if err != nil {
 		return fmt.Errorf("its policies are unknown: %w", err)
+	}
+	if g.cfg.Mode.Closed() {
+		pod.Selected = "the policy mode always"
+	} else if !g.cfg.Mode.Enforces() {
+		pod.Selected, shared = "", false
 	}
 	if reason := mustWait(pod, shared, g.cfg.Exposed()); reason != nil {
 		g.mu.Lock()

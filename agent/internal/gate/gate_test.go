@@ -14,6 +14,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/k8s"
+	"causeway/policy"
 )
 
 func TestWhichPodsWait(t *testing.T) {
@@ -58,6 +59,23 @@ func newGate(t *testing.T, c cluster, exposed bool) *Gate {
 		Cluster: c, Exposed: func() bool { return exposed }, Marker: filepath.Join(t.TempDir(), "marker"),
 		Log: slog.New(slog.DiscardHandler),
 	})
+}
+
+func TestPolicyModeDecides(t *testing.T) {
+	for mode, pod := range map[policy.Mode]string{
+		{Enforcement: policy.EnforceAlways}: "plain", {Enforcement: policy.EnforceNever}: "denied", {Audit: true}: "denied",
+	} {
+		starts := pod == "denied"
+		g := newGate(t, cluster{policies: starts}, false)
+		g.cfg.Mode = mode
+		if err := g.Mark(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		_, marker := os.Stat(g.cfg.Marker)
+		if err := g.Admit(t.Context(), "shop", pod, "", false); (err == nil) != starts || (marker == nil) != starts {
+			t.Errorf("%s: the pod gets %v, and the marker %v", mode, err, marker)
+		}
+	}
 }
 
 func TestStandIn(t *testing.T) {

@@ -117,6 +117,9 @@ func listPods(title string, pods map[string]bool) string {
 // that is killed before it has started stops no pods. It changes nothing if the
 // policies cannot be read.
 func (g *Gate) Mark(ctx context.Context) error {
+	if g.cfg.Mode.Closed() {
+		return g.setMarker(false)
+	}
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
 	needed, err := g.cfg.Cluster.HasPolicies(ctx)
@@ -126,6 +129,7 @@ func (g *Gate) Mark(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	needed = needed && g.cfg.Mode.Enforces()
 	return g.setMarker(!needed && !g.cfg.Exposed())
 }
 

@@ -32,7 +32,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 			"Version Cluster Node Encryption Gossip Stores Peers Unreachable",
 			"OK Problems Degraded ProblemDetails ClusterID Address PodCIDR Started Datapath NodeNumber PodRanges BigTCP " +
 				"L7 Kubernetes Exporter Tables Refusals Transit Announcements Drained PathCheck Behind Maps Credentials " +
-				"DNSDelegations Federated Resources Companions",
+				"DNSDelegations Federated Resources Companions PolicyMode",
 		},
 		of[api.EncryptionSummary](): {"Mode Nodes", "*"},
 		of[api.Members]():           {"Nodes Clusters", "*"},
@@ -66,16 +66,17 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[lb.L7Options]():       {"Affinity Weights Failover", "*"},
 		of[lb.ClusterWeight]():   {"Cluster Weight", ""},
 
-		of[api.PolicyStatus](): {"Cluster Policies Waiting Problems", "Accepted Nodes"},
+		of[api.PolicyStatus](): {"Cluster Mode Policies Waiting Problems", "Accepted Nodes"},
 		of[api.Policy](): {
-			"Ref Audit Offered BetweenClusters Refused", "Version Warning Shared NeedsKeys KeyProblem AwaitsKey",
+			"Ref Audit Ignored Offered BetweenClusters Refused", "Version Warning Shared NeedsKeys KeyProblem AwaitsKey",
 		},
+		of[policy.Mode]():      {"Enforcement Audit Nodes BetweenClusters", "Source Problem"},
 		of[policy.Ref]():       {"Cluster Kind Namespace Name", ""},
-		of[api.PolicyRules]():  {"Ref Audit Offered Refused Specs", ""},
+		of[api.PolicyRules]():  {"Ref Audit Ignored Offered Refused Specs", ""},
 		of[api.PolicySpec]():   {"Subject DefaultDeny Rules", ""},
 		of[api.PolicyRule]():   {"Name Direction Action Peers Ports L7 Authenticated", ""},
 		of[api.PolicyAnswer](): {"Allowed Egress Ingress", "From To Port Protocol Via AskNode"},
-		of[api.PolicySide]():   {"Node Allowed Policy Rule", "Why Nearly Audit"},
+		of[api.PolicySide]():   {"Node Allowed Policy Rule", "Why Nearly Audit Mode"},
 
 		of[api.GatewayList]():        {"Gateways Routes ServiceRoutes Problems Incomplete", "Filters"},
 		of[api.ObjectRef]():          {"Kind Namespace Name", ""},

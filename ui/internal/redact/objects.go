@@ -88,7 +88,7 @@ func replace(message *string) {
 
 // rolloutMessage matches the messages about policies that name only a node.
 var rolloutMessage = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^node \S+ has (different policies$|no policies: )`)
+	return regexp.MustCompile(`^node \S+ has (different policies$|the policy mode [a-z ]+$|no policies: )`)
 })
 
 // Policies keeps the user's policies. Cluster-wide ones are hidden.

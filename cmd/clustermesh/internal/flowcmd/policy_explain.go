@@ -120,6 +120,9 @@ func printPolicyExplanations(p *render.Printer, all []api.PolicyAnswer) {
 				where = " at " + s.Node
 			}
 			p.Printf("  %-8s %s%s: %s\n", []string{"egress", "ingress"}[i], word[s.Allowed], render.Printable(where), render.Printable(s.Why))
+			if s.Mode != "" {
+				p.Printf("           policy mode %s\n", render.Printable(s.Mode))
+			}
 			for _, miss := range s.Nearly {
 				p.Printf("           near miss: %s\n", render.Printable(miss))
 			}

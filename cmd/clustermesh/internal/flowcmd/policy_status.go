@@ -19,10 +19,10 @@ func newPolicyStatusCommand(e *cli.Env) *cobra.Command {
 		Use:   "status [--wait [TIME]]",
 		Short: "List policies and their enforcement status",
 		Long: `List the cluster's policies and whether every node enforces them, including nodes in
-clusters that they are shared with.
+clusters that they are shared with. The policy mode is shown unless it is the default.
 
 Exit codes:
-  0  all live nodes enforce all policies
+  0  all live nodes have all policies, and the same mode
   1  some nodes do not, or a policy is invalid or lacks a key`,
 		Example: "  clustermesh policy status --context east\n  clustermesh policy status --wait --all-contexts",
 		Get: func(c *api.Client, ctx context.Context) (api.PolicyStatus, error) {
@@ -75,6 +75,9 @@ func printPolicyStatus(p *render.Printer, s api.PolicyStatus) {
 	if len(s.Policies) > 0 {
 		p.Table(t)
 	}
+	if text := s.Mode.Describe(); text != "" {
+		p.Printf("policy mode %s\n", render.Printable(text))
+	}
 	for _, one := range s.Policies {
 		if one.Warning != "" {
 			p.Printf("warning: %s: %s\n", render.Printable(one.Ref.String()), render.Printable(one.Warning))
@@ -99,6 +102,8 @@ func policyState(p api.Policy) string {
 	switch {
 	case p.Offered:
 		return "not accepted"
+	case p.Ignored:
+		return "not enforced"
 	case p.Refused != "":
 		return "partly rejected"
 	case p.KeyProblem != "":

@@ -117,6 +117,9 @@ func printStatus(p *render.Printer, s *api.Status) {
 	if text := encryptionText(s.Encryption); text != "" {
 		p.Printf("  %s\n", text)
 	}
+	if text := s.PolicyMode.Describe(); text != "" {
+		p.Printf("  policy mode %s\n", render.Printable(text))
+	}
 	if text := bigTCPText(s.BigTCP); text != "" {
 		p.Printf("  BIG TCP %s\n", text)
 	}

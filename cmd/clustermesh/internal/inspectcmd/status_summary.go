@@ -32,6 +32,9 @@ func printStatusSummary(p *render.Printer, s *api.Status) {
 	if s.Encryption.Mode != "" {
 		line("Encryption", render.Printable(string(s.Encryption.Mode)))
 	}
+	if text := s.PolicyMode.Describe(); text != "" {
+		line("Policy", "mode "+render.Printable(text))
+	}
 	if s.BigTCP.Mode != "" && s.BigTCP.Mode != api.BigTCPOff {
 		line("BIG TCP", bigTCPText(s.BigTCP))
 	}

@@ -1,0 +1,98 @@
+package policies
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/policy"
+)
+
+func TestModeAlways(t *testing.T) {
+	const baseline = `{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {name: base},
+ spec: {tier: Baseline, priority: 1, subject: {namespaces: {}}, egress: [{action: %s, to: [{namespaces: {}}]}]}}`
+	onNode(t, func(n *testNode) {
+		client, friend, foe := n.threePods()
+		n.config.Mode.Enforcement = policy.EnforceAlways
+		n.restart(client, friend, foe)
+		n.want(client, friend, false)
+		n.explains("node/node1", "client", true)
+		n.apply(cnp("client", "enableDefaultDeny: {egress: false}, "+toFriend))
+		n.want(client, friend, true)
+		n.want(client, foe, false)
+		n.explains("client", "friend", false) // by its ingress
+		n.apply(fmt.Sprintf(baseline, "Accept"))
+		n.want(client, foe, true)
+		n.apply(fmt.Sprintf(baseline, "Pass"))
+		n.want(client, foe, false)
+
+		n.explains("198.51.100.10", "node/node1", true)
+		n.config.Mode.Nodes = true
+		n.restart(client)
+		if n.kernel.subjects[datapath.NodeLink].Set == policy.NoSet {
+			n.Error("the node has no rules")
+		}
+		n.explains("198.51.100.10", "node/node1", false)
+	})
+}
+
+func TestModeAlwaysInAChain(t *testing.T) {
+	for _, cilium := range []bool{false, true} {
+		onNode(t, func(n *testNode) {
+			client, c := n.pod("east", "client", "10.1.1.2"), &n.config
+			c.Mode.Enforcement, c.Node.Chained, c.Cilium = policy.EnforceAlways, true, cilium
+			c.OptionalMarker, c.NoTransit = filepath.Join(n.TempDir(), "optional"), true
+			n.restart(client)
+			n.want(client, n.pod("west", "shop", "10.2.1.2"), false)
+			n.explains("client", "198.51.100.10", cilium)
+			if _, err := os.Stat(c.OptionalMarker); (err == nil) != cilium {
+				n.Errorf("Cilium: %t, but the marker that lets pods start without the agent: %v", cilium, err)
+			}
+		})
+	}
+}
+
+func TestModesThatDoNotEnforce(t *testing.T) {
+	for _, mode := range []policy.Mode{{Enforcement: policy.EnforceNever}, {Enforcement: policy.EnforceAlways, Audit: true}} {
+		onNode(t, func(n *testNode) {
+			client, ui := n.pod("east", "client", "10.1.1.2"), n.pod("east", policy.UIPolicy, "10.1.1.3")
+			n.apply(cnp("client", "egressDeny: [{toEntities: [all]}]"))
+			n.apply(knp(policy.UIPolicy, "policyTypes: [Egress]"))
+			n.config.Mode = mode
+			n.restart(client, ui)
+			n.want(client, ui, true)
+			n.want(ui, client, false)
+			if audited := n.kernel.subjects[client.IfIndex].Audited != policy.NoSet; audited != mode.Audit {
+				n.Errorf("%s: audited is %t", mode, audited)
+			}
+
+			// This node runs a release without modes.
+			put(n, n.tables.Nodes, identity.Node{Cluster: "east", Name: "node2"})
+			n.must(n.config.Store.Put(n.Context(), reportsPrefix+"node2", []byte(`{"digest": "0"}`)))
+			s, err := n.status(n.Context())
+			if n.must(err); !s.Policies[0].Audit || s.Policies[0].Ignored == mode.Audit || s.Policies[1].Audit ||
+				fmt.Sprint(s.Waiting) != "[node node2 has the policy mode default]" {
+				n.Errorf("%s: the status is %+v", mode, s)
+			}
+			var a peerResponse
+			text, err := n.Answer(n.Context(), "west", []byte("{}"))
+			if err != nil || json.Unmarshal(text, &a) != nil || len(a.Status.Problems) == 0 {
+				n.Errorf("%s: the owner of a shared policy is told %s, %v", mode, text, err)
+			}
+		})
+	}
+}
+
+func TestUnknownModeIsAProblem(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		n.config.Mode = policy.Mode{Enforcement: policy.EnforceAlways, Problem: "no ConfigMap"}
+		if n.restart(); !strings.Contains(fmt.Sprint(n.Problems()), "uses always: no ConfigMap") {
+			n.Errorf("the problems are %q", n.Problems())
+		}
+	})
+}

@@ -1,0 +1,111 @@
+package install
+
+import (
+	"context"
+	"fmt"
+
+	rbacv1 "k8s.io/api/rbac/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/internal/cilium"
+	"causeway/k8s"
+	"causeway/k8s/rollback"
+	"causeway/policy"
+)
+
+// ciliumAccess lets agents watch Cilium's ConfigMap. Every chained cluster has it,
+// because Cilium may arrive later, and in any namespace.
+func (v scope) ciliumAccess() []runtime.Object {
+	const name, component = AgentName + "-cilium", "cilium"
+	binding := v.controllerClusterRoleBinding(name)
+	binding.Labels, binding.Subjects[0].Name = labels(component), AgentName
+	return []runtime.Object{&rbacv1.ClusterRole{
+		ObjectMeta: v.clusterMeta(name, component),
+		Rules:      []rbacv1.PolicyRule{named(rule("", []string{"configmaps"}, "list", "watch"), cilium.ConfigName)},
+	}, binding}
+}
+
+func (o *Options) ciliumObjects() []runtime.Object {
+	if o.Mode != ModeChained {
+		return nil
+	}
+	return scope{o.Namespace}.ciliumAccess()
+}
+
+func (a *ciliumAgents) policyMode() policy.Mode {
+	return k8s.CiliumPolicyMode(a.Namespace, a.config, a.Spec.Template.Spec)
+}
+
+// policyMode returns the mode that agents use alongside a Cilium, which may be nil.
+func (o *Options) policyMode(beside *ciliumAgents) policy.Mode {
+	m := policy.Mode{Enforcement: policy.Enforcement(o.PolicyMode)}
+	if beside != nil && o.PolicyMode == "" {
+		m = beside.policyMode()
+	}
+	m.Audit, m.BetweenClusters = m.Audit || o.PolicyAudit, beside != nil
+	return m
+}
+
+// describePolicyMode reports the mode, as a warning unless it is the default.
+func (det detector) describePolicyMode(ctx context.Context, o Options, f *Findings) (err error) {
+	var beside *ciliumAgents
+	if o.Mode == ModeChained {
+		if beside, err = det.findCilium(ctx); err != nil {
+			return err
+		}
+	}
+	warn := func(format string, args ...any) { f.Warnings = append(f.Warnings, fmt.Sprintf(format, args...)) }
+	m := o.policyMode(beside)
+	switch {
+	case beside != nil && beside.config == nil && o.PolicyMode == "":
+		warn("the ConfigMap %s/%s is missing or unreadable. If agents cannot read it either, they deny the traffic "+
+			"between clusters that no policy allows: set --policy-mode to Cilium's mode", beside.Namespace, cilium.ConfigName)
+	case m.Problem != "":
+		warn("policy mode %s (%s)", m.Describe(), m.Problem)
+	case !m.IsDefault():
+		warn("policy mode %s", m.Describe())
+	case beside != nil && o.PolicyMode == "":
+		f.detect("policy mode %s", m.Describe())
+	}
+	if m.Closed() && (beside == nil || o.UI.Enabled || o.ClustersetDNS.Enabled) {
+		warn("cluster DNS, and Causeway's UI and clusterset.local server, need policies too: " +
+			"see docs/use/policy-modes.md")
+	}
+	if beside == nil || beside.config == nil {
+		return nil
+	}
+	if theirs := beside.policyMode(); theirs.Problem == "" && theirs.String() != m.String() {
+		warn("the policy mode is %s between clusters, but Cilium's is %s: "+
+			"to follow Cilium, unset --policy-mode and --policy-audit", m, theirs)
+	}
+	overrides, err := det.api.listOptional(ctx, "cilium.io/v2", "CiliumNodeConfig", 0)
+	for _, c := range overrides {
+		set, _, _ := unstructured.NestedStringMap(c.Object, "spec", "defaults")
+		if o.PolicyMode == "" && set[cilium.PolicyKey]+set[cilium.AuditKey] != "" {
+			warn("CiliumNodeConfig %s/%s sets the policy mode of some nodes, which Causeway does not follow: "+
+				"set --policy-mode to the strictest one", c.GetNamespace(), c.GetName())
+		}
+	}
+	return err
+}
+
+// addPolicyModeLoss reports a mode that the previous version would not apply.
+func (o *Options) addPolicyModeLoss(lost *rollback.Losses, beside *ciliumAgents) {
+	m := o.policyMode(beside)
+	loss := rollback.Loss{
+		Feature: "policy mode " + m.String(), Effect: "all network policies would be enforced",
+		Fix: "delete them, or annotate them with " + policy.AuditAnnotation + "=true",
+	}
+	switch {
+	case m.IsDefault():
+		return
+	case m.Closed() && o.PolicyMode != "":
+		loss.Effect, loss.Fatal = "pods without a policy would be open", true
+		loss.Fix = "apply a cluster-wide default-deny policy, and then unset the mode"
+	case m.Closed(): // Not fatal, since only changing Cilium's mode could clear it.
+		loss.Effect = "pods without a policy would be open to all peers"
+		loss.Fix = "apply a cluster-wide default-deny policy, and then pass --force"
+	}
+	lost.Add(loss, "all pods")
+}

@@ -1,0 +1,62 @@
+package install
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"causeway/k8s/rollback"
+	"causeway/policy"
+)
+
+func TestPolicyModeIsReported(t *testing.T) {
+	const always = "enable-policy: always"
+	for name, c := range map[string]struct {
+		config, option, warning, rollback string
+		more                              map[string]string
+	}{
+		"default":    {},
+		"always":     {always, "", "always, following Cilium (kube-system/cilium-config)", "open to all peers", nil},
+		"audit":      {"policy-audit-mode: 'true'", "", "default with audit", "would be enforced", nil},
+		"weaker":     {always, "default", "but Cilium's is always", "", nil},
+		"stricter":   {"", "always", "between clusters is denied", "Fatal:true", nil},
+		"unreadable": {always, "", "unreadable", "", map[string]string{"cilium-config": forbidden}},
+		"per node": {"", "", "CiliumNodeConfig", "", map[string]string{
+			"ciliumnodeconfigs": "[{metadata: {name: edge}, spec: {defaults: {" + always + "}}}]",
+		}},
+	} {
+		det := ciliumCluster(t, "cilium", "v1.20.2", c.config, c.more).detector
+		o := Options{Mode: ModeChained, PolicyMode: c.option}
+		var f Findings
+		err := det.describePolicyMode(t.Context(), o, &f)
+		if err != nil || !strings.Contains(fmt.Sprint(f.Warnings), c.warning) || c.warning == "" && f.Warnings != nil {
+			t.Errorf("%s: %q, %v", name, f, err)
+		}
+		var lost rollback.Losses
+		beside, _ := det.findCilium(t.Context())
+		o.addPolicyModeLoss(&lost, beside)
+		if got := fmt.Sprintf("%+v", lost); !strings.Contains(got, c.rollback) || c.rollback == "" && lost != nil {
+			t.Errorf("%s: a rollback loses %s", name, got)
+		}
+	}
+}
+
+func TestPolicyModeKeepsTheUIClosed(t *testing.T) {
+	never := policy.Mode{Enforcement: policy.EnforceNever}
+	if never.Suspends(policy.Ref{Kind: policy.KindNetworkPolicy, Name: UIName}) {
+		t.Error("the UI's NetworkPolicy is not enforced")
+	}
+}
+
+func TestPolicyModeInTheChart(t *testing.T) {
+	objects, err := renderWith(t, testOptions(), "policy: {mode: always, audit: true}")
+	config := jsonText(objects["ConfigMap "+DefaultNamespace+"/"+AgentName])
+	if err != nil || !strings.Contains(config, `policy:\n  mode: \"always\"\n  audit: true`) {
+		t.Errorf("the agents get %s, error: %v", config, err)
+	}
+	o := testOptions()
+	o.PolicyMode = "strict"
+	if _, err := renderWith(t, testOptions(), "policy: {mode: strict}"); err == nil || o.Check() == nil {
+		t.Errorf("an unknown mode: Helm returns %v, and the CLI %v", err, o.Check())
+	}
+}
