@@ -118,5 +118,9 @@ func TestServiceAddressIsAnnounced(t *testing.T) {
 		if got.by != backend.addr() || got.from.Addr() != client.addr {
 			t.Errorf("%s serves %s, want %s to serve %s", got.by, got.from, backend.addr(), client.addr)
 		}
+		must(t, datapath.WithdrawAnnouncements(n.config.PinDir))
+		if left, err := n.dp.Gateway().Announced(); err != nil || len(left) > 0 {
+			t.Errorf("after an uninstall, the node announces %v, error: %v", left, err)
+		}
 	})
 }

@@ -21,7 +21,7 @@ func TestModeAlways(t *testing.T) {
 		n.config.Mode.Enforcement = policy.EnforceAlways
 		n.restart(client, friend, foe)
 		n.want(client, friend, false)
-		n.explains("node/node1", "client", true)
+		n.explains(n.kernel.host[0].String(), "client", true)
 		n.apply(cnp("client", "enableDefaultDeny: {egress: false}, "+toFriend))
 		n.want(client, friend, true)
 		n.want(client, foe, false)
@@ -31,13 +31,13 @@ func TestModeAlways(t *testing.T) {
 		n.apply(fmt.Sprintf(baseline, "Pass"))
 		n.want(client, foe, false)
 
-		n.explains("198.51.100.10", "node/node1", true)
+		n.explains("198.51.100.10", n.kernel.host[0].String(), true)
 		n.config.Mode.Nodes = true
 		n.restart(client)
 		if n.kernel.subjects[datapath.NodeLink].Set == policy.NoSet {
 			n.Error("the node has no rules")
 		}
-		n.explains("198.51.100.10", "node/node1", false)
+		n.explains("198.51.100.10", n.kernel.host[0].String(), false)
 	})
 }
 
