@@ -73,6 +73,14 @@ encryption: ""
 # docs/use/big-tcp.md.
 bigTCP: ""
 
+# Enforcement of network policies; see docs/use/policy-modes.md.
+policy: {}
+  # # default, always to isolate pods without a policy too, or never to ignore policies. If
+  # # empty, it is default, or Cilium's mode alongside Cilium.
+  # mode: ""
+  # # Report the traffic that network policies would deny, and allow it.
+  # audit: false
+
 # SNAT to the node's address; see docs/use/cni.md.
 masquerade: {}
   # # SNAT pod traffic that leaves the mesh.

@@ -44,6 +44,12 @@ rules:
   verbs:
   - list
 - apiGroups:
+  - cilium.io
+  resources:
+  - ciliumnodeconfigs
+  verbs:
+  - list
+- apiGroups:
   - ""
   resourceNames:
   - clustermesh-apiserver

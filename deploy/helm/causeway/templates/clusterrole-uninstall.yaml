@@ -35,6 +35,30 @@ rules:
   verbs:
   - list
 - apiGroups:
+  - ""
+  resources:
+  - services
+  verbs:
+  - list
+  - delete
+- apiGroups:
+  - ""
+  resources:
+  - services/status
+  verbs:
+  - update
+- apiGroups:
+  - gateway.networking.k8s.io
+  resourceNames:
+  - causeway
+  resources:
+  - gatewayclasses
+  verbs:
+  - get
+  - list
+  - watch
+  - delete
+- apiGroups:
   - causeway.io
   resources:
   - peerings
