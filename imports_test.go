@@ -15,7 +15,7 @@ var layers = []layer{
 	{folders: "flow", uses: "identity"},
 	{folders: "internal/routing internal/globaldns", uses: "lb"},
 	{folders: "gateway", uses: "internal/routing"},
-	{folders: "controller/pool", uses: "internal"},
+	{folders: "controller/pool", uses: "gateway"},
 	{folders: "clustermesh/table", uses: "policy internal/routing"},
 
 	// Protocols between processes. A client must not link the process that it calls.

@@ -44,9 +44,9 @@ func markKeysPending(policies []api.Policy, node string) {
 
 // keyProblems reports an unreachable source of keys. A policy's own problems are
 // left to its status: a tenant's missing Secret must not make nodes unhealthy.
-func (p *Policies) keyProblems() []string {
-	if failure := p.cfg.Keys.Status().Failure; failure != "" {
-		return []string{staleKeysMessage + failure}
+func keyProblems(keys inspection.Status) []string {
+	if keys.Failure != "" {
+		return []string{staleKeysMessage + keys.Failure}
 	}
 	return nil
 }

@@ -163,7 +163,7 @@ func (p *Policies) Whole() bool {
 
 // Problems describes this node's failures to enforce policies as written.
 func (p *Policies) Problems() []string {
-	return append(p.applied.Load().listProblems(), p.keyProblems()...)
+	return append(p.applied.Load().listProblems(), keyProblems(p.cfg.Keys.Status())...)
 }
 
 func (f *snapshot) listProblems() []string {

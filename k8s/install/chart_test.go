@@ -105,6 +105,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"workload identity with a CA, and the gateway": func(o *Options) {
 			o.WorkloadIdentity, o.Gateway.Enabled = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}, true
 		},
+		"policy mode":                          func(o *Options) { o.PolicyMode, o.PolicyAudit = "always", true },
 		"BIG TCP":                              func(o *Options) { o.BigTCP = "on" },
 		"TLS inspection":                       func(o *Options) { o.TLSInspection = true },
 		"TLS inspection and workload identity": func(o *Options) { o.TLSInspection, o.WorkloadIdentity.Enabled = true, true },
