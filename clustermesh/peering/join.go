@@ -329,5 +329,7 @@ func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster strin
 	if _, err := v.authenticateToken(ctx, req.GetToken(), cluster); err != nil {
 		return err
 	}
-	return reject(codes.Aborted, Refusal_CONFLICT, "another command is connecting cluster %s; try again", cluster)
+	// The joiner repeats Join once, which waits for a rotation's lock and checks everything again.
+	return reject(codes.Aborted, Refusal_LOOK_AGAIN,
+		"another command is connecting cluster %s, or the mesh is rotating its gossip keys; try again", cluster)
 }

@@ -47,7 +47,8 @@ func withoutMeshAdvice(all []string, joiner, issuer side) []string {
 		return all
 	}
 	return append(rest, fmt.Sprintf("clusters %s and %s do not use the same gossip keys yet: "+
-		"wait until clustermesh status reports no merge in either, and try again", joiner.info.Name, issuer.info.Name))
+		"one of them is rotating its gossip keys or merging; try again in a minute, with the same token",
+		joiner.info.Name, issuer.info.Name))
 }
 
 // hasPeer reports whether a side is, or is being, connected with a cluster.
