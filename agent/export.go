@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -10,6 +11,7 @@ import (
 	"causeway/agent/services"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
+	"causeway/internal/wait"
 	"causeway/k8s"
 )
 
@@ -17,16 +19,17 @@ import (
 // cluster-wide work, if this agent is elected.
 type exportPart struct {
 	noClose
-	cfg        *Config
-	log        *slog.Logger
-	tables     *table.Tables
-	store      *storePart
-	services   *servicesPart
-	kubernetes *kubernetesPart
-	policies   *policiesPart
-	boot       *bootPart
-	departed   *departedPart
-	gossip     *gossipPart `start:"later"`
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	store       *storePart
+	services    *servicesPart
+	kubernetes  *kubernetesPart
+	policies    *policiesPart
+	boot        *bootPart
+	departed    *departedPart
+	gatewayRows *gatewayRowsPart
+	gossip      *gossipPart `start:"later"`
 
 	// exporter is nil without Kubernetes.
 	exporter *clustermesh.Exporter
@@ -46,15 +49,32 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 			wakeUp(c)
 		}
 	})
+	synced := make(chan struct{})
+	r.Go(func(ctx context.Context) error { p.awaitSources(ctx, synced); return nil })
 	p.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
 		Cluster: p.cfg.info(), Node: p.cfg.Node.Name, Store: p.store.etcd, Tables: p.tables,
-		Synced: p.kubernetes.source.Synced(), Log: p.log,
+		Synced: synced, Log: p.log,
 		Tell:      p.gossip.publishSlice,
 		Meanwhile: p.lead,
 	})
 	r.Report(api.ProblemExport, func() []string { return exporterProblems(p.exporter.State()) })
 	r.Go(p.exporter.Run)
 	return nil
+}
+
+// awaitSources closes synced once the Services and their access controls are known.
+// Saved rows do not count: they may lack a control that peers already know of.
+func (p *exportPart) awaitSources(ctx context.Context, synced chan<- struct{}) {
+	for !p.gatewayRows.rows.Listed() {
+		if !wait.Sleep(ctx, 50*time.Millisecond) {
+			return
+		}
+	}
+	select {
+	case <-p.kubernetes.source.Synced():
+		close(synced)
+	case <-ctx.Done():
+	}
 }
 
 // lead runs the leader's tasks other than exporting, until ctx is done.

@@ -35,7 +35,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	})
 	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
-		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf,
+		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Cluster: p.cfg.Cluster.Name,
 	}
 	r.api.Gateways, r.api.ListGateways = append(r.api.Gateways, objects, view), view.List
 	r.Go(objects.Run)

@@ -13,14 +13,16 @@ import (
 
 // restrictionsPart keeps traffic from bypassing the Services' access controls.
 type restrictionsPart struct {
-	cfg      *Config
-	log      *slog.Logger
-	tables   *table.Tables
-	cilium   *ciliumPart
-	store    *storePart
-	datapath *datapathPart
-	upkeep   *upkeepPart
-	l7Proxy  *l7ProxyPart
+	cfg         *Config
+	log         *slog.Logger
+	tables      *table.Tables
+	cilium      *ciliumPart
+	store       *storePart
+	datapath    *datapathPart
+	upkeep      *upkeepPart
+	l7Proxy     *l7ProxyPart
+	node        *nodePart
+	gatewayRows *gatewayRowsPart
 
 	rules *tunnel.RestrictedRules
 }
@@ -34,15 +36,26 @@ func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
 		Complete: func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
 		SetRules: p.rules.Set, Reset: p.datapath.bpf.ResetUnproxied,
 		ProxyOutage: p.l7Proxy.proxies.Outage, Cilium: p.cilium.primary, IPVS: p.besideIPVS,
+		Publish: p.node.own.SetBypasses,
 	})
 	p.upkeep.checks.Add(p.rules.Keep)
 	r.Report(api.ProblemL7Proxy, keeper.Closed)
 	r.Report(api.ProblemPolicy, keeper.Bypasses)
+	r.Report(api.ProblemPolicy, p.outdated)
+	r.Report(api.ProblemWithheld, keeper.Withheld)
 	r.Go(keeper.Run)
 	return nil
 }
 
 func (p *restrictionsPart) Close() error { return p.rules.Close() }
+
+// outdated reports a node that has started without etcd, in a cluster with routes.
+func (p *restrictionsPart) outdated() []string {
+	if rows := p.gatewayRows.rows; !rows.Restored() || rows.Listed() {
+		return nil
+	}
+	return []string{"this node uses the access controls that it last saved, and lacks any newer ones until it reads etcd"}
+}
 
 // besideIPVS reports whether IPVS takes the proxy's addresses. In chained mode
 // they are shadow addresses, which it does not know.

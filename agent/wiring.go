@@ -164,7 +164,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		set(&export, exportPart{
 			cfg: cfg, log: log, tables: tables, store: &store, services: &services, kubernetes: &kubernetes,
-			policies: &policies, departed: &departed, gossip: &gossip, boot: &boot,
+			policies: &policies, departed: &departed, gossip: &gossip, boot: &boot, gatewayRows: &gatewayRows,
 		}),
 		&gatewayObjectsPart{
 			cfg: cfg, log: log, tables: tables, store: &store, gatewayRows: &gatewayRows, gatewayPath: &gatewayPath,
@@ -208,7 +208,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		&restrictionsPart{
 			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, datapath: &datapath, upkeep: &upkeep,
-			l7Proxy: &l7Proxy,
+			l7Proxy: &l7Proxy, node: &node, gatewayRows: &gatewayRows,
 		},
 		&resetsPart{
 			cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node, services: &services,

@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/routing"
 	"causeway/lb"
 )
 
@@ -99,6 +100,8 @@ type export struct {
 	sequence uint64
 	services statedb.ChangeIterator[*table.Row[lb.Service]]
 	backends statedb.ChangeIterator[*table.Row[lb.Backend]]
+	routes   statedb.ChangeIterator[*table.Row[*routing.Route]]
+	access   routing.AccessRows
 	limit    *rate.Limiter // limits transactions
 
 	// shared holds the slice names of each service whose backends are shared.
@@ -130,7 +133,7 @@ const maxWritten = 16
 func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 	x := &export{
 		Exporter: e, fence: kv.Condition{Key: leaderKey, Revision: revision}, term: term,
-		limit:  rate.NewLimiter(exportRate, exportBurst),
+		limit: rate.NewLimiter(exportRate, exportBurst), access: routing.AccessRows{},
 		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{}, stored: map[item]uint64{},
 		written: map[item][]uint64{}, gossiped: map[item]uint64{}, problems: map[item]error{},
 	}
@@ -139,13 +142,16 @@ func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 		x.dirty[it] = struct{}{}
 	}
 	t := e.Tables
-	txn := t.DB.WriteTxn(t.Services, t.Backends)
+	txn := t.DB.WriteTxn(t.Services, t.Backends, t.GatewayRoutes)
 	defer txn.Abort()
 	var err error
 	if x.services, err = t.Services.Changes(txn); err != nil {
 		return nil, err
 	}
 	if x.backends, err = t.Backends.Changes(txn); err != nil {
+		return nil, err
+	}
+	if x.routes, err = t.GatewayRoutes.Changes(txn); err != nil {
 		return nil, err
 	}
 	txn.Commit()
@@ -155,10 +161,11 @@ func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 func (x *export) close() {
 	x.services.Close()
 	x.backends.Close()
+	x.routes.Close()
 }
 
 // tableWatches holds channels that are closed when the tables change.
-type tableWatches struct{ services, backends <-chan struct{} }
+type tableWatches struct{ services, backends, routes <-chan struct{} }
 
 // step updates etcd to match the tables. It returns channels that are closed
 // when the tables change again.
@@ -209,7 +216,13 @@ func (x *export) collectChanges() tableWatches {
 			x.markMoved(read, b)
 		}
 	}
-	return tableWatches{moreServices, moreBackends}
+	routes, moreRoutes := x.routes.Next(read)
+	for change := range routes {
+		for _, name := range x.access.Update(change.Object.Object, change.Deleted) {
+			x.dirty[item{service: name}], x.dirty[item{service: lb.DerivedName(name)}] = struct{}{}, struct{}{}
+		}
+	}
+	return tableWatches{moreServices, moreBackends, moreRoutes}
 }
 
 // setShared starts or stops publishing a service's backends.
@@ -435,7 +448,7 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 		return x.buildSlice(read, it)
 	}
 	row, _, _ := t.Services.Get(read, t.Services.ByKey(x.Cluster.Name+"/"+it.service.String()))
-	service := row.Object.Exported()
+	service := row.Object.Exported().WithControls(func(name lb.Name) lb.Access { return table.AccessOf(t, read, name) })
 	if err := lb.CheckService(service); err != nil {
 		return nil, hashAbsent, fmt.Errorf("cannot export service %s: %w", it.service, err)
 	}

@@ -25,8 +25,8 @@ type ExporterConfig struct {
 	// Store is the cluster's etcd.
 	Store  kv.Store
 	Tables *table.Tables
-	// Synced is closed once the tables hold all the cluster's services and
-	// backends. Until then, nothing is published or deleted.
+	// Synced is closed once the tables hold all the cluster's services, backends
+	// and access controls. Until then, nothing is published or deleted.
 	Synced <-chan struct{}
 	// Tell sends slice updates by gossip while they cannot be written to etcd.
 	Tell func(News)
@@ -228,6 +228,7 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 		select {
 		case <-more.services:
 		case <-more.backends:
+		case <-more.routes:
 		case <-e.wake:
 		case <-retry.C:
 		case <-problems.C:

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"causeway/identity"
+	"causeway/lb"
 )
 
 // SetTunnelKeys publishes this node's WireGuard keys, preferred key first. It
@@ -105,6 +106,20 @@ func (l *Own) SetSubnets(ctx context.Context, subnets []netip.Prefix) {
 		l.Node.Subnets, l.Node.Version = subnets, l.nextVersion()
 		if err := l.putNode(); err != nil {
 			l.Log.Error("cannot publish this node's subnets", "error", err)
+		}
+	})
+}
+
+// SetBypasses asynchronously publishes how this node's clients can avoid Services'
+// access controls.
+func (l *Own) SetBypasses(ctx context.Context, bypasses []lb.Bypass) {
+	l.After(ctx, func() {
+		if slices.Equal(l.Node.Bypasses, bypasses) {
+			return
+		}
+		l.Node.Bypasses, l.Node.Version = bypasses, l.nextVersion()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish the ways past access controls on this node", "error", err)
 		}
 	})
 }

@@ -48,7 +48,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	tasks := []task{addresses, newTransitEndpoints(c.Holder.Namespace), advertiser, newDNSEndpoints(c.Holder.Namespace)}
 	bundle := c.api.BundleVersion()
 	serving := &servedAddresses{addresses: addresses, records: served.Records{}}
-	var records <-chan kv.Batch
+	var records, nodes <-chan kv.Batch
 	var routes *gateways
 	if c.Gateway != nil {
 		cfg := *c.Gateway
@@ -60,6 +60,12 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 		records = c.store.Watch(ctx, served.Prefix)
 		for batch := range records {
 			if serving.apply(batch); batch.Listed {
+				break
+			}
+		}
+		nodes = c.store.Watch(ctx, nodesPrefix)
+		for batch := range nodes {
+			if routes.applyNodes(batch); batch.Listed {
 				break
 			}
 		}
@@ -102,6 +108,11 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 				return nil
 			}
 			serving.apply(batch)
+		case batch, open := <-nodes:
+			if !open {
+				return nil
+			}
+			routes.applyNodes(batch)
 		case <-reminder.C:
 			addresses.warn(writer, addresses.allocator.Waiting())
 			names.warn(writer)

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -33,6 +34,8 @@ var successMessages = map[string]string{
 	accepted:     "accepted by Causeway",
 	programmed:   "served by Causeway",
 	resolvedRefs: "all references are resolved",
+	ConditionEnforced: "enforced at the Service's addresses, and other clusters need the same kinds of control " +
+		"to use its backends; pod IPs and other Services of the same pods need a network policy",
 }
 
 // maxMessage keeps a status small, whatever the object contains.
@@ -43,7 +46,8 @@ func outcome(kind string, p *problem) metav1.Condition {
 	if p != nil {
 		return metav1.Condition{Type: kind, Status: metav1.ConditionFalse, Reason: p.reason, Message: p.message}
 	}
-	return metav1.Condition{Type: kind, Status: metav1.ConditionTrue, Reason: kind, Message: successMessages[kind]}
+	reason := path.Base(kind) // A reason cannot have a domain.
+	return metav1.Condition{Type: kind, Status: metav1.ConditionTrue, Reason: reason, Message: successMessages[kind]}
 }
 
 // raised returns a condition that is true because of a problem.

@@ -1,9 +1,16 @@
 package gateway
 
 import (
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/internal/routing"
+	"causeway/lb"
 )
 
 // ConditionEnforced is False, with ReasonBypass, on an object whose access control
@@ -31,3 +38,104 @@ func Bypass(cfg Config, s *corev1.Service) string {
 	}
 	return bypass
 }
+
+// bypassOf says how clients can avoid the access controls of a Service or
+// ServiceImport, or returns "".
+func (r *run) bypassOf(id routing.ID) string {
+	imported, shared := serviceImports.get(r, id.Namespace, id.Name)
+	var own string
+	switch s, is := r.object(id).(*corev1.Service); {
+	case is && isGenerated(s):
+		return id.String() + " is the load balancer of a Gateway or of Ingresses: target those instead"
+	case is:
+		own, shared = Bypass(*r.cfg, s), shared || isShared(s)
+	case imported.headless:
+		own = id.String() + " is headless, so clients in the cluster reach its backends directly"
+	case r.cfg.Chained && shared:
+		own = Bypass(*r.cfg, &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: id.Namespace, Name: id.Name}})
+	}
+	ways := []string{own}
+	for _, b := range slices.Sorted(maps.Keys(nodeBypasses)) {
+		if node, open := bypassingNodes.one(r, bypassID(b, ""), ""); open && (shared || b != lb.BypassUnpublished) {
+			ways = append(ways, fmt.Sprintf(nodeBypasses[b], node))
+		}
+	}
+	return joinWays(ways...)
+}
+
+func joinWays(ways ...string) string {
+	return strings.Join(slices.DeleteFunc(ways, func(way string) bool { return way == "" }), "; ")
+}
+
+func isShared(s *corev1.Service) bool {
+	annotations, _ := lb.NormalizeAnnotations(s.Annotations)
+	return annotations[lb.AnnotationGlobal] == "true" && annotations[lb.AnnotationShared] != "false"
+}
+
+// nodeBypasses has a message, with a node's name, for each way that nodes report.
+var nodeBypasses = map[lb.Bypass]string{
+	lb.BypassSidecars: "pods with a sidecar, as on node %s, may connect to the backends directly: " +
+		"enforce the control in their service mesh too, or exclude the Service from it",
+	lb.BypassIPVS:       "kube-proxy in IPVS mode takes the cluster IP, as on node %s: remove kube-proxy",
+	lb.BypassFailure:    "node %s could not block kube-proxy or reset older connections: see its status",
+	lb.BypassUnenforced: "nodes before 0.4.0, such as %s, enforce no access control: finish the upgrade",
+	lb.BypassUnpublished: "nodes before 0.5.0, such as %s, may share the backends with other clusters " +
+		"unchecked: finish the upgrade",
+}
+
+// kindBypass is that of a placeholder object, which exists while a way is open on
+// a node.
+const kindBypass = "bypass"
+
+func bypassID(b lb.Bypass, node string) routing.ID {
+	return routing.ID{Kind: kindBypass, Namespace: string(b), Name: node}
+}
+
+// bypassingNodes has the nodes' names, under the way's ID without a name.
+var bypassingNodes = newTopic[string]("nodes with a bypass")
+
+func publishBypass(r *run, id routing.ID) {
+	bypassingNodes.publish(r, bypassID(lb.Bypass(id.Namespace), ""), "", id.Name)
+}
+
+// SetBypasses records the ways past access controls that are open on a node.
+func (t *Translator) SetBypasses(node string, open []lb.Bypass) {
+	for b := range nodeBypasses {
+		if slices.Contains(open, b) {
+			t.store(bypassID(b, node), &metav1.PartialObjectMetadata{})
+		} else {
+			t.store(bypassID(b, node), nil)
+		}
+	}
+}
+
+// senders has the routes that send to a Service's port, the part, without being
+// attached to it. Tasks of the same stage read it, but only for their statuses, so
+// they run at most once more.
+var senders = newTopic[routing.ID]("routes to a port")
+
+func (r *run) publishSender(route *routing.Route) {
+	for _, rule := range route.Rules {
+		for _, b := range rule.Backends {
+			attached := slices.ContainsFunc(route.Parents, func(p routing.Parent) bool { return p.Service == b.ServicePort })
+			if b.Invalid == "" && !attached {
+				senders.publish(r, serviceID(b.Service), b.Port, route.ID)
+			}
+		}
+	}
+}
+
+// bypassOfRules names a route that avoids the access controls in a port's own
+// rules, or returns "".
+func (r *run) bypassOfRules(port routing.ServicePort) string {
+	sender, exists := senders.one(r, serviceID(port.Service), port.Port)
+	if !exists {
+		return ""
+	}
+	return fmt.Sprintf("%s sends requests to port %s without these rules: attach a RoutePolicy to the Service instead",
+		sender, port.Port)
+}
+
+// consumerBypass is the message for a mesh route in another namespace than its Service.
+const consumerBypass = "a route of another namespace applies only to that namespace's HTTP clients, and only while " +
+	"the proxy runs: put the access control in the Service's namespace"

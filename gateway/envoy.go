@@ -46,6 +46,11 @@ func translateEnvoy(r *run, id routing.ID) {
 			envoyClaims.publish(r, portID(target.ServicePort), "", portClaim{ageOf(o), guards, rejected})
 		}
 	}
+	if result.Guards {
+		for _, name := range result.Services {
+			r.guard(serviceID(name))
+		}
+	}
 	envoyResults.publish(r, id, "", result)
 }
 

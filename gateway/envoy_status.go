@@ -4,7 +4,6 @@ import (
 	"slices"
 	"strings"
 
-	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/equality"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -110,8 +109,8 @@ func (out envoyOutcome) otherWaysIn(r *run) (bypasses, imports []envoyconfig.Fin
 	}
 	for _, target := range out.Targets {
 		name := target.Service
-		if s := get[*corev1.Service](r, name.Namespace, name.Name); s != nil && Bypass(*r.cfg, s) != "" {
-			bypasses = append(bypasses, envoyconfig.Finding{Path: target.Path, Message: Bypass(*r.cfg, s)})
+		if ways := joinWays(r.bypassOf(serviceID(name)), r.bypassOfRules(target.ServicePort)); ways != "" {
+			bypasses = append(bypasses, envoyconfig.Finding{Path: target.Path, Message: ways})
 		}
 		if _, exists := serviceImports.get(r, name.Namespace, name.Name); exists {
 			imports = append(imports, envoyconfig.Finding{

@@ -1,10 +1,15 @@
 package gateway
 
 import (
+	"cmp"
 	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
 
 	"causeway/gateway/internal/ingress"
 	"causeway/internal/routing"
+	"causeway/lb"
 )
 
 // This file is for callers that translate objects only to report the outcome.
@@ -37,4 +42,51 @@ func (t *Translator) Missing() map[routing.ID][]routing.ID {
 func (e Event) FailsRequests() bool {
 	failing := []string{ingress.ReasonClosed, ingress.ReasonRule, ingress.ReasonBackend, reasonNotServed, reasonClosed}
 	return slices.Contains(failing, e.Reason)
+}
+
+// Restriction is a Service port with an access control.
+type Restriction struct {
+	// Service is the name of the Service or ServiceImport.
+	Service lb.Name
+	Port    string
+	// By lists the objects with the control.
+	By []routing.ID
+	// Shared is set if the cluster offers the port's backends to others.
+	Shared bool
+}
+
+// Restrictions returns the ports that were restricted at the last Flush.
+func (t *Translator) Restrictions() (all []Restriction) {
+	for _, row := range t.written {
+		if row.Route == nil {
+			continue
+		}
+		id := row.Route.ID
+		id.Name, _, _ = strings.Cut(id.Name, "/")
+		for _, port := range row.Route.RestrictedPorts() {
+			r := Restriction{Service: port.Service, Port: port.Port, By: []routing.ID{id}}
+			if row.Route.OnlyFilters() {
+				r.By = t.restrictingPolicies(id)
+			}
+			for _, name := range []lb.Name{port.Service, lb.DerivedName(port.Service)} {
+				if s, ok := t.objects[serviceID(name)].(*corev1.Service); ok {
+					r.Shared = r.Shared || isShared(s)
+					r.Service.Name = cmp.Or(s.Annotations[lb.AnnotationImport], r.Service.Name)
+				}
+			}
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+func (t *Translator) restrictingPolicies(target routing.ID) (ids []routing.ID) {
+	if c := t.cells[key{of: attachedPolicies, id: target}]; c != nil {
+		for _, value := range c.values {
+			if p := value.(attachedPolicy); p.restricts() {
+				ids = append(ids, p.age.id)
+			}
+		}
+	}
+	return ids
 }

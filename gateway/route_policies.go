@@ -308,13 +308,26 @@ func (b *routeBuilder) guardConditions(a attachment) (conditions []metav1.Condit
 func (b *routeBuilder) finishGuards() {
 	b.closeRejected()
 	for i := range b.attachments {
-		if a := &b.attachments[i]; a.inMesh() && !a.consumer && b.row.Restricts() {
-			a.bypass = b.run.bypassOf(a.ancestor)
+		if a := &b.attachments[i]; a.inMesh() && b.row.Restricts() {
+			a.bypass = b.guardService(a)
 			b.policies.state.bypass = cmp.Or(b.policies.state.bypass, a.bypass)
 		}
 	}
 	b.policies.state.unserved = b.rejected != nil || len(b.ancestors()) == 0
 	b.policies.publish(b.run)
+}
+
+// guardService guards the parent of a route with an access control, and returns how
+// clients can still avoid that.
+func (b *routeBuilder) guardService(a *attachment) (bypass string) {
+	if a.ancestor.Namespace != b.row.ID.Namespace {
+		return consumerBypass
+	}
+	b.run.guard(a.ancestor)
+	for _, p := range a.parents {
+		bypass = cmp.Or(bypass, b.run.bypassOfRules(p.Service))
+	}
+	return joinWays(b.run.bypassOf(a.ancestor), bypass)
 }
 
 // guardedPorts has a value for each row whose rules restrict a Service's port, the

@@ -22,6 +22,8 @@ var overrides = newTopic[struct{}]("overridden settings")
 // verdict is what came of a policy at one target. Each field is a condition's cause.
 type verdict struct {
 	rejected, closed, ignored, conflict, overridden, bypass *problem
+	// guardsService is set if the target is a Service that the policy restricts.
+	guardsService bool
 }
 
 func reportRoutePolicy(r *run, id routing.ID) {
@@ -114,6 +116,7 @@ func (p resolvedPolicy) verdictAt(r *run, t policyTarget) verdict {
 		if parts := state.closedIn(t.section); parts != "" {
 			v.closed = &problem{reasonClosed, parts}
 		}
+		v.guardsService = t.id.Kind == routing.KindService || t.id.Kind == kindServiceImport
 		if state.bypass != "" {
 			v.bypass = &problem{ReasonBypass, state.bypass}
 		}
@@ -177,6 +180,7 @@ func (v verdict) and(w verdict) verdict {
 	return verdict{
 		cmp.Or(v.rejected, w.rejected), cmp.Or(v.closed, w.closed), cmp.Or(v.ignored, w.ignored),
 		cmp.Or(v.conflict, w.conflict), cmp.Or(v.overridden, w.overridden), cmp.Or(v.bypass, w.bypass),
+		v.guardsService || w.guardsService,
 	}
 }
 
@@ -191,7 +195,7 @@ func (v verdict) conditions(unresolved *problem) []metav1.Condition {
 	raise(partiallyInvalid, v.ignored)
 	raise(conflicted, v.conflict)
 	raise(routepolicy.ConditionOverridden, v.overridden)
-	if v.bypass != nil {
+	if v.bypass != nil || v.guardsService {
 		all = append(all, outcome(ConditionEnforced, v.bypass))
 	}
 	return all

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	corev1 "k8s.io/api/core/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"causeway/gateway/internal/ingress"
@@ -137,11 +136,13 @@ func applyServicePolicies(r *run, id routing.ID) {
 	if id.Kind != routing.KindService && id.Kind != kindServiceImport {
 		return
 	}
-	o := r.object(id)
+	if slices.ContainsFunc(attachedPolicies.all(r, id, ""), attachedPolicy.restricts) {
+		r.guard(id)
+	}
+	o, s, imported := r.policyService(id)
 	if o == nil {
 		return
 	}
-	s, _ := r.refs().service(id)
 	var names []string
 	for _, port := range s.ports {
 		names = append(names, port.name)
@@ -150,10 +151,10 @@ func applyServicePolicies(r *run, id routing.ID) {
 	if slices.ContainsFunc(append(names, ""), set.restricts) {
 		set.state.bypass = r.bypassOf(id)
 	}
-	// An exported Service's pods are also reached through its ServiceImport.
-	var imported service
-	if id.Kind == routing.KindService {
-		imported, _ = r.refs().service(routing.ID{Kind: kindServiceImport, Namespace: id.Namespace, Name: id.Name})
+	for _, port := range imported.ports {
+		if !slices.Contains(names, port.name) { // Only other clusters export it.
+			s.ports = append(slices.Clip(s.ports), port)
+		}
 	}
 	if s.externalName && set.state.bypass != "" {
 		set.state.closed = cmp.Or(set.state.closed, problemf(gatewayv1.PolicyReasonInvalid,
@@ -180,7 +181,7 @@ func applyServicePolicies(r *run, id routing.ID) {
 		row.ID.Name += "/" + port.ref.Port
 		row.Parents = []routing.Parent{{Service: port.ref}}
 		for _, other := range imported.ports {
-			if other.name == port.name {
+			if other.name == port.name && other.ref != port.ref {
 				row.Parents = append(row.Parents, routing.Parent{Service: other.ref})
 			}
 		}
@@ -191,22 +192,19 @@ func applyServicePolicies(r *run, id routing.ID) {
 	set.publish(r)
 }
 
+// policyService returns a policy's target, or nil. A Service's policies also cover
+// the ServiceImport of its name, which takes its place if it does not exist.
+func (r *run) policyService(id routing.ID) (o Object, s, imported service) {
+	importID := routing.ID{Kind: kindServiceImport, Namespace: id.Namespace, Name: id.Name}
+	imported, _ = r.refs().service(importID)
+	s, exists := r.refs().service(id)
+	if !exists {
+		return r.object(importID), imported, imported
+	}
+	return r.object(id), s, imported
+}
+
 // mayBeHTTP is false for a port that is known to carry something else, such as TLS.
 func (p servicePort) mayBeHTTP() bool {
 	return p.protocol == lb.TCP && lb.ParseAppProtocol(cmp.Or(p.appProtocol, p.name)) != lb.AppTCP
-}
-
-// bypassOf says how clients can avoid the access controls of a Service or
-// ServiceImport, or returns "".
-func (r *run) bypassOf(id routing.ID) string {
-	switch s, is := r.object(id).(*corev1.Service); {
-	case is && isGenerated(s):
-		return id.String() + " is the load balancer of a Gateway or of Ingresses: target those instead"
-	case is:
-		return Bypass(*r.cfg, s)
-	}
-	if imported, _ := r.refs().service(id); imported.headless {
-		return id.String() + " is headless, so clients in the cluster reach its backends directly"
-	}
-	return ""
 }

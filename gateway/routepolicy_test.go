@@ -294,7 +294,7 @@ func TestServicePolicies(t *testing.T) {
 		}
 	}
 	expect("hsts sources,hsts,,")
-	c.expect("RoutePolicy p", "web:Accepted=True/Accepted "+notClosed+" "+ConditionEnforced+"=")
+	c.expect("RoutePolicy p", "web:Accepted=True/Accepted "+notClosed+" "+isEnforced)
 	c.apply("ServiceImport web: spec: {type: ClusterSetIP, ports: [{name: http, port: 80}]}")
 	if parents := c.route("Service app/web/http").Parents; len(parents) != 2 {
 		t.Errorf("the ServiceImport is not covered: %s", encoded(parents))

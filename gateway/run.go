@@ -122,6 +122,7 @@ func (r *run) row(c routing.Change) error {
 		}
 	case c.Route != nil:
 		r.publishGuardedPorts(c.Route)
+		r.publishSender(c.Route)
 		for _, host := range c.Route.Certificates {
 			use(host.Certificate)
 		}

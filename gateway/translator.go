@@ -32,8 +32,10 @@ func New(cfg Config) *Translator {
 func commonJobs() []job {
 	return []job{
 		{stage: stageInputs, kind: "Node", do: publishNode},
+		{stage: stageInputs, kind: kindBypass, do: publishBypass},
 		{stage: stageBalancers, topic: balancerRequests, do: provideBalancer},
 		{stage: stageStatuses, kind: routing.KindService, only: isGenerated, do: collectService},
+		{stage: stageStatuses, topic: guardedServices, do: publishGuard},
 		{stage: stageStatuses, topic: certificateUses, do: publishCertificate},
 		{stage: stageStatuses, topic: passwordUses, do: publishPasswords},
 	}

@@ -46,6 +46,8 @@ type storedNode struct {
 	AliasesIDs    bool   `json:"aliasesIDs,omitempty"`
 	ClusterTunnel bool   `json:"clusterTunnel,omitempty"`
 	Scopes        bool   `json:"scopes,omitempty"`
+	// Bypasses was added in 0.5.0.
+	Bypasses []lb.Bypass `json:"bypasses,omitempty"`
 	// Number and Families replace PodCIDRs in a cluster that is routed by address.
 	Number          uint16   `json:"number,omitempty"`
 	Families        []Family `json:"families,omitempty"`
@@ -84,7 +86,7 @@ func EncodeNode(n Node) []byte {
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
 		ChangesPaths: n.ChangesPaths, AliasesIDs: n.AliasesIDs, ClusterTunnel: n.ClusterTunnel, Scopes: n.Scopes,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
-		VXLANPort: n.VXLANPort, Release: n.Release,
+		VXLANPort: n.VXLANPort, Release: n.Release, Bypasses: n.Bypasses,
 		PublicAddress: n.PublicAddress, Transit: n.Transit,
 	})
 }
@@ -117,7 +119,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
 		ChangesPaths: s.ChangesPaths, AliasesIDs: s.AliasesIDs, ClusterTunnel: s.ClusterTunnel, Scopes: s.Scopes,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
-		VXLANPort: s.VXLANPort, Release: s.Release,
+		VXLANPort: s.VXLANPort, Release: s.Release, Bypasses: s.Bypasses,
 		PublicAddress: s.PublicAddress, Transit: s.Transit,
 	}
 	if err := checkNode(n); err != nil {
@@ -139,6 +141,9 @@ func decodeNode(key string, value []byte) (Node, error) {
 		n.PodCIDRs = nil
 	} else {
 		n.Families = nil
+	}
+	if len(n.Bypasses) == 0 {
+		n.Bypasses = nil
 	}
 	if len(n.Subnets) == 0 {
 		n.Subnets = nil

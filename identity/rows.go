@@ -119,6 +119,8 @@ type Node struct {
 	ChangesPaths bool `json:"changesPaths,omitempty"`
 	// Release is the agent's version, since 0.4.0; see [Node.AgentVersion].
 	Release string `json:"release,omitempty"`
+	// Bypasses is set only while the node has a Service with an access control.
+	Bypasses []lb.Bypass `json:"bypasses,omitempty"`
 	// Scopes is true if the node's agent enforces the scopes of peers.
 	Scopes bool `json:"scopes,omitempty"`
 	// AliasesIDs is true if the node's agent supports [IDAlias].

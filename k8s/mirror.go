@@ -258,7 +258,9 @@ func (m *mirror) desired(read statedb.ReadTxn, name lb.Name, owner types.UID) ma
 				own = append(own, b)
 			} else if slices.Contains(clusters, b.Cluster) && m.cfg.Settled(b.Cluster) {
 				down := t.QuarantinedByGossip(read, identity.NodeName{Cluster: b.Cluster, Node: b.Node})
-				endpoints = append(endpoints, mirrorEndpoint{Backend: b, down: down})
+				if b, ok := view.Of(b.Cluster).Mirrored(b); ok {
+					endpoints = append(endpoints, mirrorEndpoint{Backend: b, down: down})
+				}
 			}
 		}
 	}

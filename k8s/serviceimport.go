@@ -317,6 +317,7 @@ func derivedService(name lb.Name, state exportState, owner types.UID, family cor
 			Annotations: map[string]string{
 				lb.AnnotationImport: name.Name, lb.AnnotationGlobal: "true",
 				lb.AnnotationShared: fmt.Sprint(state.valid()), lb.AnnotationSyncSlices: "true",
+				annotationIstioExport: "~",
 			},
 			OwnerReferences: []metav1.OwnerReference{
 				{
@@ -365,7 +366,8 @@ func sameDerived(has, want *corev1.Service) bool {
 		}
 		return out
 	}
-	return reflect.DeepEqual(ourAnnotations(has.Annotations), want.Annotations) &&
+	return reflect.DeepEqual(ourAnnotations(has.Annotations), ourAnnotations(want.Annotations)) &&
+		contains(has.Annotations, want.Annotations) &&
 		contains(has.Labels, want.Labels) && reflect.DeepEqual(ports(has), ports(want)) &&
 		(policy(has) == policy(want) || want.Spec.ClusterIP == corev1.ClusterIPNone) &&
 		sessionAffinity(&has.Spec) == sessionAffinity(&want.Spec)

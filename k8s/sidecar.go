@@ -11,6 +11,10 @@ import (
 // see their cluster IPs: "true" or "false". It overrides the detection.
 const AnnotationSidecar = "causeway.io/sidecar"
 
+// annotationIstioExport hides derived Services from Istio, which ignores their
+// EndpointSlices. Its sidecars then pass connections on to the cluster IP.
+const annotationIstioExport = "networking.istio.io/exportTo"
+
 // PodHasSidecar reports whether a proxy intercepts the connections of a pod on this
 // node. known is false for an unknown pod.
 func (s *Source) PodHasSidecar(namespace, name, uid string) (has, known bool) {

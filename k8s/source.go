@@ -347,6 +347,9 @@ func slimMeta(m *metav1.ObjectMeta) {
 
 func slimService(s *corev1.Service) {
 	annotations := ourAnnotations(s.Annotations)
+	if annotations[lb.AnnotationImport] != "" {
+		annotations[annotationIstioExport] = s.Annotations[annotationIstioExport]
+	}
 	slimMeta(&s.ObjectMeta)
 	s.Annotations, s.Spec.Selector, s.Status.Conditions = annotations, nil, nil
 }

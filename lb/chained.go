@@ -1,5 +1,7 @@
 package lb
 
+import "slices"
+
 // This file decides what a [ServiceView] with GlobalOnly takes over from the
 // cluster's own load balancer.
 
@@ -9,7 +11,9 @@ func (v ServiceView) serves(s *Service) bool {
 	if !v.GlobalOnly || s.Global {
 		return true
 	}
-	return s.Cluster == v.Self && (v.hasUse(Restricted) || v.GlobalL7 && (v.asksForL7(s) || v.hasMeshRoutes()))
+	restricted := v.hasUse(Restricted) ||
+		v.Access.Guarded && slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return v.Access.pending(p.key()) })
+	return s.Cluster == v.Self && (restricted || v.GlobalL7 && (v.asksForL7(s) || v.hasMeshRoutes()))
 }
 
 // asksForL7 reports whether a declaration has AnnotationL7, and no other proxy

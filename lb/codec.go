@@ -22,8 +22,22 @@ const (
 // day, as in Kubernetes.
 const MaxSessionAffinity = 24 * 60 * 60
 
+// storedService hides the backends of a service with access controls from agents
+// before 0.5.0, which would use them unchecked.
+type storedService struct {
+	Service
+	// SharedWithControls is set instead of Shared.
+	SharedWithControls bool `json:"sharedWithControls,omitempty"`
+}
+
 // EncodeService returns the stored form of s, for ServiceKey.
-func EncodeService(s Service) []byte { return encode(s) }
+func EncodeService(s Service) []byte {
+	stored := storedService{Service: s}
+	if s.Shared && s.HasControls() {
+		stored.Shared, stored.SharedWithControls = false, true
+	}
+	return encode(stored)
+}
 
 // DecodeService decodes the service stored under key. It validates the result
 // with [CheckService] and checks that it matches the key. Errors are
@@ -41,10 +55,12 @@ func decodeService(key string, value []byte) (Service, error) {
 	if err != nil {
 		return Service{}, err
 	}
-	var s Service
-	if err := Unmarshal(value, &s); err != nil {
+	var stored storedService
+	if err := Unmarshal(value, &stored); err != nil {
 		return Service{}, err
 	}
+	s := stored.Service
+	s.Shared = s.Shared || stored.SharedWithControls
 	check := CheckService
 	if len(value) <= MaxValue/8 { // Encoding it again turns a byte into at most six.
 		check = checkServiceFields
@@ -64,7 +80,7 @@ func CheckService(s Service) error {
 	if err := checkServiceFields(s); err != nil {
 		return err
 	}
-	if size := len(encode(s)); size > MaxValue {
+	if size := len(EncodeService(s)); size > MaxValue {
 		return fmt.Errorf("it is %d bytes, at most %d are allowed: shorten its annotations", size, MaxValue)
 	}
 	return nil
@@ -167,7 +183,7 @@ func CheckPorts(ports []ServicePort) error {
 		if err := checkPort(p.Name, p.Protocol, p.Port); err != nil {
 			return err
 		}
-		if err := checkAppProtocol(p); err != nil {
+		if err := errors.Join(checkAppProtocol(p), p.Controls.check()); err != nil {
 			return err
 		}
 		if len(ports) > 1 && p.Name == "" {

@@ -22,6 +22,9 @@ func NoHealthyBackend(view ServiceView, targets iter.Seq[Target]) string {
 			return ""
 		}
 	}
+	if withheld := view.Withheld(); len(withheld) > 0 {
+		return withheld[0].String()
+	}
 	var clusters []string
 	for _, s := range byID(view.participants()) {
 		if s.Cluster == view.Self || s.Shared {

@@ -20,6 +20,8 @@ type claims struct {
 	l7   bool // the service's TCP ports are balanced at L7
 	l4   l4Options
 	list []claim
+	// withheld caches the result of view.Withheld.
+	withheld []Withheld
 }
 
 // claims returns the service's requested frontends: every merged cluster's cluster
@@ -30,7 +32,7 @@ type claims struct {
 // local declaration; see publish. Headless declarations have no frontends.
 func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 	declared := v.byPrecedence()
-	c := claims{view: v, l7: l7, l4: l4}
+	c := claims{view: v, l7: l7, l4: l4, withheld: v.Withheld()}
 	for _, owner := range declared {
 		if !v.serves(owner) && !v.PolicyFrontends {
 			continue // Only routes use it.
@@ -179,6 +181,7 @@ func (c *claims) frontend(owner *Service, key FrontendKey, target PortKey) Front
 	f := Frontend{
 		FrontendKey: key, ServicePort: target, Cluster: owner.Cluster, ClusterID: owner.ClusterID,
 		Affinity: c.l4.affinity, SessionAffinity: c.view.sessionAffinity(),
+		Withheld: withheldClusters(c.withheld, target.Port),
 	}
 	if !target.NodeLocal {
 		f.Split = c.l4.split

@@ -43,6 +43,8 @@ type ServiceView struct {
 	// Uses holds the roles that routes give to ports, by [PortKey.Port]. A service
 	// with any has targets even with GlobalOnly.
 	Uses map[string]Use
+	// Access holds this cluster's access controls for the service.
+	Access Access
 	// Declared holds at most one declaration per cluster, in any order.
 	Declared []Service
 }
@@ -164,7 +166,7 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 		i := slices.IndexFunc(owner.Ports, func(p ServicePort) bool {
 			return p.Name == listen.Name && p.Protocol == listen.Protocol
 		})
-		if i < 0 {
+		if i < 0 || v.lacks(owner, owner.Ports[i]) != "" {
 			continue
 		}
 		target := Target{

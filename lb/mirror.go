@@ -1,5 +1,7 @@
 package lb
 
+import "slices"
+
 // MirroredClusters returns the remote clusters, sorted by ID, whose shared
 // endpoints should be mirrored as local EndpointSlices. The local service must
 // be global and enable [AnnotationSyncSlices]. That is the default for headless
@@ -19,4 +21,17 @@ func MirroredClusters(view ServiceView) []string {
 		}
 	}
 	return clusters
+}
+
+// Mirrored returns one of the service's backends without the ports that have an
+// access control, and false if none is left. Whatever reads EndpointSlices connects
+// to pods unchecked. A headless service keeps all, because DNS needs them.
+func (s *Service) Mirrored(b Backend) (Backend, bool) {
+	if s.Headless || !s.HasControls() {
+		return b, true
+	}
+	b.Ports = slices.DeleteFunc(slices.Clone(b.Ports), func(listen BackendPort) bool {
+		return !slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Name == listen.Name && p.Controls == "" })
+	})
+	return b, len(b.Ports) > 0
 }

@@ -1,6 +1,9 @@
 package lb
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+)
 
 // This file decides about ports with an access control, which only the proxy can
 // enforce. Each of their frontends leads to the proxy, or is closed.
@@ -8,7 +11,14 @@ import "fmt"
 // Restricts reports whether a port, named as in [PortKey], must never be balanced
 // at L4.
 func (v ServiceView) Restricts(port string) bool {
-	return v.Uses[port]&Restricted != 0 || v.importsRestricted(port)
+	return v.Uses[port]&Restricted != 0 || v.importsRestricted(port) || v.isPending(port)
+}
+
+// isPending reports whether a local port is newer than the rows of its service's
+// access controls, which may be meant for it.
+func (v ServiceView) isPending(port string) bool {
+	return v.Access.pending(port) && v.local() != nil &&
+		slices.ContainsFunc(v.local().Ports, func(p ServicePort) bool { return p.key() == port })
 }
 
 // importsRestricted reports whether a ServiceImport's port would lead to this
@@ -33,6 +43,9 @@ func (v ServiceView) whyClosed(p ServicePort) string {
 	switch {
 	case !v.Restricts(p.key()):
 		return ""
+	case v.isPending(p.key()):
+		return "its Service has an access control, and the controller has not seen this port yet: " +
+			"check that the controller runs"
 	case v.importsRestricted(p.key()):
 		name, _ := v.local().DerivedOf()
 		return fmt.Sprintf("it is the ServiceImport of %s, and lacks that Service's access control: "+
@@ -46,3 +59,20 @@ func (v ServiceView) whyClosed(p ServicePort) string {
 	}
 	return ""
 }
+
+// Bypass is a way in which a node's clients can avoid Services' access controls.
+type Bypass string
+
+const (
+	// BypassSidecars means that a pod's own proxy may connect to backends directly.
+	BypassSidecars Bypass = "sidecars"
+	// BypassIPVS means that kube-proxy in IPVS mode takes the cluster IPs.
+	BypassIPVS Bypass = "ipvs"
+	// BypassFailure means that the agent could not block kube-proxy, or reset the
+	// connections from before a control.
+	BypassFailure Bypass = "failure"
+	// BypassUnenforced and BypassUnpublished follow from the agent's version: it
+	// knows no access controls, or does not publish them to peers.
+	BypassUnenforced  Bypass = "unenforced"
+	BypassUnpublished Bypass = "unpublished"
+)

@@ -50,7 +50,7 @@ func (v ServiceView) routedPorts(options L7Options) (ports []RoutedPort) {
 	for _, s := range v.byPrecedence() {
 		for _, p := range s.Ports {
 			use := v.Uses[p.key()] & (GatewayBackend | MeshBackend)
-			if use == 0 || p.Protocol != TCP || v.importsRestricted(p.key()) {
+			if use == 0 || p.Protocol != TCP || v.importsRestricted(p.key()) || v.isPending(p.key()) {
 				continue
 			}
 			for _, family := range s.families() {

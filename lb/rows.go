@@ -49,6 +49,9 @@ type ServicePort struct {
 	NodeAddress netip.Addr `json:"nodeAddress,omitzero"`
 	// AppProtocol is the unparsed value from the manifest.
 	AppProtocol string `json:"appProtocol,omitempty"`
+	// Controls are the access controls that peers must have to use the port's
+	// backends; see [Service.WithControls].
+	Controls Controls `json:"controls,omitempty"`
 }
 
 // Service is a row of the services table: one cluster's declaration of a service.
@@ -227,6 +230,8 @@ type Frontend struct {
 	Restricted bool `json:"restricted,omitempty"`
 	// Closed is why the proxy cannot take a Restricted frontend's connections, or "".
 	Closed string `json:"closed,omitempty"`
+	// Withheld lists the peers whose backends are [Withheld], separated by commas.
+	Withheld string `json:"withheld,omitempty"`
 	// PolicyOnly limits it to pods whose network policy must see the backend. In
 	// chained mode, kube-proxy serves all other clients.
 	PolicyOnly bool `json:"policyOnly,omitempty"`

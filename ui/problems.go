@@ -37,6 +37,7 @@ var remedies = map[string]remedy{
 	api.ProblemNotApplied:    {"A change is not applied", "Check for a full BPF map or an unavailable etcd.", "status --verbose"},
 	api.ProblemPeer:          {"A peer is disconnected", "Find the first layer that fails.", "troubleshoot"},
 	api.ProblemPodNetwork:    {"A pod is not in the mesh", "If it persists, recreate the pod.", "endpoint list"},
+	api.ProblemWithheld:      {"Backends need an access control", "Apply it in the clients' cluster too.", "service list"},
 	api.ProblemPolicy:        {"A policy is not enforced", "Fix the field that the status names.", "policy status"},
 	api.ProblemRejected:      {"Entries are rejected", "Fix them in their source cluster.", "status --verbose"},
 	api.ProblemFailOpen:      {"All backends of a Service are quarantined", "Restore or undrain a node, or add backends.", "members"},

@@ -138,6 +138,8 @@ type Service struct {
 	Backends []Backend `json:"backends"`
 	// Routes holds the L7 routes of the service's ports, if it uses L7.
 	Routes []lb.Route `json:"routes,omitempty"`
+	// Withheld explains why some peers' backends are not among Backends.
+	Withheld []lb.Withheld `json:"withheld,omitempty"`
 }
 
 // Frontend is a frontend of a Service.

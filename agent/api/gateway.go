@@ -192,6 +192,8 @@ type GatewayBackend struct {
 	External string `json:"external,omitempty"`
 	// Clusters lists those that have endpoints.
 	Clusters []GatewayEndpoints `json:"clusters,omitempty"`
+	// Withheld explains why other clusters' endpoints are not used.
+	Withheld []string `json:"withheld,omitempty"`
 }
 
 // GatewayEndpoints is a backend's endpoints in one cluster and IP family.

@@ -32,6 +32,7 @@ const (
 	ProblemNotApplied    = "not-applied"
 	ProblemPeer          = "peer-disconnected"
 	ProblemPodNetwork    = "pod-network"
+	ProblemWithheld      = "backends-withheld"
 	ProblemPolicy        = "policy-not-enforced"
 	ProblemRejected      = "entries-rejected"
 	ProblemFailOpen      = "service-fail-open"

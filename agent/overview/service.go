@@ -117,6 +117,14 @@ func Diagnose(s *api.Service) string {
 			return fmt.Sprintf("%s could not be applied: %s", netip.AddrPortFrom(f.Address, f.Port), f.Status.Error)
 		}
 	}
+	if len(s.Withheld) > 0 {
+		return s.Withheld[0].String()
+	}
+	for _, f := range s.Frontends {
+		if f.Closed != "" {
+			return fmt.Sprintf("port %s is closed, because %s", f.ServicePort.Port, f.Closed)
+		}
+	}
 	serving := 0
 	for _, n := range backendsOf(s) {
 		serving += n.Serving

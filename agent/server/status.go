@@ -397,6 +397,7 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 				service.Backends = append(service.Backends, api.Backend{Target: t, Status: api.RowStatus{Kind: delegatedKind}})
 			}
 		}
+		service.Withheld = table.Withheld(s.Tables, txn, s.Node.Cluster, service.Declared)
 		out = append(out, *service)
 	}
 	if s.Node.Chained {

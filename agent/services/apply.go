@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/table"
 	"causeway/internal/kv"
 	"causeway/k8s"
 	"causeway/lb"
@@ -55,7 +56,7 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 	for _, ip := range service.ClusterIPs {
 		result.ClusterIPs = append(result.ClusterIPs, ip.String())
 	}
-	value := lb.EncodeService(service)
+	value := lb.EncodeService(p.withControls(service, old))
 	switch {
 	case exists && string(value) == string(entry.Value):
 		result.Action = "unchanged"
@@ -70,6 +71,22 @@ func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
 		p.ops = append(p.ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 	}
 	return nil
+}
+
+// withControls adds the access controls that peers must have. This node's rows may
+// be behind, so only the agent that writes the rows removes any.
+func (p *plan) withControls(service, old lb.Service) lb.Service {
+	service = service.WithControls(func(name lb.Name) lb.Access {
+		return table.AccessOf(p.Tables, p.Tables.DB.ReadTxn(), name)
+	})
+	for i := range service.Ports {
+		for _, was := range old.Ports {
+			if port := &service.Ports[i]; port.Name == was.Name {
+				port.Controls = port.Controls.With(was.Controls)
+			}
+		}
+	}
+	return service
 }
 
 // addresses returns the service's cluster IPs, one for each requested family:

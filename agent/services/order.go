@@ -16,6 +16,9 @@ import (
 type TargetsFirst struct{ Tables *table.Tables }
 
 func (w TargetsFirst) Update(ctx context.Context, f lb.Frontend) error {
+	if f.Restricted {
+		return nil // It has no backends in the kernel, and waiting would keep it open.
+	}
 	t := w.Tables
 	for {
 		answers := t.Targets.Answers()

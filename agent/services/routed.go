@@ -5,6 +5,7 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/clustermesh/table"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -33,6 +34,10 @@ type portUses struct {
 	byService map[lb.Name]map[portUse]*usage
 	// expiring lists roles in the order in which they lost their last route.
 	expiring []expiringUse
+	// access is from the same snapshot as the roles, so that a port never gets a
+	// peer's backends before it is restricted.
+	access     map[lb.Name]lb.Access
+	accessRows routing.AccessRows
 }
 
 type expiringUse struct {
@@ -41,7 +46,10 @@ type expiringUse struct {
 }
 
 func newPortUses() *portUses {
-	return &portUses{byRow: map[routing.Key][]portUse{}, byService: map[lb.Name]map[portUse]*usage{}}
+	return &portUses{
+		byRow: map[routing.Key][]portUse{}, byService: map[lb.Name]map[portUse]*usage{},
+		access: map[lb.Name]lb.Access{}, accessRows: routing.AccessRows{},
+	}
 }
 
 // usesOf returns the roles that a route gives to ports. It may repeat one.
@@ -127,6 +135,15 @@ func (u *portUses) expire(now time.Time, dirty map[lb.Name]struct{}) time.Time {
 	return time.Time{}
 }
 
+func (u *portUses) setAccess(service lb.Name, access lb.Access, dirty map[lb.Name]struct{}) {
+	if !table.Equal(u.access[service], access) {
+		dirty[service] = struct{}{}
+	}
+	if u.access[service] = access; !access.Guarded && access.Ports == nil {
+		delete(u.access, service)
+	}
+}
+
 // of returns lb.ServiceView.Uses.
 func (u *portUses) of(service lb.Name) (ports map[string]lb.Use) {
 	for role := range u.byService[service] {
@@ -139,12 +156,15 @@ func (u *portUses) of(service lb.Name) (ports map[string]lb.Use) {
 }
 
 // onGatewayRoute notes a route that has changed.
-func (b *Deriver) onGatewayRoute(_ statedb.ReadTxn, r *routing.Route, gone bool) error {
+func (b *Deriver) onGatewayRoute(read statedb.ReadTxn, r *routing.Route, gone bool) error {
 	var roles []portUse
 	if !gone {
 		roles = usesOf(r)
 	}
 	b.uses.set(routing.Key{Table: routing.Routes, ID: r.ID}, time.Now(), roles, b.dirty)
+	for _, name := range b.uses.accessRows.Update(r, gone) {
+		b.uses.setAccess(name, table.AccessOf(b.tables, read, name), b.dirty)
+	}
 	b.udp.onRoute(r, gone)
 	return nil
 }

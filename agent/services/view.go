@@ -32,7 +32,9 @@ type viewer struct {
 
 // View returns this node's view of a service.
 func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
-	return b.views.sharedView(txn, name)
+	view := b.views.sharedView(txn, name)
+	view.Access = table.AccessOf(b.tables, txn, name)
+	return view
 }
 
 // sharedView returns the part of a service's view that any goroutine may read.
@@ -48,7 +50,7 @@ func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 // hints, routes' roles, and the clusters' RTTs and drains.
 func (v *viewer) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := v.sharedView(txn, name)
-	view.Near, view.Uses = v.near, v.uses.of(name)
+	view.Near, view.Uses, view.Access = v.near, v.uses.of(name), v.uses.access[name]
 	view.Peers, view.Nearest, view.Drained = v.clusters.peers, v.clusters.nearest, v.clusters.drained
 	if zone := v.zone.Load(); zone != nil {
 		view.Zone = *zone

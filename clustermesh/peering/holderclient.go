@@ -105,7 +105,7 @@ func (h *holderDirectory) problems() (all []string) {
 	defer h.mu.Unlock()
 	if h.listed && len(h.replicas) == 0 {
 		all = append(all, nodelink.ErrNoHolder.Error()+
-			": traffic is unaffected, but clusters cannot connect or disconnect, and certificates are not renewed")
+			": existing traffic continues, but clusters cannot connect or disconnect, and certificates are not renewed")
 	}
 	if r := h.rotation; r != nil && r.Problem != "" {
 		all = append(all, "a revoked node still knows the gossip keys, and rotating them is retried: "+r.Problem)

@@ -81,6 +81,7 @@ type Tables struct {
 	backendsBySlice    func(string) statedb.Query[*Row[lb.Backend]]
 	frontendsByService func(string) statedb.Query[*Row[lb.Frontend]]
 	routesByService    func(string) statedb.Query[*Row[lb.Route]]
+	routesByGuarded    func(string) statedb.Query[*Row[*routing.Route]]
 	targetsByNode      func(string) statedb.Query[*Row[lb.Target]]
 
 	_ *instantiated
@@ -143,6 +144,12 @@ func NewTables() (*Tables, error) {
 	})
 	routesByService := stringIndex("service", false, func(r lb.Route) string { return r.Port.Service.String() })
 	targetsByNode := stringIndex("node", false, func(x lb.Target) string { return x.Cluster + "/" + x.Node })
+	routesByGuarded := stringsIndex("guarded", func(r *routing.Route) (names []string) {
+		for _, name := range r.GuardedServices() {
+			names = append(names, name.String())
+		}
+		return names
+	})
 
 	t.identitiesByLabels = identitiesByLabels.Query
 	t.nodesByAddress = nodesByAddress.Query
@@ -154,6 +161,7 @@ func NewTables() (*Tables, error) {
 	t.backendsBySlice = backendsBySlice.Query
 	t.frontendsByService = frontendsByService.Query
 	t.routesByService = routesByService.Query
+	t.routesByGuarded = routesByGuarded.Query
 	t.targetsByNode = targetsByNode.Query
 
 	var err error
@@ -188,7 +196,8 @@ func NewTables() (*Tables, error) {
 	add(newTable(t.DB, &t.GatewayListeners, "gateway-listeners", func(l *routing.Listeners) string {
 		return l.ID.String()
 	}))
-	add(newTable(t.DB, &t.GatewayRoutes, "gateway-routes", func(r *routing.Route) string { return r.ID.String() }))
+	add(newTable(t.DB, &t.GatewayRoutes, "gateway-routes", func(r *routing.Route) string { return r.ID.String() },
+		routesByGuarded))
 	add(newTable(t.DB, &t.Announcements, "announcements", func(a *routing.Announcement) string {
 		return a.ID.String()
 	}))

@@ -26,6 +26,7 @@ const (
 	PortsDiffer        ID = "ports-differ"
 	NotApplied         ID = "not-applied"
 	NoBackend          ID = "no-backend"
+	BackendsWithheld   ID = api.ProblemWithheld
 	WrongPort          ID = "wrong-port"
 	PortClosed         ID = "port-closed"
 	BackendStopped     ID = "backend-stopped"

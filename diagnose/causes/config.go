@@ -38,6 +38,10 @@ func (d *diagnosis) checkBackends() {
 		return
 	case slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.Status.Error != "" }):
 		id = NotApplied
+	case len(s.Withheld) > 0:
+		id = BackendsWithheld
+	case slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.Closed != "" }):
+		id = NotApplied
 	case slices.ContainsFunc(s.Backends, func(b api.Backend) bool { return b.NodeDown }):
 		id = NodeDown
 	case strings.HasSuffix(text, "selector"):
@@ -83,7 +87,7 @@ func Steps(s *api.Service, gateways api.GatewayList, probes []Probe) (steps []St
 		return serviceOf(r.Service) == s.Name.String()
 	})
 	for i := range steps {
-		if steps[i].What == "backends" && routed && len(s.Backends) == 0 {
+		if steps[i].What == "backends" && routed && len(s.Backends)+len(s.Withheld) == 0 {
 			steps[i].OK, steps[i].Detail = true, "none of its own; routes send its requests to other Services"
 		}
 	}

@@ -137,6 +137,8 @@ func (f *finding) followsFrom(other *finding) bool {
 	switch live, sameTarget := other.live != "", other.target == "" || other.target == f.target; {
 	case f.id == other.id && (f.id == RouteInvalid || f.id == NoBackend || f.id == CertificateExpired):
 		return live && f.live == "" && sameTarget // The configuration has the details.
+	case f.id == NoBackend && other.id == BackendsWithheld:
+		return sameTarget
 	case f.id == TLSFailed:
 		return other.id == CertificateExpired && live && f.latest().record.Request == nil
 	case f.id == NodeDown && f.impact == Failing:

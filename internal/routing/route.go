@@ -36,6 +36,8 @@ type Route struct {
 	// run before any rule's for each request to such a port, and for each request
 	// that a rule of a gateway or of another Service sends there.
 	Filters []Filter `json:"filters,omitempty"`
+	// Guards are in a row of their own, which has no Parents.
+	Guards []Guard `json:"guards,omitempty"`
 }
 
 // Parent is a listener or, for traffic inside the mesh, a Service port that a

@@ -51,6 +51,27 @@ func (f *Filter) SetsIdentity(header string) bool {
 	return f.ClientCertificate != nil && header == "client-cert"
 }
 
+// MaySetIdentity is SetsIdentity, and also true for an authorization server that
+// chooses the headers itself.
+func (f *Filter) MaySetIdentity(header string) bool {
+	if header == "" {
+		return false
+	}
+	selects := func(m NameMatch) bool {
+		return m.Type == Regex || m.Type == StringPrefix && strings.HasPrefix(header, m.Value)
+	}
+	a := f.ExternalAuth
+	return f.SetsIdentity(header) || a != nil && (a.GRPC || slices.ContainsFunc(a.BackendHeaders, selects))
+}
+
+// LimitedHeader returns the header that a rate limit counts by, or "".
+func (f *Filter) LimitedHeader() string {
+	if f.RateLimit == nil || f.RateLimit.Shared {
+		return ""
+	}
+	return f.RateLimit.Header
+}
+
 // PassesPreflights reports whether the filter authenticates, except for CORS
 // preflights.
 func (f *Filter) PassesPreflights() bool {

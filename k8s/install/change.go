@@ -73,6 +73,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	if err := c.detector.describePolicyMode(ctx, *o, &f); err != nil {
 		return f, err
 	}
+	f.Warnings = append(f.Warnings, c.api.sharingWarnings(ctx, has)...)
 	if o.Release != "" {
 		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
 		// Default directories that have worked so far are not questioned.
@@ -116,6 +117,9 @@ func (c *Cluster) admit(ctx context.Context, has *Options, o Options) error {
 	driver := ""
 	if has != nil {
 		if err := has.CheckChange(&o); err != nil {
+			return err
+		}
+		if err := c.api.checkGatewayRemoval(ctx, *has, o); err != nil {
 			return err
 		}
 		driver = has.WorkloadIdentity.csiDriver()

@@ -31,7 +31,7 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)
 	}
-	api := &apiClient{host: cfg.Host, core: core, dynamic: d}
+	api := &apiClient{host: cfg.Host, config: cfg, core: core, dynamic: d}
 	det := detector{api}
 	return &Cluster{
 		api: api, detector: det, preflight: &preflight{api, det, api.installed}, crds: crdManager{api, det},
@@ -42,6 +42,7 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 // apiClient reads, applies, watches and deletes objects of any kind.
 type apiClient struct {
 	host    string
+	config  *rest.Config
 	core    rest.Interface
 	dynamic dynamic.Interface
 }

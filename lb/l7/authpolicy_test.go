@@ -75,7 +75,8 @@ func TestRateLimitPerUser(t *testing.T) {
 		jwtSpec(key.inline(), "sub", ""): key.as,
 		fmt.Sprintf(basicSpec, ""):       withPassword,
 		forwardSpec:                      withPassword,
-		externalSpec:                     withPassword,
+		"externalAuth: {protocol: HTTP, backendRef: {name: sso, port: 80}, http: {}}": withPassword,
+		externalSpec: withPassword,
 	} {
 		s := newPolicySite(t, false, func(w http.ResponseWriter, r *http.Request) {
 			user, _, ok := r.BasicAuth()
@@ -101,6 +102,31 @@ func TestListenersRateLimitWaitsForTheRulesAuthentication(t *testing.T) {
 	}
 	want(t, "users", fmt.Sprint(s.get(key.as("ann")).StatusCode, s.get(key.as("ann"), "X-User: 1").StatusCode,
 		s.get(key.as("bob")).StatusCode), "200 429 200")
+}
+
+func TestRateLimitWaitsForAnyBackendsService(t *testing.T) {
+	e := newEdge(t, nil, plain)
+	a, b := e.httpService(t, "a", nil, nil), e.httpService(t, "b", nil, nil)
+	check, _ := e.doorman(t, "k")
+	rule := under("/", a, routing.Filter{RateLimit: &routing.RateLimit{Requests: 1, Per: time.Hour, Header: "x-user"}})
+	rule.Backends = append(rule.Backends, b)
+	e.route(routing.KindHTTPRoute, "web", rule)
+	e.putRows(filtersRow(a.ServicePort, check), filtersRow(b.ServicePort, check))
+	c := clientOf(t, e.address, false, nil)
+	for i, status := range []int{200, 429, 429} {
+		want(t, "one user", send(t, c, "GET http://a.test/", "Key: k", fmt.Sprint("X-User: ", i)).StatusCode, status)
+	}
+}
+
+func TestRateLimitWaitsForAGRPCAuthorizer(t *testing.T) {
+	atEverySite(t, func(t *testing.T, s *site) {
+		backend, _, _ := serveGRPCAuthorizer(t, s.running)
+		s.protect(routing.Filter{RateLimit: &routing.RateLimit{Requests: 1, Per: time.Hour, Header: "x-user"}},
+			externalAuth(routing.ExternalAuth{Backend: backend, GRPC: true}))
+		for i, status := range []int{200, 429} {
+			want(t, "one user", s.ask("GET /", "Authorization: ann", fmt.Sprint("X-User: ", i)).StatusCode, status)
+		}
+	})
 }
 
 func preflightFor(method string, more ...string) []string {

@@ -79,7 +79,7 @@ func (m *matrixBed) checkExternalL7() {
 }
 
 // The Service is not global, so that kube-proxy would serve it in chained mode.
-func (m *matrixBed) checkAccessControl() {
+func (m *matrixBed) checkLocalAccessControl() {
 	const name, nodePort = "restricted", 30082
 	m.apply("east", strings.NewReplacer(
 		`service.cilium.io/global: "true",`, "", "ports: [{", fmt.Sprintf("type: NodePort, ports: [{nodePort: %d, ", nodePort),

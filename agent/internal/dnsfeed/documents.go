@@ -38,6 +38,7 @@ func readService(t *table.Tables, read statedb.ReadTxn, self string, name lb.Nam
 	declared := t.ServicesNamed(read, name)
 	local := lb.ServiceView{Declared: declared}.Of(self)
 	state := serviceState{ready: globaldns.NotReady}
+	withheld := table.Withheld(t, read, self, declared)
 	if local != nil {
 		// Invalid annotations are reported with the Service, and leave the default.
 		state.split, _ = globaldns.ParseSplit(local.Annotations)
@@ -48,7 +49,8 @@ func readService(t *table.Tables, read statedb.ReadTxn, self string, name lb.Nam
 		state.ready = globaldns.Local
 	case local != nil && !local.Global:
 	case slices.ContainsFunc(declared, func(s lb.Service) bool {
-		return s.Cluster != self && s.Shared && hasReady(s.Cluster)
+		return s.Cluster != self && s.Shared && hasReady(s.Cluster) &&
+			!slices.ContainsFunc(withheld, func(w lb.Withheld) bool { return w.Cluster == s.Cluster })
 	}):
 		state.ready = globaldns.Remote
 	}

@@ -3,6 +3,7 @@ package dnsfeed
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -16,6 +17,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/globaldns"
 	"causeway/internal/kv"
+	"causeway/internal/routing"
 	"causeway/lb"
 )
 
@@ -57,10 +59,16 @@ func newTerm(p *Publisher, fence kv.Condition) *term {
 		services: map[lb.Name]*service{}, staleServices: map[lb.Name]struct{}{},
 		stale: map[string]struct{}{globaldns.NameServerID.Path(): {}},
 	}
-	tables := p.cfg.Tables
+	tables, access := p.cfg.Tables, routing.AccessRows{}
 	t.follow = table.NewFollow(tables,
 		table.Each(tables.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error { return t.touch(s.Name) }),
 		table.Each(tables.Backends, func(_ statedb.ReadTxn, b lb.Backend, _ bool) error { return t.touch(b.Service) }),
+		table.Each(tables.GatewayRoutes, func(_ statedb.ReadTxn, r *routing.Route, gone bool) (err error) {
+			for _, name := range access.Update(r, gone) {
+				err = errors.Join(err, t.touch(name))
+			}
+			return err
+		}),
 		table.Each(tables.Liveness, func(statedb.ReadTxn, identity.Liveness, bool) error { return t.touchNodes(true) }),
 		table.Each(tables.Peers, func(statedb.ReadTxn, table.Peer, bool) error { return t.touchNodes(true) }),
 		table.Each(tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, _ bool) error {

@@ -61,6 +61,8 @@ type Result struct {
 	// Targets are the Service ports that the object redirects, or would if it were
 	// not rejected.
 	Targets []Target
+	// Services are those in spec.services, whether or not they exist.
+	Services []lb.Name
 	// Routes have no ID and no parents. They and Users are empty if the object is
 	// rejected.
 	Routes []routing.Route

@@ -127,7 +127,7 @@ func TestFindings(t *testing.T) {
 
 func routesIn(rows []routing.Change) (routes []*routing.Route) {
 	for _, row := range rows {
-		if row.Route != nil {
+		if row.Route != nil && row.Route.Guards == nil {
 			routes = append(routes, row.Route)
 		}
 	}

@@ -35,6 +35,7 @@ func newMarker() *marker {
 
 // mark returns the changes to store. They include the routes whose marks change.
 // A Service's row is stored before the rules that need it, and deleted after them.
+// A guard opens ports, so it follows the rows that restrict them.
 func (m *marker) mark(changes []routing.Change) []routing.Change {
 	was := map[routing.ServicePort]bool{}
 	var first, rest, last []routing.Change
@@ -48,7 +49,7 @@ func (m *marker) mark(changes []routing.Change) []routing.Change {
 		switch c.Route = m.note(key.ID, c.Route, was); {
 		case m.restrictedBy[key.ID] != nil:
 			first = append(first, c)
-		case lifts && m.routes[key.ID] == nil:
+		case lifts && m.routes[key.ID] == nil, c.Route != nil && len(c.Route.Guards) > 0:
 			last = append(last, c)
 		default:
 			rest = append(rest, c)

@@ -47,7 +47,8 @@ var Checks = []Check{
 	{"l7-external", "[L7 at a node port](l7.md#external-clients)",
 		"The requests of one external connection reach all backends"},
 	{"access-control", "[Access control on a Service](l7.md#access-controls)",
-		"Source ranges reject an external host at each node port, and one of two pods at the cluster IP"},
+		"Another cluster's pod and gateway are rejected until it requires a password too. On Kubernetes, source " +
+			"ranges reject an external host at each node port, and one of two pods"},
 	{"udp-listener", "[UDP listener](gateway.md)", "An external host and a pod get each backend's echo"},
 	{"sidecar", "[Sidecar](sandboxes.md#sidecars)",
 		"A proxy behind an nftables redirect reads the cluster IP from `SO_ORIGINAL_DST`, and reaches all backends"},
@@ -91,12 +92,13 @@ var Modes = []Mode{
 	{"aged", "CNI mode with BPF masquerading and small connection tables, which finished connections have filled"},
 }
 
-// onlyIn lists the modes of the checks that need Kubernetes objects. Cilium has its own
-// local redirects, and may serve node ports past an access control.
+// onlyIn lists the modes of the checks that do not run in all. Most need Kubernetes
+// objects. Cilium has its own local redirects, and may serve node ports past
+// an access control.
 var onlyIn = map[string][]string{
 	"node-port":      {"cni-k8s", "chained", "aws", "cilium"},
 	"l7-external":    {"cni-k8s", "chained", "aws", "cilium"},
-	"access-control": {"cni-k8s", "chained", "aws"},
+	"access-control": {"cni", "cni-k8s", "chained", "aws", "azure", "overlap", "ipv6", "transit", "250ms"},
 	"sidecar":        {"cni-k8s", "chained", "aws", "cilium"},
 	"local-redirect": {"cni-k8s", "chained", "aws"},
 }

@@ -62,6 +62,9 @@ func service(name lb.Name, self string, declared []lb.Service) *corev1.Service {
 		return nil
 	}
 	out := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: name.Namespace, Name: name.Name}}
+	if used[0].Cluster == self && used[0].Shared {
+		out.Annotations = map[string]string{lb.AnnotationGlobal: "true"}
+	}
 	if used[0].Headless {
 		out.Spec.ClusterIP = corev1.ClusterIPNone
 	}

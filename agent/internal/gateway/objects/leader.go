@@ -35,6 +35,10 @@ type leader struct {
 	// names is nil without global DNS. declared is set once it has been updated.
 	names    *declare.Registry
 	declared bool
+	// access has the rows with access controls, and unpublished the Services whose
+	// entries may not match them.
+	access      routing.AccessRows
+	unpublished map[lb.Name]struct{}
 }
 
 // applied is an object that the translator has.
@@ -47,7 +51,7 @@ type applied struct {
 // lead translates the objects until the term ends.
 func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 	l := &leader{
-		Objects: o, term: term,
+		Objects: o, term: term, access: routing.AccessRows{}, unpublished: map[lb.Name]struct{}{},
 		translator: gateway.New(gateway.Config{Standalone: true, Chained: o.cfg.Chained, DNSZones: o.cfg.DNSZones}),
 		applied:    map[routing.ID]*applied{}, routes: map[routing.ID]bool{}, namespaces: map[string]bool{},
 	}
@@ -64,6 +68,7 @@ func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 	return table.NewFollow(tables,
 		table.Each(tables.Services, func(read statedb.ReadTxn, s lb.Service, _ bool) error {
 			l.needNamespace(s.Name.Namespace)
+			l.unpublished[s.Name] = struct{}{}
 			if merged := service(s.Name, o.cfg.Cluster, tables.ServicesNamed(read, s.Name)); merged != nil {
 				l.translator.Put(merged)
 			} else {
@@ -76,8 +81,10 @@ func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 		table.Each(tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, gone bool) error {
 			if n.Cluster == o.cfg.Cluster && gone {
 				l.translator.Delete(routing.ID{Kind: "Node", Name: n.Name})
+				l.translator.SetBypasses(n.Name, nil)
 			} else if n.Cluster == o.cfg.Cluster {
 				l.translator.Put(node(n))
+				l.translator.SetBypasses(n.Name, n.AllBypasses())
 			}
 			return nil
 		}),
@@ -100,8 +107,10 @@ func (l *leader) step(ctx context.Context) error {
 	for _, c := range changes.Rows {
 		if key := c.Key(); c.Route != nil {
 			l.routes[key.ID] = true
+			l.noteAccess(c.Route, false)
 		} else if key.Table == routing.Routes {
 			delete(l.routes, key.ID)
+			l.noteAccess(&routing.Route{ID: key.ID}, true)
 		}
 	}
 	for _, updated := range changes.Statuses {
@@ -112,6 +121,9 @@ func (l *leader) step(ctx context.Context) error {
 		}
 	}
 	if err := l.term.Wait(ctx); err != nil {
+		return err
+	}
+	if err := l.publishControls(ctx); err != nil {
 		return err
 	}
 	return l.writeStatuses(ctx)

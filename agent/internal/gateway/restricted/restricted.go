@@ -17,6 +17,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -27,6 +28,8 @@ const (
 	// retryInterval is the delay after an error. Connections are also reset a second
 	// time after it, because a connect() may have been under way the first time.
 	retryInterval = time.Second
+	// ipvsPoll is how often a node with restricted ports looks for IPVS.
+	ipvsPoll = 30 * time.Second
 )
 
 // Config configures a [Keeper].
@@ -44,7 +47,9 @@ type Config struct {
 	// takes the connections to the proxy's addresses.
 	Cilium bool
 	IPVS   func() bool
-	Log    *slog.Logger
+	// Publish tells the controller of the ways that stay open on this node.
+	Publish func(context.Context, []lb.Bypass)
+	Log     *slog.Logger
 }
 
 // Keeper follows the restricted frontends.
@@ -56,33 +61,46 @@ type Keeper struct {
 	rulesStale bool
 	unswept    map[lb.FrontendKey]struct{}
 	sweepAt    time.Time
+	// sidecars holds the IDs of the pods that have one.
+	sidecars    map[string]struct{}
+	published   []lb.Bypass
+	ipvs        bool
+	ipvsChecked time.Time
 
 	mu                 sync.Mutex // Run reads without it.
 	frontends          map[lb.FrontendKey]lb.Frontend
 	rulesErr, resetErr error
+	// withheld holds the frontends that may not use some peer's backends.
+	withheld map[lb.FrontendKey]lb.Frontend
 }
 
 // New returns a Keeper that has read nothing yet.
 func New(cfg Config) *Keeper {
 	return &Keeper{
 		cfg: cfg, rulesStale: true, unswept: map[lb.FrontendKey]struct{}{}, frontends: map[lb.FrontendKey]lb.Frontend{},
+		withheld: map[lb.FrontendKey]lb.Frontend{}, sidecars: map[string]struct{}{},
 	}
 }
 
 // Run works until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
-	follow := table.NewFollow(k.cfg.Tables, table.Each(k.cfg.Tables.Frontends, k.onFrontend))
+	follow := table.NewFollow(k.cfg.Tables,
+		table.Each(k.cfg.Tables.Frontends, k.onFrontend), table.Each(k.cfg.Tables.Endpoints, k.onEndpoint))
 	return follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
 		k.writeRules(read)
 		again := k.sweep(ctx, read)
 		if k.rulesStale && again.IsZero() {
 			again = time.Now().Add(retryInterval)
 		}
+		if k.publishBypasses(ctx); len(k.frontends) > 0 && again.IsZero() {
+			again = time.Now().Add(ipvsPoll)
+		}
 		return again, nil
 	})
 }
 
 func (k *Keeper) onFrontend(_ statedb.ReadTxn, f lb.Frontend, gone bool) error {
+	k.noteWithheld(f, gone)
 	_, was := k.frontends[f.FrontendKey]
 	is := f.Restricted && !gone
 	if !was && !is {
@@ -93,13 +111,44 @@ func (k *Keeper) onFrontend(_ statedb.ReadTxn, f lb.Frontend, gone bool) error {
 	defer k.mu.Unlock()
 	if !is {
 		delete(k.frontends, f.FrontendKey)
-		delete(k.unswept, f.FrontendKey)
+		if f.Withheld == "" {
+			delete(k.unswept, f.FrontendKey)
+		}
 		return nil
 	}
 	if k.frontends[f.FrontendKey] = f; !was {
 		k.unswept[f.FrontendKey] = struct{}{}
 	}
 	return nil
+}
+
+func (k *Keeper) onEndpoint(_ statedb.ReadTxn, e identity.Endpoint, gone bool) error {
+	if delete(k.sidecars, e.ID()); e.Sidecar && !gone {
+		k.sidecars[e.ID()] = struct{}{}
+	}
+	return nil
+}
+
+func (k *Keeper) publishBypasses(ctx context.Context) {
+	var open []lb.Bypass
+	if len(k.frontends) > 0 {
+		if len(k.sidecars) > 0 {
+			open = append(open, lb.BypassSidecars)
+		}
+		if now := time.Now(); now.Sub(k.ipvsChecked) >= ipvsPoll {
+			k.ipvs, k.ipvsChecked = k.cfg.IPVS(), now
+		}
+		if k.ipvs {
+			open = append(open, lb.BypassIPVS)
+		}
+		if k.rulesErr != nil || k.resetErr != nil {
+			open = append(open, lb.BypassFailure)
+		}
+	}
+	if !slices.Equal(open, k.published) {
+		k.published = open
+		k.cfg.Publish(ctx, open)
+	}
 }
 
 func (k *Keeper) writeRules(read statedb.ReadTxn) {
@@ -169,9 +218,12 @@ func (k *Keeper) sweep(ctx context.Context, read statedb.ReadTxn) (again time.Ti
 }
 
 func (k *Keeper) reset(ctx context.Context) (failed bool) {
+	withheld := k.withheldBackends()
 	n, err := k.cfg.Reset(ctx, func(key lb.FrontendKey, backend netip.AddrPort) bool {
-		f, restricted := k.frontends[key]
-		return restricted && backend != f.L7Target
+		if f, restricted := k.frontends[key]; restricted {
+			return backend != f.L7Target
+		}
+		return withheld[portOf(k.withheld[key])][backend.Addr()]
 	})
 	if n > 0 {
 		k.cfg.Log.Info("reset connections that bypassed a Service's new access control", "connections", n)

@@ -37,6 +37,7 @@ type node struct {
 	err    error
 	outage string
 	resets []string
+	open   []lb.Bypass
 }
 
 func (n *node) with(f func()) {
@@ -50,6 +51,7 @@ func start(t *testing.T, cilium bool, rulesErr error) *node {
 	n.Keeper = New(Config{
 		Tables: n.tables, Cluster: "east", Cilium: cilium, Log: slog.New(slog.DiscardHandler),
 		Complete: func() bool { return true }, IPVS: func() bool { return false },
+		Publish:     func(_ context.Context, open []lb.Bypass) { n.with(func() { n.open = open }) },
 		ProxyOutage: func() string { return n.outage },
 		SetRules: func(to tunnel.Restrictions, _ bool) (_ bool, err error) {
 			n.with(func() { n.rules, err = to, n.err })
@@ -138,5 +140,33 @@ func TestStatusNamesClosedPortsAndBypasses(t *testing.T) {
 		}
 		time.Sleep(minute)
 		expect(n.Bypasses(), "Cilium", "before 0.4.0")
+	})
+}
+
+func TestSidecarsArePublished(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := start(t, false, nil)
+		for _, has := range []bool{true, false} {
+			tabletest.Put(t, n.tables, n.tables.Endpoints, identity.Endpoint{Namespace: "default", Name: "a", Sidecar: has})
+			synctest.Wait()
+			if got := fmt.Sprint(n.open); (got == "[sidecars]") != has {
+				t.Errorf("with a sidecar %t: published %s", has, got)
+			}
+		}
+	})
+}
+
+func TestStatusNamesNodesThatShareNoControls(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		n := start(t, false, nil)
+		tabletest.Put(t, n.tables, n.tables.Services, tabletest.Shop("west", 2, "100.64.128.9"))
+		for release, want := range map[string]int{"0.4.0": 1, "0.5.0-dev": 0, "0.5.0": 0} {
+			for _, cluster := range []string{"east", "west"} {
+				tabletest.Put(t, n.tables, n.tables.Nodes, identity.Node{Cluster: cluster, Name: "a", ChangesPaths: true, Release: release})
+			}
+			if len(n.Bypasses()) != want || len(n.Withheld()) != want {
+				t.Errorf("%s: got %q and %q", release, n.Bypasses(), n.Withheld())
+			}
+		}
 	})
 }

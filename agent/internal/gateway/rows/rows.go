@@ -228,6 +228,7 @@ func (r *Rows) Problems() (problems []string) {
 	if r.listed && len(r.missing) > 0 {
 		problems = append(problems, fmt.Sprintf("etcd has lost %d gateway rows, "+
 			"which stay in use until the gateway's configuration is written again; "+
+			"nodes that join meanwhile lack their access controls; "+
 			"check that the controller runs or, outside Kubernetes, repeat \"clustermesh gateway apply\"",
 			len(r.missing)))
 	}

@@ -24,7 +24,7 @@ const saveInterval = time.Second
 // while etcd is down would undo them. The gateway proxy retains the other rows.
 func mustSave(c routing.Change) bool {
 	return c.Gateway != nil && c.Gateway.Serves(lb.UDP) || c.Listeners != nil && c.Listeners.Serves(routing.UDP) ||
-		c.Route != nil && (c.Route.InMesh() || c.Route.Protocol() == lb.UDP)
+		c.Route != nil && (c.Route.InMesh() || len(c.Route.Guards) > 0 || c.Route.Protocol() == lb.UDP)
 }
 
 // Restore puts the rows that the previous agent saved into the tables. They are
@@ -70,7 +70,7 @@ func (r *Rows) Keep(ctx context.Context) error {
 	note := func(row routing.Change, gone bool) error {
 		if _, was := saved[row.Key()]; !gone && mustSave(row) {
 			saved[row.Key()], dirty = row, true
-			if row.Route != nil && len(row.Route.RestrictedPorts()) > 0 {
+			if row.Route != nil && len(row.Route.GuardedServices()) > 0 {
 				next = time.Time{} // After a reboot without it, its ports would be open.
 			}
 		} else if was {

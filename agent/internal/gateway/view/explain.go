@@ -140,7 +140,11 @@ func (v View) answer(read statedb.ReadTxn, e match.Explanation, p prediction) ap
 	if l.ClientCAs != "" && !l.InsecureFallback {
 		p.dependsOn("client certificate check")
 	}
-	a.Filters = slices.Concat(describeGateway(e.Gateway), describeFilters(l.Filters).of("listener"))
+	own, later := laterFilters(p.index, e)
+	p.all = slices.Concat(l.Filters, own, later)
+	outer, outerLimits := cutUserLimits(l.Filters, slices.Concat(own, later))
+	own, ownLimits := cutUserLimits(own, later)
+	a.Filters = slices.Concat(describeGateway(e.Gateway), describeFilters(outer).of("listener"))
 	o := p.beforeBackends(e)
 	if e.Entry == nil {
 		p.conclude(&a, cmp.Or(o, &outcome{status: e.Status}))
@@ -154,7 +158,9 @@ func (v View) answer(read statedb.ReadTxn, e match.Explanation, p prediction) ap
 	if e.ToHTTPS {
 		a.Filters = append(a.Filters, describeRedirect(routing.ToHTTPS))
 	}
-	a.Filters = append(a.Filters, slices.Concat(describeFilters(rule.Filters), describeLimits(rule.Rule))...)
+	a.Filters = slices.Concat(a.Filters, describeFilters(own), describeLimits(rule.Rule),
+		describeFilters(outerLimits).of("listener, after authentication"),
+		describeFilters(ownLimits).of("after authentication"))
 	for _, b := range rule.Backends {
 		a.Backends = append(a.Backends, v.backend(read, p.index, b))
 	}
@@ -217,6 +223,7 @@ func (v View) backend(read statedb.ReadTxn, x *match.Index, b routing.Backend) a
 		return out
 	}
 	out.Filters = append(out.Filters, describeFilters(serviceFilters(x, b.ServicePort)).of("Service")...)
+	out.Withheld = v.withheld(read, b)
 	clusters := map[string]api.GatewayEndpoints{}
 	for t := range v.Tables.EachTargetOf(read, b.Service) {
 		if t.Port != b.Key(lb.TCP, t.Port.Family) {

@@ -11,7 +11,7 @@ import (
 
 // describeFilters omits the values of headers, bodies and keys.
 func describeFilters(filters []routing.Filter) (p phrases) {
-	for _, f := range filters {
+	for _, f := range withUserLimitsInOrder(filters) {
 		switch {
 		case f.RequestHeaders != nil:
 			p.add(true, "request headers: %s", describeEdit(f.RequestHeaders))

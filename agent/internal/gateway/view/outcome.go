@@ -39,6 +39,9 @@ type prediction struct {
 	anonymous bool
 	// checks lists what may reject the request, and cannot be evaluated here.
 	checks []string
+	// all has the filters of every scope. perUser is set once a limit waits for one.
+	all     []routing.Filter
+	perUser bool
 }
 
 func (p *prediction) dependsOn(check string) { p.checks = appendNew(p.checks, check) }
@@ -109,7 +112,11 @@ func (p *prediction) through(scope string, filters []routing.Filter) *outcome {
 		case f.ServiceFilters != nil && p.index.FiltersOf(*f.ServiceFilters) == nil:
 			return rejected(http.StatusServiceUnavailable, "the policy of Service %s is missing", f.ServiceFilters)
 		case f.RateLimit != nil && !routing.Contains(f.RateLimit.Exempt, p.from.Address):
-			p.dependsOn("rate limit")
+			if lastToSet(p.all, f) >= 0 {
+				p.perUser = true
+			} else {
+				p.dependsOn("rate limit")
+			}
 		case f.ConnectionLimit != nil && !routing.Contains(f.ConnectionLimit.Exempt, p.from.Address):
 			p.dependsOn("connection limit")
 		case p.stream:
@@ -169,6 +176,7 @@ func (p *prediction) atBackend(b routing.Backend) *outcome {
 func (p *prediction) atBackends(backends []routing.Backend, shown []api.GatewayBackend) *outcome {
 	var total, valid, passed, reachable, filtered int64
 	var response *outcome
+	var withheld []string
 	for i, b := range backends {
 		weight := int64(b.Weight)
 		if total += weight; weight <= 0 || b.Invalid != "" {
@@ -179,6 +187,7 @@ func (p *prediction) atBackends(backends []routing.Backend, shown []api.GatewayB
 			filtered, response = filtered+weight, o
 			continue
 		}
+		withheld = appendNew(withheld, shown[i].Withheld...)
 		if passed += weight; len(shown[i].Clusters) > 0 || b.External != "" {
 			reachable += weight
 		}
@@ -189,6 +198,8 @@ func (p *prediction) atBackends(backends []routing.Backend, shown []api.GatewayB
 		return rejected(http.StatusInternalServerError, "the rule has no valid backend with a weight")
 	case passed == 0:
 		return response
+	case reachable == 0 && len(withheld) > 0:
+		return rejected(http.StatusServiceUnavailable, "%s", strings.Join(withheld, "; "))
 	case reachable == 0:
 		return rejected(http.StatusServiceUnavailable, "no backend has an endpoint")
 	}
@@ -198,7 +209,7 @@ func (p *prediction) atBackends(backends []routing.Backend, shown []api.GatewayB
 	if filtered > 0 {
 		but.add(true, "for %.3g%% %s", percent(filtered), p.words(response))
 	}
-	return &outcome{served: true, why: strings.Join(but, ", and ")}
+	return &outcome{served: true, why: strings.Join(append(but, withheld...), ", and ")}
 }
 
 // words describes an outcome that is not a forwarded request.
@@ -215,6 +226,9 @@ func (p *prediction) words(o *outcome) string {
 
 // conclude fills in an answer. It names the checks that the outcome assumes to pass.
 func (p *prediction) conclude(a *api.GatewayAnswer, o *outcome) {
+	if p.perUser && !p.anonymous {
+		p.dependsOn("per-user rate limit")
+	}
 	if a.Served, a.Status, a.Checks = o.served, o.status, p.checks; p.stream {
 		a.Status = 0
 	}

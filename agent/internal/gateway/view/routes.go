@@ -8,6 +8,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/table"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -18,7 +19,7 @@ func (v View) routes(read statedb.ReadTxn) (all []api.GatewayRoute) {
 	counted := map[lb.Name]bool{}
 	for row := range v.Tables.GatewayRoutes.All(read) {
 		route, ref := row.Object, routeRef(row.Object.ID)
-		if route.OnlyFilters() {
+		if route.OnlyFilters() || len(route.Guards) > 0 {
 			continue
 		}
 		if _, ok := index[ref]; !ok {
@@ -48,6 +49,16 @@ func (v View) routes(read statedb.ReadTxn) (all []api.GatewayRoute) {
 		}
 	}
 	return all
+}
+
+// withheld explains which peers' endpoints a backend may not use.
+func (v View) withheld(read statedb.ReadTxn, b routing.Backend) (reasons []string) {
+	for _, w := range table.Withheld(v.Tables, read, v.Cluster, v.Tables.ServicesNamed(read, b.Service)) {
+		if w.Port == b.Port {
+			reasons = append(reasons, w.String())
+		}
+	}
+	return reasons
 }
 
 func (v View) countReady(read statedb.ReadTxn, service lb.Name, ready map[lb.PortKey]int) {

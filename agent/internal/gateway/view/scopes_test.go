@@ -40,6 +40,8 @@ func TestExplainFollowsAllScopes(t *testing.T) {
 	type filters = []routing.Filter
 	password, limit := routing.Filter{BasicAuth: &routing.BasicAuth{}}, routing.Filter{RateLimit: &routing.RateLimit{}}
 	office := routing.Filter{Sources: &routing.Sources{Allow: []netip.Prefix{netip.MustParsePrefix("10.9.0.0/16")}}}
+	perUser := routing.Filter{RateLimit: &routing.RateLimit{Header: "x-user"}}
+	login := routing.Filter{BasicAuth: &routing.BasicAuth{UserHeader: "x-user"}}
 	root := api.GatewayQuestion{URL: "api/"}
 	for _, tc := range []struct {
 		listener, service filters
@@ -47,6 +49,10 @@ func TestExplainFollowsAllScopes(t *testing.T) {
 		want              []string
 	}{
 		{nil, nil, root, []string{`'served':true,'outcome':'forwarded to a backend'`}},
+		{filters{perUser, login}, nil, root, []string{
+			"the password check and the per-user rate limit", "'filters':['listener: require a password",
+		}},
+		{filters{perUser}, filters{login}, root, []string{"listener, after authentication: limit each value of x-user"}},
 		{filters{limit, password}, filters{office}, root, []string{
 			"if it passes the rate limit, the password check and the source ranges, forwarded to a backend",
 			"listener: require a password", "Service: allow only clients in 10.9.0.0/16",

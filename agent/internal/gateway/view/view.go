@@ -24,7 +24,8 @@ import (
 
 // View serves the local API's read-only gateway routes.
 type View struct {
-	Tables *table.Tables
+	Cluster string
+	Tables  *table.Tables
 	// Listed reports whether the tables have etcd's rows, or the last known ones.
 	Listed func() bool
 	// Announcements returns the cluster's announced addresses.

@@ -51,10 +51,25 @@ func ServiceTable(services []api.Service) *render.Table {
 				address += " external" + render.SourcesSuffix(string(f.Sources))
 			}
 			t.Add(s.Name, address, f.Cluster, declarers(s), affinity, algorithm,
-				backendCounts(s.Backends, f.ServicePort), render.RowStatus(worstStatus(f, s.Backends)))
+				backendCounts(s.Backends, f.ServicePort), render.RowStatus(worstStatus(f, s.Backends))+accessSuffix(s, f))
 		}
 	}
 	return t
+}
+
+// accessSuffix describes what access controls do to a frontend.
+func accessSuffix(s api.Service, f api.Frontend) (text string) {
+	if f.Closed != "" {
+		text = ", closed"
+	} else if f.Restricted {
+		text = ", restricted"
+	}
+	for _, w := range s.Withheld {
+		if w.Port == f.ServicePort.Port {
+			text += fmt.Sprintf(", withheld by %s (%s)", w.Cluster, w.Missing)
+		}
+	}
+	return text
 }
 
 // balancing returns how a frontend chooses clusters, and its algorithm if it is

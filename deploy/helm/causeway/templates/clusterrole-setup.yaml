@@ -109,6 +109,31 @@ rules:
   - list
 - apiGroups:
   - ""
+  resources:
+  - services
+  verbs:
+  - list
+- apiGroups:
+  - causeway.io
+  resources:
+  - routepolicies
+  verbs:
+  - list
+- apiGroups:
+  - gateway.networking.k8s.io
+  resources:
+  - httproutes
+  - grpcroutes
+  verbs:
+  - list
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - list
+- apiGroups:
+  - ""
   resourceNames:
   - cilium-config
   resources:

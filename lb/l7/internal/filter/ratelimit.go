@@ -48,7 +48,7 @@ func (q *quota) rateWait(r *request, s *step) time.Duration {
 	switch {
 	case l.Shared:
 	case len(value) > 0:
-		c.header, c.perUser = maphash.Bytes(hashSeed, value), s.perUser || exchange.Removes(r.plan.Request, l.Header)
+		c.header, c.perUser = maphash.Bytes(hashSeed, value), exchange.Removes(r.plan.Request, l.Header)
 	default:
 		c.client = r.conn.subscriber(r.from.Address)
 	}

@@ -28,6 +28,8 @@ type pipeline struct {
 	// deferred has the rate limits that wait for a later scope, and nil for each
 	// that has run.
 	deferred []*step
+	// candidates are the matched rule and its canary. Either may be nil.
+	candidates [2]*rule
 }
 
 // listener is what the filter step derives from a listener.
@@ -81,6 +83,9 @@ func (c *Conn) targetSteps(b *backend) *steps {
 // lookAhead reports whether any step on the way to one of a rule's backends
 // blocks. If all have the same filters, their settings apply from the start.
 func (p *pipeline) lookAhead(r *request, rule *rule, canary *match.Rule) (blocks bool) {
+	if p.candidates[0] = rule; canary != nil {
+		p.candidates[1] = prepared(canary)
+	}
 	blocks = rule.blocks || canary != nil && prepared(canary).blocks
 	if !r.conn.f.Index.AnyServiceFilters() {
 		return blocks

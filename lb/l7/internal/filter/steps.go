@@ -29,7 +29,7 @@ type step struct {
 	// owner is the row that has the filter.
 	owner  *routing.ID
 	blocks bool
-	// perUser is set for a rate limit by a header that authentication has set.
+	// perUser is set for a rate limit by a header that authentication may have set.
 	perUser bool
 
 	edits        []exchange.Edit
