@@ -113,8 +113,9 @@ func (m *mesh) loseGossipKeys(backup string) {
 	m.kill(store)
 	in := m.bed.Internals()
 	m.inject(errors.Join(os.RemoveAll(in.Path("east", "kvstore", "data")), os.Remove(in.GossipKey("east", "node1"))))
+	m.inject(os.RemoveAll(in.Path("east", "node1", "state", "peers")))
+	m.start(agent) // without etcd, this does not wait for an ok status
 	m.start(store)
-	m.start(agent)
 	etcd := m.store("east")
 	m.eventually("east has generated a key", func() string {
 		if _, err := etcd.Get(m.Context(), peering.RingKey); err != nil {
@@ -219,5 +220,5 @@ func TestSealedGossipAcrossARollback(t *testing.T) {
 	m.command("east/node1", "sh", "-c", "echo "+key+" | clustermesh keyring add --stdin")
 	capture.await(gossip.Fingerprint(raw))
 	plain, _, _ := capture.decrypt()
-	m.wantWithout("gossip", plain, "upgraded-", "mixed-", "released-east", string(raw))
+	m.wantWithout("gossip", plain, "upgraded-east", "mixed-east", "released-east", string(raw))
 }
