@@ -28,6 +28,15 @@ func TestKubernetesCiliumPolicyModes(t *testing.T) {
 			return ""
 		})
 	}
+	// Under always, Cilium admits the kubelet only to pods with an ingress rule, and a
+	// pod that is not ready is not exported.
+	m.in("west", "patch", "deployment/shop", "--type=json", "-p",
+		`[{"op": "remove", "path": "/spec/template/spec/containers/0/readinessProbe"}]`)
+	m.in("west", "rollout", "status", "deployment/shop", inTime)
+	m.eventually("the end of the pod with a probe", func() string {
+		return m.in("west", "get", "pod", m.west[0], "--ignore-not-found", "-o", "name")
+	})
+	m.west = m.pods("west")
 	inside := "http://" + m.in("west", "get", "pod", m.west[0], "-o", "jsonpath={.status.podIP}") + ":8080/hostname"
 	m.gets("west", inside, "200")
 	m.create("west", written("CiliumClusterwideNetworkPolicy", "system", "endpointSelector: {matchLabels: "+
