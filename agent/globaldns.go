@@ -27,6 +27,7 @@ type globalDNSPart struct {
 	tables     *table.Tables
 	store      *storePart
 	kubernetes *kubernetesPart
+	gossip     *gossipPart
 
 	// feed is nil while global DNS is disabled.
 	feed *dnsfeed.Feed
@@ -50,7 +51,7 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 			return channels.IsSynced(p.cfg.Cluster.ID) && p.kubernetes.synced() &&
 				(p.store.allPeers(channels.IsUsable) || time.Since(started) > peerSyncWait)
 		},
-		Log: p.log.With("from", "global-dns"),
+		BusyPorts: p.busyPorts, Log: p.log.With("from", "global-dns"),
 	}
 	if len(g.Zones) == 0 {
 		r.Go(infallible(func(ctx context.Context) { dnsfeed.Retire(ctx, cfg) }))
@@ -76,6 +77,16 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 	r.metrics.MustRegister(p.feed)
 	r.bundleLog("dns-server.log", dnsfeed.LogFile(dir))
 	return nil
+}
+
+func (p *globalDNSPart) busyPorts() map[string][]uint16 {
+	busy := map[string][]uint16{}
+	for node, r := range p.gossip.member.Readinesses() {
+		if r != nil && len(r.BusyPorts) > 0 {
+			busy[node] = r.BusyPorts
+		}
+	}
+	return busy
 }
 
 // serverAddresses returns the configured addresses of the cluster's name server,

@@ -236,6 +236,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		set(&globalDNS, globalDNSPart{
 			cfg: cfg, log: log, tables: tables, store: &store, kubernetes: &kubernetes, companions: &companions,
+			gossip: &gossip,
 		}),
 		&dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: &globalDNS},
 		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},

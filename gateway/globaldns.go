@@ -67,8 +67,12 @@ func dnsOwnerOf(o Object) dnsOwner {
 var dnsGateways = newView(func(o *gatewayv1.Gateway) dnsOwner { return dnsOwnerOf(o) })
 
 // nameRequest returns the request of o, which is the owner or one of its routes.
-func (owner dnsOwner) nameRequest(r *run, o Object, gateway routing.ID, hosts declare.Hosts) declare.Request {
+// listeners has the TCP ports that it needs.
+func (owner dnsOwner) nameRequest(
+	r *run, o Object, gateway routing.ID, hosts declare.Hosts, listeners []uint16,
+) declare.Request {
 	source := idOf(o)
+	row, _ := rows.one(r, gateway, string(routing.Gateways))
 	b, _ := balancers.one(r, gateway, "")
 	if b.pending(r) != nil {
 		for name := range hosts {
@@ -79,7 +83,9 @@ func (owner dnsOwner) nameRequest(r *run, o Object, gateway routing.ID, hosts de
 		Source: source,
 		Declaration: globaldns.Declaration{
 			ID: declare.IDOf(source, owner.id), Created: owner.created,
-			Endpoint: declare.Endpoint(b.addresses, b.hostnames, r.gatewayPort(gateway)),
+			Endpoint:  declare.Endpoint(b.addresses, b.hostnames, r.gatewayPort(gateway)),
+			Listeners: slices.Compact(slices.Sorted(slices.Values(listeners))),
+			OnNodes:   row.Gateway != nil && row.Gateway.OnNodes,
 		},
 	}, hosts, r.cfg.DNSZones)
 	for _, w := range warnings {
@@ -132,7 +138,7 @@ func (b *routeBuilder) requestNames(o Object) {
 	if len(b.run.cfg.DNSZones) == 0 {
 		return
 	}
-	byGateway := map[routing.ID]declare.Hosts{}
+	byGateway, ports := map[routing.ID]declare.Hosts{}, map[routing.ID][]uint16{}
 	for _, p := range b.row.Parents {
 		attached, ours := parents.one(b.run, p.Listener.Of, "")
 		if !ours {
@@ -143,8 +149,10 @@ func (b *routeBuilder) requestNames(o Object) {
 			continue
 		}
 		backing := backingOf(b.row.Rules...)
-		if b.rejected != nil || !b.run.isServed(p.Listener) {
+		if port, served := b.run.servedPort(p.Listener); b.rejected != nil || !served {
 			backing = declare.Backing{Broken: true}
+		} else if idOf(o).Kind != routing.KindUDPRoute {
+			ports[id] = append(ports[id], port)
 		}
 		if byGateway[id] == nil {
 			byGateway[id] = declare.Hosts{}
@@ -163,16 +171,19 @@ func (b *routeBuilder) requestNames(o Object) {
 		if _, hostless := hosts[""]; hostless && len(hosts) == 1 && len(owner.Hosts) == 0 {
 			b.run.warn(o, declare.Reason, "%s of %s", declare.Nameless, id)
 		}
-		requests = append(requests, owner.nameRequest(b.run, o, id, hosts))
+		requests = append(requests, owner.nameRequest(b.run, o, id, hosts, ports[id]))
 	}
 	b.run.publishNames(requests...)
 }
 
-func (r *run) isServed(k routing.ListenerKey) bool {
+func (r *run) servedPort(k routing.ListenerKey) (port uint16, served bool) {
 	group, _ := servedGroups.one(r, k.Of, "")
-	return group.rejected == nil && slices.ContainsFunc(group.listeners, func(l listener) bool {
-		return l.Name == k.Name && l.unusable() == nil
-	})
+	for _, l := range group.listeners {
+		if l.Name == k.Name && l.unusable() == nil {
+			return l.Port, group.rejected == nil
+		}
+	}
+	return 0, false
 }
 
 // check reports an annotated object's problems, and whether it can have names.
@@ -221,7 +232,7 @@ func requestGatewayNames(r *run, id routing.ID) {
 			hosts[l.Hostname] = declare.Backing{Broken: true}
 		}
 	}
-	r.publishNames(owner.nameRequest(r, o, id, hosts))
+	r.publishNames(owner.nameRequest(r, o, id, hosts, nil))
 }
 
 func checkIngressNames(r *run, id routing.ID) {
@@ -245,5 +256,9 @@ func (t *ingressTask) requestNames(served bool) {
 	if _, hostless := hosts[""]; (len(hosts) == 0 || hostless && len(hosts) == 1) && len(owner.Hosts) == 0 {
 		t.run.warn(t.ing, declare.Reason, "%s", declare.Nameless)
 	}
-	t.run.publishNames(owner.nameRequest(t.run, t.ing, t.accepted.balancer, hosts))
+	port := ingressHTTP.Port
+	if len(t.ing.Spec.TLS)+len(t.accepted.Passthrough) > 0 {
+		port = ingressHTTPS.Port
+	}
+	t.run.publishNames(owner.nameRequest(t.run, t.ing, t.accepted.balancer, hosts, []uint16{port}))
 }

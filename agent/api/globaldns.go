@@ -17,12 +17,17 @@ type GlobalDNS struct {
 	// Listen is the address of this node's server, if it has one.
 	Listen string    `json:"listen,omitempty"`
 	Names  []DNSName `json:"names"`
+	// NameServerPeers is the setting of that name.
+	NameServerPeers []string `json:"nameServerPeers,omitempty"`
 }
 
 // DNSZone is a zone and the servers that its parent must delegate it to.
 type DNSZone struct {
 	Name    string      `json:"name"`
 	Servers []DNSServer `json:"servers"`
+	// Omitted has the peers' servers that this cluster's NS records leave out, because
+	// of an import scope or [GlobalDNS.NameServerPeers].
+	Omitted []DNSServer `json:"omitted,omitempty"`
 }
 
 // DNSServer is a cluster's name server.

@@ -17,6 +17,8 @@ type Readiness struct {
 	// none of its external links is up.
 	Down    []netip.Prefix `cbor:"3,keyasint,omitempty"`
 	Offline bool           `cbor:"4,keyasint,omitempty"`
+	// BusyPorts lists the TCP ports that Gateways cannot have on the node's addresses.
+	BusyPorts []uint16 `cbor:"5,keyasint,omitempty"`
 }
 
 // ReadinessLevel is how well a node can serve an address.
@@ -36,7 +38,7 @@ func (r *Readiness) Equal(other *Readiness) bool {
 		return r == other
 	}
 	return r.Services == other.Services && r.Gateways == other.Gateways && r.Offline == other.Offline &&
-		slices.Equal(r.Down, other.Down)
+		slices.Equal(r.Down, other.Down) && slices.Equal(r.BusyPorts, other.BusyPorts)
 }
 
 // SetReadiness publishes this node's readiness to its cluster.

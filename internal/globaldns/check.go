@@ -57,11 +57,14 @@ func ZoneOf(name string, zones []string) (zone string, ok bool) {
 	return zone, zone != ""
 }
 
+// ServersDomain returns the domain that has the names of a zone's servers.
+func ServersDomain(zone string) string { return serversLabel + "." + zone }
+
 // ServerName returns the name of a cluster's server in a zone's NS records.
-func ServerName(cluster, zone string) string { return cluster + "." + serversLabel + "." + zone }
+func ServerName(cluster, zone string) string { return cluster + "." + ServersDomain(zone) }
 
 // Reserved reports whether name is kept for the zone's servers.
-func Reserved(name, zone string) bool { return strings.HasSuffix(name, "."+serversLabel+"."+zone) }
+func Reserved(name, zone string) bool { return strings.HasSuffix(name, "."+ServersDomain(zone)) }
 
 func checkHosts(names []string) error {
 	if len(names) > MaxHosts {

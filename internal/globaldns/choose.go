@@ -148,12 +148,14 @@ func (r *Record) Answer(ipv6 bool, h Health, draw uint64) Answer {
 		candidates = slices.DeleteFunc(slices.Clone(candidates), lacks)
 	}
 	choices := Choose(candidates, r.Split, h)
-	// A CNAME must not take over the others' shares, because resolvers would then use
-	// it for both families.
+	// Resolvers cache a CNAME for both families. If AAAA queries could draw it while
+	// they cannot draw the other clusters, it would get two chances.
 	supplies := func(c Choice) bool { return c.Weight > 0 && slices.ContainsFunc(c.Addresses, inFamily) }
-	if slices.ContainsFunc(choices, supplies) {
-		choices = slices.DeleteFunc(choices, func(c Choice) bool { return lacks(*c.Candidate) })
+	excluded := func(c Choice) bool { return c.Weight > 0 && lacks(*c.Candidate) }
+	if slices.ContainsFunc(choices, excluded) && !slices.ContainsFunc(choices, supplies) {
+		return Answer{}
 	}
+	choices = slices.DeleteFunc(choices, excluded)
 	var total uint64
 	for _, c := range choices {
 		total += c.Weight
@@ -163,9 +165,6 @@ func (r *Record) Answer(ipv6 bool, h Health, draw uint64) Answer {
 		if point >= c.Weight {
 			point -= c.Weight
 			continue
-		}
-		if lacks(*c.Candidate) {
-			break
 		}
 		if len(c.Addresses) == 0 {
 			return Answer{Cluster: c.Cluster, CNAME: c.Hostname}

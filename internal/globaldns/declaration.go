@@ -107,6 +107,10 @@ type Declaration struct {
 	Created time.Time `json:"created,omitzero"`
 	Endpoint
 	Hosts []DeclaredHost `json:"hosts,omitempty"`
+	// Listeners has the TCP ports that a gateway needs for the hosts. OnNodes is true if
+	// it uses the nodes' own ports, whatever the Endpoint is.
+	Listeners []uint16 `json:"listeners,omitempty"`
+	OnNodes   bool     `json:"onNodes,omitempty"`
 	// Split is from the object's own annotations. If it is zero, that of the first
 	// of a host's Services that has one applies.
 	Split Split `json:"split,omitzero"`

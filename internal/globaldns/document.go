@@ -3,6 +3,8 @@ package globaldns
 import (
 	"errors"
 	"fmt"
+	"net/netip"
+	"slices"
 	"time"
 
 	"causeway/internal/kv"
@@ -47,6 +49,8 @@ type Document struct {
 	Created time.Time `json:"created,omitzero"`
 	Endpoint
 	Hosts []Host `json:"hosts,omitempty"`
+	// NodeAt names the nodes that have any of the addresses.
+	NodeAt map[netip.Addr]string `json:"nodeAt,omitempty"`
 }
 
 // Host is a host name in a [Document].
@@ -55,6 +59,39 @@ type Host struct {
 	// Ready is empty if the name has no Services.
 	Ready Readiness `json:"ready,omitempty"`
 	Split Split     `json:"split,omitzero"`
+	// Nodes lists the nodes with backends, for each Service that has them on a few.
+	// Unlisted is true if a further Service is ready.
+	Nodes    [][]string `json:"nodes,omitempty"`
+	Unlisted bool       `json:"unlisted,omitempty"`
+}
+
+// Without returns the document as it would be if its cluster could still publish that
+// some nodes are down. An outage may take its etcd together with them.
+func (d *Document) Without(down map[string]bool) *Document {
+	if len(down) == 0 {
+		return d
+	}
+	out := *d
+	up := slices.DeleteFunc(slices.Clone(d.Addresses), func(a netip.Addr) bool { return down[d.NodeAt[a]] })
+	allDown := len(up) == 0 && len(d.Addresses) > 0
+	if out.Hosts = slices.Clone(d.Hosts); !allDown {
+		out.Addresses = up
+	}
+	for i := range out.Hosts {
+		h, lost := &out.Hosts[i], 0
+		for _, nodes := range h.Nodes {
+			if !slices.ContainsFunc(nodes, func(node string) bool { return !down[node] }) {
+				lost++
+			}
+		}
+		switch {
+		case allDown, lost > 0 && lost == len(h.Nodes) && !h.Unlisted:
+			h.Ready = NotReady
+		case lost > 0:
+			h.Ready = h.Ready.And(NotReady)
+		}
+	}
+	return &out
 }
 
 // DocumentsPrefix is followed by an [ID.Path]. It is under identities/ because

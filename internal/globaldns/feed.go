@@ -42,13 +42,17 @@ type Update struct {
 	Replace  bool      `json:"replace,omitempty"`
 	Settings *Settings `json:"settings,omitempty"`
 	Records  []*Record `json:"records,omitempty"`
-	Gone     []string  `json:"gone,omitempty"`
+	// Elsewhere has the names that only peers declare. Like Gone, it removes records.
+	Elsewhere map[string]Elsewhere `json:"elsewhere,omitempty"`
+	Gone      []string             `json:"gone,omitempty"`
 }
 
 // Status is the server's state.
 type Status struct {
 	// Fed is true once it has had an update.
 	Fed bool `json:"fed,omitempty"`
+	// Empty is true if it has had one, but has no records.
+	Empty bool `json:"empty,omitempty"`
 	// Alive lists the clusters that are alive in its settings. A restarted agent
 	// uses it until its own failure detection has a result.
 	Alive []string `json:"alive,omitempty"`

@@ -148,8 +148,8 @@ func TestAnswersByFamily(t *testing.T) {
 	mixed := &Record{Split: splitOf(t, lb.AnnotationClusters, "east=90,west=10"), Candidates: []Candidate{
 		{Cluster: "east", Endpoint: v4}, {Cluster: "west", Endpoint: Endpoint{Hostname: "lb.example.net"}},
 	}}
-	if got, want := shares(mixed, true, h), "=90 west=10"; got != want {
-		t.Errorf("with IPv4 addresses and a CNAME, AAAA is %s, want %s", got, want)
+	if got, want := shares(mixed, true, h)+", "+shares(mixed, false, h), "=100, east=90 west=10"; got != want {
+		t.Errorf("with IPv4 addresses and a CNAME, AAAA and A are %s, want %s", got, want)
 	}
 
 	// A node without IPv6 fails all such probes, which says nothing about the address.
@@ -299,6 +299,32 @@ func TestDecodeDocument(t *testing.T) {
 		value := strings.Replace(string(valid.Encode()), change[0], change[1], 1)
 		if _, err := DecodeDocument("west", valid.Key(), []byte(value)); err == nil {
 			t.Errorf("%s is accepted", value)
+		}
+	}
+}
+
+func TestDocumentWithoutNodes(t *testing.T) {
+	d := document("west", "web", "r", endpoint("192.0.2.1", "192.0.2.2"),
+		Host{Ready: Local, Nodes: [][]string{{"a", "c"}}}, Host{Ready: Local, Nodes: [][]string{{"a"}, {"c"}}},
+		Host{Ready: Local, Nodes: [][]string{{"a"}}, Unlisted: true}, Host{Ready: Local})
+	d.NodeAt = map[netip.Addr]string{d.Addresses[0]: "a", d.Addresses[1]: "b"}
+	for nodes, want := range map[string]string{
+		"z":   "[192.0.2.1 192.0.2.2] local local local local",
+		"a":   "[192.0.2.2] local partial partial local",
+		"a c": "[192.0.2.2] none none partial local",
+		"a b": "[192.0.2.1 192.0.2.2] none none none none",
+	} {
+		down := map[string]bool{}
+		for node := range strings.FieldsSeq(nodes) {
+			down[node] = true
+		}
+		rest := d.Without(down)
+		got := fmt.Sprint(rest.Addresses)
+		for _, h := range rest.Hosts {
+			got += " " + string(h.Ready)
+		}
+		if got != want {
+			t.Errorf("without %s: got %s, want %s", nodes, got, want)
 		}
 	}
 }

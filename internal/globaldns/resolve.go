@@ -40,13 +40,24 @@ type Candidate struct {
 	Ready Readiness `json:"ready,omitempty"`
 }
 
+// Elsewhere says who declares a name that the local cluster does not. The server
+// must not deny such a name, because resolvers would ask no other.
+type Elsewhere int
+
+// The zero value means no peer.
+const (
+	AtPeer       Elsewhere = iota + 1
+	AtNameServer           // a peer that is trusted with all names
+)
+
 // Resolution is the result of [Resolve].
 type Resolution struct {
 	// Record is nil if the name is not served. Ignored is then the reason.
 	Record  *Record
 	Ignored string
 	// Declared is true if the local cluster declares the name.
-	Declared bool
+	Declared  bool
+	Elsewhere Elsewhere
 	// Conflict describes local objects that want different endpoints for it.
 	Conflict string
 	// Warnings describe a split that is probably a mistake.
@@ -76,6 +87,11 @@ func Resolve(v View, name string, documents []*Document) Resolution {
 		r.Ignored = "names under " + serversLabel + "." + zone + " are reserved for name servers"
 	case !r.Declared:
 		r.Ignored = "cluster " + v.Self + " does not declare it"
+		for cluster := range byCluster {
+			if r.Elsewhere = max(r.Elsewhere, AtPeer); v.trustsServerOf(cluster) {
+				r.Elsewhere = AtNameServer
+			}
+		}
 	}
 	if r.Ignored != "" {
 		for _, cluster := range slices.Sorted(maps.Keys(byCluster)) {
@@ -209,6 +225,8 @@ func (e Endpoint) sameAs(other Endpoint) bool {
 type Zone struct {
 	Name    string       `json:"name"`
 	Servers []NameServer `json:"servers,omitempty"`
+	// Omitted has the servers of the peers that are not trusted with all names.
+	Omitted []NameServer `json:"-"`
 }
 
 // NameServer is the target of an NS record.
@@ -230,14 +248,18 @@ func ResolveZones(v View, documents []*Document) []Zone {
 	for i, zone := range v.Zones {
 		zones[i].Name = zone
 		for _, d := range documents {
-			if d.Empty() || !v.trustsServerOf(d.Cluster) || !slices.Contains(d.Names(), zone) {
+			if d.Empty() || !slices.Contains(d.Names(), zone) {
 				continue
 			}
 			server := NameServer{Cluster: d.Cluster, Name: ServerName(d.Cluster, zone), Addresses: d.Addresses}
 			if len(d.Addresses) == 0 {
 				server.Name = d.Hostname
 			}
-			zones[i].Servers = append(zones[i].Servers, server)
+			if v.trustsServerOf(d.Cluster) {
+				zones[i].Servers = append(zones[i].Servers, server)
+			} else {
+				zones[i].Omitted = append(zones[i].Omitted, server)
+			}
 		}
 	}
 	return zones

@@ -4,6 +4,8 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net"
+	"net/netip"
 	"os"
 	"slices"
 	"strings"
@@ -14,6 +16,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
 	"causeway/testbed"
+	"causeway/testbed/internal/host"
 )
 
 // wantAnswers waits until a cluster's server answers with exactly these clusters.
@@ -135,4 +138,52 @@ func TestGlobalDNSThroughFaults(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+// The Gateways are on the nodes' addresses, and east comes first.
+func TestGlobalDNSAvoidsDeadAddresses(t *testing.T) {
+	testenv.Release(t, testenv.Gateway)
+	parallel(t)
+	o := testbed.Options{Nodes: 2, GlobalDNS: agent.GlobalDNSConfig{Zones: []string{publicZone}}}
+	b := &publicBed{policyBed: newPolicyBed(t, o), servers: map[string]netip.Addr{}}
+	gateway := strings.NewReplacer(`addresses: [{value: "%s"}]`, "",
+		`"true"}`, `"true", causeway.io/failover: "east,west"}`).Replace(publicGateway)
+	for _, c := range []string{"east", "west"} {
+		b.servers[c] = b.clusterState(c).Nodes[0].Address
+		b.server(c, "node2", "shop")
+		b.declare(publicService, c)
+		b.command(c+"/node1", "sh", "-c", `printf %s "$0" | clustermesh gateway apply -f -`, gateway)
+		if c == "east" {
+			b.waitPrinted("east/node1", "also served by west, where it is not declared", "status")
+			b.awaitAnswer("while only east declares it", "west", publicName, "SERVFAIL")
+		}
+	}
+	want := func(when string, first netip.Addr) {
+		t.Helper()
+		b.awaitAnswer(when, "east", publicName, first)
+		b.awaitAnswer(when, "west", publicName, first)
+	}
+	occupy := func(node string) (l net.Listener) {
+		b.must(host.InNS(b.bed.Internals().NodeNS("east", node), func() (err error) {
+			l, err = net.Listen("tcp", ":80")
+			return err
+		}))
+		t.Cleanup(func() { l.Close() })
+		return l
+	}
+	want("at first", b.servers["east"])
+	first := occupy("node1")
+	want("with one node's port taken", b.clusterState("east").Nodes[1].Address)
+	occupy("node2")
+	want("with both ports taken", b.servers["west"])
+	b.must(first.Close())
+	want("with a free port", b.servers["east"])
+
+	b.wantPrinted(b.command("east/node1", "clustermesh", "peers", "set-scope", "west", "--import", "default"),
+		"--global-dns-peers")
+	b.awaitAnswer("with an import scope", "east", "west.ns."+publicZone, "SERVFAIL")
+
+	b.kill(testbed.Victim{Kind: "kvstore", Cluster: "east"})
+	b.kill(testbed.Victim{Kind: "node", Cluster: "east", Node: "node2"})
+	want("without east's etcd and its backend's node", b.servers["west"])
 }

@@ -83,17 +83,22 @@ func newPublicBed(t *testing.T, cfg agent.GlobalDNSConfig, clusters ...string) *
 	}
 	for _, cluster := range clusters {
 		b.outside = b.bed.Internals().KVStoreNS(cluster)
-		b.servers[cluster] = b.clusterState(cluster).Nodes[0].Address
-		unused := b.servers[cluster].As4()
-		unused[3] = 200
-		b.gateways[cluster] = netip.AddrFrom4(unused)
 		b.server(cluster, "node1", "shop")
 		_, err := b.agent(cluster).ApplyServices(t.Context(), []byte(publicService))
 		b.must(err)
-		b.command(cluster+"/node1", "sh", "-c", `printf %s "$0" | clustermesh gateway apply -f -`,
-			fmt.Sprintf(publicGateway, b.gateways[cluster]))
+		b.serveName(cluster)
 	}
 	return b
+}
+
+// serveName applies publicGateway, at an unused address.
+func (b *publicBed) serveName(cluster string) {
+	b.servers[cluster] = b.clusterState(cluster).Nodes[0].Address
+	unused := b.servers[cluster].As4()
+	unused[3] = 200
+	b.gateways[cluster] = netip.AddrFrom4(unused)
+	b.command(cluster+"/node1", "sh", "-c", `printf %s "$0" | clustermesh gateway apply -f -`,
+		fmt.Sprintf(publicGateway, b.gateways[cluster]))
 }
 
 // resolve queries a cluster's server from its own network, and returns the

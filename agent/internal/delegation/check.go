@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 
 	"causeway/agent/api"
+	"causeway/internal/globaldns"
 )
 
 // Limits on the queries that a parent's response can cause.
@@ -24,6 +25,7 @@ const maxServers, maxAddresses, maxParentAddresses = 32, 16, 4
 type checker struct {
 	resolvers []netip.AddrPort
 	exchange  func(context.Context, *dns.Msg, netip.AddrPort) (*dns.Msg, error)
+	state     api.GlobalDNS
 }
 
 // server is the target of an NS record at the parent.
@@ -36,11 +38,11 @@ type server struct {
 	probes []probe
 }
 
-// probe is the result of asking an address for the zone's NS records.
+// probe is the result of asking an address for the zone's NS records and a name.
 type probe struct {
 	// ours is set if a cluster's server responded, and silent if none did.
 	ours, silent bool
-	// finding is empty if it is ours.
+	// finding is empty if it is ours and has the name.
 	finding string
 }
 
@@ -68,7 +70,7 @@ func (c checker) check(ctx context.Context, zone api.DNSZone) api.DNSDelegation 
 		tasks.Go(func() { servers[i] = c.inspect(ctx, zone, listed[i], referral) })
 	}
 	tasks.Wait()
-	out.State, out.Findings = evaluate(zone, servers)
+	out.State, out.Findings = c.evaluate(zone, servers)
 	return out
 }
 
@@ -126,16 +128,64 @@ func (c checker) inspect(ctx context.Context, zone api.DNSZone, name string, ref
 	}
 	s.addresses = s.addresses[:min(len(s.addresses), maxAddresses)]
 	s.probes = make([]probe, len(s.addresses))
+	host := c.sampleHost(zone, name)
 	var tasks sync.WaitGroup
 	for i, a := range s.addresses {
-		tasks.Go(func() { s.probes[i] = c.probe(ctx, zone, fmt.Sprintf("%s (%s)", name, a), a) })
+		tasks.Go(func() {
+			at, p := fmt.Sprintf("%s (%s)", name, a), &s.probes[i]
+			if *p = c.probe(ctx, zone, at, a); p.ours && host != "" {
+				p.finding = c.probeHost(ctx, host, at, a)
+			}
+		})
 	}
 	tasks.Wait()
 	return s
 }
 
+// sampleHost returns a name that this cluster serves in a zone, or "". It prefers one
+// that the server's cluster is not known to declare.
+func (c checker) sampleHost(zone api.DNSZone, server string) (host string) {
+	cluster := clusterOf(slices.Concat(zone.Servers, zone.Omitted), server)
+	answers := func(d api.DNSCluster) bool { return d.Share > 0 }
+	for _, n := range c.state.Names {
+		inSubzone := func(z api.DNSZone) bool { return len(z.Name) > len(zone.Name) && globaldns.Within(n.Name, z.Name) }
+		if !globaldns.Within(n.Name, zone.Name) || slices.ContainsFunc(c.state.Zones, inSubzone) ||
+			!slices.ContainsFunc(n.Clusters, answers) {
+			continue
+		}
+		if !slices.ContainsFunc(n.Clusters, func(d api.DNSCluster) bool { return d.Cluster == cluster }) {
+			return n.Name
+		}
+		host = cmp.Or(host, n.Name)
+	}
+	return host
+}
+
+// clusterOf returns the cluster of the server with a name, or "".
+func clusterOf(servers []api.DNSServer, name string) string {
+	if i := slices.IndexFunc(servers, func(s api.DNSServer) bool { return s.Name == name }); i >= 0 {
+		return servers[i].Cluster
+	}
+	return ""
+}
+
+// probeHost returns a finding unless a server has a name.
+func (c checker) probeHost(ctx context.Context, host, at string, a netip.Addr) string {
+	switch response, err := c.exchange(ctx, newQuery(host, dns.TypeA, false), netip.AddrPortFrom(a, 53)); {
+	case err != nil:
+		return fmt.Sprintf("this node gets no response for %s from %s: %v", host, at, err)
+	case response.Rcode != dns.RcodeSuccess:
+		return fmt.Sprintf("%s responds to %s with %s: declare the name in that cluster or, if it was rebuilt, "+
+			"restore its backup", at, host, describe(response))
+	}
+	return ""
+}
+
 func (c checker) probe(ctx context.Context, zone api.DNSZone, at string, a netip.Addr) probe {
 	response, err := c.ask(ctx, a, zone.Name)
+	if err == nil && response.Rcode == dns.RcodeServerFailure { // as from a cluster without names and peers
+		response, err = c.exchange(ctx, newQuery(zone.Name, dns.TypeSOA, false), netip.AddrPortFrom(a, 53))
+	}
 	switch {
 	case err != nil:
 		return probe{silent: true, finding: fmt.Sprintf("this node gets no response from %s: %v", at, err)}
@@ -143,8 +193,13 @@ func (c checker) probe(ctx context.Context, zone api.DNSZone, at string, a netip
 		return probe{finding: fmt.Sprintf("%s does not serve the zone: it responds with %s", at, describe(response))}
 	}
 	named := nameServers(zone.Name, response)
+	for _, rr := range response.Answer {
+		if soa, ok := rr.(*dns.SOA); ok {
+			named = append(named, canonical(soa.Ns))
+		}
+	}
 	isNamed := func(s api.DNSServer) bool { return slices.Contains(named, s.Name) }
-	if slices.ContainsFunc(zone.Servers, isNamed) || belongs(zone, a) {
+	if slices.ContainsFunc(slices.Concat(zone.Servers, zone.Omitted), isNamed) || belongs(zone, a) {
 		return probe{ours: true}
 	}
 	return probe{finding: fmt.Sprintf("%s serves another version of the zone, with the NS records %v", at, named)}
@@ -157,7 +212,7 @@ func belongs(zone api.DNSZone, a netip.Addr) bool {
 
 // evaluate compares the parent's servers with the clusters'. Silence does not
 // prove a delegation broken: many nodes cannot reach their own public address.
-func evaluate(zone api.DNSZone, listed []server) (state string, findings []string) {
+func (c checker) evaluate(zone api.DNSZone, listed []server) (state string, findings []string) {
 	for _, want := range zone.Servers {
 		i := slices.IndexFunc(listed, func(s server) bool { return s.name == want.Name })
 		if i < 0 {
@@ -175,7 +230,7 @@ func evaluate(zone api.DNSZone, listed []server) (state string, findings []strin
 	for _, s := range listed {
 		known := slices.ContainsFunc(zone.Servers, func(want api.DNSServer) bool { return want.Name == s.name })
 		if !known {
-			findings = append(findings, fmt.Sprintf("the parent lists %s, which is no known cluster's server", s.name))
+			findings = append(findings, c.unexpected(zone, s.name))
 		}
 		switch {
 		case len(s.addresses) > 0:
@@ -199,4 +254,19 @@ func evaluate(zone api.DNSZone, listed []server) (state string, findings []strin
 		return api.DelegationImpaired, findings
 	}
 	return api.DelegationBroken, findings
+}
+
+// unexpected describes a server that the parent lists, and this cluster does not.
+func (c checker) unexpected(zone api.DNSZone, server string) string {
+	peer := clusterOf(zone.Omitted, server)
+	if peer == "" {
+		return fmt.Sprintf("the parent lists %s, which is no known cluster's server", server)
+	}
+	reason := "has an import scope"
+	if len(c.state.NameServerPeers) > 0 {
+		reason = "is not among the name server peers"
+	}
+	return fmt.Sprintf("this cluster's NS records omit %s, because %s %s, so resolvers may not fail over to it: "+
+		"if you trust it with the whole zone, list it in --global-dns-peers (globalDNS.nameServerPeers)",
+		server, peer, reason)
 }

@@ -24,7 +24,12 @@ const (
 var zone = api.DNSZone{Name: "g.eu.example.com", Servers: []api.DNSServer{
 	{Cluster: "east", Name: "east.ns.g.eu.example.com", Addresses: []netip.Addr{netip.MustParseAddr(east)}},
 	{Cluster: "west", Name: "west.ns.g.eu.example.com", Addresses: []netip.Addr{netip.MustParseAddr(west)}},
-}}
+}, Omitted: []api.DNSServer{{Cluster: "north", Name: "north.ns.g.eu.example.com"}}}
+
+var names = []api.DNSName{
+	{Name: "both." + zone.Name, Clusters: []api.DNSCluster{{Cluster: "east", Share: 100}, {Cluster: "west"}}},
+	{Name: "one." + zone.Name, Clusters: []api.DNSCluster{{Cluster: "east", Share: 100}}},
+}
 
 // network has a function for each address that responds. It sends no packets.
 type network map[string]func(response *dns.Msg)
@@ -91,6 +96,18 @@ func TestCheck(t *testing.T) {
 			network{east: fails(dns.RcodeRefused, false), west: fails(dns.RcodeRefused, false)},
 			api.DelegationBroken, "responds with REFUSED",
 		},
+		"an empty cluster": {
+			network{west: func(m *dns.Msg) {
+				if m.Authoritative = m.Question[0].Qtype == dns.TypeSOA; !m.Authoritative {
+					m.Rcode = dns.RcodeServerFailure
+				}
+			}},
+			api.DelegationImpaired, "(192.0.2.20) responds to one.g.eu.example.com with SERVFAIL",
+		},
+		"an import scope": {
+			network{parent: refers(eastNS+westNS+"g.eu.example.com. NS north.ns.g.eu.example.com.", eastGlue+westGlue)},
+			api.DelegationImpaired, "because north has an import scope",
+		},
 		"silence is no proof": {network{east: nil, west: nil}, api.DelegationImpaired, "this node gets no response"},
 		"another provider": {
 			network{
@@ -121,7 +138,7 @@ func TestCheck(t *testing.T) {
 				n[address] = respond
 			}
 			resolvers := []netip.AddrPort{netip.MustParseAddrPort(resolver + ":53")}
-			got := checker{resolvers, n.exchange}.check(t.Context(), zone)
+			got := checker{resolvers, n.exchange, api.GlobalDNS{Names: names}}.check(t.Context(), zone)
 			if got.State != c.state || !strings.Contains(strings.Join(got.Findings, "; "), c.finding) {
 				t.Errorf("got %s, %q; want %s, %q", got.State, got.Findings, c.state, c.finding)
 			}

@@ -67,7 +67,8 @@ func (m *Monitor) Check(ctx context.Context) []api.DNSDelegation {
 	if time.Since(m.at) < minAge {
 		return m.Latest()
 	}
-	c, state := checker{resolvers: m.Resolvers, exchange: exchange}, m.Describe()
+	state := m.Describe()
+	c := checker{resolvers: m.Resolvers, exchange: exchange, state: state}
 	if len(c.resolvers) == 0 {
 		c.resolvers = systemResolvers()
 	}

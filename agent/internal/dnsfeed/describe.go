@@ -25,11 +25,16 @@ func (f *Feed) healthLocked() globaldns.Health {
 func (f *Feed) Names() api.GlobalDNS {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	out := api.GlobalDNS{TTL: f.cfg.Settings.TTL, Listen: f.cfg.Listen, Names: []api.DNSName{}}
+	out := api.GlobalDNS{
+		TTL: f.cfg.Settings.TTL, Listen: f.cfg.Listen, Names: []api.DNSName{}, NameServerPeers: f.cfg.NameServerPeers,
+	}
 	for _, z := range f.zones {
 		zone := api.DNSZone{Name: z.Name, Servers: []api.DNSServer{}}
 		for _, s := range z.Servers {
 			zone.Servers = append(zone.Servers, api.DNSServer(s))
+		}
+		for _, s := range z.Omitted {
+			zone.Omitted = append(zone.Omitted, api.DNSServer(s))
 		}
 		out.Zones = append(out.Zones, zone)
 	}
@@ -111,7 +116,25 @@ func (f *Feed) problemLocked(name string, r globaldns.Resolution, health globald
 	if len(r.Warnings) > 0 {
 		return strings.Join(r.Warnings, "; ") + "; check causeway.io/clusters and causeway.io/failover"
 	}
+	if lacking := f.lackingLocked(name, r); len(lacking) > 0 {
+		return fmt.Sprintf("the zone is also served by %s, where it is not declared, or not exported to %s; "+
+			"declare it in every cluster, because no other can answer for it", strings.Join(lacking, ", "), f.cfg.Cluster)
+	}
 	return ""
+}
+
+// lackingLocked returns the live peers in a name's NS records that make no offer for it.
+func (f *Feed) lackingLocked(name string, r globaldns.Resolution) (clusters []string) {
+	zone, _ := globaldns.ZoneOf(name, f.cfg.Zones)
+	for cluster, p := range f.peers {
+		if p.reachable && f.servesLocked(cluster, zone) &&
+			!slices.ContainsFunc(r.Record.Candidates, func(c globaldns.Candidate) bool { return c.Cluster == cluster }) &&
+			!slices.ContainsFunc(r.Rejected, func(c globaldns.Choice) bool { return c.Cluster == cluster }) {
+			clusters = append(clusters, cluster)
+		}
+	}
+	slices.Sort(clusters)
+	return clusters
 }
 
 // servesLocked reports whether a zone's NS records name a cluster.

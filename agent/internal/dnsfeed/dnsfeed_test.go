@@ -156,7 +156,7 @@ func TestAnswers(t *testing.T) {
 		{"west has joined", peer(table.Peer{Name: "west"}), west},
 		{"only west declares the name", func() {
 			tabletest.Put(t, tables, tables.DNSDocuments, offer("east", east, "shop.other.example"))
-		}, "NXDOMAIN"},
+		}, "SERVFAIL"},
 	} {
 		step.change()
 		awaitAnswer(t, ask, step.what, shopHost, step.want)
@@ -191,6 +191,29 @@ func TestRestart(t *testing.T) {
 	tabletest.Put(t, tables, tables.DNSDocuments, offer("east", "192.0.2.1", shopHost), offer("west", "192.0.2.3", shopHost))
 	synced.Store(true)
 	awaitAnswer(t, ask, "the second agent", shopHost, "192.0.2.3")
+}
+
+func TestFirstNamesAwaitPeers(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		cfg := mesh(t, t.TempDir())
+		f, err := New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		o, now := f.newOpening(), time.Now()
+		tabletest.Run(t, f.Run)
+		synctest.Wait()
+		if f.tryOpen(&o, now); f.tryOpen(&o, now.Add(2*peersDelay)) || o.open {
+			t.Error("the names are served before west is reachable")
+		}
+		if late := o; !f.tryOpen(&late, now.Add(fedPatience)) {
+			t.Error("a dead peer withholds the names for good")
+		}
+		tabletest.Put(t, cfg.Tables, cfg.Tables.Reaches, identity.Reach{Cluster: "west", State: identity.Reachable})
+		if synctest.Wait(); !f.tryOpen(&o, now.Add(2*peersDelay)) {
+			t.Error("the names are withheld although west is reachable")
+		}
+	})
 }
 
 func TestUpdatesHaveOnlyChangedNames(t *testing.T) {

@@ -16,16 +16,36 @@ import (
 // defaultServers is the number of nodes whose addresses a name server has by default.
 const defaultServers = 3
 
+// maxListedNodes limits [globaldns.Host.Nodes] for one Service.
+const maxListedNodes = 16
+
 // serviceState is what a document needs to know of a Service.
 type serviceState struct {
 	ready globaldns.Readiness
 	// externalLocal is true if its own load balancer uses only local backends.
 	externalLocal bool
 	split         globaldns.Split
+	// nodes is the result of backendNodes, if ready is Local.
+	nodes []string
 }
 
-// readService stops at the first ready backend, so its cost does not grow with a
-// healthy Service.
+// backendNodes returns the sorted nodes of a Service's local backends, or nil if
+// there are many, or a backend has none.
+func backendNodes(t *table.Tables, read statedb.ReadTxn, self string, name lb.Name) (nodes []string) {
+	for b := range t.EachBackendFrom(read, self, name) {
+		switch i, found := slices.BinarySearch(nodes, b.Node); {
+		case found || b.Terminating:
+		case b.Node == "" || len(nodes) == maxListedNodes:
+			return nil
+		default:
+			nodes = slices.Insert(nodes, i, b.Node)
+		}
+	}
+	return nodes
+}
+
+// readService reads the backends of only a few nodes, so its cost does not grow with
+// a healthy Service.
 func readService(t *table.Tables, read statedb.ReadTxn, self string, name lb.Name) serviceState {
 	hasReady := func(cluster string) bool {
 		for b := range t.EachBackendFrom(read, cluster, name) {
@@ -46,7 +66,7 @@ func readService(t *table.Tables, read statedb.ReadTxn, self string, name lb.Nam
 	}
 	switch {
 	case local != nil && hasReady(self):
-		state.ready = globaldns.Local
+		state.ready, state.nodes = globaldns.Local, backendNodes(t, read, self, name)
 	case local != nil && !local.Global:
 	case slices.ContainsFunc(declared, func(s lb.Service) bool {
 		return s.Cluster != self && s.Shared && hasReady(s.Cluster) &&
@@ -61,12 +81,30 @@ func readService(t *table.Tables, read statedb.ReadTxn, self string, name lb.Nam
 type nodes struct {
 	// first has an address of each of the first nodes by name.
 	first []netip.Addr
-	// down holds the addresses of the nodes that are dead or drained.
-	down map[netip.Addr]bool
+	// at names the node of each address. up has every node, and is false for those that
+	// are dead or drained.
+	at map[netip.Addr]string
+	up map[string]bool
+	// busy is the result of Config.BusyPorts.
+	busy map[string][]uint16
 }
 
-func readNodes(t *table.Tables, read statedb.ReadTxn, self string) nodes {
-	all := nodes{down: map[netip.Addr]bool{}}
+func (n nodes) serves(node string, d *globaldns.Declaration) bool {
+	needed := func(port uint16) bool { return slices.Contains(d.Listeners, port) }
+	return n.up[node] && !slices.ContainsFunc(n.busy[node], needed)
+}
+
+func (n nodes) anyServes(d *globaldns.Declaration) bool {
+	for node := range n.up {
+		if n.serves(node, d) {
+			return true
+		}
+	}
+	return false
+}
+
+func readNodes(t *table.Tables, read statedb.ReadTxn, self string, busy map[string][]uint16) nodes {
+	all := nodes{at: map[netip.Addr]string{}, up: map[string]bool{}, busy: busy}
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(self+"/")) {
 		n := &row.Object
 		switch {
@@ -76,9 +114,8 @@ func readNodes(t *table.Tables, read statedb.ReadTxn, self string) nodes {
 		default:
 			all.first = append(all.first, n.Address)
 		}
-		if t.QuarantinedByGossip(read, n.NodeName()) {
-			all.down[n.Address], all.down[n.OtherAddress], all.down[n.PublicAddress] = true, true, true
-		}
+		all.up[n.Name] = !t.QuarantinedByGossip(read, n.NodeName())
+		all.at[n.Address], all.at[n.OtherAddress], all.at[n.PublicAddress] = n.Name, n.Name, n.Name
 	}
 	return all
 }
@@ -88,10 +125,17 @@ func documentOf(
 	cluster string, d *globaldns.Declaration, stateOf func(lb.Name) serviceState, n nodes,
 ) *globaldns.Document {
 	doc := &globaldns.Document{Cluster: cluster, ID: d.ID, Created: d.Created, Endpoint: d.Endpoint}
-	up := slices.DeleteFunc(slices.Clone(d.Addresses), func(a netip.Addr) bool { return n.down[a] })
-	allDown := len(up) == 0 && len(d.Addresses) > 0
-	if !allDown {
+	up := slices.DeleteFunc(slices.Clone(d.Addresses), func(a netip.Addr) bool {
+		return n.at[a] != "" && !n.serves(n.at[a], d)
+	})
+	allDown := len(up) == 0 && len(d.Addresses) > 0 || d.OnNodes && !n.anyServes(d)
+	if doc.NodeAt = map[netip.Addr]string{}; !allDown {
 		doc.Addresses = up
+	}
+	for _, a := range doc.Addresses {
+		if node := n.at[a]; node != "" {
+			doc.NodeAt[a] = node
+		}
 	}
 	for _, declared := range d.Hosts {
 		h := globaldns.Host{Name: declared.Name, Split: d.Split}
@@ -103,6 +147,11 @@ func documentOf(
 			if h.Ready = h.Ready.And(s.ready); h.Split.IsZero() {
 				h.Split = s.split
 			}
+			if s.nodes != nil {
+				h.Nodes = append(h.Nodes, s.nodes)
+			} else if s.ready != globaldns.NotReady {
+				h.Unlisted = true
+			}
 		}
 		if declared.Unserved {
 			h.Ready = h.Ready.And(globaldns.NotReady)
@@ -113,6 +162,18 @@ func documentOf(
 		doc.Hosts = append(doc.Hosts, h)
 	}
 	return doc
+}
+
+// encodeDocument omits the lists of nodes if the document is too large with them.
+func encodeDocument(d *globaldns.Document) []byte {
+	if value := d.Encode(); len(value) <= lb.MaxValue {
+		return value
+	}
+	d.NodeAt = nil
+	for i := range d.Hosts {
+		d.Hosts[i].Nodes, d.Hosts[i].Unlisted = nil, false
+	}
+	return d.Encode()
 }
 
 // serverDocument returns the document of the cluster's name server, or nil if its

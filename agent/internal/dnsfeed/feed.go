@@ -38,6 +38,8 @@ type Config struct {
 	// BackendsKnown reports whether the tables have the current Services and their
 	// backends. On Kubernetes, the local ones do not come from etcd.
 	BackendsKnown func() bool
+	// BusyPorts, if set, returns the ports that each node cannot give to a gateway.
+	BusyPorts func() map[string][]uint16
 
 	Zones, NameServerPeers []string
 	// Settings has the server's fixed settings. The feed adds the others.
@@ -70,6 +72,10 @@ type Feed struct {
 	claims    map[string]map[string]*globaldns.Document
 	servers   map[string]*globaldns.Document
 	stale     map[string]struct{}
+	// down holds each cluster's failed and drained nodes, and staleClusters the clusters
+	// all of whose names are stale.
+	down          map[string]map[string]bool
+	staleClusters map[string]bool
 	// serversStale is true if zones must be resolved again.
 	serversStale bool
 	view         globaldns.View
@@ -114,6 +120,7 @@ func New(cfg Config) (*Feed, error) {
 		documents: map[string]*globaldns.Document{}, claims: map[string]map[string]*globaldns.Document{},
 		servers: map[string]*globaldns.Document{}, stale: map[string]struct{}{},
 		names: map[string]globaldns.Resolution{}, peers: map[string]peer{},
+		down: map[string]map[string]bool{}, staleClusters: map[string]bool{},
 		view: globaldns.View{
 			Self: cfg.Cluster, Zones: cfg.Zones, NameServerPeers: cfg.NameServerPeers,
 			Imports: map[string]scope.Namespaces{},
@@ -124,6 +131,7 @@ func New(cfg Config) (*Feed, error) {
 	f.follow = table.NewFollow(t,
 		table.Each(t.DNSDocuments, f.onDocument),
 		table.Each(t.Peers, f.onPeer),
+		table.Each(t.Liveness, f.onLiveness),
 		table.Each(t.Reaches, func(read statedb.ReadTxn, r identity.Reach, _ bool) error {
 			f.readCluster(read, r.Cluster)
 			return nil
@@ -138,7 +146,8 @@ func New(cfg Config) (*Feed, error) {
 
 // Run follows the tables until ctx is done.
 func (f *Feed) Run(ctx context.Context) error {
-	return f.follow.Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
+	return f.follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
+		f.markStaleClusters(read)
 		f.resolve()
 		return time.Time{}, nil
 	})
@@ -180,13 +189,37 @@ func (f *Feed) onPeer(read statedb.ReadTxn, p table.Peer, gone bool) error {
 	if f.view.Imports[p.Name], f.serversStale = p.Scope.Import, true; gone {
 		delete(f.view.Imports, p.Name)
 	}
-	t := f.cfg.Tables
-	for row := range t.DNSDocuments.Prefix(read, t.DNSDocuments.ByKey(globaldns.DocumentsPrefix(p.Name))) {
-		for _, h := range row.Object.Hosts {
-			f.stale[h.Name] = struct{}{}
+	f.staleClusters[p.Name] = true
+	return nil
+}
+
+// onLiveness follows only the verdicts of a node's own cluster, as its publisher would.
+func (f *Feed) onLiveness(_ statedb.ReadTxn, l identity.Liveness, gone bool) error {
+	down := !gone && (l.Draining || l.State == identity.NodeSuspect || l.State == identity.NodeDead)
+	switch nodes := f.down[l.Cluster]; {
+	case down == nodes[l.Node]:
+		return nil
+	case !down:
+		delete(nodes, l.Node)
+	case nodes == nil:
+		f.down[l.Cluster] = map[string]bool{l.Node: true}
+	default:
+		nodes[l.Node] = true
+	}
+	f.staleClusters[l.Cluster] = true
+	return nil
+}
+
+func (f *Feed) markStaleClusters(read statedb.ReadTxn) {
+	documents := f.cfg.Tables.DNSDocuments
+	for cluster := range f.staleClusters {
+		for row := range documents.Prefix(read, documents.ByKey(globaldns.DocumentsPrefix(cluster))) {
+			for _, h := range row.Object.Hosts {
+				f.stale[h.Name] = struct{}{}
+			}
 		}
 	}
-	return nil
+	clear(f.staleClusters)
 }
 
 // readCluster updates a cluster's state. A peer keeps its last one while failure
@@ -224,9 +257,17 @@ func (f *Feed) resolve() {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	current := map[string]*globaldns.Document{}
 	for name := range f.stale {
 		if len(f.claims[name]) > 0 {
-			f.names[name] = globaldns.Resolve(f.view, name, slices.Collect(maps.Values(f.claims[name])))
+			var documents []*globaldns.Document
+			for key, d := range f.claims[name] {
+				if current[key] == nil {
+					current[key] = d.Without(f.down[d.Cluster])
+				}
+				documents = append(documents, current[key])
+			}
+			f.names[name] = globaldns.Resolve(f.view, name, documents)
 		} else {
 			delete(f.claims, name)
 			delete(f.names, name)
@@ -263,10 +304,14 @@ func (f *Feed) nextUpdate(replace bool) globaldns.Update {
 	if replace {
 		names = maps.Keys(f.names)
 	}
+	u.Elsewhere = map[string]globaldns.Elsewhere{}
 	for name := range names {
-		if r := f.names[name].Record; r != nil {
-			u.Records = append(u.Records, r)
-		} else {
+		switch r := f.names[name]; {
+		case r.Record != nil:
+			u.Records = append(u.Records, r.Record)
+		case r.Elsewhere != 0:
+			u.Elsewhere[name] = r.Elsewhere
+		default:
 			u.Gone = append(u.Gone, name)
 		}
 	}

@@ -133,20 +133,27 @@ func (f *Feed) donePeers(synced bool) bool {
 func (f *Feed) send(ctx context.Context, conn net.Conn) error {
 	out := json.NewEncoder(conn)
 	var sent *globaldns.Settings
-	for {
-		u := f.nextUpdate(sent == nil)
+	for o := f.newOpening(); ; {
+		u := f.nextUpdate(f.tryOpen(&o, time.Now()) || sent == nil)
+		var poll <-chan time.Time
+		if !o.open {
+			if u.Records = nil; !o.namedAt.IsZero() {
+				poll = time.After(pollInterval)
+			}
+		}
 		if reflect.DeepEqual(u.Settings, sent) {
 			u.Settings = nil
 		} else {
 			sent = u.Settings
 		}
-		if u.Settings != nil || len(u.Records)+len(u.Gone) > 0 {
+		if u.Replace || u.Settings != nil || len(u.Records)+len(u.Elsewhere)+len(u.Gone) > 0 {
 			if err := out.Encode(u); err != nil {
 				return err
 			}
 		}
 		select {
 		case <-f.changed:
+		case <-poll:
 		case <-ctx.Done():
 			return ctx.Err()
 		}

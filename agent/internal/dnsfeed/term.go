@@ -21,9 +21,12 @@ import (
 	"causeway/lb"
 )
 
+// busyInterval is the time between calls of Config.BusyPorts.
+const busyInterval = time.Second
+
 // term is the state of one elected publisher. Its string keys are the paths of IDs.
 // A changed backend costs one look at its Service, and a write only if that
-// changes a name's readiness.
+// changes a name's readiness or nodes.
 type term struct {
 	*Publisher
 	fence                   kv.Condition
@@ -37,6 +40,8 @@ type term struct {
 	// services holds the Services that declarations name.
 	services map[lb.Name]*service
 	nodes    nodes
+	// busyDue is when to poll the nodes' busy ports again.
+	busyDue time.Time
 
 	stale         map[string]struct{}
 	staleServices map[lb.Name]struct{}
@@ -106,7 +111,7 @@ func (t *term) run(ctx context.Context) error {
 			return time.Time{}, nil
 		}
 		t.readTables(read)
-		return time.Time{}, commit(ctx, t.cfg.Store, t.fence, t.changes())
+		return t.busyDue, commit(ctx, t.cfg.Store, t.fence, t.changes())
 	})
 }
 
@@ -156,11 +161,16 @@ func servicesOf(d *globaldns.Declaration) map[lb.Name]struct{} {
 
 // readTables marks the declarations whose Services or nodes have changed as stale.
 func (t *term) readTables(read statedb.ReadTxn) {
+	busy := t.nodes.busy
+	if now := time.Now(); t.cfg.BusyPorts != nil && !now.Before(t.busyDue) {
+		busy, t.busyDue = t.cfg.BusyPorts(), now.Add(busyInterval)
+		t.staleNodes = t.staleNodes || !reflect.DeepEqual(busy, t.nodes.busy)
+	}
 	if t.staleNodes {
 		for name := range t.services {
 			t.staleServices[name] = struct{}{}
 		}
-		if now := readNodes(t.cfg.Tables, read, t.cfg.Cluster); !reflect.DeepEqual(now, t.nodes) {
+		if now := readNodes(t.cfg.Tables, read, t.cfg.Cluster, busy); !reflect.DeepEqual(now, t.nodes) {
 			t.nodes, t.stale[globaldns.NameServerID.Path()] = now, struct{}{}
 			for path := range t.declared {
 				t.stale[path] = struct{}{}
@@ -197,7 +207,7 @@ func (t *term) changes() (ops []kv.Op) {
 			}
 			continue
 		}
-		value := d.Encode()
+		value := encodeDocument(d)
 		if len(value) > lb.MaxValue {
 			t.setProblem(path, fmt.Errorf("the host names of %s need %d bytes, and at most %d can be published; "+
 				"divide them among several objects", d.ID, len(value), lb.MaxValue))

@@ -23,6 +23,10 @@ type data struct {
 	records map[string]*record
 	// below counts the records under each name, to find empty non-terminals.
 	below map[string]int
+	// elsewhere holds the names that only peers declare, and elsewhereBelow counts them
+	// like below.
+	elsewhere      map[string]globaldns.Elsewhere
+	elsewhereBelow map[string]int
 	// failing holds the targets that fail their probes.
 	failing map[string]bool
 }
@@ -50,6 +54,7 @@ func (d *data) apply(u globaldns.Update) {
 	defer d.mu.Unlock()
 	if u.Replace || d.records == nil {
 		d.records, d.below = map[string]*record{}, map[string]int{}
+		d.elsewhere, d.elsewhereBelow = map[string]globaldns.Elsewhere{}, map[string]int{}
 	}
 	if u.Settings != nil {
 		d.fed, d.settings, d.zones = true, *u.Settings, nil
@@ -59,27 +64,41 @@ func (d *data) apply(u globaldns.Update) {
 		}
 	}
 	for _, name := range u.Gone {
-		if d.records[name] != nil {
-			delete(d.records, name)
-			d.countBelow(name, -1)
-		}
+		d.remove(name)
+	}
+	for name, where := range u.Elsewhere {
+		d.remove(name)
+		d.elsewhere[name] = where
+		countBelow(d.elsewhereBelow, name, 1)
 	}
 	for _, r := range u.Records {
 		if d.records[r.Name] == nil {
+			d.remove(r.Name)
 			added, start := &record{}, rand.Uint64()
 			added.draws[0].Store(start)
 			added.draws[1].Store(start)
 			d.records[r.Name] = added
-			d.countBelow(r.Name, 1)
+			countBelow(d.below, r.Name, 1)
 		}
 		d.records[r.Name].Record = r
 	}
 }
 
-func (d *data) countBelow(name string, change int) {
+func (d *data) remove(name string) {
+	if d.records[name] != nil {
+		delete(d.records, name)
+		countBelow(d.below, name, -1)
+	}
+	if d.elsewhere[name] != 0 {
+		delete(d.elsewhere, name)
+		countBelow(d.elsewhereBelow, name, -1)
+	}
+}
+
+func countBelow(counts map[string]int, name string, change int) {
 	for parent := range ancestors(name) {
-		if d.below[parent] += change; d.below[parent] == 0 {
-			delete(d.below, parent)
+		if counts[parent] += change; counts[parent] == 0 {
+			delete(counts, parent)
 		}
 	}
 }

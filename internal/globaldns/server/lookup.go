@@ -46,15 +46,47 @@ func (d *data) answer(q dns.Question, reply *dns.Msg) (cluster string) {
 		data: d, zone: d.settings.Zones[slices.Index(d.zones, zone)], name: name, owner: q.Name, qtype: q.Qtype,
 		reply: reply,
 	}
-	reply.Authoritative = true
 	cluster, exists := l.run()
-	if !exists {
+	if l.othersMayKnow(exists) {
+		reply.Rcode, reply.Answer, reply.Extra = dns.RcodeServerFailure, nil, nil
+		return ""
+	}
+	if reply.Authoritative = true; !exists {
 		reply.Rcode = dns.RcodeNameError
 	}
 	if len(reply.Answer) == 0 {
 		reply.Ns = []dns.RR{l.soa(dns.Fqdn(zone))}
 	}
 	return cluster
+}
+
+// othersMayKnow reports whether the reply would deny what another cluster's server
+// may have. Resolvers cache a denial, but try the next server after SERVFAIL.
+func (l *lookup) othersMayKnow(exists bool) bool {
+	zone := l.zone.Name
+	empty := l.below[zone] == 0 && l.records[zone] == nil // as in a cluster that is being rebuilt
+	switch {
+	case l.name == zone && l.qtype == dns.TypeNS: // They replace the parent's in a cache.
+		return len(l.zone.Servers) == 0 || empty && len(l.zone.Servers) == 1
+	case len(l.reply.Answer) > 0:
+		return false
+	case globaldns.Within(l.name, globaldns.ServersDomain(zone)): // The parent may list more servers.
+		return !exists
+	case empty:
+		return true
+	}
+	if r := l.find(l.name, zone); r != nil {
+		return len(r.Candidates) == 0 && l.below[l.name] == 0
+	}
+	host := strings.TrimPrefix(l.name, acmePrefix)
+	where := l.elsewhere[host]
+	for parent := range ancestors(host) {
+		where = max(where, l.elsewhere["*."+parent])
+	}
+	if exists { // A failure would also affect the names below it.
+		return where == globaldns.AtNameServer
+	}
+	return where != 0 || l.elsewhereBelow[host] > 0
 }
 
 // keyOf returns a name in lower case, with dots only between its labels.

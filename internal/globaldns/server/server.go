@@ -142,6 +142,7 @@ func (s *server) status() globaldns.Status {
 	s.data.mu.RLock()
 	defer s.data.mu.RUnlock()
 	status.Fed, status.Failing = s.data.fed, slices.Sorted(maps.Keys(s.data.failing))
+	status.Empty = s.data.fed && len(s.data.records) == 0
 	for cluster, state := range s.data.settings.Clusters {
 		if state.Alive {
 			status.Alive = append(status.Alive, cluster)

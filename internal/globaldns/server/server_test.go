@@ -53,6 +53,10 @@ func testUpdate() globaldns.Update {
 				{Name: "east.ns." + zone, Addresses: candidate("", "192.0.2.53").Addresses}, {Name: "dns.example.net"},
 			}}},
 		},
+		Elsewhere: map[string]globaldns.Elsewhere{
+			"x.theirs." + zone: globaldns.AtPeer, "*.wild." + zone: globaldns.AtPeer, "apps." + zone: globaldns.AtPeer,
+			"large." + zone: globaldns.AtNameServer, "a.b.apps." + zone: globaldns.AtNameServer,
+		},
 		Records: []*globaldns.Record{
 			recordOf("", candidate("east", "192.0.2.9")), recordOf("shop", candidate("east", "192.0.2.1", "2001:db8::1")),
 			recordOf("v4.deep.down", candidate("east", "192.0.2.4")), recordOf("*.apps", candidate("east", "192.0.2.5")),
@@ -113,7 +117,7 @@ func TestLookups(t *testing.T) {
 		{"v4.deep.down.g.example", dns.TypeAAAA, "NODATA"},
 		{"deep.down.g.example", dns.TypeA, "NODATA"},
 		{"down.g.example", dns.TypeNS, "NODATA"},
-		{"pending.g.example", dns.TypeA, "NODATA"},
+		{"pending.g.example", dns.TypeA, "SERVFAIL"},
 		{"missing.g.example", dns.TypeA, "NXDOMAIN"},
 		{"below.shop.g.example", dns.TypeA, "NXDOMAIN"},
 		{`deep\.down.g.example`, dns.TypeA, "NXDOMAIN"},
@@ -139,7 +143,14 @@ func TestLookups(t *testing.T) {
 		{"east.ns.g.example", dns.TypeA, "192.0.2.53"},
 		{"east.ns.g.example", dns.TypeAAAA, "NODATA"},
 		{"ns.g.example", dns.TypeA, "NODATA"},
-		{"north.ns.g.example", dns.TypeA, "NXDOMAIN"},
+		{"north.ns.g.example", dns.TypeA, "SERVFAIL"},
+
+		{"x.theirs.g.example", dns.TypeA, "SERVFAIL"},
+		{"_acme-challenge.x.theirs.g.example", dns.TypeTXT, "SERVFAIL"},
+		{"theirs.g.example", dns.TypeA, "SERVFAIL"},
+		{"y.theirs.g.example", dns.TypeA, "NXDOMAIN"},
+		{"a.b.wild.g.example", dns.TypeA, "SERVFAIL"},
+		{"large.g.example", dns.TypeA, "SERVFAIL"},
 
 		{"g.example", dns.TypeAXFR, "REFUSED"},
 		{"example", dns.TypeSOA, "REFUSED"},
@@ -154,7 +165,7 @@ func TestLookups(t *testing.T) {
 		switch {
 		case summary(reply) != tc.want:
 			t.Errorf("want %s:\n%v", tc.want, reply)
-		case reply.RecursionAvailable || reply.Authoritative == (tc.want == "REFUSED") || reply.Id != query.Id:
+		case reply.RecursionAvailable || reply.Authoritative == (tc.want == "REFUSED" || tc.want == "SERVFAIL") || reply.Id != query.Id:
 			t.Errorf("wrong header:\n%v", reply)
 		case reply.Question[0] != query.Question[0] || len(reply.Answer) > 0 && reply.Answer[0].Header().Name != tc.name+".":
 			t.Errorf("the name is not as it was asked:\n%v", reply)
@@ -177,11 +188,25 @@ func TestUpdatesKeepEmptyNonTerminals(t *testing.T) {
 		{globaldns.Update{Gone: []string{deep.Name, "never.down." + zone}}, "NODATA"},
 		{globaldns.Update{Gone: []string{sibling.Name}}, "NXDOMAIN"},
 		{testUpdate(), "NODATA"},
-		{globaldns.Update{Replace: true}, "NXDOMAIN"},
+		{globaldns.Update{Replace: true}, "SERVFAIL"},
 	} {
 		s.data.apply(step.update)
 		if reply, _ := s.ask(t, question("down."+zone, dns.TypeA), overUDP); summary(reply) != step.want {
 			t.Fatalf("after %+v: got %s, want %s", step.update, summary(reply), step.want)
+		}
+	}
+}
+
+func TestEmptyClusterDeniesNothing(t *testing.T) {
+	s, u := fedServer(), testUpdate()
+	u.Records, u.Elsewhere, u.Settings.Zones[0].Servers = nil, nil, u.Settings.Zones[0].Servers[:1]
+	s.data.apply(u)
+	for query, want := range map[*dns.Msg]string{
+		question("shop."+zone, dns.TypeA): "SERVFAIL", question(zone, dns.TypeA): "SERVFAIL",
+		question(zone, dns.TypeNS): "SERVFAIL", question(zone, dns.TypeSOA): "east.ns.g.example.",
+	} {
+		if reply, _ := s.ask(t, query, overUDP); summary(reply) != want {
+			t.Errorf("want %s:\n%v", want, reply)
 		}
 	}
 }

@@ -100,6 +100,8 @@ type Path struct {
 	// failed is true if the last plan could not be applied.
 	failed    bool
 	readiness readiness
+	// busy is that of the last plan.
+	busy []uint16
 	// hadProxy is true if a gateway proxy ran when the agent started.
 	hadProxy bool
 	// published is the readiness that the other nodes have.
@@ -234,7 +236,8 @@ func (p *Path) withdrawProxied() error {
 
 // publish sends the readiness to the other nodes, once the kernel matches it.
 func (p *Path) publish() {
-	if own := p.announcer.own; !own.Equal(&p.published) {
+	own := p.announcer.own
+	if own.BusyPorts = p.busy; !own.Equal(&p.published) {
 		p.published = own
 		p.cfg.SetReadiness(own)
 	}
@@ -261,6 +264,7 @@ func (p *Path) report(now time.Time) {
 func (p *Path) step(read statedb.ReadTxn, complete, restored bool) (again time.Time) {
 	now := time.Now()
 	want, n := p.plan(read)
+	p.busy = want.busy
 	servingErr := p.apply(want, complete)
 	again, announcingErr := p.announcer.step(read, want, n, complete || restored, now)
 	if failed := servingErr != nil; failed != p.failed {

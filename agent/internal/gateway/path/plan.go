@@ -10,6 +10,9 @@ import (
 	"causeway/lb"
 )
 
+// maxBusyPorts keeps the node's readiness small enough for a gossip packet.
+const maxBusyPorts = 32
+
 // node holds a plan's inputs other than the Gateways.
 type node struct {
 	addresses []netip.Addr
@@ -32,7 +35,9 @@ type plan struct {
 	gateways int
 	// contested is true if the node's listeners could change the plan.
 	contested bool
-	problems  []string
+	// busy has the ports that are not served on the node's addresses, sorted.
+	busy     []uint16
+	problems []string
 }
 
 func newPlan(gateways []*routing.Gateway, n node) plan {
@@ -45,6 +50,8 @@ func newPlan(gateways []*routing.Gateway, n node) plan {
 	}
 	slices.SortFunc(p.clusterIPs, netip.Addr.Compare)
 	p.clusterIPs, p.problems = slices.Compact(p.clusterIPs), slices.Compact(p.problems)
+	p.busy = slices.Compact(slices.Sorted(slices.Values(p.busy)))
+	p.busy = p.busy[:min(len(p.busy), maxBusyPorts)]
 	return p
 }
 
@@ -64,12 +71,14 @@ func (p *plan) add(g *routing.Gateway, n node) {
 			p.Ports[netip.AddrPortFrom(netip.Addr{}, port.NodePort)] = true
 		}
 		if len(own) > 0 && p.isReserved(g, n, port.Number) {
+			p.busy = append(p.busy, port.Number)
 			continue
 		}
 		// Otherwise anybody who may create a Gateway could take over SSH or the
 		// kubelet's port.
 		for _, a := range own {
 			if p.contested = true; n.listening[port.Number] {
+				p.busy = append(p.busy, port.Number)
 				p.problems = append(p.problems, fmt.Sprintf(
 					"%s does not serve port %d on this node's addresses, because another process listens there; "+
 						"stop it or use another port", g.ID, port.Number))

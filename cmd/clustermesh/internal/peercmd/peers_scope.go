@@ -3,6 +3,7 @@ package peercmd
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"causeway/agent/api"
@@ -110,6 +111,9 @@ Exit codes:
 				_, err = fmt.Fprintf(e.Out, "scope of %s: %s\n", render.Printable(args[0]), now.Scope)
 			}
 			warnOfImports(e, cmd, now.Scope, "import")
+			if !now.Scope.Import.All() {
+				warnOfNameServer(e, cmd, args[0])
+			}
 			return errors.Join(err, awaitNodes(cmd.Context(), c, args[0], e.Err))
 		},
 	}
@@ -119,6 +123,28 @@ Exit codes:
 		cmd.Flags().Lookup(name).DefValue = "unchanged"
 	}
 	return cmd
+}
+
+// warnOfNameServer warns if an import scope takes a peer out of a zone's NS records.
+// Only agents know the zones. On a machine without one, the delegation check reports it.
+func warnOfNameServer(e *cli.Env, cmd *cobra.Command, peer string) {
+	c, err := e.Client(cmd)
+	if err != nil {
+		return
+	}
+	defer c.Close()
+	g, err := c.GlobalDNS(cmd.Context())
+	if err != nil || len(g.NameServerPeers) > 0 {
+		return
+	}
+	isPeer := func(s api.DNSServer) bool { return s.Cluster == peer }
+	for _, zone := range g.Zones {
+		if slices.ContainsFunc(slices.Concat(zone.Servers, zone.Omitted), isPeer) {
+			fmt.Fprintf(e.Err, "warning: the import scope removes %s from this cluster's NS records of %s, so "+
+				"resolvers may not fail over to it: if you trust it with the whole zone, list it in "+
+				"--global-dns-peers (globalDNS.nameServerPeers)\n", render.Printable(peer), render.Printable(zone.Name))
+		}
+	}
 }
 
 // printVisible prints the objects that a peer can read, one per line.
