@@ -65,7 +65,7 @@ func (p *clusterIDPart) find(ctx context.Context) error {
 	known := err == nil
 	for warned := false; ; warned = true {
 		attempt, cancel := context.WithTimeout(ctx, startupReadTimeout)
-		stored, err := p.stored(attempt)
+		stored, err := p.stored(attempt, string(saved))
 		cancel()
 		switch {
 		case err == nil:
@@ -105,14 +105,17 @@ func (p *clusterIDPart) use(text string) error {
 }
 
 // stored returns the ID assigned in etcd. If there is none, it stores the ID from
-// an existing cluster entry, or else a random one.
-func (p *clusterIDPart) stored(ctx context.Context) (string, error) {
+// an existing cluster entry, or the saved one, or else a random one.
+func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error) {
 	store := p.store.etcd
 	entry, err := store.Get(ctx, caholder.ClusterIDKey)
 	if err == nil || !errors.Is(err, kvstore.ErrNotFound) {
 		return string(entry.Value), err
 	}
 	chosen := strconv.Itoa(1 + rand.IntN(255))
+	if id, err := parseClusterID(saved); err == nil { // etcd has lost it, but peers have not
+		chosen = strconv.Itoa(int(id))
+	}
 	if existing, err := store.Get(ctx, identity.ClusterKey); err == nil {
 		info, err := identity.DecodeCluster(identity.ClusterKey, existing.Value)
 		if err != nil {
@@ -135,7 +138,10 @@ func (p *clusterIDPart) stored(ctx context.Context) (string, error) {
 func (p *clusterIDPart) watch(ctx context.Context) error {
 	for batch := range p.store.etcd.Watch(ctx, caholder.ClusterIDKey) {
 		for _, ev := range batch.Events {
-			if ev.Kind == kvstore.EventDelete {
+			if ev.Kind == kvstore.EventDelete { // lost with etcd's data, and backups need it
+				if _, err := p.stored(ctx, strconv.Itoa(int(p.cfg.Cluster.ID))); err != nil {
+					p.log.Warn("failed to store the cluster ID again; the next agent to start will", "error", err)
+				}
 				continue
 			}
 			id, err := parseClusterID(string(ev.Value))

@@ -18,6 +18,7 @@ type outagesPart struct {
 	tables     *table.Tables
 	encryption *encryptionPart
 	node       *nodePart
+	store      *storePart
 	probes     *probesPart
 	pathCheck  *pathCheckPart
 	gossip     *gossipPart
@@ -31,7 +32,7 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 		Tables: p.tables, Self: p.gossip.self, Share: p.gossip.member.SetUnreachable,
 		Network: outages.Network{
 			Ports: ports, VXLANPort: ports.VXLAN, Renew: ports.Renew, LinkDown: p.probes.linkDown,
-			AgentPorts: p.agentPorts, Dial: new(net.Dialer).DialContext,
+			AgentPorts: p.agentPorts, Dial: new(net.Dialer).DialContext, Outdated: p.outdated,
 			CanProbe: p.canProbe, Probe: p.probe, Doubt: p.pathCheck.checker.Doubt,
 		},
 	})
@@ -39,6 +40,15 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 	r.api.MeasureMTU = p.measureMTU
 	r.Go(p.monitor.Run)
 	return nil
+}
+
+func (p *outagesPart) outdated(cluster string) bool {
+	c := p.store.channels.Get(cluster)
+	if c == nil || c.Local {
+		return false
+	}
+	state := c.Follower.State()
+	return !c.Store.Status().Connected || !state.Synced || state.Lost || state.HeldNodes > 0
 }
 
 // measureMTU returns zeros if the tunnel does not carry the node's pod traffic.

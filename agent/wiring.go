@@ -184,7 +184,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		set(&outages, outagesPart{
 			cfg: cfg, tables: tables, encryption: &encryption, node: &node, probes: &probes, pathCheck: &pathCheck,
-			gossip: &gossip,
+			gossip: &gossip, store: &store,
 		}),
 		set(&keyring, keyringPart{log: log, store: &store, gossip: &gossip}),
 		&revokedPart{cfg: cfg, store: &store, gossip: &gossip},

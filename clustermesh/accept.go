@@ -159,18 +159,12 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	if node.Numbered() {
 		node.Ranges = f.scope.ranges
 	}
-	old, _, had := f.Tables.Nodes.Get(txn, f.Tables.Nodes.ByKey(f.Tables.Nodes.Key(node)))
-	if had && f.listing && old.Object.Instance != node.Instance && node.Newer(old.Object.Version) {
-		// A listing does not show the deletion in between, but the new machine
-		// could only claim the name after it became free.
-		if err := f.deleteNode(txn, node.Name); err != nil {
-			return err
-		}
-		had = false
-	}
+	f.loss.makeRoom(txn, node)
 	if err := f.scope.channel(txn).CheckNode(node); err != nil {
 		return err
 	}
+	delete(f.loss.missing, node.Name)
+	old, _, had := f.Tables.Nodes.Get(txn, f.Tables.Nodes.ByKey(f.Tables.Nodes.Key(node)))
 	if had && old.Object.Newer(node.Version) {
 		return nil
 	}

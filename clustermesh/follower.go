@@ -24,11 +24,6 @@ import (
 	"causeway/lb"
 )
 
-// orphanGrace is how long a node's missing entries are kept after etcd has lost
-// its data and the node has published again, so that entries still being
-// written are not taken for deleted.
-const orphanGrace = 30 * time.Second
-
 // FollowerConfig specifies the etcd to watch and the tables to update.
 type FollowerConfig struct {
 	// Cluster and ID identify the only cluster whose entries are accepted.
@@ -115,9 +110,7 @@ type Follower struct {
 	// markers records when each node's sync marker was seen in etcd. The
 	// cluster's marker is under identity.ServicesMark.
 	markers map[string]time.Time
-	// orphans holds entries that vanished because etcd lost its data, and not
-	// because their owners deleted them.
-	orphans map[string]struct{}
+	loss    *dataLoss
 
 	// restoring is true while the journal is being applied. restoredKeys holds
 	// its keys until the first listing, and confirmBy is when its gossip updates
@@ -145,6 +138,7 @@ type Follower struct {
 	restored  bool
 	count     int
 	held      int
+	heldNodes int
 	heartbeat time.Time
 	ahead     time.Duration
 	lastAhead time.Duration // of the last heartbeat, even if it was late
@@ -160,7 +154,6 @@ func NewFollower(cfg FollowerConfig) *Follower {
 		FollowerConfig: cfg,
 		accepted:       keySet{},
 		markers:        map[string]time.Time{},
-		orphans:        map[string]struct{}{},
 		offeredCh:      make(chan struct{}, 1),
 		pathCh:         make(chan struct{}, 1),
 		imports:        importState{wake: make(chan struct{}, 1), ignored: keySet{}},
@@ -173,6 +166,7 @@ func NewFollower(cfg FollowerConfig) *Follower {
 	}
 	f.waiting = &waitList{cfg: shared, entries: map[string]waitingEntry{}}
 	f.own = &ownKeyTracker{cfg: shared, scope: f.scope, keys: map[string]struct{}{}}
+	f.loss = newDataLoss(f)
 	return f
 }
 
@@ -191,7 +185,9 @@ type State struct {
 	// data. Held is the number of those entries.
 	Lost bool
 	Held int
-	Info *identity.ClusterInfo
+	// HeldNodes is the number of lost nodes that have not registered again.
+	HeldNodes int
+	Info      *identity.ClusterInfo
 	// Announced is the cluster's most recently published description. If
 	// Overlaps is true, it has not yet replaced Info, because one of its CIDRs
 	// needs an alias.
@@ -205,7 +201,7 @@ func (f *Follower) State() State {
 	defer f.mu.Unlock()
 	return State{
 		Synced: f.synced, Accepted: f.count, Heartbeat: f.heartbeat, Ahead: f.ahead, Lost: f.lost,
-		Held: f.held, Info: f.cluster,
+		Held: f.held, HeldNodes: f.heldNodes, Info: f.cluster,
 		Announced: f.announced, Overlaps: f.overlaps, Restored: f.restored && !f.synced && f.cluster != nil,
 	}
 }
@@ -253,7 +249,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		case now := <-tick.C:
 			f.expireFormerAddresses(now)
 			f.versions.expire(now, f.Store.Status().Connected && f.synced)
-			f.dropOrphans(now)
+			f.loss.expire(now, f.Store.Status().Connected)
 			f.dropUnconfirmed(now)
 			f.retryConflicts()
 			f.waiting.reportOverdue(now)
@@ -269,7 +265,7 @@ func (f *Follower) apply(batch kv.Batch) {
 	if batch.Listed && !f.listed {
 		batch = f.firstListing(batch, time.Now())
 	}
-	lost := f.detectDataLoss(batch)
+	lost := f.loss.detect(batch)
 	f.listing = batch.Listed
 	f.reportExported(batch)
 
@@ -288,16 +284,18 @@ func (f *Follower) apply(batch kv.Batch) {
 			if c.renewed && !lost && f.scope.info != nil {
 				f.delete(txn, c.Key) // the deleted entry no longer counts, whatever its version
 			}
-			delete(f.orphans, c.Key)
+			delete(f.loss.orphans, c.Key)
+			f.loss.noteSuccessor(txn, c.Key, c.Value)
 			f.put(txn, c.Key, c.Value)
-		case (lost || f.scope.info == nil) && f.hasRows(c.Key) && !isReservation(c.Key):
+		case (lost || f.scope.info == nil) && f.loss.matters(c.Key):
 			// etcd was wiped or restored. The owner did not withdraw the entry.
-			f.orphans[c.Key] = struct{}{}
+			f.loss.keep(txn, c.Key)
 		case f.versions.observeDelete(c.Key, time.Now()):
 			f.delete(txn, c.Key)
 		}
 	}
 	f.retryWaiting(w.txn)
+	f.loss.finishBatch(w.txn)
 	f.commit(w.txn)
 	f.report(batch)
 }
@@ -317,47 +315,6 @@ func (f *Follower) reportExported(batch kv.Batch) {
 
 // hasRows reports whether the tables have the key's rows.
 func (f *Follower) hasRows(key string) bool { return f.accepted.has(key) }
-
-// detectDataLoss reports whether etcd was wiped or restored: its revision went back,
-// or the cluster entry was deleted. It runs before the batch is applied,
-// because the result determines how deletions are handled.
-func (f *Follower) detectDataLoss(batch kv.Batch) bool {
-	lost := batch.Listed && batch.Revision < f.revision
-	f.revision = batch.Revision
-	for _, ev := range batch.Events {
-		if ev.Key == identity.ClusterKey && ev.Kind == kv.EventDelete && f.scope.info != nil {
-			lost, f.scope.info = true, nil
-		}
-	}
-	if lost {
-		f.Log.Warn("etcd was wiped or restored; keeping missing entries until their owners republish them",
-			"cluster", f.Cluster, "entries", len(f.accepted))
-		clear(f.markers)
-	}
-	return lost
-}
-
-// dropOrphans removes the entries that their owners, nodes or the exporter, did
-// not restore when they published again after etcd lost its data.
-func (f *Follower) dropOrphans(now time.Time) {
-	if len(f.orphans) == 0 || f.scope.info == nil {
-		return
-	}
-	txn := f.writeTxn()
-	defer txn.Abort()
-	for key := range f.orphans {
-		mark, ok := f.scope.markerOf(key)
-		if !ok {
-			continue
-		}
-		if at, marked := f.markers[mark]; marked && now.Sub(at) > orphanGrace {
-			delete(f.orphans, key)
-			f.delete(txn, key)
-		}
-	}
-	f.commit(txn)
-	f.report(kv.Batch{})
-}
 
 // reportDelayedSync calls Synced for an initially empty etcd, once the nodes
 // have had time to fill it.
@@ -387,9 +344,9 @@ func (f *Follower) report(batch kv.Batch) {
 	f.listed = f.listed || batch.Listed
 	first := !f.synced && f.listed && f.scope.info != nil
 	f.synced = f.synced || first
-	f.count, f.held = len(f.accepted), len(f.orphans)
+	f.count, f.held, f.heldNodes = len(f.accepted), len(f.loss.orphans), len(f.loss.missing)
 	f.cluster = f.scope.info
-	f.lost = f.scope.info == nil && len(f.orphans) > 0
+	f.lost = f.scope.info == nil && len(f.loss.orphans) > 0
 	f.mu.Unlock()
 
 	if announced && f.Changed != nil {

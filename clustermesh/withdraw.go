@@ -67,6 +67,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 // are separate entries.
 func (f *Follower) deleteNode(txn statedb.WriteTxn, node string) error {
 	f.changed = true
+	delete(f.loss.missing, node)
 	f.dropPending(txn, node)
 	for _, row := range f.Tables.AddressesOf(txn, identity.NodeName{Cluster: f.Cluster, Node: node}) {
 		if !row.Object.Identity.Reserved() {

@@ -34,7 +34,8 @@ type Selection struct {
 	// must be a pure function. If it is nil, everything is visible.
 	Admit func(key string, value []byte) (shown []byte, visible bool)
 	// Provisional is true if the inputs do not describe the user, or cannot be
-	// read. A user with only FilteredPrefix is then served nothing.
+	// read. A user with only FilteredPrefix is then served nothing, and so is any
+	// user until authentication is enabled.
 	Provisional bool
 }
 

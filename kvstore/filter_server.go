@@ -54,6 +54,7 @@ func (f *readFilter) readerOf(ctx context.Context) (*filteredReader, error) {
 	return &filteredReader{
 		filter: f.filter, kv: server.Watchable(), user: user, inputs: f.filter.Inputs(user),
 		indirect: !mayRead(users, user, Prefix) && mayRead(users, user, FilteredPrefix),
+		noRoles:  !users.IsAuthEnabled(),
 	}, nil
 }
 
@@ -95,6 +96,8 @@ type filteredReader struct {
 	inputs []string
 	// indirect is true if the user's role has FilteredPrefix instead of Prefix.
 	indirect bool
+	// noRoles is true in a new etcd, which accepts the users of the one that it replaces.
+	noRoles bool
 	// last saves compiling the same inputs again.
 	last atomic.Pointer[compiled]
 }
@@ -120,7 +123,7 @@ func (r *filteredReader) selectionAt(ctx context.Context, revision int64) (*comp
 		c = &compiled{r.filter.Compile(r.user, values), revisions}
 		r.last.Store(c)
 	}
-	if c.Provisional && r.indirect {
+	if c.Provisional && (r.indirect || r.noRoles) {
 		return nil, errNoSelection
 	}
 	return c, nil

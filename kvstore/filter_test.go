@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -121,6 +122,18 @@ func TestFilteredRanges(t *testing.T) {
 	put(t, agent, hiddenWordKey, []byte("2"))
 	if _, err := peer.Get(ctx, Prefix+"a", clientv3.WithRev(before)); !errors.Is(err, rpctypes.ErrCompacted) {
 		t.Errorf("a revision from before the change of scope: %v", err)
+	}
+}
+
+func TestFilterIsClosedBeforeAuthentication(t *testing.T) {
+	t.Parallel()
+	p := startProcess(t)
+	p.restartFiltered(t, true)
+	put(t, p.dialAs(t, "agent"), Prefix+"a", []byte("secret"))
+	peer := pb.NewKVClient(p.rawAs(t, "peer-west").ActiveConnection())
+	resp, err := peer.Range(t.Context(), &pb.RangeRequest{Key: []byte(Prefix + "a")})
+	if err == nil || !strings.Contains(err.Error(), "scope is not known") {
+		t.Errorf("a peer of the previous etcd reads %v, %v", resp, err)
 	}
 }
 

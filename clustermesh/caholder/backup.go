@@ -49,7 +49,7 @@ func BackupPrefixes(cluster string) []string {
 func (b Backups) Backup(ctx context.Context) (out api.Backup, err error) {
 	out = api.Backup{Version: api.BackupVersion, Cluster: b.Cluster, At: b.Now().UTC(), Entries: []api.BackupEntry{}}
 	if entry, err := b.Store.Get(ctx, identity.ClusterKey); err == nil {
-		info, _ := identity.DecodeCluster(entry.Key, entry.Value) // the ID is only a label
+		info, _ := identity.DecodeCluster(entry.Key, entry.Value) // a damaged entry leaves the ID unknown
 		out.ClusterID = uint8(info.ID)
 	}
 	for _, prefix := range BackupPrefixes(b.Cluster) {
@@ -114,6 +114,9 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 		}
 	}
 	guard, err := b.newRestoreGuard(ctx, from, overwrite)
+	if err == nil {
+		guard.ids, err = b.planID(ctx, from, peers.Records)
+	}
 	if err != nil {
 		return done, err
 	}
@@ -136,7 +139,10 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 	}
 	done.Written, done.Same = done.Written+restored.Written, done.Same+restored.Same
 	done.Other, done.Notes = append(done.Other, restored.Different...), append(done.Notes, restored.Notes...)
-	return done, b.Peering.FinishRestore(ctx)
+	if err = b.Peering.FinishRestore(ctx); err == nil {
+		err = b.applyID(ctx, guard.ids, &done)
+	}
+	return done, err
 }
 
 // replacesCA recognizes the request of "upgrade --new-authority", which replaces

@@ -42,6 +42,10 @@ func Renumber(ctx context.Context, store kvstore.Store, name string, id identity
 		return fmt.Errorf("cannot change the cluster ID to %d while the cluster is connected with %s",
 			id, strings.Join(peers, ", "))
 	}
+	return renumber(ctx, store, name, id)
+}
+
+func renumber(ctx context.Context, store kvstore.Store, name string, id identity.ClusterID) error {
 	services, err := store.List(ctx, kvstore.Prefix+"services/"+name+"/")
 	if err != nil {
 		return err
@@ -60,7 +64,7 @@ func Renumber(ctx context.Context, store kvstore.Store, name string, id identity
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: e.Key, Value: lb.EncodeService(service)})
 	}
 	for _, e := range identities {
-		if !strings.HasPrefix(e.Key, policy.ExportPrefix(name)) {
+		if !strings.HasPrefix(e.Key, policy.ExportPrefix(name)) && e.Key != identity.DrainKey(name) {
 			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: e.Key})
 		}
 	}

@@ -25,6 +25,7 @@ const (
 type restoreGuard struct {
 	Backups
 	overwrite, widen bool
+	ids              clusterIDs
 	sets             []*restoredSet
 	// global has the namespaces that are not hidden from all peers.
 	global scope.Namespaces
@@ -86,7 +87,7 @@ func (g *restoreGuard) restore(ctx context.Context, e api.BackupEntry, done *api
 			return g.restoreInSet(ctx, set, e, done)
 		}
 	}
-	return g.restoreEntry(ctx, e, g.overwrite, done)
+	return g.restoreWithID(ctx, e, g.ids, g.overwrite, done)
 }
 
 // revealedBy returns the hidden namespace that an entry declares global, or "".

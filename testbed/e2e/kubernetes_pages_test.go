@@ -34,7 +34,7 @@ const examples = `
 // dryKubectl turns mutating commands into server-side dry runs.
 const dryKubectl = `kubectl() {
 	case " $* " in
-	*" get "* | *" describe "* | *" logs "* | *" edit "* | *" diff "* | *" --help "*) ;;
+	*" get "* | *" describe "* | *" logs "* | *" edit "* | *" diff "* | *" wait "* | *" --help "*) ;;
 	*" port-forward "* | *" create token "*) set -- "$@" --help ;; # They have no dry run.
 	*) set -- "$@" --dry-run=server ;;
 	esac

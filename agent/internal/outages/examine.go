@@ -120,6 +120,12 @@ func (x *examination) step(ctx context.Context, n identity.Node) finding {
 		return finding{final: true, cause: fmt.Sprintf("no packets get through to %s (%s), in or outside the tunnel: "+
 			"check the routes and firewall rules between the nodes", name, n.Location())}
 	}
+	if x.net.Outdated != nil && x.net.Outdated(n.Cluster) { // a rebuilt node looks like a blocked port
+		*x = examination{net: x.net, wasSilent: true}
+		return finding{final: true, cause: fmt.Sprintf("%s responds outside the tunnel, but not through it, and may "+
+			"have changed since this node last read it from the etcd of cluster %s: fix that etcd's problem first",
+			name, n.Cluster)}
+	}
 	if x.suspectAt.IsZero() {
 		if x.suspectAt = now.Add(quickInterval); x.wasSilent {
 			x.suspectAt = now.Add(healTime)

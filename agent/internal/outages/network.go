@@ -23,6 +23,9 @@ type Network struct {
 	Renew func(node identity.NodeName, since time.Time)
 	// LinkDown reports whether this node has lost its transit link to a cluster.
 	LinkDown func(cluster string) bool
+	// Outdated, if set, reports whether a peer's nodes may differ from those in the
+	// tables, because its etcd cannot be read or has lost them.
+	Outdated func(cluster string) bool
 	// AgentPorts returns the TCP ports on which a node's agent may listen.
 	AgentPorts func(identity.Node) []uint16
 	Dial       func(ctx context.Context, network, address string) (net.Conn, error)

@@ -47,11 +47,11 @@ func CheckOverwrite(file string, force bool) error {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
-		return fmt.Errorf("check the bundle file: %w", err)
+		return fmt.Errorf("check the output file: %w", err)
 	case !there.Mode().IsRegular():
 		return fmt.Errorf("%s exists and is not a regular file: choose another name", file)
 	case !force:
-		return fmt.Errorf("%s already exists: choose another name with --output, or overwrite it with --force", file)
+		return fmt.Errorf("%s already exists: choose another name, or overwrite it with --force", file)
 	}
 	return nil
 }
