@@ -207,7 +207,7 @@ func (c *connTracker) recordFailure(err error) {
 // an unknown user and for a missing permission.
 func (c *connTracker) explainDenial(prefix, cause string) string {
 	return fmt.Sprintf("etcd has no user for our certificate %q, or denies it read access to %s: "+
-		"if this is a peer's etcd, the peer has disconnected this cluster (%s)",
+		"if this is a peer's etcd, the peer has disconnected this cluster, or lost its data (%s)",
 		c.user(), prefix, cause)
 }
 

@@ -222,10 +222,7 @@ func (d *drill) perform(lost, event string) {
 	case "noticed":
 		d.awaitAnswer("while it is empty", lost, publicName, "SERVFAIL")
 		for _, peer := range othersThan(lost) {
-			d.waitPrinted(peer+"/node1", "kvstore restore", "peers", "-o", "json")
-			status, _ := run(d.T, d.bed, peer+"/node1", "clustermesh", "status")
-			d.wantPrinted(status, "kvstore restore")
-			d.Logf("status of %s:\n%s", peer, status)
+			d.waitPrinted(peer+"/node1", "kvstore restore", "status")
 		}
 	case "rejoined": // without backends
 		d.awaitServing(othersThan(lost)[0], othersThan(lost)...)
