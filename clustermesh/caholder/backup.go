@@ -15,6 +15,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/globaldns"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/policy"
@@ -120,6 +121,9 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 	if err != nil {
 		return done, err
 	}
+	if len(peers.Records) > 0 {
+		defer b.pauseNames(ctx)()
+	}
 	for _, e := range from.Entries {
 		if strings.HasPrefix(e.Key, peering.PeersPrefix) {
 			continue
@@ -143,6 +147,23 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 		err = b.applyID(ctx, guard.ids, &done)
 	}
 	return done, err
+}
+
+// pauseNames takes the place of global DNS's publisher. Restored names would otherwise
+// attract clients before the cluster has its peers and its ID. A failure only allows that.
+func (b Backups) pauseNames(ctx context.Context) (resume func()) {
+	const attempts, ttl = 3, 5 * time.Second
+	for range attempts { // an agent may win the vacant key
+		_ = b.Store.Delete(ctx, globaldns.PublisherKey)
+		if held, err := b.Store.Hold(ctx, globaldns.PublisherKey, []byte("_restore"), ttl); err == nil {
+			return func() {
+				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+				defer cancel()
+				_ = held.Release(ctx) // Otherwise the key expires.
+			}
+		}
+	}
+	return func() {}
 }
 
 // replacesCA recognizes the request of "upgrade --new-authority", which replaces

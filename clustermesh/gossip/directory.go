@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"bytes"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -24,6 +25,8 @@ type directory struct {
 	addresses map[netip.Addr]bool
 	// speakers caches defaultSpeakers.
 	speakers map[string][]identity.NodeName
+	// rekeyed lists the nodes that have a new signing key, until dropUnverifiable runs.
+	rekeyed []identity.NodeName
 	// version counts the rebuilds.
 	version uint64
 	// olderNodes is true if one of nodes cannot open sealed entries.
@@ -53,6 +56,11 @@ func (dir *directory) rebuild() {
 		nodes: make(map[identity.NodeName]netip.Addr, len(dir.all)), addresses: make(map[netip.Addr]bool, len(dir.all)),
 	}
 	a.indirect, a.standIns = map[string]bool{}, map[identity.NodeName]netip.Addr{}
+	for _, n := range dir.all {
+		if old, had := dir.nodes[n.NodeName()]; had && !bytes.Equal(old.GossipKey, n.GossipKey) {
+			dir.rekeyed = append(dir.rekeyed, n.NodeName())
+		}
+	}
 	clear(dir.nodes)
 	dir.byCluster, dir.speakers = map[string][]identity.NodeName{}, map[string][]identity.NodeName{}
 	dir.addresses, dir.olderNodes = make(map[netip.Addr]bool, len(dir.all)), false

@@ -11,6 +11,8 @@ func (g *Gossip) maintain(now time.Time) {
 	g.joiner.joinMissing()
 	g.speaker.update(now)
 	g.dropOldIncarnations(now)
+	g.verdicts.dropUnverifiable(g.dir.rekeyed, g.dir.nodes)
+	g.dir.rekeyed = nil
 	g.deltas.ledger.expire(now.Add(-entryRetention), func(d *Delta) bool { return g.canExpire(d, now) })
 	g.verdicts.prune(g.dir.nodes)
 	g.facts.prune(g.dir.nodes)

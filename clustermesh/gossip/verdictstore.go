@@ -76,6 +76,22 @@ func (s *verdictStore) prune(known map[identity.NodeName]identity.Node) {
 	}
 }
 
+// dropUnverifiable drops the verdicts that a replaced machine has signed. Its cluster's
+// new nodes would reject them at every state sync, and so could never refute one.
+func (s *verdictStore) dropUnverifiable(signers []identity.NodeName, nodes map[identity.NodeName]identity.Node) {
+	if len(signers) == 0 {
+		return
+	}
+	for _, d := range s.deltas.ledger.bySigners(signers, func(d *Delta) bool { return d.kind() == kindVerdict }) {
+		if d.verify(nodes[d.Signer()].GossipKey) != nil {
+			subject, _ := d.subject()
+			s.deltas.ledger.drop(d.Key)
+			delete(s.public, subject)
+			s.onChange()
+		}
+	}
+}
+
 // forget drops the verdicts on a cluster's nodes.
 func (s *verdictStore) forget(cluster string) {
 	deleteCluster(s.public, cluster)

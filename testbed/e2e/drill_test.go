@@ -295,7 +295,7 @@ func (d drill) rebuild(lost, order string, isHub bool) {
 func (d *drill) logStatusOnFailure() {
 	for _, c := range drillClusters {
 		if d.Failed() {
-			out, _ := run(d.T, d.bed, c+"/node1", "clustermesh", "status")
+			out, _ := run(d.T, d.bed, c+"/node1", "clustermesh", "status", "--verbose")
 			d.Logf("status of %s:\n%s", c, out)
 		}
 	}

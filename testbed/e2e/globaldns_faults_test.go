@@ -150,6 +150,8 @@ func TestGlobalDNSAvoidsDeadAddresses(t *testing.T) {
 		`"true"}`, `"true", causeway.io/failover: "east,west"}`).Replace(publicGateway)
 	for _, c := range []string{"east", "west"} {
 		b.servers[c] = b.clusterState(c).Nodes[0].Address
+	}
+	for _, c := range []string{"east", "west"} {
 		b.server(c, "node2", "shop")
 		b.declare(publicService, c)
 		b.command(c+"/node1", "sh", "-c", `printf %s "$0" | clustermesh gateway apply -f -`, gateway)

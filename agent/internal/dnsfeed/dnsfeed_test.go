@@ -216,6 +216,29 @@ func TestFirstNamesAwaitPeers(t *testing.T) {
 	})
 }
 
+func TestDeadPeerReturnsWithItsFirstNode(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		cfg := mesh(t, t.TempDir())
+		tables := cfg.Tables
+		tabletest.Put(t, tables, tables.Reaches, identity.Reach{Cluster: "west", State: identity.Unreachable})
+		f, err := New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		tabletest.Run(t, f.Run)
+		synctest.Wait()
+		for _, silent := range []bool{true, false} {
+			tabletest.Put(t, tables, tables.Liveness, identity.Liveness{Cluster: "west", Node: "node1", Quarantined: silent})
+			if silent {
+				tabletest.Put(t, tables, tables.Reaches, identity.Reach{Cluster: "west", State: identity.Reachable})
+			}
+			if synctest.Wait(); f.nextUpdate(false).Settings.Clusters["west"].Alive == silent {
+				t.Errorf("west's only node is quarantined: %t, and west is alive: %[1]t", silent)
+			}
+		}
+	})
+}
+
 func TestUpdatesHaveOnlyChangedNames(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		cfg := testConfig(t)

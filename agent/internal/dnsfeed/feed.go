@@ -104,6 +104,9 @@ type peer struct {
 	joining, drained bool
 	// reachable is the last result of failure detection, if judged.
 	judged, reachable bool
+	// returning is true if gossip has a dead peer back, but no node passes probes yet.
+	// It may have been rebuilt, and then its documents here are the old cluster's.
+	returning bool
 }
 
 // New returns a Feed. Call Run and Supervise.
@@ -194,7 +197,10 @@ func (f *Feed) onPeer(read statedb.ReadTxn, p table.Peer, gone bool) error {
 }
 
 // onLiveness follows only the verdicts of a node's own cluster, as its publisher would.
-func (f *Feed) onLiveness(_ statedb.ReadTxn, l identity.Liveness, gone bool) error {
+func (f *Feed) onLiveness(read statedb.ReadTxn, l identity.Liveness, gone bool) error {
+	if f.peers[l.Cluster].returning && (gone || !l.Quarantined) { // Only Run writes peers.
+		f.readCluster(read, l.Cluster)
+	}
 	down := !gone && (l.Draining || l.State == identity.NodeSuspect || l.State == identity.NodeDead)
 	switch nodes := f.down[l.Cluster]; {
 	case down == nodes[l.Node]:
@@ -240,7 +246,9 @@ func (f *Feed) readCluster(read statedb.ReadTxn, cluster string) {
 		p.joining, p.drained = row.Object.Joining, t.Drained(read, cluster)
 		r, _, ok := t.Reaches.Get(read, t.Reaches.ByKey(cluster))
 		if ok && (r.Object.State != identity.ReachUnknown || r.Object.Quarantined) {
-			p.judged, p.reachable = true, r.Object.State != identity.Unreachable && !r.Object.Quarantined
+			up := r.Object.State != identity.Unreachable && !r.Object.Quarantined
+			p.returning = up && old.judged && !old.reachable && allQuarantined(t, read, cluster)
+			p.judged, p.reachable = true, up && !p.returning
 		}
 		if had && p == old {
 			return
@@ -248,6 +256,15 @@ func (f *Feed) readCluster(read statedb.ReadTxn, cluster string) {
 		f.peers[cluster] = p
 	}
 	wake(f.changed)
+}
+
+func allQuarantined(t *table.Tables, read statedb.ReadTxn, cluster string) (all bool) {
+	for row := range t.Liveness.Prefix(read, t.Liveness.ByKey(cluster+"/")) {
+		if all = row.Object.Quarantined; !all {
+			break
+		}
+	}
+	return all
 }
 
 // resolve brings the stale names and zones up to date.

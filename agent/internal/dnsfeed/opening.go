@@ -2,7 +2,7 @@ package dnsfeed
 
 import "time"
 
-// peersDelay covers the time between a restore's names and its peers.
+// peersDelay lets the agent see the peers that were restored with the names.
 const peersDelay = time.Second
 
 // opening withholds the first names of an empty cluster until its peers are known.
