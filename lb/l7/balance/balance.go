@@ -5,10 +5,8 @@
 // ([Endpoint.End]); it does no I/O. Each change rebuilds the port's immutable
 // plan of shares, so choosing a backend normally takes no lock.
 //
-// An affinity or a failover order sorts clusters into priority levels
-// (shares.go). Traffic spills to the next level while less than 72 % of a
-// level's endpoints are healthy. With weights there is one level, and the other
-// clusters take over the share that one cannot serve.
+// lb.Decide divides the requests among the clusters, by their numbers of healthy
+// endpoints (shares.go).
 //
 // An endpoint is healthy unless it is quarantined, fails its active check or is
 // ejected (eject.go). If none is healthy, those in the best condition take

@@ -156,13 +156,13 @@ func (e *Endpoint) condition() condition {
 }
 
 // slowStartFraction returns the fraction of its share that slow start allows the
-// endpoint, and whether that will still grow.
-func (e *Endpoint) slowStartFraction(slow time.Duration, now time.Time) (float64, bool) {
+// endpoint.
+func (e *Endpoint) slowStartFraction(slow time.Duration, now time.Time) float64 {
 	age := now.Sub(e.since)
 	if slow <= 0 || e.since.IsZero() || age >= slow {
-		return 1, false
+		return 1
 	}
-	return max(minStartFraction, float64(age)/float64(slow)), true
+	return max(minStartFraction, float64(age)/float64(slow))
 }
 
 // Health returns the current health state.

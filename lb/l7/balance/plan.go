@@ -46,12 +46,12 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 	p := &plan{algorithm: r.Options.Algorithm, all: all}
 	var usable []bool
 	usable, p.condition = bestAvailable(all)
-	shares, starting := sharesOf(&r.Options, all, usable, own, near, now)
-	p.starting = starting
+	d := divide(&r.Options, all, usable, own, near, now)
+	p.starting = d.starting
 	var weights []float64
 	for i, e := range all {
-		if shares[i] > 0 {
-			p.preferred, weights = append(p.preferred, e), append(weights, shares[i])
+		if d.shares[i] > 0 {
+			p.preferred, weights = append(p.preferred, e), append(weights, d.shares[i])
 		} else {
 			p.fallback = append(p.fallback, e)
 		}

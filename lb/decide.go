@@ -1,0 +1,150 @@
+package lb
+
+import (
+	"cmp"
+	"slices"
+)
+
+// DefaultMinReady is the [Preference.MinReady] of the L7 proxy, about 72 %. It
+// follows Envoy's overprovisioning factor ("Priority levels" in its load
+// balancing documentation).
+const DefaultMinReady = 1 / 1.4
+
+// Preference holds the settings by which a service chooses among clusters.
+type Preference struct {
+	// At most one of Affinity, Weights and Failover is set; see [L7Options].
+	Affinity Affinity
+	Weights  []ClusterWeight
+	Failover []string
+	// ByRTT orders the peers for AffinityNearest. Unlisted ones come last.
+	ByRTT []string
+	// MinReady is the fraction of ready backends below which clusters keep only
+	// a proportional part of their traffic. With 0, one ready backend is enough.
+	MinReady float64
+}
+
+// Preference returns how requests choose among clusters, without ByRTT.
+func (o *L7Options) Preference() Preference {
+	return Preference{Affinity: o.Affinity, Weights: o.Weights, Failover: o.Failover, MinReady: DefaultMinReady}
+}
+
+// Candidate is a cluster that has backends of a port.
+type Candidate struct {
+	Cluster string
+	Local   bool
+	// Ready of its Total backends can take traffic.
+	Ready, Total int
+	// Size divides traffic among clusters that have the same rank and no
+	// weight. With 0 it is Ready, which gives each backend an equal share.
+	Size float64
+}
+
+// ClusterShare is a cluster's part in a [Decision].
+type ClusterShare struct {
+	Candidate
+	// Rank orders the clusters by preference, lowest first. It may have gaps,
+	// and does not depend on readiness.
+	Rank int
+	// Weight is the configured one, or 0.
+	Weight int
+	// Share is the cluster's fraction of the traffic.
+	Share float64
+}
+
+// Decision is the result of [Decide].
+type Decision struct {
+	// Clusters has the candidates in their order. The shares add up to 1, unless
+	// no backend is ready.
+	Clusters   []ClusterShare
+	preference Preference
+}
+
+// Decide divides a port's traffic among clusters. The L7 proxy, xDS, global DNS
+// and the reports all use it. The datapath gets its ranks and weights as a
+// [Split], so that it also fails over while no agent runs.
+func Decide(p Preference, candidates []Candidate) Decision {
+	d := Decision{Clusters: make([]ClusterShare, len(candidates)), preference: p}
+	byRank := make([]*ClusterShare, len(candidates))
+	for i, c := range candidates {
+		d.Clusters[i].Candidate, byRank[i] = c, &d.Clusters[i]
+		d.Clusters[i].Rank, d.Clusters[i].Weight = p.rank(c)
+	}
+	slices.SortStableFunc(byRank, func(a, b *ClusterShare) int { return cmp.Compare(a.Rank, b.Rank) })
+	left := 1.0
+	for len(byRank) > 0 && left > 1e-9 {
+		n := 1
+		for n < len(byRank) && byRank[n].Rank == byRank[0].Rank {
+			n++
+		}
+		left -= p.fill(byRank[:n], left)
+		byRank = byRank[n:]
+	}
+	if left < 1 {
+		// If all ranks together are short of backends, each takes more.
+		for i := range d.Clusters {
+			d.Clusters[i].Share /= 1 - left
+		}
+	}
+	return d
+}
+
+// rank returns a cluster's rank, and its configured weight.
+func (p *Preference) rank(c Candidate) (rank, weight int) {
+	position := func(order []string) int {
+		if i := slices.Index(order, c.Cluster); i >= 0 {
+			return i
+		}
+		return len(order)
+	}
+	switch {
+	case len(p.Weights) > 0:
+		for _, w := range p.Weights {
+			if w.Cluster == c.Cluster && w.Weight > 0 {
+				return 0, w.Weight
+			}
+		}
+		return 1, 0
+	case len(p.Failover) > 0:
+		return position(p.Failover), 0
+	case p.Affinity == AffinityLocal && !c.Local, p.Affinity == AffinityRemote && c.Local:
+		return 1, 0
+	case p.Affinity == AffinityNearest && !c.Local:
+		return 1 + position(p.ByRTT), 0
+	}
+	return 0, 0
+}
+
+// fill gives the clusters of one rank as much of the remaining traffic as they
+// can serve, and returns how much that is. Weighted clusters take over from one
+// another, and pass nothing on while one has a ready backend.
+func (p *Preference) fill(level []*ClusterShare, left float64) (taken float64) {
+	var sum float64
+	var ready, total int
+	for _, c := range level {
+		ready, total = ready+c.Ready, total+max(c.Ready, c.Total)
+		if c.Weight > 0 {
+			c.Share = float64(c.Weight) * p.capacity(c.Ready, c.Total)
+		} else if c.Ready > 0 {
+			c.Share = cmp.Or(c.Size, float64(c.Ready))
+		}
+		sum += c.Share
+	}
+	if sum == 0 {
+		return 0
+	}
+	if taken = left; level[0].Weight == 0 {
+		taken = min(left, p.capacity(ready, total))
+	}
+	for _, c := range level {
+		c.Share *= taken / sum
+	}
+	return taken
+}
+
+// capacity returns the fraction of their traffic that backends can serve.
+func (p *Preference) capacity(ready, total int) float64 {
+	if ready == 0 {
+		return 0
+	}
+	return float64(ready) / max(float64(ready), p.MinReady*float64(total))
+}
