@@ -641,8 +641,9 @@ tasks:
       ratio to the better of haproxy and nginx. Last, it measures memory with 10,000 idle
       connections. That needs 10,500 open files (ulimit -Hn); with a lower limit it uses fewer.
 
-      Causeway's proxy runs twice: "ours" without flow records, and "ours+flows" with them, which is
-      the default. The agent's work for the records is not included.
+      Causeway's proxy runs as "ours" without flow records, and as "ours+flows" with them, which is
+      the default. The agent's work for the records is not included. "ours+lat" is "ours" with
+      least_latency, and its target is 1.05 of that one's CPU time.
 
       The target CPU time of "ours" is 1.3 of the better proxy's for small HTTP/1.1 responses,
       or 1.5 for gRPC.
@@ -668,6 +669,18 @@ tasks:
       - go build -o "$WORK/l7bench" ./testbed/l7bench
       - go run ./internal/dev/cmd/bench -rounds {{.ROUNDS}} -time 200ms connect
       - "\"$WORK/l7bench\" -clustermesh \"$WORK/clustermesh\" -rounds {{.ROUNDS}} -time {{.TIME}} -idle {{.IDLE}} -proxy '{{.PROXY}}'"
+
+  bench:balance:
+    desc: "least_latency under overload and faults, beside HAProxy and nginx (root, an idle machine)"
+    summary: |
+      Three nodes send an open-loop load to 3 local and 9 remote pods with bounded concurrency, at RTTs
+      of 80 and 10 ms: light load, three times the local capacity, recovery, a slow pod and a failing
+      one. HAProxy (leastconn, also with backup servers) and nginx (least_conn) get the same requests
+      at the same time, each with its own backends. Takes five minutes.
+
+      Fails below 95 % local requests at light load, above 0.1 % failed under overload, or if requests
+      take over 10 s to return. A p99 above the best peer's is only reported.
+    cmd: CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -timeout=20m -v -run '^TestLeastLatency$' ./testbed/e2e
 
   bench:gateway:
     desc: "HTTPS requests through the gateway beside haproxy and nginx, and the propagation of routes (root, two CPUs)"

@@ -129,7 +129,7 @@ ingress.kubernetes.io/proxy-body-size: "0"
   proxy_http_version 1.1;
   more_set_headers "X-Frame-Options: SAMEORIGIN" 'Content-Security-Policy: img-src data:; frame-src #x';`,
 			[]string{
-				`'connectionLimit':{'requests':20,'status':503}`, `'algorithm':'least_request'`, `!upgrade`,
+				`'connectionLimit':{'requests':20,'status':503}`, `'algorithm':'least_latency'`, `!upgrade`,
 				`{'set':[{'name':'x-site','value':'$host'}]}`, `'value':'img-src data:; frame-src #x'`,
 				`{'statuses':[404],'body':'404 Not Found\n','backends':true}`,
 			},

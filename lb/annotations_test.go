@@ -29,7 +29,7 @@ func TestParseAnnotations(t *testing.T) {
 		{name: "mirrored without global", annotations: map[string]string{AnnotationSyncSlices: "true"}, err: "global-sync-endpoint-slices: true requires service.cilium.io/global: true,"},
 		{name: "mirrored value", annotations: map[string]string{AnnotationGlobal: "true", AnnotationSyncSlices: "yes"}, err: `has the value "yes"; allowed values are true, false`},
 		{name: "L7 value", annotations: map[string]string{AnnotationL7: "true"}, err: `has the value "true"; allowed values are enabled, disabled`},
-		{name: "algorithm", annotations: map[string]string{AnnotationL7Algorithm: "fastest"}, err: "round_robin, least_request, random"},
+		{name: "algorithm", annotations: map[string]string{AnnotationL7Algorithm: "fastest"}, err: "round_robin, least_request, least_latency, random"},
 		{name: "affinity value", annotations: map[string]string{AnnotationAffinity: "near"}, err: `service.cilium.io/affinity has the value "near"; allowed values are none, local, remote, nearest`},
 		{name: "affinity empty", annotations: map[string]string{AnnotationAffinity: ""}, err: "allowed values are none, local, remote, nearest"},
 		{name: "boolean", annotations: map[string]string{AnnotationGlobal: "yes"}, err: `has the value "yes"; allowed values are true, false`},

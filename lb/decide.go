@@ -59,9 +59,7 @@ type Decision struct {
 	preference Preference
 }
 
-// Decide divides a port's traffic among clusters. The L7 proxy, xDS, global DNS
-// and the reports all use it. The datapath gets its ranks and weights as a
-// [Split], so that it also fails over while no agent runs.
+// Decide divides a port's traffic among clusters.
 func Decide(p Preference, candidates []Candidate) Decision {
 	d := Decision{Clusters: make([]ClusterShare, len(candidates)), preference: p}
 	byRank := make([]*ClusterShare, len(candidates))

@@ -9,6 +9,8 @@ const (
 	RoundRobin   L7Algorithm = "round_robin"
 	LeastRequest L7Algorithm = "least_request"
 	Random       L7Algorithm = "random"
+	// LeastLatency keeps requests in the nearest cluster while no other is faster.
+	LeastLatency L7Algorithm = "least_latency"
 	// Hashed is Maglev hashing, selected by L7Options.HashHeader or HashCookie.
 	Hashed L7Algorithm = "hash"
 )

@@ -82,7 +82,7 @@ func TestL7AnnotationsAreRefused(t *testing.T) {
 		key, value, want string
 		more             []string
 	}{
-		{AnnotationL7Algorithm, "leastrequest", "allowed values are round_robin, least_request, random", nil},
+		{AnnotationL7Algorithm, "leastrequest", "allowed values are round_robin, least_request, least_latency, random", nil},
 		{AnnotationL7IdleTimeout, "10ms", "from 1s to 24h0m0s, such as 500ms or 1m30s; 0s for none", nil},
 		{AnnotationL7Hash, "x-user", "header:NAME or cookie:NAME", nil},
 		{AnnotationL7Hash, "header:", "header:NAME", nil},

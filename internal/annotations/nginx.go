@@ -73,7 +73,7 @@ var nginxGroups = []Group{
 			Meaning: "`off`, or 1 try, turns retries off. Otherwise the [Service's " +
 				"retries](l7.md#retries-and-timeouts) apply"},
 		{Names: "load-balance", Since: "0.4.0",
-			Meaning: "`round_robin`, or `ewma`, which selects by requests in progress instead of latency"},
+			Meaning: "`round_robin`, or `ewma`, which becomes [`least_latency`](least-latency.md)"},
 		{Names: "upstream-hash-by", Since: "0.4.0",
 			Meaning: "Any combination of `$remote_addr`, `$binary_remote_addr`, `$request_uri`, `$host`, " +
 				"`$http_NAME`, `$cookie_NAME` and `$arg_NAME`"},

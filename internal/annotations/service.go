@@ -49,8 +49,10 @@ var serviceGroups = []Group{
 			Meaning: "Apply `lb-l7` and mesh routes at [node ports and load balancer IPs](l7.md#external-clients) " +
 				"too"},
 		{Names: "service.cilium.io/lb-l7-algorithm", Since: "0.1.0",
-			Choices: []string{"round_robin", "least_request", "random"},
-			Values:  "`round_robin` (default), `least_request`, `random`", Meaning: "Load balancing algorithm"},
+			Choices: []string{"round_robin", "least_request", "least_latency", "random"},
+			Added:   map[string]string{"least_latency": "0.5.0"},
+			Values:  "`round_robin` (default), `least_request`, [`least_latency`](least-latency.md), `random`",
+			Meaning: "Load balancing algorithm"},
 		{Names: "causeway.io/l7-hash", Since: "0.1.0", Values: "`header:NAME`, `cookie:NAME`",
 			Meaning: "Send requests with the same value to the same backend. Excludes `lb-l7-algorithm`"},
 		{Names: "causeway.io/l7-health", Since: "0.1.0", Values: "`http:/PATH`, `grpc`, `grpc:SERVICE`, `tcp`",

@@ -93,6 +93,7 @@ func (a *adminAPI) portStatus() []state.PortStatus {
 			Route: *port.Route(), Frontends: frontends[port.Key()], Backends: []state.BackendStatus{},
 			Stats: a.observer.Stats(port),
 		}
+		s.Shares, s.Reason = port.Shares()
 		for _, e := range port.Endpoints() {
 			s.Backends = append(s.Backends, a.backendStatus(e))
 		}

@@ -106,19 +106,29 @@ func compare(l load, proxies []proxy, all map[string][]sample) (regressed error)
 		best = all["nginx"]
 	}
 	for _, p := range proxies {
-		// Round by round: a virtual machine's speed may double within seconds.
-		ratios := make([]sample, len(best))
-		for round, s := range all[p.name] {
-			ratios[round] = sample{Rate: s.Rate / best[round].Rate, CPU: s.CPU / best[round].CPU}
-		}
-		ratio := median(ratios).CPU
-		fmt.Printf("%s takes %.2f of the CPU time of %s, at %.2f of its rate\n", p.name, ratio, reference, median(ratios).Rate)
+		ratio := relative(all[p.name], best)
+		fmt.Printf("%s takes %.2f of the CPU time of %s, at %.2f of its rate\n", p.name, ratio.CPU, reference, ratio.Rate)
 		if p.name == "ours" {
-			regressed = l.gate.Check(os.Stdout, l.protocol+", "+l.title+": CPU time relative to "+reference, ratio)
+			regressed = l.gate.Check(os.Stdout, l.protocol+", "+l.title+": CPU time relative to "+reference, ratio.CPU)
 		}
+	}
+	if timed := all[byLatency]; timed != nil {
+		ratio := relative(timed, all["ours"]).CPU
+		fmt.Printf("least_latency takes %.2f of the CPU time of round_robin\n", ratio)
+		regressed = errors.Join(regressed, costGate(1.05, 1.05).Check(os.Stdout, l.title+": CPU time of least_latency", ratio))
 	}
 	fmt.Println()
 	return regressed
+}
+
+// relative returns the median ratios to a baseline. They are taken round by
+// round: a virtual machine's speed may double within seconds.
+func relative(samples, baseline []sample) sample {
+	ratios := make([]sample, len(samples))
+	for round, s := range samples {
+		ratios[round] = sample{Rate: s.Rate / baseline[round].Rate, CPU: s.CPU / baseline[round].CPU}
+	}
+	return median(ratios)
 }
 
 // sample is one measurement; times are in microseconds.

@@ -14,6 +14,7 @@ const (
 	netHTTPHTTP1              = "127.0.0.1:18084"
 	otherHTTP1                = "127.0.0.1:18085"
 	flowsHTTP1, flowsGRPC     = "127.0.0.1:18086", "127.0.0.1:18096"
+	latencyHTTP1, latencyGRPC = "127.0.0.1:18087", "127.0.0.1:18097"
 )
 
 // The proxies' configuration files.

@@ -24,6 +24,9 @@ type proxy struct {
 	pid               int
 }
 
+// byLatency names our proxy with least_latency instead of round_robin.
+const byLatency = "ours+lat"
+
 // killWithParent makes the kernel kill a child when the main thread exits, even on SIGKILL.
 var killWithParent = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 
@@ -37,8 +40,11 @@ type command struct {
 func start(ctx context.Context, dir string, o options) (proxies []proxy, stop func(), err error) {
 	haproxy, nginx, ours := filepath.Join(dir, haproxyFile), filepath.Join(dir, nginxFile), filepath.Join(dir, oursFile)
 	flows, admin := filepath.Join(dir, "flows.ndjson"), filepath.Join(dir, "admin.sock")
+	latency := filepath.Join(dir, "latency.ndjson")
+	latencyConf := strings.ReplaceAll(oursConf(latencyHTTP1, latencyGRPC, false), "round_robin", "least_latency")
 	self, err := os.Executable()
-	err = errors.Join(err, os.WriteFile(haproxy, []byte(haproxyConf), 0o600),
+	err = errors.Join(err, os.WriteFile(latency, []byte(latencyConf), 0o600),
+		os.WriteFile(haproxy, []byte(haproxyConf), 0o600),
 		os.WriteFile(nginx, []byte(strings.ReplaceAll(nginxConf, "DIR", dir)), 0o600),
 		os.WriteFile(ours, []byte(oursConf(oursHTTP1, oursGRPC, false)), 0o600),
 		os.WriteFile(flows, []byte(oursConf(flowsHTTP1, flowsGRPC, true)), 0o600))
@@ -56,6 +62,10 @@ func start(ctx context.Context, dir string, o options) (proxies []proxy, stop fu
 		all = slices.Insert(all, 3, command{
 			proxy{withFlows, flowsHTTP1, flowsGRPC, 0},
 			[]string{o.program, "proxy", "--standalone", flows, "--admin", admin, "--log-level", "warn"},
+		})
+		all = slices.Insert(all, 2, command{
+			proxy{byLatency, latencyHTTP1, latencyGRPC, 0},
+			[]string{o.program, "proxy", "--standalone", latency, "--log-level", "warn"},
 		})
 	}
 	if o.command != "" {

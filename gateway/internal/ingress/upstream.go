@@ -34,9 +34,8 @@ func (t *translation) upstream(s *settings) {
 	s.retry, s.mirror, s.errorPages = t.retry(), t.mirror(), t.errorPages()
 }
 
-// algorithms has the closest equivalents. Both ewma and least_request pick the
-// less loaded of two random endpoints.
-var algorithms = map[string]lb.L7Algorithm{"round_robin": lb.RoundRobin, "ewma": lb.LeastRequest}
+// algorithms has the closest equivalents.
+var algorithms = map[string]lb.L7Algorithm{"round_robin": lb.RoundRobin, "ewma": lb.LeastLatency}
 
 // hash reads upstream-hash-by. Fixed text in it does not change which requests
 // share an endpoint, so only the variables count.

@@ -6,7 +6,7 @@
 // plan of shares, so choosing a backend normally takes no lock.
 //
 // lb.Decide divides the requests among the clusters, by their numbers of healthy
-// endpoints (shares.go).
+// endpoints (shares.go). least_latency also follows response times (fastest.go).
 //
 // An endpoint is healthy unless it is quarantined, fails its active check or is
 // ejected (eject.go). If none is healthy, those in the best condition take

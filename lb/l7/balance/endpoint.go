@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"causeway/lb"
+	"causeway/lb/l7/balance/internal/latency"
 )
 
 // Endpoint is a backend of a port. The same object is used for the backend's
@@ -35,6 +36,9 @@ type Endpoint struct {
 	// restoredAt is when it ended. Port.mu guards both.
 	multiplier int
 	restoredAt time.Time
+	// observed and pool are for least_latency; see fastest.
+	observed latency.Backend
+	pool     *pool
 
 	reach *reachability // a pointer keeps Endpoint comparable, as released
 	valueCache

@@ -29,6 +29,11 @@ type plan struct {
 	starting bool
 	// condition is that of the preferred endpoints.
 	condition condition
+	// usable marks the endpoints of all that are in that condition.
+	usable   []bool
+	decision lb.Decision
+	// fastest is set for least_latency.
+	fastest *fastest
 }
 
 const (
@@ -44,10 +49,9 @@ var emptyPlan = &plan{bySession: func() map[uint64]*Endpoint { return nil }}
 func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.Time) *plan {
 	all = all[:min(len(all), maxEndpoints)]
 	p := &plan{algorithm: r.Options.Algorithm, all: all}
-	var usable []bool
-	usable, p.condition = bestAvailable(all)
-	d := divide(&r.Options, all, usable, own, near, now)
-	p.starting = d.starting
+	p.usable, p.condition = bestAvailable(all)
+	d := divide(&r.Options, all, p.usable, own, near, now)
+	p.starting, p.decision = d.starting, d.Decision
 	var weights []float64
 	for i, e := range all {
 		if d.shares[i] > 0 {

@@ -40,6 +40,8 @@ type Port struct {
 	refreshed time.Time
 	// variants follow this port. Their mu is taken after this one's.
 	variants []*Port
+	// fastest is set once, before the first plan with least_latency.
+	fastest *fastest
 
 	valueCache
 }
@@ -113,14 +115,30 @@ func (p *Port) rebuild() {
 	p.byRTT = lb.ByRTT(p.byRTT, clustersOf(all), func(cluster string) time.Duration {
 		return p.table.rtts[cluster].value
 	})
-	p.plan.Store(newPlan(p.current.Load(), all, p.table.node.Cluster, p.byRTT, p.table.now()))
-	if p.ejected > 0 || p.plan.Load().starting {
+	plan := newPlan(p.current.Load(), all, p.table.node.Cluster, p.byRTT, p.table.now())
+	if plan.algorithm == lb.LeastLatency {
+		if p.fastest == nil {
+			p.fastest = &fastest{chance: rand.New(rand.NewPCG(rand.Uint64(), 0))}
+		}
+		plan.fastest, plan.starting = p.fastest, p.fastest.update(p, plan) || plan.starting
+	}
+	p.plan.Store(plan)
+	if p.ejected > 0 || plan.starting {
 		p.needTicks()
 	}
 	for _, v := range p.variants {
 		v.follow(p)
 		v.rebuild()
 	}
+}
+
+// followsRTT reports whether the plan of the port or a variant depends on RTTs.
+func (p *Port) followsRTT() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	o := &p.Route().Options
+	return o.Affinity == lb.AffinityNearest || o.Algorithm == lb.LeastLatency ||
+		slices.ContainsFunc(p.variants, (*Port).followsRTT)
 }
 
 // needTicks makes [Table.Tick] visit the port until it has settled. Visiting
@@ -213,10 +231,12 @@ func (p *Port) pick(q *Query) (*Endpoint, error) {
 		if e = a; b.active.Load() < a.active.Load() {
 			e = b
 		}
+	case plan.fastest != nil:
+		e = plan.fastest.pick(q.Tried, p.table.elapsed())
 	default:
 		e = plan.at(rand.Uint64())
 	}
-	if len(q.Tried) == 0 || !slices.Contains(q.Tried, e) {
+	if e != nil && !slices.Contains(q.Tried, e) {
 		return e, nil
 	}
 	return plan.untried(q.Tried, p.next.Load())

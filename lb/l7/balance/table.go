@@ -17,6 +17,7 @@ import (
 type Table struct {
 	mu        sync.RWMutex
 	now       func() time.Time
+	elapsed   func() time.Duration // cheaper than now
 	node      state.Self
 	frontends map[netip.AddrPort]versioned[lb.Frontend]
 	services  map[lb.PortKey]*service
@@ -53,8 +54,9 @@ type service struct {
 
 // NewTable returns an empty table.
 func NewTable() *Table {
+	start := time.Now()
 	return &Table{
-		now:       time.Now,
+		now: time.Now, elapsed: func() time.Duration { return time.Since(start) },
 		frontends: map[netip.AddrPort]versioned[lb.Frontend]{}, services: map[lb.PortKey]*service{},
 		clients: map[netip.Addr]versioned[*Pod]{}, rtts: map[string]versioned[time.Duration]{},
 		change: make(chan struct{}),
@@ -219,7 +221,7 @@ func (t *Table) touchAll(touched map[*Port]struct{}) {
 // touchNearest marks the ports that depend on RTTs.
 func (t *Table) touchNearest(touched map[*Port]struct{}) {
 	for _, s := range t.services {
-		if s.live != nil && s.route.value.Options.Affinity == lb.AffinityNearest {
+		if s.live != nil && s.live.followsRTT() {
 			touched[s.live] = struct{}{}
 		}
 	}

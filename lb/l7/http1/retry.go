@@ -17,12 +17,18 @@ func (x *transfer) retryable() bool {
 	return x.replayable() && (x.req.idempotent() || x.plan.Retry() != nil)
 }
 
+// endAttempt records the outcome of an attempt whose response is not forwarded.
+func (x *transfer) endAttempt(e *balance.Endpoint, o balance.Outcome) {
+	x.timer.Stop(o)
+	e.End(o)
+}
+
 // handleConnectError handles a failure to connect. It returns true to try
 // another endpoint, and false if it has ended the request instead.
 func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
 	c := x.c
 	if c.ctx.Err() != nil {
-		e.End(balance.Neutral)
+		x.endAttempt(e, balance.Neutral)
 		x.record.Local = "proxy ends"
 		c.abort()
 		return false
@@ -41,7 +47,7 @@ func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
 	if passed(x.deadlines.attempt) {
 		x.lastFailure = timedOut
 	}
-	e.End(outcome)
+	x.endAttempt(e, outcome)
 	x.query.Tried = append(x.query.Tried, e)
 	if passed(x.deadlines.request) {
 		x.lastFailure = timedOut
@@ -65,7 +71,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 	u.close()
 	x.resp.releaseBuffer()
 	if c.ctx.Err() != nil || errors.Is(err, errClientGone) || u.clientState != peerOpen && !expired {
-		e.End(balance.Neutral)
+		x.endAttempt(e, balance.Neutral)
 		x.record.Local = "client gone"
 		if c.ctx.Err() != nil {
 			x.record.Local = "proxy ends"
@@ -74,7 +80,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 		return false, false
 	}
 	if p, gone := x.up.clientError(); p != nil || gone {
-		e.End(balance.Neutral)
+		x.endAttempt(e, balance.Neutral)
 		if p != nil {
 			x.fail(p.status, p.text)
 		} else {
@@ -84,11 +90,11 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 		return false, false
 	}
 	if errors.Is(err, errStale) || !expired && !started && u.reused && (untouched || x.takeResend()) {
-		e.End(balance.Neutral)
+		x.endAttempt(e, balance.Neutral)
 		return true, true
 	}
 	if errors.Is(err, bridge.ErrUnprocessed) {
-		e.End(balance.Neutral)
+		x.endAttempt(e, balance.Neutral)
 		if x.refusals++; x.refusals <= maxRefusals && x.up.claimBody() {
 			return true, false
 		}
@@ -96,7 +102,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 		return false, false
 	}
 	outcome := x.classifyFailure(e, u, err, expired, started)
-	e.End(outcome)
+	x.endAttempt(e, outcome)
 	// A retry would not help a client that is too slow.
 	if !started && x.lastFailure != malformed && x.lastFailure != bodyTimedOut && !passed(x.deadlines.request) &&
 		x.retryable() &&
@@ -166,7 +172,7 @@ func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
 	c.arm(time.Time{}, scopeBackend)
 	c.setUpstream(nil)
 	u.close()
-	e.End(x.resp.outcome())
+	x.endAttempt(e, x.resp.outcome())
 	x.resp.releaseBuffer()
 	return true
 }

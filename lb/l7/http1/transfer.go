@@ -2,6 +2,7 @@ package http1
 
 import (
 	"cmp"
+	"strconv"
 	"sync"
 	"time"
 
@@ -41,6 +42,7 @@ type transfer struct {
 	next        *balance.Endpoint // picked already
 	retries     int               // retries taken from the port's budget
 	redial      exchange.Redial
+	timer       balance.Timer
 	pushback    time.Duration // the delay that a gRPC server asked for before a retry
 	lastFailure *failure
 	record      exchange.Record
@@ -138,12 +140,16 @@ func (x *transfer) run() {
 		x.record.Endpoint = e
 		x.record.Retries = tries
 		e.Begin()
+		x.timer = e.Time()
 		u, err := x.acquire(e, fresh, x.deadlines.forConnection())
 		if err != nil {
 			if !x.handleConnectError(e, err) {
 				return
 			}
 			continue
+		}
+		if !u.reused && !x.toHTTP2 {
+			x.timer.Dialed()
 		}
 		c.setUpstream(u)
 		x.armTry()
@@ -155,7 +161,9 @@ func (x *transfer) run() {
 		}
 		c.awaited.Store(nil)
 		if err == nil {
-			x.resp.grpcUnavailable = x.toHTTP2 && string(x.resp.find("grpc-status")) == "14"
+			grpc := x.grpcStatus()
+			x.resp.grpcUnavailable = grpc == 14
+			x.timer.Responded(x.resp.status, grpc)
 			if x.discardForRetry(e, u) {
 				continue
 			}
@@ -169,6 +177,19 @@ func (x *transfer) run() {
 		// If one pooled connection was stale, the others may be too.
 		fresh = fresh || stale
 	}
+}
+
+// grpcStatus returns the gRPC status in the response headers, or -1.
+func (x *transfer) grpcStatus() int {
+	if !x.toHTTP2 {
+		return -1
+	}
+	if value := x.resp.find("grpc-status"); value != nil {
+		if status, err := strconv.Atoi(string(value)); err == nil {
+			return status
+		}
+	}
+	return -1
 }
 
 // giveUp responds with the last failure when no backend is left.

@@ -46,6 +46,7 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 	if s.outcome = balance.OutcomeOfStatus(status); last && (s.outcome == balance.Success || grpc == 14) {
 		s.outcome = balance.OutcomeOfGRPC(grpc)
 	}
+	s.timer.Responded(status, grpc)
 	if (s.outcome.Failed() || s.route != nil) && s.retryResponse(b, fields, status, last && grpc == 14) {
 		return
 	}

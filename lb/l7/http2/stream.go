@@ -36,6 +36,7 @@ type streamState struct {
 	forgiven    int      // refusals whose backends may be tried again
 	lastFailure *failure // of the last attempt
 	endpoint    *balance.Endpoint
+	timer       balance.Timer
 	watchNode   bool // the endpoint was not quarantined when chosen
 	fresh       bool // a pooled HTTP/1 connection has turned out to be closed
 
@@ -159,6 +160,7 @@ func (s *stream) dispatch(b *batch) {
 		s.endpoint, s.record.Endpoint = e, e
 		s.watchNode = !e.Target().Quarantined
 		e.Begin()
+		s.timer = e.Time()
 		s.timers.beginAttempt(s.record.Port, s.route)
 		if s.translated || s.plan().Speaks(lb.AppHTTP1) {
 			s.startRelay(e)
@@ -175,6 +177,7 @@ func (s *stream) dispatch(b *batch) {
 // endAttempt abandons the attempt. The caller must end the backend's stream first.
 func (s *stream) endAttempt(b *batch, o balance.Outcome) {
 	if s.endpoint != nil {
+		s.timer.Stop(o)
 		s.endpoint.End(o)
 		s.query.Tried = append(s.query.Tried, s.endpoint)
 		s.endpoint = nil
@@ -395,6 +398,7 @@ func (s *stream) finish(b *batch) {
 		b.add(&c.conn)
 	}
 	if s.endpoint != nil {
+		s.timer.Stop(s.outcome)
 		s.endpoint.End(s.outcome)
 	}
 	r := &s.record

@@ -75,6 +75,9 @@ type PortStatus struct {
 	Frontends []netip.AddrPort `json:"frontends,omitempty"`
 	Backends  []BackendStatus  `json:"backends"`
 	Stats     PortStats        `json:"stats"`
+	// Shares has each cluster's fraction of the new requests, and Reason says why.
+	Shares map[string]float64 `json:"shares,omitempty"`
+	Reason string             `json:"reason,omitempty"`
 }
 
 // BackendStatus is one backend of a port.

@@ -51,7 +51,7 @@ func clusterOf(r *lb.Route) *cluster.Cluster {
 // list that they support, and gRPC does not support random.
 func balance(c *cluster.Cluster, o lb.L7Options) {
 	switch o.Algorithm {
-	case lb.LeastRequest:
+	case lb.LeastRequest, lb.LeastLatency: // Neither Envoy nor gRPC balances by latency.
 		c.LbPolicy = cluster.Cluster_LEAST_REQUEST
 	case lb.Hashed:
 		c.LbPolicy = cluster.Cluster_RING_HASH

@@ -1,0 +1,159 @@
+package balance
+
+import (
+	"cmp"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"causeway/lb"
+	"causeway/lb/l7/balance/internal/latency"
+)
+
+// fastest chooses the endpoints of a port with least_latency: first the cluster,
+// and then the better of two of its endpoints. Two of all endpoints would often
+// both be remote.
+type fastest struct {
+	mu     sync.Mutex // also guards each Endpoint's observed and pool
+	chance *rand.Rand
+	// pools has the clusters with usable endpoints, by rank and then by RTT.
+	pools []*pool
+	// fixed means that weights or a failover order choose the cluster.
+	fixed bool
+	// period is when the pools' counts last moved on.
+	period time.Duration
+}
+
+// pool is one cluster's usable endpoints.
+type pool struct {
+	latency.Cluster
+	lb.ClusterShare
+	endpoints []*Endpoint
+	// sequence and next are as in plan and Port.
+	sequence []uint16
+	next     uint64
+	// counts has the picks of this and the previous sharePeriod.
+	counts [2]int
+}
+
+func (p *pool) name() string { return p.ClusterShare.Cluster }
+
+// update replaces the pools' endpoints, and keeps what is known of their
+// clusters. It reports whether any endpoint is in slow start. Port.mu is held.
+func (f *fastest) update(port *Port, plan *plan) (starting bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	o, now, old := &port.Route().Options, port.table.now(), f.pools
+	f.pools, f.fixed = nil, len(o.Weights)+len(o.Failover) > 0
+	for _, share := range plan.decision.Clusters {
+		p := &pool{next: f.chance.Uint64()}
+		if i := slices.IndexFunc(old, func(p *pool) bool { return p.name() == share.Cluster }); i >= 0 {
+			p = old[i]
+		}
+		p.ClusterShare, p.endpoints, p.Later = share, nil, nil
+		if !share.Local {
+			p.RTT = port.table.lastRTT(share.Cluster)
+		}
+		var weights []float64
+		for i, e := range plan.all {
+			if plan.usable[i] && e.Target().Cluster == share.Cluster {
+				weight := e.slowStartFraction(o.SlowStart, now)
+				e.pool, p.endpoints, weights = p, append(p.endpoints, e), append(weights, weight)
+				starting = starting || weight < 1
+			}
+		}
+		if p.sequence = interleave(weights); len(weights) > 0 {
+			f.pools = append(f.pools, p)
+		}
+	}
+	distance := func(p *pool) int {
+		if p.Local {
+			return -1
+		}
+		return slices.Index(port.byRTT, p.name())
+	}
+	slices.SortFunc(f.pools, func(a, b *pool) int { return cmp.Or(a.Rank-b.Rank, distance(a)-distance(b)) })
+	if !f.fixed {
+		order := make([]*latency.Cluster, len(f.pools))
+		for i, p := range f.pools {
+			order[i], p.Later = &p.Cluster, order[i+1:]
+		}
+	}
+	return starting
+}
+
+// pick returns an endpoint that has not been tried, or nil if it finds none.
+func (f *fastest) pick(tried []*Endpoint, now time.Duration) *Endpoint {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for i := f.first(); i < len(f.pools); i++ {
+		p := f.pools[i]
+		failedThere := p.Limited() && slices.ContainsFunc(tried, func(e *Endpoint) bool { return e.pool == p })
+		if failedThere || !p.Admits(now, f.chance.Float64()) {
+			continue
+		}
+		if len(tried) == 0 {
+			p = f.pools[i+1+p.Probe(now, f.chance.Float64())]
+		}
+		if e := p.best(tried, now, f.chance); e != nil {
+			f.advance(now)
+			p.counts[0]++
+			return e
+		}
+		if f.fixed {
+			break
+		}
+	}
+	return nil
+}
+
+// first draws a cluster by the decision's shares. Unless those are fixed, it
+// returns the nearest of the same rank.
+func (f *fastest) first() int {
+	point := f.chance.Float64()
+	for i, p := range f.pools {
+		if point -= p.Share; point < 0 {
+			return f.leader(i)
+		}
+	}
+	return 0
+}
+
+func (f *fastest) leader(i int) int {
+	for !f.fixed && i > 0 && f.pools[i-1].Rank == f.pools[i].Rank {
+		i--
+	}
+	return i
+}
+
+// maxCandidates bounds the search for an endpoint without a penalty.
+const maxCandidates = 8
+
+// best compares the next endpoint in turn with a random one, and with more
+// while it has no two good ones.
+func (p *pool) best(tried []*Endpoint, now time.Duration, chance *rand.Rand) (best *Endpoint) {
+	n := uint64(len(p.sequence))
+	p.next++
+	at, offset, lowest, good := p.next, chance.Uint64N(n), 0.0, 0
+	for i := uint64(0); i < min(n, maxCandidates) && good < 2; i++ {
+		if i > 0 {
+			at = p.next + 1 + (offset+i)%(n-1)
+		}
+		e := p.endpoints[p.sequence[at%n]]
+		if slices.Contains(tried, e) {
+			continue
+		}
+		penalty := e.observed.Penalty(now)
+		if cost := penalty * float64(e.active.Load()+1); best == nil || cost < lowest {
+			best, lowest = e, cost
+		}
+		if penalty == 1 {
+			good++
+		}
+	}
+	if best != nil {
+		best.observed.Chosen(now)
+	}
+	return best
+}

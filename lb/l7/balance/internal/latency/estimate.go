@@ -1,0 +1,37 @@
+package latency
+
+import "time"
+
+// settled is the number of samples over which the mean is taken.
+const settled = 6
+
+// estimate summarizes the recent latencies of a cluster.
+type estimate struct {
+	samples int
+	updated time.Duration
+	// mean is a moving average, and lowest is about what it is without a queue.
+	last, mean, lowest time.Duration
+	// noise is the mean difference between consecutive samples. Unlike a
+	// variance, it hardly rises while a queue grows.
+	noise time.Duration
+	// typical approximates a quantile below the median, so that it ignores slow
+	// backends even if they are half of all.
+	typical time.Duration
+}
+
+func (e *estimate) add(took time.Duration) {
+	if e.samples = min(e.samples+1, 4*settled); e.samples == 1 {
+		e.last, e.mean, e.lowest, e.typical = took, took, took, took
+		return
+	}
+	e.noise += ((took - e.last).Abs() - e.noise) / time.Duration(e.samples-1)
+	e.mean += (took - e.mean) / time.Duration(min(e.samples, settled))
+	if e.last, e.lowest = took, min(e.lowest, e.mean); e.samples <= settled {
+		e.lowest = e.mean
+	}
+	if took > e.typical {
+		e.typical += e.typical / 16
+	} else {
+		e.typical -= e.typical / 10
+	}
+}

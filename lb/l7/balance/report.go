@@ -1,0 +1,77 @@
+package balance
+
+import "time"
+
+// sharePeriod is the time over which least_latency's shares are reported, up to
+// twice.
+const sharePeriod = 2 * time.Second
+
+// Shares returns each cluster's fraction of the new requests, and the reason.
+func (p *Port) Shares() (shares map[string]float64, reason string) {
+	plan := p.plan.Load()
+	if plan.fastest != nil {
+		if shares, reason = plan.fastest.shares(p.table.elapsed()); len(shares) > 0 {
+			return shares, reason
+		}
+	}
+	shares = map[string]float64{}
+	for _, c := range plan.decision.Clusters {
+		if c.Share > 0 {
+			shares[c.Cluster] = c.Share
+		}
+	}
+	return shares, plan.decision.Reason()
+}
+
+// shares returns nothing if the decision alone divides the requests.
+func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.advance(now)
+	total := 0
+	for _, p := range f.pools {
+		picks := p.counts[0] + p.counts[1]
+		switch total += picks; {
+		case reason != "" || !p.Limited():
+		case p.Failing():
+			reason = "least latency: " + p.name() + " fails requests"
+		default:
+			reason = "least latency: " + p.name() + " is slower with more requests"
+		}
+	}
+	shares = map[string]float64{}
+	if reason != "" && total > 0 {
+		for _, p := range f.pools {
+			if picks := p.counts[0] + p.counts[1]; picks > 0 {
+				shares[p.name()] = float64(picks) / float64(total)
+			}
+		}
+		return shares, reason
+	}
+	reason = ""
+	for i, p := range f.pools {
+		if leader := f.pools[f.leader(i)]; p.Share > 0 {
+			if shares[leader.name()] += p.Share; leader != p {
+				reason = "least latency: " + leader.name() + " is nearest"
+			}
+		}
+	}
+	if reason == "" {
+		return nil, ""
+	}
+	return shares, reason
+}
+
+// advance expires the pools' counts. mu is held.
+func (f *fastest) advance(now time.Duration) {
+	age := now - f.period
+	if age < sharePeriod {
+		return
+	}
+	for _, p := range f.pools {
+		if p.counts = [2]int{0, p.counts[0]}; age >= 2*sharePeriod {
+			p.counts[1] = 0
+		}
+	}
+	f.period = now
+}
