@@ -78,12 +78,22 @@ func (n *connector) connect(
 		e.At = time.Since(began)
 		report(e)
 	}
-	c := n.newConnect(local, t, progress{ordered, began})
-	c.widen, c.declared = o.Widen, o.declared
-	c.isolated, c.choice, c.scope = o.Isolated || o.Scope.Limited(), o.Path, o.Scope
-	c.lock = lock
-	c.via, c.requested = o.Via, true
-	if err := c.run(ctx); err != nil || c.isolated {
+	attempt := func() (*connect, error) {
+		c := n.newConnect(local, t, progress{ordered, began})
+		c.widen, c.declared = o.Widen, o.declared
+		c.isolated, c.choice, c.scope = o.Isolated || o.Scope.Limited(), o.Path, o.Scope
+		c.lock = lock
+		c.via, c.requested = o.Via, true
+		return c, c.run(ctx)
+	}
+	c, err := attempt()
+	if err != nil && !c.merging && strings.Contains(err.Error(), keysDiffer) {
+		// Either cluster has rotated its keys since preflight. The token is still unused.
+		if local, err = n.node.describe(ctx); err == nil {
+			c, err = attempt()
+		}
+	}
+	if err != nil || c.isolated {
 		return err
 	}
 	if c.merge != nil {

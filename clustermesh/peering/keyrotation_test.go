@@ -143,3 +143,17 @@ func TestNewerKeysRepairOlderOnes(t *testing.T) {
 	}
 	w.want("ab bc")
 }
+
+// Former peers have the same keys until the rotation that follows their disconnect.
+func TestConnectSurvivesARotationAfterPreflight(t *testing.T) {
+	w, _, b, _ := chain(t)
+	d := w.add("d", 4)
+	d.setRing(1, b.gossipKeys())
+	rotate := sync.OnceFunc(func() { must(t, d.rotator.rotate(t.Context(), false)) })
+	must(t, b.Connect(t.Context(), d.token(TokenOptions{}), ConnectOptions{Isolated: true}, func(e Event) {
+		if e.Stage == StageJoin {
+			rotate()
+		}
+	}))
+	w.want("ab bc bd")
+}

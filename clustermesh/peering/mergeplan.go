@@ -39,6 +39,9 @@ func mergeUpgradeAdvice(joiner, issuer side) (all []string) {
 		"upgrade Causeway there, or connect an upgraded cluster of its mesh instead", old.Name, old.AgentVersion())}
 }
 
+// keysDiffer is part of the protocol, like all conflicts.
+const keysDiffer = "do not use the same gossip keys yet"
+
 // withoutMeshAdvice replaces the advice to take a mesh apart, if both clusters can merge.
 // Their keys then differ only because a change is in progress or came after preflight.
 func withoutMeshAdvice(all []string, joiner, issuer side) []string {
@@ -46,7 +49,7 @@ func withoutMeshAdvice(all []string, joiner, issuer side) []string {
 	if len(rest) == len(all) || joiner.leads || !canMerge(joiner) || !canMerge(issuer) {
 		return all
 	}
-	return append(rest, fmt.Sprintf("clusters %s and %s do not use the same gossip keys yet: "+
+	return append(rest, fmt.Sprintf("clusters %s and %s "+keysDiffer+": "+
 		"one of them is rotating its gossip keys or merging; try again in a minute, with the same token",
 		joiner.info.Name, issuer.info.Name))
 }
