@@ -18,8 +18,8 @@ func (x *transfer) retryable() bool {
 }
 
 // endAttempt records the outcome of an attempt whose response is not forwarded.
-func (x *transfer) endAttempt(e *balance.Endpoint, o balance.Outcome) {
-	x.timer.Stop(o)
+func endAttempt(e *balance.Endpoint, timer *balance.Timer, o balance.Outcome) {
+	timer.Stop(o)
 	e.End(o)
 }
 
@@ -28,7 +28,7 @@ func (x *transfer) endAttempt(e *balance.Endpoint, o balance.Outcome) {
 func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
 	c := x.c
 	if c.ctx.Err() != nil {
-		x.endAttempt(e, balance.Neutral)
+		endAttempt(e, &x.timer, balance.Neutral)
 		x.record.Local = "proxy ends"
 		c.abort()
 		return false
@@ -47,7 +47,7 @@ func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
 	if passed(x.deadlines.attempt) {
 		x.lastFailure = timedOut
 	}
-	x.endAttempt(e, outcome)
+	endAttempt(e, &x.timer, outcome)
 	x.query.Tried = append(x.query.Tried, e)
 	if passed(x.deadlines.request) {
 		x.lastFailure = timedOut
@@ -71,7 +71,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 	u.close()
 	x.resp.releaseBuffer()
 	if c.ctx.Err() != nil || errors.Is(err, errClientGone) || u.clientState != peerOpen && !expired {
-		x.endAttempt(e, balance.Neutral)
+		endAttempt(e, &x.timer, balance.Neutral)
 		x.record.Local = "client gone"
 		if c.ctx.Err() != nil {
 			x.record.Local = "proxy ends"
@@ -80,7 +80,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 		return false, false
 	}
 	if p, gone := x.up.clientError(); p != nil || gone {
-		x.endAttempt(e, balance.Neutral)
+		endAttempt(e, &x.timer, balance.Neutral)
 		if p != nil {
 			x.fail(p.status, p.text)
 		} else {
@@ -90,11 +90,11 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 		return false, false
 	}
 	if errors.Is(err, errStale) || !expired && !started && u.reused && (untouched || x.takeResend()) {
-		x.endAttempt(e, balance.Neutral)
+		endAttempt(e, &x.timer, balance.Neutral)
 		return true, true
 	}
 	if errors.Is(err, bridge.ErrUnprocessed) {
-		x.endAttempt(e, balance.Neutral)
+		endAttempt(e, &x.timer, balance.Neutral)
 		if x.refusals++; x.refusals <= maxRefusals && x.up.claimBody() {
 			return true, false
 		}
@@ -102,7 +102,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 		return false, false
 	}
 	outcome := x.classifyFailure(e, u, err, expired, started)
-	x.endAttempt(e, outcome)
+	endAttempt(e, &x.timer, outcome)
 	// A retry would not help a client that is too slow.
 	if !started && x.lastFailure != malformed && x.lastFailure != bodyTimedOut && !passed(x.deadlines.request) &&
 		x.retryable() &&
@@ -172,7 +172,7 @@ func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
 	c.arm(time.Time{}, scopeBackend)
 	c.setUpstream(nil)
 	u.close()
-	x.endAttempt(e, x.resp.outcome())
+	endAttempt(e, &x.timer, x.resp.outcome())
 	x.resp.releaseBuffer()
 	return true
 }

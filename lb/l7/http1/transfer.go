@@ -161,7 +161,10 @@ func (x *transfer) run() {
 		}
 		c.awaited.Store(nil)
 		if err == nil {
-			grpc := x.grpcStatus()
+			grpc := -1
+			if x.toHTTP2 {
+				grpc = x.resp.grpcStatus()
+			}
 			x.resp.grpcUnavailable = grpc == 14
 			x.timer.Responded(x.resp.status, grpc)
 			if x.discardForRetry(e, u) {
@@ -180,11 +183,8 @@ func (x *transfer) run() {
 }
 
 // grpcStatus returns the gRPC status in the response headers, or -1.
-func (x *transfer) grpcStatus() int {
-	if !x.toHTTP2 {
-		return -1
-	}
-	if value := x.resp.find("grpc-status"); value != nil {
+func (r *response) grpcStatus() int {
+	if value := r.find("grpc-status"); value != nil {
 		if status, err := strconv.Atoi(string(value)); err == nil {
 			return status
 		}
