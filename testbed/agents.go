@@ -201,7 +201,7 @@ func agentProblem(ctx context.Context, client *api.Client, stores int) string {
 	switch {
 	case err != nil:
 		return err.Error()
-	case !st.OK:
+	case !st.OK && !onlyWithheld(st):
 		return strings.Join(st.Problems, "; ")
 	case len(st.Stores) < stores:
 		return fmt.Sprintf("it watches the etcd of %d of %d clusters", len(st.Stores), stores)
@@ -212,6 +212,17 @@ func agentProblem(ctx context.Context, client *api.Client, stores int) string {
 		}
 	}
 	return ""
+}
+
+// onlyWithheld reports whether the only problems are peers' backends that need an
+// access control. Waiting does not change that.
+func onlyWithheld(st *api.Status) bool {
+	for _, p := range st.ProblemDetails {
+		if !p.Degraded && p.ID != api.ProblemWithheld {
+			return false
+		}
+	}
+	return len(st.ProblemDetails) > 0
 }
 
 // environ is the environment of the bed's processes: the bed's program first in PATH, and the socket of the node's agent, if any.

@@ -68,7 +68,7 @@ type Config struct {
 
 	// WatchAccess is [peering.Decisions.WatchAccess]. If it is nil, the records apply as
 	// they are stored.
-	WatchAccess func(ctx context.Context, saved []byte, save func([]byte)) <-chan peering.Peers
+	WatchAccess func(ctx context.Context, saved []byte, save func([]byte), applied ...peering.Peer) <-chan peering.Peers
 	// SetScopes, if not nil, is [gossip.Gossip.SetScopes].
 	SetScopes func(exports map[string]scope.Namespaces, secrets []string)
 

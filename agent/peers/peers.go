@@ -138,7 +138,7 @@ func (p *Peers) watchAccess(ctx context.Context) <-chan peering.Peers {
 	}
 	return p.cfg.WatchAccess(ctx, saved, func(data []byte) {
 		_ = statefile.Save(file, data) // a failure is retried, and shown in status
-	})
+	}, p.records.List...)
 }
 
 func (p *Peers) watchRecords(ctx context.Context) {

@@ -160,7 +160,7 @@ func (c *agentClient) connect(ctx context.Context) (*nodelink.Conn, error) {
 	via := nodelink.ForwardedBy(ctx)
 	endpoints := c.directory.endpoints(via)
 	if len(endpoints) == 0 {
-		return nil, fmt.Errorf("%w: etcd lists no agent of 0.3.0 or later", errNoAgent)
+		return nil, fmt.Errorf("%w: etcd lists no agent, or only agents before 0.3.0", errNoAgent)
 	}
 	dial, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -178,16 +178,36 @@ func TestPeerThatTheBackupLacksIsNamed(t *testing.T) {
 }
 
 // watchAccess runs WatchAccess like an agent, and returns its first list.
-func (c *cluster) watchAccess(saved []byte) []Peer {
+func (c *cluster) watchAccess(saved []byte, applied ...Peer) []Peer {
 	first := make(chan Peers)
 	background(c.t, func(ctx context.Context) error {
-		lists := c.Decisions.WatchAccess(ctx, saved, nil)
+		lists := c.Decisions.WatchAccess(ctx, saved, nil, applied...)
 		first <- <-lists
 		for range lists {
 		}
 		return nil
 	})
 	return (<-first).List
+}
+
+func TestRestartedNodeKeepsOnlyLostPeers(t *testing.T) {
+	t.Parallel()
+	east, west, north := newCluster(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
+	west.mustConnect(east)
+	north.mustConnect(east)
+	applied := []Peer{east.peer("north"), east.peer("west")}
+	must(t, east.SetScope(t.Context(), "west", importing(t)))
+	saved := encode(mustGet[[]storedIntent](t)(east.records.intents(t.Context())))
+	east.mustDisconnect("north")
+	east.losePeer("west")
+
+	holds := func(list []Peer) bool { return len(list) == 1 && list[0].Name() == "west" && list[0].Scope.Limited() }
+	if list := east.watchAccess(saved, applied...); !holds(list) {
+		t.Errorf("the node applies %d peers, want only west with its scope", len(list))
+	}
+	testenv.Eventually(t, "etcd has west again", func() bool {
+		return holds(mustGet[[]Peer](t)(east.records.list(t.Context()))) && len(east.readers()) == 1
+	})
 }
 
 func TestStaleNodeIsCorrected(t *testing.T) {

@@ -57,6 +57,39 @@ func (m *memory) load(saved []byte) error {
 	return nil
 }
 
+// inherit adds an earlier process's records. Like any other copy, one outlasts etcd's
+// only while its intent is active.
+func (m *memory) inherit(records []Peer) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, p := range records {
+		if p.State == Connected && len(m.copies[p.Name()]) > 0 {
+			m.latest[p.Name()] = p
+		}
+	}
+}
+
+// lacksRecords reports whether etcd's listing lacks a record of this process.
+func (m *memory) lacksRecords() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for peer := range m.latest {
+		if m.record(peer) == nil {
+			return true
+		}
+	}
+	return false
+}
+
+// foreign reports whether the cluster has rejected all intents of a lost record, as
+// after a new installation on this node.
+func (m *memory) foreign(p Peer) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	copies, had := m.copies[p.Name()]
+	return had && len(copies) == 0 && m.record(p.Name()) == nil
+}
+
 func (m *memory) isLoaded() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

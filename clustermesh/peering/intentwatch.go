@@ -21,6 +21,9 @@ const (
 	repairRetry = 2 * time.Second
 	// repairInterval is how soon the intents are sealed again after a change of the CA.
 	repairInterval = time.Minute
+	// intentPatience is how long the first list waits for the intents, which tell a
+	// lost record from a deleted one.
+	intentPatience = 10 * time.Second
 )
 
 // Decisions keeps the scopes, disconnects and hub consent of current and former peers
@@ -40,11 +43,13 @@ type Decisions struct {
 // process has ever seen. It writes those and the records back if etcd loses them, so
 // it never reports them as lost. Call it at most once.
 //
-// save, if not nil, gets the data to pass as saved after a restart.
-func (d *Decisions) WatchAccess(ctx context.Context, saved []byte, save func([]byte)) <-chan Peers {
+// save, if not nil, gets the data to pass as saved after a restart. applied has the
+// records that were in use before it.
+func (d *Decisions) WatchAccess(ctx context.Context, saved []byte, save func([]byte), applied ...Peer) <-chan Peers {
 	if err := d.memory.load(saved); err != nil {
 		d.Log.Warn("cannot read the saved scopes and disconnects; using those in etcd", "error", err)
 	}
+	d.memory.inherit(applied)
 	w := &accessWatch{
 		Decisions: d, saved: encode(d.memory.all()), save: save,
 		changed: make(chan struct{}, 1), discarded: make(chan struct{}, 1),
@@ -76,14 +81,20 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 	var events []kvstore.Event
 	var latest Peers
 	var out chan<- Peers // nil until there is something new to deliver
-	for listed := false; ; {
+	var patience <-chan time.Time
+	for listed, first := false, true; ; {
 		select {
 		case list, open := <-records:
 			if !open {
 				return
 			}
 			w.memory.setRecords(list)
-			out = lists
+			if first && !listed && w.memory.lacksRecords() {
+				patience = time.After(intentPatience)
+			}
+			out, first = lists, false
+		case <-patience:
+			out, patience = lists, nil
 		case batch, open := <-intents:
 			if !open {
 				return
@@ -96,6 +107,12 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 		case out <- latest:
 			out = nil
 			continue
+		}
+		if patience != nil {
+			if out = nil; !listed {
+				continue
+			}
+			out, patience = lists, nil
 		}
 		w.memory.prune(w.Now())
 		if now, ok := w.memory.effective(); ok && !reflect.DeepEqual(now, latest) {
@@ -154,6 +171,9 @@ func (w *accessWatch) writeBack(ctx context.Context, todo repairs) error {
 	}
 	w.withheld.Store(nil)
 	maps.DeleteFunc(todo.records, func(_ string, p Peer) bool {
+		if w.memory.foreign(p) {
+			return true
+		}
 		// The other records do not wait, because a CA holder of 0.4.0 rejects all intents.
 		if limitedBy(p, todo.intents) || limitedBy(p, others) {
 			return false

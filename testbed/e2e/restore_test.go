@@ -40,8 +40,21 @@ func TestRestoreReconnectsPeers(t *testing.T) {
 	if err := os.RemoveAll(m.bed.Internals().Path("east", "kvstore", "data")); err != nil {
 		t.Fatal(err)
 	}
-	m.start(store)
 	m.start(agent)
+	m.start(store)
+	// The node's disk is enough.
+	m.wantConnected("east", "west")
+	m.wantConnected("west", "east")
+	if p := m.peerOf("east", "north"); p != nil {
+		t.Errorf("the disconnected peer is back: %+v", p)
+	}
+
+	m.kill(agent)
+	m.kill(store)
+	m.inject(os.RemoveAll(m.bed.Internals().Path("east", "kvstore", "data")))
+	m.inject(os.RemoveAll(m.stateFile("east", "node1", "peers", "west")))
+	m.start(agent) // without etcd, this does not wait for an ok status
+	m.start(store)
 	m.eventually("west learns that east awaits a restore", func() string {
 		if p := fmt.Sprintf("%+v", m.peerOf("west", "east")); !strings.Contains(p, "kvstore restore") {
 			return p
