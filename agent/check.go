@@ -34,6 +34,10 @@ func (c *Config) check() error {
 	if len(c.Node.Zone) > maxZoneLength {
 		return fmt.Errorf("node.zone has %d bytes; want at most %d", len(c.Node.Zone), maxZoneLength)
 	}
+	if err := errors.Join(identity.CheckLabelValue("node.region", c.Node.Region),
+		identity.CheckLabelValue("node.zoneID", c.Node.ZoneID)); err != nil {
+		return err
+	}
 	if err := c.checkMTU(); err != nil {
 		return err
 	}

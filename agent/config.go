@@ -160,9 +160,17 @@ type NodeConfig struct {
 	// Node's spec.podCIDRs.
 	PodCIDRs []netip.Prefix `json:"podCIDRs"`
 	// The node's failure domain, such as an availability zone or a rack. A
-	// cluster's gossip speakers are spread over its zones. Default on Kubernetes:
-	// the Node's topology.kubernetes.io/zone label.
+	// cluster's gossip speakers are spread over its zones. Flows and peers see
+	// it only if it is a valid label value. Default on Kubernetes: the Node's
+	// topology.kubernetes.io/zone label.
 	Zone string `json:"zone,omitempty"`
+	// The physical zone, for clusters that have different names for one zone.
+	// Default on Kubernetes: the Node's causeway.io/zone-id or
+	// topology.k8s.aws/zone-id label.
+	ZoneID string `json:"zoneID,omitempty"`
+	// The node's region. Default on Kubernetes: the Node's
+	// topology.kubernetes.io/region label.
+	Region string `json:"region,omitempty"`
 	// UDP port on which this node receives VXLAN. Default 4789 (RFC 7348).
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 	// Upper limit for the MTU of the network between nodes, in bytes, for a path
@@ -175,6 +183,7 @@ type NodeConfig struct {
 	// ExternalIPs at that time.
 	fromObject  bool
 	externalIPs []netip.Addr
+	labeled     identity.Locality // from its labels at that time
 }
 
 // EncryptionConfig configures WireGuard between nodes.

@@ -90,7 +90,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
 		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true,
-		Release: version.Current(),
+		Release: version.Current(), Locality: c.locality(c.Node.labeled),
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 }

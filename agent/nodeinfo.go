@@ -38,6 +38,11 @@ func (c *Config) publicAddress(externalIPs []netip.Addr) netip.Addr {
 	return netip.Addr{}
 }
 
+// locality returns the configured locality, completed by the Node's labels.
+func (c *Config) locality(labeled identity.Locality) identity.Locality {
+	return identity.Locality{Region: c.Node.Region, Zone: c.Node.Zone, ZoneID: c.Node.ZoneID}.Or(labeled).Sanitized()
+}
+
 // fillFromNode fills in the node's missing settings from its Kubernetes Node.
 func (c *Config) fillFromNode() error {
 	if !c.Kubernetes.Enabled() {
@@ -72,7 +77,7 @@ func (c *Config) fillFromNode() error {
 			setDefault(&c.Node.OtherAddress, info.OtherAddress)
 		}
 	}
-	c.Node.fromObject, c.Node.externalIPs = true, info.ExternalIPs
+	c.Node.fromObject, c.Node.externalIPs, c.Node.labeled = true, info.ExternalIPs, info.Locality
 	if len(c.Node.PodCIDRs) == 0 {
 		c.Node.PodCIDRs = info.PodCIDRs
 	}

@@ -123,3 +123,16 @@ func (l *Own) SetBypasses(ctx context.Context, bypasses []lb.Bypass) {
 		}
 	})
 }
+
+// SetLocality asynchronously publishes this node's zone and region.
+func (l *Own) SetLocality(ctx context.Context, at identity.Locality) {
+	l.After(ctx, func() {
+		if l.Node.Locality == at {
+			return
+		}
+		l.Node.Locality, l.Node.Version = at, l.nextVersion()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish this node's zone and region", "error", err)
+		}
+	})
+}

@@ -57,6 +57,8 @@ type storedNode struct {
 	// PublicAddress is for peers that cannot reach Address.
 	PublicAddress netip.Addr  `json:"publicAddress,omitzero"`
 	Transit       NodeTransit `json:"transit,omitzero"`
+	// These were added in 0.5.0.
+	Locality Locality `json:"locality,omitzero"`
 	Version
 }
 
@@ -87,7 +89,7 @@ func EncodeNode(n Node) []byte {
 		ChangesPaths: n.ChangesPaths, AliasesIDs: n.AliasesIDs, ClusterTunnel: n.ClusterTunnel, Scopes: n.Scopes,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		VXLANPort: n.VXLANPort, Release: n.Release, Bypasses: n.Bypasses,
-		PublicAddress: n.PublicAddress, Transit: n.Transit,
+		PublicAddress: n.PublicAddress, Transit: n.Transit, Locality: n.Locality,
 	})
 }
 
@@ -120,7 +122,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		ChangesPaths: s.ChangesPaths, AliasesIDs: s.AliasesIDs, ClusterTunnel: s.ClusterTunnel, Scopes: s.Scopes,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		VXLANPort: s.VXLANPort, Release: s.Release, Bypasses: s.Bypasses,
-		PublicAddress: s.PublicAddress, Transit: s.Transit,
+		PublicAddress: s.PublicAddress, Transit: s.Transit, Locality: s.Locality.Sanitized(),
 	}
 	if err := checkNode(n); err != nil {
 		return Node{}, err

@@ -134,6 +134,8 @@ type Node struct {
 	// Subnets lists up to MaxSubnets networks that the node's external
 	// interfaces are on, which determine the addresses that it can announce.
 	Subnets []netip.Prefix `json:"subnets,omitempty"`
+	// Locality is zero for agents before 0.5.0.
+	Locality Locality `json:"locality,omitzero"`
 	Version
 	// Local is true for the node that the agent runs on.
 	Local bool `json:"local,omitempty"`

@@ -24,6 +24,8 @@ type NodeAddresses struct {
 	// PodCIDRs are the CIDRs assigned by the controller manager or cloud
 	// provider.
 	PodCIDRs []netip.Prefix
+	// Locality comes from the labels.
+	Locality identity.Locality
 }
 
 // NodeInfo fetches a Node once and returns its addresses.
@@ -62,7 +64,7 @@ func nodeExternalIPs(node *corev1.Node) (ips []netip.Addr) {
 }
 
 func nodeIPs(node *corev1.Node) (out NodeAddresses, err error) {
-	out.ExternalIPs = nodeExternalIPs(node)
+	out.ExternalIPs, out.Locality = nodeExternalIPs(node), localityOf(node)
 	for _, a := range node.Status.Addresses {
 		if a.Type != corev1.NodeInternalIP {
 			continue

@@ -77,3 +77,17 @@ func TestExternalIPsOfTheOwnNode(t *testing.T) {
 		t.Errorf("from the watch: %+v", s.ownNode)
 	}
 }
+
+func TestNodeLocality(t *testing.T) {
+	node := &corev1.Node{}
+	node.Labels = map[string]string{
+		"topology.kubernetes.io/region": "eu-west-1", "topology.kubernetes.io/zone": "eu-west-1a",
+		"topology.k8s.aws/zone-id": "euw1-az2",
+	}
+	var s Source
+	slimNode(node)
+	s.updateOwnNode(node)
+	if at := s.ownNode.Locality; at.Region != "eu-west-1" || at.Zone != "eu-west-1a" || at.ZoneID != "euw1-az2" {
+		t.Errorf("%+v", at)
+	}
+}

@@ -1,8 +1,11 @@
 package k8s
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
+
+	"causeway/identity"
 
 	corev1 "k8s.io/api/core/v1"
 )
@@ -25,10 +28,26 @@ const ManagedByGateway = "gateway.causeway.io"
 // LabelTransit, with the value "true", makes a Node a transit node.
 const LabelTransit = "causeway.io/transit"
 
+// These Node labels name the physical zone. AWS's cloud controller sets the
+// second, and administrators may set the first elsewhere.
+const (
+	labelZoneID    = "causeway.io/zone-id"
+	labelAWSZoneID = "topology.k8s.aws/zone-id"
+)
+
+func localityOf(node *corev1.Node) identity.Locality {
+	return identity.Locality{
+		Region: node.Labels[corev1.LabelTopologyRegion], Zone: node.Labels[corev1.LabelTopologyZone],
+		ZoneID: cmp.Or(node.Labels[labelZoneID], node.Labels[labelAWSZoneID]),
+	}
+}
+
 // OwnNode is the state of this agent's Node object.
 type OwnNode struct {
 	There bool // the Node object exists
 	Zone  string
+	// Locality has Zone, its ID and the region.
+	Locality identity.Locality
 	// Leaving is true if the Node is being deleted or is about to be.
 	Leaving bool
 	// Transit is true if the Node has LabelTransit.
@@ -63,7 +82,7 @@ func (s *Source) updateOwnNode(node *corev1.Node) {
 			There: true, Zone: node.Labels[corev1.LabelTopologyZone], Leaving: tainted || node.DeletionTimestamp != nil,
 		}
 		now.Transit, now.Excluded = node.Labels[LabelTransit] == "true", ExcludedFromLoadBalancers(node)
-		now.Cordoned = node.Spec.Unschedulable
+		now.Cordoned, now.Locality = node.Spec.Unschedulable, localityOf(node)
 		for _, ip := range slices.Backward(nodeExternalIPs(node)) {
 			if ip.Is4() {
 				now.ExternalIPv4 = ip

@@ -61,6 +61,8 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 	}
 	if o.Kubernetes {
 		cfg.Kubernetes.Kubeconfig = ar.kube().agentKubeconfig(c.Name, n.Name)
+	} else {
+		cfg.Node.Region, cfg.Node.Zone, cfg.Node.ZoneID = n.Labels[regionLabel], n.Labels[zoneLabel], n.Labels[zoneIDLabel]
 	}
 	ar.configureFeatures(&cfg, o)
 	c.configureNAT(&cfg, n)

@@ -105,6 +105,9 @@ type Options struct {
 	// KubernetesProgram is the binary built from testbed/kubernetes. If empty, it
 	// is built once from the checkout that contains the working directory.
 	KubernetesProgram string
+	// Localities has the nodes' zones and regions, by "CLUSTER/NODE" or "CLUSTER".
+	// They become Node labels with Kubernetes, and agent settings without.
+	Localities map[string]identity.Locality
 	// configure, if set, changes each agent's configuration.
 	configure func(*agent.Config)
 	// Ephemeral ties the test-bed to this process: once it exits, any other may

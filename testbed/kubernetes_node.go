@@ -169,7 +169,22 @@ func (pn *podNetworking) writeNetwork(c ClusterState, n NodeState, list conflist
 	return writeFile(pn.kube().cni(c.Name, n.Name, "conf", list.file), append(conf, '\n'), 0o600)
 }
 
-const zoneLabel = "topology.kubernetes.io/zone"
+const (
+	regionLabel = "topology.kubernetes.io/region"
+	zoneLabel   = "topology.kubernetes.io/zone"
+	zoneIDLabel = "topology.k8s.aws/zone-id"
+)
+
+// localityLabels returns the labels that Localities gives a node.
+func (o *Options) localityLabels(cluster, node string) map[string]string {
+	at := o.Localities[cluster+"/"+node].Or(o.Localities[cluster])
+	labels := map[string]string{regionLabel: at.Region, zoneLabel: at.Zone, zoneIDLabel: at.ZoneID}
+	maps.DeleteFunc(labels, func(_, value string) bool { return value == "" })
+	if len(labels) == 0 {
+		return nil
+	}
+	return labels
+}
 
 // zoneOf returns a node's zone. A cluster has three.
 func (c *ClusterState) zoneOf(n *NodeState) string {

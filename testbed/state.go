@@ -214,7 +214,9 @@ func newState(l layout, o *Options) (*State, error) {
 		o.planNAT(s.Underlay, &c)
 		c.KVStore.Address = s.Underlay.kvstoreAddress(c.addressesID())
 		for range o.Nodes {
-			c.Nodes = append(c.Nodes, s.planNode(&c))
+			n := s.planNode(&c)
+			n.Labels = o.localityLabels(name, n.Name)
+			c.Nodes = append(c.Nodes, n)
 		}
 		s.Clusters = append(s.Clusters, c)
 	}
