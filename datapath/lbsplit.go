@@ -83,7 +83,7 @@ type splitTables struct {
 func (t *splitTables) of(svc *service) *split { return t.byService[svc.id] }
 
 // set replaces a service's split, and reports whether that was a change; nil
-// removes it. A change visits all of the service's backends.
+// removes it. It visits the service's backends only if a cluster is added.
 func (t *splitTables) set(svc *service, to *lb.Split) (changed bool, err error) {
 	var want []lb.SplitCluster
 	if to != nil {
@@ -97,36 +97,43 @@ func (t *splitTables) set(svc *service, to *lb.Split) (changed bool, err error) 
 		s = &split{}
 		t.byService[svc.id] = s
 	}
-	old := *s
+	old, incomplete := *s, s.dirty
 	s.clusters = make([]*splitCluster, len(want))
 	for i, w := range want {
 		c, _ := old.find(w.ID)
 		if c == nil {
-			c = &splitCluster{owner: w.ID, index: map[uint32]int{}}
+			c, incomplete = &splitCluster{owner: w.ID, index: map[uint32]int{}}, true
 		}
 		c.weight, s.clusters[i] = w.Weight, c
 	}
-	err = t.write(svc, s, old.clusters)
+	if incomplete {
+		err = t.fillSlots(svc, s)
+	}
+	err = errors.Join(err, t.writeList(svc, s, old.clusters))
 	if s.dirty = err != nil; len(want) == 0 && err == nil {
 		delete(t.byService, svc.id)
 	}
 	return true, err
 }
 
-// write writes the clusters' missing slots, then the list, and then deletes the
-// entries that only the old list used. Each intermediate list leads to active
-// backends.
-func (t *splitTables) write(svc *service, s *split, old []*splitCluster) error {
-	var errs []error
+// fillSlots writes the clusters' missing slots.
+func (t *splitTables) fillSlots(svc *service, s *split) error {
 	for group, slots := range svc.slots {
 		for _, be := range slots[:svc.active[group]] {
-			if c, _ := s.find(be.value.Owner); c != nil && len(errs) == 0 {
+			if c, _ := s.find(be.value.Owner); c != nil {
 				if err := t.appendSlot(svc, c, be); err != nil {
-					errs = append(errs, err)
+					return err
 				}
 			}
 		}
 	}
+	return nil
+}
+
+// writeList writes the list, and then deletes the entries that only the old list
+// used. Each intermediate list leads to active backends.
+func (t *splitTables) writeList(svc *service, s *split, old []*splitCluster) error {
+	var errs []error
 	for i, c := range s.clusters {
 		errs = append(errs, t.lists.put(slotKey(svc.id, 0, i), c.record(len(c.slots))))
 	}
@@ -208,7 +215,7 @@ func (t *splitTables) restore(frontends map[frontendID]bpfFrontend, services map
 	}
 	// A full map must not keep the agent from starting. The frontends report it.
 	for id, s := range t.byService {
-		s.dirty = t.write(services[id], s, nil) != nil
+		s.dirty = errors.Join(t.fillSlots(services[id], s), t.writeList(services[id], s, nil)) != nil
 	}
 	var positions, slots []bpfSlotKey
 	for key := range t.lists.all(&err) {

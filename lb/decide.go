@@ -12,10 +12,11 @@ const DefaultMinReady = 1 / 1.4
 
 // Preference holds the settings by which a service chooses among clusters.
 type Preference struct {
-	// At most one of Affinity, Weights and Failover is set; see [L7Options].
+	// At most one of Affinity, Weights, Failover and Tiers is set; see [L7Options].
 	Affinity Affinity
 	Weights  []ClusterWeight
 	Failover []string
+	Tiers    [][]string
 	// ByRTT orders the peers for AffinityNearest. Unlisted ones come last.
 	ByRTT []string
 	// MinReady is the fraction of ready backends below which clusters keep only
@@ -25,7 +26,9 @@ type Preference struct {
 
 // Preference returns how requests choose among clusters, without ByRTT.
 func (o *L7Options) Preference() Preference {
-	return Preference{Affinity: o.Affinity, Weights: o.Weights, Failover: o.Failover, MinReady: DefaultMinReady}
+	return Preference{
+		Affinity: o.Affinity, Weights: o.Weights, Failover: o.Failover, Tiers: o.Tiers, MinReady: DefaultMinReady,
+	}
 }
 
 // Candidate is a cluster that has backends of a port.
@@ -37,6 +40,39 @@ type Candidate struct {
 	// Size divides traffic among clusters that have the same rank and no
 	// weight. With 0 it is Ready, which gives each backend an equal share.
 	Size float64
+}
+
+// Count adds n targets, which are ready or not; n may be negative. A drain or a
+// rollout is no failure, so what they take out of service is not part of Total.
+func (c *Candidate) Count(t *Target, ready bool, n int) {
+	switch {
+	case ready:
+		c.Ready, c.Total = c.Ready+n, c.Total+n
+	case !t.Drained && !t.Terminating:
+		c.Total += n
+	}
+}
+
+// Candidates counts a port's targets by cluster, sorted by name. As in the
+// datapath, quarantined ones are ready if there are no others: it fails open.
+func Candidates(targets []Target) (all []Candidate, failsOpen bool) {
+	failsOpen = len(targets) > 0 && !slices.ContainsFunc(targets, func(t Target) bool { return !t.Quarantined })
+	for i := range targets {
+		t := &targets[i]
+		CandidateOf(&all, t).Count(t, failsOpen || !t.Quarantined, 1)
+	}
+	return all, failsOpen
+}
+
+// CandidateOf finds or inserts a target's cluster in a list that is sorted by name.
+func CandidateOf(all *[]Candidate, t *Target) *Candidate {
+	i, found := slices.BinarySearchFunc(*all, t.Cluster, func(c Candidate, name string) int {
+		return cmp.Compare(c.Cluster, name)
+	})
+	if !found {
+		*all = slices.Insert(*all, i, Candidate{Cluster: t.Cluster, Local: t.Local})
+	}
+	return &(*all)[i]
 }
 
 // ClusterShare is a cluster's part in a [Decision].
@@ -59,7 +95,8 @@ type Decision struct {
 	preference Preference
 }
 
-// Decide divides a port's traffic among clusters.
+// Decide divides a port's traffic among clusters. The L7 proxy, xDS, global DNS
+// and the reports all use it. The datapath gets the result as a [Split].
 func Decide(p Preference, candidates []Candidate) Decision {
 	d := Decision{Clusters: make([]ClusterShare, len(candidates)), preference: p}
 	byRank := make([]*ClusterShare, len(candidates))
@@ -86,6 +123,18 @@ func Decide(p Preference, candidates []Candidate) Decision {
 	return d
 }
 
+// Ranked returns the clusters in the order of preference.
+func (d Decision) Ranked() []ClusterShare {
+	return slices.SortedStableFunc(slices.Values(d.Clusters), func(a, b ClusterShare) int {
+		return cmp.Compare(a.Rank, b.Rank)
+	})
+}
+
+// Used is Ranked without the clusters that get no traffic.
+func (d Decision) Used() []ClusterShare {
+	return slices.DeleteFunc(d.Ranked(), func(c ClusterShare) bool { return c.Share == 0 })
+}
+
 // rank returns a cluster's rank, and its configured weight.
 func (p *Preference) rank(c Candidate) (rank, weight int) {
 	position := func(order []string) int {
@@ -104,6 +153,13 @@ func (p *Preference) rank(c Candidate) (rank, weight int) {
 		return 1, 0
 	case len(p.Failover) > 0:
 		return position(p.Failover), 0
+	case len(p.Tiers) > 0:
+		for i, tier := range p.Tiers {
+			if slices.Contains(tier, c.Cluster) {
+				return i, 0
+			}
+		}
+		return len(p.Tiers), 0
 	case p.Affinity == AffinityLocal && !c.Local, p.Affinity == AffinityRemote && c.Local:
 		return 1, 0
 	case p.Affinity == AffinityNearest && !c.Local:

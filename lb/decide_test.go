@@ -11,6 +11,7 @@ func TestDecide(t *testing.T) {
 	order := Preference{Failover: []string{"west", "east"}}
 	weights := Preference{Weights: []ClusterWeight{{"east", 90}, {"north", 0}, {"west", 10}}, MinReady: 0.5}
 	nearest := Preference{Affinity: AffinityNearest, ByRTT: []string{"north", "west"}}
+	tiers := Preference{Tiers: [][]string{{"east"}, {"north", "west"}}}
 	for _, c := range []struct {
 		preference Preference
 		ready      string // in east, which is local, west and north
@@ -31,6 +32,8 @@ func TestDecide(t *testing.T) {
 		{weights, "1/1 9/9 1/1", "90 10 0: weights east=90, west=10"},
 		{weights, "1/18 1/1 1/1", "50 50 0: weights east=90, west=10; east has 1 of 18 ready"},
 		{weights, "0/1 0/1 1/1", "0 0 100: failover: no ready backend in the preferred clusters"},
+		{tiers, "1/9 1/1 1/1", "100 0 0: preferred clusters"},
+		{tiers, "0/9 3/3 1/1", "0 75 25: failover: no ready backend in east"},
 		{nearest, "1/1 1/1 1/1", "100 0 0: nearest affinity"},
 		{nearest, "0/1 1/1 1/1", "0 0 100: failover: the one with the lowest RTT"},
 	} {

@@ -7,13 +7,26 @@ import (
 	"strings"
 )
 
+// String returns "east=90,west=10", "east>west", "east>north+west" or the affinity.
+func (p Preference) String() string {
+	var weights, tiers []string
+	for _, w := range p.Weights {
+		weights = append(weights, fmt.Sprintf("%s=%d", w.Cluster, w.Weight))
+	}
+	for _, tier := range p.Tiers {
+		if len(tier) > 0 {
+			tiers = append(tiers, strings.Join(tier, "+"))
+		}
+	}
+	return cmp.Or(strings.Join(weights, ","), strings.Join(p.Failover, ">"), strings.Join(tiers, ">"), string(p.Affinity))
+}
+
 // Reason explains the shares in a short phrase, such as "local affinity".
 func (d Decision) Reason() string {
-	used := slices.DeleteFunc(slices.Clone(d.Clusters), func(c ClusterShare) bool { return c.Share == 0 })
+	used := d.Used()
 	if len(used) == 0 {
 		return "no ready backend"
 	}
-	slices.SortStableFunc(used, func(a, b ClusterShare) int { return cmp.Compare(a.Rank, b.Rank) })
 	p, first, last := d.preference, used[0], used[len(used)-1]
 	switch {
 	case first.Weight > 0:
@@ -24,7 +37,12 @@ func (d Decision) Reason() string {
 		return "first in the failover order"
 	case first.Rank < len(p.Failover):
 		return "failover: no ready backend in " + strings.Join(p.Failover[:first.Rank], ", ")
-	case len(p.Weights)+len(p.Failover) > 0:
+	case first.Rank < len(p.Tiers):
+		if skipped := slices.Concat(p.Tiers[:first.Rank]...); len(skipped) > 0 {
+			return "failover: no ready backend in " + strings.Join(skipped, ", ")
+		}
+		return "preferred clusters"
+	case len(p.Weights)+len(p.Failover)+len(p.Tiers) > 0:
 		return "failover: no ready backend in the preferred clusters"
 	case p.Affinity == "" || p.Affinity == AffinityNone:
 		return "all ready backends"

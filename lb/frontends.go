@@ -184,7 +184,7 @@ func (c *claims) frontend(owner *Service, key FrontendKey, target PortKey) Front
 		Withheld: withheldClusters(c.withheld, target.Port),
 	}
 	if !target.NodeLocal {
-		f.Split = c.l4.split
+		f.Split = c.view.splitOf(&c.l4, target)
 	}
 	return f
 }

@@ -41,8 +41,11 @@ type L7Options struct {
 	Weights []ClusterWeight `json:"weights,omitempty"`
 	// Failover lists clusters in priority order; unlisted ones come last. It is
 	// mutually exclusive with Weights.
-	Failover []string    `json:"failover,omitempty"`
-	Health   HealthCheck `json:"health,omitzero"`
+	Failover []string `json:"failover,omitempty"`
+	// Tiers is like Failover, but the backends of one tier's clusters share its
+	// traffic equally.
+	Tiers  [][]string  `json:"tiers,omitempty"`
+	Health HealthCheck `json:"health,omitzero"`
 	// Retries is the maximum number of retries per request. RetryBudget limits
 	// retries to a percentage of all requests.
 	Retries     int `json:"retries"`

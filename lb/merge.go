@@ -26,6 +26,11 @@ type ServiceView struct {
 	// the order of [ByRTT].
 	Peers   map[string]uint8
 	Nearest []string
+	// Counts holds the clusters of each whole port, if [Resolution.Counted] asks
+	// for them. Syncing means that the datapath may have backends that they lack,
+	// because the agent has restarted.
+	Counts  map[PortKey][]Candidate
+	Syncing bool
 	// Drained holds the clusters that are drained.
 	Drained map[string]bool
 	// GlobalOnly leaves non-global services and external traffic to another load

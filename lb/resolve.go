@@ -20,6 +20,9 @@ type Resolution struct {
 	// ByCluster means that the result depends on the view's Peers, and Nearest that
 	// it depends on their order too.
 	ByCluster, Nearest bool
+	// Counted is how connections choose among clusters, if the result depends on
+	// the view's Counts, and nil otherwise.
+	Counted *Preference
 	// Problems lists the settings that cannot be applied.
 	Problems []Problem
 }
@@ -41,6 +44,9 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 		r.Problems = append(r.Problems, Problem{view.Self, "mesh routes", "they do not apply, because " + olderNodes})
 	}
 	r.ByCluster, r.Nearest = l4.byCluster, l4.split != nil && l4.split.Nearest
+	if l4.counted {
+		r.Counted = new(l4.preference)
+	}
 	r.Frontends, r.Refused = resolveClaims(claims, true)
 	if len(view.Uses) > 0 {
 		var invalid *Problem

@@ -34,7 +34,7 @@ func WeightedTargets(port PortKey, shares []Share) []Target {
 	var weights []float64
 	var eligible [][]Target
 	for _, s := range shares {
-		parts, fractions := s.Split.divide(s.eligible())
+		parts, fractions := s.divide()
 		for _, f := range fractions {
 			weights = append(weights, f*float64(s.Weight))
 		}
@@ -80,22 +80,6 @@ func rejecting(family Family) Target {
 	return Target{TargetKey: TargetKey{Address: address, Number: 9}, Local: true}
 }
 
-// eligible returns the targets that get new flows, by the rules that the
-// datapath applies to a service.
-func (s Share) eligible() []Target {
-	prefer := func(all []Target, keep func(Target) bool) []Target {
-		if some := slices.DeleteFunc(slices.Clone(all), func(t Target) bool { return !keep(t) }); len(some) > 0 {
-			return some
-		}
-		return all
-	}
-	targets := prefer(s.Targets, func(t Target) bool { return !t.Quarantined })
-	if s.Affinity == AffinityLocal || s.Affinity == AffinityRemote {
-		targets = prefer(targets, func(t Target) bool { return t.Local == (s.Affinity == AffinityLocal) })
-	}
-	return targets
-}
-
 // shareSlots returns each share's number of slots. The total changes rarely,
 // because a flow moves when its slot is removed.
 func shareSlots(weights []float64, eligible [][]Target) []int {
@@ -119,31 +103,26 @@ func shareSlots(weights []float64, eligible [][]Target) []int {
 	}
 }
 
-// divide groups eligible targets as the split does in the datapath, and returns
-// each group's fraction of the flows. s may be nil.
-func (s *Split) divide(eligible []Target) (parts [][]Target, fractions []float64) {
-	var listed []SplitCluster
-	if s != nil {
-		listed = s.Clusters
+// divide groups the targets that get new flows, and returns each group's fraction
+// of them. Clusters without a weight form one group, which may be empty.
+func (s Share) divide() (parts [][]Target, fractions []float64) {
+	candidates, failsOpen := Candidates(s.Targets)
+	if failsOpen {
+		s.Split = nil // The datapath applies it to active backends only.
 	}
-	var total float64
-	for _, c := range listed {
-		part := slices.DeleteFunc(slices.Clone(eligible), func(t Target) bool {
-			return t.Cluster != c.Name || t.Quarantined
+	var unweighted []Target
+	for _, c := range Decide(s.Split.Preference(s.Affinity), candidates).Used() {
+		part := slices.DeleteFunc(slices.Clone(s.Targets), func(t Target) bool {
+			return t.Cluster != c.Cluster || t.Quarantined != failsOpen
 		})
-		switch {
-		case len(part) == 0:
-		case c.Weight == 0:
-			return [][]Target{part}, []float64{1}
-		default:
-			parts, fractions, total = append(parts, part), append(fractions, float64(c.Weight)), total+float64(c.Weight)
+		if c.Weight > 0 {
+			parts, fractions = append(parts, part), append(fractions, c.Share)
+		} else {
+			unweighted = append(unweighted, part...)
 		}
 	}
 	if len(parts) == 0 {
-		return [][]Target{eligible}, []float64{1}
-	}
-	for i := range fractions {
-		fractions[i] /= total
+		return [][]Target{unweighted}, []float64{1}
 	}
 	return parts, fractions
 }

@@ -38,7 +38,7 @@ func TestWeightedTargets(t *testing.T) {
 	mixed := Share{
 		Weight: 1, Affinity: AffinityLocal, Targets: append(shareOf(1, 0, 1).Targets, shareOf(2, 0, 1).Targets...),
 	}
-	mixed.Targets[0].Local = true
+	mixed.Targets[0].Cluster, mixed.Targets[0].Local = "east", true
 	failedOver := Share{Weight: 1, Affinity: AffinityLocal, Targets: []Target{mixed.Targets[0], mixed.Targets[1]}}
 	failedOver.Targets[0].Quarantined = true
 	for name, c := range map[string]struct {

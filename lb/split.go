@@ -2,17 +2,24 @@ package lb
 
 import (
 	"fmt"
-	"strings"
+	"maps"
+	"math"
+	"slices"
 )
 
 // Split divides a port's new connections among clusters at L4. Listed clusters
 // without an active backend are skipped. If that leaves none, all active backends
 // share the connections equally.
 type Split struct {
-	// Clusters all have a weight, or else none has and the first one is preferred.
+	// Clusters without a weight come first, in the order of preference. If none of
+	// those has an active backend, the weights apply.
 	Clusters []SplitCluster `json:"clusters"`
 	// Nearest means that the order follows the clusters' RTTs.
 	Nearest bool `json:"nearest,omitempty"`
+	// Setting and Reason are set if Clusters follows the numbers of backends. They
+	// are the [Preference] as text, and the [Decision.Reason].
+	Setting string `json:"setting,omitempty"`
+	Reason  string `json:"reason,omitempty"`
 }
 
 // SplitCluster is a cluster in a [Split].
@@ -24,19 +31,43 @@ type SplitCluster struct {
 
 // String returns "east=90,west=10" or "east>west".
 func (s *Split) String() string {
-	parts, separator := make([]string, len(s.Clusters)), ">"
-	for i, c := range s.Clusters {
-		if parts[i] = c.Name; c.Weight > 0 {
-			parts[i], separator = fmt.Sprintf("%s=%d", c.Name, c.Weight), ","
+	if s.Setting != "" {
+		return s.Setting
+	}
+	return s.listed().String()
+}
+
+func (s *Split) listed() (p Preference) {
+	for _, c := range s.Clusters {
+		if c.Weight > 0 {
+			p.Weights, p.Failover = append(p.Weights, ClusterWeight{c.Name, int(c.Weight)}), nil
+		} else {
+			p.Failover = append(p.Failover, c.Name)
 		}
 	}
-	return strings.Join(parts, separator)
+	return p
+}
+
+// Preference returns how the datapath chooses among clusters, given a frontend's
+// affinity. s may be nil.
+func (s *Split) Preference(affinity Affinity) Preference {
+	switch {
+	case s == nil:
+		return Preference{Affinity: affinity}
+	case s.Nearest && s.Reason == "":
+		return Preference{Affinity: AffinityNearest, ByRTT: s.listed().Failover}
+	}
+	return s.listed()
 }
 
 // l4Options holds the settings of a service that apply to connections.
 type l4Options struct {
-	affinity Affinity // none, local or remote
-	split    *Split
+	affinity   Affinity // none, local or remote
+	preference Preference
+	// split applies to all ports, unless counted makes each one's depend on its
+	// numbers of backends.
+	split   *Split
+	counted bool
 	// byCluster means that the annotations ask for a split, even if it is nil.
 	byCluster bool
 	maglev    bool
@@ -45,7 +76,7 @@ type l4Options struct {
 // l4 returns how the service's connections are balanced. The settings have the
 // same source as at L7. If they are invalid, the defaults apply.
 func (v ServiceView) l4() (l4Options, *Problem) {
-	o := l4Options{affinity: v.affinity()}
+	o := l4Options{affinity: v.affinity(), preference: Preference{Affinity: v.affinity()}}
 	s := v.governing()
 	if s == nil {
 		return o, nil
@@ -74,42 +105,106 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 	if _, derived := s.DerivedOf(); derived && s.Cluster == v.Self {
 		o.affinity = l4Affinity(parsed.Affinity)
 	}
-	o.split, o.maglev = v.split(parsed.Route), relevant[AnnotationAlgorithm] == algorithmMaglev
-	o.byCluster = parsed.Affinity == AffinityNearest || len(parsed.Route.Weights)+len(parsed.Route.Failover) > 0
+	o.maglev = relevant[AnnotationAlgorithm] == algorithmMaglev
+	o.prefer(v, &parsed.Route)
 	return o, nil
 }
 
-// split resolves the options' cluster names. It leaves out unknown clusters, and
-// returns nil if none is left. A peer is listed even if it has not declared the
-// service, because after an agent's restart the datapath may have backends whose
-// declaration has not been read yet.
-func (v ServiceView) split(o L7Options) *Split {
-	split := &Split{Nearest: o.Affinity == AffinityNearest}
-	add := func(name string, weight int) {
-		id := v.Peers[name]
-		if s := v.Of(name); s != nil {
-			id = s.ClusterID
-		} else if name == v.Self {
-			id = v.SelfID
-		}
-		if id != 0 {
-			split.Clusters = append(split.Clusters, SplitCluster{name, id, uint32(weight)})
+// prefer sets how connections choose among clusters.
+func (o *l4Options) prefer(v ServiceView, route *L7Options) {
+	p := route.Preference()
+	p.MinReady, p.ByRTT = 0, v.Nearest
+	if p.Affinity != AffinityNearest {
+		p.Affinity = o.affinity
+	}
+	o.byCluster = p.Affinity == AffinityNearest || len(p.Weights)+len(p.Failover)+len(p.Tiers) > 0
+	if o.preference = p; o.byCluster {
+		o.split = v.fixedSplit(p)
+	}
+	o.counted = len(p.Tiers) > 0
+}
+
+// clusterID returns 0 for an unknown cluster.
+func (v ServiceView) clusterID(name string) uint8 {
+	if s := v.Of(name); s != nil {
+		return s.ClusterID
+	}
+	if name == v.Self {
+		return v.SelfID
+	}
+	return v.Peers[name]
+}
+
+// knownClusters returns all clusters as candidates without backends.
+func (v ServiceView) knownClusters() (all []Candidate) {
+	names := slices.AppendSeq([]string{v.Self}, maps.Keys(v.Peers))
+	for i := range v.Declared {
+		names = append(names, v.Declared[i].Cluster)
+	}
+	slices.Sort(names)
+	for _, name := range slices.Compact(names) {
+		if v.clusterID(name) != 0 {
+			all = append(all, Candidate{Cluster: name, Local: name == v.Self})
 		}
 	}
-	for _, w := range o.Weights {
-		if w.Weight > 0 {
-			add(w.Cluster, w.Weight)
+	return all
+}
+
+// fixedSplit lists the known clusters that p prefers, or returns nil if there is
+// none. A peer is listed even if it has not declared the service, because after
+// an agent's restart the datapath may have backends whose declaration has not been
+// read yet.
+func (v ServiceView) fixedSplit(p Preference) *Split {
+	split := &Split{Nearest: p.Affinity == AffinityNearest}
+	unlisted, _ := p.rank(Candidate{})
+	for _, c := range Decide(p, v.knownClusters()).Ranked() {
+		if c.Rank < unlisted {
+			split.Clusters = append(split.Clusters, SplitCluster{c.Cluster, v.clusterID(c.Cluster), uint32(c.Weight)})
 		}
-	}
-	order := o.Failover
-	if split.Nearest {
-		order = append([]string{v.Self}, v.Nearest...)
-	}
-	for _, name := range order {
-		add(name, 0)
 	}
 	if len(split.Clusters) == 0 {
 		return nil
+	}
+	return split
+}
+
+// weightScale is the sum of the weights that express a decision's shares.
+const weightScale = 10_000
+
+// ScaledShare returns a share that is not 0 as a positive weight.
+func (c ClusterShare) ScaledShare() int { return max(1, int(math.Round(c.Share*weightScale))) }
+
+// splitOf returns a port's split, or nil.
+func (v ServiceView) splitOf(o *l4Options, port PortKey) *Split {
+	if !o.counted {
+		return o.split
+	}
+	port.Near = Anywhere
+	d := Decide(o.preference, v.Counts[port])
+	used := d.Used()
+	if len(used) == 0 {
+		return o.split
+	}
+	split := &Split{Nearest: o.preference.Affinity == AffinityNearest, Setting: o.preference.String(), Reason: d.Reason()}
+	add := func(c ClusterShare, weight int) {
+		if id := v.clusterID(c.Cluster); id != 0 {
+			split.Clusters = append(split.Clusters, SplitCluster{c.Cluster, id, uint32(weight)})
+		}
+	}
+	if v.Syncing {
+		for _, c := range Decide(o.preference, v.knownClusters()).Ranked() {
+			if c.Rank < used[0].Rank {
+				add(c, 0)
+			}
+		}
+	}
+	for _, c := range d.Ranked() {
+		switch {
+		case len(used) == 1 && c.Ready > 0 && c.Rank > used[0].Rank, len(used) == 1 && c.Share > 0:
+			add(c, 0) // An order fails over before the next split is written.
+		case c.Share > 0:
+			add(c, c.ScaledShare())
+		}
 	}
 	return split
 }

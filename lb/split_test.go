@@ -155,3 +155,27 @@ func TestUDPRouteFollowsASplit(t *testing.T) {
 		}
 	}
 }
+
+func TestSplitOfTiersFollowsTheCounts(t *testing.T) {
+	for _, c := range []struct {
+		east, north, west int
+		syncing           bool
+		want              string
+	}{
+		{1, 1, 3, false, "[{north 3 2500} {west 2 7500}]"},
+		{1, 0, 3, false, "[{west 2 0} {east 1 0}]"},
+		{1, 0, 0, false, "[{east 1 0}]"},
+		{1, 0, 0, true, "[{north 3 0} {west 2 0} {east 1 0}]"},
+		{0, 0, 0, false, "[{north 3 0} {west 2 0} {east 1 0}]"},
+	} {
+		view := inEast(declared(1), declared(2), declared(3))
+		view.Syncing, view.Counts = c.syncing, map[PortKey][]Candidate{{}: {
+			{Cluster: "east", Ready: c.east}, {Cluster: "north", Ready: c.north}, {Cluster: "west", Ready: c.west},
+		}}
+		var o l4Options
+		o.prefer(view, &L7Options{Tiers: [][]string{{"west", "north"}, {"east"}}})
+		if got := fmt.Sprint(view.splitOf(&o, PortKey{}).Clusters); got != c.want {
+			t.Errorf("%+v: got %s", c, got)
+		}
+	}
+}

@@ -48,8 +48,10 @@ type backendCell struct {
 type route struct {
 	// Clients is empty if all queried clusters agree.
 	Clients, Servers []clusterTag
-	Reason           string
-	Tone             tone
+	// Shares has a percentage for each of Servers, if there are several.
+	Shares []string
+	Reason string
+	Tone   tone
 }
 
 // fetchSummary falls back to the full list for an agent without summaries.
@@ -156,13 +158,20 @@ func (m *mesh) routes(reports []serviceReport) (routes []route) {
 			continue
 		}
 		next := route{Servers: m.tags(serving.Clusters), Reason: serving.Reason}
+		if len(serving.Shares) > 1 {
+			for _, server := range next.Servers {
+				next.Shares = append(next.Shares, serving.Percent(server.Name))
+			}
+		}
 		switch {
 		case len(serving.Clusters) == 0:
 			next.Tone = bad
-		case strings.HasPrefix(serving.Reason, "fail"):
+		case strings.HasPrefix(serving.Reason, "fail"), strings.HasPrefix(serving.Reason, "spillover"):
 			next.Tone = warn
 		}
-		i := slices.IndexFunc(routes, func(o route) bool { return o.Reason == next.Reason && slices.Equal(o.Servers, next.Servers) })
+		i := slices.IndexFunc(routes, func(o route) bool {
+			return o.Reason == next.Reason && slices.Equal(o.Servers, next.Servers) && slices.Equal(o.Shares, next.Shares)
+		})
 		if i < 0 {
 			i, routes = len(routes), append(routes, next)
 		}

@@ -148,6 +148,8 @@ type Frontend struct {
 	// Real is the address in its own cluster, if the frontend has an alias IP.
 	Real   netip.Addr `json:"realAddress,omitzero"`
 	Status RowStatus  `json:"status"`
+	// Serving is set for a global Service, except by version 0.4.0.
+	Serving *Serving `json:"serving,omitempty"`
 }
 
 // Backend is a backend of a Service.

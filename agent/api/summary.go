@@ -2,7 +2,9 @@ package api
 
 import (
 	"context"
+	"fmt"
 	"net/url"
+	"strings"
 )
 
 // PathServiceSummary returns a ServiceSummary: GET [?detail=NAMESPACE/NAME].
@@ -29,8 +31,34 @@ type GlobalService struct {
 // Serving lists the clusters that get a node's new connections to a service.
 type Serving struct {
 	Clusters []string `json:"clusters"`
+	// Shares has each one's fraction of the traffic. Version 0.4.0 omits it.
+	Shares map[string]float64 `json:"shares,omitempty"`
 	// Reason is a short phrase, such as "local affinity".
 	Reason string `json:"reason"`
+}
+
+// Percent returns a cluster's share, such as "14%", or "" if it is unknown.
+func (s *Serving) Percent(cluster string) string {
+	switch share := s.Shares[cluster]; {
+	case share == 0:
+		return ""
+	case share < 0.01:
+		return "<1%"
+	default:
+		return fmt.Sprintf("%.0f%%", 100*share)
+	}
+}
+
+// String returns the shares, followed by the reason in parentheses.
+func (s *Serving) String() string {
+	if len(s.Clusters) == 0 {
+		return s.Reason
+	}
+	parts := make([]string, len(s.Clusters))
+	for i, cluster := range s.Clusters {
+		parts[i] = strings.TrimSpace(s.Percent(cluster) + " " + cluster)
+	}
+	return strings.Join(parts, ", ") + " (" + s.Reason + ")"
 }
 
 // BackendCount counts a service's backends in one cluster.

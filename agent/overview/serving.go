@@ -1,7 +1,7 @@
 package overview
 
 import (
-	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
@@ -10,52 +10,92 @@ import (
 )
 
 // ServedFrom returns the clusters that get the reporting node's new connections
-// to a service. It does not know which backends the L7 proxy has ejected.
+// to a service: to its first port that has backends.
 func ServedFrom(s *api.Service) *api.Serving {
-	usable, local := usableClusters(s, false)
-	if len(usable) == 0 {
-		if usable, _ = usableClusters(s, true); len(usable) > 0 {
-			return &api.Serving{Clusters: usable, Reason: "fail open: all backends are quarantined"}
-		}
-		return &api.Serving{Clusters: []string{}, Reason: "no ready backend"}
-	}
-	var options lb.L7Options
 	for _, f := range s.Frontends {
-		switch {
-		case f.Outside:
-		case f.ServicePort.NodeLocal:
-			return &api.Serving{Clusters: []string{f.Cluster}, Reason: "internalTrafficPolicy: Local"}
-		default:
-			options = l4Options(f.Frontend)
+		if f.Outside {
+			continue
+		}
+		if f.Serving == nil {
+			f.Serving = servingAt(s, &f.Frontend)
+		}
+		if len(f.Serving.Clusters) > 0 {
+			return f.Serving
 		}
 	}
-	if len(s.Routes) > 0 {
-		options = s.Routes[0].Options
+	var f lb.Frontend
+	if len(s.Backends) > 0 && !slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool {
+		return f.ServicePort.NodeLocal
+	}) {
+		f.ServicePort = s.Backends[0].Port // A headless service has no frontends.
 	}
-	clusters, reason := prefer(usable, local, options)
+	return servingAt(s, &f)
+}
+
+// AddShares sets Serving in the frontends of a global service. proxied returns what
+// the L7 proxy reports of a port, which includes ejections and latency, or nil.
+func AddShares(s *api.Service, proxied func(lb.PortKey) *api.Serving) {
+	if !slices.ContainsFunc(s.Declared, func(d lb.Service) bool { return d.Global }) {
+		return
+	}
+	byPort := map[lb.PortKey]*api.Serving{}
+	for i := range s.Frontends {
+		f := &s.Frontends[i]
+		if byPort[f.ServicePort] == nil {
+			byPort[f.ServicePort] = servingAt(s, &f.Frontend)
+		}
+		f.Serving = byPort[f.ServicePort]
+		if !f.L7 && !f.L7Target.IsValid() || strings.HasPrefix(f.Serving.Reason, failOpen) {
+			continue
+		}
+		if report := proxied(f.ServicePort); report != nil {
+			f.Serving = newServing(s, report.Shares, report.Reason)
+		}
+	}
+}
+
+const failOpen = "fail open: all backends are quarantined"
+
+// servingAt returns the datapath's choice at a frontend. That also applies to an L7
+// frontend while no proxy runs.
+func servingAt(s *api.Service, f *lb.Frontend) *api.Serving {
+	var targets []lb.Target
+	for _, b := range s.Backends {
+		if b.Port == f.ServicePort && b.Status.Error == "" {
+			targets = append(targets, b.Target)
+		}
+	}
+	candidates, failsOpen := lb.Candidates(targets)
+	split := f.Split
+	if failsOpen {
+		split = nil
+	}
+	d := lb.Decide(split.Preference(f.Affinity), candidates)
+	shares, reason := map[string]float64{}, d.Reason()
+	for _, c := range d.Used() {
+		shares[c.Cluster] = c.Share
+	}
+	switch {
+	case len(shares) == 0:
+	case failsOpen:
+		reason = failOpen
+	case f.ServicePort.NodeLocal && slices.ContainsFunc(s.Declared, func(d lb.Service) bool { return d.ExternalLocal }):
+		reason = "traffic policy Local"
+	case f.ServicePort.NodeLocal:
+		reason = "internalTrafficPolicy: Local"
+	case split != nil && split.Reason != "":
+		reason = split.Reason
+	}
+	return newServing(s, shares, reason)
+}
+
+func newServing(s *api.Service, shares map[string]float64, reason string) *api.Serving {
 	if drained := drainedClusters(s); len(drained) > 0 {
 		reason += "; drained: " + strings.Join(drained, ", ")
 	}
-	return &api.Serving{Clusters: clusters, Reason: reason}
-}
-
-// l4Options expresses a frontend's choice of clusters in the terms of L7.
-func l4Options(f lb.Frontend) lb.L7Options {
-	o := lb.L7Options{Affinity: f.Affinity}
-	if f.Split == nil {
-		return o
-	}
-	if f.Split.Nearest {
-		return lb.L7Options{Affinity: lb.AffinityNearest}
-	}
-	for _, c := range f.Split.Clusters {
-		if c.Weight > 0 {
-			o.Weights = append(o.Weights, lb.ClusterWeight{Cluster: c.Name, Weight: int(c.Weight)})
-		} else {
-			o.Failover = append(o.Failover, c.Name)
-		}
-	}
-	return o
+	clusters := slices.AppendSeq([]string{}, maps.Keys(shares))
+	slices.Sort(clusters)
+	return &api.Serving{Clusters: clusters, Shares: shares, Reason: reason}
 }
 
 // drainedClusters returns the drained clusters that have backends of a service.
@@ -67,50 +107,4 @@ func drainedClusters(s *api.Service) (clusters []string) {
 	}
 	slices.Sort(clusters)
 	return clusters
-}
-
-// usableClusters also returns the local cluster's name if it is among them.
-func usableClusters(s *api.Service, quarantined bool) (clusters []string, local string) {
-	for _, b := range s.Backends {
-		if b.Quarantined == quarantined && b.Status.Error == "" && !slices.Contains(clusters, b.Cluster) {
-			clusters = append(clusters, b.Cluster)
-			if b.Local {
-				local = b.Cluster
-			}
-		}
-	}
-	slices.Sort(clusters)
-	return clusters, local
-}
-
-func prefer(usable []string, local string, o lb.L7Options) (clusters []string, reason string) {
-	var weights []string
-	for _, w := range o.Weights {
-		if w.Weight > 0 && slices.Contains(usable, w.Cluster) {
-			clusters, weights = append(clusters, w.Cluster), append(weights, fmt.Sprintf("%s=%d", w.Cluster, w.Weight))
-		}
-	}
-	first := slices.IndexFunc(o.Failover, func(c string) bool { return slices.Contains(usable, c) })
-	remote := slices.DeleteFunc(slices.Clone(usable), func(c string) bool { return c == local })
-	switch {
-	case len(clusters) > 0:
-		return clusters, "weights " + strings.Join(weights, ", ")
-	case first == 0:
-		return []string{o.Failover[0]}, "first in the failover order"
-	case first > 0:
-		return []string{o.Failover[first]}, "failover: no ready backend in " + joinNames(o.Failover[:first])
-	case len(o.Weights)+len(o.Failover) > 0:
-		return usable, "failover: no ready backend in the preferred clusters"
-	case (o.Affinity == lb.AffinityLocal || o.Affinity == lb.AffinityNearest) && local != "":
-		return []string{local}, string(o.Affinity) + " affinity"
-	case o.Affinity == lb.AffinityLocal:
-		return usable, "failover: no ready local backend"
-	case o.Affinity == lb.AffinityNearest:
-		return usable, "failover: the one with the lowest RTT"
-	case o.Affinity == lb.AffinityRemote && len(remote) > 0:
-		return remote, "remote affinity"
-	case o.Affinity == lb.AffinityRemote:
-		return usable, "failover: no ready remote backend"
-	}
-	return usable, "all ready backends"
 }

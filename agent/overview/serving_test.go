@@ -9,11 +9,13 @@ import (
 )
 
 func TestServedFrom(t *testing.T) {
-	order, split := []string{"west", "east"}, []lb.ClusterWeight{{Cluster: "east", Weight: 90}, {Cluster: "west"}}
+	order := &lb.Split{Clusters: []lb.SplitCluster{{Name: "west"}, {Name: "east"}}}
+	split := &lb.Split{Clusters: []lb.SplitCluster{{Name: "east", Weight: 90}}}
+	nearest := &lb.Split{Nearest: true, Clusters: []lb.SplitCluster{{Name: "east"}, {Name: "west"}, {Name: "north"}}}
 	for _, c := range []struct {
 		backends string // by cluster; "!" marks a quarantined one. east is local.
 		affinity lb.Affinity
-		l7       *lb.L7Options
+		split    *lb.Split
 		want     string
 	}{
 		{"west east", lb.AffinityNone, nil, "east west: all ready backends"},
@@ -24,25 +26,43 @@ func TestServedFrom(t *testing.T) {
 		{"east", lb.AffinityRemote, nil, "east: failover: no ready remote backend"},
 		{"!east !west", lb.AffinityNone, nil, "east west: fail open: all backends are quarantined"},
 		{"", lb.AffinityNone, nil, ": no ready backend"},
-		{"east west", "", &lb.L7Options{Failover: order}, "west: first in the failover order"},
-		{"east !west north", "", &lb.L7Options{Failover: order}, "east: failover: no ready backend in west"},
-		{"east west north", "", &lb.L7Options{Weights: split}, "east: weights east=90"},
-		{"!east north", "", &lb.L7Options{Weights: split}, "north: failover: no ready backend in the preferred clusters"},
-		{"east west", "", &lb.L7Options{Affinity: lb.AffinityNearest}, "east: nearest affinity"},
+		{"east west", "", order, "west: first in the failover order"},
+		{"east !west north", "", order, "east: failover: no ready backend in west"},
+		{"east west north", "", split, "east: weights east=90"},
+		{"!east north", "", split, "north: failover: no ready backend in the preferred clusters"},
+		{"east west", "", nearest, "east: nearest affinity"},
+		{"!east west north", "", nearest, "west: failover: the one with the lowest RTT"},
 	} {
-		s := &api.Service{Frontends: []api.Frontend{{Frontend: lb.Frontend{Affinity: c.affinity}}}}
+		s := &api.Service{Frontends: []api.Frontend{{Frontend: lb.Frontend{Affinity: c.affinity, Split: c.split}}}}
 		for name := range strings.FieldsSeq(c.backends) {
 			cluster, quarantined := strings.CutPrefix(name, "!")
 			s.Backends = append(s.Backends, api.Backend{Target: lb.Target{
 				Cluster: cluster, Local: cluster == "east", Quarantined: quarantined,
 			}})
 		}
-		if c.l7 != nil {
-			s.Routes = []lb.Route{{Options: *c.l7}}
-		}
 		serving := ServedFrom(s)
 		if got := strings.Join(serving.Clusters, " ") + ": " + serving.Reason; got != c.want {
 			t.Errorf("backends %q: got %q, want %q", c.backends, got, c.want)
 		}
+	}
+}
+
+func TestSharesComeFromTheProxyForItsFrontends(t *testing.T) {
+	s := &api.Service{
+		Declared: []lb.Service{{Global: true}}, Frontends: []api.Frontend{{Frontend: lb.Frontend{L7: true}}, {}},
+	}
+	for _, cluster := range []string{"east", "west", "west", "west"} {
+		s.Backends = append(s.Backends, api.Backend{Target: lb.Target{Cluster: cluster}})
+	}
+	AddShares(s, func(lb.PortKey) *api.Serving {
+		return &api.Serving{Shares: map[string]float64{"east": 0.999, "west": 0.001}, Reason: "why"}
+	})
+	for i, want := range []string{"100% east, <1% west (why)", "25% east, 75% west (all ready backends)"} {
+		if got := s.Frontends[i].Serving.String(); got != want {
+			t.Errorf("frontend %d: got %q, want %q", i, got, want)
+		}
+	}
+	if steps := Walk(s, nil); steps[len(steps)-1].Detail != s.Frontends[0].Serving.String() {
+		t.Errorf("troubleshoot lacks the shares: %v", steps)
 	}
 }

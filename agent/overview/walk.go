@@ -63,6 +63,9 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	steps = append(steps, Step{
 		"backends", problem == "" && (serving > 0 || !hasPorts(s.Declared)), strings.Join(counts, ", "),
 	})
+	if serving > 0 && slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.Serving != nil }) {
+		steps = append(steps, Step{"shares", true, ServedFrom(s).String()})
+	}
 	for _, t := range tries {
 		step := Step{"connection", t.Error == "", fmt.Sprintf("to %s in %s in %.1f ms", t.Address, t.Cluster, t.Took)}
 		if !step.OK {

@@ -60,6 +60,34 @@ func (v *View) Summary() (api.L7Summary, []string) {
 	return s, problems
 }
 
+// sharesTimeout keeps a stuck proxy from delaying the list of services.
+const sharesTimeout = time.Second
+
+// Shares returns how the pods' proxy divides each port's requests among clusters.
+// It is empty if the proxy does not respond, which Summary reports.
+func (v *View) Shares() map[lb.PortKey]*api.Serving {
+	current := v.Proxies.snapshot().current
+	if current == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), sharesTimeout)
+	defer cancel()
+	ports, _ := current.admin.ports(ctx)
+	all := map[lb.PortKey]*api.Serving{}
+	for _, p := range ports {
+		shares := map[string]float64{}
+		for cluster, share := range p.Shares {
+			if share > 0 {
+				shares[sanitize(cluster)] = share
+			}
+		}
+		if len(shares) > 0 {
+			all[p.Route.Port] = &api.Serving{Shares: shares, Reason: sanitize(p.Reason)}
+		}
+	}
+	return all
+}
+
 // describeAll queries all proxies.
 func (v *View) describeAll(ctx context.Context) (out api.L7, err error) {
 	if out.Routes = v.Routes(); out.Routes == nil {

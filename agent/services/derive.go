@@ -42,6 +42,7 @@ type Deriver struct {
 	udp  *udpGateways
 
 	clusters  *clusterState
+	steering  *steering
 	views     *viewer
 	frontends *frontendWriter
 	targets   *targetWriter
@@ -67,7 +68,7 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 	b := &Deriver{
 		tables: tables, node: node, guard: guard, olderNodes: map[string]struct{}{},
 		recheck: make(chan struct{}, 1), recheckAddrs: make(chan struct{}, 1),
-		dirty: map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(),
+		dirty: map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(), steering: newSteering(tables),
 	}
 	b.clusters = newClusterState(tables, node.Cluster, func(name lb.Name) { b.dirty[name] = struct{}{} })
 	b.frontends = &frontendWriter{
@@ -75,11 +76,13 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 		claims: map[lb.FrontendKey][]lb.Frontend{}, claimed: map[lb.Name][]lb.FrontendKey{},
 	}
 	b.targets = &targetWriter{
-		tables: tables, node: &b.node, clusters: b.clusters, udp: b.udp,
+		tables: tables, node: &b.node, clusters: b.clusters, udp: b.udp, steering: b.steering,
 		tiers: map[lb.PortKey]*tierCounts{}, hints: map[lb.PortKey]*lb.HintCount{}, near: map[lb.PortKey]lb.Near{},
 		hintsChanged: map[lb.Name]struct{}{}, down: map[identity.NodeName]struct{}{},
 	}
-	b.views = &viewer{tables: tables, node: &b.node, clusters: b.clusters, uses: b.uses, near: b.targets.near}
+	b.views = &viewer{
+		tables: tables, node: &b.node, clusters: b.clusters, uses: b.uses, near: b.targets.near, steering: b.steering,
+	}
 	b.views.addresses.Store(&[]netip.Addr{node.Address})
 	b.udpRows = &udpWriter{
 		tables: tables, node: &b.node, udp: b.udp, views: b.views, frontends: b.frontends, targets: b.targets,
@@ -163,7 +166,10 @@ func (b *Deriver) inputs() *table.Follow {
 			return nil
 		}),
 		table.Each(t.Drains, b.clusters.onDrain),
-		table.When(func() <-chan struct{} { return b.clusters.released }, b.clusters.releaseDrained),
+		table.When(func() <-chan struct{} { return b.clusters.released }, func(read statedb.ReadTxn) error {
+			b.steering.markAll()
+			return b.clusters.releaseDrained(read)
+		}),
 		table.Each(t.Reaches, b.clusters.onReach),
 		table.Each(t.Nodes, b.onNode),
 		table.Each(t.Backends, b.onBackend),
@@ -300,6 +306,7 @@ func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, vie
 	resolved := lb.Resolve(view, b.guard)
 	b.udp.onService(name)
 	b.clusters.trackDependencies(name, resolved)
+	b.steering.track(txn, name, resolved.Counted)
 	if b.shadowL7.Load() {
 		resolved.Frontends = withShadows(resolved.Frontends)
 	}

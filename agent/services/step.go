@@ -73,7 +73,7 @@ func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 		wakeAt = next
 	}
 	if len(b.dirty) == 0 && len(b.dirtyBackends) == 0 && len(b.dirtyNodes) == 0 && len(b.udp.dirty) == 0 &&
-		!b.addrsDirty && !b.redirects.dirty {
+		!b.addrsDirty && !b.redirects.dirty && len(b.steering.changed) == 0 {
 		return wakeAt, nil
 	}
 	t := b.tables
@@ -119,6 +119,9 @@ func (b *Deriver) syncChanges(read statedb.ReadTxn, txn statedb.WriteTxn) error 
 	}
 	b.dirtyNodes = nil
 	if err := b.applyHintChanges(txn); err != nil {
+		return err
+	}
+	if err := b.applySteering(txn); err != nil {
 		return err
 	}
 	if len(b.dirty) > 0 {

@@ -14,6 +14,7 @@ type targetWriter struct {
 	tables   *table.Tables
 	node     *identity.Node
 	clusters *clusterState
+	steering *steering
 	udp      *udpGateways
 
 	// tiers covers the ports that have a target that is not down.

@@ -97,7 +97,9 @@ func (w *targetWriter) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target]
 	}
 	if had {
 		s.add(old.Object, -1)
+		w.steering.count(&old.Object, -1)
 	}
+	w.steering.count(&target, 1)
 	s.add(target, 1)
 	// Targets that become active are written first. Otherwise the kernel would
 	// briefly have none, and use those whose node is down.
@@ -123,6 +125,7 @@ func (w *targetWriter) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target]
 // of the best one.
 func (w *targetWriter) deleteTarget(txn statedb.WriteTxn, row *table.Row[lb.Target]) error {
 	target := row.Object
+	w.steering.count(&target, -1)
 	w.udp.onTarget(target.Port)
 	if s := w.tiers[target.Port]; s != nil {
 		defer w.pruneTiers(target.Port, s)

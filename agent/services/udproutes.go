@@ -260,7 +260,7 @@ func (w *udpWriter) udpShares(txn statedb.ReadTxn, backends []routing.Backend, f
 		view := w.views.fullView(txn, backend.Service)
 		usable := backend.Invalid == "" && !view.Restricts(backend.Port)
 		if usable {
-			share.Affinity, share.Split = view.RoutedAffinity(), view.RoutedSplit()
+			share.Affinity, share.Split = view.RoutedAffinity(), view.SplitOf(backend.Key(lb.UDP, family))
 			for target := range w.tables.EachTargetOf(txn, backend.Service) {
 				if target.Port == backend.Key(lb.UDP, family) {
 					share.Targets = append(share.Targets, target)

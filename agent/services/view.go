@@ -16,6 +16,7 @@ type viewer struct {
 	tables   *table.Tables
 	node     *identity.Node
 	clusters *clusterState
+	steering *steering
 	uses     *portUses
 	near     map[lb.PortKey]lb.Near // written by targetWriter
 
@@ -52,6 +53,8 @@ func (v *viewer) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := v.sharedView(txn, name)
 	view.Near, view.Uses, view.Access = v.near, v.uses.of(name), v.uses.access[name]
 	view.Peers, view.Nearest, view.Drained = v.clusters.peers, v.clusters.nearest, v.clusters.drained
+	view.Syncing = v.clusters.held
+	v.steering.describe(name, &view)
 	if zone := v.zone.Load(); zone != nil {
 		view.Zone = *zone
 	}

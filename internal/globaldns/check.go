@@ -3,6 +3,7 @@ package globaldns
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"causeway/lb"
@@ -123,7 +124,7 @@ func (s Split) check() error {
 			return fmt.Errorf("the weight of %s is %d; want 0 to %d", w.Cluster, w.Weight, maxWeight)
 		}
 	}
-	for _, cluster := range s.Failover {
+	for _, cluster := range append(slices.Concat(s.Tiers...), s.Failover...) {
 		if err := lb.CheckName("cluster", cluster); err != nil {
 			return err
 		}

@@ -1,14 +1,14 @@
 package globaldns
 
 import (
-	"fmt"
 	"math"
 	"math/bits"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
-	"strings"
+
+	"causeway/lb"
 )
 
 // ClusterState is a cluster's state as the local cluster sees it. The local
@@ -43,6 +43,9 @@ const (
 	deadPenalty  = 20
 )
 
+// weightScale is the sum of the choices' weights.
+const weightScale = 1e12
+
 // Choose returns a choice for each candidate. Only those with the best state get
 // a weight, however bad that state is, so at least one always has one. The split
 // applies among them.
@@ -54,25 +57,14 @@ func Choose(candidates []Candidate, split Split, h Health) []Choice {
 		c.rank, c.State = h.rank(c.Candidate)
 		best = min(best, c.rank)
 	}
-	bestNamed := func(cluster string) int {
-		return slices.IndexFunc(choices, func(c Choice) bool { return c.rank == best && c.Cluster == cluster })
-	}
-	listed := false
-	for _, w := range split.Weights {
-		if i := bestNamed(w.Cluster); i >= 0 && w.Weight > 0 {
-			choices[i].Weight, listed = uint64(w.Weight), true
+	clusters := make([]lb.Candidate, len(choices))
+	for i, c := range choices {
+		if clusters[i].Cluster = c.Cluster; c.rank == best {
+			clusters[i].Ready = 1
 		}
 	}
-	for _, cluster := range split.Failover {
-		if i := bestNamed(cluster); i >= 0 {
-			choices[i].Weight, listed = 1, true
-			break
-		}
-	}
-	for i := range choices {
-		if !listed && choices[i].rank == best {
-			choices[i].Weight = 1
-		}
+	for i, c := range lb.Decide(split.preference(), clusters).Clusters {
+		choices[i].Weight = uint64(math.Round(c.Share * weightScale))
 	}
 	return choices
 }
@@ -188,13 +180,8 @@ func (h Health) responding(all []netip.Addr, port uint16) []netip.Addr {
 }
 
 // String returns "east=90,west=10", "east>west", or "" for equal shares.
-func (s Split) String() string {
-	if len(s.Weights) == 0 {
-		return strings.Join(s.Failover, ">")
-	}
-	parts := make([]string, len(s.Weights))
-	for i, w := range s.Weights {
-		parts[i] = fmt.Sprintf("%s=%d", w.Cluster, w.Weight)
-	}
-	return strings.Join(parts, ",")
+func (s Split) String() string { return s.preference().String() }
+
+func (s Split) preference() lb.Preference {
+	return lb.Preference{Weights: s.Weights, Failover: s.Failover, Tiers: s.Tiers}
 }

@@ -34,12 +34,9 @@ func divide(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []
 			candidates = append(candidates, lb.Candidate{Cluster: row.Cluster, Local: row.Cluster == own})
 		}
 		d.cluster[i] = at
-		switch c := &candidates[at]; {
-		case usable[i]:
+		if candidates[at].Count(row, usable[i], 1); usable[i] {
 			d.shares[i] = e.slowStartFraction(o.SlowStart, now)
-			c.Ready, c.Total, c.Size = c.Ready+1, c.Total+1, c.Size+d.shares[i]
-		case !row.Drained: // A drain is no failure, so others of its rank need not spill over.
-			c.Total++
+			candidates[at].Size += d.shares[i]
 		}
 	}
 	preference := o.Preference()

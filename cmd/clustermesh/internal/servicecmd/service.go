@@ -30,11 +30,42 @@ func newServiceListCommand(e *cli.Env) *cobra.Command {
 		Example: "  clustermesh service list --node east/node1\n  clustermesh service list cart -n shop --watch",
 		Get:     (*api.Client).Services,
 		Watch:   (*api.Client).WatchServices,
-		Print:   func(p *render.Printer, services []api.Service) { p.Table(ServiceTable(services)) },
+		Print:   printServices,
 		Filter: func(all []api.Service, only cli.Selection) []api.Service {
 			return slices.DeleteFunc(all, func(s api.Service) bool { return !only.Matches(s.Name.String()) })
 		},
 	}.Command(e)
+}
+
+func printServices(p *render.Printer, services []api.Service) {
+	p.Table(ServiceTable(services))
+	if shares := sharesTable(services); len(shares.Rows) > 0 {
+		p.Printf("\n")
+		p.Table(shares)
+	}
+}
+
+// sharesTable shows how this node divides the traffic of global Services. A port
+// has several rows only if its frontends differ.
+func sharesTable(services []api.Service) *render.Table {
+	t := render.NewTable("GLOBAL SERVICE PORT", "LEVEL", "SHARES")
+	shown := map[[3]string]bool{}
+	for _, s := range services {
+		for _, f := range s.Frontends {
+			if f.Serving == nil {
+				continue
+			}
+			row := [3]string{f.ServicePort.String(), "L4", f.Serving.String()}
+			if f.L7 || f.L7Target.IsValid() {
+				row[1] = "L7"
+			}
+			if !shown[row] {
+				shown[row] = true
+				t.Add(row[0], row[1], row[2])
+			}
+		}
+	}
+	return t
 }
 
 // ServiceTable has a row for each address and port that clients connect to.
