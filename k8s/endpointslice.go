@@ -16,22 +16,23 @@ import (
 // as local endpoints.
 const ManagedBy = "causeway.io"
 
-// readEndpoint decodes an endpoint. active is false if it gets no connections
-// or has no usable address. Only the first address counts, as specified in
+// readEndpoint decodes an endpoint. b has no address if it gets no connections
+// or has no usable one. Only the first address counts, as specified in
 // https://kubernetes.io/docs/reference/kubernetes-api/service-resources/endpoint-slice-v1/.
 // Node names and hints are interned in pool.
-func readEndpoint(data []byte, pool interner) (b lb.Backend, active bool, err error) {
+func readEndpoint(data []byte, pool interner) (b lb.Backend, pod replica, err error) {
 	var e discoveryv1.Endpoint
 	if err := e.Unmarshal(data); err != nil {
-		return b, false, err
+		return b, pod, err
 	}
 	ready, terminating := condition(e.Conditions)
+	pod = replicaOf(&e, ready)
 	if !ready && !terminating || len(e.Addresses) == 0 {
-		return b, false, nil
+		return b, pod, nil
 	}
 	address, err := netip.ParseAddr(e.Addresses[0])
 	if err != nil || lb.CheckAddress(address.Unmap()) != nil {
-		return b, false, nil // the API server admits only reserved ranges here, which no pod has
+		return b, pod, nil // the API server admits only reserved ranges here, which no pod has
 	}
 	b = lb.Backend{Address: address.Unmap(), Terminating: terminating}
 	if e.NodeName != nil {
@@ -44,7 +45,7 @@ func readEndpoint(data []byte, pool interner) (b lb.Backend, active bool, err er
 		b.Hostname = *e.Hostname
 	}
 	b.Hints = pool.hint(e.Hints)
-	return b, true, nil
+	return b, pod, nil
 }
 
 // interner interns the values that many endpoints have in common.

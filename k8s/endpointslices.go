@@ -13,7 +13,8 @@ import (
 // rows, it keeps little more than a hash per endpoint. Source.mu guards it.
 type endpointSlices struct {
 	*Source
-	known map[types.NamespacedName]knownSlice
+	known    map[types.NamespacedName]knownSlice
+	replicas map[lb.Name]replicaCounts
 	// interner interns node names and hints.
 	interner interner
 }
@@ -90,10 +91,11 @@ func (e *endpointSlices) write(txn statedb.WriteTxn, key types.NamespacedName, n
 			return err
 		}
 	}
+	old := e.known[key]
 	if len(now.endpoints) == 0 {
 		delete(e.known, key)
 	} else {
 		e.known[key] = now
 	}
-	return nil
+	return e.recount(txn, old, now)
 }

@@ -22,6 +22,7 @@ type knownSlice struct {
 	// hasDuplicates means that some address is duplicated, so endpoints cannot be
 	// evaluated independently.
 	hasDuplicates bool
+	ipv6          bool
 }
 
 // knownEndpoint is one endpoint of a slice.
@@ -34,6 +35,7 @@ type knownEndpoint struct {
 	address netip.Addr
 	// part is the index of the slice part that holds its row.
 	part int
+	replica
 }
 
 var endpointKey = maphash.MakeSeed()
@@ -61,6 +63,7 @@ func (k knownSlice) read(s *wireSlice, pool interner) (knownSlice, sliceDiff, er
 // endpoints.
 func (k knownSlice) compare(s *wireSlice, pool interner, trusted bool) (now knownSlice, diff sliceDiff, err error) {
 	now = knownSlice{service: k.service, ports: backendPorts(s.ports), parts: k.parts}
+	now.ipv6 = s.addressType == discoveryv1.AddressTypeIPv6
 	if slices.Equal(now.ports, k.ports) {
 		now.ports = k.ports
 	} else {
@@ -143,11 +146,11 @@ func (k *knownSlice) decode(s *wireSlice, fresh []int, pool interner) (map[int]l
 		}
 	}
 	for _, i := range fresh {
-		b, active, err := readEndpoint(s.endpoints[i], pool)
+		b, replica, err := readEndpoint(s.endpoints[i], pool)
 		if err != nil {
 			return nil, fmt.Errorf("EndpointSlice %s/%s, endpoint %d: %w", s.Namespace, s.Name, i, err)
 		}
-		if !active {
+		if k.endpoints[i].replica = replica; !b.Address.IsValid() {
 			continue
 		}
 		if other, duplicate := winners[b.Address]; duplicate {

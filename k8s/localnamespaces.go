@@ -7,7 +7,6 @@ import (
 	"github.com/cilium/statedb"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/clustermesh/table"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -96,8 +95,7 @@ func (s *services) reapply(txn statedb.WriteTxn, namespaces map[string]bool) (er
 		if _, derived := row.DerivedOf(); s.local.apply(&row) && !derived {
 			s.warn(name, notGlobal)
 		}
-		_, failed := table.Put(txn, t.Services, row, sameService)
-		err = errors.Join(err, failed)
+		err = errors.Join(err, s.write(txn, row))
 	}
 	return err
 }

@@ -62,8 +62,7 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 		return table.Remove(txn, t.Services, key)
 	}
 	row.Cluster, row.ClusterID = s.cfg.Cluster, s.cfg.ClusterID
-	_, err := table.Put(txn, t.Services, row, sameService)
-	return err
+	return s.write(txn, row)
 }
 
 func (s *services) drop(txn statedb.WriteTxn, object *corev1.Service) error {

@@ -89,6 +89,7 @@ func newSource(cfg Config) *Source {
 	s.services = &services{Source: s, known: map[lb.Name]types.UID{}}
 	s.endpointSlices = &endpointSlices{
 		Source: s, known: map[types.NamespacedName]knownSlice{}, interner: newInterner(&s.names),
+		replicas: map[lb.Name]replicaCounts{},
 	}
 	s.pods = newPods(s)
 	s.events = newRecorder(s)

@@ -17,6 +17,9 @@ func (s Service) Exported() Service {
 	}
 	s.Selector, s.ExternalIPs, s.RestrictedIPs, s.SourceRanges = nil, nil, nil, nil
 	s.InternalLocal, s.ExternalLocal, s.HealthCheckNodePort = false, false, 0
+	if !s.Shared {
+		s.Unready = 0
+	}
 	s.Annotations = maps.Clone(s.Annotations)
 	maps.DeleteFunc(s.Annotations, func(key, _ string) bool {
 		return !slices.ContainsFunc(annotationPrefixes, func(p string) bool { return strings.HasPrefix(key, p) })

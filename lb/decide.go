@@ -22,13 +22,19 @@ type Preference struct {
 	// MinReady is the fraction of ready backends below which clusters keep only
 	// a proportional part of their traffic. With 0, one ready backend is enough.
 	MinReady float64
+	// MinCount is the same as a number of backends.
+	MinCount int
 }
 
 // Preference returns how requests choose among clusters, without ByRTT.
 func (o *L7Options) Preference() Preference {
-	return Preference{
+	p := Preference{
 		Affinity: o.Affinity, Weights: o.Weights, Failover: o.Failover, Tiers: o.Tiers, MinReady: DefaultMinReady,
 	}
+	if !o.MinReady.IsZero() {
+		o.MinReady.applyTo(&p)
+	}
+	return p
 }
 
 // Candidate is a cluster that has backends of a port.
@@ -40,6 +46,8 @@ type Candidate struct {
 	// Size divides traffic among clusters that have the same rank and no
 	// weight. With 0 it is Ready, which gives each backend an equal share.
 	Size float64
+	// Withheld reduces the share by a percentage below 100; see [Ramp].
+	Withheld int
 }
 
 // Count adds n targets, which are ready or not; n may be negative. A drain or a
@@ -172,14 +180,18 @@ func (p *Preference) rank(c Candidate) (rank, weight int) {
 // can serve, and returns how much that is. Weighted clusters take over from one
 // another, and pass nothing on while one has a ready backend.
 func (p *Preference) fill(level []*ClusterShare, left float64) (taken float64) {
-	var sum float64
+	var sum, ramped float64
 	var ready, total int
 	for _, c := range level {
 		ready, total = ready+c.Ready, total+max(c.Ready, c.Total)
 		if c.Weight > 0 {
-			c.Share = float64(c.Weight) * p.capacity(c.Ready, c.Total)
+			c.Share = float64(c.Weight) * p.Capacity(c.Ready, c.Total)
 		} else if c.Ready > 0 {
 			c.Share = cmp.Or(c.Size, float64(c.Ready))
+		}
+		if c.Ready > 0 {
+			part := 1 - float64(c.Withheld)/100
+			c.Share, ramped = c.Share*part, max(ramped, part)
 		}
 		sum += c.Share
 	}
@@ -187,7 +199,7 @@ func (p *Preference) fill(level []*ClusterShare, left float64) (taken float64) {
 		return 0
 	}
 	if taken = left; level[0].Weight == 0 {
-		taken = min(left, p.capacity(ready, total))
+		taken = min(left, ramped*p.Capacity(ready, total))
 	}
 	for _, c := range level {
 		c.Share *= taken / sum
@@ -195,10 +207,10 @@ func (p *Preference) fill(level []*ClusterShare, left float64) (taken float64) {
 	return taken
 }
 
-// capacity returns the fraction of their traffic that backends can serve.
-func (p *Preference) capacity(ready, total int) float64 {
+// Capacity returns the fraction of their traffic that backends can serve.
+func (p *Preference) Capacity(ready, total int) float64 {
 	if ready == 0 {
 		return 0
 	}
-	return float64(ready) / max(float64(ready), p.MinReady*float64(total))
+	return float64(ready) / max(float64(ready), p.MinReady*float64(total), float64(p.MinCount))
 }

@@ -26,6 +26,7 @@ func TestDecide(t *testing.T) {
 		{spills, "1/10 3/10", "25 75: spillover: east has 1 of 10 ready"},
 		{spills, "1/10 0/10", "100 0: local affinity"},
 		{Preference{Affinity: AffinityRemote}, "5/5 1/1 1/1", "0 50 50: remote affinity"},
+		{Preference{Failover: []string{"east"}, MinCount: 8}, "2/2 9/9", "25 75: spillover: east has 2 ready and needs 8"},
 		{order, "1/1 1/9 1/1", "0 100 0: first in the failover order"},
 		{order, "1/1 0/9 1/1", "100 0 0: failover: no ready backend in west"},
 		{order, "0/1 0/9 1/1", "0 0 100: failover: no ready backend in the preferred clusters"},

@@ -70,7 +70,13 @@ func (d Decision) weightsReason(used []ClusterShare) string {
 func (d Decision) shortages(among func(ClusterShare) bool) string {
 	var parts []string
 	for _, c := range d.Clusters {
-		if among(c) && c.Total > 0 && d.preference.capacity(c.Ready, c.Total) < 1 {
+		switch p := &d.preference; {
+		case !among(c) || c.Total == 0:
+		case c.Withheld > 0:
+			parts = append(parts, c.Cluster+" is ramping up")
+		case c.Ready < p.MinCount:
+			parts = append(parts, fmt.Sprintf("%s has %d ready and needs %d", c.Cluster, c.Ready, p.MinCount))
+		case p.Capacity(c.Ready, c.Total) < 1:
 			parts = append(parts, fmt.Sprintf("%s has %d of %d ready", c.Cluster, c.Ready, c.Total))
 		}
 	}

@@ -66,6 +66,8 @@ type Route struct {
 	Number  uint16      `json:"number"`
 	App     AppProtocol `json:"appProtocol,omitempty"`
 	Options L7Options   `json:"options"`
+	// Readiness completes the counts of the port's targets.
+	Readiness []Readiness `json:"readiness,omitempty"`
 	// Restricted means that a gateway row has an access control for the port. A
 	// proxy must not serve the port without that row.
 	Restricted bool `json:"restricted,omitempty"`

@@ -44,8 +44,10 @@ type L7Options struct {
 	Failover []string `json:"failover,omitempty"`
 	// Tiers is like Failover, but the backends of one tier's clusters share its
 	// traffic equally.
-	Tiers  [][]string  `json:"tiers,omitempty"`
-	Health HealthCheck `json:"health,omitzero"`
+	Tiers [][]string `json:"tiers,omitempty"`
+	// MinReady replaces [DefaultMinReady], and enables spillover outside the proxy.
+	MinReady Threshold   `json:"minReady,omitzero"`
+	Health   HealthCheck `json:"health,omitzero"`
 	// Retries is the maximum number of retries per request. RetryBudget limits
 	// retries to a percentage of all requests.
 	Retries     int `json:"retries"`
@@ -105,6 +107,7 @@ type l7Annotation func(o *L7Options, value string) error
 var l7Annotations = map[string]l7Annotation{
 	AnnotationClusters:  parseWeights,
 	AnnotationFailover:  parseFailover,
+	AnnotationMinReady:  parseMinReady,
 	AnnotationL7Hash:    parseHash,
 	AnnotationL7Health:  parseHealth,
 	AnnotationL7RetryOn: parseRetryOn,

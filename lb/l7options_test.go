@@ -141,7 +141,8 @@ func TestL7AnnotationsAloneDoNotEnableL7(t *testing.T) {
 		values := map[string]string{AnnotationClusters: "east=1", AnnotationFailover: "east",
 			AnnotationL7Hash: "cookie:sid", AnnotationL7Health: "tcp", AnnotationL7RetryOn: "unavailable",
 			AnnotationL7RetryBudget: "1%", AnnotationL7MaxEjected: "1%", AnnotationL7Retries: "1",
-			AnnotationL7MaxConnections: "1", AnnotationL7MaxPending: "1", AnnotationL7OutlierFailures: "1"}
+			AnnotationL7MaxConnections: "1", AnnotationL7MaxPending: "1", AnnotationL7OutlierFailures: "1",
+			AnnotationMinReady: "1"}
 		value := values[key]
 		if value == "" {
 			value = "1s"

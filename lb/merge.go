@@ -31,6 +31,8 @@ type ServiceView struct {
 	// because the agent has restarted.
 	Counts  map[PortKey][]Candidate
 	Syncing bool
+	// Ramps holds their ramps by cluster, if the service has a [Threshold].
+	Ramps map[PortKey]map[string]Ramp
 	// Drained holds the clusters that are drained.
 	Drained map[string]bool
 	// GlobalOnly leaves non-global services and external traffic to another load

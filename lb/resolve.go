@@ -59,6 +59,12 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 		unguarded, _ := resolveClaims(claims, false)
 		r.Routes = view.routes(unguarded, options)
 	}
+	for i := range r.Routes {
+		view.addReadiness(&r.Routes[i])
+	}
+	for i := range r.Routed {
+		view.addReadiness(&r.Routed[i].Route)
+	}
 	return r
 }
 

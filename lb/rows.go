@@ -89,6 +89,9 @@ type Service struct {
 	// SessionAffinity is how long a client keeps its backend after its last
 	// connection, in seconds; 0 disables it.
 	SessionAffinity uint32 `json:"sessionAffinity,omitempty"`
+	// Unready counts the pods that should be backends but are not ready, without a
+	// rollout's surge. It is 0 without Kubernetes, and from agents before 0.5.0.
+	Unready uint16 `json:"unready,omitempty"`
 	// Annotations holds the unparsed annotations.
 	Annotations map[string]string `json:"annotations,omitempty"`
 }

@@ -84,7 +84,9 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 	annotations, source := v.routedAnnotations(s)
 	// Other annotations, which a newer release may have written, must not disable these.
 	relevant := map[string]string{}
-	for _, key := range []string{AnnotationAffinity, AnnotationClusters, AnnotationFailover, AnnotationAlgorithm} {
+	for _, key := range []string{
+		AnnotationAffinity, AnnotationClusters, AnnotationFailover, AnnotationAlgorithm, AnnotationMinReady,
+	} {
 		if value, ok := annotations[key]; ok {
 			relevant[key] = value
 		}
@@ -113,7 +115,8 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 // prefer sets how connections choose among clusters.
 func (o *l4Options) prefer(v ServiceView, route *L7Options) {
 	p := route.Preference()
-	p.MinReady, p.ByRTT = 0, v.Nearest
+	p.ByRTT = v.Nearest
+	route.MinReady.applyTo(&p) // Connections have no default threshold, as in Cilium.
 	if p.Affinity != AffinityNearest {
 		p.Affinity = o.affinity
 	}
@@ -121,7 +124,7 @@ func (o *l4Options) prefer(v ServiceView, route *L7Options) {
 	if o.preference = p; o.byCluster {
 		o.split = v.fixedSplit(p)
 	}
-	o.counted = len(p.Tiers) > 0
+	o.counted = len(p.Tiers) > 0 || p.Spills() && (o.byCluster || p.Affinity != AffinityNone)
 }
 
 // clusterID returns 0 for an unknown cluster.
@@ -180,7 +183,7 @@ func (v ServiceView) splitOf(o *l4Options, port PortKey) *Split {
 		return o.split
 	}
 	port.Near = Anywhere
-	d := Decide(o.preference, v.Counts[port])
+	d := Decide(o.preference, v.Candidates(port))
 	used := d.Used()
 	if len(used) == 0 {
 		return o.split

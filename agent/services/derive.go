@@ -161,8 +161,10 @@ func (b *Deriver) inputs() *table.Follow {
 		table.Each(t.Gateways, b.udp.onGateway),
 		table.Each(t.GatewayListeners, b.onListeners),
 		table.Each(t.GatewayRoutes, b.onGatewayRoute),
-		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
-			b.dirty[s.Name] = struct{}{}
+		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, gone bool) error {
+			if b.steering.onService(s, gone) {
+				b.dirty[s.Name] = struct{}{}
+			}
 			return nil
 		}),
 		table.Each(t.Drains, b.clusters.onDrain),

@@ -1,8 +1,10 @@
 package services
 
 import (
+	"hash/maphash"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/cilium/statedb"
 
@@ -17,21 +19,60 @@ type steering struct {
 	services map[lb.Name]*steered
 	// changed holds the services whose frontends and routes are out of date.
 	changed map[lb.Name]struct{}
+	// ramping has the time of the next step of the services' ramps.
+	ramping map[lb.Name]time.Time
+	// declared has the last seen global declarations, by a hash of their keys.
+	declared map[uint64]declaration
 }
 
 // steered is the state of one such service.
 type steered struct {
-	// counts is lb.ServiceView.Counts.
+	preference *lb.Preference
+	// counts and ramps are as in lb.ServiceView.
 	counts map[lb.PortKey][]lb.Candidate
+	ramps  map[lb.PortKey]map[string]lb.Ramp
 }
 
+// declaration is a service's number of unready pods, and a hash of all else.
+type declaration struct {
+	unready uint16
+	rest    uint64
+}
+
+var declarationSeed = maphash.MakeSeed()
+
 func newSteering(tables *table.Tables) *steering {
-	return &steering{tables: tables, services: map[lb.Name]*steered{}, changed: map[lb.Name]struct{}{}}
+	return &steering{
+		tables: tables, services: map[lb.Name]*steered{}, changed: map[lb.Name]struct{}{},
+		ramping: map[lb.Name]time.Time{}, declared: map[uint64]declaration{},
+	}
+}
+
+// onService notes a declaration that has changed, and reports whether its targets
+// may differ. They do not if only its number of unready pods does, which changes
+// as often as its backends.
+func (s *steering) onService(service lb.Service, gone bool) (affectsTargets bool) {
+	key := maphash.String(declarationSeed, s.tables.Services.Key(service))
+	if gone || !service.CountsUnready() {
+		delete(s.declared, key)
+		return true
+	}
+	before, now := s.declared[key], declaration{unready: service.Unready}
+	service.Unready = 0
+	now.rest = maphash.Bytes(declarationSeed, lb.EncodeService(service))
+	if s.declared[key] = now; now.rest != before.rest || now == before {
+		return true
+	}
+	s.changed[service.Name] = struct{}{}
+	return false
 }
 
 // track starts or stops counting a service's targets; see lb.Resolution.Counted.
 func (s *steering) track(txn statedb.WriteTxn, name lb.Name, preference *lb.Preference) {
 	if preference == nil {
+		if s.services[name] != nil { // Its rows were derived with this state.
+			s.changed[name] = struct{}{}
+		}
 		delete(s.services, name)
 		return
 	}
@@ -41,6 +82,7 @@ func (s *steering) track(txn statedb.WriteTxn, name lb.Name, preference *lb.Pref
 			s.count(&t, 1)
 		}
 	}
+	s.services[name].preference, s.changed[name] = preference, struct{}{}
 }
 
 // count adds a target if n is 1, and removes it if n is -1.
@@ -61,8 +103,65 @@ func (s *steering) count(t *lb.Target, n int) {
 // describe adds a service's state to its view.
 func (s *steering) describe(name lb.Name, view *lb.ServiceView) {
 	if service := s.services[name]; service != nil {
-		view.Counts = service.counts
+		view.Counts, view.Ramps = service.counts, service.ramps
 	}
+}
+
+// advanceRamps updates the ramps of a service, also in its view. The first clusters
+// that serve a port start at their capacity, as all do after the agent's restart.
+func (s *steering) advanceRamps(name lb.Name, view *lb.ServiceView, now time.Time) {
+	delete(s.ramping, name)
+	service := s.services[name]
+	if service == nil {
+		return
+	}
+	before := service.ramps
+	service.ramps = map[lb.PortKey]map[string]lb.Ramp{}
+	if view.Ramps = service.ramps; view.Syncing || !service.preference.Spills() {
+		return
+	}
+	for port := range service.counts {
+		ramps := map[string]lb.Ramp{}
+		for _, c := range view.Candidates(port) {
+			if c.Ready == 0 {
+				continue
+			}
+			ramp, served := before[port][c.Cluster]
+			if !served && len(before[port]) > 0 {
+				ramp = ramp.Advance(0, now)
+			}
+			ramp = ramp.Advance(service.preference.Capacity(c.Ready, c.Total), now)
+			if ramps[c.Cluster] = ramp; ramp.Withheld > 0 {
+				s.ramping[name] = earlier(s.ramping[name], ramp.Next)
+			}
+		}
+		service.ramps[port] = ramps
+	}
+}
+
+// expire marks the services whose ramps are due as changed.
+func (s *steering) expire(now time.Time) {
+	for name, at := range s.ramping {
+		if !at.After(now) {
+			s.changed[name] = struct{}{}
+		}
+	}
+}
+
+// nextRamp returns when to call expire, or the zero time.
+func (s *steering) nextRamp() (next time.Time) {
+	for _, at := range s.ramping {
+		next = earlier(next, at)
+	}
+	return next
+}
+
+// earlier treats the zero time as never.
+func earlier(a, b time.Time) time.Time {
+	if a.IsZero() || !b.IsZero() && b.Before(a) {
+		return b
+	}
+	return a
 }
 
 // markAll marks all services as changed.
@@ -75,11 +174,14 @@ func (s *steering) markAll() {
 // applySteering updates the frontends and routes of the changed services. A dirty
 // one waits, because its frontends must not come before its targets.
 func (b *Deriver) applySteering(txn statedb.WriteTxn) error {
+	now := time.Now()
 	for _, name := range slices.Collect(maps.Keys(b.steering.changed)) {
 		if _, dirty := b.dirty[name]; dirty {
 			continue
 		}
-		if err := b.syncFrontendsAndRoutes(txn, name, b.views.fullView(txn, name)); err != nil {
+		view := b.views.fullView(txn, name)
+		b.steering.advanceRamps(name, &view, now)
+		if err := b.syncFrontendsAndRoutes(txn, name, view); err != nil {
 			return err
 		}
 		delete(b.steering.changed, name)

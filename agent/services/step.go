@@ -68,10 +68,9 @@ func (b *Deriver) afterBacklog(ctx context.Context, f func()) {
 // step if dirty services remain.
 func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	now := time.Now()
-	wakeAt = b.uses.expire(now, b.dirty)
-	if next := b.udp.expire(now); wakeAt.IsZero() || !next.IsZero() && next.Before(wakeAt) {
-		wakeAt = next
-	}
+	wakeAt = earlier(b.uses.expire(now, b.dirty), b.udp.expire(now))
+	b.steering.expire(now)
+	defer func() { wakeAt = earlier(wakeAt, b.steering.nextRamp()) }()
 	if len(b.dirty) == 0 && len(b.dirtyBackends) == 0 && len(b.dirtyNodes) == 0 && len(b.udp.dirty) == 0 &&
 		!b.addrsDirty && !b.redirects.dirty && len(b.steering.changed) == 0 {
 		return wakeAt, nil

@@ -37,6 +37,10 @@ var serviceGroups = []Group{
 		{Names: "causeway.io/failover", Since: "0.1.0", Values: "`\"east,west,north\"`",
 			Meaning: "Use the first cluster that has a ready backend"},
 	}},
+	{ID: "spillover", On: []string{"Service", "ServiceExport"}, Use: Published, Rows: []Row{
+		{Names: "causeway.io/min-ready", Since: "0.5.0", Values: "`\"1%\"` to `\"100%\"`, or `\"1\"` to `\"100000\"` pods",
+			Meaning: "With fewer ready pods, a cluster keeps a proportional share, and the next takes the rest"},
+	}},
 	{ID: "maglev", On: services, Use: Published, Rows: []Row{
 		{Names: "service.cilium.io/lb-algorithm", Since: "0.3.0", Choices: []string{"random", "maglev"},
 			Values: "`random` (default), `maglev`", Meaning: "How a backend is selected for external clients"},

@@ -60,7 +60,7 @@ func Choose(candidates []Candidate, split Split, h Health) []Choice {
 	clusters := make([]lb.Candidate, len(choices))
 	for i, c := range choices {
 		if clusters[i].Cluster = c.Cluster; c.rank == best {
-			clusters[i].Ready = 1
+			clusters[i].Ready, clusters[i].Total = 100-c.Shortfall, 100
 		}
 	}
 	for i, c := range lb.Decide(split.preference(), clusters).Clusters {
@@ -75,7 +75,9 @@ func (h Health) rank(c *Candidate) (rank int, state string) {
 	cluster := h.Clusters[c.Cluster]
 	switch c.Ready {
 	case "", Local:
-		rank, state = 0, "ready"
+		if rank, state = 0, "ready"; c.Shortfall > 0 {
+			state = "below min-ready, or ramping up"
+		}
 	case Remote:
 		rank, state = 1, "uses other clusters' backends"
 	case NotReady:
@@ -183,5 +185,5 @@ func (h Health) responding(all []netip.Addr, port uint16) []netip.Addr {
 func (s Split) String() string { return s.preference().String() }
 
 func (s Split) preference() lb.Preference {
-	return lb.Preference{Weights: s.Weights, Failover: s.Failover, Tiers: s.Tiers}
+	return lb.Preference{Weights: s.Weights, Failover: s.Failover, Tiers: s.Tiers, MinReady: 1}
 }

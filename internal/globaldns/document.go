@@ -59,6 +59,9 @@ type Host struct {
 	// Ready is empty if the name has no Services.
 	Ready Readiness `json:"ready,omitempty"`
 	Split Split     `json:"split,omitzero"`
+	// Shortfall is the percentage of its clients that the cluster passes on, because a
+	// Service is below its lb.Threshold. It is at most MaxShortfall.
+	Shortfall int `json:"shortfall,omitempty"`
 	// Nodes lists the nodes with backends, for each Service that has them on a few.
 	// Unlisted is true if a further Service is ready.
 	Nodes    [][]string `json:"nodes,omitempty"`
@@ -94,6 +97,9 @@ func (d *Document) Without(down map[string]bool) *Document {
 	return &out
 }
 
+// MaxShortfall leaves a cluster with a ready backend in the answers.
+const MaxShortfall = 99
+
 // DocumentsPrefix is followed by an [ID.Path]. It is under identities/ because
 // older releases ignore unknown keys there.
 func DocumentsPrefix(cluster string) string { return kv.Prefix + "identities/" + cluster + "/dns/" }
@@ -128,6 +134,7 @@ func DecodeDocument(cluster, key string, value []byte) (*Document, error) {
 		if h.Ready != "" && h.Ready != NotReady && !h.Ready.complete() {
 			h.Ready = Partial // or a value of a later release
 		}
+		h.Shortfall = min(max(h.Shortfall, 0), MaxShortfall)
 		err = h.Split.check()
 	}
 	if err != nil {

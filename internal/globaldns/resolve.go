@@ -38,6 +38,8 @@ type Candidate struct {
 	Object ID `json:"object"`
 	Endpoint
 	Ready Readiness `json:"ready,omitempty"`
+	// Shortfall is as in [Host].
+	Shortfall int `json:"shortfall,omitempty"`
 }
 
 // Elsewhere says who declares a name that the local cluster does not. The server
@@ -206,6 +208,7 @@ func merge(name string, documents []*Document) (c Candidate, split Split, loser 
 			if h.Name != name {
 				continue
 			}
+			c.Shortfall = max(c.Shortfall, h.Shortfall)
 			if c.Ready = c.Ready.And(h.Ready); split.IsZero() {
 				split = h.Split
 			}

@@ -108,6 +108,15 @@ func TestClusterSelectionAtL4(t *testing.T) {
 		}
 	})
 
+	subtest("spillover", func(m *mesh) {
+		const shares = "67% east, 33% west (spillover: east has 2 ready and needs 3)"
+		m.annotate(`causeway.io/failover: "east,west", causeway.io/min-ready: "3"`, shares)
+		r, err := m.connections("west", 1000)
+		m.wantAll(r, err, "east", "west")
+		m.wantShare("east", r.By["east"], 1000, 67, 8)
+		m.waitPrinted("east/node1", shares, "troubleshoot", "service/default/shop")
+	})
+
 	subtest("ordered failover fails back", func(m *mesh) {
 		m.annotate(`causeway.io/failover: "west,east"`, "west>east")
 		m.wantServedBy("west")

@@ -25,6 +25,7 @@ type serviceState struct {
 	// externalLocal is true if its own load balancer uses only local backends.
 	externalLocal bool
 	split         globaldns.Split
+	shortfall     int
 	// nodes is the result of backendNodes, if ready is Local.
 	nodes []string
 }
@@ -83,8 +84,9 @@ type nodes struct {
 	first []netip.Addr
 	// at names the node of each address. up has every node, and is false for those that
 	// are dead or drained.
-	at map[netip.Addr]string
-	up map[string]bool
+	at        map[netip.Addr]string
+	up        map[string]bool
+	downNames []string
 	// busy is the result of Config.BusyPorts.
 	busy map[string][]uint16
 }
@@ -116,6 +118,9 @@ func readNodes(t *table.Tables, read statedb.ReadTxn, self string, busy map[stri
 		}
 		all.up[n.Name] = !t.QuarantinedByGossip(read, n.NodeName())
 		all.at[n.Address], all.at[n.OtherAddress], all.at[n.PublicAddress] = n.Name, n.Name, n.Name
+		if !all.up[n.Name] {
+			all.downNames = append(all.downNames, n.Name)
+		}
 	}
 	return all
 }
@@ -144,6 +149,7 @@ func documentOf(
 			if s.ready == globaldns.Remote && s.externalLocal && d.Kind == routing.KindService {
 				s.ready = globaldns.NotReady
 			}
+			h.Shortfall = max(h.Shortfall, s.shortfall)
 			if h.Ready = h.Ready.And(s.ready); h.Split.IsZero() {
 				h.Split = s.split
 			}

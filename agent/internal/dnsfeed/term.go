@@ -51,8 +51,9 @@ type term struct {
 
 // service is a Service's state, and the declarations that depend on it.
 type service struct {
-	state serviceState
-	users map[string]struct{}
+	state    serviceState
+	users    map[string]struct{}
+	capacity *capacity // nil without a threshold
 }
 
 func newTerm(p *Publisher, fence kv.Condition) *term {
@@ -67,7 +68,12 @@ func newTerm(p *Publisher, fence kv.Condition) *term {
 	tables, access := p.cfg.Tables, routing.AccessRows{}
 	t.follow = table.NewFollow(tables,
 		table.Each(tables.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error { return t.touch(s.Name) }),
-		table.Each(tables.Backends, func(_ statedb.ReadTxn, b lb.Backend, _ bool) error { return t.touch(b.Service) }),
+		table.Each(tables.Backends, func(_ statedb.ReadTxn, b lb.Backend, gone bool) error {
+			if s := t.services[b.Service]; s != nil && s.capacity != nil && b.Cluster == p.cfg.Cluster {
+				s.capacity.update(b, gone)
+			}
+			return t.touch(b.Service)
+		}),
 		table.Each(tables.GatewayRoutes, func(_ statedb.ReadTxn, r *routing.Route, gone bool) (err error) {
 			for _, name := range access.Update(r, gone) {
 				err = errors.Join(err, t.touch(name))
@@ -110,8 +116,8 @@ func (t *term) run(ctx context.Context) error {
 		if !allDeclared || !allStored {
 			return time.Time{}, nil
 		}
-		t.readTables(read)
-		return t.busyDue, commit(ctx, t.cfg.Store, t.fence, t.changes())
+		again := t.readTables(read)
+		return again, commit(ctx, t.cfg.Store, t.fence, t.changes())
 	})
 }
 
@@ -160,12 +166,14 @@ func servicesOf(d *globaldns.Declaration) map[lb.Name]struct{} {
 }
 
 // readTables marks the declarations whose Services or nodes have changed as stale.
-func (t *term) readTables(read statedb.ReadTxn) {
+// It returns when a ramp or the busy ports need another call, or the zero time.
+func (t *term) readTables(read statedb.ReadTxn) (again time.Time) {
 	busy := t.nodes.busy
 	if now := time.Now(); t.cfg.BusyPorts != nil && !now.Before(t.busyDue) {
 		busy, t.busyDue = t.cfg.BusyPorts(), now.Add(busyInterval)
 		t.staleNodes = t.staleNodes || !reflect.DeepEqual(busy, t.nodes.busy)
 	}
+	again = t.busyDue
 	if t.staleNodes {
 		for name := range t.services {
 			t.staleServices[name] = struct{}{}
@@ -177,17 +185,25 @@ func (t *term) readTables(read statedb.ReadTxn) {
 			}
 		}
 	}
+	ramping := map[lb.Name]struct{}{}
 	for name := range t.staleServices {
 		s := t.services[name]
 		if s == nil {
 			continue
 		}
-		if now := readService(t.cfg.Tables, read, t.cfg.Cluster, name); !reflect.DeepEqual(now, s.state) {
+		now := readService(t.cfg.Tables, read, t.cfg.Cluster, name)
+		if now.shortfall = t.shortfall(read, name, s); !reflect.DeepEqual(now, s.state) {
 			s.state = now
 			maps.Copy(t.stale, s.users)
 		}
+		if c := s.capacity; c != nil && c.ramp.Withheld > 0 {
+			if ramping[name] = struct{}{}; again.IsZero() || c.ramp.Next.Before(again) {
+				again = c.ramp.Next
+			}
+		}
 	}
-	t.staleNodes, t.staleServices = false, map[lb.Name]struct{}{}
+	t.staleNodes, t.staleServices = false, ramping
+	return again
 }
 
 // changes returns the writes for the stale documents. A failed write ends the

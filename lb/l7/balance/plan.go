@@ -50,7 +50,7 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 	all = all[:min(len(all), maxEndpoints)]
 	p := &plan{algorithm: r.Options.Algorithm, all: all}
 	p.usable, p.condition = bestAvailable(all)
-	d := divide(&r.Options, all, p.usable, own, near, now)
+	d := divide(r, all, p.usable, own, near, now)
 	p.starting, p.decision = d.starting, d.Decision
 	var weights []float64
 	for i, e := range all {

@@ -23,7 +23,8 @@ type division struct {
 
 // divide lets [lb.Decide] choose among the clusters, and divides each cluster's
 // share among its usable endpoints.
-func divide(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []string, now time.Time) division {
+func divide(r *lb.Route, all []*Endpoint, usable []bool, own string, near []string, now time.Time) division {
+	o := &r.Options
 	d := division{shares: make([]float64, len(all)), cluster: make([]int, len(all))}
 	var candidates []lb.Candidate
 	for i, e := range all {
@@ -41,7 +42,7 @@ func divide(o *lb.L7Options, all []*Endpoint, usable []bool, own string, near []
 	}
 	preference := o.Preference()
 	preference.ByRTT = near
-	d.Decision = lb.Decide(preference, candidates)
+	d.Decision = lb.Decide(preference, lb.WithReadiness(candidates, r.Readiness))
 	for i := range all {
 		if c := &d.Clusters[d.cluster[i]]; usable[i] {
 			d.starting = d.starting || c.Share > 0 && d.shares[i] < 1

@@ -139,7 +139,7 @@ func endpointsOf(
 ) *endpoint.ClusterLoadAssignment {
 	usable := slices.ContainsFunc(targets, func(t lb.Target) bool { return !t.Quarantined })
 	out := &endpoint.ClusterLoadAssignment{ClusterName: r.Port.String()}
-	for _, l := range localities(rows, r.Options, targets) {
+	for _, l := range localities(rows, r, targets) {
 		group := &endpoint.LocalityLbEndpoints{
 			Locality: &core.Locality{Region: "causeway", Zone: l.cluster},
 			Priority: uint32(l.priority), LoadBalancingWeight: wrapperspb.UInt32(uint32(l.weight)),

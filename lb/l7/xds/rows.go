@@ -32,7 +32,7 @@ type locality struct {
 
 // localities groups backends by cluster, sorted by priority. A client uses the
 // first priority that has healthy backends.
-func localities(rows *Rows, o lb.L7Options, targets []lb.Target) []locality {
+func localities(rows *Rows, r *lb.Route, targets []lb.Target) []locality {
 	slices.SortFunc(targets, func(a, b lb.Target) int {
 		return cmp.Or(a.Address.Compare(b.Address), cmp.Compare(a.Number, b.Number))
 	})
@@ -41,16 +41,24 @@ func localities(rows *Rows, o lb.L7Options, targets []lb.Target) []locality {
 		byCluster[t.Cluster] = append(byCluster[t.Cluster], t)
 	}
 	var out []locality
-	for _, c := range rows.decide(o, targets).Clusters {
-		out = append(out, locality{
-			cluster: c.Cluster, priority: c.Rank, weight: cmp.Or(c.Weight, c.Ready, 1), targets: byCluster[c.Cluster],
-		})
+	d := rows.decide(r, targets)
+	// gRPC leaves a priority only if it has no backend, so spillover needs weights.
+	spills := !r.Options.MinReady.IsZero()
+	for _, c := range d.Clusters {
+		l := locality{cluster: c.Cluster, priority: c.Rank, weight: cmp.Or(c.Weight, c.Ready, 1), targets: byCluster[c.Cluster]}
+		if spills && c.Share > 0 {
+			l.priority, l.weight = -1, c.ScaledShare()
+			if c.Ready < len(l.targets) { // Envoy would reduce the weight for these again.
+				l.targets = slices.DeleteFunc(l.targets, func(t lb.Target) bool { return t.Quarantined })
+			}
+		}
+		out = append(out, l)
 	}
 	return withoutGaps(out)
 }
 
-func (rows *Rows) decide(o lb.L7Options, targets []lb.Target) lb.Decision {
-	p := o.Preference()
+func (rows *Rows) decide(r *lb.Route, targets []lb.Target) lb.Decision {
+	p := r.Options.Preference()
 	if p.Affinity == lb.AffinityNearest {
 		p.ByRTT = lb.ByRTT(nil, slices.Sorted(maps.Keys(rows.RTT)), func(c string) time.Duration { return rows.RTT[c] })
 	}
@@ -58,7 +66,7 @@ func (rows *Rows) decide(o lb.L7Options, targets []lb.Target) lb.Decision {
 	for i := range candidates {
 		candidates[i].Local = candidates[i].Cluster == rows.Self
 	}
-	return lb.Decide(p, candidates)
+	return lb.Decide(p, lb.WithReadiness(candidates, r.Readiness))
 }
 
 // withoutGaps sorts localities by priority, and numbers the priorities from 0.

@@ -1,0 +1,24 @@
+package balance
+
+import (
+	"testing"
+
+	"causeway/lb"
+	"causeway/lb/l7/state"
+)
+
+func TestUnreadyPodsSpillAndTerminatingOnesDoNot(t *testing.T) {
+	b := newBench(func(o *lb.L7Options) { o.Affinity = lb.AffinityLocal }).fill(2, "east", "west")
+	leaving := target("east", 2)
+	leaving.Terminating, leaving.Quarantined = true, true
+	b.Apply([]state.Update{{Target: leaving}})
+	if by, _ := b.picks(t, 1000); by["east"] != 1000 {
+		t.Errorf("with a terminating pod: %v", by)
+	}
+	b.Apply([]state.Update{{Route: &lb.Route{
+		Port: web, Options: b.options, Readiness: []lb.Readiness{{Cluster: "east", Unready: 4}},
+	}}})
+	if by, _ := b.picks(t, 1000); by["east"] < 270 || by["east"] > 290 {
+		t.Errorf("with 1 of 5 ready: %v, want 28%% in east", by)
+	}
+}

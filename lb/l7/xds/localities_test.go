@@ -1,0 +1,34 @@
+package xds
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"causeway/lb"
+)
+
+// describeLocalities returns "PRIORITY NAME WEIGHT ENDPOINTS" for each locality.
+func describeLocalities(r *lb.Route, targets ...lb.Target) string {
+	var all []string
+	for _, l := range endpointsOf(&Rows{Self: "east"}, r, targets, nil).Endpoints {
+		all = append(all, fmt.Sprintf("%d %s %d %d",
+			l.Priority, l.Locality.Zone+l.Locality.SubZone, l.LoadBalancingWeight.Value, len(l.LbEndpoints)))
+	}
+	return strings.Join(all, ", ")
+}
+
+func TestSpilloverNeedsAThreshold(t *testing.T) {
+	for percent, want := range map[int]string{
+		0: "0 east 1 2, 1 west 1 1, 2 north 1 1", 50: "0 east 2000 1, 0 west 8000 1, 1 north 1 1",
+	} {
+		r := &lb.Route{
+			Options:   lb.L7Options{Tiers: [][]string{{"east"}, {"west"}}, MinReady: lb.Threshold{Percent: percent}},
+			Readiness: []lb.Readiness{{Cluster: "east", Unready: 8}},
+		}
+		if got := describeLocalities(r, lb.Target{Cluster: "east"}, lb.Target{Cluster: "east", Quarantined: true},
+			lb.Target{Cluster: "west"}, lb.Target{Cluster: "north"}); got != want {
+			t.Errorf("min-ready %d%%: got %q, want %q", percent, got, want)
+		}
+	}
+}
