@@ -74,6 +74,7 @@ func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, warnings
 		ExternalLocal: s.Spec.ExternalTrafficPolicy == corev1.ServiceExternalTrafficPolicyLocal,
 
 		HealthCheckNodePort: uint16(s.Spec.HealthCheckNodePort),
+		TrafficDistribution: value(s.Spec.TrafficDistribution),
 		SessionAffinity:     sessionAffinity(&s.Spec),
 	}
 	unsupported := func(format string, args ...any) {

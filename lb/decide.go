@@ -43,6 +43,8 @@ type Candidate struct {
 	Local   bool
 	// Ready of its Total backends can take traffic.
 	Ready, Total int
+	// InZone and OnNode count the ready ones with at least that [Target.Proximity].
+	InZone, OnNode int
 	// Size divides traffic among clusters that have the same rank and no
 	// weight. With 0 it is Ready, which gives each backend an equal share.
 	Size float64
@@ -56,6 +58,12 @@ func (c *Candidate) Count(t *Target, ready bool, n int) {
 	switch {
 	case ready:
 		c.Ready, c.Total = c.Ready+n, c.Total+n
+		if SameZone.Includes(t.Proximity) {
+			c.InZone += n
+		}
+		if t.Proximity == SameNode {
+			c.OnNode += n
+		}
 	case !t.Drained && !t.Terminating:
 		c.Total += n
 	}
@@ -93,6 +101,9 @@ type ClusterShare struct {
 	Weight int
 	// Share is the cluster's fraction of the traffic.
 	Share float64
+	// Near is the subset of its ready backends that gets its traffic. The subset
+	// is empty if another cluster of the same rank has nearer ones.
+	Near Near
 }
 
 // Decision is the result of [Decide].
@@ -114,12 +125,14 @@ func Decide(p Preference, candidates []Candidate) Decision {
 	}
 	slices.SortStableFunc(byRank, func(a, b *ClusterShare) int { return cmp.Compare(a.Rank, b.Rank) })
 	left := 1.0
-	for len(byRank) > 0 && left > 1e-9 {
+	for len(byRank) > 0 {
 		n := 1
 		for n < len(byRank) && byRank[n].Rank == byRank[0].Rank {
 			n++
 		}
-		left -= p.fill(byRank[:n], left)
+		if narrow(byRank[:n]); left > 1e-9 {
+			left -= p.fill(byRank[:n], left)
+		}
 		byRank = byRank[n:]
 	}
 	if left < 1 {
@@ -187,7 +200,7 @@ func (p *Preference) fill(level []*ClusterShare, left float64) (taken float64) {
 		if c.Weight > 0 {
 			c.Share = float64(c.Weight) * p.Capacity(c.Ready, c.Total)
 		} else if c.Ready > 0 {
-			c.Share = cmp.Or(c.Size, float64(c.Ready))
+			c.Share = cmp.Or(c.Size, float64(c.Ready)) * (float64(c.ReadyIn(c.Near)) / float64(c.Ready))
 		}
 		if c.Ready > 0 {
 			part := 1 - float64(c.Withheld)/100

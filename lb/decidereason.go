@@ -23,10 +23,32 @@ func (p Preference) String() string {
 
 // Reason explains the shares in a short phrase, such as "local affinity".
 func (d Decision) Reason() string {
+	near := Anywhere
+	for _, c := range d.Used() {
+		near = narrower(near, c.Near)
+	}
+	return d.ReasonWithin(near)
+}
+
+// ReasonWithin is Reason for a decision among a subset of the backends.
+func (d Decision) ReasonWithin(near Near) string {
 	used := d.Used()
 	if len(used) == 0 {
 		return "no ready backend"
 	}
+	switch reason := d.clustersReason(used); {
+	case near == Anywhere:
+		return reason
+	case reason == noPreference:
+		return string(near) + " backends"
+	default:
+		return reason + "; " + string(near) + " backends"
+	}
+}
+
+const noPreference = "all ready backends"
+
+func (d Decision) clustersReason(used []ClusterShare) string {
 	p, first, last := d.preference, used[0], used[len(used)-1]
 	switch {
 	case first.Weight > 0:
@@ -45,7 +67,7 @@ func (d Decision) Reason() string {
 	case len(p.Weights)+len(p.Failover)+len(p.Tiers) > 0:
 		return "failover: no ready backend in the preferred clusters"
 	case p.Affinity == "" || p.Affinity == AffinityNone:
-		return "all ready backends"
+		return noPreference
 	case first.Rank == 0:
 		return string(p.Affinity) + " affinity"
 	case p.Affinity == AffinityNearest:

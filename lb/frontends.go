@@ -87,7 +87,7 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, g
 				continue
 			}
 			done[key] = true
-			f := c.frontend(owner, FrontendKey{Address: ip, Port: p.Port, Protocol: p.Protocol}, c.internalTarget(key))
+			f := c.frontend(owner, FrontendKey{Address: ip, Port: p.Port, Protocol: p.Protocol}, c.internalTarget(key, p))
 			f.L7, f.PolicyOnly = c.isL7(p), !c.view.serves(owner)
 			f.Routed = f.L7 && c.view.isParent(p)
 			f.Restricted, f.Closed = c.view.Restricts(p.key()), c.view.whyClosed(p)
@@ -101,8 +101,8 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, g
 }
 
 // internalTarget returns the subset of a port's backends that its cluster IPs use.
-func (c *claims) internalTarget(key PortKey) PortKey {
-	if key.Near = c.view.Near[key]; c.view.internalLocal() {
+func (c *claims) internalTarget(key PortKey, p ServicePort) PortKey {
+	if key.Near = c.view.near(key, c.isL7(p)); c.view.internalLocal() {
 		key.NodeLocal, key.Near = true, Anywhere
 	}
 	return key
@@ -124,9 +124,9 @@ func (c *claims) publish(own *Service) {
 	add := func(ip netip.Addr, port uint16, p ServicePort, sources Sources, reason string) {
 		target, local := portKey(own.Name, p, ip), own.ExternalLocal
 		if c.view.routesEverywhere(p) { // The proxy serves it as the cluster IP.
-			target, local = c.internalTarget(target), false
+			target, local = c.internalTarget(target, p), false
 		} else {
-			target.Near = c.view.Near[target]
+			target.Near = c.view.near(target, c.l7Target(own, p, ip).IsValid())
 		}
 		inside := c.frontend(own, FrontendKey{Address: ip, Port: port, Protocol: p.Protocol}, target)
 		if local {

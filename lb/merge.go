@@ -22,6 +22,11 @@ type ServiceView struct {
 	// topology hints select a subset of backends; see [HintCount].
 	Zone string
 	Near map[PortKey]Near
+	// Distribution is from [DistributionOf]. For a global service that has one,
+	// Subsets replaces Near, and InZone reports whether a node is in this one's zone.
+	Distribution Near
+	Subsets      map[PortKey]Subsets
+	InZone       func(cluster, node string) bool
 	// Peers holds the peers' IDs by name. Nearest lists those whose RTT is known, in
 	// the order of [ByRTT].
 	Peers   map[string]uint8
@@ -188,6 +193,7 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 			Terminating: b.Terminating,
 			Drained:     owner.Global && v.Drained[b.Cluster],
 			Hinted:      v.hinted(b.Hints),
+			Proximity:   proximity(v, &b),
 		}
 		targets = append(targets, target)
 		for _, part := range v.parts(target, b) {
@@ -201,8 +207,7 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 }
 
 // parts returns the subset ports that t belongs to, in addition to the whole
-// port. Hints filter only the local cluster's backends, so remote backends
-// always belong to the subset in use.
+// port.
 func (v ServiceView) parts(t Target, b Backend) (ports []PortKey) {
 	add := func(set func(*PortKey)) {
 		port := t.Port
@@ -212,11 +217,7 @@ func (v ServiceView) parts(t Target, b Backend) (ports []PortKey) {
 	if v.nodeLocal(b) {
 		add(func(p *PortKey) { p.NodeLocal = true })
 	}
-	near := t.Hinted.near()
-	if part := v.Near[t.Port]; !t.Local && part != Anywhere {
-		near = []Near{part}
-	}
-	for _, part := range near {
+	for _, part := range nearParts(&v, &t) {
 		add(func(p *PortKey) { p.Near = part })
 	}
 	return ports

@@ -72,7 +72,7 @@ func WithReadiness(candidates []Candidate, all []Readiness) []Candidate {
 }
 
 // readiness lists the clusters that have unready pods or are ramping up.
-func (v ServiceView) readiness(port PortKey) (all []Readiness) {
+func readiness(v ServiceView, port PortKey) (all []Readiness) {
 	for _, s := range byID(v.participants()) {
 		if r := (Readiness{s.Cluster, int(s.Unready), v.Ramps[port][s.Cluster].Withheld}); r.Unready+r.Withheld > 0 {
 			all = append(all, r)
@@ -83,17 +83,17 @@ func (v ServiceView) readiness(port PortKey) (all []Readiness) {
 
 // Candidates returns the Counts of a whole port, including their readiness.
 func (v ServiceView) Candidates(port PortKey) []Candidate {
-	return WithReadiness(v.Counts[port], v.readiness(port))
+	return WithReadiness(v.Counts[port], readiness(v, port))
 }
 
 // addReadiness sets a route's Readiness. Without a threshold it applies only to an
 // affinity, because a failover order may stand for an active-passive service.
-func (v ServiceView) addReadiness(r *Route) {
+func addReadiness(v ServiceView, r *Route) {
 	switch o := &r.Options; {
 	case !r.Port.Whole():
 		o.MinReady.Count = 0 // Like the number of unready pods, it is a whole cluster's.
 	case !o.MinReady.IsZero() || o.Affinity != AffinityNone:
-		r.Readiness = v.readiness(r.Port)
+		r.Readiness = readiness(v, r.Port)
 	}
 }
 

@@ -44,7 +44,7 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 		r.Problems = append(r.Problems, Problem{view.Self, "mesh routes", "they do not apply, because " + olderNodes})
 	}
 	r.ByCluster, r.Nearest = l4.byCluster, l4.split != nil && l4.split.Nearest
-	if l4.counted {
+	if l4.counted || view.zonal() {
 		r.Counted = new(l4.preference)
 	}
 	r.Frontends, r.Refused = resolveClaims(claims, true)
@@ -60,10 +60,10 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 		r.Routes = view.routes(unguarded, options)
 	}
 	for i := range r.Routes {
-		view.addReadiness(&r.Routes[i])
+		addReadiness(view, &r.Routes[i])
 	}
 	for i := range r.Routed {
-		view.addReadiness(&r.Routed[i].Route)
+		addReadiness(view, &r.Routed[i].Route)
 	}
 	return r
 }

@@ -95,20 +95,26 @@ func (v ServiceView) routedAnnotations(governing *Service) (annotations map[stri
 	if !derived {
 		return governing.Annotations, "the annotations in cluster " + governing.Cluster
 	}
-	exports := map[string]Export{}
-	for _, s := range v.participants() {
-		if e, ok := s.Export(); ok {
-			exports[s.Cluster] = e
-		}
-	}
-	if len(exports) > 0 {
-		annotations = MergeExports(exports).Annotations
-	}
+	annotations = importOf(v.participants()).Annotations
 	maps.DeleteFunc(annotations, func(key, _ string) bool {
 		return key != AnnotationAffinity && key != AnnotationAlgorithm && key != AnnotationL7Algorithm &&
 			!strings.HasPrefix(key, "causeway.io/")
 	})
 	return annotations, "the exportedAnnotations of ServiceExport " + name.String()
+}
+
+// importOf merges the exports of derived Services, if there are any.
+func importOf(declared []*Service) Import {
+	exports := map[string]Export{}
+	for _, s := range declared {
+		if e, ok := s.Export(); ok {
+			exports[s.Cluster] = e
+		}
+	}
+	if len(exports) == 0 {
+		return Import{}
+	}
+	return MergeExports(exports)
 }
 
 // RoutedAffinity returns the cluster affinity of a UDPRoute's packets to the

@@ -89,6 +89,8 @@ type Service struct {
 	// SessionAffinity is how long a client keeps its backend after its last
 	// connection, in seconds; 0 disables it.
 	SessionAffinity uint32 `json:"sessionAffinity,omitempty"`
+	// TrafficDistribution is the unparsed value from the manifest.
+	TrafficDistribution string `json:"trafficDistribution,omitempty"`
 	// Unready counts the pods that should be backends but are not ready, without a
 	// rollout's surge. It is 0 without Kubernetes, and from agents before 0.5.0.
 	Unready uint16 `json:"unready,omitempty"`
@@ -164,7 +166,7 @@ type PortKey struct {
 	Family   Family   `json:"family"`
 	// NodeLocal selects only the backends on this node.
 	NodeLocal bool `json:"nodeLocal,omitempty"`
-	// Near limits the local cluster's backends to those hinted for this node. It
+	// Near limits the backends to those that topology selects for this node. It
 	// is mutually exclusive with NodeLocal.
 	Near Near `json:"near,omitempty"`
 }
@@ -273,6 +275,8 @@ type Target struct {
 	// Copies is the number of slots that the target has in the datapath, which
 	// weights it. 0 means 1.
 	Copies uint16 `json:"copies,omitempty"`
+	// Proximity is set if the service's trafficDistribution prefers the backend.
+	Proximity Near `json:"proximity,omitempty"`
 	// Hinted describes how the backend's hints apply to this node.
 	Hinted Hinted `json:"-"`
 }

@@ -113,7 +113,7 @@ func (s Share) divide() (parts [][]Target, fractions []float64) {
 	var unweighted []Target
 	for _, c := range Decide(s.Split.Preference(s.Affinity), candidates).Used() {
 		part := slices.DeleteFunc(slices.Clone(s.Targets), func(t Target) bool {
-			return t.Cluster != c.Cluster || t.Quarantined != failsOpen
+			return t.Cluster != c.Cluster || t.Quarantined != failsOpen || !c.Near.Includes(t.Proximity)
 		})
 		if c.Weight > 0 {
 			parts, fractions = append(parts, part), append(fractions, c.Share)

@@ -122,13 +122,13 @@ func (o *l4Options) prefer(v ServiceView, route *L7Options) {
 	}
 	o.byCluster = p.Affinity == AffinityNearest || len(p.Weights)+len(p.Failover)+len(p.Tiers) > 0
 	if o.preference = p; o.byCluster {
-		o.split = v.fixedSplit(p)
+		o.split = fixedSplit(v, p)
 	}
 	o.counted = len(p.Tiers) > 0 || p.Spills() && (o.byCluster || p.Affinity != AffinityNone)
 }
 
 // clusterID returns 0 for an unknown cluster.
-func (v ServiceView) clusterID(name string) uint8 {
+func clusterID(v ServiceView, name string) uint8 {
 	if s := v.Of(name); s != nil {
 		return s.ClusterID
 	}
@@ -139,14 +139,14 @@ func (v ServiceView) clusterID(name string) uint8 {
 }
 
 // knownClusters returns all clusters as candidates without backends.
-func (v ServiceView) knownClusters() (all []Candidate) {
+func knownClusters(v ServiceView) (all []Candidate) {
 	names := slices.AppendSeq([]string{v.Self}, maps.Keys(v.Peers))
 	for i := range v.Declared {
 		names = append(names, v.Declared[i].Cluster)
 	}
 	slices.Sort(names)
 	for _, name := range slices.Compact(names) {
-		if v.clusterID(name) != 0 {
+		if clusterID(v, name) != 0 {
 			all = append(all, Candidate{Cluster: name, Local: name == v.Self})
 		}
 	}
@@ -157,12 +157,12 @@ func (v ServiceView) knownClusters() (all []Candidate) {
 // none. A peer is listed even if it has not declared the service, because after
 // an agent's restart the datapath may have backends whose declaration has not been
 // read yet.
-func (v ServiceView) fixedSplit(p Preference) *Split {
+func fixedSplit(v ServiceView, p Preference) *Split {
 	split := &Split{Nearest: p.Affinity == AffinityNearest}
 	unlisted, _ := p.rank(Candidate{})
-	for _, c := range Decide(p, v.knownClusters()).Ranked() {
+	for _, c := range Decide(p, knownClusters(v)).Ranked() {
 		if c.Rank < unlisted {
-			split.Clusters = append(split.Clusters, SplitCluster{c.Cluster, v.clusterID(c.Cluster), uint32(c.Weight)})
+			split.Clusters = append(split.Clusters, SplitCluster{c.Cluster, clusterID(v, c.Cluster), uint32(c.Weight)})
 		}
 	}
 	if len(split.Clusters) == 0 {
@@ -190,12 +190,12 @@ func (v ServiceView) splitOf(o *l4Options, port PortKey) *Split {
 	}
 	split := &Split{Nearest: o.preference.Affinity == AffinityNearest, Setting: o.preference.String(), Reason: d.Reason()}
 	add := func(c ClusterShare, weight int) {
-		if id := v.clusterID(c.Cluster); id != 0 {
+		if id := clusterID(v, c.Cluster); id != 0 {
 			split.Clusters = append(split.Clusters, SplitCluster{c.Cluster, id, uint32(weight)})
 		}
 	}
 	if v.Syncing {
-		for _, c := range Decide(o.preference, v.knownClusters()).Ranked() {
+		for _, c := range Decide(o.preference, knownClusters(v)).Ranked() {
 			if c.Rank < used[0].Rank {
 				add(c, 0)
 			}

@@ -60,8 +60,13 @@ const failOpen = "fail open: all backends are quarantined"
 // frontend while no proxy runs.
 func servingAt(s *api.Service, f *lb.Frontend) *api.Serving {
 	var targets []lb.Target
+	far := map[string]bool{}
 	for _, b := range s.Backends {
 		if b.Port == f.ServicePort && b.Status.Error == "" {
+			if !b.Quarantined && !f.ServicePort.Near.Includes(b.Proximity) {
+				far[b.Cluster] = true
+			}
+			b.Proximity = lb.Anywhere // The datapath uses all targets of a subset.
 			targets = append(targets, b.Target)
 		}
 	}
@@ -85,6 +90,8 @@ func servingAt(s *api.Service, f *lb.Frontend) *api.Serving {
 		reason = "internalTrafficPolicy: Local"
 	case split != nil && split.Reason != "":
 		reason = split.Reason
+	case !slices.ContainsFunc(d.Used(), func(c lb.ClusterShare) bool { return far[c.Cluster] }):
+		reason = d.ReasonWithin(f.ServicePort.Near)
 	}
 	return newServing(s, shares, reason)
 }

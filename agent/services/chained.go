@@ -12,6 +12,7 @@ func (b *Deriver) LeaveLocalL7() { b.views.leaveLocalL7 = true }
 // onNode notes a node that has changed.
 func (b *Deriver) onNode(read statedb.ReadTxn, n identity.Node, gone bool) error {
 	b.markServicesAt(read, n.Address)
+	b.onLocality(read, n, gone)
 	if !b.node.Chained || b.node.Numbered() || n.Cluster != b.node.Cluster {
 		return nil
 	}

@@ -82,6 +82,7 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 	}
 	b.views = &viewer{
 		tables: tables, node: &b.node, clusters: b.clusters, uses: b.uses, near: b.targets.near, steering: b.steering,
+		localities: map[identity.NodeName]identity.Locality{},
 	}
 	b.views.addresses.Store(&[]netip.Addr{node.Address})
 	b.udpRows = &udpWriter{
@@ -181,6 +182,7 @@ func (b *Deriver) inputs() *table.Follow {
 		}),
 		table.Each(t.Peers, func(read statedb.ReadTxn, p table.Peer, gone bool) error {
 			b.clusters.onPeer(p, gone)
+			b.steering.onPeer(p, gone)
 			b.dirtyNodes = b.nodesOf(read, p.Name, b.dirtyNodes)
 			return nil
 		}),

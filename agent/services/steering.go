@@ -23,14 +23,17 @@ type steering struct {
 	ramping map[lb.Name]time.Time
 	// declared has the last seen global declarations, by a hash of their keys.
 	declared map[uint64]declaration
+	// scoped holds the peers to which only some namespaces are exported.
+	scoped map[string]bool
 }
 
 // steered is the state of one such service.
 type steered struct {
 	preference *lb.Preference
-	// counts and ramps are as in lb.ServiceView.
-	counts map[lb.PortKey][]lb.Candidate
-	ramps  map[lb.PortKey]map[string]lb.Ramp
+	// counts, ramps and subsets are as in lb.ServiceView.
+	counts  map[lb.PortKey][]lb.Candidate
+	ramps   map[lb.PortKey]map[string]lb.Ramp
+	subsets map[lb.PortKey]lb.Subsets
 }
 
 // declaration is a service's number of unready pods, and a hash of all else.
@@ -44,7 +47,7 @@ var declarationSeed = maphash.MakeSeed()
 func newSteering(tables *table.Tables) *steering {
 	return &steering{
 		tables: tables, services: map[lb.Name]*steered{}, changed: map[lb.Name]struct{}{},
-		ramping: map[lb.Name]time.Time{}, declared: map[uint64]declaration{},
+		ramping: map[lb.Name]time.Time{}, declared: map[uint64]declaration{}, scoped: map[string]bool{},
 	}
 }
 
@@ -65,6 +68,16 @@ func (s *steering) onService(service lb.Service, gone bool) (affectsTargets bool
 	}
 	s.changed[service.Name] = struct{}{}
 	return false
+}
+
+func (s *steering) onPeer(p table.Peer, gone bool) {
+	scoped := !gone && !p.Scope.Export.All()
+	if scoped != s.scoped[p.Name] {
+		s.markAll()
+	}
+	if s.scoped[p.Name] = true; !scoped {
+		delete(s.scoped, p.Name)
+	}
 }
 
 // track starts or stops counting a service's targets; see lb.Resolution.Counted.
@@ -103,7 +116,7 @@ func (s *steering) count(t *lb.Target, n int) {
 // describe adds a service's state to its view.
 func (s *steering) describe(name lb.Name, view *lb.ServiceView) {
 	if service := s.services[name]; service != nil {
-		view.Counts, view.Ramps = service.counts, service.ramps
+		view.Counts, view.Ramps, view.Subsets = service.counts, service.ramps, service.subsets
 	}
 }
 
@@ -137,6 +150,22 @@ func (s *steering) advanceRamps(name lb.Name, view *lb.ServiceView, now time.Tim
 		}
 		service.ramps[port] = ramps
 	}
+}
+
+// selectSubsets updates a service's subsets, and reports whether they have changed.
+func (s *steering) selectSubsets(name lb.Name, view *lb.ServiceView) bool {
+	service := s.services[name]
+	if service == nil {
+		return false
+	}
+	before := service.subsets
+	service.subsets = map[lb.PortKey]lb.Subsets{}
+	for port := range service.counts {
+		if subsets := lb.Decide(*service.preference, view.Candidates(port)).Subsets(s.scoped); len(subsets) > 0 {
+			service.subsets[port] = subsets
+		}
+	}
+	return !maps.EqualFunc(before, service.subsets, maps.Equal)
 }
 
 // expire marks the services whose ramps are due as changed.
@@ -179,12 +208,25 @@ func (b *Deriver) applySteering(txn statedb.WriteTxn) error {
 		if _, dirty := b.dirty[name]; dirty {
 			continue
 		}
-		view := b.views.fullView(txn, name)
-		b.steering.advanceRamps(name, &view, now)
-		if err := b.syncFrontendsAndRoutes(txn, name, view); err != nil {
+		if err := b.steer(txn, name, now); err != nil {
 			return err
 		}
 		delete(b.steering.changed, name)
 	}
 	return nil
+}
+
+// steer visits a service's targets only if its subsets change, as when a zone gets
+// its first backend. That may count backends which this step was not notified of,
+// so it repeats; see applyHintChanges.
+func (b *Deriver) steer(txn statedb.WriteTxn, name lb.Name, now time.Time) error {
+	for {
+		view := b.views.fullView(txn, name)
+		if b.steering.advanceRamps(name, &view, now); !b.steering.selectSubsets(name, &view) {
+			return b.syncFrontendsAndRoutes(txn, name, view)
+		}
+		if err := b.syncService(txn, name); err != nil {
+			return err
+		}
+	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/identity"
 	"causeway/lb"
 )
 
@@ -14,6 +15,33 @@ import (
 func (b *Deriver) SetZone(zone string) {
 	if old := b.views.zone.Swap(&zone); old == nil || *old != zone {
 		b.Recheck()
+	}
+}
+
+// inZone is lb.ServiceView.InZone.
+func (v *viewer) inZone(cluster, node string) bool {
+	return v.localities[v.node.NodeName()].SameZone(v.localities[identity.NodeName{Cluster: cluster, Node: node}])
+}
+
+// onLocality marks the services that may depend on a node's zone, if that has changed.
+func (b *Deriver) onLocality(read statedb.ReadTxn, n identity.Node, gone bool) {
+	name, localities := n.NodeName(), b.views.localities
+	before := localities[name]
+	if localities[name] = n.Locality; gone || n.Locality == (identity.Locality{}) {
+		delete(localities, name)
+	}
+	switch {
+	case localities[name] == before || len(b.steering.services) == 0:
+	case name == b.node.NodeName():
+		for service := range b.steering.services {
+			b.dirty[service] = struct{}{}
+		}
+	default:
+		for _, row := range b.tables.TargetsAt(read, name) {
+			if service := row.Object.Port.Service; b.steering.services[service] != nil {
+				b.dirty[service] = struct{}{}
+			}
+		}
 	}
 }
 

@@ -20,6 +20,8 @@ type viewer struct {
 	uses     *portUses
 	near     map[lb.PortKey]lb.Near // written by targetWriter
 
+	// localities holds those that are known. Only Run's goroutine uses it.
+	localities map[identity.NodeName]identity.Locality
 	// zone is the node's topology zone.
 	zone atomic.Pointer[string]
 	// addresses are the node addresses that serve node ports.
@@ -55,6 +57,9 @@ func (v *viewer) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view.Peers, view.Nearest, view.Drained = v.clusters.peers, v.clusters.nearest, v.clusters.drained
 	view.Syncing = v.clusters.held
 	v.steering.describe(name, &view)
+	if view.Distribution = lb.DistributionOf(view); view.Distribution != lb.Anywhere {
+		view.InZone = v.inZone
+	}
 	if zone := v.zone.Load(); zone != nil {
 		view.Zone = *zone
 	}

@@ -143,7 +143,7 @@ var servicesCases = []struct {
 	{name: "slices-of-one-address", spec: "ports: [{name: a, port: 80}, {name: b, port: 81}]", more: portSlice("a", 8080) + "---\n" + portSlice("b", 9001), asks: []serviceRequest{
 		{from: "pod1", url: named, want: "east-node1"}, {from: "pod2", url: "http://{ip}:81/hostname", want: "east-node1"}}},
 	{name: "traffic-distribution", spec: "type: NodePort, trafficDistribution: PreferSameNode, " + web, annotations: global, west: global, asks: []serviceRequest{
-		{from: "pod1", url: named, want: "east-node1 west"}, {from: "node2", url: named, want: "east-node2 west"}, {from: "outside", url: "http://{node2}:{port}/hostname", want: "east-node2 west"}}},
+		{from: "pod1", url: named, want: "east-node1"}, {from: "node2", url: named, want: "east-node2"}, {from: "outside", url: "http://{node2}:{port}/hostname", want: "east-node2"}}},
 	{name: "global", spec: "type: NodePort, " + web, annotations: global, west: global, asks: []serviceRequest{
 		{from: "pod1", url: named, want: "all"}, {from: "node2", url: named, want: "all"}, {from: "outside", url: "http://{node1}:{port}/hostname", want: "all"},
 		{from: "west", url: "http://global/hostname", want: "all"}, {from: "west", url: named, want: "all"}}},

@@ -22,3 +22,19 @@ func TestUnreadyPodsSpillAndTerminatingOnesDoNot(t *testing.T) {
 		t.Errorf("with 1 of 5 ready: %v, want 28%% in east", by)
 	}
 }
+
+func TestRequestsLeaveOnlyAnUnhealthyZone(t *testing.T) {
+	b := newBench(nil).fill(2, "east", "west")
+	near := target("west", 1)
+	near.Proximity = lb.SameZone
+	b.Apply([]state.Update{{Target: near}})
+	if by, endpoints := b.picks(t, 90); by["west"] != 90 || len(endpoints) != 1 {
+		t.Errorf("with a backend in the zone: %v", endpoints)
+	}
+	for _, e := range b.port().Endpoints() {
+		e.SetHealthy(e.Target() != near, "503")
+	}
+	if by, _ := b.picks(t, 90); by["east"] != 60 {
+		t.Errorf("after it has failed: %v", by)
+	}
+}

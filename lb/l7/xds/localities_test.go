@@ -32,3 +32,16 @@ func TestSpilloverNeedsAThreshold(t *testing.T) {
 		}
 	}
 }
+
+func TestOtherZonesComeBeforeTheNextRank(t *testing.T) {
+	for affinity, want := range map[lb.Affinity]string{
+		lb.AffinityNone:  "0 east 1 1, 0 west 1 1, 1 eastfar 1 1, 1 northfar 1 1",
+		lb.AffinityLocal: "0 east 1 1, 1 eastfar 1 1, 2 west 1 1, 3 northfar 1 1",
+	} {
+		if got := describeLocalities(&lb.Route{Options: lb.L7Options{Affinity: affinity}},
+			lb.Target{Cluster: "east", Proximity: lb.SameZone}, lb.Target{Cluster: "east"},
+			lb.Target{Cluster: "west", Proximity: lb.SameZone}, lb.Target{Cluster: "north"}); got != want {
+			t.Errorf("affinity %s: got %q, want %q", affinity, got, want)
+		}
+	}
+}

@@ -141,7 +141,7 @@ func endpointsOf(
 	out := &endpoint.ClusterLoadAssignment{ClusterName: r.Port.String()}
 	for _, l := range localities(rows, r, targets) {
 		group := &endpoint.LocalityLbEndpoints{
-			Locality: &core.Locality{Region: "causeway", Zone: l.cluster},
+			Locality: &core.Locality{Region: "causeway", Zone: l.cluster, SubZone: l.subZone},
 			Priority: uint32(l.priority), LoadBalancingWeight: wrapperspb.UInt32(uint32(l.weight)),
 		}
 		for _, t := range l.targets {

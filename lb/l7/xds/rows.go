@@ -25,6 +25,7 @@ type Rows struct {
 // from 0, as gRPC requires.
 type locality struct {
 	cluster  string
+	subZone  string
 	priority int
 	weight   int
 	targets  []lb.Target
@@ -41,20 +42,33 @@ func localities(rows *Rows, r *lb.Route, targets []lb.Target) []locality {
 		byCluster[t.Cluster] = append(byCluster[t.Cluster], t)
 	}
 	var out []locality
-	d := rows.decide(r, targets)
-	// gRPC leaves a priority only if it has no backend, so spillover needs weights.
-	spills := !r.Options.MinReady.IsZero()
-	for _, c := range d.Clusters {
-		l := locality{cluster: c.Cluster, priority: c.Rank, weight: cmp.Or(c.Weight, c.Ready, 1), targets: byCluster[c.Cluster]}
-		if spills && c.Share > 0 {
-			l.priority, l.weight = -1, c.ScaledShare()
-			if c.Ready < len(l.targets) { // Envoy would reduce the weight for these again.
-				l.targets = slices.DeleteFunc(l.targets, func(t lb.Target) bool { return t.Quarantined })
-			}
-		}
-		out = append(out, l)
+	for _, c := range rows.decide(r, targets).Clusters {
+		out = append(out, localitiesOf(c, byCluster[c.Cluster], !r.Options.MinReady.IsZero())...)
 	}
 	return withoutGaps(out)
+}
+
+// localitiesOf returns a cluster's locality. The backends that trafficDistribution
+// excludes form a second one, which comes before the clusters of the next rank.
+func localitiesOf(c lb.ClusterShare, targets []lb.Target, spills bool) []locality {
+	ready := c.ReadyIn(c.Near)
+	near := locality{cluster: c.Cluster, priority: 2 * c.Rank, weight: cmp.Or(c.Weight, ready, 1)}
+	far := locality{cluster: c.Cluster, subZone: "far", priority: 2*c.Rank + 1, weight: cmp.Or(c.Weight, c.Ready-ready, 1)}
+	// gRPC leaves a priority only if it has no backend, so spillover needs weights.
+	if spills = spills && c.Share > 0; spills {
+		near.priority, near.weight = -1, c.ScaledShare()
+	}
+	for _, t := range targets {
+		switch {
+		case t.Quarantined && c.Ready < len(targets) && (spills || c.Near != lb.Anywhere):
+			// Envoy would move traffic away for it, on top of the decision.
+		case c.Near.Includes(t.Proximity):
+			near.targets = append(near.targets, t)
+		default:
+			far.targets = append(far.targets, t)
+		}
+	}
+	return slices.DeleteFunc([]locality{near, far}, func(l locality) bool { return len(l.targets) == 0 })
 }
 
 func (rows *Rows) decide(r *lb.Route, targets []lb.Target) lb.Decision {
