@@ -136,6 +136,8 @@ type Who struct {
 	Workload     string            `json:"workload,omitempty"`
 	WorkloadKind string            `json:"workloadKind,omitempty"`
 	Labels       map[string]string `json:"labels,omitempty"`
+	// Locality is that of Node.
+	Locality identity.Locality `json:"locality,omitzero"`
 	// Real is the IP in the end's own cluster, if the record has an alias IP.
 	Real netip.Addr `json:"realIP,omitzero"`
 	// Names are DNS names that the other end has resolved to this IP.

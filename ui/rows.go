@@ -105,6 +105,8 @@ func (m *mesh) endView(e flow.End) endView {
 	v.Facts.add("Pod", who.Pod)
 	v.Facts.link("Workload", strings.TrimSpace(who.WorkloadKind+" "+who.Workload), link("/flows", vertexFilters("", e.Vertex())...))
 	v.Facts.add("Node", who.Node)
+	v.Facts.add("Zone", strings.TrimSpace(who.Locality.Zone+" "+who.Locality.ZoneID))
+	v.Facts.add("Region", who.Locality.Region)
 	v.Facts.add("Address", address)
 	if who.Real.IsValid() {
 		v.Facts.add("Real IP", who.Real.String())

@@ -81,7 +81,7 @@ func TestDashboardsMatchChart(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "new")
 	got := runCLI(t, nil, "dashboards", "--out", dir)
 	files := strings.Fields(got.out)
-	if got.code != cli.ExitOK || len(files) != 5 {
+	if got.code != cli.ExitOK || len(files) != 6 {
 		t.Fatalf("got %+v", got)
 	}
 	for _, file := range files {

@@ -14,7 +14,7 @@ import (
 // Files returns each dashboard's JSON by file name.
 func Files() map[string][]byte {
 	files := map[string][]byte{}
-	for _, d := range []dashboard{mesh(), services(), gateway(), policy(), node()} {
+	for _, d := range []dashboard{mesh(), services(), gateway(), policy(), node(), cost()} {
 		var text bytes.Buffer
 		encoder := json.NewEncoder(&text)
 		encoder.SetIndent("", "  ")
@@ -51,6 +51,8 @@ type variable struct {
 	regex string
 	// single has no "All" option.
 	single bool
+	// text is the default of a text box, which has no query.
+	text string
 }
 
 var (
@@ -96,6 +98,9 @@ func (d dashboard) render() object {
 }
 
 func (v variable) render(d dashboard) object {
+	if v.text != "" {
+		return object{"name": v.name, "label": v.label, "type": "textbox", "query": v.text, "current": object{"text": v.text, "value": v.text}}
+	}
 	const onTimeRangeChange, alphabetical = 2, 1
 	query := d.expand(v.query)
 	out := object{

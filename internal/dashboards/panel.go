@@ -13,6 +13,7 @@ const (
 	seconds   = "s"
 	duration  = "dtdurations"
 	ratio     = "percentunit"
+	dollars   = "currencyUSD"
 )
 
 type panel struct {

@@ -139,6 +139,7 @@ type grafanaDashboard struct {
 type grafanaVariable struct {
 	Name, Type, Definition, Regex string
 	AllValue                      string
+	Query                         any
 }
 
 func readDashboards(t *testing.T, pattern string, want int) (all []grafanaDashboard) {
@@ -208,6 +209,7 @@ func (p *prometheus) emptyQueries(d grafanaDashboard, selection map[string]strin
 	values := maps.Clone(grafanaRanges)
 	for _, v := range d.Templating.List {
 		if v.Type != "query" {
+			values[v.Name] = fmt.Sprint(v.Query)
 			continue
 		}
 		options, err := p.options(v, values)

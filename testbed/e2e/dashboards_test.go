@@ -19,6 +19,7 @@ import (
 
 	"causeway/agent"
 	"causeway/agent/api"
+	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
@@ -75,7 +76,7 @@ func TestDashboards(t *testing.T) {
 		"cluster": "east", "node": "node1", "namespace": "default", "gateway": "Gateway/default/web", "route": "HTTPRoute/default/shop",
 		"source_namespace": "default",
 	}
-	for _, d := range readDashboards(t, "../../deploy/helm/causeway/dashboards/*.json", 5) {
+	for _, d := range readDashboards(t, "../../deploy/helm/causeway/dashboards/*.json", 6) {
 		for _, selection := range []map[string]string{nil, chosen} {
 			b.eventually(d.Title, func() string { return text.emptyQueries(d, selection) })
 		}
@@ -104,7 +105,9 @@ func (b flowBed) agentConfig(node string) (cfg agent.Config, file string) {
 
 func newMonitoredBed(t *testing.T) monitoredBed {
 	b := monitoredBed{exported: filepath.Join(t.TempDir(), "flows.json")}
-	b.policyBed = newPolicyBed(t, testbed.Options{})
+	b.policyBed = newPolicyBed(t, testbed.Options{Localities: map[string]identity.Locality{
+		"east": {Region: "eu", Zone: "a"}, "east/node2": {Zone: "b"}, "west": {Region: "us", Zone: "a"},
+	}})
 	cfg, file := b.agentConfig("east/node1")
 	cfg.Flows.Export.File.Path = b.exported
 	doc, err := yaml.Marshal(cfg)

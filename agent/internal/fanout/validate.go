@@ -230,6 +230,7 @@ func cleanEnd(e flow.End, of owner, aliases identity.Aliases) flow.End {
 	}
 	e = localized(e, of.Name, aliases)
 	cleanAll(maxName, &e.Node, &e.Namespace, &e.Pod, &e.Workload, &e.WorkloadKind)
+	e.Locality = e.Locality.Sanitized()
 	size, labels := 0, make(map[string]string, min(len(e.Labels), maxList))
 	for key, value := range e.Labels {
 		// An entry's overhead counts, or many short labels would take more.

@@ -105,6 +105,7 @@ func (u *update) connection() {
 	u.add(ports, &u.forward, r.Added.Packets, labels{values: [4]string{r.Protocol}, port: int32(r.Destination.Port)})
 	if !endsAtProxy(r) {
 		u.clusters()
+		u.zones()
 		u.balanced()
 	}
 }

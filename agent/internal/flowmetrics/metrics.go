@@ -74,6 +74,8 @@ const (
 	clusterConnections
 	clusterSent
 	clusterReceived
+	crossingBytes
+	zoneBytes
 	serviceConnections
 	serviceFailures
 	serviceSent
@@ -120,6 +122,13 @@ var metrics = [metricCount]metric{
 	clusterReceived: ownMetric("cluster_received_bytes_total",
 		"IP bytes from one cluster to another or the same, counted at the receiving node.",
 		"source_cluster", "destination_cluster"),
+
+	crossingBytes: ownMetric("crossing_bytes_total",
+		"IP bytes between nodes in both directions, counted at the client's node. `crossing` is `none`, `zone`, `region` or `unknown`.",
+		"service", "crossing", "ENDS").joining(2),
+	zoneBytes: ownMetric("zone_bytes_total",
+		"IP bytes between nodes from one zone to another or the same, counted at the client's node.",
+		"source_region", "source_zone", "destination_region", "destination_zone"),
 
 	serviceConnections: ownMetric("service_connections_total", "Connections to a Service that were balanced at L4.",
 		"service", "ENDS").joining(2),

@@ -60,7 +60,8 @@ func newDirectory(tables *table.Tables, self identity.Node) (*directory, error) 
 func (d *directory) refresh(now time.Time) <-chan struct{} {
 	t, before := d.tables, d.read
 	d.now, d.read = now, t.DB.ReadTxn()
-	d.revision = t.Addresses.Revision(d.read) + t.Identities.Revision(d.read) + t.Peers.Revision(d.read)
+	d.revision = t.Addresses.Revision(d.read) + t.Identities.Revision(d.read) + t.Peers.Revision(d.read) +
+		t.Nodes.Revision(d.read)
 	d.frontendRevision = t.Frontends.Revision(d.read)
 	d.refreshAliases()
 	if d.changes == nil {

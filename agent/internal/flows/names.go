@@ -76,7 +76,8 @@ func (ns *names) external(key endKey) bool {
 // the key's outdated entry. Either may be nil.
 func (ns *names) update(key endKey, node, current *identity.Address, old *resolved) *resolved {
 	former := ns.formerPod(key.ip)
-	if old != nil && old.pod != nil && old.who.Labels != nil && old.pod == cmp.Or(current, former.Address) {
+	if old != nil && old.pod != nil && old.who.Labels != nil && old.pod == cmp.Or(current, former.Address) &&
+		old.who.Locality == ns.locality(old.who) {
 		old.revision = ns.revision // It also keeps a deleted identity's labels.
 		return old
 	}
@@ -110,7 +111,7 @@ func (ns *names) resolvePod(pod *identity.Address, key endKey) *resolved {
 	if namespace := who.Labels[identity.NamespaceLabel]; namespace != "" && namespace != who.Namespace {
 		return ns.resolveOther(ns.node(key.ip), key) // The row is of the IP's previous pod.
 	}
-	who.Real = ns.tables.RealAddress(ns.read, who.Cluster, key.ip)
+	who.Real, who.Locality = ns.tables.RealAddress(ns.read, who.Cluster, key.ip), ns.locality(who)
 	return &resolved{who: who, identity: n, pod: pod}
 }
 
@@ -126,8 +127,16 @@ func (ns *names) resolveOther(node *identity.Address, key endKey) *resolved {
 	default:
 		r.who = &flow.Who{Cluster: ns.aliases.match(key.ip), Workload: n.String()}
 	}
-	r.who.Real = ns.tables.RealAddress(ns.read, r.who.Cluster, key.ip)
+	r.who.Real, r.who.Locality = ns.tables.RealAddress(ns.read, r.who.Cluster, key.ip), ns.locality(r.who)
 	return r
+}
+
+// locality returns where an end's node is, or was before it was deleted.
+func (ns *names) locality(who *flow.Who) identity.Locality {
+	if n := get(ns.directory, ns.tables.Nodes, identity.Node{Cluster: who.Cluster, Name: who.Node}); n != nil {
+		return n.Locality
+	}
+	return who.Locality
 }
 
 func (ns *names) describePod(pod *identity.Address, n identity.Number) *flow.Who {

@@ -19,7 +19,7 @@ func NewDashboardsCommand(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "dashboards --out DIRECTORY",
 		Short: "Write the Grafana dashboards",
-		Long: `Write the Grafana dashboards for the mesh, Services, gateways, policies and nodes as JSON files,
+		Long: `Write Grafana dashboards for the mesh, Services, gateways, policies, nodes and cost as JSON files,
 replacing earlier versions. Import or provision them in Grafana. The Helm chart has the same
 dashboards; set dashboards.enabled there.`,
 		Example: "  clustermesh dashboards --out dashboards",
