@@ -28,6 +28,9 @@ func (c *Config) check() error {
 	if err := identity.CheckCluster(info); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
+	if _, err := lb.NewClusterLabels(c.Cluster.Labels); err != nil {
+		return fmt.Errorf("cluster.labels: %w", err)
+	}
 	if err := lb.CheckName("node.name", c.Node.Name); err != nil {
 		return err
 	}

@@ -119,6 +119,10 @@ type ClusterConfig struct {
 	// mode. podCIDRs is then optional, because the ranges in use are discovered,
 	// and node.podCIDRs is not used. Default false.
 	RouteByAddress bool `json:"routeByAddress,omitempty"`
+	// Up to 16 labels of this cluster, such as {area: eu}, for the annotations
+	// causeway.io/prefer and causeway.io/only-clusters. Peers see them. The label
+	// region defaults to node.region.
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // PolicyConfig holds the policy mode, which should be the same on all nodes.

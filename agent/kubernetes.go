@@ -54,7 +54,7 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 		}
 		if n.There {
 			p.gatewayPath.setNode(n)
-			p.node.own.SetLocality(ctx, p.cfg.locality(n.Locality))
+			p.node.own.SetLocality(ctx, p.cfg.Node.locality(n.Locality))
 		}
 		p.transit.client.Kick()
 		if n.There && p.cfg.Node.fromObject { // a cloud may assign or replace the ExternalIP at any time

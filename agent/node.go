@@ -23,6 +23,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/version"
+	"causeway/lb"
 )
 
 // nodePart describes this node, and is the source of the entries that it owns.
@@ -81,6 +82,7 @@ func (p *nodePart) Start(_ context.Context, r *runner) error {
 
 func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 	c := p.cfg
+	labels, _ := lb.NewClusterLabels(c.Cluster.Labels) // Config.check has validated them.
 	return identity.Node{
 		Cluster: c.Cluster.Name, ClusterID: c.Cluster.ID, Name: c.Node.Name, Instance: instance,
 		Address: c.Node.Address, OtherAddress: c.Node.OtherAddress, PublicAddress: c.publicAddress(c.Node.externalIPs),
@@ -90,7 +92,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
 		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true,
-		Release: version.Current(), Locality: c.locality(c.Node.labeled),
+		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels,
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 }

@@ -39,8 +39,8 @@ func (c *Config) publicAddress(externalIPs []netip.Addr) netip.Addr {
 }
 
 // locality returns the configured locality, completed by the Node's labels.
-func (c *Config) locality(labeled identity.Locality) identity.Locality {
-	return identity.Locality{Region: c.Node.Region, Zone: c.Node.Zone, ZoneID: c.Node.ZoneID}.Or(labeled).Sanitized()
+func (c *NodeConfig) locality(labeled identity.Locality) identity.Locality {
+	return identity.Locality{Region: c.Region, Zone: c.Zone, ZoneID: c.ZoneID}.Or(labeled).Sanitized()
 }
 
 // fillFromNode fills in the node's missing settings from its Kubernetes Node.

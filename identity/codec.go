@@ -58,7 +58,8 @@ type storedNode struct {
 	PublicAddress netip.Addr  `json:"publicAddress,omitzero"`
 	Transit       NodeTransit `json:"transit,omitzero"`
 	// These were added in 0.5.0.
-	Locality Locality `json:"locality,omitzero"`
+	Locality      Locality         `json:"locality,omitzero"`
+	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
 	Version
 }
 
@@ -90,6 +91,7 @@ func EncodeNode(n Node) []byte {
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		VXLANPort: n.VXLANPort, Release: n.Release, Bypasses: n.Bypasses,
 		PublicAddress: n.PublicAddress, Transit: n.Transit, Locality: n.Locality,
+		ClusterLabels: n.ClusterLabels,
 	})
 }
 
@@ -123,6 +125,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		VXLANPort: s.VXLANPort, Release: s.Release, Bypasses: s.Bypasses,
 		PublicAddress: s.PublicAddress, Transit: s.Transit, Locality: s.Locality.Sanitized(),
+		ClusterLabels: s.ClusterLabels.Sanitized(),
 	}
 	if err := checkNode(n); err != nil {
 		return Node{}, err

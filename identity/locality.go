@@ -3,6 +3,8 @@ package identity
 import (
 	"cmp"
 	"fmt"
+
+	"causeway/lb"
 )
 
 // Locality is where a node runs. Empty fields are unknown.
@@ -65,6 +67,14 @@ func (l Locality) Sanitized() Locality {
 		}
 	}
 	return l
+}
+
+// AnnouncedLabels returns the labels that the node gives its cluster.
+func (n *Node) AnnouncedLabels() lb.ClusterLabels {
+	if n.Locality.Region == "" {
+		return n.ClusterLabels
+	}
+	return n.ClusterLabels.Or(lb.ClusterLabels(lb.LabelRegion + "=" + n.Locality.Region))
 }
 
 // CheckLabelValue verifies that a setting is empty or a Kubernetes label value.

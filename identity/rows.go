@@ -136,6 +136,8 @@ type Node struct {
 	Subnets []netip.Prefix `json:"subnets,omitempty"`
 	// Locality is zero for agents before 0.5.0.
 	Locality Locality `json:"locality,omitzero"`
+	// ClusterLabels are from the agent's configuration; see [Node.AnnouncedLabels].
+	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
 	Version
 	// Local is true for the node that the agent runs on.
 	Local bool `json:"local,omitempty"`

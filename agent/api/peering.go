@@ -176,6 +176,10 @@ type Peer struct {
 	Declared bool `json:"declared,omitempty"`
 	// Scope is what this cluster exports to the peer and imports from it.
 	Scope scope.Scope `json:"scope,omitzero"`
+	// Labels are those that this cluster has assigned to the peer, and
+	// AnnouncedLabels those that the peer gives itself.
+	Labels          map[string]string `json:"labels,omitempty"`
+	AnnouncedLabels map[string]string `json:"announcedLabels,omitempty"`
 	// Visible is set only by "clustermesh peers NAME"; see [Client.PeerVisible].
 	Visible *PeerVisible `json:"visible,omitempty"`
 	// Drained means that the peer has moved its global services to other clusters.

@@ -319,7 +319,7 @@ func (p *Peers) applyScope(record peering.Peer) error {
 		return nil
 	}
 	now := c.Peer()
-	now.Scope = record.Scope
+	now.Scope, now.Labels = record.Scope, record.Labels
 	c.setPeer(now)
 	c.Follower.SetImport(now.Scope.Import)
 	return p.putRow(now)
@@ -335,7 +335,7 @@ func (p *Peers) putRow(record peering.Peer) error {
 	defer txn.Abort()
 	row := table.Peer{
 		Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases,
-		Path: record.Path, Scope: record.Scope,
+		Path: record.Path, Scope: record.Scope, Labels: record.Labels,
 	}
 	old, _, had := p.cfg.Tables.Peers.Get(txn, p.cfg.Tables.Peers.ByKey(row.Name))
 	if len(row.Aliases) > 0 && (!had || !slices.Equal(old.Object.Aliases, row.Aliases)) {

@@ -6,12 +6,14 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
+	"causeway/lb"
 )
 
 // Access is implemented by [peering.Decisions].
 type Access interface {
 	AwaitNodes(ctx context.Context, peer string) (peering.Followed, error)
 	Forget(ctx context.Context, peer string) (lifted string, err error)
+	SetLabels(ctx context.Context, peer string, labels lb.ClusterLabels) error
 	TokenNotes(ctx context.Context, o peering.TokenOptions) ([]string, error)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/scope"
+	"causeway/lb"
 	"causeway/tunnel/transit"
 )
 
@@ -33,6 +34,8 @@ type Declaration struct {
 	Via string
 	// Relay is as in [Peer].
 	Relay *bool
+	// Labels are assigned to the peer.
+	Labels map[string]string
 	// AllowNodeAddressChange is as in [PathOptions].
 	AllowNodeAddressChange bool
 	// Unreachable is true if the last attempt to contact the peer failed.
@@ -112,6 +115,9 @@ func (d Declaration) Check(self string) *Standing {
 	}
 	if err := checkVia(d.Via, d.Peer, d.Path); err != nil {
 		return standing(ReasonInvalidSpec, "%s", err)
+	}
+	if _, err := lb.NewClusterLabels(d.Labels); err != nil {
+		return standing(ReasonInvalidSpec, "spec.labels: %s", err)
 	}
 	distinct := len(slices.Compact(slices.Sorted(slices.Values(d.Secret))))
 	switch {

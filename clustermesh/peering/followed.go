@@ -17,6 +17,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/scope"
 	"causeway/internal/wait"
+	"causeway/lb"
 )
 
 // Finding out whether this cluster's nodes have applied a peer's record. They are
@@ -47,6 +48,8 @@ type Applied struct {
 	Connection string      `json:"connection,omitempty"`
 	Scope      scope.Scope `json:"scope,omitzero"`
 	Relay      *bool       `json:"relay,omitempty"`
+	// Labels are the assigned ones.
+	Labels lb.ClusterLabels `json:"labels,omitempty"`
 	// Change is the ID of a [PathChange].
 	Change string `json:"change,omitempty"`
 	// Pending says what has not reached the kernel or the transit process yet.
@@ -60,7 +63,7 @@ func (p *Peer) Applied() (a Applied) {
 	if p.State == Left {
 		return a
 	}
-	if a = (Applied{Connection: p.Connection(), Scope: p.Scope, Relay: p.Relay}); p.Change != nil {
+	if a = (Applied{Connection: p.Connection(), Scope: p.Scope, Relay: p.Relay, Labels: p.Labels}); p.Change != nil {
 		a.Change = p.Change.ID
 	}
 	return a
@@ -77,6 +80,8 @@ func (a Applied) lag(want Applied) string {
 		return fmt.Sprintf("it still enforces %.200s", a.Scope)
 	case relayText(a.Relay) != relayText(want.Relay):
 		return "it has not applied the hub setting"
+	case a.Labels != want.Labels:
+		return "it has not applied the labels"
 	case want.Change != "" && a.Change != want.Change:
 		return "it has not received the path change"
 	}

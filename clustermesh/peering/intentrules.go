@@ -122,6 +122,7 @@ func (s *peerState) conform(now time.Time) {
 	default:
 		p := *s.record
 		p.Scope, p.Relay, p.Restricted, p.Asked = s.Scope(), s.Relay.Value, link.Restricted, nil
+		p.Labels = s.Labels.Value.Of(p.Connection())
 		if p.User != link.User {
 			p.FirstUser, p.User = link.Connection, link.User
 		}
@@ -159,5 +160,6 @@ func (p Peer) within(i intent.Intent) (_ Peer, ok bool) {
 	if p.Scope = p.Scope.Intersect(i.Scope()); i.Relay.Version != 0 {
 		p.Relay = intent.StricterRelay(p.Relay, i.Relay.Value)
 	}
+	p.Labels = i.Labels.Value.Of(p.Connection())
 	return p, true
 }

@@ -24,6 +24,7 @@ import (
 	"causeway/internal/ports"
 	"causeway/internal/scope"
 	"causeway/kvstore"
+	"causeway/lb"
 	"causeway/tunnel/transit"
 )
 
@@ -100,6 +101,8 @@ type Peer struct {
 	// Scope is what this cluster exports to the peer and imports from it. The
 	// peer's own record has the scope of the other side.
 	Scope scope.Scope `json:"scope,omitzero"`
+	// Labels are those that this cluster has assigned to the peer.
+	Labels lb.ClusterLabels `json:"labels,omitempty"`
 	// Asked is set while the peer is joining. The other directions of Scope are
 	// inherited from an earlier connection.
 	Asked *Directions `json:"asked,omitempty"`

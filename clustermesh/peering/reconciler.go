@@ -47,6 +47,8 @@ type declarationState struct {
 	applied string
 	// followed is true once all nodes have applied the scope and the hub setting.
 	followed bool
+	// relabeled is true if this version has changed the labels.
+	relabeled bool
 	// pathErr is why the declared path is not in use, and pathRetry the time of the
 	// next attempt.
 	pathErr   error
@@ -148,7 +150,8 @@ func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 	t.record, t.next = p.State, time.Time{}
 	if p.State == Connected && replaceable(p.Peer, r.h.Now()) {
 		// Pod traffic outlasts the certificates.
-		if err := errors.Join(r.applyScope(ctx, t, p.Peer), r.applyRelay(ctx, t.Declaration, p.Peer)); err != nil {
+		if err := errors.Join(r.applyScope(ctx, t, p.Peer), r.applyRelay(ctx, t.Declaration, p.Peer),
+			r.applyLabels(ctx, t, p.Peer)); err != nil {
 			r.h.Log.Warn("failed to apply a Peering to an expired connection", "cluster", t.Peer, "error", err)
 		}
 	}
@@ -172,7 +175,7 @@ func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 
 // check asks a connected peer whether the connection works.
 func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
-	scopeErr := r.applyScope(ctx, t, p)
+	scopeErr := errors.Join(r.applyScope(ctx, t, p), r.applyLabels(ctx, t, p))
 	// A new address in the spec restores a link that has lost all others.
 	if p.Transit != nil && checkEndpoints(t.transit()) == nil && t.Version != t.applied {
 		if fresh := except(t.transit(), p.Transit.Addresses); len(fresh) == 0 ||

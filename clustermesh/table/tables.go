@@ -101,6 +101,8 @@ type Peer struct {
 	Path identity.Path `json:"path,omitempty"`
 	// Scope is what this cluster exports to the peer and imports from it.
 	Scope scope.Scope `json:"scope,omitzero"`
+	// Labels are those that this cluster has assigned to the peer.
+	Labels lb.ClusterLabels `json:"labels,omitempty"`
 }
 
 // Publication is a row of the publications table: a key that this node

@@ -32,6 +32,8 @@ const (
 	exclusionPattern = `(\*|(\*?\.)?[A-Za-z0-9_][A-Za-z0-9_.-]*(:[0-9]{1,5})?|` +
 		`[0-9A-Fa-f:.]+(/[0-9]{1,3})?|\[[0-9A-Fa-f:.]+\]:[0-9]{1,5})`
 
+	labelValuePattern = `[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?`
+
 	wantSecret = "the name of a Secret"
 	wantHeader = "a header's name"
 	wantPrefix = "printable ASCII without spaces and $, such as oidc:"
@@ -50,6 +52,13 @@ var (
 	duration   = Matching(`([0-9]+(\.[0-9]+)?(ms|s|m|h))*`)
 	header     = Matching(`[A-Za-z0-9-]*`)
 	namePrefix = Matching(`[!-#%-~]*`) // The chart splits arguments at spaces.
+
+	clusterLabels = Schema{
+		"type": []string{"object", "null"}, "maxProperties": 16, "additionalProperties": Matching(labelValuePattern),
+		"propertyNames": Schema{
+			"pattern": "^(" + domainPattern + "/)?" + labelValuePattern + "$", "not": OneOf("cluster"),
+		},
+	}
 
 	updateStrategy = OnlyKeys(Schema{
 		"type": OneOf("RollingUpdate", "OnDelete"),

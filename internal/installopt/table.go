@@ -19,6 +19,9 @@ var All = slices.Concat([]Option{
 	{Flag: "cluster-id", Value: "clusterID", Since: "0.1.0", Max: 255,
 		Usage: "cluster `ID` in the mesh, 1 to 255 (default: a free one)",
 		Doc:   "Cluster ID, from 1 to 255; 0 picks a free one. Fixed, except that it can become 0"},
+	{Flag: "cluster-labels", Value: "clusterLabels", Since: "0.5.0", Agent: "cluster.labels", Schema: clusterLabels,
+		Usage: "`LABELS` of this cluster, each KEY=VALUE",
+		Doc:   "Labels for causeway.io/prefer and causeway.io/only-clusters. region defaults to that of the nodes"},
 	{Flag: "image", Value: "image", Since: "0.1.0", Schema: optional(ImagePattern),
 		Usage: "container `IMAGE` for all of Causeway's pods (default for install: " +
 			DefaultImage + ":" + version.ImageTag() + ")",

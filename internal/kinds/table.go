@@ -91,6 +91,7 @@ var All = List{
 			{Path: "spec.relay", Since: "0.4.0"},
 			{Path: "spec.replaceCA", Since: "0.4.0"},
 			{Path: "spec.allowNodeAddressChange", Since: "0.4.0"},
+			{Path: "spec.labels", Since: "0.5.0"},
 		}},
 	{Name: "RoutePolicy", Resource: "routepolicies", Group: own, Versions: v("v1"), Since: "0.4.0",
 		Users: Gateway | File, Status: Gateway, Restricts: true, Added: []Field{

@@ -56,6 +56,8 @@ type Options struct {
 	// free ID automatically.
 	ClusterName string             `json:"clusterName"`
 	ClusterID   identity.ClusterID `json:"clusterID,omitempty"`
+	// ClusterLabels sets cluster.labels in the agent configuration.
+	ClusterLabels map[string]string `json:"clusterLabels,omitempty"`
 	// Namespace holds all namespaced objects.
 	Namespace string `json:"namespace"`
 	// Image is the container image for the agents and etcd.
@@ -217,6 +219,9 @@ func (o *Options) Check() error {
 	}
 	if err := identity.CheckCluster(info); err != nil {
 		return fmt.Errorf("%w: see --cluster-name, --cluster-id, --pod-cidr and --service-cidr", err)
+	}
+	if _, err := lb.NewClusterLabels(o.ClusterLabels); err != nil {
+		return fmt.Errorf("--cluster-labels: %w", err)
 	}
 	if err := lb.CheckName("--namespace", o.Namespace); err != nil {
 		return err

@@ -126,7 +126,7 @@ func (c *Client) Declaration(ctx context.Context, p *Peering) peering.Declaratio
 		Version: fmt.Sprint(p.UID, "/", p.Generation), Problem: p.problem(),
 		TransitEndpoints: p.Spec.TransitEndpoints, Path: p.Spec.Path, Unreachable: p.unreachable(),
 		AllowNodeAddressChange: p.Spec.AllowNodeAddressChange, ReplaceCA: p.Spec.ReplaceCA, UID: string(p.UID),
-		Via: p.Spec.Via, Relay: p.Spec.Relay, Scope: p.Spec.Scope(),
+		Via: p.Spec.Via, Relay: p.Spec.Relay, Scope: p.Spec.Scope(), Labels: p.Spec.Labels,
 	}
 }
 

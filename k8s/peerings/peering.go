@@ -60,6 +60,8 @@ type Spec struct {
 	// Export and Import are pointers, because an empty list differs from none.
 	Export *[]string `json:"export,omitempty"`
 	Import *[]string `json:"import,omitempty"`
+
+	Labels map[string]string `json:"labels,omitempty"`
 }
 
 // Scope returns the spec's scope. A list that the CRD would reject counts as empty.

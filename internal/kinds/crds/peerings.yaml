@@ -85,6 +85,13 @@ spec:
                 type: array
                 maxItems: 256
                 items: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
+              labels:
+                description: >-
+                  The other cluster's labels. causeway.io/only-clusters uses only these, and never the labels
+                  that a cluster announces.
+                type: object
+                maxProperties: 16
+                additionalProperties: {type: string, pattern: '^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'}
               replaceCA:
                 description: >-
                   Lets a rebuilt cluster with a new CA replace the one that has this CA, once that no longer

@@ -23,6 +23,8 @@ type Intent struct {
 	// Relay is the consent to be the peer's hub. Nil leaves it to the configuration.
 	Relay Decision[*bool] `json:"relay,omitzero"`
 	Link  Decision[Link]  `json:"link,omitzero"`
+	// Labels are never adopted from a record, because 0.4.0 drops them there.
+	Labels Decision[Labels] `json:"labels,omitzero"`
 }
 
 // A Decision is a value with a version, which is 0 for the default.
@@ -149,6 +151,7 @@ func (i Intent) Merge(other Intent) Intent {
 		Import: i.Import.merge(other.Import, scope.Namespaces.Intersect),
 		Relay:  i.Relay.merge(other.Relay, StricterRelay),
 		Link:   i.Link.merge(other.Link, stricterLink),
+		Labels: i.Labels.merge(other.Labels, stricterLabels),
 	}
 }
 

@@ -66,7 +66,7 @@ Exit codes:
 	e.OutputFlag(cmd, &f)
 	cli.WatchFlag(cmd, &watching)
 	cmd.Flags().BoolVar(&visible, "visible", false, "with NAME, list what it can see even if it has no scope")
-	cmd.AddCommand(newSetPathCommand(e), newSetScopeCommand(e), newForgetCommand(e))
+	cmd.AddCommand(newSetPathCommand(e), newSetScopeCommand(e), newSetLabelsCommand(e), newForgetCommand(e))
 	return cmd
 }
 
@@ -149,6 +149,9 @@ func printPeers(p *render.Printer, peers []api.Peer) {
 		}
 		if x.Scope.Limited() {
 			p.Printf("  %s: %s\n", render.Printable(x.Name), x.Scope)
+		}
+		if labels := labelsText(&x); labels != "" {
+			p.Printf("  %s: labels %s\n", render.Printable(x.Name), labels)
 		}
 		if x.Drained {
 			p.Printf("  %s: %s\n", render.Printable(x.Name), p.Paint(render.Yellow, drainedPeer))
@@ -257,6 +260,9 @@ func PrintPeer(p *render.Printer, x *api.Peer) {
 	}
 	if x.Scope.Limited() {
 		printField(p, "scope", x.Scope.String())
+	}
+	if labels := labelsText(x); labels != "" {
+		printField(p, "labels", labels)
 	}
 	if x.Drained {
 		printField(p, "traffic", p.Paint(render.Yellow, drainedPeer))

@@ -1,0 +1,30 @@
+package table
+
+import (
+	"github.com/cilium/statedb"
+
+	"causeway/identity"
+	"causeway/lb"
+)
+
+// AnnouncedLabels returns the labels that a cluster gives itself. Its nodes differ
+// during a rollout, so the first that has any decides.
+func (t *Tables) AnnouncedLabels(txn statedb.ReadTxn, cluster string) lb.ClusterLabels {
+	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(cluster+"/")) {
+		if labels := row.Object.AnnouncedLabels(); labels != "" {
+			return labels
+		}
+	}
+	return ""
+}
+
+// TrustedLabels returns the labels that no peer can influence: those of node
+// self, and those that its cluster has assigned to the peers.
+func (t *Tables) TrustedLabels(txn statedb.ReadTxn, self identity.NodeName) lb.Fleet {
+	own, _ := t.KnownNodes(txn).ByName(self)
+	fleet := lb.Fleet{self.Cluster: own.AnnouncedLabels()}
+	for peer := range t.Peers.Objects(txn) {
+		fleet[peer.Name] = peer.Labels
+	}
+	return fleet
+}
