@@ -8,6 +8,7 @@ import (
 	gatewayobjects "causeway/agent/internal/gateway/objects"
 	gatewayview "causeway/agent/internal/gateway/view"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 )
 
 // peerSyncWait is how long a new agent waits for its peers' Services before it
@@ -35,7 +36,8 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	})
 	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
-		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Cluster: p.cfg.Cluster.Name,
+		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf,
+		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 	}
 	r.api.Gateways, r.api.ListGateways = append(r.api.Gateways, objects, view), view.List
 	r.Go(objects.Run)

@@ -92,7 +92,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
 		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true,
-		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels,
+		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels, Boundaries: true,
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 }

@@ -124,6 +124,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&identities, identitiesPart{
 			cfg: cfg, log: log, tables: tables, roster: roster, store: &store, pods: &pods,
 		}),
+		&boundariesPart{cfg: cfg, tables: tables, store: &store, node: &node, services: &services},
 		&clusterDrainPart{cfg: cfg, log: log, tables: tables, store: &store, services: &services, peers: &peers},
 		set(&flows, flowsPart{cfg: cfg, tables: tables, store: &store, node: &node, peering: &peering}),
 		set(&flowSinks, flowSinksPart{cfg: cfg, log: log, flows: &flows}),

@@ -85,7 +85,7 @@ func (b *balancer) applyFrontend(key frontendID, policy bpfFrontend, f lb.Fronte
 		return err
 	}
 	old := b.frontends[key].Service
-	errs := []error{b.setSplit(svc, f.Split), b.setL7Target(key, f.L7Target)}
+	errs := []error{b.dropExcluded(port, f.Excluded), b.setSplit(svc, f.Split), b.setL7Target(key, f.L7Target)}
 	if sessions := b.maps.lazy[sessionsMap]; sessions != nil && policy.SessionSeconds > 0 {
 		errs = append(errs, sessions.create())
 	}

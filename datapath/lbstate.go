@@ -82,6 +82,8 @@ type service struct {
 	slots    [groups][]*backend
 	active   [groups]int
 	backends map[backendKey]*backend
+	// excluded has the clusters whose inherited backends have been removed.
+	excluded lb.ClusterSet
 	// dirty means that a change failed halfway, so the kernel may differ from
 	// this state.
 	dirty bool

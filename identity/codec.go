@@ -60,6 +60,7 @@ type storedNode struct {
 	// These were added in 0.5.0.
 	Locality      Locality         `json:"locality,omitzero"`
 	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
+	Boundaries    bool             `json:"boundaries,omitempty"`
 	Version
 }
 
@@ -91,7 +92,7 @@ func EncodeNode(n Node) []byte {
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		VXLANPort: n.VXLANPort, Release: n.Release, Bypasses: n.Bypasses,
 		PublicAddress: n.PublicAddress, Transit: n.Transit, Locality: n.Locality,
-		ClusterLabels: n.ClusterLabels,
+		ClusterLabels: n.ClusterLabels, Boundaries: n.Boundaries,
 	})
 }
 
@@ -125,7 +126,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		VXLANPort: s.VXLANPort, Release: s.Release, Bypasses: s.Bypasses,
 		PublicAddress: s.PublicAddress, Transit: s.Transit, Locality: s.Locality.Sanitized(),
-		ClusterLabels: s.ClusterLabels.Sanitized(),
+		ClusterLabels: s.ClusterLabels.Sanitized(), Boundaries: s.Boundaries,
 	}
 	if err := checkNode(n); err != nil {
 		return Node{}, err

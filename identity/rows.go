@@ -138,6 +138,8 @@ type Node struct {
 	Locality Locality `json:"locality,omitzero"`
 	// ClusterLabels are from the agent's configuration; see [Node.AnnouncedLabels].
 	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
+	// Boundaries is true if the node's agent enforces causeway.io/only-clusters.
+	Boundaries bool `json:"boundaries,omitempty"`
 	Version
 	// Local is true for the node that the agent runs on.
 	Local bool `json:"local,omitempty"`

@@ -66,11 +66,12 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 	t := s.cfg.Tables
 	m := &mirror{Source: s, cfg: cfg, dirty: map[lb.Name]struct{}{}, ownNames: map[lb.Name]map[string]bool{}}
 	quarantined := map[identity.NodeName]bool{}
-	follow := table.NewFollow(t,
-		table.When(func() <-chan struct{} { return cfg.Changed }, func(read statedb.ReadTxn) error {
-			m.markAll(read)
-			return nil
-		}),
+	markAll := func(read statedb.ReadTxn) error {
+		m.markAll(read)
+		return nil
+	}
+	follow := table.NewFollow(t, append(t.OnTrustedLabels(markAll),
+		table.When(func() <-chan struct{} { return cfg.Changed }, markAll),
 		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
 			m.dirty[s.Name] = struct{}{}
 			return nil
@@ -100,7 +101,7 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 			}
 			return nil
 		}),
-	)
+	)...)
 	compare, retry := time.Now().Add(mirrorResyncInterval), backoff{}
 	return follow.Run(ctx, func(read statedb.ReadTxn) (again time.Time, err error) {
 		if now := time.Now(); !now.Before(compare) {
@@ -225,7 +226,8 @@ func (m *mirror) reconcile(ctx context.Context, read statedb.ReadTxn, name lb.Na
 		m.note(m.existing, written)
 	}
 	for _, key := range slices.Sorted(maps.Keys(m.existing[name])) {
-		if _, wanted := want[key]; wanted || known && !m.settled(m.existing[name][key].cluster) {
+		from := m.existing[name][key].cluster
+		if want[key] != nil || known && !m.settled(from) && m.cfg.View(read, name).Boundary.Admits(from) {
 			continue
 		}
 		err := m.slices.Delete().Namespace(name.Namespace).Resource("endpointslices").Name(key).Do(ctx).Error()

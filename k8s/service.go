@@ -191,7 +191,8 @@ func parseAddresses(texts []string, field string, unsupported func(string, ...an
 }
 
 // annotate applies a Service's annotations to row. If they are invalid, it
-// applies those of former.
+// applies those of former. A boundary always applies, and closes the Service if it
+// is invalid itself.
 func annotate(row *lb.Service, annotations map[string]string, former *lb.Service) (all []serviceWarning) {
 	// Read as an allow list, a deny list would admit exactly the wrong clients.
 	if strings.EqualFold(annotations["service.cilium.io/src-ranges-policy"], "deny") {
@@ -202,6 +203,12 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 		all = append(all, serviceWarning{ReasonUnsupported, warning})
 	}
 	ours := ourAnnotations(annotations)
+	only := lb.OnlyClusters(ours)
+	if err := only.Check(); err != nil {
+		delete(ours, lb.AnnotationOnlyClusters)
+		all = append(all, serviceWarning{ReasonInvalidAnnotation, fmt.Sprintf(
+			"annotation %s: %v; the Service has no backends until this is fixed", lb.AnnotationOnlyClusters, err)})
+	}
 	switch options, err := lb.ParseAnnotations(ours); {
 	case err == nil:
 		row.Global, row.Shared, row.Affinity, row.Annotations = options.Global, options.Shared, options.Affinity, ours
@@ -218,6 +225,7 @@ func annotate(row *lb.Service, annotations map[string]string, former *lb.Service
 			fmt.Sprintf("%v; the Service's previous annotations apply until this is fixed", err),
 		})
 	}
+	row.Annotations = lb.WithOnlyClusters(row.Annotations, only)
 	if !row.Global {
 		return all
 	}

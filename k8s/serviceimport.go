@@ -228,7 +228,7 @@ func serviceImport(name lb.Name, merged lb.Import, derived *corev1.Service) *v1b
 // that others added.
 func sameImport(has, want *v1beta1.ServiceImport) bool {
 	return reflect.DeepEqual(has.Spec, want.Spec) && contains(has.Labels, want.Labels) &&
-		contains(has.Annotations, want.Annotations)
+		contains(has.Annotations, want.Annotations) && lb.OnlyClusters(has.Annotations) == lb.OnlyClusters(want.Annotations)
 }
 
 func contains(has, want map[string]string) bool {
@@ -330,6 +330,7 @@ func derivedService(name lb.Name, state exportState, owner types.UID, family cor
 			Type: corev1.ServiceTypeClusterIP, IPFamilyPolicy: pointer(corev1.IPFamilyPolicySingleStack),
 		},
 	}
+	o.Annotations = lb.WithOnlyClusters(o.Annotations, lb.OnlyClusters(merged.Annotations))
 	if state.valid() {
 		o.Annotations[lb.AnnotationExport] = lb.EncodeExport(state.export)
 	}

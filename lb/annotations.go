@@ -92,6 +92,10 @@ func checkAnnotation(key, value string) error {
 		if err := l7Annotations[key](new(L7Options), value); err != nil {
 			return fmt.Errorf("annotation %s has the value %s; want %w", key, quote(value), err)
 		}
+	case key == AnnotationOnlyClusters:
+		if err := OnlyClusters(map[string]string{key: value}).Check(); err != nil {
+			return fmt.Errorf("annotation %s: %w", key, err)
+		}
 	case key == AnnotationImport:
 		return CheckName("annotation "+key, value)
 	case key == AnnotationExport:

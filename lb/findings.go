@@ -25,6 +25,9 @@ func NoHealthyBackend(view ServiceView, targets iter.Seq[Target]) string {
 	if withheld := view.Withheld(); len(withheld) > 0 {
 		return withheld[0].String()
 	}
+	if s := view.Boundary.Selector; s != "" {
+		return fmt.Sprintf("no cluster within %s: %s has a healthy backend", AnnotationOnlyClusters, quote(string(s)))
+	}
 	var clusters []string
 	for _, s := range byID(view.participants()) {
 		if s.Cluster == view.Self || s.Shared {

@@ -38,9 +38,12 @@ func MergeExports(exports map[string]Export) Import {
 	merged := Import{Export: exports[first], Clusters: slices.Sorted(maps.Keys(exports))}
 	merged.Ports = nil
 	var ports []string
+	var only ClusterSelector // Any cluster can claim the oldest export, so all boundaries apply.
 	for _, cluster := range clusters {
 		ports = append(ports, merged.addPorts(cluster, exports[cluster].Ports, exports[first].Ports)...)
+		only = only.And(OnlyClusters(exports[cluster].Annotations))
 	}
+	merged.Annotations = WithOnlyClusters(merged.Annotations, only)
 	conflict := func(reason string, sentences ...string) {
 		if len(sentences) > 0 {
 			merged.Conflicts = append(merged.Conflicts, ExportConflict{reason, strings.Join(sentences, "; ")})

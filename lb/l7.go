@@ -68,6 +68,8 @@ type Route struct {
 	Options L7Options   `json:"options"`
 	// Readiness completes the counts of the port's targets.
 	Readiness []Readiness `json:"readiness,omitempty"`
+	// Excluded is as in [Frontend].
+	Excluded ClusterSet `json:"excluded,omitempty"`
 	// Restricted means that a gateway row has an access control for the port. A
 	// proxy must not serve the port without that row.
 	Restricted bool `json:"restricted,omitempty"`

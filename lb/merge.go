@@ -40,6 +40,8 @@ type ServiceView struct {
 	Ramps map[PortKey]map[string]Ramp
 	// Drained holds the clusters that are drained.
 	Drained map[string]bool
+	// Boundary limits the clusters whose backends are used; see [SelectorFor].
+	Boundary Boundary
 	// GlobalOnly leaves non-global services and external traffic to another load
 	// balancer. L7 is then unavailable, unless GlobalL7 enables it, which also takes
 	// over the non-global services that use it.
@@ -149,7 +151,7 @@ func Targets(view ServiceView, at ...Backend) []Target {
 	if owner == nil || owner.Name != at[0].Service || !view.merged(owner) {
 		return nil
 	}
-	if owner.Cluster != view.Self && !owner.Shared {
+	if owner.Cluster != view.Self && !owner.Shared || !view.Boundary.Admits(owner.Cluster) {
 		return nil
 	}
 	var targets []Target

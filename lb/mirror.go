@@ -16,7 +16,7 @@ func MirroredClusters(view ServiceView) []string {
 	}
 	var clusters []string
 	for _, s := range byID(view.participants()) {
-		if s.Cluster != view.Self && s.Shared {
+		if s.Cluster != view.Self && s.Shared && view.Boundary.Admits(s.Cluster) {
 			clusters = append(clusters, s.Cluster)
 		}
 	}

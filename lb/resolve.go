@@ -65,6 +65,7 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	for i := range r.Routed {
 		addReadiness(view, &r.Routed[i].Route)
 	}
+	r.exclude(Excluded(view))
 	return r
 }
 

@@ -40,6 +40,7 @@ var remedies = map[string]remedy{
 	api.ProblemWithheld:      {"Backends need an access control", "Apply it in the clients' cluster too.", "service list"},
 	api.ProblemPolicy:        {"A policy is not enforced", "Fix the field that the status names.", "policy status"},
 	api.ProblemRejected:      {"Entries are rejected", "Fix them in their source cluster.", "status --verbose"},
+	api.ProblemBoundary:      {"A Service's boundary has a problem", "Check its annotation and the clusters' labels.", "peers"},
 	api.ProblemFailOpen:      {"All backends of a Service are quarantined", "Restore or undrain a node, or add backends.", "members"},
 	api.ProblemIPFamily:      {"A Service lacks backends in one IP family", "Add dual-stack backends or change its ipFamilies.", "service list"},
 	api.ProblemFlowExport:    {"Flows are not exported", "Check the export file's disk, or the OTLP collector.", "status --verbose"},

@@ -35,6 +35,7 @@ const (
 	ProblemWithheld      = "backends-withheld"
 	ProblemPolicy        = "policy-not-enforced"
 	ProblemRejected      = "entries-rejected"
+	ProblemBoundary      = "service-boundary"
 	ProblemFailOpen      = "service-fail-open"
 	ProblemIPFamily      = "service-ip-family"
 	ProblemTransit       = "transit-failing"

@@ -137,6 +137,10 @@ func Diagnose(s *api.Service) string {
 			"all backends are on nodes in %s that are unreachable or drained: restore those, or add backends elsewhere",
 			joinNames(down))
 	}
+	if slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.Excluded != "" }) {
+		return "no backend is ready in the clusters that " + lb.AnnotationOnlyClusters +
+			" admits: check their pods, and the assigned labels in clustermesh peers"
+	}
 	var offered []string
 	global := slices.ContainsFunc(s.Declared, func(d lb.Service) bool { return d.Global })
 	for _, d := range s.Declared {

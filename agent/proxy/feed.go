@@ -159,7 +159,7 @@ func (f *Feed) stream(
 	defer rows.close()
 	var nextRTTCheck time.Time
 	round, synced := 0, false
-	inputs := slices.Concat(c.inputs(&updates), rows.inputs(), keys.inputs())
+	inputs := slices.Concat(c.inputs(&updates), rows.inputs(), rows.confined.inputs(rows.queue), keys.inputs())
 	return table.NewFollow(f.Tables, inputs...).Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
 		now := time.Now()
 		if !now.Before(nextRTTCheck) {

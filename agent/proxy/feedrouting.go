@@ -20,6 +20,7 @@ type routingChanges struct {
 	certificates *gatewayrows.Watch // nil if the reader gets no secret rows
 	mesh         meshSecrets        // for the pods' proxy
 	sentRoutes   map[routing.ID]struct{}
+	confined     *confinedRoutes
 	// puts and deletes are this round's rows, and due are the last round's.
 	puts, deletes, due []routing.Change
 	// expired holds deleted certificates for one more round: the tables may have
@@ -28,7 +29,7 @@ type routingChanges struct {
 }
 
 func (f *Feed) newRoutingChanges() *routingChanges {
-	c := &routingChanges{feed: f, sentRoutes: map[routing.ID]struct{}{}}
+	c := &routingChanges{feed: f, sentRoutes: map[routing.ID]struct{}{}, confined: newConfinedRoutes(f)}
 	if f.Certificates != nil {
 		c.certificates = f.Certificates.Watch()
 	}
@@ -66,7 +67,7 @@ func (c *routingChanges) inputs() []table.Input {
 }
 
 // route queues a route if the reader serves it, or did until now.
-func (c *routingChanges) route(_ statedb.ReadTxn, r *routing.Route, gone bool) error {
+func (c *routingChanges) route(read statedb.ReadTxn, r *routing.Route, gone bool) error {
 	served := r.InMesh()
 	if c.feed.Gateway {
 		served = r.OnListener() || len(r.Filters) > 0
@@ -75,9 +76,10 @@ func (c *routingChanges) route(_ statedb.ReadTxn, r *routing.Route, gone bool) e
 	if !gone && served && r.Protocol() == lb.TCP {
 		secrets = r.Secrets()
 		c.sentRoutes[r.ID] = struct{}{}
-		c.queue(routing.Change{Route: r}, false)
+		c.queue(routing.Change{Route: c.confined.put(read, r)}, false)
 	} else if _, sent := c.sentRoutes[r.ID]; sent {
 		delete(c.sentRoutes, r.ID)
+		c.confined.remove(r.ID)
 		c.queue(routing.Change{Route: r}, true)
 	}
 	if !c.feed.Gateway && c.certificates != nil {

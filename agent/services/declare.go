@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
@@ -67,6 +68,10 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 	}
 	for i := range wanted {
 		wanted[i].Cluster, wanted[i].ClusterID = s.Cluster.Name, uint8(s.Cluster.ID)
+		now := boundary.Snapshot{Tables: s.Tables, Read: s.Tables.DB.ReadTxn()}
+		if err := now.CheckEnforced(&wanted[i].Service); err != nil {
+			return nil, api.Conflict("%w", err)
+		}
 	}
 	for range applyAttempts {
 		var results []api.ServiceResult

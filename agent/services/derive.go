@@ -54,6 +54,8 @@ type Deriver struct {
 	// derive only their frontends. addrsDirty is set until the latter is done.
 	recheck, recheckAddrs chan struct{}
 	addrsDirty            bool
+	// recheckBounded is signaled to derive the services that have a boundary.
+	recheckBounded chan struct{}
 	// Changes since the last step: whole services, single backends, and nodes
 	// whose quarantine may have changed.
 	dirty         map[lb.Name]struct{}
@@ -67,7 +69,7 @@ type Deriver struct {
 func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *table.Refusals) *Deriver {
 	b := &Deriver{
 		tables: tables, node: node, guard: guard, olderNodes: map[string]struct{}{},
-		recheck: make(chan struct{}, 1), recheckAddrs: make(chan struct{}, 1),
+		recheck: make(chan struct{}, 1), recheckAddrs: make(chan struct{}, 1), recheckBounded: make(chan struct{}, 1),
 		dirty: map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(), steering: newSteering(tables),
 	}
 	b.clusters = newClusterState(tables, node.Cluster, func(name lb.Name) { b.dirty[name] = struct{}{} })
@@ -159,6 +161,7 @@ func (b *Deriver) inputs() *table.Follow {
 			b.redirects.dirty = true
 			return nil
 		}),
+		table.When(func() <-chan struct{} { return b.recheckBounded }, b.markBounded),
 		table.Each(t.Gateways, b.udp.onGateway),
 		table.Each(t.GatewayListeners, b.onListeners),
 		table.Each(t.GatewayRoutes, b.onGatewayRoute),
@@ -175,6 +178,7 @@ func (b *Deriver) inputs() *table.Follow {
 		}),
 		table.Each(t.Reaches, b.clusters.onReach),
 		table.Each(t.Nodes, b.onNode),
+		table.Each(t.Nodes, b.onNodeLabels),
 		table.Each(t.Backends, b.onBackend),
 		table.Each(t.Liveness, func(_ statedb.ReadTxn, l identity.Liveness, _ bool) error {
 			b.dirtyNodes = append(b.dirtyNodes, l.NodeName())
@@ -184,7 +188,7 @@ func (b *Deriver) inputs() *table.Follow {
 			b.clusters.onPeer(p, gone)
 			b.steering.onPeer(p, gone)
 			b.dirtyNodes = b.nodesOf(read, p.Name, b.dirtyNodes)
-			return nil
+			return b.markBounded(read)
 		}),
 	)
 }
@@ -308,6 +312,7 @@ func (b *Deriver) syncServiceFrom(before statedb.ReadTxn, txn statedb.WriteTxn, 
 // frontends, routed ports and routes.
 func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
 	resolved := lb.Resolve(view, b.guard)
+	b.views.boundaries.Set(name, view.Boundary.Selector)
 	b.udp.onService(name)
 	b.clusters.trackDependencies(name, resolved)
 	b.steering.track(txn, name, resolved.Counted)

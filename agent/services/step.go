@@ -82,6 +82,7 @@ func (b *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 		return wakeAt, err
 	}
 	txn.Commit()
+	b.views.boundaries.Save()
 	if len(b.dirty) > 0 {
 		b.follow.Again()
 		return wakeAt, nil

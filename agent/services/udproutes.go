@@ -179,17 +179,20 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	if used != nil && w.views.tunnelsInCluster() {
 		resolved.Frontends = w.udpFrontends(row.Object, name)
 	}
-	done := map[lb.PortKey]bool{}
-	for _, f := range resolved.Frontends {
-		if done[f.ServicePort] {
+	excluded := map[lb.PortKey]lb.ClusterSet{}
+	for i := range resolved.Frontends {
+		f, done := &resolved.Frontends[i], false
+		if f.Excluded, done = excluded[f.ServicePort]; done {
 			continue
 		}
-		done[f.ServicePort] = true
 		number, _ := strconv.ParseUint(f.ServicePort.Port, 10, 16)
 		backends := w.udp.backendsAt(id, uint16(number))
+		var views []lb.ServiceView
 		for _, backend := range backends {
-			used = append(used, backend.Service)
+			used, views = append(used, backend.Service), append(views, w.views.fullView(txn, backend.Service))
 		}
+		f.Excluded = lb.Excluded(views...)
+		excluded[f.ServicePort] = f.Excluded
 		targets = append(targets, lb.WeightedTargets(f.ServicePort,
 			w.udpShares(txn, backends, f.ServicePort.Family))...)
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
@@ -27,6 +28,8 @@ type viewer struct {
 	// addresses are the node addresses that serve node ports.
 	addresses atomic.Pointer[[]netip.Addr]
 
+	boundaries boundary.Memory
+
 	policyFrontends atomic.Bool
 	leaveLocalL7    bool
 	// hasOlderNodes mirrors Deriver.olderNodes for other goroutines.
@@ -42,11 +45,13 @@ func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 
 // sharedView returns the part of a service's view that any goroutine may read.
 func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
-	return lb.ServiceView{
+	view := lb.ServiceView{
 		Self: v.node.Cluster, SelfID: uint8(v.node.ClusterID), Node: v.node.Name, NodeAddresses: v.nodePortAddresses(),
 		GlobalOnly: v.node.Chained, GlobalL7: v.tunnelsInCluster(), LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true,
 		Declared: v.tables.ServicesNamed(txn, name), PolicyFrontends: v.policyFrontends.Load(),
 	}
+	view.Boundary = v.tables.Boundary(txn, v.node.NodeName(), v.boundaries.Selector(name, &view))
+	return view
 }
 
 // fullView is sharedView with the state that only Run's goroutine may read: topology

@@ -28,3 +28,24 @@ func (t *Tables) TrustedLabels(txn statedb.ReadTxn, self identity.NodeName) lb.F
 	}
 	return fleet
 }
+
+// OnTrustedLabels returns inputs that call changed if TrustedLabels may differ.
+func (t *Tables) OnTrustedLabels(changed func(statedb.ReadTxn) error) []Input {
+	return []Input{
+		Each(t.Peers, func(read statedb.ReadTxn, _ Peer, _ bool) error { return changed(read) }),
+		Each(t.Nodes, func(read statedb.ReadTxn, n identity.Node, _ bool) error {
+			if !n.Local {
+				return nil
+			}
+			return changed(read)
+		}),
+	}
+}
+
+// Boundary evaluates a Service's selector on node self.
+func (t *Tables) Boundary(txn statedb.ReadTxn, self identity.NodeName, s lb.ClusterSelector) lb.Boundary {
+	if s == "" {
+		return lb.Boundary{}
+	}
+	return t.TrustedLabels(txn, self).Boundary(self.Cluster, s)
+}

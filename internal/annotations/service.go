@@ -41,6 +41,10 @@ var serviceGroups = []Group{
 		{Names: "causeway.io/min-ready", Since: "0.5.0", Values: "`\"1%\"` to `\"100%\"`, or `\"1\"` to `\"100000\"` pods",
 			Meaning: "With fewer ready pods, a cluster keeps a proportional share, and the next takes the rest"},
 	}},
+	{ID: "fleet", On: services, Use: Published, Rows: []Row{
+		{Names: "causeway.io/only-clusters", Since: "0.5.0", Restricts: true, Values: "A selector, such as `\"area=eu\"`",
+			Meaning: "A [boundary](fleets.md#boundaries): never use backends in other clusters, even if none is left"},
+	}},
 	{ID: "maglev", On: services, Use: Published, Rows: []Row{
 		{Names: "service.cilium.io/lb-algorithm", Since: "0.3.0", Choices: []string{"random", "maglev"},
 			Values: "`random` (default), `maglev`", Meaning: "How a backend is selected for external clients"},

@@ -62,6 +62,8 @@ type Host struct {
 	// Shortfall is the percentage of its clients that the cluster passes on, because a
 	// Service is below its lb.Threshold. It is at most MaxShortfall.
 	Shortfall int `json:"shortfall,omitempty"`
+	// Only combines the boundaries of its Services.
+	Only lb.ClusterSelector `json:"only,omitempty"`
 	// Nodes lists the nodes with backends, for each Service that has them on a few.
 	// Unlisted is true if a further Service is ready.
 	Nodes    [][]string `json:"nodes,omitempty"`

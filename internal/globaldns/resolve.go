@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"causeway/internal/scope"
+	"causeway/lb"
 )
 
 // View is what a cluster needs to interpret documents.
@@ -21,6 +22,8 @@ type View struct {
 	// NameServerPeers, if not empty, are the only peers in NS records. Otherwise
 	// those are the peers whose namespaces are all imported.
 	NameServerPeers []string
+	// Labels are those that boundaries may rely on.
+	Labels lb.Fleet
 }
 
 // Record is a host name and the clusters that can be its answer.
@@ -62,6 +65,9 @@ type Resolution struct {
 	Elsewhere Elsewhere
 	// Conflict describes local objects that want different endpoints for it.
 	Conflict string
+	// Unbounded describes a peer that serves the name without a boundary, unlike
+	// the local cluster.
+	Unbounded string
 	// Warnings describe a split that is probably a mistake.
 	Warnings []string
 	// Rejected lists the offers that do not count, with the reason in State.
@@ -136,6 +142,7 @@ func Resolve(v View, name string, documents []*Document) Resolution {
 			r.Record.Candidates = append(r.Record.Candidates, offer)
 		}
 	}
+	r.confine(v, byCluster)
 	if len(differing) > 0 {
 		r.Warnings = append(r.Warnings, fmt.Sprintf("the split is %s in %s but %s, so their servers give different answers",
 			split.describe(), v.Self, strings.Join(differing, " and ")))

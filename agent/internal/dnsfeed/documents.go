@@ -26,6 +26,7 @@ type serviceState struct {
 	externalLocal bool
 	split         globaldns.Split
 	shortfall     int
+	only          lb.ClusterSelector
 	// nodes is the result of backendNodes, if ready is Local.
 	nodes []string
 }
@@ -47,8 +48,13 @@ func backendNodes(t *table.Tables, read statedb.ReadTxn, self string, name lb.Na
 
 // readService reads the backends of only a few nodes, so its cost does not grow with
 // a healthy Service.
-func readService(t *table.Tables, read statedb.ReadTxn, self string, name lb.Name) serviceState {
+func readService(t *table.Tables, read statedb.ReadTxn, node identity.NodeName, name lb.Name) serviceState {
+	self, declared := node.Cluster, t.ServicesNamed(read, name)
+	boundary := t.Boundary(read, node, lb.SelectorFor(self, declared))
 	hasReady := func(cluster string) bool {
+		if !boundary.Admits(cluster) {
+			return false
+		}
 		for b := range t.EachBackendFrom(read, cluster, name) {
 			if !b.Terminating && !t.QuarantinedByGossip(read, identity.NodeName{Cluster: cluster, Node: b.Node}) {
 				return true
@@ -56,9 +62,8 @@ func readService(t *table.Tables, read statedb.ReadTxn, self string, name lb.Nam
 		}
 		return false
 	}
-	declared := t.ServicesNamed(read, name)
 	local := lb.ServiceView{Declared: declared}.Of(self)
-	state := serviceState{ready: globaldns.NotReady}
+	state := serviceState{ready: globaldns.NotReady, only: boundary.Selector}
 	withheld := table.Withheld(t, read, self, declared)
 	if local != nil {
 		// Invalid annotations are reported with the Service, and leave the default.
@@ -146,6 +151,7 @@ func documentOf(
 		h := globaldns.Host{Name: declared.Name, Split: d.Split}
 		for _, name := range declared.Services {
 			s := stateOf(name)
+			h.Only = h.Only.And(s.only)
 			if s.ready == globaldns.Remote && s.externalLocal && d.Kind == routing.KindService {
 				s.ready = globaldns.NotReady
 			}

@@ -59,6 +59,8 @@ type Config struct {
 	Log   *slog.Logger
 }
 
+func (c *Config) self() identity.NodeName { return identity.NodeName{Cluster: c.Cluster, Node: c.Node} }
+
 // Feed keeps the records up to date. A changed document costs only its own names,
 // and a changed cluster state no name at all, because the server applies it.
 type Feed struct {
@@ -131,7 +133,7 @@ func New(cfg Config) (*Feed, error) {
 	}
 	f.zones = globaldns.ResolveZones(f.view, nil)
 	t := cfg.Tables
-	f.follow = table.NewFollow(t,
+	f.follow = table.NewFollow(t, append(t.OnTrustedLabels(f.onLabels),
 		table.Each(t.DNSDocuments, f.onDocument),
 		table.Each(t.Peers, f.onPeer),
 		table.Each(t.Liveness, f.onLiveness),
@@ -143,7 +145,7 @@ func New(cfg Config) (*Feed, error) {
 			f.readCluster(read, d.Cluster)
 			return nil
 		}),
-	)
+	)...)
 	return f, nil
 }
 
@@ -226,6 +228,16 @@ func (f *Feed) markStaleClusters(read statedb.ReadTxn) {
 		}
 	}
 	clear(f.staleClusters)
+}
+
+func (f *Feed) onLabels(read statedb.ReadTxn) error {
+	if now := f.cfg.Tables.TrustedLabels(read, f.cfg.self()); !maps.Equal(now, f.view.Labels) {
+		f.view.Labels = now
+		for name := range f.claims {
+			f.stale[name] = struct{}{}
+		}
+	}
+	return nil
 }
 
 // readCluster updates a cluster's state. A peer keeps its last one while failure

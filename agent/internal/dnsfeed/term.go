@@ -191,7 +191,7 @@ func (t *term) readTables(read statedb.ReadTxn) (again time.Time) {
 		if s == nil {
 			continue
 		}
-		now := readService(t.cfg.Tables, read, t.cfg.Cluster, name)
+		now := readService(t.cfg.Tables, read, t.cfg.self(), name)
 		if now.shortfall = t.shortfall(read, name, s); !reflect.DeepEqual(now, s.state) {
 			s.state = now
 			maps.Copy(t.stale, s.users)

@@ -99,6 +99,7 @@ func (t *Table) applyUpdate(u *state.Update, touched map[*Port]struct{}) {
 		delete(t.frontends, netip.AddrPortFrom(u.FrontendGone.Address, u.FrontendGone.Port))
 	case u.Route != nil:
 		t.putRoute(u.Route, touched)
+		t.dropExcluded(u.Route, touched)
 	case u.RouteGone != nil:
 		t.dropRoute(*u.RouteGone)
 	case u.Target != nil:

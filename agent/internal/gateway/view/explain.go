@@ -52,7 +52,7 @@ func (v View) index(read statedb.ReadTxn) *match.Index {
 		x.Apply(routing.Change{Listeners: row.Object})
 	}
 	for row := range v.Tables.GatewayRoutes.All(read) {
-		x.Apply(routing.Change{Route: row.Object})
+		x.Apply(routing.Change{Route: v.served(read, row.Object)})
 	}
 	return x
 }

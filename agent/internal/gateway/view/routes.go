@@ -8,17 +8,23 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
+
+// served returns a route as this node's proxies get it.
+func (v View) served(read statedb.ReadTxn, r *routing.Route) *routing.Route {
+	return boundary.Snapshot{Tables: v.Tables, Read: read, Self: v.Self}.Confine(r)
+}
 
 // routes summarizes each object, which may have several rows.
 func (v View) routes(read statedb.ReadTxn) (all []api.GatewayRoute) {
 	index, ready := map[api.ObjectRef]int{}, map[lb.PortKey]int{}
 	counted := map[lb.Name]bool{}
 	for row := range v.Tables.GatewayRoutes.All(read) {
-		route, ref := row.Object, routeRef(row.Object.ID)
+		route, ref := v.served(read, row.Object), routeRef(row.Object.ID)
 		if route.OnlyFilters() || len(route.Guards) > 0 {
 			continue
 		}

@@ -18,14 +18,16 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
 
 // View serves the local API's read-only gateway routes.
 type View struct {
-	Cluster string
-	Tables  *table.Tables
+	Tables *table.Tables
+	// Self is this node.
+	Self identity.NodeName
 	// Listed reports whether the tables have etcd's rows, or the last known ones.
 	Listed func() bool
 	// Announcements returns the cluster's announced addresses.

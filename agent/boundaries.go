@@ -1,0 +1,42 @@
+package agent
+
+import (
+	"context"
+	"path/filepath"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/agent/internal/boundary"
+	"causeway/clustermesh/table"
+	"causeway/internal/wait"
+)
+
+// boundariesPart keeps causeway.io/only-clusters enforced across a restart, and
+// reports its problems.
+type boundariesPart struct {
+	noClose
+	cfg      *Config
+	tables   *table.Tables
+	store    *storePart
+	node     *nodePart
+	services *servicesPart
+}
+
+// Start restores the boundaries before any target is derived.
+func (p *boundariesPart) Start(_ context.Context, r *runner) error {
+	memory := p.services.balancer.Boundaries()
+	r.Report(api.ProblemBoundary, func() []string {
+		now := boundary.Snapshot{Tables: p.tables, Read: p.tables.DB.ReadTxn(), Self: p.node.info.NodeName()}
+		return now.Problems(memory.Services())
+	})
+	r.Go(func(ctx context.Context) error {
+		for started := time.Now(); !p.store.channels.IsSynced(p.cfg.Cluster.ID) || !p.store.synced(true, started); {
+			if !wait.Sleep(ctx, 100*time.Millisecond) {
+				return nil
+			}
+		}
+		p.services.balancer.ReleaseBoundaries()
+		return nil
+	})
+	return memory.Restore(filepath.Join(p.cfg.StateDir, "boundaries.json"), p.cfg.Kubernetes.Enabled())
+}

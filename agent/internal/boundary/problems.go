@@ -1,0 +1,105 @@
+package boundary
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"causeway/lb"
+)
+
+const maxProblems = 10
+
+// Problems describes where the boundaries of Services do not hold, and what they
+// close because of a mistake.
+func (s Snapshot) Problems(services []lb.Name) (all []string) {
+	if len(services) == 0 {
+		return nil
+	}
+	older := s.olderNodes()
+	for _, name := range services {
+		for _, problem := range s.problemsOf(name, older) {
+			all = append(all, fmt.Sprintf("%s of service %s: %s", lb.AnnotationOnlyClusters, name, problem))
+		}
+	}
+	for r := range s.Tables.GatewayRoutes.Objects(s.Read) {
+		for from, to := range Handoffs(r) {
+			if leak := s.leak(from, to); leak != "" {
+				all = append(all, fmt.Sprintf("a backend or mirror of %s gets no requests, because %s", r.ID, leak))
+			}
+		}
+	}
+	slices.Sort(all)
+	if all = slices.Compact(all); len(all) > maxProblems {
+		return append(all[:maxProblems], fmt.Sprintf("%d more problems with boundaries", len(all)-maxProblems))
+	}
+	return all
+}
+
+func (s Snapshot) problemsOf(name lb.Name, older map[string][]string) (all []string) {
+	view := s.view(name)
+	local := view.Of(view.Self)
+	if local == nil || view.Boundary.Selector == "" {
+		return nil // A peer's Service is reported in its own cluster.
+	}
+	if err := view.Boundary.Selector.Check(); err != nil {
+		all = append(all, "it has no backends, because "+err.Error())
+	} else if !s.admitsAny(view) {
+		all = append(all, fmt.Sprintf("it has no backends, because no cluster that declares it matches %q: "+
+			"check this cluster's labels, and the assigned ones in clustermesh peers", view.Boundary.Selector))
+	}
+	for _, d := range view.Declared {
+		if nodes := older[d.Cluster]; len(nodes) > 0 && local.Global && d.Global {
+			all = append(all, ignoredBy(d.Cluster, nodes))
+		}
+	}
+	if way := s.bypass(local); way != "" && !view.Boundary.Admits(view.Self) {
+		for range s.Tables.EachBackendFrom(s.Read, view.Self, name) {
+			return append(all, "this cluster is outside the boundary, but "+way+" to its own pods: remove them")
+		}
+	}
+	return all
+}
+
+func (s Snapshot) admitsAny(view lb.ServiceView) bool {
+	return slices.ContainsFunc(view.Declared, func(d lb.Service) bool { return view.Boundary.Admits(d.Cluster) })
+}
+
+// bypass names what uses the EndpointSlices that Kubernetes itself writes.
+func (s Snapshot) bypass(local *lb.Service) string {
+	switch self, _ := s.Tables.KnownNodes(s.Read).ByName(s.Self); {
+	case local.Headless:
+		return "DNS leads"
+	case self.Chained:
+		return "kube-proxy or the primary CNI plugin can lead"
+	}
+	return ""
+}
+
+// olderNodes lists the nodes that ignore boundaries, by cluster.
+func (s Snapshot) olderNodes() map[string][]string {
+	older := map[string][]string{}
+	for row := range s.Tables.Nodes.All(s.Read) {
+		if n := &row.Object; !n.Boundaries {
+			older[n.Cluster] = append(older[n.Cluster], n.Name)
+		}
+	}
+	return older
+}
+
+func ignoredBy(cluster string, nodes []string) string {
+	return fmt.Sprintf("these nodes of cluster %s run a version before 0.5.0, which ignores it: %.200s: upgrade them",
+		cluster, strings.Join(nodes, ", "))
+}
+
+// CheckEnforced rejects a Service whose boundary a node of its cluster would ignore.
+func (s Snapshot) CheckEnforced(service *lb.Service) error {
+	if lb.OnlyClusters(service.Annotations) == "" {
+		return nil
+	}
+	if nodes := s.olderNodes()[service.Cluster]; len(nodes) > 0 {
+		return fmt.Errorf("%s of service %s: %s", lb.AnnotationOnlyClusters, service.Name,
+			ignoredBy(service.Cluster, nodes))
+	}
+	return nil
+}

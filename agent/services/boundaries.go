@@ -1,0 +1,33 @@
+package services
+
+import (
+	"github.com/cilium/statedb"
+
+	"causeway/agent/internal/boundary"
+	"causeway/identity"
+)
+
+// Boundaries returns the selectors of causeway.io/only-clusters that are in use.
+func (b *Deriver) Boundaries() *boundary.Memory { return &b.views.boundaries }
+
+// ReleaseBoundaries stops applying those of the previous agent. It never blocks.
+func (b *Deriver) ReleaseBoundaries() {
+	b.views.boundaries.Release()
+	signal(b.recheckBounded)
+}
+
+// markBounded marks the services that have a boundary as dirty.
+func (b *Deriver) markBounded(statedb.ReadTxn) error {
+	for _, name := range b.views.boundaries.Services() {
+		b.dirty[name] = struct{}{}
+	}
+	return nil
+}
+
+// onNodeLabels notes that a node may have changed its cluster's labels.
+func (b *Deriver) onNodeLabels(read statedb.ReadTxn, n identity.Node, _ bool) error {
+	if n.NodeName() != b.node.NodeName() {
+		return nil
+	}
+	return b.markBounded(read)
+}
