@@ -42,6 +42,8 @@ type L7Options struct {
 	// Failover lists clusters in priority order; unlisted ones come last. It is
 	// mutually exclusive with Weights.
 	Failover []string `json:"failover,omitempty"`
+	// Prefer has the label keys from which the agent derives Tiers.
+	Prefer []string `json:"prefer,omitempty"`
 	// Tiers is like Failover, but the backends of one tier's clusters share its
 	// traffic equally.
 	Tiers [][]string `json:"tiers,omitempty"`
@@ -108,6 +110,7 @@ var l7Annotations = map[string]l7Annotation{
 	AnnotationClusters:  parseWeights,
 	AnnotationFailover:  parseFailover,
 	AnnotationMinReady:  parseMinReady,
+	AnnotationPrefer:    parsePrefer,
 	AnnotationL7Hash:    parseHash,
 	AnnotationL7Health:  parseHealth,
 	AnnotationL7RetryOn: parseRetryOn,
@@ -176,6 +179,12 @@ func checkConflicts(annotations map[string]string, o L7Options) error {
 		return both(AnnotationClusters, AnnotationAffinity)
 	case has(AnnotationFailover) && o.Affinity != AffinityNone:
 		return both(AnnotationFailover, AnnotationAffinity)
+	case has(AnnotationPrefer) && has(AnnotationClusters):
+		return both(AnnotationPrefer, AnnotationClusters)
+	case has(AnnotationPrefer) && has(AnnotationFailover):
+		return both(AnnotationPrefer, AnnotationFailover)
+	case has(AnnotationPrefer) && o.Affinity != AffinityNone:
+		return both(AnnotationPrefer, AnnotationAffinity)
 	case o.Timeout > 0 && o.TryTimeout > o.Timeout:
 		return fmt.Errorf("annotation %s: %s is longer than %s: %s; make it shorter",
 			AnnotationL7TryTimeout, quote(annotations[AnnotationL7TryTimeout]),

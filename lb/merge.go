@@ -42,6 +42,8 @@ type ServiceView struct {
 	Drained map[string]bool
 	// Boundary limits the clusters whose backends are used; see [SelectorFor].
 	Boundary Boundary
+	// Labels are for [AnnotationPrefer], and include those that peers announce.
+	Labels Fleet
 	// GlobalOnly leaves non-global services and external traffic to another load
 	// balancer. L7 is then unavailable, unless GlobalL7 enables it, which also takes
 	// over the non-global services that use it.

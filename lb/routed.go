@@ -84,7 +84,7 @@ func (v ServiceView) routedOptions() (L7Options, *Problem) {
 			fmt.Sprintf("routes use the default load balancing, because %s are invalid: %v", source, err),
 		}
 	}
-	return parsed.Route, nil
+	return v.Labels.withTiers(v.Self, parsed.Route), nil
 }
 
 // routedAnnotations returns the annotations that configure load balancing, and describes

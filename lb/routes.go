@@ -70,7 +70,7 @@ func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 			fmt.Sprintf("it is balanced at L4 because its declaration in cluster %s is invalid: %v", s.Cluster, err),
 		}
 	}
-	return parsed.Route, parsed.L7, nil
+	return v.Labels.withTiers(v.Self, parsed.Route), parsed.L7, nil
 }
 
 // routes returns the L7 configuration of each TCP port that has an L7 frontend,

@@ -86,6 +86,7 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 	relevant := map[string]string{}
 	for _, key := range []string{
 		AnnotationAffinity, AnnotationClusters, AnnotationFailover, AnnotationAlgorithm, AnnotationMinReady,
+		AnnotationPrefer,
 	} {
 		if value, ok := annotations[key]; ok {
 			relevant[key] = value
@@ -108,7 +109,8 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 		o.affinity = l4Affinity(parsed.Affinity)
 	}
 	o.maglev = relevant[AnnotationAlgorithm] == algorithmMaglev
-	o.prefer(v, &parsed.Route)
+	o.prefer(v, new(v.Labels.withTiers(v.Self, parsed.Route)))
+	o.byCluster = o.byCluster || len(parsed.Route.Prefer) > 0 // Labels may make tiers later.
 	return o, nil
 }
 

@@ -4,7 +4,6 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/agent/internal/boundary"
-	"causeway/identity"
 )
 
 // Boundaries returns the selectors of causeway.io/only-clusters that are in use.
@@ -22,12 +21,4 @@ func (b *Deriver) markBounded(statedb.ReadTxn) error {
 		b.dirty[name] = struct{}{}
 	}
 	return nil
-}
-
-// onNodeLabels notes that a node may have changed its cluster's labels.
-func (b *Deriver) onNodeLabels(read statedb.ReadTxn, n identity.Node, _ bool) error {
-	if n.NodeName() != b.node.NodeName() {
-		return nil
-	}
-	return b.markBounded(read)
 }

@@ -86,6 +86,7 @@ func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *tab
 		tables: tables, node: &b.node, clusters: b.clusters, uses: b.uses, near: b.targets.near, steering: b.steering,
 		localities: map[identity.NodeName]identity.Locality{},
 	}
+	b.views.labels = newClusterLabels()
 	b.views.addresses.Store(&[]netip.Addr{node.Address})
 	b.udpRows = &udpWriter{
 		tables: tables, node: &b.node, udp: b.udp, views: b.views, frontends: b.frontends, targets: b.targets,
@@ -188,7 +189,7 @@ func (b *Deriver) inputs() *table.Follow {
 			b.clusters.onPeer(p, gone)
 			b.steering.onPeer(p, gone)
 			b.dirtyNodes = b.nodesOf(read, p.Name, b.dirtyNodes)
-			return b.markBounded(read)
+			return b.onPeerLabels(read, p, gone)
 		}),
 	)
 }

@@ -29,6 +29,7 @@ type viewer struct {
 	addresses atomic.Pointer[[]netip.Addr]
 
 	boundaries boundary.Memory
+	labels     clusterLabels
 
 	policyFrontends atomic.Bool
 	leaveLocalL7    bool
@@ -58,6 +59,7 @@ func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 // hints, routes' roles, and the clusters' RTTs and drains.
 func (v *viewer) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := v.sharedView(txn, name)
+	view.Labels = v.labels.effective
 	view.Near, view.Uses, view.Access = v.near, v.uses.of(name), v.uses.access[name]
 	view.Peers, view.Nearest, view.Drained = v.clusters.peers, v.clusters.nearest, v.clusters.drained
 	view.Syncing = v.clusters.held

@@ -42,6 +42,8 @@ var serviceGroups = []Group{
 			Meaning: "With fewer ready pods, a cluster keeps a proportional share, and the next takes the rest"},
 	}},
 	{ID: "fleet", On: services, Use: Published, Rows: []Row{
+		{Names: "causeway.io/prefer", Since: "0.5.0", Values: "Label keys, such as `\"cluster,region\"`",
+			Meaning: "[Prefer the clusters](fleets.md#preferences) that share these labels with the client's, in order"},
 		{Names: "causeway.io/only-clusters", Since: "0.5.0", Restricts: true, Values: "A selector, such as `\"area=eu\"`",
 			Meaning: "A [boundary](fleets.md#boundaries): never use backends in other clusters, even if none is left"},
 	}},
