@@ -21,6 +21,8 @@ const (
 	peeringsLeaderKey = kvstore.PrivatePrefix + "peerings-leader"
 	peeringsLeaderTTL = 10 * time.Second
 	peeringsInterval  = 2 * time.Second
+	// introductionsInterval is how often an introducer is asked for its peers.
+	introductionsInterval = 10 * time.Second
 	// uncheckedAfter is when any replica marks a status as unchecked. It exceeds the
 	// interval of a leader's heartbeat plus its longest round.
 	uncheckedAfter = 4 * time.Minute
@@ -36,7 +38,7 @@ func (c *controller) startPeerings(ctx context.Context, tasks *errgroup.Group) e
 	if err != nil {
 		return err
 	}
-	c.holder.Peering.Declarations = client
+	c.holder.Peering.Declarations, client.Introductions = client, peering.Introductions{Holder: c.holder.Peering}
 	tasks.Go(func() error { client.Run(ctx); return nil })
 	tasks.Go(func() error {
 		for ; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
@@ -90,6 +92,11 @@ func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, 
 		reconciler := peering.NewReconciler(c.holder.Peering)
 		for ; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
 			c.reconcilePeerings(ctx, client, reconciler)
+		}
+	})
+	rounds.Go(func() {
+		for ; ctx.Err() == nil; wait.Sleep(ctx, introductionsInterval) {
+			client.FollowIntroducers(ctx)
 		}
 	})
 	select {

@@ -36,6 +36,9 @@ type Declaration struct {
 	Relay *bool
 	// Labels are assigned to the peer.
 	Labels map[string]string
+	// Introduce lets the peer learn of the others that have it, and them of the peer.
+	// Introduced is true if this declaration came about that way.
+	Introduce, Introduced bool
 	// AllowNodeAddressChange is as in [PathOptions].
 	AllowNodeAddressChange bool
 	// Unreachable is true if the last attempt to contact the peer failed.

@@ -40,6 +40,8 @@ type declaredMark struct {
 	// Scoped is true once the declaration has had a scope, and Relay likewise.
 	Scoped bool `json:"scoped,omitempty"`
 	Relay  bool `json:"relay,omitempty"`
+	// Introduced is as in [Declaration].
+	Introduced bool `json:"introduced,omitempty"`
 }
 
 // An Origin tells apart the declarations that have had one name.
@@ -142,7 +144,7 @@ func (r *Reconciler) markNew(ctx context.Context, d Declaration, m declaredMark)
 		}
 		m = declaredMark{}
 	}
-	m.UID, m.Created, m.Epoch = o.UID, o.Created.UTC(), o.Epoch
+	m.UID, m.Created, m.Epoch, m.Introduced = o.UID, o.Created.UTC(), o.Epoch, d.Introduced
 	if err := r.h.Store.Put(ctx, declaredPrefix+d.Peer, encode(m)); err != nil {
 		return fmt.Errorf("this cluster's etcd is not ready: %w", err)
 	}
@@ -161,6 +163,9 @@ func (r *Reconciler) unmark(ctx context.Context, peer string, m declaredMark) er
 		return err
 	}
 	if err := r.drop(ctx, peer, false); err != nil {
+		return err
+	}
+	if err := r.banIntroduced(ctx, peer, m); err != nil {
 		return err
 	}
 	return r.h.Store.Delete(ctx, declaredPrefix+peer)

@@ -72,7 +72,7 @@ type Holder struct {
 // NewHolder returns a Holder. Call Run to start it.
 func NewHolder(cfg HolderConfig) *Holder {
 	h := &Holder{cfg: cfg, rekeyPause: rekeyPause, wake: make(chan struct{}, 1)}
-	r := &holderRole{restricted: cfg.NodeCredentials, pairing: pairingServer{h: h}}
+	r := &holderRole{restricted: cfg.NodeCredentials, pairing: pairingServer{h: h}, fleet: fleetServer{h: h}}
 	h.Service = newService(Config{
 		Self: cfg.Self, Store: cfg.Store, Administer: cfg.Administer, Follows: h.follows, Now: cfg.Now, Log: cfg.Log,
 	}, r)
@@ -95,11 +95,15 @@ type holderRole struct {
 	// restricted is true if the agents have no CA key.
 	restricted bool
 	pairing    PairingServer
+	fleet      FleetServer
 }
 
 // run serves the connections that agents pass through.
 func (r *holderRole) run(ctx context.Context, s *Service, forwarded net.Listener) error {
-	port := newPort(s, s.api.services(r.pairing), noServices)
+	port := newPort(s, func(g grpc.ServiceRegistrar) {
+		s.api.services(r.pairing)(g)
+		RegisterFleetServer(g, r.fleet)
+	}, noServices)
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return s.renewer.run(ctx) })
 	tasks.Go(func() error { return s.holders.watchWork(ctx) })

@@ -92,6 +92,9 @@ var All = List{
 			{Path: "spec.replaceCA", Since: "0.4.0"},
 			{Path: "spec.allowNodeAddressChange", Since: "0.4.0"},
 			{Path: "spec.labels", Since: "0.5.0"},
+			{Path: "spec.introduce", Since: "0.5.0"},
+			{Path: "spec.acceptIntroductions", Since: "0.5.0"},
+			{Path: "spec.introduced", Since: "0.5.0"},
 		}},
 	{Name: "RoutePolicy", Resource: "routepolicies", Group: own, Versions: v("v1"), Since: "0.4.0",
 		Users: Gateway | File, Status: Gateway, Restricts: true, Added: []Field{

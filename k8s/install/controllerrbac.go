@@ -7,6 +7,7 @@ import (
 
 	"causeway/internal/envoyconfig"
 	"causeway/internal/kinds"
+	"causeway/k8s/peerings"
 )
 
 // ControllerRules returns the controller's cluster-wide RBAC rules. Only the
@@ -16,6 +17,8 @@ func ControllerRules(gateway bool) []rbacv1.PolicyRule {
 	rules := slices.Concat(
 		watchRules(kinds.Controller, all.In("")), []rbacv1.PolicyRule{rule("", []string{"events"}, "create")},
 		holderRules(), watchRules(kinds.Controller, all.NotIn("")), crdRules(all))
+	// Those of introduced clusters.
+	rules = append(rules, rule(peerings.Group, []string{peerings.Resource}, "create", "update"))
 	if gateway {
 		rules = append(rules, gatewayRules()...)
 	}

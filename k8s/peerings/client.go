@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	corev1 "k8s.io/api/core/v1"
@@ -41,6 +42,11 @@ const (
 // Client caches the Peerings. It implements [peering.Declarations] and
 // [peering.Origins].
 type Client struct {
+	// Introductions is needed for introduced Peerings. Set it before Run.
+	Introductions Introductions
+	// introduced has the last result of FollowIntroducers for each introducer.
+	introduced atomic.Pointer[map[string]error]
+
 	namespace string
 	log       *slog.Logger
 	core      rest.Interface
@@ -120,13 +126,14 @@ func (c *Client) Lookup(ctx context.Context, peer string) (peering.Declaration, 
 
 // Declaration combines a Peering with its Secret.
 func (c *Client) Declaration(ctx context.Context, p *Peering) peering.Declaration {
-	s := c.secret(ctx, p.Spec.SecretRef.Name)
+	s := c.secretOf(ctx, p)
 	return peering.Declaration{
 		Peer: p.Name, Endpoints: p.Spec.Endpoints, Secret: s.value, SecretErr: s.err,
 		Version: fmt.Sprint(p.UID, "/", p.Generation), Problem: p.problem(),
 		TransitEndpoints: p.Spec.TransitEndpoints, Path: p.Spec.Path, Unreachable: p.unreachable(),
 		AllowNodeAddressChange: p.Spec.AllowNodeAddressChange, ReplaceCA: p.Spec.ReplaceCA, UID: string(p.UID),
 		Via: p.Spec.Via, Relay: p.Spec.Relay, Scope: p.Spec.Scope(), Labels: p.Spec.Labels,
+		Introduce: p.Spec.Introduce, Introduced: p.Spec.Introduced.By != "",
 	}
 }
 
@@ -206,6 +213,7 @@ func (c *Client) Origin(ctx context.Context, peer string) (o peering.Origin, err
 
 // SetStatus writes a status unless p has had it for less than a minute, and updates p.
 func (c *Client) SetStatus(ctx context.Context, p *Peering, status Status) error {
+	c.addIntroductions(p, &status)
 	status.LastCheckTime = p.Status.LastCheckTime
 	if equality.Semantic.DeepEqual(p.Status, status) && time.Since(status.LastCheckTime.Time).Abs() < heartbeat {
 		return nil

@@ -50,7 +50,7 @@ type Spec struct {
 	Path             peering.PathChoice `json:"path,omitempty"`
 	SecretRef        struct {
 		Name string `json:"name"`
-	} `json:"secretRef"`
+	} `json:"secretRef,omitzero"`
 
 	AllowNodeAddressChange bool   `json:"allowNodeAddressChange,omitempty"`
 	ReplaceCA              string `json:"replaceCA,omitempty"`
@@ -62,6 +62,10 @@ type Spec struct {
 	Import *[]string `json:"import,omitempty"`
 
 	Labels map[string]string `json:"labels,omitempty"`
+
+	Introduce           bool        `json:"introduce,omitempty"`
+	AcceptIntroductions *Acceptance `json:"acceptIntroductions,omitempty"`
+	Introduced          Introduced  `json:"introduced,omitzero"`
 }
 
 // Scope returns the spec's scope. A list that the CRD would reject counts as empty.

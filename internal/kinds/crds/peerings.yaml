@@ -19,6 +19,7 @@ spec:
     - {name: Age, type: date, jsonPath: .metadata.creationTimestamp}
     - {name: Checked, type: date, jsonPath: .status.lastCheckTime}
     - {name: Endpoints, type: string, priority: 1, jsonPath: .spec.endpoints}
+    - {name: Introducer, type: string, priority: 1, jsonPath: .spec.introduced.by}
     - {name: Message, type: string, priority: 1, jsonPath: '.status.conditions[?(@.type=="Ready")].message'}
     schema:
       openAPIV3Schema:
@@ -34,7 +35,7 @@ spec:
               name: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
           spec:
             type: object
-            required: [secretRef]
+            anyOf: [{required: [secretRef]}, {required: [introduced]}]
             properties:
               endpoints:
                 description: IPs or host names of the other cluster's nodes, each HOST or HOST:PORT. The default port is 7958.
@@ -92,6 +93,41 @@ spec:
                 type: object
                 maxProperties: 16
                 additionalProperties: {type: string, pattern: '^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'}
+              introduce:
+                description: Introduces the other cluster and the other peers that have this field to each other.
+                type: boolean
+              acceptIntroductions:
+                description: Creates a Peering for each cluster that the other cluster introduces.
+                type: object
+                properties:
+                  clusters:
+                    description: Selects new clusters by the labels that the introducer gives them. The default is all.
+                    type: string
+                    minLength: 1
+                    maxLength: 1024
+                  labels:
+                    description: The keys of the labels that the introducer may assign. The default is none.
+                    type: array
+                    maxItems: 16
+                    items: {type: string}
+                  export:
+                    description: spec.export of the introduced Peerings. The default is that of this one.
+                    type: array
+                    maxItems: 256
+                    items: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
+                  import:
+                    description: spec.import of the introduced Peerings. The default is that of this one.
+                    type: array
+                    maxItems: 256
+                    items: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
+              introduced:
+                description: Set by the controller, in place of secretRef. It updates the spec until somebody else edits it.
+                type: object
+                required: [by, sealedSecret, checksum]
+                properties:
+                  by: {type: string, description: The introducer.}
+                  sealedSecret: {type: string, format: byte, maxLength: 256, description: "The shared secret, encrypted under this cluster's CA key."}
+                  checksum: {type: string, description: Of the spec as the controller wrote it.}
               replaceCA:
                 description: >-
                   Lets a rebuilt cluster with a new CA replace the one that has this CA, once that no longer
