@@ -105,3 +105,11 @@ func (m *matrixBed) checkScope() {
 		return errors.Join(balances(m.backends...), m.connected(remote, tunneled, m.followsRoute))
 	})
 }
+
+func (m *matrixBed) checkBoundary() {
+	const annotations = "causeway.io/only-clusters: same(cluster), service.cilium.io/affinity: remote, "
+	for name, layer := range map[string]string{"bounded": "", "bounded-l7": withL7} {
+		service := m.service(name, "app: backend", annotations+layer)
+		m.await(name, func() error { return m.reaches(m.client, service, m.backends[:2]...) })
+	}
+}

@@ -67,6 +67,8 @@ var Checks = []Check{
 	{"flows", "[Flows](flows.md)", "`observe` names both pods and their nodes, in each cluster that has an end"},
 	{"global-dns", "[Global DNS](global-dns.md)",
 		"Each node of one cluster answers with the other's Gateway, and with its own while the other is drained"},
+	{"boundary", "[Boundary](fleets.md#boundaries)",
+		"Only the admitted cluster's backends respond, against the affinity, at L4 and at L7"},
 	{"scope", "[Scope](scopes.md)",
 		"The peer reaches only exported pods. Hidden clients get only local backends, as do all outside the import"},
 	{"failover", "[Failover](failover.md)",

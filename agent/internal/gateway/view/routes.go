@@ -59,7 +59,7 @@ func (v View) routes(read statedb.ReadTxn) (all []api.GatewayRoute) {
 
 // withheld explains which peers' endpoints a backend may not use.
 func (v View) withheld(read statedb.ReadTxn, b routing.Backend) (reasons []string) {
-	for _, w := range table.Withheld(v.Tables, read, v.Cluster, v.Tables.ServicesNamed(read, b.Service)) {
+	for _, w := range table.Withheld(v.Tables, read, v.Self.Cluster, v.Tables.ServicesNamed(read, b.Service)) {
 		if w.Port == b.Port {
 			reasons = append(reasons, w.String())
 		}

@@ -49,7 +49,7 @@ var watched = map[string][]string{
 	"gateway": {
 		"gateway", "controller", "internal/routing", "lb/l7", "agent/internal/gateway", "testbed/gatewaysuite",
 		"testbed/metallb", "testbed/oauth2proxy", "gateway/gatewaycheck", "internal/envoyconfig", "internal/routepolicy",
-		"internal/globaldns", "agent/internal/delegation", "agent/internal/dnsfeed",
+		"internal/globaldns", "agent/internal/delegation", "agent/internal/dnsfeed", "agent/internal/boundary",
 	},
 	"flows": {
 		"flow", "ui", "agent/internal/flows", "agent/internal/flowexport", "agent/internal/flowmetrics", "agent/internal/fanout",
