@@ -53,6 +53,10 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	serving := 0
 	backends := backendsOf(s)
 	for _, cluster := range slices.Sorted(maps.Keys(backends)) {
+		if outsideBoundary(s, cluster) {
+			counts = append(counts, cluster+" is outside "+lb.AnnotationOnlyClusters)
+			continue
+		}
 		n := backends[cluster]
 		serving += n.Serving
 		counts = append(counts, fmt.Sprintf("%s %d of %d in service", cluster, n.Serving, n.All))
@@ -74,6 +78,11 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 		steps = append(steps, step)
 	}
 	return steps
+}
+
+func outsideBoundary(s *api.Service, cluster string) bool {
+	declared := lb.ServiceView{Declared: s.Declared}.Of(cluster)
+	return declared != nil && len(s.Frontends) > 0 && s.Frontends[0].Excluded.Has(declared.ClusterID)
 }
 
 // advice explains a failed connection. Only a refusal shows that the packets reach

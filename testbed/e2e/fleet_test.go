@@ -29,6 +29,7 @@ func TestClusterLabels(t *testing.T) {
 
 	b.waitPrinted("east/node1", "labels region=eu (announced)", "peers")
 	b.awaitResults("while west only claims the region", "east", l4, "/", "east")
+	b.waitPrinted("east/node1", "west is outside causeway.io/only-clusters", "troubleshoot", "service/default/l4")
 	b.command("east/node1", "clustermesh", "peers", "set-labels", "west", "region=eu")
 	b.waitPrinted("east/node1", "region=eu (assigned)", "peers", "west")
 	for name, ips := range map[string]map[string]netip.Addr{"l4": l4, "l7": l7} {
