@@ -124,6 +124,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.GlobalDNS = GlobalDNS{Zones: []string{"g.example.com"}, Mode: GlobalDNSNodes, RateLimit: -1}
 		},
 		"global DNS with all settings": func(o *Options) { o.GlobalDNS, o.Gateway.Enabled = fullGlobalDNS(), true },
+		"cluster labels":               func(o *Options) { o.ClusterLabels = map[string]string{"area": "eu", "a.io/b": "1"} },
 		"transit hub":                  func(o *Options) { o.Transit.Service, o.Transit.Hub = "NodePort", true },
 		"transit load balancer": func(o *Options) {
 			o.Transit = Transit{

@@ -19,8 +19,7 @@ import (
 )
 
 const (
-	withL7 = "service.cilium.io/lb-l7: enabled"
-	inEU   = "causeway.io/only-clusters: region=eu"
+	inEU = "causeway.io/only-clusters: region=eu"
 	// largeResponse is the size of the response at /large.
 	largeResponse = 1_000_000
 )
