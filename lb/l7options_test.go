@@ -142,7 +142,7 @@ func TestL7AnnotationsAloneDoNotEnableL7(t *testing.T) {
 			AnnotationL7Hash: "cookie:sid", AnnotationL7Health: "tcp", AnnotationL7RetryOn: "unavailable",
 			AnnotationL7RetryBudget: "1%", AnnotationL7MaxEjected: "1%", AnnotationL7Retries: "1",
 			AnnotationL7MaxConnections: "1", AnnotationL7MaxPending: "1", AnnotationL7OutlierFailures: "1",
-			AnnotationMinReady: "1"}
+			AnnotationMinReady: "1", AnnotationPrefer: "region"}
 		value := values[key]
 		if value == "" {
 			value = "1s"
