@@ -254,7 +254,7 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.retryConflicts()
 			f.waiting.reportOverdue(now)
 			f.reportDelayedSync(now)
-			f.Journal.Commit(f.revision)
+			f.Journal.Commit(f.loss.savedRevision())
 		}
 	}
 }
@@ -284,10 +284,10 @@ func (f *Follower) apply(batch kv.Batch) {
 			if c.renewed && !lost && f.scope.info != nil {
 				f.delete(txn, c.Key) // the deleted entry no longer counts, whatever its version
 			}
-			delete(f.loss.orphans, c.Key)
+			f.loss.forget(c.Key)
 			f.loss.noteSuccessor(txn, c.Key, c.Value)
 			f.put(txn, c.Key, c.Value)
-		case (lost || f.scope.info == nil) && f.loss.matters(c.Key):
+		case (lost || f.scope.info == nil || f.loss.inherited[c.Key]) && f.loss.matters(c.Key):
 			// etcd was wiped or restored. The owner did not withdraw the entry.
 			f.loss.keep(txn, c.Key)
 		case f.versions.observeDelete(c.Key, time.Now()):
@@ -328,7 +328,7 @@ func (f *Follower) reportDelayedSync(now time.Time) {
 
 func (f *Follower) reportSynced() {
 	f.Journal.Put(completeKey, nil)
-	f.Journal.Commit(f.revision)
+	f.Journal.Commit(f.loss.savedRevision())
 	if f.Synced != nil {
 		f.Synced()
 	}

@@ -14,8 +14,8 @@ import (
 )
 
 // A Follower saves each entry that it has rows for in FollowerConfig.Journal. If
-// etcd is unavailable after a restart, it restores them, and treats the first
-// listing as a relisting.
+// etcd is unavailable after a restart, or has lost data, it restores them, and
+// treats the first listing as a relisting.
 
 // Journal keys other than etcd's.
 const (
@@ -23,6 +23,8 @@ const (
 	completeKey = "complete"
 	// pendingPrefix and an etcd key hold that key's pendingUpdate.
 	pendingPrefix = "pending/"
+	// lostPrefix and an etcd key exist while that entry is an orphan.
+	lostPrefix = "lost/"
 )
 
 const (
@@ -39,7 +41,7 @@ const (
 // commit saves a transaction's changes before the reconcilers see them, so that
 // the journal is never behind the kernel.
 func (f *Follower) commit(txn statedb.WriteTxn) {
-	f.Journal.Commit(f.revision)
+	f.Journal.Commit(f.loss.savedRevision())
 	txn.Commit()
 }
 
@@ -64,11 +66,13 @@ func (f *Follower) restore(now time.Time) {
 	}
 	w := f.newBatchWriter()
 	defer w.abort()
-	f.revision, f.restoring = revision, true
+	f.revision, f.restoring = max(revision, -revision), true
 	for c := range changesOf(kv.Batch{Events: events, Listed: true}) {
 		txn := w.txnFor(c)
 		if key, ok := strings.CutPrefix(c.Key, pendingPrefix); ok {
 			f.versions.restorePending(key, c.Value, now)
+		} else if key, ok := strings.CutPrefix(c.Key, lostPrefix); ok {
+			f.loss.inherited[key] = true
 		} else if c.Key != completeKey {
 			f.restoredKeys.add(c.Key)
 			f.put(txn, c.Key, c.Value)
@@ -82,7 +86,7 @@ func (f *Follower) restore(now time.Time) {
 	f.restored = true
 	f.mu.Unlock()
 	f.report(kv.Batch{})
-	f.Log.Warn("etcd has not been read since the agent started; using the previous agent's last known state",
+	f.Log.Warn("etcd is unavailable or has lost data; using the previous agent's last known state",
 		"cluster", f.Cluster, "entries", len(f.accepted))
 	if f.Restored != nil && f.scope.info != nil {
 		f.Restored()
@@ -92,6 +96,9 @@ func (f *Follower) restore(now time.Time) {
 // firstListing prepares for the first listing. It replaces the journal or, if that
 // was restored, adds the deletions that have happened since to the batch.
 func (f *Follower) firstListing(batch kv.Batch, now time.Time) kv.Batch {
+	if saved := f.Journal.Revision(); !f.restored && (saved < 0 || batch.Revision < saved) {
+		f.restore(now)
+	}
 	if !f.restored {
 		f.Journal.Reset()
 		return batch

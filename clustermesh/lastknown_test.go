@@ -287,11 +287,46 @@ func TestRestoredEntriesOutliveAnEtcdThatReturnsWithoutThem(t *testing.T) {
 	}
 }
 
+func TestLostEntriesOutliveRestarts(t *testing.T) {
+	for _, sawTheLoss := range []bool{false, true} {
+		bubble.Test(t, func(t *testing.T) {
+			r := newRestarts(t)
+			if !sawTheLoss {
+				r.client.Disconnect()
+			}
+			r.west.Wipe()
+			synctest.Wait()
+			r.putCluster()
+			for range 2 {
+				r.restart(true)
+				r.expect("after a restart", "10.2.1.5", "10.2.2.5")
+				if held := r.follower.State().Held; held != 4 {
+					t.Errorf("%d entries are reported as lost, want 4", held)
+				}
+			}
+
+			r.putAddress(podAt("10.2.1.5", "node1"))
+			synctest.Wait()
+			r.client.Disconnect()
+			r.deleteAddress("10.2.1.5")
+			r.restart(true)
+			r.expect("after a deletion that the agent has missed", "10.2.2.5")
+
+			time.Sleep(orphanLease + time.Minute)
+			r.restart(true)
+			if r.expect("after the nodes' leases"); r.restored.Load() {
+				t.Error("the state was restored, although nothing is lost")
+			}
+		})
+	}
+}
+
 func TestAnIncompleteStateIsNotRestored(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		r := newRestarts(t)
 		r.client.Disconnect()
 		r.west.Wipe()
+		r.dir = t.TempDir()
 		r.restart(true)
 		r.putCluster() // the nodes have yet to publish
 		r.restart(false)

@@ -51,7 +51,7 @@ func (f *Follower) newBatchWriter() *batchWriter { return &batchWriter{follower:
 func (w *batchWriter) txnFor(c change) statedb.WriteTxn {
 	if f := w.follower; c.startsUnit && w.bytes >= maxTxnBytes && !f.scope.local {
 		if !f.listed && !f.restored && !f.restoring { // firstListing has reset the journal
-			f.Journal.CommitPart(f.revision)
+			f.Journal.CommitPart(f.loss.savedRevision())
 		}
 		f.commit(w.txn)
 		w.txn, w.bytes = f.writeTxn(), 0

@@ -32,6 +32,8 @@ const (
 type dataLoss struct {
 	f       *Follower
 	orphans map[string]struct{}
+	// inherited has the previous agent's orphans, until the first listing.
+	inherited map[string]bool
 	// byNode has the keys with rows of each node, and dns those of DNS documents. They
 	// may have been published again since.
 	byNode map[string][]string
@@ -51,7 +53,19 @@ type dataLoss struct {
 }
 
 func newDataLoss(f *Follower) *dataLoss {
-	return &dataLoss{f: f, orphans: map[string]struct{}{}, byNode: map[string][]string{}, missing: map[string]bool{}}
+	return &dataLoss{
+		f: f, orphans: map[string]struct{}{}, inherited: map[string]bool{}, byNode: map[string][]string{},
+		missing: map[string]bool{},
+	}
+}
+
+// savedRevision returns the revision for the journal. It is negative while there
+// are orphans, so that the next agent need not read the journal to find none.
+func (l *dataLoss) savedRevision() int64 {
+	if len(l.orphans)+len(l.inherited) > 0 {
+		return -max(1, l.f.revision)
+	}
+	return l.f.revision
 }
 
 // detect reports whether etcd was wiped or restored: its revision went back, or the
@@ -66,7 +80,7 @@ func (l *dataLoss) detect(batch kv.Batch) bool {
 			lost, f.scope.info = true, nil
 		}
 	}
-	if !lost {
+	if !lost && len(l.inherited) == 0 {
 		return false
 	}
 	f.Log.Warn("etcd was wiped or restored; keeping missing entries until their owners republish them",
@@ -76,7 +90,7 @@ func (l *dataLoss) detect(batch kv.Batch) bool {
 	for row := range f.Tables.Nodes.Prefix(f.Tables.DB.ReadTxn(), f.Tables.Nodes.ByKey(f.Cluster+"/")) {
 		l.machines[row.Object.Name] = true
 	}
-	return true
+	return lost
 }
 
 // matters reports whether a lost key is worth keeping. Reservations and the
@@ -91,6 +105,7 @@ func (l *dataLoss) matters(key string) bool {
 func (l *dataLoss) keep(txn statedb.ReadTxn, key string) {
 	f := l.f
 	l.orphans[key] = struct{}{}
+	f.Journal.Put(lostPrefix+key, nil)
 	if node, owned := f.scope.ownerNode(key); owned {
 		if l.byNode[node] = append(l.byNode[node], key); key == identity.NodeKey(f.Cluster, node) {
 			l.missing[node], f.changed = true, true // a rejected node may take its place now
@@ -102,6 +117,14 @@ func (l *dataLoss) keep(txn statedb.ReadTxn, key string) {
 	path, isDNS := strings.CutPrefix(key, globaldns.DocumentsPrefix(f.Cluster))
 	if isDNS && !f.scope.local && path != globaldns.NameServerID.Path() {
 		l.dns = append(l.dns, key)
+	}
+}
+
+// forget notes that an entry is no orphan.
+func (l *dataLoss) forget(key string) {
+	if _, orphaned := l.orphans[key]; orphaned {
+		delete(l.orphans, key)
+		l.f.Journal.Delete(lostPrefix + key)
 	}
 }
 
@@ -177,6 +200,12 @@ func (l *dataLoss) finishBatch(txn statedb.WriteTxn) {
 		l.dropOrphansOf(txn, name)
 	}
 	l.replaced = nil
+	for key := range l.inherited {
+		if _, orphaned := l.orphans[key]; !orphaned {
+			l.f.Journal.Delete(lostPrefix + key)
+		}
+	}
+	clear(l.inherited)
 }
 
 func (l *dataLoss) dropMachine(txn statedb.WriteTxn, name string, now time.Time) {
@@ -211,7 +240,7 @@ func (l *dataLoss) dropOrphansOf(txn statedb.WriteTxn, node string) {
 }
 
 func (l *dataLoss) drop(txn statedb.WriteTxn, key string) {
-	delete(l.orphans, key)
+	l.forget(key)
 	l.f.delete(txn, key)
 }
 

@@ -76,6 +76,14 @@ func (j *Journal) Size() int64 {
 	return j.header.length
 }
 
+// Revision returns that of the last commit, or 0 if there is nothing to load.
+func (j *Journal) Revision() int64 {
+	if j.Size() == 0 {
+		return 0
+	}
+	return j.header.revision
+}
+
 // Load returns the entries and the revision of the last commit. ok is false if
 // there was none, or if the file is damaged.
 func (j *Journal) Load() (entries []kv.Event, revision int64, ok bool) {

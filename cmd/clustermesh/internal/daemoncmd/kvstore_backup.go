@@ -77,7 +77,7 @@ func newKVStoreRestoreCommand(e *cli.Env) *cobra.Command {
 listed and left unchanged unless you pass --overwrite.
 
 If etcd was lost, start a new one that accepts the agents' existing certificates, then
-restore. Agents use their last known state in the meantime: do not restart them.
+restore. Agents use their last known state in the meantime.
 
 The backup's peers regain access, but later scopes and disconnects remain unless you pass
 --allow-wider-access. If etcd and all nodes have lost their disks, only the backup is left:
