@@ -3,7 +3,6 @@ package globaldns
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"causeway/lb"
@@ -124,7 +123,7 @@ func (s Split) check() error {
 			return fmt.Errorf("the weight of %s is %d; want 0 to %d", w.Cluster, w.Weight, maxWeight)
 		}
 	}
-	for _, cluster := range append(slices.Concat(s.Tiers...), s.Failover...) {
+	for _, cluster := range s.Failover {
 		if err := lb.CheckName("cluster", cluster); err != nil {
 			return err
 		}

@@ -185,5 +185,5 @@ func (h Health) responding(all []netip.Addr, port uint16) []netip.Addr {
 func (s Split) String() string { return s.preference().String() }
 
 func (s Split) preference() lb.Preference {
-	return lb.Preference{Weights: s.Weights, Failover: s.Failover, Tiers: s.Tiers, MinReady: 1}
+	return lb.Preference{Weights: s.Weights, Failover: s.Failover, MinReady: 1}
 }

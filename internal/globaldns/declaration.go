@@ -81,11 +81,10 @@ func (e Endpoint) Empty() bool { return len(e.Addresses) == 0 && e.Hostname == "
 type Split struct {
 	Weights  []lb.ClusterWeight `json:"weights,omitempty"`
 	Failover []string           `json:"failover,omitempty"`
-	Tiers    [][]string         `json:"tiers,omitempty"`
 }
 
 // IsZero reports whether the split is the default.
-func (s Split) IsZero() bool { return len(s.Weights)+len(s.Failover)+len(s.Tiers) == 0 }
+func (s Split) IsZero() bool { return len(s.Weights)+len(s.Failover) == 0 }
 
 // ParseSplit reads causeway.io/clusters and causeway.io/failover, and ignores all
 // other annotations.

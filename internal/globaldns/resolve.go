@@ -154,8 +154,7 @@ func Resolve(v View, name string, documents []*Document) Resolution {
 	return r
 }
 
-// equal ignores the order of weights, which has no effect, and the tiers, which
-// are relative to each cluster.
+// equal ignores the order of weights, which has no effect.
 func (s Split) equal(other Split) bool {
 	for _, w := range s.Weights {
 		if !slices.Contains(other.Weights, w) {
@@ -171,7 +170,7 @@ func (s Split) names(cluster string) bool {
 			return true
 		}
 	}
-	return slices.Contains(s.Failover, cluster) || slices.Contains(slices.Concat(s.Tiers...), cluster)
+	return slices.Contains(s.Failover, cluster)
 }
 
 func (s Split) describe() string { return cmp.Or(s.String(), "unset") }
