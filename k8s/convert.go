@@ -61,6 +61,10 @@ func convert(s *corev1.Service) (Declaration, error) {
 		Selector:    s.Spec.Selector,
 		Annotations: annotations,
 	}
+	if service.TrafficDistribution = value(s.Spec.TrafficDistribution); service.TrafficDistribution != "" && !service.Global {
+		return Declaration{}, fmt.Errorf(`spec.trafficDistribution needs the annotation %s: "true" outside Kubernetes`,
+			lb.AnnotationGlobal)
+	}
 	return Declaration{Service: service, Families: families, Warnings: warnings}, checkStorable(service)
 }
 
@@ -110,10 +114,8 @@ func checkSupported(spec *corev1.ServiceSpec) error {
 		return errors.New(
 			"spec.publishNotReadyAddresses is not available in this version: only ready endpoints are backends")
 	}
-	if d := spec.TrafficDistribution; d != nil {
-		return fmt.Errorf(
-			"spec.trafficDistribution %.80q is not available in this version; annotation %s chooses between clusters",
-			*d, lb.AnnotationAffinity)
+	if d := spec.TrafficDistribution; d != nil && lb.ParseDistribution(*d) == lb.Anywhere {
+		return fmt.Errorf("spec.trafficDistribution %.80q is not known: use PreferSameZone or PreferSameNode", *d)
 	}
 	return nil
 }

@@ -234,7 +234,7 @@ func TestParseServicesRefuses(t *testing.T) {
 		{"spec:", "spec:\n  sessionAffinity: ClientIP", `spec.sessionAffinity "ClientIP" is not available in this version`},
 		{"spec:", "spec:\n  internalTrafficPolicy: Local", `spec.internalTrafficPolicy "Local" is not available`},
 		{"spec:", "spec:\n  publishNotReadyAddresses: true", "spec.publishNotReadyAddresses is not available"},
-		{"spec:", "spec:\n  trafficDistribution: PreferClose", "spec.trafficDistribution"},
+		{"spec:", "spec:\n  trafficDistribution: PreferFar", "spec.trafficDistribution"},
 		{"spec:", "spec:\n  externalIPs: [1.2.3.4]", "spec.externalIPs has no effect"},
 		{"spec:", "spec:\n  externalTrafficPolicy: Local", "spec.externalTrafficPolicy has no effect"},
 		{"spec:", "spec:\n  loadBalancerIP: 1.2.3.4", "spec.loadBalancerIP has no effect"},
