@@ -17,7 +17,7 @@ import (
 type fastest struct {
 	mu     sync.Mutex // also guards each Endpoint's observed and pool
 	chance *rand.Rand
-	// pools has the clusters with usable endpoints, by rank and then by RTT.
+	// pools has the clusters with usable endpoints, by rank, zone and RTT.
 	pools []*pool
 	// fixed means that weights or a failover order choose the cluster.
 	fixed bool
@@ -25,10 +25,12 @@ type fastest struct {
 	period time.Duration
 }
 
-// pool is one cluster's usable endpoints.
+// pool is one cluster's usable endpoints. With a trafficDistribution, those that
+// it excludes form a second pool, which is far.
 type pool struct {
 	latency.Cluster
 	lb.ClusterShare
+	far       bool
 	endpoints []*Endpoint
 	// sequence and next are as in plan and Port.
 	sequence []uint16
@@ -44,34 +46,30 @@ func (p *pool) name() string { return p.ClusterShare.Cluster }
 func (f *fastest) update(port *Port, plan *plan) (starting bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	o, now, old := &port.Route().Options, port.table.now(), f.pools
+	o, old := &port.Route().Options, f.pools
 	f.pools, f.fixed = nil, len(o.Weights)+len(o.Failover) > 0
 	for _, share := range plan.decision.Clusters {
-		p := &pool{next: f.chance.Uint64()}
-		if i := slices.IndexFunc(old, func(p *pool) bool { return p.name() == share.Cluster }); i >= 0 {
-			p = old[i]
-		}
-		p.ClusterShare, p.endpoints, p.Later = share, nil, nil
-		if !share.Local {
-			p.RTT = port.table.lastRTT(share.Cluster)
-		}
-		var weights []float64
-		for i, e := range plan.all {
-			if plan.usable[i] && e.Target().Cluster == share.Cluster {
-				weight := e.slowStartFraction(o.SlowStart, now)
-				e.pool, p.endpoints, weights = p, append(p.endpoints, e), append(weights, weight)
-				starting = starting || weight < 1
+		for _, far := range []bool{false, true} {
+			if far && (f.fixed || share.Near == lb.Anywhere) {
+				continue
+			}
+			p := &pool{next: f.chance.Uint64(), far: far}
+			if i := slices.IndexFunc(old, func(p *pool) bool { return p.name() == share.Cluster && p.far == far }); i >= 0 {
+				p = old[i]
+			}
+			if starting = p.fill(port, plan, share) || starting; len(p.endpoints) > 0 {
+				f.pools = append(f.pools, p)
 			}
 		}
-		if p.sequence = interleave(weights); len(weights) > 0 {
-			f.pools = append(f.pools, p)
-		}
 	}
-	distance := func(p *pool) int {
-		if p.Local {
-			return -1
+	distance := func(p *pool) (n int) {
+		if !p.Local {
+			n = 1 + slices.Index(port.byRTT, p.name())
 		}
-		return slices.Index(port.byRTT, p.name())
+		if p.far {
+			n += 1 + len(port.byRTT)
+		}
+		return n
 	}
 	slices.SortFunc(f.pools, func(a, b *pool) int { return cmp.Or(a.Rank-b.Rank, distance(a)-distance(b)) })
 	if !f.fixed {
@@ -80,6 +78,27 @@ func (f *fastest) update(port *Port, plan *plan) (starting bool) {
 			order[i], p.Later = &p.Cluster, order[i+1:]
 		}
 	}
+	return starting
+}
+
+// fill replaces the endpoints, and reports whether any is in slow start.
+func (p *pool) fill(port *Port, plan *plan, share lb.ClusterShare) (starting bool) {
+	if p.ClusterShare, p.endpoints, p.Later = share, nil, nil; p.far {
+		p.Share = 0
+	}
+	if !share.Local {
+		p.RTT = port.table.lastRTT(share.Cluster)
+	}
+	var weights []float64
+	slowStart, now := port.Route().Options.SlowStart, port.table.now()
+	for i, e := range plan.all {
+		if t := e.Target(); plan.usable[i] && t.Cluster == share.Cluster && share.Near.Includes(t.Proximity) != p.far {
+			weight := e.slowStartFraction(slowStart, now)
+			e.pool, p.endpoints, weights = p, append(p.endpoints, e), append(weights, weight)
+			starting = starting || weight < 1
+		}
+	}
+	p.sequence = interleave(weights)
 	return starting
 }
 
@@ -94,7 +113,10 @@ func (f *fastest) pick(tried []*Endpoint, now time.Duration) *Endpoint {
 			continue
 		}
 		if len(tried) == 0 {
-			p = f.pools[i+1+p.Probe(now, f.chance.Float64())]
+			// Bytes across zones are billed, so no probe leaves a zone that keeps up.
+			if other := f.pools[i+1+p.Probe(now, f.chance.Float64())]; !other.far || p.far || p.Limited() {
+				p = other
+			}
 		}
 		if e := p.best(tried, now, f.chance); e != nil {
 			f.advance(now)

@@ -10,6 +10,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
+	"causeway/lb/l7/state"
 )
 
 // Loads as multiples of east's capacity.
@@ -50,6 +51,22 @@ func TestLeastLatencyFollowsLoad(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestLeastLatencyLeavesAnOverloadedZone(t *testing.T) {
+	testenv.WithoutRace(t, "a long simulation in one goroutine")
+	s := newSimulation(3, 4, 10*time.Millisecond, nil)
+	for i := range s.east {
+		inZone := target("east", i)
+		inZone.Proximity = lb.SameZone
+		for _, node := range s.nodes {
+			node.Apply([]state.Update{{Target: inZone}})
+		}
+	}
+	s.run(light, 20).want(t, "light load", 99.9, 100, 2*simService)
+	s.run(overload, 5).want(t, "overload", 25, 45, time.Second)
+	s.run(light, 5)
+	s.run(light, 5).want(t, "recovery", 97, 100, 2*simService)
 }
 
 func TestLeastLatencyAvoidsFaults(t *testing.T) {

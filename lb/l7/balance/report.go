@@ -43,7 +43,7 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 	if reason != "" && total > 0 {
 		for _, p := range f.pools {
 			if picks := p.counts[0] + p.counts[1]; picks > 0 {
-				shares[p.name()] = float64(picks) / float64(total)
+				shares[p.name()] += float64(picks) / float64(total)
 			}
 		}
 		return shares, reason

@@ -22,8 +22,8 @@ type division struct {
 }
 
 // divide lets [lb.Decide] choose among the clusters, and divides each cluster's
-// share among its usable endpoints. It clears usable for those that the Service's
-// trafficDistribution excludes.
+// share among its usable endpoints. Those that the Service's trafficDistribution
+// excludes get none.
 func divide(r *lb.Route, all []*Endpoint, usable []bool, own string, near []string, now time.Time) division {
 	o := &r.Options
 	d := division{shares: make([]float64, len(all)), cluster: make([]int, len(all))}
@@ -47,12 +47,12 @@ func divide(r *lb.Route, all []*Endpoint, usable []bool, own string, near []stri
 	sizes := make([]float64, len(candidates))
 	for i, e := range all {
 		if !d.Clusters[d.cluster[i]].Near.Includes(e.Target().Proximity) {
-			usable[i], d.shares[i] = false, 0
+			d.shares[i] = 0
 		}
 		sizes[d.cluster[i]] += d.shares[i]
 	}
 	for i := range all {
-		if c := &d.Clusters[d.cluster[i]]; usable[i] {
+		if c := &d.Clusters[d.cluster[i]]; d.shares[i] > 0 {
 			d.starting = d.starting || c.Share > 0 && d.shares[i] < 1
 			d.shares[i] *= c.Share / sizes[d.cluster[i]]
 		}
