@@ -239,6 +239,7 @@ func TestRejectedAnnotationsNameAReplacement(t *testing.T) {
 		"@limit-connections: few":                                         {"503", "a number"},
 		"@enable-modsecurity: 'true'":                                     {"503", "no web application firewall"},
 		"@backend-protocol: FCGI":                                         {"503", "add a web server"},
+		"causeway.io/only-clusters: area=eu":                              {"503", "applies only to Services"},
 		"konghq.com/plugins: key-auth":                                    {"503", "Use a RoutePolicy"},
 		"@proxy-redirect-from: http://a/\n@proxy-redirect-to: /":          {"a", "no replacement"},
 		"@default-backend: errors":                                        {"a", "RoutePolicy's errorPages"},

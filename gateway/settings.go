@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	"k8s.io/apimachinery/pkg/util/validation"
+
+	"causeway/lb"
 )
 
 // Limits of the annotations' values.
@@ -40,6 +42,9 @@ func parseSettings(mode AddressMode, layers ...map[string]string) (balancerSetti
 			}
 		}
 	}
+	parse(lb.AnnotationOnlyClusters, func(string) error {
+		return errors.New("a boundary applies only to Services: move it to the backends")
+	})
 	parse(AnnotationAddresses, func(v string) error {
 		if s.mode = AddressMode(strings.ToLower(v)); s.mode != LoadBalancer && s.mode != Nodes {
 			return fmt.Errorf("%.64q is neither %s nor %s", v, LoadBalancer, Nodes)

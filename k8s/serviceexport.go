@@ -62,7 +62,8 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 		SessionAffinity: sessionAffinity(&service.Spec),
 	}
 	state.export.Annotations = lb.WithOnlyClusters(e.Spec.ExportedAnnotations,
-		lb.OnlyClusters(service.Annotations).And(lb.OnlyClusters(e.Spec.ExportedAnnotations)))
+		lb.OnlyClusters(service.Annotations).And(lb.OnlyClusters(e.Annotations)).
+			And(lb.OnlyClusters(e.Spec.ExportedAnnotations)))
 	for _, f := range service.Spec.IPFamilies {
 		state.export.Families = append(state.export.Families, string(f))
 	}

@@ -41,7 +41,7 @@ var serviceGroups = []Group{
 		{Names: "causeway.io/min-ready", Since: "0.5.0", Values: "`\"1%\"` to `\"100%\"`, or `\"1\"` to `\"100000\"` pods",
 			Meaning: "With fewer ready pods, a cluster keeps a proportional share, and the next takes the rest"},
 	}},
-	{ID: "fleet", On: services, Use: Published, Rows: []Row{
+	{ID: "fleet", On: []string{"Service", "ServiceExport"}, Use: Published, Rows: []Row{
 		{Names: "causeway.io/prefer", Since: "0.5.0", Values: "Label keys, such as `\"cluster,region\"`",
 			Meaning: "[Prefer the clusters](fleets.md#preferences) that share these labels with the client's, in order"},
 		{Names: "causeway.io/only-clusters", Since: "0.5.0", Restricts: true, Values: "A selector, such as `\"area=eu\"`",

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"causeway/lb"
 )
 
 // This file lists the annotations and directives that are not translated: those
@@ -135,6 +137,8 @@ func (t *translation) needsNoAction(key string) bool {
 func (t *translation) reportUnread(s *settings) {
 	for _, key := range slices.Sorted(maps.Keys(t.Annotations)) {
 		switch {
+		case key == lb.AnnotationOnlyClusters:
+			t.close(key, "applies only to Services. Move it to the backends")
 		case t.read[key] || !hasAnyPrefix(key, nginx, cilium, ciliumOld) && !hasAnyPrefix(key, otherControllers...):
 		case t.needsNoAction(key):
 		case t.restricts(key):
