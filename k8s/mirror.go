@@ -70,7 +70,7 @@ func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 		m.markAll(read)
 		return nil
 	}
-	follow := table.NewFollow(t, append(t.OnTrustedLabels(markAll),
+	follow := table.NewFollow(t, append(table.OnTrustedLabels(t, markAll),
 		table.When(func() <-chan struct{} { return cfg.Changed }, markAll),
 		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
 			m.dirty[s.Name] = struct{}{}

@@ -64,7 +64,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 	}
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
 	out.Labels = record.Labels.Map()
-	out.AnnouncedLabels = p.cfg.Tables.AnnouncedLabels(p.cfg.Tables.DB.ReadTxn(), c.Cluster).Map()
+	out.AnnouncedLabels = table.AnnouncedLabels(p.cfg.Tables, p.cfg.Tables.DB.ReadTxn(), c.Cluster).Map()
 	if record.Access == peering.AccessFull {
 		out.Warnings = append(out.Warnings, peering.FullAccessWarning(c.Cluster))
 	}

@@ -75,7 +75,7 @@ func (c *confinedRoutes) inputs(queue func(row routing.Change, gone bool)) []tab
 		return nil
 	}
 	t := c.feed.Tables
-	return append(t.OnTrustedLabels(func(read statedb.ReadTxn) error { return recheck(read, c.routes) }),
+	return append(table.OnTrustedLabels(t, func(read statedb.ReadTxn) error { return recheck(read, c.routes) }),
 		table.Each(t.Services, func(read statedb.ReadTxn, s lb.Service, _ bool) error {
 			return recheck(read, c.byService[s.Name])
 		}))

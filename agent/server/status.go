@@ -407,18 +407,18 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 		applied = append(applied, changed)
 	}
 	slices.SortFunc(out, func(a, b api.Service) int { return cmp.Compare(a.Name.String(), b.Name.String()) })
-	return out, append(applied, c1, c2, c3, c4, s.addShares(out)), nil
+	return out, append(applied, c1, c2, c3, c4, addShares(s.L7, out)), nil
 }
 
 // sharesInterval is how often a watch asks the proxy for its shares.
 const sharesInterval = 2 * time.Second
 
 // addShares returns a channel that is closed when the proxy should be asked again.
-func (s *Server) addShares(services []api.Service) <-chan struct{} {
+func addShares(l7 L7, services []api.Service) <-chan struct{} {
 	stale := make(chan struct{})
 	proxied := sync.OnceValue(func() map[lb.PortKey]*api.Serving {
 		time.AfterFunc(sharesInterval, func() { close(stale) })
-		return s.L7.Shares()
+		return l7.Shares()
 	})
 	for i := range services {
 		overview.AddShares(&services[i], func(port lb.PortKey) *api.Serving { return proxied()[port] })

@@ -26,7 +26,7 @@ func (b *Deriver) onNodeLabels(read statedb.ReadTxn, n identity.Node, gone bool)
 		return b.markBounded(read)
 	case n.Cluster == b.node.Cluster:
 	case labels != l.announced[n.Cluster] || gone && labels != "":
-		if l.announced[n.Cluster] = b.tables.AnnouncedLabels(read, n.Cluster); l.announced[n.Cluster] == "" {
+		if l.announced[n.Cluster] = table.AnnouncedLabels(b.tables, read, n.Cluster); l.announced[n.Cluster] == "" {
 			delete(l.announced, n.Cluster)
 		}
 		b.relabel(n.Cluster)

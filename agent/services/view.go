@@ -51,7 +51,7 @@ func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 		GlobalOnly: v.node.Chained, GlobalL7: v.tunnelsInCluster(), LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true,
 		Declared: v.tables.ServicesNamed(txn, name), PolicyFrontends: v.policyFrontends.Load(),
 	}
-	view.Boundary = v.tables.Boundary(txn, v.node.NodeName(), v.boundaries.Selector(name, &view))
+	view.Boundary = table.Boundary(v.tables, txn, v.node.NodeName(), v.boundaries.Selector(name, &view))
 	return view
 }
 

@@ -9,7 +9,7 @@ import (
 
 // AnnouncedLabels returns the labels that a cluster gives itself. Its nodes differ
 // during a rollout, so the first that has any decides.
-func (t *Tables) AnnouncedLabels(txn statedb.ReadTxn, cluster string) lb.ClusterLabels {
+func AnnouncedLabels(t *Tables, txn statedb.ReadTxn, cluster string) lb.ClusterLabels {
 	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(cluster+"/")) {
 		if labels := row.Object.AnnouncedLabels(); labels != "" {
 			return labels
@@ -20,7 +20,7 @@ func (t *Tables) AnnouncedLabels(txn statedb.ReadTxn, cluster string) lb.Cluster
 
 // TrustedLabels returns the labels that no peer can influence: those of node
 // self, and those that its cluster has assigned to the peers.
-func (t *Tables) TrustedLabels(txn statedb.ReadTxn, self identity.NodeName) lb.Fleet {
+func TrustedLabels(t *Tables, txn statedb.ReadTxn, self identity.NodeName) lb.Fleet {
 	own, _ := t.KnownNodes(txn).ByName(self)
 	fleet := lb.Fleet{self.Cluster: own.AnnouncedLabels()}
 	for peer := range t.Peers.Objects(txn) {
@@ -30,7 +30,7 @@ func (t *Tables) TrustedLabels(txn statedb.ReadTxn, self identity.NodeName) lb.F
 }
 
 // OnTrustedLabels returns inputs that call changed if TrustedLabels may differ.
-func (t *Tables) OnTrustedLabels(changed func(statedb.ReadTxn) error) []Input {
+func OnTrustedLabels(t *Tables, changed func(statedb.ReadTxn) error) []Input {
 	return []Input{
 		Each(t.Peers, func(read statedb.ReadTxn, _ Peer, _ bool) error { return changed(read) }),
 		Each(t.Nodes, func(read statedb.ReadTxn, n identity.Node, _ bool) error {
@@ -43,9 +43,9 @@ func (t *Tables) OnTrustedLabels(changed func(statedb.ReadTxn) error) []Input {
 }
 
 // Boundary evaluates a Service's selector on node self.
-func (t *Tables) Boundary(txn statedb.ReadTxn, self identity.NodeName, s lb.ClusterSelector) lb.Boundary {
+func Boundary(t *Tables, txn statedb.ReadTxn, self identity.NodeName, s lb.ClusterSelector) lb.Boundary {
 	if s == "" {
 		return lb.Boundary{}
 	}
-	return t.TrustedLabels(txn, self).Boundary(self.Cluster, s)
+	return TrustedLabels(t, txn, self).Boundary(self.Cluster, s)
 }

@@ -23,7 +23,7 @@ type Snapshot struct {
 
 func (s Snapshot) view(name lb.Name) lb.ServiceView {
 	v := lb.ServiceView{Self: s.Self.Cluster, Declared: s.Tables.ServicesNamed(s.Read, name)}
-	v.Boundary = s.Tables.Boundary(s.Read, s.Self, lb.SelectorFor(v.Self, v.Declared))
+	v.Boundary = table.Boundary(s.Tables, s.Read, s.Self, lb.SelectorFor(v.Self, v.Declared))
 	return v
 }
 
@@ -79,7 +79,7 @@ func (s Snapshot) leak(from lb.Name, to *routing.Backend) string {
 	target := s.view(to.Service)
 	clusters := []string{target.Self}
 	if local := target.Of(target.Self); local == nil || local.Global {
-		clusters = slices.Sorted(maps.Keys(s.Tables.TrustedLabels(s.Read, s.Self)))
+		clusters = slices.Sorted(maps.Keys(table.TrustedLabels(s.Tables, s.Read, s.Self)))
 	}
 	for _, cluster := range clusters {
 		if target.Boundary.Admits(cluster) && !boundary.Admits(cluster) {

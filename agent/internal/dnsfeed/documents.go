@@ -50,7 +50,7 @@ func backendNodes(t *table.Tables, read statedb.ReadTxn, self string, name lb.Na
 // a healthy Service.
 func readService(t *table.Tables, read statedb.ReadTxn, node identity.NodeName, name lb.Name) serviceState {
 	self, declared := node.Cluster, t.ServicesNamed(read, name)
-	boundary := t.Boundary(read, node, lb.SelectorFor(self, declared))
+	boundary := table.Boundary(t, read, node, lb.SelectorFor(self, declared))
 	hasReady := func(cluster string) bool {
 		if !boundary.Admits(cluster) {
 			return false

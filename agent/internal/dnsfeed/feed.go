@@ -133,7 +133,7 @@ func New(cfg Config) (*Feed, error) {
 	}
 	f.zones = globaldns.ResolveZones(f.view, nil)
 	t := cfg.Tables
-	f.follow = table.NewFollow(t, append(t.OnTrustedLabels(f.onLabels),
+	f.follow = table.NewFollow(t, append(table.OnTrustedLabels(t, f.onLabels),
 		table.Each(t.DNSDocuments, f.onDocument),
 		table.Each(t.Peers, f.onPeer),
 		table.Each(t.Liveness, f.onLiveness),
@@ -231,7 +231,7 @@ func (f *Feed) markStaleClusters(read statedb.ReadTxn) {
 }
 
 func (f *Feed) onLabels(read statedb.ReadTxn) error {
-	if now := f.cfg.Tables.TrustedLabels(read, f.cfg.self()); !maps.Equal(now, f.view.Labels) {
+	if now := table.TrustedLabels(f.cfg.Tables, read, f.cfg.self()); !maps.Equal(now, f.view.Labels) {
 		f.view.Labels = now
 		for name := range f.claims {
 			f.stale[name] = struct{}{}
