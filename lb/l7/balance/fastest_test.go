@@ -69,6 +69,22 @@ func TestLeastLatencyLeavesAnOverloadedZone(t *testing.T) {
 	s.run(light, 5).want(t, "recovery", 97, 100, 2*simService)
 }
 
+func TestCostlyRequestsDoNotMakePodsSlow(t *testing.T) {
+	testenv.WithoutRace(t, "a long simulation in one goroutine")
+	s := newSimulation(1, 20, 80*time.Millisecond, nil)
+	s.random = true
+	s.run(light, 10)
+	avoided := 0
+	for _, e := range s.nodes[0].port().plan.Load().all {
+		if e.observed.Penalty(s.now) > 1 {
+			avoided++
+		}
+	}
+	if avoided > 3 {
+		t.Errorf("%d of 20 equal pods are avoided", avoided)
+	}
+}
+
 func TestLeastLatencyAvoidsFaults(t *testing.T) {
 	testenv.WithoutRace(t, "a long simulation in one goroutine")
 	const rtt = 10 * time.Millisecond

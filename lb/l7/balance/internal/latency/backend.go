@@ -5,6 +5,9 @@ import "time"
 const (
 	// slowFactor times its cluster's typical latency makes a backend slow.
 	slowFactor = 3
+	// Where requests differ in cost, it takes spreadFactor times their spread more.
+	// Otherwise most backends would be avoided, and the rest overloaded.
+	spreadFactor = 20
 	// failurePenalty outweighs any number of requests at a working backend.
 	failurePenalty = 1e6
 	// A backend is avoided for longer after each bad response in a row.
@@ -24,6 +27,8 @@ type Backend struct {
 	penalty       float64
 	hold, until   time.Duration
 	turns, missed int
+	// lastNormal is when the latest request with a normal response began.
+	lastNormal time.Duration
 }
 
 func (b *Backend) avoided() bool { return b.penalty > 0 }
@@ -42,15 +47,18 @@ func (b *Backend) Penalty(now time.Duration) float64 {
 // recovered, no other follows before the response.
 func (b *Backend) Chosen(now time.Duration) { b.until, b.missed = now+b.hold, 0 }
 
-func (b *Backend) observe(now, took, typical time.Duration, failed bool) {
-	switch {
+func (b *Backend) observe(now, took time.Duration, cluster *estimate, failed bool) {
+	typical, began := cluster.typical, now-took
+	switch slow := slowFactor*typical + minGain; {
 	case failed:
 		b.penalty = failurePenalty
-	case typical > 0 && took > slowFactor*typical+minGain:
-		b.penalty = float64(took) / float64(typical)
-	default:
-		*b = Backend{}
+	case typical == 0 || took <= slow:
+		*b = Backend{lastNormal: max(b.lastNormal, began)}
 		return
+	case !b.avoided() && (began < b.lastNormal || took <= slow+spreadFactor*(cluster.spread-typical/8)):
+		return // The request was costly: a later one has overtaken it, or such are common.
+	default:
+		b.penalty = float64(took) / float64(typical)
 	}
 	b.hold = min(maxHold, max(minHold, 4*b.hold, 4*took))
 	b.turns = min(maxTurns, max(minTurns, 4*b.turns))

@@ -121,7 +121,7 @@ func (c *Cluster) End(a Attempt, b *Backend, now time.Duration, r Result) {
 	}
 	c.unanswered = 0
 	failed, known := r >= Failed, b.avoided()
-	b.observe(now, took, c.typical, failed)
+	b.observe(now, took, &c.estimate, failed)
 	if known && b.avoided() && c.normal {
 		return // The fault is this backend's, and not the cluster's.
 	}

@@ -15,8 +15,9 @@ type estimate struct {
 	// variance, it hardly rises while a queue grows.
 	noise time.Duration
 	// typical approximates a quantile below the median, so that it ignores slow
-	// backends even if they are half of all.
-	typical time.Duration
+	// backends even if they are half of all. spread is the same for the distance
+	// from it.
+	typical, spread time.Duration
 }
 
 func (e *estimate) add(took time.Duration) {
@@ -29,9 +30,14 @@ func (e *estimate) add(took time.Duration) {
 	if e.last, e.lowest = took, min(e.lowest, e.mean); e.samples <= settled {
 		e.lowest = e.mean
 	}
-	if took > e.typical {
-		e.typical += e.typical / 16
-	} else {
-		e.typical -= e.typical / 10
+	e.typical = nudge(e.typical, took)
+	e.spread = nudge(max(e.spread, e.typical/16), (took - e.typical).Abs())
+}
+
+// nudge moves a quantile toward a sample, however far that is.
+func nudge(quantile, sample time.Duration) time.Duration {
+	if sample > quantile {
+		return quantile + quantile/16
 	}
+	return quantile - quantile/10
 }
