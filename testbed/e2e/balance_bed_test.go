@@ -23,13 +23,17 @@ import (
 
 // Each backend serves a few requests at a time, and queues the others.
 const (
-	workerTime    = 40 * time.Millisecond
-	podWorkers    = 3
+	workerTime    = 50 * time.Millisecond
+	podWorkers    = 2
 	queueTimeout  = time.Second
 	localPods     = 3
 	remotePods    = 9
 	localCapacity = float64(localPods * podWorkers * time.Second / workerTime) // per second
 )
+
+// maxOpenRequests fails further requests to a balancer, so that its backlog cannot
+// use up the CPUs and file descriptors of the others.
+const maxOpenRequests = 450
 
 // balanceBed has a client on each of east's nodes, and backends in east and west.
 // All balancers run at the same time, each with its own port of the backends.
@@ -45,6 +49,7 @@ type balancerUnderTest struct {
 	name, url string
 	ours      bool
 	clients   []*http.Client
+	open      atomic.Int32
 }
 
 func newBalanceBed(t *testing.T) *balanceBed {
@@ -197,6 +202,11 @@ func (b *balanceBed) offer(load float64, length time.Duration) []offered {
 			u, r := b.balancers[i], &offeredRequest{at: at}
 			results[i] = append(results[i], r)
 			requests.Go(func() {
+				defer u.open.Add(-1)
+				if u.open.Add(1) > maxOpenRequests {
+					r.took = queueTimeout
+					return
+				}
 				if resp, err := u.clients[client].Get(u.url); err == nil {
 					resp.Body.Close()
 					r.ok, r.local = resp.StatusCode == http.StatusOK, resp.Header.Get(testbed.ServedByHeader) == "east"
