@@ -10,6 +10,10 @@ clusterName: ""
 # Cluster ID, from 1 to 255; 0 picks a free one. Fixed, except that it can become 0.
 clusterID: 0
 
+# Labels for causeway.io/prefer and causeway.io/only-clusters. region defaults to that of
+# the nodes.
+clusterLabels: {}
+
 # Image for all of Causeway's pods. Default: causeway/clustermesh, tagged with the chart's
 # appVersion.
 image: ""

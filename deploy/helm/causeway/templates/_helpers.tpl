@@ -19,7 +19,8 @@ cluster:
   id: {{ int .Values.clusterID }}
   podCIDRs: {{ default list .Values.podCIDRs | toJson }}
   serviceCIDRs: {{ default list .Values.serviceCIDRs | toJson }}
-  chained: {{ eq .Values.mode "chained" }}{{ with (dig "routeByAddress" "" $.Values.AsMap) }}
+  chained: {{ eq .Values.mode "chained" }}{{ with (dig "clusterLabels" "" $.Values.AsMap) }}
+  labels: {{ toJson . }}{{ end }}{{ with (dig "routeByAddress" "" $.Values.AsMap) }}
   routeByAddress: {{ toJson . }}{{ end }}{{ if or false (dig "vxlanPort" "" $.Values.AsMap) (dig "mtu" "" $.Values.AsMap) }}
 node:{{ end }}{{ with (dig "vxlanPort" "" $.Values.AsMap) }}
   vxlanPort: {{ toJson . }}{{ end }}{{ with (dig "mtu" "" $.Values.AsMap) }}

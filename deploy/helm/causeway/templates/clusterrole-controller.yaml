@@ -73,3 +73,10 @@ rules:
   verbs:
   - get
   - watch
+- apiGroups:
+  - causeway.io
+  resources:
+  - peerings
+  verbs:
+  - create
+  - update

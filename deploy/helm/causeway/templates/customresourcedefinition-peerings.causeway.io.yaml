@@ -42,6 +42,10 @@ spec:
       name: Endpoints
       priority: 1
       type: string
+    - jsonPath: .spec.introduced.by
+      name: Introducer
+      priority: 1
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Ready")].message
       name: Message
       priority: 1
@@ -61,7 +65,48 @@ spec:
                 type: string
             type: object
           spec:
+            anyOf:
+            - required:
+              - secretRef
+            - required:
+              - introduced
             properties:
+              acceptIntroductions:
+                description: Creates a Peering for each cluster that the other cluster
+                  introduces.
+                properties:
+                  clusters:
+                    description: Selects new clusters by the labels that the introducer
+                      gives them. The default is all.
+                    maxLength: 1024
+                    minLength: 1
+                    type: string
+                  export:
+                    description: spec.export of the introduced Peerings. The default
+                      is that of this one.
+                    items:
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 256
+                    type: array
+                  import:
+                    description: spec.import of the introduced Peerings. The default
+                      is that of this one.
+                    items:
+                      maxLength: 63
+                      pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
+                      type: string
+                    maxItems: 256
+                    type: array
+                  labels:
+                    description: The keys of the labels that the introducer may assign.
+                      The default is none.
+                    items:
+                      type: string
+                    maxItems: 16
+                    type: array
+                type: object
               allowNodeAddressChange:
                 description: Lets an edit of path move connected clusters to or from
                   the direct path. That ends open connections between a node's own
@@ -96,6 +141,39 @@ spec:
                   type: string
                 maxItems: 256
                 type: array
+              introduce:
+                description: Introduces the other cluster and the other peers that
+                  have this field to each other.
+                type: boolean
+              introduced:
+                description: Set by the controller, in place of secretRef. It updates
+                  the spec until somebody else edits it.
+                properties:
+                  by:
+                    description: The introducer.
+                    type: string
+                  checksum:
+                    description: Of the spec as the controller wrote it.
+                    type: string
+                  sealedSecret:
+                    description: The shared secret, encrypted under this cluster's
+                      CA key.
+                    format: byte
+                    maxLength: 256
+                    type: string
+                required:
+                - by
+                - sealedSecret
+                - checksum
+                type: object
+              labels:
+                additionalProperties:
+                  pattern: ^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$
+                  type: string
+                description: The other cluster's labels. causeway.io/only-clusters
+                  uses only these, and never the labels that a cluster announces.
+                maxProperties: 16
+                type: object
               path:
                 description: Forces a path. By default, the first of direct, public
                   and transit that works is used. Editing it moves both clusters to
@@ -146,8 +224,6 @@ spec:
                 maxLength: 63
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
-            required:
-            - secretRef
             type: object
           status:
             default:
