@@ -17,7 +17,7 @@ import (
 // kubernetesCapacity is how many control planes and nodes the tests' own
 // test-beds may run at a time. More would starve the API servers of CPU.
 var (
-	kubernetesCapacity = int64(5 * runtime.NumCPU())
+	kubernetesCapacity = int64(6 * runtime.NumCPU())
 	kubernetesInUse    = semaphore.NewWeighted(kubernetesCapacity)
 )
 

@@ -103,7 +103,8 @@ func TestKubernetesSpilloverAndZones(t *testing.T) {
 	parallel(t)
 	const local, l7, zone = "service.cilium.io/affinity: local, ", "service.cilium.io/lb-l7: enabled", "trafficDistribution: PreferSameZone"
 	services := spillService("plain", local, "") + spillService("l4", local+`causeway.io/min-ready: "70%"`, "") +
-		spillService("l7", local+l7, "") + spillService("zone-l4", "", zone) + spillService("zone-l7", l7, zone)
+		spillService("l7", local+l7, "") + spillService("zone-l4", "", zone) + spillService("zone-l7", l7, zone) +
+		spillService("bytes-l4", "", zone) + spillService("bytes-l7", l7, zone)
 	m := spillMesh{&kubeMesh{kubernetesBed(t), "spillover"}}
 	m.apply("east", fmt.Sprintf(spillPods, "east", 4, "node2")+services)
 	m.apply("west", fmt.Sprintf(spillPods, "west", 1, "node1")+services)
@@ -135,10 +136,36 @@ func testZonesAcrossClusters(m spillMesh) {
 	m.waitEast("west", "zone-l4", 0) // by the hints
 	m.waitShown("zone-l4:80/TCP/same-zone L4 100% west (same-zone backends)")
 	m.waitShown("zone-l7:80/TCP L7 100% west (same-zone backends)")
+	m.wantNoCrossing("bytes-l4")
+	m.wantNoCrossing("bytes-l7")
 	m.setReady("west", "False", m.pods("west")...)
 	waitEast(100)
 	m.setReady("west", "True", m.pods("west")...)
 	waitEast(0)
+}
+
+// wantNoCrossing sends a Service its first requests, and checks the counted bytes.
+func (m spillMesh) wantNoCrossing(service string) {
+	m.Helper()
+	agent := m.bed.Client("east", "node1")
+	defer agent.Close()
+	if by := m.byCluster("east", service, 200); by["west"] != 200 {
+		m.Errorf("%s: responses %v, want all from the zone's backend in west", service, by)
+	}
+	m.eventually("the bytes of "+service, func() string {
+		var metrics strings.Builder
+		if err := agent.Metrics(m.Context(), &metrics); err != nil {
+			return err.Error()
+		}
+		series := slices.DeleteFunc(strings.Split(metrics.String(), "\n"), func(line string) bool {
+			return !containsEach(line, "causeway_crossing_bytes_total{", m.namespace+"/"+service)
+		})
+		if len(series) == 0 || slices.ContainsFunc(series, func(s string) bool { return !strings.Contains(s, `crossing="none"`) }) {
+			return fmt.Sprintf("%q, want only bytes within the zone", series)
+		}
+		m.Log(series)
+		return ""
+	})
 }
 
 // Four replicas are the worst case: three of five pods are ready. The rollout pauses
