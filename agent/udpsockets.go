@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -87,7 +88,10 @@ func (p *udpSocketsPart) stillServed(l datapath.LostSocket) bool {
 		FrontendKey: lb.FrontendKey{Address: l.Service.Addr(), Port: l.Service.Port(), Protocol: lb.UDP},
 	})))
 	if !ok {
-		return l.Quarantined // not known yet, as after a restart
+		return l.Quarantined || l.Stranded // not known yet, as after a restart
+	}
+	if l.Stranded { // It may wait for a new backend, unless its own is outside.
+		return !p.outside(&frontend.Object, l.Backend.Addr())
 	}
 	port := frontend.Object.ServicePort
 	if !l.Quarantined && port.Near == lb.Anywhere {
@@ -102,4 +106,20 @@ func (p *udpSocketsPart) stillServed(l datapath.LostSocket) bool {
 	}
 	return !l.Quarantined && services.IsReady(target.Object) || target.Object.Terminating &&
 		!t.Quarantined(txn, identity.NodeName{Cluster: target.Object.Cluster, Node: target.Object.Node})
+}
+
+// outside reports whether a backend is in a cluster that a frontend excludes.
+func (p *udpSocketsPart) outside(f *lb.Frontend, backend netip.Addr) bool {
+	read := p.tables.DB.ReadTxn()
+	for _, s := range p.tables.ServicesNamed(read, f.ServicePort.Service) {
+		if !f.Excluded.Has(s.ClusterID) {
+			continue
+		}
+		for b := range p.tables.EachBackendFrom(read, s.Cluster, s.Name) {
+			if b.Address == backend {
+				return true
+			}
+		}
+	}
+	return false
 }

@@ -3,6 +3,8 @@ package datapath
 import (
 	"errors"
 
+	"golang.org/x/sys/unix"
+
 	"causeway/lb"
 )
 
@@ -20,6 +22,7 @@ func (b *balancer) dropExcluded(port portID, excluded lb.ClusterSet) (err error)
 	}
 	if err == nil {
 		svc.excluded = excluded
+		b.notifyUDP(unix.IPPROTO_UDP) // Sockets may be stranded now.
 	}
 	return err
 }

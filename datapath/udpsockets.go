@@ -30,6 +30,9 @@ type LostSocket struct {
 	// Displaced means that the backend is active, but the service's split now sends
 	// new connections to other clusters.
 	Displaced bool
+	// Stranded means that the service has a boundary, and no backend inside it.
+	// Reconnect aborts such a socket.
+	Stranded bool
 
 	cookie uint64
 	// process is the PID that connected the socket.
@@ -46,7 +49,8 @@ func (d *Datapath) UDPSockets() *UDPSockets {
 func (s *UDPSockets) Changed() <-chan struct{} { return s.b.udpChanged }
 
 // Lost returns the sockets whose backend is removed, quarantined or displaced and whose
-// service has an alternative. Check for the others again after Changed fires.
+// service has an alternative or a boundary.
+// Check for the others again after Changed fires.
 func (s *UDPSockets) Lost() (lost []LostSocket, err error) {
 	var cursor ebpf.MapBatchCursor
 	cookies, peers := make([]uint64, udpBatch), make([]bpfUdpPeer, udpBatch)
@@ -84,20 +88,18 @@ func (b *balancer) lostSockets(cookies []uint64, peers []bpfUdpPeer) (lost []Los
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for i, p := range peers {
-		if quarantined, displaced, is := b.lostBackend(p); is {
-			lost = append(lost, LostSocket{
-				Service:     netip.AddrPortFrom(p.Service.addr(), toBE16(p.ServicePort)),
-				Backend:     netip.AddrPortFrom(p.Backend.addr(), toBE16(p.BackendPort)),
-				Quarantined: quarantined, Displaced: displaced, cookie: cookies[i], process: int(p.Process),
-			})
+		if l, is := b.lostBackend(p); is {
+			l.Service = netip.AddrPortFrom(p.Service.addr(), toBE16(p.ServicePort))
+			l.Backend = netip.AddrPortFrom(p.Backend.addr(), toBE16(p.BackendPort))
+			l.cookie, l.process = cookies[i], int(p.Process)
+			lost = append(lost, l)
 		}
 	}
 	return lost
 }
 
-// lostBackend reports whether a socket needs another backend, and why if its
-// current one still exists.
-func (b *balancer) lostBackend(p bpfUdpPeer) (quarantined, displaced, lost bool) {
+// lostBackend reports whether a socket needs another backend, and why.
+func (b *balancer) lostBackend(p bpfUdpPeer) (why LostSocket, lost bool) {
 	key := bpfFrontendKey{Address: p.Service, Port: p.ServicePort, Protocol: unix.IPPROTO_UDP, Cluster: redirectSpace}
 	redirect := b.frontends[frontendID{bpfFrontendKey: key}]
 	svc := b.byID[redirect.Service]
@@ -109,17 +111,17 @@ func (b *balancer) lostBackend(p bpfUdpPeer) (quarantined, displaced, lost bool)
 		svc = b.byID[b.frontends[frontendID{bpfFrontendKey: key}].Service]
 	}
 	if svc == nil {
-		return false, false, false
+		return why, false
 	}
 	be := svc.backends[backendKey{address: p.Backend, port: toBE16(p.BackendPort)}]
 	if be == nil {
-		return false, false, len(svc.backends) > 0
+		return LostSocket{Stranded: len(svc.backends) == 0}, len(svc.backends) > 0 || svc.excluded != ""
 	}
 	if svc.isActive(be) {
-		displaced = !b.splits.of(svc).admits(be.value.Owner)
-		return false, displaced, displaced
+		why.Displaced = !b.splits.of(svc).admits(be.value.Owner)
+		return why, why.Displaced
 	}
-	return true, false, svc.active != [groups]int{}
+	return LostSocket{Quarantined: true}, svc.active != [groups]int{}
 }
 
 // notifyUDP signals udpChanged without blocking, if protocol is UDP.
@@ -158,7 +160,7 @@ func (s *UDPSockets) Reconnect(lost []LostSocket) error {
 func reconnectInProcess(process int, inodes map[uint64]bool, left map[uint64]LostSocket) error {
 	var errs []error
 	err := visitSockets(process, inodes, func(fd int, cookie uint64) {
-		if _, ok := left[cookie]; !ok {
+		if l, ok := left[cookie]; !ok || l.Stranded {
 			return
 		}
 		if err := reconnectSocket(fd); err != nil {

@@ -2,11 +2,13 @@ package e2e
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -49,6 +51,31 @@ func TestClusterLabels(t *testing.T) {
 	b.awaitResults("after a restart", "east", l4, "/", "west")
 	b.command("east/node1", "clustermesh", "peers", "set-labels", "west", "none")
 	b.awaitResults("without the label", "east", l4, "/", "east")
+}
+
+func TestBoundaryEndsUDPSockets(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
+	parallel(t)
+	b := newFleetBed(t, testbed.Options{
+		Localities: map[string]identity.Locality{"east": {Region: "us"}, "west": {Region: "eu"}}, SameRanges: true,
+	})
+	manifest := strings.Replace(fleetService("logs", inEU), "name: http", "protocol: UDP", 1)
+	service := netip.AddrPortFrom(netip.MustParseAddr(b.declare(manifest, "east")[0]), 80)
+	b.declare(manifest, "west")
+	b.command("east/node1", "clustermesh", "peers", "set-labels", "west", "region=eu")
+	b.waitPrinted("east/node1", "100% west", "service", "list")
+	socket, err := b.clients["east"].dial("udp", service, time.Minute)
+	b.must(err)
+	defer socket.Close()
+
+	b.command("east/node1", "clustermesh", "peers", "set-labels", "west", "none")
+	socket.SetDeadline(time.Now().Add(time.Minute))
+	if _, err := socket.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNABORTED) {
+		t.Errorf("the socket to a backend outside gets %v, want ECONNABORTED", err)
+	}
+	if _, err := socket.Write([]byte("secret")); err == nil {
+		t.Error("it can still send")
+	}
 }
 
 // boundedRoutes takes a Gateway's address. Only the Service "anywhere" is unbounded.
