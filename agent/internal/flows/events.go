@@ -41,7 +41,8 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 	}
 	c.datagrams.orient(e)
 	r := c.observed(e)
-	c.upstreams.complete(&c.names, r)
+	c.upstreams.complete(&c.names, r,
+		e.Kind == datapath.FlowUpdated || e.Kind == datapath.FlowClosed || e.Kind == datapath.FlowReset)
 	switch e.Kind {
 	case datapath.FlowDropped:
 		r.Kind, r.Verdict, r.Reason = flow.KindDrop, flow.Dropped, e.Reason

@@ -24,6 +24,8 @@ type upstreams struct {
 	dialed cache[dialKey, time.Time]
 	// routed has the Service of the latest request that a route sent to a backend.
 	routed cache[routedKey, lb.Name]
+	// open has the choice for each connection, which later dials must not change.
+	open   cache[upstreamKey, lb.Name]
 	shared cache[lb.Name, *flow.Service]
 }
 
@@ -37,6 +39,11 @@ type backendServices struct {
 type dialKey struct {
 	client  identity.Number
 	service lb.Name
+}
+
+type upstreamKey struct {
+	port    uint16
+	backend netip.AddrPort
 }
 
 type routedKey struct {
@@ -61,11 +68,17 @@ func (u *upstreams) learnRequest(client identity.Number, r *flow.Record) {
 }
 
 // complete sets the Service of a datapath's record, if it is of such a connection.
-func (u *upstreams) complete(ns *names, r *flow.Record) {
+// established is false for the records of its start.
+func (u *upstreams) complete(ns *names, r *flow.Record, established bool) {
 	if r.Service != nil || r.Protocol != "TCP" || !ns.fromProxy(r.Source) {
 		return
 	}
-	name := u.choose(ns.directory, r)
+	key := upstreamKey{r.Source.Port, backendOf(r)}
+	name, _ := u.open.get(key)
+	if !established || name == (lb.Name{}) {
+		name = u.choose(ns.directory, r)
+		u.open.put(key, name)
+	}
 	if name == (lb.Name{}) {
 		return
 	}
