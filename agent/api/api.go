@@ -140,6 +140,16 @@ type Service struct {
 	Routes []lb.Route `json:"routes,omitempty"`
 	// Withheld explains why some peers' backends are not among Backends.
 	Withheld []lb.Withheld `json:"withheld,omitempty"`
+	// Routed has the shares of the requests that routes send to a global Service.
+	Routed []RoutedShares `json:"routed,omitempty"`
+}
+
+// RoutedShares is how one of a node's proxies divides a port's requests.
+type RoutedShares struct {
+	Port lb.PortKey `json:"port"`
+	// Proxy is "gateway", or "routes" for the pods' proxy.
+	Proxy   string   `json:"proxy"`
+	Serving *Serving `json:"serving"`
 }
 
 // Frontend is a frontend of a Service.

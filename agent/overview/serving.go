@@ -54,6 +54,12 @@ func AddShares(s *api.Service, proxied func(lb.PortKey) *api.Serving) {
 	}
 }
 
+// AddRouted adds what a proxy reports of a port that is a route's backend.
+func AddRouted(s *api.Service, port lb.PortKey, proxy string, report *api.Serving) {
+	serving := newServing(s, report.Shares, report.Reason)
+	s.Routed = append(s.Routed, api.RoutedShares{Port: port, Proxy: proxy, Serving: serving})
+}
+
 const failOpen = "fail open: all backends are quarantined"
 
 // servingAt returns the datapath's choice at a frontend. That also applies to an L7

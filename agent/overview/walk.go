@@ -70,6 +70,9 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	if serving > 0 && slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.Serving != nil }) {
 		steps = append(steps, Step{"shares", true, ServedFrom(s).String()})
 	}
+	for _, r := range s.Routed {
+		steps = append(steps, Step{"shares", true, fmt.Sprintf("%s to %s: %s", r.Proxy, r.Port, r.Serving)})
+	}
 	for _, t := range tries {
 		step := Step{"connection", t.Error == "", fmt.Sprintf("to %s in %s in %.1f ms", t.Address, t.Cluster, t.Took)}
 		if !step.OK {

@@ -63,10 +63,13 @@ func (v *View) Summary() (api.L7Summary, []string) {
 // sharesTimeout keeps a stuck proxy from delaying the list of services.
 const sharesTimeout = time.Second
 
-// Shares returns how the pods' proxy divides each port's requests among clusters.
+// Shares returns how the pods' proxy or the gateway's divides each port's requests.
 // It is empty if the proxy does not respond, which Summary reports.
-func (v *View) Shares() map[lb.PortKey]*api.Serving {
+func (v *View) Shares(gateway bool) map[lb.PortKey]*api.Serving {
 	current := v.Proxies.snapshot().current
+	if gateway {
+		current = v.gateway().current
+	}
 	if current == nil {
 		return nil
 	}

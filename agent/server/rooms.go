@@ -213,7 +213,7 @@ type Services interface {
 // L7 reports on L7 load balancing and registers its own handlers.
 type L7 interface {
 	Summary() (api.L7Summary, []string)
-	// Shares returns how the pods' proxy divides requests, if it responds.
-	Shares() map[lb.PortKey]*api.Serving
+	// Shares returns how a proxy divides requests, if it responds.
+	Shares(gateway bool) map[lb.PortKey]*api.Serving
 	Handle(mux *http.ServeMux)
 }

@@ -42,7 +42,7 @@ func (fakeComponents) ListAddresses() ([]datapath.AddressEntry, error)  { return
 func (fakeComponents) ListFrontends() ([]datapath.FrontendEntry, error) { return nil, nil }
 func (fakeComponents) State(statedb.ReadTxn) api.Encryption             { return api.Encryption{} }
 func (fakeComponents) Overview() gossip.Overview                        { return gossip.Overview{} }
-func (fakeComponents) Shares() map[lb.PortKey]*api.Serving              { return nil }
+func (fakeComponents) Shares(bool) map[lb.PortKey]*api.Serving          { return nil }
 func (fakeComponents) Summary() (api.L7Summary, []string)               { return api.L7Summary{}, nil }
 func (fakeComponents) Handle(*http.ServeMux)                            {}
 func (fakeComponents) Delete(context.Context, lb.Name) error {

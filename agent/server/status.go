@@ -7,13 +7,11 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/cilium/statedb"
 
 	"causeway/agent/api"
-	"causeway/agent/overview"
 	"causeway/agent/services"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
@@ -407,23 +405,7 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 		applied = append(applied, changed)
 	}
 	slices.SortFunc(out, func(a, b api.Service) int { return cmp.Compare(a.Name.String(), b.Name.String()) })
-	return out, append(applied, c1, c2, c3, c4, addShares(s.L7, out)), nil
-}
-
-// sharesInterval is how often a watch asks the proxy for its shares.
-const sharesInterval = 2 * time.Second
-
-// addShares returns a channel that is closed when the proxy should be asked again.
-func addShares(l7 L7, services []api.Service) <-chan struct{} {
-	stale := make(chan struct{})
-	proxied := sync.OnceValue(func() map[lb.PortKey]*api.Serving {
-		time.AfterFunc(sharesInterval, func() { close(stale) })
-		return l7.Shares()
-	})
-	for i := range services {
-		overview.AddShares(&services[i], func(port lb.PortKey) *api.Serving { return proxied()[port] })
-	}
-	return stale
+	return out, append(applied, c1, c2, c3, c4, addShares(s.L7, s.Tables, out)), nil
 }
 
 // joinCommas formats addresses or prefixes as a comma-separated list.

@@ -28,11 +28,17 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.advance(now)
-	total := 0
-	for _, p := range f.pools {
+	// An unused cluster keeps its window, but is no reason for the shares.
+	total, leads := 0, make([]bool, len(f.pools))
+	for i, p := range f.pools {
+		if p.Share > 0 {
+			leads[f.leader(i)] = true
+		}
+	}
+	for i, p := range f.pools {
 		picks := p.counts[0] + p.counts[1]
 		switch total += picks; {
-		case reason != "" || !p.Limited():
+		case reason != "" || !leads[i] || !p.Limited():
 		case p.Failing():
 			reason = "least latency: " + p.name() + " fails requests"
 		default:

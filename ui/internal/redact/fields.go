@@ -48,7 +48,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.GlobalService]():  {"Name Clusters Problem Serving", ""},
 		of[api.BackendCount]():   {"Serving All", ""},
 		of[api.Serving]():        {"Clusters Shares Reason", ""},
-		of[api.Service]():        {"Name Declared Frontends Backends Routes Withheld", ""},
+		of[api.Service]():        {"Name Declared Frontends Backends Routes Withheld", "Routed"},
 		of[lb.Withheld]():        {"Cluster Service Port Missing Client", ""},
 		of[api.Frontend]():       {"Frontend Status Serving", "Real"},
 		of[api.Backend]():        {"Target Status Pod", ""},

@@ -64,6 +64,9 @@ func sharesTable(services []api.Service) *render.Table {
 				t.Add(row[0], row[1], row[2])
 			}
 		}
+		for _, r := range s.Routed {
+			t.Add(r.Port.String(), r.Proxy, r.Serving.String())
+		}
 	}
 	return t
 }

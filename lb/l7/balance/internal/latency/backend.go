@@ -27,8 +27,9 @@ type Backend struct {
 	penalty       float64
 	hold, until   time.Duration
 	turns, missed int
-	// lastNormal is when the latest request with a normal response began.
-	lastNormal time.Duration
+	// lastNormal is when the latest request with a normal response began, and judged
+	// when the hold last grew.
+	lastNormal, judged time.Duration
 }
 
 func (b *Backend) avoided() bool { return b.penalty > 0 }
@@ -60,6 +61,10 @@ func (b *Backend) observe(now, took time.Duration, cluster *estimate, failed boo
 	default:
 		b.penalty = float64(took) / float64(typical)
 	}
+	if b.hold > 0 && began < b.judged {
+		return // One stall delays all open requests, and must count once.
+	}
+	b.judged = now
 	b.hold = min(maxHold, max(minHold, 4*b.hold, 4*took))
 	b.turns = min(maxTurns, max(minTurns, 4*b.turns))
 	b.Chosen(now)
