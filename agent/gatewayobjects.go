@@ -19,12 +19,13 @@ const peerSyncWait = 10 * time.Second
 // apply", and serves the other gateway commands.
 type gatewayObjectsPart struct {
 	noClose
-	cfg         *Config
-	log         *slog.Logger
-	tables      *table.Tables
-	store       *storePart
-	gatewayRows *gatewayRowsPart
-	gatewayPath *gatewayPathPart
+	cfg          *Config
+	log          *slog.Logger
+	tables       *table.Tables
+	store        *storePart
+	gatewayRows  *gatewayRowsPart
+	gatewayPath  *gatewayPathPart
+	gatewayProxy *gatewayProxyPart `start:"later"`
 }
 
 func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
@@ -36,7 +37,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	})
 	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
-		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf,
+		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Outage: p.gatewayProxy.outage,
 		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 	}
 	r.api.Gateways, r.api.ListGateways = append(r.api.Gateways, objects, view), view.List

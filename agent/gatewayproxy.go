@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"cmp"
 	"context"
 	"log/slog"
 	"net"
@@ -43,6 +44,12 @@ func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
 		return err
 	}
+	r.Report(api.ProblemGateway, func() []string {
+		if why := p.blocked(); why != "" {
+			return []string{why}
+		}
+		return nil
+	})
 	r.ReportResources(proxyResources(p.proxies, p.tables))
 	r.bundleLog("gateway-log.txt", p.proxies.LogFile())
 	r.Go(p.proxies.Run, func(ctx context.Context) error { return p.serveFeed(ctx, r) })
@@ -63,6 +70,22 @@ func (p *gatewayProxyPart) wanted() (bool, <-chan struct{}) {
 	}
 	return false, changed
 }
+
+// blocked explains why a proxy that is needed cannot start, or returns "".
+func (p *gatewayProxyPart) blocked() string {
+	if rows := p.gatewayRows.rows; !rows.Restored() || rows.Whole() || p.proxies.Serving() {
+		return ""
+	}
+	for g := range p.tables.Gateways.Objects(p.tables.DB.ReadTxn()) {
+		if g.Serves(lb.TCP) {
+			return "this node has no gateway proxy, and starts one only once etcd has the gateway's configuration"
+		}
+	}
+	return ""
+}
+
+// outage explains why no proxy serves the gateways, or returns "".
+func (p *gatewayProxyPart) outage() string { return cmp.Or(p.blocked(), p.proxies.Outage()) }
 
 // serveFeed configures gateway proxies until ctx is done. A node that
 // cannot do so still serves everything else.

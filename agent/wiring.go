@@ -169,6 +169,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		&gatewayObjectsPart{
 			cfg: cfg, log: log, tables: tables, store: &store, gatewayRows: &gatewayRows, gatewayPath: &gatewayPath,
+			gatewayProxy: &gatewayProxy,
 		},
 
 		// Create the protocols between nodes and between clusters.

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"time"
 
@@ -149,7 +150,7 @@ func (ar *agentRunner) launchAgent(ctx context.Context, s *State, cluster, node 
 // waitAgent waits until the agent is healthy and has synced with every cluster's etcd.
 func (ar *agentRunner) waitAgent(ctx context.Context, cluster, node string, p *Process, stores int) error {
 	return ar.pollAgent(ctx, cluster, node, p, func(ctx context.Context, c *api.Client) string {
-		return agentProblem(ctx, c, stores)
+		return agentProblem(ctx, c, stores, true)
 	})
 }
 
@@ -195,15 +196,16 @@ func (ar *agentRunner) pollAgent(
 	}
 }
 
-// agentProblem returns an agent's problem, or "" if it is healthy.
-func agentProblem(ctx context.Context, client *api.Client, stores int) string {
+// agentProblem returns an agent's problem, or "" if it is healthy. With
+// waiting, it ignores those that only the user can fix.
+func agentProblem(ctx context.Context, client *api.Client, stores int, waiting bool) string {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	st, err := client.Status(ctx)
 	switch {
 	case err != nil:
 		return err.Error()
-	case !st.OK && !onlyWithheld(st):
+	case !st.OK && !(waiting && needsUser(st)):
 		return strings.Join(st.Problems, "; ")
 	case len(st.Stores) < stores:
 		return fmt.Sprintf("it watches the etcd of %d of %d clusters", len(st.Stores), stores)
@@ -216,11 +218,13 @@ func agentProblem(ctx context.Context, client *api.Client, stores int) string {
 	return ""
 }
 
-// onlyWithheld reports whether the only problems are peers' backends that need an
-// access control. Waiting does not change that.
-func onlyWithheld(st *api.Status) bool {
+var lostData = regexp.MustCompile(`lost \d+ (entries|gateway rows)|has no gateway proxy`)
+
+// needsUser reports whether all problems are about the configuration, or its loss.
+func needsUser(st *api.Status) bool {
 	for _, p := range st.ProblemDetails {
-		if !p.Degraded && p.ID != api.ProblemWithheld {
+		lost := (p.ID == api.ProblemEtcd || p.ID == api.ProblemGateway) && lostData.MatchString(p.Message)
+		if !p.Degraded && !lost && p.ID != api.ProblemWithheld && p.ID != api.ProblemBoundary {
 			return false
 		}
 	}

@@ -162,7 +162,7 @@ func (b *Bed) nodeStatus(ctx context.Context, s *State, cluster string, n NodeSt
 		defer cancel()
 		client := b.Client(cluster, n.Name)
 		defer client.Close()
-		problem := agentProblem(ctx, client, 1)
+		problem := agentProblem(ctx, client, 1, false)
 		if s.Bare && !fileExists(b.kube().host(cluster, n.Name, "run/agent.sock")) {
 			problem = "no agent is installed"
 		}

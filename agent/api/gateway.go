@@ -44,6 +44,8 @@ type GatewayList struct {
 	Problems []GatewayObject `json:"problems,omitempty"`
 	// Incomplete is why the list may be missing something.
 	Incomplete string `json:"incomplete,omitempty"`
+	// Outage is why no proxy serves the TCP listeners on this node.
+	Outage string `json:"outage,omitempty"`
 }
 
 // Gateway is a Gateway, a dedicated Ingress or an IngressClass's load balancer.

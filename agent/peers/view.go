@@ -391,7 +391,7 @@ func lostEntries(cluster string, follower clustermesh.State) string {
 	case follower.Held > 0:
 		return fmt.Sprintf("etcd of cluster %s lost %d entries that were never deleted, so "+
 			"they are kept in memory: agents republish node entries and Kubernetes Services automatically; "+
-			"apply any others again",
+			"apply any others again, even to delete them",
 			cluster, follower.Held)
 	}
 	return ""

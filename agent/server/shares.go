@@ -30,7 +30,7 @@ func addShares(l7 L7, tables *table.Tables, services []api.Service) <-chan struc
 		}
 		overview.AddShares(s, func(port lb.PortKey) *api.Serving { return pods()[port] })
 		for _, row := range tables.RoutedPortsOf(read, s.Name) {
-			port := row.Object.Route.Port
+			port := row.Route.Port
 			// With lb-l7, the frontends have the shares of the pods' proxy.
 			if serving := pods()[port]; serving != nil && len(s.Routes) == 0 {
 				overview.AddRouted(s, port, "routes", serving)

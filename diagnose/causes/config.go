@@ -178,6 +178,10 @@ func (d *diagnosis) checkRoutes() {
 			d.checkRoute(routes[r.Route], true)
 		}
 	}
+	if d.Gateway != nil && d.Gateways.Outage != "" {
+		d.state(NotApplied, Failing, independent, "", "the gateway is not served: "+d.Gateways.Outage,
+			"see clustermesh status on this node")
+	}
 	for _, g := range d.Gateways.Gateways {
 		whole := d.Gateway != nil && d.Gateway.ObjectRef == g.ObjectRef
 		for _, l := range g.Listeners {

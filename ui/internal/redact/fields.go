@@ -79,7 +79,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.PolicyAnswer](): {"Allowed Egress Ingress", "From To Port Protocol Via AskNode"},
 		of[api.PolicySide]():   {"Node Allowed Policy Rule", "Why Nearly Audit Mode"},
 
-		of[api.GatewayList]():        {"Gateways Routes ServiceRoutes Problems Incomplete", "Filters"},
+		of[api.GatewayList]():        {"Gateways Routes ServiceRoutes Problems Incomplete", "Filters Outage"},
 		of[api.ObjectRef]():          {"Kind Namespace Name", ""},
 		of[api.Gateway]():            {"ObjectRef Addresses OnNodes Listeners", "ClusterIPs Announcements"},
 		of[api.GatewayListener]():    {"Name From Protocol Port NodePort Hostname Routes Certificates", ""},

@@ -60,5 +60,9 @@ func TestLastKnownRowsAreRestoredWithoutCertificates(t *testing.T) {
 		}
 		n.store.Reconnect()
 		n.expect("with etcd", true, "a", "")
+
+		n.store.Disconnect()
+		etcd.Wipe()
+		run(3, true).expect("with an empty etcd", false, "a", "lost 1 gateway rows")
 	})
 }

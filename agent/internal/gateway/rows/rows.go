@@ -100,6 +100,11 @@ func (r *Rows) Run(ctx context.Context) error {
 		r.cfg.Journal.Close()
 	}()
 	for batch := range r.cfg.Store.Watch(ctx, routing.RowsPrefix) {
+		if batch.Listed && !slices.ContainsFunc(batch.Events, func(e kv.Event) bool { return e.Key == routing.SyncedKey }) {
+			if err := r.RestoreLastKnown(); err != nil { // etcd may have lost its data
+				return fmt.Errorf("restoring gateway rows: %w", err)
+			}
+		}
 		changed, err := r.apply(batch)
 		if err != nil {
 			return fmt.Errorf("writing gateway rows: %w", err)

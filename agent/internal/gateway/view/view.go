@@ -36,6 +36,8 @@ type View struct {
 	Problems func(context.Context) ([]api.GatewayObject, error)
 	// Leaf returns a Secret's certificate, or nil.
 	Leaf func(routing.ID) *x509.Certificate
+	// Outage, if set, returns api.GatewayList.Outage.
+	Outage func() string
 }
 
 // Handle registers the routes.
@@ -120,6 +122,9 @@ func (v View) List(ctx context.Context) api.GatewayList {
 	var err error
 	if out.Problems, err = v.Problems(ctx); err != nil {
 		out.Incomplete = "the objects' statuses cannot be read: " + err.Error()
+	}
+	if v.Outage != nil {
+		out.Outage = v.Outage()
 	}
 	if !v.Listed() {
 		out.Incomplete = notListed

@@ -77,6 +77,9 @@ func printGateways(p *render.Printer, list api.GatewayList) {
 			p.Printf("  %s: %s\n", render.Printable(o.String()), render.Printable(problem))
 		}
 	}
+	if list.Outage != "" {
+		p.Printf("\n%s %s\n", p.Paint(render.Red, "Not served:"), render.Printable(list.Outage))
+	}
 	if list.Incomplete != "" {
 		p.Printf("\n%s %s\n", p.Paint(render.Yellow, "Incomplete:"), render.Printable(list.Incomplete))
 	}
