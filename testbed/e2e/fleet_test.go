@@ -2,13 +2,12 @@ package e2e
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"net/netip"
 	"os"
+	"path/filepath"
 	"strings"
 	"sync"
-	"syscall"
 	"testing"
 	"time"
 
@@ -60,22 +59,23 @@ func TestBoundaryEndsUDPSockets(t *testing.T) {
 		Localities: map[string]identity.Locality{"east": {Region: "us"}, "west": {Region: "eu"}}, SameRanges: true,
 	})
 	manifest := strings.Replace(fleetService("logs", inEU), "name: http", "protocol: UDP", 1)
-	service := netip.AddrPortFrom(netip.MustParseAddr(b.declare(manifest, "east")[0]), 80)
+	service := b.declare(manifest, "east")[0]
 	b.declare(manifest, "west")
 	b.command("east/node1", "clustermesh", "peers", "set-labels", "west", "region=eu")
 	b.waitPrinted("east/node1", "100% west", "service", "list")
-	socket, err := b.clients["east"].dial("udp", service, time.Minute)
-	b.must(err)
-	defer socket.Close()
-
+	// Only a socket in the pod's cgroup is connected to the backend itself.
+	const client = `exec 3<>/dev/udp/$0/80 && touch "$1" && timeout 60 cat <&3 2>&1; echo secret >&3 || echo cannot send`
+	connected, result := filepath.Join(t.TempDir(), "connected"), make(chan string, 1)
+	go func() {
+		out, _ := run(t, b.bed, "east/pod:client", "bash", "-c", client, service, connected)
+		result <- out
+	}()
+	testenv.Eventually(t, "the socket is connected", func() bool {
+		_, err := os.Stat(connected)
+		return err == nil
+	})
 	b.command("east/node1", "clustermesh", "peers", "set-labels", "west", "none")
-	socket.SetDeadline(time.Now().Add(time.Minute))
-	if _, err := socket.Read(make([]byte, 1)); !errors.Is(err, syscall.ECONNABORTED) {
-		t.Errorf("the socket to a backend outside gets %v, want ECONNABORTED", err)
-	}
-	if _, err := socket.Write([]byte("secret")); err == nil {
-		t.Error("it can still send")
-	}
+	b.wantPrinted(<-result, "connection abort", "cannot send")
 }
 
 // boundedRoutes takes a Gateway's address. Only the Service "anywhere" is unbounded.
