@@ -15,6 +15,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
 	"time"
@@ -54,14 +55,18 @@ plugins:
 // once and shared.
 func kubernetesProgram(t *testing.T) string {
 	t.Helper()
-	build := exec.Command("go", "run", "causeway/cmd/clustermesh", "testbed", "kubernetes", "build")
-	build.Stderr = os.Stderr
-	program, err := build.Output()
+	program, err := buildKubernetes()
 	if err != nil {
 		t.Fatal("building Kubernetes: ", err)
 	}
 	return strings.TrimSpace(string(program))
 }
+
+var buildKubernetes = sync.OnceValues(func() ([]byte, error) {
+	build := exec.Command("go", "run", "causeway/cmd/clustermesh", "testbed", "kubernetes", "build")
+	build.Stderr = os.Stderr
+	return build.Output()
+})
 
 // testClient combines a Cluster and client-go's clientset.
 type testClient struct {
