@@ -23,6 +23,7 @@ func TestCompletionScripts(t *testing.T) {
 // peersSubcommands is the completion of the subcommands of peers.
 const peersSubcommands = "set-path\tChange the path to a peer without disconnecting\n" +
 	"set-scope\tChange what is exported to a peer and imported from it\n" +
+	"set-labels\tAssign labels to a peer, for the boundaries of Services\n" +
 	"forget\tLift the limits that remain of a disconnected cluster\n"
 
 func TestCompletion(t *testing.T) {
