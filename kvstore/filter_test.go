@@ -177,7 +177,10 @@ func TestChangeOfSelectionReachesAllNodes(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 4, func(s *site) {
 		s.etcd.restartFiltered(t, true)
-		s.etcd.client = s.etcd.as(t, "peer-west")
+		a := s.etcd.access(t) // Without authentication, a user without a scope reads nothing.
+		must(t, a.Prepare(t.Context(), "agent"))
+		must(t, a.GrantRead(t.Context(), "peer-west", Prefix))
+		s.writer, s.etcd.client = s.etcd.dialAs(t, "agent"), s.etcd.as(t, "peer-west")
 		put(t, s.writer, hiddenWordKey, []byte("red"))
 		put(t, s.writer, Prefix+"a", []byte("red"))
 		put(t, s.writer, Prefix+"b", []byte("blue"))
