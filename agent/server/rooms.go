@@ -213,7 +213,5 @@ type Services interface {
 // L7 reports on L7 load balancing and registers its own handlers.
 type L7 interface {
 	Summary() (api.L7Summary, []string)
-	// Shares returns how a proxy divides requests, if it responds.
-	Shares(gateway bool) map[lb.PortKey]*api.Serving
 	Handle(mux *http.ServeMux)
 }
