@@ -1,6 +1,9 @@
 package kubelet
 
 import (
+	"errors"
+	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 
@@ -28,8 +31,20 @@ func (h hostPaths) NewMounter(spec *volume.Spec, pod *corev1.Pod) (volume.Mounte
 		v := spec.PersistentVolume.DeepCopy()
 		v.Spec.HostPath.Path = h.path(v.Spec.HostPath.Path)
 		spec = volume.NewSpecFromPersistentVolume(v, spec.ReadOnly)
+		if err := applyFSGroup(v.Spec.HostPath.Path, pod); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
 	}
 	return h.VolumePlugin.NewMounter(spec, pod)
+}
+
+// applyFSGroup lets a pod write to a persistent volume, as drivers of disks do.
+// The hostPath plugin ignores fsGroup.
+func applyFSGroup(dir string, pod *corev1.Pod) error {
+	if pod == nil || pod.Spec.SecurityContext == nil || pod.Spec.SecurityContext.FSGroup == nil {
+		return nil
+	}
+	return errors.Join(os.Chown(dir, -1, int(*pod.Spec.SecurityContext.FSGroup)), os.Chmod(dir, 0o770|os.ModeSetgid))
 }
 
 // path returns where on the machine a node's path is.

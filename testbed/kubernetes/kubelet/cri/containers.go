@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -64,6 +65,9 @@ func (r *Runtime) CreateContainer(_ context.Context, req *runtimeapi.CreateConta
 		ID: id, Sandbox: s.ID, CreatedAt: time.Now(), config: config, dir: r.containerDir(id),
 		Argv: image.argv(config.Command, config.Args), Env: environment(image, s, config), Files: image.Files,
 	}
+	if image.Unprivileged {
+		c.User = userOf(config.GetLinux().GetSecurityContext())
+	}
 	if err := save(c.dir, c, config); err != nil {
 		return nil, err
 	}
@@ -71,6 +75,14 @@ func (r *Runtime) CreateContainer(_ context.Context, req *runtimeapi.CreateConta
 	r.containers[id] = c
 	r.mu.Unlock()
 	return &runtimeapi.CreateContainerResponse{ContainerId: id}, nil
+}
+
+func userOf(c *runtimeapi.LinuxContainerSecurityContext) *syscall.Credential {
+	user := &syscall.Credential{Uid: uint32(c.GetRunAsUser().GetValue()), Gid: uint32(c.GetRunAsGroup().GetValue())}
+	for _, group := range c.GetSupplementalGroups() {
+		user.Groups = append(user.Groups, uint32(group))
+	}
+	return user
 }
 
 // environment merges the runtime's, the image's and the container's variables.
@@ -116,7 +128,7 @@ func (r *Runtime) spec(c *container, s *sandbox) shim.Spec {
 		hostname = r.conf.NodeName
 	}
 	spec := shim.Spec{
-		Args: c.Argv, Env: c.Env, Dir: c.config.WorkingDir, Hostname: hostname, NetNS: s.NetNS,
+		Args: c.Argv, Env: c.Env, Dir: c.config.WorkingDir, Hostname: hostname, NetNS: s.NetNS, User: c.User,
 		Cgroup:   filepath.Join(r.podCgroup(s), c.config.GetMetadata().GetName()),
 		HostPID:  c.config.GetLinux().GetSecurityContext().GetNamespaceOptions().GetPid() == runtimeapi.NamespaceMode_NODE,
 		Terminal: c.config.Tty, Stdin: c.config.Stdin, Once: c.config.StdinOnce, Log: r.logPath(c, s),

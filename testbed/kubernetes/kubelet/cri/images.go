@@ -23,6 +23,9 @@ type Image struct {
 	Env     map[string]string `json:"env,omitempty"`
 	// Files maps additional paths in the image to host files.
 	Files map[string]string `json:"files,omitempty"`
+	// Unprivileged applies the pod's runAsUser, runAsGroup and fsGroup. Other images
+	// run as root, because only root can reach the test-bed's programs.
+	Unprivileged bool `json:"unprivileged,omitempty"`
 }
 
 // Images is a table of images, in which the first match applies. It is read at

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/containernetworking/cni/libcni"
@@ -86,7 +87,8 @@ type container struct {
 	ID, Sandbox string
 	CreatedAt   time.Time
 	Argv, Env   []string
-	Files       map[string]string // the image's, as of [Image]
+	Files       map[string]string   // the image's, as of [Image]
+	User        *syscall.Credential // nil for root
 	config      *runtimeapi.ContainerConfig
 	dir         string
 	exit        *shim.Exit // once known

@@ -287,6 +287,24 @@ func TestContainer(tt *testing.T) {
 	}
 }
 
+func TestUnprivilegedImage(tt *testing.T) {
+	t := newTest(tt)
+	t.write(t.conf().Images, `[{image: sh, command: [sh, -c], unprivileged: true}]`)
+	const script, want = "echo $(id -u) $(id -G)", "999 998 997\n"
+	id := t.run("c", script+" >/dev/stdout; exec sleep 1d", func(c *runtimeapi.ContainerConfig) {
+		c.Linux = &runtimeapi.LinuxContainerConfig{SecurityContext: &runtimeapi.LinuxContainerSecurityContext{
+			RunAsUser: &runtimeapi.Int64Value{Value: 999}, RunAsGroup: &runtimeapi.Int64Value{Value: 998},
+			SupplementalGroups: []int64{997},
+		}}
+	})
+	t.logged("c", want)
+	res, err := t.ExecSync(t.Context(), &runtimeapi.ExecSyncRequest{ContainerId: id, Cmd: []string{"sh", "-c", script}})
+	if err != nil || string(res.Stdout) != want {
+		t.Errorf("exec printed %q (%v), want %q", res.GetStdout(), err, want)
+	}
+	t.removePod()
+}
+
 func hasDirs(entries []os.DirEntry) bool {
 	for _, e := range entries {
 		if e.IsDir() {

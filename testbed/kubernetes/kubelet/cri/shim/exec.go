@@ -21,6 +21,7 @@ type execSpec struct {
 	Env      []string
 	Dir      string
 	Cgroup   string
+	User     *syscall.Credential
 	Terminal bool // whether the standard input is to be the controlling terminal
 }
 
@@ -29,7 +30,9 @@ type execSpec struct {
 // n; 127 if there is no such program and 126 if it cannot be run, with a message
 // on stderr. Both are killed when ctx ends.
 func Exec(ctx context.Context, pid int, spec Spec, args []string, terminal bool) (*exec.Cmd, error) {
-	b, err := json.Marshal(execSpec{PID: pid, Args: args, Env: spec.Env, Dir: spec.Dir, Cgroup: spec.Cgroup, Terminal: terminal})
+	b, err := json.Marshal(execSpec{
+		PID: pid, Args: args, Env: spec.Env, Dir: spec.Dir, Cgroup: spec.Cgroup, User: spec.User, Terminal: terminal,
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -74,7 +77,9 @@ func (s execSpec) run() (int, error) {
 	}
 	p, err := os.StartProcess(argv0, s.Args, &os.ProcAttr{
 		Env: s.Env, Files: []*os.File{os.Stdin, os.Stdout, os.Stderr},
-		Sys: &syscall.SysProcAttr{Setsid: true, Setctty: s.Terminal, Ctty: 0, UseCgroupFD: true, CgroupFD: int(cg.Fd())},
+		Sys: &syscall.SysProcAttr{
+			Setsid: true, Setctty: s.Terminal, Ctty: 0, UseCgroupFD: true, CgroupFD: int(cg.Fd()), Credential: s.User,
+		},
 	})
 	if err != nil {
 		return 0, err

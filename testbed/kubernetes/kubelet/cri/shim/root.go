@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 
 	"golang.org/x/sys/unix"
 )
@@ -39,7 +40,27 @@ func becomeContainer(dir string) error {
 	if err != nil {
 		return err
 	}
+	if spec.User != nil {
+		if err := becomeUser(spec.User); err != nil {
+			return fmt.Errorf("switching to user %d: %w", spec.User.Uid, err)
+		}
+	}
 	return fmt.Errorf("running %s: %w", argv0, unix.Exec(argv0, spec.Args, spec.Env))
+}
+
+func becomeUser(user *syscall.Credential) error {
+	uid, gid := int(user.Uid), int(user.Gid)
+	var groups []int
+	for _, group := range user.Groups {
+		groups = append(groups, int(group))
+	}
+	return errors.Join(
+		// Programs reopen these as /dev/stdout and /dev/stderr.
+		os.Stdout.Chown(uid, gid), os.Stderr.Chown(uid, gid),
+		syscall.Setgroups(groups), syscall.Setgid(gid), syscall.Setuid(uid),
+		// A change of user clears this.
+		unix.Prctl(unix.PR_SET_PDEATHSIG, uintptr(unix.SIGKILL), 0, 0, 0),
+	)
 }
 
 // enterDir goes to the working directory and looks the command up as it is seen from there.

@@ -9,7 +9,7 @@
 // from outside but golang.org/x/sys.
 //
 // A container's root is the machine's /, copied on write into a tmpfs that ends
-// with the container. PID, mount, UTS and IPC namespaces are its own; users,
+// with the container. PID, mount, UTS and IPC namespaces are its own;
 // capabilities, seccomp and resource limits are not restricted: it is for tests,
 // and is not a security boundary.
 package shim
@@ -23,6 +23,7 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -70,6 +71,7 @@ type Spec struct {
 	Log      string
 	Files    map[string]string // contents by path, put into the root before Mounts
 	Mounts   []Mount
+	User     *syscall.Credential // nil for root
 }
 
 // Mount shows a file or directory of the machine in a container.
