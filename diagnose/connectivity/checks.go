@@ -75,6 +75,17 @@ func (p *path) target(pod int) netip.Addr { return p.family.pick(p.from.remote[p
 // source returns the address that remote pods see for a client.
 func (p *path) source(pod int) netip.Addr { return p.family.pick(p.to.remote[p.from.pod(pod).Name]) }
 
+// addressing says whether the path's clients dial status.podIP.
+func (p *path) addressing() string {
+	for i, pod := range p.to.Pods {
+		if own := p.family.pick(pod.IPs); p.target(i) != own {
+			return fmt.Sprintf("by alias IP (%s for %s); software that advertises its pod IP needs real IPs: "+
+				"see docs/use/routed-by-address.md#real-ips", p.target(i), own)
+		}
+	}
+	return "by pod IP"
+}
+
 func (r *run) servers(sites ...*site) (names []string) {
 	for _, s := range sites {
 		for _, pod := range s.Pods {
@@ -109,8 +120,8 @@ func (r *run) checkPods(ctx context.Context, paths []*path) error {
 				t.fail(fmt.Sprintf("%s has not learned the address of %s on %s", p.from.name, pod.Name, pod.Node), notLearned)
 			}
 		}
-		if t.Status == "" && p.target(0) != p.family.pick(p.to.pod(0).IPs) {
-			t.Detail += ", by alias IP"
+		if t.Status == "" {
+			t.Detail += ", " + p.addressing()
 		}
 		r.allPairs(t, probe.Port, probe.TCP, probe.UDP)
 		trials = append(trials, t)

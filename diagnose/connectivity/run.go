@@ -139,8 +139,9 @@ func (r *run) learn(ctx context.Context, s *site, pairs []pair) error {
 			if p.from != s {
 				continue
 			}
+			peer, _ := p.peer()
 			for _, pod := range p.to.Pods {
-				s.remote[pod.Name] = localAddresses(rows, p.to.name, pod)
+				s.remote[pod.Name] = localAddresses(rows, peer, pod)
 				for _, f := range p.families() {
 					complete = complete && f.pick(s.remote[pod.Name]).IsValid()
 				}
@@ -155,15 +156,16 @@ func (r *run) learn(ctx context.Context, s *site, pairs []pair) error {
 	}
 }
 
-// localAddresses finds a peer's pod in an agent's address table.
-func localAddresses(rows []api.Address, cluster string, pod Pod) (local []netip.Addr) {
-	for _, row := range rows {
-		real := row.Prefix
-		if row.Real.IsValid() {
-			real = row.Real
-		}
-		if row.Cluster == cluster && real.IsSingleIP() && slices.Contains(pod.IPs, real.Addr()) {
-			local = append(local, row.Prefix.Addr())
+// localAddresses returns a peer's pod's own IPs, or their aliases if the peer has
+// any for them, as far as an agent's address table has them. The table alone does
+// not decide: after a switch, it has both.
+func localAddresses(rows []api.Address, peer api.Peer, pod Pod) (local []netip.Addr) {
+	for _, own := range pod.IPs {
+		ip := peer.Aliases.Local(own)
+		if slices.ContainsFunc(rows, func(row api.Address) bool {
+			return row.Cluster == peer.Name && row.Prefix.IsSingleIP() && row.Prefix.Addr() == ip
+		}) {
+			local = append(local, ip)
 		}
 	}
 	return local

@@ -18,14 +18,16 @@ import (
 	"causeway/testbed/bubble"
 )
 
-// fake is a cluster whose probes fail as a test decides. All have the same pod
-// IPs, and reach each other by alias.
+// fake is a cluster whose probes fail as a test decides. By default all have the
+// same pod IPs, and reach each other by alias.
 type fake struct {
 	name     string
 	mesh     []*fake
 	ipv4Only bool
 	dnsDown  bool
 	refusals []api.Refusal
+	// offset makes its pod IPs unique. Peers have then switched to those.
+	offset int
 	// unpeered and unknown name a cluster that is no peer, or whose pods are
 	// missing from the address table.
 	unpeered, unknown string
@@ -37,6 +39,7 @@ type fake struct {
 }
 
 func (f *fake) ips(pod int) []netip.Addr {
+	pod += f.offset
 	ips := []netip.Addr{netip.MustParseAddr(fmt.Sprint("10.244.0.", pod+1)), netip.MustParseAddr(fmt.Sprint("fd00::", pod+1))}
 	if f.ipv4Only {
 		return ips[:1]
@@ -46,25 +49,39 @@ func (f *fake) ips(pod int) []netip.Addr {
 
 func (f *fake) Status(context.Context) (*api.Status, error) {
 	s := &api.Status{Cluster: f.name, Refusals: f.refusals}
-	for _, other := range f.mesh {
+	for i, other := range f.mesh {
 		if other != f && other.name != f.unpeered && other.unpeered != f.name {
-			s.Peers = append(s.Peers, api.Peer{Name: other.name, State: "connected", Scope: f.scope})
+			peer := api.Peer{Name: other.name, State: "connected", Scope: f.scope}
+			if other.offset == 0 {
+				peer.Aliases = other.aliases(i)
+			}
+			s.Peers = append(s.Peers, peer)
 		}
 	}
 	return s, nil
 }
 
+// aliases returns one for each pod IP of the mesh's cluster i.
+func (f *fake) aliases(i int) (all identity.Aliases) {
+	for _, real := range append(f.ips(0), f.ips(1)...) {
+		bytes := real.AsSlice()
+		bytes[1] = byte(100 + i)
+		alias, _ := netip.AddrFromSlice(bytes)
+		bits := real.BitLen()
+		all = append(all, identity.Alias{Real: netip.PrefixFrom(real, bits), Local: netip.PrefixFrom(alias, bits)})
+	}
+	return all
+}
+
 func (f *fake) Addresses(context.Context) (rows []api.Address, _ error) {
 	for i, other := range f.mesh {
-		for _, real := range append(other.ips(0), other.ips(1)...) {
-			bytes := real.AsSlice()
-			bytes[1] = byte(100 + i)
-			alias, _ := netip.AddrFromSlice(bytes)
-			if other.name != f.unknown {
-				rows = append(rows, api.Address{
-					Address: identity.Address{Cluster: other.name, Prefix: netip.PrefixFrom(alias, alias.BitLen())},
-					Real:    netip.PrefixFrom(real, real.BitLen()),
-				})
+		if other.name == f.unknown {
+			continue
+		}
+		for _, a := range other.aliases(i) {
+			rows = append(rows, api.Address{Address: identity.Address{Cluster: other.name, Prefix: a.Local}, Real: a.Real})
+			if other.offset != 0 {
+				rows = append(rows, api.Address{Address: identity.Address{Cluster: other.name, Prefix: a.Real}})
 			}
 		}
 	}
@@ -240,5 +257,21 @@ func TestAScopeSkipsTheTrafficChecks(t *testing.T) {
 	report, err := runMesh(t.Context(), nil, east, &fake{name: "west"})
 	if err != nil || !report.OK || report.Count(Passed) != 2 || report.Count(Skipped) != 2 {
 		t.Errorf("%v: %+v", err, report)
+	}
+}
+
+func TestPodsAreDialedAtTheirOwnIPs(t *testing.T) {
+	onlyAliasesWork := func(_ *fake, p probe.Probe) bool { return strings.HasPrefix(p.Address.String(), "10.244.") }
+	for want, mesh := range map[string][]*fake{
+		"by alias IP (10.101.0.1 for 10.244.0.1)": {{name: "east"}, {name: "west"}},
+		"by pod IP":            {{name: "east", offset: 10}, {name: "west", offset: 20}},
+		"8 of 8 probes failed": {{name: "east", offset: 10, fails: onlyAliasesWork}, {name: "west", offset: 20}},
+	} {
+		report, err := runMesh(t.Context(), nil, mesh...)
+		if err != nil || !slices.ContainsFunc(report.Results, func(r Result) bool {
+			return r.Check == PodToPod && r.From == "east" && r.Family == IPv4 && strings.Contains(r.Detail, want)
+		}) {
+			t.Errorf("want %q, got %v: %+v", want, err, report)
+		}
 	}
 }

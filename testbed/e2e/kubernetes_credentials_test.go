@@ -163,15 +163,10 @@ func TestKubernetesNodeIsConfinedAndRevoked(t *testing.T) {
 // offerImage makes a program available as an image, for containers that start later.
 func (k *kube) offerImage(name, program string) {
 	k.Helper()
-	file := k.bed.Internals().Path("bin", "images.yaml")
-	images, err := os.ReadFile(file)
-	if err == nil {
-		entry := fmt.Appendf(nil, "- {image: %q, command: [/clustermesh], files: {/clustermesh: %q}, env: {PATH: \"/usr/sbin:/usr/bin:/sbin:/bin\"}}\n", "*"+name, program)
-		err = os.WriteFile(file, append(entry, images...), 0o600)
-	}
-	if err != nil {
-		k.Fatal(err)
-	}
+	k.addImages(map[string]any{
+		"image": "*" + name, "command": []string{"/clustermesh"}, "files": map[string]string{"/clustermesh": program},
+		"env": map[string]string{"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
+	})
 }
 
 func TestKubernetesReleasedMeshMigrates(t *testing.T) {

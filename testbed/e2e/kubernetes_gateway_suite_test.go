@@ -15,12 +15,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/atomicfile"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
-
-	"sigs.k8s.io/yaml"
 )
 
 // The whole Gateway API conformance suite, or the tests that CAUSEWAY_SPECS
@@ -165,15 +162,7 @@ func (k *kube) buildGatewaySuite() string {
 		return map[string]any{"image": pattern, "command": []string{filepath.Join(dir, name)}, "env": map[string]string{"PATH": dir}}
 	}
 	// The test-bed's own echo-basic is older, and lacks retries, TCP and UDP.
-	table, err := yaml.Marshal([]any{image("*/echo-basic:v1.[56].*", "echo-basic"), image("*/echo-advanced:*", "echo-advanced")})
-	file := filepath.Join(k.bed.BinDir(), "images.yaml")
-	others, readErr := os.ReadFile(file)
-	if err = errors.Join(err, readErr); err == nil {
-		err = atomicfile.Write(file, append(table, others...), 0o600)
-	}
-	if err != nil {
-		k.Fatal(err)
-	}
+	k.addImages(image("*/echo-basic:v1.[56].*", "echo-basic"), image("*/echo-advanced:*", "echo-advanced"))
 	return program
 }
 

@@ -3,12 +3,16 @@ package e2e
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"runtime"
 	"testing"
 	"time"
 
 	"golang.org/x/sync/semaphore"
+	"sigs.k8s.io/yaml"
 
+	"causeway/internal/atomicfile"
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
 	"causeway/testbed/internal/host"
@@ -63,4 +67,36 @@ func ownKubernetes(t *testing.T, o testbed.Options) *kube {
 // subtest runs one of several tests that share the test-bed in sequence.
 func (k *kube) subtest(name string, run func(*testing.T, *kube)) {
 	k.Run(name, func(t *testing.T) { run(t, &kube{T: t, bed: k.bed}) })
+}
+
+// addImages puts entries at the top of the image table, for containers that start
+// later.
+func (k *kube) addImages(images ...map[string]any) {
+	k.Helper()
+	file := filepath.Join(k.bed.BinDir(), "images.yaml")
+	table, err := yaml.Marshal(images)
+	others, readErr := os.ReadFile(file)
+	if err = errors.Join(err, readErr); err == nil {
+		err = atomicfile.Write(file, append(table, others...), 0o600)
+	}
+	if err != nil {
+		k.Fatal(err)
+	}
+}
+
+// vpcPodCIDRFlags returns the install flags that give pods in a VPC real IPs in
+// the mesh. Other networks need none.
+func (k *kube) vpcPodCIDRFlags(cluster string, network testbed.Network) (flags []string) {
+	k.Helper()
+	if network != testbed.NetworkAWS && network != testbed.NetworkAzure {
+		return nil
+	}
+	c, err := clusterOf(mustState(k.T, k.bed), cluster)
+	if err != nil {
+		k.Fatal(err)
+	}
+	for _, cidr := range c.PodCIDRs() {
+		flags = append(flags, "--pod-cidr", cidr.String())
+	}
+	return flags
 }

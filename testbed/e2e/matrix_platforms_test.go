@@ -132,8 +132,9 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 	o.Bare, o.WorkloadIdentity, o.NodeGrace = true, false, time.Hour
 	p := kubePlatform{ownKubernetes(t, o)}
 	in := func(cluster string) func() error {
+		args := slices.Concat(install, p.vpcPodCIDRFlags(cluster, o.Network))
 		return func() error {
-			_, err := p.cli(t.Context(), cluster, install)
+			_, err := p.cli(t.Context(), cluster, args)
 			return err
 		}
 	}

@@ -15,7 +15,12 @@ import (
 
 func (m *matrixBed) checkPods() {
 	get := func(from, to *matrixPod) {
-		url := "http://" + m.address(from, to, backendPort).String()
+		at := netip.AddrPortFrom(to.ip, backendPort)
+		// Cilium's default pool is the same in every cluster.
+		if m.mode.SameRanges || m.mode.Network == testbed.NetworkCilium {
+			at = m.address(from, to, backendPort)
+		}
+		url := "http://" + at.String()
 		m.await(from.name+" to "+to.name, func() error {
 			out, err := m.exec(from, "curl", "-gsS", "--noproxy", "*", "--max-time", "5", url)
 			if err == nil && !strings.Contains(out, `"servedBy":"`+to.name+`"`) {

@@ -22,6 +22,7 @@ const (
 var debianPackages = map[string]string{
 	"dig":             "bind9-dnsutils",
 	"nslookup":        "bind9-dnsutils",
+	"etcd":            "etcd-server",
 	"etcdctl":         "etcd-client",
 	"ip":              "iproute2",
 	"ss":              "iproute2",

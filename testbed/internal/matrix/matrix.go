@@ -34,7 +34,8 @@ type Gap struct {
 
 // Checks run in this order. The last one kills a cluster.
 var Checks = []Check{
-	{"pods", "Pod to pod", "Each backend responds at its pod IP, and the one in the other cluster reaches the client"},
+	{"pods", "Pod to pod", "Each backend responds at its own pod IP, and the one in the other cluster reaches the " +
+		"client's. Only `overlap` and `cilium`, whose pod CIDRs overlap, use alias IPs between clusters"},
 	{"l4", "[Global Service](annotations.md)", "Connections to the cluster IP reach all backends"},
 	{"l7", "[L7 load balancing](l7.md)",
 		"The requests of one connection reach all backends, also of a Service that is not global, except beside Cilium"},
@@ -83,7 +84,7 @@ var Modes = []Mode{
 		"This plugin masquerades between nodes, which hides the client from " +
 		"[ingress rules](policy.md#chained-mode) and the backend's flow records. Those are not checked on that path"},
 	{"aws", "Chained after the AWS VPC CNI, on Kubernetes with kube-proxy, " +
-		"and [routed by address](routed-by-address.md)"},
+		"and [routed by address](routed-by-address.md), with `--pod-cidr`"},
 	{"azure", "Chained after a model of Azure CNI with a node subnet, and routed by address"},
 	{"calico", "Chained after a model of Calico with its own IPAM and VXLAN, and routed by address"},
 	{"cilium", "[Alongside Cilium](cilium.md#running-alongside-cilium) with its defaults, on Kubernetes"},

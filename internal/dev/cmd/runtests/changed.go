@@ -60,6 +60,9 @@ var watched = map[string][]string{
 		"testbed/internal/matrix", "datapath", "tunnel", "agent/pods", "agent/services", "agent/policies",
 		"agent/internal/flows",
 	},
+	"applications": {
+		"examples", "k8s", "controller", "clustermesh/peering", "agent/internal/workloads", "diagnose/connectivity",
+	},
 	"portable": {"cmd"},
 	"modules":  {"testbed/kubernetes", "deploy/package"},
 	"clients":  {"testbed/clients"},
