@@ -229,6 +229,7 @@ var tlsFixes = map[string]string{
 	"origin certificate rejected": "give the server a certificate for that name from the CA in originatingTLS",
 	"origin TLS failed":           "check that the server accepts TLS on that port",
 	"backend TLS failed":          "check the backend's certificate against the BackendTLSPolicy or originatingTLS",
+	"TLS renegotiation failed":    "check the certificate in originatingTLS, or allow the name by serverNames alone",
 	"client TLS failed":           "check that the client trusts the CA of clustermesh policy ca, or of terminatingTLS",
 	"TLS key unavailable":         "see clustermesh policy status, which names the Secret",
 	"certificate rate limit":      "reduce the number of new server names that are inspected",

@@ -152,20 +152,24 @@ const server = require('https').createServer(options, (request, response) => {
   const respond = () => response.end(JSON.stringify({Client: request.socket.getPeerCertificate().subject?.CN}));
   if (request.url != '/private') return respond();
   request.socket.renegotiate({requestCert: true, rejectUnauthorized: false}, respond);
-}).listen(0, '127.0.0.1', () => console.log('127.0.0.1:' + server.address().port));
+}).listen(0, '127.0.0.1', () => console.log('ACCEPT 127.0.0.1:' + server.address().port));
 server.keepAliveTimeout = 0;
 `
 
-func TestOriginRenegotiatesForClientCertificate(t *testing.T) {
-	testenv.Tools(t, "node")
+// inspectProgram runs an origin that prints its address as openssl s_server does.
+func inspectProgram(t *testing.T, command string, clientCertificate bool) *inspector {
+	testenv.Tools(t, strings.Fields(command)[0])
 	in, dir := newInspector(t), workDir{t, t.TempDir()}
 	origin, own := newKeyPair(t, "origin", "api.example"), in.pair("origin-ca")
+	if !clientCertificate {
+		clear(in.secrets["origin-ca"])
+	}
 	in.secrets["origin-ca"]["ca.crt"] = []byte(origin.Chain)
 	dir.write("tls.crt", origin.Chain)
 	dir.write("tls.key", origin.Key)
 	dir.write("clients.crt", own.Chain)
 	dir.write("origin.cjs", renegotiatingOrigin)
-	cmd := dir.command("node origin.cjs")
+	cmd := dir.command(command)
 	out, err := cmd.StdoutPipe()
 	if err == nil {
 		err = cmd.Start()
@@ -174,16 +178,47 @@ func TestOriginRenegotiatesForClientCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { cmd.Wait() }) // The test's context has ended it.
-	address, err := bufio.NewReader(out).ReadString('\n')
-	if err != nil {
-		t.Fatal(err)
+	for lines := bufio.NewScanner(out); lines.Scan(); {
+		if address, ok := strings.CutPrefix(lines.Text(), "ACCEPT "); ok {
+			in.origin.Store(&address)
+			return in
+		}
 	}
-	in.origin.Store(new(strings.TrimSpace(address)))
+	t.Fatalf("%s printed no address", command)
+	return nil
+}
 
+func TestOriginRenegotiatesForClientCertificate(t *testing.T) {
+	in := inspectProgram(t, "node origin.cjs", true)
 	in.enforce(toOrigin + onlyGET)
 	c := in.connect(false, in.trust("api.example"))
 	want(t, "before", send(t, c, getAPI).seen.Client, "")
 	want(t, "renegotiated", send(t, c, "GET https://api.example/private").seen.Client, "origin-ca")
 	want(t, "afterwards", send(t, c, getAPI).seen.Client, "origin-ca")
 	want(t, "connections to the origin", in.dials.Load(), 1)
+}
+
+func TestOriginRenegotiatesForOptionalCertificate(t *testing.T) {
+	in := inspectProgram(t, "node origin.cjs", false)
+	in.enforce(toOrigin + onlyGET)
+	c := in.connect(false, in.trust("api.example"))
+	want(t, "status", send(t, c, "GET https://api.example/private").StatusCode, 200)
+}
+
+// s_server requests a renegotiation, and responds without reading the ClientHello.
+func TestOriginThatAbandonsItsRenegotiationIsExplained(t *testing.T) {
+	for _, certificate := range []bool{true, false} {
+		in := inspectProgram(t, "openssl s_server -www -tls1_2 -accept 127.0.0.1:0 -cert tls.crt -key tls.key", certificate)
+		details := in.details()
+		in.enforce(toOrigin + onlyGET)
+		get := func(path string) int {
+			return send(t, in.connect(false, in.trust("api.example")), "GET https://api.example"+path).StatusCode
+		}
+		want(t, "/renegcert", get("/renegcert"), 502)
+		const reason = "TLS renegotiation failed|api.example|the server requested a renegotiation and sent data"
+		if got := testenv.Receive(t, "a record", details); !strings.HasPrefix(got, reason) {
+			t.Errorf("got %q, want %q", got, reason)
+		}
+		want(t, "another path", get("/"), 200)
+	}
 }

@@ -18,6 +18,10 @@ import (
 // is the reason of the resulting response.
 var ErrHandshake = errors.New("backend TLS failed")
 
+// RenegotiationFailed is the reason of a request during which a backend's repeated
+// TLS handshake failed.
+const RenegotiationFailed = "TLS renegotiation failed"
+
 // ErrOverflow means that a limit leaves no backend connection for a request.
 var ErrOverflow = errors.New("overflow")
 

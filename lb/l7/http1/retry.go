@@ -9,6 +9,7 @@ import (
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/internal/bridge"
+	"causeway/lb/l7/internal/transport"
 )
 
 // retryable reports whether the request may be retried: its body can be replayed,
@@ -132,6 +133,10 @@ func (x *transfer) classifyFailure(e *balance.Endpoint, u *upstream, err error, 
 		return balance.Neutral // Clients from outside must not get a backend ejected.
 	case expired:
 		x.lastFailure = timedOut
+	case errors.As(err, new(transport.RenegotiationError)):
+		e.SetTLSError(err)
+		x.lastFailure = renegotiation
+		return balance.Neutral
 	case u.Encrypted() && !u.reused && !started:
 		// That is how a TLS 1.3 server rejects the client's certificate.
 		x.lastFailure = closedEarly

@@ -303,6 +303,7 @@ var (
 	tlsFailed     = &failure{http.StatusServiceUnavailable, exchange.ErrHandshake.Error()}
 	streamRefused = &failure{http.StatusServiceUnavailable, "backend refused"}
 	closedEarly   = &failure{http.StatusBadGateway, "backend closed early"}
+	renegotiation = &failure{http.StatusBadGateway, exchange.RenegotiationFailed}
 	malformed     = &failure{http.StatusBadGateway, "malformed answer"}
 	bodyTimedOut  = &failure{http.StatusRequestTimeout, exchange.BodyTimeout}
 	timedOut      = &failure{http.StatusGatewayTimeout, "timeout"}

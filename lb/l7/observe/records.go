@@ -61,7 +61,7 @@ func (o *Observer) addRecord(r *exchange.Record) {
 
 // detailOf returns the error behind a record's constant reason, if it is known.
 func detailOf(r *exchange.Record) string {
-	if r.Local == handshakeFailed && r.Endpoint != nil {
+	if (r.Local == handshakeFailed || r.Local == exchange.RenegotiationFailed) && r.Endpoint != nil {
 		return r.Endpoint.TLSError(r.Began)
 	}
 	detail, _ := r.Route.(exchange.Detail)

@@ -54,10 +54,11 @@ func (s *Session) Terminate(ctx context.Context, rule *policy.Inspection, offere
 // originConfig always verifies the server. from may be nil.
 func originConfig(from *secret, name string, protocols []string) *tls.Config {
 	cfg := &tls.Config{MinVersion: tls.VersionTLS12, ServerName: name, NextProtos: protocols}
+	// A TLS 1.2 server renegotiates to ask for a client certificate on some paths
+	// only. That may be optional. crypto/tls rejects a change of the server's.
+	cfg.Renegotiation = tls.RenegotiateFreelyAsClient
 	if from != nil && from.pair != nil {
 		cfg.Certificates = []tls.Certificate{*from.pair}
-		// A TLS 1.2 server renegotiates to ask for it on some paths only.
-		cfg.Renegotiation = tls.RenegotiateFreelyAsClient
 	}
 	if from != nil && from.pool != nil {
 		cfg.RootCAs = from.pool

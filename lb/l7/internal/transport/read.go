@@ -20,8 +20,9 @@ type input struct {
 	rest   []byte // ciphertext that crypto/tls has not taken
 
 	// The position in the record that crypto/tls is taking.
-	header int // bytes of its header
-	left   int // bytes after its header
+	header int  // bytes of its header
+	left   int  // bytes after its header
+	kind   byte // its content type
 
 	plaintext bool // crypto/tls may hold some: the last read filled its buffer
 	peeked    bool // one holds the next byte of plaintext
@@ -47,6 +48,8 @@ func (in *input) take(p []byte) (n int) {
 	for in.header < recordHeader && n < min(len(p), len(in.rest)) {
 		if p[n] = in.rest[n]; in.header >= recordHeader-2 {
 			in.left = in.left<<8 | int(p[n])
+		} else if in.header == 0 {
+			in.kind = p[n]
 		}
 		in.header++
 		n++

@@ -6,11 +6,21 @@ import (
 	"net"
 )
 
-// recordHandshake is the content type of handshake records up to TLS 1.2. In
-// TLS 1.3 they look like application data.
-const recordHandshake = 22
+// Content types of records. In TLS 1.3, handshake records look like application data.
+const (
+	recordHandshake = 22
+	recordData      = 23
+)
 
-var errRenegotiating = errors.New("the server is renegotiating TLS")
+var (
+	errRenegotiating = errors.New("the server is renegotiating TLS")
+	// RFC 5246 allows this, but crypto/tls has no way to accept it.
+	errInterleaved = errors.New("the server requested a renegotiation and sent data before completing it, " +
+		"which the proxy does not support")
+)
+
+// RenegotiationError is the error of a read in which a repeated handshake failed.
+type RenegotiationError struct{ error }
 
 // renegotiation lets a server repeat the handshake. crypto/tls runs that inside a
 // read, and cannot continue it after [ErrAgain]. That read therefore runs in a
@@ -60,6 +70,7 @@ func (c *Conn) renegotiate(fd uintptr, p []byte) (int, error) {
 	_, suspended := r.resume()
 	if !suspended {
 		c.endRenegotiation()
+		r.err = c.explainRenegotiation(r.err)
 	}
 	// A full socket is an error too: no write would follow to send the rest.
 	switch err := c.sendQueued(fd); {
@@ -71,6 +82,17 @@ func (c *Conn) renegotiate(fd uintptr, p []byte) (int, error) {
 		return 0, err
 	}
 	return 0, ErrAgain
+}
+
+// explainRenegotiation marks the coroutine's error, unless it followed the handshake.
+func (c *Conn) explainRenegotiation(err error) error {
+	switch {
+	case err == nil || c.tls.ConnectionState().HandshakeComplete:
+		return err
+	case c.in.kind == recordData:
+		return RenegotiationError{errInterleaved}
+	}
+	return RenegotiationError{err}
 }
 
 // endRenegotiation ends the coroutine, if there is one. c.reading is held.
