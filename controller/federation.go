@@ -47,7 +47,7 @@ func (c *controller) configureSPIFFE(
 	cfg.SVID.Cluster, cfg.SVID.Granularity = c.Holder.Cluster, svid.Granularity(c.SPIFFE.Granularity)
 	if c.SPIFFE.DNSDomain != "" {
 		names := kube.PodNames(c.SPIFFE.DNSDomain)
-		cfg.SVID.Names = names
+		names.Cluster, cfg.SVID.Names = c.Holder.Cluster, names
 		tasks.Go(func() error { names.Run(ctx); return nil })
 	}
 	maps := federationMaps{kube, c.NodeAPI.Namespace}

@@ -10,8 +10,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/serializer"
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
+	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/trust/nodeapi"
 )
@@ -25,7 +27,7 @@ const (
 // NodeAPI makes the API server requests behind the controller's node API. It
 // caches nothing, because its results decide who gets credentials.
 type NodeAPI struct {
-	core      rest.Interface
+	core, mcs rest.Interface
 	namespace string
 }
 
@@ -36,7 +38,12 @@ func NewNodeAPI(cfg *rest.Config, namespace string) (*NodeAPI, error) {
 	rc.QPS = -1
 	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	core, err := CoreClient(rc)
-	return &NodeAPI{core: core, namespace: namespace}, err
+	if err != nil {
+		return nil, err
+	}
+	rc.NegotiatedSerializer = serializer.NewCodecFactory(scheme()).WithoutConversion()
+	mcs, err := clientFor(rc, "/apis", v1beta1.SchemeGroupVersion)
+	return &NodeAPI{core: core, mcs: mcs, namespace: namespace}, err
 }
 
 // Replicas returns the entries of the ConfigMap that lists controller replicas.

@@ -119,6 +119,8 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 	good := b.token("agent", agent, nodeapi.Audience)
 	b.until("the token is accepted", func() bool { node, _ := b.authenticate(ctx, good); return node == "node1" })
 
+	t.Run("DNS names", func(t *testing.T) { nodeAPIBed{t, b.apiServer, b.kube}.checkPodNames() })
+
 	t.Run("tokens", func(t *testing.T) {
 		deleted := b.pod("agent2", "agent", "node2", nil)
 		tokens := map[string]string{

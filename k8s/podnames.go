@@ -8,27 +8,36 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/util/validation"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
+	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/k8s/internal/watch"
 )
 
 const (
-	// maxNamedServices limits the Services that one SVID names.
+	// maxNamedServices limits the Services that one SVID names, besides that of the
+	// pod's subdomain.
 	maxNamedServices = 16
 	podNodeIndex     = "node"
+	// subdomainTimeout leaves time to sign before the agent gives up.
+	subdomainTimeout = 3 * time.Second
 )
 
 // PodNames knows the DNS names of the Services that select each pod.
 type PodNames struct {
-	core           rest.Interface
-	domain         string
-	pods, services *trimmedStore
+	// Cluster is the label in a pod's own clusterset.local name. Set it before Run.
+	Cluster string
+
+	core, mcs               rest.Interface
+	domain                  string
+	pods, services, exports *trimmedStore
 }
 
 // PodNames returns a PodNames that knows nothing until it runs. domain is the
@@ -36,13 +45,14 @@ type PodNames struct {
 func (n *NodeAPI) PodNames(domain string) *PodNames {
 	byNode := func(o any) ([]string, error) { return []string{o.(*corev1.Pod).Spec.NodeName}, nil }
 	return &PodNames{
-		core: n.core, domain: domain,
+		core: n.core, mcs: n.mcs, domain: domain,
 		pods:     newTrimmedStore(cache.Indexers{podNodeIndex: byNode}),
 		services: newTrimmedStore(cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc}),
+		exports:  newTrimmedStore(nil),
 	}
 }
 
-// Run watches pods and Services until ctx ends.
+// Run watches pods, Services and ServiceExports until ctx ends.
 func (p *PodNames) Run(ctx context.Context) {
 	var watches sync.WaitGroup
 	run := func(resource string, example any, store *trimmedStore) {
@@ -51,22 +61,30 @@ func (p *PodNames) Run(ctx context.Context) {
 	}
 	run("pods", &corev1.Pod{}, p.pods)
 	run("services", &corev1.Service{}, p.services)
+	const exports = v1beta1.ServiceExportPluralName
+	watch.Run(ctx, watch.Kind{
+		Name: exports, Example: &v1beta1.ServiceExport{}, From: watch.From(p.mcs, exports, "", ""),
+		CRD: exports + "." + v1beta1.GroupName, CRDClient: p.core, EmptyIfAbsent: true, ListFirst: true,
+	}, p.exports)
 	watches.Wait()
 }
 
-func (p *PodNames) listed() bool { return p.pods.listed.Load() && p.services.listed.Load() }
+func (p *PodNames) listed() bool {
+	return p.pods.listed.Load() && p.services.listed.Load() && p.exports.listed.Load()
+}
 
 // NamesOf returns a pod's names.
 func (p *PodNames) NamesOf(namespace, name, uid string) ([]string, error) {
 	if !p.listed() {
-		return nil, errors.New("the controller has not listed pods and Services yet, which DNS names require")
+		return nil, errors.New("the controller has not listed pods, Services and ServiceExports yet, " +
+			"which DNS names require: if this lasts, check the ClusterRole causeway-svid-dns-names")
 	}
 	found, _, _ := p.pods.GetByKey(namespace + "/" + name) // It does not fail.
 	pod, ok := found.(*corev1.Pod)
 	if !ok || string(pod.UID) != uid {
 		return nil, fmt.Errorf("the controller has not seen pod %s/%s yet", namespace, name)
 	}
-	return p.namesOf(pod), nil
+	return p.namesOf(pod, p.withSubdomain(pod, p.selecting(pod))), nil
 }
 
 // NamesOnNode returns the names of a node's pods, by UID.
@@ -78,35 +96,91 @@ func (p *PodNames) NamesOnNode(node string) map[string][]string {
 	pods, _ := p.pods.ByIndex(podNodeIndex, node) // The index exists.
 	for _, found := range pods {
 		pod := found.(*corev1.Pod)
-		all[string(pod.UID)] = p.namesOf(pod)
+		all[string(pod.UID)] = p.namesOf(pod, p.selecting(pod))
 	}
+	return all
+}
+
+// namingService is a Service that selects a pod.
+type namingService struct {
+	*corev1.Service
+	exported bool
+}
+
+func selectsPod(s *corev1.Service, pod *corev1.Pod) bool {
+	return len(s.Spec.Selector) > 0 && s.Spec.Type != corev1.ServiceTypeExternalName &&
+		labels.ValidatedSetSelector(s.Spec.Selector).Matches(labels.Set(pod.Labels))
+}
+
+// selecting uses neither EndpointSlices nor an export's status: a pod has its
+// first SVID before it has an IP.
+func (p *PodNames) selecting(pod *corev1.Pod) (all []namingService) {
+	services, _ := p.services.ByIndex(cache.NamespaceIndex, pod.Namespace) // The index exists.
+	for _, found := range services {
+		if s := found.(*corev1.Service); selectsPod(s, pod) {
+			_, exported, _ := p.exports.GetByKey(s.Namespace + "/" + s.Name) // It does not fail.
+			all = append(all, namingService{s, exported})
+		}
+	}
+	return all
+}
+
+// withSubdomain asks the API server for the Service of a pod's subdomain and its
+// export, if the watches have not delivered them. They are created together with
+// a StatefulSet, and a database loads its first SVID at once. After an error, the
+// watches cause a reissue.
+func (p *PodNames) withSubdomain(pod *corev1.Pod, all []namingService) []namingService {
+	if pod.Spec.Subdomain == "" {
+		return all
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), subdomainTimeout)
+	defer cancel()
+	get := func(client rest.Interface, resource string) rest.Result {
+		return client.Get().Namespace(pod.Namespace).Resource(resource).Name(pod.Spec.Subdomain).Do(ctx)
+	}
+	i := slices.IndexFunc(all, func(s namingService) bool { return s.Name == pod.Spec.Subdomain })
+	if i < 0 {
+		s := &corev1.Service{}
+		if get(p.core, "services").Into(s) != nil || !selectsPod(s, pod) {
+			return all
+		}
+		i = len(all)
+		all = append(all, namingService{Service: s})
+	}
+	all[i].exported = all[i].exported || get(p.mcs, v1beta1.ServiceExportPluralName).Error() == nil
 	return all
 }
 
 // namesOf omits the short names SERVICE and SERVICE.NAMESPACE, with which a
 // namespace called "com" could name any site.
-func (p *PodNames) namesOf(pod *corev1.Pod) (names []string) {
-	var selecting []*corev1.Service
-	services, _ := p.services.ByIndex(cache.NamespaceIndex, pod.Namespace) // The index exists.
-	for _, found := range services {
-		s := found.(*corev1.Service)
-		if len(s.Spec.Selector) > 0 && s.Spec.Type != corev1.ServiceTypeExternalName &&
-			labels.ValidatedSetSelector(s.Spec.Selector).Matches(labels.Set(pod.Labels)) {
-			selecting = append(selecting, s)
-		}
-	}
+func (p *PodNames) namesOf(pod *corev1.Pod, services []namingService) (names []string) {
 	// The oldest come first, so that a new Service displaces no name.
-	slices.SortFunc(selecting, func(a, b *corev1.Service) int {
+	slices.SortFunc(services, func(a, b namingService) int {
 		return cmp.Or(a.CreationTimestamp.Compare(b.CreationTimestamp.Time), cmp.Compare(a.Name, b.Name))
 	})
-	for _, s := range selecting[:min(len(selecting), maxNamedServices)] {
+	for i, s := range services {
+		// DNS has a record for a pod's hostname under the same condition.
+		host := pod.Spec.Hostname
+		own := host != "" && pod.Spec.Subdomain == s.Name && s.Spec.ClusterIP == corev1.ClusterIPNone
+		if i >= maxNamedServices && !own {
+			continue
+		}
 		name := s.Name + "." + s.Namespace + ".svc"
 		names = append(names, name+"."+p.domain, name)
+		if own {
+			names = append(names, host+"."+name+"."+p.domain, host+"."+name)
+		}
+		if s.exported {
+			names = append(names, name+".clusterset.local")
+		}
+		if s.exported && own && p.Cluster != "" {
+			names = append(names, host+"."+p.Cluster+"."+name+".clusterset.local")
+		}
 	}
-	return names
+	return slices.DeleteFunc(names, func(name string) bool { return len(name) > validation.DNS1123SubdomainMaxLength })
 }
 
-// trimmedStore keeps only the fields of pods and Services that PodNames reads.
+// trimmedStore keeps only the fields that PodNames reads.
 type trimmedStore struct {
 	cache.Indexer
 	listed atomic.Bool
@@ -133,13 +207,15 @@ func trimForNames(object any) any {
 	case *corev1.Pod:
 		return &corev1.Pod{
 			ObjectMeta: metav1.ObjectMeta{Namespace: o.Namespace, Name: o.Name, UID: o.UID, Labels: o.Labels},
-			Spec:       corev1.PodSpec{NodeName: o.Spec.NodeName},
+			Spec:       corev1.PodSpec{NodeName: o.Spec.NodeName, Hostname: o.Spec.Hostname, Subdomain: o.Spec.Subdomain},
 		}
 	case *corev1.Service:
 		return &corev1.Service{
 			ObjectMeta: metav1.ObjectMeta{Namespace: o.Namespace, Name: o.Name, CreationTimestamp: o.CreationTimestamp},
-			Spec:       corev1.ServiceSpec{Type: o.Spec.Type, Selector: o.Spec.Selector},
+			Spec:       corev1.ServiceSpec{Type: o.Spec.Type, Selector: o.Spec.Selector, ClusterIP: o.Spec.ClusterIP},
 		}
+	case *v1beta1.ServiceExport:
+		return &metav1.ObjectMeta{Namespace: o.Namespace, Name: o.Name}
 	}
 	return object
 }

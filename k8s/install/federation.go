@@ -91,10 +91,17 @@ func (v scope) federationObjects() []runtime.Object {
 
 const dnsNamesEnabled = "and " + workloadIdentityEnabled + " (.Values.workloadIdentity).dnsDomain"
 
-// dnsNamesObjects let the controller see pods' labels. It watches Services anyway.
+// dnsNamesObjects let the controller see pods' labels and ServiceExports. It watches
+// Services anyway.
 func (v scope) dnsNamesObjects() []runtime.Object {
 	return []runtime.Object{
-		v.controllerClusterRole(dnsNamesRoleName, []rbacv1.PolicyRule{rule("", []string{"pods"}, "list", "watch")}),
+		v.controllerClusterRole(dnsNamesRoleName, []rbacv1.PolicyRule{
+			rule("", []string{"pods"}, "list", "watch"),
+			rule("", []string{"services"}, "get"),
+			rule("multicluster.x-k8s.io", []string{"serviceexports"}, "get", "list", "watch"),
+			named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "watch"),
+				"serviceexports.multicluster.x-k8s.io"),
+		}),
 		v.controllerClusterRoleBinding(dnsNamesRoleName),
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -42,8 +43,37 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Optio
 		checker.Cilium = cilium != nil
 	}
 	o.addPolicyModeLoss(&lost, cilium)
+	if o.WorkloadIdentity.csiDriver() != "" {
+		pods, err := listObjects[corev1.Pod](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{})
+		if err != nil {
+			return nil, nil, fmt.Errorf("the API server %s: list pods: %w", c.api.host, err)
+		}
+		o.WorkloadIdentity.addVolumeLosses(&lost, pods)
+	}
 	err = checker.Run()
 	return o, lost, err
+}
+
+// addVolumeLosses reports the pods whose SVID files would change under them.
+func (w WorkloadIdentity) addVolumeLosses(lost *rollback.Losses, pods []corev1.Pod) {
+	for i, p := range pods {
+		for _, name := range podsWithDriver(pods[i:i+1], w.csiDriver()) {
+			if c := p.Spec.SecurityContext; c != nil && c.FSGroup != nil {
+				lost.Add(rollback.Loss{
+					Feature: "fsGroup for the SVID volume",
+					Effect:  "the key gets mode 0644, which PostgreSQL and libpq reject",
+					Fix:     "give such programs a private copy of the key, and pass --force",
+				}, "Pod "+name)
+			}
+			if w.DNSDomain != "" && p.Spec.Subdomain != "" {
+				lost.Add(rollback.Loss{
+					Feature: "pod and clusterset.local names in SVIDs",
+					Effect:  "clients that verify those names reject the pod",
+					Fix:     "have them verify SERVICE.NAMESPACE.svc." + w.DNSDomain + ", and pass --force",
+				}, "Pod "+name)
+			}
+		}
+	}
 }
 
 // CheckRollbackCluster runs the preflight checks for the options of CheckRollback with

@@ -72,7 +72,7 @@ func TestKubernetesSVIDVolume(t *testing.T) {
 	k := kubernetesBed(t)
 	installSPIFFEApp(t, k.bed)
 	k.apply("east", svidPod("svid-files", "hostNetwork: true, "+asNobody, "sleep", "infinity")+
-		svidPod("svid-socket", "", filepath.Join(k.bed.BinDir(), "spiffeapp"))+
+		svidPod("svid-socket", "securityContext: {fsGroup: 999},", filepath.Join(k.bed.BinDir(), "spiffeapp"))+
 		strings.Replace(svidPod("svid-writable", "", "sleep", "infinity"), "io, readOnly: true", "io", 1))
 	k.kubectl("--context", "east", "wait", "--for=condition=Ready", "pod/svid-files", "pod/svid-socket", inTime)
 	id := "spiffe://" + k.bed.TrustDomain("east") + "/ns/default/sa/"
@@ -84,6 +84,10 @@ test "$(stat -f -c %T .)" = tmpfs
 openssl x509 -in svid.pem -noout -ext subjectAltName`)
 	if err != nil || !strings.Contains(out, id+"svid-files") {
 		t.Errorf("the files of a non-root host-network pod: %v\n%s", err, out)
+	}
+	out, err = k.shellIn("east", "svid-socket", "stat -L -c '%u:%g %a' /spiffe-workload-api/svid_key.pem")
+	if strings.TrimSpace(out) != "0:999 640" {
+		t.Errorf("the key of a pod with fsGroup 999 has %q (%v)", out, err)
 	}
 	k.eventually("mTLS with an SVID from the socket", func() string {
 		out, err := k.shellIn("east", "svid-socket", "curl -sS --noproxy '*' '127.0.0.1:8080/call?to=127.0.0.1:8443'")

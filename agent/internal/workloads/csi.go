@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -167,10 +168,28 @@ func (p *plugin) NodeGetInfo(context.Context, *csi.NodeGetInfoRequest) (*csi.Nod
 	return &csi.NodeGetInfoResponse{NodeId: p.cfg.Node}, nil
 }
 
+// NodeGetCapabilities asks for the pod's fsGroup. The kubelet passes it regardless
+// of the CSIDriver's fsGroupPolicy, which is immutable before Kubernetes 1.29.
 func (*plugin) NodeGetCapabilities(
 	context.Context, *csi.NodeGetCapabilitiesRequest,
 ) (*csi.NodeGetCapabilitiesResponse, error) {
-	return &csi.NodeGetCapabilitiesResponse{}, nil
+	rpc := &csi.NodeServiceCapability_RPC{Type: csi.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP}
+	return &csi.NodeGetCapabilitiesResponse{
+		Capabilities: []*csi.NodeServiceCapability{{Type: &csi.NodeServiceCapability_Rpc{Rpc: rpc}}},
+	}, nil
+}
+
+// mountGroup returns the pod's fsGroup, or nil if it has none.
+func mountGroup(r *csi.NodePublishVolumeRequest) (*int, error) {
+	text := r.GetVolumeCapability().GetMount().GetVolumeMountGroup()
+	if text == "" {
+		return nil, nil
+	}
+	id, err := strconv.ParseUint(text, 10, 31)
+	if err != nil {
+		return nil, status.Errorf(codes.InvalidArgument, "the pod's fsGroup %q is not a group ID", text)
+	}
+	return new(int(id)), nil
 }
 
 // targetPattern matches the end of a volume's path, from the pod's UID on.
@@ -207,7 +226,11 @@ func (p *plugin) NodePublishVolume(
 	case !r.Readonly:
 		return nil, status.Error(codes.InvalidArgument, "the volume must have csi.readOnly: true")
 	}
-	if err := p.volumes.publish(ctx, dir, subject); err != nil {
+	group, err := mountGroup(r)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.volumes.publish(ctx, dir, subject, group); err != nil {
 		// This code tells the kubelet that nothing is mounted.
 		return nil, status.Errorf(codes.FailedPrecondition, "Causeway cannot provide the pod's SVID: %v", err)
 	}

@@ -98,7 +98,7 @@ func (s *Server) keepFiles(ctx context.Context, v *volume, written volumeFiles) 
 		case status.Code(err) == codes.Unavailable: // Problems reports the cause.
 			err = nil
 		case err == nil && files != nil && !maps.EqualFunc(files, written, bytes.Equal):
-			if err = files.write(v.root); err == nil {
+			if err = files.write(v.root, v.Group); err == nil {
 				written = files
 			}
 		}
@@ -113,11 +113,12 @@ func (s *Server) keepFiles(ctx context.Context, v *volume, written volumeFiles) 
 }
 
 // write replaces all files at once. Any user may read them, because containers
-// of a pod run as different users, and only that pod has the volume.
-func (files volumeFiles) write(root *os.Root) error {
+// of a pod run as different users, and only that pod has the volume. With a group,
+// which all containers have, the key is limited to it, as PostgreSQL requires.
+func (files volumeFiles) write(root *os.Root, group *int) error {
 	version := versionPrefix + rand.Text()
 	const next = dataLink + "_tmp"
-	err := errors.Join(files.writeVersion(root, version), root.RemoveAll(next), root.Symlink(version, next))
+	err := errors.Join(files.writeVersion(root, version, group), root.RemoveAll(next), root.Symlink(version, next))
 	previous, _ := root.Readlink(dataLink) // A new volume has none.
 	if err == nil {
 		err = root.Rename(next, dataLink)
@@ -133,13 +134,17 @@ func (files volumeFiles) write(root *os.Root) error {
 }
 
 // writeVersion sets each mode explicitly, because of the umask.
-func (files volumeFiles) writeVersion(root *os.Root, version string) (err error) {
+func (files volumeFiles) writeVersion(root *os.Root, version string, group *int) (err error) {
 	for _, dir := range []string{version, path.Join(version, bundlesDir)} {
 		err = errors.Join(err, root.Mkdir(dir, 0o755), root.Chmod(dir, 0o755))
 	}
 	for name, content := range files {
-		name = path.Join(version, name)
-		err = errors.Join(err, root.WriteFile(name, content, 0o644), root.Chmod(name, 0o644))
+		file, mode := path.Join(version, name), fs.FileMode(0o644)
+		err = errors.Join(err, root.WriteFile(file, content, 0o600))
+		if name == keyFile && group != nil {
+			mode, err = 0o640, errors.Join(err, root.Chown(file, -1, *group))
+		}
+		err = errors.Join(err, root.Chmod(file, mode))
 	}
 	return err
 }

@@ -56,12 +56,19 @@ func (s *Server) problemsLocked() []string {
 	if warning := s.trust.latest.RenewalProblem; warning != "" && !s.problems.has("authority") {
 		problems = append(problems, "SVIDs are still issued, but "+warning)
 	}
-	var failing []string
+	var failing, incomplete []string
 	for _, p := range s.callers.pods {
 		// A denial is the pod's problem, and a broken authority is reported above.
 		if p.failure != nil && !errors.Is(p.failure, svid.ErrDenied) && !s.problems.has("authority") {
 			failing = append(failing, fmt.Sprintf("%s/%s: %v", p.Namespace, p.Name, p.failure))
 		}
+		if name := s.trust.latest.OmittedNames[p.UID]; name != "" && p.credential != nil {
+			incomplete = append(incomplete, fmt.Sprintf("%s for pod %s/%s", name, p.Namespace, p.Name))
+		}
+	}
+	if len(incomplete) > 0 {
+		problems = append(problems, fmt.Sprintf("SVIDs lack DNS names that the workload CA's name constraints "+
+			"forbid, such as %s: use a CA that permits them", slices.Min(incomplete)))
 	}
 	if len(failing) > 0 {
 		problems = append(problems, fmt.Sprintf(

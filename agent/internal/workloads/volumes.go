@@ -31,6 +31,8 @@ type volumeRecord struct {
 	Pod svid.Pod `json:"pod"`
 	// Device identifies the tmpfs.
 	Device uint64 `json:"device"`
+	// Group is the pod's fsGroup, or nil. It is fixed when the volume is mounted.
+	Group *int `json:"group,omitempty"`
 }
 
 // volume is a tmpfs that only one pod has mounted. Whoever can open its socket
@@ -106,6 +108,9 @@ func (vs *volumes) start(v *volume, written volumeFiles) {
 	ctx, cancel := context.WithCancel(vs.ctx)
 	var tasks sync.WaitGroup
 	v.stop = func() { cancel(); tasks.Wait() }
+	if err := labelLikeFiles(v.root); err != nil { // Bottlerocket forbids it, and does not need it.
+		vs.s.cfg.Log.Info("cannot set a volume's SELinux label, which its socket may need", "dir", v.Dir, "error", err)
+	}
 	// Listen before returning, so that a new pod finds the socket.
 	l, err := listenInVolume(v.root)
 	tasks.Go(func() {
@@ -129,7 +134,7 @@ func (vs *volumes) start(v *volume, written volumeFiles) {
 }
 
 // publish mounts a volume once its pod has an SVID. It is idempotent.
-func (vs *volumes) publish(ctx context.Context, dir string, subject svid.Pod) error {
+func (vs *volumes) publish(ctx context.Context, dir string, subject svid.Pod, group *int) error {
 	p := vs.s.callers.hold(vs.ctx, subject)
 	defer vs.s.callers.release(p)
 	vs.mu.Lock()
@@ -147,11 +152,11 @@ func (vs *volumes) publish(ctx context.Context, dir string, subject svid.Pod) er
 	if vs.byDir[dir] != nil || ctx.Err() != nil { // The kubelet may have given up and unpublished.
 		return ctx.Err()
 	}
-	v := &volume{volumeRecord: volumeRecord{Dir: dir, Pod: subject}}
+	v := &volume{volumeRecord: volumeRecord{Dir: dir, Pod: subject, Group: group}}
 	if v.root, v.Device, err = mountTmpfs(dir); err != nil {
 		return errors.Join(err, removeMount(dir))
 	}
-	if err = errors.Join(files.write(v.root), vs.record(v)); err != nil {
+	if err = errors.Join(files.write(v.root, group), vs.record(v)); err != nil {
 		v.root.Close()
 		warn(vs.s.cfg.Log, os.Remove(vs.recordFile(dir)))
 		return errors.Join(err, removeMount(dir))

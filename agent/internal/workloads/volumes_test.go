@@ -17,6 +17,7 @@ import (
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
+	"golang.org/x/sys/unix"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
@@ -82,6 +83,19 @@ func (k *kubelet) request(name, uid string) (r *csi.NodePublishVolumeRequest, di
 			"csi.storage.k8s.io/pod.uid": uid, "csi.storage.k8s.io/ephemeral": "true",
 		},
 	}, dir
+}
+
+// setFSGroup passes a group only if the plugin asks for it, as the kubelet does.
+func (k *kubelet) setFSGroup(r *csi.NodePublishVolumeRequest, group string) {
+	has, err := csi.NewNodeClient(k.conn).NodeGetCapabilities(k.Context(), &csi.NodeGetCapabilitiesRequest{})
+	k.check(err)
+	for _, c := range has.Capabilities {
+		if c.GetRpc().GetType() == csi.NodeServiceCapability_RPC_VOLUME_MOUNT_GROUP {
+			r.VolumeCapability = &csi.VolumeCapability{AccessType: &csi.VolumeCapability_Mount{
+				Mount: &csi.VolumeCapability_MountVolume{VolumeMountGroup: group},
+			}}
+		}
+	}
 }
 
 func (k *kubelet) send(r *csi.NodePublishVolumeRequest) error {
@@ -211,6 +225,74 @@ func TestVolumeFilesRotateUntilThePodIsDenied(t *testing.T) {
 	})
 }
 
+func TestVolumeKeyHasThePodsFSGroup(t *testing.T) {
+	testenv.Root(t)
+	t.Parallel()
+	k := newKubelet(t, 10*time.Second)
+	wanted := map[string]string{}
+	for group, want := range map[string]string{"999": "0:999 640", "0": "0:0 640", "": "0:0 644"} {
+		r, dir := k.request("db"+group, "uid"+group)
+		k.setFSGroup(r, group)
+		k.check(k.send(r))
+		wanted[filepath.Join(dir, keyFile)], wanted[filepath.Join(dir, certFile)] = want, "0:0 644"
+	}
+	seen := map[string]string{}
+	checkNewFiles := func(when string) {
+		for file, want := range wanted {
+			testenv.Eventually(t, "a new "+file, func() bool {
+				old := seen[file]
+				content, err := os.ReadFile(file)
+				k.check(err)
+				seen[file] = string(content)
+				return seen[file] != old
+			})
+			var info unix.Stat_t
+			k.check(unix.Stat(file, &info))
+			if got := fmt.Sprintf("%d:%d %o", info.Uid, info.Gid, info.Mode&0o777); got != want {
+				t.Errorf("%s, %s has %s, want %s", when, file, got, want)
+			}
+		}
+	}
+	checkNewFiles("at first")
+	k.restart()
+	checkNewFiles("after a restart and a renewal")
+}
+
+// Without SELinux, a tmpfs stores a label as any other attribute.
+func TestVolumeRootGetsTheSELinuxLabelOfItsFiles(t *testing.T) {
+	testenv.Root(t)
+	k := newKubelet(t, time.Hour)
+	dir := k.publish("cart", "uid-1")
+	const label = "system_u:object_r:container_file_t:s0\x00"
+	if err := unix.Setxattr(filepath.Join(dir, dataLink), selinuxAttribute, []byte(label), 0); err != nil {
+		t.Skipf("the kernel rejects the label: %v", err)
+	}
+	k.restart()
+	got := make([]byte, len(label))
+	if _, err := unix.Getxattr(dir, selinuxAttribute, got); err != nil || string(got) != label {
+		t.Errorf("the socket's directory has the label %q: %v", got, err)
+	}
+	k.wantIdentity(dir, "cart")
+}
+
+// constrainedCA omits a name of the pod uid-1.
+type constrainedCA struct{ byName }
+
+func (c constrainedCA) Trust(ctx context.Context) (svid.Trust, error) {
+	trust, err := c.byName.Trust(ctx)
+	trust.OmittedNames = map[string]string{"uid-1": "db.shop.svc.clusterset.local"}
+	return trust, err
+}
+
+func TestOmittedNameOfAVolumeIsAProblem(t *testing.T) {
+	testenv.Root(t)
+	k := newKubelet(t, time.Hour)
+	k.cfg.Authority = constrainedCA{byName{k.node}}
+	k.restart()
+	k.publish("db-0", "uid-1")
+	k.wantProblem("name constraints forbid, such as db.shop.svc.clusterset.local for pod shop/db-0")
+}
+
 func TestUninstallRemovesVolumes(t *testing.T) {
 	testenv.Root(t)
 	k := newKubelet(t, time.Hour)
@@ -235,6 +317,7 @@ func TestInvalidVolumesAreRejected(t *testing.T) {
 		"readOnly: true":   func(r *request) { r.Readonly = false },
 		"podInfoOnMount":   func(r *request) { r.VolumeContext["csi.storage.k8s.io/pod.uid"] = "uid-2" },
 		"ephemeral inline": func(r *request) { r.VolumeContext["csi.storage.k8s.io/ephemeral"] = "false" },
+		"not a group ID":   func(r *request) { k.setFSGroup(r, "-1") },
 		"not the path":     func(r *request) { r.TargetPath = "/pods/../volumes/kubernetes.io~csi/spiffe/mount" },
 	} {
 		r, _ := k.request("cart", "uid-1")

@@ -39,6 +39,8 @@ type ca struct {
 	chain []*x509.Certificate // starting with the signing certificate
 	key   crypto.Signer
 	roots []*x509.Certificate
+	// issuers is the chain and the roots above it, whose name constraints apply.
+	issuers []*x509.Certificate
 	// expires is when the first certificate of the chain expires.
 	expires time.Time
 	// starts is when the last one becomes valid.
@@ -97,7 +99,21 @@ func (p KeyPair) parse() (c *ca, err error) {
 	if len(c.roots) == 1 { // Among several, an expired one may be unused.
 		c.expires = earlier(c.expires, c.roots[0].NotAfter)
 	}
+	c.issuers = withParents(c.chain, c.roots)
 	return c, nil
+}
+
+// withParents returns chain and those candidates that it leads to.
+func withParents(chain, candidates []*x509.Certificate) []*x509.Certificate {
+	all := slices.Clone(chain)
+	for i := 0; i < len(all); i++ {
+		for _, parent := range candidates {
+			if !containsCert(all, parent) && all[i].CheckSignatureFrom(parent) == nil {
+				all = append(all, parent)
+			}
+		}
+	}
+	return all
 }
 
 func earlier(a, b time.Time) time.Time {

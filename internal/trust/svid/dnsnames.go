@@ -2,7 +2,9 @@ package svid
 
 import (
 	"crypto/sha256"
+	"crypto/x509"
 	"encoding/binary"
+	"slices"
 	"strings"
 )
 
@@ -28,13 +30,43 @@ func (i *Issuer) namesOf(pod Pod) ([]string, error) {
 	return i.cfg.Names.NamesOf(pod.Namespace, pod.Name, pod.UID)
 }
 
-func (i *Issuer) nameDigests(node string) map[string]uint64 {
-	if i.cfg.Names == nil {
-		return nil
+// namesOnNode returns [Trust.NameDigests] and [Trust.OmittedNames].
+func (i *Issuer) namesOnNode(node string) (digests map[string]uint64, omitted map[string]string) {
+	i.mu.Lock()
+	active := i.active
+	i.mu.Unlock()
+	if i.cfg.Names == nil || active == nil {
+		return nil, nil
 	}
-	digests := map[string]uint64{}
-	for uid, names := range i.cfg.Names.NamesOnNode(node) {
-		digests[uid] = NamesDigest(names)
+	digests, omitted = map[string]uint64{}, map[string]string{}
+	for uid, all := range i.cfg.Names.NamesOnNode(node) {
+		names, forbidden := active.permitted(all)
+		if digests[uid] = NamesDigest(names); len(forbidden) > 0 {
+			omitted[uid] = forbidden[0]
+		}
 	}
-	return digests
+	return digests, omitted
+}
+
+// permitted splits names by the CA's name constraints. One forbidden name would
+// make the whole SVID invalid.
+func (c *ca) permitted(all []string) (names, forbidden []string) {
+	for _, name := range all {
+		if slices.ContainsFunc(c.issuers, func(issuer *x509.Certificate) bool { return forbids(issuer, name) }) {
+			forbidden = append(forbidden, name)
+		} else {
+			names = append(names, name)
+		}
+	}
+	return names, forbidden
+}
+
+func forbids(issuer *x509.Certificate, name string) bool {
+	// A constraint with a leading dot covers only subdomains.
+	covers := func(constraint string) bool {
+		c := strings.ToLower(constraint)
+		return c == "" || name == c || strings.HasSuffix(name, "."+strings.TrimPrefix(c, "."))
+	}
+	return len(issuer.PermittedDNSDomains) > 0 && !slices.ContainsFunc(issuer.PermittedDNSDomains, covers) ||
+		slices.ContainsFunc(issuer.ExcludedDNSDomains, covers)
 }

@@ -1,6 +1,7 @@
 package svid
 
 import (
+	"crypto/x509"
 	"errors"
 	"slices"
 	"strings"
@@ -63,8 +64,41 @@ func TestDNSNamesComeFromTheIssuerNotTheCSR(t *testing.T) {
 	issuer, want := newCluster(t, nil).issuers[0], []string{"web.shop.svc.cluster.local", "web.shop.svc"}
 	issuer.cfg.Names = fixedNames(want)
 	got := must(issuer.Sign(t.Context(), web, csrFor(newKey())))[0].DNSNames
-	if !slices.Equal(got, want) || issuer.nameDigests("node1")["uid"] != NamesDigest(got) {
+	if digests, _ := issuer.namesOnNode("node1"); !slices.Equal(got, want) || digests["uid"] != NamesDigest(got) {
 		t.Errorf("got %q, want %q with a matching digest", got, want)
+	}
+}
+
+func TestNameConstraintsOmitOnlyTheForbiddenNames(t *testing.T) {
+	const local, short, set = "db.shop.svc.cluster.local", "db.shop.svc", "db.shop.svc.clusterset.local"
+	type change = func(*x509.Certificate)
+	permit := func(d ...string) change { return func(c *x509.Certificate) { c.PermittedDNSDomains = d } }
+	exclude := func(d ...string) change { return func(c *x509.Certificate) { c.ExcludedDNSDomains = d } }
+	for name, test := range map[string]struct {
+		root, own change
+		want      []string
+		omitted   string
+	}{
+		"none":            {permit(), permit(), []string{local, short, set}, ""},
+		"intermediate":    {permit(), permit("Cluster.Local", "svc"), []string{local, short}, set},
+		"root":            {permit(".local"), permit(), []string{local, set}, short},
+		"excluded":        {exclude(set), exclude("." + local), []string{local, short}, set},
+		"part of a label": {permit("set.local"), permit(), nil, local},
+	} {
+		root := newTestCA(nil, newKey(), test.root)
+		pair := newTestCA(root, newKey(), test.own).under(root)
+		pair.Roots += newTestCA(nil, newKey(), permit("unrelated.example")).pem()
+		c := newCluster(t, &pair)
+		c.issuers[0].cfg.Names = fixedNames{local, short, set}
+		chain := must(c.sign())
+		if _, err := c.published().Verify(chain); err != nil || !slices.Equal(chain[0].DNSNames, test.want) {
+			t.Errorf("%s: got %q, %v, want %q", name, chain[0].DNSNames, err, test.want)
+		}
+		// With another digest, the agent would reissue the SVID at each poll.
+		digests, omitted := c.issuers[0].namesOnNode("node1")
+		if digests["uid"] != NamesDigest(test.want) || omitted["uid"] != test.omitted {
+			t.Errorf("%s: the digest is wrong, or %q is reported instead of %q", name, omitted, test.omitted)
+		}
 	}
 }
 

@@ -275,6 +275,7 @@ func (i *Issuer) Sign(_ context.Context, pod Pod, csr []byte) ([]*x509.Certifica
 	if err != nil {
 		return nil, err
 	}
+	names, _ = active.permitted(names)
 	return active.sign(id, key, i.cfg.Now(), i.cfg.TTL, names...)
 }
 

@@ -55,9 +55,10 @@ func (s *service) Sign(ctx context.Context, r *SignRequest) (*SignResponse, erro
 func (s *service) GetTrust(ctx context.Context, r *GetTrustRequest) (*GetTrustResponse, error) {
 	t, err := s.issuer.Trust(ctx)
 	digest, federation := encodeFederation(t.Federation, r.GetFederationDigest())
+	names, omitted := s.issuer.namesOnNode(nodeapi.Node(ctx))
 	return &GetTrustResponse{
 		Jwt:        encodeJWTTrust(t),
-		Federation: federation, FederationDigest: digest, NameDigests: s.issuer.nameDigests(nodeapi.Node(ctx)),
+		Federation: federation, FederationDigest: digest, NameDigests: names, OmittedNames: omitted,
 		TrustDomain: t.Bundle.Domain, Roots: Concat(t.Bundle.Roots), TtlSeconds: int64(t.TTL / time.Second),
 		Expires: max(t.Expires.Unix(), 0), Rotating: t.Rotating, Switch: max(t.Switch.Unix(), 0), Problem: t.Problem,
 		RenewalProblem: t.RenewalProblem,
@@ -94,7 +95,7 @@ func (r remote) Trust(ctx context.Context) (Trust, error) {
 	}
 	roots, err := x509.ParseCertificates(response.Roots)
 	t := Trust{
-		Federation: federation, NameDigests: response.NameDigests,
+		Federation: federation, NameDigests: response.NameDigests, OmittedNames: response.OmittedNames,
 		Bundle: Bundle{Domain: response.TrustDomain, Roots: roots}, TTL: time.Duration(response.TtlSeconds) * time.Second,
 		Expires: unixTime(response.Expires), Rotating: response.Rotating, Switch: unixTime(response.Switch), Problem: response.Problem,
 		RenewalProblem: response.RenewalProblem,

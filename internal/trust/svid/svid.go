@@ -53,6 +53,9 @@ type Trust struct {
 	// NameDigests has the [NamesDigest] of each of the calling node's pods, by UID,
 	// if SVIDs have DNS names.
 	NameDigests map[string]uint64
+	// OmittedNames has, by UID, one name that a pod's SVID lacks because of the CA's
+	// name constraints.
+	OmittedNames map[string]string
 	// Problem is why no SVID can be issued, if that is so.
 	Problem string
 	// RenewalProblem is why an upstream CA is not renewing the intermediate.

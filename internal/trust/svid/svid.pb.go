@@ -198,7 +198,9 @@ type GetTrustResponse struct {
 	Federation       []byte `protobuf:"bytes,10,opt,name=federation,proto3" json:"federation,omitempty"`
 	FederationDigest []byte `protobuf:"bytes,11,opt,name=federation_digest,json=federationDigest,proto3" json:"federation_digest,omitempty"`
 	// A digest of the DNS names of each of the calling node's pods, by UID.
-	NameDigests   map[string]uint64 `protobuf:"bytes,12,rep,name=name_digests,json=nameDigests,proto3" json:"name_digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	NameDigests map[string]uint64 `protobuf:"bytes,12,rep,name=name_digests,json=nameDigests,proto3" json:"name_digests,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	// For each of those pods, a name that the CA's name constraints forbid, if any.
+	OmittedNames  map[string]string `protobuf:"bytes,13,rep,name=omitted_names,json=omittedNames,proto3" json:"omitted_names,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	Jwt           *JWTTrust         `protobuf:"bytes,20,opt,name=jwt,proto3" json:"jwt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -307,6 +309,13 @@ func (x *GetTrustResponse) GetFederationDigest() []byte {
 func (x *GetTrustResponse) GetNameDigests() map[string]uint64 {
 	if x != nil {
 		return x.NameDigests
+	}
+	return nil
+}
+
+func (x *GetTrustResponse) GetOmittedNames() map[string]string {
+	if x != nil {
+		return x.OmittedNames
 	}
 	return nil
 }
@@ -506,7 +515,7 @@ const file_svid_proto_rawDesc = "" +
 	"\fSignResponse\x12\x14\n" +
 	"\x05chain\x18\x01 \x01(\fR\x05chain\">\n" +
 	"\x0fGetTrustRequest\x12+\n" +
-	"\x11federation_digest\x18\x01 \x01(\fR\x10federationDigest\"\x90\x04\n" +
+	"\x11federation_digest\x18\x01 \x01(\fR\x10federationDigest\"\xac\x05\n" +
 	"\x10GetTrustResponse\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x14\n" +
 	"\x05roots\x18\x02 \x01(\fR\x05roots\x12\x1f\n" +
@@ -522,11 +531,15 @@ const file_svid_proto_rawDesc = "" +
 	" \x01(\fR\n" +
 	"federation\x12+\n" +
 	"\x11federation_digest\x18\v \x01(\fR\x10federationDigest\x12V\n" +
-	"\fname_digests\x18\f \x03(\v23.causeway.svid.v1.GetTrustResponse.NameDigestsEntryR\vnameDigests\x12,\n" +
+	"\fname_digests\x18\f \x03(\v23.causeway.svid.v1.GetTrustResponse.NameDigestsEntryR\vnameDigests\x12Y\n" +
+	"\romitted_names\x18\r \x03(\v24.causeway.svid.v1.GetTrustResponse.OmittedNamesEntryR\fomittedNames\x12,\n" +
 	"\x03jwt\x18\x14 \x01(\v2\x1a.causeway.svid.v1.JWTTrustR\x03jwt\x1a>\n" +
 	"\x10NameDigestsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\"\xaf\x01\n" +
+	"\x05value\x18\x02 \x01(\x06R\x05value:\x028\x01\x1a?\n" +
+	"\x11OmittedNamesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\xaf\x01\n" +
 	"\bJWTTrust\x128\n" +
 	"\x04keys\x18\x01 \x03(\v2$.causeway.svid.v1.JWTTrust.KeysEntryR\x04keys\x12\x16\n" +
 	"\x06issuer\x18\x02 \x01(\tR\x06issuer\x12\x18\n" +
@@ -558,7 +571,7 @@ func file_svid_proto_rawDescGZIP() []byte {
 	return file_svid_proto_rawDescData
 }
 
-var file_svid_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_svid_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_svid_proto_goTypes = []any{
 	(*SignRequest)(nil),      // 0: causeway.svid.v1.SignRequest
 	(*SignResponse)(nil),     // 1: causeway.svid.v1.SignResponse
@@ -568,23 +581,25 @@ var file_svid_proto_goTypes = []any{
 	(*SignJWTRequest)(nil),   // 5: causeway.svid.v1.SignJWTRequest
 	(*SignJWTResponse)(nil),  // 6: causeway.svid.v1.SignJWTResponse
 	nil,                      // 7: causeway.svid.v1.GetTrustResponse.NameDigestsEntry
-	nil,                      // 8: causeway.svid.v1.JWTTrust.KeysEntry
+	nil,                      // 8: causeway.svid.v1.GetTrustResponse.OmittedNamesEntry
+	nil,                      // 9: causeway.svid.v1.JWTTrust.KeysEntry
 }
 var file_svid_proto_depIdxs = []int32{
 	7, // 0: causeway.svid.v1.GetTrustResponse.name_digests:type_name -> causeway.svid.v1.GetTrustResponse.NameDigestsEntry
-	4, // 1: causeway.svid.v1.GetTrustResponse.jwt:type_name -> causeway.svid.v1.JWTTrust
-	8, // 2: causeway.svid.v1.JWTTrust.keys:type_name -> causeway.svid.v1.JWTTrust.KeysEntry
-	0, // 3: causeway.svid.v1.Signer.Sign:input_type -> causeway.svid.v1.SignRequest
-	2, // 4: causeway.svid.v1.Signer.GetTrust:input_type -> causeway.svid.v1.GetTrustRequest
-	5, // 5: causeway.svid.v1.Signer.SignJWT:input_type -> causeway.svid.v1.SignJWTRequest
-	1, // 6: causeway.svid.v1.Signer.Sign:output_type -> causeway.svid.v1.SignResponse
-	3, // 7: causeway.svid.v1.Signer.GetTrust:output_type -> causeway.svid.v1.GetTrustResponse
-	6, // 8: causeway.svid.v1.Signer.SignJWT:output_type -> causeway.svid.v1.SignJWTResponse
-	6, // [6:9] is the sub-list for method output_type
-	3, // [3:6] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	8, // 1: causeway.svid.v1.GetTrustResponse.omitted_names:type_name -> causeway.svid.v1.GetTrustResponse.OmittedNamesEntry
+	4, // 2: causeway.svid.v1.GetTrustResponse.jwt:type_name -> causeway.svid.v1.JWTTrust
+	9, // 3: causeway.svid.v1.JWTTrust.keys:type_name -> causeway.svid.v1.JWTTrust.KeysEntry
+	0, // 4: causeway.svid.v1.Signer.Sign:input_type -> causeway.svid.v1.SignRequest
+	2, // 5: causeway.svid.v1.Signer.GetTrust:input_type -> causeway.svid.v1.GetTrustRequest
+	5, // 6: causeway.svid.v1.Signer.SignJWT:input_type -> causeway.svid.v1.SignJWTRequest
+	1, // 7: causeway.svid.v1.Signer.Sign:output_type -> causeway.svid.v1.SignResponse
+	3, // 8: causeway.svid.v1.Signer.GetTrust:output_type -> causeway.svid.v1.GetTrustResponse
+	6, // 9: causeway.svid.v1.Signer.SignJWT:output_type -> causeway.svid.v1.SignJWTResponse
+	7, // [7:10] is the sub-list for method output_type
+	4, // [4:7] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_svid_proto_init() }
@@ -598,7 +613,7 @@ func file_svid_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_svid_proto_rawDesc), len(file_svid_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

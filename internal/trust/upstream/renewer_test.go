@@ -125,6 +125,27 @@ func TestVerifyRejectsUnusableIntermediates(t *testing.T) {
 	}
 }
 
+func TestUpstreamThatSeesOnlyTheCSRIssuesACA(t *testing.T) {
+	for _, p := range []Profile{workloadProfile, {PathLen: 1}, {TrustDomain: "east.mesh", Constrain: true}} {
+		p.Lifetime = time.Hour
+		ca, key := newFakeCA(nil, nil), must(newKey())
+		csr := must(newCSR(p, key))
+		block, _ := pem.Decode([]byte(csr))
+		ca.change = func(c *x509.Certificate) {
+			c.IsCA, c.BasicConstraintsValid, c.KeyUsage = false, false, 0
+			c.ExtraExtensions = must(x509.ParseCertificateRequest(block.Bytes)).Extensions
+		}
+		in, err := verify(must(ca.Sign(t.Context(), Request{Profile: p, CSR: csr})), "", p, key, time.Now())
+		if err != nil {
+			t.Fatalf("%+v: %v", p, err)
+		}
+		const usages = x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign | x509.KeyUsageCRLSign
+		if own := must(parseCerts(in.Chain))[0]; own.MaxPathLen != p.PathLen || own.KeyUsage != usages {
+			t.Errorf("%+v: path length %d, key usages %b", p, own.MaxPathLen, own.KeyUsage)
+		}
+	}
+}
+
 func TestVerifyFindsTheRoot(t *testing.T) {
 	root := newFakeCA(nil, nil)
 	ca, key := newFakeCA(root, nil), must(newKey())

@@ -29,20 +29,30 @@ const (
 
 func newKey() (*ecdsa.PrivateKey, error) { return ecdsa.GenerateKey(elliptic.P256(), rand.Reader) }
 
-// newCSR returns a CSR in PEM form. It has no basic constraints or key usages,
-// which upstreams take from their own request.
+// csrExtensions are key usage, basic constraints and name constraints.
+var csrExtensions = []asn1.ObjectIdentifier{{2, 5, 29, 15}, {2, 5, 29, 19}, {2, 5, 29, 30}}
+
+// newCSR returns a CSR in PEM form. It asks for a CA, because some upstreams, such
+// as Google's CA Service, see nothing else of a request.
 func newCSR(p Profile, key *ecdsa.PrivateKey) (string, error) {
-	template := &x509.CertificateRequest{Subject: pkix.Name{CommonName: p.CommonName}, URIs: p.uris("")}
+	// crypto/x509 encodes these extensions only for certificates.
+	carrier := &x509.Certificate{
+		BasicConstraintsValid: true, IsCA: true, MaxPathLen: p.PathLen, MaxPathLenZero: p.PathLen == 0,
+		// cert-manager rejects a CSR whose usages differ from its CertificateRequest's.
+		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
+	}
 	if p.Constrain {
-		// crypto/x509 encodes name constraints only for certificates.
-		carrier := &x509.Certificate{PermittedDNSDomainsCritical: true, PermittedURIDomains: []string{p.TrustDomain}}
-		cert, err := issue(carrier, carrier, key, key)
-		if err != nil {
-			return "", err
-		}
-		template.ExtraExtensions = slices.DeleteFunc(cert.Extensions, func(e pkix.Extension) bool {
-			return !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 30})
-		})
+		carrier.PermittedDNSDomainsCritical, carrier.PermittedURIDomains = true, []string{p.TrustDomain}
+	}
+	cert, err := issue(carrier, carrier, key, key)
+	if err != nil {
+		return "", err
+	}
+	template := &x509.CertificateRequest{
+		Subject: pkix.Name{CommonName: p.CommonName}, URIs: p.uris(""),
+		ExtraExtensions: slices.DeleteFunc(cert.Extensions, func(e pkix.Extension) bool {
+			return !slices.ContainsFunc(csrExtensions, e.Id.Equal)
+		}),
 	}
 	der, err := x509.CreateCertificateRequest(rand.Reader, template, key)
 	return encodePEM("CERTIFICATE REQUEST", der), err
@@ -122,7 +132,8 @@ func checkOwn(own *x509.Certificate, p Profile, key *ecdsa.PrivateKey, now time.
 	case own.KeyUsage&x509.KeyUsageCertSign == 0:
 		return errors.New(`the certificate lacks the key usage "cert sign"`)
 	case own.MaxPathLen >= 0 && own.MaxPathLen < p.PathLen:
-		return fmt.Errorf("the certificate's path length is %d, and %d is needed", own.MaxPathLen, p.PathLen)
+		return fmt.Errorf("the certificate's path length is %d, and %d is needed: "+
+			"select a template in the issuer that allows it", own.MaxPathLen, p.PathLen)
 	case own.NotBefore.Sub(now) > maxSkew:
 		return fmt.Errorf("the certificate is not valid before %s: synchronize the clocks", timestamp(own.NotBefore))
 	case p.Constrain && !slices.Equal(own.PermittedURIDomains, []string{p.TrustDomain}):
