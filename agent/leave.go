@@ -38,7 +38,9 @@ func LeaveNode() error {
 		return errors.New(
 			"an agent is running on this node: stop it first, because it depends on the state to be removed")
 	}
-	if err := errors.Join(datapath.Remove(defaultBPFFS), tunnel.Remove(), bigtcp.Remove()); err != nil {
+	// Routes and rules go first. Without the programs, they would keep the
+	// addresses of L7 Services from kube-proxy.
+	if err := errors.Join(tunnel.Remove(), datapath.Remove(defaultBPFFS), bigtcp.Remove()); err != nil {
 		return fmt.Errorf("remove Causeway's kernel state: %w", err)
 	}
 	// The transit process exits without its configuration.

@@ -33,6 +33,8 @@ type socketReset struct {
 	destroy func(tcpSocket) error
 	// active also resets the sockets whose backend is responding.
 	active bool
+	// spare, if set, exempts sockets from the rule.
+	spare func(*tcpSocket) bool
 	// left holds the sockets that the kernel could not destroy, by cookie.
 	left map[uint64]tcpSocket
 	done []netip.Addr
@@ -72,7 +74,7 @@ func (r *socketReset) run() ([]netip.Addr, error) {
 func (r *socketReset) namespace() error {
 	var stalled []tcpSocket
 	err := listTCPSockets(r.d.tcpPeers.FD(), func(s *tcpSocket) {
-		if r.isStalled(s) {
+		if (r.spare == nil || !r.spare(s)) && r.isStalled(s) {
 			stalled = append(stalled, *s)
 		}
 	})

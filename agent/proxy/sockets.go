@@ -181,6 +181,15 @@ func (a adminClient) drain(ctx context.Context) error {
 	return a.call(ctx, adminTimeout, http.MethodPost, "/v1/drain", &s)
 }
 
+// EndKeepAlive makes the proxies whose sockets are in dir close each connection
+// after its next response. It skips those that do not respond.
+func EndKeepAlive(ctx context.Context, dir string) {
+	all := sockets{dir}
+	for _, n := range all.list() {
+		_ = adminClient{all.path(n)}.call(ctx, reportTimeout, http.MethodPost, "/v1/end-keep-alive", new(state.ProxyStatus))
+	}
+}
+
 // listeners receives duplicates of the proxy's listeners.
 func (a adminClient) listeners(timeout time.Duration) (_ []*net.TCPListener, err error) {
 	conn, err := net.DialTimeout("unix", a.socket+listenersSuffix, timeout)

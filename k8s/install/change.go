@@ -18,8 +18,8 @@ import (
 
 // Planning controls [Cluster.Plan].
 type Planning struct {
-	// SkipChecks accepts unsupported platforms, another cluster ID, and changes that
-	// remove agents.
+	// SkipChecks accepts unsupported platforms, another cluster ID, CIDRs that the
+	// cluster contradicts, and changes that remove agents.
 	SkipChecks bool
 	// SkipVirtual accepts nodes that cannot run an agent, such as Fargate's.
 	SkipVirtual bool
@@ -78,9 +78,14 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
 		// Default directories that have worked so far are not questioned.
 		unproven := has == nil || has.CNIBinDir+has.CNIConfDir != ""
-		return f, c.detectForChart(ctx, o, unproven && !p.SkipChecks)
+		err = c.detectForChart(ctx, o, unproven && !p.SkipChecks)
+	} else {
+		err = c.Detect(ctx, o)
 	}
-	if err := c.Detect(ctx, o); err != nil || has != nil {
+	if err == nil && !p.SkipChecks {
+		err = c.detector.checkCIDRs(ctx, has, *o, &f)
+	}
+	if err != nil || has != nil || o.Release != "" {
 		return f, err
 	}
 	return f, c.PlaceStore(ctx, o)
@@ -112,6 +117,9 @@ func (c *Cluster) admit(ctx context.Context, has *Options, o Options) error {
 		return err
 	}
 	if err := c.preflight.checkMonitoring(ctx, o); err != nil {
+		return err
+	}
+	if err := c.preflight.checkNoUninstall(ctx, o.Namespace); err != nil {
 		return err
 	}
 	driver := ""

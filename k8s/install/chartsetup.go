@@ -104,7 +104,7 @@ func inspectionRules() []rbacv1.PolicyRule {
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get"), peeringCRD().GetName()),
 		named(rule("", []string{"configmaps"}, "get"), "kubeadm-config"),
 		rule(envoyconfig.Group, envoyResources, "list"),
-		// Which Services have an access control.
+		// Which Services have an access control, and the cluster IP of "kubernetes".
 		rule("", []string{"services"}, "list"),
 		rule("causeway.io", []string{"routepolicies"}, "list"),
 		rule("gateway.networking.k8s.io", []string{"httproutes", "grpcroutes"}, "list"),

@@ -33,12 +33,12 @@ func uninstallPart(v values) chartPart {
 	access := slices.Concat(
 		[]runtime.Object{
 			v.serviceAccount(uninstallName, uninstallComponent),
-			v.controllerClusterRole(uninstallName, append([]rbacv1.PolicyRule{
+			v.controllerClusterRole(uninstallName, slices.Concat([]rbacv1.PolicyRule{
 				rule("", []string{"nodes"}, "list", "patch"), rule("", []string{"events"}, "create"),
 				named(rule("apps", []string{"daemonsets"}, "list"), AgentName),
-				rule("", []string{"services"}, "list", "delete"), rule("", []string{"services/status"}, "update"),
+				rule("", []string{"services/status"}, "update"),
 				named(rule(gatewayGroup, []string{"gatewayclasses"}, "get", "list", "watch", "delete"), gateway.ClassName),
-			}, uninstalledPeeringRules()...)),
+			}, uninstalledPeeringRules(), sweeperRules())),
 			binding,
 		},
 		v.grant(uninstallName, uninstallName,

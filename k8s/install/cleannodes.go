@@ -25,7 +25,8 @@ import (
 const cleanPatience = 90 * time.Second
 
 // CleanNodes cleans the nodes of an installation whose objects are gone, as after
-// helm uninstall. o needs only the namespace and the image; without a mode, that
+// helm uninstall, and removes its mirrors and statuses from the API.
+// o needs only the namespace and the image; without a mode, that
 // and the CNI directories are detected. It changes nothing while agents are installed, in any
 // namespace. It reports the nodes that it cannot clean, and does not fail for them.
 func (c *Cluster) CleanNodes(ctx context.Context, o Options, report func(Step)) error {
@@ -38,10 +39,19 @@ func (c *Cluster) CleanNodes(ctx context.Context, o Options, report func(Step)) 
 		}
 		cleaner := &nodeCleaner{api: c.api, rollouts: c.rollouts, v: o.values(), report: report}
 		defer cleaner.releasePods(ctx)()
-		if err := cleaner.start(ctx, false); err != nil {
-			return errors.Join(err, cleaner.stop(ctx))
+		// A failure must not spare the nodes, where no pod starts until they are clean.
+		// The second pass reports it, and finds the last writes of terminating pods.
+		sweep := sweeper{c.api, report}
+		early, cancel := context.WithTimeout(ctx, cleanPatience)
+		defer cancel()
+		_ = sweep.removeMirrors(early)
+		err := cleaner.start(ctx, cleaner.v.undo(false))
+		if err == nil {
+			err = errors.Join(cleaner.finish(ctx), cleaner.removeTaints(ctx))
+		} else {
+			err = errors.Join(err, cleaner.stop(ctx))
 		}
-		return errors.Join(cleaner.finish(ctx), cleaner.removeTaints(ctx))
+		return errors.Join(err, sweep.removeMirrors(ctx), sweep.resetStatuses(ctx))
 	})
 }
 
@@ -118,15 +128,16 @@ type nodeCleaner struct {
 	report   func(Step)
 
 	set entry
+	// complete means that finish has removed the datapath from all nodes.
+	complete bool
 }
 
-// start applies the DaemonSet. With purge, stopping it removes etcd's data.
-func (nc *nodeCleaner) start(ctx context.Context, purge bool) error {
+// start creates or updates the DaemonSet.
+func (nc *nodeCleaner) start(ctx context.Context, set *appsv1.DaemonSet) error {
 	nodes, err := nc.nodes(ctx)
 	if err != nil {
 		return err
 	}
-	set := nc.v.undo(purge)
 	pod := &set.Spec.Template.Spec
 	for i := range pod.InitContainers {
 		c := &pod.InitContainers[i]
@@ -141,6 +152,13 @@ func (nc *nodeCleaner) start(ctx context.Context, purge bool) error {
 		return err
 	}
 	nc.set = all[0]
+	// An interrupted uninstall may have left it terminating.
+	if old, _ := findObject[appsv1.DaemonSet](ctx, nc.api, nc.v.namespace, undoName); old != nil &&
+		old.DeletionTimestamp != nil {
+		if err := nc.stop(ctx); err != nil {
+			return err
+		}
+	}
 	return nc.api.apply(ctx, all, true, false, nc.report)
 }
 
@@ -277,9 +295,11 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 	if err != nil {
 		return errors.Join(err, nc.stop(ctx))
 	}
+	nc.complete = len(p.done) > 0 && len(p.down)+len(p.pending)+p.missing == 0
 	remains := map[string][]string{}
 	for _, pod := range p.done {
 		text := strings.TrimSpace(pod.Status.InitContainerStatuses[undoSteps-1].State.Terminated.Message)
+		nc.complete = nc.complete && (text == "" || strings.HasPrefix(text, "cleaned"))
 		remains[text] = append(remains[text], pod.Spec.NodeName)
 	}
 	for _, text := range slices.Sorted(maps.Keys(remains)) {
@@ -304,6 +324,8 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 	return nc.stop(ctx)
 }
 
+const reasonNotRemoved = "CausewayNotRemoved"
+
 // warn reports a node that was not cleaned, also in an Event, which outlasts the
 // log of a hook.
 func (nc *nodeCleaner) warn(ctx context.Context, node, cause string) {
@@ -314,7 +336,7 @@ func (nc *nodeCleaner) warn(ctx context.Context, node, cause string) {
 	_, _ = createObject(ctx, nc.api, &corev1.Event{ // The report has it too.
 		ObjectMeta:     metav1.ObjectMeta{GenerateName: "causeway-uninstall.", Namespace: metav1.NamespaceDefault},
 		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: node},
-		Type:           corev1.EventTypeWarning, Reason: "CausewayNotRemoved", Message: text,
+		Type:           corev1.EventTypeWarning, Reason: reasonNotRemoved, Message: text,
 		Source: corev1.EventSource{Component: "causeway"}, FirstTimestamp: now, LastTimestamp: now, Count: 1,
 	})
 }

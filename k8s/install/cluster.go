@@ -18,10 +18,13 @@ type Cluster struct {
 	rollouts  rolloutWaiter
 }
 
+// userAgent is also the field manager of requests that name none.
+const userAgent = "clustermesh"
+
 // Open returns a client without connecting.
 func Open(cfg *rest.Config) (*Cluster, error) {
 	cfg = rest.CopyConfig(cfg)
-	cfg.UserAgent = "clustermesh"
+	cfg.UserAgent = userAgent
 	cfg.QPS, cfg.Burst = 50, 100 // a short-lived client that sends about forty requests
 	core, err := k8s.CoreClient(cfg)
 	if err != nil {

@@ -101,6 +101,21 @@ func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report fu
 	if err != nil {
 		return err
 	}
+	user, err := sweeper{m.api, report}.mcsUser(ctx)
+	if err != nil {
+		return err
+	}
+	if user != "" {
+		isMCS := func(e entry) bool { return strings.HasSuffix(e.GetName(), ".multicluster.x-k8s.io") }
+		used := slices.DeleteFunc(slices.Clone(all), func(e entry) bool { return !isMCS(e) })
+		all = slices.DeleteFunc(all, isMCS)
+		if err := m.removeEach(ctx, used, false, func(s Step) {
+			s.Text = user + " uses MCS-API"
+			report(s)
+		}); err != nil {
+			return err
+		}
+	}
 	if err := m.removeEach(ctx, all, purge, report); err != nil {
 		return err
 	}

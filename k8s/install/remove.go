@@ -4,7 +4,9 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -40,18 +42,6 @@ func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report fun
 	if err != nil {
 		return err
 	}
-	keep, remove := all[:2], all[2:]
-	slices.Reverse(remove)
-	if !purge {
-		for _, k := range kinds.All.Where(kinds.Kind.Owned) {
-			remove = c.keepUsed(ctx, remove, ofKind(k.APIVersion(), k.Name), report)
-		}
-	}
-	v := o.values()
-	back, err := c.needsNodeRestore(ctx, &v, report)
-	if err != nil {
-		return err
-	}
 	others, err := c.agentNamespaces(ctx)
 	if err != nil {
 		return err
@@ -60,60 +50,170 @@ func (c *Cluster) Remove(ctx context.Context, o *Options, purge bool, report fun
 		return fmt.Errorf("the agents in the namespace %s use the same nodes and ClusterRoles: "+
 			"uninstall there, or delete the namespace %s yourself", others[0], o.Namespace)
 	}
-	cleaner := &nodeCleaner{api: c.api, rollouts: c.rollouts, v: v, report: report}
-	defer cleaner.releasePods(ctx)()
-	if o.hasRoutes() { // while etcd and the agents still run
-		if err := c.uninstallController(ctx, v, report); err != nil {
-			return err
-		}
+	r := &removal{
+		c: c, o: o, purge: purge, report: report, namespace: all[0], options: all[1], objects: all[2:],
+		sweep: sweeper{c.api, report},
+		nodes: &nodeCleaner{api: c.api, rollouts: c.rollouts, v: o.values(), report: report},
 	}
-	if back {
-		// Do this first. Without agents, no pod can start while nodes still
-		// call the plugin.
-		if err = cleaner.start(ctx, purge && v.onNodes); err == nil {
-			_, _, err = cleaner.await(ctx, 1)
-		}
-		if err != nil {
-			return fmt.Errorf("%w; repeat the uninstall before you install again", err)
-		}
-	}
-	for _, e := range remove {
-		if err := c.api.delete(ctx, e, report); err != nil {
-			return err
-		}
-	}
-	c.markPeeringsUninstalled(ctx, report)
-	if back {
-		if err := cleaner.finish(ctx); err != nil {
-			return err
-		}
-	}
-	if err := cleaner.removeTaints(ctx); err != nil {
-		return err
-	}
-	retained, err := c.retainedObjects(ctx, o)
-	if err != nil {
-		return err
-	}
-	if err := c.crds.removeDefinitions(ctx, purge, report); err != nil {
-		return err
-	}
-	if purge && o.Mode == ModeCNI {
-		if err := c.markPurged(ctx); err != nil {
-			return err
-		}
-	}
-	slices.Reverse(keep) // the namespace last
-	for _, e := range slices.Concat(retained, keep) {
-		if !purge {
-			report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
-			continue
-		}
-		if err := c.api.delete(ctx, e, report); err != nil {
-			return err
+	slices.Reverse(r.objects)
+	defer r.nodes.releasePods(ctx)()
+	for _, step := range []func(context.Context) error{
+		r.prepare, r.stopWriters, r.sweep.removeMirrors, r.cleanNodes, r.nodes.removeTaints, r.sweep.resetStatuses,
+		r.removeRetained,
+	} {
+		if err := step(ctx); err != nil {
+			return fmt.Errorf("%w; repeat the uninstall to finish it", err)
 		}
 	}
 	return nil
+}
+
+// A removal is one run of [Cluster.Remove]. The cluster works after each step, and
+// the next run can repeat them all, because the options are deleted last.
+type removal struct {
+	c      *Cluster
+	o      *Options
+	purge  bool
+	report func(Step)
+	sweep  sweeper
+	nodes  *nodeCleaner
+
+	namespace, options entry
+	// objects are the others that remain to be deleted, in that order.
+	objects []entry
+	// restore is whether the nodes are to be cleaned.
+	restore bool
+}
+
+// prepare does what needs etcd and the agents.
+func (r *removal) prepare(ctx context.Context) error {
+	if !r.purge {
+		for _, k := range kinds.All.Where(kinds.Kind.Owned) {
+			r.objects = r.c.keepUsed(ctx, r.objects, ofKind(k.APIVersion(), k.Name), r.report)
+		}
+	}
+	namespace, err := findObject[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
+	if namespace == nil || namespace.DeletionTimestamp != nil { // It admits no pod.
+		return err
+	}
+	if r.restore, err = r.c.needsNodeRestore(ctx, &r.nodes.v, r.report); err != nil {
+		return err
+	}
+	if r.o.hasRoutes() {
+		if err := r.c.uninstallController(ctx, r.nodes.v, r.report); err != nil {
+			return err
+		}
+	}
+	agents, err := findObject[appsv1.DaemonSet](ctx, r.c.api, r.o.Namespace, AgentName)
+	if agents == nil || !r.restore {
+		return err
+	}
+	// Without agents, no pod can start while nodes still call the plugin. The
+	// datapath must stay until kube-proxy has no mirrored EndpointSlices.
+	if err = r.nodes.start(ctx, firstStepOnly(r.nodes.v.undo(false))); err == nil {
+		_, _, err = r.nodes.await(ctx, 1)
+	}
+	return err
+}
+
+// stopWriters stops the agents and the controller. It revokes their permissions too,
+// since a pod on an unresponsive node may still run.
+func (r *removal) stopWriters(ctx context.Context) error {
+	return r.delete(ctx, func(e entry) bool {
+		return (strings.HasPrefix(e.GetName(), AgentName) || strings.HasPrefix(e.GetName(), ControllerName)) &&
+			slices.Contains([]string{"DaemonSet", "Deployment", "ClusterRoleBinding"}, e.GetKind())
+	})
+}
+
+// cleanNodes removes the datapath, and meanwhile the remaining objects.
+func (r *removal) cleanNodes(ctx context.Context) error {
+	if r.restore {
+		if err := r.nodes.start(ctx, r.nodes.v.undo(r.purge && r.nodes.v.onNodes)); err != nil {
+			return err
+		}
+	}
+	// The cleaner's pods may need the quota.
+	if err := r.delete(ctx, func(e entry) bool { return e.GetKind() != "ResourceQuota" }); err != nil {
+		return err
+	}
+	r.c.markPeeringsUninstalled(ctx, r.report)
+	if r.restore {
+		if err := r.nodes.finish(ctx); err != nil {
+			return err
+		}
+	}
+	return r.delete(ctx, func(entry) bool { return true })
+}
+
+func (r *removal) delete(ctx context.Context, match func(entry) bool) error {
+	for _, e := range r.objects {
+		if !match(e) {
+			continue
+		}
+		if err := r.c.api.delete(ctx, e, r.report); err != nil {
+			return err
+		}
+	}
+	r.objects = slices.DeleteFunc(r.objects, match)
+	return nil
+}
+
+// removeRetained deletes or lists what only a purge deletes.
+func (r *removal) removeRetained(ctx context.Context) (err error) {
+	if r.objects, err = r.c.retainedObjects(ctx, r.o); err != nil {
+		return err
+	}
+	if err := r.c.crds.removeDefinitions(ctx, r.purge, r.report); err != nil {
+		return err
+	}
+	if !r.purge {
+		for _, e := range append(r.objects, r.options, r.namespace) {
+			r.report(Step{Object: e.String(), Did: Left, Text: "--purge deletes it"})
+		}
+		return nil
+	}
+	if err := r.delete(ctx, func(entry) bool { return true }); err != nil {
+		return err
+	}
+	if err := r.sweep.purgeStrays(ctx, r.o.Namespace); err != nil {
+		return err
+	}
+	return r.removeNamespace(ctx)
+}
+
+// removeNamespace deletes the namespace or, if it is the user's, the options.
+func (r *removal) removeNamespace(ctx context.Context) error {
+	namespace, err := findObject[corev1.Namespace](ctx, r.c.api, "", r.o.Namespace)
+	if namespace == nil {
+		return err
+	}
+	why, err := r.sweep.whyShared(ctx, namespace)
+	if err != nil {
+		return err
+	}
+	last, kept := r.namespace, ""
+	if why != "" {
+		r.report(Step{Object: r.namespace.String(), Did: Left, Text: why})
+		last, kept = r.options, namespace.Name
+	}
+	if err = r.sweep.purgeEvents(ctx, kept, r.nodes.complete); err == nil && kept != "" {
+		err = r.sweep.releaseNamespace(ctx, kept)
+	}
+	switch {
+	case err != nil || namespace.DeletionTimestamp != nil:
+	case r.o.Mode == ModeCNI && !r.nodes.complete:
+		r.report(Step{
+			Object: "annotation " + annotationPurged + " of Namespace " + metav1.NamespaceSystem, Did: Left,
+			Text: "it tells a later install that the running pods have Causeway's network",
+		})
+		err = r.c.markPurged(ctx)
+	default:
+		err = r.sweep.releaseNamespace(ctx, metav1.NamespaceSystem)
+	}
+	if err != nil {
+		return err
+	}
+	return r.c.api.delete(ctx, last, r.report)
 }
 
 // retainedObjects returns the objects that outlive an installation, other than

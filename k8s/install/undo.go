@@ -8,6 +8,7 @@ import (
 	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 )
 
 // undoName names the DaemonSet that hands nodes back to the other CNI plugin
@@ -52,6 +53,27 @@ func (c *Cluster) needsNodeRestore(ctx context.Context, v *values, report func(S
 	}
 	// Without pods, an earlier uninstall may have missed a node.
 	return v.mode == ModeChained || len(pods) == 0, nil
+}
+
+// checkNoUninstall rejects a change during an uninstall, whose pods would undo it.
+func (pf preflight) checkNoUninstall(ctx context.Context, namespace string) error {
+	all, err := listObjects[appsv1.DaemonSet](ctx, pf.api, namespace, metav1.ListOptions{})
+	if err != nil && !unreadable(err) {
+		return fmt.Errorf("the API server %s: list DaemonSets: %w", pf.api.host, err)
+	}
+	if slices.ContainsFunc(all, func(d appsv1.DaemonSet) bool { return d.Name == undoName }) {
+		return fmt.Errorf("an uninstall has not finished (DaemonSet %s/%s): run clustermesh uninstall again first",
+			namespace, undoName)
+	}
+	return nil
+}
+
+// firstStepOnly limits the DaemonSet of [values.undo] to the CNI configuration.
+func firstStepOnly(set *appsv1.DaemonSet) *appsv1.DaemonSet {
+	pod := &set.Spec.Template.Spec
+	pod.InitContainers = pod.InitContainers[:1]
+	pod.Containers[0].Command = append(slices.Clone(pod.InitContainers[0].Command), "--stay")
+	return set
 }
 
 // undo returns the DaemonSet that cleans nodes. Its first step restores the CNI
@@ -104,10 +126,15 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 		ObjectMeta: v.meta(undoName, undoComponent),
 		Spec: appsv1.DaemonSetSpec{
 			Selector: &metav1.LabelSelector{MatchLabels: selector(undoComponent)},
+			// Nodes forward for each other's proxies, so they must drain together.
+			UpdateStrategy: appsv1.DaemonSetUpdateStrategy{
+				RollingUpdate: &appsv1.RollingUpdateDaemonSet{MaxUnavailable: new(intstr.FromString("100%"))},
+			},
 			Template: corev1.PodTemplateSpec{
 				ObjectMeta: v.podMeta(undoComponent, nil),
 				Spec: corev1.PodSpec{
 					HostNetwork: true, AutomountServiceAccountToken: &no, EnableServiceLinks: &no,
+					HostPID:           true, // to find the pods' sockets
 					PriorityClassName: nodeCritical,
 					Tolerations:       []corev1.Toleration{{Operator: corev1.TolerationOpExists}},
 					Affinity:          supportedNodeAffinity(),

@@ -73,6 +73,8 @@ const (
 type diagnosis struct {
 	why     string
 	expires time.Time
+	// hopeless is the result of hopelessAgent.
+	hopeless string
 }
 
 // transient reports whether a request to the API server is worth repeating. The
@@ -91,10 +93,13 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e entry, report func(Step))
 	component := e.GetLabels()[labelComponent]
 	lastStatus := "no status seen"
 	var last diagnosis
-	for {
+	for hopeful := time.Now(); ; {
 		text, done, err := rw.poll(ctx, e, component, &last)
 		if err != nil && ctx.Err() == nil && transient(err) {
 			text, err = "will retry: "+err.Error(), nil
+		}
+		if last.hopeless == "" {
+			hopeful = time.Now()
 		}
 		switch {
 		case ctx.Err() != nil:
@@ -105,6 +110,9 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e entry, report func(Step))
 		case done:
 			report(Step{Object: e.String(), Did: Ready, Text: text})
 			return nil
+		case time.Since(hopeful) > failurePatience:
+			return fmt.Errorf("%s: an agent keeps failing (%s): fix the cause, or correct the options with "+
+				"clustermesh upgrade", e, last.hopeless)
 		case text != lastStatus:
 			lastStatus = text
 			report(Step{Object: e.String(), Did: Waiting, Text: text})
@@ -132,7 +140,7 @@ func (rw rolloutWaiter) poll(
 		return text, done, err
 	}
 	if time.Now().After(last.expires) {
-		if *last, err = rw.diagnose(ctx, e, component); err != nil {
+		if *last, err = rw.diagnose(ctx, entry{object}, component); err != nil {
 			return "", false, err
 		}
 	}
@@ -162,7 +170,8 @@ func (rw rolloutWaiter) diagnose(ctx context.Context, e entry, component string)
 	if len(pods) == 0 {
 		why = w[e.GetKind()+"/"+e.GetName()]
 	}
-	return diagnosis{why, time.Now().Add(min(time.Duration(len(pods))*time.Second/podsPerSecond, maxListInterval))}, nil
+	expires := time.Now().Add(min(time.Duration(len(pods))*time.Second/podsPerSecond, maxListInterval))
+	return diagnosis{why, expires, hopelessAgent(e.Unstructured, pods, w)}, nil
 }
 
 // progress reports how many of a workload's pods are up to date and ready.

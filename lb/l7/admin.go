@@ -61,6 +61,10 @@ func (a *adminAPI) handler() http.Handler {
 		a.drain.start()
 		writeJSON(w, a.status())
 	})
+	mux.HandleFunc("POST /v1/end-keep-alive", func(w http.ResponseWriter, _ *http.Request) {
+		a.drain.endKeepAlive()
+		writeJSON(w, a.status())
+	})
 	mux.HandleFunc("POST "+state.ResetPath, a.resetDead)
 	mux.Handle("GET /metrics", promhttp.HandlerFor(registry, promhttp.HandlerOpts{EnableOpenMetrics: true}))
 	return mux
@@ -75,6 +79,13 @@ func (a *adminAPI) status() state.ProxyStatus {
 	s := state.ProxyStatus{
 		PID: os.Getpid(), Version: a.version, Started: a.started, Draining: a.drain.isStarted(),
 		Connections: int(a.connections()), InFlight: a.observer.InFlight(), HeapLimit: a.heapLimit,
+	}
+	select {
+	case <-a.drain.closing:
+		if !s.Draining { // After an interrupted uninstall, the next agent must replace it.
+			s.Version += "+closing"
+		}
+	default:
 	}
 	s.Sockets, s.Queries = a.resources()
 	var problem string

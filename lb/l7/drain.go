@@ -4,13 +4,21 @@ import "sync"
 
 // drainSignal announces that the proxy takes no new work.
 type drainSignal struct {
-	started chan struct{} // closed by start
-	once    sync.Once
+	// closing ends keep-alive. An uninstall does only that, because policies need
+	// the proxy's listeners and no other proxy takes them over.
+	started, closing    chan struct{}
+	start, endKeepAlive func()
 }
 
-func newDrainSignal() *drainSignal { return &drainSignal{started: make(chan struct{})} }
-
-func (d *drainSignal) start() { d.once.Do(func() { close(d.started) }) }
+func newDrainSignal() *drainSignal {
+	d := &drainSignal{started: make(chan struct{}), closing: make(chan struct{})}
+	d.endKeepAlive = sync.OnceFunc(func() { close(d.closing) })
+	d.start = sync.OnceFunc(func() {
+		close(d.started)
+		d.endKeepAlive()
+	})
+	return d
+}
 
 func (d *drainSignal) isStarted() bool {
 	select {

@@ -110,7 +110,7 @@ func newProxy(cfg Config) (*proxy, error) {
 	p.keyLoader = &keyLoader{keys: p.keys, gate: p.gate, user: cfg.KeysUser, agent: cfg.Agent, log: cfg.Log}
 	p.feed = newFeed(p.table, p.applyRules, cfg.Log)
 	p.env = &exchange.Env{
-		Dial: p.dialer.dial, Observer: observer, Limits: cfg.Limits, Draining: p.drain.started, Log: cfg.Log,
+		Dial: p.dialer.dial, Observer: observer, Limits: cfg.Limits, Draining: p.drain.closing, Log: cfg.Log,
 	}
 	p.acceptor = newAcceptor(cfg.Listeners, p.accept, p.drain, cfg.Log)
 	p.admin = &adminAPI{

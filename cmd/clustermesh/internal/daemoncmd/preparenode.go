@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"time"
@@ -47,7 +48,7 @@ datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 				<-cmd.Context().Done()
 			}
 			if undo {
-				err := undoNode(cmd.Context(), f, ifOther, dataPath)
+				err := undoNode(cmd.Context(), e.Err, f, ifOther, dataPath)
 				if storeData != "" {
 					err = errors.Join(err, install.RemoveStoreData(storeData))
 				}
@@ -97,11 +98,18 @@ const nodePollInterval = 200 * time.Millisecond
 // undoNode reverts prepare-node, and with dataPath the agents' changes too. With
 // ifOther, a node whose only network is Causeway's keeps both. In the pods of an
 // uninstall, it waits for the agent to stop and reports any leftovers.
-func undoNode(ctx context.Context, f install.NodeFiles, ifOther, dataPath bool) error {
+func undoNode(ctx context.Context, log io.Writer, f install.NodeFiles, ifOther, dataPath bool) error {
 	report := os.Getenv(install.EnvReport)
 	for report != "" && agent.IsRunning() {
 		if !wait.Sleep(ctx, nodePollInterval) {
 			return ctx.Err()
+		}
+	}
+	if dataPath && f.Mode == install.ModeChained && ctx.Err() == nil { // With --stay, no time is left.
+		if err := agent.DrainNode(ctx); ctx.Err() != nil {
+			return ctx.Err()
+		} else if err != nil {
+			fmt.Fprintln(log, "warning: failed to drain some connections:", err)
 		}
 	}
 	remains, err := cleanNode(f, ifOther, dataPath)

@@ -18,7 +18,7 @@ func NewCleanNodesCommand(e *cli.Env) *cobra.Command {
 		Use:   "clean-nodes",
 		Short: "Clean all nodes after a Helm release was deleted",
 		Long: `Remove Causeway's CNI configuration, datapath, processes and startup taint from all nodes, and list
-what remains. Also delete the GatewayClass and the gateways' Services, and release the pool's
+what remains. Also delete the GatewayClass and the generated objects, and release the pool's
 addresses. It changes nothing while agents are installed. The Helm chart runs it after
 helm uninstall. To do the same later, run clustermesh uninstall.`,
 		Example: "  clustermesh clean-nodes --context east --image registry.example.com/causeway/clustermesh:v1",

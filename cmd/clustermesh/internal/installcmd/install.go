@@ -297,6 +297,9 @@ etcd volumes, the CA and the options are kept, so that peers recognize a later i
 the MCS-API and Gateway API CRDs, and policy CRDs that have objects. To remove a cluster
 permanently, disconnect it from its peers first.
 
+Mirrored EndpointSlices, derived Services and ServiceImports are deleted. In chained mode, nodes
+then take up to 35 s to move traffic to local backends. If the command is interrupted, repeat it.
+
 On nodes that have another CNI plugin, Causeway's BPF programs, interfaces and routes are removed.
 Restart the pods there that used Causeway's network. On other nodes, running pods keep their network
 until the node reboots, and new pods wait for a CNI plugin. Nodes that are down are skipped and

@@ -1,0 +1,168 @@
+package datapath
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/cilium/ebpf"
+
+	"causeway/lb"
+)
+
+// A Departure moves a chained node's traffic off the datapath of a stopped agent,
+// so that [Remove] interrupts nothing. Each step can be repeated.
+type Departure struct {
+	maps   map[string]*ebpf.Map
+	cgroup string
+	// own is the cluster's ID, or 0 on a node without pods.
+	own uint8
+}
+
+// OpenDeparture opens the maps in pinDir. The error is fs.ErrNotExist if there are
+// none. cgroup is that of [Config].
+func OpenDeparture(pinDir, cgroup string) (_ *Departure, err error) {
+	d := &Departure{maps: map[string]*ebpf.Map{}, cgroup: cgroup}
+	for _, name := range []string{
+		bpfMapFrontends, bpfMapOutsideFrontends, bpfMapServices, bpfMapL7Addresses, bpfMapAddresses,
+		bpfMapEndpoints, bpfMapTcpPeers, bpfMapUdpPeers, bpfMapTranslations,
+	} {
+		path := filepath.Join(pinDir, name)
+		if _, err = os.Stat(path); err == nil {
+			d.maps[name], err = ebpf.LoadPinnedMap(path, nil)
+		}
+		if err != nil {
+			d.Close()
+			return nil, fmt.Errorf("open the map %s: %w", name, err)
+		}
+	}
+	for _, e := range tableOf[bpfEndpointKey, bpfEndpoint](d, bpfMapEndpoints).all(&err) {
+		d.own = e.Owner
+		break
+	}
+	if err != nil {
+		d.Close()
+		return nil, err
+	}
+	return d, nil
+}
+
+func tableOf[K, V comparable](d *Departure, name string) *table[K, V] {
+	return &table[K, V]{m: d.maps[name]}
+}
+
+// Close closes the maps.
+func (d *Departure) Close() {
+	for _, m := range d.maps {
+		m.Close()
+	}
+}
+
+// CarriesTraffic reports whether the cluster has a peer or an L7 Service. Even a
+// node without clients then forwards for the other nodes' proxies.
+func (d *Departure) CarriesTraffic() (_ bool, err error) {
+	for range tableOf[bpfL7AddressKey, uint8](d, bpfMapL7Addresses).all(&err) {
+		return true, nil
+	}
+	for _, a := range tableOf[bpfAddressKey, bpfAddress](d, bpfMapAddresses).all(&err) {
+		if d.inOtherCluster(a) {
+			return true, nil
+		}
+	}
+	return false, err
+}
+
+func (d *Departure) inOtherCluster(a bpfAddress) bool {
+	return a.Kind == uint8(bpfAddressKindADDRESS_REMOTE) && a.Owner != d.own
+}
+
+func (d *Departure) isRemote(ip netip.Addr) bool {
+	key := toPrefixKey(netip.PrefixFrom(ip, ip.BitLen()))
+	a, ok, _ := tableOf[bpfAddressKey, bpfAddress](d, bpfMapAddresses).get(key)
+	return ok && d.own != 0 && d.inOtherCluster(a)
+}
+
+// PreferLocal sends new connections straight to this cluster's backends, past the
+// proxy. Once open, those need no datapath.
+func (d *Departure) PreferLocal() error {
+	const detours = uint8(bpfFrontendFlagFRONTEND_L7 | bpfFrontendFlagFRONTEND_L7TARGET | bpfFrontendFlagFRONTEND_SPLIT)
+	local := func(_ bpfFrontendKey, f *bpfFrontend, s bpfService) {
+		f.Affinity, f.Algorithm = uint8(bpfAffinityAFFINITY_LOCAL), uint8(bpfAlgorithmALGORITHM_RANDOM)
+		f.Flags &^= detours
+		if s.Count[bpfBackendGroupGROUP_REMOTE] > 0 {
+			f.SessionSeconds = 0 // A session would keep its remote backend.
+		}
+	}
+	return errors.Join(d.rewrite(bpfMapFrontends, local), d.rewrite(bpfMapOutsideFrontends, local))
+}
+
+// YieldToKubeProxy leaves new connections to kube-proxy, whose backends are current.
+// The exceptions are pods under an egress policy, and the addresses of L7 Services,
+// which bypass kube-proxy for as long as the proxy has connections at them.
+func (d *Departure) YieldToKubeProxy() error {
+	proxied := tableOf[bpfL7AddressKey, uint8](d, bpfMapL7Addresses)
+	return d.rewrite(bpfMapFrontends, func(key bpfFrontendKey, f *bpfFrontend, _ bpfService) {
+		_, bypasses, err := proxied.get(bpfL7AddressKey{Address: key.Address, Cluster: addressSpace})
+		if err == nil && !bypasses && f.Owner == d.own {
+			f.Flags |= uint8(bpfFrontendFlagFRONTEND_POLICY_ONLY)
+		}
+	})
+}
+
+// rewrite changes the frontends that have a local backend. A port with an access
+// control has none in the kernel, and so stays with the proxy.
+func (d *Departure) rewrite(name string, change func(bpfFrontendKey, *bpfFrontend, bpfService)) error {
+	frontends, services := tableOf[bpfFrontendKey, bpfFrontend](d, name), tableOf[uint32, bpfService](d, bpfMapServices)
+	var listing, failed error
+	for key, f := range frontends.scan(&listing) {
+		s, _, err := services.get(f.Service)
+		if s.Count[bpfBackendGroupGROUP_LOCAL] > 0 && key.Cluster != redirectSpace {
+			change(key, &f, s)
+			err = frontends.put(key, f)
+		}
+		failed = errors.Join(failed, err)
+	}
+	return errors.Join(listing, failed)
+}
+
+// MoveUDP reconnects the UDP sockets whose backend is in another cluster.
+func (d *Departure) MoveUDP() (err error) {
+	var lost []LostSocket
+	for cookie, p := range tableOf[uint64, bpfUdpPeer](d, bpfMapUdpPeers).scan(&err) {
+		if d.isRemote(p.Backend.addr()) {
+			lost = append(lost, LostSocket{
+				Service: netip.AddrPortFrom(p.Service.addr(), toBE16(p.ServicePort)),
+				Backend: netip.AddrPortFrom(p.Backend.addr(), toBE16(p.BackendPort)),
+				cookie:  cookie, process: int(p.Process),
+			})
+		}
+	}
+	return errors.Join(err, (&UDPSockets{peers: d.maps[bpfMapUdpPeers], cgroup: d.cgroup}).Reconnect(lost))
+}
+
+// ResetIdle aborts the TCP connections to Services' remote backends that are
+// between two requests, as far as TCP shows: the backend has sent last.
+func (d *Departure) ResetIdle() error {
+	return d.reset(func(s *tcpSocket) bool {
+		i := &s.info
+		return s.peer.BackendPort == 0 || i.Unacked > 0 || i.Bytes_received == 0 || i.Last_data_recv == 0 ||
+			i.Last_data_recv > i.Last_data_sent
+	})
+}
+
+// ResetAll aborts all TCP connections with other clusters, which would hang
+// without the tunnel.
+func (d *Departure) ResetAll() error { return d.reset(nil) }
+
+func (d *Departure) reset(spare func(*tcpSocket) bool) error {
+	view := &Datapath{Maps: &Maps{tcpPeers: d.maps[bpfMapTcpPeers]}, cgroup: d.cgroup}
+	view.translations.m = d.maps[bpfMapTranslations]
+	remote := func(_ lb.FrontendKey, peer netip.AddrPort) (time.Time, bool) {
+		return time.Time{}, d.isRemote(peer.Addr())
+	}
+	_, err := (&socketReset{d: view, rule: remote, destroy: tcpSocket.destroy, active: true, spare: spare}).run()
+	return err
+}

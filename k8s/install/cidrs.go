@@ -1,0 +1,124 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// checkCIDRs rejects pod and Service CIDRs that the cluster contradicts. For
+// installed ones it only warns, so that one odd node cannot block an upgrade.
+func (det detector) checkCIDRs(ctx context.Context, has *Options, o Options, f *Findings) error {
+	s, err := det.survey(ctx)
+	if err != nil || len(s.nodes) == 0 { // A manifest may be meant for another cluster.
+		return err
+	}
+	s.nodes = slices.DeleteFunc(s.nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent, &n) })
+	actual := Options{Namespace: o.Namespace, Release: o.Release}
+	if err := det.detectCIDRs(ctx, &actual); isTransient(err) { // Flags override an invalid kubeadm-config.
+		return err
+	}
+	if len(actual.ServiceCIDRs) == 0 {
+		actual.ServiceCIDRs = det.apiServerIPs(ctx)
+	}
+	judge := func(flag string, cidrs []netip.Prefix, installed bool, problem string) {
+		text := fmt.Sprintf("%s %s: %s", flag, commaList(cidrs), problem)
+		switch {
+		case problem == "" || len(cidrs) == 0:
+		case installed:
+			f.Warnings = append(f.Warnings, text)
+		default:
+			err = errors.Join(err, errors.New(text))
+		}
+	}
+	judge("--pod-cidr", o.PodCIDRs, has != nil && slices.Equal(has.PodCIDRs, o.PodCIDRs), s.podCIDRProblem(o))
+	judge("--service-cidr", o.ServiceCIDRs, has != nil && slices.Equal(has.ServiceCIDRs, o.ServiceCIDRs),
+		s.serviceCIDRProblem(o.ServiceCIDRs, actual.ServiceCIDRs))
+	if p, ok := uncovered(actual.PodCIDRs, o.PodCIDRs); ok && err == nil && !o.RouteByAddress {
+		judge("--pod-cidr", o.PodCIDRs, true,
+			fmt.Sprintf("does not contain kubeadm's pod subnet %s, so agents may fail on new nodes", p))
+	}
+	return err
+}
+
+// apiServerIPs returns the cluster IPs of the Service "kubernetes", if it is
+// readable. Before Kubernetes 1.33, the setup Job may have no other evidence.
+func (det detector) apiServerIPs(ctx context.Context) (ips []netip.Prefix) {
+	found, _ := listObjects[corev1.Service](ctx, det.api, metav1.NamespaceDefault,
+		metav1.ListOptions{FieldSelector: "metadata.name=kubernetes"})
+	for _, s := range found {
+		if ip, err := netip.ParseAddr(s.Spec.ClusterIP); err == nil {
+			ips = append(ips, netip.PrefixFrom(ip, ip.BitLen()))
+		}
+	}
+	return ips
+}
+
+func (s survey) podCIDRProblem(o Options) string {
+	const advice = ": use the value of kube-controller-manager's --cluster-cidr"
+	if o.RouteByAddress { // Agents add missing CIDRs, and nodes may be inside them.
+		inside := func(ip corev1.PodIP) bool { return within(ip.IP, toStrings(o.PodCIDRs)) }
+		if len(s.pods) == 0 || slices.ContainsFunc(s.pods, func(p corev1.Pod) bool {
+			return inside(corev1.PodIP{IP: p.Status.PodIP}) || slices.ContainsFunc(p.Status.PodIPs, inside)
+		}) {
+			return ""
+		}
+		p := s.pods[0]
+		return fmt.Sprintf("contains no running pod (%s/%s has the IP %s): use the CNI plugin's pools or subnets",
+			p.Namespace, p.Name, p.Status.PodIP)
+	}
+	for _, n := range s.nodes {
+		own, _ := prefixes(n.Spec.PodCIDRs) // The API server has validated them.
+		if p, ok := uncovered(own, o.PodCIDRs); ok {
+			return fmt.Sprintf("does not contain the pod CIDR %s of node %s, whose agent cannot start", p, n.Name) + advice
+		}
+	}
+	return s.nodeInside(o.PodCIDRs, advice)
+}
+
+// serviceCIDRProblem accepts CIDRs that are wider than the actual ones, as for a
+// cluster with more ServiceCIDR objects. actual may be empty, or one cluster IP.
+func (s survey) serviceCIDRProblem(given, actual []netip.Prefix) string {
+	const advice = ": use the value of kube-apiserver's --service-cluster-ip-range"
+	_, missing := uncovered(actual, given)
+	if missing || len(actual) > 0 && !actual[0].IsSingleIP() && len(given) > len(actual) {
+		return "the cluster's Services use " + commaList(actual) + advice
+	}
+	for _, p := range s.pods {
+		if within(p.Status.PodIP, toStrings(given)) {
+			return fmt.Sprintf("contains the IP %s of pod %s/%s", p.Status.PodIP, p.Namespace, p.Name) + advice
+		}
+	}
+	return s.nodeInside(given, advice)
+}
+
+// nodeInside checks each node's first InternalIP. Agents ignore the others if they
+// are inside the cluster's CIDRs.
+func (s survey) nodeInside(cidrs []netip.Prefix, advice string) string {
+	for _, n := range s.nodes {
+		i := slices.IndexFunc(n.Status.Addresses, func(a corev1.NodeAddress) bool { return a.Type == corev1.NodeInternalIP })
+		if i >= 0 && within(n.Status.Addresses[i].Address, toStrings(cidrs)) {
+			return fmt.Sprintf("contains the IP %s of node %s, whose agent cannot start",
+				n.Status.Addresses[i].Address, n.Name) + advice
+		}
+	}
+	return ""
+}
+
+// uncovered returns the first of parts that none of cidrs contains.
+func uncovered(parts, cidrs []netip.Prefix) (netip.Prefix, bool) {
+	for _, p := range parts {
+		if !slices.ContainsFunc(cidrs, func(c netip.Prefix) bool { return c.Bits() <= p.Bits() && c.Contains(p.Addr()) }) {
+			return p, true
+		}
+	}
+	return netip.Prefix{}, false
+}
+
+func commaList(cidrs []netip.Prefix) string { return strings.Join(toStrings(cidrs), ",") }

@@ -1,0 +1,45 @@
+package install
+
+import (
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+const (
+	// failurePatience is how long an agent must keep failing before a wait gives up.
+	// It covers a retry, and the readiness probe after it.
+	failurePatience = 30 * time.Second
+	// maxRestarts ends a wait whatever the error. The kubelet takes minutes for them.
+	maxRestarts = 4
+)
+
+// hopelessAgent describes an up-to-date agent of a DaemonSet that waiting will not
+// fix, or returns "". Outdated pods do not count: this rollout may be their fix.
+func hopelessAgent(set *unstructured.Unstructured, pods []corev1.Pod, w warnings) string {
+	generation := set.GetAnnotations()["deprecated.daemonset.template.generation"]
+	for _, p := range pods {
+		if p.DeletionTimestamp != nil || generation == "" || p.Labels["pod-template-generation"] != generation {
+			continue
+		}
+		for _, s := range p.Status.ContainerStatuses {
+			if s.Name != AgentContainer || s.Ready {
+				continue
+			}
+			// An agent in a CNI chain does not exit, but fails its probes.
+			why := w["Probe/"+p.Name]
+			if s.State.Running == nil || why == "" {
+				why = containerReason(&s)
+			}
+			_, invalid, _ := strings.Cut(why, configDir+"/agent.yaml: ")
+			// The agent completes its configuration from its Node, which may lag.
+			rejected := invalid != "" && !strings.HasPrefix(invalid, "kubernetes: node ")
+			if rejected || why != "" && s.RestartCount >= maxRestarts && s.State.Running == nil {
+				return p.Spec.NodeName + ": " + why
+			}
+		}
+	}
+	return ""
+}

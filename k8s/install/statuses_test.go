@@ -1,0 +1,42 @@
+package install
+
+import (
+	"testing"
+
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+)
+
+func TestUninstallKeepsOtherControllersStatus(t *testing.T) {
+	manages := func(manager, fields string) string {
+		return "{manager: " + manager + ", fieldsV1: {'f:status': {" + fields + "}}},"
+	}
+	const address = "{loadBalancer: {ingress: [{ip: 192.0.2.1}]}}"
+	for name, tc := range map[string]struct{ managers, status, want string }{
+		"our Ingress":     {manages(ControllerName, "'f:loadBalancer': {}"), address, "null"},
+		"another Ingress": {manages("traefik", "'f:loadBalancer': {}"), address, address},
+		"shared route": {
+			manages(ControllerName, "'f:parents': {}"),
+			"{parents: [{controllerName: causeway.io/gateway-controller}, {controllerName: other}]}",
+			"{parents: [{controllerName: other}]}",
+		},
+		"shared export": {
+			manages("causeway.io", `'f:conditions': {'k:{"type":"Ready"}': {}}`) +
+				manages("other", `'f:conditions': {'k:{"type":"Valid"}': {}}`),
+			"{conditions: [{type: Ready}, {type: Valid}]}", "{conditions: [{type: Valid}]}",
+		},
+		"our policy": {
+			manages(AgentName, "'f:conditions': {}"), "{conditions: [{type: Valid}, {type: shared.causeway.io/a}]}", "null",
+		},
+		"Cilium's policy": {
+			manages(AgentName, "'f:conditions': {}"),
+			"{conditions: [{type: causeway.io/Valid, status: 'True'}, {type: Valid}]}", "{conditions: [{type: Valid}]}",
+		},
+	} {
+		o := &unstructured.Unstructured{Object: decoded[map[string]any](t,
+			"{metadata: {managedFields: ["+tc.managers+"]}, status: "+tc.status+"}")}
+		changed := removeOwnStatus(o)
+		if got := jsonText(o.Object["status"]); got != jsonText(decoded[any](t, tc.want)) || changed != (tc.status != tc.want) {
+			t.Errorf("%s: got %s (changed: %t), want %s", name, got, changed, tc.want)
+		}
+	}
+}
