@@ -57,6 +57,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 		Tell:      p.gossip.publishSlice,
 		Meanwhile: p.lead,
 	})
+	r.api.Unexportable = p.exporter.Unexportable
 	r.Report(api.ProblemExport, func() []string { return exporterProblems(p.exporter.State()) })
 	r.Go(p.exporter.Run)
 	return nil

@@ -47,6 +47,7 @@ func (p *flowCollectorPart) Start(_ context.Context, r *runner) (err error) {
 	if err != nil {
 		return err
 	}
+	r.api.Unresolved = p.collector.Unresolved
 	r.Go(infallible(p.collector.Run), infallible(p.readEvents))
 	return nil
 }

@@ -116,6 +116,8 @@ type export struct {
 	written map[item][]uint64
 	// problems explains why items are unpublished or incomplete.
 	problems map[item]error
+	// reflagged holds the services whose Unexported may have changed in a flush.
+	reflagged []lb.Name
 	// gossiped holds the content hash of slices sent by gossip, or hashUnknown if
 	// another agent sent them. etcd does not have them yet, so a newer version
 	// is written in any case.
@@ -353,7 +355,14 @@ func (x *export) flush(ctx context.Context) error {
 		}
 		x.add(read, it, &batch)
 	}
-	return x.writeBatch(ctx, &batch)
+	if err := x.writeBatch(ctx, &batch); err != nil || len(x.reflagged) == 0 {
+		return err
+	}
+	for _, name := range x.reflagged {
+		x.dirty[item{service: name}] = struct{}{}
+	}
+	x.reflagged = nil
+	return x.flush(ctx)
 }
 
 // gossipSlices sends the dirty slices by gossip while etcd is unavailable.
@@ -418,6 +427,9 @@ func (b *exportBatch) full() bool { return len(b.ops) >= exportOps || b.bytes >=
 // add adds an item to the batch if it differs from etcd.
 func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 	value, content, err := x.build(read, it)
+	if it.slice != "" && (err != nil) != (x.problems[it] != nil) {
+		x.reflagged = append(x.reflagged, it.service)
+	}
 	if err != nil {
 		x.problems[it] = err
 	} else {
@@ -449,6 +461,7 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 	}
 	row, _, _ := t.Services.Get(read, t.Services.ByKey(x.Cluster.Name+"/"+it.service.String()))
 	service := row.Object.Exported().WithControls(func(name lb.Name) lb.Access { return table.AccessOf(t, read, name) })
+	service.Unexported = x.omitsBackends(it.service)
 	if err := lb.CheckService(service); err != nil {
 		return nil, hashAbsent, fmt.Errorf("cannot export service %s: %w", it.service, err)
 	}
@@ -459,13 +472,7 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 // buildSlice omits backends that would make peers reject the whole slice.
 func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, content uint64, left error) {
 	t := x.Tables
-	channel := identity.Channel{
-		Cluster: x.Cluster.Name, ID: x.Cluster.ID, PodCIDRs: x.Cluster.PodCIDRs, Nodes: t.KnownNodes(read),
-	}
-	check := channel.CheckBackend
-	if x.Cluster.ByAddress() {
-		check = func(b lb.Backend) error { return checkPodBackend(channel.Nodes, b) }
-	}
+	check := x.backendCheck(read)
 	var backends []lb.Backend
 	for _, b := range t.BackendsIn(read, x.Cluster.Name, it.service, it.slice) {
 		if !b.Speaks(t.BackendsAt(read, b)) {

@@ -69,6 +69,9 @@ func keyOf(r *Record) seriesKey {
 	if r.Service != nil {
 		key.service = r.Service.Name
 	}
+	if name, ok := r.Unresolved(); ok { // It is that Service's failure, not the DNS server's.
+		key.service, key.to, key.host = name, workload{key.from.cluster, name.Namespace, name.Name}, ""
+	}
 	if q := r.Request; q != nil {
 		if key.route = q.Route; key.ingress { // At the source, the parent is the Service.
 			key.parent = q.Parent

@@ -37,6 +37,8 @@ const (
 	FailureGRPC Failure = "grpc-error"
 	// FailureDropped is a drop for another reason, which is the record's Reason.
 	FailureDropped Failure = "dropped"
+	// FailureUnresolved is NXDOMAIN for the name of a Service that the mesh has.
+	FailureUnresolved Failure = "unresolved"
 
 	// AnyFailure matches every kind in a [Filter].
 	AnyFailure Failure = "any"
@@ -44,7 +46,7 @@ const (
 
 var failureKinds = [...]Failure{
 	FailureRefused, FailureUnanswered, FailureDenied, FailureNoBackend, FailureReset,
-	FailureTruncated, FailureAbandoned, FailureHTTP, FailureGRPC, FailureDropped,
+	FailureTruncated, FailureAbandoned, FailureHTTP, FailureGRPC, FailureDropped, FailureUnresolved,
 }
 
 // FailureKinds returns all kinds of failure, without [AnyFailure].
@@ -86,6 +88,8 @@ func (r *Record) outcome() Failure {
 		return r.Request.Failure()
 	case r.DNS != nil && r.DNS.RCode == "":
 		return FailureUnanswered
+	case r.DNS != nil && r.DNS.Unresolved != "":
+		return FailureUnresolved
 	case r.Kind == KindConnection && r.Protocol == "TCP":
 		return r.tcpFailure()
 	}
@@ -214,13 +218,14 @@ type Failures struct {
 	HTTP       uint64 `json:"http,omitempty"`
 	GRPC       uint64 `json:"grpc,omitempty"`
 	Dropped    uint64 `json:"dropped,omitempty"`
+	Unresolved uint64 `json:"unresolved,omitempty"`
 }
 
 // counters are in the order of failureKinds.
 func (f *Failures) counters() [len(failureKinds)]*uint64 {
 	return [...]*uint64{
 		&f.Refused, &f.Unanswered, &f.Denied, &f.NoBackend, &f.Reset,
-		&f.Truncated, &f.Abandoned, &f.HTTP, &f.GRPC, &f.Dropped,
+		&f.Truncated, &f.Abandoned, &f.HTTP, &f.GRPC, &f.Dropped, &f.Unresolved,
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"causeway/lb"
 )
 
 type condition = func(*Record) bool
@@ -187,9 +189,28 @@ func namespaced(pattern string) (func(namespace, name string) bool, error) {
 	}, nil
 }
 
+// byService also takes a Service's DNS name. It matches a multi-cluster service by
+// both its shown and its derived name.
 func byService(pattern string) (condition, error) {
+	// The hubble CLI puts a namespace before any value that has none.
+	if name := lb.ParseName(pattern[strings.IndexByte(pattern, '/')+1:]); strings.Count(pattern, "/") < 2 && name.Namespace != "" {
+		pattern = name.String()
+	}
 	matches, err := namespaced(pattern)
-	return func(r *Record) bool { return r.Service != nil && matches(r.Service.Namespace, r.Service.Name.Name) }, err
+	return func(r *Record) bool {
+		if name, ok := r.Unresolved(); ok && matches(name.Namespace, name.Name) {
+			return true
+		}
+		s := r.Service
+		if s == nil {
+			return false
+		}
+		// A prefix such as "de" must not select every derived name.
+		if s.Import != "" && !strings.Contains(pattern, "derived-") {
+			return matches(s.Namespace, s.ShownName().Name)
+		}
+		return matches(s.Namespace, s.Name.Name)
+	}, err
 }
 
 func byProtocol(name string) (condition, error) {
@@ -288,7 +309,8 @@ func (end endOf) byWorkload(pattern string) (condition, error) {
 	}
 	return func(r *Record) bool {
 		who := end(r).who()
-		return (name == "" || who.Workload == name) && (kind == "" || strings.EqualFold(who.WorkloadKind, kind))
+		named := who.Workload == name || r.Service.isImportAt(who) && r.Service.ShownName().Name == name
+		return (name == "" || named) && (kind == "" || strings.EqualFold(who.WorkloadKind, kind))
 	}, nil
 }
 

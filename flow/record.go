@@ -142,6 +142,9 @@ type Who struct {
 	Real netip.Addr `json:"realIP,omitzero"`
 	// Names are DNS names that the other end has resolved to this IP.
 	Names []string `json:"names,omitempty"`
+	// Hint is set for a destination that is the real IP of a pod that has an alias
+	// IP here, as in "the real IP of west/shop/cart-0; use 100.104.1.5".
+	Hint string `json:"hint,omitempty"`
 }
 
 // ServiceKind is the WorkloadKind of a destination that is a Service's own IP,
@@ -175,6 +178,8 @@ var nobody Who
 // Service is a Service as a client dialed it.
 type Service struct {
 	lb.Name
+	// Import is the name of the ServiceImport, if Name is derived from one.
+	Import  string         `json:"import,omitempty"`
 	Address netip.AddrPort `json:"address,omitzero"`
 	// Upstream marks a proxy's connection to a backend, which has no Address.
 	Upstream bool `json:"upstream,omitempty"`
@@ -230,4 +235,7 @@ type DNS struct {
 	IPs    []netip.Addr `json:"ips,omitempty"`
 	CNAMEs []string     `json:"cnames,omitempty"`
 	TTL    uint32       `json:"ttl,omitempty"`
+	// Unresolved is the Service of the mesh, by its shown NAMESPACE/NAME, for which
+	// the response is NXDOMAIN. The record's Detail has the reason.
+	Unresolved string `json:"unresolved,omitempty"`
 }

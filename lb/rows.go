@@ -94,6 +94,9 @@ type Service struct {
 	// Unready counts the pods that should be backends but are not ready, without a
 	// rollout's surge. It is 0 without Kubernetes, and from agents before 0.5.0.
 	Unready uint16 `json:"unready,omitempty"`
+	// Unexported tells peers that the cluster has backends that it cannot export.
+	// The cluster's own row does not have it, nor do entries from 0.4.0.
+	Unexported bool `json:"unexported,omitempty"`
 	// Annotations holds the unparsed annotations.
 	Annotations map[string]string `json:"annotations,omitempty"`
 }

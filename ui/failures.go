@@ -26,6 +26,7 @@ var failureLabels = map[flow.Failure]struct{ text, meaning string }{
 	flow.FailureHTTP:       {"5xx", "The response had a 5xx status."},
 	flow.FailureGRPC:       {"gRPC error", "The gRPC status reports a fault of the server."},
 	flow.FailureDropped:    {"dropped", "A node dropped it."},
+	flow.FailureUnresolved: {"unresolved", "DNS returned NXDOMAIN for the Service's name."},
 }
 
 // failureCount is the number of failures of one kind.

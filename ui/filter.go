@@ -89,6 +89,9 @@ type selection struct {
 // parseFilters combines different parameters with AND, and repeated ones with
 // OR. End fields without a prefix describe one end, which may be either.
 func parseFilters(q url.Values) (selection, error) {
+	for i, name := range q["service"] {
+		q["service"][i] = serviceName(name)
+	}
 	if err := checkFilters(q); err != nil {
 		return selection{}, err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"causeway/flow"
 	"causeway/flow/flowjoin"
+	"causeway/lb"
 )
 
 const maxRows = 100
@@ -33,6 +34,11 @@ type flowsView struct {
 }
 
 func (s *server) flowsPage(r *request) (*page, error) {
+	for i := range r.query["service"] { // Older links have derived names.
+		for _, v := range r.mesh.views {
+			r.query["service"][i] = v.show(r.ctx, r.query["service"][i])
+		}
+	}
 	sel, err := parseFilters(r.query)
 	if err != nil {
 		return nil, err
@@ -71,11 +77,16 @@ func fetchFlows(ctx context.Context, m *mesh, sel selection, rows int) (list flo
 			service = item.Connection.Service
 		case item.Record != nil:
 			service = item.Record.Service
+			if name, ok := item.Record.Unresolved(); ok {
+				service = &flow.Service{Name: name}
+			}
 		default:
 			list.add(item.Item)
 			return nil
 		}
-		if len(sel.services) == 0 || service != nil && slices.Contains(sel.services, service.Name.String()) {
+		if len(sel.services) == 0 || service != nil && slices.ContainsFunc(sel.services, func(name string) bool {
+			return name == service.Name.String() || name+lb.ImportSuffix == service.Name.String()
+		}) {
 			list.items = append(list.items, item)
 		}
 		return nil

@@ -93,7 +93,11 @@ type routeBackend struct {
 
 func (s *server) gatewayLists(r *request) []result[api.GatewayList] {
 	return each(r.mesh.views, func(v view) result[api.GatewayList] {
-		return detail(s, r, v, []string{"gateways"}, gatewaysAge, fetchGateways)
+		return detail(s, r, v, []string{"gateways"}, gatewaysAge, func(ctx context.Context, c *api.Client) (api.GatewayList, error) {
+			list, err := fetchGateways(ctx, c)
+			v.showInGateways(ctx, &list)
+			return list, err
+		})
 	})
 }
 

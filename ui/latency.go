@@ -26,7 +26,7 @@ func (s *server) percentiles(r *request, service string) percentiles {
 		err := all.Observe(ctx, flow.Query{
 			Scope: flow.Mesh, Last: latencySample, Since: time.Now().Add(-time.Minute),
 			Include: []flow.Filter{{Services: []string{service}, Kinds: []flow.Kind{flow.KindRequest}}},
-			Exclude: []flow.Filter{longerNames(service)},
+			Exclude: []flow.Filter{longerNames(service), itsImport(service)},
 		}, func(item flow.Item) error {
 			// The latency of an upgrade is the lifetime of its WebSocket.
 			if r := item.Record; r != nil && r.Request != nil && r.Request.Status != http.StatusSwitchingProtocols {

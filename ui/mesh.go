@@ -35,6 +35,7 @@ type source struct {
 	switched atomic.Pointer[agentSwitch]
 	// queries holds the *context.CancelCauseFunc of each running flow query.
 	queries sync.Map
+	imports api.ImportNames
 }
 
 var errAbandoned = errors.New("the agent stopped responding")

@@ -45,7 +45,9 @@ func (all observers) Observe(ctx context.Context, q flow.Query, yield func(flow.
 	for i, v := range all {
 		streams = append(streams, flow.Stream{Node: v.cluster() + "/", Run: func(ctx context.Context, yield func(flow.Item) error) error {
 			own := func(item flow.Item) error {
-				item.Nodes = all.own(v, item.Nodes)
+				if item.Nodes = all.own(v, item.Nodes); item.Record != nil {
+					item.Record = item.Record.Shown()
+				}
 				if len(item.Nodes) > 0 || item.Record != nil && all.speaksFor(v, item.Record.Node) || item.Lost != nil && all.speaksFor(v, item.Lost.Node) {
 					return yield(item)
 				}
@@ -66,6 +68,7 @@ func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Du
 	results := each(all, func(v view) (r result[flow.Graph]) {
 		r.err = v.source.query(ctx, func(ctx context.Context) (err error) {
 			r.value, err = v.agent.Flows.Graph(ctx, scope, window)
+			v.showInGraph(ctx, &r.value)
 			return err
 		})
 		return r

@@ -22,7 +22,7 @@ var remedies = map[string]remedy{
 	api.ProblemNodeClosed:    {"A node is not ready for pods", "Check its CNI chain and its startup taint.", "status"},
 	api.ProblemEncryption:    {"Encryption is failing", "Check the WireGuard ports on both nodes.", "encryption status"},
 	api.ProblemEtcd:          {"etcd is unhealthy", "Restore quorum, and check the disk space.", "status --verbose"},
-	api.ProblemExport:        {"Global Services are not fully exported", "Check etcd.", "status --verbose"},
+	api.ProblemExport:        {"Global Services are not fully exported", "Fix the backend or the error that the message names.", "status --verbose"},
 	api.ProblemGateway:       {"A gateway is not served", "Check its address and the controller.", "gateway list"},
 	api.ProblemGlobalDNS:     {"Global DNS is impaired", "Check the names and the delegation.", "global-dns list"},
 	api.ProblemGossip:        {"Nodes are not responding", "Check the nodes and their gossip ports.", "members"},
@@ -59,6 +59,8 @@ var remedies = map[string]remedy{
 	api.ProblemPacketLoss:      {"Packet loss between clusters", "Check the network in the reported direction.", "peers"},
 	api.ProblemTransit:         {"Transit is not running", "Fix the error that the message names.", "status --verbose"},
 	api.ProblemTransitDegraded: {"Transit is degraded", "Check the transit nodes, and that UDP passes.", "peers"},
+	api.ProblemMismatch:        {"A Service differs between clusters", "Compare its manifests in both.", "service list"},
+	api.ProblemUnresolved:      {"A Service's name does not resolve", "Find the clients.", "observe --failure unresolved"},
 	api.ProblemPathMTU:         {"The path MTU is reduced", "TCP adapts; large UDP datagrams may fail.", "peers"},
 }
 

@@ -111,6 +111,7 @@ func (m *mesh) endView(e flow.End) endView {
 	if who.Real.IsValid() {
 		v.Facts.add("Real IP", who.Real.String())
 	}
+	v.Facts.add("Note", who.Hint)
 	v.Facts.add("DNS names", some(who.Names))
 	v.Facts.add("Identity", fmt.Sprint(uint32(e.Identity)))
 	v.Facts.add("Labels", clip(600, pairs(who.Labels)))

@@ -30,6 +30,8 @@ const (
 
 type serviceView struct {
 	Name, Namespace string
+	// Import is the multi-cluster service that has the same name, if there is one.
+	Import string
 	// Unavailable is set if no cluster has reported the Service.
 	Unavailable      string
 	Global, L7       bool
@@ -79,7 +81,7 @@ func (s *server) servicePage(r *request) (*page, error) {
 	if err := r.only("name"); err != nil {
 		return nil, err
 	}
-	v := serviceView{Name: r.query.Get("name")}
+	v := serviceView{Name: serviceName(r.query.Get("name"))}
 	if v.Name == "" {
 		return nil, errors.New("the parameter name is missing: want NAMESPACE/NAME")
 	}
@@ -87,6 +89,7 @@ func (s *server) servicePage(r *request) (*page, error) {
 	if err != nil {
 		return nil, err
 	}
+	sel.query.Exclude = append(sel.query.Exclude, itsImport(v.Name))
 	v.Namespace, _, _ = strings.Cut(v.Name, "/")
 	p := &page{template: "service", Title: v.Name, Section: "services", Every: time.Second, Data: &v}
 	var graph result[flow.Graph]
@@ -94,14 +97,23 @@ func (s *server) servicePage(r *request) (*page, error) {
 	loading.Go(func() { graph = s.graph(r, time.Minute) })
 	loading.Go(func() { v.Flows, p.Notices = s.flowTable(r, sel, serviceFlows) })
 	loading.Go(func() { v.Latency = s.percentiles(r, v.Name) })
-	details := each(r.mesh.views, func(at view) result[*api.Service] {
-		return detail(s, r, at, []string{"service", v.Name}, time.Second, func(ctx context.Context, c *api.Client) (*api.Service, error) {
-			summary, err := fetchSummary(ctx, c, v.Name)
-			return summary.Detail, err
+	stored := lb.StoredName(lb.ParseName(v.Name)).String()
+	details := each(r.mesh.views, func(at view) result[api.ServiceSummary] {
+		return detail(s, r, at, []string{"service", stored}, time.Second, func(ctx context.Context, c *api.Client) (api.ServiceSummary, error) {
+			summary, err := fetchSummary(ctx, c, stored)
+			// The cache needs only the entries for importFor.
+			derived := lb.DerivedName(lb.ParseName(stored)).String()
+			summary.Global = slices.Clone(slices.DeleteFunc(summary.Global, func(g api.GlobalService) bool {
+				return g.Name != stored && g.Name != derived
+			}))
+			return summary, err
 		})
 	})
 	loading.Wait()
 	v.describe(r.mesh, details)
+	if v.Import = importFor(v.Name, details); v.Import != "" && (v.Clusters == nil || v.Import != v.Name+lb.ImportSuffix) {
+		return &page{redirect: link("/service", "name", v.Import)}, nil
+	}
 	for _, res := range details {
 		p.Notices = append(p.Notices, outdated(res, "the Service")...)
 	}
@@ -112,19 +124,18 @@ func (s *server) servicePage(r *request) (*page, error) {
 	return p, nil
 }
 
-func (v *serviceView) describe(m *mesh, details []result[*api.Service]) {
+func (v *serviceView) describe(m *mesh, details []result[api.ServiceSummary]) {
 	var reports []serviceReport
 	byCluster := map[string]serviceCluster{}
 	for i, res := range details {
-		s, reporter := res.value, m.views[i].cluster()
+		s, reporter := res.value.Detail, m.views[i].cluster()
 		if s == nil {
 			v.Unavailable = cmp.Or(v.Unavailable, unavailable(res, "the Service"))
 			continue
 		}
-		reports = append(reports, serviceReport{reporter, api.GlobalService{Serving: overview.ServedFrom(s)}})
-		if v.Problem == "" {
-			v.Problem, v.Command = overview.Diagnose(s), m.command(reporter, "troubleshoot", "service/"+v.Name)
-		}
+		reports = append(reports, serviceReport{reporter, api.GlobalService{
+			Serving: overview.ServedFrom(s), Problem: overview.Diagnose(s), Mismatch: s.Mismatch,
+		}})
 		v.L7 = v.L7 || len(s.Routes) > 0
 		for _, d := range s.Declared {
 			v.Global = v.Global || d.Global
@@ -137,7 +148,14 @@ func (v *serviceView) describe(m *mesh, details []result[*api.Service]) {
 		v.Unavailable = cmp.Or(v.Unavailable, "No queried cluster has this Service. Check its namespace and name.")
 		return
 	}
-	v.Unavailable, v.Routes = "", m.routes(reports)
+	row := m.serviceRow(reports)
+	for _, r := range reports {
+		if row.Problem == "" && r.Mismatch != nil {
+			row.Problem, row.reporter = r.Mismatch.Message, r.cluster
+		}
+	}
+	v.Unavailable, v.Routes = "", row.Routes
+	v.Problem, v.Command = row.Problem, m.command(row.reporter, "troubleshoot", "service/"+v.Name)
 	for _, name := range slices.Sorted(maps.Keys(byCluster)) {
 		v.Clusters = append(v.Clusters, byCluster[name])
 	}
@@ -159,7 +177,9 @@ func (m *mesh) serviceCluster(d lb.Service, backends []api.Backend) serviceClust
 	c.Facts.add("IPs", cmp.Or(some(ips), "none"))
 	c.Facts.add("Ports", strings.Join(ports, ", "))
 	c.Facts.add("Selector", pairs(d.Selector))
-	if d.Global && !d.Shared {
+	if _, derived := d.DerivedOf(); derived && !d.Shared {
+		c.Facts.add("Exported", "no: this cluster only imports it")
+	} else if d.Global && !d.Shared {
 		c.Facts.add("Shared", "no: only this cluster's clients use these backends")
 	}
 	for _, key := range slices.Sorted(maps.Keys(d.Annotations)) {

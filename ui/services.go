@@ -78,9 +78,28 @@ type serviceReport struct {
 	api.GlobalService
 }
 
+// explained returns the report's problem. If that is a peer's doing and the peer is
+// queried too, it uses the peer's more exact account.
+func (r serviceReport) explained(all []serviceReport) string {
+	if r.Mismatch == nil || r.Mismatch.Message != r.Problem {
+		return r.Problem
+	}
+	for _, other := range all {
+		switch m := other.Mismatch; {
+		case m == nil || m.Failing || m.ID != r.Mismatch.ID:
+		case m.ID == api.MismatchNotGlobal:
+			return m.Message
+		case m.ID == api.MismatchNotExported:
+			return other.cluster + " reports that " + m.Message
+		}
+	}
+	return r.Problem
+}
+
 func (m *mesh) serviceTable(
 	summaries []result[api.ServiceSummary], traffic traffic, search string, limit int,
 ) serviceTable {
+	search = serviceName(search)
 	t := serviceTable{Unavailable: "No agent is responding.", global: map[string]bool{}, traffic: traffic}
 	reports := map[string][]serviceReport{}
 	for i, res := range summaries {
@@ -91,6 +110,7 @@ func (m *mesh) serviceTable(
 			t.Notices = append(t.Notices, outdated(res, "Services")...)
 		}
 		for _, g := range res.value.Global {
+			g.Name = g.ShownName()
 			if t.global[g.Name] = true; matches(g.Name, search) {
 				reports[g.Name] = append(reports[g.Name], serviceReport{m.views[i].cluster(), g})
 			}
@@ -122,7 +142,7 @@ func (m *mesh) serviceRow(reports []serviceReport) serviceRow {
 	row := serviceRow{Name: reports[0].Name, Routes: m.routes(reports)}
 	for _, r := range reports {
 		if row.Problem == "" {
-			row.Problem, row.reporter = r.Problem, r.cluster
+			row.Problem, row.reporter = r.explained(reports), r.cluster
 		}
 	}
 	for _, c := range m.clusters {
@@ -212,7 +232,7 @@ func (s *server) servicesPage(r *request) (*page, error) {
 	}
 	var others []string
 	for key := range traffic.demands {
-		if key.service != "" && !v.Global.global[key.service] && matches(key.service, v.Search) {
+		if key.service != "" && !v.Global.global[key.service] && matches(key.service, serviceName(v.Search)) {
 			others = append(others, key.service)
 		}
 	}

@@ -130,6 +130,12 @@ type (
 // Service is this node's view of a service, merged across clusters.
 type Service struct {
 	Name lb.Name `json:"service"`
+	// Import is the name of the ServiceImport, if Name is derived from one.
+	Import string `json:"import,omitempty"`
+	// ImportProblem says why this cluster fails to import or mirror the service.
+	ImportProblem string `json:"importProblem,omitempty"`
+	// Mismatch is nil if none is known, and from version 0.4.0.
+	Mismatch *Mismatch `json:"mismatch,omitempty"`
 	// Declared holds each cluster's declaration of the service.
 	Declared []lb.Service `json:"declared"`
 	// Frontends are the frontends that this node translates, with their status.

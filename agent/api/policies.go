@@ -127,6 +127,8 @@ type PolicyAnswer struct {
 	// AskNode is the client's node, as CLUSTER/NODE, if the verdict may depend on
 	// the client's DNS responses or routes, which the responding agent lacks.
 	AskNode string `json:"askNode,omitempty"`
+	// Notes point out likely mistakes in the question.
+	Notes []string `json:"notes,omitempty"`
 }
 
 // PolicySide is the verdict at one end of a connection.

@@ -68,6 +68,10 @@ const (
 	ProblemTransitDegraded = "transit-degraded"
 	// ProblemClusterDrained concerns the local cluster or a peer.
 	ProblemClusterDrained = "cluster-drained"
+	// ProblemMismatch is a [Mismatch] that leaves a Service without backends.
+	ProblemMismatch = "service-mismatch"
+	// ProblemUnresolved is a Service's DNS name for which pods get NXDOMAIN.
+	ProblemUnresolved = "name-not-resolved"
 )
 
 // AddProblems appends messages to Problems and, with id, to ProblemDetails.

@@ -24,6 +24,9 @@ type GlobalService struct {
 	Clusters map[string]BackendCount `json:"clusters"`
 	// Problem is the most important problem and its fix, if there is one.
 	Problem string `json:"problem,omitempty"`
+	// Import and Mismatch are those of the [Service].
+	Import   string    `json:"import,omitempty"`
+	Mismatch *Mismatch `json:"mismatch,omitempty"`
 	// Serving is nil if the agent is too old to report it.
 	Serving *Serving `json:"serving,omitempty"`
 }

@@ -13,6 +13,8 @@ import (
 // Service is a global service with its backend counts per cluster.
 type Service struct {
 	Name string `json:"service"`
+	// Import is the name of the ServiceImport, if Name is derived from one.
+	Import string `json:"import,omitempty"`
 	// Clusters holds the clusters that declare the service or have backends for
 	// it.
 	Clusters map[string]Backends `json:"clusters"`
@@ -31,9 +33,10 @@ type Backends struct {
 // service whose NAMESPACE/NAME equals detail is also included in full.
 func Summarize(services []api.Service, detail string) *api.ServiceSummary {
 	summary := &api.ServiceSummary{Global: []api.GlobalService{}}
+	wanted := lb.StoredName(lb.ParseName(detail))
 	for i := range services {
 		s := &services[i]
-		if s.Name.String() == detail {
+		if s.Name == wanted && detail != "" {
 			summary.Detail = s
 		}
 		if !slices.ContainsFunc(s.Declared, func(d lb.Service) bool { return d.Global }) {
@@ -45,6 +48,7 @@ func Summarize(services []api.Service, detail string) *api.ServiceSummary {
 		}
 		summary.Global = append(summary.Global, api.GlobalService{
 			Name: s.Name.String(), Clusters: counts, Problem: Diagnose(s), Serving: ServedFrom(s),
+			Import: lb.ImportName(s.Declared), Mismatch: s.Mismatch,
 		})
 	}
 	return summary
@@ -64,7 +68,7 @@ func globalServices(all []api.GlobalService) []Service {
 		for cluster, n := range s.Clusters {
 			counts[cluster] = Backends(n)
 		}
-		services = append(services, Service{Name: s.Name, Clusters: counts, Problem: s.Problem})
+		services = append(services, Service{Name: s.Name, Import: s.Import, Clusters: counts, Problem: s.Problem})
 	}
 	slices.SortFunc(services, func(a, b Service) int { return strings.Compare(a.Name, b.Name) })
 	return services
@@ -109,6 +113,17 @@ func backendsOf(s *api.Service) map[string]Backends {
 // Diagnose returns the first problem that prevents a global service from being
 // served everywhere, with its fix, or "" if there is none.
 func Diagnose(s *api.Service) string {
+	problem := diagnose(s)
+	if problem == "" {
+		return ""
+	}
+	return strings.ReplaceAll(problem, s.Name.String(), s.ShownName().String())
+}
+
+func diagnose(s *api.Service) string {
+	if s.ImportProblem != "" {
+		return s.ImportProblem
+	}
 	if p := lb.PortsDiffer(s.Declared); p != "" {
 		return p
 	}
@@ -124,6 +139,9 @@ func Diagnose(s *api.Service) string {
 		if f.Closed != "" {
 			return fmt.Sprintf("port %s is closed, because %s", f.ServicePort.Port, f.Closed)
 		}
+	}
+	if m := s.Mismatch; m != nil && m.Failing {
+		return m.Message
 	}
 	serving := 0
 	for _, n := range backendsOf(s) {

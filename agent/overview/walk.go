@@ -20,9 +20,12 @@ type Step struct {
 // Walk checks a service from its declaration through to its backends and the
 // test connections in tries. The first failed step includes the fix.
 func Walk(s *api.Service, tries []api.Try) []Step {
-	var in, global, own []string
+	var in, global, own, exported []string
 	for _, d := range s.Declared {
 		in = append(in, d.Cluster)
+		if _, ok := d.Export(); ok {
+			exported = append(exported, d.Cluster)
+		}
 		if d.Global {
 			global = append(global, d.Cluster)
 		} else {
@@ -31,6 +34,8 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 	}
 	steps := []Step{{"declared", len(in) > 0, "in " + joinNames(in)}}
 	switch {
+	case len(exported) > 0:
+		steps = append(steps, Step{"global", true, "exported by " + joinNames(exported)})
 	case len(global) > 0 && len(own) > 0:
 		steps = append(steps, Step{
 			"global", false,

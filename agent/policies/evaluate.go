@@ -91,6 +91,12 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 	if audited := decide(e.snapshot.policies); enforced.Allowed && !audited.Allowed {
 		enforced.Audit = audited.Why
 	}
+	// A peer must not learn the addresses of a third cluster.
+	if enforced.Node != "" && (e.peer == "" || e.peer == peer.node.Cluster) {
+		if miss := realIPMiss(e.view, policy.Enforced(e.snapshot.policies), d, c, peer); miss != "" {
+			enforced.Nearly = append([]string{miss}, enforced.Nearly...)
+		}
+	}
 	if mode := e.snapshot.mode; enforced.Node != "" && !mode.IsDefault() {
 		enforced.Mode = mode.Describe()
 	}

@@ -57,7 +57,11 @@ func (p *Policies) explain(ctx context.Context, q api.PolicyQuestion) ([]api.Pol
 	if err != nil {
 		return nil, err
 	}
-	return e.answers(ctx, from, traces)
+	all, err := e.answers(ctx, from, traces)
+	for i := range all {
+		all[i].Notes = realIPNotes(e.view, q)
+	}
+	return all, err
 }
 
 // answers evaluates traces, omitting those that differ from an earlier one only

@@ -1,6 +1,7 @@
 package policies
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 	"strings"
@@ -21,11 +22,13 @@ func (v view) serviceNamed(text string) (name lb.Name, host string, ok bool) {
 		return name, "", false
 	}
 	if kind, rest, qualified := strings.Cut(text, "/"); qualified {
-		name = lb.Name{Namespace: "default", Name: rest}
-		if namespace, rest, ok := strings.Cut(rest, "/"); ok {
-			name = lb.Name{Namespace: namespace, Name: rest}
+		name = lb.ParseName(rest)
+		name.Namespace = cmp.Or(name.Namespace, "default")
+		_, local := get(v, v.Services, lb.Service{Cluster: v.cluster, Name: name})
+		if derived := lb.DerivedName(name); !local && len(v.ServicesNamed(v.read, derived)) > 0 {
+			name = derived
 		}
-		return name, "", kind == "service" || kind == "svc"
+		return lb.StoredName(name), "", kind == "service" || kind == "svc"
 	}
 	// [HOST.]NAME.NAMESPACE[.svc[.DOMAIN]]. The cluster domain is configurable, so
 	// the name counts if the Service exists.
@@ -39,6 +42,10 @@ func (v view) serviceNamed(text string) (name lb.Name, host string, ok bool) {
 		name = lb.DerivedName(name)
 	}
 	return name, strings.Join(labels[:n-2], "."), len(v.ServicesNamed(v.read, name)) > 0
+}
+
+func shownName(v view, name lb.Name) lb.Name {
+	return lb.ShownName(name, lb.ImportName(v.ServicesNamed(v.read, name)))
 }
 
 // podAddressIn returns the address in a name like 10-1-2-3.default.pod.cluster.local.
@@ -67,7 +74,7 @@ func (v view) directTargets(name lb.Name, host string, q api.PolicyQuestion) (al
 	})
 	if i < 0 && !s.Headless && host == "" {
 		return nil, api.Missing("service %.300q with port %d/%s not found; see clustermesh service list",
-			name.String(), q.Port, q.Protocol)
+			shownName(v, name).String(), q.Port, q.Protocol)
 	}
 	clusters := append(v.sharingClusters(name), v.cluster)
 	address, _ := dashedAddress(host)

@@ -232,7 +232,8 @@ func (e *explainer) toBackends(tr trace, service lb.Name, targets []netip.AddrPo
 		all = append(all, tr.deliveredTo(b.namedEnd, b.port))
 	}
 	if len(all) == 0 {
-		return nil, api.Missing("service %[1]s has no backend; see clustermesh troubleshoot service/%[1]s", service)
+		return nil, api.Missing("service %[1]s has no backend; see clustermesh troubleshoot service/%[1]s",
+			shownName(e.view, service))
 	}
 	return all, nil
 }

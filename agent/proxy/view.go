@@ -160,11 +160,14 @@ func (v *View) tap(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, api.Invalid("want service=NAMESPACE/NAME, and sample as a percentage above 0 and up to 100"))
 		return
 	}
-	known := v.Routed != nil && v.Routed(lb.Name{Namespace: namespace, Name: name})
-	for _, route := range v.Routes() {
-		known = known || route.Port.Service.String() == service
-	}
-	if !known {
+	// A plain name stands for the ServiceImport if the local Service is not proxied.
+	asked := lb.Name{Namespace: namespace, Name: name}
+	names := []lb.Name{lb.StoredName(asked), lb.DerivedName(asked)}
+	i := slices.IndexFunc(names, func(name lb.Name) bool {
+		return v.Routed != nil && v.Routed(name) ||
+			slices.ContainsFunc(v.Routes(), func(r lb.Route) bool { return r.Port.Service == name })
+	})
+	if i < 0 {
 		api.Answer(w, nil,
 			api.Missing("service %s does not use L7 load balancing on this node; see clustermesh l7 list", service))
 		return
@@ -175,7 +178,7 @@ func (v *View) tap(w http.ResponseWriter, r *http.Request) {
 	if out.Flush() != nil {
 		return
 	}
-	v.mergeTaps(r.Context(), "/v1/tap?service="+service+"&sample="+sample, func(record *state.TapRecord) error {
+	v.mergeTaps(r.Context(), "/v1/tap?service="+names[i].String()+"&sample="+sample, func(record *state.TapRecord) error {
 		if err := json.NewEncoder(w).Encode(record); err != nil {
 			return err
 		}

@@ -54,6 +54,12 @@ type Rooms struct {
 	L7         L7
 	// Observer reads flow records. It may be nil.
 	Observer flow.Observer
+	// Unresolved describes the Services' names that pods fail to resolve, and
+	// Unexportable is clustermesh.Exporter.Unexportable. Either may be nil.
+	Unresolved   func() []string
+	Unexportable func(statedb.ReadTxn, lb.Name) error
+	// ImportProblems returns the messages of api.ProblemImport. It may be nil.
+	ImportProblems func() []string
 	// Pods registers its own handlers for this node's pods.
 	Pods interface{ Handle(*http.ServeMux) }
 	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It

@@ -137,6 +137,8 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	}
 	out.OK = len(out.Problems) == 0
 	addDegraded(&out)
+	addServiceMistakes(&s.Rooms, txn, &out)
+	showImports(s.Tables, txn, &out)
 	return out, nil, nil
 }
 
@@ -398,8 +400,11 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 			}
 		}
 		service.Withheld = table.Withheld(s.Tables, txn, s.Node.Cluster, service.Declared)
+		service.Import = lb.ImportName(service.Declared)
 		out = append(out, *service)
 	}
+	addImportProblems(&s.Rooms, out)
+	addMismatches(&s.Rooms, txn, out)
 	if s.Node.Chained {
 		_, changed := s.Tables.Backends.AllWatch(txn)
 		applied = append(applied, changed)

@@ -21,6 +21,7 @@ type attempt struct {
 	// record decided the outcome. connection is nil for a request or query.
 	record     *flow.Record
 	connection *flowjoin.Connection
+	service    *flow.Service
 	// target is the Service if there is one, and else the destination and port.
 	target string
 }
@@ -68,7 +69,7 @@ func attemptOf(item flowjoin.Item) *attempt {
 		}
 	}
 	if a.target = fmt.Sprintf("%s:%d", workloadName(a.to), a.to.Port); service != nil {
-		a.target = service.Name.String()
+		a.service, a.target = service, service.Name.String()
 	}
 	return &a
 }

@@ -22,8 +22,18 @@ type ID string
 
 // Kinds of cause. docs/use/troubleshooting.md lists the evidence for each.
 const (
-	NotGlobal          ID = "not-global"
-	PortsDiffer        ID = "ports-differ"
+	NotGlobal          ID = api.MismatchNotGlobal
+	NotShared          ID = api.MismatchNotShared
+	NotExported        ID = api.MismatchNotExported
+	OutOfScope         ID = api.MismatchScope
+	PortsDiffer        ID = api.MismatchPorts
+	NamespaceDiffers   ID = api.MismatchNamespace
+	IPFamilyDiffers    ID = api.MismatchIPFamily
+	ImportFailed       ID = "import-failed"
+	NotMirrored        ID = "not-mirrored"
+	NameNotResolved    ID = api.ProblemUnresolved
+	RealIP             ID = "real-ip"
+	PeerAgentsDown     ID = "peer-agents-down"
 	NotApplied         ID = "not-applied"
 	NoBackend          ID = "no-backend"
 	BackendsWithheld   ID = api.ProblemWithheld
@@ -114,6 +124,9 @@ type Evidence struct {
 	Probes   []Probe
 	Client   *Client
 	Traffic  Traffic
+	// Ingresses are the names of those that need the Service's EndpointSlices, unless
+	// Causeway serves them.
+	Ingresses []string
 }
 
 // Probe is a test connection from a node to a backend of the Service.
@@ -154,6 +167,7 @@ type Traffic struct {
 func Find(e Evidence) Report {
 	d := newDiagnosis(e)
 	d.checkConfiguration()
+	d.checkClusters()
 	d.checkRoutes()
 	d.checkNetwork()
 	d.checkTraffic()

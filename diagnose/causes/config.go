@@ -36,6 +36,10 @@ func (d *diagnosis) checkBackends() {
 	switch {
 	case text == "":
 		return
+	case s.ImportProblem != "":
+		id = ImportFailed
+	case s.Mismatch != nil && s.Mismatch.Message == text:
+		id = ID(s.Mismatch.ID)
 	case slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.Status.Error != "" }):
 		id = NotApplied
 	case len(s.Withheld) > 0:
@@ -151,6 +155,8 @@ func (d *diagnosis) checkNetwork() {
 	for _, p := range d.Status.Peers {
 		switch {
 		case !clusters[p.Name]:
+		case d.agentsDown(p.Name):
+			d.reportAgentsDown(p.Name)
 		case p.State == "not connected":
 			d.state(PeerDisconnected, Degraded, independent, d.subject,
 				fmt.Sprintf("cluster %s is not connected: %s", p.Name, strings.Join(p.Why[:min(1, len(p.Why))], "")),

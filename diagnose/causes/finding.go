@@ -9,6 +9,7 @@ import (
 
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/lb"
 )
 
 // diagnosis is the state of one call of Find.
@@ -23,6 +24,8 @@ type diagnosis struct {
 	pods map[backend]string
 	// responds has the targets that have sent data, so their protocol is not one-way.
 	responds map[string]bool
+	// imports has the ServiceImports' names, by derived name.
+	imports map[lb.Name]string
 	// listened is computed on first use.
 	listened map[clusterPort]time.Time
 	findings []*finding
@@ -32,10 +35,11 @@ type diagnosis struct {
 func newDiagnosis(e Evidence) *diagnosis {
 	d := &diagnosis{
 		Evidence: e, streams: map[stream][]*attempt{}, pods: map[backend]string{}, byKey: map[findingKey]*finding{},
-		responds: map[string]bool{},
+		responds: map[string]bool{}, imports: map[lb.Name]string{},
 	}
 	if e.Service != nil {
 		d.subject = e.Service.Name.String()
+		d.imports[e.Service.Name] = lb.ImportName(e.Service.Declared)
 	}
 	for _, item := range e.Traffic.Items {
 		if a := attemptOf(item); a != nil {
@@ -51,6 +55,9 @@ func newDiagnosis(e Evidence) *diagnosis {
 		}
 		if a.record.ReplyFlags&tcpPSH != 0 {
 			d.responds[a.target] = true
+		}
+		if s := a.service; s != nil && s.Import != "" {
+			d.imports[s.Name] = s.Import
 		}
 		if a.at.After(d.Now) {
 			d.Now = a.at // This machine's clock is behind.
@@ -129,6 +136,11 @@ func (f *finding) clients() string {
 	return f.each(func(a *attempt) string { return workloadName(a.from) })
 }
 
+// explainNoBackend are the causes that say why a Service has no backend.
+var explainNoBackend = []ID{
+	BackendsWithheld, NotGlobal, NotShared, NotExported, OutOfScope, PortsDiffer, NamespaceDiffers, IPFamilyDiffers,
+}
+
 // followsFrom reports whether f is only a consequence of other.
 func (f *finding) followsFrom(other *finding) bool {
 	if other == f || other.impact.rank() > f.impact.rank() {
@@ -137,14 +149,17 @@ func (f *finding) followsFrom(other *finding) bool {
 	switch live, sameTarget := other.live != "", other.target == "" || other.target == f.target; {
 	case f.id == other.id && (f.id == RouteInvalid || f.id == NoBackend || f.id == CertificateExpired):
 		return live && f.live == "" && sameTarget // The configuration has the details.
-	case f.id == NoBackend && other.id == BackendsWithheld:
-		return sameTarget
+	case f.id == NoBackend && slices.Contains(explainNoBackend, other.id):
+		return sameTarget && (other.role == blocker || other.id == NotGlobal && f.live == "")
+	case f.id == NameNotResolved || f.id == DNSFailed && f.variant == "NXDOMAIN":
+		return other.id == ImportFailed || f.id == DNSFailed && other.id == NameNotResolved
 	case f.id == TLSFailed:
 		return other.id == CertificateExpired && live && f.latest().record.Request == nil
 	case f.id == NodeDown && f.impact == Failing:
 		return other.id == NodeUnreachable
 	case f.id == PacketsLost:
-		return other.id == NodeUnreachable || other.id == NodeDown || other.id == PeerDisconnected
+		return other.id == NodeUnreachable || other.id == NodeDown || other.id == PeerDisconnected ||
+			other.id == PeerAgentsDown
 	case f.role != symptom || other.role != blocker:
 		return false
 	case live && sameTarget || len(f.failures) == 0:
@@ -260,6 +275,10 @@ func (d *diagnosis) causeOf(f *finding) Cause {
 	if c.Text, c.Fix = f.describe(f); c.Count > 0 {
 		c.Last = f.latest().ended()
 	}
+	show := func(text string) string {
+		return lb.ShowImports(text, func(name lb.Name) string { return d.imports[name] })
+	}
+	c.Text, c.Fix = show(c.Text), show(c.Fix)
 	c.MayBeIntended = f.configured && f.live == "" && d.servesDespite(f)
 	return c
 }

@@ -56,8 +56,12 @@ func (d *diagnosis) classify(a *attempt) finding {
 	switch q := a.record.DNS; {
 	case a.failure != "" && filterFixes[a.reason()] != "":
 		return rejectedByFilter(a)
+	case a.failure != "" && a.to.Hint != "":
+		return dialedRealIP(a) // Also if a policy denies it as an external host.
 	case a.failure == flow.FailureDenied:
 		return denial(a)
+	case a.failure == flow.FailureUnresolved, q != nil && d.Service == nil && lacksExport(q):
+		return unresolved(a)
 	case q != nil && (a.failure != "" || q.RCode == "SERVFAIL" || q.RCode == "NXDOMAIN" && d.Service != nil):
 		return like(DNSFailed, independent, q.RCode, func(f *finding) (string, string) {
 			return fmt.Sprintf("DNS queries from %s for %s get %s from %s", f.clients(), f.each((*attempt).query),

@@ -1,6 +1,7 @@
 package hubble
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"fmt"
 	"net/netip"
@@ -44,7 +45,7 @@ func (e Event) Flow() *flowpb.Flow {
 		Destination: endpoint(destination), DestinationNames: allPrintable(destination.Names),
 	}
 	if s := r.Service; s != nil {
-		f.DestinationService = &flowpb.Service{Namespace: printable(s.Namespace), Name: printable(s.Name.Name)}
+		f.DestinationService = &flowpb.Service{Namespace: printable(s.Namespace), Name: printable(cmp.Or(s.Import, s.Name.Name))}
 		if e.Reply {
 			f.SourceService, f.DestinationService = f.DestinationService, nil
 		}

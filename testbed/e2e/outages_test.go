@@ -97,6 +97,14 @@ var outages = []struct {
 	}, is(causes.CertificateExpired)},
 	{"expired-origin", expiredOrigin, is(causes.CertificateExpired)},
 
+	{"not-shared", differing("does not share", `"true",`, `"true", service.cilium.io/shared: "false"`), is(causes.NotShared)},
+	{"not-global", differing("global", `service.cilium.io/global: "true",`, ""), is(causes.NotGlobal)},
+	{"port-name-differs", differing("web 80/TCP", "{port: 80,", "{name: web, port: 80,"), is(causes.PortsDiffer)},
+	{"port-number-differs", differing("81/TCP", "{port: 80,", "{port: 81,"), is(causes.PortsDiffer)},
+	{"namespace-differs", differing("west has other/", "metadata: {", "metadata: {namespace: other, "), is(causes.NamespaceDiffers)},
+	{"family-differs", differing("IPv6 only", "[IPv4]", "[IPv6]"), is(causes.IPFamilyDiffers)},
+	{"no-local-service", noLocalService, is(causes.NameNotResolved)},
+
 	{"blocked-tunnel", func(o *outageRow) {
 		service, _ := o.working(o.otherCluster(), "")
 		o.breakNetwork(o.bed.Partition(o.Context(), testbed.Partition{
@@ -154,6 +162,7 @@ func TestOutages(t *testing.T) {
 			return nil
 		})
 	})
+	row("peer-without-agents", peerWithoutAgents) // last, because it deletes a pod
 }
 
 // In chained mode, the flows of an ordinary Service end at its cluster IP.
@@ -196,6 +205,10 @@ func TestKubernetesOutagesBehindKubeProxy(t *testing.T) {
 		o.enforce("east", ciliumAbout("backend", onlyFromStranger))
 		o.traffic(service)
 	})
+	row("exported", exportedByName)
+	row("over-quota", importOverQuota)
+	row("not-exported", backendOutsidePodNetwork)
+	row("other-ingress", otherIngressController)
 }
 
 // healthyUnderLoad covers conditions that are not faults: client errors, and a

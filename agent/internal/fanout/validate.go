@@ -201,6 +201,7 @@ func (v *validator) record(r *flow.Record) bool {
 	r.Authenticated = r.Authenticated && r.Verdict != flow.Dropped
 	if s := r.Service; s != nil {
 		s.Namespace, s.Name.Name, s.Address = text(s.Namespace, maxName), text(s.Name.Name, maxName), netip.AddrPort{}
+		s.Import = text(s.Import, maxName)
 	}
 	r.Policies = slices.Clone(r.Policies[:min(len(r.Policies), maxList)])
 	for i := range r.Policies {
@@ -260,6 +261,7 @@ func cleanL7(r *flow.Record) {
 	}
 	if d := r.DNS; d != nil {
 		cleanAll(maxName, &d.Query, &d.Type, &d.RCode)
+		d.Unresolved = "" // It is never set for traffic between clusters.
 		d.IPs = slices.Clone(d.IPs[:min(len(d.IPs), maxList)])
 		d.CNAMEs = slices.Clone(d.CNAMEs[:min(len(d.CNAMEs), maxList)])
 		for i, ip := range d.IPs {

@@ -89,7 +89,7 @@ func (v *view) record(r *flow.Record) *flow.Record {
 	}
 	*theirs = inCluster(localized(*theirs, v.peer.Name, nil), v.ids.Real)
 	if s := r.Service; s != nil {
-		seen.Service = &flow.Service{Name: s.Name, Upstream: s.Upstream}
+		seen.Service = &flow.Service{Name: s.Name, Import: s.Import, Upstream: s.Upstream}
 	}
 	exposed.redact(&seen, v.peer.Name)
 	if !shareRequests {
@@ -113,7 +113,7 @@ func (v *view) record(r *flow.Record) *flow.Record {
 // given the reader's aliases for that cluster, and without DNS names.
 func localized(e flow.End, cluster string, aliases identity.Aliases) flow.End {
 	real, who := e.RealIP(), *e.Who
-	who.Cluster, who.Names, who.Real = cluster, nil, noIP
+	who.Cluster, who.Names, who.Real, who.Hint = cluster, nil, noIP, ""
 	e.IP, e.Who = real, &who
 	if local := aliases.Local(real); local.IsValid() && local != real {
 		e.IP, who.Real = local, real

@@ -123,6 +123,7 @@ func (a *attributes) flow(r *flow.Record) {
 	}
 	if r.Service != nil {
 		a.text("causeway.service", r.Service.Namespace+"/"+r.Service.Name.Name)
+		a.text("causeway.service.import", r.Service.Import)
 	}
 	// Added, not Total, so that a store can sum them.
 	a.number("causeway.bytes", int64(r.Added.Bytes))

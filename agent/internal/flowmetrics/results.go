@@ -2,6 +2,7 @@ package flowmetrics
 
 import (
 	"maps"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -12,7 +13,8 @@ import (
 const succeeded = "ok"
 
 var (
-	failureKinds   = flow.FailureKinds()
+	// failureKinds are those of connections and requests.
+	failureKinds   = slices.DeleteFunc(flow.FailureKinds(), func(f flow.Failure) bool { return f == flow.FailureUnresolved })
 	serviceResults = ownMetric("service_results_total",
 		"Connections and requests to a Service, by result: `ok` or the kind of failure.", "service", "result")
 )

@@ -37,6 +37,8 @@ type Collector struct {
 	redirects  redirects
 	upstreams  upstreams
 	clusterIPs clusterIPs
+	realIPs    realIPs
+	unresolved map[string]unresolvedName // by query
 	datagrams  datagrams
 	queries    queries
 	texts      cache[string, string]
@@ -51,10 +53,11 @@ func New(cfg Config) (*Collector, error) {
 		return nil, err
 	}
 	return &Collector{
-		cfg:      cfg,
-		gateway:  &flow.Who{Cluster: cfg.Node.Cluster, Node: cfg.Node.Name, Workload: identity.Ingress.String()},
-		names:    names{directory: d, self: cfg.Node.Name},
-		verdicts: verdicts{policies: cfg.Policies},
+		cfg:        cfg,
+		gateway:    &flow.Who{Cluster: cfg.Node.Cluster, Node: cfg.Node.Name, Workload: identity.Ingress.String()},
+		names:      names{directory: d, self: cfg.Node.Name},
+		verdicts:   verdicts{policies: cfg.Policies},
+		unresolved: map[string]unresolvedName{},
 	}, nil
 }
 

@@ -109,6 +109,7 @@ func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
 	} else {
 		r.Destination = ns.end(e.Destination, e.DestinationIdentity, began)
 		ns.addNames(r)
+		c.realIPs.complete(ns.directory, r)
 	}
 	if protocol == policy.ICMP || protocol == policy.ICMPv6 {
 		r.ICMP = &flow.ICMP{Type: e.ICMPType, Code: e.ICMPCode, ID: r.Source.Port}

@@ -192,6 +192,7 @@ func (c *Collector) setDNS(r *flow.Record, in *proxyrecord.Record) {
 	}
 	r.Kind, r.DNS = flow.KindDNS, d
 	c.names.learn(r.Source.IP, d.Query, d.IPs)
+	c.checkResolved(r)
 }
 
 // text shares the strings that many records repeat.

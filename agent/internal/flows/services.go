@@ -2,6 +2,7 @@ package flows
 
 import (
 	"net/netip"
+	"strings"
 
 	"github.com/cilium/statedb"
 
@@ -24,9 +25,10 @@ func (d *dialedService) end() flow.End {
 func (ns *names) service(name lb.Name, address netip.AddrPort) *dialedService {
 	key := flow.Service{Name: name, Address: address}
 	d, ok := ns.services.get(key)
-	if !ok {
+	// After a restart, a proxy's records may come before the Service's row.
+	if !ok || d.service.Import == "" && strings.HasPrefix(name.Name, "derived-") {
 		d = &dialedService{
-			service: new(key),
+			service: &flow.Service{Name: name, Import: ns.importName(name), Address: address},
 			who: &flow.Who{
 				Cluster: ns.cluster, Namespace: name.Namespace, Workload: name.Name, WorkloadKind: flow.ServiceKind,
 			},
@@ -34,6 +36,10 @@ func (ns *names) service(name lb.Name, address netip.AddrPort) *dialedService {
 		ns.services.put(key, d)
 	}
 	return d
+}
+
+func (d *directory) importName(service lb.Name) string {
+	return lb.ImportName(d.tables.ServicesNamed(d.read, service))
 }
 
 type frontendKey struct {

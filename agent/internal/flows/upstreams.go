@@ -84,7 +84,7 @@ func (u *upstreams) complete(ns *names, r *flow.Record, established bool) {
 	}
 	var ok bool
 	if r.Service, ok = u.shared.get(name); !ok {
-		r.Service = &flow.Service{Name: name, Upstream: true}
+		r.Service = &flow.Service{Name: name, Import: ns.importName(name), Upstream: true}
 		u.shared.put(name, r.Service)
 	}
 }

@@ -45,10 +45,11 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.Unreachable]():       {"Cluster Count", "*"},
 
 		of[api.ServiceSummary](): {"Global Detail", ""},
-		of[api.GlobalService]():  {"Name Clusters Problem Serving", ""},
+		of[api.GlobalService]():  {"Name Import Clusters Problem Mismatch Serving", ""},
+		of[api.Mismatch]():       {"ID Message Failing", ""},
 		of[api.BackendCount]():   {"Serving All", ""},
 		of[api.Serving]():        {"Clusters Shares Reason", ""},
-		of[api.Service]():        {"Name Declared Frontends Backends Routes Withheld", "Routed"},
+		of[api.Service]():        {"Name Import ImportProblem Mismatch Declared Frontends Backends Routes Withheld", "Routed"},
 		of[lb.Withheld]():        {"Cluster Service Port Missing Client", ""},
 		of[api.Frontend]():       {"Frontend Status Serving", "Real"},
 		of[api.Backend]():        {"Target Status Pod", ""},
@@ -76,7 +77,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[api.PolicyRules]():  {"Ref Audit Ignored Offered Refused Specs", ""},
 		of[api.PolicySpec]():   {"Subject DefaultDeny Rules", ""},
 		of[api.PolicyRule]():   {"Name Direction Action Peers Ports L7 Authenticated", ""},
-		of[api.PolicyAnswer](): {"Allowed Egress Ingress", "From To Port Protocol Via AskNode"},
+		of[api.PolicyAnswer](): {"Allowed Egress Ingress", "From To Port Protocol Via AskNode Notes"},
 		of[api.PolicySide]():   {"Node Allowed Policy Rule", "Why Nearly Audit Mode"},
 
 		of[api.GatewayList]():        {"Gateways Routes ServiceRoutes Problems Incomplete", "Filters Outage"},
@@ -95,16 +96,16 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 				"ReplyFlags ICMP Encrypted Authenticated Overdue Reason Detail Policies Request DNS", "",
 		},
 		of[flow.End]():          {"IP Port Identity Who", ""},
-		of[flow.Who]():          {"Cluster Node Namespace Pod Workload WorkloadKind Labels Locality Real Names", ""},
+		of[flow.Who]():          {"Cluster Node Namespace Pod Workload WorkloadKind Labels Locality Real Names", "Hint"},
 		of[identity.Locality](): {"Region Zone ZoneID", ""},
-		of[flow.Service]():      {"Name Address Upstream", ""},
+		of[flow.Service]():      {"Name Import Address Upstream", ""},
 		of[flow.Counts]():       {"Packets Bytes ReplyPackets ReplyBytes", ""},
 		of[flow.ICMP]():         {"Type Code ID", ""},
 		of[flow.Policy]():       {"Cluster Kind Namespace Name", ""},
 		of[flow.Request](): {
 			"Protocol TLS Method Host Path Status GRPC Latency Retries Local TraceID Sampled Parent Route", "",
 		},
-		of[flow.DNS](): {"Query Type RCode IPs CNAMEs TTL", ""},
+		of[flow.DNS](): {"Query Type RCode IPs CNAMEs TTL Unresolved", ""},
 		// Without what a node has lost or omitted, a partial result would look complete.
 		of[flow.Lost](): {"Node Count Where", ""},
 		of[flow.NodeState](): {
@@ -116,7 +117,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[flow.Vertex]():  {"Cluster Namespace Workload Host Kind", ""},
 		of[flow.Tally]():   {"Counts Connections Requests Errors Latency Drops Denials Failures", ""},
 		of[flow.Failures](): {
-			"Refused Unanswered Denied NoBackend Reset Truncated Abandoned HTTP GRPC Dropped", "",
+			"Refused Unanswered Denied NoBackend Reset Truncated Abandoned HTTP GRPC Dropped Unresolved", "",
 		},
 
 		// Of filters, those are shown to the nodes that match a record and its redacted

@@ -62,6 +62,9 @@ func (v View) Services(from *api.ServiceSummary) *api.ServiceSummary {
 	}
 	s.Global = keep(s.Global, func(g api.GlobalService) bool { return v.owns(g.Name) })
 	for i, g := range s.Global {
+		if hideNamesake(g.Mismatch) {
+			s.Global[i].Problem = g.Mismatch.Message
+		}
 		if start, _, found := strings.Cut(g.Problem, notApplied); found {
 			s.Global[i].Problem = start + notApplied + adminOnly
 		}
@@ -70,6 +73,7 @@ func (v View) Services(from *api.ServiceSummary) *api.ServiceSummary {
 		s.Detail = nil
 		return s
 	}
+	hideNamesake(s.Detail.Mismatch)
 	for i := range s.Detail.Frontends {
 		replace(&s.Detail.Frontends[i].Status.Error)
 	}
@@ -77,6 +81,16 @@ func (v View) Services(from *api.ServiceSummary) *api.ServiceSummary {
 		replace(&s.Detail.Backends[i].Status.Error)
 	}
 	return s
+}
+
+// hideNamesake removes a mismatch's reference to a Service in another namespace,
+// and reports whether it had one.
+func hideNamesake(m *api.Mismatch) bool {
+	if m == nil || m.ID != api.MismatchNamespace {
+		return false
+	}
+	m.ID, m.Message = api.MismatchNotGlobal, "no backend is ready, and no peer declares it as global in this namespace"
+	return true
 }
 
 // replace replaces a message, if there is one.

@@ -60,7 +60,12 @@ func (v View) Record(from *flow.Record) *flow.Record {
 		q.Parent, q.Route = v.parent(q.Parent), v.route(q.Route)
 	}
 	if r.DNS != nil {
-		v.dns(r.DNS, ownSource)
+		// The reason for NXDOMAIN names only that Service.
+		if v.dns(r.DNS, ownSource); r.DNS.Unresolved != "" {
+			r.Detail = from.Detail
+		} else if from.DNS.Unresolved != "" {
+			r.Detail = ""
+		}
 	}
 	return r
 }
@@ -129,6 +134,9 @@ func (v View) Graph(from flow.Graph) flow.Graph {
 		if !v.Has(e.From.Namespace) && !v.Has(e.To.Namespace) && !v.Has(e.Gateway.Namespace) &&
 			!v.owns(e.Service) && !v.ownsID(e.Route) {
 			continue
+		}
+		if e.Failures.Unresolved > 0 && !v.owns(e.Service) {
+			continue // A pod could probe for the Services of other namespaces.
 		}
 		e = listed(e)
 		e.EdgeKey = v.edgeKey(e.EdgeKey)

@@ -108,6 +108,11 @@ func WatchFlag(cmd *cobra.Command, watching *bool) {
 }
 
 func (q Query[T]) Run(ctx context.Context, e *Env, c *api.Client, f render.Format, watching bool) error {
+	show, rename := q.Print, ShowImports(ctx, c)
+	q.Print = func(p *render.Printer, v T) {
+		p.Rename = rename
+		show(p, v)
+	}
 	if watching {
 		return q.follow(ctx, e, c, f)
 	}

@@ -1,6 +1,7 @@
 package diagnosecmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/diagnose/causes"
+	"causeway/lb"
 
 	"github.com/spf13/cobra"
 )
@@ -37,7 +39,8 @@ that have left are skipped.
 For a Service, check where it is defined and global, whether its ports match, how many
 backends each cluster has, and its routes. Then connect to one backend per cluster and to
 those that clients have failed to reach, and send full-size packets to their nodes. With
---from, also connect from that pod and evaluate its policies.
+--from, also connect from that pod and evaluate its policies. A name covers both the
+Service and its ServiceImport. NAME.clusterset, or its DNS name, selects only the latter.
 
 For a Gateway, check its routes and certificates. For a pod, read only its flows.
 
@@ -58,8 +61,13 @@ Exit codes:
   clustermesh troubleshoot gateway/shop/edge --context east
   clustermesh troubleshoot pod/web/frontend-7d4b9 --context east
   clustermesh troubleshoot -o json | jq 'select(.verdict)'`,
-		Args:              cobra.MaximumNArgs(1),
-		ValidArgsFunction: e.CompletePeers(),
+		Args: cobra.MaximumNArgs(1),
+		ValidArgsFunction: func(cmd *cobra.Command, args []string, typed string) ([]cobra.Completion, cobra.ShellCompDirective) {
+			if strings.HasPrefix(typed, servicePrefix) {
+				return e.CompleteServices(servicePrefix)(cmd, args, typed)
+			}
+			return e.CompletePeers()(cmd, args, typed)
+		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := e.Client(cmd)
 			if err != nil {
@@ -67,8 +75,10 @@ Exit codes:
 			}
 			defer c.Close()
 			what := strings.Join(args, "")
-			if name, ok := strings.CutPrefix(what, servicePrefix); ok {
-				return troubleshooter{e}.troubleshootService(cmd, c, nameIn(name), from, f)
+			if name, ok := strings.CutPrefix(what, servicePrefix); ok || !strings.Contains(what, "/") && lb.ParseName(what).Namespace != "" {
+				service := lb.ParseName(name)
+				service.Namespace = cmp.Or(service.Namespace, "default")
+				return troubleshooter{e}.troubleshootService(cmd, c, service, from, f)
 			}
 			if from != "" {
 				return cli.UsageError("--from requires a service: clustermesh troubleshoot service/NAMESPACE/NAME --from pod/NAMESPACE/NAME")

@@ -24,12 +24,20 @@ type diagnosis struct {
 	Service string `json:"service,omitempty"`
 	Gateway string `json:"gateway,omitempty"`
 	Pod     string `json:"pod,omitempty"`
-	OK      bool   `json:"ok"`
+	// Import is the name of the ServiceImport, if Service is derived from one.
+	Import string `json:"import,omitempty"`
+	OK     bool   `json:"ok"`
 	// Verdict is the first cause, or the limits of an OK result.
 	Verdict string        `json:"verdict,omitempty"`
 	Steps   []causes.Step `json:"steps,omitempty"`
 	Flows   *recentFlows  `json:"flows,omitempty"`
 	causes.Report
+	// Clusterset is the result for the ServiceImport that has the Service's name. If
+	// it fails, so does the whole.
+	Clusterset *diagnosis `json:"clusterset,omitempty"`
+
+	// rename is for [render.Printer.Rename]. It may be nil.
+	rename func(string) string
 }
 
 // nameIn parses NAMESPACE/NAME, or NAME in the namespace default.
@@ -63,10 +71,18 @@ func (d *diagnosis) decide() {
 
 // conclude prints a diagnosis, and returns the command's result.
 func (ts troubleshooter) conclude(d *diagnosis, f render.Format) (err error) {
-	if d.decide(); f != render.FormatTable {
+	p := ts.Printer()
+	p.Rename = d.rename
+	for part := d; part != nil; part = part.Clusterset {
+		if part.decide(); f == render.FormatTable {
+			printDiagnosis(p, part)
+		}
+		if d.OK && !part.OK {
+			d.OK, d.Verdict = false, part.Verdict
+		}
+	}
+	if f != render.FormatTable {
 		err = render.Encode(ts.Out, f, d, false)
-	} else {
-		printDiagnosis(ts.Printer(), d)
 	}
 	if err == nil && !d.OK {
 		return &cli.ExitError{Code: cli.ExitFailed}
@@ -187,7 +203,8 @@ func (ts troubleshooter) troubleshootGateway(cmd *cobra.Command, c *api.Client, 
 	g := &list.Gateways[i]
 	recent := ts.readRecent(cmd, gatewaySelection(g))
 	found := causes.Find(causes.Evidence{Now: ts.Now(), Gateway: g, Gateways: list, Traffic: recent.traffic()})
-	return ts.conclude(&diagnosis{Gateway: name.String(), Flows: recent, Report: found}, f)
+	rename := cli.ShowImports(cmd.Context(), c)
+	return ts.conclude(&diagnosis{Gateway: name.String(), Flows: recent, Report: found, rename: rename}, f)
 }
 
 // gatewaySelection selects a gateway's requests, the connections that end at its

@@ -61,6 +61,8 @@ type flowFailure struct {
 	Detail  string       `json:"detail"`
 	Count   int          `json:"count"`
 	Last    time.Time    `json:"last"`
+
+	shownTo flow.Vertex
 }
 
 // traffic returns the evidence in r, which may be nil. It omits the connections of
@@ -243,7 +245,8 @@ func (r *recentFlows) summarize(items []flowjoin.Item) {
 		ends := endsOf(item)
 		key := flowFailure{
 			From: ends.Source.Vertex(), To: ends.Destination.Vertex(),
-			Port: fmt.Sprintf("%d/%s", ends.Destination.Port, ends.Protocol),
+			shownTo: ends.Service.ShownEnd(ends.Destination).Vertex(),
+			Port:    fmt.Sprintf("%d/%s", ends.Destination.Port, ends.Protocol),
 		}
 		if c := item.Connection; c != nil {
 			r.Connections++
@@ -319,7 +322,7 @@ func printRecentFlows(p *render.Printer, r *recentFlows) {
 	}
 	for _, f := range r.Failures[:min(len(r.Failures), maxFailureLines)] {
 		text := fmt.Sprintf("%d × %s → %s %s: %s; last %s ago",
-			f.Count, vertexText(f.From), vertexText(f.To), f.Port, f.Detail, p.Age(f.Last))
+			f.Count, vertexText(f.From), vertexText(f.shownTo), f.Port, f.Detail, p.Age(f.Last))
 		p.Printf("  %s\n", p.Paint(render.Yellow, render.Printable(text)))
 	}
 	if more := len(r.Failures) - maxFailureLines; more > 0 {

@@ -1,6 +1,7 @@
 package diagnosecmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -16,6 +17,7 @@ import (
 	"causeway/diagnose/causes"
 	"causeway/flow"
 	"causeway/flow/flowjoin"
+	"causeway/k8s"
 	"causeway/lb"
 
 	"github.com/spf13/cobra"
@@ -32,34 +34,86 @@ const (
 	maxFilterIPs = 800
 )
 
-// troubleshootService collects the evidence about a Service. Only the first checks
-// are required: without the others, fewer causes are named or ruled out.
+// troubleshootService diagnoses the Service and the ServiceImport that have a name.
 func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, of lb.Name, from string, f render.Format) error {
+	services, err := c.Services(cmd.Context())
+	if err != nil {
+		return err
+	}
+	byName := map[lb.Name]*api.Service{}
+	for i := range services {
+		byName[services[i].Name] = &services[i]
+	}
+	named, imported := byName[lb.StoredName(of)], byName[lb.DerivedName(of)]
+	if named == nil && imported == nil {
+		return notFound(of, services)
+	}
+	d, err := ts.diagnoseService(cmd, c, cmp.Or(named, imported), from)
+	if err != nil {
+		return err
+	}
+	if named != nil && imported != nil {
+		if d.Clusterset, err = ts.diagnoseService(cmd, c, imported, from); err != nil {
+			return err
+		}
+		for i, step := range d.Steps {
+			if step.What == "global" && strings.HasPrefix(step.Detail, "no:") {
+				d.Steps[i].Detail = "no: other clusters use " + imported.ShownName().String()
+			}
+		}
+	}
+	d.rename = func(text string) string {
+		return lb.ShowImports(text, func(name lb.Name) string {
+			return lb.ImportName(cmp.Or(byName[name], &api.Service{}).Declared)
+		})
+	}
+	return ts.conclude(d, f)
+}
+
+// notFound suggests the Services that have the name in any namespace.
+func notFound(of lb.Name, services []api.Service) error {
+	const most = 3
+	plain, imported := strings.CutSuffix(of.Name, lb.ImportSuffix)
+	advice := "check that its namespace is " + of.Namespace + ", and that a peer's Service is global or exported, within the scopes"
+	if imported {
+		advice = "check that it has a ServiceExport in namespace " + of.Namespace + ", within the scopes"
+	}
+	var similar []string
+	for _, s := range services {
+		if name := s.ShownName(); strings.TrimSuffix(name.Name, lb.ImportSuffix) == plain && len(similar) < most {
+			similar = append(similar, name.String())
+		}
+	}
+	if similar != nil {
+		advice += "; the mesh has " + strings.Join(similar, ", ")
+	}
+	return fmt.Errorf("service %s was not found in any connected cluster: %s", of, advice)
+}
+
+// diagnoseService collects the evidence about a Service. Only the first checks are
+// required: without the others, fewer causes are named or ruled out.
+func (ts troubleshooter) diagnoseService(cmd *cobra.Command, c *api.Client, s *api.Service, from string) (*diagnosis, error) {
 	ctx := cmd.Context()
-	services, err := c.Services(ctx)
+	tries, err := c.TryService(ctx, s.Name)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	i := slices.IndexFunc(services, func(s api.Service) bool { return s.Name == of })
-	if i < 0 {
-		return fmt.Errorf("service %s was not found in any connected cluster: check that its namespace is %s",
-			of, of.Namespace)
-	}
-	tries, err := c.TryService(ctx, of)
-	if err != nil {
-		return err
-	}
-	e := causes.Evidence{Service: &services[i]}
+	e := causes.Evidence{Service: s}
 	e.Gateways, _ = c.Gateways(ctx)
 	here := "this node"
 	if status, err := c.Status(ctx); err == nil {
 		e.Status, here = status, status.Cluster+"/"+status.Node
 	}
 	e.Probes = probesOf(ctx, c, here, tries)
-	d := &diagnosis{Service: of.String(), Steps: causes.Steps(e.Service, e.Gateways, e.Probes)}
+	d := &diagnosis{
+		Service: s.Name.String(), Import: lb.ImportName(s.Declared), Steps: causes.Steps(s, e.Gateways, e.Probes),
+	}
+	if causes.Unmirrored(s, e.Status) {
+		d.Steps = append(d.Steps, ts.findIngresses(cmd, &e))
+	}
 	if from != "" {
 		if e.Client, err = ts.tryFrom(cmd, c, e.Service, nameIn(strings.TrimPrefix(from, "pod/"))); err != nil {
-			return err
+			return nil, err
 		}
 		d.Steps = append(d.Steps, clientSteps(e.Client)...)
 	}
@@ -69,7 +123,27 @@ func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, 
 		e.Probes = append(e.Probes, ts.retest(cmd, c, &e)...)
 	}
 	d.Report = causes.Find(e)
-	return ts.conclude(d, f)
+	return d, nil
+}
+
+// findIngresses adds the Ingresses of an unmirrored Service to the evidence. It uses
+// the user's credentials, because agents do not watch Ingresses.
+func (ts troubleshooter) findIngresses(cmd *cobra.Command, e *causes.Evidence) causes.Step {
+	step := overview.Step{
+		What: "slices", OK: true,
+		Detail: "they list no remote backend; if another ingress controller reads them, " + causes.MirrorFix,
+	}
+	if ts.Context != "" {
+		kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
+		config, err := k8s.RESTConfig(kubeconfig, ts.Context, false)
+		if err == nil {
+			e.Ingresses, err = k8s.IngressesReadingSlices(cmd.Context(), config, e.Service.Name)
+		}
+		if err != nil {
+			step.Detail += " (Ingresses were not checked: " + err.Error() + ")"
+		}
+	}
+	return causes.Step{Step: step}
 }
 
 // probesOf adds the policies' verdict to each connection that got no response.
@@ -150,7 +224,7 @@ func failedBackends(e *causes.Evidence) map[string][]netip.Addr {
 // backendAt returns the Service's backend at an end, or nil.
 func backendAt(s *api.Service, e flow.End) *api.Backend {
 	for i := range s.Backends {
-		if b := &s.Backends[i]; b.Number == e.Port && (e.Cluster == "" || b.Cluster == e.Cluster) &&
+		if b := &s.Backends[i]; b.Number == e.Port && (e.Cluster == "" || b.Cluster == e.Cluster || e.Hint != "") &&
 			(b.Address == e.IP || b.Real.IsValid() && b.Real == e.RealIP()) {
 			return b
 		}
@@ -163,9 +237,10 @@ func backendAt(s *api.Service, e flow.End) *api.Backend {
 // name is included for its known clients.
 func serviceSelection(s *api.Service, client *causes.Client) flowSelection {
 	// A search domain may follow the cluster's, but never has a second ".svc.".
-	query := `(?i)^` + regexp.QuoteMeta(s.Name.Name+"."+s.Name.Namespace) + `\.svc\.`
+	shown, imported := s.ShownName(), lb.ImportName(s.Declared)
+	query := `(?i)^` + regexp.QuoteMeta(cmp.Or(imported, s.Name.Name)+"."+s.Name.Namespace) + `\.svc\.`
 	named := regexp.MustCompile(query)
-	filters := []flow.Filter{{Services: []string{s.Name.String()}}, {Queries: []string{query}}}
+	filters := []flow.Filter{{Services: slices.Compact([]string{s.Name.String(), shown.String()})}, {Queries: []string{query}}}
 	own, ips, ports := map[netip.Addr]bool{}, map[string]bool{}, map[uint16]bool{}
 	var clusterIPs []string
 	for _, f := range s.Frontends {
@@ -189,9 +264,12 @@ func serviceSelection(s *api.Service, client *causes.Client) flowSelection {
 		})
 	}
 	isTraffic := func(r *flow.Record) bool {
-		switch {
+		switch name, unresolved := r.Unresolved(); {
+		case unresolved:
+			return name == shown
 		case r.DNS != nil && named.MatchString(r.DNS.Query):
-			return strings.Count(strings.ToLower(r.DNS.Query), ".svc.") == 1
+			name, _, domain, _ := lb.ParseDNSName(r.DNS.Query)
+			return name == shown && !strings.Contains(domain, ".svc.") && !strings.HasPrefix(domain, lb.ClustersetDomain+".")
 		case isFromNode(r):
 			return false
 		case r.Service != nil && (r.Service.Name == s.Name || r.Request == nil || r.Request.Route == ""):

@@ -80,6 +80,9 @@ in Causeway's namespace. Without it, the shared UI can serve the flows of your n
 	flags.StringVarP(&o.output, "output", "o", "text", "output `FORMAT`: text, or json with one object per line")
 	flags.Var(flagFunc{"string", o.addStates}, "state", "connection `STATE`: "+choices(connectionStates))
 	o.filters.register(cmd)
+	for _, name := range []string{"service", "to-service"} {
+		_ = cmd.RegisterFlagCompletionFunc(name, e.CompleteServices(""))
+	}
 	cmd.MarkFlagsMutuallyExclusive("last", "all")
 	cmd.MarkFlagsMutuallyExclusive("raw", "state")
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return o.filters.explain(err) })

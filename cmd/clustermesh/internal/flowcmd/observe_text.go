@@ -257,7 +257,9 @@ func (v *flowView) recordLine(r *flow.Record) string {
 			what += detailText(r)
 		}
 	case r.DNS != nil:
-		what = dnsText(r.DNS)
+		if what = dnsText(r.DNS); r.DNS.Unresolved != "" {
+			what += detailText(r)
+		}
 	case r.Kind == flow.KindConnection:
 		what = string(r.Event)
 		if f := r.Failure(); f == flow.FailureRefused || f == flow.FailureUnanswered {
@@ -312,10 +314,13 @@ func dnsText(d *flow.DNS) string {
 }
 
 func routeText(source, destination flow.End, service *flow.Service, protocol string) string {
-	text := strings.TrimSpace(fmt.Sprintf("%s → %s %s", endText(source), endText(destination), protocol))
+	text := strings.TrimSpace(fmt.Sprintf("%s → %s %s", endText(source), endText(service.ShownEnd(destination)), protocol))
 	kind := cmp.Or(destination.Who, &flow.Who{}).WorkloadKind
 	if service != nil && kind != flow.ServiceKind && kind != flow.ClusterIPKind {
-		text += " via " + service.Name.String()
+		text += " via " + service.ShownName().String()
+	}
+	if hint := cmp.Or(destination.Who, &flow.Who{}).Hint; hint != "" {
+		text += " [" + hint + "]"
 	}
 	return text
 }

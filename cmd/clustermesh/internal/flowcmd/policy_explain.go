@@ -110,6 +110,9 @@ func printPolicyExplanations(p *render.Printer, all []api.PolicyAnswer) {
 		for _, step := range a.Via {
 			p.Printf("  %-8s %s\n", "via", render.Printable(step))
 		}
+		for _, note := range a.Notes {
+			p.Printf("  %-8s %s\n", "note", render.Printable(note))
+		}
 		if a.AskNode != "" {
 			p.Printf("  %-8s only %s knows the client's DNS responses and routes; ask there for an exact verdict\n",
 				"note", render.Printable(a.AskNode))

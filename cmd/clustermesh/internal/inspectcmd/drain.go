@@ -50,6 +50,10 @@ Upgrading an agent does not require a drain.`,
 			if whole {
 				r, err := c.DrainCluster(cmd.Context(), cluster, !undo)
 				if err == nil {
+					show := cli.ShowImports(cmd.Context(), c)
+					for i, name := range r.Remaining {
+						r.Remaining[i] = show(name)
+					}
 					printClusterDrain(e, r)
 				}
 				return err

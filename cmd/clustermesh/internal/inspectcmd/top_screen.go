@@ -247,7 +247,12 @@ func worstLink(c *overview.Cluster, all []overview.Cluster) string {
 
 // drawServices draws as many Services as fit, or all of them if the height is unlimited.
 func (s *topScreen) drawServices(p *render.Printer, mesh *overview.Mesh, width, lines int) {
-	services := slices.DeleteFunc(slices.Clone(mesh.Services), func(v overview.Service) bool { return !strings.Contains(v.Name, s.filter) })
+	services := slices.Clone(mesh.Services)
+	for i, v := range services {
+		services[i].Name = api.GlobalService{Name: v.Name, Import: v.Import}.ShownName()
+	}
+	slices.SortFunc(services, func(a, b overview.Service) int { return cmp.Compare(a.Name, b.Name) })
+	services = slices.DeleteFunc(services, func(v overview.Service) bool { return !strings.Contains(v.Name, s.filter) })
 	if !s.byName {
 		slices.SortStableFunc(services, func(a, b overview.Service) int {
 			return cmp.Compare(render.BoolToInt(a.Problem == ""), render.BoolToInt(b.Problem == ""))
@@ -329,7 +334,7 @@ func narrowShares(services []overview.Service, width int) *render.Table {
 // drawService shows one service with its frontends and backends.
 func drawService(p *render.Printer, views []overview.View, name string) {
 	for _, v := range views {
-		i := slices.IndexFunc(v.Services, func(s api.Service) bool { return s.Name.String() == name })
+		i := slices.IndexFunc(v.Services, func(s api.Service) bool { return s.Name.String() == name || s.ShownName().String() == name })
 		if i < 0 {
 			continue
 		}

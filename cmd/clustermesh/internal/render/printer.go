@@ -12,6 +12,8 @@ type Printer struct {
 	Colour bool
 	Now    time.Time
 	Width  int // maximum table width; 0 means no limit
+	// Rename, if set, rewrites all text. It must be idempotent.
+	Rename func(string) string
 }
 
 // ANSI styles. They are used sparingly, so that problems stand out.
@@ -32,4 +34,13 @@ func (p *Printer) Paint(color, s string) string {
 	return color + s + Plain
 }
 
-func (p *Printer) Printf(format string, args ...any) { fmt.Fprintf(p.W, format, args...) }
+func (p *Printer) Printf(format string, args ...any) {
+	fmt.Fprint(p.W, p.renamed(fmt.Sprintf(format, args...)))
+}
+
+func (p *Printer) renamed(text string) string {
+	if p.Rename == nil {
+		return text
+	}
+	return p.Rename(text)
+}

@@ -85,6 +85,11 @@ func truncateMiddle(cell string, width int) string {
 
 // Table writes t with aligned columns. An empty table still has its header.
 func (p *Printer) Table(t *Table) {
+	for _, row := range t.Rows {
+		for i := range row {
+			row[i] = p.renamed(row[i])
+		}
+	}
 	widths := t.fit(p.Width)
 	p.Printf("%s\n", p.Paint(Bold, strings.Join(padCells(t.header, widths), "  ")))
 	for _, row := range t.Rows {

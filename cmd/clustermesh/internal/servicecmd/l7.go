@@ -138,7 +138,8 @@ L7 port since the proxy started. Name a Service to see its backends too.`,
 		Example: `  clustermesh l7 stats
   clustermesh l7 stats default/shop --node east/node1
   clustermesh l7 stats -o json`,
-		Args: cobra.MaximumNArgs(1),
+		Args:              cobra.MaximumNArgs(1),
+		ValidArgsFunction: e.CompleteServices(""),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var only lb.Name
 			if len(args) > 0 {
@@ -156,28 +157,30 @@ L7 port since the proxy started. Name a Service to see its backends too.`,
 			if err != nil {
 				return err
 			}
-			return printL7Stats(e, l, only, f)
+			p := e.Printer()
+			p.Rename = cli.ShowImports(cmd.Context(), c)
+			return printL7Stats(p, l, only, f)
 		},
 	}
 	e.OutputFlag(cmd, &f)
 	return cmd
 }
 
-// serviceName parses NAMESPACE/NAME.
+// serviceName parses NAMESPACE/NAME, or a Service's DNS name.
 func serviceName(s string) (lb.Name, error) {
-	namespace, name, ok := strings.Cut(s, "/")
-	if !ok || namespace == "" || name == "" || strings.Contains(name, "/") {
+	name := lb.ParseName(s)
+	if name.Namespace == "" || name.Name == "" || strings.Contains(name.Name, "/") {
 		return lb.Name{}, cli.UsageError("invalid service name %q: use NAMESPACE/NAME, such as default/%s", s, strings.Trim(s, "/"))
 	}
-	return lb.Name{Namespace: namespace, Name: name}, nil
+	return name, nil
 }
 
-func printL7Stats(e *cli.Env, l *api.L7, only lb.Name, f render.Format) error {
+func printL7Stats(p *render.Printer, l *api.L7, only lb.Name, f render.Format) error {
 	ports := []state.PortStatus{}
 	for _, proxy := range slices.Concat(l.Proxies, l.GatewayProxies) {
-		for _, p := range proxy.Ports {
-			if only == (lb.Name{}) || p.Route.Port.Service == only {
-				ports = append(ports, p)
+		for _, port := range proxy.Ports {
+			if s := port.Route.Port.Service; only == (lb.Name{}) || s == lb.StoredName(only) || s == lb.DerivedName(only) {
+				ports = append(ports, port)
 			}
 		}
 	}
@@ -185,9 +188,8 @@ func printL7Stats(e *cli.Env, l *api.L7, only lb.Name, f render.Format) error {
 		return fmt.Errorf("service %s does not use L7 load balancing on this node, or the proxy is not running: see clustermesh l7 list", only)
 	}
 	if f != render.FormatTable {
-		return render.Encode(e.Out, f, ports, false)
+		return render.Encode(p.W, f, ports, false)
 	}
-	p := e.Printer()
 	t := render.NewTable("SERVICE", "REQUESTS", "IN FLIGHT", "RETRIES", "P50", "P99", "TCP", "CLUSTERS", "CODES")
 	for _, s := range ports {
 		t.Add(routeName(s.Route.Port), s.Stats.Requests, s.Stats.InFlight, s.Stats.Retries, latency(s.Stats.P50MS, s.Stats.Sample), latency(s.Stats.P99MS, s.Stats.Sample), s.Stats.TCP,
@@ -247,7 +249,8 @@ Use sampling for busy Services. Records are dropped if output falls behind, so r
 are never delayed. Query strings are omitted because they may contain secrets.`,
 		Example: `  clustermesh l7 tap default/shop --node east/node1
   clustermesh l7 tap default/shop --sample 1 -o json`,
-		Args: cobra.ExactArgs(1),
+		Args:              cobra.ExactArgs(1),
+		ValidArgsFunction: e.CompleteServices(""),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			service, err := serviceName(args[0])
 			if err != nil {
@@ -261,7 +264,9 @@ are never delayed. Query strings are omitted because they may contain secrets.`,
 				return err
 			}
 			defer c.Close()
-			return tapL7(cmd.Context(), e, c.TapL7(cmd.Context(), service, percent), f)
+			p := e.Printer()
+			p.Rename = cli.ShowImports(cmd.Context(), c)
+			return tapL7(cmd.Context(), p, c.TapL7(cmd.Context(), service, percent), f)
 		},
 	}
 	e.OutputFlag(cmd, &f)
@@ -269,8 +274,7 @@ are never delayed. Query strings are omitted because they may contain secrets.`,
 	return cmd
 }
 
-func tapL7(ctx context.Context, e *cli.Env, records iter.Seq2[state.TapRecord, error], f render.Format) error {
-	p := e.Printer()
+func tapL7(ctx context.Context, p *render.Printer, records iter.Seq2[state.TapRecord, error], f render.Format) error {
 	for r, err := range records {
 		switch {
 		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
@@ -278,7 +282,7 @@ func tapL7(ctx context.Context, e *cli.Env, records iter.Seq2[state.TapRecord, e
 		case err != nil:
 			return err
 		case f != render.FormatTable:
-			if err := render.Encode(e.Out, f, r, true); err != nil {
+			if err := render.Encode(p.W, f, r, true); err != nil {
 				return err
 			}
 		default:

@@ -24,7 +24,7 @@ func NewServiceCommand(e *cli.Env) *cobra.Command {
 }
 
 func newServiceListCommand(e *cli.Env) *cobra.Command {
-	return cli.Query[[]api.Service]{
+	cmd := cli.Query[[]api.Service]{
 		Use:     "list",
 		Short:   "List Services, merged across clusters",
 		Example: "  clustermesh service list --node east/node1\n  clustermesh service list cart -n shop --watch",
@@ -32,12 +32,23 @@ func newServiceListCommand(e *cli.Env) *cobra.Command {
 		Watch:   (*api.Client).WatchServices,
 		Print:   printServices,
 		Filter: func(all []api.Service, only cli.Selection) []api.Service {
-			return slices.DeleteFunc(all, func(s api.Service) bool { return !only.Matches(s.Name.String()) })
+			if name := lb.ParseName(only.Name); name.Namespace != "" {
+				only.Name = name.String()
+			}
+			return slices.DeleteFunc(all, func(s api.Service) bool {
+				shown := s.ShownName().String()
+				return !slices.ContainsFunc([]string{s.Name.String(), shown, strings.TrimSuffix(shown, lb.ImportSuffix)}, only.Matches)
+			})
 		},
 	}.Command(e)
+	cmd.ValidArgsFunction = e.CompleteServices("")
+	return cmd
 }
 
 func printServices(p *render.Printer, services []api.Service) {
+	slices.SortStableFunc(services, func(a, b api.Service) int {
+		return strings.Compare(a.ShownName().String(), b.ShownName().String())
+	})
 	p.Table(ServiceTable(services))
 	if shares := sharesTable(services); len(shares.Rows) > 0 {
 		p.Printf("\n")
@@ -55,6 +66,7 @@ func sharesTable(services []api.Service) *render.Table {
 			if f.Serving == nil {
 				continue
 			}
+			f.ServicePort.Service = lb.ShownName(f.ServicePort.Service, s.Import)
 			row := [3]string{f.ServicePort.String(), "L4", f.Serving.String()}
 			if f.L7 || f.L7Target.IsValid() {
 				row[1] = "L7"
@@ -76,7 +88,7 @@ func ServiceTable(services []api.Service) *render.Table {
 	t := render.NewTable("SERVICE", "FRONTEND", "OWNER", "DECLARED BY", "AFFINITY", "L7", "BACKENDS", "STATUS")
 	for _, s := range services {
 		if len(s.Frontends) == 0 {
-			t.Add(s.Name, "", "", declarers(s), "", "", len(s.Backends), "")
+			t.Add(s.ShownName(), "", "", declarers(s), "", "", len(s.Backends), "")
 		}
 		for _, f := range s.Frontends {
 			affinity, algorithm := balancing(s, f)
@@ -84,7 +96,7 @@ func ServiceTable(services []api.Service) *render.Table {
 			if f.Outside {
 				address += " external" + render.SourcesSuffix(string(f.Sources))
 			}
-			t.Add(s.Name, address, f.Cluster, declarers(s), affinity, algorithm,
+			t.Add(s.ShownName(), address, f.Cluster, declarers(s), affinity, algorithm,
 				backendCounts(s.Backends, f.ServicePort), render.RowStatus(worstStatus(f, s.Backends))+accessSuffix(s, f))
 		}
 	}
@@ -131,9 +143,14 @@ func balancing(s api.Service, f api.Frontend) (clusters string, algorithm lb.L7A
 func declarers(s api.Service) string {
 	var parts []string
 	for _, d := range s.Declared {
-		if d.Global {
+		switch _, derived := d.DerivedOf(); {
+		case derived && d.Shared:
+			parts = append(parts, d.Cluster+" (export)")
+		case derived:
+			parts = append(parts, d.Cluster+" (import)")
+		case d.Global:
 			parts = append(parts, d.Cluster+" (global)")
-		} else {
+		default:
 			parts = append(parts, d.Cluster)
 		}
 	}

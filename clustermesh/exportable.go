@@ -1,0 +1,39 @@
+package clustermesh
+
+import (
+	"github.com/cilium/statedb"
+
+	"causeway/identity"
+	"causeway/lb"
+)
+
+// backendCheck returns the check that peers apply to this cluster's backends.
+func (e *Exporter) backendCheck(read statedb.ReadTxn) func(lb.Backend) error {
+	nodes := e.Tables.KnownNodes(read)
+	if e.Cluster.ByAddress() {
+		return func(b lb.Backend) error { return checkPodBackend(nodes, b) }
+	}
+	return identity.Channel{Cluster: e.Cluster.Name, ID: e.Cluster.ID, PodCIDRs: e.Cluster.PodCIDRs, Nodes: nodes}.CheckBackend
+}
+
+// Unexportable returns why one of a service's backends cannot be exported, or nil.
+// It works on any node, not only the leader.
+func (e *Exporter) Unexportable(read statedb.ReadTxn, name lb.Name) error {
+	check := e.backendCheck(read)
+	for b := range e.Tables.EachBackendFrom(read, e.Cluster.Name, name) {
+		if err := check(b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// omitsBackends reports whether one of a service's slices was published incomplete.
+func (x *export) omitsBackends(name lb.Name) bool {
+	for slice := range x.shared[name] {
+		if x.problems[item{name, slice}] != nil {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,28 @@
+package cli
+
+import (
+	"context"
+
+	"causeway/agent/api"
+	"causeway/cmd/clustermesh/internal/render"
+
+	"github.com/spf13/cobra"
+)
+
+// ShowImports returns a function for [render.Printer.Rename], which gives
+// multi-cluster services their own names.
+func ShowImports(ctx context.Context, c *api.Client) func(string) string {
+	var names api.ImportNames
+	return func(text string) string { return names.Show(ctx, c, text) }
+}
+
+// CompleteServices completes a prefix and the NAMESPACE/NAME of a Service.
+func (e *Env) CompleteServices(prefix string) completion {
+	return completeFirst(e, func(ctx context.Context, c *api.Client) (words []cobra.Completion, err error) {
+		services, err := c.Services(ctx)
+		for _, s := range services {
+			words = append(words, prefix+render.Printable(s.ShownName().String()))
+		}
+		return words, err
+	})
+}
