@@ -11,6 +11,7 @@ import (
 	"causeway/agent/services"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
+	"causeway/internal/trust/nodeapi"
 	"causeway/internal/wait"
 	"causeway/k8s"
 )
@@ -28,6 +29,7 @@ type exportPart struct {
 	policies    *policiesPart
 	boot        *bootPart
 	departed    *departedPart
+	credentials *credentialsPart
 	gatewayRows *gatewayRowsPart
 	gossip      *gossipPart `start:"later"`
 
@@ -59,6 +61,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	})
 	r.api.Unexportable = p.exporter.Unexportable
 	r.Report(api.ProblemExport, func() []string { return exporterProblems(p.exporter.State()) })
+	r.Report(api.ProblemImport, p.exporter.LeaderProblems)
 	r.Go(p.exporter.Run)
 	return nil
 }
@@ -88,16 +91,19 @@ func (p *exportPart) lead(ctx context.Context) {
 	tasks.Go(func() error { return p.policies.enforcer.Lead(ctx) })
 	tasks.Go(func() error { p.boot.recordShared(ctx, p.policies.enforcer.Shared); return nil })
 	tasks.Go(func() error { return p.departed.removeDeleted(ctx) })
-	tasks.Go(func() error {
-		return p.kubernetes.source.Mirror(ctx, k8s.MirrorConfig{
-			View: p.services.balancer.View, Settled: p.store.channels.Settled, Changed: p.settledChanged[0],
-		})
-	})
-	tasks.Go(func() error {
-		return p.kubernetes.source.Multicluster(ctx, k8s.MirrorConfig{
-			View: p.services.balancer.View, Settled: p.store.channels.Settled, Changed: p.settledChanged[1],
-		})
-	})
+	mirror := k8s.MirrorConfig{
+		View: p.services.balancer.View, Settled: p.store.channels.Settled, Report: p.exporter.SetLeaderProblems,
+		Unconfirmed: func() bool { return !p.store.etcd.Status().Connected },
+	}
+	if p.credentials.nodeAPI != nil {
+		controller := &nodeapi.Exchange{Client: p.credentials.nodeAPI, Service: k8s.MirrorService}
+		defer controller.Close()
+		mirror.Controller = controller.Do
+	}
+	imports := mirror
+	mirror.Changed, imports.Changed = p.settledChanged[0], p.settledChanged[1]
+	tasks.Go(func() error { return p.kubernetes.source.Mirror(ctx, mirror) })
+	tasks.Go(func() error { return p.kubernetes.source.Multicluster(ctx, imports) })
 	if err := tasks.Wait(); err != nil {
 		p.log.Error("failed to publish other clusters' state to Kubernetes", "error", err)
 	}

@@ -166,6 +166,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&export, exportPart{
 			cfg: cfg, log: log, tables: tables, store: &store, services: &services, kubernetes: &kubernetes,
 			policies: &policies, departed: &departed, gossip: &gossip, boot: &boot, gatewayRows: &gatewayRows,
+			credentials: &credentials,
 		}),
 		&gatewayObjectsPart{
 			cfg: cfg, log: log, tables: tables, store: &store, gatewayRows: &gatewayRows, gatewayPath: &gatewayPath,

@@ -50,6 +50,8 @@ type leadership struct {
 	// previous term.
 	Term  uint64    `json:"term"`
 	Since time.Time `json:"since"`
+	// Problems is only in termKey; see SetLeaderProblems.
+	Problems []string `json:"problems,omitempty"`
 
 	revision int64
 }
@@ -75,9 +77,10 @@ func decodeLeadership(e kv.Entry) leadership {
 
 // election is an agent's view of the election.
 type election struct {
-	known  bool
-	leader leadership // revision is 0 if there is no leader
-	term   uint64     // highest term seen, even if etcd has since lost its data
+	known    bool
+	leader   leadership // revision is 0 if there is no leader
+	term     uint64     // highest term seen, even if etcd has since lost its data
+	problems []string   // from termKey
 }
 
 // apply applies watch events for the election keys.
@@ -88,6 +91,9 @@ func (e *election) apply(batch kv.Batch) {
 		if ev.Kind == kv.EventPut {
 			l = decodeLeadership(ev.Entry)
 			e.term = max(e.term, l.Term)
+		}
+		if ev.Key == termKey {
+			e.problems = l.Problems
 		}
 		// Ignore late events about a leader that preceded this agent.
 		if ev.Key == leaderKey && (batch.Listed || ev.Revision > e.leader.revision) {
@@ -184,6 +190,7 @@ func (e *Exporter) updateLeaderState() {
 	defer e.mu.Unlock()
 	l := e.election.leader
 	e.state.Leader, e.state.Since = l.Node, l.Since
+	e.leaderProblems = e.election.problems
 	if l.Node != "" && l.Node != e.Node {
 		e.state.LastError = "" // only the leader reports errors
 	}
@@ -237,6 +244,8 @@ func (e *Exporter) serve(ctx context.Context, held *kv.Held, term uint64, electi
 	leading, end := context.WithCancel(ctx)
 	var besides sync.WaitGroup
 	if e.Meanwhile != nil {
+		elected := e.election.leader
+		besides.Go(func() { e.shareProblems(leading, elected) })
 		besides.Go(func() { e.Meanwhile(leading) })
 	}
 	err := e.lead(ctx, held, term, elections)
@@ -275,5 +284,5 @@ func (e *Exporter) checkStore(ctx context.Context) error {
 func (e *Exporter) setState(s ExporterState) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.state, e.observations, e.relisted = s, nil, false
+	e.state, e.observations, e.relisted, e.leaderProblems = s, nil, false, nil
 }

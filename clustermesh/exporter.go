@@ -49,8 +49,9 @@ type Exporter struct {
 	// wake is signaled by Observe.
 	wake chan struct{}
 
-	mu    sync.Mutex
-	state ExporterState
+	mu             sync.Mutex
+	state          ExporterState
+	leaderProblems []string
 	// observations holds the unprocessed etcd changes observed while this agent
 	// leads. relisted is true if a listing may have hidden some changes.
 	observations []observation

@@ -55,6 +55,9 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 	if err := c.startTLSInspection(ctx, tasks); err != nil {
 		return err
 	}
+	if err := c.startMirror(ctx, tasks); err != nil {
+		return err
+	}
 	listener, err := nodeapi.Listen(ctx, c.NodeAPI.Address)
 	if err != nil {
 		return fmt.Errorf("node API: %w", err)

@@ -8,7 +8,7 @@ import (
 
 func TestCiliumSeesOnlyLocalEndpoints(t *testing.T) {
 	name := lb.Name{Namespace: "web", Name: "derived"}
-	slices := mirrorSlices(name, "uid", "shop", []mirrorEndpoint{
+	slices := mirrorSlices(mirrorOwner{name: name, imported: "shop"}, []mirrorEndpoint{
 		{Backend: inWest(name, "10.2.0.5", "a")}, {Backend: inWest(name, "10.1.0.5", "b"), local: true},
 	})
 	before := map[string]uint64{}

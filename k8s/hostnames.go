@@ -20,6 +20,9 @@ func withoutOwnNames(endpoints []mirrorEndpoint, own []lb.Backend, before map[st
 	for i, e := range endpoints {
 		if e.Hostname != "" && (ours[e.Hostname] || before[e.Hostname]) {
 			taken[e.Hostname], endpoints[i].Hostname = true, ""
+			if e.Endpoint != "" { // CoreDNS's endpoint_pod_names falls back to the pod's name.
+				endpoints[i].Endpoint += "-" + e.Cluster
+			}
 		}
 	}
 	return taken

@@ -1,25 +1,16 @@
 package k8s
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
-	"fmt"
-	"hash/fnv"
 	"maps"
-	"net/netip"
 	"slices"
-	"strings"
+	"sync"
 	"time"
 
 	"github.com/cilium/statedb"
-	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
-	"k8s.io/apimachinery/pkg/types"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/clustermesh/table"
@@ -37,22 +28,33 @@ const LabelSourceCluster = v1beta1.LabelSourceCluster
 const ExportedBy = "export." + ManagedBy
 
 const (
-	// mirrorResyncInterval is the interval between full resyncs with the API
-	// server, which repair external changes.
-	mirrorResyncInterval = 5 * time.Minute
+	// repairInterval limits how often other writers' changes are reverted. A leader
+	// without etcd may have a successor, so it mostly lets that one win.
+	repairInterval            = time.Second
+	unconfirmedRepairInterval = time.Minute
 	// Bounds of the exponential backoff after a failed write.
 	mirrorRetry    = 200 * time.Millisecond
-	mirrorRetryMax = 30 * time.Second
+	mirrorRetryMax = 5 * time.Second
 )
 
 // MirrorConfig provides the agent state that Mirror and Multicluster need.
 type MirrorConfig struct {
 	View func(statedb.ReadTxn, lb.Name) lb.ServiceView
 	// Settled reports whether another cluster is fully synced or is not a peer.
-	// Until then, its mirrored objects are left unchanged.
+	// Until then, only the readiness of its mirrored endpoints changes.
 	Settled func(cluster string) bool
 	// Changed is signaled when the result of Settled may have changed.
 	Changed <-chan struct{}
+
+	// The remaining fields are optional.
+
+	// Controller sends a request to the controller's [MirrorGuard]. Without it, the
+	// agent needs write access to all Services and EndpointSlices.
+	Controller func(ctx context.Context, request []byte) ([]byte, error)
+	// Unconfirmed reports whether this agent would not notice its replacement.
+	Unconfirmed func() bool
+	// Report gets all lasting failures of both when they change. It must not block.
+	Report func(problems []string)
 }
 
 // Mirror writes the remote endpoints of this cluster's global services as
@@ -63,57 +65,57 @@ type MirrorConfig struct {
 // Agents do not treat mirrored slices as backends. Mirror also writes slices for
 // the local endpoints of multi-cluster services, and those are backends.
 func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
-	t := s.cfg.Tables
-	m := &mirror{Source: s, cfg: cfg, dirty: map[lb.Name]struct{}{}, ownNames: map[lb.Name]map[string]bool{}}
-	quarantined := map[identity.NodeName]bool{}
-	markAll := func(read statedb.ReadTxn) error {
-		m.markAll(read)
+	m := &mirror{
+		source: s, tables: s.cfg.Tables, cfg: cfg, writer: mirrorWriter{direct: s.mcs, controller: cfg.Controller},
+		wake: make(chan struct{}, 1), dirty: map[lb.Name]struct{}{}, damaged: map[lb.Name]struct{}{},
+		failed: map[lb.Name]struct{}{}, ownNames: map[lb.Name]map[string]bool{},
+		nodes: map[string]map[string]nodeUse{}, failures: writeFailures{},
+	}
+	join := func(m *mirror) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.activeMirror = m
+	}
+	join(m)
+	defer join(nil)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() { m.watchSlices(ctx) })
+	return table.NewFollow(m.tables, m.inputs()...).Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
+		return m.step(ctx, read), nil
+	})
+}
+
+func (m *mirror) inputs() []table.Input {
+	t := m.tables
+	mark := func(name lb.Name) error {
+		m.dirty[name] = struct{}{}
 		return nil
 	}
-	follow := table.NewFollow(t, append(table.OnTrustedLabels(t, markAll),
-		table.When(func() <-chan struct{} { return cfg.Changed }, markAll),
-		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
-			m.dirty[s.Name] = struct{}{}
-			return nil
-		}),
+	return append(table.OnTrustedLabels(t, m.markAll),
+		table.When(func() <-chan struct{} { return m.cfg.Changed }, m.markAll),
+		table.When(func() <-chan struct{} { return m.wake }, m.takeEvents),
+		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error { return mark(s.Name) }),
 		table.Each(t.Backends, func(_ statedb.ReadTxn, b lb.Backend, _ bool) error {
-			m.dirty[b.Service] = struct{}{}
-			if b.Cluster == s.cfg.Cluster {
+			if b.Cluster == m.source.cfg.Cluster {
 				m.dirty[lb.DerivedName(b.Service)] = struct{}{}
 			}
-			return nil
+			return mark(b.Service)
 		}),
-		table.Each(t.Targets, func(_ statedb.ReadTxn, target lb.Target, _ bool) error { // targets reflect node liveness
-			m.dirty[target.Port.Service] = struct{}{}
-			return nil
+		// Frontends change with the clusters' RTTs and labels.
+		table.Each(t.Frontends, func(_ statedb.ReadTxn, f lb.Frontend, _ bool) error { return mark(f.ServicePort.Service) }),
+		table.Each(t.Nodes, func(read statedb.ReadTxn, n identity.Node, gone bool) error {
+			return m.onNode(read, n.NodeName(), gone)
 		}),
 		table.Each(t.Liveness, func(read statedb.ReadTxn, l identity.Liveness, gone bool) error {
-			// The targets do not follow gossip where this node's own probes override it.
-			name, down := l.NodeName(), !gone && l.QuarantinedByGossip()
-			if down == quarantined[name] {
-				return nil
-			}
-			if quarantined[name] = down; !down {
-				delete(quarantined, name)
-			}
-			for _, target := range t.TargetsAt(read, name) {
-				m.dirty[target.Object.Port.Service] = struct{}{}
-			}
-			return nil
+			return m.onNode(read, l.NodeName(), gone)
 		}),
-	)...)
-	compare, retry := time.Now().Add(mirrorResyncInterval), backoff{}
-	return follow.Run(ctx, func(read statedb.ReadTxn) (again time.Time, err error) {
-		if now := time.Now(); !now.Before(compare) {
-			m.existing, compare = nil, now.Add(mirrorResyncInterval)
-		}
-		if err := m.step(ctx, read); err != nil && ctx.Err() == nil {
-			s.cfg.Log.Warn("failed to mirror some endpoints of other clusters; will retry", "error", err)
-			return retry.next(), nil
-		}
-		retry = backoff{}
-		return compare, nil
-	})
+		table.Each(t.Reaches, func(read statedb.ReadTxn, r identity.Reach, _ bool) error { return m.onCluster(read, r.Cluster) }),
+		table.Each(t.Drains, func(read statedb.ReadTxn, d identity.Drain, _ bool) error { return m.onCluster(read, d.Cluster) }),
+		table.Each(t.Peers, func(read statedb.ReadTxn, p table.Peer, _ bool) error { return m.onCluster(read, p.Name) }),
+	)
 }
 
 // backoff is the exponential delay between write attempts.
@@ -127,320 +129,176 @@ func (b *backoff) next() time.Time {
 
 // mirror holds the state of Mirror.
 type mirror struct {
-	*Source
-	cfg MirrorConfig
+	source *Source
+	tables *table.Tables
+	cfg    MirrorConfig
+	writer mirrorWriter
 	// existing holds the existing EndpointSlices by service and name. It is nil
-	// until they are listed.
-	existing map[lb.Name]map[string]mirrored
-	dirty    map[lb.Name]struct{}
+	// until they are listed. serviceOf has each one's service.
+	existing  map[lb.Name]map[string]mirrored
+	serviceOf map[lb.Name]lb.Name
+	// dirty services are reconciled at once, those that another writer has damaged
+	// some time after the last repair, and failed ones at retryAt.
+	dirty, damaged, failed map[lb.Name]struct{}
+	repaired, retryAt      time.Time
+	retry                  backoff
 	// ownNames holds the hostnames that both the local and a remote cluster use.
 	ownNames map[lb.Name]map[string]bool
+	// nodes is keyed by cluster and node.
+	nodes map[string]map[string]nodeUse
+	// wake is signaled when there are events.
+	wake chan struct{}
+
+	// Source.mu guards the remaining fields.
+
+	events   mirrorEvents
+	failures writeFailures
 }
 
-// mirrored summarizes an existing EndpointSlice.
-type mirrored struct {
-	cluster string
-	hash    uint64 // see hashOf
+// sliceFailures needs Source.mu. m may be nil.
+func (m *mirror) sliceFailures() writeFailures {
+	if m == nil {
+		return nil
+	}
+	return m.failures
 }
 
-// step reconciles the dirty services' EndpointSlices. Services that fail stay
-// dirty.
-func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) error {
+// step reconciles the services that are due, and returns when to look for more.
+func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) (again time.Time) {
 	if m.existing == nil {
-		if err := m.list(ctx); err != nil {
-			return err
-		}
-		m.markAll(read)
+		return again
 	}
+	now, interval := time.Now(), repairInterval
+	if len(m.damaged) > 0 && m.cfg.Unconfirmed != nil && m.cfg.Unconfirmed() {
+		interval = unconfirmedRepairInterval
+	}
+	if len(m.damaged) > 0 && now.Sub(m.repaired) >= interval {
+		maps.Copy(m.dirty, m.damaged)
+		clear(m.damaged)
+		m.repaired = now
+	}
+	retrying := !now.Before(m.retryAt)
+	if retrying {
+		maps.Copy(m.dirty, m.failed)
+	}
+	if err := m.reconcileDirty(ctx, read); err != nil && retrying && ctx.Err() == nil {
+		m.source.cfg.Log.Warn("failed to mirror some endpoints of other clusters; will retry", "error", err)
+		m.retryAt = m.retry.next()
+	}
+	if len(m.failed) == 0 {
+		m.retry, m.retryAt = backoff{}, time.Time{}
+	}
+	if len(m.damaged) > 0 {
+		return now.Add(repairInterval)
+	}
+	return m.retryAt
+}
+
+func (m *mirror) reconcileDirty(ctx context.Context, read statedb.ReadTxn) error {
 	var errs []error
+	s := m.source
 	for name := range m.dirty {
-		if err := m.reconcile(ctx, read, name); err != nil {
-			errs = append(errs, err)
-			if apierrors.ReasonForError(err) == metav1.StatusReasonUnknown {
-				break // the API server is unreachable
+		view, of := m.cfg.View(read, name), mirrorOwner{name: name}
+		if local := view.Of(view.Self); local != nil {
+			if exported, derived := local.DerivedOf(); derived {
+				of.imported = exported.Name
 			}
-			continue
 		}
-		delete(m.dirty, name)
+		err := m.reconcile(ctx, read, view, of)
+		if ctx.Err() != nil {
+			break
+		}
+		s.mu.Lock()
+		if m.failures.note(s, name, of.imported, err) {
+			if reportFailures(s, m.cfg); s.activeMulticluster != nil {
+				s.activeMulticluster.mark(name) // for its conditions
+			}
+		}
+		s.mu.Unlock()
+		if err == nil {
+			delete(m.dirty, name)
+			delete(m.failed, name)
+		} else if errs = append(errs, err); !isRejection(err) {
+			break
+		}
 	}
+	maps.Copy(m.failed, m.dirty)
+	clear(m.dirty)
 	return errors.Join(errs...)
 }
 
 // markAll marks every service dirty, including deleted ones.
-func (m *mirror) markAll(read statedb.ReadTxn) {
-	for row := range m.Source.cfg.Tables.Services.All(read) {
+func (m *mirror) markAll(read statedb.ReadTxn) error {
+	for row := range m.tables.Services.All(read) {
 		m.dirty[row.Object.Name] = struct{}{}
 	}
 	for name := range m.existing {
 		m.dirty[name] = struct{}{}
 	}
-}
-
-// list loads the existing EndpointSlices from the API server.
-func (m *mirror) list(ctx context.Context) error {
-	have := map[lb.Name]map[string]mirrored{}
-	options := metav1.ListOptions{
-		LabelSelector: fmt.Sprintf("%s in (%s,%s)", discoveryv1.LabelManagedBy, ManagedBy, ExportedBy), Limit: 500,
-	}
-	for {
-		var page discoveryv1.EndpointSliceList
-		if err := m.slices.Get().Resource("endpointslices").VersionedParams(&options, metav1.ParameterCodec).
-			Do(ctx).Into(&page); err != nil {
-			return err
-		}
-		for i := range page.Items {
-			m.note(have, &page.Items[i])
-		}
-		if options.Continue = page.Continue; options.Continue == "" {
-			m.existing = have
-			return nil
-		}
-	}
-}
-
-func (m *mirror) note(have map[lb.Name]map[string]mirrored, s *discoveryv1.EndpointSlice) {
-	name := lb.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
-	if have[name] == nil {
-		have[name] = map[string]mirrored{}
-	}
-	have[name][s.Name] = mirrored{s.Labels[LabelSourceCluster], hashOf(s)}
-}
-
-// reconcile reconciles a service's EndpointSlices, writing only those that differ.
-func (m *mirror) reconcile(ctx context.Context, read statedb.ReadTxn, name lb.Name) error {
-	m.mu.Lock()
-	owner, known := m.services.known[name]
-	m.mu.Unlock()
-	want := map[string]*discoveryv1.EndpointSlice{}
-	if known {
-		want = m.desired(read, name, owner)
-	}
-	for _, key := range slices.Sorted(maps.Keys(want)) {
-		if m.existing[name][key].hash == hashOf(want[key]) {
-			continue
-		}
-		written, err := m.apply(ctx, want[key])
-		if err != nil {
-			return fmt.Errorf("EndpointSlice %s/%s: %w", name.Namespace, key, err)
-		}
-		m.note(m.existing, written)
-	}
-	for _, key := range slices.Sorted(maps.Keys(m.existing[name])) {
-		from := m.existing[name][key].cluster
-		if want[key] != nil || known && !m.settled(from) && m.cfg.View(read, name).Boundary.Admits(from) {
-			continue
-		}
-		err := m.slices.Delete().Namespace(name.Namespace).Resource("endpointslices").Name(key).Do(ctx).Error()
-		if err != nil && !apierrors.IsNotFound(err) {
-			return fmt.Errorf("EndpointSlice %s/%s: %w", name.Namespace, key, err)
-		}
-		delete(m.existing[name], key)
-	}
-	if len(m.existing[name]) == 0 {
-		delete(m.existing, name)
-		delete(m.ownNames, name)
-	}
+	clear(m.nodes) // This drops the deleted services.
 	return nil
 }
 
-// settled reports whether the tables have all endpoints of a cluster.
-func (m *mirror) settled(cluster string) bool {
-	return cluster == m.Source.cfg.Cluster || m.cfg.Settled(cluster)
+// reconcile reconciles a service's EndpointSlices, writing only those that differ.
+// It goes on after a rejection: a quota must not keep dead endpoints ready.
+func (m *mirror) reconcile(ctx context.Context, read statedb.ReadTxn, view lb.ServiceView, of mirrorOwner) (rejected error) {
+	name := of.name
+	m.source.mu.Lock()
+	of.uid, of.labels = m.source.services.known[name], m.source.services.labels[name]
+	m.source.mu.Unlock()
+	var want map[string]*discoveryv1.EndpointSlice
+	if of.uid != "" {
+		want = m.desired(read, view, of)
+	}
+	for _, key := range writeOrder(want, m.existing[name]) {
+		err := m.write(ctx, lb.Name{Namespace: name.Namespace, Name: key}, want[key])
+		if err != nil && !isRejection(err) {
+			return err
+		}
+		rejected = cmp.Or(rejected, err)
+	}
+	if len(m.existing[name]) == 0 {
+		delete(m.ownNames, name)
+	}
+	return rejected
 }
 
-// desired returns a service's desired EndpointSlices.
-func (m *mirror) desired(read statedb.ReadTxn, name lb.Name, owner types.UID) map[string]*discoveryv1.EndpointSlice {
-	view, t := m.cfg.View(read, name), m.Source.cfg.Tables
-	clusters := lb.MirroredClusters(view)
-	var endpoints []mirrorEndpoint
-	var own []lb.Backend
-	if len(clusters) > 0 { // Few services are mirrored, and scanning backends is expensive.
-		for _, b := range t.BackendsOf(read, name) {
-			if b.Cluster == view.Self {
-				own = append(own, b)
-			} else if slices.Contains(clusters, b.Cluster) && m.cfg.Settled(b.Cluster) {
-				down := t.QuarantinedByGossip(read, identity.NodeName{Cluster: b.Cluster, Node: b.Node})
-				if b, ok := view.Of(b.Cluster).Mirrored(b); ok {
-					endpoints = append(endpoints, mirrorEndpoint{Backend: b, down: down})
-				}
-			}
+// writeOrder returns the names of the slices that differ. Those with a ready endpoint
+// come first, so that a failover never leaves none.
+func writeOrder(want map[string]*discoveryv1.EndpointSlice, has map[string]mirrored) []string {
+	var first, last []string
+	for _, key := range slices.Sorted(maps.Keys(want)) {
+		switch s := want[key]; {
+		case has[key].hash == hashOf(s):
+		case slices.ContainsFunc(s.Endpoints, func(e discoveryv1.Endpoint) bool { return value(e.Conditions.Ready) }):
+			first = append(first, key)
+		default:
+			last = append(last, key)
 		}
 	}
-	imported := ""
-	if derived := view.Of(m.Source.cfg.Cluster); derived != nil {
-		if of, ok := derived.DerivedOf(); ok {
-			imported = of.Name
-			for _, b := range lb.ExportedBackends(derived, t.BackendsOf(read, of)) {
-				endpoints = append(endpoints, mirrorEndpoint{
-					Backend: b, local: true, object: m.Source.names.object(b.Node),
-				})
-			}
+	for _, key := range slices.Sorted(maps.Keys(has)) {
+		if want[key] == nil {
+			last = append(last, key)
 		}
 	}
-	if imported == "" && len(endpoints) > 0 { // Names in clusterset.local include the cluster.
-		m.ownNames[name] = withoutOwnNames(endpoints, own, m.ownNames[name])
-	}
-	want := mirrorSlices(name, owner, imported, endpoints)
-	if m.Source.cfg.Cilium {
-		hideFromCilium(want)
-	}
-	return want
+	return append(first, last...)
 }
 
-// apply creates or updates an EndpointSlice by server-side apply, and returns
-// the result.
-func (m *mirror) apply(ctx context.Context, s *discoveryv1.EndpointSlice) (*discoveryv1.EndpointSlice, error) {
-	var body bytes.Buffer
-	if err := json.NewEncoder(&body).Encode(s); err != nil {
-		return nil, err
+// write applies a slice, or deletes it if want is nil.
+func (m *mirror) write(ctx context.Context, name lb.Name, want *discoveryv1.EndpointSlice) error {
+	if want == nil {
+		err := m.writer.remove(ctx, "endpointslices", name)
+		if err == nil {
+			m.forget(name)
+		}
+		return err
 	}
 	var written discoveryv1.EndpointSlice
-	force := true
-	err := m.slices.Patch(types.ApplyPatchType).Namespace(s.Namespace).Resource("endpointslices").Name(s.Name).
-		VersionedParams(&metav1.PatchOptions{FieldManager: ManagedBy, Force: &force}, metav1.ParameterCodec).
-		Body(body.Bytes()).Do(ctx).Into(&written)
-	return &written, err
-}
-
-// mirrorEndpoint is a backend to mirror.
-type mirrorEndpoint struct {
-	lb.Backend
-	down  bool // its node is down
-	local bool // it is in the local cluster
-	// object is a local backend's Node name in Kubernetes, if that differs from
-	// Node.
-	object string
-}
-
-// mirrorSlices returns a service's mirrored EndpointSlices by name. There is one
-// per stored slice, family and set of ports, so each has at most 100 endpoints, and
-// an endpoint never moves when others change. The Service owns them, so they are
-// deleted with it. For a derived Service, imported names the multi-cluster service.
-func mirrorSlices(
-	service lb.Name, owner types.UID, imported string, endpoints []mirrorEndpoint,
-) map[string]*discoveryv1.EndpointSlice {
-	out := map[string]*discoveryv1.EndpointSlice{}
-	slices.SortFunc(endpoints, func(a, b mirrorEndpoint) int { return a.Address.Compare(b.Address) })
-	for _, e := range endpoints {
-		name := mirrorName(service, e.Backend)
-		s := out[name]
-		if s == nil {
-			s = &discoveryv1.EndpointSlice{
-				TypeMeta: metav1.TypeMeta{APIVersion: discoveryv1.SchemeGroupVersion.String(), Kind: "EndpointSlice"},
-				ObjectMeta: metav1.ObjectMeta{
-					Namespace: service.Namespace, Name: name,
-					Labels: map[string]string{
-						discoveryv1.LabelServiceName: service.Name, discoveryv1.LabelManagedBy: ManagedBy,
-						LabelSourceCluster: e.Cluster,
-					},
-					OwnerReferences: []metav1.OwnerReference{
-						{APIVersion: "v1", Kind: "Service", Name: service.Name, UID: owner},
-					},
-				},
-				AddressType: addressType(e.Address),
-				Ports:       mirrorPorts(e.Ports),
-			}
-			if imported != "" {
-				s.Labels[v1beta1.LabelServiceName] = imported
-			}
-			if e.local {
-				s.Labels[discoveryv1.LabelManagedBy] = ExportedBy
-			}
-			out[name] = s
-		}
-		ready, serving, terminating := !e.down && !e.Terminating, !e.down, e.Terminating
-		endpoint := discoveryv1.Endpoint{
-			Addresses:  []string{e.Address.String()},
-			Conditions: discoveryv1.EndpointConditions{Ready: &ready, Serving: &serving, Terminating: &terminating},
-		}
-		if imported != "" {
-			e.Hostname = importedName(e.Backend)
-		}
-		if e.Hostname != "" {
-			endpoint.Hostname = &e.Hostname
-		}
-		if e.local { // a remote node's name could be mistaken for a local one
-			endpoint.NodeName, endpoint.TargetRef = pointer(cmp.Or(e.object, e.Node)), podReference(e.Endpoint)
-		}
-		s.Endpoints = append(s.Endpoints, endpoint)
+	if err := m.writer.apply(ctx, "endpointslices", name, want, &written); err != nil {
+		return err
 	}
-	return out
-}
-
-// podReference returns a reference to the pod "namespace/name", or nil if
-// endpoint has another form.
-func podReference(endpoint string) *corev1.ObjectReference {
-	namespace, name, found := strings.Cut(endpoint, "/")
-	if !found {
-		return nil
-	}
-	return &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: name}
-}
-
-// pointer returns &v, or nil for the zero value.
-func pointer[T comparable](v T) *T {
-	var nothing T
-	if v == nothing {
-		return nil
-	}
-	return &v
-}
-
-func addressType(a netip.Addr) discoveryv1.AddressType {
-	if a.Is4() {
-		return discoveryv1.AddressTypeIPv4
-	}
-	return discoveryv1.AddressTypeIPv6
-}
-
-func mirrorPorts(ports []lb.BackendPort) []discoveryv1.EndpointPort {
-	out := []discoveryv1.EndpointPort{}
-	for _, p := range sortedPorts(ports) {
-		name, number, protocol := p.Name, int32(p.Port), corev1.Protocol(p.Protocol)
-		out = append(out, discoveryv1.EndpointPort{Name: &name, Port: &number, Protocol: &protocol})
-	}
-	return out
-}
-
-func sortedPorts(ports []lb.BackendPort) []lb.BackendPort {
-	return slices.SortedFunc(slices.Values(ports), func(a, b lb.BackendPort) int {
-		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Protocol, b.Protocol), cmp.Compare(a.Port, b.Port))
-	})
-}
-
-// mirrorName returns the name of the EndpointSlice that holds b.
-func mirrorName(service lb.Name, b lb.Backend) string {
-	hash := fnv.New64a()
-	fmt.Fprintf(hash, "%s\x00%s\x00%v", b.Slice, addressType(b.Address), sortedPorts(b.Ports))
-	return fmt.Sprintf("%s-%s-%016x", service.Name, b.Cluster, hash.Sum64())
-}
-
-// hashOf hashes the fields that mirrorSlices sets. The API server's defaulting
-// does not change the result.
-func hashOf(s *discoveryv1.EndpointSlice) uint64 {
-	hash := fnv.New64a()
-	put := func(format string, args ...any) { fmt.Fprintf(hash, format+"\x00", args...) }
-	put("%s %s %s %s",
-		s.AddressType, s.Labels[LabelSourceCluster], s.Labels[v1beta1.LabelServiceName], s.Labels[labelServiceProxy])
-	for _, o := range s.OwnerReferences {
-		put("%s", o.UID)
-	}
-	for _, p := range s.Ports {
-		put("%s %s %d", value(p.Name), value(p.Protocol), value(p.Port))
-	}
-	for _, e := range s.Endpoints {
-		c := e.Conditions
-		put("%s %s %t %t %t %s %s",
-			strings.Join(e.Addresses, ","), value(e.Hostname), value(c.Ready), value(c.Serving),
-			value(c.Terminating), value(e.NodeName), value(e.TargetRef).Name)
-	}
-	return hash.Sum64()
-}
-
-// value returns *p, or the zero value if p is nil.
-func value[T any](p *T) (v T) {
-	if p != nil {
-		v = *p
-	}
-	return v
+	s := mirroredOf(&written)
+	s.hash = hashOf(want) // Another write would not remove others' labels either.
+	m.remember(s)
+	return nil
 }

@@ -77,7 +77,7 @@ func TestMirrorSlices(t *testing.T) {
 		{"conditions", []mirrorEndpoint{{Backend: inWest(name, "10.2.0.5", "a", terminating)}, {Backend: inWest(name, "10.2.0.6", "a"), down: true}}, []string{"west: http=8080/TCP; 10.2.0.5 st; 10.2.0.6 "}},
 	} {
 		var list []discoveryv1.EndpointSlice
-		for key, s := range mirrorSlices(name, "uid", "", test.endpoints) {
+		for key, s := range mirrorSlices(mirrorOwner{name: name, uid: "uid"}, test.endpoints) {
 			if !strings.HasPrefix(key, "shop-west-") || s.Name != key || s.Namespace != "web" ||
 				s.OwnerReferences[0].UID != "uid" ||
 				s.Labels[discoveryv1.LabelServiceName] != "shop" || s.Labels[discoveryv1.LabelManagedBy] != ManagedBy ||
@@ -97,10 +97,12 @@ func TestMirror(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	api := startAPIServer(t)
 	h := newHarness(t, api, api.kubeconfig(t, adminToken)).run().waitSynced()
+	wantGuarded(t, h)
 	namespace := h.namespace("mirror")
 	name := lb.Name{Namespace: namespace, Name: "shop"}
 	services := api.client.CoreV1().Services(namespace)
 	object := plainService("shop")
+	object.Spec.Ports[0].Name = "http"
 	object.Annotations = map[string]string{lb.AnnotationGlobal: "true", lb.AnnotationSyncSlices: "true"}
 	made, err := services.Create(t.Context(), object, metav1.CreateOptions{})
 	if err != nil {
@@ -242,7 +244,10 @@ func TestMirror(t *testing.T) {
 	wait("north is gone", asItWas, asItWas)
 	settled.Store(true)
 	changed <- struct{}{}
-	wait("repaired", five, ends)
+	if err := eps.Delete(t.Context(), wait("repaired", five, ends)[0].Name, metav1.DeleteOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	wait("deleted under a leader", five, ends)
 
 	made.Annotations = map[string]string{lb.AnnotationGlobal: "true"}
 	if made, err = services.Update(t.Context(), made, metav1.UpdateOptions{}); err != nil {

@@ -3,6 +3,7 @@ package k8s
 import (
 	"context"
 	"errors"
+	"maps"
 	"time"
 
 	"github.com/cilium/statedb"
@@ -58,7 +59,10 @@ func (s *Source) Multicluster(ctx context.Context, cfg MirrorConfig) error {
 // keyed by the name of its derived Service.
 type multicluster struct {
 	*Source
-	cfg MirrorConfig
+	cfg    MirrorConfig
+	writer mirrorWriter
+	// failed holds the services to retry.
+	failed map[lb.Name]struct{}
 	// wake is signaled when a service becomes dirty.
 	wake chan struct{}
 
@@ -73,7 +77,8 @@ type multicluster struct {
 	namespaces map[string]bool
 	dirty      map[lb.Name]struct{}
 	// listed holds the kinds whose initial list is complete.
-	listed map[string]bool
+	listed   map[string]bool
+	failures writeFailures
 }
 
 func (s *Source) multicluster(ctx context.Context, cfg MirrorConfig) error {
@@ -81,12 +86,14 @@ func (s *Source) multicluster(ctx context.Context, cfg MirrorConfig) error {
 		Source: s, cfg: cfg, wake: make(chan struct{}, 1), exports: map[lb.Name]*v1beta1.ServiceExport{},
 		imports: map[lb.Name]*v1beta1.ServiceImport{},
 		objects: map[lb.Name]*corev1.Service{}, namespaces: map[string]bool{}, dirty: map[lb.Name]struct{}{},
-		listed: map[string]bool{},
+		listed: map[string]bool{}, failed: map[lb.Name]struct{}{}, failures: writeFailures{},
+		writer: mirrorWriter{direct: s.mcs, controller: cfg.Controller},
 	}
 	join := func(m *multicluster) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.activeMulticluster = m
+		reportFailures(s, cfg)
 	}
 	join(m)
 	defer join(nil)
@@ -270,46 +277,43 @@ func (m *multicluster) run(ctx context.Context) error {
 		}),
 	)
 	var retry backoff
-	return follow.Run(ctx, func(read statedb.ReadTxn) (again time.Time, err error) {
-		err = m.step(ctx, read)
-		switch {
+	var retryAt time.Time
+	return follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
+		retrying := !time.Now().Before(retryAt)
+		switch err := m.step(ctx, read, retrying); {
 		case errors.Is(err, errNotServed):
-			return again, err
-		case err != nil && ctx.Err() == nil:
+			return retryAt, err
+		case len(m.failed) == 0:
+			retry, retryAt = backoff{}, time.Time{}
+		case retrying && ctx.Err() == nil:
 			m.Source.cfg.Log.Warn("failed to reconcile some ServiceExports and ServiceImports; will retry",
 				"error", err)
-			return retry.next(), nil
+			retryAt = retry.next()
 		}
-		retry = backoff{}
-		return again, nil
+		return retryAt, nil
 	})
 }
 
-// step reconciles the dirty services, once all kinds have been listed. Services
-// that fail stay dirty.
-func (m *multicluster) step(ctx context.Context, read statedb.ReadTxn) error {
+// step reconciles the dirty services, and the failed ones if it is retrying, once
+// all kinds have been listed.
+func (m *multicluster) step(ctx context.Context, read statedb.ReadTxn, retrying bool) error {
 	m.mu.Lock()
-	var dirty map[lb.Name]struct{}
+	dirty := map[lb.Name]struct{}{}
 	if len(m.listed) == multiclusterKinds {
-		dirty, m.dirty = m.dirty, map[lb.Name]struct{}{}
+		dirty, m.dirty = m.dirty, dirty
 	}
 	m.mu.Unlock()
+	if retrying {
+		maps.Copy(dirty, m.failed)
+	}
+	maps.Copy(m.failed, dirty)
 	var errs []error
 	for key := range dirty {
-		err := m.reconcile(ctx, read, key)
-		if err == nil {
-			delete(dirty, key)
-			continue
+		if err := m.reconcile(ctx, read, key); err == nil {
+			delete(m.failed, key)
+		} else if errs = append(errs, err); !isRejection(err) {
+			break
 		}
-		errs = append(errs, err)
-		if apierrors.ReasonForError(err) == metav1.StatusReasonUnknown {
-			break // the API server is unreachable
-		}
-	}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	for key := range dirty {
-		m.dirty[key] = struct{}{}
 	}
 	return errors.Join(errs...)
 }

@@ -44,9 +44,10 @@ func joinMesh(t *testing.T) *mesh {
 	m.settled.Store(true)
 	ctx, cancel := context.WithCancel(context.Background())
 	tasks, ctx := errgroup.WithContext(ctx)
+	controller := guardOf(t, m.Source)
 	config := func(i int) MirrorConfig {
 		return MirrorConfig{
-			Changed: m.changed[i], Settled: func(string) bool { return m.settled.Load() },
+			Controller: controller, Changed: m.changed[i], Settled: func(string) bool { return m.settled.Load() },
 			View: func(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 				return lb.ServiceView{Self: "east", SelfID: 1, Declared: m.tables.ServicesNamed(txn, name)}
 			},
@@ -68,6 +69,10 @@ func joinMesh(t *testing.T) *mesh {
 		}
 	}
 	return m
+}
+
+func (m *mesh) delete(t *testing.T, resource string, name lb.Name) error {
+	return m.mcs.Delete().Namespace(name.Namespace).Resource(resource).Name(name.Name).Do(t.Context()).Error()
 }
 
 // until waits until f reports nothing missing.
@@ -305,7 +310,7 @@ func TestMulticluster(t *testing.T) {
 			m.imported(t, "as the Service is now", name, func(i *v1beta1.ServiceImport) bool {
 				return value(i.Spec.TrafficDistribution) == "PreferClose"
 			})
-			if err := remove(t.Context(), m.mcs, "serviceimports", name); err != nil {
+			if err := m.delete(t, "serviceimports", name); err != nil {
 				t.Fatal(err)
 			}
 			m.imported(t, "back", name, func(i *v1beta1.ServiceImport) bool {
@@ -341,7 +346,7 @@ func TestMulticluster(t *testing.T) {
 			both := m.imported(t, "by both", name, func(i *v1beta1.ServiceImport) bool {
 				return len(i.Status.Clusters) == 2
 			})
-			if err := remove(t.Context(), m.mcs, "serviceexports", name); err != nil {
+			if err := m.delete(t, "serviceexports", name); err != nil {
 				t.Fatal(err)
 			}
 			left := m.imported(t, "by west", name, func(i *v1beta1.ServiceImport) bool {
@@ -411,7 +416,7 @@ func TestMulticluster(t *testing.T) {
 		exported(true)
 		m.settled.Store(false)
 		m.west(t, name, nil)
-		if err := remove(t.Context(), m.mcs, "serviceexports", name); err != nil {
+		if err := m.delete(t, "serviceexports", name); err != nil {
 			t.Fatal(err)
 		}
 		exported(false)

@@ -77,6 +77,7 @@ func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, warnings
 		TrafficDistribution: value(s.Spec.TrafficDistribution),
 		SessionAffinity:     sessionAffinity(&s.Spec),
 	}
+	row.PublishNotReady = row.Headless && s.Spec.PublishNotReadyAddresses
 	unsupported := func(format string, args ...any) {
 		warnings = append(warnings, serviceWarning{ReasonUnsupported, fmt.Sprintf(format, args...)})
 	}

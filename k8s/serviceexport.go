@@ -24,6 +24,8 @@ type exportState struct {
 	// export is published to other clusters if it is valid.
 	export lb.Export
 	exists bool
+	// publishNotReady is the Service's. Unlike export, it is not merged.
+	publishNotReady bool
 	// merged combines the exports of all clusters, if any.
 	merged lb.Import
 	// problem is why this cluster cannot provide the exported service.
@@ -54,6 +56,7 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 			"ExternalName, which is a DNS alias without endpoints"
 		return state
 	}
+	state.publishNotReady = service.Spec.PublishNotReadyAddresses
 	state.export = lb.Export{
 		Since: e.CreationTimestamp.Unix(), Headless: service.Spec.ClusterIP == corev1.ClusterIPNone,
 		InternalTrafficPolicy: string(value(service.Spec.InternalTrafficPolicy)),
@@ -99,7 +102,7 @@ func (m *multicluster) writeExportStatus(ctx context.Context, e *v1beta1.Service
 	}
 	written := &v1beta1.ServiceExport{}
 	status := newStatus(v1beta1.ServiceExportKindName, e, v1beta1.ServiceExportStatus{Conditions: now})
-	if err := apply(ctx, m.mcs, v1beta1.ServiceExportPluralName, "status",
+	if err := applyStatus(ctx, m.mcs, v1beta1.ServiceExportPluralName,
 		lb.Name{Namespace: e.Namespace, Name: e.Name}, status, written); err != nil {
 		if apierrors.IsNotFound(err) {
 			return nil // deleted concurrently

@@ -9,6 +9,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/cilium/statedb"
 	corev1 "k8s.io/api/core/v1"
@@ -27,11 +28,25 @@ const annotationDerived = "multicluster.kubernetes.io/derived-service"
 
 // reconcile reconciles a multi-cluster service: its ServiceImport, its derived
 // Service and its ServiceExport's status.
-func (m *multicluster) reconcile(ctx context.Context, read statedb.ReadTxn, key lb.Name) error {
+func (m *multicluster) reconcile(ctx context.Context, read statedb.ReadTxn, key lb.Name) (err error) {
 	m.mu.Lock()
 	export, imported, usable := m.exports[key], m.imports[key], m.namespaces[key.Namespace]
 	local := m.services.local.names[key.Namespace]
 	m.mu.Unlock()
+	name, exports := m.remoteExports(read, key)
+	if imported != nil {
+		name = imported.Name
+	} else if export != nil {
+		name = export.Name
+	}
+	defer func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if ctx.Err() == nil && m.failures.note(m.Source, key, name, err) {
+			reportFailures(m.Source, m.cfg)
+			m.mark(key) // for its conditions
+		}
+	}()
 	if !usable {
 		return nil // its objects are deleted with the namespace
 	}
@@ -41,19 +56,16 @@ func (m *multicluster) reconcile(ctx context.Context, read statedb.ReadTxn, key 
 	if local {
 		return m.withdrawLocal(ctx, key, export, imported)
 	}
-	name, exports := m.remoteExports(read, key)
 	var state exportState
 	if export != nil {
-		var err error
 		if state, err = m.evaluateExport(ctx, export); err != nil {
 			return err
 		}
-		if name = export.Name; state.valid() {
+		if state.valid() {
 			exports[m.Source.cfg.Cluster] = state.export
 		}
 	}
 	if imported != nil {
-		name = imported.Name
 		for _, c := range imported.Status.Clusters {
 			if _, known := exports[c.Cluster]; !known && c.Cluster != m.Source.cfg.Cluster &&
 				!m.cfg.Settled(c.Cluster) {
@@ -61,20 +73,31 @@ func (m *multicluster) reconcile(ctx context.Context, read statedb.ReadTxn, key 
 			}
 		}
 	}
-	var err error
 	if len(exports) == 0 {
 		err = m.withdraw(ctx, key, imported)
 	} else {
 		state.merged = lb.MergeExports(exports)
 		err = m.provide(ctx, lb.Name{Namespace: key.Namespace, Name: name}, state, imported)
-		if errors.Is(err, errNoFamily) {
-			state.problem, err = err, nil
-		}
 	}
-	if err != nil || export == nil {
+	if state.problem = importProblem(m, key, err); export == nil || err != nil && state.problem == nil {
 		return err
 	}
-	return m.writeExportStatus(ctx, export, state)
+	return cmp.Or(err, m.writeExportStatus(ctx, export, state))
+}
+
+// importProblem returns what the conditions of a multi-cluster service report, given
+// the outcome of its reconciliation. That is nil for an error that may be transient.
+func importProblem(m *multicluster, key lb.Name, err error) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch lasting := m.failures[key].err; {
+	case err == nil:
+		return m.activeMirror.sliceFailures()[key].err
+	case lasting == nil && errors.Is(err, errNoFamily):
+		return err
+	default:
+		return lasting
+	}
 }
 
 // lastKnown reconstructs an export from a ServiceImport. It counts as the oldest
@@ -120,10 +143,10 @@ func (m *multicluster) withdraw(ctx context.Context, key lb.Name, imported *v1be
 	if imported == nil || imported.Annotations[annotationDerived] != key.Name {
 		return nil // absent, or not ours
 	}
-	if err := remove(ctx, m.leaderClient, "services", key); err != nil {
+	if err := m.writer.remove(ctx, "services", key); err != nil {
 		return err
 	}
-	return remove(ctx, m.mcs, v1beta1.ServiceImportPluralName, lb.Name{Namespace: key.Namespace, Name: imported.Name})
+	return m.writer.remove(ctx, v1beta1.ServiceImportPluralName, lb.Name{Namespace: key.Namespace, Name: imported.Name})
 }
 
 // provide creates or updates the local objects of an exported service.
@@ -140,24 +163,24 @@ func (m *multicluster) provide(
 		}
 	}
 	derived, err := m.derive(ctx, name, state, imported.UID)
-	if err != nil && !errors.Is(err, errNoFamily) {
+	// After other errors, the derived Service may still have its IPs.
+	if want := serviceImport(name, state.merged, derived); (err == nil || errors.Is(err, errNoFamily)) &&
+		!sameImport(imported, want) {
+		written, failed := m.applyImport(ctx, name, "", want)
+		imported, err = cmp.Or(written, imported), cmp.Or(failed, err)
+	}
+	problem := importProblem(m, lb.DerivedName(name), err)
+	if err != nil && problem == nil {
 		return err
 	}
-	if want := serviceImport(name, state.merged, derived); !sameImport(imported, want) {
-		written, err := m.applyImport(ctx, name, "", want)
-		if err != nil {
-			return err
-		}
-		imported = written
-	}
-	status := importStatus(imported, state.merged, err)
+	status := importStatus(imported, state.merged, problem)
 	has := imported.Status
 	if sameConditions(has.Conditions, status.Conditions) && reflect.DeepEqual(has.Clusters, status.Clusters) &&
 		has.EndpointSliceObjects == status.EndpointSliceObjects {
 		return err
 	}
 	_, failed := m.applyImport(ctx, name, "status", newStatus(v1beta1.ServiceImportKindName, imported, status))
-	return errors.Join(failed, err)
+	return cmp.Or(err, failed)
 }
 
 // applyImport writes a ServiceImport or its status, and returns the result.
@@ -165,7 +188,13 @@ func (m *multicluster) applyImport(
 	ctx context.Context, name lb.Name, part string, o any,
 ) (*v1beta1.ServiceImport, error) {
 	written := &v1beta1.ServiceImport{}
-	if err := apply(ctx, m.mcs, v1beta1.ServiceImportPluralName, part, name, o, written); err != nil {
+	var err error
+	if part == "status" {
+		err = applyStatus(ctx, m.mcs, v1beta1.ServiceImportPluralName, name, o, written)
+	} else {
+		err = m.writer.apply(ctx, v1beta1.ServiceImportPluralName, name, o, written)
+	}
+	if err != nil {
 		return nil, err
 	}
 	written.ManagedFields = nil
@@ -250,8 +279,10 @@ func importStatus(imported *v1beta1.ServiceImport, merged lb.Import, err error) 
 		Reason: string(v1beta1.ServiceImportReasonReady),
 	}
 	if err != nil {
-		ready.Status, ready.Reason = metav1.ConditionFalse, string(v1beta1.ServiceImportReasonIPFamilyNotSupported)
-		ready.Message = err.Error()
+		ready.Status, ready.Reason, ready.Message = metav1.ConditionFalse, reasonImportFailed, err.Error()
+	}
+	if errors.Is(err, errNoFamily) {
+		ready.Reason = string(v1beta1.ServiceImportReasonIPFamilyNotSupported)
 	}
 	status.Conditions = conditions(imported.Status.Conditions, imported.Generation, ready)
 	return status
@@ -271,7 +302,7 @@ func (m *multicluster) derive(
 		return nil, err
 	}
 	if has != nil && (has.Spec.ClusterIP == corev1.ClusterIPNone) != state.merged.Headless { // immutable field
-		if err := remove(ctx, m.leaderClient, "services", key); err != nil {
+		if err := m.writer.remove(ctx, "services", key); err != nil {
 			return nil, err
 		}
 		has = nil
@@ -289,21 +320,31 @@ func (m *multicluster) derive(
 			return has, nil
 		}
 		written := &corev1.Service{}
-		err = apply(ctx, m.leaderClient, "services", "", key, want, written)
-		if has != nil && apierrors.IsInvalid(err) { // an immutable field changed
-			if err = remove(ctx, m.leaderClient, "services", key); err == nil {
-				err = apply(ctx, m.leaderClient, "services", "", key, want, written)
+		err = m.writer.apply(ctx, "services", key, want, written)
+		if has != nil && isInvalidSpec(err) { // an immutable field changed
+			if err = m.writer.remove(ctx, "services", key); err == nil {
+				err = m.writer.apply(ctx, "services", key, want, written)
 			}
 		}
 		if err == nil {
 			m.cacheService(key, written)
 			return written, nil
 		}
-		if !apierrors.IsInvalid(err) {
+		if !isInvalidSpec(err) {
 			return nil, err
 		}
 	}
 	return nil, fmt.Errorf("%w: %w", errNoFamily, err)
+}
+
+// isInvalidSpec reports whether the API server's own validation has rejected a spec.
+// An admission policy's denial has the same reason, but names no field.
+func isInvalidSpec(err error) bool {
+	var rejection apierrors.APIStatus
+	return apierrors.IsInvalid(err) && errors.As(err, &rejection) &&
+		slices.ContainsFunc(value(rejection.Status().Details).Causes, func(c metav1.StatusCause) bool {
+			return strings.HasPrefix(c.Field, "spec.")
+		})
 }
 
 // derivedService returns the desired derived Service with the given primary IP
@@ -346,7 +387,7 @@ func derivedService(name lb.Name, state exportState, owner types.UID, family cor
 		o.Spec.IPFamilyPolicy = pointer(corev1.IPFamilyPolicyPreferDualStack)
 	}
 	if merged.Headless {
-		o.Spec.ClusterIP = corev1.ClusterIPNone
+		o.Spec.ClusterIP, o.Spec.PublishNotReadyAddresses = corev1.ClusterIPNone, state.publishNotReady
 		return o
 	}
 	o.Spec.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicy(cmp.Or(merged.InternalTrafficPolicy,
@@ -371,6 +412,7 @@ func sameDerived(has, want *corev1.Service) bool {
 		contains(has.Annotations, want.Annotations) &&
 		contains(has.Labels, want.Labels) && reflect.DeepEqual(ports(has), ports(want)) &&
 		(policy(has) == policy(want) || want.Spec.ClusterIP == corev1.ClusterIPNone) &&
+		has.Spec.PublishNotReadyAddresses == want.Spec.PublishNotReadyAddresses &&
 		sessionAffinity(&has.Spec) == sessionAffinity(&want.Spec)
 }
 
@@ -391,31 +433,20 @@ func families(of []string) (out []corev1.IPFamily) {
 	return out
 }
 
-// apply creates or updates an object or its subresource part by server-side
-// apply, and decodes the result into written.
-func apply(
-	ctx context.Context, client rest.Interface, resource, part string, name lb.Name, o any, written runtime.Object,
+// applyStatus writes an object's status by server-side apply, and decodes the result
+// into written. It bypasses the controller, whose failure it may have to report.
+func applyStatus(
+	ctx context.Context, client rest.Interface, resource string, name lb.Name, o any, written runtime.Object,
 ) error {
 	body, err := json.Marshal(o)
 	if err != nil {
 		return err
 	}
 	force := true
-	request := client.Patch(types.ApplyPatchType).Namespace(name.Namespace).Resource(resource).Name(name.Name)
-	if part != "" {
-		request = request.SubResource(part)
-	}
+	request := client.Patch(types.ApplyPatchType).Namespace(name.Namespace).Resource(resource).Name(name.Name).
+		SubResource("status")
 	err = request.VersionedParams(&metav1.PatchOptions{FieldManager: ManagedBy, Force: &force}, metav1.ParameterCodec).
 		Body(body).Do(ctx).Into(written)
-	return describeError(err, resource, name)
-}
-
-// remove deletes an object if it exists.
-func remove(ctx context.Context, client rest.Interface, resource string, name lb.Name) error {
-	err := client.Delete().Namespace(name.Namespace).Resource(resource).Name(name.Name).Do(ctx).Error()
-	if apierrors.IsNotFound(err) {
-		return nil
-	}
 	return describeError(err, resource, name)
 }
 

@@ -17,7 +17,9 @@ type services struct {
 	*Source
 	// known holds all existing Services, including those without a row.
 	known map[lb.Name]types.UID
-	local localNamespaces
+	// labels holds those of the Services that may be mirrored.
+	labels map[lb.Name]map[string]string
+	local  localNamespaces
 }
 
 func (s *services) all(txn statedb.WriteTxn, objects []*corev1.Service) error {
@@ -51,6 +53,10 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 	s.known[name] = object.UID
 	s.activeMulticluster.serviceChanged(name)
 	row, warnings, ok := serviceRow(object, former)
+	if delete(s.labels, name); row.SyncsSlices() {
+		s.labels[name] = object.Labels
+		s.activeMirror.serviceChanged(name)
+	}
 	_, derived := row.DerivedOf()
 	if !derived { // a derived Service has no author to notify
 		s.reportWarnings(name, warnings)
@@ -71,6 +77,7 @@ func (s *services) drop(txn statedb.WriteTxn, object *corev1.Service) error {
 
 func (s *services) remove(txn statedb.WriteTxn, name lb.Name) error {
 	delete(s.known, name)
+	delete(s.labels, name)
 	delete(s.local.demoted, name)
 	s.activeMulticluster.serviceChanged(name)
 	s.cfg.Refusals.Clear(s.cfg.Cluster, rejectionKey(name))

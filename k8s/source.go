@@ -40,8 +40,8 @@ type Source struct {
 	slices rest.Interface
 	// wireSlices is like slices, but decodes into wireSlice.
 	wireSlices rest.Interface
-	// mcs (for MCS-API types) and leaderClient (for Services) are the leader
-	// agent's clients.
+	// mcs (for MCS-API types and writes) and leaderClient (for Services) are the
+	// leader agent's clients.
 	mcs, leaderClient rest.Interface
 	api               connectionMonitor
 	events            *recorder
@@ -63,6 +63,8 @@ type Source struct {
 	// activeMulticluster is Multicluster's state, or nil unless it runs on this
 	// agent.
 	activeMulticluster *multicluster
+	// activeMirror is the same for Mirror.
+	activeMirror *mirror
 	// initialLists holds the initial lists until all kinds have been listed.
 	initialLists map[string]func(statedb.WriteTxn) error
 	// batch holds the changes for the next transaction. batchScheduled means
@@ -86,7 +88,7 @@ func newSource(cfg Config) *Source {
 		cfg: cfg, api: connectionMonitor{timing: defaultProbeTiming}, synced: make(chan struct{}),
 		initialLists: map[string]func(statedb.WriteTxn) error{}, txnLimiter: rate.NewLimiter(changeRate, changeBurst),
 	}
-	s.services = &services{Source: s, known: map[lb.Name]types.UID{}}
+	s.services = &services{Source: s, known: map[lb.Name]types.UID{}, labels: map[lb.Name]map[string]string{}}
 	s.endpointSlices = &endpointSlices{
 		Source: s, known: map[types.NamespacedName]knownSlice{}, interner: newInterner(&s.names),
 		replicas: map[lb.Name]replicaCounts{},

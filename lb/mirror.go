@@ -2,16 +2,18 @@ package lb
 
 import "slices"
 
+// SyncsSlices reports whether the service is global and enables
+// [AnnotationSyncSlices]. That is the default for headless services, because their
+// DNS records come from EndpointSlices.
+func (s *Service) SyncsSlices() bool {
+	says := s.Annotations[AnnotationSyncSlices]
+	return s.Global && (says == "true" || s.Headless && says != "false")
+}
+
 // MirroredClusters returns the remote clusters, sorted by ID, whose shared
-// endpoints should be mirrored as local EndpointSlices. The local service must
-// be global and enable [AnnotationSyncSlices]. That is the default for headless
-// services, because their DNS records come from EndpointSlices.
+// endpoints should be mirrored as local EndpointSlices.
 func MirroredClusters(view ServiceView) []string {
-	local := view.local()
-	if local == nil || !local.Global {
-		return nil
-	}
-	if says := local.Annotations[AnnotationSyncSlices]; says != "true" && (!local.Headless || says == "false") {
+	if local := view.local(); local == nil || !local.SyncsSlices() {
 		return nil
 	}
 	var clusters []string

@@ -70,6 +70,9 @@ type Service struct {
 	// Headless services have no cluster IP and may have no ports. DNS resolves
 	// them directly to their backends.
 	Headless bool `json:"headless,omitempty"`
+	// PublishNotReady is publishNotReadyAddresses of a headless service. Its backends
+	// stay in other clusters' DNS while they are unreachable.
+	PublishNotReady bool `json:"publishNotReady,omitempty"`
 	// ExternalIPs holds the load balancer IPs and Kubernetes external IPs. Only
 	// the declaring cluster's nodes serve them.
 	ExternalIPs []netip.Addr `json:"externalIPs,omitempty"`

@@ -21,6 +21,9 @@ type ClusterDrainResult struct {
 	// elsewhere, as NAMESPACE/NAME. A drained cluster keeps serving these.
 	Services  int      `json:"services"`
 	Remaining []string `json:"remaining,omitempty"`
+	// Mirrored lists the others that opt in to mirrored EndpointSlices. Their local
+	// pods stay ready in Kubernetes' own slices.
+	Mirrored []string `json:"mirrored,omitempty"`
 	// OlderPeers run a release that ignores the drain.
 	OlderPeers []string `json:"olderPeers,omitempty"`
 	// UnreachablePeers are not connected, and may learn of the change only later.

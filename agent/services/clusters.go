@@ -3,6 +3,7 @@ package services
 import (
 	"maps"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/cilium/statedb"
@@ -30,6 +31,8 @@ type clusterState struct {
 	// nearest orders the peers in rtts.
 	rtts    map[string]time.Duration
 	nearest []string
+	// sharedNearest is a copy for other goroutines.
+	sharedNearest atomic.Pointer[[]string]
 	// byPeer holds the services that list clusters, and byRTT those among them that
 	// prefer the nearest.
 	byPeer, byRTT map[lb.Name]struct{}
@@ -109,6 +112,7 @@ func (c *clusterState) onReach(_ statedb.ReadTxn, r identity.Reach, gone bool) e
 	})
 	if !slices.Equal(order, c.nearest) {
 		c.nearest = order
+		c.sharedNearest.Store(new(slices.Clone(order)))
 		for name := range c.byRTT {
 			c.mark(name)
 		}

@@ -1,6 +1,8 @@
 package services
 
 import (
+	"maps"
+
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
@@ -53,6 +55,7 @@ func (b *Deriver) relabel(cluster string) {
 		delete(l.effective, cluster)
 	}
 	if l.effective[cluster] != before {
+		b.views.sharedLabels.Store(new(maps.Clone(l.effective)))
 		for name := range b.clusters.byPeer {
 			b.dirty[name] = struct{}{}
 		}

@@ -30,6 +30,8 @@ type viewer struct {
 
 	boundaries boundary.Memory
 	labels     clusterLabels
+	// sharedLabels is a copy of labels.effective for other goroutines.
+	sharedLabels atomic.Pointer[lb.Fleet]
 
 	policyFrontends atomic.Bool
 	leaveLocalL7    bool
@@ -41,6 +43,12 @@ type viewer struct {
 func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := b.views.sharedView(txn, name)
 	view.Access = table.AccessOf(b.tables, txn, name)
+	if nearest := b.clusters.sharedNearest.Load(); nearest != nil {
+		view.Nearest = *nearest
+	}
+	if labels := b.views.sharedLabels.Load(); labels != nil {
+		view.Labels = *labels
+	}
 	return view
 }
 

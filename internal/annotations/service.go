@@ -20,7 +20,8 @@ var serviceGroups = []Group{
 			Meaning: "Which clusters to prefer while they have backends. `nearest` goes [by RTT](#cluster-selection)"},
 		{Names: "service.cilium.io/global-sync-endpoint-slices", Since: "0.1.0", Choices: boolean,
 			Values: "`\"true\"` (default if headless), `\"false\"` (default)",
-			Meaning: "On Kubernetes, mirror remote endpoints into EndpointSlices for DNS and other consumers. " +
+			Meaning: "On Kubernetes, [mirror remote endpoints](ingress-controllers.md#mirrored-endpointslices) into " +
+				"EndpointSlices for DNS and other consumers. " +
 				"`\"true\"` requires `global: \"true\"`"},
 		{Names: "causeway.io/dead-backend-timeout", Since: "0.3.0", Values: "1s to 1h, 0s for none (10s)",
 			Meaning: "How long a backend's node or cluster must be dead before [open connections are " +

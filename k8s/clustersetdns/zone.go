@@ -1,6 +1,7 @@
 // Package clustersetdns is an authoritative DNS server for clusterset.local, as
 // the Multi-Cluster Services API specifies it (KEP-1645, DNS schema 1.0.0).
-// Cluster DNS forwards the zone to it. It never resolves other names.
+// Cluster DNS forwards the zone to it. It also answers reverse lookups for the zone's
+// addresses, and refuses all other names.
 //
 // This package is not a stable API.
 package clustersetdns
@@ -29,6 +30,9 @@ type Imports interface {
 	Service(namespace, name string) (Service, bool)
 	// HasNamespace reports whether a namespace has any.
 	HasNamespace(namespace string) bool
+	// Names returns all names of a ServiceImport's IP or endpoint, including those in
+	// cluster DNS. It returns none for other addresses.
+	Names(ip netip.Addr) []Name
 }
 
 // Service is a ServiceImport.
@@ -77,6 +81,10 @@ func Respond(imports Imports, query *dns.Msg) *dns.Msg {
 		return m.SetRcode(query, dns.RcodeFormatError)
 	}
 	q := query.Question[0]
+	if m.Answer = pointers(imports, q); len(m.Answer) > 0 {
+		m.SetReply(query).Authoritative = true
+		return m
+	}
 	if !dns.IsSubDomain(Zone, q.Name) || q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
 		return m.SetRcode(query, dns.RcodeRefused)
 	}

@@ -1,4 +1,4 @@
-// Package imports watches ServiceImports and their EndpointSlices, for the DNS
+// Package imports watches ServiceImports and EndpointSlices, for the DNS
 // server of clusterset.local. It only reads, and keeps its last state while the
 // API server is unavailable.
 package imports
@@ -30,6 +30,7 @@ const byService = "service"
 type Cache struct {
 	imports, slices *store
 	kinds           map[*store]watch.Kind
+	domain          string // the cluster's
 }
 
 // store is an indexer that knows when it has its first list.
@@ -42,6 +43,12 @@ type store struct {
 func newStore(indexers cache.Indexers) *store {
 	slim := cache.WithTransformer(func(o any) (any, error) {
 		o.(metav1.Object).SetManagedFields(nil)
+		if s, ok := o.(*discoveryv1.EndpointSlice); ok {
+			s.Annotations, s.OwnerReferences = nil, nil
+			for i, e := range s.Endpoints {
+				s.Endpoints[i] = discoveryv1.Endpoint{Addresses: e.Addresses, Conditions: e.Conditions, Hostname: e.Hostname}
+			}
+		}
 		return o, nil
 	})
 	return &store{Indexer: cache.NewIndexer(cache.MetaNamespaceKeyFunc, indexers, slim), synced: make(chan struct{})}
@@ -55,10 +62,11 @@ func (s *store) Replace(list []any, version string) error {
 // New returns a cache that is empty until Run is called.
 func New(cfg *rest.Config, log *slog.Logger) (*Cache, error) {
 	c := &Cache{
-		imports: newStore(cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc}),
-		slices: newStore(cache.Indexers{byService: func(o any) ([]string, error) {
+		imports: newStore(cache.Indexers{cache.NamespaceIndex: cache.MetaNamespaceIndexFunc, byIP: ipsOf}),
+		domain:  clusterDomain(),
+		slices: newStore(cache.Indexers{byIP: ipsOf, byService: func(o any) ([]string, error) {
 			s := o.(*discoveryv1.EndpointSlice)
-			return []string{s.Namespace + "/" + s.Labels[mcs.LabelServiceName]}, nil
+			return []string{s.Namespace + "/" + importOf(s)}, nil
 		}}),
 	}
 	imports, err := client(cfg, mcs.SchemeGroupVersion, &mcs.ServiceImport{}, &mcs.ServiceImportList{})
@@ -84,10 +92,19 @@ func New(cfg *rest.Config, log *slog.Logger) (*Cache, error) {
 		},
 		c.slices: {
 			Name: "endpointslices", Example: &discoveryv1.EndpointSlice{}, Listed: failed, ListFirst: true,
-			From: watch.From(slices, "endpointslices", mcs.LabelServiceName+","+mcs.LabelSourceCluster, ""),
+			// Reverse lookups also return the names that other Services give a pod.
+			From: watch.From(slices, "endpointslices", "", ""),
 		},
 	}
 	return c, nil
+}
+
+// importOf returns the name of a slice's ServiceImport, or "".
+func importOf(s *discoveryv1.EndpointSlice) string {
+	if s.Labels[mcs.LabelSourceCluster] == "" {
+		return ""
+	}
+	return s.Labels[mcs.LabelServiceName]
 }
 
 func client(cfg *rest.Config, version schema.GroupVersion, types ...runtime.Object) (rest.Interface, error) {

@@ -23,6 +23,7 @@ func (v values) controllerParts() []chartPart {
 		{"", append(v.controllerAccess(), v.controller())},
 		{"", v.keeperObjects()},
 		{nodeAPIEnabled, v.nodeAPIObjects()},
+		{"not " + nodeAPIEnabled, []runtime.Object{mirrorBinding(v.scope, mirrorRoleName)}},
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
 		v.oidcPart(),
 		{workloadIdentityEnabled, v.federationObjects()}, {dnsNamesEnabled, v.dnsNamesObjects()},

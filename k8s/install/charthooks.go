@@ -56,7 +56,7 @@ func (v values) hookParts() []chartPart {
 			hook(setupEvents, 0, v.serviceAccount(setupName, setupComponent), v.setupValuesObject()),
 			grant(setupName, slices.Concat([]rbacv1.PolicyRule{
 				definitions(names, "get", "create", "patch"), class("get", "list", "watch", "delete"),
-			}, inspectionRules(), surveyRules(), clusterRepairs)...),
+			}, inspectionRules(), surveyRules(), keepAgentWritesRules(), clusterRepairs)...),
 			hook(setupEvents, 0, v.grant(setupName+"-release", setupName, append(releaseRules(), repairs...)...)...),
 			showLog(hook(setupEvents, 1, v.setupJob())),
 		)},

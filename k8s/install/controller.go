@@ -60,6 +60,8 @@ func (o *Options) controllerObjects() []runtime.Object {
 	}
 	if o.hasNodeAPI() {
 		all = append(all, v.nodeAPIObjects()...)
+	} else {
+		all = append(all, mirrorBinding(v.scope, mirrorRoleName))
 	}
 	if o.usesIssuer(upstream.CertManager) {
 		all = append(all, v.certManagerObjects()...)

@@ -85,6 +85,7 @@ func (v values) dnsServer() *appsv1.Deployment {
 	pod := v.unprivilegedPod(dnsComponent, []string{"dns", fmt.Sprintf("--listen=:%d", dnsPort)})
 	// It is an ordinary pod, which has to leave a node that is not ready.
 	pod.ServiceAccountName, pod.HostNetwork, pod.Tolerations = DNSName, false, nil
+	pod.DNSPolicy = corev1.DNSClusterFirst // Its search list has the cluster's domain.
 	pod.PriorityClassName = clusterCritical
 	pods := &metav1.LabelSelector{MatchLabels: selector(dnsComponent)}
 	pod.TopologySpreadConstraints = []corev1.TopologySpreadConstraint{

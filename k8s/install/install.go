@@ -26,6 +26,8 @@ type Settings struct {
 	ForceConflicts bool
 	// DryRun validates all objects on the API server without changing anything.
 	DryRun bool
+	// Rollback means that the image is the previous version's.
+	Rollback bool
 	// Report is called with the outcome for each object.
 	Report func(Step)
 }
@@ -141,6 +143,13 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 		return c.ensureAuthority(ctx, o, true, s.Report)
 	}
 	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
+		return err
+	}
+	if has != nil && has.Image != o.Image && !s.Rollback { // "upgrade --image" can go back too.
+		previous, err := c.RollbackImage(ctx, o.Namespace)
+		s.Rollback = err == nil && previous == o.Image
+	}
+	if err := keepAgentWrites(ctx, c.api, has, o, s.Rollback, s.Report); err != nil {
 		return err
 	}
 	if err := c.removeDisabled(ctx, has, o, s); err != nil {

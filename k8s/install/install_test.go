@@ -429,6 +429,12 @@ func TestAPIServer(t *testing.T) {
 // that any extension needs a review here.
 func TestRulesAreTheLeast(t *testing.T) {
 	for _, rule := range AgentRules() {
+		for _, generated := range mirrorRules() {
+			if slices.Contains(rule.Resources, generated.Resources[0]) &&
+				slices.ContainsFunc(rule.Verbs, func(verb string) bool { return slices.Contains(generated.Verbs, verb) }) {
+				t.Errorf("agents may %v %v", rule.Verbs, rule.Resources)
+			}
+		}
 		for _, never := range []string{"*", "secrets", "leases", "configmaps", "pods/exec", "serviceaccounts"} {
 			if slices.Contains(slices.Concat(rule.APIGroups, rule.Resources, rule.Verbs), never) {
 				t.Errorf("agents may %v %v", rule.Verbs, rule.Resources)

@@ -44,11 +44,12 @@ func (v scope) nodeAPIObjects() []runtime.Object {
 	all := []runtime.Object{
 		&corev1.ConfigMap{ObjectMeta: v.meta(nodeAPIName, controllerComponent)},
 		&corev1.ConfigMap{ObjectMeta: v.meta(k8s.RevokedNodesName, controllerComponent)},
-		v.controllerClusterRole(nodeAPIName, []rbacv1.PolicyRule{
+		v.controllerClusterRole(nodeAPIName, append(mirrorRules("get"),
+			upgradeBindingRule("get", "delete"),
 			rule("authentication.k8s.io", []string{"tokenreviews"}, "create"),
 			// The node of an agent, and of the pods that it asks about.
 			rule("", []string{"pods"}, "get"),
-		}),
+		)),
 		v.controllerClusterRoleBinding(nodeAPIName),
 	}
 	all = append(all,

@@ -215,7 +215,7 @@ func (o *Options) optionalObjects() []runtime.Object {
 // and the options to Helm.
 func (v values) objects() []runtime.Object {
 	first := append(ownedCRDs(), v.priorityQuota())
-	return slices.Concat(first, v.taintObjects(), []runtime.Object{
+	return slices.Concat(first, v.taintObjects(), agentWriteRoles(v), []runtime.Object{
 		v.serviceAccount(AgentName, agentComponent), v.agentClusterRole(), v.agentClusterRoleBinding(),
 		v.serviceAccount(StoreName, storeComponent), v.storeRole(), v.storeRoleBinding(),
 		readerPolicy(), readerPolicyBinding(),

@@ -50,26 +50,11 @@ func AgentRules() []rbacv1.PolicyRule {
 		// resolver.go reads etcd's addresses from its pods, and
 		// Source.Multicluster reads a Service before writing it.
 		{APIGroups: []string{""}, Resources: []string{"nodes", "pods", "services"}, Verbs: []string{"get"}},
-		// Source.Mirror, on the leader agent, writes the remote endpoints of global
-		// services. Server-side apply needs "patch", and "create" for new objects.
-		{
-			APIGroups: []string{"discovery.k8s.io"}, Resources: []string{"endpointslices"},
-			Verbs: []string{"create", "patch", "delete"},
-		},
 		// Problems with a Service are reported as Events on it.
 		{APIGroups: []string{""}, Resources: []string{"events"}, Verbs: []string{"create"}},
-		// Source.Multicluster, on the leader agent, reads ServiceExports, and
-		// writes ServiceImports and their derived Services.
-		{
-			APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceExportPluralName},
-			Verbs: []string{"list", "watch"},
-		},
-		{
-			APIGroups: []string{v1beta1.GroupName}, Resources: []string{v1beta1.ServiceImportPluralName},
-			Verbs: []string{"list", "watch", "create", "patch", "delete"},
-		},
+		// Source.Multicluster, on the leader agent. For its other writes, see mirrorRules.
+		rule(v1beta1.GroupName, kinds.For(kinds.MCS).Resources(""), "list", "watch"),
 		rule(v1beta1.GroupName, kinds.For(kinds.MCS).Resources("/status"), "patch"),
-		{APIGroups: []string{""}, Resources: []string{"services"}, Verbs: []string{"create", "patch", "delete"}},
 	}, watchRules(kinds.Agent, watched.NotIn("", "discovery.k8s.io")), []rbacv1.PolicyRule{
 		// relay.Server: connections from users who may not exec.
 		rule(relay.Group, relayed.Resources(""), "list", "watch", "delete"),

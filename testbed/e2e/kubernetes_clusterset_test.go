@@ -8,7 +8,7 @@ import (
 	"strings"
 )
 
-var clustersetBlock = regexp.MustCompile(`(?s)clusterset\.local:53 \{.*?\}\n`)
+var clustersetBlock = regexp.MustCompile(`(?ms)^(clusterset\.local|in-addr\.arpa):53 .*?^\}\n`)
 
 // forwardClusterset turns off CoreDNS's multicluster support, and adds the
 // manual's server block.
@@ -18,7 +18,7 @@ func (k *kube) forwardClusterset(cluster string) {
 		return k.kubectl(append([]string{"--context", cluster, "-n", "kube-system"}, args...)...)
 	}
 	ip := k.kubectl("--context", cluster, "-n", "causeway-system", "get", "service", "causeway-dns", "-o", "jsonpath={.spec.clusterIP}")
-	block := clustersetBlock.FindString(readPage(k.T, "../../docs/use/mcs.md"))
+	block := strings.Join(clustersetBlock.FindAllString(readPage(k.T, "../../docs/use/mcs.md"), -1), "")
 	corefile := strings.NewReplacer("multicluster clusterset.local", "", " clusterset.local", "").Replace(system("get", "configmap", "coredns", "-o", "jsonpath={.data.Corefile}"))
 	patch, err := json.Marshal(map[string]any{"data": map[string]string{"Corefile": corefile + "\n" + strings.ReplaceAll(block, "10.96.0.53", ip)}})
 	if err != nil || block == "" {

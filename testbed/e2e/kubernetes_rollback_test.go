@@ -232,6 +232,8 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 		if m.wantWorking() != ca {
 			t.Error("the workload CA has changed")
 		}
+		// The previous release's agents write mirrored slices themselves.
+		waitAgentsMayWrite(m.kube, args[2], map[string]string{"upgrade": "no", "rollback": "yes"}[args[0]])
 	}
 	change("upgrade", "--context", "east", "--image", rollingImage+"new")
 	change("upgrade", "--context", "west", "--image", rollingImage+"new", "--max-connections", "100000")

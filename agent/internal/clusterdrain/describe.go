@@ -20,6 +20,9 @@ func (d *Drainer) describe() *api.ClusterDrainResult {
 		if served {
 			result.Services++
 		}
+		if _, derived := service.DerivedOf(); served && !remains && !derived && service.SyncsSlices() {
+			result.Mirrored = append(result.Mirrored, service.Name.String())
+		}
 		if remains {
 			name, derived := service.DerivedOf()
 			if !derived {

@@ -96,6 +96,11 @@ func printClusterDrain(e *cli.Env, r *api.ClusterDrainResult) {
 		if len(r.Remaining) > 0 {
 			fmt.Fprintf(e.Err, "warning: %s keeps serving Services that have no ready backend elsewhere: %s\n", name, render.Printable(strings.Join(r.Remaining, ", ")))
 		}
+		if len(r.Mirrored) > 0 {
+			fmt.Fprintf(e.Err, "warning: ingress controllers in %s that read the EndpointSlices of %s keep using local pods too: "+
+				"point them at the cluster IP (docs/use/ingress-controllers.md), or scale the pods down\n",
+				name, render.Printable(strings.Join(r.Mirrored, ", ")))
+		}
 		for _, peer := range r.OlderPeers {
 			fmt.Fprintf(e.Err, "warning: peer %s runs a version before 0.3.0 and keeps sending connections to %s: upgrade it, or drain each node of %s\n", render.Printable(peer), name, name)
 		}

@@ -186,7 +186,7 @@ func (r *rollbackFlags) apply(
 	if o.Release != "" {
 		err = helmRelease{r.kube, o.Release}.rollBack(ctx, p.Revision, r.timeout, report)
 	} else {
-		err = c.Install(ctx, o, install.Settings{ForceConflicts: r.forceConflicts, Report: func(s install.Step) {
+		err = c.Install(ctx, o, install.Settings{Rollback: true, ForceConflicts: r.forceConflicts, Report: func(s install.Step) {
 			if s.Did != install.Unchanged {
 				report(s)
 			}
