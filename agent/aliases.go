@@ -55,7 +55,7 @@ func (p *peeringPart) aliasUsage() []api.ResourceUsage {
 		u.Capacity += size(cidr)
 	}
 	for row := range p.tables.Peers.All(p.tables.DB.ReadTxn()) {
-		for _, alias := range row.Object.Aliases {
+		for _, alias := range slices.Concat(row.Object.Aliases, row.Object.RealIPs.Spare) {
 			if slices.ContainsFunc(pool, alias.Local.Overlaps) {
 				u.Used += size(alias.Local)
 			}

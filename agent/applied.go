@@ -12,6 +12,9 @@ func (p *peersPart) applied(peer string, left leftovers) (a peering.Applied) {
 		record := c.Peer()
 		a, spoke = record.Applied(), record.Relays(p.cfg.Transit.Hub) && record.ByTransit()
 		a.Pending = p.scopes.keeper.Pending(peer, record.Scope)
+		if !c.Follower.State().Switching {
+			a.RealIPs = &record.RealIPs
+		}
 	} else if what, err := left.find(peer); err != nil {
 		a.Pending = err.Error()
 	} else if what != "" && c == nil {

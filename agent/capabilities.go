@@ -14,7 +14,7 @@ var capabilities = []string{
 	"ipv4", capabilityIPv6, "vxlan", capabilityWireGuard, identity.CapabilityAsked, identity.CapabilityAliases,
 	identity.CapabilityNodeVXLANPort, identity.CapabilityRouteByAddress, peering.CapabilityPaths,
 	identity.CapabilityIDAliases, identity.CapabilityClusterDrain, peering.CapabilityPathChange,
-	peering.CapabilityMerge, peering.CapabilityHubs,
+	peering.CapabilityMerge, peering.CapabilityHubs, identity.CapabilityRealIPs,
 }
 
 const (
@@ -52,6 +52,9 @@ func (c *Config) info() identity.ClusterInfo {
 		Name: c.Cluster.Name, ID: c.Cluster.ID, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs,
 		Encryption: c.Encryption.Mode,
 		Version:    version.Current(), Capabilities: capabilities, VXLANPort: c.Node.VXLANPort,
+	}
+	if c.Peering.AliasPodIPs {
+		info.Capabilities = append(slices.Clip(capabilities), identity.CapabilityPrefersAliases)
 	}
 	if c.Cluster.RouteByAddress {
 		return identity.ByAddressCluster(info)

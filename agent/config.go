@@ -116,7 +116,7 @@ type ClusterConfig struct {
 	Chained bool `json:"chained,omitempty"`
 	// Routes to each pod's address instead of a pod CIDR per node, as the AWS VPC
 	// CNI, Azure CNI and the IPAM of Calico and Cilium require. It needs chained
-	// mode. podCIDRs is then optional, because the ranges in use are discovered,
+	// mode. podCIDRs is then needed only for real pod IPs between clusters,
 	// and node.podCIDRs is not used. Default false.
 	RouteByAddress bool `json:"routeByAddress,omitempty"`
 	// Up to 16 labels of this cluster, such as {area: eu}, for the annotations
@@ -597,6 +597,10 @@ type PeeringConfig struct {
 	// Changing it does not affect existing aliases. Default 100.104.0.0/13,
 	// 100.112.0.0/12, 100.64.0.0/11 and fdca:5e00::/24.
 	Aliases []netip.Prefix `json:"aliases,omitempty"`
+	// Gives new connections aliases even for known, disjoint pod CIDRs, if either
+	// cluster is routed by address. A peer then cannot claim any real IP, but
+	// software that advertises pod IPs fails. Default false.
+	AliasPodIPs bool `json:"aliasPodIPs,omitempty"`
 	// Maximum number of entries imported from each peer, with a memory budget
 	// of 2 KiB per entry. A pod needs about two. The minimum is 1000. Excess
 	// entries are ignored and reported in status. Default 250000.

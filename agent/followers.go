@@ -57,6 +57,7 @@ func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clus
 		Own:      func(keys []string, complete bool) { p.node.own.Own(ctx, keys, complete) },
 		Disputed: func(keys []string) { p.node.own.Disputed(ctx, keys) },
 		Changed:  p.rangesChanged,
+		StoreAt:  p.store.channels.StoreAt,
 		Journal:  p.lastKnown.ofChannel(c),
 		Restored: func() { p.prune.storeRestored(ctx, c) },
 	}

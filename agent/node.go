@@ -99,7 +99,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 
 // clusterInfo describes the cluster as it is now, for peers. Unlike Config.info
 // it has the pod ranges discovered so far, and offers routing by address,
-// indirect paths, path changes and alias IDs only if every node supports them.
+// indirect paths, path changes, alias IDs and real IPs only if every node supports them.
 func (p *nodePart) clusterInfo() identity.ClusterInfo {
 	info := p.claims.Self()
 	nodes := p.tables.Nodes
@@ -113,6 +113,9 @@ func (p *nodePart) clusterInfo() identity.ClusterInfo {
 		}
 		if !row.Object.ChangesPaths {
 			lacking[peering.CapabilityPathChange] = true
+		}
+		if !row.Object.Boundaries { // also new in 0.5.0
+			lacking[identity.CapabilityRealIPs] = true
 		}
 		if !row.Object.AliasesIDs {
 			lacking[identity.CapabilityIDAliases] = true

@@ -113,23 +113,27 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 		return err
 	}
 	usable, pending := info, error(nil)
+	before, now := f.scope.addressing(), f.Claims.addressingOf(f.Cluster)
 	if !f.scope.local && info.ByAddress() {
-		usable, pending = aliasedPart(info, f.Claims.aliasesOf(f.Cluster))
+		usable, pending = aliasedPart(info, now)
 	}
-	err = f.Claims.Claim(usable)
+	now, err = f.Claims.claim(usable)
 	f.mu.Lock()
 	f.announced, f.overlaps = &info, errors.Is(err, errOverlap) || pending != nil
 	f.mu.Unlock()
 	if err != nil {
 		return err
 	}
-	aliases := f.Claims.aliasesOf(f.Cluster)
-	if pending != nil && reflect.DeepEqual(f.scope.info, &usable) && slices.Equal(aliases, f.scope.aliases()) {
+	f.scope.entry = slices.Clone(value)
+	if pending != nil && reflect.DeepEqual(f.scope.info, &usable) && now.equal(before) {
 		return pending // still waiting, with nothing new for other entries
 	}
-	f.scope.set(&usable, aliases)
+	f.scope.set(&usable, now)
 	f.save(key, value)
 	f.changed = true
+	if hasRealIPs(before, now) && !now.equal(before) {
+		return cmp.Or(f.scope.readdress(txn, before), pending)
+	}
 	if !usable.ByAddress() {
 		return nil
 	}
@@ -156,9 +160,7 @@ func (f *Follower) acceptNode(txn statedb.WriteTxn, key string, value []byte) er
 	if !f.scope.allowsOtherAddress(node.OtherAddress) {
 		node.OtherAddress = netip.Addr{}
 	}
-	if node.Numbered() {
-		node.Ranges = f.scope.ranges
-	}
+	f.scope.setRanges(&node)
 	f.loss.makeRoom(txn, node)
 	if err := f.scope.channel(txn).CheckNode(node); err != nil {
 		return err
@@ -214,6 +216,7 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 		return fmt.Errorf("address entry %s: cluster %s is routed by address, so its nodes must publish claims",
 			address.Prefix.Addr(), f.Cluster)
 	}
+	real := address.Prefix.Addr()
 	if err := f.scope.admitAddress(txn, &address); err != nil {
 		return err
 	}
@@ -223,6 +226,9 @@ func (f *Follower) acceptAddress(txn statedb.WriteTxn, key string, value []byte)
 		return nil
 	}
 	f.save(key, value)
+	if len(f.scope.dual) > 0 {
+		return f.scope.putPod(txn, address, real)
+	}
 	if !had || !table.Equal(old.Object, address) {
 		err = table.Write(txn, f.Tables.Addresses, rowKey, address)
 	}
@@ -237,17 +243,21 @@ func (f *Follower) acceptClaim(txn statedb.WriteTxn, key string, value []byte) e
 	if !f.scope.info.ByAddress() {
 		return fmt.Errorf("address claim %s: cluster %s is not routed by address", claim.Prefix.Addr(), f.Cluster)
 	}
-	if err := f.scope.awaitRange(claim.Prefix.Addr()); err != nil {
+	real := claim.Prefix.Addr()
+	if err := f.scope.awaitRange(real); err != nil {
 		return err
 	}
 	if err := f.scope.admitAddress(txn, &claim); err != nil {
+		return err
+	}
+	if err := f.scope.checkFree(txn, claim.Prefix.Addr()); err != nil {
 		return err
 	}
 	if !f.versions.advance(key, claim.Version) {
 		return nil
 	}
 	f.save(key, value)
-	return table.PutClaim(txn, f.Tables, claim)
+	return f.scope.putPod(txn, claim, real)
 }
 
 func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte) error {

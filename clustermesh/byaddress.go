@@ -18,12 +18,12 @@ import (
 // aliases; see identity.ClusterInfo.AliasesAll.
 func (sc *clusterScope) fullyAliased() bool { return sc.cfg.Claims.Self().AliasesAll(*sc.info) }
 
-// aliasedPart returns a peer's description without the pod ranges that have no
-// alias yet, and the reason to wait if there are any. Ranges are added while
+// aliasedPart returns a peer's description without the pod ranges that still need
+// an alias, and the reason to wait if there are any. Ranges are added while
 // the peer runs, and a new one must not hold back the others.
-func aliasedPart(info identity.ClusterInfo, aliases identity.Aliases) (usable identity.ClusterInfo, pending error) {
+func aliasedPart(info identity.ClusterInfo, with addressing) (usable identity.ClusterInfo, pending error) {
 	info.PodCIDRs = slices.DeleteFunc(slices.Clone(info.PodCIDRs), func(p netip.Prefix) bool {
-		_, missing := aliases.Unaliased([]netip.Prefix{p})
+		_, missing := with.aliases.Unaliased(with.real.Outside([]netip.Prefix{p}))
 		if missing {
 			pending = fmt.Errorf("%w: the alias of cluster %s's pod CIDR %s", errMissingDependency, info.Name, p)
 		}
@@ -38,7 +38,7 @@ func (sc *clusterScope) updateRanges(txn statedb.WriteTxn) error {
 	nodes := sc.cfg.Tables.Nodes
 	for _, row := range statedb.Collect(nodes.Prefix(txn, nodes.ByKey(sc.cfg.Cluster+"/"))) {
 		if node := row.Object; node.Numbered() && !node.Local {
-			node.Ranges = sc.ranges
+			sc.setRanges(&node)
 			if _, err := table.Put(txn, nodes, node, table.Equal); err != nil {
 				return err
 			}
@@ -75,6 +75,9 @@ func (sc *clusterScope) withoutUnroutable(txn statedb.ReadTxn, slice *lb.Slice) 
 			return true
 		}
 		err := sc.awaitRange(b.Address)
+		if err == nil && len(sc.real.CIDRs) > 0 {
+			err = sc.checkFree(txn, sc.aliases().Local(b.Address))
+		}
 		if err != nil {
 			early = err
 		}

@@ -20,7 +20,7 @@ type Claims struct {
 	clusters map[string]identity.ClusterInfo
 	// real holds the clusters with their real CIDRs, without aliases.
 	real    map[string]identity.ClusterInfo
-	aliases map[string]identity.Aliases
+	peers   map[string]addressing
 	changes int
 }
 
@@ -31,7 +31,7 @@ var errOverlap = errors.New("waiting for an alias")
 func NewClaims(self identity.ClusterInfo) *Claims {
 	return &Claims{
 		self: self, clusters: map[string]identity.ClusterInfo{self.Name: self},
-		real: map[string]identity.ClusterInfo{}, aliases: map[string]identity.Aliases{},
+		real: map[string]identity.ClusterInfo{}, peers: map[string]addressing{},
 	}
 }
 
@@ -57,7 +57,7 @@ func exclusive(info identity.ClusterInfo) []netip.Prefix {
 }
 
 // pods returns the pod CIDRs in which a claimed cluster has nothing but pods.
-// That is true of all aliases.
+// That is true of all aliases, and claim omits the real CIDRs of which it is not.
 func (c *Claims) pods(info identity.ClusterInfo) []netip.Prefix {
 	if info.Name == c.self.Name && info.ByAddress() {
 		return nil
@@ -69,25 +69,52 @@ func (c *Claims) pods(info identity.ClusterInfo) []netip.Prefix {
 // has already claimed, it does nothing and returns false: the peer's rows must
 // be removed first.
 func (c *Claims) SetAliases(cluster string, aliases identity.Aliases) bool {
+	return c.SetAddressing(cluster, aliases, identity.RealIPs{})
+}
+
+// SetAddressing is SetAliases for a peer that may have real IPs. If it has or had
+// any, its Follower changes the rows in place.
+func (c *Claims) SetAddressing(cluster string, aliases identity.Aliases, realIPs identity.RealIPs) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if slices.Equal(c.aliases[cluster], aliases) {
+	before, now := c.peers[cluster], addressing{aliases, realIPs}
+	if now.equal(before) {
 		return true
 	}
-	if real, held := c.real[cluster]; held &&
-		!slices.Equal(aliases.LocalRanges(real.Ranges()), c.clusters[cluster].Ranges()) {
+	if real, held := c.real[cluster]; held && !hasRealIPs(before, now) &&
+		!slices.Equal(aliases.LocalRanges(real.Ranges()), before.aliases.LocalRanges(real.Ranges())) {
 		return false
 	}
-	c.aliases[cluster] = aliases
+	c.peers[cluster] = now
 	c.changes++
 	return true
 }
 
-// aliasesOf returns the aliases recorded by SetAliases.
-func (c *Claims) aliasesOf(cluster string) identity.Aliases {
+// addressingOf returns what SetAddressing has recorded.
+func (c *Claims) addressingOf(cluster string) addressing {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.aliases[cluster]
+	return c.peers[cluster]
+}
+
+// Shared reports whether ip is a real IP of a peer that is routed by address. Other
+// machines may have the addresses around it.
+func (c *Claims) Shared(cluster string, ip netip.Addr) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return inRanges(c.peers[cluster].real.CIDRs, ip) && c.real[cluster].ByAddress()
+}
+
+// Reserved returns the peer whose [identity.RealIPs] reserve ip.
+func (c *Claims) Reserved(ip netip.Addr) (cluster string, ok bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for name, peer := range c.peers {
+		if inRanges(peer.real.Reserved(), ip) {
+			return name, true
+		}
+	}
+	return "", false
 }
 
 // Claim reserves a cluster's ID and CIDRs, or returns an error naming the
@@ -95,22 +122,38 @@ func (c *Claims) aliasesOf(cluster string) identity.Aliases {
 // incompatible with the local cluster's, because one side would send plaintext
 // where the other requires encryption.
 func (c *Claims) Claim(info identity.ClusterInfo) error {
+	_, err := c.claim(info)
+	return err
+}
+
+// claim is Claim, and also returns the addressing that it has used.
+func (c *Claims) claim(info identity.ClusterInfo) (addressing, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.peers[info.Name], c.claimLocked(info, c.peers[info.Name])
+}
+
+func (c *Claims) claimLocked(info identity.ClusterInfo, with addressing) error {
 	if ours, theirs := c.self.EncryptionMode(), info.EncryptionMode(); info.Name != c.self.Name &&
 		!c.self.Agrees(info) {
 		return fmt.Errorf("cluster %s: its encryption.mode is %s, but cluster %s uses %s; "+
 			"set both to all or inter-cluster, or both to off",
 			info.Name, theirs, c.self.Name, ours)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
 	if c.self.AliasesAll(info) {
-		if p, missing := c.aliases[info.Name].Unaliased(info.Ranges()); missing {
+		if p, missing := with.aliases.Unaliased(with.real.Aliased(info).Ranges()); missing {
 			return fmt.Errorf("cluster %s: CIDR %s may contain other machines; %w", info.Name, p, errOverlap)
 		}
 	}
 	// Discovered ranges may grow over a peer's alias, which is then replaced.
 	discovered := info.Name == c.self.Name && info.ByAddress()
-	local := c.aliases[info.Name].LocalCluster(info)
+	local := with.aliases.LocalCluster(info)
+	if info.ByAddress() {
+		local = with.real.Aliased(local)
+	}
+	if a, b, ok := overlap(with.real.CIDRs, slices.Concat(c.self.KnownPodCIDRs(), c.self.ServiceCIDRs)); ok {
+		return fmt.Errorf("cluster %s: CIDR %s overlaps %s of cluster %s; %w", info.Name, a, b, c.self.Name, errOverlap)
+	}
 	ranges := local.Ranges()
 	for i := range ranges {
 		if a, b, ok := overlap(ranges[:i], ranges[i:i+1]); ok {
@@ -126,7 +169,11 @@ func (c *Claims) Claim(info identity.ClusterInfo) error {
 			return fmt.Errorf("cluster %s: ID %d is already used by cluster %s; change the ID of one of them",
 				info.Name, info.ID, name)
 		}
-		if a, b, ok := overlap(ranges, other.Ranges()); ok && !discovered {
+		taken := other.Ranges()
+		if info.Name != c.self.Name {
+			taken = append(taken, c.peers[name].real.Reserved()...)
+		}
+		if a, b, ok := overlap(ranges, taken); ok && !discovered {
 			return fmt.Errorf("cluster %s: CIDR %s overlaps %s of cluster %s; %w", info.Name, a, b, name, errOverlap)
 		}
 	}
@@ -140,7 +187,7 @@ func (c *Claims) Release(cluster string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.real, cluster)
-	delete(c.aliases, cluster)
+	delete(c.peers, cluster)
 	if _, ok := c.clusters[cluster]; ok {
 		delete(c.clusters, cluster)
 		c.changes++

@@ -12,6 +12,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/netip"
 	"slices"
 	"sync"
 	"time"
@@ -78,7 +79,9 @@ type FollowerConfig struct {
 	// Claims is shared by all channels to prevent two clusters from claiming
 	// the same CIDR.
 	Claims *Claims
-	Log    *slog.Logger
+	// StoreAt, if set, returns the cluster whose etcd has an IP.
+	StoreAt func(netip.Addr) (cluster string, ok bool)
+	Log     *slog.Logger
 }
 
 // Follower watches one cluster's etcd and applies its entries to the tables.
@@ -132,20 +135,21 @@ type Follower struct {
 	wantedPath   identity.Path
 	wantedImport scope.Namespaces
 	// offered holds unprocessed gossip updates. The fields after it are for State.
-	offered   []News
-	listed    bool
-	synced    bool
-	restored  bool
-	count     int
-	held      int
-	heldNodes int
-	heartbeat time.Time
-	ahead     time.Duration
-	lastAhead time.Duration // of the last heartbeat, even if it was late
-	cluster   *identity.ClusterInfo
-	lost      bool
-	announced *identity.ClusterInfo
-	overlaps  bool
+	offered    []News
+	listed     bool
+	synced     bool
+	restored   bool
+	count      int
+	held       int
+	heldNodes  int
+	heartbeat  time.Time
+	ahead      time.Duration
+	lastAhead  time.Duration // of the last heartbeat, even if it was late
+	cluster    *identity.ClusterInfo
+	lost       bool
+	announced  *identity.ClusterInfo
+	overlaps   bool
+	addressing addressing
 }
 
 // NewFollower returns a Follower. Call Run to start it.
@@ -193,16 +197,20 @@ type State struct {
 	// needs an alias.
 	Announced *identity.ClusterInfo
 	Overlaps  bool
+	// Switching is true until the tables have the last change of the real IPs.
+	Switching bool
 }
 
 // State returns the follower's state as of the last batch.
 func (f *Follower) State() State {
+	want := f.Claims.addressingOf(f.Cluster)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return State{
 		Synced: f.synced, Accepted: f.count, Heartbeat: f.heartbeat, Ahead: f.ahead, Lost: f.lost,
 		Held: f.held, HeldNodes: f.heldNodes, Info: f.cluster,
 		Announced: f.announced, Overlaps: f.overlaps, Restored: f.restored && !f.synced && f.cluster != nil,
+		Switching: hasRealIPs(f.addressing, want) && !f.addressing.equal(want),
 	}
 }
 
@@ -251,6 +259,7 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.versions.expire(now, f.Store.Status().Connected && f.synced)
 			f.loss.expire(now, f.Store.Status().Connected)
 			f.dropUnconfirmed(now)
+			f.followRealIPs()
 			f.retryConflicts()
 			f.waiting.reportOverdue(now)
 			f.reportDelayedSync(now)
@@ -345,7 +354,7 @@ func (f *Follower) report(batch kv.Batch) {
 	first := !f.synced && f.listed && f.scope.info != nil
 	f.synced = f.synced || first
 	f.count, f.held, f.heldNodes = len(f.accepted), len(f.loss.orphans), len(f.loss.missing)
-	f.cluster = f.scope.info
+	f.cluster, f.addressing = f.scope.info, f.scope.addressing()
 	f.lost = f.scope.info == nil && len(f.loss.orphans) > 0
 	f.mu.Unlock()
 

@@ -38,7 +38,7 @@ func (sc *clusterScope) locateNode(txn statedb.ReadTxn, n identity.Node) (identi
 // be in. Of a peer in another network, only their local names matter.
 func (sc *clusterScope) routedRanges(info identity.ClusterInfo) []netip.Prefix {
 	if sc.cfg.Path.Indirect() {
-		return sc.cfg.Claims.aliasesOf(sc.cfg.Cluster).LocalRanges(exclusive(info))
+		return sc.cfg.Claims.addressingOf(sc.cfg.Cluster).aliases.LocalRanges(exclusive(info))
 	}
 	return exclusive(info)
 }

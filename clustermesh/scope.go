@@ -31,12 +31,19 @@ type clusterScope struct {
 	aliasList atomic.Pointer[identity.Aliases]
 	// ranges is Node.Ranges for its nodes, if it is routed by address.
 	ranges identity.Aliases
+	// entry is the encoding of info. It and the next fields are for realips.go.
+	entry     []byte
+	real      identity.RealIPs
+	dual      identity.DualRanges
+	neighbors neighbors
 
 	nodeCache nodeCache
 }
 
 // set records an accepted cluster entry and its aliases.
-func (sc *clusterScope) set(info *identity.ClusterInfo, aliases identity.Aliases) {
+func (sc *clusterScope) set(info *identity.ClusterInfo, with addressing) {
+	aliases := with.aliases
+	sc.real, sc.dual = with.real, with.real.Dual(aliases, *info)
 	sc.aliasList.Store(&aliases)
 	sc.info, sc.pods = info, aliases.LocalRanges(info.PodCIDRs)
 	if info.ByAddress() {
@@ -57,7 +64,7 @@ func (sc *clusterScope) channel(txn statedb.ReadTxn) identity.Channel {
 // traffic would otherwise be routed into the tunnel.
 func (sc *clusterScope) checkNoForeignNodes(txn statedb.ReadTxn, info identity.ClusterInfo) error {
 	if sc.cfg.Claims.Self().AliasesAll(info) {
-		return nil // only aliases of its CIDRs are routed
+		return nil // only aliases, and the real IPs that this cluster has accepted, are routed
 	}
 	ranges := sc.routedRanges(info)
 	for row := range sc.cfg.Tables.Nodes.All(txn) {

@@ -37,7 +37,7 @@ func (f *Follower) CheckPath(path identity.Path) error {
 	sc := &clusterScope{cfg: &FollowerConfig{
 		Cluster: f.Cluster, ID: f.ID, Path: path, Tables: f.Tables, Claims: f.Claims,
 	}}
-	sc.set(info, f.Claims.aliasesOf(f.Cluster))
+	sc.set(info, f.Claims.addressingOf(f.Cluster))
 	txn := f.Tables.DB.ReadTxn()
 	for _, n := range sc.nodes(txn) {
 		if _, err := sc.relocateNode(txn, n); err != nil {

@@ -1,7 +1,9 @@
 package clustermesh
 
 import (
+	"errors"
 	"fmt"
+	"net/netip"
 	"strings"
 
 	"github.com/cilium/statedb"
@@ -81,11 +83,15 @@ func (f *Follower) deleteNode(txn statedb.WriteTxn, node string) error {
 }
 
 func (f *Follower) deleteAddress(txn statedb.WriteTxn, text string) error {
-	key, err := f.scope.addressKey(text)
+	real, err := netip.ParseAddr(text)
 	if err != nil {
 		return err
 	}
-	return table.Remove(txn, f.Tables.Addresses, key)
+	for _, local := range f.scope.localAddresses(real) {
+		key := f.Tables.Addresses.Key(identity.Address{Cluster: f.Cluster, Prefix: local})
+		err = errors.Join(err, table.Remove(txn, f.Tables.Addresses, key))
+	}
+	return err
 }
 
 func (f *Follower) deleteClaim(txn statedb.WriteTxn, key string) error {
@@ -93,5 +99,9 @@ func (f *Follower) deleteClaim(txn statedb.WriteTxn, key string) error {
 	if !ok {
 		return nil
 	}
-	return table.DropClaim(txn, f.Tables, node, f.scope.aliases().Local(real))
+	var err error
+	for _, local := range f.scope.localAddresses(real) {
+		err = errors.Join(err, table.DropClaim(txn, f.Tables, node, local.Addr()))
+	}
+	return err
 }

@@ -242,7 +242,7 @@ type bpfEndpoint struct {
 	HostMac  [6]uint8
 	Owner    uint8
 	Flags    uint8
-	Pad      [2]uint8
+	Netns    uint16
 }
 
 type bpfEndpointFlag uint32
@@ -648,6 +648,7 @@ const (
 	bpfNodeFlagNODE_GATEWAYS bpfNodeFlag = 4
 	bpfNodeFlagNODE_RANGES   bpfNodeFlag = 8
 	bpfNodeFlagNODE_NUMBERED bpfNodeFlag = 16
+	bpfNodeFlagNODE_DUAL     bpfNodeFlag = 32
 )
 
 type bpfNodeKey struct {
@@ -694,10 +695,19 @@ type bpfRangeKey struct {
 	_         structs.HostLayout
 	PrefixLen uint32
 	Cluster   uint8
-	ByReal    uint8
+	View      uint8
 	Pad       [2]uint8
 	Address   bpfIpAddr
 }
+
+type bpfRangeView uint32
+
+const (
+	bpfRangeViewVIEW_REAL  bpfRangeView = 0
+	bpfRangeViewVIEW_LOCAL bpfRangeView = 1
+	bpfRangeViewVIEW_OLD   bpfRangeView = 2
+	bpfRangeViewVIEW_NEW   bpfRangeView = 3
+)
 
 type bpfService struct {
 	_           structs.HostLayout
@@ -842,6 +852,7 @@ const (
 	bpfMapConnRejections      = "conn_rejections"
 	bpfMapConnWork            = "conn_work"
 	bpfMapDrops               = "drops"
+	bpfMapDualPeersSlot       = "dual_peers_slot"
 	bpfMapEchoAnswers         = "echo_answers"
 	bpfMapEndpoints           = "endpoints"
 	bpfMapFlowCounters        = "flow_counters"
@@ -900,6 +911,7 @@ const (
 	bpfVarChainedCluster      = "chained_cluster"
 	bpfVarClusterSlotsTypes   = "cluster_slots_types"
 	bpfVarConnNumbers         = "conn_numbers"
+	bpfVarDualPeersTypes      = "dual_peers_types"
 	bpfVarFlowsEnabled        = "flows_enabled"
 	bpfVarGatewayPortsTypes   = "gateway_ports_types"
 	bpfVarGatewayUid          = "gateway_uid"
@@ -938,6 +950,7 @@ const (
 	bpfVarUnusedNodeFlag      = "unused_node_flag"
 	bpfVarUnusedNodeMode      = "unused_node_mode"
 	bpfVarUnusedPolicyProgram = "unused_policy_program"
+	bpfVarUnusedRangeView     = "unused_range_view"
 )
 
 // loadBpf returns the embedded CollectionSpec for bpf.
@@ -1005,6 +1018,7 @@ type bpfMapSpecs struct {
 	ConnRejections   *ebpf.MapSpec `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.MapSpec `ebpf:"conn_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -1069,6 +1083,7 @@ type bpfVariableSpecs struct {
 	ChainedCluster      *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ClusterSlotsTypes   *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
 	ConnNumbers         *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes      *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled        *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes   *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -1107,6 +1122,7 @@ type bpfVariableSpecs struct {
 	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.VariableSpec `ebpf:"unused_node_mode"`
 	UnusedPolicyProgram *ebpf.VariableSpec `ebpf:"unused_policy_program"`
+	UnusedRangeView     *ebpf.VariableSpec `ebpf:"unused_range_view"`
 }
 
 // bpfObjects contains all objects after they have been loaded into the kernel.
@@ -1146,6 +1162,7 @@ type bpfMaps struct {
 	ConnRejections   *ebpf.Map `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.Map `ebpf:"conn_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
@@ -1222,6 +1239,7 @@ func (m *bpfMaps) Close() error {
 		m.ConnRejections,
 		m.ConnWork,
 		m.Drops,
+		m.DualPeersSlot,
 		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
@@ -1287,6 +1305,7 @@ type bpfVariables struct {
 	ChainedCluster      *ebpf.Variable `ebpf:"chained_cluster"`
 	ClusterSlotsTypes   *ebpf.Variable `ebpf:"cluster_slots_types"`
 	ConnNumbers         *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes      *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled        *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes   *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
@@ -1325,6 +1344,7 @@ type bpfVariables struct {
 	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.Variable `ebpf:"unused_node_mode"`
 	UnusedPolicyProgram *ebpf.Variable `ebpf:"unused_policy_program"`
+	UnusedRangeView     *ebpf.Variable `ebpf:"unused_range_view"`
 }
 
 // bpfPrograms contains all programs after they have been loaded into the kernel.

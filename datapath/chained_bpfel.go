@@ -31,6 +31,7 @@ const (
 	chainedMapConnRejections    = "conn_rejections"
 	chainedMapConnWork          = "conn_work"
 	chainedMapDrops             = "drops"
+	chainedMapDualPeersSlot     = "dual_peers_slot"
 	chainedMapEchoAnswers       = "echo_answers"
 	chainedMapEndpoints         = "endpoints"
 	chainedMapFlowCounters      = "flow_counters"
@@ -85,6 +86,7 @@ const (
 	chainedVarChainedCluster    = "chained_cluster"
 	chainedVarClusterSlotsTypes = "cluster_slots_types"
 	chainedVarConnNumbers       = "conn_numbers"
+	chainedVarDualPeersTypes    = "dual_peers_types"
 	chainedVarFlowsEnabled      = "flows_enabled"
 	chainedVarGatewayPortsTypes = "gateway_ports_types"
 	chainedVarGatewayUid        = "gateway_uid"
@@ -167,6 +169,7 @@ type chainedMapSpecs struct {
 	ConnRejections   *ebpf.MapSpec `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.MapSpec `ebpf:"conn_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -225,6 +228,7 @@ type chainedVariableSpecs struct {
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -277,6 +281,7 @@ type chainedMaps struct {
 	ConnRejections   *ebpf.Map `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.Map `ebpf:"conn_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
@@ -344,6 +349,7 @@ func (m *chainedMaps) Close() error {
 		m.ConnRejections,
 		m.ConnWork,
 		m.Drops,
+		m.DualPeersSlot,
 		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
@@ -403,6 +409,7 @@ type chainedVariables struct {
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`

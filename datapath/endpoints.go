@@ -6,7 +6,10 @@ import (
 	"fmt"
 	"iter"
 	"maps"
+	"math"
 	"sync"
+
+	"github.com/vishvananda/netlink"
 
 	"causeway/identity"
 )
@@ -181,6 +184,9 @@ func (m *EndpointMap) entry(ep identity.Endpoint) (value bpfEndpoint, err error)
 		return value, fmt.Errorf("its link %q has no interface index", ep.HostLink)
 	}
 	value = bpfEndpoint{Ifindex: uint32(ep.IfIndex), Identity: uint32(ep.Identity), Owner: uint8(m.owner)}
+	if l, err := netlink.LinkByIndex(ep.IfIndex); err == nil && l.Attrs().NetNsID < math.MaxUint16 {
+		value.Netns = uint16(l.Attrs().NetNsID + 1)
+	}
 	if value.Mac, err = toMAC(ep.MAC); err != nil {
 		return value, err
 	}

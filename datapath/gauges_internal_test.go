@@ -36,6 +36,7 @@ var withoutGauge = []struct{ maps, reason string }{
 		"one entry per pod, and as large as `pod-ips`",
 	},
 	{"tcp_peers udp_sockets udp_later", "stored in each socket, without a limit for the node"},
+	{"dual_peers", "a cache of socket lookups, which each outgoing packet refills"},
 	{"translations", "a cache of socket storage"},
 	{"fragmented early refused flow_datagrams", "needed only between a packet's fragments, and always full of old ones"},
 	{"unmasqueraded masquerade_ips", "the node's own configuration and subnets; a failed write is the agent's error"},

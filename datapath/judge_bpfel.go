@@ -139,6 +139,7 @@ const (
 	judgeMapConnRejections     = "conn_rejections"
 	judgeMapConnWork           = "conn_work"
 	judgeMapDrops              = "drops"
+	judgeMapDualPeersSlot      = "dual_peers_slot"
 	judgeMapEchoAnswers        = "echo_answers"
 	judgeMapEndpoints          = "endpoints"
 	judgeMapFlowCounters       = "flow_counters"
@@ -196,6 +197,7 @@ const (
 	judgeVarBesideCilium       = "beside_cilium"
 	judgeVarChainedCluster     = "chained_cluster"
 	judgeVarConnNumbers        = "conn_numbers"
+	judgeVarDualPeersTypes     = "dual_peers_types"
 	judgeVarFlowsEnabled       = "flows_enabled"
 	judgeVarGatewayPortsTypes  = "gateway_ports_types"
 	judgeVarGatewayUid         = "gateway_uid"
@@ -281,6 +283,7 @@ type judgeMapSpecs struct {
 	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
 	ConnWork          *ebpf.MapSpec `ebpf:"conn_work"`
 	Drops             *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -339,6 +342,7 @@ type judgeVariableSpecs struct {
 	BesideCilium       *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster     *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ConnNumbers        *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes     *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled       *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes  *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid         *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -391,6 +395,7 @@ type judgeMaps struct {
 	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
 	ConnWork          *ebpf.Map `ebpf:"conn_work"`
 	Drops             *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
 	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints         *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
@@ -460,6 +465,7 @@ func (m *judgeMaps) Close() error {
 		m.ConnRejections,
 		m.ConnWork,
 		m.Drops,
+		m.DualPeersSlot,
 		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
@@ -519,6 +525,7 @@ type judgeVariables struct {
 	BesideCilium       *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster     *ebpf.Variable `ebpf:"chained_cluster"`
 	ConnNumbers        *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes     *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled       *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes  *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid         *ebpf.Variable `ebpf:"gateway_uid"`

@@ -20,6 +20,7 @@ const (
 	exportsMap      = "peer_exports"
 	clusterSlotsMap = "cluster_slots"
 	gatewayPortsMap = "gateway_ports"
+	dualPeersMap    = "dual_peers"
 	namedMap        = "policy_named"
 	detoursMap      = "policy_detours"
 

@@ -128,7 +128,7 @@ func newMaps(all *bpfMaps) *Maps {
 		all.GatewayPortsSlot, all.PolicySockets, all.GatewayAnnounced,
 		all.UdpSockets, all.UdpLater, all.UdpShares, all.MapLosses,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
-		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities,
+		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities, all.DualPeersSlot,
 		all.Splits, all.ClusterSlotsSlot, all.Maglev, all.L7Targets, all.RedirectsUsed, all.Sidecars, all.AuthRoles,
 		all.BalancerProgram, all.PeerScopes, all.PeerExportsSlot, all.HiddenSockets,
 		all.ConnLedgers, all.ConnLimits, all.ConnHolders, all.ConnRejections, all.ConnPorts, all.ConnWork,

@@ -22,8 +22,9 @@ type TunnelMap struct {
 	mu sync.Mutex
 	t  *table[bpfNodeKey, bpfNode]
 	// An entry in aliases is written before the flag in t that refers to it.
-	aliases *table[bpfNodeKey, bpfNodeAliases]
-	ranges  *rangeMap
+	aliases   *table[bpfNodeKey, bpfNodeAliases]
+	ranges    *rangeMap
+	dualPeers *lazyMap
 	// node is this node's address, and mtu is the pod MTU.
 	node netip.Addr
 	mtu  int
@@ -37,7 +38,8 @@ type TunnelMap struct {
 func newTunnelMap(maps *Maps, node netip.Addr, mtu int) *TunnelMap {
 	return &TunnelMap{
 		t: &maps.nodes, aliases: &maps.aliases, ranges: newRangeMap(&maps.ranges), node: node, mtu: mtu,
-		owners: make(map[bpfNodeKey]identity.NodeName), nodes: make(map[identity.NodeName][]bpfNodeKey),
+		dualPeers: maps.lazy[dualPeersMap],
+		owners:    make(map[bpfNodeKey]identity.NodeName), nodes: make(map[identity.NodeName][]bpfNodeKey),
 	}
 }
 
@@ -63,6 +65,12 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	name := t.NodeName()
+	if len(t.Dual) > 0 {
+		value.Flags |= uint8(bpfNodeFlagNODE_DUAL)
+		if err := m.dualPeers.create(); err != nil {
+			return err
+		}
+	}
 	if err := m.ranges.put(name, ranges); err != nil {
 		return err
 	}

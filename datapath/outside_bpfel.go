@@ -32,6 +32,7 @@ const (
 	outsideMapConnWork          = "conn_work"
 	outsideMapCutWork           = "cut_work"
 	outsideMapDrops             = "drops"
+	outsideMapDualPeersSlot     = "dual_peers_slot"
 	outsideMapEarly             = "early"
 	outsideMapEarlyWork         = "early_work"
 	outsideMapEchoAnswers       = "echo_answers"
@@ -92,6 +93,7 @@ const (
 	outsideVarChainedCluster    = "chained_cluster"
 	outsideVarClusterSlotsTypes = "cluster_slots_types"
 	outsideVarConnNumbers       = "conn_numbers"
+	outsideVarDualPeersTypes    = "dual_peers_types"
 	outsideVarFlowsEnabled      = "flows_enabled"
 	outsideVarGatewayPortsTypes = "gateway_ports_types"
 	outsideVarGatewayUid        = "gateway_uid"
@@ -177,6 +179,7 @@ type outsideMapSpecs struct {
 	ConnWork         *ebpf.MapSpec `ebpf:"conn_work"`
 	CutWork          *ebpf.MapSpec `ebpf:"cut_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	Early            *ebpf.MapSpec `ebpf:"early"`
 	EarlyWork        *ebpf.MapSpec `ebpf:"early_work"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
@@ -240,6 +243,7 @@ type outsideVariableSpecs struct {
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -294,6 +298,7 @@ type outsideMaps struct {
 	ConnWork         *ebpf.Map `ebpf:"conn_work"`
 	CutWork          *ebpf.Map `ebpf:"cut_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
 	Early            *ebpf.Map `ebpf:"early"`
 	EarlyWork        *ebpf.Map `ebpf:"early_work"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
@@ -367,6 +372,7 @@ func (m *outsideMaps) Close() error {
 		m.ConnWork,
 		m.CutWork,
 		m.Drops,
+		m.DualPeersSlot,
 		m.Early,
 		m.EarlyWork,
 		m.EchoAnswers,
@@ -431,6 +437,7 @@ type outsideVariables struct {
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`

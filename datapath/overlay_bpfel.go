@@ -33,6 +33,7 @@ const (
 	overlayMapConnWork          = "conn_work"
 	overlayMapCutWork           = "cut_work"
 	overlayMapDrops             = "drops"
+	overlayMapDualPeersSlot     = "dual_peers_slot"
 	overlayMapEarly             = "early"
 	overlayMapEarlyWork         = "early_work"
 	overlayMapEchoAnswers       = "echo_answers"
@@ -93,6 +94,7 @@ const (
 	overlayVarChainedCluster    = "chained_cluster"
 	overlayVarClusterSlotsTypes = "cluster_slots_types"
 	overlayVarConnNumbers       = "conn_numbers"
+	overlayVarDualPeersTypes    = "dual_peers_types"
 	overlayVarFlowsEnabled      = "flows_enabled"
 	overlayVarGatewayPortsTypes = "gateway_ports_types"
 	overlayVarGatewayUid        = "gateway_uid"
@@ -179,6 +181,7 @@ type overlayMapSpecs struct {
 	ConnWork         *ebpf.MapSpec `ebpf:"conn_work"`
 	CutWork          *ebpf.MapSpec `ebpf:"cut_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	Early            *ebpf.MapSpec `ebpf:"early"`
 	EarlyWork        *ebpf.MapSpec `ebpf:"early_work"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
@@ -243,6 +246,7 @@ type overlayVariableSpecs struct {
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -299,6 +303,7 @@ type overlayMaps struct {
 	ConnWork         *ebpf.Map `ebpf:"conn_work"`
 	CutWork          *ebpf.Map `ebpf:"cut_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
 	Early            *ebpf.Map `ebpf:"early"`
 	EarlyWork        *ebpf.Map `ebpf:"early_work"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
@@ -374,6 +379,7 @@ func (m *overlayMaps) Close() error {
 		m.ConnWork,
 		m.CutWork,
 		m.Drops,
+		m.DualPeersSlot,
 		m.Early,
 		m.EarlyWork,
 		m.EchoAnswers,
@@ -439,6 +445,7 @@ type overlayVariables struct {
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`

@@ -31,6 +31,7 @@ const (
 	podMapConnRejections    = "conn_rejections"
 	podMapConnWork          = "conn_work"
 	podMapDrops             = "drops"
+	podMapDualPeersSlot     = "dual_peers_slot"
 	podMapEchoAnswers       = "echo_answers"
 	podMapEndpoints         = "endpoints"
 	podMapFlowCounters      = "flow_counters"
@@ -88,6 +89,7 @@ const (
 	podVarChainedCluster    = "chained_cluster"
 	podVarClusterSlotsTypes = "cluster_slots_types"
 	podVarConnNumbers       = "conn_numbers"
+	podVarDualPeersTypes    = "dual_peers_types"
 	podVarFlowsEnabled      = "flows_enabled"
 	podVarGatewayPortsTypes = "gateway_ports_types"
 	podVarGatewayUid        = "gateway_uid"
@@ -171,6 +173,7 @@ type podMapSpecs struct {
 	ConnRejections   *ebpf.MapSpec `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.MapSpec `ebpf:"conn_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -233,6 +236,7 @@ type podVariableSpecs struct {
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -287,6 +291,7 @@ type podMaps struct {
 	ConnRejections   *ebpf.Map `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.Map `ebpf:"conn_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
@@ -358,6 +363,7 @@ func (m *podMaps) Close() error {
 		m.ConnRejections,
 		m.ConnWork,
 		m.Drops,
+		m.DualPeersSlot,
 		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
@@ -421,6 +427,7 @@ type podVariables struct {
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`

@@ -16,6 +16,8 @@ type nodeRanges struct {
 	// shared are the pod ranges of a cluster that is routed by address, and own
 	// the aliases of this node's addresses and pod CIDRs.
 	shared, own identity.Aliases
+	// dual has those of either kind that work at two addresses.
+	dual identity.DualRanges
 }
 
 // rangesOf returns the zero value for a node that has at most per-node aliases.
@@ -27,33 +29,51 @@ func rangesOf(t identity.Tunnel) nodeRanges {
 	for i, real := range t.RealPodCIDRs {
 		r.own = append(r.own, identity.Alias{Real: real, Local: t.PodCIDRs[i]})
 	}
+	if t.RealPodCIDRs == nil {
+		// These replace any aliases that the previous agent has left.
+		r.own = append(r.own, identity.Aliases(nil).Pairs(t.PodCIDRs)...)
+	}
+	r.dual = slices.Concat(t.Dual, t.DualAddress())
+	if t.Number != 0 && len(t.Dual) > 0 {
+		for _, a := range t.AddressAliases() { // The node's IP may be in a pod range.
+			r.dual = append(r.dual, identity.DualRange{Real: a.Real, Old: a.Local, New: a.Local})
+		}
+	}
 	return r
 }
 
 func (r nodeRanges) equal(other nodeRanges) bool {
-	return r.cluster == other.cluster && slices.Equal(r.shared, other.shared) && slices.Equal(r.own, other.own)
+	return r.cluster == other.cluster && slices.Equal(r.shared, other.shared) && slices.Equal(r.own, other.own) &&
+		slices.Equal(r.dual, other.dual)
 }
 
 func (r nodeRanges) entries() map[bpfRangeKey]bpfRange {
 	all := make(map[bpfRangeKey]bpfRange)
-	for i, a := range slices.Concat(r.shared, r.own) {
-		if !a.Local.IsValid() {
-			continue
-		}
+	add := func(a identity.Alias, view bpfRangeView, shared bool) {
 		var value bpfRange
 		value.Alias.Local, value.Alias.Real = toIP(a.Local.Masked().Addr()), toIP(a.Real.Masked().Addr())
 		copy(value.Alias.Mask.Bytes[:], net.CIDRMask(128-a.Real.Addr().BitLen()+a.Real.Bits(), 128))
-		if i < len(r.shared) {
+		if shared {
 			value.Shared = 1
 		}
-		all[r.key(a.Local, 0)], all[r.key(a.Real, 1)] = value, value
+		all[r.key(a.Local, bpfRangeViewVIEW_REAL)], all[r.key(a.Real, view)] = value, value
+	}
+	for _, d := range r.dual {
+		shared := len(r.shared) > 0 && d.Old != d.New
+		add(identity.Alias{Real: d.Real, Local: d.Old}, bpfRangeViewVIEW_OLD, shared)
+		add(identity.Alias{Real: d.Real, Local: d.New}, bpfRangeViewVIEW_NEW, shared)
+	}
+	for i, a := range slices.Concat(r.shared, r.own) {
+		if a.Local.IsValid() {
+			add(a, bpfRangeViewVIEW_LOCAL, i < len(r.shared))
+		}
 	}
 	return all
 }
 
-func (r nodeRanges) key(p netip.Prefix, byReal uint8) bpfRangeKey {
+func (r nodeRanges) key(p netip.Prefix, view bpfRangeView) bpfRangeKey {
 	key := toPrefixKey(p)
-	return bpfRangeKey{PrefixLen: key.PrefixLen, Cluster: uint8(r.cluster), ByReal: byReal, Address: key.Address}
+	return bpfRangeKey{PrefixLen: key.PrefixLen, Cluster: uint8(r.cluster), View: uint8(view), Address: key.Address}
 }
 
 // rangeMap keeps each range in the kernel for as long as a node has it.

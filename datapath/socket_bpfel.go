@@ -22,6 +22,7 @@ const (
 	socketMapBackends          = "backends"
 	socketMapClusterSlotsSlot  = "cluster_slots_slot"
 	socketMapDrops             = "drops"
+	socketMapDualPeersSlot     = "dual_peers_slot"
 	socketMapEndpoints         = "endpoints"
 	socketMapFlowCounters      = "flow_counters"
 	socketMapFlowDatagrams     = "flow_datagrams"
@@ -68,6 +69,7 @@ const (
 	socketProgSockRelease      = "sock_release"
 	socketVarChainedCluster    = "chained_cluster"
 	socketVarClusterSlotsTypes = "cluster_slots_types"
+	socketVarDualPeersTypes    = "dual_peers_types"
 	socketVarFlowsEnabled      = "flows_enabled"
 	socketVarGatewayPortsTypes = "gateway_ports_types"
 	socketVarGatewayUid        = "gateway_uid"
@@ -147,6 +149,7 @@ type socketMapSpecs struct {
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	ClusterSlotsSlot *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
@@ -190,6 +193,7 @@ type socketMapSpecs struct {
 type socketVariableSpecs struct {
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
+	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -232,6 +236,7 @@ type socketMaps struct {
 	Backends         *ebpf.Map `ebpf:"backends"`
 	ClusterSlotsSlot *ebpf.Map `ebpf:"cluster_slots_slot"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
@@ -277,6 +282,7 @@ func (m *socketMaps) Close() error {
 		m.Backends,
 		m.ClusterSlotsSlot,
 		m.Drops,
+		m.DualPeersSlot,
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,
@@ -321,6 +327,7 @@ func (m *socketMaps) Close() error {
 type socketVariables struct {
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
+	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`

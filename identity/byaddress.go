@@ -8,7 +8,7 @@ import (
 // A cluster is routed by address if its nodes have no pod CIDRs: its CNI plugin
 // may give any address to a pod on any node, and machines that are not pods may
 // use the same subnets. Its PodCIDRs are then only the ranges that contain its
-// pods. They grow as pods appear, and are never routed as they are.
+// pods. They grow as pods appear, and are never routed as a whole.
 
 const (
 	// CapabilityRouteByAddress indicates that all of a cluster's nodes can work
@@ -26,9 +26,9 @@ const MaxPodRanges = 256
 // ByAddress reports whether the cluster is routed by address.
 func (c ClusterInfo) ByAddress() bool { return slices.Contains(c.Capabilities, CapabilityNoNodeCIDRs) }
 
-// AliasesAll reports whether two clusters see each other only through aliases.
-// They do if either is routed by address: its network has other machines, whose
-// addresses must never be routed into the mesh.
+// AliasesAll reports whether two clusters see each other only through aliases,
+// apart from their [RealIPs]. They do if either is routed by address: its network
+// has other machines, whose addresses must never be routed into the mesh.
 func (c ClusterInfo) AliasesAll(other ClusterInfo) bool {
 	return c.Name != other.Name && (c.ByAddress() || other.ByAddress())
 }
@@ -46,6 +46,9 @@ func (c ClusterInfo) Families() (families []Family) {
 // alias whole. The parts of them that pods use are added by WithPodAddress.
 func ByAddressCluster(c ClusterInfo) ClusterInfo {
 	c.Capabilities = append(slices.Clip(c.Capabilities), CapabilityNoNodeCIDRs)
+	c.DeclaredCIDRs = slices.DeleteFunc(slices.Clone(c.PodCIDRs), func(p netip.Prefix) bool {
+		return slices.ContainsFunc(c.PodCIDRs, func(q netip.Prefix) bool { return q.Bits() < p.Bits() && q.Overlaps(p) })
+	})
 	c.PodCIDRs = slices.DeleteFunc(slices.Clone(c.PodCIDRs), func(p netip.Prefix) bool {
 		return checkPrefix(p) == nil && p.Bits() < rangeBits(p.Addr(), 0)
 	})

@@ -1,6 +1,7 @@
 package identity
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -89,12 +90,15 @@ func checkPodCIDRs(prefixes []netip.Prefix) error {
 // address has none until its first pod appears.
 func checkClusterCIDRs(c ClusterInfo) error {
 	if !c.ByAddress() {
+		if len(c.DeclaredCIDRs) > 0 {
+			return errors.New("it declares pod CIDRs, but is not routed by address")
+		}
 		return checkPodCIDRs(c.PodCIDRs)
 	}
-	if len(c.PodCIDRs) > MaxPodRanges {
-		return fmt.Errorf("%d pod CIDRs, at most %d are allowed", len(c.PodCIDRs), MaxPodRanges)
+	if n := max(len(c.PodCIDRs), len(c.DeclaredCIDRs)); n > MaxPodRanges {
+		return fmt.Errorf("%d pod CIDRs, at most %d are allowed", n, MaxPodRanges)
 	}
-	return checkDisjoint(c.PodCIDRs)
+	return cmp.Or(checkDisjoint(c.PodCIDRs), checkDisjoint(c.DeclaredCIDRs))
 }
 
 func checkDisjoint(prefixes []netip.Prefix) error {

@@ -20,6 +20,9 @@ type ClusterInfo struct {
 	// PodCIDRs contain the pod CIDRs of all the cluster's nodes or, if it is
 	// routed by address, the addresses of all its pods.
 	PodCIDRs []netip.Prefix `json:"podCIDRs"`
+	// DeclaredCIDRs are the configured pod CIDRs of a cluster that is routed by
+	// address. Unlike PodCIDRs, they may have any size, and may change.
+	DeclaredCIDRs []netip.Prefix `json:"declaredCIDRs,omitempty"`
 	// ServiceCIDRs are the CIDRs for cluster IPs, at most one per address
 	// family.
 	ServiceCIDRs []netip.Prefix `json:"serviceCIDRs"`

@@ -75,6 +75,8 @@ type Node struct {
 	// Ranges holds the pod CIDRs of a numbered node's cluster, with Local equal
 	// to Real in the local cluster. It is derived from the cluster entry.
 	Ranges Aliases `json:"-"`
+	// Dual has those of PodCIDRs or Ranges that work at two addresses.
+	Dual DualRanges `json:"-"`
 	// AddressAliased is true for a peer's node if either cluster is routed by
 	// address. Address is then routed only by its alias (see AddressAliases),
 	// because nothing proves that it is not another machine's. It is also true

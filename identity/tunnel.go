@@ -202,11 +202,12 @@ type Tunnel struct {
 	// PodCIDRs and RealPodCIDRs are copied from the Node.
 	PodCIDRs     []netip.Prefix `json:"podCIDRs"`
 	RealPodCIDRs []netip.Prefix `json:"realPodCIDRs,omitempty"`
-	// Number, Families, Ranges and AddressAliased are copied from the Node.
-	Number         uint16   `json:"number,omitempty"`
-	Families       []Family `json:"families,omitempty"`
-	Ranges         Aliases  `json:"-"`
-	AddressAliased bool     `json:"addressAliased,omitempty"`
+	// Number, Families, Ranges, Dual and AddressAliased are copied from the Node.
+	Number         uint16     `json:"number,omitempty"`
+	Families       []Family   `json:"families,omitempty"`
+	Ranges         Aliases    `json:"-"`
+	Dual           DualRanges `json:"-"`
+	AddressAliased bool       `json:"addressAliased,omitempty"`
 	// Mesh is true if both ends use mesh tunnel addresses; see
 	// Node.NeedsMeshTunnel.
 	Mesh bool `json:"mesh,omitempty"`
@@ -267,7 +268,7 @@ func (t Tunnel) Equal(other Tunnel) bool {
 		t.Chained == other.Chained && t.Gateways == other.Gateways && t.Unrouted == other.Unrouted &&
 		t.Mesh == other.Mesh && slices.Equal(t.RealPodCIDRs, other.RealPodCIDRs) &&
 		t.Number == other.Number && slices.Equal(t.Families, other.Families) && slices.Equal(t.Ranges, other.Ranges) &&
-		t.AddressAliased == other.AddressAliased &&
+		t.AddressAliased == other.AddressAliased && slices.Equal(t.Dual, other.Dual) &&
 		t.OtherAddress == other.OtherAddress && t.Path == other.Path && t.RealAddress == other.RealAddress &&
 		t.PublicAddress == other.PublicAddress && t.IDAlias == other.IDAlias
 }

@@ -57,8 +57,10 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 	cfg.Masquerade.BPF = o.MasqueradeBPF && !c.Chained
 	cfg.Node.VXLANPort = c.network().vxlanPort
 	if c.Network.PerPodAddresses() {
-		// The agents discover the cluster's pod CIDRs.
-		cfg.Cluster.RouteByAddress, cfg.Cluster.PodCIDRs, cfg.Node.PodCIDRs = true, nil, nil
+		cfg.Cluster.RouteByAddress, cfg.Node.PodCIDRs = true, nil
+		if o.AliasPodIPs {
+			cfg.Cluster.PodCIDRs = nil
+		}
 	}
 	if o.Kubernetes {
 		cfg.Kubernetes.Kubeconfig = ar.kube().agentKubeconfig(c.Name, n.Name)

@@ -31,6 +31,9 @@ type Options struct {
 	// Binary is the clustermesh binary to copy and run. The default is the
 	// running one.
 	Binary string
+	// AliasPodIPs leaves the pod CIDRs of clusters that are routed by address
+	// undeclared, so that their connections get aliases.
+	AliasPodIPs bool
 	// BigTCP is the agents' BIG TCP mode; by default it is off.
 	BigTCP api.BigTCPMode
 	// MaxConnections is the agents' maps.connections, the size of each connection

@@ -66,7 +66,7 @@ func (s *State) optionsOf(c *ClusterState) *Options {
 		Bare: s.Bare, Kubernetes: c.Kubernetes != nil, NodeAPI: c.Kubernetes != nil && c.Kubernetes.NodeAPI,
 		NodeCredentials: c.Credentials != nil, LogLevel: a.LogLevel, BigTCP: a.BigTCP, AssignIDs: a.AssignIDs,
 		WorkloadIdentity: a.WorkloadIdentity, SVIDTTL: a.SVIDTTL,
-		MaxConnections: a.MaxConnections, MasqueradeBPF: a.MasqueradeBPF,
+		MaxConnections: a.MaxConnections, MasqueradeBPF: a.MasqueradeBPF, AliasPodIPs: a.AliasPodIPs,
 	}
 }
 

@@ -75,6 +75,7 @@ type AgentOptions struct {
 	BigTCP           api.BigTCPMode `json:"bigTCP,omitempty"`
 	MaxConnections   int            `json:"maxConnections,omitempty"`
 	MasqueradeBPF    bool           `json:"masqueradeBPF,omitempty"`
+	AliasPodIPs      bool           `json:"aliasPodIPs,omitempty"`
 	AssignIDs        bool           `json:"assignIDs,omitempty"`
 	WorkloadIdentity bool           `json:"workloadIdentity,omitempty"`
 	SVIDTTL          string         `json:"svidTTL,omitempty"`
@@ -186,7 +187,7 @@ func newState(l layout, o *Options) (*State, error) {
 	s.Agents = AgentOptions{
 		LogLevel: o.LogLevel, BigTCP: o.BigTCP, AssignIDs: o.AssignIDs,
 		WorkloadIdentity: o.WorkloadIdentity, SVIDTTL: o.SVIDTTL, NodeDomain: o.NodeDomain,
-		MaxConnections: o.MaxConnections, MasqueradeBPF: o.MasqueradeBPF,
+		MaxConnections: o.MaxConnections, MasqueradeBPF: o.MasqueradeBPF, AliasPodIPs: o.AliasPodIPs,
 	}
 	if o.Ephemeral {
 		self, err := processOf(os.Getpid())

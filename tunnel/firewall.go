@@ -327,7 +327,8 @@ func removeFirewall() error {
 		return err
 	}
 	return errors.Join(removeTable(conn, tables, firewallTable), removeTable(conn, tables, gatewayTable),
-		removeTable(conn, tables, proxiedTable), removeTable(conn, tables, restrictedTable))
+		removeTable(conn, tables, proxiedTable), removeTable(conn, tables, restrictedTable),
+		removeTable(conn, tables, peerNodesTable))
 }
 
 // removeTable removes one of our tables if it is among those listed.

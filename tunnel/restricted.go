@@ -1,11 +1,7 @@
 package tunnel
 
 import (
-	"errors"
-	"fmt"
-	"maps"
 	"slices"
-	"sync"
 
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
@@ -68,131 +64,27 @@ func (r Restrictions) elements() setElements {
 // RestrictedRules manages the nftables table "inet causeway-restricted". Its
 // methods are safe for concurrent use, and act on the network namespace of the
 // thread that called NewRestrictedRules.
-type RestrictedRules struct {
-	mu    sync.Mutex
-	f     Firewall
-	table *nftables.Table
-	// inherited holds the previous agent's elements, and is nil until they are read.
-	inherited setElements
-	// written holds the elements of the last successful write.
-	written setElements
-}
+type RestrictedRules struct{ *setTable }
 
 // NewRestrictedRules returns a RestrictedRules without changing any rules.
 func NewRestrictedRules() (*RestrictedRules, error) {
-	space, err := currentNamespace()
+	t, err := newSetTable(restrictedTable, "nft_ct, nft_fib_inet and nft_reject_inet", restrictedChains(), restrictedSets)
 	if err != nil {
 		return nil, err
 	}
-	chains := restrictedChains()
-	return &RestrictedRules{
-		f:     Firewall{table: restrictedTable, chains: chains, mark: markOf(chains), netns: space},
-		table: &nftables.Table{Name: restrictedTable, Family: nftables.TableFamilyINet},
-	}, nil
+	return &RestrictedRules{t}, nil
 }
-
-// Close releases the namespace handle. The table remains.
-func (r *RestrictedRules) Close() error { return r.f.Close() }
 
 // Set replaces the restrictions. Until complete is set, it also keeps the previous
 // agent's, and reports whether there are any.
 func (r *RestrictedRules) Set(to Restrictions, complete bool) (inherits bool, err error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.inherited == nil {
-		if err := r.inherit(); err != nil {
-			return false, err
-		}
-	}
-	if complete {
-		clear(r.inherited)
-	}
-	want := to.elements()
-	for set, keys := range r.inherited {
-		for key := range keys {
-			want.add(set, []byte(key))
-		}
-	}
-	if r.written == nil || !maps.EqualFunc(want, r.written, maps.Equal) {
-		if err = r.write(want); err == nil {
-			r.written = want
-		}
-	}
-	return len(r.inherited) > 0, err
+	return r.set(to.elements(), complete)
 }
 
-// Keep restores the table after external changes. Pass it to [Upkeep.Add].
-func (r *RestrictedRules) Keep(repairs *Repairs) error {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if len(r.written) == 0 {
-		return nil
-	}
-	conn, err := r.f.open()
-	if err != nil {
-		return err
-	}
-	if complete, err := r.f.complete(conn); !complete || err != nil {
-		repairs.Do("firewall", "nftables table inet "+restrictedTable, func() error { return r.write(r.written) })
-	}
-	return nil
-}
-
-// inherit reads the elements in the kernel.
-func (r *RestrictedRules) inherit() error {
-	conn, err := r.f.open()
-	if err != nil {
-		return err
-	}
-	r.inherited = setElements{}
-	tables, err := conn.ListTablesOfFamily(nftables.TableFamilyINet)
-	// A kernel without nftables has no table, and write reports that.
-	if err != nil || !slices.ContainsFunc(tables, func(t *nftables.Table) bool { return t.Name == restrictedTable }) {
-		r.written = setElements{}
-		return nil
-	}
-	for _, set := range r.sets() {
-		elements, _ := conn.GetSetElements(set) // A set that is missing is written again.
-		for _, e := range elements {
-			r.inherited.add(set.Name, e.Key)
-		}
-	}
-	return nil
-}
-
-// write replaces the table atomically, or deletes it if there are no elements.
-func (r *RestrictedRules) write(elements setElements) error {
-	conn, err := r.f.open()
-	if err != nil {
-		return err
-	}
-	conn.AddTable(r.table) // so that the deletion cannot fail
-	conn.DelTable(r.table)
-	if len(elements) > 0 {
-		conn.AddTable(r.table)
-		for _, set := range r.sets() {
-			var list []nftables.SetElement
-			for key := range elements[set.Name] {
-				list = append(list, nftables.SetElement{Key: []byte(key)})
-			}
-			err = errors.Join(err, addSet(conn, set, list))
-		}
-		r.f.addChains(conn, r.table)
-	}
-	if err == nil {
-		err = conn.Flush()
-	}
-	if err != nil {
-		return fmt.Errorf("write nftables table inet %s, which needs the kernel modules nft_ct, nft_fib_inet and "+
-			"nft_reject_inet: %w", restrictedTable, err)
-	}
-	return nil
-}
-
-func (r *RestrictedRules) sets() []*nftables.Set {
+func restrictedSets(table *nftables.Table) []*nftables.Set {
 	set := func(name string, address ...nftables.SetDatatype) *nftables.Set {
 		fields := append([]nftables.SetDatatype{nftables.TypeInetProto, nftables.TypeInetService}, address...)
-		return &nftables.Set{Table: r.table, Name: name, KeyType: nftables.MustConcatSetType(fields...)}
+		return &nftables.Set{Table: table, Name: name, KeyType: nftables.MustConcatSetType(fields...)}
 	}
 	all := []*nftables.Set{set(setNodePorts)}
 	for _, prefix := range []string{setProxied, setTranslated} {

@@ -31,6 +31,9 @@ const (
 // Its methods are safe for concurrent use, and act on the network namespace of
 // the thread that called NewRoutes.
 type Routes struct {
+	// HasPod, if not nil, keeps Prune from removing a route that SetPod is about to add.
+	HasPod func(identity.ClusterID, netip.Prefix) bool
+
 	mu     sync.Mutex
 	handle *netlink.Handle
 	device int
@@ -44,6 +47,9 @@ type Routes struct {
 	// users counts the nodes behind a route by their MTU. All nodes of a cluster
 	// that is routed by address share the routes to its ranges.
 	users map[routeKey]map[int]int
+	// pods holds the routes of SetPod, and podMTU their MTU by cluster.
+	pods   map[routeKey]struct{}
+	podMTU map[identity.ClusterID]int
 	// intact is scratch space for Keep.
 	intact map[routeKey]struct{}
 }
@@ -70,6 +76,7 @@ func NewRoutes(device Device, sources ...netip.Addr) (*Routes, error) {
 		handle: handle, device: device.Index, mtu: device.MTU, sources: sources,
 		nodes: make(map[identity.NodeName]nodeRoutes), set: make(map[routeKey]int),
 		users: make(map[routeKey]map[int]int), intact: make(map[routeKey]struct{}),
+		pods: make(map[routeKey]struct{}), podMTU: make(map[identity.ClusterID]int),
 	}, nil
 }
 
@@ -108,6 +115,10 @@ func (r *Routes) replace(n identity.Tunnel, want nodeRoutes, also []routeKey) er
 			continue
 		}
 		done[key] = true
+		if key == podsKey(key.owner) {
+			errs = append(errs, r.updatePodMTU(key.owner))
+			continue
+		}
 		if len(r.users[key]) == 0 {
 			errs = append(errs, r.remove(key))
 			continue
@@ -158,7 +169,10 @@ func (r *Routes) Prune(
 	}
 	var errs []error
 	for key := range have {
-		if !keep[key] && synced(key.owner) {
+		if _, pod := r.pods[key]; pod || keep[key] || !synced(key.owner) {
+			continue
+		}
+		if r.HasPod == nil || !r.HasPod(key.owner, key.prefix) {
 			errs = append(errs, r.remove(key))
 		}
 	}
@@ -206,21 +220,28 @@ func (r *Routes) markIntact(have routedump.Route) {
 }
 
 // keys returns the routes that the node needs. Those of a numbered node lead to
-// local names only, and so cover no machine that shares a subnet with its pods.
+// aliases only, and so cover no machine that shares a subnet with its pods.
 func (r *Routes) keys(n identity.Tunnel) []routeKey {
 	if n.Self || n.Unrouted || n.Address == r.sources[0] {
 		return nil
 	}
 	prefixes := slices.Clone(n.Routed())
+	var keys []routeKey
+	var pairs identity.Aliases
 	if n.Number != 0 {
-		for _, a := range slices.Concat(n.Ranges, n.AddressAliases()) {
+		keys, pairs = append(keys, podsKey(n.ClusterID)), slices.Concat(n.Ranges, n.AddressAliases())
+	}
+	for _, d := range n.Dual {
+		pairs = append(pairs, identity.Alias{Real: d.Real, Local: d.Old}, identity.Alias{Real: d.Real, Local: d.New})
+	}
+	for _, a := range pairs {
+		if (n.Number == 0 || a.Local != a.Real) && !slices.Contains(prefixes, a.Local) {
 			prefixes = append(prefixes, a.Local)
 		}
 	}
 	if n.Path.Indirect() && !slices.ContainsFunc(prefixes, func(p netip.Prefix) bool { return p.Contains(n.Address) }) {
 		prefixes = append(prefixes, netip.PrefixFrom(n.Address, n.Address.BitLen())) // for gossip
 	}
-	var keys []routeKey
 	for _, p := range prefixes {
 		if p.IsValid() {
 			keys = append(keys, routeKey{prefix: p.Masked(), owner: n.ClusterID})

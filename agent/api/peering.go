@@ -2,6 +2,7 @@ package api
 
 import (
 	"cmp"
+	"net/netip"
 	"time"
 
 	"causeway/identity"
@@ -219,6 +220,10 @@ type Peer struct {
 	// Aliases holds the aliases for the peer's CIDRs that overlap another
 	// cluster's.
 	Aliases identity.Aliases `json:"aliases,omitempty"`
+	// RealCIDRs are where its pods' real IPs work although a cluster is routed by
+	// address. SpareAliases work too, but Services and DNS do not return them.
+	RealCIDRs    []netip.Prefix   `json:"realCIDRs,omitempty"`
+	SpareAliases identity.Aliases `json:"spareAliases,omitempty"`
 }
 
 // PathText names the path and the transport in use, such as "transit/udp", or

@@ -59,7 +59,7 @@ func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
 		c.aliasesDropped.Store(dropped)
 	}
 	if err != nil || dropped {
-		record.Aliases, record.AliasesSum = known.Aliases, known.AliasesSum
+		record.Aliases, record.AliasesSum, record.RealIPs = known.Aliases, known.AliasesSum, known.RealIPs
 	}
 	return record
 }

@@ -203,7 +203,7 @@ func (p *Peers) apply(records peering.Peers) {
 	for _, c := range p.cfg.Channels.OfPeers() {
 		record, ok := wanted[c.Cluster]
 		if !ok || record.Cluster.ID != c.ID || storeChanged(c.Peer(), record) ||
-			!p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) {
+			!p.cfg.Claims.SetAddressing(c.Cluster, record.Aliases, record.RealIPs) {
 			p.removePeer(c)
 		}
 	}
@@ -292,7 +292,7 @@ func (p *Peers) ensureChannel(record peering.Peer) error {
 	if err := p.putRow(record); err != nil {
 		return errors.Join(err, store.Close())
 	}
-	p.cfg.Claims.SetAliases(c.Cluster, record.Aliases) // cannot fail: it has no claims yet
+	p.cfg.Claims.SetAddressing(c.Cluster, record.Aliases, record.RealIPs) // cannot fail: it has no claims yet
 	c.Follower = p.cfg.Follow(p.ctx, c)
 	p.cfg.Links.Open(c.Cluster)
 	var ctx context.Context
@@ -335,7 +335,7 @@ func (p *Peers) putRow(record peering.Peer) error {
 	defer txn.Abort()
 	row := table.Peer{
 		Name: record.Name(), ID: record.Cluster.ID, Joining: record.State == peering.Joining, Aliases: record.Aliases,
-		Path: record.Path, Scope: record.Scope, Labels: record.Labels,
+		Path: record.Path, Scope: record.Scope, Labels: record.Labels, RealIPs: record.RealIPs,
 	}
 	old, _, had := p.cfg.Tables.Peers.Get(txn, p.cfg.Tables.Peers.ByKey(row.Name))
 	if len(row.Aliases) > 0 && (!had || !slices.Equal(old.Object.Aliases, row.Aliases)) {

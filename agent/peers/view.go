@@ -62,6 +62,7 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		Version: record.Cluster.AgentVersion(), SyncLag: -1, Aliases: record.Aliases, IDAlias: record.IDAlias,
 		Path: cmp.Or(record.Path, identity.PathDirect), Declared: record.Declared, Scope: record.Scope,
 	}
+	out.RealCIDRs, out.SpareAliases = record.RealIPs.CIDRs, record.RealIPs.Spare
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
 	out.Labels = record.Labels.Map()
 	out.AnnouncedLabels = table.AnnouncedLabels(p.cfg.Tables, p.cfg.Tables.DB.ReadTxn(), c.Cluster).Map()

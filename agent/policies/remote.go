@@ -43,7 +43,7 @@ func (s *remoteState) readAliases(v view, mesh Mesh) bool {
 	}
 	for peer := range withPrefix(v, v.Peers, "") {
 		if len(peer.Aliases) > 0 {
-			s.Aliases[peer.Name] = peer.Aliases
+			s.Aliases[peer.Name] = slices.Concat(peer.Aliases, peer.RealIPs.Spare)
 		}
 	}
 	return !maps.EqualFunc(before, s.Aliases, slices.Equal)

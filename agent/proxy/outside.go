@@ -51,7 +51,10 @@ func outsideMesh(t *table.Tables, addresses []netip.Addr) []netip.Addr {
 		drop(func(a netip.Addr) bool {
 			return a == n.Address || a == n.RealAddress || a == n.OtherAddress || a == n.PublicAddress ||
 				routing.Contains(n.PodCIDRs, a) ||
-				slices.ContainsFunc(n.Ranges, func(r identity.Alias) bool { return r.Local.Contains(a) })
+				slices.ContainsFunc(n.Ranges, func(r identity.Alias) bool {
+					// A peer's real CIDR may have other machines. Its pods are dropped below.
+					return r.Local.Contains(a) && (r.Local != r.Real || !n.AddressAliased)
+				})
 		})
 	}
 	for cluster := range clusters {

@@ -35,6 +35,9 @@ func Guard(
 		if other, prefix, ok := claims.Foreign(cluster, ip); ok {
 			return fmt.Sprintf("it is inside the CIDR %s of cluster %s", prefix, other)
 		}
+		if owner, ok := claims.Reserved(ip); ok {
+			return "it is inside a pod CIDR of cluster " + owner
+		}
 		if !claims.Own(cluster, ip) && !ip.IsPrivate() && !sharedRange.Contains(ip) {
 			return fmt.Sprintf("it is a public address outside cluster %s's service CIDR", cluster)
 		}

@@ -232,7 +232,11 @@ func (t *Deriver) markChangedPaths(read statedb.ReadTxn) {
 // Moved reports whether a tunnel now maps to a different kernel entry, so that
 // the old entry must be deleted.
 func Moved(old, now identity.Tunnel) bool {
-	if old.Path != now.Path {
+	switched := len(now.Dual) > 0 && !slices.Equal(old.RealPodCIDRs, now.RealPodCIDRs) // to or from real IPs
+	if switched {
+		old.PodCIDRs = now.PodCIDRs
+	}
+	if switched || old.Path != now.Path {
 		// Each target replaces the node's addresses in place. Without its routes, even
 		// briefly, the host's packets to the node's pods would take the default route.
 		old.Address, old.RealAddress, old.AddressAliased = now.Address, now.RealAddress, now.AddressAliased

@@ -71,7 +71,7 @@ func (r *tunnelRules) derive(
 		Unrouted:     n.Chained && n.Cluster == r.self.Cluster,
 		RealPodCIDRs: n.RealPodCIDRs, Mesh: r.self.NeedsMeshTunnel(&n),
 		Number: n.Number, Families: n.Families, Ranges: n.Ranges, AddressAliased: n.AddressAliased,
-		OtherAddress: n.OtherAddress, IDAlias: n.IDAlias,
+		OtherAddress: n.OtherAddress, IDAlias: n.IDAlias, Dual: n.Dual,
 		Path: n.Path, RealAddress: n.RealAddress, PublicAddress: n.PublicAddress,
 	}
 	if row.Self {

@@ -58,6 +58,7 @@ func (s Routes) Handle(mux *http.ServeMux) {
 		"POST " + api.PathPeers + "/{name}" + api.PathAwaitNodes: s.awaitNodes,
 		"POST " + api.PathPeers + "/{name}" + api.PathForgetPeer: s.forgetPeer,
 		"POST " + api.PathPeers + "/{name}" + api.PathPeerLabels: s.setLabels,
+		"POST " + api.PathPeers + "/{name}" + api.PathPodIPs:     s.setPodIPs,
 		"POST " + api.PathXDSCert: func(w http.ResponseWriter, r *http.Request) {
 			s.clientCertificate(w, r, pki.UserXDS)
 		},

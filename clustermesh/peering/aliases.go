@@ -50,21 +50,34 @@ func (p *Peer) CheckAliases() error {
 }
 
 // HasPodAliases reports whether any of the peer's pod CIDRs has an alias.
-func (p *Peer) HasPodAliases() bool {
-	return slices.ContainsFunc(p.Aliases, func(a identity.Alias) bool {
-		return overlapsAny(a.Real, p.Cluster.PodCIDRs)
-	})
+func (p *Peer) HasPodAliases() bool { return len(podAliases(p.Aliases, p.Cluster)) > 0 }
+
+func podAliases(all identity.Aliases, of identity.ClusterInfo) identity.Aliases {
+	return slices.DeleteFunc(slices.Clone(all), func(a identity.Alias) bool { return !overlapsAny(a.Real, of.PodCIDRs) })
+}
+
+func supportsRealIPs(c identity.ClusterInfo) bool {
+	return slices.Contains(c.Capabilities, identity.CapabilityRealIPs)
 }
 
 // Settled reports whether the record matches the peer's current CIDRs and, with
 // aliases applied, none of them overlaps a local CIDR. If either cluster is routed
-// by address, all of them must have aliases.
+// by address, all of them must have aliases or real IPs.
 func (p *Peer) Settled(now, self identity.ClusterInfo) bool {
-	if _, missing := p.Aliases.Unaliased(now.Ranges()); missing && self.AliasesAll(now) {
+	aliased := now
+	if p.RealIPs.Preferred {
+		aliased = p.RealIPs.Aliased(now)
+	}
+	if _, missing := p.Aliases.Unaliased(aliased.Ranges()); self.AliasesAll(now) && (missing ||
+		!slices.Equal(p.Cluster.DeclaredCIDRs, now.DeclaredCIDRs) || supportsRealIPs(p.Cluster) != supportsRealIPs(now)) {
 		return false
 	}
+	routed := p.Aliases.LocalRanges(aliased.Ranges())
+	if !now.ByAddress() {
+		routed = append(routed, p.RealIPs.CIDRs...)
+	}
 	return slices.Equal(p.Cluster.PodCIDRs, now.PodCIDRs) && slices.Equal(p.Cluster.ServiceCIDRs, now.ServiceCIDRs) &&
-		!slices.ContainsFunc(p.Aliases.LocalRanges(now.Ranges()), func(r netip.Prefix) bool {
+		!slices.ContainsFunc(routed, func(r netip.Prefix) bool {
 			return overlapsAny(r, self.Ranges())
 		})
 }
@@ -74,21 +87,22 @@ type aliasError struct{ error }
 
 // aliasesFor allocates a cluster's aliases, given the records of all other
 // peers.
-func (l *localCluster) aliasesFor(ctx context.Context, before Peer, now side) (identity.Aliases, error) {
+func (l *localCluster) aliasesFor(ctx context.Context, before Peer, now side) (allocation, error) {
 	plan, err := l.addressPlanFor(ctx, now)
 	if err != nil {
-		return nil, err
+		return allocation{}, err
 	}
-	aliases, err := plan.choose(before, now.info)
+	a, err := plan.assign(before, now.info)
 	if err != nil {
-		return nil, aliasError{err}
+		return allocation{}, aliasError{err}
 	}
-	return aliases, nil
+	return a, nil
 }
 
 // addressPlanFor returns the addresses that are in use, apart from a cluster's own.
 func (l *localCluster) addressPlanFor(ctx context.Context, now side) (*addressPlan, error) {
 	plan := &addressPlan{self: l.Cluster(), pool: l.Aliases, networks: now.networks()}
+	plan.machines = slices.Concat(addressesOf(slices.Concat(now.store, now.endpoints)), now.exposure.Nodes)
 	entries, err := l.Store.List(ctx, PeersPrefix)
 	if err != nil {
 		return nil, fmt.Errorf("list the peers: %w", err)
@@ -146,16 +160,16 @@ func addressesOf(endpoints []string) (all []netip.Addr) {
 // tryAliases returns the aliases that a new peer would get, or the conflict
 // that prevents them. It writes nothing.
 func (l *localCluster) tryAliases(
-	ctx context.Context, own, peer side,
-) (aliases identity.Aliases, conflicts []string, err error) {
+	ctx context.Context, own, peer side, t terms,
+) (a allocation, conflicts []string, err error) {
 	if len(rangeConflicts(own, peer)) > 0 {
-		return nil, nil, nil // rangeConflicts reports the reason
+		return a, nil, nil // rangeConflicts reports the reason
 	}
-	aliases, err = l.aliasesFor(ctx, Peer{Path: cmp.Or(own.path, peer.path).path()}, peer)
+	a, err = l.aliasesFor(ctx, Peer{Path: cmp.Or(own.path, peer.path).path(), RealIPs: t.realIPs(string(peer.pem))}, peer)
 	if errors.As(err, new(aliasError)) {
-		return nil, []string{err.Error()}, nil
+		return a, []string{err.Error()}, nil
 	}
-	return aliases, nil, err
+	return a, nil, err
 }
 
 // writeWithAliases updates a record with the CIDRs in now and their aliases, and
@@ -165,7 +179,8 @@ func (l *localCluster) writeWithAliases(
 ) error {
 	before := *p
 	p.Cluster.PodCIDRs, p.Cluster.ServiceCIDRs = now.info.PodCIDRs, now.info.ServiceCIDRs
-	if p.Cluster.ByAddress() != now.info.ByAddress() {
+	p.Cluster.DeclaredCIDRs = now.info.DeclaredCIDRs
+	if p.Cluster.ByAddress() != now.info.ByAddress() || supportsRealIPs(p.Cluster) != supportsRealIPs(now.info) {
 		p.Cluster.Capabilities = now.info.Capabilities // they determine which CIDRs are valid
 	}
 	for {
@@ -173,12 +188,13 @@ func (l *localCluster) writeWithAliases(
 		if err != nil {
 			return err
 		}
-		aliases, err := l.aliasesFor(ctx, before, now)
+		a, err := l.aliasesFor(ctx, before, now)
 		if err == nil {
 			err = l.checkIDs(ctx, *p)
 		}
 		if err == nil {
-			p.setAliases(aliases)
+			p.setAliases(a.aliases)
+			p.RealIPs = a.real
 			err = l.Store.Txn(ctx, append(slices.Clip(conds), mark), append(slices.Clip(ops),
 				kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kvstore.Op{
 					Kind: kvstore.OpDelete, Key: allocationKey,
@@ -233,8 +249,8 @@ func (m *recordMaintainer) settle(ctx context.Context, known Peer, now identity.
 	}
 	peer := side{info: now, store: p.StoreEndpoints, endpoints: p.Endpoints}
 	// Check before writing, because another agent has usually done the work.
-	aliases, err := local.aliasesFor(ctx, p.Peer, peer)
-	if err != nil || slices.Equal(aliases, stored) && p.Settled(now, local.Cluster()) {
+	a, err := local.aliasesFor(ctx, p.Peer, peer)
+	if err != nil || slices.Equal(a.aliases, stored) && a.real.Equal(p.RealIPs) && p.Settled(now, local.Cluster()) {
 		return err
 	}
 	err = local.writeWithAliases(ctx, &p.Peer, peer, []kvstore.Condition{{

@@ -47,6 +47,8 @@ type addressPlan struct {
 	networks []Network
 	// local is the subset of networks that this cluster uses.
 	local []Network
+	// machines has IPs of the peer's nodes.
+	machines []netip.Addr
 }
 
 // hides reports whether a new CIDR of a peer in another network would capture
@@ -72,10 +74,16 @@ func (p *addressPlan) usablePool() []netip.Prefix {
 func (p *addressPlan) taken() []netip.Prefix {
 	all := p.self.Ranges()
 	for _, other := range p.others {
-		all = append(all, other.Aliases.LocalRanges(other.Cluster.Ranges())...)
-		for _, a := range other.Aliases {
-			all = append(all, a.Local) // the whole alias, even if the real CIDR has shrunk
-		}
+		all = append(all, other.localRanges()...)
+	}
+	return all
+}
+
+// localRanges returns the CIDRs that the peer occupies in this cluster.
+func (p *Peer) localRanges() []netip.Prefix {
+	all := slices.Concat(p.Aliases.LocalRanges(p.Cluster.Ranges()), p.RealIPs.Reserved())
+	for _, a := range p.Aliases {
+		all = append(all, a.Local) // the whole alias, even if the real CIDR has shrunk
 	}
 	return all
 }
@@ -83,7 +91,7 @@ func (p *addressPlan) taken() []netip.Prefix {
 // choose returns the aliases for a peer whose current CIDRs are in now.
 // Existing aliases are kept, unless this cluster's own CIDRs have grown over
 // them. A CIDR needs an alias if it is taken, if it hides a local network, or
-// if either cluster is routed by address.
+// if either cluster is routed by address and it has no real IPs.
 func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases identity.Aliases, err error) {
 	taken, always, limit := p.taken(), p.self.AliasesAll(now), maxAliases
 	if now.ByAddress() {
@@ -98,12 +106,16 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 		}
 	}
 	aliased := aliases.RealRanges()
+	avoided := slices.Concat(now.Ranges(), before.RealIPs.Reserved())
+	if before.RealIPs.Preferred {
+		now = before.RealIPs.Aliased(now)
+	}
 	for i, whole := range now.Ranges() {
 		for _, part := range identity.SplitRange(whole, slices.Concat(aliased, before.Cluster.Ranges())) {
 			if overlapsAny(part, aliased) || !always && !overlapsAny(part, taken) && !p.hides(before, part) {
 				continue
 			}
-			local, err := p.allocate(now, part, i < len(now.PodCIDRs), slices.Concat(taken, now.Ranges()))
+			local, err := p.allocate(now, part, i < len(now.PodCIDRs), slices.Concat(taken, avoided))
 			if err != nil {
 				return nil, err
 			}

@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"fmt"
 	"net/netip"
 	"slices"
 
@@ -33,16 +34,33 @@ func receivedPodCIDRs(c identity.ClusterInfo) []netip.Prefix {
 	return c.PodCIDRs
 }
 
-// noticeAllAliased explains the aliases of two clusters that alias all CIDRs.
-func (c *connect) noticeAllAliased() {
+const aliasLimits = "with aliases, Services and DNS work, but a pod's own IP, ipBlock rules that allow it, " +
+	"and software that advertises or verifies it (Redis Cluster, Cassandra) do not"
+
+// noticeByAddress explains the pods' addresses if a cluster is routed by address.
+func (c *connect) noticeByAddress() {
 	own, peer := c.own.info, c.issuer.info
-	shared := peer.Name
-	if own.ByAddress() {
-		shared = own.Name
+	if len(c.planned.real.CIDRs) > 0 {
+		c.notice(StagePlan, "%s will reach the pods of %s at their real IPs, in %v", own.Name, peer.Name, c.planned.real.CIDRs)
 	}
-	c.notice(StagePlan, "%s has no pod CIDRs per node, and may share its subnets with other machines: "+
-		"%s and %s will reach each other's pods only at alias IPs",
-		shared, own.Name, peer.Name)
-	c.notice(StagePlan, "aliases for %s in %s: %v; see clustermesh peers for later ones",
-		peer.Name, own.Name, c.aliases)
+	reasons := slices.Clone(c.planned.rejected)
+	for _, cidr := range (identity.RealIPs{CIDRs: peer.KnownPodCIDRs()}).Outside(peer.PodCIDRs) {
+		if len(reasons) == 0 {
+			reasons = append(reasons, fmt.Sprintf("%s has not declared %s", peer.Name, cidr))
+		}
+	}
+	for _, why := range reasons {
+		c.notice(StagePlan, "%s will reach pods of %s at alias IPs, because %s", own.Name, peer.Name, why)
+	}
+	if aliases := podAliases(c.planned.aliases, peer); len(aliases) > 0 {
+		c.notice(StagePlan, "aliases for %s in %s: %v; see clustermesh peers for later ones", peer.Name, own.Name, aliases)
+	}
+	if c.aliasedThere && c.planned.real.Preferred {
+		c.notice(StagePlan, "%s will reach pods of %s at alias IPs; for the reason, run there: "+
+			"clustermesh peers set-pod-ips %[2]s real --dry-run", peer.Name, own.Name)
+	}
+	if len(reasons) > 0 || c.aliasedThere || len(c.planned.real.CIDRs) == 0 {
+		c.notice(StagePlan, "%s", aliasLimits)
+		c.notice(StagePlan, "to switch later: clustermesh peers set-pod-ips %s real, and likewise in %[1]s", peer.Name)
+	}
 }

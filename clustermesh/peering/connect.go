@@ -42,6 +42,8 @@ type ConnectOptions struct {
 	// Scope limits what this cluster shares with the token's cluster. A limited
 	// scope implies Isolated.
 	Scope scope.Scope
+	// aliasPodIPs is set by a Peering that rules out real IPs.
+	aliasPodIPs bool
 	// Widen lets Scope replace a narrower scope of an earlier connection, and accepts
 	// introductions of clusters that this one has disconnected.
 	Widen bool
@@ -82,6 +84,7 @@ func (n *connector) connect(
 		c := n.newConnect(local, t, progress{ordered, began})
 		c.widen, c.declared = o.Widen, o.declared
 		c.isolated, c.choice, c.scope = o.Isolated || o.Scope.Limited(), o.Path, o.Scope
+		c.aliasPodIPs = o.aliasPodIPs
 		c.lock = lock
 		c.via, c.requested = o.Via, true
 		return c, c.run(ctx)
@@ -136,17 +139,20 @@ type connect struct {
 	via       string
 	// scope, widen and declared are the options that lead to terms.
 	scope           scope.Scope
+	aliasPodIPs     bool
 	widen, declared bool
 	terms           terms
 	own             side
 	issuer          side
 	// request is the issuer's CSR for its user in the local etcd.
 	request []byte
-	// aliases are those that the issuer's CIDRs will get, unless something
+	// planned is what the issuer's CIDRs will get, unless something
 	// changes meanwhile.
-	aliases identity.Aliases
-	peer    Peer
-	undo    undo
+	planned allocation
+	// aliasedThere is true if the issuer rejects some of this cluster's real IPs.
+	aliasedThere bool
+	peer         Peer
+	undo         undo
 	// rejected explains why better paths are not used. fallbacks holds the
 	// worse paths, whose trials may still be running.
 	rejected  []error
@@ -250,7 +256,7 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 		return err
 	}
 	c.linkKey = newLinkKey(nil)
-	c.aliases, _, err = c.local.tryAliases(ctx, c.own, c.issuer)
+	c.planned, _, err = c.local.tryAliases(ctx, c.own, c.issuer, c.terms)
 	return err
 }
 
@@ -424,10 +430,10 @@ func (c *connect) plan() {
 func (c *connect) planAliases() {
 	i := c.issuer.info
 	if c.own.info.AliasesAll(i) {
-		c.noticeAllAliased()
+		c.noticeByAddress()
 		return
 	}
-	for _, a := range c.aliases {
+	for _, a := range c.planned.aliases {
 		if a.Local.IsValid() {
 			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR: %s will use the alias %s",
 				a.Real, i.Name, c.own.info.Name, a.Local)
@@ -436,6 +442,9 @@ func (c *connect) planAliases() {
 				"clients in %s reach global services through their own cluster's IPs",
 				a.Real, i.Name, c.own.info.Name)
 		}
+	}
+	if len(podAliases(c.planned.aliases, i)) > 0 {
+		c.notice(StagePlan, "%s; these need pod CIDRs that do not overlap", aliasLimits)
 	}
 	if slices.ContainsFunc(c.issuer.others(c.own), func(other identity.ClusterInfo) bool {
 		return slices.ContainsFunc(other.Ranges(), func(r netip.Prefix) bool {

@@ -36,6 +36,8 @@ type Declaration struct {
 	Relay *bool
 	// Labels are assigned to the peer.
 	Labels map[string]string
+	// PodIPs is empty to leave the addresses of the peer's pods as they are.
+	PodIPs PodIPs
 	// Introduce lets the peer learn of the others that have it, and them of the peer.
 	// Introduced is true if this declaration came about that way.
 	Introduce, Introduced bool
@@ -92,6 +94,7 @@ const (
 	ReasonConnectFailed     = "ConnectFailed"
 	ReasonPathChangeFailed  = "PathChangeFailed"
 	ReasonScopeNotApplied   = "ScopeNotApplied"
+	ReasonPodIPsNotApplied  = "PodIPsNotApplied"
 )
 
 // Standing is the state of a declared connection.

@@ -98,7 +98,8 @@ func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookRe
 			return nil, err
 		}
 	}
-	_, aliasConflicts, err := c.local.tryAliases(ctx, own, c.issuer)
+	c.aliasedThere = resp.GetAliasesPods()
+	_, aliasConflicts, err := c.local.tryAliases(ctx, own, c.issuer, c.terms)
 	if err != nil {
 		return nil, err
 	}

@@ -52,6 +52,8 @@ type Applied struct {
 	Labels lb.ClusterLabels `json:"labels,omitempty"`
 	// Change is the ID of a [PathChange].
 	Change string `json:"change,omitempty"`
+	// RealIPs is nil until the node's tables have those of its record.
+	RealIPs *identity.RealIPs `json:"realIPs,omitempty"`
 	// Pending says what has not reached the kernel or the transit process yet.
 	Pending string `json:"pending,omitempty"`
 	// Dead lists the nodes of this cluster that gossip reports as dead.
@@ -82,6 +84,8 @@ func (a Applied) lag(want Applied) string {
 		return "it has not applied the hub setting"
 	case a.Labels != want.Labels:
 		return "it has not applied the labels"
+	case want.RealIPs != nil && (a.RealIPs == nil || !a.RealIPs.Equal(*want.RealIPs)):
+		return "it has not switched the pod IPs"
 	case want.Change != "" && a.Change != want.Change:
 		return "it has not received the path change"
 	}

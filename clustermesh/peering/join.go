@@ -135,13 +135,13 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 	if err != nil {
 		return nil, v.localFailure(err)
 	}
-	_, aliasConflicts, err := local.tryAliases(ctx, issuer, joiner)
+	planned, aliasConflicts, err := local.tryAliases(ctx, issuer, joiner, t.terms)
 	if err != nil {
 		return nil, v.localFailure(err)
 	}
 	resp := &LookResponse{
 		Issuer: issuer.message(), Request: request, Conflicts: append(conflicts(joiner, issuer), aliasConflicts...),
-		Isolated: t.Isolated,
+		Isolated: t.Isolated, AliasesPods: len(planned.rejected) > 0,
 	}
 	resp.Conflicts = append(resp.Conflicts, mergeUpgradeAdvice(joiner, issuer)...)
 	if req.GetProbe() {

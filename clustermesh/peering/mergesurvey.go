@@ -279,11 +279,11 @@ func (l *localCluster) tryAliasesOfAll(ctx context.Context, all []identity.Clust
 		if known || c.Name == plan.self.Name {
 			continue
 		}
-		aliases, err := plan.choose(Peer{}, c)
+		a, err := plan.assign(Peer{RealIPs: wantsRealIPs}, c)
 		if err != nil {
 			return err.Error(), nil
 		}
-		plan.others = append(plan.others, Peer{Cluster: c, Aliases: aliases})
+		plan.others = append(plan.others, Peer{Cluster: c, Aliases: a.aliases, RealIPs: a.real})
 	}
 	return "", nil
 }

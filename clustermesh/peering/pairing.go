@@ -142,6 +142,7 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	}
 	options := TokenOptions{
 		TTL: pairConnectTimeout, Isolated: true, Scope: d.Scope, Via: d.Via, authority: string(req.GetAuthority()),
+		aliasPodIPs: d.PodIPs == PodIPsAlias,
 	}
 	token, err := h.tokens.create(ctx, local, options, req.GetCluster())
 	if err != nil {

@@ -113,6 +113,8 @@ type Peer struct {
 	// AliasesSum is a checksum showing that an agent allocated them.
 	Aliases    identity.Aliases `json:"aliases,omitempty"`
 	AliasesSum string           `json:"aliasesSum,omitempty"`
+	// RealIPs is not in the checksum, so that 0.4.0 replaces it with aliases.
+	RealIPs identity.RealIPs `json:"realIPs,omitzero"`
 
 	// Restricted is true if the peer has node credentials. User then only reads:
 	// every other call needs a proof that the caller has the peer's CA key.

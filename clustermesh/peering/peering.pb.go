@@ -98,6 +98,7 @@ type Cluster struct {
 	ServiceCidrs  []string               `protobuf:"bytes,7,rep,name=service_cidrs,json=serviceCidrs,proto3" json:"service_cidrs,omitempty"`
 	Encryption    string                 `protobuf:"bytes,8,opt,name=encryption,proto3" json:"encryption,omitempty"`                 // all, inter-cluster, off
 	VxlanPort     uint32                 `protobuf:"varint,9,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // 0 from releases that do not announce it
+	DeclaredCidrs []string               `protobuf:"bytes,10,rep,name=declared_cidrs,json=declaredCidrs,proto3" json:"declared_cidrs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -186,6 +187,13 @@ func (x *Cluster) GetVxlanPort() uint32 {
 		return x.VxlanPort
 	}
 	return 0
+}
+
+func (x *Cluster) GetDeclaredCidrs() []string {
+	if x != nil {
+		return x.DeclaredCidrs
+	}
+	return nil
 }
 
 // Known is a cluster for which a side has a peer record.
@@ -730,6 +738,7 @@ type LookResponse struct {
 	Conflicts     []string       `protobuf:"bytes,4,rep,name=conflicts,proto3" json:"conflicts,omitempty"`
 	Probes        []*CheckResult `protobuf:"bytes,5,rep,name=probes,proto3" json:"probes,omitempty"`
 	Isolated      bool           `protobuf:"varint,6,opt,name=isolated,proto3" json:"isolated,omitempty"`
+	AliasesPods   bool           `protobuf:"varint,7,opt,name=aliases_pods,json=aliasesPods,proto3" json:"aliases_pods,omitempty"` // the issuer rejects some of the joiner's real pod IPs
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -802,6 +811,13 @@ func (x *LookResponse) GetProbes() []*CheckResult {
 func (x *LookResponse) GetIsolated() bool {
 	if x != nil {
 		return x.Isolated
+	}
+	return false
+}
+
+func (x *LookResponse) GetAliasesPods() bool {
+	if x != nil {
+		return x.AliasesPods
 	}
 	return false
 }
@@ -2119,7 +2135,7 @@ var File_peering_proto protoreflect.FileDescriptor
 
 const file_peering_proto_rawDesc = "" +
 	"\n" +
-	"\rpeering.proto\x12\x13causeway.peering.v1\"\xf2\x01\n" +
+	"\rpeering.proto\x12\x13causeway.peering.v1\"\x99\x02\n" +
 	"\aCluster\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x12\x0e\n" +
 	"\x02id\x18\x02 \x01(\rR\x02id\x12\x1b\n" +
@@ -2131,7 +2147,9 @@ const file_peering_proto_rawDesc = "" +
 	"encryption\x18\b \x01(\tR\n" +
 	"encryption\x12\x1d\n" +
 	"\n" +
-	"vxlan_port\x18\t \x01(\rR\tvxlanPortJ\x04\b\x04\x10\x05\"\x86\x02\n" +
+	"vxlan_port\x18\t \x01(\rR\tvxlanPort\x12%\n" +
+	"\x0edeclared_cidrs\x18\n" +
+	" \x03(\tR\rdeclaredCidrsJ\x04\b\x04\x10\x05\"\x86\x02\n" +
 	"\x05Known\x126\n" +
 	"\acluster\x18\x01 \x01(\v2\x1c.causeway.peering.v1.ClusterR\acluster\x12\x14\n" +
 	"\x05state\x18\x02 \x01(\tR\x05state\x12\x14\n" +
@@ -2183,14 +2201,15 @@ const file_peering_proto_rawDesc = "" +
 	"\vLookRequest\x125\n" +
 	"\x05token\x18\x01 \x01(\v2\x1f.causeway.peering.v1.CredentialR\x05token\x121\n" +
 	"\x06joiner\x18\x02 \x01(\v2\x19.causeway.peering.v1.SideR\x06joiner\x12\x14\n" +
-	"\x05probe\x18\x03 \x01(\bR\x05probe\"\xe5\x01\n" +
+	"\x05probe\x18\x03 \x01(\bR\x05probe\"\x88\x02\n" +
 	"\fLookResponse\x121\n" +
 	"\x06issuer\x18\x01 \x01(\v2\x19.causeway.peering.v1.SideR\x06issuer\x12\x14\n" +
 	"\x05clock\x18\x02 \x01(\x03R\x05clock\x12\x18\n" +
 	"\arequest\x18\x03 \x01(\fR\arequest\x12\x1c\n" +
 	"\tconflicts\x18\x04 \x03(\tR\tconflicts\x128\n" +
 	"\x06probes\x18\x05 \x03(\v2 .causeway.peering.v1.CheckResultR\x06probes\x12\x1a\n" +
-	"\bisolated\x18\x06 \x01(\bR\bisolated\"\xd8\x02\n" +
+	"\bisolated\x18\x06 \x01(\bR\bisolated\x12!\n" +
+	"\faliases_pods\x18\a \x01(\bR\valiasesPods\"\xd8\x02\n" +
 	"\vJoinRequest\x125\n" +
 	"\x05token\x18\x01 \x01(\v2\x1f.causeway.peering.v1.CredentialR\x05token\x121\n" +
 	"\x06joiner\x18\x02 \x01(\v2\x19.causeway.peering.v1.SideR\x06joiner\x12 \n" +

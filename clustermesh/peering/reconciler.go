@@ -190,6 +190,7 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 	if scopeErr == nil {
 		scopeErr = r.checkFollowed(ctx, t)
 	}
+	podIPsErr := r.applyPodIPs(ctx, t, p)
 	p = r.applyPath(ctx, t, p)
 	theirs, err := r.h.Ask(ctx, p)
 	if err == nil {
@@ -207,6 +208,8 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		}
 	case t.pathErr != nil:
 		t.last = *standing(ReasonPathChangeFailed, "%s", t.pathErr)
+	case podIPsErr != nil:
+		t.last = *standing(ReasonPodIPsNotApplied, "%s", podIPsErr)
 	case p.Change != nil:
 		t.last = *standing(ReasonConnecting, "the path to cluster %s is being changed", t.Peer)
 	case len(theirs.Problems) > 0:
@@ -305,6 +308,7 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 			return nil
 		}
 		options := ConnectOptions{Isolated: true, Path: path, Scope: t.Scope, Via: t.Via, declared: true}
+		options.aliasPodIPs = t.PodIPs == PodIPsAlias
 		failure = r.h.Connect(ctx, resp.GetToken(), options, func(e Event) {
 			if e.Notice || e.Stage == StageRenumber {
 				r.h.Log.Info(e.Text, "cluster", t.Peer)

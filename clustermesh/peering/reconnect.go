@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/peering/internal/intent"
+	"causeway/identity"
 	"causeway/internal/scope"
 )
 
@@ -26,6 +27,8 @@ type terms struct {
 	isolated bool
 	// wider describes what the scope adds to the earlier one.
 	wider string
+	// aliasPodIPs rules out real IPs.
+	aliasPodIPs bool
 }
 
 // termsFor combines a request with the earlier decisions. Without widen, a direction
@@ -44,9 +47,23 @@ func termsFor(earlier snapshot, requested scope.Scope, widen bool) terms {
 // has then only expired.
 func (t terms) renews() bool { return t.earlier.record != nil && t.earlier.record.State == Connected }
 
+// realIPs returns the RealIPs of a new record for a cluster with that CA. A renewal
+// keeps them.
+func (t terms) realIPs(authority string) identity.RealIPs {
+	switch old := t.earlier.record; {
+	case t.aliasPodIPs:
+	case !t.renews() || old.Authority != authority:
+		return wantsRealIPs
+	case old.RealIPs.Preferred && len(old.RealIPs.CIDRs) > 0:
+		return identity.RealIPs{CIDRs: old.RealIPs.CIDRs, Preferred: true}
+	}
+	return identity.RealIPs{}
+}
+
 // apply sets the limits in a new record.
 func (t terms) apply(p *Peer) {
 	p.Scope, p.Asked, p.Isolated = t.scope, &t.asked, p.Isolated || t.isolated
+	p.RealIPs = t.realIPs(p.Authority)
 	if t.earlier.DeniesRelay() || t.renews() && t.earlier.record.Authority == p.Authority {
 		p.Relay = t.earlier.Relay.Value
 	}
@@ -81,6 +98,7 @@ func (r *recordStore) agreeOnTerms(ctx context.Context, c *connect) error {
 		return err
 	}
 	c.terms = termsFor(earlier, c.scope, c.widen && c.requested)
+	c.terms.aliasPodIPs = c.aliasPodIPs
 	c.isolated = c.isolated || c.terms.isolated
 	if err := r.checkEnforceable(ctx, c.terms.scope); err != nil {
 		return err
@@ -116,6 +134,7 @@ func (v *server) termsOf(ctx context.Context, token presentedToken, peer string)
 		return terms{}, v.localFailure(err)
 	}
 	self, t := v.Self.Cluster, termsFor(earlier, token.Scope, token.Widen)
+	t.aliasPodIPs = token.AliasPodIPs
 	disconnected := earlier.Link.Value.State == intent.Disconnected
 	switch {
 	case earlier.record != nil && !replaceable(*earlier.record, v.Now()): // the caller reports the conflict

@@ -126,6 +126,8 @@ type TokenRecord struct {
 	Hub    string    `json:"hub,omitempty"`
 	UsedBy string    `json:"usedBy,omitempty"`
 	UsedAt time.Time `json:"usedAt,omitzero"`
+	// AliasPodIPs rules out real IPs for the joining cluster.
+	AliasPodIPs bool `json:"aliasPodIPs,omitempty"`
 }
 
 // recordOf returns the stored record for a token.

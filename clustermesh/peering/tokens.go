@@ -39,6 +39,8 @@ type TokenOptions struct {
 	// Scope limits what this cluster shares with the joining cluster. A limited
 	// scope implies Isolated.
 	Scope scope.Scope
+	// aliasPodIPs is as in ConnectOptions.
+	aliasPodIPs bool
 	// Widen lets Scope replace a narrower scope that the joining cluster had before.
 	Widen bool
 	// Via makes the token valid only through this hub, and implies Isolated.
@@ -83,6 +85,7 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 	}
 	record := recordOf(t)
 	record.Created, record.Node, record.Isolated, record.For = now.UTC(), s.Self.Node, o.Isolated, only
+	record.AliasPodIPs = o.aliasPodIPs
 	if record.Scope, record.Widen = o.Scope, o.Widen; o.Scope.Limited() {
 		record.Isolated = true
 	}

@@ -26,6 +26,9 @@ func clusterMessage(c identity.ClusterInfo) *Cluster {
 	for _, p := range sentPodCIDRs(c) {
 		m.PodCidrs = append(m.PodCidrs, p.String())
 	}
+	for _, p := range c.DeclaredCIDRs {
+		m.DeclaredCidrs = append(m.DeclaredCidrs, p.String())
+	}
 	for _, p := range c.ServiceCIDRs {
 		m.ServiceCidrs = append(m.ServiceCidrs, p.String())
 	}
@@ -57,6 +60,13 @@ func (m *Cluster) info() (c identity.ClusterInfo, err error) {
 			return c, errors.New("invalid pod CIDR")
 		}
 		c.PodCIDRs = append(c.PodCIDRs, p)
+	}
+	for _, text := range m.GetDeclaredCidrs() {
+		p, err := netip.ParsePrefix(text)
+		if err != nil {
+			return c, errors.New("invalid declared pod CIDR")
+		}
+		c.DeclaredCIDRs = append(c.DeclaredCIDRs, p)
 	}
 	c.PodCIDRs = receivedPodCIDRs(c)
 	return c, identity.CheckCluster(c)

@@ -28,6 +28,7 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 			own = append(own, alias.Local)
 		}
 	}
+	own = append(own, node.DualAddress().Locals()...)
 	if a := node.FormerAddress; a.IsValid() {
 		own = append(own, netip.PrefixFrom(a, a.BitLen()))
 	}
@@ -52,7 +53,11 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 			}
 		}
 	}
-	for _, prefix := range node.Routed() {
+	routed := node.Routed()
+	if !node.Numbered() {
+		routed = append(node.Dual.Locals(), routed...)
+	}
+	for _, prefix := range routed {
 		row.Prefix, row.Identity = prefix, identity.Unknown
 		want[t.Addresses.Key(row)] = struct{}{}
 		if _, err := Put(txn, t.Addresses, row, Equal); err != nil {

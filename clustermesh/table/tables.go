@@ -97,6 +97,8 @@ type Peer struct {
 	// Aliases maps the peer's CIDRs to the alias CIDRs used in all other
 	// tables.
 	Aliases identity.Aliases `json:"aliases,omitempty"`
+	// RealIPs is from the peer's record.
+	RealIPs identity.RealIPs `json:"realIPs,omitzero"`
 	// Path is empty for the direct path.
 	Path identity.Path `json:"path,omitempty"`
 	// Scope is what this cluster exports to the peer and imports from it.

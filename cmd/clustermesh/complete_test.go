@@ -24,6 +24,7 @@ func TestCompletionScripts(t *testing.T) {
 const peersSubcommands = "set-path\tChange the path to a peer without disconnecting\n" +
 	"set-scope\tChange what is exported to a peer and imported from it\n" +
 	"set-labels\tAssign labels to a peer, for the boundaries of Services\n" +
+	"set-pod-ips\tSwitch a peer's pods between real IPs and aliases\n" +
 	"forget\tLift the limits that remain of a disconnected cluster\n"
 
 func TestCompletion(t *testing.T) {

@@ -10,6 +10,7 @@
 #include "lib/cluster_split.h"
 #include "lib/conn_ledger.h"
 #include "lib/drops.h"
+#include "lib/dual_ranges.h"
 #include "lib/echo.h"
 #include "lib/endpoints.h"
 #include "lib/expected_identity.h"
@@ -72,6 +73,7 @@ const enum nat_space unused_nat_space __attribute__((unused));
 const enum nat_port_use unused_nat_port_use __attribute__((unused));
 const enum node_mode unused_node_mode __attribute__((unused));
 const enum node_flag unused_node_flag __attribute__((unused));
+const enum range_view unused_range_view __attribute__((unused));
 const enum echo_port unused_echo_port __attribute__((unused));
 const enum echo_type unused_echo_type __attribute__((unused));
 const enum map_loss unused_map_loss __attribute__((unused));

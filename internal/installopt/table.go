@@ -39,7 +39,8 @@ var All = slices.Concat([]Option{
 		Doc: "Set to true in chained mode if the plugin ignores the Nodes' spec.podCIDRs: AWS VPC CNI, Azure " +
 			"CNI, Calico IPAM and Cilium. Detected"},
 	{Flag: "pod-cidr", Value: "podCIDRs", Since: "0.1.0", Usage: "pod `CIDRS` (default: detected)",
-		Doc: "The value of kube-controller-manager's --cluster-cidr. Detected"},
+		Doc: "The value of kube-controller-manager's --cluster-cidr, or the CNI plugin's pools. Detected, " +
+			"except in a VPC, where real pod IPs between clusters need the pods' subnets"},
 	{Flag: "service-cidr", Value: "serviceCIDRs", Since: "0.1.0", Usage: "service `CIDRS` (default: detected)",
 		Doc: "The value of kube-apiserver's --service-cluster-ip-range. Detected"},
 	{Flag: "api-server", Value: "apiServer.host", Since: "0.1.0", Field: "apiServer",
@@ -96,6 +97,8 @@ var All = slices.Concat([]Option{
 	{Flag: "aliases", Value: "aliases", Since: "0.2.0", Agent: "peering.aliases",
 		Usage: "unused `CIDRS` from which overlapping peer CIDRs get aliases (default: most of " +
 			"100.64.0.0/10, and fdca:5e00::/24)"},
+	{Flag: "alias-pod-ips", Value: "aliasPodIPs", Since: "0.5.0", Default: false, Agent: "peering.aliasPodIPs",
+		Usage: "give new peers' pods alias IPs whenever either cluster is routed by address"},
 	{Flag: "vxlan-port", Value: "vxlanPort", Since: "0.3.0", Default: ports.VXLAN, Agent: "node.vxlanPort",
 		Usage: "UDP `PORT` for VXLAN; install picks another if the CNI plugin uses this one"},
 	{Flag: "mtu", Value: "mtu", Since: "0.4.0", Agent: "node.mtu",

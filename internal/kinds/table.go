@@ -92,6 +92,7 @@ var All = List{
 			{Path: "spec.replaceCA", Since: "0.4.0"},
 			{Path: "spec.allowNodeAddressChange", Since: "0.4.0"},
 			{Path: "spec.labels", Since: "0.5.0"},
+			{Path: "spec.podIPs", Since: "0.5.0"},
 			{Path: "spec.introduce", Since: "0.5.0"},
 			{Path: "spec.acceptIntroductions", Since: "0.5.0"},
 			{Path: "spec.introduced", Since: "0.5.0"},

@@ -80,6 +80,9 @@ func (c *Cluster) adaptAddresses(ctx context.Context, s survey, o *Options, keep
 		if o.PodCIDRs, err = c.detector.podRanges(ctx, s, o.ServiceCIDRs); err != nil {
 			return err
 		}
+		if len(o.PodCIDRs) == 0 {
+			f.detect("pod CIDRs: unknown, so pods get alias IPs between clusters; --pod-cidr declares them")
+		}
 	}
 	for _, found := range []struct {
 		what  string
@@ -139,9 +142,8 @@ func (s survey) nodeCIDRsWithin(cidrs []string) bool {
 	return true
 }
 
-// podRanges returns the CIDRs of a cluster that is routed by address: its
-// plugin's pools, or else the networks around its pods. Agents add any that
-// pods use later.
+// podRanges returns the pools of a cluster that is routed by address. It does not
+// guess from pods' IPs, because peers let the cluster claim any address in the result.
 func (det detector) podRanges(ctx context.Context, s survey, services []netip.Prefix) ([]netip.Prefix, error) {
 	var pools []string
 	for _, pool := range s.pools {
@@ -163,19 +165,26 @@ func (det detector) podRanges(ctx context.Context, s survey, services []netip.Pr
 			pools = append(pools, cidr)
 		}
 	}
+	cilium, err := det.findCilium(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if cilium != nil && cilium.config["ipam"] == "cluster-pool" {
+		both := cilium.config["cluster-pool-ipv4-cidr"] + " " + cilium.config["cluster-pool-ipv6-cidr"]
+		pools = append(pools, strings.Fields(strings.ReplaceAll(both, ",", " "))...)
+	} else if cilium != nil && cilium.config["ipam"] == "kubernetes" {
+		cidrs, err := det.clusterCIDRs(ctx, s)
+		if err != nil {
+			return nil, err
+		}
+		pools = append(pools, toStrings(cidrs)...)
+	}
 	info := identity.ClusterInfo{ServiceCIDRs: services}
 	usable := func(a netip.Addr) bool { return slices.Contains(info.Families(), identity.FamilyOf(a)) }
 	for _, text := range pools {
 		if cidr, err := netip.ParsePrefix(text); err == nil && usable(cidr.Addr()) &&
 			!slices.ContainsFunc(info.Ranges(), cidr.Overlaps) {
 			info.PodCIDRs = append(info.PodCIDRs, cidr.Masked())
-		}
-	}
-	for _, p := range s.pods {
-		for _, ip := range append(p.Status.PodIPs, corev1.PodIP{IP: p.Status.PodIP}) {
-			if a, err := netip.ParseAddr(ip.IP); err == nil && usable(a) {
-				info, _ = info.WithPodAddress(a)
-			}
 		}
 	}
 	slices.SortFunc(info.PodCIDRs, netip.Prefix.Compare)

@@ -60,7 +60,7 @@ func TestAdapt(t *testing.T) {
 		},
 		"new EKS": {
 			objects: objects{"nodes": "[" + yamlNode("n0", "", "", "6.1.0") + "]", "daemonsets": yamlDaemon("aws-node", ""), "pods": yamlPod("192.168.7.9"), "storageclasses": "[{metadata: {name: gp2}}]"},
-			want:    "true [192.168.0.0/16] 0 [] 1 [n0]", findings: []string{"AWS VPC CNI", "one member", "no default StorageClass", "VPC security groups"}, warnings: 3,
+			want:    "true [] 0 [] 1 [n0]", findings: []string{"AWS VPC CNI", "one member", "no default StorageClass", "VPC security groups"}, warnings: 3,
 		},
 		"EKS with policies": {
 			objects: objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("aws-node", "args: [--enable-network-policy=true]"), "securitygrouppolicies": "[{metadata: {name: db, namespace: shop}}]"},
@@ -72,7 +72,7 @@ func TestAdapt(t *testing.T) {
 		},
 		"AKS node subnet": {
 			objects: objects{"nodes": threeNodes(labelAKS+": mc", false), "pods": yamlPod("10.224.0.9"), "daemonsets": yamlDaemon("azure-npm", "")},
-			want:    "true [10.224.0.0/16] 0 [] 0 []", findings: []string{"plugin: Azure CNI\n", "Network Policy Manager"}, warnings: 1,
+			want:    "true [] 0 [] 0 []", findings: []string{"plugin: Azure CNI\n", "Network Policy Manager"}, warnings: 1,
 		},
 		"AKS overlay": {
 			objects: objects{"nodes": threeNodes(labelAKSNetwork+": overlay", false), "nodenetworkconfigs": "[{status: {networkContainers: [{subnetAddressSpace: 10.240.0.0/18}]}}, {status: {networkContainers: [{subnetAddressSpace: 10.240.0.0/18}]}}]"},
@@ -92,7 +92,7 @@ func TestAdapt(t *testing.T) {
 		},
 		"unknown IPAM": {
 			objects: objects{"nodes": threeNodes("", true), "kubeadm-config": kubeadm, "pods": yamlPod("10.32.0.4")},
-			want:    "true [10.32.0.0/16] 0 [] 0 []", findings: []string{"pod default/web has the address 10.32.0.4"},
+			want:    "true [] 0 [] 0 []", findings: []string{"pod default/web has the address 10.32.0.4"},
 		},
 		"GKE": {
 			objects: objects{"nodes": threeNodes("", true), "pods": "[{spec: {hostNetwork: true, containers: [{command: [sh, -c, 'exec kube-proxy --cluster-cidr=10.244.0.0/14 --v=2']}]}}]"},
@@ -101,6 +101,11 @@ func TestAdapt(t *testing.T) {
 		"kube-proxy has a wrong CIDR": {
 			objects: objects{"nodes": threeNodes("", true), "daemonsets": yamlDaemon("kube-proxy", "args: [--cluster-cidr=10.1.0.0/16]")},
 			want:    "true [] 0 [] 0 []", findings: []string{"--pod-cidr"},
+		},
+		"Cilium's cluster pool": {
+			objects:  objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("cilium", ""), "cilium-config": "{apiVersion: v1, kind: ConfigMap, data: {ipam: cluster-pool, cluster-pool-ipv4-cidr: 10.16.0.0/12 10.8.0.0/16}}"},
+			want:     "true [10.8.0.0/16 10.16.0.0/12] 0 [51881 51882] 0 []",
+			warnings: 1,
 		},
 		"WireGuard's port is taken": {
 			objects:  objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("cilium", ""), "cilium-config": "{apiVersion: v1, kind: ConfigMap, data: {enable-wireguard: 'true'}}"},

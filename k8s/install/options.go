@@ -86,6 +86,8 @@ type Options struct {
 	// Aliases sets peering.aliases in the agent configuration. Empty selects the
 	// default.
 	Aliases []netip.Prefix `json:"aliases,omitempty"`
+	// AliasPodIPs sets peering.aliasPodIPs.
+	AliasPodIPs bool `json:"aliasPodIPs,omitempty"`
 	// Masquerade sets masquerade in the agent configuration.
 	Masquerade Masquerade `json:"masquerade,omitzero"`
 	// MetricsPort is the port on which agents serve metrics at their node IPs. 0

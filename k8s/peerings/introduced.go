@@ -66,12 +66,12 @@ func (s Spec) follows(introducer string) bool {
 	return s.Introduced.By == introducer && s.Introduced.Checksum == s.checksum()
 }
 
-// acceptedBy gives s the scope, and only the labels, that the introducer's Peering
-// allows.
+// acceptedBy gives s the scope, the pod IPs and only the labels that the introducer's
+// Peering allows.
 func (s Spec) acceptedBy(introducer *Peering) Spec {
 	a := introducer.Spec.AcceptIntroductions
 	s.Export, s.Import = cmp.Or(a.Export, introducer.Spec.Export), cmp.Or(a.Import, introducer.Spec.Import)
-	s.Labels = maps.Clone(s.Labels)
+	s.Labels, s.PodIPs = maps.Clone(s.Labels), introducer.Spec.PodIPs
 	maps.DeleteFunc(s.Labels, func(key, _ string) bool { return !slices.Contains(a.Labels, key) })
 	s.Introduced.By = introducer.Name
 	s.Introduced.Checksum = s.checksum()

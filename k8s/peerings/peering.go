@@ -62,6 +62,7 @@ type Spec struct {
 	Import *[]string `json:"import,omitempty"`
 
 	Labels map[string]string `json:"labels,omitempty"`
+	PodIPs string            `json:"podIPs,omitempty"`
 
 	Introduce           bool        `json:"introduce,omitempty"`
 	AcceptIntroductions *Acceptance `json:"acceptIntroductions,omitempty"`

@@ -13,27 +13,40 @@ var openConnections = Loss{
 	Fix: "drain those nodes, or wait until the connections have closed",
 }
 
-// CheckNodes adds the connections that are in extensions of the nodes' tables. It
+var realPodIPs = Loss{
+	Feature: "real pod IPs", Effect: Target + " would replace them with aliases, which breaks their connections",
+	Fix: "in both clusters, run clustermesh peers set-pod-ips PEER alias, and later repeat it with --finish",
+}
+
+// CheckNodes adds real pod IPs, and the connections in extensions of the nodes' tables. It
 // describes the nodes whose status is unavailable, or returns "". They are no loss,
 // because a failed upgrade leaves agents down.
 func (all *Losses) CheckNodes(nodes []string, status func(node string) (*api.Status, error)) (unchecked string) {
 	resources, failures := make([][]api.ResourceUsage, len(nodes)), make([]error, len(nodes))
+	peers := make([][]api.Peer, len(nodes))
 	var requests errgroup.Group
 	requests.SetLimit(16)
 	for i, node := range nodes {
 		requests.Go(func() error {
 			s, err := status(node)
 			if failures[i] = err; err == nil {
-				resources[i] = s.Resources
+				resources[i], peers[i] = s.Resources, s.Peers
 			}
 			return err
 		})
 	}
 	err := requests.Wait()
 	var failed Losses
+	seen := map[string]bool{}
 	for i, node := range nodes {
 		if failures[i] != nil {
 			failed.Add(Loss{}, node)
+		}
+		for _, p := range peers[i] {
+			if len(p.RealCIDRs) > 0 && !seen[p.Name] {
+				seen[p.Name] = true
+				all.Add(realPodIPs, "peer "+p.Name)
+			}
 		}
 		for _, r := range resources[i] {
 			if r.Extended > 0 {

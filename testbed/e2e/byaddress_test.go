@@ -11,6 +11,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
@@ -33,13 +34,14 @@ func (m *mesh) serverAt(cluster, node, name, app string, at netip.Addr) *testbed
 	})
 }
 
-// aliasIn returns the IP at which a cluster sees a peer's address.
+// aliasIn returns the IP at which a cluster sees a peer's address: its alias, or
+// itself if the cluster has accepted it as a real IP.
 func (m *mesh) aliasIn(cluster, peer string, real netip.Addr) (alias netip.Addr) {
 	m.Helper()
 	m.eventually(fmt.Sprintf("%s has an alias for %s of %s", cluster, real, peer), func() string {
-		aliases := m.peerOf(cluster, peer).Aliases
-		if alias = aliases.Local(real); alias == real {
-			return fmt.Sprint("it has ", aliases)
+		p := m.peerOf(cluster, peer)
+		if alias = p.Aliases.Local(real); alias == real && !routing.Contains(p.RealCIDRs, real) {
+			return fmt.Sprint("it has ", p.Aliases)
 		}
 		return ""
 	})
@@ -102,7 +104,7 @@ func (m *mesh) waitServers(from *testbed.PodStatus, service string, l7 bool, wan
 func TestRoutedByAddress(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
-	b := vpcMesh(t, testbed.Options{Network: testbed.NetworkAzure, SameRanges: true})
+	b := vpcMesh(t, testbed.Options{Network: testbed.NetworkAzure, SameRanges: true, AliasPodIPs: true})
 	east, west := b.server("east", "node1", "a"), b.server("west", "node2", "a")
 	b.talkByAlias(east, west)
 	b.talkByAlias(west, east)
@@ -197,7 +199,7 @@ func TestRoutedByAddressInAMixedMesh(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
 	clusters := []string{"east", "west", "north"}
-	b := vpcMesh(t, testbed.Options{Clusters: clusters, NetworkOf: map[string]testbed.Network{"east": testbed.NetworkAzure, "west": testbed.NetworkCalico}})
+	b := vpcMesh(t, testbed.Options{Clusters: clusters, AliasPodIPs: true, NetworkOf: map[string]testbed.Network{"east": testbed.NetworkAzure, "west": testbed.NetworkCalico}})
 	pods := []*testbed.PodStatus{b.server("east", "node1", "a"), b.server("west", "node2", "a"), b.server("north", "node1", "a")}
 	allTalk := func() {
 		b.Helper()
@@ -262,7 +264,7 @@ func TestRoutedByAddressDualStack(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "ip")
 	t.Parallel()
-	b := vpcMesh(t, testbed.Options{Nodes: 1, NetworkOf: map[string]testbed.Network{"east": testbed.NetworkAzure}})
+	b := vpcMesh(t, testbed.Options{Nodes: 1, AliasPodIPs: true, NetworkOf: map[string]testbed.Network{"east": testbed.NetworkAzure}})
 	b.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) {
 		c.Cluster.ServiceCIDRs = append(c.Cluster.ServiceCIDRs, netip.MustParsePrefix("fd00:77::/112"))
 	})
@@ -275,11 +277,26 @@ func TestRoutedByAddressDualStack(t *testing.T) {
 		Name: "a", NetNS: host.NetnsPath(b.netnsOf(east)), Labels: map[string]string{"app": "shop"}, Addresses: []netip.Addr{east.Address, east.Address6},
 	})
 	b.must(err)
-	for range 2 {
-		b.talkByAlias(east, west)
-		b.talkByAlias(west, east)
-		east.Address, west.Address = east.Address6, west.Address6
-	}
 	b.declare(shop, "east")
-	b.waitServers(west, b.declare(shop, "west")[1], false, "east/a", "west/a")
+	check := func(talk func(from, to *testbed.PodStatus)) {
+		for range 2 {
+			talk(east, west)
+			talk(west, east)
+			east.Address, east.Address6, west.Address, west.Address6 = east.Address6, east.Address, west.Address6, west.Address
+		}
+		b.waitServers(west, b.declare(shop, "west")[1], false, "east/a", "west/a")
+	}
+	check(b.talkByAlias)
+
+	idle := []func(){
+		b.idleConnection(b.netnsOf(west), b.aliasIn("west", "east", east.Address6)),
+		b.idleConnection(b.netnsOf(east), b.aliasIn("east", "west", west.Address6)),
+	}
+	b.declarePodCIDRs("east", "west", "172.29.1.0/24", "2001:db8::/32")
+	b.setPodIPs("east", "west", "real")
+	check(b.talkByRealIP)
+	b.waitServed(b.bed.Internals().NodeNS("west", "node1"), east.Address, "east/a")
+	for _, use := range idle {
+		use()
+	}
 }

@@ -61,6 +61,9 @@ func TestKubernetesHelmOnCalico(t *testing.T) {
 		h.install(values(h))
 	}
 	k.must("connect", "--context", "east", "--to", "west")
+	if out := k.must("peers", "--context", "east"); !strings.Contains(out, "10.2.0.0/16 (real IPs)") {
+		t.Errorf("the peers of east are\n%s", out)
+	}
 	t.Log(k.must("connectivity", "test", "--context", "east", "--context", "west"))
 	if out := k.must("values", "--context", "west"); !strings.Contains(out, "vxlanPort: 4799") {
 		t.Errorf("the values of west are\n%s", out)

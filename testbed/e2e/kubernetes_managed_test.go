@@ -18,7 +18,7 @@ func TestKubernetesOnAWSAndCalico(t *testing.T) {
 	parallel(t)
 	networks := map[string]testbed.Network{"east": testbed.NetworkAWS, "west": testbed.NetworkCalico}
 	testManaged(t, testbed.Options{Nodes: 2, NetworkOf: networks, NodeDomain: "ec2.internal"}, map[string][]string{
-		"east": {"CNI plugin: AWS VPC CNI", "pod CIDRs: 172.29.0.0/16", "VPC security groups", "no default StorageClass"},
+		"east": {"CNI plugin: AWS VPC CNI", "pod CIDRs: unknown", "VPC security groups", "no default StorageClass"},
 		"west": {"CNI plugin: Calico", "Calico IPAM", "pod CIDRs: 10.2.0.0/16", "VXLAN port: 4799", "GlobalNetworkPolicies"},
 	})
 }
@@ -28,7 +28,7 @@ func TestKubernetesOnAzure(t *testing.T) {
 	parallel(t)
 	networks := map[string]testbed.Network{"east": testbed.NetworkAzure, "west": testbed.NetworkAzureOverlay}
 	testManaged(t, testbed.Options{Nodes: 1, NetworkOf: networks}, map[string][]string{
-		"east": {"CNI plugin: Azure CNI\n", "pod CIDRs: 172.29.0.0/16"},
+		"east": {"CNI plugin: Azure CNI\n", "pod CIDRs: unknown"},
 		"west": {"CNI plugin: Azure CNI Overlay", "pod CIDRs: 10.2.0.0/16"},
 	})
 }
@@ -37,7 +37,7 @@ func TestKubernetesOnAWSInOneSubnet(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	testenv.Tools(t, "iptables")
 	parallel(t)
-	detected := []string{"CNI plugin: AWS VPC CNI", "pod CIDRs: 172.29.0.0/16"}
+	detected := []string{"CNI plugin: AWS VPC CNI", "pod CIDRs: unknown"}
 	testManaged(t, testbed.Options{Nodes: 1, Network: testbed.NetworkAWS, SameRanges: true}, map[string][]string{"east": detected, "west": detected})
 }
 
@@ -97,6 +97,9 @@ func testManaged(t *testing.T, o testbed.Options, detected map[string][]string) 
 	for _, c := range o.Clusters {
 		m.waitAnswers(c, servers...)
 	}
+	if !o.SameRanges {
+		switchToRealIPs(m, o.NetworkOf["east"])
+	}
 	// The mesh must not capture other machines in the VPC.
 	for _, c := range mustState(t, k.bed).Clusters {
 		for _, from := range o.Clusters {
@@ -123,5 +126,36 @@ func testManaged(t *testing.T, o testbed.Options, detected map[string][]string) 
 	for _, c := range o.Clusters {
 		m.in(c, "wait", "--for=condition=Ready", "pod/afterwards", inTime)
 		m.wantAllAnswered("the own traffic of "+c, stops[c](), rate, lasted)
+	}
+}
+
+// switchToRealIPs declares the subnet of east's pods, and switches both clusters
+// under traffic.
+func switchToRealIPs(m *kubeMesh, east testbed.Network) {
+	const rate = 10
+	stop, began := m.send("west", "http://shop/hostname", rate), time.Now()
+	m.must(append([]string{"upgrade", "--context", "east"}, m.vpcPodCIDRFlags("east", east)...)...)
+	command := []string{"peers", "set-pod-ips", "west", "real", "--context", "east", "--peer-context", "west"}
+	m.eventually("west knows the subnet", func() string {
+		if _, err := m.clustermesh(append(command, "--dry-run")...); err != nil {
+			return err.Error()
+		}
+		return ""
+	})
+	m.Log(m.must(command...))
+	podIP := func(cluster string, pod string) string {
+		return m.in(cluster, "get", "pod", pod, "-o", "jsonpath={.status.podIP}")
+	}
+	for from, to := range map[string]string{"east": "west", "west": "east"} {
+		url := "http://" + podIP(to, m.pods(to)[0]) + ":8080/clientip"
+		if got := m.in(from, "exec", "client", "--", "curl", "-sS", "-m", "20", url); !strings.HasPrefix(got, podIP(from, "client")+":") {
+			m.Errorf("%s sees the client in %s as %s", to, from, got)
+		}
+	}
+	lasted := time.Since(began)
+	m.wantAllAnswered("the switch to real IPs", stop(), rate, lasted)
+	out, err := m.clustermesh("rollback", "--context", "east", "--dry-run", "--image", rollingImage+"released")
+	if err == nil || !strings.Contains(out, "set-pod-ips PEER alias") {
+		m.Errorf("rollback with real IPs: %v\n%s", err, out)
 	}
 }

@@ -31,7 +31,9 @@ type directory struct {
 	nodes prefixMap[*identity.Address]
 	// aliases maps alias CIDRs to their peers, as of peerRevision. They contain all
 	// pods of a peer that is routed by address.
-	aliases      prefixMap[string]
+	aliases prefixMap[string]
+	// reserved does so for real CIDRs, which may have other machines, and spare aliases.
+	reserved     prefixMap[string]
 	peerRevision statedb.Revision
 	deleted      cache[netip.Addr, deletedPod]
 }
@@ -105,10 +107,13 @@ func (d *directory) refreshAliases() {
 	if revision == d.peerRevision {
 		return
 	}
-	d.aliases, d.peerRevision = prefixMap[string]{}, revision
+	d.aliases, d.reserved, d.peerRevision = prefixMap[string]{}, prefixMap[string]{}, revision
 	for row := range d.tables.Peers.All(d.read) {
 		for _, alias := range row.Object.Aliases {
 			d.aliases.put(alias.Local, row.Object.Name)
+		}
+		for _, cidr := range row.Object.RealIPs.Reserved() {
+			d.reserved.put(cidr, row.Object.Name)
 		}
 	}
 }
@@ -127,6 +132,12 @@ func (d *directory) node(ip netip.Addr) *identity.Address { return d.nodes.match
 func (d *directory) pod(node *identity.Address, ip netip.Addr) *identity.Address {
 	var cluster string
 	if node == nil {
+		if peer := d.reserved.match(ip); peer != "" {
+			key := identity.Address{Cluster: peer, Prefix: netip.PrefixFrom(ip, ip.BitLen())}
+			if pod := get(d, d.tables.Addresses, key); pod != nil {
+				return pod
+			}
+		}
 		if cluster = d.aliases.match(ip); cluster == "" && d.byAddress {
 			cluster = d.cluster
 		}

@@ -88,8 +88,9 @@ __noinline int address_learn(const struct ip_addr *node_addr, const struct ip_ad
 		return false;
 	if (identity && (identity_cluster(identity) != node->cluster || identity_is_reserved(identity & 0xffff)))
 		return false;
-	range = range_lookup(node->cluster, false, a);
-	if (!range || !range->shared)
+	range = range_lookup(node->cluster, VIEW_REAL, a);
+	/* Real IPs may share a subnet with peers' nodes, which the address map lacks. */
+	if (!range || !range->shared || node_lookup(a))
 		return false;
 	key.address = *a;
 	old = bpf_map_lookup_elem(&addresses, &key);
@@ -134,14 +135,7 @@ struct move_message {
  * on the stack. */
 static __noinline bool move_to_alias(__u32 cluster, struct ip_addr *a)
 {
-	const struct range *range = range_lookup(cluster, true, a);
-	__be32 *words = (__be32 *)a->bytes;
-
-	if (!range)
-		return false;
-	for (int i = 0; i < 4; i++)
-		words[i] ^= ((const __be32 *)&range->alias.real)[i] ^ ((const __be32 *)&range->alias.local)[i];
-	return true;
+	return range_map(cluster, VIEW_LOCAL, a);
 }
 
 /* Applies the packet if it is a node's move_message, and reports whether it was one. */

@@ -16,12 +16,21 @@ struct alias {
 	struct ip_addr mask; /* all three fields are unset if the CIDR has no alias */
 };
 
-/* Each range has two entries, one by alias and one by real prefix. Prefix lengths count
- * as in addresses.h. */
+/* What an entry translates to. The key is the local prefix for VIEW_REAL, and otherwise
+ * the real one. */
+enum range_view {
+	VIEW_REAL,
+	VIEW_LOCAL,
+	/* Only for a range with two local prefixes; see dual_ranges.h. */
+	VIEW_OLD,
+	VIEW_NEW,
+};
+
+/* Each range has an entry per view. Prefix lengths count as in addresses.h. */
 struct range_key {
 	__u32 prefix_len;
 	__u8 cluster;
-	__u8 by_real;
+	__u8 view; /* enum range_view */
 	__u8 pad[2];
 	struct ip_addr address;
 };
@@ -42,12 +51,25 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } alias_ranges SEC(".maps");
 
-static __always_inline const struct range *range_lookup(__u8 cluster, bool by_real, const struct ip_addr *a)
+static __always_inline const struct range *range_lookup(__u8 cluster, __u8 view, const struct ip_addr *a)
 {
 	const struct range_key key = { .prefix_len = RANGE_FULL_PREFIX,
 				       .cluster = cluster,
-				       .by_real = by_real,
+				       .view = view,
 				       .address = *a };
 
 	return bpf_map_lookup_elem(&alias_ranges, &key);
+}
+
+/* Translates a cluster's address in place. Returns false if it is in none of the view's ranges. */
+static __always_inline bool range_map(__u8 cluster, __u8 view, struct ip_addr *a)
+{
+	const struct range *range = range_lookup(cluster, view, a);
+	__be32 *words = (__be32 *)a->bytes;
+
+	if (!range)
+		return false;
+	for (int i = 0; i < 4; i++)
+		words[i] ^= ((const __be32 *)&range->alias.real)[i] ^ ((const __be32 *)&range->alias.local)[i];
+	return true;
 }

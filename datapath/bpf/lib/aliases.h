@@ -8,6 +8,7 @@
 #include <linux/udp.h>
 
 #include "alias_ranges.h"
+#include "dual_ranges.h"
 #include "net.h"
 #include "nodes.h"
 #include "protocols.h"
@@ -58,9 +59,9 @@ __noinline int alias_transport(struct __sk_buff *skb)
 /* Translates the source or destination in the IP header at offset ip, if it has an
  * alias, and updates the IPv4 header checksum. Returns the checksum difference, or a
  * negative number if the packet is too short. If alias is NULL, it is looked up in the
- * cluster's ranges. */
+ * cluster's ranges, with to_local as the enum range_view. */
 static __always_inline __s64 alias_rewrite(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4,
-					   bool to_local, __u32 ip, bool source, __u64 flags)
+					   __u8 to_local, __u32 ip, bool source, __u64 flags)
 {
 	const __u32 len = v4 ? 4 : 16, first = v4 ? 3 : 0;
 	const __u32 at = ip +
@@ -99,7 +100,7 @@ static __always_inline __s64 alias_rewrite(struct __sk_buff *skb, const struct a
  * direction. Its TCP or UDP checksum is left alone: receivers ignore it, and it may be
  * truncated. */
 static __always_inline bool alias_quoted(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4,
-					 bool to_local, __u32 icmp)
+					 __u8 to_local, __u32 icmp)
 {
 	__s64 sum;
 	__u8 type;
@@ -114,7 +115,7 @@ static __always_inline bool alias_quoted(struct __sk_buff *skb, const struct ali
 }
 
 static __always_inline bool alias_packet(struct __sk_buff *skb, const struct alias *alias, __u8 cluster, bool v4,
-					 bool to_local, __u32 transport)
+					 __u8 to_local, __u32 transport)
 {
 	/* See nat_replace_addresses for why BPF_F_RECOMPUTE_CSUM is needed. */
 	const __s64 sum = alias_rewrite(skb, alias, cluster, v4, to_local, ETH_HLEN, to_local, BPF_F_RECOMPUTE_CSUM);
@@ -228,6 +229,13 @@ static __always_inline bool alias_apply(struct __sk_buff *skb, const struct node
 
 	if (!(node->flags & (NODE_ALIASED | NODE_RANGES)))
 		return true;
+	if (node->flags & NODE_DUAL) {
+		const __u32 transport = alias_transport(skb);
+
+		if (to_local)
+			return !range_translate(skb, node->cluster, dual_view(skb, node->cluster, transport), transport);
+		dual_remember(skb, node->cluster, transport);
+	}
 	failed = alias_translate_tcp4(skb, &node->address, node->flags & NODE_RANGES ? node->cluster : 0, to_local);
 	if (failed >= 0)
 		return !failed;

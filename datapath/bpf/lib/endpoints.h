@@ -28,7 +28,7 @@ struct endpoint {
 	__u8 host_mac[ETH_ALEN]; /* host side */
 	__u8 owner; /* ID of the cluster that owns the entry */
 	__u8 flags; /* enum endpoint_flag */
-	__u8 pad[2];
+	__u16 netns; /* the ID of the pod's network namespace plus 1, or 0 */
 };
 
 struct {

@@ -27,6 +27,8 @@ enum node_flag {
 	NODE_RANGES = 8,
 	/* It has a number instead of pod CIDRs; see address_learning.h. */
 	NODE_NUMBERED = 16,
+	/* With NODE_RANGES: its pods work at two addresses; see dual_ranges.h. */
+	NODE_DUAL = 32,
 };
 
 struct node_key {

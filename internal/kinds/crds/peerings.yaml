@@ -93,6 +93,12 @@ spec:
                 type: object
                 maxProperties: 16
                 additionalProperties: {type: string, pattern: '^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$'}
+              podIPs:
+                description: >-
+                  The addresses of the other cluster's pods, if either cluster is routed by address. By default
+                  a new connection uses real IPs where it can, and an existing one does not change.
+                type: string
+                enum: [Real, Alias]
               introduce:
                 description: Introduces the other cluster and the other peers that have this field to each other.
                 type: boolean

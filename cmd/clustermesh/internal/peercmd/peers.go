@@ -66,7 +66,8 @@ Exit codes:
 	e.OutputFlag(cmd, &f)
 	cli.WatchFlag(cmd, &watching)
 	cmd.Flags().BoolVar(&visible, "visible", false, "with NAME, list what it can see even if it has no scope")
-	cmd.AddCommand(newSetPathCommand(e), newSetScopeCommand(e), newSetLabelsCommand(e), newForgetCommand(e))
+	cmd.AddCommand(newSetPathCommand(e), newSetScopeCommand(e), newSetLabelsCommand(e), newSetPodIPsCommand(e),
+		newForgetCommand(e))
 	return cmd
 }
 
@@ -156,8 +157,8 @@ func printPeers(p *render.Printer, peers []api.Peer) {
 		if x.Drained {
 			p.Printf("  %s: %s\n", render.Printable(x.Name), p.Paint(render.Yellow, drainedPeer))
 		}
-		for _, a := range x.Aliases {
-			p.Printf("  %s: %v (alias)\n", render.Printable(x.Name), a)
+		for _, line := range cidrLines(&x) {
+			p.Printf("  %s: %s\n", render.Printable(x.Name), line)
 		}
 		for _, warning := range x.Warnings {
 			p.Printf("  warning: %s\n", render.Printable(warning))
@@ -285,8 +286,8 @@ func printPeerDetails(p *render.Printer, x *api.Peer) {
 	}
 	printLinks(p, x)
 	printField(p, "nodes", fmt.Sprint(x.Nodes))
-	for _, a := range x.Aliases {
-		printField(p, "CIDR", a.String()+" (alias)")
+	for _, line := range cidrLines(x) {
+		printField(p, "CIDR", line)
 	}
 	printField(p, "our certificate", certUntil(p, x.CertExpires))
 	printField(p, "its certificate", certUntil(p, x.PeerCertExpires))

@@ -1,0 +1,163 @@
+// Package realips keeps the host's routes and NAT rules for the peers whose pods have
+// their real IPs although a cluster is routed by address; see identity.RealIPs.
+//
+// It reads the tables, and must not decide which addresses a peer may have.
+package realips
+
+import (
+	"context"
+	"net/netip"
+	"sync/atomic"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/lb"
+)
+
+const retryDelay = 2 * time.Second
+
+// Keeper applies the tables to the kernel.
+type Keeper struct {
+	Tables *table.Tables
+	// Shared reports whether a peer's IP is in a CIDR that is not routed as a whole.
+	Shared func(cluster string, ip netip.Addr) bool
+	// SetPod is that of tunnel.Routes, and SetNodes is tunnel.PeerNodeRules.Set.
+	SetPod   func(owner identity.ClusterID, ip netip.Addr, routed bool) error
+	SetNodes func(nodes []netip.Addr, complete bool) (inherits bool, err error)
+	// Complete reports whether the tables have all peers' nodes.
+	Complete func() bool
+
+	routeErr, ruleErr atomic.Pointer[error]
+}
+
+// Problems describes the changes that have failed.
+func (k *Keeper) Problems() (all []string) {
+	for _, err := range []*error{k.routeErr.Load(), k.ruleErr.Load()} {
+		if err != nil && *err != nil {
+			all = append(all, (*err).Error())
+		}
+	}
+	return all
+}
+
+type pod struct {
+	owner identity.ClusterID
+	ip    netip.Addr
+}
+
+// podRoutes counts the rows that need each route.
+type podRoutes struct {
+	rows  map[string]pod
+	users map[pod]int
+	dirty map[pod]struct{}
+}
+
+func (r *podRoutes) note(row string, p pod, needed bool) {
+	old, had := r.rows[row]
+	if had && needed && old == p {
+		return
+	}
+	if had {
+		delete(r.rows, row)
+		if r.users[old]--; r.users[old] == 0 {
+			delete(r.users, old)
+			r.dirty[old] = struct{}{}
+		}
+	}
+	if needed {
+		r.rows[row] = p
+		if r.users[p]++; r.users[p] == 1 {
+			r.dirty[p] = struct{}{}
+		}
+	}
+}
+
+// RoutePods routes the peers' pods into the tunnel until ctx is done. A backend
+// without a pod is routed too, or a peer's Service could lead the proxies to
+// another machine.
+func (k *Keeper) RoutePods(ctx context.Context) error {
+	if !k.awaitRealIPs(ctx) {
+		return nil
+	}
+	t, r := k.Tables, podRoutes{map[string]pod{}, map[pod]int{}, map[pod]struct{}{}}
+	return table.NewFollow(t,
+		table.Each(t.Addresses, func(_ statedb.ReadTxn, a identity.Address, gone bool) error {
+			r.note(t.Addresses.Key(a), pod{a.ClusterID, a.Prefix.Addr()},
+				!gone && !a.Identity.Reserved() && k.Shared(a.Cluster, a.Prefix.Addr()))
+			return nil
+		}),
+		table.Each(t.Backends, func(_ statedb.ReadTxn, b lb.Backend, gone bool) error {
+			r.note(t.Backends.Key(b), pod{identity.ClusterID(b.ClusterID), b.Address},
+				!gone && k.Shared(b.Cluster, b.Address))
+			return nil
+		}),
+	).Run(ctx, func(statedb.ReadTxn) (again time.Time, _ error) {
+		var failed error
+		for p := range r.dirty {
+			if err := k.SetPod(p.owner, p.ip, r.users[p] > 0); err != nil {
+				failed, again = err, time.Now().Add(retryDelay)
+			} else {
+				delete(r.dirty, p)
+			}
+		}
+		k.routeErr.Store(&failed)
+		return again, nil
+	})
+}
+
+// awaitRealIPs spares other meshes the cost of following the largest tables.
+func (k *Keeper) awaitRealIPs(ctx context.Context) bool {
+	for {
+		rows, changed := k.Tables.Peers.AllWatch(k.Tables.DB.ReadTxn())
+		for row := range rows {
+			if len(row.Object.RealIPs.CIDRs) > 0 {
+				return true
+			}
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+// HasPod reports whether the tables need a route that RoutePods may not have seen yet.
+func (k *Keeper) HasPod(owner identity.ClusterID, ip netip.Prefix) bool {
+	t, read := k.Tables, k.Tables.DB.ReadTxn()
+	for row := range t.Peers.All(read) {
+		if peer := &row.Object; peer.ID == owner && ip.IsSingleIP() && k.Shared(peer.Name, ip.Addr()) {
+			return len(t.ClaimsTo(read, peer.Name, ip.Addr())) > 0
+		}
+	}
+	return false
+}
+
+// ListNodes passes the nodes that may route this cluster's real IPs to SetNodes,
+// until ctx is done.
+func (k *Keeper) ListNodes(ctx context.Context) error {
+	t := k.Tables
+	return table.NewFollow(t,
+		table.Each(t.Peers, func(statedb.ReadTxn, table.Peer, bool) error { return nil }),
+		table.Each(t.Nodes, func(statedb.ReadTxn, identity.Node, bool) error { return nil }),
+	).Run(ctx, func(statedb.ReadTxn) (again time.Time, _ error) {
+		complete := k.Complete() // before the snapshot
+		read := t.DB.ReadTxn()
+		var nodes []netip.Addr
+		for row := range t.Peers.All(read) {
+			if p := &row.Object; !p.Path.Indirect() && (p.RealIPs.Preferred || len(p.RealIPs.CIDRs) > 0) {
+				for n := range t.Nodes.Prefix(read, t.Nodes.ByKey(p.Name+"/")) {
+					nodes = append(nodes, n.Object.Address)
+				}
+			}
+		}
+		inherits, err := k.SetNodes(nodes, complete)
+		if k.ruleErr.Store(&err); inherits || err != nil {
+			again = time.Now().Add(retryDelay)
+		}
+		return again, nil
+	})
+}

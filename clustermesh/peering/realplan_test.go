@@ -1,0 +1,85 @@
+package peering
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+
+	"causeway/identity"
+)
+
+func withNodeCIDRs(name string, id identity.ClusterID, pods string) identity.ClusterInfo {
+	info := current(name, id, pods+"; 172.20.0.0/16")
+	info.Capabilities = append(info.Capabilities, identity.CapabilityRealIPs)
+	return info
+}
+
+func withPools(name string, id identity.ClusterID, pods string) identity.ClusterInfo {
+	return identity.ByAddressCluster(withNodeCIDRs(name, id, pods))
+}
+
+func TestRealIPsOfANewPeer(t *testing.T) {
+	reluctant := withPools("west", 2, "10.2.0.0/16")
+	reluctant.Capabilities = append(reluctant.Capabilities, identity.CapabilityPrefersAliases)
+	for name, c := range map[string]struct {
+		peer      identity.ClusterInfo
+		path      identity.Path
+		real, why string
+	}{
+		"large pools":     {peer: withPools("west", 2, "10.64.0.0/10 fd00::/32"), real: "10.64.0.0/10 fd00::/32"},
+		"node CIDRs":      {peer: withNodeCIDRs("west", 2, "10.128.0.0/9"), real: "10.128.0.0/9"},
+		"the same VPC":    {peer: withPools("west", 2, "10.8.0.0/16"), real: "10.8.0.0/16"},
+		"another VPC":     {peer: withPools("west", 2, "10.8.0.0/16"), path: identity.PathTransit, why: "--force"},
+		"a local network": {peer: withPools("west", 2, "192.168.0.0/16"), why: "192.168.1.0/24"},
+		"undeclared":      {peer: withPools("west", 2, ""), why: "--pod-cidr"},
+		"overlap":         {peer: withPools("west", 2, "10.0.0.0/8"), why: "overlap"},
+		"a third cluster": {peer: withPools("west", 2, "10.2.0.0/16 10.5.0.0/16"), real: "10.2.0.0/16", why: "north"},
+		"0.4.0":           {peer: current("west", 2, k3s), why: "upgrade"},
+		"opted out":       {peer: reluctant, why: "aliasPodIPs"},
+	} {
+		north := withPools("north", 3, "10.4.0.0/14")
+		plan := addressPlan{
+			self: withPools("east", 1, "10.1.0.0/16"), pool: DefaultAliases,
+			others:   []Peer{{Cluster: north, RealIPs: identity.RealIPs{CIDRs: north.DeclaredCIDRs}}},
+			local:    []Network{{Range: netip.MustParsePrefix("192.168.1.0/24")}, {Range: netip.MustParsePrefix("10.8.1.0/24")}},
+			machines: []netip.Addr{netip.MustParseAddr("10.8.2.2")},
+		}
+		a, err := plan.assign(Peer{Path: c.path, RealIPs: wantsRealIPs}, c.peer)
+		why, record := strings.Join(a.rejected, ";"), Peer{Cluster: c.peer, Aliases: a.aliases, RealIPs: a.real}
+		if err != nil || fmt.Sprint(a.real.CIDRs) != "["+c.real+"]" || !strings.Contains(why, c.why) ||
+			c.why == "" && record.HasPodAliases() || !record.Settled(c.peer, plan.self) {
+			t.Errorf("%s: %+v, %v", name, a, err)
+		}
+	}
+}
+
+func TestOnlyThisClusterExtendsRealIPs(t *testing.T) {
+	east := newCluster(t, "east", 1, describedAs(withNodeCIDRs("east", 1, "10.1.0.0/16")))
+	west := newCluster(t, "west", 2, describedAs(withPools("west", 2, "10.2.0.0/16")))
+	north := newCluster(t, "north", 3, describedAs(withPools("north", 3, "10.3.0.0/16")))
+	west.mustConnect(east)
+	north.mustConnect(east)
+	want := func(c *cluster, real string, aliased bool) {
+		t.Helper()
+		if p := c.recordOf("west"); fmt.Sprint(p.RealIPs.CIDRs) != real || p.HasPodAliases() != aliased {
+			t.Errorf("real IPs %+v and aliases %v, want %s", p.RealIPs, p.Aliases, real)
+		}
+	}
+	want(north, "[10.2.0.0/16]", false) // introduced
+	must(t, east.Settle(t.Context(), east.recordOf("west"), withPools("west", 2, "10.2.0.0/16 10.9.0.0/16")))
+	for _, step := range []struct {
+		PodIPOptions
+		real    string
+		aliased bool
+	}{
+		{PodIPOptions{Mode: PodIPsReal, DryRun: true}, "[10.2.0.0/16]", true},
+		{PodIPOptions{Mode: PodIPsReal}, "[10.2.0.0/16 10.9.0.0/16]", false},
+		{PodIPOptions{Mode: PodIPsAlias}, "[10.2.0.0/16 10.9.0.0/16]", true},
+		{PodIPOptions{Mode: PodIPsAlias, Finish: true}, "[]", true},
+	} {
+		_, err := east.Decisions.SetPodIPs(t.Context(), "west", step.PodIPOptions)
+		must(t, err)
+		want(east, step.real, step.aliased)
+	}
+}

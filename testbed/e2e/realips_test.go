@@ -1,0 +1,256 @@
+package e2e
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"testing"
+	"time"
+
+	"causeway/agent"
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/ports"
+	"causeway/testbed"
+	"causeway/testbed/internal/host"
+)
+
+// talkByRealIP is talkByAlias for pods that must have no aliases.
+func (m *mesh) talkByRealIP(from, to *testbed.PodStatus) {
+	m.Helper()
+	if m.aliasIn(from.Cluster, to.Cluster, to.Address) != to.Address ||
+		m.aliasIn(to.Cluster, from.Cluster, from.Address) != from.Address {
+		said, _ := run(m.T, m.bed, from.Cluster+"/node1", "clustermesh", "peers", "set-pod-ips", to.Cluster, "real", "--dry-run")
+		m.Errorf("%s and %s use aliases: %s", from.Cluster, to.Cluster, said)
+	}
+	m.talkByAlias(from, to)
+}
+
+// setPodIPs switches two clusters, one after the other.
+func (m *mesh) setPodIPs(a, b string, args ...string) {
+	m.Helper()
+	for _, pair := range [][2]string{{a, b}, {b, a}} {
+		m.Log(m.command(pair[0]+"/node1", append([]string{"clustermesh", "peers", "set-pod-ips", pair[1]}, args...)...))
+	}
+}
+
+// declarePodCIDRs restarts a cluster's agents with pod CIDRs. If peer is not empty, it
+// waits until that cluster could use them.
+func (m *mesh) declarePodCIDRs(cluster, peer string, cidrs ...string) {
+	m.Helper()
+	c, err := clusterOf(mustState(m.T, m.bed), cluster)
+	if err != nil {
+		m.Fatal(err)
+	}
+	for _, n := range c.Nodes {
+		m.configure(identity.NodeName{Cluster: cluster, Node: n.Name}, func(c *agent.Config) {
+			for _, cidr := range cidrs {
+				c.Cluster.PodCIDRs = append(c.Cluster.PodCIDRs, netip.MustParsePrefix(cidr))
+			}
+		})
+	}
+	if peer != "" {
+		m.waitPrinted(peer+"/node1", cidrs[0]+" (real IPs)", "peers", "set-pod-ips", cluster, "real", "--dry-run")
+	}
+}
+
+// idleConnection opens a connection to a server, and returns a function that sends
+// another request on it.
+func (m *mesh) idleConnection(netns string, server netip.Addr) (use func()) {
+	m.Helper()
+	conn := dialPod(m.T, m.bed, netns, "tcp", netip.AddrPortFrom(server, 8080))
+	responses := bufio.NewReader(conn)
+	use = func() {
+		m.Helper()
+		conn.SetDeadline(time.Now().Add(mayTake))
+		fmt.Fprint(conn, "GET / HTTP/1.1\r\nHost: shop\r\n\r\n")
+		response, err := http.ReadResponse(responses, nil)
+		if err == nil {
+			_, err = io.Copy(io.Discard, response.Body)
+		}
+		if err != nil {
+			m.Errorf("the idle connection from %s to %s: %v", netns, server, err)
+		}
+	}
+	use()
+	return use
+}
+
+// keepCalling opens connections from a pod to a Service until stop is called. None
+// may fail.
+func (m *mesh) keepCalling(from *testbed.PodStatus, service string) (stop func()) {
+	done := make(chan struct{})
+	var calls sync.WaitGroup
+	calls.Go(func() {
+		for batches := 0; ; batches++ {
+			select {
+			case <-done:
+				m.Logf("%s sent %d requests to %s", from.Cluster, 50*batches, service)
+				return
+			default:
+			}
+			if said, code := run(m.T, m.bed, from.Cluster+"/pod:"+from.Name, "curl", "-fsS", "--fail-early", "-m", "15",
+				"--rate", "50/s", "-o", "/dev/null", "-H", "Connection: close", "http://"+service+"/?[1-50]"); code != 0 {
+				m.Errorf("at %s, from %s to %s: %s", time.Now().Format(time.StampMilli), from.Cluster, service, said)
+				return
+			}
+		}
+	})
+	return sync.OnceFunc(func() { close(done); calls.Wait() })
+}
+
+// East and west have subnets of one VPC. North has Calico, and south has pod CIDRs per node.
+func TestRealPodIPs(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
+	parallel(t)
+	clusters := []string{"east", "west", "north", "south"}
+	b := vpcMesh(t, testbed.Options{Clusters: clusters, Nodes: 1, NetworkOf: map[string]testbed.Network{
+		"east": testbed.NetworkAzure, "west": testbed.NetworkAzure, "north": testbed.NetworkCalico,
+	}})
+	var pods []*testbed.PodStatus
+	for _, c := range clusters {
+		pods = append(pods, b.server(c, "node1", "a"))
+	}
+	east, west := pods[0], mustState(t, b.bed).Clusters[1]
+	node := func(cluster string) string { return b.bed.Internals().NodeNS(cluster, "node1") }
+
+	b.part("pods and nodes reach pods through the tunnel", func(b policyBed) {
+		for _, from := range pods {
+			for _, to := range pods {
+				if from == to {
+					continue
+				}
+				b.talkByRealIP(from, to)
+				b.waitServed(node(from.Cluster), to.Address, to.Cluster+"/a")
+			}
+		}
+		b.waitPrinted("east/node1", "east/node1 → west/node1", "observe", "--last", "1000", "--cluster", "west")
+	})
+	b.part("other machines keep their routes", func(b policyBed) {
+		for _, netns := range []string{b.netnsOf(east), node("east"), b.netnsOf(pods[3]), node("south")} {
+			b.waitServed(netns, west.VM, "west/vm")
+			b.must(host.InNS(netns, func() error {
+				conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(west.Nodes[0].Address, ports.Peering).String(), mayTake)
+				if err != nil {
+					return fmt.Errorf("from %s: %w", netns, err)
+				}
+				return conn.Close()
+			}))
+		}
+	})
+	b.part("Services", func(b policyBed) {
+		for _, manifest := range []string{l7Shop(""), shop} {
+			b.declare(manifest, clusters...)
+			for _, from := range pods {
+				b.waitServers(from, b.declare(manifest, from.Cluster)[0], manifest != shop, "east/a", "north/a", "south/a", "west/a")
+			}
+		}
+	})
+	b.part("ipBlock", func(b policyBed) {
+		b.apply("north", `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: block, namespace: default},
+  spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 172.29.1.0/24}}, {ipBlock: {cidr: 10.4.0.0/16}}]}]}}`)
+		for _, from := range []*testbed.PodStatus{pods[1], east, pods[3]} {
+			b.happen(attempt{partyAt(from.Cluster, b.netnsOf(from), from.Address), partyAt("north", "", pods[2].Address),
+				"8080", from.Cluster != "west"})
+		}
+	})
+	b.part("a pod's route goes with it", func(b policyBed) {
+		_, err := b.bed.DeletePod(b.Context(), "west", "a", 0)
+		b.must(err)
+		b.eventually("the route is removed", func() string {
+			return b.command("east/node1", "ip", "route", "show", pods[1].Address.String())
+		})
+	})
+	for _, c := range clusters {
+		b.command(c+"/node1", "clustermesh", "status", "--wait", "1m")
+	}
+}
+
+// A connection with aliases switches to real IPs and back, under traffic.
+func TestSetPodIPs(t *testing.T) {
+	testenv.Release(t, testenv.Mesh)
+	parallel(t)
+	calico := map[string]testbed.Network{"west": testbed.NetworkCalico}
+	for name, c := range map[string]struct {
+		testbed.Options
+		east, west, path string
+	}{
+		"calico":  {testbed.Options{NetworkOf: calico}, "", "10.2.0.0/15", "direct"},
+		"one VPC": {testbed.Options{Network: testbed.NetworkAzure, Nodes: 1}, "172.29.1.0/24", "172.29.2.0/24", "direct"},
+		"transit": {testbed.Options{
+			NetworkOf: calico, Nodes: 1, NodeCredentials: true, SharedNetwork: []string{"east", "west"},
+			NATOf: map[string]testbed.NAT{"east": testbed.NATLoadBalancer},
+		}, "", "10.2.0.0/16", "transit"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c.AliasPodIPs, c.Unconnected = true, true
+			b := vpcMesh(t, c.Options)
+			east, west := b.server("east", "node1", "a"), b.server("west", "node1", "a")
+			said, _ := b.join("east", "west", "--path", c.path)
+			b.wantPrinted(said, "are not known", "--pod-cidr", "Redis Cluster", "set-pod-ips east real")
+			b.waitPrinted("east/node1", "are not known", "peers", "set-pod-ips", "west", "real")
+			if c.east != "" {
+				b.declarePodCIDRs("east", "", c.east)
+			}
+			b.declarePodCIDRs("west", "east", c.west)
+			b.talkByAlias(east, west)
+			b.switchUnderTraffic(east, west)
+		})
+	}
+}
+
+func (b policyBed) switchUnderTraffic(east, west *testbed.PodStatus) {
+	// East's clients go through the proxy.
+	services := map[*testbed.PodStatus]string{east: b.declare(l7Shop(""), "east")[0], west: b.declare(shop, "west")[0]}
+	for _, mode := range []string{"real", "alias"} {
+		var idle, ends []func()
+		for from, to := range map[*testbed.PodStatus]*testbed.PodStatus{east: west, west: east} {
+			b.waitServers(from, services[from], from == east, "east/a", "west/a")
+			stop := b.keepCalling(from, services[from])
+			b.Cleanup(stop)
+			at := b.aliasIn(from.Cluster, to.Cluster, to.Address)
+			ends = append(ends, stop)
+			idle = append(idle, b.idleConnection(b.netnsOf(from), at),
+				b.idleConnection(b.bed.Internals().NodeNS(from.Cluster, "node1"), at))
+		}
+		former, endBusy := b.aliasIn("east", "west", west.Address), b.keepBoth(mayTake, east, west)
+		if (former == west.Address) == (mode == "real") {
+			b.Fatalf("before the switch to %s, the pod is at %s", mode, former)
+		}
+
+		b.setPodIPs("east", "west", mode)
+		if now := b.aliasIn("east", "west", west.Address); now == former {
+			b.Errorf("after the switch to %s, the pod is still at %s", mode, now)
+		}
+		b.talkByAlias(east, west)
+		b.talkByAlias(west, east)
+		b.waitServed(b.netnsOf(east), former, "west/a")
+		b.must(udpFrom(b.Context(), b.bed, b.netnsOf(east), netip.AddrPortFrom(former, 8080), 9000))
+		for _, c := range []string{"east", "west"} {
+			b.configure(identity.NodeName{Cluster: c, Node: "node1"}, func(*agent.Config) {})
+			b.command(c+"/node1", "clustermesh", "status", "--wait", "1m")
+		}
+		for _, use := range idle {
+			use()
+		}
+		endBusy()
+		// The proxy's pooled connections may predate west's switch.
+		for _, stop := range ends {
+			stop()
+		}
+
+		endBusy = b.keepBoth(mayTake, east, west)
+		b.setPodIPs("east", "west", mode, "--finish")
+		endBusy()
+		if p := b.peerOf("east", "west"); len(p.SpareAliases) > 0 || mode == "alias" && len(p.RealCIDRs) > 0 {
+			b.Errorf("%v and %v remain", p.SpareAliases, p.RealCIDRs)
+		}
+		if routes := b.command("east/node1", "ip", "route", "show", "proto", "202", "match", former.String()); routes != "" {
+			b.Errorf("the former address is still routed: %s", routes)
+		}
+	}
+}
