@@ -1,11 +1,13 @@
 package policies
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
 	"slices"
 	"time"
 
+	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/lb"
@@ -109,8 +111,14 @@ func (v view) remoteBackends(
 		}
 	}
 	for _, cluster := range sharing {
+		peer, _ := get(v, v.Peers, table.Peer{Name: cluster})
 		for _, b := range v.BackendsFrom(v.read, cluster, name) {
 			all[b.Address] = remoteBackend{Cluster: cluster, Identity: identityAt(cluster, b.Address)}
+			// After a switch to or from real IPs, open connections use the pod's other address.
+			if other := cmp.Or(b.Real, peer.RealIPs.Spare.Local(b.Address)); other != b.Address &&
+				!identityAt(cluster, other).Reserved() {
+				all[other] = all[b.Address]
+			}
 		}
 	}
 	return all

@@ -83,3 +83,25 @@ func TestOnlyThisClusterExtendsRealIPs(t *testing.T) {
 		want(east, step.real, step.aliased)
 	}
 }
+
+func TestDeclarationSwitchesPodIPs(t *testing.T) {
+	east := newDeclaring(t, "east", 1, describedAs(withPools("east", 1, "10.1.0.0/16")))
+	west := newDeclaring(t, "west", 2, describedAs(withPools("west", 2, "10.2.0.0/16")))
+	declareBoth(east, west)
+	sides := map[string]*declaring{"west": east, "east": west}
+	for i, mode := range []PodIPs{PodIPsAlias, PodIPsReal, PodIPsAlias} {
+		for peer, c := range sides {
+			c.declared.mu.Lock()
+			d := c.declared.all[peer]
+			d.PodIPs, d.Version = mode, fmt.Sprint(i)
+			c.declared.all[peer] = d
+			c.declared.mu.Unlock()
+		}
+		converge(t, east, west)
+		for peer, c := range sides {
+			if p := c.peer(peer); p.HasPodAliases() != (mode == PodIPsAlias) || i == 0 && len(p.RealIPs.CIDRs) > 0 {
+				t.Errorf("with %s, %s has the aliases %v and %+v", mode, peer, p.Aliases, p.RealIPs)
+			}
+		}
+	}
+}

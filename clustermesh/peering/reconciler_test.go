@@ -54,8 +54,9 @@ type declaring struct {
 	standings  map[string]Standing
 }
 
-func newDeclaring(t *testing.T, name string, id identity.ClusterID) *declaring {
-	g := migrate(newCluster(t, name, id, func(c *cluster) { c.Report = func(string) Report { return Report{} } }))
+func newDeclaring(t *testing.T, name string, id identity.ClusterID, options ...func(*cluster)) *declaring {
+	options = append(options, func(c *cluster) { c.Report = func(string) Report { return Report{} } })
+	g := migrate(newCluster(t, name, id, options...))
 	g.disconnector.notifyTimeout = time.Minute
 	return &declaring{holderCluster: g, reconciler: NewReconciler(g.holder)}
 }
