@@ -59,7 +59,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 		Tell:      p.gossip.publishSlice,
 		Meanwhile: p.lead,
 	})
-	r.api.Unexportable = p.exporter.Unexportable
+	r.api.Unexportable, r.api.ImportProblems = p.exporter.Unexportable, p.exporter.LeaderProblems
 	r.Report(api.ProblemExport, func() []string { return exporterProblems(p.exporter.State()) })
 	r.Report(api.ProblemImport, p.exporter.LeaderProblems)
 	r.Go(p.exporter.Run)

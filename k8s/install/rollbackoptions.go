@@ -1,9 +1,11 @@
 package install
 
 import (
+	"causeway/flow"
 	"causeway/internal/installopt"
 	"causeway/internal/version"
 	"causeway/k8s/rollback"
+	"slices"
 )
 
 var rejectedOptions = rollback.Loss{
@@ -20,6 +22,11 @@ func (o *Options) rollbackLosses() (lost rollback.Losses) {
 		if version.After(option.Since, rollback.Target) && option.IsSet(o) {
 			lost.Add(rejectedOptions, "--"+option.Flag)
 		}
+	}
+	if slices.ContainsFunc(slices.Concat(o.Flows.Export.Include, o.Flows.Export.Exclude), func(f flow.Filter) bool {
+		return slices.Contains(f.Failures, flow.FailureUnresolved)
+	}) {
+		lost.Add(rejectedOptions, "the failure unresolved in a flow export filter")
 	}
 	return lost
 }

@@ -64,7 +64,12 @@ type matrixBed struct {
 
 // newMatrixBed serves dnsZones, if any, on port 53 of the nodes.
 func newMatrixBed(t *testing.T, mode string, dnsZones ...string) *matrixBed {
-	m := &matrixBed{T: t, mode: matrixModes[mode]}
+	return newMatrixVariant(t, mode, matrixModes[mode], dnsZones...)
+}
+
+// newMatrixVariant is newMatrixBed with other settings than the mode's own.
+func newMatrixVariant(t *testing.T, mode string, settings matrixMode, dnsZones ...string) *matrixBed {
+	m := &matrixBed{T: t, mode: settings}
 	testenv.Tools(t, append([]string{"curl", "ip", "nft"}, m.mode.tools...)...)
 	o := m.mode.Options
 	o.Clusters, o.Nodes, o.WorkloadIdentity = []string{"east", "west"}, 2, matrix.GapAt("svid", mode) < 0

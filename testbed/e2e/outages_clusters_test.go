@@ -9,10 +9,12 @@ import (
 	"net/http"
 	"net/netip"
 	"strings"
+	"testing"
 
 	"github.com/miekg/dns"
 
 	"causeway/diagnose/causes"
+	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )
@@ -180,4 +182,34 @@ func otherIngressController(o *outageRow) {
 	o.wantCause("east", []string{o.subject}, causes.NotMirrored)
 	o.declare(o.otherCluster().name, o.port, `service.cilium.io/global-sync-endpoint-slices: "true"`)
 	o.awaitBackends(o.name)
+}
+
+// Where a peer's pods have alias IPs, their real IPs lead nowhere.
+func TestOutagesWithAliasIPs(t *testing.T) {
+	testenv.Release(t, testenv.Flows)
+	testenv.Bed(t)
+	parallel(t)
+	mode := matrixModes["calico"]
+	mode.AliasPodIPs = true
+	bed := newMatrixVariant(t, "calico", mode)
+	row := outageRows(bed, "--node", "east/node1", "--dir", bed.bed.Dir())
+	row("real-ip", func(o *outageRow) {
+		real, alias := netip.AddrPortFrom(o.otherCluster().ip, backendPort), o.address(o.client, o.otherCluster(), backendPort)
+		hint := "the real IP of west/default/other-cluster; use " + alias.Addr().String()
+		o.traffic(real)
+		o.wantPrinted("east", "policy explain client "+real.String(), hint)
+		o.wantPrinted("east", "observe --from-pod client", hint)
+		o.wantCause("east", []string{"pod/client"}, causes.RealIP)
+		o.wantCause("east", []string{"service/other-cluster"}, causes.RealIP)
+		o.wantOnPage("/flows?failure=any", hint)
+	})
+	row("ip-block", func(o *outageRow) {
+		o.enforce("west", fmt.Sprintf(`{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: block},
+  spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: %s/32}}]}]}}`, o.client.ip))
+		alias := o.address(o.otherCluster(), o.client, backendPort).Addr()
+		for _, cluster := range []string{"east", "west"} {
+			o.wantPrinted(cluster, "policy explain east/default/client west/default/other-cluster:8080",
+				"the real IP of east/default/client, but west sees it as "+alias.String())
+		}
+	})
 }
