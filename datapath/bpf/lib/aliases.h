@@ -208,7 +208,7 @@ __noinline int alias_translate_tcp4(struct __sk_buff *skb, const struct ip_addr 
 	}
 	from = ip_addr_to_v4(to_local ? &alias->real : &alias->local);
 	to = ip_addr_to_v4(to_local ? &alias->local : &alias->real);
-	if ((old & ip_addr_to_v4(&alias->mask)) != from)
+	if (from == to || (old & ip_addr_to_v4(&alias->mask)) != from)
 		return 0;
 	new = old ^ from ^ to;
 	if (to_local)
