@@ -29,7 +29,8 @@ mode: "cni"
 # Azure CNI, Calico IPAM and Cilium. Detected. Fixed.
 routeByAddress: ""
 
-# The value of kube-controller-manager's --cluster-cidr. Detected.
+# The value of kube-controller-manager's --cluster-cidr, or the CNI plugin's pools.
+# Detected, except in a VPC, where real pod IPs between clusters need the pods' subnets.
 podCIDRs: []
 
 # The value of kube-apiserver's --service-cluster-ip-range. Detected.
@@ -97,6 +98,9 @@ masquerade: {}
 # Unused CIDRs from which overlapping peer CIDRs get aliases (default: most of
 # 100.64.0.0/10, and fdca:5e00::/24).
 aliases: []
+
+# Give new peers' pods alias IPs whenever either cluster is routed by address.
+aliasPodIPs: false
 
 # UDP port for VXLAN; install picks another if the CNI plugin uses this one.
 vxlanPort: 0

@@ -40,9 +40,10 @@ encryption:
 masquerade: {{ default dict .Values.masquerade | toJson }}{{ if or false (dig "ports" "gossip" "" $.Values.AsMap) (dig "ports" "meshGossip" "" $.Values.AsMap) }}
 gossip:{{ end }}{{ with (dig "ports" "gossip" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "ports" "meshGossip" "" $.Values.AsMap) }}
-  meshPort: {{ toJson . }}{{ end }}{{ if or false (dig "aliases" "" $.Values.AsMap) (dig "ports" "peering" "" $.Values.AsMap) (dig "transit" "addresses" "" $.Values.AsMap) (dig "limits" "peerEntries" "" $.Values.AsMap) }}
+  meshPort: {{ toJson . }}{{ end }}{{ if or false (dig "aliases" "" $.Values.AsMap) (dig "aliasPodIPs" "" $.Values.AsMap) (dig "ports" "peering" "" $.Values.AsMap) (dig "transit" "addresses" "" $.Values.AsMap) (dig "limits" "peerEntries" "" $.Values.AsMap) }}
 peering:{{ end }}{{ with (dig "aliases" "" $.Values.AsMap) }}
-  aliases: {{ toJson . }}{{ end }}{{ with (dig "ports" "peering" "" $.Values.AsMap) }}
+  aliases: {{ toJson . }}{{ end }}{{ with (dig "aliasPodIPs" "" $.Values.AsMap) }}
+  aliasPodIPs: {{ toJson . }}{{ end }}{{ with (dig "ports" "peering" "" $.Values.AsMap) }}
   port: {{ toJson . }}{{ end }}{{ with (dig "transit" "addresses" "" $.Values.AsMap) }}
   transitEndpoints: {{ toJson . }}{{ end }}{{ with (dig "limits" "peerEntries" "" $.Values.AsMap) }}
   quota: {{ toJson . }}{{ end }}{{ if or false (dig "transit" "service" "" $.Values.AsMap) (dig "transit" "hub" "" $.Values.AsMap) (dig "ports" "transit" "" $.Values.AsMap) (dig "ports" "transitCluster" "" $.Values.AsMap) (dig "ports" "transitForward" "" $.Values.AsMap) (dig "transit" "proxy" "" $.Values.AsMap) (dig "transit" "noProxy" "" $.Values.AsMap) (dig "transit" "proxySecret" "" $.Values.AsMap) (dig "transit" "proxyCASecret" "" $.Values.AsMap) }}

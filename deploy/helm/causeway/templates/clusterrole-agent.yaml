@@ -34,14 +34,6 @@ rules:
   verbs:
   - get
 - apiGroups:
-  - discovery.k8s.io
-  resources:
-  - endpointslices
-  verbs:
-  - create
-  - patch
-  - delete
-- apiGroups:
   - ""
   resources:
   - events
@@ -51,19 +43,10 @@ rules:
   - multicluster.x-k8s.io
   resources:
   - serviceexports
-  verbs:
-  - list
-  - watch
-- apiGroups:
-  - multicluster.x-k8s.io
-  resources:
   - serviceimports
   verbs:
   - list
   - watch
-  - create
-  - patch
-  - delete
 - apiGroups:
   - multicluster.x-k8s.io
   resources:
@@ -71,14 +54,6 @@ rules:
   - serviceimports/status
   verbs:
   - patch
-- apiGroups:
-  - ""
-  resources:
-  - services
-  verbs:
-  - create
-  - patch
-  - delete
 - apiGroups:
   - networking.k8s.io
   resources:

@@ -10,6 +10,42 @@ metadata:
   name: causeway-node-api
 rules:
 - apiGroups:
+  - ""
+  resources:
+  - services
+  verbs:
+  - create
+  - patch
+  - delete
+  - get
+- apiGroups:
+  - discovery.k8s.io
+  resources:
+  - endpointslices
+  verbs:
+  - create
+  - patch
+  - delete
+  - get
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceimports
+  verbs:
+  - create
+  - patch
+  - delete
+  - get
+- apiGroups:
+  - rbac.authorization.k8s.io
+  resourceNames:
+  - causeway-agent-upgrade
+  resources:
+  - clusterrolebindings
+  verbs:
+  - get
+  - delete
+- apiGroups:
   - authentication.k8s.io
   resources:
   - tokenreviews

@@ -156,6 +156,36 @@ rules:
   verbs:
   - list
 - apiGroups:
+  - rbac.authorization.k8s.io
+  resourceNames:
+  - causeway-agent
+  resources:
+  - clusterroles
+  verbs:
+  - get
+- apiGroups:
+  - rbac.authorization.k8s.io
+  resourceNames:
+  - causeway-agent-mirror
+  resources:
+  - clusterroles
+  verbs:
+  - get
+  - bind
+- apiGroups:
+  - rbac.authorization.k8s.io
+  resourceNames:
+  - causeway-agent-upgrade
+  resources:
+  - clusterrolebindings
+  verbs:
+  - get
+  - list
+  - watch
+  - create
+  - patch
+  - delete
+- apiGroups:
   - ""
   resources:
   - persistentvolumes

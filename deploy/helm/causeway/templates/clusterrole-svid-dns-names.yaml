@@ -16,4 +16,26 @@ rules:
   verbs:
   - list
   - watch
+- apiGroups:
+  - ""
+  resources:
+  - services
+  verbs:
+  - get
+- apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports
+  verbs:
+  - get
+  - list
+  - watch
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - serviceexports.multicluster.x-k8s.io
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - watch
 {{- end }}

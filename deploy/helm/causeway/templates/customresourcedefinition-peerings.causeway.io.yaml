@@ -186,6 +186,14 @@ spec:
                 - transit-udp
                 - transit-tcp
                 type: string
+              podIPs:
+                description: The addresses of the other cluster's pods, if either
+                  cluster is routed by address. By default a new connection uses real
+                  IPs where it can, and an existing one does not change.
+                enum:
+                - Real
+                - Alias
+                type: string
               relay:
                 description: Lets the other cluster use this one as a hub, to reach
                   the other peers that have it. The default is the setting transit.hub.

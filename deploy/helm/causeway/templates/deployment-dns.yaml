@@ -67,7 +67,7 @@ spec:
             - ALL
           readOnlyRootFilesystem: true
         terminationMessagePolicy: FallbackToLogsOnError
-      dnsPolicy: Default
+      dnsPolicy: ClusterFirst
       enableServiceLinks: false
       {{- with (dig "imagePullSecrets" "" $.Values.AsMap) }}
       imagePullSecrets: {{ . | toJson }}
