@@ -83,9 +83,10 @@ func etcdExample() application {
 	const east, west = "east/etcd-0", "west/etcd-0"
 	hasQuorum := func(value string) func(appsBed) {
 		return func(a appsBed) {
-			a.await("the members' health", func() error { return a.follow(statefulGuide, "endpoint health") })
+			a.await("a quorum", func() error { return a.follow(statefulGuide, "etcdctl put") })
 			a.awaitPrints(west, "etcdctl put from-west "+value, "OK")
 			a.awaitPrints(east, "etcdctl get from-west", value)
+			a.awaitPrints("east/etcd-1", "etcdctl get from-west", value)
 		}
 	}
 	return application{"etcd", appPhases{
