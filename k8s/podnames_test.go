@@ -132,6 +132,7 @@ func TestPodNamesOfAReplica(t *testing.T) {
 // checkPodNames starts without the MCS CRDs.
 func (b nodeAPIBed) checkPodNames() {
 	core, r := b.client.CoreV1(), newDBReplica()
+	r.pod.Name = "db-0"
 	pod, err := core.Pods("default").Create(b.Context(), &r.pod, metav1.CreateOptions{})
 	b.check(nil, err)
 	start := func() (names *PodNames, stop func()) {
