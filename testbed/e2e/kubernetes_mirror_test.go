@@ -255,8 +255,6 @@ func mirrorWriteAccess(m *kubeMesh) {
 		m.Error("the agents lost their access before they were replaced")
 	}
 	waitAgentsMayWrite(m.kube, "west", "no")
-	m.in("west", "delete", "serviceexport/shop")
-	waitText(m.kube, "west's imports", "db", func() string {
-		return m.in("west", "get", "serviceimports", "-o", "jsonpath={.items[*].metadata.name}")
-	})
+	m.in("west", "delete", "serviceimport/db", "--wait=false")
+	m.says("west", "db", "get", "serviceimports", "-o", "jsonpath={.items[*].metadata.name}")
 }
