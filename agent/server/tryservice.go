@@ -46,6 +46,7 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 	} else {
 		tries = s.chooseBackends(name)
 	}
+	tries = slices.DeleteFunc(tries, lacksSource)
 	ctx, cancel := context.WithTimeout(r.Context(), tryTimeout)
 	defer cancel()
 	var all sync.WaitGroup
@@ -66,6 +67,18 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 		return cmp.Or(cmp.Compare(a.Cluster, b.Cluster), cmp.Compare(a.Address, b.Address))
 	})
 	api.Answer(w, tries, nil)
+}
+
+// lacksSource reports whether this node has only a link-local address for an IPv6
+// backend. No reply could return, which says nothing about the backend.
+func lacksSource(t api.Try) bool {
+	conn, err := net.Dial("udp6", t.Address) // It sends nothing.
+	if err != nil {
+		return false
+	}
+	defer conn.Close()
+	source, ok := conn.LocalAddr().(*net.UDPAddr)
+	return ok && source.IP.IsLinkLocalUnicast()
 }
 
 // measurePaths measures the path MTU to the nodes of the backends that responded.

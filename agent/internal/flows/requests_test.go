@@ -128,7 +128,7 @@ func TestCopiedDNSMessagesArePaired(t *testing.T) {
 				t.Errorf("recorded: %+v", r.DNS)
 			}
 		}
-		n.expect(*see(1, "API.example.", "192.0.2.1").DNS, "{API.example. A NOERROR [192.0.2.1] [] 0}")
+		n.expect(*see(1, "API.example.", "192.0.2.1").DNS, "{API.example. A NOERROR [192.0.2.1] [] 0 }")
 		n.expect([][]string{
 			names(clientAt, "192.0.2.1:443"), names("10.1.1.6:1", "192.0.2.1:443"), names(clientAt, "192.0.2.2:443"),
 		}, "[[api.example] [] []]")
@@ -139,7 +139,7 @@ func TestCopiedDNSMessagesArePaired(t *testing.T) {
 		if len(n.recorded()) != 1 {
 			t.Fatalf("%d records of the unanswered query", len(n.recorded()))
 		}
-		n.expect(*n.recorded()[0].DNS, "{lost.example. A  [] [] 0}")
+		n.expect(*n.recorded()[0].DNS, "{lost.example. A  [] [] 0 }")
 	})
 }
 

@@ -15,7 +15,6 @@ import (
 	"strings"
 
 	"causeway/agent/api"
-	"causeway/clustermesh/peering"
 	"causeway/lb"
 )
 
@@ -179,7 +178,7 @@ func (s Service) alone(name lb.Name) *api.Mismatch {
 	var asked, excluded []string
 	for _, p := range s.Peers() {
 		switch {
-		case p.State != string(peering.Connected): // It may have the Service.
+		case p.State != "connected": // It may have the Service.
 		case p.Scope.Import.Has(name.Namespace):
 			asked = append(asked, p.Name)
 		default:
