@@ -2,21 +2,25 @@ package agent
 
 import (
 	"context"
+	"errors"
+	"net/netip"
 
 	"causeway/agent/api"
 	"causeway/agent/internal/realips"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/tunnel"
 )
 
 // realIPsPart lets the host reach the real IPs of peers that are routed by address.
 type realIPsPart struct {
-	cfg    *Config
-	tables *table.Tables
-	store  *storePart
-	routes *routesPart
-	upkeep *upkeepPart
-	node   *nodePart
+	cfg      *Config
+	tables   *table.Tables
+	store    *storePart
+	datapath *datapathPart
+	routes   *routesPart
+	upkeep   *upkeepPart
+	node     *nodePart
 
 	rules *tunnel.PeerNodeRules
 }
@@ -26,7 +30,10 @@ func (p *realIPsPart) Start(_ context.Context, r *runner) (err error) {
 		return err
 	}
 	keeper := &realips.Keeper{
-		Tables: p.tables, Shared: p.node.claims.Shared, SetPod: p.routes.kernel.SetPod, SetNodes: p.rules.Set,
+		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Shared: p.node.claims.Shared, SetNodes: p.rules.Set,
+		SetPod: func(owner identity.ClusterID, ip netip.Addr, routed bool) error {
+			return errors.Join(p.routes.kernel.SetPod(owner, ip, routed), p.datapath.bpf.Addresses().Hold(owner, ip, routed))
+		},
 		Complete: func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
 	}
 	p.routes.kernel.HasPod = keeper.HasPod

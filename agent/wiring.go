@@ -249,7 +249,9 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		},
 
 		// Apply the tables, and serve the remaining APIs.
-		&realIPsPart{cfg: cfg, tables: tables, store: &store, routes: &routes, upkeep: &upkeep, node: &node},
+		&realIPsPart{
+			cfg: cfg, tables: tables, store: &store, datapath: &datapath, routes: &routes, upkeep: &upkeep, node: &node,
+		},
 		&reconcilersPart{
 			log: log, tables: tables, store: &store, clusterID: &clusterID, nodeNumber: &nodeNumber,
 			datapath: &datapath, routes: &routes, encryption: &encryption, node: &node,

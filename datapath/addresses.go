@@ -25,6 +25,8 @@ type AddressMap struct {
 	// inherited holds the owners of the entries that were found along with the
 	// blackholes, and have been neither updated nor pruned since.
 	inherited map[bpfAddressKey]identity.ClusterID
+	// held has the owners of the IPs of Hold.
+	held map[bpfAddressKey]identity.ClusterID
 	// keys and values are the buffers of UpdateAll.
 	keys   []bpfAddressKey
 	values []bpfAddress
@@ -164,6 +166,25 @@ func (d *Datapath) SetBlackholes(prefixes []netip.Prefix) error {
 	return d.addresses.setBlackholes(prefixes)
 }
 
+// Hold makes a peer's IP a blackhole whenever it has no entry, or ends that.
+func (m *AddressMap) Hold(owner identity.ClusterID, ip netip.Addr, hold bool) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.held == nil {
+		m.held = map[bpfAddressKey]identity.ClusterID{}
+	}
+	key := toPrefixKey(netip.PrefixFrom(ip, ip.BitLen()))
+	if hold {
+		m.held[key] = owner
+	} else if m.held[key] == owner {
+		delete(m.held, key)
+	}
+	if taken, err := m.taken(key); taken || err != nil {
+		return err
+	}
+	return m.remove(key)
+}
+
 // Blackholes returns the prefixes that were last set, by this agent or the
 // previous one.
 func (d *Datapath) Blackholes() (prefixes []netip.Prefix, err error) {
@@ -216,7 +237,7 @@ func (m *AddressMap) setBlackholes(prefixes []netip.Prefix) error {
 	for key := range stale {
 		taken, err := m.taken(key)
 		if err == nil && !taken {
-			err = m.t.del(key)
+			err = m.remove(key)
 		}
 		if err != nil {
 			m.blackholes[key] = true // Retry on the next call.
@@ -248,6 +269,11 @@ func (m *AddressMap) removeAll(stale func(bpfAddressKey, bpfAddress) bool) error
 }
 
 func (m *AddressMap) remove(key bpfAddressKey) error {
+	if owner, ok := m.held[key]; ok {
+		value := m.blackhole(key)
+		value.Owner = uint8(owner) // Chained mode passes on what is this cluster's.
+		return m.t.put(key, value)
+	}
 	if m.blackholes[key] {
 		return m.t.put(key, m.blackhole(key))
 	}

@@ -41,7 +41,10 @@ const aliasLimits = "with aliases, Services and DNS work, but a pod's own IP, ip
 func (c *connect) noticeByAddress() {
 	own, peer := c.own.info, c.issuer.info
 	if len(c.planned.real.CIDRs) > 0 {
-		c.notice(StagePlan, "%s will reach the pods of %s at their real IPs, in %v", own.Name, peer.Name, c.planned.real.CIDRs)
+		c.notice(StagePlan, "%s will reach the pods of %s at their real IPs", own.Name, peer.Name)
+		c.notice(StagePlan, "%s can claim addresses in %v, and %s in %v: if that is more than their pods' "+
+			"subnets, such as a /16 that 0.4.0 has guessed, narrow it with clustermesh upgrade --pod-cidr, and reconnect",
+			peer.Name, c.planned.real.CIDRs, own.Name, own.KnownPodCIDRs())
 	}
 	reasons := slices.Clone(c.planned.rejected)
 	for _, cidr := range (identity.RealIPs{CIDRs: peer.KnownPodCIDRs()}).Outside(peer.PodCIDRs) {

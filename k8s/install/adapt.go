@@ -191,6 +191,25 @@ func (det detector) podRanges(ctx context.Context, s survey, services []netip.Pr
 	return info.PodCIDRs, nil
 }
 
+// guessWarnings names the installed pod CIDRs that may be guesses of 0.4.0, which did
+// not record that.
+func (det detector) guessWarnings(ctx context.Context, has *Options, o Options) (warnings []string) {
+	if has == nil || !o.RouteByAddress || o.AliasPodIPs {
+		return nil
+	}
+	var pools []netip.Prefix
+	if s, err := det.survey(ctx); err == nil {
+		pools, _ = det.podRanges(ctx, s, o.ServiceCIDRs) // An error only adds warnings.
+	}
+	for _, cidr := range o.PodCIDRs {
+		if (cidr.Bits() == 16 || cidr.Bits() == 48) && slices.Contains(has.PodCIDRs, cidr) && !slices.Contains(pools, cidr) {
+			warnings = append(warnings, fmt.Sprintf("new peers let this cluster claim real IPs anywhere in %s: "+
+				"if 0.4.0 has guessed that CIDR, pass the pods' subnets with --pod-cidr, or pass --alias-pod-ips", cidr))
+		}
+	}
+	return warnings
+}
+
 // adaptPorts moves the tunnels off UDP ports that the CNI plugin uses. Nodes
 // announce these ports, so other clusters need not match them.
 func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error {

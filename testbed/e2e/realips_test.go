@@ -2,12 +2,14 @@ package e2e
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
@@ -153,21 +155,50 @@ func TestRealPodIPs(t *testing.T) {
 	b.part("ipBlock", func(b policyBed) {
 		b.apply("north", `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: block, namespace: default},
   spec: {podSelector: {}, ingress: [{from: [{ipBlock: {cidr: 172.29.1.0/24}}, {ipBlock: {cidr: 10.4.0.0/16}}]}]}}`)
-		for _, from := range []*testbed.PodStatus{pods[1], east, pods[3]} {
-			b.happen(attempt{partyAt(from.Cluster, b.netnsOf(from), from.Address), partyAt("north", "", pods[2].Address),
-				"8080", from.Cluster != "west"})
-		}
+		b.happen(attempt{partyAt("west", b.netnsOf(pods[1]), pods[1].Address), partyAt("north", "", pods[2].Address), "8080", false})
+		b.talkByRealIP(east, pods[2])
+		b.talkByRealIP(pods[3], pods[2])
 	})
-	b.part("a pod's route goes with it", func(b policyBed) {
+	b.part("a deleted pod's IP stays in the mesh", func(b policyBed) {
+		ip := pods[1].Address
 		_, err := b.bed.DeletePod(b.Context(), "west", "a", 0)
 		b.must(err)
-		b.eventually("the route is removed", func() string {
-			return b.command("east/node1", "ip", "route", "show", pods[1].Address.String())
+		b.eventually("east drops its packets", func() string {
+			entries, err := b.agent("east").BPFAddresses(b.Context())
+			for _, e := range entries {
+				if e.Blackhole && e.Prefix == ip.String()+"/32" {
+					return ""
+				}
+			}
+			return fmt.Sprint(entries, err)
 		})
+		b.wantPrinted(b.command("east/node1", "ip", "route", "show", "proto", "202"), ip.String())
+		// A connection that precedes the next pod succeeds on retransmission.
+		early := make(chan error)
+		go func() {
+			early <- host.InNS(b.netnsOf(east), func() error {
+				conn, err := net.DialTimeout("tcp", netip.AddrPortFrom(ip, 8080).String(), time.Minute)
+				if err == nil {
+					conn.Close()
+				}
+				return err
+			})
+		}()
+		heir := b.serverAt("west", "node1", "heir", "shop", ip)
+		if err := <-early; err != nil && !errors.Is(err, syscall.ECONNREFUSED) {
+			b.Error(err)
+		}
+		b.talkByRealIP(east, heir)
 	})
 	for _, c := range clusters {
 		b.command(c+"/node1", "clustermesh", "status", "--wait", "1m")
 	}
+	b.part("a disconnect removes the routes", func(b policyBed) {
+		b.command("east/node1", "clustermesh", "disconnect", "west")
+		b.eventually("the route is removed", func() string {
+			return b.command("east/node1", "ip", "route", "show", pods[1].Address.String())
+		})
+	})
 }
 
 // A connection with aliases switches to real IPs and back, under traffic.
@@ -181,16 +212,22 @@ func TestSetPodIPs(t *testing.T) {
 	}{
 		"calico":  {testbed.Options{NetworkOf: calico}, "", "10.2.0.0/15", "direct"},
 		"one VPC": {testbed.Options{Network: testbed.NetworkAzure, Nodes: 1}, "172.29.1.0/24", "172.29.2.0/24", "direct"},
-		"transit": {testbed.Options{
-			NetworkOf: calico, Nodes: 1, NodeCredentials: true, SharedNetwork: []string{"east", "west"},
-			NATOf: map[string]testbed.NAT{"east": testbed.NATLoadBalancer},
-		}, "", "10.2.0.0/16", "transit"},
+		"transit": {testbed.Options{NetworkOf: calico, Nodes: 1}, "", "10.2.0.0/16", "transit"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			c.AliasPodIPs, c.Unconnected = true, true
 			b := vpcMesh(t, c.Options)
 			east, west := b.server("east", "node1", "a"), b.server("west", "node1", "a")
-			said, _ := b.join("east", "west", "--path", c.path)
+			if c.path == "transit" {
+				b.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) {
+					c.Peering.TransitEndpoints = []string{netip.AddrPortFrom(c.Node.Address, ports.Transit).String()}
+				})
+				b.command("east/node1", "clustermesh", "status", "--wait", "1m")
+			}
+			said, code := b.join("east", "west", "--path", c.path)
+			if t.Log(said); code != 0 {
+				t.Fatalf("connect exits with %d", code)
+			}
 			b.wantPrinted(said, "are not known", "--pod-cidr", "Redis Cluster", "set-pod-ips east real")
 			b.waitPrinted("east/node1", "are not known", "peers", "set-pod-ips", "west", "real")
 			if c.east != "" {

@@ -14,17 +14,18 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/lb"
 )
 
 const retryDelay = 2 * time.Second
 
 // Keeper applies the tables to the kernel.
 type Keeper struct {
-	Tables *table.Tables
+	Tables  *table.Tables
+	Cluster string
 	// Shared reports whether a peer's IP is in a CIDR that is not routed as a whole.
 	Shared func(cluster string, ip netip.Addr) bool
-	// SetPod is that of tunnel.Routes, and SetNodes is tunnel.PeerNodeRules.Set.
+	// SetPod confines the packets to an IP to the mesh, or ends that. SetNodes is
+	// tunnel.PeerNodeRules.Set.
 	SetPod   func(owner identity.ClusterID, ip netip.Addr, routed bool) error
 	SetNodes func(nodes []netip.Addr, complete bool) (inherits bool, err error)
 	// Complete reports whether the tables have all peers' nodes.
@@ -41,71 +42,6 @@ func (k *Keeper) Problems() (all []string) {
 		}
 	}
 	return all
-}
-
-type pod struct {
-	owner identity.ClusterID
-	ip    netip.Addr
-}
-
-// podRoutes counts the rows that need each route.
-type podRoutes struct {
-	rows  map[string]pod
-	users map[pod]int
-	dirty map[pod]struct{}
-}
-
-func (r *podRoutes) note(row string, p pod, needed bool) {
-	old, had := r.rows[row]
-	if had && needed && old == p {
-		return
-	}
-	if had {
-		delete(r.rows, row)
-		if r.users[old]--; r.users[old] == 0 {
-			delete(r.users, old)
-			r.dirty[old] = struct{}{}
-		}
-	}
-	if needed {
-		r.rows[row] = p
-		if r.users[p]++; r.users[p] == 1 {
-			r.dirty[p] = struct{}{}
-		}
-	}
-}
-
-// RoutePods routes the peers' pods into the tunnel until ctx is done. A backend
-// without a pod is routed too, or a peer's Service could lead the proxies to
-// another machine.
-func (k *Keeper) RoutePods(ctx context.Context) error {
-	if !k.awaitRealIPs(ctx) {
-		return nil
-	}
-	t, r := k.Tables, podRoutes{map[string]pod{}, map[pod]int{}, map[pod]struct{}{}}
-	return table.NewFollow(t,
-		table.Each(t.Addresses, func(_ statedb.ReadTxn, a identity.Address, gone bool) error {
-			r.note(t.Addresses.Key(a), pod{a.ClusterID, a.Prefix.Addr()},
-				!gone && !a.Identity.Reserved() && k.Shared(a.Cluster, a.Prefix.Addr()))
-			return nil
-		}),
-		table.Each(t.Backends, func(_ statedb.ReadTxn, b lb.Backend, gone bool) error {
-			r.note(t.Backends.Key(b), pod{identity.ClusterID(b.ClusterID), b.Address},
-				!gone && k.Shared(b.Cluster, b.Address))
-			return nil
-		}),
-	).Run(ctx, func(statedb.ReadTxn) (again time.Time, _ error) {
-		var failed error
-		for p := range r.dirty {
-			if err := k.SetPod(p.owner, p.ip, r.users[p] > 0); err != nil {
-				failed, again = err, time.Now().Add(retryDelay)
-			} else {
-				delete(r.dirty, p)
-			}
-		}
-		k.routeErr.Store(&failed)
-		return again, nil
-	})
 }
 
 // awaitRealIPs spares other meshes the cost of following the largest tables.
