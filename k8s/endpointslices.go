@@ -78,6 +78,9 @@ func (e *endpointSlices) remove(txn statedb.WriteTxn, key types.NamespacedName) 
 // write applies a slice's changes to its rows. Other slices may list the same
 // addresses, with the same or different ports; lb.Targets resolves that.
 func (e *endpointSlices) write(txn statedb.WriteTxn, key types.NamespacedName, now knownSlice, diff sliceDiff) error {
+	if err := copyBackendChanges(txn, &e.cfg, now.service, diff); err != nil {
+		return err
+	}
 	t := e.cfg.Tables
 	for _, b := range diff.updated {
 		b.Cluster, b.ClusterID = e.cfg.Cluster, e.cfg.ClusterID

@@ -24,7 +24,7 @@ const LabelSourceCluster = v1beta1.LabelSourceCluster
 
 // ExportedBy is the endpointslice.kubernetes.io/managed-by label value on
 // EndpointSlices that Causeway writes for the local endpoints of exported
-// Services. They are read like those of any other controller.
+// Services. Only agents of 0.4.0 read them as backends.
 const ExportedBy = "export." + ManagedBy
 
 const (
@@ -62,8 +62,8 @@ type MirrorConfig struct {
 // done. It runs on one agent per cluster and leaves other controllers'
 // EndpointSlices alone.
 //
-// Agents do not treat mirrored slices as backends. Mirror also writes slices for
-// the local endpoints of multi-cluster services, and those are backends.
+// Mirror also writes slices for the local endpoints of multi-cluster services.
+// Agents treat neither kind as backends.
 func (s *Source) Mirror(ctx context.Context, cfg MirrorConfig) error {
 	m := &mirror{
 		source: s, tables: s.cfg.Tables, cfg: cfg, writer: mirrorWriter{direct: s.mcs, controller: cfg.Controller},

@@ -90,7 +90,7 @@ func (m *mirror) desired(read statedb.ReadTxn, view lb.ServiceView, of mirrorOwn
 	}
 	endpoints, own, limit := m.remoteEndpoints(read, view, local)
 	if exported, derived := local.DerivedOf(); derived {
-		// Agents take these for the cluster's backends, so no selection applies.
+		// Agents of 0.4.0 read these as backends, so no selection applies.
 		for _, b := range lb.ExportedBackends(local, m.tables.BackendsOf(read, exported)) {
 			endpoints = append(endpoints, mirrorEndpoint{
 				Backend: b, local: true, object: m.source.names.object(b.Node),

@@ -65,7 +65,7 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 		s.warn(name, notGlobal)
 	}
 	if !ok {
-		return table.Remove(txn, t.Services, key)
+		return s.removeRow(txn, name)
 	}
 	row.Cluster, row.ClusterID = s.cfg.Cluster, s.cfg.ClusterID
 	return s.write(txn, row)
@@ -81,6 +81,13 @@ func (s *services) remove(txn statedb.WriteTxn, name lb.Name) error {
 	delete(s.local.demoted, name)
 	s.activeMulticluster.serviceChanged(name)
 	s.cfg.Refusals.Clear(s.cfg.Cluster, rejectionKey(name))
+	return s.removeRow(txn, name)
+}
+
+func (s *services) removeRow(txn statedb.WriteTxn, name lb.Name) error {
+	if err := copyBackendsFor(txn, &s.cfg, name, lb.Service{}); err != nil {
+		return err
+	}
 	return table.Remove(txn, s.cfg.Tables.Services, s.cfg.Cluster+"/"+name.String())
 }
 

@@ -138,6 +138,9 @@ func (s *services) write(txn statedb.WriteTxn, row lb.Service) error {
 		}
 		row.Unready = s.endpointSlices.replicas[name].unready()
 	}
+	if err := copyBackendsFor(txn, &s.cfg, row.Name, row); err != nil {
+		return err
+	}
 	_, err := table.Put(txn, s.cfg.Tables.Services, row, sameService)
 	return err
 }

@@ -42,6 +42,12 @@ spec:
   containers: [{name: db, image: "e2e-test-images/agnhost:2.53"}]
 `
 
+const mirroredExport = `
+apiVersion: multicluster.x-k8s.io/v1beta1
+kind: ServiceExport
+metadata: {name: shop, namespace: mirror}
+`
+
 // Selectors of the slices that east mirrors.
 const (
 	fromWest   = "multicluster.kubernetes.io/source-cluster=west,"
@@ -100,7 +106,7 @@ func waitImportProblem(m *kubeMesh, text string, want bool) {
 // East writes through its controller, and west's agents write themselves.
 func TestKubernetesMirror(t *testing.T) {
 	testenv.Release(t, testenv.Install)
-	testenv.Tools(t, "dig")
+	testenv.Tools(t, "curl", "dig")
 	parallel(t)
 	k := bareBed(t, 2, testbed.NetworkCNI)
 	k.inBoth(func(cluster string) (string, error) {
@@ -130,6 +136,11 @@ func mirroredFields(m *kubeMesh) {
 	m.in("east", "label", "--overwrite", "service/cart", "team=sales")
 	m.says("east", "http far "+m.pods("west")[0], "get", "endpointslices", "-l", cartSlices+",team=sales", "-o",
 		"jsonpath={.items[*].ports[*].appProtocol} {.items[*].endpoints[*].zone} {.items[*].endpoints[*].targetRef.name}")
+	ip := m.in("east", "get", "endpointslices", "-l", cartSlices, "-o", "jsonpath={.items[0].endpoints[0].addresses[0]}")
+	waitText(m.kube, "a request from the host network", m.pods("west")[0], func() string {
+		out, _ := run(m.T, m.bed, "east/node1", "curl", "-s", "--noproxy", "*", "--max-time", "5", "http://"+ip+":8080/hostname")
+		return out
+	})
 }
 
 func mirrorRepair(m *kubeMesh) {
@@ -195,7 +206,7 @@ func failedImport(m *kubeMesh) {
 	const problem = "ServiceImport mirror/shop is not up to date"
 	m.in("east", "create", "quota", "full", "--hard=services=1")
 	m.says("east", "services", "get", "quota/full", "-o", "jsonpath={.status.used}")
-	m.apply("west", "apiVersion: multicluster.x-k8s.io/v1beta1\nkind: ServiceExport\nmetadata: {name: shop, namespace: mirror}")
+	m.apply("west", mirroredExport)
 	waitImportProblem(m, problem, true)
 	m.says("east", "exceeded quota", "get", "serviceimport/shop", "-o", `jsonpath={.status.conditions[?(@.status=="False")].message}`)
 	m.says("east", "serviceimport/shop", "get", "events", "--field-selector", "reason=ImportFailed")
@@ -229,8 +240,21 @@ func mirrorInPartition(m *kubeMesh) {
 
 func mirrorWithoutControlPlane(m *kubeMesh) {
 	const problem = "the controller, which writes it, is unavailable"
+	waitImport := func() {
+		m.eventually("west reaches east's current pod at the import", func() string {
+			pods, got := m.pods("east"), m.answersAt("west", "http://shop.mirror.svc.clusterset.local/hostname", 5)
+			if len(pods) != 1 || got[pods[0]] != 5 {
+				return fmt.Sprint(got, ", want ", pods)
+			}
+			return ""
+		})
+	}
+	m.apply("east", mirroredExport)
+	waitImport()
 	m.system("east", "scale", "deployment/"+install.ControllerName, "--replicas=0")
 	m.system("east", "wait", "--for=delete", "pods", "-l", "app.kubernetes.io/component=controller", inTime)
+	m.in("east", "delete", "pods", "-l", "app=shop")
+	waitImport()
 	m.in("east", "annotate", "service/cart", "causeway.io/failover=east,west")
 	waitImportProblem(m, problem, true)
 	waitConditions(m, cartSlices, "true true")

@@ -1,0 +1,83 @@
+package k8s
+
+import (
+	"slices"
+
+	"github.com/cilium/statedb"
+
+	"causeway/clustermesh/table"
+	"causeway/lb"
+)
+
+// This file copies an exported Service's backends to its derived Service, in the
+// tables. Traffic thus follows a rollout even if no EndpointSlice can be written.
+
+// derivedBackends returns the copies of some backends. Their slices have the names that
+// agents of 0.4.0 read from the API server, so either release publishes the same.
+func derivedBackends(derived *lb.Service, exported []lb.Backend) []lb.Backend {
+	copies := lb.ExportedBackends(derived, exported)
+	for i, b := range copies {
+		b.Service, b.Slice, b.Ports, b.Hints = derived.Name, mirrorName(derived.Name, b), sortedPorts(b.Ports), nil
+		copies[i] = b
+	}
+	return copies
+}
+
+// localService returns the zero value if the Service has no row.
+func localService(txn statedb.ReadTxn, cfg *Config, name lb.Name) lb.Service {
+	if row, _, ok := cfg.Tables.Services.Get(txn, cfg.Tables.Services.ByKey(cfg.Cluster+"/"+name.String())); ok {
+		return row.Object
+	}
+	return lb.Service{}
+}
+
+// copyBackendChanges must run before diff is applied to the Service's own rows.
+func copyBackendChanges(txn statedb.WriteTxn, cfg *Config, service lb.Name, diff sliceDiff) error {
+	derived := localService(txn, cfg, lb.DerivedName(service))
+	if derived.Annotations[lb.AnnotationExport] == "" {
+		return nil
+	}
+	var before, after []lb.Backend
+	for i, b := range slices.Concat(diff.updated, diff.removed) {
+		if b.Cluster, b.ClusterID = cfg.Cluster, cfg.ClusterID; i < len(diff.updated) {
+			after = append(after, b)
+		}
+		if row, _, ok := cfg.Tables.Backends.Get(txn, cfg.Tables.Backends.ByKey(table.BackendKey(b))); ok {
+			before = append(before, row.Object)
+		}
+	}
+	return replaceBackends(txn, cfg.Tables, derivedBackends(&derived, before), derivedBackends(&derived, after))
+}
+
+// copyBackendsFor must run before a Service's row is replaced by now, which is the
+// zero value for a removal.
+func copyBackendsFor(txn statedb.WriteTxn, cfg *Config, name lb.Name, now lb.Service) error {
+	old := localService(txn, cfg, name)
+	exported, derived := now.DerivedOf()
+	if !derived {
+		exported, derived = old.DerivedOf()
+	}
+	if old.Unready = now.Unready; !derived || sameService(old, now) {
+		return nil
+	}
+	all := cfg.Tables.BackendsFrom(txn, cfg.Cluster, exported)
+	return replaceBackends(txn, cfg.Tables, derivedBackends(&old, all), derivedBackends(&now, all))
+}
+
+func replaceBackends(txn statedb.WriteTxn, t *table.Tables, before, after []lb.Backend) error {
+	kept := map[string]bool{}
+	for _, b := range after {
+		kept[table.BackendKey(b)] = true
+		if _, err := table.Put(txn, t.Backends, b, lb.Backend.Equal); err != nil {
+			return err
+		}
+	}
+	for _, b := range before {
+		if key := table.BackendKey(b); !kept[key] {
+			if err := table.Remove(txn, t.Backends, key); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
