@@ -50,7 +50,23 @@ func newAppsBed(t *testing.T, west testbed.Network) appsBed {
 		a.kubectl("--context", cluster, "annotate", "--overwrite", "storageclass", "standard",
 			"storageclass.kubernetes.io/is-default-class=true")
 	}
+	a.addVolumes("east", 5)
 	return a
+}
+
+// addVolumes replaces the provisioner, which a bare cluster in CNI mode lacks.
+func (a appsBed) addVolumes(cluster string, count int) {
+	var manifest strings.Builder
+	for i := range count {
+		dir := a.bed.Internals().Path(cluster, "disks", fmt.Sprint(i))
+		a.noError(os.MkdirAll(dir, 0o700))
+		fmt.Fprintf(&manifest, `---
+{apiVersion: v1, kind: PersistentVolume, metadata: {name: disk-%d},
+  spec: {storageClassName: standard, capacity: {storage: 4Gi}, accessModes: [ReadWriteOnce], hostPath: {path: %q}}}
+`, i, dir)
+	}
+	_, err := a.try(manifest.String(), "--context", cluster, "apply", "-f", "-")
+	a.noError(err)
 }
 
 // applicationImages maps the examples' images to the host's programs.
