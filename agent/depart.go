@@ -44,7 +44,7 @@ func DrainNode(ctx context.Context) error {
 	}
 	end := time.Now().Add(leaveAfter)
 	err = d.PreferLocal()
-	proxy.EndKeepAlive(ctx, (&Config{StateDir: defaultStateDir}).proxyDir())
+	proxy.Config{Dir: (&Config{StateDir: defaultStateDir}).proxyDir()}.EndKeepAlive(ctx)
 	if wait.Sleep(ctx, yieldAfter) {
 		err = errors.Join(err, d.YieldToKubeProxy())
 	}

@@ -181,10 +181,10 @@ func (a adminClient) drain(ctx context.Context) error {
 	return a.call(ctx, adminTimeout, http.MethodPost, "/v1/drain", &s)
 }
 
-// EndKeepAlive makes the proxies whose sockets are in dir close each connection
+// EndKeepAlive makes the proxies whose sockets are in Dir close each connection
 // after its next response. It skips those that do not respond.
-func EndKeepAlive(ctx context.Context, dir string) {
-	all := sockets{dir}
+func (c Config) EndKeepAlive(ctx context.Context) {
+	all := sockets{c.Dir}
 	for _, n := range all.list() {
 		_ = adminClient{all.path(n)}.call(ctx, reportTimeout, http.MethodPost, "/v1/end-keep-alive", new(state.ProxyStatus))
 	}

@@ -119,10 +119,16 @@ func (r *removal) prepare(ctx context.Context) error {
 // stopWriters stops the agents and the controller. It revokes their permissions too,
 // since a pod on an unresponsive node may still run.
 func (r *removal) stopWriters(ctx context.Context) error {
-	return r.delete(ctx, func(e entry) bool {
-		return (strings.HasPrefix(e.GetName(), AgentName) || strings.HasPrefix(e.GetName(), ControllerName)) &&
-			slices.Contains([]string{"DaemonSet", "Deployment", "ClusterRoleBinding"}, e.GetKind())
-	})
+	// A repeated uninstall runs the cleanup Job if the RoleBinding still exists.
+	for _, kind := range []string{"DaemonSet", "Deployment", "RoleBinding", "ClusterRoleBinding"} {
+		if err := r.delete(ctx, func(e entry) bool {
+			return e.GetKind() == kind &&
+				(strings.HasPrefix(e.GetName(), AgentName) || strings.HasPrefix(e.GetName(), ControllerName))
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // cleanNodes removes the datapath, and meanwhile the remaining objects.

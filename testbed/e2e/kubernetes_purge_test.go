@@ -39,6 +39,11 @@ spec: {selector: {app: shop}, ports: [{port: 8080}]}
 ---
 apiVersion: v1
 kind: Service
+metadata: {name: remote, annotations: {service.cilium.io/global: "true", service.cilium.io/affinity: remote}}
+spec: {selector: {app: shop}, ports: [{port: 8080}]}
+---
+apiVersion: v1
+kind: Service
 metadata: {name: warned, annotations: {service.cilium.io/globl: "true"}}
 spec: {type: LoadBalancer, selector: {app: shop}, ports: [{port: 8080}]}
 ---
@@ -196,7 +201,7 @@ func (m *kubeMesh) uninstallUnderTraffic(cluster string, uninstall func()) {
 		return m.in(cluster, "get", "endpointslices", "-l", "endpointslice.kubernetes.io/managed-by=causeway.io"), nil
 	}, "mirrored-", "headless-", "derived-")
 	m.in(cluster, "wait", "--for=condition=Ready", "serviceexport/shop", inTime)
-	loads := []string{"mirrored", "mirrored-persistent", "headless", "proxied", "proxied-persistent"}
+	loads := []string{"mirrored", "remote-persistent", "headless", "proxied", "proxied-persistent"}
 	pod := "apiVersion: v1\nkind: Pod\nmetadata: {name: load}\nspec:\n  restartPolicy: Never\n  containers:\n"
 	for _, name := range loads {
 		service, persistent := strings.CutSuffix(name, "-persistent")
