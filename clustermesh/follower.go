@@ -203,7 +203,10 @@ type State struct {
 
 // State returns the follower's state as of the last batch.
 func (f *Follower) State() State {
-	want := f.Claims.addressingOf(f.Cluster)
+	var want addressing
+	if f.Claims != nil {
+		want = f.Claims.addressingOf(f.Cluster)
+	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return State{
