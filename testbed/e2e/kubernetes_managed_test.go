@@ -133,7 +133,7 @@ func testManaged(t *testing.T, o testbed.Options, detected map[string][]string) 
 // under traffic.
 func switchToRealIPs(m *kubeMesh, east testbed.Network) {
 	const rate = 10
-	stop, began := m.send("west", "http://shop/hostname", rate), time.Now()
+	stop, began := m.sendFrom("west", "switching", "http://shop/hostname", rate), time.Now()
 	m.must(append([]string{"upgrade", "--context", "east"}, m.vpcPodCIDRFlags("east", east)...)...)
 	command := []string{"peers", "set-pod-ips", "west", "real", "--context", "east", "--peer-context", "west"}
 	m.eventually("west knows the subnet", func() string {

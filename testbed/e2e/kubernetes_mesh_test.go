@@ -174,10 +174,16 @@ func (k *kube) within(timeout time.Duration, what string, problem func() string)
 // would fail them all.
 func (m *kubeMesh) send(cluster, url string, rate int) (stop func() *testbed.LoadResult) {
 	m.Helper()
+	return m.sendFrom(cluster, "traffic", url, rate)
+}
+
+// sendFrom is send from a pod with another name.
+func (m *kubeMesh) sendFrom(cluster, pod, url string, rate int) (stop func() *testbed.LoadResult) {
+	m.Helper()
 	m.apply(cluster, fmt.Sprintf(`
 apiVersion: v1
 kind: Pod
-metadata: {name: traffic, namespace: %s}
+metadata: {name: %s, namespace: %s}
 spec:
   restartPolicy: Never
   terminationGracePeriodSeconds: 1
@@ -186,14 +192,14 @@ spec:
   - name: load
     image: causeway/clustermesh
     args: [testbed, load, --url, %q, --rate, "%d", --duration, 1h, -o, json]
-`, m.namespace, url, rate))
-	m.in(cluster, "wait", "--for=condition=Ready", "pod/traffic", inTime)
+`, pod, m.namespace, url, rate))
+	m.in(cluster, "wait", "--for=condition=Ready", "pod/"+pod, inTime)
 	return func() *testbed.LoadResult {
 		m.Helper()
 		// The shell may be killed with its container; whether that has ended is waited for.
-		_, _ = m.try("", "--context", cluster, "-n", m.namespace, "exec", "traffic", "--", "sh", "-c", "kill -TERM 1")
-		m.in(cluster, "wait", "--for=condition=Ready=false", "pod/traffic", inTime)
-		r, log := new(testbed.LoadResult), m.in(cluster, "logs", "traffic")
+		_, _ = m.try("", "--context", cluster, "-n", m.namespace, "exec", pod, "--", "sh", "-c", "kill -TERM 1")
+		m.in(cluster, "wait", "--for=condition=Ready=false", "pod/"+pod, inTime)
+		r, log := new(testbed.LoadResult), m.in(cluster, "logs", pod)
 		if err := json.NewDecoder(strings.NewReader(log)).Decode(r); err != nil {
 			m.Fatalf("the traffic of %s: %v in %q", cluster, err, log)
 		}
