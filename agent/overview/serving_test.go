@@ -66,3 +66,18 @@ func TestSharesComeFromTheProxyForItsFrontends(t *testing.T) {
 		t.Errorf("troubleshoot lacks the shares: %v", steps)
 	}
 }
+
+func TestWalkFindsConflictingExports(t *testing.T) {
+	for westPort, match := range map[string]bool{"http": true, "web": false} {
+		s := &api.Service{Name: lb.DerivedName(lb.Name{Namespace: "default", Name: "cart"})}
+		for cluster, port := range map[string]string{"east": "http", "west": westPort} {
+			e := lb.Export{Since: 1, Families: []string{"IPv4"}, Ports: []lb.ExportPort{{Name: port, Protocol: "TCP", Port: 80}}}
+			s.Declared = append(s.Declared, lb.Service{Cluster: cluster, Name: s.Name, Annotations: map[string]string{
+				lb.AnnotationImport: "cart", lb.AnnotationExport: lb.EncodeExport(e),
+			}})
+		}
+		if step := Walk(s, nil)[2]; step.OK != match {
+			t.Errorf("ports http and %s: got %v", westPort, step)
+		}
+	}
+}

@@ -1,6 +1,7 @@
 package overview
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -48,7 +49,7 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 		steps = append(steps, Step{"global", true, "no: the service is local to its cluster"})
 	}
 	problem := "" // other than mismatched ports
-	if differ := lb.PortsDiffer(s.Declared); differ != "" {
+	if differ := cmp.Or(lb.PortsDiffer(s.Declared), exportedPortsDiffer(s.Declared)); differ != "" {
 		steps = append(steps, Step{"ports", false, differ})
 	} else {
 		steps = append(steps, Step{"ports", true, "match"})
@@ -73,7 +74,7 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 		"backends", problem == "" && (serving > 0 || !hasPorts(s.Declared)), strings.Join(counts, ", "),
 	})
 	if serving > 0 && slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.Serving != nil }) {
-		steps = append(steps, Step{"shares", true, ServedFrom(s).String()})
+		steps = append(steps, shareSteps(s)...)
 	}
 	for _, r := range s.Routed {
 		steps = append(steps, Step{"shares", true, fmt.Sprintf("%s to %s: %s", r.Proxy, r.Port, r.Serving)})
@@ -84,6 +85,50 @@ func Walk(s *api.Service, tries []api.Try) []Step {
 			step.Detail = fmt.Sprintf("%s in %s: %s%s", t.Address, t.Cluster, t.Error, advice(t))
 		}
 		steps = append(steps, step)
+	}
+	return steps
+}
+
+// exportedPortsDiffer describes an exported port that the import does not serve.
+// The derived Services cannot show it, since they all have the merged ports.
+func exportedPortsDiffer(declared []lb.Service) string {
+	exports := map[string]lb.Export{}
+	for _, d := range declared {
+		if e, ok := d.Export(); ok {
+			exports[d.Cluster] = e
+		}
+	}
+	if len(exports) < 2 {
+		return ""
+	}
+	merged := lb.MergeExports(exports)
+	for _, cluster := range merged.Clusters {
+		for _, p := range exports[cluster].Ports {
+			if !slices.ContainsFunc(merged.Ports, func(q lb.ExportPort) bool {
+				return p.Name == q.Name && p.Protocol == q.Protocol && p.Port == q.Port
+			}) {
+				return fmt.Sprintf("port %s of %s is not served, because the import has %v from older exports "+
+					"(PortConflict): declare the same ports in all clusters", p, cluster, merged.Ports)
+			}
+		}
+	}
+	return ""
+}
+
+// shareSteps returns the clusters' shares. If port names differ, they depend on
+// whose cluster IP a client dials, so each gets a step.
+func shareSteps(s *api.Service) (steps []Step) {
+	if lb.PortsDiffer(s.Declared) == "" {
+		return []Step{{"shares", true, ServedFrom(s).String()}}
+	}
+	for _, f := range s.Frontends {
+		if f.Outside || f.Serving == nil {
+			continue
+		}
+		step := Step{"shares", true, fmt.Sprintf("port %d of the Service in %s: %s", f.Port, f.Cluster, f.Serving)}
+		if !slices.Contains(steps, step) {
+			steps = append(steps, step)
+		}
 	}
 	return steps
 }

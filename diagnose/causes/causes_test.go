@@ -249,7 +249,14 @@ func TestFind(t *testing.T) {
 			s.Service.Backends, s.Probes, s.Service.Declared = nil, nil, s.Service.Declared[:1]
 			s.Service.Declared[0].Global = false
 		}},
+		{"a deleted backend", "failing dropped", "", func(s *scene) {
+			s.Probes = nil
+			s.ongoing(connection(web, flow.End{IP: netip.MustParseAddr("100.104.1.5"), Port: 8080}, dropped(flow.Ingress, "no endpoint or service at the address", "")))
+		}},
 		{"wrong Service port", "failing wrong-port", "", func(s *scene) {
+			var f api.Frontend
+			f.Address, f.Port, f.Protocol = netip.MustParseAddr("10.96.0.1"), 80, "TCP"
+			s.Service.Frontends = append(s.Service.Frontends, f)
 			s.ongoing(connection(web, flow.End{IP: netip.MustParseAddr("10.96.0.1"), Port: 8080}, dropped(flow.Egress, "no endpoint or service at the address", "")))
 		}},
 		{"denial behind the proxy", "failing ingress-denied", "NetworkPolicy shop/deny", func(s *scene) {

@@ -133,6 +133,10 @@ func lacksExport(q *flow.DNS) bool {
 
 func dialedRealIP(a *attempt) finding {
 	return like(RealIP, blocker, a.to.Hint, func(f *finding) (string, string) {
+		if f.impact == Over { // The alias in the hint may have been removed since.
+			return fmt.Sprintf("%s connected to %s, a real IP that needed an alias at the time", f.clients(), a.to.IP),
+				"clustermesh peers shows whether aliases are still in use"
+		}
 		return fmt.Sprintf("%s connects to %s, %s", f.clients(), a.to.IP, a.to.Hint),
 			"connect by DNS name or alias IP, or, unless the pod CIDRs overlap, run clustermesh peers set-pod-ips PEER real"
 	})

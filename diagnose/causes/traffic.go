@@ -4,12 +4,10 @@ import (
 	"cmp"
 	"fmt"
 	"path"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/flow"
 )
 
@@ -173,7 +171,7 @@ func (d *diagnosis) byReason(a *attempt) finding {
 				"check the pods' readiness, the Service's selector and port names, and its traffic policy"
 		})
 	case "no endpoint or service at the address":
-		if d.Service == nil || d.declares(a) {
+		if d.Service == nil || !d.dialedWrongPort(a) {
 			break
 		}
 		return like(WrongPort, independent, "", func(f *finding) (string, string) {
@@ -217,13 +215,20 @@ func (d *diagnosis) byReason(a *attempt) finding {
 	return like(Dropped, blocker, reason, describeReason(`see "Drop reasons" in the troubleshooting guide`))
 }
 
-// declares reports whether the Service has the port that an attempt dialed, or the
-// attempt went to a backend instead.
-func (d *diagnosis) declares(a *attempt) bool {
-	b, _ := a.backend()
-	return d.isBackend(b) || slices.ContainsFunc(d.Service.Frontends, func(f api.Frontend) bool {
-		return f.Address == a.to.IP && f.Port == a.to.Port && string(f.Protocol) == a.record.Protocol
-	})
+// dialedWrongPort reports whether an attempt ended at an IP of the Service, on a
+// port that it lacks. At any other IP the port is a backend's, not the dialed one.
+func (d *diagnosis) dialedWrongPort(a *attempt) bool {
+	atService := a.to.WorkloadKind == flow.ServiceKind
+	for _, f := range d.Service.Frontends {
+		if f.Address != a.to.IP {
+			continue
+		}
+		if f.Port == a.to.Port && string(f.Protocol) == a.record.Protocol {
+			return false
+		}
+		atService = true
+	}
+	return atService
 }
 
 const routeFix = "correct the route's backendRefs or filters; its status has the details"

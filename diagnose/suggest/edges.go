@@ -66,6 +66,12 @@ func (c *Collector) addRecord(r *flow.Record) {
 	if found == 0 {
 		return
 	}
+	if s := r.Service; s != nil && s.Import != "" {
+		if c.imports == nil {
+			c.imports = map[lb.Name]string{}
+		}
+		c.imports[s.Name] = s.Import
+	}
 	key := edgeKey{c.peerAt(r, flow.Egress), c.peerAt(r, flow.Ingress), port}
 	if viaGateway(r) {
 		key.from = peer{kind: kindGateway}

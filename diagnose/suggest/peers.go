@@ -45,6 +45,9 @@ type peer struct {
 	// selector replaces pods once all records are known.
 	selector *selector
 	service  lb.Name
+	// imported names the ServiceImport of service once all records are known. Rules
+	// keep the derived name, which toServices matches.
+	imported string
 	name     string
 	// ipv6 is the family of kindWorld.
 	ipv6 bool
@@ -55,7 +58,7 @@ func (p peer) String() string {
 	case kindPods:
 		return p.selector.String()
 	case kindService:
-		return "Service " + p.service.Namespace + "/" + p.service.Name
+		return "Service " + p.service.Namespace + "/" + lb.ShownName(p.service, p.imported).Name
 	case kindName:
 		return p.name
 	case kindUnknown:

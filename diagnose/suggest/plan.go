@@ -76,6 +76,7 @@ func (c *Collector) plan(cluster string) *plan {
 			continue
 		}
 		for _, l := range p.links(key, e) {
+			l.peer.imported = c.imports[l.peer.service]
 			if c.allows(e.evidence) {
 				p.allow(l)
 			} else {

@@ -71,6 +71,8 @@ type Collector struct {
 	o        Options
 	pods     map[string]*podSet
 	edges    map[edgeKey]*edge
+	// imports has the ServiceImports' names, by derived name.
+	imports map[lb.Name]string
 	// unconfirmed counts the edges without evidence that they work, and truncated is
 	// set once one did not fit.
 	unconfirmed int

@@ -109,11 +109,14 @@ func (m crdManager) removeDefinitions(ctx context.Context, purge bool, report fu
 		isMCS := func(e entry) bool { return strings.HasSuffix(e.GetName(), ".multicluster.x-k8s.io") }
 		used := slices.DeleteFunc(slices.Clone(all), func(e entry) bool { return !isMCS(e) })
 		all = slices.DeleteFunc(all, isMCS)
-		if err := m.removeEach(ctx, used, false, func(s Step) {
-			s.Text = user + " uses MCS-API"
-			report(s)
-		}); err != nil {
-			return err
+		for _, e := range used {
+			switch has, err := m.api.resource(e).Get(ctx, e.GetName(), metav1.GetOptions{}); {
+			case apierrors.IsNotFound(err):
+			case err != nil:
+				return m.api.explain(e, err)
+			case purge || installedByUs(has):
+				report(Step{Object: e.String(), Did: Left, Text: user + " uses MCS-API"})
+			}
 		}
 	}
 	if err := m.removeEach(ctx, all, purge, report); err != nil {
