@@ -86,6 +86,9 @@ func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error 
 	case "synced":
 		if node, ok := f.scope.ownerNode(key); ok {
 			f.markers[node] = time.Now()
+			if node == identity.ServicesMark && !f.scope.local {
+				f.versions.exportTerm = markerTerm(value)
+			}
 		}
 		return nil
 	}

@@ -194,7 +194,7 @@ func (x *export) step(ctx context.Context) (more tableWatches, err error) {
 	if x.marked {
 		return more, nil
 	}
-	beat := identity.EncodeHeartbeat(identity.Heartbeat{At: time.Now(), Node: x.Node})
+	beat := encodeServicesMarker(x.Node, x.term, time.Now())
 	err = x.write(ctx, []kv.Op{{
 		Kind: kv.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark), Value: beat,
 	}})

@@ -257,11 +257,14 @@ func (f *Follower) Run(ctx context.Context) error {
 			f.applyImport(ctx)
 		case batch, open := <-f.imports.listing:
 			f.applyIgnored(batch, open)
+		case batch, open := <-f.versions.reread.listing:
+			f.replaceSuperseded(batch, open)
 		case now := <-tick.C:
 			f.expireFormerAddresses(now)
 			f.versions.expire(now, f.Store.Status().Connected && f.synced)
 			f.loss.expire(now, f.Store.Status().Connected)
 			f.dropUnconfirmed(now)
+			f.versions.rereadSuperseded(ctx)
 			f.followRealIPs()
 			f.retryConflicts()
 			f.waiting.reportOverdue(now)

@@ -25,12 +25,23 @@ type importState struct {
 	// wake signals a call of SetImport.
 	wake    chan struct{}
 	ignored keySet
+	secondListing
+}
+
+// secondListing reads entries again that the main watch has already delivered.
+type secondListing struct {
 	// listing is the second watch, or nil. stop ends it.
 	listing <-chan kv.Batch
 	stop    context.CancelFunc
 }
 
-func (s *importState) stopListing() {
+func (s *secondListing) startListing(ctx context.Context, store kv.Store) {
+	s.stopListing()
+	ctx, s.stop = context.WithCancel(ctx)
+	s.listing = store.Watch(ctx, kv.Prefix)
+}
+
+func (s *secondListing) stopListing() {
 	if s.listing != nil {
 		s.stop()
 		s.listing = nil
@@ -86,9 +97,7 @@ func (f *Follower) applyImport(ctx context.Context) {
 		return
 	}
 	if widens := wanted.Intersect(f.Import) != wanted; widens && len(f.imports.ignored) > 0 {
-		f.imports.stopListing()
-		ctx, f.imports.stop = context.WithCancel(ctx)
-		f.imports.listing = f.Store.Watch(ctx, kv.Prefix)
+		f.imports.startListing(ctx, f.Store)
 	}
 	f.Import = wanted
 	txn := f.writeTxn()

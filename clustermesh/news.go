@@ -77,7 +77,7 @@ func (f *Follower) applyUpdate(txn statedb.WriteTxn, n News, now time.Time) erro
 	if f.scope.local && n.Node == f.Self.Node {
 		return nil // this node is the source of truth for its own entries
 	}
-	if known, _ := f.Known(n.Key, n.Version, n.Withdrawn); known {
+	if known, _ := f.Known(n.Key, n.Version, n.Withdrawn); known || f.versions.isSuperseded(n.Key, n.Version) {
 		return nil
 	}
 	if n.Withdrawn {

@@ -53,6 +53,11 @@ type tombstone struct {
 type versionTracker struct {
 	cfg   *FollowerConfig
 	scope *clusterScope
+	// exportTerm is the term in a peer's sync marker; see superseded.go.
+	exportTerm uint64
+	reread     secondListing
+	// behindAt is when expire last found that etcd was not up to date.
+	behindAt time.Time
 
 	mu sync.Mutex
 	// applied holds the versions of accepted slices and claims. Node and address
@@ -155,15 +160,16 @@ func (t *versionTracker) observePut(key string, value []byte) bool {
 func (t *versionTracker) observeDelete(key string, now time.Time) bool {
 	t.mu.Lock()
 	p, pending := t.pending[key]
-	if pending && p.withdrawn {
+	if pending && (p.withdrawn || t.isSuperseded(key, p.Version)) {
 		t.deletePending(key)
+		pending = false
 	} else if p.restored {
 		p.absent = true
 		t.pending[key] = p
 	}
 	v, held := t.version(t.cfg.Tables.DB.ReadTxn(), key)
 	t.mu.Unlock()
-	if pending && !p.withdrawn {
+	if pending {
 		return false
 	}
 	if held {
@@ -196,8 +202,13 @@ func (t *versionTracker) expire(now time.Time, upToDate bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	maps.DeleteFunc(t.tombstones, func(_ string, g tombstone) bool { return now.Sub(g.at) > tombstoneTTL })
+	if !upToDate {
+		t.behindAt = now
+		return
+	}
 	for key, p := range t.pending {
-		if p.withdrawn && upToDate && now.Sub(p.at) > orphanGrace {
+		electing := t.maySupersede(key) && now.Sub(t.behindAt) < tombstoneTTL
+		if p.withdrawn && !electing && now.Sub(p.at) > orphanGrace {
 			t.deletePending(key)
 		}
 	}
@@ -247,7 +258,7 @@ func (t *versionTracker) endRestored() (absent []string) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for key, p := range t.pending {
-		if p.restored {
+		if p.restored && (p.absent || !t.maySupersede(key)) {
 			t.deletePending(key)
 		}
 		if p.absent {
