@@ -207,7 +207,8 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	// As kubectl does, create the other objects first.
 	r.apply(o, detect, false)
 	r.must(r.setup(o, detect))
-	const want = "cluster: chained: true name: east podCIDRs: - 10.1.0.0/16 routeByAddress: true " +
+	// Without an IPPool, the pod CIDRs are unknown.
+	want := "cluster: chained: true name: east routeByAddress: true " +
 		"serviceCIDRs: - 10.96.0.0/16 node: vxlanPort: 4799"
 	if got := r.detected(); got != want {
 		t.Errorf("detected %q, want %q", got, want)
@@ -229,6 +230,8 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	}
 
 	// An explicit value does not replace the detected one, to which a rollback returns.
+	// CIDRs that were never detected keep their last value.
+	want = strings.Replace(want, "routeByAddress", "podCIDRs: - 10.0.0.0/12 routeByAddress", 1)
 	r.upgrade(o, detect+"vxlanPort: 4800\npodCIDRs: [10.0.0.0/12]")
 	r.upgrade(o, detect)
 	if got := r.detected(); got != want {
