@@ -11,6 +11,7 @@ import (
 	"causeway/agent/services"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/wait"
 	"causeway/k8s"
@@ -58,6 +59,9 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 		Synced: synced, Log: p.log,
 		Tell:      p.gossip.publishSlice,
 		Meanwhile: p.lead,
+		Incarnation: func(node string) uint64 {
+			return p.gossip.member.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
+		},
 	})
 	r.api.Unexportable, r.api.ImportProblems = p.exporter.Unexportable, p.exporter.LeaderProblems
 	r.Report(api.ProblemExport, func() []string { return exporterProblems(p.exporter.State()) })

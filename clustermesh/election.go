@@ -111,6 +111,9 @@ func (e *Exporter) Run(ctx context.Context) error {
 	defer timer.Stop()
 	candidate := false // whether the timer is set
 	var notBefore time.Time
+	check := time.NewTicker(actingInterval)
+	defer check.Stop()
+	mayActAt := time.Now().Add(actingDelay)
 	for {
 		open, changed := e.mayCampaign()
 		switch {
@@ -131,6 +134,13 @@ func (e *Exporter) Run(ctx context.Context) error {
 		case <-synced:
 			synced = nil
 		case <-changed:
+		case <-check.C:
+			if now := time.Now(); !e.storeIsDown() {
+				mayActAt = now.Add(actingDelay)
+			} else if synced == nil && now.After(mayActAt) && e.shouldAct() {
+				e.setError(e.act(ctx))
+				mayActAt = time.Now().Add(actingDelay)
+			}
 		case <-timer.C:
 			held, term, err := e.campaign(ctx)
 			if err == nil {
@@ -152,8 +162,9 @@ func (e *Exporter) Run(ctx context.Context) error {
 }
 
 // mayCampaign reports whether this agent may campaign: there is no leader, the
-// leader's node is dead or has left, its agent is down, or it is this agent's
-// previous run. The channel is closed when the leader's liveness changes.
+// leader's node is dead or has left, its agent is down, it is this agent's
+// previous run, or gossip has a later term. The channel is closed when the
+// leader's liveness changes.
 func (e *Exporter) mayCampaign() (open bool, changed <-chan struct{}) {
 	t, leader := e.Tables, e.election.leader
 	row, _, changed, ok := t.Liveness.GetWatch(t.DB.ReadTxn(), t.Liveness.ByKey(identity.NodeName{
@@ -162,7 +173,7 @@ func (e *Exporter) mayCampaign() (open bool, changed <-chan struct{}) {
 	switch {
 	case !e.election.known:
 		return false, changed
-	case leader.revision == 0 || leader.Node == "" || leader.Node == e.Node:
+	case leader.revision == 0 || leader.Node == "" || leader.Node == e.Node || leader.Term < e.latestGossipTerm():
 		return true, changed
 	case !ok:
 		return false, changed
@@ -220,7 +231,7 @@ func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, er
 	now := time.Now()
 	l := leadership{
 		Node: e.Node, Since: now.UTC(),
-		Term: max(uint64(now.UnixNano()), e.election.term+1, decodeLeadership(last).Term+1),
+		Term: max(uint64(now.UnixNano()), e.election.term+1, decodeLeadership(last).Term+1, e.latestGossipTerm()+1),
 	}
 	if held, err = e.Store.Hold(ctx, leaderKey, l.encode(), leaderTTL); err != nil {
 		return nil, 0, err

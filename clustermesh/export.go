@@ -126,6 +126,8 @@ type export struct {
 	// if etcd was ever listed. marked is true if the sync marker was written
 	// after the last listing.
 	compared, everListed, marked bool
+	// acting is true if the agent was not elected, and only gossips.
+	acting bool
 }
 
 // maxWritten limits the hashes in export.written per item. A write whose hash
@@ -367,7 +369,7 @@ func (x *export) flush(ctx context.Context) error {
 
 // gossipSlices sends the dirty slices by gossip while etcd is unavailable.
 func (x *export) gossipSlices(ctx context.Context) error {
-	if !x.everListed {
+	if !x.everListed && !x.acting {
 		return nil // without a listing, every slice would look new
 	}
 	read := x.Tables.DB.ReadTxn()
@@ -375,7 +377,14 @@ func (x *export) gossipSlices(ctx context.Context) error {
 		if it.slice == "" {
 			continue // gossip does not carry services
 		}
-		value, content, _ := x.build(read, it)
+		value, content, err := x.build(read, it)
+		if x.acting {
+			delete(x.dirty, it)
+			// An agent that started without etcd may not know the backends' nodes.
+			if err != nil && !x.election.known {
+				continue
+			}
+		}
 		if last, gossiped := x.gossiped[it]; gossiped && last == content || !gossiped && x.isStored(it, content) {
 			continue
 		}

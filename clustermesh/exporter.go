@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -30,6 +31,9 @@ type ExporterConfig struct {
 	Synced <-chan struct{}
 	// Tell sends slice updates by gossip while they cannot be written to etcd.
 	Tell func(News)
+	// Incarnation returns the start of a node's agent in Unix nanoseconds, or 0 if
+	// gossip does not know it. If it is nil, this agent publishes only when elected.
+	Incarnation func(node string) uint64
 	// Meanwhile, if not nil, runs other leader-only work while this agent is
 	// the leader. It must return when its context is done.
 	Meanwhile func(context.Context)
@@ -59,6 +63,10 @@ type Exporter struct {
 	// aheadOfStore holds the slices for which gossip, from any agent, has a newer
 	// version than etcd. The next leader rewrites them.
 	aheadOfStore map[item]identity.Version
+	// storedSlices are those last seen in etcd, and gossipTerm is the highest term
+	// seen in gossip; see acting.go.
+	storedSlices map[item]struct{}
+	gossipTerm   uint64
 }
 
 // ExporterState is an Exporter's state, for status output.
@@ -79,7 +87,10 @@ type ExporterState struct {
 
 // NewExporter returns an Exporter. Call Run to start it.
 func NewExporter(cfg ExporterConfig) *Exporter {
-	return &Exporter{ExporterConfig: cfg, wake: make(chan struct{}, 1), aheadOfStore: map[item]identity.Version{}}
+	return &Exporter{
+		ExporterConfig: cfg, wake: make(chan struct{}, 1),
+		aheadOfStore: map[item]identity.Version{}, storedSlices: map[item]struct{}{},
+	}
 }
 
 // State returns the exporter's current state.
@@ -137,10 +148,21 @@ const maxAheadOfStore = 8192
 func (e *Exporter) trackGossiped(batch kv.Batch) {
 	for _, ev := range batch.Events {
 		it, ok := itemOf(e.Cluster.Name, ev.Key)
-		if _, pending := e.aheadOfStore[it]; !ok || it.slice == "" || batch.Revision != 0 && !pending {
+		if !ok || it.slice == "" {
 			continue
 		}
+		if batch.Revision != 0 {
+			if e.storedSlices[it] = struct{}{}; ev.Kind == kv.EventDelete {
+				delete(e.storedSlices, it)
+			}
+			if _, pending := e.aheadOfStore[it]; !pending {
+				continue
+			}
+		}
 		v, _ := identity.VersionOf(ev.Value)
+		if batch.Revision == 0 && v.Incarnation <= math.MaxInt64 { // leaves room for later terms
+			e.gossipTerm = max(e.gossipTerm, v.Incarnation)
+		}
 		switch {
 		case batch.Revision == 0 && len(e.aheadOfStore) < maxAheadOfStore:
 			e.aheadOfStore[it] = v
@@ -213,6 +235,9 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 	defer retry.Stop()
 	pause, lost := minExportBackoff, held.Lost
 	for {
+		if e.latestGossipTerm() > term {
+			return fmt.Errorf("%w: another agent has published in a later term", errDeposed)
+		}
 		more, err := x.step(ctx)
 		switch {
 		case ctx.Err() != nil:
@@ -248,7 +273,7 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 		case <-lost:
 			// If etcd is reachable, or denies only this node (for example after
 			// revocation), another agent can be elected.
-			if s := e.Store.Status(); s.Connected || s.Denied {
+			if !e.storeIsDown() {
 				return fmt.Errorf("%w: its lease expired", errDeposed)
 			}
 			lost = nil // etcd is down, so there is no successor: keep publishing by gossip

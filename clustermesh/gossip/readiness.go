@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"slices"
 	"time"
+
+	"causeway/identity"
 )
 
 // Readiness reports which load balancer addresses a node can serve.
@@ -85,6 +87,16 @@ func (g *Gossip) Readinesses() map[string]*Readiness {
 		}
 	}
 	return all
+}
+
+// IncarnationOf returns that of the latest agent heard from on a node, or 0.
+func (g *Gossip) IncarnationOf(node identity.NodeName) uint64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if d := g.deltas.ledger.get(factsKey(node)); d != nil {
+		return d.Incarnation
+	}
+	return 0
 }
 
 // readinessChanged schedules a call of Config.ReadinessChanged.
