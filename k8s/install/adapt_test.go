@@ -168,6 +168,7 @@ func TestUnsupportedPlatforms(t *testing.T) {
 		"supported":             {nodes: []string{good}},
 		"old kernel":            {nodes: []string{good, old}, err: "node old (Linux 5.15.0-1092-azure)"},
 		"old kernel, unused":    {nodes: []string{good, old}, selector: map[string]string{"pool": "new"}},
+		"RHEL 9":                {nodes: []string{yamlNode("a", "", "", "5.14.0-570.12.1.el9_6.x86_64")}, warning: "probes them"},
 		"only Fargate":          {nodes: []string{fargate}, skipVirtual: true, err: "no other node"},
 		"some Fargate":          {nodes: []string{good, fargate}, err: "--skip-virtual-nodes"},
 		"some Fargate, skipped": {nodes: []string{good, fargate}, skipVirtual: true, warning: "AWS Fargate, used by node far"},

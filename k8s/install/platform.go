@@ -58,7 +58,7 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 			"so global Services would never use other clusters; switch Calico to iptables or nftables", s.calicoBPF())
 	}
 	var usable int
-	var old []string
+	var old, backported []string
 	unsupported := map[string][]string{}
 	for _, n := range s.nodes {
 		if selected, _ := o.Agent.admits(&n); !selected {
@@ -71,8 +71,18 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 		usable++
 		if v, err := version.ParseGeneric(n.Status.NodeInfo.KernelVersion); err == nil &&
 			v.LessThan(version.MustParseGeneric(minimumKernel)) {
-			old = append(old, fmt.Sprintf("%s (Linux %s)", n.Name, n.Status.NodeInfo.KernelVersion))
+			name := fmt.Sprintf("%s (Linux %s)", n.Name, n.Status.NodeInfo.KernelVersion)
+			if strings.Contains(n.Status.NodeInfo.KernelVersion, ".el9") {
+				backported = append(backported, name)
+			} else {
+				old = append(old, name)
+			}
 		}
+	}
+	if len(backported) > 0 {
+		warnings = append(warnings, fmt.Sprintf("the kernel on %s is untested, and its version does not show its BPF "+
+			"features: the agent probes them at startup; if one is missing, update to release 9.6 or later",
+			summarizeNodes(backported)))
 	}
 	var errs []error
 	if len(old) > 0 {
