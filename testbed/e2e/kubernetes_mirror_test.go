@@ -265,6 +265,12 @@ func mirrorWithoutControlPlane(m *kubeMesh) {
 	m.system("east", "delete", "pod/causeway-etcd-0")
 	m.system("east", "scale", "deployment/"+install.ControllerName, "--replicas=1")
 	waitConditions(m, cartSlices, "false false")
+	// No exporter can be elected now.
+	m.system("east", "delete", "pods", "-l", "app.kubernetes.io/component=agent")
+	m.in("east", "delete", "pods", "-l", "app=shop")
+	waitImport()
+	m.in("east", "annotate", "service/cart", "causeway.io/failover-")
+	waitConditions(m, cartSlices, "true true")
 	if phase := m.system("east", "get", "pod/causeway-etcd-0", "-o", "jsonpath={.status.phase}"); phase != "Pending" {
 		m.Errorf("etcd is %s", phase)
 	}
