@@ -200,6 +200,9 @@ func (s *State) processes() []*Process {
 			ps = append(ps, n.Agent, n.Kubelet)
 		}
 	}
+	for _, m := range s.Machines {
+		ps = append(ps, m.Init)
+	}
 	for _, p := range s.Pods {
 		ps = append(ps, p.Process)
 	}

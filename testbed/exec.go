@@ -68,10 +68,14 @@ func (ex executor) startExec(ctx context.Context, t Target, argv []string, io St
 	}
 	defer cg.Close()
 	cmd := exec.CommandContext(ctx, path)
-	cmd.Args, cmd.Env = argv, pl.environ(ex.layout)
+	cmd.Args, cmd.Env = pl.command(argv), pl.environ(ex.layout)
 	cmd.Stdin, cmd.Stdout, cmd.Stderr = io.In, io.Out, io.Err
 	cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cg.Fd())}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
+	if pl.init != nil { // nsenter forwards no signals.
+		cmd.SysProcAttr.Setpgid = true
+		cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
+	}
 	cmd.WaitDelay = execGrace
 	// Only the fork must run in the namespace, not the threads that copy I/O.
 	if err := host.InNS(pl.netns, cmd.Start); err != nil {
@@ -99,7 +103,7 @@ func (b *Bed) Become(t Target, argv []string) error {
 	if err := os.WriteFile(filepath.Join(pl.cgroup, "cgroup.procs"), []byte("0"), 0); err != nil {
 		return fmt.Errorf("entering the cgroup of %s: %w", t, err)
 	}
-	if err := syscall.Exec(path, argv, pl.environ(b.layout)); err != nil {
+	if err := syscall.Exec(path, pl.command(argv), pl.environ(b.layout)); err != nil {
 		return fmt.Errorf("%s %w at %s: %w", argv[0], ErrCannotRun, t, err)
 	}
 	return nil
@@ -125,7 +129,7 @@ func (ex executor) prepareExec(t Target, argv []string) (place, string, error) {
 	if err != nil {
 		return place{}, "", err
 	}
-	path, err := lookPath(argv[0], ex.binDir())
+	path, err := lookPath(pl.command(argv)[0], ex.binDir())
 	if err != nil {
 		return place{}, "", err
 	}

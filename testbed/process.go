@@ -118,6 +118,7 @@ type spec struct {
 	// timerSlack allows 1 ms of timer slack. The Go runtime's 20 µs sleeps otherwise account
 	// for a tenth of a control plane's CPU in a VM.
 	timerSlack bool
+	cloneFlags uintptr
 }
 
 // spawn starts a process in a session of its own. The caller should reap it if it stays around; otherwise init does.
@@ -140,7 +141,7 @@ func spawn(s spec) (*Process, error) {
 	cmd := exec.Command(path)
 	cmd.Args, cmd.Env, cmd.Dir = s.argv, s.env, "/"
 	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = logFile, logFile, s.files
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(cg.Fd())}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(cg.Fd()), Cloneflags: s.cloneFlags}
 	start := cmd.Start
 	// The child inherits the timer slack and the namespaces of the thread that forks it.
 	if s.timerSlack {

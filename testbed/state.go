@@ -65,6 +65,11 @@ type State struct {
 	DelayLine *Process `json:"delayLine,omitempty"`
 	// Leases are the pod addresses that the test-bed has assigned or reserved.
 	Leases []Lease `json:"leases,omitempty"`
+	// Machines are the bare machines, Sites the names of their private networks, and
+	// MachineLeases the number of addresses that they have been given.
+	Machines      []MachineState `json:"machines,omitempty"`
+	Sites         []string       `json:"sites,omitempty"`
+	MachineLeases int            `json:"machineLeases,omitempty"`
 	// Loss in percent of the packets on every link of the underlay.
 	Loss float64 `json:"loss,omitempty"`
 }

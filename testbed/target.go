@@ -20,9 +20,12 @@ type Target struct {
 	Cluster string
 	Node    string
 	Pod     string
+	// Machine selects one of the bed's [Machines] instead.
+	Machine string
 }
 
-// ParseTarget reads CLUSTER/NODE, CLUSTER/pod:NAME, CLUSTER/kvstore, "underlay" or "world".
+// ParseTarget reads CLUSTER/NODE, CLUSTER/pod:NAME, CLUSTER/kvstore, machine:NAME,
+// "underlay" or "world".
 func ParseTarget(s string) (Target, error) {
 	if s == underlayName {
 		return Target{}, nil
@@ -30,9 +33,13 @@ func ParseTarget(s string) (Target, error) {
 	if s == worldName {
 		return Target{Cluster: worldName}, nil
 	}
+	if name, ok := strings.CutPrefix(s, machinePrefix); ok && name != "" {
+		return Target{Machine: name}, nil
+	}
 	n, err := ParseNode(s)
 	if err != nil {
-		return Target{}, fmt.Errorf("invalid place %q: use CLUSTER/NODE, CLUSTER/pod:NAME, CLUSTER/kvstore, underlay or world", s)
+		return Target{}, fmt.Errorf("invalid place %q: use CLUSTER/NODE, CLUSTER/pod:NAME, CLUSTER/kvstore, "+
+			"machine:NAME, underlay or world", s)
 	}
 	t := Target{Cluster: n.Cluster, Node: n.Node}
 	if pod, ok := strings.CutPrefix(n.Node, "pod:"); ok {
@@ -45,6 +52,8 @@ func ParseTarget(s string) (Target, error) {
 
 func (t Target) String() string {
 	switch {
+	case t.Machine != "":
+		return machinePrefix + t.Machine
 	case t.Cluster == "":
 		return underlayName
 	case t.Cluster == worldName:
@@ -64,10 +73,15 @@ type place struct {
 	socket string // of the node's agent, if the target is a node
 	// kubeconfig of the cluster, if it has Kubernetes and the target is one of its machines.
 	kubeconfig string
+	// init is set on a bare machine, whose other namespaces are that process's.
+	init *Process
 }
 
 // environ is the environment of commands there.
 func (pl place) environ(l layout) []string {
+	if pl.init != nil {
+		return machineEnviron()
+	}
 	env := l.environ(pl.socket)
 	if pl.kubeconfig == "" {
 		return env
@@ -80,6 +94,8 @@ func (pl place) environ(l layout) []string {
 
 func (ex executor) find(s *State, t Target) (place, error) {
 	switch {
+	case t.Machine != "":
+		return findMachine(ex.layout, s, t.Machine)
 	case t.Cluster == "":
 		return place{netns: ex.underlayNS(), cgroup: s.cgroup(underlayName, "exec")}, nil
 	case t.Cluster == worldName:

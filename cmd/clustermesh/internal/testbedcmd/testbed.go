@@ -29,7 +29,7 @@ func NewTestbedCommand(e *cli.Env) *cobra.Command {
 		newTestbedPodCommand(), newTestbedExecCommand(),
 		newTestbedKillCommand(), newTestbedStartCommand(), newTestbedPartitionCommand(), newTestbedLossCommand(), newTestbedMTUCommand(),
 		newTestbedAddCommand(), newTestbedRemoveCommand(), newTestbedReplaceCommand(), newTestbedRebootCommand(),
-		newTestbedAgeCommand(), newTestbedDelayCommand(), newTestbedDelayLineCommand(),
+		newTestbedMachineCommand(), newTestbedAgeCommand(), newTestbedDelayCommand(), newTestbedDelayLineCommand(),
 		newTestbedFlapCommand(), newTestbedClockCommand(), newTestbedExpireCommand(), newTestbedRouterCommand(), newTestbedHealCommand(),
 		newTestbedScenarioCommand(e), newTestbedFailoverCommand(e), newTestbedScaleCommand(), newTestbedKubernetesCommand(), newTestbedForwardCommand(), newTestbedWorldCommand(), newTestbedEgressCommand(), newTestbedCNICommand(),
 		newTestbedServeCommand(), newTestbedLoadCommand())

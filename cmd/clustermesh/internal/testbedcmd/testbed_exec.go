@@ -27,6 +27,7 @@ func newTestbedExecCommand() *cobra.Command {
   CLUSTER/pod:NAME   a pod, including its Service load balancing
   CLUSTER/kvstore    a cluster's etcd host
   CLUSTER/vm         another machine in the subnet (aws, azure and calico networks)
+  machine:NAME       a bare machine from "testbed machine add", with its own files
   underlay           the node network, with one bridge port per node
   world              an external host (with --kubernetes)
 
