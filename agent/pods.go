@@ -9,6 +9,7 @@ import (
 	"causeway/agent/pods"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 )
 
@@ -35,6 +36,7 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 	cfg := pods.Config{
 		Tables: p.tables, Identities: p.identities.allocator, Node: p.node.info, Log: p.log,
 		File:         filepath.Join(p.cfg.StateDir, "endpoints.json"),
+		NamespaceDir: datapath.NamespaceDir(p.cfg.BPFFS),
 		Admit:        p.admit,
 		Away:         func() bool { return !p.store.etcd.Status().Connected },
 		Encrypted:    p.cfg.Encryption.Mode != identity.EncryptOff,

@@ -19,7 +19,7 @@ func Remove(pinDir string) error {
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("listing pinned links: %w", err)
 	}
-	errs := []error{removeAllFilters()}
+	errs := []error{PruneNamespaces(NamespaceDir(pinDir), nil), removeAllFilters()}
 	for _, e := range entries { // first, so that no program runs against deleted state
 		errs = append(errs, os.Remove(filepath.Join(links, e.Name())))
 	}

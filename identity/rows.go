@@ -243,6 +243,14 @@ type Endpoint struct {
 	// Claimed is the timestamp of the node's claim to the pod's IPs, as in
 	// [Address]. It never changes.
 	Claimed uint64 `json:"claimed,omitempty"`
+	// Forwarder is a forwarder's number on its node, and 0 for a pod. Forwards are
+	// its open ports.
+	Forwarder int       `json:"forwarder,omitempty"`
+	Forwards  []Forward `json:"forwards,omitempty"`
+	// Service is set for a server of the host. The endpoint is a backend of only
+	// that Service, whatever its selector, and only in the families of Serves.
+	Service string   `json:"service,omitempty"`
+	Serves  []Family `json:"serves,omitempty"`
 }
 
 // ID returns "namespace/name".

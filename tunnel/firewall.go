@@ -61,6 +61,7 @@ type Firewall struct {
 	chains    []chain
 	mark      []byte // see markOf
 	podLinks  string
+	openings  []opening
 	podCIDRs  []netip.Prefix
 	firstPort uint16
 	netns     *namespace
@@ -86,7 +87,7 @@ func NewFirewall(cfg FirewallConfig) (*Firewall, error) {
 	all := chains(cfg)
 	return &Firewall{
 		table: firewallTable, chains: all, mark: markOf(all), netns: space,
-		podLinks: cfg.PodLinks, podCIDRs: cfg.PodCIDRs, firstPort: cfg.firstPort,
+		podLinks: cfg.PodLinks, openings: podOpenings(cfg.PodLinks), podCIDRs: cfg.PodCIDRs, firstPort: cfg.firstPort,
 	}, nil
 }
 
@@ -115,6 +116,10 @@ func (f *Firewall) Keep(r *Repairs) error {
 // NAT mappings are preserved.
 func (f *Firewall) Ensure() error {
 	defer f.raiseConntrackLimits(tryOnly) // The rules load nf_conntrack. Keep reports a failure.
+	return f.ensureRules()
+}
+
+func (f *Firewall) ensureRules() error {
 	conn, err := f.open()
 	if err != nil {
 		return err
@@ -122,6 +127,14 @@ func (f *Firewall) Ensure() error {
 	if right, err := f.installed(conn); right || err != nil {
 		return err
 	}
+	if err := f.write(); err != nil {
+		return err
+	}
+	return f.openChains(conn)
+}
+
+// write replaces the table atomically.
+func (f *Firewall) write() error {
 	var change transaction
 	change.addTable(f.table) // so that the deletion cannot fail
 	change.deleteTable(f.table)
@@ -135,7 +148,7 @@ func (f *Firewall) Ensure() error {
 	if err := change.commit(f.netns); err != nil {
 		return fmt.Errorf("write nftables table inet %s: %w", f.table, explainNftables(err))
 	}
-	return f.allowForwarding(conn)
+	return nil
 }
 
 func (f *Firewall) open() (*nftables.Conn, error) {
@@ -151,8 +164,8 @@ func (f *Firewall) installed(conn *nftables.Conn) (bool, error) {
 	if complete, err := f.complete(conn); !complete || err != nil {
 		return false, err
 	}
-	closed, err := f.closedChains(conn)
-	return len(closed) == 0, err
+	missing, err := f.missingOpenings(conn)
+	return len(missing) == 0, err
 }
 
 func explainNftables(err error) error {
@@ -231,19 +244,24 @@ func chains(cfg FirewallConfig) []chain {
 		rules = append(rules,
 			slices.Concat(isFrom(cfg.PodLinks), isTo(prefix), []expr.Any{&expr.Verdict{Kind: expr.VerdictReturn}}))
 	}
+	rules = append(rules, masqueradeRules(cfg.PodLinks, cmp.Or(cfg.firstPort, firstPort))...)
+	return append(all, chain{
+		"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priorityBeforeSNAT, rules,
+	}, dropInvalid(cfg))
+}
+
+// masqueradeRules masquerades what arrives on links, with ports from first on.
+func masqueradeRules(links string, first uint16) (rules []rule) {
 	for _, protocol := range []byte{unix.IPPROTO_TCP, unix.IPPROTO_UDP} {
-		rules = append(rules, slices.Concat(isFrom(cfg.PodLinks), protocolIs(protocol), []expr.Any{
+		rules = append(rules, slices.Concat(isFrom(links), protocolIs(protocol), []expr.Any{
 			&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 0, Len: 2},
 			&expr.Cmp{Register: 1, Op: expr.CmpOpGte, Data: binaryutil.BigEndian.PutUint16(firstUnprivilegedPort)},
-			&expr.Immediate{Register: 1, Data: binaryutil.BigEndian.PutUint16(cmp.Or(cfg.firstPort, firstPort))},
+			&expr.Immediate{Register: 1, Data: binaryutil.BigEndian.PutUint16(first)},
 			&expr.Immediate{Register: 2, Data: binaryutil.BigEndian.PutUint16(lastPort)},
 			&expr.Masq{ToPorts: true, RegProtoMin: 1, RegProtoMax: 2},
 		}))
 	}
-	rules = append(rules, append(isFrom(cfg.PodLinks), &expr.Masq{}))
-	return append(all, chain{
-		"masquerade", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priorityBeforeSNAT, rules,
-	}, dropInvalid(cfg))
+	return append(rules, append(isFrom(links), &expr.Masq{}))
 }
 
 // dropInvalid drops the packets that should be masqueraded, but skip NAT because
@@ -323,7 +341,7 @@ func removeFirewall() error {
 	if err != nil {
 		return nil // The kernel has no nftables, so there is no table.
 	}
-	if err := removeForwarding(conn); err != nil {
+	if err := removeOpenings(conn, []opening{{chain: iptablesForward, comment: podComment}}); err != nil {
 		return err
 	}
 	return errors.Join(removeTable(conn, tables, firewallTable), removeTable(conn, tables, gatewayTable),

@@ -36,7 +36,17 @@ func currentNamespace() (*namespace, error) {
 func (n *namespace) run(f func() error) error {
 	done := make(chan error, 1)
 	go func() {
-		runtime.LockOSThread() // never unlocked: the thread ends with its goroutine
+		runtime.LockOSThread()
+		// A locked thread ends with its goroutine, except for the main thread, whose
+		// namespace /proc shows as the process's.
+		if own, err := netns.Get(); err == nil {
+			defer own.Close()
+			defer func() {
+				if netns.Set(own) == nil {
+					runtime.UnlockOSThread()
+				}
+			}()
+		}
 		if err := netns.Set(n.handle); err != nil {
 			done <- fmt.Errorf("entering the network namespace: %w", err)
 			return

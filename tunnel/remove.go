@@ -18,7 +18,7 @@ func Remove() error {
 	}
 	var errs []error
 	for _, link := range links {
-		if alias := link.Attrs().Alias; alias != deviceAlias && alias != wireGuardAlias {
+		if alias := link.Attrs().Alias; alias != deviceAlias && alias != wireGuardAlias && alias != forwarderAlias {
 			continue
 		}
 		if err := netlink.LinkDel(link); err != nil && !errors.Is(err, unix.ENODEV) {
@@ -28,7 +28,7 @@ func Remove() error {
 	for _, family := range []int{netlink.FAMILY_V4, netlink.FAMILY_V6} {
 		errs = append(errs, removeRouting(family))
 	}
-	return errors.Join(append(errs, removeFirewall(), removeSolicited())...)
+	return errors.Join(append(errs, removeFirewall(), ForwarderFirewall{}.Remove(), removeSolicited())...)
 }
 
 func removeRouting(family int) error {

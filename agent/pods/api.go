@@ -102,6 +102,9 @@ func (r *registry) setState(id string, state identity.EndpointState) (identity.E
 	if ep.Sandbox != "" {
 		return ep, api.Conflict("endpoint %s is a Kubernetes pod: its readiness comes from EndpointSlices", id)
 	}
+	if isForwarder(ep) {
+		return ep, api.Conflict("endpoint %s forwards to a server: its readiness comes from health checks", id)
+	}
 	ep.State = state
 	return ep, r.put(ep)
 }

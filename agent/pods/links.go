@@ -1,8 +1,7 @@
 package pods
 
 import (
-	"maps"
-	"slices"
+	"errors"
 
 	"causeway/datapath"
 	"causeway/identity"
@@ -34,7 +33,8 @@ func (r *registry) keepLinks(repair Repair) error {
 	wait.Notify(r.linksChanged)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.links.Keep(slices.Collect(maps.Values(r.byID)), repair)
+	pods, forwarders := r.byKind()
+	return errors.Join(r.links.Keep(pods, repair), keepForwarders(forwarders, r.cfg.forwarderFirewall(), repair))
 }
 
 // findLink returns a pod's interface, or false if it no longer exists.

@@ -28,6 +28,8 @@ type Config struct {
 	Node identity.Node
 	// File persists the pods across agent restarts.
 	File string
+	// NamespaceDir holds the forwarders' network namespaces.
+	NamespaceDir string
 	// Kubernetes provides the node's pods. It is nil outside Kubernetes.
 	Kubernetes kubernetes
 	// OutsideChain means that the container runtime never calls Causeway's CNI
@@ -48,8 +50,8 @@ type Config struct {
 }
 
 // Pods manages this node's pods. Each kind of pod has its own entry point:
-// addDeclared for the local API, sandboxes for a container runtime, and
-// discovery for pods that predate the agent. All of them call registry.connect.
+// addDeclared for the local API, sandboxes for a container runtime, discovery for
+// pods that predate the agent, and PutForwarder. All of them call registry.connect.
 type Pods struct {
 	cfg        Config
 	identities *identitySource

@@ -41,13 +41,17 @@ type registry struct {
 	// missingNetNS holds the endpoints whose namespace was missing when they were
 	// restored.
 	missingNetNS []identity.Endpoint
+	// forwarding holds the forwarders whose rules are known to match their Forwards.
+	forwarding map[string]bool
+	// savedForwarders is the content of their file.
+	savedForwarders []identity.Endpoint
 }
 
 func newRegistry(cfg Config, identities *identitySource, relabels *relabelQueue) *registry {
 	r := &registry{
 		cfg: cfg, links: kernelLinks{}, identities: identities, relabels: relabels,
-		linksChanged: make(chan struct{}, 1),
-		byID:         map[string]identity.Endpoint{}, pools: newAddressPools(cfg.Node.PodCIDRs),
+		linksChanged: make(chan struct{}, 1), forwarding: map[string]bool{},
+		byID: map[string]identity.Endpoint{}, pools: newAddressPools(cfg.Node.PodCIDRs),
 	}
 	if cfg.Node.Chained {
 		r.links = chainedLinks{}
@@ -95,7 +99,7 @@ func (r *registry) create(ep identity.Endpoint, setup linkSetup) (_ identity.End
 	r.pools.take(ep.Addresses())
 	if err := r.add(ep); err != nil {
 		r.forget(ep)
-		return ep, errors.Join(err, r.links.Delete(ep.HostLink))
+		return ep, errors.Join(err, r.deleteLinks(ep))
 	}
 	return ep, nil
 }
@@ -183,7 +187,7 @@ func (r *registry) disconnect(
 	}
 	r.forget(ep)
 	r.save()
-	err = errors.Join(r.removeRow(ep), r.links.Delete(ep.HostLink))
+	err = errors.Join(r.removeRow(ep), r.deleteLinks(ep))
 	r.mu.Unlock()
 	r.identities.release(ctx, ep.Labels)
 	return true, err

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"net/netip"
 	"os"
+	"reflect"
 	"slices"
 
 	"causeway/agent/statefile"
@@ -17,21 +18,33 @@ import (
 // Restore restores the previous agent's endpoints whose interfaces still exist.
 func (p *Pods) Restore() error { return p.registry.restoreAll() }
 
-func (r *registry) restoreAll() error {
-	data, err := os.ReadFile(r.cfg.File)
+func readEndpoints(file string) (saved []identity.Endpoint, err error) {
+	data, err := os.ReadFile(file)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil
+		return nil, nil
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(data, &saved); err != nil {
+		return nil, fmt.Errorf("%s is corrupt: %w; remove it to start without its endpoints", file, err)
+	}
+	return saved, nil
+}
+
+func (r *registry) restoreAll() error {
+	saved, err := readEndpoints(r.cfg.File)
+	forwarders, failed := readEndpoints(r.cfg.forwardersFile())
+	if err := errors.Join(err, failed); err != nil {
 		return err
 	}
-	var saved []identity.Endpoint
-	if err := json.Unmarshal(data, &saved); err != nil {
-		return fmt.Errorf("%s is corrupt: %w; remove it to start without its endpoints", r.cfg.File, err)
-	}
+	saved = append(saved, forwarders...)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, ep := range saved {
+		if isForwarder(ep) && (checkNetNS(ep.NetNS) != nil || len(r.addressOwners(ep.Addresses())) > 0) {
+			continue // after a reboot or a rollback; its owner creates it again
+		}
 		if !r.validAddress(ep.Address) {
 			r.cfg.Log.Warn("removed an endpoint whose address is no longer in this node's pod CIDRs; recreate the pod",
 				"endpoint", ep.ID(), "address", ep.Address)
@@ -45,7 +58,12 @@ func (r *registry) restoreAll() error {
 			r.cfg.Log.Info("endpoint was deleted while the agent was down", "endpoint", ep.ID(), "address", ep.Address)
 		}
 	}
-	r.save()
+	if err := r.pruneForwarders(); err != nil {
+		r.cfg.Log.Warn("failed to remove stale forwarders", "error", err)
+	}
+	if saved != nil {
+		r.save()
+	}
 	return nil
 }
 
@@ -121,13 +139,20 @@ func (r *registry) save() {
 }
 
 func (r *registry) write(to func(path string, data []byte) error) error {
-	saved := make([]identity.Endpoint, 0, len(r.byID))
-	for _, id := range slices.Sorted(maps.Keys(r.byID)) {
-		saved = append(saved, r.byID[id])
+	write := func(file string, endpoints []identity.Endpoint) error {
+		data, err := json.Marshal(endpoints)
+		if err != nil {
+			return err
+		}
+		return to(file, data)
 	}
-	data, err := json.Marshal(saved)
-	if err != nil {
-		return err
+	pods, forwarders := r.byKind()
+	var err error
+	if !reflect.DeepEqual(forwarders, r.savedForwarders) {
+		r.savedForwarders = forwarders
+		if err = write(r.cfg.forwardersFile(), forwarders); err != nil {
+			r.savedForwarders = []identity.Endpoint{} // equal to no result of byKind
+		}
 	}
-	return to(r.cfg.File, data)
+	return errors.Join(err, write(r.cfg.File, pods))
 }

@@ -65,13 +65,14 @@ const (
 	Flows        Area = "flows"
 	Matrix       Area = "matrix"       // every feature in every mode
 	Applications Area = "applications" // examples/, with the real programs
+	Hosts        Area = "hosts"        // VMs, containers and external servers as backends
 	PKI          Area = "pki"          // real Vault, cert-manager and SPIRE, which CI never runs
 )
 
 // Areas lists the areas in the order in which a release run takes them.
 var Areas = []Area{
 	Store, Mesh, Datapath, L7, Policy, Scenarios, Distance, Compat, Testbed, Large,
-	Kubernetes, ControlPlane, Install, Conformance, Gateway, Flows, Matrix, Applications, PKI,
+	Kubernetes, ControlPlane, Install, Conformance, Gateway, Flows, Matrix, Applications, Hosts, PKI,
 }
 
 // Default puts a test in the default tier. [Root] and [Tools] imply it.

@@ -63,6 +63,7 @@ var watched = map[string][]string{
 	"applications": {
 		"examples", "k8s", "controller", "clustermesh/peering", "agent/internal/workloads", "diagnose/connectivity",
 	},
+	"hosts":    {"agent/pods", "agent/services", "tunnel"},
 	"portable": {"cmd"},
 	"modules":  {"testbed/kubernetes", "deploy/package"},
 	"clients":  {"testbed/clients"},
