@@ -326,11 +326,13 @@ tasks:
     cmd: go generate ./...
 
   image:
-    desc: "Build the OCI image without a container engine"
+    desc: "Build or push the OCI image without a container engine"
     summary: |
       Builds a static binary, packs it into an otherwise empty image and prints the digest. The
       build is reproducible.
 
+      Push it for amd64 and arm64, with the credentials of docker, podman or skopeo:
+        go tool task image -- -push registry.example.com/causeway/clustermesh:v1
       An archive for "ctr images import" or "docker load":
         go tool task image -- -output causeway.tar -tag registry.example.com/causeway/clustermesh:v1
       A multi-architecture OCI layout:

@@ -1,11 +1,12 @@
-// Command image builds the clustermesh OCI image without a container engine. The
-// image contains only the static binary, and the build is bit-for-bit
-// reproducible.
+// Command image builds the clustermesh OCI image without a container engine, and
+// saves or pushes it. The image contains only the static binary, and the build is
+// bit-for-bit reproducible.
 package main
 
 import (
 	"archive/tar"
 	"bytes"
+	"cmp"
 	"debug/elf"
 	"flag"
 	"fmt"
@@ -38,56 +39,105 @@ const (
 var epoch = time.Unix(0, 0).UTC()
 
 func main() {
-	output := flag.String("output", "", "a new `DIRECTORY`, for an OCI layout of all architectures, or a FILE.tar for one, which \"ctr images import\" and \"docker load\" take (required)")
+	output := flag.String("output", "", "a new `DIRECTORY`, for an OCI layout of all architectures, or a FILE.tar for one, which \"ctr images import\" and \"docker load\" take")
+	push := flag.String("push", "", "push to `REGISTRY/REPOSITORY:TAG` instead of writing -output")
+	plainHTTP := flag.Bool("plain-http", false, "let -push use a registry without TLS")
 	tag := flag.String("tag", "causeway/clustermesh:dev", "the image's `NAME` in FILE.tar")
-	arch := flag.String("arch", runtime.GOARCH, "`ARCHITECTURES`, as in amd64,arm64")
+	arch := flag.String("arch", "", "`ARCHITECTURES` (default: amd64,arm64 if -push builds the binary, otherwise this machine's)")
 	source := flag.String("source", "./cmd/clustermesh", "the program's `PACKAGE`")
 	binary := flag.String("binary", "", "a static binary `FILE` to pack instead of building one")
 	label := flag.String("version", version.Development, "the `VERSION` of that binary, for the image's label")
 	flag.Parse()
-	if *output == "" || flag.NArg() > 0 {
+	if (*output == "") == (*push == "") || flag.NArg() > 0 {
+		fmt.Fprintln(os.Stderr, "image: specify either -push or -output, and no arguments")
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := run(*output, *tag, contents{*source, *binary, *label}, strings.Split(*arch, ",")); err != nil {
+	if *push != "" && *binary == "" {
+		*arch = cmp.Or(*arch, "amd64,arm64")
+	}
+	c := contents{*source, *binary, *label, strings.Split(cmp.Or(*arch, runtime.GOARCH), ",")}
+	var err error
+	if *push != "" {
+		err = c.publish(*push, *plainHTTP)
+	} else {
+		err = c.save(*output, *tag)
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, "image:", err)
 		os.Exit(1)
 	}
 }
 
 // contents selects an image's binary: a file, or else a package to build.
-type contents struct{ source, binary, version string }
+type contents struct {
+	source, binary, version string
+	architectures           []string
+}
 
-func run(output, tag string, c contents, architectures []string) error {
-	if c.binary != "" && len(architectures) != 1 {
-		return fmt.Errorf("-binary has one architecture, but -arch names %d", len(architectures))
-	}
-	work, err := os.MkdirTemp("", "causeway-image")
+func (c contents) save(output, tag string) error {
+	images, err := c.images()
 	if err != nil {
 		return err
 	}
-	defer os.RemoveAll(work)
-	images := map[string]v1.Image{}
-	for _, arch := range architectures {
-		file := filepath.Join(work, arch)
-		if c.binary != "" {
-			file, err = c.binary, checkStatic(c.binary)
-		} else {
-			err = build(c.source, arch, file)
-		}
-		if err != nil {
-			return err
-		}
-		if images[arch], err = pack(file, arch, c.version); err != nil {
-			return err
-		}
-	}
-	digest, err := write(output, tag, architectures, images)
+	digest, err := write(output, tag, c.architectures, images)
 	if err != nil {
 		return err
 	}
 	fmt.Println(digest)
 	return nil
+}
+
+// publish prints only the image's name on stdout, for a shell to capture.
+func (c contents) publish(tag string, plainHTTP bool) error {
+	to, err := parseDestination(tag, plainHTTP)
+	if err != nil {
+		return err
+	}
+	if err := to.checkAccess(); err != nil {
+		return err
+	}
+	images, err := c.images()
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(os.Stderr, "pushing", tag)
+	image, err := to.push(indexOf(c.architectures, images))
+	if err != nil {
+		return err
+	}
+	fmt.Println(image)
+	fmt.Fprintln(os.Stderr, "next: clustermesh install --context CONTEXT --image", image)
+	return nil
+}
+
+// images returns an image for each architecture.
+func (c contents) images() (map[string]v1.Image, error) {
+	if c.binary != "" && len(c.architectures) != 1 {
+		return nil, fmt.Errorf("-binary has one architecture, but -arch names %d", len(c.architectures))
+	}
+	work, err := os.MkdirTemp("", "causeway-image")
+	if err != nil {
+		return nil, err
+	}
+	defer os.RemoveAll(work)
+	images := map[string]v1.Image{}
+	for _, arch := range c.architectures {
+		file := filepath.Join(work, arch)
+		if c.binary != "" {
+			file, err = c.binary, checkBinary(c.binary, arch)
+		} else {
+			fmt.Fprintf(os.Stderr, "building for linux/%s\n", arch)
+			err = build(c.source, arch, file)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if images[arch], err = pack(file, arch, c.version); err != nil {
+			return nil, err
+		}
+	}
+	return images, nil
 }
 
 // build compiles a static binary for an architecture.
@@ -99,16 +149,21 @@ func build(source, arch, file string) error {
 	if err := cmd.Run(); err != nil {
 		return fmt.Errorf("building %s for %s: %w", source, arch, err)
 	}
-	return checkStatic(file)
+	return checkBinary(file, arch)
 }
 
-// checkStatic rejects a dynamically linked binary, since the image has no loader.
-func checkStatic(file string) error {
+var machines = map[string]elf.Machine{"amd64": elf.EM_X86_64, "arm64": elf.EM_AARCH64}
+
+// checkBinary rejects a binary that would not run in an architecture's image.
+func checkBinary(file, arch string) error {
 	f, err := elf.Open(file)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
+	if want, known := machines[arch]; known && f.Machine != want {
+		return fmt.Errorf("%s is not built for %s: set -arch to its architecture", file, arch)
+	}
 	for _, p := range f.Progs {
 		if p.Type == elf.PT_INTERP {
 			return fmt.Errorf("%s is linked dynamically, but the image has no loader", file)
@@ -119,11 +174,11 @@ func checkStatic(file string) error {
 
 // pack builds an image from a binary.
 func pack(file, arch, version string) (v1.Image, error) {
+	content, err := archive(file)
+	if err != nil {
+		return nil, err
+	}
 	layer, err := tarball.LayerFromOpener(func() (io.ReadCloser, error) {
-		content, err := archive(file)
-		if err != nil {
-			return nil, err
-		}
 		return io.NopCloser(bytes.NewReader(content)), nil
 	}, tarball.WithMediaType(types.OCILayer))
 	if err != nil {
@@ -205,14 +260,19 @@ func write(output, tag string, architectures []string, images map[string]v1.Imag
 	if entries, err := os.ReadDir(output); err == nil && len(entries) > 0 {
 		return v1.Hash{}, fmt.Errorf("%s exists and is not empty: specify a new directory", output)
 	}
+	index := indexOf(architectures, images)
+	if _, err := layout.Write(output, index); err != nil {
+		return v1.Hash{}, err
+	}
+	return index.Digest()
+}
+
+func indexOf(architectures []string, images map[string]v1.Image) v1.ImageIndex {
 	index := mutate.IndexMediaType(empty.Index, types.OCIImageIndex)
 	for _, arch := range architectures {
 		index = mutate.AppendManifests(index, mutate.IndexAddendum{
 			Add: images[arch], Descriptor: v1.Descriptor{Platform: &v1.Platform{OS: "linux", Architecture: arch}},
 		})
 	}
-	if _, err := layout.Write(output, index); err != nil {
-		return v1.Hash{}, err
-	}
-	return index.Digest()
+	return index
 }

@@ -25,7 +25,7 @@ var All = slices.Concat([]Option{
 	{Flag: "image", Value: "image", Since: "0.1.0", Schema: optional(ImagePattern),
 		Usage: "container `IMAGE` for all of Causeway's pods (default for install: " +
 			DefaultImage + ":" + version.ImageTag() + ")",
-		Doc: "Image for all of Causeway's pods. Default: " + DefaultImage + ", tagged with the chart's appVersion"},
+		Doc: "Image for all of Causeway's pods. Default: " + DefaultImage + ", tagged with the chart's appVersion, which nodes never pull"},
 	{Flag: "image-pull-secrets", Value: "imagePullSecrets", Since: "0.3.0",
 		Schema: ArrayOf(OnlyKeys(Schema{"name": Matching(secretPattern)})),
 		Usage:  "`SECRETS` in Causeway's namespace for pulling the image",

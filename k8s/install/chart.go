@@ -84,6 +84,7 @@ func placeholderValues() (values, []replacement) {
 		{regexp.MustCompile(`"x-clusterName-x"`), "{{ " + clusterName + " | quote }}"},
 		{regexp.MustCompile(`"x-logLevel-x"`), "{{ .Values.logLevel | quote }}"},
 		{regexp.MustCompile(`"x-encryption-x"`), `{{ include "causeway.encryption" . | quote }}`},
+		pullPolicyReplacement(),
 		replaceWhole("x-image-x", `include "causeway.image" .`), replaceWhole("x-namespace-x", ".Release.Namespace"),
 		replacePart("x-clusterName-x", clusterName),
 		replacePart("x-clusterID-x", "int .Values.clusterID"), replacePart("x-namespace-x", ".Release.Namespace"),

@@ -132,6 +132,9 @@ func containerReason(s *corev1.ContainerStatus) string {
 			why += ": " + tail(text)
 		}
 		return why
+	case w != nil && w.Reason == reasonNeverPull:
+		return "the image " + s.Image + " is neither published nor on the node: " +
+			"push one with go tool task image, and set --image"
 	case w != nil && w.Reason != "ContainerCreating" && w.Reason != "PodInitializing":
 		return strings.TrimSuffix(w.Reason+": "+tail(w.Message), ": ")
 	}

@@ -110,6 +110,6 @@ func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (strin
 }
 
 func cannotPull(s corev1.ContainerStatus) bool {
-	return s.State.Waiting != nil &&
-		slices.Contains([]string{"ErrImagePull", "ImagePullBackOff", "InvalidImageName"}, s.State.Waiting.Reason)
+	return s.State.Waiting != nil && slices.Contains(
+		[]string{"ErrImagePull", reasonNeverPull, "ImagePullBackOff", "InvalidImageName"}, s.State.Waiting.Reason)
 }

@@ -45,6 +45,7 @@ var workloadOf = map[string]string{
 // customize applies the user's settings to a component's pod. The chart does
 // the same in workloadActions.
 func (v values) customize(component string, pod *corev1.PodSpec) {
+	setPullPolicy(pod)
 	for _, name := range v.pullSecrets {
 		pod.ImagePullSecrets = append(pod.ImagePullSecrets, corev1.LocalObjectReference{Name: name})
 	}

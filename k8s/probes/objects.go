@@ -45,8 +45,9 @@ func (c *Cluster) pod(role, image string, nodes []corev1.Node) *corev1.Pod {
 				SeccompProfile: &corev1.SeccompProfile{Type: corev1.SeccompProfileTypeRuntimeDefault},
 			},
 			Containers: []corev1.Container{{
-				Name: containerName, Image: image, Command: []string{install.Program},
-				Args: []string{"connectivity", "serve", c.plan.Namespace + "/" + name},
+				Name: containerName, Image: image, ImagePullPolicy: install.PullPolicy(image),
+				Command: []string{install.Program},
+				Args:    []string{"connectivity", "serve", c.plan.Namespace + "/" + name},
 				ReadinessProbe: &corev1.Probe{
 					ProbeHandler: corev1.ProbeHandler{
 						TCPSocket: &corev1.TCPSocketAction{Port: intstr.FromInt32(probe.Port)},

@@ -61,7 +61,7 @@ var watched = map[string][]string{
 		"agent/internal/flows",
 	},
 	"applications": {
-		"examples", "k8s", "controller", "clustermesh/peering", "agent/internal/workloads", "diagnose/connectivity",
+		"examples", "docs/guide", "deploy/image", "k8s", "controller", "clustermesh/peering", "agent/internal/workloads", "diagnose/connectivity",
 	},
 	"hosts":    {"agent/pods", "agent/services", "tunnel"},
 	"portable": {"cmd"},

@@ -1,0 +1,46 @@
+package install
+
+import (
+	"strings"
+	"testing"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+func TestNodesNeverPullTheDefaultImage(t *testing.T) {
+	for image, never := range map[string]bool{
+		"causeway/clustermesh":                         true,
+		"causeway/clustermesh:v0.4.0":                  true,
+		"causeway/clustermesh:v1@sha256:0":             false,
+		"docker.io/causeway/clustermesh:v1":            false,
+		"registry.example.com/causeway/clustermesh:v1": false,
+	} {
+		o := testOptions()
+		o.Image, o.Gateway.Enabled = image, true
+		objects, err := Objects(o)
+		if err != nil {
+			t.Fatal(err)
+		}
+		chart, err := renderWith(t, o, "clustersetDNS: {enabled: true}")
+		if err != nil {
+			t.Fatal(err)
+		}
+		for name, all := range map[string]any{"CLI": objects, "chart": chart, "uninstall": o.values().undo(true)} {
+			text := jsonText(all)
+			containers, want := strings.Count(text, `"image":"`+image+`"`), 0
+			if never {
+				want = containers
+			}
+			if got := strings.Count(text, `"imagePullPolicy":"Never"`); got != want || containers < 3 {
+				t.Errorf("%s, %s: %d of %d containers never pull, want %d", image, name, got, containers, want)
+			}
+		}
+	}
+}
+
+func TestMissingDefaultImageNamesTheFlag(t *testing.T) {
+	pods := decoded[[]corev1.Pod](t, `[{status: {containerStatuses: [{state: {waiting: {reason: ErrImageNeverPull}}}]}}]`)
+	if got := reasons(pods, nil); !strings.Contains(got, "--image") {
+		t.Errorf("got %q, want a reason that names --image", got)
+	}
+}
