@@ -258,10 +258,10 @@ func TestSearchTermsFindTheirPage(t *testing.T) {
 		"NAT":      "nat.md",
 		"quorum":   "operate.md",
 		"rollback": "upgrade.md",
-		"canary":   "canary.md",
+		"canary":   "../guide/canary.md",
 		"latency":  "performance.md",
 	} {
-		if !regexp.MustCompile(`(?i)\b` + term + `s?\b`).MatchString(texts["docs/use/"+page]) {
+		if !regexp.MustCompile(`(?i)\b` + term + `s?\b`).MatchString(texts[filepath.Join("docs/use", page)]) {
 			t.Errorf("docs/use/%s does not mention %q", page, term)
 		}
 	}

@@ -1,5 +1,5 @@
 # A server that responds with its pod's name, and the two ways in which Traefik
-# can reach it in every cluster. See docs/use/traefik.md.
+# can reach it in every cluster. See docs/guide/traefik.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: hello}

@@ -1,5 +1,5 @@
 # Traefik as an ingress controller, reachable only inside the cluster.
-# See docs/use/traefik.md.
+# See docs/guide/traefik.md.
 apiVersion: v1
 kind: Namespace
 metadata: {name: example-traefik}

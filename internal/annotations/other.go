@@ -7,7 +7,7 @@ var policies = []string{
 var otherGroups = []Group{
 	{ID: "policy", On: policies, Rows: []Row{
 		{Names: "causeway.io/audit", Since: "0.2.0", Values: "`\"true\"`, `\"false\"` (default)",
-			Meaning: "Count denials [without enforcing them](default-deny.md)"},
+			Meaning: "Count denials [without enforcing them](../guide/default-deny.md)"},
 		{Names: "causeway.io/share", Since: "0.2.0", Values: "Cluster names, separated by commas, or `*`",
 			Meaning: "[Share the policy](policy.md#shared-policies) with those peers"},
 		{Names: "causeway.io/tls-inspection", Since: "0.3.0", Added: map[string]string{"all": "0.4.0"},

@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -117,7 +116,7 @@ func (a appsBed) await(what string, check func() error) {
 }
 
 // follow runs a page's first code block that has all of the texts. If the block
-// has prompts, its other lines must be in the output, with "…" for any text.
+// has prompts, its other lines must be in the output: see matchOutput.
 func (a appsBed) follow(page string, texts ...string) error {
 	a.Helper()
 	blocks := codeBlock.FindAllStringSubmatch(readPage(a.T, page), -1)
@@ -137,12 +136,7 @@ func (a appsBed) follow(page string, texts ...string) error {
 		}
 	}
 	out, err := a.shell(script)
-	for _, line := range want {
-		if !regexp.MustCompile(strings.ReplaceAll(regexp.QuoteMeta(line), "…", ".*")).Match(out) {
-			err = errors.Join(err, fmt.Errorf("the output lacks %q", line))
-		}
-	}
-	if err != nil {
+	if err = errors.Join(err, matchOutput(string(out), want)); err != nil {
 		return fmt.Errorf("%s%s%w", script, out, err)
 	}
 	a.Logf("%s%s", script, out)

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	traefikPage = "../../docs/use/traefik.md"
+	traefikPage = "../../docs/guide/traefik.md"
 	traefikURL  = "http://traefik.example-traefik/"
 	// The example's Services, and their paths.
 	viaClusterIP, viaSlices = "by-cluster-ip", "by-slices"

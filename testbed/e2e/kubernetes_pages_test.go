@@ -46,13 +46,8 @@ var yamlBlock = regexp.MustCompile("(?s)```yaml\n(.*?)```")
 
 // applyGatewayPage creates the gateway page's prerequisites, and has the API
 // server validate its manifests. The returned function removes the CRDs.
-func (k *kube) applyGatewayPage(home string) (undo func()) {
+func (k *kube) applyGatewayPage() (undo func()) {
 	k.Helper()
-	for _, suffix := range []string{".crt", ".key"} {
-		if err := os.Symlink(filepath.Join("east-pki", "ca"+suffix), filepath.Join(home, "tls"+suffix)); err != nil {
-			k.Fatal(err)
-		}
-	}
 	withCRDs := func(args ...string) {
 		if _, err := k.try(string(install.GatewayCRDs()), append(args, "--context", "east", "-f", "-")...); err != nil {
 			k.Fatal(err)
@@ -83,7 +78,7 @@ func (k *kube) tryKubectlOfPages() {
 	for _, cluster := range []string{"east", "west"} {
 		k.kubectl("--context", cluster, "apply", "-f", filepath.Join(home, "closed.yaml"))
 	}
-	defer k.applyGatewayPage(home)()
+	defer k.applyGatewayPage()()
 	// A later check expects no Service in the namespace.
 	defer k.kubectl("--context", "east", "-n", "causeway-system", "delete", "service", "causeway-dns")
 	pages, err := filepath.Glob("../../docs/use/*.md")

@@ -1,0 +1,12 @@
+# A mistake to diagnose: the pods listen on port 8080.
+# See docs/guide/diagnose.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: cart
+  namespace: shop
+  annotations:
+    service.cilium.io/global: "true"
+spec:
+  selector: {app: cart}
+  ports: [{name: http, port: 80, targetPort: 8081}]

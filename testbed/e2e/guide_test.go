@@ -1,0 +1,180 @@
+package e2e
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/internal/dev/testenv"
+	"causeway/testbed"
+)
+
+// guidePage names a page of docs/guide, and the files that its commands must use.
+type guidePage struct {
+	name     string
+	examples []string
+}
+
+var (
+	// The tasks depend on these pages, so they are undone last.
+	guideSetup = []guidePage{
+		{name: "install"},
+		{name: "connect"},
+		{"share", []string{"examples/shop/app.yaml", "examples/shop/global.yaml", "examples/shop/requests.sh"}},
+	}
+	guideTasks = []guidePage{
+		{"failover", []string{"examples/shop/failover.yaml"}},
+		{"canary", []string{"examples/shop/canary.yaml"}},
+		{"l7", []string{"examples/shop/l7.yaml"}},
+		{"default-deny", []string{"examples/shop/policy.yaml"}},
+		{"gateway", []string{"examples/shop/gateway.yaml"}},
+		{name: "scope"},
+		{name: "drain"},
+		{"diagnose", []string{"examples/shop/wrong-port.yaml"}},
+		{name: "upgrade"},
+		{name: "backup"},
+	}
+)
+
+// TestKubernetesGuide types every command with a prompt on the guide's task pages.
+func TestKubernetesGuide(t *testing.T) {
+	testenv.Release(t, testenv.Applications)
+	testenv.Bed(t)
+	testenv.Tools(t, "curl", "openssl")
+	parallel(t)
+	a := appsBed{checkout: t.TempDir(), kube: bareBed(t, 1, testbed.NetworkCNI)}
+	a.noError(os.CopyFS(filepath.Join(a.checkout, "examples"), os.DirFS("../../examples")))
+	shell := &guideShell{
+		// The reader's machine is outside the clusters.
+		preamble: fmt.Sprintf("curl() { clustermesh --dir %q testbed exec world -- curl \"$@\"; }\n", a.bed.Dir()),
+		places:   strings.NewReplacer("192.0.2.128/28", "198.19.1.16/28", "tls.crt", filepath.Join(a.checkout, "tls.crt")),
+	}
+	for _, page := range guideSetup {
+		steps, _ := page.read(t)
+		if a.part(page.name, func(a appsBed) { shell.follow(a, steps) }); shell.failed {
+			t.FailNow()
+		}
+	}
+	for _, command := range commandsIn(t, readPage(t, "../../README.md")) {
+		if strings.HasPrefix(command, "clustermesh ") && !slices.Contains(shell.history, command) {
+			t.Errorf("the guide lacks the README's command %s", command)
+		}
+	}
+	for _, page := range guideTasks {
+		steps, undo := page.read(t)
+		a.part(page.name, func(a appsBed) { shell.follow(a, steps+undo) })
+	}
+	for _, page := range slices.Backward(guideSetup) {
+		_, undo := page.read(t)
+		a.part("undo "+page.name, func(a appsBed) { shell.follow(a, undo) })
+	}
+}
+
+// read also checks that the page's YAML is quoted from its examples.
+func (p guidePage) read(t *testing.T) (steps, undo string) {
+	steps, undo, _ = strings.Cut(readPage(t, "../../docs/guide/"+p.name+".md"), "\n## Undo\n")
+	var files string
+	for _, file := range p.examples {
+		files += readPage(t, "../../"+file)
+		if !strings.Contains(steps, " "+file) {
+			t.Errorf("no command of %s uses %s", p.name, file)
+		}
+	}
+	for _, block := range yamlBlock.FindAllStringSubmatch(steps, -1) {
+		if err := matchOutput(files, strings.Split(block[1], "\n")); err != nil {
+			t.Errorf("the examples of %s: %v", p.name, err)
+		}
+	}
+	return steps, undo
+}
+
+// guideShell keeps a reader's variables from one command to the next.
+type guideShell struct {
+	preamble string
+	places   *strings.Replacer
+	history  []string
+	// failed is set once a command has exited with an unexpected error.
+	failed bool
+}
+
+var (
+	shellAssignment = regexp.MustCompile(`^([A-Z]+)=`)
+	// These only read, so they are repeated until a change has propagated.
+	guideQuery = regexp.MustCompile(
+		`requests\.sh|curl |clustermesh (status|observe|troubleshoot|service list|policy|peers (west )?--)`)
+	// A command that prints this exits with an error.
+	guideFailure = regexp.MustCompile(`^(curl: \(28\)|cause:)`)
+)
+
+func (s *guideShell) follow(a appsBed, text string) {
+	for _, block := range codeBlock.FindAllStringSubmatch(text, -1) {
+		for _, prompted := range strings.Split("\n"+block[1], "\n$ ")[1:] {
+			lines := strings.Split(strings.TrimSpace(prompted), "\n")
+			command := lines[0]
+			s.history = append(s.history, command)
+			switch variable := shellAssignment.FindStringSubmatch(command); {
+			case strings.HasPrefix(command, "go build "): // All tests share the binary.
+			case strings.HasPrefix(command, "IMAGE="): // See TestPushOfTheREADME.
+				s.preamble += fmt.Sprintf("IMAGE=registry.example.com/causeway/clustermesh@sha256:%x\n",
+					sha256.Sum256([]byte(command)))
+			case variable != nil:
+				s.preamble += s.enter(a, command+"; declare -p "+variable[1], nil)
+			default:
+				s.enter(a, command, lines[1:])
+			}
+		}
+	}
+}
+
+// enter returns a command's output, or reports a failure and returns "".
+func (s *guideShell) enter(a appsBed, command string, want []string) string {
+	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
+	defer cancel()
+	for began, wait := time.Now(), newPollBackoff(); ; {
+		out, exit := a.shell(s.preamble + s.places.Replace(command))
+		if slices.ContainsFunc(want, guideFailure.MatchString) {
+			exit = nil
+		}
+		err := errors.Join(exit, matchOutput(string(out), want))
+		if err == nil {
+			a.Logf("$ %s (%.1f s)\n%s", command, time.Since(began).Seconds(), out)
+			return string(out)
+		}
+		if !guideQuery.MatchString(command) || wait.pause(ctx) != nil {
+			s.failed = s.failed || exit != nil
+			a.Errorf("$ %s\n%sfailed: %v", command, out, err)
+			return ""
+		}
+	}
+}
+
+var roughCount = regexp.MustCompile(`^~\d+`)
+
+// matchOutput looks for each of a page's lines in a text. Spacing may differ, "…"
+// is any text, and a leading "~50" is a count within 15 of that.
+func matchOutput(text string, lines []string) (err error) {
+	for _, line := range lines {
+		pattern := strings.Join(strings.Fields(regexp.QuoteMeta(line)), " +")
+		pattern = roughCount.ReplaceAllStringFunc(pattern, func(rough string) string {
+			n, _ := strconv.Atoi(rough[1:]) // It has only digits.
+			var counts []string
+			for i := max(1, n-15); i <= n+15; i++ {
+				counts = append(counts, strconv.Itoa(i))
+			}
+			return `\b(` + strings.Join(counts, "|") + ")"
+		})
+		if !regexp.MustCompile(strings.ReplaceAll(pattern, "…", ".*")).MatchString(text) {
+			err = errors.Join(err, fmt.Errorf("no line is like %q", line))
+		}
+	}
+	return err
+}
