@@ -129,6 +129,9 @@ func (c *Config) check() error {
 	if err := c.GlobalDNS.Check(); err != nil {
 		return err
 	}
+	if err := c.HostDNS.check(c.Kubernetes.Enabled()); err != nil {
+		return err
+	}
 	if err := c.checkTransit(); err != nil {
 		return fmt.Errorf("transit: %w", err)
 	}

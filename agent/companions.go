@@ -51,8 +51,8 @@ type companionsPart struct {
 	cfg *Config
 	log *slog.Logger
 
-	proxy, gateway, wireGuard, transit, dns *companion.Group
-	all                                     []*companion.Group
+	proxy, gateway, wireGuard, transit, dns, hostDNS *companion.Group
+	all                                              []*companion.Group
 }
 
 func (p *companionsPart) Start(_ context.Context, r *runner) error {
@@ -72,6 +72,13 @@ func (p *companionsPart) Start(_ context.Context, r *runner) error {
 	p.proxy, p.gateway = add("proxy", c.Proxy.Cgroup), add("gateway", gatewayCgroup)
 	p.wireGuard = add("wireguard", c.Encryption.Cgroup)
 	p.transit, p.dns = add("transit", c.Transit.Cgroup), add("dns", c.GlobalDNS.Cgroup)
+	if c.HostDNS.Enabled {
+		var cgroup string
+		if c.Encryption.Cgroup != "" {
+			cgroup = filepath.Join(filepath.Dir(c.Encryption.Cgroup), hostDNSName)
+		}
+		p.hostDNS = add(hostDNSName, cgroup)
+	}
 	if noMemory, noCPU := p.without("memory"), p.without("cpu"); noMemory+noCPU != "" {
 		p.log.Info("the kernel does not enforce the limits of companions that lack a cgroup v2 controller",
 			"withoutMemory", noMemory, "withoutCPU", noCPU)

@@ -57,6 +57,8 @@ type Config struct {
 	Transit TransitConfig `json:"transit,omitzero"`
 	// The authoritative DNS server for host names that several clusters serve.
 	GlobalDNS GlobalDNSConfig `json:"globalDNS,omitzero"`
+	// [Service names](host-dns.md) on a host without Kubernetes.
+	HostDNS HostDNSConfig `json:"hostDNS,omitzero"`
 	// The L7 proxy process.
 	Proxy ProxyConfig `json:"proxy,omitzero"`
 	// Limits of the processes that outlive the agent: the L7 proxy, the gateway

@@ -16,6 +16,7 @@ import (
 	"causeway/agent/internal/workloads"
 	"causeway/datapath"
 	"causeway/datapath/bigtcp"
+	"causeway/k8s/cni"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"
 )
@@ -38,6 +39,12 @@ func LeaveNode() error {
 		return errors.New(
 			"an agent is running on this node: stop it first, because it depends on the state to be removed")
 	}
+	if err := removeHostDNS(context.Background(), filepath.Join(defaultStateDir, hostDNSName)); err != nil {
+		return err
+	}
+	if err := cni.RemoveNetworks(); err != nil {
+		return fmt.Errorf("remove the containers' networks: %w", err)
+	}
 	// Routes and rules go first. Without the programs, they would keep the
 	// addresses of L7 Services from kube-proxy.
 	if err := errors.Join(tunnel.Remove(), datapath.Remove(defaultBPFFS), bigtcp.Remove()); err != nil {
@@ -53,7 +60,7 @@ func LeaveNode() error {
 	if err := os.RemoveAll((&Config{StateDir: defaultStateDir}).lastKnownDir()); err != nil {
 		return fmt.Errorf("remove the mesh's last known state: %w", err)
 	}
-	if err := stopCompanions(companionCgroup, "proxy", "wireguard", "transit"); err != nil {
+	if err := stopCompanions(companionCgroup, "proxy", "wireguard", "transit", hostDNSName); err != nil {
 		return fmt.Errorf("stop the proxies and tunnel processes: %w", err)
 	}
 	if err := RemoveSVIDs(); err != nil {

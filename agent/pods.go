@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 
 	"causeway/agent/api"
+	"causeway/agent/hostdns"
 	"causeway/agent/pods"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
@@ -41,6 +42,13 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 		Away:         func() bool { return !p.store.etcd.Status().Connected },
 		Encrypted:    p.cfg.Encryption.Mode != identity.EncryptOff,
 		OutsideChain: p.cilium.primary,
+	}
+	if h := p.cfg.HostDNS; h.Enabled {
+		cfg.DNS = func(namespace string) *api.ContainerDNS {
+			return &api.ContainerDNS{
+				Server: hostdns.ContainerAddress(p.node.info), Search: hostdns.SearchDomains(namespace, h.domain()),
+			}
+		}
 	}
 	if p.boot.gate != nil {
 		cfg.AdmitUnattached = p.admitUnattached

@@ -241,6 +241,10 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			cfg: cfg, log: log, tables: tables, store: &store, kubernetes: &kubernetes, companions: &companions,
 			gossip: &gossip,
 		}),
+		&hostDNSPart{
+			cfg: cfg, log: log, tables: tables, store: &store, companions: &companions, node: &node,
+			services: &services,
+		},
 		&dnsDelegationPart{cfg: cfg, tables: tables, globalDNS: &globalDNS},
 		&rosterPart{cfg: cfg, log: log, roster: roster, store: &store, peers: &peers},
 		&transitConfigPart{

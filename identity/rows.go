@@ -230,6 +230,8 @@ type Endpoint struct {
 	// pod UID. Both are empty for pods created through the local API.
 	Sandbox string `json:"sandbox,omitempty"`
 	UID     string `json:"uid,omitempty"`
+	// Network is the CNI network of a container that is not a Kubernetes pod.
+	Network string `json:"network,omitempty"`
 	// Workload is KIND/NAME of the Kubernetes controller that owns the pod, if any.
 	Workload string `json:"workload,omitempty"`
 	// Interface is the interface name inside the pod. Empty means "eth0".

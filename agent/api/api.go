@@ -73,6 +73,9 @@ type EndpointRequest struct {
 	// existing sandbox with the same pod name is replaced, and the request is
 	// idempotent.
 	Sandbox string `json:"sandbox,omitempty"`
+	// Network is the CNI network of a container that is not a Kubernetes pod. It needs
+	// Sandbox, and allows Labels. Agents on Kubernetes reject it.
+	Network string `json:"network,omitempty"`
 	// UID is the optional Kubernetes pod UID, used with Sandbox to distinguish
 	// pods with the same name.
 	UID string `json:"uid,omitempty"`
@@ -89,6 +92,16 @@ type CNI struct {
 	Ready bool `json:"ready"`
 	// Reason explains why the agent is not ready.
 	Reason string `json:"reason,omitempty"`
+	// Containers is true if the agent connects containers instead of Kubernetes pods,
+	// and DNS if it gives them Service names.
+	Containers bool `json:"containers,omitempty"`
+	DNS        bool `json:"dns,omitempty"`
+}
+
+// ContainerDNS is a container's resolver configuration.
+type ContainerDNS struct {
+	Server netip.Addr `json:"server"`
+	Search []string   `json:"search"`
 }
 
 // EndpointPatch changes an endpoint's state.
@@ -115,6 +128,8 @@ type (
 		// Gateways are the next hops of the pod's default routes, one per pod IP.
 		// They are set in the response to an EndpointRequest.
 		Gateways []netip.Addr `json:"gateways,omitempty"`
+		// DNS is set in the response for a container, if the host has Service names.
+		DNS *ContainerDNS `json:"dns,omitempty"`
 	}
 	Identity struct {
 		identity.Identity

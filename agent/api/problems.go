@@ -23,6 +23,7 @@ const (
 	ProblemGateway       = "gateway"
 	ProblemGlobalDNS     = "global-dns"
 	ProblemGossip        = "gossip-unhealthy"
+	ProblemHostDNS       = "host-dns"
 	ProblemImport        = "import-failed"
 	ProblemKubernetes    = "kubernetes-api"
 	ProblemL7Proxy       = "l7-proxy"

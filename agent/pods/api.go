@@ -17,7 +17,10 @@ import (
 func (p *Pods) Handle(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+api.PathCNI, func(w http.ResponseWriter, _ *http.Request) {
 		reason := p.sandboxes.notReadyReason()
-		api.Answer(w, api.CNI{Ready: reason == "", Reason: reason}, nil)
+		api.Answer(w, api.CNI{
+			Ready: reason == "", Reason: reason,
+			Containers: p.cfg.Kubernetes == nil && !p.cfg.Node.Chained, DNS: p.cfg.DNS != nil,
+		}, nil)
 	})
 	mux.HandleFunc("POST "+api.PathEndpoints, p.post)
 	mux.HandleFunc("PATCH "+api.PathEndpoints+"/{namespace}/{name}", p.patch)
@@ -36,6 +39,9 @@ func (p *Pods) post(w http.ResponseWriter, r *http.Request) {
 		if !ep.Chained { // otherwise another plugin owns the routes
 			added.Gateways = append(added.Gateways, datapath.PodGateway(a))
 		}
+	}
+	if ep.Network != "" && p.cfg.DNS != nil {
+		added.DNS = p.cfg.DNS(ep.Namespace)
 	}
 	api.Answer(w, added, err)
 }
@@ -68,6 +74,8 @@ func (p *Pods) add(ctx context.Context, req api.EndpointRequest) (identity.Endpo
 	switch {
 	case err != nil:
 		return ep, err
+	case ep.Network != "":
+		return p.addContainer(ctx, ep)
 	case ep.Sandbox == "":
 		return p.addDeclared(ctx, ep)
 	case ep.Chained:
@@ -99,7 +107,7 @@ func (r *registry) setState(id string, state identity.EndpointState) (identity.E
 	if !ok {
 		return ep, api.Missing("endpoint %s does not exist on this node", id)
 	}
-	if ep.Sandbox != "" {
+	if ep.Sandbox != "" && ep.Network == "" {
 		return ep, api.Conflict("endpoint %s is a Kubernetes pod: its readiness comes from EndpointSlices", id)
 	}
 	if isForwarder(ep) {
@@ -141,7 +149,11 @@ func checkEndpoint(req api.EndpointRequest) (identity.Endpoint, error) {
 			return ep, err
 		}
 	}
-	if req.Sandbox != "" {
+	if ep.Network = req.Network; ep.Network != "" {
+		if err := checkContainer(req); err != nil {
+			return ep, err
+		}
+	} else if req.Sandbox != "" {
 		return ep, checkSandbox(req)
 	}
 	if req.UID != "" {

@@ -661,7 +661,6 @@ func TestCNIStatus(t *testing.T) {
 		"this node's pod CIDR 10.1.1.0/29 has no free addresses")
 	n.source = nil
 	n.restart(t)
-	wantCNIError(t, "without Kubernetes", status(), types.ErrPluginNotAvailable, "not connected to Kubernetes")
 	_, err := n.tryAdd(t, sandbox(t, "one", "default/shop-1", "uid-1"))
 	wantCNIError(t, "ADD without Kubernetes", err, types.ErrInvalidNetworkConfig, "set kubernetes.kubeconfig")
 }

@@ -40,6 +40,11 @@ func (r *registry) reapDeleted(ctx context.Context) error {
 func (r *registry) disconnectGone(ctx context.Context) {
 	r.mu.Lock()
 	suspects := slices.Clone(r.missingNetNS)
+	for _, ep := range r.byID {
+		if ep.Network != "" { // No kubelet retries a DEL that its runtime has missed.
+			suspects = append(suspects, ep)
+		}
+	}
 	r.mu.Unlock()
 	for _, ep := range suspects {
 		removed, err := r.disconnect(ctx, ep.ID(), func(now identity.Endpoint) bool {
@@ -50,7 +55,7 @@ func (r *registry) disconnectGone(ctx context.Context) {
 			return err == nil && !exists
 		})
 		if removed {
-			r.cfg.Log.Info("endpoint was deleted while the agent was down", "endpoint", ep.ID(), "address", ep.Address)
+			r.cfg.Log.Info("removed an endpoint whose interface is gone", "endpoint", ep.ID(), "address", ep.Address)
 		}
 		if err != nil {
 			r.cfg.Log.Warn("failed to clean up a deleted endpoint", "endpoint", ep.ID(), "error", err)

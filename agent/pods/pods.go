@@ -12,6 +12,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 )
@@ -32,6 +33,8 @@ type Config struct {
 	NamespaceDir string
 	// Kubernetes provides the node's pods. It is nil outside Kubernetes.
 	Kubernetes kubernetes
+	// DNS, if non-nil, returns the resolver for a namespace's containers.
+	DNS func(namespace string) *api.ContainerDNS
 	// OutsideChain means that the container runtime never calls Causeway's CNI
 	// plugin, so all pods are found through Kubernetes.
 	OutsideChain bool
@@ -50,7 +53,7 @@ type Config struct {
 }
 
 // Pods manages this node's pods. Each kind of pod has its own entry point:
-// addDeclared for the local API, sandboxes for a container runtime, discovery for
+// addDeclared for the local API, sandboxes and addContainer for runtimes, discovery for
 // pods that predate the agent, and PutForwarder. All of them call registry.connect.
 type Pods struct {
 	cfg        Config

@@ -67,10 +67,9 @@ func checkSandbox(req api.EndpointRequest) error {
 const noKubernetes = "this node's agent is not connected to Kubernetes and cannot look up pod labels; " +
 	"set kubernetes.kubeconfig or kubernetes.inCluster in its configuration"
 
-// notReadyReason explains why no Kubernetes pod can be added now, or returns
-// "".
+// notReadyReason explains why no pod or container can be added now, or returns "".
 func (s *sandboxes) notReadyReason() string {
-	if s.kubernetes == nil {
+	if s.kubernetes == nil && s.registry.cfg.Node.Chained {
 		return noKubernetes
 	}
 	if err := s.registry.checkFreeAddress(); err != nil {

@@ -33,6 +33,7 @@ type Deriver struct {
 	// or a node's.
 	guard    lb.Guard
 	shadowL7 atomic.Bool
+	standIns *standIns // nil unless enabled
 	// olderNodes holds this cluster's nodes that lack identity.Node.ClusterTunnel, if
 	// that matters.
 	olderNodes map[string]struct{}
@@ -312,7 +313,7 @@ func (b *Deriver) syncServiceFrom(before statedb.ReadTxn, txn statedb.WriteTxn, 
 // syncFrontendsAndRoutes updates the rows that lead to a service's targets:
 // frontends, routed ports and routes.
 func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, view lb.ServiceView) error {
-	resolved := lb.Resolve(view, b.guard)
+	resolved := lb.Resolve(b.withStandIn(txn, name, view))
 	b.views.boundaries.Set(name, view.Boundary.Selector)
 	b.udp.onService(name)
 	b.clusters.trackDependencies(name, resolved)

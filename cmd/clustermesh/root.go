@@ -105,6 +105,7 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 		daemoncmd.NewSharedUICommand(),
 		daemoncmd.NewProxyCommand(),
 		daemoncmd.NewKVStoreCommand(e),
+		daemoncmd.NewNetworkCommand(e),
 		daemoncmd.NewPrepareNodeCommand(e),
 		installcmd.NewPrepareClusterCommand(e),
 		installcmd.NewPrepareGatewayCommand(e),
@@ -117,6 +118,7 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 	)
 	root.AddCommand(
 		daemoncmd.NewDNSServerCommand(e),
+		daemoncmd.NewHostDNSCommand(),
 		newVersionCommand(e),
 		daemoncmd.NewWireGuardCommand(e),
 		daemoncmd.NewTransitCommand(e),

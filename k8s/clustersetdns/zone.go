@@ -1,7 +1,8 @@
 // Package clustersetdns is an authoritative DNS server for clusterset.local, as
 // the Multi-Cluster Services API specifies it (KEP-1645, DNS schema 1.0.0).
 // Cluster DNS forwards the zone to it. It also answers reverse lookups for the zone's
-// addresses, and refuses all other names.
+// addresses, and refuses all other names. Hosts without Kubernetes run it too, for
+// their cluster domain as well.
 //
 // This package is not a stable API.
 package clustersetdns
@@ -72,7 +73,11 @@ func (e Endpoint) host() string {
 }
 
 // Respond returns the response to a query, before any truncation.
-func Respond(imports Imports, query *dns.Msg) *dns.Msg {
+func Respond(imports Imports, query *dns.Msg) *dns.Msg { return RespondIn(Zone, imports, query) }
+
+// RespondIn is Respond for any zone. Outside [Zone], an endpoint's name may omit its
+// cluster, as in cluster DNS.
+func RespondIn(zone string, imports Imports, query *dns.Msg) *dns.Msg {
 	m := new(dns.Msg)
 	switch {
 	case query.Opcode != dns.OpcodeQuery:
@@ -85,17 +90,17 @@ func Respond(imports Imports, query *dns.Msg) *dns.Msg {
 		m.SetReply(query).Authoritative = true
 		return m
 	}
-	if !dns.IsSubDomain(Zone, q.Name) || q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
+	if !dns.IsSubDomain(zone, q.Name) || q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
 		return m.SetRcode(query, dns.RcodeRefused)
 	}
 	m.SetReply(query).Authoritative = true
 	labels := dns.SplitDomainName(strings.ToLower(q.Name))
-	r := records{Question: q}
-	if !r.find(imports, labels[:len(labels)-dns.CountLabel(Zone)]) {
+	r := records{Question: q, zone: zone}
+	if !r.find(imports, labels[:len(labels)-dns.CountLabel(zone)]) {
 		m.Rcode = dns.RcodeNameError
 	}
 	if m.Answer = dns.Dedup(r.answer, nil); len(m.Answer) == 0 {
-		m.Ns = []dns.RR{soa(Zone)}
+		m.Ns = []dns.RR{soa(zone)}
 	}
 	// Many clients use only the first address.
 	rand.Shuffle(len(m.Answer), func(i, j int) { m.Answer[i], m.Answer[j] = m.Answer[j], m.Answer[i] })
@@ -105,6 +110,7 @@ func Respond(imports Imports, query *dns.Msg) *dns.Msg {
 // records collects the answer to a question.
 type records struct {
 	dns.Question
+	zone   string
 	answer []dns.RR
 }
 
@@ -145,7 +151,7 @@ func (r *records) find(imports Imports, labels []string) bool {
 	if !ok || len(s.IPs)+len(s.Endpoints) == 0 {
 		return false
 	}
-	name, below := strings.Join(labels[n-3:], ".")+"."+Zone, labels[:n-3]
+	name, below := strings.Join(labels[n-3:], ".")+"."+r.zone, labels[:n-3]
 	switch {
 	case len(below) == 0:
 		r.addIPs(s.IPs...)
@@ -176,9 +182,12 @@ func (r *records) addIPs(ips ...netip.Addr) {
 func (r *records) findHost(s Service, labels []string) (found bool) {
 	for _, e := range s.Endpoints {
 		switch {
+		case r.zone != Zone && len(labels) == 1 && e.host() == labels[0]:
+			r.addIPs(e.IP)
+			found = true
 		case e.Cluster != labels[len(labels)-1]:
 		case len(labels) == 1:
-			return true
+			found = true
 		case e.host() == labels[0]:
 			r.addIPs(e.IP)
 			found = true

@@ -24,11 +24,7 @@ func (p *Plugin) add(ctx context.Context, c *call) error {
 		return badConfig("prevResult is set, but %s creates the pod's interface itself: "+
 			"list it first, or set \"chained\": true to run it after the plugin that creates the interface", Name)
 	}
-	pod, err := podOf(c.Args)
-	if err != nil {
-		return err
-	}
-	result, err := c.attach(ctx, pod, nil)
+	result, err := c.connect(ctx)
 	if err != nil {
 		return err
 	}
@@ -37,11 +33,14 @@ func (p *Plugin) add(ctx context.Context, c *call) error {
 
 // attach asks the agent to create the pod's interface, or to adopt an existing
 // one that has the given addresses.
-func (c *call) attach(ctx context.Context, pod *pod, assigned []netip.Addr) (result *types100.Result, err error) {
-	req := api.EndpointRequest{
+func (c *call) attach(ctx context.Context, pod *pod, assigned []netip.Addr) (*types100.Result, error) {
+	return c.request(ctx, api.EndpointRequest{
 		Namespace: string(pod.K8S_POD_NAMESPACE), Name: string(pod.K8S_POD_NAME), UID: string(pod.K8S_POD_UID),
 		Sandbox: c.ContainerID, NetNS: c.Netns, Interface: c.IfName, Addresses: assigned,
-	}
+	})
+}
+
+func (c *call) request(ctx context.Context, req api.EndpointRequest) (result *types100.Result, err error) {
 	began := time.Now()
 	err = c.retry(ctx, func() error {
 		ep, err := c.client.AddEndpoint(ctx, req)
@@ -66,7 +65,7 @@ func resultOf(ep *api.Endpoint, dns types.DNS) *types100.Result {
 			{Name: ep.HostLink, Mac: ep.HostMAC, Mtu: ep.MTU},
 			{Name: ep.Interface, Mac: ep.MAC, Mtu: ep.MTU, Sandbox: ep.NetNS},
 		},
-		DNS: dns,
+		DNS: dnsOf(ep, dns),
 	}
 	for i, a := range ep.Addresses() {
 		var gateway net.IP

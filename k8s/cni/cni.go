@@ -193,7 +193,7 @@ func codeOf(status int) uint {
 	switch status {
 	case http.StatusBadRequest:
 		return types.ErrInvalidEnvironmentVariables // the rest of the request is constant
-	case http.StatusNotImplemented: // the agent is not in a Kubernetes cluster
+	case http.StatusNotImplemented: // the network does not suit this node
 		return types.ErrInvalidNetworkConfig
 	case http.StatusServiceUnavailable, http.StatusNotFound: // pod not known yet, or deleted during ADD
 		return types.ErrTryAgainLater

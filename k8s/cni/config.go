@@ -23,6 +23,8 @@ type Config struct {
 	// Chained is true if an earlier plugin creates the pod's interface and
 	// assigns its IPs.
 	Chained bool `json:"chained,omitempty"`
+	// Namespace is that of the network's containers, which are then not Kubernetes pods.
+	Namespace string `json:"namespace,omitempty"`
 	// Socket is the agent's socket. It defaults to the container runtime's
 	// $CAUSEWAY_SOCKET, then to api.DefaultSocket.
 	Socket string `json:"socket,omitempty"`
@@ -40,7 +42,7 @@ type Config struct {
 // start with "cni.dev/".
 var allowedKeys = []string{
 	"cniVersion", "name", "type", "capabilities", "runtimeConfig", "args", "ipMasq", "ipam", "dns",
-	"prevResult", "chained", "socket", "logFile", "logLevel",
+	"prevResult", "chained", "namespace", "socket", "logFile", "logLevel",
 }
 
 var levels = map[string]slog.Level{
@@ -57,7 +59,7 @@ func decodeConfig(data []byte) (*Config, error) {
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		if !slices.Contains(allowedKeys, key) && !strings.HasPrefix(key, "cni.dev/") {
 			return nil, badConfig(
-				"unknown key %q: %s supports chained, socket, logFile, logLevel and the standard CNI keys", key, Name)
+				"unknown key %q: %s supports chained, namespace, socket, logFile, logLevel and the standard CNI keys", key, Name)
 		}
 	}
 	conf := new(Config)
@@ -91,6 +93,8 @@ func (c *Config) setDefaultsAndValidate() error {
 		return badConfig("ipam %q: in chained mode, the plugin before %s assigns addresses", c.IPAM.Type, Name)
 	case !c.IPAM.IsEmpty():
 		return badConfig("ipam %q: the agent assigns addresses from the node's pod CIDRs", c.IPAM.Type)
+	case c.Chained && c.Namespace != "":
+		return badConfig("namespace: chained mode supports only Kubernetes pods")
 	case c.IPMasq:
 		return badConfig("ipMasq: %s does not masquerade", Name)
 	}
@@ -120,7 +124,7 @@ func podOf(args string) (*pod, error) {
 	if p.K8S_POD_NAMESPACE == "" || p.K8S_POD_NAME == "" {
 		return nil, types.NewError(types.ErrInvalidEnvironmentVariables,
 			fmt.Sprintf("CNI_ARGS %q do not identify a pod", args),
-			"K8S_POD_NAMESPACE and K8S_POD_NAME are missing: only Kubernetes pods are supported")
+			"K8S_POD_NAMESPACE and K8S_POD_NAME are missing: this node connects only Kubernetes pods")
 	}
 	return p, nil
 }

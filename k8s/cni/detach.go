@@ -54,7 +54,9 @@ func (p *Plugin) gc(ctx context.Context, c *call) error {
 		valid[a] = true
 	}
 	return c.unlessSkipped(removeEndpoints(ctx, c, func(ep api.Endpoint) bool {
-		return !ep.Found() && !valid[attachmentOf(ep)]
+		// The list covers one network. Pods record none, because their node has only one.
+		inNetwork := ep.Network == c.conf.Name || ep.Network == "" && c.conf.Namespace == ""
+		return inNetwork && !ep.Found() && !valid[attachmentOf(ep)]
 	}))
 }
 

@@ -74,7 +74,7 @@ func (r *podRegistry) syncPods(ctx context.Context) <-chan struct{} {
 // subjectOf returns an endpoint's subject, and a key that no later endpoint has.
 func subjectOf(ep *identity.Endpoint) (svid.Pod, string) {
 	subject := svid.Pod{Namespace: ep.Namespace, Name: ep.Name, UID: ep.UID}
-	if ep.Sandbox == "" {
+	if ep.Sandbox == "" || ep.Network != "" {
 		subject.ServiceAccount = cmp.Or(ep.Labels[policy.ServiceAccountLabel], "default")
 	}
 	sum := sha256.Sum256(fmt.Appendf(nil, "%q %q %d", subject, ep.Sandbox, ep.Created.UnixNano()))

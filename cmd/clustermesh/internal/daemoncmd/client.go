@@ -38,6 +38,14 @@ func NewDNSServerCommand(*cli.Env) *cobra.Command {
 	return cli.Hidden(cli.LinuxOnly("dns-server", "Run a node's global DNS server"))
 }
 
+func NewHostDNSCommand() *cobra.Command {
+	return cli.Hidden(cli.LinuxOnly("host-dns", "Run a host's DNS server"))
+}
+
+func NewNetworkCommand(*cli.Env) *cobra.Command {
+	return cli.LinuxOnly("network", "Connect containers on a host without Kubernetes")
+}
+
 // NewKVStoreCommand keeps the subcommands that work through --context.
 func NewKVStoreCommand(e *cli.Env) *cobra.Command {
 	cmd := cli.LinuxOnly("kvstore", "Run the cluster's etcd")

@@ -5,6 +5,7 @@ package daemoncmd
 import (
 	"log/slog"
 
+	"causeway/agent/hostdns"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/internal/globaldns/server"
 
@@ -28,5 +29,17 @@ func NewDNSServerCommand(e *cli.Env) *cobra.Command {
 		RunE: func(c *cobra.Command, args []string) error {
 			return server.RunUnprivileged(c.Context(), args[0], args[2], slog.New(slog.NewTextHandler(e.Err, nil)))
 		},
+	}
+}
+
+// NewHostDNSCommand is the process that an agent starts for a host's Service names.
+func NewHostDNSCommand() *cobra.Command {
+	return &cobra.Command{
+		Use:     "host-dns DIR SETTINGS",
+		Short:   "Run a host's DNS server until SIGTERM",
+		Example: "  clustermesh host-dns /var/lib/causeway/host-dns {}",
+		Hidden:  true,
+		Args:    cobra.ExactArgs(2),
+		RunE:    func(c *cobra.Command, args []string) error { return hostdns.Serve(c.Context(), args[0], args[1]) },
 	}
 }
