@@ -6,6 +6,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
+	"causeway/lb"
 	"causeway/tunnel"
 )
 
@@ -21,6 +22,11 @@ func (p *peeringPart) networks() (all []peering.Network, err error) {
 	}
 	for _, to := range p.cfg.Masquerade.Exclude {
 		all = append(all, peering.Network{Range: to, Use: "masquerade.exclude names it"})
+	}
+	if p.cfg.Cluster.RouteByAddress {
+		for _, cidr := range lb.ForwarderCIDRs {
+			all = append(all, peering.Network{Range: cidr, Use: "it is reserved for external backends"})
+		}
 	}
 	for row := range p.tables.Nodes.All(p.tables.DB.ReadTxn()) {
 		n := row.Object

@@ -31,6 +31,9 @@ func (c *Config) check() error {
 	if _, err := lb.NewClusterLabels(c.Cluster.Labels); err != nil {
 		return fmt.Errorf("cluster.labels: %w", err)
 	}
+	if err := lb.CheckExternalCIDRs(c.Cluster.ExternalBackendCIDRs); err != nil {
+		return fmt.Errorf("cluster.externalBackendCIDRs: %w", err)
+	}
 	if err := lb.CheckName("node.name", c.Node.Name); err != nil {
 		return err
 	}

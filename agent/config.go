@@ -121,6 +121,10 @@ type ClusterConfig struct {
 	// mode. podCIDRs is then needed only for real pod IPs between clusters,
 	// and node.podCIDRs is not used. Default false.
 	RouteByAddress bool `json:"routeByAddress,omitempty"`
+	// CIDRs outside the pod network whose addresses may be
+	// [backends for peers](external-backends.md). Whoever can create a Service can
+	// then offer any port in them. Default: none.
+	ExternalBackendCIDRs []netip.Prefix `json:"externalBackendCIDRs,omitempty"`
 	// Up to 16 labels of this cluster, such as {area: eu}, for the annotations
 	// causeway.io/prefer and causeway.io/only-clusters. Peers see them. The label
 	// region defaults to node.region.

@@ -25,6 +25,7 @@ type exportPart struct {
 	log         *slog.Logger
 	tables      *table.Tables
 	store       *storePart
+	node        *nodePart
 	services    *servicesPart
 	kubernetes  *kubernetesPart
 	policies    *policiesPart
@@ -56,7 +57,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	r.Go(func(ctx context.Context) error { p.awaitSources(ctx, synced); return nil })
 	p.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
 		Cluster: p.cfg.info(), Node: p.cfg.Node.Name, Store: p.store.etcd, Tables: p.tables,
-		Synced: synced, Log: p.log,
+		Synced: synced, External: p.node.external, Log: p.log,
 		Tell:      p.gossip.publishSlice,
 		Meanwhile: p.lead,
 		Incarnation: func(node string) uint64 {
@@ -74,6 +75,12 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 // Saved rows do not count: they may lack a control that peers already know of.
 func (p *exportPart) awaitSources(ctx context.Context, synced chan<- struct{}) {
 	for !p.gatewayRows.rows.Listed() {
+		if !wait.Sleep(ctx, 50*time.Millisecond) {
+			return
+		}
+	}
+	// Without the other nodes' addresses, their forwarders would be withdrawn.
+	for len(p.cfg.Cluster.ExternalBackendCIDRs) > 0 && !p.store.channels.IsUsable(p.cfg.Cluster.ID) {
 		if !wait.Sleep(ctx, 50*time.Millisecond) {
 			return
 		}

@@ -16,6 +16,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/agent/internal/external"
 	"causeway/agent/peers"
 	"causeway/agent/statefile"
 	"causeway/clustermesh"
@@ -32,6 +33,7 @@ type nodePart struct {
 	cfg        *Config
 	log        *slog.Logger
 	tables     *table.Tables
+	store      *storePart
 	nodeNumber *nodeNumberPart
 	transit    *transitPart
 	datapath   *datapathPart
@@ -44,6 +46,8 @@ type nodePart struct {
 	// claims tracks the CIDRs of all clusters.
 	claims *clustermesh.Claims
 	own    *clustermesh.Own
+	// external knows the backends outside the pod network.
+	external *external.Directory
 	// previousIncarnation is that of the node's previous agent, or 0.
 	previousIncarnation uint64
 }
@@ -69,8 +73,16 @@ func (p *nodePart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	p.claims = clustermesh.NewClaims(p.cfg.info())
+	p.external = &external.Directory{
+		Tables: p.tables, Cluster: p.cfg.info(), Node: p.info, Kubernetes: p.cfg.Kubernetes.Enabled(),
+		Allowed: p.cfg.Cluster.ExternalBackendCIDRs, Claims: p.claims, StoreAt: p.store.channels.StoreAt,
+	}
+	if p.info.SecondaryIPs, err = p.external.SecondaryIPs(); err != nil {
+		return err
+	}
 	p.own, err = clustermesh.NewOwn(clustermesh.OwnConfig{
 		Tables: p.tables, Node: p.info, Cluster: p.cfg.info(), Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
+		External: p.external,
 	})
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"causeway/agent/internal/exports"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
+	"causeway/lb"
 )
 
 // visibleTimeout limits the listing of what a peer can see.
@@ -16,11 +17,12 @@ const visibleTimeout = 10 * time.Second
 // scopesPart enforces the peers' export scopes in the datapath.
 type scopesPart struct {
 	noClose
-	cfg      *Config
-	tables   *table.Tables
-	store    *storePart
-	datapath *datapathPart
-	node     *nodePart
+	cfg        *Config
+	tables     *table.Tables
+	store      *storePart
+	datapath   *datapathPart
+	node       *nodePart
+	kubernetes *kubernetesPart
 
 	keeper *exports.Keeper
 }
@@ -29,13 +31,20 @@ func (p *scopesPart) Start(_ context.Context, r *runner) error {
 	channels := p.store.channels
 	p.keeper = exports.New(exports.Config{
 		Tables: p.tables, Node: p.node.info, Kernel: p.datapath.bpf.Scopes(),
-		AgentPorts: p.cfg.peerPorts(),
-		Complete:   func() bool { return channels.IsUsable(p.cfg.Cluster.ID) }, Gone: channels.Gone,
+		AgentPorts: p.cfg.peerPorts(), IsHostPod: p.isHostPod,
+		Complete: func() bool { return channels.IsUsable(p.cfg.Cluster.ID) }, Gone: channels.Gone,
 	})
 	r.api.PeerVisible = p.visibleTo
 	r.Report(api.ProblemNotApplied, p.keeper.Problems)
 	r.Go(p.keeper.Run)
 	return nil
+}
+
+func (p *scopesPart) isHostPod(b lb.Backend) (is bool) {
+	if source := p.kubernetes.source; source != nil {
+		_, _, is = source.HostPod(b)
+	}
+	return is
 }
 
 // peerPorts returns the ports of a node that a scope does not close.

@@ -113,7 +113,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		// Create the sources of the tables, and restore their saved state.
 		set(&node, nodePart{
 			cfg: cfg, log: log, tables: tables, nodeNumber: &nodeNumber, transit: &transit, datapath: &datapath,
-			encryption: &encryption,
+			encryption: &encryption, store: &store,
 		}),
 		set(&lastKnown, lastKnownPart{cfg: cfg, log: log, store: &store, datapath: &datapath, node: &node}),
 		set(&services, servicesPart{
@@ -166,8 +166,9 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&export, exportPart{
 			cfg: cfg, log: log, tables: tables, store: &store, services: &services, kubernetes: &kubernetes,
 			policies: &policies, departed: &departed, gossip: &gossip, boot: &boot, gatewayRows: &gatewayRows,
-			credentials: &credentials,
+			credentials: &credentials, node: &node,
 		}),
+		&externalBackendsPart{cfg: cfg, log: log, store: &store, node: &node, kubernetes: &kubernetes, pods: &pods},
 		&gatewayObjectsPart{
 			cfg: cfg, log: log, tables: tables, store: &store, gatewayRows: &gatewayRows, gatewayPath: &gatewayPath,
 			gatewayProxy: &gatewayProxy,
@@ -230,7 +231,9 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			export: &export, prune: &prune, lastKnown: &lastKnown, gatewayRows: &gatewayRows,
 		}),
 		&handshakesPart{encryption: &encryption},
-		set(&scopes, scopesPart{cfg: cfg, tables: tables, store: &store, datapath: &datapath, node: &node}),
+		set(&scopes, scopesPart{
+			cfg: cfg, tables: tables, store: &store, datapath: &datapath, node: &node, kubernetes: &kubernetes,
+		}),
 		set(&peers, peersPart{
 			cfg: cfg, log: log, clock: clock, tables: tables, refusals: refusals, credentials: &credentials,
 			store: &store, transit: &transit, encryption: &encryption, node: &node, probes: &probes,

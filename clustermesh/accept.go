@@ -312,6 +312,9 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 	if !f.versions.advance(key, identity.Version{Incarnation: slice.Incarnation, Sequence: slice.Sequence}) {
 		return nil
 	}
+	if f.scope.local && slice.OnlyForPeers() {
+		slice.Backends = nil
+	}
 	early := cmp.Or(f.scope.withoutUnknown(txn, &slice), unroutable)
 	if err := table.PutSlice(txn, f.Tables, slice); err != nil {
 		return err

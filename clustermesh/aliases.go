@@ -76,7 +76,9 @@ func (sc *clusterScope) translateService(s *lb.Service) error {
 			kept = append(kept, local)
 		}
 	}
-	s.ClusterIPs = kept
+	if s.ClusterIPs = kept; !sc.local {
+		s.Slices = nil // Their addresses are in the peer's network.
+	}
 	return nil
 }
 

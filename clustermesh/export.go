@@ -19,6 +19,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/kv"
 	"causeway/internal/routing"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -116,6 +117,10 @@ type export struct {
 	written map[item][]uint64
 	// problems explains why items are unpublished or incomplete.
 	problems map[item]error
+	// external holds the slices that have external backends, with true if one of
+	// those has no forwarder. They are rebuilt once forwardersChanged is closed.
+	external          map[item]bool
+	forwardersChanged <-chan struct{}
 	// reflagged holds the services whose Unexported may have changed in a flush.
 	reflagged []lb.Name
 	// gossiped holds the content hash of slices sent by gossip, or hashUnknown if
@@ -140,6 +145,7 @@ func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 		limit: rate.NewLimiter(exportRate, exportBurst), access: routing.AccessRows{},
 		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{}, stored: map[item]uint64{},
 		written: map[item][]uint64{}, gossiped: map[item]uint64{}, problems: map[item]error{},
+		external: map[item]bool{},
 	}
 	for _, it := range e.unsettled() {
 		x.gossiped[it] = hashUnknown
@@ -206,6 +212,12 @@ func (x *export) step(ctx context.Context) (more tableWatches, err error) {
 
 // collectChanges marks the items that have changed in the tables as dirty.
 func (x *export) collectChanges() tableWatches {
+	if x.External != nil && (x.forwardersChanged == nil || wait.IsClosed(x.forwardersChanged)) {
+		x.forwardersChanged = x.External.Changed()
+		for it := range x.external {
+			x.dirty[it] = struct{}{}
+		}
+	}
 	read := x.Tables.DB.ReadTxn()
 	services, moreServices := x.services.Next(read)
 	for change := range services {
@@ -462,6 +474,7 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 // should not be stored. The error explains any omission.
 func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uint64, err error) {
 	if !x.wanted(read, it) {
+		x.forwarded(read, it, nil)
 		return nil, hashAbsent, nil
 	}
 	t := x.Tables
@@ -482,9 +495,13 @@ func (x *export) build(read statedb.ReadTxn, it item) (value []byte, content uin
 func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, content uint64, left error) {
 	t := x.Tables
 	check := x.backendCheck(read)
-	var backends []lb.Backend
+	var backends, external []lb.Backend
 	for _, b := range t.BackendsIn(read, x.Cluster.Name, it.service, it.slice) {
 		if !b.Speaks(t.BackendsAt(read, b)) {
+			continue
+		}
+		if x.isExternal(read, b) {
+			external = append(external, b)
 			continue
 		}
 		if err := check(b); err != nil {
@@ -493,7 +510,11 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 		}
 		backends = append(backends, b)
 	}
-	if len(backends) == 0 {
+	forwarders := x.forwarded(read, it, external)
+	if len(external) == 0 && x.mayBeHostPods(read, backends) {
+		x.external[it] = false
+	}
+	if backends = append(backends, forwarders...); len(backends) == 0 {
 		return nil, hashAbsent, left
 	}
 	slice, err := lb.ClusterSlice(backends)

@@ -29,6 +29,8 @@ type ExporterConfig struct {
 	// Synced is closed once the tables hold all the cluster's services, backends
 	// and access controls. Until then, nothing is published or deleted.
 	Synced <-chan struct{}
+	// External, if not nil, offers the backends outside the pod network.
+	External ExternalBackends
 	// Tell sends slice updates by gossip while they cannot be written to etcd.
 	Tell func(News)
 	// Incarnation returns the start of a node's agent in Unix nanoseconds, or 0 if
@@ -255,6 +257,7 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 		case <-more.services:
 		case <-more.backends:
 		case <-more.routes:
+		case <-x.forwardersChanged:
 		case <-e.wake:
 		case <-retry.C:
 		case <-problems.C:

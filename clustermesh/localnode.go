@@ -96,6 +96,19 @@ func (l *Own) SetPublicAddress(ctx context.Context, ip netip.Addr) {
 	})
 }
 
+// SetSecondaryIPs asynchronously publishes [identity.Node.SecondaryIPs].
+func (l *Own) SetSecondaryIPs(ctx context.Context, ips []netip.Addr) {
+	l.After(ctx, func() {
+		if slices.Equal(l.Node.SecondaryIPs, ips) {
+			return
+		}
+		l.Node.SecondaryIPs, l.Node.Version = ips, l.nextVersion()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish this node's secondary IPs", "error", err)
+		}
+	})
+}
+
 // SetSubnets asynchronously publishes the networks that this node's external
 // interfaces are on.
 func (l *Own) SetSubnets(ctx context.Context, subnets []netip.Prefix) {

@@ -23,7 +23,9 @@ type OwnConfig struct {
 	// Kubernetes is true if backends come from the API server's EndpointSlices,
 	// rather than from matching service selectors against local endpoints.
 	Kubernetes bool
-	Log        *slog.Logger
+	// External may be nil. With Kubernetes, the Exporter publishes the forwarders.
+	External ExternalBackends
+	Log      *slog.Logger
 }
 
 // Own is the source for the local node's entries. From the endpoints table and
@@ -33,7 +35,7 @@ type OwnConfig struct {
 type Own struct {
 	OwnConfig
 	sequence uint64
-	// slices holds the slices that this node publishes, by service.
+	// slices holds the results of slicesOf, by service.
 	slices map[lb.Name][]lb.Slice
 	// addresses holds the last seen addresses of each endpoint, by ID.
 	addresses map[string][]netip.Addr
@@ -63,6 +65,7 @@ func NewOwn(cfg OwnConfig) (*Own, error) {
 			}
 			return nil
 		}),
+		table.When(l.forwardersChanged, l.markManual),
 	)
 	return l, l.putNode()
 }
@@ -213,7 +216,7 @@ func (l *Own) publishAddress(txn statedb.WriteTxn, ep identity.Endpoint, a netip
 		Cluster: l.Node.Cluster, ClusterID: l.Node.ClusterID,
 		Prefix:   netip.PrefixFrom(a, a.BitLen()),
 		Identity: ep.Identity, Node: l.Node.Name, NodeAddress: l.Node.Address, Endpoint: ep.ID(),
-		Workload: ep.Workload, Local: true,
+		Workload: ep.Workload, Forwarding: ep.Forwarding(), Local: true,
 	}
 	if l.Node.Numbered() {
 		row.Claimed = ep.Claimed
@@ -266,7 +269,7 @@ func (l *Own) syncService(read statedb.ReadTxn, name lb.Name) error {
 	t := l.Tables
 	var want []lb.Slice
 	if row, _, ok := t.Services.Get(read, t.Services.ByKey(l.Node.Cluster+"/"+name.String())); ok {
-		want = lb.SlicesFor(l.Node.Name, row.Object, l.endpointViews(read, row.Object), l.slices[name])
+		want = l.slicesOf(read, row.Object)
 	}
 	txn := t.DB.WriteTxn(t.Backends, t.Publications)
 	defer txn.Abort()
@@ -282,8 +285,13 @@ func (l *Own) syncService(read statedb.ReadTxn, name lb.Name) error {
 		version := l.nextVersion()
 		slice.Incarnation, slice.Sequence = version.Incarnation, version.Sequence
 		want[i] = slice
-		if err := table.PutSlice(txn, t, slice); err != nil {
-			return err
+		if !slice.OnlyForPeers() {
+			if err := table.PutSlice(txn, t, slice); err != nil {
+				return err
+			}
+		}
+		if slice.OfCluster() {
+			continue
 		}
 		if err := l.publish(txn, slice.Key(), lb.EncodeSlice(slice), true); err != nil {
 			return err
@@ -311,6 +319,9 @@ func (l *Own) endpointViews(read statedb.ReadTxn, service lb.Service) []lb.Endpo
 	var views []lb.EndpointView
 	for row := range l.Tables.Endpoints.Prefix(read, l.Tables.Endpoints.ByKey(service.Name.Namespace+"/")) {
 		ep := row.Object
+		if ep.External() {
+			continue
+		}
 		views = append(views, lb.EndpointView{
 			Addresses: validAddresses(ep), ID: ep.ID(), Labels: ep.Labels, Ready: ep.State == identity.EndpointReady,
 		})

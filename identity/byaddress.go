@@ -3,6 +3,8 @@ package identity
 import (
 	"net/netip"
 	"slices"
+
+	"causeway/lb"
 )
 
 // A cluster is routed by address if its nodes have no pod CIDRs: its CNI plugin
@@ -62,7 +64,7 @@ func rangeBits(a netip.Addr, existing int) int {
 	switch {
 	case a.Is6():
 		return 48
-	case existing < 8:
+	case existing < 8 && !containsAddr(lb.ForwarderCIDRs, a):
 		return 16
 	case existing < 64:
 		return 20

@@ -18,8 +18,8 @@ func unmarshalAddress(value []byte) (storedAddress, error) {
 	return s, err
 }
 
-// canonicalAddress parses the output of EncodeAddress, unless it has escapes. It
-// returns false for all other input, valid or not.
+// canonicalAddress parses the output of EncodeAddress, unless it has escapes or is a
+// forwarder's. It returns false for all other input, valid or not.
 func canonicalAddress(value []byte) (s storedAddress, ok bool) {
 	if len(value) > lb.MaxValue {
 		return s, false

@@ -36,6 +36,8 @@ type storedNode struct {
 	// Encryption and Aliased were also added after version 1 of the format.
 	Encryption Encryption `json:"encryption,omitempty"`
 	Aliased    []int      `json:"aliased,omitempty"`
+	// SecondaryIPs was added in 0.5.0.
+	SecondaryIPs []netip.Addr `json:"secondaryIPs,omitempty"`
 	// Gateways, Subnets and EtcdProxy were also added after version 1.
 	Gateways  bool           `json:"gateways,omitempty"`
 	Subnets   []netip.Prefix `json:"subnets,omitempty"`
@@ -73,6 +75,7 @@ type storedAddress struct {
 	Workload string     `json:"workload,omitempty"`
 	Claimed  uint64     `json:"claimed,omitempty"`
 	Version
+	Forwarding Forwarding `json:"forwarding,omitzero"`
 }
 
 // storedIdentity is the value at IdentityKey and at LabelsKey.
@@ -88,6 +91,7 @@ func EncodeNode(n Node) []byte {
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU,
 		Encryption: n.Encryption, Chained: n.Chained,
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
+		SecondaryIPs: n.SecondaryIPs,
 		ChangesPaths: n.ChangesPaths, AliasesIDs: n.AliasesIDs, ClusterTunnel: n.ClusterTunnel, Scopes: n.Scopes,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		VXLANPort: n.VXLANPort, Release: n.Release, Bypasses: n.Bypasses,
@@ -122,6 +126,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		PodCIDRs: s.PodCIDRs, Instance: s.Instance, GossipKey: s.GossipKey, TunnelKeys: s.TunnelKeys, MTU: s.MTU,
 		Encryption: s.Encryption, Chained: s.Chained,
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
+		SecondaryIPs: append([]netip.Addr(nil), s.SecondaryIPs[:min(len(s.SecondaryIPs), MaxSecondaryIPs)]...),
 		ChangesPaths: s.ChangesPaths, AliasesIDs: s.AliasesIDs, ClusterTunnel: s.ClusterTunnel, Scopes: s.Scopes,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		VXLANPort: s.VXLANPort, Release: s.Release, Bypasses: s.Bypasses,
@@ -264,7 +269,7 @@ func (v Version) check() error {
 func EncodeAddress(a Address) []byte {
 	return encode(storedAddress{
 		IP: a.Prefix.Addr(), Identity: a.Identity, Node: a.Node, Endpoint: a.Endpoint, Workload: a.Workload,
-		Claimed: a.Claimed, Version: a.Version,
+		Claimed: a.Claimed, Version: a.Version, Forwarding: a.Forwarding,
 	})
 }
 
@@ -303,7 +308,7 @@ func decodeAddress(key string, value []byte) (Address, error) {
 	return Address{
 		Cluster: parts[0], ClusterID: s.Identity.Cluster(), Prefix: netip.PrefixFrom(s.IP, s.IP.BitLen()),
 		Identity: s.Identity, Node: s.Node, Endpoint: s.Endpoint, Workload: s.Workload, Claimed: s.Claimed,
-		Version: s.Version,
+		Version: s.Version, Forwarding: s.Forwarding,
 	}, nil
 }
 

@@ -136,6 +136,9 @@ type Node struct {
 	// Subnets lists up to MaxSubnets networks that the node's external
 	// interfaces are on, which determine the addresses that it can announce.
 	Subnets []netip.Prefix `json:"subnets,omitempty"`
+	// SecondaryIPs lists the node's other IPs in the CIDRs for external backends, so
+	// that no other node forwards to them.
+	SecondaryIPs []netip.Addr `json:"secondaryIPs,omitempty"`
 	// Locality is zero for agents before 0.5.0.
 	Locality Locality `json:"locality,omitzero"`
 	// ClusterLabels are from the agent's configuration; see [Node.AnnouncedLabels].
@@ -167,6 +170,9 @@ const transitKeySize = 32
 // MaxSubnets is the limit of Node.Subnets.
 const MaxSubnets = 32
 
+// MaxSecondaryIPs is the limit of Node.SecondaryIPs.
+const MaxSecondaryIPs = 128
+
 // Identity is a row of the identities table.
 type Identity struct {
 	Cluster string `json:"cluster"`
@@ -189,6 +195,8 @@ type Address struct {
 	Endpoint string `json:"endpoint,omitempty"`
 	// Workload is as in [Endpoint]. Earlier releases do not publish it.
 	Workload string `json:"workload,omitempty"`
+	// Forwarding is set for a forwarder to an external backend.
+	Forwarding Forwarding `json:"forwarding,omitzero"`
 	// Claimed orders the claims of different nodes to the IP; see NextClaim. It
 	// is 0 unless the cluster is routed by address.
 	Claimed uint64 `json:"claimed,omitempty"`

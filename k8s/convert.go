@@ -85,7 +85,7 @@ func serviceName(s *corev1.Service) (lb.Name, error) {
 	if s.Name == "" && s.GenerateName != "" {
 		return lb.Name{}, errors.New("metadata.generateName is not supported: set metadata.name")
 	}
-	if problems := validation.IsDNS1035Label(s.Name); len(problems) > 0 {
+	if problems := validation.IsDNS1123Label(s.Name); len(problems) > 0 {
 		return lb.Name{}, fmt.Errorf("metadata.name %.80q: %s", s.Name, strings.Join(problems, ", "))
 	}
 	namespace := s.Namespace
@@ -151,10 +151,6 @@ func checkType(spec *corev1.ServiceSpec) error {
 }
 
 func checkSelector(selector map[string]string) error {
-	if len(selector) == 0 {
-		return errors.New("spec.selector is missing: " +
-			"it selects the backends, and manually created EndpointSlices are not supported here")
-	}
 	if len(selector) > lb.MaxSelector {
 		return fmt.Errorf("spec.selector has %d labels, at most %d are allowed", len(selector), lb.MaxSelector)
 	}

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
 	corev1 "k8s.io/api/core/v1"
+	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	utilyaml "k8s.io/apimachinery/pkg/util/yaml"
 	strictjson "sigs.k8s.io/json"
@@ -25,7 +26,7 @@ import (
 // MaxManifest is the maximum size of a manifest file, in bytes.
 const MaxManifest = 1 << 20
 
-// ParseServices parses v1 Services, and Lists of them, from YAML documents or
+// ParseServices parses Services, their manual endpoints and Lists, from YAML or
 // JSON. It rejects the whole file if any part is unsupported, so that no field
 // is silently ignored. The error names the document, Service and field.
 //
@@ -40,21 +41,35 @@ func ParseServices(data []byte) ([]Declaration, error) {
 	if err != nil {
 		return nil, err
 	}
-	var services []Declaration
+	var m serviceManifest
 	for i, document := range documents {
-		found, err := parseDocument(document)
-		if err != nil {
+		if err := m.addDocument(document); err != nil {
 			return nil, fmt.Errorf("document %d: %w", i+1, err)
 		}
-		services = append(services, found...)
 	}
-	if len(services) == 0 {
+	for _, s := range m.slices {
+		if err := attachSlice(m.services, &s); err != nil {
+			return nil, fmt.Errorf("EndpointSlice %.80q: %w", s.Name, err)
+		}
+	}
+	if len(m.services) == 0 {
 		return nil, errors.New("the file has no Service")
 	}
-	if err := checkUnique(services); err != nil {
+	if err := checkUnique(m.services); err != nil {
 		return nil, err
 	}
-	return services, nil
+	for i, s := range m.services {
+		if !s.Global && len(s.Selector)+len(s.Slices) == 0 {
+			m.services[i].Warnings = append(s.Warnings, "it has no backends: add spec.selector, or an EndpointSlice to the file")
+		}
+	}
+	return m.services, nil
+}
+
+// serviceManifest holds the objects of a file.
+type serviceManifest struct {
+	services []Declaration
+	slices   []discoveryv1.EndpointSlice
 }
 
 // Declaration is a Service parsed from a manifest, before cluster IP allocation.
@@ -130,24 +145,37 @@ func splitJSON(data []byte) ([][]byte, error) {
 	}
 }
 
-// parseDocument reads one object: a Service or a list of them.
-func parseDocument(document []byte) ([]Declaration, error) {
+// addDocument reads one object, or a list of them.
+func (m *serviceManifest) addDocument(document []byte) error {
 	var kind metav1.TypeMeta
 	if err := json.Unmarshal(document, &kind); err != nil {
-		return nil, fmt.Errorf("it is not a Kubernetes object: %w", err)
+		return fmt.Errorf("it is not a Kubernetes object: %w", err)
 	}
 	switch {
 	case kind.Kind == "":
-		return nil, errors.New("it has no kind")
-	case kind.APIVersion == "v1" && kind.Kind == "Service":
-		s, err := parseService(document)
-		return []Declaration{s}, err
+		return errors.New("it has no kind")
 	case kind.APIVersion == "v1" && (kind.Kind == "List" || kind.Kind == "ServiceList"):
-		return parseList(document)
+		return m.addList(document)
 	}
-	return nil, fmt.Errorf(
-		"kind %q of apiVersion %q is not supported, only Service and List of apiVersion v1 are: apply it with kubectl",
-		kind.Kind, kind.APIVersion)
+	return m.addObject(kind, document)
+}
+
+func (m *serviceManifest) addObject(kind metav1.TypeMeta, object []byte) error {
+	switch kind.APIVersion + " " + kind.Kind {
+	case "v1 Service":
+		s, err := parseService(object)
+		m.services = append(m.services, s)
+		return err
+	case "v1 Endpoints":
+		converted, err := parseEndpoints(object)
+		m.slices = append(m.slices, converted...)
+		return err
+	case "discovery.k8s.io/v1 EndpointSlice":
+		m.slices = append(m.slices, discoveryv1.EndpointSlice{})
+		return strict(object, &m.slices[len(m.slices)-1])
+	}
+	return fmt.Errorf("kind %q of apiVersion %q is not supported, only Service, Endpoints and List of v1, "+
+		"and EndpointSlice of discovery.k8s.io/v1 are", kind.Kind, kind.APIVersion)
 }
 
 // list is a List whose items keep their own kinds.
@@ -157,30 +185,24 @@ type list struct {
 	Items           []json.RawMessage `json:"items"`
 }
 
-func parseList(document []byte) ([]Declaration, error) {
+func (m *serviceManifest) addList(document []byte) error {
 	var l list
 	if err := strict(document, &l); err != nil {
-		return nil, err
+		return err
 	}
-	var services []Declaration
 	for i, item := range l.Items {
 		var kind metav1.TypeMeta
 		if err := json.Unmarshal(item, &kind); err != nil {
-			return nil, fmt.Errorf("item %d is not a Kubernetes object: %w", i+1, err)
+			return fmt.Errorf("item %d is not a Kubernetes object: %w", i+1, err)
 		}
-		itemless := l.Kind == "ServiceList" && kind.Kind == "" && kind.APIVersion == ""
-		if !itemless && (kind.Kind != "Service" || kind.APIVersion != "v1") {
-			return nil, fmt.Errorf(
-				"item %d: kind %q of apiVersion %q is not supported, only Service of apiVersion v1 is",
-				i+1, kind.Kind, kind.APIVersion)
+		if l.Kind == "ServiceList" && kind == (metav1.TypeMeta{}) {
+			kind = metav1.TypeMeta{APIVersion: "v1", Kind: "Service"}
 		}
-		s, err := parseService(item)
-		if err != nil {
-			return nil, fmt.Errorf("item %d: %w", i+1, err)
+		if err := m.addObject(kind, item); err != nil {
+			return fmt.Errorf("item %d: %w", i+1, err)
 		}
-		services = append(services, s)
 	}
-	return services, nil
+	return nil
 }
 
 func parseService(document []byte) (Declaration, error) {

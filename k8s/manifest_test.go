@@ -162,7 +162,7 @@ func TestRequestedClusterIPs(t *testing.T) {
 
 func TestParseServicesRefuses(t *testing.T) {
 	for _, test := range []struct{ old, new, want string }{
-		{"kind: Service", "kind: Deployment", `document 1: kind "Deployment" of apiVersion "v1" is not supported, only Service and List of apiVersion v1 are`},
+		{"kind: Service", "kind: Deployment", `document 1: kind "Deployment" of apiVersion "v1" is not supported, only Service, Endpoints`},
 		{"apiVersion: v1", "apiVersion: v2", `kind "Service" of apiVersion "v2" is not supported`},
 		{"kind: Service\n", "", "document 1: it has no kind"},
 		{shop, "- a\n- b\n", "document 1: it is not a Kubernetes object"},
@@ -181,7 +181,7 @@ func TestParseServicesRefuses(t *testing.T) {
 		{"selector:", "selecter:", `unknown field "spec.selecter"`},
 		{"port: 80\n", "port: eighty\n", "document 1: "},
 		{"name: shop\n", "name: Shop\n", `document 1: service web/Shop: metadata.name "Shop"`},
-		{"name: shop\n", "name: 1shop\n", `metadata.name "1shop"`},
+		{"name: shop\n", "name: shop.web\n", `metadata.name "shop.web"`},
 		{"name: shop\n", "name: " + strings.Repeat("s", 64) + "\n", "must be no more than 63"},
 		{"name: shop\n", "generateName: shop-\n", "metadata.generateName is not supported"},
 		{"namespace: web", "namespace: w_b", `metadata.namespace "w_b"`},
@@ -190,7 +190,6 @@ func TestParseServicesRefuses(t *testing.T) {
 		{"affinity: local", "affinity: near", `document 1: service web/shop: annotation service.cilium.io/affinity has the value "near"; allowed values are`},
 		{"service.cilium.io/global", "service.cilium.io/globle", `annotation "service.cilium.io/globle" is not known`},
 		{`global: "true"`, `global: true`, "document 1: "}, // not a string; Kubernetes rejects it too
-		{"selector:\n    app: shop", "type: ClusterIP", "spec.selector is missing"},
 		{"app: shop", "app: sh op", "spec.selector \"app\": \"sh op\""},
 		{"app: shop", "a p p: shop", "spec.selector \"a p p\""},
 		{"  ports:\n  - name: http\n    port: 80\n    targetPort: 8080\n  - name: dns\n    protocol: UDP\n    port: 53\n", "", "spec.ports is missing"},

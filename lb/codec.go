@@ -115,7 +115,7 @@ func checkServiceFields(s Service) error {
 			return fmt.Errorf("annotation %s: %w", AnnotationExport, err)
 		}
 	}
-	return nil
+	return checkManualSlices(s)
 }
 
 // checkFrontends validates a service's addresses and ports.

@@ -195,6 +195,7 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 			Real:        b.Real,
 			Local:       owner.Cluster == v.Self,
 			Terminating: b.Terminating,
+			Standby:     b.Terminating && IsForwarderName(b.Endpoint),
 			Drained:     owner.Global && v.Drained[b.Cluster],
 			Hinted:      v.hinted(b.Hints),
 			Proximity:   proximity(v, &b),

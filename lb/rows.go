@@ -100,6 +100,9 @@ type Service struct {
 	// Unexported tells peers that the cluster has backends that it cannot export.
 	// The cluster's own row does not have it, nor do entries from 0.4.0.
 	Unexported bool `json:"unexported,omitempty"`
+	// Slices has the manual EndpointSlices in a cluster without Kubernetes. Only the
+	// cluster's own row has them.
+	Slices []ManualSlice `json:"endpointSlices,omitempty"`
 	// Annotations holds the unparsed annotations.
 	Annotations map[string]string `json:"annotations,omitempty"`
 }
@@ -273,6 +276,8 @@ type Target struct {
 	// Real and Terminating are copied from the [Backend].
 	Real        netip.Addr `json:"realAddress,omitzero"`
 	Terminating bool       `json:"terminating,omitempty"`
+	// Standby marks a Terminating target that is a spare forwarder to an external backend.
+	Standby bool `json:"standby,omitempty"`
 	// Quarantined backends keep their connections, but get new ones only if the
 	// port has no other backend. A backend is quarantined if its node is down, or
 	// if it is drained or terminating and the port has a better backend.

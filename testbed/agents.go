@@ -53,6 +53,9 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 		LogLevel: o.LogLevel,
 		BigTCP:   o.BigTCP,
 	}
+	if o.ExternalCIDR.IsValid() {
+		cfg.Cluster.ExternalBackendCIDRs = append(cfg.Cluster.ExternalBackendCIDRs, o.ExternalCIDR)
+	}
 	cfg.Maps.Connections = o.MaxConnections
 	cfg.Masquerade.BPF = o.MasqueradeBPF && !c.Chained
 	cfg.Node.VXLANPort = c.network().vxlanPort

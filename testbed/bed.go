@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"os"
 	"sync"
 	"time"
@@ -39,6 +40,8 @@ type Options struct {
 	// MaxConnections is the agents' maps.connections, the size of each connection
 	// table. The default depends on the machine.
 	MaxConnections int
+	// ExternalCIDR, if valid, is the agents' cluster.externalBackendCIDRs.
+	ExternalCIDR netip.Prefix
 	// MasqueradeBPF is the agents' masquerade.bpf, in clusters that are not chained.
 	MasqueradeBPF bool
 	// LogLevel overrides the agents' log level: debug, info, warn or error.

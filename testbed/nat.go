@@ -67,8 +67,11 @@ func (o *Options) validateNAT() error {
 			return fmt.Errorf("invalid NAT %q: must be %s, %s or %s", nat, NATDialOut, NATLoadBalancer, NATOneToOne)
 		}
 		maps.Copy(needs, vpcCommands())
-		if network := o.NetworkFor(cluster); podNetworks()[network].ipam != nil {
-			return fmt.Errorf("cluster %s cannot have both NAT and network %s, which needs the common underlay", cluster, network)
+		for _, other := range o.Clusters {
+			if other != cluster && o.inVPC(cluster) && o.inVPC(other) {
+				return fmt.Errorf("cluster %s cannot have both NAT and network %s, because it would share the VPC with %s: "+
+					"give only one cluster such a network, as in --network %[1]s=%[2]s", cluster, o.NetworkFor(cluster), other)
+			}
 		}
 	}
 	switch {
@@ -85,6 +88,9 @@ func (o *Options) validateNAT() error {
 	return nil
 }
 
+// inVPC reports whether a cluster's pod network needs the common underlay.
+func (o *Options) inVPC(cluster string) bool { return podNetworks()[o.NetworkFor(cluster)].ipam != nil }
+
 // planNAT gives a new cluster its router, and assigns its addresses.
 func (o *Options) planNAT(underlay Underlay, c *ClusterState) {
 	nat := o.NATFor(c.Name)
@@ -92,10 +98,14 @@ func (o *Options) planNAT(underlay Underlay, c *ClusterState) {
 		return
 	}
 	r := &RouterState{NAT: nat, Shared: slices.Contains(o.SharedNetwork, c.Name), UDPBlocked: o.BlockUDP}
+	inside := plan.HostRouter
+	if o.inVPC(c.Name) {
+		r.Shared, inside = true, plan.HostVPCRouter
+	}
 	if o.SameNodeAddresses && !r.Shared {
 		c.AddressesOf = 1
 	}
-	r.Inside = underlay.address(c.addressesID(), plan.HostRouter)
+	r.Inside = underlay.address(c.addressesID(), inside)
 	r.Outside = plan.OnInternet(underlay == UnderlayIPv6, c.ID, plan.HostRouter)
 	c.Router = r
 	if nat == NATLoadBalancer {

@@ -81,6 +81,7 @@ type AgentOptions struct {
 	MaxConnections   int            `json:"maxConnections,omitempty"`
 	MasqueradeBPF    bool           `json:"masqueradeBPF,omitempty"`
 	AliasPodIPs      bool           `json:"aliasPodIPs,omitempty"`
+	ExternalCIDR     netip.Prefix   `json:"externalCIDR,omitzero"`
 	AssignIDs        bool           `json:"assignIDs,omitempty"`
 	WorkloadIdentity bool           `json:"workloadIdentity,omitempty"`
 	SVIDTTL          string         `json:"svidTTL,omitempty"`
@@ -193,6 +194,7 @@ func newState(l layout, o *Options) (*State, error) {
 		LogLevel: o.LogLevel, BigTCP: o.BigTCP, AssignIDs: o.AssignIDs,
 		WorkloadIdentity: o.WorkloadIdentity, SVIDTTL: o.SVIDTTL, NodeDomain: o.NodeDomain,
 		MaxConnections: o.MaxConnections, MasqueradeBPF: o.MasqueradeBPF, AliasPodIPs: o.AliasPodIPs,
+		ExternalCIDR: o.ExternalCIDR,
 	}
 	if o.Ephemeral {
 		self, err := processOf(os.Getpid())

@@ -256,6 +256,9 @@ func ProbeAsForwarder(ctx context.Context, ep identity.Endpoint, to netip.AddrPo
 }
 
 func dialFrom(ctx context.Context, ep identity.Endpoint, to netip.AddrPort, dialer net.Dialer) (conn net.Conn, err error) {
+	if ep.Forwarder == 0 { // It does not exist yet, so its node stands in for it.
+		return dialer.DialContext(ctx, "tcp", to.String())
+	}
 	space, err := openNamespace(ep.NetNS)
 	if err != nil {
 		return nil, err

@@ -210,6 +210,8 @@ func backendRows(cluster string, backends []api.Backend) (rows []backendRow) {
 		switch {
 		case b.Status.Error != "":
 			row.State, row.Tone = "not applied: "+b.Status.Error, bad
+		case b.Standby && !b.NodeDown:
+			row.State = "standby"
 		case b.Terminating && !b.NodeDown:
 			row.State, row.Tone = "terminating", warn
 		case b.Quarantined && b.Drained && !b.NodeDown:

@@ -82,6 +82,9 @@ func backendsOf(s *api.Service) map[string]Backends {
 	}
 	serving := map[address]bool{}
 	for _, b := range s.Backends {
+		if b.Standby && b.Quarantined {
+			continue
+		}
 		a := address{b.Cluster, b.Address}
 		serving[a] = serving[a] || !b.Quarantined && b.Status.Error == ""
 	}

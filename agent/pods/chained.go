@@ -126,7 +126,11 @@ func (r *registry) checkChained(ep identity.Endpoint) error {
 func (r *registry) removeStaleOwners(ctx context.Context, ep identity.Endpoint) error {
 	r.mu.Lock()
 	holders := r.addressOwners(ep.Addresses())
+	err := r.contested.defend(holders, ep)
 	r.mu.Unlock()
+	if err != nil {
+		return err
+	}
 	var errs []error
 	for _, other := range holders {
 		if other.ID() == ep.ID() {

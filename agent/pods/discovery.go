@@ -117,7 +117,7 @@ func (r *registry) notConnected(running []k8s.RunningPod) (missing []k8s.Running
 	defer r.mu.Unlock()
 	for _, pod := range running {
 		_, connected := r.byID[pod.Namespace+"/"+pod.Name]
-		if !connected && !pod.Ending && len(r.addressOwners(pod.Addresses)) == 0 {
+		if !connected && !pod.Ending && !hasPod(r.addressOwners(pod.Addresses)) {
 			missing = append(missing, pod)
 		}
 	}
@@ -152,6 +152,9 @@ func (d *discovery) connectAll(ctx context.Context, pods []k8s.RunningPod) map[s
 	var addresses []netip.Addr
 	for _, pod := range pods {
 		addresses = append(addresses, pod.Addresses...)
+	}
+	if err := evictForwarders(ctx, d.registry, addresses); err != nil {
+		d.log.Warn("failed to remove a forwarder that has a pod's address", "error", err)
 	}
 	places, err := datapath.FindPods(addresses)
 	for _, pod := range pods {

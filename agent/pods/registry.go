@@ -43,6 +43,7 @@ type registry struct {
 	missingNetNS []identity.Endpoint
 	// forwarding holds the forwarders whose rules are known to match their Forwards.
 	forwarding map[string]bool
+	contested  contested
 	// savedForwarders is the content of their file.
 	savedForwarders []identity.Endpoint
 }
@@ -50,7 +51,7 @@ type registry struct {
 func newRegistry(cfg Config, identities *identitySource, relabels *relabelQueue) *registry {
 	r := &registry{
 		cfg: cfg, links: kernelLinks{}, identities: identities, relabels: relabels,
-		linksChanged: make(chan struct{}, 1), forwarding: map[string]bool{},
+		linksChanged: make(chan struct{}, 1), forwarding: map[string]bool{}, contested: contested{},
 		byID: map[string]identity.Endpoint{}, pools: newAddressPools(cfg.Node.PodCIDRs),
 	}
 	if cfg.Node.Chained {

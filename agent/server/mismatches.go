@@ -92,6 +92,11 @@ func addServiceMistakes(r *Rooms, txn statedb.ReadTxn, out *api.Status) {
 	if more := count - maxMismatches; more > 0 {
 		out.AddDegraded(api.ProblemMismatch, fmt.Sprintf("%d more Services differ between clusters: see clustermesh top", more))
 	}
+	if r.NotForwarded != nil {
+		for _, message := range r.NotForwarded() {
+			out.AddDegraded(api.ProblemExport, message)
+		}
+	}
 	if r.Unresolved != nil {
 		for _, message := range r.Unresolved() {
 			out.AddDegraded(api.ProblemUnresolved, message)

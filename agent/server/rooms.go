@@ -58,6 +58,8 @@ type Rooms struct {
 	// Unexportable is clustermesh.Exporter.Unexportable. Either may be nil.
 	Unresolved   func() []string
 	Unexportable func(statedb.ReadTxn, lb.Name) error
+	// NotForwarded describes the external backends that peers cannot use. It may be nil.
+	NotForwarded func() []string
 	// ImportProblems returns the messages of api.ProblemImport. It may be nil.
 	ImportProblems func() []string
 	// Pods registers its own handlers for this node's pods.

@@ -74,8 +74,10 @@ type Tables struct {
 	identitiesByLabels func(string) statedb.Query[*Row[identity.Identity]]
 	nodesByAddress     func(string) statedb.Query[*Row[identity.Node]]
 	nodesByTunnelKey   func(string) statedb.Query[*Row[identity.Node]]
+	nodesBySecondaryIP func(string) statedb.Query[*Row[identity.Node]]
 	nodesByPrefix      func(string) statedb.Query[*Row[identity.Node]]
 	addressesByNode    func(string) statedb.Query[*Row[identity.Address]]
+	forwardersByName   func(string) statedb.Query[*Row[identity.Address]]
 	servicesByName     func(string) statedb.Query[*Row[lb.Service]]
 	servicesByIP       func(string) statedb.Query[*Row[lb.Service]]
 	backendsBySlice    func(string) statedb.Query[*Row[lb.Backend]]
@@ -131,8 +133,10 @@ func NewTables() (*Tables, error) {
 		}
 		return keys
 	})
+	nodesBySecondaryIP := stringsIndex("secondary-ip", secondaryIPKeys)
 	nodesByPrefix := stringsIndex("prefix", routedBits)
 	addressesByNode := stringIndex("node", false, func(a identity.Address) string { return a.Cluster + "/" + a.Node })
+	forwardersByName := stringsIndex("forwarder", forwarderKeys)
 	servicesByName := stringIndex("name", false, func(s lb.Service) string { return s.Name.String() })
 	servicesByIP := stringsIndex("cluster-ip", func(s lb.Service) (ips []string) {
 		for _, ip := range s.ClusterIPs {
@@ -158,8 +162,10 @@ func NewTables() (*Tables, error) {
 	t.identitiesByLabels = identitiesByLabels.Query
 	t.nodesByAddress = nodesByAddress.Query
 	t.nodesByTunnelKey = nodesByTunnelKey.Query
+	t.nodesBySecondaryIP = nodesBySecondaryIP.Query
 	t.nodesByPrefix = nodesByPrefix.Query
 	t.addressesByNode = addressesByNode.Query
+	t.forwardersByName = forwardersByName.Query
 	t.servicesByName = servicesByName.Query
 	t.servicesByIP = servicesByIP.Query
 	t.backendsBySlice = backendsBySlice.Query
@@ -175,10 +181,10 @@ func NewTables() (*Tables, error) {
 		}
 	}
 	add(newTable(t.DB, &t.Nodes, "nodes", func(n identity.Node) string { return n.Cluster + "/" + n.Name },
-		nodesByAddress, nodesByTunnelKey, nodesByPrefix))
+		nodesByAddress, nodesByTunnelKey, nodesByPrefix, nodesBySecondaryIP))
 	add(newPackedTable(t.DB, &t.Identities, "identities",
 		func(i identity.Identity) string { return fmt.Sprintf("%08d", i.Number) }, identitiesByLabels))
-	add(newPackedTable(t.DB, &t.Addresses, "addresses", addressKey, addressesByNode))
+	add(newPackedTable(t.DB, &t.Addresses, "addresses", addressKey, addressesByNode, forwardersByName))
 	add(newPackedTable(t.DB, &t.Claims, "claims", claimKey))
 	add(newTable(t.DB, &t.Endpoints, "endpoints", func(e identity.Endpoint) string { return e.ID() }))
 	add(newPackedTable(t.DB, &t.Services, "services",

@@ -99,6 +99,10 @@ var All = slices.Concat([]Option{
 			"100.64.0.0/10, and fdca:5e00::/24)"},
 	{Flag: "alias-pod-ips", Value: "aliasPodIPs", Since: "0.5.0", Default: false, Agent: "peering.aliasPodIPs",
 		Usage: "give new peers' pods alias IPs whenever either cluster is routed by address"},
+	{Flag: "external-backend-cidrs", Value: "externalBackendCIDRs", Since: "0.5.0", Agent: "cluster.externalBackendCIDRs",
+		Usage: "`CIDRS` outside the pod network whose addresses may be backends for peers (default: none)",
+		Doc: "CIDRs in which manual EndpointSlices and host-network pods may be backends for peers; " +
+			"see docs/use/external-backends.md"},
 	{Flag: "vxlan-port", Value: "vxlanPort", Since: "0.3.0", Default: ports.VXLAN, Agent: "node.vxlanPort",
 		Usage: "UDP `PORT` for VXLAN; install picks another if the CNI plugin uses this one"},
 	{Flag: "mtu", Value: "mtu", Since: "0.4.0", Agent: "node.mtu",

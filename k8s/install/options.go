@@ -88,6 +88,8 @@ type Options struct {
 	Aliases []netip.Prefix `json:"aliases,omitempty"`
 	// AliasPodIPs sets peering.aliasPodIPs.
 	AliasPodIPs bool `json:"aliasPodIPs,omitempty"`
+	// ExternalBackendCIDRs sets cluster.externalBackendCIDRs.
+	ExternalBackendCIDRs []netip.Prefix `json:"externalBackendCIDRs,omitempty"`
 	// Masquerade sets masquerade in the agent configuration.
 	Masquerade Masquerade `json:"masquerade,omitzero"`
 	// MetricsPort is the port on which agents serve metrics at their node IPs. 0
@@ -249,6 +251,9 @@ func (o *Options) Check() error {
 	}
 	if err := identity.CheckAliasPool(o.Aliases); err != nil {
 		return fmt.Errorf("--aliases: %w", err)
+	}
+	if err := lb.CheckExternalCIDRs(o.ExternalBackendCIDRs); err != nil {
+		return fmt.Errorf("--external-backend-cidrs: %w", err)
 	}
 	if err := o.checkMasquerade(); err != nil {
 		return err

@@ -16,7 +16,13 @@ var rejectedOptions = rollback.Loss{
 // rollbackLosses lists the options that must be reset before a rollback.
 func (o *Options) rollbackLosses() (lost rollback.Losses) {
 	if o.Release != "" {
-		return nil // Helm resets them.
+		if len(o.ExternalBackendCIDRs) > 0 {
+			lost.Add(rollback.Loss{
+				Feature: "external backends", Fatal: true, Effect: "peers lose them, and their forwarders stay on the nodes",
+				Fix: "move their clients, and upgrade with an empty externalBackendCIDRs",
+			}, "externalBackendCIDRs")
+		}
+		return lost // Helm resets the others.
 	}
 	for _, option := range installopt.All {
 		if version.After(option.Since, rollback.Target) && option.IsSet(o) {

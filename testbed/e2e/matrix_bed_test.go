@@ -74,6 +74,8 @@ func newMatrixVariant(t *testing.T, mode string, settings matrixMode, dnsZones .
 	o := m.mode.Options
 	o.Clusters, o.Nodes, o.WorkloadIdentity = []string{"east", "west"}, 2, matrix.GapAt("svid", mode) < 0
 	o.GlobalDNS.Zones = dnsZones
+	database := databaseIP(o.Underlay)
+	o.ExternalCIDR = netip.PrefixFrom(database, database.BitLen())
 	// The machine of east's etcd is external, unless it also runs the API server.
 	machine := 0
 	if o.Kubernetes {

@@ -120,6 +120,9 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 	if o.Network.Chained() {
 		install = append(install, "--mode", "chained")
 	}
+	if o.ExternalCIDR.IsValid() {
+		install = append(install, "--external-backend-cidrs", o.ExternalCIDR.String())
+	}
 	if o.WorkloadIdentity {
 		install = append(install, "--workload-identity")
 	}

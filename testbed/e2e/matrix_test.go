@@ -74,6 +74,7 @@ var matrixChecks = map[string]matrixCheck{
 	"svid":           {run: (*matrixBed).checkSVID},
 	"flows":          {run: (*matrixBed).checkFlows},
 	"global-dns":     {run: (*matrixBed).checkGlobalDNS},
+	"external":       {run: checkExternalBackend},
 	"boundary":       {run: (*matrixBed).checkBoundary},
 	"scope":          {run: (*matrixBed).checkScope},
 	"failover":       {run: (*matrixBed).checkFailover},

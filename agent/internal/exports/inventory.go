@@ -22,6 +22,8 @@ type Inventory struct {
 	// backends on this node, by the key of their row.
 	ports   map[string]ports
 	changed bool
+	// isHostPod is nil for another node, whose pods are not known here.
+	isHostPod func(lb.Backend) bool
 }
 
 type pod struct {
@@ -32,6 +34,8 @@ type pod struct {
 type ports struct {
 	namespace string
 	all       []datapath.Export
+	// backend is nil for node ports.
+	backend *lb.Backend
 }
 
 func newInventory(node identity.Node) *Inventory {
@@ -94,11 +98,12 @@ func (v *Inventory) setBackend(b lb.Backend, gone bool) {
 	if b.Cluster != v.node.Cluster || b.Address != v.node.Address && b.Address != v.node.OtherAddress {
 		return
 	}
-	p := ports{namespace: b.Service.Namespace}
+	p := ports{namespace: b.Service.Namespace, backend: new(b)}
 	for _, port := range b.Ports {
 		p.all = append(p.all, datapath.ExportPort(port.Protocol, port.Port))
 	}
-	update(v, v.ports, table.BackendKey(b), p, gone)
+	// A manual EndpointSlice must not open the node's own ports.
+	update(v, v.ports, table.BackendKey(b), p, gone || lb.ParseName(b.Endpoint).Namespace != p.namespace)
 }
 
 func update[K comparable, V any](v *Inventory, m map[K]V, key K, value V, gone bool) {
@@ -132,7 +137,7 @@ func (v *Inventory) Exports(namespaces scope.Namespaces) datapath.Exports {
 		}
 	}
 	for _, p := range v.ports {
-		if namespaces.Has(p.namespace) {
+		if namespaces.Has(p.namespace) && (p.backend == nil || v.isHostPod == nil || v.isHostPod(*p.backend)) {
 			for _, port := range p.all {
 				all[port] = struct{}{}
 			}

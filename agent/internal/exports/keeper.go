@@ -34,6 +34,8 @@ type Config struct {
 	// AgentPorts are open to every peer. On an indirect path, the agents of two
 	// clusters reach each other through the tunnel.
 	AgentPorts []uint16
+	// IsHostPod reports whether a backend is a host-network pod on this node.
+	IsHostPod func(lb.Backend) bool
 	// Complete reports whether the tables have all of this cluster's rows.
 	Complete func() bool
 	// Gone reports whether a cluster is known not to be a peer.
@@ -100,6 +102,7 @@ const (
 
 func (k *Keeper) follow(ctx context.Context) error {
 	t, v := k.cfg.Tables, newInventory(k.cfg.Node)
+	v.isHostPod = k.cfg.IsHostPod
 	scoped := k.anyScope(t.DB.ReadTxn())
 	inputs := []table.Input{each(t.Peers, func(table.Peer, bool) { v.changed = true })}
 	if scoped {

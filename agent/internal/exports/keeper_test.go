@@ -116,10 +116,12 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 	backend := func(ip string, port uint16) lb.Backend {
 		return lb.Backend{
 			Cluster: "east", Service: lb.Name{Namespace: "shop", Name: "web"}, Address: netip.MustParseAddr(ip),
-			Slice: "a", Ports: []lb.BackendPort{{Protocol: lb.UDP, Port: port}},
+			Slice: "a", Endpoint: "shop/dns", Ports: []lb.BackendPort{{Protocol: lb.UDP, Port: port}},
 		}
 	}
-	put(t, tables, tables.Backends, backend("172.29.1.11", 53), backend("172.29.1.12", 54))
+	manual := backend("172.29.1.11", 22)
+	manual.Slice, manual.Endpoint = "manual", ""
+	put(t, tables, tables.Backends, manual, backend("172.29.1.11", 53), backend("172.29.1.12", 54))
 
 	peer := exporting(t, "shop")
 	put(t, tables, tables.Peers, peer)

@@ -141,8 +141,8 @@ func portNames(ports ...lb.ServicePort) string {
 // notOffered explains why no peer's backends have arrived.
 func (s Service) notOffered(own *lb.Service, peers []lb.Service) *api.Mismatch {
 	if in := clusters(peers, func(d lb.Service) bool { return d.Unexported }); in != "" {
-		return found(api.MismatchNotExported, "%s has backends that it cannot export, such as addresses outside its "+
-			"pod network: troubleshoot the Service there to see which", in)
+		return found(api.MismatchNotExported, "%s has backends that it cannot export, such as external ones that are "+
+			"not allowed or do not respond: troubleshoot the Service there to see why", in)
 	}
 	// Unready pods, a boundary and an access control have better explanations.
 	if own.Annotations[lb.AnnotationOnlyClusters] != "" ||

@@ -68,6 +68,8 @@ var Checks = []Check{
 	{"flows", "[Flows](flows.md)", "`observe` names both pods and their nodes, in each cluster that has an end"},
 	{"global-dns", "[Global DNS](global-dns.md)",
 		"Each node of one cluster answers with the other's Gateway, and with its own while the other is drained"},
+	{"external", "[External backend](external-backends.md)",
+		"The peer reaches a machine in a manual EndpointSlice by TCP, UDP and at L7, and none of its other ports"},
 	{"boundary", "[Boundary](fleets.md#boundaries)",
 		"Only the admitted cluster's backends respond, against the affinity, at L4 and at L7"},
 	{"scope", "[Scope](scopes.md)",
@@ -102,6 +104,7 @@ var onlyIn = map[string][]string{
 	"node-port":      {"cni-k8s", "chained", "aws", "cilium"},
 	"l7-external":    {"cni-k8s", "chained", "aws", "cilium"},
 	"access-control": {"cni", "cni-k8s", "chained", "aws", "azure", "overlap", "ipv6", "transit", "250ms"},
+	"external":       {"cni", "cni-k8s", "chained", "aws", "azure", "calico", "overlap", "ipv6", "transit", "250ms", "aged"},
 	"sidecar":        {"cni-k8s", "chained", "aws", "cilium"},
 	"local-redirect": {"cni-k8s", "chained", "aws"},
 }

@@ -15,10 +15,11 @@ const (
 // Host numbers. A machine behind 1:1 NAT has the same one in its private and
 // its public address.
 const (
-	HostRouter   = 1
-	HostKVStore  = 2
-	HostBalancer = 3 // and the next, after the load balancer has moved
-	HostNodes    = 10
+	HostRouter    = 1
+	HostKVStore   = 2
+	HostBalancer  = 3 // and the next, after the load balancer has moved
+	HostVPCRouter = 5 // the NAT router's private address in a VPC, whose own gateway has 1
+	HostNodes     = 10
 )
 
 // TransitPort is the port of a cluster's load balancer, TCP and UDP.

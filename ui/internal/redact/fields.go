@@ -62,7 +62,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 		of[lb.PortKey]():         {"NodeLocal", "*"},
 		of[lb.Split]():           {"Clusters Nearest Setting Reason", ""},
 		of[lb.SplitCluster]():    {"Name Weight", "*"},
-		of[lb.Target]():          {"TargetKey Cluster Node Local Real Terminating Quarantined NodeDown Drained", "*"},
+		of[lb.Target]():          {"TargetKey Cluster Node Local Real Terminating Standby Quarantined NodeDown Drained", "*"},
 		of[lb.TargetKey]():       {"Address Number", "*"},
 		of[lb.Route]():           {"Options", "*"},
 		of[lb.L7Options]():       {"Affinity Weights Failover", "*"},

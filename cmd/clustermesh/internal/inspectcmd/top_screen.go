@@ -348,7 +348,9 @@ func drawService(p *render.Printer, views []overview.View, name string) {
 		t := render.NewTable("BACKEND", "CLUSTER", "NODE", "STATE")
 		for _, b := range s.Backends {
 			state := b.Status.Kind
-			if b.Quarantined {
+			if b.Standby && !b.NodeDown {
+				state = "standby"
+			} else if b.Quarantined {
 				state = "out of service"
 			}
 			t.Add(render.HostPort(b.Address.String(), b.Number, string(b.Port.Protocol))+render.RealSuffix(b.Real), b.Cluster, b.Node, state)

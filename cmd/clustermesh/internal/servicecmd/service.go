@@ -163,6 +163,9 @@ func backendCounts(backends []api.Backend, port lb.PortKey) string {
 	count, serving, drained := map[string]int{}, map[string]int{}, map[string]bool{}
 	avoided := map[string][]string{}
 	for _, b := range backends {
+		if b.Standby && b.Quarantined {
+			continue
+		}
 		if b.Port == port && b.Quarantined && b.NodeDown && b.Node != "" {
 			avoided[b.Cluster] = append(avoided[b.Cluster], b.Node)
 		}
@@ -223,6 +226,9 @@ func newServiceApplyCommand(e *cli.Env) *cobra.Command {
 		Short: "Apply Services in a cluster without Kubernetes",
 		Long: `Apply Service manifests in a cluster without Kubernetes. If any Service is rejected,
 none is applied.
+
+A Service's EndpointSlices or Endpoints must be in the same file, and replace its
+previous ones; see docs/use/external-backends.md.
 
 The selector matches this cluster's pods. Unless clusterIPs is set, one IP is allocated,
 or one per family if ipFamilyPolicy is PreferDualStack or RequireDualStack.

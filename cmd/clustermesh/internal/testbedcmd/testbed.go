@@ -151,6 +151,7 @@ needs --kubernetes, and cilium and cilium-kpr need --kubernetes and --bare.`,
 	cmd.Flags().Var(encryptionsFlag{&o}, "encryption", "encryption as `[CLUSTER=]MODE`: all, inter-cluster or off (repeatable)")
 	cmd.Flags().StringVar((*string)(&o.BigTCP), "big-tcp", "", "BIG TCP `MODE`: off, on or auto (default off)")
 	cmd.Flags().IntVar(&o.MaxConnections, "max-connections", 0, "`NUMBER` of connections per table of a node (default: by memory and CPUs)")
+	cmd.Flags().TextVar(&o.ExternalCIDR, "external-cidr", o.ExternalCIDR, "allow external backends in `CIDR`")
 	cmd.Flags().BoolVar(&o.MasqueradeBPF, "masquerade-bpf", false, "masquerade TCP in BPF, in clusters that are not chained")
 	cmd.Flags().BoolVar(&o.Unconnected, "unconnected", false, "do not connect the clusters")
 	cmd.Flags().BoolVar(&o.Kubernetes, "kubernetes", false, "run Kubernetes in every cluster")
