@@ -155,7 +155,10 @@ type NodeConfig struct {
 	Name string `json:"name,omitempty"`
 	// Node IP (IPv4 or IPv6), used as the tunnel endpoint. Default on
 	// Kubernetes: the Node's first InternalIP.
-	Address netip.Addr `json:"address"`
+	Address netip.Addr `json:"address,omitzero"`
+	// Interface whose primary IPv4 address is the node IP, instead of address, for
+	// DHCP. The agent exits for a restart when it changes. Default: none.
+	Interface string `json:"interface,omitempty"`
 	// Node IP of the other family, if any. Pod traffic to it is tunneled too,
 	// and external clients reach backends on it through any node. Default on
 	// Kubernetes, if node.address is unset: the Node's first InternalIP of that
@@ -552,7 +555,8 @@ type GossipConfig struct {
 // KVStoreConfig configures the etcd connection, which requires mTLS.
 type KVStoreConfig struct {
 	// URLs of the etcd members, such as ["https://172.29.1.2:2379"]. The agent
-	// uses one at a time and fails over to the others.
+	// uses one at a time and fails over to the others. Without a host, as in
+	// "https://:7961", the member is at this node's IP.
 	Endpoints []string `json:"endpoints"`
 	// The cluster's CA certificate (PEM). Default /etc/causeway/pki/ca.crt.
 	CAFile string `json:"caFile,omitempty"`

@@ -14,6 +14,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/internal/dnsfeed"
 	"causeway/agent/internal/workloads"
+	"causeway/agent/proxy"
 	"causeway/datapath"
 	"causeway/datapath/bigtcp"
 	"causeway/k8s/cni"
@@ -62,6 +63,11 @@ func LeaveNode() error {
 	}
 	if err := stopCompanions(companionCgroup, "proxy", "wireguard", "transit", hostDNSName); err != nil {
 		return fmt.Errorf("stop the proxies and tunnel processes: %w", err)
+	}
+	// On a host with cgroup v1, the proxies have no cgroups of their own.
+	defaults := &Config{StateDir: defaultStateDir}
+	for _, dir := range []string{defaults.proxyDir(), defaults.gatewayDir()} {
+		proxy.Config{Dir: dir}.Kill(context.Background())
 	}
 	if err := RemoveSVIDs(); err != nil {
 		return err

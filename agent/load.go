@@ -1,7 +1,9 @@
 package agent
 
 import (
+	"errors"
 	"fmt"
+	"net"
 	"os"
 	"path/filepath"
 	"strings"
@@ -13,6 +15,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/helmvalues"
+	"causeway/internal/ifaddr"
 	"causeway/internal/ports"
 	"causeway/tunnel"
 )
@@ -31,6 +34,9 @@ func LoadConfig(path string) (Config, error) {
 	if err := cfg.fillDetected(os.Getenv(helmvalues.DetectedEnv)); err != nil {
 		return cfg, err
 	}
+	if err := fillOwnAddress(&cfg); err != nil {
+		return cfg, fmt.Errorf("%s: %w", path, err)
+	}
 	cfg.setDefaults()
 	if err := cfg.fillFromNode(); err != nil {
 		return cfg, fmt.Errorf("%s: %w", path, err)
@@ -39,6 +45,24 @@ func LoadConfig(path string) (Config, error) {
 		return cfg, fmt.Errorf("%s: %w", path, err)
 	}
 	return cfg, nil
+}
+
+// fillOwnAddress resolves node.interface, and the etcd URLs without a host.
+func fillOwnAddress(c *Config) (err error) {
+	if n := &c.Node; n.Interface != "" {
+		if n.Address.IsValid() {
+			return errors.New("node.address and node.interface are both set: remove one")
+		}
+		if n.Address, err = ifaddr.Of(n.Interface); err != nil {
+			return fmt.Errorf("node.interface: %w", err)
+		}
+	}
+	for i, endpoint := range c.KVStore.Endpoints {
+		if port, ok := strings.CutPrefix(endpoint, "https://:"); ok && c.Node.Address.IsValid() {
+			c.KVStore.Endpoints[i] = "https://" + net.JoinHostPort(c.Node.Address.String(), port)
+		}
+	}
+	return nil
 }
 
 func (c *Config) setDefaults() {

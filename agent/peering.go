@@ -86,7 +86,7 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 		Store: p.store.etcd, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.store.resolveEndpoints,
 		Address: address, Endpoints: p.endpoints, Known: p.endpointsOf, Exposure: p.exposure,
 		TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: p.transit.dial,
-		TransitChanged: p.transit.client.Kick, TransitProxy: c.Transit.loadProxy,
+		TransitChanged: p.transit.client.Kick, TransitProxy: c.Transit.LoadProxy,
 		Administer: p.administer, Aliases: c.Peering.Aliases, Networks: p.networks,
 		Ring:  member.Ring,
 		Adopt: member.AdoptRing,

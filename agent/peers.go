@@ -49,9 +49,10 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 		Follow: p.followers.newFollower, Changed: p.changed, Networks: p.peering.networks,
 		Peering: service, DialProxy: service.DialEtcdProxy, StoreDialer: service.StoreDialer,
 		OwnTransit: service.OwnTransit, RTT: service.RTT, WatchAccess: service.Decisions.WatchAccess,
-		Aliased:       func(ids []int) { p.node.own.SetAliased(ctx, ids) },
-		TransitStatus: func(cluster string) transit.PeerStatus { return p.transit.client.Status().Peer(cluster) },
-		Gossip:        p.gossip.member, Links: p.probes.links, Ports: p.encryption.ports, Now: p.clock.Now, Log: p.log,
+		DynamicAddress: p.cfg.Node.Interface != "",
+		Aliased:        func(ids []int) { p.node.own.SetAliased(ctx, ids) },
+		TransitStatus:  func(cluster string) transit.PeerStatus { return p.transit.client.Status().Peer(cluster) },
+		Gossip:         p.gossip.member, Links: p.probes.links, Ports: p.encryption.ports, Now: p.clock.Now, Log: p.log,
 		CheckNodes: p.outages.monitor.CheckCluster, Guard: p.scopes.keeper.Guard, SetScopes: p.gossip.member.SetScopes,
 	})
 	if err := p.watches.Restore(); err != nil {

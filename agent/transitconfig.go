@@ -181,7 +181,7 @@ func (p *transitConfigPart) derive(ctx context.Context, peers []transit.Peer) *t
 	}
 	cfg.Node = p.cfg.Node.Name
 	if cfg.IsRelay() {
-		cfg.Proxy = p.cfg.Transit.loadProxy()
+		cfg.Proxy = p.cfg.Transit.LoadProxy()
 		return cfg
 	}
 	if len(peers) == 0 {

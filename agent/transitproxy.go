@@ -20,10 +20,10 @@ func (t *TransitConfig) checkProxy() error {
 	return nil
 }
 
-// loadProxy returns the HTTP proxy, or nil. It reads the files on each call, so
+// LoadProxy returns the HTTP proxy, or nil. It reads the files on each call, so
 // they can be replaced without a restart. One that is unusable fails only the
 // connections through the proxy.
-func (t *TransitConfig) loadProxy() *transit.Proxy {
+func (t *TransitConfig) LoadProxy() *transit.Proxy {
 	if t.Proxy == "" {
 		return nil
 	}

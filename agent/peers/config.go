@@ -63,6 +63,8 @@ type Config struct {
 	// this cluster's transit addresses. Both are called only for transit peers.
 	TransitStatus func(cluster string) transit.PeerStatus
 	OwnTransit    func() []string
+	// DynamicAddress is true if the node's IP may have changed since its last run.
+	DynamicAddress bool
 	// RTT returns the RTT to a peer, or 0 if it is unknown. It may be nil.
 	RTT func(cluster string) time.Duration
 

@@ -26,6 +26,7 @@ func (p *Peers) trackEndpoints(ctx context.Context, c *Channel) {
 	lastQuery, backoff := time.Now(), relocateMinBackoff
 	var announced []string // this cluster's transit addresses, as last sent
 	var announceBackoff time.Duration
+	began := lastQuery
 	for {
 		select {
 		case <-ctx.Done():
@@ -42,6 +43,10 @@ func (p *Peers) trackEndpoints(ctx context.Context, c *Channel) {
 			if own = p.cfg.OwnTransit(); !slices.Equal(own, announced) {
 				due = min(due, announceBackoff)
 			}
+		}
+		if p.cfg.DynamicAddress && !c.Peer().Path.Indirect() {
+			// The query announces an address that may be new. The intervals double.
+			due = min(due, lastQuery.Sub(began))
 		}
 		if c.Peer().Change.Expired(time.Now()) { // Relocate settles it
 			due = relocateMinBackoff

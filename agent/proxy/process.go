@@ -86,6 +86,15 @@ func (p *Proxies) find(n int) (*companion.Process, error) {
 	})
 }
 
+// Kill ends the proxies of a node whose agent has stopped.
+func (c Config) Kill(ctx context.Context) {
+	all := sockets{c.Dir}
+	for _, n := range all.list() {
+		p, _ := new(companion.Supervisor).Adopt(all.path(n), companion.Subcommand("proxy"))
+		_ = p.Stop(ctx, 0)
+	}
+}
+
 func (p *Proxies) newProcess(n int, handle *companion.Process) *process {
 	return &process{
 		number: n, pid: handle.PID(), handle: handle, started: time.Now(), lastResponse: time.Now(),

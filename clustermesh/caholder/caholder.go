@@ -42,6 +42,8 @@ type Config struct {
 	// NodeCredentials is true if the agents have no CA key. Only then is Listen
 	// called.
 	NodeCredentials bool
+	// ExtendJoinToken is nodecreds.Config.ExtendToken.
+	ExtendJoinToken func(token string) (string, error)
 	// Listen opens the port for agents. Advertise is its host:port for them; the
 	// default is the listener's address.
 	Listen    func(ctx context.Context) (net.Listener, error)

@@ -24,6 +24,7 @@ func (h *Holder) newCredentials(nodes nodecreds.Nodes, mirror nodecreds.Mirror) 
 		Cluster: h.cfg.Cluster, Authority: h.cfg.Authority, Store: h.cfg.Store, Root: root,
 		Nodes: nodes, Mirror: mirror,
 		OnRevoke: h.cutOff, Running: agentListens, KeyHosts: h.keyHosts, Log: h.cfg.Log,
+		ExtendToken: h.cfg.ExtendJoinToken,
 	})
 	s.Handle(h.Mux)
 	return s

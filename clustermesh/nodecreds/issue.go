@@ -6,6 +6,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
@@ -29,12 +30,18 @@ type Request struct {
 	// Current is the node's present certificate in PEM, if it has one.
 	Current string `json:"current,omitempty"`
 	Claims
+	// PodPools asks for a free pod CIDR in each of these, without Kubernetes.
+	PodPools []netip.Prefix `json:"podPools,omitempty"`
+	// Source, if set, is the address that the request must arrive from.
+	Source netip.Addr `json:"source,omitzero"`
 }
 
 // Response has the node's certificate and the CA's, in PEM.
 type Response struct {
 	Cert string `json:"cert"`
 	CA   string `json:"ca"`
+	// Granted includes the CIDRs from Request.PodPools. Releases before 0.5.0 omit it.
+	Granted *Claims `json:"granted,omitempty"`
 }
 
 // applicant is an authenticated caller that asks for a certificate.
@@ -62,7 +69,7 @@ func (s *Service) issue(ctx context.Context, caller string, presented nodeapi.Cr
 	if r.Cluster != s.Cluster || r.Node != a.Node {
 		return Response{}, denied("the credential is for node %s/%s, not %.64s/%.64s", s.Cluster, a.Node, r.Cluster, r.Node)
 	}
-	err := r.Claims.check()
+	err := cmp.Or(r.Claims.check(), checkSource(ctx, r.Source))
 	switch {
 	case err != nil:
 	case s.Nodes != nil:
@@ -73,11 +80,22 @@ func (s *Service) issue(ctx context.Context, caller string, presented nodeapi.Cr
 	if err != nil {
 		return Response{}, err
 	}
+	if len(r.PodPools) > 0 && s.Nodes == nil {
+		s.allocating.Lock()
+		defer s.allocating.Unlock()
+		grants, err := readAll[Grant](ctx, s.Store, grantsPrefix)
+		if err == nil {
+			a.PodCIDRs, err = allocate(a.Node, r.PodPools, grants)
+		}
+		if err != nil {
+			return Response{}, err
+		}
+	}
 	var cert []byte
 	if err := untilSettled(func() (err error) { cert, err = s.grant(ctx, a, r.CSR); return err }); err != nil {
 		return Response{}, err
 	}
-	return Response{Cert: string(cert), CA: string(s.Authority.CertPEM())}, nil
+	return Response{Cert: string(cert), CA: string(s.Authority.CertPEM()), Granted: &a.Claims}, nil
 }
 
 func (c Claims) check() error {

@@ -21,6 +21,8 @@ type Machine struct {
 	Endpoints []string
 	Files     Files
 	TokenFile string
+	// Token, if set, is used instead of TokenFile.
+	Token string
 }
 
 // Connect returns a client that presents the node's certificate.
@@ -94,6 +96,9 @@ func (m Machine) CheckToken(node string) error {
 }
 
 func (m Machine) token(node string) (joinToken, error) {
+	if m.Token != "" {
+		return parseToken(m.Token)
+	}
 	text, err := os.ReadFile(m.TokenFile)
 	if err != nil {
 		return joinToken{}, fmt.Errorf("this node needs a join token: %w: write the output of \"clustermesh node token %s\" to that file", err, node)

@@ -37,6 +37,9 @@ func (s *Service) Register(server grpc.ServiceRegistrar) {
 			if err := lb.CheckName("node", node); err != nil {
 				return nil, denied("%v", err)
 			}
+			if s.Nodes == nil && node == nodeapi.Node(ctx) {
+				return nil, s.remove(ctx, node)
+			}
 			return nil, s.forgetDeleted(ctx, node)
 		}),
 	}}, s)
@@ -78,7 +81,8 @@ func (c Client) Issue(ctx context.Context, r Request) (response Response, err er
 	return response, err
 }
 
-// Forget asks for the removal of a node whose Node object was deleted.
+// Forget asks for the removal of a node whose Node object was deleted or, without
+// Kubernetes, of the caller.
 func (c Client) Forget(ctx context.Context, node string) error {
 	return c.call(ctx, forgetPath, node, new(any))
 }

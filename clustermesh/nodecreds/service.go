@@ -35,6 +35,8 @@ type Config struct {
 	KeyHosts func(context.Context) []netip.Addr
 	// Running, if set, reports whether a node's agent responds.
 	Running func(context.Context, identity.Node) bool
+	// ExtendToken, if set, may append a fourth part to a new join token.
+	ExtendToken func(token string) (string, error)
 	// Now defaults to time.Now.
 	Now func() time.Time
 	Log *slog.Logger
@@ -59,6 +61,8 @@ type Service struct {
 	Config
 	// claiming avoids conflicts on claimsKey within one replica.
 	claiming sync.Mutex
+	// allocating is held from choosing pod CIDRs until they are claimed.
+	allocating sync.Mutex
 	// enforcing keeps Run from repeating the work of Revoke.
 	enforcing sync.Mutex
 

@@ -44,6 +44,7 @@ func (t joinToken) String() string {
 func parseToken(text string) (t joinToken, err error) {
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
 	node, payload, _ := strings.Cut(rest, ".")
+	payload, _, _ = strings.Cut(payload, ".") // See Config.ExtendToken.
 	raw, err := base64.RawURLEncoding.DecodeString(payload)
 	if !ok || err != nil || len(raw) != len(t.ca)+secretSize || lb.CheckName("node", node) != nil {
 		return t, errors.New("not a complete join token: create one with clustermesh node token")
@@ -95,12 +96,18 @@ func (s *Service) CreateToken(ctx context.Context, r api.JoinTokenRequest) (api.
 	}
 	t := joinToken{node: r.Node, ca: s.Authority.Fingerprint(), secret: make([]byte, secretSize)}
 	rand.Read(t.secret)
+	text := t.String()
+	if s.ExtendToken != nil {
+		if text, err = s.ExtendToken(text); err != nil {
+			return api.JoinToken{}, err
+		}
+	}
 	record := tokenRecord{Node: r.Node, Secret: digest(t.secret), Expires: s.Now().Add(ttl).UTC(), Namespaces: r.Namespaces}
 	err = s.Store.Txn(ctx, []kvstore.Condition{{Key: RevokedPrefix + r.Node, Revision: revision}}, []kvstore.Op{put(tokensPrefix+r.Node, record)})
 	if err != nil {
 		return api.JoinToken{}, err
 	}
-	return api.JoinToken{Node: r.Node, Token: t.String(), Expires: record.Expires}, nil
+	return api.JoinToken{Node: r.Node, Token: text, Expires: record.Expires}, nil
 }
 
 // presentedToken is a token whose secret has been verified.

@@ -38,17 +38,36 @@ func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateRespons
 	}
 	// Any node of the peer can make this call, so its addresses are only a hint.
 	if p.Transit != nil && len(except(req.GetTransit(), p.Transit.Addresses)) > 0 {
-		relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), nil) }
+		relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), &LocateRequest{}, nil) }
 		timeout := v.network.timeout(p.Name(), joinTimeout, maintenanceTrips)
 		if err := v.coalescer.do(ctx, "moved "+p.Name(), timeout, relocate); err != nil {
 			return nil, reject(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
 				sanitize(err.Error()))
 		}
 	}
+	v.followMove(ctx, p.Peer, req.GetEndpoints())
 	own = own.on(p.Path)
 	return &LocateResponse{
 		StoreEndpoints: own.store, Endpoints: own.endpoints, StoreNames: own.storeNames, Transit: own.exposure.Transit,
 	}, nil
+}
+
+// followMove looks for a direct peer at the endpoints that it announces, if none
+// of them is known. A lone host changes all its addresses at once. Its certificate
+// is verified there as anywhere else.
+func (v *server) followMove(ctx context.Context, p Peer, announced []string) {
+	if p.Path.Indirect() || p.Change != nil || checkEndpoints(announced) != nil ||
+		len(except(announced, p.Endpoints)) < len(announced) {
+		return
+	}
+	relocate := func(ctx context.Context) error { return v.locator.relocate(ctx, p.Name(), &LocateRequest{}, announced) }
+	// The caller needs its response even if this fails, and announces them again.
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	go func() { // The coalescer runs one per peer, with a timeout.
+		defer cancel()
+		_ = v.coalescer.do(ctx, "moved "+p.Name(), v.network.timeout(p.Name(), joinTimeout, maintenanceTrips), relocate)
+	}()
+	<-ctx.Done()
 }
 
 // locateOther returns another peer's transit addresses, if the caller may know of it.
@@ -71,12 +90,15 @@ type locator struct {
 	network *network
 }
 
-func (r *locator) relocate(ctx context.Context, name string, ownTransit []string) error {
+// relocate announces this cluster's addresses in own, and tries hints first.
+func (r *locator) relocate(ctx context.Context, name string, own *LocateRequest, hints []string) error {
 	p, found, err := r.records.get(ctx, name)
 	if err != nil || !found || p.State != Connected {
 		return err
 	}
-	advertised, err := r.locate(ctx, p.Peer, &LocateRequest{Transit: ownTransit})
+	target := p.Peer
+	target.Endpoints = slices.Concat(hints, p.Endpoints)
+	advertised, err := r.locate(ctx, target, own)
 	if err != nil {
 		if p.Transit != nil && codeOf(err) == codes.OK { // no response at all
 			err = errors.Join(err, r.locateThroughPeers(ctx, p.Peer))

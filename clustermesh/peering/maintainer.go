@@ -29,12 +29,12 @@ func (m *recordMaintainer) relocate(ctx context.Context, name string) error {
 	if !idle {
 		return unsettled // the peer would describe its endpoints for either path
 	}
-	var ownTransit []string
+	own := &LocateRequest{}
 	// Without an agent, a CA holder can still query the peer's endpoints.
 	if local, err := m.node.describe(ctx); err == nil {
-		ownTransit = local.ownTransit()
+		own.Transit, own.Endpoints = local.ownTransit(), local.ownEndpoints()
 	}
-	return errors.Join(unsettled, m.locator.relocate(ctx, name, ownTransit))
+	return errors.Join(unsettled, m.locator.relocate(ctx, name, own, nil))
 }
 
 func (m *recordMaintainer) restore(ctx context.Context, peers []Peer) error {

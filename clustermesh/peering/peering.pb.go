@@ -2013,7 +2013,9 @@ type LocateRequest struct {
 	// The caller's transit addresses. If one is new, the server calls Locate back.
 	Transit []string `protobuf:"bytes,1,rep,name=transit,proto3" json:"transit,omitempty"`
 	// Asks only for the transit addresses of this other peer.
-	Cluster       string `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Cluster string `protobuf:"bytes,2,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// The caller's API on the direct path. If all are new, the server calls Locate there.
+	Endpoints     []string `protobuf:"bytes,3,rep,name=endpoints,proto3" json:"endpoints,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2060,6 +2062,13 @@ func (x *LocateRequest) GetCluster() string {
 		return x.Cluster
 	}
 	return ""
+}
+
+func (x *LocateRequest) GetEndpoints() []string {
+	if x != nil {
+		return x.Endpoints
+	}
+	return nil
 }
 
 type LocateResponse struct {
@@ -2288,10 +2297,11 @@ const file_peering_proto_rawDesc = "" +
 	"\vFlowRequest\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\fR\x04json\"!\n" +
 	"\tFlowBatch\x12\x14\n" +
-	"\x05items\x18\x01 \x03(\fR\x05items\"C\n" +
+	"\x05items\x18\x01 \x03(\fR\x05items\"a\n" +
 	"\rLocateRequest\x12\x18\n" +
 	"\atransit\x18\x01 \x03(\tR\atransit\x12\x18\n" +
-	"\acluster\x18\x02 \x01(\tR\acluster\"\x92\x01\n" +
+	"\acluster\x18\x02 \x01(\tR\acluster\x12\x1c\n" +
+	"\tendpoints\x18\x03 \x03(\tR\tendpoints\"\x92\x01\n" +
 	"\x0eLocateResponse\x12'\n" +
 	"\x0fstore_endpoints\x18\x01 \x03(\tR\x0estoreEndpoints\x12\x1c\n" +
 	"\tendpoints\x18\x02 \x03(\tR\tendpoints\x12\x1f\n" +

@@ -63,6 +63,10 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 		installcmd.NewCRDsCommand(e),
 		installcmd.NewDashboardsCommand(e),
 	)
+	addGroup(root, "host", "Install on a Linux host:",
+		peercmd.NewJoinCommand(e),
+		peercmd.NewLeaveCommand(e),
+	)
 	addGroup(root, "join", "Connect clusters:",
 		peercmd.NewTokenCommand(e),
 		peercmd.NewConnectCommand(e),
@@ -124,6 +128,7 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 		daemoncmd.NewTransitCommand(e),
 		daemoncmd.NewCNICommand(),
 		installcmd.NewHandOnCommand(e),
+		peercmd.NewSuperviseCommand(),
 	)
 }
 

@@ -46,12 +46,13 @@ func main() {
 	source := flag.String("source", "./cmd/clustermesh", "the program's `PACKAGE`")
 	version := flag.String("version", "", "the packages' `VERSION` (default: what the program says of itself)")
 	release := flag.Bool("release", false, "build the release, and add its images, chart and SBOMs")
+	binary := flag.String("binary", "", "package this `FILE`, for one platform, instead of building the program")
 	flag.Parse()
 	if flag.NArg() > 0 {
 		flag.Usage()
 		os.Exit(2)
 	}
-	p := &packer{output: *output, version: *version, release: *release}
+	p := &packer{output: *output, version: *version, release: *release, binary: *binary}
 	if err := p.run(*source, strings.Split(*systems, ","), strings.Split(*arch, ",")); err != nil {
 		fmt.Fprintln(os.Stderr, "package:", err)
 		os.Exit(1)
@@ -63,6 +64,9 @@ var allSystems = []string{"linux", "darwin", "windows"}
 func (p *packer) run(source string, systems, architectures []string) error {
 	if p.release && p.version != "" {
 		return errors.New("a release has the version in internal/version: omit -version")
+	}
+	if p.binary != "" && (p.release || !slices.Equal(slices.Concat(systems, architectures), []string{runtime.GOOS, runtime.GOARCH})) {
+		return errors.New("-binary needs this machine's -os and -arch, and excludes -release")
 	}
 	for _, system := range systems {
 		if !slices.Contains(allSystems, system) {
@@ -113,6 +117,10 @@ func (p *packer) run(source string, systems, architectures []string) error {
 
 // build compiles a static binary.
 func (p *packer) build(source, system, arch, file string) error {
+	if p.binary != "" {
+		data, err := os.ReadFile(p.binary)
+		return errors.Join(err, os.WriteFile(file, data, 0o755))
+	}
 	ldflags := "-s -w"
 	if p.release {
 		ldflags += " " + releaseFlags
@@ -154,6 +162,7 @@ func versionOf(file string) (string, error) {
 type packer struct {
 	work, output, version string
 	release               bool
+	binary                string         // prebuilt, or empty
 	contents              files.Contents // all files except the binary
 	checksums             []string       // lines
 }
@@ -245,8 +254,11 @@ func (p *packer) packLinux(arch, binary string) error {
 				Contents: append(files.Contents{
 					{Source: binary, Destination: "/usr/bin/" + program, FileInfo: &files.ContentFileInfo{Mode: 0o755, MTime: epoch}},
 				}, p.contents...),
-				Scripts: nfpm.Scripts{PostInstall: filepath.Join(p.work, "postinstall.sh"), PreRemove: filepath.Join(p.work, "preremove.sh")},
-				RPM:     nfpm.RPM{BuildHost: "localhost"},
+				Scripts: nfpm.Scripts{
+					PostInstall: filepath.Join(p.work, "postinstall.sh"), PreRemove: filepath.Join(p.work, "preremove.sh"),
+					PostRemove: filepath.Join(p.work, "postremove.sh"),
+				},
+				RPM: nfpm.RPM{BuildHost: "localhost"},
 			},
 		})
 		if err := nfpm.PrepareForPackager(info, kind); err != nil {

@@ -67,8 +67,8 @@ var All = []Port{
 	{Peering, tcp, "0.1.0", "peering-port", mesh, "Peering API: connect, status queries and certificate renewal. " +
 		"Reading [flows](flows.md) needs the same port on every node. Within a cluster, it also " +
 		"[forwards peers' etcds](operate.md#watches-on-peers), and the CA holder calls agents on it"},
-	{EtcdClient, tcp, "0.1.0", "etcd-client-port", mesh, "etcd on Kubernetes; **elsewhere 2379/tcp**, or your " +
-		"etcd's port. Two nodes normally read a peer's, but any node may"},
+	{EtcdClient, tcp, "0.1.0", "etcd-client-port", mesh, "etcd on Kubernetes and joined hosts; " +
+		"**elsewhere 2379/tcp**, or your etcd's port. Two nodes normally read a peer's, but any node may"},
 	{EtcdPeer, tcp, "0.1.0", "etcd-peer-port", "etcd's nodes", "Replication between etcd members on Kubernetes"},
 	{Gossip, both, "0.1.0", "gossip-port", cluster, "Gossip within a cluster"},
 	{NodeAPI, tcp, "0.3.0", "node-api-port", cluster, "The [node API](security.md#node-api), on the controller's " +

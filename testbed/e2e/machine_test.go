@@ -243,7 +243,7 @@ func (m *machine) byCLI(node testbed.NodeState, config machineConfig, before []s
 	m.step("Causeway is uninstalled")
 }
 
-// byPackage has the machine join a cluster without Kubernetes, as docs/use/install-nodes.md says.
+// byPackage has the machine join a cluster without Kubernetes, as docs/use/install-manual.md says.
 func (m *machine) byPackage(t *testing.T, node testbed.NodeState) {
 	m = m.in(t)
 	west := mustState(t, m.bed).Clusters[1]

@@ -67,7 +67,7 @@ func CleanError(s string) string {
 }
 
 // TokenPattern matches a join token anywhere in a string.
-var TokenPattern = regexp.MustCompile(`\bcm[0-9]+\.[A-Za-z0-9_=+/.-]{16,}`)
+var TokenPattern = regexp.MustCompile(`\bcmn?[0-9]+\.[A-Za-z0-9_=+/.-]{16,}`)
 
 // HideTokens redacts tokens, for example in an error that quotes an argument.
 func HideTokens(s string) string { return TokenPattern.ReplaceAllString(s, "(a token)") }

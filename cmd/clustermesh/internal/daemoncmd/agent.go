@@ -15,6 +15,7 @@ import (
 	"causeway/agent"
 	"causeway/cmd/clustermesh/heap"
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/internal/ifaddr"
 	"causeway/k8s/install"
 
 	"github.com/spf13/cobra"
@@ -116,10 +117,12 @@ func (p *agentProcess) runOnce(ctx context.Context, cfg agent.Config) error {
 			go install.FollowConfig(ctx, p.confDir, log)
 		}
 	})
+	ctx, cancel := ifaddr.While(ctx, cfg.Node.Interface, cfg.Node.Address)
+	defer cancel()
 	for err = agent.ErrRenumbered; errors.Is(err, agent.ErrRenumbered) && ctx.Err() == nil; {
 		err = agent.Run(ctx, cfg, log)
 	}
-	return err
+	return ifaddr.Changed(ctx, err)
 }
 
 // newLogger returns a logger that writes to stderr.

@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
+	"causeway/internal/ifaddr"
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
@@ -30,7 +31,7 @@ import (
 func NewKVStoreCommand(e *cli.Env) *cobra.Command {
 	var cfg kvstore.ServerConfig
 	var certs etcdCerts
-	var members, podsOf string
+	var members, podsOf, link string
 	cmd := &cobra.Command{
 		Use:   "kvstore",
 		Short: "Run, initialize, back up or restore the cluster's etcd",
@@ -84,6 +85,11 @@ etcd is down, agents use their last known state.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
+			ctx, cancel, err := listenOnInterface(ctx, link, &cfg)
+			if err != nil {
+				return err
+			}
+			defer cancel()
 			cfg.LogOutput = cmd.ErrOrStderr()
 			for _, address := range []*string{&cfg.ListenClient, &cfg.Members.ListenPeer} {
 				*address = withBrackets(*address)
@@ -112,15 +118,16 @@ etcd is down, agents use their last known state.`,
 			}
 			if certs.dir == "" {
 				cfg.Ready = ready
-				return kvstore.Serve(ctx, cfg)
+				return ifaddr.Changed(ctx, kvstore.Serve(ctx, cfg))
 			}
 			certs.now, certs.log = time.Now, cmd.ErrOrStderr()
-			return certs.serve(ctx, cfg, ready)
+			return ifaddr.Changed(ctx, certs.serve(ctx, cfg, ready))
 		},
 	}
 	flags := cmd.Flags()
 	flags.StringVar(&cfg.DataDir, "data-dir", "", "data `DIR`, created if missing (required)")
 	flags.StringVar(&cfg.ListenClient, "listen-client", "", "`HOST:PORT` to listen on for clients (required)")
+	flags.StringVar(&link, "interface", "", "with --listen-client :PORT, use the IPv4 address of the interface `NAME`, and exit if it changes")
 	flags.StringVar(&cfg.AdvertiseClient, "advertise-client", "", "`HOST:PORT` advertised to clients (default: --listen-client)")
 	flags.StringVar(&certs.dir, "pki", "", "`DIR` in which to generate and renew certificates; replaces --ca, --cert and --key")
 	flags.StringVar(&certs.cluster, "cluster", "", "cluster `NAME`, with --pki")
@@ -146,6 +153,25 @@ etcd is down, agents use their last known state.`,
 	cmd.MarkFlagsOneRequired("pki", "ca")
 	cmd.AddCommand(newKVStoreInitCommand(), newKVStoreBackupCommand(e), newKVStoreRestoreCommand(e))
 	return cmd
+}
+
+// listenOnInterface applies --interface. The context ends when the address changes.
+func listenOnInterface(
+	ctx context.Context, name string, cfg *kvstore.ServerConfig,
+) (context.Context, context.CancelFunc, error) {
+	if name == "" {
+		return ctx, func() {}, nil
+	}
+	if host, _, err := net.SplitHostPort(cfg.ListenClient); err != nil || host != "" {
+		return nil, nil, cli.UsageError("--interface requires --listen-client :PORT, without a host")
+	}
+	address, err := ifaddr.Of(name)
+	if err != nil {
+		return nil, nil, err
+	}
+	cfg.ListenClient = address.String() + cfg.ListenClient
+	ctx, cancel := ifaddr.While(ctx, name, address)
+	return ctx, cancel, nil
 }
 
 // withBrackets adds the brackets to an IPv6 host:port, because a pod gets its own

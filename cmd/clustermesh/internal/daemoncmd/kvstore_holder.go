@@ -15,6 +15,7 @@ import (
 	"strconv"
 
 	"causeway/agent/api"
+	"causeway/agent/hostgroup"
 	"causeway/clustermesh/caholder"
 	"causeway/clustermesh/nodecreds"
 	"causeway/clustermesh/peering"
@@ -241,6 +242,9 @@ func (c *etcdCerts) newHolder(
 		Listen: func(ctx context.Context) (net.Listener, error) {
 			return new(net.ListenConfig).Listen(ctx, "tcp", net.JoinHostPort(ip.String(), port))
 		},
+	}
+	if c.dir == hostgroup.PKIDir {
+		cfg.ExtendJoinToken = hostgroup.Invite
 	}
 	if ip.IsUnspecified() {
 		cfg.Advertise = net.JoinHostPort(c.holder.advertise, port)

@@ -91,13 +91,15 @@ func newNodeTokenCommand(e *cli.Env) *cobra.Command {
 	cmd := nodeAdminCommand(e, &cobra.Command{
 		Use:   "token NODE",
 		Short: "Create a join token for a machine without Kubernetes",
-		Long: `Print a single-use token with which the machine NODE gets its own certificate. Its agent
-reads the token from nodeCredentials.joinTokenFile. Run this on a machine that runs
-"clustermesh kvstore --node-credentials".
+		Long: `Print a single-use token with which the machine NODE gets its own certificate. Run this on
+a group's first host, and pass the token to "clustermesh join". In a cluster that was set up
+manually, run it beside "clustermesh kvstore --node-credentials", and write the token to the
+agent's nodeCredentials.joinTokenFile.
 
 A new token invalidates the node's previous one. If the node has already joined, the
 machine that uses the token replaces it.`,
-		Example: `  clustermesh node token node3 | ssh root@node3 'umask 077; cat > /etc/causeway/join-token'
+		Example: `  clustermesh node token vm2 | ssh root@vm2 clustermesh join
+  clustermesh node token node3 | ssh root@node3 'umask 077; cat > /etc/causeway/join-token'
   clustermesh node token node4 --ttl 24h --svid-namespaces web,shop`,
 	}, func(cmd *cobra.Command, c *api.Client, node string) error {
 		if ttl < time.Second {

@@ -213,6 +213,11 @@ func (cn connector) showJoin(
 		defer phases.clearProgress()
 		event, waiting = phases.event, phases.waiting
 	}
+	show := event
+	event = func(e api.ConnectEvent) error {
+		v.connected = v.connected || e.Stage == api.StageDone && e.Error == ""
+		return show(e)
+	}
 	err := cli.Follow(bounded, func(ctx context.Context) iter.Seq2[api.ConnectEvent, error] { return c.Connect(ctx, req) }, event, waiting)
 	switch {
 	case errors.Is(err, api.ErrNoAgent):
@@ -245,6 +250,8 @@ type connectView struct {
 	last  api.ConnectEvent
 	// merging is true once a merge of two meshes has begun.
 	merging bool
+	// connected is true once the token's cluster is, even if its peers then fail.
+	connected bool
 }
 
 // abortText describes the state that an aborted connect leaves behind.

@@ -28,8 +28,8 @@ func newTokenCreateCommand(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "create",
 		Short: "Create a single-use peering token",
-		Long: `Create a single-use token with which another cluster can connect to this one. Only the
-token is written to stdout.
+		Long: `Create a single-use token with which another cluster can connect to this one, or a Linux
+host can join. Only the token is written to stdout.
 
 The token contains this cluster's addresses, its identity and a secret. Treat it like a
 password until it is used or expires.

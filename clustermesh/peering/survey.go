@@ -1,0 +1,79 @@
+package peering
+
+import (
+	"context"
+	"net/netip"
+	"slices"
+	"time"
+
+	"causeway/identity"
+	"causeway/identity/pki"
+	"causeway/kvstore"
+	"causeway/tunnel/transit"
+)
+
+// Issuer describes the cluster that issued a token.
+type Issuer struct {
+	Cluster identity.ClusterInfo
+	// Peers are those of its current peers that the token's bearer may know of.
+	Peers []identity.ClusterInfo
+	Nodes []netip.Addr
+	// Endpoint is the token's address that responded.
+	Endpoint string
+}
+
+// SurveyIssuer queries a token's issuer for a cluster that does not exist yet,
+// so that it can be configured to fit. The token stays unused. proxy may be nil.
+func SurveyIssuer(ctx context.Context, t Token, cluster string, proxy *transit.Proxy) (Issuer, error) {
+	cfg := &Config{
+		Self: identity.NodeName{Cluster: cluster}, Now: time.Now, TransitProxy: func() *transit.Proxy { return proxy },
+	}
+	local := &localCluster{Config: cfg}
+	n := &network{
+		Config: cfg, dial: kvstore.NewDialer().DialContext,
+		describe: func(context.Context) (*localCluster, error) { return local, nil },
+	}
+	n.dialGuest = n.openGuest
+	own, err := placeholderSide(t.Mesh, cluster)
+	if err != nil {
+		return Issuer{}, err
+	}
+	c := &connect{
+		local: local, own: own, issuerConn: issuerConn{network: n, token: t}, progress: progress{report: func(Event) {}},
+	}
+	if err := c.dial(ctx, own, discardCheck); err != nil {
+		return Issuer{}, err
+	}
+	defer c.link.Close()
+	if _, err := c.describeIssuer(ctx); err != nil {
+		return Issuer{}, err
+	}
+	found := Issuer{
+		Cluster: c.issuer.info, Endpoint: c.endpoint,
+		Nodes: slices.Concat(c.issuer.exposure.Nodes, addressesOf(c.issuer.endpoints)),
+	}
+	for _, k := range c.issuer.peers {
+		if !k.replaceable {
+			found.Peers = append(found.Peers, k.info)
+		}
+	}
+	return found, nil
+}
+
+// placeholderSide is a valid description, which Look requires. Nothing is sent to
+// its addresses.
+func placeholderSide(mesh, cluster string) (side, error) {
+	ca, err := pki.NewAuthority(cluster, time.Now())
+	if err != nil {
+		return side{}, err
+	}
+	const nowhere = "survey.invalid:1"
+	return side{
+		protocol: Protocol, mesh: mesh, authority: ca.Fingerprint(), pem: ca.CertPEM(),
+		store: []string{"https://" + nowhere}, endpoints: []string{nowhere},
+		info: identity.ClusterInfo{
+			Name: cluster, ID: 1, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/25")},
+			ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.128/25")},
+		},
+	}, nil
+}

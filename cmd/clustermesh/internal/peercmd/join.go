@@ -1,0 +1,169 @@
+//go:build linux && !client
+
+package peercmd
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/agent"
+	"causeway/agent/api"
+	"causeway/agent/hostgroup"
+	"causeway/clustermesh/peering"
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/render"
+
+	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
+)
+
+const joinConnectTimeout = 5 * time.Minute
+
+// connectionFlags apply only to a group's first host.
+var connectionFlags = []string{"path", "isolated", "export", "import"}
+
+type joinFlags struct {
+	group, name, address, config string
+	resume                       bool
+	request                      api.ConnectRequest
+}
+
+func NewJoinCommand(e *cli.Env) *cobra.Command {
+	var f joinFlags
+	cmd := &cobra.Command{
+		Use:   "join",
+		Short: "Join this host to a mesh",
+		Long: `Configure and start Causeway on a Linux host without Kubernetes. It needs root, and reads
+a token from stdin:
+
+  from "token create" in a cluster           starts a group of hosts, and connects it
+  from "node token" on a group's first host  adds this host to that group
+
+A group is one cluster of the mesh. Its first host also runs its etcd and holds its CA.
+Its hosts must reach each other directly. They can be behind NAT together, if the cluster
+exposes a transit port. Addresses and CIDRs are chosen automatically.
+
+A join that fails or is interrupted restores the host. Repeating it is safe.
+
+Exit codes:
+  0    joined
+  1    failed
+  2    usage error
+  130  interrupted`,
+		Example: `  clustermesh token create --context east | ssh root@vm1 clustermesh join --group vms
+  ssh root@vm1 clustermesh node token vm2 | ssh root@vm2 clustermesh join
+  clustermesh join --export shop <token`,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 && !slices.Equal(args, []string{"-"}) {
+				return cli.UsageError("join reads the token from stdin, because other users can see arguments: " +
+					"run it without one, and paste or pipe the token")
+			}
+			return nil
+		},
+		ValidArgsFunction: cobra.NoFileCompletions,
+		PreRunE:           onThisHost,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if f.resume {
+				return hostgroup.Resume(cmd.Context(), progressOf(e))
+			}
+			return f.join(cmd, e)
+		},
+	}
+	flags := cmd.Flags()
+	flags.StringVar(&f.group, "group", "", "the new group's cluster `NAME` (default: the node's name)")
+	flags.StringVar(&f.name, "name", "", "the first host's node `NAME` (default: its host name)")
+	flags.StringVar(&f.address, "address", "", "this host's fixed `IP` (default: follow the interface toward the mesh)")
+	flags.StringVar(&f.config, "config", "", "`FILE` with agent settings that replace the automatic ones")
+	flags.BoolVar(&f.resume, "resume", false, "only start the services of a host that has joined, without a token")
+	flags.StringVar(&f.request.Path, "path", "", "force a `PATH`: direct, public, transit, transit-udp or transit-tcp")
+	flags.BoolVar(&f.request.Isolated, "isolated", false, "connect only to the token's cluster, not to its peers")
+	scopeFlags(cmd, &f.request.Scope)
+	e.VerboseFlag(cmd, "show every check")
+	_ = cmd.RegisterFlagCompletionFunc("path", cobra.FixedCompletions(pathChoices(), cobra.ShellCompDirectiveNoFileComp))
+	for _, name := range append([]string{"group", "name", "address", "config"}, connectionFlags...) {
+		cmd.MarkFlagsMutuallyExclusive("resume", name)
+	}
+	return cmd
+}
+
+func (f *joinFlags) join(cmd *cobra.Command, e *cli.Env) error {
+	cfg, err := f.settings()
+	if err != nil {
+		return err
+	}
+	cn, req := connector{&e.Console}, f.request
+	if err := peering.PathChoice(req.Path).Check(); err != nil {
+		return cli.UsageError("--path: %v", err)
+	}
+	if req.Token, err = cn.tokenArgument(cmd.Context(), []string{"-"}); err != nil {
+		return err
+	}
+	if i := slices.IndexFunc(connectionFlags, cmd.Flags().Changed); i >= 0 && hostgroup.IsJoinToken(req.Token) {
+		return cli.UsageError("--%s applies to a whole group: see clustermesh peers on its first host", connectionFlags[i])
+	}
+	return hostgroup.Join(cmd.Context(), hostgroup.Options{
+		Token: req.Token, Config: cfg, Print: progressOf(e),
+		Connect: func(ctx context.Context, admin *api.Client) (bool, error) {
+			v := &connectView{p: cn.Printer(), out: cn.Out, f: render.FormatTable, token: req.Token, live: cn.Terminal}
+			err := cn.showJoin(ctx, admin, req, joinConnectTimeout, v)
+			return v.connected, err
+		},
+	})
+}
+
+func (f *joinFlags) settings() (cfg agent.Config, err error) {
+	cfg.HostDNS.Enabled = true
+	if f.config != "" {
+		text, err := os.ReadFile(f.config)
+		if err == nil {
+			err = yaml.UnmarshalStrict(text, &cfg)
+		}
+		if err != nil {
+			return cfg, cli.UsageError("--config: %v", err)
+		}
+	}
+	if f.address != "" {
+		if cfg.Node.Address, err = netip.ParseAddr(f.address); err != nil {
+			return cfg, cli.UsageError("--address %q: must be an IP address", f.address)
+		}
+	}
+	cfg.Cluster.Name, cfg.Node.Name = cmp.Or(f.group, cfg.Cluster.Name), cmp.Or(f.name, cfg.Node.Name)
+	return cfg, nil
+}
+
+// onThisHost rejects the flags with which a user means another machine.
+func onThisHost(cmd *cobra.Command, _ []string) error {
+	for _, name := range []string{"node", "dir", "socket"} {
+		if cmd.Flags().Changed(name) {
+			return cli.UsageError("%s changes the host that it runs on: remove --%s", cmd.CommandPath(), name)
+		}
+	}
+	return nil
+}
+
+func progressOf(e *cli.Env) hostgroup.Printer {
+	return func(format string, args ...any) {
+		out := e.Out
+		if strings.HasPrefix(format, "warning:") {
+			out = e.Err
+		}
+		fmt.Fprintln(out, render.Printable(cli.HideTokens(fmt.Sprintf(format, args...))))
+	}
+}
+
+// NewSuperviseCommand returns the command that "join" starts without systemd.
+func NewSuperviseCommand() *cobra.Command {
+	return &cobra.Command{
+		Use: "supervise SERVICE", Short: "Keep a joined host's service running", Hidden: true,
+		Long:      `Run a joined host's agent or kvstore, and restart it whenever it exits.`,
+		Example:   "  clustermesh supervise agent",
+		ValidArgs: []string{"agent", "kvstore"}, Args: cobra.MatchAll(cobra.ExactArgs(1), cobra.OnlyValidArgs),
+		RunE: func(cmd *cobra.Command, args []string) error { return hostgroup.Supervise(cmd.Context(), args[0]) },
+	}
+}
