@@ -25,6 +25,7 @@ type gatewayObjectsPart struct {
 	store        *storePart
 	gatewayRows  *gatewayRowsPart
 	gatewayPath  *gatewayPathPart
+	policies     *policiesPart
 	gatewayProxy *gatewayProxyPart `start:"later"`
 }
 
@@ -38,7 +39,8 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
 		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Outage: p.gatewayProxy.outage,
-		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
+		ExplainPolicy: p.policies.enforcer.Explain,
+		Self:          identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 	}
 	r.api.Gateways, r.api.ListGateways = append(r.api.Gateways, objects, view), view.List
 	r.Go(objects.Run)

@@ -171,7 +171,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		&externalBackendsPart{cfg: cfg, log: log, store: &store, node: &node, kubernetes: &kubernetes, pods: &pods},
 		&gatewayObjectsPart{
 			cfg: cfg, log: log, tables: tables, store: &store, gatewayRows: &gatewayRows, gatewayPath: &gatewayPath,
-			gatewayProxy: &gatewayProxy,
+			gatewayProxy: &gatewayProxy, policies: &policies,
 		},
 
 		// Create the protocols between nodes and between clusters.

@@ -213,7 +213,7 @@ ingress.kubernetes.io/proxy-body-size: "0"
 func TestRejectedAnnotationsNameAReplacement(t *testing.T) {
 	for annotations, tc := range map[string]struct{ outcome, event string }{
 		`@configuration-snippet: "rewrite ^/a /b break;"`:                 {"503", "the annotations rewrite-target"},
-		`@server-snippet: "location ~ ^/(data|lib)/ { deny all; }"`:       {"503", "the directive location, which is not"},
+		`@server-snippet: "location /a { proxy_pass http://b; }"`:         {"503", "an Ingress of its own"},
 		`@configuration-snippet: "add_header A b; deny all;"`:             {"503", "allowlist-source-range"},
 		`@configuration-snippet: "if ($http_x) { return 403; }"`:          {"503", "HTTPRoute's matches"},
 		`@configuration-snippet: "access_by_lua_block { ngx.exit(403) }"`: {"503", "behind auth-url"},

@@ -118,7 +118,7 @@ func claimOf(ing *networkingv1.Ingress, rule routing.Rule) string {
 	if rule.Default {
 		return claim + " default"
 	}
-	if len(rule.Matches) == 0 {
+	if len(rule.Matches) == 0 || rule.Name == ingress.LocationRule {
 		return ""
 	}
 	switch m := rule.Matches[0]; {

@@ -255,3 +255,29 @@ func TestIncrementalIngressesEqualFresh(t *testing.T) {
 		}
 	}
 }
+
+func TestLocationsThatDenyOrReturn(t *testing.T) {
+	for snippet, want := range map[string]string{
+		"location ~* /metrics { deny all;}": "h/metrics=403 h/b/long/METRICS/x=403 h/%6detrics=403 h/x=a h/b/long=b " +
+			"g/metrics=b",
+		`location ~ "^/(data|lib)/" { deny all;return 404;}`: "h/lib/x=404 h/LIB/x=a h/x/lib/x=a h/lib%2Fx=400",
+		`location ~ \.php$ { access_log off;deny all;}`:      "h/b/long/x.php=403 h/x.phps=a",
+		"location = / { return 302 https://example.com/;}":   "h/=302 h/x=a",
+		"location =/old { return 301 /new;}":                 "h/old=301 h/old/x=a",
+		"location /b { deny all;}":                           "h/b=403 h/bc=403 h/b/long/x=b",
+		"location ^~ /c { return 410;}":                      "h/cd=410 h/x/c=a",
+
+		"location /c { allow 10.0.0.0/8;deny all;}":     "h/x=503 h/b/long=503",
+		"location /c { if ($a) { return 403;} }":        "h/x=503",
+		"location /c { return 200 $remote_addr;}":       "h/x=503",
+		"location /c { }":                               "h/x=503",
+		"location /a:b { deny all;}":                    "h/x=503",
+		"location ~ ^/(?!open) { deny all;}":            "h/x=503",
+		"location ~ a)(b { deny all;}":                  "h/x=503",
+		"location ~ /c { deny all;}; @auth-type: basic": "h/b/long/c=503 h/b/long=b",
+	} {
+		t.Run(snippet, func(t *testing.T) {
+			worldWith(t, "h Prefix /b/long b; g Prefix / b | @server-snippet: "+snippet+"; h Prefix / a").expectPlain(want)
+		})
+	}
+}

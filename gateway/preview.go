@@ -44,6 +44,53 @@ func (e Event) FailsRequests() bool {
 	return slices.Contains(failing, e.Reason)
 }
 
+// IgnoredByNginx reports whether an Event is about an annotation that has no effect
+// in ingress-nginx either: an unknown one with its prefix, or another controller's.
+func (e Event) IgnoredByNginx() (unknown, foreign bool) {
+	ignored := e.Reason == ingress.ReasonUnsupported
+	return ignored && strings.HasSuffix(e.Message, ingress.UnknownToNginx),
+		ignored && strings.HasSuffix(e.Message, ingress.OfAnotherController)
+}
+
+// AllowGateways is the advice for a backend whose network policies deny gateways.
+const AllowGateways = "Allow the peer namespaceSelector: {matchLabels: {causeway.io/entity: ingress}}, " +
+	"or fromEntities: [ingress] in Cilium's kinds"
+
+// Reference is an object's use of one in another namespace.
+type Reference struct {
+	From, To routing.ID
+	ToGroup  string
+}
+
+var ungranted = newTopic[Reference]("references without a grant")
+
+// Ungranted returns the references that lacked a ReferenceGrant at the last Flush,
+// in any order.
+func (t *Translator) Ungranted() (all []Reference) {
+	for k, c := range t.cells {
+		if k.of == any(ungranted) && len(c.values) > 0 {
+			all = append(all, c.first().(Reference))
+		}
+	}
+	return all
+}
+
+// LostTargets describes a RoutePolicy's invalid targets and missing Ingresses, and
+// reports whether it has an access control.
+func (t *Translator) LostTargets(id routing.ID) (problems []string, restricts bool) {
+	p, _ := t.cells[key{of: resolvedPolicies, id: id}].first().(resolvedPolicy)
+	for _, target := range p.targets {
+		switch {
+		case t.objects[target.id] != nil:
+		case target.rejected != nil:
+			problems = append(problems, target.rejected.message)
+		case target.id.Kind == routing.KindIngress:
+			problems = append(problems, target.id.String()+" was not found")
+		}
+	}
+	return problems, p.restricts()
+}
+
 // Restriction is a Service port with an access control.
 type Restriction struct {
 	// Service is the name of the Service or ServiceImport.

@@ -91,6 +91,7 @@ func (r resolver) permit(from routing.ID, to reference) *problem {
 			return nil
 		}
 	}
+	ungranted.publish(r.run, to.ID, from.String(), Reference{From: from, To: to.ID, ToGroup: to.group})
 	return problemf(gatewayv1.RouteReasonRefNotPermitted, "no ReferenceGrant in namespace %s lets a %s in %s refer to %s", to.Namespace, from.Kind, from.Namespace, to.ID)
 }
 

@@ -113,7 +113,7 @@ func (p *Policies) postExplain(r *http.Request) (any, error) {
 	if err := api.Decode(r, &q); err != nil {
 		return nil, err
 	}
-	return p.explain(r.Context(), q)
+	return p.Explain(r.Context(), q)
 }
 
 func (p *Policies) postTry(r *http.Request) (any, error) {

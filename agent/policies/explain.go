@@ -35,7 +35,8 @@ func (p *Policies) newExplainer(ctx context.Context, now *snapshot, peer string)
 	}
 }
 
-func (p *Policies) explain(ctx context.Context, q api.PolicyQuestion) ([]api.PolicyAnswer, error) {
+// Explain returns the verdicts for a connection.
+func (p *Policies) Explain(ctx context.Context, q api.PolicyQuestion) ([]api.PolicyAnswer, error) {
 	if _, ok := policy.Protocols[q.Protocol]; !ok {
 		return nil, api.Invalid("protocol %.20q must be TCP, UDP, SCTP, ICMP or ICMPV6", q.Protocol)
 	}

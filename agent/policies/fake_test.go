@@ -324,7 +324,7 @@ func (n *testNode) want(from, to identity.Endpoint, allowed bool) {
 
 func (n *testNode) explains(from, to string, allowed bool) {
 	n.Helper()
-	answers, err := n.explain(n.Context(), api.PolicyQuestion{From: from, To: to, Port: 80, Protocol: "TCP"})
+	answers, err := n.Explain(n.Context(), api.PolicyQuestion{From: from, To: to, Port: 80, Protocol: "TCP"})
 	if err != nil || len(answers) != 1 || answers[0].Allowed != allowed {
 		n.Errorf("explain %s to %s: %+v, %v; want allowed = %v", from, to, answers, err, allowed)
 	}

@@ -15,7 +15,7 @@ func TestFirewallAdmitsPeersBehindNAT(t *testing.T) {
 		n.apply("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: firewall}, spec: {nodeSelector: {}, ingress: [{}]}}")
 		want := func(protocol string, port uint16, allowed bool) {
 			t.Helper()
-			answers, err := n.explain(n.Context(), api.PolicyQuestion{
+			answers, err := n.Explain(n.Context(), api.PolicyQuestion{
 				From: "198.51.100.10", To: n.kernel.host[0].String(), Port: port, Protocol: protocol,
 			})
 			if err != nil || len(answers) != 1 || answers[0].Allowed != allowed {

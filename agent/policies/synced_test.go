@@ -15,14 +15,14 @@ func TestNothingIsExplainedBeforeTheFirstSync(t *testing.T) {
 		listed := make(chan struct{})
 		n.config.Listed = listed
 		n.restart()
-		if answers, err := n.explain(n.Context(), q); err == nil || !strings.Contains(err.Error(), "ask another node") {
+		if answers, err := n.Explain(n.Context(), q); err == nil || !strings.Contains(err.Error(), "ask another node") {
 			n.Errorf("without etcd: got %+v, %v", answers, err)
 		}
 		if _, err := n.try(n.Context(), nil); err == nil {
 			n.Error("policy try reports on connections that it cannot attribute")
 		}
 		close(listed)
-		if _, err := n.explain(n.Context(), q); err != nil {
+		if _, err := n.Explain(n.Context(), q); err != nil {
 			n.Errorf("after the listing: %v", err)
 		}
 	})

@@ -19,7 +19,7 @@ func (n *testNode) wantWays(question, want string) []api.PolicyAnswer {
 	words := strings.Fields(question)
 	q := api.PolicyQuestion{From: words[0], To: words[1], Protocol: "TCP", Request: strings.Join(words[3:], " ")}
 	fmt.Sscan(words[2], &q.Port)
-	answers, err := n.explain(n.Context(), q)
+	answers, err := n.Explain(n.Context(), q)
 	var got []string
 	for _, a := range answers {
 		got = append(got, map[bool]string{true: "+", false: "-"}[a.Allowed]+strings.TrimPrefix(a.To, "east/default/"))

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	corev1 "k8s.io/api/core/v1"
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"causeway/gateway"
@@ -46,14 +47,19 @@ type check struct {
 	// placeholders stand in for the unknown objects, which assumed has by user.
 	placeholders map[routing.ID]objects.Object
 	assumed      map[routing.ID][]routing.ID
-	report       Report
+	network      network
+	// fetchPods adds a namespace's pods to the network.
+	fetchPods func(namespace string) error
+	report    Report
 }
 
 func newCheck() *check {
 	return &check{
 		objects: map[routing.ID]objects.Object{}, sources: map[routing.ID]string{},
 		placeholders: map[routing.ID]objects.Object{}, assumed: map[routing.ID][]routing.ID{},
-		report: Report{Objects: []Object{}, Summary: map[Verdict]int{}},
+		network:   network{namespaces: map[string]map[string]string{}, pods: map[string][]corev1.PodTemplateSpec{}},
+		fetchPods: func(string) error { return nil },
+		report:    Report{Objects: []Object{}, Summary: map[Verdict]int{}},
 	}
 }
 
@@ -176,34 +182,69 @@ func (c *check) run() (*Report, error) {
 				c.note("%s: %s", id, e.Message)
 			}
 		}
-		if !slices.Contains(checkedKinds, id.Kind) || c.namespace != "" && id.Namespace != c.namespace {
-			continue
+		o, err := c.judge(id, out, controllers)
+		if err != nil {
+			return nil, err
 		}
-		o := Object{ID: id, Source: c.sources[id], Verdict: Works, Assumed: c.assumed[id]}
-		if ing, ok := c.objects[id].(*networkingv1.Ingress); ok {
-			o.Class = c.classOf(ing)
-			o.Findings = append(out.ingressFindings(id), c.lostSettings(ing, controllers, out)...)
-			c.noteController(o.Class)
-		} else {
-			o.Verdict, o.Findings = out.envoyFindings(id)
-		}
-		rank := func(v Verdict) int { return slices.Index(Verdicts, v) }
-		slices.SortStableFunc(o.Findings, func(a, b Finding) int { return rank(b.Verdict) - rank(a.Verdict) })
-		if len(o.Findings) > 0 && rank(o.Findings[0].Verdict) > rank(o.Verdict) {
+		slices.SortStableFunc(o.Findings, func(a, b Finding) int { return b.Verdict.Rank() - a.Verdict.Rank() })
+		if len(o.Findings) > 0 && o.Findings[0].Verdict.Rank() > o.Verdict.Rank() {
 			o.Verdict = o.Findings[0].Verdict
 		}
-		c.report.Objects = append(c.report.Objects, o)
-		c.report.Summary[o.Verdict]++
+		if o.Verdict != "" {
+			c.report.Objects = append(c.report.Objects, o)
+			c.report.Summary[o.Verdict]++
+		}
 	}
+	c.report.Grants = c.missingGrants(out)
 	return &c.report, nil
 }
 
-func (out outcome) ingressFindings(id routing.ID) (findings []Finding) {
+func (c *check) reports(namespace string) bool { return c.namespace == "" || c.namespace == namespace }
+
+// judge returns neither a verdict nor findings for an object that is not reported.
+func (c *check) judge(id routing.ID, out outcome, controllers []nginxInstance) (o Object, err error) {
+	o = Object{ID: id, Source: c.sources[id], Assumed: c.assumed[id]}
+	switch {
+	case id.Kind == kindConfigMap:
+		o.Findings = c.lostPorts(c.objects[id].(*corev1.ConfigMap))
+	case !c.reports(id.Namespace):
+	case id.Kind == routepolicy.Kind:
+		o.Findings = out.policyFindings(id)
+	case id.Kind == routing.KindIngress:
+		ing := c.objects[id].(*networkingv1.Ingress)
+		o.Class, o.Verdict = c.classOf(ing), Works
+		class := c.class(o.Class)
+		o.Findings, err = c.deniedBackends(out.routes[id])
+		o.Findings = slices.Concat(out.ingressFindings(id, class != nil && isNginx(class.Spec.Controller)),
+			c.lostSettings(ing, controllers, out), o.Findings)
+		c.noteController(o.Class)
+	case slices.Contains(checkedKinds, id.Kind):
+		o.Verdict, o.Findings = out.envoyFindings(id)
+	}
+	return o, err
+}
+
+func (out outcome) policyFindings(id routing.ID) (findings []Finding) {
+	problems, restricts := out.translator.LostTargets(id)
+	for _, problem := range problems {
+		f := Finding{Verdict: Ignored, Field: "spec.targetRefs", Message: problem + ". Correct the reference"}
+		if restricts {
+			f.Verdict, f.Message = Exposed, f.Message+": until then, its access controls protect nothing there"
+		}
+		findings = append(findings, f)
+	}
+	return findings
+}
+
+// ingressFindings takes byNginx if ingress-nginx is known to serve the Ingress today.
+func (out outcome) ingressFindings(id routing.ID, byNginx bool) (findings []Finding) {
 	closed := false
 	for _, e := range out.events[id] {
 		f := Finding{Verdict: Differs, Reason: e.Reason, Message: e.Message}
 		if e.FailsRequests() {
 			f.Verdict, closed = Closed, true
+		} else if unknown, foreign := e.IgnoredByNginx(); unknown || foreign && byNginx {
+			f.Verdict = Works
 		}
 		findings = append(findings, f)
 	}

@@ -10,6 +10,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	networkingv1 "k8s.io/api/networking/v1"
 
+	"causeway/internal/kinds"
+	"causeway/internal/precheck"
 	"causeway/internal/routing"
 	"causeway/k8s/objects"
 )
@@ -18,6 +20,7 @@ import (
 type Reader interface {
 	List(ctx context.Context, kind, namespace, labels string) ([]objects.Object, error)
 	Get(ctx context.Context, id routing.ID) (objects.Object, error)
+	Find(ctx context.Context, q objects.Query) ([]precheck.Item, error)
 }
 
 // parallelGets limits the load on the API server.
@@ -38,7 +41,47 @@ func Cluster(ctx context.Context, r Reader, namespace string) (*Report, error) {
 	if err := c.findNginx(ctx, r); err != nil {
 		return nil, err
 	}
+	if err := c.findPolicies(ctx, r); err != nil {
+		return nil, err
+	}
 	return c.run()
+}
+
+// findPolicies adds the network policies. Pods are read only where one applies.
+func (c *check) findPolicies(ctx context.Context, r Reader) error {
+	find := func(kind kinds.Kind, namespace string) error {
+		found, err := r.Find(ctx, objects.Query{Kind: kind, Namespace: namespace})
+		if errors.Is(err, objects.ErrForbidden) && namespace == "" && c.namespace != "" && !kind.ClusterScoped {
+			found, err = r.Find(ctx, objects.Query{Kind: kind, Namespace: c.namespace})
+		}
+		if errors.Is(err, objects.ErrForbidden) {
+			c.note("You may not list %s, so the check can miss a network policy that denies gateways", plural(kind.Name))
+			return nil
+		}
+		for _, it := range found {
+			c.network.add(it, "")
+		}
+		return err
+	}
+	c.fetchPods = func(namespace string) error {
+		if _, fetched := c.network.pods[namespace]; fetched {
+			return nil
+		}
+		c.network.pods[namespace] = nil
+		return find(kinds.Named("Pod"), namespace)
+	}
+	for _, kind := range kinds.For(kinds.Policy) {
+		if !kind.Restricts {
+			continue
+		}
+		if err := find(kind, ""); err != nil {
+			return err
+		}
+	}
+	if c.network.policies == nil {
+		return nil
+	}
+	return find(kinds.Named("Namespace"), "")
 }
 
 func isClusterScoped(kind string) bool {
@@ -115,21 +158,25 @@ func (c *check) dropUnrelated() {
 func (c *check) findNginx(ctx context.Context, r Reader) error {
 	selector := nameLabel + " in (" + strings.Join(nginxApps, ",") + ")"
 	found, err := r.List(ctx, kindConfigMap, "", selector)
-	if len(found) == 0 && (err == nil || errors.Is(err, objects.ErrForbidden)) {
-		for _, name := range nginxConfigMaps {
-			// The namespaces of ingress-nginx's manifests, and of MicroK8s.
-			for _, namespace := range []string{"ingress-nginx", "ingress"} {
-				if o, _ := r.Get(ctx, routing.ID{Kind: kindConfigMap, Namespace: namespace, Name: name}); o != nil {
-					found = append(found, o)
-				}
-			}
-		}
-		err = ctx.Err()
+	if err != nil && !errors.Is(err, objects.ErrForbidden) {
+		return err
+	}
+	// The namespaces of ingress-nginx's manifests, and of MicroK8s.
+	names, namespaces := streamConfigMaps, map[string]bool{"ingress-nginx": true, "ingress": true}
+	if len(found) == 0 {
+		names = slices.Concat(names, nginxConfigMaps)
 	}
 	for _, o := range found {
-		c.objects[objects.IDOf(o)] = o
+		c.objects[objects.IDOf(o)], namespaces[o.GetNamespace()] = o, true
 	}
-	return err
+	for namespace := range namespaces {
+		for _, name := range names {
+			if o, _ := r.Get(ctx, routing.ID{Kind: kindConfigMap, Namespace: namespace, Name: name}); o != nil {
+				c.objects[objects.IDOf(o)] = o
+			}
+		}
+	}
+	return ctx.Err()
 }
 
 // get reads only the objects that are referred to, and never lists Secrets.

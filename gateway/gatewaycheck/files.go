@@ -7,16 +7,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
-	"os"
-	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"strings"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	strictjson "sigs.k8s.io/json"
 
+	"causeway/internal/precheck"
 	"causeway/internal/routing"
 	"causeway/k8s/objects"
 )
@@ -32,122 +31,35 @@ func Files(paths []string, stdin io.Reader, namespace string) (*Report, error) {
 		}
 		return ids, nil
 	}
-	for _, path := range paths {
-		before, errorsBefore := l.seen, len(l.report.Errors)
-		if err := l.loadPath(path, stdin); err != nil {
-			return nil, err
-		}
-		// An empty pipe mostly means that the command before it has failed.
-		if l.seen == before && len(l.report.Errors) == errorsBefore {
-			l.fail(nameOf(path), errors.New("it has no Kubernetes objects"))
-		}
+	in, err := precheck.Read(paths, stdin, precheck.Options{Relevant: relevantKind})
+	if err != nil {
+		return nil, err
+	}
+	l.report.Errors, l.report.Notes = in.Errors, in.Notes
+	for _, it := range in.Items {
+		l.loadObject(it)
+		l.network.add(it, l.defaultNamespace)
 	}
 	return l.run()
 }
 
-func nameOf(path string) string {
-	if path == "-" {
-		return "stdin"
-	}
-	return path
-}
+var relevantKind = regexp.MustCompile(`kind["']?\s*:[\s\x{a0}"']*(Ingress|Cilium(Clusterwide)?EnvoyConfig)\b`)
 
 type loader struct {
 	*check
 	defaultNamespace string
-	// seen counts the objects of any kind, and the empty lists.
-	seen int
 }
 
 func (l *loader) fail(source string, err error) {
 	l.report.Errors = append(l.report.Errors, source+": "+err.Error())
 }
 
-var extensions = []string{".yaml", ".yml", ".json"}
-
-func (l *loader) loadPath(path string, stdin io.Reader) error {
-	if path == "-" {
-		data, err := io.ReadAll(stdin)
-		l.loadFile(nameOf(path), data, true)
-		return err
-	}
-	if info, err := os.Stat(path); err != nil || !info.IsDir() {
-		data, err := os.ReadFile(path)
-		l.loadFile(path, data, true)
-		return err
-	}
-	// The separator makes the walk follow a link to a directory.
-	root := path + string(filepath.Separator)
-	return filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
-		switch hidden := entry != nil && name != root && strings.HasPrefix(entry.Name(), "."); {
-		case err != nil:
-			return err
-		case hidden && entry.IsDir():
-			return filepath.SkipDir
-		case hidden || entry.IsDir() || !slices.Contains(extensions, strings.ToLower(filepath.Ext(name))):
-			return nil
-		}
-		data, err := os.ReadFile(name)
-		l.loadFile(name, data, false)
-		return err
-	})
-}
-
-// loadFile adds a file's objects. A directory may hold other YAML and JSON, so there
-// a malformed document is an error only if it looks like one to check.
-func (l *loader) loadFile(name string, data []byte, named bool) {
-	for _, d := range splitDocuments(data) {
-		source := fmt.Sprintf("%s:%d", name, d.line)
-		values, err := d.toJSON()
-		if err != nil && (named || d.mentionsCheckedKind()) {
-			l.fail(source, err)
-		} else if err != nil {
-			l.note("%s was skipped: %v", source, err)
-		}
-		for _, value := range values {
-			l.loadValue(source, value, metav1.TypeMeta{})
-		}
-	}
-}
-
-// loadValue adds an object, or the items of a list. listed is the type of an item
-// that has none, as in the API server's own lists.
-func (l *loader) loadValue(source string, value json.RawMessage, listed metav1.TypeMeta) {
-	var head struct {
-		metav1.TypeMeta `json:",inline"`
-		Items           json.RawMessage `json:"items"`
-		// SOPS is set in a file whose values are encrypted.
-		SOPS json.RawMessage `json:"sops"`
-	}
-	var items []json.RawMessage
-	if json.Unmarshal(value, &items) != nil {
-		if strictjson.UnmarshalCaseSensitivePreserveInts(value, &head) != nil {
-			return
-		}
-		kind, isList := strings.CutSuffix(head.Kind, "List")
-		if !isList || json.Unmarshal(head.Items, &items) != nil {
-			if head.Kind == "" {
-				head.TypeMeta = listed
-			}
-			l.loadObject(source, head.TypeMeta, value, head.SOPS != nil)
-			return
-		}
-		l.seen++
-		listed = metav1.TypeMeta{APIVersion: head.APIVersion, Kind: kind}
-	}
-	for _, item := range items {
-		l.loadValue(source, item, listed)
-	}
-}
-
-func (l *loader) loadObject(source string, t metav1.TypeMeta, value json.RawMessage, encrypted bool) {
-	if t.Kind != "" {
-		l.seen++
-	}
+func (l *loader) loadObject(t precheck.Item) {
+	source, value := t.Source, t.JSON
 	isChecked := slices.ContainsFunc(checkedKinds, func(kind string) bool { return strings.EqualFold(kind, t.Kind) })
 	// No other kind of that group has backends, so the kind is missing or misspelled.
 	isChecked = isChecked || t.APIVersion == "networking.k8s.io/v1" && bytes.Contains(value, []byte(`"backend":`))
-	if !isChecked && (encrypted || !slices.Contains(contextKinds, t.Kind) && !slices.Contains(referredKinds, t.Kind)) {
+	if !isChecked && (t.Encrypted || !slices.Contains(contextKinds, t.Kind) && !slices.Contains(referredKinds, t.Kind)) {
 		return
 	}
 	o := objects.NewObject(t.APIVersion, t.Kind)

@@ -102,7 +102,7 @@ func isNginxConfigMap(m *corev1.ConfigMap) bool {
 // nginxControllers finds ingress-nginx's ConfigMaps, and reports their settings.
 func (c *check) nginxControllers() (instances []nginxInstance) {
 	for _, m := range all[*corev1.ConfigMap](c) {
-		if !isNginxConfigMap(m) {
+		if !isNginxConfigMap(m) || isStreamConfigMap(m) {
 			continue
 		}
 		instance := nginxInstance{configMap: m}

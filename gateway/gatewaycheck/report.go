@@ -11,26 +11,22 @@ package gatewaycheck
 import (
 	"slices"
 
+	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
+
+	"causeway/internal/precheck"
 	"causeway/internal/routing"
 )
 
 // Verdict is what would become of an object.
-type Verdict string
+type Verdict = precheck.Verdict
 
-// The verdicts, from the best to the worst.
+// The verdicts that an object can get.
 const (
-	// Works means that no setting is lost.
-	Works Verdict = "works"
-	// Differs means that the object is served, and that a setting is lost or
-	// approximated.
-	Differs Verdict = "differs"
-	// Ignored means that an Envoy configuration has no effect.
-	Ignored Verdict = "ignored"
-	// Closed means that some or all requests fail.
-	Closed Verdict = "closed"
-	// Exposed means that an Ingress is served without an access control that it has
-	// from ingress-nginx's ConfigMap.
-	Exposed Verdict = "exposed"
+	Works   = precheck.Works
+	Differs = precheck.Differs
+	Ignored = precheck.Ignored
+	Closed  = precheck.Closed
+	Exposed = precheck.Exposed
 )
 
 // Verdicts lists them from the best to the worst.
@@ -43,13 +39,16 @@ type Report struct {
 	Summary map[Verdict]int `json:"summary"`
 	// Settings are those of ingress-nginx's ConfigMaps that need a replacement.
 	Settings []Setting `json:"settings,omitempty"`
+	// Grants would permit the references to other namespaces.
+	Grants []gatewayv1.ReferenceGrant `json:"grants,omitempty"`
 	// Notes say what else the check has assumed, or could not see.
 	Notes []string `json:"notes,omitempty"`
 	// Errors name the input that could not be checked.
 	Errors []string `json:"errors,omitempty"`
 }
 
-// Object is the outcome for an Ingress or an Envoy configuration.
+// Object is the outcome for an Ingress or an Envoy configuration, or for a
+// RoutePolicy or ConfigMap with a finding.
 type Object struct {
 	routing.ID
 	// Class is an Ingress's present class.
@@ -86,11 +85,9 @@ type Setting struct {
 // must not differ either.
 func (r *Report) Passed(strict bool) bool {
 	// The objects that Cilium generates are ignored without such a finding.
-	rejected := func(f Finding) bool { return f.Verdict == Ignored }
+	fails := func(f Finding) bool { return f.Verdict.Fails(strict) }
 	for _, o := range r.Objects {
-		switch {
-		case o.Verdict == Closed, o.Verdict == Exposed, o.Verdict == Differs && strict,
-			slices.ContainsFunc(o.Findings, rejected):
+		if o.Verdict != Ignored && o.Verdict.Fails(strict) || slices.ContainsFunc(o.Findings, fails) {
 			return false
 		}
 	}

@@ -2,7 +2,6 @@ package objects
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"path"
@@ -81,7 +80,7 @@ func (r *Reader) read(
 	switch {
 	case err == nil:
 		return got, nil
-	case apierrors.IsNotFound(err) && res.Custom(), apierrors.IsForbidden(err) && res.Custom() && res.isAbsent(ctx):
+	case apierrors.IsNotFound(err) && res.Custom(), apierrors.IsForbidden(err) && res.Custom() && r.isAbsent(ctx, res.Kind):
 		return nil, nil
 	case apierrors.IsNotFound(err) && !apierrors.IsUnexpectedServerError(err):
 		return nil, nil
@@ -91,21 +90,10 @@ func (r *Reader) read(
 	return nil, fmt.Errorf("cannot read %s: %w", res.Resource, err)
 }
 
-// isAbsent asks the discovery API, which every user may read. RBAC rejects a
-// request before the API server finds that its CRD is not installed.
-func (r *resource) isAbsent(ctx context.Context) bool {
-	for _, client := range r.clients {
-		var served metav1.APIResourceList
-		body, err := client.Get().DoRaw(ctx)
-		if apierrors.IsNotFound(err) {
-			continue
-		}
-		if err != nil || json.Unmarshal(body, &served) != nil ||
-			slices.ContainsFunc(served.APIResources, func(a metav1.APIResource) bool { return a.Name == r.Resource }) {
-			return false
-		}
-	}
-	return true
+func (r *Reader) isAbsent(ctx context.Context, k kinds.Kind) bool {
+	return !slices.ContainsFunc(k.Versions, func(version string) bool {
+		return !r.lacks(ctx, path.Join("/apis", k.Group, version), k.Resource)
+	})
 }
 
 // NewObject returns an empty object of one of the cached kinds, or nil.

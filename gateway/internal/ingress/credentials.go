@@ -107,6 +107,9 @@ func (t *translation) clientCertificate(s *settings) *routing.ClientCertificate 
 		t.noteGuard(a.key, s)
 		return nil
 	}
+	if on, _ := parseBool(mode.value); on {
+		mode.value = "on" // ingress-nginx falls back to that, and charts rely on it.
+	}
 	given := []annotation{secret, mode, subject, page, depth, forward}
 	first := slices.IndexFunc(given, func(a annotation) bool { return a.value != "" })
 	switch {

@@ -56,8 +56,8 @@ func parseDirectives(snippet string) (all []directive, err error) {
 	return all, nil
 }
 
-// cutBlock only counts braces. One in a string misleads it, but no block that can
-// contain one is supported.
+// cutBlock only counts braces. An unpaired one in a string misleads it, but the
+// body or the rest then fails to parse.
 func cutBlock(text string) (body, rest string, ok bool) {
 	depth := 0
 	for i := range len(text) {

@@ -98,7 +98,7 @@ func (t *translation) limit(sites []site, set *settings) []site {
 		perRule += len(set.auth.TLS.CAs)
 	}
 	for _, s := range sites {
-		rules += len(s.paths)
+		rules += len(s.paths) + len(set.server.locations)
 		if t.Spec.DefaultBackend != nil {
 			rules++
 		}
@@ -126,6 +126,7 @@ func (t *translation) rules(s *settings) {
 			root.RedirectTLSHosts, root.HSTS = t.followsHost(s, site.host), s.hsts
 			t.Rules = append(t.Rules, root)
 		}
+		t.addLocations(site, s)
 		rewrites := s.rewrites(site.paths)
 		for _, p := range site.paths {
 			rule := routing.Rule{Name: p.name, Host: site.host}
@@ -281,8 +282,8 @@ func (t *translation) followsHost(s *settings, host string) bool {
 // passthrough forwards each host's TLS connections to the backend of its path
 // "/", and redirects its plain HTTP.
 func (t *translation) passthrough(s *settings) {
-	if s.guarded() || len(s.limits) > 0 {
-		t.close("for TLS passthrough", "cannot be combined with source ranges, limits or authentication. "+
+	if s.guarded() || len(s.limits) > 0 || len(s.server.locations) > 0 {
+		t.close("for TLS passthrough", "cannot be combined with source ranges, limits, locations or authentication. "+
 			"Have the backend enforce them")
 	}
 	for _, site := range t.sites() {

@@ -33,6 +33,8 @@ type snippet struct {
 	// fromAuth maps a request header to the authorization server's response header
 	// that has its value.
 	fromAuth map[string]string
+	// locations are the blocks of a server-snippet.
+	locations []fixedLocation
 }
 
 // snippetReader is the state of reading one annotation.
@@ -84,6 +86,9 @@ func (r *snippetReader) apply(d directive) error {
 	switch inLocation, inAuth := r.key == locationSnippet, r.key == authSnippet; {
 	case d.block && inLocation && r.settings.auth != nil && isCookieWorkaround(d):
 		return nil
+	case d.block && d.name == "location" && r.key == serverSnippet && !r.cilium:
+		// Cilium's expressions could outrank it.
+		return r.addLocation(d)
 	case d.block:
 	case isInertDirective(d):
 		return nil

@@ -43,6 +43,7 @@ const (
 	useTracing     = "Tracing is configured for all routes, with the proxy's --trace-otlp"
 	useFirewall    = "There is no web application firewall: run one as the backend, or behind auth-url"
 	useOwnProtocol = "Use the annotation backend-protocol"
+	useOwnIngress  = "Give that path an Ingress of its own"
 	needsAuthURL   = "It needs the annotation auth-url"
 	useAppSettings = noReplacement + ": configure the application with its public URL"
 )
@@ -151,16 +152,22 @@ func (t *translation) reportUnread(s *settings) {
 	}
 }
 
+// The ends of the warnings about annotations that ingress-nginx ignores too.
+const (
+	UnknownToNginx      = "ingress-nginx does not have it either: check its spelling"
+	OfAnotherController = "It belongs to another controller: use ingress-nginx's annotation, a RoutePolicy or an HTTPRoute"
+)
+
 func insteadOfAnnotation(key string, restricts bool) string {
 	switch name, isNginx := strings.CutPrefix(key, nginx); {
 	case isNginx:
-		return cmp.Or(unsupportedAnnotations[name].instead, "ingress-nginx does not have it either: check its spelling")
+		return cmp.Or(unsupportedAnnotations[name].instead, UnknownToNginx)
 	case hasAnyPrefix(key, cilium, ciliumOld):
 		return noReplacement + ": WebSockets and TCP keepalives need no setting"
 	case restricts:
 		return "Use a RoutePolicy, which has authentication, source ranges and rate limits"
 	}
-	return "It belongs to another controller: use ingress-nginx's annotation, a RoutePolicy or an HTTPRoute"
+	return OfAnotherController
 }
 
 // inertDirectives tune nginx itself. The proxy has no timeout unless an annotation
@@ -212,7 +219,7 @@ var replacements = []struct {
 	{[]string{"if", "set"}, "Use an HTTPRoute's matches on paths, methods, headers and query parameters"},
 	{[]string{"limit_conn", "limit_req"}, "Use the annotations limit-connections and limit-rps"},
 	{[]string{"limit_except"}, "Use an HTTPRoute's method matches"},
-	{[]string{"location"}, "Give that path an Ingress of its own, and block it with a RoutePolicy's directResponse"},
+	{[]string{"location"}, useOwnIngress + ", or use server-snippet if it only denies or returns"},
 	{[]string{"mirror"}, "Use the annotation mirror-target"},
 	{[]string{"modsecurity"}, useFirewall},
 	{[]string{"more_", "add_header", "proxy_hide_header"}, "Put it in the annotation configuration-snippet"},

@@ -2,6 +2,7 @@ package view
 
 import (
 	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"net/http"
@@ -57,7 +58,7 @@ func (v View) index(read statedb.ReadTxn) *match.Index {
 	return x
 }
 
-func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err error) {
+func (v View) explain(ctx context.Context, q api.GatewayQuestion) (answers []api.GatewayAnswer, err error) {
 	u, header, err := parseQuestion(q)
 	if err != nil {
 		return nil, err
@@ -76,12 +77,15 @@ func (v View) explain(q api.GatewayQuestion) (answers []api.GatewayAnswer, err e
 		return nil, api.Invalid("%w", err)
 	}
 	name, _ := match.Hostname([]byte(cmp.Or(header.Get("Host"), u.Host)))
+	ctx, cancel := context.WithTimeout(ctx, policyTimeout)
+	defer cancel()
 	for _, e := range all {
 		if !isNamed(api.ObjectRef(e.Gateway.ID), q.Gateway) {
 			continue
 		}
 		a := v.answer(read, e, prediction{
 			index: x, from: e.From, otherHost: !sendsName(u, name),
+			denialOf: func(b api.GatewayBackend) denial { return v.denialOf(ctx, b) },
 			preflight: strings.EqualFold(q.Method, http.MethodOptions) && header.Get("Origin") != "" &&
 				header["Access-Control-Request-Method"] != nil,
 		})

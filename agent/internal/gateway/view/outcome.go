@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/gateway"
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
 )
@@ -28,8 +29,9 @@ func rejected(status int, format string, args ...any) *outcome {
 
 // prediction follows a request through its filters in the proxy's order.
 type prediction struct {
-	index *match.Index
-	from  match.Origin
+	denialOf func(api.GatewayBackend) denial
+	index    *match.Index
+	from     match.Origin
 	// tls is set if the gateway terminates HTTPS, and otherHost if the request's
 	// Host is not the name in the handshake.
 	tls, otherHost bool
@@ -186,6 +188,16 @@ func (p *prediction) atBackends(backends []routing.Backend, shown []api.GatewayB
 		if o := p.atBackend(b); o != nil {
 			filtered, response = filtered+weight, o
 			continue
+		}
+		switch d := p.denialOf(shown[i]); {
+		case d.all:
+			filtered, response = filtered+weight, rejected(http.StatusServiceUnavailable,
+				"gateways cannot reach %s: %s. %s", b.Service, d.why, gateway.AllowGateways)
+			continue
+		case d.why != "":
+			withheld = appendNew(withheld, "gateways cannot reach some endpoints of "+b.Service.String()+": "+d.why)
+		case d.unknown:
+			p.dependsOn("backends' network policies")
 		}
 		withheld = appendNew(withheld, shown[i].Withheld...)
 		if passed += weight; len(shown[i].Clusters) > 0 || b.External != "" {

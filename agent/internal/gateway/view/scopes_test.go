@@ -80,7 +80,7 @@ func TestExplainFollowsAllScopes(t *testing.T) {
 		}, []string{`'outcome':'the gateway responds with 404`, "except for CORS preflights"}},
 		{filters{{}}, nil, root, []string{`'served':false,'status':500`}},
 	} {
-		answers, err := withScopes(t, tc.listener, tc.service).explain(tc.q)
+		answers, err := withScopes(t, tc.listener, tc.service).explain(t.Context(), tc.q)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -38,6 +38,8 @@ type View struct {
 	Leaf func(routing.ID) *x509.Certificate
 	// Outage, if set, returns api.GatewayList.Outage.
 	Outage func() string
+	// ExplainPolicy, if set, evaluates network policies.
+	ExplainPolicy func(context.Context, api.PolicyQuestion) ([]api.PolicyAnswer, error)
 }
 
 // Handle registers the routes.
@@ -51,7 +53,7 @@ func (v View) Handle(mux *http.ServeMux) {
 			api.Answer(w, nil, err)
 			return
 		}
-		answers, err := v.explain(q)
+		answers, err := v.explain(r.Context(), q)
 		api.Answer(w, answers, err)
 	})
 }

@@ -163,10 +163,31 @@ func TestExplain(t *testing.T) {
 		{api.GatewayQuestion{URL: "ftp://shop/"}, []string{"is not a URL that a gateway serves"}},
 		{api.GatewayQuestion{URL: "http://shop/", Headers: []string{"V"}}, []string{"Name: value"}},
 	} {
-		if answers, err := v.explain(tc.q); err != nil {
+		if answers, err := v.explain(t.Context(), tc.q); err != nil {
 			expectJSON(t, err.Error(), tc.want...)
 		} else {
 			expectJSON(t, answers, tc.want...)
 		}
+	}
+}
+
+func TestExplainChecksNetworkPolicies(t *testing.T) {
+	v := testView(t)
+	for _, tc := range []struct {
+		side api.PolicySide
+		err  error
+		want []string
+	}{
+		{api.PolicySide{Allowed: true}, nil, []string{`'outcome':'forwarded to a backend'`}},
+		{api.PolicySide{Why: "isolated by shop/web"}, nil,
+			[]string{`'served':false,'status':503`, "isolated by shop/web", "causeway.io/entity: ingress"}},
+		{api.PolicySide{}, errors.New("west is down"), []string{`'served':true`, "network policies"}},
+	} {
+		v.ExplainPolicy = func(_ context.Context, q api.PolicyQuestion) ([]api.PolicyAnswer, error) {
+			expectJSON(t, q, `'from':'ingress','to':'10.2.0.1','port':8080`)
+			return []api.PolicyAnswer{{Ingress: tc.side}}, tc.err
+		}
+		answers, _ := v.explain(t.Context(), api.GatewayQuestion{URL: "shop/office", Source: "10.9.1.1"})
+		expectJSON(t, answers, tc.want...)
 	}
 }

@@ -2,6 +2,7 @@ package servicecmd
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/gateway/gatewaycheck"
+	"causeway/internal/precheck"
 	"causeway/k8s"
 	"causeway/k8s/objects"
 
@@ -19,6 +21,7 @@ type gatewayCheckOptions struct {
 	files                 []string
 	namespace             string
 	allNamespaces, strict bool
+	grants                bool
 	format                render.Format
 }
 
@@ -33,9 +36,9 @@ nothing, and needs no installation. The verdicts are:
 
   works    no setting is lost
   differs  it is served, but a setting is lost or approximated
-  ignored  an Envoy configuration would have no effect
-  closed   some or all of its requests would fail
-  exposed  it would lose an access control that is in ingress-nginx's ConfigMap
+  ignored  an Envoy configuration or a RoutePolicy would have no effect
+  closed   some or all of its requests would fail, for example under a network policy
+  exposed  it would lose an access control of ingress-nginx's ConfigMap or of a RoutePolicy
 
 Services, Secrets and ConfigMaps that are not in the files, or that you may not read, are
 assumed to be valid. The exit code is 1 if an object is closed, exposed or rejected, or if
@@ -49,6 +52,9 @@ a manifest is malformed.`,
 			if err != nil {
 				return err
 			}
+			if o.grants {
+				return printOnlyGrants(e.Printer(), report)
+			}
 			if o.format == render.FormatTable {
 				printGatewayCheck(e.Printer(), report)
 			} else if err := render.Encode(e.Out, o.format, report, false); err != nil {
@@ -59,12 +65,7 @@ a manifest is malformed.`,
 			}
 			return nil
 		},
-		PreRunE: func(cmd *cobra.Command, _ []string) error {
-			if len(o.files) > 0 && (cmd.Flags().Changed("context") || cmd.Flags().Changed("all-contexts")) {
-				return cli.UsageError("-f checks files instead of a cluster: remove it, or the context")
-			}
-			return nil
-		},
+		PreRunE: rejectFilesWithContext,
 	}
 	flags := cmd.Flags()
 	flags.SortFlags = false
@@ -73,7 +74,9 @@ a manifest is malformed.`,
 		"`NAMESPACE` to check (default: the context's); with -f, the default")
 	flags.BoolVarP(&o.allNamespaces, "all-namespaces", "A", false, "check the whole cluster")
 	flags.BoolVar(&o.strict, "strict", false, "also exit with 1 if an object differs")
+	flags.BoolVar(&o.grants, "grants", false, "print only the missing ReferenceGrants, as manifests")
 	e.OutputFlag(cmd, &o.format)
+	cmd.MarkFlagsMutuallyExclusive("grants", "output")
 	cmd.MarkFlagsMutuallyExclusive("namespace", "all-namespaces")
 	return cmd
 }
@@ -83,11 +86,7 @@ func checkGateways(e *cli.Env, cmd *cobra.Command, o *gatewayCheckOptions) (*gat
 		return gatewaycheck.Files(o.files, e.In, o.namespace)
 	}
 	kubeconfig, _ := cmd.Flags().GetString("kubeconfig")
-	rest, err := k8s.RESTConfig(kubeconfig, e.Context, false)
-	if err != nil {
-		return nil, cli.UsageError("%v, or check files with -f", err)
-	}
-	reader, err := objects.NewReader(rest)
+	reader, err := newReader(kubeconfig, e.Context)
 	if err != nil {
 		return nil, err
 	}
@@ -98,8 +97,24 @@ func checkGateways(e *cli.Env, cmd *cobra.Command, o *gatewayCheckOptions) (*gat
 	return gatewaycheck.Cluster(cmd.Context(), reader, namespace)
 }
 
-var verdictColors = map[gatewaycheck.Verdict]string{
-	gatewaycheck.Differs: render.Yellow, gatewaycheck.Ignored: render.Yellow, gatewaycheck.Closed: render.Red, gatewaycheck.Exposed: render.Red,
+func rejectFilesWithContext(cmd *cobra.Command, _ []string) error {
+	if f := cmd.Flags(); f.Changed("filename") && (f.Changed("context") || f.Changed("all-contexts")) {
+		return cli.UsageError("-f checks files instead of a cluster: remove it, or the context")
+	}
+	return nil
+}
+
+func newReader(kubeconfig, context string) (*objects.Reader, error) {
+	rest, err := k8s.RESTConfig(kubeconfig, context, false)
+	if err != nil {
+		return nil, cli.UsageError("%v, or check files with -f", err)
+	}
+	return objects.NewReader(rest)
+}
+
+var verdictColors = map[precheck.Verdict]string{
+	precheck.Differs: render.Yellow, precheck.Ignored: render.Yellow,
+	precheck.Closed: render.Red, precheck.Exposed: render.Red, precheck.Blocked: render.Red,
 }
 
 func printGatewayCheck(p *render.Printer, r *gatewaycheck.Report) {
@@ -121,6 +136,10 @@ func printGatewayCheck(p *render.Printer, r *gatewaycheck.Report) {
 	}
 	slices.Sort(assumed)
 	printSection(p, "Settings of ingress-nginx that Causeway does not read:", settings)
+	if len(r.Grants) > 0 {
+		p.Printf("\n%s\n%s", p.Paint(render.Bold, "Missing ReferenceGrants (--grants prints only these):"),
+			precheck.Manifests(r.Grants...))
+	}
 	printSection(p, "Assumed to be valid:", slices.Compact(assumed))
 	printSection(p, "Notes:", r.Notes)
 	printSection(p, "Not checked:", r.Errors)
@@ -134,6 +153,14 @@ func printGatewayCheck(p *render.Printer, r *gatewaycheck.Report) {
 		counts = append(counts, p.Paint(render.Red, fmt.Sprintf("not checked %d", len(r.Errors))))
 	}
 	p.Printf("\nSummary: %s\n", cmp.Or(strings.Join(counts, ", "), "no Ingress or Envoy configuration found"))
+}
+
+func printOnlyGrants(p *render.Printer, r *gatewaycheck.Report) error {
+	if len(r.Errors) > 0 {
+		return errors.New(render.Printable(r.Errors[0]))
+	}
+	p.Printf("%s", precheck.Manifests(r.Grants...))
+	return nil
 }
 
 func printFindings(p *render.Printer, o gatewaycheck.Object) {

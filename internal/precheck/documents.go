@@ -1,4 +1,4 @@
-package gatewaycheck
+package precheck
 
 import (
 	"encoding/json"
@@ -69,17 +69,14 @@ func splitDocuments(data []byte) (all []document) {
 }
 
 var (
-	checkedKind = regexp.MustCompile(`kind["']?\s*:[\s\x{a0}"']*(Ingress|Cilium(Clusterwide)?EnvoyConfig)\b`)
-	topKind     = regexp.MustCompile(`(?m)^kind *:`)
+	topKind = regexp.MustCompile(`(?m)^kind *:`)
 	// syntaxError matches the errors of YAML's parser, which do not quote the input.
 	syntaxError = regexp.MustCompile(`^yaml: line (\d+): (.*)$`)
 )
 
-func (d document) mentionsCheckedKind() bool { return checkedKind.MatchString(d.text) }
-
 // toJSON returns the document's values. There are several in the output of jq. Its
 // errors do not quote the document, which may be a Secret.
-func (d document) toJSON() ([]json.RawMessage, error) {
+func (d document) toJSON(relevant bool) ([]json.RawMessage, error) {
 	if values, ok := splitJSON(d.text); ok {
 		return values, nil
 	}
@@ -88,7 +85,7 @@ func (d document) toJSON() ([]json.RawMessage, error) {
 	switch {
 	case err == nil && len(topKind.FindAllString(d.text, 2)) > 1:
 		return nil, errors.New(`it has two objects: put a line with "---" between them`)
-	case err == nil && value[0] == '"' && d.mentionsCheckedKind():
+	case err == nil && value[0] == '"' && relevant:
 		return nil, errors.New("it is not a YAML mapping: check the spaces after colons")
 	case err == nil:
 		return []json.RawMessage{value}, nil
@@ -111,4 +108,14 @@ func splitJSON(text string) (values []json.RawMessage, ok bool) {
 		}
 		values = append(values, value)
 	}
+}
+
+// Manifests returns one YAML document for each object, which must be plain data.
+func Manifests[T any](objects ...T) string {
+	var all strings.Builder
+	for _, o := range objects {
+		text, _ := yaml.Marshal(o)
+		all.WriteString("---\n" + string(text))
+	}
+	return all.String()
 }
