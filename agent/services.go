@@ -27,17 +27,19 @@ type servicesPart struct {
 	gatewayRows *gatewayRowsPart `start:"later"`
 
 	balancer *services.Deriver
+	declarer *services.Declarer
 }
 
 func (p *servicesPart) Start(_ context.Context, r *runner) error {
 	guard := services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt)
 	p.balancer = services.New(p.tables, p.node.info, guard, p.refusals)
 	p.setupChainedL7()
-	r.api.Services = &services.Declarer{
+	p.declarer = &services.Declarer{
 		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.info(), Refusals: p.refusals,
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		Kubernetes: p.cfg.Kubernetes.Enabled(),
 	}
+	r.api.Services = p.declarer
 	r.Go(func(ctx context.Context) error {
 		if err := p.awaitAccessControls(ctx); err != nil || ctx.Err() != nil {
 			return err

@@ -198,7 +198,7 @@ func (l *Own) syncEndpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool
 // markMatching marks the services that select ep as dirty.
 func (l *Own) markMatching(read statedb.ReadTxn, ep identity.Endpoint, dirty map[lb.Name]struct{}) {
 	for row := range l.Tables.Services.Prefix(read, l.Tables.Services.ByKey(l.Node.Cluster+"/"+ep.Namespace+"/")) {
-		if ep.Labels.Matches(row.Object.Selector) {
+		if ep.Labels.Matches(row.Object.Selector) || ep.Service == row.Object.Name.Name {
 			dirty[row.Object.Name] = struct{}{}
 		}
 	}
@@ -320,6 +320,10 @@ func (l *Own) endpointViews(read statedb.ReadTxn, service lb.Service) []lb.Endpo
 	for row := range l.Tables.Endpoints.Prefix(read, l.Tables.Endpoints.ByKey(service.Name.Namespace+"/")) {
 		ep := row.Object
 		if ep.External() {
+			continue
+		}
+		if ep.Service != "" {
+			views = append(views, ep.HostBackend())
 			continue
 		}
 		views = append(views, lb.EndpointView{

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"github.com/vishvananda/netlink/nl"
 	"github.com/vishvananda/netns"
 	"golang.org/x/sys/unix"
 
@@ -65,6 +66,9 @@ const firstEphemeralPort = 32768
 
 // countOpen adds a pod's TCP connections to open, without peer identities.
 func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
+	if pod.Forwarder != 0 {
+		return countForwarded(pod, open)
+	}
 	sockets, err := tcpSockets(pod.NetNS)
 	if err != nil {
 		return fmt.Errorf("listing the connections of pod %s: %w", pod.ID(), err)
@@ -88,6 +92,29 @@ func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
 			c.Direction, c.Port = policy.Ingress, port
 		}
 		open[c]++
+	}
+	return nil
+}
+
+// countForwarded is countOpen for a forwarder, whose connections have no sockets.
+func countForwarded(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
+	err := InPod(pod.NetNS, func() error {
+		flows, err := netlink.ConntrackTableList(netlink.ConntrackTable, unix.AF_UNSPEC)
+		for _, flow := range flows {
+			own, _ := netip.AddrFromSlice(flow.Forward.DstIP)
+			peer, _ := netip.AddrFromSlice(flow.Forward.SrcIP)
+			tcp, ok := flow.ProtoInfo.(*netlink.ProtoInfoTCP)
+			if own = own.Unmap(); ok && tcp.State == nl.TCP_CONNTRACK_ESTABLISHED && (own == pod.Address || own == pod.Address6) {
+				open[policy.Sighting{
+					Direction: policy.Ingress, Pod: own, Peer: peer.Unmap(), PodIdentity: pod.Identity,
+					Protocol: policy.TCP, Port: flow.Forward.DstPort,
+				}]++
+			}
+		}
+		return err
+	})
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("listing the connections of %s: %w", pod.ID(), err)
 	}
 	return nil
 }

@@ -121,7 +121,7 @@ func PortsDiffer(declared []Service) string {
 		protocol Protocol
 		number   uint16
 	}
-	type namedIn struct{ name, cluster string }
+	type namedIn struct{ name, key, cluster string }
 	names := map[port]namedIn{}
 	for _, d := range declared {
 		if !d.Global {
@@ -130,8 +130,8 @@ func PortsDiffer(declared []Service) string {
 		for _, p := range d.Ports {
 			at := port{p.Protocol, p.Port}
 			if before, ok := names[at]; !ok {
-				names[at] = namedIn{p.Name, d.Cluster}
-			} else if before.name != p.Name && before.cluster != d.Cluster {
+				names[at] = namedIn{p.Name, p.key(), d.Cluster}
+			} else if before.key != p.key() && before.cluster != d.Cluster {
 				return fmt.Sprintf(
 					"port %d %s in %s and %s in %s, so they don't share its backends: give it the same name in both",
 					p.Port, nameClause(before.name), before.cluster, nameClause(p.Name), d.Cluster)

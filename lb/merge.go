@@ -234,6 +234,11 @@ func portKey(service Name, p ServicePort, a netip.Addr) PortKey {
 	return PortKey{Service: service, Port: p.key(), Protocol: p.Protocol, Family: FamilyOf(a)}
 }
 
+// MergesWith reports whether two clusters' ports share their backends.
+func (p ServicePort) MergesWith(q ServicePort) bool {
+	return p.key() == q.key() && p.Protocol == q.Protocol
+}
+
 func (p ServicePort) key() string {
 	if p.Name == "" {
 		return strconv.Itoa(int(p.Port))

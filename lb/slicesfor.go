@@ -16,13 +16,17 @@ type EndpointView struct {
 	ID        string       // "namespace/name"
 	Labels    map[string]string
 	Ready     bool // only ready endpoints are backends
+	// Service is set for a host's server, which is a backend of only that service.
+	// Ports then maps the service's port numbers to its own.
+	Service string
+	Ports   []ServicePort
 }
 
 // Selects reports whether e is a backend of the service: it is ready, is in the
 // same namespace and matches the selector. An empty selector matches nothing.
 func (s *Service) Selects(e EndpointView) bool {
 	namespace, _, _ := strings.Cut(e.ID, "/")
-	if !e.Ready || namespace != s.Name.Namespace || len(s.Selector) == 0 {
+	if !e.Ready || e.Service != "" || namespace != s.Name.Namespace || len(s.Selector) == 0 {
 		return false
 	}
 	for k, v := range s.Selector {
@@ -73,6 +77,9 @@ func SlicesFor(node string, svc Service, endpoints []EndpointView, previous []Sl
 		slices.SortFunc(s.Backends, func(a, b SliceBackend) int { return a.Address.Compare(b.Address) })
 		result = append(result, keepVersion(s, previous))
 	}
+	if s, ok := hostSlice(node, svc, endpoints); ok {
+		result = append(result, keepVersion(s, previous))
+	}
 	return result
 }
 
@@ -80,7 +87,7 @@ func SlicesFor(node string, svc Service, endpoints []EndpointView, previous []Sl
 func place(node string, wanted map[netip.Addr]SliceBackend, previous []Slice) [][]SliceBackend {
 	was := map[netip.Addr]int{}
 	for _, p := range previous {
-		if index, ok := sliceIndex(node, p.Slice); ok {
+		if index, ok := sliceIndex(node, p.Slice); ok && index != hostSliceIndex {
 			for _, old := range p.Backends {
 				was[old.Address] = index
 			}

@@ -233,41 +233,32 @@ func setNeighbor(link netlink.Link, a netip.Addr, mac net.HardwareAddr) error {
 	})
 }
 
-// DialAsForwarder opens a TCP connection along the path of a forwarder's clients,
-// through the node's firewall and NAT.
-func DialAsForwarder(ctx context.Context, ep identity.Endpoint, to netip.AddrPort) (net.Conn, error) {
-	return dialFrom(ctx, ep, to, net.Dialer{})
-}
-
-// ProbeAsForwarder checks that [DialAsForwarder] would succeed. It resets the
-// connection instead of completing the handshake, so the server's process does not
-// see it: MySQL blocks an IP after 100 aborted sessions, and others log each.
+// ProbeAsForwarder checks a TCP port along the path of a forwarder's clients, through
+// the node's firewall and NAT. It resets the connection instead of completing the
+// handshake, so the server's process does not see it: MySQL blocks an IP after 100
+// aborted sessions, and others log each.
 func ProbeAsForwarder(ctx context.Context, ep identity.Endpoint, to netip.AddrPort) error {
-	conn, err := dialFrom(ctx, ep, to, net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
+	dialer := net.Dialer{Control: func(_, _ string, raw syscall.RawConn) error {
 		return raw.Control(func(fd uintptr) { // The result is the same without these.
 			_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_QUICKACK, 0)
 			_ = unix.SetsockoptLinger(int(fd), unix.SOL_SOCKET, unix.SO_LINGER, &unix.Linger{Onoff: 1})
 		})
-	}})
-	if err != nil {
-		return err
+	}}
+	probe := func() error {
+		conn, err := dialer.DialContext(ctx, "tcp", to.String())
+		if err != nil {
+			return err
+		}
+		return conn.Close()
 	}
-	return conn.Close()
-}
-
-func dialFrom(ctx context.Context, ep identity.Endpoint, to netip.AddrPort, dialer net.Dialer) (conn net.Conn, err error) {
 	if ep.Forwarder == 0 { // It does not exist yet, so its node stands in for it.
-		return dialer.DialContext(ctx, "tcp", to.String())
+		return probe()
 	}
 	space, err := openNamespace(ep.NetNS)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer space.close()
 	dialer.LocalAddr = &net.TCPAddr{IP: identity.ForwarderSource(ep.Forwarder, to.Addr()).AsSlice()}
-	err = space.run(func() (err error) {
-		conn, err = dialer.DialContext(ctx, "tcp", to.String())
-		return err
-	})
-	return conn, err
+	return space.run(probe)
 }

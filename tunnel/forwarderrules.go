@@ -69,7 +69,7 @@ func (u unlistedFlows) MatchConntrackFlow(flow *netlink.ConntrackFlow) bool {
 	})
 }
 
-// isClientFlow is false for the connections of [DialAsForwarder].
+// isClientFlow is false for the connections of [ProbeAsForwarder].
 func isClientFlow(ep identity.Endpoint, flow *netlink.ConntrackFlow) bool {
 	return flow.Forward.DstIP.Equal(ep.Address.AsSlice()) || flow.Forward.DstIP.Equal(ep.Address6.AsSlice())
 }

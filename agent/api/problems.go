@@ -72,6 +72,8 @@ const (
 	ProblemClusterDrained = "cluster-drained"
 	// ProblemMismatch is a [Mismatch] that leaves a Service without backends.
 	ProblemMismatch = "service-mismatch"
+	// ProblemHostService is a server of "service expose" that clients cannot use.
+	ProblemHostService = "host-service"
 	// ProblemUnresolved is a Service's DNS name for which pods get NXDOMAIN.
 	ProblemUnresolved = "name-not-resolved"
 )

@@ -172,6 +172,12 @@ func diagnose(s *api.Service) string {
 	if len(offered) == 0 {
 		return "no cluster shares its backends: remove the shared: \"false\" annotation in at least one cluster"
 	}
+	for _, d := range s.Declared {
+		if d.Selector[lb.LabelHostService] != "" && slices.Contains(offered, d.Cluster) {
+			return fmt.Sprintf("no backend is ready in %s: clustermesh service exposed shows why on each host of %s",
+				joinNames(offered), d.Cluster)
+		}
+	}
 	return fmt.Sprintf("no backend is ready in %s: check the pods that match its selector", joinNames(offered))
 }
 

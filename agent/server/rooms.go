@@ -67,6 +67,11 @@ type Rooms struct {
 	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It
 	// may be nil.
 	ClusterDrain interface{ Handle(*http.ServeMux) }
+	// HostServices serves "clustermesh service expose". It may be nil.
+	HostServices interface {
+		Handle(*http.ServeMux)
+		Problems() []string
+	}
 	// GlobalDNS returns what "global-dns list" shows. It may be nil.
 	GlobalDNS func() api.GlobalDNS
 	// Gateways register the handlers of "clustermesh gateway".

@@ -83,6 +83,9 @@ func (s *Server) handler() http.Handler {
 	if s.ClusterDrain != nil {
 		s.ClusterDrain.Handle(mux)
 	}
+	if s.HostServices != nil {
+		s.HostServices.Handle(mux)
+	}
 	if s.GlobalDNS != nil {
 		mux.HandleFunc("GET "+api.PathGlobalDNS, func(w http.ResponseWriter, _ *http.Request) {
 			api.Answer(w, s.GlobalDNS(), nil)

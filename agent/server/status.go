@@ -115,6 +115,11 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		s.DNSDelegation.AddTo(&out)
 	}
 	s.addEtcdMembers(&out)
+	if s.HostServices != nil {
+		for _, message := range s.HostServices.Problems() {
+			out.AddDegraded(api.ProblemHostService, message)
+		}
+	}
 	out.AddProblems(api.ProblemFailOpen, failOpenProblems(txn, s.Tables)...)
 	out.AddProblems(api.ProblemIPFamily, ipFamilyProblems(txn, s.Tables, s.Node.Cluster)...)
 	entries := 0

@@ -26,3 +26,14 @@ func (e *Env) CompleteServices(prefix string) completion {
 		return words, err
 	})
 }
+
+// CompleteHostServices completes the name of a Service that the host exposes.
+func (e *Env) CompleteHostServices() completion {
+	return completeFirst(e, func(ctx context.Context, c *api.Client) (words []cobra.Completion, err error) {
+		services, err := c.HostServices(ctx)
+		for _, s := range services {
+			words = append(words, render.Printable(s.Service))
+		}
+		return words, err
+	})
+}

@@ -18,7 +18,8 @@ import (
 func NewServiceCommand(e *cli.Env) *cobra.Command {
 	cmd := cli.ParentCommand("service", "List and manage Services", `  clustermesh service list
   clustermesh service apply -f shop.yaml`,
-		newServiceListCommand(e), newServiceApplyCommand(e), newServiceDeleteCommand(e))
+		newServiceListCommand(e), newServiceApplyCommand(e), newServiceDeleteCommand(e),
+		newServiceExposeCommand(e), newServiceUnexposeCommand(e), newServiceExposedCommand(e))
 	cmd.Aliases = []string{"services", "svc"}
 	return cmd
 }
@@ -281,6 +282,14 @@ func addressSuffix(ips []string) string {
 	return " at " + strings.Join(ips, ", ")
 }
 
+func parseServiceName(text string) (lb.Name, error) {
+	namespace, name, ok := strings.Cut(text, "/")
+	if !ok || namespace == "" || name == "" || strings.Contains(name, "/") {
+		return lb.Name{}, cli.UsageError("invalid service name %q: use NAMESPACE/NAME, such as default/%s", text, text)
+	}
+	return lb.Name{Namespace: namespace, Name: name}, nil
+}
+
 func newServiceDeleteCommand(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:     "delete NAMESPACE/NAME",
@@ -289,19 +298,19 @@ func newServiceDeleteCommand(e *cli.Env) *cobra.Command {
 		Example: "  clustermesh service delete default/shop --node east/node1",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			namespace, name, ok := strings.Cut(args[0], "/")
-			if !ok || namespace == "" || name == "" || strings.Contains(name, "/") {
-				return cli.UsageError("invalid service name %q: use NAMESPACE/NAME, such as default/%s", args[0], args[0])
+			name, err := parseServiceName(args[0])
+			if err != nil {
+				return err
 			}
 			c, err := e.Client(cmd)
 			if err != nil {
 				return err
 			}
 			defer c.Close()
-			if err := c.DeleteService(cmd.Context(), namespace, name); err != nil {
+			if err := c.DeleteService(cmd.Context(), name.Namespace, name.Name); err != nil {
 				return err
 			}
-			fmt.Fprintf(e.Out, "service %s/%s deleted\n", namespace, name)
+			fmt.Fprintf(e.Out, "service %s deleted\n", name)
 			return nil
 		},
 	}

@@ -1,0 +1,38 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+	"time"
+
+	"causeway/agent/internal/hostservices"
+	"causeway/clustermesh/table"
+)
+
+// hostServicesPart makes the host's own servers backends.
+type hostServicesPart struct {
+	noClose
+	cfg      *Config
+	log      *slog.Logger
+	tables   *table.Tables
+	store    *storePart
+	node     *nodePart
+	services *servicesPart
+	pods     *podsPart
+}
+
+func (p *hostServicesPart) Start(_ context.Context, r *runner) error {
+	manager, err := hostservices.New(hostservices.Config{
+		Node: p.node.info, Tables: p.tables, Pods: p.pods.manager, Services: p.services.declarer, Log: p.log,
+		Synced:    func() bool { return p.store.synced(false, time.Time{}) },
+		Connected: func() bool { return p.store.etcd.Status().Connected },
+		File:      filepath.Join(p.cfg.StateDir, "host-services.json"),
+	})
+	if err != nil {
+		return err
+	}
+	r.api.HostServices = manager
+	r.Go(manager.Run)
+	return nil
+}

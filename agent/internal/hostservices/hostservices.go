@@ -1,0 +1,184 @@
+// Package hostservices makes the host's own servers backends: "service expose".
+//
+// It owns their file and health checks, and the Services that it generates for them.
+// Each is a forwarder of package pods. It must not carry traffic, which continues
+// without the agent.
+package hostservices
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"slices"
+	"sync"
+
+	"causeway/agent/api"
+	"causeway/agent/pods"
+	"causeway/agent/services"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/internal/wait"
+	"causeway/lb"
+)
+
+// Config holds the dependencies of a Manager.
+type Config struct {
+	Node     identity.Node
+	Tables   *table.Tables
+	Pods     *pods.Pods
+	Services *services.Declarer
+	// Synced reports whether the tables have the cluster's Services, and Connected
+	// whether its etcd is available.
+	Synced, Connected func() bool
+	File              string
+	Log               *slog.Logger
+}
+
+// Manager runs a worker for each host service.
+type Manager struct {
+	cfg Config
+	// added is signaled when a worker needs to be started.
+	added chan struct{}
+	// editing serializes the changes of Services, so that no worker restores the ports
+	// that a request removes. It is locked before mu.
+	editing sync.Mutex
+
+	mu      sync.Mutex
+	specs   map[string]*spec
+	workers map[string]*worker
+}
+
+// New restores the host services from their file. Pods must have been restored.
+func New(cfg Config) (*Manager, error) {
+	m := &Manager{cfg: cfg, added: make(chan struct{}, 1), specs: map[string]*spec{}, workers: map[string]*worker{}}
+	data, err := os.ReadFile(cfg.File)
+	if errors.Is(err, fs.ErrNotExist) {
+		return m, nil
+	} else if err != nil {
+		return nil, err
+	}
+	var saved []spec
+	if err := json.Unmarshal(data, &saved); err != nil {
+		return nil, fmt.Errorf("%s is corrupt: %w; remove it, and repeat clustermesh service expose", cfg.File, err)
+	}
+	for _, s := range saved {
+		m.set(&s)
+	}
+	return m, nil
+}
+
+// set records a spec and wakes its worker. The caller must hold mu.
+func (m *Manager) set(s *spec) {
+	m.specs[s.Service] = s
+	if m.workers[s.Service] == nil {
+		m.workers[s.Service] = newWorker(m, s.name())
+		wait.Notify(m.added)
+	}
+	m.workers[s.Service].pending = true
+	wait.Notify(m.workers[s.Service].wake)
+}
+
+// save writes the file as it is after setting the changed specs. The caller must
+// hold mu.
+func (m *Manager) save(write func(string, []byte) error, changed ...*spec) error {
+	specs := maps.Clone(m.specs)
+	for _, s := range changed {
+		specs[s.Service] = s
+	}
+	all := []*spec{}
+	for _, name := range slices.Sorted(maps.Keys(specs)) {
+		all = append(all, specs[name])
+	}
+	data, err := json.Marshal(all)
+	if err == nil {
+		err = write(m.cfg.File, data)
+	}
+	if err != nil {
+		return fmt.Errorf("save the host services: %w", err)
+	}
+	return nil
+}
+
+func (m *Manager) spec(name lb.Name) *spec {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.specs[name.String()]
+}
+
+// Run runs the workers until ctx is done.
+func (m *Manager) Run(ctx context.Context) error {
+	for _, ep := range m.cfg.Pods.Forwarders() {
+		name := lb.Name{Namespace: ep.Namespace, Name: ep.Service}
+		if ep.Service != "" && (m.spec(name) == nil || ep.Name != m.endpointName(name)) {
+			if err := m.cfg.Pods.DeleteForwarder(ctx, ep.ID()); err != nil {
+				m.cfg.Log.Warn("failed to remove a stale host service", "endpoint", ep.ID(), "error", err)
+			}
+		}
+	}
+	var running sync.WaitGroup
+	defer running.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-m.added:
+		}
+		m.mu.Lock()
+		for _, w := range m.workers {
+			if !w.started {
+				w.started = true
+				running.Go(func() { w.run(ctx) })
+			}
+		}
+		m.mu.Unlock()
+	}
+}
+
+// endpointName is SERVICE-NODE, with a dot instead if that is too long for a DNS label.
+func (m *Manager) endpointName(service lb.Name) string {
+	if name := service.Name + "-" + m.cfg.Node.Name; lb.CheckName("name", name) == nil {
+		return name
+	}
+	return service.Name + "." + m.cfg.Node.Name
+}
+
+func (m *Manager) declarations(name lb.Name) (d declarations) {
+	for _, s := range m.cfg.Tables.ServicesNamed(m.cfg.Tables.DB.ReadTxn(), name) {
+		if s.Cluster == m.cfg.Node.Cluster {
+			d.local = &s
+		} else if s.Global {
+			d.peers = append(d.peers, s)
+		}
+	}
+	return d
+}
+
+func (m *Manager) list() []api.HostServiceStatus {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	all := []api.HostServiceStatus{}
+	for _, name := range slices.Sorted(maps.Keys(m.specs)) {
+		status := m.workers[name].status
+		status.HostService = m.specs[name].HostService
+		if !m.specs[name].Until.IsZero() {
+			status.State = identity.EndpointTerminating
+		}
+		all = append(all, status)
+	}
+	return all
+}
+
+// Problems describes the host services that fail for some or all clients.
+func (m *Manager) Problems() (problems []string) {
+	for _, s := range m.list() {
+		if s.Problem != "" {
+			problems = append(problems, fmt.Sprintf("host service %s: %s", s.Service, s.Problem))
+		}
+	}
+	return problems
+}

@@ -1,0 +1,58 @@
+package services
+
+import (
+	"context"
+	"errors"
+
+	"causeway/internal/kv"
+	"causeway/k8s"
+	"causeway/lb"
+)
+
+// Edit replaces a service with the result of edit, unless that is nil. The argument
+// is the stored service, or nil. Unlike Apply, it never overwrites a concurrent
+// change. The cluster IPs stay the same.
+func (s *Declarer) Edit(ctx context.Context, name lb.Name, edit func(*lb.Service) *lb.Service) (err error) {
+	for range applyAttempts {
+		if err = s.tryEdit(ctx, name, edit); !errors.Is(err, kv.ErrConflict) {
+			break
+		}
+	}
+	return err
+}
+
+func (s *Declarer) tryEdit(ctx context.Context, name lb.Name, edit func(*lb.Service) *lb.Service) error {
+	key := lb.ServiceKey(s.Cluster.Name, name)
+	entry, err := s.Store.Get(ctx, key)
+	if err != nil && !errors.Is(err, kv.ErrNotFound) {
+		return err
+	}
+	var wanted k8s.Declaration
+	var service *lb.Service
+	if err == nil {
+		old, err := lb.DecodeService(key, entry.Value)
+		if err != nil {
+			return err
+		}
+		if service = &old; len(old.ClusterIPs) > 1 {
+			wanted.Families.Policy = lb.PreferDualStack
+		}
+	}
+	if service = edit(service); service == nil {
+		return nil
+	}
+	if err := lb.CheckPorts(service.Ports); err != nil {
+		return err
+	}
+	wanted.Service = *service
+	wanted.Cluster, wanted.ClusterID = s.Cluster.Name, uint8(s.Cluster.ID)
+	p := &plan{Declarer: s, conds: []kv.Condition{{Key: key, Revision: entry.Revision}}}
+	if err := p.add(ctx, wanted); err != nil || len(p.ops) == 0 {
+		return err
+	}
+	if err := s.Store.Txn(ctx, p.conds, p.ops); err != nil {
+		return err
+	}
+	s.waitProgrammed(ctx, name)
+	return nil
+}
