@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/testbed"
 )
 
 // podmanSetup builds a root file system. The settings other than network_backend
@@ -37,29 +36,30 @@ func TestContainersOnAHost(t *testing.T) {
 		podman run -d --name web_1 --network web --rootfs /srv/web httpd -f -p 8080`)
 	web := strings.ReplaceAll(shop, "shop", "web")
 	b.declare(namesVM, web)
-	applied, err := b.agent("east").ApplyServices(t.Context(), []byte(web))
-	b.must(err)
-	b.party("east/default/client", "node1")
+	applied, err := policyBed{b.mesh}.agent("east").ApplyServices(t.Context(), []byte(web))
+	if err != nil {
+		b.Fatal(err)
+	}
 	fromPod := func(b namesBed, want string) {
 		b.Helper()
 		for _, host := range []string{applied[0].ClusterIPs[0], "[" + applied[0].ClusterIPs[1] + "]"} {
-			b.eventually("in east's pod", func() string { return b.lacks("east/pod:client", "curl -gsS -m 2 http://"+host, want) })
+			b.comesTo("east/pod:client", "curl -gsS -m 2 http://"+host, want)
 		}
 	}
 	const served, fetch = "served by Podman", "podman exec web_1 timeout 5 wget -qSO- "
 	b.step("backend", func(b namesBed) {
 		fromPod(b, served)
-		b.prints("clustermesh endpoint list", "web-1")
-		b.prints("curl -sS -m 3 web.default.svc.cluster.local", served)
+		b.now("clustermesh endpoint list", "web-1")
+		b.now("curl -sS -m 3 web.default.svc.cluster.local", served)
 	})
 	b.step("client", func(b namesBed) {
 		for _, name := range []string{"shop", "shop.default", "shop.default.svc.clusterset.local"} {
-			b.prints(fetch+"http://"+name, fromShop)
+			b.now(fetch+"http://"+name, fromShop)
 		}
-		b.prints(fetch+"http://www.example.com", "the outside")
+		b.now(fetch+"http://www.example.com", "the outside")
 	})
 	b.step("policy", func(b namesBed) {
-		b.command(namesVM, "sh", "-c", `echo "$0" | clustermesh policy apply -f -`, `apiVersion: cilium.io/v2
+		b.feed(namesVM, `apiVersion: cilium.io/v2
 kind: CiliumNetworkPolicy
 metadata: {name: job, namespace: batch}
 spec:
@@ -67,7 +67,7 @@ spec:
   egress:
   - toCIDR: [169.254.1.53/32]
     toPorts: [{ports: [{port: "53", protocol: ANY}], rules: {dns: [{matchPattern: "*"}]}}]
-  - toFQDNs: [{matchName: www.example.com}]`)
+  - toFQDNs: [{matchName: www.example.com}]`, "clustermesh policy apply -f -")
 		b.sh("CNI_ARGS='CAUSEWAY_NAMESPACE=batch;CAUSEWAY_LABELS=app=job' podman run -d --name job --network web --rootfs /srv/web sleep 1h")
 		b.soon("podman exec job timeout 2 wget -O- http://shop.default.svc.cluster.local; clustermesh policy drops", "job")
 		b.soon("podman exec job timeout 5 wget -qO- http://www.example.com", "the outside")
@@ -75,10 +75,10 @@ spec:
 	})
 	b.step("restarts", func(b namesBed) {
 		b.sh("systemctl stop causeway-agent")
-		b.prints(fetch+"http://shop", fromShop)
+		b.now(fetch+"http://shop", fromShop)
 		b.sh("systemctl start causeway-agent; clustermesh status --wait 1m")
 		fromPod(b, served)
-		b.must(testbed.MachinesOf(b.bed).Reboot(b.Context(), "vm1"))
+		b.do(b.machines.Reboot, namesVM)
 		b.soon("podman start web_1 && echo started", "started")
 		fromPod(b, served)
 	})

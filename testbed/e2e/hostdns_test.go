@@ -6,7 +6,6 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/testbed"
 )
 
 // publicIPService has a cluster IP that peers reject.
@@ -24,13 +23,13 @@ spec:
 func (b namesBed) checkNames() {
 	b.Helper()
 	b.asked.Clear()
-	b.prints(curlShop, fromShop)
-	b.prints("curl -sSi -m 3 shop.default.svc.clusterset.local", fromShop)
-	b.prints("dig +short +tcp AAAA shop.default.svc.cluster.local", "fd00:")
-	b.prints("dig +short SRV _http._tcp.shop.default.svc.cluster.local", " 80 shop.default.svc.cluster.local.")
-	b.prints("dig none.default.svc.cluster.local", "NXDOMAIN")
-	b.prints("curl -sS -m 3 www.example.com", "the outside")
-	b.prints("dig +short +tcp www.example.com", b.outside.String())
+	b.now(callShop, fromShop)
+	b.now("curl -sSi -m 3 shop.default.svc.clusterset.local", fromShop)
+	b.now("dig +short +tcp AAAA shop.default.svc.cluster.local", "fd00:")
+	b.now("dig +short SRV _http._tcp.shop.default.svc.cluster.local", " 80 shop.default.svc.cluster.local.")
+	b.now("dig none.default.svc.cluster.local", "NXDOMAIN")
+	b.now("curl -sS -m 3 www.example.com", "the outside")
+	b.now("dig +short +tcp www.example.com", b.outside.String())
 	for name := range b.asked.Range {
 		if strings.Contains(name.(string), ".svc.") {
 			b.Errorf("the outside name server was asked for %s", name)
@@ -46,17 +45,17 @@ func TestHostDNS(t *testing.T) {
 	const server = "$(cat /sys/fs/cgroup/causeway/host-dns/cgroup.procs)"
 	b.step("resolv.conf", func(b namesBed) {
 		b.checkNames()
-		b.prints("grep Uid /proc/"+server+"/status", "64735")
+		b.now("grep Uid /proc/"+server+"/status", "64735")
 		b.sh("echo nameserver %s >/etc/resolv.conf", b.outside) // as a DHCP client does
-		b.soon(curlShop, fromShop)
+		b.soon(callShop, fromShop)
 	})
 	b.step("other machines are refused", func(b namesBed) {
-		vm, err := testbed.MachinesOf(b.bed).Get("vm1")
-		b.must(err)
-		b.command("east/kvstore", "ip", "route", "add", "169.254.1.53", "via", vm.Address.String())
-		if problem := b.lacks("east/kvstore", "dig @169.254.1.53 shop.default.svc.cluster.local", "REFUSED"); problem != "" {
-			b.Error(problem)
+		vm, err := b.machines.Get("vm1")
+		if err != nil {
+			b.Fatal(err)
 		}
+		b.command("east/kvstore", "ip", "route", "add", "169.254.1.53", "via", vm.Address.String())
+		b.comesTo("east/kvstore", "dig @169.254.1.53 shop.default.svc.cluster.local", "REFUSED")
 	})
 	b.step("unusable cluster IPs", func(b namesBed) {
 		for i, l7 := range []string{"disabled", "enabled"} {
@@ -75,7 +74,7 @@ func TestHostDNS(t *testing.T) {
 		b.sh("systemctl stop causeway-agent; kill -9 %s", server)
 		b.soon("curl -sS -m 3 www.example.com", "the outside")
 		b.sh("systemctl start causeway-agent; %s; kill -9 %s", healthy, server)
-		b.soon(curlShop, fromShop)
+		b.soon(callShop, fromShop)
 	})
 	b.step("nsswitch", func(b namesBed) {
 		b.sh("sed -i 's/^hosts:.*/hosts: files/' /etc/nsswitch.conf")
@@ -87,21 +86,21 @@ func TestHostDNS(t *testing.T) {
 		b.sh(`printf '[Resolve]\nDNS=%s\nFallbackDNS=\nMulticastDNS=yes\n' >/etc/systemd/resolved.conf
 			systemd-sysusers; systemctl daemon-reload; systemctl restart dbus; systemctl enable --now systemd-resolved
 			ln -sf /run/systemd/resolve/stub-resolv.conf /etc/resolv.conf`, b.outside)
-		b.soon(curlShop, fromShop)
+		b.soon(callShop, fromShop)
 		b.checkNames()
-		b.prints("grep -c nameserver /etc/resolv.conf", "1")
-		b.prints("resolvectl default-route causeway-dns", ": no")
+		b.now("grep -c nameserver /etc/resolv.conf", "1")
+		b.now("resolvectl default-route causeway-dns", ": no")
 		b.sh("systemctl stop causeway-agent; systemctl restart systemd-resolved")
 		b.checkNames()
 		b.sh("systemctl start causeway-agent; %s", healthy)
 		for _, damage := range []string{"resolvectl revert causeway-dns", "ip link del causeway-dns"} {
 			b.sh("%s; resolvectl flush-caches", damage)
-			b.soon(curlShop, fromShop)
+			b.soon(callShop, fromShop)
 		}
 	})
 	b.step("reboot", func(b namesBed) {
-		b.must(testbed.MachinesOf(b.bed).Reboot(b.Context(), "vm1"))
-		b.soon(curlShop, fromShop)
+		b.do(b.machines.Reboot, namesVM)
+		b.soon(callShop, fromShop)
 		b.sh(healthy)
 		b.checkNames()
 	})
@@ -118,4 +117,23 @@ func TestHostDNS(t *testing.T) {
 			b.Errorf("something is left:\n%s", left)
 		}
 	})
+}
+
+// checkExportedNames exports the pods of the Kubernetes Service shop/web.
+func checkExportedNames(a appsBed, b joinBed, machine string) {
+	_, err := a.shell(`set -e; k="kubectl --context east -n shop"
+		$k expose service web --name exported --target-port $($k get service web -o jsonpath='{.spec.ports[0].targetPort}')
+		$k expose service web --name members --cluster-ip None
+		for name in exported members; do
+			echo '{"apiVersion": "multicluster.x-k8s.io/v1beta1", "kind": "ServiceExport", "metadata": {"name": "'$name'"}}' | $k apply -f -
+		done`)
+	port, portErr := a.shell("kubectl --context east -n shop get endpointslices -l kubernetes.io/service-name=web " +
+		"-o jsonpath='{.items[0].ports[0].port}'")
+	if err != nil || portErr != nil {
+		b.Fatal(err, portErr)
+	}
+	for _, domain := range []string{"clusterset.local", "cluster.local"} {
+		b.comesTo(machine, "curl -sS -m 2 exported.shop.svc."+domain+"/hostname", "web")
+		b.comesTo(machine, "curl -sS -m 2 members.shop.svc."+domain+":"+string(port)+"/hostname", "web")
+	}
 }

@@ -62,6 +62,7 @@ func TestKubernetesHostsPage(t *testing.T) {
 		const install, call = "dpkg -i /root/causeway_*.deb", "curl -sS -m 2 web.shop.svc.cluster.local/hostname"
 		b.on("vm2", install)
 		b.comesTo("vm2", call, "web")
+		b.stage("exported names", func(b joinBed) { checkExportedNames(a, b, "vm2") })
 		b.wantPrinted(b.on("vm1", "dpkg --remove causeway"), "is still in the group")
 		b.on("vm1", install+"; clustermesh join --resume; clustermesh status --wait 2m")
 		for _, vm := range []string{"vm2", "vm1"} {
