@@ -42,7 +42,7 @@ var layers = []layer{
 	{folders: "diagnose", uses: "agent/api"},
 	{folders: "ui", uses: "agent/api"},
 	{folders: "ui/uiaccess", uses: "k8s ui"},
-	{folders: "gateway/gatewaycheck", uses: "gateway k8s"},
+	{folders: "gateway/gatewaycheck k8s/migrate", uses: "gateway k8s"},
 	{folders: "k8s/install k8s/probes k8s/remote k8s/rollback", uses: "controller/pool diagnose gateway k8s/peerings"},
 	{folders: "deploy", uses: "k8s/install"},
 

@@ -121,7 +121,7 @@ func (s *apiServer) start(t testing.TB) {
 		"--token-auth-file="+s.file("tokens.csv"), "--authorization-mode=RBAC",
 		"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file="+s.file("server.crt"), "--service-account-signing-key-file="+s.file("server.key"),
 		"--service-cluster-ip-range=10.96.0.0/16,fd00:96::/108", "--endpoint-reconciler-type=none", "--disable-admission-plugins=ServiceAccount",
-		"--profiling=false", "--v=0")
+		"--allow-privileged", "--profiling=false", "--v=0")
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {

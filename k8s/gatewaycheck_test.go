@@ -20,7 +20,7 @@ import (
 )
 
 // readOnly fails a test on any request that could change or watch something, or
-// that lists Secrets.
+// that lists all Secrets.
 type readOnly struct {
 	t    *testing.T
 	next http.RoundTripper
@@ -28,7 +28,8 @@ type readOnly struct {
 
 func (r readOnly) RoundTrip(request *http.Request) (*http.Response, error) {
 	u := request.URL
-	if request.Method != http.MethodGet || u.Query().Has("watch") || strings.HasSuffix(u.Path, "/secrets") {
+	if request.Method != http.MethodGet || u.Query().Has("watch") ||
+		strings.HasSuffix(u.Path, "/secrets") && !u.Query().Has("fieldSelector") {
 		r.t.Errorf("the check sent %s %s", request.Method, u)
 	}
 	return r.next.RoundTrip(request)

@@ -62,6 +62,7 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 		installcmd.NewHandoverCommand(e),
 		installcmd.NewCRDsCommand(e),
 		installcmd.NewDashboardsCommand(e),
+		servicecmd.NewMigrateCommand(e),
 	)
 	addGroup(root, "host", "Install on a Linux host:",
 		peercmd.NewJoinCommand(e),
@@ -147,7 +148,7 @@ func applyContexts(root *cobra.Command, e *cli.Env) {
 					sub.RunE = e.EachContext(sub.RunE)
 				}
 			}
-		case c.GroupID == "join" || c.GroupID == "ask":
+		case c.GroupID == "join" || c.GroupID == "ask" || c.Name() == "migrate":
 			wrapEach(c, e.EachContext)
 		default:
 			wrapEach(c, cli.NoContext)

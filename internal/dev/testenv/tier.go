@@ -60,6 +60,7 @@ const (
 	Kubernetes   Area = "kubernetes"
 	ControlPlane Area = "controlplane" // tests that kill API servers
 	Install      Area = "install"
+	Migrate      Area = "migrate" // against the charts and CRDs of Cilium and MetalLB
 	Conformance  Area = "conformance"
 	Gateway      Area = "gateway"
 	Flows        Area = "flows"
@@ -72,7 +73,7 @@ const (
 // Areas lists the areas in the order in which a release run takes them.
 var Areas = []Area{
 	Store, Mesh, Datapath, L7, Policy, Scenarios, Distance, Compat, Testbed, Large,
-	Kubernetes, ControlPlane, Install, Conformance, Gateway, Flows, Matrix, Applications, Hosts, PKI,
+	Kubernetes, ControlPlane, Install, Migrate, Conformance, Gateway, Flows, Matrix, Applications, Hosts, PKI,
 }
 
 // Default puts a test in the default tier. [Root] and [Tools] imply it.

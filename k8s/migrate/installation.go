@@ -1,0 +1,148 @@
+package migrate
+
+import (
+	"cmp"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/version"
+	"sigs.k8s.io/yaml"
+
+	"causeway/internal/cilium"
+	"causeway/k8s/migrate/internal/settings"
+)
+
+const masqueradeConfig = "ip-masq-agent"
+
+func originOf(o *object) settings.Origin {
+	return settings.Origin{Source: cmp.Or(o.Source, o.id().String()), Layer: settings.Config}
+}
+
+// readInstallation adds the settings that the objects of Cilium's chart show.
+func (c *check) readInstallation() {
+	for _, o := range c.all("ConfigMap", "DaemonSet", "Service") {
+		var m struct{ Data tree }
+		switch name := o.Metadata.Name; {
+		case o.Kind == "DaemonSet":
+			c.readAgent(o)
+		case o.Kind == "Service":
+			if name == "hubble-relay" || name == "hubble-ui" {
+				c.cilium.Set(originOf(o), strings.Replace(name, "-", ".", 1)+".enabled", "true")
+			}
+		case !c.decode(o, &m):
+		case name == cilium.ConfigName:
+			c.hasConfig = true
+			c.cilium.AddConfig(originOf(o), m.Data)
+		default:
+			var config tree
+			if yaml.Unmarshal([]byte(settings.Text(m.Data["config"])), &config) != nil {
+				c.fail(o.subject(), "its config is not valid YAML")
+			}
+			c.cilium.Set(originOf(o), "ipMasqAgent.config.nonMasqueradeCIDRs", settings.Text(config["nonMasqueradeCIDRs"]))
+		}
+	}
+	c.cilium.Resolve()
+	c.version = cmp.Or(c.version, parseVersion(c.cilium.Get("image.tag")))
+	if !c.hasValues && !c.hasConfig {
+		c.Notes = append(c.Notes, "The input has neither Cilium's values nor cilium-config, so the check assumes "+
+			"the defaults, and that all objects are in effect")
+	}
+	if len(c.external) > 0 && !c.hasValuesFile && !c.hasConfig {
+		c.fail(c.external[0], "it takes values from a file or object that is not in the input: add that with -f")
+	}
+}
+
+func (c *check) readAgent(o *object) {
+	var d struct {
+		Spec struct{ Template corev1.PodTemplateSpec }
+	}
+	if name := o.Metadata.Name; name != "cilium" && name != "anetd" || !c.decode(o, &d) {
+		return
+	}
+	if o.Metadata.Name == "anetd" {
+		c.Alongside.add(differs, o.subject(), "Google does not support third-party eBPF programs with GKE Dataplane V2")
+	}
+	from, pod := originOf(o), d.Spec.Template.Spec
+	for _, container := range pod.Containers {
+		if container.Name != "cilium-agent" {
+			continue
+		}
+		image, _, _ := strings.Cut(container.Image, "@")
+		c.version = cmp.Or(c.version, parseVersion(image[strings.LastIndex(image, ":")+1:]))
+		for _, v := range container.Env {
+			c.cilium.AddEnv(from, v.Name, v.Value)
+		}
+		c.cilium.AddFlags(from, container.Args)
+	}
+	for _, v := range pod.Volumes {
+		if id := map[string]string{"cni-path": "cni.binPath", "etc-cni-netd": "cni.confPath"}[v.Name]; id != "" && v.HostPath != nil {
+			c.cilium.Set(from, id, v.HostPath.Path)
+		}
+	}
+}
+
+func (c *check) olderThan(minor uint) bool {
+	return c.version != nil && c.version.LessThan(version.MajorMinor(1, minor))
+}
+
+// checkSettings applies the rules that depend on no object.
+func (c *check) checkSettings() {
+	if c.olderThan(14) {
+		c.Alongside.add(blocked, subject{name: "Cilium " + c.version.String()},
+			"Its socket programs exclude all others: upgrade it to 1.14 or later, and reboot the nodes")
+	}
+	for _, r := range c.cilium.Rules() {
+		if c.cilium.Changed(r.ID()) {
+			c.applyRule(r, c.setting(r.ID()))
+		}
+	}
+	for _, o := range c.all(kindNodeConfig) {
+		c.checkNodeConfig(o)
+	}
+}
+
+func (c *check) checkNodeConfig(o *object) {
+	var config struct{ Spec struct{ Defaults tree } }
+	var own settings.Settings
+	c.decode(o, &config)
+	own.AddConfig(originOf(o), config.Spec.Defaults)
+	c.Unknown, c.Errors = append(c.Unknown, own.Unknown...), append(c.Errors, own.Errors...)
+	for _, r := range own.Rules() {
+		text, _ := own.Describe(r.Key)
+		of := subject{text + " in " + o.id().String(), o.Source}
+		if own.Changed(r.Key) {
+			c.applyRule(r, of)
+		}
+		const message = "Causeway applies the cluster's setting on every node"
+		switch value := own.Get(r.Key); {
+		case value == c.cilium.Get(r.Key):
+		case r.Key == cilium.PolicyKey && (value == "always" || c.cilium.Get(r.Key) == "never"),
+			r.Key == cilium.AuditKey && value == "false":
+			c.both(exposed, of, message)
+		case r.Key == cilium.PolicyKey, r.Key == cilium.AuditKey:
+			c.both(closed, of, message)
+		case r.Verdict == "":
+			c.Replace.add(differs, of, message)
+		}
+		if own.On(r.Key) {
+			c.onSomeNodes = append(c.onSomeNodes, r.Key)
+		}
+	}
+}
+
+func (c *check) applyRule(r settings.Rule, of subject) {
+	if r.Verdict != "" {
+		c.Replace.add(r.Verdict, of, r.Effect)
+	}
+	switch r.Key {
+	case "datapath-mode":
+		c.Alongside.add(blocked, of, cilium.NetkitAdvice)
+		c.Replace.add(differs, of, "Pods get veths instead of netkit")
+	case "enable-ipsec", "enable-ztunnel":
+		c.Alongside.add(differs, of, "Traffic between clusters uses WireGuard instead")
+	case "enable-host-firewall":
+		c.Alongside.add(differs, of, "Host policies must allow Causeway's ports from the nodes of all clusters")
+	case "devices":
+		c.Alongside.add(works, of, "It must not match Causeway's interfaces, cni-causeway*")
+	}
+}

@@ -1,0 +1,138 @@
+package migrate
+
+import (
+	"cmp"
+	"maps"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"sigs.k8s.io/yaml"
+
+	"causeway/internal/cilium"
+	"causeway/internal/precheck"
+	"causeway/k8s/migrate/internal/settings"
+	"causeway/lb"
+)
+
+// peerSecrets have an etcd configuration for each peer. With KVStoreMesh, only the
+// second has their addresses.
+var peerSecrets = []string{"cilium-clustermesh", "cilium-kvstoremesh"}
+
+func (c *check) meshed() bool { return c.mesh.name != "" }
+
+func (c *check) checkMesh() {
+	for _, id := range []string{"clustermesh.useAPIServer", "clustermesh-enable-mcs-api"} {
+		if c.cilium.On(id) {
+			c.mesh = cmp.Or(c.mesh, c.setting(id))
+		}
+	}
+	for _, o := range c.all("Service", "Secret") {
+		if o.Kind == "Secret" {
+			c.readPeers(o)
+		} else if o.Metadata.Name == cilium.MeshService {
+			c.mesh = cmp.Or(c.mesh, o.subject())
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(c.cilium.Clusters)) {
+		if peer := c.cilium.Clusters[name]; peer["enabled"] != false && (c.meshed() || c.cilium.On("clustermesh.config.enabled")) {
+			hosts := cmp.Or(settings.Text(peer["ips"]), settings.Text(peer["address"]))
+			c.addPeer(c.setting("clustermesh.config.enabled"), name, hosts, settings.Text(peer["port"]))
+		}
+	}
+	if c.meshed() {
+		c.lacksMeshHandover()
+		c.writePeerings()
+	}
+}
+
+func (c *check) readPeers(o *object) {
+	var s corev1.Secret
+	c.decode(o, &s)
+	entries := map[string]string{}
+	for name, text := range s.Data {
+		entries[name] = string(text)
+	}
+	maps.Copy(entries, s.StringData)
+	for name, text := range entries {
+		var config tree
+		_ = yaml.Unmarshal([]byte(text), &config) // Other entries are keys and certificates.
+		for _, endpoint := range at[[]any](config, "endpoints") {
+			u, _ := url.Parse(settings.Text(endpoint))
+			u = cmp.Or(u, &url.URL{})
+			hosts := u.Hostname()
+			for _, alias := range at[[]any](config, "cilium-host-aliases") {
+				hosts = settings.Text(at[any](alias, "ips"))
+			}
+			c.addPeer(o.subject(), name, hosts, u.Port())
+		}
+	}
+}
+
+var hostPattern = regexp.MustCompile(`^[A-Za-z0-9.:-]+$`)
+
+// addPeer keeps the addresses of a peer's API server only at a node port. Others are
+// a load balancer's, which does not lead to Causeway.
+func (c *check) addPeer(of subject, name, hosts, port string) {
+	const firstNodePort, maxEndpoints = 30000, 8
+	if name == c.cilium.Get("cluster-name") {
+		return
+	}
+	if err := lb.CheckName("the peer", name); err != nil {
+		c.fail(subject{source: of.source}, err.Error())
+		return
+	}
+	number, _ := strconv.Atoi(port)
+	known := c.peers[name]
+	for host := range strings.FieldsSeq(hosts) {
+		if number >= firstNodePort && hostPattern.MatchString(host) && !strings.HasSuffix(host, ".mesh.cilium.io") &&
+			len(known) < maxEndpoints && !slices.Contains(known, host) {
+			known = append(known, host)
+		}
+	}
+	c.mesh, c.peers[name] = cmp.Or(c.mesh, of), known
+}
+
+// scope returns the global namespaces, or nil if that is the default.
+func (c *check) scope() []string {
+	const id = "clustermesh-default-global-namespace"
+	if c.cilium.On(id) {
+		return nil
+	}
+	names := []string{}
+	for _, o := range c.all("Namespace") {
+		if strings.EqualFold(o.Metadata.Annotations["clustermesh.cilium.io/global"], "true") {
+			names = append(names, o.Metadata.Name)
+		}
+	}
+	c.both(differs, c.setting(id), "Each Peering must list the global namespaces in export and import. The input has "+
+		cmp.Or(strings.Join(names, ", "), "none"))
+	return names
+}
+
+func (c *check) writePeerings() {
+	var all []tree
+	scope := c.scope()
+	for _, name := range slices.Sorted(maps.Keys(c.peers)) {
+		spec := tree{"secretRef": tree{"name": "peering-" + name}}
+		if scope != nil {
+			spec["export"], spec["import"] = scope, scope
+		}
+		if hosts := c.peers[name]; hosts != nil {
+			spec["endpoints"] = hosts
+		} else {
+			c.both(differs, subject{name: "Peering " + name}, "The input has no address of that cluster's nodes: set spec.endpoints")
+		}
+		all = append(all, tree{"apiVersion": "causeway.io/v1", "kind": "Peering", "metadata": tree{"name": name}, "spec": spec})
+	}
+	if all == nil {
+		c.Notes = append(c.Notes, `The input names no peer: write the Peerings with "clustermesh connect --dry-run"`)
+		return
+	}
+	text := "# Create each Secret in Causeway's namespace. Its key sharedSecret must have the same\n" +
+		"# value in both clusters, such as the output of: openssl rand -base64 32\n" + precheck.Manifests(all...)
+	c.Alongside.Files[Peerings], c.Replace.Files[Peerings] = text, text
+}
