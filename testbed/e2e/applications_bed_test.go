@@ -143,8 +143,10 @@ func (a appsBed) follow(page string, texts ...string) error {
 	return nil
 }
 
-func (a appsBed) shell(script string) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(a.Context(), appsWait)
+func (a appsBed) shell(script string) ([]byte, error) { return a.shellWithin(appsWait, script) }
+
+func (a appsBed) shellWithin(timeout time.Duration, script string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(a.Context(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-ec", script)
 	cmd.Dir, cmd.WaitDelay = a.checkout, time.Second

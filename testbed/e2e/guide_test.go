@@ -140,7 +140,7 @@ func (s *guideShell) enter(a appsBed, command string, want []string) string {
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
 	defer cancel()
 	for began, wait := time.Now(), newPollBackoff(); ; {
-		out, exit := a.shell(s.preamble + s.places.Replace(command))
+		out, exit := a.shellWithin(10*time.Minute, s.preamble+s.places.Replace(command)) // As long as install waits.
 		if slices.ContainsFunc(want, guideFailure.MatchString) {
 			exit = nil
 		}
