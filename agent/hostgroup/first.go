@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/agent"
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
@@ -34,9 +35,12 @@ func (j *joiner) asFirst() (func(context.Context) error, error) {
 	}
 	return func(ctx context.Context) error {
 		if j.record == nil {
-			if err := j.createGroup(ctx, t); err != nil {
-				return err
-			}
+			err = j.createGroup(ctx, t)
+		} else if j.Config, err = agent.LoadConfig(configFile); err == nil {
+			err = j.enrollSelf(ctx, j.Config.Node.Address) // Its certificate may have expired.
+		}
+		if err != nil {
+			return err
 		}
 		return j.connect(ctx, t)
 	}, nil
@@ -61,19 +65,24 @@ func (j *joiner) createGroup(ctx context.Context, t peering.Token) error {
 	if err := j.record.write(kvstoreFile, fmt.Sprintf("%s%q\n", kvstoreArgs, args), 0o600); err != nil {
 		return err
 	}
+	if err := j.enrollSelf(ctx, address); err != nil {
+		return err
+	}
+	return j.configure()
+}
+
+// enrollSelf starts etcd, and gets this host's certificate from it.
+func (j *joiner) enrollSelf(ctx context.Context, address netip.Addr) error {
 	if err := start(ctx, j.services, j.record, kvstoreService); err != nil {
 		return err
 	}
 	admin := api.NewClient(api.DefaultAdminSocket)
 	defer admin.Close()
-	own, err := admin.CreateJoinToken(ctx, api.JoinTokenRequest{Node: cfg.Node.Name})
+	own, err := admin.CreateJoinToken(ctx, api.JoinTokenRequest{Node: j.record.Node})
 	if err != nil {
 		return err
 	}
-	if err := enroll(ctx, cfg, own.Token, address, address); err != nil {
-		return err
-	}
-	return j.configure()
+	return enroll(ctx, &j.Config, own.Token, address, address)
 }
 
 // planGroup fills in settings that fit the token's cluster, and returns the

@@ -127,6 +127,7 @@ func readSysctls() map[string]string {
 	values := map[string]string{}
 	for _, pattern := range []string{
 		"ipv4/ip_forward", "ipv4/conf/all/*_redirects", "ipv6/conf/all/forwarding", "ipv6/conf/*/accept_ra",
+		"netfilter/nf_conntrack_tcp_timeout_*",
 	} {
 		paths, _ := filepath.Glob("/proc/sys/net/" + pattern) // The patterns are valid.
 		for _, path := range paths {

@@ -66,6 +66,21 @@ func TestHostGroupBehindNAT(t *testing.T) {
 		b.rejects("far", b.peeringToken(), "clustermesh join --group vms", "clustermesh node token far")
 		b.restored("far", before)
 	})
+	b.stage("a second group with a scope", func(b joinBed) {
+		b.prints("far", b.peeringToken(), "clustermesh join --export default", "far has joined the group far")
+		b.offer("far")
+		b.works("far")
+		atStandIn := func(machine string) string {
+			ip := b.on(machine, `clustermesh status | sed -n 's|.*pod CIDR \([0-9.]*\)/.*|\1|p'`)
+			return "curl -sS -m 2 http://" + strings.TrimSpace(ip) + ":8080/"
+		}
+		b.comesTo("east/pod:client", atStandIn("vm1"), "vm1")
+		b.rejects("east/pod:client", "", atStandIn("far"), "curl: (28)")
+		b.do(b.machines.Readdress, "far")
+		b.works("far")
+		b.allHealthy("far")
+		b.prints("far", "", "clustermesh leave", "disconnected from east")
+	})
 	b.stage("leave and return", func(b joinBed) {
 		b.prints("vm3", "", "clustermesh leave", "vm3 has left")
 		b.allHealthy("vm1")

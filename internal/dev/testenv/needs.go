@@ -37,6 +37,7 @@ var debianPackages = map[string]string{
 	"psql":            "postgresql",
 	"pg_ctlcluster":   "postgresql",
 	"redis-cli":       "redis-server",
+	"systemctl":       "systemd",
 	"setpriv":         "util-linux",
 }
 
