@@ -15,7 +15,7 @@ clusterID: 0
 clusterLabels: {}
 
 # Image for all of Causeway's pods. Default: causeway/clustermesh, tagged with the chart's
-# appVersion.
+# appVersion, which nodes never pull.
 image: ""
 
 # Secrets in Causeway's namespace for pulling the image; in Helm such as [{name: registry}].
@@ -101,6 +101,10 @@ aliases: []
 
 # Give new peers' pods alias IPs whenever either cluster is routed by address.
 aliasPodIPs: false
+
+# CIDRs in which manual EndpointSlices and host-network pods may be backends for peers; see
+# docs/use/external-backends.md.
+externalBackendCIDRs: []
 
 # UDP port for VXLAN; install picks another if the CNI plugin uses this one.
 vxlanPort: 0

@@ -69,6 +69,9 @@ spec:
         - name: CAUSEWAY_DETECTED
           value: /etc/causeway-install/detected.yaml
         image: {{ include "causeway.image" . | quote }}
+        {{- if include "causeway.image" . | regexMatch "^causeway/clustermesh(:[^@]*)?$" }}
+        imagePullPolicy: Never
+        {{- end }}
         livenessProbe:
           exec:
             command:
@@ -188,6 +191,9 @@ spec:
         - name: CAUSEWAY_STAGE
           value: "true"
         image: {{ include "causeway.image" . | quote }}
+        {{- if include "causeway.image" . | regexMatch "^causeway/clustermesh(:[^@]*)?$" }}
+        imagePullPolicy: Never
+        {{- end }}
         name: prepare
         {{- with (dig "agent" "resources" "" $.Values.AsMap) }}
         resources: {{ . | toJson }}

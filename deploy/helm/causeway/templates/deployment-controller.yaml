@@ -86,6 +86,9 @@ spec:
               fieldPath: status.podIP
         {{- end }}
         image: {{ include "causeway.image" . | quote }}
+        {{- if include "causeway.image" . | regexMatch "^causeway/clustermesh(:[^@]*)?$" }}
+        imagePullPolicy: Never
+        {{- end }}
         name: controller
         readinessProbe:
           exec:

@@ -42,6 +42,9 @@ spec:
         command:
         - /clustermesh
         image: {{ include "causeway.image" . | quote }}
+        {{- if include "causeway.image" . | regexMatch "^causeway/clustermesh(:[^@]*)?$" }}
+        imagePullPolicy: Never
+        {{- end }}
         name: dns
         ports:
         - containerPort: 1053

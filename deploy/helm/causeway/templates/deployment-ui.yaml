@@ -56,6 +56,9 @@ spec:
               apiVersion: v1
               fieldPath: status.hostIP
         image: {{ include "causeway.image" . | quote }}
+        {{- if include "causeway.image" . | regexMatch "^causeway/clustermesh(:[^@]*)?$" }}
+        imagePullPolicy: Never
+        {{- end }}
         name: ui
         ports:
         - containerPort: 8080

@@ -64,6 +64,9 @@ spec:
         - name: VALUES_HASH
           value: {{ omit (include "causeway.values" . | fromJson) "logLevel" | toJson | sha256sum | quote }}
         image: {{ include "causeway.image" . | quote }}
+        {{- if include "causeway.image" . | regexMatch "^causeway/clustermesh(:[^@]*)?$" }}
+        imagePullPolicy: Never
+        {{- end }}
         name: setup
         {{- with (dig "controller" "resources" "" $.Values.AsMap) }}
         resources: {{ . | toJson }}

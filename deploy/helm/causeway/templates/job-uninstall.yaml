@@ -52,6 +52,9 @@ spec:
         - name: IMAGE
           value: {{ include "causeway.image" . | quote }}
         image: {{ include "causeway.image" . | quote }}
+        {{- if include "causeway.image" . | regexMatch "^causeway/clustermesh(:[^@]*)?$" }}
+        imagePullPolicy: Never
+        {{- end }}
         name: clean-nodes
         {{- with (dig "controller" "resources" "" $.Values.AsMap) }}
         resources: {{ . | toJson }}

@@ -96,6 +96,9 @@ spec:
         - name: STORAGE
           value: size={{ .Values.etcd.storageSize }}
         image: {{ include "causeway.image" . | quote }}
+        {{- if include "causeway.image" . | regexMatch "^causeway/clustermesh(:[^@]*)?$" }}
+        imagePullPolicy: Never
+        {{- end }}
         livenessProbe:
           failureThreshold: 6
           httpGet:
