@@ -55,9 +55,12 @@ func (c *check) checkAnnotations(of subject, s corev1.Service) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.Annotations)) {
 		a, known := annotations.Lookup(key)
+		if !known || a.Use != annotations.Unimplemented {
+			continue
+		}
 		message := key + " is not implemented: " + a.Meaning
 		switch name, value := strings.TrimPrefix(key, servicePrefix), s.Annotations[key]; {
-		case !known || a.Use != annotations.Unimplemented, name == "forwarding-mode":
+		case name == "forwarding-mode":
 		case name == "src-ranges-policy":
 			if strings.EqualFold(value, "deny") {
 				report(closed, of, message)

@@ -35,8 +35,8 @@ var inertValues = map[string]string{
 		lb*Annotation mapDynamicSizeRatio monitor* policyMapPressureMetricsThreshold preallocateMaps root tproxy
 		vlanBypass`,
 	"cgroup": "autoMount hostRoot",
-	"clustermesh": `apiserver cacheTTL config.domain enableEndpointSliceSynchronization mcsapi.corednsAutoConfigure
-		mcsapi.installCRDs`,
+	"clustermesh": `apiserver cacheTTL config.domain disableKubernetesHostAliases enableEndpointSliceSynchronization
+		mcsapi.corednsAutoConfigure mcsapi.installCRDs`,
 	"cni": `*MountPath configMap* enableRouteMTUForCNIChaining exclusive externalRouting install
 		iptablesRemoveAWSRules logFile readCniConf uninstall`,
 	"daemon":          "*ConfigOverrides configSources runPath",
