@@ -3,6 +3,7 @@ package e2e
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"runtime"
@@ -79,8 +80,11 @@ func debianPackage(t *testing.T) string {
 		t.Fatal(err)
 	}
 	dir := t.TempDir()
-	command(t, "go", "-C", "../../deploy/package", "run", ".", "-binary", binary, "-output", dir,
-		"-os", "linux", "-arch", runtime.GOARCH, "-version", "1")
+	out, err := exec.Command("go", "-C", "../../deploy/package", "run", ".", "-binary", binary, "-output", dir,
+		"-os", "linux", "-arch", runtime.GOARCH, "-version", "1").CombinedOutput()
+	if err != nil {
+		t.Fatalf("building the package: %v\n%s", err, out)
+	}
 	return readPage(t, filepath.Join(dir, "causeway_1_"+runtime.GOARCH+".deb"))
 }
 
