@@ -14,6 +14,7 @@ import (
 	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 )
 
@@ -27,6 +28,8 @@ type Membership struct {
 	// leader answered the last observation, and is nil without a quorum.
 	leader   *serverConn
 	leaderID uint64
+	// followers are the other healthy voters of the last observation.
+	followers map[uint64]*serverConn
 }
 
 // A Server is a place where a member may run. Both fields are "host:port".
@@ -115,7 +118,7 @@ func (m *Membership) Observe(
 		}
 	}
 	queries.Wait()
-	m.leader = nil
+	m.leader, m.followers = nil, map[uint64]*serverConn{}
 	var members []*pb.Member
 	for i, status := range statuses {
 		if status == nil {
@@ -134,6 +137,9 @@ func (m *Membership) Observe(
 		}
 		states[i].ID, states[i].Learner = member.ID, member.IsLearner
 		states[i].Healthy = statuses[i].GetHeader().GetMemberId() == member.ID && statuses[i].GetLeader() != 0
+		if states[i].Healthy && !member.IsLearner && member.ID != m.leaderID {
+			m.followers[member.ID] = m.servers[all[i]]
+		}
 	}
 	return states, m.leader != nil, nil
 }
@@ -190,7 +196,16 @@ func (m *Membership) Remove(ctx context.Context, id, successor uint64) (removed 
 		_, err = pb.NewMaintenanceClient(m.leader).MoveLeader(ctx, &pb.MoveLeaderRequest{TargetID: successor})
 		return false, membershipError(err)
 	}
-	_, err = pb.NewClusterClient(m.leader).MemberRemove(ctx, &pb.MemberRemoveRequest{ID: id})
+	request := &pb.MemberRemoveRequest{ID: id}
+	_, err = pb.NewClusterClient(m.leader).MemberRemove(ctx, request)
+	// A member judges the others by its own transport. If a request to a moved
+	// member's old IP fails late, it counts that member as down for as long as the
+	// new streams stay open. The others apply the same check with their own view.
+	for follower, conn := range m.followers {
+		if follower != id && errors.Is(rpctypes.Error(err), rpctypes.ErrUnhealthy) {
+			_, err = pb.NewClusterClient(conn).MemberRemove(ctx, request)
+		}
+	}
 	return err == nil, membershipError(err)
 }
 
