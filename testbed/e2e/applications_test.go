@@ -53,7 +53,7 @@ func testApplications(a appsBed) {
 	a.noError(a.bed.Heal(a.Context(), "east", "west"))
 	phase("recovers")
 
-	a.kubectl("--context", "west", "-n", "data", "delete", "pod", "redis-0", "etcd-0", "postgres-0", inTime)
+	deletePods(a.kube, "west", "data", "redis-0", "etcd-0", "postgres-0")
 	phase("with a new pod")
 	if !a.Failed() { // Otherwise keep the pods' logs.
 		a.noError(a.follow(statefulGuide, "delete namespace"))

@@ -240,7 +240,7 @@ func testCAIsRestored(t *testing.T, b *etcdBed) {
 		}
 		return ""
 	})
-	b.in("delete", "pods", "-l", "app.kubernetes.io/component in (store,controller)", inTime)
+	deletePods(b.kube, "east", install.DefaultNamespace, "-l", "app.kubernetes.io/component in (store,controller)")
 	b.awaitMembers("node1")
 	b.backupFile()
 
@@ -328,4 +328,21 @@ func TestKubernetesRollbackWithHelm(t *testing.T) {
 	b.awaitMembers("node1")
 	b.wantImage("east", "released")
 	b.wantMark()
+}
+
+// deletePods waits until the selected pods are gone. kubectl's own wait hangs if a
+// StatefulSet reuses the name before kubectl's watch has started.
+func deletePods(k *kube, cluster, namespace string, selection ...string) {
+	k.Helper()
+	pods := func(verb string, args ...string) []string {
+		return strings.Fields(k.kubectl(append([]string{"--context", cluster, "-n", namespace, verb, "pods"}, args...)...))
+	}
+	uids := []string{"--no-headers", "-o", "custom-columns=:metadata.uid"}
+	old := pods("get", slices.Concat(uids, selection)...)
+	pods("delete", append([]string{"--wait=false"}, selection...)...)
+	k.eventually("the pods are deleted", func() string {
+		return strings.Join(slices.DeleteFunc(pods("get", uids...), func(uid string) bool {
+			return !slices.Contains(old, uid)
+		}), " ")
+	})
 }

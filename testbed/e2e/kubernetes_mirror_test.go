@@ -262,7 +262,7 @@ func mirrorWithoutControlPlane(m *kubeMesh) {
 	// On a cordoned node, etcd's pod cannot return. The controller starts without it.
 	node := m.system("east", "get", "pod/causeway-etcd-0", "-o", "jsonpath={.spec.nodeName}")
 	m.system("east", "cordon", node)
-	m.system("east", "delete", "pod/causeway-etcd-0")
+	deletePods(m.kube, "east", install.DefaultNamespace, "causeway-etcd-0")
 	m.system("east", "scale", "deployment/"+install.ControllerName, "--replicas=1")
 	waitConditions(m, cartSlices, "false false")
 	// No exporter can be elected now.

@@ -276,7 +276,8 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	left := strings.Fields(k.kubectl("--context", "east", "get", "services,secrets,configmaps,roles,clusterroles", "-A",
 		"-l", "app.kubernetes.io/component=controller", "-o", "name"))
 	left = slices.DeleteFunc(left, func(name string) bool { // The controller still manages etcd.
-		return strings.HasSuffix(name, "/causeway-controller") || strings.Contains(name, "etcd")
+		return strings.HasSuffix(name, "/causeway-controller") || strings.Contains(name, "etcd") ||
+			strings.Contains(name, "/causeway-agent-") // With shared credentials, agents write mirrors.
 	})
 	if len(left) > 0 {
 		t.Errorf("left after --workload-identity=false: %s", left)
