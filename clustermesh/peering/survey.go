@@ -8,6 +8,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/version"
 	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
@@ -72,7 +73,8 @@ func placeholderSide(mesh, cluster string) (side, error) {
 		protocol: Protocol, mesh: mesh, authority: ca.Fingerprint(), pem: ca.CertPEM(),
 		store: []string{"https://" + nowhere}, endpoints: []string{nowhere},
 		info: identity.ClusterInfo{
-			Name: cluster, ID: 1, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/25")},
+			Name: cluster, ID: 1, Version: version.Current(), Encryption: identity.EncryptAll,
+			PodCIDRs:     []netip.Prefix{netip.MustParsePrefix("192.0.2.0/25")},
 			ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.128/25")},
 		},
 	}, nil
