@@ -215,7 +215,7 @@ func TestExposedServerAccess(t *testing.T) {
 	})
 	m.sh(firstHost, expose)
 	m.step("host firewalls", func(m exposeBed) {
-		m.sh(firstHost, `iptables -A INPUT ! -i 'cw+' -j ACCEPT; iptables -P INPUT DROP`)
+		m.sh(firstHost, `iptables -A INPUT ! -i cwx1 -j ACCEPT; iptables -P INPUT DROP`)
 		m.until(exposeClient, fetch, "west/vm")
 		m.sh(firstHost, "iptables -S INPUT", "-i cwx+")
 		m.sh(firstHost, `nft 'add table inet mine; add chain inet mine in { type filter hook input priority 0; }; add rule inet mine in tcp dport 8080 drop'`)
