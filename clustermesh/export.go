@@ -542,7 +542,7 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 		sights := append(x.written[it], hashValue(batch.ops[i].Kind == kv.OpPut, batch.ops[i].Value))
 		x.written[it] = sights[max(0, len(sights)-maxWritten):]
 	}
-	err := x.write(ctx, batch.ops)
+	err := x.writeOrGossip(ctx, batch)
 	for i, it := range batch.items {
 		switch {
 		case err != nil:

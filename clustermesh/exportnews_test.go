@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -217,6 +218,33 @@ func TestServicesAreNotTold(t *testing.T) {
 		waitQuiescent()
 		if _, ok := exportedIn(t, store)[strings.Replace(shopKey, "shop", "cart", 1)]; !ok {
 			t.Error("the new service is not in the store")
+		}
+	})
+}
+
+// txnDelayingStore delays transactions while it appears to be connected.
+type txnDelayingStore struct {
+	kvstore.Store
+	delay atomic.Int64
+}
+
+func (s *txnDelayingStore) Txn(ctx context.Context, conditions []kvstore.Condition, ops []kvstore.Op) error {
+	time.Sleep(time.Duration(s.delay.Load()))
+	return s.Store.Txn(ctx, conditions, ops)
+}
+
+func TestStalledWriteIsGossiped(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		store := &txnDelayingStore{Store: newEast(t).Client()}
+		k := publishing(t, store)
+		store.delay.Store(int64(5 * time.Second))
+		k.apply(shopPod(2, 7, "shop-a"), without[lb.Backend]{shopPod(1, 6, "shop-b")})
+		time.Sleep(2 * time.Second)
+		k.wantHeard("during the write", sliceOne+": 10.1.1.5@node1 10.1.2.7@node2", sliceTwo+": gone")
+		store.delay.Store(0)
+		waitQuiescent()
+		if !k.exporter.Settled(sliceOne) || !k.exporter.Settled(sliceTwo) {
+			t.Error("gossip keeps what etcd has")
 		}
 	})
 }
