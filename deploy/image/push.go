@@ -21,6 +21,9 @@ type destination struct {
 // parseDestination requires a registry and a tag, so that a short name cannot
 // publish the image on Docker Hub.
 func parseDestination(image string, plainHTTP bool) (destination, error) {
+	if strings.Contains(image, "://") { // The library would take the scheme for the host.
+		return destination{}, fmt.Errorf("-push %q is a URL: use REGISTRY/REPOSITORY:TAG", image)
+	}
 	d := destination{transport: httpsOnly{remote.DefaultTransport}}
 	options := []name.Option{name.StrictValidation}
 	if plainHTTP {

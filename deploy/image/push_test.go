@@ -100,6 +100,7 @@ func startRegistry(t *testing.T) registry {
 	var log bytes.Buffer
 	server := exec.CommandContext(t.Context(), "docker-registry", "serve", "registry.yaml")
 	server.Dir, server.Stderr = dir, &log
+	server.Env = []string{} // It would read REGISTRY_AUTH_FILE as its own setting.
 	r.noError(server.Start())
 	t.Cleanup(func() {
 		if err := server.Wait(); t.Failed() {
