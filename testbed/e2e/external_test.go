@@ -53,7 +53,9 @@ func TestExternalBackendFaults(t *testing.T) {
 	testenv.Release(t, testenv.Hosts)
 	testenv.Bed(t)
 	parallel(t)
-	e := withDatabase(newMatrixBed(t, "calico"))
+	mode := matrixModes["calico"]
+	mode.AliasPodIPs = true // as in the previous release
+	e := withDatabase(newMatrixVariant(t, "calico", mode))
 	e.step("traffic", externalBed.checkTraffic)
 	service := e.frontend("west", "external")
 	e.step("policy", func(e externalBed) {
@@ -69,6 +71,13 @@ func TestExternalBackendFaults(t *testing.T) {
 		defer e.setScope("all", "all")
 		e.awaitForwarders("external", 0)
 		e.await("the forwarder is hidden", func() error { return e.closed(forwarder.Address, backendPort) })
+	})
+	e.step("the client's node runs the previous release from here on", func(e externalBed) {
+		e.faults().configure(identity.NodeName{Cluster: "west", Node: e.peer.node}, func(c *agent.Config) {
+			c.Cluster.ExternalBackendCIDRs, c.WorkloadSocket = nil, agent.WorkloadSocketConfig{}
+		})
+		e.faults().startReleased("west", e.peer.node)
+		e.awaitServer(e.offer("later", "", endpointAt(e.server.ip), backendPort))
 	})
 	e.step("an agent restarts, and a node joins", func(e externalBed) {
 		e.awaitServer(service)
