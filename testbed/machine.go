@@ -66,7 +66,7 @@ func (ms Machines) Add(ctx context.Context, name string, o MachineOptions) error
 		if err != nil {
 			return err
 		}
-		if err = makeMachineDisk(ms.bed.path(machinesDir, name), name); err == nil {
+		if err = makeMachineDisk(ms.bed.layout, name); err == nil {
 			err = ms.boot(ctx, s, &m)
 		}
 		if err != nil {

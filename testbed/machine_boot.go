@@ -51,14 +51,18 @@ func checkMachine(name string, o MachineOptions) error {
 }
 
 // machineFiles returns the files that replace this host's.
-func machineFiles(dir, name string) map[string]string {
+func machineFiles(l layout, name string) map[string]string {
+	hosts, err := os.ReadFile(l.hostsFile())
+	if err != nil { // The bed has no load balancer.
+		hosts = []byte("127.0.0.1 localhost\n::1 localhost\n")
+	}
 	return map[string]string{
 		"usr/lib/clustermesh": "", // a mount point, so that a package can replace the link to it
 		"etc/fstab":           "",
 		"etc/hostname":        name + "\n",
-		"etc/hosts":           "127.0.0.1 localhost\n::1 localhost\n127.0.1.1 " + name + "\n",
+		"etc/hosts":           string(hosts) + "127.0.1.1 " + name + "\n",
 		"etc/resolv.conf":     "nameserver 127.0.0.1\n",
-		"etc/machine-id":      fmt.Sprintf("%.16x\n", sha256.Sum256([]byte(dir))),
+		"etc/machine-id":      fmt.Sprintf("%.16x\n", sha256.Sum256([]byte(l.path(name)))),
 		"etc/rc.local":        "",
 		// An empty unit is masked. The audit log is the host's.
 		"etc/systemd/system/systemd-journald-audit.socket": "",
@@ -72,7 +76,8 @@ func machineFiles(dir, name string) map[string]string {
 
 // makeMachineDisk creates the upper layer of a machine's root file system. It is
 // a tmpfs, because the bed may itself be on an overlay.
-func makeMachineDisk(dir, name string) error {
+func makeMachineDisk(l layout, name string) error {
+	dir := l.path(machinesDir, name)
 	disk := filepath.Join(dir, "disk")
 	if err := errors.Join(os.MkdirAll(disk, 0o700), os.MkdirAll(filepath.Join(dir, "root"), 0o700)); err != nil {
 		return err
@@ -94,7 +99,7 @@ func makeMachineDisk(dir, name string) error {
 			errs = append(errs, os.MkdirAll(path, 0o755), unix.Setxattr(path, "trusted.overlay.opaque", []byte("y"), 0))
 		}
 	}
-	for path, text := range machineFiles(dir, name) {
+	for path, text := range machineFiles(l, name) {
 		errs = append(errs, os.MkdirAll(filepath.Dir(at(path)), 0o755), os.WriteFile(at(path), []byte(text), 0o644))
 	}
 	return errors.Join(errs...)

@@ -139,7 +139,9 @@ func (j *joiner) survey(ctx context.Context, t peering.Token) (peering.Issuer, e
 		return issuer, fmt.Errorf("%w; %s", unreachable.Err, pathAdvice(t))
 	}
 	sameName := func(c identity.ClusterInfo) bool { return c.Name == group }
-	if err == nil && (sameName(issuer.Cluster) || slices.ContainsFunc(issuer.Peers, sameName)) {
+	if sameName(issuer.Cluster) {
+		err = fmt.Errorf("the mesh already has a cluster named %s: choose another name with --group", group)
+	} else if slices.ContainsFunc(issuer.Peers, sameName) {
 		err = fmt.Errorf("the mesh already has a cluster or group named %s: choose another name with --group, "+
 			"or add this host to that group with a token from \"clustermesh node token %s\" on its first host; "+
 			"if the group is gone, run clustermesh disconnect %[1]s in %[3]s", group, j.Config.Node.Name, t.Cluster)

@@ -61,6 +61,9 @@ func Join(ctx context.Context, o Options) error {
 	if err = run(ctx); err == nil {
 		return j.finish()
 	}
+	if ctx.Err() != nil {
+		err = fmt.Errorf("interrupted (%w)", ctx.Err())
+	}
 	switch {
 	case j.record == nil:
 		return fmt.Errorf("%w; this host was not changed", err)
