@@ -20,7 +20,7 @@ var heavy = []struct {
 		folders: []string{
 			"agent", "agent/internal/fanout", "agent/peers", "agent/server", "clustermesh/caholder", "clustermesh/nodecreds",
 			"clustermesh/peering", "cmd/...", "controller/...", "deploy/...", "internal/dev/...", "k8s/install/...",
-			"k8s/peerings", "k8s/probes", "k8s/remote", "kvstore/...", "testbed",
+			"k8s/peerings", "k8s/probes", "k8s/remote", "kvstore/...", "testbed", "agent/hostgroup",
 		},
 		instead: "import internal/kv instead of kvstore",
 	},
@@ -30,6 +30,7 @@ var heavy = []struct {
 			"agent", "agent/health", "agent/internal/gate", "agent/internal/gateway/objects", "agent/internal/inspectkeys",
 			"agent/pods", "agent/policies", "agent/proxy", "agent/server", "agent/services", "cmd/...", "controller/...",
 			"deploy/...", "gateway/gatewaycheck", "k8s/...", "testbed", "ui/uiaccess",
+			"agent/hostgroup", "agent/internal/hostservices",
 		},
 		instead: "pass rows or API types, and keep the client in k8s/",
 	},

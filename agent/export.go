@@ -10,6 +10,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/services"
 	"causeway/clustermesh"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/trust/nodeapi"
@@ -61,7 +62,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 		Tell:      p.gossip.publishSlice,
 		Meanwhile: p.lead,
 		Incarnation: func(node string) uint64 {
-			return p.gossip.member.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
+			return gossip.IncarnationOf(p.gossip.member, identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
 		},
 	})
 	r.api.Unexportable, r.api.ImportProblems = p.exporter.Unexportable, p.exporter.LeaderProblems

@@ -5,7 +5,9 @@ import (
 	"sync"
 	"time"
 
+	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/kv"
 )
 
 // No exporter can be elected without etcd. If the elected one is gone too, the
@@ -21,26 +23,26 @@ const (
 )
 
 // storeIsDown is false for a node that etcd rejects, since others can still use it.
-func (e *Exporter) storeIsDown() bool {
-	s := e.Store.Status()
+func storeIsDown(store kv.Store) bool {
+	s := store.Status()
 	return !s.Connected && !s.Denied
 }
 
 // shouldAct reports whether this agent should publish in the leader's place.
 func (e *Exporter) shouldAct() bool {
-	if e.Incarnation == nil || !e.storeIsDown() {
+	if e.Incarnation == nil || !storeIsDown(e.Store) {
 		return false
 	}
 	leader := e.election.leader
 	vacant, _ := e.mayCampaign()
 	gone := vacant || !e.election.known || e.Incarnation(leader.Node) > uint64(leader.Since.UnixNano())
-	return gone && e.isFirstLiveNode()
+	return gone && isFirstLiveNode(e.Tables, e.Cluster.Name, e.Node)
 }
 
-func (e *Exporter) isFirstLiveNode() bool {
-	t, txn := e.Tables, e.Tables.DB.ReadTxn()
-	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(e.Cluster.Name+"/")) {
-		if row.Object.Name == e.Node {
+func isFirstLiveNode(t *table.Tables, cluster, node string) bool {
+	txn := t.DB.ReadTxn()
+	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(cluster+"/")) {
+		if row.Object.Name == node {
 			return true
 		}
 		l, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(row.Object.NodeName().String()))

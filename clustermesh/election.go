@@ -135,7 +135,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 			synced = nil
 		case <-changed:
 		case <-check.C:
-			if now := time.Now(); !e.storeIsDown() {
+			if now := time.Now(); !storeIsDown(e.Store) {
 				mayActAt = now.Add(actingDelay)
 			} else if synced == nil && now.After(mayActAt) && e.shouldAct() {
 				e.setError(e.act(ctx))

@@ -276,7 +276,7 @@ func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, electio
 		case <-lost:
 			// If etcd is reachable, or denies only this node (for example after
 			// revocation), another agent can be elected.
-			if !e.storeIsDown() {
+			if !storeIsDown(e.Store) {
 				return fmt.Errorf("%w: its lease expired", errDeposed)
 			}
 			lost = nil // etcd is down, so there is no successor: keep publishing by gossip

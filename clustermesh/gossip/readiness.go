@@ -90,7 +90,7 @@ func (g *Gossip) Readinesses() map[string]*Readiness {
 }
 
 // IncarnationOf returns that of the latest agent heard from on a node, or 0.
-func (g *Gossip) IncarnationOf(node identity.NodeName) uint64 {
+func IncarnationOf(g *Gossip, node identity.NodeName) uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if d := g.deltas.ledger.get(factsKey(node)); d != nil {

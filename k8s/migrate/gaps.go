@@ -8,17 +8,17 @@ import (
 
 // Each rule in this file stands for one feature that Causeway lacks.
 
-func (c *check) lacksMeshHandover() {
+func lacksMeshHandover(c *check) {
 	c.Alongside.add(blocked, c.mesh, "Causeway cannot run alongside ClusterMesh. Run \"cilium clustermesh "+
 		"disconnect\" and \"cilium clustermesh disable\" first. Traffic between clusters stops until Causeway connects them")
 	c.Replace.add(differs, c.mesh, "Causeway cannot peer with ClusterMesh: move clusters that depend on each other together")
 }
 
-func (c *check) lacksNodeConversion() {
+func lacksNodeConversion(c *check) {
 	c.Replace.add(works, subject{name: "CNI plugin"}, "Nodes cannot be converted one by one, so this plan is for a new cluster")
 }
 
-func (c *check) lacksNodeCIDRs() {
+func lacksNodeCIDRs(c *check) {
 	const (
 		needs = "Causeway needs each Node's spec.podCIDRs"
 		fix   = ": run kube-controller-manager with --allocate-node-cidrs and --cluster-cidr"
@@ -38,21 +38,21 @@ func (c *check) lacksNodeCIDRs() {
 }
 
 // lacksChainedEncryption returns the mode that replaces Cilium's encryption.
-func (c *check) lacksChainedEncryption(of subject) string {
+func lacksChainedEncryption(c *check, of subject) string {
 	c.Replace.add(exposed, of, "In chained mode, Causeway encrypts only between clusters")
 	return "inter-cluster"
 }
 
-func (c *check) lacksNativeRouting() {
+func lacksNativeRouting(c *check) {
 	c.Replace.add(differs, c.setting("routing-mode"), "Causeway has no native routing. It tunnels between nodes, "+
 		"which lowers the pods' MTU and costs CPU")
 }
 
-func (c *check) lacksDSR(of subject) {
+func lacksDSR(c *check, of subject) {
 	c.Replace.add(differs, of, "Causeway has no DSR. For backends to see the client's IP, set externalTrafficPolicy: Local")
 }
 
-func (c *check) lacksEgressGateway() {
+func lacksEgressGateway(c *check) {
 	for _, o := range c.inUse("enable-egress-gateway", c.all(kindEgress)) {
 		c.Replace.add(blocked, o.subject(), "Causeway has no egress gateway, so the traffic would leave from each pod's node")
 	}

@@ -24,7 +24,7 @@ func (c *check) ownsClass(kind, name string) bool {
 	return name == "cilium"
 }
 
-func (c *check) checkGateways() {
+func checkGateways(c *check) {
 	c.needsGateway = c.cilium.On("enable-gateway-api", "enable-ingress-controller")
 	for _, o := range c.all(routing.KindGateway) {
 		if c.ownsClass("GatewayClass", at[string](o.fields(), "spec.gatewayClassName")) {
@@ -40,11 +40,11 @@ func (c *check) checkGateways() {
 		c.Replace.add(v, o.subject(), "Causeway does not read it: set the load balancer's options and "+
 			"causeway.io/source-ranges as annotations of each Gateway")
 	}
-	c.checkIngresses()
+	checkIngresses(c)
 }
 
 // checkIngresses runs "gateway check" on the objects that Cilium serves.
-func (c *check) checkIngresses() {
+func checkIngresses(c *check) {
 	isDefault := c.cilium.On("ingressController.default")
 	for _, o := range c.all(routing.KindIngressClass) {
 		isDefault = isDefault || c.ownsClass(o.Kind, o.Metadata.Name) &&

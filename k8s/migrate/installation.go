@@ -86,7 +86,7 @@ func (c *check) olderThan(minor uint) bool {
 }
 
 // checkSettings applies the rules that depend on no object.
-func (c *check) checkSettings() {
+func checkSettings(c *check) {
 	if c.olderThan(14) {
 		c.Alongside.add(blocked, subject{name: "Cilium " + c.version.String()},
 			"Its socket programs exclude all others: upgrade it to 1.14 or later, and reboot the nodes")
@@ -97,11 +97,11 @@ func (c *check) checkSettings() {
 		}
 	}
 	for _, o := range c.all(kindNodeConfig) {
-		c.checkNodeConfig(o)
+		checkNodeConfig(c, o)
 	}
 }
 
-func (c *check) checkNodeConfig(o *object) {
+func checkNodeConfig(c *check, o *object) {
 	var config struct{ Spec struct{ Defaults tree } }
 	var own settings.Settings
 	c.decode(o, &config)

@@ -24,7 +24,7 @@ var peerSecrets = []string{"cilium-clustermesh", "cilium-kvstoremesh"}
 
 func (c *check) meshed() bool { return c.mesh.name != "" }
 
-func (c *check) checkMesh() {
+func checkMesh(c *check) {
 	for _, id := range []string{"clustermesh.useAPIServer", "clustermesh-enable-mcs-api"} {
 		if c.cilium.On(id) {
 			c.mesh = cmp.Or(c.mesh, c.setting(id))
@@ -44,7 +44,7 @@ func (c *check) checkMesh() {
 		}
 	}
 	if c.meshed() {
-		c.lacksMeshHandover()
+		lacksMeshHandover(c)
 		c.writePeerings()
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"causeway/internal/precheck"
 )
 
-func (c *check) checkNodes() {
+func checkNodes(c *check) {
 	for _, o := range c.all("Node") {
 		var n corev1.Node
 		if !c.decode(o, &n) {
@@ -56,8 +56,8 @@ func (c *check) replacesKubeProxy() bool {
 	return slices.Contains([]string{"true", "strict"}, c.cilium.Get("kube-proxy-replacement"))
 }
 
-func (c *check) checkPodNetwork() {
-	c.lacksNodeConversion()
+func checkPodNetwork(c *check) {
+	lacksNodeConversion(c)
 	if c.cilium.On("enable-wireguard") && c.cilium.On("encrypt-node") {
 		c.Replace.add(exposed, c.setting("encrypt-node"), "Causeway encrypts pods' traffic, but not that between nodes' own IPs")
 	}
@@ -76,9 +76,9 @@ func (c *check) checkPodNetwork() {
 			c.Replace.add(blocked, o.subject(), message)
 		}
 	}
-	c.lacksNodeCIDRs()
+	lacksNodeCIDRs(c)
 	if c.cilium.Get("routing-mode") == "native" {
-		c.lacksNativeRouting()
+		lacksNativeRouting(c)
 	}
 }
 
@@ -97,13 +97,13 @@ func (c *check) annotated(keys ...string) []*object {
 }
 
 // checkFeatures reports the objects that use a feature without an equivalent.
-func (c *check) checkFeatures() {
+func checkFeatures(c *check) {
 	block := func(message string, users []*object) {
 		for _, o := range users {
 			c.Replace.add(blocked, o.subject(), message)
 		}
 	}
-	c.lacksEgressGateway()
+	lacksEgressGateway(c)
 	block("Causeway does not limit pods' bandwidth", c.inUse("enable-bandwidth-manager",
 		c.annotated("kubernetes.io/egress-bandwidth", "kubernetes.io/ingress-bandwidth")))
 	block("Causeway has no datapath plugins", c.inUse("enable-datapath-plugins", c.all(kindPlugin)))

@@ -19,7 +19,7 @@ type policyCheck struct {
 	allClusters bool
 }
 
-func (c *check) checkPolicies() {
+func checkPolicies(c *check) {
 	mode := c.cilium.Get(cilium.PolicyKey)
 	if mode == "never" {
 		return // Causeway gets the same mode.

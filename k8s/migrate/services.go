@@ -16,7 +16,7 @@ import (
 
 const servicePrefix = "service.cilium.io/"
 
-func (c *check) checkServices() {
+func checkServices(c *check) {
 	var services []corev1.Service
 	var sctp []*object
 	for _, o := range c.all("Service") {
@@ -25,8 +25,8 @@ func (c *check) checkServices() {
 			continue
 		}
 		s.Namespace = o.Metadata.Namespace
-		c.checkAnnotations(o.subject(), s)
-		c.checkExposure(o.subject(), s)
+		checkAnnotations(c, o.subject(), s)
+		checkExposure(c, o.subject(), s)
 		services = append(services, s)
 		if slices.ContainsFunc(s.Spec.Ports, func(p corev1.ServicePort) bool { return p.Protocol == corev1.ProtocolSCTP }) {
 			sctp = append(sctp, o)
@@ -38,12 +38,12 @@ func (c *check) checkServices() {
 	// Without the user's Services, it is unknown whether they need DSR.
 	ofUser := func(s corev1.Service) bool { return s.Labels["app.kubernetes.io/part-of"] != "cilium" }
 	if c.cilium.Changed("bpf-lb-mode") && !slices.ContainsFunc(services, ofUser) {
-		c.lacksDSR(c.setting("bpf-lb-mode"))
+		lacksDSR(c, c.setting("bpf-lb-mode"))
 	}
 	c.translateLoadBalancers(services)
 }
 
-func (c *check) checkAnnotations(of subject, s corev1.Service) {
+func checkAnnotations(c *check, of subject, s corev1.Service) {
 	given, _ := lb.NormalizeAnnotations(s.Annotations)
 	maps.DeleteFunc(given, func(key, _ string) bool { return !strings.HasPrefix(key, servicePrefix) })
 	report, invalid := c.Replace.add, differs
@@ -73,14 +73,14 @@ func (c *check) checkAnnotations(of subject, s corev1.Service) {
 	}
 }
 
-func (c *check) checkExposure(of subject, s corev1.Service) {
+func checkExposure(c *check, of subject, s corev1.Service) {
 	balanced := s.Spec.Type == corev1.ServiceTypeLoadBalancer
 	if !balanced && s.Spec.Type != corev1.ServiceTypeNodePort && len(s.Spec.ExternalIPs) == 0 {
 		return
 	}
 	mode := cmp.Or(s.Annotations[servicePrefix+"forwarding-mode"], c.cilium.Get("bpf-lb-mode"))
 	if (mode == "dsr" || mode == "hybrid") && s.Spec.ExternalTrafficPolicy != corev1.ServiceExternalTrafficPolicyLocal {
-		c.lacksDSR(of)
+		lacksDSR(c, of)
 	}
 	if len(s.Spec.LoadBalancerSourceRanges) > 0 && c.cilium.On("bpf-lb-source-range-all-types") {
 		c.Replace.add(exposed, of, "Its loadBalancerSourceRanges would not cover node ports and external IPs")

@@ -99,7 +99,7 @@ func (c *check) replaceValues() tree {
 	if c.otherPlugin() == "" {
 		v.putPodNetwork()
 	} else if id := c.encryptedBy(); id != "" {
-		v.tree["encryption"] = c.lacksChainedEncryption(c.setting(id))
+		v.tree["encryption"] = lacksChainedEncryption(c, c.setting(id))
 	}
 	v.putIf(s.Changed(cilium.PolicyKey), "policy.mode", s.Get(cilium.PolicyKey))
 	v.putIf(s.On(cilium.AuditKey), "policy.audit", true)

@@ -31,7 +31,7 @@ var (
 	plainExpression = regexp.MustCompile(`^(\(\?:|\\[./dw_-]|[\w/.~^$|()?*+\[\]-])+$`)
 )
 
-func (r *snippetReader) addLocation(d directive) error {
+func addLocation(r *snippetReader, d directive) error {
 	match, ok := locationMatch(d.args)
 	if !ok || match.PathType == routing.Regex && r.CheckRegex(match.Path) != nil {
 		return errors.New("is supported only for paths and RE2 expressions of letters, digits and /._~-. " + useOwnIngress)
@@ -118,7 +118,7 @@ func locationResponse(body string) (routing.Filter, bool) {
 
 // addLocations adds a host's rules for the location blocks. A closed Ingress needs
 // them too, because they also cover the paths of the host's other Ingresses.
-func (t *translation) addLocations(site site, s *settings) {
+func addLocations(t *translation, site site, s *settings) {
 	if s.server.locations == nil || s.canary != nil ||
 		(site.host == "" || site.copied) && len(t.Spec.Rules) > 0 && !t.hasHostlessRule() {
 		return

@@ -126,7 +126,7 @@ func (t *translation) rules(s *settings) {
 			root.RedirectTLSHosts, root.HSTS = t.followsHost(s, site.host), s.hsts
 			t.Rules = append(t.Rules, root)
 		}
-		t.addLocations(site, s)
+		addLocations(t, site, s)
 		rewrites := s.rewrites(site.paths)
 		for _, p := range site.paths {
 			rule := routing.Rule{Name: p.name, Host: site.host}

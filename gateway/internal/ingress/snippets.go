@@ -88,7 +88,7 @@ func (r *snippetReader) apply(d directive) error {
 		return nil
 	case d.block && d.name == "location" && r.key == serverSnippet && !r.cilium:
 		// Cilium's expressions could outrank it.
-		return r.addLocation(d)
+		return addLocation(r, d)
 	case d.block:
 	case isInertDirective(d):
 		return nil
