@@ -76,7 +76,7 @@ func TestExternalBackendFaults(t *testing.T) {
 		e.faults().configure(identity.NodeName{Cluster: "west", Node: e.peer.node}, func(c *agent.Config) {
 			c.Cluster.ExternalBackendCIDRs, c.WorkloadSocket = nil, agent.WorkloadSocketConfig{}
 		})
-		e.faults().startReleased("west", e.peer.node)
+		e.faults().startRelease("west", e.peer.node, latestRelease)
 		e.awaitServer(e.offer("later", "", endpointAt(e.server.ip), backendPort))
 	})
 	e.step("an agent restarts, and a node joins", func(e externalBed) {
