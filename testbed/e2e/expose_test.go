@@ -36,6 +36,7 @@ func TestExposeHostPort(t *testing.T) {
 	m.sh(firstHost, "clustermesh service unexpose default/shop --grace 0", "unexposed")
 	m.awaitBackend(addr(ip), false)
 	m.wantWithout("the host", m.sh(firstHost, "ip link; nft list ruleset; clustermesh endpoint list"), "cwx", "forwarders", "shop")
+	m.sh(firstHost, "clustermesh service delete default/shop || echo already deleted", "already deleted")
 }
 
 // nginx on two hosts and in pods backs one Service.

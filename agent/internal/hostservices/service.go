@@ -91,8 +91,12 @@ func (d declarations) resolvePort(p api.HostServicePort) (api.HostServicePort, e
 		}
 		fix = "give a new port a name and number of its own"
 	}
-	return p, fmt.Errorf("port %s is not one of the Service's (%s): map one of those to it, as in --port %d:%d, or %s",
-		strings.TrimPrefix(p.Name+"="+p.String(), "="), describePorts(declared), declared[0].Port, p.HostPort, fix)
+	example := fmt.Sprintf("%d:%d", declared[0].Port, p.HostPort)
+	if declared[0].Protocol == lb.UDP {
+		example += "/udp"
+	}
+	return p, fmt.Errorf("port %s is not one of the Service's (%s): map one of those to it, as in --port %s, or %s",
+		strings.TrimPrefix(p.Name+"="+p.String(), "="), describePorts(declared), example, fix)
 }
 
 func describePorts(ports []lb.ServicePort) string {

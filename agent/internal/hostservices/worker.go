@@ -213,6 +213,7 @@ func (w *worker) drain(ctx context.Context, s *spec) bool {
 			m.cfg.Log.Warn("failed to clean up a host service", "service", s.Service, "error", err)
 		}
 	}
+	w.deleteUnusedService(ctx, s)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.specs[s.Service] != s {
@@ -222,4 +223,25 @@ func (w *worker) drain(ctx context.Context, s *spec) bool {
 	delete(m.workers, s.Service)
 	_ = m.save(statefile.Save) // as in report
 	return true
+}
+
+// deleteUnusedService deletes a generated Service that no other host serves. A host
+// whose server is down restores it.
+func (w *worker) deleteUnusedService(ctx context.Context, s *spec) {
+	m, cfg := w.m, w.m.cfg
+	m.editing.Lock()
+	defer m.editing.Unlock()
+	if m.spec(w.name) != s || !cfg.Connected() || !m.declarations(w.name).generated() {
+		return
+	}
+	for b := range cfg.Tables.EachBackendFrom(cfg.Tables.DB.ReadTxn(), cfg.Node.Cluster, w.name) {
+		if b.Node != cfg.Node.Name {
+			return
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, etcdTimeout)
+	defer cancel()
+	if err := cfg.Services.Delete(ctx, w.name); err != nil {
+		cfg.Log.Warn("failed to delete an unused Service; run clustermesh service delete", "service", s.Service, "error", err)
+	}
 }
