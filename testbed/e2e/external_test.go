@@ -74,7 +74,7 @@ func TestExternalBackendFaults(t *testing.T) {
 	})
 	e.step("the client's node runs the previous release from here on", func(e externalBed) {
 		e.faults().configure(identity.NodeName{Cluster: "west", Node: e.peer.node}, func(c *agent.Config) {
-			c.Cluster.ExternalBackendCIDRs, c.WorkloadSocket = nil, agent.WorkloadSocketConfig{}
+			c.Cluster.ExternalBackendCIDRs = nil
 		})
 		e.faults().startRelease("west", e.peer.node, latestRelease)
 		e.awaitServer(e.offer("later", "", endpointAt(e.server.ip), backendPort))
