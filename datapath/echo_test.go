@@ -408,7 +408,7 @@ func TestAnswersThatNobodyReads(t *testing.T) {
 
 // Neither the kernel nor Close waits for a slow reader.
 func TestSlowReaderLosesAnswers(t *testing.T) {
-	t.Parallel()
+	// Not parallel: goleak would report other tests' goroutines.
 	m := newMesh(t, options{}, 1, 2)
 	known := goleak.IgnoreCurrent()
 	e := m.nodes[0].openEcho()

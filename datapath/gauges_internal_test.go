@@ -51,6 +51,7 @@ var withoutGauge = []struct{ maps, reason string }{
 		"arrays with an entry for every possible key",
 	},
 	{"faults paths redirects", "the test-bed's fault injection"},
+	{"PinNamespace()", "only a mount point"},
 	{"answersSpec()", "it is policy_answers: `dns-answers`"},
 	{"pinNew() resizeMap() enlarge()", "they create maps that are declared elsewhere"},
 }
