@@ -14,7 +14,7 @@ import (
 )
 
 func TestExposeHostPort(t *testing.T) {
-	testenv.Bed(t)
+	testenv.Default(t)
 	testenv.Tools(t, "curl", "socat", "ss", "ip", "nft")
 	parallel(t)
 	m := newExposeBed(t, testbed.Options{Nodes: 1})

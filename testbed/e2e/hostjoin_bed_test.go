@@ -132,7 +132,9 @@ func (b joinBed) comesTo(place, script, text string) {
 	})
 }
 
-func (b joinBed) peeringToken() string { return b.on(eastAgent, "clustermesh token create 2>/dev/null") }
+func (b joinBed) peeringToken() string {
+	return b.on(eastAgent, "clustermesh token create 2>/dev/null")
+}
 
 func (b joinBed) addToGroup(first, machine string) {
 	b.Helper()

@@ -64,7 +64,10 @@ var watched = map[string][]string{
 	"applications": {
 		"examples", "docs/guide", "deploy/image", "k8s", "controller", "clustermesh/peering", "agent/internal/workloads", "diagnose/connectivity",
 	},
-	"hosts":    {"agent/internal/external", "agent/internal/hostservices", "agent/pods", "agent/services", "tunnel"},
+	"hosts": {
+		"agent/hostdns", "agent/hostgroup", "agent/internal/external", "agent/internal/hostservices", "agent/pods",
+		"agent/services", "tunnel",
+	},
 	"portable": {"cmd"},
 	"modules":  {"testbed/kubernetes", "deploy/package"},
 	"clients":  {"testbed/clients"},
