@@ -59,7 +59,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 	p.exporter = clustermesh.NewExporter(clustermesh.ExporterConfig{
 		Cluster: p.cfg.info(), Node: p.cfg.Node.Name, Store: p.store.etcd, Tables: p.tables,
 		Synced: synced, External: p.node.external, Log: p.log,
-		Tell:      p.gossip.publishSlice,
+		Tell:      p.gossip.publishNews,
 		Meanwhile: p.lead,
 		Incarnation: func(node string) uint64 {
 			return gossip.IncarnationOf(p.gossip.member, identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})

@@ -150,8 +150,9 @@ func (p *gossipPart) shows(export scope.Namespaces, e gossip.Entry) bool {
 	})
 }
 
-// publishSlice gossips a cluster-owned slice that this node exports.
-func (p *gossipPart) publishSlice(n clustermesh.News) {
+// publishNews gossips an entry that is not among the publications, such as a
+// cluster-owned slice.
+func (p *gossipPart) publishNews(n clustermesh.News) {
 	p.member.Publish(gossip.Entry{
 		Node: p.self, Key: strings.TrimPrefix(n.Key, kvstore.Prefix), Version: n.Version, Withdrawn: n.Withdrawn,
 		Value: n.Value,
@@ -186,7 +187,10 @@ func (p *gossipPart) settled(e gossip.Entry) bool {
 	if e.Node == p.self {
 		row, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(),
 			p.tables.Publications.ByKey(kvstore.Prefix+e.Key))
-		return !ok || row.Status().Kind == table.Done
+		if !ok { // Until etcd is back, only gossip has the withdrawal.
+			return p.store.etcd.Status().Connected
+		}
+		return row.Status().Kind == table.Done
 	}
 	f := p.follower(e.Node.Cluster)
 	return f == nil || f.Settled(kvstore.Prefix+e.Key)

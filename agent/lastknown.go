@@ -32,6 +32,8 @@ func (c *Config) lastKnownDir() string { return filepath.Join(c.StateDir, "last-
 func (p *lastKnownPart) Start(context.Context, *runner) (err error) {
 	const consequence = "the last known state is not saved; the agent's next start will need etcd"
 	run := journal.Run{Kernel: p.datapath.bpf.Origin().ID, Incarnation: p.node.info.Incarnation}
+	// Without Kubernetes, etcd is the only source of Services and often one machine.
+	run.Durable = !p.cfg.Kubernetes.Enabled()
 	if run.Kernel == "" {
 		p.log.Warn(consequence, "error", "cannot read the boot ID or the IDs of BPF maps")
 	} else if p.dir, err = journal.OpenDir(p.cfg.lastKnownDir(), run, p.node.previousIncarnation, p.log); err != nil {

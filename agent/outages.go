@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"causeway/agent/internal/outages"
+	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 )
@@ -33,7 +34,8 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 		Network: outages.Network{
 			Ports: ports, VXLANPort: ports.VXLAN, Renew: ports.Renew, LinkDown: p.probes.linkDown,
 			AgentPorts: p.agentPorts, Dial: new(net.Dialer).DialContext, Outdated: p.outdated,
-			CanProbe: p.canProbe, Probe: p.probe, Doubt: p.pathCheck.checker.Doubt,
+			Unregistered: func(n identity.Node) bool { return gossip.RestartedSince(p.gossip.member, n) },
+			CanProbe:     p.canProbe, Probe: p.probe, Doubt: p.pathCheck.checker.Doubt,
 		},
 	})
 	r.api.Unreachable, r.api.ExplainTimeout = p.monitor.List, p.monitor.ExplainTimeout

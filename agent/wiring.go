@@ -263,6 +263,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			log: log, tables: tables, store: &store, clusterID: &clusterID, nodeNumber: &nodeNumber,
 			datapath: &datapath, routes: &routes, encryption: &encryption, node: &node,
 		},
+		&retractPart{cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node, gossip: &gossip},
 		&movesPart{log: log, tables: tables, store: &store, datapath: &datapath, node: &node},
 		&hostServicesPart{cfg: cfg, log: log, tables: tables, store: &store, node: &node, services: &services, pods: &pods},
 		&udpSocketsPart{log: log, tables: tables, datapath: &datapath},

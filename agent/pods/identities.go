@@ -57,6 +57,9 @@ func (s *identitySource) allocate(ctx context.Context, labels identity.Labels) (
 	if err == nil {
 		return number, nil
 	}
+	if !isKnown { // A starting agent may have restored its last known state meanwhile.
+		known, isKnown = t.IdentityOf(t.DB.ReadTxn(), s.node.Cluster, labels)
+	}
 	if isKnown {
 		return s.allocator.Adopt(ctx, labels, known)
 	}

@@ -144,7 +144,9 @@ func (e *enforcer) readyToApply() bool {
 	case <-e.listed:
 		return waited || e.allSynced() || !e.acceptsSharedPolicies() && (!e.kernel.maps.Loaded() || e.canSkipPeers())
 	default:
-		return waited && (e.saved.existed || k != nil)
+		// After a reboot, waiting for an etcd that is down leaves the host unprotected.
+		unprotected := k == nil && !e.kernel.maps.Loaded() && e.cfg.Store.Status().LastError != ""
+		return (waited || unprotected) && (e.saved.existed || k != nil)
 	}
 }
 

@@ -93,7 +93,8 @@ func (k *savedState) save(v view, found map[string][]policy.Document, ports map[
 			now.Documents = append(now.Documents, *d)
 		}
 	}
-	if now.Version = k.declared.Known.Load(); reflect.DeepEqual(now, k.stateFile) {
+	// An empty file tells a host's next agent that there are no policies.
+	if now.Version = k.declared.Known.Load(); reflect.DeepEqual(now, k.stateFile) && (k.existed || v.kubernetes) {
 		return
 	}
 	data, err := json.Marshal(now)
@@ -105,5 +106,5 @@ func (k *savedState) save(v view, found map[string][]policy.Document, ports map[
 		k.cfg.Log.Warn("failed to save the policies; until a retry succeeds, a restart waits for etcd",
 			"error", errors.Join(err, os.RemoveAll(k.cfg.File)))
 	}
-	k.stateFile = now
+	k.stateFile, k.existed = now, true
 }

@@ -99,6 +99,18 @@ func IncarnationOf(g *Gossip, node identity.NodeName) uint64 {
 	return 0
 }
 
+// RestartedSince reports whether a node runs a later agent than the one that wrote
+// its entry, even if that agent cannot send its facts.
+func RestartedSince(g *Gossip, entry identity.Node) bool {
+	if IncarnationOf(g, entry.NodeName()) > entry.Incarnation {
+		return true
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	pool := g.pools.active[clusterPool]
+	return pool != nil && pool.snapshot()[entry.NodeName()].run.incarnation > entry.Incarnation
+}
+
 // readinessChanged schedules a call of Config.ReadinessChanged.
 func (g *Gossip) readinessChanged() {
 	if g.ReadinessChanged != nil {

@@ -95,6 +95,11 @@ func (j *Journal) finishCompaction() error {
 	if err := h.write(c.to); err != nil {
 		return err
 	}
+	if j.durable {
+		if err := c.to.Sync(); err != nil {
+			return err
+		}
+	}
 	if err := os.Rename(c.to.Name(), j.path); err != nil {
 		return err
 	}

@@ -9,6 +9,8 @@ import (
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
+
+	"causeway/internal/atomicfile"
 )
 
 // runFile names the run that last used a Dir.
@@ -20,6 +22,8 @@ type Run struct {
 	Kernel string
 	// Incarnation is different in each run, whatever its release.
 	Incarnation uint64
+	// Durable keeps the journals when Kernel changes.
+	Durable bool
 }
 
 func (r Run) String() string { return fmt.Sprintf("%s %d\n", r.Kernel, r.Incarnation) }
@@ -30,31 +34,40 @@ type Dir struct {
 	path   string
 	kernel string
 	log    *slog.Logger
+	// rebooted is true if the journals have outlived the kernel state.
+	durable, rebooted bool
 
 	mu     sync.Mutex
 	opened map[string]bool
 }
 
 // OpenDir prepares a directory for a run. It keeps the journals only if they are
-// from the previous incarnation and the same kernel state. Otherwise they are not
-// durable, or a release without journals has run since they were written.
+// from the previous incarnation and, unless they are durable, the same kernel
+// state. Otherwise they may have missed changes.
 //
 // The caller must have saved run.Incarnation, so that the next run discards the
 // journals if OpenDir fails.
 func OpenDir(path string, run Run, previous uint64, log *slog.Logger) (*Dir, error) {
 	file := filepath.Join(path, runFile)
-	if last, err := os.ReadFile(file); err != nil || string(last) != (Run{run.Kernel, previous}).String() {
-		if err := os.RemoveAll(path); err != nil {
-			return nil, err
-		}
+	d := &Dir{path: path, kernel: run.Kernel, log: log, durable: run.Durable, opened: map[string]bool{}}
+	last, _ := os.ReadFile(file) // if that fails, the journals are discarded
+	kernel, follows := strings.CutSuffix(string(last), Run{Incarnation: previous}.String())
+	if follows && (run.Durable || kernel == run.Kernel) {
+		d.kernel, d.rebooted = kernel, kernel != run.Kernel // the headers have a hash of it
+	} else if err := os.RemoveAll(path); err != nil {
+		return nil, err
+	}
+	write := os.WriteFile
+	if run.Kernel = d.kernel; run.Durable {
+		write = atomicfile.Write
 	}
 	if err := os.MkdirAll(path, 0o700); err != nil {
 		return nil, err
 	}
-	if err := os.WriteFile(file, []byte(run.String()), 0o600); err != nil {
+	if err := write(file, []byte(run.String()), 0o600); err != nil {
 		return nil, err
 	}
-	return &Dir{path: path, kernel: run.Kernel, log: log, opened: map[string]bool{}}, nil
+	return d, nil
 }
 
 // Open returns the journal with the name. It has the previous run's entries if
@@ -68,12 +81,12 @@ func (d *Dir) Open(name, owner string) *Journal {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	j := &Journal{path: filepath.Join(d.path, name), log: d.log}
+	j := &Journal{path: filepath.Join(d.path, name), log: d.log, durable: d.durable}
 	j.header.owner = xxhash.Sum64String(d.kernel + "\n" + name + "\n" + owner)
 	if d.opened[name] {
 		j.remove()
 	} else {
-		j.open()
+		j.open(d.rebooted)
 	}
 	d.opened[name] = true
 	return j

@@ -1,9 +1,10 @@
 // Package journal keeps a copy of a set of keys and values on disk, for the next
-// run of an agent on the same boot.
+// run of an agent.
 //
 // A journal is an append-only file that is compacted in the background. A change
-// costs two writes and no fsync: the page cache survives a crash of the process,
-// and [Dir] discards all journals after a reboot. No entry is kept in memory.
+// costs two writes and no fsync: the page cache survives a crash of the process.
+// Only durable journals, which are synced in the background, survive a reboot.
+// No entry is kept in memory.
 //
 // A journal is a cache, so its methods return no errors. It removes its file
 // after any failure, so that a copy that has missed a change is never loaded.
@@ -18,6 +19,7 @@ import (
 	"log/slog"
 	"os"
 	"sync"
+	"sync/atomic"
 
 	"causeway/internal/kv"
 )
@@ -27,6 +29,9 @@ import (
 type Journal struct {
 	path string
 	log  *slog.Logger
+	// syncDue is true while a durable journal has an fsync scheduled.
+	durable bool
+	syncDue atomic.Bool
 
 	// file is nil until Reset if there was no usable file, and after a failure.
 	file *os.File
@@ -44,7 +49,7 @@ type Journal struct {
 }
 
 // open adopts the file, if it is a journal of the same owner.
-func (j *Journal) open() {
+func (j *Journal) open(rebooted bool) {
 	_ = os.Remove(j.path + tempSuffix) // left by a crash, and overwritten if this fails
 	file, err := os.OpenFile(j.path, os.O_RDWR, 0)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -53,6 +58,9 @@ func (j *Journal) open() {
 	var h header
 	if j.file = file; err == nil {
 		h, err = readHeader(file, j.header.owner)
+	}
+	if err == nil && rebooted {
+		h, err = trimTornTail(file, h)
 	}
 	if err != nil {
 		j.log.Info("ignoring the saved state", "file", j.path, "reason", err)
@@ -167,6 +175,7 @@ func (j *Journal) commit(revision int64) error {
 		return err
 	}
 	j.header.length, j.header.revision = j.end, revision
+	defer j.syncSoon()
 	return j.header.write(j.file)
 }
 
@@ -207,4 +216,5 @@ func (j *Journal) fail(err error) {
 func (j *Journal) remove() {
 	j.release()
 	j.stale = os.RemoveAll(j.path) != nil && os.Truncate(j.path, 0) != nil
+	j.syncSoon()
 }

@@ -229,3 +229,40 @@ func TestFillingInPartsDoesNotCompact(t *testing.T) {
 		t.Errorf("%d entries, want %d", got, want)
 	}
 }
+
+func TestADurableJournalSurvivesPowerCuts(t *testing.T) {
+	n := newNode(t)
+	n.run.Durable = true
+	j := n.saved()
+	synced := j.Size()
+	j.Put("torn", []byte("value"))
+	j.Commit(8)
+	whole, err := os.ReadFile(n.file())
+	if err != nil {
+		t.Fatal(err)
+	}
+	reboot := func(onDisk []byte) *Journal {
+		if err := os.WriteFile(n.file(), onDisk, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		n.run.Kernel += "1"
+		return n.open(n.start())
+	}
+	for size := int(synced); size < len(whole); size++ {
+		j = reboot(whole[:size])
+		j.Put("c", []byte("3"))
+		j.Commit(9)
+		if got := contents(n.open(n.start())); !maps.Equal(got, map[string]string{"a": "1", "b": "2", "c": "3"}) {
+			t.Fatalf("with %d of %d bytes on disk: %v", size, len(whole), got)
+		}
+	}
+	damaged := bytes.Clone(whole[:synced])
+	damaged[synced-1]++
+	if got := contents(reboot(damaged)); got != nil {
+		t.Errorf("a damaged journal has %v", got)
+	}
+	n.run.Incarnation++
+	if got := contents(reboot(whole)); got != nil {
+		t.Errorf("after a run without journals: %v", got)
+	}
+}

@@ -102,10 +102,10 @@ func TestHostGroupBehindNAT(t *testing.T) {
 		b.works("vm3")
 	})
 	b.stage("reboot without the first host", func(b joinBed) {
+		b.do(b.machines.Kill, "vm1") // for running this stage alone
 		b.do(b.machines.Reboot, "vm3")
 		b.serve("vm3")
-		// It cannot serve until the next stage.
-		b.comesTo("vm3", "clustermesh service exposed", "waiting for this cluster's etcd")
+		b.works("vm3")
 		b.comesTo("east/pod:client", "for i in $(seq 30); do "+callSite+"; done", "vm2")
 	})
 	b.stage("first host returns at a new address", func(b joinBed) {

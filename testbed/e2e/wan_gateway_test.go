@@ -157,9 +157,10 @@ func TestAnnouncementsBesideAnOlderRelease(t *testing.T) {
 	b.wantOnlyAnnouncer(vip, b.announcer(vip, owner, other))
 }
 
-// clearKernel removes the BPF objects of a dead node and the local route of vip, which
-// a real reboot loses and a test-bed's node keeps.
+// clearKernel removes the BPF objects of a dead node, its last known state and the
+// local route of vip, which a Kubernetes node loses in a reboot.
 func (b announceBed) clearKernel(node string, vip netip.Addr) {
+	b.must(os.RemoveAll(b.bed.Internals().Path("east", node, "state", "last-known")))
 	pins, err := filepath.Glob(filepath.Join(b.bed.PinDir("east", node), "*"))
 	if err != nil || len(pins) == 0 {
 		b.Fatalf("no pins of %s: %v", node, err)

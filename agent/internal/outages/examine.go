@@ -126,6 +126,11 @@ func (x *examination) step(ctx context.Context, n identity.Node) finding {
 			"have changed since this node last read it from the etcd of cluster %s: fix that etcd's problem first",
 			name, n.Cluster)}
 	}
+	if x.net.Unregistered != nil && x.net.Unregistered(n) { // it drops the packets of unknown nodes
+		*x = examination{net: x.net, wasSilent: true}
+		return finding{final: true, cause: fmt.Sprintf("the agent of %s has restarted and has not been seen in etcd "+
+			"since, so it may not know this node: run clustermesh status there, and restore its connection to etcd", name)}
+	}
 	if x.suspectAt.IsZero() {
 		if x.suspectAt = now.Add(quickInterval); x.wasSilent {
 			x.suspectAt = now.Add(healTime)

@@ -26,6 +26,8 @@ type Network struct {
 	// Outdated, if set, reports whether a peer's nodes may differ from those in the
 	// tables, because its etcd cannot be read or has lost them.
 	Outdated func(cluster string) bool
+	// Unregistered, if set, reports whether a node's agent is newer than its entry.
+	Unregistered func(identity.Node) bool
 	// AgentPorts returns the TCP ports on which a node's agent may listen.
 	AgentPorts func(identity.Node) []uint16
 	Dial       func(ctx context.Context, network, address string) (net.Conn, error)

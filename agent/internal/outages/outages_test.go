@@ -24,6 +24,7 @@ type fakeNetwork struct {
 	outside   response
 	plain     bool // no encryption
 	wireGuard bool // handshakes succeed
+	restarted bool // without etcd
 	obstacle  string
 	handshake time.Time
 	renewals  int
@@ -87,7 +88,8 @@ func newFixture(t *testing.T, f *fakeNetwork, path identity.Path, nodes int) fix
 		Share: func(entries []gossip.UnreachableNodes) { f.with(func() { f.shared = entries }) },
 		Network: Network{
 			Ports: f, VXLANPort: 4789, Renew: f.renew, Dial: f.dial, LinkDown: func(string) bool { return false },
-			AgentPorts: func(identity.Node) []uint16 { return []uint16{7958, 7957} },
+			Unregistered: func(identity.Node) bool { return f.restarted },
+			AgentPorts:   func(identity.Node) []uint16 { return []uint16{7958, 7957} },
 		},
 	})
 	for i := 1; i <= nodes; i++ {
@@ -140,6 +142,7 @@ func TestPortIsNamedOnlyWithEvidence(t *testing.T) {
 			"completes WireGuard handshakes", "UDP port 4789 (VXLAN inside WireGuard)",
 		},
 		{"unencrypted", &fakeNetwork{outside: accepted, plain: true}, "", "not through it", "UDP port 4789 (VXLAN)"},
+		{"rebooted", &fakeNetwork{outside: accepted, wireGuard: true, restarted: true}, "", "has restarted", ""},
 		{"no key", &fakeNetwork{outside: accepted, obstacle: "it has no key"}, "", "it has no key", ""},
 		{"transit", &fakeNetwork{outside: accepted}, identity.PathTransit, "transit link is up", ""},
 	} {

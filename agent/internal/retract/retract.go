@@ -1,0 +1,177 @@
+// Package retract withdraws the backends that this node's previous agent published,
+// and that no longer exist.
+//
+// An agent normally finds those in etcd. Without etcd, other nodes would keep using
+// them, because the node responds to probes. The package therefore owns a file of
+// the published backends. It must not depend on etcd or on the last known state.
+package retract
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net/netip"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cilium/statedb"
+
+	"causeway/agent/statefile"
+	"causeway/clustermesh/table"
+	"causeway/identity"
+	"causeway/internal/kv"
+	"causeway/lb"
+)
+
+const (
+	// interval is the time between two writes of the file, and between two checks of
+	// the previous agent's entries.
+	interval = 250 * time.Millisecond
+	// restartGrace lets an agent publish again before it trusts the file, which may
+	// lack an entry's newest backends.
+	restartGrace = 3 * time.Second
+)
+
+// Config holds the dependencies of Run.
+type Config struct {
+	Tables *table.Tables
+	File   string
+	// Rebooted means that the kernel has none of the previous agent's backends.
+	Rebooted bool
+	// Synced reports whether the agent has compared its entries with etcd's.
+	Synced func() bool
+	// Withdraw gossips the removal of an entry. It must supersede all versions of
+	// earlier agents, and none of this one.
+	Withdraw func(key string, value []byte)
+	Log      *slog.Logger
+}
+
+type record struct {
+	Config
+	// entries is the file's content: values by etcd key.
+	entries map[string]string
+	// inherited has the keys that this agent has not published, and whether it has
+	// withdrawn them. They stay in the file until etcd is back.
+	inherited map[string]bool
+	changed   bool
+}
+
+// Run keeps the file up to date and withdraws stale entries, until ctx is done.
+func Run(ctx context.Context, cfg Config) error {
+	r, started := load(cfg), time.Now()
+	defer r.save()
+	if cfg.Rebooted {
+		r.withdraw(nil)
+	}
+	var due time.Time
+	follow := table.NewFollow(cfg.Tables, table.Each(cfg.Tables.Publications, r.onPublication))
+	return follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
+		switch {
+		case !r.changed && len(r.inherited) == 0:
+			return time.Time{}, nil
+		case time.Now().Before(due):
+			return due, nil
+		case cfg.Synced():
+			for key := range r.inherited {
+				r.forget(key)
+			}
+		case time.Since(started) > restartGrace:
+			r.withdraw(r.serving(read))
+		}
+		r.save()
+		due = time.Now().Add(interval)
+		return due, nil
+	})
+}
+
+func load(cfg Config) *record {
+	r := &record{Config: cfg, entries: map[string]string{}, inherited: map[string]bool{}}
+	var saved map[string]string
+	data, err := os.ReadFile(cfg.File)
+	if err == nil {
+		err = json.Unmarshal(data, &saved)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		cfg.Log.Warn("cannot read the previous agent's backends; withdrawing them needs etcd", "file", cfg.File, "error", err)
+	}
+	maps.Copy(r.entries, saved)
+	for key := range saved {
+		r.inherited[key] = false
+	}
+	return r
+}
+
+func (r *record) save() {
+	if !r.changed {
+		return
+	}
+	r.changed = false
+	data, _ := json.Marshal(r.entries) // cannot fail
+	if err := statefile.Save(r.File, data); err != nil {
+		r.Log.Warn("failed to save the published backends; will retry", "error", err)
+	}
+}
+
+func (r *record) onPublication(_ statedb.ReadTxn, p table.Publication, gone bool) error {
+	if gone || len(backendsIn(p.Key, []byte(p.Value))) == 0 {
+		r.forget(p.Key)
+	} else if r.entries[p.Key] != p.Value {
+		delete(r.inherited, p.Key)
+		r.entries[p.Key], r.changed = p.Value, true
+	}
+	return nil
+}
+
+func (r *record) forget(key string) {
+	r.changed = r.changed || r.entries[key] != ""
+	delete(r.entries, key)
+	delete(r.inherited, key)
+}
+
+// withdraw withdraws the inherited entries that have none of the serving addresses.
+func (r *record) withdraw(serving map[netip.Addr]bool) {
+	for key, withdrawn := range r.inherited {
+		value := []byte(r.entries[key])
+		if !withdrawn && !slices.ContainsFunc(backendsIn(key, value), func(a netip.Addr) bool { return serving[a] }) {
+			r.Log.Info("withdrew backends of this node's previous run", "key", key)
+			r.Withdraw(key, value)
+			r.inherited[key] = true
+		}
+	}
+}
+
+func (r *record) serving(read statedb.ReadTxn) map[netip.Addr]bool {
+	serving := map[netip.Addr]bool{}
+	for row := range r.Tables.Endpoints.All(read) {
+		for _, a := range row.Object.Addresses() {
+			serving[a] = row.Object.State != identity.EndpointNotReady
+		}
+	}
+	return serving
+}
+
+// backendsIn returns the addresses that an entry makes backends: those of a slice,
+// or that of an external backend's forwarder, from which others derive slices.
+func backendsIn(key string, value []byte) (addresses []netip.Addr) {
+	var a identity.Address
+	switch kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/"); kind {
+	case "slices":
+		slice, _ := lb.DecodeSlice(key, value) // nobody uses an invalid entry
+		for _, b := range slice.Backends {
+			addresses = append(addresses, b.Address)
+		}
+	case "addresses":
+		a, _ = identity.DecodeAddress(key, value)
+	case "claims":
+		a, _ = identity.DecodeClaim(key, value)
+	}
+	if lb.IsForwarderName(a.Endpoint) {
+		addresses = append(addresses, a.Prefix.Addr())
+	}
+	return addresses
+}

@@ -1,0 +1,37 @@
+package agent
+
+import (
+	"context"
+	"log/slog"
+	"path/filepath"
+
+	"causeway/agent/internal/retract"
+	"causeway/clustermesh"
+	"causeway/clustermesh/table"
+)
+
+// retractPart withdraws the previous agent's stale backends without etcd.
+type retractPart struct {
+	noClose
+	cfg      *Config
+	log      *slog.Logger
+	tables   *table.Tables
+	store    *storePart
+	datapath *datapathPart
+	node     *nodePart
+	gossip   *gossipPart
+}
+
+func (p *retractPart) Start(_ context.Context, r *runner) error {
+	cfg := retract.Config{
+		Tables: p.tables, File: filepath.Join(p.cfg.StateDir, "backends.json"), Log: p.log,
+		Rebooted: p.datapath.bpf.Origin().Empty,
+		Synced:   func() bool { return p.store.channels.IsSynced(p.cfg.Cluster.ID) },
+		Withdraw: func(key string, value []byte) {
+			// The node's entry has this run's lowest version.
+			p.gossip.publishNews(clustermesh.News{Key: key, Version: p.node.info.Version, Withdrawn: true, Value: value})
+		},
+	}
+	r.Go(func(ctx context.Context) error { return retract.Run(ctx, cfg) })
+	return nil
+}
