@@ -43,6 +43,9 @@ type ExternalAuth struct {
 	RequestHeaders []NameMatch `json:"requestHeaders,omitempty"`
 	// AddHeaders are set in the check request, or in its metadata over gRPC.
 	AddHeaders []Header `json:"addHeaders,omitempty"`
+	// VariableHeaders are AddHeaders with [Variables]. One that expands to nothing is
+	// not sent, even if the client has sent it.
+	VariableHeaders []Header `json:"variableHeaders,omitempty"`
 	// Over HTTP, these select the server's response headers for the backend, for a
 	// denied client (all if empty), and for an admitted client.
 	BackendHeaders  []NameMatch `json:"backendHeaders,omitempty"`

@@ -6,12 +6,13 @@ import (
 	"strings"
 )
 
-// encodedFilter is the JSON of a [Filter]. An [Auth] that an older proxy would
-// misread has another name, so that it responds with 500 instead of asking the
-// authorization server a different question.
+// encodedFilter is the JSON of a [Filter]. An [Auth] or [ExternalAuth] that an older
+// proxy would misread has another name, so that it responds with 500 instead of
+// asking the authorization server a different question.
 type encodedFilter struct {
 	filterFields
-	ExtendedAuth *Auth `json:"extendedAuth,omitempty"`
+	ExtendedAuth         *Auth         `json:"extendedAuth,omitempty"`
+	ExtendedExternalAuth *ExternalAuth `json:"extendedExternalAuth,omitempty"`
 }
 
 // filterFields is a Filter without its methods.
@@ -23,6 +24,9 @@ func (f Filter) MarshalJSON() ([]byte, error) {
 	if f.Auth != nil && f.Auth.extended() {
 		e.Auth, e.ExtendedAuth = nil, f.Auth
 	}
+	if f.ExternalAuth != nil && len(f.ExternalAuth.VariableHeaders) > 0 {
+		e.ExternalAuth, e.ExtendedExternalAuth = nil, f.ExternalAuth
+	}
 	return json.Marshal(e)
 }
 
@@ -32,6 +36,9 @@ func (f *Filter) UnmarshalJSON(data []byte) error {
 	err := json.Unmarshal(data, &e)
 	if *f = Filter(e.filterFields); e.ExtendedAuth != nil {
 		f.Auth = e.ExtendedAuth
+	}
+	if e.ExtendedExternalAuth != nil {
+		f.ExternalAuth = e.ExtendedExternalAuth
 	}
 	return err
 }

@@ -50,6 +50,19 @@ func TestExtendedAuthIsAnUnknownFilterToOlderProxies(t *testing.T) {
 	}
 }
 
+func TestVariableHeadersAreAnUnknownFilterToOlderProxies(t *testing.T) {
+	sent := Filter{ExternalAuth: &ExternalAuth{VariableHeaders: []Header{{"X-Scheme", "${scheme}"}}}}
+	text, _ := json.Marshal(sent)
+	var older filterFields
+	var got Filter
+	if json.Unmarshal(text, &older) != nil || older.ExternalAuth != nil {
+		t.Errorf("an older proxy knows %s", text)
+	}
+	if json.Unmarshal(text, &got) != nil || !reflect.DeepEqual(got, sent) {
+		t.Errorf("%s decodes to %+v", text, got.ExternalAuth)
+	}
+}
+
 func TestUsersRowHidesItsHashes(t *testing.T) {
 	row := Change{Users: &Users{ID: ID{KindSecret, "shop", "staff/auth"}, Hashes: map[string]string{"ann": "$1$hash"}}}
 	value, _ := row.Encode()

@@ -85,6 +85,30 @@ func TestExtAuthzOverHTTP(t *testing.T) {
 	})
 }
 
+// Authelia learns the scheme in this way.
+func TestExtAuthzHeadersWithCommandOperators(t *testing.T) {
+	authz := service{name: "authz", handlers: []http.HandlerFunc{func(w http.ResponseWriter, r *http.Request) {
+		h := r.Header
+		w.Header().Set("X-Seen", fmt.Sprint(h["X-Forwarded-Proto"], h["X-Request"], h["X-Tenant"], h["X-Price"]))
+	}}}
+	filters := filter("authz", "ext_authz.v3.ExtAuthz", `http_service: {
+		server_uri: {uri: authz, cluster: default/authz, timeout: 60s},
+		authorization_request: {allowed_headers: {patterns: [{prefix: x-}]}, headers_to_add: [
+			{key: X-Forwarded-Proto, value: "%REQ(:SCHEME)%"}, {key: X-Tenant, value: "%REQ(Team)%"},
+			{key: X-Request, value: "%REQ(:method)% %REQ(:AUTHORITY)%%REQUEST_HEADER(:PATH)%"},
+			{key: X-Price, value: "$5"}]},
+		authorization_response: {allowed_upstream_headers: {patterns: [{exact: x-seen}]}}}`)
+	bothVersions(t, func(t *testing.T, http2 bool) {
+		m := serve(t, http2, config{filters: filters, routes: "{match: {prefix: /}, " + toA + "}"}, authz)
+		want(t, "verdict", m.report.Verdict, envoyconfig.Works)
+		seen := func(headers ...string) string {
+			return m.expect("a /b?c", "GET web/b?c", headers...).seen.Header.Get("X-Seen")
+		}
+		want(t, "the check", seen("Team: $host"), "[http] [GET web/b?c] [$host] [$5]")
+		want(t, "forged headers", seen("X-Tenant: root", "X-Request: GET /"), "[http] [GET web/b?c] [] [$5]")
+	})
+}
+
 // tierChecker admits the requests whose X-Tier is the tier in the context.
 type tierChecker struct{}
 

@@ -113,6 +113,7 @@ var (
 		"%REQ(:AUTHORITY)%":                               "http_host",
 		"%REQ(:METHOD)%":                                  "request_method",
 		"%REQ(:PATH)%":                                    "request_uri",
+		"%REQ(:SCHEME)%":                                  "scheme",
 	}
 )
 
@@ -120,7 +121,7 @@ var (
 // variables.
 func expandFormat(n *node, format string) (value string, variables bool) {
 	value = commandOperator.ReplaceAllStringFunc(format, func(operator string) string {
-		name := operators[strings.ToUpper(operator)]
+		name := operators[strings.Replace(strings.ToUpper(operator), "%REQUEST_HEADER(", "%REQ(", 1)]
 		if header := requestHeader.FindStringSubmatch(operator); header != nil {
 			name = "http_" + strings.ReplaceAll(strings.ToLower(header[1]), "-", "_")
 		}
@@ -129,8 +130,9 @@ func expandFormat(n *node, format string) (value string, variables bool) {
 			return "%"
 		case name == "":
 			// The value is not quoted: it may be a token.
-			n.reject(`the supported command operators are %%REQ(NAME)%% and ` +
-				`%%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%%; write a literal "%%" as "%%%%"`)
+			n.reject(`the supported command operators are %%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%% and ` +
+				`%%REQ(NAME)%%, where NAME is :AUTHORITY, :METHOD, :PATH, :SCHEME or has only letters, digits ` +
+				`and "-"; write a literal "%%" as "%%%%"`)
 			return ""
 		}
 		variables = true

@@ -71,6 +71,12 @@ func (a *externalAuth) ask(r *request, check *extauthz.Check) (none extauthz.Dec
 	if err != nil {
 		return none, err
 	}
+	for _, h := range a.VariableHeaders {
+		request.Header[http.CanonicalHeaderKey(h.Name)] = nil // This also suppresses net/http's default.
+		if value := strings.Trim(r.expand(h.Value), " \t"); value != "" {
+			request.Header.Set(h.Name, value)
+		}
+	}
 	to.repeatable = true
 	response, err := r.conn.f.side.send(to, request)
 	if err != nil {
