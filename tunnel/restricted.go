@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/google/nftables"
-	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
@@ -64,21 +63,65 @@ func (r Restrictions) elements() setElements {
 // RestrictedRules manages the nftables table "inet causeway-restricted". Its
 // methods are safe for concurrent use, and act on the network namespace of the
 // thread that called NewRestrictedRules.
-type RestrictedRules struct{ *setTable }
+type RestrictedRules struct {
+	*setTable
+	// local is set once the kernel has rejected the rules that need nft_fib.
+	local *localSets
+}
 
 // NewRestrictedRules returns a RestrictedRules without changing any rules.
 func NewRestrictedRules() (*RestrictedRules, error) {
-	t, err := newSetTable(restrictedTable, "nft_ct, nft_fib_inet and nft_reject_inet", restrictedChains(), restrictedSets)
+	t, err := newSetTable(restrictedTable, "nft_ct and nft_reject_inet", restrictedChains(localByFIB()), restrictedSets)
 	if err != nil {
 		return nil, err
 	}
-	return &RestrictedRules{t}, nil
+	return &RestrictedRules{setTable: t}, nil
 }
 
 // Set replaces the restrictions. Until complete is set, it also keeps the previous
 // agent's, and reports whether there are any.
 func (r *RestrictedRules) Set(to Restrictions, complete bool) (inherits bool, err error) {
-	return r.set(to.elements(), complete)
+	if inherits, err = r.set(to.elements(), complete); err == nil {
+		return inherits, nil
+	}
+	// Some kernels, such as Container-Optimized OS's, have no nft_fib. The error
+	// does not name the expression, so the other rules are tried after any.
+	r.switchRules()
+	if inherits, err = r.set(to.elements(), complete); err != nil {
+		r.switchRules()
+	}
+	return inherits, err
+}
+
+// switchRules changes to the other way of matching local addresses.
+func (r *RestrictedRules) switchRules() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.local == nil {
+		r.local = &localSets{netns: r.f.netns}
+		r.f.chains, r.addOwnSets = restrictedChains(localBySets()), r.local.add
+	} else {
+		r.local, r.f.chains, r.addOwnSets = nil, restrictedChains(localByFIB()), nil
+	}
+	r.f.mark = markOf(r.f.chains)
+}
+
+// Keep restores the table after external changes, and follows the node's
+// addresses. Pass it to [Upkeep.Add].
+func (r *RestrictedRules) Keep(repairs *Repairs) error {
+	if err := r.setTable.Keep(repairs); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.local == nil || len(r.written[setNodePorts]) == 0 || r.local.current() {
+		return nil
+	}
+	if err := r.write(r.written); err != nil {
+		r.local.added = nil
+		repairs.Do("firewall", "the node's addresses in nftables table inet "+restrictedTable, func() error { return err })
+	}
+	return nil
 }
 
 func restrictedSets(table *nftables.Table) []*nftables.Set {
@@ -94,7 +137,8 @@ func restrictedSets(table *nftables.Table) []*nftables.Set {
 	return all
 }
 
-func restrictedChains() []chain {
+// restrictedChains takes the alternative matches for a local destination.
+func restrictedChains(local [][]expr.Any) []chain {
 	// A key is in consecutive 32-bit registers: protocol, port and address.
 	const protocol, port, address = unix.NFT_REG32_00, unix.NFT_REG32_01, unix.NFT_REG32_02
 	const source, destination = 0, 1
@@ -111,18 +155,17 @@ func restrictedChains() []chain {
 			&expr.Lookup{SourceRegister: protocol, SetName: prefix + proxiedSet(is4)},
 		})
 	}
-	nodePort := append(portAt(destination),
-		&expr.Lookup{SourceRegister: protocol, SetName: setNodePorts},
-		&expr.Fib{Register: 1, FlagDADDR: true, ResultADDRTYPE: true},
-		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: binaryutil.NativeEndian.PutUint32(unix.RTN_LOCAL)})
+	matches := [][]expr.Any{listed(setTranslated, true, destination), listed(setTranslated, false, destination)}
+	for _, isLocal := range local {
+		matches = append(matches, slices.Concat(portAt(destination),
+			[]expr.Any{&expr.Lookup{SourceRegister: protocol, SetName: setNodePorts}}, isLocal))
+	}
 	// The reply to a connection from a node port is not a client's packet.
 	fromClient := []expr.Any{
 		&expr.Ct{Key: expr.CtKeyDIRECTION, Register: 1}, &expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{0}},
 	}
 	var rejected, requests, both []rule
-	for _, match := range [][]expr.Any{
-		listed(setTranslated, true, destination), listed(setTranslated, false, destination), nodePort,
-	} {
+	for _, match := range matches {
 		rejected = append(rejected,
 			slices.Concat(protocolIs(unix.IPPROTO_TCP), match, fromClient,
 				[]expr.Any{&expr.Reject{Type: unix.NFT_REJECT_TCP_RST}}),

@@ -9,12 +9,20 @@ import (
 	"github.com/google/nftables"
 	"github.com/google/nftables/binaryutil"
 	"github.com/google/nftables/expr"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/dev/testenv"
 	"causeway/lb"
 )
 
 func TestKubeProxyCannotServeRestrictedPorts(t *testing.T) {
+	testenv.Root(t)
+	t.Run("with nft_fib", func(t *testing.T) { testRestrictedPorts(t, true) })
+	t.Run("without", func(t *testing.T) { testRestrictedPorts(t, false) })
+}
+
+func testRestrictedPorts(t *testing.T, hasFIB bool) {
 	s := newNATTopology(t)
 	s.serve()
 	// Like kube-proxy, these rules send every connection to a backend.
@@ -66,7 +74,9 @@ func TestKubeProxyCannotServeRestrictedPorts(t *testing.T) {
 		in(t, s.node, func() {
 			started, err := NewRestrictedRules()
 			must(t, err)
-			rules = started
+			if rules = started; !hasFIB { // The kernel rejects a lookup without flags too.
+				rules.f.chains = restrictedChains([][]expr.Any{{&expr.Fib{Register: 1}}})
+			}
 			t.Cleanup(func() { started.Close() })
 		})
 	}
@@ -93,6 +103,26 @@ func TestKubeProxyCannotServeRestrictedPorts(t *testing.T) {
 		must(t, errors.Join(conn.Flush(), rules.Keep(repairs)))
 	})
 	expect("after a repair", true)
+	in(t, s.node, func() {
+		for _, cidr := range []string{"100.64.65.0/24", "100.64.65.0/32", "100.64.66.0/32", "fd00:65::/64"} {
+			to, _ := netlink.ParseIPNet(cidr)
+			must(t, netlink.RouteAdd(&netlink.Route{
+				Dst: to, LinkIndex: 1, Table: unix.RT_TABLE_LOCAL, Type: unix.RTN_LOCAL, Scope: netlink.SCOPE_HOST,
+			}))
+		}
+		repairs := newRepairs(slog.New(slog.DiscardHandler))
+		repairs.begin()
+		must(t, rules.Keep(repairs))
+	})
+	for ip, local := range map[string]bool{
+		"100.64.65.255": true, "100.64.66.0": true, "100.64.66.1": false, "fd00:65::9": true, "fd00:65:0:1::9": false,
+	} {
+		s.sourcePort++
+		_, err := s.ask("tcp", netip.AddrPortFrom(netip.MustParseAddr(ip), 30080), 10)
+		if local && !errors.Is(err, unix.ECONNREFUSED) || !local && err != nil {
+			t.Errorf("with new addresses: a connection to %s ends with %v; want it refused: %v", ip, err, local)
+		}
+	}
 	set(Restrictions{}, true)
 	expect("once the agent knows better", false)
 }
