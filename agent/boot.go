@@ -15,6 +15,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/internal/gate"
 	"causeway/agent/server"
+	"causeway/datapath"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/k8s"
@@ -52,6 +53,13 @@ func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
 	c := p.cfg
 	if p.finish = func() {}; !c.Kubernetes.Enabled() {
 		return nil
+	}
+	// A node that cannot run the datapath must not get the plugin in its chain, and
+	// the installer must learn why without waiting for etcd.
+	if c.Kubernetes.InCluster {
+		if err := datapath.Check(); err != nil {
+			return err
+		}
 	}
 	if p.cluster, err = c.bootClient(); err != nil {
 		return err

@@ -30,8 +30,10 @@ type datapathPart struct {
 }
 
 func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
-	if err := datapath.Check(); err != nil {
-		return err
+	if !p.cfg.Kubernetes.InCluster { // Otherwise bootPart has checked.
+		if err := datapath.Check(); err != nil {
+			return err
+		}
 	}
 	if p.cfg.Cgroup == "" {
 		if p.cfg.Cgroup, err = datapath.CgroupRoot(); err != nil {

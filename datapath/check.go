@@ -8,9 +8,6 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/cilium/ebpf"
-	"github.com/cilium/ebpf/asm"
-	"github.com/cilium/ebpf/features"
 	"golang.org/x/sys/unix"
 )
 
@@ -21,8 +18,15 @@ func Check() error {
 		return err // The other checks need them.
 	}
 	_, cgroupErr := CgroupRoot()
-	return errors.Join(checkBTF(), cgroupErr, checkHelpers(features.HaveProgramHelper), checkDevices())
+	if err := errors.Join(checkBTF(), cgroupErr, checkDevices(), checkBPF()); err != nil {
+		return fmt.Errorf("%w %s", err, seeKernels)
+	}
+	return nil
 }
+
+// seeKernels ends the errors that no restart fixes. The installer looks for it at
+// the end of an agent's log, and stops waiting.
+const seeKernels = "(see docs/use/platforms.md#kernels)"
 
 // CgroupRoot returns where the cgroup v2 hierarchy is mounted.
 func CgroupRoot() (string, error) {
@@ -67,27 +71,4 @@ func checkBTF() error {
 			"the kernel has no BTF: use one built with CONFIG_DEBUG_INFO_BTF=y, as distribution kernels are: %w", err)
 	}
 	return nil
-}
-
-// checkHelpers reports only helpers that are certainly missing. A probe passes
-// invalid arguments, which the verifier may reject with any error: Linux 7.2
-// returns EINVAL for bpf_set_retval. Loading the real programs decides then.
-func checkHelpers(probe func(ebpf.ProgramType, asm.BuiltinFunc) error) error {
-	var errs []error
-	for _, h := range []struct {
-		program ebpf.ProgramType
-		helper  asm.BuiltinFunc
-	}{
-		{ebpf.SchedCLS, asm.FnRedirectPeer},
-		{ebpf.SchedCLS, asm.FnSkbSetTunnelKey},
-		{ebpf.CGroupSockAddr, asm.FnSetRetval},
-		{ebpf.CGroupSockAddr, asm.FnSkRelease},
-		{ebpf.SkLookup, asm.FnSkAssign},
-	} {
-		if err := probe(h.program, h.helper); errors.Is(err, ebpf.ErrNotSupported) {
-			errs = append(errs, fmt.Errorf("the kernel lacks %s for %s programs: use Linux 6.1 or later: %w",
-				h.helper, h.program, err))
-		}
-	}
-	return errors.Join(errs...)
 }

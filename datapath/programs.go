@@ -188,7 +188,7 @@ func (l *loader) loadObject(name string, object []byte, variables map[string]any
 	}
 	c, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{MapReplacements: l.replacements(spec)})
 	if verifier := (*ebpf.VerifierError)(nil); errors.As(err, &verifier) {
-		return nil, fmt.Errorf("the kernel rejected a BPF program; Linux 6.1 or later is required: %w", err)
+		return nil, fmt.Errorf("the kernel rejected a BPF program: %w %s", err, seeKernels)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("loading the programs: %w", err)

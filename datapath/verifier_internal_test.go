@@ -17,6 +17,7 @@ import (
 // million instructions, and older kernels process more for the same program.
 func TestProgramsLoad(t *testing.T) {
 	testenv.Root(t)
+	t.Run("probes", testProbes)
 	const most = 250_000
 	for name, load := range map[string]func() (*ebpf.CollectionSpec, error){
 		"chained": loadChained, "policy": loadJudge, "outside": loadOutside, "overlay": loadOverlay, "pod": loadPod,
@@ -43,6 +44,7 @@ func TestProgramsLoad(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
+			wantHelpersProbed(t, spec)
 			if uid := spec.Variables["gateway_uid"]; uid != nil {
 				if err := uid.Set(uint32(routing.ProxyUID)); err != nil {
 					t.Fatal(err)

@@ -166,7 +166,7 @@ func TestUnsupportedPlatforms(t *testing.T) {
 		err, warning string
 	}{
 		"supported":             {nodes: []string{good}},
-		"old kernel":            {nodes: []string{good, old}, err: "node old (Linux 5.15.0-1092-azure)"},
+		"old kernel":            {nodes: []string{good, old}, warning: "node old (Linux 5.15.0-1092-azure)"},
 		"old kernel, unused":    {nodes: []string{good, old}, selector: map[string]string{"pool": "new"}},
 		"RHEL 9":                {nodes: []string{yamlNode("a", "", "", "5.14.0-570.12.1.el9_6.x86_64")}, warning: "probes them"},
 		"only Fargate":          {nodes: []string{fargate}, skipVirtual: true, err: "no other node"},

@@ -61,7 +61,10 @@ func TestWaitGivesUpOnAnAgent(t *testing.T) {
 		generation, message string
 		restarts            int32
 		want                bool
-	}{{"2", invalid, 1, true}, {"1", invalid, 9, false}, {"2", early, 1, false}, {"2", "address in use", 4, true}} {
+	}{
+		{"2", invalid, 1, true}, {"1", invalid, 9, false}, {"2", early, 1, false}, {"2", "address in use", 4, true},
+		{"2", "the kernel lacks bpf_loop (see docs/use/platforms.md#kernels)", 0, true},
+	} {
 		pod := corev1.Pod{Status: corev1.PodStatus{ContainerStatuses: []corev1.ContainerStatus{{
 			Name: AgentContainer, RestartCount: tc.restarts, LastTerminationState: corev1.ContainerState{
 				Terminated: &corev1.ContainerStateTerminated{ExitCode: 1, Message: tc.message},

@@ -14,6 +14,8 @@ const (
 	failurePatience = 30 * time.Second
 	// maxRestarts ends a wait whatever the error. The kubelet takes minutes for them.
 	maxRestarts = 4
+	// failedProbe is in the errors of package datapath about a kernel's features.
+	failedProbe = "platforms.md#kernels"
 )
 
 // hopelessAgent describes an up-to-date agent of a DaemonSet that waiting will not
@@ -32,6 +34,9 @@ func hopelessAgent(set *unstructured.Unstructured, pods []corev1.Pod, w warnings
 			why := w["Probe/"+p.Name]
 			if s.State.Running == nil || why == "" {
 				why = containerReason(&s)
+			}
+			if strings.Contains(why, failedProbe) {
+				return p.Spec.NodeName + ": " + why + "; --agent-node-selector can exclude the node"
 			}
 			_, invalid, _ := strings.Cut(why, configDir+"/agent.yaml: ")
 			// The agent completes its configuration from its Node, which may lag.

@@ -14,7 +14,8 @@ import (
 	"causeway/k8s"
 )
 
-// minimumKernel is the oldest Linux that has the BPF features the agent needs.
+// minimumKernel is the oldest upstream Linux with the BPF features that the agent
+// needs. Vendors backport them, so only the agent's probes reject a kernel.
 const minimumKernel = "6.1"
 
 // supportedNodeAffinity keeps a DaemonSet that tolerates every taint off virtual
@@ -58,7 +59,7 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 			"so global Services would never use other clusters; switch Calico to iptables or nftables", s.calicoBPF())
 	}
 	var usable int
-	var old, backported []string
+	var old []string
 	unsupported := map[string][]string{}
 	for _, n := range s.nodes {
 		if selected, _ := o.Agent.admits(&n); !selected {
@@ -71,25 +72,16 @@ func (s survey) checkPlatform(o Options, skipVirtual bool) (warnings []string, e
 		usable++
 		if v, err := version.ParseGeneric(n.Status.NodeInfo.KernelVersion); err == nil &&
 			v.LessThan(version.MustParseGeneric(minimumKernel)) {
-			name := fmt.Sprintf("%s (Linux %s)", n.Name, n.Status.NodeInfo.KernelVersion)
-			if strings.Contains(n.Status.NodeInfo.KernelVersion, ".el9") {
-				backported = append(backported, name)
-			} else {
-				old = append(old, name)
-			}
+			old = append(old, fmt.Sprintf("%s (Linux %s)", n.Name, n.Status.NodeInfo.KernelVersion))
 		}
 	}
-	if len(backported) > 0 {
-		warnings = append(warnings, fmt.Sprintf("the kernel on %s is untested, and its version does not show its BPF "+
-			"features: the agent probes them at startup; if one is missing, update to release 9.6 or later",
-			summarizeNodes(backported)))
-	}
-	var errs []error
 	if len(old) > 0 {
-		errs = append(errs, fmt.Errorf("the kernel is too old on %s: the agent needs Linux %s or later; "+
+		warnings = append(warnings, fmt.Sprintf("the kernel on %s needs the BPF features of Linux %s as backports, "+
+			"as in RHEL 9.6: the agent probes them, and does not start if one is missing; in that case, "+
 			"use a newer node image, such as Amazon Linux 2023, Azure Linux 3 or Ubuntu 24.04",
 			summarizeNodes(old), minimumKernel))
 	}
+	var errs []error
 	for _, reason := range slices.Sorted(maps.Keys(unsupported)) {
 		fact := fmt.Sprintf("%s, used by %s, cannot run Causeway's agent", reason, summarizeNodes(unsupported[reason]))
 		switch {

@@ -94,8 +94,8 @@ var cases = map[string]struct{ values, objects, verdicts, text string }{
 	"no node CIDR":     {ownPool, node("6.8.0", ""), "works blocked", "node1 lacks"},
 	"node CIDR":        {ownPool, node("6.8.0", "podCIDR: 10.1.0.0/24"), "works works", ""},
 	"multi-pool":       {"ipam: {mode: multi-pool}", "", "works blocked", "pools"},
-	"old kernel":       {"", node("5.15.0-1-azure", ""), "blocked blocked", "6.1"},
-	"RHEL 9.4":         {"", node("5.14.0-427.13.1.el9_4.x86_64", ""), "blocked blocked", "9.6"},
+	"old kernel":       {"", node("5.15.0-1-azure", ""), "differs differs", "6.1"},
+	"RHEL 9.4":         {"", node("5.14.0-427.13.1.el9_4.x86_64", ""), "differs differs", "9.6"},
 	"RHEL 9.6":         {"", node("5.14.0-570.12.1.el9_6.x86_64", ""), "works works", "probes"},
 	"no IPv6 SNAT":     {"ipv6: {enabled: true}, enableIPv6Masquerade: false, enableIPv6BIGTCP: true", "", "works works", "::/0"},
 	"monitoring": {"dashboards: {enabled: true}, prometheus: {serviceMonitor: {enabled: true}}, debug: {enabled: true}, " +

@@ -25,10 +25,10 @@ func checkNodes(c *check) {
 		kernel := n.Status.NodeInfo.KernelVersion
 		switch v := parseVersion(kernel); {
 		case v == nil || v.AtLeast(version.MajorMinor(6, 1)):
-		case !strings.Contains(kernel, ".el9"):
-			c.both(blocked, o.subject(), "Linux "+kernel+" is too old: Causeway needs 6.1 or later")
-		case parseVersion(strings.Replace(kernel, "-", ".", 1)).LessThan(version.MustParseGeneric("5.14.0.570")):
-			c.both(blocked, o.subject(), "Linux "+kernel+" is too old: update to release 9.6 or later")
+		case !strings.Contains(kernel, ".el9"),
+			parseVersion(strings.Replace(kernel, "-", ".", 1)).LessThan(version.MustParseGeneric("5.14.0.570")):
+			c.both(differs, o.subject(), "The agent does not start on Linux "+kernel+" unless that has the BPF features "+
+				`of 6.1 as backports, like RHEL 9.6. Run "clustermesh prepare-node --check" on the node`)
 		default:
 			c.both(works, o.subject(), "Linux "+kernel+" is untested: the agent probes its BPF features at startup")
 		}

@@ -13,6 +13,7 @@ import (
 
 	"causeway/agent"
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/datapath"
 	"causeway/internal/wait"
 	"causeway/k8s/cni"
 	"causeway/k8s/install"
@@ -24,7 +25,7 @@ import (
 // an agent's pod.
 func NewPrepareNodeCommand(e *cli.Env) *cobra.Command {
 	f := install.NodeFiles{}
-	var undo, stay, ifOther, dataPath bool
+	var check, undo, stay, ifOther, dataPath bool
 	var storeData string
 	cmd := &cobra.Command{
 		Use:   "prepare-node",
@@ -37,12 +38,19 @@ After an uninstall, --undo removes the configuration and plugin. In chained mode
 plugin stays, because running pods need it. Adding --data-path also removes the
 datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 		Example: `  clustermesh prepare-node --authority /authority
+  clustermesh prepare-node --check
   clustermesh prepare-node --undo
   clustermesh prepare-node --undo --data-path`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if (stay || ifOther || dataPath || storeData != "") && !undo {
 				return cli.UsageError("--stay, --if-other, --data-path and --store-data require --undo")
+			}
+			if check && undo {
+				return cli.UsageError("--check cannot be combined with --undo")
+			}
+			if check {
+				return checkKernel(cmd.OutOrStdout())
 			}
 			if stay {
 				<-cmd.Context().Done()
@@ -84,12 +92,21 @@ datapath and stops the proxies, which disconnects pods networked by Causeway.`,
 	flags.StringVar(&f.PKI, "pki", "/var/lib/causeway/pki", "`DIR` for the agent's certificate")
 	flags.StringVar(&f.BinDir, "cni-bin-dir", "/opt/cni/bin", "CNI plugin `DIR`")
 	flags.StringVar(&f.ConfDir, "cni-conf-dir", "/etc/cni/net.d", "CNI configuration `DIR`")
+	flags.BoolVar(&check, "check", false, "only probe the kernel's features, and exit with 1 if one is missing")
 	flags.BoolVar(&undo, "undo", false, "remove the plugin and the configuration")
 	flags.BoolVar(&stay, "stay", false, "with --undo, wait for a termination signal before cleaning up")
 	flags.BoolVar(&ifOther, "if-other", false, "with --undo, clean up only if the node has another CNI plugin; otherwise give the configuration the lowest priority")
 	flags.BoolVar(&dataPath, "data-path", false, "with --undo, also remove BPF programs, devices and routes; the agent must be stopped")
 	flags.StringVar(&storeData, "store-data", "", "with --undo, also delete the etcd data of the installation with this `TOKEN`; etcd must be stopped")
 	return cmd
+}
+
+func checkKernel(out io.Writer) error {
+	if err := datapath.Check(); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintln(out, "the kernel passes the agent's feature probes")
+	return err
 }
 
 // nodePollInterval is the polling interval of prepare-node.
