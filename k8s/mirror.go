@@ -245,6 +245,7 @@ func (m *mirror) reconcile(ctx context.Context, read statedb.ReadTxn, view lb.Se
 	name := of.name
 	m.source.mu.Lock()
 	of.uid, of.labels = m.source.services.known[name], m.source.services.labels[name]
+	of.placeholder = m.source.services.placeholders[name]
 	m.source.mu.Unlock()
 	var want map[string]*discoveryv1.EndpointSlice
 	if of.uid != "" {

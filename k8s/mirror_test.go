@@ -254,6 +254,36 @@ func TestMirror(t *testing.T) {
 		t.Fatal(err)
 	}
 	wait("the annotation is gone")
+
+	made.Spec.Type, made.Annotations["metallb.io/ip-allocated-from-pool"] = "LoadBalancer", "public"
+	if made, err = services.Update(t.Context(), made, metav1.UpdateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	placeholder := ": causeway-remote=9/SCTP; " + made.Spec.ClusterIP + " rs"
+	uid := wait("behind MetalLB", "west"+placeholder)[0].UID
+	end()
+	settled.Store(false)
+	undeclare := func(cluster string) {
+		write(func(txn statedb.WriteTxn) error {
+			return table.Remove(txn, h.tables.Services, cluster+"/"+name.String())
+		})
+	}
+	undeclare("west")
+	// This slice's deletion shows that the next leader has reconciled.
+	if _, err := eps.Create(t.Context(), stale, metav1.CreateOptions{}); err != nil {
+		t.Fatal(err)
+	}
+	end = lead()
+	wait("the next leader has not synced west", "west"+placeholder)
+	declare("north", 3)
+	if wait("north has a backend", "north"+placeholder)[0].UID != uid {
+		t.Error("the placeholder was deleted in between, so MetalLB would have withdrawn the address")
+	}
+	undeclare("north")
+	wait("no cluster has a backend")
+	settled.Store(true)
+	declare("west", 2)
+
 	made.Annotations = object.Annotations
 	if _, err = services.Update(t.Context(), made, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)

@@ -112,6 +112,7 @@ func (m *mirror) desired(read statedb.ReadTxn, view lb.ServiceView, of mirrorOwn
 		hideFromCilium(want)
 	}
 	m.keepUnsettled(read, view, want)
+	m.setPlaceholder(read, view, of, want)
 	return want
 }
 

@@ -33,6 +33,7 @@ type mirrorOwner struct {
 	headless     bool
 	labels       map[string]string
 	appProtocols map[string]string // by port name
+	placeholder  bool              // see needsPlaceholder
 }
 
 // mirrorEndpoint is a backend to mirror.

@@ -19,7 +19,9 @@ type services struct {
 	known map[lb.Name]types.UID
 	// labels holds those of the Services that may be mirrored.
 	labels map[lb.Name]map[string]string
-	local  localNamespaces
+	// placeholders has the results of needsPlaceholder that were ever true.
+	placeholders map[lb.Name]bool
+	local        localNamespaces
 }
 
 func (s *services) all(txn statedb.WriteTxn, objects []*corev1.Service) error {
@@ -57,6 +59,10 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 		s.labels[name] = object.Labels
 		s.activeMirror.serviceChanged(name)
 	}
+	if needs := needsPlaceholder(object, &row); needs != s.placeholders[name] {
+		s.placeholders[name] = needs
+		s.activeMirror.serviceChanged(name)
+	}
 	_, derived := row.DerivedOf()
 	if !derived { // a derived Service has no author to notify
 		s.reportWarnings(name, warnings)
@@ -78,6 +84,7 @@ func (s *services) drop(txn statedb.WriteTxn, object *corev1.Service) error {
 func (s *services) remove(txn statedb.WriteTxn, name lb.Name) error {
 	delete(s.known, name)
 	delete(s.labels, name)
+	delete(s.placeholders, name)
 	delete(s.local.demoted, name)
 	s.activeMulticluster.serviceChanged(name)
 	s.cfg.Refusals.Clear(s.cfg.Cluster, rejectionKey(name))

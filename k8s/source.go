@@ -88,7 +88,10 @@ func newSource(cfg Config) *Source {
 		cfg: cfg, api: connectionMonitor{timing: defaultProbeTiming}, synced: make(chan struct{}),
 		initialLists: map[string]func(statedb.WriteTxn) error{}, txnLimiter: rate.NewLimiter(changeRate, changeBurst),
 	}
-	s.services = &services{Source: s, known: map[lb.Name]types.UID{}, labels: map[lb.Name]map[string]string{}}
+	s.services = &services{
+		Source: s, known: map[lb.Name]types.UID{}, labels: map[lb.Name]map[string]string{},
+		placeholders: map[lb.Name]bool{},
+	}
 	s.endpointSlices = &endpointSlices{
 		Source: s, known: map[types.NamespacedName]knownSlice{}, interner: newInterner(&s.names),
 		replicas: map[lb.Name]replicaCounts{},
@@ -352,6 +355,9 @@ func slimService(s *corev1.Service) {
 	annotations := ourAnnotations(s.Annotations)
 	if annotations[lb.AnnotationImport] != "" {
 		annotations[annotationIstioExport] = s.Annotations[annotationIstioExport]
+	}
+	if pool := metalLBPool(s); pool != "" && annotations != nil {
+		annotations[annotationMetalLBPool] = pool
 	}
 	slimMeta(&s.ObjectMeta)
 	s.Annotations, s.Spec.Selector, s.Status.Conditions = annotations, nil, nil

@@ -16,6 +16,12 @@ func MirroredClusters(view ServiceView) []string {
 	if local := view.local(); local == nil || !local.SyncsSlices() {
 		return nil
 	}
+	return SharingClusters(view)
+}
+
+// SharingClusters returns the remote clusters, sorted by ID, that offer their
+// backends to the local service and are within its boundary.
+func SharingClusters(view ServiceView) []string {
 	var clusters []string
 	for _, s := range byID(view.participants()) {
 		if s.Cluster != view.Self && s.Shared && view.Boundary.Admits(s.Cluster) {

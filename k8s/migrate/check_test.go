@@ -94,6 +94,7 @@ var cases = map[string]struct{ values, objects, verdicts, text string }{
 	"no node CIDR":     {ownPool, node("6.8.0", ""), "works blocked", "node1 lacks"},
 	"node CIDR":        {ownPool, node("6.8.0", "podCIDR: 10.1.0.0/24"), "works works", ""},
 	"multi-pool":       {"ipam: {mode: multi-pool}", "", "works blocked", "pools"},
+	"Gateway's pool":   {"", custom("LoadBalancerIPPool", "blocks: [{cidr: 192.0.2.64/27}], serviceSelector: {matchLabels: {io.cilium.gateway/owning-gateway: a}}"), "works differs", "gateway-name"},
 	"old kernel":       {"", node("5.15.0-1-azure", ""), "differs differs", "6.1"},
 	"RHEL 9.4":         {"", node("5.14.0-427.13.1.el9_4.x86_64", ""), "differs differs", "9.6"},
 	"RHEL 9.6":         {"", node("5.14.0-570.12.1.el9_6.x86_64", ""), "works works", "probes"},

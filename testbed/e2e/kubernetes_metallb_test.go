@@ -15,8 +15,6 @@ import (
 	"causeway/testbed"
 )
 
-// metalLBConfig has a pod that never runs, because MetalLB's processes look up
-// their own.
 const metalLBConfig = `
 apiVersion: metallb.io/v1beta1
 kind: IPAddressPool
@@ -26,7 +24,10 @@ spec: {addresses: [198.19.1.200-198.19.1.209, "2001:db8:1:1::200/124"]}
 apiVersion: metallb.io/v1beta1
 kind: L2Advertisement
 metadata: {name: public}
----
+---` + metalLBPod
+
+// metalLBPod never runs. MetalLB's processes look up their own.
+const metalLBPod = `
 apiVersion: v1
 kind: Pod
 metadata: {name: metallb}
@@ -96,10 +97,11 @@ func buildMetalLB(t *testing.T) (programs, source string) {
 }
 
 // startMetalLB runs one of MetalLB's programs on a node until the test ends.
-func (k *kube) startMetalLB(node, program string, args ...string) {
+func (k *kube) startMetalLB(cluster, node, program string, args ...string) {
 	server := regexp.MustCompile(`server: .*`)
-	config := k.kubectl("config", "view", "--minify", "--flatten")
-	api := k.kubectl("get", "endpointslice", "kubernetes", "-o", "jsonpath={.endpoints[0].addresses[0]}")
+	config := k.kubectl("--context", cluster, "config", "view", "--minify", "--flatten")
+	api := k.kubectl("--context", cluster, "get", "endpointslice", "kubernetes",
+		"-o", "jsonpath={.endpoints[0].addresses[0]}")
 	if strings.Contains(api, ":") {
 		api = "[" + api + "]"
 	}
@@ -108,13 +110,17 @@ func (k *kube) startMetalLB(node, program string, args ...string) {
 	if err != nil {
 		k.Fatal(err)
 	}
-	at, err := testbed.ParseTarget("east/" + node)
+	k.startDaemon(cluster+"/"+node, append([]string{
+		program, "--kubeconfig", kubeconfig, "--namespace=default", "--pod-name=metallb", "--port=0",
+	}, args...)...)
+}
+
+// startDaemon runs a program until the test ends, and prints its log if that fails.
+func (k *kube) startDaemon(target string, argv ...string) {
+	at, err := testbed.ParseTarget(target)
 	if err != nil {
 		k.Fatal(err)
 	}
-	argv := append([]string{
-		program, "--kubeconfig", kubeconfig, "--namespace=default", "--pod-name=metallb", "--port=0",
-	}, args...)
 	ctx, stop := context.WithCancel(k.Context())
 	var running sync.WaitGroup
 	var log strings.Builder
@@ -122,7 +128,7 @@ func (k *kube) startMetalLB(node, program string, args ...string) {
 	k.Cleanup(func() {
 		stop()
 		if running.Wait(); k.Failed() {
-			k.Logf("%s on %s:\n%s", filepath.Base(program), node, log.String()[max(0, log.Len()-4000):])
+			k.Logf("%s on %s:\n%s", filepath.Base(argv[0]), target, log.String()[max(0, log.Len()-4000):])
 		}
 	})
 }
@@ -146,10 +152,10 @@ func TestKubernetesMetalLB(t *testing.T) {
 			if _, err := k.try(metalLBConfig+"---"+behindMetalLB, "apply", "-f", "-"); err != nil {
 				t.Fatal(err)
 			}
-			k.startMetalLB("node1", filepath.Join(programs, "controller"), "--webhook-mode=disabled",
+			k.startMetalLB("east", "node1", filepath.Join(programs, "controller"), "--webhook-mode=disabled",
 				"--health-probe-port=17400")
 			for _, node := range []string{"node1", "node2"} {
-				k.startMetalLB(node, filepath.Join(programs, "speaker"), "--node-name="+node)
+				k.startMetalLB("east", node, filepath.Join(programs, "speaker"), "--node-name="+node)
 			}
 			for _, host := range []string{"198.19.1.208", "[2001:db8:1:1::208]", "198.19.1.209", "[2001:db8:1:1::209]"} {
 				k.responds("world", host+"/hostname", "web")

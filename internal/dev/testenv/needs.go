@@ -23,6 +23,7 @@ var debianPackages = map[string]string{
 	"dig":             "bind9-dnsutils",
 	"nslookup":        "bind9-dnsutils",
 	"etcd":            "etcd-server",
+	"bird":            "bird2",
 	"etcdctl":         "etcd-client",
 	"ip":              "iproute2",
 	"ss":              "iproute2",

@@ -17,6 +17,9 @@ import (
 // Cilium's selectors see these labels on every Service.
 const nameKey, namespaceKey = "io.kubernetes.service.name", "io.kubernetes.service.namespace"
 
+// Cilium puts these labels on the Services that it generates.
+const gatewayKey, ingressKey = "io.cilium.gateway/owning-gateway", "cilium.io/ingress"
+
 func implicitLabels(s corev1.Service) map[string]string {
 	return map[string]string{nameKey: s.Name, namespaceKey: s.Namespace}
 }
@@ -37,6 +40,12 @@ func (t *translation) serviceSelectors(of routing.ID, s *selector) []*selector {
 		if slices.Contains(keys, key) {
 			t.labelKeys[key] = true
 			t.report(of, precheck.Differs, "MetalLB selects only by real labels, so each Service needs the label %s", key)
+		}
+	}
+	for _, key := range []string{gatewayKey, ingressKey} {
+		if slices.Contains(keys, key) {
+			t.report(of, precheck.Differs, "The Services of Causeway's Gateways and Ingresses lack the label %s: select "+
+				"gateway.networking.k8s.io/gateway-name, or service.kubernetes.io/service-proxy-name: causeway-gateway", key)
 		}
 	}
 	return t.selectors(of, s)
@@ -85,7 +94,7 @@ func (t *translation) patchService(s corev1.Service, ownPool bool) {
 		request = "causeway.io/load-balancer-ips"
 	}
 	ips := cmp.Or(annotation(s, "ips"), strings.Join(t.assigned(s), ","))
-	if s.Labels["io.cilium.gateway/owning-gateway"] != "" || s.Labels["cilium.io/ingress"] != "" {
+	if s.Labels[gatewayKey] != "" || s.Labels[ingressKey] != "" {
 		if ips != "" {
 			t.report(idOf(s), precheck.Differs, "Cilium has generated it. To keep its address, give the Gateway's "+
 				"infrastructure, the Ingress or its class the annotation %s: %s", request, ips)
