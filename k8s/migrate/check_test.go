@@ -95,6 +95,7 @@ var cases = map[string]struct{ values, objects, verdicts, text string }{
 	"node CIDR":        {ownPool, node("6.8.0", "podCIDR: 10.1.0.0/24"), "works works", ""},
 	"multi-pool":       {"ipam: {mode: multi-pool}", "", "works blocked", "pools"},
 	"Gateway's pool":   {"", custom("LoadBalancerIPPool", "blocks: [{cidr: 192.0.2.64/27}], serviceSelector: {matchLabels: {io.cilium.gateway/owning-gateway: a}}"), "works differs", "gateway-name"},
+	"Ingress's ports":  {"ingressController: {enabled: true, service: {secureNodePort: 32443}}", "", "works differs", "secure-node-port"},
 	"old kernel":       {"", node("5.15.0-1-azure", ""), "differs differs", "6.1"},
 	"RHEL 9.4":         {"", node("5.14.0-427.13.1.el9_4.x86_64", ""), "differs differs", "9.6"},
 	"RHEL 9.6":         {"", node("5.14.0-570.12.1.el9_6.x86_64", ""), "works works", "probes"},
@@ -191,8 +192,10 @@ func TestValuesAsPeopleKeepThem(t *testing.T) {
 		"Flux":       "{kind: HelmRelease, metadata: {name: cilium}, spec: {values: " + inline + "}}",
 		"Argo CD": "{kind: Application, spec: {sources: [{chart: cilium, helm: {values: " +
 			strings.Replace(quoted, "1400", "9000", 1) + ", parameters: [{name: MTU, value: '1400'}]}}]}}",
-		"RKE2":      "{kind: HelmChartConfig, metadata: {name: rke2-cilium}, spec: {valuesContent: " + quoted + "}}",
-		"Kustomize": "helmCharts: [{name: cilium, valuesInline: " + inline + "}]",
+		"RKE2":           "{kind: HelmChartConfig, metadata: {name: rke2-cilium}, spec: {valuesContent: " + quoted + "}}",
+		"Cluster API":    "{kind: HelmChartProxy, spec: {chartName: cilium, valuesTemplate: " + quoted + "}}",
+		"ApplicationSet": "{kind: ApplicationSet, spec: {template: {spec: {source: {chart: cilium, helm: {values: " + quoted + "}}}}}}",
+		"Kustomize":      "helmCharts: [{name: cilium, valuesInline: " + inline + "}]",
 	} {
 		dir := t.TempDir()
 		must(0, os.WriteFile(filepath.Join(dir, "a.yaml"), []byte(form), 0o600))

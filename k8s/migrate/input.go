@@ -57,7 +57,7 @@ func Files(paths []string, stdin io.Reader, o Options) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	relevant := regexp.MustCompile(`cilium\.io/|NetworkPolicy|(chart|name): *["']?cilium\b|` + typicalValues)
+	relevant := regexp.MustCompile(`cilium\.io/|NetworkPolicy|(chart|chartName|name): *["']?cilium\b|` + typicalValues)
 	in, err := precheck.Read(paths, stdin, precheck.Options{Relevant: relevant, Values: true})
 	if err != nil {
 		return nil, err

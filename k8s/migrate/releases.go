@@ -84,6 +84,11 @@ func (c *check) addValues(it precheck.Item) bool {
 	case "HelmChart", "HelmChartConfig":
 		release(cmp.Or(at[string](spec, "chart"), name), spec["version"], spec["valuesSecrets"],
 			spec["valuesContent"], spec["values"], expand(at[tree](spec, "set")))
+	case "HelmChartProxy":
+		release(at[string](spec, "chartName"), spec["version"], nil, spec["valuesTemplate"])
+	case "ApplicationSet":
+		spec = at[tree](spec, "template.spec")
+		fallthrough
 	case "Application":
 		for _, source := range append(at[[]any](spec, "sources"), spec["source"]) {
 			helm, set := at[tree](source, "helm"), tree{}
@@ -156,7 +161,7 @@ func inCiliumFolder(source string) bool {
 func (c *check) addTree(from settings.Origin, values any) {
 	fields, _ := values.(tree)
 	if text, ok := values.(string); ok && yaml.Unmarshal([]byte(text), &fields) != nil {
-		c.fail(subject{source: from.Source}, "its values are not valid YAML")
+		c.fail(subject{source: from.Source}, "its values are not valid YAML. If they are a template, render it first")
 	}
 	c.hasValues, c.hasValuesFile = true, c.hasValuesFile || from.Layer == settings.ValuesFile
 	c.cilium.AddValues(from, fields)
