@@ -199,7 +199,8 @@ const (
 	bpfDropReasonDROP_SCOPE_DESTINATION bpfDropReason = 25
 	bpfDropReasonDROP_SCOPE_SOURCE      bpfDropReason = 26
 	bpfDropReasonDROP_TABLE_FULL        bpfDropReason = 27
-	bpfDropReasonDROP_REASON_MAX        bpfDropReason = 28
+	bpfDropReasonDROP_HOST_CLOSED       bpfDropReason = 28
+	bpfDropReasonDROP_REASON_MAX        bpfDropReason = 29
 )
 
 type bpfEchoAnswer struct {

@@ -71,6 +71,10 @@ type Config struct {
 	// primary plugin may masquerade a pod that is not attached yet, which would
 	// give it the node's identity.
 	NoTransit bool
+	// ClosedHost drops what other clusters send to the node's IPs through the tunnel,
+	// except for replies, pings and AgentPorts.
+	ClosedHost bool
+	AgentPorts [2]uint16
 	// BesideCilium lets the proxies work with Cilium's pods; see bpf/lib/cilium.h.
 	// CiliumHostIndex is the index of cilium_host, or zero until that exists.
 	BesideCilium    bool
@@ -323,6 +327,9 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	}
 	if cfg.BesideCilium {
 		variables["beside_cilium"] = uint8(1)
+	}
+	if cfg.ClosedHost {
+		variables["closed_host"], variables["agent_ports"] = uint8(1), cfg.AgentPorts
 	}
 	if cfg.NoTransit {
 		variables["no_transit"] = uint8(1)

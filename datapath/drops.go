@@ -45,6 +45,7 @@ const (
 
 	DropScopeDestination = "destination is outside the peer's scope"
 	DropScopeSource      = "source is outside the peer's scope"
+	DropHostClosed       = "host port is closed to peers"
 )
 
 var dropReasons = map[bpfDropReason]string{
@@ -76,6 +77,7 @@ var dropReasons = map[bpfDropReason]string{
 
 	bpfDropReasonDROP_SCOPE_DESTINATION: DropScopeDestination,
 	bpfDropReasonDROP_SCOPE_SOURCE:      DropScopeSource,
+	bpfDropReasonDROP_HOST_CLOSED:       DropHostClosed,
 }
 
 var directions = map[bpfDirection]string{bpfDirectionEGRESS: "egress", bpfDirectionINGRESS: "ingress"}

@@ -90,8 +90,10 @@ const (
 	overlayMapUnmasqueraded     = "unmasqueraded"
 	overlayProgFromOverlay      = "from_overlay"
 	overlayProgToOverlay        = "to_overlay"
+	overlayVarAgentPorts        = "agent_ports"
 	overlayVarBesideCilium      = "beside_cilium"
 	overlayVarChainedCluster    = "chained_cluster"
+	overlayVarClosedHost        = "closed_host"
 	overlayVarClusterSlotsTypes = "cluster_slots_types"
 	overlayVarConnNumbers       = "conn_numbers"
 	overlayVarDualPeersTypes    = "dual_peers_types"
@@ -242,8 +244,10 @@ type overlayMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type overlayVariableSpecs struct {
+	AgentPorts        *ebpf.VariableSpec `ebpf:"agent_ports"`
 	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	ClosedHost        *ebpf.VariableSpec `ebpf:"closed_host"`
 	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
 	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
@@ -441,8 +445,10 @@ func (m *overlayMaps) Close() error {
 //
 // It can be passed to loadOverlayObjects or ebpf.CollectionSpec.LoadAndAssign.
 type overlayVariables struct {
+	AgentPorts        *ebpf.Variable `ebpf:"agent_ports"`
 	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
+	ClosedHost        *ebpf.Variable `ebpf:"closed_host"`
 	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
 	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`

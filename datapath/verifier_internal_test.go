@@ -35,6 +35,7 @@ func TestProgramsLoad(t *testing.T) {
 		"chained beside Cilium":  with(loadChained, "chained_cluster", "numbered_cluster", "beside_cilium"),
 		"policy beside Cilium":   with(loadJudge, "chained_cluster", "numbered_cluster", "beside_cilium"),
 		"numbered overlay":       with(loadOverlay, "numbered_cluster", "no_transit"),
+		"closed host":            with(loadOverlay, "closed_host"),
 		"numbered socket":        with(loadSocket, "numbered_cluster"),
 		"masquerading pod":       masquerading(loadPod),
 		"masquerading outside":   masquerading(loadOutside),

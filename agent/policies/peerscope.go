@@ -62,7 +62,8 @@ func (v view) inScope(client namedEnd, targets []netip.AddrPort) []netip.AddrPor
 func (e *explainer) nodeScopeDenial(from, to *namedEnd, protocol policy.Protocol, port uint16) string {
 	export := e.exportTo(from.Cluster)
 	tunneled := from.Kind == policy.Pod && to.Kind == policy.RemoteNode && to.identity != identity.Unknown
-	if export.All() || !tunneled || to.node.Cluster != e.cluster ||
+	closed := e.cfg.ClosedHosts && from.Cluster != e.cluster
+	if export.All() && !closed || !tunneled || to.node.Cluster != e.cluster ||
 		protocol == policy.ICMP || protocol == policy.ICMPv6 {
 		return ""
 	}
@@ -70,9 +71,12 @@ func (e *explainer) nodeScopeDenial(from, to *namedEnd, protocol policy.Protocol
 		node, _ := get(e.view, e.Nodes, identity.Node{Cluster: to.node.Cluster, Name: to.node.Node})
 		open := exports.PortsOf(e.Tables, e.read, node).Exports(export)
 		_, exported := open[datapath.ExportPort(lb.Protocol(protocol.String()), port)]
-		if exported || slices.Contains(e.cfg.PeerPorts, port) {
+		if exported && !closed || slices.Contains(e.cfg.PeerPorts, port) {
 			return ""
 		}
+	}
+	if closed {
+		return datapath.DropHostClosed + ": run clustermesh service expose on that host, and connect to the Service"
 	}
 	return fmt.Sprintf("%s: port %d/%s of the node belongs to no Service that is exported to cluster %s",
 		datapath.DropScopeDestination, port, protocol, from.Cluster)

@@ -163,7 +163,7 @@ static __always_inline int handle_node_message(struct __sk_buff *skb, const stru
 		return TC_ACT_SHOT; /* Consumed, so not counted as a drop. */
 	default:
 		if (!pod_side && !scope_admits_to_host(skb, sender->cluster))
-			return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
+			return drop(skb, scope_host_reason(), INGRESS);
 		if (!pod_side)
 			return to_host(skb, IDENTITY_REMOTE_NODE);
 		if (p->protocol == IPPROTO_UDP && !src->identity &&
@@ -238,7 +238,7 @@ int from_overlay(struct __sk_buff *skb)
 	if (identity == IDENTITY_REMOTE_NODE)
 		return handle_node_message(skb, &p, node, false);
 	if (!scope_admits_to_host(skb, node->cluster))
-		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
+		return drop(skb, scope_host_reason(), INGRESS);
 	if (!outside_is_used())
 		return to_host(skb, identity);
 	host_policy_before_balance(skb, identity);

@@ -36,5 +36,6 @@ var dropReasons = map[string]flowpb.DropReason{
 	"not in the service's source ranges":            flowpb.DropReason_DENIED_BY_LB_SRC_RANGE_CHECK,
 	"denied by policy":                              flowpb.DropReason_POLICY_DENIED,
 	"destination is outside the peer's scope":       flowpb.DropReason_POLICY_DENY,
+	"host port is closed to peers":                  flowpb.DropReason_POLICY_DENY,
 	"source is outside the peer's scope":            flowpb.DropReason_POLICY_DENY,
 }

@@ -74,8 +74,10 @@ func TestHostGroupBehindNAT(t *testing.T) {
 			ip := b.on(machine, `clustermesh status | sed -n 's|.*pod CIDR \([0-9.]*\)/.*|\1|p'`)
 			return "curl -sS -m 2 http://" + strings.TrimSpace(ip) + ":8080/"
 		}
-		b.comesTo("east/pod:client", atStandIn("vm1"), "vm1")
-		b.rejects("east/pod:client", "", atStandIn("far"), "curl: (28)")
+		for _, name := range []string{"vm1", "far"} {
+			b.rejects("east/pod:client", "", atStandIn(name), "curl: (28)")
+			b.comesTo(name, "clustermesh bpf drops", "host port is closed to peers")
+		}
 		b.do(b.machines.Readdress, "far")
 		b.works("far")
 		b.allHealthy("far")

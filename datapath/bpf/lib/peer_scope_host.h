@@ -2,9 +2,10 @@
  *
  * Node ports, Gateways and host-network pods share those addresses, so a peer with a
  * scope reaches only the exported ports. It may also reply to the host's connections,
- * which are tracked for that purpose. */
+ * which are tracked for that purpose. A closed host treats every peer like that. */
 #pragma once
 
+#include "drops.h"
 #include "identity.h"
 #include "nat.h"
 #include "nat_entries.h"
@@ -12,6 +13,26 @@
 #include "net.h"
 #include "peer_scope.h"
 #include "protocols.h"
+
+/* If set, all peers reach only the agent's ports, which are in host byte order. */
+volatile const __u8 closed_host = 0;
+volatile const __u16 agent_ports[2] = {};
+
+static __always_inline bool host_is_limited(__u32 cluster)
+{
+	return cluster != own_cluster && (closed_host || peer_is_scoped(cluster));
+}
+
+static __always_inline bool host_port_is_open(__u32 cluster, __u8 protocol, __u16 port)
+{
+	return closed_host ? port == agent_ports[0] || port == agent_ports[1] : is_exported(cluster, protocol, port);
+}
+
+/* Returns the reason for a packet that scope_admits_to_host rejects. */
+static __always_inline enum drop_reason scope_host_reason(void)
+{
+	return closed_host ? DROP_HOST_CLOSED : DROP_SCOPE_DESTINATION;
+}
 
 /* Reports whether a packet is an ICMP echo request or reply, which no socket can serve. */
 static __always_inline bool is_ping(struct __sk_buff *skb, const struct packet *p)
@@ -31,7 +52,7 @@ __noinline int scope_admits_to_host(struct __sk_buff *skb, __u32 cluster)
 	struct nat_tuple *tuple;
 	struct nat_work *work;
 
-	if (cluster == own_cluster || !peer_is_scoped(cluster))
+	if (!host_is_limited(cluster))
 		return true;
 	work = nat_scratch();
 	if (!work)
@@ -41,7 +62,7 @@ __noinline int scope_admits_to_host(struct __sk_buff *skb, __u32 cluster)
 	tuple = &work->packet.tuple;
 	work->key = *tuple;
 	work->key.cluster = NAT_SCOPED_REPLIES;
-	return nat_track_single(false) || is_exported(cluster, tuple->protocol, bpf_ntohs(tuple->dport));
+	return nat_track_single(false) || host_port_is_open(cluster, tuple->protocol, bpf_ntohs(tuple->dport));
 }
 
 /* Admits the replies to a packet that the host sends to a cluster, if it opens a
@@ -52,7 +73,7 @@ __noinline int scope_track_host(struct __sk_buff *skb, __u32 cluster)
 	const struct nat_tuple *sent;
 	struct nat_work *work;
 
-	if (cluster == own_cluster || !peer_is_scoped(cluster))
+	if (!host_is_limited(cluster))
 		return true;
 	work = nat_scratch();
 	if (!work || !nat_read(skb) || work->packet.quoted)
@@ -63,7 +84,7 @@ __noinline int scope_track_host(struct __sk_buff *skb, __u32 cluster)
 	if (nat_track_single(true))
 		return true;
 	if (sent->protocol == IPPROTO_TCP ? !is_syn(&work->packet)
-					  : is_exported(cluster, sent->protocol, bpf_ntohs(sent->sport)))
+					  : host_port_is_open(cluster, sent->protocol, bpf_ntohs(sent->sport)))
 		return true;
 	return nat_open_single(work, 0);
 }

@@ -118,7 +118,7 @@ func (f *joinFlags) join(cmd *cobra.Command, e *cli.Env) error {
 }
 
 func (f *joinFlags) settings() (cfg agent.Config, err error) {
-	cfg.HostDNS.Enabled = true
+	cfg.HostDNS.Enabled, cfg.Cluster.CloseHostPorts = true, true
 	if f.config != "" {
 		text, err := os.ReadFile(f.config)
 		if err == nil {
