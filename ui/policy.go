@@ -268,6 +268,8 @@ func policyRowOf(p api.Policy) policyRow {
 		row.State, row.Tone = "not enforced", warn
 	case p.Refused != "":
 		row.State, row.Tone = "not fully enforced", bad
+	case p.Pending:
+		row.State, row.Tone = "pending", warn
 	case p.Audit:
 		row.State, row.Tone = "audit", warn
 	case p.BetweenClusters:

@@ -50,6 +50,8 @@ type Policy struct {
 	// BetweenClusters is set in chained mode for a policy that Causeway enforces
 	// between clusters, and otherwise leaves to the primary CNI plugin.
 	BetweenClusters bool `json:"betweenClusters,omitempty"`
+	// Pending is set until all nodes have reported that they enforce this version.
+	Pending bool `json:"pending,omitempty"`
 	// Refused names the fields that are not honoured.
 	Refused string `json:"refused,omitempty"`
 	// Warning explains why the policy may allow less than it appears to.

@@ -233,8 +233,10 @@ func (e *enforcer) readCatalog(v view, synced bool) bool {
 		k.UseLabels(keys)
 	}
 	e.catalog.resolve(e.cfg.view(), synced)
+	before := e.state
 	e.state.entries, e.state.remote = maps.Clone(e.catalog.entries), e.catalog.remote
 	e.state.policies, e.state.digest = e.catalog.active(v)
+	e.state.rollout = rolloutAfter(&before, &e.state)
 	return true
 }
 

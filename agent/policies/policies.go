@@ -109,6 +109,7 @@ type snapshot struct {
 	digest   policy.ID
 	mode     policy.Mode
 	history  history
+	rollout  rollout
 	primary  primaryCNI
 	auth     authRules
 	remote   remoteState
@@ -228,7 +229,13 @@ func (p *Policies) current(ctx context.Context) (*snapshot, error) {
 	case <-done:
 		return p.applied.Load(), nil
 	case <-ctx.Done():
-		return nil, api.Unavailable(
-			"the agent has not read the network policies yet; see clustermesh status for the cause")
+		if p.applied.Load().entries != nil {
+			return nil, api.Unavailable("the agent is still applying a change to the network policies")
+		}
+		source := "its cluster's etcd"
+		if p.cfg.Kubernetes != nil {
+			source = "the Kubernetes API server"
+		}
+		return nil, api.Unavailable("the agent has not read the network policies yet; check that it reaches %s", source)
 	}
 }

@@ -32,6 +32,8 @@ type nodeReport struct {
 	Keys *inspection.Status `json:"keys,omitempty"`
 	// Mode is the mode's name. Releases without it have the default.
 	Mode string `json:"mode,omitempty"`
+	// Unenforced is set if the kernel lacks the policies of a pod or of the node.
+	Unenforced bool `json:"unenforced,omitempty"`
 }
 
 // minReportInterval is the minimum time between two reports of a node.
@@ -44,7 +46,10 @@ const addressCheckInterval = 2 * time.Second
 func (p *Policies) publishReports(ctx context.Context) {
 	for last := ""; ctx.Err() == nil; {
 		now, keys := p.applied.Load(), p.cfg.Keys.Changed()
-		report := nodeReport{now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status()), now.mode.String()}
+		report := nodeReport{
+			now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status()), now.mode.String(),
+			len(now.unenforced) > 0,
+		}
 		value, _ := json.Marshal(report) // cannot fail
 		if now.entries != nil && string(value) != last {
 			if err := p.cfg.Store.Put(ctx, reportsPrefix+p.cfg.Node.Name, value, kv.Leased); err != nil {
@@ -76,6 +81,7 @@ func (p *Policies) status(ctx context.Context) (api.PolicyStatus, error) {
 	}
 	s, err := p.statusOf(ctx, now)
 	if behind {
+		markAllPending(s.Policies)
 		s.Waiting = append(s.Waiting, "the latest change has not arrived yet")
 	}
 	p.addShares(ctx, now, s.Policies)
@@ -131,14 +137,20 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 				s.Problems = append(s.Problems, "node "+n.Name+": "+problem)
 			}
 			addKeyStatus(&s, n.Name, r.Keys)
+			if r.Unenforced {
+				markAllPending(s.Policies)
+			}
 		case ok:
+			now.rollout.markPending(s.Policies, r.Digest)
 			markKeysPending(s.Policies, n.Name)
 			what := "different policies"
 			if mode := cmp.Or(r.Mode, string(policy.EnforceDefault)); mode != now.mode.String() {
 				what = "the policy mode " + mode
+				markAllPending(s.Policies)
 			}
 			s.Waiting = append(s.Waiting, "node "+n.Name+" has "+what)
 		default:
+			markAllPending(s.Policies)
 			s.Waiting = append(s.Waiting,
 				"node "+n.Name+" has no policies: its agent is starting, or runs 0.1.0")
 		}

@@ -70,7 +70,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 
 		of[api.PolicyStatus](): {"Cluster Mode Policies Waiting Problems", "Accepted Nodes"},
 		of[api.Policy](): {
-			"Ref Audit Ignored Offered BetweenClusters Refused", "Version Warning Shared NeedsKeys KeyProblem AwaitsKey",
+			"Ref Audit Ignored Offered BetweenClusters Pending Refused", "Version Warning Shared NeedsKeys KeyProblem AwaitsKey",
 		},
 		of[policy.Mode]():      {"Enforcement Audit Nodes BetweenClusters", "Source Problem"},
 		of[policy.Ref]():       {"Cluster Kind Namespace Name", ""},

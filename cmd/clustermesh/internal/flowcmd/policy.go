@@ -1,8 +1,12 @@
 package flowcmd
 
 import (
+	"context"
 	"fmt"
 	"path"
+	"slices"
+	"strings"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
@@ -36,11 +40,13 @@ func (f *policyFile) read(e *cli.Env) (api.PolicyFile, error) {
 
 func newPolicyApplyCommand(e *cli.Env) *cobra.Command {
 	var file policyFile
+	var change policyChange
 	cmd := &cobra.Command{
 		Use:   "apply -f FILE",
 		Short: "Apply policies in a cluster without Kubernetes",
 		Long: `Apply policies in a cluster without Kubernetes. If any policy is rejected, none is
-applied.
+applied. The command then waits until the cluster's nodes enforce them, and warns if they do
+not in time. For an exit code, use "clustermesh policy status".
 
 Supported kinds: NetworkPolicy, ClusterNetworkPolicy, CiliumNetworkPolicy,
 CiliumClusterwideNetworkPolicy, CiliumCIDRGroup, Namespace (for its labels), and
@@ -53,15 +59,17 @@ Secret and ReferenceGrant (for TLS inspection).`,
 				return err
 			}
 			results, err := c.ApplyPolicies(cmd.Context(), manifests)
-			return printPolicyResults(e, results, err)
+			return change.finish(cmd.Context(), e, c, results, err)
 		}),
 	}
 	file.flags(cmd)
+	change.flags(cmd)
 	return cmd
 }
 
 func newPolicyDeleteCommand(e *cli.Env) *cobra.Command {
 	var file policyFile
+	var change policyChange
 	cmd := &cobra.Command{
 		Use:     "delete (-f FILE | [KIND/][NAMESPACE/]NAME)",
 		Short:   "Delete policies in a cluster without Kubernetes",
@@ -74,25 +82,53 @@ func newPolicyDeleteCommand(e *cli.Env) *cobra.Command {
 			if file.name == "" {
 				kind, name := path.Split(args[0])
 				results, err := c.DeletePolicy(cmd.Context(), path.Join(kind, file.namespace, name))
-				return printPolicyResults(e, results, err)
+				return change.finish(cmd.Context(), e, c, results, err)
 			}
 			manifests, err := file.read(e)
 			if err != nil {
 				return err
 			}
 			results, err := c.DeletePolicies(cmd.Context(), manifests)
-			return printPolicyResults(e, results, err)
+			return change.finish(cmd.Context(), e, c, results, err)
 		}),
 	}
 	file.flags(cmd)
+	change.flags(cmd)
 	return cmd
 }
 
-func printPolicyResults(e *cli.Env, results []api.PolicyResult, err error) error {
+// policyChange holds the value of --timeout.
+type policyChange struct{ timeout time.Duration }
+
+func (p *policyChange) flags(cmd *cobra.Command) {
+	cmd.Flags().DurationVar(&p.timeout, "timeout", time.Minute, "how long to wait for enforcement; 0 does not wait")
+}
+
+// finish prints the results of a change, and waits for the nodes: their first policy
+// takes seconds, because it loads the BPF programs. A delay is no error, since the
+// change is stored.
+func (p *policyChange) finish(ctx context.Context, e *cli.Env, c *api.Client, results []api.PolicyResult, err error) error {
 	for _, r := range results {
 		fmt.Fprintln(e.Out, render.Printable(r.Ref.String()), r.Action)
 	}
-	return err
+	if err != nil || p.timeout <= 0 {
+		return err
+	}
+	s, err := awaitPolicies(ctx, c, time.Now().Add(p.timeout), appliedLocally)
+	why := s.Waiting
+	switch {
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case err != nil:
+		why = []string{err.Error()}
+	case slices.ContainsFunc(s.Policies, func(p api.Policy) bool { return p.Pending }):
+		why = append(why, s.Problems...)
+	case len(why) == 0:
+		return nil
+	}
+	fmt.Fprintf(e.Err, "warning: the change may not be enforced yet: %s; run clustermesh policy status --wait\n",
+		render.Printable(strings.Join(why, "; ")))
+	return nil
 }
 
 func newPolicyAcceptCommand(e *cli.Env) *cobra.Command {

@@ -20,13 +20,14 @@ func newPolicyStatusCommand(e *cli.Env) *cobra.Command {
 		Short: "List policies and their enforcement status",
 		Long: `List the cluster's policies and whether every node enforces them, including nodes in
 clusters that they are shared with. The policy mode is shown unless it is the default.
+A policy is "pending" until every node has reported that it enforces it.
 
 Exit codes:
   0  all live nodes have all policies, and the same mode
   1  some nodes do not, or a policy is invalid or lacks a key`,
 		Example: "  clustermesh policy status --context east\n  clustermesh policy status --wait --all-contexts",
 		Get: func(c *api.Client, ctx context.Context) (api.PolicyStatus, error) {
-			return awaitPolicies(ctx, c, time.Now().Add(wait))
+			return awaitPolicies(ctx, c, time.Now().Add(wait), allApplied)
 		},
 		Print: printPolicyStatus,
 		Verdict: func(s api.PolicyStatus) error {
@@ -49,10 +50,28 @@ Exit codes:
 	return cmd
 }
 
-func awaitPolicies(ctx context.Context, c *api.Client, until time.Time) (api.PolicyStatus, error) {
+func allApplied(s api.PolicyStatus) bool { return len(s.Waiting) == 0 }
+
+// appliedLocally is allApplied without the peers that get shared policies, each of
+// which adds a line to Waiting.
+func appliedLocally(s api.PolicyStatus) bool {
+	waiting := len(s.Waiting)
+	for _, p := range s.Policies {
+		for _, share := range p.Shared {
+			if share.State == api.SharePending {
+				waiting--
+			}
+		}
+	}
+	return waiting <= 0
+}
+
+func awaitPolicies(
+	ctx context.Context, c *api.Client, until time.Time, done func(api.PolicyStatus) bool,
+) (api.PolicyStatus, error) {
 	for pause := 5 * time.Millisecond; ; pause = min(2*pause, time.Second) {
 		s, err := c.PolicyStatus(ctx)
-		if err == nil && len(s.Waiting) == 0 || time.Now().After(until) {
+		if err == nil && done(s) || time.Now().After(until) {
 			return s, err
 		}
 		select {
@@ -108,6 +127,8 @@ func policyState(p api.Policy) string {
 		return "partly rejected"
 	case p.KeyProblem != "":
 		return "key unavailable"
+	case p.Pending:
+		return "pending"
 	case p.Audit:
 		return "audited"
 	case p.BetweenClusters:
