@@ -4,10 +4,12 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"net/netip"
 	"time"
 
 	"causeway/agent/internal/fanout"
+	"causeway/agent/server"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/flow"
@@ -37,11 +39,12 @@ func (f FlowsConfig) check() error {
 // flowsPart buffers this node's flow records, and queries those of other nodes.
 type flowsPart struct {
 	noClose
-	cfg     *Config
-	tables  *table.Tables
-	store   *storePart
-	node    *nodePart
-	peering *peeringPart `start:"later"`
+	cfg      *Config
+	tables   *table.Tables
+	localAPI *localAPIPart
+	store    *storePart
+	node     *nodePart
+	peering  *peeringPart `start:"later"`
 
 	// buffer is nil if flows are off.
 	buffer *flow.Store
@@ -62,13 +65,18 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 	} else {
 		p.observer, p.mesh = flow.Off(name), p.newFanout(nil)
 	}
-	r.api.Observer = p.observer
+	r.api.Observer, r.api.NodeRelay = p.observer, p.mesh
 	return nil
 }
 
 // newFanout returns the observer of all scopes. store is nil if flows are off.
 func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
+	var readOnly func() http.Handler
+	if !p.cfg.Kubernetes.Enabled() {
+		readOnly = func() http.Handler { return server.ReaderAPI(p.localAPI.server()) }
+	}
 	return fanout.New(fanout.Config{
+		API:  readOnly,
 		Self: p.node.info.NodeName(), Store: store, ShareRequests: p.cfg.Flows.ShareRequests,
 		Cluster: p.node.claims.Self,
 		Nodes:   p.nodes,

@@ -126,7 +126,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		}),
 		&boundariesPart{cfg: cfg, tables: tables, store: &store, node: &node, services: &services},
 		&clusterDrainPart{cfg: cfg, log: log, tables: tables, store: &store, services: &services, peers: &peers},
-		set(&flows, flowsPart{cfg: cfg, tables: tables, store: &store, node: &node, peering: &peering}),
+		set(&flows, flowsPart{cfg: cfg, tables: tables, localAPI: &localAPI, store: &store, node: &node, peering: &peering}),
 		set(&flowSinks, flowSinksPart{cfg: cfg, log: log, flows: &flows}),
 		set(&gatewayRows, gatewayRowsPart{
 			cfg: cfg, log: log, tables: tables, store: &store, node: &node, lastKnown: &lastKnown,

@@ -42,6 +42,7 @@ const (
 // first.
 type Client struct {
 	socket string
+	prefix string // of every path
 	http   *http.Client
 	// slowHTTP is like http without responseHeaderTimeout, for requests that wait for
 	// other clusters. Only the caller's context limits them.
@@ -320,7 +321,7 @@ func (c *Client) open(ctx context.Context, method, path, contentType string, bod
 func (c *Client) openWith(
 	ctx context.Context, client *http.Client, method, path, contentType string, body []byte,
 ) (*http.Response, error) {
-	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+path, bytes.NewReader(body))
+	req, err := http.NewRequestWithContext(ctx, method, "http://agent"+c.prefix+path, bytes.NewReader(body))
 	if err != nil {
 		return nil, fmt.Errorf("request to the agent at %s: %w", c.socket, err)
 	}

@@ -57,6 +57,9 @@ func (s *Server) ServeFromAfar(ctx context.Context, listener net.Listener, mayCh
 	return serve(ctx, listener, authorize(s.handler(), mayChange))
 }
 
+// ReaderAPI returns the routes of readers, for callers that are authenticated.
+func ReaderAPI(s *Server) http.Handler { return authorize(s.handler(), false) }
+
 // authorize passes on the requests that a remote user may make.
 func authorize(next http.Handler, mayChange bool) http.Handler {
 	if !mayChange {

@@ -83,6 +83,9 @@ func (s *Server) handler() http.Handler {
 	if s.ClusterDrain != nil {
 		s.ClusterDrain.Handle(mux)
 	}
+	if s.NodeRelay != nil {
+		s.NodeRelay.Handle(mux)
+	}
 	if s.HostServices != nil {
 		s.HostServices.Handle(mux)
 	}

@@ -28,6 +28,9 @@ func (m *Mesh) Answer(ctx context.Context, peer string, encoded []byte, send fun
 		return err
 	}
 	defer done()
+	if req.Operation == callAPI {
+		return m.serveAPI(ctx, req, send)
+	}
 	yield := func(msg message) error {
 		item, err := json.Marshal(msg)
 		if (err != nil || len(item) > peering.MaxFlowItem) && msg.Record != nil {
@@ -51,7 +54,7 @@ func (m *Mesh) readRequest(peer string, encoded []byte) (req request, err error)
 	if err := decoder.Decode(&req); err != nil {
 		return req, fmt.Errorf("rejected the request, possibly because its release is older: %w", err)
 	}
-	if !slices.Contains([]operation{observe, graph, states}, req.Operation) {
+	if !slices.Contains([]operation{observe, graph, states, callAPI}, req.Operation) {
 		return req, fmt.Errorf("does not support the operation %.40q; upgrade it", req.Operation)
 	}
 	if err := checkAliases(req.Aliases); err != nil {

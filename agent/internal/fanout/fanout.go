@@ -4,13 +4,15 @@
 // An agent queries each node of its own cluster directly. For a peer it queries
 // one agent, which queries that cluster's nodes on the reader's behalf. Each of
 // those applies the peer's view (view.go) before the query, and the reader
-// validates what arrives (validate.go).
+// validates what arrives (validate.go). Without Kubernetes, the same connections
+// carry the CLI's queries to other nodes (relay.go).
 package fanout
 
 import (
 	"context"
 	"errors"
 	"hash/maphash"
+	"net/http"
 	"net/netip"
 	"slices"
 	"time"
@@ -40,6 +42,9 @@ type Config struct {
 	IsLocalNamespace func(namespace string) bool
 	// RTT, if not nil, returns the RTT to a peer, or 0 if it is unknown.
 	RTT func(peer string) time.Duration
+	// API returns the routes that the cluster's other agents may call. It is nil on
+	// Kubernetes, where RBAC decides that.
+	API func() http.Handler
 }
 
 // Node is a node whose agent may be queried.

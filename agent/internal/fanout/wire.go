@@ -18,6 +18,8 @@ const (
 	observe operation = "observe"
 	graph   operation = "graph"
 	states  operation = "nodes"
+	// callAPI calls the local API instead.
+	callAPI operation = "api"
 )
 
 // request is a query from one agent to another. The query's scope is ignored.
@@ -36,6 +38,7 @@ type request struct {
 	Scoped bool `json:"scoped,omitempty"`
 	// ForIDs is the IDAlias of that peer.
 	ForIDs identity.IDAlias `json:"forIDs,omitzero"`
+	Call   *apiCall         `json:"call,omitempty"`
 }
 
 // reader identifies a peer. The zero value is this cluster.

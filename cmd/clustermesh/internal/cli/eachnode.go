@@ -71,13 +71,27 @@ func (e *Env) ClientAt(cmd *cobra.Command, cluster, node string) (*api.Client, e
 	}
 	dir, _ := cmd.Flags().GetString("dir")
 	if !slices.Contains(e.Testbed.Nodes(dir), cluster+"/"+node) {
-		return nil, fmt.Errorf("unreachable from here: run the same command on that node")
+		return e.relayedClient(cmd, node)
 	}
 	socket, err := e.Testbed.SocketOf(dir, cluster+"/"+node)
 	if err != nil {
 		return nil, err
 	}
 	return e.Connect(socket), nil
+}
+
+// relayedClient reaches a node through this host's agent.
+func (e *Env) relayedClient(cmd *cobra.Command, node string) (*api.Client, error) {
+	local, err := e.Client(cmd)
+	if err != nil {
+		return nil, err
+	}
+	c := local.AtNode(node)
+	if _, err := c.Endpoints(cmd.Context()); err != nil {
+		c.Close()
+		return nil, fmt.Errorf("unreachable from here (%w): run the same command on that node", err)
+	}
+	return c, nil
 }
 
 // ReportFailures warns about the nodes that are missing from the output.

@@ -1,0 +1,15 @@
+package api
+
+import "net/url"
+
+// PathRelay, followed by /NODE and another route, reads that route from another
+// agent of a cluster without Kubernetes.
+const PathRelay = "/v1/relay"
+
+// AtNode returns a read-only client for another node of a cluster without
+// Kubernetes. c's agent relays its requests.
+func (c *Client) AtNode(node string) *Client {
+	at := *c
+	at.prefix = PathRelay + "/" + url.PathEscape(node)
+	return &at
+}
