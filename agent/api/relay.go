@@ -2,14 +2,14 @@ package api
 
 import "net/url"
 
-// PathRelay, followed by /NODE and another route, reads that route from another
+// PathAtNode, followed by /NODE and another route, reads that route from another
 // agent of a cluster without Kubernetes.
-const PathRelay = "/v1/relay"
+const PathAtNode = "/v1/at"
 
 // AtNode returns a read-only client for another node of a cluster without
 // Kubernetes. c's agent relays its requests.
 func (c *Client) AtNode(node string) *Client {
 	at := *c
-	at.prefix = PathRelay + "/" + url.PathEscape(node)
+	at.prefix = PathAtNode + "/" + url.PathEscape(node)
 	return &at
 }

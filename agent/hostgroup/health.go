@@ -1,13 +1,16 @@
 package hostgroup
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
 	"causeway/agent/api"
+	"causeway/clustermesh/peering"
 	"causeway/internal/wait"
 )
 
@@ -54,14 +57,33 @@ func currentPeers(ctx context.Context) ([]api.Peer, error) {
 	return slices.DeleteFunc(peers, func(p api.Peer) bool { return p.State == "left" }), err
 }
 
-func works(p api.Peer) bool { return p.State == "connected" }
+// checkPeer returns nil once a probe of this host has crossed the tunnel in both
+// directions. A new agent lists a peer as connected before its first probe times out.
+func checkPeer(ctx context.Context, p api.Peer) error {
+	if p.State != "connected" {
+		return fmt.Errorf("%s: %s", p.Name, cmp.Or(strings.Join(p.Why, "; "), p.State))
+	}
+	c := api.NewClient(api.DefaultSocket)
+	defer c.Close()
+	var verdict string
+	for event, err := range c.Troubleshoot(ctx, api.TroubleshootRequest{Peer: p.Name}) {
+		if err != nil {
+			return err
+		}
+		if k := event.Check; k != nil && k.To == p.Name && k.Name == peering.CheckPods && k.Outcome == string(peering.OK) {
+			return nil
+		}
+		verdict = event.Verdict
+	}
+	return fmt.Errorf("%s: %s", p.Name, cmp.Or(verdict, "no probe has crossed the tunnel"))
+}
 
 // isConnected gives an existing connection time to come up.
 func isConnected(ctx context.Context, cluster string) (connected bool) {
 	poll(ctx, settleTimeout, func(ctx context.Context) bool {
 		peers, err := currentPeers(ctx)
 		i := slices.IndexFunc(peers, func(p api.Peer) bool { return p.Name == cluster })
-		connected = i >= 0 && works(peers[i])
+		connected = i >= 0 && checkPeer(ctx, peers[i]) == nil
 		return connected || err == nil && i < 0
 	})
 	return connected
@@ -71,16 +93,22 @@ func isConnected(ctx context.Context, cluster string) (connected bool) {
 // may be those of another host or cluster, so it only returns them.
 func awaitPeers(ctx context.Context) (problems []string, err error) {
 	awaitHealthy(ctx) // Until it has read etcd, the agent knows no peers.
-	why := []string{"the agent does not respond"}
+	why := errors.New("the agent does not respond")
 	if !poll(ctx, peerTimeout, func(ctx context.Context) bool {
 		peers, err := currentPeers(ctx)
-		if len(peers) > 0 {
-			why = peers[0].Why
+		for _, p := range peers {
+			failed := checkPeer(ctx, p)
+			if failed == nil {
+				return true
+			}
+			if ctx.Err() == nil {
+				why = failed
+			}
 		}
-		return err == nil && (len(peers) == 0 || slices.ContainsFunc(peers, works))
+		return err == nil && len(peers) == 0
 	}) {
-		return nil, fmt.Errorf("this host reaches none of the group's peers: %s; check the ports between it, "+
-			"the group's other hosts and the peers, and join with a new token", strings.Join(why, "; "))
+		return nil, fmt.Errorf("this host reaches none of the group's peers: %w; check the ports between it, "+
+			"the group's other hosts and the peers, and join with a new token", why)
 	}
 	return awaitHealthy(ctx), nil
 }

@@ -60,6 +60,7 @@ func Leave(ctx context.Context, o LeaveOptions) error {
 	if err := remove(ctx, r, services, o.Print); err != nil {
 		return fmt.Errorf("%w; fix that, and run clustermesh leave again", err)
 	}
+	_ = os.Remove(logFile) // It exists only without systemd. A failed join keeps it.
 	o.Print("%s has left the group %s", r.Node, r.Group)
 	return nil
 }

@@ -35,6 +35,7 @@ const (
 	PKIDir   = configDir + "/pki"
 	stateDir = "/var/lib/causeway"
 	runDir   = "/run/causeway"
+	joinLock = runDir + "/join.lock"
 
 	credentials = nodecreds.Files(stateDir + "/credentials")
 )
@@ -177,7 +178,7 @@ func open() (r *record, unlock func() error, err error) {
 	if os.Geteuid() != 0 {
 		return nil, nil, errors.New("this command changes the host's network and services: run it as root")
 	}
-	lock, err := lockFile(runDir + "/join.lock")
+	lock, err := lockFile(joinLock)
 	if errors.Is(err, unix.EAGAIN) {
 		err = errors.New("another clustermesh join or leave is running on this host")
 	}
@@ -187,7 +188,17 @@ func open() (r *record, unlock func() error, err error) {
 	if r, err = loadRecord(); err != nil {
 		lock.Close()
 	}
-	return r, lock.Close, err
+	return r, func() error { removeLocks(); return lock.Close() }, err
+}
+
+// removeLocks cleans up runDir, unless this host is in a group.
+func removeLocks() {
+	if _, err := os.Stat(recordFile); !errors.Is(err, fs.ErrNotExist) {
+		return
+	}
+	for _, path := range []string{lockOf(agentService), lockOf(kvstoreService), joinLock, runDir} {
+		_ = os.Remove(path) // The directory may have a test-bed or another agent's socket.
+	}
 }
 
 // lockFile takes a POSIX lock, whose holder other processes can look up.

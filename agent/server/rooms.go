@@ -67,7 +67,7 @@ type Rooms struct {
 	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It
 	// may be nil.
 	ClusterDrain interface{ Handle(*http.ServeMux) }
-	// NodeRelay serves api.PathRelay. It may be nil.
+	// NodeRelay serves api.PathAtNode. It may be nil.
 	NodeRelay interface{ Handle(*http.ServeMux) }
 	// HostServices serves "clustermesh service expose". It may be nil.
 	HostServices interface {

@@ -84,7 +84,7 @@ func (c *Config) setDefaultsAndValidate() error {
 		}
 	}
 	for _, capability := range slices.Sorted(maps.Keys(c.Capabilities)) {
-		if c.Capabilities[capability] {
+		if c.Capabilities[capability] && (capability != portMappings || c.Namespace == "") {
 			return badConfig("capability %q: %s supports no capabilities", capability, Name)
 		}
 	}

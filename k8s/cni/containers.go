@@ -22,6 +22,10 @@ const (
 	argLabels    = argPrefix + "LABELS"
 )
 
+// portMappings is the capability for published ports. A network of containers declares
+// it to reject them, because runtimes otherwise ignore them silently.
+const portMappings = "portMappings"
+
 // conventionalArgs is the configuration's "args", as in CNI's CONVENTIONS.md.
 type conventionalArgs struct {
 	CNI struct {
@@ -68,12 +72,18 @@ func (c *call) container() (req api.EndpointRequest, _ error) {
 	if err != nil {
 		return req, types.NewError(types.ErrInvalidEnvironmentVariables, "CNI_ARGS: "+err.Error(), "")
 	}
-	var conf struct{ Args conventionalArgs }
+	var conf struct {
+		Args          conventionalArgs
+		RuntimeConfig struct{ PortMappings []json.RawMessage }
+	}
 	if err := json.Unmarshal(c.StdinData, &conf); err != nil {
 		return req, badConfig("args: %v", err)
 	}
 	if len(conf.Args.CNI.IPs) > 0 || args["IP"] != "" || args["MAC"] != "" {
 		return req, badConfig("%s does not support a static IP or MAC: use a Service for a stable address", Name)
+	}
+	if len(conf.RuntimeConfig.PortMappings) > 0 {
+		return req, badConfig("%s does not publish ports on the host: remove -p, and select the container with a Service", Name)
 	}
 	own, err := ParseLabels(args[argLabels])
 	if err != nil {

@@ -60,7 +60,10 @@ func (n Network) Install(program, confDir, binDir string) (file string, err erro
 	data, err := json.MarshalIndent(map[string]any{
 		// Podman 3 supports no later version. Runtimes that know 1.1.0 read the list.
 		"cniVersion": "0.4.0", "cniVersions": []string{"0.4.0", "1.0.0", "1.1.0"}, "name": n.Name,
-		"plugins": []any{map[string]any{"type": Name, "socket": n.Socket, "namespace": n.Namespace, "args": args}},
+		"plugins": []any{map[string]any{
+			"type": Name, "socket": n.Socket, "namespace": n.Namespace, "args": args,
+			"capabilities": map[string]bool{portMappings: true},
+		}},
 	}, "", "  ")
 	if err := errors.Join(err, os.MkdirAll(confDir, 0o755), os.MkdirAll(binDir, 0o755)); err != nil {
 		return "", err

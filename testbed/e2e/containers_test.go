@@ -58,6 +58,9 @@ func TestContainersOnAHost(t *testing.T) {
 		}
 		b.now(fetch+"http://www.example.com", "the outside")
 	})
+	b.step("published port", func(b namesBed) {
+		b.rejects(namesVM, "", "podman run --rm -p 8081:8080 --network web --rootfs /srv/web true", "does not publish ports")
+	})
 	b.step("policy", func(b namesBed) {
 		b.feed(namesVM, `apiVersion: cilium.io/v2
 kind: CiliumNetworkPolicy

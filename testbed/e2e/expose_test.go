@@ -1,6 +1,7 @@
 package e2e
 
 import (
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
@@ -37,6 +38,31 @@ func TestExposeHostPort(t *testing.T) {
 	m.awaitBackend(addr(ip), false)
 	m.wantWithout("the host", m.sh(firstHost, "ip link; nft list ruleset; clustermesh endpoint list"), "cwx", "forwarders", "shop")
 	m.sh(firstHost, "clustermesh service delete default/shop || echo already deleted", "already deleted")
+}
+
+// checkExposedPort is the support matrix's check.
+func checkExposedPort(m *matrixBed) {
+	host, server := exposeBed{&mesh{T: m.T, bed: m.bed}}, &matrixPod{name: "host"}
+	host.serveOn(firstHost, ":9080", server.name)
+	host.serveOn(firstHost, ":9081", "private")
+	expose := func(name, annotations string) netip.AddrPort {
+		at := m.service(name, "app: "+name, annotations)
+		host.sh(firstHost, "clustermesh service expose default/"+name+" --port 80:9080", "(ready)")
+		return at
+	}
+	defer host.sh(firstHost, "for s in exposed exposed-l7; do clustermesh service unexpose default/$s --grace 0; done")
+	for _, at := range []netip.AddrPort{expose("exposed", ""), expose("exposed-l7", "service.cilium.io/lb-l7: enabled")} {
+		m.await("the host responds to the peer", func() error { return m.reaches(m.client, at, server) })
+	}
+	ip, err := m.platform.clusterIP(m.Context(), "west", "exposed")
+	m.must(err)
+	m.await("the host responds to its cluster", func() error { return m.reaches(m.backends[2], netip.AddrPortFrom(ip, 80), server) })
+
+	endpoint := &matrixPod{cluster: "west", name: "exposed-node1", ip: m.client.ip} // for the family
+	m.must(m.reaches(m.client, m.address(m.client, endpoint, 9080), server))
+	if err := m.reaches(m.client, m.address(m.client, endpoint, 9081), server); !errors.Is(err, syscall.ECONNREFUSED) {
+		m.Errorf("a port that is not exposed: %v", err)
+	}
 }
 
 // nginx on two hosts and in pods backs one Service.

@@ -27,7 +27,7 @@ const (
 	callShop = "curl -sS -m 2 http://shop.default.svc.cluster.local/"
 	// hostState prints what a join may change. A link-local address may still be
 	// tentative.
-	hostState = `set +e; exec 2>&1; cat /etc/resolv.conf /etc/causeway/*.*; ls /sys/class/net /sys/fs/bpf
+	hostState = `set +e; exec 2>&1; cat /etc/resolv.conf /etc/causeway/*.*; ls /sys/class/net /sys/fs/bpf /run/causeway
 		ip route show table all | grep -v 'fe80::\|ff00::'; ip rule; ip -6 rule; nft list ruleset
 		cd /proc/sys/net; grep . ipv4/ip_forward ipv6/conf/*/forwarding ipv6/conf/*/accept_ra
 		find /etc/systemd/system /etc/causeway /var/lib/causeway ! -type d 2>/dev/null | sort

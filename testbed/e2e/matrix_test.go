@@ -75,6 +75,7 @@ var matrixChecks = map[string]matrixCheck{
 	"flows":          {run: (*matrixBed).checkFlows},
 	"global-dns":     {run: (*matrixBed).checkGlobalDNS},
 	"external":       {run: checkExternalBackend},
+	"expose":         {run: checkExposedPort},
 	"boundary":       {run: (*matrixBed).checkBoundary},
 	"scope":          {run: (*matrixBed).checkScope},
 	"failover":       {run: (*matrixBed).checkFailover},

@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 	"net/url"
@@ -30,9 +31,9 @@ type apiCall struct {
 
 var errNotRelayed = errors.New("this request is not relayed between nodes: run the same command on that node")
 
-// Handle registers [api.PathRelay].
+// Handle registers [api.PathAtNode].
 func (m *Mesh) Handle(mux *http.ServeMux) {
-	mux.HandleFunc(api.PathRelay+"/{node}/{path...}", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc(api.PathAtNode+"/{node}/{path...}", func(w http.ResponseWriter, r *http.Request) {
 		responded := false
 		err := m.relay(w, r, func(item []byte) error {
 			if responded {
@@ -82,7 +83,12 @@ func (m *Mesh) relay(w http.ResponseWriter, r *http.Request, receive func([]byte
 }
 
 // serveAPI responds only to this cluster's agents.
-func (m *Mesh) serveAPI(ctx context.Context, req request, send func([]byte) error) error {
+func (m *Mesh) serveAPI(ctx context.Context, req request, send func([]byte) error) (err error) {
+	defer func() { // Handlers rely on net/http doing this.
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the request failed: %v", p)
+		}
+	}()
 	if m.cfg.API == nil || req.Call == nil || req.For != (reader{}) {
 		return errNotRelayed
 	}

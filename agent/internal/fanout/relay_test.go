@@ -33,7 +33,7 @@ func TestAPIIsRelayedOnlyWithinTheCluster(t *testing.T) {
 		"node2": "node2/v1/x?a=b" + strings.Repeat("abc", peering.MaxFlowItem), "node3": "not relayed", "other": "no such node",
 	} {
 		w := httptest.NewRecorder()
-		mux.ServeHTTP(w, httptest.NewRequest("POST", api.PathRelay+"/"+node+"/v1/x?a=b", strings.NewReader("abc")))
+		mux.ServeHTTP(w, httptest.NewRequest("POST", api.PathAtNode+"/"+node+"/v1/x?a=b", strings.NewReader("abc")))
 		if !strings.Contains(w.Body.String(), want) || (w.Code == http.StatusConflict) != (node == "node2") {
 			t.Errorf("%s: status %d, %.100s", node, w.Code, w.Body)
 		}

@@ -70,6 +70,8 @@ var Checks = []Check{
 		"Each node of one cluster answers with the other's Gateway, and with its own while the other is drained"},
 	{"external", "[External backend](external-backends.md)",
 		"The peer reaches a machine in a manual EndpointSlice by TCP, UDP and at L7, and none of its other ports"},
+	{"expose", "[Exposed host port](host-services.md)",
+		"Both clusters reach a host's server, the peer also at L7, and no other port at its endpoint's IP"},
 	{"boundary", "[Boundary](fleets.md#boundaries)",
 		"Only the admitted cluster's backends respond, against the affinity, at L4 and at L7"},
 	{"scope", "[Scope](scopes.md)",
@@ -99,12 +101,13 @@ var Modes = []Mode{
 
 // onlyIn lists the modes of the checks that do not run in all. Most need Kubernetes
 // objects. Cilium has its own local redirects, and may serve node ports past
-// an access control.
+// an access control. Hosts have neither Kubernetes nor another CNI plugin.
 var onlyIn = map[string][]string{
 	"node-port":      {"cni-k8s", "chained", "aws", "cilium"},
 	"l7-external":    {"cni-k8s", "chained", "aws", "cilium"},
 	"access-control": {"cni", "cni-k8s", "chained", "aws", "azure", "overlap", "ipv6", "transit", "250ms"},
 	"external":       {"cni", "cni-k8s", "chained", "aws", "azure", "calico", "overlap", "ipv6", "transit", "250ms", "aged"},
+	"expose":         {"cni", "overlap", "ipv6", "transit", "250ms", "aged"},
 	"sidecar":        {"cni-k8s", "chained", "aws", "cilium"},
 	"local-redirect": {"cni-k8s", "chained", "aws"},
 }
