@@ -33,6 +33,38 @@ func TestFullConnectionTable(t *testing.T) {
 	}
 }
 
+// A peer's pods fill the policy table of a host, whose server sees them at one IP.
+func TestExposedPortOnFullTables(t *testing.T) {
+	testenv.Release(t, testenv.Hosts)
+	parallel(t)
+	b := newAgedBed(t, testbed.Options{Nodes: 1, MaxConnections: smallTables})
+	server := b.idleServer(partyAt("db", b.bed.Internals().NodeNS("east", "node1"), b.east.Nodes[0].Address))
+	b.command("east/node1", "clustermesh", "service", "expose", "default/db", "--port", fmt.Sprint(idlePort))
+	b.apply("east", ciliumAbout("db", "ingress: [{fromEntities: [all]}]"))
+	to := withPort(idlePort, exposeBed{b.mesh}.meshIP("east/node1"))
+	from := func(pod string) idleKind { return idleKind{pod, to, server, b.quietPod("west", "node1", pod).packets} }
+	neighbor, hog := from("neighbor"), from("hog")
+	kept := b.openIdle(neighbor, hog)
+	b.age(b.ager(agedNode), testbed.AgeOptions{})
+
+	leaked := b.openUntilRejected(hog, smallTables)
+	kept = append(kept, b.openIdle(neighbor)...)
+	for i, more := 0, leaked; len(more) > 0; i++ {
+		more = b.openUntilRejected(from(fmt.Sprint("filler", i)), smallTables)
+		if leaked = append(leaked, more...); len(leaked) > smallTables {
+			b.Fatalf("the table for %d connections took %d", smallTables, len(leaked))
+		}
+	}
+	b.waitPrinted("east/node1", "policy-connections", "status")
+	b.wantAlive("in the full table", append(leaked, kept...))
+	b.wantWithout("the server", b.command("east/node1", "clustermesh", "service", "exposed"), "not-ready")
+	for _, c := range leaked {
+		c.first.Close()
+		c.second.Close()
+	}
+	b.wantAlive("after the recovery", append(kept, b.openIdle(hog)...))
+}
+
 func (b agedBed) fillTable(resource string, kind idleKind) {
 	from := func(pod string) idleKind {
 		k := kind
