@@ -105,6 +105,9 @@ type Options struct {
 	// Bare omits Causeway's CNI plugin, etcd and agents, so that they can be
 	// installed later. It requires Kubernetes.
 	Bare bool
+	// CiliumMesh connects the clusters with Cilium's ClusterMesh. Each must have
+	// [NetworkCilium] or [NetworkCiliumKPR].
+	CiliumMesh bool
 	// NodeDomain is appended to the names of the Node objects, which then have
 	// dots, as on EKS. It requires Bare.
 	NodeDomain string

@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"causeway/k8s/install"
+	"causeway/testbed/internal/plan"
 )
 
 const (
@@ -56,9 +57,18 @@ func ciliumNetwork(replaceKubeProxy bool) podNetwork {
 		},
 	}
 	if !replaceKubeProxy {
-		network.podCIDRs = func(*ClusterState) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix("10.0.0.0/8")} }
+		network.podCIDRs = func(c *ClusterState) []netip.Prefix { return []netip.Prefix{ciliumPool(c)} }
 	}
 	return network
+}
+
+// ciliumPool returns the CIDR for cluster-pool IPAM. In a ClusterMesh, each
+// cluster needs its own.
+func ciliumPool(c *ClusterState) netip.Prefix {
+	if c.CiliumMesh {
+		return plan.ClusterPodCIDRs(c.ID)[0]
+	}
+	return netip.MustParsePrefix("10.0.0.0/8")
 }
 
 func buildCilium(ctx context.Context, tell func(string, ...any)) (string, error) {
@@ -97,7 +107,12 @@ func (pn *podNetworking) ciliumManifest(c *ClusterState, replaceKubeProxy bool) 
 	if replaceKubeProxy {
 		ipam = "kubernetes"
 	}
+	name, id := "default", 0
+	if c.CiliumMesh {
+		name, id = c.Name, int(c.ID)
+	}
 	return strings.NewReplacer(
+		"{{.Name}}", name, "{{.ID}}", strconv.Itoa(id), "{{.Pool}}", ciliumPool(c).String(),
 		"{{.Bin}}", pn.binDir(), "{{.Source}}", source, "{{.Clang}}", clang, "{{.IPAM}}", ipam, "{{.Replace}}",
 		strconv.FormatBool(replaceKubeProxy),
 		"{{.APIServer}}", c.KVStore.Address.String(), "{{.APIServerPort}}", fmt.Sprint(apiServerPort),

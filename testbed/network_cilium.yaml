@@ -16,17 +16,23 @@ data:
   ipam: "{{.IPAM}}"
   kube-proxy-replacement: "{{.Replace}}"
   enable-bpf-masquerade: "{{.Replace}}"
+  cluster-name: "{{.Name}}"
+  cluster-id: "{{.ID}}"
+  cluster-pool-ipv4-cidr: "{{.Pool}}"
   # The defaults of Cilium's Helm chart.
-  cluster-name: default
-  cluster-id: "0"
-  cluster-pool-ipv4-cidr: 10.0.0.0/8
   cluster-pool-ipv4-mask-size: "24"
+  clustermesh-cache-ttl: 0s
+  clustermesh-default-global-namespace: "true"
+  clustermesh-enable-endpoint-sync: "false"
+  clustermesh-enable-mcs-api: "false"
   cni-exclusive: "true"
   datapath-mode: veth
   enable-ipv4: "true"
   enable-ipv6: "false"
   identity-allocation-mode: crd
+  max-connected-clusters: "255"
   monitor-aggregation: medium
+  policy-default-local-cluster: "true"
   routing-mode: tunnel
   tunnel-protocol: vxlan
   write-cni-conf-when-ready: /host/etc/cni/net.d/05-cilium.conflist
@@ -83,6 +89,7 @@ spec:
         env:
         - {name: K8S_NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
         - {name: CILIUM_K8S_NAMESPACE, value: kube-system}
+        - {name: CILIUM_CLUSTERMESH_CONFIG, value: /var/lib/cilium/clustermesh/}
         - {name: KUBERNETES_SERVICE_HOST, value: "{{.APIServer}}"}
         - {name: KUBERNETES_SERVICE_PORT, value: "{{.APIServerPort}}"}
         readinessProbe:
@@ -98,6 +105,7 @@ spec:
         - {name: cgroup, mountPath: /sys/fs/cgroup}
         - {name: run, mountPath: /var/run/cilium}
         - {name: cni, mountPath: /host/etc/cni/net.d}
+        - {name: clustermesh-secrets, mountPath: /var/lib/cilium/clustermesh, readOnly: true}
       volumes:
       - {name: program, hostPath: {path: "{{.Bin}}/daemon", type: File}}
       - {name: source, hostPath: {path: "{{.Source}}/bpf", type: Directory}}
@@ -106,6 +114,14 @@ spec:
       - {name: cgroup, hostPath: {path: /sys/fs/cgroup, type: Directory}}
       - {name: run, hostPath: {path: /var/run/cilium, type: Directory}}
       - {name: cni, hostPath: {path: /etc/cni/net.d, type: Directory}}
+      - name: clustermesh-secrets
+        projected:
+          sources:
+          - secret: {name: cilium-clustermesh, optional: true}
+          - secret:
+              name: clustermesh-apiserver-local-cert
+              optional: true
+              items: [{key: ca.crt, path: local-etcd-client-ca.crt}, {key: tls.crt, path: local-etcd-client.crt}, {key: tls.key, path: local-etcd-client.key}]
 ---
 apiVersion: apps/v1
 kind: Deployment

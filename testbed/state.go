@@ -107,6 +107,8 @@ type ClusterState struct {
 	// Chained means that Causeway is chained after the CNI plugins of Network.
 	Chained bool    `json:"chained,omitempty"`
 	Network Network `json:"network,omitempty"`
+	// CiliumMesh saves [Options.CiliumMesh].
+	CiliumMesh bool `json:"ciliumMesh,omitempty"`
 	// VM is the address of a machine in the cluster's VPC subnet that is neither
 	// a node nor a pod, if the cluster has such a subnet.
 	VM netip.Addr `json:"vm,omitzero"`
@@ -205,7 +207,7 @@ func newState(l layout, o *Options) (*State, error) {
 	}
 	for i, name := range o.Clusters {
 		c := ClusterState{Name: name, ID: identity.ClusterID(i + 1), Encryption: o.encryptionOf(name), Network: o.NetworkFor(name)}
-		c.Chained = c.Network.Chained()
+		c.Chained, c.CiliumMesh = c.Network.Chained(), o.CiliumMesh
 		network := c.network()
 		if network.ipam != nil {
 			c.VM = plan.VPCMachine(c.ID)

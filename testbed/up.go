@@ -45,6 +45,9 @@ func Up(ctx context.Context, o Options) (*Bed, error) {
 		if o.Kubernetes {
 			o.Timeout += 90 * time.Second
 		}
+		if o.CiliumMesh {
+			o.Timeout *= 2
+		}
 	}
 	// Build first: it may take minutes, and does not need the bed.
 	if o.Kubernetes && o.KubernetesProgram == "" {
@@ -187,8 +190,19 @@ func (b builder) up(ctx context.Context, o *Options) error {
 		}
 		tell("%s%s ready", installed, count(len(s.Clusters), "controller")+verb(len(s.Clusters), " is", " are"))
 	}
+	if o.CiliumMesh {
+		if err := b.controlPlanes.enableCiliumMesh(ctx, s); err != nil {
+			return err
+		}
+	}
 	if err := b.startNodes(ctx, s, o, nodes, tell); err != nil {
 		return err
+	}
+	if o.CiliumMesh {
+		if err := eachNode(ctx, s, b.kubelets.waitCiliumMesh); err != nil {
+			return err
+		}
+		tell("Cilium's ClusterMesh connects the clusters")
 	}
 	return b.store.update(ctx, func(s *State) error {
 		s.Phase = PhaseUp

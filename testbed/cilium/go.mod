@@ -1,11 +1,12 @@
-// Cilium's agent, operator and CNI plugin, which the test-bed runs as a cluster's
-// network. Dependencies have the versions in testbed/hubblecli, so that both
-// modules use one build cache.
+// Cilium's agent, operator, CNI plugin and ClusterMesh API server, which the
+// test-bed runs as a cluster's network. Dependencies have the versions in
+// testbed/hubblecli, so that both modules use one build cache.
 module causeway/testbed/cilium
 
 go 1.26.0
 
 tool (
+	github.com/cilium/cilium/clustermesh-apiserver
 	github.com/cilium/cilium/daemon
 	github.com/cilium/cilium/operator
 	github.com/cilium/cilium/plugins/cilium-cni
