@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -130,7 +131,9 @@ func startWith(t *testing.T, e engines, cfg Config) *running {
 func stateFile(t *testing.T, list []state.Update) string {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "state")
-	line, err := json.Marshal(list)
+	// The end of the file implies Synced. An earlier one would let a test apply
+	// updates while the proxy still does.
+	line, err := json.Marshal(slices.DeleteFunc(list, func(u state.Update) bool { return u.Synced }))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +161,13 @@ func serveWith(
 	if change != nil {
 		change(&cfg)
 	}
-	return startWith(t, e, cfg), l.Addr().String()
+	r := startWith(t, e, cfg)
+	select {
+	case <-r.feed.synced:
+	case err := <-r.done:
+		t.Fatal(err)
+	}
+	return r, l.Addr().String()
 }
 
 func dial(t *testing.T, to string) *net.TCPConn {

@@ -1,9 +1,7 @@
 package translate
 
 import (
-	"context"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
@@ -51,12 +49,14 @@ func TestManyStreamsAndCancellations(t *testing.T) {
 			http.NewResponseController(w).Flush()
 			<-r.Context().Done()
 		}))
+	// A pool would hide a lost connection, and sometimes dials one that it does not use.
 	c := p.client(true)
-	var dials atomic.Int32
-	c.Transport.(*http.Transport).DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
-		dials.Add(1)
-		return new(net.Dialer).DialContext(ctx, network, address)
+	conn, err := c.Transport.(*http.Transport).NewClientConn(t.Context(), "http", p.address)
+	if err != nil {
+		t.Fatal(err)
 	}
+	defer conn.Close()
+	c.Transport = conn
 	for range 3 {
 		var open []*http.Response
 		for range 300 {
@@ -69,8 +69,5 @@ func TestManyStreamsAndCancellations(t *testing.T) {
 		for _, response := range open {
 			response.Body.Close()
 		}
-	}
-	if n := dials.Load(); n != 1 {
-		t.Errorf("the client needed %d connections", n)
 	}
 }
