@@ -61,6 +61,9 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 		Synced: synced, External: p.node.external, Log: p.log,
 		Tell:      p.gossip.publishNews,
 		Meanwhile: p.lead,
+		KnowsBackends: func() bool {
+			return wait.IsClosed(p.kubernetes.source.Synced()) && p.store.channels.IsUsable(p.cfg.Cluster.ID)
+		},
 		Incarnation: func(node string) uint64 {
 			return gossip.IncarnationOf(p.gossip.member, identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
 		},

@@ -2,6 +2,7 @@ package clustermesh
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -333,8 +334,13 @@ func (f *Follower) acceptVersion(key string, value []byte) error {
 	if !ok {
 		return fmt.Errorf("slice entry %s has no valid version", key)
 	}
-	f.versions.advance(key, version)
-	return nil
+	if !f.versions.advance(key, version) {
+		return nil
+	}
+	// After a restart without etcd, an acting exporter must know what to withdraw.
+	saved, err := json.Marshal(version)
+	f.save(key, saved)
+	return err
 }
 
 func (f *Follower) writeTxn() statedb.WriteTxn {

@@ -8,6 +8,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/wait"
 )
 
 // No exporter can be elected without etcd. If the elected one is gone too, the
@@ -31,6 +32,9 @@ func storeIsDown(store kv.Store) bool {
 // shouldAct reports whether this agent should publish in the leader's place.
 func (e *Exporter) shouldAct() bool {
 	if e.Incarnation == nil || !storeIsDown(e.Store) {
+		return false
+	}
+	if !wait.IsClosed(e.Synced) && (e.KnowsBackends == nil || !e.KnowsBackends()) {
 		return false
 	}
 	leader := e.election.leader

@@ -1,12 +1,14 @@
 package clustermesh
 
 import (
+	"log/slog"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/journal"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -91,5 +93,40 @@ func TestLeaderSupersedesAnActingExporter(t *testing.T) {
 		if stored := sliceIn(t, store, told.Key); stored.Incarnation <= told.Incarnation {
 			t.Errorf("peers would ignore term %d after %d", stored.Incarnation, told.Incarnation)
 		}
+	})
+}
+
+// An agent that restarts without etcd never reads the access controls, and only
+// its journal has the slice that was emptied meanwhile.
+func TestRestartedAgentActs(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		client, path := newEast(t).Client(), t.TempDir()
+		agent := func(run uint64) *kube {
+			dir, err := journal.OpenDir(path, journal.Run{Incarnation: run}, run-1, slog.New(slog.DiscardHandler))
+			if err != nil {
+				t.Fatal(err)
+			}
+			k := newKube(t, "node1", client)
+			k.journal = dir.Open("east", "")
+			k.exporter.Incarnation = func(string) uint64 { return 0 }
+			return k
+		}
+		k := agent(1)
+		k.apply(shop(true, true), shopPod(1, 5, "shop-a"), shopPod(1, 6, "shop-b"))
+		close(k.start().synced)
+		waitForActing()
+		client.Disconnect()
+		k.end()
+
+		var listed atomic.Bool
+		k = agent(2)
+		k.exporter.KnowsBackends = listed.Load
+		k.start()
+		waitForActing()
+		k.wantHeard("before Kubernetes is read")
+		k.apply(shop(true, true), shopPod(1, 7, "shop-a"))
+		listed.Store(true)
+		waitForActing()
+		k.wantHeard("after the restart", sliceOne+": 10.1.1.7@node1", sliceTwo+": gone")
 	})
 }

@@ -137,7 +137,7 @@ func (e *Exporter) Run(ctx context.Context) error {
 		case <-check.C:
 			if now := time.Now(); !storeIsDown(e.Store) {
 				mayActAt = now.Add(actingDelay)
-			} else if synced == nil && now.After(mayActAt) && e.shouldAct() {
+			} else if now.After(mayActAt) && e.shouldAct() {
 				e.setError(e.act(ctx))
 				mayActAt = time.Now().Add(actingDelay)
 			}

@@ -27,8 +27,12 @@ type ExporterConfig struct {
 	Store  kv.Store
 	Tables *table.Tables
 	// Synced is closed once the tables hold all the cluster's services, backends
-	// and access controls. Until then, nothing is published or deleted.
+	// and access controls. Until then, nothing is written to etcd.
 	Synced <-chan struct{}
+	// KnowsBackends, if not nil, reports whether the tables hold the cluster's
+	// services, backends and nodes. Unlike the access controls, those are available
+	// without etcd, and they are all that gossip needs.
+	KnowsBackends func() bool
 	// External, if not nil, offers the backends outside the pod network.
 	External ExternalBackends
 	// Tell sends slice updates by gossip while they cannot be written to etcd.

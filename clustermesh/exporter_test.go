@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/journal"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -25,6 +26,7 @@ import (
 
 // kube is the exporting part of an agent in the Kubernetes cluster "east".
 type kube struct {
+	journal  *journal.Journal
 	t        testing.TB
 	tables   *table.Tables
 	store    kvstore.Store
@@ -73,7 +75,7 @@ func (k *kube) start() *kube {
 	k.stop, k.done = stop, make(chan error, 2)
 	k.follower = NewFollower(FollowerConfig{
 		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: "east", Node: k.exporter.Node}, Store: k.store,
-		Tables: k.tables, Refusals: table.NewRefusals(),
+		Tables: k.tables, Refusals: table.NewRefusals(), Journal: k.journal,
 		Claims: NewClaims(eastInfo), Exported: k.exporter.Observe, Log: slog.New(slog.DiscardHandler),
 	})
 	go func() { k.done <- k.exporter.Run(ctx) }()

@@ -67,6 +67,7 @@ func (f *Follower) restore(now time.Time) {
 	w := f.newBatchWriter()
 	defer w.abort()
 	f.revision, f.restoring = max(revision, -revision), true
+	f.reportExported(kv.Batch{Events: events, Revision: max(f.revision, 1)})
 	for c := range changesOf(kv.Batch{Events: events, Listed: true}) {
 		txn := w.txnFor(c)
 		if key, ok := strings.CutPrefix(c.Key, pendingPrefix); ok {
