@@ -84,11 +84,14 @@ tasks:
       boot the kernel. Emulated, that tier takes about 45 minutes, so Linux 6.12 then only loads the
       BPF programs.
 
+      Of the end-to-end tests, only TestKernelWireGuard runs: the demo, key rotations and a node
+      failure, directly and over transit. It needs nftables, curl and haproxy.
+
       One kernel, package and test:
         go tool task test:kernels KERNELS=linux-image-amd64 PACKAGES=./tunnel RUN=TestPeers
     vars:
       KERNELS: '{{.KERNELS | default "linux-image-cloud-amd64 linux-image-6.12-cloud-amd64"}}'
-      PACKAGES: '{{.PACKAGES | default "./datapath ./tunnel ./tunnel/transit/relay ./companion"}}'
+      PACKAGES: '{{.PACKAGES | default "./datapath ./tunnel ./tunnel/transit/relay ./companion ./testbed/e2e"}}'
       RUN: '{{.RUN | default "."}}'
     env:
       WORK:
@@ -130,8 +133,15 @@ tasks:
               short=true
               case "$kvm $(basename "$kernel")" in "false linux-image-6.12"*) run=TestProgramsLoad ;; esac
             fi
+            more=
+            if [ "$package" = ./testbed/e2e ]; then
+              [ "$run" != . ] || run=TestKernelWireGuard
+              go build -o "$WORK/clustermesh" ./cmd/clustermesh
+              more="-slow-clock -memory 4096"
+              for program in "$WORK/clustermesh" ip nft curl haproxy; do more="$more -program $program"; done
+            fi
             go test -count 1 -p 1 -parallel 1 -vet=off -timeout 110m -v -short=$short -run "$run" \
-              -exec "$vm -kvm=$kvm -kernel $kernel" "$package" ||
+              -exec "$vm $more -kvm=$kvm -kernel $kernel" "$package" ||
               failed="$failed $(basename "$kernel"):$package"
           done
         done

@@ -123,24 +123,6 @@ func (w *WireGuard) removeSlot(s *slot) error {
 	return nil
 }
 
-// Received returns the total bytes received by a slot's device, which shows
-// whether it is still in use.
-func (w *WireGuard) Received(slot uint8) (uint64, error) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if slot >= identity.TunnelSlots || w.slots[slot] == nil {
-		return 0, fmt.Errorf("there is no WireGuard key in slot %d", slot)
-	}
-	link, err := w.links.LinkByName(w.slots[slot].link.name)
-	if err != nil {
-		return 0, fmt.Errorf("finding device %s: %w", w.slots[slot].link.name, err)
-	}
-	if link.Attrs().Statistics == nil {
-		return 0, fmt.Errorf("the kernel has no statistics for device %s", w.slots[slot].link.name)
-	}
-	return link.Attrs().Statistics.RxBytes, nil
-}
-
 // HasWireGuard reports whether a previous agent left WireGuard state.
 func HasWireGuard(cfg WireGuardConfig) bool {
 	_, err := os.Stat(filepath.Join(cfg.StateDir, slotsName))

@@ -34,6 +34,7 @@ type slot struct {
 	link    slotLink
 	routing slotRouting
 	control control
+	tap     tap // open at the end of a key rotation
 
 	newKey    bool  // the key is new, so no peer has a session with it
 	ready     bool  // fully configured, as far as is known
@@ -77,6 +78,7 @@ func (w *WireGuard) bareSlot(number uint8) *slot {
 }
 
 func (s *slot) disconnect() {
+	s.tap.close()
 	if s.control != nil {
 		s.control.Close()
 		s.control = nil

@@ -38,6 +38,12 @@ func TestRotationLosesNothing(t *testing.T) {
 			if err := a.wg.End(t.Context(), old); err == nil {
 				t.Error("the preferred key was ended")
 			}
+			before, err := a.wg.Received(key.Slot)
+			must(t, err)
+			s.next(50)
+			if after, err := a.wg.Received(key.Slot); err != nil || after == before {
+				t.Errorf("the key in use looks idle at %d bytes: %v", after, err)
+			}
 			must(t, a.wg.Prefer(key.Slot))
 			a.awaitQuiet(old)
 			must(t, a.wg.End(t.Context(), old))

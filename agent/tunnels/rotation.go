@@ -346,12 +346,21 @@ func (r *rotator) senders(slot uint8) map[identity.NodeName]struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for name, received := range now {
-		if before, ok := r.state.byPeer[name]; ok && before != received {
+		if before, ok := r.state.byPeer[name]; ok && !isControlTraffic(received-before) {
 			out[name] = struct{}{}
 		}
 	}
 	r.state.byPeer = now
 	return out
+}
+
+// isControlTraffic reports whether a number of bytes is at most a handshake message
+// and two keepalives.
+func isControlTraffic(bytes uint64) bool {
+	const initiation, response, keepalive = 148, 92, 32
+	return slices.ContainsFunc([]uint64{0, initiation, response}, func(handshake uint64) bool {
+		return bytes == handshake || bytes == handshake+keepalive || bytes == handshake+2*keepalive
+	})
 }
 
 // recordWaiting records the nodes that the rotation waits for, keeping the start times

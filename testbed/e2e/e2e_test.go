@@ -29,8 +29,14 @@ import (
 	"causeway/testbed/internal/plan"
 )
 
-// realBinary builds clustermesh once for all tests, in binaryDir.
-var realBinary = sync.OnceValues(func() (string, error) { return buildProgram("clustermesh") })
+// realBinary builds clustermesh once for all tests, in binaryDir. A virtual machine
+// has no Go, and brings the binary along.
+var realBinary = sync.OnceValues(func() (string, error) {
+	if _, err := exec.LookPath("go"); err != nil {
+		return exec.LookPath("clustermesh")
+	}
+	return buildProgram("clustermesh")
+})
 
 func buildProgram(name string, flags ...string) (string, error) {
 	path := filepath.Join(binaryDir, name)

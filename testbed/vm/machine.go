@@ -19,9 +19,11 @@ import (
 
 // machine is a virtual machine for one run of a test binary.
 type machine struct {
-	kernel    string // directory of an unpacked kernel package
-	busybox   string // a static BusyBox, or empty
+	kernel    string   // directory of an unpacked kernel package
+	busybox   string   // a static BusyBox, or empty
+	programs  []string // of the host
 	kvm       bool
+	slowClock bool
 	timeout   time.Duration
 	memory    int // MiB
 	env       []string
@@ -51,7 +53,7 @@ var modules = []string{
 	"curve25519-x86_64", "libblake2s", "libblake2s-generic", "blake2s-x86_64",
 	"nf_tables", "nfnetlink", "libcrc32c", "crc32c_generic", "nf_conntrack", "nf_defrag_ipv4", "nf_defrag_ipv6", "nf_conntrack_netlink", "x_tables", "nft_compat", "xt_conntrack", "nf_nat", "nft_chain_nat", "nft_masq", "nft_ct",
 	"nft_nat", "nft_fib", "nft_fib_ipv4", "nft_fib_ipv6", "nft_fib_inet", "nf_reject_ipv4", "nf_reject_ipv6", "nft_reject", "nft_reject_inet",
-	"inet_diag", "tcp_diag", "udp_diag",
+	"nft_limit", "sch_netem", "inet_diag", "tcp_diag", "udp_diag",
 }
 
 // run boots the machine, copies the test's output to out, and returns its exit code.
@@ -78,7 +80,11 @@ func (m *machine) run(ctx context.Context, out io.Writer) (int, error) {
 	if m.kvm {
 		cpus = "2"
 	}
-	cmd := exec.CommandContext(ctx, qemu.Program, append(qemu.CPUFlags(m.kvm),
+	flags := qemu.CPUFlags(m.kvm)
+	if m.slowClock && !m.kvm {
+		flags = qemu.SlowClockFlags()
+	}
+	cmd := exec.CommandContext(ctx, qemu.Program, append(flags,
 		"-smp", cpus, "-m", strconv.Itoa(m.memory),
 		"-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-kernel", image, "-initrd", initramfs,
 		"-append", "console=ttyS0 quiet loglevel=3 panic=-1 mitigations=off init_on_alloc=0 tsc=reliable clocksource=tsc")...)
@@ -147,6 +153,9 @@ func (m *machine) writeInitramfs(path, modulesFrom string) error {
 	}
 	a.addFile(self, "init")
 	a.addFile(m.binary, testBinary)
+	if err := m.addPrograms(a); err != nil {
+		return err
+	}
 	if m.busybox != "" {
 		a.addFile(m.busybox, "busybox")
 		for _, applet := range []string{"dd", "sh", "sleep"} {

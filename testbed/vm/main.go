@@ -1,5 +1,5 @@
 // Command vm runs a test binary on another kernel, in a virtual machine that
-// contains only vm, that binary and optionally BusyBox:
+// contains only vm, that binary and optionally BusyBox and programs of the host:
 //
 //	go test -exec "vm -kernel DIR" ./datapath
 //
@@ -37,6 +37,11 @@ func main() {
 	flag.DurationVar(&m.timeout, "timeout", 2*time.Hour, "time after which the machine is switched off")
 	flag.IntVar(&m.memory, "memory", 2048, "memory of the machine, in MiB")
 	flag.BoolVar(&m.kvm, "kvm", false, "use KVM instead of emulation")
+	flag.BoolVar(&m.slowClock, "slow-clock", false, "without KVM, slow the machine's clock down with its CPU")
+	flag.Func("program", "a `program` of the host to put on the PATH (repeatable)", func(name string) error {
+		m.programs = append(m.programs, name)
+		return nil
+	})
 	probe := flag.Bool("probe-kvm", false, "run no test, and exit with 0 if KVM can boot the kernel")
 	env := flag.String("env", "", "names of environment variables that the test gets, separated by commas")
 	flag.Parse()

@@ -28,6 +28,13 @@ func CPUFlags(kvm bool) []string {
 	return []string{"-accel", "tcg,thread=multi", "-cpu", emulatedCPU}
 }
 
+// SlowClockFlags emulates one CPU whose clock advances by a nanosecond per
+// instruction, and skips idle time. The guest then meets its deadlines however slow
+// the emulation is.
+func SlowClockFlags() []string {
+	return []string{"-accel", "tcg", "-cpu", emulatedCPU, "-icount", "shift=0,sleep=off"}
+}
+
 // ProbeKVM returns an error unless KVM can boot a kernel image. Inside another VM,
 // /dev/kvm can exist although guests crash or hang.
 func ProbeKVM(ctx context.Context, kernel string) error {
