@@ -162,7 +162,7 @@ func TestChainedConfig(t *testing.T) {
 		want   string
 	}{
 		{func(*Config) {}, ""},
-		{func(c *Config) { c.Encryption.Mode = identity.EncryptAll }, "within the cluster"},
+		{func(c *Config) { c.Encryption.Mode = identity.EncryptAll }, ""},
 		{func(c *Config) { c.Kubernetes = KubernetesConfig{} }, "requires Kubernetes"},
 	} {
 		cfg := Config{

@@ -211,6 +211,7 @@ func (c *Config) newGate(cluster *k8s.Boot, log *slog.Logger) *gate.Gate {
 	byAddress, pins := c.Cluster.RouteByAddress, c.BPFFS
 	return gate.New(gate.Config{
 		Cluster: cluster, Mode: c.Policy.mode(), Marker: api.OptionalMarker(c.Socket), Log: log,
+		Encrypts: encryptsPods(c),
 		// The configuration of an agent that fails says nothing about the loaded
 		// datapath, but routeByAddress cannot be changed.
 		Exposed: func() bool {

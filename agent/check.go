@@ -147,12 +147,7 @@ func (c *Config) check() error {
 // checkChained rejects settings that do not work behind another CNI plugin.
 func (c *Config) checkChained() error {
 	switch pods := c.Node.PodCIDRs; {
-	case !c.Cluster.Chained:
-	case c.Encryption.Mode == identity.EncryptAll:
-		return fmt.Errorf("encryption.mode %s is not supported because the primary CNI plugin carries traffic "+
-			"within the cluster: want %s or %s",
-			identity.EncryptAll, identity.EncryptInterCluster, identity.EncryptOff)
-	case c.Cluster.RouteByAddress:
+	case !c.Cluster.Chained, c.Cluster.RouteByAddress:
 	case !c.Kubernetes.Enabled():
 		return errors.New("requires Kubernetes: set kubernetes.kubeconfig or kubernetes.inCluster")
 	case pods[0].Addr().Is4() && pods[0].Bits() > identity.MinChainedIPv4:

@@ -111,6 +111,8 @@ func (c *Config) fitCilium(netkit bool) error {
 		return errors.New("it can give pods any address, " +
 			"including those that Causeway reserves in a node's pod CIDR: " +
 			"set cluster.routeByAddress, or the Helm value routeByAddress, to true")
+	case encryptsPods(c):
+		return errors.New("it " + cilium.EncryptionAdvice)
 	case slices.Contains(e.Ports, cilium.WireGuardPort):
 		return fmt.Errorf("it needs UDP port %d for WireGuard: remove that port from encryption.ports",
 			cilium.WireGuardPort)

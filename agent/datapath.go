@@ -83,7 +83,8 @@ func (p *datapathPart) config(self identity.Node) datapath.Config {
 		MeshTunnel:   [identity.TunnelSlots]netip.Addr{self.MeshTunnelAddress(0), self.MeshTunnelAddress(1)},
 		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit(),
 		ChildCgroups: p.cilium.present(), BesideCilium: p.cilium.primary, CiliumHostIndex: p.cilium.hostIndex,
-		ClosedHost: c.Cluster.CloseHostPorts, AgentPorts: [2]uint16(c.peerPorts()),
+		EncryptPods: encryptsPods(c),
+		ClosedHost:  c.Cluster.CloseHostPorts, AgentPorts: [2]uint16(c.peerPorts()),
 	}
 }
 

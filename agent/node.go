@@ -80,6 +80,9 @@ func (p *nodePart) Start(_ context.Context, r *runner) error {
 	if p.info.SecondaryIPs, err = p.external.SecondaryIPs(); err != nil {
 		return err
 	}
+	if p.info.OverlayIPs, err = overlayIPs(p.cfg); err != nil {
+		return err
+	}
 	p.own, err = clustermesh.NewOwn(clustermesh.OwnConfig{
 		Tables: p.tables, Node: p.info, Cluster: p.cfg.info(), Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
 		External: p.external,
@@ -103,7 +106,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transit.entry(),
 		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
-		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true,
+		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true, EncryptsPods: encryptsPods(c),
 		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels, Boundaries: true,
 		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
 	}

@@ -28,6 +28,7 @@ type podsPart struct {
 	kubernetes *kubernetesPart
 	policies   *policiesPart
 	boot       *bootPart
+	intercept  *interceptPart
 
 	manager *pods.Pods
 }
@@ -73,6 +74,10 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 // admit prepares a connected pod for its first process.
 func (p *podsPart) admit(ctx context.Context, ep identity.Endpoint) error {
 	p.bigTCP.addPod(ep)
+	// The gate admits the pods that etcd may depend on.
+	if err := p.intercept.wait(ctx); err != nil && (p.boot.gate == nil || p.admitUnattached(ctx, ep) != nil) {
+		return api.Unavailable("pod %s waits, because its traffic must be encrypted: %w", ep.ID(), err)
+	}
 	return p.policies.enforcer.Admit(ctx, ep)
 }
 

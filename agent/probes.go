@@ -51,7 +51,7 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 	r.Report(api.ProblemBlocked, own.Problems)
 	r.Report(api.ProblemMTUBlackHole, own.BlackHoles)
 	r.Go(p.dispatchReplies)
-	if !p.cfg.Cluster.Chained { // otherwise another CNI plugin carries traffic within the cluster
+	if !p.cfg.Cluster.Chained || encryptsPods(p.cfg) { // otherwise another CNI plugin carries traffic within the cluster
 		r.Go(own.Run)
 	}
 	return nil

@@ -47,6 +47,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		inspection    inspectionPart
 		policies      policiesPart
 		flowCollector flowCollectorPart
+		intercept     interceptPart
 		pods          podsPart
 		departed      departedPart
 		export        exportPart
@@ -151,9 +152,12 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node, services: &services,
 			flows: &flows, flowSinks: &flowSinks, policies: &policies,
 		}),
+		set(&intercept, interceptPart{
+			cfg: cfg, tables: tables, store: &store, datapath: &datapath, node: &node, kubernetes: &kubernetes,
+		}),
 		set(&pods, podsPart{
 			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, bigTCP: &bigTCP, node: &node,
-			identities: &identities, kubernetes: &kubernetes, policies: &policies, boot: &boot,
+			identities: &identities, kubernetes: &kubernetes, policies: &policies, boot: &boot, intercept: &intercept,
 		}),
 		&workloadIdentityPart{
 			cfg: cfg, log: log, tables: tables, credentials: &credentials, store: &store, services: &services,

@@ -109,6 +109,19 @@ func (l *Own) SetSecondaryIPs(ctx context.Context, ips []netip.Addr) {
 	})
 }
 
+// SetOverlayIPs asynchronously publishes [identity.Node.OverlayIPs].
+func (l *Own) SetOverlayIPs(ctx context.Context, ips []netip.Addr) {
+	l.After(ctx, func() {
+		if slices.Equal(l.Node.OverlayIPs, ips) {
+			return
+		}
+		l.Node.OverlayIPs, l.Node.Version = ips, l.nextVersion()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish this node's overlay IPs", "error", err)
+		}
+	})
+}
+
 // SetSubnets asynchronously publishes the networks that this node's external
 // interfaces are on.
 func (l *Own) SetSubnets(ctx context.Context, subnets []netip.Prefix) {

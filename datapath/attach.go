@@ -105,8 +105,9 @@ func (a *attacher) tcx(name string, ifindex int, at hook, prog *ebpf.Program) er
 	if at == egress {
 		attach = ebpf.AttachTCXEgress
 	}
-	// Run first, because another program's verdict may end the chain.
-	l, err := link.AttachTCX(link.TCXOptions{Interface: ifindex, Program: prog, Attach: attach, Anchor: link.Head()})
+	l, err := link.AttachTCX(link.TCXOptions{
+		Interface: ifindex, Program: prog, Attach: attach, Anchor: a.anchor(name, ifindex),
+	})
 	if err != nil {
 		return fmt.Errorf("attaching %s to device %d: %w", name, ifindex, err)
 	}

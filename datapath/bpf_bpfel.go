@@ -462,6 +462,21 @@ type bpfGatewayPort struct {
 	Port    uint32
 }
 
+type bpfInterceptKey struct {
+	_         structs.HostLayout
+	PrefixLen uint32
+	Kind      uint8
+	Pad       [3]uint8
+	Address   bpfIpAddr
+}
+
+type bpfInterceptKind uint32
+
+const (
+	bpfInterceptKindINTERCEPT_NODE   bpfInterceptKind = 1
+	bpfInterceptKindINTERCEPT_CLOSED bpfInterceptKind = 2
+)
+
 type bpfIpAddr struct {
 	_     structs.HostLayout
 	Bytes [16]uint8
@@ -644,12 +659,13 @@ type bpfNodeAliases struct {
 type bpfNodeFlag uint32
 
 const (
-	bpfNodeFlagNODE_EITHER   bpfNodeFlag = 1
-	bpfNodeFlagNODE_ALIASED  bpfNodeFlag = 2
-	bpfNodeFlagNODE_GATEWAYS bpfNodeFlag = 4
-	bpfNodeFlagNODE_RANGES   bpfNodeFlag = 8
-	bpfNodeFlagNODE_NUMBERED bpfNodeFlag = 16
-	bpfNodeFlagNODE_DUAL     bpfNodeFlag = 32
+	bpfNodeFlagNODE_EITHER     bpfNodeFlag = 1
+	bpfNodeFlagNODE_ALIASED    bpfNodeFlag = 2
+	bpfNodeFlagNODE_GATEWAYS   bpfNodeFlag = 4
+	bpfNodeFlagNODE_RANGES     bpfNodeFlag = 8
+	bpfNodeFlagNODE_NUMBERED   bpfNodeFlag = 16
+	bpfNodeFlagNODE_DUAL       bpfNodeFlag = 32
+	bpfNodeFlagNODE_INTERCEPTS bpfNodeFlag = 64
 )
 
 type bpfNodeKey struct {
@@ -870,6 +886,7 @@ const (
 	bpfMapGatewayPortsSlot    = "gateway_ports_slot"
 	bpfMapGatewayUsed         = "gateway_used"
 	bpfMapHiddenSockets       = "hidden_sockets"
+	bpfMapIntercepts          = "intercepts"
 	bpfMapL7Addresses         = "l7_addresses"
 	bpfMapL7Fallbacks         = "l7_fallbacks"
 	bpfMapL7Listeners         = "l7_listeners"
@@ -941,6 +958,7 @@ const (
 	bpfVarUnusedFlowState     = "unused_flow_state"
 	bpfVarUnusedFrontendFlag  = "unused_frontend_flag"
 	bpfVarUnusedGatewayKind   = "unused_gateway_kind"
+	bpfVarUnusedInterceptKind = "unused_intercept_kind"
 	bpfVarUnusedL7Family      = "unused_l7_family"
 	bpfVarUnusedMaglevSize    = "unused_maglev_size"
 	bpfVarUnusedMapLoss       = "unused_map_loss"
@@ -1036,6 +1054,7 @@ type bpfMapSpecs struct {
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
+	Intercepts       *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -1113,6 +1132,7 @@ type bpfVariableSpecs struct {
 	UnusedFlowState     *ebpf.VariableSpec `ebpf:"unused_flow_state"`
 	UnusedFrontendFlag  *ebpf.VariableSpec `ebpf:"unused_frontend_flag"`
 	UnusedGatewayKind   *ebpf.VariableSpec `ebpf:"unused_gateway_kind"`
+	UnusedInterceptKind *ebpf.VariableSpec `ebpf:"unused_intercept_kind"`
 	UnusedL7Family      *ebpf.VariableSpec `ebpf:"unused_l7_family"`
 	UnusedMaglevSize    *ebpf.VariableSpec `ebpf:"unused_maglev_size"`
 	UnusedMapLoss       *ebpf.VariableSpec `ebpf:"unused_map_loss"`
@@ -1180,6 +1200,7 @@ type bpfMaps struct {
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
+	Intercepts       *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -1257,6 +1278,7 @@ func (m *bpfMaps) Close() error {
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
 		m.HiddenSockets,
+		m.Intercepts,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
@@ -1335,6 +1357,7 @@ type bpfVariables struct {
 	UnusedFlowState     *ebpf.Variable `ebpf:"unused_flow_state"`
 	UnusedFrontendFlag  *ebpf.Variable `ebpf:"unused_frontend_flag"`
 	UnusedGatewayKind   *ebpf.Variable `ebpf:"unused_gateway_kind"`
+	UnusedInterceptKind *ebpf.Variable `ebpf:"unused_intercept_kind"`
 	UnusedL7Family      *ebpf.Variable `ebpf:"unused_l7_family"`
 	UnusedMaglevSize    *ebpf.Variable `ebpf:"unused_maglev_size"`
 	UnusedMapLoss       *ebpf.Variable `ebpf:"unused_map_loss"`

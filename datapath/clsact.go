@@ -56,6 +56,9 @@ func filterPositions(name string) (first, second, late filterPosition) {
 // filters in execution order. The filter stays in place unless a foreign one
 // precedes it.
 func choosePosition(name string, filters []netlink.Filter) filterPosition {
+	if strings.HasPrefix(name, interceptPrefix) { // follows our other filters; see anchor
+		return filterPosition{filterPriority + 1, 0xcd05}
+	}
 	first, second, late := filterPositions(name)
 	others := false
 	for _, f := range filters {

@@ -64,6 +64,8 @@ type Config struct {
 	// Chained means that another CNI plugin connects the pods and handles all but
 	// their cross-cluster traffic.
 	Chained bool
+	// EncryptPods also tunnels that plugin's pod traffic; see [Interceptor].
+	EncryptPods bool
 	// Numbered means that the cluster is routed by address: the node has no pod
 	// CIDR, and pod addresses move between nodes.
 	Numbered bool
@@ -112,6 +114,8 @@ type Datapath struct {
 	proxy    proxyPrograms
 	outside  outsidePrograms
 	tracker  tracker
+
+	interceptor Interceptor
 
 	wireguardMu sync.Mutex
 	wireguard   [identity.TunnelSlots]wireguardPrograms
@@ -352,6 +356,7 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		func() error { return d.loadGuard(cfg, l) },
 		func() error { return d.loadWireGuard(cfg, l) },
 		func() error { return d.loadOutside(cfg, variables, l) },
+		func() error { return d.interceptor.load(cfg, &d.attacher, variables, l) },
 		pod,
 		func() error { return l.load(&d.delivery, _DeliveryBytes, variables) },
 		func() error { return l.load(&d.overlay, _OverlayBytes, variables) },
@@ -415,7 +420,7 @@ func (d *Datapath) Close() error {
 	errs := []error{d.policies.close()}
 	for _, c := range []interface{ Close() error }{
 		&d.pod, &d.chained, &d.overlay, &d.socket, &d.guard, &d.proxy, &d.outside, &d.tracker.programs,
-		&d.delivery, &d.wireguard[0], &d.wireguard[1],
+		&d.delivery, &d.wireguard[0], &d.wireguard[1], &d.interceptor.programs,
 	} {
 		errs = append(errs, c.Close())
 	}

@@ -126,8 +126,8 @@ func (a *attacher) restoreFilter(name string, restored func(link, neighbour stri
 			f.ifindex, err)
 	case before != nil:
 		a.problems[name] = fmt.Sprintf("on interface %s, %s runs before Causeway's BPF program and can hide packets "+
-			"from it: give it a priority of 2 or more",
-			link.Attrs().Name, filterOwner(before))
+			"from it: give it a priority of %d or more",
+			link.Attrs().Name, filterOwner(before), choosePosition(name, nil).priority+1)
 	default:
 		delete(a.problems, name)
 	}

@@ -40,6 +40,7 @@ var withoutGauge = []struct{ maps, reason string }{
 	{"translations", "a cache of socket storage"},
 	{"fragmented early refused flow_datagrams", "needed only between a packet's fragments, and always full of old ones"},
 	{"unmasqueraded masquerade_ips", "the node's own configuration and subnets; a failed write is the agent's error"},
+	{"intercepts", "several times the pod IPs of the largest Kubernetes cluster; a failed write is a problem in status"},
 	{"flow_events", "its losses are counted, and reported with the flows"},
 	{"echo_answers", "a ring that holds replies to the agent's own probes"},
 	{"policy_cache", "valid for one jiffy; a miss costs an evaluation"},

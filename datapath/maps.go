@@ -130,6 +130,7 @@ func newMaps(all *bpfMaps) *Maps {
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities, all.DualPeersSlot,
 		all.Splits, all.ClusterSlotsSlot, all.Maglev, all.L7Targets, all.RedirectsUsed, all.Sidecars, all.AuthRoles,
+		all.Intercepts,
 		all.BalancerProgram, all.PeerScopes, all.PeerExportsSlot, all.HiddenSockets,
 		all.ConnLedgers, all.ConnLimits, all.ConnHolders, all.ConnRejections, all.ConnPorts, all.ConnWork,
 		all.ConnMoreNat, all.ConnMoreMasq,

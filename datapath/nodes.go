@@ -201,6 +201,9 @@ func (m *TunnelMap) entry(t identity.Tunnel) (bpfNode, error) {
 	if t.Either {
 		value.Flags = uint8(bpfNodeFlagNODE_EITHER)
 	}
+	if t.EncryptsPods {
+		value.Flags |= uint8(bpfNodeFlagNODE_INTERCEPTS)
+	}
 	if t.Gateways {
 		value.Flags |= uint8(bpfNodeFlagNODE_GATEWAYS)
 	}

@@ -88,7 +88,8 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 	// another machine's.
 	err = d.setOwnAddresses(addresses)
 	attached, attachErr := d.serveOnly(serve)
-	return addresses, errors.Join(err, attachErr, d.masqueradeOn(links, append(attached, d.underlay)))
+	return addresses, errors.Join(err, attachErr, d.interceptor.attach(links),
+		d.masqueradeOn(links, append(attached, d.underlay)))
 }
 
 // serveOnly attaches the programs to the links, and detaches them from all

@@ -54,6 +54,7 @@ const (
 	outsideMapGatewayPortsSlot  = "gateway_ports_slot"
 	outsideMapGatewayUsed       = "gateway_used"
 	outsideMapHiddenSockets     = "hidden_sockets"
+	outsideMapIntercepts        = "intercepts"
 	outsideMapL7Addresses       = "l7_addresses"
 	outsideMapL7Fallbacks       = "l7_fallbacks"
 	outsideMapL7Listeners       = "l7_listeners"
@@ -201,6 +202,7 @@ type outsideMapSpecs struct {
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
+	Intercepts       *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -320,6 +322,7 @@ type outsideMaps struct {
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
+	Intercepts       *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -394,6 +397,7 @@ func (m *outsideMaps) Close() error {
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
 		m.HiddenSockets,
+		m.Intercepts,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,

@@ -54,6 +54,7 @@ const (
 	overlayMapGatewayPortsSlot  = "gateway_ports_slot"
 	overlayMapGatewayUsed       = "gateway_used"
 	overlayMapHiddenSockets     = "hidden_sockets"
+	overlayMapIntercepts        = "intercepts"
 	overlayMapL7Addresses       = "l7_addresses"
 	overlayMapL7Fallbacks       = "l7_fallbacks"
 	overlayMapL7Listeners       = "l7_listeners"
@@ -204,6 +205,7 @@ type overlayMapSpecs struct {
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
+	Intercepts       *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -328,6 +330,7 @@ type overlayMaps struct {
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
+	Intercepts       *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -404,6 +407,7 @@ func (m *overlayMaps) Close() error {
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
 		m.HiddenSockets,
+		m.Intercepts,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,

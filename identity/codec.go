@@ -63,6 +63,8 @@ type storedNode struct {
 	Locality      Locality         `json:"locality,omitzero"`
 	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
 	Boundaries    bool             `json:"boundaries,omitempty"`
+	EncryptsPods  bool             `json:"encryptsPods,omitempty"`
+	OverlayIPs    []netip.Addr     `json:"overlayIPs,omitempty"`
 	Version
 }
 
@@ -91,7 +93,7 @@ func EncodeNode(n Node) []byte {
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU,
 		Encryption: n.Encryption, Chained: n.Chained,
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
-		SecondaryIPs: n.SecondaryIPs,
+		SecondaryIPs: n.SecondaryIPs, EncryptsPods: n.EncryptsPods, OverlayIPs: n.OverlayIPs,
 		ChangesPaths: n.ChangesPaths, AliasesIDs: n.AliasesIDs, ClusterTunnel: n.ClusterTunnel, Scopes: n.Scopes,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		VXLANPort: n.VXLANPort, Release: n.Release, Bypasses: n.Bypasses,
@@ -127,6 +129,8 @@ func decodeNode(key string, value []byte) (Node, error) {
 		Encryption: s.Encryption, Chained: s.Chained,
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
 		SecondaryIPs: append([]netip.Addr(nil), s.SecondaryIPs[:min(len(s.SecondaryIPs), MaxSecondaryIPs)]...),
+		OverlayIPs:   append([]netip.Addr(nil), s.OverlayIPs[:min(len(s.OverlayIPs), MaxOverlayIPs)]...),
+		EncryptsPods: s.EncryptsPods,
 		ChangesPaths: s.ChangesPaths, AliasesIDs: s.AliasesIDs, ClusterTunnel: s.ClusterTunnel, Scopes: s.Scopes,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		VXLANPort: s.VXLANPort, Release: s.Release, Bypasses: s.Bypasses,

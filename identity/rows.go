@@ -130,6 +130,12 @@ type Node struct {
 	// ClusterTunnel is true if the node, in chained mode, carries the traffic within
 	// its cluster that needs its sender's identity.
 	ClusterTunnel bool `json:"clusterTunnel,omitempty"`
+	// EncryptsPods is true if the node, in chained mode, encrypts its primary plugin's
+	// pod traffic with the nodes that do so too.
+	EncryptsPods bool `json:"encryptsPods,omitempty"`
+	// OverlayIPs lists the IPs of that plugin's tunnel devices, if the node has no
+	// pod CIDR. It connects to other nodes' pods from those.
+	OverlayIPs []netip.Addr `json:"overlayIPs,omitempty"`
 	// Gateways is true if the node accepts the identity Ingress and announces
 	// load balancer addresses. Earlier releases do neither.
 	Gateways bool `json:"gateways,omitempty"`
@@ -172,6 +178,9 @@ const MaxSubnets = 32
 
 // MaxSecondaryIPs is the limit of Node.SecondaryIPs.
 const MaxSecondaryIPs = 128
+
+// MaxOverlayIPs is the limit of Node.OverlayIPs.
+const MaxOverlayIPs = 16
 
 // Identity is a row of the identities table.
 type Identity struct {

@@ -234,6 +234,8 @@ type Tunnel struct {
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 	// Unrouted is true if another CNI plugin routes traffic to the node's pods.
 	Unrouted bool `json:"unrouted,omitempty"`
+	// EncryptsPods is true if that traffic takes this tunnel; see Node.EncryptsPods.
+	EncryptsPods bool `json:"encryptsPods,omitempty"`
 }
 
 // NodeName returns the node's name in the mesh.
@@ -270,5 +272,5 @@ func (t Tunnel) Equal(other Tunnel) bool {
 		t.Number == other.Number && slices.Equal(t.Families, other.Families) && slices.Equal(t.Ranges, other.Ranges) &&
 		t.AddressAliased == other.AddressAliased && slices.Equal(t.Dual, other.Dual) &&
 		t.OtherAddress == other.OtherAddress && t.Path == other.Path && t.RealAddress == other.RealAddress &&
-		t.PublicAddress == other.PublicAddress && t.IDAlias == other.IDAlias
+		t.PublicAddress == other.PublicAddress && t.IDAlias == other.IDAlias && t.EncryptsPods == other.EncryptsPods
 }

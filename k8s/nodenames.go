@@ -56,18 +56,24 @@ func (s *Source) HasNode(ctx context.Context, name string) (bool, error) {
 		return false, nil
 	}
 	// The name may be the label of a Node that has not been seen yet.
+	_, err = s.NodeNames(ctx)
+	return s.names.object(name) != "", err
+}
+
+// NodeNames returns the names that the cluster's Nodes have in the mesh.
+func (s *Source) NodeNames(ctx context.Context) (names []string, _ error) {
 	data, err := s.core.Get().Resource("nodes").Param("resourceVersion", "0").
 		SetHeader("Accept", "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json").
 		Do(ctx).Raw()
 	if err != nil {
-		return false, err
+		return nil, err
 	}
 	var list metav1.PartialObjectMetadataList
 	if err := json.Unmarshal(data, &list); err != nil {
-		return false, err
+		return nil, err
 	}
 	for _, node := range list.Items {
-		s.names.label(node.Name)
+		names = append(names, s.names.label(node.Name))
 	}
-	return s.names.object(name) != "", nil
+	return names, nil
 }

@@ -173,9 +173,9 @@ func (o *Options) validateNetworkOf(cluster string) error {
 		return nil
 	case !o.Kubernetes && network.ipam == nil:
 		return fmt.Errorf("network %s needs Kubernetes: add --kubernetes", name)
-	case o.encryptionOf(cluster) == identity.EncryptAll:
-		return fmt.Errorf("cluster %s cannot encrypt all traffic, because with network %s Causeway does not carry traffic within the cluster: use encryption %s or %s",
-			cluster, name, identity.EncryptInterCluster, identity.EncryptOff)
+	case network.ownsCiliumCRDs && o.encryptionOf(cluster) == identity.EncryptAll:
+		return fmt.Errorf("cluster %s cannot encrypt all traffic alongside Cilium: use encryption %s or %s",
+			cluster, identity.EncryptInterCluster, identity.EncryptOff)
 	case network.ipv4Only && o.Underlay == UnderlayIPv6:
 		return fmt.Errorf("network %s supports only IPv4: remove --underlay ipv6", name)
 	case network.ipam != nil && o.Nodes > plan.MaxVPCNodes:

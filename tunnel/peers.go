@@ -162,7 +162,7 @@ func (p *peers) wanted(t identity.Tunnel, own localClaims) (list []*peer, err er
 		if t.Path == identity.PathTransit && p.transitEndpoint != nil {
 			q.endpoint, q.relayed = p.transitEndpoint(q.node, k.Slot), true
 		}
-		if t.MTU > 0 && t.MTU < smallMTU && q.address.Is4() {
+		if t.MTU > 0 && (t.MTU < smallMTU || t.EncryptsPods) && q.address.Is4() {
 			q.fragmentSize = t.MTU + OverheadIPv4
 		}
 		if err := p.validate(q, list, own); err != nil {

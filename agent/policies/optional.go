@@ -11,7 +11,7 @@ import (
 
 // markOptional keeps the marker that lets pods start while the agent is down. It
 // exists only while the primary CNI plugin reads every enforced policy, since
-// any other may select the next pod.
+// any other may select the next pod, and not if that pod's traffic must be encrypted.
 func (e *enforcer) markOptional() {
 	if e.cfg.OptionalMarker == "" {
 		return
@@ -19,7 +19,7 @@ func (e *enforcer) markOptional() {
 	needed := slices.ContainsFunc(policy.Enforced(e.state.policies), func(p *policy.Policy) bool {
 		return p != e.catalog.exemptions.resolved && !e.state.primary.handles(p)
 	})
-	if err := setMarker(e.cfg.OptionalMarker, e.cfg.NoTransit && !needed); err != nil {
+	if err := setMarker(e.cfg.OptionalMarker, e.cfg.NoTransit && !needed && !e.cfg.Node.EncryptsPods); err != nil {
 		e.cfg.Log.Error("failed to record whether pods may start without the agent", "error", err)
 	}
 }

@@ -34,7 +34,7 @@ func (s *Server) unreachable(o gossip.Overview) []api.Unreachable {
 func (s *Server) addUnreachable(out *api.Status, o gossip.Overview) {
 	out.Unreachable = s.unreachable(o)
 	out.AddProblems(api.ProblemUnreachable, outages.Describe(out.Unreachable)...)
-	if s.Node.Chained {
+	if s.Node.Chained && !s.Node.EncryptsPods {
 		out.AddProblems(api.ProblemUnreachable, silentNeighbors(s.Node.NodeName(), o.Nodes)...)
 	}
 	if s.PathCheck != nil {

@@ -82,6 +82,7 @@ func (r *tunnelRules) derive(
 		r.keepsOldMode(n, encrypted, sinceChange, hasSession) {
 		encrypted = !encrypted
 	}
+	row.EncryptsPods = encrypted && row.Unrouted && n.EncryptsPods && r.mode == identity.EncryptAll
 	row.MTU = r.mtu.Plain
 	if encrypted {
 		row.MTU, row.Mode = r.mtu.Encrypted, identity.TunnelWireGuard

@@ -106,9 +106,7 @@ func TestInstallOptionsReachAgentConfig(t *testing.T) {
 	options := []string{"--cluster-name=on", "--cluster-name=123", "--cluster-name=null", "--cluster-name=1e3", "--cluster-id=7", "--pod-cidr=fd00:1::/48", "--service-cidr=fd00:2::/112"}
 	for _, mode := range []string{install.ModeCNI, install.ModeChained} {
 		for _, encryption := range []identity.Encryption{identity.EncryptAll, identity.EncryptInterCluster, identity.EncryptOff} {
-			if mode != install.ModeChained || encryption != identity.EncryptAll {
-				options = append(options, "--mode="+mode+" --encryption="+string(encryption))
-			}
+			options = append(options, "--mode="+mode+" --encryption="+string(encryption))
 		}
 	}
 	for _, option := range options {

@@ -19,6 +19,7 @@
 #include "lib/flow_table.h"
 #include "lib/gateway.h"
 #include "lib/host_addresses.h"
+#include "lib/intercept.h"
 #include "lib/l7.h"
 #include "lib/l7_targets.h"
 #include "lib/learned_addresses.h"
@@ -71,6 +72,7 @@ const enum backend_state unused_backend_state __attribute__((unused));
 const enum nat_state unused_nat_state __attribute__((unused));
 const enum nat_space unused_nat_space __attribute__((unused));
 const enum nat_port_use unused_nat_port_use __attribute__((unused));
+const enum intercept_kind unused_intercept_kind __attribute__((unused));
 const enum node_mode unused_node_mode __attribute__((unused));
 const enum node_flag unused_node_flag __attribute__((unused));
 const enum range_view unused_range_view __attribute__((unused));

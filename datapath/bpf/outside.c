@@ -7,6 +7,7 @@
 #include "lib/gateway.h"
 #include "lib/host_addresses.h"
 #include "lib/identity.h"
+#include "lib/intercept.h"
 #include "lib/masquerade_table.h"
 #include "lib/nat_forward.h"
 #include "lib/nat_packet.h"
@@ -61,11 +62,16 @@ SEC("tc")
 int balance_allowed(struct __sk_buff *skb)
 {
 	struct nat_work *work = nat_scratch(); /* holds the headers, to save stack */
+	bool tunneled = skb->ifindex == tunnel_ifindex;
 	int verdict;
 
 	if (!chained_cluster || !work || !packet_parse(skb, &work->headers))
 		return PASS;
-	return balance(skb, &work->headers, skb->ifindex == tunnel_ifindex, skb->cb[0], &verdict) ? verdict : PASS;
+	if (skb->priority == INTERCEPT_TAG) { /* Its replies must pass the client's conntrack. */
+		skb->priority = 0;
+		tunneled = false;
+	}
+	return balance(skb, &work->headers, tunneled, skb->cb[0], &verdict) ? verdict : PASS;
 }
 
 /* Reverse-translates the replies of host-network backends. Pods' replies are already translated. */

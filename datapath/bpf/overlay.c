@@ -18,6 +18,7 @@
 #include "lib/gateway.h"
 #include "lib/host_addresses.h"
 #include "lib/identity.h"
+#include "lib/intercept.h"
 #include "lib/mss.h"
 #include "lib/nat_forward.h"
 #include "lib/nat_reply.h"
@@ -29,6 +30,7 @@
 #include "lib/pmtu.h"
 #include "lib/pod_side.h"
 #include "lib/policy_call.h"
+#include "lib/policy_programs.h"
 #include "lib/reject.h"
 #include "lib/tunnel.h"
 #include "lib/verdict.h"
@@ -173,6 +175,48 @@ static __always_inline int handle_node_message(struct __sk_buff *skb, const stru
 	}
 }
 
+/* Returns why a node may not send a packet of intercept.c, or 0. An unknown source is a
+ * new pod, whose reply must find its node, or an address outside the mesh. */
+__noinline int check_intercepted(struct __sk_buff *skb, const struct packet *p, const struct ip_addr *node_addr)
+{
+	const struct intercept_header *header = packet_at(skb, 0, sizeof(*header));
+	const struct address *address;
+	__u32 identity;
+
+	if (!header || !p || !node_addr)
+		return DROP_MALFORMED;
+	identity = bpf_ntohl(header->identity);
+	address = address_lookup(&p->src);
+	if (!address || !ip_addr_equal(&address->tunnel, node_addr)) {
+		const bool learned = identity && address_learn(node_addr, &p->src, identity, false);
+
+		if (address && !learned)
+			return DROP_FOREIGN_IDENTITY;
+	}
+	if (endpoint_lookup(&p->dst) || is_host_address(&p->dst))
+		return 0;
+	/* The stack would forward a packet for a deleted pod, in plaintext. */
+	address = address_lookup(&p->dst);
+	return address && address->kind == ADDRESS_LOCAL ? 0 : DROP_NO_ENDPOINT;
+}
+
+/* Treats a packet of intercept.c as outside.c would have on the primary plugin's device. */
+static __always_inline int receive_intercepted(struct __sk_buff *skb, const struct packet *p, const struct node *node)
+{
+	const int reason = node->cluster == chained_cluster ? check_intercepted(skb, p, &node->address)
+							    : DROP_FOREIGN_IDENTITY;
+
+	if (reason)
+		return drop(skb, reason, INGRESS);
+	activity_received(skb, p, node);
+	if (outside_is_used() && !endpoint_lookup(&p->dst)) {
+		skb->priority = INTERCEPT_TAG;
+		host_policy_before_balance(skb, IDENTITY_WORLD);
+		bpf_tail_call(skb, &balancer_program, 0);
+	}
+	return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+}
+
 SEC("tc")
 int from_overlay(struct __sk_buff *skb)
 {
@@ -203,6 +247,8 @@ int from_overlay(struct __sk_buff *skb)
 		bpf_skb_change_type(skb, PACKET_HOST);
 	if (!alias_to_local(skb, node) || !packet_parse(skb, &p))
 		return drop(skb, DROP_MALFORMED, INGRESS);
+	if (chained_cluster && identity == INTERCEPT_VNI)
+		return receive_intercepted(skb, &p, node);
 	if (identity == IDENTITY_REMOTE_NODE && ip_addr_is(&p.dst, &pod_side_address) && !is_node_address(node, &p.src))
 		return handle_node_message(skb, &p, node, true);
 	if (!may_send_as(node, identity, &p))

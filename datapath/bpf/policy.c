@@ -355,6 +355,9 @@ static __noinline __u32 routed_sender(struct __sk_buff *skb, const struct packet
 	}
 	src = endpoint_lookup(&p->src);
 	identity = identity_at(&p->src);
+	/* With intercept.c, another node's gateway proxy arrives by the tunnel too. */
+	if (chained_cluster && !src && gateway_kind_of(&p->src) == GATEWAY_SOURCE)
+		return IDENTITY_INGRESS;
 	if (src ? src->ifindex == ingress_link : ingress_link == tunnel_ifindex && identity != IDENTITY_HOST)
 		return identity;
 	return chained_cluster ? chained_sender(&p->src) : IDENTITY_WORLD;

@@ -76,3 +76,7 @@ func pluginTypes(file string) (types []string) {
 	}
 	return types
 }
+
+// EncryptionAdvice rejects encryption mode all. Its subject is Cilium.
+const EncryptionAdvice = "needs its own path between nodes to identify pods for its policies, so encryption mode all " +
+	"is not supported: use inter-cluster, and Cilium's WireGuard within the cluster"

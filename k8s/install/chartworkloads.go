@@ -103,7 +103,6 @@ func checkHelper() string {
 {{- if and .Values.etcd.nodes .Values.etcd.members (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
 {{- if and .Values.etcd.nodes .Values.etcd.storageClass }}{{ fail "etcd.nodes and etcd.storageClass are mutually exclusive" }}{{ end -}}
 {{- if and (eq .Values.mode "` + ModeChained + `") (has (toString .Values.bigTCP) (list "on" "true")) }}{{ fail "bigTCP must be auto or off in chained mode" }}{{ end -}}
-{{- if and (eq .Values.mode "` + ModeChained + `") (eq (toString .Values.encryption) "all") }}{{ fail "encryption must be inter-cluster or off in chained mode" }}{{ end -}}
 {{- end -}}
 `
 }

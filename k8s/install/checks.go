@@ -55,7 +55,7 @@ func (pf preflight) checkCluster(ctx context.Context, o Options) error {
 			pf.api.host, server, minimumVersion)
 	}
 	return errors.Join(pf.checkPermissions(ctx, o), pf.checkNetwork(ctx, o), pf.checkAddresses(ctx, o),
-		pf.checkCilium(ctx, o), pf.checkPorts(ctx, o), pf.checkStore(ctx, o))
+		pf.checkCilium(ctx, o), pf.checkEncryption(ctx, o), pf.checkPorts(ctx, o), pf.checkStore(ctx, o))
 }
 
 // checkPermissions checks that the user may create each kind of object.

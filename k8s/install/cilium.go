@@ -104,6 +104,9 @@ func (pf preflight) checkCilium(ctx context.Context, o Options) error {
 			"%s can give pods the addresses that Causeway reserves in a Node's pod CIDR: pass --route-by-address",
 			found))
 	}
+	if o.encryptsPods() {
+		errs = append(errs, fmt.Errorf("%s %s", found, cilium.EncryptionAdvice))
+	}
 	if slices.Contains(o.Ports.WireGuard, cilium.WireGuardPort) {
 		errs = append(errs, fmt.Errorf("%s needs UDP port %d for WireGuard: pass other --wireguard-ports",
 			found, cilium.WireGuardPort))

@@ -287,11 +287,6 @@ func (o *Options) Check() error {
 	if err := o.checkGateway(); err != nil {
 		return err
 	}
-	if o.Mode == ModeChained && o.Encryption == identity.EncryptAll {
-		return fmt.Errorf("--encryption %s is not supported with --mode %s, "+
-			"because the primary CNI plugin carries traffic within the cluster: want %s or %s",
-			identity.EncryptAll, ModeChained, identity.EncryptInterCluster, identity.EncryptOff)
-	}
 	if err := o.checkListeners(); err != nil {
 		return err
 	}

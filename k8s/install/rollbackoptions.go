@@ -15,6 +15,13 @@ var rejectedOptions = rollback.Loss{
 
 // rollbackLosses lists the options that must be reset before a rollback.
 func (o *Options) rollbackLosses() (lost rollback.Losses) {
+	if o.encryptsPods() {
+		lost.Add(rollback.Loss{
+			Feature: "encryption all in chained mode", Fatal: true,
+			Effect: "its agents can neither encrypt within the cluster nor remove the BPF programs that do",
+			Fix:    "upgrade with encryption inter-cluster first",
+		}, "--encryption")
+	}
 	if o.Release != "" {
 		if len(o.ExternalBackendCIDRs) > 0 {
 			lost.Add(rollback.Loss{

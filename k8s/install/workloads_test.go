@@ -81,7 +81,6 @@ func TestChartRejectsBadValues(t *testing.T) {
 		"etcd: {members: 2}":                                      "members",
 		"etcd: {members: 3, nodes: [a]}":                          "one node for each",
 		"mode: overlay":                                           "mode",
-		"{mode: chained, encryption: all}":                        "chained mode",
 		"clusterID: 256":                                          "clusterID",
 		"podCIDRs: [10.0.0.0/33]":                                 "podCIDRs",
 		"podCIDRs: 10.0.0.0/16":                                   "podCIDRs",

@@ -37,12 +37,6 @@ func lacksNodeCIDRs(c *check) {
 	}
 }
 
-// lacksChainedEncryption returns the mode that replaces Cilium's encryption.
-func lacksChainedEncryption(c *check, of subject) string {
-	c.Replace.add(exposed, of, "In chained mode, Causeway encrypts only between clusters")
-	return "inter-cluster"
-}
-
 func lacksNativeRouting(c *check) {
 	c.Replace.add(differs, c.setting("routing-mode"), "Causeway has no native routing. It tunnels between nodes, "+
 		"which lowers the pods' MTU and costs CPU")

@@ -99,7 +99,9 @@ func (c *check) replaceValues() tree {
 	if c.otherPlugin() == "" {
 		v.putPodNetwork()
 	} else if id := c.encryptedBy(); id != "" {
-		v.tree["encryption"] = lacksChainedEncryption(c, c.setting(id))
+		v.tree["encryption"] = "all"
+		c.Replace.add(works, c.setting(id), "Causeway encrypts the primary plugin's pod traffic. "+
+			"That rules out AWS security groups for pods")
 	}
 	v.putIf(s.Changed(cilium.PolicyKey), "policy.mode", s.Get(cilium.PolicyKey))
 	v.putIf(s.On(cilium.AuditKey), "policy.audit", true)

@@ -33,6 +33,9 @@ type Config struct {
 	// Exposed reports whether an unattached pod could reach other clusters, where
 	// masquerading would give it its node's identity.
 	Exposed func() bool
+	// Encrypts means that pod traffic within the cluster must be encrypted, which
+	// an unattached pod's may not be.
+	Encrypts bool
 	// Marker is the file that lets the plugin start pods while no agent runs.
 	Marker string
 	Log    *slog.Logger
@@ -88,7 +91,11 @@ func (g *Gate) Admit(ctx context.Context, namespace, name, uid string, shared bo
 	} else if !g.cfg.Mode.Enforces() {
 		pod.Selected, shared = "", false
 	}
-	if reason := mustWait(pod, shared, g.cfg.Exposed()); reason != nil {
+	reason := mustWait(pod, shared, g.cfg.Exposed())
+	if reason == nil && g.cfg.Encrypts && !pod.Essential {
+		reason = errors.New("its traffic must be encrypted")
+	}
+	if reason != nil {
 		g.mu.Lock()
 		defer g.mu.Unlock()
 		g.held[id+"/"+uid] = rejection{reason, now.Add(holdTime)}

@@ -45,6 +45,8 @@ func (cluster) Pod(_ context.Context, _, name, _ string) (k8s.BootPod, error) {
 	switch name {
 	case "denied":
 		return k8s.BootPod{Selected: "CiliumNetworkPolicy deny"}, nil
+	case "essential":
+		return k8s.BootPod{Essential: true}, nil
 	case "unknown":
 		return k8s.BootPod{}, errors.New("connection refused")
 	}
@@ -74,6 +76,22 @@ func TestPolicyModeDecides(t *testing.T) {
 		_, marker := os.Stat(g.cfg.Marker)
 		if err := g.Admit(t.Context(), "shop", pod, "", false); (err == nil) != starts || (marker == nil) != starts {
 			t.Errorf("%s: the pod gets %v, and the marker %v", mode, err, marker)
+		}
+	}
+}
+
+func TestPodsWaitForEncryption(t *testing.T) {
+	g := newGate(t, cluster{}, false)
+	g.cfg.Encrypts = true
+	if err := g.Mark(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := os.Stat(g.cfg.Marker); err == nil {
+		t.Error("pods may start without the agent")
+	}
+	for pod, starts := range map[string]bool{"plain": false, "essential": true} {
+		if err := g.Admit(t.Context(), "shop", pod, "", false); (err == nil) != starts {
+			t.Errorf("pod %s gets %v", pod, err)
 		}
 	}
 }

@@ -130,7 +130,7 @@ func (g *Gate) Mark(ctx context.Context) error {
 		return err
 	}
 	needed = needed && g.cfg.Mode.Enforces()
-	return g.setMarker(!needed && !g.cfg.Exposed())
+	return g.setMarker(!needed && !g.cfg.Exposed() && !g.cfg.Encrypts)
 }
 
 func (g *Gate) setMarker(present bool) error {

@@ -47,10 +47,14 @@ static __always_inline bool flow_is_encrypted(const struct flow_work *w)
 	const struct address *address = address_lookup(&w->key.remote);
 	const struct node *node;
 
-	if (!address || address->kind != ADDRESS_REMOTE || (chained_cluster && address->owner == chained_cluster))
+	if (!address || address->kind != ADDRESS_REMOTE)
 		return false;
 	node = node_lookup(&address->tunnel);
-	return node && node->mode == NODE_WIREGUARD;
+	if (!node || node->mode != NODE_WIREGUARD)
+		return false;
+	/* A pod's packets to a node's own IP are not intercepted if they get masqueraded. */
+	return !chained_cluster || address->owner != chained_cluster ||
+	       ((node->flags & NODE_INTERCEPTS) && address->identity != IDENTITY_REMOTE_NODE);
 }
 
 /* Finds the Service that the packet's socket connected to. A packet keeps its socket

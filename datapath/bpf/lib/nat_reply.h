@@ -20,6 +20,7 @@
 #include "pmtu.h"
 #include "protocols.h"
 #include "send.h"
+#include "tunnel.h"
 #include "verdict.h"
 
 /* The underlay interface, which is the default for replies to external clients. */
@@ -66,8 +67,11 @@ static __always_inline __u32 nat_route(struct __sk_buff *skb, struct nat_work *w
  * the client, the host's routes and rules for the Service address decide. */
 static __always_inline __u32 nat_egress_link(struct __sk_buff *skb, struct nat_work *work, __u32 ingress_link)
 {
-	__u32 link = nat_route(skb, work, ingress_link, BPF_FIB_LOOKUP_OUTPUT);
+	__u32 link;
 
+	if (chained_cluster && ingress_link == tunnel_ifindex) /* see intercept.c */
+		ingress_link = underlay_ifindex;
+	link = nat_route(skb, work, ingress_link, BPF_FIB_LOOKUP_OUTPUT);
 	if (!link)
 		link = nat_route(skb, work, LOOPBACK_IFINDEX, 0);
 	return link > LOOPBACK_IFINDEX ? link : ingress_link;

@@ -29,6 +29,8 @@ enum node_flag {
 	NODE_NUMBERED = 16,
 	/* With NODE_RANGES: its pods work at two addresses; see dual_ranges.h. */
 	NODE_DUAL = 32,
+	/* The primary plugin's pod traffic to it is encrypted; see intercept.c. */
+	NODE_INTERCEPTS = 64,
 };
 
 struct node_key {

@@ -1,0 +1,93 @@
+package agent
+
+import (
+	"context"
+	"maps"
+	"net/netip"
+	"slices"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/agent/internal/intercept"
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/wait"
+	"causeway/tunnel"
+)
+
+const (
+	// interceptTimeout is how long a new pod waits for encryption. The CNI plugin retries.
+	interceptTimeout = 5 * time.Second
+	// overlayInterval is the time between checks of the primary plugin's tunnel IPs.
+	overlayInterval = 2 * time.Second
+)
+
+// encryptsPods reports whether the node encrypts a primary CNI plugin's traffic.
+func encryptsPods(c *Config) bool {
+	return c.Cluster.Chained && c.Encryption.Mode == identity.EncryptAll
+}
+
+// overlayIPs returns [identity.Node.OverlayIPs]. A node's pod CIDR would contain them.
+func overlayIPs(c *Config) ([]netip.Addr, error) {
+	if !encryptsPods(c) || !c.Cluster.RouteByAddress {
+		return nil, nil
+	}
+	ips, err := datapath.OverlayIPs()
+	return ips[:min(len(ips), identity.MaxOverlayIPs)], err
+}
+
+// interceptPart encrypts the pod traffic within a chained cluster.
+type interceptPart struct {
+	noClose
+	cfg        *Config
+	tables     *table.Tables
+	store      *storePart
+	datapath   *datapathPart
+	node       *nodePart
+	kubernetes *kubernetesPart
+
+	// keeper is nil in other modes.
+	keeper *intercept.Keeper
+}
+
+func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
+	if !encryptsPods(p.cfg) {
+		return nil
+	}
+	cfg := intercept.Config{
+		Tables: p.tables, Kernel: p.datapath.bpf.Interceptor(), Self: p.node.info, Declared: p.cfg.Cluster.PodCIDRs,
+		Announced: func() []netip.Prefix { return p.node.claims.Self().PodCIDRs },
+		Complete:  func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
+	}
+	if source := p.kubernetes.source; source != nil {
+		cfg.ListNodes = source.NodeNames
+	}
+	if p.keeper, err = intercept.New(cfg); err != nil {
+		return err
+	}
+	r.Report(api.ProblemEncryption, p.keeper.Problems, func() []string {
+		kinds, _ := tunnel.InterfaceKinds() // The upkeep reports a failure of netlink.
+		return intercept.Conflicts(slices.Sorted(maps.Keys(kinds)))
+	})
+	r.Go(p.keeper.Run, infallible(p.keeper.WatchNodes), infallible(p.publishOverlayIPs))
+	return nil
+}
+
+func (p *interceptPart) publishOverlayIPs(ctx context.Context) {
+	for p.cfg.Cluster.RouteByAddress && wait.Sleep(ctx, overlayInterval) {
+		if ips, err := overlayIPs(p.cfg); err == nil {
+			p.node.own.SetOverlayIPs(ctx, ips)
+		}
+	}
+}
+
+// wait returns why a new pod's traffic would not be encrypted as configured, or nil.
+func (p *interceptPart) wait(ctx context.Context) error {
+	if p.keeper == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, interceptTimeout)
+	defer cancel()
+	return p.keeper.Wait(ctx)
+}

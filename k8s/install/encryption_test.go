@@ -1,0 +1,32 @@
+package install
+
+import (
+	"errors"
+	"strings"
+	"testing"
+
+	"causeway/identity"
+)
+
+func TestPluginsThatCannotBeEncrypted(t *testing.T) {
+	with := func(name, container string) *Cluster {
+		return clusterOf(t, map[string]string{"daemonsets": yamlDaemon(name, container)})
+	}
+	for want, c := range map[string]*Cluster{
+		"":                   with("aws-node", "args: [--enable-network-policy=true]"),
+		"security groups":    with("aws-node", "env: [{name: ENABLE_POD_ENI, value: 'true'}]"),
+		"Open vSwitch":       with("antrea-agent", ""),
+		"Cilium's WireGuard": ciliumCluster(t, "cilium", "", "", nil),
+	} {
+		check := func(mode identity.Encryption) error {
+			o := Options{Mode: ModeChained, RouteByAddress: true, Encryption: mode}
+			return errors.Join(c.preflight.checkEncryption(t.Context(), o), c.preflight.checkCilium(t.Context(), o))
+		}
+		if err := check(identity.EncryptAll); (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+		if err := check(identity.EncryptInterCluster); err != nil {
+			t.Errorf("inter-cluster is rejected: %v", err)
+		}
+	}
+}
