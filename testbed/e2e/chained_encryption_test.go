@@ -307,7 +307,8 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	}
 	if network == testbed.NetworkAWS {
 		inside["other node's port"], inside["other node's global port"] = nodePort(client, 1, 30081), nodePort(client, 1, 30082)
-		outside["IP target b"], outside["IP target c"] = pathTo(machine, addr(b[0])), pathTo(machine, addr(c[0]))
+		balancer := k.bed.Internals().NodeNS("east", "vm")
+		outside["IP target b"], outside["IP target c"] = pathTo(balancer, addr(b[0])), pathTo(balancer, addr(c[0]))
 	}
 	m.awaitWire(true, service)
 	m.wantOnWire(true, inside)

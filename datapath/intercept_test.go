@@ -1,0 +1,84 @@
+package datapath_test
+
+import (
+	"net/netip"
+	"testing"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/lb"
+	"causeway/policy"
+	"causeway/tunnel"
+)
+
+// intercept restarts a chained node so that it encrypts its pod traffic with another.
+func (n *node) intercept(t *testing.T, other *node) identity.Tunnel {
+	n.config.EncryptPods = true
+	n.restart()
+	n.ns.do(t, func() { must(t, tunnel.PrepareForProxies(n.device, n.row.HasIPv6())) })
+	row, ip := n.encryptedTo(other, 0, 0), other.row.Address
+	row.EncryptsPods = true
+	must(t, n.dp.Tunnels().Update(t.Context(), row))
+	must(t, n.dp.Interceptor().Put(datapath.InterceptEntry{Prefix: netip.PrefixFrom(ip, ip.BitLen()), Node: ip}))
+	return row
+}
+
+func TestInterception(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	t.Parallel()
+	eachAttachment(t, func(t *testing.T, attachment options) {
+		eachFamily(t, func(t *testing.T, opts options) {
+			opts.chained, opts.clsact = true, attachment.clsact
+			testInterception(t, opts)
+		})
+	})
+}
+
+func testInterception(t *testing.T, opts options) {
+	m := newEncryptedMeshWith(t, opts, 1, 1)
+	a, b := m.nodes[0], m.nodes[1]
+	for _, n := range m.nodes {
+		n.addAnyPod(299) // Its address is a tunnel address in this mesh.
+	}
+	client, server := a.addAnyPod(300), b.addAnyPod(301).serveIdentify()
+	m.learnRanges()
+	must(t, a.routes.Delete(t.Context(), a.tunnelTo(b)))
+	must(t, b.routes.Delete(t.Context(), b.tunnelTo(a)))
+	m.routeAsPlugin(a, b)
+	at := server.echoAt(t, 7001)
+	open, err := client.ns.dial(t, "tcp", at)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer open.Close()
+	row := a.intercept(t, b)
+	b.intercept(t, a)
+	tunneled := func(what string, use func()) {
+		requests, replies := a.tunnelPackets(t), b.tunnelPackets(t)
+		if use(); a.tunnelPackets(t) == requests || b.tunnelPackets(t) == replies {
+			t.Errorf("%s did not take the tunnel both ways", what)
+		}
+	}
+	tunneled("a connection whose MSS is too large", func() { exchange(t, open, 1<<20) })
+	tunneled("the node's connection", func() { a.ns.reach(t, at) })
+	b.openService(30000, func(f *lb.Frontend) { f.Address, f.Outside = b.row.Address, true }, server.addr())
+	tunneled("a connection to a node port", func() {
+		conn, err := client.ns.dial(t, "tcp", netip.AddrPortFrom(b.row.Address, 30000))
+		if must(t, err); err == nil {
+			conn.Close()
+		}
+	})
+
+	var everything datapath.PolicyScope
+	everything.Enforced[policy.Egress], everything.Enforced[policy.Ingress] = true, true
+	a.isolate(identity.Endpoint{IfIndex: datapath.NodeLink, Identity: identity.Host}, everything, policy.World, server)
+	row.Mode = identity.TunnelClosed // so that the firewall cannot drop WireGuard's packets instead
+	must(t, a.dp.Tunnels().Update(t.Context(), row))
+	before := a.drops(datapath.DropUnencrypted)
+	a.dropsSYN(t, "the host firewall", a.ns, at, datapath.DropPolicy)
+	if a.drops(datapath.DropUnencrypted) != before {
+		t.Error("a packet was intercepted ahead of the host firewall")
+	}
+	a.dropsSYN(t, "without a key", client.ns, at, datapath.DropUnencrypted)
+}
