@@ -300,7 +300,7 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	for _, ip := range append(c, b...) {
 		inside["pod to "+ip] = pathTo(client, addr(ip))
 	}
-	machine := k.bed.Internals().WorldNS()
+	machine := k.bed.Internals().KVStoreNS("east") // on the nodes' network
 	outside := map[string]markedPath{
 		"forwarding node port": nodePort(machine, 0, 30080), "local node port": nodePort(machine, 1, 30081),
 		"global node port": nodePort(machine, 0, 30082),
