@@ -1,0 +1,264 @@
+package e2e
+
+import (
+	"bufio"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"causeway/internal/dev/testenv"
+	"causeway/testbed"
+	"causeway/testbed/internal/host"
+
+	"github.com/vishvananda/netlink"
+)
+
+// handoverPolicies let client reach both shops. The shops reject stranger. They
+// would accept confined, but it may not leave its cluster. The pods open and host
+// have no policy.
+const handoverPolicies = `
+apiVersion: cilium.io/v2
+kind: CiliumNetworkPolicy
+metadata: {name: shop}
+spec:
+  endpointSelector: {matchLabels: {app: shop}}
+  ingress:
+  - fromEndpoints:
+    - matchExpressions:
+      - {key: app, operator: In, values: [client, confined]}
+      - {key: io.cilium.k8s.policy.cluster, operator: In, values: [east, west]}
+---
+apiVersion: cilium.io/v2
+kind: CiliumNetworkPolicy
+metadata: {name: client}
+spec:
+  endpointSelector: {matchLabels: {app: client}}
+  ingress: [{}]
+  egress:
+  - toEndpoints:
+    - matchLabels: {app: shop, io.cilium.k8s.policy.cluster: east}
+    - matchLabels: {app: shop, io.cilium.k8s.policy.cluster: west}
+---
+apiVersion: cilium.io/v2
+kind: CiliumNetworkPolicy
+metadata: {name: confined}
+spec:
+  endpointSelector: {matchLabels: {app: confined}}
+  egress: [{toEndpoints: [{matchLabels: {app: shop}}]}]
+`
+
+// handoverPeers maps each cluster to the other.
+var handoverPeers = map[string]string{"east": "west", "west": "east"}
+
+func handoverWorkloads(cluster string) string {
+	all := []string{handoverPolicies}
+	pod := func(name, spec string) {
+		all = append(all, fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, labels: {app: %[1]s, home: %s}}\nspec: {%s}", name, cluster, spec))
+	}
+	service := func(name, spec string) {
+		all = append(all, fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s, annotations: {service.cilium.io/global: 'true'}}\nspec: {%s}", name, spec))
+	}
+	for _, name := range []string{"shop", "open"} {
+		pod(name, "containers: [{name: web, image: causeway/serve, args: [--name, "+cluster+"/"+name+"]}]")
+	}
+	for _, name := range []string{"client", "stranger", "confined", "host"} {
+		pod(name, fmt.Sprintf("hostNetwork: %t, containers: [{name: idle, image: agnhost}]", name == "host"))
+	}
+	const ports = "ports: [{name: tcp, port: 80, targetPort: 8080}, {name: udp, protocol: UDP, port: 80, targetPort: 8080}]"
+	service("shop", "selector: {app: shop}, "+ports)
+	for home := range handoverPeers { // Each has a backend in only that cluster.
+		service(home, "selector: {app: shop, home: "+home+"}, "+ports)
+	}
+	service("open", "type: NodePort, selector: {app: open}, ports: [{port: 80, targetPort: 8080, nodePort: 30080}]")
+	return strings.Join(all, "\n---\n")
+}
+
+// handoverBed has two clusters in a real ClusterMesh.
+type handoverBed struct {
+	*kubeMesh
+	sides []handoverSide
+}
+
+// handoverSide has the HOST:PORT destinations of one cluster's clients.
+type handoverSide struct {
+	name, peer string
+	// Services with backends in both clusters.
+	shop, open, nodePort string
+	// Destinations in the peer.
+	remoteService, remoteShop, remoteOpen string
+}
+
+func newHandoverBed(t *testing.T, network testbed.Network) *handoverBed {
+	testenv.Tools(t, "clang-19", "iptables")
+	k := ownKubernetes(t, testbed.Options{Nodes: 1, Bare: true, Network: network, CiliumMesh: true, Timeout: 2 * kubernetesUpWait})
+	b := &handoverBed{kubeMesh: &kubeMesh{kube: k, namespace: "shop"}}
+	for c := range handoverPeers {
+		b.in(c, "create", "namespace", b.namespace)
+		b.in(c, "wait", "--for=create", "serviceaccount/default", inTime)
+		if _, err := b.try(handoverWorkloads(c), "--context", c, "-n", b.namespace, "create", "-f", "-"); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for c := range handoverPeers {
+		b.in(c, "wait", "--for=condition=Ready", "pod", "--all", inTime)
+	}
+	for _, c := range mustState(t, b.bed).Clusters {
+		peer := handoverPeers[c.Name]
+		service := func(name string) string {
+			return b.in(c.Name, "get", "service", name, "-o", "jsonpath={.spec.clusterIP}:80")
+		}
+		pod := func(name string) string { return b.in(peer, "get", "pod", name, "-o", "jsonpath={.status.podIP}:8080") }
+		s := handoverSide{
+			name: c.Name, peer: peer, shop: service("shop"), open: service("open"), nodePort: c.Nodes[0].Address.String() + ":30080",
+			remoteService: service(peer), remoteShop: pod("shop"), remoteOpen: pod("open"),
+		}
+		b.sides = append(b.sides, s)
+		for _, path := range [][2]string{
+			{"client", s.remoteService}, {"client", s.shop}, {"host", s.remoteOpen}, {outsideClient, s.nodePort},
+			// The denied clients work where they are allowed.
+			{"stranger", s.remoteOpen}, {"confined", service(c.Name)},
+		} {
+			b.eventually(fmt.Sprint("ClusterMesh in ", s.name, path), func() string {
+				if out, err := b.command(s.name, path[0], "curl", "-fsS", "-m", "2", path[1]).CombinedOutput(); err != nil {
+					return fmt.Sprintf("%v: %s", err, out)
+				}
+				return ""
+			})
+		}
+	}
+	return b
+}
+
+// outsideClient stands for the control plane's machine, which is not a node.
+const outsideClient = "outside"
+
+// command returns a command that runs in a pod, or on outsideClient.
+func (b *handoverBed) command(cluster, client string, argv ...string) *exec.Cmd {
+	if client == outsideClient {
+		return b.program("clustermesh", append([]string{"testbed", "exec", "--dir", b.bed.Dir(), cluster + "/kvstore", "--"}, argv...)...)
+	}
+	return b.program("kubectl", append([]string{"--context", cluster, "-n", b.namespace, "exec", "-i", client, "--"}, argv...)...)
+}
+
+func (b *handoverBed) program(name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(b.Context(), filepath.Join(b.bed.BinDir(), name), args...)
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+b.bed.Kubeconfig(), "HOME="+b.bed.Internals().Path("home"))
+	return cmd
+}
+
+func (b *handoverBed) noError(err error) {
+	b.Helper()
+	if err != nil {
+		b.Fatal(err)
+	}
+}
+
+func migrateMesh(args ...string) []string {
+	return append([]string{"migrate", "mesh", "--context", "east,west"}, args...)
+}
+
+// interrupt kills "migrate mesh" as soon as it creates or changes an object in east.
+func (b *handoverBed) interrupt(kind, name string, args ...string) {
+	b.Helper()
+	get := []string{"--context", "east", "-n", "causeway-system", "get", kind, "--field-selector=metadata.name=" + name, "-o", "name"}
+	exists := b.kubectl(get...) != ""
+	watch := b.program("kubectl", append(get, "--watch")...)
+	pipe, err := watch.StdoutPipe()
+	b.noError(err)
+	b.noError(watch.Start())
+	defer func() { _, _ = watch.Process.Kill(), watch.Wait() }()
+	events := bufio.NewScanner(pipe)
+	if exists {
+		events.Scan()
+	}
+	var out strings.Builder
+	cmd := b.program("clustermesh", migrateMesh(args...)...)
+	cmd.Stdout, cmd.Stderr = &out, &out
+	b.noError(cmd.Start())
+	go func() {
+		if events.Scan() {
+			_ = cmd.Process.Kill()
+		}
+	}()
+	if err := cmd.Wait(); cmd.ProcessState.Exited() {
+		b.Fatalf("migrate mesh %s exited before it could be killed: %v\n%s", args, err, &out)
+	}
+	b.Logf("killed migrate mesh %s after:\n%s", args, &out)
+}
+
+// eachCiliumLink visits one of Cilium's interfaces on each node of a cluster.
+func (b *handoverBed) eachCiliumLink(cluster, name string, visit func(*netlink.Handle, netlink.Link) error) {
+	b.Helper()
+	c, err := clusterOf(mustState(b.T, b.bed), cluster)
+	b.noError(err)
+	for _, n := range c.Nodes {
+		b.noError(host.WithHandle(b.bed.Internals().NodeNS(cluster, n.Name), func(h *netlink.Handle) error {
+			link, err := h.LinkByName(name)
+			if err != nil {
+				return err
+			}
+			return visit(h, link)
+		}))
+	}
+}
+
+const viaClusterMesh, viaCauseway = "ClusterMesh", "Causeway"
+
+// carrier returns the mesh that carries a new connection, by the counter of
+// Cilium's tunnel during a download that dwarfs all other traffic.
+func (b *handoverBed) carrier(cluster, address string) string {
+	b.Helper()
+	const size = 8 << 20
+	received := func() (n uint64) {
+		b.eachCiliumLink(cluster, "cilium_vxlan", func(_ *netlink.Handle, link netlink.Link) error {
+			n += link.Attrs().Statistics.RxBytes
+			return nil
+		})
+		return n
+	}
+	before := received()
+	url := fmt.Sprintf("http://%s/bytes/%d", address, size)
+	if out, err := b.command(cluster, "client", "curl", "-fsS", "-m", "30", "-o", "/dev/null", url).CombinedOutput(); err != nil {
+		return fmt.Sprintf("neither mesh (%s)", out)
+	}
+	if received()-before >= size {
+		return viaClusterMesh
+	}
+	return viaCauseway
+}
+
+// disableClusterMesh deletes what "cilium clustermesh disable" does, and waits
+// until Cilium has removed its routes to the peers.
+func (b *handoverBed) disableClusterMesh() {
+	b.Helper()
+	for _, s := range b.sides {
+		if !b.ciliumRoutesToPeer(s) {
+			b.Errorf("Cilium in %s has no route to %s before ClusterMesh is disabled", s.name, s.peer)
+		}
+	}
+	for _, s := range b.sides {
+		b.kubectl("--context", s.name, "delete", "-f", b.bed.Internals().Path(s.name, "kubernetes", "cilium-mesh.yaml"))
+	}
+	for _, s := range b.sides {
+		b.eventually("the end of ClusterMesh in "+s.name, func() string {
+			if b.ciliumRoutesToPeer(s) {
+				return "Cilium still has a route to " + s.peer
+			}
+			return ""
+		})
+	}
+}
+
+func (b *handoverBed) ciliumRoutesToPeer(s handoverSide) (found bool) {
+	ip, _, _ := strings.Cut(s.remoteShop, ":")
+	b.eachCiliumLink(s.name, "cilium_host", func(h *netlink.Handle, link netlink.Link) error {
+		routes, err := h.RouteList(link, netlink.FAMILY_V4)
+		found = found || slices.ContainsFunc(routes, func(r netlink.Route) bool { return r.Dst.Contains(addr(ip).AsSlice()) })
+		return err
+	})
+	return found
+}

@@ -1,0 +1,161 @@
+package e2e
+
+import (
+	"encoding/json"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/internal/dev/testenv"
+	"causeway/testbed"
+)
+
+func TestKubernetesHandoverWithKubeProxy(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	parallel(t)
+	testMeshHandover(t, testbed.NetworkCilium)
+}
+
+func TestKubernetesHandoverWithoutKubeProxy(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	parallel(t)
+	testMeshHandover(t, testbed.NetworkCiliumKPR)
+}
+
+// testMeshHandover moves two clusters from ClusterMesh to Causeway, back, and
+// over for good. No allowed request may fail, and no denied one may pass.
+func testMeshHandover(t *testing.T, network testbed.Network) {
+	h := &meshHandover{handoverBed: newHandoverBed(t, network), kubeProxy: network == testbed.NetworkCilium}
+	defer h.startTraffic()()
+	defer func() { stopTogether(slices.Concat(h.lasting, h.pinned)) }()
+	h.holdConnections(viaClusterMesh)
+	h.wantCarriers(viaClusterMesh, viaClusterMesh)
+	for _, s := range h.sides {
+		if out := h.step("migrate", "check", "--context", s.name, "--plan", "alongside"); !strings.Contains(out, "migrate mesh") {
+			t.Error("the check does not mention migrate mesh")
+		}
+	}
+
+	install := []string{"--install", "--", "--etcd-members", "1"}
+	h.interrupt("daemonset", "causeway-agent", install...)
+	h.migrate("standby", install...)
+	h.wantCarriers(viaClusterMesh, viaClusterMesh)
+	h.wantHealthy()
+
+	h.migrate("partial", "--service", "shop/shop")
+	h.wantCarriers(viaClusterMesh, viaClusterMesh) // The other Services stay.
+	h.migrate("partial", "--service", "shop/*")
+	h.wantCarriers(viaCauseway, viaClusterMesh)
+	h.migrate("active", "--all")
+	h.wantCarriers(viaCauseway, viaCauseway)
+	h.holdConnections(viaCauseway)
+
+	h.migrate("standby", "--undo")
+	h.wantCarriers(viaClusterMesh, viaClusterMesh)
+	h.holdConnections(viaClusterMesh)
+
+	h.interrupt("configmap", "causeway-handover", "--all")
+	h.restartAgents() // The clusters may be at different stages meanwhile.
+	h.migrate("active", "--all")
+	h.wantCarriers(viaCauseway, viaCauseway)
+	h.finish()
+
+	t.Log(time.Now().Format(time.StampMilli), "disabling ClusterMesh")
+	h.disableClusterMesh()
+	h.wantCarriers(viaCauseway, viaCauseway)
+	for _, s := range h.sides {
+		h.step("upgrade", "--context", s.name, "--standby=false")
+	}
+	h.wantCarriers(viaCauseway, viaCauseway)
+	h.wantHealthy()
+}
+
+type meshHandover struct {
+	*handoverBed
+	kubeProxy bool
+	// These close the open connections. Lasting ones must survive everything.
+	// Pinned ones cannot leave ClusterMesh, and must survive until --finish.
+	lasting, pinned []func()
+}
+
+// step runs a command, and logs the time for comparison with failed requests.
+func (h *meshHandover) step(args ...string) string {
+	h.Helper()
+	h.Log(time.Now().Format(time.StampMilli), args)
+	return h.must(args...)
+}
+
+// migrate runs "migrate mesh", after which both clusters must report a stage.
+func (h *meshHandover) migrate(stage string, args ...string) {
+	h.Helper()
+	h.step(migrateMesh(args...)...)
+	var report []struct{ Stage string }
+	out, err := h.program("clustermesh", migrateMesh("-o", "json")...).Output()
+	if err != nil || json.Unmarshal(out, &report) != nil || len(report) != 2 || report[0].Stage != stage || report[1].Stage != stage {
+		h.Errorf("want stage %s in both clusters, got error %v and:\n%s", stage, err, out)
+	}
+}
+
+func (h *meshHandover) wantCarriers(service, podIP string) {
+	h.Helper()
+	for _, s := range h.sides {
+		for address, want := range map[string]string{s.remoteService: service, s.remoteShop: podIP} {
+			if got := h.carrier(s.name, address); got != want {
+				h.Errorf("%s reaches %s through %s, want %s", s.name, address, got, want)
+			}
+		}
+	}
+}
+
+// holdConnections opens long-lived connections while one mesh carries everything.
+func (h *meshHandover) holdConnections(carrier string) {
+	h.Helper()
+	for _, s := range h.sides {
+		hold := func(client, protocol, address string, movable bool) {
+			if stop := h.hold(s.name, client, protocol, address); movable || carrier == viaCauseway {
+				h.lasting = append(h.lasting, stop)
+			} else {
+				h.pinned = append(h.pinned, stop)
+			}
+		}
+		for _, protocol := range []string{"TCP", "UDP"} {
+			hold("client", protocol, s.remoteShop, true)
+			// With kube-proxy, Cilium translates each packet to a cluster IP.
+			hold("client", protocol, s.remoteService, !h.kubeProxy)
+		}
+		hold("host", "TCP", s.remoteOpen, false)
+	}
+}
+
+func (h *meshHandover) restartAgents() {
+	h.Log(time.Now().Format(time.StampMilli), "restarting the agents")
+	for _, verb := range [][]string{{"restart"}, {"status", inTime}} {
+		for _, s := range h.sides {
+			h.kubectl(slices.Concat([]string{"--context", s.name, "-n", "causeway-system", "rollout"}, verb, []string{"daemonset/causeway-agent"})...)
+		}
+	}
+}
+
+// finish must be rejected while pinned connections are open, and name them.
+func (h *meshHandover) finish() {
+	out, err := h.clustermesh(migrateMesh("--finish", "--timeout", "15s")...)
+	h.Logf("--finish with pinned connections:\n%s", out)
+	if err == nil || !strings.Contains(out, h.sides[0].remoteOpen) {
+		h.Errorf("--finish was not rejected for the connection to %s", h.sides[0].remoteOpen)
+	}
+	stopTogether(h.pinned)
+	h.migrate("finished", "--finish", "--timeout", "3m") // UDP flows have to expire.
+}
+
+func (h *meshHandover) wantHealthy() {
+	h.Helper()
+	for _, s := range h.sides {
+		h.eventually("the status of "+s.name, func() string {
+			if _, err := h.clustermesh("status", "--context", s.name); err != nil {
+				return err.Error()
+			}
+			return ""
+		})
+	}
+}
