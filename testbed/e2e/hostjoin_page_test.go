@@ -90,7 +90,7 @@ func debianPackage(t *testing.T) string {
 
 // typeWithSSH runs a script in which ssh leads to the bed's machines. It must print
 // the lines of output, with "…" for any text, and succeed unless they show an error.
-// Only queries are repeated, while a change propagates.
+// Only queries are repeated, while a change propagates. A denial must hold at once.
 func typeWithSSH(a appsBed, script, output string) {
 	a.Helper()
 	ssh := `set -o pipefail; ssh() { clustermesh testbed --dir ` + a.bed.Dir() +
@@ -109,7 +109,7 @@ func typeWithSSH(a appsBed, script, output string) {
 		}
 		return err
 	}
-	if output != "" && !strings.Contains(script, "clustermesh") {
+	if output != "" && !strings.Contains(script, "clustermesh") && !strings.Contains(output, "error:") {
 		a.await(script, attempt)
 	} else {
 		a.noError(attempt())
