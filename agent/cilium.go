@@ -35,6 +35,9 @@ type ciliumPart struct {
 
 func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
 	r.Report(api.ProblemPodNetwork, p.problems)
+	if c := p.cfg; c.Cluster.Standby && !(c.Cluster.RouteByAddress && c.Kubernetes.Enabled()) {
+		return errors.New("cluster.standby needs cluster.routeByAddress and Kubernetes")
+	}
 	var netkit bool
 	if p.ciliumSigns, netkit, err = p.cfg.findCilium(); err != nil {
 		return err
@@ -132,7 +135,7 @@ func (p *ciliumPart) watch(*tunnel.Repairs) error {
 // problems reports Cilium's ClusterMesh. Stopping the agent would not help,
 // because the datapath outlives it.
 func (p *ciliumPart) problems() []string {
-	if !p.primary {
+	if !p.primary || p.cfg.Cluster.Standby {
 		return nil
 	}
 	txn := p.tables.DB.ReadTxn()

@@ -121,6 +121,10 @@ type ClusterConfig struct {
 	// mode. podCIDRs is then needed only for real pod IPs between clusters,
 	// and node.podCIDRs is not used. Default false.
 	RouteByAddress bool `json:"routeByAddress,omitempty"`
+	// Leaves the traffic between clusters to Cilium's ClusterMesh until it is
+	// [taken over](migrate-mesh.md). It needs routeByAddress and Kubernetes,
+	// and costs a few map lookups per packet. Default false.
+	Standby bool `json:"standby,omitempty"`
 	// CIDRs outside the pod network whose addresses may be
 	// [backends for peers](external-backends.md). Whoever can create a Service can
 	// then offer any port in them. Default: none.

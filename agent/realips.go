@@ -21,6 +21,7 @@ type realIPsPart struct {
 	routes   *routesPart
 	upkeep   *upkeepPart
 	node     *nodePart
+	handover *handoverPart
 
 	rules *tunnel.PeerNodeRules
 }
@@ -34,7 +35,8 @@ func (p *realIPsPart) Start(_ context.Context, r *runner) (err error) {
 		SetPod: func(owner identity.ClusterID, ip netip.Addr, routed bool) error {
 			return errors.Join(p.routes.kernel.SetPod(owner, ip, routed), p.datapath.bpf.Addresses().Hold(owner, ip, routed))
 		},
-		Complete: func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
+		Suspended: p.handover.suspendsRoutes,
+		Complete:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
 	}
 	p.routes.kernel.HasPod = keeper.HasPod
 	r.Report(api.ProblemDatapath, keeper.Problems)

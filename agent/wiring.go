@@ -44,6 +44,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		gatewayRows   gatewayRowsPart
 		gatewayPath   gatewayPathPart
 		kubernetes    kubernetesPart
+		handover      handoverPart
 		inspection    inspectionPart
 		policies      policiesPart
 		flowCollector flowCollectorPart
@@ -139,6 +140,9 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&kubernetes, kubernetesPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, transit: &transit, node: &node,
 			services: &services, gossip: &gossip, gatewayPath: &gatewayPath,
+		}),
+		set(&handover, handoverPart{
+			cfg: cfg, log: log, tables: tables, datapath: &datapath, services: &services, kubernetes: &kubernetes,
 		}),
 		set(&inspection, inspectionPart{
 			cfg: cfg, log: log, credentials: &credentials, store: &store, kubernetes: &kubernetes,
@@ -262,6 +266,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		// Apply the tables, and serve the remaining APIs.
 		&realIPsPart{
 			cfg: cfg, tables: tables, store: &store, datapath: &datapath, routes: &routes, upkeep: &upkeep, node: &node,
+			handover: &handover,
 		},
 		&reconcilersPart{
 			log: log, tables: tables, store: &store, clusterID: &clusterID, nodeNumber: &nodeNumber,

@@ -885,6 +885,7 @@ const (
 	bpfMapGatewayListeners    = "gateway_listeners"
 	bpfMapGatewayPortsSlot    = "gateway_ports_slot"
 	bpfMapGatewayUsed         = "gateway_used"
+	bpfMapHandoverStage       = "handover_stage"
 	bpfMapHiddenSockets       = "hidden_sockets"
 	bpfMapIntercepts          = "intercepts"
 	bpfMapL7Addresses         = "l7_addresses"
@@ -933,6 +934,7 @@ const (
 	bpfVarFlowsEnabled        = "flows_enabled"
 	bpfVarGatewayPortsTypes   = "gateway_ports_types"
 	bpfVarGatewayUid          = "gateway_uid"
+	bpfVarHandover            = "handover"
 	bpfVarLazyIndex           = "lazy_index"
 	bpfVarMasquerading        = "masquerading"
 	bpfVarNodeAddress         = "node_address"
@@ -1053,6 +1055,7 @@ type bpfMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	Intercepts       *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
@@ -1107,6 +1110,7 @@ type bpfVariableSpecs struct {
 	FlowsEnabled        *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes   *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid          *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover            *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex           *ebpf.VariableSpec `ebpf:"lazy_index"`
 	Masquerading        *ebpf.VariableSpec `ebpf:"masquerading"`
 	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
@@ -1199,6 +1203,7 @@ type bpfMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	Intercepts       *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
@@ -1277,6 +1282,7 @@ func (m *bpfMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
+		m.HandoverStage,
 		m.HiddenSockets,
 		m.Intercepts,
 		m.L7Addresses,
@@ -1332,6 +1338,7 @@ type bpfVariables struct {
 	FlowsEnabled        *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes   *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid          *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover            *ebpf.Variable `ebpf:"handover"`
 	LazyIndex           *ebpf.Variable `ebpf:"lazy_index"`
 	Masquerading        *ebpf.Variable `ebpf:"masquerading"`
 	NodeAddress         *ebpf.Variable `ebpf:"node_address"`

@@ -49,6 +49,7 @@ const (
 	chainedMapGatewayListeners  = "gateway_listeners"
 	chainedMapGatewayPortsSlot  = "gateway_ports_slot"
 	chainedMapGatewayUsed       = "gateway_used"
+	chainedMapHandoverStage     = "handover_stage"
 	chainedMapHiddenSockets     = "hidden_sockets"
 	chainedMapL7Addresses       = "l7_addresses"
 	chainedMapL7Fallbacks       = "l7_fallbacks"
@@ -90,6 +91,7 @@ const (
 	chainedVarFlowsEnabled      = "flows_enabled"
 	chainedVarGatewayPortsTypes = "gateway_ports_types"
 	chainedVarGatewayUid        = "gateway_uid"
+	chainedVarHandover          = "handover"
 	chainedVarLazyIndex         = "lazy_index"
 	chainedVarNodeAddress       = "node_address"
 	chainedVarNodeOther         = "node_other"
@@ -187,6 +189,7 @@ type chainedMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
@@ -232,6 +235,7 @@ type chainedVariableSpecs struct {
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
@@ -299,6 +303,7 @@ type chainedMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
@@ -367,6 +372,7 @@ func (m *chainedMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
+		m.HandoverStage,
 		m.HiddenSockets,
 		m.L7Addresses,
 		m.L7Fallbacks,
@@ -413,6 +419,7 @@ type chainedVariables struct {
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`

@@ -81,6 +81,8 @@ type Config struct {
 	// CiliumHostIndex is the index of cilium_host, or zero until that exists.
 	BesideCilium    bool
 	CiliumHostIndex int
+	// Handover shares the traffic with Cilium's ClusterMesh; see bpf/lib/handover.h.
+	Handover bool
 	// DisableFlows removes connection tracking and flow events from the programs;
 	// see [Datapath.ReadFlows].
 	DisableFlows bool
@@ -234,6 +236,7 @@ func (d *Datapath) load(cfg Config) error {
 		return err
 	}
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
+	d.tunnels.handover.m = maps.HandoverStage
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
 	d.endpoints = &EndpointMap{
 		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod,
@@ -334,6 +337,9 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	}
 	if cfg.ClosedHost {
 		variables["closed_host"], variables["agent_ports"] = uint8(1), cfg.AgentPorts
+	}
+	if cfg.Handover {
+		variables["handover"] = uint8(1)
 	}
 	if cfg.NoTransit {
 		variables["no_transit"] = uint8(1)

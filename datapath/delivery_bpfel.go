@@ -42,6 +42,7 @@ const (
 	deliveryMapGatewayListeners  = "gateway_listeners"
 	deliveryMapGatewayPortsSlot  = "gateway_ports_slot"
 	deliveryMapGatewayUsed       = "gateway_used"
+	deliveryMapHandoverStage     = "handover_stage"
 	deliveryMapL7Addresses       = "l7_addresses"
 	deliveryMapL7Fallbacks       = "l7_fallbacks"
 	deliveryMapL7Listeners       = "l7_listeners"
@@ -66,6 +67,7 @@ const (
 	deliveryVarFlowsEnabled      = "flows_enabled"
 	deliveryVarGatewayPortsTypes = "gateway_ports_types"
 	deliveryVarGatewayUid        = "gateway_uid"
+	deliveryVarHandover          = "handover"
 	deliveryVarLazyIndex         = "lazy_index"
 	deliveryVarNodeAddress       = "node_address"
 	deliveryVarNodeOther         = "node_other"
@@ -152,6 +154,7 @@ type deliveryMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.MapSpec `ebpf:"handover_stage"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -181,6 +184,7 @@ type deliveryVariableSpecs struct {
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
@@ -238,6 +242,7 @@ type deliveryMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.Map `ebpf:"handover_stage"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
@@ -286,6 +291,7 @@ func (m *deliveryMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
+		m.HandoverStage,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
@@ -316,6 +322,7 @@ type deliveryVariables struct {
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`

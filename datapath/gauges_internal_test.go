@@ -48,7 +48,7 @@ var withoutGauge = []struct{ maps, reason string }{
 	{
 		"drops l7_fallbacks flow_counters flow_limits learned_counts map_losses nameCountersSpec() " +
 			"layout outside_used gateway_used redirects_used policy_epoch address_leases auth_roles peer_scopes " +
-			"l7_listeners gateway_listeners policy_programs balancer_program",
+			"l7_listeners gateway_listeners policy_programs balancer_program handover_stage",
 		"arrays with an entry for every possible key",
 	},
 	{"faults paths redirects", "the test-bed's fault injection"},

@@ -157,6 +157,7 @@ const (
 	judgeMapGatewayListeners   = "gateway_listeners"
 	judgeMapGatewayPortsSlot   = "gateway_ports_slot"
 	judgeMapGatewayUsed        = "gateway_used"
+	judgeMapHandoverStage      = "handover_stage"
 	judgeMapL7Addresses        = "l7_addresses"
 	judgeMapL7Fallbacks        = "l7_fallbacks"
 	judgeMapL7Listeners        = "l7_listeners"
@@ -201,6 +202,7 @@ const (
 	judgeVarFlowsEnabled       = "flows_enabled"
 	judgeVarGatewayPortsTypes  = "gateway_ports_types"
 	judgeVarGatewayUid         = "gateway_uid"
+	judgeVarHandover           = "handover"
 	judgeVarLazyIndex          = "lazy_index"
 	judgeVarNodeAddress        = "node_address"
 	judgeVarNodeOther          = "node_other"
@@ -301,6 +303,7 @@ type judgeMapSpecs struct {
 	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed       *ebpf.MapSpec `ebpf:"gateway_used"`
+	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
 	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks       *ebpf.MapSpec `ebpf:"l7_fallbacks"`
 	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
@@ -346,6 +349,7 @@ type judgeVariableSpecs struct {
 	FlowsEnabled       *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes  *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid         *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover           *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex          *ebpf.VariableSpec `ebpf:"lazy_index"`
 	NodeAddress        *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther          *ebpf.VariableSpec `ebpf:"node_other"`
@@ -413,6 +417,7 @@ type judgeMaps struct {
 	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed       *ebpf.Map `ebpf:"gateway_used"`
+	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
 	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks       *ebpf.Map `ebpf:"l7_fallbacks"`
 	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
@@ -483,6 +488,7 @@ func (m *judgeMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
+		m.HandoverStage,
 		m.L7Addresses,
 		m.L7Fallbacks,
 		m.L7Listeners,
@@ -529,6 +535,7 @@ type judgeVariables struct {
 	FlowsEnabled       *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes  *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid         *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover           *ebpf.Variable `ebpf:"handover"`
 	LazyIndex          *ebpf.Variable `ebpf:"lazy_index"`
 	NodeAddress        *ebpf.Variable `ebpf:"node_address"`
 	NodeOther          *ebpf.Variable `ebpf:"node_other"`

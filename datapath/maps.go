@@ -133,7 +133,7 @@ func newMaps(all *bpfMaps) *Maps {
 		all.Intercepts,
 		all.BalancerProgram, all.PeerScopes, all.PeerExportsSlot, all.HiddenSockets,
 		all.ConnLedgers, all.ConnLimits, all.ConnHolders, all.ConnRejections, all.ConnPorts, all.ConnWork,
-		all.ConnMoreNat, all.ConnMoreMasq,
+		all.ConnMoreNat, all.ConnMoreMasq, all.HandoverStage,
 		all.Masquerades, all.MasqueradeQueue, all.MasqueradeIps, all.Unmasqueraded, all.PolicyCache, all.PolicyEpoch}
 	return m
 }

@@ -25,6 +25,7 @@ type TunnelMap struct {
 	aliases   *table[bpfNodeKey, bpfNodeAliases]
 	ranges    *rangeMap
 	dualPeers *lazyMap
+	handover  table[uint32, uint32]
 	// node is this node's address, and mtu is the pod MTU.
 	node netip.Addr
 	mtu  int

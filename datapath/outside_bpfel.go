@@ -53,6 +53,7 @@ const (
 	outsideMapGatewayListeners  = "gateway_listeners"
 	outsideMapGatewayPortsSlot  = "gateway_ports_slot"
 	outsideMapGatewayUsed       = "gateway_used"
+	outsideMapHandoverStage     = "handover_stage"
 	outsideMapHiddenSockets     = "hidden_sockets"
 	outsideMapIntercepts        = "intercepts"
 	outsideMapL7Addresses       = "l7_addresses"
@@ -98,6 +99,7 @@ const (
 	outsideVarFlowsEnabled      = "flows_enabled"
 	outsideVarGatewayPortsTypes = "gateway_ports_types"
 	outsideVarGatewayUid        = "gateway_uid"
+	outsideVarHandover          = "handover"
 	outsideVarLazyIndex         = "lazy_index"
 	outsideVarMasquerading      = "masquerading"
 	outsideVarNodeAddress       = "node_address"
@@ -201,6 +203,7 @@ type outsideMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	Intercepts       *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
@@ -249,6 +252,7 @@ type outsideVariableSpecs struct {
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
@@ -321,6 +325,7 @@ type outsideMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	Intercepts       *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
@@ -396,6 +401,7 @@ func (m *outsideMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
+		m.HandoverStage,
 		m.HiddenSockets,
 		m.Intercepts,
 		m.L7Addresses,
@@ -445,6 +451,7 @@ type outsideVariables struct {
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`

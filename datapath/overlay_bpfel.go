@@ -53,6 +53,7 @@ const (
 	overlayMapGatewayListeners  = "gateway_listeners"
 	overlayMapGatewayPortsSlot  = "gateway_ports_slot"
 	overlayMapGatewayUsed       = "gateway_used"
+	overlayMapHandoverStage     = "handover_stage"
 	overlayMapHiddenSockets     = "hidden_sockets"
 	overlayMapIntercepts        = "intercepts"
 	overlayMapL7Addresses       = "l7_addresses"
@@ -101,6 +102,7 @@ const (
 	overlayVarFlowsEnabled      = "flows_enabled"
 	overlayVarGatewayPortsTypes = "gateway_ports_types"
 	overlayVarGatewayUid        = "gateway_uid"
+	overlayVarHandover          = "handover"
 	overlayVarLazyIndex         = "lazy_index"
 	overlayVarMasquerading      = "masquerading"
 	overlayVarNoTransit         = "no_transit"
@@ -204,6 +206,7 @@ type overlayMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	Intercepts       *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
@@ -256,6 +259,7 @@ type overlayVariableSpecs struct {
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
 	NoTransit         *ebpf.VariableSpec `ebpf:"no_transit"`
@@ -329,6 +333,7 @@ type overlayMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	Intercepts       *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
@@ -406,6 +411,7 @@ func (m *overlayMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
+		m.HandoverStage,
 		m.HiddenSockets,
 		m.Intercepts,
 		m.L7Addresses,
@@ -459,6 +465,7 @@ type overlayVariables struct {
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
 	NoTransit         *ebpf.Variable `ebpf:"no_transit"`

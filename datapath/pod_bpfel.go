@@ -49,6 +49,7 @@ const (
 	podMapGatewayListeners  = "gateway_listeners"
 	podMapGatewayPortsSlot  = "gateway_ports_slot"
 	podMapGatewayUsed       = "gateway_used"
+	podMapHandoverStage     = "handover_stage"
 	podMapHiddenSockets     = "hidden_sockets"
 	podMapL7Addresses       = "l7_addresses"
 	podMapL7Fallbacks       = "l7_fallbacks"
@@ -93,6 +94,7 @@ const (
 	podVarFlowsEnabled      = "flows_enabled"
 	podVarGatewayPortsTypes = "gateway_ports_types"
 	podVarGatewayUid        = "gateway_uid"
+	podVarHandover          = "handover"
 	podVarLazyIndex         = "lazy_index"
 	podVarMasqueradePodMtu  = "masquerade_pod_mtu"
 	podVarMasquerading      = "masquerading"
@@ -191,6 +193,7 @@ type podMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
@@ -240,6 +243,7 @@ type podVariableSpecs struct {
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	MasqueradePodMtu  *ebpf.VariableSpec `ebpf:"masquerade_pod_mtu"`
 	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
@@ -309,6 +313,7 @@ type podMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
@@ -381,6 +386,7 @@ func (m *podMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
+		m.HandoverStage,
 		m.HiddenSockets,
 		m.L7Addresses,
 		m.L7Fallbacks,
@@ -431,6 +437,7 @@ type podVariables struct {
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	MasqueradePodMtu  *ebpf.Variable `ebpf:"masquerade_pod_mtu"`
 	Masquerading      *ebpf.Variable `ebpf:"masquerading"`

@@ -34,6 +34,7 @@ const (
 	socketMapGatewayListeners  = "gateway_listeners"
 	socketMapGatewayPortsSlot  = "gateway_ports_slot"
 	socketMapGatewayUsed       = "gateway_used"
+	socketMapHandoverStage     = "handover_stage"
 	socketMapHiddenSockets     = "hidden_sockets"
 	socketMapL7Addresses       = "l7_addresses"
 	socketMapL7Fallbacks       = "l7_fallbacks"
@@ -73,6 +74,7 @@ const (
 	socketVarFlowsEnabled      = "flows_enabled"
 	socketVarGatewayPortsTypes = "gateway_ports_types"
 	socketVarGatewayUid        = "gateway_uid"
+	socketVarHandover          = "handover"
 	socketVarLazyIndex         = "lazy_index"
 	socketVarNodeAddress       = "node_address"
 	socketVarNodeNamespace     = "node_namespace"
@@ -161,6 +163,7 @@ type socketMapSpecs struct {
 	GatewayListeners *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.MapSpec `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.MapSpec `ebpf:"l7_fallbacks"`
@@ -197,6 +200,7 @@ type socketVariableSpecs struct {
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
+	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
@@ -248,6 +252,7 @@ type socketMaps struct {
 	GatewayListeners *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GatewayUsed      *ebpf.Map `ebpf:"gateway_used"`
+	HandoverStage    *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets    *ebpf.Map `ebpf:"hidden_sockets"`
 	L7Addresses      *ebpf.Map `ebpf:"l7_addresses"`
 	L7Fallbacks      *ebpf.Map `ebpf:"l7_fallbacks"`
@@ -294,6 +299,7 @@ func (m *socketMaps) Close() error {
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GatewayUsed,
+		m.HandoverStage,
 		m.HiddenSockets,
 		m.L7Addresses,
 		m.L7Fallbacks,
@@ -331,6 +337,7 @@ type socketVariables struct {
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
+	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`

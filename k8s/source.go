@@ -19,6 +19,7 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
+	"causeway/internal/cilium"
 	"causeway/internal/wait"
 	"causeway/k8s/internal/watch"
 	"causeway/lb"
@@ -111,8 +112,8 @@ func (s *Source) Synced() <-chan struct{} { return s.synced }
 func (s *Source) Run(ctx context.Context) error {
 	ctx = s.withDebugLogging(ctx)
 	tasks, ctx := errgroup.WithContext(ctx)
-	serviceOf := fmt.Sprintf("%s,%s notin (%s,%s,%s)", discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy,
-		ManagedBy, ExportedBy, ManagedByGateway)
+	serviceOf := fmt.Sprintf("%s,%s notin (%s,%s,%s,%s)", discoveryv1.LabelServiceName, discoveryv1.LabelManagedBy,
+		ManagedBy, ExportedBy, ManagedByGateway, cilium.MirrorManager)
 	follow(ctx, tasks, s, s.core, kind[*corev1.Service]{
 		name: "services", slim: slimService, all: s.services.all, put: s.services.put,
 		drop: s.services.drop, tables: true,

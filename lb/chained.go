@@ -48,3 +48,10 @@ func (v ServiceView) publishes(own *Service, p ServicePort) bool {
 	return !own.Headless && (!v.GlobalOnly || v.routesEverywhere(p) ||
 		v.GlobalExternal && (own.Global || v.serves(own) && own.l7External()))
 }
+
+// InClusterMesh reports whether Cilium's ClusterMesh would also give a local
+// declaration's cluster IPs remote backends.
+func InClusterMesh(s *Service) bool {
+	_, imported := s.DerivedOf()
+	return s.Global && !s.Headless && !imported
+}

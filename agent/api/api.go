@@ -267,6 +267,8 @@ type Status struct {
 	Encryption EncryptionSummary `json:"encryption"`
 	// PolicyMode is absent in earlier releases, and until policies have been read.
 	PolicyMode policy.Mode `json:"policyMode,omitzero"`
+	// Migration is Handover.Stage, if the agent has cluster.standby.
+	Migration string `json:"migration,omitempty"`
 	// BigTCP is absent in earlier releases.
 	BigTCP BigTCP `json:"bigTCP,omitzero"`
 	// DNSDelegations has the last check of each global DNS zone.

@@ -64,6 +64,11 @@ type Rooms struct {
 	ImportProblems func() []string
 	// Pods registers its own handlers for this node's pods.
 	Pods interface{ Handle(*http.ServeMux) }
+	// Handover serves api.PathHandover. It is nil without cluster.standby.
+	Handover interface {
+		http.Handler
+		Stage() string
+	}
 	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It
 	// may be nil.
 	ClusterDrain interface{ Handle(*http.ServeMux) }

@@ -80,6 +80,9 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("POST "+api.PathKeyring, s.keyring)
 	mux.HandleFunc("GET "+api.PathDNSDelegation, s.checkDelegation)
 	s.Pods.Handle(mux)
+	if s.Handover != nil {
+		mux.Handle("GET "+api.PathHandover, s.Handover)
+	}
 	if s.ClusterDrain != nil {
 		s.ClusterDrain.Handle(mux)
 	}

@@ -55,6 +55,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	if s.PolicyMode != nil {
 		out.PolicyMode = s.PolicyMode()
 	}
+	if s.Handover != nil {
+		out.Migration = s.Handover.Stage()
+	}
 	if s.BigTCP != nil {
 		out.BigTCP = s.BigTCP()
 	}

@@ -18,6 +18,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/cilium"
 	"causeway/lb"
 )
 
@@ -33,7 +34,8 @@ type Deriver struct {
 	// or a node's.
 	guard    lb.Guard
 	shadowL7 atomic.Bool
-	standIns *standIns // nil unless enabled
+	handover atomic.Pointer[cilium.Handover] // nil unless in standby
+	standIns *standIns                       // nil unless enabled
 	// olderNodes holds this cluster's nodes that lack identity.Node.ClusterTunnel, if
 	// that matters.
 	olderNodes map[string]struct{}
@@ -321,6 +323,7 @@ func (b *Deriver) syncFrontendsAndRoutes(txn statedb.WriteTxn, name lb.Name, vie
 	if b.shadowL7.Load() {
 		resolved.Frontends = withShadows(resolved.Frontends)
 	}
+	standBy(b.handover.Load(), &view, resolved.Frontends)
 	if err := b.frontends.syncFrontends(txn, name, resolved); err != nil {
 		return err
 	}

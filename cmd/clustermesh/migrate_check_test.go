@@ -18,7 +18,7 @@ func TestMigrateCheckCommand(t *testing.T) {
 		code, files int
 		want        string
 	}{
-		{values, cli.ExitFailed, 0, "Summary: alongside blocked, replace differs"},
+		{values, cli.ExitOK, 0, "Summary: alongside differs, replace differs"},
 		{values + " --plan replace -o json", cli.ExitOK, 0, `"verdict": "differs"`},
 		{values + " --plan replace --strict", cli.ExitFailed, 0, "routingMode=native"},
 		{values + " --plan other", cli.ExitUsage, 0, "alongside, replace"},
@@ -26,7 +26,7 @@ func TestMigrateCheckCommand(t *testing.T) {
 		{values + " -f -" + out, cli.ExitFailed, 0, "No files were written"},
 		{all + out, cli.ExitFailed, 5, filepath.Join(dir, "metallb.yaml")},
 		{values + out, cli.ExitFailed, 5, "--force"},
-		{values + out + " --force", cli.ExitFailed, 3, "Written:"},
+		{values + out + " --force", cli.ExitOK, 3, "Written:"},
 	} {
 		got := runCLI(t, nil, strings.Fields("migrate check "+tc.args)...)
 		files, _ := os.ReadDir(dir)

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/daemoncmd"
 	"causeway/cmd/clustermesh/internal/diagnosecmd"
@@ -62,7 +64,11 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 		installcmd.NewHandoverCommand(e),
 		installcmd.NewCRDsCommand(e),
 		installcmd.NewDashboardsCommand(e),
-		servicecmd.NewMigrateCommand(e),
+		servicecmd.NewMigrateCommand(e, func(ctx context.Context, args []string) error {
+			inner, _ := newRootCommand(new(*e))
+			inner.SetArgs(args)
+			return inner.ExecuteContext(ctx)
+		}),
 	)
 	addGroup(root, "host", "Install on a Linux host:",
 		peercmd.NewJoinCommand(e),
@@ -139,6 +145,9 @@ func applyContexts(root *cobra.Command, e *cli.Env) {
 	for _, c := range root.Commands() {
 		switch {
 		case c.Name() == "top", c.Name() == "ui", c.Name() == "connectivity": // these use all contexts at once
+		case c.Name() == "migrate": // "migrate mesh" uses all contexts at once
+			check, _, _ := c.Find([]string{"check"})
+			wrapEach(check, e.EachContext)
 		case c.Name() == "kvstore":
 			c.RunE = cli.NoContext(c.RunE)
 			for _, sub := range c.Commands() {
@@ -148,7 +157,7 @@ func applyContexts(root *cobra.Command, e *cli.Env) {
 					sub.RunE = e.EachContext(sub.RunE)
 				}
 			}
-		case c.GroupID == "join" || c.GroupID == "ask" || c.Name() == "migrate":
+		case c.GroupID == "join" || c.GroupID == "ask":
 			wrapEach(c, e.EachContext)
 		default:
 			wrapEach(c, cli.NoContext)

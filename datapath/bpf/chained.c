@@ -12,6 +12,8 @@
 #include "lib/flow_stats.h"
 #include "lib/flow_track.h"
 #include "lib/gateway.h"
+#include "lib/handover.h"
+#include "lib/handover_stage.h"
 #include "lib/identity.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
@@ -89,6 +91,15 @@ int from_chained_pod(struct __sk_buff *skb)
 	}
 	if (src && (src->flags & ENDPOINT_SERVES_NAT) && nat_reply(skb, &p, EGRESS, &verdict))
 		return verdict;
+	/* The policy program's choice is final, or a packet could evade both meshes' policies. */
+	if (handover && mark == MARK_ALLOWED && skb->cb[CB_ALLOWED_PEER] == PEER_LEFT_TO_CILIUM)
+		return PASS;
+	if (in_both_meshes(&p.dst)) {
+		if (!src || (mark != MARK_ALLOWED && handover_leaves(skb)))
+			return PASS;
+		if (!handover_track(skb, true))
+			return drop(skb, DROP_TABLE_FULL, EGRESS);
+	}
 	address = address_lookup(&p.dst);
 	if ((!address || address->kind == ADDRESS_BLACKHOLE) && gateway_is_virtual(&p.dst))
 		return to_plugin(skb, &p, src, IDENTITY_INGRESS, mark);

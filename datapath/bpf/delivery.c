@@ -6,6 +6,7 @@
 #include "lib/endpoints.h"
 #include "lib/flow_track.h"
 #include "lib/gateway.h"
+#include "lib/handover_stage.h"
 #include "lib/identity.h"
 #include "lib/nat_pod_replies.h"
 #include "lib/net.h"
@@ -49,8 +50,13 @@ int deliver_to_pod(struct __sk_buff *skb)
 	ep = endpoint_lookup(&p.dst);
 	if (!ep || ep->ifindex != skb->ifindex)
 		return PASS;
-	if (evades_scope(skb, &p.src, ep->identity))
+	if (in_both_meshes(&p.src)) {
+		/* ClusterMesh has carried it. TCP notices reused ports by the handshake. */
+		if (p.protocol == IPPROTO_UDP && skb->ingress_ifindex)
+			tunnel_track(skb, TUNNEL_BYPASSED);
+	} else if (evades_scope(skb, &p.src, ep->identity)) {
 		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
+	}
 	if (chained_cluster && !numbered_cluster && !is_tcp_reply(skb, &p) && is_shared_pod_side(address_lookup(&p.src)))
 		tunnel_track(skb, TUNNEL_BYPASSED);
 	if (ep->flags & ENDPOINT_POLICY)

@@ -18,6 +18,7 @@
 #include "lib/flow_stats.h"
 #include "lib/flow_table.h"
 #include "lib/gateway.h"
+#include "lib/handover_stage.h"
 #include "lib/host_addresses.h"
 #include "lib/intercept.h"
 #include "lib/l7.h"

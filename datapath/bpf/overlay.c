@@ -16,6 +16,8 @@
 #include "lib/flow_stats.h"
 #include "lib/flow_track.h"
 #include "lib/gateway.h"
+#include "lib/handover.h"
+#include "lib/handover_stage.h"
 #include "lib/host_addresses.h"
 #include "lib/identity.h"
 #include "lib/intercept.h"
@@ -217,6 +219,14 @@ static __always_inline int receive_intercepted(struct __sk_buff *skb, const stru
 	return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
 }
 
+/* Records a packet to a pod whose replies have another way back. Returns false if there is no room. */
+static __always_inline bool track_arrival(struct __sk_buff *skb, const struct node *node, const struct ip_addr *src)
+{
+	if (node->cluster != chained_cluster)
+		return !in_both_meshes(src) || handover_track(skb, false);
+	return !is_shared_pod_side(address_lookup(src)) || tunnel_track(skb, TUNNEL_ARRIVED);
+}
+
 SEC("tc")
 int from_overlay(struct __sk_buff *skb)
 {
@@ -263,8 +273,7 @@ int from_overlay(struct __sk_buff *skb)
 		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
 	if (dst && numbered_cluster && !expected_identity_matches(skb, dst->ifindex, dst->identity, node->known_as))
 		return drop(skb, DROP_MOVED, INGRESS);
-	if (dst && node->cluster == chained_cluster && is_shared_pod_side(address_lookup(&p.src)) &&
-	    !tunnel_track(skb, TUNNEL_ARRIVED)) {
+	if (dst && !track_arrival(skb, node, &p.src)) {
 		record_drop(skb, DROP_TABLE_FULL, INGRESS);
 		return reject_packet(skb) ? reject_through_tunnel(skb, dst->identity) : TC_ACT_SHOT;
 	}

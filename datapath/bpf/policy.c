@@ -15,6 +15,8 @@
 #include "lib/flow_table.h"
 #include "lib/flow_track.h"
 #include "lib/gateway.h"
+#include "lib/handover.h"
+#include "lib/handover_stage.h"
 #include "lib/host_firewall.h"
 #include "lib/identity.h"
 #include "lib/nat.h"
@@ -137,7 +139,7 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 	if (chained_cluster && link != NODE_LINK)
 		find_carrier(w);
 	next = eval->subject.detours ? redirect_translate(skb, eval, &w->key, &w->detour) : NEXT_CONTINUE;
-	if (next != NEXT_CONTINUE ||
+	if (next != NEXT_CONTINUE || (handover && eval->left) ||
 	    !in_scope(eval->subject.scope & SCOPE_ANY, direction == EGRESS ? &w->packet.dst : &w->packet.src))
 		return next;
 	switch (connection_track(skb, eval, &w->key)) {
@@ -165,6 +167,14 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 	}
 }
 
+/* Reports whether Cilium's ClusterMesh carries a packet. */
+static __always_inline bool is_left_to_cilium(struct __sk_buff *skb, const struct packet *p, __u32 link, __u32 direction)
+{
+	if (skb->ifindex == tunnel_ifindex || !in_both_meshes(direction == EGRESS ? &p->dst : &p->src))
+		return false;
+	return direction == INGRESS || link == NODE_LINK || handover_leaves(skb);
+}
+
 /* Calls evaluate_packet, and reports the result as a flow. carried says whether an incoming
  * packet has bypassed a primary plugin. It is inline to add no frame to the deepest calls. */
 static __always_inline enum next_step evaluate_and_report(struct __sk_buff *skb, struct policy_work *w, __u32 link,
@@ -173,6 +183,7 @@ static __always_inline enum next_step evaluate_and_report(struct __sk_buff *skb,
 	enum next_step next;
 
 	w->eval.carried = chained_cluster && carried;
+	w->eval.left = handover && !carried && is_left_to_cilium(skb, &w->packet, link, direction);
 	next = evaluate_packet(skb, link, direction, sender);
 	if (flows_enabled)
 		flow_report_policy(skb, &w->eval, next);
@@ -250,7 +261,7 @@ int judge_egress(struct __sk_buff *skb)
 		return pass_to_proxy(skb);
 	case NEXT_CONTINUE:
 		skb->mark = MARK_ALLOWED;
-		skb->cb[CB_ALLOWED_PEER] = w->eval.allowed;
+		skb->cb[CB_ALLOWED_PEER] = w->eval.left ? PEER_LEFT_TO_CILIUM : w->eval.allowed;
 		bpf_tail_call(skb, &policy_programs, PROGRAM_POD);
 	default:
 		break;

@@ -10,6 +10,7 @@
 #include "lib/drops.h"
 #include "lib/flow_table.h"
 #include "lib/gateway.h"
+#include "lib/handover_stage.h"
 #include "lib/host_addresses.h"
 #include "lib/identity.h"
 #include "lib/l7.h"
@@ -348,6 +349,17 @@ static __always_inline int from_proxy(struct bpf_sock_addr *ctx, const struct ip
 	return REJECT;
 }
 
+/* Reports whether a host process's new connection is taken over from Cilium's ClusterMesh.
+ * A route would divert the open ones too. Cilium's proxies mark their sockets, and a UDP
+ * socket may go on to other destinations. */
+static __always_inline bool takes_over_host(struct bpf_sock_addr *ctx, const struct peer *peer)
+{
+	if (!handover || ctx->protocol != IPPROTO_TCP || bpf_get_netns_cookie(ctx) != node_namespace ||
+	    ctx->sk->src_ip4 || ctx->sk->mark || ctx->sk->bound_dev_if || !in_both_meshes(&peer->address))
+		return false;
+	return handover_reached(HANDOVER_NEW) || bpf_sk_storage_get(&tcp_peers, ctx->sk, NULL, 0);
+}
+
 /* Handles connect(), choosing a backend if the peer is a Service. Returns the hook's verdict. */
 static __always_inline int connect_to(struct bpf_sock_addr *ctx, struct peer *peer)
 {
@@ -376,6 +388,8 @@ int connect4(struct bpf_sock_addr *ctx)
 	const struct ip_addr source = ip_addr_v4(ctx->sk->src_ip4);
 
 	peer_write4(ctx, &peer);
+	if (takes_over_host(ctx, &peer))
+		host_route(ctx, &peer.address, true);
 	return verdict == ALLOW ? from_proxy(ctx, &source, &peer, true) : REJECT;
 }
 
@@ -387,6 +401,8 @@ int connect6(struct bpf_sock_addr *ctx)
 	const struct ip_addr source = socket_source6(ctx->sk);
 
 	peer_write6(ctx, &peer);
+	if (takes_over_host(ctx, &peer))
+		host_route(ctx, &peer.address, false);
 	return verdict == ALLOW ? from_proxy(ctx, &source, &peer, false) : REJECT;
 }
 

@@ -22,6 +22,8 @@ const (
 	WireGuardPort = 51871
 	// MeshService is the Service of Cilium's ClusterMesh API server.
 	MeshService = "clustermesh-apiserver"
+	// MirrorManager manages the EndpointSlices in which ClusterMesh lists remote pods.
+	MirrorManager = "endpointslice-mesh-controller.cilium.io"
 	// ConfigName is Cilium's ConfigMap. PolicyKey and AuditKey set its policy mode.
 	ConfigName          = "cilium-config"
 	PolicyKey, AuditKey = "enable-policy", "policy-audit-mode"
@@ -34,7 +36,8 @@ func WireGuardPorts() []uint16 { return []uint16{ports.OtherWireGuard, ports.Oth
 // Advice for the configurations that cannot work.
 const (
 	NetkitAdvice = "Causeway attaches only to veths: set Cilium's Helm value bpf.datapathMode=veth and replace the nodes"
-	MeshAdvice   = "both would handle service.cilium.io/global Services: run \"cilium clustermesh disconnect\" and \"cilium clustermesh disable\" first"
+	MeshAdvice   = "both would handle service.cilium.io/global Services: pass --standby and run \"clustermesh migrate mesh\", or run \"cilium clustermesh disable\" first"
+	MCSAdvice    = "Both ClusterMesh and Causeway would write ServiceImports: move their clients to global Services, and disable Cilium's MCS-API"
 )
 
 // InChain reports whether a CNI configuration in dir calls Cilium's plugin, and

@@ -97,6 +97,8 @@ var All = slices.Concat([]Option{
 	{Flag: "aliases", Value: "aliases", Since: "0.2.0", Agent: "peering.aliases",
 		Usage: "unused `CIDRS` from which overlapping peer CIDRs get aliases (default: most of " +
 			"100.64.0.0/10, and fdca:5e00::/24)"},
+	{Flag: "standby", Value: "standby", Since: "0.5.0", Default: false, Agent: "cluster.standby",
+		Usage: "leave traffic to Cilium's ClusterMesh until clustermesh migrate mesh takes it over"},
 	{Flag: "alias-pod-ips", Value: "aliasPodIPs", Since: "0.5.0", Default: false, Agent: "peering.aliasPodIPs",
 		Usage: "give new peers' pods alias IPs whenever either cluster is routed by address"},
 	{Flag: "external-backend-cidrs", Value: "externalBackendCIDRs", Since: "0.5.0", Agent: "cluster.externalBackendCIDRs",

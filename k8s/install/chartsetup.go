@@ -130,7 +130,7 @@ func pluginRules() []rbacv1.PolicyRule {
 // surveyRules are the part of pluginRules that both modes need.
 func surveyRules() []rbacv1.PolicyRule {
 	return []rbacv1.PolicyRule{
-		named(rule("", []string{"configmaps"}, "get"), ciliumConfigName),
+		named(rule("", []string{"configmaps"}, "get"), ciliumConfigName, cilium.HandoverName),
 		rule("crd.projectcalico.org", []string{"ippools", "felixconfigurations", "ipamblocks"}, "list"),
 		rule("projectcalico.org", []string{"ippools", "felixconfigurations"}, "list"),
 	}

@@ -84,11 +84,13 @@ func (c *Cluster) adaptToCilium(ctx context.Context, o *Options, f *Findings) er
 // checkCilium rejects a Cilium that Causeway cannot run alongside.
 func (pf preflight) checkCilium(ctx context.Context, o Options) error {
 	if o.Mode != ModeChained {
-		return nil
+		return pf.checkStandby(ctx, o, nil)
 	}
 	found, err := pf.detector.findCilium(ctx)
-	if found == nil {
+	if err != nil {
 		return err
+	} else if found == nil {
+		return pf.checkStandby(ctx, o, nil)
 	}
 	var errs []error
 	if mode := found.config["datapath-mode"]; strings.HasPrefix(mode, "netkit") || mode == "auto" {
@@ -111,11 +113,7 @@ func (pf preflight) checkCilium(ctx context.Context, o Options) error {
 		errs = append(errs, fmt.Errorf("%s needs UDP port %d for WireGuard: pass other --wireguard-ports",
 			found, cilium.WireGuardPort))
 	}
-	evidence, err := pf.detector.ciliumMesh(ctx, found)
-	if evidence != "" {
-		err = fmt.Errorf("%s has ClusterMesh enabled (%s), and %s", found, evidence, cilium.MeshAdvice)
-	}
-	return errors.Join(append(errs, err)...)
+	return errors.Join(append(errs, pf.checkStandby(ctx, o, found))...)
 }
 
 // version returns the version in the agent's image tag, or nil.
@@ -132,9 +130,6 @@ func (a *ciliumAgents) version() *version.Version {
 
 // ciliumMesh names an object that shows Cilium's ClusterMesh, or returns "".
 func (det detector) ciliumMesh(ctx context.Context, a *ciliumAgents) (string, error) {
-	if a.config["clustermesh-enable-mcs-api"] == "true" {
-		return "clustermesh-enable-mcs-api in ConfigMap " + ciliumConfigName, nil
-	}
 	if _, err := getObject[corev1.Service](ctx, det.api, a.Namespace, cilium.MeshService); err == nil {
 		return "Service " + cilium.MeshService, nil
 	} else if !unreadable(err) {

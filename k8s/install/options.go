@@ -86,6 +86,8 @@ type Options struct {
 	// Aliases sets peering.aliases in the agent configuration. Empty selects the
 	// default.
 	Aliases []netip.Prefix `json:"aliases,omitempty"`
+	// Standby sets cluster.standby.
+	Standby bool `json:"standby,omitempty"`
 	// AliasPodIPs sets peering.aliasPodIPs.
 	AliasPodIPs bool `json:"aliasPodIPs,omitempty"`
 	// ExternalBackendCIDRs sets cluster.externalBackendCIDRs.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -15,15 +16,18 @@ import (
 )
 
 // ciliumAccess lets agents watch Cilium's ConfigMap. Every chained cluster has it,
-// because Cilium may arrive later, and in any namespace.
+// because Cilium may arrive later, and in any namespace. The handover's ConfigMap has no
+// data, so that upgrades keep what "migrate mesh" has written.
 func (v scope) ciliumAccess() []runtime.Object {
 	const name, component = AgentName + "-cilium", "cilium"
 	binding := v.controllerClusterRoleBinding(name)
 	binding.Labels, binding.Subjects[0].Name = labels(component), AgentName
 	return []runtime.Object{&rbacv1.ClusterRole{
 		ObjectMeta: v.clusterMeta(name, component),
-		Rules:      []rbacv1.PolicyRule{named(rule("", []string{"configmaps"}, "list", "watch"), cilium.ConfigName)},
-	}, binding}
+		Rules: []rbacv1.PolicyRule{
+			named(rule("", []string{"configmaps"}, "list", "watch"), cilium.ConfigName, cilium.HandoverName),
+		},
+	}, binding, &corev1.ConfigMap{ObjectMeta: v.meta(cilium.HandoverName, component)}}
 }
 
 func (o *Options) ciliumObjects() []runtime.Object {

@@ -42,6 +42,12 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Optio
 		}
 		checker.Cilium = cilium != nil
 	}
+	if o.Standby {
+		lost.Add(rollback.Loss{
+			Feature: "a migration from ClusterMesh", Effect: "Causeway would take over all traffic at once",
+			Fix: "complete the migration, or undo it and uninstall", Fatal: true,
+		}, "all nodes")
+	}
 	o.addPolicyModeLoss(&lost, cilium)
 	if o.WorkloadIdentity.csiDriver() != "" {
 		pods, err := listObjects[corev1.Pod](ctx, c.api, metav1.NamespaceAll, metav1.ListOptions{})

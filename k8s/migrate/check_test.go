@@ -105,10 +105,10 @@ var cases = map[string]struct{ values, objects, verdicts, text string }{
 		"hubble: {enabled: false}, tunnelPort: 4789", "", "works works", "podMonitor: true"},
 	"host network": {"gatewayAPI: {enabled: true, hostNetwork: {enabled: true}}", "", "works works", "addresses: nodes"},
 
-	"remote allow": {oldMesh, podPolicy("ingress: [{fromEndpoints: [{}]}]"), "blocked closed", "default/x"},
-	"remote deny":  {oldMesh, podPolicy("ingressDeny: [{fromEndpoints: [{}]}]"), "blocked exposed", "all clusters"},
+	"remote allow": {oldMesh, podPolicy("ingress: [{fromEndpoints: [{}]}]"), "closed closed", "default/x"},
+	"remote deny":  {oldMesh, podPolicy("ingressDeny: [{fromEndpoints: [{}]}]"), "exposed exposed", "all clusters"},
 	"named cluster": {oldMesh, podPolicy("ingress: [{fromEntities: [cluster]}, " +
-		"{fromEndpoints: [{matchLabels: {io.cilium.k8s.policy.cluster: west}}]}]"), "blocked differs", "!default/x"},
+		"{fromEndpoints: [{matchLabels: {io.cilium.k8s.policy.cluster: west}}]}]"), "works differs", "!default/x"},
 	"no mesh":       {"image: {tag: v1.17.3}", podPolicy("ingress: [{fromEndpoints: [{}]}]"), "works works", ""},
 	"idle firewall": {"", hostPolicy, "differs closed", "enable-host-firewall=false"},
 	"firewall":      {"hostFirewall: {enabled: true}", hostPolicy, "differs works", "ports"},

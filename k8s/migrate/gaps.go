@@ -8,12 +8,6 @@ import (
 
 // Each rule in this file stands for one feature that Causeway lacks.
 
-func lacksMeshHandover(c *check) {
-	c.Alongside.add(blocked, c.mesh, "Causeway cannot run alongside ClusterMesh. Run \"cilium clustermesh "+
-		"disconnect\" and \"cilium clustermesh disable\" first. Traffic between clusters stops until Causeway connects them")
-	c.Replace.add(differs, c.mesh, "Causeway cannot peer with ClusterMesh: move clusters that depend on each other together")
-}
-
 func lacksNodeConversion(c *check) {
 	c.Replace.add(works, subject{name: "CNI plugin"}, "Nodes cannot be converted one by one, so this plan is for a new cluster")
 }

@@ -43,8 +43,13 @@ func checkMesh(c *check) {
 			c.addPeer(c.setting("clustermesh.config.enabled"), name, hosts, settings.Text(peer["port"]))
 		}
 	}
+	c.Mesh = Mesh{Cluster: c.cilium.Get("cluster-name"), Peers: slices.Sorted(maps.Keys(c.peers))}
+	if id := "clustermesh-enable-mcs-api"; c.cilium.On(id) {
+		c.Alongside.add(blocked, c.setting(id), cilium.MCSAdvice)
+	}
 	if c.meshed() {
-		lacksMeshHandover(c)
+		c.Alongside.add(works, c.mesh, `Causeway starts in standby. Take over the traffic with "clustermesh migrate mesh"`)
+		c.Replace.add(differs, c.mesh, "Causeway cannot peer with ClusterMesh: move clusters that depend on each other together")
 		c.writePeerings()
 	}
 }

@@ -26,6 +26,13 @@ type Report struct {
 	Notes []string `json:"notes,omitempty"`
 	// Errors name the input that could not be checked.
 	Errors []string `json:"errors,omitempty"`
+	Mesh   Mesh     `json:"-"`
+}
+
+// Mesh has the names of a cluster and its peers in ClusterMesh.
+type Mesh struct {
+	Cluster string
+	Peers   []string
 }
 
 // Plan is the outcome of one way to adopt Causeway.

@@ -85,6 +85,7 @@ func (c *check) commonValues() values {
 func (c *check) alongsideValues() tree {
 	v := c.commonValues()
 	put(v.tree, "routeByAddress", true)
+	v.putIf(c.meshed(), "standby", true)
 	put(v.tree, "ports.wireguard", cilium.WireGuardPorts())
 	v.putIf(c.cilium.Number("tunnel-port") == ports.VXLAN, "vxlanPort", ports.OtherVXLAN)
 	v.putIf(c.pools() != nil && c.cilium.Changed("cluster-pool-ipv4-cidr"), "podCIDRs", c.pools())

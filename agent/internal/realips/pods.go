@@ -55,6 +55,7 @@ func (k *Keeper) RoutePods(ctx context.Context) error {
 		Keeper: k, rows: map[string]pod{}, users: map[pod]int{}, held: map[netip.Addr]heldPod{}, dirty: map[pod]struct{}{},
 	}
 	return table.NewFollow(t,
+		k.onSuspension(r.markAll),
 		table.Each(t.Addresses, func(read statedb.ReadTxn, a identity.Address, gone bool) error {
 			r.note(read, t.Addresses.Key(a), a.Cluster, pod{a.ClusterID, a.Prefix.Addr()}, gone || a.Identity.Reserved())
 			if a.Cluster == k.Cluster {
@@ -75,6 +76,15 @@ func (k *Keeper) RoutePods(ctx context.Context) error {
 			return nil
 		}),
 	).Run(ctx, r.step)
+}
+
+func (r *podRoutes) markAll() {
+	for p := range r.users {
+		r.dirty[p] = struct{}{}
+	}
+	for ip, h := range r.held {
+		r.dirty[pod{h.owner, ip}] = struct{}{}
+	}
 }
 
 func (r *podRoutes) note(read statedb.ReadTxn, row, cluster string, p pod, gone bool) {
@@ -148,7 +158,7 @@ func (r *podRoutes) step(read statedb.ReadTxn) (again time.Time, _ error) {
 	}
 	var failed error
 	for p := range r.dirty {
-		if err := r.SetPod(p.owner, p.ip, r.users[p] > 0 || r.held[p.ip].owner == p.owner); err != nil {
+		if err := r.SetPod(p.owner, p.ip, r.active() && (r.users[p] > 0 || r.held[p.ip].owner == p.owner)); err != nil {
 			failed, again = err, wait.Earliest(again, now.Add(retryDelay))
 		} else {
 			delete(r.dirty, p)

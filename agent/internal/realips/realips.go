@@ -30,6 +30,9 @@ type Keeper struct {
 	SetNodes func(nodes []netip.Addr, complete bool) (inherits bool, err error)
 	// Complete reports whether the tables have all peers' nodes.
 	Complete func() bool
+	// Suspended reports whether Cilium's ClusterMesh still needs the host's routing as it
+	// is. The channel is closed when that may have changed.
+	Suspended func() (bool, <-chan struct{})
 
 	routeErr, ruleErr atomic.Pointer[error]
 }
@@ -42,6 +45,22 @@ func (k *Keeper) Problems() (all []string) {
 		}
 	}
 	return all
+}
+
+func (k *Keeper) active() bool {
+	suspended, _ := k.Suspended()
+	return !suspended
+}
+
+// onSuspension calls f when the result of active may have changed.
+func (k *Keeper) onSuspension(f func()) table.Input {
+	return table.When(func() <-chan struct{} {
+		_, changed := k.Suspended()
+		return changed
+	}, func(statedb.ReadTxn) error {
+		f()
+		return nil
+	})
 }
 
 // awaitRealIPs spares other meshes the cost of following the largest tables.
@@ -66,7 +85,7 @@ func (k *Keeper) HasPod(owner identity.ClusterID, ip netip.Prefix) bool {
 	t, read := k.Tables, k.Tables.DB.ReadTxn()
 	for row := range t.Peers.All(read) {
 		if peer := &row.Object; peer.ID == owner && ip.IsSingleIP() && k.Shared(peer.Name, ip.Addr()) {
-			return len(t.ClaimsTo(read, peer.Name, ip.Addr())) > 0
+			return k.active() && len(t.ClaimsTo(read, peer.Name, ip.Addr())) > 0
 		}
 	}
 	return false
@@ -77,6 +96,7 @@ func (k *Keeper) HasPod(owner identity.ClusterID, ip netip.Prefix) bool {
 func (k *Keeper) ListNodes(ctx context.Context) error {
 	t := k.Tables
 	return table.NewFollow(t,
+		k.onSuspension(func() {}),
 		table.Each(t.Peers, func(statedb.ReadTxn, table.Peer, bool) error { return nil }),
 		table.Each(t.Nodes, func(statedb.ReadTxn, identity.Node, bool) error { return nil }),
 	).Run(ctx, func(statedb.ReadTxn) (again time.Time, _ error) {
@@ -84,7 +104,7 @@ func (k *Keeper) ListNodes(ctx context.Context) error {
 		read := t.DB.ReadTxn()
 		var nodes []netip.Addr
 		for row := range t.Peers.All(read) {
-			if p := &row.Object; !p.Path.Indirect() && (p.RealIPs.Preferred || len(p.RealIPs.CIDRs) > 0) {
+			if p := &row.Object; k.active() && !p.Path.Indirect() && (p.RealIPs.Preferred || len(p.RealIPs.CIDRs) > 0) {
 				for n := range t.Nodes.Prefix(read, t.Nodes.ByKey(p.Name+"/")) {
 					nodes = append(nodes, n.Object.Address)
 				}

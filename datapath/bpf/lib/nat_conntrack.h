@@ -15,6 +15,7 @@
 #include "conn_table.h"
 #include "drops.h"
 #include "endpoints.h"
+#include "handover_stage.h"
 #include "host_addresses.h"
 #include "identity.h"
 #include "l7.h"
@@ -237,6 +238,8 @@ static __noinline bool nat_to_proxy(const struct frontend *f, struct nat_tuple *
 static __always_inline bool nat_delegates(const struct frontend *f, const struct nat_tuple *t,
 					  const struct backend *backend)
 {
+	if (handover && t->cluster == NAT_EXTERNAL)
+		return false; /* Cilium could choose a remote backend, and keep ClusterMesh in use. */
 	return backend->owner == chained_cluster &&
 	       ((f->flags & FRONTEND_DELEGATES) || (beside_cilium && t->cluster != NAT_EXTERNAL));
 }
@@ -269,6 +272,9 @@ __noinline int nat_choose(const struct frontend *frontend, __u32 tunneled)
 	if (!work || !frontend)
 		return DROP_NO_BACKEND;
 	n = &work->packet;
+	/* A Service that was given back keeps only its open connections. */
+	if (handover && n->tuple.cluster == NAT_EXTERNAL && (frontend->flags & FRONTEND_POLICY_ONLY))
+		return DROP_NO_BACKEND;
 	if ((frontend->flags & FRONTEND_SOURCES) && !tunneled && !nat_source_is_admitted(&n->tuple))
 		return DROP_SOURCE;
 	nat_begin(work, tunneled ? NAT_TUNNELED : 0);

@@ -66,6 +66,7 @@ struct evaluation {
 	/* Chained mode: */
 	__u32 carried; /* set if the primary plugin does not see the packet, so all policies apply */
 	__u32 unprotected; /* set if that plugin carries it between nodes, so it proves no identity */
+	__u32 left; /* set if Cilium's ClusterMesh carries it, and enforces the policies */
 	/* For flows: */
 	__u32 authenticated; /* set if authentication is required, and the sender was verified */
 	struct question reported; /* valid if denial or first is set */
@@ -385,8 +386,6 @@ static __always_inline enum verdict connection_verdict(struct evaluation *eval, 
 	eval->authenticated = !eval->unprotected && eval->claimed == c->question.identity;
 	return eval->authenticated || sender_verify(eval, c) ? verdict : VERDICT_DENY;
 }
-
-#define FIRST_EPHEMERAL_PORT 32768
 
 /* Returns the direction of an untracked connection, which predates the pod's first
  * policy or has expired. It is inferred from the pod's sockets. */

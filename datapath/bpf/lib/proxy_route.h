@@ -11,6 +11,7 @@
 #include "addresses.h"
 #include "alias_ranges.h"
 #include "endpoints.h"
+#include "handover_stage.h"
 #include "identity.h"
 #include "net.h"
 #include "protocols.h"
@@ -50,10 +51,27 @@ static __always_inline bool proxy_route(struct bpf_sock_addr *ctx, const struct 
 	const bool remote = address && address->kind == ADDRESS_REMOTE;
 	int device = tunnel_ifindex;
 
-	if (remote && address->owner != chained_cluster)
+	if (remote && address->owner != chained_cluster && !in_both_meshes(to))
 		return true;
 	/* In a pod CIDR, an address without an identity is a new pod's. */
 	if (remote && (!identity_is_reserved(address->identity) || (!numbered_cluster && !address->identity)))
 		return !bpf_setsockopt(ctx, SOL_SOCKET, SO_BINDTOIFINDEX, &device, sizeof(device));
 	return endpoint_lookup(to) || unbind(ctx, v4);
+}
+
+/* Gives an unbound socket what a route into the tunnel would: the node's address and the device. */
+static __always_inline void host_route(struct bpf_sock_addr *ctx, const struct ip_addr *to, bool v4)
+{
+	struct sockaddr_in own4 = { .sin_family = AF_INET };
+	struct sockaddr_in6 own6 = { .sin6_family = AF_INET6 };
+	struct ip_addr own = ip_addr_load(&node_address);
+	int device = tunnel_ifindex;
+
+	if (ip_addr_is_v4(&own) != ip_addr_is_v4(to))
+		own = ip_addr_load(&node_other);
+	own4.sin_addr.s_addr = ip_addr_to_v4(&own);
+	__builtin_memcpy(&own6.sin6_addr, &own, sizeof(own));
+	if (v4 ? !bpf_bind(ctx, (struct sockaddr *)&own4, sizeof(own4))
+	       : !bpf_bind(ctx, (struct sockaddr *)&own6, sizeof(own6)))
+		bpf_setsockopt(ctx, SOL_SOCKET, SO_BINDTOIFINDEX, &device, sizeof(device));
 }

@@ -4,6 +4,8 @@
 #include "conn_tuple.h"
 #include "net.h"
 
+#define FIRST_EPHEMERAL_PORT 32768
+
 #define NO_NETNS (-1)
 #define OWN_NETNS (-2)
 

@@ -13,6 +13,7 @@ import (
 	"causeway/cmd/clustermesh/internal/peercmd"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/cmd/clustermesh/internal/servicecmd"
+	"causeway/internal/cilium"
 
 	"github.com/spf13/cobra"
 )
@@ -119,6 +120,9 @@ func printStatus(p *render.Printer, s *api.Status) {
 	}
 	if text := s.PolicyMode.Describe(); text != "" {
 		p.Printf("  policy mode %s\n", render.Printable(text))
+	}
+	if s.Migration != "" {
+		p.Printf("  migration %s\n", render.Printable(cilium.DescribeStage(s.Migration)))
 	}
 	if text := bigTCPText(s.BigTCP); text != "" {
 		p.Printf("  BIG TCP %s\n", text)

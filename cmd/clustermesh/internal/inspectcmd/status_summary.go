@@ -8,6 +8,7 @@ import (
 	"causeway/cmd/clustermesh/internal/peercmd"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/cmd/clustermesh/internal/servicecmd"
+	"causeway/internal/cilium"
 )
 
 // printStatusSummary prints the problems and one line per component.
@@ -34,6 +35,9 @@ func printStatusSummary(p *render.Printer, s *api.Status) {
 	}
 	if text := s.PolicyMode.Describe(); text != "" {
 		line("Policy", "mode "+render.Printable(text))
+	}
+	if s.Migration != "" {
+		line("Migration", render.Printable(cilium.DescribeStage(s.Migration)))
 	}
 	if s.BigTCP.Mode != "" && s.BigTCP.Mode != api.BigTCPOff {
 		line("BIG TCP", bigTCPText(s.BigTCP))

@@ -1,6 +1,7 @@
 package servicecmd
 
 import (
+	"context"
 	"errors"
 	"io/fs"
 	"maps"
@@ -17,10 +18,10 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// NewMigrateCommand returns "migrate".
-func NewMigrateCommand(e *cli.Env) *cobra.Command {
-	return cli.ParentCommand("migrate", "Plan a migration from Cilium",
-		"  clustermesh migrate check --context east", newMigrateCheckCommand(e))
+// NewMigrateCommand returns "migrate". execute runs another command line.
+func NewMigrateCommand(e *cli.Env, execute func(context.Context, []string) error) *cobra.Command {
+	return cli.ParentCommand("migrate", "Plan and run a migration from Cilium",
+		"  clustermesh migrate check --context east", newMigrateCheckCommand(e), newMigrateMeshCommand(e, execute))
 }
 
 type migrateCheckOptions struct {

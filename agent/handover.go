@@ -1,0 +1,136 @@
+package agent
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"log/slog"
+	"net/http"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+
+	"causeway/agent/api"
+	"causeway/agent/internal/handover"
+	"causeway/agent/statefile"
+	"causeway/clustermesh/table"
+	"causeway/internal/cilium"
+	"causeway/k8s"
+)
+
+// handoverPart applies what "clustermesh migrate mesh" has taken over from Cilium's
+// ClusterMesh.
+type handoverPart struct {
+	noClose
+	cfg        *Config
+	log        *slog.Logger
+	tables     *table.Tables
+	datapath   *datapathPart
+	services   *servicesPart
+	kubernetes *kubernetesPart
+
+	// sawMesh is set once ClusterMesh's API server is seen. With an external etcd, it has none.
+	sawMesh atomic.Bool
+
+	mu      sync.Mutex
+	state   cilium.Handover
+	changed chan struct{}
+	err     error
+}
+
+func (p *handoverPart) stateFile() string { return filepath.Join(p.cfg.StateDir, "handover.json") }
+func (p *handoverPart) meshFile() string  { return filepath.Join(p.cfg.StateDir, "handover-mesh") }
+
+// Start restores the state, since the API server may be down.
+func (p *handoverPart) Start(_ context.Context, r *runner) error {
+	if !p.cfg.Cluster.Standby {
+		return nil
+	}
+	saved, err := os.ReadFile(p.stateFile())
+	state, invalid := cilium.ParseHandover(string(saved))
+	if err = errors.Join(err, invalid); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		p.log.Warn("in standby until the handover's state is read from the API server", "error", err)
+	}
+	_, err = os.Stat(p.meshFile())
+	p.sawMesh.Store(err == nil)
+	p.changed, r.api.Handover = make(chan struct{}), p
+	r.Report(api.ProblemPodNetwork, p.problems)
+	r.Go(func(ctx context.Context) error { return k8s.FollowHandover(ctx, p.kubernetes.source, p.set) })
+	return p.apply(state)
+}
+
+func (p *handoverPart) set(text string) {
+	state, err := cilium.ParseHandover(text)
+	if err == nil {
+		_ = statefile.Save(p.stateFile(), []byte(text)) // It is retried and reported.
+		err = p.apply(state)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.err = err
+}
+
+func (p *handoverPart) apply(state cilium.Handover) error {
+	if err := p.datapath.bpf.Tunnels().SetHandover(state.All, state.Finished); err != nil {
+		return err
+	}
+	p.services.balancer.SetHandover(state)
+	p.log.Info("applying the handover from ClusterMesh", "stage", state.Stage())
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	close(p.changed)
+	p.state, p.changed = state, make(chan struct{})
+	return nil
+}
+
+func (p *handoverPart) current() (cilium.Handover, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.state, p.err
+}
+
+// suspendsRoutes implements realips.Keeper.Suspended.
+func (p *handoverPart) suspendsRoutes() (bool, <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.cfg.Cluster.Standby && !p.state.Finished, p.changed
+}
+
+func (p *handoverPart) Stage() string {
+	state, _ := p.current()
+	return state.Stage()
+}
+
+func (p *handoverPart) ServeHTTP(w http.ResponseWriter, _ *http.Request) {
+	if !p.kubernetes.synced() {
+		api.Answer(w, nil, api.Unavailable("the agent has not listed the Services yet"))
+		return
+	}
+	state, _ := p.current()
+	report, err := handover.Compare(p.tables, p.cfg.Cluster.Name, state)
+	api.Answer(w, report, err)
+}
+
+func (p *handoverPart) problems() []string {
+	state, err := p.current()
+	if err != nil {
+		return []string{"the migration stays at stage " + state.Stage() + ": " + err.Error()}
+	}
+	if state.Finished || !p.kubernetes.synced() {
+		return nil
+	}
+	for s := range p.tables.Services.Objects(p.tables.DB.ReadTxn()) {
+		if s.Cluster == p.cfg.Cluster.Name && s.Name.Name == cilium.MeshService {
+			if !p.sawMesh.Swap(true) {
+				_ = statefile.Mark(p.meshFile(), true) // It is retried and reported.
+			}
+			return nil
+		}
+	}
+	if !p.sawMesh.Load() {
+		return nil
+	}
+	return []string{"traffic is still left to Cilium's ClusterMesh, but its Service " + cilium.MeshService +
+		` is gone: enable it again, or run "clustermesh migrate mesh" with --all and then --finish`}
+}

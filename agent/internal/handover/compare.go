@@ -1,0 +1,151 @@
+// Package handover compares the tables with the state of Cilium's ClusterMesh on this
+// node, for "clustermesh migrate mesh". It changes nothing.
+package handover
+
+import (
+	"net/netip"
+	"slices"
+
+	"github.com/cilium/statedb"
+
+	"causeway/agent/api"
+	"causeway/clustermesh/table"
+	"causeway/datapath/ciliummaps"
+	"causeway/identity"
+	"causeway/internal/cilium"
+	"causeway/internal/routing"
+	"causeway/lb"
+)
+
+const maxExamples = 20
+
+type comparison struct {
+	api.Handover
+	tables *table.Tables
+	read   statedb.ReadTxn
+	state  cilium.Handover
+	// peers has their real pod CIDRs.
+	peers map[string][]netip.Prefix
+}
+
+// Compare reads Cilium's maps, and describes the progress towards state.
+func Compare(t *table.Tables, cluster string, state cilium.Handover) (*api.Handover, error) {
+	c := comparison{
+		Handover: api.Handover{Cluster: cluster, Stage: state.Stage(), Applied: state.String()},
+		tables:   t, read: t.DB.ReadTxn(), state: state, peers: map[string][]netip.Prefix{},
+	}
+	for peer := range t.Peers.Objects(c.read) {
+		if c.peers[peer.Name] = peer.RealIPs.CIDRs; peer.RealIPs.Preferred && len(peer.RealIPs.CIDRs) > 0 {
+			c.RealIPs = append(c.RealIPs, peer.Name)
+		}
+	}
+	theirs, err := ciliummaps.Read(ciliummaps.Dir, func(conn ciliummaps.Connection) bool {
+		// Cilium's health checks have no pod at either end.
+		return c.clusterOf(conn.From) != c.clusterOf(conn.To) && (c.isPod(conn.From) || c.isPod(conn.To))
+	})
+	if err != nil {
+		return nil, err
+	}
+	for s := range t.Services.Objects(c.read) {
+		if s.Cluster == cluster && lb.InClusterMesh(&s) {
+			c.addService(&s, theirs.Backends)
+		}
+	}
+	c.addConnections(theirs.Connections)
+	return &c.Handover, nil
+}
+
+func (c *comparison) clusterOf(a netip.AddrPort) string {
+	for name, cidrs := range c.peers {
+		if routing.Contains(cidrs, a.Addr()) {
+			return name
+		}
+	}
+	return c.Cluster
+}
+
+func (c *comparison) isPod(a netip.AddrPort) bool {
+	rows := c.tables.Addresses
+	key := rows.Key(identity.Address{Cluster: c.clusterOf(a), Prefix: netip.PrefixFrom(a.Addr(), a.Addr().BitLen())})
+	row, _, ok := rows.Get(c.read, rows.ByKey(key))
+	return ok && !row.Object.Identity.Reserved()
+}
+
+func (c *comparison) addService(s *lb.Service, backends map[lb.FrontendKey][]netip.AddrPort) {
+	out := api.HandoverService{Name: s.Name.String(), TakenOver: c.state.Covers(s.Name.String())}
+	targets, ips := slices.Collect(c.tables.EachTargetOf(c.read, s.Name)), map[netip.Addr]bool{}
+	rows := c.tables.Frontends
+	for _, ip := range s.ClusterIPs {
+		for _, port := range s.Ports {
+			key := lb.FrontendKey{Address: ip, Port: port.Port, Protocol: port.Protocol}
+			theirs := slices.Concat(backends[key], backends[lb.FrontendKey{Address: ip, Port: port.Port}])
+			var ours []netip.AddrPort
+			if row, _, ok := rows.Get(c.read, rows.ByKey(rows.Key(lb.Frontend{FrontendKey: key}))); ok {
+				f, status := row.Object, row.Status().Kind
+				if status == table.Pending || status == table.Failed || !f.Restricted && f.PolicyOnly == out.TakenOver {
+					c.Applied = ""
+				}
+				ours = chosen(f, targets)
+			}
+			for _, b := range ours {
+				ips[b.Addr()] = true
+			}
+			out.OnlyCilium = append(out.OnlyCilium, difference(theirs, ours)...)
+			out.OnlyCauseway = append(out.OnlyCauseway, difference(ours, theirs)...)
+		}
+	}
+	out.Backends = len(ips)
+	c.Services = append(c.Services, out)
+}
+
+// chosen returns the real addresses of the backends that get a frontend's new
+// connections. Cilium's maps have only those.
+func chosen(f lb.Frontend, targets []lb.Target) []netip.AddrPort {
+	var all, preferred []netip.AddrPort
+	for _, t := range targets {
+		if t.Port != f.ServicePort || t.Quarantined || t.Terminating {
+			continue
+		}
+		at := netip.AddrPortFrom(t.Address, t.Number)
+		if t.Real.IsValid() {
+			at = netip.AddrPortFrom(t.Real, t.Number)
+		}
+		if all = append(all, at); f.Affinity == lb.AffinityLocal && t.Local || f.Affinity == lb.AffinityRemote && !t.Local {
+			preferred = append(preferred, at)
+		}
+	}
+	if preferred != nil {
+		return preferred
+	}
+	return all
+}
+
+func difference(these, others []netip.AddrPort) (only []string) {
+	others = slices.SortedFunc(slices.Values(others), netip.AddrPort.Compare)
+	for _, b := range these {
+		if _, found := slices.BinarySearchFunc(others, b, netip.AddrPort.Compare); !found {
+			only = append(only, b.String())
+		}
+	}
+	return only
+}
+
+func (c *comparison) addConnections(all []ciliummaps.Connection) {
+	pods := map[netip.Addr]string{}
+	for ep := range c.tables.Endpoints.Objects(c.read) {
+		for _, ip := range ep.Addresses() {
+			pods[ip] = ep.Namespace + "/" + ep.Name
+		}
+	}
+	var pinned, movable []api.HandoverConnection
+	for _, conn := range all {
+		out := api.HandoverConnection{From: conn.From, To: conn.To, Pod: pods[conn.From.Addr()] + pods[conn.To.Addr()]}
+		if out.Pinned = conn.Translated || !c.isPod(conn.From) || !c.isPod(conn.To); out.Pinned {
+			pinned = append(pinned, out)
+		} else if !c.state.Finished { // Cilium keeps the entries of those that have moved.
+			movable = append(movable, out)
+		}
+	}
+	c.Open, c.Pinned = len(pinned)+len(movable), len(pinned)
+	c.Connections = append(pinned, movable...)[:min(c.Open, maxExamples)]
+}

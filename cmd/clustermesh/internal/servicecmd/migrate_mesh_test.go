@@ -1,0 +1,63 @@
+package servicecmd
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	"causeway/agent/api"
+	"causeway/internal/precheck"
+	"causeway/k8s/install"
+	"causeway/k8s/migrate"
+)
+
+func TestMeshMigrationChecks(t *testing.T) {
+	const accepted = "<nil>"
+	lacking := func(c *meshCluster) { c.report.Services[0].OnlyCilium = []string{"10.2.0.5:80"} }
+	extra := func(c *meshCluster) { c.report.Services[0].OnlyCauseway = []string{"10.2.0.5:80"} }
+	disabled := func(c *meshCluster) { extra(c); c.cilium.Mesh.Peers = nil }
+	aliased := func(c *meshCluster) { c.report.RealIPs = nil }
+	for i, tc := range []struct {
+		step   string
+		change func(*meshCluster)
+		want   string
+	}{
+		{"all", lacking, "only ClusterMesh has 10.2.0.5:80"},
+		{"shop/*", extra, "only Causeway has"},
+		{"shop/other", lacking, accepted},
+		{"undo", lacking, accepted},
+		{"undo", extra, "only Causeway has"},
+		{"undo", disabled, "no peers"},
+		{"all", disabled, accepted},
+		{"all", aliased, "alias IPs"},
+		{"shop/web", aliased, accepted},
+		{"all", func(c *meshCluster) { c.status.Peers = nil }, "only in ClusterMesh"},
+		{"all", func(c *meshCluster) { c.status.Cluster = "other" }, "Cilium's name"},
+		{"all", func(c *meshCluster) {
+			c.cilium.Alongside.Findings = []migrate.Finding{{Verdict: precheck.Exposed, Subject: "shop/deny"}}
+		}, "exposed: shop/deny"},
+		{"finish", func(c *meshCluster) { c.report.Open = 1 }, accepted},
+		{"finish", func(c *meshCluster) { c.report.Pinned = 1 }, "cannot move"},
+		{"finish", func(c *meshCluster) { c.state.All = false }, "--all first"},
+		{"finish", func(c *meshCluster) { c.m.clusters = nil }, "--context of west"},
+	} {
+		m := &meshMigration{all: tc.step == "all", undo: tc.step == "undo", finish: tc.step == "finish"}
+		if strings.Contains(tc.step, "/") {
+			m.services = []string{tc.step}
+		}
+		c := &meshCluster{
+			m: m, state: &install.MeshHandover{},
+			status: &api.Status{Cluster: "east", Peers: []api.Peer{{Name: "west", State: "connected"}}},
+			cilium: &migrate.Report{Alongside: &migrate.Plan{}, Mesh: migrate.Mesh{Cluster: "east", Peers: []string{"west"}}},
+			report: api.Handover{RealIPs: []string{"west"}, Services: []api.HandoverService{{Name: "shop/web"}}},
+		}
+		c.state.All, m.clusters = m.undo || m.finish, []*meshCluster{c, {status: &api.Status{Cluster: "west"}}}
+		tc.change(c)
+		// A second node has no objection.
+		c.report = combineHandovers([]*api.Handover{&c.report, {Services: []api.HandoverService{{Name: "shop/web"}}}})
+		if got := fmt.Sprint(errors.Join(c.checkConfiguration(t.Context()), c.objections())); !strings.Contains(got, tc.want) {
+			t.Errorf("case %d, %s: got %q, want %q", i, tc.step, got, tc.want)
+		}
+	}
+}

@@ -1,0 +1,74 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/internal/cilium"
+)
+
+// checkStandby requires the option wherever ClusterMesh runs, and rejects it where
+// nothing would carry the traffic. a may be nil.
+func (pf preflight) checkStandby(ctx context.Context, o Options, a *ciliumAgents) error {
+	switch {
+	case a == nil && o.Standby:
+		return errors.New("--standby needs --mode chained, in a cluster that runs Cilium")
+	case a == nil:
+		return nil
+	case a.config["clustermesh-enable-mcs-api"] == "true":
+		return fmt.Errorf("%s has clustermesh-enable-mcs-api. %s", a, cilium.MCSAdvice)
+	}
+	evidence, err := pf.detector.ciliumMesh(ctx, a)
+	switch {
+	case err != nil || o.Standby == (evidence != ""):
+		return err
+	case !o.Standby:
+		return fmt.Errorf("%s has ClusterMesh enabled (%s), and %s", a, evidence, cilium.MeshAdvice)
+	}
+	state, err := pf.api.meshHandover(ctx, o.Namespace)
+	if err != nil && !unreadable(err) || err == nil && state.Finished {
+		return err
+	}
+	return fmt.Errorf("%s has no ClusterMesh that could carry the traffic in standby: pass --standby=false", a)
+}
+
+// MeshHandover is the stored state of "clustermesh migrate mesh".
+type MeshHandover struct {
+	cilium.Handover
+	api    *apiClient
+	object *corev1.ConfigMap
+}
+
+// ReadMeshHandover returns the state of the installation in a namespace.
+func ReadMeshHandover(ctx context.Context, c *Cluster, namespace string) (*MeshHandover, error) {
+	return c.api.meshHandover(ctx, namespace)
+}
+
+func (c *apiClient) meshHandover(ctx context.Context, namespace string) (h *MeshHandover, err error) {
+	h = &MeshHandover{api: c}
+	if h.object, err = getObject[corev1.ConfigMap](ctx, c, namespace, cilium.HandoverName); err != nil {
+		return nil, fmt.Errorf("the API server %s: namespace %s: %w", c.host, namespace, err)
+	}
+	h.Handover, err = cilium.ParseHandover(h.object.Data[cilium.HandoverKey])
+	return h, err
+}
+
+// Set fails if somebody else has changed the state since it was read.
+func (h *MeshHandover) Set(ctx context.Context, to cilium.Handover) error {
+	h.object.Data = map[string]string{cilium.HandoverKey: to.String()}
+	e, err := asEntry(h.object)
+	if err != nil {
+		return err
+	}
+	// Under the installer's field manager, an upgrade could remove the key.
+	stored, err := h.api.resource(e).Update(ctx, e.Unstructured, metav1.UpdateOptions{FieldManager: cilium.HandoverName})
+	if err != nil {
+		return fmt.Errorf("the API server %s: update %s: %w", h.api.host, e, err)
+	}
+	h.Handover, h.object.ResourceVersion, h.object.ManagedFields = to, stored.GetResourceVersion(), nil
+	return nil
+}
