@@ -74,7 +74,9 @@ func LeaveNode() error {
 	}
 	// The socket, its marker, and the directory of volumes.
 	names, err := filepath.Glob(api.DefaultSocket + "*")
-	for _, name := range names {
+	// A later installation must begin in standby.
+	handover := &handoverPart{cfg: defaults}
+	for _, name := range append(names, handover.stateFile(), handover.meshFile()) {
 		err = errors.Join(err, os.RemoveAll(name))
 	}
 	return err

@@ -107,6 +107,8 @@ type options struct {
 	chained bool
 	// numbered routes clusters by address; see numberedmesh_test.go.
 	numbered bool
+	// handover gives numbered clusters real IPs, which the underlay routes too.
+	handover bool
 	// sameRanges gives all nodes the same pod range, and aliases for the others'.
 	sameRanges bool
 	// noFlows disables flows.
@@ -328,7 +330,7 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 		NodeAddress: n.row.Address, NodeOther: n.row.OtherAddress, PodSide: n.row.PodSide(),
 		VXLANIndex: n.device.Index, PodMTU: m.options.podMTU(), ForceClsact: m.options.clsact,
 		Chained:      m.options.chained || n.row.Numbered(),
-		DisableFlows: m.options.noFlows, Numbered: n.row.Numbered(),
+		DisableFlows: m.options.noFlows, Numbered: n.row.Numbered(), Handover: m.options.handover,
 	}
 	if sides := n.row.PodSides(); len(sides) > 1 {
 		n.config.PodSideOther = sides[1]

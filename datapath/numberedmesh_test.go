@@ -34,7 +34,7 @@ func (n *node) rangesOf(other *node) identity.Aliases {
 		a.Real = netip.PrefixFrom(other.row.PodCIDRs[0].Addr(), a.Real.Bits()).Masked()
 	}
 	switch {
-	case id == n.row.ClusterID:
+	case id == n.row.ClusterID, n.mesh.options.handover:
 		a.Local = a.Real
 	case a.Real.Addr().Is6():
 		a.Local = netip.MustParsePrefix(fmt.Sprintf("fdca:0:0:%x::/64", int(id)))
@@ -87,7 +87,9 @@ func (n *node) learnNumbered() {
 		row.Prefix, row.Identity = way.Routed()[0], identity.Unknown
 		must(t, n.dp.Addresses().Update(t.Context(), row))
 	}
-	must(t, n.dp.SetBlackholes(blackholes))
+	if !n.mesh.options.handover {
+		must(t, n.dp.SetBlackholes(blackholes))
+	}
 }
 
 // startPod connects a pod by a routed veth, and makes the cluster's other nodes
@@ -117,7 +119,7 @@ func (n *node) startPod(address netip.Addr, local uint16) *pod {
 func (p *pod) siblingRoutes(change func(*netlink.Route) error) {
 	t := p.node.mesh.t
 	for _, n := range p.node.mesh.nodes {
-		if n != p.node && n.row.ClusterID == p.node.row.ClusterID {
+		if n != p.node && (n.row.ClusterID == p.node.row.ClusterID || n.mesh.options.handover) {
 			n.ns.do(t, func() {
 				must(t, change(&netlink.Route{Dst: host(p.addr()), Gw: p.node.row.Address.AsSlice()}))
 			})

@@ -19,6 +19,7 @@ func TestProgramsLoad(t *testing.T) {
 	testenv.Root(t)
 	t.Run("probes", testProbes)
 	const most = 250_000
+	standby := []string{"chained_cluster", "numbered_cluster", "handover"}
 	for name, load := range map[string]func() (*ebpf.CollectionSpec, error){
 		"chained": loadChained, "policy": loadJudge, "outside": loadOutside, "overlay": loadOverlay, "pod": loadPod,
 		"proxy": loadProxy, "socket": loadSocket, "underlay": loadUnderlay, "wireguard": loadWireguard,
@@ -38,6 +39,12 @@ func TestProgramsLoad(t *testing.T) {
 		"numbered overlay":       with(loadOverlay, "chained_cluster", "numbered_cluster", "no_transit"),
 		"closed host":            with(loadOverlay, "closed_host"),
 		"numbered socket":        with(loadSocket, "numbered_cluster"),
+		"chained in standby":     with(loadChained, standby...),
+		"policy in standby":      with(loadJudge, standby...),
+		"overlay in standby":     with(loadOverlay, standby...),
+		"outside in standby":     with(loadOutside, standby...),
+		"delivery in standby":    with(loadDelivery, standby...),
+		"socket in standby":      with(loadSocket, standby...),
 		"masquerading pod":       masquerading(loadPod),
 		"masquerading outside":   masquerading(loadOutside),
 	} {

@@ -6,6 +6,7 @@
 #include "lib/endpoints.h"
 #include "lib/flow_track.h"
 #include "lib/gateway.h"
+#include "lib/handover.h"
 #include "lib/handover_stage.h"
 #include "lib/identity.h"
 #include "lib/nat_pod_replies.h"
@@ -51,9 +52,8 @@ int deliver_to_pod(struct __sk_buff *skb)
 	if (!ep || ep->ifindex != skb->ifindex)
 		return PASS;
 	if (in_both_meshes(&p.src)) {
-		/* ClusterMesh has carried it. TCP notices reused ports by the handshake. */
 		if (p.protocol == IPPROTO_UDP && skb->ingress_ifindex)
-			tunnel_track(skb, TUNNEL_BYPASSED);
+			handover_bypassed(skb);
 	} else if (evades_scope(skb, &p.src, ep->identity)) {
 		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
 	}

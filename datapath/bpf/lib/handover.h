@@ -132,3 +132,26 @@ __noinline int handover_leaves(struct __sk_buff *skb)
 		return false;
 	return !handover_reached(HANDOVER_NEW) || !(is_syn(n) || handover_is_request(skb, &n->tuple));
 }
+
+/* Records that a datagram has come through ClusterMesh, so that its reply does not follow
+ * an earlier flow with these ports. TCP has its handshake for that. Returns 0. */
+__noinline int handover_bypassed(struct __sk_buff *skb)
+{
+	struct nat_work *work = nat_scratch();
+	const struct nat_tuple *t;
+	const struct nat *entry;
+
+	if (!work || !nat_read(skb))
+		return 0;
+	t = &work->packet.tuple;
+	entry = handover_find(work, false);
+	if (entry && (entry->backend & HANDOVER_CILIUM))
+		return 0;
+	if (entry)
+		nat_forget(&work->key);
+	/* Only a server follows, or the two ends would keep each other in ClusterMesh. */
+	if (handover_reached(HANDOVER_OPEN) && bpf_ntohs(t->sport) >= FIRST_EPHEMERAL_PORT &&
+	    bpf_ntohs(t->dport) < FIRST_EPHEMERAL_PORT)
+		handover_add(work, HANDOVER_CILIUM);
+	return 0;
+}

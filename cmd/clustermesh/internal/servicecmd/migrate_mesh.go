@@ -143,8 +143,8 @@ func (m *meshMigration) step(ctx context.Context) error {
 	if err != nil && !m.force {
 		return fmt.Errorf("%w\nNothing was changed. --force proceeds anyway", err)
 	}
-	// A finished node replies to UDP through Causeway, so none may be left when
-	// clients return to ClusterMesh.
+	// A finished node replies to pings and some UDP through Causeway, so none may
+	// be left when clients return to ClusterMesh.
 	if m.undo && slices.ContainsFunc(m.clusters, func(c *meshCluster) bool { return c.state.Finished }) {
 		err := m.change(ctx, func(h cilium.Handover) cilium.Handover {
 			h.Finished = false
