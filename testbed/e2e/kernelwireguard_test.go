@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"errors"
+	"fmt"
 	"os/exec"
 	"runtime"
 	"strings"
@@ -34,6 +35,20 @@ func TestKernelWireGuard(t *testing.T) {
 		}
 	})
 	t.Run("direct", func(t *testing.T) { exerciseKernelWireGuard(sameRanges(t, testbed.Options{})) })
+	t.Run("failover", func(t *testing.T) {
+		m := newMeshOf(t, testbed.Options{})
+		m.kill(testbed.Victim{Kind: "node", Cluster: "west", Node: "node2"})
+		m.waitPrinted("east/node1", "node west/node2 is ", "status")
+		m.eventually("east withdraws the dead node's backend", func() string {
+			if backends := m.kernel("east", "node1"); len(backends) != 3 {
+				return fmt.Sprint(backends)
+			}
+			return ""
+		})
+		for range 20 {
+			m.command("east/client", "curl", "-fsS", "--max-time", "10", m.shop)
+		}
+	})
 	t.Run("transit", func(t *testing.T) {
 		exerciseKernelWireGuard(behindNAT(t, testbed.Options{
 			NATOf: map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATDialOut},
