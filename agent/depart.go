@@ -39,11 +39,12 @@ func DrainNode(ctx context.Context) error {
 		return err
 	}
 	defer d.Close()
-	if used, err := d.CarriesTraffic(); !used {
-		return err
+	encrypted, err := d.StopEncrypting()
+	if used, failed := d.CarriesTraffic(); !used && !encrypted {
+		return errors.Join(err, failed)
 	}
 	end := time.Now().Add(leaveAfter)
-	err = d.PreferLocal()
+	err = errors.Join(err, d.PreferLocal())
 	proxy.Config{Dir: (&Config{StateDir: defaultStateDir}).proxyDir()}.EndKeepAlive(ctx)
 	if wait.Sleep(ctx, yieldAfter) {
 		err = errors.Join(err, d.YieldToKubeProxy())

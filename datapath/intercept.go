@@ -96,8 +96,7 @@ func (i *Interceptor) load(cfg Config, a *attacher, variables map[string]any, l 
 // attach puts the programs on the links that lead to other nodes, and on no others.
 func (i *Interceptor) attach(links []nodeLink) (err error) {
 	if i.attached == nil {
-		pinned, _ := i.attacher.names(interceptPrefix)
-		i.attached = append(pinned, filterNames(interceptPrefix)...)
+		i.attached = i.attacher.interceptors()
 	}
 	names := []string{}
 	for _, l := range links {
@@ -124,6 +123,12 @@ func (i *Interceptor) attach(links []nodeLink) (err error) {
 	i.attached = names
 	i.attachErr.Store(&err)
 	return err
+}
+
+// interceptors returns the names of the attachments that are in the kernel.
+func (a *attacher) interceptors() []string {
+	pinned, _ := a.names(interceptPrefix)
+	return append(pinned, filterNames(interceptPrefix)...)
 }
 
 // isForeignTunnel reports whether a link may be a primary CNI plugin's overlay.

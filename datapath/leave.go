@@ -18,6 +18,7 @@ import (
 type Departure struct {
 	maps   map[string]*ebpf.Map
 	cgroup string
+	pinDir string
 	// own is the cluster's ID, or 0 on a node without pods.
 	own uint8
 }
@@ -25,7 +26,7 @@ type Departure struct {
 // OpenDeparture opens the maps in pinDir. The error is fs.ErrNotExist if there are
 // none. cgroup is that of [Config].
 func OpenDeparture(pinDir, cgroup string) (_ *Departure, err error) {
-	d := &Departure{maps: map[string]*ebpf.Map{}, cgroup: cgroup}
+	d := &Departure{maps: map[string]*ebpf.Map{}, cgroup: cgroup, pinDir: pinDir}
 	for _, name := range []string{
 		bpfMapFrontends, bpfMapOutsideFrontends, bpfMapServices, bpfMapL7Addresses, bpfMapAddresses,
 		bpfMapEndpoints, bpfMapTcpPeers, bpfMapUdpPeers, bpfMapTranslations,
@@ -73,6 +74,15 @@ func (d *Departure) CarriesTraffic() (_ bool, err error) {
 		}
 	}
 	return false, err
+}
+
+// StopEncrypting leaves pod traffic to the primary plugin, and reports whether it was
+// encrypted. The node still accepts what the others encrypt, until they stop too.
+func (d *Departure) StopEncrypting() (was bool, _ error) {
+	a := newAttacher(filepath.Join(d.pinDir, "links"), AttachTCX)
+	i := Interceptor{attacher: &a, attached: a.interceptors()}
+	was = len(i.attached) > 0
+	return was, i.attach(nil)
 }
 
 func (d *Departure) inOtherCluster(a bpfAddress) bool {

@@ -332,4 +332,10 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	k.awaitOutput(func() (string, error) { return k.clustermesh("status", "--context", "east") }, "encryption all")
 	k.wantLosses("east", "encryption all in chained mode")
 	upgrade("inter-cluster")
+	if network == testbed.NetworkAWS {
+		upgrade("all")
+		m.withoutLoss("uninstalling", map[string]markedPath{"ClusterIP": service}, func() {
+			k.must("uninstall", "--context", "east")
+		})
+	}
 }
