@@ -99,6 +99,9 @@ masquerade: {}
 # 100.64.0.0/10, and fdca:5e00::/24).
 aliases: []
 
+# Leave traffic to Cilium's ClusterMesh until clustermesh migrate mesh takes it over.
+standby: false
+
 # Give new peers' pods alias IPs whenever either cluster is routed by address.
 aliasPodIPs: false
 

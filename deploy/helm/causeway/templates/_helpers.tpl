@@ -21,7 +21,8 @@ cluster:
   serviceCIDRs: {{ default list .Values.serviceCIDRs | toJson }}
   chained: {{ eq .Values.mode "chained" }}{{ with (dig "clusterLabels" "" $.Values.AsMap) }}
   labels: {{ toJson . }}{{ end }}{{ with (dig "routeByAddress" "" $.Values.AsMap) }}
-  routeByAddress: {{ toJson . }}{{ end }}{{ with (dig "externalBackendCIDRs" "" $.Values.AsMap) }}
+  routeByAddress: {{ toJson . }}{{ end }}{{ with (dig "standby" "" $.Values.AsMap) }}
+  standby: {{ toJson . }}{{ end }}{{ with (dig "externalBackendCIDRs" "" $.Values.AsMap) }}
   externalBackendCIDRs: {{ toJson . }}{{ end }}{{ if or false (dig "vxlanPort" "" $.Values.AsMap) (dig "mtu" "" $.Values.AsMap) }}
 node:{{ end }}{{ with (dig "vxlanPort" "" $.Values.AsMap) }}
   vxlanPort: {{ toJson . }}{{ end }}{{ with (dig "mtu" "" $.Values.AsMap) }}
@@ -102,7 +103,6 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- if and .Values.etcd.nodes .Values.etcd.members (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
 {{- if and .Values.etcd.nodes .Values.etcd.storageClass }}{{ fail "etcd.nodes and etcd.storageClass are mutually exclusive" }}{{ end -}}
 {{- if and (eq .Values.mode "chained") (has (toString .Values.bigTCP) (list "on" "true")) }}{{ fail "bigTCP must be auto or off in chained mode" }}{{ end -}}
-{{- if and (eq .Values.mode "chained") (eq (toString .Values.encryption) "all") }}{{ fail "encryption must be inter-cluster or off in chained mode" }}{{ end -}}
 {{- end -}}
 {{- define "causeway.tolerations" -}}
 [{"key":"node.kubernetes.io/not-ready","operator":"Exists","effect":"NoSchedule"},{"key":"node.kubernetes.io/network-unavailable","operator":"Exists","effect":"NoSchedule"},{"key":"node.cloudprovider.kubernetes.io/uninitialized","operator":"Exists","effect":"NoSchedule"},{"key":"node-role.kubernetes.io/control-plane","operator":"Exists","effect":"NoSchedule"},{"key":"causeway.io/agent-not-ready","operator":"Exists"},{"key":"startup-taint.cluster-autoscaler.kubernetes.io/causeway","operator":"Exists"},{"key":"node.cilium.io/agent-not-ready","operator":"Exists"}]

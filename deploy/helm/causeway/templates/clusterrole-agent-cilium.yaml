@@ -13,6 +13,7 @@ rules:
   - ""
   resourceNames:
   - cilium-config
+  - causeway-handover
   resources:
   - configmaps
   verbs:

@@ -136,6 +136,7 @@ rules:
   - ""
   resourceNames:
   - cilium-config
+  - causeway-handover
   resources:
   - configmaps
   verbs:
