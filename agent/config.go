@@ -424,6 +424,9 @@ type KubernetesConfig struct {
 	// Listen address for the kube-proxy-compatible /healthz endpoint, or off.
 	// Ignored in chained mode, where kube-proxy serves it. Default :10256.
 	Healthz string `json:"healthz,omitempty"`
+	// The controller allocates the Nodes' pod CIDRs. The agent then waits for
+	// its own, and status reports nodes that get none. Default false.
+	AllocateNodeCIDRs bool `json:"allocateNodeCIDRs,omitempty"`
 }
 
 // Enabled reports whether the node is part of a Kubernetes cluster.

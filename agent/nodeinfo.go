@@ -3,12 +3,15 @@ package agent
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"net/netip"
 	"os"
 	"slices"
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/k8s"
 )
 
@@ -64,6 +67,16 @@ func (c *Config) fillFromNode() error {
 		get = k8s.NodeIPs
 	}
 	info, err := get(ctx, rest, c.nodeObject())
+	// Exiting would cost a restart's backoff.
+	for c.Kubernetes.AllocateNodeCIDRs && errors.Is(err, k8s.ErrNoPodCIDRs) {
+		if wait.Sleep(ctx, time.Second) {
+			info, err = get(ctx, rest, c.nodeObject())
+		}
+		if err != nil && ctx.Err() != nil {
+			return fmt.Errorf("kubernetes: node %s has no pod CIDR from Causeway's controller yet: "+
+				"see the Node's Events, and check that the controller runs", c.nodeObject())
+		}
+	}
 	if err != nil {
 		return err
 	}

@@ -275,6 +275,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		&retractPart{cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node, gossip: &gossip},
 		&movesPart{log: log, tables: tables, store: &store, datapath: &datapath, node: &node},
 		&hostServicesPart{cfg: cfg, log: log, tables: tables, store: &store, node: &node, services: &services, pods: &pods},
+		&nodeCIDRsPart{cfg: cfg},
 		&udpSocketsPart{log: log, tables: tables, datapath: &datapath},
 		&healthChecksPart{
 			cfg: cfg, log: log, tables: tables, node: &node, kubernetes: &kubernetes, gatewayProxy: &gatewayProxy,

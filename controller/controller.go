@@ -24,6 +24,7 @@ import (
 	"causeway/internal/trust/upstream"
 	"causeway/internal/wait"
 	"causeway/k8s"
+	"causeway/k8s/nodecidrs"
 	"causeway/k8s/objects"
 	"causeway/kvstore"
 )
@@ -39,6 +40,8 @@ type Config struct {
 	Gateway *gateway.Config
 	// Pool holds the addresses for LoadBalancer Services. It may be empty.
 	Pool pool.Pool
+	// NodeCIDRs are the pools from which Nodes get their pod CIDRs, if there are any.
+	NodeCIDRs nodecidrs.Pools
 	// DNSZones are the zones of global DNS, as in the agents' configuration.
 	DNSZones []string
 	// TLSInspection requires NodeAPI.
@@ -96,6 +99,9 @@ func Run(ctx context.Context, cfg Config) error {
 	}
 	if err == nil {
 		err = c.startClientSecrets(ctx, tasks)
+	}
+	if err == nil {
+		err = c.startNodeCIDRs(ctx, tasks)
 	}
 	if err != nil {
 		cancel()

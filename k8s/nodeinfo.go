@@ -2,6 +2,7 @@ package k8s
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 
@@ -27,6 +28,9 @@ type NodeAddresses struct {
 	// Locality comes from the labels.
 	Locality identity.Locality
 }
+
+// ErrNoPodCIDRs means that a Node has not been allocated a pod CIDR.
+var ErrNoPodCIDRs = errors.New("no spec.podCIDRs")
 
 // NodeInfo fetches a Node once and returns its addresses.
 func NodeInfo(ctx context.Context, cfg *rest.Config, name string) (NodeAddresses, error) {
@@ -103,9 +107,10 @@ func nodeAddresses(node *corev1.Node) (NodeAddresses, error) {
 		out.PodCIDRs = append(out.PodCIDRs, prefix)
 	}
 	if len(out.PodCIDRs) == 0 {
-		return out, fmt.Errorf("kubernetes: node %s has no spec.podCIDRs yet: run kube-controller-manager with "+
-			"--allocate-node-cidrs and --cluster-cidr, or set node.podCIDRs in the agent's configuration; "+
-			"if the CNI plugin assigns addresses without node CIDRs, set cluster.routeByAddress", node.Name)
+		return out, fmt.Errorf("kubernetes: node %s has %w yet: run kube-controller-manager with "+
+			"--allocate-node-cidrs and --cluster-cidr, or install Causeway with --allocate-node-cidrs, "+
+			"or set node.podCIDRs in the agent's configuration; "+
+			"if the CNI plugin assigns addresses without node CIDRs, set cluster.routeByAddress", node.Name, ErrNoPodCIDRs)
 	}
 	return out, nil
 }

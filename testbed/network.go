@@ -21,15 +21,18 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// Network selects the pod network of a cluster. With any but [NetworkCNI],
-// Causeway is chained after another CNI plugin (in a bare test-bed, once it is
-// installed).
+// Network selects the pod network of a cluster. With any but [NetworkCNI] and
+// [NetworkNone], Causeway is chained after another CNI plugin (in a bare test-bed,
+// once it is installed).
 type Network string
 
 const (
 	// NetworkCNI uses Causeway as the CNI plugin. A bare test-bed has no pod
 	// network until Causeway is installed.
 	NetworkCNI Network = "cni"
+	// NetworkNone is a bare cluster whose Nodes have no pod CIDR, as on AKS without
+	// a CNI plugin.
+	NetworkNone Network = "none"
 	// NetworkChained uses the reference CNI plugins bridge and host-local. Nodes
 	// run kube-proxy and have routes to each other's pods.
 	NetworkChained Network = "chained"
@@ -98,6 +101,7 @@ type podNetwork struct {
 func podNetworks() map[Network]podNetwork {
 	return map[Network]podNetwork{
 		NetworkCNI:          {},
+		NetworkNone:         {managed: true, noNodeCIDR: true},
 		NetworkChained:      bridgeNetwork(),
 		NetworkAWS:          awsNetwork(),
 		NetworkAzure:        azureNetwork(),
@@ -109,13 +113,13 @@ func podNetworks() map[Network]podNetwork {
 }
 
 // Chained reports whether another CNI plugin connects the pods.
-func (n Network) Chained() bool { return n != "" && n != NetworkCNI }
+func (n Network) Chained() bool { return n != "" && n != NetworkCNI && n != NetworkNone }
 
 // PerPodAddresses reports whether pod addresses are independent of the Nodes'
 // pod CIDRs.
 func (n Network) PerPodAddresses() bool {
 	network := podNetworks()[n]
-	return network.noNodeCIDR || network.ipam != nil
+	return n.Chained() && network.noNodeCIDR || network.ipam != nil
 }
 
 func (c *ClusterState) network() podNetwork { return podNetworks()[c.Network] }
@@ -169,6 +173,8 @@ func (o *Options) validateNetworkOf(cluster string) error {
 		}
 		slices.Sort(names)
 		return fmt.Errorf("invalid network %q: must be one of %s", name, strings.Join(names, ", "))
+	case name == NetworkNone && !o.Bare:
+		return fmt.Errorf("network %s needs --kubernetes and --bare", name)
 	case !name.Chained():
 		return nil
 	case !o.Kubernetes && network.ipam == nil:

@@ -26,6 +26,7 @@ var remedies = map[string]remedy{
 	api.ProblemExport:        {"Global Services are not fully exported", "Fix the backend or the error that the message names.", "status --verbose"},
 	api.ProblemGateway:       {"A gateway is not served", "Check its address and the controller.", "gateway list"},
 	api.ProblemHostDNS:       {"A host cannot resolve Service names", "Check its resolver.", "status"},
+	api.ProblemNodeCIDR:      {"A node has no usable pod CIDR", "Check the Node's Events.", "status"},
 	api.ProblemHostService:   {"A host's server cannot take clients", "Check the server and its ports on that host.", "service exposed"},
 	api.ProblemGlobalDNS:     {"Global DNS is impaired", "Check the names and the delegation.", "global-dns list"},
 	api.ProblemGossip:        {"Nodes are not responding", "Check the nodes and their gossip ports.", "members"},

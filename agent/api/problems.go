@@ -74,6 +74,8 @@ const (
 	ProblemMismatch = "service-mismatch"
 	// ProblemHostService is a server of "service expose" that clients cannot use.
 	ProblemHostService = "host-service"
+	// ProblemNodeCIDR is a node to which the controller cannot give a usable pod CIDR.
+	ProblemNodeCIDR = "node-cidr"
 	// ProblemUnresolved is a Service's DNS name for which pods get NXDOMAIN.
 	ProblemUnresolved = "name-not-resolved"
 )

@@ -41,6 +41,13 @@ var All = slices.Concat([]Option{
 	{Flag: "pod-cidr", Value: "podCIDRs", Since: "0.1.0", Usage: "pod `CIDRS` (default: detected)",
 		Doc: "The value of kube-controller-manager's --cluster-cidr, or the CNI plugin's pools. Detected, " +
 			"except in a VPC, where real pod IPs between clusters need the pods' subnets"},
+	{Flag: "allocate-node-cidrs", Value: "nodeCIDRs.allocate", Since: "0.5.0", Default: false, Resets: "nodeCIDRs",
+		Agent: "kubernetes.allocateNodeCIDRs",
+		Usage: "give each Node a subnet of the pod CIDRs, where Kubernetes does not"},
+	{Flag: "node-cidr-mask-size-ipv4", Value: "nodeCIDRs.maskSizeIPv4", Since: "0.5.0", Min: 8, Max: 29,
+		Usage: withDefault("prefix `LENGTH` of a new node's IPv4 pod CIDR", 24)},
+	{Flag: "node-cidr-mask-size-ipv6", Value: "nodeCIDRs.maskSizeIPv6", Since: "0.5.0", Min: 32, Max: 125,
+		Usage: withDefault("prefix `LENGTH` of a new node's IPv6 pod CIDR", 64)},
 	{Flag: "service-cidr", Value: "serviceCIDRs", Since: "0.1.0", Usage: "service `CIDRS` (default: detected)",
 		Doc: "The value of kube-apiserver's --service-cluster-ip-range. Detected"},
 	{Flag: "api-server", Value: "apiServer.host", Since: "0.1.0", Field: "apiServer",
@@ -451,6 +458,7 @@ func podOptions(name string) []Option {
 // Sections describes groups of Helm values.
 var Sections = map[string]Section{
 	"setup":      {Doc: "A Job checks the values before each install, upgrade and rollback. Fixed values stay fixed"},
+	"nodeCIDRs":  {Doc: "Allocation from podCIDRs, which must be set; see docs/use/node-cidrs.md", Empty: true},
 	"masquerade": {Doc: "SNAT to the node's address; see docs/use/cni.md", Empty: true},
 	"policy":     {Doc: "Enforcement of network policies; see docs/use/policy-modes.md", Empty: true},
 	"ports":      {Doc: "Ports on the nodes; see docs/use/ports.md", Empty: true},

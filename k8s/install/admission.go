@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/version"
 	"sigs.k8s.io/yaml"
 
+	"causeway/k8s/nodecidrs"
 	"causeway/k8s/relay"
 )
 
@@ -42,8 +43,39 @@ func admissionObject(kind, name string, spec map[string]any) runtime.Object {
 	return e.Unstructured
 }
 
+func celValidation(expression, message string) any {
+	return map[string]any{"expression": expression, "message": message, "reason": "Forbidden"}
+}
+
+func celVariable(name, expression string) any {
+	return map[string]any{"name": name, "expression": expression}
+}
+
+func (v scope) isServiceAccount(name string) string {
+	return "request.userInfo.username == 'system:serviceaccount:" + v.namespace + ":" + name + "'"
+}
+
+// matchNodes spells out the API server's defaults, or GitOps tools would report drift.
+func matchNodes(operations ...any) any {
+	return map[string]any{"resourceRules": []any{map[string]any{
+		"apiGroups": []any{""}, "apiVersions": []any{"v1"}, "resources": []any{"nodes"},
+		"operations": operations, "scope": "*",
+	}}, "matchPolicy": "Equivalent", "namespaceSelector": map[string]any{}, "objectSelector": map[string]any{}}
+}
+
+// changesOnly returns a CEL expression that accepts changes only to the spec's
+// fields whose name k meets a condition.
+func changesOnly(condition string) string {
+	const unchanged = "(k in object.%[1]s) == (k in oldObject.%[1]s) && " +
+		"(!(k in object.%[1]s) || object.%[1]s[k] == oldObject.%[1]s[k])"
+	return "[object.spec, oldObject.spec].all(s, s.all(k, " + condition + " || " + fmt.Sprintf(unchanged, "spec") + ")) && " +
+		"['labels', 'annotations', 'finalizers', 'ownerReferences'].all(k, " + fmt.Sprintf(unchanged, "metadata") + ")"
+}
+
 // isAdmission reports whether an object is an admission policy, or unsafe without one.
-func isAdmission(e entry) bool { return e.GetAPIVersion() == admissionAPI || e.GetName() == taintName }
+func isAdmission(e entry) bool {
+	return e.GetAPIVersion() == admissionAPI || e.GetName() == taintName || e.GetName() == nodecidrs.Name
+}
 
 // supported removes the admission policy if the cluster is known to be too old
 // for it, and reports that.

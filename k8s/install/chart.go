@@ -180,8 +180,12 @@ func template(e entry, condition string, replacements []replacement) (name strin
 	case e.GetKind() == "Job" && e.GetName() == setupName:
 		text = nameAfterSpec(text)
 	case isAdmission(e):
-		condition = fmt.Sprintf(`not (semverCompare ">=%s-0 <%s-0" .Capabilities.KubeVersion.Version)`,
+		supported := fmt.Sprintf(`not (semverCompare ">=%s-0 <%s-0" .Capabilities.KubeVersion.Version)`,
 			minimumVersion, admissionSince)
+		if condition != "" {
+			supported = fmt.Sprintf("and (%s) (%s)", condition, supported)
+		}
+		condition = supported
 	}
 	if condition != "" {
 		text = fmt.Appendf(nil, "{{- if %s }}\n%s{{- end }}\n", condition, text)

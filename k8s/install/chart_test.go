@@ -107,6 +107,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 		},
 		"policy mode":                          func(o *Options) { o.PolicyMode, o.PolicyAudit = "always", true },
 		"BIG TCP":                              func(o *Options) { o.BigTCP = "on" },
+		"node CIDRs":                           func(o *Options) { o.NodeCIDRs = NodeCIDRs{true, 25, 80} },
 		"TLS inspection":                       func(o *Options) { o.TLSInspection = true },
 		"TLS inspection and workload identity": func(o *Options) { o.TLSInspection, o.WorkloadIdentity.Enabled = true, true },
 		"by address":                           func(o *Options) { o.Mode, o.Encryption, o.RouteByAddress, o.PodCIDRs = ModeChained, "off", true, nil },

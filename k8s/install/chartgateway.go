@@ -27,6 +27,7 @@ func (v values) controllerParts() []chartPart {
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
 		v.oidcPart(),
 		{workloadIdentityEnabled, v.federationObjects()}, {dnsNamesEnabled, v.dnsNamesObjects()},
+		{nodeCIDRsEnabled, v.nodeCIDRObjects()},
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},
 		{issuerCondition(upstream.CertManager), v.certManagerObjects()},
 		v.dnsPart(), v.transitPart(), v.hubblePart(), v.globalDNSPart(),
@@ -62,6 +63,6 @@ const gatewayHelpers = `{{- define "causeway.controllerArgs" -}}
 {{- with dig "ports" "nodeAPI" 0 .Values.AsMap }} --node-api-port={{ . }}{{ end -}}
 {{- with dig "ports" "holder" 0 .Values.AsMap }} --holder-port={{ . }}{{ end -}}
 ` + credentialsTemplate + tlsInspectionTemplate + issuerTemplate + clientSecretTemplate + globalDNSArgs +
-	jwtArgs + workloadIdentityArgs + `
+	nodeCIDRsTemplate + jwtArgs + workloadIdentityArgs + `
 {{- end -}}
 `

@@ -54,7 +54,11 @@ func (pf preflight) checkCluster(ctx context.Context, o Options) error {
 		return fmt.Errorf("the API server %s has version %s: at least %s is required",
 			pf.api.host, server, minimumVersion)
 	}
-	return errors.Join(pf.checkPermissions(ctx, o), pf.checkNetwork(ctx, o), pf.checkAddresses(ctx, o),
+	network := pf.checkNetwork(ctx, o)
+	if network == nil { // Behind another plugin, Nodes need no pod CIDR.
+		network = pf.checkNodeCIDRs(ctx, o)
+	}
+	return errors.Join(pf.checkPermissions(ctx, o), network, pf.checkAddresses(ctx, o),
 		pf.checkCilium(ctx, o), pf.checkEncryption(ctx, o), pf.checkPorts(ctx, o), pf.checkStore(ctx, o))
 }
 

@@ -10,6 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/k8s/nodecidrs"
 )
 
 // checkCIDRs rejects pod and Service CIDRs that the cluster contradicts. For
@@ -19,6 +21,7 @@ func (det detector) checkCIDRs(ctx context.Context, has *Options, o Options, f *
 	if err != nil || len(s.nodes) == 0 { // A manifest may be meant for another cluster.
 		return err
 	}
+	f.Warnings = append(f.Warnings, s.allocatorWarnings(o)...)
 	s.nodes = slices.DeleteFunc(s.nodes, func(n corev1.Node) bool { return !runsAgent(o.Agent, &n) })
 	actual := Options{Namespace: o.Namespace, Release: o.Release}
 	if err := det.detectCIDRs(ctx, &actual); isTransient(err) { // Flags override an invalid kubeadm-config.
@@ -61,7 +64,10 @@ func (det detector) apiServerIPs(ctx context.Context) (ips []netip.Prefix) {
 }
 
 func (s survey) podCIDRProblem(o Options) string {
-	const advice = ": use the value of kube-controller-manager's --cluster-cidr"
+	advice := ": use the value of kube-controller-manager's --cluster-cidr"
+	if o.NodeCIDRs.Allocate && !slices.ContainsFunc(allocationNodes(s.nodes), nodecidrs.Node.ByKubernetes) {
+		advice = ": use CIDRs outside the nodes' network, and keep those from which Nodes have theirs"
+	}
 	if o.RouteByAddress { // Agents add missing CIDRs, and nodes may be inside them.
 		inside := func(ip corev1.PodIP) bool { return within(ip.IP, toStrings(o.PodCIDRs)) }
 		if len(s.pods) == 0 || slices.ContainsFunc(s.pods, func(p corev1.Pod) bool {

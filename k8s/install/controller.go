@@ -66,6 +66,9 @@ func (o *Options) controllerObjects() []runtime.Object {
 	if o.usesIssuer(upstream.CertManager) {
 		all = append(all, v.certManagerObjects()...)
 	}
+	if o.NodeCIDRs.Allocate {
+		all = append(all, v.nodeCIDRObjects()...)
+	}
 	if o.TLSInspection {
 		all = append(all, v.tlsInspectionObjects()...)
 	}

@@ -70,6 +70,8 @@ type Options struct {
 	// PodCIDRs and ServiceCIDRs each hold one CIDR, or one per IP family.
 	PodCIDRs     []netip.Prefix `json:"podCIDRs"`
 	ServiceCIDRs []netip.Prefix `json:"serviceCIDRs"`
+	// NodeCIDRs is for clusters in which Kubernetes gives Nodes no pod CIDR.
+	NodeCIDRs NodeCIDRs `json:"nodeCIDRs,omitzero"`
 	// APIServer is the "host:port" at which nodes reach the API server directly,
 	// since Services depend on the agents. Empty means the "kubernetes" Service,
 	// which then requires kube-proxy.
@@ -205,9 +207,13 @@ func (o *Options) Check() error {
 	if o.RouteByAddress && o.Mode != ModeChained {
 		return fmt.Errorf("--route-by-address requires --mode %s", ModeChained)
 	}
+	if err := o.checkNodeCIDRs(); err != nil {
+		return err
+	}
 	if len(o.PodCIDRs) == 0 && !o.RouteByAddress {
 		return errors.New("the cluster's pod CIDRs are not known: " +
-			"pass --pod-cidr with the value of kube-controller-manager's --cluster-cidr, such as 10.244.0.0/16")
+			"pass --pod-cidr with the value of kube-controller-manager's --cluster-cidr, such as 10.244.0.0/16; " +
+			"if it has none, choose an unused CIDR and enable --allocate-node-cidrs")
 	}
 	if len(o.ServiceCIDRs) == 0 {
 		return errors.New("the cluster's service CIDRs are not known: " +

@@ -29,6 +29,12 @@ func (o *Options) rollbackLosses() (lost rollback.Losses) {
 				Fix: "move their clients, and upgrade with an empty externalBackendCIDRs",
 			}, "externalBackendCIDRs")
 		}
+		if o.NodeCIDRs.Allocate {
+			lost.Add(rollback.Loss{
+				Feature: "node CIDR allocation", Effect: "new nodes get no pod CIDR",
+				Fix: "let kube-controller-manager allocate them",
+			}, "nodeCIDRs.allocate")
+		}
 		return lost // Helm resets the others.
 	}
 	for _, option := range installopt.All {

@@ -1,8 +1,6 @@
 package install
 
 import (
-	"fmt"
-
 	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -29,38 +27,23 @@ var startupTolerations = []corev1.Toleration{
 // that is too old for the policy gets none of them; see isAdmission.
 func (v scope) taintObjects() []runtime.Object {
 	keys := list([]string{k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler, k8s.TaintCiliumNotReady})
-	validation := func(expression, message string) any {
-		return map[string]any{"expression": expression, "message": message, "reason": "Forbidden"}
-	}
-	variable := func(name, expression string) any { return map[string]any{"name": name, "expression": expression} }
-	const unchanged = "(k in object.%[1]s) == (k in oldObject.%[1]s) && " +
-		"(!(k in object.%[1]s) || object.%[1]s[k] == oldObject.%[1]s[k])"
 	const nodeName = "'authentication.kubernetes.io/node-name'"
 	policy := admissionObject("ValidatingAdmissionPolicy", taintName, map[string]any{
-		"failurePolicy": "Fail",
-		// The API server's defaults are spelled out, or GitOps tools would report drift.
-		"matchConstraints": map[string]any{"resourceRules": []any{map[string]any{
-			"apiGroups": []any{""}, "apiVersions": []any{"v1"}, "resources": []any{"nodes"},
-			"operations": []any{"UPDATE"}, "scope": "*",
-		}}, "matchPolicy": "Equivalent", "namespaceSelector": map[string]any{}, "objectSelector": map[string]any{}},
-		"matchConditions": []any{variable("agents",
-			"request.userInfo.username == 'system:serviceaccount:"+v.namespace+":"+AgentName+"'")},
+		"failurePolicy":    "Fail",
+		"matchConstraints": matchNodes("UPDATE"),
+		"matchConditions":  []any{celVariable("agents", v.isServiceAccount(AgentName))},
 		"variables": []any{
-			variable("before", "has(oldObject.spec.taints) ? oldObject.spec.taints : []"),
-			variable("after", "has(object.spec.taints) ? object.spec.taints : []"),
+			celVariable("before", "has(oldObject.spec.taints) ? oldObject.spec.taints : []"),
+			celVariable("after", "has(object.spec.taints) ? object.spec.taints : []"),
 		},
 		"validations": []any{
-			validation("has(request.userInfo.extra) && "+nodeName+" in request.userInfo.extra && "+
+			celValidation("has(request.userInfo.extra) && "+nodeName+" in request.userInfo.extra && "+
 				"request.userInfo.extra["+nodeName+"] == [object.metadata.name]",
 				"a Causeway agent may change only its own Node"),
-			validation("variables.after.all(t, t in variables.before) && "+
+			celValidation("variables.after.all(t, t in variables.before) && "+
 				"variables.before.all(t, t in variables.after || t.key in "+keys+")",
 				"a Causeway agent may remove only startup taints"),
-			validation("[object.spec, oldObject.spec].all(s, s.all(k, k == 'taints' || "+
-				fmt.Sprintf(unchanged, "spec")+")) && "+
-				"['labels', 'annotations', 'finalizers', 'ownerReferences'].all(k, "+
-				fmt.Sprintf(unchanged, "metadata")+")",
-				"a Causeway agent may change only a Node's taints"),
+			celValidation(changesOnly("k == 'taints'"), "a Causeway agent may change only a Node's taints"),
 		},
 	})
 	binding := v.controllerClusterRoleBinding(taintName)

@@ -86,7 +86,7 @@ func TestValuesAgreeWithCiliumsManifests(t *testing.T) {
 	testenv.Release(t, testenv.Migrate)
 	chart := ciliumModule(t) + ciliumChart
 	all := []string{fixture("values.yaml"), "ipMasqAgent: {enabled: true, config: {nonMasqueradeCIDRs: [10.9.0.0/16]}}"}
-	for _, name := range []string{"defaults", "ENI", "IPsec", "netkit", "unused switches", "DSR", "audited L7"} {
+	for _, name := range []string{"defaults", "no node CIDR", "ENI", "IPsec", "netkit", "unused switches", "DSR", "audited L7"} {
 		all = append(all, "{"+cases[name].values+"}")
 	}
 	for _, values := range all {

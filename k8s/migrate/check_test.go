@@ -67,9 +67,10 @@ func service(annotations, spec string) string {
 }
 
 const (
-	oldMesh = "image: {tag: v1.17.3}, clustermesh: {useAPIServer: true}"
-	ownPool = "ipam: {mode: cluster-pool}"
-	l2, bgp = "l2announcements: {enabled: true}", "bgpControlPlane: {enabled: true}"
+	oldMesh   = "image: {tag: v1.17.3}, clustermesh: {useAPIServer: true}"
+	ownPool   = "ipam: {mode: cluster-pool}"
+	smallPool = "ipam: {mode: cluster-pool, operator: {clusterPoolIPv4PodCIDRList: [10.8.0.0/16], clusterPoolIPv4MaskSize: 26}}"
+	l2, bgp   = "l2announcements: {enabled: true}", "bgpControlPlane: {enabled: true}"
 )
 
 var (
@@ -91,9 +92,11 @@ var cases = map[string]struct{ values, objects, verdicts, text string }{
 	"IPsec":            {"encryption: {enabled: true}", "", "differs blocked", "encryption: all"},
 	"ENI":              {"eni: {enabled: true}, encryption: {enabled: true, type: wireguard}", "", "works differs", "!mode: cni"},
 	"encrypted ENI":    {"eni: {enabled: true}, encryption: {enabled: true, type: wireguard}", "", "works differs", "encryption: all"},
-	"AKS":              {ownPool + ", aksbyocni: {enabled: true}", "", "works blocked", "AKS"},
-	"no node CIDR":     {ownPool, node("6.8.0", ""), "works blocked", "node1 lacks"},
-	"node CIDR":        {ownPool, node("6.8.0", "podCIDR: 10.1.0.0/24"), "works works", ""},
+	"AKS":              {ownPool + ", aksbyocni: {enabled: true}", "", "works differs", "- 10.244.0.0/16"},
+	"no node CIDR":     {smallPool, node("6.8.0", ""), "works works", `allocate: true\n  maskSizeIPv4: 26`},
+	"pool in use":      {smallPool, service("", "clusterIP: 10.8.0.1"), "works differs", "IP 10.8.0.1"},
+	"one pod pool":     {"ipam: {mode: multi-pool}", custom("PodIPPool", "ipv4: {cidrs: [10.9.0.0/16], maskSize: 27}"), "works works", "- 10.9.0.0/16"},
+	"node CIDR":        {ownPool, node("6.8.0", "podCIDR: 10.1.0.0/24"), "works works", "!nodeCIDRs"},
 	"multi-pool":       {"ipam: {mode: multi-pool}", "", "works blocked", "pools"},
 	"Gateway's pool":   {"", custom("LoadBalancerIPPool", "blocks: [{cidr: 192.0.2.64/27}], serviceSelector: {matchLabels: {io.cilium.gateway/owning-gateway: a}}"), "works differs", "gateway-name"},
 	"Ingress's ports":  {"ingressController: {enabled: true, service: {secureNodePort: 32443}}", "", "works differs", "secure-node-port"},

@@ -76,7 +76,6 @@ func checkPodNetwork(c *check) {
 			c.Replace.add(blocked, o.subject(), message)
 		}
 	}
-	lacksNodeCIDRs(c)
 	if c.cilium.Get("routing-mode") == "native" {
 		lacksNativeRouting(c)
 	}

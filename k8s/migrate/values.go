@@ -124,10 +124,10 @@ func (c *check) replaceValues() tree {
 	return v.tree
 }
 
-// putPodNetwork leaves podCIDRs to detection, since they must be Kubernetes' own.
 func (v values) putPodNetwork() {
 	s := &v.cilium
 	put(v.tree, "mode", "cni")
+	v.putNodeCIDRs()
 	v.putIf(v.tree["encryption"] != "off", "encryption", "all")
 	v.putIf(s.On("enable-ipv4-big-tcp", "enable-ipv6-big-tcp"), "bigTCP", "auto")
 	var exclude []string

@@ -27,7 +27,7 @@ type controllerFlags struct {
 	controller.Config
 	gateway                     gateway.Config
 	enabled, remove             bool
-	pool                        []string
+	pool, podCIDRs              []string
 	addresses, ingress, logging string
 	svidTTL                     string
 	nodeAPI                     string
@@ -66,6 +66,12 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	flags.StringVar(&f.addresses, "gateway-addresses", string(gateway.LoadBalancer), "default address `MODE` of gateways: loadbalancer or nodes")
 	flags.StringVar(&f.ingress, "ingress-mode", "shared", "default load balancer `MODE` of Ingresses: shared or dedicated")
 	flags.StringSliceVar(&f.DNSZones, "global-dns-zone", nil, "declare global DNS names in these `ZONES`")
+	flags.StringSliceVar(&f.podCIDRs, "node-cidrs-from", nil, "allocate the Nodes' pod CIDRs from these `CIDRS`")
+	for name, value := range map[string]*int{
+		"node-cidr-mask-size-ipv4": &f.NodeCIDRs.MaskSizeIPv4, "node-cidr-mask-size-ipv6": &f.NodeCIDRs.MaskSizeIPv6,
+	} {
+		flags.IntVar(value, name, 0, installopt.ByFlag(name).Usage)
+	}
 	flags.BoolVar(&f.gateway.Chained, "chained", false, "the agents run in chained mode")
 	flags.StringVar(&f.gateway.Namespace, "namespace", install.DefaultNamespace, "Causeway's `NAMESPACE`")
 	flags.StringVar(&f.nodeAPI, "node-api-address", "", "serve agents on this `IP`")
@@ -112,6 +118,15 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 	cfg = f.Config
 	if cfg.Pool, err = pool.Parse(f.pool); err != nil {
 		return cfg, cli.UsageError("--address-pool: %v", err)
+	}
+	for _, text := range f.podCIDRs {
+		cidr, err := netip.ParsePrefix(text)
+		if cfg.NodeCIDRs.CIDRs = append(cfg.NodeCIDRs.CIDRs, cidr); err == nil {
+			err = cfg.NodeCIDRs.Check()
+		}
+		if err != nil {
+			return cfg, cli.UsageError("--node-cidrs-from: %v", err)
+		}
 	}
 	for _, zone := range cfg.DNSZones {
 		if err := globaldns.CheckDomain(zone); err != nil {

@@ -101,7 +101,7 @@ built from source on first use, which takes a few minutes. --gateway adds Gatewa
 Ingress and an address pool that the external host ("testbed exec world") can reach.
 
 --network aws, azure, azure-overlay and calico also work without Kubernetes. chained
-needs --kubernetes, and cilium and cilium-kpr need --kubernetes and --bare.`,
+needs --kubernetes, and none, cilium and cilium-kpr need --kubernetes and --bare.`,
 		Example: `  clustermesh testbed up
   clustermesh testbed up --clusters north,south,far --nodes 3
   clustermesh testbed up --unconnected
@@ -165,7 +165,7 @@ needs --kubernetes, and cilium and cilium-kpr need --kubernetes and --bare.`,
 	cmd.Flags().StringSliceVar(&o.GlobalDNS.Resolvers, "global-dns-resolver", nil,
 		"check the zones' delegation with the resolver at `IP[:PORT]`")
 	cmd.Flags().BoolVar(&o.TLSInspection, "tls-inspection", false, "with --kubernetes, run a controller that supplies the keys for TLS inspection")
-	cmd.Flags().Var(networksFlag{&o}, "network", "pod network as `[CLUSTER=]MODE`: cni, chained (bridge and host-local), aws, azure, azure-overlay, calico, cilium or cilium-kpr (repeatable)")
+	cmd.Flags().Var(networksFlag{&o}, "network", "pod network as `[CLUSTER=]MODE`: cni, none (no node CIDRs), chained (bridge and host-local), aws, azure, azure-overlay, calico, cilium or cilium-kpr (repeatable)")
 	cmd.Flags().BoolVar(&o.SameRanges, "same-ranges", false, "use the same pod and Service CIDRs in all clusters; aws and azure clusters share one subnet")
 	natFlags(cmd, &o)
 	distanceFlags(cmd, &o.Distance)

@@ -57,7 +57,7 @@ var inertValues = map[string]string{
 	"ingressController": "defaultSecretNamespace hostNetwork.*Port ingressLBAnnotationPrefixes service.*",
 	"ipMasqAgent":       "config.masqLinkLocal*",
 	"ipam": `ciliumNodeUpdateRate installUplinkRoutesForDelegatedIPAM multiPoolPreAllocation nodeSpec
-		operator.autoCreateCiliumPodIPPools operator.clusterPoolIPv?MaskSize operator.externalAPILimit*`,
+		operator.autoCreateCiliumPodIPPools operator.externalAPILimit*`,
 	"k8s":                   "apiServerURLs requireIPv?PodCIDR",
 	"l2announcements":       "lease*",
 	"l2podAnnouncements":    "interface*",
@@ -74,7 +74,7 @@ const inertKeys = `*-gc-* *-health-port *-secrets-* *-tags-filter *k8s-client-* 
 	api-rate-limit arping-refresh-period auto-create-* auto-direct-node-routes aws-* azure-*
 	bgp-router-id-allocation-ip-pool bpf-*-max bpf-conntrack-accounting bpf-distributed-lru bpf-events-*
 	bpf-lb-*-annotation bpf-lb-dsr-dispatch bpf-lb-maglev-* bpf-lb-sock* bpf-map-dynamic-size-ratio bpf-policy-map-*
-	bpf-root ces-* cgroup-root clean-cilium-* cluster-pool-ipv?-mask-size clustermesh-cache-ttl
+	bpf-root ces-* cgroup-root clean-cilium-* clustermesh-cache-ttl
 	clustermesh-enable-endpoint-sync clustermesh-mcs-api-install-crds cni-exclusive cni-external-routing cni-log-file
 	cni-uninstall config-dir connectivity-probe-* controller-group-metrics crd-wait-timeout datapath-plugins-state-dir
 	debug-verbose direct-routing-* disable-endpoint-crd disable-envoy-version-check disable-external-ip-mitigation

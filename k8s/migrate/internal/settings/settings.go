@@ -146,7 +146,7 @@ func (r Rule) parse(text string) (value, want string) {
 		if value = strings.ToLower(value); !slices.Contains(choices, value) {
 			want = "one of " + strings.Join(choices, ", ")
 		}
-	case r.Default == "0" || r.Value == "k8sServicePort":
+	case r.Default == "0" || r.Value == "k8sServicePort" || strings.HasSuffix(r.Key, "-mask-size"):
 		if _, err := strconv.ParseUint(value, 10, 16); err != nil {
 			want = "a number up to 65535"
 		}

@@ -59,6 +59,8 @@ var rules = []Rule{
 	read("ipam", "ipam.mode", "cluster-pool|kubernetes|multi-pool|crd|eni|azure|alibabacloud|delegated-plugin"),
 	read("cluster-pool-ipv4-cidr", "ipam.operator.clusterPoolIPv4PodCIDRList ipam.operator.clusterPoolIPv4PodCIDR", "10.0.0.0/8"),
 	read("cluster-pool-ipv6-cidr", "ipam.operator.clusterPoolIPv6PodCIDRList ipam.operator.clusterPoolIPv6PodCIDR", "fd00::/104"),
+	read("cluster-pool-ipv4-mask-size", "ipam.operator.clusterPoolIPv4MaskSize", "24"),
+	read("cluster-pool-ipv6-mask-size", "ipam.operator.clusterPoolIPv6MaskSize", "120"),
 	read("enable-ipv4", "ipv4.enabled", on),
 	read("enable-ipv6", "ipv6.enabled", off),
 	read("", "eni.enabled", off),

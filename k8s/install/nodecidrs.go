@@ -1,0 +1,136 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+	rbacv1 "k8s.io/api/rbac/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+
+	"causeway/k8s/nodecidrs"
+)
+
+// NodeCIDRs makes the controller give Nodes their pod CIDRs, from Options.PodCIDRs.
+type NodeCIDRs struct {
+	Allocate bool `json:"allocate,omitempty"`
+	// MaskSizeIPv4 and MaskSizeIPv6 are their prefix lengths; 0 means 24 and 64.
+	MaskSizeIPv4 int `json:"maskSizeIPv4,omitempty"`
+	MaskSizeIPv6 int `json:"maskSizeIPv6,omitempty"`
+}
+
+func (o *Options) nodePools() nodecidrs.Pools {
+	n := o.NodeCIDRs
+	return nodecidrs.Pools{CIDRs: o.PodCIDRs, MaskSizeIPv4: n.MaskSizeIPv4, MaskSizeIPv6: n.MaskSizeIPv6}
+}
+
+func (o *Options) checkNodeCIDRs() error {
+	switch {
+	case o.NodeCIDRs == NodeCIDRs{}:
+		return nil
+	case !o.NodeCIDRs.Allocate:
+		return errors.New("--node-cidr-mask-size-ipv4 and --node-cidr-mask-size-ipv6 require --allocate-node-cidrs")
+	case o.Mode != ModeCNI:
+		return fmt.Errorf("--allocate-node-cidrs requires --mode %s: otherwise another plugin assigns the pods' IPs", ModeCNI)
+	}
+	return o.nodePools().Check()
+}
+
+func (o *Options) nodeCIDRArgs() []string {
+	if !o.NodeCIDRs.Allocate {
+		return nil
+	}
+	return []string{
+		"--node-cidrs-from=" + commaList(o.PodCIDRs),
+		fmt.Sprint("--node-cidr-mask-size-ipv4=", o.NodeCIDRs.MaskSizeIPv4),
+		fmt.Sprint("--node-cidr-mask-size-ipv6=", o.NodeCIDRs.MaskSizeIPv6),
+	}
+}
+
+const (
+	nodeCIDRsEnabled  = "(.Values.nodeCIDRs).allocate"
+	nodeCIDRsTemplate = `{{ if ` + nodeCIDRsEnabled + ` }}` +
+		`{{ if or (not .Values.podCIDRs) (ne .Values.mode "` + ModeCNI + `") }}` +
+		`{{ fail "nodeCIDRs.allocate requires podCIDRs and mode cni" }}{{ end }}` +
+		` --node-cidrs-from={{ join "," .Values.podCIDRs | nospace }}` +
+		` --node-cidr-mask-size-ipv4={{ int .Values.nodeCIDRs.maskSizeIPv4 }}` +
+		` --node-cidr-mask-size-ipv6={{ int .Values.nodeCIDRs.maskSizeIPv6 }}{{ end }}`
+)
+
+// nodeCIDRObjects returns the controller's permission to patch Nodes, after the
+// admission policy that limits it to their pod CIDRs. The policy also keeps a
+// kubelet from choosing its own, which Kubernetes would allow.
+func (v scope) nodeCIDRObjects() []runtime.Object {
+	const name = nodecidrs.Name
+	controller := v.isServiceAccount(ControllerName)
+	policy := admissionObject("ValidatingAdmissionPolicy", name, map[string]any{
+		"failurePolicy": "Fail", "matchConstraints": matchNodes("CREATE", "UPDATE"),
+		"matchConditions": []any{celVariable("controller-or-kubelet", controller+" || "+
+			"request.userInfo.username.startsWith('system:node:') && has(object.spec.podCIDR) && "+
+			"(oldObject == null || !has(oldObject.spec.podCIDR))")},
+		"validations": []any{
+			celValidation(controller, "a node may not choose its pod CIDR, which Causeway allocates"),
+			celValidation("oldObject == null || "+changesOnly("k in ['podCIDR', 'podCIDRs']"),
+				"Causeway's controller may set only a Node's pod CIDRs"),
+		},
+	})
+	state := func(verbs ...string) rbacv1.PolicyRule {
+		return named(rule("", []string{"configmaps"}, verbs...), name)
+	}
+	return slices.Concat([]runtime.Object{
+		policy, policyBinding(name),
+		v.controllerClusterRole(name, []rbacv1.PolicyRule{rule("", []string{"nodes"}, "patch")}),
+		v.controllerClusterRoleBinding(name), &corev1.ConfigMap{ObjectMeta: v.meta(name, controllerComponent)},
+	}, v.grant(name, ControllerName, state("get", "update")), v.grant(name+"-client", AgentName, state("get")))
+}
+
+func allocationNodes(objects []corev1.Node) (nodes []nodecidrs.Node) {
+	for i := range objects {
+		nodes = append(nodes, nodecidrs.NodeOf(&objects[i]))
+	}
+	return nodes
+}
+
+// checkNodeCIDRs rejects a new installation whose nodes would get no pod CIDR.
+func (pf preflight) checkNodeCIDRs(ctx context.Context, o Options) error {
+	if o.Mode != ModeCNI {
+		return nil
+	}
+	if _, err := pf.installed(ctx, o.Namespace); !errors.Is(err, ErrNotInstalled) {
+		return err
+	}
+	nodes, err := listObjects[corev1.Node](ctx, pf.api, "", metav1.ListOptions{})
+	// A cloud controller allocates only after it has initialized a Node.
+	initialized := slices.ContainsFunc(nodes, func(n corev1.Node) bool { return len(n.Status.Addresses) > 0 })
+	switch {
+	case err != nil:
+		return fmt.Errorf("the API server %s: list Nodes: %w", pf.api.host, err)
+	case !o.NodeCIDRs.Allocate && initialized && !(survey{nodes: nodes}).hasNodeCIDRs():
+		return errors.New("no Node has a pod CIDR, so no agent could start: " +
+			"if Kubernetes allocates none in this cluster, enable --allocate-node-cidrs")
+	case !o.NodeCIDRs.Allocate:
+		return nil
+	}
+	if err := o.nodePools().CheckRoom(allocationNodes(nodes)); err != nil {
+		return fmt.Errorf("%w: use a larger --pod-cidr, or a longer mask for each node", err)
+	}
+	return nil
+}
+
+// allocatorWarnings compares the options with who has allocated the Nodes' CIDRs.
+func (s survey) allocatorWarnings(o Options) []string {
+	for _, n := range allocationNodes(s.nodes) {
+		switch {
+		case o.NodeCIDRs.Allocate && n.ByKubernetes():
+			return []string{fmt.Sprintf("--allocate-node-cidrs has no effect, because %s has allocated "+
+				"the pod CIDR of node %s", n.Allocator, n.Name)}
+		case !o.NodeCIDRs.Allocate && o.Mode == ModeCNI && n.Allocator == nodecidrs.Name:
+			return []string{fmt.Sprintf("Causeway has allocated the pod CIDR of node %s: "+
+				"without --allocate-node-cidrs, new nodes need one from Kubernetes", n.Name)}
+		}
+	}
+	return nil
+}

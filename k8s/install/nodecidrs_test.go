@@ -1,0 +1,134 @@
+package install
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"causeway/internal/dev/testenv"
+	"causeway/k8s/nodecidrs"
+)
+
+func TestInvalidNodeCIDROptions(t *testing.T) {
+	for given, want := range map[string]string{
+		"nodeCIDRs: {maskSizeIPv4: 25}":                                                       "require --allocate-node-cidrs",
+		"{mode: chained, nodeCIDRs: {allocate: true}}":                                        "--mode cni",
+		"{mode: cni, nodeCIDRs: {allocate: true}}":                                            "requires --pod-cidr",
+		"{mode: cni, podCIDRs: ['fd00::/104'], nodeCIDRs: {allocate: true}}":                  "ipv6 64: must be from 104 to 125",
+		"{mode: cni, podCIDRs: [10.1.0.0/16], nodeCIDRs: {allocate: true, maskSizeIPv4: 30}}": "from 16 to 29",
+	} {
+		if err := new(decoded[Options](t, given)).Check(); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", given, err, want)
+		}
+	}
+}
+
+// Three replicas allocate at once, with the installed permissions.
+func TestNodeCIDRAllocation(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	cp, o := startControlPlane(t), testOptions()
+	var replicas sync.WaitGroup
+	defer replicas.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	c, err := openTest(cp.admin)
+	check(err)
+	create := func(as *testClient, name, cidr, manager string) error {
+		_, err := as.CoreV1().Nodes().Create(ctx, &corev1.Node{
+			ObjectMeta: metav1.ObjectMeta{Name: name}, Spec: corev1.NodeSpec{PodCIDR: cidr},
+			Status: corev1.NodeStatus{Addresses: []corev1.NodeAddress{{Type: corev1.NodeInternalIP, Address: "192.0.2.1"}}},
+		}, metav1.CreateOptions{FieldManager: manager})
+		return err
+	}
+	rejected := func(err error, want string) {
+		t.Helper()
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	for i := range 300 {
+		check(create(c, fmt.Sprint("n", i), "", ""))
+	}
+	o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/16"})
+	rejected(c.CheckCluster(ctx, o), "enable --allocate-node-cidrs")
+	o.NodeCIDRs.Allocate = true
+	rejected(c.CheckCluster(ctx, o), "no free /24")
+	o.NodeCIDRs.MaskSizeIPv4 = 25
+	check(c.Install(ctx, o, Settings{Report: func(Step) {}}))
+
+	asController, asKubelet := cp.as("system:serviceaccount:"+o.Namespace+":"+ControllerName), cp.as("system:node:n0")
+	asKubelet.Impersonate.Groups = []string{"system:masters"} // Only the policy limits it.
+	controller, err := openTest(asController)
+	check(err)
+	kubelet, err := openTest(asKubelet)
+	check(err)
+	patch := func(as *testClient, text string) error {
+		_, err := as.CoreV1().Nodes().Patch(ctx, "n0", types.MergePatchType, []byte(text),
+			metav1.PatchOptions{DryRun: []string{metav1.DryRunAll}})
+		return err
+	}
+	const label = `{"metadata":{"labels":{"a":"b"}}}`
+	testenv.Within(t, 2*time.Minute, "the policy is enforced", func() bool {
+		return strings.Contains(fmt.Sprint(patch(controller, label)), "may set only")
+	})
+	rejected(patch(controller, `{"spec":{"unschedulable":true}}`), "may set only")
+	rejected(patch(kubelet, `{"spec":{"podCIDRs":["10.1.0.0/17"]}}`), "may not choose")
+	rejected(create(kubelet, "greedy", "10.1.0.0/17", ""), "may not choose")
+
+	for range 3 {
+		client, err := nodecidrs.NewClient(asController, o.Namespace)
+		check(err)
+		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
+		replicas.Go(func() { nodecidrs.Allocator{Client: client, Pools: o.nodePools(), Log: log}.Run(ctx) })
+	}
+	for i := range 20 {
+		check(create(kubelet, fmt.Sprint("m", i), "", ""))
+	}
+	var s survey
+	testenv.Within(t, 2*time.Minute, "every node has its own CIDR", func() bool {
+		s, err = c.detector.survey(ctx)
+		check(err)
+		distinct := map[string]bool{}
+		for _, n := range s.nodes {
+			distinct[n.Spec.PodCIDR] = true
+		}
+		return len(distinct) == 320 && !distinct[""]
+	})
+	check(patch(kubelet, label))
+	if got := s.allocatorWarnings(testOptions()); len(got) != 1 {
+		t.Errorf("turning allocation off warns %q", got)
+	}
+
+	agent, err := nodecidrs.NewClient(cp.as(agentUser), o.Namespace)
+	check(err)
+	reported := func(text string) {
+		t.Helper()
+		testenv.Within(t, 2*time.Minute, "agents report "+text, func() bool {
+			problems, err := agent.Problems(ctx)
+			return err == nil && strings.Contains(fmt.Sprint(problems), text)
+		})
+	}
+	check(create(c, "theirs", "10.1.255.0/24", "kube-controller-manager"))
+	check(create(c, "late", "", ""))
+	reported("kube-controller-manager has allocated that of node theirs")
+	_, err = c.CoreV1().Nodes().Patch(ctx, "theirs", types.MergePatchType, []byte(`{"metadata":{"managedFields":[{}]}}`),
+		metav1.PatchOptions{})
+	check(err)
+	reported("[]")
+	check(c.CoreV1().ConfigMaps(o.Namespace).Delete(ctx, nodecidrs.Name, metav1.DeleteOptions{}))
+	reported("is missing")
+}
