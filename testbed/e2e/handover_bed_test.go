@@ -158,7 +158,7 @@ func (b *handoverBed) noError(err error) {
 }
 
 func migrateMesh(args ...string) []string {
-	return append([]string{"migrate", "mesh", "--context", "east,west"}, args...)
+	return append([]string{"migrate", "mesh", "--context", "east", "--context", "west"}, args...)
 }
 
 // interrupt kills "migrate mesh" as soon as it creates or changes an object in east.

@@ -145,7 +145,7 @@ func (h *meshHandover) finish() {
 		h.Errorf("--finish was not rejected for the connection to %s", h.sides[0].remoteOpen)
 	}
 	stopTogether(h.pinned)
-	h.migrate("finished", "--finish", "--timeout", "3m") // UDP flows have to expire.
+	h.migrate("finished", "--finish")
 }
 
 func (h *meshHandover) wantHealthy() {
