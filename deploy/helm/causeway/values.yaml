@@ -33,6 +33,15 @@ routeByAddress: ""
 # Detected, except in a VPC, where real pod IPs between clusters need the pods' subnets.
 podCIDRs: []
 
+# Allocation from podCIDRs, which must be set; see docs/use/node-cidrs.md.
+nodeCIDRs: {}
+  # # Give each Node a subnet of the pod CIDRs, where Kubernetes does not.
+  # allocate: false
+  # # Prefix length of a new node's IPv4 pod CIDR (default 24).
+  # maskSizeIPv4: ...
+  # # Prefix length of a new node's IPv6 pod CIDR (default 64).
+  # maskSizeIPv6: ...
+
 # The value of kube-apiserver's --service-cluster-ip-range. Detected.
 serviceCIDRs: []
 

@@ -1,0 +1,12 @@
+{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
+{{- if and ((.Values.nodeCIDRs).allocate) (not (semverCompare ">=1.28.0-0 <1.30.0-0" .Capabilities.KubeVersion.Version)) }}
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/name: causeway
+    app.kubernetes.io/part-of: causeway
+  name: causeway-node-cidrs
+  namespace: {{ .Release.Namespace | quote }}
+{{- end }}

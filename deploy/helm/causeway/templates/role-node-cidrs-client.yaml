@@ -1,0 +1,21 @@
+{{- /* Generated from k8s/install by go generate. Change it there. */ -}}
+{{- if (.Values.nodeCIDRs).allocate }}
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  labels:
+    app.kubernetes.io/component: controller
+    app.kubernetes.io/name: causeway
+    app.kubernetes.io/part-of: causeway
+  name: causeway-node-cidrs-client
+  namespace: {{ .Release.Namespace | quote }}
+rules:
+- apiGroups:
+  - ""
+  resourceNames:
+  - causeway-node-cidrs
+  resources:
+  - configmaps
+  verbs:
+  - get
+{{- end }}
