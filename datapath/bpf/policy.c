@@ -168,7 +168,7 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 }
 
 /* Reports whether Cilium's ClusterMesh carries a packet. */
-static __always_inline bool is_left_to_cilium(struct __sk_buff *skb, const struct packet *p, __u32 link, __u32 direction)
+static __noinline bool is_left_to_cilium(struct __sk_buff *skb, const struct packet *p, __u32 link, __u32 direction)
 {
 	if (skb->ifindex == tunnel_ifindex || !in_both_meshes(direction == EGRESS ? &p->dst : &p->src))
 		return false;

@@ -62,13 +62,12 @@ static __always_inline bool handover_add(struct nat_work *work, __u32 flags)
 	return nat_add_single();
 }
 
-/* Records that a packet is in our tunnel. Returns false if a new connection finds no room. */
-__noinline int handover_track(struct __sk_buff *skb, __u32 outgoing)
+__noinline int handover_track_parsed(__u32 outgoing)
 {
 	struct nat_work *work = nat_scratch();
 	struct nat *entry;
 
-	if (!work || !nat_read(skb))
+	if (!work)
 		return true;
 	entry = handover_find(work, outgoing);
 	if (!entry)
@@ -76,6 +75,13 @@ __noinline int handover_track(struct __sk_buff *skb, __u32 outgoing)
 	if ((entry->backend & HANDOVER_CILIUM) && !work->packet.quoted)
 		entry->backend &= ~HANDOVER_CILIUM;
 	return true;
+}
+
+/* Records that a packet is in our tunnel. Returns false if a new connection finds no room.
+ * The calls are not nested, to save stack. */
+static __always_inline bool handover_track(struct __sk_buff *skb, bool outgoing)
+{
+	return !nat_read(skb) || handover_track_parsed(outgoing);
 }
 
 /* Reports whether our socket programs or nat_pods.h have chosen the destination. */
@@ -110,15 +116,14 @@ static __noinline bool handover_is_request(struct __sk_buff *skb, const struct n
 	       socket_state(skb, t, (int)ep->netns - 1, true) == BPF_TCP_ESTABLISHED;
 }
 
-/* Reports whether a pod's packet to an address in both meshes is left to Cilium. */
-__noinline int handover_leaves(struct __sk_buff *skb)
+__noinline int handover_leaves_parsed(struct __sk_buff *skb)
 {
 	const bool finished = handover_reached(HANDOVER_OPEN);
 	struct nat_work *work = nat_scratch();
 	const struct nat_packet *n;
 	const struct nat *entry;
 
-	if (!work || !nat_read(skb))
+	if (!work)
 		return !finished;
 	n = &work->packet;
 	entry = handover_find(work, true);
@@ -131,6 +136,12 @@ __noinline int handover_leaves(struct __sk_buff *skb)
 	if (handover_is_balanced(skb, work))
 		return false;
 	return !handover_reached(HANDOVER_NEW) || !(is_syn(n) || handover_is_request(skb, &n->tuple));
+}
+
+/* Reports whether a pod's packet to an address in both meshes is left to Cilium. */
+static __always_inline bool handover_leaves(struct __sk_buff *skb)
+{
+	return nat_read(skb) ? handover_leaves_parsed(skb) : !handover_reached(HANDOVER_OPEN);
 }
 
 /* Records that a datagram has come through ClusterMesh, so that its reply does not follow
