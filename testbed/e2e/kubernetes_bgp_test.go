@@ -118,9 +118,11 @@ func installBGPSite(k *kube, name string, id int, values string) bgpSite {
 	s := bgpSite{name, k.TempDir(), fmt.Sprintf("203.0.113.%d0", id), fmt.Sprintf("203.0.113.%d5", id)}
 	values = fmt.Sprintf("{cluster: {name: %s, id: %d}, k8sServiceHost: 172.29.%[2]d.2, k8sServicePort: 6443, "+
 		"ipam: {mode: kubernetes}, gatewayAPI: {enabled: true}, bgpControlPlane: {enabled: true}, %s}", name, id, values)
-	k.Log(k.must("migrate", "check", "--plan", "replace", "--output-dir", s.dir,
-		"-f", k.tempFile("values.yaml", values), "-f", k.tempFile("bgp.yaml", fmt.Sprintf(ciliumBGP, id))))
+	k.must("migrate", "check", "--plan", "replace", "--output-dir", s.dir,
+		"-f", k.tempFile("values.yaml", values), "-f", k.tempFile("bgp.yaml", fmt.Sprintf(ciliumBGP, id)))
 	k.helm(3, name).install("image: causeway/clustermesh:v1", "--values", filepath.Join(s.dir, "values-replace.yaml"))
+	// Helm tolerates one unavailable pod of a DaemonSet, and there is only one.
+	k.system(name, "rollout", "status", "daemonset/causeway-agent", inTime)
 	return s
 }
 

@@ -29,5 +29,5 @@ func TestKubernetesFailedKernelProbe(t *testing.T) {
 	t.Log(reason)
 	k.kubectl("run", "later", "--image", "e2e-test-images/agnhost:2.53")
 	k.kubectl("wait", "--for=condition=Ready", "pod/later", inTime)
-	k.must("uninstall", "--context", "east")
+	k.must("uninstall", "--context", "east", "--yes")
 }
