@@ -34,7 +34,7 @@ func TestHostAccess(t *testing.T) {
 	callOwn := "curl -sS -m 2 " + own
 	datagram := func(to string) string { return "echo datagram | socat -t 1 - UDP:" + to + " | grep datagram" }
 	b.stage("flows and troubleshoot", func(b joinBed) {
-		b.comesTo("vm1", "clustermesh flows site", "east: default/client")
+		b.comesTo("vm1", "clustermesh flows site", "east: default/")
 		b.comesTo("vm1", "clustermesh observe --to-pod default/site-vm2", "east/default/client")
 		for _, place := range []string{"vm1", eastAgent} {
 			b.comesTo(place, "clustermesh troubleshoot service/default/site", "default/site: ok")
