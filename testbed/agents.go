@@ -229,7 +229,8 @@ var lostData = regexp.MustCompile(`lost \d+ (entries|gateway rows)|has no gatewa
 func needsUser(st *api.Status) bool {
 	for _, p := range st.ProblemDetails {
 		lost := (p.ID == api.ProblemEtcd || p.ID == api.ProblemGateway) && lostData.MatchString(p.Message)
-		if !p.Degraded && !lost && p.ID != api.ProblemWithheld && p.ID != api.ProblemBoundary {
+		mixed := p.ID == api.ProblemEncryption && strings.Contains(p.Message, "both nodes need encryption mode all")
+		if !p.Degraded && !lost && !mixed && p.ID != api.ProblemWithheld && p.ID != api.ProblemBoundary {
 			return false
 		}
 	}

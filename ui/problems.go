@@ -20,7 +20,7 @@ var remedies = map[string]remedy{
 	api.ProblemDatapath:      {"Datapath error", "Look for other software on the node that manages the object.", "status --verbose"},
 	api.ProblemDNSDelegation: {"A DNS delegation needs attention", "Check the parent zone.", "global-dns check"},
 	api.ProblemNodeClosed:    {"A node is not ready for pods", "Check its CNI chain and its startup taint.", "status"},
-	api.ProblemEncryption:    {"Encryption is failing", "Check the WireGuard ports on both nodes.", "encryption status"},
+	api.ProblemEncryption:    {"Encryption is failing", "Check the mode and the WireGuard ports on both nodes.", "encryption status"},
 	api.ProblemEtcd:          {"etcd is unhealthy", "Restore quorum, and check the disk space.", "status --verbose"},
 	api.ProblemImport:        {"A Service of another cluster is not up to date", "Check quotas, admission policies and the controller.", "status"},
 	api.ProblemExport:        {"Global Services are not fully exported", "Fix the backend or the error that the message names.", "status --verbose"},

@@ -120,6 +120,10 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 	if o.Network.Chained() {
 		install = append(install, "--mode", "chained")
 	}
+	if o.Encryption != "" {
+		install = append(install, "--encryption", string(o.Encryption))
+		o.Encryption = ""
+	}
 	if o.ExternalCIDR.IsValid() {
 		install = append(install, "--external-backend-cidrs", o.ExternalCIDR.String())
 	}

@@ -34,6 +34,9 @@ var matrixModes = map[string]matrixMode{
 	"aws":     {Options: testbed.Options{Network: testbed.NetworkAWS, Kubernetes: true}, tools: []string{"iptables"}},
 	"azure":   {Options: testbed.Options{Network: testbed.NetworkAzure}},
 	"calico":  {Options: testbed.Options{Network: testbed.NetworkCalico}},
+	"encrypted": {
+		Options: testbed.Options{Network: testbed.NetworkChained, Kubernetes: true, Encryption: "all"}, masquerades: true,
+	},
 	"cilium": {
 		Options: testbed.Options{Network: testbed.NetworkCilium, Kubernetes: true},
 		tools:   []string{"clang-19", "iptables"},

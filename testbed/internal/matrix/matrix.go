@@ -87,6 +87,7 @@ var Modes = []Mode{
 	{"chained", "[Chained](cni.md#chained-mode) after `bridge` and `host-local`, on Kubernetes with kube-proxy. " +
 		"This plugin masquerades between nodes, which hides the client from " +
 		"[ingress rules](policy.md#chained-mode) and the backend's flow records. Those are not checked on that path"},
+	{"encrypted", "The same with [encryption within the cluster](encryption.md#chained-mode)"},
 	{"aws", "Chained after the AWS VPC CNI, on Kubernetes with kube-proxy, " +
 		"and [routed by address](routed-by-address.md), with `--pod-cidr`"},
 	{"azure", "Chained after a model of Azure CNI with a node subnet, and routed by address"},
@@ -103,13 +104,13 @@ var Modes = []Mode{
 // objects. Cilium has its own local redirects, and may serve node ports past
 // an access control. Hosts have neither Kubernetes nor another CNI plugin.
 var onlyIn = map[string][]string{
-	"node-port":      {"cni-k8s", "chained", "aws", "cilium"},
-	"l7-external":    {"cni-k8s", "chained", "aws", "cilium"},
-	"access-control": {"cni", "cni-k8s", "chained", "aws", "azure", "overlap", "ipv6", "transit", "250ms"},
-	"external":       {"cni", "cni-k8s", "chained", "aws", "azure", "calico", "overlap", "ipv6", "transit", "250ms", "aged"},
+	"node-port":      {"cni-k8s", "chained", "encrypted", "aws", "cilium"},
+	"l7-external":    {"cni-k8s", "chained", "encrypted", "aws", "cilium"},
+	"access-control": {"cni", "cni-k8s", "chained", "encrypted", "aws", "azure", "overlap", "ipv6", "transit", "250ms"},
+	"external":       {"cni", "cni-k8s", "chained", "encrypted", "aws", "azure", "calico", "overlap", "ipv6", "transit", "250ms", "aged"},
 	"expose":         {"cni", "overlap", "ipv6", "transit", "250ms", "aged"},
-	"sidecar":        {"cni-k8s", "chained", "aws", "cilium"},
-	"local-redirect": {"cni-k8s", "chained", "aws"},
+	"sidecar":        {"cni-k8s", "chained", "encrypted", "aws", "cilium"},
+	"local-redirect": {"cni-k8s", "chained", "encrypted", "aws"},
 }
 
 // IsTested reports whether a check runs in a mode.
