@@ -17,8 +17,16 @@ func (p *peeringPart) networks() (all []peering.Network, err error) {
 	if err != nil {
 		return nil, err
 	}
+	var pods []netip.Prefix
+	if p.cfg.Cluster.Standby {
+		if pods, err = tunnel.CiliumRoutes(p.datapath.cilium.hostIndex); err != nil {
+			return nil, err
+		}
+	}
 	for _, to := range routes {
-		all = append(all, peering.Network{Range: to, Use: "node " + p.cfg.Node.Name + " has a route to it"})
+		all = append(all, peering.Network{
+			Range: to, Use: "node " + p.cfg.Node.Name + " has a route to it", Pods: slices.Contains(pods, to),
+		})
 	}
 	for _, to := range p.cfg.Masquerade.Exclude {
 		all = append(all, peering.Network{Range: to, Use: "masquerade.exclude names it"})

@@ -15,6 +15,19 @@ const widestNetwork = 7
 // ForeignRoutes returns the destination CIDRs of the routes, in any table, that
 // Causeway did not install: the node's own networks and its operator's.
 func ForeignRoutes() ([]netip.Prefix, error) {
+	return foreignRoutes(func(netlink.Route) bool { return true })
+}
+
+// CiliumRoutes returns those of ForeignRoutes that Cilium has installed for nodes' pod
+// CIDRs, given the index of cilium_host. It marks them as the kernel's, whose own have
+// no gateway.
+func CiliumRoutes(host int) ([]netip.Prefix, error) {
+	return foreignRoutes(func(r netlink.Route) bool {
+		return host != 0 && r.LinkIndex == host || r.Protocol == unix.RTPROT_KERNEL && r.Gw != nil
+	})
+}
+
+func foreignRoutes(keep func(netlink.Route) bool) ([]netip.Prefix, error) {
 	all, err := dump(func() (all []netip.Prefix, err error) {
 		anyTable := &netlink.Route{Table: unix.RT_TABLE_UNSPEC}
 		err = netlink.RouteListFilteredIter(netlink.FAMILY_ALL, anyTable, netlink.RT_FILTER_TABLE,
@@ -24,7 +37,7 @@ func ForeignRoutes() ([]netip.Prefix, error) {
 					return true
 				}
 				addr, ok := netip.AddrFromSlice(r.Dst.IP)
-				if bits, _ := r.Dst.Mask.Size(); ok && bits >= widestNetwork {
+				if bits, _ := r.Dst.Mask.Size(); ok && bits >= widestNetwork && keep(r) {
 					all = append(all, netip.PrefixFrom(addr.Unmap(), bits))
 				}
 				return true

@@ -136,12 +136,12 @@ func (s side) networks() (all []Network) {
 	for _, a := range addressesOf(slices.Concat(s.store, s.endpoints, s.exposure.PublicStore,
 		s.exposure.PublicEndpoints, s.exposure.Transit)) {
 		all = append(all, Network{
-			netip.PrefixFrom(a, a.BitLen()), "cluster " + s.info.Name + " is reachable at this address",
+			Range: netip.PrefixFrom(a, a.BitLen()), Use: "cluster " + s.info.Name + " is reachable at this address",
 		})
 	}
 	for _, k := range s.peers {
 		for _, r := range k.info.Ranges() {
-			all = append(all, Network{r, "cluster " + k.info.Name + " uses it"})
+			all = append(all, Network{Range: r, Use: "cluster " + k.info.Name + " uses it"})
 		}
 	}
 	return all

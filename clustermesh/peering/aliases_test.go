@@ -65,7 +65,7 @@ func TestChooseAliases(t *testing.T) {
 				plan.pool = rangesOf(tc.pool)
 			}
 			for _, r := range rangesOf(tc.route) {
-				plan.networks = append(plan.networks, Network{r, "a route"})
+				plan.networks = append(plan.networks, Network{Range: r, Use: "a route"})
 			}
 			var west Peer
 			var got string

@@ -34,6 +34,8 @@ type Network struct {
 	// Use describes how the CIDR is used, such as by a route on a node's
 	// interface.
 	Use string
+	// Pods marks a route of Cilium's ClusterMesh. A peer's real IPs may overlap it, but no alias.
+	Pods bool `json:",omitempty"`
 }
 
 // addressPlan describes the addresses in use in this cluster, apart from those

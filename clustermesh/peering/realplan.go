@@ -72,7 +72,7 @@ func (p *addressPlan) hiddenBy(cidr netip.Prefix, peer Peer, now identity.Cluste
 		return overlapsAny(netip.PrefixFrom(a, a.BitLen()), now.DeclaredCIDRs)
 	})
 	for _, n := range p.local {
-		hidden := n.Range.Overlaps(cidr)
+		hidden := n.Range.Overlaps(cidr) && !(n.Pods && now.ByAddress())
 		switch {
 		case force:
 			hidden = hidden && !now.ByAddress() && n.Range.IsSingleIP()
@@ -86,7 +86,7 @@ func (p *addressPlan) hiddenBy(cidr netip.Prefix, peer Peer, now identity.Cluste
 	for _, other := range p.others {
 		known := other.Cluster.KnownPodCIDRs()
 		if i := slices.IndexFunc(known, cidr.Overlaps); i >= 0 && !force {
-			return Network{known[i], "cluster " + other.Name() + " has pods in it"}, true
+			return Network{Range: known[i], Use: "cluster " + other.Name() + " has pods in it"}, true
 		}
 	}
 	return Network{}, false

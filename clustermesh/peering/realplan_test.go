@@ -32,6 +32,7 @@ func TestRealIPsOfANewPeer(t *testing.T) {
 		"the same VPC":    {peer: withPools("west", 2, "10.8.0.0/16"), real: "10.8.0.0/16"},
 		"another VPC":     {peer: withPools("west", 2, "10.8.0.0/16"), path: identity.PathTransit, why: "--force"},
 		"a local network": {peer: withPools("west", 2, "192.168.0.0/16"), why: "192.168.1.0/24"},
+		"in ClusterMesh":  {peer: withPools("west", 2, "10.9.0.0/16"), real: "10.9.0.0/16"},
 		"undeclared":      {peer: withPools("west", 2, ""), why: "--pod-cidr"},
 		"overlap":         {peer: withPools("west", 2, "10.0.0.0/8"), why: "overlap"},
 		"a third cluster": {peer: withPools("west", 2, "10.2.0.0/16 10.5.0.0/16"), real: "10.2.0.0/16", why: "north"},
@@ -45,6 +46,7 @@ func TestRealIPsOfANewPeer(t *testing.T) {
 			local:    []Network{{Range: netip.MustParsePrefix("192.168.1.0/24")}, {Range: netip.MustParsePrefix("10.8.1.0/24")}},
 			machines: []netip.Addr{netip.MustParseAddr("10.8.2.2")},
 		}
+		plan.local = append(plan.local, Network{Range: netip.MustParsePrefix("10.9.1.0/24"), Pods: true})
 		a, err := plan.assign(Peer{Path: c.path, RealIPs: wantsRealIPs}, c.peer)
 		why, record := strings.Join(a.rejected, ";"), Peer{Cluster: c.peer, Aliases: a.aliases, RealIPs: a.real}
 		if err != nil || fmt.Sprint(a.real.CIDRs) != "["+c.real+"]" || !strings.Contains(why, c.why) ||
