@@ -36,6 +36,9 @@ func (p *firewallPart) Start(context.Context, *runner) (err error) {
 				p.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
 			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(),
 		}
+		if cfg.Chained.ENIMark, err = tunnel.PrimaryENIMark(self.Address); err != nil {
+			return err
+		}
 	}
 	if p.rules, err = tunnel.NewFirewall(cfg); err != nil {
 		return err

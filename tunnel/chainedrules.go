@@ -29,6 +29,8 @@ type ChainedRules struct {
 	PodSides []netip.Addr
 	// Tunnel is the VXLAN device's name; default DefaultName.
 	Tunnel string
+	// ENIMark is the result of [PrimaryENIMark].
+	ENIMark uint32
 }
 
 // ctStatusDNAT is IPS_DST_NAT of linux/netfilter/nf_conntrack_common.h.

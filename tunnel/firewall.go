@@ -235,6 +235,9 @@ func chains(cfg FirewallConfig) []chain {
 	}
 	if cfg.Chained != nil {
 		all = append(all, cfg.Chained.chain())
+		if cfg.Chained.ENIMark != 0 {
+			all = append(all, cfg.Chained.markChain())
+		}
 	}
 	if cfg.PodLinks == "" || cfg.NoMasquerade {
 		return all

@@ -285,7 +285,8 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	// On AWS, b and c are on different ENIs.
 	k.apply("east", fmt.Sprintf(encryptedPod, "a", "node1")+fmt.Sprintf(encryptedPod, "b", "node2")+
 		fmt.Sprintf(encryptedPod, "c", "node2")+fmt.Sprintf(encryptedService, "b", 30080, "Cluster", false)+
-		fmt.Sprintf(encryptedService, "local", 30081, "Local", false)+fmt.Sprintf(encryptedService, "global", 30082, "Cluster", true))
+		fmt.Sprintf(encryptedService, "local", 30081, "Local", false)+fmt.Sprintf(encryptedService, "global", 30082, "Cluster", true)+
+		strings.Replace(fmt.Sprintf(encryptedService, "c", 30083, "Local", false), "app: b", "app: c", 1))
 	k.must("install", "--context", "east", "--mode", "chained", "--etcd-members", "1")
 	ipsOf("a")
 	client, b, c := (&worldClient{kube: k, cluster: "east", pod: "a"}).netns(), ipsOf("b"), ipsOf("c")
@@ -307,6 +308,7 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	}
 	if network == testbed.NetworkAWS {
 		inside["other node's port"], inside["other node's global port"] = nodePort(client, 1, 30081), nodePort(client, 1, 30082)
+		inside["its port for the other ENI"] = nodePort(client, 1, 30083)
 		balancer := k.bed.Internals().NodeNS("east", "vm")
 		outside["IP target b"], outside["IP target c"] = pathTo(balancer, addr(b[0])), pathTo(balancer, addr(c[0]))
 	}
@@ -335,7 +337,7 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	if network == testbed.NetworkAWS {
 		upgrade("all")
 		m.withoutLoss("uninstalling", map[string]markedPath{"ClusterIP": service}, func() {
-			k.must("uninstall", "--context", "east")
+			k.must("uninstall", "--context", "east", "--yes")
 		})
 	}
 }
