@@ -147,7 +147,8 @@ func exchangeOnce(protocol string, w io.Writer, r *bufio.Reader) error {
 		_, err := r.ReadString('\n')
 		return err
 	}
-	if _, err := io.WriteString(w, "GET / HTTP/1.1\r\nHost: shop\r\n\r\n"); err != nil {
+	// Full segments, because a connection may move to a path with a lower MTU.
+	if _, err := io.WriteString(w, "GET /bytes/4000 HTTP/1.1\r\nHost: shop\r\n\r\n"); err != nil {
 		return err
 	}
 	resp, err := http.ReadResponse(r, nil)
