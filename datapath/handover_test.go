@@ -46,7 +46,14 @@ func TestHandover(t *testing.T) {
 					conn.LocalAddr().Network(), stages, tx, rx, tunneled)
 			}
 		}
-		open := map[net.Conn]bool{}
+		// While a peer is being connected, its pods may be known before its nodes.
+		must(t, east.dp.Tunnels().Delete(t.Context(), east.numberedTunnelTo(west)))
+		early, err := client.ns.dial(t, "tcp", at)
+		must(t, err)
+		defer early.Close()
+		must(t, east.dp.Tunnels().Update(t.Context(), east.numberedTunnelTo(west)))
+
+		open := map[net.Conn]bool{early: false}
 		for i := range 9 {
 			set(i/3, i%3)
 			for _, network := range []string{"tcp", "udp"} {

@@ -91,11 +91,14 @@ int from_chained_pod(struct __sk_buff *skb)
 	}
 	if (src && (src->flags & ENDPOINT_SERVES_NAT) && nat_reply(skb, &p, EGRESS, &verdict))
 		return verdict;
-	/* The policy program's choice is final, or a packet could evade both meshes' policies. */
+	/* Our policies have skipped this packet, so it is Cilium's even if the stage has changed. */
 	if (handover && mark == MARK_ALLOWED && skb->cb[CB_ALLOWED_PEER] == PEER_LEFT_TO_CILIUM)
 		return PASS;
 	if (in_both_meshes(&p.dst)) {
-		if (!src || (mark != MARK_ALLOWED && handover_leaves(skb)))
+		/* The policy proxy's replies need our programs. */
+		const bool reinjected = mark == MARK_ALLOWED && !skb->cb[CB_ALLOWED_PEER];
+
+		if (!src || (!reinjected && handover_leaves(skb)))
 			return PASS;
 		if (!handover_track(skb, true))
 			return drop(skb, DROP_TABLE_FULL, EGRESS);

@@ -261,7 +261,9 @@ int judge_egress(struct __sk_buff *skb)
 		return pass_to_proxy(skb);
 	case NEXT_CONTINUE:
 		skb->mark = MARK_ALLOWED;
-		skb->cb[CB_ALLOWED_PEER] = w->eval.left ? PEER_LEFT_TO_CILIUM : w->eval.allowed;
+		skb->cb[CB_ALLOWED_PEER] = w->eval.allowed;
+		if (handover) /* 0 is left for reinjected packets. */
+			skb->cb[CB_ALLOWED_PEER] = w->eval.left ? PEER_LEFT_TO_CILIUM : w->eval.allowed ?: IDENTITY_WORLD;
 		bpf_tail_call(skb, &policy_programs, PROGRAM_POD);
 	default:
 		break;

@@ -39,7 +39,8 @@ __noinline int is_real_peer_pod(const struct ip_addr *a)
 	if (!address || address->owner == numbered_cluster)
 		return false;
 	range = range_lookup(address->owner, VIEW_REAL, a);
-	return range && range->shared && ip_addr_equal(&range->alias.local, &range->alias.real);
+	/* A new peer's pods may be written before its ranges. */
+	return !range || (range->shared && ip_addr_equal(&range->alias.local, &range->alias.real));
 }
 
 /* Reports whether ClusterMesh may reach an address too. Aliases and pod-side addresses
