@@ -51,13 +51,13 @@ func (o *Options) nodeCIDRArgs() []string {
 }
 
 const (
-	nodeCIDRsEnabled  = "(.Values.nodeCIDRs).allocate"
+	nodeCIDRsEnabled  = `dig "nodeCIDRs" "allocate" false .Values.AsMap`
 	nodeCIDRsTemplate = `{{ if ` + nodeCIDRsEnabled + ` }}` +
 		`{{ if or (not .Values.podCIDRs) (ne .Values.mode "` + ModeCNI + `") }}` +
 		`{{ fail "nodeCIDRs.allocate requires podCIDRs and mode cni" }}{{ end }}` +
 		` --node-cidrs-from={{ join "," .Values.podCIDRs | nospace }}` +
-		` --node-cidr-mask-size-ipv4={{ int .Values.nodeCIDRs.maskSizeIPv4 }}` +
-		` --node-cidr-mask-size-ipv6={{ int .Values.nodeCIDRs.maskSizeIPv6 }}{{ end }}`
+		` --node-cidr-mask-size-ipv4={{ dig "nodeCIDRs" "maskSizeIPv4" 0 .Values.AsMap | int }}` +
+		` --node-cidr-mask-size-ipv6={{ dig "nodeCIDRs" "maskSizeIPv6" 0 .Values.AsMap | int }}{{ end }}`
 )
 
 // nodeCIDRObjects returns the controller's permission to patch Nodes, after the

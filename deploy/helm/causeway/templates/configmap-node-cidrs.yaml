@@ -1,5 +1,5 @@
 {{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- if and ((.Values.nodeCIDRs).allocate) (not (semverCompare ">=1.28.0-0 <1.30.0-0" .Capabilities.KubeVersion.Version)) }}
+{{- if and (dig "nodeCIDRs" "allocate" false .Values.AsMap) (not (semverCompare ">=1.28.0-0 <1.30.0-0" .Capabilities.KubeVersion.Version)) }}
 apiVersion: v1
 kind: ConfigMap
 metadata:

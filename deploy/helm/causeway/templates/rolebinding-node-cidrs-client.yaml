@@ -1,5 +1,5 @@
 {{- /* Generated from k8s/install by go generate. Change it there. */ -}}
-{{- if (.Values.nodeCIDRs).allocate }}
+{{- if dig "nodeCIDRs" "allocate" false .Values.AsMap }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: RoleBinding
 metadata:
