@@ -99,7 +99,9 @@ read -r eof; kill $! && wait`
 func (b *handoverBed) hold(cluster, client, protocol, address string) (stop func()) {
 	b.Helper()
 	opened := time.Now()
-	cmd := b.command(cluster, client, "socat", "-", protocol+":"+address)
+	// Binding reserves the source port. Cilium cannot tell a connection to a cluster
+	// IP from one to its backend that has the same port.
+	cmd := b.command(cluster, client, "socat", "-", protocol+":"+address+",bind=0.0.0.0")
 	in, err := cmd.StdinPipe()
 	b.noError(err)
 	out, end, err := os.Pipe()
@@ -109,19 +111,19 @@ func (b *handoverBed) hold(cluster, client, protocol, address string) (stop func
 	cmd.Stdout, cmd.Stderr = end, &stderr
 	b.noError(cmd.Start())
 	responses := bufio.NewReader(out)
-	exchange := func() error {
+	exchange := func(timeout time.Duration) error {
 		sent := time.Now()
-		_ = out.SetReadDeadline(sent.Add(15 * time.Second))
+		_ = out.SetReadDeadline(sent.Add(timeout))
 		if err := exchangeOnce(protocol, in, responses); err != nil {
 			return fmt.Errorf("the request at %s failed: %w", sent.Format(time.StampMilli), err)
 		}
 		return nil
 	}
-	err = exchange()
+	err = exchange(kubernetesWait) // includes the start of socat
 	ctx, cancel := context.WithCancel(b.Context())
 	var running sync.WaitGroup
 	running.Go(func() {
-		for last := false; err == nil && !last; err = exchange() {
+		for last := false; err == nil && !last; err = exchange(30 * time.Second) {
 			select {
 			case <-ctx.Done():
 				last = true
