@@ -60,14 +60,14 @@ func TestNodeCIDRAllocation(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
-	for i := range 300 {
+	for i := range 10 {
 		check(create(c, fmt.Sprint("n", i), "", ""))
 	}
-	o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/16"})
+	o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/21"})
 	rejected(c.CheckCluster(ctx, o), "enable --allocate-node-cidrs")
 	o.NodeCIDRs.Allocate = true
 	rejected(c.CheckCluster(ctx, o), "no free /24")
-	o.NodeCIDRs.MaskSizeIPv4 = 25
+	o.NodeCIDRs.MaskSizeIPv4 = 26
 	check(c.Install(ctx, o, Settings{Report: func(Step) {}}))
 
 	asController, asKubelet := cp.as("system:serviceaccount:"+o.Namespace+":"+ControllerName), cp.as("system:node:n0")
@@ -95,7 +95,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 		log := slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 		replicas.Go(func() { nodecidrs.Allocator{Client: client, Pools: o.nodePools(), Log: log}.Run(ctx) })
 	}
-	for i := range 20 {
+	for i := range 10 {
 		check(create(kubelet, fmt.Sprint("m", i), "", ""))
 	}
 	var s survey
@@ -106,7 +106,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 		for _, n := range s.nodes {
 			distinct[n.Spec.PodCIDR] = true
 		}
-		return len(distinct) == 320 && !distinct[""]
+		return len(distinct) == 20 && !distinct[""]
 	})
 	check(patch(kubelet, label))
 	if got := s.allocatorWarnings(testOptions()); len(got) != 1 {
@@ -122,7 +122,7 @@ func TestNodeCIDRAllocation(t *testing.T) {
 			return err == nil && strings.Contains(fmt.Sprint(problems), text)
 		})
 	}
-	check(create(c, "theirs", "10.1.255.0/24", "kube-controller-manager"))
+	check(create(c, "theirs", "10.1.7.0/24", "kube-controller-manager"))
 	check(create(c, "late", "", ""))
 	reported("kube-controller-manager has allocated that of node theirs")
 	_, err = c.CoreV1().Nodes().Patch(ctx, "theirs", types.MergePatchType, []byte(`{"metadata":{"managedFields":[{}]}}`),

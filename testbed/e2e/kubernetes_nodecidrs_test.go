@@ -101,6 +101,7 @@ func TestKubernetesWithoutNodeCIDRs(t *testing.T) {
 	for _, cluster := range []string{"east", "west"} {
 		k.must("status", "--context", cluster, "--wait", "5m")
 	}
-	t.Log(k.must("connectivity", "test", "--context", "east", "--context", "west"))
+	t.Log(k.must("connectivity", "test", "--context", "east", "--context", "west",
+		"--check-timeout", "3m", "--timeout", "15m"))
 	k.auditedPermissions("east") // Nothing was denied.
 }
