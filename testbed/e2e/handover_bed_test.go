@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 
 	"causeway/internal/dev/testenv"
@@ -139,14 +140,17 @@ const outsideClient = "outside"
 // command returns a command that runs in a pod, or on outsideClient.
 func (b *handoverBed) command(cluster, client string, argv ...string) *exec.Cmd {
 	if client == outsideClient {
-		return b.program("clustermesh", append([]string{"testbed", "exec", "--dir", b.bed.Dir(), cluster + "/kvstore", "--"}, argv...)...)
+		cmd := b.program("clustermesh", append([]string{"testbed", "exec", "--dir", b.bed.Dir(), cluster + "/kvstore", "--"}, argv...)...)
+		// Linux shares CPU by session, and the test's has dozens of kubectl processes.
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+		return cmd
 	}
 	return b.program("kubectl", append([]string{"--context", cluster, "-n", b.namespace, "exec", "-i", client, "--"}, argv...)...)
 }
 
 func (b *handoverBed) program(name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(b.Context(), filepath.Join(b.bed.BinDir(), name), args...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+b.bed.Kubeconfig(), "HOME="+b.bed.Internals().Path("home"))
+	cmd.Env = append(host.Sharing(os.Environ()), "KUBECONFIG="+b.bed.Kubeconfig(), "HOME="+b.bed.Internals().Path("home"))
 	return cmd
 }
 
