@@ -67,7 +67,7 @@ func (m *matrixBed) checkNodePort() {
 
 func (m *matrixBed) checkExternalL7() {
 	const annotations = `service.cilium.io/lb-l7: enabled, causeway.io/l7-external: "true"`
-	for _, at := range m.nodePort("external-l7", "app: backend", annotations, 30081) {
+	for _, at := range m.nodePort("node-port-l7", "app: backend", annotations, 30081) {
 		for _, from := range []*matrixPod{nil, m.client} {
 			m.await("the requests of one connection to "+at.String(), func() error {
 				return m.connected(from, at, func(conn net.Conn) error {
