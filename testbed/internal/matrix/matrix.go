@@ -66,8 +66,6 @@ var Checks = []Check{
 	{"svid", "[Workload identity](workload-identity.md)",
 		"Pods get SVIDs, in chained modes from a Unix socket, and verify each other's with mTLS"},
 	{"flows", "[Flows](flows.md)", "`observe` names both pods and their nodes, in each cluster that has an end"},
-	{"global-dns", "[Global DNS](global-dns.md)",
-		"Each node of one cluster answers with the other's Gateway, and with its own while the other is drained"},
 	{"external", "[External backend](external-backends.md)",
 		"The peer reaches a machine in a manual EndpointSlice by TCP, UDP and at L7, and none of its other ports"},
 	{"expose", "[Exposed host port](host-services.md)",
@@ -76,6 +74,9 @@ var Checks = []Check{
 		"Only the admitted cluster's backends respond, against the affinity, at L4 and at L7"},
 	{"scope", "[Scope](scopes.md)",
 		"The peer reaches only exported pods. Hidden clients get only local backends, as do all outside the import"},
+	// Its name stays published, which a narrow scope would turn into a problem.
+	{"global-dns", "[Global DNS](global-dns.md)",
+		"Each node of one cluster answers with the other's Gateway, and with its own while the other is drained"},
 	{"failover", "[Failover](failover.md)",
 		"When the preferred cluster dies, the remaining backends take over, and global DNS stops naming it"},
 }
