@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"causeway/agent/internal/fanout"
-	"causeway/agent/server"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/flow"
@@ -73,7 +72,7 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 func (p *flowsPart) newFanout(store *flow.Store) *fanout.Mesh {
 	var readOnly func() http.Handler
 	if !p.cfg.Kubernetes.Enabled() {
-		readOnly = func() http.Handler { return server.ReaderAPI(p.localAPI.server()) }
+		readOnly = func() http.Handler { return p.localAPI.server().ReaderAPI() }
 	}
 	return fanout.New(fanout.Config{
 		API:  readOnly,

@@ -53,7 +53,7 @@ func (o *Options) validateCiliumMesh() error {
 
 // enableCiliumMesh creates the objects of ClusterMesh in all clusters. It runs
 // before the kubelets, which can take a minute to update a mounted Secret.
-func (cr *controlPlaneRunner) enableCiliumMesh(ctx context.Context, s *State) error {
+func enableCiliumMesh(ctx context.Context, cr *controlPlaneRunner, s *State) error {
 	ca, err := pki.NewAuthority("cilium", time.Now())
 	if err != nil {
 		return err
@@ -138,7 +138,7 @@ func ciliumEtcdConfig(endpoint, client string) string {
 }
 
 // waitCiliumMesh waits until a node's Cilium has synchronized all other clusters.
-func (kr *kubeletRunner) waitCiliumMesh(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+func waitCiliumMesh(ctx context.Context, kr *kubeletRunner, s *State, c *ClusterState, n *NodeState) error {
 	kubelet, err := kr.kubeletOf(c.Name, n.Name)
 	if err != nil {
 		return err

@@ -191,7 +191,7 @@ func (b builder) up(ctx context.Context, o *Options) error {
 		tell("%s%s ready", installed, count(len(s.Clusters), "controller")+verb(len(s.Clusters), " is", " are"))
 	}
 	if o.CiliumMesh {
-		if err := b.controlPlanes.enableCiliumMesh(ctx, s); err != nil {
+		if err := enableCiliumMesh(ctx, b.controlPlanes, s); err != nil {
 			return err
 		}
 	}
@@ -199,7 +199,9 @@ func (b builder) up(ctx context.Context, o *Options) error {
 		return err
 	}
 	if o.CiliumMesh {
-		if err := eachNode(ctx, s, b.kubelets.waitCiliumMesh); err != nil {
+		if err := eachNode(ctx, s, func(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
+			return waitCiliumMesh(ctx, b.kubelets, s, c, n)
+		}); err != nil {
 			return err
 		}
 		tell("Cilium's ClusterMesh connects the clusters")

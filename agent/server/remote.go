@@ -54,11 +54,11 @@ var readerRoutes = []string{
 // ServeFromAfar serves the API to users outside this node until ctx is done: to
 // operators if mayChange is set, and otherwise to readers.
 func (s *Server) ServeFromAfar(ctx context.Context, listener net.Listener, mayChange bool) error {
-	return serve(ctx, listener, authorize(s.handler(), mayChange))
+	return serve(ctx, listener, authorize(newHandler(s), mayChange))
 }
 
 // ReaderAPI returns the routes of readers, for callers that are authenticated.
-func ReaderAPI(s *Server) http.Handler { return authorize(s.handler(), false) }
+func (s *Server) ReaderAPI() http.Handler { return authorize(newHandler(s), false) }
 
 // authorize passes on the requests that a remote user may make.
 func authorize(next http.Handler, mayChange bool) http.Handler {

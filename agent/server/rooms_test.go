@@ -94,7 +94,7 @@ func get(t *testing.T, h http.Handler, method, path string) (int, []byte) {
 }
 
 func TestStatusSaysWhatEachRoomSays(t *testing.T) {
-	h := newIdleServer(t).handler()
+	h := newHandler(newIdleServer(t))
 	_, body := get(t, h, "GET", api.PathStatus)
 	var status api.Status
 	if err := json.Unmarshal(body, &status); err != nil {
@@ -141,7 +141,7 @@ func TestStatusSaysWhatEachRoomSays(t *testing.T) {
 
 func TestABundleHasItAll(t *testing.T) {
 	w := httptest.NewRecorder()
-	newIdleServer(t).handler().ServeHTTP(w, httptest.NewRequest("GET", api.PathBundle+"?cpuProfile=10ms", nil))
+	newHandler(newIdleServer(t)).ServeHTTP(w, httptest.NewRequest("GET", api.PathBundle+"?cpuProfile=10ms", nil))
 	packed, err := gzip.NewReader(w.Body)
 	if err != nil {
 		t.Fatal(err)

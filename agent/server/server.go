@@ -45,10 +45,10 @@ func New(rooms Rooms) *Server { return &Server{Rooms: rooms, started: time.Now()
 
 // Serve serves the API on listener until ctx is done.
 func (s *Server) Serve(ctx context.Context, listener net.Listener) error {
-	return serve(ctx, listener, helmvalues.Handler(s.handler()))
+	return serve(ctx, listener, helmvalues.Handler(newHandler(s)))
 }
 
-func (s *Server) handler() http.Handler {
+func newHandler(s *Server) http.Handler {
 	mux := http.NewServeMux()
 	list(mux, api.PathStatus, s.status)
 	list(mux, api.PathNodes, s.nodes)

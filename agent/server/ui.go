@@ -11,7 +11,7 @@ import (
 // ServeUI serves [api.UIRoutes] until ctx is done. The listener must authenticate
 // its clients.
 func (s *Server) ServeUI(ctx context.Context, listener net.Listener) error {
-	return serve(ctx, listener, onlyUIRoutes(s.handler()))
+	return serve(ctx, listener, onlyUIRoutes(newHandler(s)))
 }
 
 func onlyUIRoutes(next http.Handler) http.Handler {

@@ -75,7 +75,7 @@ func (o *Options) controllerArgs() (args []string) {
 	}
 	args = slices.Concat(args, o.credentialsArgs(), o.tlsInspectionArgs(), o.issuerArgs(), o.clientSecretArgs())
 	args = append(args, o.GlobalDNS.controllerArgs()...)
-	args = append(args, o.nodeCIDRArgs()...)
+	args = append(args, nodeCIDRArgs(o)...)
 	args = append(args, o.WorkloadIdentity.JWT.controllerArgs()...)
 	return append(args, o.WorkloadIdentity.controllerArgs(o.ClusterName)...)
 }

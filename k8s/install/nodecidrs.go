@@ -27,7 +27,7 @@ func (o *Options) nodePools() nodecidrs.Pools {
 	return nodecidrs.Pools{CIDRs: o.PodCIDRs, MaskSizeIPv4: n.MaskSizeIPv4, MaskSizeIPv6: n.MaskSizeIPv6}
 }
 
-func (o *Options) checkNodeCIDRs() error {
+func validateNodeCIDRs(o *Options) error {
 	switch {
 	case o.NodeCIDRs == NodeCIDRs{}:
 		return nil
@@ -39,7 +39,7 @@ func (o *Options) checkNodeCIDRs() error {
 	return o.nodePools().Check()
 }
 
-func (o *Options) nodeCIDRArgs() []string {
+func nodeCIDRArgs(o *Options) []string {
 	if !o.NodeCIDRs.Allocate {
 		return nil
 	}

@@ -207,7 +207,7 @@ func (o *Options) Check() error {
 	if o.RouteByAddress && o.Mode != ModeChained {
 		return fmt.Errorf("--route-by-address requires --mode %s", ModeChained)
 	}
-	if err := o.checkNodeCIDRs(); err != nil {
+	if err := validateNodeCIDRs(o); err != nil {
 		return err
 	}
 	if len(o.PodCIDRs) == 0 && !o.RouteByAddress {

@@ -101,7 +101,11 @@ func (b *handoverBed) hold(cluster, client, protocol, address string) (stop func
 	opened := time.Now()
 	// Binding reserves the source port. Cilium cannot tell a connection to a cluster
 	// IP from one to its backend that has the same port.
-	cmd := b.command(cluster, client, "socat", "-", protocol+":"+address+",bind=0.0.0.0")
+	target := protocol + ":" + address
+	if client != "host" { // A host's bound socket stays with ClusterMesh.
+		target += ",bind=0.0.0.0"
+	}
+	cmd := b.command(cluster, client, "socat", "-", target)
 	in, err := cmd.StdinPipe()
 	b.noError(err)
 	out, end, err := os.Pipe()

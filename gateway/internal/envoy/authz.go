@@ -62,11 +62,11 @@ func (t *translation) grpcAuthorizer(n *node, a *routing.ExternalAuth) {
 	client.ignored("the proxy sets the authority", "authority")
 	a.GRPC, a.Backend = true, t.server(client.need("cluster_name"))
 	a.Backend.HTTP2, a.Timeout = true, n.get("timeout").duration(defaultAuthzTimeout)
-	t.checkHeaders(n.get("initial_metadata"), a)
+	checkHeaders(t, n.get("initial_metadata"), a)
 }
 
 // checkHeaders reads the headers that are added to the check request.
-func (t *translation) checkHeaders(n *node, a *routing.ExternalAuth) {
+func checkHeaders(t *translation, n *node, a *routing.ExternalAuth) {
 	for _, item := range n.list(maxHeaderEdits) {
 		h, field := t.header(item), item.get("value")
 		value, variables := expandFormat(field, h.Value)
@@ -90,7 +90,7 @@ func (t *translation) httpAuthorizer(n *node, a *routing.ExternalAuth) {
 	}
 	request, response := n.get("authorization_request"), n.get("authorization_response")
 	a.RequestHeaders = append(a.RequestHeaders, t.names(request.get("allowed_headers"))...)
-	t.checkHeaders(request.get("headers_to_add"), a)
+	checkHeaders(t, request.get("headers_to_add"), a)
 	response.harmless("dynamic_metadata_from_headers")
 	a.BackendHeaders = t.names(response.get("allowed_upstream_headers"))
 	a.AdmittedHeaders = t.names(response.get("allowed_client_headers_on_success"))
