@@ -51,7 +51,7 @@ func celVariable(name, expression string) any {
 	return map[string]any{"name": name, "expression": expression}
 }
 
-func (v scope) isServiceAccount(name string) string {
+func isServiceAccount(v scope, name string) string {
 	return "request.userInfo.username == 'system:serviceaccount:" + v.namespace + ":" + name + "'"
 }
 

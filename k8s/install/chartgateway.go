@@ -27,7 +27,7 @@ func (v values) controllerParts() []chartPart {
 		{workloadIdentityEnabled, v.workloadIdentityObjects()},
 		v.oidcPart(),
 		{workloadIdentityEnabled, v.federationObjects()}, {dnsNamesEnabled, v.dnsNamesObjects()},
-		{nodeCIDRsEnabled, v.nodeCIDRObjects()},
+		{nodeCIDRsEnabled, nodeCIDRObjects(v.scope)},
 		{tlsInspectionEnabled, v.tlsInspectionObjects()},
 		{issuerCondition(upstream.CertManager), v.certManagerObjects()},
 		v.dnsPart(), v.transitPart(), v.hubblePart(), v.globalDNSPart(),

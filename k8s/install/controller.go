@@ -67,7 +67,7 @@ func (o *Options) controllerObjects() []runtime.Object {
 		all = append(all, v.certManagerObjects()...)
 	}
 	if o.NodeCIDRs.Allocate {
-		all = append(all, v.nodeCIDRObjects()...)
+		all = append(all, nodeCIDRObjects(v.scope)...)
 	}
 	if o.TLSInspection {
 		all = append(all, v.tlsInspectionObjects()...)

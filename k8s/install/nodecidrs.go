@@ -63,9 +63,9 @@ const (
 // nodeCIDRObjects returns the controller's permission to patch Nodes, after the
 // admission policy that limits it to their pod CIDRs. The policy also keeps a
 // kubelet from choosing its own, which Kubernetes would allow.
-func (v scope) nodeCIDRObjects() []runtime.Object {
+func nodeCIDRObjects(v scope) []runtime.Object {
 	const name = nodecidrs.Name
-	controller := v.isServiceAccount(ControllerName)
+	controller := isServiceAccount(v, ControllerName)
 	policy := admissionObject("ValidatingAdmissionPolicy", name, map[string]any{
 		"failurePolicy": "Fail", "matchConstraints": matchNodes("CREATE", "UPDATE"),
 		"matchConditions": []any{celVariable("controller-or-kubelet", controller+" || "+

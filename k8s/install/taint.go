@@ -31,7 +31,7 @@ func (v scope) taintObjects() []runtime.Object {
 	policy := admissionObject("ValidatingAdmissionPolicy", taintName, map[string]any{
 		"failurePolicy":    "Fail",
 		"matchConstraints": matchNodes("UPDATE"),
-		"matchConditions":  []any{celVariable("agents", v.isServiceAccount(AgentName))},
+		"matchConditions":  []any{celVariable("agents", isServiceAccount(v, AgentName))},
 		"variables": []any{
 			celVariable("before", "has(oldObject.spec.taints) ? oldObject.spec.taints : []"),
 			celVariable("after", "has(object.spec.taints) ? object.spec.taints : []"),
