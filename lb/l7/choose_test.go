@@ -101,6 +101,10 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 			}
 			client.Close()
 			serving.Wait()
+			// The backends' readers count requests, and can outlast the client.
+			testenv.Eventually(t, "all requests are counted", func() bool {
+				return observer.Stats(books).Requests+observer.Stats(tea).Requests >= 3
+			})
 			if n, m := observer.Stats(books).Requests, observer.Stats(tea).Requests; n != 1 || m != 2 {
 				t.Errorf("%d requests are counted for books, %d for tea", n, m)
 			}
