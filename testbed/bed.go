@@ -52,6 +52,9 @@ type Options struct {
 	// EncryptionOf holds per-cluster overrides.
 	Encryption   identity.Encryption
 	EncryptionOf map[string]identity.Encryption
+	// DropPodIPs lists the nodes, as CLUSTER/NODE, whose untunneled pod traffic is
+	// dropped from the start; see [NodePool.DropPodIPs].
+	DropPodIPs []string
 	// SameRanges gives all clusters the pod and service CIDRs of the first. With
 	// [NetworkAWS] and [NetworkAzure], they share one subnet.
 	SameRanges bool

@@ -166,6 +166,11 @@ func (b builder) up(ctx context.Context, o *Options) error {
 	if err := b.networks.connectNetworks(ctx, s); err != nil {
 		return err
 	}
+	for _, node := range o.DropPodIPs {
+		if err := b.underlay().dropPodIPs(ctx, s, node, true); err != nil {
+			return err
+		}
+	}
 	nodes := 0
 	for _, c := range s.Clusters {
 		nodes += len(c.Nodes)

@@ -46,8 +46,8 @@ func setPerCluster[Mode ~string](s string, all *Mode, of *map[string]Mode) {
 
 func newTestbedRouterCommand() *cobra.Command {
 	return &cobra.Command{
-		Use:   "router CLUSTER ACTION",
-		Short: "Inject a fault into a cluster's NAT router",
+		Use:   "router CLUSTER[/NODE] ACTION",
+		Short: "Inject a fault into the router of a cluster or a node",
 		Long: `Inject a fault into the router of a cluster that was started with --nat. ACTION is:
 
   block-udp  drop all UDP
@@ -55,9 +55,16 @@ func newTestbedRouterCommand() *cobra.Command {
   expire     forget all NAT mappings
   move       give the load balancer another address, to which its host name then resolves
 
-To run a command on the router, use "clustermesh testbed exec CLUSTER/router".`,
+To run a command on the router, use "clustermesh testbed exec CLUSTER/router".
+
+In any test-bed, these actions model the source/destination check of a cloud's virtual
+router for CLUSTER/NODE. "clustermesh testbed heal" does not undo them.
+
+  drop-pod-ips   silently drop the node's untunneled pod traffic
+  allow-pod-ips  forward it again`,
 		Example: `  clustermesh testbed router west block-udp
-  clustermesh testbed router east move`,
+  clustermesh testbed router east move
+  clustermesh testbed router east/node2 drop-pod-ips`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			bed, err := openBed(cmd)
@@ -71,8 +78,15 @@ To run a command on the router, use "clustermesh testbed exec CLUSTER/router".`,
 				return bed.ExpireNAT(cmd.Context(), cluster)
 			case "move":
 				return bed.MoveBalancer(cmd.Context(), cluster)
+			case "drop-pod-ips", "allow-pod-ips":
+				node, err := testbed.ParseNode(args[0])
+				if err != nil {
+					return err
+				}
+				return bed.Nodes().DropPodIPs(cmd.Context(), node.Cluster, node.Node, action == "drop-pod-ips")
 			}
-			return fmt.Errorf("unknown action %q: must be block-udp, allow-udp, expire or move", args[1])
+			return fmt.Errorf("unknown action %q: must be block-udp, allow-udp, expire, move, drop-pod-ips or allow-pod-ips",
+				args[1])
 		},
 	}
 }

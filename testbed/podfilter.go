@@ -1,0 +1,68 @@
+package testbed
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"slices"
+)
+
+// The rules match the port by name, so they survive a reboot of the node.
+const (
+	emptyPodFilter = `table bridge pods-%[1]s
+delete table bridge pods-%[1]s
+`
+	podFilterChain = `add table bridge pods-%[1]s
+add chain bridge pods-%[1]s forward { type filter hook forward priority filter; }
+`
+	podFilterRules = `add rule bridge pods-%[1]s forward iifname %[1]q %[2]s saddr %[3]s counter drop
+add rule bridge pods-%[1]s forward oifname %[1]q %[2]s daddr %[3]s counter drop
+`
+)
+
+// DropPodIPs makes the underlay drop a node's untunneled pod traffic, or forward
+// it again. It models the source/destination check of a cloud's virtual router:
+// the node still appears to be on-link, and no ICMP error is sent.
+func (p NodePool) DropPodIPs(ctx context.Context, cluster, node string, drop bool) error {
+	return p.bed.store.within(ctx, func(s *State) error {
+		if _, err := s.node(cluster, node); err != nil {
+			return err
+		}
+		return p.bed.underlay().dropPodIPs(ctx, s, cluster+"/"+node, drop)
+	})
+}
+
+// dropPodIPs takes a valid CLUSTER/NODE.
+func (u underlayNetwork) dropPodIPs(ctx context.Context, s *State, place string, drop bool) error {
+	if _, err := exec.LookPath("nft"); err != nil {
+		return fmt.Errorf("dropping the pod IPs of %s needs nft: apt-get install nftables", place)
+	}
+	c, node := s.placeOf(place)
+	port := portName(c.Name, node)
+	script := fmt.Sprintf(emptyPodFilter, port)
+	if drop {
+		script += fmt.Sprintf(podFilterChain, port)
+		for _, cidr := range c.PodCIDRs() {
+			family := "ip"
+			if cidr.Addr().Is6() {
+				family = "ip6"
+			}
+			script += fmt.Sprintf(podFilterRules, port, family, cidr)
+		}
+	}
+	return runNFT(ctx, u.ns, script)
+}
+
+func (o *Options) validateDropPodIPs() error {
+	for _, place := range o.DropPodIPs {
+		name, err := ParseNode(place)
+		if err != nil {
+			return fmt.Errorf("--drop-pod-ips: %w", err)
+		}
+		n := nodeNumber(name.Node)
+		if !slices.Contains(o.Clusters, name.Cluster) || n < 1 || n > o.Nodes || name.Node != nodeName(n) {
+			return fmt.Errorf("--drop-pod-ips: the test-bed has no node %s: check --clusters and --nodes", place)
+		}
+	}
+	return nil
+}
