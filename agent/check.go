@@ -71,6 +71,9 @@ func (c *Config) check() error {
 	if err := c.BigTCP.Check(); err != nil {
 		return fmt.Errorf("bigTCP: %w", err)
 	}
+	if err := checkRouting(c.Routing, c.Cluster.Chained, c.Encryption.Mode); err != nil {
+		return fmt.Errorf("routing: %w", err)
+	}
 	if err := c.checkMasquerade(); err != nil {
 		return fmt.Errorf("masquerade: %w", err)
 	}

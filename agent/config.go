@@ -28,6 +28,10 @@ type Config struct {
 	NodeCredentials NodeCredentialsConfig `json:"nodeCredentials,omitzero"`
 	// WireGuard encryption between nodes.
 	Encryption EncryptionConfig `json:"encryption,omitzero"`
+	// How pod traffic travels within the cluster: tunnel, or hybrid for
+	// [native routing](native-routing.md) between the nodes whose network carries pod
+	// IPs. Hybrid needs encryption.mode inter-cluster or off. Default tunnel.
+	Routing api.RoutingMode `json:"routing,omitempty"`
 	// Source NAT for pod traffic that leaves the mesh.
 	Masquerade MasqueradeConfig `json:"masquerade,omitzero"`
 	// Sizes of the BPF maps that grow with the mesh.

@@ -269,6 +269,8 @@ type Status struct {
 	PolicyMode policy.Mode `json:"policyMode,omitzero"`
 	// Migration is Handover.Stage, if the agent has cluster.standby.
 	Migration string `json:"migration,omitempty"`
+	// Routing is present with routing: hybrid.
+	Routing *Routing `json:"routing,omitempty"`
 	// BigTCP is absent in earlier releases.
 	BigTCP BigTCP `json:"bigTCP,omitzero"`
 	// DNSDelegations has the last check of each global DNS zone.

@@ -30,7 +30,7 @@ var classes = sync.OnceValue(func() map[reflect.Type]class {
 	return map[reflect.Type]class{
 		of[api.Status](): {
 			"Version Cluster Node Encryption Gossip Stores Peers Unreachable",
-			"OK Problems Degraded ProblemDetails ClusterID Address PodCIDR Started Datapath NodeNumber PodRanges BigTCP " +
+			"OK Problems Degraded ProblemDetails ClusterID Address PodCIDR Started Datapath NodeNumber PodRanges BigTCP Routing " +
 				"L7 Kubernetes Exporter Tables Refusals Transit Announcements Drained PathCheck Behind Maps Credentials " +
 				"DNSDelegations Federated Resources Companions PolicyMode Migration",
 		},
