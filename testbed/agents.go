@@ -58,6 +58,9 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 	}
 	cfg.Maps.Connections = o.MaxConnections
 	cfg.Masquerade.BPF = o.MasqueradeBPF && !c.Chained
+	if !c.Chained {
+		cfg.Routing = o.Routing
+	}
 	cfg.Node.VXLANPort = c.network().vxlanPort
 	if c.Network.PerPodAddresses() {
 		cfg.Cluster.RouteByAddress, cfg.Node.PodCIDRs = true, nil

@@ -52,6 +52,9 @@ type Options struct {
 	// EncryptionOf holds per-cluster overrides.
 	Encryption   identity.Encryption
 	EncryptionOf map[string]identity.Encryption
+	// Routing is the agents' routing mode, in clusters that are not chained.
+	// Hybrid routing changes the default of Encryption to inter-cluster.
+	Routing api.RoutingMode
 	// DropPodIPs lists the nodes, as CLUSTER/NODE, whose untunneled pod traffic is
 	// dropped from the start; see [NodePool.DropPodIPs].
 	DropPodIPs []string

@@ -67,7 +67,7 @@ func (s *State) optionsOf(c *ClusterState) *Options {
 		NodeCredentials: c.Credentials != nil, LogLevel: a.LogLevel, BigTCP: a.BigTCP, AssignIDs: a.AssignIDs,
 		WorkloadIdentity: a.WorkloadIdentity, SVIDTTL: a.SVIDTTL,
 		MaxConnections: a.MaxConnections, MasqueradeBPF: a.MasqueradeBPF, AliasPodIPs: a.AliasPodIPs,
-		ExternalCIDR: a.ExternalCIDR,
+		ExternalCIDR: a.ExternalCIDR, Routing: a.Routing,
 	}
 }
 

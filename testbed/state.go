@@ -76,16 +76,17 @@ type State struct {
 
 // AgentOptions saves the [Options] of these names.
 type AgentOptions struct {
-	LogLevel         string         `json:"logLevel,omitempty"`
-	BigTCP           api.BigTCPMode `json:"bigTCP,omitempty"`
-	MaxConnections   int            `json:"maxConnections,omitempty"`
-	MasqueradeBPF    bool           `json:"masqueradeBPF,omitempty"`
-	AliasPodIPs      bool           `json:"aliasPodIPs,omitempty"`
-	ExternalCIDR     netip.Prefix   `json:"externalCIDR,omitzero"`
-	AssignIDs        bool           `json:"assignIDs,omitempty"`
-	WorkloadIdentity bool           `json:"workloadIdentity,omitempty"`
-	SVIDTTL          string         `json:"svidTTL,omitempty"`
-	NodeDomain       string         `json:"nodeDomain,omitempty"`
+	LogLevel         string          `json:"logLevel,omitempty"`
+	BigTCP           api.BigTCPMode  `json:"bigTCP,omitempty"`
+	Routing          api.RoutingMode `json:"routing,omitempty"`
+	MaxConnections   int             `json:"maxConnections,omitempty"`
+	MasqueradeBPF    bool            `json:"masqueradeBPF,omitempty"`
+	AliasPodIPs      bool            `json:"aliasPodIPs,omitempty"`
+	ExternalCIDR     netip.Prefix    `json:"externalCIDR,omitzero"`
+	AssignIDs        bool            `json:"assignIDs,omitempty"`
+	WorkloadIdentity bool            `json:"workloadIdentity,omitempty"`
+	SVIDTTL          string          `json:"svidTTL,omitempty"`
+	NodeDomain       string          `json:"nodeDomain,omitempty"`
 }
 
 // ClusterState is a cluster of the bed.
@@ -196,7 +197,7 @@ func newState(l layout, o *Options) (*State, error) {
 		LogLevel: o.LogLevel, BigTCP: o.BigTCP, AssignIDs: o.AssignIDs,
 		WorkloadIdentity: o.WorkloadIdentity, SVIDTTL: o.SVIDTTL, NodeDomain: o.NodeDomain,
 		MaxConnections: o.MaxConnections, MasqueradeBPF: o.MasqueradeBPF, AliasPodIPs: o.AliasPodIPs,
-		ExternalCIDR: o.ExternalCIDR,
+		ExternalCIDR: o.ExternalCIDR, Routing: o.Routing,
 	}
 	if o.Ephemeral {
 		self, err := processOf(os.Getpid())

@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 
+	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/testbed/internal/plan"
 
@@ -117,8 +118,8 @@ func (o *Options) encryptionOf(cluster string) identity.Encryption {
 	if mode, ok := o.EncryptionOf[cluster]; ok {
 		return mode
 	}
-	if o.Encryption == "" && o.NetworkFor(cluster).Chained() {
-		return identity.EncryptInterCluster // another CNI plugin carries traffic within the cluster
+	if o.Encryption == "" && (o.NetworkFor(cluster).Chained() || o.Routing == api.RoutingHybrid) {
+		return identity.EncryptInterCluster // traffic within the cluster does not take the tunnel
 	}
 	if o.Encryption == "" {
 		return identity.EncryptAll

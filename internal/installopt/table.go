@@ -84,6 +84,11 @@ var All = slices.Concat([]Option{
 	{Flag: "encryption", Value: "encryption", Since: "0.1.0",
 		Schema: OneOf("", "all", "inter-cluster", "off", false),
 		Usage:  "encryption `MODE`: all, inter-cluster or off (default: all; in chained mode inter-cluster)"},
+	{Flag: "routing", Value: "routing", Since: "0.5.0", Agent: "routing", Schema: OneOf("", "tunnel", "hybrid"),
+		Usage: "routing `MODE` within the cluster: tunnel, or hybrid for native routing where the network allows it " +
+			"(default tunnel)",
+		Doc: "tunnel (default), or hybrid for native routing where the network allows it, which needs encryption " +
+			"inter-cluster or off; see docs/use/native-routing.md"},
 	{Flag: "big-tcp", Value: "bigTCP", Since: "0.3.0", Agent: "bigTCP",
 		Schema: OneOf("", "auto", "on", "off", true, false),
 		Usage:  "BIG TCP `MODE`: off, on, or auto to enable it only while no path gets slower (default off)",

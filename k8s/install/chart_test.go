@@ -106,6 +106,7 @@ func TestChartIsTheInstallation(t *testing.T) {
 			o.WorkloadIdentity, o.Gateway.Enabled = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}, true
 		},
 		"policy mode":                          func(o *Options) { o.PolicyMode, o.PolicyAudit = "always", true },
+		"native routing":                       func(o *Options) { o.Routing, o.Encryption = "hybrid", "inter-cluster" },
 		"BIG TCP":                              func(o *Options) { o.BigTCP = "on" },
 		"node CIDRs":                           func(o *Options) { o.NodeCIDRs = NodeCIDRs{true, 25, 80} },
 		"TLS inspection":                       func(o *Options) { o.TLSInspection = true },

@@ -103,6 +103,10 @@ func checkHelper() string {
 {{- if and .Values.etcd.nodes .Values.etcd.members (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
 {{- if and .Values.etcd.nodes .Values.etcd.storageClass }}{{ fail "etcd.nodes and etcd.storageClass are mutually exclusive" }}{{ end -}}
 {{- if and (eq .Values.mode "` + ModeChained + `") (has (toString .Values.bigTCP) (list "on" "true")) }}{{ fail "bigTCP must be auto or off in chained mode" }}{{ end -}}
+{{- if eq (toString .Values.routing) "hybrid" -}}
+{{- if eq .Values.mode "` + ModeChained + `" }}{{ fail "routing must be tunnel in chained mode" }}{{ end -}}
+{{- if not (has (toString .Values.encryption) (list "inter-cluster" "off" "false")) }}{{ fail "routing hybrid requires encryption inter-cluster or off" }}{{ end -}}
+{{- end -}}
 {{- end -}}
 `
 }

@@ -378,6 +378,9 @@ func TestOptionsSayWhatIsWrong(t *testing.T) {
 		"--encryption":                  func(o *Options) { o.Encryption = "some" },
 		"write 192.0.2.0/24":            func(o *Options) { o.Masquerade.Exclude = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")} },
 		"not one of auto, on and off":   func(o *Options) { o.BigTCP = "yes" },
+		"--routing: ":                   func(o *Options) { o.Routing = "native" },
+		"or --routing tunnel":           func(o *Options) { o.Routing = "hybrid" },
+		"hybrid is not supported":       func(o *Options) { o.Mode, o.Encryption, o.Routing = ModeChained, "off", "hybrid" },
 		"--big-tcp on is not supported": func(o *Options) { o.Mode, o.Encryption, o.BigTCP = ModeChained, "off", "on" },
 		"the primary CNI plugin masquerades": func(o *Options) {
 			o.Mode, o.Encryption, o.Masquerade.Enabled = ModeChained, "off", new(true)

@@ -78,6 +78,8 @@ type Options struct {
 	APIServer string `json:"apiServer,omitempty"`
 	// Encryption is the agents' encryption mode.
 	Encryption identity.Encryption `json:"encryption"`
+	// Routing sets routing in the agent configuration. Empty means tunnel.
+	Routing api.RoutingMode `json:"routing,omitempty"`
 	// BigTCP sets bigTCP in the agent configuration. Empty means off.
 	BigTCP api.BigTCPMode `json:"bigTCP,omitempty"`
 	// PolicyMode and PolicyAudit set policy in the agent configuration.
@@ -183,6 +185,9 @@ func (o *Options) SetDefaults() {
 	if o.BigTCP == api.BigTCPOff {
 		o.BigTCP = "" // Images of earlier releases reject the key.
 	}
+	if o.Routing == api.RoutingTunnel {
+		o.Routing = ""
+	}
 	setDefault(&o.Members, DefaultMembers)
 	setDefault(&o.StorageSize, DefaultStorage)
 }
@@ -246,6 +251,9 @@ func (o *Options) Check() error {
 	}
 	if _, err := identity.ParseEncryption(string(o.Encryption)); err != nil {
 		return fmt.Errorf("--encryption: %w", err)
+	}
+	if err := validateRouting(o); err != nil {
+		return err
 	}
 	if err := o.BigTCP.Check(); err != nil {
 		return fmt.Errorf("--big-tcp: %w", err)

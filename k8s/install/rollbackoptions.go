@@ -1,6 +1,7 @@
 package install
 
 import (
+	"causeway/agent/api"
 	"causeway/flow"
 	"causeway/internal/installopt"
 	"causeway/internal/version"
@@ -28,6 +29,13 @@ func (o *Options) rollbackLosses() (lost rollback.Losses) {
 				Feature: "external backends", Fatal: true, Effect: "peers lose them, and their forwarders stay on the nodes",
 				Fix: "move their clients, and upgrade with an empty externalBackendCIDRs",
 			}, "externalBackendCIDRs")
+		}
+		if o.Routing == api.RoutingHybrid {
+			lost.Add(rollback.Loss{
+				Feature: "native routing", Fatal: true,
+				Effect: "its agents can neither receive untunneled pod traffic nor remove the BPF programs that do",
+				Fix:    "upgrade with routing tunnel first",
+			}, "routing")
 		}
 		if o.NodeCIDRs.Allocate {
 			lost.Add(rollback.Loss{

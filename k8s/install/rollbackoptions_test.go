@@ -19,3 +19,15 @@ func TestConnectionLimitAppearsOnlyIfSet(t *testing.T) {
 		}
 	}
 }
+
+func TestHybridRoutingStopsARollback(t *testing.T) {
+	for _, release := range []string{"", "causeway"} {
+		for _, o := range []Options{{Routing: "hybrid"}, {Routing: "tunnel"}} {
+			o.Release = release
+			o.SetDefaults()
+			if lost := o.rollbackLosses(); lost.Fatal() != (o.Routing == "hybrid") {
+				t.Errorf("with routing %q and release %q, a rollback loses %+v", o.Routing, release, lost)
+			}
+		}
+	}
+}

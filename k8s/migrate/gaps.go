@@ -6,11 +6,6 @@ func lacksNodeConversion(c *check) {
 	c.Replace.add(works, subject{name: "CNI plugin"}, "Nodes cannot be converted one by one, so this plan is for a new cluster")
 }
 
-func lacksNativeRouting(c *check) {
-	c.Replace.add(differs, c.setting("routing-mode"), "Causeway has no native routing. It tunnels between nodes, "+
-		"which lowers the pods' MTU and costs CPU")
-}
-
 func lacksDSR(c *check, of subject) {
 	c.Replace.add(differs, of, "Causeway has no DSR. For backends to see the client's IP, set externalTrafficPolicy: Local")
 }

@@ -76,9 +76,6 @@ func checkPodNetwork(c *check) {
 			c.Replace.add(blocked, o.subject(), message)
 		}
 	}
-	if c.cilium.Get("routing-mode") == "native" {
-		lacksNativeRouting(c)
-	}
 }
 
 // annotated returns the pods and workloads with one of some pod annotations.

@@ -129,6 +129,7 @@ func (v values) putPodNetwork() {
 	put(v.tree, "mode", "cni")
 	v.putNodeCIDRs()
 	v.putIf(v.tree["encryption"] != "off", "encryption", "all")
+	putRouting(v)
 	v.putIf(s.On("enable-ipv4-big-tcp", "enable-ipv6-big-tcp"), "bigTCP", "auto")
 	var exclude []string
 	masquerades := false
@@ -147,4 +148,18 @@ func (v values) putPodNetwork() {
 	v.putIf(!masquerades, "masquerade.enabled", false)
 	v.putIf(masquerades && s.On("enable-bpf-masquerade"), "masquerade.bpf", true)
 	v.putIf(masquerades && prefixes(exclude...) != nil, "masquerade.exclude", prefixes(exclude...))
+}
+
+// putRouting needs the encryption mode, which it never weakens.
+func putRouting(v values) {
+	switch mode := v.setting("routing-mode"); {
+	case v.cilium.Get("routing-mode") != "native":
+	case v.tree["encryption"] == "all":
+		v.Replace.add(differs, mode, "Causeway tunnels the traffic that it encrypts. "+
+			"Native routing needs encryption inter-cluster or off")
+	default:
+		put(v.tree, "routing", "hybrid")
+		v.Replace.add(works, mode, "Causeway routes natively between the cluster's nodes where the network allows it, "+
+			"and tunnels the rest. Allow its VXLAN port between nodes. Pods get the tunnel's MTU")
+	}
 }

@@ -80,12 +80,31 @@ func newDiffBed(t *testing.T, o testbed.Options) *diffBed {
 		b.addPod("east/blue/c", "node1", "tier=db"), b.addPod("east/blue/d", "node2", "tier=web"),
 		b.addPod("west/red/e", "node1", "tier=web", "shared=yes"), b.addPod("west/blue/f", "node2", "tier=db"),
 	}
+	if len(o.DropPodIPs) > 0 {
+		b.pods = append(b.pods, b.addPod("east/red/g", filteredNode, "tier=web"))
+	}
 	b.dns = b.addPod("east/kube-system/dns", "node2")
 	b.resolvers = []*diffPeer{b.named("a"), b.named("d"), b.named("e")}
 	b.addTargets()
 	b.serveZone()
 	b.awaitTargets()
 	return b
+}
+
+// awaitNativePair waits until east tunnels only to and from filteredNode. No
+// policy may block the probes, or the test would compare only tunneled packets.
+func (b *diffBed) awaitNativePair() {
+	b.Helper()
+	for node, native := range map[string]int{"node1": 1, "node2": 1, filteredNode: 0} {
+		b.eventually("the routing of east/"+node, func() string {
+			s, err := b.agents["east/"+node].Status(b.Context())
+			b.must(err)
+			if r := s.Routing; r == nil || r.Native != native || r.Tunneled != 2-native {
+				return fmt.Sprintf("%+v, under:\n%s", r, b.applied)
+			}
+			return ""
+		})
+	}
 }
 
 func (b *diffBed) addCluster(cluster string) {

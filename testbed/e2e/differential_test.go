@@ -35,6 +35,7 @@ func TestExplainAgreesWithPacketsAtLength(t *testing.T) {
 	t.Run("unencrypted", func(t *testing.T) {
 		runDifferential(t, testbed.Options{Encryption: identity.EncryptOff}, 4, 20)
 	})
+	t.Run("native", func(t *testing.T) { runDifferential(t, hybridRouting(withFilteredNode(testbed.Options{})), 5, 20) })
 }
 
 // extraRounds may be added until every kind of case was both allowed and denied,
@@ -61,6 +62,9 @@ func runDifferential(t *testing.T, o testbed.Options, seed, rounds uint64) {
 		dice := diffDice{policyDice{rand.New(rand.NewPCG(seed, round))}, b}
 		policies := dice.policySet()
 		b.enforce(policies)
+		if o.Routing != "" {
+			b.awaitNativePair()
+		}
 		// Lookups come first, because they change what FQDN rules allow.
 		mismatches := c.compare(dice.lookups())
 		mismatches = append(mismatches, c.compare(dice.cases())...)

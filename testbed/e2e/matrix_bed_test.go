@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,8 +52,9 @@ type matrixBed struct {
 	mode     matrixMode
 	// client and stranger are on east/node1, and their app is their name.
 	client, stranger *matrixPod
-	// backends have app=backend: same-node, other-node and other-cluster.
-	backends []*matrixPod
+	// backends have app=backend: same-node, other-node and other-cluster, and then
+	// filtered-node if the mode has that node. local are those in east.
+	backends, local []*matrixPod
 	// external is a machine that reaches east's nodes, and that east's pods reach.
 	external struct {
 		ip    netip.Addr
@@ -72,7 +74,7 @@ func newMatrixVariant(t *testing.T, mode string, settings matrixMode, dnsZones .
 	m := &matrixBed{T: t, mode: settings}
 	testenv.Tools(t, append([]string{"curl", "ip", "nft"}, m.mode.tools...)...)
 	o := m.mode.Options
-	o.Clusters, o.Nodes, o.WorkloadIdentity = []string{"east", "west"}, 2, matrix.GapAt("svid", mode) < 0
+	o.Clusters, o.Nodes, o.WorkloadIdentity = []string{"east", "west"}, cmp.Or(o.Nodes, 2), matrix.GapAt("svid", mode) < 0
 	o.GlobalDNS.Zones = dnsZones
 	database := databaseIP(o.Underlay)
 	o.ExternalCIDR = netip.PrefixFrom(database, database.BitLen())
@@ -97,6 +99,10 @@ func newMatrixVariant(t *testing.T, mode string, settings matrixMode, dnsZones .
 		server("east", "node2", "other-node", "backend"),
 		server("west", "node2", "other-cluster", "backend"),
 	}
+	if len(o.DropPodIPs) > 0 {
+		m.backends = append(m.backends, server("east", filteredNode, "filtered-node", "backend"))
+	}
+	m.local = slices.DeleteFunc(slices.Clone(m.backends), func(p *matrixPod) bool { return p.cluster != "east" })
 	pods := append([]*matrixPod{m.client, m.stranger}, m.backends...)
 	m.start(pods...)
 	var services []string
@@ -109,6 +115,16 @@ func newMatrixVariant(t *testing.T, mode string, settings matrixMode, dnsZones .
 		m.ageNodes()
 	}
 	return m
+}
+
+// awaitRouting waits until hybrid routing, if it is on, tunnels only to filteredNode.
+func (m *matrixBed) awaitRouting() {
+	if m.mode.Routing != api.RoutingHybrid {
+		return
+	}
+	for _, p := range m.local[1:] {
+		(&mesh{T: m.T, bed: m.bed}).awaitEncapsulation(p.node == filteredNode, pathTo(m.client.netns, p.ip))
+	}
 }
 
 // ageNodes ages the clients' node last. The neighbor stays there, so that nothing

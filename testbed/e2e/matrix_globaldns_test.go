@@ -31,7 +31,10 @@ func (m *matrixBed) publishName() {
 // awaitAnswers waits until each of east's nodes answers with a cluster's nodes.
 func (m *matrixBed) awaitAnswers(cluster string) {
 	m.Helper()
-	want := []string{m.nodeIP(cluster, "node1").String(), m.nodeIP(cluster, "node2").String()}
+	var want []string
+	for _, node := range (&mesh{T: m.T, bed: m.bed}).nodesOf(cluster) {
+		want = append(want, m.nodeIP(cluster, node).String())
+	}
 	slices.Sort(want)
 	for node, network := range map[string]string{"node1": "udp", "node2": "tcp"} {
 		server := netip.AddrPortFrom(m.nodeIP("east", node), 53)

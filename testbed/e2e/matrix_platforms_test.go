@@ -124,6 +124,10 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 		install = append(install, "--encryption", string(o.Encryption))
 		o.Encryption = ""
 	}
+	if o.Routing != "" {
+		install = append(install, "--routing", string(o.Routing))
+		o.Routing = ""
+	}
 	if o.ExternalCIDR.IsValid() {
 		install = append(install, "--external-backend-cidrs", o.ExternalCIDR.String())
 	}

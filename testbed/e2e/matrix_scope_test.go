@@ -53,7 +53,7 @@ func (m *matrixBed) nodeIPInWest(node string) netip.Addr {
 
 // All pods are in the namespace default, which the scope first has and then lacks.
 func (m *matrixBed) checkScope() {
-	local, remote := m.backends[:2], m.backends[2]
+	local, remote := m.local, m.backends[2]
 	l4 := m.service("scope", "app: backend", "")
 	l7 := m.service("scope-l7", "app: backend", "service.cilium.io/lb-l7: enabled")
 	m.apply("east", `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: scope},
@@ -110,6 +110,6 @@ func (m *matrixBed) checkBoundary() {
 	const annotations = "causeway.io/only-clusters: same(cluster), service.cilium.io/affinity: remote, "
 	for name, layer := range map[string]string{"bounded": "", "bounded-l7": withL7} {
 		service := m.service(name, "app: backend", annotations+layer)
-		m.await(name, func() error { return m.reaches(m.client, service, m.backends[:2]...) })
+		m.await(name, func() error { return m.reaches(m.client, service, m.local...) })
 	}
 }

@@ -164,12 +164,24 @@ func (m *matrixBed) checkAuthentication() {
 	}
 	// kube-proxy would serve this one in chained mode.
 	service := m.localService("authenticated", "app: backend", "")
-	checks = append(checks, func() error { return m.reaches(m.client, service, m.backends[:2]...) })
+	checks = append(checks, func() error { return m.reaches(m.client, service, m.local...) })
 	m.await("the rule", func() error { return allAtOnce(checks...) })
 }
 
 func (m *matrixBed) tryAuthentication() string {
 	m.enforce("east", m.authenticationPolicy())
+	if m.mode.Routing != "" {
+		m.enforce("west", m.authenticationPolicy())
+		var checks []func() error
+		for _, backend := range m.backends {
+			outcome := m.allowed
+			if backend.cluster == m.client.cluster && backend.node != m.client.node {
+				outcome = m.dropped
+			}
+			checks = append(checks, outcome(m.client, backend))
+		}
+		m.await("the rule fails closed", func() error { return allAtOnce(checks...) })
+	}
 	out, _ := m.cli("east", "policy", "status")
 	return out
 }

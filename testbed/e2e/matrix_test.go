@@ -46,6 +46,9 @@ var matrixModes = map[string]matrixMode{
 	"transit": {Options: westDialsEast(testbed.Options{}), tools: []string{"haproxy"}},
 	"250ms":   {Options: testbed.Options{Distance: testbed.Distance{RTT: 250 * time.Millisecond}}},
 	"aged":    {Options: testbed.Options{MaxConnections: smallTables, MasqueradeBPF: true}, aged: true},
+
+	"native":     {Options: hybridRouting(withFilteredNode(testbed.Options{}))},
+	"native-k8s": {Options: hybridRouting(testbed.Options{Kubernetes: true})},
 }
 
 // matrixCheck implements a check of package matrix.
@@ -142,6 +145,7 @@ func TestKubernetesMatrix(t *testing.T) {
 						defer mu.Unlock()
 						results[[2]string{check, mode}] = cellResult(m.T, gap >= 0)
 					})
+					m.awaitRouting() // The tunnel would pass every check too.
 					if gap < 0 {
 						matrixChecks[check].run(m)
 					} else if told := matrixChecks[check].try(m); !strings.Contains(told, matrix.Gaps[gap].Message) {

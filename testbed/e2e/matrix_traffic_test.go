@@ -44,7 +44,7 @@ func (m *matrixBed) checkL7() {
 	const annotation = "service.cilium.io/lb-l7: enabled"
 	services := map[netip.AddrPort][]*matrixPod{m.service("l7", "app: backend", annotation): m.backends}
 	if m.mode.Network != testbed.NetworkCilium { // Cilium has its own.
-		services[m.localService("local-l7", "app: backend", annotation)] = m.backends[:2]
+		services[m.localService("local-l7", "app: backend", annotation)] = m.local
 	}
 	for service, backends := range services {
 		m.await("the requests of one connection to "+service.String(), func() error {
@@ -151,5 +151,5 @@ func (m *matrixBed) checkFailover() {
 	m.answersMoveToEast("a cluster's death", func() {
 		m.must(m.bed.Kill(m.Context(), testbed.Victim{Kind: "cluster", Cluster: "west"}))
 	})
-	m.await("the remaining backends", func() error { return m.reaches(m.client, service, m.backends[:2]...) })
+	m.await("the remaining backends", func() error { return m.reaches(m.client, service, m.local...) })
 }

@@ -106,6 +106,8 @@ func (m *mesh) wiretap(marker string) (end func() captureResult) {
 // captureResult is the result of a wiretap.
 type captureResult struct {
 	packets, marked, vxlan, fragments int
+	// markedVXLAN have both the marker and a VXLAN header.
+	markedVXLAN int
 	// crossing are those with a VXLAN header that go from one cluster to another. Others are seen at
 	// any time: agents probe the way to nodes of their own cluster.
 	crossing int
@@ -136,6 +138,7 @@ func (s *captureResult) see(packet, marker []byte) {
 	note(&s.marked, "marker", bytes.Contains(packet, marker))
 	vxlan := hasVXLAN(packet)
 	note(&s.vxlan, "VXLAN", vxlan)
+	note(&s.markedVXLAN, "marker in VXLAN", vxlan && bytes.Contains(packet, marker))
 	note(&s.crossing, "VXLAN between clusters", vxlan && crosses(packet))
 	note(&s.fragments, "fragment", isFragment(packet))
 }

@@ -99,19 +99,24 @@ var Modes = []Mode{
 	{"transit", "CNI mode [behind NAT](nat.md): one cluster has a load balancer, and the other only dials out"},
 	{"250ms", "CNI mode with a round-trip time of 250 ms between the clusters"},
 	{"aged", "CNI mode with BPF masquerading and small connection tables, which finished connections have filled"},
+	{"native", "CNI mode with [native routing](native-routing.md), and encryption between the clusters. A fourth " +
+		"backend is on a third node, whose untunneled pod traffic the network drops"},
+	{"native-k8s", "Native routing between two nodes on Kubernetes, without kube-proxy"},
 }
 
 // onlyIn lists the modes of the checks that do not run in all. Most need Kubernetes
 // objects. Cilium has its own local redirects, and may serve node ports past
 // an access control. Hosts have neither Kubernetes nor another CNI plugin.
 var onlyIn = map[string][]string{
-	"node-port":      {"cni-k8s", "chained", "encrypted", "aws", "cilium"},
-	"l7-external":    {"cni-k8s", "chained", "encrypted", "aws", "cilium"},
-	"access-control": {"cni", "cni-k8s", "chained", "encrypted", "aws", "azure", "overlap", "ipv6", "transit", "250ms"},
-	"external":       {"cni", "cni-k8s", "chained", "encrypted", "aws", "azure", "calico", "overlap", "ipv6", "transit", "250ms", "aged"},
-	"expose":         {"cni", "overlap", "ipv6", "transit", "250ms", "aged"},
-	"sidecar":        {"cni-k8s", "chained", "encrypted", "aws", "cilium"},
-	"local-redirect": {"cni-k8s", "chained", "encrypted", "aws"},
+	"node-port":   {"cni-k8s", "chained", "encrypted", "aws", "cilium", "native-k8s"},
+	"l7-external": {"cni-k8s", "chained", "encrypted", "aws", "cilium", "native-k8s"},
+	"access-control": {"cni", "cni-k8s", "chained", "encrypted", "aws", "azure", "overlap", "ipv6", "transit", "250ms",
+		"native", "native-k8s"},
+	"external": {"cni", "cni-k8s", "chained", "encrypted", "aws", "azure", "calico", "overlap", "ipv6", "transit", "250ms", "aged",
+		"native", "native-k8s"},
+	"expose":         {"cni", "overlap", "ipv6", "transit", "250ms", "aged", "native"},
+	"sidecar":        {"cni-k8s", "chained", "encrypted", "aws", "cilium", "native-k8s"},
+	"local-redirect": {"cni-k8s", "chained", "encrypted", "aws", "native-k8s"},
 }
 
 // IsTested reports whether a check runs in a mode.
@@ -136,6 +141,11 @@ var Gaps = []Gap{
 		Check: "tls-inspection", Modes: []string{"cilium"}, Message: leftToCilium,
 		Reason: "Cilium enforces its own policy kinds within the cluster and to external hosts, " +
 			"so Causeway does not inspect that traffic. `clustermesh policy status` shows a warning.",
+	},
+	{
+		Check: "authentication", Modes: []string{"native", "native-k8s"}, Message: "it requires authentication, but",
+		Reason: "Authentication needs WireGuard, so such a rule drops the traffic between the cluster's own nodes. " +
+			"It works within a node and between clusters. `clustermesh policy status` shows a warning.",
 	},
 }
 

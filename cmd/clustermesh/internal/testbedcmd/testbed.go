@@ -150,6 +150,8 @@ needs --kubernetes, and none, cilium and cilium-kpr need --kubernetes and --bare
 	cmd.Flags().Var((*underlayFlag)(&o.Underlay), "underlay", "IP family of the node network")
 	cmd.Flags().Var(encryptionsFlag{&o}, "encryption", "encryption as `[CLUSTER=]MODE`: all, inter-cluster or off (repeatable)")
 	cmd.Flags().StringVar((*string)(&o.BigTCP), "big-tcp", "", "BIG TCP `MODE`: off, on or auto (default off)")
+	cmd.Flags().StringVar((*string)(&o.Routing), "routing", "",
+		"routing `MODE`: tunnel, or hybrid, with which encryption defaults to inter-cluster")
 	cmd.Flags().StringSliceVar(&o.DropPodIPs, "drop-pod-ips", nil,
 		"drop the untunneled pod traffic of `CLUSTER/NODE`, as a cloud's router does (repeatable)")
 	cmd.Flags().IntVar(&o.MaxConnections, "max-connections", 0, "`NUMBER` of connections per table of a node (default: by memory and CPUs)")

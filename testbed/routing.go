@@ -2,10 +2,31 @@ package testbed
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os/exec"
 	"slices"
+
+	"causeway/agent/api"
+	"causeway/identity"
 )
+
+func (o *Options) validateRouting() error {
+	switch err := o.Routing.Check(); {
+	case err != nil:
+		return fmt.Errorf("--routing: %w", err)
+	case o.Routing != api.RoutingHybrid:
+		return nil
+	case o.Bare:
+		return errors.New("a bare test-bed has no agents: give --routing to clustermesh install")
+	}
+	for _, cluster := range o.Clusters {
+		if o.encryptionOf(cluster) == identity.EncryptAll && !o.NetworkFor(cluster).Chained() {
+			return fmt.Errorf("--routing hybrid needs --encryption inter-cluster or off, but cluster %s has all", cluster)
+		}
+	}
+	return nil
+}
 
 // The rules match the port by name, so they survive a reboot of the node.
 const (

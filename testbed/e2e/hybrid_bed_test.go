@@ -1,0 +1,43 @@
+package e2e
+
+import (
+	"fmt"
+
+	"causeway/agent/api"
+	"causeway/identity"
+	"causeway/testbed"
+)
+
+// filteredNode is the node of east whose untunneled pod traffic is dropped.
+const filteredNode = "node3"
+
+// hybridRouting turns native routing on within each cluster.
+func hybridRouting(o testbed.Options) testbed.Options {
+	o.Routing, o.Encryption = api.RoutingHybrid, identity.EncryptInterCluster
+	return o
+}
+
+// withFilteredNode gives east a native pair of nodes, and two tunneled pairs.
+func withFilteredNode(o testbed.Options) testbed.Options {
+	o.Nodes, o.DropPodIPs = 3, []string{"east/" + filteredNode}
+	return o
+}
+
+// awaitEncapsulation waits until the underlay carries all of a path's requests
+// and responses in VXLAN, or none of them.
+func (m *mesh) awaitEncapsulation(tunneled bool, p markedPath) {
+	m.Helper()
+	m.eventually(fmt.Sprintf("the path to %s is tunneled: %t", p.to, tunneled), func() string {
+		marker := newMarker()
+		end := m.wiretap(marker)
+		err := m.usePath(p, marker)
+		seen, want := end(), 0
+		if tunneled {
+			want = seen.marked
+		}
+		if err != nil || seen.marked == 0 || seen.markedVXLAN != want {
+			return fmt.Sprintf("error %v, %d marked packets in VXLAN, %v", err, seen.markedVXLAN, seen)
+		}
+		return ""
+	})
+}
