@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"causeway/gateway"
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/k8s/rollback"
@@ -56,8 +57,28 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Optio
 		}
 		o.WorkloadIdentity.addVolumeLosses(&lost, pods)
 	}
+	if o.Gateway.Enabled {
+		restricted, err := c.api.restrictions(ctx, *o)
+		if err != nil {
+			return nil, nil, err
+		}
+		addSharingLosses(&lost, restricted)
+	}
 	err = checker.Run()
 	return o, lost, err
+}
+
+// addSharingLosses reports the access controls that would no longer apply to peers.
+func addSharingLosses(lost *rollback.Losses, all []gateway.Restriction) {
+	for _, r := range all {
+		if r.Shared {
+			lost.Add(rollback.Loss{
+				Feature: "access controls for other clusters",
+				Effect:  "peers without the same controls would use these backends unchecked",
+				Fix:     "stop sharing the Services, or apply the controls in all peers and pass --force",
+			}, fmt.Sprintf("Service %s port %s", r.Service, r.Port))
+		}
+	}
 }
 
 // addVolumeLosses reports the pods whose SVID files would change under them.

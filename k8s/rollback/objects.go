@@ -58,6 +58,10 @@ func (c Checker) Run() error {
 
 func (c Checker) lacks(since string) bool { return version.After(since, c.Target) }
 
+func (c Checker) applies(r syntaxRule, k kinds.Kind) bool {
+	return c.lacks(r.since) && slices.Contains(r.kinds, k.Name)
+}
+
 var allAnnotations = sync.OnceValue(annotations.All)
 
 func (c Checker) affects(k kinds.Kind) bool {
@@ -66,6 +70,7 @@ func (c Checker) affects(k kinds.Kind) bool {
 		return false
 	}
 	return c.lacks(k.Since) || slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return c.lacks(f.Since) }) ||
+		slices.ContainsFunc(syntaxRules, func(r syntaxRule) bool { return c.applies(r, k) }) ||
 		slices.ContainsFunc(allAnnotations(), func(a annotations.Annotation) bool {
 			return slices.Contains(a.On, k.Name) &&
 				slices.ContainsFunc(append(slices.Collect(maps.Values(a.Added)), a.Since), c.lacks)
@@ -105,6 +110,11 @@ func (c Checker) check(k kinds.Kind, o Object) {
 	for _, f := range k.Added {
 		if c.lacks(f.Since) && len(o.at(f.Path)) > 0 {
 			add(newSettings, f.Restricts, " ("+f.Path+")")
+		}
+	}
+	for _, r := range syntaxRules {
+		if c.applies(r, k) && r.uses(o) {
+			add(newSyntax, false, " ("+r.what+")")
 		}
 	}
 	loss, given := newSettings, o.annotations()

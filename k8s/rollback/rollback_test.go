@@ -173,3 +173,26 @@ func TestValues(t *testing.T) {
 		t.Errorf("got %+v", lost)
 	}
 }
+
+func TestNewSyntax(t *testing.T) {
+	nginx := func(text string) [2]string { return [2]string{"Ingress", noted("nginx.ingress.kubernetes.io/" + text)} }
+	envoy := func(text string) [2]string {
+		return [2]string{"CiliumEnvoyConfig", "spec: {resources: [{filters: [{" + text + "}]}]}"}
+	}
+	for object, lost := range map[[2]string]bool{
+		nginx(`auth-tls-verify-client: "true"`):                                 true,
+		nginx(`auth-tls-verify-client: "on"`):                                   false,
+		nginx(`server-snippet: "server_tokens off; location /a { deny all; }"`): true,
+		nginx(`server-snippet: "# location /a\nadd_header location b;"`):        false,
+		envoy(`authorization_request: {headers_to_add: [{value: "%REQ(a)%"}]}`): true,
+		envoy(`authorization_request: {headers_to_add: [{value: "100%%"}]}`):    false,
+		envoy(`grpcService: {initialMetadata: [{value: "%REQ(:PATH)%"}]}`):      true,
+		envoy(`header: {value: "%REQ(a)%%REQ(:scheme)%"}`):                      true,
+		envoy(`header: {value: "%REQ(:PATH)%"}`):                                false,
+	} {
+		got := check(t, Checker{Target: "0.4.0", Gateway: true}, object[0], object[1])
+		if (features(got) == newSyntax.Feature) != lost {
+			t.Errorf("%s: got %+v, want a loss: %t", object, got, lost)
+		}
+	}
+}
