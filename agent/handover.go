@@ -8,8 +8,10 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"causeway/agent/api"
 	"causeway/agent/internal/handover"
@@ -32,6 +34,7 @@ type handoverPart struct {
 
 	// sawMesh is set once ClusterMesh's API server is seen. With an external etcd, it has none.
 	sawMesh atomic.Bool
+	ports   handover.PortShortage
 
 	mu      sync.Mutex
 	state   cilium.Handover
@@ -120,6 +123,11 @@ func (p *handoverPart) problems() []string {
 	if state.Finished || !p.kubernetes.synced() {
 		return nil
 	}
+	return slices.Concat(p.missingMesh(), handover.UnreachablePeers(p.tables),
+		p.ports.Problems(p.datapath.bpf.Tunnels().UnreservedPorts(), time.Now()))
+}
+
+func (p *handoverPart) missingMesh() []string {
 	for s := range p.tables.Services.Objects(p.tables.DB.ReadTxn()) {
 		if s.Cluster == p.cfg.Cluster.Name && s.Name.Name == cilium.MeshService {
 			if !p.sawMesh.Swap(true) {

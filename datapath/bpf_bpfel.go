@@ -529,8 +529,9 @@ const (
 type bpfMapLoss uint32
 
 const (
-	bpfMapLossLOSS_UDP_PEERS bpfMapLoss = 0
-	bpfMapLossLOSS_LEARNED   bpfMapLoss = 1
+	bpfMapLossLOSS_UDP_PEERS      bpfMapLoss = 0
+	bpfMapLossLOSS_LEARNED        bpfMapLoss = 1
+	bpfMapLossLOSS_RESERVED_PORTS bpfMapLoss = 2
 )
 
 type bpfMasquerade struct {

@@ -236,7 +236,7 @@ func (d *Datapath) load(cfg Config) error {
 		return err
 	}
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
-	d.tunnels.handover.m = maps.HandoverStage
+	d.tunnels.handover.m, d.tunnels.unreserved = maps.HandoverStage, d.lossCounter(bpfMapLossLOSS_RESERVED_PORTS)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
 	d.endpoints = &EndpointMap{
 		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod,

@@ -26,6 +26,8 @@ type TunnelMap struct {
 	ranges    *rangeMap
 	dualPeers *lazyMap
 	handover  table[uint32, uint32]
+
+	unreserved func() uint64
 	// node is this node's address, and mtu is the pod MTU.
 	node netip.Addr
 	mtu  int

@@ -19,11 +19,13 @@ type Handover struct {
 	Services []HandoverService `json:"services"`
 	// RealIPs lists the peers whose pods have their real IPs.
 	RealIPs []string `json:"realIPs,omitempty"`
-	// Open counts the TCP connections that use ClusterMesh, and Pinned those of them
-	// that cannot move. Connections has examples, the pinned ones first.
+	// Open counts the TCP connections and hosts' UDP sockets that use ClusterMesh, and
+	// Pinned those that cannot move. Connections has examples, the pinned ones first.
 	Open        int                  `json:"open"`
 	Pinned      int                  `json:"pinned"`
 	Connections []HandoverConnection `json:"connections,omitempty"`
+	// Incomplete says why connections may be missing.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // HandoverService compares the backends that get a global Service's new connections.
@@ -44,6 +46,7 @@ type HandoverConnection struct {
 	Pod string `json:"pod,omitempty"`
 	// Pinned means that Cilium translates or proxies it, or that one end is no pod.
 	Pinned bool `json:"pinned"`
+	UDP    bool `json:"udp,omitempty"`
 }
 
 // Handover returns the comparison on the agent's node.

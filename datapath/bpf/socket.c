@@ -10,6 +10,7 @@
 #include "lib/drops.h"
 #include "lib/flow_table.h"
 #include "lib/gateway.h"
+#include "lib/handover_ports.h"
 #include "lib/handover_stage.h"
 #include "lib/host_addresses.h"
 #include "lib/identity.h"
@@ -355,9 +356,17 @@ static __always_inline int from_proxy(struct bpf_sock_addr *ctx, const struct ip
 static __always_inline bool takes_over_host(struct bpf_sock_addr *ctx, const struct peer *peer)
 {
 	if (!handover || ctx->protocol != IPPROTO_TCP || bpf_get_netns_cookie(ctx) != node_namespace ||
-	    ctx->sk->src_ip4 || ctx->sk->mark || ctx->sk->bound_dev_if || !in_both_meshes(&peer->address))
+	    ctx->sk->mark || ctx->sk->bound_dev_if || !in_both_meshes(&peer->address))
 		return false;
 	return handover_reached(HANDOVER_NEW) || bpf_sk_storage_get(&tcp_peers, ctx->sk, NULL, 0);
+}
+
+/* Reports whether a pod's socket has been translated, and needs handover_reserve_port. On
+ * the host, netfilter's NAT resolves such clashes. */
+static __always_inline bool needs_own_port(struct bpf_sock_addr *ctx)
+{
+	return handover && ctx->protocol == IPPROTO_TCP && !ctx->sk->src_port &&
+	       bpf_get_netns_cookie(ctx) != node_namespace && bpf_sk_storage_get(&tcp_peers, ctx->sk, NULL, 0);
 }
 
 /* Handles connect(), choosing a backend if the peer is a Service. Returns the hook's verdict. */
@@ -389,7 +398,9 @@ int connect4(struct bpf_sock_addr *ctx)
 
 	peer_write4(ctx, &peer);
 	if (takes_over_host(ctx, &peer))
-		host_route(ctx, &peer.address, true);
+		host_route(ctx, &source, &peer.address, true);
+	if (needs_own_port(ctx))
+		handover_reserve_port(ctx, &source, true);
 	return verdict == ALLOW ? from_proxy(ctx, &source, &peer, true) : REJECT;
 }
 
@@ -402,7 +413,9 @@ int connect6(struct bpf_sock_addr *ctx)
 
 	peer_write6(ctx, &peer);
 	if (takes_over_host(ctx, &peer))
-		host_route(ctx, &peer.address, false);
+		host_route(ctx, &source, &peer.address, false);
+	if (needs_own_port(ctx))
+		handover_reserve_port(ctx, &source, false);
 	return verdict == ALLOW ? from_proxy(ctx, &source, &peer, false) : REJECT;
 }
 

@@ -27,6 +27,9 @@ type State struct {
 	Backends map[lb.FrontendKey][]netip.AddrPort
 	// Connections has the established TCP connections.
 	Connections []Connection
+
+	// frontends has their addresses by reverse NAT index, for the family being read.
+	frontends map[[2]byte]netip.Addr
 }
 
 // Connection has the addresses after any DNAT.
@@ -34,6 +37,8 @@ type Connection struct {
 	From, To netip.AddrPort
 	// Translated means that its packets need Cilium's NAT or proxy.
 	Translated bool
+	// Frontend is the destination before DNAT, if there is one.
+	Frontend netip.Addr
 }
 
 // Read returns the state of both IP families, with the connections that keep selects.
@@ -41,10 +46,12 @@ func Read(dir string, keep func(Connection) bool) (s State, err error) {
 	s.Backends = map[lb.FrontendKey][]netip.AddrPort{}
 	found := false
 	for _, f := range []family{{dir, 4, 4}, {dir, 6, 16}} {
+		s.frontends = map[[2]byte]netip.Addr{}
+		noBackends := f.backends(&s)
 		if err = f.connections(&s, keep); errors.Is(err, fs.ErrNotExist) {
 			continue
 		}
-		if err = errors.Join(err, f.backends(&s)); err != nil {
+		if err = errors.Join(err, noBackends); err != nil {
 			return s, err
 		}
 		found = true
@@ -75,9 +82,12 @@ func (f family) backends(s *State) error {
 		}
 	})
 	protocols := map[byte]lb.Protocol{0: "", unix.IPPROTO_TCP: lb.TCP, unix.IPPROTO_UDP: lb.UDP}
-	// address, port, slot, protocol -> backend ID, except in slot 0
+	// address, port, slot, protocol -> backend ID (except in slot 0), count, reverse NAT index
 	return errors.Join(err, f.each("cilium_lb%d_services_v2", f.size+8, 12, func(key, value []byte) {
 		at, slot := f.addrPort(key, key[f.size:]), binary.NativeEndian.Uint16(key[f.size+2:])
+		if index := [2]byte(value[6:]); index != [2]byte{} {
+			s.frontends[index] = at.Addr()
+		}
 		protocol, known := protocols[key[f.size+4]]
 		if backend, ok := active[[4]byte(value)]; ok && known && slot != 0 {
 			k := lb.FrontendKey{Address: at.Addr(), Port: at.Port(), Protocol: protocol}
@@ -97,7 +107,7 @@ func (f family) connections(s *State, keep func(Connection) bool) error {
 	return f.each("cilium_ct%d_global", 2*f.size+6, entrySize, func(key, entry []byte) {
 		rest, flags := key[2*f.size:], binary.NativeEndian.Uint16(entry[flagsAt:])
 		c := Connection{
-			From: f.addrPort(key, rest[2:]), To: f.addrPort(key[f.size:], rest),
+			From: f.addrPort(key, rest[2:]), To: f.addrPort(key[f.size:], rest), Frontend: s.frontends[[2]byte(entry[reverseNATAt:])],
 			Translated: flags&(nodePort|proxied) != 0 || binary.NativeEndian.Uint16(entry[reverseNATAt:]) != 0,
 		}
 		if rest[4] == unix.IPPROTO_TCP && rest[5] <= incoming && flags&(closing|established) == established && keep(c) {

@@ -151,6 +151,7 @@ func (c *check) run() *Report {
 	checkServices(c)
 	checkFeatures(c)
 	checkGateways(c)
+	checkHandover(c)
 	c.writeValues()
 	c.Unknown, c.Errors = append(c.cilium.Unknown, c.Unknown...), append(c.Errors, c.cilium.Errors...)
 	slices.Sort(c.Unknown)

@@ -121,6 +121,7 @@ func (c *check) scope() []string {
 func (c *check) writePeerings() {
 	var all []tree
 	scope := c.scope()
+	c.Mesh.Namespaces = scope
 	for _, name := range slices.Sorted(maps.Keys(c.peers)) {
 		spec := tree{"secretRef": tree{"name": "peering-" + name}}
 		if scope != nil {

@@ -29,10 +29,19 @@ type Report struct {
 	Mesh   Mesh     `json:"-"`
 }
 
-// Mesh has the names of a cluster and its peers in ClusterMesh.
+// Mesh describes a cluster in ClusterMesh, for "migrate mesh".
 type Mesh struct {
 	Cluster string
 	Peers   []string
+	// Namespaces has the global ones, or is nil if that is the default.
+	Namespaces []string
+	// Nodes counts those that can run an agent.
+	Nodes     int
+	Encrypted bool
+	// Proxies names the configurations of Cilium's Envoy that have a global Service as a backend.
+	Proxies []string
+	// InstallFlags equal the file AlongsideValues.
+	InstallFlags []string
 }
 
 // Plan is the outcome of one way to adopt Causeway.

@@ -39,7 +39,9 @@ func (v values) putText(id, name, pattern string) {
 
 func (c *check) writeValues() {
 	const heading = "# Values for Causeway's chart, translated from Cilium's. Also set image.\n"
-	c.Alongside.Files[AlongsideValues] = heading + precheck.Manifests(c.alongsideValues())
+	alongside := c.alongsideValues()
+	c.Mesh.InstallFlags = installFlags("", alongside)
+	c.Alongside.Files[AlongsideValues] = heading + precheck.Manifests(alongside)
 	c.Replace.Files[ReplaceValues] = heading + precheck.Manifests(c.replaceValues())
 }
 

@@ -55,10 +55,19 @@ spec:
 // handoverPeers maps each cluster to the other.
 var handoverPeers = map[string]string{"east": "west", "west": "east"}
 
-func handoverWorkloads(cluster string) string {
+// handoverWorkloads puts the servers and one client on the last node. Each way to the shop has
+// its own client, because Cilium by itself confuses one pod's connections that reach a backend
+// at different addresses.
+func handoverWorkloads(cluster, lastNode string) string {
 	all := []string{handoverPolicies}
 	pod := func(name, spec string) {
-		all = append(all, fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, labels: {app: %[1]s, home: %s}}\nspec: {%s}", name, cluster, spec))
+		app, _, _ := strings.Cut(name, "-")
+		node := "node1"
+		if name == "shop" || name == "open" || name == "client-ip" {
+			node = lastNode
+		}
+		all = append(all, fmt.Sprintf("apiVersion: v1\nkind: Pod\nmetadata: {name: %s, labels: {app: %s, home: %s}}\nspec: {nodeName: %s, %s}",
+			name, app, cluster, node, spec))
 	}
 	service := func(name, spec string) {
 		all = append(all, fmt.Sprintf("apiVersion: v1\nkind: Service\nmetadata: {name: %s, annotations: {service.cilium.io/global: 'true'}}\nspec: {%s}", name, spec))
@@ -66,7 +75,7 @@ func handoverWorkloads(cluster string) string {
 	for _, name := range []string{"shop", "open"} {
 		pod(name, "containers: [{name: web, image: causeway/serve, args: [--name, "+cluster+"/"+name+"]}]")
 	}
-	for _, name := range []string{"client", "stranger", "confined", "host"} {
+	for _, name := range []string{"client", "client-ip", "client-both", "stranger", "confined", "host"} {
 		pod(name, fmt.Sprintf("hostNetwork: %t, containers: [{name: idle, image: agnhost}]", name == "host"))
 	}
 	const ports = "ports: [{name: tcp, port: 80, targetPort: 8080}, {name: udp, protocol: UDP, port: 80, targetPort: 8080}]"
@@ -89,6 +98,8 @@ type handoverSide struct {
 	name, peer string
 	// Services with backends in both clusters.
 	shop, open, nodePort string
+	// localService is global, but has no backend in the peer.
+	localService string
 	// Destinations in the peer.
 	remoteService, remoteShop, remoteOpen string
 }
@@ -97,10 +108,16 @@ func newHandoverBed(t *testing.T, network testbed.Network) *handoverBed {
 	testenv.Tools(t, "clang-19", "iptables")
 	k := ownKubernetes(t, testbed.Options{Nodes: 1, Bare: true, Network: network, CiliumMesh: true, Timeout: 2 * kubernetesUpWait})
 	b := &handoverBed{kubeMesh: &kubeMesh{kube: k, namespace: "shop"}}
+	lastNode := map[string]string{"east": "node1", "west": "node1"}
+	if network == testbed.NetworkCilium {
+		var err error
+		lastNode["east"], err = b.bed.Nodes().Add(t.Context(), "east", testbed.NodeOptions{})
+		b.noError(err)
+	}
 	for c := range handoverPeers {
 		b.in(c, "create", "namespace", b.namespace)
 		b.in(c, "wait", "--for=create", "serviceaccount/default", inTime)
-		if _, err := b.try(handoverWorkloads(c), "--context", c, "-n", b.namespace, "create", "-f", "-"); err != nil {
+		if _, err := b.try(handoverWorkloads(c, lastNode[c]), "--context", c, "-n", b.namespace, "create", "-f", "-"); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -115,13 +132,14 @@ func newHandoverBed(t *testing.T, network testbed.Network) *handoverBed {
 		pod := func(name string) string { return b.in(peer, "get", "pod", name, "-o", "jsonpath={.status.podIP}:8080") }
 		s := handoverSide{
 			name: c.Name, peer: peer, shop: service("shop"), open: service("open"), nodePort: c.Nodes[0].Address.String() + ":30080",
-			remoteService: service(peer), remoteShop: pod("shop"), remoteOpen: pod("open"),
+			localService: service(c.Name), remoteService: service(peer), remoteShop: pod("shop"), remoteOpen: pod("open"),
 		}
 		b.sides = append(b.sides, s)
 		for _, path := range [][2]string{
-			{"client", s.remoteService}, {"client", s.shop}, {"host", s.remoteOpen}, {outsideClient, s.nodePort},
+			{"client", s.remoteService}, {"client-both", s.shop}, {"client-ip", s.remoteShop},
+			{"host", s.remoteOpen}, {outsideClient, s.nodePort},
 			// The denied clients work where they are allowed.
-			{"stranger", s.remoteOpen}, {"confined", service(c.Name)},
+			{"stranger", s.remoteOpen}, {"confined", s.localService},
 		} {
 			b.eventually(fmt.Sprint("ClusterMesh in ", s.name, path), func() string {
 				if out, err := b.command(s.name, path[0], "curl", "-fsS", "-m", "2", path[1]).CombinedOutput(); err != nil {
@@ -214,7 +232,7 @@ const viaClusterMesh, viaCauseway = "ClusterMesh", "Causeway"
 
 // carrier returns the mesh that carries a new connection, by the counter of
 // Cilium's tunnel during a download that dwarfs all other traffic.
-func (b *handoverBed) carrier(cluster, address string) string {
+func (b *handoverBed) carrier(cluster, client, address string) string {
 	b.Helper()
 	const size = 8 << 20
 	received := func() (n uint64) {
@@ -226,7 +244,7 @@ func (b *handoverBed) carrier(cluster, address string) string {
 	}
 	before := received()
 	url := fmt.Sprintf("http://%s/bytes/%d", address, size)
-	if out, err := b.command(cluster, "client", "curl", "-fsS", "-m", "30", "-o", "/dev/null", url).CombinedOutput(); err != nil {
+	if out, err := b.command(cluster, client, "curl", "-fsS", "-m", "30", "-o", "/dev/null", url).CombinedOutput(); err != nil {
 		return fmt.Sprintf("neither mesh (%s)", out)
 	}
 	if received()-before >= size {

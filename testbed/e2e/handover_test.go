@@ -2,6 +2,8 @@ package e2e
 
 import (
 	"encoding/json"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +15,7 @@ import (
 
 func TestKubernetesHandoverWithKubeProxy(t *testing.T) {
 	testenv.Release(t, testenv.Migrate)
+	testenv.Helm(t, 3)
 	parallel(t)
 	testMeshHandover(t, testbed.NetworkCilium)
 }
@@ -24,22 +27,35 @@ func TestKubernetesHandoverWithoutKubeProxy(t *testing.T) {
 }
 
 // testMeshHandover moves two clusters from ClusterMesh to Causeway, back, and
-// over for good. No allowed request may fail, and no denied one may pass.
+// over for good. No allowed request may fail, and no denied one may pass. With
+// kube-proxy, east has two nodes and loses its etcd, and Helm installs west.
 func testMeshHandover(t *testing.T, network testbed.Network) {
 	h := &meshHandover{handoverBed: newHandoverBed(t, network), kubeProxy: network == testbed.NetworkCilium}
 	defer h.startTraffic()()
 	defer func() { stopTogether(slices.Concat(h.lasting, h.pinned)) }()
 	h.holdConnections(viaClusterMesh)
+	east := h.sides[0]
+	h.pinned = append(h.pinned, h.hold(east.name, "host", "UDP", east.remoteOpen), h.hold(east.name, "confined", "TCP", east.localService))
 	h.wantCarriers(viaClusterMesh, viaClusterMesh)
+	written := t.TempDir()
 	for _, s := range h.sides {
-		if out := h.step("migrate", "check", "--context", s.name, "--plan", "alongside"); !strings.Contains(out, "migrate mesh") {
+		if out := h.step("migrate", "check", "--context", s.name, "--plan", "alongside",
+			"--output-dir", filepath.Join(written, s.name)); !strings.Contains(out, "migrate mesh") {
 			t.Error("the check does not mention migrate mesh")
 		}
 	}
 
+	values, err := os.ReadFile(filepath.Join(written, "west", "values-alongside.yaml"))
+	h.noError(err)
+	if h.kubeProxy {
+		h.helm(3, "west").install(string(values))
+		h.kubectl("--context", "west", "-n", "causeway-system", "rollout", "status", "daemonset/causeway-agent", inTime)
+	}
 	install := []string{"--install", "--", "--etcd-members", "1"}
 	h.interrupt("daemonset", "causeway-agent", install...)
-	h.migrate("standby", install...)
+	if out := h.migrate("standby", install...); strings.Contains(out, "next:") || strings.Count(out, "\n") > 60 {
+		t.Error("--install prints the output of install or connect")
+	}
 	h.wantCarriers(viaClusterMesh, viaClusterMesh)
 	h.wantHealthy()
 
@@ -47,6 +63,10 @@ func testMeshHandover(t *testing.T, network testbed.Network) {
 	h.wantCarriers(viaClusterMesh, viaClusterMesh) // The other Services stay.
 	h.migrate("partial", "--service", "shop/*")
 	h.wantCarriers(viaCauseway, viaClusterMesh)
+	if h.kubeProxy {
+		h.loseEtcd()
+		h.wantCarriers(viaCauseway, viaClusterMesh)
+	}
 	h.migrate("active", "--all")
 	h.wantCarriers(viaCauseway, viaCauseway)
 	h.holdConnections(viaCauseway)
@@ -65,7 +85,12 @@ func testMeshHandover(t *testing.T, network testbed.Network) {
 	h.disableClusterMesh()
 	h.wantCarriers(viaCauseway, viaCauseway)
 	for _, s := range h.sides {
-		h.step("upgrade", "--context", s.name, "--standby=false")
+		if h.kubeProxy && s.name == "west" {
+			h.helm(3, "west").upgrade(string(values), "--set", "standby=false")
+			h.kubectl("--context", "west", "-n", "causeway-system", "rollout", "status", "daemonset/causeway-agent", inTime)
+		} else {
+			h.step("upgrade", "--context", s.name, "--standby=false")
+		}
 	}
 	h.wantCarriers(viaCauseway, viaCauseway)
 	h.wantHealthy()
@@ -87,21 +112,23 @@ func (h *meshHandover) step(args ...string) string {
 }
 
 // migrate runs "migrate mesh", after which both clusters must report a stage.
-func (h *meshHandover) migrate(stage string, args ...string) {
+func (h *meshHandover) migrate(stage string, args ...string) (output string) {
 	h.Helper()
-	h.step(migrateMesh(args...)...)
+	output = h.step(migrateMesh(args...)...)
 	var report []struct{ Stage string }
 	out, err := h.program("clustermesh", migrateMesh("-o", "json")...).Output()
 	if err != nil || json.Unmarshal(out, &report) != nil || len(report) != 2 || report[0].Stage != stage || report[1].Stage != stage {
 		h.Errorf("want stage %s in both clusters, got error %v and:\n%s", stage, err, out)
 	}
+	return output
 }
 
 func (h *meshHandover) wantCarriers(service, podIP string) {
 	h.Helper()
 	for _, s := range h.sides {
-		for address, want := range map[string]string{s.remoteService: service, s.remoteShop: podIP} {
-			if got := h.carrier(s.name, address); got != want {
+		for _, path := range [][3]string{{"client", s.remoteService, service}, {"client-ip", s.remoteShop, podIP}} {
+			client, address, want := path[0], path[1], path[2]
+			if got := h.carrier(s.name, client, address); got != want {
 				h.Errorf("%s reaches %s through %s, want %s", s.name, address, got, want)
 			}
 		}
@@ -120,12 +147,31 @@ func (h *meshHandover) holdConnections(carrier string) {
 			}
 		}
 		for _, protocol := range []string{"TCP", "UDP"} {
-			hold("client", protocol, s.remoteShop, true)
+			hold("client-ip", protocol, s.remoteShop, true)
 			// With kube-proxy, Cilium translates each packet to a cluster IP.
 			hold("client", protocol, s.remoteService, !h.kubeProxy)
 		}
 		hold("host", "TCP", s.remoteOpen, false)
 	}
+}
+
+// loseEtcd restarts an agent while east's etcd is empty. The stage must survive both.
+func (h *meshHandover) loseEtcd() {
+	backup := (&etcdBed{kube: h.kube}).backupFile()
+	h.Log(time.Now().Format(time.StampMilli), "wiping east's etcd")
+	restoreEtcd(h.kube, backup, func() {
+		h.Log(time.Now().Format(time.StampMilli), "restarting the agent of east/node1")
+		h.kubectl("--context", "east", "-n", "causeway-system", "delete", "pod",
+			"-l", "app.kubernetes.io/component=agent", "--field-selector", "spec.nodeName=node1")
+		h.eventually("the stage of the restarted agent", func() string {
+			if out, _ := h.clustermesh("status", "--context", "east", "--node", "node1"); !strings.Contains(out, "partial (") {
+				return "status prints " + out
+			}
+			return ""
+		})
+		h.wantCarriers(viaCauseway, viaClusterMesh)
+	})
+	h.wantHealthy()
 }
 
 func (h *meshHandover) restartAgents() {
@@ -143,6 +189,9 @@ func (h *meshHandover) finish() {
 	h.Logf("--finish with pinned connections:\n%s", out)
 	if err == nil || !strings.Contains(out, h.sides[0].remoteOpen) {
 		h.Errorf("--finish was not rejected for the connection to %s", h.sides[0].remoteOpen)
+	}
+	if !strings.Contains(out, h.sides[0].remoteOpen+", UDP") || h.kubeProxy != strings.Contains(out, "shop/confined") {
+		h.Error("--finish must name the host's UDP socket and, if Cilium translates it, the connection to a local backend")
 	}
 	stopTogether(h.pinned)
 	h.migrate("finished", "--finish")

@@ -24,9 +24,9 @@ func (b *handoverBed) startTraffic() (stop func()) {
 	var stops []func()
 	for _, s := range b.sides {
 		stops = append(stops,
-			b.allowed(s.name, "client", s.shop, s.name, s.peer),
+			b.allowed(s.name, "client-both", s.shop, s.name, s.peer),
 			b.allowed(s.name, "client", s.remoteService, s.peer),
-			b.allowed(s.name, "client", s.remoteShop, s.peer),
+			b.allowed(s.name, "client-ip", s.remoteShop, s.peer),
 			b.allowed(s.name, "host", s.open, s.name, s.peer),
 			b.allowed(s.name, "host", s.remoteOpen, s.peer),
 			b.allowed(s.name, outsideClient, s.nodePort, s.name, s.peer),
@@ -99,13 +99,7 @@ read -r eof; kill $! && wait`
 func (b *handoverBed) hold(cluster, client, protocol, address string) (stop func()) {
 	b.Helper()
 	opened := time.Now()
-	// Binding reserves the source port. Cilium cannot tell a connection to a cluster
-	// IP from one to its backend that has the same port.
-	target := protocol + ":" + address
-	if client != "host" { // A host's bound socket stays with ClusterMesh.
-		target += ",bind=0.0.0.0"
-	}
-	cmd := b.command(cluster, client, "socat", "-", target)
+	cmd := b.command(cluster, client, "socat", "-", protocol+":"+address)
 	in, err := cmd.StdinPipe()
 	b.noError(err)
 	out, end, err := os.Pipe()

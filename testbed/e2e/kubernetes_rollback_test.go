@@ -181,8 +181,8 @@ func (m *rollingMesh) wantRollbackChecks() {
 	m.wantImage("east", rollingImage+"new")
 }
 
-// restore wipes east's etcd, and restores a backup into the new one.
-func (m *rollingMesh) restore(backup string) {
+// restoreEtcd wipes east's etcd, runs meanwhile, and restores a backup into the new one.
+func restoreEtcd(m *kube, backup string, meanwhile func()) {
 	in := func(args ...string) string {
 		return m.kubectl(append([]string{"--context", "east", "-n", install.DefaultNamespace}, args...)...)
 	}
@@ -199,6 +199,7 @@ func (m *rollingMesh) restore(backup string) {
 		m.Fatal("etcd's data was not found")
 	}
 	in("scale", "statefulset", install.StoreName, "--replicas=1")
+	meanwhile()
 	m.eventually("the backup is restored", func() string {
 		out, err := m.clustermesh("kvstore", "restore", backup, "--context", "east", "--overwrite")
 		if err != nil {
@@ -254,7 +255,7 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 		m.mustOld("upgrade", "--context", cluster, "--dry-run")
 	}
 	change("upgrade", "--context", "east", "--image", rollingImage+"new")
-	m.restore(backup)
+	restoreEtcd(m.kube, backup, func() {})
 	m.in("east", "scale", "deployment/shop", "--replicas=3")
 	m.in("east", "rollout", "status", "deployment/shop", inTime)
 	m.wantWorking()

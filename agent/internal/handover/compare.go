@@ -3,6 +3,7 @@
 package handover
 
 import (
+	"cmp"
 	"net/netip"
 	"slices"
 
@@ -10,6 +11,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/datapath/ciliummaps"
 	"causeway/identity"
 	"causeway/internal/cilium"
@@ -39,17 +41,30 @@ func Compare(t *table.Tables, cluster string, state cilium.Handover) (*api.Hando
 			c.RealIPs = append(c.RealIPs, peer.Name)
 		}
 	}
+	var services []lb.Service
+	global := map[netip.Addr]bool{}
+	for s := range t.Services.Objects(c.read) {
+		if s.Cluster == cluster && lb.InClusterMesh(&s) {
+			services = append(services, s)
+			for _, ip := range s.ClusterIPs {
+				global[ip] = true
+			}
+		}
+	}
 	theirs, err := ciliummaps.Read(ciliummaps.Dir, func(conn ciliummaps.Connection) bool {
+		// One to a local backend counts too: after standby, nothing would keep our
+		// connections to that backend off its source port.
+		if global[conn.Frontend] && c.isPod(conn.From) {
+			return true
+		}
 		// Cilium's health checks have no pod at either end.
 		return c.clusterOf(conn.From) != c.clusterOf(conn.To) && (c.isPod(conn.From) || c.isPod(conn.To))
 	})
 	if err != nil {
 		return nil, err
 	}
-	for s := range t.Services.Objects(c.read) {
-		if s.Cluster == cluster && lb.InClusterMesh(&s) {
-			c.addService(&s, theirs.Backends)
-		}
+	for _, s := range services {
+		c.addService(&s, theirs.Backends)
 	}
 	c.addConnections(theirs.Connections)
 	return &c.Handover, nil
@@ -130,6 +145,24 @@ func difference(these, others []netip.AddrPort) (only []string) {
 	return only
 }
 
+// hostSockets returns those that the routes of the last stage would divert. Cilium tracks
+// them only on the server's node.
+func (c *comparison) hostSockets() (all []api.HandoverConnection) {
+	if c.state.Finished {
+		return nil
+	}
+	sockets, err := datapath.RoutedHostSockets()
+	if err != nil {
+		c.Incomplete = err.Error()
+	}
+	for _, s := range sockets {
+		if c.clusterOf(s.Remote) != c.Cluster && c.isPod(s.Remote) {
+			all = append(all, api.HandoverConnection{From: s.Local, To: s.Remote, UDP: s.UDP, Pinned: true})
+		}
+	}
+	return all
+}
+
 func (c *comparison) addConnections(all []ciliummaps.Connection) {
 	pods := map[netip.Addr]string{}
 	for ep := range c.tables.Endpoints.Objects(c.read) {
@@ -137,9 +170,10 @@ func (c *comparison) addConnections(all []ciliummaps.Connection) {
 			pods[ip] = ep.Namespace + "/" + ep.Name
 		}
 	}
-	var pinned, movable []api.HandoverConnection
+	var movable []api.HandoverConnection
+	pinned := c.hostSockets()
 	for _, conn := range all {
-		out := api.HandoverConnection{From: conn.From, To: conn.To, Pod: pods[conn.From.Addr()] + pods[conn.To.Addr()]}
+		out := api.HandoverConnection{From: conn.From, To: conn.To, Pod: cmp.Or(pods[conn.From.Addr()], pods[conn.To.Addr()])}
 		if out.Pinned = conn.Translated || !c.isPod(conn.From) || !c.isPod(conn.To); out.Pinned {
 			pinned = append(pinned, out)
 		} else if !c.state.Finished { // Cilium keeps the entries of those that have moved.

@@ -8,6 +8,7 @@
 enum map_loss {
 	LOSS_UDP_PEERS,
 	LOSS_LEARNED,
+	LOSS_RESERVED_PORTS, /* see handover_ports.h */
 };
 
 struct {

@@ -12,6 +12,7 @@
 #include "alias_ranges.h"
 #include "endpoints.h"
 #include "handover_stage.h"
+#include "host_addresses.h"
 #include "identity.h"
 #include "net.h"
 #include "protocols.h"
@@ -59,8 +60,10 @@ static __always_inline bool proxy_route(struct bpf_sock_addr *ctx, const struct 
 	return endpoint_lookup(to) || unbind(ctx, v4);
 }
 
-/* Gives an unbound socket what a route into the tunnel would: the node's address and the device. */
-static __always_inline void host_route(struct bpf_sock_addr *ctx, const struct ip_addr *to, bool v4)
+/* Gives a socket what a route into the tunnel would: the node's address and the device. It
+ * leaves one alone that is bound to another address, or to a port without an address. */
+static __always_inline void host_route(struct bpf_sock_addr *ctx, const struct ip_addr *source,
+				       const struct ip_addr *to, bool v4)
 {
 	struct sockaddr_in own4 = { .sin_family = AF_INET };
 	struct sockaddr_in6 own6 = { .sin6_family = AF_INET6 };
@@ -71,7 +74,9 @@ static __always_inline void host_route(struct bpf_sock_addr *ctx, const struct i
 		own = ip_addr_load(&node_other);
 	own4.sin_addr.s_addr = ip_addr_to_v4(&own);
 	__builtin_memcpy(&own6.sin6_addr, &own, sizeof(own));
-	if (v4 ? !bpf_bind(ctx, (struct sockaddr *)&own4, sizeof(own4))
-	       : !bpf_bind(ctx, (struct sockaddr *)&own6, sizeof(own6)))
-		bpf_setsockopt(ctx, SOL_SOCKET, SO_BINDTOIFINDEX, &device, sizeof(device));
+	if (!ip_addr_equal(source, &own) &&
+	    (ctx->sk->src_ip4 || (v4 ? bpf_bind(ctx, (struct sockaddr *)&own4, sizeof(own4))
+				     : bpf_bind(ctx, (struct sockaddr *)&own6, sizeof(own6)))))
+		return;
+	bpf_setsockopt(ctx, SOL_SOCKET, SO_BINDTOIFINDEX, &device, sizeof(device));
 }

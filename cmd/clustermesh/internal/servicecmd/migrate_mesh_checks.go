@@ -10,6 +10,7 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/identity"
 )
 
 // changes is false where a resumed step has already been stored.
@@ -40,6 +41,12 @@ func (c *meshCluster) checkConfiguration(context.Context) error {
 	if mesh.Cluster != c.status.Cluster {
 		return fmt.Errorf("its name is %s in Cilium and %s in Causeway, so policies would select other pods: "+
 			"reinstall with Cilium's name", mesh.Cluster, c.status.Cluster)
+	}
+	if mesh.Encrypted && c.status.Encryption.Mode == identity.EncryptOff {
+		return errors.New(`the traffic is encrypted in Cilium but not in Causeway: run "clustermesh upgrade --encryption inter-cluster"`)
+	}
+	if m.finish && len(mesh.Proxies) > 0 && len(mesh.Peers) > 0 {
+		return fmt.Errorf("%s would lose the backends in other clusters: move the routes to Causeway's gateway", examples(mesh.Proxies))
 	}
 	problems := slices.Clone(c.cilium.Errors)
 	for _, f := range c.cilium.Alongside.Findings {
@@ -89,8 +96,16 @@ func (c *meshCluster) objections() error {
 				"and run \"clustermesh peers set-pod-ips %[1]s real\"", peer))
 		}
 	}
+	if want := c.cilium.Mesh.Nodes; c.nodes < want && !m.undo {
+		errs = append(errs, fmt.Errorf("only %d of %d nodes have an agent, and the others' pods need ClusterMesh: "+
+			"check the DaemonSet causeway-agent", c.nodes, want))
+	}
+	if m.finish && c.report.Incomplete != "" {
+		errs = append(errs, fmt.Errorf("a node's connections are unknown: %s", c.report.Incomplete))
+	}
 	if m.finish && c.report.Pinned > 0 && len(peers) > 0 {
-		errs = append(errs, fmt.Errorf("%s cannot move from ClusterMesh: wait, or restart the clients%s",
+		errs = append(errs, fmt.Errorf("%s cannot move from ClusterMesh: wait, or restart the clients. "+
+			"Stop those that return until this step is done%s",
 			render.Plural(c.report.Pinned, "connection"), connectionLines(c.report.Connections, c.report.Pinned)))
 	}
 	return errors.Join(errs...)

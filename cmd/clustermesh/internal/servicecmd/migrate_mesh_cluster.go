@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"sync"
 
@@ -26,6 +25,7 @@ type meshCluster struct {
 	cilium *migrate.Report
 	// report combines those of all nodes.
 	report api.Handover
+	nodes  int
 }
 
 func (c *meshCluster) kube() *cli.KubeFlags {
@@ -93,7 +93,7 @@ func (c *meshCluster) survey(ctx context.Context) (behind []string, err error) {
 		}
 		return nil
 	})
-	c.report = combineHandovers(reports)
+	c.report, c.nodes = combineHandovers(reports), len(reports)
 	c.report.Cluster, c.report.Stage = c.status.Cluster, c.state.Stage()
 	if err == nil && failed != nil {
 		err = fmt.Errorf("no report from node %s", strings.Join(failed, "; "))
@@ -107,44 +107,4 @@ func (c *meshCluster) confirm(ctx context.Context) error {
 		err = fmt.Errorf("the stage %s is not applied on %s", c.state.Stage(), examples(behind))
 	}
 	return err
-}
-
-// installAndConnect skips what an earlier run, or Helm, has done.
-func (m *meshMigration) installAndConnect(ctx context.Context, installFlags []string) error {
-	if err := m.each(ctx, (*meshCluster).readCilium); err != nil {
-		return err
-	}
-	out := m.e.Out
-	m.e.Out = m.e.Err // The output is the report.
-	defer func() { m.e.Out = out }()
-	for _, c := range m.clusters {
-		if c.readStatus(ctx) == nil {
-			continue
-		}
-		if err := c.execute(ctx, append([]string{"install", "--mode=chained", "--standby", "--namespace", m.namespace,
-			"--cluster-name", c.cilium.Mesh.Cluster}, installFlags...)...); err != nil {
-			return err
-		}
-	}
-	if err := m.each(ctx, (*meshCluster).open); err != nil {
-		return err
-	}
-	for i, c := range m.clusters {
-		for _, other := range m.clusters[i+1:] {
-			if err := c.readStatus(ctx); err != nil {
-				return err
-			}
-			if name := other.status.Cluster; slices.Contains(c.cilium.Mesh.Peers, name) && c.checkPeer(name) != nil {
-				if err := c.execute(ctx, "connect", "--to", other.context); err != nil {
-					return err
-				}
-			}
-		}
-	}
-	return nil
-}
-
-func (c *meshCluster) execute(ctx context.Context, args ...string) error {
-	fmt.Fprintf(c.m.e.Err, "%s: running clustermesh %s\n", c.context, args[0])
-	return c.m.execute(ctx, append(args, "--context", c.context, "--kubeconfig", c.kube().Kubeconfig))
 }

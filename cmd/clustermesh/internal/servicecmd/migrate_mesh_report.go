@@ -16,8 +16,12 @@ import (
 func combineHandovers(nodes []*api.Handover) (all api.Handover) {
 	union := func(a, b []string) []string { return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b)))) }
 	services := map[string]api.HandoverService{}
-	for _, n := range nodes {
-		all.Open, all.Pinned, all.RealIPs = all.Open+n.Open, all.Pinned+n.Pinned, union(all.RealIPs, n.RealIPs)
+	for i, n := range nodes {
+		if i == 0 {
+			all.RealIPs = slices.Clone(n.RealIPs)
+		}
+		all.RealIPs = slices.DeleteFunc(all.RealIPs, func(peer string) bool { return !slices.Contains(n.RealIPs, peer) })
+		all.Open, all.Pinned, all.Incomplete = all.Open+n.Open, all.Pinned+n.Pinned, cmp.Or(all.Incomplete, n.Incomplete)
 		all.Connections = append(all.Connections, n.Connections...)
 		for _, s := range n.Services {
 			old := services[s.Name]
@@ -99,8 +103,11 @@ func examples(all []string) string {
 
 // connectionLines lists some of the first n connections, each after a newline.
 func connectionLines(all []api.HandoverConnection, n int) (text string) {
-	for _, c := range all[:min(n, len(all), 10)] {
+	for _, c := range all[:min(n, len(all), 20)] {
 		text += fmt.Sprintf("\n  %s -> %s", c.From, c.To)
+		if c.UDP {
+			text += ", UDP"
+		}
 		if c.Pod != "" {
 			text += ", pod " + render.Printable(c.Pod)
 		}

@@ -37,6 +37,11 @@ func TestMeshMigrationChecks(t *testing.T) {
 		{"all", func(c *meshCluster) {
 			c.cilium.Alongside.Findings = []migrate.Finding{{Verdict: precheck.Exposed, Subject: "shop/deny"}}
 		}, "exposed: shop/deny"},
+		{"all", func(c *meshCluster) { c.nodes, c.cilium.Mesh.Nodes = 2, 3 }, "2 of 3 nodes"},
+		{"undo", func(c *meshCluster) { c.nodes, c.cilium.Mesh.Nodes = 2, 3 }, accepted},
+		{"all", func(c *meshCluster) { c.cilium.Mesh.Encrypted, c.status.Encryption.Mode = true, "off" }, "encrypted in Cilium"},
+		{"finish", func(c *meshCluster) { c.cilium.Mesh.Proxies = []string{"edge"} }, "edge would lose"},
+		{"finish", func(c *meshCluster) { c.report.Incomplete = "no sock_diag" }, "no sock_diag"},
 		{"finish", func(c *meshCluster) { c.report.Open = 1 }, accepted},
 		{"finish", func(c *meshCluster) { c.report.Pinned = 1 }, "cannot move"},
 		{"finish", func(c *meshCluster) { c.state.All = false }, "--all first"},
@@ -55,9 +60,22 @@ func TestMeshMigrationChecks(t *testing.T) {
 		c.state.All, m.clusters = m.undo || m.finish, []*meshCluster{c, {status: &api.Status{Cluster: "west"}}}
 		tc.change(c)
 		// A second node has no objection.
-		c.report = combineHandovers([]*api.Handover{&c.report, {Services: []api.HandoverService{{Name: "shop/web"}}}})
+		c.report = combineHandovers([]*api.Handover{&c.report, {RealIPs: []string{"west"}, Services: []api.HandoverService{{Name: "shop/web"}}}})
 		if got := fmt.Sprint(errors.Join(c.checkConfiguration(t.Context()), c.objections())); !strings.Contains(got, tc.want) {
 			t.Errorf("case %d, %s: got %q, want %q", i, tc.step, got, tc.want)
+		}
+	}
+}
+
+func TestMeshMigrationCommands(t *testing.T) {
+	mesh := migrate.Mesh{InstallFlags: []string{"--encryption=off", "--pod-cidr=10.0.0.0/8"}, Namespaces: []string{"a", "b"}}
+	for want, args := range map[string][]string{
+		"install --standby --encryption=off --pod-cidr 10.1.0.0/16":      installArgs(mesh, []string{"--pod-cidr", "10.1.0.0/16"}),
+		"connect --to west --isolated --export=a,b --import=a,b":         connectArgs(mesh, migrate.Mesh{}, "west"),
+		"connect --to west --isolated --to-export=none --to-import=none": connectArgs(migrate.Mesh{}, migrate.Mesh{Namespaces: []string{}}, "west"),
+	} {
+		if got := strings.Join(args, " "); got != want {
+			t.Errorf("got %q, want %q", got, want)
 		}
 	}
 }
