@@ -65,7 +65,12 @@ func (m *mesh) dialPath(p markedPath, network string) (net.Conn, error) {
 
 // usePath sends small packets, some above the tunnel's MTU, and some above the pods'.
 func (m *mesh) usePath(p markedPath, marker string) error {
-	for network, sizes := range map[string][]int{"tcp": {30_000}, "udp": {100, 1400, 4000}} {
+	return m.echoSizes(p, marker, 100, 1400, 4000)
+}
+
+// echoSizes exchanges a TCP stream, and datagrams of these sizes.
+func (m *mesh) echoSizes(p markedPath, marker string, datagrams ...int) error {
+	for network, sizes := range map[string][]int{"tcp": {30_000}, "udp": datagrams} {
 		conn, err := m.dialPath(p, network)
 		if err != nil {
 			return err

@@ -30,7 +30,7 @@ func (m *mesh) awaitEncapsulation(tunneled bool, p markedPath) {
 	m.eventually(fmt.Sprintf("the path to %s is tunneled: %t", p.to, tunneled), func() string {
 		marker := newMarker()
 		end := m.wiretap(marker)
-		err := m.usePath(p, marker)
+		err := m.echoSizes(p, marker, 1000) // Fragments are always tunneled.
 		seen, want := end(), 0
 		if tunneled {
 			want = seen.marked
