@@ -51,7 +51,8 @@ func (m *meshMigration) installAndConnect(ctx context.Context, given []string) e
 // checkInstall rejects incomplete input, from which the wrong options or scope would follow.
 func (c *meshCluster) checkInstall(context.Context) error {
 	for _, f := range c.cilium.Alongside.Findings {
-		if f.Verdict != precheck.Works {
+		// The command connects the clusters without Peerings.
+		if f.Verdict != precheck.Works && !strings.Contains(f.Subject+f.Message, "Peering ") {
 			fmt.Fprintf(c.m.e.Err, "warning: %s\n", render.Printable(c.context+": "+f.Subject+": "+f.Message))
 		}
 	}
