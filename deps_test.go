@@ -1,6 +1,7 @@
 package causeway_test
 
 import (
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -69,5 +70,30 @@ func TestTransitiveImports(t *testing.T) {
 				t.Errorf("%s does not depend on %s: remove it from the list", folder, h.prefix)
 			}
 		}
+	}
+}
+
+// TestDependencyBudget limits the source of other modules that the first build
+// compiles. One import, such as client-go's clientset, can add minutes.
+func TestDependencyBudget(t *testing.T) {
+	const budgetMB = 40
+	const files = `{{if and .Module (not .Module.Main)}}{{range .GoFiles}}{{$.Dir}}/{{println .}}{{end}}{{end}}`
+	list := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", files, "./cmd/clustermesh")
+	list.Stderr = t.Output()
+	out, err := list.Output()
+	if err != nil || len(out) == 0 {
+		t.Fatalf("go list printed %d bytes: %v", len(out), err)
+	}
+	var mb float64
+	for line := range strings.Lines(string(out)) {
+		info, err := os.Stat(strings.TrimSpace(line))
+		if err != nil {
+			t.Fatal(err)
+		}
+		mb += float64(info.Size()) / 1e6
+	}
+	if mb > budgetMB {
+		t.Errorf("the binary compiles %.1f MB of other modules, want at most %d: see docs/develop/build-time.md",
+			mb, budgetMB)
 	}
 }

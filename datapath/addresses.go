@@ -78,7 +78,7 @@ func (m *AddressMap) UpdateAll(addresses iter.Seq[identity.Address]) error {
 		}
 		m.dropInherited(key)
 	}
-	return m.t.writeAll(m.keys, m.values)
+	return writeAll(m.t, m.keys, m.values)
 }
 
 func (m *AddressMap) entry(a identity.Address) (bpfAddress, error) {

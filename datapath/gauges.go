@@ -163,7 +163,7 @@ func (d *Datapath) sweepSessions() (u Usage, err error) {
 		expired := func(s bpfSession) bool { return time.Duration(now.Nano()-int64(s.Used)) > timeouts[key.Service] }
 		if !expired(session) {
 			u.Used++
-		} else if _, failed := sessions.removeIf(key, expired); failed != nil {
+		} else if _, failed := removeIf(&sessions, key, expired); failed != nil {
 			return u, errors.Join(err, failed)
 		}
 	}

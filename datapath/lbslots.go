@@ -135,10 +135,10 @@ func (b *balancer) fill(svc *service, targets map[backendKey]target) error {
 			ids, values, slots = append(ids, be.id), append(values, be.value), append(slots, slotKey(svc.id, be.group, be.index))
 		}
 	}
-	if err := b.maps.backends.writeAll(ids, values); err != nil {
+	if err := writeAll(&b.maps.backends, ids, values); err != nil {
 		return err
 	}
-	if err := b.maps.slots.writeAll(slots, ids); err != nil {
+	if err := writeAll(&b.maps.slots, slots, ids); err != nil {
 		return err
 	}
 	return b.maps.services.write(svc.id, svc.record())

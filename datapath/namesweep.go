@@ -207,7 +207,7 @@ func overShare[K any](pods map[uint32]*podNames[K], limit int, needy uint32) (ev
 func (t *nameTable[K, V]) removeUnlessRenewed(e *nameEntry[K]) (bool, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.removeIf(e.key, func(value V) bool {
+	return removeIf(&t.table, e.key, func(value V) bool {
 		_, until := t.describe(&e.key, &value)
 		return until == e.until
 	})

@@ -12,7 +12,8 @@ import (
 	"github.com/envoyproxy/go-control-plane/pkg/cache/types"
 	cache "github.com/envoyproxy/go-control-plane/pkg/cache/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/resource/v3"
-	"github.com/envoyproxy/go-control-plane/pkg/server/v3"
+	"github.com/envoyproxy/go-control-plane/pkg/server/delta/v3"
+	"github.com/envoyproxy/go-control-plane/pkg/server/sotw/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
@@ -126,7 +127,9 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener, config *tls.C
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			MinTime: minPingInterval, PermitWithoutStream: true,
 		}))
-	discovery.RegisterAggregatedDiscoveryServiceServer(g, server.NewServer(ctx, s.mux, newWarming().callbacks()))
+	discovery.RegisterAggregatedDiscoveryServiceServer(g, aggregatedServer{
+		sotw: sotw.NewServer(ctx, s.mux, newWarming()), delta: delta.NewServer(ctx, s.mux, nil),
+	})
 	stop := context.AfterFunc(ctx, g.Stop)
 	defer stop()
 	err := g.Serve(listener)
@@ -134,4 +137,23 @@ func (s *Server) Serve(ctx context.Context, listener net.Listener, config *tls.C
 		return nil
 	}
 	return err
+}
+
+// aggregatedServer serves both variants of ADS. The library's combined server
+// would add the packages of all other discovery services to the build.
+type aggregatedServer struct {
+	sotw  sotw.Server
+	delta delta.Server
+}
+
+func (a aggregatedServer) StreamAggregatedResources(
+	s discovery.AggregatedDiscoveryService_StreamAggregatedResourcesServer,
+) error {
+	return a.sotw.StreamHandler(s, resource.AnyType)
+}
+
+func (a aggregatedServer) DeltaAggregatedResources(
+	s discovery.AggregatedDiscoveryService_DeltaAggregatedResourcesServer,
+) error {
+	return a.delta.DeltaStreamHandler(s, resource.AnyType)
 }

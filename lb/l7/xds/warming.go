@@ -12,7 +12,6 @@ import (
 	"github.com/envoyproxy/go-control-plane/pkg/cache/types"
 	cache "github.com/envoyproxy/go-control-plane/pkg/cache/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/resource/v3"
-	"github.com/envoyproxy/go-control-plane/pkg/server/v3"
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 )
@@ -36,20 +35,16 @@ type exchange struct {
 
 func newWarming() *warming { return &warming{streams: map[int64]*exchange{}} }
 
-func (w *warming) callbacks() server.Callbacks {
-	return server.CallbackFuncs{
-		StreamRequestFunc:  w.request,
-		StreamResponseFunc: w.response,
-		StreamClosedFunc: func(id int64, _ *core.Node) {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			delete(w.streams, id)
-		},
-	}
+func (*warming) OnStreamOpen(context.Context, int64, string) error { return nil }
+
+func (w *warming) OnStreamClosed(id int64, _ *core.Node) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	delete(w.streams, id)
 }
 
-// request clears the version of a repeated request, which forces a response.
-func (w *warming) request(id int64, r *discovery.DiscoveryRequest) error {
+// OnStreamRequest clears the version of a repeated request, to force a response.
+func (w *warming) OnStreamRequest(id int64, r *discovery.DiscoveryRequest) error {
 	if r.GetTypeUrl() != resource.EndpointType {
 		return nil
 	}
@@ -72,7 +67,9 @@ func (w *warming) request(id int64, r *discovery.DiscoveryRequest) error {
 	return nil
 }
 
-func (w *warming) response(_ context.Context, id int64, _ *discovery.DiscoveryRequest, r *discovery.DiscoveryResponse) {
+func (w *warming) OnStreamResponse(
+	_ context.Context, id int64, _ *discovery.DiscoveryRequest, r *discovery.DiscoveryResponse,
+) {
 	if r.GetTypeUrl() != resource.EndpointType {
 		return
 	}

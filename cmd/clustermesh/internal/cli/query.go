@@ -28,7 +28,39 @@ type Query[T any] struct {
 }
 
 // Command returns the query as a command, with its flags.
-func (q Query[T]) Command(e *Env) *cobra.Command {
+func (q Query[T]) Command(e *Env) *cobra.Command { return q.untyped().command(e) }
+
+// Run prints the resource once, or on every change if watching.
+func (q Query[T]) Run(ctx context.Context, e *Env, c *api.Client, f render.Format, watching bool) error {
+	return q.untyped().run(ctx, e, c, f, watching)
+}
+
+// query implements Query, so that the logic is not compiled for every resource.
+type query Query[any]
+
+func (q Query[T]) untyped() query {
+	u := query{
+		Use: q.Use, Short: q.Short, Long: q.Long, Example: q.Example,
+		Get:   func(c *api.Client, ctx context.Context) (any, error) { return q.Get(c, ctx) },
+		Print: func(p *render.Printer, v any) { q.Print(p, v.(T)) },
+	}
+	if q.Watch != nil {
+		u.Watch = func(c *api.Client, ctx context.Context) iter.Seq2[any, error] {
+			return func(yield func(any, error) bool) {
+				q.Watch(c, ctx)(func(v T, err error) bool { return yield(v, err) })
+			}
+		}
+	}
+	if q.Filter != nil {
+		u.Filter = func(v any, s Selection) any { return q.Filter(v.(T), s) }
+	}
+	if q.Verdict != nil {
+		u.Verdict = func(v any) error { return q.Verdict(v.(T)) }
+	}
+	return u
+}
+
+func (q query) command(e *Env) *cobra.Command {
 	f := render.FormatTable
 	var watching bool
 	var only Selection
@@ -47,7 +79,7 @@ func (q Query[T]) Command(e *Env) *cobra.Command {
 			if len(args) > 0 {
 				only.Name = args[0]
 			}
-			return q.only(only).Run(cmd.Context(), e, c, f, watching)
+			return q.only(only).run(cmd.Context(), e, c, f, watching)
 		},
 	}
 	if q.Filter != nil {
@@ -63,18 +95,18 @@ func (q Query[T]) Command(e *Env) *cobra.Command {
 }
 
 // only returns the query restricted to a selection.
-func (q Query[T]) only(p Selection) Query[T] {
+func (q query) only(p Selection) query {
 	if q.Filter == nil || p == (Selection{}) {
 		return q
 	}
 	get, watch := q.Get, q.Watch
-	q.Get = func(c *api.Client, ctx context.Context) (T, error) {
+	q.Get = func(c *api.Client, ctx context.Context) (any, error) {
 		v, err := get(c, ctx)
 		return q.Filter(v, p), err
 	}
 	if watch != nil {
-		q.Watch = func(c *api.Client, ctx context.Context) iter.Seq2[T, error] {
-			return func(yield func(T, error) bool) {
+		q.Watch = func(c *api.Client, ctx context.Context) iter.Seq2[any, error] {
+			return func(yield func(any, error) bool) {
 				for v, err := range watch(c, ctx) {
 					if !yield(q.Filter(v, p), err) {
 						return
@@ -107,9 +139,9 @@ func WatchFlag(cmd *cobra.Command, watching *bool) {
 	cmd.Flags().BoolVarP(watching, "watch", "w", false, "reprint on every change until interrupted")
 }
 
-func (q Query[T]) Run(ctx context.Context, e *Env, c *api.Client, f render.Format, watching bool) error {
+func (q query) run(ctx context.Context, e *Env, c *api.Client, f render.Format, watching bool) error {
 	show, rename := q.Print, ShowImports(ctx, c)
-	q.Print = func(p *render.Printer, v T) {
+	q.Print = func(p *render.Printer, v any) {
 		p.Rename = rename
 		show(p, v)
 	}
@@ -119,7 +151,7 @@ func (q Query[T]) Run(ctx context.Context, e *Env, c *api.Client, f render.Forma
 	return q.once(ctx, e, c, f)
 }
 
-func (q Query[T]) once(ctx context.Context, e *Env, c *api.Client, f render.Format) error {
+func (q query) once(ctx context.Context, e *Env, c *api.Client, f render.Format) error {
 	v, err := q.Get(c, ctx)
 	if err != nil {
 		return err
@@ -137,7 +169,7 @@ func (q Query[T]) once(ctx context.Context, e *Env, c *api.Client, f render.Form
 
 // follow prints each update until ctx is canceled, which is the normal way to end
 // a watch.
-func (q Query[T]) follow(ctx context.Context, e *Env, c *api.Client, f render.Format) error {
+func (q query) follow(ctx context.Context, e *Env, c *api.Client, f render.Format) error {
 	for v, err := range q.Watch(c, ctx) {
 		switch {
 		case errors.Is(err, context.Canceled) && ctx.Err() != nil:
@@ -156,7 +188,7 @@ func (q Query[T]) follow(ctx context.Context, e *Env, c *api.Client, f render.Fo
 }
 
 // redraw replaces the previous output on a terminal, and appends to it otherwise.
-func (q Query[T]) redraw(e *Env, v T) {
+func (q query) redraw(e *Env, v any) {
 	p := e.Printer()
 	if e.Terminal {
 		p.Printf("\x1b[H\x1b[2J")
