@@ -21,6 +21,9 @@ const (
 	peeringsLeaderKey = kvstore.PrivatePrefix + "peerings-leader"
 	peeringsLeaderTTL = 10 * time.Second
 	peeringsInterval  = 2 * time.Second
+	// After emptyRounds without a Peering, only one in that many runs. Such a round
+	// can only clean up after deleted ones.
+	emptyRounds = 5
 	// introductionsInterval is how often an introducer is asked for its peers.
 	introductionsInterval = 10 * time.Second
 	// uncheckedAfter is when any replica marks a status as unchecked. It exceeds the
@@ -42,6 +45,9 @@ func (c *controller) startPeerings(ctx context.Context, tasks *errgroup.Group) e
 	tasks.Go(func() error { client.Run(ctx); return nil })
 	tasks.Go(func() error {
 		for ; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
+			if _, err := c.store.Get(ctx, peeringsLeaderKey); err == nil {
+				continue // A failed Hold would cost etcd three writes.
+			}
 			// The store logs its own outages.
 			if held, err := c.store.Hold(ctx, peeringsLeaderKey, []byte(c.instance), peeringsLeaderTTL); err == nil {
 				c.leadPeerings(ctx, client, held)
@@ -90,8 +96,13 @@ func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, 
 	var rounds sync.WaitGroup
 	rounds.Go(func() {
 		reconciler := peering.NewReconciler(c.holder.Peering)
-		for ; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
-			c.reconcilePeerings(ctx, client, reconciler)
+		for empty := 0; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
+			if empty++; len(client.Names()) > 0 {
+				empty = 0
+			}
+			if empty < emptyRounds || empty%emptyRounds == 0 {
+				c.reconcilePeerings(ctx, client, reconciler)
+			}
 		}
 	})
 	rounds.Go(func() {

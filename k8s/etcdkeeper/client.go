@@ -34,6 +34,8 @@ const fieldManager = "causeway-etcd-keeper"
 type Client struct {
 	dynamic   dynamic.Interface
 	namespace string
+	// queries records the reads, unless it is nil.
+	queries *queries
 }
 
 // NewClient returns a Client without connecting.
@@ -48,7 +50,15 @@ func NewClient(cfg *rest.Config, namespace string) (*Client, error) {
 }
 
 // ClientOf returns a Client that uses an existing connection.
-func ClientOf(d dynamic.Interface, namespace string) *Client { return &Client{d, namespace} }
+func ClientOf(d dynamic.Interface, namespace string) *Client {
+	return &Client{dynamic: d, namespace: namespace}
+}
+
+func (c *Client) note(q query) {
+	if c.queries != nil {
+		(*c.queries)[q] = true
+	}
+}
 
 type kind struct {
 	group, resource, name string
@@ -88,6 +98,7 @@ func failed(verb string, k kind, name string, err error) error {
 
 // get returns nil if the object does not exist.
 func get[T any](ctx context.Context, c *Client, k kind, name string) (*T, error) {
+	c.note(query{kind: k, fields: "metadata.name=" + name})
 	found, err := c.of(k).Get(ctx, name, metav1.GetOptions{})
 	if apierrors.IsNotFound(err) {
 		return nil, nil
@@ -100,6 +111,7 @@ func get[T any](ctx context.Context, c *Client, k kind, name string) (*T, error)
 
 // each visits the objects page by page, so that a large cluster's fit in memory.
 func each[T any](ctx context.Context, c *Client, k kind, o metav1.ListOptions, visit func(*T)) error {
+	c.note(query{k, o.LabelSelector, o.FieldSelector})
 	for o.Limit = 250; ; {
 		page, err := c.of(k).List(ctx, o)
 		if apierrors.IsNotFound(err) {

@@ -23,6 +23,8 @@ const (
 	// Disruption budgets cover the delay.
 	busyInterval = 500 * time.Millisecond
 	idleInterval = 3 * time.Second
+	// resyncInterval separates passes while etcd is healthy and no watch reports a change.
+	resyncInterval = time.Minute
 	// passTimeout bounds a pass. Another keeper takes over only after turnTimeout.
 	passTimeout = 15 * time.Second
 	turnTimeout = passTimeout + 5*time.Second
@@ -53,6 +55,9 @@ type Keeper struct {
 	Log      *slog.Logger
 
 	observer observer
+	inputs   inputs
+	// settledUntil is how long the last pass holds if its inputs stay the same.
+	settledUntil time.Time
 	// version is the state's last seen resource version, and changed when that was.
 	version string
 	changed time.Time
@@ -64,12 +69,16 @@ type Keeper struct {
 // Run keeps etcd in shape until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
 	k.observer.client, k.observer.etcd = k.Client, k.Etcd
+	defer k.inputs.running.Wait()
 	defer k.resign(ctx)
 	for pause := time.Duration(0); wait.Sleep(ctx, pause); {
+		if !k.inputs.changed() && time.Now().Before(k.settledUntil) && k.observer.sameMembers(ctx) {
+			continue
+		}
 		if err := k.observer.watchAutoscalers(ctx); err != nil && ctx.Err() == nil {
 			k.Log.Warn("failed to check which nodes autoscalers want to remove; will retry", "error", err)
 		}
-		busy, err := k.pass(ctx)
+		busy, err := k.watchedPass(ctx)
 		switch {
 		case err == nil || ctx.Err() != nil:
 			k.lastErr = nil
@@ -87,6 +96,25 @@ func (k *Keeper) Run(ctx context.Context) {
 			pause = busyInterval
 		}
 	}
+}
+
+// watchedPass runs a pass, and watches its inputs if it has found nothing to do.
+func (k *Keeper) watchedPass(ctx context.Context) (busy bool, err error) {
+	read := queries{}
+	k.Client.queries, k.settledUntil = &read, time.Time{}
+	busy, err = k.pass(ctx)
+	if k.Client.queries = nil; err != nil || k.settledUntil.IsZero() {
+		k.settledUntil, read = time.Time{}, nil
+	}
+	k.inputs.follow(ctx, k.Client, read)
+	return busy, err
+}
+
+// settled reports whether no timeout is running that could lead to a step.
+func settled(w plan.World) bool {
+	return w.Quorum && !autoscaled(w) && !slices.ContainsFunc(w.State.Slots, func(s plan.Slot) bool {
+		return !w.Members[s.Index].Healthy || w.Lost(s.Index) || w.Nodes[w.DataNode(s.Index)].Unreachable
+	})
 }
 
 // pass observes once, and takes at most one step.
@@ -132,6 +160,12 @@ func (k *Keeper) pass(ctx context.Context) (busy bool, err error) {
 	}
 	if k.lastErr != nil && time.Since(k.failing) >= stuckAfter {
 		report.Problems = append(report.Problems, "the controller cannot change etcd: "+k.lastErr.Error())
+	}
+	if !busy && authority == "" && k.lastErr == nil && o.Record.holder == "" && settled(w) {
+		k.settledUntil = time.Now().Add(resyncInterval)
+		if len(k.observer.watched) > 0 {
+			k.settledUntil = k.observer.driftDue // Autoscalers are polled.
+		}
 	}
 	return busy, k.act(ctx, o.Record, *spec, w, step, changes, report)
 }

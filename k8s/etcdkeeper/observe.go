@@ -30,6 +30,13 @@ type observer struct {
 	// watched holds the hostnames of the members' nodes and of the listed ones.
 	watched []string
 
+	// last is the last call of [Etcd.Observe].
+	last struct {
+		all     []Server
+		running []bool
+		members []plan.Member
+	}
+
 	autoscaling         autoscaling
 	idleOnce            map[string]bool
 	driftDue, idleDueAt time.Time
@@ -119,6 +126,7 @@ func (ob *observer) observeMembers(ctx context.Context, o *Objects, spec Spec, w
 		return err
 	}
 	w.Quorum = quorum
+	ob.last.all, ob.last.running, ob.last.members = all, running, members
 	for i, m := range members {
 		claim, pod, stale := o.Claims[i], o.Pods[i], o.stale(w.State, i)
 		if claim != nil {
@@ -133,6 +141,17 @@ func (ob *observer) observeMembers(ctx context.Context, o *Objects, spec Spec, w
 		w.Members[i] = m
 	}
 	return nil
+}
+
+// sameMembers reports whether etcd has a quorum, and its members are as last observed.
+func (ob *observer) sameMembers(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, busyInterval) // A pass judges slow members.
+	defer cancel()
+	members, quorum, err := ob.etcd.Observe(ctx, ob.last.all, ob.last.running)
+	return err == nil && quorum && slices.EqualFunc(members, ob.last.members, func(a, b plan.Member) bool {
+		a.Index = b.Index
+		return a == b
+	})
 }
 
 // watchAutoscalers updates the nodes that autoscalers would remove, if that is due.

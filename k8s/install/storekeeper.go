@@ -63,7 +63,7 @@ func (v scope) keeperObjects() []runtime.Object {
 	all := []runtime.Object{
 		v.keeperPolicy(), policyBinding(keeperName),
 		v.controllerClusterRole(keeperName, []rbacv1.PolicyRule{
-			core("persistentvolumes", "get", "list", "create", "patch", "delete"),
+			core("persistentvolumes", "get", "list", "watch", "create", "patch", "delete"),
 			// Which nodes autoscalers would remove.
 			core("pods", "list"), named(core("configmaps", "get"), etcdkeeper.AutoscalerStatus),
 			rule("karpenter.sh", []string{"nodeclaims"}, "list"),
@@ -71,12 +71,13 @@ func (v scope) keeperObjects() []runtime.Object {
 		v.controllerClusterRoleBinding(keeperName),
 	}
 	all = append(all, v.grant(keeperName, ControllerName,
-		named(core("configmaps", "get"), etcdkeeper.SpecName),
-		named(core("configmaps", "create", "patch"), etcdkeeper.StateName),
-		named(core("secrets", "create", "patch"), AuthorityName),
-		named(rule("apps", []string{"statefulsets"}, "get", "patch"), StoreName),
+		named(core("configmaps", "get", "watch"), etcdkeeper.SpecName),
+		named(core("configmaps", "watch", "create", "patch"), etcdkeeper.StateName),
+		named(core("secrets", "watch", "create", "patch"), AuthorityName),
+		named(rule("apps", []string{"statefulsets"}, "get", "watch", "patch"), StoreName),
 		named(core("pods", "patch", "delete"), memberNames()...),
-		core("persistentvolumeclaims", "list"), named(core("persistentvolumeclaims", "delete"), claimNames()...),
+		core("persistentvolumeclaims", "list", "watch"),
+		named(core("persistentvolumeclaims", "delete"), claimNames()...),
 	)...)
 	readState := named(core("configmaps", "get"), etcdkeeper.StateName)
 	return append(all, v.grant(etcdkeeper.StateName, AgentName, readState)...)
