@@ -505,6 +505,14 @@ tasks:
       - task: throughput
         vars: {COMPARISON: policy}
 
+  bench:footprint:
+    desc: "Memory and CPU of an idle one-node installation (root, an idle machine)"
+    summary: |
+      Prints each process's anonymous memory and CPU use, without and with the L7 proxy. It takes four minutes.
+
+      Another build:  CAUSEWAY_FOOTPRINT_BINARY=FILE go tool task bench:footprint
+    cmd: CAUSEWAY_PROMISES=report go test -vet=off -count=1 -v -run '^TestKubernetesFootprint$' ./testbed/e2e
+
   bench:flows:
     desc: "The cost of flows, on against off (root, an idle machine)"
     summary: |

@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/nodecreds"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // departedInterval is how often unresponsive nodes are checked.
@@ -40,13 +41,14 @@ func (p *departedPart) Start(_ context.Context, r *runner) error {
 // all clusters. Otherwise their entries would remain until their leases expire,
 // and be reported as failures.
 func (p *departedPart) removeDeleted(ctx context.Context) error {
-	tick := time.NewTicker(departedInterval)
+	tick := time.NewTimer(departedInterval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+			tick.Reset(wait.Aligned(departedInterval))
 		}
 		if p.roster.Rank() >= departedCheckers {
 			continue

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+	"sync"
 
 	"causeway/agent/internal/workloads"
 	"causeway/internal/trust/svid"
@@ -31,9 +32,9 @@ func (c *Config) csiConfig() workloads.CSIConfig {
 }
 
 var (
-	namespaceName = regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`)
-	accountName   = regexp.MustCompile(`^[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?$`)
-	unitName      = regexp.MustCompile(`^[-\w:.@\\]+\.(service|scope)$`)
+	namespaceName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([-a-z0-9]{0,61}[a-z0-9])?$`) })
+	accountName   = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9]([-.a-z0-9]{0,61}[a-z0-9])?$`) })
+	unitName      = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[-\w:.@\\]+\.(service|scope)$`) })
 )
 
 func (c *Config) checkWorkloadSockets() error {
@@ -43,7 +44,7 @@ func (c *Config) checkWorkloadSockets() error {
 		return errors.New("workloadIdentity: csiDriver and kubeletDir require Kubernetes; use workloadSocket instead")
 	case w.KubeletDir != "" && !filepath.IsAbs(w.KubeletDir):
 		return fmt.Errorf("workloadIdentity.kubeletDir %q: want an absolute path", w.KubeletDir)
-	case w.CSIDriver != "" && !accountName.MatchString(w.CSIDriver):
+	case w.CSIDriver != "" && !accountName().MatchString(w.CSIDriver):
 		return fmt.Errorf("workloadIdentity.csiDriver %q: want a name such as csi.spiffe.io, or none", w.CSIDriver)
 	case socket.Path == "" && len(socket.Processes) > 0:
 		return errors.New("workloadSocket.processes requires workloadSocket.path")
@@ -80,9 +81,9 @@ func (p WorkloadProcessConfig) rule() (workloads.ProcessRule, error) {
 	switch {
 	case p.User == "" && p.Unit == "":
 		return rule, errors.New("set user, unit or both")
-	case p.Unit != "" && !unitName.MatchString(p.Unit):
+	case p.Unit != "" && !unitName().MatchString(p.Unit):
 		return rule, fmt.Errorf("unit %q: want the full name of a service or scope, such as nginx.service", p.Unit)
-	case !namespaceName.MatchString(p.Namespace) || !accountName.MatchString(p.ServiceAccount):
+	case !namespaceName().MatchString(p.Namespace) || !accountName().MatchString(p.ServiceAccount):
 		return rule, errors.New("namespace and serviceAccount must be lower-case DNS names of at most 63 characters")
 	case p.User == "":
 		return rule, nil

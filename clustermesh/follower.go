@@ -22,6 +22,7 @@ import (
 	"causeway/internal/journal"
 	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/internal/wait"
 	"causeway/lb"
 )
 
@@ -223,7 +224,7 @@ func (f *Follower) Run(ctx context.Context) error {
 	defer f.Journal.Close()
 	defer f.imports.stopListing()
 	watch := f.Store.Watch(ctx, kv.Prefix)
-	tick := time.NewTicker(waitGrace / 2)
+	tick := time.NewTimer(waitGrace / 2)
 	defer tick.Stop()
 	started := time.Now()
 	var checkRestore <-chan time.Time
@@ -260,6 +261,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		case batch, open := <-f.versions.reread.listing:
 			f.replaceSuperseded(batch, open)
 		case now := <-tick.C:
+			tick.Reset(wait.Aligned(waitGrace / 2))
 			f.expireFormerAddresses(now)
 			f.versions.expire(now, f.Store.Status().Connected && f.synced)
 			f.loss.expire(now, f.Store.Status().Connected)

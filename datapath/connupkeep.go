@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"causeway/internal/wait"
 )
 
 const (
@@ -62,14 +64,12 @@ func (d *Datapath) Connections() (all []Usage) {
 // follows the ephemeral port range. The programs free entries without it. It must
 // run in the node's network namespace. Failures are among [Datapath.Problems].
 func (d *Datapath) KeepConnections(ctx context.Context) error {
-	for tick := time.Tick(upkeepInterval); ; {
+	for {
 		err := errors.Join(d.ports.follow(), d.conns.each((*connTable).upkeep))
 		if before := d.conns.failure.Swap(&err); err != nil && (before == nil || *before == nil) {
 			d.log.Error("failed to maintain the connection tables", "error", err)
 		}
-		select {
-		case <-tick:
-		case <-ctx.Done():
+		if !wait.Sleep(ctx, wait.Aligned(upkeepInterval)) {
 			return nil
 		}
 	}

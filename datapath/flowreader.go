@@ -13,6 +13,7 @@ import (
 	"github.com/cilium/ebpf/ringbuf"
 
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // ErrFlowsDisabled is returned by [Datapath.ReadFlows] if [Config.DisableFlows] is set.
@@ -53,7 +54,7 @@ func (d *Datapath) ReadFlows(ctx context.Context, deliver func(events []FlowEven
 			return nil
 		case <-timer.C:
 		}
-		pause := flowPoll
+		pause := wait.Aligned(flowPoll)
 		if r.ring.AvailableBytes() > r.ring.BufferSize()/8 {
 			pause = flowBusyPoll
 		}

@@ -182,7 +182,7 @@ func (c *connectionMonitor) watch(ctx context.Context, client rest.Interface, lo
 	c.mu.Lock()
 	c.started = time.Now()
 	c.mu.Unlock()
-	ticker := time.NewTicker(c.timing.interval)
+	ticker := time.NewTimer(c.timing.interval)
 	defer ticker.Stop()
 	unavailable := false
 	for {
@@ -204,6 +204,7 @@ func (c *connectionMonitor) watch(ctx context.Context, client rest.Interface, lo
 		}
 		select {
 		case <-ticker.C:
+			ticker.Reset(wait.Aligned(c.timing.interval))
 		case <-ctx.Done():
 			return nil
 		}

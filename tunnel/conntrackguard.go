@@ -109,7 +109,7 @@ func (g *ConntrackGuard) poll() time.Duration {
 		table.Heaviest, table.HeaviestUsed = netip.Addr{}, 0
 		ports.Heaviest, ports.HeaviestUsed, ports.Used = netip.Addr{}, 0, 0
 		g.due, err = time.Time{}, nil
-		return guardIdlePoll
+		return wait.Aligned(guardIdlePoll)
 	}
 	now := time.Now()
 	g.lowest = min(g.lowest, table.Used)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
 
@@ -174,11 +175,12 @@ func (p *Peers) recheckPorts(c *Channel) {
 // watchDenied asks peers whose etcds deny access whether they have disconnected
 // this cluster, until ctx is done. The query itself updates the record.
 func (p *Peers) watchDenied(ctx context.Context) {
-	tick := time.NewTicker(reportCacheTTL)
+	tick := time.NewTimer(reportCacheTTL)
 	defer tick.Stop()
 	for {
 		select {
 		case <-tick.C:
+			tick.Reset(wait.Aligned(reportCacheTTL))
 		case <-ctx.Done():
 			return
 		}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/companion"
+	"causeway/internal/wait"
 	"causeway/lb/l7/state"
 )
 
@@ -179,7 +180,7 @@ func (p *Proxies) pollStatus(ctx context.Context, proc *process) {
 			p.lostQueries.add(proc.status.Queries, s.Queries)
 			proc.status, proc.lastResponse, proc.responded = s, time.Now(), true
 		}
-		delay := statusInterval
+		delay := wait.Aligned(statusInterval)
 		if !proc.status.Synced && time.Since(proc.started) < proxyBacklogTimeout {
 			delay = startupStatusInterval
 		}

@@ -22,6 +22,7 @@ import (
 	"causeway/agent/api"
 	"causeway/companion"
 	"causeway/internal/routing/proxyrecord"
+	"causeway/internal/wait"
 )
 
 // Supervision of proxies.
@@ -188,7 +189,7 @@ func (p *Proxies) Run(ctx context.Context) error {
 		p.finishUpgrades(errors.New("the agent is shutting down"))
 	}()
 	p.adopt(watch)
-	tick := time.NewTicker(superviseInterval)
+	tick := time.NewTimer(superviseInterval)
 	defer tick.Stop()
 	for {
 		wanted, changed := p.wanted()
@@ -203,6 +204,7 @@ func (p *Proxies) Run(ctx context.Context) error {
 		case <-p.wake:
 		case <-changed:
 		case <-tick.C:
+			tick.Reset(wait.Aligned(superviseInterval))
 		case result := <-p.upgradeRequests:
 			p.upgradeWaiters = append(p.upgradeWaiters, result)
 			p.supervisor.RetryNow()
@@ -382,7 +384,9 @@ func (p *Proxies) checkProcesses(ctx context.Context, now time.Time) {
 		p.sockets.remove(r.number)
 		return true
 	})
-	p.supervisor.Log.Trim()
+	if p.current != nil || p.next != nil || len(p.retiring) > 0 || p.lastFailure != "" {
+		p.supervisor.Log.Trim()
+	}
 }
 
 // reapIfDead returns why a process is unusable, or "" if it is healthy. It

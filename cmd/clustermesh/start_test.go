@@ -3,6 +3,7 @@ package main
 import (
 	"os/exec"
 	"regexp"
+	"strconv"
 	"testing"
 )
 
@@ -22,5 +23,27 @@ func TestNoGCDuringStartup(t *testing.T) {
 	}
 	if len(collections("GOGC=50")) == 0 {
 		t.Error("GOGC is ignored")
+	}
+}
+
+// Every process initializes every package, so a node pays for these bytes about
+// six times.
+func TestStartupAllocations(t *testing.T) {
+	const packageLimit, totalLimit = 400 << 10, 6 << 20
+	cmd := exec.Command("/proc/self/exe", "version")
+	cmd.Args[0], cmd.Env = "clustermesh", []string{"GODEBUG=inittrace=1"}
+	out, err := cmd.CombinedOutput()
+	if err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	total := 0
+	for _, m := range regexp.MustCompile(`(?m)^init (\S+) .* (\d+) bytes`).FindAllStringSubmatch(string(out), -1) {
+		n, _ := strconv.Atoi(m[2])
+		if total += n; n > packageLimit {
+			t.Errorf("initializing %s allocates %d KiB: defer it with sync.OnceValue", m[1], n>>10)
+		}
+	}
+	if t.Logf("package initialization allocates %d KiB", total>>10); total == 0 || total > totalLimit {
+		t.Errorf("want at most %d KiB: see GODEBUG=inittrace=1 clustermesh version", totalLimit>>10)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // Config holds a Collector's dependencies.
@@ -63,7 +64,7 @@ func New(cfg Config) (*Collector, error) {
 
 // Run follows the addresses table and releases delayed records until ctx ends.
 func (c *Collector) Run(ctx context.Context) {
-	tick := time.NewTicker(redirectWait)
+	tick := time.NewTimer(redirectWait)
 	defer tick.Stop()
 	for ticked := false; ; {
 		c.mu.Lock()
@@ -77,6 +78,7 @@ func (c *Collector) Run(ctx context.Context) {
 		case <-changed:
 			ticked = false
 		case <-tick.C:
+			tick.Reset(wait.Aligned(redirectWait))
 			ticked = true
 		case <-ctx.Done():
 			c.mu.Lock()

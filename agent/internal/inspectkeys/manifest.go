@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"sync"
 
 	"causeway/internal/trust/inspection"
 	"causeway/k8s"
@@ -27,8 +28,8 @@ type Object struct {
 }
 
 var (
-	objectName    = regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,252}$`)
-	namespaceName = regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`)
+	objectName    = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9.-]{0,252}$`) })
+	namespaceName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[a-z0-9][a-z0-9-]{0,62}$`) })
 	versions      = map[string][]string{
 		kindSecret: {"v1"},
 		kindGrant:  {"gateway.networking.k8s.io/v1", "gateway.networking.k8s.io/v1beta1"},
@@ -75,7 +76,7 @@ func (o *Object) parse(h head, text []byte, namespace string) (err error) {
 	switch {
 	case !slices.Contains(versions[o.Kind], h.APIVersion):
 		return fmt.Errorf("want apiVersion %s", versions[o.Kind][0])
-	case !objectName.MatchString(o.Name) || !namespaceName.MatchString(o.Namespace):
+	case !objectName().MatchString(o.Name) || !namespaceName().MatchString(o.Namespace):
 		return errors.New(`want a name and a namespace of lower-case letters, digits and "-"`)
 	case namespace != "" && o.Namespace != namespace:
 		return fmt.Errorf("it is not in namespace %.80q: omit --namespace", namespace)

@@ -23,6 +23,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 const (
@@ -124,7 +125,7 @@ func (c *Checker) Run(ctx context.Context) error {
 	defer saver.Wait()
 	defer close(c.unsaved)
 
-	ticker := time.NewTicker(tick)
+	ticker := time.NewTimer(tick)
 	defer ticker.Stop()
 	for n, nextRead, reads := 0, 0, 0; ; n++ {
 		read := tables.DB.ReadTxn()
@@ -141,6 +142,7 @@ func (c *Checker) Run(ctx context.Context) error {
 		c.step(reading)
 		select {
 		case <-ticker.C:
+			ticker.Reset(wait.Aligned(tick))
 		case <-ctx.Done():
 			return nil
 		}

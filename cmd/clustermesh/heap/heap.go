@@ -58,7 +58,16 @@ func (c *collector) adapt() {
 	live := liveBytes()
 	usual := gcPercent(live)
 	wanted := usual
-	if rate, over := c.rate.read(), settled.Swap(false); compact.Load() && rate >= burstRate && !over {
+	rate, over := c.rate.read(), settled.Swap(false)
+	if before := allowance.Load(); before > 0 {
+		now := before
+		if !over {
+			now = allowanceAt(rate)
+			allowance.CompareAndSwap(before, now)
+		}
+		wanted = idlePercent(usual, now)
+	}
+	if compact.Load() && rate >= burstRate && !over {
 		_, free := memlimit.Read(os.DirFS("/"))
 		wanted = burstPercent(usual, live, free)
 	}

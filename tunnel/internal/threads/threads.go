@@ -13,11 +13,14 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"causeway/internal/wait"
+	"causeway/internal/wait/cputime"
 )
 
 const (
 	interval = 100 * time.Millisecond
+	// sampleAfter is the CPU time after which an idle process samples its load again.
+	sampleAfter = 10 * time.Millisecond
 	// busyShare is the load per thread from which more threads are needed.
 	busyShare = 0.5
 	// spareCPUs is how many CPUs must be idle for the process to use all.
@@ -37,18 +40,18 @@ func Adapt() (stop func()) {
 	go func() {
 		defer close(stopped)
 		defer runtime.GOMAXPROCS(all)
-		ticker := time.NewTicker(interval)
-		defer ticker.Stop()
-		g := governor{all: all, threads: 1, idleTime: machineIdleTime, at: time.Now(), used: processTime()}
-		for set := all; ; g.step(time.Now(), processTime()) {
+		g := governor{all: all, threads: 1, idleTime: machineIdleTime, at: time.Now(), used: cputime.Used()}
+		for set := all; ; g.step(time.Now(), cputime.Used()) {
 			if set != g.threads {
 				set = g.threads
 				runtime.GOMAXPROCS(set)
 			}
-			select {
-			case <-done:
+			if g.lowStreak >= lowLoadIntervals {
+				cputime.Await(done, sampleAfter)
+				g.at, g.used = time.Now(), cputime.Used()
+			}
+			if !wait.SleepUnless(done, interval) {
 				return
-			case <-ticker.C:
 			}
 		}
 	}()
@@ -90,12 +93,6 @@ func (g *governor) step(now time.Time, used time.Duration) {
 			g.threads = g.all
 		}
 	}
-}
-
-func processTime() time.Duration {
-	var t unix.Timespec
-	_ = unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t) // The clock always exists.
-	return time.Duration(t.Nano())
 }
 
 // machineIdleTime returns the sum of all CPUs' idle time; see proc_uptime(5).

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"causeway/internal/wait/cputime"
 )
 
 func TestGovernor(t *testing.T) {
@@ -42,8 +44,8 @@ func TestUnknownIdleTimeDoesNotLimit(t *testing.T) {
 }
 
 func TestReadsTheMachine(t *testing.T) {
-	if _, ok := machineIdleTime(); !ok || processTime() <= 0 {
-		t.Errorf("idle time known: %v; CPU time: %s", ok, processTime())
+	if _, ok := machineIdleTime(); !ok || cputime.Used() <= 0 {
+		t.Errorf("idle time known: %v; CPU time: %s", ok, cputime.Used())
 	}
 }
 

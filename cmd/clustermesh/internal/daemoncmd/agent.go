@@ -32,6 +32,7 @@ agent exits.`,
 		Example: "  clustermesh agent --config /etc/causeway/agent.yaml\n  clustermesh agent --config /etc/causeway/agent.yaml --check",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			trimMemory(cmd)
 			if file == "" {
 				return cli.UsageError("no configuration file: specify one with --config FILE")
 			}

@@ -57,6 +57,9 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 			case f.remove:
 				return controller.Remove(cmd.Context(), cfg)
 			}
+			trimMemory(cmd)
+			_ = setTimerSlack(agentTimerSlack) // It only saves CPU.
+			go adaptGOMAXPROCS(cmd.Context())
 			return controller.Run(cmd.Context(), cfg)
 		},
 	}

@@ -26,6 +26,7 @@ forward the zone (see docs/use/mcs.md). It listens once it has listed all import
 		Example: "  clustermesh dns --context east --listen 127.0.0.1:1053",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			trimMemory(cmd)
 			if _, _, err := net.SplitHostPort(listen); err != nil {
 				return cli.UsageError("--listen %q: must be HOST:PORT", listen)
 			}

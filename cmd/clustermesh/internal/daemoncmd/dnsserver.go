@@ -27,6 +27,7 @@ func NewDNSServerCommand(e *cli.Env) *cobra.Command {
 			return nil
 		},
 		RunE: func(c *cobra.Command, args []string) error {
+			trimMemory(c)
 			return server.RunUnprivileged(c.Context(), args[0], args[2], slog.New(slog.NewTextHandler(e.Err, nil)))
 		},
 	}
@@ -40,6 +41,9 @@ func NewHostDNSCommand() *cobra.Command {
 		Example: "  clustermesh host-dns /var/lib/causeway/host-dns {}",
 		Hidden:  true,
 		Args:    cobra.ExactArgs(2),
-		RunE:    func(c *cobra.Command, args []string) error { return hostdns.Serve(c.Context(), args[0], args[1]) },
+		RunE: func(c *cobra.Command, args []string) error {
+			trimMemory(c)
+			return hostdns.Serve(c.Context(), args[0], args[1])
+		},
 	}
 }

@@ -7,7 +7,8 @@ import (
 	"runtime"
 	"time"
 
-	"golang.org/x/sys/unix"
+	"causeway/internal/wait"
+	"causeway/internal/wait/cputime"
 )
 
 // Each small task of an agent, and each packet in a transit process, passes
@@ -15,9 +16,9 @@ import (
 // for each handoff, which costs more than the work itself, especially on VMs. So
 // these processes use one CPU until their load needs more.
 const (
-	// loadInterval is the sampling interval, and so the longest time that a burst is
-	// confined to one CPU.
-	loadInterval = 100 * time.Millisecond
+	// loadInterval is the sampling interval. On one CPU, a sample starts only after
+	// sampleAfter of CPU time. A burst is confined to one CPU for about their sum.
+	loadInterval, sampleAfter = 100 * time.Millisecond, 20 * time.Millisecond
 	// The process uses all CPUs once its load reaches highLoad of one CPU. It
 	// returns to one after idleSamples consecutive samples below lowLoad.
 	highLoad, lowLoad = 0.5, 0.25
@@ -53,29 +54,17 @@ func adaptGOMAXPROCS(ctx context.Context) {
 	}
 	defer runtime.GOMAXPROCS(all)
 	p := cpuScaler{all: all, now: all}
-	tick := time.NewTicker(loadInterval)
-	defer tick.Stop()
-	at, used := time.Now(), cpuTime()
 	for {
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
+		if p.now == 1 {
+			cputime.Await(ctx.Done(), sampleAfter)
+		}
+		at, used := time.Now(), cputime.Used()
+		if !wait.Sleep(ctx, loadInterval) {
 			return
 		}
-		now, use := time.Now(), cpuTime()
 		before := p.now
-		if n := p.sample(float64(use-used) / float64(now.Sub(at))); n != before {
+		if n := p.sample(float64(cputime.Used()-used) / float64(time.Since(at))); n != before {
 			runtime.GOMAXPROCS(n)
 		}
-		at, used = now, use
 	}
-}
-
-// cpuTime returns the CPU time that this process has used.
-func cpuTime() time.Duration {
-	var t unix.Timespec
-	if err := unix.ClockGettime(unix.CLOCK_PROCESS_CPUTIME_ID, &t); err != nil {
-		return 0 // cannot fail for the calling process
-	}
-	return time.Duration(t.Nano())
 }

@@ -109,6 +109,8 @@ etcd is down, agents use their last known state.`,
 			if err := certs.checkHolder(cfg); err != nil {
 				return err
 			}
+			trimMemory(cmd)
+			_ = setTimerSlack(agentTimerSlack) // It only saves CPU.
 			certs.holder.inKubernetes = podsOf != ""
 			cfg.Confinement = nodecreds.Rules{Cluster: certs.cluster}
 			cfg.Filter = peering.ReadFilter{Cluster: certs.cluster}

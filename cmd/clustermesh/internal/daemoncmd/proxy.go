@@ -58,6 +58,7 @@ it accepts keys for TLS inspection.`,
 			case standalone == "" && listeners < 1:
 				return cli.UsageError("--listeners: want the number of inherited listening sockets, 1 or more")
 			}
+			trimMemory(c)
 			cfg.File, cfg.Standalone = standalone, standalone != ""
 			if cfg.Gateway {
 				cfg.Limits = exchange.GatewayLimits()

@@ -9,6 +9,7 @@ import (
 	"os"
 	"runtime/metrics"
 	"strconv"
+	"syscall"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -39,6 +40,11 @@ func setTimerSlack(slack time.Duration) error {
 		again = len(threads) < runtimeThreads() && time.Now().Before(until)
 		for _, thread := range threads {
 			did, err := setThreadTimerSlack(thread.Name(), wanted)
+			if errors.Is(err, fs.ErrPermission) { // This needs no CAP_SYS_NICE, but fails with cgo.
+				if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(slack), 0); errno == 0 {
+					return nil
+				}
+			}
 			if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ESRCH) { // The thread may have exited.
 				return fmt.Errorf("timer slack of %v: %w", slack, err)
 			}

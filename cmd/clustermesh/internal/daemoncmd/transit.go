@@ -33,6 +33,7 @@ func NewTransitCommand(e *cli.Env) *cobra.Command {
 					return err
 				}
 			}
+			trimMemory(c)
 			go adaptGOMAXPROCS(c.Context())
 			return relay.RunUnprivileged(c.Context(), args[0], slog.New(slog.NewTextHandler(e.Err, nil)))
 		},

@@ -34,6 +34,7 @@ func NewWireGuardCommand(e *cli.Env) *cobra.Command {
 			if err := setTimerSlack(kernelTimerSlack); err != nil { // replaces the value inherited from the agent
 				return err
 			}
+			trimMemory(c)
 			if len(args) == 3 {
 				return tunnel.ServeWireGuard(c.Context(), args[0], mtu, port, e.Err)
 			}
