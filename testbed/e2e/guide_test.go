@@ -42,6 +42,7 @@ var (
 		{"diagnose", []string{"examples/shop/wrong-port.yaml"}},
 		{name: "upgrade"},
 		{name: "backup"},
+		{"vm", []string{"examples/shop/vm.yaml", "examples/shop/vm-server.sh"}},
 	}
 )
 
@@ -49,7 +50,8 @@ var (
 func TestKubernetesGuide(t *testing.T) {
 	testenv.Release(t, testenv.Applications)
 	testenv.Bed(t)
-	testenv.Tools(t, "curl", "openssl")
+	testenv.Tools(t, "curl", "openssl", "python3")
+	needBareMachines(t)
 	parallel(t)
 	a := appsBed{checkout: t.TempDir(), kube: bareBed(t, 1, testbed.NetworkCNI)}
 	a.noError(os.CopyFS(filepath.Join(a.checkout, "examples"), os.DirFS("../../examples")))
@@ -58,6 +60,8 @@ func TestKubernetesGuide(t *testing.T) {
 		preamble: fmt.Sprintf("curl() { clustermesh --dir %q testbed exec world -- curl \"$@\"; }\n", a.bed.Dir()),
 		places:   strings.NewReplacer("192.0.2.128/28", "198.19.1.16/28", "tls.crt", filepath.Join(a.checkout, "tls.crt")),
 	}
+	a.noError(testbed.MachinesOf(a.bed).Add(t.Context(), "vm1", testbed.MachineOptions{}))
+	shell.preamble += fmt.Sprintf("ssh() { clustermesh testbed --dir %q exec machine:vm1 -- sh -c \"${*:2}\"; }\n", a.bed.Dir())
 	for _, page := range guideSetup {
 		steps, _ := page.read(t)
 		if a.part(page.name, func(a appsBed) { shell.follow(a, steps) }); shell.failed {
@@ -110,7 +114,7 @@ var (
 	shellAssignment = regexp.MustCompile(`^([A-Z]+)=`)
 	// These only read, so they are repeated until a change has propagated.
 	guideQuery = regexp.MustCompile(
-		`requests\.sh|curl |clustermesh (status|observe|troubleshoot|service list|policy|peers (west )?--)`)
+		`requests\.sh|curl |clustermesh (status|observe|troubleshoot|service (list|exposed)|policy|peers (west )?--)`)
 	// A command that prints this exits with an error.
 	guideFailure = regexp.MustCompile(`^(curl: \(28\)|cause:)`)
 )
