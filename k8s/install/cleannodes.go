@@ -256,10 +256,11 @@ func (nc *nodeCleaner) poll(ctx context.Context, steps int) (p cleanProgress, er
 		return p, fmt.Errorf("the pods of %s at %s: %w", nc.set, nc.api.host, err)
 	}
 	desired := int(set.Status.DesiredNumberScheduled)
-	if set.Status.ObservedGeneration < set.Generation {
-		desired = len(pods) + 1
+	p = progressOf(nodes, pods, desired, steps)
+	if set.Status.ObservedGeneration < set.Generation && len(p.pending) == 0 {
+		p.missing = max(p.missing, 1) // More pods may follow.
 	}
-	return progressOf(nodes, pods, desired, steps), nil
+	return p, nil
 }
 
 // await waits until every live node has finished the first steps init containers,

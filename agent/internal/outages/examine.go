@@ -165,6 +165,8 @@ func (x *examination) testHandshake(n identity.Node, handshake, now time.Time) f
 		x.testing = true // the outage may have just ended
 	case now.Sub(x.tested) >= handshakeTimeout:
 		x.concluded = blame(name, "but WireGuard handshakes fail", wireGuard, true)
+		// WireGuard is just as silent towards a key that it does not know.
+		x.concluded.cause += "; if it is, check that node list on " + name.String() + " shows this node"
 	default:
 		x.testing = true
 		x.net.Renew(name, x.tested)

@@ -126,7 +126,7 @@ CA is rejected: reinstall with the CA from --extract-ca first.`,
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(e.Out, "restored %d entries; %d were already present\n", done.Written, done.Same)
+			fmt.Fprintln(e.Out, restoreSummary(len(b.Entries), done))
 			for _, note := range done.Notes {
 				fmt.Fprintln(e.Out, render.Printable(note))
 			}
@@ -143,4 +143,16 @@ CA is rejected: reinstall with the CA from --extract-ca first.`,
 	cmd.MarkFlagsMutuallyExclusive("list-peers", "extract-ca")
 	cmd.Flags().BoolVar(&overwrite, "overwrite", false, "replace entries that differ from the backup")
 	return cmd
+}
+
+// restoreSummary accounts for all entries of a backup.
+func restoreSummary(entries int, done *api.Restored) string {
+	text := fmt.Sprintf("restored %d entries; %d were already present", done.Written, done.Same)
+	switch rest := entries - done.Written - done.Same - len(done.Other); {
+	case rest > 0:
+		text += fmt.Sprintf("; left out %d that agents recreate or that are explained below", rest)
+	case done.Written+len(done.Other)+len(done.Notes) == 0:
+		text += ", so nothing was missing"
+	}
+	return text
 }
