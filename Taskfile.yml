@@ -468,12 +468,27 @@ tasks:
 
       Some cells, with more or longer rounds:
         go tool task bench:cilium -- -cells 'rr/.*/none' -rounds 240 -time 100ms
+      With native routing in both CNIs, where the target between nodes is 1.1:
+        go tool task bench:cilium -- -native
       Without Causeway's masquerade.bpf, as by default:
         go tool task bench:cilium -- -nftables
       Keep the test-beds for the next run, which restarts only Causeway's, and remove them:
         go tool task bench:cilium -- -keep -binary ./clustermesh
         go tool task bench:cilium -- -down
     cmd: go run ./internal/dev/cmd/ciliumbench {{.CLI_ARGS}}
+
+  bench:clustermesh:
+    desc: "Rates, propagation, failover and idle cost across clusters, compared with Cilium's ClusterMesh (root, clang-19, iptables, nft)"
+    summary: |
+      Starts three meshes of two Kubernetes clusters, all with flows on: Causeway without
+      encryption, ClusterMesh, and Causeway with its defaults. Measures idle CPU and memory,
+      endpoint propagation, a global Service's rates, and failed requests when a node and a cluster
+      die. Takes about seven minutes, plus the time to build and start the test-beds.
+
+      Some of idle, propagation, rates and deaths:
+        go tool task bench:clustermesh -- -cells 'propagation|rates'
+      -keep, -binary and -down work as in bench:cilium. Test-beds are not reused after deaths.
+    cmd: go run ./internal/dev/cmd/ciliumbench -mesh -rounds 36 -time 200ms {{.CLI_ARGS}}
 
   bench:ranges:
     desc: "Throughput between clusters with overlapping CIDRs, compared with distinct CIDRs (root)"

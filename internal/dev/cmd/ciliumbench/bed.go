@@ -15,17 +15,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
-
-	"sigs.k8s.io/yaml"
-)
-
-// Places of "testbed exec".
-const (
-	cluster = "bench"
-	node1   = cluster + "/node1"
-	node2   = cluster + "/node2"
-	world   = "world"
 )
 
 const readyTimeout = "--timeout=10m"
@@ -33,8 +24,41 @@ const readyTimeout = "--timeout=10m"
 // A bed is one side's test-bed. All have the same underlay and external host.
 type bed struct {
 	side    side
+	mesh    bool // of two clusters
 	dir     string
 	workers map[workerKey]*worker
+}
+
+func (b *bed) String() string {
+	if b.mesh {
+		return meshSides[b.side]
+	}
+	return [sides]string{"causeway", "cilium", "host"}[b.side]
+}
+
+// bare reports whether the test-bed has no pod network.
+func (b *bed) bare() bool { return !b.mesh && b.side == host }
+
+// nodes returns each CLUSTER/NODE. The client pod is on the first.
+func (b *bed) nodes() []string {
+	if b.mesh {
+		return meshNodes
+	}
+	return []string{node1, node2}
+}
+
+func concurrently(beds [sides]*bed, do func(*bed) error) error {
+	var errs [sides]error
+	var wg sync.WaitGroup
+	for s, b := range beds {
+		wg.Go(func() {
+			if err := do(b); err != nil {
+				errs[s] = fmt.Errorf("%v: %w", b, err)
+			}
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs[:]...)
 }
 
 // ensure starts the test-bed, unless an earlier run left a matching one.
@@ -43,47 +67,53 @@ func (b *bed) ensure(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	file := filepath.Join(b.dir, "bin", "bench-fingerprint")
+	file := b.fingerprintFile()
 	if have, _ := os.ReadFile(file); !bytes.Equal(have, want) { // A missing file differs too.
-		log.Printf("%v: starting the test-bed", b.side)
-		if err := b.up(ctx, o); err != nil {
-			return fmt.Errorf("%v: %w", b.side, err)
+		log.Printf("%v: starting the test-bed", b)
+		setUp := b.setUpCluster
+		if b.mesh {
+			setUp = b.setUpMesh
+		}
+		if err := setUp(ctx, o); err != nil {
+			return err
 		}
 		if err := os.WriteFile(file, want, 0o600); err != nil {
 			return err
 		}
-		log.Printf("%v: ready", b.side)
+		log.Printf("%v: ready", b)
 	}
 	if b.side == cilium {
-		return b.verifyCilium(ctx)
+		return b.verifyCilium(ctx, o)
 	}
 	return nil
 }
 
+func (b *bed) fingerprintFile() string { return filepath.Join(b.dir, "bin", "bench-fingerprint") }
+
 // fingerprint identifies everything that the test-bed was set up from.
 func (b *bed) fingerprint(o options) ([]byte, error) {
 	h := sha256.New()
-	fmt.Fprint(h, manifest(false), manifest(true))
-	switch b.side {
-	case cilium:
-		fmt.Fprint(h, ciliumSettings)
-	case causeway:
+	fmt.Fprint(h, manifest(false), manifest(true), meshManifest(east), meshManifest(west))
+	switch {
+	case b.side == cilium:
+		fmt.Fprint(h, ciliumSettings(o))
+	case !b.bare():
 		binary, err := os.ReadFile(o.binary)
 		if err != nil {
 			return nil, err
 		}
 		h.Write(binary)
-		fmt.Fprint(h, o.masquerading())
+		fmt.Fprint(h, o.masquerading(), o.native)
 	}
 	return h.Sum(nil), nil
 }
 
-func (b *bed) up(ctx context.Context, o options) error {
+// up replaces the test-bed with a new one.
+func (b *bed) up(ctx context.Context, o options, flags ...string) error {
 	if err := b.down(ctx); err != nil {
 		return err
 	}
-	args := append([]string{"testbed", "up", "--dir", b.dir, "--clusters", cluster, "--nodes=2", "--kubernetes", readyTimeout},
-		[sides][]string{causeway: {"--encryption=off", "--big-tcp=off"}, cilium: {"--bare", "--network=cilium-kpr"}, host: {"--bare"}}[b.side]...)
+	args := append([]string{"testbed", "up", "--dir", b.dir, "--kubernetes", readyTimeout}, flags...)
 	up := exec.CommandContext(ctx, o.binary, args...)
 	up.Cancel = func() error { return up.Process.Signal(syscall.SIGTERM) } // It then cleans up.
 	if _, err := output(up); err != nil {
@@ -91,60 +121,7 @@ func (b *bed) up(ctx context.Context, o options) error {
 	}
 	// The bridges stand for switches, which do not run the host's netfilter.
 	const plainSwitch = `f=/proc/sys/net/bridge/bridge-nf-call-iptables; [ ! -e $f ] || echo 0 >$f`
-	err := sequence(b.testbed(ctx, "exec", "underlay", "--", "sh", "-c", plainSwitch), b.testbed(ctx, "exec", world, "--", "sh", "-c", plainSwitch))
-	if err != nil {
-		return err
-	}
-	switch b.side {
-	case host: // It needs Kubernetes only to get an external host.
-		return sequence(b.testbed(ctx, "kill", "kubelet", node1), b.testbed(ctx, "kill", "kubelet", node2),
-			b.testbed(ctx, "kill", "scheduler", cluster), b.testbed(ctx, "kill", "controller-manager", cluster),
-			b.testbed(ctx, "kill", "apiserver", cluster))
-	case cilium:
-		err = b.configureCilium(ctx)
-	case causeway:
-		err = errors.Join(b.configureAgent(ctx, node1, o), b.configureAgent(ctx, node2, o))
-	}
-	if err != nil {
-		return err
-	}
-	return b.deploy(ctx)
-}
-
-// configureAgent restarts a Causeway agent with the benchmark's settings.
-func (b *bed) configureAgent(ctx context.Context, node string, o options) error {
-	file := filepath.Join(b.dir, node, "agent.yaml")
-	doc, err := os.ReadFile(file)
-	if err != nil {
-		return err
-	}
-	var config map[string]any
-	if err := yaml.Unmarshal(doc, &config); err != nil {
-		return fmt.Errorf("%s: %w", file, err)
-	}
-	config["flows"] = map[string]bool{"enabled": false}
-	if !o.nftables {
-		config["masquerade"] = map[string]bool{"bpf": true}
-	}
-	if doc, err = yaml.Marshal(config); err != nil {
-		return err
-	}
-	if err := os.WriteFile(file, doc, 0o600); err != nil {
-		return err
-	}
-	return sequence(b.testbed(ctx, "kill", "agent", node), b.testbed(ctx, "start", "agent", node))
-}
-
-func (b *bed) deploy(ctx context.Context) error {
-	var applies, waits []*exec.Cmd
-	for _, policy := range []bool{false, true} {
-		namespace := scenario{policy: policy}.namespace()
-		apply := b.kubectl(ctx, namespace, "apply", "--server-side", "-f", "-")
-		apply.Stdin = strings.NewReader(manifest(policy))
-		applies = append(applies, apply)
-		waits = append(waits, b.kubectl(ctx, namespace, "wait", "pod", "--all", "--for=condition=Ready", readyTimeout))
-	}
-	return sequence(append(applies, waits...)...)
+	return sequence(b.testbed(ctx, "exec", "underlay", "--", "sh", "-c", plainSwitch), b.testbed(ctx, "exec", world, "--", "sh", "-c", plainSwitch))
 }
 
 func (b *bed) down(ctx context.Context) error {
@@ -164,20 +141,38 @@ func (b *bed) state() (state struct{ CgroupRoot string }, err error) {
 	return state, err
 }
 
-// testbed uses the test-bed's own copy of the binary that started it.
-func (b *bed) testbed(ctx context.Context, args ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, filepath.Join(b.dir, "bin", "clustermesh"), append([]string{"testbed", "--dir", b.dir}, args...)...)
+func (b *bed) kubeconfig() string { return filepath.Join(b.dir, "kubeconfig") }
+
+// program runs one of the test-bed's programs, which include a copy of the binary
+// that started it.
+func (b *bed) program(ctx context.Context, name string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, filepath.Join(b.dir, "bin", name), args...)
+	cmd.Env = append(os.Environ(), "KUBECONFIG="+b.kubeconfig())
+	return cmd
 }
 
-func (b *bed) kubectl(ctx context.Context, namespace string, args ...string) *exec.Cmd {
-	return exec.CommandContext(ctx, filepath.Join(b.dir, "bin", "kubectl"), append([]string{
-		"--kubeconfig", filepath.Join(b.dir, "kubeconfig"), "--cache-dir", filepath.Join(b.dir, cluster, "kubectl-cache"),
-		"--context", cluster, "--namespace", namespace,
+func (b *bed) testbed(ctx context.Context, args ...string) *exec.Cmd {
+	return b.program(ctx, "clustermesh", append([]string{"testbed", "--dir", b.dir}, args...)...)
+}
+
+// A scope is a Kubernetes namespace in one cluster.
+type scope struct{ cluster, namespace string }
+
+func (b *bed) kubectl(ctx context.Context, in scope, args ...string) *exec.Cmd {
+	return b.program(ctx, "kubectl", append([]string{
+		"--cache-dir", filepath.Join(b.dir, in.cluster, "kubectl-cache"), "--context", in.cluster, "--namespace", in.namespace,
 	}, args...)...)
 }
 
-func (b *bed) get(ctx context.Context, namespace, object, jsonPath string) (string, error) {
-	return output(b.kubectl(ctx, namespace, "get", object, "-o", "jsonpath="+jsonPath))
+func (b *bed) get(ctx context.Context, in scope, object, jsonPath string) (string, error) {
+	return output(b.kubectl(ctx, in, "get", object, "-o", "jsonpath="+jsonPath))
+}
+
+// deploy applies a namespace's objects, and waits for its pods.
+func (b *bed) deploy(ctx context.Context, in scope, manifest string) error {
+	apply := b.kubectl(ctx, in, "apply", "--server-side", "-f", "-")
+	apply.Stdin = strings.NewReader(manifest)
+	return sequence(apply, b.kubectl(ctx, in, "wait", "pod", "--all", "--for=condition=Ready", readyTimeout))
 }
 
 // sequence runs commands until one fails.
@@ -195,7 +190,7 @@ func output(cmd *exec.Cmd) (string, error) {
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		return "", fmt.Errorf("%v: %w\n%s", cmd, err, &stderr)
+		return "", fmt.Errorf("%v: %w\n%s%s", cmd, err, out, &stderr)
 	}
 	return string(out), nil
 }

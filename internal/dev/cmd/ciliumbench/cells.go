@@ -18,7 +18,8 @@ const (
 	sides
 )
 
-func (s side) String() string { return [...]string{"causeway", "cilium", "host"}[s] }
+// encrypted replaces host between clusters. It is Causeway with its defaults.
+const encrypted = host
 
 // order returns the sides in a round's order. Six rounds cover all permutations,
 // so no side always runs first or after the same one.
@@ -93,13 +94,23 @@ type cell struct {
 
 func (c cell) String() string { return fmt.Sprint(c.workload, "/", c.scenario) }
 
+// betweenNodes reports whether the path leads from a pod to one on another node.
+func (p path) betweenNodes() bool { return p == otherNode || p == clusterIP }
+
 // target returns the intended ratio of Causeway's rate to Cilium's.
-func (c cell) target() float64 {
+func (c cell) target(native bool) float64 {
+	if native && c.path == otherNode {
+		return 1.1
+	}
 	if c.workload == roundTrips && (c.path == sameNode || c.path == otherNode) {
 		return 1.2
 	}
 	return 1.05
 }
+
+// hostTargets are the intended ratios of natively routed pod traffic to that of
+// the bare nodes.
+var hostTargets = map[workload]float64{stream: 0.85, roundTrips: 0.8, connections: 0.75}
 
 // The recorded ratios of Causeway's rate to Cilium's, without and with a policy.
 var (
@@ -110,16 +121,20 @@ var (
 		nodePort:  {stream: {1.14, 1.17}, roundTrips: {1.11, 1.12}, connections: {1.12, 1.11}},
 		external:  {stream: {1.07, 1.14}, roundTrips: {1.12, 1.12}, connections: {1.10, 1.09}},
 	}
+	recordedNative   = map[path]map[workload][2]float64{}
 	recordedNftables = map[workload][2]float64{stream: {0.97, 0.95}, roundTrips: {0.94, 0.89}, connections: {0.94, 0.89}}
 )
 
-func (c cell) gate(nftables bool) benchgate.Gate {
+func (c cell) gate(o options) benchgate.Gate {
 	ratios := recorded[c.path][c.workload]
-	if nftables && c.path == external {
+	if native, ok := recordedNative[c.path]; ok && o.native {
+		ratios = native[c.workload]
+	}
+	if o.nftables && c.path == external {
 		ratios = recordedNftables[c.workload]
 	}
 	// The confidence intervals reach 0.12 to either side.
-	g := benchgate.Gate{Recorded: ratios[0], Target: c.target(), Tolerance: 0.15}
+	g := benchgate.Gate{Recorded: ratios[0], Target: c.target(o.native), Tolerance: 0.15}
 	if c.policy {
 		g.Recorded = ratios[1]
 	}

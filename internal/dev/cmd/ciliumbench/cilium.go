@@ -6,33 +6,57 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
+	"os/exec"
 	"path/filepath"
 	"time"
 )
 
-// ciliumSettings are added to those of the test-bed's cilium-kpr network. The
-// tables hold all connections of a default run. No events are emitted, like
-// Causeway with flows off. Conntrack uses jiffies, as Cilium's tuning guide
-// recommends, if the kernel has /proc/schedstat.
-const ciliumSettings = `{"data": {
-	"bpf-ct-global-tcp-max": "1048576",
-	"bpf-ct-global-any-max": "65536",
-	"bpf-nat-global-max": "524288",
-	"bpf-events-trace-enabled": "false",
-	"bpf-events-policy-verdict-enabled": "false",
-	"bpf-events-drop-enabled": "false",
-	"trace-sock": "false",
-	"enable-bpf-clock-probe": "true"
-}}`
+// ciliumSettings are added to those of the test-bed's cilium-kpr network.
+func ciliumSettings(o options) map[string]string {
+	// Conntrack uses jiffies, as Cilium's tuning guide recommends, if the kernel has
+	// /proc/schedstat.
+	settings := map[string]string{"enable-bpf-clock-probe": "true"}
+	if o.mesh { // The chart's defaults.
+		settings["enable-hubble"] = "true"
+		settings["bpf-map-dynamic-size-ratio"] = "0.0025"
+		return settings
+	}
+	// The tables hold all connections of a default run. No events are emitted, like
+	// Causeway with flows off.
+	maps.Copy(settings, map[string]string{
+		"bpf-ct-global-tcp-max":             "1048576",
+		"bpf-ct-global-any-max":             "65536",
+		"bpf-nat-global-max":                "524288",
+		"bpf-events-trace-enabled":          "false",
+		"bpf-events-policy-verdict-enabled": "false",
+		"bpf-events-drop-enabled":           "false",
+		"trace-sock":                        "false",
+	})
+	if o.native {
+		settings["routing-mode"] = "native"
+		settings["auto-direct-node-routes"] = "true"
+		settings["ipv4-native-routing-cidr"] = podCIDR
+	}
+	return settings
+}
 
-func (b *bed) configureCilium(ctx context.Context) error {
-	const namespace = "kube-system"
-	return sequence(
-		b.kubectl(ctx, namespace, "patch", "configmap/cilium-config", "--type=merge", "--patch", ciliumSettings),
-		b.kubectl(ctx, namespace, "rollout", "restart", "daemonset/cilium"),
-		b.kubectl(ctx, namespace, "rollout", "status", "daemonset/cilium", readyTimeout))
+func (b *bed) configureCilium(ctx context.Context, o options, clusters ...string) error {
+	patch, err := json.Marshal(map[string]any{"data": ciliumSettings(o)})
+	if err != nil {
+		return err
+	}
+	var restarts, waits []*exec.Cmd
+	for _, c := range clusters {
+		in := scope{c, "kube-system"}
+		restarts = append(restarts,
+			b.kubectl(ctx, in, "patch", "configmap/cilium-config", "--type=merge", "--patch", string(patch)),
+			b.kubectl(ctx, in, "rollout", "restart", "daemonset/cilium"))
+		waits = append(waits, b.kubectl(ctx, in, "rollout", "status", "daemonset/cilium", readyTimeout))
+	}
+	return sequence(append(restarts, waits...)...)
 }
 
 // ciliumStatus is the part of the agent's status that selects its datapath.
@@ -45,15 +69,21 @@ type ciliumStatus struct {
 	Masquerading         struct{ Mode string }  `json:"masquerading"`
 	KubeProxyReplacement struct{ Mode string }  `json:"kube-proxy-replacement"`
 	Encryption           struct{ Mode string }  `json:"encryption"`
+	Hubble               struct{ State string } `json:"hubble"`
 	BigTCP               struct{ Enabled bool } `json:"ipv4-big-tcp"`
 }
 
 // check fails unless the agent uses its fast paths. It falls back to slower ones
 // when a requirement is missing.
-func (s ciliumStatus) check() error {
+func (s ciliumStatus) check(o options) error {
+	routing, wantRouting := s.Routing.Nodes+" "+s.Routing.Tunnel, "Tunnel vxlan"
+	if o.native {
+		routing, wantRouting = s.Routing.Nodes, "Native"
+	}
 	for _, c := range []struct{ what, have, want string }{
 		{"host routing", s.Routing.Host, "BPF"},
-		{"routing", s.Routing.Nodes + " " + s.Routing.Tunnel, "Tunnel vxlan"},
+		{"routing", routing, wantRouting},
+		{"Hubble", fmt.Sprint(s.Hubble.State == "Ok"), fmt.Sprint(o.mesh)},
 		{"masquerading", s.Masquerading.Mode, "BPF"},
 		{"kube-proxy replacement", s.KubeProxyReplacement.Mode, "True"},
 		{"encryption", s.Encryption.Mode, "Disabled"},
@@ -66,12 +96,15 @@ func (s ciliumStatus) check() error {
 	return nil
 }
 
-func (b *bed) verifyCilium(ctx context.Context) error {
-	for _, node := range []string{node1, node2} {
-		status, err := readCiliumStatus(ctx, filepath.Join(b.dir, node, "host", "cilium", "cilium.sock"))
-		if err == nil {
-			err = status.check()
-		}
+func (b *bed) verifyCilium(ctx context.Context, o options) error {
+	for _, node := range b.nodes() {
+		err := eventually(ctx, func() error { // The agent refreshes its status periodically.
+			status, err := readCiliumStatus(ctx, filepath.Join(b.dir, node, "host", "cilium", "cilium.sock"))
+			if err != nil {
+				return err
+			}
+			return status.check(o)
+		})
 		if err != nil {
 			return fmt.Errorf("checking Cilium on %s: %w", node, err)
 		}

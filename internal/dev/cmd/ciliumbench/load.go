@@ -24,6 +24,8 @@ const (
 	opSend   = "send"   // be the client of one sample
 	opPeer   = "peer"   // accept a probe's connection, and report its source port
 	opProbe  = "probe"  // try to connect for Length
+	opAwait  = "await"  // send HTTP requests until Backend responds, for at most Length
+	opLoad   = "load"   // send HTTP requests at a fixed rate for Length
 )
 
 type request struct {
@@ -32,12 +34,14 @@ type request struct {
 	Workload workload
 	Length   time.Duration
 	CPU      int
+	Backend  string
 }
 
 type response struct {
 	Sample sample
-	MSS    int // of a probe's connection, or 0 if it failed
-	Port   int // for opPeer
+	MSS    int             // of a probe's connection, or 0 if it failed
+	Port   int             // for opPeer
+	Failed []time.Duration // for opLoad: when each failed request began, in order
 }
 
 // The byte of a round trip tells the server whether another connection follows.
@@ -96,6 +100,10 @@ func (g *generator) handle(req request) (resp response, err error) {
 			return resp, os.NewSyscallError("accept", err)
 		}
 		return response{Port: from.(*unix.SockaddrInet4).Port}, unix.Close(fd)
+	case opAwait:
+		return resp, awaitBackend(req)
+	case opLoad:
+		return response{Failed: failedRequests(req)}, nil
 	case opProbe:
 		resp.MSS, err = probe(req)
 		return resp, err

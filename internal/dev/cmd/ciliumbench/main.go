@@ -1,9 +1,12 @@
 //go:build linux
 
-// Command ciliumbench compares the datapaths of Causeway and Cilium with each
-// other and with bare nodes. Each side is a test-bed of two Kubernetes nodes,
-// which it controls through the clustermesh binary. It needs root, and runs from
-// the module's root as "go tool task bench:cilium".
+// Command ciliumbench compares Causeway with Cilium. Each of three sides is a
+// Kubernetes test-bed, which it controls through the clustermesh binary. It needs
+// root, and runs from the module's root.
+//
+// "go tool task bench:cilium" compares the datapaths within a cluster, and its
+// third side is bare nodes. "go tool task bench:clustermesh" compares meshes of two
+// clusters, and its third side is Causeway with encryption.
 //
 // A cell is one workload on one path, without or with a NetworkPolicy. Each round
 // takes a short sample of every cell on all three sides back to back, in rotating
@@ -22,11 +25,8 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"syscall"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 )
 
 type options struct {
@@ -34,19 +34,27 @@ type options struct {
 	rounds               int
 	length               time.Duration
 	nftables, keep, down bool
-	splitStream          bool
+	splitStream, native  bool
+
+	mesh    bool
+	changes int
+	window  time.Duration
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "", "clustermesh binary to measure (default: build it)")
 	flag.StringVar(&o.dir, "dir", "/run/causeway/bench-cilium", "directory for the test-beds")
-	flag.StringVar(&o.cells, "cells", "", "regular expression that selects cells by WORKLOAD/PATH/POLICY, such as rr/external/none")
+	flag.StringVar(&o.cells, "cells", "", "regular expression that selects cells by WORKLOAD/PATH/POLICY, such as rr/external/none; with -mesh, it selects among idle, propagation, rates and deaths")
 	flag.IntVar(&o.rounds, "rounds", 84, "number of rounds; a multiple of 6 uses every order equally")
 	flag.DurationVar(&o.length, "time", 20*time.Millisecond, "duration of each sample")
 	flag.BoolVar(&o.nftables, "nftables", false, "let Causeway masquerade with nftables, its default, instead of BPF")
+	flag.BoolVar(&o.native, "native", false, "use native routing instead of VXLAN in both CNIs")
+	flag.BoolVar(&o.mesh, "mesh", false, "compare with ClusterMesh, across two clusters")
+	flag.IntVar(&o.changes, "changes", 300, "with -mesh, the number of endpoint changes")
+	flag.DurationVar(&o.window, "window", 70*time.Second, "with -mesh, how long to observe the idle meshes and each death")
 	flag.BoolVar(&o.splitStream, "split-stream", false, "run a stream's sender and receiver on different CPUs")
-	flag.BoolVar(&o.keep, "keep", false, "leave the test-beds up; the next run restarts only Causeway's, if its binary or settings changed")
+	flag.BoolVar(&o.keep, "keep", false, "leave the test-beds up; the next run restarts only those whose binary or settings changed")
 	flag.BoolVar(&o.down, "down", false, "only remove the test-beds that -keep left")
 	worker := flag.String("worker", "", "internal: generate load for this side, as requested on standard input")
 	flag.Parse()
@@ -66,25 +74,44 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, o options) (err error) {
+// A comparison measures running test-beds, and prints the results.
+type comparison func(context.Context, options, [sides]*bed) error
+
+// comparison validates the options, and returns what they select.
+func (o options) comparison() (comparison, error) {
 	pattern, err := regexp.Compile(o.cells)
-	if err != nil {
-		return fmt.Errorf("-cells: %w", err)
-	}
-	cells := slices.DeleteFunc(allCells(), func(c cell) bool { return !pattern.MatchString(c.String()) })
 	switch {
+	case err != nil:
+		return nil, fmt.Errorf("-cells: %w", err)
+	case o.rounds < minRounds:
+		return nil, fmt.Errorf("a confidence interval needs at least %d rounds", minRounds)
+	case o.length <= 0 || o.window <= 0 || o.changes <= 0:
+		return nil, errors.New("-time, -window and -changes must be positive")
+	case o.mesh && (o.native || o.nftables):
+		return nil, errors.New("-native and -nftables do not apply between clusters")
+	case o.mesh:
+		return meshComparison(pattern)
+	}
+	return datapathComparison(pattern)
+}
+
+func run(ctx context.Context, o options) (err error) {
+	compare, err := o.comparison()
+	switch {
+	case err != nil:
+		return err
 	case flag.NArg() > 0:
 		return fmt.Errorf("unexpected argument %q", flag.Arg(0))
-	case len(cells) == 0:
-		return fmt.Errorf("-cells matches none of %v", allCells())
-	case o.rounds < minRounds || o.length <= 0:
-		return fmt.Errorf("a confidence interval needs at least %d rounds, and -time must be positive", minRounds)
 	case os.Geteuid() != 0:
 		return errors.New("test-beds need root")
 	}
+	if o.dir, err = filepath.Abs(o.dir); err != nil {
+		return err
+	}
 	var beds [sides]*bed
 	for s := range sides {
-		beds[s] = &bed{side: s, dir: filepath.Join(o.dir, s.String())}
+		beds[s] = &bed{side: s, mesh: o.mesh}
+		beds[s].dir = filepath.Join(o.dir, beds[s].String())
 	}
 	if o.down {
 		return removeBeds(ctx, o.dir, beds)
@@ -104,20 +131,10 @@ func run(ctx context.Context, o options) (err error) {
 	if !o.keep {
 		defer func() { err = errors.Join(err, removeBeds(context.WithoutCancel(ctx), o.dir, beds)) }()
 	}
-	var setup errgroup.Group
-	for _, b := range beds {
-		setup.Go(func() error { return b.ensure(ctx, o) })
-	}
-	if err := setup.Wait(); err != nil {
+	if err := concurrently(beds, func(b *bed) error { return b.ensure(ctx, o) }); err != nil {
 		return err
 	}
-	results, err := measure(ctx, o, beds, cells)
-	if err != nil {
-		return err
-	}
-	fmt.Printf("Medians of %d rounds of %v, with 95 %% confidence intervals. Causeway's masquerade.bpf is %t.\n\n",
-		o.rounds, o.length, !o.nftables)
-	return report(os.Stdout, results, o.nftables)
+	return compare(ctx, o, beds)
 }
 
 func (o options) masquerading() string {

@@ -7,6 +7,11 @@ import (
 	"strings"
 )
 
+const namespaceManifest = `{apiVersion: v1, kind: Namespace, metadata: {name: %s}}
+---
+{apiVersion: v1, kind: ServiceAccount, metadata: {name: default}}
+`
+
 const podManifest = `---
 apiVersion: v1
 kind: Pod
@@ -50,8 +55,7 @@ spec:
 // manifest returns a namespace's objects, which are the same for both CNIs.
 func manifest(policy bool) string {
 	var m strings.Builder
-	fmt.Fprintf(&m, "{apiVersion: v1, kind: Namespace, metadata: {name: %s}}\n", scenario{policy: policy}.namespace())
-	m.WriteString("---\n{apiVersion: v1, kind: ServiceAccount, metadata: {name: default}}\n")
+	fmt.Fprintf(&m, namespaceManifest, scenario{policy: policy}.namespace())
 	fmt.Fprintf(&m, podManifest, "client", "client", "node1")
 	fmt.Fprintf(&m, podManifest, "near", "server", "node1")
 	fmt.Fprintf(&m, podManifest, "far", "server", "node2")

@@ -25,7 +25,7 @@ func measure(ctx context.Context, o options, beds [sides]*bed, cells []cell) ([]
 		if _, ok := routes[c.scenario]; ok {
 			continue
 		}
-		verified, err := verifiedRoutes(ctx, beds, c.scenario)
+		verified, err := verifiedRoutes(ctx, o, beds, c.scenario)
 		if err == nil && c.path == external {
 			err = verifyMasquerading(verified[causeway], c.port(0), o)
 		}
@@ -53,7 +53,7 @@ func measure(ctx context.Context, o options, beds [sides]*bed, cells []cell) ([]
 			for _, s := range order(n) {
 				samples[s], err = routes[c.scenario][s].sample(c.workload, c.port((firstPort+n)%allowedPorts), o.length, clientCPU, serverCPU)
 				if err != nil {
-					return nil, fmt.Errorf("%v on %v: %w", c, s, errors.Join(ctx.Err(), err))
+					return nil, fmt.Errorf("%v on %v: %w", c, beds[s], errors.Join(ctx.Err(), err))
 				}
 			}
 			if n > 0 {
@@ -78,17 +78,21 @@ func allowedCPUs() (cpus []int, err error) {
 }
 
 // verifiedRoutes returns a scenario's routes once they work as intended.
-func verifiedRoutes(ctx context.Context, beds [sides]*bed, sc scenario) (routes [sides]route, err error) {
+func verifiedRoutes(ctx context.Context, o options, beds [sides]*bed, sc scenario) (routes [sides]route, err error) {
 	var mss [sides]int
 	for s, b := range beds {
 		if routes[s], err = b.route(ctx, sc); err == nil {
-			mss[s], err = converge(ctx, routes[s], sc, sc.policy && b.side != host)
+			mss[s], err = converge(ctx, routes[s], sc, sc.policy && !b.bare())
+		}
+		if err == nil && sc.path.betweenNodes() && !b.bare() {
+			err = eventually(ctx, func() error { return b.verifyEncapsulation(ctx, o, routes[s], sc.port(0)) })
 		}
 		if err != nil {
-			return routes, fmt.Errorf("%v: %w", b.side, err)
+			return routes, fmt.Errorf("%v: %w", b, err)
 		}
 	}
-	if mss[causeway] != mss[cilium] {
+	// With native routing, only Causeway's pods keep the tunnel's MTU.
+	if mss[causeway] > mss[cilium] || mss[causeway] < mss[cilium] && !o.native {
 		return routes, fmt.Errorf("the MSS is %d with Causeway, but %d with Cilium", mss[causeway], mss[cilium])
 	}
 	return routes, nil
@@ -110,23 +114,39 @@ func verifyMasquerading(r route, port int, o options) error {
 
 // converge waits until an allowed port is reachable, and the denied one exactly
 // if no policy is enforced. It returns the path's MSS.
-func converge(ctx context.Context, r route, sc scenario, enforced bool) (int, error) {
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(200 * time.Millisecond) {
-		allowed, err := r.probe(sc.port(0))
-		if err != nil {
-			return 0, err
+func converge(ctx context.Context, r route, sc scenario, enforced bool) (mss int, err error) {
+	err = eventually(ctx, func() (err error) {
+		if mss, err = r.probe(sc.port(0)); err != nil {
+			return err
 		}
 		denied, err := r.probe(sc.port(allowedPorts))
 		switch {
-		case err != nil || ctx.Err() != nil:
-			return 0, errors.Join(ctx.Err(), err)
-		case allowed > 0 && enforced == (denied == 0):
-			return allowed, nil
-		case time.Now().Before(deadline):
-		case allowed > 0 && enforced:
-			return 0, errors.New("the NetworkPolicy is not enforced")
-		default:
-			return 0, errors.New("the server is unreachable")
+		case err != nil || mss > 0 && enforced == (denied == 0):
+			return err
+		case mss > 0 && enforced:
+			return errors.New("the NetworkPolicy is not enforced")
+		}
+		return errors.New("the server is unreachable")
+	})
+	return mss, err
+}
+
+// eventually retries a check for a minute.
+func eventually(ctx context.Context, check func() error) error {
+	for deadline := time.Now().Add(time.Minute); ; {
+		if err := check(); err == nil || time.Now().After(deadline) {
+			return err
+		}
+		if err := pause(ctx, 200*time.Millisecond); err != nil {
+			return err
 		}
 	}
+}
+
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+	return ctx.Err()
 }

@@ -15,6 +15,7 @@ import (
 
 // Addresses of a test-bed's first cluster; see docs/develop/testbed-kubernetes.md.
 const (
+	podCIDR      = "10.1.0.0/16"
 	node1Address = "172.29.1.11"
 	node2Address = "172.29.1.12"
 	node1Public  = "198.18.1.11"
@@ -25,7 +26,12 @@ const (
 // route starts the workers that a scenario needs on this side.
 func (b *bed) route(ctx context.Context, sc scenario) (r route, err error) {
 	var client, server, address string
-	if b.side == host {
+	from := scope{cluster, sc.namespace()}
+	to := from
+	if b.mesh {
+		from.cluster, to.cluster = east, west
+	}
+	if b.bare() {
 		// Bare nodes have no pods or Services, so clients connect to the
 		// server's node directly.
 		ends := [paths][3]string{
@@ -43,9 +49,9 @@ func (b *bed) route(ctx context.Context, sc scenario) (r route, err error) {
 			server = "pod/near"
 			fallthrough
 		case otherNode:
-			address, err = b.get(ctx, sc.namespace(), server, "{.status.podIP}")
+			address, err = b.get(ctx, to, server, "{.status.podIP}")
 		case clusterIP:
-			address, err = b.get(ctx, sc.namespace(), "service/cluster-ip", "{.spec.clusterIP}")
+			address, err = b.get(ctx, from, "service/cluster-ip", "{.spec.clusterIP}")
 		case nodePort:
 			client, address, r.portOffset = world, node1Public, nodePortOffset
 		case external:
@@ -58,17 +64,17 @@ func (b *bed) route(ctx context.Context, sc scenario) (r route, err error) {
 	if r.address, err = netip.ParseAddr(address); err != nil {
 		return r, err
 	}
-	if r.client, err = b.worker(ctx, workerKey{sc.namespace(), client, false}); err != nil {
+	if r.client, err = b.worker(ctx, workerKey{from, client, false}); err != nil {
 		return r, err
 	}
-	r.server, err = b.worker(ctx, workerKey{sc.namespace(), server, true})
+	r.server, err = b.worker(ctx, workerKey{to, server, true})
 	return r, err
 }
 
 type workerKey struct {
-	namespace string
-	place     string // pod/NAME, or a place of "testbed exec"
-	server    bool
+	scope  scope
+	place  string // pod/NAME, or a place of "testbed exec"
+	server bool
 }
 
 func (b *bed) worker(ctx context.Context, key workerKey) (*worker, error) {
@@ -79,7 +85,7 @@ func (b *bed) worker(ctx context.Context, key workerKey) (*worker, error) {
 	if strings.HasPrefix(key.place, "pod/") {
 		// "kubectl exec" would put the API server between the samples. The
 		// cgroup matters for socket load balancing.
-		cgroup, pid, err := b.container(ctx, key.namespace, key.place)
+		cgroup, pid, err := b.container(ctx, key.scope, key.place)
 		if err != nil {
 			return nil, err
 		}
@@ -87,7 +93,7 @@ func (b *bed) worker(ctx context.Context, key workerKey) (*worker, error) {
 		enter = exec.CommandContext(ctx, "nsenter", "--net", "--target", pid)
 		enter.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cgroup.Fd())}
 	}
-	w, err := startWorker(enter, b.side)
+	w, err := startWorker(enter, b.String())
 	if err != nil {
 		return nil, fmt.Errorf("starting a worker in %s: %w", key.place, err)
 	}
@@ -106,16 +112,16 @@ func (b *bed) stopWorkers() {
 }
 
 // container returns the cgroup and a process of a pod's container.
-func (b *bed) container(ctx context.Context, namespace, pod string) (cgroup *os.File, pid string, err error) {
+func (b *bed) container(ctx context.Context, in scope, pod string) (cgroup *os.File, pid string, err error) {
 	state, err := b.state()
 	if err != nil {
 		return nil, "", err
 	}
-	dir, err := b.get(ctx, namespace, pod, "{.spec.nodeName}/pods/pod{.metadata.uid}/{.spec.containers[0].name}")
+	dir, err := b.get(ctx, in, pod, "{.spec.nodeName}/pods/pod{.metadata.uid}/{.spec.containers[0].name}")
 	if err != nil {
 		return nil, "", err
 	}
-	dir = filepath.Join(state.CgroupRoot, cluster, dir)
+	dir = filepath.Join(state.CgroupRoot, in.cluster, dir)
 	procs, err := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
 	if err != nil {
 		return nil, "", err

@@ -8,6 +8,8 @@ import (
 	"io"
 	"time"
 
+	"causeway/internal/dev/benchgate"
+
 	"golang.org/x/perf/benchmath"
 )
 
@@ -55,20 +57,20 @@ func (r result) efficiencyRatio(baseline side) benchmath.Summary {
 }
 
 // report prints a Markdown table. It fails if a median ratio has regressed.
-func report(w io.Writer, results []result, nftables bool) error {
+func report(w io.Writer, results []result, o options) error {
 	fmt.Fprintln(w, "Rates and CPU times are Causeway / Cilium / host. Ratios are Causeway's rate, or its work per CPU second, over the other's.")
 	fmt.Fprintln(w, "\n| Cell | Rate | CPU time | Rate / Cilium | Per CPU / Cilium | Rate / host | Per CPU / host | Target |")
 	fmt.Fprintln(w, "|---|---|---|---|---|---|---|---|")
 	var regressions []error
 	for _, r := range results {
 		ratio := r.rateRatio(cilium)
-		gate := r.gate(nftables)
+		gate := r.gate(o)
 		regressions = append(regressions, gate.Regression(r.cell.String(), ratio.Center))
 		verdict := "met"
 		if !gate.Met(ratio.Center) {
 			verdict = "**missed**"
 		}
-		if ratio.Lo < r.target() && r.target() <= ratio.Hi {
+		if ratio.Lo < gate.Target && gate.Target <= ratio.Hi {
 			verdict += ", within noise"
 		}
 		rate, cost := r.perSide("%.1f", sample.rate, 1e-3)+" k/s", r.perSide("%.1f", sample.cost, 1e-3)+" µs"
@@ -77,7 +79,13 @@ func report(w io.Writer, results []result, nftables bool) error {
 		}
 		fmt.Fprintf(w, "| %v | %s | %s | %s | %s | %s | %s | %.2f %s |\n", r.cell, rate, cost,
 			interval(ratio), interval(r.efficiencyRatio(cilium)), interval(r.rateRatio(host)), interval(r.efficiencyRatio(host)),
-			r.target(), verdict)
+			gate.Target, verdict)
+	}
+	for _, r := range results {
+		if o.native && r.scenario == (scenario{path: otherNode}) {
+			gate := benchgate.Gate{Target: hostTargets[r.workload]}
+			regressions = append(regressions, gate.Check(w, r.cell.String()+" over the host's rate", r.rateRatio(host).Center))
+		}
 	}
 	return errors.Join(regressions...)
 }

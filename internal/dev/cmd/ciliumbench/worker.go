@@ -23,14 +23,14 @@ type worker struct {
 }
 
 // startWorker appends this program to a command that enters a network namespace.
-func startWorker(enter *exec.Cmd, s side) (*worker, error) {
+func startWorker(enter *exec.Cmd, name string) (*worker, error) {
 	self, err := os.Executable()
 	if err != nil {
 		return nil, err
 	}
 	// Connections close with FINs but leave no TIME_WAIT sockets, which would use
 	// up the client's ports. The setting is per network namespace.
-	enter.Args = append(enter.Args, "sh", "-ec", `echo 0 >/proc/sys/net/ipv4/tcp_max_tw_buckets; exec "$0" -worker "$1"`, self, s.String())
+	enter.Args = append(enter.Args, "sh", "-ec", `echo 0 >/proc/sys/net/ipv4/tcp_max_tw_buckets; exec "$0" -worker "$1"`, self, name)
 	// A collection would wait for the thread that blocks in a raw system call.
 	enter.Env = append(os.Environ(), "GOGC=off", "GODEBUG=asyncpreemptoff=1")
 	enter.Stderr = os.Stderr

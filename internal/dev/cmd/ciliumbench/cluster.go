@@ -1,0 +1,94 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"sigs.k8s.io/yaml"
+)
+
+// Places of "testbed exec".
+const (
+	cluster = "bench"
+	node1   = cluster + "/node1"
+	node2   = cluster + "/node2"
+	world   = "world"
+)
+
+// datapathComparison compares the matching cells within one cluster.
+func datapathComparison(pattern *regexp.Regexp) (comparison, error) {
+	cells := slices.DeleteFunc(allCells(), func(c cell) bool { return !pattern.MatchString(c.String()) })
+	if len(cells) == 0 {
+		return nil, fmt.Errorf("-cells matches none of %v", allCells())
+	}
+	return func(ctx context.Context, o options, beds [sides]*bed) error {
+		results, err := measure(ctx, o, beds, cells)
+		if err != nil {
+			return err
+		}
+		fmt.Printf("Medians of %d rounds of %v, with 95 %% confidence intervals. Native routing is %t. Causeway's masquerade.bpf is %t.\n\n",
+			o.rounds, o.length, o.native, !o.nftables)
+		return report(os.Stdout, results, o)
+	}, nil
+}
+
+func (b *bed) setUpCluster(ctx context.Context, o options) error {
+	flags := [sides][]string{causeway: {"--encryption=off", "--big-tcp=off"}, cilium: {"--bare", "--network=cilium-kpr"}, host: {"--bare"}}[b.side]
+	if o.native && b.side == causeway {
+		flags = append(flags, "--routing=hybrid")
+	}
+	err := b.up(ctx, o, append(flags, "--clusters", cluster, "--nodes=2")...)
+	if err != nil {
+		return err
+	}
+	switch b.side {
+	case host: // It needs Kubernetes only to get an external host.
+		return sequence(b.testbed(ctx, "kill", "kubelet", node1), b.testbed(ctx, "kill", "kubelet", node2),
+			b.testbed(ctx, "kill", "scheduler", cluster), b.testbed(ctx, "kill", "controller-manager", cluster),
+			b.testbed(ctx, "kill", "apiserver", cluster))
+	case cilium:
+		err = b.configureCilium(ctx, o, cluster)
+	case causeway:
+		err = errors.Join(b.configureAgent(ctx, node1, o), b.configureAgent(ctx, node2, o))
+	}
+	if err != nil {
+		return err
+	}
+	for _, policy := range []bool{false, true} {
+		if err := b.deploy(ctx, scope{cluster, scenario{policy: policy}.namespace()}, manifest(policy)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// configureAgent restarts a Causeway agent with the benchmark's settings.
+func (b *bed) configureAgent(ctx context.Context, node string, o options) error {
+	file := filepath.Join(b.dir, node, "agent.yaml")
+	doc, err := os.ReadFile(file)
+	if err != nil {
+		return err
+	}
+	var config map[string]any
+	if err := yaml.Unmarshal(doc, &config); err != nil {
+		return fmt.Errorf("%s: %w", file, err)
+	}
+	config["flows"] = map[string]bool{"enabled": false}
+	if !o.nftables {
+		config["masquerade"] = map[string]bool{"bpf": true}
+	}
+	if doc, err = yaml.Marshal(config); err != nil {
+		return err
+	}
+	if err := os.WriteFile(file, doc, 0o600); err != nil {
+		return err
+	}
+	return sequence(b.testbed(ctx, "kill", "agent", node), b.testbed(ctx, "start", "agent", node))
+}
