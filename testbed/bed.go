@@ -114,6 +114,8 @@ type Options struct {
 	// CiliumMesh connects the clusters with Cilium's ClusterMesh. Each must have
 	// [NetworkCilium] or [NetworkCiliumKPR].
 	CiliumMesh bool
+	// CiliumConfig has KEY=VALUE settings for the ConfigMap cilium-config.
+	CiliumConfig []string
 	// NodeDomain is appended to the names of the Node objects, which then have
 	// dots, as on EKS. It requires Bare.
 	NodeDomain string

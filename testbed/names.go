@@ -248,5 +248,5 @@ func (o *Options) validate(l layout) error {
 		return fmt.Errorf("--big-tcp: %w", err)
 	}
 	return errors.Join(o.Underlay.validate(), o.validateEncryption(), o.validateNetwork(), o.validateCiliumMesh(), o.validateNAT(),
-		o.validateDistance(), o.validateRouting(), o.validateDropPodIPs())
+		o.validateDistance(), o.validateRouting(), o.validateDropPodIPs(), o.validateCiliumConfig())
 }

@@ -3,11 +3,13 @@ package testbed
 import (
 	"context"
 	_ "embed"
+	"errors"
 	"fmt"
 	"net/netip"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -116,7 +118,35 @@ func (pn *podNetworking) ciliumManifest(c *ClusterState, replaceKubeProxy bool) 
 		"{{.Bin}}", pn.binDir(), "{{.Source}}", source, "{{.Clang}}", clang, "{{.IPAM}}", ipam, "{{.Replace}}",
 		strconv.FormatBool(replaceKubeProxy),
 		"{{.APIServer}}", c.KVStore.Address.String(), "{{.APIServerPort}}", fmt.Sprint(apiServerPort),
-	).Replace(ciliumManifest), nil
+	).Replace(withCiliumConfig(ciliumManifest, c.CiliumConfig)), nil
+}
+
+// withCiliumConfig sets keys in the manifest's only ConfigMap.
+func withCiliumConfig(manifest string, settings []string) string {
+	const start, end = "\ndata:", "\n---\n"
+	before, rest, _ := strings.Cut(manifest, start)
+	data, after, _ := strings.Cut(rest, end)
+	lines := strings.Split(data, "\n")
+	for _, setting := range settings {
+		key, value, _ := strings.Cut(setting, "=")
+		prefix := "  " + key + ": "
+		lines = slices.DeleteFunc(lines, func(line string) bool { return strings.HasPrefix(line, prefix) })
+		lines = append(lines, prefix+strconv.Quote(value))
+	}
+	return before + start + strings.Join(lines, "\n") + end + after
+}
+
+func (o *Options) validateCiliumConfig() error {
+	for _, setting := range o.CiliumConfig {
+		if !regexp.MustCompile(`^\w[\w.-]*=`).MatchString(setting) {
+			return fmt.Errorf("--cilium-config %q is not KEY=VALUE", setting)
+		}
+	}
+	hasCilium := func(c string) bool { return o.NetworkFor(c) == NetworkCilium || o.NetworkFor(c) == NetworkCiliumKPR }
+	if len(o.CiliumConfig) > 0 && !slices.ContainsFunc(o.Clusters, hasCilium) {
+		return errors.New("--cilium-config needs Cilium: add --network cilium or cilium-kpr")
+	}
+	return nil
 }
 
 // initialCRDs returns the CRDs that a new cluster has.

@@ -9,7 +9,6 @@ import (
 	"maps"
 	"net"
 	"net/http"
-	"os/exec"
 	"path/filepath"
 	"time"
 )
@@ -43,20 +42,13 @@ func ciliumSettings(o options) map[string]string {
 	return settings
 }
 
-func (b *bed) configureCilium(ctx context.Context, o options, clusters ...string) error {
-	patch, err := json.Marshal(map[string]any{"data": ciliumSettings(o)})
-	if err != nil {
-		return err
+// ciliumFlags are for "testbed up".
+func ciliumFlags(o options) []string {
+	flags := []string{"--bare", "--network=cilium-kpr"}
+	for key, value := range ciliumSettings(o) {
+		flags = append(flags, "--cilium-config="+key+"="+value)
 	}
-	var restarts, waits []*exec.Cmd
-	for _, c := range clusters {
-		in := scope{c, "kube-system"}
-		restarts = append(restarts,
-			b.kubectl(ctx, in, "patch", "configmap/cilium-config", "--type=merge", "--patch", string(patch)),
-			b.kubectl(ctx, in, "rollout", "restart", "daemonset/cilium"))
-		waits = append(waits, b.kubectl(ctx, in, "rollout", "status", "daemonset/cilium", readyTimeout))
-	}
-	return sequence(append(restarts, waits...)...)
+	return flags
 }
 
 // ciliumStatus is the part of the agent's status that selects its datapath.

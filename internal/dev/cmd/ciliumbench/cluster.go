@@ -40,7 +40,7 @@ func datapathComparison(pattern *regexp.Regexp) (comparison, error) {
 }
 
 func (b *bed) setUpCluster(ctx context.Context, o options) error {
-	flags := [sides][]string{causeway: {"--encryption=off", "--big-tcp=off"}, cilium: {"--bare", "--network=cilium-kpr"}, host: {"--bare"}}[b.side]
+	flags := [sides][]string{causeway: {"--encryption=off", "--big-tcp=off"}, cilium: ciliumFlags(o), host: {"--bare"}}[b.side]
 	if o.native && b.side == causeway {
 		flags = append(flags, "--routing=hybrid")
 	}
@@ -53,8 +53,6 @@ func (b *bed) setUpCluster(ctx context.Context, o options) error {
 		return sequence(b.testbed(ctx, "kill", "kubelet", node1), b.testbed(ctx, "kill", "kubelet", node2),
 			b.testbed(ctx, "kill", "scheduler", cluster), b.testbed(ctx, "kill", "controller-manager", cluster),
 			b.testbed(ctx, "kill", "apiserver", cluster))
-	case cilium:
-		err = b.configureCilium(ctx, o, cluster)
 	case causeway:
 		err = errors.Join(b.configureAgent(ctx, node1, o), b.configureAgent(ctx, node2, o))
 	}

@@ -74,17 +74,12 @@ func meshManifest(cluster string) string {
 }
 
 func (b *bed) setUpMesh(ctx context.Context, o options) error {
-	flags := []string{"--clusters", east + "," + west, "--nodes=1", "--bare"}
+	flags := []string{"--bare"}
 	if b.side == cilium {
-		flags = append(flags, "--network=cilium-kpr", "--cilium-mesh")
+		flags = append(ciliumFlags(o), "--cilium-mesh")
 	}
-	err := b.up(ctx, o, flags...)
-	if err != nil {
-		return err
-	}
-	if b.side == cilium {
-		err = b.configureCilium(ctx, o, east, west)
-	} else {
+	err := b.up(ctx, o, append(flags, "--clusters", east+","+west, "--nodes=1")...)
+	if err == nil && b.side != cilium {
 		err = b.installCauseway(ctx)
 	}
 	if err != nil {
