@@ -84,8 +84,8 @@ func (p *datapathPart) config(self identity.Node) datapath.Config {
 		DisableFlows: !c.Flows.On(), Numbered: self.Numbered(), MapSizes: c.Maps.sizes(), NoTransit: p.noTransit(),
 		Handover:     c.Cluster.Standby,
 		ChildCgroups: p.cilium.present(), BesideCilium: p.cilium.primary, CiliumHostIndex: p.cilium.hostIndex,
-		EncryptPods: encryptsPods(c),
-		ClosedHost:  c.Cluster.CloseHostPorts, AgentPorts: [2]uint16(c.peerPorts()),
+		EncryptPods: encryptsPods(c), NativeRouting: c.Routing == api.RoutingHybrid,
+		ClosedHost: c.Cluster.CloseHostPorts, AgentPorts: [2]uint16(c.peerPorts()),
 	}
 }
 

@@ -22,6 +22,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/version"
 	"causeway/lb"
@@ -108,7 +109,8 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
 		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true, EncryptsPods: encryptsPods(c),
 		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels, Boundaries: true,
-		Version: identity.Version{Incarnation: incarnation, Sequence: 1},
+		NativeRouting: datapath.NativeOf(p.datapath.bpf) != nil,
+		Version:       identity.Version{Incarnation: incarnation, Sequence: 1},
 	}
 }
 

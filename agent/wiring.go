@@ -273,6 +273,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 			datapath: &datapath, routes: &routes, encryption: &encryption, node: &node,
 		},
 		&retractPart{cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node, gossip: &gossip},
+		&nativePart{cfg: cfg, log: log, tables: tables, datapath: &datapath, node: &node},
 		&movesPart{log: log, tables: tables, store: &store, datapath: &datapath, node: &node},
 		&hostServicesPart{cfg: cfg, log: log, tables: tables, store: &store, node: &node, services: &services, pods: &pods},
 		&nodeCIDRsPart{cfg: cfg},

@@ -614,6 +614,50 @@ type bpfNatTuple struct {
 	Pad      [2]uint8
 }
 
+type bpfNativeLimit uint32
+
+const (
+	bpfNativeLimitNATIVE_HOPS bpfNativeLimit = 32
+)
+
+type bpfNativePath struct {
+	_          structs.HostLayout
+	Expires    [2]uint64
+	Macs       [12]uint8
+	Generation uint32
+}
+
+type bpfNativePod struct {
+	_          structs.HostLayout
+	Identity   uint32
+	Generation uint32
+}
+
+type bpfNativeRecord struct {
+	_      structs.HostLayout
+	Source struct {
+		_     structs.HostLayout
+		Bytes [16]uint8
+	}
+	Len      uint16
+	Protocol uint8
+	Tunneled uint8
+}
+
+type bpfNativeSize uint32
+
+const (
+	bpfNativeSizeNATIVE_OFFSET bpfNativeSize = 20
+	bpfNativeSizeNATIVE_SHORT  bpfNativeSize = 32
+	bpfNativeSizeNATIVE_LONG   bpfNativeSize = 1032
+)
+
+type bpfNativeSource struct {
+	_        structs.HostLayout
+	Node     bpfIpAddr
+	Identity uint32
+}
+
 type bpfNextHopKey struct {
 	_         structs.HostLayout
 	PrefixLen uint32
@@ -902,6 +946,10 @@ const (
 	bpfMapMasqueradeQueue     = "masquerade_queue"
 	bpfMapMasquerades         = "masquerades"
 	bpfMapNat                 = "nat"
+	bpfMapNativeMessages      = "native_messages"
+	bpfMapNativePaths         = "native_paths"
+	bpfMapNativePods          = "native_pods"
+	bpfMapNativeSources       = "native_sources"
 	bpfMapNodeActivity        = "node_activity"
 	bpfMapNodes               = "nodes"
 	bpfMapOutsideFrontends    = "outside_frontends"
@@ -938,6 +986,7 @@ const (
 	bpfVarHandover            = "handover"
 	bpfVarLazyIndex           = "lazy_index"
 	bpfVarMasquerading        = "masquerading"
+	bpfVarNativeIfindex       = "native_ifindex"
 	bpfVarNodeAddress         = "node_address"
 	bpfVarNodeOther           = "node_other"
 	bpfVarNumberedCluster     = "numbered_cluster"
@@ -969,6 +1018,9 @@ const (
 	bpfVarUnusedNatPortUse    = "unused_nat_port_use"
 	bpfVarUnusedNatSpace      = "unused_nat_space"
 	bpfVarUnusedNatState      = "unused_nat_state"
+	bpfVarUnusedNativeLimit   = "unused_native_limit"
+	bpfVarUnusedNativeRecord  = "unused_native_record"
+	bpfVarUnusedNativeSize    = "unused_native_size"
 	bpfVarUnusedNodeFlag      = "unused_node_flag"
 	bpfVarUnusedNodeMode      = "unused_node_mode"
 	bpfVarUnusedPolicyProgram = "unused_policy_program"
@@ -1072,6 +1124,10 @@ type bpfMapSpecs struct {
 	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
+	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
+	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
+	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
+	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
@@ -1114,6 +1170,7 @@ type bpfVariableSpecs struct {
 	Handover            *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex           *ebpf.VariableSpec `ebpf:"lazy_index"`
 	Masquerading        *ebpf.VariableSpec `ebpf:"masquerading"`
+	NativeIfindex       *ebpf.VariableSpec `ebpf:"native_ifindex"`
 	NodeAddress         *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther           *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster     *ebpf.VariableSpec `ebpf:"numbered_cluster"`
@@ -1145,6 +1202,9 @@ type bpfVariableSpecs struct {
 	UnusedNatPortUse    *ebpf.VariableSpec `ebpf:"unused_nat_port_use"`
 	UnusedNatSpace      *ebpf.VariableSpec `ebpf:"unused_nat_space"`
 	UnusedNatState      *ebpf.VariableSpec `ebpf:"unused_nat_state"`
+	UnusedNativeLimit   *ebpf.VariableSpec `ebpf:"unused_native_limit"`
+	UnusedNativeRecord  *ebpf.VariableSpec `ebpf:"unused_native_record"`
+	UnusedNativeSize    *ebpf.VariableSpec `ebpf:"unused_native_size"`
 	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.VariableSpec `ebpf:"unused_node_mode"`
 	UnusedPolicyProgram *ebpf.VariableSpec `ebpf:"unused_policy_program"`
@@ -1220,6 +1280,10 @@ type bpfMaps struct {
 	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
+	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
+	NativePaths      *ebpf.Map `ebpf:"native_paths"`
+	NativePods       *ebpf.Map `ebpf:"native_pods"`
+	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
@@ -1299,6 +1363,10 @@ func (m *bpfMaps) Close() error {
 		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
+		m.NativeMessages,
+		m.NativePaths,
+		m.NativePods,
+		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
@@ -1342,6 +1410,7 @@ type bpfVariables struct {
 	Handover            *ebpf.Variable `ebpf:"handover"`
 	LazyIndex           *ebpf.Variable `ebpf:"lazy_index"`
 	Masquerading        *ebpf.Variable `ebpf:"masquerading"`
+	NativeIfindex       *ebpf.Variable `ebpf:"native_ifindex"`
 	NodeAddress         *ebpf.Variable `ebpf:"node_address"`
 	NodeOther           *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster     *ebpf.Variable `ebpf:"numbered_cluster"`
@@ -1373,6 +1442,9 @@ type bpfVariables struct {
 	UnusedNatPortUse    *ebpf.Variable `ebpf:"unused_nat_port_use"`
 	UnusedNatSpace      *ebpf.Variable `ebpf:"unused_nat_space"`
 	UnusedNatState      *ebpf.Variable `ebpf:"unused_nat_state"`
+	UnusedNativeLimit   *ebpf.Variable `ebpf:"unused_native_limit"`
+	UnusedNativeRecord  *ebpf.Variable `ebpf:"unused_native_record"`
+	UnusedNativeSize    *ebpf.Variable `ebpf:"unused_native_size"`
 	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.Variable `ebpf:"unused_node_mode"`
 	UnusedPolicyProgram *ebpf.Variable `ebpf:"unused_policy_program"`

@@ -88,6 +88,9 @@ type Config struct {
 	DisableFlows bool
 	// Masquerade is optional, and has no effect in chained mode.
 	Masquerade *Masquerade
+	// NativeRouting lets pod traffic bypass the tunnel; see [Native]. It has no effect
+	// in chained mode, or unless the underlay interface is Ethernet.
+	NativeRouting bool
 	// MapSizes also applies to pinned maps, which keep their entries.
 	MapSizes MapSizes
 	// MemoryLimit is that of the process's cgroup in bytes, or 0. The kernel charges
@@ -118,6 +121,7 @@ type Datapath struct {
 	tracker  tracker
 
 	interceptor Interceptor
+	native      Native
 
 	wireguardMu sync.Mutex
 	wireguard   [identity.TunnelSlots]wireguardPrograms
@@ -261,9 +265,12 @@ func loadMaps(spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map,
 	if cfg.Masquerade == nil {
 		shrinkMasqueradeMaps(spec)
 	}
+	if !cfg.NativeRouting {
+		disableNative(spec, pinDir)
+	}
 	err := errors.Join(
 		configureFlows(spec, !cfg.DisableFlows), unpinIfDifferent(spec, pinDir, flowMaps),
-		unpinIfDifferent(spec, pinDir, []string{bpfMapFlowDatagrams}),
+		unpinIfDifferent(spec, pinDir, []string{bpfMapFlowDatagrams}), unpinIfDifferent(spec, pinDir, nativeMaps),
 		unpinIfDifferent(spec, pinDir, masqueradeMaps), resizeMaps(spec, pinDir, cfg.MapSizes, log),
 	)
 	if err != nil {
@@ -345,6 +352,9 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 		variables["no_transit"] = uint8(1)
 	}
 	if err := d.configureMasquerade(cfg, maps, variables); err != nil {
+		return err
+	}
+	if err := d.native.configure(cfg, maps, variables); err != nil {
 		return err
 	}
 	l, err := newLoader(cfg, maps, d.conns.shared)

@@ -51,37 +51,38 @@ func echoRequest(from netip.AddrPort, to netip.Addr, nonce uint64, size int) ([]
 // echoDatagram builds an IP packet addressed to the probe UDP port.
 func echoDatagram(from netip.AddrPort, to netip.Addr, payload []byte) []byte {
 	size := echoFamily(to).headers + len(payload)
-	packet := echoHeader(from.Addr(), to, size)
+	packet := probeHeader(from.Addr(), to, unix.IPPROTO_UDP, echoHops, size)
 	udp := len(packet)
 	packet = binary.BigEndian.AppendUint16(packet, from.Port())
 	packet = binary.BigEndian.AppendUint16(packet, uint16(bpfEchoPortECHO_PORT))
 	packet = binary.BigEndian.AppendUint16(packet, uint16(size-udp))
 	packet = append(append(packet, 0, 0), payload...)
 	if to.Is6() { // The checksum is optional over IPv4 (RFC 768).
-		binary.BigEndian.PutUint16(packet[udp+6:], udpChecksum(from.Addr(), to, packet[udp:]))
+		binary.BigEndian.PutUint16(packet[udp+6:], transportChecksum(from.Addr(), to, unix.IPPROTO_UDP, packet[udp:]))
 	}
 	return packet
 }
 
-// echoHeader builds the IP header (RFC 791, RFC 8200) of a UDP packet that must
+// probeHeader builds the IP header (RFC 791, RFC 8200) of a packet that must
 // not be fragmented.
-func echoHeader(from, to netip.Addr, size int) []byte {
+func probeHeader(from, to netip.Addr, protocol, hops uint8, size int) []byte {
 	if to.Is6() {
-		h := []byte{0x60, 0, 0, 0, byte((size - 40) >> 8), byte(size - 40), unix.IPPROTO_UDP, echoHops}
+		h := []byte{0x60, 0, 0, 0, byte((size - 40) >> 8), byte(size - 40), protocol, hops}
 		return append(append(h, from.AsSlice()...), to.AsSlice()...)
 	}
-	h := []byte{0x45, 0, byte(size >> 8), byte(size), 0, 0, 0x40, 0, echoHops, unix.IPPROTO_UDP, 0, 0}
+	h := []byte{0x45, 0, byte(size >> 8), byte(size), 0, 0, 0x40, 0, hops, protocol, 0, 0}
 	h = append(append(h, from.AsSlice()...), to.AsSlice()...)
 	binary.BigEndian.PutUint16(h[10:], onesComplement(h))
 	return h
 }
 
-// udpChecksum follows RFC 8200, section 8.1: a result of 0 is sent as 0xffff.
-func udpChecksum(from, to netip.Addr, udp []byte) uint16 {
+// transportChecksum follows RFC 8200, section 8.1, which gives the right sum for IPv4
+// too. A result of 0 is sent as 0xffff.
+func transportChecksum(from, to netip.Addr, protocol uint8, body []byte) uint16 {
 	pseudo := append(from.AsSlice(), to.AsSlice()...)
-	pseudo = binary.BigEndian.AppendUint32(pseudo, uint32(len(udp)))
-	pseudo = append(pseudo, 0, 0, 0, unix.IPPROTO_UDP)
-	if sum := onesComplement(append(pseudo, udp...)); sum != 0 {
+	pseudo = binary.BigEndian.AppendUint32(pseudo, uint32(len(body)))
+	pseudo = append(pseudo, 0, 0, 0, protocol)
+	if sum := onesComplement(append(pseudo, body...)); sum != 0 {
 		return sum
 	}
 	return 0xffff

@@ -171,7 +171,7 @@ func copyMap(to, from *ebpf.Map) (entries int, err error) {
 func adoptMapSizes(spec *ebpf.CollectionSpec, maps map[string]*ebpf.Map) {
 	for name, m := range spec.Maps {
 		if _, sized := sizedMaps[name]; sized || slices.Contains(masqueradeMaps, name) ||
-			m.Type == ebpf.LRUHash && maps[name] != nil {
+			slices.Contains(nativeMaps, name) || m.Type == ebpf.LRUHash && maps[name] != nil {
 			m.MaxEntries = maps[name].MaxEntries()
 		}
 	}

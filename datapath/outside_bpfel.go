@@ -67,6 +67,10 @@ const (
 	outsideMapMasquerades       = "masquerades"
 	outsideMapNat               = "nat"
 	outsideMapNatWork           = "nat_work"
+	outsideMapNativeMessages    = "native_messages"
+	outsideMapNativePaths       = "native_paths"
+	outsideMapNativePods        = "native_pods"
+	outsideMapNativeSources     = "native_sources"
 	outsideMapNodeActivity      = "node_activity"
 	outsideMapNodes             = "nodes"
 	outsideMapOutsideFrontends  = "outside_frontends"
@@ -102,6 +106,7 @@ const (
 	outsideVarHandover          = "handover"
 	outsideVarLazyIndex         = "lazy_index"
 	outsideVarMasquerading      = "masquerading"
+	outsideVarNativeIfindex     = "native_ifindex"
 	outsideVarNodeAddress       = "node_address"
 	outsideVarNodeOther         = "node_other"
 	outsideVarNumberedCluster   = "numbered_cluster"
@@ -217,6 +222,10 @@ type outsideMapSpecs struct {
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
+	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
+	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
+	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
@@ -255,6 +264,7 @@ type outsideVariableSpecs struct {
 	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
+	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
@@ -339,6 +349,10 @@ type outsideMaps struct {
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
+	NativePaths      *ebpf.Map `ebpf:"native_paths"`
+	NativePods       *ebpf.Map `ebpf:"native_pods"`
+	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
@@ -415,6 +429,10 @@ func (m *outsideMaps) Close() error {
 		m.Masquerades,
 		m.Nat,
 		m.NatWork,
+		m.NativeMessages,
+		m.NativePaths,
+		m.NativePods,
+		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
@@ -454,6 +472,7 @@ type outsideVariables struct {
 	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
+	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`

@@ -69,6 +69,10 @@ const (
 	overlayMapMasquerades       = "masquerades"
 	overlayMapNat               = "nat"
 	overlayMapNatWork           = "nat_work"
+	overlayMapNativeMessages    = "native_messages"
+	overlayMapNativePaths       = "native_paths"
+	overlayMapNativePods        = "native_pods"
+	overlayMapNativeSources     = "native_sources"
 	overlayMapNodeActivity      = "node_activity"
 	overlayMapNodes             = "nodes"
 	overlayMapOutsideFrontends  = "outside_frontends"
@@ -105,6 +109,7 @@ const (
 	overlayVarHandover          = "handover"
 	overlayVarLazyIndex         = "lazy_index"
 	overlayVarMasquerading      = "masquerading"
+	overlayVarNativeIfindex     = "native_ifindex"
 	overlayVarNoTransit         = "no_transit"
 	overlayVarNodeAddress       = "node_address"
 	overlayVarNodeOther         = "node_other"
@@ -222,6 +227,10 @@ type overlayMapSpecs struct {
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
+	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
+	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
+	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
@@ -262,6 +271,7 @@ type overlayVariableSpecs struct {
 	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
+	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
 	NoTransit         *ebpf.VariableSpec `ebpf:"no_transit"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
@@ -349,6 +359,10 @@ type overlayMaps struct {
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
+	NativePaths      *ebpf.Map `ebpf:"native_paths"`
+	NativePods       *ebpf.Map `ebpf:"native_pods"`
+	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
@@ -427,6 +441,10 @@ func (m *overlayMaps) Close() error {
 		m.Masquerades,
 		m.Nat,
 		m.NatWork,
+		m.NativeMessages,
+		m.NativePaths,
+		m.NativePods,
+		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
@@ -468,6 +486,7 @@ type overlayVariables struct {
 	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
+	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
 	NoTransit         *ebpf.Variable `ebpf:"no_transit"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`

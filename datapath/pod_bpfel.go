@@ -62,6 +62,9 @@ const (
 	podMapMasquerades       = "masquerades"
 	podMapNat               = "nat"
 	podMapNatWork           = "nat_work"
+	podMapNativePaths       = "native_paths"
+	podMapNativePods        = "native_pods"
+	podMapNativeSources     = "native_sources"
 	podMapNodeActivity      = "node_activity"
 	podMapNodes             = "nodes"
 	podMapOutsideFrontends  = "outside_frontends"
@@ -98,6 +101,7 @@ const (
 	podVarLazyIndex         = "lazy_index"
 	podVarMasqueradePodMtu  = "masquerade_pod_mtu"
 	podVarMasquerading      = "masquerading"
+	podVarNativeIfindex     = "native_ifindex"
 	podVarNodeAddress       = "node_address"
 	podVarNodeOther         = "node_other"
 	podVarNumberedCluster   = "numbered_cluster"
@@ -206,6 +210,9 @@ type podMapSpecs struct {
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
+	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
+	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
@@ -247,6 +254,7 @@ type podVariableSpecs struct {
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
 	MasqueradePodMtu  *ebpf.VariableSpec `ebpf:"masquerade_pod_mtu"`
 	Masquerading      *ebpf.VariableSpec `ebpf:"masquerading"`
+	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
@@ -326,6 +334,9 @@ type podMaps struct {
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	NativePaths      *ebpf.Map `ebpf:"native_paths"`
+	NativePods       *ebpf.Map `ebpf:"native_pods"`
+	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
@@ -399,6 +410,9 @@ func (m *podMaps) Close() error {
 		m.Masquerades,
 		m.Nat,
 		m.NatWork,
+		m.NativePaths,
+		m.NativePods,
+		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
@@ -441,6 +455,7 @@ type podVariables struct {
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
 	MasqueradePodMtu  *ebpf.Variable `ebpf:"masquerade_pod_mtu"`
 	Masquerading      *ebpf.Variable `ebpf:"masquerading"`
+	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`

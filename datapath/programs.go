@@ -100,6 +100,10 @@ func newLoader(cfg Config, maps *bpfMaps, conns map[string]*ebpf.Map) (*loader, 
 		bpfMapMasqueradeQueue:  maps.MasqueradeQueue,
 		bpfMapMasqueradeIps:    maps.MasqueradeIps,
 		bpfMapUnmasqueraded:    maps.Unmasqueraded,
+		bpfMapNativePods:       maps.NativePods,
+		bpfMapNativePaths:      maps.NativePaths,
+		bpfMapNativeSources:    maps.NativeSources,
+		bpfMapNativeMessages:   maps.NativeMessages,
 	}
 	return l.with(conns)
 }

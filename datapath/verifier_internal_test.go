@@ -45,6 +45,9 @@ func TestProgramsLoad(t *testing.T) {
 		"outside in standby":     with(loadOutside, standby...),
 		"delivery in standby":    with(loadDelivery, standby...),
 		"socket in standby":      with(loadSocket, standby...),
+		"native pod":             native(masquerading(loadPod)),
+		"native outside":         native(masquerading(loadOutside)),
+		"native overlay":         native(loadOverlay),
 		"masquerading pod":       masquerading(loadPod),
 		"masquerading outside":   masquerading(loadOutside),
 	} {
@@ -112,6 +115,17 @@ func masquerading(load func() (*ebpf.CollectionSpec, error)) func() (*ebpf.Colle
 			return nil, err
 		}
 		return spec, spec.Variables["masquerading"].Set(uint8(1))
+	}
+}
+
+// native enables an object's code for Config.NativeRouting.
+func native(load func() (*ebpf.CollectionSpec, error)) func() (*ebpf.CollectionSpec, error) {
+	return func() (*ebpf.CollectionSpec, error) {
+		spec, err := load()
+		if err != nil {
+			return nil, err
+		}
+		return spec, spec.Variables["native_ifindex"].Set(uint32(2))
 	}
 }
 

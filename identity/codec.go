@@ -64,6 +64,7 @@ type storedNode struct {
 	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
 	Boundaries    bool             `json:"boundaries,omitempty"`
 	EncryptsPods  bool             `json:"encryptsPods,omitempty"`
+	NativeRouting bool             `json:"nativeRouting,omitempty"`
 	OverlayIPs    []netip.Addr     `json:"overlayIPs,omitempty"`
 	Version
 }
@@ -93,7 +94,7 @@ func EncodeNode(n Node) []byte {
 		PodCIDRs: n.PodCIDRs, Instance: n.Instance, GossipKey: n.GossipKey, TunnelKeys: n.TunnelKeys, MTU: n.MTU,
 		Encryption: n.Encryption, Chained: n.Chained,
 		Aliased: n.Aliased, Gateways: n.Gateways, Subnets: n.Subnets, EtcdProxy: n.EtcdProxy, Version: n.Version,
-		SecondaryIPs: n.SecondaryIPs, EncryptsPods: n.EncryptsPods, OverlayIPs: n.OverlayIPs,
+		SecondaryIPs: n.SecondaryIPs, EncryptsPods: n.EncryptsPods, OverlayIPs: n.OverlayIPs, NativeRouting: n.NativeRouting,
 		ChangesPaths: n.ChangesPaths, AliasesIDs: n.AliasesIDs, ClusterTunnel: n.ClusterTunnel, Scopes: n.Scopes,
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		VXLANPort: n.VXLANPort, Release: n.Release, Bypasses: n.Bypasses,
@@ -130,7 +131,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		Aliased: s.Aliased, Gateways: s.Gateways, Subnets: s.Subnets, EtcdProxy: s.EtcdProxy, Version: s.Version,
 		SecondaryIPs: append([]netip.Addr(nil), s.SecondaryIPs[:min(len(s.SecondaryIPs), MaxSecondaryIPs)]...),
 		OverlayIPs:   append([]netip.Addr(nil), s.OverlayIPs[:min(len(s.OverlayIPs), MaxOverlayIPs)]...),
-		EncryptsPods: s.EncryptsPods,
+		EncryptsPods: s.EncryptsPods, NativeRouting: s.NativeRouting,
 		ChangesPaths: s.ChangesPaths, AliasesIDs: s.AliasesIDs, ClusterTunnel: s.ClusterTunnel, Scopes: s.Scopes,
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		VXLANPort: s.VXLANPort, Release: s.Release, Bypasses: s.Bypasses,

@@ -133,6 +133,8 @@ type Node struct {
 	// EncryptsPods is true if the node, in chained mode, encrypts its primary plugin's
 	// pod traffic with the nodes that do so too.
 	EncryptsPods bool `json:"encryptsPods,omitempty"`
+	// NativeRouting is true if the node accepts untunneled pod traffic from its cluster.
+	NativeRouting bool `json:"nativeRouting,omitempty"`
 	// OverlayIPs lists the IPs of that plugin's tunnel devices, if the node has no
 	// pod CIDR. It connects to other nodes' pods from those.
 	OverlayIPs []netip.Addr `json:"overlayIPs,omitempty"`

@@ -121,6 +121,8 @@ type (
 	Node struct {
 		identity.Node
 		Status RowStatus `json:"status"`
+		// Routing is set for this cluster's other nodes, with routing: hybrid.
+		Routing NodeRouting `json:"routing,omitzero"`
 	}
 	Endpoint struct {
 		identity.Endpoint

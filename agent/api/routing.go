@@ -1,6 +1,10 @@
 package api
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"slices"
+)
 
 // RoutingMode selects how pod traffic travels between the nodes of a cluster.
 // Empty means RoutingTunnel.
@@ -27,7 +31,9 @@ type Routing struct {
 	// all IP families that it shares with this one are.
 	Native   int `json:"native"`
 	Tunneled int `json:"tunneled"`
-	// Nodes has an entry for each of them, sorted by name.
+	// Fallbacks counts the native paths that have failed since the agent started.
+	Fallbacks uint64 `json:"fallbacks"`
+	// Nodes has the cluster's other nodes, sorted by name.
 	Nodes []NodeRouting `json:"nodes,omitempty"`
 }
 
@@ -39,4 +45,13 @@ type NodeRouting struct {
 	IPv6 bool `json:"ipv6,omitempty"`
 	// Reason says why a family is tunneled. It is empty if none is.
 	Reason string `json:"reason,omitempty"`
+}
+
+// To returns the entry of the named node, or the zero value.
+func (r *Routing) To(node string) NodeRouting {
+	i, ok := slices.BinarySearchFunc(r.Nodes, node, func(n NodeRouting, name string) int { return cmp.Compare(n.Name, name) })
+	if !ok {
+		return NodeRouting{}
+	}
+	return r.Nodes[i]
 }

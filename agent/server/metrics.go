@@ -56,10 +56,14 @@ var (
 		"path")
 	metricAnnounced = describe("address_announced",
 		"1 if this node responds to ARP or NDP for a load balancer address, otherwise 0.", "address")
+	metricRouting = describe("routing_nodes",
+		"With hybrid routing, the cluster's other nodes by the path of pod traffic: native or tunnel.", "path")
+	metricRoutingFallbacks = describe("routing_fallbacks_total",
+		"Native paths that failed and fell back to the tunnel. Each IP family counts.")
 	tunnelModes        = []identity.TunnelMode{identity.TunnelWireGuard, identity.TunnelPlain, identity.TunnelClosed}
 	metricDescriptions = []*prometheus.Desc{
 		metricInfo, metricProblems, metricDrops, metricDropBytes, metricRows, metricAlive, metricPeers, metricPathMTU,
-		metricTunnels, metricTunnelMTU,
+		metricTunnels, metricTunnelMTU, metricRouting, metricRoutingFallbacks,
 		metricHandshake, metricSession, metricReceived, metricTransmitted, metricDevices, metricDeviceDrops,
 		metricKeyAge, metricRotations, metricRotating,
 		metricWireGuardRepairs, metricNetworkRepairs, metricFallbacks, metricResets, metricAnnounced,
@@ -116,6 +120,11 @@ func (c collector) Collect(out chan<- prometheus.Metric) {
 	e.companions(s.status.Companions)
 	e.delegations(s.status.DNSDelegations)
 	e.encryption(s)
+	if r := s.status.Routing; r != nil {
+		e.gauge(metricRouting, float64(r.Native), "native")
+		e.gauge(metricRouting, float64(r.Tunneled), "tunnel")
+		e.counter(metricRoutingFallbacks, r.Fallbacks)
+	}
 	for path, n := range s.resets {
 		e.counter(metricResets, n, path)
 	}

@@ -152,6 +152,8 @@ type Rooms struct {
 		// AddTo adds the last results, with their problems.
 		AddTo(*api.Status)
 	}
+	// Routing may be nil. Its channel is closed when a node's entry changes.
+	Routing func() (*api.Routing, <-chan struct{})
 	// BigTCP may be nil.
 	BigTCP func() api.BigTCP
 	// EtcdMembers returns the controller's report on the local etcd: problems, and the

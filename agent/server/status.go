@@ -58,6 +58,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	if s.Handover != nil {
 		out.Migration = s.Handover.Stage()
 	}
+	if s.Routing != nil {
+		out.Routing, _ = s.Routing()
+	}
 	if s.BigTCP != nil {
 		out.BigTCP = s.BigTCP()
 	}
@@ -313,13 +316,23 @@ func collect[T, A any](
 
 func (s *Server) nodes() ([]api.Node, []<-chan struct{}, error) {
 	txn := s.read()
-	return collect(s.Tables.Nodes, txn, func(r *table.Row[identity.Node]) api.Node {
+	nodes, watches, err := collect(s.Tables.Nodes, txn, func(r *table.Row[identity.Node]) api.Node {
 		n := api.Node{Node: r.Object, Status: rowStatus(r.Status())}
 		if t, _, ok := s.Tables.Tunnels.Get(txn, s.Tables.Tunnels.ByKey(r.Object.NodeName().String())); ok {
 			n.Status = rowStatus(t.Status())
 		}
 		return n
 	})
+	if s.Routing != nil {
+		routing, changed := s.Routing()
+		watches = append(watches, changed)
+		for i := range nodes {
+			if n := &nodes[i]; n.Cluster == s.Node.Cluster {
+				n.Routing = routing.To(n.Name)
+			}
+		}
+	}
+	return nodes, watches, err
 }
 
 func (s *Server) endpoints() ([]api.Endpoint, []<-chan struct{}, error) {

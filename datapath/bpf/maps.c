@@ -30,6 +30,8 @@
 #include "lib/masquerade_table.h"
 #include "lib/nat.h"
 #include "lib/nat_ports.h"
+#include "lib/native.h"
+#include "lib/native_messages.h"
 #include "lib/net.h"
 #include "lib/node_activity.h"
 #include "lib/nodes.h"
@@ -82,6 +84,9 @@ const enum echo_type unused_echo_type __attribute__((unused));
 const enum map_loss unused_map_loss __attribute__((unused));
 const enum flow_state unused_flow_state __attribute__((unused));
 const enum flow_counter unused_flow_counter __attribute__((unused));
+const enum native_limit unused_native_limit __attribute__((unused));
+const enum native_size unused_native_size __attribute__((unused));
+const struct native_record unused_native_record __attribute__((unused));
 const struct flow_event unused_flow_event __attribute__((unused));
 const struct echo_message unused_echo_message __attribute__((unused));
 const struct move_message unused_move_message __attribute__((unused));

@@ -1,6 +1,6 @@
 /* External traffic to node ports and external IPs: tc ingress and egress on each
- * external interface, next to underlay.c on the underlay interface. Other packets pass,
- * subject to host policy. */
+ * external interface, next to underlay.c on the underlay interface. Natively routed pod
+ * traffic arrives here too. Other packets pass, subject to host policy. */
 #include "lib/announce.h"
 #include "lib/drops.h"
 #include "lib/external_frontends.h"
@@ -12,6 +12,8 @@
 #include "lib/nat_forward.h"
 #include "lib/nat_packet.h"
 #include "lib/nat_reply.h"
+#include "lib/native.h"
+#include "lib/native_receive.h"
 #include "lib/net.h"
 #include "lib/outer_headers.h"
 #include "lib/policy_call.h"
@@ -49,9 +51,16 @@ int from_outside(struct __sk_buff *skb)
 			return verdict;
 	}
 	/* A switch floods frames for unknown MACs, so those for other machines can arrive here. */
-	if (!(masquerading || outside_is_used()) || is_own_vxlan(skb, false) || skb->pkt_type != PACKET_HOST ||
-	    packet_has_vlan(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
+	if (!(native_ifindex || masquerading || outside_is_used()) || is_own_vxlan(skb, false) ||
+	    skb->pkt_type != PACKET_HOST || packet_has_vlan(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
 		return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+	if (native_ifindex) {
+		verdict = ip_addr_is(&p.dst, &node_address) ? PASS : native_receive(skb, &p);
+		if (verdict != PASS)
+			return verdict;
+		if (!masquerading && !outside_is_used())
+			return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+	}
 	host_policy_before_balance(skb, IDENTITY_WORLD);
 	return balance(skb, &p, false, IDENTITY_WORLD, &verdict) ? verdict
 								 : host_policy_call(skb, INGRESS, IDENTITY_WORLD);

@@ -24,6 +24,8 @@
 #include "lib/mss.h"
 #include "lib/nat_forward.h"
 #include "lib/nat_reply.h"
+#include "lib/native.h"
+#include "lib/native_messages.h"
 #include "lib/net.h"
 #include "lib/node_activity.h"
 #include "lib/nodes.h"
@@ -144,7 +146,7 @@ static __always_inline int echo_send_reply(struct __sk_buff *skb, const struct p
 	return bpf_redirect(tunnel_ifindex, 0);
 }
 
-/* Handles an echo or a move message, which another node sends to this one with its own
+/* Handles an echo or other message, which another node sends to this one with its own
  * identity. Any other packet goes to the host stack if it is for the underlay address,
  * and is dropped if it is for the pod-side address. In the latter case the address map
  * must place the source on the sending node, because replies are routed by that map. */
@@ -172,6 +174,8 @@ static __always_inline int handle_node_message(struct __sk_buff *skb, const stru
 			return to_host(skb, IDENTITY_REMOTE_NODE);
 		if (p->protocol == IPPROTO_UDP && !src->identity &&
 		    move_receive(skb, &sender->address, sender->cluster))
+			return TC_ACT_SHOT;
+		if (native_ifindex && p->protocol == IPPROTO_UDP && native_message_receive(skb, p, true))
 			return TC_ACT_SHOT;
 		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
 	}

@@ -21,7 +21,11 @@ func NewNodeCommand(e *cli.Env) *cobra.Command {
 		Get:     (*api.Client).Nodes,
 		Watch:   (*api.Client).WatchNodes,
 		Print: func(p *render.Printer, nodes []api.Node) {
-			t := render.NewTable("NODE", "ADDRESS", "PODS", "HERE", "STATUS")
+			columns := []string{"NODE", "ADDRESS", "PODS", "HERE", "STATUS"}
+			if slices.ContainsFunc(nodes, func(n api.Node) bool { return n.Routing.Name != "" }) {
+				columns = append(columns, "ROUTING")
+			}
+			t := render.NewTable(columns...)
 			for _, n := range nodes {
 				pods := joinAddresses(n.PodCIDRs)
 				if n.RealPodCIDRs != nil {
@@ -30,7 +34,11 @@ func NewNodeCommand(e *cli.Env) *cobra.Command {
 				if n.Numbered() {
 					pods = "by address"
 				}
-				t.Add(n.Cluster+"/"+n.Name, n.Address.String()+render.RealSuffix(n.RealAddress), pods, yesNo(n.Local), render.RowStatus(n.Status))
+				cells := []any{
+					n.Cluster + "/" + n.Name, n.Address.String() + render.RealSuffix(n.RealAddress), pods, yesNo(n.Local),
+					render.RowStatus(n.Status), routingCell(n),
+				}
+				t.Add(cells[:len(columns)]...)
 			}
 			p.Table(t)
 		},

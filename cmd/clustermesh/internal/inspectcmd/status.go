@@ -118,6 +118,9 @@ func printStatus(p *render.Printer, s *api.Status) {
 	if text := encryptionText(s.Encryption); text != "" {
 		p.Printf("  %s\n", text)
 	}
+	if s.Routing != nil {
+		p.Printf("  routing %s\n", strings.Join(routingLines(s.Routing), "\n    "))
+	}
 	if text := s.PolicyMode.Describe(); text != "" {
 		p.Printf("  policy mode %s\n", render.Printable(text))
 	}

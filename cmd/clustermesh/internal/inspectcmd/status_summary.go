@@ -33,6 +33,13 @@ func printStatusSummary(p *render.Printer, s *api.Status) {
 	if s.Encryption.Mode != "" {
 		line("Encryption", render.Printable(string(s.Encryption.Mode)))
 	}
+	if s.Routing != nil {
+		lines := routingLines(s.Routing)
+		line("Routing", lines[0])
+		for _, text := range lines[1:] {
+			line("", text)
+		}
+	}
 	if text := s.PolicyMode.Describe(); text != "" {
 		line("Policy", "mode "+render.Printable(text))
 	}

@@ -1,0 +1,202 @@
+// Package native decides which pod traffic within a cluster bypasses the tunnel. It
+// probes the path to each node, announces this node's pods to it, and grants the kernel
+// a short lease while both succeed; see docs/develop/native-routing.md.
+//
+// It does no I/O except through [Kernel], takes the time as an input, and must not
+// depend on etcd.
+package native
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/datapath"
+	"causeway/identity"
+)
+
+const (
+	// Interval is the time between rounds. A lease outlasts two lost ones.
+	Interval = 400 * time.Millisecond
+	// idlePerRound is how many nodes without traffic are probed, in turn.
+	idlePerRound = 16
+	// sourceGrace is how long a former peer's packets are accepted: beyond its lease.
+	sourceGrace = 2 * datapath.NativeLease
+)
+
+// Kernel is a [datapath.Native] and its socket.
+type Kernel interface {
+	SetPods(map[netip.Addr]datapath.NativePod) error
+	SetPath(node netip.Addr, path datapath.NativePath) error
+	SetSources(node netip.Addr, pods Pods) error
+	SourceNodes() []netip.Addr
+	NextHop(node netip.Addr) (datapath.NextHop, error)
+	Send(datapath.NativeMessage, datapath.NextHop) error
+}
+
+// Router runs the protocol for one node. It is safe for concurrent use.
+type Router struct {
+	kernel Kernel
+	self   Node
+
+	mu     sync.Mutex
+	nodes  []Node
+	peers  map[netip.Addr]*peer // by underlay address
+	bySide map[netip.Addr]*peer
+	// former has the nodes that are no peers but may have sources, and since when.
+	former    map[netip.Addr]time.Time
+	turn      int // the index in nodes of the next idle one
+	announcer announcer
+	podsErr   error
+	fallbacks uint64
+
+	status  *api.Routing
+	changed chan struct{}
+}
+
+// New returns a router without peers.
+func New(self *identity.Node, kernel Kernel, now time.Time) *Router {
+	r := &Router{
+		kernel: kernel, self: Node{Cluster: self.ClusterID, PodCIDRs: self.PodCIDRs, Sides: self.PodSides()},
+		former: map[netip.Addr]time.Time{}, status: &api.Routing{Mode: api.RoutingHybrid}, changed: make(chan struct{}),
+	}
+	r.announcer.next.version.Session = rand.Uint32()
+	for _, node := range kernel.SourceNodes() {
+		r.former[node] = now
+	}
+	return r
+}
+
+// SetNodes replaces the cluster's other nodes, and keeps the slice.
+func (r *Router) SetNodes(nodes []Node, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	slices.SortFunc(nodes, func(a, b Node) int { return cmp.Compare(a.Name, b.Name) })
+	old := r.peers
+	r.nodes, r.peers, r.bySide = nodes, map[netip.Addr]*peer{}, map[netip.Addr]*peer{}
+	for i := range nodes {
+		n := &nodes[i]
+		if other := r.peers[n.Address]; other != nil {
+			n.Excluded = "it has the same IP as " + other.Name
+		}
+		if n.Excluded != "" {
+			continue
+		}
+		p := old[n.Address]
+		if p != nil && p.Name == n.Name && slices.Equal(p.PodCIDRs, n.PodCIDRs) {
+			delete(old, n.Address)
+		} else {
+			p = &peer{kernel: r.kernel, inbox: inbox{token: rand.Uint64()}}
+		}
+		p.Node, r.peers[n.Address] = *n, p
+		for _, side := range n.Sides {
+			r.bySide[side] = p
+		}
+	}
+	for address, p := range old {
+		p.suspend()
+		r.former[address] = now
+	}
+}
+
+// Round must be called every Interval, with this node's pods, which it may modify.
+// inUse reports whether there is traffic with a node.
+func (r *Router) Round(pods Pods, inUse func(node netip.Addr) bool, now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(pods, func(ip netip.Addr, id identity.Number) bool { return !r.self.maySendAs(ip, id) })
+	r.podsErr = r.announcer.advance(pods, r.kernel)
+	first, idle := r.turn, 0
+	for i := range r.nodes {
+		at := (first + i) % len(r.nodes)
+		n := &r.nodes[at]
+		if n.Excluded != "" {
+			continue
+		}
+		if !inUse(n.Address) {
+			if idle++; idle > idlePerRound {
+				continue
+			}
+			r.turn = at + 1
+		}
+		r.fallbacks += r.peers[n.Address].probe(now)
+	}
+	maps.DeleteFunc(r.former, func(node netip.Addr, since time.Time) bool {
+		return r.peers[node] != nil || now.Sub(since) > sourceGrace && r.kernel.SetSources(node, nil) == nil
+	})
+	r.publish()
+}
+
+// Handle handles another node's message.
+func (r *Router) Handle(in datapath.NativeMessage) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	p := r.bySide[in.Peer]
+	switch m, ok := decode(in.Payload); {
+	case p == nil || !ok:
+	case in.Carrier == datapath.NativeTunnel:
+		p.handleTunneled(m, r.announcer.current)
+	default:
+		p.handleNative(in, m)
+	}
+}
+
+// Stop returns both directions to the tunnel without waiting for the leases, because the
+// next agent may be of a release that cannot receive natively.
+func (r *Router) Stop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, p := range r.peers {
+		p.suspend()
+		p.send(message{header: header{Kind: kindGoodbye, Nonce: p.lastHello}})
+	}
+	r.nodes, r.peers, r.bySide = nil, nil, nil
+}
+
+func (r *Router) publish() {
+	s := &api.Routing{Mode: api.RoutingHybrid, Fallbacks: r.fallbacks, Nodes: make([]api.NodeRouting, len(r.nodes))}
+	for i, n := range r.nodes {
+		if s.Nodes[i] = (api.NodeRouting{Name: n.Name, Reason: n.Excluded}); n.Excluded == "" {
+			s.Nodes[i] = r.peers[n.Address].status()
+		}
+		if s.Nodes[i].Reason == "" {
+			s.Native++
+		} else {
+			s.Tunneled++
+		}
+	}
+	if !slices.Equal(s.Nodes, r.status.Nodes) {
+		close(r.changed)
+		r.changed = make(chan struct{})
+	}
+	r.status = s
+}
+
+// Status returns the immutable result of the last round, and a channel that is closed
+// when a node's entry changes.
+func (r *Router) Status() (*api.Routing, <-chan struct{}) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.status, r.changed
+}
+
+// Problems lists this node's faults. A network that drops pod IPs is not one.
+func (r *Router) Problems() (problems []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.podsErr != nil {
+		problems = append(problems, fmt.Sprintf("new pods cannot use native routing: %v", r.podsErr))
+	}
+	for _, n := range r.nodes {
+		if p := r.peers[n.Address]; p != nil && p.rejected != nil {
+			return append(problems, fmt.Sprintf("traffic from node %s stays tunneled: %v", p.Name, p.rejected))
+		}
+	}
+	return problems
+}

@@ -1,0 +1,85 @@
+/* Native routing: pod traffic within the cluster, without the tunnel.
+ *
+ * Such a packet carries no identity, and the address map may lag. So agents announce
+ * their pods' identities to each other, and a packet is sent natively only if its
+ * receiver has acknowledged the identity that the VNI would have. The agents write all
+ * of these maps; see docs/develop/native-routing.md. */
+#pragma once
+
+#include "endpoints.h"
+#include "net.h"
+#include "nodes.h"
+
+/* The underlay interface, or 0 if native routing is off. */
+volatile const __u32 native_ifindex = 0;
+
+#define NATIVE_PATHS_MAX (16 * 1024)
+#define NATIVE_SOURCES_MAX (256 * 1024)
+
+enum native_limit {
+	/* The TTL of probes. Routers could use up one that is no higher. */
+	NATIVE_HOPS = 32,
+};
+
+struct native_pod {
+	__u32 identity;
+	__u32 generation; /* of the first announcement with this identity */
+};
+
+/* This node's pods, by IP. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, ENDPOINTS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct ip_addr);
+	__type(value, struct native_pod);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} native_pods SEC(".maps");
+
+struct native_path {
+	/* CLOCK_MONOTONIC in ns, for IPv4 and IPv6. Only a running agent extends it. */
+	__u64 expires[2];
+	__u8 macs[2 * ETH_ALEN]; /* of the next hop and of the underlay interface */
+	__u32 generation; /* of the announcement that the node has acknowledged */
+};
+
+/* The paths to other nodes, by underlay address. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, NATIVE_PATHS_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct ip_addr);
+	__type(value, struct native_path);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} native_paths SEC(".maps");
+
+struct native_source {
+	struct ip_addr node; /* underlay address */
+	__u32 identity;
+};
+
+/* The pods that other nodes have announced, by IP. */
+struct {
+	__uint(type, BPF_MAP_TYPE_HASH);
+	__uint(max_entries, NATIVE_SOURCES_MAX);
+	__uint(map_flags, BPF_F_NO_PREALLOC);
+	__type(key, struct ip_addr);
+	__type(value, struct native_source);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} native_sources SEC(".maps");
+
+/* Returns the path for a local pod's packet to a node, or NULL if it needs the tunnel. */
+static __always_inline const struct native_path *native_path_lookup(const struct packet *p, __u32 identity,
+								     const struct node *node)
+{
+	const struct native_path *path;
+	const struct native_pod *pod;
+
+	if (node->mode != NODE_PLAIN)
+		return NULL;
+	path = bpf_map_lookup_elem(&native_paths, &node->address);
+	if (!path || bpf_ktime_get_coarse_ns() >= path->expires[p->version == 6])
+		return NULL;
+	pod = bpf_map_lookup_elem(&native_pods, &p->src);
+	return pod && pod->identity == identity && pod->generation <= path->generation ? path : NULL;
+}

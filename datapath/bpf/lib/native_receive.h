@@ -1,0 +1,55 @@
+/* Delivers other nodes' untunneled packets to local pods; see native.h. */
+#pragma once
+
+#include "addresses.h"
+#include "deliver.h"
+#include "drops.h"
+#include "endpoints.h"
+#include "identity.h"
+#include "mss.h"
+#include "native.h"
+#include "native_messages.h"
+#include "net.h"
+#include "node_activity.h"
+#include "nodes.h"
+#include "pod_side.h"
+#include "verdict.h"
+
+/* Reports whether an address is in this cluster's pod CIDRs, on this node or another. */
+static __noinline bool is_pod_address(const struct ip_addr *a, enum address_kind kind)
+{
+	const struct address *address = address_lookup(a);
+
+	return address && address->kind == kind && address->owner == own_cluster &&
+	       (!address->identity || !identity_is_reserved(address->identity));
+}
+
+/* Returns the tc verdict, which is PASS for all but pod-to-pod packets and probes. The
+ * former never reach the host stack, which would deliver them as the world's. */
+static __always_inline int native_receive(struct __sk_buff *skb, const struct packet *p)
+{
+	const struct native_source *src;
+	const struct endpoint *dst;
+	const struct node *node;
+	__u32 identity;
+
+	if (is_pod_side(&p->dst))
+		return skb->ifindex == native_ifindex && native_message_receive(skb, p, false) ? TC_ACT_SHOT : PASS;
+	src = bpf_map_lookup_elem(&native_sources, &p->src);
+	dst = endpoint_lookup(&p->dst);
+	if (!dst)
+		return src && is_pod_address(&p->dst, ADDRESS_LOCAL) ? drop(skb, DROP_NO_ENDPOINT, INGRESS) : PASS;
+	if (!src)
+		return is_pod_address(&p->src, ADDRESS_REMOTE) ? drop(skb, DROP_SPOOFED_ADDRESS, INGRESS) : PASS;
+	if (skb->ifindex != native_ifindex)
+		return drop(skb, DROP_SPOOFED_ADDRESS, INGRESS);
+	identity = src->identity;
+	node = node_lookup(&src->node);
+	if (!node)
+		return drop(skb, DROP_UNKNOWN_NODE, INGRESS);
+	if (node->mode != NODE_PLAIN && !(node->flags & NODE_EITHER))
+		return drop(skb, DROP_CLEARTEXT, INGRESS);
+	activity_received(skb, p, node);
+	mss_clamp(skb, p, node->mtu);
+	return endpoint_deliver(skb, p, dst, identity, INGRESS);
+}

@@ -1,0 +1,87 @@
+package datapath
+
+import (
+	"encoding/binary"
+	"net/netip"
+	"slices"
+
+	"golang.org/x/sys/unix"
+)
+
+// The two sizes of a NativeMessage's payload, in bytes. A long one needs the tunnel.
+const (
+	NativeShort = int(bpfNativeSizeNATIVE_SHORT)
+	NativeLong  = int(bpfNativeSizeNATIVE_LONG)
+)
+
+const nativeMagic = "cwnative"
+
+// NativeCarrier is the kind of packet that holds a NativeMessage.
+type NativeCarrier uint8
+
+// The TCP and ICMP packets are replies to nothing. A stateful firewall drops them, as it
+// would the connections that move between the tunnel and the native path.
+const (
+	NativeUDP  NativeCarrier = iota
+	NativeTCP                // a SYN-ACK
+	NativeICMP               // an echo reply
+	NativeTunnel
+)
+
+// NativeMessage goes between two nodes' pod-side addresses; see bpf/lib/native_messages.h.
+type NativeMessage struct {
+	// Peer is the other node's address. Only NativeTunnel verifies it.
+	Peer    netip.Addr
+	Carrier NativeCarrier
+	// Size is that of the IP packet in bytes, if it is padded.
+	Size    int
+	Payload []byte
+}
+
+// packet builds the IP packet.
+func (m NativeMessage) packet(from netip.Addr) []byte {
+	be, header := binary.BigEndian, echoFamily(from).headers-udpHeader
+	body := slices.Concat(make([]byte, bpfNativeSizeNATIVE_OFFSET), []byte(nativeMagic), m.Payload)
+	body = append(body, make([]byte, max(0, m.Size-header-len(body)))...)
+	if m.Carrier != NativeICMP {
+		be.PutUint16(body, uint16(bpfEchoPortECHO_PORT))
+		be.PutUint16(body[2:], uint16(bpfEchoPortECHO_PORT))
+	}
+	protocol, checksum := uint8(unix.IPPROTO_UDP), body[6:]
+	switch {
+	case m.Carrier == NativeTCP:
+		protocol, checksum = unix.IPPROTO_TCP, body[16:]
+		copy(body[4:], []byte{0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, 0x12, 0xff, 0xff}) // from the sequence number to the window
+	case m.Carrier == NativeICMP && from.Is4():
+		protocol, checksum = unix.IPPROTO_ICMP, body[2:]
+	case m.Carrier == NativeICMP:
+		protocol, checksum, body[0] = unix.IPPROTO_ICMPV6, body[2:], 129
+	default:
+		be.PutUint16(body[4:], uint16(len(body)))
+	}
+	if protocol == unix.IPPROTO_ICMP {
+		be.PutUint16(checksum, onesComplement(body))
+	} else {
+		be.PutUint16(checksum, transportChecksum(from, m.Peer, protocol, body))
+	}
+	return append(probeHeader(from, m.Peer, protocol, uint8(bpfNativeLimitNATIVE_HOPS), header+len(body)), body...)
+}
+
+// parseNativeRecord decodes an entry of the ring. The payload points into it.
+func parseNativeRecord(raw []byte) (m NativeMessage, ok bool) {
+	var record bpfNativeRecord
+	n, err := binary.Decode(raw, binary.NativeEndian, &record)
+	if err != nil {
+		return m, false
+	}
+	m = NativeMessage{Peer: netip.AddrFrom16(record.Source.Bytes).Unmap(), Size: int(record.Len), Payload: raw[n:]}
+	switch {
+	case record.Tunneled != 0:
+		m.Carrier = NativeTunnel
+	case record.Protocol == unix.IPPROTO_TCP:
+		m.Carrier = NativeTCP
+	case record.Protocol != unix.IPPROTO_UDP:
+		m.Carrier = NativeICMP
+	}
+	return m, true
+}
