@@ -111,6 +111,8 @@ type options struct {
 	handover bool
 	// sameRanges gives all nodes the same pod range, and aliases for the others'.
 	sameRanges bool
+	// native enables native routing. It needs outside.
+	native bool
 	// noFlows disables flows.
 	noFlows bool
 	// dual gives nodes an address in the other family too.
@@ -329,7 +331,7 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 		PinDir: filepath.Join(mountBPF(t), "causeway"), CgroupPath: n.cgroups, ClusterID: id,
 		NodeAddress: n.row.Address, NodeOther: n.row.OtherAddress, PodSide: n.row.PodSide(),
 		VXLANIndex: n.device.Index, PodMTU: m.options.podMTU(), ForceClsact: m.options.clsact,
-		Chained:      m.options.chained || n.row.Numbered(),
+		Chained: m.options.chained || n.row.Numbered(), NativeRouting: m.options.native,
 		DisableFlows: m.options.noFlows, Numbered: n.row.Numbered(), Handover: m.options.handover,
 	}
 	if sides := n.row.PodSides(); len(sides) > 1 {

@@ -92,7 +92,8 @@ var All = []Port{
 	{PolicyProxy, both, "0.2.0", "", "the node's pods", "The proxy to which [policies](policy.md) redirect traffic"},
 	{EtcdHealth, tcp, "0.1.0", "etcd-health-port", "loopback", "The kubelet's probes of etcd"},
 	{TransitForward, udp, "0.3.0", "transit-forward-port", "loopback", "Forwarding to transit peers"},
-	{Echo, udp, "0.1.0", "", "inside the tunnel", "Path probes, which BPF programs answer"},
+	{Echo, udp, "0.1.0", "", "inside the tunnel", "Path probes, which BPF programs answer. " +
+		"[Native routing](native-routing.md) also probes it between pod CIDRs, over UDP and TCP"},
 }
 
 // Lookup returns the description of a default port, or the zero Port.

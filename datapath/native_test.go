@@ -1,0 +1,155 @@
+package datapath_test
+
+import (
+	"bytes"
+	"context"
+	"net/netip"
+	"slices"
+	"testing"
+	"time"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/policy"
+)
+
+func (n *node) openNativeSocket(t *testing.T) (s *datapath.NativeSocket) {
+	var err error
+	if n.ns.do(t, func() { s, err = datapath.OpenNativeSocket(n.dp) }); err != nil {
+		t.Fatal(err)
+	}
+	return s
+}
+
+// sendNatively does what both agents would for a node's only pod.
+func (p *pod) sendNatively(t *testing.T, to *node) datapath.NativePath {
+	socket := p.node.openNativeSocket(t)
+	defer socket.Close()
+	hop, err := socket.NextHop(to.row.Address)
+	must(t, err)
+	sender, later := datapath.NativeOf(p.node.dp), time.Now().Add(time.Hour)
+	path := datapath.NativePath{Hop: hop, Expires: [2]time.Time{later, later}, Generation: 2}
+	must(t, datapath.NativeOf(to.dp).SetSources(p.node.row.Address, map[netip.Addr]identity.Number{p.addr(): p.row.Identity}))
+	must(t, sender.SetPods(map[netip.Addr]datapath.NativePod{p.addr(): {Identity: p.row.Identity, Generation: 2}}))
+	must(t, sender.SetPath(to.row.Address, path))
+	return path
+}
+
+func TestNativeRouting(t *testing.T) {
+	t.Parallel()
+	eachFamily(t, func(t *testing.T, opts options) {
+		opts.native, opts.outside, opts.clsact = true, true, opts.underlay6
+		m := newMesh(t, opts, 1, 1)
+		m.learnRanges()
+		client, server := m.nodes[0].addPod(trusted), m.nodes[1].addPod(900)
+		server.sendNatively(t, client.node)
+		t.Run("messages", func(t *testing.T) { testNativeMessages(t, client.node, server.node) })
+		t.Run("sender", func(t *testing.T) { testNativeSender(t, client, server) })
+		t.Run("receiver", func(t *testing.T) { testNativeReceiver(t, client, server) })
+	})
+}
+
+func testNativeMessages(t *testing.T, from, to *node) {
+	sender, receiver := from.openNativeSocket(t), to.openNativeSocket(t)
+	defer sender.Close()
+	defer receiver.Close()
+	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
+	defer stop()
+	hop, err := sender.NextHop(to.row.Address)
+	must(t, err)
+	size, missing := from.mesh.options.podMTU(), map[datapath.NativeCarrier][]byte{}
+	for carrier := range datapath.NativeTunnel + 1 {
+		if missing[carrier] = bytes.Repeat([]byte{7}, datapath.NativeShort); carrier == datapath.NativeTunnel {
+			missing[carrier] = bytes.Repeat([]byte{8}, datapath.NativeLong)
+		}
+		must(t, sender.Send(datapath.NativeMessage{Peer: to.podSide(), Carrier: carrier, Size: size, Payload: missing[carrier]}, hop))
+	}
+	must(t, receiver.Receive(ctx, func(m datapath.NativeMessage) {
+		if m.Peer != from.podSide() || m.Size != size || !bytes.Equal(m.Payload, missing[m.Carrier]) {
+			t.Errorf("received %+v", m)
+		}
+		if delete(missing, m.Carrier); len(missing) == 0 {
+			stop()
+		}
+	}))
+	if len(missing) > 0 {
+		t.Errorf("%d messages did not arrive", len(missing))
+	}
+}
+
+// Whatever cannot go natively arrives through the tunnel.
+func testNativeSender(t *testing.T, client, server *pod) {
+	n, to := client.node, server.node.row.Address
+	at, path := server.echo(), client.sendNatively(t, server.node)
+	want := func(what string, tunneled bool, send func()) {
+		t.Helper()
+		before := n.tunnelPackets(t)
+		send()
+		if got := n.tunnelPackets(t) > before; got != tunneled {
+			t.Errorf("%s: tunneled is %t, want %t", what, got, tunneled)
+		}
+	}
+	exchanging := func(network string, to netip.AddrPort, size int) func() {
+		return func() { client.ns.dialAndExchange(t, network, to, size).Close() }
+	}
+	datagram := exchanging("udp", at, 100)
+	want("TCP", false, exchanging("tcp", at, 50_000))
+	want("UDP", false, datagram)
+	want("fragments", true, exchanging("udp", at, 4000))
+	want("the VXLAN port", true, exchanging("udp", server.echoAt(t, 4789), 100))
+
+	inbox := server.inbox(5000)
+	p := packet{srcMAC: client.row.MAC, dstMAC: client.row.HostMAC, src: client.addr(), dst: server.addr(), dstPort: 5000}
+	sending := func(frame []byte) func() { return func() { client.sendFrame(frame); inbox.next(t) } }
+	want("a plain frame", false, sending(p.bytes()))
+	want("a VLAN tag", true, sending(slices.Insert(p.bytes(), 12, 0x81, 0, 0, 0)))
+	p.ttl = 3
+	want("a low TTL", true, sending(p.bytes()))
+
+	client.setLocalIdentity(t, relabeled)
+	want("an identity that is not announced", true, datagram)
+	client.setLocalIdentity(t, trusted)
+	stale := path
+	stale.Generation--
+	must(t, datapath.NativeOf(n.dp).SetPath(to, stale))
+	want("an identity that is not acknowledged", true, datagram)
+	stale = path
+	stale.Expires[client.addr().BitLen()/128] = time.Now()
+	must(t, datapath.NativeOf(n.dp).SetPath(to, stale))
+	want("a lease in the other family only", true, datagram)
+
+	must(t, datapath.NativeOf(n.dp).SetPath(to, path))
+	n.setTunnel(server.node, identity.TunnelClosed)
+	n.dropsSYN(t, "a node that needs encryption", client.ns, at, datapath.DropUnencrypted)
+	n.learn()
+}
+
+func testNativeReceiver(t *testing.T, client, server *pod) {
+	n, at := server.node, server.echoAt(t, 7001)
+	client.sendNatively(t, n)
+	n.setTunnel(client.node, identity.TunnelWireGuard)
+	n.dropsSYN(t, "a node that needs encryption", client.ns, at, datapath.DropCleartext)
+	n.learn()
+
+	n.restart()
+	client.ns.dialAndExchange(t, "udp", at, 100).Close()
+	must(t, datapath.NativeOf(n.dp).SetSources(client.node.row.Address, nil))
+	n.dropsSYN(t, "a pod that is not announced", client.ns, at, datapath.DropSpoofedAddress)
+
+	// The address map has the first identity throughout.
+	server.requireAuthentication(t, policy.Ingress, client, nil)
+	for local, allowed := range map[uint16]bool{trusted: false, bystander: true, 901: false} {
+		client.setLocalIdentity(t, local)
+		client.sendNatively(t, n)
+		before := client.node.tunnelPackets(t)
+		if allowed {
+			client.ns.dialAndExchange(t, "udp", at, 100).Close()
+		} else {
+			n.dropsSYN(t, "a denied identity", client.ns, at, datapath.DropPolicy)
+			n.awaitDenial(t, client.row.Identity, policy.TCP, at.Port())
+		}
+		if client.node.tunnelPackets(t) != before {
+			t.Errorf("identity %d has used the tunnel", local)
+		}
+	}
+}

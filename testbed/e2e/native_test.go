@@ -1,0 +1,209 @@
+package e2e
+
+import (
+	"fmt"
+	"net/netip"
+	"os/exec"
+	"testing"
+	"time"
+
+	"causeway/agent"
+	"causeway/agent/api"
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/testbed"
+	"causeway/testbed/internal/host"
+)
+
+// nativePair is a cluster of two nodes with hybrid routing, and a pod on each.
+type nativePair struct {
+	*mesh
+	a, b   *testbed.PodStatus
+	v4, v6 markedPath // from a to b
+}
+
+func newNativePair(t *testing.T) *nativePair {
+	testenv.Tools(t, "ip", "nft")
+	m := sameRanges(t, hybridRouting(testbed.Options{Clusters: []string{"east"}, Nodes: 2}))
+	p := &nativePair{mesh: m, a: m.serverAt("east", "node1", "a", "client", netip.Addr{}), b: m.server("east", "node2", "b")}
+	p.v4, p.v6 = pathTo(m.netnsOf(p.a), p.b.Address), pathTo(m.netnsOf(p.a), p.b.Address6)
+	p.awaitEncapsulation(false, p.v4)
+	p.awaitEncapsulation(false, p.v6)
+	return p
+}
+
+// wantFallback breaks the native path under an open connection.
+func (p *nativePair) wantFallback(reason string, fault func()) {
+	p.Helper()
+	conn, err := p.dialPath(p.v4, "tcp")
+	if err != nil {
+		p.Fatal(err)
+	}
+	defer conn.Close()
+	fault()
+	began := time.Now()
+	err = echoMarked(conn, "fallback", 10_000)
+	stall := time.Since(began)
+	if p.Logf("the connection stalled for %v", stall); err != nil || measurePromises && stall > 3*time.Second {
+		p.Errorf("want a response within 3 s, got the error %v", err)
+	}
+	p.waitPrinted("east/node1", "tunnel to node2: "+reason, "status")
+	p.waitPrinted("east/node2", "tunnel to node1: ", "status")
+	p.awaitEncapsulation(true, p.v4)
+}
+
+func (p *nativePair) dropPodIPs() {
+	p.inject(p.bed.Nodes().DropPodIPs(p.Context(), "east", "node2", true))
+}
+
+func TestNativeRouting(t *testing.T) {
+	testenv.Bed(t)
+	t.Parallel()
+	p := newNativePair(t)
+	p.waitPrinted("east/node1", "hybrid: native to 1 of 1 node", "status")
+	p.awaitEncapsulation(true, pathTo(p.bed.Internals().NodeNS("east", "node1"), p.b.Address))
+	p.wantFallback("probes between pod IPs get no response", p.dropPodIPs)
+	p.awaitEncapsulation(true, p.v6)
+	p.waitPrinted("east/node1", "tunnel (probes", "node", "list")
+}
+
+func TestNativeRoutingThroughARouter(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	t.Parallel()
+	p := newNativePair(t)
+	router := func(format string, args ...any) {
+		t.Helper()
+		p.inject(host.InNS(p.bed.Internals().KVStoreNS("east"), func() error {
+			if out, err := exec.Command("sh", "-ec", fmt.Sprintf(format, args...)).CombinedOutput(); err != nil {
+				return fmt.Errorf("%w: %s", err, out)
+			}
+			return nil
+		}))
+	}
+	const gateway = "192.0.2.1"
+	router("ip address add %s dev eth0; cd /proc/sys/net/ipv4; echo 1 >ip_forward; echo 0 | tee conf/*/send_redirects", gateway)
+	nodes := mustState(t, p.bed).Clusters[0].Nodes
+	route := func(options string) {
+		for _, n := range nodes {
+			router("ip route replace %s via %s %s", n.PodCIDRs[0], n.Address, options)
+		}
+	}
+	route("")
+	for i, n := range nodes {
+		p.command("east/"+n.Name, "ip", "route", "add", nodes[1-i].Address.String(), "via", gateway, "dev", "eth0", "onlink")
+	}
+	// The router has no IPv6 routes.
+	p.waitPrinted("east/node1", "tunnel to node2: IPv6: probes", "status")
+	p.waitPrinted("east/node2", "tunnel to node1: IPv6: probes", "status")
+	p.awaitEncapsulation(true, p.v6)
+	p.awaitEncapsulation(false, p.v4)
+
+	p.wantFallback("full-size UDP probes", func() { route("mtu lock 1300") })
+	route("")
+	p.awaitEncapsulation(false, p.v4)
+	p.wantFallback("TCP and ICMP probes", func() {
+		router("nft 'add table ip fw; add chain ip fw f { type filter hook forward priority 0; }; add rule ip fw f ct state invalid drop'")
+	})
+}
+
+const (
+	nativeService = `{apiVersion: v1, kind: Service, metadata: {name: %s, annotations: {%s}},
+  spec: {type: NodePort, selector: {app: shop}, ports: [{name: http, port: 80, targetPort: 8080, nodePort: %d}]}}`
+	nativePolicy = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: shop},
+  spec: {podSelector: {matchLabels: {app: shop}}, ingress: [{from: [{podSelector: {matchLabels: {app: client}}}]}]}}`
+)
+
+func TestNativeRoutingKeepsConnections(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	t.Parallel()
+	p := newNativePair(t)
+	service := func(name, annotations string, nodePort int) netip.AddrPort {
+		return netip.AddrPortFrom(addr(p.declare(fmt.Sprintf(nativeService, name, annotations, nodePort), "east")[0]), 80)
+	}
+	l4, l7 := service("l4", "", 30080), service("l7", throughProxy, 30081)
+	p.awaitProxy("east/pod:a", l7)
+	open := [][]*held{p.holdHTTP("Service", "east/pod:a", l4), p.holdHTTP("proxy", "east/pod:a", l7)}
+	for _, n := range mustState(t, p.bed).Clusters[0].Nodes {
+		p.command("east/"+n.Name, "sh", "-c", "echo 1 >/proc/sys/net/ipv4/conf/eth0/rp_filter")
+		open = append(open, p.holdHTTP("node port", "east/pod:a", netip.AddrPortFrom(n.Address, 30080)))
+	}
+	node2 := identity.NodeName{Cluster: "east", Node: "node2"}
+	set := func(routing api.RoutingMode, encryption identity.Encryption) {
+		p.configure(node2, func(c *agent.Config) { c.Routing, c.Encryption.Mode = routing, encryption })
+	}
+	paths := map[string]markedPath{"IPv4": p.v4, "IPv6": p.v6}
+	step := func(what string, change func()) {
+		p.withoutLoss(what, paths, func() {
+			change()
+			set(api.RoutingHybrid, identity.EncryptInterCluster)
+			p.awaitEncapsulation(false, p.v4)
+		})
+		p.wantOpen(what, 0, open...)
+	}
+	step("an agent restarts", func() {})
+	step("an agent is down", func() {
+		victim := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node2"}
+		p.kill(victim)
+		p.awaitEncapsulation(true, p.v4)
+		p.start(victim)
+	})
+	step("it is turned off", func() {
+		set("", identity.EncryptInterCluster)
+		p.waitPrinted("east/node1", "does not use hybrid routing", "status")
+		p.awaitEncapsulation(true, p.v4)
+	})
+	step("a node requires encryption", func() {
+		set("", identity.EncryptAll)
+		p.waitPrinted("east/node1", "must be encrypted", "status")
+		p.awaitWire(false, p.v4)
+	})
+	p.wantFallback("probes", p.dropPodIPs)
+	p.wantOpen("the path has failed", time.Second, open...)
+}
+
+func TestNativeRoutingWithThePreviousRelease(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	t.Parallel()
+	releasedProgram(t, evictingRelease)
+	p := newNativePair(t)
+	node2 := identity.NodeName{Cluster: "east", Node: "node2"}
+	p.withoutLoss("a node is rolled back and upgraded", map[string]markedPath{"IPv4": p.v4, "IPv6": p.v6}, func() {
+		p.configure(node2, func(c *agent.Config) { c.Routing = "" })
+		p.startRelease("east", "node2", evictingRelease)
+		p.awaitEncapsulation(true, p.v4)
+		p.configure(node2, func(c *agent.Config) { c.Routing = api.RoutingHybrid })
+		p.awaitEncapsulation(false, p.v4)
+	})
+}
+
+// A pod gets the same verdict before and after its node has announced it, also without etcd.
+func TestNativeRoutingOfNewPods(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	t.Parallel()
+	p := newNativePair(t)
+	client := p.bed.Client("east", "node2")
+	defer client.Close()
+	_, err := client.ApplyPolicies(t.Context(), api.PolicyFile{Manifests: []byte(nativePolicy)})
+	p.inject(err)
+	unprotected, stranger := p.serverAt("east", "node2", "open", "open", netip.Addr{}), p.serverAt("east", "node1", "x", "stranger", netip.Addr{})
+	p.eventually("the policy", func() string {
+		if _, err := fetch(p.netnsOf(stranger), p.v4.to.String()); err == nil {
+			return "a stranger is allowed"
+		}
+		return ""
+	})
+	for i, app := range []string{"client", "stranger", "client", "stranger"} {
+		if i == 2 {
+			p.kill(testbed.Victim{Kind: "kvstore", Cluster: "east"})
+		}
+		pod := p.serverAt("east", "node1", fmt.Sprint(app, i), app, netip.Addr{})
+		for range 2 {
+			if app == "client" {
+				p.inject(p.usePath(pathTo(p.netnsOf(pod), p.b.Address), "allowed"))
+			} else if _, err := fetch(p.netnsOf(pod), p.v4.to.String()); err == nil {
+				t.Errorf("%s is allowed", pod.Name)
+			}
+			p.awaitEncapsulation(false, pathTo(p.netnsOf(pod), unprotected.Address))
+		}
+	}
+}
