@@ -201,7 +201,7 @@ func newServiceUnexposeCommand(e *cli.Env) *cobra.Command {
 		Short: "Remove this host's server from a Service",
 		Long: `Remove this host's server from a Service. New connections go to the other backends, and
 the command returns when the open ones have closed or the grace period ends. If you interrupt
-it, the agent continues. The Service remains until "clustermesh service delete".`,
+it, the agent continues. A Service that "expose" created is deleted with its last server.`,
 		Example:           "  clustermesh service unexpose shop/db --grace 5m",
 		Args:              cobra.ExactArgs(1),
 		ValidArgsFunction: e.CompleteHostServices(),
