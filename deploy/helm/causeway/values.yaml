@@ -83,6 +83,10 @@ createNamespace: false
 # Encryption mode: all, inter-cluster or off (default: all; in chained mode inter-cluster).
 encryption: ""
 
+# tunnel (default), or hybrid for native routing where the network allows it, which needs
+# encryption inter-cluster or off; see docs/use/native-routing.md.
+routing: ""
+
 # off (default), on, or auto to enable BIG TCP only while no path gets slower; see
 # docs/use/big-tcp.md.
 bigTCP: ""

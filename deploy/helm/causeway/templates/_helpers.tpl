@@ -78,7 +78,8 @@ proxy:
   accessLogStdout: {{ toJson . }}{{ end }}{{ include "causeway.tracing" . }}{{ include "causeway.flows" . }}{{ include "causeway.hubble" . }}{{ include "causeway.ui" . }}{{ include "causeway.globalDNS" . }}
 logLevel: {{ .Values.logLevel | quote }}
 socket: /run/causeway/agent.sock
-stateDir: /var/lib/causeway{{ with (dig "bigTCP" "" $.Values.AsMap) }}
+stateDir: /var/lib/causeway{{ with (dig "routing" "" $.Values.AsMap) }}
+routing: {{ toJson . }}{{ end }}{{ with (dig "bigTCP" "" $.Values.AsMap) }}
 bigTCP: {{ toJson . }}{{ end }}{{ if (or .Values.nodeCredentials (.Values.workloadIdentity).enabled (.Values.tlsInspection).enabled) }}
 nodeAPI:
   namespace: {{ .Release.Namespace | quote }}
@@ -104,6 +105,10 @@ workloadIdentity:{{ end }}{{ with (dig "workloadIdentity" "enabled" "" $.Values.
 {{- if and .Values.etcd.nodes .Values.etcd.members (ne (len (default list .Values.etcd.nodes)) (int .Values.etcd.members)) }}{{ fail "etcd.nodes must list one node for each of etcd.members" }}{{ end -}}
 {{- if and .Values.etcd.nodes .Values.etcd.storageClass }}{{ fail "etcd.nodes and etcd.storageClass are mutually exclusive" }}{{ end -}}
 {{- if and (eq .Values.mode "chained") (has (toString .Values.bigTCP) (list "on" "true")) }}{{ fail "bigTCP must be auto or off in chained mode" }}{{ end -}}
+{{- if eq (toString .Values.routing) "hybrid" -}}
+{{- if eq .Values.mode "chained" }}{{ fail "routing must be tunnel in chained mode" }}{{ end -}}
+{{- if not (has (toString .Values.encryption) (list "inter-cluster" "off" "false")) }}{{ fail "routing hybrid requires encryption inter-cluster or off" }}{{ end -}}
+{{- end -}}
 {{- end -}}
 {{- define "causeway.tolerations" -}}
 [{"key":"node.kubernetes.io/not-ready","operator":"Exists","effect":"NoSchedule"},{"key":"node.kubernetes.io/network-unavailable","operator":"Exists","effect":"NoSchedule"},{"key":"node.cloudprovider.kubernetes.io/uninitialized","operator":"Exists","effect":"NoSchedule"},{"key":"node-role.kubernetes.io/control-plane","operator":"Exists","effect":"NoSchedule"},{"key":"causeway.io/agent-not-ready","operator":"Exists"},{"key":"startup-taint.cluster-autoscaler.kubernetes.io/causeway","operator":"Exists"},{"key":"node.cilium.io/agent-not-ready","operator":"Exists"}]

@@ -15,6 +15,7 @@ rules:
   verbs:
   - get
   - list
+  - watch
   - create
   - patch
   - delete

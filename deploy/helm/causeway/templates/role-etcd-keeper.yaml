@@ -17,6 +17,7 @@ rules:
   - configmaps
   verbs:
   - get
+  - watch
 - apiGroups:
   - ""
   resourceNames:
@@ -24,6 +25,7 @@ rules:
   resources:
   - configmaps
   verbs:
+  - watch
   - create
   - patch
 - apiGroups:
@@ -33,6 +35,7 @@ rules:
   resources:
   - secrets
   verbs:
+  - watch
   - create
   - patch
 - apiGroups:
@@ -43,6 +46,7 @@ rules:
   - statefulsets
   verbs:
   - get
+  - watch
   - patch
 - apiGroups:
   - ""
@@ -63,6 +67,7 @@ rules:
   - persistentvolumeclaims
   verbs:
   - list
+  - watch
 - apiGroups:
   - ""
   resourceNames:
