@@ -108,7 +108,7 @@ func TestNativeRoutingThroughARouter(t *testing.T) {
 
 const (
 	nativeService = `{apiVersion: v1, kind: Service, metadata: {name: %s, annotations: {%s}},
-  spec: {type: NodePort, selector: {app: shop}, ports: [{name: http, port: 80, targetPort: 8080, nodePort: %d}]}}`
+  spec: {selector: {app: shop}, ports: [{name: http, port: 80, targetPort: 8080}]}}`
 	nativePolicy = `{apiVersion: networking.k8s.io/v1, kind: NetworkPolicy, metadata: {name: shop},
   spec: {podSelector: {matchLabels: {app: shop}}, ingress: [{from: [{podSelector: {matchLabels: {app: client}}}]}]}}`
 )
@@ -117,15 +117,15 @@ func TestNativeRoutingKeepsConnections(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	p := newNativePair(t)
-	service := func(name, annotations string, nodePort int) netip.AddrPort {
-		return netip.AddrPortFrom(addr(p.declare(fmt.Sprintf(nativeService, name, annotations, nodePort), "east")[0]), 80)
+	service := func(name, annotations string) netip.AddrPort {
+		return netip.AddrPortFrom(addr(p.declare(fmt.Sprintf(nativeService, name, annotations), "east")[0]), 80)
 	}
-	l4, l7 := service("l4", "", 30080), service("l7", throughProxy, 30081)
+	l4, l7 := service("l4", ""), service("l7", throughProxy)
 	p.awaitProxy("east/pod:a", l7)
 	open := [][]*held{p.holdHTTP("Service", "east/pod:a", l4), p.holdHTTP("proxy", "east/pod:a", l7)}
 	for _, n := range mustState(t, p.bed).Clusters[0].Nodes {
 		p.command("east/"+n.Name, "sh", "-c", "echo 1 >/proc/sys/net/ipv4/conf/eth0/rp_filter")
-		open = append(open, p.holdHTTP("node port", "east/pod:a", netip.AddrPortFrom(n.Address, 30080)))
+		open = append(open, p.holdHTTP("host process", "east/"+n.Name, l4))
 	}
 	node2 := identity.NodeName{Cluster: "east", Node: "node2"}
 	set := func(routing api.RoutingMode, encryption identity.Encryption) {
