@@ -124,6 +124,10 @@ func (b *diffBed) addServices() []diffService {
 		{"split", kindRouteToService, "app: a", "", 170, pods("b"), nil},
 		{"renamed", kindRouteRewrite, "app: b", "", 180, pods("b"), nil},
 	}
+	// Any node may announce the pool's address, so each needs a backend.
+	if slices.Contains(b.nodesOf("east"), filteredNode) {
+		services = append(services, diffService{"g", kindClusterIP, "app: g", "", 190, pods("g"), asItIs})
+	}
 	for _, s := range services {
 		if strings.Contains(s.annotations, global) {
 			b.declare(s.manifest(), "west")
