@@ -190,6 +190,9 @@ func restoreEtcd(m *kube, backup string, meanwhile func()) {
 	in("scale", "statefulset", install.StoreName, "--replicas=0")
 	in("wait", "--for=delete", "pod/causeway-etcd-0", inTime)
 	data, _ := filepath.Glob(m.bed.Internals().Path("east", node, "host", "lib", "etcd", "*", "*"))
+	if data == nil { // In chained mode, it has a provisioned volume.
+		data, _ = filepath.Glob(m.bed.Internals().Path("east", "kubernetes", "tmp", "hostpath_pv", "*", "*"))
+	}
 	for _, name := range data {
 		if err := os.RemoveAll(name); err != nil {
 			m.Fatal(err)
