@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
 	"causeway/k8s/peerings"
 	"causeway/kvstore"
@@ -45,8 +46,8 @@ func (c *controller) startPeerings(ctx context.Context, tasks *errgroup.Group) e
 	tasks.Go(func() error { client.Run(ctx); return nil })
 	tasks.Go(func() error {
 		for ; ctx.Err() == nil; wait.Sleep(ctx, peeringsInterval) {
-			if _, err := c.store.Get(ctx, peeringsLeaderKey); err == nil {
-				continue // A failed Hold would cost etcd three writes.
+			if publish.AwaitVacancy(ctx, c.store, peeringsLeaderKey) != nil {
+				continue
 			}
 			// The store logs its own outages.
 			if held, err := c.store.Hold(ctx, peeringsLeaderKey, []byte(c.instance), peeringsLeaderTTL); err == nil {

@@ -35,6 +35,7 @@ type observer struct {
 		all     []Server
 		running []bool
 		members []plan.Member
+		alone   bool
 	}
 
 	autoscaling         autoscaling
@@ -127,6 +128,7 @@ func (ob *observer) observeMembers(ctx context.Context, o *Objects, spec Spec, w
 	}
 	w.Quorum = quorum
 	ob.last.all, ob.last.running, ob.last.members = all, running, members
+	ob.last.alone = len(w.State.Slots) == 1
 	for i, m := range members {
 		claim, pod, stale := o.Claims[i], o.Pods[i], o.stale(w.State, i)
 		if claim != nil {
@@ -145,6 +147,9 @@ func (ob *observer) observeMembers(ctx context.Context, o *Objects, spec Spec, w
 
 // sameMembers reports whether etcd has a quorum, and its members are as last observed.
 func (ob *observer) sameMembers(ctx context.Context) bool {
+	if ob.last.alone {
+		return true // No other member needs protection, and its pod's status shows a failure.
+	}
 	ctx, cancel := context.WithTimeout(ctx, busyInterval) // A pass judges slow members.
 	defer cancel()
 	members, quorum, err := ob.etcd.Observe(ctx, ob.last.all, ob.last.running)

@@ -29,7 +29,7 @@ func TestKubernetesFootprint(t *testing.T) {
 	k.must("install", "--context", "east", "--etcd-members", "1")
 	memory, cpu := k.footprint("agent", "kvstore", "controller")
 	promiseRecorded(t, "idle installation, anonymous MiB", memory,
-		benchgate.Gate{Recorded: 100, Target: 100, Tolerance: 0.25, LowerIsBetter: true})
+		benchgate.Gate{Recorded: 81, Target: 100, Tolerance: 0.25, LowerIsBetter: true})
 	promiseRecorded(t, "idle installation, millicores", cpu,
 		benchgate.Gate{Recorded: 30, Target: 30, Tolerance: 1, LowerIsBetter: true})
 

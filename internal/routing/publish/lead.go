@@ -51,7 +51,7 @@ func Lead(ctx context.Context, store kv.Store, cfg Config, lead func(context.Con
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	for delay := firstRetry; ; delay = min(2*delay, lastRetry) {
-		err := awaitVacancy(ctx, store)
+		err := AwaitVacancy(ctx, store, LeaderKey)
 		start := time.Now()
 		if err == nil {
 			err = campaign(ctx, store, cfg, lead)
@@ -75,14 +75,14 @@ func Lead(ctx context.Context, store kv.Store, cfg Config, lead func(context.Con
 	}
 }
 
-// awaitVacancy returns when the leader key does not exist.
-func awaitVacancy(ctx context.Context, store kv.Store) error {
+// AwaitVacancy returns when a leader key does not exist.
+func AwaitVacancy(ctx context.Context, store kv.Store, key string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	taken, listed := false, false
-	for batch := range store.Watch(ctx, LeaderKey) {
+	for batch := range store.Watch(ctx, key) {
 		for _, event := range batch.Events {
-			if event.Key == LeaderKey {
+			if event.Key == key {
 				taken = event.Kind == kv.EventPut
 			}
 		}
