@@ -83,7 +83,7 @@ func (b *bed) idleUsage(ctx context.Context, window time.Duration) (total usage,
 }
 
 // components returns the cgroups of everything on the nodes, by name, except for
-// the kubelets, CoreDNS and the benchmark's pods.
+// the kubelets, the container runtime, CoreDNS and the benchmark's pods.
 func (b *bed) components(ctx context.Context) (map[string]string, error) {
 	state, err := b.state()
 	if err != nil {
@@ -93,7 +93,7 @@ func (b *bed) components(ctx context.Context) (map[string]string, error) {
 	add := func(name, parent string) error {
 		children, err := os.ReadDir(parent)
 		for _, c := range children {
-			if c.IsDir() && !slices.Contains([]string{"pods", "kubelet", "coredns"}, c.Name()) {
+			if c.IsDir() && !slices.Contains([]string{"pods", "kubelet", ".shims", "coredns"}, c.Name()) {
 				cgroups[name+"/"+c.Name()] = filepath.Join(parent, c.Name())
 			}
 		}
