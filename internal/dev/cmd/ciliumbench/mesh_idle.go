@@ -15,8 +15,9 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unsafe"
 
-	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 )
 
 // usage is the resource use of idle components.
@@ -166,14 +167,24 @@ func (m mapSizes) addPinned(dir string) error {
 			continue
 		}
 		err = errors.Join(err, filepath.WalkDir(mount[1], func(pin string, _ fs.DirEntry, err error) error {
-			if pinned, notMap := ebpf.LoadPinnedMap(pin, nil); notMap == nil {
-				defer pinned.Close()
-				m.add(fmt.Sprint("/proc/self/fdinfo/", pinned.FD()))
+			if fd, ok := openPin(pin); ok {
+				defer unix.Close(fd)
+				m.add(fmt.Sprint("/proc/self/fdinfo/", fd))
 			}
 			return err
 		}))
 	}
 	return err
+}
+
+// openPin opens a pinned BPF object read-only. It fails for directories and links.
+func openPin(pin string) (fd int, ok bool) {
+	attr := struct {
+		path      *byte
+		fd, flags uint32
+	}{path: unsafe.StringData(pin + "\x00"), flags: unix.BPF_F_RDONLY}
+	n, _, errno := unix.Syscall(unix.SYS_BPF, unix.BPF_OBJ_GET, uintptr(unsafe.Pointer(&attr)), unsafe.Sizeof(attr))
+	return int(n), errno == 0
 }
 
 // readField returns the number that follows a key in a file of the kernel.

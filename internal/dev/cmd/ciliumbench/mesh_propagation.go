@@ -4,6 +4,9 @@ package main
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -11,9 +14,6 @@ import (
 	"slices"
 	"strings"
 	"time"
-
-	"k8s.io/client-go/rest"
-	"k8s.io/client-go/tools/clientcmd"
 )
 
 // measurePropagation times endpoint changes, from the start of a write to west's
@@ -65,16 +65,11 @@ type mover struct {
 }
 
 func newMover(ctx context.Context, b *bed) (*mover, error) {
-	config, err := clientcmd.NewNonInteractiveDeferredLoadingClientConfig(
-		&clientcmd.ClientConfigLoadingRules{ExplicitPath: b.kubeconfig()}, &clientcmd.ConfigOverrides{CurrentContext: west}).ClientConfig()
+	api, server, err := b.apiClient(ctx, meshScope(west))
 	if err != nil {
 		return nil, err
 	}
-	config.Timeout = time.Minute
-	m := &mover{url: config.Host + "/apis/discovery.k8s.io/v1/namespaces/" + meshScenario.namespace() + "/endpointslices/moving"}
-	if m.api, err = rest.HTTPClientFor(config); err != nil {
-		return nil, err
-	}
+	m := &mover{api: api, url: server + "/apis/discovery.k8s.io/v1/namespaces/" + meshScenario.namespace() + "/endpointslices/moving"}
 	for i, node := range []string{"node1", "node2"} {
 		m.backends[i].node = node
 		if m.backends[i].ip, err = b.get(ctx, meshScope(west), "pod/web-"+node, "{.status.podIP}"); err != nil {
@@ -83,6 +78,37 @@ func newMover(ctx context.Context, b *bed) (*mover, error) {
 	}
 	m.client, err = b.serviceClient(ctx, "moving")
 	return m, err
+}
+
+// apiClient returns a client for a cluster's API server, and the server's URL.
+func (b *bed) apiClient(ctx context.Context, in scope) (*http.Client, string, error) {
+	out, err := output(b.kubectl(ctx, in, "config", "view", "--minify", "--flatten", "-o", "json"))
+	if err != nil {
+		return nil, "", err
+	}
+	var config struct {
+		Clusters [1]struct {
+			Cluster struct {
+				Server string
+				CA     []byte `json:"certificate-authority-data"`
+			}
+		}
+		Users [1]struct {
+			User struct {
+				Cert []byte `json:"client-certificate-data"`
+				Key  []byte `json:"client-key-data"`
+			}
+		}
+	}
+	if err := json.Unmarshal([]byte(out), &config); err != nil {
+		return nil, "", err
+	}
+	cluster, user := config.Clusters[0].Cluster, config.Users[0].User
+	pair, err := tls.X509KeyPair(user.Cert, user.Key)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(cluster.CA)
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{pair}}}
+	return &http.Client{Transport: transport, Timeout: time.Minute}, cluster.Server, err
 }
 
 func (m *mover) move(ctx context.Context, backend int) (write, total time.Duration, err error) {
