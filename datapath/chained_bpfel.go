@@ -59,9 +59,6 @@ const (
 	chainedMapMaglev            = "maglev"
 	chainedMapNat               = "nat"
 	chainedMapNatWork           = "nat_work"
-	chainedMapNativePaths       = "native_paths"
-	chainedMapNativePods        = "native_pods"
-	chainedMapNativeSources     = "native_sources"
 	chainedMapNodeActivity      = "node_activity"
 	chainedMapNodes             = "nodes"
 	chainedMapOutsideFrontends  = "outside_frontends"
@@ -96,7 +93,6 @@ const (
 	chainedVarGatewayUid        = "gateway_uid"
 	chainedVarHandover          = "handover"
 	chainedVarLazyIndex         = "lazy_index"
-	chainedVarNativeIfindex     = "native_ifindex"
 	chainedVarNodeAddress       = "node_address"
 	chainedVarNodeOther         = "node_other"
 	chainedVarNumberedCluster   = "numbered_cluster"
@@ -203,9 +199,6 @@ type chainedMapSpecs struct {
 	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
-	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
-	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
-	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
@@ -244,7 +237,6 @@ type chainedVariableSpecs struct {
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	Handover          *ebpf.VariableSpec `ebpf:"handover"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
-	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
@@ -321,9 +313,6 @@ type chainedMaps struct {
 	Maglev           *ebpf.Map `ebpf:"maglev"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
-	NativePaths      *ebpf.Map `ebpf:"native_paths"`
-	NativePods       *ebpf.Map `ebpf:"native_pods"`
-	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
@@ -393,9 +382,6 @@ func (m *chainedMaps) Close() error {
 		m.Maglev,
 		m.Nat,
 		m.NatWork,
-		m.NativePaths,
-		m.NativePods,
-		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,
 		m.OutsideFrontends,
@@ -435,7 +421,6 @@ type chainedVariables struct {
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
 	Handover          *ebpf.Variable `ebpf:"handover"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
-	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`

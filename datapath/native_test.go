@@ -32,8 +32,12 @@ func (p *pod) sendNatively(t *testing.T, to *node) datapath.NativePath {
 	must(t, datapath.NativeOf(to.dp).SetSources(p.node.row.Address, map[netip.Addr]identity.Number{p.addr(): p.row.Identity}))
 	must(t, sender.SetPods(map[netip.Addr]datapath.NativePod{p.addr(): {Identity: p.row.Identity, Generation: 2}}))
 	must(t, sender.SetPath(to.row.Address, path))
+	outlastNativeCache()
 	return path
 }
+
+// outlastNativeCache lets a jiffy pass, at the lowest tick rate.
+func outlastNativeCache() { time.Sleep(25 * time.Millisecond) }
 
 func TestNativeRouting(t *testing.T) {
 	t.Parallel()
@@ -83,6 +87,7 @@ func testNativeSender(t *testing.T, client, server *pod) {
 	at, path := server.echo(), client.sendNatively(t, server.node)
 	want := func(what string, tunneled bool, send func()) {
 		t.Helper()
+		outlastNativeCache()
 		before := n.tunnelPackets(t)
 		send()
 		if got := n.tunnelPackets(t) > before; got != tunneled {
@@ -119,6 +124,7 @@ func testNativeSender(t *testing.T, client, server *pod) {
 	want("a lease in the other family only", true, datagram)
 
 	must(t, datapath.NativeOf(n.dp).SetPath(to, path))
+	want("a new lease", false, datagram)
 	n.setTunnel(server.node, identity.TunnelClosed)
 	n.dropsSYN(t, "a node that needs encryption", client.ns, at, datapath.DropUnencrypted)
 	n.learn()
@@ -134,6 +140,7 @@ func testNativeReceiver(t *testing.T, client, server *pod) {
 	n.restart()
 	client.ns.dialAndExchange(t, "udp", at, 100).Close()
 	must(t, datapath.NativeOf(n.dp).SetSources(client.node.row.Address, nil))
+	outlastNativeCache()
 	n.dropsSYN(t, "a pod that is not announced", client.ns, at, datapath.DropSpoofedAddress)
 
 	// The address map has the first identity throughout.

@@ -67,6 +67,7 @@ const (
 	outsideMapMasquerades       = "masquerades"
 	outsideMapNat               = "nat"
 	outsideMapNatWork           = "nat_work"
+	outsideMapNativeCache       = "native_cache"
 	outsideMapNativeMessages    = "native_messages"
 	outsideMapNativePaths       = "native_paths"
 	outsideMapNativePods        = "native_pods"
@@ -222,6 +223,7 @@ type outsideMapSpecs struct {
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	NativeCache      *ebpf.MapSpec `ebpf:"native_cache"`
 	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
 	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
 	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
@@ -349,6 +351,7 @@ type outsideMaps struct {
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	NativeCache      *ebpf.Map `ebpf:"native_cache"`
 	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
 	NativePaths      *ebpf.Map `ebpf:"native_paths"`
 	NativePods       *ebpf.Map `ebpf:"native_pods"`
@@ -429,6 +432,7 @@ func (m *outsideMaps) Close() error {
 		m.Masquerades,
 		m.Nat,
 		m.NatWork,
+		m.NativeCache,
 		m.NativeMessages,
 		m.NativePaths,
 		m.NativePods,

@@ -62,6 +62,7 @@ const (
 	podMapMasquerades       = "masquerades"
 	podMapNat               = "nat"
 	podMapNatWork           = "nat_work"
+	podMapNativeCache       = "native_cache"
 	podMapNativePaths       = "native_paths"
 	podMapNativePods        = "native_pods"
 	podMapNativeSources     = "native_sources"
@@ -210,6 +211,7 @@ type podMapSpecs struct {
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
+	NativeCache      *ebpf.MapSpec `ebpf:"native_cache"`
 	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
 	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
 	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
@@ -334,6 +336,7 @@ type podMaps struct {
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
+	NativeCache      *ebpf.Map `ebpf:"native_cache"`
 	NativePaths      *ebpf.Map `ebpf:"native_paths"`
 	NativePods       *ebpf.Map `ebpf:"native_pods"`
 	NativeSources    *ebpf.Map `ebpf:"native_sources"`
@@ -410,6 +413,7 @@ func (m *podMaps) Close() error {
 		m.Masquerades,
 		m.Nat,
 		m.NatWork,
+		m.NativeCache,
 		m.NativePaths,
 		m.NativePods,
 		m.NativeSources,

@@ -12,6 +12,8 @@
 #include "lib/l7.h"
 #include "lib/masquerade.h"
 #include "lib/nat_reply.h"
+#include "lib/native.h"
+#include "lib/native_send.h"
 #include "lib/net.h"
 #include "lib/pod_balance.h"
 #include "lib/pod_side.h"
@@ -87,6 +89,8 @@ int from_pod(struct __sk_buff *skb)
 		return verdict;
 	if (ip_addr_is(&p.dst, &node_address) || ip_addr_is(&p.dst, &node_other))
 		return to_stack(skb, &p, src, IDENTITY_HOST);
+	if (native_ifindex && (verdict = native_send(skb, &p, src)) != PASS)
+		return verdict;
 	dst = endpoint_lookup(&p.dst);
 	if (dst) {
 		flow_sent(skb, src->identity, dst->identity);

@@ -68,7 +68,7 @@ func (h *host) ip(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 0, h.row.Address.As4()[3], byte(4 + i)})
 }
 
-// sendsNatively is native_path_lookup.
+// sendsNatively is native_find_path.
 func (h *host) sendsNatively(ip netip.Addr, to *host) bool {
 	pod, path := h.pods[ip], h.paths[to.row.Address]
 	return pod.Identity == h.running[ip] && pod.Generation <= path.Generation && h.net.now.Before(path.Expires[0])

@@ -8,7 +8,6 @@
 
 #include "endpoints.h"
 #include "net.h"
-#include "nodes.h"
 
 /* The underlay interface, or 0 if native routing is off. */
 volatile const __u32 native_ifindex = 0;
@@ -67,19 +66,3 @@ struct {
 	__type(value, struct native_source);
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } native_sources SEC(".maps");
-
-/* Returns the path for a local pod's packet to a node, or NULL if it needs the tunnel. */
-static __always_inline const struct native_path *native_path_lookup(const struct packet *p, __u32 identity,
-								     const struct node *node)
-{
-	const struct native_path *path;
-	const struct native_pod *pod;
-
-	if (node->mode != NODE_PLAIN)
-		return NULL;
-	path = bpf_map_lookup_elem(&native_paths, &node->address);
-	if (!path || bpf_ktime_get_coarse_ns() >= path->expires[p->version == 6])
-		return NULL;
-	pod = bpf_map_lookup_elem(&native_pods, &p->src);
-	return pod && pod->identity == identity && pod->generation <= path->generation ? path : NULL;
-}

@@ -8,6 +8,7 @@
 #include "identity.h"
 #include "mss.h"
 #include "native.h"
+#include "native_cache.h"
 #include "native_messages.h"
 #include "net.h"
 #include "node_activity.h"
@@ -24,32 +25,47 @@ static __noinline bool is_pod_address(const struct ip_addr *a, enum address_kind
 	       (!address->identity || !identity_is_reserved(address->identity));
 }
 
+/* Completes a pair if its source is announced. A miss is not cached, because the first
+ * packet may follow the announcement at once. */
+static __always_inline bool native_find_source(struct native_pair *pair, const struct packet *p, __u32 local)
+{
+	const struct native_source *src = bpf_map_lookup_elem(&native_sources, &p->src);
+
+	if (!src)
+		return false;
+	native_pair_reset(pair, p, local);
+	pair->remote = src->identity;
+	pair->node = src->node;
+	return true;
+}
+
 /* Returns the tc verdict, which is PASS for all but pod-to-pod packets and probes. The
  * former never reach the host stack, which would deliver them as the world's. */
 static __always_inline int native_receive(struct __sk_buff *skb, const struct packet *p)
 {
-	const struct native_source *src;
+	struct native_pair *pair;
 	const struct endpoint *dst;
 	const struct node *node;
-	__u32 identity;
 
 	if (is_pod_side(&p->dst))
 		return skb->ifindex == native_ifindex && native_message_receive(skb, p, false) ? TC_ACT_SHOT : PASS;
-	src = bpf_map_lookup_elem(&native_sources, &p->src);
 	dst = endpoint_lookup(&p->dst);
+	if (!dst && bpf_map_lookup_elem(&native_sources, &p->src) && is_pod_address(&p->dst, ADDRESS_LOCAL))
+		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
 	if (!dst)
-		return src && is_pod_address(&p->dst, ADDRESS_LOCAL) ? drop(skb, DROP_NO_ENDPOINT, INGRESS) : PASS;
-	if (!src)
+		return PASS;
+	pair = native_cache_slot(p);
+	if (!pair || !(native_pair_is(pair, p, dst->identity) || native_find_source(pair, p, dst->identity)))
 		return is_pod_address(&p->src, ADDRESS_REMOTE) ? drop(skb, DROP_SPOOFED_ADDRESS, INGRESS) : PASS;
 	if (skb->ifindex != native_ifindex)
 		return drop(skb, DROP_SPOOFED_ADDRESS, INGRESS);
-	identity = src->identity;
-	node = node_lookup(&src->node);
+	node = bpf_map_lookup_elem(&nodes, &pair->node);
 	if (!node)
 		return drop(skb, DROP_UNKNOWN_NODE, INGRESS);
 	if (node->mode != NODE_PLAIN && !(node->flags & NODE_EITHER))
 		return drop(skb, DROP_CLEARTEXT, INGRESS);
-	activity_received(skb, p, node);
+	if (!pair->counted)
+		pair->counted = activity_received(skb, p, node);
 	mss_clamp(skb, p, node->mtu);
-	return endpoint_deliver(skb, p, dst, identity, INGRESS);
+	return endpoint_deliver(skb, p, dst, pair->remote, INGRESS);
 }

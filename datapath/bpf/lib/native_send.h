@@ -1,14 +1,20 @@
 /* Sends pods' packets straight to the underlay interface; see native.h. */
 #pragma once
 
+#include "addresses.h"
 #include "drops.h"
+#include "endpoints.h"
+#include "flow_track.h"
+#include "identity.h"
 #include "mss.h"
 #include "nat.h"
 #include "native.h"
+#include "native_cache.h"
 #include "net.h"
 #include "node_activity.h"
 #include "nodes.h"
 #include "outer_headers.h"
+#include "pmtu.h"
 #include "protocols.h"
 #include "verdict.h"
 
@@ -36,18 +42,52 @@ static __always_inline bool native_carries(struct __sk_buff *skb, const struct p
 	return p->protocol == IPPROTO_ICMPV6 && (type == ECHO_REQUEST_V6 || type == ECHO_REPLY_V6);
 }
 
-/* The counterpart of send_to_node. */
-static __always_inline int native_send(struct __sk_buff *skb, const struct packet *p, const struct node *node,
-				       const struct native_path *path)
+/* Completes a pair if its destination is a pod on a node that has a path, and has
+ * acknowledged the sender's identity. */
+static __noinline void native_find_path(struct native_pair *pair, const struct packet *p, __u32 identity)
 {
-	void *macs = packet_start(skb);
+	const struct address *dst = endpoint_lookup(&p->dst) ? NULL : address_lookup(&p->dst);
+	const struct native_path *path;
+	const struct native_pod *pod;
 
-	if (macs + sizeof(path->macs) > packet_end(skb))
+	native_pair_reset(pair, p, identity);
+	if (!dst || dst->kind != ADDRESS_REMOTE || identity_is_reserved(dst->identity))
+		return;
+	path = bpf_map_lookup_elem(&native_paths, &dst->tunnel);
+	if (!path || bpf_ktime_get_coarse_ns() >= path->expires[p->version == 6])
+		return;
+	pod = bpf_map_lookup_elem(&native_pods, &p->src);
+	if (!pod || pod->identity != identity || pod->generation > path->generation)
+		return;
+	pair->remote = dst->identity;
+	pair->node = dst->tunnel;
+	__builtin_memcpy(pair->macs, path->macs, sizeof(pair->macs));
+}
+
+/* The counterpart of send_from_pod. Returns the tc verdict, or PASS if the packet must
+ * take another path. */
+static __always_inline int native_send(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src)
+{
+	struct native_pair *pair = native_cache_slot(p);
+	const struct node *node;
+	void *macs;
+
+	if (!pair)
+		return PASS;
+	if (!native_pair_is(pair, p, src->identity))
+		native_find_path(pair, p, src->identity);
+	node = pair->remote ? bpf_map_lookup_elem(&nodes, &pair->node) : NULL;
+	if (!node || node->mode != NODE_PLAIN || !native_carries(skb, p, node) || segment_len(skb, p) > node->mtu)
+		return PASS;
+	flow_sent(skb, pair->local, pair->remote);
+	macs = packet_start(skb);
+	if (macs + sizeof(pair->macs) > packet_end(skb))
 		return drop(skb, DROP_MALFORMED, EGRESS);
-	__builtin_memcpy(macs, path->macs, sizeof(path->macs));
+	__builtin_memcpy(macs, pair->macs, sizeof(pair->macs));
 	if (!packet_decrement_ttl(skb, p))
 		return drop(skb, DROP_TTL_EXPIRED, EGRESS);
-	activity_sent(skb, p, node);
+	if (!pair->counted)
+		pair->counted = activity_sent(skb, p, node);
 	mss_clamp(skb, p, node->mtu); /* The connection may return to the tunnel. */
 	skb->priority = REPLY_TAG; /* Neither NAT nor host policy applies. */
 	return forwarded(skb, EGRESS, bpf_redirect(native_ifindex, 0));

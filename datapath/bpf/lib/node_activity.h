@@ -46,7 +46,7 @@ static __always_inline bool activity_is_echo(struct __sk_buff *skb, __u32 protoc
 
 /* These two are global functions, so that the verifier checks each once. offset is that
  * of the transport header. They copy node, because Linux 6.1 rejects a global function's
- * argument as a map key. */
+ * argument as a map key. They return 1 if the entry was already written in this jiffy. */
 __noinline int activity_record_sent(struct __sk_buff *skb, const struct ip_addr *node, __u32 protocol, __u32 offset)
 {
 	const __u64 now = bpf_jiffies64();
@@ -59,7 +59,7 @@ __noinline int activity_record_sent(struct __sk_buff *skb, const struct ip_addr 
 	key = *node;
 	a = bpf_map_lookup_elem(&node_activity, &key);
 	if (a && (protocol == IPPROTO_TCP ? a->sent_tcp : a->sent_other) == now)
-		return 0;
+		return 1;
 	if (activity_is_echo(skb, protocol, offset))
 		return 0;
 	/* Nothing replies to a bare ACK or an RST. */
@@ -93,7 +93,9 @@ __noinline int activity_record_received(struct __sk_buff *skb, const struct ip_a
 		return 0;
 	key = *node;
 	a = bpf_map_lookup_elem(&node_activity, &key);
-	if (!a || a->replied == now || activity_is_echo(skb, protocol, offset))
+	if (a && a->replied == now)
+		return 1;
+	if (!a || activity_is_echo(skb, protocol, offset))
 		return 0;
 	/* A new connection does not show that our packets arrive. */
 	if (protocol == IPPROTO_TCP && (bpf_skb_load_bytes(skb, offset, &tcp, sizeof(tcp)) || !(tcp.flags & ACTIVITY_ACK)))
@@ -102,12 +104,12 @@ __noinline int activity_record_received(struct __sk_buff *skb, const struct ip_a
 	return 0;
 }
 
-static __always_inline void activity_sent(struct __sk_buff *skb, const struct packet *p, const struct node *to)
+static __always_inline bool activity_sent(struct __sk_buff *skb, const struct packet *p, const struct node *to)
 {
-	activity_record_sent(skb, &to->address, p->protocol, ETH_HLEN + p->header_len);
+	return activity_record_sent(skb, &to->address, p->protocol, ETH_HLEN + p->header_len);
 }
 
-static __always_inline void activity_received(struct __sk_buff *skb, const struct packet *p, const struct node *from)
+static __always_inline bool activity_received(struct __sk_buff *skb, const struct packet *p, const struct node *from)
 {
-	activity_record_received(skb, &from->address, p->protocol, ETH_HLEN + p->header_len);
+	return activity_record_received(skb, &from->address, p->protocol, ETH_HLEN + p->header_len);
 }

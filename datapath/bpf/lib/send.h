@@ -1,4 +1,4 @@
-/* Sends packets to other nodes. */
+/* Sends packets to other nodes through the tunnel. */
 #pragma once
 
 #include "addresses.h"
@@ -9,8 +9,6 @@
 #include "flow_track.h"
 #include "identity.h"
 #include "mss.h"
-#include "native.h"
-#include "native_send.h"
 #include "net.h"
 #include "node_activity.h"
 #include "nodes.h"
@@ -68,11 +66,5 @@ static __always_inline int send_from_pod(struct __sk_buff *skb, const struct pac
 		flow_stats_add(skb, p, EGRESS, src->identity, dst->identity);
 	if (can_send(p, node))
 		flow_sent(skb, src->identity, dst->identity);
-	if (native_ifindex && !identity_is_reserved(dst->identity) && native_carries(skb, p, node)) {
-		const struct native_path *path = native_path_lookup(p, src->identity, node);
-
-		if (path)
-			return native_send(skb, p, node, path);
-	}
 	return send_to_node(skb, p, node, src->identity, fit, EGRESS);
 }
