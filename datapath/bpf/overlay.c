@@ -175,7 +175,8 @@ static __always_inline int handle_node_message(struct __sk_buff *skb, const stru
 		if (p->protocol == IPPROTO_UDP && !src->identity &&
 		    move_receive(skb, &sender->address, sender->cluster))
 			return TC_ACT_SHOT;
-		if (native_ifindex && p->protocol == IPPROTO_UDP && native_message_receive(skb, p, true))
+		if (native_ifindex && p->protocol == IPPROTO_UDP && sender->cluster == own_cluster &&
+		    native_message_receive(skb, p, true))
 			return TC_ACT_SHOT;
 		return drop(skb, DROP_NO_ENDPOINT, INGRESS);
 	}
