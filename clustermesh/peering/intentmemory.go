@@ -192,8 +192,22 @@ func (m *memory) displaced(p Peer) bool {
 		now != nil && link.Value.Rejects(now.Connection())
 }
 
+// vanished names the peers that have an active intent but no record, although etcd has
+// not lost it. Either 0.4.0 has deleted the record, or its watch is behind.
+func (m *memory) vanished() (peers []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for peer, p := range m.latest {
+		if m.records != nil && m.record(peer) == nil && !m.displaced(p) && m.known(peer).Link.Value.State == intent.Active {
+			peers = append(peers, peer)
+		}
+	}
+	return peers
+}
+
 // effective returns the records to apply. ok is false until they have been listed.
-func (m *memory) effective() (_ Peers, ok bool) {
+// delayed names the peers whose records are in etcd, but have yet to be delivered.
+func (m *memory) effective(delayed []string) (_ Peers, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.records == nil {
@@ -210,7 +224,7 @@ func (m *memory) effective() (_ Peers, ok bool) {
 		switch now := m.record(peer); {
 		case !ok || now == nil && p.State != Connected:
 			delete(m.latest, peer)
-		case now != nil && now.Connection() == p.Connection() || m.displaced(p):
+		case now != nil && now.Connection() == p.Connection() || m.displaced(p) || slices.Contains(delayed, peer):
 			out.List = append(out.List, p)
 		}
 	}

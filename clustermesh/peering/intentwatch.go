@@ -7,6 +7,7 @@ import (
 	"errors"
 	"maps"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -115,7 +116,7 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 			out, patience = lists, nil
 		}
 		w.memory.prune(w.Now())
-		if now, ok := w.memory.effective(); ok && !reflect.DeepEqual(now, latest) {
+		if now, ok := w.memory.effective(w.delayedRecords(ctx)); ok && !reflect.DeepEqual(now, latest) {
 			latest, out = now, lists
 		}
 		wait.Notify(w.changed)
@@ -124,6 +125,17 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 			w.save(now)
 		}
 	}
+}
+
+// delayedRecords names the vanished peers that etcd does have. One transaction restores a
+// record and unmarks its intent as lost, but their watches deliver in either order.
+func (w *accessWatch) delayedRecords(ctx context.Context) []string {
+	ctx, cancel := context.WithTimeout(ctx, intentPatience)
+	defer cancel()
+	return slices.DeleteFunc(w.memory.vanished(), func(peer string) bool {
+		_, err := w.Store.Get(ctx, PeerKey(peer))
+		return err != nil
+	})
 }
 
 // repairs has the copies to write back. They stay until that succeeds, because a
