@@ -121,14 +121,14 @@ var (
 		nodePort:  {stream: {1.14, 1.17}, roundTrips: {1.11, 1.12}, connections: {1.12, 1.11}},
 		external:  {stream: {1.07, 1.14}, roundTrips: {1.12, 1.12}, connections: {1.10, 1.09}},
 	}
-	recordedNative   = map[path]map[workload][2]float64{}
+	recordedNative   = [paths]map[workload][2]float64{}
 	recordedNftables = map[workload][2]float64{stream: {0.97, 0.95}, roundTrips: {0.94, 0.89}, connections: {0.94, 0.89}}
 )
 
 func (c cell) gate(o options) benchgate.Gate {
 	ratios := recorded[c.path][c.workload]
-	if native, ok := recordedNative[c.path]; ok && o.native {
-		ratios = native[c.workload]
+	if o.native {
+		ratios = recordedNative[c.path][c.workload]
 	}
 	if o.nftables && c.path == external {
 		ratios = recordedNftables[c.workload]
