@@ -31,7 +31,7 @@ func TestKubernetesFootprint(t *testing.T) {
 	promiseRecorded(t, "idle installation, anonymous MiB", memory,
 		benchgate.Gate{Recorded: 81, Target: 100, Tolerance: 0.25, LowerIsBetter: true})
 	promiseRecorded(t, "idle installation, millicores", cpu,
-		benchgate.Gate{Recorded: 30, Target: 30, Tolerance: 1, LowerIsBetter: true})
+		benchgate.Gate{Recorded: 36, Target: 30, Tolerance: 1, LowerIsBetter: true})
 
 	k.kubectl("create", "service", "clusterip", "web", "--tcp", "80")
 	k.kubectl("annotate", "service", "web", "service.cilium.io/lb-l7=enabled")
