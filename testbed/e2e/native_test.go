@@ -57,6 +57,7 @@ func (p *nativePair) dropPodIPs() {
 }
 
 func TestNativeRouting(t *testing.T) {
+	testenv.Default(t)
 	testenv.Bed(t)
 	t.Parallel()
 	p := newNativePair(t)
