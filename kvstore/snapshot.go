@@ -237,7 +237,7 @@ func (p *snapshot) add(resp *clientv3.GetResponse) error {
 		if err != nil {
 			return err
 		}
-		c := chunk{end: prefixEnd, count: count, data: slices.Clone(s2.Encode(nil, data))}
+		c := chunk{end: prefixEnd, count: count, data: slices.Clone(s2.Encode(nil, data))} //lint:ignore SA1019 Its successor is another module.
 		if p.next = ""; more || n < len(kvs) {
 			c.end = string(kvs[n-1].Key) + "\x00"
 			p.next = c.end
