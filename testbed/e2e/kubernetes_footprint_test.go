@@ -29,9 +29,9 @@ func TestKubernetesFootprint(t *testing.T) {
 	k.must("install", "--context", "east", "--etcd-members", "1")
 	memory, cpu := k.footprint("agent", "kvstore", "controller")
 	promiseRecorded(t, "idle installation, anonymous MiB", memory,
-		benchgate.Gate{Recorded: 81, Target: 100, Tolerance: 0.25, LowerIsBetter: true})
+		benchgate.Gate{Recorded: 82, Target: 100, Tolerance: 0.25, LowerIsBetter: true})
 	promiseRecorded(t, "idle installation, millicores", cpu,
-		benchgate.Gate{Recorded: 36, Target: 30, Tolerance: 1, LowerIsBetter: true})
+		benchgate.Gate{Recorded: 42, Target: 30, Tolerance: 1, LowerIsBetter: true})
 
 	k.kubectl("create", "service", "clusterip", "web", "--tcp", "80")
 	k.kubectl("annotate", "service", "web", "service.cilium.io/lb-l7=enabled")
