@@ -14,8 +14,10 @@ func newDrainSignal() *drainSignal {
 	d := &drainSignal{started: make(chan struct{}), closing: make(chan struct{})}
 	d.endKeepAlive = sync.OnceFunc(func() { close(d.closing) })
 	d.start = sync.OnceFunc(func() {
-		close(d.started)
+		// In this order, no response keeps its connection open once the proxy
+		// reports that it drains.
 		d.endKeepAlive()
+		close(d.started)
 	})
 	return d
 }
