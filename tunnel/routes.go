@@ -299,6 +299,10 @@ func (r *Routes) route(key routeKey, mtu int) *netlink.Route {
 	}
 	if addr.Is4() {
 		route.Scope = netlink.SCOPE_LINK
+	} else {
+		// Otherwise Linux raises it with the device's MTU, before the path has
+		// widened. In IPv6, the lock does not disable path MTU discovery.
+		route.MTULock = true
 	}
 	return route
 }

@@ -52,6 +52,8 @@ func TestRoutesOfBothFamilies(t *testing.T) {
 			"10.2.0.0/24": "1350 from 172.29.1.10", "fd10:2::/64": "1350 from <nil>",
 		})
 		must(t, routes.Delete(t.Context(), far))
+		must(t, netlink.LinkSetMTU(link, 1500))
+		expect("on a wider device", map[string]string{"10.1.1.0/24": "1450 from 172.29.1.10", "fd10:1:1::/64": "1450 from <nil>"})
 		must(t, routes.Delete(t.Context(), near))
 		expect("without them", map[string]string{})
 	})
