@@ -620,6 +620,14 @@ const (
 	bpfNativeLimitNATIVE_HOPS bpfNativeLimit = 32
 )
 
+type bpfNativeOrigin uint32
+
+const (
+	bpfNativeOriginNATIVE_UNDERLAY bpfNativeOrigin = 0
+	bpfNativeOriginNATIVE_TUNNEL   bpfNativeOrigin = 1
+	bpfNativeOriginNATIVE_SAMPLE   bpfNativeOrigin = 2
+)
+
 type bpfNativePath struct {
 	_          structs.HostLayout
 	Expires    [2]uint64
@@ -641,7 +649,7 @@ type bpfNativeRecord struct {
 	}
 	Len      uint16
 	Protocol uint8
-	Tunneled uint8
+	Origin   uint8
 }
 
 type bpfNativeSize uint32
@@ -1019,6 +1027,7 @@ const (
 	bpfVarUnusedNatSpace      = "unused_nat_space"
 	bpfVarUnusedNatState      = "unused_nat_state"
 	bpfVarUnusedNativeLimit   = "unused_native_limit"
+	bpfVarUnusedNativeOrigin  = "unused_native_origin"
 	bpfVarUnusedNativeRecord  = "unused_native_record"
 	bpfVarUnusedNativeSize    = "unused_native_size"
 	bpfVarUnusedNodeFlag      = "unused_node_flag"
@@ -1203,6 +1212,7 @@ type bpfVariableSpecs struct {
 	UnusedNatSpace      *ebpf.VariableSpec `ebpf:"unused_nat_space"`
 	UnusedNatState      *ebpf.VariableSpec `ebpf:"unused_nat_state"`
 	UnusedNativeLimit   *ebpf.VariableSpec `ebpf:"unused_native_limit"`
+	UnusedNativeOrigin  *ebpf.VariableSpec `ebpf:"unused_native_origin"`
 	UnusedNativeRecord  *ebpf.VariableSpec `ebpf:"unused_native_record"`
 	UnusedNativeSize    *ebpf.VariableSpec `ebpf:"unused_native_size"`
 	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
@@ -1443,6 +1453,7 @@ type bpfVariables struct {
 	UnusedNatSpace      *ebpf.Variable `ebpf:"unused_nat_space"`
 	UnusedNatState      *ebpf.Variable `ebpf:"unused_nat_state"`
 	UnusedNativeLimit   *ebpf.Variable `ebpf:"unused_native_limit"`
+	UnusedNativeOrigin  *ebpf.Variable `ebpf:"unused_native_origin"`
 	UnusedNativeRecord  *ebpf.Variable `ebpf:"unused_native_record"`
 	UnusedNativeSize    *ebpf.Variable `ebpf:"unused_native_size"`
 	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`

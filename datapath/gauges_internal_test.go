@@ -44,6 +44,7 @@ var withoutGauge = []struct{ maps, reason string }{
 	{"flow_events", "its losses are counted, and reported with the flows"},
 	{"echo_answers", "a ring that holds replies to the agent's own probes"},
 	{"native_pods native_paths native_sources native_messages", "what does not fit stays tunneled, with a reason in status"},
+	{"native_sampled", "a rate limit; a collision delays a probe by one period"},
 	{"policy_cache native_cache", "valid for one jiffy; a miss costs an evaluation"},
 	{"conn_work policy_work nat_work flow_work flow_dns_work cut_work early_work", "scratch space"},
 	{

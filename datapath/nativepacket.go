@@ -1,6 +1,7 @@
 package datapath
 
 import (
+	"cmp"
 	"encoding/binary"
 	"net/netip"
 	"slices"
@@ -36,22 +37,37 @@ type NativeMessage struct {
 	// Size is that of the IP packet in bytes, if it is padded.
 	Size    int
 	Payload []byte
+	// Flow, if set, replaces a probe's source and ports. A TCP probe is then a SYN.
+	Flow NativeFlow
+	// Sample marks a report from this node's kernel, without a payload: a pod has
+	// sent Flow natively to the node whose underlay address is Peer.
+	Sample bool
+}
+
+// NativeFlow is a packet's source, and its destination port or 0 for the probes' own.
+type NativeFlow struct {
+	Source netip.AddrPort
+	Port   uint16
 }
 
 // packet builds the IP packet.
 func (m NativeMessage) packet(from netip.Addr) []byte {
+	from = cmp.Or(m.Flow.Source.Addr(), from)
 	be, header := binary.BigEndian, echoFamily(from).headers-udpHeader
 	body := slices.Concat(make([]byte, bpfNativeSizeNATIVE_OFFSET), []byte(nativeMagic), m.Payload)
 	body = append(body, make([]byte, max(0, m.Size-header-len(body)))...)
 	if m.Carrier != NativeICMP {
-		be.PutUint16(body, uint16(bpfEchoPortECHO_PORT))
-		be.PutUint16(body[2:], uint16(bpfEchoPortECHO_PORT))
+		be.PutUint16(body, cmp.Or(m.Flow.Source.Port(), uint16(bpfEchoPortECHO_PORT)))
+		be.PutUint16(body[2:], cmp.Or(m.Flow.Port, uint16(bpfEchoPortECHO_PORT)))
 	}
 	protocol, checksum := uint8(unix.IPPROTO_UDP), body[6:]
 	switch {
 	case m.Carrier == NativeTCP:
 		protocol, checksum = unix.IPPROTO_TCP, body[16:]
 		copy(body[4:], []byte{0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, 0x12, 0xff, 0xff}) // from the sequence number to the window
+		if m.Flow.Source.IsValid() {                                             // An ACL may pass everything with ACK set.
+			body[11], body[13] = 0, 0x02
+		}
 	case m.Carrier == NativeICMP && from.Is4():
 		protocol, checksum = unix.IPPROTO_ICMP, body[2:]
 	case m.Carrier == NativeICMP:
@@ -75,8 +91,18 @@ func parseNativeRecord(raw []byte) (m NativeMessage, ok bool) {
 		return m, false
 	}
 	m = NativeMessage{Peer: netip.AddrFrom16(record.Source.Bytes).Unmap(), Size: int(record.Len), Payload: raw[n:]}
+	if bpfNativeOrigin(record.Origin) == bpfNativeOriginNATIVE_SAMPLE {
+		var s struct {
+			Node     [16]byte
+			From, To uint16
+		}
+		if _, err := binary.Decode(m.Payload, binary.BigEndian, &s); err != nil {
+			return m, false
+		}
+		m = NativeMessage{Peer: netip.AddrFrom16(s.Node).Unmap(), Flow: NativeFlow{netip.AddrPortFrom(m.Peer, s.From), s.To}, Sample: true}
+	}
 	switch {
-	case record.Tunneled != 0:
+	case bpfNativeOrigin(record.Origin) == bpfNativeOriginNATIVE_TUNNEL:
 		m.Carrier = NativeTunnel
 	case record.Protocol == unix.IPPROTO_TCP:
 		m.Carrier = NativeTCP

@@ -19,7 +19,9 @@ const nativeSendBuffer = 8 << 20
 // NativeSocket exchanges messages about native routing with other nodes. Only Receive
 // may run concurrently with its other methods.
 type NativeSocket struct {
-	fd     int
+	// Packets from probeFD skip host policy and NAT, as pods' packets do.
+	tunnelFD, probeFD int
+
 	tunnel int
 	sides  [2]netip.Addr
 	hops   nextHops
@@ -32,6 +34,7 @@ type NativeSocket struct {
 // thread's network namespace. It discards earlier messages. Open only one at a time.
 func OpenNativeSocket(d *Datapath) (*NativeSocket, error) {
 	s := &NativeSocket{
+		tunnelFD: -1, probeFD: -1,
 		tunnel: d.tunnel, sides: [2]netip.Addr{d.podSide, d.podSideOther},
 		hops: nextHops{link: d.native.link, self: d.node},
 	}
@@ -43,10 +46,16 @@ func OpenNativeSocket(d *Datapath) (*NativeSocket, error) {
 }
 
 func (s *NativeSocket) open(n *Native) (err error) {
-	if s.fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
+	for _, fd := range []*int{&s.tunnelFD, &s.probeFD} {
+		if *fd, err = unix.Socket(unix.AF_PACKET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0); err != nil {
+			return err
+		}
+		_ = unix.SetsockoptInt(*fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, nativeSendBuffer) // The default fits a small cluster.
+	}
+	tag := uint32(answerTag)
+	if err := unix.SetsockoptInt(s.probeFD, unix.SOL_SOCKET, unix.SO_PRIORITY, int(int32(tag))); err != nil {
 		return err
 	}
-	_ = unix.SetsockoptInt(s.fd, unix.SOL_SOCKET, unix.SO_SNDBUFFORCE, nativeSendBuffer) // The default fits a small cluster.
 	if s.hops.handle, err = netlink.NewHandle(unix.NETLINK_ROUTE); err != nil {
 		return err
 	}
@@ -66,7 +75,7 @@ func (s *NativeSocket) open(n *Native) (err error) {
 
 // Close releases the socket, after Receive has returned.
 func (s *NativeSocket) Close() {
-	_, _ = unix.Close(s.fd), s.ready.Close()
+	_, _, _ = unix.Close(s.tunnelFD), unix.Close(s.probeFD), s.ready.Close()
 	if s.hops.handle != nil {
 		s.hops.handle.Close()
 	}
@@ -87,11 +96,11 @@ func (s *NativeSocket) Send(m NativeMessage, hop NextHop) error {
 	if !from.IsValid() {
 		return fmt.Errorf("this node has no %s pod CIDR", family.name)
 	}
-	to := &unix.SockaddrLinklayer{Protocol: toBE16(family.etherType), Ifindex: s.tunnel}
+	fd, to := s.tunnelFD, &unix.SockaddrLinklayer{Protocol: toBE16(family.etherType), Ifindex: s.tunnel}
 	if m.Carrier != NativeTunnel {
-		to.Ifindex, to.Halen = s.hops.link, uint8(copy(to.Addr[:], hop[:len(hop)/2]))
+		fd, to.Ifindex, to.Halen = s.probeFD, s.hops.link, uint8(copy(to.Addr[:], hop[:len(hop)/2]))
 	}
-	err := unix.Sendto(s.fd, m.packet(from), 0, to)
+	err := unix.Sendto(fd, m.packet(from), 0, to)
 	if err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS is ordinary packet loss.
 		return fmt.Errorf("send an %s probe: %w", family.name, err)
 	}

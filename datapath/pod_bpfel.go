@@ -63,8 +63,10 @@ const (
 	podMapNat               = "nat"
 	podMapNatWork           = "nat_work"
 	podMapNativeCache       = "native_cache"
+	podMapNativeMessages    = "native_messages"
 	podMapNativePaths       = "native_paths"
 	podMapNativePods        = "native_pods"
+	podMapNativeSampled     = "native_sampled"
 	podMapNativeSources     = "native_sources"
 	podMapNodeActivity      = "node_activity"
 	podMapNodes             = "nodes"
@@ -212,8 +214,10 @@ type podMapSpecs struct {
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	NativeCache      *ebpf.MapSpec `ebpf:"native_cache"`
+	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
 	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
 	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
+	NativeSampled    *ebpf.MapSpec `ebpf:"native_sampled"`
 	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -337,8 +341,10 @@ type podMaps struct {
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	NativeCache      *ebpf.Map `ebpf:"native_cache"`
+	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
 	NativePaths      *ebpf.Map `ebpf:"native_paths"`
 	NativePods       *ebpf.Map `ebpf:"native_pods"`
+	NativeSampled    *ebpf.Map `ebpf:"native_sampled"`
 	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -414,8 +420,10 @@ func (m *podMaps) Close() error {
 		m.Nat,
 		m.NatWork,
 		m.NativeCache,
+		m.NativeMessages,
 		m.NativePaths,
 		m.NativePods,
+		m.NativeSampled,
 		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,

@@ -85,6 +85,7 @@ const enum map_loss unused_map_loss __attribute__((unused));
 const enum flow_state unused_flow_state __attribute__((unused));
 const enum flow_counter unused_flow_counter __attribute__((unused));
 const enum native_limit unused_native_limit __attribute__((unused));
+const enum native_origin unused_native_origin __attribute__((unused));
 const enum native_size unused_native_size __attribute__((unused));
 const struct native_record unused_native_record __attribute__((unused));
 const struct flow_event unused_flow_event __attribute__((unused));

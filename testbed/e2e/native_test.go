@@ -20,12 +20,15 @@ type nativePair struct {
 	*mesh
 	a, b   *testbed.PodStatus
 	v4, v6 markedPath // from a to b
+	// stall is the target for a connection whose path breaks.
+	stall time.Duration
 }
 
 func newNativePair(t *testing.T) *nativePair {
 	testenv.Tools(t, "ip", "nft")
 	m := sameRanges(t, hybridRouting(testbed.Options{Clusters: []string{"east"}, Nodes: 2}))
 	p := &nativePair{mesh: m, a: m.serverAt("east", "node1", "a", "client", netip.Addr{}), b: m.server("east", "node2", "b")}
+	p.stall = 3 * time.Second
 	p.v4, p.v6 = pathTo(m.netnsOf(p.a), p.b.Address), pathTo(m.netnsOf(p.a), p.b.Address6)
 	p.awaitEncapsulation(false, p.v4)
 	p.awaitEncapsulation(false, p.v6)
@@ -44,8 +47,8 @@ func (p *nativePair) wantFallback(reason string, fault func()) {
 	began := time.Now()
 	err = echoMarked(conn, "fallback", 10_000)
 	stall := time.Since(began)
-	if p.Logf("the connection stalled for %v", stall); err != nil || measurePromises && stall > 3*time.Second {
-		p.Errorf("want a response within 3 s, got the error %v", err)
+	if p.Logf("the connection stalled for %v", stall); err != nil || measurePromises && stall > p.stall {
+		p.Errorf("want a response within %v, got the error %v", p.stall, err)
 	}
 	p.waitPrinted("east/node1", "tunnel to node2: "+reason, "status")
 	p.waitPrinted("east/node2", "tunnel to node1: ", "status")
@@ -101,10 +104,18 @@ func TestNativeRoutingThroughARouter(t *testing.T) {
 
 	p.wantFallback("full-size UDP probes", func() { route("mtu lock 1300") })
 	route("")
-	p.awaitEncapsulation(false, p.v4)
-	p.wantFallback("TCP and ICMP probes", func() {
-		router("nft 'add table ip fw; add chain ip fw f { type filter hook forward priority 0; }; add rule ip fw f ct state invalid drop'")
-	})
+	router("nft 'add table ip fw; add chain ip fw f { type filter hook forward priority 0; }'")
+	p.stall = 4 * time.Second // Flow probes fail between TCP's retransmissions at 1.4 and 3.1 s.
+	for _, c := range []struct{ reason, match string }{
+		{"probes to TCP port 8080", "tcp dport 8080"},
+		// A failed ECMP member, which the other probes miss.
+		{"UDP probes from", "udp dport 8473 udp sport & 1 == 0"},
+		{"TCP and ICMP probes", "ct state invalid"},
+	} {
+		router("nft flush chain ip fw f")
+		p.awaitEncapsulation(false, p.v4)
+		p.wantFallback(c.reason, func() { router("nft 'add rule ip fw f %s drop'", c.match) })
+	}
 }
 
 const (

@@ -30,11 +30,14 @@ type header struct {
 	// Count is the number of pods in this part of an announcement.
 	Count       uint8
 	Part, Parts uint16
-	_           uint16
+	// Filtered says in a hello that a flow probe fails, for IPv4 and IPv6. An ACL is
+	// likely to drop the responses too.
+	Filtered [2]bool
 	// Nonce identifies the requester's round.
 	Nonce uint64
 	// Token is chosen by an announcement's receiver, and valid for one announcement.
-	// A delayed one therefore cannot replace its successor.
+	// A delayed one therefore cannot replace its successor. In a probe, it is
+	// zero or identifies a flowProbe.
 	Token uint64
 	// Version is that of the announcement. In an ack, it is the one in effect.
 	Version version

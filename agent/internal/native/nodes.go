@@ -38,6 +38,16 @@ func Describe(self, n *identity.Node, t *identity.Tunnel) Node {
 	return out
 }
 
+// side returns the pod-side address in an IP's family, if there is one.
+func (n *Node) side(ip netip.Addr) netip.Addr {
+	for _, side := range n.Sides {
+		if side.Is4() == ip.Is4() {
+			return side
+		}
+	}
+	return netip.Addr{}
+}
+
 // maySendAs is the rule for pod identities in the tunnel; see overlay.c.
 func (n *Node) maySendAs(ip netip.Addr, id identity.Number) bool {
 	return id == identity.Compose(n.Cluster, uint16(id)) && identity.Number(uint16(id)) > identity.MaxReserved &&

@@ -1,6 +1,7 @@
 package native
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -29,6 +30,9 @@ type path struct {
 	lost     [len(probeNames)]int
 	// clean counts the rounds since the last loss.
 	clean int
+	flows flowProbes
+	// filteredBack is set while a flow probe of the other node fails.
+	filteredBack bool
 
 	up       bool
 	changed  time.Time
@@ -46,10 +50,15 @@ func (p *path) evaluate(sent, now time.Time) (failed bool) {
 			p.lost[i] = 0
 		}
 	}
+	p.flows.endRound()
+	filtered := p.flows.failed() != nil || p.filteredBack
+	if filtered {
+		p.clean = 0
+	}
 	switch age := now.Sub(p.changed); {
 	case !p.up && p.clean >= threshold && age >= p.holdDown:
 		p.up, p.changed = true, now
-	case p.up && slices.Max(p.lost[:]) >= threshold:
+	case p.up && (filtered || slices.Max(p.lost[:]) >= threshold):
 		if age >= stableTime {
 			p.holdDown = 0
 		}
@@ -76,11 +85,19 @@ func (p *path) reason() string {
 			lost = append(lost, probeNames[i])
 		}
 	}
-	switch {
+	switch flow := p.flows.failed(); {
 	case len(lost) == len(probeNames):
 		return "probes between pod IPs get no response"
 	case len(lost) > 0:
 		return strings.Join(lost, " and ") + " probes between pod IPs get no response"
+	case flow != nil && flow.Port == 0:
+		return fmt.Sprintf("UDP probes from %s get no response, but those from other sources do", flow.Source)
+	case flow != nil && flow.carrier == datapath.NativeTCP:
+		return fmt.Sprintf("probes to TCP port %d from %s get no response", flow.Port, flow.Source)
+	case flow != nil:
+		return fmt.Sprintf("probes to UDP port %d from %s get no response", flow.Port, flow.Source)
+	case p.filteredBack:
+		return "some of its probes get no response; its status names them"
 	case p.holdDown > 0:
 		return "held down after a failure"
 	}

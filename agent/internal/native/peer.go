@@ -48,7 +48,7 @@ type peer struct {
 }
 
 // probe ends a round and starts the next. It returns the number of paths that have failed.
-func (p *peer) probe(now time.Time) (failed uint64) {
+func (p *peer) probe(self *Node, now time.Time) (failed uint64) {
 	// Without a response from the agent, lost probes say nothing about the path.
 	if last := p.rounds[0].sent; last.IsZero() || p.acked.Before(last) {
 		p.silent++
@@ -65,8 +65,10 @@ func (p *peer) probe(now time.Time) (failed uint64) {
 	if hop, p.err = p.kernel.NextHop(p.Address); p.err == nil {
 		p.hop = hop
 		p.sendProbes()
+		p.sendFlowProbes(self)
 	}
-	p.send(message{header: header{Kind: kindHello, Nonce: p.rounds[0].nonce}})
+	filtered := [2]bool{p.paths[0].flows.failed() != nil, p.paths[1].flows.failed() != nil}
+	p.send(message{header: header{Kind: kindHello, Nonce: p.rounds[0].nonce, Filtered: filtered}})
 	p.writePath()
 	return failed
 }
@@ -79,6 +81,21 @@ func (p *peer) sendProbes() {
 			if carrier == datapath.NativeUDP {
 				m.Size = p.MTU
 			}
+			p.err = cmp.Or(p.err, p.kernel.Send(m, p.hop))
+		}
+	}
+}
+
+// sendFlowProbes waits for the other agent, without which its host might send errors to pods.
+func (p *peer) sendFlowProbes(self *Node) {
+	for _, pods := range self.PodCIDRs {
+		side := p.side(pods.Addr())
+		if p.silent > 0 || !side.IsValid() {
+			continue
+		}
+		for _, f := range p.paths[familyOf(side)].flows.next(pods) {
+			payload := message{header: header{Kind: kindProbe, Token: f.token}}.encode()
+			m := datapath.NativeMessage{Peer: side, Carrier: f.carrier, Flow: f.NativeFlow, Payload: payload}
 			p.err = cmp.Or(p.err, p.kernel.Send(m, p.hop))
 		}
 	}
@@ -106,10 +123,11 @@ func (p *peer) handleNative(in datapath.NativeMessage, m message) {
 	case kindProbe:
 		if hop, err := p.kernel.NextHop(p.Address); err == nil {
 			m.Kind = kindProbeReply
-			in.Payload, in.Size = m.encode(), min(in.Size, p.MTU)
+			in.Peer, in.Payload, in.Size = p.side(in.Peer), m.encode(), min(in.Size, p.MTU)
 			_ = p.kernel.Send(in, hop) // The requester reports the loss.
 		}
 	case kindProbeReply:
+		p.paths[familyOf(in.Peer)].flows.answer(m.Token)
 		answered := &p.paths[familyOf(in.Peer)].answered[in.Carrier]
 		if sent := p.sentAt(m.Nonce); sent.After(*answered) {
 			*answered = sent
@@ -123,6 +141,7 @@ func (p *peer) handleTunneled(m message, own announcement) {
 	switch sent := p.sentAt(m.Nonce); {
 	case m.Kind == kindHello:
 		p.lastHello = m.Nonce
+		p.paths[0].filteredBack, p.paths[1].filteredBack = m.Filtered[0], m.Filtered[1]
 		p.acknowledge(m)
 	case m.Kind == kindPods && p.inbox.add(m):
 		p.rejected = p.inbox.install(&p.Node, p.kernel)

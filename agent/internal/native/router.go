@@ -45,10 +45,11 @@ type Router struct {
 	kernel Kernel
 	self   Node
 
-	mu     sync.Mutex
-	nodes  []Node
-	peers  map[netip.Addr]*peer // by underlay address
-	bySide map[netip.Addr]*peer
+	mu      sync.Mutex
+	nodes   []Node
+	peers   map[netip.Addr]*peer // by underlay address
+	byCIDR  map[netip.Prefix]*peer
+	lengths []int // of the keys in byCIDR
 	// former has the nodes that are no peers but may have sources, and since when.
 	former    map[netip.Addr]time.Time
 	turn      int // the index in nodes of the next idle one
@@ -79,7 +80,8 @@ func (r *Router) SetNodes(nodes []Node, now time.Time) {
 	defer r.mu.Unlock()
 	slices.SortFunc(nodes, func(a, b Node) int { return cmp.Compare(a.Name, b.Name) })
 	old := r.peers
-	r.nodes, r.peers, r.bySide = nodes, map[netip.Addr]*peer{}, map[netip.Addr]*peer{}
+	r.nodes, r.peers, r.byCIDR = nodes, map[netip.Addr]*peer{}, map[netip.Prefix]*peer{}
+	r.lengths = nil
 	for i := range nodes {
 		n := &nodes[i]
 		if other := r.peers[n.Address]; other != nil {
@@ -95,8 +97,10 @@ func (r *Router) SetNodes(nodes []Node, now time.Time) {
 			p = &peer{kernel: r.kernel, inbox: inbox{token: rand.Uint64()}}
 		}
 		p.Node, r.peers[n.Address] = *n, p
-		for _, side := range n.Sides {
-			r.bySide[side] = p
+		for _, cidr := range n.PodCIDRs {
+			if r.byCIDR[cidr.Masked()] = p; !slices.Contains(r.lengths, cidr.Bits()) {
+				r.lengths = append(r.lengths, cidr.Bits())
+			}
 		}
 	}
 	for address, p := range old {
@@ -125,7 +129,7 @@ func (r *Router) Round(pods Pods, inUse func(node netip.Addr) bool, now time.Tim
 			}
 			r.turn = at + 1
 		}
-		r.fallbacks += r.peers[n.Address].probe(now)
+		r.fallbacks += r.peers[n.Address].probe(&r.self, now)
 	}
 	maps.DeleteFunc(r.former, func(node netip.Addr, since time.Time) bool {
 		return r.peers[node] != nil || now.Sub(since) > sourceGrace && r.kernel.SetSources(node, nil) == nil
@@ -133,17 +137,33 @@ func (r *Router) Round(pods Pods, inUse func(node netip.Addr) bool, now time.Tim
 	r.publish()
 }
 
-// Handle handles another node's message.
+// peerOf returns the peer whose pod CIDR has an IP, in a family that both nodes have.
+func (r *Router) peerOf(ip netip.Addr) *peer {
+	for _, bits := range r.lengths {
+		if p := r.byCIDR[netip.PrefixFrom(ip, bits).Masked()]; p != nil && p.side(ip).IsValid() {
+			return p
+		}
+	}
+	return nil
+}
+
+// Handle handles another node's message, or a sample.
 func (r *Router) Handle(in datapath.NativeMessage) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	p := r.bySide[in.Peer]
+	if in.Sample {
+		if p := r.peers[in.Peer]; p != nil {
+			p.paths[familyOf(in.Flow.Source.Addr())].flows.sample(in)
+		}
+		return
+	}
+	p := r.peerOf(in.Peer)
 	switch m, ok := decode(in.Payload); {
 	case p == nil || !ok:
-	case in.Carrier == datapath.NativeTunnel:
-		p.handleTunneled(m, r.announcer.current)
-	default:
+	case in.Carrier != datapath.NativeTunnel:
 		p.handleNative(in, m)
+	case in.Peer == p.side(in.Peer): // A pod must not speak for its node.
+		p.handleTunneled(m, r.announcer.current)
 	}
 }
 
@@ -156,7 +176,7 @@ func (r *Router) Stop() {
 		p.suspend()
 		p.send(message{header: header{Kind: kindGoodbye, Nonce: p.lastHello}})
 	}
-	r.nodes, r.peers, r.bySide = nil, nil, nil
+	r.nodes, r.peers, r.byCIDR = nil, nil, nil
 }
 
 func (r *Router) publish() {

@@ -1,6 +1,7 @@
 package native
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -58,7 +59,8 @@ func (h *host) SetSources(n netip.Addr, pods Pods) error {
 
 func (h *host) Send(m datapath.NativeMessage, _ datapath.NextHop) error {
 	to := h.net.hosts[slices.IndexFunc(h.net.hosts, func(h *host) bool { return slices.Contains(h.row.PodSides(), m.Peer) })]
-	if m.Peer = h.row.PodSides()[familyOf(m.Peer)]; h.net.drops == nil || !h.net.drops(m) {
+	if m.Peer = cmp.Or(m.Flow.Source.Addr(), h.row.PodSides()[familyOf(m.Peer)]); h.net.drops == nil || !h.net.drops(m) {
+		m.Flow = datapath.NativeFlow{}
 		h.net.queue = append(h.net.queue, delivery{to, m})
 	}
 	return nil
@@ -168,6 +170,73 @@ func TestFallback(t *testing.T) {
 			n.want(true, "")
 		})
 	}
+}
+
+func TestFallbackForSomeFlows(t *testing.T) {
+	for name, c := range map[string]struct {
+		reason string
+		rounds int
+		drops  func(datapath.NativeFlow) bool
+	}{
+		"ACL":           {"probes to TCP port 5432", 4, func(f datapath.NativeFlow) bool { return f.Port == 5432 }},
+		"ECMP by ports": {"UDP probes from", 100, func(f datapath.NativeFlow) bool { return f.Source.Port()%4 == 1 }},
+		"ECMP by IPs":   {"UDP probes from", 100, func(f datapath.NativeFlow) bool { return f.Source.Addr().As16()[15]%4 == 1 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			n, a, b := newNetwork(t, 2)
+			traffic := func() {
+				for range c.rounds {
+					a.router.Handle(datapath.NativeMessage{
+						Sample: true, Peer: b.row.Address, Carrier: datapath.NativeTCP,
+						Flow: datapath.NativeFlow{Source: netip.AddrPortFrom(a.ip(0), 40000), Port: 5432},
+					})
+					n.run(Interval)
+				}
+			}
+			traffic()
+			n.want(true, "")
+			n.drops = func(m datapath.NativeMessage) bool { return c.drops(m.Flow) }
+			traffic()
+			n.want(false, c.reason)
+			if n.run(Interval); b.sendsNatively(b.ip(0), a) {
+				t.Error("responses still take the native path")
+			}
+			n.run(2 * longestHoldDown)
+			n.want(false, c.reason)
+			n.drops = nil
+			n.run(2 * time.Second)
+			n.want(true, "")
+		})
+	}
+}
+
+// Whatever a node or its pods send, only the node installs sources, and only its own pods.
+func FuzzMessages(f *testing.F) {
+	pod := podEntry{netip.MustParseAddr("10.0.0.9").As16(), uint32(identity.Compose(1, 300))}
+	for k := range kindGoodbye {
+		payload := message{header{Kind: k + 1, Parts: 1}, []podEntry{pod}}.encode()
+		f.Add(payload, uint8(datapath.NativeTunnel), false)
+		f.Add(payload, uint8(datapath.NativeTunnel), true)
+		f.Add(payload, uint8(datapath.NativeUDP), false)
+	}
+	f.Fuzz(func(t *testing.T, payload []byte, carrier uint8, fromPod bool) {
+		_, a, b := newNetwork(t, 2)
+		in := datapath.NativeMessage{Peer: a.row.PodSide(), Carrier: datapath.NativeCarrier(carrier % 4), Payload: payload}
+		if fromPod {
+			in.Peer = a.ip(0)
+		}
+		b.router.peers[a.row.Address].inbox.token = 0
+		b.router.Handle(in)
+		sources := b.sources[a.row.Address]
+		if (fromPod || untunneled(in)) && !maps.Equal(sources, a.running) {
+			t.Errorf("an unverified message has installed %v", sources)
+		}
+		for ip, id := range sources {
+			if !a.router.self.maySendAs(ip, id) {
+				t.Errorf("installed %s with identity %d", ip, id)
+			}
+		}
+	})
 }
 
 func TestFlappingPathIsHeldDown(t *testing.T) {

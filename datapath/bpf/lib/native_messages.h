@@ -1,5 +1,5 @@
 /* Passes the agents' messages about native routing to userspace: probes from the
- * underlay, and announcements from the tunnel. Both go between pod-side addresses. */
+ * underlay, and announcements from the tunnel. Both go to a pod-side address. */
 #pragma once
 
 #include "net.h"
@@ -14,12 +14,18 @@ enum native_size {
 	NATIVE_LONG = 1032, /* only through the tunnel */
 };
 
+enum native_origin {
+	NATIVE_UNDERLAY,
+	NATIVE_TUNNEL, /* The source address is verified to be the sending node's. */
+	NATIVE_SAMPLE, /* See native_samples.h. */
+};
+
 /* Precedes each message in the ring. */
 struct native_record {
 	struct ip_addr source;
 	__u16 len; /* of the IP packet */
 	__u8 protocol;
-	__u8 tunneled; /* if set, the source address is verified to be the sending node's */
+	__u8 origin; /* enum native_origin */
 };
 
 struct {
@@ -38,7 +44,7 @@ static __always_inline void native_record_add(struct __sk_buff *skb, const struc
 	record->source = p->src;
 	record->len = p->len;
 	record->protocol = p->protocol;
-	record->tunneled = tunneled;
+	record->origin = tunneled ? NATIVE_TUNNEL : NATIVE_UNDERLAY;
 	if (bpf_skb_load_bytes(skb, offset, record + 1, size))
 		bpf_ringbuf_discard(record, 0);
 	else

@@ -10,6 +10,7 @@
 #include "nat.h"
 #include "native.h"
 #include "native_cache.h"
+#include "native_samples.h"
 #include "net.h"
 #include "node_activity.h"
 #include "nodes.h"
@@ -20,19 +21,18 @@
 
 /* Reports whether a packet is of a kind that the probes cover. Networks commonly drop
  * the others. A pod's VLAN tag would select another network. */
-static __always_inline bool native_carries(struct __sk_buff *skb, const struct packet *p, const struct node *node)
+static __always_inline bool native_carries(struct __sk_buff *skb, const struct packet *p, const struct node *node,
+					   __be16 ports[2])
 {
-	const __u32 offset = ETH_HLEN + p->header_len;
-	__be16 ports[2];
 	__u8 type;
 
 	if (p->fragment || p->hops <= NATIVE_HOPS || skb->vlan_present ||
 	    (p->version == 4 && p->header_len != sizeof(struct iphdr)))
 		return false;
+	if (!ports_load(skb, ETH_HLEN + p->header_len, false, ports, NULL))
+		return false;
 	if (p->protocol == IPPROTO_TCP)
 		return true;
-	if (!ports_load(skb, offset, false, ports, NULL))
-		return false;
 	/* Either node's guard would take it for a tunnel packet; see underlay.c. */
 	if (p->protocol == IPPROTO_UDP)
 		return ports[1] != bpf_htons(vxlan_port) && ports[1] != bpf_htons(node->vxlan_port);
@@ -70,6 +70,7 @@ static __always_inline int native_send(struct __sk_buff *skb, const struct packe
 {
 	struct native_pair *pair = native_cache_slot(p);
 	const struct node *node;
+	__be16 ports[2] = {};
 	void *macs;
 
 	if (!pair)
@@ -77,8 +78,10 @@ static __always_inline int native_send(struct __sk_buff *skb, const struct packe
 	if (!native_pair_is(pair, p, src->identity))
 		native_find_path(pair, p, src->identity);
 	node = pair->remote ? bpf_map_lookup_elem(&nodes, &pair->node) : NULL;
-	if (!node || node->mode != NODE_PLAIN || !native_carries(skb, p, node) || segment_len(skb, p) > node->mtu)
+	if (!node || node->mode != NODE_PLAIN || !native_carries(skb, p, node, ports) || segment_len(skb, p) > node->mtu)
 		return PASS;
+	if (p->protocol == IPPROTO_TCP || p->protocol == IPPROTO_UDP)
+		native_sample(pair, ports);
 	flow_sent(skb, pair->local, pair->remote);
 	macs = packet_start(skb);
 	if (macs + sizeof(pair->macs) > packet_end(skb))

@@ -1,0 +1,91 @@
+package native
+
+import (
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+
+	"causeway/datapath"
+)
+
+const (
+	// maxSamples and spreadProbes limit a path's new flow probes in each round.
+	maxSamples   = 16
+	spreadProbes = 4
+	// spreadRounds outlasts the pause between a stalled connection's first retransmissions.
+	spreadRounds = 5
+	firstDynamic = 49152 // RFC 6335
+)
+
+// flowProbe has the protocol, source and ports of a pod's packet.
+type flowProbe struct {
+	datapath.NativeFlow
+	carrier datapath.NativeCarrier
+	token   uint64
+	lost    int
+}
+
+// flowProbes finds the faults that affect only some flows of a path: an ACL for some
+// ports, or a failed member of an ECMP group or a bond. A probe is repeated unchanged
+// until it is answered, so it keeps hitting the same fault, also after the fallback.
+type flowProbes struct {
+	// samples is a uniform choice of the seen ones since the last round.
+	samples []flowProbe
+	seen    int
+	// spread counts down the rounds with random probes.
+	spread     int
+	unanswered []flowProbe
+}
+
+func (f *flowProbes) sample(m datapath.NativeMessage) {
+	f.seen, f.spread = f.seen+1, spreadRounds
+	probe := flowProbe{NativeFlow: m.Flow, carrier: m.Carrier, token: rand.Uint64()}
+	if len(f.samples) < maxSamples {
+		f.samples = append(f.samples, probe)
+	} else if i := rand.IntN(f.seen); i < maxSamples {
+		f.samples[i] = probe
+	}
+}
+
+// next returns a round's probes. pods is this node's pod CIDR.
+func (f *flowProbes) next(pods netip.Prefix) []flowProbe {
+	if f.spread > 0 && f.failed() == nil {
+		f.unanswered = append(f.unanswered, f.samples...)
+		for range spreadProbes {
+			flow := datapath.NativeFlow{Source: randomSource(pods)}
+			f.unanswered = append(f.unanswered, flowProbe{NativeFlow: flow, token: rand.Uint64()})
+		}
+	}
+	f.samples, f.seen, f.spread = f.samples[:0], 0, max(f.spread-1, 0)
+	return f.unanswered
+}
+
+// randomSource varies the IP too, because some routers hash no ports.
+func randomSource(pods netip.Prefix) netip.AddrPort {
+	ip := pods.Masked().Addr().AsSlice()
+	ip[len(ip)-1] |= byte(1 + rand.IntN(max(1<<min(8*len(ip)-pods.Bits(), 8)-2, 1)))
+	addr, _ := netip.AddrFromSlice(ip)
+	return netip.AddrPortFrom(addr, uint16(firstDynamic+rand.IntN(1<<16-firstDynamic)))
+}
+
+func (f *flowProbes) answer(token uint64) {
+	f.unanswered = slices.DeleteFunc(f.unanswered, func(p flowProbe) bool { return p.token == token })
+}
+
+// endRound counts the losses. Once a probe has failed, it alone is repeated.
+func (f *flowProbes) endRound() {
+	for i := range f.unanswered {
+		f.unanswered[i].lost++
+	}
+	if f.failed() != nil {
+		f.unanswered = f.unanswered[:1]
+	}
+}
+
+// failed returns the oldest probe if it has been lost too often.
+func (f *flowProbes) failed() *flowProbe {
+	if len(f.unanswered) == 0 || f.unanswered[0].lost < threshold {
+		return nil
+	}
+	return &f.unanswered[0]
+}
