@@ -197,12 +197,12 @@ func TestFallbackForSomeFlows(t *testing.T) {
 			n.want(true, "")
 			n.drops = func(m datapath.NativeMessage) bool { return c.drops(m.Flow) }
 			traffic()
-			n.want(false, c.reason)
+			n.want(false, "IPv4: "+c.reason)
 			if n.run(Interval); b.sendsNatively(b.ip(0), a) {
 				t.Error("responses still take the native path")
 			}
 			n.run(2 * longestHoldDown)
-			n.want(false, c.reason)
+			n.want(false, "IPv4: "+c.reason)
 			n.drops = nil
 			n.run(2 * time.Second)
 			n.want(true, "")
