@@ -105,6 +105,11 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 			if err := b.checkCA(ctx, e.Value); err != nil {
 				return done, err
 			}
+		case e.Key == peering.RingKey:
+			if lb.Unmarshal(e.Value, new(peering.StoredRing)) != nil { // The error might quote a key.
+				return done, api.Invalid("the backup's gossip keys are damaged; nothing was changed; "+
+					"use another backup, or remove its entry %s", e.Key)
+			}
 		case strings.HasPrefix(e.Key, peering.PeersPrefix):
 			p, err := peering.DecodePeer(e.Key, e.Value)
 			if err != nil {

@@ -7,6 +7,10 @@ import (
 	"causeway/identity"
 )
 
+// maxUnixTime bounds the times that other nodes send, in seconds. JSON cannot
+// encode a year after 9999, so one would fail the whole status.
+const maxUnixTime = 1 << 37
+
 // facts is the state that a node publishes about itself. Most nodes' facts stay
 // within their cluster, because a mesh has too many nodes.
 type facts struct {
@@ -100,6 +104,9 @@ func decodeFacts(d *Delta) (f facts, err error) {
 		f.Readiness != nil && len(f.Readiness.Down) > identity.MaxSubnets {
 		return f, fmt.Errorf("%s: exceeds the limits of a mesh", d.Key)
 	}
+	for i, u := range f.Unreachable {
+		f.Unreachable[i].Since = min(max(u.Since, 0), maxUnixTime)
+	}
 	return f, nil
 }
 
@@ -113,6 +120,7 @@ func decodeVerdict(d *Delta) (v verdict, err error) {
 	if len(v.Reason) > maxReason {
 		return v, fmt.Errorf("%s: reason of %d bytes", d.Key, len(v.Reason))
 	}
+	v.Since = min(max(v.Since, 0), maxUnixTime*1000)
 	return v, nil
 }
 

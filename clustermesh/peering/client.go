@@ -138,22 +138,33 @@ func (c *peerClient) requestReport(ctx context.Context, peer Peer) (report Repor
 		if err != nil {
 			return err
 		}
-		report = Report{
-			At:   time.UnixMilli(r.GetAt()).UTC(),
-			Node: identity.NodeName{Cluster: peer.Name(), Node: sanitize(r.GetNode())},
-			RTT:  max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())),
-			Loss: min(100, max(0, r.GetLoss())),
-			MTU:  int(min(1<<16, max(0, r.GetMtu()))), State: State(sanitize(r.GetState())),
-		}
-		for _, key := range r.GetGossipKeys()[:min(len(r.GetGossipKeys()), maxRingKeys)] {
-			report.GossipKeys = append(report.GossipKeys, sanitize(key))
-		}
-		for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
-			report.Problems = append(report.Problems, sanitize(problem))
-		}
+		report = parseReport(peer.Name(), r)
 		return nil
 	})
 	return report, err
+}
+
+// parseReport bounds a peer's values. JSON cannot encode NaN or every year, so
+// either would fail the whole status.
+func parseReport(cluster string, r *ReportResponse) Report {
+	report := Report{
+		Node: identity.NodeName{Cluster: cluster, Node: sanitize(r.GetNode())},
+		RTT:  max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())),
+		MTU: int(min(1<<16, max(0, r.GetMtu()))), State: State(sanitize(r.GetState())),
+	}
+	for _, key := range r.GetGossipKeys()[:min(len(r.GetGossipKeys()), maxRingKeys)] {
+		report.GossipKeys = append(report.GossipKeys, sanitize(key))
+	}
+	for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
+		report.Problems = append(report.Problems, sanitize(problem))
+	}
+	if at := time.UnixMilli(r.GetAt()).UTC(); 0 < at.Year() && at.Year() < 3000 {
+		report.At = at
+	}
+	if loss := r.GetLoss(); loss > 0 {
+		report.Loss = min(100, loss)
+	}
+	return report
 }
 
 // remoteVerify asks the peer to run its checks. With wait, the peer retries

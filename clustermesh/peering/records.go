@@ -51,6 +51,10 @@ func DecodePeer(key string, value []byte) (Peer, error) {
 	if err == nil {
 		err = checkPeer(p)
 	}
+	if err == nil { // JSON decodes some times that would make EncodePeer panic.
+		p.Since, p.UserExpires, p.Exposed = p.Since.UTC(), p.UserExpires.UTC(), p.Exposed.UTC()
+		_, err = json.Marshal(p)
+	}
 	if err == nil && p.Name() != name {
 		err = fmt.Errorf("the value is for cluster %s, which does not match the key", p.Name())
 	}

@@ -143,6 +143,9 @@ func check(r *flow.Record) error {
 	case r.Time.IsZero():
 		return errors.New("the record has no time")
 	}
+	if _, err := r.Time.MarshalJSON(); err != nil { // such as the offset +24:00
+		return errors.New("the record's time is out of range")
+	}
 	r.Source.Who, r.Destination.Who = cmp.Or(r.Source.Who, &flow.Who{}), cmp.Or(r.Destination.Who, &flow.Who{})
 	return nil
 }

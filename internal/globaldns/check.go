@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"causeway/lb"
 )
@@ -18,6 +19,15 @@ const (
 	// serversLabel is the subdomain of a zone that has the names of its servers.
 	serversLabel = "ns"
 )
+
+// checkCreated rejects a time that JSON can decode but not encode, such as one
+// with the offset +24:00. It would break the name server's feed.
+func checkCreated(t time.Time) error {
+	if _, err := t.MarshalJSON(); err != nil {
+		return fmt.Errorf("the creation time %s is out of range", t)
+	}
+	return nil
+}
 
 // CheckDomain validates a lower-case domain name without a final dot.
 func CheckDomain(name string) error {

@@ -139,7 +139,7 @@ func (d *Declaration) Check() error {
 	for i, h := range d.Hosts {
 		names[i] = h.Name
 	}
-	return errors.Join(d.ID.check(), d.Endpoint.check(), checkHosts(names), d.Split.check())
+	return errors.Join(d.ID.check(), checkCreated(d.Created), d.Endpoint.check(), checkHosts(names), d.Split.check())
 }
 
 // DecodeDeclaration decodes and validates an entry under [DeclarationsPrefix].

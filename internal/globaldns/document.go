@@ -129,7 +129,7 @@ func DecodeDocument(cluster, key string, value []byte) (*Document, error) {
 		err = fmt.Errorf("the value is for %.400q", d.Key())
 	}
 	if err == nil {
-		err = errors.Join(d.ID.check(), d.Endpoint.check(), checkHosts(d.Names()))
+		err = errors.Join(d.ID.check(), checkCreated(d.Created), d.Endpoint.check(), checkHosts(d.Names()))
 	}
 	for i := 0; i < len(d.Hosts) && err == nil; i++ {
 		h := &d.Hosts[i]

@@ -186,9 +186,10 @@ func writeNetConfig(fields map[string]any) ([]byte, error) {
 	return append(text, '\n'), nil
 }
 
-func pluginType(plugin any) any {
+func pluginType(plugin any) string {
 	fields, _ := plugin.(map[string]any)
-	return fields["type"]
+	name, _ := fields["type"].(string)
+	return name
 }
 
 func isOurs(plugin any) bool { return pluginType(plugin) == pluginName }

@@ -73,7 +73,7 @@ func parseTimeout(v string) time.Duration {
 	unit := map[byte]time.Duration{
 		'H': time.Hour, 'M': time.Minute, 'S': time.Second, 'm': time.Millisecond, 'u': time.Microsecond, 'n': 1,
 	}[v[len(v)-1]]
-	if unit == time.Hour && n > 1_000_000 {
+	if unit == 0 || unit == time.Hour && n > 1_000_000 {
 		return 0
 	}
 	return max(time.Duration(n)*unit, 1)
