@@ -763,6 +763,14 @@ tasks:
     cmds:
       - go run ./testbed/l7bench -inspect -rounds {{.ROUNDS}} -time {{.TIME}}
 
+  fuzz:
+    desc: "Run each fuzz target for 30 s"
+    summary: |
+      Continues after a failure. The failing input is saved in the package's testdata/fuzz.
+
+      Some targets, for longer:  go tool task fuzz TARGETS=lb/l7/http1 FUZZ=10m
+    cmd: go run ./internal/dev/cmd/runtests fuzz -time {{.FUZZ | default "30s" | q}} -run {{.TARGETS | default "" | q}}
+
   soak:
     desc: "Long scenarios, faults under traffic and the fuzzers (root)"
     summary: |
@@ -774,17 +782,12 @@ tasks:
       One scenario:  CAUSEWAY_SOAK=1 go test -v -run TestScenarios/loss-5 -timeout 1h ./testbed/e2e
     vars:
       ROUNDS: '{{.ROUNDS | default 10}}'
-      FUZZ: '{{.FUZZ | default "1m"}}'
+      FUZZ: '{{.FUZZ | default "30s"}}'
     env:
       CAUSEWAY_TIER: release
     cmds:
       - CAUSEWAY_SOAK=1 go test -count 1 -v -run '^TestScenarios$' -timeout 24h ./testbed/e2e
-      - |
-        for package in $(go list ./...); do
-          for target in $(go test -list '^Fuzz' $package | grep '^Fuzz' || true); do
-            echo "=== $package $target for {{.FUZZ}}"
-            go test -run '^$' -fuzz "^$target\$" -fuzztime {{.FUZZ}} $package
-          done
-        done
+      - task: fuzz
+        vars: {FUZZ: '{{.FUZZ}}'}
       - go test -count {{.ROUNDS}} -timeout 24h ./clustermesh/gossip ./lb/l7/balance
       - go test -count {{.ROUNDS}} -timeout 24h -p 1 ./testbed ./testbed/e2e ./cmd/... ./kvstore

@@ -15,7 +15,7 @@ import (
 )
 
 // variants returns versions of a few objects that depend on each other in every way.
-func variants(t *testing.T) []string {
+func variants(t testing.TB) []string {
 	const (
 		sets     = "allowedListeners: {namespaces: {from: Selector, selector: {matchLabels: {a: b}}}}"
 		selected = "{name: http, port: 80, protocol: HTTP, allowedRoutes: {namespaces: {from: Selector, selector: {matchLabels: {a: b}}}}}"

@@ -62,21 +62,19 @@ func (w *ingressWorld) expectRule(target string, parts ...string) {
 	}
 }
 
-// The sets are in the style of those applications' charts and manuals.
-func TestAnnotationSetsNeedNoChange(t *testing.T) {
-	for name, tc := range map[string]struct {
-		annotations string
-		want        []string
-	}{
-		"Longhorn": {`
+var annotationSets = map[string]struct {
+	annotations string
+	want        []string
+}{
+	"Longhorn": {`
 @auth-type: basic
 @auth-secret: users
 @auth-realm: "Authentication Required "
 @ssl-redirect: "false"
 @proxy-body-size: 10000m`,
-			[]string{`'namespace':'shop','name':'users/auth'},'realm':'Authentication Required'}`},
-		},
-		"Loki": {`
+		[]string{`'namespace':'shop','name':'users/auth'},'realm':'Authentication Required'}`},
+	},
+	"Loki": {`
 @auth-type: basic
 @auth-secret: shop/map
 @auth-secret-type: auth-map
@@ -85,9 +83,9 @@ func TestAnnotationSetsNeedNoChange(t *testing.T) {
 @proxy-connect-timeout: "30"
 @configuration-snippet: |
   proxy_set_header X-Scope-OrgID "team-a";`,
-			[]string{`'name':'map'}`, `'connectTimeout':30000000000`, `{'name':'x-scope-orgid','value':'team-a'}`},
-		},
-		"Nextcloud": {`
+		[]string{`'name':'map'}`, `'connectTimeout':30000000000`, `{'name':'x-scope-orgid','value':'team-a'}`},
+	},
+	"Nextcloud": {`
 @proxy-body-size: 4G
 @proxy-buffering: "off"
 @proxy-request-buffering: "off"
@@ -98,26 +96,26 @@ func TestAnnotationSetsNeedNoChange(t *testing.T) {
 @server-snippet: |
   server_tokens off;
   proxy_hide_header X-Powered-By;`,
-			[]string{`'responseHeaders':{'remove':['x-powered-by']}`, `'session':{'cookie':'INGRESSCOOKIE','path':'/x'}`},
-		},
-		"Argo CD": {`
+		[]string{`'responseHeaders':{'remove':['x-powered-by']}`, `'session':{'cookie':'INGRESSCOOKIE','path':'/x'}`},
+	},
+	"Argo CD": {`
 @backend-protocol: GRPCS
 @force-ssl-redirect: "true"
 @proxy-ssl-secret: shop/client
 @proxy-ssl-verify: "on"
 @proxy-ssl-verify-depth: "2"
 @proxy-ssl-server-name: "on"`,
-			[]string{`'hostname':'a.shop.svc','cas':'-----BEGIN`, `'clientCertificate':{'kind':'Secret'`, `!unverified`},
-		},
-		"Harbor": {`
+		[]string{`'hostname':'a.shop.svc','cas':'-----BEGIN`, `'clientCertificate':{'kind':'Secret'`, `!unverified`},
+	},
+	"Harbor": {`
 ingress.kubernetes.io/ssl-redirect: "true"
 ingress.kubernetes.io/proxy-body-size: "0"
 @ssl-redirect: "true"
 @proxy-body-size: "0"
 @client-body-buffer-size: 1m
 @proxy-next-upstream: error timeout http_502`, []string{`!maxBody`, `!retry`},
-		},
-		"Grafana": {`
+	},
+	"Grafana": {`
 @limit-connections: "20"
 @load-balance: ewma
 @custom-headers: shop/headers
@@ -128,25 +126,25 @@ ingress.kubernetes.io/proxy-body-size: "0"
   proxy_set_header Connection "upgrade";
   proxy_http_version 1.1;
   more_set_headers "X-Frame-Options: SAMEORIGIN" 'Content-Security-Policy: img-src data:; frame-src #x';`,
-			[]string{
-				`'connectionLimit':{'requests':20,'status':503}`, `'algorithm':'least_latency'`, `!upgrade`,
-				`{'set':[{'name':'x-site','value':'$host'}]}`, `'value':'img-src data:; frame-src #x'`,
-				`{'statuses':[404],'body':'404 Not Found\n','backends':true}`,
-			},
+		[]string{
+			`'connectionLimit':{'requests':20,'status':503}`, `'algorithm':'least_latency'`, `!upgrade`,
+			`{'set':[{'name':'x-site','value':'$host'}]}`, `'value':'img-src data:; frame-src #x'`,
+			`{'statuses':[404],'body':'404 Not Found\n','backends':true}`,
 		},
-		"Authelia": {`
+	},
+	"Authelia": {`
 @auth-method: GET
 @auth-url: http://sso.auth.svc.cluster.local/api/authz/auth-request
 @auth-signin: https://login.example?rm=$request_method
 @auth-response-headers: Remote-User,Remote-Groups
 @auth-snippet: |
   proxy_set_header X-Forwarded-Method $request_method;`,
-			[]string{
-				`?rm=$request_method\u0026rd=$scheme://$http_host$escaped_request_uri`,
-				`'headers':[{'name':'x-forwarded-method','value':'$request_method'}]`,
-			},
+		[]string{
+			`?rm=$request_method\u0026rd=$scheme://$http_host$escaped_request_uri`,
+			`'headers':[{'name':'x-forwarded-method','value':'$request_method'}]`,
 		},
-		"authentik": {`
+	},
+	"authentik": {`
 @auth-url: http://sso.auth.svc.cluster.local:80/outpost.goauthentik.io/auth/nginx
 @auth-signin: https://$best_http_host/outpost.goauthentik.io/start?rd=$scheme://$http_host$escaped_request_uri
 @auth-response-headers: Set-Cookie,X-authentik-username
@@ -154,9 +152,9 @@ ingress.kubernetes.io/proxy-body-size: "0"
 @auth-proxy-set-headers: headers
 @proxy-buffer-size: 32k
 @auth-snippet: proxy_set_header X-Forwarded-Host $http_host;`,
-			[]string{`[{'name':'x-site','value':'$host'},{'name':'x-forwarded-host','value':'$http_host'}]`},
-		},
-		"oauth2-proxy": {`
+		[]string{`[{'name':'x-site','value':'$host'},{'name':'x-forwarded-host','value':'$http_host'}]`},
+	},
+	"oauth2-proxy": {`
 @auth-url: https://$host/oauth2/auth
 @auth-signin: https://$host/oauth2/start?rd=$escaped_request_uri
 @auth-request-redirect: $scheme://$host$request_uri
@@ -171,36 +169,40 @@ ingress.kubernetes.io/proxy-body-size: "0"
       ngx.header["Set-Cookie"] = "session_1=" .. ngx.var.part .. ngx.var.auth_cookie:match("(; .*)")
     end
   }`,
-			[]string{
-				`'url':'https://h/oauth2/auth'`, `'responseHeaders':['authorization']`,
-				`{'name':'x-user','value':'x-auth-request-user'}`, `'name':'x-auth-request-redirect'`,
-			},
+		[]string{
+			`'url':'https://h/oauth2/auth'`, `'responseHeaders':['authorization']`,
+			`{'name':'x-user','value':'x-auth-request-user'}`, `'name':'x-auth-request-redirect'`,
 		},
-		"client certificates": {`
+	},
+	"client certificates": {`
 @auth-tls-secret: shop/ca
 @auth-tls-verify-client: optional
 @auth-tls-verify-depth: "2"
 @auth-tls-error-page: https://help.example/
 @auth-tls-pass-certificate-to-upstream: "true"`,
-			[]string{`'depth':2,'optional':true,'errorPage':'https://help.example/','nginx':true,'forward':true`},
-		},
-		"a subject is never optional": {`
+		[]string{`'depth':2,'optional':true,'errorPage':'https://help.example/','nginx':true,'forward':true`},
+	},
+	"a subject is never optional": {`
 @auth-tls-secret: ca
 @auth-tls-verify-client: optional_no_ca
 @auth-tls-match-cn: CN=(al|bo)`, []string{`'depth':1,'subject':'CN=(al|bo)','nginx':true`},
-		},
-		"hash": {`
+	},
+	"hash": {`
 @upstream-hash-by: ${request_uri}-x$http_x_tenant$binary_remote_addr
 @load-balance: round_robin
 @proxy-next-upstream: "off"`,
-			[]string{`'hash':[{'header':':path'},{'header':'x-tenant'},{'source':true}]`, `!algorithm`, `'attempts':0`},
-		},
-		"mirror": {
-			`@mirror-target: http://b.shop.svc$request_uri`,
-			[]string{`'mirror':{'backend':{'service':{'namespace':'shop','name':'b'}`},
-		},
-		"one control": {"@satisfy: any\n@allowlist-source-range: 10.0.0.0/8", []string{`'allow':['10.0.0.0/8']`}},
-	} {
+		[]string{`'hash':[{'header':':path'},{'header':'x-tenant'},{'source':true}]`, `!algorithm`, `'attempts':0`},
+	},
+	"mirror": {
+		`@mirror-target: http://b.shop.svc$request_uri`,
+		[]string{`'mirror':{'backend':{'service':{'namespace':'shop','name':'b'}`},
+	},
+	"one control": {"@satisfy: any\n@allowlist-source-range: 10.0.0.0/8", []string{`'allow':['10.0.0.0/8']`}},
+}
+
+// The sets are in the style of those applications' charts and manuals.
+func TestAnnotationSetsNeedNoChange(t *testing.T) {
+	for name, tc := range annotationSets {
 		t.Run(name, func(t *testing.T) {
 			w := annotated(t, tc.annotations)
 			w.expectEvent("")

@@ -72,3 +72,16 @@ func again[T any](t *testing.T, row T, key string, value []byte, decode func(str
 		t.Errorf("%+v, stored again under %s as %s, is %+v, %v", row, key, value, got, err)
 	}
 }
+
+func FuzzDecodeClaimAndDrain(f *testing.F) {
+	f.Add(ClaimsPrefix("east")+"n/10.1.1.2", []byte(`{"ip":"10.1.1.2","identity":65792,"node":"n","incarnation":1,"claimed":5}`))
+	f.Add(DrainKey("east"), []byte(`{"cluster":"east","drained":true,"since":"2026-01-01T00:00:00+01:00"}`))
+	f.Fuzz(func(t *testing.T, key string, value []byte) {
+		if a, err := DecodeClaim(key, value); err == nil {
+			again(t, a, key, EncodeAddress(a), DecodeClaim)
+		}
+		if d, err := DecodeDrain(key, value); err == nil {
+			again(t, d, key, EncodeDrain(d), DecodeDrain)
+		}
+	})
+}

@@ -1,13 +1,16 @@
 package peering
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"io"
 	"log/slog"
+	"math"
 	"net"
 	"slices"
 	"strings"
@@ -22,6 +25,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"causeway/identity/pki"
+	"causeway/internal/dev/testenv/fuzzdoc"
+	"causeway/internal/scope"
 	"causeway/kvstore"
 )
 
@@ -208,6 +213,64 @@ func FuzzAnswers(f *testing.F) {
 			if err := c.buildRecord(join, nil, "peer-west-aaaaaaaa"); err == nil {
 				t.Error("a certificate without its key is accepted")
 			}
+		}
+	})
+}
+
+func FuzzMember(f *testing.F) {
+	s := sampleSide("west", 2, sampleKnown("south", 4, Connected))
+	s.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now())).CertPEM()
+	s.store, s.endpoints = []string{"192.0.2.2:2379"}, []string{"192.0.2.2:7958"}
+	for _, side := range []*Side{s.message(), nil} {
+		f.Add(mustGet[[]byte](f)(proto.Marshal(&Member{
+			Name: "west", Authority: s.authority[:], Unreachable: "timeout", Conflicts: []string{"x"}, Side: side,
+		})))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var sent Member
+		if proto.Unmarshal(data, &sent) != nil {
+			return
+		}
+		m, _ := parseMember(&sent)
+		if shown := m.name + m.unreachable + strings.Join(m.conflicts, ""); strings.ContainsAny(shown, "\x00\x1b\r") {
+			t.Errorf("%q would reach a terminal", shown)
+		}
+	})
+}
+
+// FuzzDeclaration covers the spec of a Peering.
+func FuzzDeclaration(f *testing.F) {
+	fuzzdoc.Run(f, []string{
+		`{"Peer":"west","Endpoints":["192.0.2.1","2001:db8::1","west.test:7958"],"TransitEndpoints":["[2001:db8::2]"]}`,
+		`{"Peer":"west","Via":"hub","Labels":{"area":"eu"},"Scope":{"export":["shop"],"import":{"except":["a"]}}}`,
+	}, func(t *testing.T, spec []byte) {
+		d := Declaration{Secret: bytes.Repeat([]byte("01234567"), MinSecretSize)}
+		if json.Unmarshal(spec, &d) != nil || d.Check("east") != nil {
+			return
+		}
+		for _, endpoint := range slices.Concat(d.endpoints(), d.transit()) {
+			if host, port, _ := net.SplitHostPort(endpoint); host == "" || port == "" {
+				t.Errorf("accepted the endpoint %q", endpoint)
+			}
+		}
+		var stored scope.Scope
+		if err := json.Unmarshal(encode(d.Scope), &stored); err != nil || stored != d.Scope {
+			t.Errorf("the scope %s became %s, %v", d.Scope, stored, err)
+		}
+	})
+}
+
+func FuzzReport(f *testing.F) {
+	for _, r := range []*ReportResponse{{Node: "n1", Mtu: 1400, Problems: []string{"x"}}, {At: 1 << 60}, {Loss: math.NaN()}} {
+		f.Add(mustGet[[]byte](f)(proto.Marshal(r)))
+	}
+	f.Fuzz(func(t *testing.T, data []byte) {
+		var sent ReportResponse
+		if proto.Unmarshal(data, &sent) != nil {
+			return
+		}
+		if _, err := json.Marshal(parseReport("west", &sent)); err != nil {
+			t.Errorf("status cannot show %v: %v", &sent, err)
 		}
 	})
 }

@@ -110,6 +110,7 @@ func testWatchPeers(t *testing.T) {
 
 func FuzzDecodePeer(f *testing.F) {
 	f.Add(EncodePeer(samplePeer(f)))
+	f.Add([]byte(strings.Replace(string(EncodePeer(samplePeer(f))), `"since"`, `"since":"0000-01-01T00:00:00+01:00","x"`, 1)))
 	f.Add([]byte("{}"))
 	f.Fuzz(func(t *testing.T, value []byte) {
 		p, err := DecodePeer(PeerKey("west"), value)

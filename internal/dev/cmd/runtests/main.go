@@ -7,6 +7,7 @@
 //	runtests results
 //	runtests quick [-base REVISION] [-importers few|all]
 //	runtests promises
+//	runtests fuzz [-time DURATION] [-run REGEXP]
 //	runtests list
 //
 // With KEEP=DIRECTORY it keeps the output of go test -json, and the logs of
@@ -37,7 +38,7 @@ func main() {
 	}
 }
 
-var errUsage = errors.New("usage: runtests default|merge|release|results|quick|promises|list")
+var errUsage = errors.New("usage: runtests default|merge|release|results|quick|promises|fuzz|list")
 
 func run(ctx context.Context, args []string) error {
 	if len(args) == 0 {
@@ -50,6 +51,8 @@ func run(ctx context.Context, args []string) error {
 	switch args[0] {
 	case "list":
 		return list(tests)
+	case "fuzz":
+		return fuzz(ctx, tests, args[1:])
 	case "release":
 		return release(ctx, tests, args[1:])
 	case "results":
