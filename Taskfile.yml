@@ -771,14 +771,26 @@ tasks:
       Some targets, for longer:  go tool task fuzz TARGETS=lb/l7/http1 FUZZ=10m
     cmd: go run ./internal/dev/cmd/runtests fuzz -time {{.FUZZ | default "30s" | q}} -run {{.TARGETS | default "" | q}}
 
-  soak:
-    desc: "Long scenarios, faults under traffic and the fuzzers (root)"
+  soak:mesh:
+    desc: "Many features together for 90 minutes, under churn, rotations and restarts (root)"
     summary: |
-      Runs the scenarios for their soak duration, such as 10 minutes at 5 % packet loss on all
-      links. Runs each fuzz target, gives property tests new seeds, and repeats the end-to-end fault
-      tests. Takes an hour by default.
+      Fails if a connection breaks, a denied request passes, or memory, files, goroutines or tables
+      grow. See docs/develop/soak.md.
 
-      Longer:        go tool task soak ROUNDS=100 FUZZ=10m
+      Another duration, or an earlier run's events:  go tool task soak:mesh DURATION=8h SEED=7
+    # With CI=true, a missing program fails the test instead of skipping it.
+    cmd: >-
+      CI=true CAUSEWAY_SOAK=1 go test -vet=off -count=1 -v -timeout 0 -run '^TestSoak$' ./testbed/e2e
+      -soak-duration {{.DURATION | default "90m"}} -soak-seed {{.SEED | default 0}} {{.CLI_ARGS}}
+
+  soak:
+    desc: "The soak test, long scenarios, faults under traffic and the fuzzers (root)"
+    summary: |
+      Runs soak:mesh, then the scenarios for their soak duration, such as 10 minutes at 5 % loss on all
+      links. Runs each fuzz target, gives property tests new seeds, and repeats the end-to-end fault
+      tests. Takes several hours.
+
+      Longer:        go tool task soak DURATION=8h ROUNDS=100 FUZZ=10m
       One scenario:  CAUSEWAY_SOAK=1 go test -v -run TestScenarios/loss-5 -timeout 1h ./testbed/e2e
     vars:
       ROUNDS: '{{.ROUNDS | default 10}}'
@@ -786,6 +798,7 @@ tasks:
     env:
       CAUSEWAY_TIER: release
     cmds:
+      - task: soak:mesh
       - CAUSEWAY_SOAK=1 go test -count 1 -v -run '^TestScenarios$' -timeout 24h ./testbed/e2e
       - task: fuzz
         vars: {FUZZ: '{{.FUZZ}}'}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"net/netip"
 	"os"
 	"slices"
@@ -91,6 +92,12 @@ func (i internals) MeasureScale(ctx context.Context, c string, o ScaleOptions) (
 // KubernetesAPI returns an administrator's client for a cluster's API server.
 func (i internals) KubernetesAPI(c *ClusterState) (*kubeapi.Client, error) {
 	return i.b.controlPlanes.kubernetesAPI(c)
+}
+
+// KVStoreHTTP returns a client for the HTTP endpoints of a cluster's etcd, and its URL.
+func (i internals) KVStoreHTTP(c *ClusterState) (*http.Client, string, error) {
+	client, err := i.b.kvstores.kvstoreHTTP(c)
+	return client, "https://" + plan.KVStoreEndpoint(c.KVStore.Address), err
 }
 
 // ExtraNode returns the addresses of node n, for a machine that a test adds to

@@ -17,8 +17,8 @@ import (
 )
 
 const (
-	// readyTimeout bounds the wait for a pod's port.
-	readyTimeout = 10 * time.Second
+	// readyTimeout bounds the wait for a pod's port, also on a busy machine.
+	readyTimeout = time.Minute
 	// earlyExit is how long a new pod's command is watched for an immediate failure.
 	earlyExit = 100 * time.Millisecond
 	// DefaultGrace is a pod's grace period between SIGTERM and SIGKILL.

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"os"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -44,10 +45,13 @@ type adminAPI struct {
 func (a *adminAPI) handler() http.Handler {
 	registry := prometheus.NewRegistry()
 	connections := prometheus.GaugeOpts{Name: "causeway_l7_connections", Help: "Open client connections."}
+	goroutines := prometheus.GaugeOpts{Name: "causeway_l7_goroutines", Help: "Goroutines of the L7 proxy."}
 	if a.gateway {
+		goroutines = prometheus.GaugeOpts{Name: "causeway_gateway_goroutines", Help: "Goroutines of the gateway proxy."}
 		connections = prometheus.GaugeOpts{Name: "causeway_gateway_connections", Help: "Open client connections."}
 	}
 	registry.MustRegister(a.observer,
+		prometheus.NewGaugeFunc(goroutines, func() float64 { return float64(runtime.NumGoroutine()) }),
 		prometheus.NewGaugeFunc(connections, func() float64 { return float64(a.connections()) }))
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /v1/proxy", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, a.status()) })

@@ -54,7 +54,7 @@ func (k *kube) footprint(commands ...string) (memory, cpu float64) {
 	}
 	var all []*daemon
 	k.eventually("the processes run", func() string {
-		all = k.daemons()
+		all = daemonsIn(filepath.Join(mustState(k.T, k.bed).CgroupRoot, "east", "node1"))
 		for _, command := range commands {
 			if !slices.ContainsFunc(all, func(d *daemon) bool { return d.command == command }) {
 				return "no " + command
@@ -93,17 +93,19 @@ type daemon struct {
 	anonymous float64
 }
 
-// daemons returns those on east's first node, sorted by command.
-func (k *kube) daemons() (all []*daemon) {
+// daemonsIn returns those in and below a cgroup, sorted by command.
+func daemonsIn(cgroup string) (all []*daemon) {
 	running := regexp.MustCompile(`^[^\x00]*\x00(agent|kvstore|controller|wireguard|transit|proxy)\x00([^\x00]*)`)
-	node := filepath.Join(mustState(k.T, k.bed).CgroupRoot, "east", "node1")
 	// Errors mean that a cgroup or a process is gone.
-	_ = filepath.WalkDir(node, func(dir string, _ fs.DirEntry, _ error) error {
+	_ = filepath.WalkDir(cgroup, func(dir string, _ fs.DirEntry, _ error) error {
 		pids, _ := os.ReadFile(filepath.Join(dir, "cgroup.procs"))
 		for text := range strings.FieldsSeq(string(pids)) {
 			line, _ := os.ReadFile("/proc/" + text + "/cmdline")
 			if m := running.FindStringSubmatch(string(line)); m != nil && m[2] != "ready" { // not a probe
 				pid, _ := strconv.Atoi(text)
+				if m[1] == "proxy" && strings.Contains(string(line), "\x00--gateway") {
+					m[1] = "gateway"
+				}
 				all = append(all, &daemon{command: m[1], pid: pid})
 			}
 		}
