@@ -115,14 +115,20 @@ var hostTargets = map[workload]float64{stream: 0.85, roundTrips: 0.8, connection
 // The recorded ratios of Causeway's rate to Cilium's, without and with a policy.
 var (
 	recorded = [paths]map[workload][2]float64{
-		sameNode:  {stream: {1.17, 1.10}, roundTrips: {1.12, 1.11}, connections: {1.18, 1.12}},
-		otherNode: {stream: {1.20, 1.15}, roundTrips: {1.14, 1.15}, connections: {1.16, 1.14}},
-		clusterIP: {stream: {1.13, 1.11}, roundTrips: {1.18, 1.14}, connections: {1.14, 1.08}},
-		nodePort:  {stream: {1.14, 1.17}, roundTrips: {1.11, 1.12}, connections: {1.12, 1.11}},
-		external:  {stream: {1.07, 1.14}, roundTrips: {1.12, 1.12}, connections: {1.10, 1.09}},
+		sameNode:  {stream: {1.08, 1.07}, roundTrips: {1.11, 1.11}, connections: {1.20, 1.03}},
+		otherNode: {stream: {1.13, 1.14}, roundTrips: {1.17, 1.16}, connections: {1.21, 1.05}},
+		clusterIP: {stream: {1.11, 1.12}, roundTrips: {1.16, 1.16}, connections: {1.18, 1.05}},
+		nodePort:  {stream: {1.12, 1.13}, roundTrips: {1.12, 1.12}, connections: {1.14, 1.08}},
+		external:  {stream: {1.04, 1.05}, roundTrips: {1.10, 1.09}, connections: {1.11, 1.02}},
 	}
-	recordedNative   = [paths]map[workload][2]float64{}
-	recordedNftables = map[workload][2]float64{stream: {0.97, 0.95}, roundTrips: {0.94, 0.89}, connections: {0.94, 0.89}}
+	recordedNative = [paths]map[workload][2]float64{
+		sameNode:  {stream: {1.05, 1.02}, roundTrips: {1.13, 1.10}, connections: {1.19, 1.03}},
+		otherNode: {stream: {1.07, 1.07}, roundTrips: {1.20, 1.20}, connections: {1.27, 1.10}},
+		clusterIP: {stream: {1.10, 1.07}, roundTrips: {1.21, 1.20}, connections: {1.24, 1.07}},
+		nodePort:  {stream: {0.77, 0.76}, roundTrips: {0.76, 0.74}, connections: {0.76, 0.71}},
+		external:  {stream: {1.04, 1.02}, roundTrips: {1.09, 1.09}, connections: {1.10, 1.03}},
+	}
+	recordedNftables = map[workload][2]float64{stream: {0.95, 0.93}, roundTrips: {0.90, 0.86}, connections: {0.91, 0.82}}
 )
 
 func (c cell) gate(o options) benchgate.Gate {

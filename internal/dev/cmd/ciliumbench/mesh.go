@@ -67,12 +67,12 @@ func newFigure(name string, of func(side) float64) figure {
 
 // meshGates has the recorded and intended ratios, by figure.
 var meshGates = map[string]benchgate.Gate{
-	"stream, Gbit/s":                 {Target: 1.15, Tolerance: 0.15},
-	"rr, k/s":                        {Target: 1.15, Tolerance: 0.15},
-	"connect, k/s":                   {Target: 1.15, Tolerance: 0.15},
-	"propagation p99, ms":            {Target: 0.5, Tolerance: 1, LowerIsBetter: true},
-	"node death, failed requests":    {Target: 0.1, Tolerance: 1, LowerIsBetter: true},
-	"cluster death, failed requests": {Target: 0.1, Tolerance: 1, LowerIsBetter: true},
+	"stream, Gbit/s":                 {Recorded: 1.09, Target: 1.15, Tolerance: 0.15},
+	"rr, k/s":                        {Recorded: 1.15, Target: 1.15, Tolerance: 0.15},
+	"connect, k/s":                   {Recorded: 2.49, Target: 1.15, Tolerance: 0.15},
+	"propagation p99, ms":            {Recorded: 0.75, Target: 0.5, Tolerance: 1, LowerIsBetter: true},
+	"node death, failed requests":    {Recorded: 0.025, Target: 0.1, Tolerance: 1, LowerIsBetter: true},
+	"cluster death, failed requests": {Recorded: 0.02, Target: 0.1, Tolerance: 1, LowerIsBetter: true},
 }
 
 // report prints a row. It fails if the ratio has regressed.
