@@ -60,7 +60,7 @@ func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {
 	r.api.Peering, r.api.Store, r.api.CAHolder = p.service, p.backups(), p.caHolderHint()
 	r.api.SetPath = p.service.SetPath
 	r.api.SetRelay = p.service.SetRelay
-	r.api.Access = p.service.Decisions
+	r.api.Access, r.api.FormerPeers = p.service.Decisions, p.service.Decisions.FormerPeers
 	r.api.EditScope = p.service.EditScope
 	r.Report(api.ProblemCertificate, p.service.Problems)
 	r.Report(api.ProblemPeer, p.service.Decisions.Problems)

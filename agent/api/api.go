@@ -289,6 +289,9 @@ type Status struct {
 	Peers    []Peer           `json:"peers"`
 	Tables   map[string]Table `json:"tables"`
 	Refusals []Refusal        `json:"refusals"`
+	// FormerPeers names some of the clusters whose scope, disconnect or hub denial
+	// has outlasted their connection.
+	FormerPeers []string `json:"formerPeers,omitempty"`
 	// Transit is nil unless the cluster has a transit peer or exposes its port.
 	Transit *transit.Status `json:"transit,omitempty"`
 	// Announcements lists the cluster's load balancer addresses that are

@@ -62,6 +62,8 @@ type Rooms struct {
 	NotForwarded func() []string
 	// ImportProblems returns the messages of api.ProblemImport. It may be nil.
 	ImportProblems func() []string
+	// FormerPeers returns api.Status.FormerPeers.
+	FormerPeers func() []string
 	// Pods registers its own handlers for this node's pods.
 	Pods interface{ Handle(*http.ServeMux) }
 	// Handover serves api.PathHandover. It is nil without cluster.standby.

@@ -55,6 +55,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	if s.PolicyMode != nil {
 		out.PolicyMode = s.PolicyMode()
 	}
+	if s.FormerPeers != nil {
+		out.FormerPeers = s.FormerPeers()
+	}
 	if s.Handover != nil {
 		out.Migration = s.Handover.Stage()
 	}

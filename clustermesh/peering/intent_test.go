@@ -174,7 +174,9 @@ func TestPeerThatTheBackupLacksIsNamed(t *testing.T) {
 		t.Errorf("after the disconnect: %v", err)
 	}
 	testenv.Eventually(t, "status is ok", func() bool { return len(east.Decisions.Problems()) == 0 })
+	testenv.Eventually(t, "west is a former peer", func() bool { return len(east.Decisions.FormerPeers()) == 1 })
 	east.mustConnect(west)
+	testenv.Eventually(t, "west is a peer again", func() bool { return len(east.Decisions.FormerPeers()) == 0 })
 }
 
 // watchAccess runs WatchAccess like an agent, and returns its first list.

@@ -70,3 +70,14 @@ func formerPeersProblem(all []peerState) []string {
 		"run clustermesh peers forget for clusters that no longer exist, such as %s",
 		used, maxIntents, strings.Join(former, ", "))}
 }
+
+// FormerPeers names the first clusters whose limits have outlasted their connection.
+// It needs a running [Decisions.WatchAccess].
+func (d *Decisions) FormerPeers() (names []string) {
+	for _, s := range d.memory.states() {
+		if (s.record == nil || s.record.State == Left) && !s.Lost && !s.forgotten() && len(names) < maxNamed {
+			names = append(names, s.Peer)
+		}
+	}
+	return names
+}

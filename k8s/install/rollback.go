@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
@@ -64,6 +65,9 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (o *Optio
 		}
 		addSharingLosses(&lost, restricted)
 	}
+	if err := c.api.addClustersetLosses(ctx, &lost, o); err != nil {
+		return nil, nil, err
+	}
 	err = checker.Run()
 	return o, lost, err
 }
@@ -93,14 +97,45 @@ func (w WorkloadIdentity) addVolumeLosses(lost *rollback.Losses, pods []corev1.P
 				}, "Pod "+name)
 			}
 			if w.DNSDomain != "" && p.Spec.Subdomain != "" {
-				lost.Add(rollback.Loss{
-					Feature: "pod and clusterset.local names in SVIDs",
-					Effect:  "clients that verify those names reject the pod",
-					Fix:     "have them verify SERVICE.NAMESPACE.svc." + w.DNSDomain + ", and pass --force",
-				}, "Pod "+name)
+				lost.Add(w.lostNames(), "Pod "+name)
 			}
 		}
 	}
+}
+
+func (w WorkloadIdentity) lostNames() rollback.Loss {
+	return rollback.Loss{
+		Feature: "pod and clusterset.local names in SVIDs",
+		Effect:  "clients that verify those names reject the pod",
+		Fix:     "have them verify SERVICE.NAMESPACE.svc." + w.DNSDomain + ", and pass --force",
+	}
+}
+
+// addClustersetLosses reports the uses of clusterset.local in SVIDs and PTR records.
+func (c *apiClient) addClustersetLosses(ctx context.Context, lost *rollback.Losses, o *Options) error {
+	if w := o.WorkloadIdentity; w.DNSDomain != "" {
+		add := func(export rollback.Object) { lost.Add(w.lostNames(), export.String()) }
+		if err := c.scan(ctx, kinds.Named("ServiceExport"), add); err != nil {
+			return err
+		}
+	}
+	if !o.ClustersetDNS.Enabled {
+		return nil
+	}
+	configs, err := listObjects[corev1.ConfigMap](ctx, c, metav1.NamespaceSystem, metav1.ListOptions{})
+	if err != nil {
+		return fmt.Errorf("the API server %s: looking for CoreDNS's configuration: %w", c.host, err)
+	}
+	for _, config := range configs {
+		if strings.Contains(fmt.Sprint(config.Data), "view clusterset") { // as in docs/use/mcs.md
+			lost.Add(rollback.Loss{
+				Feature: "reverse lookups in clusterset.local",
+				Effect:  "servers that verify a client's name, such as etcd, would reject it",
+				Fix:     "turn that verification off, and remove the block from the Corefile",
+			}, "ConfigMap "+config.Namespace+"/"+config.Name)
+		}
+	}
+	return nil
 }
 
 // CheckRollbackCluster runs the preflight checks for the options of CheckRollback with

@@ -2,6 +2,7 @@ package rollback
 
 import (
 	"fmt"
+	"slices"
 
 	"golang.org/x/sync/errgroup"
 
@@ -18,19 +19,25 @@ var realPodIPs = Loss{
 	Fix: "in both clusters, run clustermesh peers set-pod-ips PEER alias, and later repeat it with --finish",
 }
 
-// CheckNodes adds real pod IPs, and the connections in extensions of the nodes' tables. It
+var formerPeers = Loss{
+	Feature: "limits of former peers",
+	Effect:  "an introduction or an unused token could connect them again, without their scopes",
+	Fix:     "run clustermesh peers forget for those that no longer exist, or pass --force",
+}
+
+// CheckNodes adds real pod IPs, former peers, and the connections in grown tables. It
 // describes the nodes whose status is unavailable, or returns "". They are no loss,
 // because a failed upgrade leaves agents down.
 func (all *Losses) CheckNodes(nodes []string, status func(node string) (*api.Status, error)) (unchecked string) {
 	resources, failures := make([][]api.ResourceUsage, len(nodes)), make([]error, len(nodes))
-	peers := make([][]api.Peer, len(nodes))
+	peers, former := make([][]api.Peer, len(nodes)), make([][]string, len(nodes))
 	var requests errgroup.Group
 	requests.SetLimit(16)
 	for i, node := range nodes {
 		requests.Go(func() error {
 			s, err := status(node)
 			if failures[i] = err; err == nil {
-				resources[i], peers[i] = s.Resources, s.Peers
+				resources[i], peers[i], former[i] = s.Resources, s.Peers, s.FormerPeers
 			}
 			return err
 		})
@@ -53,6 +60,9 @@ func (all *Losses) CheckNodes(nodes []string, status func(node string) (*api.Sta
 				all.Add(openConnections, fmt.Sprintf("node %s (%d of %d %s)", node, r.Extended, r.Used, r.Name))
 			}
 		}
+	}
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(slices.Concat(former...)))) {
+		all.Add(formerPeers, "cluster "+name)
 	}
 	if err != nil {
 		return fmt.Sprintf("the open connections of %s (%v)", failed[0].UsedBy(), err)

@@ -15,11 +15,7 @@ func (o Object) at(dotted string) []any {
 	for name := range strings.SplitSeq(dotted, ".") {
 		var next []any
 		for _, value := range values {
-			items, isList := value.([]any)
-			if !isList {
-				items = []any{value}
-			}
-			for _, item := range items {
+			for _, item := range asList(value) {
 				if fields, _ := item.(map[string]any); fields[name] != nil {
 					next = append(next, fields[name])
 				}
@@ -37,6 +33,34 @@ func (o Object) text(dotted string) (text string) {
 	return text
 }
 
+// itemsAt returns the values of one type at a path, which may end at a list.
+func itemsAt[T any](o Object, dotted string) (found []T) {
+	for _, value := range o.at(dotted) {
+		for _, item := range asList(value) {
+			if v, ok := item.(T); ok {
+				found = append(found, v)
+			}
+		}
+	}
+	return found
+}
+
+func asList(value any) []any {
+	if items, isList := value.([]any); isList {
+		return items
+	}
+	return []any{value}
+}
+
+func (o Object) texts(dotted string) []string { return itemsAt[string](o, dotted) }
+
+func (o Object) objects(dotted string) (found []Object) {
+	for _, fields := range itemsAt[map[string]any](o, dotted) {
+		found = append(found, fields)
+	}
+	return found
+}
+
 // annotations includes those that a Gateway or ServiceExport passes on.
 func (o Object) annotations() map[string]string {
 	all := map[string]string{}
@@ -51,6 +75,9 @@ func (o Object) annotations() map[string]string {
 	return all
 }
 
-func (o Object) String() string {
-	return o.text("kind") + " " + path.Join(o.text("metadata.namespace"), o.text("metadata.name"))
+func (o Object) String() string { return o.sibling(o.text("kind"), o.text("metadata.name")) }
+
+// sibling names an object in o's namespace.
+func (o Object) sibling(kind, name string) string {
+	return kind + " " + path.Join(o.text("metadata.namespace"), name)
 }

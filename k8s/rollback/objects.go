@@ -27,7 +27,7 @@ var (
 )
 
 // A Checker finds the objects that use a kind, field or annotation that is newer
-// than Target.
+// than Target, or that it treats differently.
 type Checker struct {
 	Target string
 	Losses *Losses
@@ -40,20 +40,29 @@ type Checker struct {
 
 // Run lists only the kinds that have something new.
 func (c Checker) Run() error {
+	changed := behavior{lost: c.Losses, ports: map[string][]string{}}
 	for _, k := range kinds.All.Where(c.affects) {
 		served, err := c.served(k)
 		if err != nil {
 			return err
 		}
 		if err := c.List(k, func(o Object) {
-			if served(o) {
-				c.check(k, o)
+			if !served(o) {
+				return
+			}
+			if c.check(k, o); c.changesBehavior(k) {
+				changed.check(k.Name, o)
 			}
 		}); err != nil {
 			return err
 		}
 	}
+	changed.finish()
 	return nil
+}
+
+func (c Checker) changesBehavior(k kinds.Kind) bool {
+	return c.lacks(behaviorSince) && slices.Contains(behaviorKinds, k.Name)
 }
 
 func (c Checker) lacks(since string) bool { return version.After(since, c.Target) }
@@ -69,7 +78,8 @@ func (c Checker) affects(k kinds.Kind) bool {
 	if onlyGateway && !c.Gateway || c.Cilium && k.Group == "cilium.io" {
 		return false
 	}
-	return c.lacks(k.Since) || slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return c.lacks(f.Since) }) ||
+	return c.lacks(k.Since) || c.changesBehavior(k) ||
+		slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return c.lacks(f.Since) }) ||
 		slices.ContainsFunc(syntaxRules, func(r syntaxRule) bool { return c.applies(r, k) }) ||
 		slices.ContainsFunc(allAnnotations(), func(a annotations.Annotation) bool {
 			return slices.Contains(a.On, k.Name) &&
@@ -77,11 +87,13 @@ func (c Checker) affects(k kinds.Kind) bool {
 		})
 }
 
-// served returns a filter that drops other controllers' Ingresses, which have the
-// same annotations as Causeway's.
+// served returns a filter that drops other controllers' Ingresses and routes.
 func (c Checker) served(k kinds.Kind) (func(Object) bool, error) {
 	if k.Name != "Ingress" {
-		return func(Object) bool { return true }, nil
+		return func(o Object) bool {
+			controllers := o.texts("status.parents.controllerName")
+			return len(controllers) == 0 || slices.Contains(controllers, "causeway.io/gateway-controller")
+		}, nil
 	}
 	classes := map[string]bool{"causeway": true, "cilium": true} // "" is the default one.
 	err := c.List(kinds.Named("IngressClass"), func(o Object) {

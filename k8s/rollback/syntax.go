@@ -19,6 +19,8 @@ type syntaxRule struct {
 	uses        func(Object) bool
 }
 
+const nginx = "nginx.ingress.kubernetes.io/"
+
 var envoyKinds = []string{"CiliumEnvoyConfig", "CiliumClusterwideEnvoyConfig"}
 
 var syntaxRules = []syntaxRule{
@@ -34,7 +36,7 @@ var syntaxRules = []syntaxRule{
 
 func nginxValue(name, pattern string) func(Object) bool {
 	return func(o Object) bool {
-		value, ok := o.annotations()["nginx.ingress.kubernetes.io/"+name]
+		value, ok := o.annotations()[nginx+name]
 		return ok && regexp.MustCompile(pattern).MatchString(strings.TrimSpace(value))
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"causeway/agent/api"
@@ -42,7 +43,7 @@ func NewRollbackCommand(e *cli.Env) *cobra.Command {
 		Long: `Return a Kubernetes cluster to version ` + rollback.Target + `, with its data, peers and options. Traffic
 continues, as in an upgrade.
 
-The command first checks the options, objects and open connections. If they need something
+The command first checks the options, objects, peers and open connections. If they need something
 that ` + rollback.Target + ` lacks, it lists each with its effect and a fix, and changes nothing.
 
 It uses the image from before the upgrade, and verifies it in a pod. For a Helm release, it runs
@@ -130,7 +131,7 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 func (r *rollbackFlags) checkNodes(ctx context.Context, cluster string, lost *rollback.Losses) (unchecked string) {
 	nodes, err := askNode(ctx, r.kube, "", (*api.Client).Nodes)
 	if err != nil {
-		return fmt.Sprintf("open connections (%v)", err)
+		return fmt.Sprintf("peers and open connections (%v)", err)
 	}
 	var names []string
 	for _, n := range nodes {
@@ -138,9 +139,15 @@ func (r *rollbackFlags) checkNodes(ctx context.Context, cluster string, lost *ro
 			names = append(names, n.Name)
 		}
 	}
-	return lost.CheckNodes(names, func(node string) (*api.Status, error) {
+	unchecked = lost.CheckNodes(names, func(node string) (*api.Status, error) {
 		return askNode(ctx, r.kube, node, (*api.Client).Status)
 	})
+	services, err := askNode(ctx, r.kube, "", (*api.Client).Services)
+	if err != nil {
+		return strings.TrimSuffix(fmt.Sprintf("peers' Services (%v), %s", err, unchecked), ", ")
+	}
+	lost.CheckServices(cluster, services)
+	return unchecked
 }
 
 // askNode sends a request to a node's agent, or to any if node is empty.
