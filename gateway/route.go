@@ -13,6 +13,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"causeway/internal/routing"
+	"causeway/lb"
 )
 
 // maxParents is Gateway API's limit for status.parents.
@@ -51,6 +52,8 @@ type routeBuilder struct {
 	invalid []*problem
 	// rejected applies to all parents. unresolved is the first bad reference.
 	rejected, unresolved *problem
+	// hasBoundary is set if the route has an annotation that only a Service can enforce.
+	hasBoundary bool
 	routeGuards
 }
 
@@ -61,6 +64,7 @@ func translateRoute(r *run, id routing.ID) {
 		return
 	}
 	b := routeBuilder{run: r, row: routing.Route{ID: id, Created: ageOf(o).created}}
+	_, b.hasBoundary = o.GetAnnotations()[lb.AnnotationOnlyClusters]
 	var hostnames []string
 	for _, name := range fields.hostnames {
 		if err := checkHostname(string(name), true); err != nil {

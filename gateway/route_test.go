@@ -278,3 +278,19 @@ func TestStatusKeepsWhatIsNotOurs(t *testing.T) {
 		t.Errorf("a new outcome has the time %v, want %v", changed.LastTransitionTime, c.now)
 	}
 }
+
+func TestBoundaryOnARouteFailsClosed(t *testing.T) {
+	for _, kind := range []string{"HTTPRoute", "GRPCRoute", "TCPRoute"} {
+		c := newCluster(t, standalone, gatewayWith(allListeners), routeWith(kind, toWeb))
+		route := manifest(t, routeWith(kind, toWeb))
+		route.SetAnnotations(map[string]string{lb.AnnotationOnlyClusters: "area=eu"})
+		c.update(route)
+		c.settle()
+		c.expect(kind+" r", "gw:Accepted=True/Accepted gw:ResolvedRefs=False/UnsupportedValue")
+		if b := c.route(kind + " r").Rules[0].Backends[0]; !strings.Contains(b.Invalid, "applies only to Services") {
+			t.Errorf("the %s has the backend %s", kind, encoded(b))
+		}
+		c.apply(routeWith(kind, toWeb))
+		c.expect(kind+" r", "gw:ResolvedRefs=True/ResolvedRefs")
+	}
+}

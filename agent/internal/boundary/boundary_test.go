@@ -1,6 +1,8 @@
 package boundary
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -74,6 +76,21 @@ func TestProblems(t *testing.T) {
 		got := strings.Join(snapshot(t, services...).Problems([]lb.Name{services[0].Name}), "\n")
 		if !strings.Contains(got, want) || want == "" && got != "" {
 			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+}
+
+func TestDamagedFileNamesTheFix(t *testing.T) {
+	file := filepath.Join(t.TempDir(), "boundaries.json")
+	if err := new(Memory).Restore(file, true); err != nil {
+		t.Errorf("without the file: %v", err)
+	}
+	for _, damaged := range []string{"", `{"shop/web": "area`, "[]"} {
+		if err := os.WriteFile(file, []byte(damaged), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if err := new(Memory).Restore(file, true); err == nil || !strings.Contains(err.Error(), "remove "+file) {
+			t.Errorf("%q: %v", damaged, err)
 		}
 	}
 }

@@ -46,7 +46,8 @@ func (m *Memory) Restore(file string, localIsCurrent bool) error {
 		err = json.Unmarshal(data, &saved)
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fmt.Errorf("cannot read the Services' boundaries: %w; remove %s to start without them", err, file)
+		return fmt.Errorf("cannot read the Services' boundaries: %w; remove %s to start without them, "+
+			"after which %s may not hold on this node until it has read the Services", err, file, lb.AnnotationOnlyClusters)
 	}
 	for key, selector := range saved {
 		namespace, name, _ := strings.Cut(key, "/")
