@@ -1,9 +1,7 @@
 package e2e
 
 import (
-	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -16,44 +14,18 @@ import (
 	"causeway/testbed"
 )
 
-// rollbackPolicy lets only the namespace's pods and the gateway reach shop, and
-// only at /hostname.
-const rollbackPolicy = `
-apiVersion: cilium.io/v2
-kind: CiliumNetworkPolicy
-metadata: {name: shop, namespace: rolling}
-spec:
-  endpointSelector: {matchLabels: {app: shop}}
-  ingress:
-  - fromEntities: [ingress]
-  - fromEndpoints: [{matchExpressions: [{key: io.cilium.k8s.policy.cluster, operator: Exists}]}]
-    toPorts: [{ports: [{port: "8080", protocol: TCP}], rules: {http: [{path: "/hostname.*"}]}}]
-`
-
-const rollbackGateway = `
-apiVersion: gateway.networking.k8s.io/v1
-kind: Gateway
-metadata: {name: shop, namespace: rolling}
-spec:
-  gatewayClassName: causeway
-  addresses: [{value: 198.19.1.10}]
-  listeners: [{name: http, protocol: HTTP, port: 80}]
----
-apiVersion: gateway.networking.k8s.io/v1
-kind: HTTPRoute
-metadata: {name: shop, namespace: rolling}
-spec:
-  parentRefs: [{name: shop}]
-  rules: [{backendRefs: [{name: shop, port: 80}]}]
-`
-
-const unusedRoutePolicy = `
+// perUserPolicy is valid in the previous release too, which treats it differently.
+const perUserPolicy = `
 apiVersion: causeway.io/v1
 kind: RoutePolicy
-metadata: {name: office, namespace: rolling}
+metadata: {name: users, namespace: rolling}
 spec:
-  targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: admin}]
-  sourceRanges: {allow: [192.0.2.0/24]}
+  rateLimits: [{requests: 10, by: Header, header: X-Team}]
+  jwt:
+    providers:
+    - issuer: login
+      jwks: {configMapRef: {name: keys}}
+      claimToHeaders: [{claim: kubernetes.io.namespace, header: X-Team}]
 `
 
 // wantLosses runs a rollback that must be rejected.
@@ -77,94 +49,15 @@ func (k *kube) wantImage(cluster, image string) {
 	}
 }
 
-// rollingMesh is a mesh that the previous release has installed, with a gateway, policies, workload
-// identity and a transit peer.
-type rollingMesh struct {
-	*kubeMesh
-	program string // the previous release
-	spiffe  spiffePair
-}
-
-const rollingImage = "registry.example.com/causeway/clustermesh:"
-
-func (m *rollingMesh) old(args ...string) (string, error) {
-	cmd := exec.CommandContext(m.Context(), m.program, args...)
-	cmd.Env = append(os.Environ(), "KUBECONFIG="+m.bed.Kubeconfig())
-	out, err := cmd.CombinedOutput()
-	return string(out), err
-}
-
-func (m *rollingMesh) mustOld(args ...string) {
-	m.Helper()
-	if out, err := m.old(args...); err != nil {
-		m.Fatalf("clustermesh %s of the previous release: %v\n%s", strings.Join(args, " "), err, out)
-	}
-}
-
-func newRollingMesh(t *testing.T) *rollingMesh {
-	m := &rollingMesh{program: releasedProgram(t, latestRelease)}
-	k := ownKubernetes(t, westDialsEast(testbed.Options{
-		Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, Network: testbed.NetworkCNI,
-	}))
-	m.kubeMesh = &kubeMesh{kube: k}
-	k.offerImage("clustermesh:released", m.program)
-	installSPIFFEApp(t, k.bed)
-	k.inBoth(func(cluster string) (string, error) {
-		args := []string{"install", "--context", cluster, "--etcd-members", "1", "--workload-identity"}
-		if cluster == "east" {
-			args = append(args, "--transit", "loadbalancer", "--transit-service-port", "443",
-				"--gateway", "--address-pool", "198.19.1.8/29")
-		}
-		return m.old(append(args, "--image", rollingImage+"released")...)
-	})
-	address := k.provision("east")
-	k.eventually("east's tokens have the address", func() string {
-		if out, _ := m.old("token", "create", "--context", "east", "--ttl", "10s", "-o", "json"); !strings.Contains(out, address) {
-			return "they do not"
-		}
-		return ""
-	})
-	m.mustOld("connect", "--context", "west", "--to", "east")
-	m.kubeMesh = k.mesh("rolling", 2, podDrain)
-	m.apply("east", rollbackGateway)
-	app := func(cluster string) spiffeApp {
-		m.apply(cluster, rollbackPolicy)
-		if _, err := k.try(spiffePod, "--context", cluster, "apply", "-f", "-"); err != nil {
-			t.Fatal(err)
-		}
-		k.kubectl("--context", cluster, "wait", "--for=condition=Ready", "pod/app", inTime)
-		at := strings.Fields(k.kubectl("--context", cluster, "get", "pod/app", "-o", "jsonpath={.status.podIP} {.spec.nodeName}"))
-		domain := cluster + ".causeway"
-		return spiffeApp{
-			cluster, domain, "spiffe://" + domain + "/ns/default/sa/web", addr(at[0]), k.bed.Internals().NodeNS(cluster, at[1]),
-		}
-	}
-	m.spiffe = spiffePair{T: t, bed: k.bed, eventually: k.eventually, east: app("east"), west: app("west")}
-	return m
-}
-
-// wantWorking returns the workload CA.
-func (m *rollingMesh) wantWorking() string {
-	m.Helper()
-	for _, cluster := range []string{"east", "west"} {
-		m.must("status", "--context", cluster, "--wait", "2m")
-		m.waitAnswers(cluster, slices.Concat(m.pods("east"), m.pods("west"))...)
-	}
-	for url, want := range map[string]string{"http://198.19.1.10/hostname": "200", "http://shop/echo": "403"} {
-		m.eventually(url+" responds with "+want, func() string {
-			got, err := m.try("", "--context", "east", "-n", m.namespace, "exec", "client", "--",
-				"curl", "-s", "--max-time", "5", "-o", "/dev/null", "-w", "%{http_code}", url)
-			if got != want {
-				return fmt.Sprint(got, " ", err)
-			}
-			return ""
-		})
-	}
-	return m.spiffe.waitMTLS()
-}
-
+// wantRollbackChecks applies the fixes that the rejected rollbacks name.
 func (m *rollingMesh) wantRollbackChecks() {
-	m.apply("east", unusedRoutePolicy)
+	m.withManifest("east", perUserPolicy, "apply")
+	m.wantLosses("east", "rate limits per user: RoutePolicy rolling/users", "nested JWT claims: RoutePolicy rolling/users",
+		"access controls for other clusters: Service rolling/limited", "Service rolling/limited of west")
+	m.in("east", "delete", "routepolicy/users")
+	for _, cluster := range []string{"east", "west"} {
+		m.in(cluster, "annotate", "service/limited", "service.cilium.io/shared=false")
+	}
 	m.wantLosses("west", "new options: --max-connections")
 	if _, err := m.clustermesh("rollback", "--context", "west", "--force"); err == nil {
 		m.Fatal("--force accepts an option with which agents would not start")
@@ -219,16 +112,22 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 	parallel(t)
 	const rate = 20
 	m := newRollingMesh(t)
+	defer kubeDrill{kube: m.kube}.logOnFailure()
 	ca := m.wantWorking()
 	backup := filepath.Join(t.TempDir(), "east.json")
 	m.mustOld("kvstore", "backup", backup, "--context", "east")
 
 	traffic := map[string]func() *testbed.LoadResult{
-		"from east": m.send("east", "http://shop/hostname", rate),
-		"from west": m.send("west", "http://shop/hostname", rate),
+		"from east":                m.send("east", "http://shop/hostname", rate),
+		"from west":                m.send("west", "http://shop/hostname", rate),
+		"under a Service's policy": m.sendFrom("east", "limited", "http://limited/hostname", rate),
 		"through the gateway": (&kubeMesh{kube: m.kube, namespace: "default"}).
 			send("east", "http://198.19.1.10/hostname", rate),
 	}
+	denials := m.keepDenying()
+	defer denials.stop()
+	idle, kinds := m.idleKinds()
+	silent, conns := idle.openIdle(kinds...), idle.openIdle(kinds...)
 	began := time.Now()
 	change := func(args ...string) {
 		t.Logf("%s at %s", strings.Join(args, " "), time.Now().Format(time.StampMilli))
@@ -236,6 +135,7 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 		if m.wantWorking() != ca {
 			t.Error("the workload CA has changed")
 		}
+		conns = append(idle.wantAlive("after the "+args[0]+" of "+args[2], conns), idle.openIdle(kinds...)...)
 		// The previous release's agents write mirrored slices themselves.
 		waitAgentsMayWrite(m.kube, args[2], map[string]string{"upgrade": "no", "rollback": "yes"}[args[0]])
 	}
@@ -246,22 +146,41 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 		change("rollback", "--context", cluster)
 		m.wantImage(cluster, rollingImage+"released")
 	}
+	idle.wantAlive("after silence since before the upgrade", silent)
+	denials.stop()
 	lasted := time.Since(began)
 	for what, stop := range traffic {
 		m.wantAllAnswered(what, stop(), rate, lasted)
 	}
 
 	m.must("rollback", "--context", "east") // as after an interruption
-	m.in("east", "get", "routepolicy/office")
 	for _, cluster := range []string{"east", "west"} {
 		m.kubectl("--context", cluster, "get", "csidriver/csi.spiffe.io")
 		m.mustOld("upgrade", "--context", cluster, "--dry-run")
 	}
-	change("upgrade", "--context", "east", "--image", rollingImage+"new")
-	restoreEtcd(m.kube, backup, func() {})
-	m.in("east", "scale", "deployment/shop", "--replicas=3")
-	m.in("east", "rollout", "status", "deployment/shop", inTime)
+	change("upgrade", "--context", "west", "--image", rollingImage+"new")
+	m.rebuildEast(backup)
 	m.wantWorking()
+}
+
+// rebuildEast replaces east with an empty cluster of this version, and restores a
+// backup as docs/guide/backup.md says.
+func (m *rollingMesh) rebuildEast(backup string) {
+	if err := m.bed.Kill(m.Context(), testbed.Victim{Kind: "cluster", Cluster: "east"}); err != nil {
+		m.Fatal(err)
+	}
+	if err := m.bed.Internals().Wipe(m.Context(), "east"); err != nil {
+		m.Fatal(err)
+	}
+	pki := filepath.Join(m.TempDir(), "pki")
+	m.must("kvstore", "restore", backup, "--extract-ca", pki)
+	m.kubectl("--context", "east", "create", "namespace", install.DefaultNamespace)
+	m.system("east", "create", "secret", "generic", "causeway-authority", "--from-file", pki)
+	m.must(rollingInstall("east", "new")...)
+	m.provision("east")
+	m.Logf("restore:\n%s", m.must("kvstore", "restore", backup, "--context", "east"))
+	m.must("status", "--context", "east", "--wait", "3m")
+	m.deploy()
 }
 
 // An upgrade that fails leaves an etcd member and an agent down, which is when

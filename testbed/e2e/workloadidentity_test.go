@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/policy"
@@ -39,6 +40,8 @@ type spiffePair struct {
 	bed        *testbed.Bed
 	eventually func(what string, problem func() string)
 	east, west spiffeApp
+	// aliases has those that each cluster uses for the other, if any.
+	aliases map[string]identity.Aliases
 }
 
 // installSPIFFEApp puts the program on the pods' PATH.
@@ -74,7 +77,7 @@ func (p spiffePair) get(netns string, to netip.AddrPort, path string) string {
 func (p spiffePair) mTLS() (ca, problem string) {
 	for _, ends := range [][2]spiffeApp{{p.west, p.east}, {p.east, p.west}} {
 		from, to := ends[0], ends[1]
-		got := p.ask(from, "/call?to="+netip.AddrPortFrom(to.ip, 8443).String())
+		got := p.ask(from, "/call?to="+netip.AddrPortFrom(p.aliases[from.cluster].Local(to.ip), 8443).String())
 		var ok bool
 		if ca, ok = strings.CutPrefix(got, "server="+to.id+" client="+from.id+" ca="); !ok {
 			return "", from.cluster + " to " + to.cluster + ": " + got
