@@ -56,7 +56,7 @@ func newSoakUsage(s *soakBed) *soakUsage {
 
 // sample measures everything, unless it has just done so.
 func (u *soakUsage) sample() {
-	if u.sampled > 0 && u.journal.now()-u.sampled < *soakDuration/300 {
+	if u.sampled > 0 && u.journal.now()-u.sampled < max(*soakDuration/300, 15*time.Second) {
 		return
 	}
 	u.sampled = u.journal.now()
@@ -169,6 +169,10 @@ func (u *soakUsage) totals() string {
 // judge prints the levels in the last two thirds of the run, and fails for growth.
 func (u *soakUsage) judge(end time.Duration) {
 	warmUp, constant := end/3, 0
+	if warmUp < soakWarmUp {
+		u.Logf("growth is not judged: caches are still filling in a run under %v", 3*soakWarmUp)
+		return
+	}
 	var rows, failures []string
 	for series, samples := range u.series {
 		levels, err := trend.Measure(samples, warmUp, end)
@@ -196,9 +200,7 @@ func (u *soakUsage) judge(end time.Duration) {
 	}
 	u.Logf("medians of the thirds of the last %v, without %d constant tables:\n%s",
 		(end - warmUp).Round(time.Second), constant, table(rows))
-	if warmUp < soakWarmUp {
-		u.Logf("caches are still filling: growth fails only a run of at least %v", 3*soakWarmUp)
-	} else if len(failures) > 0 {
+	if len(failures) > 0 {
 		u.Errorf("not flat:\n%s", table(failures))
 	}
 }
