@@ -164,6 +164,11 @@ func TestNativeRoutingKeepsConnections(t *testing.T) {
 		p.waitPrinted("east/node1", "does not use hybrid routing", "status")
 		p.awaitEncapsulation(true, p.v4)
 	})
+	// Encryption lowers the path MTU. Its discovery costs a full-size datagram in
+	// either direction, as it does in the tunnel.
+	for _, pod := range []string{"east/pod:a", "east/pod:b"} {
+		p.command(pod, "ip", "link", "set", "eth0", "mtu", "1390")
+	}
 	step("a node requires encryption", func() {
 		set("", identity.EncryptAll)
 		p.waitPrinted("east/node1", "must be encrypted", "status")
