@@ -55,7 +55,7 @@ type soakBed struct {
 	clients, strangers []*matrixPod
 	dns, hidden        *matrixPod
 
-	// Only events use the rest. web has each cluster's serving pod, after the
+	// Only events use the rest. web has each node's serving pod, after the
 	// terminating one if there is any.
 	random *rand.Rand
 	serial int
@@ -117,8 +117,8 @@ func (s *soakBed) deployPods() {
 		s.hosts.on(cluster+"/pod:db-node2", "redis-cli config set tcp-keepalive 0")
 		s.serveWebSocket(s.bed.Internals().PodNS(cluster, "db-node2"))
 	}
-	for _, cluster := range soakClusters {
-		s.must(s.replaceBackend(cluster))
+	for _, node := range soakNodes {
+		s.must(s.replaceBackend(node))
 	}
 }
 

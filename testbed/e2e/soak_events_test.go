@@ -32,7 +32,7 @@ func (s *soakBed) events() (round []soakEvent) {
 			round = append(round, soakEvent{kind, at, run})
 		}
 	}
-	add("replace a backend", s.replaceBackend, slices.Repeat(soakClusters, 2)...)
+	add("replace a backend", s.replaceBackend, soakNodes...)
 	add("run short-lived pods", s.runJobs, s.pick(soakNodes, 3)...)
 	add("add and delete a Service", s.cycleService, s.pick(soakClusters, 1)...)
 	add("change the policies", s.changePolicies, s.pick(soakClusters, 2)...)
@@ -55,23 +55,23 @@ func (s *soakBed) pick(from []string, n int) (picked []string) {
 
 // replaceBackend starts a pod of web. Its predecessor terminates until the next
 // replacement, as under a preStop hook.
-func (s *soakBed) replaceBackend(cluster string) error {
-	if pods := s.web[cluster]; len(pods) > 1 {
+func (s *soakBed) replaceBackend(node string) error {
+	if pods := s.web[node]; len(pods) > 1 {
 		if err := s.deletePod(pods[0]); err != nil {
 			return err
 		}
-		s.web[cluster] = pods[1:]
+		s.web[node] = pods[1:]
 	}
-	p, err := s.runPod(cluster+"/"+s.pick(s.hosts.nodesOf(cluster), 1)[0], "web", testbed.PodSpec{ReadyPort: backendPort})
+	p, err := s.runPod(node, "web", testbed.PodSpec{ReadyPort: backendPort})
 	if err != nil {
 		return err
 	}
-	s.web[cluster] = append(s.web[cluster], p)
-	old := s.web[cluster][0]
+	s.web[node] = append(s.web[node], p)
+	old := s.web[node][0]
 	if old == p {
 		return nil
 	}
-	agent := s.bed.Client(cluster, old.node)
+	agent := s.bed.Client(old.cluster, old.node)
 	defer agent.Close()
 	return agent.PatchEndpoint(s.Context(), "default", old.name, api.EndpointPatch{State: identity.EndpointTerminating})
 }
@@ -213,7 +213,8 @@ func (s *soakBed) restartAgent(place string) error {
 // restartEtcd replaces a backend meanwhile, which only gossip can announce.
 func (s *soakBed) restartEtcd(place string) error {
 	cluster, _ := splitPlace(place)
-	err := s.outage(testbed.Victim{Kind: "kvstore", Cluster: cluster}, func() error { return s.replaceBackend(cluster) })
+	node := cluster + "/" + s.pick(s.hosts.nodesOf(cluster), 1)[0]
+	err := s.outage(testbed.Victim{Kind: "kvstore", Cluster: cluster}, func() error { return s.replaceBackend(node) })
 	return errors.Join(err, s.healthy()) // The next event may write to it.
 }
 

@@ -118,8 +118,14 @@ func (s *soakBed) sendProbe(p soakProbe) {
 	s.journal.check(kind, p.from, func() error { return p.verify(s.Context()) })
 }
 
+// repeatProbe keeps its rate on a slow machine, because table use follows the rate.
 func (s *soakBed) repeatProbe(ctx context.Context, p soakProbe) {
-	for wait.Sleep(ctx, rand.N(3*time.Second)) {
+	period := 2 * time.Second
+	if p.denied {
+		period += soakSilence
+	}
+	for next := time.Now(); ctx.Err() == nil; next = next.Add(period) {
+		wait.Sleep(ctx, time.Until(next)+rand.N(period))
 		s.sendProbe(p)
 	}
 }

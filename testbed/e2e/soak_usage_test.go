@@ -94,11 +94,23 @@ func (u *soakUsage) sampleProcesses(place string) error {
 }
 
 func (u *soakUsage) sampleAgent(place string) error {
-	out, err := u.hosts.attempt(place, "", "clustermesh metrics")
+	out, err := u.agentMetrics(place)
 	if err != nil {
 		return err
 	}
 	return u.recordMetrics(place, "agent", strings.NewReader(out))
+}
+
+// agentMetrics avoids the CLI where it can, which takes seconds on a busy machine.
+func (u *soakUsage) agentMetrics(place string) (string, error) {
+	if place == soakVM {
+		return u.hosts.attempt(place, "", "clustermesh metrics")
+	}
+	agent := u.bed.Client(splitPlace(place))
+	defer agent.Close()
+	var out strings.Builder
+	err := agent.Metrics(u.Context(), &out)
+	return out.String(), err
 }
 
 func (u *soakUsage) sampleEtcd(cluster string) error {
