@@ -10,6 +10,8 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
 
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
@@ -237,6 +239,9 @@ func FuzzWireSlice(f *testing.F) {
 		failed := ours.Unmarshal(data)
 		if err := theirs.Unmarshal(data); err != nil {
 			return // wireSlice does not decode endpoints, so it rejects less.
+		}
+		if proto.Unmarshal(data, new(emptypb.Empty)) != nil {
+			return // The API's types accept some malformed protobuf.
 		}
 		if failed != nil {
 			t.Fatal(failed)
