@@ -633,12 +633,8 @@ type bpfNativePath struct {
 	Expires    [2]uint64
 	Macs       [12]uint8
 	Generation uint32
-}
-
-type bpfNativePod struct {
-	_          structs.HostLayout
 	Identity   uint32
-	Generation uint32
+	_          [4]byte
 }
 
 type bpfNativeRecord struct {
@@ -956,7 +952,6 @@ const (
 	bpfMapNat                 = "nat"
 	bpfMapNativeMessages      = "native_messages"
 	bpfMapNativePaths         = "native_paths"
-	bpfMapNativePods          = "native_pods"
 	bpfMapNativeSources       = "native_sources"
 	bpfMapNodeActivity        = "node_activity"
 	bpfMapNodes               = "nodes"
@@ -1135,7 +1130,6 @@ type bpfMapSpecs struct {
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
 	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
-	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
 	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -1292,7 +1286,6 @@ type bpfMaps struct {
 	Nat              *ebpf.Map `ebpf:"nat"`
 	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
 	NativePaths      *ebpf.Map `ebpf:"native_paths"`
-	NativePods       *ebpf.Map `ebpf:"native_pods"`
 	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -1375,7 +1368,6 @@ func (m *bpfMaps) Close() error {
 		m.Nat,
 		m.NativeMessages,
 		m.NativePaths,
-		m.NativePods,
 		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,

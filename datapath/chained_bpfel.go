@@ -36,7 +36,6 @@ const (
 	chainedMapEndpoints         = "endpoints"
 	chainedMapFlowCounters      = "flow_counters"
 	chainedMapFlowDatagrams     = "flow_datagrams"
-	chainedMapFlowDnsWork       = "flow_dns_work"
 	chainedMapFlowEvents        = "flow_events"
 	chainedMapFlowLimits        = "flow_limits"
 	chainedMapFlowTable         = "flow_table"
@@ -176,7 +175,6 @@ type chainedMapSpecs struct {
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
@@ -290,7 +288,6 @@ type chainedMaps struct {
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
@@ -359,7 +356,6 @@ func (m *chainedMaps) Close() error {
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,
-		m.FlowDnsWork,
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,

@@ -31,7 +31,6 @@ const (
 	deliveryMapEndpoints         = "endpoints"
 	deliveryMapFlowCounters      = "flow_counters"
 	deliveryMapFlowDatagrams     = "flow_datagrams"
-	deliveryMapFlowDnsWork       = "flow_dns_work"
 	deliveryMapFlowEvents        = "flow_events"
 	deliveryMapFlowLimits        = "flow_limits"
 	deliveryMapFlowTable         = "flow_table"
@@ -143,7 +142,6 @@ type deliveryMapSpecs struct {
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
@@ -231,7 +229,6 @@ type deliveryMaps struct {
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
@@ -280,7 +277,6 @@ func (m *deliveryMaps) Close() error {
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,
-		m.FlowDnsWork,
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,

@@ -26,7 +26,7 @@ const (
 	flowBusyPoll  = 20 * time.Millisecond
 	sweepInterval = time.Second
 	flowBatch     = 256
-	// dnsBytes is DNS_BYTES_MAX of bpf/lib/flow_dns.h.
+	// dnsBytes is DNS_BYTES_MAX of bpf/lib/flow_parse.h.
 	dnsBytes = 512
 	// stateOverdue is STATE_OVERDUE of bpf/flows.c.
 	stateOverdue = 1 << 29

@@ -43,10 +43,10 @@ var withoutGauge = []struct{ maps, reason string }{
 	{"intercepts", "several times the pod IPs of the largest Kubernetes cluster; a failed write is a problem in status"},
 	{"flow_events", "its losses are counted, and reported with the flows"},
 	{"echo_answers", "a ring that holds replies to the agent's own probes"},
-	{"native_pods native_paths native_sources native_messages", "what does not fit stays tunneled, with a reason in status"},
+	{"native_paths native_sources native_messages", "what does not fit stays tunneled, with a reason in status"},
 	{"native_sampled", "a rate limit; a collision delays a probe by one period"},
 	{"policy_cache native_cache", "valid for one jiffy; a miss costs an evaluation"},
-	{"conn_work policy_work nat_work flow_work flow_dns_work cut_work early_work", "scratch space"},
+	{"conn_work policy_work nat_work flow_work cut_work early_work", "scratch space"},
 	{
 		"drops l7_fallbacks flow_counters flow_limits learned_counts map_losses nameCountersSpec() " +
 			"layout outside_used gateway_used redirects_used policy_epoch address_leases auth_roles peer_scopes " +

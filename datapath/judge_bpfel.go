@@ -144,7 +144,6 @@ const (
 	judgeMapEndpoints          = "endpoints"
 	judgeMapFlowCounters       = "flow_counters"
 	judgeMapFlowDatagrams      = "flow_datagrams"
-	judgeMapFlowDnsWork        = "flow_dns_work"
 	judgeMapFlowEvents         = "flow_events"
 	judgeMapFlowLimits         = "flow_limits"
 	judgeMapFlowTable          = "flow_table"
@@ -290,7 +289,6 @@ type judgeMapSpecs struct {
 	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams     *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowDnsWork       *ebpf.MapSpec `ebpf:"flow_dns_work"`
 	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
@@ -404,7 +402,6 @@ type judgeMaps struct {
 	Endpoints         *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams     *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowDnsWork       *ebpf.Map `ebpf:"flow_dns_work"`
 	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable         *ebpf.Map `ebpf:"flow_table"`
@@ -475,7 +472,6 @@ func (m *judgeMaps) Close() error {
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,
-		m.FlowDnsWork,
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,

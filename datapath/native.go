@@ -21,14 +21,13 @@ import (
 // answered. It ends before TCP's third retransmission, at 1.4 s; the next is at 3 s.
 const NativeLease = 1300 * time.Millisecond
 
-var nativeMaps = []string{bpfMapNativePods, bpfMapNativePaths, bpfMapNativeSources, bpfMapNativeMessages}
+var nativeMaps = []string{bpfMapNativePaths, bpfMapNativeSources, bpfMapNativeMessages}
 
 // Native writes the maps for native routing; see bpf/lib/native.h. It is not safe for
 // concurrent use.
 type Native struct {
 	// link is the underlay interface, or 0 if native routing is off.
 	link     int
-	pods     table[bpfIpAddr, bpfNativePod]
 	paths    table[bpfIpAddr, bpfNativePath]
 	sources  table[bpfIpAddr, bpfNativeSource]
 	messages *ebpf.Map
@@ -88,7 +87,7 @@ func (n *Native) configure(cfg Config, all *bpfMaps, variables map[string]any) e
 		return nil
 	}
 	n.link, variables["native_ifindex"] = cfg.UnderlayIndex, uint32(cfg.UnderlayIndex)
-	n.pods.m, n.paths.m, n.sources.m, n.messages = all.NativePods, all.NativePaths, all.NativeSources, all.NativeMessages
+	n.paths.m, n.sources.m, n.messages = all.NativePaths, all.NativeSources, all.NativeMessages
 	n.announced = map[netip.Addr][]bpfIpAddr{}
 	for ip, source := range n.sources.scan(&err) {
 		n.announced[source.Node.addr()] = append(n.announced[source.Node.addr()], ip)
@@ -99,13 +98,13 @@ func (n *Native) configure(cfg Config, all *bpfMaps, variables map[string]any) e
 // SetPods replaces the local pods.
 func (n *Native) SetPods(pods map[netip.Addr]NativePod) (err error) {
 	var errs []error
-	for ip := range maps.Collect(n.pods.scan(&err)) {
-		if _, keep := pods[ip.addr()]; !keep {
-			errs = append(errs, n.pods.del(ip))
+	for ip, old := range maps.Collect(n.paths.scan(&err)) {
+		if _, keep := pods[ip.addr()]; !keep && old.Identity != 0 {
+			errs = append(errs, n.paths.del(ip))
 		}
 	}
 	for ip, pod := range pods {
-		errs = append(errs, n.pods.put(toIP(ip), bpfNativePod{Identity: uint32(pod.Identity), Generation: pod.Generation}))
+		errs = append(errs, n.paths.put(toIP(ip), bpfNativePath{Identity: uint32(pod.Identity), Generation: pod.Generation}))
 	}
 	return errors.Join(append(errs, err)...)
 }

@@ -39,7 +39,6 @@ const (
 	outsideMapEndpoints         = "endpoints"
 	outsideMapFlowCounters      = "flow_counters"
 	outsideMapFlowDatagrams     = "flow_datagrams"
-	outsideMapFlowDnsWork       = "flow_dns_work"
 	outsideMapFlowEvents        = "flow_events"
 	outsideMapFlowLimits        = "flow_limits"
 	outsideMapFlowTable         = "flow_table"
@@ -70,7 +69,6 @@ const (
 	outsideMapNativeCache       = "native_cache"
 	outsideMapNativeMessages    = "native_messages"
 	outsideMapNativePaths       = "native_paths"
-	outsideMapNativePods        = "native_pods"
 	outsideMapNativeSources     = "native_sources"
 	outsideMapNodeActivity      = "node_activity"
 	outsideMapNodes             = "nodes"
@@ -195,7 +193,6 @@ type outsideMapSpecs struct {
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
@@ -226,7 +223,6 @@ type outsideMapSpecs struct {
 	NativeCache      *ebpf.MapSpec `ebpf:"native_cache"`
 	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
 	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
-	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
 	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -323,7 +319,6 @@ type outsideMaps struct {
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
@@ -354,7 +349,6 @@ type outsideMaps struct {
 	NativeCache      *ebpf.Map `ebpf:"native_cache"`
 	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
 	NativePaths      *ebpf.Map `ebpf:"native_paths"`
-	NativePods       *ebpf.Map `ebpf:"native_pods"`
 	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -404,7 +398,6 @@ func (m *outsideMaps) Close() error {
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,
-		m.FlowDnsWork,
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,
@@ -435,7 +428,6 @@ func (m *outsideMaps) Close() error {
 		m.NativeCache,
 		m.NativeMessages,
 		m.NativePaths,
-		m.NativePods,
 		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,

@@ -40,7 +40,6 @@ const (
 	overlayMapEndpoints         = "endpoints"
 	overlayMapFlowCounters      = "flow_counters"
 	overlayMapFlowDatagrams     = "flow_datagrams"
-	overlayMapFlowDnsWork       = "flow_dns_work"
 	overlayMapFlowEvents        = "flow_events"
 	overlayMapFlowLimits        = "flow_limits"
 	overlayMapFlowTable         = "flow_table"
@@ -71,7 +70,6 @@ const (
 	overlayMapNatWork           = "nat_work"
 	overlayMapNativeMessages    = "native_messages"
 	overlayMapNativePaths       = "native_paths"
-	overlayMapNativePods        = "native_pods"
 	overlayMapNativeSources     = "native_sources"
 	overlayMapNodeActivity      = "node_activity"
 	overlayMapNodes             = "nodes"
@@ -198,7 +196,6 @@ type overlayMapSpecs struct {
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
@@ -229,7 +226,6 @@ type overlayMapSpecs struct {
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
 	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
-	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
 	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -330,7 +326,6 @@ type overlayMaps struct {
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
@@ -361,7 +356,6 @@ type overlayMaps struct {
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
 	NativePaths      *ebpf.Map `ebpf:"native_paths"`
-	NativePods       *ebpf.Map `ebpf:"native_pods"`
 	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -412,7 +406,6 @@ func (m *overlayMaps) Close() error {
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,
-		m.FlowDnsWork,
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,
@@ -443,7 +436,6 @@ func (m *overlayMaps) Close() error {
 		m.NatWork,
 		m.NativeMessages,
 		m.NativePaths,
-		m.NativePods,
 		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,

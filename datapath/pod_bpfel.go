@@ -36,7 +36,6 @@ const (
 	podMapEndpoints         = "endpoints"
 	podMapFlowCounters      = "flow_counters"
 	podMapFlowDatagrams     = "flow_datagrams"
-	podMapFlowDnsWork       = "flow_dns_work"
 	podMapFlowEvents        = "flow_events"
 	podMapFlowLimits        = "flow_limits"
 	podMapFlowTable         = "flow_table"
@@ -65,7 +64,6 @@ const (
 	podMapNativeCache       = "native_cache"
 	podMapNativeMessages    = "native_messages"
 	podMapNativePaths       = "native_paths"
-	podMapNativePods        = "native_pods"
 	podMapNativeSampled     = "native_sampled"
 	podMapNativeSources     = "native_sources"
 	podMapNodeActivity      = "node_activity"
@@ -187,7 +185,6 @@ type podMapSpecs struct {
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
@@ -216,7 +213,6 @@ type podMapSpecs struct {
 	NativeCache      *ebpf.MapSpec `ebpf:"native_cache"`
 	NativeMessages   *ebpf.MapSpec `ebpf:"native_messages"`
 	NativePaths      *ebpf.MapSpec `ebpf:"native_paths"`
-	NativePods       *ebpf.MapSpec `ebpf:"native_pods"`
 	NativeSampled    *ebpf.MapSpec `ebpf:"native_sampled"`
 	NativeSources    *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity     *ebpf.MapSpec `ebpf:"node_activity"`
@@ -314,7 +310,6 @@ type podMaps struct {
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
@@ -343,7 +338,6 @@ type podMaps struct {
 	NativeCache      *ebpf.Map `ebpf:"native_cache"`
 	NativeMessages   *ebpf.Map `ebpf:"native_messages"`
 	NativePaths      *ebpf.Map `ebpf:"native_paths"`
-	NativePods       *ebpf.Map `ebpf:"native_pods"`
 	NativeSampled    *ebpf.Map `ebpf:"native_sampled"`
 	NativeSources    *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity     *ebpf.Map `ebpf:"node_activity"`
@@ -393,7 +387,6 @@ func (m *podMaps) Close() error {
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,
-		m.FlowDnsWork,
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,
@@ -422,7 +415,6 @@ func (m *podMaps) Close() error {
 		m.NativeCache,
 		m.NativeMessages,
 		m.NativePaths,
-		m.NativePods,
 		m.NativeSampled,
 		m.NativeSources,
 		m.NodeActivity,

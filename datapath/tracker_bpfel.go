@@ -32,7 +32,6 @@ const (
 	trackerMapEndpoints         = "endpoints"
 	trackerMapFlowCounters      = "flow_counters"
 	trackerMapFlowDatagrams     = "flow_datagrams"
-	trackerMapFlowDnsWork       = "flow_dns_work"
 	trackerMapFlowEvents        = "flow_events"
 	trackerMapFlowLimits        = "flow_limits"
 	trackerMapFlowTable         = "flow_table"
@@ -129,7 +128,6 @@ type trackerMapSpecs struct {
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.MapSpec `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.MapSpec `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
@@ -202,7 +200,6 @@ type trackerMaps struct {
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
 	FlowDatagrams    *ebpf.Map `ebpf:"flow_datagrams"`
-	FlowDnsWork      *ebpf.Map `ebpf:"flow_dns_work"`
 	FlowEvents       *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
@@ -239,7 +236,6 @@ func (m *trackerMaps) Close() error {
 		m.Endpoints,
 		m.FlowCounters,
 		m.FlowDatagrams,
-		m.FlowDnsWork,
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,

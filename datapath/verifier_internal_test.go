@@ -57,6 +57,7 @@ func TestProgramsLoad(t *testing.T) {
 				t.Fatal(err)
 			}
 			wantHelpersProbed(t, spec)
+			wantFewMaps(t, spec)
 			if uid := spec.Variables["gateway_uid"]; uid != nil {
 				if err := uid.Set(uint32(routing.ProxyUID)); err != nil {
 					t.Fatal(err)
@@ -93,6 +94,23 @@ func TestProgramsLoad(t *testing.T) {
 				t.Logf("%s: %d instructions", program, verified)
 			}
 		})
+	}
+}
+
+// wantFewMaps checks the kernel's MAX_USED_MAPS, which Linux 6.1 reports only as
+// "argument list too long". Maps in dead code count too.
+func wantFewMaps(t *testing.T, spec *ebpf.CollectionSpec) {
+	const most = 64
+	for name, p := range spec.Programs {
+		used := map[string]bool{}
+		for _, ins := range p.Instructions {
+			if ins.IsLoadFromMap() {
+				used[ins.Reference()] = true
+			}
+		}
+		if len(used) > most {
+			t.Errorf("%s uses %d maps, want at most %d: %v", name, len(used), most, used)
+		}
 	}
 }
 

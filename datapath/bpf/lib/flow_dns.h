@@ -10,22 +10,9 @@
 #include "net.h"
 
 #define DNS_PORT 53
-#define DNS_BYTES_MAX 512
 #define DNS_SEGMENTS_MAX 8 /* of one packet; a resolver has two queries open on a socket */
 #define DNS_MESSAGES_PER_SECOND 4000
 #define LIMIT_DNS 0 /* slot in flow_limits; no drop reason is 0 */
-
-struct flow_dns {
-	struct flow_event event;
-	__u8 message[DNS_BYTES_MAX];
-};
-
-struct {
-	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
-	__uint(max_entries, 1);
-	__type(key, __u32);
-	__type(value, struct flow_dns);
-} flow_dns_work SEC(".maps");
 
 static __always_inline bool flow_is_dns(const struct flow_tuple *key)
 {
@@ -53,11 +40,16 @@ static __always_inline void flow_report_dns_message(struct __sk_buff *skb, struc
 __noinline int flow_report_dns(struct __sk_buff *skb, const struct flow_entry *e, __u32 sent)
 {
 	const __u32 zero = 0;
-	struct flow_dns *out = bpf_map_lookup_elem(&flow_dns_work, &zero);
-	const struct flow_work *w = flow_scratch();
+	struct flow_space *space = bpf_map_lookup_elem(&flow_work, &zero);
+	const struct flow_work *w;
+	struct flow_dns *out;
 	__u32 at, size;
 
-	if (!e || !out || !w || w->later_fragment || (e->state & (STATE_INBOUND | STATE_REDIRECTED | STATE_UPSTREAM)) ||
+	if (!e || !space)
+		return 0;
+	w = &space->packet;
+	out = &space->dns;
+	if (w->later_fragment || (e->state & (STATE_INBOUND | STATE_REDIRECTED | STATE_UPSTREAM)) ||
 	    identity_is_reserved(e->info.local_identity))
 		return 0;
 	out->event.time = bpf_ktime_get_ns();

@@ -39,11 +39,25 @@ struct flow_work {
 	__u32 attrs; /* enum flow_how */
 };
 
+#define DNS_BYTES_MAX 512
+
+/* An event of flow_dns.h. */
+struct flow_dns {
+	struct flow_event event;
+	__u8 message[DNS_BYTES_MAX];
+};
+
+/* These share a map, because a program can use only 64. */
+struct flow_space {
+	struct flow_work packet; /* first, for flow_scratch */
+	struct flow_dns dns;
+};
+
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
 	__uint(max_entries, 1);
 	__type(key, __u32);
-	__type(value, struct flow_work);
+	__type(value, struct flow_space);
 } flow_work SEC(".maps");
 
 static __always_inline struct flow_work *flow_scratch(void)

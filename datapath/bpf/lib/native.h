@@ -20,32 +20,21 @@ enum native_limit {
 	NATIVE_HOPS = 32,
 };
 
-struct native_pod {
-	__u32 identity;
-	__u32 generation; /* of the first announcement with this identity */
-};
-
-/* This node's pods, by IP. */
-struct {
-	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, ENDPOINTS_MAX);
-	__uint(map_flags, BPF_F_NO_PREALLOC);
-	__type(key, struct ip_addr);
-	__type(value, struct native_pod);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} native_pods SEC(".maps");
-
 struct native_path {
 	/* CLOCK_MONOTONIC in ns, for IPv4 and IPv6. Only a running agent extends it. */
 	__u64 expires[2];
 	__u8 macs[2 * ETH_ALEN]; /* of the next hop and of the underlay interface */
-	__u32 generation; /* of the announcement that the node has acknowledged */
+	/* Of the announcement that the node has acknowledged or, for a pod, of the first
+	 * one with its identity. */
+	__u32 generation;
+	__u32 identity; /* a pod's, or 0 for a node */
 };
 
-/* The paths to other nodes, by underlay address. */
+/* Both ends of the paths: other nodes by underlay address, and this node's pods by IP.
+ * They share a map, because a program can use only 64. */
 struct {
 	__uint(type, BPF_MAP_TYPE_HASH);
-	__uint(max_entries, NATIVE_PATHS_MAX);
+	__uint(max_entries, NATIVE_PATHS_MAX + ENDPOINTS_MAX);
 	__uint(map_flags, BPF_F_NO_PREALLOC);
 	__type(key, struct ip_addr);
 	__type(value, struct native_path);

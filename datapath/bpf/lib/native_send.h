@@ -47,8 +47,7 @@ static __always_inline bool native_carries(struct __sk_buff *skb, const struct p
 static __noinline void native_find_path(struct native_pair *pair, const struct packet *p, __u32 identity)
 {
 	const struct address *dst = endpoint_lookup(&p->dst) ? NULL : address_lookup(&p->dst);
-	const struct native_path *path;
-	const struct native_pod *pod;
+	const struct native_path *path, *pod;
 
 	native_pair_reset(pair, p, identity);
 	if (!dst || dst->kind != ADDRESS_REMOTE || identity_is_reserved(dst->identity))
@@ -56,7 +55,7 @@ static __noinline void native_find_path(struct native_pair *pair, const struct p
 	path = bpf_map_lookup_elem(&native_paths, &dst->tunnel);
 	if (!path || bpf_ktime_get_coarse_ns() >= path->expires[p->version == 6])
 		return;
-	pod = bpf_map_lookup_elem(&native_pods, &p->src);
+	pod = bpf_map_lookup_elem(&native_paths, &p->src);
 	if (!pod || pod->identity != identity || pod->generation > path->generation)
 		return;
 	pair->remote = dst->identity;
