@@ -21,7 +21,7 @@ func FuzzQuery(f *testing.F) {
 		if err != nil {
 			return
 		}
-		sent, _ := json.Marshal(s.query)
+		sent, _ := json.Marshal(s.query.Query)
 		if _, err := flow.ReadQuery(bytes.NewReader(sent)); err != nil && len(sent) < flow.MaxQuerySize && !bytes.Contains(sent, []byte(`\ufffd`)) {
 			t.Errorf("the agent rejects %s: %v", sent, err)
 		}
