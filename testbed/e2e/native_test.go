@@ -110,12 +110,15 @@ func TestNativeRoutingThroughARouter(t *testing.T) {
 		{"probes to TCP port 8080", "tcp dport 8080"},
 		// A failed ECMP member, which the other probes miss.
 		{"UDP probes from", "udp dport 8473 udp sport & 1 == 0"},
-		{"TCP and ICMP probes", "ct state invalid"},
 	} {
 		router("nft flush chain ip fw f")
 		p.awaitEncapsulation(false, p.v4)
 		p.wantFallback(c.reason, func() { router("nft 'add rule ip fw f %s drop'", c.match) })
 	}
+	p.stall = 3 * time.Second
+	router("nft flush chain ip fw f")
+	p.awaitEncapsulation(false, p.v4)
+	p.wantFallback("TCP and ICMP probes", func() { router("nft add rule ip fw f ct state invalid drop") })
 }
 
 const (
