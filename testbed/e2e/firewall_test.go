@@ -3,7 +3,6 @@ package e2e
 import (
 	"bytes"
 	"fmt"
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,21 +18,26 @@ type openPort struct{ protocol, number string }
 
 func (p openPort) String() string { return p.protocol + " " + p.number }
 
-// documentedPorts reads the table of docs/use/ports.md.
-func documentedPorts(t *testing.T) (ports []openPort) {
+// documentedPorts returns the ports of a mesh without Kubernetes or optional
+// features, and checks that docs/use/ports.md opens each to its clients.
+func documentedPorts(t *testing.T) []openPort {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/use/ports.md")
-	if err != nil {
-		t.Fatal(err)
+	ports := []openPort{
+		{"tcp", "2379"}, {"tcp", "7958"}, {"tcp", "7957"}, {"udp", "7957"},
+		{"tcp", "7956"}, {"udp", "7956"}, {"udp", "51871-51872"}, {"udp", "4789"},
 	}
-	for _, row := range regexp.MustCompile(`(?m)^\| ([0-9-]+)/(tcp|udp)( and udp)?.* \|.*\|.*\|.*\|$`).FindAllStringSubmatch(string(page), -1) {
-		ports = append(ports, openPort{row[2], row[1]})
-		if row[3] != "" {
-			ports = append(ports, openPort{"udp", row[1]})
+	page := readPage(t, "../../docs/use/ports.md")
+	for _, p := range ports {
+		from := "all clusters' nodes"
+		if p.number == "7956" {
+			from = "the cluster's nodes"
 		}
-	}
-	if len(ports) < 8 {
-		t.Fatalf("the table of docs/use/ports.md has the ports %v, which are too few", ports)
+		for number := range strings.SplitSeq(p.number, "-") {
+			row := regexp.MustCompile(`(?m)^\|.* ` + number + `/(tcp and )?` + p.protocol + `.*`).FindString(page)
+			if !strings.Contains(row, from) {
+				t.Errorf("docs/use/ports.md does not open %s/%s to %s: %q", number, p.protocol, from, row)
+			}
+		}
 	}
 	return ports
 }
@@ -109,9 +113,6 @@ func TestBesideFirewall(t *testing.T) {
 	}
 
 	for _, closed := range open {
-		if closed.number == "7968" {
-			continue // Only per-node credentials use it, and this test-bed has none.
-		}
 		t.Run(closed.String(), func(t *testing.T) {
 			m := &mesh{T: t, bed: m.bed, shop: m.shop}
 			m.firewall(open, closed)
