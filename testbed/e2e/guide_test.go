@@ -68,11 +68,6 @@ func TestKubernetesGuide(t *testing.T) {
 			t.FailNow()
 		}
 	}
-	for _, command := range commandsIn(t, readPage(t, "../../README.md")) {
-		if strings.HasPrefix(command, "clustermesh ") && !slices.Contains(shell.history, command) {
-			t.Errorf("the guide lacks the README's command %s", command)
-		}
-	}
 	for _, page := range guideTasks {
 		steps, undo := page.read(t)
 		a.part(page.name, func(a appsBed) { shell.follow(a, steps+undo) })
@@ -105,7 +100,6 @@ func (p guidePage) read(t *testing.T) (steps, undo string) {
 type guideShell struct {
 	preamble string
 	places   *strings.Replacer
-	history  []string
 	// failed is set once a command has exited with an unexpected error.
 	failed bool
 }
@@ -124,7 +118,6 @@ func (s *guideShell) follow(a appsBed, text string) {
 		for _, prompted := range strings.Split("\n"+block[1], "\n$ ")[1:] {
 			lines := strings.Split(strings.TrimSpace(prompted), "\n")
 			command := lines[0]
-			s.history = append(s.history, command)
 			switch variable := shellAssignment.FindStringSubmatch(command); {
 			case strings.HasPrefix(command, "go build "): // All tests share the binary.
 			case strings.HasPrefix(command, "IMAGE="): // See TestPushOfTheREADME.

@@ -8,37 +8,45 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
+var tutorialOutcomes = []outcome{
+	{command: "peers --node east/node1", prints: `west +2 +connected`},
+	{command: "--wait 30s", prints: `west/node1: ok`},
+	{command: "east/node1 -f shop.yaml", prints: ` at 100\.64\.72\.74\n`},
+	{command: "curl -s http://100.64.72.74/", prints: `"servedBy":"\w+/shop-1"`},
+	{command: "--requests 100", prints: `(?s) 0 failed.*\neast .*\nwest `},
+	{command: "--protocol grpc --requests 1000", prints: `(?s) 0 failed.*\neast .*\nwest `},
+	{command: "l7 list --node east/node2", prints: `east 1/1, west 1/1`},
+	{command: "l7 stats default/shop --node east/node2", prints: `east: \d+, west: \d+`},
+	{command: "l7 upgrade --node east/node2", prints: `started proxy process \d+`},
+	{command: "udp portrange 51871-51872", prints: `\.5187[12]: UDP`},
+	{command: "udp port 4789", prints: `VXLAN.* vni 6\n`},
+	{command: "identity list --node east/node1", prints: `east +app=client`},
+	{command: "status --node east/node1", prints: `east/node1: ok`},
+	{command: "service list --node east/node1 --watch", prints: `default/shop .* east 1, west 1`},
+	{command: "bpf lb list --node east/node1", prints: `remote .* west/node2`},
+	{command: "members --node east/node1 --watch", prints: `west/node2 .* alive`},
+	{command: "kill wireguard east/node2", prints: `^$|uses kernel WireGuard`, mayFail: true},
+	{command: "peers west --node east/node1", prints: `(?s)not connected.*UDP port 51871`},
+	{command: "troubleshoot west --node east/node1", prints: `FAILED +WireGuard UDP`, mayFail: true},
+	{command: "certs --node east/node1", prints: `peer west .* expired`, mayFail: true},
+	{command: "| clustermesh connect --node east/node1", prints: `connected with west`},
+	{command: "peers --node west/node1", prints: `east +1 +left`},
+	{command: "testbed down", prints: `nothing is left`},
+}
+
+var kubernetesTutorialOutcomes = []outcome{
+	{command: "http://shop/hostname", prints: `shop-\w+-\w+`},
+	{command: "get pods -o wide --watch", prints: `shop-\S+ +1/1 +Running`},
+	{command: "clusterset.local/hostname", prints: `books-\w+-\w+`},
+}
+
 // Each command of the tutorial is typed into a shell, in the page's order.
 func TestTutorial(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	testenv.Tools(t, "curl")
 	t.Parallel()
 	plain, _ := tutorial(t)
-	newReader(t).follow(plain, []outcome{
-		{command: "peers --node east/node1", prints: `west +2 +connected`},
-		{command: "--wait 30s", prints: `west/node1: ok`},
-		{command: "east/node1 -f shop.yaml", prints: ` at 100\.64\.72\.74\n`},
-		{command: "curl -s http://100.64.72.74/", prints: `"servedBy":"\w+/shop-1"`},
-		{command: "--requests 100", prints: `(?s) 0 failed.*\neast .*\nwest `},
-		{command: "--protocol grpc --requests 1000", prints: `(?s) 0 failed.*\neast .*\nwest `},
-		{command: "l7 list --node east/node2", prints: `east 1/1, west 1/1`},
-		{command: "l7 stats default/shop --node east/node2", prints: `east: \d+, west: \d+`},
-		{command: "l7 upgrade --node east/node2", prints: `started proxy process \d+`},
-		{command: "udp portrange 51871-51872", prints: `\.5187[12]: UDP`},
-		{command: "udp port 4789", prints: `VXLAN.* vni 6\n`},
-		{command: "identity list --node east/node1", prints: `east +app=client`},
-		{command: "status --node east/node1", prints: `east/node1: ok`},
-		{command: "service list --node east/node1 --watch", prints: `default/shop .* east 1, west 1`},
-		{command: "bpf lb list --node east/node1", prints: `remote .* west/node2`},
-		{command: "members --node east/node1 --watch", prints: `west/node2 .* alive`},
-		{command: "kill wireguard east/node2", prints: `^$|uses kernel WireGuard`, mayFail: true},
-		{command: "peers west --node east/node1", prints: `(?s)not connected.*UDP port 51871`},
-		{command: "troubleshoot west --node east/node1", prints: `FAILED +WireGuard UDP`, mayFail: true},
-		{command: "certs --node east/node1", prints: `peer west .* expired`, mayFail: true},
-		{command: "| clustermesh connect --node east/node1", prints: `connected with west`},
-		{command: "peers --node west/node1", prints: `east +1 +left`},
-		{command: "testbed down", prints: `nothing is left`},
-	})
+	newReader(t).follow(plain, tutorialOutcomes)
 }
 
 func TestKubernetesTutorial(t *testing.T) {
@@ -46,11 +54,7 @@ func TestKubernetesTutorial(t *testing.T) {
 	parallel(t)
 	reserveKubernetes(t, 2, 2)
 	_, kubernetes := tutorial(t)
-	newReader(t).follow(kubernetes, []outcome{
-		{command: "http://shop/hostname", prints: `shop-\w+-\w+`},
-		{command: "get pods -o wide --watch", prints: `shop-\S+ +1/1 +Running`},
-		{command: "clusterset.local/hostname", prints: `books-\w+-\w+`},
-	})
+	newReader(t).follow(kubernetes, kubernetesTutorialOutcomes)
 }
 
 // tutorial returns the commands of the page's two parts, each of which starts a

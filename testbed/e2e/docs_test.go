@@ -1,0 +1,46 @@
+package e2e
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"causeway/internal/dev/testenv"
+)
+
+// The release tier executes parts of the docs. This test needs no test-bed to
+// catch an edit that removes one.
+func TestDocsMatchReleaseTests(t *testing.T) {
+	testenv.Default(t)
+	t.Parallel()
+	t.Run("rebuild", func(t *testing.T) {
+		rebuildSteps(t, "What to save beforehand", 1)
+		rebuildSteps(t, "On machines", 4)
+		rebuildSteps(t, "With Helm and Peerings", 4)
+	})
+	t.Run("ports", func(t *testing.T) { documentedPorts(t) })
+	t.Run("tutorial", func(t *testing.T) {
+		plain, kubernetes := tutorial(t)
+		commands := strings.Join(slices.Concat(plain, kubernetes), "\n") + "\n"
+		for _, o := range slices.Concat(tutorialOutcomes, kubernetesTutorialOutcomes) {
+			if !strings.Contains(commands, o.command+"\n") {
+				t.Errorf("no command of the tutorial ends with %q", o.command)
+			}
+		}
+	})
+	t.Run("guide", func(t *testing.T) {
+		for _, page := range guideTasks {
+			page.read(t)
+		}
+		var setup string
+		for _, page := range guideSetup {
+			steps, _ := page.read(t)
+			setup += steps
+		}
+		for _, command := range commandsIn(t, readPage(t, "../../README.md")) {
+			if strings.HasPrefix(command, "clustermesh ") && !strings.Contains(setup, "\n$ "+command+"\n") {
+				t.Errorf("the guide lacks the README's command %s", command)
+			}
+		}
+	})
+}
