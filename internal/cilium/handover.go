@@ -2,6 +2,7 @@ package cilium
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -28,7 +29,9 @@ func ParseHandover(text string) (h Handover, err error) {
 	if text != "" {
 		d := json.NewDecoder(strings.NewReader(text))
 		d.DisallowUnknownFields()
-		err = d.Decode(&h)
+		if err = d.Decode(&h); err == nil && !json.Valid([]byte(text)) {
+			err = errors.New("text follows the JSON object")
+		}
 	}
 	if err == nil && h.Finished && !h.Complete() {
 		err = fmt.Errorf("%q needs %q, and no %q", "finished", "all", "services")

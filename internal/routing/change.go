@@ -84,6 +84,18 @@ func (c Change) Key() Key {
 	return Key{}
 }
 
+// rows returns the number of rows that c writes.
+func (c Change) rows() (n int) {
+	for _, set := range []bool{
+		c.Gateway != nil, c.Listeners != nil, c.Route != nil, c.Certificate != nil, c.Announcement != nil, c.Users != nil,
+	} {
+		if set {
+			n++
+		}
+	}
+	return n
+}
+
 // Encode returns the etcd value of a change that writes a row.
 func (c Change) Encode() ([]byte, error) {
 	value, err := json.Marshal(c)
@@ -100,7 +112,7 @@ func Decode(key string, value []byte) (Change, error) {
 		// The decoder's message may quote the value, which may be a private key.
 		return Change{}, fmt.Errorf("the value of %q is not a gateway row", key)
 	}
-	if c.Gone != nil || c.Key().String() != key {
+	if c.Gone != nil || c.rows() != 1 || c.Key().String() != key {
 		return Change{}, fmt.Errorf("the value of %q does not match its key", key)
 	}
 	return c, nil

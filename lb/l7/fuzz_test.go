@@ -54,3 +54,21 @@ func FuzzClientHello(f *testing.F) {
 		}
 	})
 }
+
+// FuzzSniff checks that later bytes never change the detected protocol, and that
+// detection needs few of them.
+func FuzzSniff(f *testing.F) {
+	for _, seed := range []string{"GET HTTPS://a/ HTTP/1.1\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "CONNECT {}", "GET /key\r\n"} {
+		f.Add([]byte(seed))
+	}
+	f.Fuzz(func(t *testing.T, sent []byte) {
+		want := sniff(sent)
+		for n := range min(len(sent), 256) {
+			got := sniff(sent[:n])
+			waits := got == protoUnknown && n < maxMethod+len(" https://")
+			if !waits && (got != want || got == protoUnknown) || opaque(sent[:n]) && !opaque(sent) {
+				t.Fatalf("%q is protocol %d, and %d after %d bytes", sent, want, got, n)
+			}
+		}
+	})
+}

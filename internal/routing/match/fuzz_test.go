@@ -38,3 +38,32 @@ func FuzzRequest(f *testing.F) {
 		}
 	})
 }
+
+// FuzzRewrite checks that no request leaves the directory that a rewrite names.
+func FuzzRewrite(f *testing.F) {
+	edits := map[string]*routing.PathEdit{
+		"prefix":   {Prefix: true, Value: "/static/"},
+		"captures": {Captures: true, Value: "/static/$1$2"},
+		"pattern":  {Pattern: "^/p([^-]*)-?", Value: "/static/$1"},
+	}
+	x := newEdge(route(routing.KindHTTPRoute, "a", 1, "", rule("prefix", path(routing.Prefix, "/a")),
+		rule("captures", path(routing.Regex, "/c(.*)-(.*)")), rule("pattern", path(routing.Regex, "/p.*"))))
+	for _, target := range []string{"/a/b", "/a/..%2fb", "/cx-y", "/c.-./b", "/c%2-e./b", "/px-y", "/p../b"} {
+		f.Add(target)
+	}
+	f.Fuzz(func(t *testing.T, target string) {
+		r, err := Parse([]byte("GET"), []byte("a"), []byte(target), noHeaders{})
+		if err != nil {
+			return
+		}
+		found, err := x.Find(x.Listener(Port{edge, 80}, nil), &r)
+		if err != nil || found.Entry == nil {
+			return
+		}
+		edited, ok := found.Entry.EditPath(nil, r.Path, edits[found.Entry.Rule.Name])
+		decoded, err := url.PathUnescape(string(edited) + "/")
+		if ok && err == nil && (!strings.HasPrefix(decoded, "/static/") || strings.Contains(decoded, "/../")) {
+			t.Errorf("%q is forwarded as %q", target, edited)
+		}
+	})
+}

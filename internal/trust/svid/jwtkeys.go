@@ -86,6 +86,9 @@ func decodeJWTState(data []byte) (s jwtState, err error) {
 	if json.Unmarshal(data, &s) != nil {
 		return s, errors.New("its state is not valid JSON")
 	}
+	if s.encode() == nil {
+		return s, errStateTime
+	}
 	err = s.Active.parse(x509.ParsePKCS8PrivateKey)
 	if err == nil && s.Next != nil {
 		err = s.Next.parse(x509.ParsePKCS8PrivateKey)
@@ -99,7 +102,7 @@ func decodeJWTState(data []byte) (s jwtState, err error) {
 }
 
 func (s *jwtState) encode() []byte {
-	data, _ := json.Marshal(s) // It has only bytes and times.
+	data, _ := json.Marshal(s) // See errStateTime.
 	return data
 }
 

@@ -52,10 +52,17 @@ type retired struct {
 	roots []*x509.Certificate
 }
 
+// errStateTime rejects the only state that decodes but does not encode: one with a
+// UTC offset of 24 hours or more. Saving it would erase the keys.
+var errStateTime = errors.New("its state has a time that is out of range")
+
 // decodeState returns the empty state for no data. Errors do not quote the data.
 func decodeState(data []byte) (s state, err error) {
 	if len(data) > 0 && json.Unmarshal(data, &s) != nil {
 		return s, errors.New("its state is not valid JSON")
+	}
+	if s.encode() == nil {
+		return s, errStateTime
 	}
 	for _, one := range []*slot{s.Active, s.Next} {
 		if one == nil {
@@ -74,7 +81,7 @@ func decodeState(data []byte) (s state, err error) {
 }
 
 func (s *state) encode() []byte {
-	data, _ := json.Marshal(s) // It has only strings, numbers and times.
+	data, _ := json.Marshal(s) // See errStateTime.
 	return data
 }
 

@@ -6,6 +6,8 @@ import (
 	"encoding/binary"
 	"io"
 	"net/http"
+	"net/url"
+	"reflect"
 	"testing"
 
 	auth "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
@@ -53,5 +55,19 @@ func FuzzDecision(f *testing.F) {
 		check(c.grpcDecision(&http.Response{
 			StatusCode: http.StatusOK, Header: http.Header{"Grpc-Status": {"0"}}, Body: io.NopCloser(bytes.NewReader(frame)),
 		}, func(string) bool { return false }))
+	})
+}
+
+func FuzzQueryEdit(f *testing.F) {
+	f.Add("a=1&us%65r=root&&role&b=%zz&a=2")
+	edit := QueryEdit{remove: []string{"user", "role"}, add: []string{"user=al"}}
+	f.Fuzz(func(t *testing.T, query string) {
+		query = query[:min(len(query), 4096)] // net/url limits the number of parameters.
+		want, _ := url.ParseQuery(query)
+		want.Del("role")
+		want.Set("user", "al")
+		if got, _ := url.ParseQuery(string(edit.Apply([]byte(query)))); !reflect.DeepEqual(got, want) {
+			t.Errorf("%q became %v, want %v", query, got, want)
+		}
 	})
 }

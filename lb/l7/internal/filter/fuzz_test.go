@@ -9,8 +9,10 @@ import (
 	"encoding/asn1"
 	"encoding/base64"
 	"encoding/pem"
+	"iter"
 	"math/big"
 	"net/http"
+	"net/url"
 	"reflect"
 	"slices"
 	"strings"
@@ -21,6 +23,7 @@ import (
 
 	"causeway/internal/dev/testenv/fuzzdoc"
 	"causeway/internal/routing"
+	"causeway/lb/l7/exchange"
 )
 
 // FuzzJWT signs its header and claims, to get past the signature check.
@@ -92,6 +95,69 @@ func FuzzNamesAndCRLs(f *testing.F) {
 		lists, _ := parseCRLs(string(pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: der})))
 		if got, _ := statusIn(lists, client, ca, now); got == notRevoked || bytes.Equal(der, crl) && got != revoked {
 			t.Errorf("a revoked certificate has the status %d", got)
+		}
+	})
+}
+
+func FuzzOrigin(f *testing.F) {
+	f.Add("HTTPS://a.b.shop.test:443")
+	f.Add("https://other.test#.shop.test")
+	c := newCORS(&routing.CORS{Origins: []string{"https://*.shop.test"}})
+	f.Fuzz(func(t *testing.T, origin string) {
+		if u, err := url.Parse(origin); c.allows(origin) && err == nil && (u.Scheme != "https" ||
+			!strings.HasSuffix(strings.TrimSuffix(strings.ToLower(u.Host), ":443"), ".shop.test")) {
+			t.Errorf("%q is allowed, but its host is %q", origin, u.Host)
+		}
+	})
+}
+
+// oneHeader is a request that has the same value for any header.
+type oneHeader struct {
+	exchange.Message
+	value string
+}
+
+func (h oneHeader) Field(string) []byte { return []byte(h.value) }
+
+func (h oneHeader) Fields() iter.Seq2[[]byte, []byte] {
+	return func(yield func(name, value []byte) bool) { yield([]byte("Cookie"), []byte(h.value)) }
+}
+
+// FuzzCookiesAndTokens checks that filters see the values that a backend would.
+func FuzzCookiesAndTokens(f *testing.F) {
+	f.Add(`a=b; t="c"; t=d`)
+	f.Add("a=b&%74=c&t=d")
+	f.Add("bearer a, Bearer b")
+	f.Fuzz(func(t *testing.T, value string) {
+		if !httpguts.ValidHeaderFieldValue(value) {
+			return // The HTTP parsers reject it.
+		}
+		m, r := oneHeader{value: value}, &request{}
+		r.Headers, r.message, r.Query = m, m, []byte(value)
+		expect := func(from routing.TokenSource, token string) {
+			// A JWT needs no escaping.
+			if got := tokensIn(r, from); token != "" && token == url.QueryEscape(token) && !slices.Contains(got, token) {
+				t.Errorf("%q has the tokens %q in %+v, but %q for a backend", value, got, from, token)
+			}
+		}
+		_, bearer, _ := strings.Cut(value, " ")
+		if strings.HasPrefix(strings.ToLower(value), "bearer ") {
+			expect(routing.TokenSource{Header: "authorization", Prefix: "Bearer "}, bearer)
+		}
+		query, _ := url.ParseQuery(value)
+		want := slices.DeleteFunc(query["t"], func(token string) bool { return token == "" })
+		if got := tokensIn(r, routing.TokenSource{Query: "t"}); len(got) < len(want) {
+			t.Errorf("the query %q has the tokens %q, but %q for a backend", value, got, want)
+		}
+		for _, c := range (&http.Request{Header: http.Header{"Cookie": {value}}}).CookiesNamed("t") {
+			expect(routing.TokenSource{Cookie: "t"}, c.Value)
+		}
+		if all, err := http.ParseCookie(value); err == nil {
+			for _, got := range []string{cookie(m, all[0].Name), r.variable("cookie_" + all[0].Name)} {
+				if strings.Trim(got, `"`) != all[0].Value {
+					t.Errorf("the first cookie of %q is %q, but %q for a backend", value, got, all[0].Value)
+				}
+			}
 		}
 	})
 }
