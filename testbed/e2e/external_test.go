@@ -87,6 +87,8 @@ func TestExternalBackendFaults(t *testing.T) {
 		e.must(errors.Join(request(), e.reaches(e.peer, service, e.server)))
 		e.faults().start(victim)
 		program{T: e.T, path: e.bed.Internals().Binary(), dir: e.bed.Dir()}.run("testbed", "add", "node", "east")
+		// Peers learn of a node only through etcd, which the next step kills.
+		e.faults().waitPrinted("west/"+e.peer.node, "node3", "node", "list")
 		e.awaitForwarders("external", 2)
 		e.must(request())
 	})
