@@ -19,8 +19,12 @@ func FuzzParseScenario(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text []byte, soak bool) {
 		s, err := ParseScenario("file", text, soak)
-		if err == nil && len(s.steps) == 0 || err != nil && !strings.HasPrefix(err.Error(), "file:") {
-			t.Errorf("want steps, or an error with a location: %v", err)
+		if err != nil {
+			if !strings.HasPrefix(err.Error(), "file:") {
+				t.Errorf("the error has no location: %v", err)
+			}
+		} else if s.Setup.Clusters == "" || s.Setup.Nodes < 1 || s.Setup.Service == "" {
+			t.Errorf("accepted the incomplete test-bed %+v", s.Setup)
 		}
 	})
 }

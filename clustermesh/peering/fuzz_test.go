@@ -49,6 +49,7 @@ func newHandlers(f *testing.F) *handlers {
 	c.StoreEndpoints = []string{"https://192.0.2.1:2379"}
 	c.Log = slog.New(slog.DiscardHandler)
 	c.Administer = func(context.Context, *pki.Authority) (Administrator, error) { return (*memoryAccess)(c), nil }
+	c.AnswerPolicy = func(_ context.Context, _ string, question []byte) ([]byte, error) { return question, nil }
 	c.network.dial = func(context.Context, string, string) (net.Conn, error) {
 		return nil, errors.New("there is no network")
 	}
@@ -157,6 +158,7 @@ func FuzzRequests(f *testing.F) {
 			} {
 				f.Add(i, i%3, mustGet[[]byte](f)(proto.Marshal(m)))
 			}
+			f.Add(i, 1, []byte{}) // Only the connected peer gets past authentication.
 		}
 	}
 	f.Fuzz(func(t *testing.T, method, from int, request []byte) {
