@@ -126,7 +126,7 @@ func (c *gossipCapture) decrypt() (plain string, packets, messages int) {
 				return
 			}
 		}
-		c.Errorf("the keys of %s do not decrypt %d bytes of its gossip", c.cluster, len(data))
+		c.Errorf("the keys of %s do not decrypt its gossip with the header %q: %x", c.cluster, authenticated, data)
 	}
 	withoutLabel := func(data []byte) []byte {
 		if len(data) < 2 || data[0] != memberlistLabel || len(data) < 2+int(data[1]) {
