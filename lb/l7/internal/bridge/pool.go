@@ -205,11 +205,17 @@ func (p *pool) dial(
 		defer p.mu.Unlock()
 		if b.InFlight() == 0 {
 			p.remove(b)
+		} else if p.ended.Load() && slices.Contains(p.conns, b) {
+			// The hook misses a request that starts and ends while the hook runs.
+			b.idle.Reset(time.Second)
 		}
 	})
 	conn.SetStateHook(func(*http.ClientConn) {
 		if conn.InFlight() == 0 {
 			b.idle.Reset(p.idleTimeout(b, env, e))
+			if p.ended.Load() {
+				b.idle.Reset(0) // The line above may have undone a concurrent End.
+			}
 		}
 		p.signal()
 	})
@@ -224,7 +230,7 @@ func (p *pool) idleTimeout(b *backend, env *exchange.Env, e *balance.Endpoint) t
 	default:
 	}
 	switch limit := env.Limits.UpstreamIdle; {
-	case b.Err() != nil, p.ended.Load():
+	case b.Err() != nil:
 		return 0
 	case p.private:
 		return time.Hour // Normally its client closes first.
