@@ -17,6 +17,7 @@ func (c *Collector) AddEvents(events []datapath.FlowEvent, lost uint64) {
 	c.refresh()
 	c.cfg.Store.Lose(flow.InKernel, lost)
 	for i := range events {
+		c.batch = c.redirects.advance(c.batch, events[i].Time)
 		c.addEvent(&events[i])
 	}
 	c.publish()

@@ -3,6 +3,7 @@ package flows
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"causeway/internal/routing/proxyrecord"
 )
@@ -12,7 +13,8 @@ func TestFailedInspectionHasItsErrorAndServerName(t *testing.T) {
 	for _, name := range []string{"api.example", "www.example"} {
 		n.names.learn(address(clientAt).Addr(), name, []netip.Addr{origin.Addr()})
 	}
-	n.redirects.services.put(redirectKey{address(clientAt).Addr(), origin}, nil)
+	n.redirects.dials.put(redirectKey{address(clientAt).Addr(), origin}, dials{})
+	n.redirects.read = time.Now().Add(time.Hour)
 	for sni, want := range map[string]string{
 		"API.example": "[api.example www.example]", "unresolved.example": "[www.example api.example]",
 	} {

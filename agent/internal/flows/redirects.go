@@ -18,9 +18,18 @@ const (
 // policy redirected to the proxy. The proxy sees only the backend. The datapath
 // knows the address that the client dialed, but its event may arrive later.
 type redirects struct {
-	// services has nil for a client that dialed the backend itself.
-	services cache[redirectKey, *flow.Service]
-	waiting  []*flow.Record
+	dials cache[redirectKey, dials]
+	// read is the time of the datapath's latest event. The connections of earlier
+	// requests are known.
+	read    time.Time
+	waiting []*flow.Record
+}
+
+// dials holds the last two Services through which a client reached a backend.
+// Nil means that it dialed the backend itself.
+type dials struct {
+	previous, current *flow.Service
+	since             time.Time
 }
 
 type redirectKey struct {
@@ -33,7 +42,15 @@ func redirectOf(r *flow.Record) redirectKey {
 }
 
 // learn takes the record of a redirected connection.
-func (rs *redirects) learn(r *flow.Record) { rs.services.put(redirectOf(r), r.Service) }
+func (rs *redirects) learn(r *flow.Record) {
+	d, known := rs.dials.get(redirectOf(r))
+	switch {
+	case !known:
+		rs.dials.put(redirectOf(r), dials{current: r.Service})
+	case (d.current == nil) != (r.Service == nil), d.current != nil && *d.current != *r.Service:
+		rs.dials.put(redirectOf(r), dials{d.current, r.Service, r.Time})
+	}
+}
 
 // add completes a proxy's record and appends it to batch, or delays it.
 func (rs *redirects) add(batch []*flow.Record, r *flow.Record) []*flow.Record {
@@ -44,9 +61,23 @@ func (rs *redirects) add(batch []*flow.Record, r *flow.Record) []*flow.Record {
 	return batch
 }
 
-func (rs *redirects) complete(r *flow.Record) (known bool) {
-	r.Service, known = rs.services.get(redirectOf(r))
-	return known
+// complete sets r's Service, and reports whether no later event can change it.
+func (rs *redirects) complete(r *flow.Record) (final bool) {
+	d, known := rs.dials.get(redirectOf(r))
+	if r.Service = d.current; r.Time.Before(d.since) {
+		r.Service = d.previous
+	}
+	return known && !r.Time.After(rs.read)
+}
+
+// advance precedes the datapath's event of that time. It appends the delayed
+// records that came before the event.
+func (rs *redirects) advance(batch []*flow.Record, event time.Time) []*flow.Record {
+	rs.read = event
+	for len(rs.waiting) > 0 && rs.waiting[0].Time.Before(event) && rs.complete(rs.waiting[0]) {
+		batch, rs.waiting = append(batch, rs.waiting[0]), rs.waiting[1:]
+	}
+	return batch
 }
 
 // release appends the delayed records that are complete or overdue.

@@ -91,6 +91,17 @@ func TestRedirectedRequestWaitsForItsService(t *testing.T) {
 		n.expect(fmt.Sprint(n.recorded()[1].Kind, " ", n.recorded()[1].Service.Name), "request default/shop")
 		n.expect(n.fromProxy(false, redirected).Service.Name, "default/shop")
 
+		// The client then dials the backend itself, and the proxy reports it first.
+		viaService := time.Now()
+		time.Sleep(time.Millisecond)
+		if r := n.fromProxy(false, redirected); r != nil {
+			t.Fatalf("recorded with the Service of an earlier connection: %+v", r)
+		}
+		n.record(func(e *datapath.FlowEvent) { e.Redirected, e.Service = true, netip.AddrPort{} })
+		n.expect(fmt.Sprint(n.recorded()[1].Kind, " ", n.recorded()[1].Service), "request <nil>")
+		late := n.fromProxy(false, func(in *proxyrecord.Record) { redirected(in); in.End = viaService })
+		n.expect(late.Service.Name, "default/shop")
+
 		// The datapath's event is lost.
 		n.fromProxy(false, func(in *proxyrecord.Record) { redirected(in); in.Backend = address("240.2.1.9:81") })
 		time.Sleep(2 * redirectWait)
