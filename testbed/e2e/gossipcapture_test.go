@@ -26,6 +26,9 @@ type gossipCapture struct {
 	*mesh
 	cluster string
 	taps    []*tap
+	// earlier has the keys from when the capture began. A cluster that joins a mesh
+	// replaces its own.
+	earlier []cipher.AEAD
 
 	mu      sync.Mutex
 	packets [][]byte
@@ -41,6 +44,7 @@ type capturedStream struct {
 func (m *mesh) captureGossip(cluster string) *gossipCapture {
 	m.Helper()
 	c := &gossipCapture{mesh: m, cluster: cluster, streams: map[string]*capturedStream{}}
+	c.earlier = c.keys()
 	for _, node := range m.nodesOf(cluster) {
 		tap, err := newTap(m.bed.Internals().NodeNS(cluster, node), c.add)
 		m.inject(err)
@@ -117,7 +121,7 @@ func (c *gossipCapture) decrypt() (plain string, packets, messages int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	var out, label []byte
-	keys := c.keys()
+	keys := append(c.keys(), c.earlier...)
 	open := func(data, authenticated []byte) {
 		for _, key := range keys {
 			// A version precedes the nonce.
