@@ -139,7 +139,9 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 		// The previous release's agents write mirrored slices themselves.
 		waitAgentsMayWrite(m.kube, args[2], map[string]string{"upgrade": "no", "rollback": "yes"}[args[0]])
 	}
+	m.withholding = "east"
 	change("upgrade", "--context", "east", "--image", rollingImage+"new")
+	m.withholding = ""
 	change("upgrade", "--context", "west", "--image", rollingImage+"new", "--max-connections", "100000")
 	m.wantRollbackChecks()
 	for _, cluster := range []string{"east", "west"} {
