@@ -120,7 +120,7 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 	traffic := map[string]func() *testbed.LoadResult{
 		"from east":                m.send("east", "http://shop/hostname", rate),
 		"from west":                m.send("west", "http://shop/hostname", rate),
-		"under a Service's policy": m.sendFrom("east", "limited", "http://limited/hostname", rate),
+		"under a Service's policy": m.sendFrom("east", "limited-load", "http://limited/hostname", rate),
 		"through the gateway": (&kubeMesh{kube: m.kube, namespace: "default"}).
 			send("east", "http://198.19.1.10/hostname", rate),
 	}
