@@ -44,6 +44,9 @@ func kubernetesUp() (bed *testbed.Bed, err error) {
 			NodeGrace: time.Hour, WorkloadIdentity: true,
 		})
 	}
+	if errors.Is(err, testbed.ErrAlreadyUp) {
+		return nil, err // It belongs to another run, so this one must not remove it.
+	}
 	sharedKubernetes = func() (*testbed.Bed, error) { return bed, err } // a second try would take as long, and fail likewise
 	return bed, err
 }
