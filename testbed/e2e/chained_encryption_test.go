@@ -77,8 +77,9 @@ func (m *mesh) echoSizes(p markedPath, marker string, datagrams ...int) error {
 		}
 		defer conn.Close()
 		for _, size := range sizes {
+			sent := time.Now()
 			if err := echoMarked(conn, marker, size); err != nil {
-				return fmt.Errorf("%d bytes: %w", size, err)
+				return fmt.Errorf("%d bytes, sent at %s: %w", size, sent.Format(time.StampMilli), err)
 			}
 		}
 	}
@@ -283,6 +284,12 @@ func TestKubernetesChainedEncryption(t *testing.T) {
 func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	k := ownKubernetes(t, testbed.Options{Clusters: []string{"east"}, Nodes: 2, Bare: true, Network: network})
 	m := &mesh{T: t, bed: k.bed}
+	defer func() {
+		if t.Failed() {
+			out, _ := k.clustermesh("observe", "--context", "east", "--verdict", "dropped", "--last", "50")
+			t.Logf("drops:\n%s", out)
+		}
+	}()
 	ipsOf := func(pod string) []string {
 		k.kubectl("wait", "--for=condition=Ready", "pod/"+pod, inTime)
 		return strings.Fields(k.kubectl("get", "pod", pod, "-o", "jsonpath={.status.podIPs[*].ip}"))
