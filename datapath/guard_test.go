@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os/exec"
 	"slices"
 	"sync"
 	"testing"
@@ -108,7 +109,7 @@ func TestGuardProgram(t *testing.T) {
 	own6, other6 := netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
 
 	to := func(dst netip.Addr) packet {
-		return packet{src: n.row.Address, dst: dst, srcPort: 50000, dstPort: 4789}
+		return packet{src: n.row.Address, dst: dst, srcPort: 50000, dstPort: 4789, payload: vxlan(1, nil)}
 	}
 	with := func(p packet, change func(*packet)) []byte { change(&p); return p.bytes() }
 	fragment := func(b []byte, flags uint16) []byte {
@@ -119,7 +120,7 @@ func TestGuardProgram(t *testing.T) {
 	v6 := func(payload []byte, kinds ...uint8) []byte {
 		return frame(0x86dd, ipv6Packet(own6, other6, payload, kinds...))
 	}
-	vxlan6 := udpHeader(50000, 4789, []byte("pod's packet"))
+	vxlan6 := udpHeader(50000, 4789, vxlan(1, []byte("pod's packet")))
 	for _, c := range []struct {
 		name    string
 		out     []byte
@@ -141,6 +142,8 @@ func TestGuardProgram(t *testing.T) {
 		}), false},
 		{"TCP", with(to(secret.row.Address), func(p *packet) { p.protocol = nextTCP }), false},
 		{"ARP", with(to(secret.row.Address), func(p *packet) { p.etherType = 0x0806 }), false},
+		{"the port, but not VXLAN", with(to(foreign), func(p *packet) { p.payload = []byte("a reply") }), false},
+		{"first fragment that hides the flags", fragment(to(foreign).bytes(), 0x2000)[:14+20+8], true},
 		{"half a UDP header", to(secret.row.Address).bytes()[:14+20+4], false},
 		{"first fragment", fragment(to(secret.row.Address).bytes(), 0x2000), true},
 		{"the last fragment of it", fragment(to(secret.row.Address).bytes(), 0x0100), true},
@@ -180,7 +183,7 @@ func TestGuardProgram(t *testing.T) {
 		})
 	}
 	from := func(src netip.Addr) packet {
-		return packet{src: src, dst: n.row.Address, srcPort: 50000, dstPort: 4789}
+		return packet{src: src, dst: n.row.Address, srcPort: 50000, dstPort: 4789, payload: vxlan(1, nil)}
 	}
 	for name, c := range map[string]struct {
 		in      []byte
@@ -232,7 +235,7 @@ func TestGuardLetsNothingOut(t *testing.T) {
 
 		a.setTunnel(b, identity.TunnelClosed)
 		leaked := a.listen("marker")
-		secret := bytes.Repeat([]byte("marker"), 1000)
+		secret := vxlan(1, bytes.Repeat([]byte("marker"), 1000))
 		vxlan, err := a.ns.dial(t, "udp4", netip.AddrPortFrom(b.row.Address, 4789))
 		must(t, err)
 		defer vxlan.Close()
@@ -286,7 +289,7 @@ func TestGuardLetsNothingIn(t *testing.T) {
 
 		b.setTunnel(a, identity.TunnelWireGuard)
 		clear := mustDial(t, a.ns, b.row.Address)
-		clear.Write([]byte("clear"))
+		clear.Write(vxlan(1, []byte("clear")))
 		testenv.Eventually(t, "the drop is counted", func() bool { return b.drops(datapath.DropCleartext) == 1 })
 		plain, err := a.ns.dial(t, "udp4", other)
 		must(t, err)
@@ -309,6 +312,26 @@ func TestGuardLetsNothingIn(t *testing.T) {
 	})
 }
 
+// Calico, the AWS VPC CNI and kube-proxy masquerade to random ports from 1024 on.
+func TestRepliesReachAMasqueradedVXLANPort(t *testing.T) {
+	testenv.Tools(t, "nft")
+	t.Parallel()
+	eachFamily(t, func(t *testing.T, opts options) {
+		w := newWorld(t, opts)
+		w.guard("eth0")
+		w.ns.do(t, func() {
+			must(t, exec.Command("nft", "add table inet other; "+
+				"add chain inet other out { type nat hook postrouting priority 0; }; "+
+				"add rule inet other out udp dport 7080 masquerade to :4789").Run())
+		})
+		got, conn := externalHost{ns: w.pod.ns}.ask(t, "udp", w.at)
+		defer conn.Close()
+		if got.from.Port() != 4789 {
+			t.Errorf("the server sees the pod as %s, want port 4789", got.from)
+		}
+	})
+}
+
 // No packet slips through while agents restart.
 func TestGuardIsReplacedWithoutGap(t *testing.T) {
 	t.Parallel()
@@ -317,14 +340,14 @@ func TestGuardIsReplacedWithoutGap(t *testing.T) {
 		a, b := m.nodes[0], m.nodes[1]
 		a.guard("eth0")
 		a.setTunnel(b, identity.TunnelClosed)
-		leaked := a.listen("marker")
+		leaked, secret := a.listen("marker"), vxlan(1, []byte("marker"))
 		vxlan := mustDial(t, a.ns, b.row.Address)
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
 		sent := 0
 		wg.Go(func() {
 			for ; ctx.Err() == nil; sent++ {
-				vxlan.Write([]byte("marker"))
+				vxlan.Write(secret)
 			}
 		})
 		for range 5 {
@@ -397,7 +420,7 @@ func TestGuardOfLinkWithoutEthernet(t *testing.T) {
 		tun := n.tun("tun0", netip.MustParseAddr("192.0.2.1"), far)
 		n.guard("tun0")
 		secret, other := mustDial(t, n.ns, far), mustDialPort(t, n.ns, far, 53)
-		secret.Write([]byte("secret"))
+		secret.Write(vxlan(1, []byte("secret")))
 		other.Write([]byte("other"))
 		if got := tun.next(t); !bytes.HasSuffix(got, []byte("other")) {
 			t.Errorf("what left is %q", got)

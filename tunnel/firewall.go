@@ -224,6 +224,10 @@ func chains(cfg FirewallConfig) []chain {
 	tunnel := slices.Concat(protocolIs(unix.IPPROTO_UDP), []expr.Any{
 		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 2, Len: 2},
 		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: binaryutil.BigEndian.PutUint16(cfg.VXLANPort)},
+		// Match VXLAN's flags too. Other software's masquerading may pick the port as
+		// a source port, and only conntrack can deliver the replies.
+		&expr.Payload{DestRegister: 1, Base: expr.PayloadBaseTransportHeader, Offset: 8, Len: 4},
+		&expr.Cmp{Register: 1, Op: expr.CmpOpEq, Data: []byte{8, 0, 0, 0}},
 		&expr.Notrack{},
 	})
 	all := []chain{

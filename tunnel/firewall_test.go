@@ -314,7 +314,7 @@ func TestFirewallLeavesTunnelUntracked(t *testing.T) {
 			conn, err := net.Dial("udp", netip.AddrPortFrom(to, port).String())
 			must(t, err)
 			defer conn.Close()
-			_, err = conn.Write([]byte("x"))
+			_, err = conn.Write([]byte{8, 0, 0, 0, 0, 0, 1, 0}) // a VXLAN header
 			must(t, err)
 		})
 	}

@@ -20,9 +20,6 @@
 #include "lib/tunnel.h"
 #include "lib/verdict.h"
 
-/* The first word of a VXLAN header, with only the VNI flag set. */
-#define VXLAN_FLAGS 0x08000000
-
 /* Recognizes this node's tunnel packets over IPv4 without a map lookup. They are most of
  * its traffic, and need no NAT. */
 __noinline int is_own_vxlan(struct __sk_buff *skb, int sent)

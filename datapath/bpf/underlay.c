@@ -1,7 +1,7 @@
 /* The encryption guard: tc egress and ingress on the underlay interface. Unencrypted
  * VXLAN passes only between nodes that are configured for it. The other programs follow
  * the same rule, but this one enforces it regardless of them, the routes and the other
- * tables. Of other traffic it reads only the protocol and port. */
+ * tables. Of other traffic it reads only the protocol, the port and the VXLAN flags. */
 #include <linux/if_ether.h>
 
 /* The length of the link-layer header in bytes: ETH_HLEN, or 0 on an L3 device. */
@@ -87,6 +87,8 @@ int to_underlay(struct __sk_buff *skb)
 	if (packet_has_vlan(skb))
 		return PASS;
 	kind = datagram_parse(skb, link_header_len, &d);
+	if (kind == DATAGRAM_VXLAN && lacks_vxlan_header(skb, d.udp))
+		kind = DATAGRAM_OTHER;
 	if (kind == DATAGRAM_OTHER && !d.fragment)
 		return PASS;
 	key.src = d.src;
@@ -115,7 +117,7 @@ int from_underlay(struct __sk_buff *skb)
 	struct datagram d = {};
 
 	if (packet_has_vlan(skb) || datagram_parse(skb, link_header_len, &d) != DATAGRAM_VXLAN ||
-	    plaintext_peer(&d.dst, &d.src) || is_changing_mode(&d.src))
+	    plaintext_peer(&d.dst, &d.src) || is_changing_mode(&d.src) || lacks_vxlan_header(skb, d.udp))
 		return PASS;
 	return drop(skb, DROP_CLEARTEXT, INGRESS);
 }

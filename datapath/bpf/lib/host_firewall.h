@@ -28,8 +28,11 @@ static __always_inline bool is_tunnel_packet(struct __sk_buff *skb, const struct
 {
 	const __u16 port = bpf_ntohs(t->n.tuple.dport);
 
-	return t->protocol == IPPROTO_UDP &&
-	       (port == vxlan_port || (port == ECHO_PORT && direction == EGRESS && skb->ifindex == tunnel_ifindex));
+	if (t->protocol != IPPROTO_UDP)
+		return false;
+	if (port == vxlan_port)
+		return !lacks_vxlan_header(skb, t->n.ports);
+	return port == ECHO_PORT && direction == EGRESS && skb->ifindex == tunnel_ifindex;
 }
 
 /* Reports whether a packet's addresses make it the host's own. Pod-side addresses

@@ -33,7 +33,7 @@ static __always_inline bool native_carries(struct __sk_buff *skb, const struct p
 		return false;
 	if (p->protocol == IPPROTO_TCP)
 		return true;
-	/* Either node's guard would take it for a tunnel packet; see underlay.c. */
+	/* Either node's guard may take it for a tunnel packet; see underlay.c. */
 	if (p->protocol == IPPROTO_UDP)
 		return ports[1] != bpf_htons(vxlan_port) && ports[1] != bpf_htons(node->vxlan_port);
 	type = bpf_ntohs(ports[0]) >> 8;

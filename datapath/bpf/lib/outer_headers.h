@@ -11,6 +11,21 @@
 /* This node's VXLAN port; see vxlan_port.h for other nodes'. */
 volatile const __u16 vxlan_port = 4789;
 
+/* The first word of a VXLAN header, with only the VNI flag set. The tunnel device
+ * neither sends nor accepts any other. */
+#define VXLAN_FLAGS 0x08000000
+
+/* Reports whether a datagram to the VXLAN port, with its UDP header at offset udp, is
+ * certainly something else. Other software's masquerading picks any source port, so
+ * replies arrive at that one too. udp is 0 if unknown. */
+static __always_inline bool lacks_vxlan_header(struct __sk_buff *skb, __u32 udp)
+{
+	__be32 flags;
+
+	return udp && !bpf_skb_load_bytes(skb, udp + sizeof(struct udphdr), &flags, sizeof(flags)) &&
+	       flags != bpf_htonl(VXLAN_FLAGS);
+}
+
 enum datagram_kind {
 	DATAGRAM_OTHER = 0, /* not VXLAN */
 	DATAGRAM_VXLAN, /* VXLAN, or its first fragment */
