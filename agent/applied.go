@@ -1,6 +1,9 @@
 package agent
 
 import (
+	"net/netip"
+	"slices"
+
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 )
@@ -49,12 +52,15 @@ func (p *peeringPart) members() (m peering.Members) {
 			m.Live = append(m.Live, node)
 		}
 	}
+	unregistered := map[string]netip.AddrPort{}
 	for _, pool := range p.gossip.member.Overview().Pools {
 		for _, member := range pool.Members {
 			if name := member.Node; name.Cluster == self.Cluster && !seen[name.Node] {
-				m.Unregistered, seen[name.Node] = append(m.Unregistered, name.Node), true
+				unregistered[name.Node], _ = netip.ParseAddrPort(member.Address) // an invalid one only fails to dial
+				seen[name.Node] = true
 			}
 		}
 	}
+	m.Unregistered = p.strays.Update(unregistered, slices.Concat(m.Live, m.Dead))
 	return m
 }

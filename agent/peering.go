@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/agent/internal/strays"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/identity"
@@ -42,6 +43,7 @@ type peeringPart struct {
 
 	service  *peering.Service
 	listener net.Listener
+	strays   strays.Tracker
 }
 
 func (p *peeringPart) Start(_ context.Context, r *runner) (err error) {

@@ -37,7 +37,7 @@ const (
 	maxWitnesses = 3
 
 	agentSilent  = "its agent does not respond"
-	unregistered = "gossip reports it as running, but it is not registered in etcd"
+	unregistered = "it is running, but is not registered in etcd"
 )
 
 var errNodeUnreachable = errors.New("the node is unreachable")

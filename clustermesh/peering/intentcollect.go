@@ -20,7 +20,7 @@ import (
 type Members struct {
 	// Dead has the nodes that gossip reports as dead, and Live the others.
 	Live, Dead []identity.Node
-	// Unregistered names the nodes that still gossip although their entries are gone.
+	// Unregistered names the nodes that still run although their entries are gone.
 	Unregistered []string
 }
 

@@ -226,7 +226,8 @@ func TestCommandsNameLaggingNodes(t *testing.T) {
 	m.waitHealthy("east", "west")
 	m.inject(m.bed.Partition(t.Context(), testbed.Partition{A: "east/node2", B: "east/kvstore", Loss: 100}))
 	m.inject(m.store("east").Delete(t.Context(), identity.NodeKey("east", "node2")))
-	fails("east", "disconnect west", "node2 (gossip reports it as running")
+	fails("east", "disconnect west", "node2 (it is running, but is not registered")
+	// The disconnect rotates the gossip keys, which removes node2 from gossip.
 	fails("east", "disconnect west", "1 of 2 nodes")
 	m.wantPrinted(m.command("east/node1", "clustermesh", "token", "create"), "keeps its earlier limits (export db, shop")
 	m.wantPrinted(m.command("east/node1", "clustermesh", "peers", "forget", "west"), "introductions", "hub deny")
