@@ -164,6 +164,41 @@ func TestOnePortToOneBackendByThreeAddresses(t *testing.T) {
 	}
 }
 
+// The direct connection comes first, and the NAT table does not know it.
+func TestDirectConnectionKeepsItsPort(t *testing.T) {
+	t.Parallel()
+	eachFamily(t, func(t *testing.T, opts options) {
+		m := newOutsideMesh(t, opts, 1, 2)
+		n, other := m.nodes[0], m.nodes[1]
+		p, local, remote := n.addPod(300), n.addPod(301).serveIdentify(), other.addPod(301).serveIdentify()
+		nodePorts := []netip.AddrPort{other.nodePort(), netip.AddrPortFrom(other.row.Address, other.nodePort().Port()+1)}
+		for _, at := range nodePorts {
+			other.openOutside(at, true, remote)
+		}
+		port := 40000
+		check := func(backend *pod, frontends ...netip.AddrPort) {
+			t.Helper()
+			port++
+			conns := []net.Conn{p.dialFrom(t, port, netip.AddrPortFrom(backend.addr(), 7080))}
+			for _, at := range frontends {
+				conns = append(conns, p.dialFrom(t, port, at))
+			}
+			for _, conn := range conns {
+				exchange(t, conn, 10_000)
+			}
+		}
+		check(local, n.openService(80, nil, local.addr()))
+		check(remote, n.openService(81, nil, remote.addr()))
+		check(remote, nodePorts...)
+		for _, at := range nodePorts { // without a direct connection
+			exchange(t, p.dialFrom(t, 50000, at), 10_000)
+		}
+		n.isolate(p.row, datapath.PolicyScope{}, policy.Pod, remote)
+		other.isolate(remote.row, datapath.PolicyScope{}, policy.Pod, p)
+		check(remote, n.openService(82, nil, remote.addr()))
+	})
+}
+
 func TestPoliciesAndFlowsSeeTheBackendOfAPacket(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)

@@ -82,6 +82,15 @@ static __always_inline bool nat_is_closed(const struct nat *reverse)
 	return (reverse->state & NAT_RESET) || (reverse->state & both) == both;
 }
 
+/* The backend has another connection with the translated tuple; see nat_track_reply.
+ * No bit is free, but this one is otherwise set only together with NAT_ANSWERED. */
+#define NAT_CONTESTED NAT_BACKEND_CLOSED
+
+static __always_inline bool nat_is_contested(const struct nat *reverse)
+{
+	return (reverse->state & (NAT_ANSWERED | NAT_CONTESTED)) == NAT_CONTESTED;
+}
+
 /* Reports whether the backend has sent nothing for one to two seconds, or ever. */
 static __always_inline bool nat_is_silent(const struct nat *reverse)
 {

@@ -108,21 +108,32 @@ static __always_inline bool nat_is_blind_close(struct __sk_buff *skb, const stru
 	return bpf_ntohl(seq) - bpf_ntohl(*(const __be32 *)&client->seen) + NAT_WINDOW > 2 * NAT_WINDOW;
 }
 
+/* Reports whether a client's packet must be discarded. Its RST for the unexpected ACK on a
+ * contested connection would end the direct one. */
+static __always_inline bool nat_withholds(const struct nat_work *work)
+{
+	return work->contested && !is_syn(&work->packet);
+}
+
 /* Continues the connection with the forward entry client, and sets work->to to the
- * translated tuple. Returns false if the packet needs a new connection. */
+ * translated tuple. Returns false if the packet needs a new connection, or nat_withholds it. */
 static __always_inline bool nat_continue(struct __sk_buff *skb, const struct frontend *f, struct nat_work *work,
 					 struct nat *client)
 {
 	const struct nat_packet *n = &work->packet;
 	struct nat *reverse;
 
+	work->contested = false;
 	if (!client || (client->state & (NAT_OWN | NAT_DELEGATED)))
 		return false;
 	reverse = nat_reverse_entry(work, client);
 	if (!reverse)
 		return false;
 	work->to = client->to;
-	if (nat_restarts(f, n, client, reverse)) {
+	work->contested = nat_is_contested(reverse);
+	if (nat_withholds(work))
+		return false;
+	if (work->contested || nat_restarts(f, n, client, reverse)) {
 		nat_forget(&work->key);
 		return false;
 	}
@@ -177,15 +188,11 @@ __noinline int nat_add_reverse(void)
 		to->cluster = NAT_POD_REPLIES;
 		if (ip_addr_equal(&to->src, &to->dst))
 			to->src = work->packet.tuple.dst;
-		/* The pod may use one port for two Services with the same backend. */
-		if (nat_claim(false))
-			return true;
-	} else if (nat_is_local(&to->dst)) {
-		return nat_claim(true);
-	} else if (!nat_from_pod_side(to)) {
-		return false;
+	} else if (!nat_is_local(&to->dst)) {
+		return nat_from_pod_side(to) && nat_claim_port(work);
 	}
-	return nat_claim_port(work);
+	/* The client may use one port for several addresses of a backend. */
+	return (!work->contested && nat_claim(to->cluster == NAT_EXTERNAL)) || nat_claim_port(work);
 }
 
 /* Not inlined, to keep its variables out of the deepest calls. */

@@ -81,8 +81,30 @@ __noinline int nat_forget(const struct nat_tuple *key)
 	return nat_remove();
 }
 
-/* Returns the reverse entry of the connection that a packet replies on, or NULL. A SYN-ACK
- * on one that has ended is for a direct connection that has taken over its ports. */
+/* Updates the reverse entry that a backend's packet matches. Returns false if the packet
+ * is a direct connection's.
+ *
+ * Direct connections have no entries, so a client's port may already be in use for the
+ * backend. That responds to the SYN with an ACK (RFC 5961, section 4.2). The client gets
+ * the first one, which makes Linux repeat the SYN at once, and then another port. */
+static __always_inline bool nat_track_reply(struct nat *reverse, const struct nat_packet *n)
+{
+	if (!(reverse->state & NAT_ANSWERED) && n->flags && !n->quoted && n->tuple.dport == reverse->to.dport) {
+		if (n->flags & TCP_SYN) {
+			reverse->state &= ~NAT_CONTESTED;
+		} else if (nat_is_contested(reverse)) {
+			return false;
+		} else if (!(n->flags & TCP_RST)) {
+			reverse->state |= NAT_CONTESTED;
+			return true;
+		}
+	}
+	nat_touch(reverse, n, false);
+	return true;
+}
+
+/* Tracks a reply, and returns its connection's reverse entry or NULL. A SYN-ACK on one
+ * that has ended is for a direct connection that has taken over its ports. */
 static __always_inline struct nat *nat_lookup_reply(const struct nat_packet *n)
 {
 	struct nat *reverse = nat_lookup(&n->tuple);
@@ -91,7 +113,7 @@ static __always_inline struct nat *nat_lookup_reply(const struct nat_packet *n)
 		nat_forget(&n->tuple);
 		return NULL;
 	}
-	return reverse;
+	return reverse && nat_track_reply(reverse, n) ? reverse : NULL;
 }
 
 /* Adds work->entry as the only entry of a connection with the key work->key. Returns false

@@ -169,6 +169,10 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 		*verdict = to_backend(skb, p, n, tunneled, sender, &work->to, frontend);
 		return true;
 	}
+	if (nat_withholds(work)) {
+		*verdict = TC_ACT_SHOT; /* Nothing is lost, so not counted as a drop. */
+		return true;
+	}
 	if (n->quoted)
 		return false;
 	if (!n->ports)

@@ -49,6 +49,7 @@ struct nat_work {
 	struct nat_tuple to; /* the translated tuple */
 	struct nat_tuple key; /* for a lookup */
 	__u32 backend; /* the number of a new connection's backend */
+	__u32 contested; /* set by nat_continue if the client cannot keep its port */
 	struct nat entry; /* the entry being written */
 	struct ip_addr next_hop; /* for masquerade.h */
 };

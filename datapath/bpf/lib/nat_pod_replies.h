@@ -27,7 +27,8 @@ __noinline int pod_nat_reply(struct __sk_buff *skb)
 		nat_forget(&n->tuple);
 		return 0;
 	}
-	nat_touch(reverse, n, false);
+	if (!nat_track_reply(reverse, n))
+		return 0;
 	work->to = reverse->to;
 	return nat_translate(skb, n, &work->to) ? -1 : 1;
 }

@@ -25,6 +25,7 @@ enum pod_nat {
 	POD_NAT_TRANSLATE, /* to work->to */
 	POD_NAT_CREATE, /* it opens a connection to work->frontend */
 	POD_NAT_MOVE, /* it opens a direct connection, which needs another port */
+	POD_NAT_DISCARD, /* see nat_withholds */
 };
 
 /* Copies the frontend that the packet is for to work->frontend. Returns 0 if there is none. */
@@ -107,6 +108,8 @@ __noinline int pod_nat_track(struct __sk_buff *skb, __u32 has_frontend)
 		return POD_NAT_UNCHANGED;
 	if (nat_continue(skb, f, work, client))
 		return POD_NAT_TRANSLATE;
+	if (nat_withholds(work))
+		return POD_NAT_DISCARD;
 	if (client)
 		nat_forget(&n->tuple);
 	if (!f && pod_nat_hairpin(work))

@@ -124,7 +124,6 @@ static __always_inline bool nat_reply(struct __sk_buff *skb, const struct packet
 	reverse = nat_lookup_reply(&work->packet);
 	if (!reverse)
 		return false;
-	nat_touch(reverse, &work->packet, false);
 	tunneled = reverse->state & NAT_TUNNELED;
 	link = reverse->backend ? reverse->backend : underlay_ifindex;
 	work->to = reverse->to;
@@ -187,7 +186,6 @@ static __always_inline bool nat_host_reply(struct __sk_buff *skb, const struct p
 		return true;
 	}
 	*is_reply = true;
-	nat_touch(reverse, &work->packet, false);
 	ingress_link = reverse->state & NAT_TUNNELED ? 0 : reverse->backend;
 	work->to = reverse->to;
 	if (nat_translate(skb, &work->packet, &work->to))

@@ -37,6 +37,10 @@ static __always_inline bool pod_balance(struct __sk_buff *skb, struct packet *p,
 	next = found || (src->flags & ENDPOINT_NAT) ? pod_nat_track(skb, found) : POD_NAT_UNCHANGED;
 	if (next == POD_NAT_UNCHANGED)
 		return false;
+	if (next == POD_NAT_DISCARD) {
+		*verdict = TC_ACT_SHOT; /* Nothing is lost, so not counted as a drop. */
+		return true;
+	}
 	work->sender = src->identity;
 	if (next == POD_NAT_CREATE)
 		reason = nat_create(&work->frontend, false);
