@@ -5,6 +5,8 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
+
+	"causeway/internal/dev/testenv"
 )
 
 // Package heap relies on Go's package initialization order.
@@ -29,6 +31,7 @@ func TestNoGCDuringStartup(t *testing.T) {
 // Every process initializes every package, so a node pays for these bytes about
 // six times.
 func TestStartupAllocations(t *testing.T) {
+	testenv.WithoutRace(t, "sync.Pool drops objects, which adds allocations")
 	const packageLimit, totalLimit = 400 << 10, 6 << 20
 	cmd := exec.Command("/proc/self/exe", "version")
 	cmd.Args[0], cmd.Env = "clustermesh", []string{"GODEBUG=inittrace=1"}
