@@ -73,10 +73,18 @@ func TestFQDNAddressesSurviveChurn(t *testing.T) {
 		}
 		must(t, r.resolve(2, 3*time.Second))
 	}
-	next := 10
+	next, sent := 10, time.Now()
 	for deadline := time.Now().Add(5 * time.Minute); next < 40_000 || proxied.has(t, 2); next++ {
 		if must(t, busy.resolve(next, 24*time.Hour-time.Duration(next)*time.Millisecond*10)); time.Now().After(deadline) {
 			t.Fatal("an expired address is never removed")
+		}
+		// A proxied UDP flow ends after 30 idle seconds, and an emulated CPU
+		// needs longer for this loop.
+		if time.Since(sent) > 10*time.Second {
+			for _, r := range all {
+				r.sends(1, 40000)
+			}
+			sent = time.Now()
 		}
 	}
 	if !quiet.sends(0, 40001) {
