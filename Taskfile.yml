@@ -81,7 +81,7 @@ tasks:
       unpacked, not installed.
 
       The datapath runs only its default tier, unless RUN names tests. The machines use KVM if it can
-      boot the kernel. Emulated, that tier takes about 45 minutes, so Linux 6.12 then only loads the
+      boot the kernel. Emulated, that tier takes about 90 minutes, so Linux 6.12 then only loads the
       BPF programs.
 
       Of the end-to-end tests, only TestKernelWireGuard runs: the demo, key rotations and a node
@@ -140,8 +140,8 @@ tasks:
               more="-slow-clock -memory 4096"
               for program in "$WORK/clustermesh" ip nft curl haproxy; do more="$more -program $program"; done
             fi
-            go test -count 1 -p 1 -parallel 1 -vet=off -timeout 110m -v -short=$short -run "$run" \
-              -exec "$vm $more -kvm=$kvm -kernel $kernel" "$package" ||
+            go test -count 1 -p 1 -parallel 1 -vet=off -timeout 170m -v -short=$short -run "$run" \
+              -exec "$vm $more -timeout 3h -kvm=$kvm -kernel $kernel" "$package" ||
               failed="$failed $(basename "$kernel"):$package"
           done
         done
