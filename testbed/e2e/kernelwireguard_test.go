@@ -46,7 +46,7 @@ func TestKernelWireGuard(t *testing.T) {
 			return ""
 		})
 		for range 20 {
-			m.command("east/client", "curl", "-fsS", "--max-time", "10", m.shop)
+			m.command("east/pod:client", "curl", "-fsS", "--max-time", "10", m.shop)
 		}
 	})
 	t.Run("transit", func(t *testing.T) {
