@@ -115,6 +115,9 @@ func (c *apiClient) apply(ctx context.Context, all []entry, force, dry bool, rep
 		}
 		before[i] = has
 		after, err := c.resource(e).Apply(ctx, e.GetName(), e.Unstructured, applyOptions(force, true))
+		if transient(err) { // The other objects would each wait for the same error.
+			return errors.Join(conflicts, c.explain(e, err))
+		}
 		if err != nil {
 			conflicts = errors.Join(conflicts, c.explain(e, err))
 			continue

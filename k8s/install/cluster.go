@@ -2,6 +2,7 @@ package install
 
 import (
 	"fmt"
+	"net/http"
 
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
@@ -26,6 +27,7 @@ func Open(cfg *rest.Config) (*Cluster, error) {
 	cfg = rest.CopyConfig(cfg)
 	cfg.UserAgent = userAgent
 	cfg.QPS, cfg.Burst = 50, 100 // a short-lived client that sends about forty requests
+	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return retryTransport{next} })
 	core, err := k8s.CoreClient(cfg)
 	if err != nil {
 		return nil, err
