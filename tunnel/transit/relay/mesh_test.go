@@ -218,9 +218,7 @@ func (p pair) awaitTransport(t testing.TB, transport string) {
 // awaitTraffic waits until datagrams pass between the plain nodes, both ways.
 func (p pair) awaitTraffic(t testing.TB) {
 	t.Helper()
-	testenv.Eventually(t, "datagrams pass", func() bool {
-		return p.west.nodes[2].reaches(p.east.nodes[2]) && p.east.nodes[2].reaches(p.west.nodes[2])
-	})
+	testenv.Eventually(t, "datagrams pass", exchanges(p.west.nodes[2], p.east.nodes[2]))
 }
 
 func datagram(size int) []byte {
@@ -246,8 +244,16 @@ func (n *node) receive(slot uint8, want []byte, timeout time.Duration) (from net
 	}
 }
 
-func (n *node) reaches(to *node) bool {
-	b := datagram(200)
+// exchanges returns a check that datagrams pass both ways. Each call sends the
+// same one, so that a late arrival counts on a slow machine.
+func exchanges(a, b *node) func() bool {
+	probe := datagram(200)
+	return func() bool { return a.delivers(b, probe) && b.delivers(a, probe) }
+}
+
+func (n *node) reaches(to *node) bool { return n.delivers(to, datagram(200)) }
+
+func (n *node) delivers(to *node, b []byte) bool {
 	n.send(0, to, 0, b)
 	_, ok := to.receive(0, b, 100*time.Millisecond)
 	return ok

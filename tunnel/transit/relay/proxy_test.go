@@ -90,8 +90,9 @@ func TestLinksAndGuestsGoThroughAProxy(t *testing.T) {
 
 			p.west.proxy = &proxy
 			p.west.configure()
+			passes := exchanges(west, east)
 			testenv.Eventually(t, "datagrams pass", func() bool {
-				return west.link("east", transit.TCP, false).Proxied && west.reaches(east) && east.reaches(west)
+				return west.link("east", transit.TCP, false).Proxied && passes()
 			})
 			stream, err := west.client.Dial(t.Context(), transit.Target{Cluster: "east", Service: transit.PeeringAPI})
 			must(t, err)

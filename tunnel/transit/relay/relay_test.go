@@ -121,7 +121,8 @@ func TestStaleTransitNodeHandsOver(t *testing.T) {
 	testenv.Eventually(t, "the stale transit node rejects node3", func() bool {
 		return !p.east.nodes[2].client.Status().Relays[0].Up
 	})
-	testenv.Eventually(t, "a datagram reaches node3", func() bool { return p.west.nodes[2].reaches(p.east.nodes[2]) })
+	probe := datagram(200)
+	testenv.Eventually(t, "a datagram reaches node3", func() bool { return p.west.nodes[2].delivers(p.east.nodes[2], probe) })
 }
 
 func TestStreamsReachOnlyConfiguredServices(t *testing.T) {

@@ -62,9 +62,7 @@ func (s star) client() *node { return s.west.nodes[1] }
 
 func (s star) awaitTraffic(t *testing.T) {
 	t.Helper()
-	testenv.Eventually(t, "datagrams cross the hub", func() bool {
-		return s.client().reaches(s.north.nodes[0]) && s.north.nodes[0].reaches(s.client())
-	})
+	testenv.Eventually(t, "datagrams cross the hub", exchanges(s.client(), s.north.nodes[0]))
 }
 
 func (s star) awaitState(t *testing.T, state, text string) {

@@ -189,12 +189,13 @@ func TestUnprivilegedProcess(t *testing.T) {
 	}
 	wantWorking := func(since time.Time) {
 		t.Helper()
+		passes := exchanges(a, b)
 		testenv.Eventually(t, "all links are new, and datagrams pass", func() bool {
 			links := a.client.Status().Peer("west").Links
 			outdated := slices.ContainsFunc(links, func(l transit.LinkStatus) bool {
 				return !l.Up || l.Since.Before(since)
 			})
-			return len(links) == 6 && !outdated && a.reaches(b) && b.reaches(a)
+			return len(links) == 6 && !outdated && passes()
 		})
 		// The forwarder has two, the hub two, and the dialed link one.
 		testenv.Eventually(t, "all UDP sockets have large buffers", func() bool { return largeBuffers(t, pid) == 5 })

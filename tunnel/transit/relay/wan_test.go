@@ -108,9 +108,10 @@ func TestTCPLinkOutlivesItsConnections(t *testing.T) {
 	for _, conn := range conns[:3] {
 		conn.Close()
 	}
+	passes := exchanges(west, east)
 	testenv.Eventually(t, "the remaining connections carry the traffic", func() bool {
 		left := west.link("east", transit.TCP, false).Connections
-		return 0 < left && left < 4 && west.client.Up("east") && west.reaches(east) && east.reaches(west)
+		return 0 < left && left < 4 && west.client.Up("east") && passes()
 	})
 	p.balancer.change(func() { p.balancer.refuseTCP = false })
 	testenv.Eventually(t, "the connections are replaced", complete)
