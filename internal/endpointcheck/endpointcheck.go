@@ -125,7 +125,7 @@ func Cause(err error) string {
 		return "this node has no route to that address, or the machine is down"
 	case errors.Is(err, ErrNoResponse):
 		return "a firewall or security group drops the packets, or the machine is down: " +
-			"allow this port between the clusters' nodes"
+			"allow this TCP port between the clusters' nodes"
 	case errors.Is(err, syscall.ECONNRESET):
 		return "the server or a middlebox closed the connection: check the server's log"
 	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
