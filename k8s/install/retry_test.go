@@ -8,10 +8,11 @@ import (
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
+
+	"causeway/testbed/bubble"
 )
 
 func TestServerErrorsAreRetried(t *testing.T) {
@@ -29,7 +30,7 @@ func TestServerErrorsAreRetried(t *testing.T) {
 		{"forbidden", http.MethodGet, 403, 1, 1, true},
 		{"create", http.MethodPost, 504, 1, 1, true},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		bubble.Test(t, func(t *testing.T) {
 			requests := 0
 			server := roundTripper(func(r *http.Request) (*http.Response, error) {
 				if r.Method != http.MethodGet {
