@@ -2,6 +2,7 @@ package exchange
 
 import (
 	"sync"
+	"time"
 
 	"causeway/lb/l7/balance"
 )
@@ -22,6 +23,10 @@ func BindsConnection[T string | []byte](credentials T) bool {
 	}
 	return false
 }
+
+// PinnedWriteWait is how long a pinned client's response waits for the request's
+// last write to return. Giving up closes the connection, and so ends the login.
+const PinnedWriteWait = time.Second
 
 // PrivateConns holds backend connections that only one client connection uses.
 type PrivateConns interface {

@@ -229,11 +229,22 @@ func (c *Call) Fault(err error) Fault {
 	return Lost
 }
 
-// Close ends the call. The connection returns to its pool if reuse is set and it
-// is unused or the response is complete. reuse requires that no deadline was set,
-// and that the request was written completely or not at all.
-func (c *Call) Close(reuse bool) {
+// ChallengeWait returns how long the response should wait for the rest of the
+// request, because closing the connection would end a login. It is usually 0.
+func (c *Call) ChallengeWait() time.Duration {
+	if c.u.owner != nil && c.x.resp.isChallenge() {
+		return challengeWait
+	}
+	return 0
+}
+
+// Detach gives up the connection, and keeps what has been read. The connection
+// returns to its pool if reuse is set and it is unused or the response is
+// complete. reuse requires that no deadline was set, and that the request was
+// written completely or not at all.
+func (c *Call) Detach(reuse bool) {
 	x, u := &c.x, c.u
+	c.u = nil
 	if unused := u.x == nil; unused {
 		u.x = x
 	} else {
@@ -246,9 +257,16 @@ func (c *Call) Close(reuse bool) {
 	} else {
 		u.close()
 	}
+}
+
+// Close ends the call. It calls [Call.Detach], unless the caller has.
+func (c *Call) Close(reuse bool) {
+	if c.u != nil {
+		c.Detach(reuse)
+	}
 	c.Release()
-	x.clear()
-	c.c.env, c.u, c.e, c.readErr, c.interimSince = nil, nil, nil, nil, time.Time{}
+	c.x.clear()
+	c.c.env, c.e, c.readErr, c.interimSince = nil, nil, nil, time.Time{}
 	calls.Put(c)
 }
 

@@ -14,8 +14,8 @@ import (
 // requests. Only an HTTP/2 client needs more than one.
 type privateConns struct {
 	mu    sync.Mutex
-	idle  []*upstream
-	first *upstream // preferred, because it has the login
+	idle  []*upstream // sorted by rank
+	count int         // of the connections that have a rank
 	ended bool
 }
 
@@ -27,17 +27,17 @@ func (p *privateConns) End() {
 	for _, u := range p.idle {
 		u.close()
 	}
-	p.idle, p.first, p.ended = nil, nil, true
+	p.idle, p.ended = nil, true
 }
 
-// take returns an idle connection, or nil.
+// take returns the oldest idle connection, or nil. Consecutive requests thus use
+// the same one, which has their login.
 func (p *privateConns) take(cfg *tls.Config) *upstream {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for len(p.idle) > 0 {
-		i := max(slices.Index(p.idle, p.first), 0)
-		u := p.idle[i]
-		p.idle = slices.Delete(p.idle, i, i+1)
+		u := p.idle[0]
+		p.idle = slices.Delete(p.idle, 0, 1)
 		if u.key.tls == cfg {
 			return u
 		}
@@ -53,10 +53,12 @@ func (p *privateConns) put(u *upstream) {
 		u.close()
 		return
 	}
-	if p.first == nil {
-		p.first = u
+	if u.rank == 0 {
+		p.count++
+		u.rank = p.count
 	}
-	p.idle = append(p.idle, u)
+	i, _ := slices.BinarySearchFunc(p.idle, u, func(a, b *upstream) int { return a.rank - b.rank })
+	p.idle = slices.Insert(p.idle, i, u)
 }
 
 // pin keeps a client on one backend from its first connection-bound credentials

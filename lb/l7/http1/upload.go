@@ -7,6 +7,8 @@ import (
 	"os"
 	"sync/atomic"
 	"time"
+
+	"causeway/lb/l7/exchange"
 )
 
 // upload copies the rest of a request body to a backend while the response is
@@ -179,6 +181,11 @@ const lastWriteWait = 10 * time.Millisecond
 // request. Passing it on earlier closes the connection that the handshake needs.
 const challengeWait = 5 * time.Second
 
+// isChallenge reports whether a login can continue on the response's connection.
+func (r *response) isChallenge() bool {
+	return (r.status == http.StatusUnauthorized || r.status == http.StatusProxyAuthRequired) && !r.closing
+}
+
 // awaitUpload waits briefly for the upload to finish, because the response can
 // arrive before its last write returns.
 func (x *transfer) awaitUpload() {
@@ -186,11 +193,12 @@ func (x *transfer) awaitUpload() {
 		return
 	}
 	wait := lastWriteWait
-	challenge := x.resp.status == http.StatusUnauthorized || x.resp.status == http.StatusProxyAuthRequired
-	if challenge && x.req.bindsConnection && !x.resp.closing && (!x.req.expects || x.continued) {
+	if x.resp.isChallenge() && x.req.bindsConnection && (!x.req.expects || x.continued) {
 		wait = challengeWait
 	} else if !x.up.last.Load() {
 		return
+	} else if x.c.client.Pin() != nil {
+		wait = exchange.PinnedWriteWait
 	}
 	timer := time.NewTimer(wait)
 	defer timer.Stop()

@@ -23,6 +23,7 @@ type upstream struct {
 	link
 	pool        *pool         // nil once it belongs to one client
 	owner       *privateConns // set if that client is pinned
+	rank        int           // its age among the owner's connections; 1 is the oldest
 	key         poolKey
 	idleSince   time.Time     // when it became idle
 	idleTimeout time.Duration // idle timeout learned from the backend; 0 if unknown

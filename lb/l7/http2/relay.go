@@ -6,9 +6,9 @@ import (
 	"net/http"
 	"runtime"
 	"sync"
-	"time"
 
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/http1"
 )
 
@@ -20,11 +20,12 @@ type relay struct {
 	to http1.Destination
 
 	// Under the stream's lock.
-	progress sync.Cond          // signaled when body bytes arrive or leave, or the relay stops
-	cancel   context.CancelFunc // cancels a dial in progress
-	conn     net.Conn           // nil before the request is sent, and after the response
-	chunked  bool
-	uploaded chan bool // receives whether the upload goroutine sent everything; nil without one
+	progress  sync.Cond          // signaled when body bytes arrive or leave, or the relay stops
+	cancel    context.CancelFunc // cancels a dial in progress
+	conn      net.Conn           // nil before the request is sent, and after the response
+	chunked   bool
+	continued bool      // the backend has sent 100 Continue
+	uploaded  chan bool // receives whether the upload goroutine sent everything; nil without one
 }
 
 // relayMemory estimates the size of a relay's goroutine and buffers, in bytes.
@@ -86,8 +87,6 @@ func (r *relay) run(w *scratch) {
 	s := r.s
 	call, err := r.connect()
 	if err == nil {
-		// The connection returns to its pool before the client can send another
-		// request.
 		call.Close(r.exchange(w, call))
 		r.recycle()
 	} else if r.lock() {
@@ -124,12 +123,12 @@ func (b *batch) flushTogether() {
 	b.flush()
 }
 
-// exchange sends the request and passes the response on. It reports whether the
-// connection may be used again.
-func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
+// exchange sends the request and passes the response on. It reports whether
+// nothing was sent.
+func (r *relay) exchange(w *scratch, call *http1.Call) (unused bool) {
 	s, b := r.s, &w.batch
 	if !r.lock() {
-		return true // Nothing was sent.
+		return true
 	}
 	r.conn = call.Conn()
 	w.request = r.appendBody(b, r.appendHead(w.request[:0]))
@@ -146,10 +145,12 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (reuse bool) {
 		}
 		err = call.Next()
 	}
+	if err == nil {
+		r.delayChallenge(call)
+	}
 	for first := true; err == nil; first = false {
-		done, continues := r.forwardResponse(w, call, first)
-		if done || !continues {
-			return done && r.sentAll()
+		if !r.forwardResponse(w, call, first) {
+			return false
 		}
 		call.Release()
 		b.flush()
@@ -171,6 +172,7 @@ func (r *relay) forwardInterim(w *scratch, call *http1.Call) bool {
 		return false
 	}
 	s := r.s
+	r.continued = r.continued || call.Status() == http.StatusContinue
 	s.handleResponseHeaders(&w.batch, fields, size, false)
 	continues := s.relay == r
 	s.mu.Unlock()
@@ -179,9 +181,8 @@ func (r *relay) forwardInterim(w *scratch, call *http1.Call) bool {
 }
 
 // forwardResponse forwards the response data read so far, including the headers
-// the first time. done means that the response is complete, and continues that
-// the attempt continues.
-func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) (done, continues bool) {
+// the first time. It reports whether the attempt continues.
+func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) bool {
 	s, b := r.s, &w.batch
 	part, done := call.Body()
 	trailers := trailersOf(call, done)
@@ -189,25 +190,22 @@ func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) (done,
 	if first {
 		fields, size = w.responseFields(call)
 	}
+	if done {
+		r.releaseConn(call)
+	}
 	if !r.lock() {
-		return false, false
+		return false
 	}
 	defer s.mu.Unlock()
-	if done {
-		r.conn = nil // so that stop does not break it for the next request
-		if !s.upEnd {
-			r.uploaded = uploadAborted
-		}
-	}
 	if first {
 		if s.handleResponseHeaders(b, fields, size, done && len(part) == 0 && trailers == nil); s.relay != r {
-			return done, false
+			return false
 		}
 	}
 	if done {
 		r.stop()
 		if s.downEnd { // A headers-only response is waiting for the client.
-			return true, false
+			return false
 		}
 	}
 	s.responseReceived += int64(len(part))
@@ -215,7 +213,24 @@ func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) (done,
 	if len(part) > 0 || done {
 		s.deliver(b, part)
 	}
-	return done, s.relay == r
+	return s.relay == r
+}
+
+// releaseConn returns the connection to its pool. That must precede queueing the
+// end of the response: any goroutine may then send it, and the client's next
+// request may need this connection for its login, or as the last one allowed.
+func (r *relay) releaseConn(call *http1.Call) {
+	if !r.lock() {
+		return
+	}
+	r.conn = nil // so that stop does not break it for the next request
+	ended := r.s.upEnd
+	r.s.mu.Unlock()
+	wait := lastWriteWait
+	if r.to.Pin != nil {
+		wait = exchange.PinnedWriteWait
+	}
+	call.Detach(ended && r.sentAll(wait))
 }
 
 // awaitClient waits until the client has consumed the buffered response. It
@@ -262,66 +277,5 @@ func (r *relay) fail(b *batch, fault http1.Fault) {
 		s.retryOrFail(b, s.outcome, connectionLost, true)
 	default:
 		s.fail(b, connectionLost)
-	}
-}
-
-// uploader returns a function that starts sending the rest of the body. The
-// stream's lock is held.
-func (r *relay) uploader(conn net.Conn) func() {
-	uploaded := make(chan bool, 1)
-	r.uploaded = uploaded
-	return func() {
-		go func() { uploaded <- r.upload(conn) }()
-	}
-}
-
-// upload sends the body as it arrives, and reports whether it has sent all.
-func (r *relay) upload(conn net.Conn) bool {
-	s := r.s
-	for end := false; !end; {
-		s.mu.Lock()
-		for s.relay == r && s.body.sent == len(s.body.buf) && !s.clientEnd {
-			r.progress.Wait()
-		}
-		if s.relay != r {
-			s.mu.Unlock()
-			return false
-		}
-		w := scratches.Get().(*scratch)
-		w.request = r.appendBody(&w.batch, w.request[:0])
-		end = s.upEnd
-		s.mu.Unlock()
-		w.batch.flush()
-		var err error
-		if len(w.request) > 0 {
-			_, err = conn.Write(w.request)
-		}
-		if w.release(); err != nil {
-			return false // The backend stopped reading; it may have responded.
-		}
-	}
-	return true
-}
-
-// uploadAborted stands for an upload that the response has overtaken.
-var uploadAborted = func() chan bool {
-	c := make(chan bool)
-	close(c)
-	return c
-}()
-
-// lastWriteWait is how long a response waits for the request's last write to return.
-const lastWriteWait = 10 * time.Millisecond
-
-// sentAll reports whether the backend has the whole request.
-func (r *relay) sentAll() bool {
-	if r.uploaded == nil {
-		return true
-	}
-	select {
-	case complete := <-r.uploaded:
-		return complete
-	case <-time.After(lastWriteWait):
-		return false
 	}
 }

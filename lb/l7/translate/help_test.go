@@ -34,6 +34,7 @@ type proxy struct {
 	env     *exchange.Env
 	address string
 	drain   chan struct{}
+	onEnd   func()
 
 	mu       sync.Mutex
 	dials    int
@@ -47,6 +48,7 @@ func (p *proxy) End(r *exchange.Record) {
 	kept := *r // Its slices are valid only during the call.
 	kept.Method, kept.Path, kept.Host, kept.TraceParent = slices.Clone(r.Method), nil, nil, nil
 	p.ended <- kept
+	p.onEnd()
 }
 
 // record returns the record of the next finished request.
@@ -64,16 +66,18 @@ func (p *proxy) record() exchange.Record {
 type setup struct {
 	options lb.L7Options
 	limits  exchange.Limits
+	onEnd   func() // runs on the goroutine that finishes a request
 }
 
 // start starts a proxy whose backends speak app.
 func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...string) *proxy {
 	t.Helper()
-	s := setup{lb.DefaultL7Options(), exchange.DefaultLimits()}
+	s := setup{lb.DefaultL7Options(), exchange.DefaultLimits(), func() {}}
 	if change != nil {
 		change(&s)
 	}
 	p := &proxy{T: t, table: balance.NewTable(), drain: make(chan struct{}), ended: make(chan exchange.Record, 1000)}
+	p.onEnd = s.onEnd
 	updates := []state.Update{{Reset: true}, {Route: &lb.Route{Port: web, Number: 80, App: app, Options: s.options}}}
 	for _, b := range backends {
 		a := netip.MustParseAddrPort(b)
@@ -82,6 +86,8 @@ func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...st
 		}})
 	}
 	p.table.Apply(append(updates, state.Update{Synced: true}))
+	// Removing the backends stops the goroutines of their pools.
+	t.Cleanup(func() { p.table.Apply([]state.Update{{Reset: true}, {Synced: true}}) })
 	p.env = &exchange.Env{
 		Dial: func(ctx context.Context, e *balance.Endpoint, _ state.Client) (net.Conn, error) {
 			p.mu.Lock()
