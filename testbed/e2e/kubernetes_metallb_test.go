@@ -97,7 +97,7 @@ func buildMetalLB(t *testing.T) (programs, source string) {
 }
 
 // startMetalLB runs one of MetalLB's programs on a node until the test ends.
-func (k *kube) startMetalLB(cluster, node, program string, args ...string) {
+func (k *kube) startMetalLB(cluster, node, program string, args ...string) (log func() string) {
 	server := regexp.MustCompile(`server: .*`)
 	config := k.kubectl("--context", cluster, "config", "view", "--minify", "--flatten")
 	api := k.kubectl("--context", cluster, "get", "endpointslice", "kubernetes",
@@ -110,27 +110,54 @@ func (k *kube) startMetalLB(cluster, node, program string, args ...string) {
 	if err != nil {
 		k.Fatal(err)
 	}
-	k.startDaemon(cluster+"/"+node, append([]string{
+	return k.startDaemon(cluster+"/"+node, append([]string{
 		program, "--kubeconfig", kubeconfig, "--namespace=default", "--pod-name=metallb", "--port=0",
 	}, args...)...)
 }
 
 // startDaemon runs a program until the test ends, and prints its log if that fails.
-func (k *kube) startDaemon(target string, argv ...string) {
+func (k *kube) startDaemon(target string, argv ...string) (log func() string) {
 	at, err := testbed.ParseTarget(target)
 	if err != nil {
 		k.Fatal(err)
 	}
-	ctx, stop := context.WithCancel(k.Context())
+	file, err := os.Create(filepath.Join(k.TempDir(), "log"))
+	if err != nil {
+		k.Fatal(err)
+	}
+	log = func() string {
+		text, _ := os.ReadFile(file.Name())
+		return string(text)
+	}
+	// It stops after its log is printed, or shutdown messages would hide the cause.
+	ctx, stop := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	var log strings.Builder
-	running.Go(func() { _, _ = k.bed.Exec(ctx, at, argv, testbed.Stdio{Out: &log, Err: &log}) })
+	running.Go(func() { _, _ = k.bed.Exec(ctx, at, argv, testbed.Stdio{Out: file, Err: file}) })
 	k.Cleanup(func() {
-		stop()
-		if running.Wait(); k.Failed() {
-			k.Logf("%s on %s:\n%s", filepath.Base(argv[0]), target, log.String()[max(0, log.Len()-4000):])
+		if text := log(); k.Failed() {
+			k.Logf("%s on %s:\n%s", filepath.Base(argv[0]), target, text[max(0, len(text)-4000):])
 		}
+		stop()
+		running.Wait()
+		file.Close()
 	})
+	return log
+}
+
+// startSpeakers returns once MetalLB's speakers know all nodes. Without memberlist,
+// one that sees an address before its Node does not announce it.
+func (k *kube) startSpeakers(program string, nodes ...string) {
+	for _, node := range nodes {
+		log := k.startMetalLB("east", node, program, "--node-name="+node)
+		k.eventually("the speaker on "+node+" knows all nodes", func() string {
+			for _, other := range nodes {
+				if !strings.Contains(log(), `"NodeReconciler","end reconcile":"/`+other+`"`) {
+					return "it has not logged " + other
+				}
+			}
+			return ""
+		})
+	}
 }
 
 // MetalLB in layer 2 mode leads to a Gateway, an Ingress and transit. The test also
@@ -152,11 +179,9 @@ func TestKubernetesMetalLB(t *testing.T) {
 			if _, err := k.try(metalLBConfig+"---"+behindMetalLB, "apply", "-f", "-"); err != nil {
 				t.Fatal(err)
 			}
+			k.startSpeakers(filepath.Join(programs, "speaker"), "node1", "node2")
 			k.startMetalLB("east", "node1", filepath.Join(programs, "controller"), "--webhook-mode=disabled",
 				"--health-probe-port=17400")
-			for _, node := range []string{"node1", "node2"} {
-				k.startMetalLB("east", node, filepath.Join(programs, "speaker"), "--node-name="+node)
-			}
 			for _, host := range []string{"198.19.1.208", "[2001:db8:1:1::208]", "198.19.1.209", "[2001:db8:1:1::209]"} {
 				k.responds("world", host+"/hostname", "web")
 			}
