@@ -23,6 +23,7 @@ type relay struct {
 	progress  sync.Cond          // signaled when body bytes arrive or leave, or the relay stops
 	cancel    context.CancelFunc // cancels a dial in progress
 	conn      net.Conn           // nil before the request is sent, and after the response
+	started   bool               // the backend may have received the request
 	chunked   bool
 	continued bool      // the backend has sent 100 Continue
 	uploaded  chan bool // receives whether the upload goroutine sent everything; nil without one
@@ -130,7 +131,7 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (unused bool) {
 	if !r.lock() {
 		return true
 	}
-	r.conn = call.Conn()
+	r.conn, r.started = call.Conn(), true
 	w.request = r.appendBody(b, r.appendHead(w.request[:0]))
 	sent := noop
 	if !s.upEnd {

@@ -245,7 +245,7 @@ func (s *stream) startHeaderTimeout() {
 }
 
 // unsent reports whether the attempt still waits for a connection.
-func (s *stream) unsent() bool { return s.waiting != nil || s.relay != nil && s.relay.conn == nil }
+func (s *stream) unsent() bool { return s.waiting != nil || s.relay != nil && !s.relay.started }
 
 // timeoutOutcome classifies an expired deadline. It is neutral if the backend
 // has responded, as to a watch with a deadline, or if no connection exists yet,

@@ -66,13 +66,14 @@ func (p *proxy) record() exchange.Record {
 type setup struct {
 	options lb.L7Options
 	limits  exchange.Limits
-	onEnd   func() // runs on the goroutine that finishes a request
+	onEnd   func()                  // runs on the goroutine that finishes a request
+	wrap    func(net.Conn) net.Conn // optional, for backend connections
 }
 
 // start starts a proxy whose backends speak app.
 func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...string) *proxy {
 	t.Helper()
-	s := setup{lb.DefaultL7Options(), exchange.DefaultLimits(), func() {}}
+	s := setup{lb.DefaultL7Options(), exchange.DefaultLimits(), func() {}, nil}
 	if change != nil {
 		change(&s)
 	}
@@ -93,7 +94,11 @@ func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...st
 			p.mu.Lock()
 			p.dials++
 			p.mu.Unlock()
-			return new(net.Dialer).DialContext(ctx, "tcp", e.Address().String())
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", e.Address().String())
+			if err == nil && s.wrap != nil {
+				conn = s.wrap(conn)
+			}
+			return conn, err
 		},
 		Observer: p, Limits: s.limits, Draining: p.drain, Log: slog.New(slog.DiscardHandler),
 	}

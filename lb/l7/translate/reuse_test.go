@@ -1,12 +1,15 @@
 package translate
 
 import (
+	"bytes"
 	"io"
+	"net"
 	"net/http"
 	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
@@ -92,6 +95,57 @@ func TestEarlyChallengeKeepsTheConnection(t *testing.T) {
 	want := s.peer("/", strings.NewReader(strings.Repeat("x", 2_000_000)))
 	if got := s.peer("/", nil); got != want {
 		t.Errorf("the login continued on connection %q, want %q", got, want)
+	}
+}
+
+// lateWriter returns late from the last write of a chunked body, as on a busy CPU.
+type lateWriter struct {
+	*net.TCPConn
+	delay func()
+}
+
+func (c lateWriter) Write(b []byte) (int, error) {
+	n, err := c.TCPConn.Write(b)
+	if bytes.HasSuffix(b, []byte("0\r\n\r\n")) {
+		c.delay()
+	}
+	return n, err
+}
+
+func (s *setup) delayLastWrite(delay func()) {
+	s.wrap = func(c net.Conn) net.Conn { return lateWriter{c.(*net.TCPConn), delay} }
+}
+
+func TestLoginSurvivesALateLastWrite(t *testing.T) {
+	body, sender := io.Pipe()
+	s := start(t, lb.AppHTTP1, func(s *setup) {
+		s.delayLastWrite(func() { time.Sleep(50 * time.Millisecond) })
+	}, serve(t, false, func(w http.ResponseWriter, r *http.Request) {
+		sender.Close()
+		io.Copy(io.Discard, r.Body)
+		w.Header().Set("Peer", r.RemoteAddr)
+	})).session("NTLM a")
+	if want, got := s.peer("/", body), s.peer("/", nil); got != want {
+		t.Errorf("the next request used connection %q, want %q", got, want)
+	}
+}
+
+// The attempt times out after its response has arrived, before that is forwarded.
+func TestCompletedPostIsNotRetried(t *testing.T) {
+	var executed atomic.Int32
+	body, sender := io.Pipe()
+	handler := func(_ http.ResponseWriter, r *http.Request) {
+		executed.Add(1)
+		sender.Close()
+		io.Copy(io.Discard, r.Body)
+	}
+	p := start(t, lb.AppHTTP1, func(s *setup) {
+		s.options.TryTimeout = 300 * time.Millisecond
+		s.delayLastWrite(func() { <-t.Context().Done() })
+	}, serve(t, false, handler), serve(t, false, handler))
+	p.do(p.client(true), http.MethodPost, "/", body, "Authorization", "NTLM a")
+	if n := executed.Load(); n > 1 {
+		t.Errorf("the backend executed the request %d times", n)
 	}
 }
 
