@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
 
@@ -177,7 +178,7 @@ func (s *Shared) pairPage(ctx context.Context, r *route, req *pb.RangeRequest) (
 	for i, err := range errs {
 		// If both time out, the link to the etcd is slow, and other proxies would
 		// only add to its load.
-		if err != nil && ctx.Err() == nil && (!timedOut(errs[0]) || !timedOut(errs[1]) || req.Limit <= smallPage) {
+		if err != nil && !wait.Expired(ctx) && (!timedOut(errs[0]) || !timedOut(errs[1]) || req.Limit <= smallPage) {
 			s.recordReadFailure(r.via[i].Node, err)
 		}
 	}
@@ -206,7 +207,7 @@ func (s *Shared) pairRevision(ctx context.Context, r *route) (int64, error) {
 	failed := errors.Join(reports[0].err, reports[1].err)
 	err := fmt.Errorf("the proxies do not agree on the revision of etcd: %v", failed)
 	for _, report := range reports {
-		if ctx.Err() == nil && (report.err != nil || failed == nil) {
+		if !wait.Expired(ctx) && (report.err != nil || failed == nil) {
 			s.recordReadFailure(report.conn.Node, err)
 		}
 	}

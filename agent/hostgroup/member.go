@@ -16,6 +16,7 @@ import (
 	"causeway/agent"
 	"causeway/clustermesh/nodecreds"
 	"causeway/internal/trust/nodeapi"
+	"causeway/internal/wait"
 	"causeway/tunnel"
 )
 
@@ -141,7 +142,7 @@ func enroll(ctx context.Context, cfg *agent.Config, token string, server, addres
 	}
 	var err error
 	poll(ctx, settleTimeout, func(ctx context.Context) bool {
-		if attempt := k.Renew(ctx); err == nil || ctx.Err() == nil {
+		if attempt := k.Renew(ctx); err == nil || !wait.Expired(ctx) {
 			err = attempt
 		}
 		return err == nil || errors.Is(err, nodeapi.ErrDenied)

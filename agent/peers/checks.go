@@ -102,7 +102,7 @@ func runCheck(ctx context.Context, c linkCheck, retry bool, measured func() time
 	var last checkResult
 	for began := time.Now(); ; {
 		t := c.try(ctx)
-		if t.err != nil && expired(ctx) {
+		if t.err != nil && wait.Expired(ctx) {
 			// An interrupted attempt is no evidence about the cause.
 			if last.err == nil {
 				last = checkResult{target: t.target, err: errOutOfTime}
@@ -119,12 +119,6 @@ func runCheck(ctx context.Context, c linkCheck, retry bool, measured func() time
 }
 
 var errOutOfTime = errors.New("timed out before the check finished")
-
-// expired is also true just before ctx ends, when its sockets already time out.
-func expired(ctx context.Context) bool {
-	deadline, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
-}
 
 // linkChecks lists the checks in dependency order.
 func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {

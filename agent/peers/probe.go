@@ -18,6 +18,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/endpointcheck"
+	"causeway/internal/wait"
 	"causeway/internal/wait/hedge"
 	"causeway/internal/wait/rtt"
 )
@@ -181,7 +182,7 @@ func (l *linkProbe) store(ctx context.Context) checkResult {
 			t.cause = fmt.Sprintf(
 				"cluster %s has disconnected this cluster or revoked its etcd user: reconnect with a new token",
 				l.peer.Name())
-		case status.Connected && expired(ctx):
+		case status.Connected && wait.Expired(ctx):
 			t.err = fmt.Errorf("no response within %s", timeout)
 			t.cause = "the peer's etcd is overloaded or has just stopped, or a sync is using up a slow link"
 			t.progressing = !c.Follower.State().Synced

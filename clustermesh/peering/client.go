@@ -14,6 +14,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
 
@@ -113,7 +114,7 @@ func (c *peerClient) requestNode(ctx context.Context, p Peer, send func(*link) e
 			return err
 		}
 	}
-	if ctx.Err() != nil && !errors.Is(err, ErrLeft) {
+	if wait.Expired(ctx) && !errors.Is(err, ErrLeft) {
 		return err
 	}
 	return c.request(ctx, p, send)

@@ -74,7 +74,7 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 	if len(c.rejected) > 1 {
 		err = fmt.Errorf("no path to cluster %s works: %w", c.token.Cluster, nodelink.JoinErrors(c.rejected))
 	}
-	if ctx.Err() != nil {
+	if wait.Expired(ctx) {
 		return err
 	}
 	return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
@@ -314,7 +314,7 @@ func (c *connect) nextPath() (PathChoice, bool) {
 func (c *connect) verifyAnyPath(ctx context.Context) error {
 	for {
 		err := c.verify(ctx)
-		if err == nil || ctx.Err() != nil {
+		if err == nil || wait.Expired(ctx) {
 			return err
 		}
 		next, ok := c.nextPath()

@@ -9,6 +9,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -307,6 +308,16 @@ func TestBusyEtcdIsNotBlamedOnItsCertificate(t *testing.T) {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
 	if got, err := stores.servedByEtcd(t.Context(), etcd); !slices.Equal(got, etcd) {
+		t.Errorf("peers are sent to %v: %v", got, err)
+	}
+}
+
+func TestUnreachableEtcdIsNotBlamedOnItsCertificate(t *testing.T) {
+	stores := &storeHosts{cfg: HolderConfig{Dial: func(context.Context, string) (net.Conn, error) {
+		return nil, syscall.ECONNREFUSED
+	}}}
+	got, err := stores.servedByEtcd(t.Context(), []string{"https://192.0.2.1:2379"})
+	if len(got) > 0 || err == nil || !strings.Contains(err.Error(), "check that etcd runs") {
 		t.Errorf("peers are sent to %v: %v", got, err)
 	}
 }

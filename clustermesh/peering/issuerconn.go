@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/wait"
 	"causeway/internal/wait/hedge"
 	"causeway/tunnel/transit"
 )
@@ -69,7 +70,7 @@ func (c *issuerConn) dial(ctx context.Context, own side, report func(Check)) (er
 		return err
 	}
 	err = fmt.Errorf("cluster %s cannot be reached: %w", c.token.Cluster, cause)
-	if ctx.Err() != nil || errors.Is(cause, transit.ErrRejected) {
+	if wait.Expired(ctx) || errors.Is(cause, transit.ErrRejected) {
 		return err
 	}
 	return &NoPathError{err, tokenAdvice(own, c.token)}

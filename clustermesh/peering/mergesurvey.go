@@ -13,6 +13,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
@@ -318,7 +319,7 @@ func (m *merger) surveyPeer(
 	case err == nil:
 	case errors.Is(err, ErrLeft):
 		result <- nil
-	case responded || isBusy(err) || ctx.Err() != nil:
+	case responded || isBusy(err) || wait.Expired(ctx):
 		result <- err
 	case codeOf(err) == codes.Unimplemented:
 		result <- found(&Member{Name: p.Name(), Authority: authority[:], Outdated: true})

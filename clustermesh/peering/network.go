@@ -79,7 +79,7 @@ func (n *network) enterAsGuest(
 		}
 		attempt, stop := context.WithTimeout(ctx, limit)
 		conn, err := n.dialGuest(attempt, endpoint, key)
-		silent := attempt.Err() != nil
+		silent := wait.Expired(attempt)
 		if stop(); err == nil {
 			return conn, nil
 		}

@@ -204,7 +204,7 @@ func (c *pathSwitch) run(ctx context.Context) error {
 		if err == nil || errors.As(err, new(*unsettledError)) {
 			return err
 		}
-		if failures = append(failures, fmt.Errorf("%s: %w", to, err)); ctx.Err() != nil {
+		if failures = append(failures, fmt.Errorf("%s: %w", to, err)); wait.Expired(ctx) {
 			break
 		}
 		if c.options.Path.auto() {
@@ -340,7 +340,7 @@ func (c *pathSwitch) stepAndVerify(
 		cancel(remote)
 	}
 	here.Wait()
-	if local != nil && ctx.Err() != nil {
+	if local != nil && wait.Expired(ctx) {
 		return local // it names the check that was running
 	}
 	return context.Cause(checks)

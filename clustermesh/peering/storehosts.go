@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"causeway/internal/endpointcheck"
+	"causeway/internal/wait"
 	"causeway/internal/wait/hedge"
 )
 
@@ -51,13 +52,23 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 		_, ok := h.known.Load(hostOf(endpoint))
 		return !ok
 	}
-	var responded atomic.Bool
+	dial := h.cfg.Dial
+	if dial == nil {
+		dial = h.network.dialTCP
+	}
+	var connected, responded atomic.Bool
 	probe := func(timeout time.Duration) (silent bool) {
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		// An advertised address may be unreachable from inside the cluster.
 		hedge.First(ctx, slices.Concat(endpoints, h.cfg.Etcd), func(ctx context.Context, at string) (struct{}, bool) {
-			if cert := h.storeCertAt(ctx, at); cert != nil {
+			conn, err := dial(ctx, strings.TrimPrefix(at, "https://"))
+			if err != nil {
+				return struct{}{}, false
+			}
+			defer conn.Close()
+			connected.Store(true)
+			if cert := h.storeCertAt(ctx, conn, at); cert != nil {
 				for _, endpoint := range endpoints {
 					if cert.VerifyHostname(hostOf(endpoint)) == nil {
 						h.known.Store(hostOf(endpoint), true)
@@ -67,13 +78,13 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 			}
 			return struct{}{}, !slices.ContainsFunc(endpoints, unknown)
 		}, nil)
-		return ctx.Err() != nil && !responded.Load()
+		return wait.Expired(ctx) && !responded.Load()
 	}
 	known := func() []string { return slices.DeleteFunc(slices.Clone(endpoints), unknown) }
 	silent := slices.ContainsFunc(endpoints, unknown) && probe(storeProbeTimeout) && len(known()) == 0 &&
 		probe(busyStoreTimeout)
 	covered := known()
-	if len(covered) == 0 && silent {
+	if len(covered) == 0 && (silent || !connected.Load()) {
 		return nil, fmt.Errorf("no etcd member completed a TLS handshake, so the endpoints %s cannot be verified: "+
 			"check that etcd runs, and try again", sanitize(strings.Join(endpoints, ", ")))
 	}
@@ -86,16 +97,7 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 }
 
 // storeCertAt returns the certificate of the etcd member at an endpoint, or nil.
-func (h *storeHosts) storeCertAt(ctx context.Context, endpoint string) *x509.Certificate {
-	dial := h.cfg.Dial
-	if dial == nil {
-		dial = h.network.dialTCP
-	}
-	conn, err := dial(ctx, strings.TrimPrefix(endpoint, "https://"))
-	if err != nil {
-		return nil
-	}
-	defer conn.Close()
+func (h *storeHosts) storeCertAt(ctx context.Context, conn net.Conn, endpoint string) *x509.Certificate {
 	roots := x509.NewCertPool()
 	roots.AddCert(h.cfg.Authority.Cert)
 	_, state, err := endpointcheck.Handshake(ctx, conn, &tls.Config{

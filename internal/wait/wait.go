@@ -39,3 +39,11 @@ func SleepOrWake(ctx context.Context, d time.Duration, wake <-chan struct{}) boo
 	}
 	return true
 }
+
+// Expired reports whether ctx has ended or its deadline has passed. Dialers and
+// gRPC read the deadline from the clock, so they can time out while ctx.Err is
+// still nil. Use Expired to decide whether an error is evidence of a fault.
+func Expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+}

@@ -18,6 +18,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	utilnet "k8s.io/apimachinery/pkg/util/net"
 	"k8s.io/apimachinery/pkg/watch"
+
+	"causeway/internal/wait"
 )
 
 // Wait blocks until all pods of an installation are ready and up to date. If ctx
@@ -95,14 +97,14 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e entry, report func(Step))
 	var last diagnosis
 	for hopeful := time.Now(); ; {
 		text, done, err := rw.poll(ctx, e, component, &last)
-		if err != nil && ctx.Err() == nil && transient(err) {
+		if err != nil && !wait.Expired(ctx) && transient(err) {
 			text, err = "will retry: "+err.Error(), nil
 		}
 		if last.hopeless == "" {
 			hopeful = time.Now()
 		}
 		switch {
-		case ctx.Err() != nil:
+		case wait.Expired(ctx):
 			return fmt.Errorf("%s: not ready in time (%s): see more with kubectl -n %s describe pods -l %s=%s",
 				e, lastStatus, e.GetNamespace(), labelComponent, component)
 		case err != nil:

@@ -243,7 +243,7 @@ func (c *Client) Dial(ctx context.Context, target Target) (net.Conn, error) {
 		}
 		if len(relays) == 0 {
 			last = errors.New("this node knows no transit node of its own cluster")
-		} else if last == nil || ctx.Err() == nil {
+		} else if last == nil || !wait.Expired(ctx) {
 			last = err
 		}
 		select {
