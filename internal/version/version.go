@@ -4,10 +4,10 @@ package version
 import "golang.org/x/mod/semver"
 
 // Number is the release that this source is, or leads to.
-const Number = "0.5.0"
+const Number = "0.6.0"
 
 // Previous is the release before Number, to which a rollback returns.
-const Previous = "0.4.0"
+const Previous = "0.5.0"
 
 // After reports whether a is a later version than b.
 func After(a, b string) bool { return semver.Compare("v"+a, "v"+b) > 0 }
