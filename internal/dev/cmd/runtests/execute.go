@@ -95,14 +95,16 @@ func (r *runner) run(ctx context.Context, s step) error {
 	if !s.cached || os.Getenv("NOCACHE") != "" {
 		args = append(args, "-count=1")
 	}
+	env := s.env
 	if s.race && hasRaceDetector() {
 		args = append(args, "-race")
+		env = slices.Concat(env, []string{"CGO_ENABLED=1"})
 	} else if s.race {
 		r.report.skip("the race detector", testenv.SkipPackage+"gcc libc6-dev")
 	}
 	cmd := command(ctx, r.gotestsum, append(args, s.args...)...)
 	cmd.Dir = s.module
-	cmd.Env = slices.Concat(os.Environ(), s.env, []string{
+	cmd.Env = slices.Concat(os.Environ(), env, []string{
 		testenv.TierVariable + "=" + string(s.tier),
 		testenv.MachineVariable + "=" + machine(),
 		"RESULTS=" + r.results,
@@ -136,10 +138,13 @@ func command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	return cmd
 }
 
-// hasRaceDetector relies on Go disabling cgo when it finds no C compiler.
+// hasRaceDetector looks for the C compiler that the race detector needs.
+// CGO_ENABLED does not tell, because CI turns cgo off for its other builds.
 func hasRaceDetector() bool {
-	cgo, _ := output("go", "env", "CGO_ENABLED")
-	return cgo == "1"
+	compiler, _ := output("go", "env", "CC")
+	program, _, _ := strings.Cut(compiler, " ")
+	_, err := exec.LookPath(program)
+	return err == nil
 }
 
 func output(name string, args ...string) (string, error) {
