@@ -23,6 +23,17 @@ func Traefik(t testing.TB) string {
 	return condaProgram(t, "Traefik")
 }
 
+// RealNodes is [Bed] for a test on kubeadm nodes, which are installed from
+// Debian and conda-forge.
+func RealNodes(t testing.TB) {
+	t.Helper()
+	Bed(t)
+	Tools(t, "ip", "mmdebstrap", "openssl")
+	if _, err := exec.LookPath("micromamba"); err != nil {
+		unmet(t, SkipConda+"micromamba, in PATH")
+	}
+}
+
 func condaProgram(t testing.TB, title string) string {
 	t.Helper()
 	name, variable := strings.ToLower(title), "CAUSEWAY_"+strings.ToUpper(title)

@@ -67,13 +67,14 @@ const (
 	Matrix       Area = "matrix"       // every feature in every mode
 	Applications Area = "applications" // examples/, with the real programs
 	Hosts        Area = "hosts"        // VMs, containers and external servers as backends
+	Nodes        Area = "nodes"        // real kubeadm nodes
 	PKI          Area = "pki"          // real Vault, cert-manager and SPIRE, which CI never runs
 )
 
 // Areas lists the areas in the order in which a release run takes them.
 var Areas = []Area{
 	Store, Mesh, Datapath, L7, Policy, Scenarios, Distance, Compat, Testbed, Large,
-	Kubernetes, ControlPlane, Install, Migrate, Conformance, Gateway, Flows, Matrix, Applications, Hosts, PKI,
+	Kubernetes, ControlPlane, Install, Migrate, Conformance, Gateway, Flows, Matrix, Applications, Hosts, Nodes, PKI,
 }
 
 // Default puts a test in the default tier. [Root] and [Tools] imply it.

@@ -1,0 +1,91 @@
+package main
+
+import (
+	"cmp"
+	"crypto/tls"
+	"encoding/json"
+	"io"
+	"net"
+	"net/http"
+	"os"
+)
+
+func porter() error {
+	return http.ListenAndServe(":8080", http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		io.WriteString(w, os.Getenv("SERVE_PORT_8080"))
+	}))
+}
+
+// serve tells clients who responded, and which address it saw. The path /bulk
+// has a megabyte instead.
+func serve(address string) error {
+	packets, err := net.ListenPacket("udp", address)
+	if err != nil {
+		return err
+	}
+
+	mux := http.NewServeMux()
+	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, r.Body)
+		w.Write(greeting(r.RemoteAddr))
+	})
+	mux.HandleFunc("/bulk", func(w http.ResponseWriter, _ *http.Request) {
+		w.Write(make([]byte, 1<<20))
+	})
+
+	failed := make(chan error, 2)
+	go func() { failed <- serveUDP(packets) }()
+	go func() { failed <- http.ListenAndServe(address, mux) }()
+	return <-failed
+}
+
+func serveUDP(packets net.PacketConn) error {
+	buffer := make([]byte, 1500)
+	for {
+		_, client, err := packets.ReadFrom(buffer)
+		if err != nil {
+			return err
+		}
+		packets.WriteTo(greeting(client.String()), client)
+	}
+}
+
+func greeting(client string) []byte {
+	ip, _, _ := net.SplitHostPort(client)
+	return []byte(cmp.Or(os.Getenv("NAME"), os.Getenv("HOSTNAME")) + " " + ip)
+}
+
+// webhook gives objects the label "caller", with the API server's address as the
+// webhook sees it. $TLS_PEM has its certificate and key.
+func webhook() error {
+	pem := []byte(os.Getenv("TLS_PEM"))
+	certificate, err := tls.X509KeyPair(pem, pem)
+	if err != nil {
+		return err
+	}
+	listener, err := tls.Listen("tcp", ":8443", &tls.Config{Certificates: []tls.Certificate{certificate}})
+	if err != nil {
+		return err
+	}
+	return http.Serve(listener, http.HandlerFunc(admit))
+}
+
+func admit(w http.ResponseWriter, r *http.Request) {
+	var review struct{ Request struct{ UID string } }
+	if err := json.NewDecoder(r.Body).Decode(&review); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+
+	// Each review must test the network with a new connection.
+	w.Header().Set("Connection", "close")
+	w.Header().Set("Content-Type", "application/json")
+
+	caller, _, _ := net.SplitHostPort(r.RemoteAddr)
+	patch := []byte(`[{"op": "add", "path": "/metadata/labels", "value": {"caller": "` + caller + `"}}]`)
+	json.NewEncoder(w).Encode(map[string]any{
+		"apiVersion": "admission.k8s.io/v1",
+		"kind":       "AdmissionReview",
+		"response":   map[string]any{"uid": review.Request.UID, "allowed": true, "patchType": "JSONPatch", "patch": patch},
+	})
+}

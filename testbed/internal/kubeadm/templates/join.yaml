@@ -1,0 +1,10 @@
+apiVersion: kubeadm.k8s.io/v1beta3
+kind: JoinConfiguration
+discovery:
+  bootstrapToken:
+    apiServerEndpoint: "{{.Name}}-1:6443"
+    token: "{{.Token}}"
+    unsafeSkipCAVerification: true
+nodeRegistration:
+  kubeletExtraArgs: {node-ip: "{{.Address}}"}
+skipPhases: [preflight]
