@@ -266,7 +266,7 @@ func (b builder) installKubernetes(program string) error {
 	if err := host.PlaceProgram(filepath.Join(filepath.Dir(program), agnhostProgram), filepath.Join(b.binDir(), agnhostProgram)); err != nil {
 		return fmt.Errorf("%s must be in the same directory as %s, as it is after a build: %w", agnhostProgram, program, err)
 	}
-	for _, name := range append([]string{echoProgram, conntrackProgram}, referencePlugins...) {
+	for _, name := range append([]string{echoProgram, conntrackProgram, loopbackPlugin}, referencePlugins...) {
 		err := host.PlaceProgram(filepath.Join(filepath.Dir(program), name), filepath.Join(b.binDir(), name))
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err

@@ -21,6 +21,9 @@ import (
 // cniPlugin is the name under which the bed's binary acts as a CNI plugin.
 const cniPlugin = "causeway-cni"
 
+// loopbackPlugin is the CNI plugin that the runtime calls first for every pod.
+const loopbackPlugin = "loopback"
+
 func (l kubeLayout) kubeletLog(cluster, n string) string { return l.path(cluster, n, "kubelet.log") }
 func (l kubeLayout) cni(cluster, n string, parts ...string) string {
 	return l.path(append([]string{cluster, n, "cni"}, parts...)...)
@@ -66,6 +69,7 @@ func (kr *kubeletRunner) images() []image {
 		{Image: "*agnhost*", Command: program(agnhostProgram), Args: []string{"pause"}, Files: agnhost},
 		{Image: "*nginx*", Command: program(agnhostProgram), Args: []string{"netexec", "--http-port=80"}},
 		{Image: "*jessie-dnsutils*", Args: []string{"sh"}},
+		{Image: "*glibc-dns-testing*", Args: []string{"sh"}},
 		{Image: "*" + conntrackProgram + "*", Command: program(conntrackProgram)},
 		{Image: "*coredns*", Command: program("coredns")},
 		{Image: "*kube-proxy*", Command: program("kube-proxy")},
@@ -125,6 +129,12 @@ func (pn *podNetworking) prepareCNI(c ClusterState, n NodeState, bare bool) (err
 			return err
 		}
 	}
+	if c.Kubernetes != nil {
+		if err := pn.linkPlugins(&c, &n, loopbackPlugin); err != nil {
+			return err
+		}
+	}
+
 	list := conflist{Version: "1.1.0"}
 	if prepare := c.network().prepareNode; prepare != nil {
 		if list, err = prepare(pn, &c, &n); err != nil {

@@ -39,7 +39,7 @@ spec:
       terminationGracePeriodSeconds: 1
       containers:
       - name: kube-proxy
-        image: kube-proxy:v1.34.10
+        image: kube-proxy:v1.37.3
         args:
         - --proxy-mode=nftables
         - --cluster-cidr={{.PodCIDRs}}

@@ -33,8 +33,8 @@ const (
 	// NetworkNone is a bare cluster whose Nodes have no pod CIDR, as on AKS without
 	// a CNI plugin.
 	NetworkNone Network = "none"
-	// NetworkChained uses the reference CNI plugins bridge and host-local. Nodes
-	// run kube-proxy and have routes to each other's pods.
+	// NetworkChained uses the reference CNI plugins bridge, host-local, portmap and
+	// bandwidth. Nodes run kube-proxy and have routes to each other's pods.
 	NetworkChained Network = "chained"
 	// NetworkAWS runs the real Amazon VPC CNI plugin, as on EKS.
 	NetworkAWS Network = "aws"

@@ -11,14 +11,19 @@ import (
 )
 
 // referencePlugins are built along with Kubernetes.
-var referencePlugins = []string{"bridge", "host-local"}
+var referencePlugins = []string{"bridge", "host-local", "portmap", "bandwidth"}
 
 func bridgeNetwork() podNetwork {
 	return podNetwork{
 		needs: map[string]string{"nft": "nftables"},
 		prepareNode: func(pn *podNetworking, c *ClusterState, n *NodeState) (conflist, error) {
 			list := conflist{
-				file: "10-bridge.conflist", Version: "1.1.0", Name: "bridge", Plugins: []any{pn.bridgePlugin(*c, *n)},
+				file: "10-bridge.conflist", Version: "1.1.0", Name: "bridge",
+				Plugins: []any{
+					pn.bridgePlugin(*c, *n),
+					map[string]any{"type": "portmap", "capabilities": map[string]bool{"portMappings": true}},
+					map[string]any{"type": "bandwidth", "capabilities": map[string]bool{"bandwidth": true}},
+				},
 			}
 			return list, pn.linkPlugins(c, n, referencePlugins...)
 		},

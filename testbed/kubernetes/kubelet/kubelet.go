@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	cadvisorapi "github.com/google/cadvisor/info/v1"
+	cadvisorapi "github.com/google/cadvisor/lib/model"
 	"github.com/spf13/cobra"
 	"go.opentelemetry.io/otel/trace/noop"
 	"golang.org/x/sys/unix"
@@ -219,6 +219,7 @@ func (c config) server(endpoint string) (*options.KubeletServer, error) {
 	s.CgroupsPerQOS, s.EnforceNodeAllocatable = false, nil
 	s.MakeIPTablesUtilChains = false
 	s.FailSwapOn = false
+	s.FailCgroupV1 = false // The runtime needs no controllers, so hybrid cgroups work.
 	s.EvictionHard = map[string]string{}
 	s.LocalStorageCapacityIsolation = false
 	s.ImageGCHighThresholdPercent, s.ImageGCLowThresholdPercent = 100, 99
@@ -262,7 +263,7 @@ type machine struct{ *cadvisortest.Fake }
 
 var _ cadvisor.Interface = machine{}
 
-func (m machine) MachineInfo() (*cadvisorapi.MachineInfo, error) {
+func (m machine) MachineInfo(klog.Logger) (*cadvisorapi.MachineInfo, error) {
 	var info unix.Sysinfo_t
 	if err := unix.Sysinfo(&info); err != nil {
 		return nil, err

@@ -5,15 +5,18 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"math"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 
 	"github.com/containernetworking/cni/libcni"
+	"github.com/containernetworking/cni/pkg/invoke"
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 	"golang.org/x/sys/unix"
+	"k8s.io/apimachinery/pkg/api/resource"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
 )
 
@@ -67,7 +70,37 @@ func attachment(s *sandbox) *libcni.RuntimeConf {
 	if ports != nil {
 		rt.CapabilityArgs["portMappings"] = ports
 	}
+	if limits := bandwidthLimits(s.config.GetAnnotations()); len(limits) > 0 {
+		rt.CapabilityArgs["bandwidth"] = limits
+	}
 	return rt
+}
+
+// bandwidthLimits returns the bandwidth plugin's arguments for a pod's annotations.
+func bandwidthLimits(annotations map[string]string) map[string]int64 {
+	limits := map[string]int64{}
+	for _, direction := range []string{"ingress", "egress"} {
+		rate, err := resource.ParseQuantity(annotations["kubernetes.io/"+direction+"-bandwidth"])
+		if err != nil {
+			continue
+		}
+		limits[direction+"Rate"] = rate.Value()
+		limits[direction+"Burst"] = math.MaxUint32 // as containerd sets it
+	}
+	return limits
+}
+
+// addLoopback runs the loopback plugin. As with containerd, no pod starts without it.
+func (n *network) addLoopback(ctx context.Context, s *sandbox) error {
+	plugin, err := invoke.FindInPath("loopback", n.cni.Path)
+	if err != nil {
+		return err
+	}
+
+	const config = `{"cniVersion": "0.3.1", "name": "cni-loopback", "type": "loopback"}`
+	args := &invoke.Args{Command: "ADD", ContainerID: s.ID, NetNS: s.NetNS, IfName: "lo", Path: filepath.Dir(plugin)}
+	_, err = invoke.ExecPluginWithResult(ctx, plugin, []byte(config), args, nil)
+	return err
 }
 
 // add connects a sandbox and returns its addresses, as the plugins gave them.
@@ -75,6 +108,9 @@ func (n *network) add(ctx context.Context, s *sandbox) ([]string, error) {
 	list, err := n.config()
 	if err != nil {
 		return nil, err
+	}
+	if err := n.addLoopback(ctx, s); err != nil {
+		return nil, fmt.Errorf("CNI ADD of the loopback interface of %s: %w", s.name(), err)
 	}
 	res, err := n.cni.AddNetworkList(ctx, list, attachment(s))
 	if err != nil {
@@ -170,7 +206,7 @@ func (n *network) gc(ctx context.Context, valid []*sandbox) error {
 	return nil
 }
 
-// addNetNS creates a named network namespace with its loopback up.
+// addNetNS creates a named network namespace.
 func addNetNS(path string) (err error) {
 	if err := os.MkdirAll(netnsDir, 0o755); err != nil {
 		return err
@@ -198,9 +234,6 @@ func addNetNS(path string) (err error) {
 		}
 		if err := os.WriteFile(congestion, algorithm, 0); err != nil {
 			return fmt.Errorf("setting its TCP congestion control: %w", err)
-		}
-		if err := loopbackUp(); err != nil {
-			return fmt.Errorf("taking its loopback up: %w", err)
 		}
 		return unix.Mount("/proc/thread-self/ns/net", path, "", unix.MS_BIND, "")
 	})
@@ -242,18 +275,4 @@ func onThread(do func() error) error {
 		done <- do()
 	}()
 	return <-done
-}
-
-func loopbackUp() error {
-	fd, err := unix.Socket(unix.AF_INET, unix.SOCK_DGRAM|unix.SOCK_CLOEXEC, 0)
-	if err != nil {
-		return err
-	}
-	defer unix.Close(fd)
-	lo, err := unix.NewIfreq("lo")
-	if err != nil {
-		return err
-	}
-	lo.SetUint16(unix.IFF_UP)
-	return unix.IoctlIfreq(fd, unix.SIOCSIFFLAGS, lo)
 }

@@ -27,8 +27,8 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 	runtimeapi "k8s.io/cri-api/pkg/apis/runtime/v1"
+	"k8s.io/cri-streaming/pkg/streaming"
 	"k8s.io/klog/v2"
-	"k8s.io/kubelet/pkg/cri/streaming"
 
 	"causeway/testbed/kubernetes/kubelet/cri/shim"
 )
