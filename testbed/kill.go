@@ -12,11 +12,15 @@ import (
 	"causeway/testbed/internal/plan"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
 )
 
 // startTimeout limits the wait for a restarted component. An API server can take
 // over a minute on a busy machine. An early exit is reported immediately.
 const startTimeout = 5 * time.Minute
+
+// terminationGrace is the time between SIGTERM and SIGKILL, as for a pod by default.
+const terminationGrace = 30 * time.Second
 
 // Kinds of components that can be killed and started.
 const (
@@ -41,6 +45,8 @@ type Victim struct {
 	Kind    string // "agent", "kvstore", "node", "cluster", "wireguard", "proxy", "transit", "controller", "kubelet", "apiserver", "controller-manager" or "scheduler"
 	Cluster string
 	Node    string // empty for cluster-wide components
+	// Graceful makes [Bed.Kill] send a process SIGTERM, and SIGKILL only after 30 s.
+	Graceful bool
 }
 
 // ParseVictim parses a kind and its location, which is CLUSTER or CLUSTER/NODE
@@ -86,6 +92,10 @@ type supervisor struct {
 
 // killAt is like Kill, and also returns the time just before the fault.
 func (sv *supervisor) killAt(ctx context.Context, v Victim) (at time.Time, err error) {
+	if v.Graceful && slices.Contains([]string{kindNode, kindCluster, kindWireGuard, kindProxy, kindTransit}, v.Kind) {
+		return at, fmt.Errorf("%v cannot be stopped gracefully: omit --graceful", v)
+	}
+
 	err = sv.store.within(ctx, func(s *State) error {
 		c, err := s.cluster(v.Cluster)
 		if err != nil {
@@ -139,6 +149,16 @@ func (sv *supervisor) killProcess(ctx context.Context, cgroup string, p *Process
 	if !p.alive() {
 		return fmt.Errorf("%v is not running; start it with: clustermesh testbed start %[1]v", v)
 	}
+
+	if v.Graceful {
+		if err := p.signal(unix.SIGTERM); err != nil {
+			return err
+		}
+		grace, cancel := context.WithTimeout(ctx, terminationGrace)
+		defer cancel()
+		p.waitGone(grace)
+	}
+
 	if err := host.KillCgroup(ctx, cgroup); err != nil {
 		return err
 	}

@@ -645,6 +645,10 @@ func TestKubernetesFaults(t *testing.T) {
 		func() error { away = time.Now(); return nil }, fault(kill, "apiserver", ""), fault(kill, "agent", "node1"), fault(start, "agent", "node1"),
 		func() error { return wait.SleepErr(ctx, time.Until(away.Add(5*time.Second))) })
 	m.step("API server started", fault(start, "apiserver", ""))
+	m.step("API server stopped gracefully, as by an upgrade", func() error {
+		return kill(ctx, testbed.Victim{Kind: "apiserver", Cluster: "west", Graceful: true})
+	})
+	m.step("API server started again", fault(start, "apiserver", ""))
 	m.step("controller-manager killed", fault(kill, "controller-manager", ""))
 	m.step("controller-manager started", fault(start, "controller-manager", ""))
 

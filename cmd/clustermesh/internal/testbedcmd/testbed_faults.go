@@ -15,7 +15,8 @@ import (
 )
 
 func newTestbedKillCommand() *cobra.Command {
-	return &cobra.Command{
+	var graceful bool
+	cmd := &cobra.Command{
 		Use:   "kill COMPONENT CLUSTER[/NODE]",
 		Short: "Kill a process, node or cluster",
 		Long: `Kill a process with SIGKILL, or simulate a power failure. COMPONENT is one of:
@@ -46,9 +47,12 @@ A killed node keeps its kernel state: interfaces, BPF pins and /run. To lose tho
 			if err != nil {
 				return err
 			}
+			victim.Graceful = graceful
 			return bed.Kill(cmd.Context(), victim)
 		},
 	}
+	cmd.Flags().BoolVar(&graceful, "graceful", false, "send the process SIGTERM, and SIGKILL only after 30s")
+	return cmd
 }
 
 func newTestbedStartCommand() *cobra.Command {
