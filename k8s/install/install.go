@@ -145,11 +145,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := c.api.apply(ctx, all, s.ForceConflicts, true, func(Step) {}); err != nil {
 		return err
 	}
-	if has != nil && has.Image != o.Image && !s.Rollback { // "upgrade --image" can go back too.
-		previous, err := c.RollbackImage(ctx, o.Namespace)
-		s.Rollback = err == nil && previous == o.Image
-	}
-	if err := keepAgentWrites(ctx, c.api, has, o, s.Rollback, s.Report); err != nil {
+	if err := keepAgentWrites(ctx, c.api, has, o, s.Report); err != nil {
 		return err
 	}
 	if err := c.removeDisabled(ctx, has, o, s); err != nil {

@@ -55,14 +55,14 @@ func keepAgentWritesRules() []rbacv1.PolicyRule {
 	}
 }
 
-// keepAgentWrites binds mirrorRoleName if agents that need it will run during or
-// after a change. Their slices would otherwise be stale for as long as one of them
+// keepAgentWrites binds mirrorRoleName if agents that need it will run during
+// a change. Their slices would otherwise be stale for as long as one of them
 // leads. The controller deletes the binding; see k8s.MirrorGuard.EndUpgrade.
-func keepAgentWrites(ctx context.Context, c *apiClient, has *Options, o Options, rollback bool, report func(Step)) error {
+func keepAgentWrites(ctx context.Context, c *apiClient, has *Options, o Options, report func(Step)) error {
 	if has == nil || !o.hasNodeAPI() {
 		return nil
 	}
-	if !rollback && has.hasNodeAPI() {
+	if has.hasNodeAPI() {
 		if older, err := agentsPredateMirrorRole(ctx, c, o.Namespace); !older {
 			return err
 		}

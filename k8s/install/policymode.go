@@ -11,7 +11,6 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/k8s"
-	"causeway/k8s/rollback"
 	"causeway/policy"
 )
 
@@ -92,24 +91,4 @@ func (det detector) describePolicyMode(ctx context.Context, o Options, f *Findin
 		}
 	}
 	return err
-}
-
-// addPolicyModeLoss reports a mode that the previous version would not apply.
-func (o *Options) addPolicyModeLoss(lost *rollback.Losses, beside *ciliumAgents) {
-	m := o.policyMode(beside)
-	loss := rollback.Loss{
-		Feature: "policy mode " + m.String(), Effect: "all network policies would be enforced",
-		Fix: "delete them, or annotate them with " + policy.AuditAnnotation + "=true",
-	}
-	switch {
-	case m.IsDefault():
-		return
-	case m.Closed() && o.PolicyMode != "":
-		loss.Effect, loss.Fatal = "pods without a policy would be open", true
-		loss.Fix = "apply a cluster-wide default-deny policy, and then unset the mode"
-	case m.Closed(): // Not fatal, since only changing Cilium's mode could clear it.
-		loss.Effect = "pods without a policy would be open to all peers"
-		loss.Fix = "apply a cluster-wide default-deny policy, and then pass --force"
-	}
-	lost.Add(loss, "all pods")
 }

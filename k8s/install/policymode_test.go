@@ -5,23 +5,22 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/k8s/rollback"
 	"causeway/policy"
 )
 
 func TestPolicyModeIsReported(t *testing.T) {
 	const always = "enable-policy: always"
 	for name, c := range map[string]struct {
-		config, option, warning, rollback string
-		more                              map[string]string
+		config, option, warning string
+		more                    map[string]string
 	}{
 		"default":    {},
-		"always":     {always, "", "always, following Cilium (kube-system/cilium-config)", "open to all peers", nil},
-		"audit":      {"policy-audit-mode: 'true'", "", "default with audit", "would be enforced", nil},
-		"weaker":     {always, "default", "but Cilium's is always", "", nil},
-		"stricter":   {"", "always", "between clusters is denied", "Fatal:true", nil},
-		"unreadable": {always, "", "unreadable", "", map[string]string{"cilium-config": forbidden}},
-		"per node": {"", "", "CiliumNodeConfig", "", map[string]string{
+		"always":     {always, "", "always, following Cilium (kube-system/cilium-config)", nil},
+		"audit":      {"policy-audit-mode: 'true'", "", "default with audit", nil},
+		"weaker":     {always, "default", "but Cilium's is always", nil},
+		"stricter":   {"", "always", "between clusters is denied", nil},
+		"unreadable": {always, "", "unreadable", map[string]string{"cilium-config": forbidden}},
+		"per node": {"", "", "CiliumNodeConfig", map[string]string{
 			"ciliumnodeconfigs": "[{metadata: {name: edge}, spec: {defaults: {" + always + "}}}]",
 		}},
 	} {
@@ -31,12 +30,6 @@ func TestPolicyModeIsReported(t *testing.T) {
 		err := det.describePolicyMode(t.Context(), o, &f)
 		if err != nil || !strings.Contains(fmt.Sprint(f.Warnings), c.warning) || c.warning == "" && f.Warnings != nil {
 			t.Errorf("%s: %q, %v", name, f, err)
-		}
-		var lost rollback.Losses
-		beside, _ := det.findCilium(t.Context())
-		o.addPolicyModeLoss(&lost, beside)
-		if got := fmt.Sprintf("%+v", lost); !strings.Contains(got, c.rollback) || c.rollback == "" && lost != nil {
-			t.Errorf("%s: a rollback loses %s", name, got)
 		}
 	}
 }

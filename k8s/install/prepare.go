@@ -60,7 +60,7 @@ func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func
 	if err := c.createUnrendered(ctx, p, report); err != nil {
 		return err
 	}
-	if err := keepAgentWrites(ctx, c.api, s.has, s.wanted, false, report); err != nil {
+	if err := keepAgentWrites(ctx, c.api, s.has, s.wanted, report); err != nil {
 		return err
 	}
 	if err := c.repair(ctx, s.has, s.wanted, report); err != nil {

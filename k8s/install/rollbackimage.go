@@ -42,12 +42,14 @@ func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, 
 	}
 	slices.SortFunc(all, func(a, b appsv1.ControllerRevision) int { return cmp.Compare(b.Revision, a.Revision) })
 	for _, revision := range all {
-		installer := cmp.Or(revision.Annotations[annotationInstaller], "0.4.0")
-		if template, err := templateOf(revision); err != nil {
-			return "", err
-		} else if version.IsPrevious(installer) && !predatesOptions(template) {
-			return template.Spec.Containers[0].Image, nil
+		if !version.IsPrevious(revision.Annotations[annotationInstaller]) {
+			continue
 		}
+		template, err := templateOf(revision)
+		if err != nil {
+			return "", err
+		}
+		return template.Spec.Containers[0].Image, nil
 	}
 	return "", nil
 }

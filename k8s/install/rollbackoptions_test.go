@@ -3,6 +3,8 @@ package install
 import (
 	"strings"
 	"testing"
+
+	"causeway/k8s/rollback"
 )
 
 // Earlier releases reject the key, in the agents' configuration and in the options.
@@ -14,20 +16,16 @@ func TestConnectionLimitAppearsOnlyIfSet(t *testing.T) {
 				t.Errorf("with the limit %d: %s", limit, text)
 			}
 		}
-		if lost := o.rollbackLosses(); lost.Fatal() != (limit > 0) {
+		if lost := o.rollbackLosses("0.4.0"); lost.Fatal() != (limit > 0) {
 			t.Errorf("with the limit %d, a rollback loses %+v", limit, lost)
 		}
 	}
 }
 
-func TestHybridRoutingStopsARollback(t *testing.T) {
-	for _, release := range []string{"", "causeway"} {
-		for _, o := range []Options{{Routing: "hybrid"}, {Routing: "tunnel"}} {
-			o.Release = release
-			o.SetDefaults()
-			if lost := o.rollbackLosses(); lost.Fatal() != (o.Routing == "hybrid") {
-				t.Errorf("with routing %q and release %q, a rollback loses %+v", o.Routing, release, lost)
-			}
-		}
+func TestReleasedOptionsAllowARollback(t *testing.T) {
+	o := Options{Routing: "hybrid", Limits: Limits{Connections: 500_000}}
+	o.SetDefaults()
+	if lost := o.rollbackLosses(rollback.Target); len(lost) > 0 {
+		t.Errorf("a rollback loses %+v", lost)
 	}
 }

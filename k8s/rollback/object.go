@@ -33,11 +33,11 @@ func (o Object) text(dotted string) (text string) {
 	return text
 }
 
-// itemsAt returns the values of one type at a path, which may end at a list.
-func itemsAt[T any](o Object, dotted string) (found []T) {
+// texts returns the strings at a path, which may end at a list.
+func (o Object) texts(dotted string) (found []string) {
 	for _, value := range o.at(dotted) {
 		for _, item := range asList(value) {
-			if v, ok := item.(T); ok {
+			if v, ok := item.(string); ok {
 				found = append(found, v)
 			}
 		}
@@ -50,15 +50,6 @@ func asList(value any) []any {
 		return items
 	}
 	return []any{value}
-}
-
-func (o Object) texts(dotted string) []string { return itemsAt[string](o, dotted) }
-
-func (o Object) objects(dotted string) (found []Object) {
-	for _, fields := range itemsAt[map[string]any](o, dotted) {
-		found = append(found, fields)
-	}
-	return found
 }
 
 // annotations includes those that a Gateway or ServiceExport passes on.
@@ -75,9 +66,6 @@ func (o Object) annotations() map[string]string {
 	return all
 }
 
-func (o Object) String() string { return o.sibling(o.text("kind"), o.text("metadata.name")) }
-
-// sibling names an object in o's namespace.
-func (o Object) sibling(kind, name string) string {
-	return kind + " " + path.Join(o.text("metadata.namespace"), name)
+func (o Object) String() string {
+	return o.text("kind") + " " + path.Join(o.text("metadata.namespace"), o.text("metadata.name"))
 }

@@ -27,7 +27,7 @@ var (
 )
 
 // A Checker finds the objects that use a kind, field or annotation that is newer
-// than Target, or that it treats differently.
+// than Target.
 type Checker struct {
 	Target string
 	Losses *Losses
@@ -40,36 +40,24 @@ type Checker struct {
 
 // Run lists only the kinds that have something new.
 func (c Checker) Run() error {
-	changed := behavior{lost: c.Losses, ports: map[string][]string{}}
 	for _, k := range kinds.All.Where(c.affects) {
 		served, err := c.served(k)
 		if err != nil {
 			return err
 		}
-		if err := c.List(k, func(o Object) {
-			if !served(o) {
-				return
+		err = c.List(k, func(o Object) {
+			if served(o) {
+				c.check(k, o)
 			}
-			if c.check(k, o); c.changesBehavior(k) {
-				changed.check(k.Name, o)
-			}
-		}); err != nil {
+		})
+		if err != nil {
 			return err
 		}
 	}
-	changed.finish()
 	return nil
 }
 
-func (c Checker) changesBehavior(k kinds.Kind) bool {
-	return c.lacks(behaviorSince) && slices.Contains(behaviorKinds, k.Name)
-}
-
 func (c Checker) lacks(since string) bool { return version.After(since, c.Target) }
-
-func (c Checker) applies(r syntaxRule, k kinds.Kind) bool {
-	return c.lacks(r.since) && slices.Contains(r.kinds, k.Name)
-}
 
 var allAnnotations = sync.OnceValue(annotations.All)
 
@@ -78,9 +66,8 @@ func (c Checker) affects(k kinds.Kind) bool {
 	if onlyGateway && !c.Gateway || c.Cilium && k.Group == "cilium.io" {
 		return false
 	}
-	return c.lacks(k.Since) || c.changesBehavior(k) ||
+	return c.lacks(k.Since) ||
 		slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return c.lacks(f.Since) }) ||
-		slices.ContainsFunc(syntaxRules, func(r syntaxRule) bool { return c.applies(r, k) }) ||
 		slices.ContainsFunc(allAnnotations(), func(a annotations.Annotation) bool {
 			return slices.Contains(a.On, k.Name) &&
 				slices.ContainsFunc(append(slices.Collect(maps.Values(a.Added)), a.Since), c.lacks)
@@ -122,11 +109,6 @@ func (c Checker) check(k kinds.Kind, o Object) {
 	for _, f := range k.Added {
 		if c.lacks(f.Since) && len(o.at(f.Path)) > 0 {
 			add(newSettings, f.Restricts, " ("+f.Path+")")
-		}
-	}
-	for _, r := range syntaxRules {
-		if c.applies(r, k) && r.uses(o) {
-			add(newSyntax, false, " ("+r.what+")")
 		}
 	}
 	loss, given := newSettings, o.annotations()

@@ -13,6 +13,7 @@ import (
 	"causeway/internal/annotations"
 	"causeway/internal/kinds"
 	"causeway/internal/version"
+	"causeway/lb"
 )
 
 func parse[T any](t *testing.T, text string) (v T) {
@@ -130,24 +131,6 @@ func TestManyUsersAreCounted(t *testing.T) {
 	}
 }
 
-func TestNodes(t *testing.T) {
-	var lost Losses
-	unchecked := lost.CheckNodes([]string{"quiet", "down", "busy"}, func(node string) (*api.Status, error) {
-		table := api.ResourceUsage{Name: "nat-connections", Used: 50000}
-		switch node {
-		case "down":
-			return nil, errors.New("not ready")
-		case "busy":
-			table.Extended = 7
-		}
-		return &api.Status{Resources: []api.ResourceUsage{table}}, nil
-	})
-	if len(lost) != 1 || lost.Fatal() || lost[0].UsedBy() != "node busy (7 of 50000 nat-connections)" ||
-		unchecked != "the open connections of down (not ready)" {
-		t.Errorf("got %+v, and %q", lost, unchecked)
-	}
-}
-
 func TestLastRevision(t *testing.T) {
 	const previous = "causeway-" + Target
 	history := []Revision{
@@ -174,25 +157,22 @@ func TestValues(t *testing.T) {
 	}
 }
 
-func TestNewSyntax(t *testing.T) {
-	nginx := func(text string) [2]string { return [2]string{"Ingress", noted("nginx.ingress.kubernetes.io/" + text)} }
-	envoy := func(text string) [2]string {
-		return [2]string{"CiliumEnvoyConfig", "spec: {resources: [{filters: [{" + text + "}]}]}"}
-	}
-	for object, lost := range map[[2]string]bool{
-		nginx(`auth-tls-verify-client: "true"`):                                 true,
-		nginx(`auth-tls-verify-client: "on"`):                                   false,
-		nginx(`server-snippet: "server_tokens off; location /a { deny all; }"`): true,
-		nginx(`server-snippet: "# location /a\nadd_header location b;"`):        false,
-		envoy(`authorization_request: {headers_to_add: [{value: "%REQ(a)%"}]}`): true,
-		envoy(`authorization_request: {headers_to_add: [{value: "100%%"}]}`):    false,
-		envoy(`grpcService: {initialMetadata: [{value: "%REQ(:PATH)%"}]}`):      true,
-		envoy(`header: {value: "%REQ(a)%%REQ(:scheme)%"}`):                      true,
-		envoy(`header: {value: "%REQ(:PATH)%"}`):                                false,
+func TestServicesOfPeers(t *testing.T) {
+	own := lb.Service{Cluster: "east", Global: true}
+	bounded := lb.Service{Cluster: "west", Global: true, Annotations: map[string]string{lb.AnnotationOnlyClusters: "a=b"}}
+	for _, c := range []struct {
+		target   string
+		declared []lb.Service
+		want     Loss
+	}{
+		{"0.4.0", []lb.Service{bounded}, peerAnnotations},
+		{"0.4.0", []lb.Service{own, bounded}, Loss{}},
+		{"0.5.0", []lb.Service{bounded}, Loss{}},
 	} {
-		got := check(t, Checker{Target: "0.4.0", Gateway: true}, object[0], object[1])
-		if (features(got) == newSyntax.Feature) != lost {
-			t.Errorf("%s: got %+v, want a loss: %t", object, got, lost)
+		var lost Losses
+		lost.CheckServices(c.target, "east", []api.Service{{Declared: c.declared}})
+		if features(lost) != c.want.Feature {
+			t.Errorf("%+v to %s: got %+v, want %q", c.declared, c.target, lost, c.want.Feature)
 		}
 	}
 }

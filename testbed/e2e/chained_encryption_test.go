@@ -344,7 +344,6 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	m.wantNoLeak("to a new pod", fresh, service)
 	m.awaitWire(false, fresh)
 	k.awaitOutput(func() (string, error) { return k.clustermesh("status", "--context", "east") }, "encryption all")
-	k.wantLosses("east", "encryption all in chained mode")
 	upgrade("inter-cluster")
 	if network == testbed.NetworkAWS {
 		upgrade("all")

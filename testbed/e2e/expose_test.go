@@ -278,12 +278,12 @@ func TestExposedServerAccess(t *testing.T) {
 	})
 }
 
-func TestExposeBesideTheLatestRelease(t *testing.T) {
+func TestExposeBesideAnOlderRelease(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
 	testenv.Tools(t, "curl", "ss", "git")
 	parallel(t)
 	m := newExposeBed(t, testbed.Options{Nodes: 1})
-	m.startRelease("east", "node1", latestRelease)
+	m.startRelease("east", "node1", evictingRelease)
 	fetch := curlLine(m.declare(shop, "east")[0])
 	m.serveOn(firstHost, ":8080", "west/vm")
 	m.sh(firstHost, "clustermesh service expose default/shop --port 8080", "(ready)")
@@ -291,7 +291,7 @@ func TestExposeBesideTheLatestRelease(t *testing.T) {
 	ip := m.meshIP(firstHost)
 
 	// That release could not unexpose the server, so it must not leave it open.
-	m.startRelease("west", "node1", latestRelease)
+	m.startRelease("west", "node1", evictingRelease)
 	m.awaitBackend(ip, false)
 	m.until(exposeClient, curlLine(ip.String()+":8080"), "exit 28.")
 

@@ -72,11 +72,11 @@ func TestExternalBackendFaults(t *testing.T) {
 		e.awaitForwarders("external", 0)
 		e.await("the forwarder is hidden", func() error { return e.closed(forwarder.Address, backendPort) })
 	})
-	e.step("the client's node runs the previous release from here on", func(e externalBed) {
+	e.step("the client's node runs 0.4.0 from here on", func(e externalBed) {
 		e.faults().configure(identity.NodeName{Cluster: "west", Node: e.peer.node}, func(c *agent.Config) {
 			c.Cluster.ExternalBackendCIDRs = nil
 		})
-		e.faults().startRelease("west", e.peer.node, latestRelease)
+		e.faults().startRelease("west", e.peer.node, evictingRelease)
 		e.awaitServer(e.offer("later", "", endpointAt(e.server.ip), backendPort))
 	})
 	e.step("an agent restarts, and a node joins", func(e externalBed) {

@@ -155,11 +155,11 @@ func TestPeersRepairTheGossipKeysOfAnOldBackup(t *testing.T) {
 	m.waitHealthy("east", "west", "north")
 }
 
-func TestGossipKeysWithTheLatestRelease(t *testing.T) {
+func TestGossipKeysWithAnOlderRelease(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
 	parallel(t)
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 1, Unconnected: true})}
-	m.startRelease("west", "node1", latestRelease)
+	m.startRelease("west", "node1", evictingRelease)
 	m.joinWith("east", "west")
 	backup := filepath.Join(t.TempDir(), "east.json")
 	m.command("east/node1", "clustermesh", "kvstore", "backup", backup)
@@ -208,9 +208,9 @@ func TestSealedGossipAcrossARollback(t *testing.T) {
 	m.command("east/node1", "clustermesh", "peers", "set-scope", "west", "--export", "default")
 	capture.await("sealed/east/node1/keys")
 	m.wantSealedGossip("upgraded")
-	m.startRelease("west", "node2", latestRelease)
+	m.startRelease("west", "node2", evictingRelease)
 	m.wantSealedGossip("mixed")
-	m.startRelease("west", "node1", latestRelease)
+	m.startRelease("west", "node1", evictingRelease)
 	m.wantSealedGossip("released")
 	m.waitHealthy("east", "west")
 

@@ -313,7 +313,7 @@ func TestAccessHistoryAcrossReleases(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
 	h := newHistory(t, 1, testbed.Options{Nodes: 2})
 	h.unconfirmed = true
-	rollBack := func(node string) { h.startRelease("east", node, latestRelease) }
+	rollBack := func(node string) { h.startRelease("east", node, evictingRelease) }
 	upgrade := func(node string) {
 		agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: node}
 		h.kill(agent)

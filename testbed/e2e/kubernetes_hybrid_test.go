@@ -58,7 +58,6 @@ func TestKubernetesRoutingIsToggled(t *testing.T) {
 		for _, p := range filtered {
 			m.awaitEncapsulation(true, p)
 		}
-		k.wantLosses("east", "--routing")
 		out, err := k.clustermesh("upgrade", "--context", "east", "--encryption", "all")
 		if err == nil || !strings.Contains(out, "--routing tunnel") {
 			t.Errorf("encryption all with hybrid routing: got the error %v and:\n%s", err, out)

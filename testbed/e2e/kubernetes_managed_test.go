@@ -154,8 +154,4 @@ func switchToRealIPs(m *kubeMesh, east testbed.Network) {
 	}
 	lasted := time.Since(began)
 	m.wantAllAnswered("the switch to real IPs", stop(), rate, lasted)
-	out, err := m.clustermesh("rollback", "--context", "east", "--dry-run", "--image", rollingImage+"released")
-	if err == nil || !strings.Contains(out, "set-pod-ips PEER alias") {
-		m.Errorf("rollback with real IPs: %v\n%s", err, out)
-	}
 }

@@ -95,8 +95,6 @@ type rollingMesh struct {
 	aliases map[string]identity.Aliases
 	clients map[string]*party
 	billing map[string]drillClient // outside east's scope
-	// withholding is the cluster whose peer is too old to use limitedService's backends.
-	withholding string
 }
 
 const rollingImage = "registry.example.com/causeway/clustermesh:"
@@ -188,26 +186,11 @@ func (m *rollingMesh) deployApp(cluster string) spiffeApp {
 	}
 }
 
-func (m *rollingMesh) awaitStatus(cluster string) {
-	m.Helper()
-	if cluster != m.withholding {
-		m.must("status", "--context", cluster, "--wait", "2m")
-		return
-	}
-	m.eventually("the only problem of "+cluster+" is that it withholds backends", func() string {
-		out, _ := m.clustermesh("status", "--context", cluster)
-		if strings.Count(out, "\n  - ") != 1 || !strings.Contains(out, "[backends-withheld]") {
-			return out
-		}
-		return ""
-	})
-}
-
 // wantWorking returns the workload CA. Its mTLS uses the first aliases.
 func (m *rollingMesh) wantWorking() string {
 	m.Helper()
 	for _, cluster := range []string{"east", "west"} {
-		m.awaitStatus(cluster)
+		m.must("status", "--context", cluster, "--wait", "2m")
 		m.waitAnswers(cluster, slices.Concat(m.pods("east"), m.pods("west"))...)
 		kubeDrill{kube: m.kube}.awaitServers(m.billing[cluster], cluster+"/billing")
 	}

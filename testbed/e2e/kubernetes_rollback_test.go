@@ -14,20 +14,6 @@ import (
 	"causeway/testbed"
 )
 
-// perUserPolicy is valid in the previous release too, which treats it differently.
-const perUserPolicy = `
-apiVersion: causeway.io/v1
-kind: RoutePolicy
-metadata: {name: users, namespace: rolling}
-spec:
-  rateLimits: [{requests: 10, by: Header, header: X-Team}]
-  jwt:
-    providers:
-    - issuer: login
-      jwks: {configMapRef: {name: keys}}
-      claimToHeaders: [{claim: kubernetes.io.namespace, header: X-Team}]
-`
-
 // wantLosses runs a rollback that must be rejected.
 func (k *kube) wantLosses(cluster string, lines ...string) {
 	k.Helper()
@@ -49,27 +35,15 @@ func (k *kube) wantImage(cluster, image string) {
 	}
 }
 
-// wantRollbackChecks applies the fixes that the rejected rollbacks name.
+// wantRollbackChecks tries wrong images and a dry run, none of which may change anything.
 func (m *rollingMesh) wantRollbackChecks() {
-	m.withManifest("east", perUserPolicy, "apply")
-	m.wantLosses("east", "rate limits per user: RoutePolicy rolling/users", "nested JWT claims: RoutePolicy rolling/users",
-		"access controls for other clusters: Service rolling/limited", "Service rolling/limited of west")
-	m.in("east", "delete", "routepolicy/users")
-	for _, cluster := range []string{"east", "west"} {
-		m.in(cluster, "annotate", "service/limited", "service.cilium.io/shared=false")
-	}
-	m.wantLosses("west", "new options: --max-connections")
-	if _, err := m.clustermesh("rollback", "--context", "west", "--force"); err == nil {
-		m.Fatal("--force accepts an option with which agents would not start")
-	}
-	m.must("upgrade", "--context", "west", "--max-connections", "0")
 	for image, want := range map[string]string{rollingImage + "new": "is not version " + version.Previous, "no/such": "does not run"} {
 		if out, err := m.clustermesh("rollback", "--context", "east", "--image", image); err == nil || !strings.Contains(out, want) {
 			m.Fatalf("a rollback to %s:\n%s", image, out)
 		}
 	}
-	if out, err := m.clustermesh("rollback", "--context", "east", "--dry-run"); err != nil || strings.Contains(out, "open connections") {
-		m.Fatalf("a dry run must check all nodes, and pass: %v\n%s", err, out)
+	if out, err := m.clustermesh("rollback", "--context", "east", "--dry-run"); err != nil || strings.Contains(out, "peers' Services") {
+		m.Fatalf("a dry run must reach an agent, and pass: %v\n%s", err, out)
 	}
 	m.wantImage("east", rollingImage+"new")
 }
@@ -136,12 +110,9 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 			t.Error("the workload CA has changed")
 		}
 		conns = append(idle.wantAlive("after the "+args[0]+" of "+args[2], conns), idle.openIdle(kinds...)...)
-		// The previous release's agents write mirrored slices themselves.
-		waitAgentsMayWrite(m.kube, args[2], map[string]string{"upgrade": "no", "rollback": "yes"}[args[0]])
+		waitAgentsMayWrite(m.kube, args[2], "no")
 	}
-	m.withholding = "east"
 	change("upgrade", "--context", "east", "--image", rollingImage+"new")
-	m.withholding = ""
 	change("upgrade", "--context", "west", "--image", rollingImage+"new", "--max-connections", "100000")
 	m.wantRollbackChecks()
 	for _, cluster := range []string{"east", "west"} {

@@ -35,7 +35,9 @@ func TestReleasedGatewayOverTransit(t *testing.T) {
 
 func TestOlderReleasesGatewayOverTransit(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
-	upgradeGateway(t, thirdRelease)
+	for _, release := range olderReleases[2:] {
+		t.Run(release, func(t *testing.T) { upgradeGateway(t, release) })
+	}
 }
 
 // upgradeGateway covers the state that 0.3.0 was the first to store: gateways, node

@@ -33,16 +33,17 @@ const (
 	// evictingRelease is 0.4.0, the last whose tables evict open connections.
 	evictingRelease = "a82ba81ff54e"
 	// latestRelease is version.Previous.
-	latestRelease = evictingRelease
+	latestRelease = "010316fc03c8"
 )
 
 // The tests build releases without the release flags, which 0.4.0 is the first to report.
 var releaseNames = map[string]string{
-	firstRelease: "0.1.0", secondRelease: "0.2.0", thirdRelease: "0.3.0", latestRelease: version.Previous + "-dev",
+	firstRelease: "0.1.0", secondRelease: "0.2.0", thirdRelease: "0.3.0", evictingRelease: "0.4.0-dev",
+	latestRelease: version.Previous + "-dev",
 }
 
 // olderReleases are tested in the release tier, so that CI builds only one.
-var olderReleases = []string{firstRelease, secondRelease, thirdRelease}
+var olderReleases = []string{firstRelease, secondRelease, thirdRelease, evictingRelease}
 
 // program is a clustermesh of some release, run as its users do.
 type program struct {

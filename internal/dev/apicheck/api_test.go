@@ -17,11 +17,12 @@ import (
 
 func TestReleasedGoAPI(t *testing.T) {
 	testenv.Merge(t, testenv.Compat)
-	wantCompatible(t, "a82ba81f")
+	wantCompatible(t, "010316fc")
 }
 
 func TestOlderReleasesGoAPI(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
+	wantCompatible(t, "a82ba81f")
 	wantCompatible(t, "f73770f6")
 	wantCompatible(t, "7777862")
 }

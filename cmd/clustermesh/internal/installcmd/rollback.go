@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"causeway/agent/api"
@@ -43,7 +42,7 @@ func NewRollbackCommand(e *cli.Env) *cobra.Command {
 		Long: `Return a Kubernetes cluster to version ` + rollback.Target + `, with its data, peers and options. Traffic
 continues, as in an upgrade.
 
-The command first checks the options, objects, peers and open connections. If they need something
+The command first checks the options, objects and peers' Services. If they need something
 that ` + rollback.Target + ` lacks, it lists each with its effect and a fix, and changes nothing.
 
 It uses the image from before the upgrade, and verifies it in a pod. For a Helm release, it runs
@@ -93,9 +92,13 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	if r.dry || !r.check {
 		plan.Unchecked = "whether the image is " + rollback.Target + ", " + plan.Unchecked
 	}
-	if unchecked := r.checkNodes(ctx, o.ClusterName, &plan.Losses); unchecked != "" {
-		plan.Unchecked = unchecked + ", " + plan.Unchecked
+
+	services, err := r.listServices(ctx)
+	if err != nil { // This is no loss, because a failed upgrade leaves agents down.
+		plan.Unchecked = fmt.Sprintf("peers' Services (%v), %s", err, plan.Unchecked)
 	}
+	plan.Losses.CheckServices(rollback.Target, o.ClusterName, services)
+
 	noTarget := r.findTarget(ctx, c, o, &plan)
 	if ctx.Err() != nil {
 		return ctx.Err()
@@ -127,40 +130,15 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	return nil
 }
 
-// checkNodes asks each of the cluster's agents, and describes those that it could not.
-func (r *rollbackFlags) checkNodes(ctx context.Context, cluster string, lost *rollback.Losses) (unchecked string) {
-	nodes, err := askNode(ctx, r.kube, "", (*api.Client).Nodes)
+// listServices asks any of the cluster's agents.
+func (r *rollbackFlags) listServices(ctx context.Context) ([]api.Service, error) {
+	place := remote.Place{Cluster: cli.ContextArg(r.kube.Context), Namespace: r.kube.Namespace}
+	c, err := cli.RemoteClient(r.kube.Kubeconfig, r.kube.Context, place)
 	if err != nil {
-		return fmt.Sprintf("peers and open connections (%v)", err)
-	}
-	var names []string
-	for _, n := range nodes {
-		if n.Cluster == cluster {
-			names = append(names, n.Name)
-		}
-	}
-	unchecked = lost.CheckNodes(names, func(node string) (*api.Status, error) {
-		return askNode(ctx, r.kube, node, (*api.Client).Status)
-	})
-	services, err := askNode(ctx, r.kube, "", (*api.Client).Services)
-	if err != nil {
-		return strings.TrimSuffix(fmt.Sprintf("peers' Services (%v), %s", err, unchecked), ", ")
-	}
-	lost.CheckServices(cluster, services)
-	return unchecked
-}
-
-// askNode sends a request to a node's agent, or to any if node is empty.
-func askNode[T any](
-	ctx context.Context, k cli.KubeFlags, node string, request func(*api.Client, context.Context) (T, error),
-) (response T, _ error) {
-	place := remote.Place{Cluster: cli.ContextArg(k.Context), Namespace: k.Namespace, Node: node}
-	c, err := cli.RemoteClient(k.Kubeconfig, k.Context, place)
-	if err != nil {
-		return response, err
+		return nil, err
 	}
 	defer c.Close()
-	return request(c, ctx)
+	return c.Services(ctx)
 }
 
 // findTarget sets the plan's image, and a Helm release's revision.
