@@ -35,12 +35,13 @@ type externalBed struct {
 	server, peer *matrixPod
 }
 
-// withDatabase serves at databaseIP, on the machine of east's etcd.
+// withDatabase serves on east's neighbor, at its spare IP.
 func withDatabase(m *matrixBed) externalBed {
-	db := &matrixPod{name: "database", ip: databaseIP(m.mode.Underlay), netns: m.bed.Internals().KVStoreNS("east")}
+	neighbor := m.machines().neighbor()
+	db := &matrixPod{name: "database", ip: neighbor.spareIP, netns: neighbor.netns}
 	e := externalBed{m, db, m.backends[2]}
 	// Without a preferred lifetime, etcd does not use it as a source.
-	e.onServer("ip address add " + db.ip.String() + " dev eth0 nodad preferred_lft 0")
+	e.onServer("ip address add " + db.ip.String() + " dev " + neighbor.device + " nodad preferred_lft 0")
 	ctx, stop := context.WithCancel(context.Background())
 	var serving sync.WaitGroup
 	serving.Go(func() {

@@ -78,6 +78,8 @@ type kube struct {
 	bed *testbed.Bed
 	// cliEnv is added to the environment of clustermesh.
 	cliEnv []string
+	// workstation runs kubectl if the clusters have real nodes, and no bed.
+	workstation func(ctx context.Context, argv ...string) *exec.Cmd
 }
 
 // kubernetesBed returns the shared Kubernetes test-bed, starting it on first use.
@@ -137,9 +139,7 @@ func (k *kube) kubectl(args ...string) string {
 func (k *kube) try(input string, args ...string) (string, error) {
 	k.Helper()
 	// Also when the test is over, and cleans up.
-	cmd := exec.CommandContext(context.WithoutCancel(k.Context()), filepath.Join(k.bed.BinDir(), "kubectl"), args...)
-	// A shared home directory lets kubectl cache API discovery.
-	cmd.Env = append(host.Sharing(os.Environ()), "KUBECONFIG="+k.bed.Kubeconfig(), "HOME="+k.bed.Internals().Path("home"))
+	cmd := k.kubectlCommand(context.WithoutCancel(k.Context()), args)
 	cmd.Stdin = strings.NewReader(input)
 	var out, problems bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &problems
@@ -356,4 +356,15 @@ func (k *kube) restartKubelets(cluster string) {
 		}
 		return ""
 	})
+}
+
+func (k *kube) kubectlCommand(ctx context.Context, args []string) *exec.Cmd {
+	if k.workstation != nil {
+		return k.workstation(ctx, append([]string{"kubectl"}, args...)...)
+	}
+
+	cmd := exec.CommandContext(ctx, filepath.Join(k.bed.BinDir(), "kubectl"), args...)
+	// A shared home directory lets kubectl cache API discovery.
+	cmd.Env = append(host.Sharing(os.Environ()), "KUBECONFIG="+k.bed.Kubeconfig(), "HOME="+k.bed.Internals().Path("home"))
+	return cmd
 }

@@ -19,7 +19,8 @@ import (
 
 func (m *matrixBed) checkAccessControl() {
 	m.checkPeersAccessControl()
-	if k, is := m.platform.(kubePlatform); is {
+	if m.mode.Kubernetes {
+		k := m.kubernetes()
 		m.checkLocalAccessControl()
 		m.part("export", func(m *matrixBed) { m.checkExportsAccessControl(k) })
 		m.part("reports", func(m *matrixBed) { m.checkAccessReports(k) })

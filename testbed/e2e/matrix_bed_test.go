@@ -22,6 +22,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
+	"causeway/testbed/internal/kubeadm"
 	"causeway/testbed/internal/matrix"
 )
 
@@ -48,7 +49,7 @@ type matrixPod struct {
 type matrixBed struct {
 	*testing.T
 	platform matrixPlatform
-	bed      *testbed.Bed
+	bed      *testbed.Bed // nil on real nodes
 	mode     matrixMode
 	// client and stranger are on east/node1, and their app is their name.
 	client, stranger *matrixPod
@@ -78,20 +79,11 @@ func newMatrixVariant(t *testing.T, mode string, settings matrixMode, dnsZones .
 	o.GlobalDNS.Zones = dnsZones
 	database := databaseIP(o.Underlay)
 	o.ExternalCIDR = netip.PrefixFrom(database, database.BitLen())
-	// The machine of east's etcd is external, unless it also runs the API server.
-	machine := 0
-	if o.Kubernetes {
-		m.bed, m.platform = upWithKubernetes(t, o)
-		machine = 1
-	} else {
-		m.bed, m.platform = upWithoutKubernetes(t, o)
-	}
-	c := mustState(t, m.bed).Clusters[machine]
-	m.external.ip, m.external.netns = c.KVStore.Address, m.bed.Internals().KVStoreNS(c.Name)
+	m.up(o)
 
 	server := func(cluster, node, name, app string) *matrixPod {
 		command := []string{"clustermesh", "testbed", "serve", "--name", name}
-		return &matrixPod{cluster: cluster, node: node, name: name, app: app, command: command}
+		return &matrixPod{cluster: cluster, node: m.machines().nodeName(cluster, node), name: name, app: app, command: command}
 	}
 	m.client, m.stranger = server("east", "node1", "client", "client"), server("east", "node1", "stranger", "stranger")
 	m.backends = []*matrixPod{
@@ -115,6 +107,28 @@ func newMatrixVariant(t *testing.T, mode string, settings matrixMode, dnsZones .
 		m.ageNodes()
 	}
 	return m
+}
+
+// up starts and connects the clusters, and chooses the external host.
+func (m *matrixBed) up(o testbed.Options) {
+	if m.mode.kubeadm != "" {
+		m.platform = upWithKubeadm(m.T, m.mode, o)
+		m.external.ip = addr(kubeadm.OutsideAddress)
+		m.external.netns = m.machines().neighbor().netns
+		return
+	}
+
+	// The machine of east's etcd is external, unless it also runs the API server.
+	machine := 0
+	if o.Kubernetes {
+		m.bed, m.platform = upWithKubernetes(m.T, o)
+		machine = 1
+	} else {
+		m.bed, m.platform = upWithoutKubernetes(m.T, o)
+	}
+	c := mustState(m.T, m.bed).Clusters[machine]
+	m.external.ip = c.KVStore.Address
+	m.external.netns = m.bed.Internals().KVStoreNS(c.Name)
 }
 
 // awaitRouting waits until hybrid routing, if it is on, tunnels only to filteredNode.
@@ -141,10 +155,10 @@ func (m *matrixBed) part(name string, test func(*matrixBed)) {
 	m.Run(name, func(t *testing.T) {
 		sub := *m
 		sub.T, sub.sockets = t, map[string]func() *nodeSockets{}
-		for _, c := range mustState(t, m.bed).Clusters {
-			for _, n := range c.Nodes {
-				sub.sockets[c.Name+"/"+n.Name] = sync.OnceValue(func() *nodeSockets {
-					return (&mesh{T: t, bed: m.bed}).nodeSockets(c.Name, n.Name)
+		for _, cluster := range m.machines().clusters(t) {
+			for node := range m.machines().nodeIPs(t, cluster) {
+				sub.sockets[cluster+"/"+node] = sync.OnceValue(func() *nodeSockets {
+					return m.machines().sockets(t, cluster, node)
 				})
 			}
 		}
@@ -241,9 +255,7 @@ func (m *matrixBed) service(name, selector, annotations string) netip.AddrPort {
 // nodeIP returns a node's IP on the underlay.
 func (m *matrixBed) nodeIP(cluster, node string) netip.Addr {
 	m.Helper()
-	c, err := clusterOf(mustState(m.T, m.bed), cluster)
-	m.must(err)
-	return c.Nodes[slices.IndexFunc(c.Nodes, func(n testbed.NodeState) bool { return n.Name == node })].Address
+	return m.machines().nodeIPs(m.T, cluster)[m.machines().nodeName(cluster, node)]
 }
 
 // address returns where one pod reaches a port of another, which may be an alias IP.
@@ -278,7 +290,7 @@ func (m *matrixBed) dialContext(
 	ctx context.Context, from *matrixPod, network string, to netip.AddrPort,
 ) (net.Conn, error) {
 	if from == nil {
-		return m.bed.Internals().DialIn(ctx, m.external.netns, network, to.String())
+		return dialInNamespace(ctx, m.external.netns, network, to)
 	}
 	family := "4"
 	if to.Addr().Is6() {

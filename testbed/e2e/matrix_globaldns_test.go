@@ -32,8 +32,8 @@ func (m *matrixBed) publishName() {
 func (m *matrixBed) awaitAnswers(cluster string) {
 	m.Helper()
 	var want []string
-	for _, node := range (&mesh{T: m.T, bed: m.bed}).nodesOf(cluster) {
-		want = append(want, m.nodeIP(cluster, node).String())
+	for _, ip := range m.machines().nodeIPs(m.T, cluster) {
+		want = append(want, ip.String())
 	}
 	slices.Sort(want)
 	for node, network := range map[string]string{"node1": "udp", "node2": "tcp"} {
@@ -48,10 +48,10 @@ func (m *matrixBed) awaitAnswers(cluster string) {
 	}
 }
 
-// lookUpPublicName asks for the addresses in the server's family. It uses the machine
-// of east's etcd, because on Kubernetes the external host dies with west.
+// lookUpPublicName asks for the addresses in the server's family. It uses east's
+// neighbor, because on Kubernetes the external host dies with west.
 func (m *matrixBed) lookUpPublicName(network string, server netip.AddrPort) (addresses []string, err error) {
-	neighbor := &party{netns: m.bed.Internals().KVStoreNS("east")}
+	neighbor := &party{netns: m.machines().neighbor().netns}
 	conn, err := neighbor.dial(network, server, matrixTimeout)
 	if err != nil {
 		return nil, err

@@ -71,7 +71,7 @@ func relayMarked(conn net.Conn, netns string, to netip.AddrPort) {
 }
 
 func (m *matrixBed) checkSidecar() {
-	k, shop := m.platform.(kubePlatform), m.service("shop", "app: backend", "")
+	k, shop := m.kubernetes(), m.service("shop", "app: backend", "")
 	originals := m.startSidecar(m.stranger)
 	seesClusterIP := func(want bool) func() error {
 		return func() error {
@@ -95,7 +95,7 @@ func (m *matrixBed) checkSidecar() {
 }
 
 func (m *matrixBed) checkLocalRedirect() {
-	k, local, remote := m.platform.(kubePlatform), m.backends[0], m.backends[1]
+	k, local, remote := m.kubernetes(), m.backends[0], m.backends[1]
 	service := m.localService("upstream", "pod: "+remote.name, "")
 	address := netip.MustParseAddrPort("198.51.100.53:80")
 	policy := func(name, frontend string) string {

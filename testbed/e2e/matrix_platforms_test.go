@@ -115,18 +115,24 @@ func (p plainPlatform) clusterIP(_ context.Context, cluster, service string) (ne
 // CLI. Its commands end with the mode's test.
 type kubePlatform struct{ *kube }
 
-func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlatform) {
+func (p kubePlatform) kubernetes() kubePlatform { return p }
+
+// kubernetes returns the platform of a mode that runs Kubernetes.
+func (m *matrixBed) kubernetes() kubePlatform {
+	return m.platform.(interface{ kubernetes() kubePlatform }).kubernetes()
+}
+
+// matrixInstall returns the command that installs a test-bed's features.
+func matrixInstall(o testbed.Options) []string {
 	install := strings.Fields("install --etcd-members 1 --gateway --gateway-addresses nodes --tls-inspection")
 	if o.Network.Chained() {
 		install = append(install, "--mode", "chained")
 	}
 	if o.Encryption != "" {
 		install = append(install, "--encryption", string(o.Encryption))
-		o.Encryption = ""
 	}
 	if o.Routing != "" {
 		install = append(install, "--routing", string(o.Routing))
-		o.Routing = ""
 	}
 	if o.ExternalCIDR.IsValid() {
 		install = append(install, "--external-backend-cidrs", o.ExternalCIDR.String())
@@ -139,6 +145,13 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 		install = append(install, "--global-dns-zone", zone, "--global-dns-mode", "nodes",
 			"--global-dns-skip-check", "--global-dns-resolver", "127.0.0.1")
 	}
+	return install
+}
+
+func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlatform) {
+	install := matrixInstall(o)
+	o.Encryption = ""
+	o.Routing = ""
 	o.GlobalDNS.Zones = nil
 	o.Bare, o.WorkloadIdentity, o.NodeGrace = true, false, time.Hour
 	p := kubePlatform{ownKubernetes(t, o)}
@@ -157,6 +170,12 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 }
 
 func (p kubePlatform) start(ctx context.Context, pods []*matrixPod) error {
+	return p.startImage(ctx, pods, "debian", p.namespaceOf)
+}
+
+func (p kubePlatform) startImage(
+	ctx context.Context, pods []*matrixPod, image string, namespaceOf func(*matrixPod) (string, error),
+) error {
 	for _, pod := range pods {
 		var env []map[string]string
 		for _, variable := range pod.env {
@@ -170,9 +189,9 @@ func (p kubePlatform) start(ctx context.Context, pods []*matrixPod) error {
 			volumes, mounts = svidVolumes, svidMounts
 		}
 		manifest := fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, labels: {pod: %[1]s, app: %s}},
-  spec: {nodeName: %s, volumes: %s, containers: [{name: app, image: debian, command: %s, env: %s, volumeMounts: %s,
+  spec: {nodeName: %s, volumes: %s, containers: [{name: app, image: %q, command: %s, env: %s, volumeMounts: %s,
     readinessProbe: {tcpSocket: {port: %d}, periodSeconds: 2, timeoutSeconds: 10}}]}}`,
-			pod.name, pod.app, pod.node, volumes, command, variables, mounts, backendPort)
+			pod.name, pod.app, pod.node, volumes, image, command, variables, mounts, backendPort)
 		if err := p.apply(ctx, pod.cluster, []string{manifest}); err != nil {
 			return err
 		}
@@ -186,7 +205,7 @@ func (p kubePlatform) start(ctx context.Context, pods []*matrixPod) error {
 		if pod.ip, err = netip.ParseAddr(ip); err != nil {
 			return err
 		}
-		if pod.netns, err = p.namespaceOf(pod); err != nil {
+		if pod.netns, err = namespaceOf(pod); err != nil {
 			return err
 		}
 	}
@@ -198,18 +217,21 @@ func (p kubePlatform) start(ctx context.Context, pods []*matrixPod) error {
 func (p kubePlatform) namespaceOf(pod *matrixPod) (string, error) {
 	names, err := p.bed.Internals().ListNS()
 	for _, name := range names {
-		var addresses []netlink.Addr
-		// A namespace may be deleted meanwhile.
-		_ = host.WithHandle(name, func(h *netlink.Handle) (err error) {
-			addresses, err = h.AddrList(nil, netlink.FAMILY_ALL)
-			return err
-		})
-		if strings.Contains(name, pod.cluster) &&
-			slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IP.Equal(pod.ip.AsSlice()) }) {
+		if strings.Contains(name, pod.cluster) && namespaceHas(name, pod.ip) {
 			return name, nil
 		}
 	}
 	return "", errors.Join(err, fmt.Errorf("none of the network namespaces %q has %s of %s", names, pod.ip, pod.name))
+}
+
+func namespaceHas(netns string, ip netip.Addr) bool {
+	var addresses []netlink.Addr
+	// A namespace may be deleted meanwhile.
+	_ = host.WithHandle(netns, func(h *netlink.Handle) (err error) {
+		addresses, err = h.AddrList(nil, netlink.FAMILY_ALL)
+		return err
+	})
+	return slices.ContainsFunc(addresses, func(a netlink.Addr) bool { return a.IP.Equal(ip.AsSlice()) })
 }
 
 func (p kubePlatform) exec(_ context.Context, pod *matrixPod, argv []string) (string, error) {

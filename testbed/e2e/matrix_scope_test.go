@@ -60,7 +60,7 @@ func (m *matrixBed) checkScope() {
   spec: {gatewayClassName: causeway, listeners: [{name: http, protocol: HTTP, port: 8081}]}}`,
 		m.routeByPath("scope", "name: scope"))
 	listener := netip.AddrPortFrom(m.nodeIP("east", "node1"), 8081)
-	tunneled := netip.AddrPortFrom(m.nodeIPInWest("node1"), listener.Port())
+	tunneled := netip.AddrPortFrom(m.nodeIPInWest(m.client.node), listener.Port())
 
 	balances := func(backends ...*matrixPod) error {
 		return allAtOnce(

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -213,7 +212,7 @@ func (m *matrixBed) tryTLSInspection() string {
 }
 
 func (m *matrixBed) checkSVID() {
-	installSPIFFEApp(m.T, m.bed)
+	program := m.machines().spiffeApp(m.T)
 	var apps []*matrixPod
 	for _, p := range append([]*matrixPod{m.client}, m.backends...) {
 		socket, volume := "tcp://"+netip.AddrPortFrom(m.nodeIP(p.cluster, p.node), 7967).String(), false
@@ -224,15 +223,15 @@ func (m *matrixBed) checkSVID() {
 		}
 		apps = append(apps, &matrixPod{
 			cluster: p.cluster, node: p.node, name: "svid-" + p.name, app: "svid",
-			command: []string{filepath.Join(m.bed.BinDir(), "spiffeapp")},
+			command: []string{program},
 			env:     []string{"SPIFFE_ENDPOINT_SOCKET=" + socket}, svidVolume: volume,
 		})
 	}
 	m.start(apps...)
 	id := func(p *matrixPod) string {
-		domain := m.bed.TrustDomain(p.cluster)
-		if m.mode.Kubernetes {
-			domain = p.cluster + ".causeway"
+		domain := p.cluster + ".causeway"
+		if !m.mode.Kubernetes {
+			domain = m.bed.TrustDomain(p.cluster)
 		}
 		return "spiffe://" + domain + "/ns/default/sa/default"
 	}

@@ -18,7 +18,7 @@ import (
 func (m *matrixBed) dialPackets(netns string, to netip.AddrPort) (net.Conn, error) {
 	ctx, cancel := context.WithTimeout(m.Context(), matrixTimeout)
 	defer cancel()
-	return m.bed.Internals().DialIn(ctx, netns, "tcp", to.String())
+	return dialInNamespace(ctx, netns, "tcp", to)
 }
 
 // servedInPackets returns the pod that responds on a new connection of dialPackets.

@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
+	"causeway/testbed/internal/kubeadm"
 	"causeway/testbed/internal/matrix"
 )
 
@@ -25,6 +26,10 @@ type matrixMode struct {
 	masquerades bool
 	// aged means that "testbed age" has run on every node.
 	aged bool
+	// kubeadm, if set, selects real nodes that start with this network. Options then
+	// only describes them. flannel installs Flannel there.
+	kubeadm kubeadm.Network
+	flannel bool
 }
 
 var matrixModes = map[string]matrixMode{
@@ -49,6 +54,16 @@ var matrixModes = map[string]matrixMode{
 
 	"native":     {Options: hybridRouting(withFilteredNode(testbed.Options{}))},
 	"native-k8s": {Options: hybridRouting(testbed.Options{Kubernetes: true})},
+
+	"kubeadm": {Options: testbed.Options{Kubernetes: true, SameRanges: true}, kubeadm: kubeadm.NoNetwork},
+	"ptp": {
+		Options: testbed.Options{Network: testbed.NetworkChained, Kubernetes: true, SameRanges: true},
+		kubeadm: kubeadm.PTP,
+	},
+	"flannel": {
+		Options: testbed.Options{Network: testbed.NetworkChained, Kubernetes: true, SameRanges: true},
+		kubeadm: kubeadm.NoNetwork, flannel: true,
+	},
 }
 
 // matrixCheck implements a check of package matrix.
@@ -114,6 +129,11 @@ func TestMatrixIsImplemented(t *testing.T) {
 			t.Errorf("check %s needs a run function, and a try function if and only if it has a gap", name)
 		}
 	}
+	for name, mode := range matrixModes {
+		if mode.masquerades != slices.Contains(matrix.Masquerading, name) {
+			t.Errorf("matrixModes and matrix.Masquerading disagree about %s", name)
+		}
+	}
 	if last := checks[len(checks)-1]; last != "failover" {
 		t.Errorf("the last check is %s, but failover leaves a dead cluster behind", last)
 	}
@@ -146,6 +166,7 @@ func TestKubernetesMatrix(t *testing.T) {
 						results[[2]string{check, mode}] = cellResult(m.T, gap >= 0)
 					})
 					m.awaitRouting() // The tunnel would pass every check too.
+					m.awaitHostPorts()
 					if gap < 0 {
 						matrixChecks[check].run(m)
 					} else if told := matrixChecks[check].try(m); !strings.Contains(told, matrix.Gaps[gap].Message) {

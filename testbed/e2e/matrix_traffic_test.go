@@ -87,11 +87,15 @@ func (m *matrixBed) checkMeshRoute() {
 
 // The Gateway is at the nodes' addresses, because a VPC drops announced ones.
 func (m *matrixBed) checkGateway() {
-	m.apply("east", `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge},
-  spec: {gatewayClassName: causeway, listeners: [{name: http, protocol: HTTP, port: 80}]}}`,
+	port := uint16(80)
+	if m.mode.kubeadm != "" {
+		port = 8000 // Port 80 of these nodes is a pod's host port.
+	}
+	m.apply("east", fmt.Sprintf(`{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: edge},
+  spec: {gatewayClassName: causeway, listeners: [{name: http, protocol: HTTP, port: %d}]}}`, port),
 		m.routeByPath("edge", "name: edge"))
 	for _, node := range []string{"node1", "node2"} {
-		listener := netip.AddrPortFrom(m.nodeIP("east", node), 80)
+		listener := netip.AddrPortFrom(m.nodeIP("east", node), port)
 		m.await("the gateway on "+node, func() error { return m.connected(nil, listener, m.followsRoute) })
 	}
 }
@@ -149,7 +153,7 @@ func (m *matrixBed) checkFailover() {
 	m.await("the preferred cluster", func() error { return m.reaches(m.client, service, m.backends[2]) })
 	m.publishName()
 	m.answersMoveToEast("a cluster's death", func() {
-		m.must(m.bed.Kill(m.Context(), testbed.Victim{Kind: "cluster", Cluster: "west"}))
+		m.must(m.machines().powerOff(m.Context(), "west"))
 	})
 	m.await("the remaining backends", func() error { return m.reaches(m.client, service, m.local...) })
 }

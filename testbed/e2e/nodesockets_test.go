@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"testing"
 
 	"golang.org/x/sys/unix"
 
@@ -30,22 +31,32 @@ type nodeSockets struct {
 
 func (m *mesh) nodeSockets(cluster, node string) *nodeSockets {
 	m.Helper()
+	return startSocketServer(m.T, func(argv []string, stdin *os.File) error {
+		at := testbed.Target{Cluster: cluster, Node: node}
+		code, err := m.bed.Exec(m.Context(), at, argv, testbed.Stdio{In: stdin, Err: os.Stderr})
+		return errors.Join(fmt.Errorf("%s: exit code %d", at, code), err)
+	})
+}
+
+// startSocketServer takes a function that runs a command in a node's cgroup until
+// the test ends.
+func startSocketServer(t *testing.T, run func(argv []string, stdin *os.File) error) *nodeSockets {
+	t.Helper()
 	self, errSelf := os.Executable()
 	pair, err := unix.Socketpair(unix.AF_UNIX, unix.SOCK_SEQPACKET|unix.SOCK_CLOEXEC, 0)
 	if err = errors.Join(err, errSelf); err != nil {
-		m.Fatal(err)
+		t.Fatal(err)
 	}
 	var running sync.WaitGroup
 	running.Go(func() {
 		theirs := os.NewFile(uintptr(pair[1]), "socket server")
 		defer theirs.Close()
-		code, err := m.bed.Exec(m.Context(), testbed.Target{Cluster: cluster, Node: node},
-			[]string{"env", socketServerVariable + "=1", self}, testbed.Stdio{In: theirs, Err: os.Stderr})
-		if m.Context().Err() == nil {
-			m.Errorf("the socket server of %s/%s exited with %d, %v", cluster, node, code, err)
+		err := run([]string{"env", socketServerVariable + "=1", self}, theirs)
+		if t.Context().Err() == nil {
+			t.Errorf("a node's socket server has exited: %v", err)
 		}
 	})
-	m.Cleanup(func() { running.Wait(); unix.Close(pair[0]) })
+	t.Cleanup(func() { running.Wait(); unix.Close(pair[0]) })
 	return &nodeSockets{server: pair[0]}
 }
 

@@ -114,7 +114,7 @@ func (m *matrixBed) startSandbox(p *matrixPod, resolver netip.Addr) func(argv ..
 // inPodNetwork runs a shell script in a pod's network namespace.
 func (m *matrixBed) inPodNetwork(p *matrixPod, script string) {
 	m.Helper()
-	if out, err := exec.Command("ip", "netns", "exec", p.netns, "sh", "-ec", script).CombinedOutput(); err != nil {
+	if out, err := exec.Command("nsenter", "--net="+host.NetnsPath(p.netns), "sh", "-ec", script).CombinedOutput(); err != nil {
 		m.Fatalf("%s: %v: %s", script, err, out)
 	}
 }

@@ -47,9 +47,17 @@ type spiffePair struct {
 // installSPIFFEApp puts the program on the pods' PATH.
 func installSPIFFEApp(t *testing.T, bed *testbed.Bed) {
 	t.Helper()
-	if out, err := exec.Command("go", "run", "-exec", "cp", "causeway/testbed/spiffeapp", filepath.Join(bed.BinDir(), "spiffeapp")).CombinedOutput(); err != nil {
+	buildSPIFFEApp(t, bed.BinDir())
+}
+
+// buildSPIFFEApp returns the program's path in dir.
+func buildSPIFFEApp(t *testing.T, dir string) string {
+	t.Helper()
+	path := filepath.Join(dir, "spiffeapp")
+	if out, err := exec.Command("go", "run", "-exec", "cp", "causeway/testbed/spiffeapp", path).CombinedOutput(); err != nil {
 		t.Fatalf("building spiffeapp: %v\n%s", err, out)
 	}
+	return path
 }
 
 // ask returns an app's response, or the error.

@@ -35,7 +35,7 @@ type Gap struct {
 // Checks run in this order. The last one kills a cluster.
 var Checks = []Check{
 	{"pods", "Pod to pod", "Each backend responds at its own pod IP, and the one in the other cluster reaches the " +
-		"client's. Only `overlap` and `cilium`, whose pod CIDRs overlap, use alias IPs between clusters"},
+		"client's. Where pod CIDRs overlap, as also with `cilium`, they use alias IPs between clusters"},
 	{"l4", "[Global Service](annotations.md)", "Connections to the cluster IP reach all backends"},
 	{"l7", "[L7 load balancing](l7.md)",
 		"The requests of one connection reach all backends, also of a Service that is not global, except beside Cilium"},
@@ -83,6 +83,10 @@ var Checks = []Check{
 
 // Modes apply to both clusters.
 var Modes = []Mode{
+	{"kubeadm", "CNI mode on real nodes: kubeadm, containerd and kube-proxy with iptables. Both clusters have the " +
+		"same CIDRs, and every node has a pod on host ports 80 and 443"},
+	{"ptp", "The same nodes, chained after `ptp`, `portmap` and `bandwidth`, which is like kind's network"},
+	{"flannel", "The same nodes, chained after Flannel with VXLAN"},
 	{"cni", "Causeway is the [CNI plugin](cni.md)"},
 	{"cni-k8s", "The same on Kubernetes, without kube-proxy"},
 	{"chained", "[Chained](cni.md#chained-mode) after `bridge` and `host-local`, on Kubernetes with kube-proxy. " +
@@ -104,25 +108,32 @@ var Modes = []Mode{
 	{"native-k8s", "Native routing between two nodes on Kubernetes, without kube-proxy"},
 }
 
-// onlyIn lists the modes of the checks that do not run in all. Most need Kubernetes
-// objects. Cilium has its own local redirects, and may serve node ports past
-// an access control. Hosts have neither Kubernetes nor another CNI plugin.
-var onlyIn = map[string][]string{
-	"node-port":   {"cni-k8s", "chained", "encrypted", "aws", "cilium", "native-k8s"},
-	"l7-external": {"cni-k8s", "chained", "encrypted", "aws", "cilium", "native-k8s"},
-	"access-control": {"cni", "cni-k8s", "chained", "encrypted", "aws", "azure", "overlap", "ipv6", "transit", "250ms",
-		"native", "native-k8s"},
-	"external": {"cni", "cni-k8s", "chained", "encrypted", "aws", "azure", "calico", "overlap", "ipv6", "transit", "250ms", "aged",
-		"native", "native-k8s"},
-	"expose":         {"cni", "overlap", "ipv6", "transit", "250ms", "aged", "native"},
-	"sidecar":        {"cni-k8s", "chained", "encrypted", "aws", "cilium", "native-k8s"},
-	"local-redirect": {"cni-k8s", "chained", "encrypted", "aws", "native-k8s"},
-}
+var (
+	onKubernetes = []string{"kubeadm", "ptp", "flannel", "cni-k8s", "chained", "encrypted", "aws", "cilium", "native-k8s"}
+
+	// modelled modes do not run the primary plugin itself.
+	modelled = []string{"azure", "calico"}
+
+	// Masquerading lists the modes whose primary plugin hides a client on another node.
+	// The checks in needClientIP leave out that path there.
+	Masquerading = []string{"chained", "encrypted"}
+	needClientIP = []string{"allow", "deny", "flows"}
+)
 
 // IsTested reports whether a check runs in a mode.
 func IsTested(check, mode string) bool {
-	modes, limited := onlyIn[check]
-	return !limited || slices.Contains(modes, mode)
+	kubernetes := slices.Contains(onKubernetes, mode)
+	switch check {
+	case "node-port", "l7-external", "sidecar":
+		return kubernetes
+	case "local-redirect": // Cilium has its own.
+		return kubernetes && mode != "cilium"
+	case "access-control", "external": // Cilium may serve such Services itself.
+		return mode != "cilium"
+	case "expose": // Hosts have neither Kubernetes nor another CNI plugin.
+		return !kubernetes && !slices.Contains(modelled, mode)
+	}
+	return true
 }
 
 // Gaps lists the unsupported cells. All others must pass.

@@ -2,6 +2,7 @@ package matrix
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -10,9 +11,15 @@ const introduction = `# Features by mode
 <!-- Generated from testbed/internal/matrix by "go tool task gen". Do not edit. -->
 
 A release test runs each feature in each [mode](#modes), and this table is generated from that
-test's data. In a cell marked "no", the test checks that a user who tries the feature is told why.
-A dash means not tested: the feature needs Kubernetes, or the primary plugin has its own.
-[Platforms](platforms.md) lists the distributions, CNI plugins and kernels.
+test's list of cases. [Platforms](platforms.md) lists the distributions, CNI plugins and kernels.
+
+| Cell | Meaning |
+|---|---|
+| yes | The [check](#checks) runs with the real programs |
+| model | It runs with a model of the primary CNI plugin |
+| partly | It leaves out clients on another node of the cluster, which this plugin [hides](policy.md#chained-mode) |
+| **no** | Unsupported. The test checks that a user who tries it is told why |
+| – | Not tested: the feature is only for Kubernetes or only for Linux hosts, or Cilium may handle that traffic |
 `
 
 // Page returns the content of docs/use/support.md.
@@ -33,13 +40,7 @@ func Page() string {
 	for _, check := range Checks {
 		cells := []string{check.Feature}
 		for _, mode := range Modes {
-			cell := "yes"
-			if i := GapAt(check.Name, mode.Name); i >= 0 {
-				cell = fmt.Sprintf("**no** (%d)", i+1)
-			} else if !IsTested(check.Name, mode.Name) {
-				cell = "–"
-			}
-			cells = append(cells, cell)
+			cells = append(cells, cell(check.Name, mode.Name))
 		}
 		row(cells...)
 	}
@@ -51,7 +52,8 @@ func Page() string {
 	}
 
 	table("\n## Modes\n\nEach mode has two clusters of two nodes. Unless noted, they run without Kubernetes, and so\n"+
-		"without kube-proxy. Combinations of modes are not part of this test.\n", "Mode", "Setup")
+		"without kube-proxy. Except on real nodes, Kubernetes has the test-bed's own container runtime.\n"+
+		"Combinations of modes are not part of this test.\n", "Mode", "Setup")
 	for _, mode := range Modes {
 		row("`"+mode.Name+"`", mode.Description)
 	}
@@ -64,4 +66,19 @@ func Page() string {
 		row("`"+check.Name+"`", check.Proof)
 	}
 	return page.String()
+}
+
+func cell(check, mode string) string {
+	gap := GapAt(check, mode)
+	switch {
+	case gap >= 0:
+		return fmt.Sprintf("**no** (%d)", gap+1)
+	case !IsTested(check, mode):
+		return "–"
+	case slices.Contains(modelled, mode):
+		return "model"
+	case slices.Contains(Masquerading, mode) && slices.Contains(needClientIP, check):
+		return "partly"
+	}
+	return "yes"
 }
