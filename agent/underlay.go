@@ -39,7 +39,12 @@ func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
 			p.cfg.Node.OtherAddress = netip.Addr{}
 		}
 	}
-	p.mtu.Underlay = min(p.linkMTU, cmp.Or(p.cfg.Node.MTU, p.linkMTU))
+
+	wireMTU, err := datapath.WireMTU(p.index, p.linkMTU)
+	if err != nil {
+		return err
+	}
+	p.mtu.Underlay = min(wireMTU, cmp.Or(p.cfg.Node.MTU, wireMTU))
 	p.mtu.Plain = tunnel.PodMTU(p.mtu.Underlay, node)
 	p.mtu.Encrypted = tunnel.EncryptedPodMTU(p.mtu.Underlay, node, self.TunnelAddress(0))
 	p.mtu.Transit = tunnel.EncryptedPodMTU(p.mtu.Underlay-transit.Overhead, node, self.TunnelAddress(0))

@@ -249,10 +249,12 @@ type bpfEndpoint struct {
 type bpfEndpointFlag uint32
 
 const (
-	bpfEndpointFlagENDPOINT_POLICY     bpfEndpointFlag = 1
-	bpfEndpointFlagENDPOINT_NAT        bpfEndpointFlag = 2
-	bpfEndpointFlagENDPOINT_SERVES_NAT bpfEndpointFlag = 4
-	bpfEndpointFlagENDPOINT_WATCHED    bpfEndpointFlag = 8
+	bpfEndpointFlagENDPOINT_POLICY      bpfEndpointFlag = 1
+	bpfEndpointFlagENDPOINT_NAT         bpfEndpointFlag = 2
+	bpfEndpointFlagENDPOINT_SERVES_NAT  bpfEndpointFlag = 4
+	bpfEndpointFlagENDPOINT_WATCHED     bpfEndpointFlag = 8
+	bpfEndpointFlagENDPOINT_FOREIGN_NAT bpfEndpointFlag = 16
+	bpfEndpointFlagENDPOINT_SHAPED      bpfEndpointFlag = 32
 )
 
 type bpfEndpointKey struct {

@@ -81,8 +81,8 @@ func choosePosition(name string, filters []netlink.Filter) filterPosition {
 // setFilter installs prog in the device's clsact qdisc, ahead of foreign
 // filters and replacing our previous one.
 func setFilter(name string, ifindex int, at hook, prog *ebpf.Program) error {
-	if err := netlink.QdiscAdd(clsactOf(ifindex)); err != nil && !errors.Is(err, unix.EEXIST) {
-		return fmt.Errorf("adding a clsact qdisc to device %d: %w", ifindex, err)
+	if err := ensureClsact(ifindex); err != nil {
+		return err
 	}
 	filters, err := listFilters(ifindex, at)
 	if err != nil {
@@ -98,26 +98,6 @@ func setFilter(name string, ifindex int, at hook, prog *ebpf.Program) error {
 		return fmt.Errorf("attaching %s to device %d as a filter: %w", name, ifindex, err)
 	}
 	return removeFilters(filters, func(f netlink.Filter) bool { return isNamed(f, name) && positionOf(f) != place })
-}
-
-// clsactOf returns a device's clsact qdisc, which holds the filters of both
-// directions.
-func clsactOf(ifindex int) *netlink.GenericQdisc {
-	return &netlink.GenericQdisc{
-		QdiscAttrs: netlink.QdiscAttrs{
-			LinkIndex: ifindex, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT,
-		},
-		QdiscType: "clsact",
-	}
-}
-
-// removeClsact removes the qdisc and all of its filters, if it exists.
-func removeClsact(ifindex int) error {
-	err := netlink.QdiscDel(clsactOf(ifindex))
-	if err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENODEV) {
-		return fmt.Errorf("removing the clsact qdisc of device %d: %w", ifindex, err)
-	}
-	return nil
 }
 
 // removeFilter removes our named filter from the device, if it exists.

@@ -12,7 +12,6 @@ import (
 	"sync/atomic"
 
 	"github.com/cilium/ebpf"
-	"golang.org/x/sys/unix"
 
 	"causeway/identity"
 	"causeway/internal/routing"
@@ -25,7 +24,7 @@ const layoutVersion = 2
 // Config configures a node's datapath.
 type Config struct {
 	// PinDir is the node's own bpffs directory for pinned maps and BPF links. It
-	// is created if necessary.
+	// is created, and bpffs is mounted, if necessary.
 	PinDir string
 	// CgroupPath is the cgroup v2 directory whose processes get service translation.
 	CgroupPath string
@@ -136,9 +135,9 @@ type Datapath struct {
 	// underlay is the index of the underlay interface, or 0 if external clients
 	// cannot be served on it.
 	underlay int
-	// serving holds the indexes of the other interfaces that serve external
-	// clients. It is nil until they are known.
-	serving []int
+	// serving holds the other interfaces that serve external clients, and guarded
+	// those that carry the packets between nodes in the underlay's place.
+	serving, guarded linkSet
 	// attachment is the result of the last ServeLinks.
 	attachment atomic.Pointer[Attachment]
 	// isChained means that another CNI plugin connects the pods.
@@ -178,8 +177,11 @@ func Load(cfg Config) (*Datapath, error) {
 	if d.log == nil {
 		d.log = slog.New(slog.DiscardHandler)
 	}
-	if err := makePinDir(d.attacher.dir); err != nil {
+	if err := mountBPFFS(cfg.PinDir); err != nil {
 		return nil, err
+	}
+	if err := os.MkdirAll(d.attacher.dir, 0o700); err != nil {
+		return nil, fmt.Errorf("create the directory for pinned links: %w", err)
 	}
 	if err := d.load(cfg); err != nil {
 		return nil, errors.Join(err, d.Close())
@@ -245,6 +247,9 @@ func (d *Datapath) load(cfg Config) error {
 	d.endpoints = &EndpointMap{
 		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod,
 		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod, sidecars: sidecarSet{t: &d.Maps.sidecars},
+	}
+	if cfg.Chained {
+		d.endpoints.shaper = tunnelShaper{cfg.VXLANIndex}
 	}
 	if err := d.endpoints.sidecars.restore(); err != nil {
 		return err
@@ -425,6 +430,7 @@ func (d *Datapath) AttachTunnel() error {
 	return errors.Join(
 		d.attacher.device("overlay-ingress", d.tunnel, ingress, d.overlay.FromOverlay),
 		d.attacher.device("overlay-egress", d.tunnel, egress, d.overlay.ToOverlay),
+		d.endpoints.restoreLimits(),
 	)
 }
 
@@ -463,25 +469,3 @@ func (d *Datapath) Frontends() *FrontendMap { return &FrontendMap{d.balancer} }
 
 // Targets returns the map of service backends.
 func (d *Datapath) Targets() *TargetMap { return &TargetMap{d.balancer} }
-
-// makePinDir creates the directory, which must be on a bpffs mount.
-func makePinDir(dir string) error {
-	parent := dir
-	var st unix.Statfs_t
-	err := unix.Statfs(parent, &st)
-	for errors.Is(err, unix.ENOENT) && parent != filepath.Dir(parent) {
-		parent = filepath.Dir(parent)
-		err = unix.Statfs(parent, &st)
-	}
-	if err == nil && uint32(st.Type) != unix.BPF_FS_MAGIC {
-		return fmt.Errorf("%s is not on a bpf file system: mount one first, as in \"mount -t bpf bpf /sys/fs/bpf\"",
-			dir)
-	}
-	if err == nil {
-		err = os.MkdirAll(dir, 0o700)
-	}
-	if err != nil {
-		return fmt.Errorf("create the directory %s for pinned maps: %w", dir, err)
-	}
-	return nil
-}

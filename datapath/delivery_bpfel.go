@@ -18,7 +18,9 @@ import (
 const (
 	deliveryMapAddresses         = "addresses"
 	deliveryMapAliasRanges       = "alias_ranges"
+	deliveryMapAliases           = "aliases"
 	deliveryMapBackends          = "backends"
+	deliveryMapBalancerProgram   = "balancer_program"
 	deliveryMapConnHolders       = "conn_holders"
 	deliveryMapConnLedgers       = "conn_ledgers"
 	deliveryMapConnLimits        = "conn_limits"
@@ -27,6 +29,7 @@ const (
 	deliveryMapConnRejections    = "conn_rejections"
 	deliveryMapConnWork          = "conn_work"
 	deliveryMapDrops             = "drops"
+	deliveryMapDualPeersSlot     = "dual_peers_slot"
 	deliveryMapEchoAnswers       = "echo_answers"
 	deliveryMapEndpoints         = "endpoints"
 	deliveryMapFlowCounters      = "flow_counters"
@@ -35,6 +38,7 @@ const (
 	deliveryMapFlowLimits        = "flow_limits"
 	deliveryMapFlowTable         = "flow_table"
 	deliveryMapFlowWork          = "flow_work"
+	deliveryMapFlows             = "flows"
 	deliveryMapFragmented        = "fragmented"
 	deliveryMapFrontends         = "frontends"
 	deliveryMapGatewayIps        = "gateway_ips"
@@ -54,7 +58,11 @@ const (
 	deliveryMapOwnAddresses      = "own_addresses"
 	deliveryMapPeerExportsSlot   = "peer_exports_slot"
 	deliveryMapPeerScopes        = "peer_scopes"
+	deliveryMapPolicyCache       = "policy_cache"
+	deliveryMapPolicyEpoch       = "policy_epoch"
+	deliveryMapPolicyPrograms    = "policy_programs"
 	deliveryMapServices          = "services"
+	deliveryMapSightings         = "sightings"
 	deliveryMapSlots             = "slots"
 	deliveryMapTcpPeers          = "tcp_peers"
 	deliveryMapTranslations      = "translations"
@@ -63,6 +71,7 @@ const (
 	deliveryProgDeliverToPod     = "deliver_to_pod"
 	deliveryVarChainedCluster    = "chained_cluster"
 	deliveryVarConnNumbers       = "conn_numbers"
+	deliveryVarDualPeersTypes    = "dual_peers_types"
 	deliveryVarFlowsEnabled      = "flows_enabled"
 	deliveryVarGatewayPortsTypes = "gateway_ports_types"
 	deliveryVarGatewayUid        = "gateway_uid"
@@ -75,6 +84,7 @@ const (
 	deliveryVarPeerExportsTypes  = "peer_exports_types"
 	deliveryVarPodSideAddress    = "pod_side_address"
 	deliveryVarPodSideOther      = "pod_side_other"
+	deliveryVarTunnelIfindex     = "tunnel_ifindex"
 	deliveryVarVxlanPort         = "vxlan_port"
 )
 
@@ -129,7 +139,9 @@ type deliveryProgramSpecs struct {
 type deliveryMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
+	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
 	ConnHolders      *ebpf.MapSpec `ebpf:"conn_holders"`
 	ConnLedgers      *ebpf.MapSpec `ebpf:"conn_ledgers"`
 	ConnLimits       *ebpf.MapSpec `ebpf:"conn_limits"`
@@ -138,6 +150,7 @@ type deliveryMapSpecs struct {
 	ConnRejections   *ebpf.MapSpec `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.MapSpec `ebpf:"conn_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -146,6 +159,7 @@ type deliveryMapSpecs struct {
 	FlowLimits       *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable        *ebpf.MapSpec `ebpf:"flow_table"`
 	FlowWork         *ebpf.MapSpec `ebpf:"flow_work"`
+	Flows            *ebpf.MapSpec `ebpf:"flows"`
 	Fragmented       *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps       *ebpf.MapSpec `ebpf:"gateway_ips"`
@@ -165,7 +179,11 @@ type deliveryMapSpecs struct {
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExportsSlot  *ebpf.MapSpec `ebpf:"peer_exports_slot"`
 	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.MapSpec `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.MapSpec `ebpf:"policy_epoch"`
+	PolicyPrograms   *ebpf.MapSpec `ebpf:"policy_programs"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
+	Sightings        *ebpf.MapSpec `ebpf:"sightings"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
@@ -179,6 +197,7 @@ type deliveryMapSpecs struct {
 type deliveryVariableSpecs struct {
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -191,6 +210,7 @@ type deliveryVariableSpecs struct {
 	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
+	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
@@ -216,7 +236,9 @@ func (o *deliveryObjects) Close() error {
 type deliveryMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
+	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
+	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
 	ConnHolders      *ebpf.Map `ebpf:"conn_holders"`
 	ConnLedgers      *ebpf.Map `ebpf:"conn_ledgers"`
 	ConnLimits       *ebpf.Map `ebpf:"conn_limits"`
@@ -225,6 +247,7 @@ type deliveryMaps struct {
 	ConnRejections   *ebpf.Map `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.Map `ebpf:"conn_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
@@ -233,6 +256,7 @@ type deliveryMaps struct {
 	FlowLimits       *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable        *ebpf.Map `ebpf:"flow_table"`
 	FlowWork         *ebpf.Map `ebpf:"flow_work"`
+	Flows            *ebpf.Map `ebpf:"flows"`
 	Fragmented       *ebpf.Map `ebpf:"fragmented"`
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	GatewayIps       *ebpf.Map `ebpf:"gateway_ips"`
@@ -252,7 +276,11 @@ type deliveryMaps struct {
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PeerExportsSlot  *ebpf.Map `ebpf:"peer_exports_slot"`
 	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
+	PolicyCache      *ebpf.Map `ebpf:"policy_cache"`
+	PolicyEpoch      *ebpf.Map `ebpf:"policy_epoch"`
+	PolicyPrograms   *ebpf.Map `ebpf:"policy_programs"`
 	Services         *ebpf.Map `ebpf:"services"`
+	Sightings        *ebpf.Map `ebpf:"sightings"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
 	Translations     *ebpf.Map `ebpf:"translations"`
@@ -264,7 +292,9 @@ func (m *deliveryMaps) Close() error {
 	return _DeliveryClose(
 		m.Addresses,
 		m.AliasRanges,
+		m.Aliases,
 		m.Backends,
+		m.BalancerProgram,
 		m.ConnHolders,
 		m.ConnLedgers,
 		m.ConnLimits,
@@ -273,6 +303,7 @@ func (m *deliveryMaps) Close() error {
 		m.ConnRejections,
 		m.ConnWork,
 		m.Drops,
+		m.DualPeersSlot,
 		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
@@ -281,6 +312,7 @@ func (m *deliveryMaps) Close() error {
 		m.FlowLimits,
 		m.FlowTable,
 		m.FlowWork,
+		m.Flows,
 		m.Fragmented,
 		m.Frontends,
 		m.GatewayIps,
@@ -300,7 +332,11 @@ func (m *deliveryMaps) Close() error {
 		m.OwnAddresses,
 		m.PeerExportsSlot,
 		m.PeerScopes,
+		m.PolicyCache,
+		m.PolicyEpoch,
+		m.PolicyPrograms,
 		m.Services,
+		m.Sightings,
 		m.Slots,
 		m.TcpPeers,
 		m.Translations,
@@ -315,6 +351,7 @@ func (m *deliveryMaps) Close() error {
 type deliveryVariables struct {
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
@@ -327,6 +364,7 @@ type deliveryVariables struct {
 	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
+	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 

@@ -28,6 +28,7 @@ type EndpointMap struct {
 	// connected is called once an endpoint is in the map.
 	connected func(identity.Endpoint)
 	sidecars  sidecarSet
+	shaper    tunnelShaper
 }
 
 // Update connects the endpoint at each of its addresses. It attaches the BPF
@@ -42,6 +43,10 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 	if err := m.attach(ep.IfIndex); err != nil {
 		return fmt.Errorf("endpoint %s: %w", ep.ID(), err)
 	}
+	shaped, err := m.shaper.adopt(value)
+	if err != nil {
+		return fmt.Errorf("endpoint %s: %w", ep.ID(), err)
+	}
 	replaced := make(map[uint32]bool)
 	for _, key := range endpointKeys(ep) {
 		old, existed, err := m.t.get(key)
@@ -51,6 +56,7 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 		if value.Flags = uint8(bpfEndpointFlagENDPOINT_WATCHED); old.Ifindex == value.Ifindex {
 			value.Flags = old.Flags
 		}
+		value.Flags |= shaped
 		if err == nil {
 			err = m.put(key, value)
 		}
@@ -63,6 +69,20 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 	}
 	m.connected(ep)
 	return errors.Join(m.sidecars.update(ep), m.detachAll(replaced))
+}
+
+// restoreLimits applies the pods' egress limits to a tunnel device that may be new.
+func (m *EndpointMap) restoreLimits() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	var listErr error
+	var errs []error
+	for _, ep := range m.t.all(&listErr) {
+		_, err := m.shaper.adopt(ep)
+		errs = append(errs, err)
+	}
+	return errors.Join(append(errs, listErr)...)
 }
 
 // saveFormerIdentity keeps a pod reachable by its previous identity, for
@@ -172,6 +192,9 @@ func (m *EndpointMap) detachAll(ifindexes map[uint32]bool) error {
 	var errs []error
 	for ifindex := range ifindexes {
 		errs = append(errs, m.detach(int(ifindex)), m.former.del(ifindex), m.sidecars.remove(ifindex))
+	}
+	if len(ifindexes) > 0 {
+		errs = append(errs, m.shaper.prune(m.t))
 	}
 	return errors.Join(errs...)
 }

@@ -139,3 +139,6 @@ func (v *PolicyView) CountConnections() (n int, err error) {
 	err = v.eachConnection(func(question) { n++ })
 	return n, err
 }
+
+// DeliveryProgram returns the program for packets from the host stack to pods.
+func (d *Datapath) DeliveryProgram() *ebpf.Program { return d.delivery.DeliverToPod }

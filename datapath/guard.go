@@ -11,8 +11,9 @@ import (
 )
 
 const (
-	guardEgressName  = "underlay-egress"
-	guardIngressName = "underlay-ingress"
+	guardEgressName  = guardPrefix + "egress"
+	guardIngressName = guardPrefix + "ingress"
+	guardPrefix      = "underlay-"
 )
 
 // Link-layer header lengths in bytes.
@@ -51,6 +52,10 @@ func (d *Datapath) loadGuard(cfg Config, l *loader) error {
 // attachGuard attaches the guard to the underlay interface, and detaches it
 // from any interface that a previous agent used.
 func (d *Datapath) attachGuard(cfg Config) error {
+	d.guarded = linkSet{
+		attacher: &d.attacher, prefix: guardPrefix, egress: d.guard.ToUnderlay, ingress: d.guard.FromUnderlay,
+	}
+
 	if cfg.UnderlayIndex == 0 {
 		return d.attacher.detachGuard()
 	}
@@ -68,7 +73,9 @@ func DetachGuard(pinDir string) error {
 }
 
 func (a *attacher) detachGuard() error {
-	return errors.Join(a.detach(guardEgressName, egress), a.detach(guardIngressName, ingress))
+	wires := linkSet{attacher: a, prefix: guardPrefix}
+	_, err := wires.attachOnly(nil)
+	return errors.Join(err, a.detach(guardEgressName, egress), a.detach(guardIngressName, ingress))
 }
 
 func (cfg *Config) vxlanPort() uint16 {

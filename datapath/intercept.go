@@ -153,7 +153,7 @@ func (a *attacher) anchor(name string, ifindex int) link.Anchor {
 	if !strings.HasPrefix(name, interceptPrefix) {
 		return link.Head()
 	}
-	for _, outside := range []string{outsideEgressName, outsideName(outsideEgressName, ifindex)} {
+	for _, outside := range []string{outsideEgressName, nameOnLink(outsideEgressName, ifindex)} {
 		l, err := link.LoadPinnedLink(a.path(outside), nil)
 		if err != nil {
 			continue

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -46,6 +44,10 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 // attachOutside attaches the programs to the underlay interface, detaches them
 // from any that a previous agent used, and then serves the other interfaces.
 func (d *Datapath) attachOutside(cfg Config) error {
+	d.serving = linkSet{
+		attacher: &d.attacher, prefix: outsidePrefix, egress: d.outside.ToOutside, ingress: d.outside.FromOutside,
+	}
+
 	var err error
 	if d.underlay == 0 {
 		err = errors.Join(d.attacher.detach(outsideEgressName, egress), d.attacher.detach(outsideIngressName, ingress))
@@ -87,73 +89,17 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 	// Write the addresses first: a packet to an unknown address is treated as
 	// another machine's.
 	err = d.setOwnAddresses(addresses)
-	attached, attachErr := d.serveOnly(serve)
-	return addresses, errors.Join(err, attachErr, d.interceptor.attach(links),
+
+	var wires []int
+	if holdsOnlyAddresses(links, d.underlay) {
+		wires = uplinks(links)
+	}
+	_, guardErr := d.guarded.attachOnly(wires)
+
+	attached, attachErr := d.serving.attachOnly(serve)
+	return addresses, errors.Join(err, guardErr, attachErr, d.interceptor.attach(links),
 		d.masqueradeOn(links, append(attached, d.underlay)))
 }
-
-// serveOnly attaches the programs to the links, and detaches them from all
-// others except the underlay. It ignores links that disappear meanwhile.
-func (d *Datapath) serveOnly(links []int) (attached []int, _ error) {
-	var errs []error
-	for _, index := range links {
-		err := errors.Join(
-			d.attacher.device(outsideName(outsideEgressName, index), index, egress, d.outside.ToOutside),
-			d.attacher.device(outsideName(outsideIngressName, index), index, ingress, d.outside.FromOutside),
-		)
-		if err == nil {
-			attached = append(attached, index)
-		} else if _, gone := netlink.LinkByIndex(index); gone == nil {
-			errs = append(errs, err)
-		}
-	}
-	if d.serving == nil {
-		d.serving = d.previouslyServed()
-	}
-	for _, index := range d.serving {
-		if slices.Contains(links, index) {
-			continue
-		}
-		errs = append(errs, d.attacher.detach(outsideName(outsideEgressName, index), egress),
-			d.attacher.detach(outsideName(outsideIngressName, index), ingress))
-	}
-	d.serving = append([]int{}, links...)
-	return attached, errors.Join(errs...)
-}
-
-// previouslyServed returns the links, other than the underlay, to which a
-// previous agent attached programs.
-func (d *Datapath) previouslyServed() (links []int) {
-	names, _ := d.attacher.names(outsidePrefix)
-	names = append(names, filterNames(outsidePrefix)...)
-	for _, name := range names {
-		_, number, _ := strings.Cut(strings.TrimPrefix(name, outsidePrefix), "-")
-		if index, err := strconv.Atoi(number); err == nil && !slices.Contains(links, index) {
-			links = append(links, index)
-		}
-	}
-	return links
-}
-
-// filterNames returns the attachment names that start with prefix among our
-// filters on all devices.
-func filterNames(prefix string) (names []string) {
-	links, _ := netlink.LinkList() // A deleted link has no filters.
-	for _, link := range links {
-		for _, parent := range []uint32{netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS} {
-			filters, _ := netlink.FilterList(link, parent)
-			for _, f := range filters {
-				if bpf, ok := f.(*netlink.BpfFilter); ok && strings.HasPrefix(bpf.Name, filterName(prefix)) {
-					names = append(names, strings.TrimPrefix(bpf.Name, filterName("")))
-				}
-			}
-		}
-	}
-	return names
-}
-
-// outsideName returns the attachment name for a link other than the underlay.
-func outsideName(name string, index int) string { return name + "-" + strconv.Itoa(index) }
 
 // setOwnAddresses replaces the map of the node's addresses.
 func (d *Datapath) setOwnAddresses(addresses []netip.Addr) error {

@@ -20,12 +20,13 @@ const (
 
 // skBuff is the part of struct __sk_buff (linux/bpf.h) that a test run may set.
 type skBuff struct {
-	_       [10]uint32
-	Ifindex uint32
-	_       [33]uint32
-	GSOSize uint32
-	_       uint32
-	_       uint64
+	_              [9]uint32
+	IngressIfindex uint32
+	Ifindex        uint32
+	_              [33]uint32
+	GSOSize        uint32
+	_              uint32
+	_              uint64
 }
 
 // outsider returns an address outside the mesh, in the family of a.

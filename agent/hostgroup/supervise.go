@@ -47,7 +47,7 @@ func supervisorOf(service string) int {
 
 func (b *builtin) start(ctx context.Context, _ *record, services ...string) error {
 	program, err := os.Executable()
-	if err = errors.Join(err, mountBPF()); err != nil {
+	if err != nil {
 		return err
 	}
 	log, err := os.OpenFile(logFile, os.O_WRONLY|os.O_CREATE|os.O_APPEND, 0o600)
@@ -71,19 +71,6 @@ func (b *builtin) start(ctx context.Context, _ *record, services ...string) erro
 		if !poll(context.WithoutCancel(ctx), settleTimeout, running) {
 			return errors.Join(fmt.Errorf("the supervisor did not start: see %s", logFile), cmd.Process.Kill())
 		}
-	}
-	return nil
-}
-
-// mountBPF does what systemd does at boot.
-func mountBPF() error {
-	const dir = "/sys/fs/bpf"
-	var fs unix.Statfs_t
-	if unix.Statfs(dir, &fs) == nil && fs.Type == unix.BPF_FS_MAGIC {
-		return nil
-	}
-	if err := unix.Mount("bpf", dir, "bpf", unix.MS_NOSUID|unix.MS_NODEV|unix.MS_NOEXEC, "mode=0700"); err != nil {
-		return fmt.Errorf("mount a BPF file system at %s: %w", dir, err)
 	}
 	return nil
 }

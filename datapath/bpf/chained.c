@@ -1,7 +1,8 @@
 /* Pod egress in chained mode: tc ingress on the host side of a veth that another CNI
  * plugin created, ahead of that plugin's bridge or routes. Packets to other clusters
  * are tunneled from here, before anything can source-NAT them, as are those of
- * lib/cluster_tunnel.h. All others pass, subject to policy. */
+ * lib/cluster_tunnel.h. All others pass, subject to policy, and so do the replies of
+ * lib/foreign_nat.h. */
 #include "lib/addresses.h"
 #include "lib/alias_ranges.h"
 #include "lib/auth_roles.h"
@@ -11,6 +12,7 @@
 #include "lib/endpoints.h"
 #include "lib/flow_stats.h"
 #include "lib/flow_track.h"
+#include "lib/foreign_nat.h"
 #include "lib/gateway.h"
 #include "lib/handover.h"
 #include "lib/handover_stage.h"
@@ -115,6 +117,9 @@ int from_chained_pod(struct __sk_buff *skb)
 		return drop(skb, DROP_SPOOFED_MAC, EGRESS);
 	if (address->kind != ADDRESS_REMOTE)
 		return drop(skb, DROP_UNUSED_ADDRESS, EGRESS);
+	if (address->owner != own_cluster && foreign_nat_applies(src, address->identity) && !in_both_meshes(&p.dst) &&
+	    foreign_nat_is_reply(skb))
+		return to_plugin(skb, &p, src, address->identity, mark);
 	return send_from_pod(skb, &p, src, address, mark);
 }
 

@@ -2,9 +2,11 @@
  * plugin sends to a pod. Those that our programs redirect bypass this hook. */
 #include "lib/addresses.h"
 #include "lib/cluster_tunnel.h"
+#include "lib/deliver.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
 #include "lib/flow_track.h"
+#include "lib/foreign_nat.h"
 #include "lib/gateway.h"
 #include "lib/handover.h"
 #include "lib/handover_stage.h"
@@ -37,8 +39,8 @@ static __noinline bool evades_scope(struct __sk_buff *skb, const struct ip_addr 
 	return src && src->kind == ADDRESS_REMOTE && scope_hides(src->owner, identity);
 }
 
-/* Counts a packet, and restores its Service's address. If the pod has a policy, to_pod in
- * policy.c does both after its verdict, so the order of the two programs does not matter. */
+/* Tracks and counts a packet, and restores its Service's address. If the pod has a policy,
+ * to_pod in policy.c does that instead, so the order of the two programs does not matter. */
 SEC("tc")
 int deliver_to_pod(struct __sk_buff *skb)
 {
@@ -46,6 +48,8 @@ int deliver_to_pod(struct __sk_buff *skb)
 	struct packet p;
 	int restored;
 
+	if (take_delivered_mark(skb))
+		return TC_ACT_OK;
 	if (!packet_is_ip(skb) || !packet_parse(skb, &p))
 		return PASS;
 	ep = endpoint_lookup(&p.dst);
@@ -61,6 +65,8 @@ int deliver_to_pod(struct __sk_buff *skb)
 		tunnel_track(skb, TUNNEL_BYPASSED);
 	if (ep->flags & ENDPOINT_POLICY)
 		return PASS;
+	if (!foreign_nat_from_stack(skb, &p, ep))
+		return drop(skb, DROP_TABLE_FULL, INGRESS);
 	flow_received(skb, ep->identity, local_sender(skb, &p));
 	restored = endpoint_restore_source(skb, ep);
 	if (restored < 0)

@@ -15,6 +15,7 @@
 #include "lib/external_frontends.h"
 #include "lib/flow_stats.h"
 #include "lib/flow_track.h"
+#include "lib/foreign_nat.h"
 #include "lib/gateway.h"
 #include "lib/handover.h"
 #include "lib/handover_stage.h"
@@ -40,7 +41,8 @@
 #include "lib/verdict.h"
 #include "lib/wireguard.h"
 
-/* If set, only host sockets and attached pods may send into the tunnel. */
+/* If set, only host sockets and attached pods may send into the tunnel. The stack may only
+ * forward replies to the connections that have come through it. */
 volatile const __u8 no_transit = 0;
 
 /* Reports whether a packet arrived the way its node's tunnel mode requires: from the
@@ -225,11 +227,17 @@ static __always_inline int receive_intercepted(struct __sk_buff *skb, const stru
 }
 
 /* Records a packet to a pod whose replies have another way back. Returns false if there is no room. */
-static __always_inline bool track_arrival(struct __sk_buff *skb, const struct node *node, const struct ip_addr *src)
+static __always_inline bool track_arrival(struct __sk_buff *skb, const struct node *node, const struct ip_addr *src,
+					  const struct endpoint *dst, __u32 sender)
 {
-	if (node->cluster != chained_cluster)
-		return !in_both_meshes(src) || handover_track(skb, false);
-	return !is_shared_pod_side(address_lookup(src)) || tunnel_track(skb, TUNNEL_ARRIVED);
+	if (node->cluster == chained_cluster)
+		return !is_shared_pod_side(address_lookup(src)) || tunnel_track(skb, TUNNEL_ARRIVED);
+	if (in_both_meshes(src))
+		return handover_track(skb, false);
+
+	if (foreign_nat_applies(dst, sender))
+		foreign_nat_track_tunnel(skb, sender);
+	return true;
 }
 
 SEC("tc")
@@ -278,7 +286,7 @@ int from_overlay(struct __sk_buff *skb)
 		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
 	if (dst && numbered_cluster && !expected_identity_matches(skb, dst->ifindex, dst->identity, node->known_as))
 		return drop(skb, DROP_MOVED, INGRESS);
-	if (dst && !track_arrival(skb, node, &p.src)) {
+	if (dst && !track_arrival(skb, node, &p.src, dst, identity)) {
 		record_drop(skb, DROP_TABLE_FULL, INGRESS);
 		return reject_packet(skb) ? reject_through_tunnel(skb, dst->identity) : TC_ACT_SHOT;
 	}
@@ -299,6 +307,9 @@ int from_overlay(struct __sk_buff *skb)
 		return handle_node_message(skb, &p, node, false);
 	if (!scope_admits_to_host(skb, node->cluster))
 		return drop(skb, scope_host_reason(), INGRESS);
+	/* kube-proxy or a host port may forward it. The host's own sockets need no entry. */
+	if (no_transit)
+		tunnel_track(skb, TUNNEL_ARRIVED);
 	if (!outside_is_used())
 		return to_host(skb, identity);
 	host_policy_before_balance(skb, identity);
@@ -368,8 +379,13 @@ int to_overlay(struct __sk_buff *skb)
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	if (packet_is_link_local(&p))
 		return drop(skb, DROP_IPV6_LINK_LOCAL, EGRESS);
-	if (no_transit && skb->ingress_ifindex)
-		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
+	if (no_transit) {
+		/* This also tracks the host's own packets, so that their entries close. */
+		const bool returns = is_host_address(&p.src) && tunnel_track(skb, TUNNEL_RETURNS);
+
+		if (skb->ingress_ifindex && !returns)
+			return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
+	}
 	dst = address_lookup(&p.dst);
 	if (!dst || dst->kind != ADDRESS_REMOTE)
 		return to_aliased_node(skb, &p);

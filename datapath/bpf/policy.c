@@ -14,6 +14,7 @@
 #include "lib/flow_stats.h"
 #include "lib/flow_table.h"
 #include "lib/flow_track.h"
+#include "lib/foreign_nat.h"
 #include "lib/gateway.h"
 #include "lib/handover.h"
 #include "lib/handover_stage.h"
@@ -412,6 +413,8 @@ int to_pod(struct __sk_buff *skb)
 	const struct endpoint *ep;
 	enum next_step next = NEXT_CONTINUE;
 
+	if (take_delivered_mark(skb))
+		return TC_ACT_OK;
 	if (!w || !packet_is_ip(skb) || !packet_parse(skb, &w->packet))
 		return check_non_ip(skb, INGRESS);
 	ep = endpoint_lookup(&w->packet.dst);
@@ -423,6 +426,9 @@ int to_pod(struct __sk_buff *skb)
 	if (ep ? ep->flags & ENDPOINT_POLICY : chained_cluster) {
 		const __u32 sender = routed_sender(skb, &w->packet);
 
+		/* First, because a redirect to the proxy rewrites the packet. */
+		if (ep && !foreign_nat_from_stack(skb, &w->packet, ep))
+			return drop(skb, DROP_TABLE_FULL, INGRESS);
 		next = evaluate_and_report(skb, w, skb->ifindex, INGRESS, sender, is_proxied(skb, sender));
 	}
 	if (ep && (next == NEXT_PROXY || next == NEXT_REINJECT))

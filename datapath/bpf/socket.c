@@ -369,6 +369,22 @@ static __always_inline bool needs_own_port(struct bpf_sock_addr *ctx)
 	       bpf_get_netns_cookie(ctx) != node_namespace && bpf_sk_storage_get(&tcp_peers, ctx->sk, NULL, 0);
 }
 
+/* The socket priority with which the agent asks for no translation; see internal/directdial. */
+#define DIRECT_TAG 0xca000007
+#define SO_PRIORITY 12
+
+/* Clears a host socket's DIRECT_TAG, and reports whether it had one. */
+static __noinline bool take_direct_tag(struct bpf_sock_addr *ctx)
+{
+	int priority = 0;
+
+	if (ctx->sk->priority != DIRECT_TAG || bpf_get_netns_cookie(ctx) != node_namespace)
+		return false;
+
+	bpf_setsockopt(ctx, SOL_SOCKET, SO_PRIORITY, &priority, sizeof(priority));
+	return true;
+}
+
 /* Handles connect(), choosing a backend if the peer is a Service. Returns the hook's verdict. */
 static __always_inline int connect_to(struct bpf_sock_addr *ctx, struct peer *peer)
 {
@@ -376,6 +392,8 @@ static __always_inline int connect_to(struct bpf_sock_addr *ctx, struct peer *pe
 	struct peer requested;
 	int verdict;
 
+	if (take_direct_tag(ctx))
+		return ALLOW;
 	if (udp && !resolve_reconnect(ctx, peer)) {
 		bpf_set_retval(-ENOTCONN);
 		return REJECT;

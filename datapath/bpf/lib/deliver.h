@@ -1,6 +1,7 @@
 /* Delivers packets to local pods. */
 #pragma once
 
+#include "alias_ranges.h"
 #include "drops.h"
 #include "endpoints.h"
 #include "flow_stats.h"
@@ -10,6 +11,21 @@
 #include "policy_cache.h"
 #include "policy_call.h"
 #include "verdict.h"
+
+/* The mark of a packet that passes a pod's veth only for its qdisc. Like MARK_ALLOWED, it
+ * cannot be forged. */
+#define MARK_DELIVERED 0xca000006
+
+/* Clears MARK_DELIVERED, and reports whether the packet had it. It must then skip all other
+ * programs on the veth, as it does for a pod without a bandwidth limit. */
+static __always_inline bool take_delivered_mark(struct __sk_buff *skb)
+{
+	if (!chained_cluster || skb->mark != MARK_DELIVERED)
+		return false;
+
+	skb->mark = 0;
+	return true;
+}
 
 /* Delivers a packet to a local pod, as if its veth had received it. sender is the
  * source's identity. */
@@ -29,6 +45,10 @@ static __always_inline int endpoint_redirect(struct __sk_buff *skb, const struct
 		return drop(skb, DROP_MALFORMED, direction);
 	__builtin_memcpy(eth->h_dest, ep->mac, ETH_ALEN);
 	__builtin_memcpy(eth->h_source, ep->host_mac, ETH_ALEN);
+	if (chained_cluster && (ep->flags & ENDPOINT_SHAPED)) {
+		skb->mark = MARK_DELIVERED;
+		return forwarded(skb, direction, bpf_redirect(ep->ifindex, 0));
+	}
 	return forwarded(skb, direction, bpf_redirect_peer(ep->ifindex, 0));
 }
 

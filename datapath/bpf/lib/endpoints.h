@@ -19,6 +19,8 @@ enum endpoint_flag {
 	/* It was added under programs that set ENDPOINT_SERVES_NAT in CNI mode too, which
 	 * those of release f73770f6 do not. */
 	ENDPOINT_WATCHED = 8,
+	ENDPOINT_FOREIGN_NAT = 16, /* set by programs; see foreign_nat.h */
+	ENDPOINT_SHAPED = 32, /* a qdisc on its veth limits its ingress; see ../../bandwidth.go */
 };
 
 struct endpoint {

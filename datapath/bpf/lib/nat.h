@@ -19,7 +19,7 @@
 enum nat_space {
 	NAT_EXTERNAL = CLUSTER_MESH,
 	NAT_SCOPED_REPLIES = 0xfc, /* untranslated; see peer_scope_host.h */
-	NAT_TUNNEL_ARRIVALS = 0xfd, /* untranslated; see cluster_tunnel.h and handover.h */
+	NAT_TUNNEL_ARRIVALS = 0xfd, /* untranslated; see cluster_tunnel.h, foreign_nat.h and handover.h */
 	NAT_POD_REPLIES, /* reverse entries */
 	NAT_POD_REQUESTS, /* forward entries */
 };

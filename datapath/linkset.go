@@ -1,0 +1,89 @@
+package datapath
+
+import (
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
+)
+
+// linkSet keeps a pair of programs attached to a changing set of interfaces. The underlay
+// interface is never in it, and has attachments of its own.
+type linkSet struct {
+	attacher *attacher
+	// prefix starts the attachments' names.
+	prefix          string
+	egress, ingress *ebpf.Program
+	// current holds the interfaces' indexes. It is nil until they are known.
+	current []int
+}
+
+// attachOnly attaches the programs to the links, and detaches them from all
+// others. It ignores links that disappear meanwhile.
+func (s *linkSet) attachOnly(links []int) (attached []int, _ error) {
+	egressName := s.prefix + "egress"
+	ingressName := s.prefix + "ingress"
+
+	var errs []error
+	for _, index := range links {
+		err := errors.Join(
+			s.attacher.device(nameOnLink(egressName, index), index, egress, s.egress),
+			s.attacher.device(nameOnLink(ingressName, index), index, ingress, s.ingress),
+		)
+		if err == nil {
+			attached = append(attached, index)
+		} else if _, gone := netlink.LinkByIndex(index); gone == nil {
+			errs = append(errs, err)
+		}
+	}
+
+	if s.current == nil {
+		s.current = s.inherited()
+	}
+	for _, index := range s.current {
+		if slices.Contains(links, index) {
+			continue
+		}
+		errs = append(errs, s.attacher.detach(nameOnLink(egressName, index), egress),
+			s.attacher.detach(nameOnLink(ingressName, index), ingress))
+	}
+
+	s.current = append([]int{}, links...)
+	return attached, errors.Join(errs...)
+}
+
+// inherited returns the links to which a previous agent attached the programs.
+func (s *linkSet) inherited() (links []int) {
+	names, _ := s.attacher.names(s.prefix)
+	names = append(names, filterNames(s.prefix)...)
+	for _, name := range names {
+		_, number, _ := strings.Cut(strings.TrimPrefix(name, s.prefix), "-")
+		if index, err := strconv.Atoi(number); err == nil && !slices.Contains(links, index) {
+			links = append(links, index)
+		}
+	}
+	return links
+}
+
+// filterNames returns the attachment names that start with prefix among our
+// filters on all devices.
+func filterNames(prefix string) (names []string) {
+	links, _ := netlink.LinkList() // A deleted link has no filters.
+	for _, link := range links {
+		for _, parent := range []uint32{netlink.HANDLE_MIN_INGRESS, netlink.HANDLE_MIN_EGRESS} {
+			filters, _ := netlink.FilterList(link, parent)
+			for _, f := range filters {
+				if bpf, ok := f.(*netlink.BpfFilter); ok && strings.HasPrefix(bpf.Name, filterName(prefix)) {
+					names = append(names, strings.TrimPrefix(bpf.Name, filterName("")))
+				}
+			}
+		}
+	}
+	return names
+}
+
+// nameOnLink returns the attachment name for a link other than the underlay.
+func nameOnLink(name string, index int) string { return name + "-" + strconv.Itoa(index) }
