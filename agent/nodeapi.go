@@ -27,7 +27,7 @@ func (c *Config) controllerClient() (*nodeapi.Client, error) {
 		return nil, nil
 	}
 	k := c.Kubernetes
-	rest, err := k8s.RESTConfig(k.Kubeconfig, k.Context, k.InCluster)
+	rest, err := k8s.AgentRESTConfig(k.Kubeconfig, k.Context, k.InCluster)
 	if err != nil {
 		return nil, err
 	}

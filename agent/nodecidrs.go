@@ -24,7 +24,7 @@ func (p *nodeCIDRsPart) Start(ctx context.Context, r *runner) error {
 	if !k.AllocateNodeCIDRs || namespace == "" {
 		return nil
 	}
-	rest, err := k8s.RESTConfig(k.Kubeconfig, k.Context, k.InCluster)
+	rest, err := k8s.AgentRESTConfig(k.Kubeconfig, k.Context, k.InCluster)
 	if err != nil {
 		return err
 	}

@@ -56,7 +56,7 @@ func (c *Config) fillFromNode() error {
 	if c.Node.Name == "" || c.Node.Address.IsValid() && (len(c.Node.PodCIDRs) > 0 || c.Cluster.RouteByAddress) {
 		return nil // check reports a missing name
 	}
-	rest, err := k8s.RESTConfig(c.Kubernetes.Kubeconfig, c.Kubernetes.Context, c.Kubernetes.InCluster)
+	rest, err := k8s.AgentRESTConfig(c.Kubernetes.Kubeconfig, c.Kubernetes.Context, c.Kubernetes.InCluster)
 	if err != nil {
 		return err
 	}

@@ -42,7 +42,7 @@ func (p *storePart) setupResolver() error {
 			continue
 		}
 		k := p.cfg.Kubernetes
-		rest, err := k8s.RESTConfig(k.Kubeconfig, k.Context, k.InCluster)
+		rest, err := k8s.AgentRESTConfig(k.Kubeconfig, k.Context, k.InCluster)
 		if err != nil {
 			return err
 		}

@@ -27,7 +27,7 @@ func (p *storePart) reportMembers(ctx context.Context, r *runner) error {
 		return nil
 	}
 	k := p.cfg.Kubernetes
-	rest, err := k8s.RESTConfig(k.Kubeconfig, k.Context, k.InCluster)
+	rest, err := k8s.AgentRESTConfig(k.Kubeconfig, k.Context, k.InCluster)
 	if err != nil {
 		return err
 	}

@@ -125,7 +125,7 @@ func restConfig(cfg Config) (rc *rest.Config, err error) {
 	case cfg.InCluster && cfg.Kubeconfig != "":
 		return nil, errors.New("kubernetes: both inCluster and kubeconfig are set; remove one")
 	case cfg.InCluster:
-		if rc, err = rest.InClusterConfig(); err != nil {
+		if rc, err = agentInClusterConfig(); err != nil {
 			return nil, fmt.Errorf("kubernetes.inCluster: %w; set kubeconfig if the agent does not run in a pod", err)
 		}
 	default:
