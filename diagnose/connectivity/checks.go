@@ -18,6 +18,9 @@ const (
 	exportPrefix   = "export-"
 )
 
+// l7Suffix follows mergedName for the Service with lb-l7.
+const l7Suffix = "-l7"
+
 // mergedName names the Service with backends in two clusters. One for all
 // clusters would fail on every path if any cluster were unreachable.
 func (r *run) mergedName(a, b *site) string {
@@ -33,6 +36,10 @@ func (r *run) plan(s *site) Plan {
 		if of != s {
 			p.Peers = append(p.Peers, of.name)
 			p.Services = append(p.Services, Service{Name: r.mergedName(s, of), Of: s.name, Global: true})
+		}
+		// kube-proxy translates only a Service that has local backends.
+		if of != s && !slices.Contains(r.Skip, ServiceL7) {
+			p.Services = append(p.Services, Service{Name: r.mergedName(s, of) + l7Suffix, Of: s.name, Global: true, L7: true})
 		}
 		p.Services = append(p.Services,
 			Service{Name: l4Prefix + of.name, Of: of.name, Global: true},
@@ -191,13 +198,16 @@ func (r *run) serviceL4(p *path) *trial {
 }
 
 func (r *run) serviceL7(p *path) *trial {
-	t := r.begin(p, ServiceL7, "requests on one connection reach both remote backends")
+	t := r.begin(p, ServiceL7, "requests on one connection reach both remote backends, also beside local ones")
 	for _, rejected := range p.from.status.Refusals {
 		if strings.HasPrefix(rejected.Key, "L7 of service "+r.Namespace+"/") && strings.Contains(rejected.Reason, "chained mode") {
 			t.skip(p.from.name + " does not support lb-l7: " + rejected.Reason)
 		}
 	}
 	t.fromBoth(probe.Probe{Kind: probe.L7, Address: t.clusterIP(l7Prefix + p.to.name), Servers: r.servers(p.to)})
+
+	merged := t.clusterIP(r.mergedName(p.from, p.to) + l7Suffix)
+	t.fromBoth(probe.Probe{Kind: probe.L7, Address: merged, Servers: r.servers(p.from, p.to)})
 	return t
 }
 
