@@ -61,6 +61,7 @@ type connector struct {
 	tokens  *tokenStore
 	client  *peerClient
 	merger  *merger
+	locator *locator
 }
 
 // connect implements [Service.Connect].
@@ -87,6 +88,11 @@ func (n *connector) connect(
 		c.aliasPodIPs = o.aliasPodIPs
 		c.lock = lock
 		c.via, c.requested = o.Via, true
+
+		if handled, err := (readdresser{c}).run(ctx); handled {
+			c.isolated = true // A repair introduces nobody.
+			return c, err
+		}
 		return c, c.run(ctx)
 	}
 	c, err := attempt()

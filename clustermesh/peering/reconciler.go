@@ -206,6 +206,7 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		if t.last = *r.diagnose(ctx, t, p, err); t.last.Reason == ReasonConnecting {
 			return // the connection has ended
 		}
+		r.followSpec(ctx, t.Declaration, p)
 	case t.pathErr != nil:
 		t.last = *standing(ReasonPathChangeFailed, "%s", t.pathErr)
 	case podIPsErr != nil:

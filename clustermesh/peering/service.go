@@ -91,6 +91,7 @@ func newService(cfg Config, r role) *Service {
 	s.rings = &ringUpdater{Config: c, records: s.records, client: s.client, node: r}
 	s.connector = &connector{
 		keys: r, node: r, network: s.network, records: s.records, tokens: s.tokens, client: s.client,
+		locator: s.locator,
 	}
 	s.merger = &merger{
 		Config: c, node: r, records: s.records, client: s.client, rings: s.rings, connector: s.connector,

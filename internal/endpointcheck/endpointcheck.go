@@ -132,7 +132,8 @@ func Cause(err error) string {
 		return "the server's certificate has expired, or a clock is wrong: " +
 			"renew it in that cluster, or compare the clocks with date and synchronize them with NTP"
 	case errors.As(err, new(x509.UnknownAuthorityError)):
-		return "the server's certificate is not signed by the cluster's CA: the server uses the wrong certificate, " +
+		return "the server's certificate is not signed by the cluster's CA: another cluster has that address now " +
+			"(run clustermesh connect again), the server uses the wrong certificate, " +
 			"the connection is intercepted, or the cluster has a new CA and must be reconnected"
 	case errors.As(err, new(x509.HostnameError)):
 		return "the server's certificate does not cover this name or address: add it to the certificate, " +

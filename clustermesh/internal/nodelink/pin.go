@@ -76,7 +76,7 @@ func (p Pin) verify(endpoint string, chain []*x509.Certificate, now time.Time) e
 	}
 	if got := pki.FingerprintOf(authority); got != p.CA && !p.AnyCA {
 		return fmt.Errorf("%w: the CA at %s has fingerprint %s, but the %s specifies %s: "+
-			"the connection is intercepted, or cluster %s has a new CA; nothing was sent",
+			"another cluster has that address, the connection is intercepted, or cluster %s has a new CA; nothing was sent",
 			ErrOtherCA, endpoint, got, p.Source, p.CA, p.Cluster)
 	}
 	roots := x509.NewCertPool()

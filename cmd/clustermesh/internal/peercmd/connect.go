@@ -48,8 +48,9 @@ addresses (1:1 NAT), or through transit nodes over UDP or else TLS. If only one 
 exposes a transit port, TOKEN must come from that cluster. If neither does, --via
 connects them through a third that does: see "clustermesh hub allow".
 
-A connection with an expired certificate is replaced. Any other existing connection must
-be disconnected first. To change only its path, use "clustermesh peers set-path".
+A connection with an expired certificate is replaced, and one that is down gets the peer's
+current addresses. Any other existing connection must be disconnected first. To change only
+its path, use "clustermesh peers set-path".
 
 --export and --import limit the connection to some of this cluster's namespaces, and make
 it isolated. The other cluster sets its own limits with the same flags of "token create",

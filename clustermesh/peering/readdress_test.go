@@ -1,0 +1,60 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"causeway/internal/dev/testenv"
+)
+
+func TestConnectRepairsExchangedAddresses(t *testing.T) {
+	t.Parallel()
+	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	east.mustConnect(west)
+	before := east.peer("west")
+
+	east.stop()
+	west.stop()
+	east.endpoint, west.endpoint = west.endpoint, east.endpoint
+	east.restart()
+	west.restart()
+
+	events, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	if err != nil || !strings.Contains(events.String(), "updating its addresses") {
+		t.Fatalf("%v\n%s", err, events)
+	}
+	if after := east.peer("west"); after.Connection() != before.Connection() {
+		t.Error("the connection was replaced")
+	}
+	testenv.Eventually(t, "both clusters have the new addresses", func() bool {
+		return slices.Equal(east.peer("west").Endpoints, []string{west.endpoint}) &&
+			slices.Equal(west.peer("east").Endpoints, []string{east.endpoint})
+	})
+
+	// New addresses are no success unless packets make the round trip.
+	west.setVerify(func(context.Context, Peer) error { return errors.New("no probe returns") })
+	_, err = east.connect(west.token(TokenOptions{}), ConnectOptions{})
+	wantError(t, err, "no probe returns")
+
+	// Another CA cannot take over the connection.
+	_, err = east.connect(newCluster(t, "west", 2).token(TokenOptions{}), ConnectOptions{})
+	wantError(t, err, "another peer called west")
+}
+
+func TestPeeringRepairsLostAddresses(t *testing.T) {
+	t.Parallel()
+	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	declareBoth(east, west)
+	converge(t, east, west)
+
+	gone := reservePort(t)
+	must(t, east.records.update(t.Context(), east.peer("west"), func(p *Peer) { p.Endpoints = []string{gone} }))
+
+	testenv.Eventually(t, "east finds west at its declared address", func() bool {
+		east.round()
+		return !slices.Contains(east.peer("west").Endpoints, gone)
+	})
+}
