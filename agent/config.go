@@ -96,6 +96,7 @@ type Config struct {
 	LogLevel string `json:"logLevel,omitempty"`
 
 	// CNIConfDir is the value of --cni-conf-dir, where the agent detects Cilium.
+	// Support bundles include its configurations.
 	CNIConfDir string `json:"-"`
 	// JoinChain, if set, puts the CNI plugin in the node's chain unless it is
 	// there. The agent calls it once it can serve the plugin.

@@ -8,7 +8,10 @@ import (
 	"net/netip"
 	"slices"
 
+	"causeway/agent/api"
+	"causeway/agent/internal/nodenet"
 	"causeway/agent/pods"
+	"causeway/agent/services"
 	"causeway/tunnel"
 )
 
@@ -25,7 +28,7 @@ type firewallPart struct {
 // Start installs the rules before any pod is connected, so that no packet leaves
 // with an unroutable pod address. A failure does not stop the agent: the upkeep
 // retries and reports it.
-func (p *firewallPart) Start(context.Context, *runner) (err error) {
+func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 	cfg := tunnel.FirewallConfig{VXLANPort: p.cfg.Node.VXLANPort, NoMasquerade: !p.cfg.Masquerade.enabled()}
 	if !p.cfg.Cluster.Chained {
 		cfg.PodLinks, cfg.PodCIDRs, cfg.Exclude = pods.LinkPrefix, p.cfg.Node.PodCIDRs, p.cfg.unmasqueraded()
@@ -34,7 +37,7 @@ func (p *firewallPart) Start(context.Context, *runner) (err error) {
 		cfg.Chained = &tunnel.ChainedRules{
 			Node: self.Address, Ports: append(slices.Clone(p.cfg.Encryption.Ports), p.cfg.Gossip.Port,
 				p.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
-			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(),
+			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(), Shadows: services.ShadowCIDRs(),
 		}
 		if cfg.Chained.ENIMark, err = tunnel.PrimaryENIMark(self.Address); err != nil {
 			return err
@@ -46,6 +49,9 @@ func (p *firewallPart) Start(context.Context, *runner) (err error) {
 	if err := p.rules.Ensure(); err != nil {
 		p.log.Error("failed to update the firewall; pods may not reach addresses outside the mesh", "error", err)
 	}
+
+	r.api.DescribeNetwork = nodenet.Describer{CNIConfDir: p.cfg.CNIConfDir}.Describe
+	r.Report(api.ProblemDatapath, p.rules.Problems)
 	return nil
 }
 

@@ -3,7 +3,6 @@ package agent
 import (
 	"context"
 	"log/slog"
-	"net"
 
 	"causeway/agent/api"
 	"causeway/agent/internal/gateway/restricted"
@@ -35,7 +34,7 @@ func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
 		Tables: p.tables, Cluster: p.cfg.Cluster.Name, Log: p.log,
 		Complete: func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },
 		SetRules: p.rules.Set, Reset: p.datapath.bpf.ResetUnproxied,
-		ProxyOutage: p.l7Proxy.proxies.Outage, Cilium: p.cilium.primary, IPVS: p.besideIPVS,
+		ProxyOutage: p.l7Proxy.proxies.Outage, Cilium: p.cilium.primary,
 		Publish: p.node.own.SetBypasses,
 	})
 	p.upkeep.checks.Add(p.rules.Keep)
@@ -55,11 +54,4 @@ func (p *restrictionsPart) outdated() []string {
 		return nil
 	}
 	return []string{"this node uses the access controls that it last saved, and lacks any newer ones until it reads etcd"}
-}
-
-// besideIPVS reports whether IPVS takes the proxy's addresses. In chained mode
-// they are shadow addresses, which it does not know.
-func (p *restrictionsPart) besideIPVS() bool {
-	_, err := net.InterfaceByName(ipvsInterface)
-	return err == nil && !p.cfg.Cluster.Chained
 }

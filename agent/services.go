@@ -4,7 +4,6 @@ import (
 	"context"
 	"log/slog"
 	"net"
-	"slices"
 
 	"causeway/agent/services"
 	"causeway/clustermesh/table"
@@ -33,7 +32,7 @@ type servicesPart struct {
 func (p *servicesPart) Start(_ context.Context, r *runner) error {
 	guard := services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt)
 	p.balancer = services.New(p.tables, p.node.info, guard, p.refusals)
-	p.setupChainedL7()
+	p.protectL7()
 	p.declarer = &services.Declarer{
 		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.info(), Refusals: p.refusals,
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
@@ -66,18 +65,17 @@ func (p *servicesPart) awaitAccessControls(ctx context.Context) error {
 	return p.balancer.RunOnly(waiting, lb.Name{Namespace: "default", Name: "kubernetes"})
 }
 
-// setupChainedL7 keeps the cluster's own load balancer away from the connections to
-// L7 Services. Numbered nodes beside kube-proxy's netfilter modes serve them at the
+// protectL7 keeps kube-proxy and Cilium away from the connections to L7 Services. Beside
+// kube-proxy's netfilter modes, numbered nodes and those in cni mode serve them at the
 // cluster IP, as they were released; shadow addresses would cut open connections.
-func (p *servicesPart) setupChainedL7() {
+func (p *servicesPart) protectL7() {
 	switch node := p.node.info; {
-	case !node.Chained:
-	case p.cilium.primary:
+	case node.Chained && p.cilium.primary:
 		p.balancer.LeaveLocalL7()
 		p.balancer.EnableShadowL7()
-	case !node.Numbered() || takesClusterIPs():
+	case (node.Chained && !node.Numbered()) || p.takesClusterIPs():
 		p.balancer.EnableShadowL7()
-	default:
+	case node.Chained || p.cfg.Kubernetes.Enabled():
 		if err := p.routes.locals.Untrack(); err != nil {
 			p.log.Error("failed to update the firewall; kube-proxy may take connections to L7 Services", "error", err)
 		}
@@ -86,7 +84,7 @@ func (p *servicesPart) setupChainedL7() {
 
 // watch notices a kube-proxy in IPVS mode that starts after the agent.
 func (p *servicesPart) watch(*tunnel.Repairs) error {
-	if takesClusterIPs() {
+	if p.takesClusterIPs() {
 		p.balancer.EnableShadowL7()
 	}
 	return nil
@@ -97,9 +95,11 @@ const ipvsInterface = "kube-ipvs0"
 
 // takesClusterIPs reports whether the node has a load balancer that netfilter
 // rules cannot keep from a cluster IP.
-func takesClusterIPs() bool {
-	return slices.ContainsFunc([]string{ipvsInterface, cilium.HostInterface}, func(name string) bool {
+func (p *servicesPart) takesClusterIPs() bool {
+	exists := func(name string) bool {
 		_, err := net.InterfaceByName(name)
 		return err == nil
-	})
+	}
+	// In cni mode, Cilium's interface can only be a leftover.
+	return exists(ipvsInterface) || (p.cfg.Cluster.Chained && exists(cilium.HostInterface))
 }

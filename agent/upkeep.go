@@ -39,8 +39,8 @@ func (p *upkeepPart) Start(_ context.Context, r *runner) (err error) {
 	if p.cfg.Cluster.Chained {
 		p.checks.Add(p.vxlanPort.watch)
 		p.checks.Add(p.cilium.watch)
-		p.checks.Add(func(r *tunnel.Repairs) error { return p.services.watch(r) })
 	}
+	p.checks.Add(func(r *tunnel.Repairs) error { return p.services.watch(r) })
 	device := p.datapath.device
 	p.checks.Add(tunnel.NewVXLANKeeper(p.datapath.vxlan, device, p.datapath.bpf.AttachTunnel).Keep)
 	if self := p.nodeNumber.self(); self.Chained {

@@ -27,6 +27,9 @@ type ChainedRules struct {
 	// PodSides are the proxies' source IPs, which are preserved in the tunnel without
 	// Numbered too.
 	PodSides []netip.Addr
+	// Shadows are the CIDRs in which the proxy serves L7 Services. They are exempt
+	// from DNAT.
+	Shadows []netip.Prefix
 	// Tunnel is the VXLAN device's name; default DefaultName.
 	Tunnel string
 	// ENIMark is the result of [PrimaryENIMark].

@@ -46,7 +46,7 @@ type FirewallConfig struct {
 	// Exclude lists destination CIDRs that can route pod IPs, and need no
 	// masquerading.
 	Exclude []netip.Prefix
-	// Chained protects the mesh's traffic from a primary CNI plugin's SNAT.
+	// Chained protects the mesh's traffic from a primary CNI plugin's NAT.
 	Chained *ChainedRules
 	// firstPort overrides the lowest masquerade port in tests; default 32768.
 	firstPort uint16
@@ -65,6 +65,7 @@ type Firewall struct {
 	podCIDRs  []netip.Prefix
 	firstPort uint16
 	netns     *namespace
+	legacy    legacyForward
 }
 
 // chain is an nftables base chain and its rules.
@@ -239,6 +240,7 @@ func chains(cfg FirewallConfig) []chain {
 	}
 	if cfg.Chained != nil {
 		all = append(all, cfg.Chained.chain())
+		all = append(all, keepDestinationChains(cfg.Chained.servedByProxy())...)
 		if cfg.Chained.ENIMark != 0 {
 			all = append(all, cfg.Chained.markChain())
 		}

@@ -21,7 +21,7 @@ const gatewayTable = "causeway-gateway"
 
 // GatewayRulesConfig configures the netfilter rules for Gateways.
 type GatewayRulesConfig struct {
-	// Chained means that another CNI plugin and kube-proxy have rules of their own.
+	// Chained means that another CNI plugin masquerades.
 	Chained bool
 	// Tunnel is as in ChainedRules.
 	Tunnel string
@@ -51,11 +51,19 @@ func NewGatewayRules(cfg GatewayRulesConfig) (*GatewayRules, error) {
 // Close releases the namespace handle. The table remains.
 func (g *GatewayRules) Close() error { return g.f.Close() }
 
-// Set installs the rules for Gateways with these cluster IPs, which must be sorted.
-func (g *GatewayRules) Set(clusterIPs []netip.Addr) error {
+// Set is [GatewayRules.Serve] without destinations to keep from DNAT.
+func (g *GatewayRules) Set(clusterIPs []netip.Addr) error { return g.Serve(clusterIPs, nil) }
+
+// Serve installs the rules for Gateways with these cluster IPs. No other software may
+// translate the TCP ports in served, where port 0 stands for a whole address. Both lists
+// must be sorted.
+func (g *GatewayRules) Serve(clusterIPs []netip.Addr, served []netip.AddrPort) error {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.f.chains = g.cfg.chains(clusterIPs); len(g.f.chains) == 0 {
+
+	g.f.chains = slices.Concat(
+		clusterIPChains(clusterIPs), keepDestinationChains(servedByGateway(served)), g.cfg.sourceChains())
+	if len(g.f.chains) == 0 {
 		return g.remove()
 	}
 	g.f.mark = markOf(g.f.chains)
@@ -92,14 +100,11 @@ func (g *GatewayRules) Keep(r *Repairs) error {
 	return g.f.Keep(r)
 }
 
-func (cfg GatewayRulesConfig) chains(clusterIPs []netip.Addr) []chain {
+// sourceChains returns the SNAT rules for the proxy's connections to backends.
+func (cfg GatewayRulesConfig) sourceChains() []chain {
 	switch {
 	case cfg.Chained:
 		return []chain{
-			{
-				"cluster-ips", nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityRaw,
-				untracked(clusterIPs),
-			},
 			{
 				"keep-source", nftables.ChainTypeNAT, nftables.ChainHookPostrouting, priorityBeforeSNAT,
 				[]rule{cfg.keepSource(unix.NFPROTO_IPV4), cfg.keepSource(unix.NFPROTO_IPV6)},
@@ -119,11 +124,16 @@ func (cfg GatewayRulesConfig) chains(clusterIPs []netip.Addr) []chain {
 	}
 }
 
-// untracked exempts host processes' connections to cluster IPs from conntrack.
+// clusterIPChains exempts host processes' connections to cluster IPs from conntrack.
 // kube-proxy ignores a Gateway's Service, and in nftables mode it drops new
 // connections to cluster IPs that it does not know. Pods' connections are
 // delivered locally, where it has no such rule.
-func untracked(clusterIPs []netip.Addr) (rules []rule) {
+func clusterIPChains(clusterIPs []netip.Addr) []chain {
+	if len(clusterIPs) == 0 {
+		return nil
+	}
+
+	var rules []rule
 	for _, a := range clusterIPs {
 		family, source, size := addressField(a.Is4())
 		for _, offset := range []uint32{source, source + size} {
@@ -134,7 +144,7 @@ func untracked(clusterIPs []netip.Addr) (rules []rule) {
 			}))
 		}
 	}
-	return rules
+	return []chain{{"cluster-ips", nftables.ChainTypeFilter, nftables.ChainHookOutput, *nftables.ChainPriorityRaw, rules}}
 }
 
 // keepSource maps the proxy's connections to other clusters to their own source

@@ -11,9 +11,10 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// proxiedTable exempts the cluster IPs of L7 Services from conntrack in chained
-// mode. kube-proxy would otherwise take their connections before the proxy, or
-// reject them if the Service has only remote backends.
+// proxiedTable exempts the cluster IPs of L7 Services from conntrack. kube-proxy, or the
+// rules that it has left behind, would otherwise take their connections before the proxy.
+// The rules of served.go are not enough, because kube-proxy also rejects new connections
+// to a Service that has only remote backends.
 const proxiedTable = "causeway-l7"
 
 // proxiedRules manages that table. Its sets have the addresses of the Services'

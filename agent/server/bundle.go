@@ -46,6 +46,9 @@ func (s *Server) bundle(w http.ResponseWriter, r *http.Request) {
 	s.fillBundle(b)
 	s.addGateways(r.Context(), b)
 	s.addFailures(r.Context(), b)
+	if s.DescribeNetwork != nil {
+		s.DescribeNetwork(r.Context(), func(name string, data []byte, err error) { b.add("network/"+name, data, err) })
+	}
 	// An error now can only truncate the archive, which the reader detects.
 	if err := b.tar.Close(); err != nil || b.err != nil {
 		return
@@ -146,6 +149,7 @@ encryption.json  tunnels (public keys only)
 certs.json       certificates
 tables/          the desired state, with each row's status
 maps/            the BPF maps
+network/         the node's netfilter rules, interfaces, routes and CNI configuration, without credentials
 gateways.json    gateways, routes and their filters, as "gateway list -o json" prints them
 policies/        the network policies' rules, without header values, and the last hour's denials on this node
 failures.jsonl   the node's latest failed connections, requests and DNS queries, with their hosts and paths

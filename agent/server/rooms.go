@@ -175,6 +175,8 @@ type Rooms struct {
 	FlowMetrics func() []*dto.MetricFamily
 	// ProxyLogs maps names in a bundle to log files, which need not exist.
 	ProxyLogs map[string]string
+	// DescribeNetwork, if set, calls add with each file about the node's network.
+	DescribeNetwork func(ctx context.Context, add func(name string, data []byte, err error))
 }
 
 // Datapath reads datapath state from the kernel.

@@ -33,6 +33,14 @@ func withShadows(frontends []lb.Frontend) (all []lb.Frontend) {
 	return all
 }
 
+// ShadowCIDRs returns the CIDRs of all shadow addresses.
+func ShadowCIDRs() []netip.Prefix {
+	return []netip.Prefix{
+		netip.PrefixFrom(shadowAddress(netip.IPv4Unspecified()), 8),
+		netip.PrefixFrom(shadowAddress(netip.IPv6Unspecified()), 32),
+	}
+}
+
 // shadowAddress maps a cluster IP into 253.0.0.0/8 or fdca:5ffe::/32.
 func shadowAddress(a netip.Addr) netip.Addr {
 	b := a.AsSlice()

@@ -57,7 +57,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 		t.Fatal(err)
 	}
 	files := untar(t, &bundle)
-	for _, want := range []string{"status.json", "peers.json", "tables/addresses.json", "maps/lb.json", "metrics.json", "log.txt", "config.json"} {
+	for _, want := range []string{"status.json", "peers.json", "tables/addresses.json", "maps/lb.json", "metrics.json", "log.txt", "config.json", "network/routes.txt", "network/nftables.txt"} {
 		if len(files[want]) == 0 {
 			t.Errorf("the bundle has no %s", want)
 		}

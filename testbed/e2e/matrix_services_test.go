@@ -192,7 +192,13 @@ func TestL7BesideIPVS(t *testing.T) {
 	testenv.Release(t, testenv.Matrix)
 	testenv.Bed(t)
 	parallel(t)
-	newMatrixBed(t, "azure").part("l7", func(m *matrixBed) {
+	for _, mode := range []string{"azure", "cni"} {
+		t.Run(mode, func(t *testing.T) { testL7BesideIPVS(t, mode) })
+	}
+}
+
+func testL7BesideIPVS(t *testing.T, mode string) {
+	newMatrixBed(t, mode).part("l7", func(m *matrixBed) {
 		service := m.service("l7", "app: backend", "service.cilium.io/lb-l7: enabled")
 		for _, script := range []string{"true", fmt.Sprintf(`ip link add kube-ipvs0 type bridge
 ip address add %s dev kube-ipvs0

@@ -102,6 +102,8 @@ type Path struct {
 	readiness readiness
 	// busy is that of the last plan.
 	busy []uint16
+	// externalIPs is what onService records.
+	externalIPs map[lb.Name][]netip.Addr
 	// hadProxy is true if a gateway proxy ran when the agent started.
 	hadProxy bool
 	// published is the readiness that the other nodes have.
@@ -115,7 +117,7 @@ type Path struct {
 
 // New returns a Path that changes nothing until Run is called.
 func New(cfg Config) *Path {
-	p := &Path{cfg: cfg, announcer: announcer{cfg: cfg}}
+	p := &Path{cfg: cfg, announcer: announcer{cfg: cfg}, externalIPs: map[lb.Name][]netip.Addr{}}
 	held, _ := cfg.Gateway.Announced() // The announcer reports a failure.
 	r := &p.readiness
 	r.resumed, p.hadProxy = len(held) > 0, cfg.Gateway.Listening()
@@ -129,6 +131,7 @@ func New(cfg Config) *Path {
 		table.Each(t.Announcements, markStale[*routing.Announcement](a)),
 		table.Each(t.Nodes, markStale[identity.Node](a)),
 		table.Each(t.Liveness, markStale[identity.Liveness](a)),
+		table.Each(t.Services, p.onService),
 		table.While(t.Backends,
 			func() bool { return len(a.local) > 0 },
 			func(b lb.Backend) { a.stale = a.stale || a.local[b.Service] },
@@ -319,6 +322,7 @@ func (p *Path) plan(read statedb.ReadTxn) (plan, node) {
 			want.problems = append(want.problems, "Gateways may take over ports of this node's processes: "+err.Error())
 		}
 	}
+	want.served = servedDestinations(want.GatewayPaths, p.externalIPs)
 	// Connections from numbered nodes come through the tunnel, with their identity.
 	if p.cfg.Node.Chained && !p.cfg.Node.Numbered() && len(gateways) > 0 {
 		want.Sources = p.sources(read)
@@ -359,7 +363,7 @@ func (p *Path) apply(want plan, complete bool) error {
 	}
 	err := p.cfg.Routes.Add(want.Virtual)
 	if want.gateways > 0 {
-		err = errors.Join(err, p.cfg.Rules.Set(want.clusterIPs))
+		err = errors.Join(err, p.cfg.Rules.Serve(want.clusterIPs, want.served))
 	}
 	if complete {
 		err = errors.Join(err, p.prune(want))

@@ -13,6 +13,9 @@ import (
 // maxBusyPorts keeps the node's readiness small enough for a gossip packet.
 const maxBusyPorts = 32
 
+// localhost is where kubectl port-forward connects for a pod in the host's network.
+var localhost = netip.AddrFrom4([4]byte{127, 0, 0, 1})
+
 // node holds a plan's inputs other than the Gateways.
 type node struct {
 	addresses []netip.Addr
@@ -30,6 +33,8 @@ type node struct {
 type plan struct {
 	datapath.GatewayPaths
 	clusterIPs []netip.Addr // sorted
+	// served is the result of servedDestinations.
+	served []netip.AddrPort
 	// proxied holds the virtual IPs that have a TCP port.
 	proxied  map[netip.Addr]bool
 	gateways int
@@ -69,6 +74,7 @@ func (p *plan) add(g *routing.Gateway, n node) {
 		}
 		if port.NodePort != 0 && !p.isReserved(g, n, port.NodePort) {
 			p.Ports[netip.AddrPortFrom(netip.Addr{}, port.NodePort)] = true
+			p.Ports[netip.AddrPortFrom(localhost, port.NodePort)] = true
 		}
 		if len(own) > 0 && p.isReserved(g, n, port.Number) {
 			p.busy = append(p.busy, port.Number)

@@ -49,7 +49,7 @@ func TestPlan(t *testing.T) {
 			},
 			virtual: "192.0.2.9", ports: "192.0.2.9:7967", problem: "the agent reserves it",
 		},
-		"node port":         {gateway: routing.Gateway{Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}}}, ports: "*:30080"},
+		"node port":         {gateway: routing.Gateway{Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}}}, ports: "*:30080 127.0.0.1:30080"},
 		"on nodes":          {gateway: routing.Gateway{OnNodes: true, Ports: []routing.Port{http, ssh}}, ports: "*:80", problem: "port 22"},
 		"this node's IP":    {gateway: routing.Gateway{Addresses: own, NodeIPs: own, Ports: []routing.Port{http, ssh}}, ports: "192.0.2.1:80", problem: "port 22"},
 		"another node's IP": {gateway: routing.Gateway{Addresses: []netip.Addr{other}, Ports: []routing.Port{http}}},

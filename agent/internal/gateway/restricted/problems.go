@@ -82,9 +82,6 @@ func (k *Keeper) Bypasses() (problems []string) {
 		report(withNodePort, "at the node ports that Cilium serves: use type ClusterIP, or set "+
 			"allocateLoadBalancerNodePorts to false and remove the node ports")
 	}
-	if k.cfg.IPVS() {
-		report(all, "at the cluster IP, which kube-proxy in IPVS mode takes: remove kube-proxy and kube-ipvs0")
-	}
 	if rulesErr != nil {
 		report(all, "where kube-proxy serves it: "+rulesErr.Error())
 	}

@@ -28,8 +28,6 @@ const (
 	// retryInterval is the delay after an error. Connections are also reset a second
 	// time after it, because a connect() may have been under way the first time.
 	retryInterval = time.Second
-	// ipvsPoll is how often a node with restricted ports looks for IPVS.
-	ipvsPoll = 30 * time.Second
 )
 
 // Config configures a [Keeper].
@@ -43,10 +41,8 @@ type Config struct {
 	Reset    func(context.Context, func(lb.FrontendKey, netip.AddrPort) bool) (int, error)
 	// ProxyOutage returns why the L7 proxy does not serve, or "".
 	ProxyOutage func() string
-	// Cilium is set if Cilium may serve node ports. IPVS reports whether kube-proxy
-	// takes the connections to the proxy's addresses.
+	// Cilium is set if Cilium may serve node ports.
 	Cilium bool
-	IPVS   func() bool
 	// Publish tells the controller of the ways that stay open on this node.
 	Publish func(context.Context, []lb.Bypass)
 	Log     *slog.Logger
@@ -62,10 +58,8 @@ type Keeper struct {
 	unswept    map[lb.FrontendKey]struct{}
 	sweepAt    time.Time
 	// sidecars holds the IDs of the pods that have one.
-	sidecars    map[string]struct{}
-	published   []lb.Bypass
-	ipvs        bool
-	ipvsChecked time.Time
+	sidecars  map[string]struct{}
+	published []lb.Bypass
 
 	mu                 sync.Mutex // Run reads without it.
 	frontends          map[lb.FrontendKey]lb.Frontend
@@ -92,9 +86,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		if k.rulesStale && again.IsZero() {
 			again = time.Now().Add(retryInterval)
 		}
-		if k.publishBypasses(ctx); len(k.frontends) > 0 && again.IsZero() {
-			again = time.Now().Add(ipvsPoll)
-		}
+		k.publishBypasses(ctx)
 		return again, nil
 	})
 }
@@ -134,12 +126,6 @@ func (k *Keeper) publishBypasses(ctx context.Context) {
 	if len(k.frontends) > 0 {
 		if len(k.sidecars) > 0 {
 			open = append(open, lb.BypassSidecars)
-		}
-		if now := time.Now(); now.Sub(k.ipvsChecked) >= ipvsPoll {
-			k.ipvs, k.ipvsChecked = k.cfg.IPVS(), now
-		}
-		if k.ipvs {
-			open = append(open, lb.BypassIPVS)
 		}
 		if k.rulesErr != nil || k.resetErr != nil {
 			open = append(open, lb.BypassFailure)

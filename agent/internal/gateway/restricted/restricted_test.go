@@ -50,7 +50,7 @@ func start(t *testing.T, cilium bool, rulesErr error) *node {
 	n := &node{tables: tabletest.New(t), err: rulesErr}
 	n.Keeper = New(Config{
 		Tables: n.tables, Cluster: "east", Cilium: cilium, Log: slog.New(slog.DiscardHandler),
-		Complete: func() bool { return true }, IPVS: func() bool { return false },
+		Complete:    func() bool { return true },
 		Publish:     func(_ context.Context, open []lb.Bypass) { n.with(func() { n.open = open }) },
 		ProxyOutage: func() string { return n.outage },
 		SetRules: func(to tunnel.Restrictions, _ bool) (_ bool, err error) {

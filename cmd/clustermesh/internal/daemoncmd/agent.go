@@ -104,9 +104,10 @@ func (p *agentProcess) runOnce(ctx context.Context, cfg agent.Config) error {
 	if err != nil {
 		return err
 	}
+	cfg.CNIConfDir = p.confDir
 	chained := cfg.Cluster.Chained && p.confDir != ""
 	if chained {
-		cfg.CNIConfDir, cfg.JoinChain = p.confDir, func() error { return install.JoinChain(p.confDir) }
+		cfg.JoinChain = func() error { return install.JoinChain(p.confDir) }
 	}
 	p.setup.Do(func() {
 		if err := setTimerSlack(agentTimerSlack); err != nil {

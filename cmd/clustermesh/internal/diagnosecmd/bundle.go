@@ -40,9 +40,10 @@ func NewBundleCommand(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bundle",
 		Short: "Collect a support bundle for a bug report",
-		Long: `Write the node's state, tables, BPF maps, policies, recent failed flows, logs and metrics,
-and the agent's heap and CPU profiles, to a gzipped tar file. The bundle contains names,
-IP addresses and the paths of failed requests, but no keys, tokens or header values.
+		Long: `Write the node's state, tables, BPF maps, policies, recent failed flows, logs, metrics,
+netfilter rules, routes and CNI configuration, and the agent's heap and CPU profiles, to a
+gzipped tar file. The bundle contains names, IP addresses and the paths of failed requests,
+but no keys, tokens or header values.
 
 The default file is causeway-CLUSTER-NODE-TIME.tar.gz in the current directory. Only its
 owner can read it. An existing file is not overwritten without --force.
