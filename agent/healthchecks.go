@@ -35,6 +35,7 @@ func (p *healthChecksPart) Start(_ context.Context, r *runner) error {
 	services := health.New(p.tables, p.node.info.NodeName(), source.Synced(), last, p.log)
 	node := health.NewNode(p.cfg.Kubernetes.Healthz, p.tables, source, last, p.log)
 	r.Report(api.ProblemListen, services.Problems, node.Problems)
-	r.Go(services.Run, node.Run)
+	kubeProxy := health.NewKubeProxy(source, last, p.log)
+	r.Go(func(ctx context.Context) error { return kubeProxy.Run(ctx, services, node) })
 	return nil
 }

@@ -48,8 +48,8 @@ type PodPlace struct {
 }
 
 // podCgroup matches the name that the kubelet gives a pod's cgroup. With the
-// systemd driver, the UID has underscores.
-var podCgroup = regexp.MustCompile(`pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12})`)
+// systemd driver, the UID has underscores. That of a static pod has no separators.
+var podCgroup = regexp.MustCompile(`pod([0-9a-f]{8}(?:[-_][0-9a-f]{4}){3}[-_][0-9a-f]{12}|[0-9a-f]{32})`)
 
 // podUID returns the UID of the innermost pod in the contents of /proc/PID/cgroup.
 func podUID(cgroups string) string {

@@ -90,8 +90,8 @@ func (b *Boot) Pod(ctx context.Context, namespace, name, uid string) (out BootPo
 	if err := b.core.Get().Namespace(namespace).Resource("pods").Name(name).Do(ctx).Into(&pod); err != nil {
 		return out, fmt.Errorf("read the pod: %w", err)
 	}
-	if uid != "" && string(pod.UID) != uid {
-		return out, fmt.Errorf("the API server has another pod with that name, with UID %s", pod.UID)
+	if uid != "" && runtimeUID(&pod) != uid {
+		return out, fmt.Errorf("the API server has another pod with that name, with UID %s", runtimeUID(&pod))
 	}
 	system, err := b.readNamespace(ctx, metav1.NamespaceSystem)
 	if err != nil {

@@ -51,7 +51,7 @@ type pods struct {
 
 type knownPod struct {
 	object *corev1.Pod // stripped by slimPod
-	uid    types.UID
+	uid    string      // see runtimeUID
 	labels identity.Labels
 	err    error // why there are no labels
 	// addresses is the result of runningAddresses. terminating means that the
@@ -63,6 +63,7 @@ type knownPod struct {
 
 // RunningPod is a pod that runs on this node and does not use the host network.
 type RunningPod struct {
+	// UID is the one that the container runtime reports, also for a static pod.
 	Namespace, Name, UID string
 	// Addresses holds the pod's IPs. There is at least one.
 	Addresses []netip.Addr
@@ -83,7 +84,7 @@ func (s *Source) RunningPods() (running []RunningPod, changed <-chan struct{}) {
 	for key, pod := range s.pods.known {
 		if len(pod.addresses) > 0 {
 			running = append(running, RunningPod{
-				Namespace: key.Namespace, Name: key.Name, UID: string(pod.uid), Addresses: pod.addresses,
+				Namespace: key.Namespace, Name: key.Name, UID: pod.uid, Addresses: pod.addresses,
 				HostPorts: pod.hostPorts, Ending: pod.terminating,
 			})
 		}
@@ -117,7 +118,7 @@ func (s *Source) PodLabels(ctx context.Context, namespace, name, uid string) (id
 		s.mu.Unlock()
 		switch {
 		case held:
-		case ok && uid != "" && string(pod.uid) != uid: // another pod with the same name
+		case ok && uid != "" && pod.uid != uid: // another pod with the same name
 		case ok && pod.err != nil:
 			return nil, fmt.Errorf("pod %s: %w", key, pod.err)
 		case ok:
@@ -140,7 +141,9 @@ func (s *Source) unknownPod(key types.NamespacedName, uid string, other bool, er
 	if uid != "" {
 		why = append(why, "UID "+uid)
 	}
-	if other {
+	if isStaticUID(uid) {
+		why = append(why, "a static pod needs its mirror pod: if that does not appear, see the kubelet's log")
+	} else if other {
 		why = append(why, "another pod with that name exists")
 	}
 	if status := s.Status(); !status.Connected {
@@ -188,11 +191,11 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	labels, err := podLabels(object, p.policyLabels)
 	ports, skipped := hostPorts(object)
 	now := knownPod{
-		object: object, uid: object.UID, labels: labels, err: err, addresses: runningAddresses(object),
+		object: object, uid: runtimeUID(object), labels: labels, err: err, addresses: runningAddresses(object),
 		terminating: object.DeletionTimestamp != nil, hostPorts: ports,
 	}
 	old, had := p.known[key]
-	same := had && old.uid == object.UID && old.err == nil && err == nil && maps.Equal(old.labels, labels) &&
+	same := had && old.uid == now.uid && old.err == nil && err == nil && maps.Equal(old.labels, labels) &&
 		workloadOf(old.object) == workloadOf(object) && maps.Equal(old.object.Annotations, object.Annotations)
 	p.known[key] = now
 	p.redirects.podsChanged()
@@ -207,7 +210,7 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 		p.events.record(of, EventWarning, ReasonInvalidAnnotation, fmt.Sprintf(
 			"annotation %s has the value %.80q; allowed values are true, false", AnnotationSidecar, value), time.Now())
 	}
-	if !had || old.uid != object.UID {
+	if !had || old.uid != now.uid {
 		for _, message := range skipped {
 			if !p.cfg.Chained { // otherwise the primary plugin serves host ports
 				p.events.record(of, EventWarning, ReasonUnsupported, message, time.Now())

@@ -168,6 +168,9 @@ func testPods(t *testing.T, shared *harness) {
 	if err != nil || got["app"] != "new" {
 		t.Errorf("got %v, %v", got, err)
 	}
+
+	testStaticPod(t, h, namespace)
+	testKubeProxyPod(t, h, namespace)
 }
 
 func TestPodLabels(t *testing.T) {

@@ -110,7 +110,7 @@ func (p *Policies) TellPod(namespace, name, reason, message string) {
 	p.s.mu.Unlock()
 	if ok {
 		p.warn(corev1.ObjectReference{
-			APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: pod.uid,
+			APIVersion: "v1", Kind: "Pod", Namespace: namespace, Name: name, UID: pod.object.UID,
 		}, reason, message)
 	}
 }

@@ -367,8 +367,12 @@ func slimService(s *corev1.Service) {
 func slimPod(p *corev1.Pod) {
 	deleted, owner := p.DeletionTimestamp, metav1.GetControllerOf(p)
 	annotations, serving := sidecarAnnotations(p), isServing(p)
+	staticUID := p.Annotations[corev1.MirrorPodAnnotationKey]
 	slimMeta(&p.ObjectMeta)
 	p.Annotations = annotations
+	if staticUID != "" {
+		metav1.SetMetaDataAnnotation(&p.ObjectMeta, corev1.MirrorPodAnnotationKey, staticUID)
+	}
 	if p.DeletionTimestamp = deleted; owner != nil {
 		p.OwnerReferences = []metav1.OwnerReference{{Kind: owner.Kind, Name: owner.Name, Controller: owner.Controller}}
 	}

@@ -38,7 +38,7 @@ const (
 
 // Checks serves HTTP on the healthCheckNodePort of each of this cluster's
 // services with externalTrafficPolicy Local, so that load balancers pick nodes
-// that have backends. If kube-proxy is running, it owns these ports instead.
+// that have backends. See also [KubeProxy].
 type Checks struct {
 	tables  *table.Tables
 	cluster string
@@ -87,7 +87,7 @@ func newChecks(tables *table.Tables, log *slog.Logger) *Checks {
 	}
 }
 
-// Run serves until ctx is done.
+// Run serves until ctx is done. It can then be called again.
 func (h *Checks) Run(ctx context.Context) error {
 	defer h.servers.Wait()
 	defer h.close()
@@ -140,6 +140,11 @@ func (h *Checks) close() {
 	for _, check := range h.open {
 		check.server.Close()
 	}
+	clear(h.open)
+
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	clear(h.failed)
 }
 
 // setWanted records the service's desired port.

@@ -69,11 +69,12 @@ func CheckAddress(address string) error {
 	return nil
 }
 
-// Run serves until ctx is done.
+// Run serves until ctx is done. It can then be called again.
 func (p *Node) Run(ctx context.Context) error {
 	if p.address == healthzOff {
 		return nil
 	}
+	defer p.setListenError(nil)
 	for {
 		listener, err := net.Listen("tcp", p.address)
 		p.setListenError(err)
@@ -106,8 +107,8 @@ func (p *Node) setListenError(err error) {
 		return
 	}
 	p.failed = fmt.Sprintf("cannot serve load balancer health checks on %s: %v; "+
-		"remove kube-proxy if it still runs on this node, "+
-		"free the port, or set kubernetes.healthz to another address or to %s", p.address, err, healthzOff)
+		"free the port, or choose another with clustermesh upgrade --healthz-port 10266 "+
+		"(kubernetes.healthz in the agent's configuration)", p.address, err)
 	if p.failed != was {
 		p.log.Error(p.failed)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"net/netip"
 	"slices"
 
 	"causeway/clustermesh/table"
@@ -27,6 +28,8 @@ type hostPorts struct {
 	chained bool
 	// current holds the slice of each existing service.
 	current map[lb.Name]lb.Slice
+	// served holds the pods of those services.
+	served []k8s.RunningPod
 	// complete is closed when the tables have the host ports of all pods that
 	// existed at startup.
 	complete chan struct{}
@@ -51,7 +54,8 @@ func (h *hostPorts) Run(ctx context.Context) error {
 	listed, all := h.source.PodsListed(), false
 	for {
 		running, changed := h.source.RunningPods()
-		if err := h.reconcile(running); err != nil {
+		unmirrored, endpointsChanged := h.unmirrored(running)
+		if err := h.reconcile(append(running, unmirrored...)); err != nil {
 			return fmt.Errorf("pod host ports: %w", err)
 		}
 		if all {
@@ -60,12 +64,35 @@ func (h *hostPorts) Run(ctx context.Context) error {
 		}
 		select {
 		case <-changed:
+		case <-endpointsChanged:
 		case <-listed:
 			all = true
 		case <-ctx.Done():
 			return nil
 		}
 	}
+}
+
+// unmirrored returns the static pods that keep their host ports while the kubelet
+// recreates their mirror pods. The channel is closed when one may have stopped.
+func (h *hostPorts) unmirrored(running []k8s.RunningPod) (pods []k8s.RunningPod, changed <-chan struct{}) {
+	endpoints := h.tables.Endpoints
+	read := h.tables.DB.ReadTxn()
+	for _, pod := range h.served {
+		sameName := func(p k8s.RunningPod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name }
+		if !pod.Static() || slices.ContainsFunc(running, sameName) {
+			continue
+		}
+		row, _, connected := endpoints.Get(read, endpoints.ByKey(pod.Namespace+"/"+pod.Name))
+		if connected && row.Object.UID == pod.UID && slices.Contains(pod.Addresses, row.Object.Address) {
+			pods = append(pods, pod)
+		}
+	}
+
+	if len(pods) > 0 {
+		_, changed = endpoints.AllWatch(read)
+	}
+	return pods, changed
 }
 
 func (h *hostPorts) reconcile(running []k8s.RunningPod) error {
@@ -99,6 +126,7 @@ func (h *hostPorts) reconcile(running []k8s.RunningPod) error {
 	}
 	txn.Commit()
 	h.current = now
+	h.served = running
 	return nil
 }
 
@@ -116,7 +144,7 @@ func (h *hostPorts) rows(p k8s.RunningPod) (lb.Service, lb.Slice) {
 		}
 		service.Ports = append(service.Ports, lb.ServicePort{
 			Name: name, Protocol: port.Protocol, Port: port.Port, TargetPort: port.Target, NodePort: port.Port,
-			NodeAddress: port.Address,
+			NodeAddress: hostAddress(p, port),
 		})
 		slice.Ports = append(slice.Ports, lb.BackendPort{Name: name, Protocol: port.Protocol, Port: port.Target})
 	}
@@ -124,4 +152,18 @@ func (h *hostPorts) rows(p k8s.RunningPod) (lb.Service, lb.Slice) {
 		slice.Backends = append(slice.Backends, lb.SliceBackend{Address: a, Endpoint: p.Namespace + "/" + p.Name})
 	}
 	return service, slice
+}
+
+// hostAddress returns the lb.ServicePort.NodeAddress of a host port. Without a
+// hostIP, the port is open only in the IP families that the pod has.
+func hostAddress(p k8s.RunningPod, port k8s.HostPort) netip.Addr {
+	switch {
+	case port.Address.IsValid():
+		return port.Address
+	case !slices.ContainsFunc(p.Addresses, netip.Addr.Is6):
+		return netip.IPv4Unspecified()
+	case !slices.ContainsFunc(p.Addresses, netip.Addr.Is4):
+		return netip.IPv6Unspecified()
+	}
+	return netip.Addr{}
 }

@@ -1,0 +1,26 @@
+package k8s
+
+import (
+	"cmp"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// runtimeUID returns the UID under which the kubelet and the container runtime know
+// a pod. The API server has only a mirror of a static pod, whose own UID differs,
+// and changes whenever the kubelet recreates the mirror.
+func runtimeUID(pod *corev1.Pod) string {
+	return cmp.Or(pod.Annotations[corev1.MirrorPodAnnotationKey], string(pod.UID))
+}
+
+// isStaticUID reports whether a UID is the kubelet's hash of a static pod's
+// manifest. The API server's UIDs have hyphens.
+func isStaticUID(uid string) bool {
+	const hashLength = 32
+	return len(uid) == hashLength && !strings.Contains(uid, "-")
+}
+
+// Static reports whether the kubelet runs the pod from a manifest. Such a pod keeps
+// running when its mirror pod is deleted.
+func (p RunningPod) Static() bool { return isStaticUID(p.UID) }
