@@ -22,7 +22,7 @@ import (
 
 // Test-beds started by these tests run the test binary as clustermesh.
 func TestMain(m *testing.M) {
-	if name := filepath.Base(os.Args[0]); name == "clustermesh" || name == cni.Name {
+	if name := filepath.Base(os.Args[0]); name == "clustermesh" || name == cni.Name || name == cni.LoopbackName {
 		main()
 	}
 	goleak.VerifyTestMain(m)

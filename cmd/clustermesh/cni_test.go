@@ -3,13 +3,16 @@
 package main
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/internal/dev/testenv"
 	"causeway/k8s/cni"
 )
 
@@ -45,6 +48,38 @@ func TestCNIPlugin(t *testing.T) {
 		}
 		if out, err := call(name, "", args...); err != nil || !strings.Contains(out, "is Causeway's CNI plugin") {
 			t.Errorf("%s: %v\n%s", name, err, out)
+		}
+	}
+}
+
+func TestLoopbackPlugin(t *testing.T) {
+	testenv.Root(t)
+	pod := exec.CommandContext(t.Context(), "sleep", "infinity")
+	pod.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	if err := pod.Start(); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = pod.Wait() })
+
+	for _, step := range []struct {
+		command, config, want string
+		fails                 bool
+	}{
+		{"CHECK", `"cniVersion":"1.0.0"`, "has no address", true},
+		{"ADD", `"cniVersion":"0.3.1"`, "127.0.0.1/8", false}, // containerd's version
+		{"CHECK", `"cniVersion":"1.0.0"`, "", false},
+		{"ADD", `"cniVersion":"1.0.0","prevResult":{"ips":[{"address":"10.1.1.7/24"}]}`, "10.1.1.7/24", false},
+		{"DEL", `"cniVersion":"0.3.1"`, "", false},
+	} {
+		plugin := exec.Command("/proc/self/exe")
+		plugin.Args[0] = cni.LoopbackName
+		plugin.Env = append(os.Environ(), "GORACE=atexit_sleep_ms=0", "CNI_COMMAND="+step.command, "CNI_PATH=/none",
+			"CNI_CONTAINERID=pod", "CNI_IFNAME=lo", fmt.Sprintf("CNI_NETNS=/proc/%d/ns/net", pod.Process.Pid))
+		plugin.Stdin = strings.NewReader(`{"name":"cni-loopback","type":"loopback",` + step.config + `}`)
+
+		out, err := plugin.CombinedOutput()
+		if (err != nil) != step.fails || !strings.Contains(string(out), step.want) {
+			t.Errorf("%s with %s: %v\n%s", step.command, step.config, err, out)
 		}
 	}
 }

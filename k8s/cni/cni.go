@@ -74,6 +74,11 @@ func (p *Plugin) Run() int {
 		GC:     func(args *skel.CmdArgs) error { return p.handle("GC", args, p.gc) },
 		Status: func(args *skel.CmdArgs) error { return p.handle("STATUS", args, p.status) },
 	}, version.PluginSupports("0.3.0", "0.3.1", "0.4.0", "1.0.0", "1.1.0"), about)
+	return exitCode(cniErr)
+}
+
+// exitCode prints a call's error, if it has one, and returns the exit code.
+func exitCode(cniErr *types.Error) int {
 	if cniErr == nil {
 		return 0
 	}

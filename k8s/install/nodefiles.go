@@ -20,6 +20,8 @@ const (
 	// pluginName is the CNI plugin's binary name and its type in a network
 	// configuration.
 	pluginName = "causeway-cni"
+	// loopbackName is the plugin that containerd runs for every pod.
+	loopbackName = "loopback"
 	// configName is the network configuration's file name. Runtimes use the
 	// first file in lexical order.
 	configName = "05-causeway.conflist"
@@ -69,6 +71,9 @@ func PrepareNode(f NodeFiles, now time.Time) error {
 	if f.Stage && f.Mode == ModeChained && !InChain(f.ConfDir) {
 		return f.stage()
 	}
+	if err := f.installLoopback(); err != nil {
+		return fmt.Errorf("prepare node: the CNI plugin %s: %w", loopbackName, err)
+	}
 	if err := installProgram(f.Program, filepath.Join(f.BinDir, pluginName)); err != nil {
 		return fmt.Errorf("prepare node: the CNI plugin: %w", err)
 	}
@@ -80,6 +85,25 @@ func PrepareNode(f NodeFiles, now time.Time) error {
 		}
 	}
 	return remove(filepath.Join(f.ConfDir, lastConfigName), filepath.Join(f.ConfDir, stagedName))
+}
+
+// installLoopback provides the loopback plugin if the node has none. It recognizes
+// its earlier copy by Causeway's plugin, so it must run before that is replaced.
+//
+// It is a copy, because a link would break when the plugin is removed or rolled
+// back. Nothing removes it: the installer of a later network may rely on it.
+func (f NodeFiles) installLoopback() error {
+	if f.Mode != ModeCNI {
+		return nil
+	}
+	name := filepath.Join(f.BinDir, loopbackName)
+
+	// The target of the node's symlink may be invisible in this container.
+	_, err := os.Lstat(name)
+	if err == nil && !sameContent(name, filepath.Join(f.BinDir, pluginName)) {
+		return nil
+	}
+	return installProgram(f.Program, name)
 }
 
 // configFiles returns Causeway's files in the configuration directory. The staged

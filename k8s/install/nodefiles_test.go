@@ -72,7 +72,7 @@ func TestPrepareNode(t *testing.T) {
 		config.Name != "causeway" || len(config.Plugins) != 1 || config.Plugins[0]["type"] != pluginName {
 		t.Errorf("configuration %+v, %v", config, err)
 	}
-	for dir, n := range map[string]int{f.BinDir: 1, f.ConfDir: 1, f.PKI: 3} {
+	for dir, n := range map[string]int{f.BinDir: 2, f.ConfDir: 1, f.PKI: 3} {
 		if entries, err := os.ReadDir(dir); err != nil || len(entries) != n {
 			t.Errorf("%s has %v, %v", dir, entries, err)
 		}
@@ -84,6 +84,28 @@ func TestPrepareNode(t *testing.T) {
 	}
 	if entries, _ := os.ReadDir(f.ConfDir); len(entries) != 0 {
 		t.Errorf("left: %v", entries)
+	}
+	if got := f.read(t, f.BinDir, loopbackName); got != "program" {
+		t.Errorf("a later network finds the loopback plugin %q, want the latest program", got)
+	}
+}
+
+func TestPrepareNodeKeepsTheNodesLoopback(t *testing.T) {
+	for kind, create := range map[string]func(string) error{
+		"file":    func(name string) error { return os.WriteFile(name, []byte("standard"), 0o755) },
+		"symlink": func(name string) error { return os.Symlink("not-mounted", name) },
+	} {
+		f := testNode(t, ModeCNI)
+		name := filepath.Join(f.BinDir, loopbackName)
+		if err := create(name); err != nil {
+			t.Fatal(err)
+		}
+		if err := PrepareNode(f, time.Now()); err != nil {
+			t.Fatal(err)
+		}
+		if sameContent(name, f.Program) {
+			t.Errorf("the node's %s was replaced", kind)
+		}
 	}
 }
 

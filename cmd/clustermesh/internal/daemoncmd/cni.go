@@ -14,11 +14,14 @@ import (
 	"github.com/spf13/cobra"
 )
 
-// RunIfPlugin runs the CNI plugin and exits, if the binary was invoked under the
+// RunIfPlugin runs a CNI plugin and exits, if the binary was invoked under that
 // plugin's name. Its arguments are then in the environment.
 func RunIfPlugin() {
-	if filepath.Base(os.Args[0]) == cni.Name {
+	switch filepath.Base(os.Args[0]) {
+	case cni.Name:
 		os.Exit(cniPlugin().Run())
+	case cni.LoopbackName:
+		os.Exit(cni.Loopback{Look: lookAtInterface, Raise: datapath.RaiseLoopback}.Run())
 	}
 }
 
@@ -51,9 +54,11 @@ The binary does the same when invoked as ` + cni.Name + `, for example through a
 func cniPlugin() *cni.Plugin {
 	return &cni.Plugin{
 		Version: version.Current(), Patience: cni.DefaultPatience, Remove: datapath.DeletePodEnd,
-		Look: func(netns, name string) (cni.Interface, error) {
-			end, err := datapath.LookAtPodEnd(netns, name)
-			return cni.Interface(end), err
-		},
+		Look: lookAtInterface,
 	}
+}
+
+func lookAtInterface(netns, name string) (cni.Interface, error) {
+	end, err := datapath.LookAtPodEnd(netns, name)
+	return cni.Interface(end), err
 }
