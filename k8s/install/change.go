@@ -75,6 +75,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	}
 	f.Warnings = append(f.Warnings, c.api.sharingWarnings(ctx, has)...)
 	f.Warnings = append(f.Warnings, c.detector.guessWarnings(ctx, has, *o)...)
+	f.Warnings = append(f.Warnings, c.detector.apiServerWarnings(ctx, *o)...)
 	if o.Release != "" {
 		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
 		// Default directories that have worked so far are not questioned.

@@ -10,6 +10,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/client-go/rest"
 )
 
 const (
@@ -22,6 +23,26 @@ const (
 	// slowPrepare is how long the agents' init container may run without comment.
 	slowPrepare = 15 * time.Second
 )
+
+// ExplainAgents reports whether a namespace has the agents' DaemonSet, and why its
+// pods are missing or not ready, as far as the user may read that.
+func ExplainAgents(ctx context.Context, cfg *rest.Config, namespace string) (installed bool, why string) {
+	c, err := Open(cfg)
+	if err != nil {
+		return false, ""
+	}
+
+	set := ofKind("apps/v1", "DaemonSet")
+	set.SetNamespace(namespace)
+	set.SetName(AgentName)
+	live, err := c.api.resource(set).Get(ctx, AgentName, metav1.GetOptions{})
+	if err != nil || live.GetDeletionTimestamp() != nil {
+		return false, ""
+	}
+
+	found, _ := c.rollouts.diagnose(ctx, set, agentComponent) // It is empty after an error.
+	return true, found.why
+}
 
 // warnings holds the messages of warning Events, by the kind and name of the
 // object that failed to be created or started.
@@ -40,7 +61,7 @@ func (rw rolloutWaiter) warningsOf(ctx context.Context, namespace string) (warni
 	w := warnings{}
 	for _, e := range events {
 		if slices.Contains([]string{"FailedCreate", "FailedMount", "FailedCreatePodSandBox"}, e.Reason) {
-			w[e.InvolvedObject.Kind+"/"+e.InvolvedObject.Name] = tail(e.Message) + flagFor(e.Message)
+			w[e.InvolvedObject.Kind+"/"+e.InvolvedObject.Name] = tail(e.Message) + remedyFor(e.Message)
 		}
 		// The probes of the controller and the agents print what they are waiting for.
 		name := e.InvolvedObject.Name
@@ -50,16 +71,6 @@ func (rw rolloutWaiter) warningsOf(ctx context.Context, namespace string) (warni
 		}
 	}
 	return w, nil
-}
-
-// flagFor returns the flag that controls the volume in a kubelet message.
-func flagFor(message string) string {
-	for volume, flag := range map[string]string{binVolume: "--cni-bin-dir", confVolume: "--cni-conf-dir"} {
-		if strings.Contains(message, `"`+volume+`"`) {
-			return ": specify the container runtime's directory with " + flag
-		}
-	}
-	return ""
 }
 
 // reasons explains why pods are not ready, in sorted items such as "node1:
@@ -129,14 +140,14 @@ func containerReason(s *corev1.ContainerStatus) string {
 	case ended != nil && ended.ExitCode != 0 && !s.Ready:
 		why := fmt.Sprintf("exit code %d", ended.ExitCode)
 		if text := strings.TrimSpace(ended.Message); text != "" {
-			why += ": " + tail(text)
+			why += ": " + tail(text) + remedyFor(text)
 		}
 		return why
 	case w != nil && w.Reason == reasonNeverPull:
 		return "the image " + s.Image + " is neither published nor on the node: " +
 			"push one with go tool task image, and set --image"
 	case w != nil && w.Reason != "ContainerCreating" && w.Reason != "PodInitializing":
-		return strings.TrimSuffix(w.Reason+": "+tail(w.Message), ": ")
+		return strings.TrimSuffix(w.Reason+": "+tail(w.Message), ": ") + remedyFor(w.Message)
 	}
 	return ""
 }

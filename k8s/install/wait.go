@@ -169,7 +169,8 @@ func (rw rolloutWaiter) diagnose(ctx context.Context, e entry, component string)
 		return diagnosis{}, err
 	}
 	why := reasons(pods, w)
-	if len(pods) == 0 {
+	desired, _, _ := unstructured.NestedInt64(e.Object, "status", "desiredNumberScheduled")
+	if len(pods) == 0 || why == "" && int64(len(pods)) < desired {
 		why = w[e.GetKind()+"/"+e.GetName()]
 	}
 	expires := time.Now().Add(min(time.Duration(len(pods))*time.Second/podsPerSecond, maxListInterval))

@@ -67,8 +67,7 @@ func FindAgent(ctx context.Context, cfg *rest.Config, at Place) (Agent, error) {
 		return nil, fmt.Errorf("agents of %s at %s: %w", at.Cluster, cfg.Host, err)
 	}
 	if len(pods) == 0 {
-		return nil, fmt.Errorf("%w in %s: run clustermesh install, or check the context",
-			ErrNotInstalled, at.Cluster)
+		return nil, whyNoPods(ctx, cfg, at)
 	}
 	a := &agent{rest: cfg, core: core, cluster: at.Cluster}
 	var nodes []string

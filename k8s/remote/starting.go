@@ -1,8 +1,10 @@
 package remote
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/rest"
 
 	"causeway/k8s/install"
 )
@@ -17,9 +20,31 @@ import (
 // explainTimeout limits the query of an agent that is not ready. It may not respond.
 const explainTimeout = 5 * time.Second
 
-// whyNotReady asks an agent that runs, but is not ready, for the reason. It returns
-// that as the end of a message, or "".
+// whyNoPods returns the error for a cluster without agent pods.
+func whyNoPods(ctx context.Context, cfg *rest.Config, at Place) error {
+	namespace := cmp.Or(at.Namespace, install.DefaultNamespace)
+	installed, why := install.ExplainAgents(ctx, cfg, namespace)
+	if !installed {
+		return fmt.Errorf("%w in %s: run clustermesh install, or check the context", ErrNotInstalled, at.Cluster)
+	}
+	advice := fmt.Sprintf("check kubectl -n %s describe daemonset %s", namespace, install.AgentName)
+	return fmt.Errorf("the DaemonSet %s/%s in %s has no pods: %s",
+		namespace, install.AgentName, at.Cluster, cmp.Or(why, advice))
+}
+
+// whyNotReady returns the reason why no agent is ready as the end of a message, or "".
 func (a *agent) whyNotReady(ctx context.Context, pods []corev1.Pod) string {
+	if why := a.askStarting(ctx, pods); why != "" {
+		return why
+	}
+	if _, why := install.ExplainAgents(ctx, a.rest, pods[0].Namespace); why != "" {
+		return "; " + why
+	}
+	return ""
+}
+
+// askStarting is whyNotReady for an agent that runs, and so can be asked.
+func (a *agent) askStarting(ctx context.Context, pods []corev1.Pod) string {
 	at := slices.IndexFunc(pods, func(p corev1.Pod) bool {
 		// The containers of a node that is down still count as ready.
 		return slices.ContainsFunc(p.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool {

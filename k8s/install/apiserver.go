@@ -1,0 +1,138 @@
+package install
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"strconv"
+	"strings"
+
+	discoveryv1 "k8s.io/api/discovery/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+)
+
+// detectAPIServer returns the "host:port" at which nodes reach the API server.
+func (det detector) detectAPIServer(ctx context.Context) (string, error) {
+	endpoint, err := det.controlPlaneEndpoint(ctx)
+	if err != nil {
+		return "", fmt.Errorf("%w: pass --api-server host:port, as nodes reach it", err)
+	}
+	// The kubelets use this name too, and it survives a change of addresses.
+	if hasHostName(endpoint) {
+		return endpoint, nil
+	}
+
+	server, err := apiServer(det.api.host)
+	switch {
+	case err != nil && endpoint != "":
+		return endpoint, nil
+	case errors.Is(err, errLoopback):
+		return det.advertisedAPIServer(ctx, err)
+	}
+	return server, err
+}
+
+// controlPlaneEndpoint returns kubeadm's shared address of all API servers as
+// "host:port", or "" if it has none or a loopback address.
+func (det detector) controlPlaneEndpoint(ctx context.Context) (string, error) {
+	config, err := det.kubeadmConfig(ctx)
+	if err != nil || config.ControlPlaneEndpoint == "" {
+		return "", err
+	}
+
+	host, port, err := net.SplitHostPort(config.ControlPlaneEndpoint)
+	if err != nil { // Without a port, kubeadm uses the API server's own.
+		host = config.ControlPlaneEndpoint
+		port = det.advertisedPort(ctx)
+	}
+	if isLoopback(host) {
+		return "", nil
+	}
+	return net.JoinHostPort(host, port), nil
+}
+
+// advertisedPort returns the port on which API servers listen, or kubeadm's default.
+func (det detector) advertisedPort(ctx context.Context) string {
+	slice, err := getObject[discoveryv1.EndpointSlice](ctx, det.api, metav1.NamespaceDefault, "kubernetes")
+	if err != nil || len(slice.Ports) == 0 || slice.Ports[0].Port == nil {
+		return "6443"
+	}
+	return strconv.Itoa(int(*slice.Ports[0].Port))
+}
+
+// apiServerWarnings suggests kubeadm's name for the API server if the options have
+// an IP, which releases before 0.6.0 detected.
+func (det detector) apiServerWarnings(ctx context.Context, o Options) []string {
+	if o.APIServer == "" || hasHostName(o.APIServer) {
+		return nil
+	}
+	endpoint, err := det.controlPlaneEndpoint(ctx)
+	if err != nil || !hasHostName(endpoint) {
+		return nil
+	}
+	if o.Release != "" { // The chart has a separate value for the port.
+		endpoint, _, _ = net.SplitHostPort(endpoint)
+	}
+	return []string{fmt.Sprintf("agents reach the API server at %s, and fail if that address changes: "+
+		"to use kubeadm's name for it, set --api-server to %s", o.APIServer, endpoint)}
+}
+
+// hasHostName reports whether "host:port" has a DNS name.
+func hasHostName(address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	return err == nil && net.ParseIP(host) == nil
+}
+
+// isLoopback reports whether connections to a host stay on the client's machine.
+// That includes 0.0.0.0, which k3d writes to the kubeconfig.
+func isLoopback(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	if err != nil {
+		return host == "localhost"
+	}
+	return ip.IsLoopback() || ip.IsUnspecified()
+}
+
+// errLoopback means that the kubeconfig has a loopback address, which nodes
+// cannot use.
+var errLoopback = errors.New("is a loopback address: pass --api-server host:port, as nodes reach it")
+
+// advertisedAPIServer returns the API server's address from the endpoints of the
+// Service "kubernetes", for when the kubeconfig has none that nodes can use. It
+// returns why unless there is exactly one endpoint, because agents must not
+// depend on one of several control plane machines.
+func (det detector) advertisedAPIServer(ctx context.Context, why error) (string, error) {
+	slice, err := getObject[discoveryv1.EndpointSlice](ctx, det.api, metav1.NamespaceDefault, "kubernetes")
+	if err != nil {
+		return "", fmt.Errorf("the API server %s: EndpointSlice default/kubernetes: %w: %w", det.api.host, err, why)
+	}
+	if len(slice.Endpoints) != 1 || len(slice.Endpoints[0].Addresses) == 0 || len(slice.Ports) == 0 ||
+		slice.Ports[0].Port == nil {
+		return "", why
+	}
+	return net.JoinHostPort(slice.Endpoints[0].Addresses[0], strconv.Itoa(int(*slice.Ports[0].Port))), nil
+}
+
+// apiServer converts a kubeconfig's URL to an address that nodes can reach.
+func apiServer(host string) (string, error) {
+	u, err := url.Parse(host)
+	if err != nil || u.Hostname() == "" {
+		return "", fmt.Errorf("the API server's URL %q has no host: pass --api-server host:port, as nodes reach it",
+			host)
+	}
+	if strings.Trim(u.Path, "/") != "" {
+		return "", fmt.Errorf("the kubeconfig's API server is at %s, behind a path-based proxy that agents cannot "+
+			"use: pass --api-server host:port, as nodes reach the API server directly", host)
+	}
+	name, port := u.Hostname(), u.Port()
+	if port == "" {
+		port = map[string]string{"https": "443", "http": "80"}[u.Scheme]
+	}
+	if isLoopback(name) {
+		return "", fmt.Errorf("the kubeconfig's API server is at %s, which %w", host, errLoopback)
+	}
+	return net.JoinHostPort(name, port), nil
+}

@@ -1,0 +1,42 @@
+package install
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func clusterWithEndpoint(t *testing.T, endpoint string) *Cluster {
+	return clusterOf(t, map[string]string{
+		"kubeadm-config": `{apiVersion: v1, kind: ConfigMap, data: {ClusterConfiguration: "controlPlaneEndpoint: '` + endpoint + `'"}}`,
+		"kubernetes":     "{apiVersion: discovery.k8s.io/v1, kind: EndpointSlice, endpoints: [{addresses: [192.0.2.1]}], ports: [{port: 8443}]}",
+	})
+}
+
+func TestDetectAPIServer(t *testing.T) {
+	for _, tc := range []struct{ kubeconfig, endpoint, want string }{
+		{"127.0.0.1:40000", "east-control-plane:6443", "east-control-plane:6443"},
+		{"192.0.2.1:8443", "api.east", "api.east:8443"},
+		{"127.0.0.1:40000", "2001:db8::9", "[2001:db8::9]:8443"},
+		{"api.east", "192.0.2.9:6443", "api.east:443"},
+		{"127.0.0.1:40000", "localhost:6443", "192.0.2.1:8443"},
+		{"0.0.0.0:40000", "", "192.0.2.1:8443"},
+		{"[::]:40000", "", "192.0.2.1:8443"},
+	} {
+		c := clusterWithEndpoint(t, tc.endpoint)
+		c.api.host = "https://" + tc.kubeconfig // Requests still go to the test's server.
+		if got, err := c.detector.detectAPIServer(t.Context()); got != tc.want || err != nil {
+			t.Errorf("%+v: got %q, %v", tc, got, err)
+		}
+	}
+}
+
+func TestWarningAboutAnAPIServerIP(t *testing.T) {
+	c := clusterWithEndpoint(t, "api.east:6443")
+	for installed, want := range map[string]bool{"192.0.2.1:6443": true, "other.east:6443": false, "": false} {
+		got := fmt.Sprint(c.detector.apiServerWarnings(t.Context(), Options{APIServer: installed}))
+		if strings.Contains(got, "--api-server to api.east:6443") != want {
+			t.Errorf("with %q: %s", installed, got)
+		}
+	}
+}
