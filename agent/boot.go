@@ -71,7 +71,10 @@ func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
 	switch {
 	case !c.Kubernetes.InCluster:
 		return nil
-	case !c.Cluster.Chained || p.cilium.primary: // Pods wait for the agent, or for Cilium.
+	case !c.Cluster.Chained:
+		p.openOwnNetwork(r)
+		return nil
+	case p.cilium.primary: // Pods wait for Cilium.
 		r.GoNow(infallible(p.untaint))
 		return nil
 	case c.JoinChain == nil:
@@ -127,15 +130,29 @@ func (p *bootPart) join(ctx context.Context) {
 	}
 }
 
-func (p *bootPart) untaint(ctx context.Context) {
-	p.cluster.KeepUntainted(ctx, func(removed []string, err error) {
+// openOwnNetwork removes the startup taint at once, because pods wait for the agent
+// anyway. It declares the network available only when all parts have started.
+func (p *bootPart) openOwnNetwork(r *runner) {
+	starting, started := context.WithCancel(r.ctx)
+	r.GoNow(infallible(func(context.Context) { p.untaint(starting) }))
+	r.Go(infallible(func(ctx context.Context) {
+		started()
+		p.cluster.KeepAvailable(ctx, p.nodeReporter(ctx))
+	}))
+}
+
+func (p *bootPart) untaint(ctx context.Context) { p.cluster.KeepUntainted(ctx, p.nodeReporter(ctx)) }
+
+// nodeReporter returns a function that reports an attempt to update the Node.
+func (p *bootPart) nodeReporter(ctx context.Context) func([]string, error) {
+	return func(removed []string, err error) {
 		if len(removed) > 0 {
 			p.log.Info("removed the startup taint", "taints", removed)
 		}
 		if ctx.Err() == nil {
 			p.report(err)
 		}
-	})
+	}
 }
 
 func (p *bootPart) report(err error) {

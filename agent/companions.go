@@ -58,9 +58,9 @@ type companionsPart struct {
 func (p *companionsPart) Start(_ context.Context, r *runner) error {
 	c := p.cfg
 	memory := cmp.Or(int64(c.Companions.Memory)<<20, companion.DefaultMemory())
-	weight := cmp.Or(c.Companions.CPUWeight, companion.DefaultCPUWeight(filepath.Dir(companionCgroup)))
+	weight := cmp.Or(c.Companions.CPUWeight, companion.DefaultCPUWeight(cgroupMount))
 	add := func(name, cgroup string) *companion.Group {
-		g := &companion.Group{Name: name, Cgroup: cgroup, Memory: memory, CPUWeight: weight}
+		g := &companion.Group{Name: name, Cgroup: inCgroupV2(cgroupMount, cgroup), Memory: memory, CPUWeight: weight}
 		g.Prepare()
 		p.all = append(p.all, g)
 		return g

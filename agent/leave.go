@@ -29,7 +29,7 @@ const defaultBPFFS = "/sys/fs/bpf/causeway"
 const defaultStateDir = "/var/lib/causeway"
 
 // companionCgroup has the cgroups that "clustermesh install" configures for companions.
-const companionCgroup = "/sys/fs/cgroup/causeway"
+const companionCgroup = cgroupMount + "/causeway"
 
 // LeaveNode removes the BPF programs, maps, devices and routes that outlive an
 // agent, and its copy of the mesh's state, and stops its companion processes. It
@@ -125,6 +125,7 @@ func HasRun() bool {
 // stopCompanions kills the processes in the companions' cgroups, and removes those.
 func stopCompanions(parent string, names ...string) error {
 	const attempts, interval = 100, 50 * time.Millisecond
+	parent = inCgroupV2(cgroupMount, parent)
 	for _, name := range names {
 		dir := filepath.Join(parent, name)
 		if _, err := os.Stat(dir); errors.Is(err, fs.ErrNotExist) {

@@ -171,6 +171,7 @@ func testPods(t *testing.T, shared *harness) {
 
 	testStaticPod(t, h, namespace)
 	testKubeProxyPod(t, h, namespace)
+	testNetworkUnavailable(t, h)
 }
 
 func TestPodLabels(t *testing.T) {

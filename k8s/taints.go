@@ -32,6 +32,13 @@ const taintRetryInterval = 5 * time.Second
 // done. It keeps watching, because EKS also adds a node group's new taints to
 // running nodes. It calls report with the outcome of every attempt.
 func (b *Boot) KeepUntainted(ctx context.Context, report func(removed []string, err error)) {
+	b.keepNode(ctx, b.untaint, report)
+}
+
+// keepNode calls repair with each state of the agent's Node, and retries failures.
+func (b *Boot) keepNode(
+	ctx context.Context, repair func(context.Context, *corev1.Node) ([]string, error), report func([]string, error),
+) {
 	for ok := true; ok; ok = wait.Sleep(ctx, taintRetryInterval) {
 		// The first event has the current state.
 		w, err := b.core.Get().Resource("nodes").Param("watch", "true").
@@ -44,7 +51,7 @@ func (b *Boot) KeepUntainted(ctx context.Context, report func(removed []string, 
 			if !isNode {
 				break
 			}
-			removed, err := b.untaint(ctx, node)
+			removed, err := repair(ctx, node)
 			if apierrors.IsConflict(err) {
 				continue // The newer Node follows.
 			}

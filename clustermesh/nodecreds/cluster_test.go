@@ -433,7 +433,7 @@ func TestNodeObjectsLimitClaims(t *testing.T) {
 	ctx, kube := t.Context(), &objects{nodes: map[string]*NodeObject{}}
 	c := newCluster(t, kube)
 	one, two := c.node(1), c.node(2)
-	wantError(t, "an etcd that does not confine nodes", one.Renew(ctx), "external etcd")
+	wantError(t, "an etcd that does not confine nodes", one.Renew(ctx), "kvstore --node-credentials")
 	c.startHolder()
 	wantError(t, "no Node", one.Renew(ctx), "there is no Node")
 	kube.set("node1", &NodeObject{"a", one.Claims})

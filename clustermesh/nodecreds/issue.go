@@ -62,8 +62,9 @@ func (s *Service) issue(ctx context.Context, caller string, presented nodeapi.Cr
 	switch mode, err := Mode(ctx, s.Store); {
 	case err != nil:
 		return Response{}, err
-	case mode == api.CredentialsShared:
-		return Response{}, errors.New("etcd does not confine nodes: per-node credentials need \"clustermesh kvstore --node-credentials\", and do not work with an external etcd")
+	case mode == api.CredentialsShared: // A new etcd serves requests before Prepare has run.
+		return Response{}, errors.New("etcd is not set up for per-node credentials yet: " +
+			"if this lasts, check that it runs as \"clustermesh kvstore --node-credentials\"")
 	}
 	a := applicant{Grant: Grant{Node: identity.NodeLabel(caller), Claims: r.Claims}}
 	if r.Cluster != s.Cluster || r.Node != a.Node {

@@ -24,6 +24,12 @@ spec:
   podSelector: {matchLabels: {app: cart}}
   ingress:
   - from:
+    # This cluster's frontends. Other CNI plugins do not know the cluster label.
+    - namespaceSelector:
+        matchLabels: {kubernetes.io/metadata.name: web}
+      podSelector:
+        matchLabels: {app: frontend}
+    # The frontends of both clusters.
     - namespaceSelector:
         matchLabels: {kubernetes.io/metadata.name: web}
       podSelector:

@@ -52,7 +52,7 @@ var All = slices.Concat([]Option{
 		Doc: "The value of kube-apiserver's --service-cluster-ip-range. Detected"},
 	{Flag: "api-server", Value: "apiServer.host", Since: "0.1.0", Field: "apiServer",
 		Schema: optional(`[A-Za-z0-9.:-]+`),
-		Usage:  "`HOST:PORT` at which nodes reach the API server (default in cni mode: from the kubeconfig)",
+		Usage:  "`HOST:PORT` at which nodes reach the API server (default in cni mode: detected)",
 		Doc:    "Direct address of the API server. Without kube-proxy, the chart and its setup Job require it"},
 	{Value: "apiServer.port", Since: "0.1.0", Field: NoField, Chart: "6443", Schema: portOrText,
 		Doc: "Port at that address"},

@@ -55,10 +55,12 @@ func isServiceAccount(v scope, name string) string {
 	return "request.userInfo.username == 'system:serviceaccount:" + v.namespace + ":" + name + "'"
 }
 
-// matchNodes spells out the API server's defaults, or GitOps tools would report drift.
-func matchNodes(operations ...any) any {
+func matchNodes(operations ...any) any { return matchResource("nodes", operations...) }
+
+// matchResource spells out the API server's defaults, or GitOps tools would report drift.
+func matchResource(resource string, operations ...any) any {
 	return map[string]any{"resourceRules": []any{map[string]any{
-		"apiGroups": []any{""}, "apiVersions": []any{"v1"}, "resources": []any{"nodes"},
+		"apiGroups": []any{""}, "apiVersions": []any{"v1"}, "resources": []any{resource},
 		"operations": operations, "scope": "*",
 	}}, "matchPolicy": "Equivalent", "namespaceSelector": map[string]any{}, "objectSelector": map[string]any{}}
 }
@@ -66,15 +68,29 @@ func matchNodes(operations ...any) any {
 // changesOnly returns a CEL expression that accepts changes only to the spec's
 // fields whose name k meets a condition.
 func changesOnly(condition string) string {
-	const unchanged = "(k in object.%[1]s) == (k in oldObject.%[1]s) && " +
-		"(!(k in object.%[1]s) || object.%[1]s[k] == oldObject.%[1]s[k])"
-	return "[object.spec, oldObject.spec].all(s, s.all(k, " + condition + " || " + fmt.Sprintf(unchanged, "spec") + ")) && " +
-		"['labels', 'annotations', 'finalizers', 'ownerReferences'].all(k, " + fmt.Sprintf(unchanged, "metadata") + ")"
+	return "[object.spec, oldObject.spec].all(s, s.all(k, " + condition + " || " + fieldUnchanged("spec") + ")) && " +
+		"['labels', 'annotations', 'finalizers', 'ownerReferences'].all(k, " + fieldUnchanged("metadata") + ")"
+}
+
+// fieldUnchanged returns a CEL expression that holds if the field k of a section,
+// such as spec, stays the same.
+func fieldUnchanged(section string) string {
+	return fmt.Sprintf("(k in object.%[1]s) == (k in oldObject.%[1]s) && "+
+		"(!(k in object.%[1]s) || object.%[1]s[k] == oldObject.%[1]s[k])", section)
+}
+
+// onlyOwnNode rejects a request unless its token is bound to the Node that it changes.
+func onlyOwnNode() any {
+	const nodeName = "'authentication.kubernetes.io/node-name'"
+	return celValidation("has(request.userInfo.extra) && "+nodeName+" in request.userInfo.extra && "+
+		"request.userInfo.extra["+nodeName+"] == [object.metadata.name]",
+		"a Causeway agent may change only its own Node")
 }
 
 // isAdmission reports whether an object is an admission policy, or unsafe without one.
 func isAdmission(e entry) bool {
-	return e.GetAPIVersion() == admissionAPI || e.GetName() == taintName || e.GetName() == nodecidrs.Name
+	return e.GetAPIVersion() == admissionAPI ||
+		slices.Contains([]string{taintName, networkConditionName, nodecidrs.Name}, e.GetName())
 }
 
 // supported removes the admission policy if the cluster is known to be too old
@@ -86,7 +102,7 @@ func (c *apiClient) supported(ctx context.Context, all []entry, report func(Step
 	report(Step{Object: "ValidatingAdmissionPolicy " + ReaderName, Did: Left, Text: fmt.Sprintf(
 		"warning: not installed, as it requires Kubernetes %s; "+
 			"without it, users with the ClusterRole %s can disrupt each other and fill the cluster's etcd, "+
-			"and agents cannot remove a startup taint",
+			"and agents cannot remove a startup taint or the condition NetworkUnavailable",
 		admissionSince, ReaderName)})
 	return slices.DeleteFunc(all, isAdmission)
 }

@@ -19,6 +19,8 @@ const (
 	// EnvReport is set during an uninstall. It names the file that gets a
 	// description of what remains on the node.
 	EnvReport = "CAUSEWAY_REPORT"
+	// EnvPurge is set during an uninstall that also deletes the node's keys.
+	EnvPurge = "CAUSEWAY_PURGE"
 	// EnvRuntime is the name of the nodes' container runtime, if all have the same.
 	EnvRuntime = "CAUSEWAY_RUNTIME"
 )

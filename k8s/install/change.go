@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 )
@@ -76,6 +77,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	f.Warnings = append(f.Warnings, c.api.sharingWarnings(ctx, has)...)
 	f.Warnings = append(f.Warnings, c.detector.guessWarnings(ctx, has, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.apiServerWarnings(ctx, *o)...)
+	f.Warnings = append(f.Warnings, c.detector.webhookWarnings(ctx, *o)...)
 	if o.Release != "" {
 		o.StoreNodes = listed // The chart is rendered already. The controller remembers a choice.
 		// Default directories that have worked so far are not questioned.
@@ -86,6 +88,12 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	}
 	if err == nil && !p.SkipChecks {
 		err = c.detector.checkCIDRs(ctx, has, *o, &f)
+	}
+	// Do not ask for settings that are missing only because the mode is wrong.
+	if has == nil && !p.SkipChecks && (err != nil || len(o.PodCIDRs) == 0) {
+		if wrongMode := c.preflight.of(nil).checkNetwork(ctx, *o); errors.Is(wrongMode, errSecondPlugin) {
+			return f, wrongMode
+		}
 	}
 	if err != nil || has != nil || o.Release != "" {
 		return f, err

@@ -144,8 +144,9 @@ func Chart() (map[string][]byte, error) {
 	always := chartPart{objects: v.objects()}
 	driver := chartPart{csiDriverEnabled, v.csiDriverObjects()}
 	chained := chartPart{`eq .Values.mode "` + ModeChained + `"`, v.ciliumAccess()}
+	cni := chartPart{`eq .Values.mode "` + ModeCNI + `"`, networkConditionObjects(v.scope)}
 	parts := slices.Concat(v.controllerParts(), v.uiParts(), v.hookParts(),
-		[]chartPart{uninstallPart(v), driver, chained, always})
+		[]chartPart{uninstallPart(v), testPodPart(v), driver, chained, cni, always})
 	for _, p := range parts {
 		all, err := entries(withKinds(p.objects))
 		if err != nil {
@@ -235,6 +236,7 @@ kubeVersion: ">=` + minimumVersion + `-0"
 const chartNotes = `Causeway is starting in namespace {{ .Release.Namespace }}. Check it with:
 
   clustermesh status --context CONTEXT --wait 5m
+  helm test {{ .Release.Name }} --namespace {{ .Release.Namespace }}
 
 The Secret ` + AuthorityName + ` holds the cluster's CA. Back it up.
 To connect clusters with Peering resources, see docs/use/gitops.md.

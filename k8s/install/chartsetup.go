@@ -103,6 +103,8 @@ func inspectionRules() []rbacv1.PolicyRule {
 		named(rule("networking.k8s.io", []string{"servicecidrs"}, "get"), "kubernetes"),
 		named(rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get"), peeringCRD().GetName()),
 		named(rule("", []string{"configmaps"}, "get"), "kubeadm-config"),
+		rule("admissionregistration.k8s.io",
+			[]string{"mutatingwebhookconfigurations", "validatingwebhookconfigurations"}, "list"),
 		rule(envoyconfig.Group, envoyResources, "list"),
 		// Which Services have an access control, and the cluster IP of "kubernetes".
 		rule("", []string{"services"}, "list"),
@@ -143,6 +145,7 @@ func releaseRules() []rbacv1.PolicyRule {
 		named(rule("", []string{"configmaps"}, "get"), AgentName),
 		named(rule("apps", []string{"daemonsets"}, "get"), AgentName),
 		named(rule("apps", []string{"statefulsets"}, "get"), StoreName),
+		rule("", []string{"namespaces"}, "get"), // In a Role, this covers only its own.
 		rule("apps", []string{"controllerrevisions"}, "list"),
 		rule("batch", []string{"jobs"}, "list", "delete"),
 	}

@@ -21,6 +21,9 @@ const (
 	uninstallComponent = "uninstall"
 )
 
+// knowsJobs is a chart's condition that holds if it is rendered for a live cluster.
+const knowsJobs = `.Capabilities.APIVersions.Has "batch/v1/Job"`
+
 // uninstallPart returns the hook. Plain "helm template" knows no kinds, and so
 // omits it: kubectl apply would run it at once.
 func uninstallPart(v values) chartPart {
@@ -52,5 +55,5 @@ func uninstallPart(v values) chartPart {
 	// Helm 3.18 and later print the log, which lists what remains.
 	utilruntime.Must(unstructured.SetNestedField(job.Object, "hook-succeeded,hook-failed",
 		"metadata", "annotations", "helm.sh/hook-output-log-policy"))
-	return chartPart{`.Capabilities.APIVersions.Has "batch/v1/Job"`, objects}
+	return chartPart{knowsJobs, objects}
 }

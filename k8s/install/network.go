@@ -50,9 +50,11 @@ func (pf preflight) checkNetwork(ctx context.Context, o Options) error {
 	return pf.checkUnused(ctx)
 }
 
+var errSecondPlugin = errors.New("cannot be a second CNI plugin")
+
 func anotherNetwork(how string) error {
-	return fmt.Errorf("%s, and Causeway cannot be a second CNI plugin: pass --mode %s to keep the existing pod network",
-		how, ModeChained)
+	return fmt.Errorf("%s, and Causeway %w: pass --mode %s to keep the existing pod network",
+		how, errSecondPlugin, ModeChained)
 }
 
 // checkUnused rejects a cluster whose pod network comes from anything but an

@@ -200,6 +200,9 @@ func Objects(o Options) ([]runtime.Object, error) {
 	}
 	v := o.values()
 	all := append([]runtime.Object{v.namespaceObject(), options}, v.objects()...)
+	if o.Mode == ModeCNI {
+		all = append(all, networkConditionObjects(v.scope)...)
+	}
 	// Agents come last, because they need the controller and their access to it.
 	agents := slices.IndexFunc(all, func(o runtime.Object) bool { _, is := o.(*appsv1.DaemonSet); return is })
 	return withKinds(slices.Concat(all[:agents], all[agents+1:], o.optionalObjects(), all[agents:agents+1])), nil

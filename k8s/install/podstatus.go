@@ -60,7 +60,7 @@ func (rw rolloutWaiter) warningsOf(ctx context.Context, namespace string) (warni
 	slices.SortStableFunc(events, func(a, b corev1.Event) int { return when(a).Compare(when(b)) })
 	w := warnings{}
 	for _, e := range events {
-		if slices.Contains([]string{"FailedCreate", "FailedMount", "FailedCreatePodSandBox"}, e.Reason) {
+		if slices.Contains([]string{"FailedCreate", "FailedMount", "FailedCreatePodSandBox", "NetworkNotReady"}, e.Reason) {
 			w[e.InvolvedObject.Kind+"/"+e.InvolvedObject.Name] = tail(e.Message) + remedyFor(e.Message)
 		}
 		// The probes of the controller and the agents print what they are waiting for.

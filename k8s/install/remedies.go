@@ -17,6 +17,8 @@ func remedyFor(message string) string {
 	case has("is not a shared mount"), has("is not a shared or slave mount"):
 		return `: run "mount --make-rshared /" on the node, now and at every boot; ` +
 			"for k3d, create the cluster with K3D_FIX_MOUNTS=1"
+	case has("NetworkPluginNotReady"):
+		return ": if this lasts, check that --cni-conf-dir is the container runtime's directory"
 	case has("failed calling webhook"):
 		return ": exempt Causeway's namespace in the webhook's namespaceSelector, since its pods may be waiting for the agents"
 	}

@@ -134,7 +134,7 @@ func (r *removal) stopWriters(ctx context.Context) error {
 // cleanNodes removes the datapath, and meanwhile the remaining objects.
 func (r *removal) cleanNodes(ctx context.Context) error {
 	if r.restore {
-		if err := r.nodes.start(ctx, r.nodes.v.undo(r.purge && r.nodes.v.onNodes)); err != nil {
+		if err := r.nodes.start(ctx, r.nodes.v.undo(r.purge)); err != nil {
 			return err
 		}
 	}

@@ -27,7 +27,6 @@ var startupTolerations = []corev1.Toleration{
 // that is too old for the policy gets none of them; see isAdmission.
 func (v scope) taintObjects() []runtime.Object {
 	keys := list([]string{k8s.TaintNotReady, k8s.TaintNotReadyAutoscaler, k8s.TaintCiliumNotReady})
-	const nodeName = "'authentication.kubernetes.io/node-name'"
 	policy := admissionObject("ValidatingAdmissionPolicy", taintName, map[string]any{
 		"failurePolicy":    "Fail",
 		"matchConstraints": matchNodes("UPDATE"),
@@ -37,9 +36,7 @@ func (v scope) taintObjects() []runtime.Object {
 			celVariable("after", "has(object.spec.taints) ? object.spec.taints : []"),
 		},
 		"validations": []any{
-			celValidation("has(request.userInfo.extra) && "+nodeName+" in request.userInfo.extra && "+
-				"request.userInfo.extra["+nodeName+"] == [object.metadata.name]",
-				"a Causeway agent may change only its own Node"),
+			onlyOwnNode(),
 			celValidation("variables.after.all(t, t in variables.before) && "+
 				"variables.before.all(t, t in variables.after || t.key in "+keys+")",
 				"a Causeway agent may remove only startup taints"),

@@ -31,7 +31,7 @@ func TestOwnPodsTolerateStartupTaints(t *testing.T) {
 // kubectl apply would run the hook at once.
 func TestPlainTemplateHasNoUninstallHook(t *testing.T) {
 	for name := range render(t, testOptions()) {
-		if strings.Contains(name, uninstallName) {
+		if strings.Contains(name, uninstallName) || strings.Contains(name, testPodName) {
 			t.Errorf("it has %s", name)
 		}
 	}
@@ -86,4 +86,6 @@ func TestAgentRemovesOnlyItsOwnStartupTaint(t *testing.T) {
 	if err != nil || patch(unbound, "own", untaint) == nil {
 		t.Errorf("a token without a node changed one (%v)", err)
 	}
+
+	t.Run("NetworkUnavailable", func(t *testing.T) { testNetworkCondition(t, c, agent) })
 }

@@ -92,7 +92,7 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 	}
 	clean := append(slices.Clone(command), "--data-path")
 	atEnd := append(slices.Clone(clean), "--stay")
-	if purge {
+	if purge && v.onNodes {
 		atEnd = append(atEnd, "--store-data="+v.storeToken)
 	}
 	var volumes []corev1.Volume
@@ -116,6 +116,9 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 		mounts = append(mounts, mount)
 	}
 	container := func(name string, command []string, env ...corev1.EnvVar) corev1.Container {
+		if purge {
+			env = append(env, corev1.EnvVar{Name: EnvPurge, Value: "true"})
+		}
 		return corev1.Container{
 			Name: name, Image: v.image, Command: command, Env: env, VolumeMounts: mounts,
 			SecurityContext:          &corev1.SecurityContext{Privileged: &yes},

@@ -40,6 +40,7 @@ var workloadOf = map[string]string{
 	agentComponent: "agent", undoComponent: "agent", storeComponent: "etcd",
 	controllerComponent: "controller", setupComponent: "controller", cleanupComponent: "controller",
 	dnsComponent: "controller", uiComponent: "controller", uninstallComponent: "controller",
+	testPodComponent: "controller",
 }
 
 // customize applies the user's settings to a component's pod. The chart does

@@ -130,6 +130,9 @@ func undoNode(ctx context.Context, log io.Writer, f install.NodeFiles, ifOther, 
 		}
 	}
 	remains, err := cleanNode(f, ifOther, dataPath)
+	if err == nil && dataPath && os.Getenv(install.EnvPurge) != "" {
+		err = agent.RemoveKeys()
+	}
 	if err != nil || report == "" {
 		return err
 	}

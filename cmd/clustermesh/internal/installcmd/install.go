@@ -14,6 +14,7 @@ import (
 	"causeway/internal/installopt"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/lb"
 
 	"github.com/spf13/cobra"
 )
@@ -40,7 +41,7 @@ func NewInstallCommand(e *cli.Env) *cobra.Command {
 		Use:   "install",
 		Short: "Install Causeway in a Kubernetes cluster",
 		Long: `Install Causeway in a Kubernetes cluster with server-side apply: an agent on every node, a dedicated
-etcd, CRDs and RBAC rules. The command reports each object and waits until all pods are ready.
+etcd, CRDs and RBAC rules. It reports each object, waits for the pods, and then starts a test pod.
 Running it again applies only the differences. --gateway serves Gateway API and Ingress, and adds
 the classes named causeway, and Gateway API's CRDs if they are missing.
 
@@ -194,6 +195,11 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	if err := c.Wait(ctx, *o, report); err != nil {
 		return err
 	}
+	if !upgrade || cmd.Flags().Changed("cni-bin-dir") || cmd.Flags().Changed("cni-conf-dir") {
+		if err := install.RunTestPod(ctx, c, *o, report); err != nil {
+			return err
+		}
+	}
 	if upgrade && o.NodeCredentials {
 		return i.awaitMigration(ctx, report)
 	}
@@ -249,6 +255,10 @@ func (i *installFlags) options(
 	}
 	if o.ClusterName == "" {
 		return nil, cli.UsageError("the cluster has no name yet: set --cluster-name, which identifies it to other clusters")
+	}
+	if isNew && !cmd.Flags().Changed("cluster-name") && lb.CheckName("", o.ClusterName) != nil {
+		return nil, fmt.Errorf("the context %q is not a valid cluster name: "+
+			"add --cluster-name with a DNS label that is unique in the mesh, such as east", o.ClusterName)
 	}
 	if isNew {
 		return o, ins.plan(cmd, i, c, nil, o)

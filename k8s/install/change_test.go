@@ -1,0 +1,44 @@
+package install
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+// A cluster of one tainted node without a StorageClass, as kubeadm creates it, either
+// gets complete options or the flag to add.
+func TestPlanOnADefaultKubeadmCluster(t *testing.T) {
+	const node = "podCIDRs: [10.244.0.0/24], taints: [{key: node-role.kubernetes.io/control-plane, effect: NoSchedule}]"
+	for _, tc := range []struct{ plugin, podSubnet, mode, want string }{
+		{"none", "10.244.0.0/16", "", "cni, API server api.east:6443, etcd on [n0]"},
+		{"none", "", "", "pass --pod-cidr"},
+		{"kindnet", "10.244.0.0/16", "", "pass --mode chained"},
+		{"calico-node", "", "", "pass --mode chained"},
+		{"kube-flannel-ds", "10.244.0.0/16", ModeChained, "chained, API server , etcd on [n0]"},
+	} {
+		c := clusterOf(t, map[string]string{
+			"nodes": "[" + yamlNode("n0", "", node, "6.12.0") + "]", "daemonsets": yamlDaemon(tc.plugin, ""),
+			"pods": "[]", "storageclasses": "[]",
+			"kubeadm-config": `{apiVersion: v1, kind: ConfigMap, data: {ClusterConfiguration: "{controlPlaneEndpoint: ` +
+				`'api.east:6443', networking: {serviceSubnet: 10.96.0.0/12, podSubnet: '` + tc.podSubnet + `'}}"}}`,
+		})
+		o := Options{ClusterName: "east", Mode: tc.mode, StoreToken: "token"}
+
+		_, err := c.Plan(t.Context(), nil, &o, Planning{})
+		if err == nil {
+			err = o.Check()
+		}
+		if err == nil {
+			err = c.preflight.checkNetwork(t.Context(), o)
+		}
+
+		got := fmt.Sprintf("%s, API server %s, etcd on %v", o.Mode, o.APIServer, o.StoreNodes)
+		if err != nil {
+			got = err.Error()
+		}
+		if !strings.Contains(got, tc.want) {
+			t.Errorf("%+v: got %s", tc, got)
+		}
+	}
+}

@@ -1,0 +1,209 @@
+package install
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+
+	"causeway/internal/wait"
+)
+
+// Agents, etcd and the controller use the host network, so they become ready even if
+// no ordinary pod can start. The test pod is an ordinary one.
+const (
+	testPodName      = "causeway-test"
+	testPodComponent = "test"
+	// testPodPatience allows for several of the kubelet's attempts to create a sandbox.
+	testPodPatience = 3 * time.Minute
+	// testPodCleanup limits its deletion, which also follows an interrupt.
+	testPodCleanup = 10 * time.Second
+)
+
+// errUntested means that the test pod did not get as far as the pod network.
+var errUntested = errors.New("the pod network was not tested")
+
+// testPodSpec meets the Pod Security level "restricted", and has limits for quotas.
+func testPodSpec(v values) corev1.PodSpec {
+	pod := v.unprivilegedPod(testPodComponent, []string{"--help"})
+	pod.HostNetwork = false
+	pod.ServiceAccountName = ""
+	pod.AutomountServiceAccountToken = new(false)
+	pod.RestartPolicy = corev1.RestartPolicyNever
+
+	container := &pod.Containers[0]
+	container.Env = nil
+	container.Resources.Limits = corev1.ResourceList{
+		corev1.ResourceCPU: resource.MustParse("500m"), corev1.ResourceMemory: resource.MustParse("256Mi"),
+	}
+	return pod
+}
+
+// testPodPart returns the Job of "helm test". Plain "helm template" omits it, like
+// the uninstall hook.
+func testPodPart(v values) chartPart {
+	job := v.job(testPodName, testPodComponent, testPodSpec(v))
+	return chartPart{knowsJobs, hook("test", 0, job.Unstructured)}
+}
+
+// RunTestPod starts a pod in the pod network of a ready installation, and deletes it
+// again. It fails if the pod does not start on its node. If the cluster does not
+// admit the pod, it only reports a warning.
+func RunTestPod(ctx context.Context, c *Cluster, o Options, report func(Step)) error {
+	ctx, cancel := context.WithTimeout(ctx, testPodPatience)
+	defer cancel()
+
+	err := podTest{c.api, c.rollouts, report}.run(ctx, o)
+	if errors.Is(err, errUntested) && !errors.Is(err, context.Canceled) {
+		report(Step{Object: "test pod", Did: Warning, Text: err.Error()})
+		return nil
+	}
+	return err
+}
+
+// podTest is one run of [RunTestPod].
+type podTest struct {
+	api      *apiClient
+	rollouts rolloutWaiter
+	report   func(Step)
+}
+
+func (t podTest) run(ctx context.Context, o Options) error {
+	agent, taint, err := t.chooseAgent(ctx, o.Namespace)
+	if err != nil {
+		return fmt.Errorf("%w: %w", errUntested, err)
+	}
+	pod, err := createObject(ctx, t.api, testPodBeside(agent, o.values()))
+	if err != nil {
+		return fmt.Errorf("%w: %w", errUntested, err)
+	}
+	defer t.delete(ctx, pod)
+
+	if err := t.await(ctx, pod); err != nil {
+		return err
+	}
+	text := "started on node " + pod.Spec.NodeName
+	if taint != "" {
+		text += "; your pods need a toleration, because every node with an agent has a taint, such as " + taint
+	}
+	t.report(Step{Object: "test pod", Did: Ready, Text: text})
+	return nil
+}
+
+// chooseAgent returns a ready agent's pod, preferably on a node that takes ordinary
+// pods. Otherwise it also returns the taint that keeps them away.
+func (t podTest) chooseAgent(ctx context.Context, namespace string) (agent *corev1.Pod, taint string, err error) {
+	agents, err := listObjects[corev1.Pod](ctx, t.api, namespace, metav1.ListOptions{
+		LabelSelector: selectorText(agentComponent),
+	})
+	if err != nil {
+		return nil, "", fmt.Errorf("list the agents' pods: %w", err)
+	}
+	nodes, err := listObjects[corev1.Node](ctx, t.api, "", metav1.ListOptions{})
+	if err != nil {
+		return nil, "", fmt.Errorf("list Nodes: %w", err)
+	}
+
+	for _, node := range nodes {
+		i := slices.IndexFunc(agents, func(p corev1.Pod) bool { return p.Spec.NodeName == node.Name && isReady(&p) })
+		if i < 0 || isDown(&node) {
+			continue
+		}
+		agent = &agents[i]
+		taint = lastingTaint(&node)
+		if taint == "" {
+			break
+		}
+	}
+	if agent == nil {
+		return nil, "", errors.New("no node has a ready agent")
+	}
+	return agent, taint, nil
+}
+
+// lastingTaint returns a taint that keeps ordinary pods off a node, or "". A node
+// that has just got its network is still "not ready" for some seconds.
+func lastingTaint(node *corev1.Node) string {
+	for _, taint := range node.Spec.Taints {
+		if taint.Effect != corev1.TaintEffectPreferNoSchedule && taint.Key != corev1.TaintNodeNotReady {
+			return taint.ToString()
+		}
+	}
+	return ""
+}
+
+// testPodBeside returns a test pod for an agent's node, which has the image already.
+func testPodBeside(agent *corev1.Pod, v values) *corev1.Pod {
+	pod := &corev1.Pod{ObjectMeta: v.podMeta(testPodComponent, nil), Spec: testPodSpec(v)}
+	pod.Namespace = v.namespace
+	pod.GenerateName = testPodName + "-"
+	// If this command is killed, the pod goes away with the agent's.
+	pod.OwnerReferences = []metav1.OwnerReference{{APIVersion: "v1", Kind: "Pod", Name: agent.Name, UID: agent.UID}}
+
+	pod.Spec.NodeName = agent.Spec.NodeName
+	pod.Spec.Tolerations = agent.Spec.Tolerations
+	pod.Spec.ImagePullSecrets = agent.Spec.ImagePullSecrets
+	setPullPolicy(&pod.Spec)
+	return pod
+}
+
+// await waits until the pod has started, and reports why it is delayed.
+func (t podTest) await(ctx context.Context, pod *corev1.Pod) error {
+	cause := ""
+	for {
+		started, why, err := t.poll(ctx, pod)
+		switch {
+		case started:
+			return nil
+		case err != nil && !transient(err) && !wait.Expired(ctx):
+			return fmt.Errorf("%w: %w", errUntested, err)
+		case why != "" && why != cause:
+			cause = why
+			t.report(Step{Object: "test pod", Did: Waiting, Text: why})
+		}
+
+		// Waiting does not fix a wrong directory.
+		if searchedBinDir(cause) != "" || !wait.Sleep(ctx, pollInterval) {
+			return fmt.Errorf("the agents are ready, but a test pod did not start on node %s: %s",
+				pod.Spec.NodeName, cmp.Or(cause, "the kubelet has reported no cause: see its log"))
+		}
+	}
+}
+
+func (t podTest) poll(ctx context.Context, pod *corev1.Pod) (started bool, why string, err error) {
+	pod, err = getObject[corev1.Pod](ctx, t.api, pod.Namespace, pod.Name)
+	if err != nil {
+		return false, "", err
+	}
+	if slices.ContainsFunc(pod.Status.ContainerStatuses, hasStarted) {
+		return true, "", nil
+	}
+	if pod.Status.Phase == corev1.PodFailed { // as on a full node
+		return false, "", fmt.Errorf("node %s did not run the pod: %s",
+			pod.Spec.NodeName, cmp.Or(pod.Status.Message, reason(pod, "")))
+	}
+
+	events, err := t.rollouts.warningsOf(ctx, pod.Namespace)
+	return false, reason(pod, events["Pod/"+pod.Name]), err
+}
+
+func hasStarted(s corev1.ContainerStatus) bool { return s.State.Running != nil || succeeded(s) }
+
+func (t podTest) delete(ctx context.Context, pod *corev1.Pod) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), testPodCleanup)
+	defer cancel()
+
+	// A runtime that cannot create the sandbox cannot confirm its deletion either.
+	err := t.api.core.Delete().Namespace(pod.Namespace).Resource("pods").Name(pod.Name).
+		Body(metav1.NewDeleteOptions(0)).Do(ctx).Error()
+	if err != nil && !apierrors.IsNotFound(err) {
+		t.report(Step{Object: "Pod " + pod.Namespace + "/" + pod.Name, Did: Left, Text: "warning: " + err.Error()})
+	}
+}
