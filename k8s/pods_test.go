@@ -168,6 +168,10 @@ func testPods(t *testing.T, shared *harness) {
 	if err != nil || got["app"] != "new" {
 		t.Errorf("got %v, %v", got, err)
 	}
+
+	testStaticPod(t, h, namespace)
+	testKubeProxyPod(t, h, namespace)
+	testNetworkUnavailable(t, h)
 }
 
 func TestPodLabels(t *testing.T) {
