@@ -83,6 +83,9 @@ func (pf preflight) checkUnused(ctx context.Context) error {
 		return fmt.Errorf("the API server %s: list Pods to detect another CNI plugin: %w", pf.api.host, err)
 	}
 	for _, p := range pods {
+		if p.Annotations[corev1.MirrorPodAnnotationKey] != "" {
+			continue // A mirror pod can be newer than its static pod's network.
+		}
 		if !p.Spec.HostNetwork && p.Status.PodIP != "" && former.Before(p.CreationTimestamp.Time) &&
 			!ours(networkedAt(&p)) {
 			return anotherNetwork(fmt.Sprintf("this cluster already has a pod network (%s/%s has the address %s)",
