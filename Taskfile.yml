@@ -32,7 +32,7 @@ tasks:
     cmd: go run ./internal/dev/cmd/runtests default {{.CLI_ARGS}}
 
   test:merge:
-    desc: "The tests that CI adds: race detector, compatibility, API server, one Kubernetes test-bed (root)"
+    desc: "The tests that CI adds: race detector, compatibility, API server, real nodes, one Kubernetes test-bed (root)"
     cmd: go run ./internal/dev/cmd/runtests merge
 
   test:release:
@@ -188,6 +188,16 @@ tasks:
     desc: "Build the test-bed's Kubernetes ahead of time (once; takes several minutes)"
     cmd: go run ./cmd/clustermesh testbed kubernetes build
 
+  nodes:
+    desc: "Install what real kubeadm nodes need, or run such clusters by hand (root)"
+    summary: |
+      Needs mmdebstrap and micromamba. docs/develop/real-nodes.md lists the commands.
+
+      Install, once:       go tool task nodes
+      Start two clusters:  go tool task nodes -- up east west,network=ptp
+      Remove them:         go tool task nodes -- down
+    cmd: go run ./testbed/internal/kubeadm/cmd/nodes {{.CLI_ARGS | default "prepare"}}
+
   test:kubernetes:
     desc: "Kubernetes' network tests that apply to Causeway, on a six-node cluster (root)"
     summary: |
@@ -229,7 +239,7 @@ tasks:
     desc: "The same user-level checks in every mode; prints the support matrix (root)"
     summary: |
       Starts one test-bed per mode, in sequence. docs/use/support.md lists the modes and checks.
-      The modes chained and cilium run Kubernetes, and cilium needs clang-19.
+      The modes kubeadm, ptp and flannel run on real nodes, and cilium needs clang-19.
 
       Some cells:  go tool task test:matrix MODES=cni,azure CHECKS=l7,flows
     dir: testbed/e2e
@@ -420,6 +430,7 @@ tasks:
       - cd testbed/oauth2proxy && go mod tidy -diff
       - cd testbed/cilium && go mod tidy -diff
       - cd testbed/metallb && go mod tidy -diff
+      - cd testbed/flannel && go mod tidy -diff
       - |
         tar --exclude=./.git --exclude=./.task --exclude=node_modules -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)

@@ -25,7 +25,7 @@ import (
 )
 
 // TestPushOfTheREADME compiles Causeway for two architectures.
-// TestKubernetesGuide types the commands that follow in the README.
+// TestREADME in testbed/realnodes types the whole installation, for one.
 func TestPushOfTheREADME(t *testing.T) {
 	testenv.Release(t, testenv.Applications)
 	r := startRegistry(t)
@@ -141,7 +141,7 @@ func (r registry) login() {
 
 var readmePush = regexp.MustCompile(`(?m)^    (IMAGE=\$\(.* )registry\.example\.com(/\S+)\)$`)
 
-// push types the README's command with this registry and more flags.
+// push types the README's command with this registry, both architectures and more flags.
 func (r registry) push(flags string) (image, log string, err error) {
 	readme, err := os.ReadFile("../../README.md")
 	r.noError(err)
@@ -149,6 +149,7 @@ func (r registry) push(flags string) (image, log string, err error) {
 	if m == nil {
 		r.Fatalf("the README has no command like %s", readmePush)
 	}
+	flags += " -arch amd64,arm64"
 	var stderr strings.Builder
 	cmd := exec.CommandContext(r.Context(), "bash", "-ec", m[1]+r.address+m[2]+flags+`); printf %s "$IMAGE"`)
 	cmd.Dir, cmd.Stderr = "../..", &stderr

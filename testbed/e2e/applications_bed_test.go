@@ -15,6 +15,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
+	"causeway/testbed/internal/transcript"
 )
 
 // appsWait bounds each wait for an application, and each command of a page.
@@ -116,7 +117,7 @@ func (a appsBed) await(what string, check func() error) {
 }
 
 // follow runs a page's first code block that has all of the texts. If the block
-// has prompts, its other lines must be in the output: see matchOutput.
+// has prompts, its other lines must be in the output: see transcript.Match.
 func (a appsBed) follow(page string, texts ...string) error {
 	a.Helper()
 	blocks := codeBlock.FindAllStringSubmatch(readPage(a.T, page), -1)
@@ -136,7 +137,7 @@ func (a appsBed) follow(page string, texts ...string) error {
 		}
 	}
 	out, err := a.shell(script)
-	if err = errors.Join(err, matchOutput(string(out), want)); err != nil {
+	if err = errors.Join(err, transcript.Match(string(out), want)); err != nil {
 		return fmt.Errorf("%s%s%w", script, out, err)
 	}
 	a.Logf("%s%s", script, out)

@@ -38,6 +38,7 @@ func TestDocsMatchReleaseTests(t *testing.T) {
 			setup += steps
 		}
 		for _, command := range commandsIn(t, readPage(t, "../../README.md")) {
+			command = strings.TrimSuffix(command, " --mode chained") // The guide has it in a table.
 			if strings.HasPrefix(command, "clustermesh ") && !strings.Contains(setup, "\n$ "+command+"\n") {
 				t.Errorf("the guide lacks the README's command %s", command)
 			}

@@ -9,13 +9,13 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
 
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
+	"causeway/testbed/internal/transcript"
 )
 
 // guidePage names a page of docs/guide, and the files that its commands must use.
@@ -89,7 +89,7 @@ func (p guidePage) read(t *testing.T) (steps, undo string) {
 		}
 	}
 	for _, block := range yamlBlock.FindAllStringSubmatch(steps, -1) {
-		if err := matchOutput(files, strings.Split(block[1], "\n")); err != nil {
+		if err := transcript.Match(files, strings.Split(block[1], "\n")); err != nil {
 			t.Errorf("the examples of %s: %v", p.name, err)
 		}
 	}
@@ -104,74 +104,42 @@ type guideShell struct {
 	failed bool
 }
 
-var (
-	shellAssignment = regexp.MustCompile(`^([A-Z]+)=`)
-	// These only read, so they are repeated until a change has propagated.
-	guideQuery = regexp.MustCompile(
-		`requests\.sh|curl |clustermesh (status|observe|troubleshoot|service (list|exposed)|policy|peers (west )?--)`)
-	// A command that prints this exits with an error.
-	guideFailure = regexp.MustCompile(`^(curl: \(28\)|cause:)`)
-)
+var shellAssignment = regexp.MustCompile(`^([A-Z]+)=`)
 
 func (s *guideShell) follow(a appsBed, text string) {
-	for _, block := range codeBlock.FindAllStringSubmatch(text, -1) {
-		for _, prompted := range strings.Split("\n"+block[1], "\n$ ")[1:] {
-			lines := strings.Split(strings.TrimSpace(prompted), "\n")
-			command := lines[0]
-			switch variable := shellAssignment.FindStringSubmatch(command); {
-			case strings.HasPrefix(command, "go build "): // All tests share the binary.
-			case strings.HasPrefix(command, "IMAGE="): // See TestPushOfTheREADME.
-				s.preamble += fmt.Sprintf("IMAGE=registry.example.com/causeway/clustermesh@sha256:%x\n",
-					sha256.Sum256([]byte(command)))
-			case variable != nil:
-				s.preamble += s.enter(a, command+"; declare -p "+variable[1], nil)
-			default:
-				s.enter(a, command, lines[1:])
-			}
+	for _, step := range transcript.Steps(text) {
+		switch variable := shellAssignment.FindStringSubmatch(step.Command); {
+		case strings.HasPrefix(step.Command, "go build "): // All tests share the binary.
+		case strings.HasPrefix(step.Command, "IMAGE="): // See TestPushOfTheREADME.
+			s.preamble += fmt.Sprintf("IMAGE=registry.example.com/causeway/clustermesh@sha256:%x\n",
+				sha256.Sum256([]byte(step.Command)))
+		case variable != nil:
+			s.preamble += s.enter(a, step.Command+"; declare -p "+variable[1], nil)
+		default:
+			s.enter(a, step.Command, step.Output)
 		}
 	}
 }
 
 // enter returns a command's output, or reports a failure and returns "".
 func (s *guideShell) enter(a appsBed, command string, want []string) string {
+	step := transcript.Step{Command: command, Output: want}
 	ctx, cancel := context.WithTimeout(a.Context(), time.Minute)
 	defer cancel()
 	for began, wait := time.Now(), newPollBackoff(); ; {
 		out, exit := a.shellWithin(10*time.Minute, s.preamble+s.places.Replace(command)) // As long as install waits.
-		if slices.ContainsFunc(want, guideFailure.MatchString) {
+		if step.Fails() {
 			exit = nil
 		}
-		err := errors.Join(exit, matchOutput(string(out), want))
+		err := errors.Join(exit, transcript.Match(string(out), want))
 		if err == nil {
 			a.Logf("$ %s (%.1f s)\n%s", command, time.Since(began).Seconds(), out)
 			return string(out)
 		}
-		if !guideQuery.MatchString(command) || wait.pause(ctx) != nil {
+		if !step.Repeatable() || wait.pause(ctx) != nil {
 			s.failed = s.failed || exit != nil
 			a.Errorf("$ %s\n%sfailed: %v", command, out, err)
 			return ""
 		}
 	}
-}
-
-var roughCount = regexp.MustCompile(`^~\d+`)
-
-// matchOutput looks for each of a page's lines in a text. Spacing may differ, "…"
-// is any text, and a leading "~50" is a count within 15 of that.
-func matchOutput(text string, lines []string) (err error) {
-	for _, line := range lines {
-		pattern := strings.Join(strings.Fields(regexp.QuoteMeta(line)), " +")
-		pattern = roughCount.ReplaceAllStringFunc(pattern, func(rough string) string {
-			n, _ := strconv.Atoi(rough[1:]) // It has only digits.
-			var counts []string
-			for i := max(1, n-15); i <= n+15; i++ {
-				counts = append(counts, strconv.Itoa(i))
-			}
-			return `\b(` + strings.Join(counts, "|") + ")"
-		})
-		if !regexp.MustCompile(strings.ReplaceAll(pattern, "…", ".*")).MatchString(text) {
-			err = errors.Join(err, fmt.Errorf("no line is like %q", line))
-		}
-	}
-	return err
 }

@@ -68,6 +68,10 @@ var watched = map[string][]string{
 		"agent/hostdns", "agent/hostgroup", "agent/internal/external", "agent/internal/hostservices", "agent/pods",
 		"agent/services", "tunnel",
 	},
+	"nodes": {
+		"testbed/realnodes", "testbed/internal/kubeadm", "deploy/image", "k8s/install", "k8s/cni", "datapath", "tunnel",
+		"agent/pods", "agent/services",
+	},
 	"portable": {"cmd"},
 	"modules":  {"testbed/kubernetes", "deploy/package"},
 	"clients":  {"testbed/clients"},

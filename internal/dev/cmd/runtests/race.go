@@ -17,6 +17,7 @@ var (
 	}
 	areasWithoutRace = map[testenv.Area]string{
 		testenv.Large:   "big inputs take ten times as long, and sync.Pool drops objects",
+		testenv.Nodes:   "the product runs in other processes",
 		testenv.Testbed: "the product runs in other processes",
 	}
 )

@@ -28,6 +28,15 @@ func probe(urls []string) error {
 	return json.NewEncoder(os.Stdout).Encode(results)
 }
 
+func repeat(urls []string) error {
+	for {
+		if err := probe(urls); err != nil {
+			return err
+		}
+		time.Sleep(200 * time.Millisecond)
+	}
+}
+
 func resultOf(url string) string {
 	request := requestHTTP
 	if strings.HasPrefix(url, "udp://") {

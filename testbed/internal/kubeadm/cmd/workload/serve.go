@@ -19,7 +19,8 @@ func porter() error {
 // serve tells clients who responded, and which address it saw. The path /bulk
 // has a megabyte instead.
 func serve(address string) error {
-	packets, err := net.ListenPacket("udp", address)
+	// With several addresses, an unbound socket may reply from the wrong one.
+	packets, err := net.ListenPacket("udp", os.Getenv("POD_IP")+address)
 	if err != nil {
 		return err
 	}

@@ -1,0 +1,75 @@
+package realnodes
+
+import (
+	"testing"
+
+	"causeway/internal/dev/testenv"
+	"causeway/testbed/internal/kubeadm"
+)
+
+// The Services of testdata/mesh.yaml.
+const (
+	l4URL = "http://10.96.0.40"
+	l7URL = "http://10.96.0.70"
+)
+
+// TestNeighbors runs both modes beside what real nodes have, and without what
+// some of them lack.
+func TestNeighbors(t *testing.T) {
+	testenv.Release(t, testenv.Nodes)
+	testenv.RealNodes(t)
+	b := startBed(t, kubeadm.Cluster{Name: "east", NoPlugins: true}, kubeadm.Cluster{Name: "west", Network: kubeadm.PTP})
+
+	// Cloud controllers set this, and leave it to the pod network to clear.
+	b.kubectl("east", "patch", "node/east-1", "--subresource=status", "-p",
+		`{"status": {"conditions": [{"type": "NetworkUnavailable", "status": "True", "reason": "NoRouteCreated"}]}}`)
+
+	b.install(map[string]string{
+		"east": "--gateway --address-pool 172.18.0.128/28",
+		"west": "--gateway --address-pool 172.18.0.144/28 --mode chained",
+	})
+	b.clustermesh("east", "connect", "--to", "west")
+
+	b.stage("ordinary and static pods start", func(b bed) {
+		for _, n := range b.Nodes() {
+			b.apply(n.Cluster, "mesh.yaml", n.Cluster)
+			b.apply(n.Cluster, "ingress.yaml", nil)
+			b.startStaticPod(n.Name)
+		}
+		for _, c := range b.Clusters {
+			b.awaitPods(c.Name)
+			b.awaitServers(c.Name+"/ingress", "http://127.0.0.1:8080", "ingress")
+		}
+	})
+
+	for _, n := range b.Nodes() {
+		b.part("host ports in "+n.Cluster, func(b bed) { checkHostPorts(b, n) })
+	}
+
+	b.part("healthy beside kube-proxy", func(b bed) {
+		b.awaitHealthy()
+		for _, n := range b.Nodes() {
+			for _, port := range []string{":10256", ":30010"} {
+				b.run(n.Name, "curl", "-fsS", "http://"+n.Address().String()+port+"/healthz")
+			}
+		}
+	})
+}
+
+// checkHostPorts checks that a pod on the host ports 80 and 443 gets the
+// requests for its node's address, and no others.
+func checkHostPorts(b bed, n kubeadm.Node) {
+	b.kubectl(n.Cluster, "wait", "gateway/edge", "--for=condition=Programmed", inTime)
+	gateway := b.kubectl(n.Cluster, "get", "gateway/edge", "-o", "jsonpath={.status.addresses[0].value}")
+	pod := n.Cluster + "/daemonset/backend"
+
+	for _, client := range []string{pod, n.Name, "outside"} {
+		for _, port := range []string{":80", ":443"} {
+			b.awaitServers(client, "http://"+n.Address().String()+port, "ingress")
+			b.awaitServers(client, "http://"+gateway+port, "east", "west")
+		}
+	}
+	for _, client := range []string{pod, n.Name} {
+		b.awaitServers(client, l7URL, "east", "west")
+	}
+}
