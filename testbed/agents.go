@@ -141,7 +141,7 @@ func (ar *agentRunner) launchAgent(ctx context.Context, s *State, cluster, node 
 	p, err := spawn(spec{
 		argv: []string{ar.binary(), "agent", "--config", ar.agentConfig(cluster, node)},
 		env:  env, netns: ar.nodeNS(cluster, node), cgroup: cgroup, log: ar.agentLog(cluster, node),
-		mounts: ar.hostsMount(),
+		mounts: ar.hostsMount(), sharedDir: ar.bpffs(cluster, node),
 	})
 	if err != nil {
 		return nil, err

@@ -129,7 +129,9 @@ func (pn *podNetworking) prepareCNI(c ClusterState, n NodeState, bare bool) (err
 			return err
 		}
 	}
-	if c.Kubernetes != nil {
+
+	// A node without a pod network has no plugins at all, as on k3s.
+	if c.Kubernetes != nil && (c.Chained || !bare) {
 		if err := pn.linkPlugins(&c, &n, loopbackPlugin); err != nil {
 			return err
 		}

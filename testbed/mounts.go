@@ -59,6 +59,15 @@ func isMountPoint(path string) (bool, error) {
 	return slices.ContainsFunc(mounts, func(m mount) bool { return m.point == path }), err
 }
 
+// preparePinDir creates a node's /sys/fs/bpf. As in a container, it is a shared
+// mount without a BPF file system, unless something other than the agent needs one.
+func preparePinDir(s *State, c *ClusterState, dir string) error {
+	if s.MountBPF || c.network().needsBPFFS {
+		return mountBPF(dir)
+	}
+	return mountShared(dir)
+}
+
 // mountBPF mounts a bpf file system of its own at dir, unless there is one.
 func mountBPF(dir string) error {
 	if mounted, err := isMountPoint(dir); err != nil || mounted {
@@ -117,14 +126,40 @@ func mountsBelow(dir string) ([]string, error) {
 	return points, nil
 }
 
-// unmount removes a mount. If it stays busy, it is detached lazily.
+// unmount removes the mounts that are stacked at point. One that stays busy is
+// detached lazily.
 func unmount(ctx context.Context, point string) error {
-	err := host.RetryBusy(ctx, func() error { return unix.Unmount(point, 0) })
-	if errors.Is(err, unix.EBUSY) {
-		err = unix.Unmount(point, unix.MNT_DETACH)
+	for {
+		err := host.RetryBusy(ctx, func() error { return unix.Unmount(point, 0) })
+		if errors.Is(err, unix.EBUSY) {
+			err = unix.Unmount(point, unix.MNT_DETACH)
+		}
+		if errors.Is(err, unix.EINVAL) || errors.Is(err, unix.ENOENT) {
+			return nil
+		}
+		if err != nil {
+			return fmt.Errorf("unmounting %s: %w", point, err)
+		}
 	}
-	if err != nil && !errors.Is(err, unix.EINVAL) && !errors.Is(err, unix.ENOENT) {
-		return fmt.Errorf("unmounting %s: %w", point, err)
+}
+
+// withMountsSharing is withMounts, except that later mounts on dir reach the host.
+func withMountsSharing(dir string, mount, fn func() error) error {
+	if dir == "" {
+		return withMounts(mount, fn)
 	}
-	return nil
+
+	// A clone stays in the peer group, which the namespace's own copy leaves.
+	tree, err := unix.OpenTree(unix.AT_FDCWD, dir, unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC)
+	if err != nil {
+		return fmt.Errorf("cloning the mount %s: %w", dir, err)
+	}
+	defer unix.Close(tree)
+
+	return withMounts(func() error {
+		if err := unix.MoveMount(tree, "", unix.AT_FDCWD, dir, unix.MOVE_MOUNT_F_EMPTY_PATH); err != nil {
+			return fmt.Errorf("attaching the mount %s: %w", dir, err)
+		}
+		return mount()
+	}, fn)
 }

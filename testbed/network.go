@@ -61,6 +61,8 @@ type podNetwork struct {
 	noNodeCIDR bool
 	// ownsCiliumCRDs means that the plugin creates the cilium.io CRDs.
 	ownsCiliumCRDs bool
+	// needsBPFFS means that the plugin pins BPF objects of its own.
+	needsBPFFS bool
 	// vxlanPort is for the agents, if the plugin uses the default one.
 	vxlanPort uint16
 	// podCIDRs returns the CIDRs that contain the cluster's pods. The default is

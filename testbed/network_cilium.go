@@ -43,6 +43,7 @@ func ciliumNetwork(replaceKubeProxy bool) podNetwork {
 		needs:          map[string]string{ciliumClang: ciliumClang, "iptables": "iptables", "nft": "nftables", "unshare": "util-linux"},
 		ipv4Only:       true,
 		ownsCiliumCRDs: true,
+		needsBPFFS:     true,
 		noKubeProxy:    replaceKubeProxy,
 		noNodeCIDR:     !replaceKubeProxy,
 		check: func(o *Options, cluster string) error {

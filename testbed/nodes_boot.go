@@ -219,7 +219,8 @@ func (p NodePool) reboot(ctx context.Context, s *State, c *ClusterState, n *Node
 			}
 		}
 	}
-	err := errors.Join(mountBPF(p.bed.bpffs(c.Name, n.Name)), host.MakeCgroup(s.cgroup(plan.CgroupNode(c.Name, n.Name))))
+	err := errors.Join(preparePinDir(s, c, p.bed.bpffs(c.Name, n.Name)),
+		host.MakeCgroup(s.cgroup(plan.CgroupNode(c.Name, n.Name))))
 	if err != nil {
 		return err
 	}

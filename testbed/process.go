@@ -113,6 +113,8 @@ type spec struct {
 	log    string     // file that gets its output, appended
 	binDir string     // searched for argv[0] before PATH
 	files  []*os.File // inherited, from descriptor 3 on
+	// sharedDir is a shared mount that stays shared in spite of mounts.
+	sharedDir string
 	// mounts, if set, adds private mounts for the process.
 	mounts func() error
 	// timerSlack allows 1 ms of timer slack. The Go runtime's 20 µs sleeps otherwise account
@@ -153,7 +155,7 @@ func spawn(s spec) (*Process, error) {
 	}
 	if s.mounts != nil {
 		inside := start
-		start = func() error { return withMounts(s.mounts, inside) }
+		start = func() error { return withMountsSharing(s.sharedDir, s.mounts, inside) }
 	}
 	if err := start(); err != nil {
 		return nil, fmt.Errorf("starting %s in %s: %w", s.argv[0], cmp.Or(s.netns, "this network namespace"), err)

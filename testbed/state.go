@@ -48,7 +48,8 @@ type State struct {
 	CgroupRoot string `json:"cgroupRoot"`
 	// Underlay is the address family of the network between the nodes.
 	Underlay Underlay `json:"underlay"`
-	// Bare as in Options.
+	// MountBPF and Bare as in Options.
+	MountBPF bool           `json:"mountBPF,omitempty"`
 	Bare     bool           `json:"bare,omitempty"`
 	Clusters []ClusterState `json:"clusters"`
 	// Agents saves the options that configure the agents of nodes added later.
@@ -195,6 +196,7 @@ func newState(l layout, o *Options) (*State, error) {
 		return nil, err
 	}
 	s := &State{Version: stateVersion, ID: l.id, Phase: PhaseStarting, Created: time.Now().UTC(), Boot: boot, Underlay: cmp.Or(o.Underlay, UnderlayIPv4), Bare: o.Bare}
+	s.MountBPF = o.MountBPF
 	s.Agents = AgentOptions{
 		LogLevel: o.LogLevel, BigTCP: o.BigTCP, AssignIDs: o.AssignIDs,
 		WorkloadIdentity: o.WorkloadIdentity, SVIDTTL: o.SVIDTTL, NodeDomain: o.NodeDomain,

@@ -33,6 +33,7 @@ func TestIdleConnectionsAtMemoryLimit(t *testing.T) {
 		}
 	}
 	cgroup, o := newMemoryCgroup(t, agentLimit), idleOptions(t, testbed.Options{MasqueradeBPF: true})
+	o.MountBPF = *agedRelease
 	o.Binary = cgroup.wrap(o.Binary)
 	peak := cgroup.watch()
 	newAgedBed(t, o).surviveChurn()

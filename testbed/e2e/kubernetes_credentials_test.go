@@ -163,6 +163,7 @@ func TestKubernetesNodeIsConfinedAndRevoked(t *testing.T) {
 // offerImage makes a program available as an image, for containers that start later.
 func (k *kube) offerImage(name, program string) {
 	k.Helper()
+	k.prepareNodesForReleases()
 	k.addImages(map[string]any{
 		"image": "*" + name, "command": []string{"/clustermesh"}, "files": map[string]string{"/clustermesh": program},
 		"env": map[string]string{"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},

@@ -17,6 +17,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"causeway/internal/dev/testenv"
 	"causeway/internal/version"
 	"causeway/testbed"
@@ -411,4 +413,21 @@ func (m *mesh) startRelease(cluster, node, release string) {
 		m.Fatal(err)
 	}
 	m.command(cluster+"/"+node, "clustermesh", "status", "--wait", "1m")
+}
+
+// prepareNodesForReleases gives bare nodes what releases before 0.6.0 need: a BPF
+// file system and the loopback plugin.
+func (k *kube) prepareNodesForReleases() {
+	k.Helper()
+	for _, c := range mustState(k.T, k.bed).Clusters {
+		for _, n := range c.Nodes {
+			plugin := filepath.Join(k.bed.Internals().CNI(c.Name, n.Name, "bin"), "loopback")
+			err := errors.Join(
+				unix.Mount("bpf", k.bed.PinDir(c.Name, n.Name), "bpf", 0, "mode=0700"),
+				host.PlaceProgram(filepath.Join(k.bed.BinDir(), "loopback"), plugin))
+			if err != nil {
+				k.Fatal(err)
+			}
+		}
+	}
 }
