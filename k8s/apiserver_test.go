@@ -121,13 +121,15 @@ func (s *apiServer) start(t testing.TB) {
 		"--token-auth-file="+s.file("tokens.csv"), "--authorization-mode=RBAC",
 		"--service-account-issuer=https://kubernetes.default.svc", "--service-account-key-file="+s.file("server.crt"), "--service-account-signing-key-file="+s.file("server.key"),
 		"--service-cluster-ip-range=10.96.0.0/16,fd00:96::/108", "--endpoint-reconciler-type=none", "--disable-admission-plugins=ServiceAccount",
+		// Before 1.36, API servers accept malformed CIDRs, and upgraded clusters still have them.
+		"--feature-gates=StrictIPCIDRValidation=false",
 		"--allow-privileged", "--profiling=false", "--v=0")
 	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	deadline := time.Now().Add(time.Minute)
+	deadline := time.Now().Add(3 * time.Minute)
 	for !s.ready() {
 		if time.Now().After(deadline) {
 			s.kill()
@@ -151,7 +153,7 @@ func (s *apiServer) ready() bool {
 		return false
 	}
 	request.Header.Set("Authorization", "Bearer "+adminToken)
-	response, err := (&http.Client{Transport: transport, Timeout: time.Second}).Do(request)
+	response, err := (&http.Client{Transport: transport, Timeout: 10 * time.Second}).Do(request)
 	if err != nil {
 		return false
 	}

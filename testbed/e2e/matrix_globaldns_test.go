@@ -32,7 +32,10 @@ func (m *matrixBed) publishName() {
 func (m *matrixBed) awaitAnswers(cluster string) {
 	m.Helper()
 	var want []string
-	for _, ip := range m.machines().nodeIPs(m.T, cluster) {
+	for node, ip := range m.machines().nodeIPs(m.T, cluster) {
+		if m.mode.kubeadm != "" && node == m.machines().nodeName(cluster, "node1") {
+			continue // kubeadm excludes its control plane from external load balancers.
+		}
 		want = append(want, ip.String())
 	}
 	slices.Sort(want)

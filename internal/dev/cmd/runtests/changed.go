@@ -59,7 +59,7 @@ var watched = map[string][]string{
 	},
 	"matrix": {
 		"testbed/internal/matrix", "datapath", "tunnel", "agent/pods", "agent/services", "agent/policies",
-		"agent/internal/flows",
+		"agent/internal/flows", "testbed/internal/kubeadm", "testbed/flannel",
 	},
 	"applications": {
 		"examples", "docs/guide", "deploy/image", "k8s", "controller", "clustermesh/peering", "agent/internal/workloads", "diagnose/connectivity",
@@ -70,7 +70,7 @@ var watched = map[string][]string{
 	},
 	"nodes": {
 		"testbed/realnodes", "testbed/internal/kubeadm", "deploy/image", "k8s/install", "k8s/cni", "datapath", "tunnel",
-		"agent/pods", "agent/services",
+		"agent/pods", "agent/services", "testbed/flannel",
 	},
 	"portable": {"cmd"},
 	"modules":  {"testbed/kubernetes", "deploy/package"},
