@@ -68,7 +68,7 @@ func (b bed) eventually(what string, check func() error) {
 		if err == nil {
 			return
 		}
-		if attempt%10 == 0 {
+		if attempt%20 == 0 {
 			b.t.Logf("still waiting for %s: %v", what, err)
 		}
 		if !wait.Sleep(ctx, 500*time.Millisecond+time.Since(began)/10) {
@@ -101,6 +101,14 @@ func (b bed) run(place string, args ...string) string {
 	out, err := kubeadm.Output(b.command(place, args...))
 	b.must(err)
 	return out
+}
+
+// background runs a command until the test ends.
+func (b bed) background(place string, args ...string) {
+	b.t.Helper()
+	cmd := b.command(place, args...)
+	b.must(cmd.Start())
+	b.t.Cleanup(func() { cmd.Wait() })
 }
 
 func (b bed) kubectl(cluster string, args ...string) string {

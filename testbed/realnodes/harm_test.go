@@ -44,7 +44,7 @@ func TestDoNoHarm(t *testing.T) {
 func (s harmSetup) test(t *testing.T) {
 	b := s.start(t)
 	deployTargets(b)
-	h := harmCheck{shaped: true}
+	h := harmCheck{chained: true}
 	h.takeBaseline(b)
 
 	b.install(map[string]string{"east": "--mode chained", "west": "--mode chained"})
@@ -144,9 +144,7 @@ func deployTargets(b bed) {
 // startOutside makes the outside host a server, and a load balancer that routes
 // its addresses to east-2.
 func startOutside(b bed) {
-	server := b.Outside(b.t.Context(), "env", "NAME=outside", "workload", "serve")
-	b.must(server.Start())
-	b.t.Cleanup(func() { server.Wait() })
+	b.background("outside", "env", "NAME=outside", "workload", "serve")
 
 	b.run("outside", "sysctl", "-w", "net.ipv4.ip_forward=1")
 	b.run("outside", "ip", "route", "add", "198.51.100.0/24", "via", b.Node("east-2").Address().String())
@@ -159,7 +157,7 @@ func startOutside(b bed) {
 // harmCheck compares the table with its first measurement.
 type harmCheck struct {
 	baseline  table
-	shaped    bool // the pod network has bandwidth limits
+	chained   bool // east's mode
 	connected bool
 }
 
@@ -167,7 +165,7 @@ func (h *harmCheck) measure(b bed) table {
 	t := table{}
 	t.measureRequests(b)
 	t.measureControlPlane(b)
-	if h.shaped {
+	if h.chained {
 		t.measureBandwidth(b)
 	}
 	return t
@@ -197,7 +195,7 @@ func (h *harmCheck) compare(b bed) {
 	ips := addresses(b)
 	b.must(h.measure(b).verify(func(c cell, o outcome) string {
 		want := h.baseline[c].result
-		if h.connected && keepsPodIP(b, c, h.baseline[c]) {
+		if h.seesPodIP(b, c) {
 			want = o.promised + ownIP
 			if isAlias(strings.TrimPrefix(o.result, o.promised), ips[c.client]) {
 				return ""
@@ -210,18 +208,16 @@ func (h *harmCheck) compare(b bed) {
 	}))
 }
 
-// keepsPodIP describes the one intended change. A pod reaches a connected
-// cluster's node IPs through the tunnel, so a server that saw the IP of the
-// pod's node now sees the pod's.
-func keepsPodIP(b bed, c cell, before outcome) bool {
-	cluster, _, isPod := strings.Cut(c.client, "/")
-	dialedPeer := slices.ContainsFunc(b.Nodes(), func(n kubeadm.Node) bool {
-		return n.Name == before.host && n.Cluster != cluster
-	})
-	masqueraded := slices.ContainsFunc(b.Nodes(cluster), func(n kubeadm.Node) bool {
-		return strings.HasSuffix(before.result, " "+n.Address().String())
-	})
-	return isPod && dialedPeer && masqueraded
+// seesPodIP describes the one intended change. A peer's pod reaches node IPs
+// through the tunnel, so some servers that saw the IP of its node now see its
+// own: those on the host network, and all in cni mode.
+func (h *harmCheck) seesPodIP(b bed, c cell) bool {
+	before := h.baseline[c]
+	server, sawNode := strings.CutSuffix(before.result, " "+b.Node("west-1").Address().String())
+	if !h.connected || c.client != peerPod || before.host != "east-2" || !sawNode {
+		return false
+	}
+	return server == "host" || !h.chained
 }
 
 var aliasRange = netip.MustParsePrefix("100.64.0.0/10")

@@ -1,6 +1,8 @@
 package realnodes
 
 import (
+	"path/filepath"
+	"strings"
 	"testing"
 
 	"causeway/internal/dev/testenv"
@@ -44,7 +46,9 @@ func TestNeighbors(t *testing.T) {
 
 	for _, n := range b.Nodes() {
 		b.part("host ports in "+n.Cluster, func(b bed) { checkHostPorts(b, n) })
+		b.part("port-forward in "+n.Cluster, func(b bed) { checkPortForward(b, n.Cluster) })
 	}
+	b.part("bundle", func(b bed) { checkBundle(b, "west") })
 
 	b.part("healthy beside kube-proxy", func(b bed) {
 		b.awaitHealthy()
@@ -71,5 +75,31 @@ func checkHostPorts(b bed, n kubeadm.Node) {
 	}
 	for _, client := range []string{pod, n.Name} {
 		b.awaitServers(client, l7URL, "east", "west")
+	}
+}
+
+// checkPortForward reaches the Gateway from the workstation, as the manual says.
+func checkPortForward(b bed, cluster string) {
+	port := b.kubectl(cluster, "get", "service/causeway-gateway-edge", "-o", "jsonpath={.spec.ports[0].nodePort}")
+	b.background("workstation", "kubectl", "--context", cluster, "-n", "causeway-system",
+		"port-forward", "daemonset/causeway-agent", "8443:"+port)
+	b.awaitServers("workstation", "http://127.0.0.1:8443", "east", "west")
+}
+
+// checkBundle looks for other software's configuration in a chained node's bundle.
+func checkBundle(b bed, cluster string) {
+	bundle := filepath.Join(b.t.TempDir(), "bundle.tar.gz")
+	b.clustermesh(cluster, "bundle", "--cpu-profile", "0", "--output", bundle)
+
+	for file, want := range map[string]string{
+		"iptables-legacy.txt": "CNI-HOSTPORT-DNAT",
+		"nftables.txt":        "causeway",
+		"routes.txt":          kubeadm.OutsideAddress,
+		"cni/*":               "portmap",
+	} {
+		content := b.run("workstation", "tar", "-xOf", bundle, "--wildcards", "*network/"+file)
+		if !strings.Contains(content, want) {
+			b.t.Errorf("network/%s lacks %q:\n%s", file, want, content)
+		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"os"
 	"slices"
 	"strings"
 	"testing"
@@ -120,13 +121,20 @@ func withoutLoss(b bed, disrupt func(bed)) {
 	b.t.Logf("%d requests succeeded", requests)
 }
 
-// restartAPIServers sends SIGTERM, on which a server withdraws its own endpoint.
+// restartAPIServers edits their manifests, as "kubeadm upgrade" does. The kubelet
+// then sends SIGTERM, on which a server withdraws its own endpoint.
 func restartAPIServers(b bed) {
 	oldPIDs := map[string]string{}
 	for _, c := range b.Clusters {
 		node := c.Name + "-1"
 		oldPIDs[node] = b.run(node, "pgrep", "-x", "kube-apiserver")
-		b.run(node, "kill", "-TERM", oldPIDs[node])
+
+		file := b.Node(node).Path("/etc/kubernetes/manifests/kube-apiserver.yaml")
+		manifest, err := os.ReadFile(file)
+		b.must(err)
+		annotated := fmt.Sprintf("  annotations:\n    restart-%d: test\n", time.Now().Unix())
+		edited := strings.Replace(string(manifest), "  annotations:\n", annotated, 1)
+		b.must(os.WriteFile(file, []byte(edited), 0o600))
 	}
 
 	for node, old := range oldPIDs {
@@ -154,7 +162,7 @@ func awaitAPIServers(b bed) {
 func drainEtcdNodes(b bed) {
 	for _, c := range b.Clusters {
 		etcdNodes := func() string {
-			return b.kubectl(c.Name, "-n", "causeway-system", "get", "pods", "-l", "app.kubernetes.io/component=etcd",
+			return b.kubectl(c.Name, "-n", "causeway-system", "get", "pods", "-l", "app.kubernetes.io/component=store",
 				"-o", "jsonpath={.items[*].spec.nodeName}")
 		}
 

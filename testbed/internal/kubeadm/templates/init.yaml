@@ -22,7 +22,12 @@ dns: {imageTag: v1.8.4}
 apiServer: {certSANs: [localhost, 127.0.0.1], timeoutForControlPlane: 10m}
 # These save CPU time, and keep an overloaded control plane running.
 featureGates: {PublicKeysECDSA: true}
-controllerManager: {extraArgs: {leader-elect: "false"}}
+controllerManager:
+  extraArgs:
+    leader-elect: "false"
+    # Without a lease to lose, it survives an API server restart, and would blame
+    # the nodes for the missed heartbeats.
+    node-monitor-grace-period: 3m
 scheduler: {extraArgs: {leader-elect: "false"}}
 etcd: {local: {imageTag: 3.5.16-0}}
 ---
