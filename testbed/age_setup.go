@@ -41,7 +41,7 @@ type Ager struct {
 	cluster  *ClusterState
 	node     *NodeState
 	agent    *api.Client
-	lock     *fileLock
+	lock     *host.FileLock
 	paths    []*agingPath
 	capacity int
 }
@@ -65,7 +65,7 @@ func (b *Bed) NewAger(ctx context.Context, node identity.NodeName) (*Ager, error
 	}
 	lockCtx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
-	if a.lock, err = lockFile(lockCtx, b.path(node.Cluster, "age.lock"), unix.LOCK_EX); err != nil {
+	if a.lock, err = host.LockFile(lockCtx, b.path(node.Cluster, "age.lock"), unix.LOCK_EX); err != nil {
 		return nil, fmt.Errorf("only one command at a time can age a node of %s: %w", node.Cluster, err)
 	}
 	a.agent = b.client(node.Cluster, node.Node)
@@ -86,7 +86,7 @@ func (a *Ager) Close() {
 	}
 	a.paths = nil
 	a.agent.Close()
-	a.lock.unlock()
+	a.lock.Unlock()
 }
 
 // Remove deletes the pods, Services and policy, even if ctx has ended.

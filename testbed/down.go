@@ -32,7 +32,7 @@ func Clean(ctx context.Context, dir string) error {
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	defer lock.unlock()
+	defer lock.Unlock()
 	return l.teardown().clean(ctx)
 }
 
@@ -244,7 +244,7 @@ func (t teardown) removeFiles() error {
 
 // removeDir removes the marker and the directories that were made for the bed.
 func (t teardown) removeDir(m marker) error {
-	releaseNetnsDir()
+	host.ReleaseNetnsDir()
 	if err := os.Remove(t.marker()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

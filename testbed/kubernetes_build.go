@@ -116,11 +116,11 @@ func (k *kubernetesBuild) cached(ctx context.Context, key string, build func(ctx
 	if err := os.MkdirAll(k.cache, 0o755); err != nil {
 		return "", err
 	}
-	lock, err := lockFile(ctx, filepath.Join(k.cache, "lock"), unix.LOCK_EX)
+	lock, err := host.LockFile(ctx, filepath.Join(k.cache, "lock"), unix.LOCK_EX)
 	if err != nil {
 		return "", err
 	}
-	defer lock.unlock()
+	defer lock.Unlock()
 	dir := filepath.Join(k.cache, key)
 	now := time.Now()
 	if err := os.Chtimes(dir, now, now); errors.Is(err, fs.ErrNotExist) {

@@ -146,11 +146,11 @@ func (ms Machines) with(
 
 // locked serializes changes to machines, also between processes.
 func (ms Machines) locked(ctx context.Context, do func(*State) error) error {
-	lock, err := lockFile(ctx, ms.bed.path("machines.lock"), unix.LOCK_EX)
+	lock, err := host.LockFile(ctx, ms.bed.path("machines.lock"), unix.LOCK_EX)
 	if err != nil {
 		return err
 	}
-	defer lock.unlock()
+	defer lock.Unlock()
 	return ms.bed.store.within(ctx, do)
 }
 

@@ -11,6 +11,8 @@ import (
 	"causeway/testbed/internal/plan"
 
 	"golang.org/x/sys/unix"
+
+	"causeway/testbed/internal/host"
 )
 
 // NodePool adds, removes, replaces and reboots nodes, as a cloud does.
@@ -237,11 +239,11 @@ func (p NodePool) Reboot(ctx context.Context, cluster, node string) error {
 // exclusively runs fn while the test-bed stays up and no other node changes.
 func (p NodePool) exclusively(ctx context.Context, fn func() error) error {
 	return p.bed.store.within(ctx, func(*State) error {
-		lock, err := lockFile(ctx, p.bed.path("nodes.lock"), unix.LOCK_EX)
+		lock, err := host.LockFile(ctx, p.bed.path("nodes.lock"), unix.LOCK_EX)
 		if err != nil {
 			return err
 		}
-		defer lock.unlock()
+		defer lock.Unlock()
 		return fn()
 	})
 }

@@ -20,6 +20,8 @@ import (
 	"causeway/testbed/internal/plan"
 
 	"golang.org/x/sys/unix"
+
+	"causeway/testbed/internal/host"
 )
 
 // stateVersion is the format of state.json. Any other version counts as corrupt,
@@ -334,11 +336,11 @@ func (st *stateStore) update(ctx context.Context, change func(*State) error) err
 	// The mutex only keeps this process's own goroutines from polling for the file's lock.
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	lock, err := lockFile(ctx, st.path("state.lock"), unix.LOCK_EX)
+	lock, err := host.LockFile(ctx, st.path("state.lock"), unix.LOCK_EX)
 	if err != nil {
 		return err
 	}
-	defer lock.unlock()
+	defer lock.Unlock()
 	s, err := st.readState()
 	if err != nil {
 		return err
@@ -416,7 +418,7 @@ func (st *stateStore) within(ctx context.Context, fn func(*State) error) error {
 	if err != nil {
 		return err
 	}
-	defer lock.unlock()
+	defer lock.Unlock()
 	s, err := st.readState()
 	if err != nil {
 		return err

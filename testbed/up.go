@@ -63,7 +63,7 @@ func Up(ctx context.Context, o Options) (*Bed, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer lock.unlock()
+	defer lock.Unlock()
 	if err := (builder{b}).up(ctx, &o); err != nil {
 		// Clean up even if ctx has ended, as after Ctrl-C.
 		cleanCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanTimeout)
@@ -80,7 +80,7 @@ func Up(ctx context.Context, o Options) (*Bed, error) {
 type builder struct{ *Bed }
 
 // claim marks and locks the directory, and removes an earlier bed's leftovers.
-func (b builder) claim(ctx context.Context) (*fileLock, error) {
+func (b builder) claim(ctx context.Context) (*host.FileLock, error) {
 	for {
 		if err := b.makeDir(); err != nil {
 			return nil, err
@@ -93,11 +93,11 @@ func (b builder) claim(ctx context.Context) (*fileLock, error) {
 			return nil, err
 		}
 		if err := b.checkFree(); err != nil {
-			lock.unlock()
+			lock.Unlock()
 			return nil, err
 		}
 		if err := b.teardown().wipe(ctx); err != nil {
-			lock.unlock()
+			lock.Unlock()
 			return nil, fmt.Errorf("cleaning up an earlier test-bed: %w", err)
 		}
 		return lock, nil
@@ -390,7 +390,7 @@ func (b builder) installBinary(from string) error {
 // makeNetwork creates the underlay and the namespace of every etcd and node.
 func (fb *fabric) makeNetwork(ctx context.Context, s *State) error {
 	// From the first namespace on, /run/netns stays.
-	if err := withNetnsDir(ctx, fb.underlay().makeUnderlay); err != nil {
+	if err := host.WithNetnsDir(ctx, fb.underlay().makeUnderlay); err != nil {
 		return err
 	}
 	if err := fb.makeSwitches(s); err != nil {

@@ -134,6 +134,7 @@ func Down(ctx context.Context, name string) error {
 			return err
 		}
 	}
+	host.ReleaseNetnsDir()
 	return os.RemoveAll(b.Path())
 }
 

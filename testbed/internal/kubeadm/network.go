@@ -83,11 +83,12 @@ func (n Node) startResolver(ctx context.Context) error {
 
 // addNamespace creates a network namespace, and runs commands of ip in it.
 func addNamespace(ctx context.Context, name string, commands ...string) error {
-	if err := run(ctx, "ip", "netns", "add", name); err != nil {
+	err := host.WithNetnsDir(ctx, func() error { return host.CreateNS(name) })
+	if err != nil {
 		return err
 	}
 	cmd := exec.CommandContext(ctx, "ip", "-n", name, "-batch", "-")
 	cmd.Stdin = strings.NewReader("link set lo up\n" + strings.Join(commands, "\n"))
-	_, err := Output(cmd)
+	_, err = Output(cmd)
 	return err
 }
