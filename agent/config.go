@@ -87,7 +87,8 @@ type Config struct {
 	StateDir string `json:"stateDir,omitempty"`
 	// Directory on a BPF file system where programs and maps are pinned, so
 	// that forwarding continues while the agent is down. Each agent on a
-	// machine needs its own. Default /sys/fs/bpf/causeway.
+	// machine needs its own, and mounts the file system if it is missing.
+	// Default /sys/fs/bpf/causeway.
 	BPFFS string `json:"bpffs,omitempty"`
 	// The cgroup v2 directory for socket load balancing. Processes outside it
 	// cannot reach Services. Default: the root of the cgroup2 mount.

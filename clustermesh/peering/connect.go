@@ -439,6 +439,10 @@ func (c *connect) planAliases() {
 		c.noticeByAddress()
 		return
 	}
+	if c.requested && c.own.path == ChooseDirect {
+		c.notice(StagePlan, "pods that connect to the other cluster's node IPs will keep their own source IP: "+
+			"check allow lists that name those pods' nodes")
+	}
 	for _, a := range c.planned.aliases {
 		if a.Local.IsValid() {
 			c.notice(StagePlan, "%s of %s overlaps another cluster's CIDR: %s will use the alias %s",
