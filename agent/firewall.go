@@ -37,7 +37,7 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 		cfg.Chained = &tunnel.ChainedRules{
 			Node: self.Address, Ports: append(slices.Clone(p.cfg.Encryption.Ports), p.cfg.Gossip.Port,
 				p.cfg.Gossip.MeshPort), Numbered: self.Numbered(),
-			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(), Shadows: services.ShadowCIDRs(),
+			Tunnel: p.datapath.device.Name, PodSides: self.PodSides(), Shadows: shadowCIDRs(p.cfg.Cluster.ServiceCIDRs),
 		}
 		if cfg.Chained.ENIMark, err = tunnel.PrimaryENIMark(self.Address); err != nil {
 			return err
@@ -56,6 +56,13 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 }
 
 func (p *firewallPart) Close() error { return p.rules.Close() }
+
+// shadowCIDRs leaves out one that has the cluster's own Services, which kube-proxy must translate.
+func shadowCIDRs(serviceCIDRs []netip.Prefix) []netip.Prefix {
+	return slices.DeleteFunc(services.ShadowCIDRs(), func(shadow netip.Prefix) bool {
+		return slices.ContainsFunc(serviceCIDRs, shadow.Overlaps)
+	})
+}
 
 // enabled reports whether pod traffic that leaves the mesh is masqueraded.
 func (m MasqueradeConfig) enabled() bool { return m.Enabled == nil || *m.Enabled }

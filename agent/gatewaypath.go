@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/internal/routing/served"
 	"causeway/k8s"
+	"causeway/lb"
 	"causeway/tunnel"
 )
 
@@ -29,6 +30,7 @@ type gatewayPathPart struct {
 	upkeep       *upkeepPart
 	node         *nodePart
 	gatewayRows  *gatewayRowsPart
+	kubernetes   *kubernetesPart   `start:"later"`
 	gossip       *gossipPart       `start:"later"`
 	gatewayProxy *gatewayProxyPart `start:"later"`
 
@@ -69,6 +71,7 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		SetSubnets: p.node.own.SetSubnets,
 		Reserved:   p.cfg.workloadAPIAddresses(),
+		HostPorts:  p.hostPorts,
 
 		PeersSynced:  func() bool { return p.store.allPeers(p.store.channels.IsUsable) },
 		Serving:      func() bool { return p.gatewayProxy.proxies.Serving() },
@@ -86,6 +89,24 @@ func (p *gatewayPathPart) Start(_ context.Context, r *runner) error {
 	r.Report(api.ProblemGateway, p.path.Problems)
 	r.Go(p.path.Run)
 	return nil
+}
+
+// hostPorts returns the TCP host ports that pods have on the node's main address.
+func (p *gatewayPathPart) hostPorts() (ports []uint16) {
+	if p.kubernetes.source == nil {
+		return nil
+	}
+
+	running, _ := p.kubernetes.source.RunningPods()
+	for _, pod := range running {
+		for _, h := range pod.HostPorts {
+			anyAddress := !h.Address.IsValid() || h.Address.IsUnspecified()
+			if h.Protocol == lb.TCP && (anyAddress || h.Address == p.cfg.Node.Address) {
+				ports = append(ports, h.Port)
+			}
+		}
+	}
+	return ports
 }
 
 func (p *gatewayPathPart) setNode(n k8s.OwnNode) {

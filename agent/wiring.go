@@ -136,6 +136,7 @@ func wire(cfg *Config, log *slog.Logger, clock clock, tables *table.Tables) []pa
 		set(&gatewayPath, gatewayPathPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, routes: &routes,
 			upkeep: &upkeep, node: &node, gatewayRows: &gatewayRows, gossip: &gossip, gatewayProxy: &gatewayProxy,
+			kubernetes: &kubernetes,
 		}),
 		set(&kubernetes, kubernetesPart{
 			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, transit: &transit, node: &node,

@@ -90,7 +90,7 @@ func (s tunnelShaper) adopt(ep bpfEndpoint) (flags uint8, err error) {
 	if limits.ingress {
 		flags = uint8(bpfEndpointFlagENDPOINT_SHAPED)
 	}
-	if err != nil || limits.ifb == 0 {
+	if err != nil {
 		return flags, err
 	}
 
@@ -98,17 +98,27 @@ func (s tunnelShaper) adopt(ep bpfEndpoint) (flags uint8, err error) {
 	if err != nil {
 		return flags, err
 	}
-	if slices.ContainsFunc(filters, func(f netlink.Filter) bool {
-		u32, ok := f.(*netlink.U32)
-		return ok && u32.RedirIndex == limits.ifb
-	}) {
-		return flags, nil
-	}
 
-	if err := ensureClsact(s.tunnel); err != nil {
+	// An earlier pod may have had the same MAC. Its filter would drop this one's packets.
+	sel := fromMAC(ep.Mac)
+	exists := false
+	err = removeFilters(filters, func(f netlink.Filter) bool {
+		u32, ok := f.(*netlink.U32)
+		if !ok || u32.Sel == nil || !slices.Equal(u32.Sel.Keys, sel.Keys) {
+			return false
+		}
+		current := limits.ifb != 0 && u32.RedirIndex == limits.ifb
+		exists = exists || current
+		return !current
+	})
+	if err != nil || exists || limits.ifb == 0 {
 		return flags, err
 	}
-	return flags, addShaperFilter(s.tunnel, egress, fromMAC(ep.Mac), limits.ifb)
+
+	if err := ensureClsact(s.tunnel, false); err != nil {
+		return flags, err
+	}
+	return flags, addShaperFilter(s.tunnel, egress, sel, limits.ifb)
 }
 
 // prune removes the filters of pods that are no longer connected.

@@ -132,8 +132,13 @@ func TestUnknownIngressQdiscIsRejected(t *testing.T) {
 		}}))
 
 		err := n.dp.Endpoints().Update(t.Context(), p.row)
-		if err == nil || !strings.Contains(err.Error(), "move the filter to a clsact qdisc") {
+		if err == nil || !strings.Contains(err.Error(), "move its filters to a clsact qdisc") {
 			t.Errorf("connecting a pod whose ingress policy could not work: %v", err)
 		}
 	})
+
+	n.restart()
+	if problems := strings.Join(n.dp.Problems(), "\n"); !strings.Contains(problems, "has an ingress qdisc") {
+		t.Errorf("after a restart, the problems are %q", problems)
+	}
 }

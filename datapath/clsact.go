@@ -81,9 +81,16 @@ func choosePosition(name string, filters []netlink.Filter) filterPosition {
 // setFilter installs prog in the device's clsact qdisc, ahead of foreign
 // filters and replacing our previous one.
 func setFilter(name string, ifindex int, at hook, prog *ebpf.Program) error {
-	if err := ensureClsact(ifindex); err != nil {
+	isPod := strings.HasPrefix(name, podLinkPrefix) || strings.HasPrefix(name, toPodPrefix)
+	switch err := ensureClsact(ifindex, isPod); {
+	case errors.Is(err, errIngressQdisc) && at == ingress: // That qdisc will do.
+	case errors.Is(err, errIngressQdisc):
+		// An earlier release may have attached it there, in the wrong direction.
+		return errors.Join(err, removeFilter(name, ifindex, at))
+	case err != nil:
 		return err
 	}
+
 	filters, err := listFilters(ifindex, at)
 	if err != nil {
 		return err

@@ -245,7 +245,7 @@ func (d *Datapath) load(cfg Config) error {
 	d.tunnels.handover.m, d.tunnels.unreserved = maps.HandoverStage, d.lossCounter(bpfMapLossLOSS_RESERVED_PORTS)
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
 	d.endpoints = &EndpointMap{
-		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.attachPod, detach: d.detachPod,
+		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.admitPod, detach: d.detachPod,
 		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod, sidecars: sidecarSet{t: &d.Maps.sidecars},
 	}
 	if cfg.Chained {

@@ -18,7 +18,6 @@ import (
 const (
 	deliveryMapAddresses         = "addresses"
 	deliveryMapAliasRanges       = "alias_ranges"
-	deliveryMapAliases           = "aliases"
 	deliveryMapBackends          = "backends"
 	deliveryMapBalancerProgram   = "balancer_program"
 	deliveryMapConnHolders       = "conn_holders"
@@ -29,7 +28,6 @@ const (
 	deliveryMapConnRejections    = "conn_rejections"
 	deliveryMapConnWork          = "conn_work"
 	deliveryMapDrops             = "drops"
-	deliveryMapDualPeersSlot     = "dual_peers_slot"
 	deliveryMapEchoAnswers       = "echo_answers"
 	deliveryMapEndpoints         = "endpoints"
 	deliveryMapFlowCounters      = "flow_counters"
@@ -71,7 +69,6 @@ const (
 	deliveryProgDeliverToPod     = "deliver_to_pod"
 	deliveryVarChainedCluster    = "chained_cluster"
 	deliveryVarConnNumbers       = "conn_numbers"
-	deliveryVarDualPeersTypes    = "dual_peers_types"
 	deliveryVarFlowsEnabled      = "flows_enabled"
 	deliveryVarGatewayPortsTypes = "gateway_ports_types"
 	deliveryVarGatewayUid        = "gateway_uid"
@@ -84,7 +81,6 @@ const (
 	deliveryVarPeerExportsTypes  = "peer_exports_types"
 	deliveryVarPodSideAddress    = "pod_side_address"
 	deliveryVarPodSideOther      = "pod_side_other"
-	deliveryVarTunnelIfindex     = "tunnel_ifindex"
 	deliveryVarVxlanPort         = "vxlan_port"
 )
 
@@ -139,7 +135,6 @@ type deliveryProgramSpecs struct {
 type deliveryMapSpecs struct {
 	Addresses        *ebpf.MapSpec `ebpf:"addresses"`
 	AliasRanges      *ebpf.MapSpec `ebpf:"alias_ranges"`
-	Aliases          *ebpf.MapSpec `ebpf:"aliases"`
 	Backends         *ebpf.MapSpec `ebpf:"backends"`
 	BalancerProgram  *ebpf.MapSpec `ebpf:"balancer_program"`
 	ConnHolders      *ebpf.MapSpec `ebpf:"conn_holders"`
@@ -150,7 +145,6 @@ type deliveryMapSpecs struct {
 	ConnRejections   *ebpf.MapSpec `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.MapSpec `ebpf:"conn_work"`
 	Drops            *ebpf.MapSpec `ebpf:"drops"`
-	DualPeersSlot    *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints        *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters     *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -197,7 +191,6 @@ type deliveryMapSpecs struct {
 type deliveryVariableSpecs struct {
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -210,7 +203,6 @@ type deliveryVariableSpecs struct {
 	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
-	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
@@ -236,7 +228,6 @@ func (o *deliveryObjects) Close() error {
 type deliveryMaps struct {
 	Addresses        *ebpf.Map `ebpf:"addresses"`
 	AliasRanges      *ebpf.Map `ebpf:"alias_ranges"`
-	Aliases          *ebpf.Map `ebpf:"aliases"`
 	Backends         *ebpf.Map `ebpf:"backends"`
 	BalancerProgram  *ebpf.Map `ebpf:"balancer_program"`
 	ConnHolders      *ebpf.Map `ebpf:"conn_holders"`
@@ -247,7 +238,6 @@ type deliveryMaps struct {
 	ConnRejections   *ebpf.Map `ebpf:"conn_rejections"`
 	ConnWork         *ebpf.Map `ebpf:"conn_work"`
 	Drops            *ebpf.Map `ebpf:"drops"`
-	DualPeersSlot    *ebpf.Map `ebpf:"dual_peers_slot"`
 	EchoAnswers      *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints        *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters     *ebpf.Map `ebpf:"flow_counters"`
@@ -292,7 +282,6 @@ func (m *deliveryMaps) Close() error {
 	return _DeliveryClose(
 		m.Addresses,
 		m.AliasRanges,
-		m.Aliases,
 		m.Backends,
 		m.BalancerProgram,
 		m.ConnHolders,
@@ -303,7 +292,6 @@ func (m *deliveryMaps) Close() error {
 		m.ConnRejections,
 		m.ConnWork,
 		m.Drops,
-		m.DualPeersSlot,
 		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
@@ -351,7 +339,6 @@ func (m *deliveryMaps) Close() error {
 type deliveryVariables struct {
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
-	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
@@ -364,7 +351,6 @@ type deliveryVariables struct {
 	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
-	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 

@@ -2,6 +2,7 @@ package datapath
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -63,7 +64,18 @@ func (a *attacher) setFilter(name string, f filter) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	a.filters[name] = f
-	return setFilter(name, f.ifindex, f.at, f.prog)
+
+	// One such interface must not keep the agent from serving the others.
+	err := setFilter(name, f.ifindex, f.at, f.prog)
+	if errors.Is(err, errIngressQdisc) {
+		a.problems[name] = missingFilter(f.ifindex, err)
+		return nil
+	}
+	return err
+}
+
+func missingFilter(ifindex int, cause error) string {
+	return fmt.Sprintf("Causeway's BPF program on interface %d may be missing or not first: %v", ifindex, cause)
 }
 
 // removeFilter removes our filter from a device and stops restoring it.
@@ -122,8 +134,7 @@ func (a *attacher) restoreFilter(name string, restored func(link, neighbour stri
 	}
 	switch {
 	case err != nil:
-		a.problems[name] = fmt.Sprintf("Causeway's BPF program on interface %d may be missing or not first: %v",
-			f.ifindex, err)
+		a.problems[name] = missingFilter(f.ifindex, err)
 	case before != nil:
 		a.problems[name] = fmt.Sprintf("on interface %s, %s runs before Causeway's BPF program and can hide packets "+
 			"from it: give it a priority of %d or more",

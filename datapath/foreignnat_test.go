@@ -1,6 +1,7 @@
 package datapath_test
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -11,6 +12,7 @@ import (
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
 	"causeway/policy"
+	"causeway/tunnel"
 )
 
 // command runs a program in the namespace.
@@ -35,14 +37,23 @@ func (p *pod) mapHostPort() netip.AddrPort {
 	n.ns.command(n.mesh.t, "nft", fmt.Sprintf(`table %s hostports { chain in {
 		type nat hook prerouting priority dstnat; meta l4proto { tcp, udp } th dport 80 dnat to %s; }; }`,
 		family, netip.AddrPortFrom(p.addr(), 7080)))
+
+	n.ns.do(n.mesh.t, func() {
+		rules, err := tunnel.NewFirewall(tunnel.FirewallConfig{
+			VXLANPort: 4789, Chained: &tunnel.ChainedRules{Node: n.row.Address},
+		})
+		must(n.mesh.t, err)
+		must(n.mesh.t, errors.Join(rules.Ensure(), rules.Close()))
+	})
 	return netip.AddrPortFrom(n.row.Address, 80)
 }
 
 func TestPeersReachWhatNetfilterTranslates(t *testing.T) {
-	testenv.Tools(t, "nft")
+	testenv.Tools(t, "ip", "nft")
 	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		opts.chained = true
+		opts.outside = true
 		m := newMesh(t, opts, 1, 2)
 		east, west := m.nodes[0], m.nodes[1]
 		server := east.addChainedPod(300).serveIdentify()
@@ -50,9 +61,13 @@ func TestPeersReachWhatNetfilterTranslates(t *testing.T) {
 		hostPort := server.mapHostPort()
 		direct := netip.AddrPortFrom(server.addr(), 7080)
 
-		reaches := func(when string, from namespace, source netip.Addr) {
+		reaches := func(when string, from namespace, own netip.Addr) {
 			t.Helper()
-			for _, to := range []netip.AddrPort{hostPort, direct} {
+			sources := map[netip.AddrPort]netip.Addr{hostPort: own, direct: own}
+			if own.Is4() {
+				sources[hostPort] = west.row.Address // as before the clusters were connected
+			}
+			for to, source := range sources {
 				for _, network := range outsideVariants {
 					seen, conn := externalHost{ns: from}.ask(t, network, to)
 					if seen.from.Addr() != source {
@@ -88,14 +103,34 @@ func TestPeersReachWhatNetfilterTranslates(t *testing.T) {
 			t.Errorf("after a forged packet, the reply has verdict %d and is not tunneled", int32(verdict))
 		}
 
-		east.config.NoTransit = true
-		east.restart()
-		reaches("without transit", client.ns, client.addr())
+		// Nor one that is addressed to the pod, for a flow that the pod has yet to start.
+		reply.srcPort = 7090
+		reply.dstPort = west.sendOverUnderlay(t, server, reply.srcPort)
+		if verdict, _ := east.run(east.dp.ChainedProgram(), reply.bytes(), skBuff{Ifindex: veth}); verdict != verdictRedirect {
+			t.Errorf("after a forged datagram, the pod's has verdict %d and is not tunneled", int32(verdict))
+		}
+
+		// A pod that is not masqueraded calls a load balancer's IP, on a network that routes pod IPs.
+		if balancer := outsider(server.addr()); balancer.Is4() {
+			west.ns.command(t, "ip", "route", "add", balancer.String(), "via", east.row.Address.String())
+			east.ns.command(t, "ip", "route", "add", "default", "via", west.row.Address.String())
+			east.ns.do(t, func() { sysctl(t, "net/ipv4/conf/eth0/rp_filter", "2") })
+			seen, conn := externalHost{ns: client.ns}.ask(t, "tcp", netip.AddrPortFrom(balancer, 80))
+			exchange(t, conn, 1<<20)
+			conn.Close()
+			if seen.from.Addr() != client.addr() {
+				t.Errorf("the client of the load balancer's IP is %s, want %s", seen.from, client.addr())
+			}
+		}
 
 		server.row.NetNS = server.ns.path()
 		east.isolate(server.row, everywhere, policy.Pod, client)
-		reaches("under a policy", client.ns, client.addr())
 		east.dropsSYN(t, "a pod that the policy denies", west.addChainedPod(301).ns, hostPort, datapath.DropPolicy)
+		if client.addr().Is4() { // A masqueraded client is an external one.
+			east.isolate(server.row, everywhere, policy.World, client)
+		}
+		_, allowed := externalHost{ns: client.ns}.ask(t, "tcp", hostPort)
+		allowed.Close()
 	})
 }
 
@@ -129,4 +164,30 @@ func (p packet) ack(from, to uint16) []byte {
 	p.dstPort = to
 	p.payload = []byte{0, 0, 0, 1, 5 << 4, 0x10, 1, 0, 0, 0, 0, 0}
 	return p.bytes()
+}
+
+// sendOverUnderlay delivers a datagram to another node's pod without the tunnel, and returns
+// its source port.
+func (n *node) sendOverUnderlay(t *testing.T, to *pod, port uint16) (source uint16) {
+	t.Helper()
+	n.ns.command(t, "ip", "route", "add", to.addr().String(), "via", to.node.row.Address.String())
+	defer n.ns.command(t, "ip", "route", "del", to.addr().String())
+	sender := mustDialPort(t, n.ns, to.addr(), port)
+
+	to.ns.do(t, func() {
+		receiver, err := net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
+		if err != nil {
+			t.Error(err)
+			return
+		}
+		defer receiver.Close()
+		must(t, receiver.SetDeadline(time.Now().Add(packetTimeout)))
+
+		_, err = sender.Write([]byte("?"))
+		must(t, err)
+		_, from, err := receiver.ReadFromUDPAddrPort(make([]byte, 1))
+		must(t, err)
+		source = from.Port()
+	})
+	return source
 }

@@ -26,6 +26,14 @@ func (d *Datapath) attachPod(ifindex int) error {
 	return d.attacher.device(podLinkName(ifindex), ifindex, ingress, d.podProgram())
 }
 
+// admitPod is attachPod, but fails for a pod whose ingress policy could not be enforced.
+func (d *Datapath) admitPod(ifindex int) error {
+	if err := d.attachPod(ifindex); err != nil || d.attacher.mode == AttachTCX {
+		return err
+	}
+	return ensureClsact(ifindex, true)
+}
+
 // detachPod detaches the programs from a pod's veth. It first sets the veth
 // down, so that no packet from the pod passes unchecked.
 func (d *Datapath) detachPod(ifindex int) error {

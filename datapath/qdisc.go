@@ -8,8 +8,13 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// ensureClsact gives a device a clsact qdisc, unless it has one.
-func ensureClsact(ifindex int) error {
+// errIngressQdisc means that a device can have no egress filters.
+var errIngressQdisc = errors.New("the interface has an ingress qdisc, so no BPF program can see the packets " +
+	"that it sends: move its filters to a clsact qdisc, or use Linux 6.6 or later")
+
+// ensureClsact gives a device a clsact qdisc, unless it has one. Only a pod's veth may lose
+// an ingress qdisc for that.
+func ensureClsact(ifindex int, isPod bool) error {
 	err := addClsact(ifindex)
 	if !errors.Is(err, unix.EEXIST) {
 		return err
@@ -21,16 +26,15 @@ func ensureClsact(ifindex int) error {
 	if err != nil || kind != "ingress" {
 		return err
 	}
+	if !isPod {
+		return errIngressQdisc
+	}
 	return replaceIngressQdisc(ifindex)
 }
 
 // replaceIngressQdisc changes an ingress qdisc to clsact. It keeps the bandwidth plugin's
 // filter, and fails if there is one that it cannot recreate.
 func replaceIngressQdisc(ifindex int) error {
-	link, err := netlink.LinkByIndex(ifindex)
-	if err != nil {
-		return fmt.Errorf("find device %d: %w", ifindex, err)
-	}
 	filters, err := listFilters(ifindex, ingress)
 	if err != nil {
 		return err
@@ -43,14 +47,12 @@ func replaceIngressQdisc(ifindex int) error {
 		}
 		ifb = shaperOf(f)
 		if ifb == 0 {
-			return fmt.Errorf("interface %s has an ingress qdisc with %s, so that no BPF program can see its "+
-				"outgoing packets: move the filter to a clsact qdisc, or use Linux 6.6 or later",
-				link.Attrs().Name, filterOwner(f))
+			return errIngressQdisc
 		}
 	}
 
 	if err := netlink.QdiscDel(&netlink.Ingress{QdiscAttrs: clsactOf(ifindex).QdiscAttrs}); err != nil {
-		return fmt.Errorf("remove the ingress qdisc of %s: %w", link.Attrs().Name, err)
+		return fmt.Errorf("remove the ingress qdisc of device %d: %w", ifindex, err)
 	}
 	if err := addClsact(ifindex); err != nil || ifb == 0 {
 		return err

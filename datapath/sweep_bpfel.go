@@ -89,7 +89,6 @@ const (
 	sweepMapNatWork          = "nat_work"
 	sweepMapOutsideFrontends = "outside_frontends"
 	sweepMapOutsideUsed      = "outside_used"
-	sweepMapOwnAddresses     = "own_addresses"
 	sweepMapServices         = "services"
 	sweepMapSlots            = "slots"
 	sweepMapUnmasqueraded    = "unmasqueraded"
@@ -97,8 +96,6 @@ const (
 	sweepProgSweepNat        = "sweep_nat"
 	sweepVarConnNumbers      = "conn_numbers"
 	sweepVarMasquerading     = "masquerading"
-	sweepVarNodeAddress      = "node_address"
-	sweepVarNodeOther        = "node_other"
 	sweepVarPodSideAddress   = "pod_side_address"
 	sweepVarPodSideOther     = "pod_side_other"
 	sweepVarRequest          = "request"
@@ -178,7 +175,6 @@ type sweepMapSpecs struct {
 	NatWork          *ebpf.MapSpec `ebpf:"nat_work"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.MapSpec `ebpf:"outside_used"`
-	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	Services         *ebpf.MapSpec `ebpf:"services"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	Unmasqueraded    *ebpf.MapSpec `ebpf:"unmasqueraded"`
@@ -190,8 +186,6 @@ type sweepMapSpecs struct {
 type sweepVariableSpecs struct {
 	ConnNumbers     *ebpf.VariableSpec `ebpf:"conn_numbers"`
 	Masquerading    *ebpf.VariableSpec `ebpf:"masquerading"`
-	NodeAddress     *ebpf.VariableSpec `ebpf:"node_address"`
-	NodeOther       *ebpf.VariableSpec `ebpf:"node_other"`
 	PodSideAddress  *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	Request         *ebpf.VariableSpec `ebpf:"request"`
@@ -241,7 +235,6 @@ type sweepMaps struct {
 	NatWork          *ebpf.Map `ebpf:"nat_work"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed      *ebpf.Map `ebpf:"outside_used"`
-	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	Services         *ebpf.Map `ebpf:"services"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	Unmasqueraded    *ebpf.Map `ebpf:"unmasqueraded"`
@@ -270,7 +263,6 @@ func (m *sweepMaps) Close() error {
 		m.NatWork,
 		m.OutsideFrontends,
 		m.OutsideUsed,
-		m.OwnAddresses,
 		m.Services,
 		m.Slots,
 		m.Unmasqueraded,
@@ -283,8 +275,6 @@ func (m *sweepMaps) Close() error {
 type sweepVariables struct {
 	ConnNumbers     *ebpf.Variable `ebpf:"conn_numbers"`
 	Masquerading    *ebpf.Variable `ebpf:"masquerading"`
-	NodeAddress     *ebpf.Variable `ebpf:"node_address"`
-	NodeOther       *ebpf.Variable `ebpf:"node_other"`
 	PodSideAddress  *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther    *ebpf.Variable `ebpf:"pod_side_other"`
 	Request         *ebpf.Variable `ebpf:"request"`

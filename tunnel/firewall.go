@@ -241,6 +241,7 @@ func chains(cfg FirewallConfig) []chain {
 	if cfg.Chained != nil {
 		all = append(all, cfg.Chained.chain())
 		all = append(all, keepDestinationChains(cfg.Chained.servedByProxy())...)
+		all = append(all, cfg.Chained.peerClientChains()...)
 		if cfg.Chained.ENIMark != 0 {
 			all = append(all, cfg.Chained.markChain())
 		}

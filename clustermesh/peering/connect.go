@@ -440,8 +440,8 @@ func (c *connect) planAliases() {
 		return
 	}
 	if c.requested && c.own.path == ChooseDirect {
-		c.notice(StagePlan, "pods that connect to the other cluster's node IPs will keep their own source IP: "+
-			"check allow lists that name those pods' nodes")
+		c.notice(StagePlan, "pods that connect to the other cluster's node IPs will use the tunnel, and may keep their own IP: "+
+			"for allow lists, see docs/use/ports.md#existing-traffic-between-the-clusters")
 	}
 	for _, a := range c.planned.aliases {
 		if a.Local.IsValid() {

@@ -53,7 +53,8 @@ func (r readdresser) mayReaddress(p Peer) bool {
 
 	sameScope := !c.scope.Limited() || c.scope == p.Scope
 	samePath := c.choice == "" || c.choice == ChooseAuto || c.choice == p.Choice()
-	return sameScope && samePath && !c.widen && c.via == "" && p.Hub() == ""
+	sameIsolation := !c.isolated || p.Isolated
+	return sameScope && samePath && sameIsolation && !c.declared && !c.widen && c.via == "" && p.Hub() == ""
 }
 
 // isHealthy reports whether both clusters' checks pass at the first attempt.

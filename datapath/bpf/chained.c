@@ -19,6 +19,7 @@
 #include "lib/identity.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
+#include "lib/peer_scope.h"
 #include "lib/pod_balance.h"
 #include "lib/policy_cache.h"
 #include "lib/policy_call.h"
@@ -39,6 +40,7 @@ static __always_inline int to_plugin(struct __sk_buff *skb, const struct packet 
 				     __u32 peer, __u32 mark)
 {
 	if (!src) {
+		skb->tc_index |= NO_PEER_REQUEST;
 		policy_call_by_link(skb, mark);
 		return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
 	}
@@ -118,7 +120,7 @@ int from_chained_pod(struct __sk_buff *skb)
 	if (address->kind != ADDRESS_REMOTE)
 		return drop(skb, DROP_UNUSED_ADDRESS, EGRESS);
 	if (address->owner != own_cluster && foreign_nat_applies(src, address->identity) && !in_both_meshes(&p.dst) &&
-	    foreign_nat_is_reply(skb))
+	    foreign_nat_is_reply(skb) && !scope_hides(address->owner, src->identity))
 		return to_plugin(skb, &p, src, address->identity, mark);
 	return send_from_pod(skb, &p, src, address, mark);
 }

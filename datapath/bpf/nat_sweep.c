@@ -4,7 +4,6 @@
 #include "lib/conn_table.h"
 #include "lib/endpoints.h"
 #include "lib/external_frontends.h"
-#include "lib/host_addresses.h"
 #include "lib/masquerade_conntrack.h"
 #include "lib/masquerade_table.h"
 #include "lib/nat.h"
@@ -50,7 +49,7 @@ __noinline int nat_review(struct __sk_buff *skb, int phase)
 	if (!w->view.seen)
 		return nat_complete(skb, w);
 	if ((key->cluster == NAT_POD_REPLIES && pod_is_gone(w, &w->view.client)) ||
-	    (key->cluster == NAT_TUNNEL_ARRIVALS && pod_is_gone(w, &key->dst) && !is_host_address(&key->dst)))
+	    (key->cluster == NAT_TUNNEL_ARRIVALS && pod_is_gone(w, &key->dst)))
 		return CONN_EXPIRED;
 	/* The other phases give up their port when it is needed. */
 	if (key->cluster == NAT_EXTERNAL && phase >= CONN_EXCHANGE && is_pod_side(&key->dst)) {

@@ -4,6 +4,7 @@
 #include "lib/announce.h"
 #include "lib/drops.h"
 #include "lib/external_frontends.h"
+#include "lib/foreign_nat.h"
 #include "lib/gateway.h"
 #include "lib/host_addresses.h"
 #include "lib/identity.h"
@@ -47,6 +48,8 @@ int from_outside(struct __sk_buff *skb)
 		if (verdict != PASS)
 			return verdict;
 	}
+	if (chained_cluster)
+		foreign_nat_from_outside(skb);
 	/* A switch floods frames for unknown MACs, so those for other machines can arrive here. */
 	if (!(native_ifindex || masquerading || outside_is_used()) || is_own_vxlan(skb, false) ||
 	    skb->pkt_type != PACKET_HOST || packet_has_vlan(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))

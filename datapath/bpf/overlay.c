@@ -41,8 +41,7 @@
 #include "lib/verdict.h"
 #include "lib/wireguard.h"
 
-/* If set, only host sockets and attached pods may send into the tunnel. The stack may only
- * forward replies to the connections that have come through it. */
+/* If set, only host sockets and attached pods may send into the tunnel. */
 volatile const __u8 no_transit = 0;
 
 /* Reports whether a packet arrived the way its node's tunnel mode requires: from the
@@ -218,6 +217,7 @@ static __always_inline int receive_intercepted(struct __sk_buff *skb, const stru
 	if (reason)
 		return drop(skb, reason, INGRESS);
 	activity_received(skb, p, node);
+	skb->tc_index |= NO_PEER_REQUEST;
 	if (outside_is_used() && !endpoint_lookup(&p->dst)) {
 		skb->priority = INTERCEPT_TAG;
 		host_policy_before_balance(skb, IDENTITY_WORLD);
@@ -292,6 +292,8 @@ int from_overlay(struct __sk_buff *skb)
 	}
 	if (dst)
 		return endpoint_deliver(skb, &p, dst, identity, INGRESS);
+	if (chained_cluster)
+		foreign_nat_name_sender(skb, node);
 	if (is_pod_side(&p.dst)) {
 		if (nat_reply(skb, &p, INGRESS, &verdict))
 			return verdict;
@@ -307,9 +309,6 @@ int from_overlay(struct __sk_buff *skb)
 		return handle_node_message(skb, &p, node, false);
 	if (!scope_admits_to_host(skb, node->cluster))
 		return drop(skb, scope_host_reason(), INGRESS);
-	/* kube-proxy or a host port may forward it. The host's own sockets need no entry. */
-	if (no_transit)
-		tunnel_track(skb, TUNNEL_ARRIVED);
 	if (!outside_is_used())
 		return to_host(skb, identity);
 	host_policy_before_balance(skb, identity);
@@ -379,13 +378,16 @@ int to_overlay(struct __sk_buff *skb)
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	if (packet_is_link_local(&p))
 		return drop(skb, DROP_IPV6_LINK_LOCAL, EGRESS);
-	if (no_transit) {
-		/* This also tracks the host's own packets, so that their entries close. */
-		const bool returns = is_host_address(&p.src) && tunnel_track(skb, TUNNEL_RETURNS);
-
-		if (skb->ingress_ifindex && !returns)
-			return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
+	if (chained_cluster && skb->priority == TRANSLATED_REPLY_TAG) {
+		/* A request to a load balancer's IP never comes through the tunnel. */
+		if (underlay_ifindex && !is_host_address(&p.src) && !is_pod_side(&p.src)) {
+			skb->priority = REPLY_TAG;
+			return forwarded(skb, EGRESS, bpf_redirect_neigh(underlay_ifindex, NULL, 0, 0));
+		}
+		skb->priority = 0;
 	}
+	if (no_transit && skb->ingress_ifindex)
+		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
 	dst = address_lookup(&p.dst);
 	if (!dst || dst->kind != ADDRESS_REMOTE)
 		return to_aliased_node(skb, &p);

@@ -19,10 +19,52 @@
 #include "nat_entries.h"
 #include "nat_packet.h"
 #include "net.h"
-#include "tunnel.h"
+#include "nodes.h"
 
 /* Stored in nat.backend, apart from the bits of enum handover_flag. */
 #define CAME_THROUGH_STACK 4
+
+/* A bit of skb->tc_index, apart from Cilium's. The packet was addressed to the pod itself, or
+ * comes from a local pod. If it has a peer's source, that is forged, and must not take the
+ * pod's packets out of the encrypted tunnel. */
+#define NO_PEER_REQUEST 0x4000
+
+/* tunnel/peerclients.go has the netfilter rules for these. The first starts a destination MAC
+ * that holds the sending node's IPv4 address. The second is the priority of a forwarded reply
+ * whose DNAT has been reversed. */
+#define SENDER_NODE_TAG 0x0aca
+#define TRANSLATED_REPLY_TAG 0xca000008
+
+/* Sets NO_PEER_REQUEST on an external interface. Returns 0. */
+__noinline int foreign_nat_from_outside(struct __sk_buff *skb)
+{
+	struct packet p;
+
+	if (packet_is_ip(skb) && packet_parse(skb, &p) && endpoint_lookup(&p.dst))
+		skb->tc_index |= NO_PEER_REQUEST;
+	return 0;
+}
+
+/* Tells netfilter the node of a packet from the tunnel, and replaces any tag that the sender
+ * has written. Aliased nodes are left out, because pods reach their real IPs without the tunnel. */
+static __always_inline void foreign_nat_name_sender(struct __sk_buff *skb, const struct node *node)
+{
+	const struct address *address = address_lookup(&node->address);
+	const __be32 v4 = ip_addr_to_v4(&node->address);
+	__u8 *mac = packet_start(skb);
+
+	if ((void *)(mac + ETH_ALEN) > packet_end(skb))
+		return;
+
+	mac[0] = SENDER_NODE_TAG >> 8;
+	mac[1] = 0;
+	if (node->cluster == chained_cluster || !ip_addr_is_v4(&node->address) || !address ||
+	    address->owner != node->cluster)
+		return;
+
+	mac[1] = (__u8)SENDER_NODE_TAG;
+	__builtin_memcpy(mac + 2, &v4, sizeof(v4));
+}
 
 /* Returns the entry for the packet that nat_read has parsed, and leaves its key in work->key. */
 static __always_inline const struct nat *foreign_nat_find(struct nat_work *work, bool from_pod)
@@ -47,15 +89,16 @@ static __always_inline bool foreign_nat_add(struct nat_work *work, __u32 path)
 	return nat_add_single();
 }
 
-/* Reports whether the stack has forwarded a packet from another cluster. Outside the tunnel
- * that can only be a node's, because the route back to a pod leads into the tunnel. */
-static __noinline bool is_forwarded_from_peer(const struct __sk_buff *skb, const struct ip_addr *from)
+/* Reports whether the stack has forwarded a packet from another cluster, and translated it. */
+static __noinline bool is_translated_from_peer(const struct __sk_buff *skb, const struct ip_addr *from)
 {
-	const struct address *src = skb->ingress_ifindex ? address_lookup(from) : NULL;
+	const struct address *src;
 
-	if (!src || src->kind != ADDRESS_REMOTE || src->owner == chained_cluster || in_both_meshes(from))
+	if (!skb->ingress_ifindex || (skb->tc_index & NO_PEER_REQUEST))
 		return false;
-	return src->identity == IDENTITY_REMOTE_NODE || skb->ingress_ifindex == tunnel_ifindex;
+
+	src = address_lookup(from);
+	return src && src->kind == ADDRESS_REMOTE && src->owner != chained_cluster && !in_both_meshes(from);
 }
 
 /* Returns false if there is no room. Any packet adds an entry, not only a SYN, because the
@@ -83,7 +126,7 @@ __noinline int foreign_nat_track_stack(struct __sk_buff *skb)
 static __always_inline bool foreign_nat_from_stack(struct __sk_buff *skb, const struct packet *p,
 						   const struct endpoint *ep)
 {
-	if (!chained_cluster || !is_forwarded_from_peer(skb, &p->src))
+	if (!chained_cluster || !is_translated_from_peer(skb, &p->src))
 		return true;
 
 	endpoint_set_flag(ep, ENDPOINT_FOREIGN_NAT);
@@ -104,7 +147,7 @@ __noinline int foreign_nat_track_tunnel(struct __sk_buff *skb, __u32 sender)
 	if (entry && entry->backend == CAME_THROUGH_STACK)
 		nat_forget(&work->key);
 
-	/* Only a node's address can be forged. A UDP socket may alternate between both paths. */
+	/* Only the route to a node is not the tunnel. A UDP socket may alternate between both paths. */
 	if (sender == IDENTITY_REMOTE_NODE && work->key.protocol == IPPROTO_TCP && !nat_track_single(true))
 		foreign_nat_add(work, 0);
 	return 0;

@@ -69,6 +69,9 @@ type Config struct {
 	// Excluded, if set, reports whether the node is excluded from external load
 	// balancers. Call Path.Again when that changes.
 	Excluded func() bool
+	// HostPorts, if set, returns the TCP host ports of the node's pods. They have no
+	// listener, and get a connection before the proxy would.
+	HostPorts func() []uint16
 	// SetReadiness publishes this node's readiness. Readinesses returns the other
 	// nodes', as gossip does. Call Path.Reelect when that changes.
 	SetReadiness func(gossip.Readiness)
@@ -318,6 +321,9 @@ func (p *Path) plan(read statedb.ReadTxn) (plan, node) {
 	if want.contested {
 		var err error
 		n.listening, err = datapath.ListeningPorts()
+		if p.cfg.HostPorts != nil {
+			n.hostPorts = p.cfg.HostPorts()
+		}
 		if want = newPlan(gateways, n); err != nil {
 			want.problems = append(want.problems, "Gateways may take over ports of this node's processes: "+err.Error())
 		}

@@ -21,6 +21,8 @@ type node struct {
 	addresses []netip.Addr
 	// listening holds the TCP ports of the node's own processes.
 	listening map[uint16]bool
+	// hostPorts holds those of its pods.
+	hostPorts []uint16
 	// reserved holds the agent's own listeners, whether or not they are open yet.
 	reserved []netip.AddrPort
 	// isNode reports whether an address belongs to any node of the mesh.
@@ -79,6 +81,13 @@ func (p *plan) add(g *routing.Gateway, n node) {
 		if len(own) > 0 && p.isReserved(g, n, port.Number) {
 			p.busy = append(p.busy, port.Number)
 			continue
+		}
+		// The port is still programmed, so that the Gateway takes over when the pod ends.
+		if len(own) > 0 && slices.Contains(n.hostPorts, port.Number) {
+			p.busy = append(p.busy, port.Number)
+			p.problems = append(p.problems, fmt.Sprintf(
+				"%s does not serve port %d on this node's addresses, because a pod has it as a host port; "+
+					"remove that pod or use another port", g.ID, port.Number))
 		}
 		// Otherwise anybody who may create a Gateway could take over SSH or the
 		// kubelet's port.

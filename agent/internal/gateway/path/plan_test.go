@@ -22,7 +22,7 @@ func addrs(text string) (all []netip.Addr) {
 func TestPlan(t *testing.T) {
 	own, other, etcd := addrs("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
 	n := node{
-		addresses: own, listening: map[uint16]bool{22: true}, reserved: []netip.AddrPort{
+		addresses: own, hostPorts: []uint16{443}, listening: map[uint16]bool{22: true}, reserved: []netip.AddrPort{
 			netip.AddrPortFrom(own[0], 7967),
 		},
 		isNode: func(a netip.Addr) bool { return a == other },
@@ -40,6 +40,10 @@ func TestPlan(t *testing.T) {
 				},
 			},
 			virtual: "192.0.2.9 2001:db8::9", ports: "192.0.2.9:22 [2001:db8::9]:22",
+		},
+		"host port": {
+			gateway: routing.Gateway{OnNodes: true, Ports: []routing.Port{{Protocol: lb.TCP, Number: 443}}},
+			ports:   "*:443", problem: "a pod has it as a host port",
 		},
 		"reserved port": {
 			gateway: routing.Gateway{
