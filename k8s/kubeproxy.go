@@ -5,9 +5,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 )
 
-// HasKubeProxy reports whether this node has a kube-proxy pod, even one that has yet
+// HasKubeProxy reports whether s's node has a kube-proxy pod, even one that has yet
 // to start. The channel is closed when a pod is added or deleted.
-func (s *Source) HasKubeProxy() (has bool, changed <-chan struct{}) {
+func HasKubeProxy(s *Source) (has bool, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, pod := range s.pods.known {

@@ -22,7 +22,7 @@ func testKubeProxyPod(t *testing.T, h *harness, tenant string) {
 			t.Fatal(err)
 		}
 
-		if has, _ := h.HasKubeProxy(); has != (namespace != tenant) {
+		if has, _ := HasKubeProxy(h.Source); has != (namespace != tenant) {
 			t.Errorf("with a pod in %s, HasKubeProxy is %t", namespace, has)
 		}
 		if err := pods.Delete(ctx, pod.Name, *metav1.NewDeleteOptions(0)); err != nil {

@@ -34,7 +34,8 @@ type KubeProxy struct {
 // NewKubeProxy returns a KubeProxy. saved holds the previous agent's responses.
 func NewKubeProxy(source *k8s.Source, saved *Answers, log *slog.Logger) *KubeProxy {
 	return &KubeProxy{
-		hasPod: source.HasKubeProxy, listed: source.PodsListed(), modeURL: proxyModeURL, interval: healthCheckRetry,
+		hasPod: func() (bool, <-chan struct{}) { return k8s.HasKubeProxy(source) },
+		listed: source.PodsListed(), modeURL: proxyModeURL, interval: healthCheckRetry,
 		resumes: len(saved.all()) > 0, log: log,
 	}
 }
