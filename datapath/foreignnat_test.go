@@ -172,7 +172,11 @@ func (n *node) sendOverUnderlay(t *testing.T, to *pod, port uint16) (source uint
 	t.Helper()
 	n.ns.command(t, "ip", "route", "add", to.addr().String(), "via", to.node.row.Address.String())
 	defer n.ns.command(t, "ip", "route", "del", to.addr().String())
-	sender := mustDialPort(t, n.ns, to.addr(), port)
+	sender, err := n.ns.dial(t, "udp", netip.AddrPortFrom(to.addr(), port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer sender.Close()
 
 	to.ns.do(t, func() {
 		receiver, err := net.ListenUDP("udp", &net.UDPAddr{Port: int(port)})
