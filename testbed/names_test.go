@@ -192,8 +192,11 @@ func TestParseTarget(t *testing.T) {
 
 func TestParseVictim(t *testing.T) {
 	for in, want := range map[[2]string]Victim{
-		{"agent", "east/node1"}: {"agent", "east", "node1"}, {"node", "east/node1"}: {"node", "east", "node1"}, {"kvstore", "east"}: {"kvstore", "east", ""},
-		{"cluster", "east"}: {"cluster", "east", ""}, {"wireguard", "east/node1"}: {"wireguard", "east", "node1"},
+		{"agent", "east/node1"}:     {Kind: "agent", Cluster: "east", Node: "node1"},
+		{"node", "east/node1"}:      {Kind: "node", Cluster: "east", Node: "node1"},
+		{"kvstore", "east"}:         {Kind: "kvstore", Cluster: "east"},
+		{"cluster", "east"}:         {Kind: "cluster", Cluster: "east"},
+		{"wireguard", "east/node1"}: {Kind: "wireguard", Cluster: "east", Node: "node1"},
 	} {
 		if got, err := ParseVictim(in[0], in[1]); err != nil || got != want {
 			t.Errorf("%v: %+v, %v", in, got, err)
