@@ -152,6 +152,10 @@ func (m *rollingMesh) rebuildEast(backup string) {
 	m.must(rollingInstall("east", "new")...)
 	m.provision("east")
 	m.Logf("restore:\n%s", m.must("kvstore", "restore", backup, "--context", "east"))
+
+	// Until east has its route policy again, status reports that west withholds backends.
+	m.kubectl("--context", "east", "create", "namespace", m.namespace)
+	m.withManifest("east", limitedService, "apply")
 	m.must("status", "--context", "east", "--wait", "3m")
 	m.deploy()
 }
