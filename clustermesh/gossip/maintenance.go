@@ -25,8 +25,11 @@ func (g *Gossip) maintain(now time.Time) {
 
 func (g *Gossip) canExpire(d *Delta, now time.Time) bool {
 	if d.isGrants() {
-		_, known := g.dir.nodes[d.Signer()]
-		return !known && d.Signer() != g.Self
+		signer, known := g.dir.nodes[d.Signer()]
+		if known {
+			return d.isObsoleteGrants(signer)
+		}
+		return d.Signer() != g.Self
 	}
 	switch d.kind() {
 	case kindFacts, kindVerdict:

@@ -117,6 +117,9 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 		}
 		return
 	}
+	if d.isObsoleteGrants(signer) {
+		return // 0.5.0 offers them for as long as it runs
+	}
 	err := errors.Join(d.verify(signer.GossipKey), d.opened().authorizeAddress(signer.OwnPodCIDRs()))
 	urgent := err == nil && g.isUrgent(&d)
 	if err == nil {

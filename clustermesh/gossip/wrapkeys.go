@@ -70,6 +70,12 @@ func grantsKey(signer identity.NodeName) string { return sealedPrefix(signer) + 
 
 func (d *Delta) isGrants() bool { return d.kind() == kindSealed && d.Key == grantsKey(d.Signer()) }
 
+// isObsoleteGrants reports whether d has grants from before its signer got a new
+// signing key. Unless that node still seals entries, it never replaces them.
+func (d *Delta) isObsoleteGrants(signer identity.Node) bool {
+	return d.isGrants() && d.Incarnation < signer.Version.Incarnation && d.verify(signer.GossipKey) != nil
+}
+
 func grantInfo(sender string) []byte { return []byte("causeway gossip grant v2\x00" + sender) }
 
 // grants returns the value of a grants delta. It skips invalid public keys.
