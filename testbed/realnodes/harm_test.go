@@ -99,6 +99,18 @@ func TestDoNoHarmInCNIMode(t *testing.T) {
 	b.clustermesh("east", "connect", "--to", "west")
 	b.awaitHealthy()
 	h.connected = true
+
+	// A known limit: the policy allows west's nodes, but now sees west's pods.
+	// The manual says to allow their alias too.
+	results, err := b.probe(peerPod, fmt.Sprintf("http://%s:30003", b.Node("east-2").Address()))
+	b.must(err)
+	if results[0] != "failed: timeout" {
+		t.Errorf("a peer's pod that only its node's ipBlock allows got %q: update docs/use/ports.md", results[0])
+	}
+	b.kubectl("east", "patch", "networkpolicy/guarded", "--type=json", "-p",
+		fmt.Sprintf(`[{"op": "add", "path": "/spec/ingress/0/from/-", "value": {"ipBlock": {"cidr": %q}}}]`, aliasRange))
+	b.clustermesh("east", "policy", "status", "--wait")
+
 	b.part("connected", h.compare)
 }
 
