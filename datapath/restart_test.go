@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
@@ -274,18 +276,14 @@ func TestLoadRefusesMapsOfAnotherVersion(t *testing.T) {
 	})
 }
 
-func TestLoadNeedsBPFFileSystem(t *testing.T) {
+func TestLoadMountsBPFFileSystemOnItsOwnDirectory(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	cfg := n.config
-	cfg.PinDir = filepath.Join(t.TempDir(), "causeway")
-	n.ns.do(t, func() {
-		if _, err := datapath.Load(cfg); err == nil {
-			t.Error("it was loaded")
-		}
-		if _, err := os.Stat(cfg.PinDir); !errors.Is(err, os.ErrNotExist) {
-			t.Errorf("the directory was made all the same: %v", err)
-		}
-	})
+	n.config.PinDir = filepath.Join(t.TempDir(), "causeway")
+	n.restart()
+	t.Cleanup(func() { must(t, unix.Unmount(n.config.PinDir, unix.MNT_DETACH)) })
+
+	_, err := os.Stat(filepath.Join(n.config.PinDir, "endpoints"))
+	must(t, err)
 }
 
 // Prune removes only stale entries, and only those of synced clusters.
