@@ -43,7 +43,11 @@ func buildProgram(name string, flags ...string) (string, error) {
 	// Unlike "go build", "go run" caches the linked binary, which saves ten seconds
 	// per test process. cp copies it out.
 	args := slices.Concat([]string{"run", "-exec", "cp"}, flags, []string{"causeway/cmd/clustermesh", path})
-	if out, err := exec.Command("go", args...).CombinedOutput(); err != nil {
+	cmd := exec.Command("go", args...)
+	if slices.Contains(flags, "-race") { // CI turns cgo off, which the race detector needs.
+		cmd.Env = append(cmd.Environ(), "CGO_ENABLED=1")
+	}
+	if out, err := cmd.CombinedOutput(); err != nil {
 		return "", fmt.Errorf("building clustermesh: %w\n%s", err, out)
 	}
 	return path, nil
