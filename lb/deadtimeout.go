@@ -10,7 +10,10 @@ const AnnotationDeadTimeout = "causeway.io/dead-backend-timeout"
 // DefaultDeadTimeout outlasts a short partition, which TCP survives.
 const DefaultDeadTimeout = 10 * time.Second
 
-var parseDeadTimeout = duration(time.Second, time.Hour, true, func(o *L7Options) *time.Duration {
+// MaxDeadTimeout is the longest that [AnnotationDeadTimeout] accepts.
+const MaxDeadTimeout = time.Hour
+
+var parseDeadTimeout = duration(time.Second, MaxDeadTimeout, true, func(o *L7Options) *time.Duration {
 	return &o.DeadTimeout
 })
 

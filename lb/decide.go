@@ -34,6 +34,9 @@ func (o *L7Options) Preference() Preference {
 	if !o.MinReady.IsZero() {
 		o.MinReady.applyTo(&p)
 	}
+	if o.StrictFailover {
+		p.MinReady = 0
+	}
 	return p
 }
 
@@ -50,6 +53,9 @@ type Candidate struct {
 	Size float64
 	// Withheld reduces the share by a percentage below 100; see [Ramp].
 	Withheld int
+	// Unhealthy counts the backends that a proxy does not use, although their pods are
+	// ready. It affects only the reason.
+	Unhealthy int
 }
 
 // Count adds n targets, which are ready or not; n may be negative. A drain or a

@@ -51,7 +51,7 @@ func (d Decision) ReasonWithin(near Near) string {
 // Codes of decisions that depart from the preference. Unlike reasons, they stay the
 // same across releases.
 const (
-	// CodeFailover means that the preferred clusters have no ready backend.
+	// CodeFailover means that the preferred clusters have no ready backend, or fail requests.
 	CodeFailover = "failover"
 	// CodeSpillover means that they have too few.
 	CodeSpillover = "spillover"
@@ -73,6 +73,13 @@ const noPreference = "all ready backends"
 
 func (d Decision) clustersReason(used []ClusterShare) (code, reason string) {
 	p, first, last := d.preference, used[0], used[len(used)-1]
+
+	// Users look up "ready" in Kubernetes, which knows nothing of a proxy's ejections.
+	ready := "ready"
+	if slices.ContainsFunc(d.Clusters, func(c ClusterShare) bool { return c.Rank < first.Rank && c.Unhealthy > 0 }) {
+		ready = "healthy"
+	}
+
 	switch {
 	case first.Weight > 0:
 		return "", d.weightsReason(used)
@@ -81,14 +88,14 @@ func (d Decision) clustersReason(used []ClusterShare) (code, reason string) {
 	case len(p.Failover) > 0 && first.Rank == 0:
 		return "", "first in the failover order"
 	case first.Rank < len(p.Failover):
-		return CodeFailover, "failover: no ready backend in " + strings.Join(p.Failover[:first.Rank], ", ")
+		return CodeFailover, "failover: no " + ready + " backend in " + strings.Join(p.Failover[:first.Rank], ", ")
 	case first.Rank < len(p.Tiers):
 		if skipped := slices.Concat(p.Tiers[:first.Rank]...); len(skipped) > 0 {
-			return CodeFailover, "failover: no ready backend in " + strings.Join(skipped, ", ")
+			return CodeFailover, "failover: no " + ready + " backend in " + strings.Join(skipped, ", ")
 		}
 		return "", "preferred clusters"
 	case len(p.Weights)+len(p.Failover)+len(p.Tiers) > 0:
-		return CodeFailover, "failover: no ready backend in the preferred clusters"
+		return CodeFailover, "failover: no " + ready + " backend in the preferred clusters"
 	case p.Affinity == "" || p.Affinity == AffinityNone:
 		return "", noPreference
 	case first.Rank == 0:
@@ -96,7 +103,7 @@ func (d Decision) clustersReason(used []ClusterShare) (code, reason string) {
 	case p.Affinity == AffinityNearest:
 		return CodeFailover, "failover: the one with the lowest RTT"
 	}
-	return CodeFailover, fmt.Sprintf("failover: no ready %s backend", p.Affinity)
+	return CodeFailover, fmt.Sprintf("failover: no %s %s backend", ready, p.Affinity)
 }
 
 func (d Decision) weightsReason(used []ClusterShare) string {
@@ -119,6 +126,8 @@ func (d Decision) shortages(among func(ClusterShare) bool) string {
 		case !among(c) || c.Total == 0:
 		case c.Withheld > 0:
 			parts = append(parts, c.Cluster+" is ramping up")
+		case c.Unhealthy > 0 && p.Capacity(c.Ready, c.Total) < 1:
+			parts = append(parts, fmt.Sprintf("%s has %d of %d healthy", c.Cluster, c.Ready, c.Total))
 		case c.Ready < p.MinCount:
 			parts = append(parts, fmt.Sprintf("%s has %d ready and needs %d", c.Cluster, c.Ready, p.MinCount))
 		case p.Capacity(c.Ready, c.Total) < 1:

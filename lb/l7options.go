@@ -10,6 +10,7 @@ import (
 const (
 	AnnotationClusters          = "causeway.io/clusters"
 	AnnotationFailover          = "causeway.io/failover"
+	AnnotationFailoverStrict    = "causeway.io/failover-strict"
 	AnnotationL7Hash            = "causeway.io/l7-hash"
 	AnnotationL7Health          = "causeway.io/l7-health"
 	AnnotationL7HealthInterval  = "causeway.io/l7-health-interval"
@@ -42,6 +43,9 @@ type L7Options struct {
 	// Failover lists clusters in priority order; unlisted ones come last. It is
 	// mutually exclusive with Weights.
 	Failover []string `json:"failover,omitempty"`
+	// StrictFailover keeps all requests in the first cluster of Failover that has a ready
+	// and reachable backend, whatever becomes of them.
+	StrictFailover bool `json:"strictFailover,omitempty"`
 	// Prefer has the label keys from which the agent derives Tiers.
 	Prefer []string `json:"prefer,omitempty"`
 	// Tiers is like Failover, but the backends of one tier's clusters share its
@@ -71,7 +75,7 @@ type L7Options struct {
 	MaxPending     int `json:"maxPending"`
 	// OutlierFailures consecutive failures eject a backend for EjectFor, and
 	// longer on each repeat; 0 disables ejection. At most MaxEjected percent of
-	// the backends are ejected.
+	// the backends are ejected. 0 also disables failover by results.
 	OutlierFailures int           `json:"outlierFailures"`
 	EjectFor        time.Duration `json:"ejectFor"` // nanoseconds
 	MaxEjected      int           `json:"maxEjected"`
@@ -156,6 +160,7 @@ func parseL7(annotations map[string]string, affinity Affinity) (L7Options, error
 	if algorithm, ok := annotations[AnnotationL7Algorithm]; ok && o.Algorithm != Hashed {
 		o.Algorithm = L7Algorithm(algorithm)
 	}
+	o.StrictFailover = annotations[AnnotationFailoverStrict] == "true"
 	if err := checkConflicts(annotations, o); err != nil {
 		return L7Options{}, err
 	}
@@ -185,6 +190,11 @@ func checkConflicts(annotations map[string]string, o L7Options) error {
 		return both(AnnotationPrefer, AnnotationFailover)
 	case has(AnnotationPrefer) && o.Affinity != AffinityNone:
 		return both(AnnotationPrefer, AnnotationAffinity)
+	case o.StrictFailover && has(AnnotationMinReady):
+		return both(AnnotationFailoverStrict, AnnotationMinReady)
+	case o.StrictFailover && !has(AnnotationFailover):
+		return fmt.Errorf("annotation %s needs the order of the clusters in %s; add that, or remove this one",
+			AnnotationFailoverStrict, AnnotationFailover)
 	case o.Timeout > 0 && o.TryTimeout > o.Timeout:
 		return fmt.Errorf("annotation %s: %s is longer than %s: %s; make it shorter",
 			AnnotationL7TryTimeout, quote(annotations[AnnotationL7TryTimeout]),

@@ -126,7 +126,7 @@ func TestL7AnnotationsAreRefused(t *testing.T) {
 		{AnnotationL7EjectFor, "0s", "from 100ms", nil},
 		{AnnotationL7MaxEjected, "50", "from 0% to 100%", nil},
 		{AnnotationL7SlowStart, "2h", "to 1h0m0s", nil},
-		{"causeway.io/l7-retry", "2", "not known; the supported causeway.io/ annotations are clusters, dead-backend-timeout, failover, l7-eject-for, ", nil},
+		{"causeway.io/l7-retry", "2", "not known; the supported causeway.io/ annotations are clusters, dead-backend-timeout, failover, failover-strict, ", nil},
 	} {
 		annotations := l7(append(test.more, test.key, test.value)...)
 		_, err := ParseAnnotations(annotations)

@@ -17,7 +17,8 @@ type Split struct {
 	// Nearest means that the order follows the clusters' RTTs.
 	Nearest bool `json:"nearest,omitempty"`
 	// Setting and Reason are set if Clusters follows the numbers of backends. They
-	// are the [Preference] as text, and the [Decision.Reason].
+	// are the [Preference] as text, and the [Decision.Reason]. Setting is also set if it
+	// names an unknown cluster.
 	Setting string `json:"setting,omitempty"`
 	Reason  string `json:"reason,omitempty"`
 	// Code is the [Decision.Code] that goes with Reason.
@@ -172,6 +173,12 @@ func fixedSplit(v ServiceView, p Preference) *Split {
 	}
 	if len(split.Clusters) == 0 {
 		return nil
+	}
+
+	// Users must see a mistyped name.
+	weighted := slices.DeleteFunc(slices.Clone(p.Weights), func(w ClusterWeight) bool { return w.Weight == 0 })
+	if len(split.Clusters) < len(weighted)+len(p.Failover) {
+		split.Setting = p.String()
 	}
 	return split
 }

@@ -37,6 +37,9 @@ var serviceGroups = []Group{
 			Meaning: "Split traffic by weight. A cluster's share does not depend on its number of backends"},
 		{Names: "causeway.io/failover", Since: "0.1.0", Values: "`\"east,west,north\"`",
 			Meaning: "Use the first cluster that has a ready backend"},
+		{Names: "causeway.io/failover-strict", Since: "0.6.0", Choices: []string{"true", "false"},
+			Values:  "`\"true\"`, `\"false\"` (default)",
+			Meaning: "Keep that order even if requests fail, for an [active-passive](failover.md#active-passive-services) Service"},
 	}},
 	{ID: "spillover", On: []string{"Service", "ServiceExport"}, Use: Published, Rows: []Row{
 		{Names: "causeway.io/min-ready", Since: "0.5.0", Values: "`\"1%\"` to `\"100%\"`, or `\"1\"` to `\"100000\"` pods",
@@ -93,13 +96,13 @@ var serviceGroups = []Group{
 			Meaning: "Requests queued once that limit is reached. 0 disables the queue; Envoy gets 1, which it " +
 				"needs to connect"},
 		{Names: "causeway.io/l7-outlier-failures", Since: "0.1.0", Values: "0 to 1000 (5)",
-			Meaning: "Consecutive failures that eject a backend. 0 disables ejection"},
+			Meaning: "Consecutive failures that [eject a backend](l7.md#backend-selection). 0 disables that and [failover by results](failover.md#failover-by-results)"},
 		{Names: "causeway.io/l7-eject-for", Since: "0.1.0", Values: "100ms to 1h (10s)",
 			Meaning: "Length of the first ejection. Repeated ejections grow until they reach 5 minutes"},
 		{Names: "causeway.io/l7-max-ejected", Since: "0.1.0", Values: "`\"0%\"` to `\"100%\"` (50%)",
 			Meaning: "Share of backends that may be ejected"},
 		{Names: "causeway.io/l7-slow-start", Since: "0.1.0", Values: "1ms to 1h, 0s for none (none)",
-			Meaning: "Ramp-up time of a new backend"},
+			Meaning: "Ramp-up time of a new backend. While a cluster has only new ones, the next takes the rest"},
 	}},
 	{ID: "managed", On: services, Use: Published, Managed: true, Rows: []Row{
 		{Names: "causeway.io/import causeway.io/export", Since: "0.1.0",

@@ -43,6 +43,10 @@ func localities(rows *Rows, r *lb.Route, targets []lb.Target) []locality {
 	}
 	var out []locality
 	for _, c := range rows.decide(r, targets).Clusters {
+		// Clients use a lower priority once their own connections or requests fail.
+		if r.Options.StrictFailover && c.Share == 0 {
+			continue
+		}
 		out = append(out, localitiesOf(c, byCluster[c.Cluster], !r.Options.MinReady.IsZero())...)
 	}
 	return withoutGaps(out)
