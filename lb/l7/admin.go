@@ -98,6 +98,7 @@ func (a *adminAPI) status() state.ProxyStatus {
 		s.Problems = append(s.Problems, problem)
 	}
 	s.Problems = slices.Concat(s.Problems, a.filters.Problems(), a.table.Problems())
+	s.Failovers = a.table.Failovers()
 	return s
 }
 
@@ -110,6 +111,7 @@ func (a *adminAPI) portStatus() []state.PortStatus {
 			Stats: a.observer.Stats(port),
 		}
 		s.Shares, s.Reason, s.Code = port.SharesWithCode()
+		s.Failing = port.FailingClusters()
 		for _, e := range port.Endpoints() {
 			s.Backends = append(s.Backends, a.backendStatus(e))
 		}
@@ -122,7 +124,7 @@ func (a *adminAPI) backendStatus(e *balance.Endpoint) state.BackendStatus {
 	h := e.Health()
 	s := state.BackendStatus{
 		Target: *e.Target(), Unhealthy: h.Unhealthy, Reason: h.Reason, Ejected: h.Ejected,
-		InFlight: e.InFlight(), Ejections: h.Ejections,
+		InFlight: e.InFlight(), Ejections: h.Ejections, Failing: h.Failing,
 	}
 	s.Requests, s.Failures = a.observer.Backend(e)
 	return s

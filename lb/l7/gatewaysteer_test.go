@@ -155,7 +155,7 @@ func TestRouteEjectsByItself(t *testing.T) {
 		if n := failures("/strict"); n < 3 || n > 5 {
 			t.Errorf("%d requests failed before the ejection, want 3", n)
 		}
-		want(t, "failures of another rule", failures("/"), 10)
+		want(t, "failures of another rule, until the Service's own ejection", failures("/"), 5)
 		put(under("/new", ordinary))
 		f.addPod("a", "a2", "east")
 		f.options("a", lb.DefaultL7Options())

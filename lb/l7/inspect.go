@@ -175,8 +175,10 @@ func (p *proxy) forwardStream(client *exchange.Client, session *inspect.Session,
 		reset(conn)
 		reset(origin)
 	}(client.Conn)
-	client.Server.Begin()
-	p.forwardTCP(client, &server{conn: origin, endpoint: client.Server})
+
+	s := startServer(client.Server, new(balance.Query))
+	s.conn = origin
+	p.forwardTCP(client, s)
 }
 
 // routeRewrites gives a plaintext HTTP connection a router if its policy changes

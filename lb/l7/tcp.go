@@ -20,18 +20,26 @@ type server struct {
 	endpoint *balance.Endpoint
 	preread  []byte // bytes already read from it
 	route    any    // for the record
+	attempt  balance.Attempt
+}
+
+// startServer begins an attempt on a backend.
+func startServer(e *balance.Endpoint, query *balance.Query) *server {
+	s := &server{endpoint: e}
+	s.attempt.Start(e, query)
+	return s
 }
 
 // abandon closes an unused backend connection.
 func (s *server) abandon() {
 	if s != nil {
 		s.conn.Close()
-		s.endpoint.End(balance.Neutral)
+		s.attempt.End(balance.Neutral)
 	}
 }
 
 // connect connects to a backend of the client's port, and tries others on
-// failure. The caller must call End on the endpoint.
+// failure. The caller must end its attempt.
 func (p *proxy) connect(client *exchange.Client) (*server, error) {
 	port := client.Port
 	port.Arrived()
@@ -43,12 +51,13 @@ func (p *proxy) connect(client *exchange.Client) (*server, error) {
 		if err != nil {
 			return nil, cmp.Or(failed, err)
 		}
-		endpoint.Begin()
-		conn, err := p.env.Dial(p.ctx, endpoint, client.Who())
+		s := startServer(endpoint, &query)
+		s.conn, err = p.env.Dial(p.ctx, endpoint, client.Who())
 		if err == nil {
-			return &server{conn: conn, endpoint: endpoint}, nil
+			return s, nil
 		}
-		endpoint.End(balance.OutcomeOf(err))
+		s.attempt.End(balance.OutcomeOf(err))
+
 		// No backend has seen a byte, so trying the next one is not a retry.
 		failed = err
 		redial.Failed(endpoint, err)
@@ -112,7 +121,7 @@ func (p *proxy) forwardTCP(client *exchange.Client, s *server) {
 	p.conns.track(s.conn, nil) // so that it is aborted with the clients' connections
 	defer p.conns.untrack(s.conn)
 	if p.ctx.Err() != nil {
-		s.endpoint.End(balance.Neutral)
+		s.attempt.End(balance.Neutral)
 		return
 	}
 
@@ -121,6 +130,8 @@ func (p *proxy) forwardTCP(client *exchange.Client, s *server) {
 		Began: time.Now(), Route: s.route,
 	}
 	p.observer.Begin(client.Port, exchange.TCP)
+	s.attempt.Responded(balance.Success, false)
+
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -129,7 +140,7 @@ func (p *proxy) forwardTCP(client *exchange.Client, s *server) {
 	record.Out = p.copyTo(client.Conn, s.conn, s.preread)
 	<-done
 	record.Took = time.Since(record.Began)
-	s.endpoint.End(balance.Success)
+	s.attempt.End(balance.Success)
 	p.observer.End(&record)
 }
 

@@ -2,11 +2,13 @@
 // clusters' priorities and weights, and backend health.
 //
 // Its inputs are the desired state ([Table.Apply]) and request outcomes
-// ([Endpoint.End]); it does no I/O. Each change rebuilds the port's immutable
+// ([Attempt]); it does no I/O. Each change rebuilds the port's immutable
 // plan of shares, so choosing a backend normally takes no lock.
 //
 // lb.Decide divides the requests among the clusters, by their numbers of healthy
 // endpoints (shares.go). least_latency also follows response times (fastest.go).
+// With any algorithm, requests leave a cluster that fails them (failover.go), unless
+// the others are held in reserve (reserve.go).
 //
 // An endpoint is healthy unless it is quarantined, fails its active check or is
 // ejected (eject.go). If none is healthy, those in the best condition take
@@ -15,6 +17,8 @@ package balance
 
 import (
 	"errors"
+	"net/http"
+	"time"
 
 	"causeway/policy"
 )
@@ -41,6 +45,14 @@ type Query struct {
 	Only *Endpoint
 	// Identity is the client's, as given to [Endpoint.ConnectAs].
 	Identity uint32
+	// Pinned means that the client is logged in at Only, so it stays while that fails.
+	Pinned bool
+	// Caller is from [CallerAt]. What its requests suffer applies to others only if they
+	// suffer it too.
+	Caller uint64
+	// Arrived is when the request began, or zero for now. [Attempt.Start] updates it for
+	// a retry.
+	Arrived time.Time
 }
 
 // Outcome is the result of an attempt, used for outlier detection.
@@ -50,19 +62,43 @@ const (
 	// Neutral means that the client or the proxy canceled the attempt, which
 	// implies nothing about the backend.
 	Neutral Outcome = iota
-	// Success means any other response than those below, including 4xx.
+	// Success means any other response than those below. [OutcomeOfStatus] includes 4xx.
 	Success
-	// Failure means a connect error, premature close, protocol error or timeout.
+	// Failure means a connect error, or any failure that is not due to the request.
 	Failure
 	// Unavailable means a 502, 503, 504 or gRPC UNAVAILABLE response, and
-	// ServerError another 5xx. They count as Failure and Success, unless a route
-	// has its own outlier detection.
+	// ServerError another 5xx.
 	Unavailable
 	ServerError
+	// Broken means a premature close, a protocol error or a timeout. Unlike a Failure,
+	// the request may have caused it.
+	Broken
+	// Abandoned means that the client stopped waiting for the backend.
+	Abandoned
+	// Rejected means a 4xx response or its gRPC equivalent, and Throttled 429 or
+	// RESOURCE_EXHAUSTED.
+	Rejected
+	Throttled
 )
 
-// Failed reports whether o is Failure or Unavailable.
-func (o Outcome) Failed() bool { return o == Failure || o == Unavailable }
+// Failed reports whether o is Failure, Broken or Unavailable.
+func (o Outcome) Failed() bool { return o == Failure || o == Broken || o == Unavailable }
+
+// OutcomeOfResponse classifies a response by its status, and its gRPC status or -1.
+func OutcomeOfResponse(status, grpc int) Outcome {
+	const resourceExhausted = 8
+	switch byStatus, byGRPC := OutcomeOfStatus(status), OutcomeOfGRPC(grpc); {
+	case byStatus == Unavailable, byGRPC == Unavailable:
+		return Unavailable
+	case byStatus == ServerError, byGRPC == ServerError:
+		return ServerError
+	case status == http.StatusTooManyRequests, grpc == resourceExhausted:
+		return Throttled
+	case status >= http.StatusBadRequest, grpc > 0:
+		return Rejected
+	}
+	return Success
+}
 
 // Health is an endpoint's health state, for display and active health checks.
 type Health struct {
@@ -76,4 +112,6 @@ type Health struct {
 	Ejected bool `json:"ejected,omitempty"`
 	// Ejections is the total number of ejections.
 	Ejections uint64 `json:"ejections,omitempty"`
+	// Failing is set if its last requests have all failed, whether or not it is ejected.
+	Failing bool `json:"failing,omitempty"`
 }

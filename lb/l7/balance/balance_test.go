@@ -615,3 +615,25 @@ func BenchmarkApply(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkAttempt is what the balancer adds to a unary gRPC call.
+func BenchmarkAttempt(b *testing.B) {
+	port := newBench(nil).fill(3, "east", "west").port()
+	q := Query{Request: new(fixedRequest), Arrived: time.Now()}
+	var a Attempt
+	b.ReportAllocs()
+	for b.Loop() {
+		e, _ := port.Pick(&q)
+		a.Start(e, &q)
+		a.Responded(Success, true)
+		a.Received()
+		a.End(Success)
+	}
+}
+
+type fixedRequest struct{ get }
+
+var fixedMethod, fixedPath = []byte("POST"), []byte("/shop.v1.Orders/Place")
+
+func (*fixedRequest) Method() []byte { return fixedMethod }
+func (*fixedRequest) Path() []byte   { return fixedPath }

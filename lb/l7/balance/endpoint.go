@@ -7,6 +7,7 @@ import (
 
 	"causeway/lb"
 	"causeway/lb/l7/balance/internal/latency"
+	"causeway/lb/l7/balance/internal/results"
 )
 
 // Endpoint is a backend of a port. The same object is used for the backend's
@@ -17,6 +18,8 @@ type Endpoint struct {
 	row     atomic.Pointer[lb.Target]
 	removed chan struct{}
 	base    *Endpoint // set in a variant
+	// cluster is nil for the server of an Unbalanced port.
+	cluster atomic.Pointer[results.Cluster]
 
 	active              atomic.Int64
 	requests            atomic.Uint64
@@ -29,6 +32,10 @@ type Endpoint struct {
 	ejections           atomic.Uint64
 	// ejectedUntil is in Unix nanoseconds, or 0 if not ejected.
 	ejectedUntil atomic.Int64
+	// ejectedFor limits an ejection to some requests, which then use the other endpoints
+	// of its cluster. It is nil for a full ejection.
+	ejectedFor atomic.Pointer[results.Scope]
+	history    *history
 	// since is when the endpoint was added or recovered. Zero means long ago.
 	// Port.mu guards it.
 	since time.Time
@@ -103,33 +110,53 @@ func (e *Endpoint) Begin() {
 	}
 }
 
-// End records the outcome of an attempt started with Begin.
+// End records the outcome of an attempt started with Begin. Unlike [Attempt.End], it
+// knows nothing about the request, so a failure counts against the endpoint for all.
 func (e *Endpoint) End(r Outcome) {
+	e.release()
+	e.count(r, r.Failed())
+}
+
+// release ends what Begin has started.
+func (e *Endpoint) release() {
 	e.active.Add(-1)
 	if e.base != nil {
 		e.port.variant.requests.Add(-1)
-		e.base.End(Neutral)
+		e.base.release()
 	}
+}
+
+// count updates the counters, and the streaks that eject the endpoint for all requests.
+// ejects means that the outcome extends the Service's streak.
+func (e *Endpoint) count(r Outcome, ejects bool) {
+	if r == Neutral || r == Abandoned {
+		return
+	}
+
 	limit := e.port.Route().Options.OutlierFailures
 	if o := e.port.outliers(); o != nil {
 		limit = 0
 		if e.streaks.record(o, r) {
-			e.port.eject(e)
+			e.port.eject(e, nil)
 		}
 	}
-	switch r {
-	case Success, ServerError:
+
+	if !r.Failed() {
 		e.successes.Add(1)
 		if e.consecutiveFailures.Load() != 0 {
 			e.consecutiveFailures.Store(0)
 		}
-	case Failure, Unavailable:
-		e.failures.Add(1)
-		if n := e.consecutiveFailures.Add(1); limit > 0 && int(n) >= limit {
-			e.port.eject(e)
-		}
+		return
+	}
+
+	e.failures.Add(1)
+	if ejects && limit > 0 && int(e.consecutiveFailures.Add(1)) >= limit {
+		e.port.eject(e, nil)
 	}
 }
+
+// isEjected reports whether the endpoint is ejected for all requests.
+func (e *Endpoint) isEjected() bool { return e.ejectedUntil.Load() != 0 && e.ejectedFor.Load() == nil }
 
 // condition ranks endpoints, best first.
 type condition int
@@ -141,10 +168,11 @@ const (
 	failing               // both
 	terminating           // quarantined in favor of ready backends
 	nodeDown              // its node is dead or drained
+	reserved              // only in a plan: its cluster must not be used
 )
 
 func (e *Endpoint) condition() condition {
-	row, unhealthy, ejected := e.row.Load(), e.unhealthy.Load() != nil, e.ejectedUntil.Load() != 0
+	row, unhealthy, ejected := e.row.Load(), e.unhealthy.Load() != nil, e.isEjected()
 	switch {
 	case row.Quarantined && row.Terminating:
 		return terminating
@@ -174,6 +202,7 @@ func (e *Endpoint) slowStartFraction(slow time.Duration, now time.Time) float64 
 func (e *Endpoint) Health() Health {
 	h := Health{
 		Quarantined: e.row.Load().Quarantined, Ejected: e.ejectedUntil.Load() != 0, Ejections: e.ejections.Load(),
+		Failing: max(e.Base().history.inARow.Load(), e.consecutiveFailures.Load()) >= failingFrom,
 	}
 	if reason := e.unhealthy.Load(); reason != nil {
 		h.Unhealthy, h.Reason = true, *reason

@@ -107,18 +107,23 @@ func (p *pool) fill(port *Port, plan *plan, share lb.ClusterShare) (starting boo
 }
 
 // pick returns an endpoint that has not been tried, or nil if it finds none.
-func (f *fastest) pick(tried []*Endpoint, now time.Duration) *Endpoint {
+func (f *fastest) pick(plan *plan, q *Query, now time.Duration) *Endpoint {
+	tried, caller := q.Tried, q.Caller
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for i := f.first(); i < len(f.pools); i++ {
+	for i := f.first(plan); i < len(f.pools); i++ {
 		p := f.pools[i]
+		if plan.avoids(p.endpoints[0]) {
+			continue
+		}
 		failedThere := p.Limited() && slices.ContainsFunc(tried, func(e *Endpoint) bool { return e.pool == p })
-		if failedThere || !p.Admits(now, f.chance.Float64()) {
+		if failedThere || !p.Admits(now, caller, f.chance.Float64()) {
 			continue
 		}
 		if len(tried) == 0 {
 			// Bytes across zones are billed, so no probe leaves a zone that keeps up.
-			if other := f.pools[i+1+p.Probe(now, f.chance.Float64())]; !other.far || p.far || p.Limited() {
+			other := f.pools[i+1+p.Probe(now, f.chance.Float64())]
+			if (!other.far || p.far || p.Limited()) && !plan.avoids(other.endpoints[0]) {
 				p = other
 			}
 		}
@@ -136,7 +141,17 @@ func (f *fastest) pick(tried []*Endpoint, now time.Duration) *Endpoint {
 
 // first draws a cluster by the decision's shares. Unless those are fixed, it
 // returns the nearest of the same rank.
-func (f *fastest) first() int {
+func (f *fastest) first(plan *plan) int {
+	if plan.isDetour() {
+		// The pools' shares include the avoided clusters.
+		cluster := plan.at(f.chance.Uint64()).Target().Cluster
+		i := slices.IndexFunc(f.pools, func(p *pool) bool { return p.name() == cluster })
+		if i < 0 {
+			return len(f.pools)
+		}
+		return f.leader(i)
+	}
+
 	point := f.chance.Float64()
 	for i, p := range f.pools {
 		point -= p.Share
@@ -172,7 +187,8 @@ func (p *pool) best(tried []*Endpoint, now time.Duration, chance *rand.Rand) (be
 			continue
 		}
 		penalty := e.observed.Penalty(now)
-		if cost := penalty * float64(e.active.Load()+1); best == nil || cost < lowest {
+		cost := penalty * float64(e.active.Load()+1)
+		if best == nil || (cost < lowest && (!e.errsMore(best) || lowest >= latency.FailurePenalty)) {
 			best, lowest = e, cost
 		}
 		if penalty == 1 {

@@ -23,32 +23,51 @@ type Guard interface {
 }
 
 // Pick chooses a backend for a request or a non-HTTP connection. The caller
-// must call Begin and End on the endpoint, once each.
+// then starts an [Attempt], or calls Begin and End on the endpoint, once each.
 func (p *Port) Pick(q *Query) (*Endpoint, error) {
-	e, err := p.pick(q)
-	if err == nil && e != q.Only && e.outOfScopeFor(q.Identity) {
+	plan := p.plan.Load()
+	e, err := p.pickAllowed(plan, q)
+	if errors.Is(err, ErrForbidden) {
+		q.Guard.Refused(e.address)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return p.steer(plan, e, q), nil
+}
+
+// pickAllowed chooses an endpoint of a plan that suits the client. With ErrForbidden,
+// it returns one that is denied.
+func (p *Port) pickAllowed(plan *plan, q *Query) (*Endpoint, error) {
+	e, err := p.pick(plan, q)
+	if err != nil {
+		return nil, err
+	}
+
+	var other *Endpoint
+	switch {
+	case e != q.Only && e.outOfScopeFor(q.Identity):
 		// Without another, the datapath drops the connection and reports why.
-		plan := p.plan.Load()
-		if other := cmp.Or(plan.reachable(q), plan.find(q, q.permits)); other != nil {
-			return other, nil
-		}
+		other = cmp.Or(plan.reachable(q), plan.find(q, q.permits))
+	case e != q.Only && e.unreachableFor(q.Identity):
+		other = plan.reachable(q)
+	case e.isEjectedFor(q) && !(q.Pinned && e == q.Only):
+		other = plan.sibling(e, q)
 	}
-	if err == nil && e != q.Only && e.unreachableFor(q.Identity) {
-		if other := p.plan.Load().reachable(q); other != nil {
-			return other, nil
-		}
+	if other != nil {
+		return other, nil
 	}
-	if err != nil || q.Guard == nil || q.Guard.Allows(e.address, q.Request) {
-		return e, err
+
+	if q.Guard == nil || q.Guard.Allows(e.address, q.Request) {
+		return e, nil
 	}
-	if other := p.plan.Load().find(q, q.permits); other != nil {
+	if other := plan.find(q, q.permits); other != nil {
 		return other, nil
 	}
 	if len(q.Tried) > 0 {
 		return nil, ErrNoBackend
 	}
-	q.Guard.Refused(e.address)
-	return nil, ErrForbidden
+	return e, ErrForbidden
 }
 
 // permits reports whether e is untried, in scope and allowed by the guard.
@@ -68,8 +87,8 @@ func (p *plan) reachable(q *Query) *Endpoint {
 // first, because a scan favors the endpoints that follow rejected ones.
 func (p *plan) find(q *Query, accept func(*Endpoint) bool) *Endpoint {
 	chance := rand.NewPCG(q.Hash, 0)
-	if !q.Hashed {
-		chance.Seed(rand.Uint64(), 0)
+	if !q.Hashed && len(p.all) > 0 {
+		chance.Seed(p.all[0].port.table.random(), 0)
 	}
 	for range min(4*len(p.sequence), 32) {
 		if e := p.at(chance.Uint64()); accept(e) {

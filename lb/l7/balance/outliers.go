@@ -55,12 +55,13 @@ func (s *streaks) record(o *routing.Outliers, outcome Outcome) (eject bool) {
 		return false
 	}
 	if o.SplitLocal {
-		count(&s.local, outcome == Failure, o.LocalErrors)
-		if outcome == Failure {
+		local := outcome == Failure || outcome == Broken
+		count(&s.local, local, o.LocalErrors)
+		if local {
 			return eject
 		}
 	}
-	count(&s.errors, outcome != Success, o.Errors)
+	count(&s.errors, outcome.Failed() || outcome == ServerError, o.Errors)
 	count(&s.gateway, outcome.Failed(), o.GatewayErrors)
 	return eject
 }

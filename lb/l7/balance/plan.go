@@ -5,17 +5,21 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/lb"
+	"causeway/lb/l7/balance/internal/results"
 )
 
 // plan is an immutable snapshot of each endpoint's share of a port's requests.
 type plan struct {
 	algorithm lb.L7Algorithm
 	// all is sorted by address. preferred holds the endpoints that have a
-	// share, and fallback the others.
+	// share, and fallback the others, except those of the clusters in reserve.
 	all, preferred, fallback []*Endpoint
+	reserve                  []string
+	strict                   bool
 	// sequence repeats each preferred endpoint in proportion to its share,
 	// evenly spread. round_robin iterates over it, and the other algorithms
 	// index it at random.
@@ -34,6 +38,22 @@ type plan struct {
 	decision lb.Decision
 	// fastest is set for least_latency.
 	fastest *fastest
+
+	inputs  planInputs
+	detours detours
+	// avoided is set in a detour, which has its own position in the sequence.
+	avoided results.Set
+	next    atomic.Uint64
+}
+
+// planInputs is what a plan is made from, besides the endpoints' conditions.
+type planInputs struct {
+	route *lb.Route
+	all   []*Endpoint
+	// own is the node's cluster, and near has the others by RTT.
+	own  string
+	near []string
+	now  time.Time
 }
 
 const (
@@ -47,19 +67,27 @@ const (
 var emptyPlan = &plan{bySession: func() map[uint64]*Endpoint { return nil }}
 
 func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.Time) *plan {
-	all = all[:min(len(all), maxEndpoints)]
-	p := &plan{algorithm: r.Options.Algorithm, all: all}
-	p.usable, p.condition = bestAvailable(all)
-	d := divide(r, all, p.usable, own, near, now)
+	return planInputs{r, all[:min(len(all), maxEndpoints)], own, near, now}.plan(results.Set{})
+}
+
+// plan returns the plan without the endpoints of some clusters.
+func (in planInputs) plan(avoid results.Set) *plan {
+	r, all := in.route, in.all
+	p := &plan{algorithm: r.Options.Algorithm, all: all, inputs: in, avoided: avoid, strict: r.Options.StrictFailover}
+	p.reserve = inReserve(&r.Options, all)
+	p.markUsable()
+
+	d := divide(r, all, p.usable, in.own, in.near, in.now)
 	p.starting, p.decision = d.starting, d.Decision
 	var weights []float64
 	for i, e := range all {
 		if d.shares[i] > 0 {
 			p.preferred, weights = append(p.preferred, e), append(weights, d.shares[i])
-		} else {
+		} else if !slices.Contains(p.reserve, e.Target().Cluster) && !p.avoids(e) {
 			p.fallback = append(p.fallback, e)
 		}
 	}
+
 	// Once all preferred endpoints have been tried, healthy fallbacks come first.
 	slices.SortStableFunc(p.fallback, func(a, b *Endpoint) int { return cmp.Compare(a.condition(), b.condition()) })
 	p.sequence = interleave(weights)
@@ -71,24 +99,50 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 	return p
 }
 
-// bestAvailable marks the endpoints that are in the best available condition. Even
+// markUsable marks the endpoints that are in the best available condition. Even
 // if that is unhealthy, a request that may fail is better than a certain failure.
-func bestAvailable(all []*Endpoint) (usable []bool, best condition) {
+func (p *plan) markUsable() {
 	// Each condition is read once, because failing requests change it.
-	conditions := make([]condition, len(all))
-	best = nodeDown
-	for i, e := range all {
+	conditions := make([]condition, len(p.all))
+	p.condition = nodeDown
+	for i, e := range p.all {
 		conditions[i] = e.condition()
-		best = min(best, conditions[i])
+		if p.avoids(e) || slices.Contains(p.reserve, e.Target().Cluster) {
+			conditions[i] = reserved
+		}
+		p.condition = min(p.condition, conditions[i])
 	}
-	usable = make([]bool, len(all))
+
+	p.usable = make([]bool, len(p.all))
 	for i, c := range conditions {
-		usable[i] = c == best
+		p.usable[i] = c == p.condition
 	}
-	return usable, best
 }
 
+func (p *plan) isDetour() bool { return p.avoided != results.Set{} }
+
+func (p *plan) avoids(e *Endpoint) bool { return p.isDetour() && p.avoided.Has(e.cluster.Load()) }
+
 func (p *plan) at(n uint64) *Endpoint { return p.preferred[p.sequence[n%uint64(len(p.sequence))]] }
+
+// lessBusy returns the better of two random endpoints.
+func (p *plan) lessBusy(random func() uint64) *Endpoint {
+	a, b := p.at(random()), p.at(random())
+	if len(p.inputs.route.Options.Weights) > 0 {
+		// The weights alone choose the cluster.
+		for tries := 0; b.cluster.Load() != a.cluster.Load(); tries++ {
+			if tries == maxCandidates {
+				return a
+			}
+			b = p.at(random())
+		}
+	}
+
+	if a.errsMore(b) || (b.active.Load() < a.active.Load() && !b.errsMore(a)) {
+		return b
+	}
+	return a
+}
 
 func (p *plan) hashed(q *Query) (*Endpoint, error) {
 	table := p.maglev()

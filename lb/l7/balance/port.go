@@ -12,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"causeway/lb"
+	"causeway/lb/l7/balance/internal/results"
 )
 
 // Port is the service port behind a frontend. The same object is used for the
@@ -30,9 +31,17 @@ type Port struct {
 	// are outside the mesh.
 	variant  *variant
 	external bool
+	// failures numbers the failed attempts.
+	failures atomic.Uint64
+	// A variant uses the results, prompt, late and clusters of its base. The tracker's
+	// lock comes before mu.
+	results results.Tracker
+	prompt  promptPaths
+	late    lateFlag
 
 	mu        sync.Mutex
 	endpoints map[netip.AddrPort]*Endpoint
+	clusters  map[string]*results.Cluster
 	ejected   int
 	// byRTT is the current order of clusters by RTT.
 	byRTT []string
@@ -51,7 +60,7 @@ func newPort(t *Table, r *lb.Route) *Port {
 	p.current.Store(r)
 	p.plan.Store(emptyPlan)
 	// Keep proxies that start together from all choosing the same backend first.
-	p.next.Store(rand.Uint64())
+	p.next.Store(t.random())
 	p.budget.begin(t.now())
 	return p
 }
@@ -76,10 +85,13 @@ func (p *Port) put(target *lb.Target, first bool) {
 		e.since = p.table.now()
 	}
 	e.row.Store(target)
+	e.cluster.Store(p.clusterResults(target.Cluster))
 }
 
 func (p *Port) newEndpoint(address netip.AddrPort) *Endpoint {
-	return &Endpoint{port: p, address: address, removed: make(chan struct{}), reach: new(reachability)}
+	return &Endpoint{
+		port: p, address: address, removed: make(chan struct{}), reach: new(reachability), history: new(history),
+	}
 }
 
 func (p *Port) drop(key lb.TargetKey) {
@@ -118,7 +130,7 @@ func (p *Port) rebuild() {
 	plan := newPlan(p.current.Load(), all, p.table.node.Cluster, p.byRTT, p.table.now())
 	if plan.algorithm == lb.LeastLatency {
 		if p.fastest == nil {
-			p.fastest = &fastest{chance: rand.New(rand.NewPCG(rand.Uint64(), 0))}
+			p.fastest = &fastest{chance: rand.New(rand.NewPCG(p.table.random(), 0))}
 		}
 		plan.fastest, plan.starting = p.fastest, p.fastest.update(p, plan) || plan.starting
 	}
@@ -172,8 +184,12 @@ func (p *Port) tick(now time.Time) bool {
 	if p.ejected > 0 {
 		for _, e := range p.endpoints {
 			if until := e.ejectedUntil.Load(); until != 0 && now.UnixNano() >= until {
+				if e.isEjected() {
+					e.since = now // Otherwise it has kept serving other requests.
+				}
 				e.ejectedUntil.Store(0)
-				e.since, e.restoredAt = now, now
+				e.ejectedFor.Store(nil)
+				e.restoredAt = now
 				p.ejected--
 				again = true
 			}
@@ -212,33 +228,37 @@ func (p *Port) HashKey() (header, cookie string) {
 func Hash(value []byte) uint64 { return xxhash.Sum64(value) }
 
 // pick chooses an endpoint without regard to policy.
-func (p *Port) pick(q *Query) (*Endpoint, error) {
-	if q.Only != nil && !slices.Contains(q.Tried, q.Only) {
+func (p *Port) pick(plan *plan, q *Query) (*Endpoint, error) {
+	if q.Only != nil && !slices.Contains(q.Tried, q.Only) && !plan.forbids(q.Only) {
 		return q.Only, nil
 	}
-	plan := p.plan.Load()
 	if len(plan.sequence) == 0 {
 		return nil, ErrNoBackend
 	}
+
+	// A request that takes a detour is picked twice. With one position, it would skip
+	// every other endpoint.
+	next := &p.next
+	if plan.isDetour() {
+		next = &plan.next
+	}
+
 	var e *Endpoint
 	switch {
 	case q.Hashed && (q.Sticky || plan.algorithm == lb.Hashed):
 		return plan.hashed(q)
-	case plan.algorithm == lb.RoundRobin:
-		e = plan.at(p.next.Add(1))
+	case plan.algorithm == lb.RoundRobin && len(q.Tried) == 0:
+		// A retry takes no turn, or the next request would get the endpoint that failed.
+		e = plan.at(next.Add(1))
 	case plan.algorithm == lb.LeastRequest:
-		a, b := plan.at(rand.Uint64()), plan.at(rand.Uint64())
-		e = a
-		if b.active.Load() < a.active.Load() {
-			e = b
-		}
+		e = plan.lessBusy(p.table.random)
 	case plan.fastest != nil:
-		e = plan.fastest.pick(q.Tried, p.table.elapsed())
+		e = plan.fastest.pick(plan, q, p.table.elapsed())
 	default:
-		e = plan.at(rand.Uint64())
+		e = plan.at(p.table.random())
 	}
 	if e != nil && !slices.Contains(q.Tried, e) {
 		return e, nil
 	}
-	return plan.untried(q.Tried, p.next.Load())
+	return plan.untried(q.Tried, p.table.random())
 }

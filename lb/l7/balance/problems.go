@@ -1,6 +1,11 @@
 package balance
 
-import "fmt"
+import (
+	"fmt"
+	"slices"
+
+	"causeway/lb/l7/balance/internal/results"
+)
 
 // Problems describes each port that has backends in service but no healthy one.
 // The agent itself reports ports whose backends are all quarantined.
@@ -25,4 +30,26 @@ func (t *Table) Problems() (problems []string) {
 			p.key, e.address, why, p.key.Service))
 	}
 	return problems
+}
+
+// Failovers describes each port that has a cluster that fails most requests.
+func (t *Table) Failovers() (messages []string) {
+	for _, p := range t.Ports() {
+		// What fails in every cluster is the application's business alone.
+		findings, moved := p.findings()
+		findings = slices.DeleteFunc(findings, func(f results.Finding) bool {
+			return f.State == results.Returning || (f.State == results.Suspected && len(f.AlsoFailing) > 0)
+		})
+		if len(findings) == 0 {
+			continue
+		}
+
+		text := p.explain(findings)
+		if len(moved) > 0 {
+			text += ", so they go to other clusters"
+		}
+		messages = append(messages,
+			fmt.Sprintf(`service %s: %s; see "clustermesh troubleshoot service/%s"`, p.key, text, p.key.Service))
+	}
+	return messages
 }

@@ -1,6 +1,13 @@
 package balance
 
-import "time"
+import (
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/lb"
+	"causeway/lb/l7/balance/internal/results"
+)
 
 // sharePeriod is the time over which least_latency's shares are reported, up to
 // twice.
@@ -14,6 +21,75 @@ func (p *Port) Shares() (shares map[string]float64, reason string) {
 
 // SharesWithCode is like Shares, and also returns the reason's code, as in lb.Decision.Code.
 func (p *Port) SharesWithCode() (shares map[string]float64, reason, code string) {
+	findings, moved := p.findings()
+	explanation := p.explain(findings)
+	if len(moved) > 0 {
+		return moved, "failover: " + explanation, lb.CodeFailover
+	}
+
+	shares, reason, code = p.plannedShares()
+	if explanation != "" {
+		reason += "; " + explanation
+	}
+	return shares, reason, code
+}
+
+// FailingClusters returns the clusters that fail most of their requests, or did until
+// moments ago.
+func (p *Port) FailingClusters() (clusters []string) {
+	findings, _ := p.findings()
+	for _, f := range findings {
+		clusters = append(clusters, f.Cluster)
+	}
+	return clusters
+}
+
+// findings is the tracker's summary, unless no other cluster could matter.
+func (p *Port) findings() (findings []results.Finding, moved map[string]float64) {
+	if !p.Base().results.Steering() || (len(clustersOf(p.Endpoints())) < 2 && p.Route().Excluded == "") {
+		return nil, nil
+	}
+	return p.Base().results.Summary(p.table.now())
+}
+
+// explain says which clusters fail requests, and what keeps those from moving.
+func (p *Port) explain(findings []results.Finding) string {
+	var parts, named []string
+	for _, f := range findings {
+		switch {
+		case f.State == results.Returning:
+			parts = append(parts, f.Cluster+" has recovered, and its requests are returning")
+		case f.State == results.Moved:
+			parts = append(parts, f.Cluster+" fails most requests")
+		case !slices.Contains(named, f.Cluster):
+			parts = append(parts, f.Cluster+" fails most requests, but "+p.obstacle(f))
+			named = append(named, f.AlsoFailing...)
+		}
+	}
+	return strings.Join(parts, "; ")
+}
+
+func (p *Port) obstacle(f results.Finding) string {
+	plan := p.plan.Load()
+	switch {
+	case len(f.AlsoFailing) > 0:
+		return "they fail in " + strings.Join(f.AlsoFailing, " and ") + " too"
+	case len(clustersOf(plan.all)) < 2:
+		return "no other cluster within " + lb.AnnotationOnlyClusters + " has backends"
+	case p.Route().Options.OutlierFailures == 0:
+		return lb.AnnotationL7OutlierFailures + ` is "0"`
+	case !f.Stuck:
+		return "no other cluster has served them yet"
+	case plan.strict && len(plan.reserve) > 0:
+		return lb.AnnotationFailoverStrict + " keeps them there"
+	case len(plan.reserve) > 0:
+		return lb.AnnotationClusters + " gives " + strings.Join(plan.reserve, " and ") + " no weight"
+	}
+	return "no other cluster has a healthy backend that the clients may use"
+}
+
+// plannedShares is SharesWithCode without regard to the clusters' results.
+func (p *Port) plannedShares() (shares map[string]float64, reason, code string) {
 	plan := p.plan.Load()
 	if plan.fastest != nil {
 		shares, reason = plan.fastest.shares(p.table.elapsed())

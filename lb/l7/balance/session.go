@@ -26,8 +26,8 @@ func sessionIndex(all []*Endpoint) map[uint64]*Endpoint {
 }
 
 // Resume returns the endpoint with a [Endpoint.SessionID], if a client identity's
-// session can stay there. Weights and priorities do not matter, nor whether it is
-// terminating. With lastResort, it may be unhealthy if no other is better.
+// session can stay there. Only a strict order matters, and not weights, other priorities
+// or whether it is terminating. With lastResort, it may be unhealthy if no other is better.
 func (p *Port) Resume(id uint64, identity uint32, lastResort bool) *Endpoint {
 	plan := p.plan.Load()
 	e := plan.bySession()[id]
@@ -36,11 +36,11 @@ func (p *Port) Resume(id uint64, identity uint32, lastResort bool) *Endpoint {
 	}
 	t, c := e.Target(), e.condition()
 	switch {
-	case t.NodeDown, c == nodeDown, e.outOfScopeFor(identity):
+	case t.NodeDown, c == nodeDown, e.outOfScopeFor(identity), plan.forbids(e):
 		return nil
 	case lastResort && plan.condition != healthy && c <= plan.condition:
 		return e
-	case t.Quarantined && t.Drained, e.unhealthy.Load() != nil, e.ejectedUntil.Load() != 0, e.unreachableFor(identity):
+	case t.Quarantined && t.Drained, e.unhealthy.Load() != nil, e.isEjected(), e.unreachableFor(identity):
 		return nil
 	}
 	return e

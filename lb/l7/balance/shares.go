@@ -28,23 +28,41 @@ func divide(r *lb.Route, all []*Endpoint, usable []bool, own string, near []stri
 	o := &r.Options
 	d := division{shares: make([]float64, len(all)), cluster: make([]int, len(all))}
 	var candidates []lb.Candidate
+	var warmest []float64 // the highest slow start fraction of each candidate
 	for i, e := range all {
 		row := e.Target()
 		at := slices.IndexFunc(candidates, func(c lb.Candidate) bool { return c.Cluster == row.Cluster })
 		if at < 0 {
 			at = len(candidates)
 			candidates = append(candidates, lb.Candidate{Cluster: row.Cluster, Local: row.Cluster == own})
+			warmest = append(warmest, 0)
 		}
 		d.cluster[i] = at
 		candidates[at].Count(row, usable[i], 1)
 		if usable[i] {
 			d.shares[i] = e.slowStartFraction(o.SlowStart, now)
 			candidates[at].Size += d.shares[i]
+			warmest[at] = max(warmest[at], d.shares[i])
+		} else if !row.Quarantined {
+			candidates[at].Unhealthy++
 		}
 	}
+
+	// A cluster whose endpoints are all new starts slowly itself. Otherwise its first
+	// pod would get its whole share. An order without failover by results is meant to hold.
+	holds := len(o.Failover) > 0 && o.OutlierFailures == 0
+	candidates = lb.WithReadiness(candidates, r.Readiness)
+	for i := range candidates {
+		if c := &candidates[i]; c.Ready > 0 && warmest[i] < 1 && !holds {
+			c.Size /= warmest[i]
+			c.Withheld = max(c.Withheld, int(100*(1-warmest[i])))
+		}
+	}
+
 	preference := o.Preference()
 	preference.ByRTT = near
-	d.Decision = lb.Decide(preference, lb.WithReadiness(candidates, r.Readiness))
+	d.Decision = lb.Decide(preference, candidates)
+
 	sizes := make([]float64, len(candidates))
 	for i, e := range all {
 		if !d.Clusters[d.cluster[i]].Near.Includes(e.Target().Proximity) {

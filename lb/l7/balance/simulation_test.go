@@ -93,7 +93,7 @@ func (s *simulation) run(load float64, seconds int) *tally {
 		}
 		port, _ := s.nodes[s.chance.IntN(len(s.nodes))].Port(web)
 		port.Arrived()
-		s.attempt(port, new(Query), at)
+		s.attempt(port, &Query{Request: get("/")}, at)
 	}
 	return s.tally
 }
@@ -103,17 +103,15 @@ func (s *simulation) attempt(port *Port, q *Query, began time.Duration) {
 	if err != nil {
 		panic(err)
 	}
-	e.Begin()
-	timer := e.Time()
+	attempt := new(Attempt)
+	attempt.Start(e, q)
 	status, took := s.serve(s.pods[e.Target().TargetKey])
 	heap.Push(&s.events, event{s.now + min(took, simTimeout), func() {
 		if took > simTimeout {
 			status = 0
-			timer.Stop(Neutral)
-			e.End(Neutral)
+			attempt.End(Abandoned)
 		} else {
-			timer.Responded(status, -1)
-			e.End(OutcomeOfStatus(status))
+			attempt.End(OutcomeOfResponse(status, -1))
 		}
 		q.Tried = append(q.Tried, e)
 		if status == 503 && port.Retry(len(q.Tried)) {

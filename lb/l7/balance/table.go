@@ -2,6 +2,7 @@ package balance
 
 import (
 	"cmp"
+	"math/rand/v2"
 	"net/netip"
 	"slices"
 	"sync"
@@ -18,6 +19,7 @@ type Table struct {
 	mu        sync.RWMutex
 	now       func() time.Time
 	elapsed   func() time.Duration // cheaper than now
+	random    func() uint64
 	node      state.Self
 	frontends map[netip.AddrPort]versioned[lb.Frontend]
 	services  map[lb.PortKey]*service
@@ -56,7 +58,7 @@ type service struct {
 func NewTable() *Table {
 	start := time.Now()
 	return &Table{
-		now: time.Now, elapsed: func() time.Duration { return time.Since(start) },
+		now: time.Now, elapsed: func() time.Duration { return time.Since(start) }, random: rand.Uint64,
 		frontends: map[netip.AddrPort]versioned[lb.Frontend]{}, services: map[lb.PortKey]*service{},
 		clients: map[netip.Addr]versioned[*Pod]{}, rtts: map[string]versioned[time.Duration]{},
 		change: make(chan struct{}),

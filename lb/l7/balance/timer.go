@@ -1,14 +1,14 @@
 package balance
 
 import (
-	"net/http"
+	"time"
 
 	"causeway/lb/l7/balance/internal/latency"
 )
 
-// Timer measures an attempt's time to the response headers for least_latency, so
-// that a long stream does not count as slow. Only its first result counts. The
-// zero value does nothing.
+// Timer measures an attempt's time to its answer for least_latency, so that a long
+// stream does not count as slow. Only its first result counts. The zero value does
+// nothing. An [Attempt] includes one.
 type Timer struct {
 	endpoint *Endpoint
 	pool     *pool
@@ -16,7 +16,9 @@ type Timer struct {
 }
 
 // Time starts the timer of an attempt. Responded or Stop must follow.
-func (e *Endpoint) Time() Timer {
+func (e *Endpoint) Time() Timer { return e.timeFor(0) }
+
+func (e *Endpoint) timeFor(caller uint64) Timer {
 	f := e.port.plan.Load().fastest
 	if f == nil {
 		return Timer{}
@@ -27,7 +29,7 @@ func (e *Endpoint) Time() Timer {
 	if e.pool == nil {
 		return Timer{}
 	}
-	return Timer{e, e.pool, e.pool.Begin(now)}
+	return Timer{endpoint: e, pool: e.pool, attempt: e.pool.Begin(now, caller)}
 }
 
 // Dialed discounts the round trip for a new connection, which would make a
@@ -39,29 +41,45 @@ func (t *Timer) Dialed() {
 }
 
 // Responded records the response's status, and its gRPC status or -1.
-func (t *Timer) Responded(status, grpc int) {
-	const resourceExhausted = 8
-	switch outcome := max(OutcomeOfStatus(status), OutcomeOfGRPC(grpc)); {
-	case t.endpoint == nil:
-	case outcome == Unavailable, status == http.StatusTooManyRequests, grpc == resourceExhausted:
-		t.end(latency.Shed)
-	case outcome == ServerError:
-		t.end(latency.Failed)
-	case status >= http.StatusBadRequest, grpc > 0:
-		t.end(latency.Rejected)
-	default:
-		t.end(latency.Served)
-	}
-}
+func (t *Timer) Responded(status, grpc int) { t.finish(OutcomeOfResponse(status, grpc)) }
 
 // Stop records that the attempt has ended without a response.
 func (t *Timer) Stop(o Outcome) {
+	if !o.Failed() {
+		o = Neutral
+	}
+	t.finish(o)
+}
+
+// hold ends the timer without a result, and returns its time, or 0 if it was not running.
+func (t *Timer) hold() (took time.Duration) {
+	if t.endpoint != nil {
+		took = max(1, t.endpoint.port.table.elapsed()-t.attempt.Began)
+	}
+	t.discard()
+	return took
+}
+
+func (t *Timer) finish(o Outcome) {
 	switch {
 	case t.endpoint == nil:
-	case o.Failed():
+	case o == Success:
+		t.end(latency.Served)
+	case o == Rejected:
+		t.end(latency.Rejected)
+	case o == ServerError:
+		t.end(latency.Failed)
+	case o == Throttled, o.Failed():
 		t.end(latency.Shed)
 	default:
 		t.end(latency.Canceled)
+	}
+}
+
+// discard ends an attempt that says nothing about the endpoint.
+func (t *Timer) discard() {
+	if t.endpoint != nil {
+		t.end(latency.Ignored)
 	}
 }
 

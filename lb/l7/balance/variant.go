@@ -77,6 +77,7 @@ func (p *Port) follow(base *Port) {
 			e.base, p.endpoints[address] = original, e
 		}
 		e.row.Store(original.row.Load())
+		e.cluster.Store(original.cluster.Load())
 		e.unhealthy.Store(original.unhealthy.Load())
 		if original.since.After(e.since) {
 			e.since = original.since

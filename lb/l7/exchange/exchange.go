@@ -67,7 +67,10 @@ func (c *Client) Who() state.Client {
 
 // Query returns the initial balancer query for r.
 func (c *Client) Query(r Request) balance.Query {
-	return balance.Query{Guard: c.Guard, Request: r, Only: c.Server, Identity: c.Who().Identity}
+	return balance.Query{
+		Guard: c.Guard, Request: r, Only: c.Server, Identity: c.Who().Identity,
+		Caller: balance.CallerAt(c.Address.Addr()),
+	}
 }
 
 // PortOf returns the port that serves r.

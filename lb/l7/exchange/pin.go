@@ -65,6 +65,7 @@ func (p *Pin) Prefer(q *balance.Query, port *balance.Port) {
 	case <-e.Removed():
 	default:
 		q.Only = e
+		q.Pinned = true
 	}
 }
 

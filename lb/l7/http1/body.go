@@ -1,11 +1,13 @@
 package http1
 
 import (
+	"errors"
 	"io"
 	"net/http"
 	"time"
 
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
 )
 
 // maxInterim limits the 1xx responses to one request per second. There is no
@@ -61,6 +63,7 @@ func (x *transfer) forwardResponse(e *balance.Endpoint, u *upstream) balance.Out
 	outcome := x.sendResponse(e, u)
 	if x.record.Local == "client gone" || (x.record.Local == "" && x.c.rejectsData()) {
 		x.record.Status, x.record.Local, x.record.Out = 0, "client gone", 0
+		outcome = x.outcomeOf(exchange.ClientGone)
 	}
 	return outcome
 }
@@ -74,8 +77,14 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 		u.close()
 		x.plan.Discard()
 		x.fail(malformed.status, malformed.text)
-		return balance.Failure
+		return x.outcomeOf(exchange.Malformed)
 	}
+
+	x.attempt.Responded(x.outcome, x.resp.chunked || !x.resp.bodyDone())
+	if len(part) > 0 {
+		x.noteData()
+	}
+
 	x.awaitUpload()
 	if x.req.closing || (x.req.minor == 0 && !x.req.keepAlive) || x.resp.closeDelimited || x.resp.spaceInName ||
 		x.uploading() || c.shouldClose() {
@@ -102,12 +111,39 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 	x.record.Out = x.delivered()
 	c.arm(time.Time{}, scopeBackend)
 	c.setUpstream(nil)
+
+	// A backend that gets the client's FIN may end an empty stream in an orderly way.
+	left := u.clientState != peerOpen && x.resp.chunked && x.resp.bodyBytes() == 0 && c.rejectsData()
+
 	if unread || x.resp.surplus || x.resp.closeDelimited || last || !x.uploaded() || u.clientState != peerOpen {
 		u.close()
 	} else {
 		u.returnToPool(e, time.Now(), c.env.Limits.UpstreamIdle)
 	}
-	return x.resp.outcome()
+
+	if left {
+		x.record.Local = "client gone"
+		return x.outcomeOf(exchange.ClientGone)
+	}
+	if trailers := x.resp.trailers(); trailers != nil {
+		return x.judgeResponse(trailers.grpcStatus(), true).Outcome
+	}
+	return x.outcome
+}
+
+// noteData tells the balancer once the body has data, and not only chunked framing.
+func (x *transfer) noteData() {
+	if x.resp.bodyBytes() > 0 {
+		x.attempt.Received()
+	}
+}
+
+// outcomeOf judges an ending after the response's headers.
+func (x *transfer) outcomeOf(ending exchange.Ending) balance.Outcome {
+	progress := x.progress()
+	progress.Committed = true
+	progress.Owed = x.resp.remaining > 0 && ending == exchange.RequestTimedOut
+	return exchange.Judge(ending, &progress).Outcome
 }
 
 // withHead returns the head for the client, followed by part, which is where
@@ -149,15 +185,18 @@ func (x *transfer) abortResponse(u *upstream, err error) balance.Outcome {
 	case expired:
 		x.record.Local = "body timeout"
 		if err == errClientGone {
-			return balance.Neutral
+			return x.outcomeOf(exchange.ClientStalled)
 		}
-		return balance.Failure
+		return x.outcomeOf(exchange.RequestTimedOut)
 	case err == errClientGone, p != nil, gone, u.clientState != peerOpen:
 		x.record.Local = "client gone"
-		return balance.Neutral
+		return x.outcomeOf(exchange.ClientGone)
+	case errors.As(err, new(*protocolError)):
+		x.record.Local = malformed.text
+		return x.outcomeOf(exchange.Malformed)
 	}
-	x.record.Local = failureOf(err).text
-	return balance.Failure
+	x.record.Local = closedEarly.text
+	return x.outcomeOf(exchange.Lost)
 }
 
 // copyBody forwards the available response body, and reports whether it is
@@ -197,6 +236,7 @@ func (u *upstream) copyBody(fd uintptr) bool {
 			return true
 		}
 		taken, kept, p := x.resp.take(into[:n])
+		x.noteData()
 		if x.deliver(into[:kept], x.resp.bodyDone()) != nil {
 			u.err = errClientGone
 			return true

@@ -3,7 +3,6 @@ package http1
 import (
 	"context"
 	"crypto/tls"
-	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -132,10 +131,7 @@ func (c *Call) Fields(yield func(name, value []byte) bool) {
 
 // Trailers yields the trailers of a complete response.
 func (c *Call) Trailers(yield func(name, value []byte) bool) {
-	if t := c.x.resp.coding.trailer; len(t) > len("\r\n") {
-		var h head
-		h.reset(t)
-		h.parseFields(0) // They have been checked.
+	if h := c.x.resp.trailers(); h != nil {
 		h.each(false, yield)
 	}
 }
@@ -215,19 +211,25 @@ const (
 	Malformed
 )
 
-// Fault classifies an error of Ask, Next or Read.
-func (c *Call) Fault(err error) Fault {
-	u := c.u
+// Ending classifies an error of Ask, Next or Read.
+func (c *Call) Ending(err error) exchange.Ending {
 	started := c.x.resp.status != 0 || (c.x.resp.buf != nil && c.x.resp.buf.len() > 0)
-	switch {
-	case failureOf(err) == malformed:
-		return Malformed
-	case errors.Is(err, errStale), u.reused && u.sent == 0:
+	return endingOfError(c.e, c.u, err, started, c.u.sent == 0)
+}
+
+// Fault classifies an error of Ask, Next or Read.
+//
+// Deprecated: Use [Call.Ending], which [exchange.Judge] takes.
+func (c *Call) Fault(err error) Fault {
+	switch c.Ending(err) {
+	case exchange.Unsent:
 		return Unsent
-	case u.reused && !started:
+	case exchange.Stale:
 		return Stale
-	case u.Encrypted() && !started:
+	case exchange.CertificateRejected, exchange.NotRenegotiated:
 		return Rejected
+	case exchange.Malformed:
+		return Malformed
 	}
 	return Lost
 }

@@ -50,6 +50,13 @@ func (c *conn) propagateDisconnect(u *upstream) {
 	if u.clientState >= state {
 		return
 	}
+
+	// A backend that hangs may ignore the FIN, and then the attempt never ends. A client
+	// that only half-closes does so at once.
+	if time.Since(u.x.record.Began) > 2*sweepInterval {
+		u.x.attempt.Abandon()
+	}
+
 	if state == peerHalfClosed && u.x.toHTTP2 && !c.Encrypted() && u.x.probe.mayBeWaiting(&c.link) {
 		return
 	}
@@ -96,8 +103,7 @@ func (l *link) sentFIN() bool { return l.poll(unix.POLLRDHUP) != 0 }
 // acknowledging what was written.
 func (l *link) rejectsData() bool {
 	for deadline := time.Now().Add(ackWait); ; time.Sleep(ackWait / 50) {
-		var unacknowledged int
-		l.Raw.Control(func(fd uintptr) { unacknowledged, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+		unacknowledged := l.unacknowledged()
 		if l.poll(0)&(unix.POLLERR|unix.POLLHUP) != 0 {
 			return true
 		}
@@ -105,6 +111,14 @@ func (l *link) rejectsData() bool {
 			return false
 		}
 	}
+}
+
+// unacknowledged returns how many written bytes the peer has not taken, or 0 if unknown.
+func (l *link) unacknowledged() (n int) {
+	if l.Raw != nil {
+		l.Raw.Control(func(fd uintptr) { n, _ = unix.IoctlGetInt(int(fd), unix.SIOCOUTQ) })
+	}
+	return n
 }
 
 // poll returns the socket's pending events, without waiting.

@@ -2,6 +2,7 @@ package http1
 
 import (
 	"net/http"
+	"strconv"
 	"time"
 )
 
@@ -9,8 +10,6 @@ import (
 type response struct {
 	head
 	buf *buffer // from the backend; nil while nothing is buffered
-	// grpcUnavailable is set if an HTTP/2 backend's headers have that gRPC status.
-	grpcUnavailable bool
 
 	// Set by beginBody and take.
 	coding         chunked // parses a chunked body
@@ -96,4 +95,25 @@ func (r *response) bodyBytes() int64 {
 		return r.coding.data
 	}
 	return r.received
+}
+
+// grpcStatus returns the gRPC status in the headers, or -1.
+func (h *head) grpcStatus() int {
+	if value := h.find("grpc-status"); value != nil {
+		if status, err := strconv.Atoi(string(value)); err == nil {
+			return status
+		}
+	}
+	return -1
+}
+
+// trailers returns those of a complete response, or nil.
+func (r *response) trailers() *head {
+	if !r.chunked || len(r.coding.trailer) <= len("\r\n") {
+		return nil
+	}
+	h := new(head)
+	h.reset(r.coding.trailer)
+	h.parseFields(0) // They have been checked.
+	return h
 }

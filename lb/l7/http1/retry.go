@@ -3,7 +3,6 @@ package http1
 import (
 	"bytes"
 	"errors"
-	"net/http"
 	"time"
 
 	"causeway/lb/l7/balance"
@@ -12,46 +11,50 @@ import (
 	"causeway/lb/l7/internal/transport"
 )
 
-// retryable reports whether the request may be retried: its body can be replayed,
-// and the method is idempotent or the route has a retry rule.
-func (x *transfer) retryable() bool {
-	return x.replayable() && (x.req.idempotent() || x.plan.Retry() != nil)
+// This file tells exchange.Judge how an attempt has ended, and carries out its judgment.
+
+// progress returns the request's state, as of an attempt that has a connection.
+func (x *transfer) progress() exchange.Progress {
+	options := &x.record.Port.Route().Options
+	grpc := bytes.HasPrefix(x.req.find("content-type"), []byte("application/grpc"))
+	return exchange.Progress{
+		GRPC: -1, Sent: true, Uploading: x.uploading(),
+		Idempotent: x.req.idempotent(), Replayable: x.replayable(), MayResend: x.retries < options.Retries,
+		Pinned: x.c.client.Pin() != nil, HasDeadline: x.req.find("grpc-timeout") != nil,
+		RetryUnavailable: grpc && options.RetryUnavailable, Rule: x.plan.Retry(),
+	}
 }
 
-// endAttempt records the outcome of an attempt whose response is not forwarded.
-func endAttempt(e *balance.Endpoint, timer *balance.Timer, o balance.Outcome) {
-	timer.Stop(o)
-	e.End(o)
+// retryable reports whether the request would be retried if its backend were lost.
+func (x *transfer) retryable() bool {
+	return x.replayable() && (x.req.idempotent() || x.plan.Retry() != nil)
 }
 
 // handleConnectError handles a failure to connect. It returns true to try
 // another endpoint, and false if it has ended the request instead.
 func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
-	c := x.c
-	if c.ctx.Err() != nil {
-		endAttempt(e, &x.timer, balance.Neutral)
+	if x.c.ctx.Err() != nil {
+		x.attempt.End(balance.Neutral)
 		x.record.Local = "proxy ends"
-		c.abort()
+		x.c.abort()
 		return false
 	}
-	x.lastFailure = connectFailed
+
+	// Nothing of the body has been read for this attempt.
+	j := exchange.Judge(exchange.EndingOfDial(err), &exchange.Progress{Replayable: true})
+	x.attempt.End(j.Outcome)
+	x.query.Tried = append(x.query.Tried, e)
+
 	x.redial.Failed(e, err)
-	outcome := balance.OutcomeOf(err)
-	switch rule := x.plan.Retry(); {
-	case errors.Is(err, ErrOverflow):
-		x.lastFailure, outcome = overflow, balance.Neutral
-	case errors.Is(err, exchange.ErrHandshake):
-		x.lastFailure = tlsFailed
-	case rule != nil:
+	if rule := x.plan.Retry(); rule != nil && j.Reason == exchange.ReasonConnectFailed {
 		x.redial.Retry(rule, x.deadlines.request) // Without it, only other backends are tried.
 	}
-	if passed(x.deadlines.attempt) {
+
+	x.lastFailure = failures[j.Reason]
+	if passed(x.deadlines.earliest()) {
 		x.lastFailure = timedOut
 	}
-	endAttempt(e, &x.timer, outcome)
-	x.query.Tried = append(x.query.Tried, e)
 	if passed(x.deadlines.request) {
-		x.lastFailure = timedOut
 		x.giveUp()
 		return false
 	}
@@ -67,127 +70,155 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 	x.up.awaitIfClosed(err)
 	started := (x.resp.buf != nil && x.resp.buf.len() > 0) || x.record.Status != 0
 	untouched := u.sent == 0
+	blocked := x.uploading() && u.unacknowledged() > 0 // The backend has stopped reading.
 	c.arm(time.Time{}, scopeBackend)
 	c.setUpstream(nil)
 	u.close()
 	x.resp.releaseBuffer()
-	if c.ctx.Err() != nil || errors.Is(err, errClientGone) || (u.clientState != peerOpen && !expired) {
-		endAttempt(e, &x.timer, balance.Neutral)
-		x.record.Local = "client gone"
-		if c.ctx.Err() != nil {
-			x.record.Local = "proxy ends"
-		}
+
+	if c.ctx.Err() != nil {
+		x.attempt.End(balance.Neutral)
+		x.record.Local = "proxy ends"
 		c.abort()
 		return false, false
 	}
-	if p, gone := x.up.clientError(); p != nil || gone {
-		endAttempt(e, &x.timer, balance.Neutral)
-		if p != nil {
-			x.fail(p.status, p.text)
-		} else {
-			x.record.Local = "client gone"
-			c.abort()
-		}
+
+	var ending exchange.Ending
+	switch bad, gone := x.up.clientError(); {
+	case errors.Is(err, errClientGone), u.clientState != peerOpen && !expired, gone && bad == nil:
+		ending = exchange.ClientGone
+	case bad != nil:
+		x.attempt.End(balance.Neutral)
+		x.fail(bad.status, bad.text)
+		return false, false
+	case expired && !errors.Is(err, errStale):
+		ending = x.endingOfTimeout(e, blocked)
+	default:
+		ending = endingOfError(e, u, err, started, untouched)
+	}
+
+	progress := x.progress()
+	progress.Uploading = progress.Uploading && !blocked
+	progress.Replayable = (progress.Replayable && !started) || ending == exchange.Unsent
+	j := exchange.Judge(ending, &progress)
+	x.attempt.End(j.Outcome)
+
+	if j.Reason == exchange.ReasonClientGone {
+		x.record.Local = "client gone"
+		c.abort()
 		return false, false
 	}
-	if errors.Is(err, errStale) || (!expired && !started && u.reused && (untouched || x.takeResend())) {
-		endAttempt(e, &x.timer, balance.Neutral)
-		return true, true
+	if x.beginRetry(e, ending, j) {
+		return true, j.Retry == exchange.RetryFresh
 	}
-	if errors.Is(err, bridge.ErrUnprocessed) {
-		endAttempt(e, &x.timer, balance.Neutral)
-		x.refusals++
-		if x.refusals <= maxRefusals && x.up.claimBody() {
-			return true, false
-		}
-		x.fail(streamRefused.status, streamRefused.text)
-		return false, false
-	}
-	outcome := x.classifyFailure(e, u, err, expired, started)
-	endAttempt(e, &x.timer, outcome)
-	// A retry would not help a client that is too slow.
-	if !started && x.lastFailure != malformed && x.lastFailure != bodyTimedOut && !passed(x.deadlines.request) &&
-		x.retryable() &&
-		x.takeRetry() && x.up.claimBody() {
-		x.query.Tried = append(x.query.Tried, e)
-		return true, false
-	}
+	x.lastFailure = failures[j.Reason]
 	x.giveUp()
 	return false, false
+}
+
+// endingOfTimeout tells which limit has interrupted the wait for a response.
+func (x *transfer) endingOfTimeout(e *balance.Endpoint, blocked bool) exchange.Ending {
+	switch {
+	case passed(x.deadlines.request):
+		return exchange.RequestTimedOut
+	case exchange.NodeDown(e):
+		return exchange.NodeLost
+	case x.uploading() && !blocked && !passed(x.deadlines.attempt):
+		return exchange.ClientStalled
+	}
+	return exchange.AttemptTimedOut
+}
+
+// endingOfError classifies the error of a backend connection. started means that some
+// of the response has arrived, and untouched that nothing was sent.
+func endingOfError(e *balance.Endpoint, u *upstream, err error, started, untouched bool) exchange.Ending {
+	switch {
+	case errors.Is(err, errStale), u.reused && untouched:
+		return exchange.Unsent
+	case errors.Is(err, bridge.ErrUnprocessed):
+		return exchange.Unprocessed
+	case errors.As(err, new(transport.RenegotiationError)):
+		e.SetTLSError(err)
+		return exchange.NotRenegotiated
+	case errors.As(err, new(*protocolError)):
+		return exchange.Malformed
+	case u.reused && !started:
+		return exchange.Stale
+	case u.Encrypted() && !started:
+		return exchange.CertificateRejected
+	}
+	return exchange.Lost
 }
 
 // maxRefusals limits the retries after an HTTP/2 backend has refused a stream.
 const maxRefusals = 5
 
-// classifyFailure sets x.failed for an attempt without a response, and returns the
-// backend's outcome.
-func (x *transfer) classifyFailure(e *balance.Endpoint, u *upstream, err error, expired, started bool) balance.Outcome {
+// beginRetry prepares the retry that a judgment allows, if the limits do too.
+func (x *transfer) beginRetry(e *balance.Endpoint, ending exchange.Ending, j exchange.Judgment) bool {
 	switch {
-	case expired && x.uploading() && !exchange.NodeDown(e):
-		x.lastFailure = bodyTimedOut
-		if x.plan == nil && !x.toHTTP2 {
-			return balance.Failure
-		}
-		if passed(x.deadlines.earliest()) {
-			x.lastFailure = timedOut
-		}
-		return balance.Neutral // Clients from outside must not get a backend ejected.
-	case expired:
-		x.lastFailure = timedOut
-	case errors.As(err, new(transport.RenegotiationError)):
-		e.SetTLSError(err)
-		x.lastFailure = renegotiation
-		return balance.Neutral
-	case u.Encrypted() && !u.reused && !started:
-		// That is how a TLS 1.3 server rejects the client's certificate.
-		x.lastFailure = closedEarly
-		return balance.Neutral
-	default:
-		x.lastFailure = failureOf(err)
+	case j.Retry == exchange.NoRetry:
+		return false
+	case ending == exchange.Unsent:
+		return true
+	case ending == exchange.Unprocessed:
+		x.refusals++
+		return x.refusals <= maxRefusals && x.up.claimBody()
+	case j.Retry == exchange.RetryFresh:
+		x.retries++
+		return x.up.claimBody()
+	case passed(x.deadlines.request), !x.takeRetry(), !x.up.claimBody():
+		return false
 	}
-	return balance.Failure
-}
 
-// discardForRetry discards a response if a retry may get a better one, and
-// reports whether it did. Otherwise the caller must forward the response.
-func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
-	c, rule := x.c, x.plan.Retry()
-	wanted := unavailable(x.resp.status) || x.resp.grpcUnavailable
-	if rule != nil {
-		wanted = rule.Covers(x.resp.status)
-	}
-	// A pinned client is not logged in at any other backend.
-	if !wanted || c.client.Pin() != nil || (!x.retryable() && !x.retriesUnavailable()) {
-		return false
-	}
-	delay, allowed := x.askedPushback()
-	if !allowed || !x.takeRetry() {
-		return false
-	}
+	x.lastFailure = failures[j.Reason]
 	x.query.Tried = append(x.query.Tried, e)
-	if rule == nil {
-		var err error
-		if x.next, err = x.record.Port.Pick(&x.query); err != nil {
-			return false // No other backend is left.
-		}
-	}
-	if !x.up.claimBody() {
-		return false
-	}
-	x.lastFailure, x.pushback = nil, delay
-	c.arm(time.Time{}, scopeBackend)
-	c.setUpstream(nil)
-	u.close()
-	endAttempt(e, &x.timer, x.resp.outcome())
-	x.resp.releaseBuffer()
 	return true
 }
 
-// retriesUnavailable reports whether the port retries this gRPC call. It may have
-// had effects despite UNAVAILABLE, so that is opt-in.
-func (x *transfer) retriesUnavailable() bool {
-	return x.resp.grpcUnavailable && x.record.Port.Route().Options.RetryUnavailable && x.replayable() &&
-		bytes.HasPrefix(x.req.find("content-type"), []byte("application/grpc"))
+// judgeResponse judges the backend's status, from its headers or its trailers.
+func (x *transfer) judgeResponse(grpc int, committed bool) exchange.Judgment {
+	if exchange.IsPlainSuccess(x.resp.status, grpc, x.plan.Retry()) {
+		return exchange.Judgment{Outcome: balance.Success}
+	}
+
+	progress := x.progress()
+	progress.Status = x.resp.status
+	progress.GRPC = grpc
+	progress.Committed = committed
+	return exchange.Judge(exchange.Responded, &progress)
+}
+
+// discardForRetry discards a response for the sake of a retry, if the limits allow one.
+// Otherwise the caller must forward the response.
+func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
+	delay, allowed := x.askedPushback()
+	if !allowed {
+		return false
+	}
+
+	// A route's rule may return to the same backend.
+	var next *balance.Endpoint
+	if x.plan.Retry() == nil {
+		next = exchange.NextBackend(x.record.Port, x.query, e)
+		if next == nil {
+			return false
+		}
+	}
+	if !x.takeRetry() || !x.up.claimBody() {
+		return false
+	}
+
+	x.c.arm(time.Time{}, scopeBackend)
+	x.c.setUpstream(nil)
+	u.close()
+	x.attempt.End(x.outcome)
+	x.resp.releaseBuffer()
+
+	x.query.Tried = append(x.query.Tried, e)
+	x.next = next
+	x.lastFailure = nil
+	x.pushback = delay
+	return true
 }
 
 // askedPushback is [exchange.Pushback] for the response.
@@ -196,18 +227,6 @@ func (x *transfer) askedPushback() (delay time.Duration, allowed bool) {
 		return exchange.Pushback([]string{string(value)}, x.deadlines.request)
 	}
 	return 0, true
-}
-
-// takeResend takes a retry for a request whose reused connection broke. Usually the
-// backend closed it as idle, so the budget is not charged. But the backend may have
-// executed the request, so the limit per request applies.
-func (x *transfer) takeResend() bool {
-	if !x.retryable() || !x.req.idempotent() || x.retries >= x.record.Port.Route().Options.Retries ||
-		!x.up.claimBody() {
-		return false
-	}
-	x.retries++
-	return true
 }
 
 // takeRetry takes a retry from the route's rule, or else from the port's budget.
@@ -223,17 +242,4 @@ func (x *transfer) takeRetry() bool {
 	}
 	x.retries++
 	return true
-}
-
-// outcome classifies a response for outlier detection.
-func (r *response) outcome() balance.Outcome {
-	if r.grpcUnavailable {
-		return balance.Unavailable
-	}
-	return balance.OutcomeOfStatus(r.status)
-}
-
-func unavailable(status int) bool {
-	return status == http.StatusBadGateway || status == http.StatusServiceUnavailable ||
-		status == http.StatusGatewayTimeout
 }

@@ -3,7 +3,6 @@ package http1
 import (
 	"bytes"
 	"context"
-	"errors"
 	"net/http"
 	"time"
 
@@ -308,12 +307,19 @@ var (
 	malformed     = &failure{http.StatusBadGateway, "malformed answer"}
 	bodyTimedOut  = &failure{http.StatusRequestTimeout, exchange.BodyTimeout}
 	timedOut      = &failure{http.StatusGatewayTimeout, "timeout"}
+	nodeLost      = &failure{http.StatusBadGateway, "backend's node lost"}
 )
 
-func failureOf(err error) *failure {
-	var p *protocolError
-	if errors.As(err, &p) {
-		return malformed
-	}
-	return closedEarly
+// failures has the response for each reason that leaves a client to respond to.
+var failures = map[exchange.Reason]*failure{
+	exchange.ReasonConnectFailed:   connectFailed,
+	exchange.ReasonHandshakeFailed: tlsFailed,
+	exchange.ReasonOverflow:        overflow,
+	exchange.ReasonRefused:         streamRefused,
+	exchange.ReasonNotRenegotiated: renegotiation,
+	exchange.ReasonLost:            closedEarly,
+	exchange.ReasonMalformed:       malformed,
+	exchange.ReasonNodeLost:        nodeLost,
+	exchange.ReasonTimeout:         timedOut,
+	exchange.ReasonClientStalled:   bodyTimedOut,
 }

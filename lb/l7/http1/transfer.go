@@ -2,7 +2,6 @@ package http1
 
 import (
 	"cmp"
-	"strconv"
 	"sync"
 	"time"
 
@@ -42,8 +41,9 @@ type transfer struct {
 	next        *balance.Endpoint // picked already
 	retries     int               // retries taken from the port's budget
 	redial      exchange.Redial
-	timer       balance.Timer
-	pushback    time.Duration // the delay that a gRPC server asked for before a retry
+	attempt     balance.Attempt
+	outcome     balance.Outcome // by the response's headers
+	pushback    time.Duration   // the delay that a gRPC server asked for before a retry
 	lastFailure *failure
 	record      exchange.Record
 }
@@ -104,6 +104,7 @@ func (x *transfer) initRecord() {
 		x.query, x.toHTTP2 = x.c.client.Query(&x.req), r.Port.Route().App == lb.AppHTTP2
 	}
 	x.query.Tried = x.tried[:0]
+	x.query.Arrived = r.Began
 }
 
 // run sends the request to a backend, retries where allowed, and forwards the
@@ -139,8 +140,7 @@ func (x *transfer) run() {
 		}
 		x.record.Endpoint = e
 		x.record.Retries = tries
-		e.Begin()
-		x.timer = e.Time()
+		x.attempt.Start(e, &x.query)
 		u, err := x.acquire(e, fresh, x.deadlines.forConnection())
 		if err != nil {
 			if !x.handleConnectError(e, err) {
@@ -149,7 +149,7 @@ func (x *transfer) run() {
 			continue
 		}
 		if !u.reused && !x.toHTTP2 {
-			x.timer.Dialed()
+			x.attempt.Dialed()
 		}
 		c.setUpstream(u)
 		x.armTry()
@@ -161,16 +161,15 @@ func (x *transfer) run() {
 		}
 		c.awaited.Store(nil)
 		if err == nil {
-			grpc := -1
-			if x.toHTTP2 {
-				grpc = x.resp.grpcStatus()
+			j := x.judgeResponse(x.resp.grpcStatus(), false)
+			x.outcome = j.Outcome
+			if j.Outcome != balance.Success {
+				x.attempt.Responded(j.Outcome, false)
 			}
-			x.resp.grpcUnavailable = grpc == 14
-			x.timer.Responded(x.resp.status, grpc)
-			if x.discardForRetry(e, u) {
+			if j.Retry != exchange.NoRetry && x.discardForRetry(e, u) {
 				continue
 			}
-			e.End(x.forwardResponse(e, u))
+			x.attempt.End(x.forwardResponse(e, u))
 			return
 		}
 		retry, stale := x.handleResponseError(e, u, err)
@@ -180,16 +179,6 @@ func (x *transfer) run() {
 		// If one pooled connection was stale, the others may be too.
 		fresh = fresh || stale
 	}
-}
-
-// grpcStatus returns the gRPC status in the response headers, or -1.
-func (r *response) grpcStatus() int {
-	if value := r.find("grpc-status"); value != nil {
-		if status, err := strconv.Atoi(string(value)); err == nil {
-			return status
-		}
-	}
-	return -1
 }
 
 // giveUp responds with the last failure when no backend is left.

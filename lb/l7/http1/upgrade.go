@@ -11,6 +11,8 @@ import (
 // switchProtocols forwards a 101 response, and then runs a tunnel.
 func (x *transfer) switchProtocols(u *upstream) balance.Outcome {
 	c := x.c
+	x.attempt.Responded(balance.Success, false)
+
 	// From here on, the copy forwards the client's FIN, after its data.
 	c.setUpstream(u)
 	u.leavePool()

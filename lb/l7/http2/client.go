@@ -328,7 +328,7 @@ func (c *client) reset(b *batch, id uint32, _ code) *connError {
 	}
 	s.mu.Lock()
 	early := s.resetTooEarly(time.Now())
-	s.clientGone(b, "client gone")
+	s.clientGone(b, clientLeft)
 	s.mu.Unlock()
 	if !early {
 		return nil
@@ -359,7 +359,7 @@ func (c *client) cleanUp(err error) {
 	var b batch
 	for _, s := range c.markDead() {
 		s.mu.Lock()
-		s.clientGone(&b, "client gone")
+		s.clientGone(&b, clientLeft)
 		s.mu.Unlock()
 	}
 	b.flush()

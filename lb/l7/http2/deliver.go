@@ -43,6 +43,10 @@ func (s *stream) receive(b *batch, fields []hpack.HeaderField, length int64, las
 
 // deliver sends the next part of the backend's body, which ends if s.downEnd is set.
 func (s *stream) deliver(b *batch, data []byte) {
+	if len(data) > 0 {
+		s.attempt.Received()
+	}
+
 	if !s.plan().Compresses() {
 		s.pumpDown(b, data)
 		return

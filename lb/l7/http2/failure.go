@@ -35,7 +35,22 @@ var (
 	noGRPC           = &failure{502, 12, "gRPC to HTTP/1", codeInternal}
 	tlsFailed        = &failure{503, 14, exchange.ErrHandshake.Error(), codeInternal}
 	bodyTimedOut     = &failure{408, 4, exchange.BodyTimeout, codeCancel}
+	notRenegotiated  = &failure{502, 14, exchange.RenegotiationFailed, codeInternal}
 )
+
+// failures has the response for each reason that leaves a client to respond to.
+var failures = map[exchange.Reason]*failure{
+	exchange.ReasonConnectFailed:   connectFailed,
+	exchange.ReasonHandshakeFailed: tlsFailed,
+	exchange.ReasonOverflow:        overflow,
+	exchange.ReasonRefused:         refused,
+	exchange.ReasonNotRenegotiated: notRenegotiated,
+	exchange.ReasonLost:            connectionLost,
+	exchange.ReasonMalformed:       badResponse,
+	exchange.ReasonNodeLost:        nodeLost,
+	exchange.ReasonTimeout:         timedOut,
+	exchange.ReasonClientStalled:   bodyTimedOut,
+}
 
 // resetBy converts a backend's RST_STREAM to a failure. gRPC clients get the status
 // from the table in https://github.com/grpc/grpc/blob/master/doc/PROTOCOL-HTTP2.md.

@@ -18,7 +18,7 @@ func (c *client) newStream(fields []hpack.HeaderField) (*stream, *route) {
 	if c.x.Router == nil {
 		both := new(struct {
 			stream
-			some [14]hpack.HeaderField
+			some [12]hpack.HeaderField // More would need a larger size class.
 		})
 		both.mu.Lock()
 		both.c, both.req.fields = c, append(both.some[:0], fields...)

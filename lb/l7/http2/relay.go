@@ -161,7 +161,7 @@ func (r *relay) exchange(w *scratch, call *http1.Call) (unused bool) {
 		}
 		err = call.Read()
 	}
-	r.fail(b, call.Fault(err))
+	r.fail(b, call.Ending(err))
 	return false
 }
 
@@ -213,6 +213,7 @@ func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) bool {
 	}
 	s.responseReceived += int64(len(part))
 	s.downEnd, s.downTrailers = done, trailers
+	s.noteTrailers(trailers)
 	if len(part) > 0 || done {
 		s.deliver(b, part)
 	}
@@ -249,36 +250,11 @@ func (r *relay) awaitClient() bool {
 }
 
 // fail retries the request, or else fails it.
-func (r *relay) fail(b *batch, fault http1.Fault) {
+func (r *relay) fail(b *batch, ending exchange.Ending) {
 	if !r.lock() {
 		return
 	}
-	s := r.s
-	defer s.mu.Unlock()
+	defer r.s.mu.Unlock()
 	r.stop()
-	// A backend that has closed an idle connection is not to blame, and the budget
-	// is not charged. But it may have executed the request, unless that was unsent.
-	stale := fault == http1.Stale && s.req.idempotent() && s.attempts < s.record.Port.Route().Options.Retries
-	if s.body.replayable && (stale || fault == http1.Unsent) {
-		if stale {
-			s.attempts++
-		}
-		s.fresh = true
-		s.endAttempt(b, balance.Neutral)
-		s.query.Tried = s.query.Tried[:len(s.query.Tried)-1]
-		s.retry(b, 0)
-		return
-	}
-	s.outcome = balance.Failure
-	if fault == http1.Rejected {
-		s.outcome = balance.Neutral
-	}
-	switch {
-	case fault == http1.Malformed:
-		s.fail(b, badResponse)
-	case s.retryable():
-		s.retryOrFail(b, s.outcome, connectionLost, true)
-	default:
-		s.fail(b, connectionLost)
-	}
+	r.s.conclude(b, ending)
 }

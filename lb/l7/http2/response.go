@@ -7,6 +7,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 
 	"causeway/lb/l7/balance"
+	"causeway/lb/l7/exchange"
 )
 
 // handleResponseHeaders handles a backend's headers or trailers of the given
@@ -43,14 +44,16 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 		b.add(&s.c.conn)
 		return
 	}
-	s.outcome = balance.OutcomeOfStatus(status)
-	if last && (s.outcome == balance.Success || grpc == 14) {
-		s.outcome = balance.OutcomeOfGRPC(grpc)
+
+	j := s.judgeResponse(status, grpc)
+	s.outcome = j.Outcome
+	if j.Outcome != balance.Success || !last {
+		s.attempt.Responded(j.Outcome, !last)
 	}
-	s.timer.Responded(status, grpc)
-	if (s.outcome.Failed() || s.route != nil) && s.retryResponse(b, fields, status, last && grpc == 14) {
+	if j.Retry != exchange.NoRetry && s.retryResponse(b, fields) {
 		return
 	}
+
 	declared := length
 	bodyless := s.req.method == "HEAD" || status == 204 || status == 304
 	if bodyless {
@@ -107,14 +110,7 @@ func (s *stream) handleResponseTrailers(b *batch, last bool, fields []hpack.Head
 		s.protocolError(b)
 		return
 	}
-	for i := range fields {
-		if fields[i].Name == "grpc-status" {
-			s.record.GRPC = grpcStatus(fields[i].Value)
-		}
-	}
-	if s.record.GRPC == 14 {
-		s.outcome = balance.Unavailable
-	}
+	s.noteTrailers(fields)
 	s.downEnd = true
 	if s.down.size == 0 && !s.largeHeaders && !s.plan().Compresses() {
 		s.downTrailers = fields // It is sent at once.
@@ -125,9 +121,18 @@ func (s *stream) handleResponseTrailers(b *batch, last bool, fields []hpack.Head
 	s.deliver(b, nil)
 }
 
+// noteTrailers takes the final status of a gRPC call.
+func (s *stream) noteTrailers(fields []hpack.HeaderField) {
+	for i := range fields {
+		if fields[i].Name == "grpc-status" {
+			s.record.GRPC = grpcStatus(fields[i].Value)
+			s.outcome = s.judgeResponse(s.record.Status, s.record.GRPC).Outcome
+		}
+	}
+}
+
 // protocolError ends an attempt whose backend violated the protocol.
 func (s *stream) protocolError(b *batch) {
 	s.resetUpstream(b, codeProtocol)
-	s.outcome = balance.Failure
-	s.fail(b, badResponse)
+	s.conclude(b, exchange.Malformed)
 }

@@ -3,7 +3,6 @@ package http2
 import (
 	"time"
 
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
 
@@ -50,8 +49,9 @@ func (s *stream) tooSlow(forBody, forWindow bool, now time.Time) bool {
 	return (forBody && now.After(upload)) || (forWindow && now.After(download))
 }
 
-// failStalled ends a stalled stream without blaming its backend.
-func (s *stream) failStalled(b *batch) {
-	s.outcome, s.stall = balance.Neutral, stall{}
+// failStalled ends a stream whose body makes no progress.
+func (s *stream) failStalled(b *batch, ending exchange.Ending) {
+	s.outcome = s.judge(ending).Outcome
+	s.stall = stall{}
 	s.fail(b, bodyTimedOut)
 }

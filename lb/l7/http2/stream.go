@@ -36,7 +36,7 @@ type streamState struct {
 	forgiven    int      // refusals whose backends may be tried again
 	lastFailure *failure // of the last attempt
 	endpoint    *balance.Endpoint
-	timer       balance.Timer
+	attempt     balance.Attempt
 	watchNode   bool // the endpoint was not quarantined when chosen
 	fresh       bool // a pooled HTTP/1 connection has turned out to be closed
 
@@ -67,6 +67,7 @@ type streamState struct {
 	downEnd          bool // the backend has ended the response
 	truncated        bool // the client has a truncated gRPC message; also under c.mu
 	done             bool
+	outcome          balance.Outcome
 	downWindow       int64
 	down             blockBuffer
 	downHead         []hpack.HeaderField // waiting to be sent
@@ -78,7 +79,6 @@ type streamState struct {
 	extra            extraWindow
 	responseLength   int64
 	responseReceived int64
-	outcome          balance.Outcome
 
 	stall stall // owned by the sweeper
 }
@@ -131,6 +131,7 @@ func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 // prepare completes the query, and sets the deadline.
 func (s *stream) prepare(timeout time.Duration) {
 	s.record.Port.Arrived()
+	s.query.Arrived = s.record.Began
 	s.req.hash(&s.query, s.record.Port)
 	s.pin()
 	if d := shorter(s.req.timeout, timeout); d > 0 {
@@ -160,8 +161,8 @@ func (s *stream) dispatch(b *batch) {
 		}
 		s.endpoint, s.record.Endpoint = e, e
 		s.watchNode = !e.Target().Quarantined
-		e.Begin()
-		s.timer = e.Time()
+		s.outcome = balance.Neutral
+		s.attempt.Start(e, &s.query)
 		s.timers.beginAttempt(s.record.Port, s.route)
 		if s.translated || s.plan().Speaks(lb.AppHTTP1) {
 			s.startRelay(e)
@@ -178,8 +179,7 @@ func (s *stream) dispatch(b *batch) {
 // endAttempt abandons the attempt. The caller must end the backend's stream first.
 func (s *stream) endAttempt(b *batch, o balance.Outcome) {
 	if s.endpoint != nil {
-		s.timer.Stop(o)
-		s.endpoint.End(o)
+		s.attempt.End(o)
 		s.query.Tried = append(s.query.Tried, s.endpoint)
 		s.endpoint = nil
 	}
@@ -403,10 +403,7 @@ func (s *stream) finish(b *batch) {
 	if leave {
 		b.add(&c.conn)
 	}
-	if s.endpoint != nil {
-		s.timer.Stop(s.outcome)
-		s.endpoint.End(s.outcome)
-	}
+	s.attempt.End(s.outcome)
 	r := &s.record
 	if s.awaited != nil {
 		s.awaited.cancel()
@@ -425,19 +422,31 @@ func (s *stream) finish(b *batch) {
 	}
 }
 
+// clientLeft is the reason of a stream that its client has canceled.
+const clientLeft = "client gone"
+
 // clientGone ends a stream that its client has abandoned.
 func (s *stream) clientGone(b *batch, why string) {
 	if s.done {
 		return
 	}
-	s.resetUpstream(b, codeCancel)
-	if s.truncated && s.record.Local == "" {
+
+	ending := exchange.ClientGone
+	switch {
+	case s.truncated && s.record.Local == "":
 		// Its backend was lost first, and another of that backend's streams
 		// closed the connection.
-		s.record.Local, s.record.GRPC, s.outcome = connectionLost.text, connectionLost.grpc, balance.Failure
-	} else {
-		s.record.Local, s.outcome = why, balance.Neutral
+		ending, why = exchange.Lost, connectionLost.text
+		s.record.GRPC = connectionLost.grpc
+	case why != clientLeft:
+		ending = exchange.ClientStalled // The proxy has ended it for the client's behavior.
 	}
+	if s.endpoint != nil && !s.downEnd {
+		s.outcome = s.judge(ending).Outcome
+	}
+	s.record.Local = why
+
+	s.resetUpstream(b, codeCancel)
 	if !s.committed {
 		s.record.Status = 0
 	}

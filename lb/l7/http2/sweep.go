@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 )
 
@@ -202,35 +201,26 @@ func (s *stream) sweep(b *batch, now time.Time) {
 	s.sweepUpload(b, now)
 	switch {
 	case s.timers.expired(now):
-		s.outcome = s.timeoutOutcome()
-		s.fail(b, timedOut)
-	case s.stalled(now), s.bodyIdle(now):
-		s.failStalled(b)
+		s.conclude(b, s.endingOfDeadline())
+	case s.stalled(now):
+		s.failStalled(b, exchange.ClientStalled)
+	case s.bodyIdle(now):
+		s.failStalled(b, exchange.RequestTimedOut)
 	case s.committed:
 		if s.attemptExpired(now) {
-			s.fail(b, timedOut)
+			s.conclude(b, exchange.AttemptTimedOut)
 		}
 	case s.timers.retryAt > 0 && now.Sub(s.record.Began) >= s.timers.retryAt:
 		s.timers.retryAt = 0
 		s.dispatch(b)
 	case !s.timers.tryDeadline.IsZero() && now.After(s.timers.tryDeadline), s.attemptExpired(now):
-		unsent, outcome := s.unsent(), s.timeoutOutcome()
 		s.timers.tryDeadline = time.Time{}
-		s.resetUpstream(b, codeCancel)
-		if unsent || s.retryable() {
-			s.retryOrFail(b, outcome, timedOut, true)
-		} else {
-			s.outcome = outcome
-			s.fail(b, timedOut)
-		}
+		s.conclude(b, exchange.AttemptTimedOut)
 	case s.watchNode && s.endpoint != nil && exchange.NodeDown(s.endpoint):
 		// The node is dead, or only drained. A request that cannot move to
 		// another backend stays, and the liveness probe decides.
 		s.watchNode = false
-		if s.unsent() || (s.retryable() && s.body.replayable && s.takeRetry()) {
-			s.resetUpstream(b, codeCancel)
-			s.retryOrFail(b, balance.Failure, nodeLost, false)
-		}
+		s.leaveDeadNode(b)
 	}
 }
 
@@ -248,19 +238,12 @@ func (s *stream) startHeaderTimeout() {
 // unsent reports whether the attempt still waits for a connection.
 func (s *stream) unsent() bool { return s.waiting != nil || (s.relay != nil && !s.relay.started) }
 
-// timeoutOutcome classifies an expired deadline. It is neutral if the backend
-// has responded, as to a watch with a deadline, or if no connection exists yet,
-// which a network policy may cause.
-func (s *stream) timeoutOutcome() balance.Outcome {
-	if s.committed || (s.unsent() && (s.waiting == nil || s.waiting.handshaking.Load() == 0)) {
-		return balance.Neutral
+// endingOfDeadline tells whose limit the request's deadline is.
+func (s *stream) endingOfDeadline() exchange.Ending {
+	if s.req.timeout > 0 && s.timers.deadline.Equal(s.record.Began.Add(s.req.timeout)) {
+		return exchange.DeadlinePassed
 	}
-	// Clients from outside must not get a backend ejected by a short deadline or a
-	// slow upload.
-	if s.route != nil && (s.req.timeout > 0 || !s.clientEnd) {
-		return balance.Neutral
-	}
-	return balance.Failure
+	return exchange.RequestTimedOut
 }
 
 func (u *upstream) sweep(b *batch, now time.Time) {

@@ -133,7 +133,7 @@ func (p *pool) serve(b *batch) {
 		if s.waiting == p && !s.done {
 			s.waiting = nil
 			if !p.acquire(b, s) {
-				s.retryOrFail(b, balance.Neutral, overflow, false)
+				s.conclude(b, exchange.Overflow)
 			}
 		}
 		s.mu.Unlock()
@@ -325,14 +325,9 @@ func (u *upstream) cleanUp() {
 		s.mu.Lock()
 		if s.up == u && s.upID != 0 && !s.done {
 			s.upID = 0
-			if unsent := s.upOffset >= written; unsent || s.retryable() {
-				// Only a request that a backend may have seen costs a retry.
-				s.retryOrFail(&b, balance.Failure, connectionLost, !unsent)
-			} else {
-				// The backend may have executed the request (RFC 9110, 9.2.2).
-				s.outcome = balance.Failure
-				s.fail(&b, connectionLost)
-			}
+			progress := s.progress()
+			progress.Sent = s.upOffset < written
+			s.retryOrFail(&b, exchange.Lost, exchange.Judge(exchange.Lost, &progress), connectionLost)
 		}
 		s.mu.Unlock()
 	}
@@ -447,19 +442,13 @@ func (u *upstream) reset(b *batch, id uint32, c code) *connError {
 		s.retryUnprocessed(b)
 		return nil
 	}
-	s.outcome = balance.Failure
 	if s.timers.expired(time.Now()) {
 		// A gRPC server knows the deadline too, and cancels the stream when it
 		// passes. The client must see a timeout, whichever side notices first.
-		s.outcome = s.timeoutOutcome()
-		s.fail(b, timedOut)
+		s.conclude(b, s.endingOfDeadline())
 		return nil
 	}
-	if s.plan().Retry() != nil {
-		s.retryOrFail(b, balance.Failure, resetBy(c), true)
-		return nil
-	}
-	s.fail(b, resetBy(c))
+	s.retryOrFail(b, exchange.Lost, s.judge(exchange.Lost), resetBy(c))
 	return nil
 }
 

@@ -33,6 +33,8 @@ type ProxyStatus struct {
 	InFlight    int `json:"inFlight"`
 	// Problems holds user-facing messages.
 	Problems []string `json:"problems,omitempty"`
+	// Failovers describes the ports that have a failing cluster.
+	Failovers []string `json:"failovers,omitempty"`
 	// Sockets counts the connections of clients and to backends, and Queries the
 	// pending DNS queries over UDP. Version 0.4.0 reports neither.
 	Sockets Usage `json:"sockets,omitzero"`
@@ -80,6 +82,8 @@ type PortStatus struct {
 	Reason string             `json:"reason,omitempty"`
 	// Code is the [lb.Decision.Code] that goes with Reason.
 	Code string `json:"code,omitempty"`
+	// Failing lists the clusters that fail most of their requests.
+	Failing []string `json:"failing,omitempty"`
 }
 
 // BackendStatus is one backend of a port.
@@ -92,6 +96,8 @@ type BackendStatus struct {
 	Requests  uint64 `json:"requests"`
 	Failures  uint64 `json:"failures"`
 	Ejections uint64 `json:"ejections"`
+	// Failing is set if its last requests have all failed.
+	Failing bool `json:"failing,omitempty"`
 }
 
 // PortStats holds counters and latencies since the proxy started.

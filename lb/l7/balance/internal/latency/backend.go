@@ -8,8 +8,8 @@ const (
 	// Where requests differ in cost, it takes spreadFactor times their spread more.
 	// Otherwise most backends would be avoided, and the rest overloaded.
 	spreadFactor = 20
-	// failurePenalty outweighs any number of requests at a working backend.
-	failurePenalty = 1e6
+	// FailurePenalty outweighs any number of requests at a working backend.
+	FailurePenalty = 1e6
 	// A backend is avoided for longer after each bad response in a row.
 	minHold = 100 * time.Millisecond
 	maxHold = 8 * time.Second
@@ -52,7 +52,7 @@ func (b *Backend) observe(now, took time.Duration, cluster *estimate, failed boo
 	typical, began := cluster.typical, now-took
 	switch slow := slowFactor*typical + minGain; {
 	case failed:
-		b.penalty = failurePenalty
+		b.penalty = FailurePenalty
 	case typical == 0 || took <= slow:
 		*b = Backend{lastNormal: max(b.lastNormal, began)}
 		return

@@ -15,8 +15,10 @@ import "time"
 type Result uint8
 
 const (
+	// Ignored says nothing about the backend.
+	Ignored Result = iota
 	// Canceled got no response, through no fault of the backend.
-	Canceled Result = iota
+	Canceled
 	Served
 	// Rejected is a client error, such as 404.
 	Rejected
@@ -44,6 +46,10 @@ type Cluster struct {
 	Later []*Cluster
 
 	window window
+	// culprit is the caller whose requests have shrunk the window. The others bypass it,
+	// until theirs do too, and shared is set.
+	culprit uint64
+	shared  bool
 	estimate
 	// failures and rejections are the recent fractions of such responses.
 	failures, rejections float64
@@ -51,10 +57,10 @@ type Cluster struct {
 	normal bool
 
 	nextProbe time.Duration
-	// unanswered counts the requests since the last response. silent is when
-	// they reached stallRequests.
+	// unanswered counts the requests since the last response. stalled is the one with
+	// which they reached stallRequests.
 	unanswered int
-	silent     time.Duration
+	stalled    Attempt
 }
 
 // Limited reports whether the cluster has a window.
@@ -65,17 +71,26 @@ func (c *Cluster) Failing() bool { return c.failures > 0.05 }
 
 // Admits reports whether the cluster takes another request. chance is uniform
 // in [0, 1).
-func (c *Cluster) Admits(now time.Duration, chance float64) bool {
+func (c *Cluster) Admits(now time.Duration, caller uint64, chance float64) bool {
 	if len(c.Later) == 0 {
 		return true
 	}
 	if c.unanswered >= stallRequests && c.samples > 0 {
-		if limit, ok := c.tolerance(); ok && now-c.silent > 2*max(limit, c.mean) {
-			c.window.shrink(now, Attempt{now, c.window.waiting}, minShrink)
+		if limit, ok := c.tolerance(); ok && now-c.stalled.Began > 2*max(limit, c.mean) {
+			c.shrink(now, Attempt{now, c.window.waiting, c.stalled.caller}, minShrink)
 			c.unanswered = 0
 		}
 	}
-	return c.window.admits(now, chance)
+	return (!c.shared && caller != c.culprit) || c.window.admits(now, chance)
+}
+
+func (c *Cluster) shrink(now time.Duration, a Attempt, factor float64) {
+	if c.window.size == 0 {
+		c.culprit = a.caller
+		c.shared = false
+	}
+	c.shared = c.shared || a.caller != c.culprit
+	c.window.shrink(now, a, factor)
 }
 
 // Probe returns the index in Later of a cluster that should get this request
@@ -99,24 +114,27 @@ type Attempt struct {
 	Began time.Duration
 	// waiting is the number of such attempts when it began, with itself.
 	waiting int
+	caller  uint64
 }
 
 // Begin records that a request is sent. End must follow.
-func (c *Cluster) Begin(now time.Duration) Attempt {
+func (c *Cluster) Begin(now time.Duration, caller uint64) Attempt {
 	c.window.waiting++
 	c.nextProbe = now + probeInterval
 	c.unanswered++
+
+	a := Attempt{now, c.window.waiting, caller}
 	if c.unanswered == stallRequests {
-		c.silent = now
+		c.stalled = a
 	}
-	return Attempt{now, c.window.waiting}
+	return a
 }
 
 // End records the start of the response from b, or that none came.
 func (c *Cluster) End(a Attempt, b *Backend, now time.Duration, r Result) {
 	took := max(now-a.Began, time.Microsecond)
 	c.window.waiting--
-	if r == Canceled && took <= c.mean {
+	if r == Ignored || (r == Canceled && took <= c.mean) {
 		c.unanswered = max(0, c.unanswered-1)
 		return // Otherwise the client has given up, and the latency is at least this.
 	}
@@ -159,11 +177,11 @@ func (c *Cluster) adjust(a Attempt, now, took, previous time.Duration, r Result)
 	}
 	switch {
 	case r == Shed && c.failsMore(0.05), r == Failed && c.failsMore(0.4):
-		c.window.shrink(now, a, max(minShrink, 0.8-c.failures))
+		c.shrink(now, a, max(minShrink, 0.8-c.failures))
 	case !ok:
 		c.window.size = 0
 	case seen > limit:
-		c.window.shrink(now, a, max(minShrink, 0.9*float64(limit)/float64(seen)))
+		c.shrink(now, a, max(minShrink, 0.9*float64(limit)/float64(seen)))
 	default:
 		c.window.grow(now, a)
 	}

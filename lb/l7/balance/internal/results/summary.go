@@ -1,0 +1,68 @@
+package results
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// Finding describes a cluster that fails requests, for users.
+type Finding struct {
+	Cluster string
+	State   State
+	// Stuck means that there is no other cluster to test. AlsoFailing lists those that
+	// have failed the test.
+	Stuck       bool
+	AlsoFailing []string
+}
+
+// Summary returns a finding for each failing cluster, sorted by name. If requests have
+// moved, it also returns the clusters' recent shares.
+func (t *Tracker) Summary(now time.Time) (findings []Finding, shares map[string]float64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.expire(now)
+
+	for _, c := range t.troubled {
+		if f, ok := c.finding(now); ok {
+			findings = append(findings, f)
+		}
+	}
+	slices.SortFunc(findings, func(a, b Finding) int { return strings.Compare(a.Cluster, b.Cluster) })
+
+	if !slices.ContainsFunc(findings, func(f Finding) bool { return f.State != Suspected }) {
+		return findings, nil
+	}
+
+	sum := 0.0
+	for _, share := range t.shares {
+		sum += share
+	}
+	shares = map[string]float64{}
+	for c, share := range t.shares {
+		shares[c.Name] = share / sum
+	}
+	return findings, shares
+}
+
+// finding describes the verdict that has moved requests, or else the first.
+func (c *Cluster) finding(now time.Time) (f Finding, found bool) {
+	var first *verdict
+	for _, v := range c.verdicts {
+		if !v.isExcused(now) && (first == nil || (v.state != Suspected && first.state != Moved)) {
+			first = v
+		}
+	}
+	if first == nil {
+		return Finding{}, false
+	}
+
+	f = Finding{Cluster: c.Name, State: first.state, Stuck: first.stuck}
+	for _, other := range first.comparisons {
+		if other.failsToo() || (!other.proven && len(other.cluster.verdicts) > 0) {
+			f.AlsoFailing = append(f.AlsoFailing, other.cluster.Name)
+		}
+	}
+	slices.Sort(f.AlsoFailing)
+	return f, true
+}
