@@ -26,13 +26,24 @@ const resourceInterval = 10 * time.Second
 func (r *runner) ReportResources(source func() []api.ResourceUsage) { r.resources.Add(source) }
 
 // consumerName returns the ResourceUsage.Heaviest for an IP: NAMESPACE/POD for a
-// pod of this node, the IP itself for any other, and "" for the zero value.
+// pod of this node, a description for a node's proxy, the IP itself for any other, and
+// "" for the zero value.
 func consumerName(tables *table.Tables, ip netip.Addr) string {
 	ip = ip.Unmap()
 	if !ip.IsValid() {
 		return ""
 	}
-	return cmp.Or(podAt(tables, ip), ip.String())
+	return cmp.Or(podAt(tables, ip), proxyAt(tables, ip), ip.String())
+}
+
+// proxyAt describes the clients that a node hides behind an IP, or returns "".
+func proxyAt(tables *table.Tables, ip netip.Addr) string {
+	for node := range tables.Nodes.Objects(tables.DB.ReadTxn()) {
+		if slices.Contains(node.PodSides(), ip) {
+			return "a client of the proxy on " + node.NodeName().String()
+		}
+	}
+	return ""
 }
 
 // podAt returns NAMESPACE/POD of this node's pod with an IP, or "".

@@ -72,6 +72,14 @@ func TestSocketsOutliveTheirCachedTranslations(t *testing.T) {
 		server.listenUDP(t, 9000).WriteToUDPAddrPort([]byte("!"), replyTo)
 		wantSender(unconnected, netip.AddrPortFrom(server.addr(), 9000))
 
+		// The address that the socket has used last decides.
+		direct := netip.AddrPortFrom(server.addr(), target.Number)
+		for _, to := range []netip.AddrPort{n.shop(), direct, n.shop(), direct} {
+			unconnected.WriteToUDPAddrPort([]byte("?"), to)
+			backends[len(backends)-1].WriteToUDPAddrPort([]byte("!"), replyTo)
+			wantSender(unconnected, to)
+		}
+
 		n.allFlowEvents(t)
 		if a, b := peerName(t, tcp.(*net.TCPConn)), peerName(t, udp.(*net.UDPConn)); a != n.shop() || b != n.shop() {
 			t.Errorf("getpeername says %s for TCP and %s for UDP, want %s", a, b, n.shop())

@@ -227,6 +227,15 @@ func replied(r *Record) bool {
 	return r != nil && r.Kind == KindConnection && (r.Event == Established || r.Total.ReplyPackets > 0)
 }
 
+// ReasonTableFull is the one drop reason with which a node resets the connection itself.
+const ReasonTableFull = "connection table is full, or the client is over its share"
+
+// foundTableFull reports whether the only reply was that reset, and not the destination's.
+func (c *Connection) foundTableFull() bool {
+	const syn = 0x02
+	return c.Drop != nil && c.Drop.Reason == ReasonTableFull && c.Egress.ReplyFlags&syn == 0
+}
+
 // state judges a connection. opened is set if the source's records include its start.
 func (c *Connection) state(nodes map[string]NodeState, asOf time.Time, opened bool) State {
 	// complete reports whether a node would have a record of the connection's start.
@@ -234,7 +243,7 @@ func (c *Connection) state(nodes map[string]NodeState, asOf time.Time, opened bo
 		return n.Error == "" && !n.Complete.IsZero() && n.Complete.Before(c.Time) && asOf.Sub(c.Time) >= collectionDelay
 	}
 	switch {
-	case replied(c.Egress):
+	case replied(c.Egress) && !c.foundTableFull():
 		return StateAnswered
 	case c.Drop != nil:
 		return StateDropped

@@ -231,8 +231,11 @@ static __always_inline int receive_intercepted(struct __sk_buff *skb, const stru
 static __always_inline bool track_arrival(struct __sk_buff *skb, const struct node *node, const struct ip_addr *src,
 					  const struct endpoint *dst, __u32 sender)
 {
-	if (node->cluster == chained_cluster)
-		return !is_shared_pod_side(address_lookup(src)) || tunnel_track(skb, TUNNEL_ARRIVED);
+	if (node->cluster == chained_cluster) {
+		if (!is_shared_pod_side(address_lookup(src)))
+			return true;
+		return tunnel_track(skb, identity_is_reserved(sender) || client_mac(skb) ? TUNNEL_ARRIVED : TUNNEL_PROXIED);
+	}
 	if (in_both_meshes(src))
 		return handover_track(skb, false);
 

@@ -191,6 +191,31 @@ static __always_inline void translate(struct bpf_sock_addr *ctx, struct peer *pe
 	translation_store(ctx, &key, &service);
 }
 
+/* Records that a UDP socket addresses a peer directly, so that replies keep their address
+ * even if it has been the socket's backend before. Returns 0. */
+__noinline int translation_forget(struct bpf_sock_addr *ctx, const struct peer *peer)
+{
+	struct udp_backend *record;
+	struct udp_walk walk;
+
+	if (!peer || !udp_walk_begin(&walk, ctx->sk, 0))
+		return 0;
+
+	/* A dual-stack socket that is connected to an IPv4 backend runs sendmsg4 with its address. */
+	if (ctx->sk->state == BPF_TCP_ESTABLISHED && ctx->sk->dst_port == peer->port)
+		return 0;
+
+	/* A deletion takes locks, and this runs for every datagram. */
+	walk.key = translation_key(ctx, peer, IPPROTO_UDP);
+	if (bpf_map_lookup_elem(&translations, &walk.key))
+		bpf_map_delete_elem(&translations, &walk.key);
+
+	record = udp_backend_find(&walk);
+	if (record)
+		record->service = record->backend;
+	return 0;
+}
+
 /* Reports whether the host's network is a backend of a local redirect. */
 static __always_inline bool host_is_backend(const struct frontend *f, const struct ip_addr *to)
 {
@@ -231,8 +256,11 @@ static __always_inline int to_backend(struct bpf_sock_addr *ctx, struct peer *pe
 	struct session_key client;
 	__u32 number = 0;
 
-	if (!frontend)
+	if (!frontend) {
+		if (protocol == IPPROTO_UDP)
+			translation_forget(ctx, peer);
 		return ALLOW;
+	}
 	if ((frontend->flags & (FRONTEND_L7 | FRONTEND_L7_TARGET)) && !is_gateway(ctx)) {
 		const struct l7_target *target = l7_target_of(frontend, &peer->address, peer->port, false);
 

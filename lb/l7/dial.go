@@ -3,6 +3,7 @@ package l7
 import (
 	"cmp"
 	"context"
+	"encoding/binary"
 	"fmt"
 	"net"
 	"net/netip"
@@ -39,10 +40,29 @@ const onwardTimeout = 30 * time.Second
 // known.
 const externalTimeout = 5 * time.Second
 
+// sender is what a backend's node learns about the client of a connection.
+type sender struct {
+	identity uint32
+	// hops is the TTL, or 0 for the default. All pods use the node's address, so their
+	// shares of that node's connection tables go by this; see conn_lane_of in the datapath.
+	hops int
+}
+
+func senderOf(client state.Client) sender {
+	s := sender{identity: client.Identity}
+	if client.Endpoint != "" {
+		// Neighboring IPs never collide, and none gets less than Linux's default.
+		const lowest, lanes = 65, 191
+		ip := client.Address.As16()
+		s.hops = lowest + int(binary.BigEndian.Uint32(ip[12:])%lanes)
+	}
+	return s
+}
+
 // dial connects to a backend on behalf of a pod, from the node's source
 // address, and tags the socket with the pod's identity.
 func (d *dialer) dial(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
-	return d.withinShare(pod.Address, e, func() (net.Conn, error) { return d.connect(ctx, e, pod.Identity) })
+	return d.withinShare(pod.Address, e, func() (net.Conn, error) { return d.connect(ctx, e, senderOf(pod)) })
 }
 
 // withinShare calls dial if owner may have another socket. A pooled connection
@@ -61,24 +81,25 @@ func (d *dialer) withinShare(owner netip.Addr, e *balance.Endpoint, dial func() 
 	return conn, nil
 }
 
-func (d *dialer) connect(ctx context.Context, e *balance.Endpoint, identity uint32) (net.Conn, error) {
+func (d *dialer) connect(ctx context.Context, e *balance.Endpoint, from sender) (net.Conn, error) {
 	if e.Port() == d.redirects {
 		return d.dialOnward(ctx, "tcp", e.Address())
 	}
 	self, timeout := d.table.Self(), d.timeout
 	if e.Port().IsExternal() {
 		self, timeout = state.Self{}, externalTimeout // It connects from the node's own address.
+		from.hops = 0
 	}
 	timeout = lb.ConnectTimeout(cmp.Or(e.Port().ConnectTimeout(), timeout), e.RTT())
-	return e.ConnectAs(identity, func() (net.Conn, error) {
-		return dialFrom(ctx, "tcp", e.Address(), self, identity, timeout)
+	return e.ConnectAs(from.identity, func() (net.Conn, error) {
+		return dialFrom(ctx, "tcp", e.Address(), self, from, timeout)
 	})
 }
 
 // dialAsNode connects to a backend for a health check. Those use the reserved
 // files, so that a full proxy does not take backends for unhealthy.
 func (d *dialer) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn, error) {
-	conn, err := d.connect(ctx, e, d.table.Self().HostIdentity)
+	conn, err := d.connect(ctx, e, sender{identity: d.table.Self().HostIdentity})
 	if err == nil {
 		d.conns.upstreams.add(conn, e, new(socketSlot))
 	}
@@ -103,14 +124,14 @@ func (d *dialer) dialOnward(ctx context.Context, network string, client netip.Ad
 		source, _ := sourceFor(self.Sources, client.Addr())
 		return d.queries.connect(source, client, func() (net.Conn, error) {
 			// It cannot block, and setting a timer may wake another thread.
-			return dialFrom(ctx, network, client, self, 0, 0)
+			return dialFrom(ctx, network, client, self, sender{}, 0)
 		})
 	}
-	return dialFrom(ctx, network, client, self, 0, onwardTimeout)
+	return dialFrom(ctx, network, client, self, sender{}, onwardTimeout)
 }
 
 func dialFrom(
-	ctx context.Context, network string, to netip.AddrPort, self state.Self, identity uint32, timeout time.Duration,
+	ctx context.Context, network string, to netip.AddrPort, self state.Self, from sender, timeout time.Duration,
 ) (net.Conn, error) {
 	d := net.Dialer{Timeout: timeout}
 	source, found := sourceFor(self.Sources, to.Addr())
@@ -123,7 +144,7 @@ func dialFrom(
 	if found || self.Priority != 0 || self.Mark != 0 {
 		d.Control = func(_, _ string, raw syscall.RawConn) error {
 			var err error
-			controlErr := raw.Control(func(fd uintptr) { err = prepare(int(fd), source, self, identity) })
+			controlErr := raw.Control(func(fd uintptr) { err = prepare(int(fd), source, self, from) })
 			if controlErr != nil {
 				return controlErr
 			}
@@ -144,7 +165,7 @@ func sourceFor(sources []netip.Addr, backend netip.Addr) (netip.Addr, bool) {
 }
 
 // prepare sets a socket's options before it is bound and connected.
-func prepare(fd int, source netip.Addr, self state.Self, identity uint32) error {
+func prepare(fd int, source netip.Addr, self state.Self, from sender) error {
 	if source.IsValid() {
 		// Defer the port choice until connect, so that the whole port range is
 		// available per backend.
@@ -160,7 +181,17 @@ func prepare(fd int, source netip.Addr, self state.Self, identity uint32) error 
 			return optionError(name, err)
 		}
 	}
-	return tag(fd, self, identity)
+
+	if source.IsValid() && from.hops != 0 {
+		level, option, name := unix.SOL_IP, unix.IP_TTL, "IP_TTL"
+		if !source.Is4() {
+			level, option, name = unix.SOL_IPV6, unix.IPV6_UNICAST_HOPS, "IPV6_UNICAST_HOPS"
+		}
+		if err := unix.SetsockoptInt(fd, level, option, from.hops); err != nil {
+			return optionError(name, err)
+		}
+	}
+	return tag(fd, self, from.identity)
 }
 
 // tag stores the client's identity in a socket option, which the datapath reads.

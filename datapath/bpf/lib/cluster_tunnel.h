@@ -29,6 +29,7 @@ static __always_inline bool is_shared_pod_side(const struct address *address)
 
 enum tunnel_mark {
 	TUNNEL_ARRIVED, /* the packet has come through the tunnel */
+	TUNNEL_PROXIED, /* likewise, and a proxy has sent it for a pod */
 	TUNNEL_BYPASSED, /* it has come through the primary plugin */
 	TUNNEL_RETURNS, /* a pod sends it */
 };
@@ -53,5 +54,5 @@ __noinline int tunnel_track(struct __sk_buff *skb, __u32 mark)
 		return true;
 	}
 	work->key = *arrived;
-	return nat_track_single(true) || nat_open_single(work, 0);
+	return nat_track_single(true) || nat_open_single(work, 0, mark == TUNNEL_PROXIED ? conn_lane_of(skb) : 0);
 }

@@ -154,6 +154,25 @@ __noinline int conn_holder_of(const struct ip_addr *client)
 	return pod ? hash_word(pod->ifindex, CONN_HOLDER_BITS) ?: 1 : conn_hash_address(client);
 }
 
+/* Another node's proxy connects from one address for all its pods. It gives each pod's
+ * connections their own TTL, or lane, so that each has its own share here. 0 is no lane. */
+__noinline int conn_lane_of(struct __sk_buff *skb)
+{
+	const __u32 at = skb->protocol == bpf_htons(ETH_P_IP) ? __builtin_offsetof(struct iphdr, ttl)
+							      : __builtin_offsetof(struct ipv6hdr, hop_limit);
+	__u8 hops = 0;
+
+	bpf_skb_load_bytes(skb, ETH_HLEN + at, &hops, sizeof(hops));
+	return hops;
+}
+
+/* Returns the holder of one of a client's lanes. */
+static __always_inline __u32 conn_holder_in_lane(const struct ip_addr *client, __u32 lane)
+{
+	/* The factor is odd, so a client's lanes never collide. */
+	return (conn_holder_of(client) + lane * 1021) % CONN_HOLDERS ?: 1;
+}
+
 static __always_inline struct conn_holder *conn_holder_at(const struct conn_work *w, __u32 holder)
 {
 	const __u32 index = w->ledger * CONN_HOLDERS + holder;

@@ -61,7 +61,7 @@ static __always_inline bool foreign_nat_add(struct nat_work *work, __u32 path)
 	work->entry.to = work->key;
 	work->entry.backend = path;
 	work->entry.state = is_syn(&work->packet) ? NAT_OPENING : 0;
-	return nat_add_single();
+	return nat_add_single(0);
 }
 
 /* Reports whether the stack has forwarded a packet from another cluster, and translated it. */

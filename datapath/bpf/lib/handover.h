@@ -59,7 +59,7 @@ static __always_inline bool handover_add(struct nat_work *work, __u32 flags)
 	work->entry.to = work->key;
 	work->entry.backend = flags;
 	work->entry.state = n->flags & TCP_ACK ? NAT_ANSWERED : NAT_OPENING;
-	return nat_add_single();
+	return nat_add_single(0);
 }
 
 __noinline int handover_track_parsed(__u32 outgoing)

@@ -326,6 +326,6 @@ static __always_inline int nat_create(const struct frontend *frontend, bool tunn
 	const int result = nat_choose(frontend, tunneled);
 
 	if (result == NAT_LEFT)
-		return nat_add_single() ? NAT_LEFT : DROP_TABLE_FULL;
+		return nat_add_single(0) ? NAT_LEFT : DROP_TABLE_FULL;
 	return result ?: nat_commit();
 }

@@ -117,13 +117,14 @@ static __always_inline struct nat *nat_lookup_reply(const struct nat_packet *n)
 }
 
 /* Adds work->entry as the only entry of a connection with the key work->key. Returns false
- * if there is no room. */
-__noinline int nat_add_single(void)
+ * if there is no room. lane is from conn_lane_of, or 0. */
+__noinline int nat_add_single(__u32 lane)
 {
 	struct nat_work *work = nat_scratch();
 	struct conn_work *w;
 
-	if (!work || !nat_reserve(conn_holder_of(nat_client(&work->key, &work->entry))) || !(w = conn_scratch()))
+	if (!work || !nat_reserve(conn_holder_in_lane(nat_client(&work->key, &work->entry), lane)) ||
+	    !(w = conn_scratch()))
 		return false;
 	w->view.key.tuple = work->key;
 	work->entry.seen = conn_stamp(w->now, w->slot);
@@ -150,12 +151,12 @@ __noinline int nat_track_single(int from_client)
 }
 
 /* Adds the connection for which nat_track_single has failed. */
-static __always_inline bool nat_open_single(struct nat_work *work, __u32 state)
+static __always_inline bool nat_open_single(struct nat_work *work, __u32 state, __u32 lane)
 {
 	work->entry.to = work->key;
 	work->entry.backend = 0;
 	work->entry.state = is_syn(&work->packet) ? state | NAT_OPENING : state;
-	return nat_add_single();
+	return nat_add_single(lane);
 }
 
 /* Reports whether a new connection may take the tuple of another. */

@@ -165,7 +165,7 @@ static __always_inline void nat_track_host_udp(struct nat_work *work)
 	if (entry && (entry->state & NAT_OWN))
 		entry->seen = conn_stamp(bpf_ktime_get_coarse_ns(), entry->seen);
 	else
-		nat_open_single(work, NAT_OWN);
+		nat_open_single(work, NAT_OWN, 0);
 }
 
 /* Translates a packet if it is the reply of a host-network backend or the proxy, which the

@@ -86,5 +86,5 @@ __noinline int scope_track_host(struct __sk_buff *skb, __u32 cluster)
 	if (sent->protocol == IPPROTO_TCP ? !is_syn(&work->packet)
 					  : host_port_is_open(cluster, sent->protocol, bpf_ntohs(sent->sport)))
 		return true;
-	return nat_open_single(work, 0);
+	return nat_open_single(work, 0, 0);
 }

@@ -63,6 +63,7 @@ struct evaluation {
 	__u32 allowed; /* the peer's identity that the verdict is for, or 0 */
 	__u32 verifies_senders; /* set if the connection requires authentication */
 	__u32 awaited; /* for policy_cache.h: the directions whose next packet changes the state */
+	__u32 lane; /* of a fresh connection; see conn_lane_of */
 	/* Chained mode: */
 	__u32 carried; /* set if the primary plugin does not see the packet, so all policies apply */
 	__u32 unprotected; /* set if that plugin carries it between nodes, so it proves no identity */
@@ -472,6 +473,19 @@ __noinline int connection_set_client(struct __sk_buff *skb, const struct evaluat
 	return 0;
 }
 
+/* Sets the lane of a fresh connection. Only a proxy has a hidden source and a pod's identity,
+ * without relaying. Any other client could choose its own TTL. Returns 0. */
+__noinline int connection_set_lane(struct __sk_buff *skb, struct evaluation *eval)
+{
+	if (!eval)
+		return 0;
+	eval->lane = 0;
+	if ((eval->fresh.question.began & (SOURCE_HIDDEN | SOURCE_RELAYED)) == SOURCE_HIDDEN &&
+	    !identity_is_reserved(eval->sender))
+		eval->lane = conn_lane_of(skb);
+	return 0;
+}
+
 /* Tracks an allowed packet. */
 static __always_inline void connection_advance(struct evaluation *eval, struct connection *c)
 {
@@ -505,8 +519,10 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 		if (is_from_tunnel(skb, eval))
 			connection_set_client(skb, eval, c);
 		verdict = connection_verdict(eval, c, eval->sender);
-		if (verdict == VERDICT_PROXY)
+		if (verdict == VERDICT_PROXY) {
 			eval->fresh = *c;
+			eval->lane = 0;
+		}
 		if (verdict != VERDICT_DENY)
 			connection_advance(eval, c);
 		return verdict;
@@ -529,6 +545,7 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 		q->began |= SOURCE_CARRIED;
 	if (is_from_tunnel(skb, eval))
 		connection_set_client(skb, eval, &eval->fresh);
+	connection_set_lane(skb, eval);
 	verdict = connection_verdict(eval, &eval->fresh, eval->sender);
 	if (!eval->denial) {
 		eval->reported = *q;
@@ -537,7 +554,7 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 	if (verdict != VERDICT_ALLOW || eval->packet.untracked)
 		return verdict;
 	connection_advance(eval, &eval->fresh);
-	if (connection_add(key, &eval->fresh, conn_holder_of(connection_client(&eval->fresh, &eval->pod))))
+	if (connection_add(key, &eval->fresh, conn_holder_in_lane(connection_client(&eval->fresh, &eval->pod), eval->lane)))
 		return VERDICT_ALLOW;
 	return connection_needs_entry(eval) ? VERDICT_NO_ROOM : VERDICT_ALLOW;
 }

@@ -98,7 +98,8 @@ __noinline int redirect_allocate(const struct evaluation *eval, struct detour *d
 {
 	struct conn_work *w;
 
-	if (!eval || !d || !redirect_reserve(conn_holder_of(connection_client(&d->connection, &eval->pod))) ||
+	if (!eval || !d ||
+	    !redirect_reserve(conn_holder_in_lane(connection_client(&d->connection, &eval->pod), eval->lane)) ||
 	    !(w = conn_scratch()))
 		return false;
 	w->view.key.link = eval->link;
