@@ -3,9 +3,9 @@
 //
 // It reads the liveness tables and keeps one outage per dead node. Once an outage
 // has lasted for a service's [lb.AnnotationDeadTimeout], and while this node's own
-// probes confirm it, it sweeps the node's sockets, NAT entries and proxies. It
-// tracks no connections, and does no work while all nodes are alive. It must not
-// write rows.
+// probes confirm it, it sweeps the node's sockets, NAT entries and proxies. The nodes
+// of a disconnected peer are swept at once (removal.go). It tracks no connections,
+// and does no work while all nodes are alive. It must not write rows.
 package resets
 
 import (
@@ -120,6 +120,9 @@ func (r *Resets) Run(ctx context.Context) error {
 			return nil
 		}),
 		table.Each(t.Reaches, r.reachChanged),
+		table.Each(t.Nodes, r.nodeChanged),
+		table.Each(t.Addresses, r.addressChanged),
+		table.Each(t.Peers, func(statedb.ReadTxn, table.Peer, bool) error { return nil }), // for hastenDisconnected
 	)
 	return follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
 		r.wakeAt = r.step(ctx, read, time.Now())
@@ -150,6 +153,7 @@ func (r *Resets) step(ctx context.Context, read statedb.ReadTxn, now time.Time) 
 		r.holdUntil = now.Add(settleTime)
 	}
 	r.update(read, now)
+	r.hastenDisconnected(read, now)
 	if next := r.nextSweep(); !next.IsZero() && !now.Before(next) {
 		r.sweep(ctx, read, now)
 	}

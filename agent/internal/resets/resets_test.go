@@ -62,6 +62,7 @@ func withFixture(t *testing.T, test func(b *fixture)) {
 		tabletest.Put(t, b.tables, b.tables.Nodes, identity.Node{
 			Cluster: "west", Name: "node1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.1.0/24")},
 		})
+		tabletest.Put(t, b.tables, b.tables.Peers, table.Peer{Name: victim.Cluster})
 		b.service("default", "", backend)
 		b.set(identity.NodeAlive)
 		b.start()
@@ -230,7 +231,6 @@ func TestWhatCountsAsDead(t *testing.T) {
 		"drained":                {func(b *fixture) { b.set(identity.NodeAlive, drained) }, false},
 		"drained without agents": {func(b *fixture) { b.reach(identity.ReachControlPlaneDown); b.set(identity.NodeAlive, drained) }, false},
 		"drained and stopped":    {func(b *fixture) { b.set(identity.NodeLeft, drained) }, false},
-		"removed while alive":    {(*fixture).forget, false},
 		"repeated short partitions": {func(b *fixture) {
 			for range 3 {
 				b.reach(identity.Unreachable)
@@ -425,4 +425,31 @@ func TestRevokedNode(t *testing.T) {
 		b.set(identity.NodeDead)
 		b.want(map[string]int{"default": 10})
 	})
+}
+
+func TestNodeThatLeavesAlive(t *testing.T) {
+	for name, c := range map[string]struct {
+		staysPeer, returns bool
+		want               map[string]int
+	}{
+		"its cluster is disconnected": {want: map[string]int{"default": 0, "patient": 0}},
+		"it is deleted":               {staysPeer: true, want: map[string]int{"default": 10}},
+		"it is back at once":          {staysPeer: true, returns: true, want: map[string]int{}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			withFixture(t, func(b *fixture) {
+				b.service("patient", "1h", backend)
+				b.service("never", "0s", backend)
+				if !c.staysPeer {
+					tabletest.Remove(t, b.tables, b.tables.Peers, victim.Cluster)
+				}
+
+				b.forget()
+				if c.returns {
+					tabletest.Put(t, b.tables, b.tables.Nodes, identity.Node{Cluster: victim.Cluster, Name: victim.Node})
+				}
+				b.want(c.want)
+			})
+		})
+	}
 }
