@@ -5,8 +5,11 @@ import (
 	"log/slog"
 	"net"
 
+	"github.com/cilium/statedb"
+
 	"causeway/agent/services"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/cilium"
 	"causeway/lb"
 	"causeway/tunnel"
@@ -34,11 +37,14 @@ func (p *servicesPart) Start(_ context.Context, r *runner) error {
 	p.balancer = services.New(p.tables, p.node.info, guard, p.refusals)
 	p.protectL7()
 	p.declarer = &services.Declarer{
-		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.info(), Refusals: p.refusals,
+		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.info(), Node: p.cfg.Node.Name, Refusals: p.refusals,
 		Guard:      services.Guard(p.cfg.Cluster.Name, p.tables, p.node.claims, p.store.channels.StoreAt),
 		Kubernetes: p.cfg.Kubernetes.Enabled(),
 	}
 	r.api.Services = p.declarer
+	r.api.MistakeFinder = func(read statedb.ReadTxn) func([]lb.Service) []lb.Mistake {
+		return services.MistakeFinder(p.tables, read, identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name})
+	}
 	r.Go(func(ctx context.Context) error {
 		if err := p.awaitAccessControls(ctx); err != nil || ctx.Err() != nil {
 			return err

@@ -38,6 +38,8 @@ const (
 	// ReasonConflict means that clusters have conflicting declarations of the
 	// global Service.
 	ReasonConflict = "ConflictBetweenClusters"
+	// ReasonMisconfigured means that a valid annotation is probably an [lb.Mistake].
+	ReasonMisconfigured = "Misconfigured"
 )
 
 // serviceWarning describes a part of a Service that cannot be applied.

@@ -64,6 +64,7 @@ var remedies = map[string]remedy{
 	api.ProblemTransit:         {"Transit is not running", "Fix the error that the message names.", "status --verbose"},
 	api.ProblemTransitDegraded: {"Transit is degraded", "Check the transit nodes, and that UDP passes.", "peers"},
 	api.ProblemMismatch:        {"A Service differs between clusters", "Compare its manifests in both.", "service list"},
+	api.ProblemClusterFailing:  {"A cluster fails a Service's requests", "Check the application there.", "service list"},
 	api.ProblemUnresolved:      {"A Service's name does not resolve", "Find the clients.", "observe --failure unresolved"},
 	api.ProblemPathMTU:         {"The path MTU is reduced", "TCP adapts; large UDP datagrams may fail.", "peers"},
 }

@@ -153,6 +153,8 @@ type Service struct {
 	ImportProblem string `json:"importProblem,omitempty"`
 	// Mismatch is nil if none is known, and from version 0.4.0.
 	Mismatch *Mismatch `json:"mismatch,omitempty"`
+	// Mistakes are those in the annotations of this cluster's declaration.
+	Mistakes []lb.Mistake `json:"mistakes,omitempty"`
 	// Declared holds each cluster's declaration of the service.
 	Declared []lb.Service `json:"declared"`
 	// Frontends are the frontends that this node translates, with their status.
@@ -199,6 +201,8 @@ type ServiceResult struct {
 	Service    lb.Name  `json:"service"`
 	Action     string   `json:"action"` // created, configured, unchanged, deleted
 	ClusterIPs []string `json:"clusterIPs,omitempty"`
+	// Mistakes are those in its annotations, which were applied nevertheless.
+	Mistakes []lb.Mistake `json:"mistakes,omitempty"`
 }
 
 // Store is the state of the connection to the local cluster's or a peer's etcd.

@@ -75,6 +75,8 @@ const (
 	ProblemClusterDrained = "cluster-drained"
 	// ProblemMismatch is a [Mismatch] that leaves a Service without backends.
 	ProblemMismatch = "service-mismatch"
+	// ProblemClusterFailing is a cluster whose ready backends fail most of a Service's requests.
+	ProblemClusterFailing = "cluster-failing"
 	// ProblemHostService is a server of "service expose" that clients cannot use.
 	ProblemHostService = "host-service"
 	// ProblemNodeCIDR is a node to which the controller cannot give a usable pod CIDR.

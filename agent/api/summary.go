@@ -40,6 +40,8 @@ type Serving struct {
 	Reason string `json:"reason"`
 	// Code is [lb.CodeFailover], [lb.CodeSpillover], [lb.CodeFailOpen] or empty.
 	Code string `json:"code,omitempty"`
+	// Failing lists the clusters that fail most of the requests from the node's proxy.
+	Failing []string `json:"failing,omitempty"`
 }
 
 // Percent returns a cluster's share, such as "14%", or "" if it is unknown.

@@ -49,15 +49,20 @@ func AddShares(s *api.Service, proxied func(lb.PortKey) *api.Serving) {
 			continue
 		}
 		if report := proxied(f.ServicePort); report != nil {
-			f.Serving = newServing(s, report.Shares, report.Reason, report.Code)
+			f.Serving = reportedServing(s, report)
 		}
 	}
 }
 
 // AddRouted adds what a proxy reports of a port that is a route's backend.
 func AddRouted(s *api.Service, port lb.PortKey, proxy string, report *api.Serving) {
+	s.Routed = append(s.Routed, api.RoutedShares{Port: port, Proxy: proxy, Serving: reportedServing(s, report)})
+}
+
+func reportedServing(s *api.Service, report *api.Serving) *api.Serving {
 	serving := newServing(s, report.Shares, report.Reason, report.Code)
-	s.Routed = append(s.Routed, api.RoutedShares{Port: port, Proxy: proxy, Serving: serving})
+	serving.Failing = report.Failing
+	return serving
 }
 
 const failOpen = "fail open: all backends are quarantined"

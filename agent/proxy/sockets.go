@@ -146,14 +146,21 @@ func (a adminClient) call(ctx context.Context, timeout time.Duration, method, pa
 
 func (a adminClient) status(ctx context.Context, timeout time.Duration) (s state.ProxyStatus, err error) {
 	err = a.call(ctx, timeout, http.MethodGet, "/v1/proxy", &s)
-	if more := len(s.Problems) - maxProblems; more > 0 {
-		s.Problems = append(s.Problems[:maxProblems:maxProblems], fmt.Sprintf("%d more problems", more))
-	}
-	for i := range s.Problems {
-		s.Problems[i] = sanitize(s.Problems[i])
-	}
+	s.Problems = sanitizeList(s.Problems, "problems")
+	s.Failovers = sanitizeList(s.Failovers, "Services with a failing cluster")
 	s.Version = sanitize(s.Version)
 	return s, err
+}
+
+// sanitizeList limits and sanitizes a proxy's texts. what names them in the plural.
+func sanitizeList(texts []string, what string) []string {
+	if more := len(texts) - maxProblems; more > 0 {
+		texts = append(texts[:maxProblems:maxProblems], fmt.Sprintf("%d more %s", more, what))
+	}
+	for i := range texts {
+		texts[i] = sanitize(texts[i])
+	}
+	return texts
 }
 
 func (a adminClient) ports(ctx context.Context) (ports []state.PortStatus, err error) {

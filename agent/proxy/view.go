@@ -60,6 +60,17 @@ func (v *View) Summary() (api.L7Summary, []string) {
 	return s, problems
 }
 
+// Failovers describes the ports for which a proxy has found a cluster failing.
+func (v *View) Failovers() (messages []string) {
+	for _, proxies := range []proxiesView{v.Proxies.snapshot(), v.gateway()} {
+		if proxies.current != nil {
+			messages = append(messages, proxies.current.snapshot().Failovers...)
+		}
+	}
+	slices.Sort(messages)
+	return slices.Compact(messages)
+}
+
 // sharesTimeout keeps a stuck proxy from delaying the list of services.
 const sharesTimeout = time.Second
 
@@ -85,7 +96,9 @@ func (v *View) Shares(gateway bool) map[lb.PortKey]*api.Serving {
 			}
 		}
 		if len(shares) > 0 {
-			all[p.Route.Port] = &api.Serving{Shares: shares, Reason: sanitize(p.Reason), Code: sanitize(p.Code)}
+			all[p.Route.Port] = &api.Serving{
+				Shares: shares, Reason: sanitize(p.Reason), Code: sanitize(p.Code), Failing: sanitizeList(p.Failing, "clusters"),
+			}
 		}
 	}
 	return all

@@ -55,6 +55,17 @@ func addMismatches(r *Rooms, txn statedb.ReadTxn, services []api.Service) {
 	}
 }
 
+// addMistakes sets the mistakes in the Services' annotations.
+func addMistakes(r *Rooms, txn statedb.ReadTxn, services []api.Service) {
+	if r.MistakeFinder == nil {
+		return
+	}
+	find := r.MistakeFinder(txn)
+	for i := range services {
+		services[i].Mistakes = find(services[i].Declared)
+	}
+}
+
 // addImportProblems gives the Services the messages of [api.ProblemImport].
 func addImportProblems(r *Rooms, services []api.Service) {
 	if r.ImportProblems == nil {

@@ -58,6 +58,8 @@ type Rooms struct {
 	// Unexportable is clustermesh.Exporter.Unexportable. Either may be nil.
 	Unresolved   func() []string
 	Unexportable func(statedb.ReadTxn, lb.Name) error
+	// MistakeFinder returns a function that checks a Service's annotations. It may be nil.
+	MistakeFinder func(statedb.ReadTxn) func([]lb.Service) []lb.Mistake
 	// CodedProblems returns the problems that have a code. It may be nil.
 	CodedProblems func() []api.Problem
 	// NotForwarded describes the external backends that peers cannot use. It may be nil.

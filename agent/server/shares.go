@@ -20,6 +20,14 @@ type sharer interface {
 	Shares(gateway bool) map[lb.PortKey]*api.Serving
 }
 
+// failoversOf describes the Services whose requests a cluster fails, if l7 can tell.
+func failoversOf(l7 L7) []string {
+	if f, ok := l7.(interface{ Failovers() []string }); ok {
+		return f.Failovers()
+	}
+	return nil
+}
+
 func sharesOf(l7 L7, gateway bool) map[lb.PortKey]*api.Serving {
 	if s, ok := l7.(sharer); ok {
 		return s.Shares(gateway)

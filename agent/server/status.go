@@ -119,6 +119,9 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	var l7Problems []string
 	out.L7, l7Problems = s.L7.Summary()
 	out.AddProblems(api.ProblemL7Proxy, l7Problems...)
+	for _, message := range failoversOf(s.L7) {
+		out.AddDegraded(api.ProblemClusterFailing, message)
+	}
 	s.componentProblems(&out)
 	if s.DNSDelegation != nil {
 		s.DNSDelegation.AddTo(&out)
@@ -435,6 +438,7 @@ func (s *Server) services() ([]api.Service, []<-chan struct{}, error) {
 	}
 	addImportProblems(&s.Rooms, out)
 	addMismatches(&s.Rooms, txn, out)
+	addMistakes(&s.Rooms, txn, out)
 	if s.Node.Chained {
 		_, changed := s.Tables.Backends.AllWatch(txn)
 		applied = append(applied, changed)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/netip"
+	"slices"
 	"time"
 
 	"causeway/agent/api"
@@ -35,7 +36,9 @@ type Declarer struct {
 	Tables  *table.Tables
 	Store   kv.Store
 	Cluster identity.ClusterInfo
-	Guard   lb.Guard
+	// Node is this node's name.
+	Node  string
+	Guard lb.Guard
 	// Refusals records the latest rejected apply until one succeeds, for users
 	// who did not see the response.
 	Refusals *table.Refusals
@@ -79,6 +82,7 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 			for _, result := range results {
 				s.waitProgrammed(ctx, result.Service)
 			}
+			s.addMistakes(results, wanted)
 			return results, nil
 		}
 		if !errors.Is(err, kv.ErrConflict) {
@@ -86,6 +90,21 @@ func (s *Declarer) applyAll(ctx context.Context, manifests []byte) ([]api.Servic
 		}
 	}
 	return nil, api.Conflict("too many concurrent changes to these services or their addresses: %w", err)
+}
+
+// addMistakes checks the Services as they were applied, which the tables may not have yet.
+func (s *Declarer) addMistakes(results []api.ServiceResult, applied []k8s.Declaration) {
+	read := s.Tables.DB.ReadTxn()
+	find := MistakeFinder(s.Tables, read, identity.NodeName{Cluster: s.Cluster.Name, Node: s.Node})
+
+	for _, d := range applied {
+		declared := slices.DeleteFunc(s.Tables.ServicesNamed(read, d.Name), func(other lb.Service) bool {
+			return other.Cluster == d.Cluster
+		})
+		if i := slices.IndexFunc(results, func(r api.ServiceResult) bool { return r.Service == d.Name }); i >= 0 {
+			results[i].Mistakes = find(append(declared, d.Service))
+		}
+	}
 }
 
 // tryApply writes the services together with the reservations of their

@@ -10,6 +10,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/k8s"
 	"causeway/lb"
 )
@@ -46,7 +47,7 @@ type finding struct {
 // Run watches the tables until ctx is done.
 func (f *Findings) Run(ctx context.Context) error {
 	f.active, f.unreported = map[lb.Name]map[string]*finding{}, map[*finding]lb.Name{}
-	dirty := map[lb.Name]struct{}{}
+	dirty, relabeled := map[lb.Name]struct{}{}, false
 	follow := table.NewFollow(f.Tables,
 		table.Each(f.Tables.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
 			dirty[s.Name] = struct{}{}
@@ -56,8 +57,30 @@ func (f *Findings) Run(ctx context.Context) error {
 			dirty[t.Port.Service] = struct{}{}
 			return nil
 		}),
+		table.Each(f.Tables.RoutedPorts, func(_ statedb.ReadTxn, p lb.RoutedPort, _ bool) error {
+			dirty[p.Port.Service] = struct{}{}
+			return nil
+		}),
+		// A peer or a label may be what an annotation was missing.
+		table.Each(f.Tables.Peers, func(statedb.ReadTxn, table.Peer, bool) error {
+			relabeled = true
+			return nil
+		}),
+		table.Each(f.Tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, _ bool) error {
+			relabeled = relabeled || n.Local
+			return nil
+		}),
 	)
 	return follow.Run(ctx, func(read statedb.ReadTxn) (wakeAt time.Time, err error) {
+		if relabeled {
+			for s := range f.Tables.Services.Objects(read) {
+				if len(s.Annotations) > 1 { // More than "global"
+					dirty[s.Name] = struct{}{}
+				}
+			}
+			relabeled = false
+		}
+
 		now := time.Now()
 		for name := range dirty {
 			f.update(read, name, now)
@@ -82,7 +105,9 @@ func (f *Findings) update(read statedb.ReadTxn, name lb.Name, now time.Time) {
 			problems = append(problems, p.Reason)
 		}
 	}
+	mistakes := MistakeFinder(f.Tables, read, identity.NodeName{Cluster: view.Self, Node: view.Node})(view.Declared)
 	messages := map[string]string{
+		k8s.ReasonMisconfigured:    strings.Join(messagesOf(mistakes), "; "),
 		k8s.ReasonNoHealthyBackend: lb.NoHealthyBackend(view, f.Tables.EachTargetOf(read, name)),
 		k8s.ReasonConflict:         strings.Join(lb.Conflicts(view, resolved.Refused), "; "),
 		k8s.ReasonUnsupported:      strings.Join(problems, "; "),

@@ -15,6 +15,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/flow/flowjoin"
+	"causeway/lb"
 )
 
 // ID identifies a kind of cause. Unlike the texts, IDs are stable.
@@ -44,6 +45,12 @@ const (
 	BackendSlow        ID = "backend-slow"
 	BackendReset       ID = "backend-reset"
 	BackendError       ID = "backend-error"
+	ClusterFailing     ID = api.ProblemClusterFailing
+	UnknownCluster     ID = lb.MistakeUnknownCluster
+	UnknownLabel       ID = lb.MistakeUnknownLabel
+	OrdersDiffer       ID = lb.MistakeOrdersDiffer
+	BoundaryDiffers    ID = lb.MistakeBoundaryDiffers
+	NoEffect           ID = lb.MistakeNoEffect
 	EgressDenied       ID = "egress-denied"
 	IngressDenied      ID = "ingress-denied"
 	SourceDenied       ID = "source-denied"
@@ -174,6 +181,7 @@ func Find(e Evidence) Report {
 	d.checkRoutes()
 	d.checkNetwork()
 	d.checkTraffic()
+	d.checkFailover()
 	d.checkProbes()
 	d.checkClient()
 	for _, f := range d.findings {

@@ -183,6 +183,13 @@ func TestFind(t *testing.T) {
 			s.every(50, 1, served, served, served)
 			s.every(0, 0, gone, gone, gone, gone)
 		}},
+		{"a full connection table, of whose drops only some are reported", "failing dropped", "web-0", func(s *scene) {
+			s.ongoing(connection(web, cart0, refused), request(web, "/", 503, "connect failed"))
+			s.every(5, 5, connection(web, cart0, func(c *flow.Connection) {
+				dropped(flow.Ingress, flow.ReasonTableFull, "")(c)
+				c.Drop.Node = "west/n"
+			}))
+		}},
 		{"a rate limit", "failing proxy-rejected", "raise the rate limit", func(s *scene) {
 			s.ongoing(request(web, "/", 429, "rate limited"))
 		}},

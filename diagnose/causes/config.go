@@ -28,6 +28,10 @@ func (d *diagnosis) checkConfiguration() {
 			d.checkBackends()
 		}
 	}
+
+	for _, m := range s.Mistakes {
+		d.state(ID(m.ID), Degraded, independent, d.subject, m.Message, "")
+	}
 }
 
 func (d *diagnosis) checkBackends() {

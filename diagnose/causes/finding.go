@@ -26,6 +26,10 @@ type diagnosis struct {
 	responds map[string]bool
 	// imports has the ServiceImports' names, by derived name.
 	imports map[lb.Name]string
+	// tableDrops has the drops for a full connection table, by node and sorted by time.
+	tableDrops map[string][]*attempt
+	// streamed has the requests that have had a response with data, as METHOD PATH.
+	streamed map[string]bool
 	// listened is computed on first use.
 	listened map[clusterPort]time.Time
 	findings []*finding
@@ -35,7 +39,8 @@ type diagnosis struct {
 func newDiagnosis(e Evidence) *diagnosis {
 	d := &diagnosis{
 		Evidence: e, streams: map[stream][]*attempt{}, pods: map[backend]string{}, byKey: map[findingKey]*finding{},
-		responds: map[string]bool{}, imports: map[lb.Name]string{},
+		responds: map[string]bool{}, imports: map[lb.Name]string{}, tableDrops: map[string][]*attempt{},
+		streamed: map[string]bool{},
 	}
 	if e.Service != nil {
 		d.subject = e.Service.Name.String()
@@ -55,6 +60,12 @@ func newDiagnosis(e Evidence) *diagnosis {
 		}
 		if a.record.ReplyFlags&tcpPSH != 0 {
 			d.responds[a.target] = true
+		}
+		if a.record.Request != nil && a.record.Total.ReplyBytes > 0 {
+			d.streamed[requestText(a)] = true
+		}
+		if a.reason() == flow.ReasonTableFull {
+			d.tableDrops[a.record.Node] = append(d.tableDrops[a.record.Node], a)
 		}
 		if s := a.service; s != nil && s.Import != "" {
 			d.imports[s.Name] = s.Import

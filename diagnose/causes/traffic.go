@@ -86,8 +86,17 @@ func (d *diagnosis) classify(a *attempt) finding {
 		})
 		f.doubtful = !d.responds[a.target]
 		return f
+	case a.leftEmptyStream() && d.streamed[requestText(a)]:
+		f := like(BackendSlow, symptom, "stream", func(f *finding) (string, string) {
+			return fmt.Sprintf("%s sent headers for %s, but no data before the client gave up, unlike for other such requests",
+				d.backendNames(f), f.each(requestText)), "check whether the application is overloaded, unless these are watches"
+		})
+		f.doubtful = true
+		return f
 	case a.failure == "":
 		return finding{}
+	case d.foundTableFull(a):
+		return tableFull(d.tableFullDrop(a).record.Node)
 	case a.reason() != "":
 		return d.byReason(a)
 	case a.connection != nil:

@@ -45,7 +45,6 @@ func (c *apiClient) restrictions(ctx context.Context, has Options) ([]gateway.Re
 }
 
 func describeRestrictions(all []gateway.Restriction) string {
-	const maxNamed = 20
 	var names []string
 	for _, r := range all {
 		for _, by := range r.By {
@@ -53,7 +52,12 @@ func describeRestrictions(all []gateway.Restriction) string {
 		}
 	}
 	slices.Sort(names)
-	names = slices.Compact(names)
+	return nameSome(slices.Compact(names))
+}
+
+// nameSome joins as many names as fit in a message.
+func nameSome(names []string) string {
+	const maxNamed = 20
 	if len(names) > maxNamed {
 		names = append(names[:maxNamed], fmt.Sprintf("and %d more", len(names)-maxNamed))
 	}

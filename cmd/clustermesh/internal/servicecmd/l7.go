@@ -103,6 +103,8 @@ func preference(o lb.L7Options) string {
 			all = append(all, fmt.Sprintf("%s=%d", w.Cluster, w.Weight))
 		}
 		return strings.Join(all, ",")
+	case o.StrictFailover:
+		return strings.Join(o.Failover, " > ") + " (strict)"
 	case len(o.Failover) > 0:
 		return strings.Join(o.Failover, " > ")
 	}
@@ -215,6 +217,8 @@ func l7BackendTable(ports []state.PortStatus) *render.Table {
 				health = "suspect: ejected"
 			case b.Quarantined:
 				health = "suspect: quarantined"
+			case b.Failing, slices.Contains(s.Failing, b.Cluster):
+				health = "suspect: failing"
 			}
 			t.Add(routeName(s.Route.Port), render.HostPort(b.Address.String(), b.Number, string(b.Port.Protocol)), render.NodeName(b.Cluster, b.Node), b.Requests, b.InFlight, b.Failures, b.Ejections, health)
 		}

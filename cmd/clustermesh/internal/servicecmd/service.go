@@ -260,6 +260,9 @@ Common annotations (see docs/use/annotations.md):
 			}
 			for _, r := range results {
 				fmt.Fprintf(e.Out, "service %s %s%s\n", r.Service, r.Action, addressSuffix(r.ClusterIPs))
+				for _, m := range r.Mistakes {
+					fmt.Fprintf(e.Err, "warning: service %s: %s\n", r.Service, render.Printable(m.Message))
+				}
 			}
 			// The agent has accepted the file, so an error here is version skew.
 			declared, _ := k8s.ParseServices(manifests)

@@ -1,0 +1,85 @@
+package causes
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"causeway/agent/api"
+	"causeway/flow"
+	"causeway/flow/flowjoin"
+	"causeway/lb"
+)
+
+// servedIn changes the backend of a request.
+func servedIn(to flow.End, e event) event {
+	return func(at time.Time) flowjoin.Item {
+		item := e(at)
+		item.Record.Destination = to
+		return item
+	}
+}
+
+func TestWhyRequestsHaveOrHaveNotMoved(t *testing.T) {
+	local := pod("east", "cart-2", "10.1.0.9", 8080)
+	bad, good := request(web, "/", 500, ""), request(web, "/", 200, "")
+	impatient := request(scanner, "/", 0, "client gone")
+
+	for name, c := range map[string]struct {
+		annotation, value, want string
+		traffic                 func(*scene)
+	}{
+		"moved": {want: "west fails most requests, so they have moved to east", traffic: func(s *scene) {
+			s.every(20, 15, bad)
+			s.ongoing(servedIn(local, good))
+		}},
+		"strict":  {lb.AnnotationFailoverStrict, "true", "because of causeway.io/failover-strict", nil},
+		"off":     {lb.AnnotationL7OutlierFailures, "0", `l7-outlier-failures is "0"`, nil},
+		"weights": {lb.AnnotationClusters, "west=1,east=0", "gives no other cluster a weight", nil},
+		"everywhere": {lb.AnnotationFailoverStrict, "true", "they fail in west too", func(s *scene) {
+			s.ongoing(bad, servedIn(local, bad))
+		}},
+		"L4": {want: "keeps its share because its pods are ready", traffic: func(s *scene) {
+			s.ongoing(connection(web, cart0, refused))
+		}},
+		"one impatient client": {lb.AnnotationFailoverStrict, "true", "", func(s *scene) {
+			s.every(2, 2, good)
+			s.ongoing(impatient, impatient, impatient, impatient)
+		}},
+	} {
+		s := newScene()
+		s.Service.Declared[0].Annotations = map[string]string{c.annotation: c.value}
+		s.Service.Backends = append(s.Service.Backends, api.Backend{Target: lb.Target{Cluster: "east"}})
+		if c.traffic == nil {
+			s.ongoing(bad)
+		} else {
+			c.traffic(s)
+		}
+
+		var texts []string
+		for _, cause := range Find(s.Evidence).Causes {
+			if cause.ID == ClusterFailing {
+				texts = append(texts, cause.Text)
+			}
+		}
+		if got := strings.Join(texts, "; "); (got == "") != (c.want == "") || !strings.Contains(got, c.want) {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
+
+func TestStreamsAbandonedBeforeTheirData(t *testing.T) {
+	abandoned := request(web, "/chat", 200, "client gone")
+	streamed := func(at time.Time) flowjoin.Item {
+		item := request(web, "/chat", 200, "")(at)
+		item.Record.Total.ReplyBytes = 100
+		return item
+	}
+
+	watches, overload := newScene(), newScene()
+	watches.ongoing(abandoned)
+	overload.ongoing(abandoned, streamed)
+	if quiet, slow := summary(Find(watches.Evidence)), summary(Find(overload.Evidence)); quiet != "" || slow != "degraded backend-slow" {
+		t.Errorf("quiet watches give %q, and an overload %q", quiet, slow)
+	}
+}
