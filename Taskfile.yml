@@ -727,16 +727,22 @@ tasks:
       - "\"$WORK/l7bench\" -clustermesh \"$WORK/clustermesh\" -rounds {{.ROUNDS}} -time {{.TIME}} -idle {{.IDLE}} -proxy '{{.PROXY}}'"
 
   bench:balance:
-    desc: "least_latency under overload and faults, beside HAProxy and nginx (root, an idle machine)"
+    desc: "least_latency and failover by results, beside HAProxy and nginx (root, an idle machine)"
     summary: |
       Three nodes send an open-loop load to 3 local and 9 remote pods with bounded concurrency, at RTTs
       of 80 and 10 ms: light load, three times the local capacity, recovery, a slow pod and a failing
       one. HAProxy (leastconn, also with backup servers) and nginx (least_conn) get the same requests
-      at the same time, each with its own backends. Takes five minutes.
+      at the same time, each with its own backends.
 
       Fails below 95 % local requests at light load, above 0.1 % failed under overload, or if requests
       take over 10 s to return. A p99 above the best peer's is only reported.
-    cmd: CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -timeout=20m -v -run '^TestLeastLatency$' ./testbed/e2e
+
+      Then a cluster's ready pods fail, hang or queue the requests of HTTP, SSE and gRPC clients, and
+      recover. HAProxy observes layer 7, and nginx uses proxy_next_upstream. Fails if traffic moves
+      after 3 s, if over 1 % fails afterward, or if it is back after 30 s. Takes seven minutes in all.
+    cmd: >-
+      CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -timeout=20m -v
+      -run '^(TestLeastLatency|TestFailoverByResults)$' ./testbed/e2e
 
   bench:gateway:
     desc: "HTTPS requests through the gateway beside haproxy and nginx, and the propagation of routes (root, two CPUs)"

@@ -6,10 +6,7 @@ import (
 	"math/rand/v2"
 	"net"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -150,14 +147,7 @@ http {
 // addSidecar runs a proxy in each client's pod. Its last argument is the file with config.
 func (b *balanceBed) addSidecar(name string, port int, config string, argv ...string) {
 	for _, pod := range b.clients {
-		dir := b.TempDir()
-		file := filepath.Join(dir, "config")
-		b.inject(os.WriteFile(file, []byte(strings.ReplaceAll(config, "DIR", dir)), 0o600))
-		at, err := testbed.ParseTarget("east/pod:" + pod.Name)
-		b.inject(err)
-		var running sync.WaitGroup
-		running.Go(func() { b.bed.Exec(b.Context(), at, append(slices.Clip(argv), file), testbed.Stdio{Err: os.Stderr}) })
-		b.Cleanup(running.Wait)
+		b.runBeside(pod, config, argv...)
 	}
 	b.add(&balancerUnderTest{name: name, url: fmt.Sprint("http://127.0.0.1:", port)}, false)
 }

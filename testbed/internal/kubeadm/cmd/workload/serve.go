@@ -17,7 +17,7 @@ func porter() error {
 }
 
 // serve tells clients who responded, and which address it saw. The path /bulk
-// has a megabyte instead.
+// has a megabyte instead. With $BROKEN, only that and /ready succeed.
 func serve(address string) error {
 	// With several addresses, an unbound socket may reply from the wrong one.
 	packets, err := net.ListenPacket("udp", os.Getenv("POD_IP")+address)
@@ -28,11 +28,16 @@ func serve(address string) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
+		if os.Getenv("BROKEN") != "" {
+			w.WriteHeader(http.StatusInternalServerError)
+		}
 		w.Write(greeting(r.RemoteAddr))
 	})
 	mux.HandleFunc("/bulk", func(w http.ResponseWriter, _ *http.Request) {
 		w.Write(make([]byte, 1<<20))
 	})
+
+	mux.HandleFunc("/ready", func(http.ResponseWriter, *http.Request) {})
 
 	failed := make(chan error, 2)
 	go func() { failed <- serveUDP(packets) }()
