@@ -413,3 +413,19 @@ func TestWhichPathsAreAlike(t *testing.T) {
 		}
 	}
 }
+
+func TestFastErrorsEarnNoMoreThanAnEvenShare(t *testing.T) {
+	for _, algorithm := range []lb.L7Algorithm{lb.LeastRequest, lb.LeastLatency} {
+		for _, f := range []fault{notFound, failsEarly, failsAtLast} {
+			w := newWorld(18, 1, map[string]int{"east": 2}, func(o *lb.L7Options) { o.Algorithm, o.OutlierFailures = algorithm, 0 })
+			bad := w.pods[target("east", 1).TargetKey]
+			bad.fault, bad.share = f, 1
+			w.add(caller{ip: 1, rate: 30, work: 400 * time.Millisecond})
+
+			all := w.run(30 * time.Second)
+			if share := all.percent(all.where(func(c *call) bool { return c.pod == bad })); share > 52 {
+				t.Errorf("%s: a pod that %s gets %.0f %%", algorithm, f, share)
+			}
+		}
+	}
+}

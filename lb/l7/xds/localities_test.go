@@ -45,3 +45,14 @@ func TestOtherZonesComeBeforeTheNextRank(t *testing.T) {
 		}
 	}
 }
+
+func TestStrictOrderSendsOnlyTheActiveCluster(t *testing.T) {
+	r := &lb.Route{Options: lb.L7Options{Failover: []string{"east", "west"}, StrictFailover: true}}
+	for down, want := range map[bool]string{false: "0 east 1 2", true: "0 west 1 1"} {
+		got := describeLocalities(r,
+			lb.Target{Cluster: "east", Quarantined: down}, lb.Target{Cluster: "east", Quarantined: true}, lb.Target{Cluster: "west"})
+		if got != want {
+			t.Errorf("with east down=%t: got %q, want %q", down, got, want)
+		}
+	}
+}
