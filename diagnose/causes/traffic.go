@@ -278,6 +278,9 @@ func describeSlow(f *finding) (string, string) {
 		if a.reason() == "client gone" {
 			return "the client gave up"
 		}
+		if q := a.record.Request; q != nil && q.Protocol == "grpc" {
+			return "the call's deadline or the proxy's timeout expired"
+		}
 		return "the proxy's timeout expired"
 	})
 	return fmt.Sprintf("%s did not respond to %s in time: %s after up to %s",

@@ -30,6 +30,8 @@ type faultCase struct {
 	leave, stall bool
 	// spareDead puts the second backend on a dead node.
 	spareDead bool
+	// served is how many requests the backend serves first, each in a single write.
+	served uint64
 
 	status int // 0 if the client gets no complete response
 	// blamed means that the request counts against the backend.
@@ -43,6 +45,11 @@ func respondWith(status int) http.HandlerFunc {
 func hang(_ http.ResponseWriter, r *http.Request) {
 	io.Copy(io.Discard, r.Body)
 	<-r.Context().Done()
+}
+
+func hangAfterHeaders(w http.ResponseWriter, r *http.Request) {
+	http.NewResponseController(w).Flush()
+	hang(w, r)
 }
 
 func abort(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
@@ -104,6 +111,11 @@ func faultCases(ignored <-chan struct{}) []faultCase {
 			name: "client leaves a hang that ignores it", method: post, leave: true, blamed: true,
 			backend: func(http.ResponseWriter, *http.Request) { <-ignored },
 		},
+		{name: "client leaves a quiet watch", backend: hangAfterHeaders, method: get, leave: true},
+		{
+			name: "client leaves a hang after the headers", backend: hangAfterHeaders, method: get, leave: true,
+			served: 5, blamed: true,
+		},
 		{name: "client stalls", backend: hang, method: post, stall: true, status: 408},
 	}
 }
@@ -128,11 +140,16 @@ func (c faultCase) run(t *testing.T, http2 bool, app lb.AppProtocol) {
 	faulty := netip.MustParseAddrPort("127.0.0.1:1")
 	if c.backend != nil {
 		faulty = serverFor(t, app, func(w http.ResponseWriter, r *http.Request) {
-			if c.leave {
-				time.AfterFunc(400*time.Millisecond, *leave.Load()) // An earlier FIN may be a half-close.
-			}
 			if r.ProtoMajor == 1 {
 				w.Header().Set("Connection", "close") // A reused connection's loss is another fault.
+			}
+			if leave.Load() == nil {
+				io.WriteString(w, "data")
+				return
+			}
+
+			if c.leave {
+				time.AfterFunc(400*time.Millisecond, *leave.Load()) // An earlier FIN may be a half-close.
 			}
 			c.backend(w, r)
 		})
@@ -145,6 +162,10 @@ func (c faultCase) run(t *testing.T, http2 bool, app lb.AppProtocol) {
 		}
 	})
 	first := c.declare(p, app, faulty, spare)
+
+	for range c.served {
+		c.send(t.Context(), t, clientOf(t, at, http2, nil))
+	}
 
 	// Three failures in a row make a backend failing, and are too few to move requests.
 	for i := range 3 {
@@ -160,7 +181,7 @@ func (c faultCase) run(t *testing.T, http2 bool, app lb.AppProtocol) {
 	testenv.Eventually(t, "the attempts have been judged", func() bool {
 		return first.Health().Failing || (!c.blamed && first.InFlight() == 0)
 	})
-	if requests, _ := first.Counts(); first.Health().Failing != c.blamed || requests != 3 {
+	if requests, _ := first.Counts(); first.Health().Failing != c.blamed || requests != c.served+3 {
 		t.Errorf("%d attempts, and %+v; want blamed=%t", requests, first.Health(), c.blamed)
 	}
 }

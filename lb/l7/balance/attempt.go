@@ -60,8 +60,7 @@ func (a *Attempt) Start(e *Endpoint, q *Query) {
 // Dialed records that the attempt has needed a new connection.
 func (a *Attempt) Dialed() { a.timer.Dialed() }
 
-// Responded takes the outcome by the response's headers. more is false if the body has
-// begun with them, or there is none.
+// Responded takes the outcome by the response's headers. more is false if there is no body.
 func (a *Attempt) Responded(o Outcome, more bool) {
 	if o != Success {
 		a.judge(o)

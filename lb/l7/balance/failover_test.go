@@ -188,6 +188,38 @@ func TestSeveralBadPathsDoNotMoveTheOthers(t *testing.T) {
 	}
 }
 
+func TestMonitorDoesNotHoldAnApplication(t *testing.T) {
+	w := newWorld(19, 1, evenClusters, eastFirst)
+	app := w.add(caller{ip: 1, path: "/db/query", rate: 6})
+	monitor := w.add(caller{ip: 2, path: "/ping", rate: 0.2})
+	w.run(9 * time.Second)
+
+	w.setSome(fails500, 1, "/db", "east")
+	w.run(5 * time.Second)
+	if during := w.run(time.Minute); during.of(app).percentFailed() > 2 || during.of(monitor).percentIn("east") < 100 {
+		t.Errorf("the application has %v, and the monitor %v", during.of(app), during.of(monitor))
+	}
+	if failing := w.port().FailingClusters(); !slices.Equal(failing, []string{"east"}) {
+		t.Errorf("it reports %q", failing)
+	}
+}
+
+func TestClusterWithoutAShareIsNotBlamed(t *testing.T) {
+	w := newWorld(20, 1, evenClusters, func(o *lb.L7Options) { eastFirst(o); o.StrictFailover = true })
+	w.add(caller{ip: 1, rate: 30})
+	w.set(fails500, "east")
+	w.run(5 * time.Second)
+
+	for i := range evenClusters["east"] {
+		lost := target("east", i+1)
+		lost.Quarantined = true
+		w.nodes[0].Apply([]state.Update{{Target: lost}})
+	}
+	if shares, reason := w.port().Shares(); shares["west"] != 1 || strings.Contains(reason, "fails most") {
+		t.Errorf("it reports %v (%s)", shares, reason)
+	}
+}
+
 func TestHangAfterTheHeadersAtAHighRate(t *testing.T) {
 	w := newWorld(17, 1, evenClusters, eastFirst)
 	w.add(caller{ip: 1, rate: 3000})

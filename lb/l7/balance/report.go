@@ -49,7 +49,14 @@ func (p *Port) findings() (findings []results.Finding, moved map[string]float64)
 	if !p.Base().results.Steering() || (len(clustersOf(p.Endpoints())) < 2 && p.Route().Excluded == "") {
 		return nil, nil
 	}
-	return p.Base().results.Summary(p.table.now())
+	findings, moved = p.Base().results.Summary(p.table.now())
+
+	// A cluster without a share has seen only retries of what failed elsewhere, or has
+	// become unreachable since. Neither explains where requests go.
+	planned, _, _ := p.plannedShares()
+	return slices.DeleteFunc(findings, func(f results.Finding) bool {
+		return f.State == results.Suspected && planned[f.Cluster] == 0 && moved[f.Cluster] == 0
+	}), moved
 }
 
 // explain says which clusters fail requests, and what keeps those from moving.

@@ -80,7 +80,7 @@ func (x *transfer) sendResponse(e *balance.Endpoint, u *upstream) balance.Outcom
 		return x.outcomeOf(exchange.Malformed)
 	}
 
-	x.attempt.Responded(x.outcome, x.resp.chunked || !x.resp.bodyDone())
+	x.attempt.Responded(x.outcome, len(part) > 0 || x.resp.chunked || !x.resp.bodyDone())
 	if len(part) > 0 {
 		x.noteData()
 	}

@@ -49,7 +49,10 @@ func (t *Tracker) Summary(now time.Time) (findings []Finding, shares map[string]
 func (c *Cluster) finding(now time.Time) (f Finding, found bool) {
 	var first *verdict
 	for _, v := range c.verdicts {
-		if !v.isExcused(now) && (first == nil || (v.state != Suspected && first.state != Moved)) {
+		if v.state == Suspected && v.isExcused(now) {
+			continue
+		}
+		if first == nil || (v.state != Suspected && first.state != Moved) {
 			first = v
 		}
 	}

@@ -37,7 +37,7 @@ const (
 	trialPasses = 2
 	rampTime    = 5 * time.Second
 	rampStart   = 0.05
-	// excuseTime is how long a success of another caller keeps one caller from moving.
+	// excuseTime is how long a success of another caller speaks for the cluster.
 	excuseTime = 10 * time.Second
 	// forgetAfter is how long results stay relevant without new requests.
 	forgetAfter = 2 * time.Minute
@@ -55,6 +55,10 @@ type verdict struct {
 	// or a bad path. It is assumed until excusedUntil.
 	personal     bool
 	excusedUntil time.Time
+	// impatient means that its one caller has mostly given up. An excuse then keeps the
+	// requests at home. Errors still move if they are most of the node's traffic, or a
+	// monitor's rare success would pin an application to a cluster without its database.
+	impatient bool
 
 	// skipped counts the requests that went elsewhere since the trial at tried.
 	skipped int
@@ -76,7 +80,8 @@ type verdict struct {
 
 func newVerdict(e *episode, now time.Time) *verdict {
 	v := &verdict{Scope: e.Scope(), lead: e.lead, home: e.Evidence, since: now, used: now, tried: now, pause: minTrialPause}
-	v.personal = len(v.callers) == 1 && (len(v.paths) == 1 || 2*e.abandoned > e.total.failed)
+	v.impatient = len(v.callers) == 1 && 2*e.abandoned > e.total.failed
+	v.personal = v.impatient || (len(v.callers) == 1 && len(v.paths) == 1)
 
 	_, otherCallers := e.callers.worst(e.total)
 	if otherCallers.served > 0 && otherCallers.failed == 0 {
@@ -111,7 +116,7 @@ func (v *verdict) noteOtherCaller(failed bool, now time.Time) {
 	}
 
 	v.excusedUntil = now.Add(excuseTime)
-	if v.state != Suspected {
+	if v.impatient && v.state != Suspected {
 		v.enter(Suspected, now)
 	}
 }
@@ -163,7 +168,7 @@ func (v *verdict) recordElsewhere(cluster *Cluster, r *Report, now time.Time) {
 func (v *verdict) keeps(r *Request, now time.Time) bool {
 	switch v.state {
 	case Suspected:
-		return v.passes > 0 || v.isExcused(now)
+		return v.passes > 0 || (v.impatient && v.isExcused(now))
 	case Returning:
 		return r.Chance < rampStart+float64(now.Sub(v.since))/float64(rampTime)
 	}
