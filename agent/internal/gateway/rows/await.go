@@ -17,11 +17,11 @@ const (
 	awaitPoll                     = 5 * time.Millisecond
 )
 
-// unknownFile exists from a node's first start until it has read the rows. A
-// missing Config.File cannot tell, because a node without rows saves none.
+// unknownFile exists from a node's first start, or the loss of its saved rows, until it
+// has read the rows. A missing Config.File cannot tell, because a node without rows saves none.
 func (r *Rows) unknownFile() string { return r.cfg.File + ".unknown" }
 
-// MarkUnknown records that this node has never read the rows. Call it before Restore.
+// MarkUnknown records that Config.File may lack access controls. Call it before Await.
 func (r *Rows) MarkUnknown() error { return statefile.Write(r.unknownFile(), nil) }
 
 // Await returns once the tables have the access controls of Services: etcd's or,

@@ -1,6 +1,7 @@
 package rows
 
 import (
+	"os"
 	"path/filepath"
 	"testing"
 	"time"
@@ -33,6 +34,15 @@ func TestOnlyANodeThatHasReadTheRowsStartsWithoutEtcd(t *testing.T) {
 		}
 		if !starts(false) {
 			t.Error("a node with saved rows has waited for etcd")
+		}
+
+		for _, damaged := range []string{"", `[{"route":`} {
+			if err := os.WriteFile(file, []byte(damaged), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			if starts(false) {
+				t.Errorf("a node whose file has %q has not waited for etcd", damaged)
+			}
 		}
 	})
 }

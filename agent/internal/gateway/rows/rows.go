@@ -234,7 +234,7 @@ func (r *Rows) Problems() (problems []string) {
 		problems = append(problems, fmt.Sprintf("etcd has lost %d gateway rows, "+
 			"which stay in use until the gateway's configuration is written again; "+
 			"nodes that join meanwhile lack their access controls; "+
-			"check that the controller runs or, outside Kubernetes, repeat \"clustermesh gateway apply\"",
+			"check that the controller runs or, outside Kubernetes, repeat \"clustermesh gateway apply\" with all objects",
 			len(r.missing)))
 	}
 	return problems

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/cilium/statedb"
@@ -35,13 +36,18 @@ func (r *Rows) Restore() error {
 	if err == nil {
 		err = json.Unmarshal(data, &rows)
 	}
-	if err != nil {
-		if !errors.Is(err, fs.ErrNotExist) {
-			r.cfg.Log.Warn("the saved gateway rows are ignored; etcd will replace them",
-				"file", r.cfg.File, "error", err)
-		}
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
+	if err != nil {
+		r.cfg.Log.Warn("the saved gateway rows are damaged, so Services wait for their access controls from etcd",
+			"file", r.cfg.File, "error", err)
+		if statefile.ReadOnly(filepath.Dir(r.cfg.File)) {
+			return nil // Await distrusts such a disk anyway.
+		}
+		return r.MarkUnknown()
+	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := r.cfg.Tables
