@@ -13,9 +13,16 @@ func (f *Follower) acceptDrain(txn statedb.WriteTxn, key string, value []byte) e
 	if err != nil {
 		return err
 	}
-	if !f.scope.local { // the local one has its own file, from which it is republished
+
+	// The local one has its own file, from which it replaces an older entry.
+	known, _, ok := f.Tables.Drains.Get(txn, f.Tables.Drains.ByKey(f.Cluster))
+	switch {
+	case !f.scope.local:
 		f.save(key, value)
+	case ok && drain.Since.Before(known.Object.Since):
+		return nil
 	}
+
 	_, err = table.Put(txn, f.Tables.Drains, drain, table.Equal)
 	return err
 }

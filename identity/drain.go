@@ -16,7 +16,8 @@ const CapabilityClusterDrain = "cluster-drain"
 type Drain struct {
 	Cluster string `json:"cluster"`
 	Drained bool   `json:"drained"`
-	// Since is the time of the last change, by the clock of the node that made it.
+	// Since is the time of the last change, by the clock of the node that made it, but after
+	// the previous one. The later of two entries wins.
 	Since time.Time `json:"since"`
 }
 

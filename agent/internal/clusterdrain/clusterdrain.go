@@ -1,5 +1,5 @@
-// Package clusterdrain drains and undrains the local cluster, and keeps a drain
-// in effect across agent restarts and the loss of etcd's data.
+// Package clusterdrain drains and undrains the local cluster, and keeps the newest
+// decision in effect across agent restarts and the loss of etcd's data.
 //
 // It owns the cluster's drain entry in etcd and a copy in the state directory.
 // Followers turn the entry into a row, and package services applies that.
@@ -16,19 +16,13 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
 )
 
-const (
-	// checkInterval is how often an agent of a drained cluster checks that etcd
-	// still has the entry. Followers keep a lost entry for at least 30 s.
-	checkInterval = 10 * time.Second
-	// applyWait bounds the wait for this node's tables to show a change.
-	applyWait = 5 * time.Second
-)
+// applyWait bounds the wait for this node's tables to show a change.
+const applyWait = 5 * time.Second
 
 // Drainer manages the drain of one agent's cluster.
 type Drainer struct {
@@ -36,7 +30,7 @@ type Drainer struct {
 	Tables  *table.Tables
 	// Store is the cluster's own etcd.
 	Store kv.Store
-	// File holds the entry while the cluster is drained.
+	// File holds the newest entry, also of a drain that was undone.
 	File string
 	// Peers lists the peers, and Older reports whether one ignores drains.
 	Peers func() []api.Peer
@@ -80,51 +74,6 @@ func (d *Drainer) current() (identity.Drain, <-chan struct{}) {
 		}
 	}
 	return identity.Drain{}, changed
-}
-
-// Run saves the drain state, and writes the entry again if etcd loses it, until
-// ctx is done. It sends no requests unless the cluster is drained.
-func (d *Drainer) Run(ctx context.Context) error {
-	var saved *identity.Drain
-	for {
-		drain, changed := d.current()
-		if saved == nil || *saved != drain {
-			if err := d.save(drain); err != nil {
-				d.Log.Error(
-					"failed to save the cluster's drain state; after a restart it applies only once etcd responds",
-					"error", err)
-			}
-			saved = &drain
-		}
-		var check <-chan time.Time
-		if drain.Drained {
-			check = time.After(checkInterval)
-		}
-		select {
-		case <-changed:
-		case <-check:
-			d.republish(ctx, drain)
-		case <-ctx.Done():
-			return nil
-		}
-	}
-}
-
-func (d *Drainer) save(drain identity.Drain) error {
-	if drain.Drained {
-		return statefile.Save(d.File, identity.EncodeDrain(drain))
-	}
-	return statefile.Remove(d.File)
-}
-
-// republish writes the entry if it is missing. The next check retries a failure.
-func (d *Drainer) republish(ctx context.Context, drain identity.Drain) {
-	if _, err := d.Store.Get(ctx, d.key()); !errors.Is(err, kv.ErrNotFound) {
-		return
-	}
-	if d.write(ctx, drain, 0) == nil {
-		d.Log.Warn("etcd had lost the cluster's drain; restored it", "since", drain.Since)
-	}
 }
 
 // write replaces the entry if it has the revision, which is 0 for a missing one.
@@ -172,12 +121,21 @@ func (d *Drainer) store(ctx context.Context, on bool) (changed bool, err error) 
 	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return false, err
 	}
-	if stored, err := identity.DecodeDrain(d.key(), entry.Value); err == nil && stored.Drained == on {
+
+	before, _ := d.current()
+	stored, err := identity.DecodeDrain(d.key(), entry.Value)
+	if err == nil && stored.Drained == on && !stored.Since.Before(before.Since) {
 		return false, nil
 	}
-	before, _ := d.current()
-	return before.Drained != on || entry.Revision != 0, d.write(ctx,
-		identity.Drain{Cluster: d.Cluster, Drained: on, Since: time.Now()}, entry.Revision)
+
+	// The previous decision may have come from a clock that is ahead.
+	drain := identity.Drain{Cluster: d.Cluster, Drained: on, Since: time.Now()}
+	for _, earlier := range []time.Time{before.Since, stored.Since} {
+		if !drain.Since.After(earlier) {
+			drain.Since = earlier.Add(time.Microsecond)
+		}
+	}
+	return before.Drained != on || entry.Revision != 0, d.write(ctx, drain, entry.Revision)
 }
 
 // await returns when this node's table shows the state, or after applyWait.

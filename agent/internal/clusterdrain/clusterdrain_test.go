@@ -113,6 +113,57 @@ func TestDrainLastsUntilItIsUndone(t *testing.T) {
 	})
 }
 
+// node is an agent of east that can be stopped, and started again on its file.
+type node struct {
+	*Drainer
+	stop func()
+}
+
+func startNode(t *testing.T, store *kvstore.Memory, file string) node {
+	client := store.Client()
+	d := newDrainer(t, client, file)
+	follow(t, d.Tables, client, east)
+	tabletest.Run(t, d.Run)
+	synctest.Wait()
+	return node{d, func() { synctest.Wait(); d.Store.(*kvstore.Memory).Disconnect() }}
+}
+
+func TestUndoneDrainSurvivesALossOfEtcd(t *testing.T) {
+	for name, head := range map[string]time.Duration{"together": 0, "the stale node first": time.Minute} {
+		t.Run(name, func(t *testing.T) {
+			bubble.Test(t, func(t *testing.T) {
+				store, dir := kvstore.NewMemory(), t.TempDir()
+				announce := func() { must(t, store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(east))) }
+				announce()
+				current, stale := startNode(t, store, dir+"/current"), startNode(t, store, dir+"/stale")
+
+				// A node whose clock is ahead drains the cluster.
+				must(t, stale.write(t.Context(), identity.Drain{Cluster: "east", Drained: true, Since: time.Now().Add(time.Hour)}, 0))
+				stale.stop()
+				_, err := current.Set(t.Context(), "east", false)
+				must(t, err)
+				current.stop()
+
+				store.Wipe()
+				announce()
+				peer := tabletest.New(t)
+				follow(t, peer, store, identity.ClusterInfo{Name: "west", ID: 2})
+				stale = startNode(t, store, stale.File)
+				time.Sleep(head)
+				current = startNode(t, store, current.File)
+
+				for range 3 {
+					if drained(current.Tables) || drained(stale.Tables) || drained(peer) {
+						t.Fatalf("drained on the current node: %v, the stale one: %v, in the peer: %v",
+							drained(current.Tables), drained(stale.Tables), drained(peer))
+					}
+					time.Sleep(checkInterval)
+				}
+			})
+		})
+	}
+}
+
 func TestRejectedDrainChangesNothing(t *testing.T) {
 	store := kvstore.NewMemory()
 	d := newDrainer(t, store, filepath.Join(t.TempDir(), "drain"))
