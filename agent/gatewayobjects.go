@@ -3,6 +3,7 @@ package agent
 import (
 	"context"
 	"log/slog"
+	"path/filepath"
 	"time"
 
 	gatewayobjects "causeway/agent/internal/gateway/objects"
@@ -35,6 +36,7 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 		Tables: p.tables, Store: p.store.etcd, Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name,
 		Chained: p.cfg.Cluster.Chained, Kubernetes: p.cfg.Kubernetes.Enabled(), Log: p.log,
 		DNSZones: p.cfg.GlobalDNS.Zones, Ready: func() bool { return p.ready(started) },
+		File: filepath.Join(p.cfg.StateDir, "gateway-objects.json"),
 	})
 	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,

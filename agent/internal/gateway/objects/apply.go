@@ -95,6 +95,10 @@ func (o *Objects) post(r *http.Request) (results []api.GatewayObject, err error)
 		}
 		results = append(results, api.GatewayObject{ObjectRef: api.ObjectRef(id), Action: action})
 	}
+
+	if err := o.checkComplete(r.Context(), stored); err != nil {
+		return nil, err
+	}
 	if err := o.stored.Change(r.Context(), ops); err != nil {
 		return nil, fmt.Errorf("storing the objects: %w; some may be stored, so apply the file again", err)
 	}
@@ -158,6 +162,15 @@ func (o *Objects) del(r *http.Request) (results []api.GatewayObject, err error) 
 	if err != nil {
 		return nil, err
 	}
+
+	lost, err := o.lost(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	if len(lost) > 0 {
+		return o.forget(r.Context(), lost, ids)
+	}
+
 	var ops []kv.Op
 	for _, id := range ids {
 		if stored[id] == nil {

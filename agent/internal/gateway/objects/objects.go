@@ -10,6 +10,7 @@ import (
 	"context"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -36,6 +37,8 @@ type Config struct {
 	Store         kv.Store
 	Cluster, Node string
 	Chained       bool
+	// File holds the objects' names.
+	File string
 	// DNSZones are the zones of global DNS.
 	DNSZones []string
 	// Kubernetes makes every change fail with a pointer to kubectl.
@@ -54,6 +57,9 @@ type Objects struct {
 	mu sync.Mutex
 	// known holds etcd's objects, or its last ones if it has lost its data.
 	known map[routing.ID][]byte
+	// saved holds the names in Config.File, once hasSaved is true.
+	saved    []routing.ID
+	hasSaved bool
 	// changed is closed and replaced whenever known may have changed.
 	changed chan struct{}
 	// inUse is closed once any object has ever been applied in the cluster.
@@ -136,6 +142,7 @@ func (o *Objects) watch(ctx context.Context) {
 func (o *Objects) set(known map[routing.ID][]byte) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	o.saveNames(slices.Collect(maps.Keys(known)))
 	close(o.changed)
 	o.known, o.changed = known, make(chan struct{})
 }

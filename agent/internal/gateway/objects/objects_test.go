@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -52,11 +53,15 @@ type testAgent struct {
 }
 
 func startAgent(t *testing.T, store *kvstore.Memory, ready func() bool, services ...lb.Service) *testAgent {
+	return startAgentOn(t, filepath.Join(t.TempDir(), "objects.json"), store, ready, services...)
+}
+
+func startAgentOn(t *testing.T, file string, store *kvstore.Memory, ready func() bool, services ...lb.Service) *testAgent {
 	a := &testAgent{T: t, tables: tabletest.New(t)}
 	tabletest.Put(t, a.tables, a.tables.Services, services...)
 	client := store.Client()
 	a.Objects = New(Config{
-		Tables: a.tables, Store: client, Cluster: "east", Ready: ready, Log: slog.New(slog.DiscardHandler),
+		Tables: a.tables, Store: client, Cluster: "east", File: file, Ready: ready, Log: slog.New(slog.DiscardHandler),
 	})
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
