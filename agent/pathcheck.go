@@ -47,7 +47,7 @@ func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
 		Activity: func(f func(netip.Addr, pathcheck.Activity)) error {
 			return activity.Read(func(node netip.Addr, a datapath.NodeActivity) { f(node, pathcheck.Activity(a)) })
 		},
-		Changed: p.gossip.liveness.SetVerdicts,
+		Used: p.probes.links.Used, Changed: p.gossip.liveness.SetVerdicts,
 	})
 	p.gossip.liveness.Notify(p.checker.Accuse)
 	r.api.PathCheck = func() api.PathCheck { return api.PathCheck(p.checker.Stats()) }

@@ -14,14 +14,17 @@ import (
 const (
 	// smallCluster is the number of nodes up to which nothing is delayed.
 	smallCluster = 16
+	// smallMesh is the number of peers up to which each one's etcd gets regular
+	// health checks.
+	smallMesh = 3
 	// dialSpread and listSpread are per node. They let an etcd see about 250 TLS
 	// handshakes, or 50 nodes that list, per second.
 	dialSpread    = 4 * time.Millisecond
 	maxDialSpread = 4 * time.Second
 	listSpread    = 20 * time.Millisecond
 	maxListSpread = 20 * time.Second
-	// largeProbeInterval replaces probeInterval in a larger cluster. It is longer
-	// than the heartbeat's interval, so an etcd that accepts writes is not probed.
+	// largeProbeInterval replaces probeInterval in a larger cluster or mesh. It is
+	// longer than the heartbeat's interval, so an etcd that accepts writes is not probed.
 	largeProbeInterval = 8 * time.Second
 	// diskProbeInterval is how often it is probed regardless, to check its disk
 	// space.

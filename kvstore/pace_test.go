@@ -75,3 +75,31 @@ func TestAgentsReconnectGently(t *testing.T) {
 		t.Errorf("%d idle clients sent %d reads in 5 s, want only the writer's few", clients, got)
 	}
 }
+
+func TestHeartbeatsReplaceHealthChecksInALargeMesh(t *testing.T) {
+	t.Parallel()
+	s := startSite(t, 2, func(s *site) { s.peers = 9 })
+	s.nodes[1].SetProxies(nil, 2) // as in a cluster that is too small to share
+	put(t, s.writer, Prefix+"heartbeat", nil)
+	want := contents(t, s.writer)
+	for _, n := range s.nodes {
+		testenv.Eventually(t, "a node has the heartbeat", func() bool { return n.has(want) })
+	}
+
+	// Each node would read as often as the writer.
+	const ranges = `grpc_server_started_total\{grpc_method="Range".*\}`
+	before, began := s.etcd.metric(t, ranges), time.Now()
+	for range 6 {
+		put(t, s.writer, Prefix+"heartbeat", nil)
+		<-time.After(time.Second)
+	}
+	got := s.etcd.metric(t, ranges) - before
+	if writers := float64(time.Since(began)/probeInterval) + 2; float64(got) > writers {
+		t.Errorf("etcd got %v reads, want only the writer's %v", got, writers)
+	}
+
+	s.etcd.kill()
+	for _, n := range s.nodes {
+		testenv.Eventually(t, "a node notices the loss of etcd", func() bool { return !n.Status().Connected })
+	}
+}

@@ -64,6 +64,9 @@ func newRoute(ctx context.Context, kind routeKind, via []*proxyConn) *route {
 	return r
 }
 
+// direct reports whether this node has its own watch on the etcd.
+func (r *route) direct() bool { return r.kind == routeDirect || r.kind == routeProxy }
+
 func (r *route) nodes() (nodes []string) {
 	for _, c := range r.via {
 		nodes = append(nodes, c.Node)
@@ -157,17 +160,27 @@ func (r *router) run(ctx context.Context) {
 }
 
 // provenFor returns how long no health check is needed. Changes that the preferred
-// proxies both deliver, such as the peer's heartbeat, show that all is well.
+// proxies both deliver, such as the peer's heartbeat, show that all is well. In a
+// large mesh, so do those that come from the etcd itself.
 func (r *router) provenFor() time.Duration {
 	others, _, _ := r.candidates()
-	connected, _ := r.tracker.lastResponse()
+	connected, responded := r.tracker.lastResponse()
+	largeMesh := r.share.Peers != nil && r.share.Peers() > smallMesh
+
 	r.state.Lock()
 	defer r.state.Unlock()
-	preferred := len(others) >= 2 && r.route.kind == routePair && slices.Equal(r.route.via, others[:2])
-	if !connected || !preferred || r.history != nil {
+	switch {
+	case !connected:
 		return 0
+	case len(others) >= 2:
+		if r.route.kind != routePair || !slices.Equal(r.route.via, others[:2]) || r.history != nil {
+			return 0
+		}
+		return largeProbeInterval - time.Since(r.delivered)
+	case largeMesh && r.route.direct() && time.Since(r.probed.ended) < diskProbeInterval:
+		return largeProbeInterval - time.Since(responded)
 	}
-	return largeProbeInterval - time.Since(r.delivered)
+	return 0
 }
 
 // round chooses the route, and returns the time until the next round.

@@ -37,6 +37,9 @@ type SharedConfig struct {
 	// Dial connects to another node's [ProxyServer]. It must authenticate the
 	// node and encrypt the connection.
 	Dial func(ctx context.Context, p Proxy) (net.Conn, error)
+	// Peers, if set, returns the number of etcds that the node follows in this way.
+	// With many, it sends no health checks while the watches deliver the heartbeat.
+	Peers func() int
 }
 
 // Shared is a Store for a peer's etcd whose watches are shared by the nodes of

@@ -74,6 +74,8 @@ type site struct {
 	nodes  []*siteNode
 	// wan counts the bytes that all nodes have read from the etcd.
 	wan atomic.Int64
+	// peers is the number of peers that each node claims to have.
+	peers int
 }
 
 type siteNode struct {
@@ -113,7 +115,7 @@ func (s *site) start(i int) {
 		return faultyConn{conn, func(data []byte) { s.wan.Add(int64(len(data))) }}, err
 	}
 	store, err := DialShared(ctx, cfg,
-		SharedConfig{Name: "west", Dial: func(dial context.Context, p Proxy) (net.Conn, error) {
+		SharedConfig{Name: "west", Peers: func() int { return s.peers }, Dial: func(dial context.Context, p Proxy) (net.Conn, error) {
 			to := s.nodes[slices.IndexFunc(s.nodes, func(n *siteNode) bool { return n.proxy.Node == p.Node })]
 			conn, err := new(net.Dialer).DialContext(dial, "tcp", p.Address)
 			return faultyConn{conn, func(data []byte) {

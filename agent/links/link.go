@@ -14,11 +14,16 @@ import (
 // The data path to a peer is monitored by sending echoes to a few of its nodes,
 // on the same path as pod traffic.
 const (
-	// echoInterval is the time between bursts to a peer, for up to echoPeers
+	// echoInterval is the time between bursts to an active peer, for up to echoPeers
 	// peers. With more peers it grows, so that a node's probe traffic does not
 	// grow with the mesh.
 	echoInterval = 300 * time.Millisecond
 	echoPeers    = 8
+	// A peer is active for activeTime after this node's last traffic to it, or the
+	// last lost echo. The others take turns at echoInterval, but each gets a burst
+	// within maxIdleInterval.
+	activeTime      = time.Minute
+	maxIdleInterval = 10 * time.Second
 	// echoNodes is the number of a peer's nodes that are probed in turn.
 	echoNodes = 2
 	// echoWindow is the number of recent echoes over which loss is computed.
@@ -42,6 +47,7 @@ type link struct {
 	inOutage  map[identity.NodeName]bool // see trackOutage
 	cancel    context.CancelFunc
 	done      chan struct{}
+	activated chan struct{} // ends the pause of an idle link
 	mtuSearch mtuSearchState
 	// silentSince is when the link was found to be silent. Only its goroutine uses it.
 	silentSince time.Time
@@ -52,8 +58,11 @@ type link struct {
 
 // linkState is the measured state of the data path to a peer.
 type linkState struct {
-	// opened is when monitoring began, and firstProbe when it first had a target.
+	// opened is when monitoring began. firstProbe is when it first had a target, or
+	// when the last long pause ended.
 	opened, firstProbe time.Time
+	// active is the time of the last traffic or lost echo.
+	active time.Time
 	// lastReply is the time of the last reply, and rtt its RTT. lastProbe and
 	// node are the time and target of the last echo.
 	lastReply, lastProbe time.Time
@@ -131,19 +140,45 @@ func (s linkState) silent(now time.Time) bool {
 func (l *link) run(ctx context.Context) {
 	l.awaitFirstReply(ctx)
 	for n := 0; ctx.Err() == nil; n++ {
-		interval := l.interval()
 		if nodes := l.NodesToAsk(l.cluster); len(nodes) > 0 {
 			l.retainNodes(nodes)
-			l.probe(ctx, nodes[n%len(nodes)], interval)
+			l.probe(ctx, nodes[n%len(nodes)])
 			l.trackOutage(nodes)
 			l.tryRaiseMTU(ctx, nodes)
 			l.renewIfSilent(nodes)
 		}
-		select {
-		case <-time.After(interval):
-		case <-ctx.Done():
-		}
+		l.pause(ctx)
 	}
+}
+
+// pause waits until the next burst is due.
+func (l *link) pause(ctx context.Context) {
+	l.mu.Lock()
+	idle := l.state.idle(time.Now())
+	l.mu.Unlock()
+
+	interval := l.interval(idle)
+	l.mu.Lock()
+	l.state.interval = interval
+	l.mu.Unlock()
+
+	select {
+	case <-time.After(interval):
+	case <-l.activated:
+	case <-ctx.Done():
+	}
+
+	if idle && interval > echoInterval {
+		// Nothing was sent meanwhile, so the pause is no silence.
+		l.mu.Lock()
+		l.state.firstProbe = time.Now()
+		l.mu.Unlock()
+	}
+}
+
+// idle reports whether the path needs only occasional bursts.
+func (s linkState) idle(now time.Time) bool {
+	return now.Sub(s.active) > activeTime && !s.lastReply.Before(s.lastProbe) && !s.silent(now)
 }
 
 // awaitFirstReply sends small echoes until any of them is answered, however late.
@@ -193,7 +228,7 @@ func (l *link) awaitFirstReply(ctx context.Context) {
 // recordAttempt records an echo that precedes the first reply. Those count as lost
 // once the link is silent.
 func (l *link) recordAttempt(node identity.Node) {
-	now, interval, rtt := time.Now(), l.interval(), tunnels.GossipRTT(l.cfg.Tables, l.cluster)
+	now, interval, rtt := time.Now(), l.interval(false), tunnels.GossipRTT(l.cfg.Tables, l.cluster)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := &l.state
@@ -246,7 +281,7 @@ func (ls *Links) justReturned(node identity.NodeName, rtt rttEstimate, now time.
 }
 
 // probe probes one node with a small echo and one of the largest allowed size.
-func (l *link) probe(ctx context.Context, node identity.Node, interval time.Duration) {
+func (l *link) probe(ctx context.Context, node identity.Node) {
 	start, size := time.Now(), l.currentMTU(node)
 	timing := l.snapshot().estimate.probeTiming()
 	v := l.sendBurst(ctx, node, l.endsOf(node), []int{size}, timing, func(rtt time.Duration) {
@@ -255,7 +290,7 @@ func (l *link) probe(ctx context.Context, node identity.Node, interval time.Dura
 	if ctx.Err() != nil {
 		return
 	}
-	l.record(node, start, interval, v)
+	l.record(node, start, v)
 	switch {
 	case v.delivered[0]:
 		l.recordDelivered(size)
@@ -265,11 +300,15 @@ func (l *link) probe(ctx context.Context, node identity.Node, interval time.Dura
 }
 
 // record records the result of a burst.
-func (l *link) record(node identity.Node, start time.Time, interval time.Duration, v burstResult) {
+func (l *link) record(node identity.Node, start time.Time, v burstResult) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := &l.state
-	s.lastProbe, s.node, s.interval = start, node, interval
+	s.lastProbe, s.node = start, node
+	if v.err != nil || v.repeated || slices.Contains(v.delivered, false) {
+		s.active = time.Now()
+	}
+
 	name := node.NodeName()
 	if v.anyReply() && !slices.Contains(s.replied, name) {
 		// Echoes sent before a node knew of this one were not lost in transit.

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/wait"
 )
 
 // echoSender sends echoes. It is implemented by datapath.Echo.
@@ -90,7 +91,10 @@ func New(cfg Config) *Links {
 
 // Open monitors the data path to a peer until Close is called.
 func (ls *Links) Open(cluster string) {
-	l := &link{Links: ls, cluster: cluster, done: make(chan struct{}), state: linkState{opened: time.Now()}}
+	l := &link{
+		Links: ls, cluster: cluster, done: make(chan struct{}), activated: make(chan struct{}, 1),
+		state: linkState{opened: time.Now()},
+	}
 	var ctx context.Context
 	ctx, l.cancel = context.WithCancel(context.Background())
 	ls.mu.Lock()
@@ -150,11 +154,33 @@ func (ls *Links) estimate(cluster string) rttEstimate {
 	return l.snapshot().expected()
 }
 
+// Used records that this node sends traffic to a cluster, whose path is then probed
+// more often. It does not block.
+func (ls *Links) Used(cluster string) {
+	l := ls.get(cluster)
+	if l == nil {
+		return
+	}
+
+	now := time.Now()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.state.idle(now) {
+		wait.Notify(l.activated)
+	}
+	l.state.active = now
+}
+
 // interval returns the time between two bursts to a peer.
-func (ls *Links) interval() time.Duration {
+func (ls *Links) interval(idle bool) time.Duration {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	return max(echoInterval, echoInterval*time.Duration(len(ls.links))/echoPeers)
+	turns := echoInterval * time.Duration(len(ls.links))
+	active := max(echoInterval, turns/echoPeers)
+	if idle {
+		return max(active, min(turns, maxIdleInterval))
+	}
+	return active
 }
 
 // errNoReply means that an echo timed out.

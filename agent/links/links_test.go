@@ -202,3 +202,88 @@ func TestOneLostEchoWeighsTheSameOnANewLink(t *testing.T) {
 		t.Errorf("2 of 10 are %.1f %%", got)
 	}
 }
+
+// withTenClusters runs a test on links to west and eight other peers, which are all idle.
+func withTenClusters(t *testing.T, test func(*testing.T, *fakePath, *mtuRecorder)) {
+	tables := tabletest.New(t)
+	clusters := []string{"west", "a", "b", "c", "d", "e", "f", "g", "h"}
+	for i, cluster := range clusters {
+		node := westNode(i + 1)
+		node.Cluster = cluster
+		tabletest.Put(t, tables, tables.Nodes, node)
+	}
+
+	bubble.Test(t, func(t *testing.T) {
+		path := &fakePath{}
+		ls, _, narrowed := openLink(tables, path)
+		for _, cluster := range clusters[1:] {
+			ls.Open(cluster)
+		}
+		for _, cluster := range clusters {
+			defer ls.Close(cluster)
+		}
+
+		time.Sleep(10 * time.Second)
+		test(t, path, narrowed)
+	})
+}
+
+func TestIdlePeersShareTheProbesOfOne(t *testing.T) {
+	withTenClusters(t, func(t *testing.T, path *fakePath, _ *mtuRecorder) {
+		path.mu.Lock()
+		clear(path.sent)
+		path.mu.Unlock()
+		for range 600 {
+			time.Sleep(100 * time.Millisecond)
+			if p := path.links.Path("west", true); !p.OK {
+				t.Fatalf("an idle path is not ok: %+v", p)
+			}
+		}
+
+		path.mu.Lock()
+		defer path.mu.Unlock()
+		total := 0
+		for _, echoes := range path.sent {
+			total += echoes
+		}
+		if onePeer := 2 * int(time.Minute/echoInterval); len(path.sent) != 9 || total > onePeer*11/10 {
+			t.Errorf("%d echoes to %d peers in a minute, want about %d to 9", total, len(path.sent), onePeer)
+		}
+	})
+}
+
+func TestTrafficEndsAnIdlePause(t *testing.T) {
+	withTenClusters(t, func(t *testing.T, path *fakePath, _ *mtuRecorder) {
+		for path.links.Path("west", true).Last > 100 {
+			time.Sleep(10 * time.Millisecond)
+		}
+		path.setMTU(1300)
+		path.links.Used("west")
+
+		time.Sleep(2 * time.Second)
+		if p := path.links.Path("west", true); p.MTU != 1300 {
+			t.Errorf("2 s after the first traffic into a black hole, the path is %+v", p)
+		}
+	})
+}
+
+func TestIdlePathIsSilentOnlyAfterSeveralLostBursts(t *testing.T) {
+	withTenClusters(t, func(t *testing.T, path *fakePath, _ *mtuRecorder) {
+		for path.links.Path("west", true).Last > 100 {
+			time.Sleep(10 * time.Millisecond)
+		}
+		path.setMTU(0)
+
+		// The next burst is 2.7 s away.
+		for range 50 {
+			time.Sleep(100 * time.Millisecond)
+			if p := path.links.Path("west", true); !p.OK {
+				t.Fatalf("the path is given up after one lost burst: %+v", p)
+			}
+		}
+		time.Sleep(time.Second)
+		if p := path.links.Path("west", true); p.OK {
+			t.Errorf("6 s into an outage, the path is %+v", p)
+		}
+	})
+}

@@ -133,7 +133,7 @@ func TestLossIsNoNarrowPath(t *testing.T) {
 // With many peers, each is probed less often.
 func TestEchoesDoNotGrowWithTheMesh(t *testing.T) {
 	ls := &Links{links: map[string]*link{}}
-	sent := func() float64 { return float64(len(ls.links)) / ls.interval().Seconds() }
+	sent := func() float64 { return float64(len(ls.links)) / ls.interval(false).Seconds() }
 	for i := range echoPeers {
 		ls.links[fmt.Sprint(i)] = &link{}
 	}

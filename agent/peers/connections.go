@@ -40,9 +40,13 @@ func (p *Peers) openStore(c *Channel, files func(name string) string) (kvstore.S
 		KeyFile: files(peerKeyFile),
 		Quota:   kvstore.Quota{Entries: p.cfg.Quota, Bytes: int64(p.cfg.Quota) * bytesPerEntry},
 		Log:     p.cfg.Log.With("store", c.Cluster), Dial: c.conns.dial, Verify: storeVerifier(c),
-	}, kvstore.SharedConfig{Name: c.sharedAs, Dial: func(ctx context.Context, to kvstore.Proxy) (net.Conn, error) {
-		return p.cfg.DialProxy(ctx, to.Node, to.Address)
-	}})
+	}, kvstore.SharedConfig{
+		Name: c.sharedAs,
+		Dial: func(ctx context.Context, to kvstore.Proxy) (net.Conn, error) {
+			return p.cfg.DialProxy(ctx, to.Node, to.Address)
+		},
+		Peers: func() int { return len(p.cfg.Channels.OfPeers()) },
+	})
 }
 
 func (c *connTracker) dial(ctx context.Context, address string) (net.Conn, error) {

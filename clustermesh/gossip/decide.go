@@ -25,7 +25,7 @@ type Timing struct {
 	// extended according to the RTT.
 	ClusterSilence, ClusterStart time.Duration
 	// ClusterStale is how long this node's gossip probes may get no response
-	// from any member of a peer before it sends a datapath probe.
+	// from any member of a peer before it sends a datapath probe. See StaleAfter.
 	ClusterStale time.Duration
 	// Echoes and OtherEchoes are the numbers of datapath probes that must fail
 	// from this node and from the node asked to confirm. With 20 % loss in each
@@ -50,6 +50,15 @@ func DefaultTiming() Timing {
 		Urgent: 80 * time.Millisecond, Calm: 200 * time.Millisecond, Slow: 400 * time.Millisecond,
 		Fresh: 500 * time.Millisecond,
 	}
+}
+
+// StaleAfter returns ClusterStale for a number of peers. With many, memberlist probes
+// each of them less often, so the time grows to keep speakers from sending datapath
+// probes constantly. Up to 128 peers it at most doubles, so that a dead cluster is
+// found within 5 s even if no other cluster accuses its members.
+func (t Timing) StaleAfter(peers int) time.Duration {
+	scaled := t.ClusterStale * time.Duration(peers)
+	return max(t.ClusterStale, min(scaled/4, 2*t.ClusterStale), scaled/64)
 }
 
 // evidence holds all inputs to a verdict on a node: its memberlist state, local

@@ -324,7 +324,8 @@ func (d *detector) busy(w detectorInput, now time.Time) bool {
 		}
 	}
 	for cluster := range w.samples {
-		if r := d.clusters[cluster]; r != nil && (r.needsEchoes(now) || r.stale(len(w.samples), now, d.timing)) {
+		// The first echo to a stale cluster is routine, and nearly always answered.
+		if r := d.clusters[cluster]; r != nil && (r.needsEchoes(now) || r.echoes > 1) {
 			return true
 		}
 	}
@@ -345,16 +346,10 @@ func (r *remoteCluster) joining(now time.Time) bool {
 
 // stale reports whether no member of the cluster has recently answered this
 // node directly. memberlist may find them alive through indirect probes, which
-// prove nothing about this node's own path. With many clusters, each is probed
-// less often, so the threshold grows to keep speakers from sending echoes
-// constantly.
+// prove nothing about this node's own path.
 func (r *remoteCluster) stale(clusters int, now time.Time, timing Timing) bool {
-	return now.Sub(r.lastReply) > timing.ClusterStale*time.Duration(max(clusters, staleClusters))/staleClusters
+	return now.Sub(r.lastReply) > timing.StaleAfter(clusters)
 }
-
-// staleClusters is the number of peers above which Timing.ClusterStale is
-// scaled up.
-const staleClusters = 64
 
 // evaluateNode evaluates one node of the local cluster, if this node is one of its
 // watchers.

@@ -222,3 +222,31 @@ func TestPartitionIsNoBlockedPort(t *testing.T) {
 		}
 	})
 }
+
+// The other clusters still reach west, so none accuses its members when it is cut
+// off from east. Only east's own datapath probes reveal that.
+func TestTenClustersNeedFewProbesToFindAPartition(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := newMesh(t)
+		m.moreClusters = []string{"a", "b", "c", "d", "e", "f", "g"}
+		for _, cluster := range append([]string{"east", "west", "north"}, m.moreClusters...) {
+			m.add(cluster + "/n1")
+		}
+		m.start()
+		time.Sleep(5 * time.Second)
+
+		const seconds = 10
+		m.echoes.Store(0)
+		time.Sleep(seconds * time.Second)
+		if rate := float64(m.echoes.Load()) / seconds / 10; rate > 3.5 {
+			t.Errorf("an idle node sends %.1f datapath probes per second, want at most 3.5", rate)
+		}
+
+		east, west := m.nodes["east/n1"], m.nodes["west/n1"]
+		m.net.lose(east.row.Address, west.row.Address, 1)
+		m.net.lose(west.row.Address, east.row.Address, 1)
+		m.within(4*time.Second, "east finds west unreachable", func() bool {
+			return east.reachOf("west").State == identity.Unreachable
+		})
+	})
+}

@@ -316,6 +316,7 @@ func (g *Gossip) runOnce(now time.Time) time.Duration {
 		g.handle(e)
 	}
 	busy := g.monitor.step(now)
+	g.inbox.calm.Store(!busy)
 	if now.Sub(g.lastMaintenance) >= maintenanceInterval || g.speaker.needsUpdate(now) ||
 		(now.Before(g.fastJoinUntil) && now.Sub(g.lastMaintenance) >= idleInterval) {
 		g.lastMaintenance = now

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -42,6 +43,10 @@ type mesh struct {
 	net   *network
 	nodes map[string]*node
 	key   []byte
+	// moreClusters are peers besides east, west and north.
+	moreClusters []string
+	// echoes counts the datapath probes of all nodes.
+	echoes atomic.Int64
 	// rowsOf, if not nil, returns a node's initial view of all nodes.
 	rowsOf func(*node) []identity.Node
 }
@@ -108,7 +113,7 @@ func (n *node) make(key ed25519.PrivateKey) {
 		}
 	}
 	var peers []string
-	for _, c := range []string{"east", "west", "north"} {
+	for _, c := range append([]string{"east", "west", "north"}, m.moreClusters...) {
 		if c != n.row.Cluster {
 			peers = append(peers, c)
 		}
@@ -142,6 +147,7 @@ func podRange(n identity.NodeName) netip.Prefix {
 
 // echo gets a reply if the network is intact, even if the target's agent is down.
 func (n *node) echo(to netip.Addr, nonce uint64) error {
+	n.mesh.echoes.Add(1)
 	if n.mesh.net.passes(n.row.Address, to) && n.mesh.net.passes(to, n.row.Address) {
 		far := n.mesh.net.distance(n.row.Address, to) + n.mesh.net.distance(to, n.row.Address)
 		time.AfterFunc(2*delay+far, func() { n.Answered(to, nonce, time.Now()) })

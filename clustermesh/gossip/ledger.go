@@ -28,6 +28,8 @@ type entry struct {
 	Delta
 	at   time.Time // arrival time
 	hash uint64
+	// shared caches facts.Shared, which every sync needs of every speaker.
+	shared bool
 }
 
 func newLedger() *ledger {
@@ -58,8 +60,19 @@ func (l *ledger) put(d Delta, now time.Time) error {
 	}
 	l.drop(d.Key)
 	l.count[signer]++
-	l.entries[d.Key] = &entry{Delta: d, at: now, hash: xxhash.Sum64(encode(&d))}
+	e := &entry{Delta: d, at: now, hash: xxhash.Sum64(encode(&d))}
+	if d.kind() == kindFacts {
+		f, err := decodeFacts(&d)
+		e.shared = err == nil && f.Shared
+	}
+	l.entries[d.Key] = e
 	return nil
+}
+
+// hasSharedFacts reports whether a stored delta has facts for the mesh pool.
+func (l *ledger) hasSharedFacts(d *Delta) bool {
+	e := l.entries[d.Key]
+	return e != nil && e.shared
 }
 
 func (l *ledger) drop(key string) {

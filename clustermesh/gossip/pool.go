@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/memberlist"
@@ -116,6 +117,8 @@ type inbox struct {
 	events  []event
 	dropped uint64
 	wake    chan struct{}
+	// calm is set while no verdict waits for an echo.
+	calm atomic.Bool
 }
 
 func newInbox() *inbox { return &inbox{wake: make(chan struct{}, 1)} }
@@ -128,7 +131,7 @@ func (b *inbox) push(e event) {
 		b.events = append(b.events, e)
 	}
 	b.mu.Unlock()
-	if e.kind == evAcked || e.kind == evDialed {
+	if e.kind == evAcked || e.kind == evDialed || (e.kind == evEcho && b.calm.Load()) {
 		return // these are frequent and need no immediate action
 	}
 	wait.Notify(b.wake)

@@ -60,8 +60,7 @@ func (r *replicator) sharedIn(pool string) func(*Delta) bool {
 		if d.kind() != kindFacts {
 			return !d.local && (!r.confined || !d.isEntry())
 		}
-		f, err := decodeFacts(d)
-		return err == nil && f.Shared
+		return r.ledger.hasSharedFacts(d)
 	}
 }
 

@@ -190,7 +190,8 @@ func (s *speakerRole) maxRTT(now time.Time) time.Duration {
 }
 
 // A speaker publishes its RTTs and coordinate, which change constantly, every
-// measureInterval. An RTT that has changed by 1/rttChange is published at once.
+// measureInterval times the number of peers, since every node of the mesh handles
+// that update. An RTT that has changed by 1/rttChange is published at once.
 const (
 	measureInterval = 30 * time.Second
 	rttChange       = 6
@@ -198,7 +199,7 @@ const (
 
 // updateRTTs copies the RTTs and the coordinate to this node's facts.
 func (s *speakerRole) updateRTTs(now time.Time) {
-	due := now.Sub(s.rttsPublished) >= measureInterval
+	due := now.Sub(s.rttsPublished) >= measureInterval*time.Duration(max(len(s.cfg.Peers), 1))
 	for cluster, r := range s.detector.clusters {
 		old := time.Duration(s.facts.own.RTTs[cluster]) * time.Microsecond
 		changed := old == 0 || (r.rtt.value-old).Abs() > old/rttChange+rttNoise

@@ -62,6 +62,9 @@ type Config struct {
 	Probe func(node *identity.Node, nonce uint64) error
 	// Activity calls f with the record of each node address that had traffic.
 	Activity func(f func(netip.Addr, Activity)) error
+	// Used, if not nil, is called every few seconds with each cluster that has had
+	// traffic from this node since the last call.
+	Used func(cluster string)
 	// Changed receives all verdicts whenever one changes. It may call Accuse.
 	Changed func(map[identity.NodeName]Verdict)
 }
@@ -240,7 +243,8 @@ type Stats struct {
 func (c *Checker) Stats() Stats {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return Stats{Watched: c.schedule.count[paceRoutine] + c.schedule.count[paceRetry], Probes: c.probes}
+	count := c.schedule.count
+	return Stats{Watched: count[paceRoutine] + count[paceUnused] + count[paceRetry], Probes: c.probes}
 }
 
 // Problems describes why failures may be detected late.
@@ -261,19 +265,29 @@ func activityTicks(records int) int { return min(2+(records+500)/1000, 5) }
 // those with unanswered traffic. It returns the number of all records.
 func (c *Checker) readActivity(all bool) (records int) {
 	now := time.Now()
+	used := map[string]bool{}
 	err := c.cfg.Activity(func(address netip.Addr, a Activity) {
 		records++
 		if !all && a.answered() {
 			return
 		}
+
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if t := c.schedule.byAddress[address]; t != nil {
-			c.schedule.observe(t, a, now)
-		} else if n := c.byAddress[address]; n != nil {
-			c.schedule.observe(c.track(n), a, now)
+		t := c.schedule.byAddress[address]
+		if n := c.byAddress[address]; t == nil && n != nil {
+			t = c.track(n)
+		}
+		if t != nil && c.schedule.observe(t, a, now) {
+			used[t.name.Cluster] = true
 		}
 	})
+	if c.cfg.Used != nil {
+		for cluster := range used {
+			c.cfg.Used(cluster)
+		}
+	}
+
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.problem = ""

@@ -178,6 +178,42 @@ func TestRepliesFromAnotherNodeDoNotCount(t *testing.T) {
 	})
 }
 
+func TestUnusedNodesGetFewProbes(t *testing.T) {
+	withNetwork(t, 19, ms, func(n *network) {
+		if rate := n.rate(60, func() {}); rate > 5 {
+			n.Errorf("%.1f probes per second without traffic, want at most 5", rate)
+		}
+		n.setCut(west(1), true)
+		n.want(west(1), identity.ProbeUnreachable, 6500*ms)
+
+		// A node that has had traffic is watched as closely as in a small mesh.
+		for i := 2; i < 12; i++ {
+			n.send(true, true, west(i))
+			time.Sleep(3 * time.Second)
+			n.setCut(west(i), true)
+			n.want(west(i), identity.ProbeUnreachable, 2400*ms)
+		}
+	})
+}
+
+func TestTrafficIsReported(t *testing.T) {
+	withNetwork(t, 4, ms, func(n *network) {
+		var used []string
+		n.stop()
+		n.start(func(c *Checker) {
+			c.cfg.Used = func(cluster string) { n.do(func() { used = append(used, cluster) }) }
+		})
+
+		n.send(true, true, victim, west(1))
+		time.Sleep(time.Minute)
+		n.do(func() {
+			if len(used) != 1 || used[0] != "west" {
+				n.Errorf("one packet to each of two nodes of west is reported as %q", used)
+			}
+		})
+	})
+}
+
 func TestCostInALargeMesh(t *testing.T) {
 	withNetwork(t, 3000, 30*ms, func(n *network) {
 		var used []identity.NodeName

@@ -16,6 +16,10 @@ const (
 	// in probes per second.
 	routineInterval = time.Second
 	routineRate     = 20
+	// Nodes without recent traffic share unusedRate, so that an idle node's CPU use
+	// does not grow with the mesh. That slows them down to maxUnusedInterval at most.
+	unusedRate        = 4
+	maxUnusedInterval = 15 * time.Second
 	// The same for unreachable nodes, whose probes detect recovery.
 	retryInterval = 200 * time.Millisecond
 	retryRate     = 50
@@ -43,6 +47,7 @@ const (
 	paceNone    pace = iota
 	paceDoubt        // on every tick
 	paceRoutine      // see routineInterval
+	paceUnused       // see unusedRate
 	paceRetry        // see retryInterval
 	paces
 )
@@ -173,12 +178,19 @@ func (s *schedule) timeout(t *target) time.Duration {
 	return t.timeout(unknownRTT)
 }
 
-// observe applies a node's activity record.
-func (s *schedule) observe(t *target, a Activity, now time.Time) {
+// observe applies a node's activity record, and reports whether it shows new traffic.
+func (s *schedule) observe(t *target, a Activity, now time.Time) (used bool) {
+	before := t.traffic.used
 	if t.traffic.observe(a, s.timeout(t), now) {
 		t.check()
 		s.wake(t)
 	}
+
+	used = t.traffic.used != before
+	if used && t.pace == paceUnused {
+		s.wake(t)
+	}
+	return used
 }
 
 // reply applies a probe's reply, and reports whether the nonce is of a target.
@@ -215,8 +227,9 @@ func (s *schedule) tick(batch bool, now time.Time) (due []probe) {
 		s.survey(now)
 	}
 	// Most doubts end with the first reply, and their probe replaces a routine one.
-	routine := s.count[paceRoutine] + s.count[paceDoubt]
+	routine := s.count[paceRoutine] + s.count[paceUnused] + s.count[paceDoubt]
 	routineEvery := max(routineInterval, time.Duration(routine)*time.Second/routineRate)
+	unusedEvery := max(routineEvery, min(time.Duration(s.count[paceUnused])*time.Second/unusedRate, maxUnusedInterval))
 	retryEvery := max(retryInterval, time.Duration(s.count[paceRetry])*time.Second/retryRate)
 	var served []*target
 	s.agenda = slices.DeleteFunc(s.agenda, func(t *target) bool {
@@ -228,7 +241,10 @@ func (s *schedule) tick(batch bool, now time.Time) (due []probe) {
 			return !t.onAgenda
 		}
 		every := routineEvery
-		if t.pace == paceRetry {
+		switch t.pace {
+		case paceUnused:
+			every = unusedEvery
+		case paceRetry:
 			every = retryEvery
 		}
 		// An interval that has shrunk applies at once.
@@ -305,8 +321,10 @@ func (s *schedule) assess(t *target, judge bool, now time.Time) {
 		}
 	case t.inDoubt(timeout, now):
 		t.pace, t.next = paceDoubt, now
-	case t.accused || (!t.passive && (t.sampled || t.traffic.inUse(now))):
+	case t.accused || (!t.passive && t.traffic.inUse(now)):
 		t.pace = paceRoutine
+	case !t.passive && t.sampled:
+		t.pace = paceUnused
 	default:
 		t.pace = paceNone
 	}

@@ -139,10 +139,10 @@ func (w mesh) killCluster(r *rand.Rand) clusterDeath {
 }
 
 // stale returns when a speaker first sends an echo to a cluster that fails at
-// step 0, because no member has answered its probes for ClusterStale. If the
+// step 0, because no member has answered its probes for StaleAfter. If the
 // members had not been probed for a long time, echo replies count instead.
 func (w mesh) stale(r *rand.Rand, m poolModel) int {
-	interval, after := steps(m.ProbeInterval), steps(w.timing.ClusterStale)
+	interval, after := steps(m.ProbeInterval), steps(w.timing.StaleAfter(w.clusters-1))
 	look := r.IntN(steps(idleStepInterval))
 	ago := r.IntN(interval) + interval*geometric(r, w.answered(m))
 	// Replies sent before the failure arrive after it.
@@ -157,11 +157,11 @@ func (w mesh) answered(m poolModel) float64 {
 
 // echoes returns the echoes and replies that a speaker sends per second while
 // all clusters are healthy. It sends to one node of a cluster whenever no
-// member has been probed for ClusterStale, and to its whole sample after a
+// member has been probed for StaleAfter, and to its whole sample after a
 // loss.
 func (w mesh) echoes() float64 {
 	m := w.speakerPool(0)
-	period := w.timing.ClusterStale + idleStepInterval/2 + 2*time.Duration(w.meshDelay)*step
+	period := w.timing.StaleAfter(w.clusters-1) + idleStepInterval/2 + 2*time.Duration(w.meshDelay)*step
 	turn, often := w.answered(m), 0.0 // often: per answered probe
 	for n := 1.0; n <= 1000; n++ {    // with 255 clusters, terms are negligible after a few hundred
 		often += math.Pow(1-turn, math.Floor(n*float64(period)/float64(m.ProbeInterval)))
