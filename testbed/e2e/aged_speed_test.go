@@ -17,6 +17,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/conngen"
+	"causeway/testbed/internal/releases"
 )
 
 var agedRounds = flag.Int("aged-rounds", 0, "rounds of TestAgedSpeed; 0 is a smoke test that hardly ages the nodes")
@@ -42,7 +43,7 @@ type ratePaths map[string]*conngen.Generator
 // node with a fresh one's, and with both under 0.4.0, in interleaved samples.
 func TestAgedSpeed(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
-	old, aging, samples := releasedProgram(t, evictingRelease), testbed.AgeOptions{Turnover: 1}, rateSamples
+	old, aging, samples := releases.Program(t, evictingRelease), testbed.AgeOptions{Turnover: 1}, rateSamples
 	if *agedRounds == 0 {
 		aging, samples = testbed.AgeOptions{Connections: 1000}, 6
 	}

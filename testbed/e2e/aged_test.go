@@ -11,6 +11,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/conngen"
+	"causeway/testbed/internal/releases"
 )
 
 var (
@@ -21,7 +22,7 @@ var (
 // idleOptions applies the flags to a test-bed for surviveChurn.
 func idleOptions(t *testing.T, o testbed.Options) testbed.Options {
 	if *agedRelease {
-		o.Binary = releasedProgram(t, evictingRelease)
+		o.Binary = releases.Program(t, evictingRelease)
 	} else if !*agedFullSize {
 		o.MaxConnections = smallTables
 	}
@@ -129,7 +130,7 @@ func (b agedBed) holdOpen(n int) {
 func TestIdleConnectionsSurviveUpgradeAndRollback(t *testing.T) {
 	testenv.Release(t, testenv.Compat)
 	t.Parallel()
-	old := releasedProgram(t, evictingRelease)
+	old := releases.Program(t, evictingRelease)
 	b := newAgedBed(t, testbed.Options{Nodes: 1, MasqueradeBPF: true, Binary: old})
 	current, err := realBinary()
 	b.must(err)

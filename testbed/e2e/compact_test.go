@@ -15,6 +15,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
+	"causeway/testbed/internal/releases"
 	"causeway/tunnel"
 )
 
@@ -55,7 +56,7 @@ func (m *mesh) awaitCompact(compact bool, load *echoes) {
 func TestCompactTCPWithThePreviousRelease(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
-	releasedProgram(t, latestRelease)
+	releases.Program(t, latestRelease)
 	m := sameRanges(t, testbed.Options{MountBPF: true, Links: testbed.Links{Checksums: true}})
 	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
 	m.connect("east", "west")

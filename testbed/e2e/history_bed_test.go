@@ -14,6 +14,7 @@ import (
 	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/testbed"
+	"causeway/testbed/internal/releases"
 )
 
 // historyNamespaces each have a pod on every node of east, one in west, and the global
@@ -44,7 +45,7 @@ func newHistoryBed(t *testing.T, o testbed.Options) *historyBed {
 	testenv.Bed(t)
 	var err error
 	if historyRelease != "" {
-		o.Binary = releasedProgram(t, historyRelease)
+		o.Binary = releases.Program(t, historyRelease)
 	} else if o.Binary, err = realBinary(); err != nil {
 		t.Fatal(err)
 	}

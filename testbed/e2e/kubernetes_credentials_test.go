@@ -19,6 +19,7 @@ import (
 	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
 	"causeway/testbed"
+	"causeway/testbed/internal/releases"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -173,7 +174,7 @@ func (k *kube) offerImage(name, program string) {
 func TestKubernetesReleasedMeshMigrates(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
-	released := releasedProgram(t, secondRelease)
+	released := releases.Program(t, secondRelease)
 	k := bareBed(t, 2, testbed.NetworkCNI)
 	const image, rate = "registry.example.com/causeway/clustermesh:", 100
 	k.offerImage("clustermesh:released", released)

@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -13,6 +12,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install"
 	"causeway/testbed"
+	"causeway/testbed/internal/releases"
 )
 
 // etcdWait allows for the controller's own delays, and for Kubernetes to delete the
@@ -261,13 +261,8 @@ func testCAIsRestored(t *testing.T, b *etcdBed) {
 // installRelease installs a release with its own chart, and marks etcd.
 func (b *etcdBed) installRelease(release, values string) {
 	t := b.T
-	b.offerImage("released", releasedProgram(t, release))
-	source := t.TempDir()
-	if out, err := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c",
-		`git -C ../.. archive "$1" deploy/helm | tar -x -C "$2"`, "chart", release, source).CombinedOutput(); err != nil {
-		t.Fatalf("the released chart: %v\n%s", err, out)
-	}
-	b.helm.chart = filepath.Join(source, "deploy", "helm", "causeway")
+	b.offerImage("released", releases.Program(t, release))
+	b.helm.chart = releases.Chart(t, release)
 	b.helm.install(values, "--set", "image=released")
 	b.awaitAgents()
 	b.mark()

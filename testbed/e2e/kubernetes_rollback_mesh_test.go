@@ -13,6 +13,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/testbed"
+	"causeway/testbed/internal/releases"
 )
 
 // rollbackPolicy lets only the namespace's pods and the gateway reach shop, and
@@ -124,7 +125,7 @@ func rollingInstall(cluster, tag string) []string {
 }
 
 func newRollingMesh(t *testing.T) *rollingMesh {
-	m := &rollingMesh{program: releasedProgram(t, latestRelease)}
+	m := &rollingMesh{program: releases.Program(t, latestRelease)}
 	k := ownKubernetes(t, westDialsEast(testbed.Options{
 		Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, SameRanges: true, Network: testbed.NetworkCNI,
 	}))

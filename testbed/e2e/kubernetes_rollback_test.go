@@ -12,6 +12,7 @@ import (
 	"causeway/internal/version"
 	"causeway/k8s/install"
 	"causeway/testbed"
+	"causeway/testbed/internal/releases"
 )
 
 // wantLosses runs a rollback that must be rejected.
@@ -165,7 +166,7 @@ func (m *rollingMesh) rebuildEast(backup string) {
 func TestKubernetesRollbackOfAFailedUpgrade(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
 	parallel(t)
-	released := releasedProgram(t, latestRelease)
+	released := releases.Program(t, latestRelease)
 	k := ownKubernetes(t, testbed.Options{
 		Clusters: []string{"east"}, Nodes: 3, Bare: true, Network: testbed.NetworkChained,
 	})

@@ -12,6 +12,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
+	"causeway/testbed/internal/releases"
 )
 
 const (
@@ -57,7 +58,7 @@ func (p *nativePair) awaitTCPEncapsulation(tunneled bool, path markedPath) {
 func TestNativeNodePort(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
-	releasedProgram(t, latestRelease)
+	releases.Program(t, latestRelease)
 	p := newNativePair(t)
 	path, client := p.exposeShop(), p.clusterState("east").KVStore.Address
 	p.awaitTCPEncapsulation(false, path)

@@ -16,6 +16,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
+	"causeway/testbed/internal/releases"
 )
 
 // nativePair is a cluster of two nodes with hybrid routing, and a pod on each.
@@ -252,7 +253,7 @@ func echoesFullDatagram(conn net.Conn) (echoed bool, err error) {
 func TestNativeRoutingWithThePreviousRelease(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
-	releasedProgram(t, evictingRelease)
+	releases.Program(t, evictingRelease)
 	p := newNativePair(t)
 	node2 := identity.NodeName{Cluster: "east", Node: "node2"}
 	p.withoutLoss("a node is rolled back and upgraded", map[string]markedPath{"IPv4": p.v4, "IPv6": p.v6}, func() {

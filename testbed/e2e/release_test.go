@@ -5,14 +5,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -24,6 +22,7 @@ import (
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
 	"causeway/testbed/internal/host"
+	"causeway/testbed/internal/releases"
 )
 
 // Released commits. Their commands, flags, JSON fields and stored state must keep
@@ -34,8 +33,7 @@ const (
 	thirdRelease  = "f73770f6e0c1"
 	// evictingRelease is 0.4.0, the last whose tables evict open connections.
 	evictingRelease = "a82ba81ff54e"
-	// latestRelease is version.Previous.
-	latestRelease = "010316fc03c8"
+	latestRelease   = releases.Latest
 )
 
 // The tests build releases without the release flags, which 0.4.0 is the first to report.
@@ -51,43 +49,6 @@ var olderReleases = []string{firstRelease, secondRelease, thirdRelease, evicting
 type program struct {
 	*testing.T
 	path, dir string // dir is that of its test-bed
-}
-
-// releasing keeps tests that run side by side from building it twice.
-var releasing sync.Mutex
-
-// releasedProgram builds a release's program, once for a user of this machine.
-func releasedProgram(t *testing.T, release string) string {
-	testenv.Tools(t, "git")
-	releasing.Lock()
-	defer releasing.Unlock()
-	t.Helper()
-	cache, err := os.UserCacheDir()
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := filepath.Join(cache, "causeway", "releases")
-	built := filepath.Join(dir, release)
-	if _, err := os.Stat(built); err == nil {
-		return built
-	} else if !errors.Is(err, fs.ErrNotExist) {
-		t.Fatal(err)
-	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	source, part := t.TempDir(), filepath.Join(t.TempDir(), release)
-	const build = `git -C ../.. archive "$1" | tar -x -C "$2" && cd "$2" && go build -trimpath -buildvcs=false -o "$3" ./cmd/clustermesh`
-	if out, err := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", build, "build", release, source, part).CombinedOutput(); err != nil {
-		t.Fatalf("building the release %s, which takes a clone with its history: %v\n%s", release, err, out)
-	}
-	if err := host.PlaceProgram(part, built+".part"); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.Rename(built+".part", built); err != nil {
-		t.Fatal(err)
-	}
-	return built
 }
 
 func (p program) try(args ...string) (string, error) {
@@ -213,15 +174,15 @@ func TestOlderReleasesCommands(t *testing.T) {
 	wantCommandsOf(t, olderReleases...)
 }
 
-func wantCommandsOf(t *testing.T, releases ...string) {
+func wantCommandsOf(t *testing.T, commits ...string) {
 	current, err := realBinary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	now := program{T: t, path: current}
 	has := now.offers()
-	for _, release := range releases {
-		had := program{T: t, path: releasedProgram(t, release)}.offers()
+	for _, release := range commits {
+		had := program{T: t, path: releases.Program(t, release)}.offers()
 		if !slices.Contains(had, "clustermesh service apply --filename") {
 			t.Errorf("found only these commands and flags in %s: %q", release, had)
 		}
@@ -271,7 +232,7 @@ func releasedBed(t *testing.T, release string, flags ...string) (old, now progra
 	if err != nil {
 		t.Fatal(err)
 	}
-	old = program{T: t, path: releasedProgram(t, release), dir: filepath.Join(dir, "bed")}
+	old = program{T: t, path: releases.Program(t, release), dir: filepath.Join(dir, "bed")}
 	t.Cleanup(func() {
 		if out, err := exec.Command(old.path, "testbed", "down", "--dir", old.dir).CombinedOutput(); err != nil {
 			t.Errorf("taking the test-bed down: %v: %s", err, out)
@@ -415,7 +376,7 @@ func (m *mesh) launchRelease(cluster, node, release string) {
 	m.Helper()
 	v, installed := testbed.Victim{Kind: "agent", Cluster: cluster, Node: node}, m.bed.Internals().Binary()
 	m.kill(v)
-	if err := errors.Join(os.Rename(installed, installed+".now"), host.PlaceProgram(releasedProgram(m.T, release), installed)); err != nil {
+	if err := errors.Join(os.Rename(installed, installed+".now"), host.PlaceProgram(releases.Program(m.T, release), installed)); err != nil {
 		m.Fatal(err)
 	}
 	m.start(v)

@@ -16,6 +16,7 @@ import (
 	"causeway/internal/wait"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
+	"causeway/testbed/internal/releases"
 )
 
 // bedWorld is a test-bed as a history.World. The steps must be in east.
@@ -38,7 +39,7 @@ func newBedWorld(t *testing.T, previous bool) *bedWorld {
 	}
 	o := testbed.Options{Clusters: recorded.Clusters, Nodes: 2, Binary: current}
 	if previous {
-		o.Binary = releasedProgram(t, latestRelease)
+		o.Binary = releases.Program(t, latestRelease)
 	}
 
 	w := &bedWorld{
@@ -82,7 +83,7 @@ func (w *bedWorld) SetExtraPod(recorded.Node, string, bool) bool { return false 
 func (w *bedWorld) SetRelease(n recorded.Node, previous bool) {
 	w.programs[n] = w.current
 	if previous {
-		w.programs[n] = releasedProgram(w.T, latestRelease)
+		w.programs[n] = releases.Program(w.T, latestRelease)
 	}
 }
 

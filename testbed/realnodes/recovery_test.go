@@ -29,7 +29,7 @@ func TestRecovery(t *testing.T) {
 	b.apply("west", "firewall.yaml", nil)
 	for _, c := range b.Clusters {
 		b.apply(c.Name, "mesh.yaml", c.Name)
-		b.apply(c.Name, "traffic.yaml", nil)
+		b.apply(c.Name, "traffic.yaml", []string{l4URL, l7URL})
 	}
 	awaitWorkingMesh(b)
 
@@ -96,14 +96,20 @@ func trafficPods(b bed, cluster string) []string {
 
 // withoutLoss requires that no request fails from a disruption until the recovery.
 func withoutLoss(b bed, disrupt func(bed)) {
-	since := "--since-time=" + time.Now().Format(time.RFC3339)
+	began := time.Now()
 	disrupt(b)
 	awaitWorkingMesh(b)
+	wantNoLoss(b, began)
+}
 
+func sinceFlag(t time.Time) string { return "--since-time=" + t.Format(time.RFC3339) }
+
+// wantNoLoss requires that both clusters have served all requests since a time.
+func wantNoLoss(b bed, since time.Time) {
 	requests := 0
 	for _, c := range b.Clusters {
 		for _, pod := range trafficPods(b, c.Name) {
-			log := b.kubectl(c.Name, "logs", pod, "--timestamps", since)
+			log := b.kubectl(c.Name, "logs", pod, "--timestamps", sinceFlag(since))
 			for line := range strings.Lines(log) {
 				if strings.Contains(line, "failed") {
 					b.t.Errorf("%s in %s: %s", pod, c.Name, line)

@@ -20,6 +20,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"golang.org/x/sync/errgroup"
@@ -70,16 +71,51 @@ func Up(ctx context.Context, name string, options Options) (*Bed, error) {
 		return nil, err
 	}
 
-	err = each(ctx, b.Nodes(), func(ctx context.Context, n Node) error {
-		return inOrder(ctx, n.copyImageStore, n.Start)
-	})
-	if err != nil {
-		return nil, err
+	for _, c := range b.Clusters {
+		if err := b.forwardAPIServer(ctx, b.Nodes(c.Name)[0]); err != nil {
+			return nil, err
+		}
 	}
-	if err := b.loadWorkload(ctx); err != nil {
+
+	if err := b.startEmptyNodes(ctx, b.Nodes()); err != nil {
 		return nil, err
 	}
 	return b, each(ctx, b.Clusters, b.startCluster)
+}
+
+func (b *Bed) startEmptyNodes(ctx context.Context, nodes []Node) error {
+	err := each(ctx, nodes, func(ctx context.Context, n Node) error {
+		return inOrder(ctx, n.copyImageStore, n.Start)
+	})
+	if err != nil {
+		return err
+	}
+	return b.loadWorkload(ctx, nodes)
+}
+
+// Rebuild cuts the power of a cluster's nodes, erases their disks, and makes a new
+// cluster with the same names and addresses.
+func (b *Bed) Rebuild(ctx context.Context, cluster string) error {
+	i := slices.IndexFunc(b.Clusters, func(c Cluster) bool { return c.Name == cluster })
+	if i < 0 {
+		return fmt.Errorf("the bed has no cluster %s", cluster)
+	}
+
+	nodes := b.Nodes(cluster)
+	err := each(ctx, nodes, func(ctx context.Context, n Node) error {
+		if err := n.Stop(ctx); err != nil {
+			return err
+		}
+		return os.RemoveAll(n.state(""))
+	})
+	if err != nil {
+		return err
+	}
+
+	if err := b.startEmptyNodes(ctx, nodes); err != nil {
+		return err
+	}
+	return b.startCluster(ctx, b.Clusters[i])
 }
 
 // create makes all that a node needs in order to boot.

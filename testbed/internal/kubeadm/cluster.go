@@ -31,7 +31,7 @@ func (b *Bed) startCluster(ctx context.Context, c Cluster) error {
 	if err := nodes[0].kubeadm(ctx, "init", c, ""); err != nil {
 		return err
 	}
-	if err := b.publishAPIServer(ctx, nodes[0]); err != nil {
+	if err := b.writeKubeconfig(nodes[0]); err != nil {
 		return err
 	}
 	if err := b.adaptCoreDNS(ctx, c.Name); err != nil {

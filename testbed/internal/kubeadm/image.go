@@ -50,6 +50,10 @@ type Image struct {
 
 // LoadImage builds an image and loads it on all nodes.
 func (b *Bed) LoadImage(ctx context.Context, image Image) error {
+	return b.loadImageOn(ctx, b.Nodes(), image)
+}
+
+func (b *Bed) loadImageOn(ctx context.Context, nodes []Node, image Image) error {
 	base, err := os.ReadFile(b.cache.baseLayer())
 	if err != nil {
 		return err
@@ -58,7 +62,7 @@ func (b *Bed) LoadImage(ctx context.Context, image Image) error {
 	if err != nil {
 		return fmt.Errorf("building the image %s: %w", image.Name, err)
 	}
-	return each(ctx, b.Nodes(), func(ctx context.Context, n Node) error {
+	return each(ctx, nodes, func(ctx context.Context, n Node) error {
 		return n.importImage(ctx, bytes.NewReader(saved))
 	})
 }
@@ -80,8 +84,8 @@ func (n Node) importImage(ctx context.Context, saved io.Reader) error {
 	return err
 }
 
-func (b *Bed) loadWorkload(ctx context.Context) error {
-	return b.LoadImage(ctx, Image{
+func (b *Bed) loadWorkload(ctx context.Context, nodes []Node) error {
+	return b.loadImageOn(ctx, nodes, Image{
 		Name:       WorkloadImage,
 		Aliases:    []string{shopImage},
 		Entrypoint: []string{"workload"},

@@ -65,15 +65,21 @@ var (
 	adminName = regexp.MustCompile(`kubernetes-admin\S*`)
 )
 
-// publishAPIServer gives the workstation a context for a control plane node.
-func (b *Bed) publishAPIServer(ctx context.Context, n Node) error {
+// apiServerPort returns the workstation's port for a control plane node.
+func apiServerPort(n Node) int { return 6400 + int(n.firstAddress.As4()[3]) }
+
+func (b *Bed) forwardAPIServer(ctx context.Context, n Node) error {
+	return b.forward(ctx, apiServerPort(n), n.Name, "6443")
+}
+
+// writeKubeconfig gives the workstation a context for a control plane node.
+func (b *Bed) writeKubeconfig(n Node) error {
 	admin, err := os.ReadFile(n.Path("/etc/kubernetes/admin.conf"))
 	if err != nil {
 		return err
 	}
 
-	port := 6400 + int(n.firstAddress.As4()[3])
-	config := serverURL.ReplaceAllString(string(admin), fmt.Sprint("https://127.0.0.1:", port))
+	config := serverURL.ReplaceAllString(string(admin), fmt.Sprint("https://127.0.0.1:", apiServerPort(n)))
 	config = adminName.ReplaceAllString(config, n.Cluster)
 
 	// kubectl may be reading the file, for another cluster.
@@ -81,10 +87,7 @@ func (b *Bed) publishAPIServer(ctx context.Context, n Node) error {
 	if err := os.WriteFile(file+".new", []byte(config), 0o600); err != nil {
 		return err
 	}
-	if err := os.Rename(file+".new", file); err != nil {
-		return err
-	}
-	return b.forward(ctx, port, n.Name, "6443")
+	return os.Rename(file+".new", file)
 }
 
 // forward connects a loopback port of the workstation to a port of a host.

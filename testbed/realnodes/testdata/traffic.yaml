@@ -1,4 +1,4 @@
-# Requests the Services of mesh.yaml from each node, and logs the results.
+# Requests URLs from each node, and logs the results.
 apiVersion: apps/v1
 kind: DaemonSet
 metadata: {name: traffic}
@@ -10,4 +10,4 @@ spec:
       containers:
       - name: main
         image: images.test/workload:1
-        args: [repeat, "http://10.96.0.40", "http://10.96.0.70"]
+        args: [repeat{{range .}}, "{{.}}"{{end}}]
