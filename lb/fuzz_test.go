@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/dev/testenv/fuzzdoc"
 )
 
 func FuzzClusterSelector(f *testing.F) {
@@ -21,6 +23,33 @@ func FuzzClusterSelector(f *testing.F) {
 			if (err == nil && !kept) || (term.values == nil) != strings.HasPrefix(term.text, "same(") {
 				t.Errorf("the term %+v is lost or misread", term)
 			}
+		}
+	})
+}
+
+// FuzzControlSettings takes the settings from a peer. A cluster whose own are equal must
+// meet them, and one without any must meet none that they require.
+func FuzzControlSettings(f *testing.F) {
+	fuzzdoc.Run(f, []string{
+		`[{"kind":"sourceRanges","anyOf":[{"cidrs":{"allow":["10.0.0.0/8"]},"deny":["10.1.0.0/16"]}]},
+		  {"kind":"rateLimit","requests":"a","anyOf":[{"max":{"rate":1.5},"values":{"by":["a","b"]}}]}]`,
+		"sha256:00",
+	}, func(t *testing.T, text []byte) {
+		theirs := ControlSettings(text)
+		required, valid := theirs.list()
+		kinds := Controls("jwt")
+		for _, r := range required {
+			kinds = kinds.With(r.Kind)
+		}
+
+		if weaker := theirs.unmetBy(theirs, kinds); weaker != "" {
+			t.Errorf("equal settings are weaker in %q", weaker)
+		}
+		requiresSome := slices.ContainsFunc(required, func(r ControlSetting) bool {
+			return slices.Contains(kinds.kinds(), string(r.Kind))
+		})
+		if theirs != "" && (!valid || requiresSome) && theirs.unmetBy("", kinds) == "" {
+			t.Error("a cluster without settings meets them")
 		}
 	})
 }
