@@ -155,6 +155,46 @@ tasks:
         done
         [ -z "$failed" ] || { echo "failed on:$failed"; exit 1; }
 
+  test:arm64:
+    desc: "Load the BPF programs and run the demo in an emulated arm64 machine (Debian)"
+    summary: |
+      Boots Debian's arm64 kernel, which has in-kernel WireGuard, and runs the binary as a release
+      builds it. The kernel is downloaded and unpacked, and the host's apt settings stay as they are.
+    vars:
+      KERNEL: '{{.KERNEL | default "linux-image-cloud-arm64"}}'
+    env:
+      WORK:
+        sh: mktemp -d -t causeway-arm64.XXXXXX
+      CGO_ENABLED: 0 # The machine has no shared libraries.
+    preconditions:
+      - sh: command -v qemu-system-aarch64
+        msg: "qemu is missing: apt-get install --no-install-recommends qemu-system-arm"
+      - sh: command -v apt-get && command -v dpkg
+        msg: "the kernel comes from Debian's packages, and apt-get or dpkg is missing"
+    cmds:
+      - defer: rm -rf "$WORK"
+      - |
+        mkdir -p "$WORK/lists/partial"
+        apt="-qq -o APT::Architecture=arm64 -o APT::Architectures=arm64 -o APT::Sandbox::User=root
+          -o Dir::State::Lists=$WORK/lists -o Dir::State::Status=/dev/null -o Dir::Cache=$WORK"
+        apt-get $apt update
+        package=$(apt-cache $apt depends {{q .KERNEL}} | awk '$1 == "Depends:" && $2 ~ /^linux-image-[0-9]/ { print $2 }')
+        echo "downloading $package"
+        (cd "$WORK" && apt-get $apt download "$package" busybox-static)
+        dpkg -x "$WORK/$package"_*.deb "$WORK/kernel"
+        dpkg -x "$WORK"/busybox-static_*.deb "$WORK/busybox"
+        busybox=$(find "$WORK/busybox" -type f -path '*/bin/busybox')
+
+        flags="-trimpath -tags disable_pgv -ldflags=-w"
+        go build $flags -o "$WORK/vm" ./testbed/vm
+        GOARCH=arm64 go build $flags -o "$WORK/init" ./testbed/vm
+        GOARCH=arm64 go build $flags -o "$WORK/clustermesh" ./cmd/clustermesh
+        GOARCH=arm64 go test $flags -vet=off -c -o "$WORK/datapath" ./datapath
+
+        vm="$WORK/vm -arm64 $WORK/init -busybox $busybox -memory 4096 -kernel $WORK/kernel"
+        NO_COLOR=1 $vm -env NO_COLOR "$WORK/clustermesh" demo
+        CI=true $vm "$WORK/datapath" -test.v -test.run '^TestProgramsLoad$'
+
   test:machine:
     desc: "Causeway on a full Debian 12 node in a virtual machine (amd64, root)"
     summary: |

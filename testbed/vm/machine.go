@@ -2,6 +2,7 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -22,6 +23,7 @@ type machine struct {
 	kernel    string   // directory of an unpacked kernel package
 	busybox   string   // a static BusyBox, or empty
 	programs  []string // of the host
+	arm64Init string   // this program for arm64, or empty for an amd64 machine
 	kvm       bool
 	slowClock bool
 	timeout   time.Duration
@@ -50,7 +52,7 @@ const (
 var modules = []string{
 	"llc", "stp", "bridge", "veth", "dummy", "tun", "udp_tunnel", "ip6_udp_tunnel", "vxlan", "sch_ingress", "cls_bpf", "cls_u32", "tcp_bbr",
 	"wireguard", "libchacha20poly1305", "libchacha", "chacha-x86_64", "libpoly1305", "poly1305-x86_64", "libcurve25519", "libcurve25519-generic",
-	"curve25519-x86_64", "libblake2s", "libblake2s-generic", "blake2s-x86_64",
+	"curve25519-x86_64", "libblake2s", "libblake2s-generic", "blake2s-x86_64", "chacha-neon", "poly1305-neon",
 	"nf_tables", "nfnetlink", "libcrc32c", "crc32c_generic", "nf_conntrack", "nf_defrag_ipv4", "nf_defrag_ipv6", "nf_conntrack_netlink", "x_tables", "nft_compat", "xt_conntrack", "nf_nat", "nft_chain_nat", "nft_masq", "nft_ct",
 	"nft_nat", "nft_fib", "nft_fib_ipv4", "nft_fib_ipv6", "nft_fib_inet", "nf_reject_ipv4", "nf_reject_ipv6", "nft_reject", "nft_reject_inet",
 	"nft_limit", "nft_numgen", "sch_netem", "inet_diag", "tcp_diag", "udp_diag",
@@ -74,27 +76,17 @@ func (m *machine) run(ctx context.Context, out io.Writer) (int, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()
-	// Linux patches its own code. A second emulated CPU can miss that, and newer
-	// kernels then panic with "int3".
-	cpus := "1"
-	if m.kvm {
-		cpus = "2"
-	}
-	flags := qemu.CPUFlags(m.kvm)
-	if m.slowClock && !m.kvm {
-		flags = qemu.SlowClockFlags()
-	}
-	cmd := exec.CommandContext(ctx, qemu.Program, append(flags,
-		"-smp", cpus, "-m", strconv.Itoa(m.memory),
+	program, flags, console := m.hardware()
+	cmd := exec.CommandContext(ctx, program, append(flags, "-m", strconv.Itoa(m.memory),
 		"-nodefaults", "-no-reboot", "-display", "none", "-serial", "stdio", "-kernel", image, "-initrd", initramfs,
-		"-append", "console=ttyS0 quiet loglevel=3 panic=-1 mitigations=off init_on_alloc=0 tsc=reliable clocksource=tsc")...)
+		"-append", console+" quiet loglevel=3 panic=-1 mitigations=off init_on_alloc=0")...)
 	pipe, err := cmd.StdoutPipe()
 	if err != nil {
 		return 0, err
 	}
 	cmd.Stderr = os.Stderr
 	if err := cmd.Start(); err != nil {
-		return 0, fmt.Errorf("%w: apt-get install --no-install-recommends qemu-system-x86", err)
+		return 0, fmt.Errorf("%w: apt-get install --no-install-recommends qemu-system-x86 qemu-system-arm", err)
 	}
 	code, exited := copyOutput(out, pipe)
 	err = cmd.Wait()
@@ -102,6 +94,23 @@ func (m *machine) run(ctx context.Context, out io.Writer) (int, error) {
 		return 0, errors.Join(fmt.Errorf("the machine with Linux %s stopped before the test finished", version), ctx.Err(), err)
 	}
 	return code, nil
+}
+
+// hardware returns QEMU's binary and flags, and the kernel's arguments for that machine.
+func (m *machine) hardware() (program string, flags []string, kernelArguments string) {
+	if m.arm64Init != "" {
+		return qemu.Arm64Program, qemu.Arm64Flags(), "console=ttyAMA0"
+	}
+
+	// Linux patches its own code. A second emulated CPU can miss that, and newer
+	// kernels then panic with "int3".
+	flags = append(qemu.CPUFlags(false), "-smp", "1")
+	if m.kvm {
+		flags = append(qemu.CPUFlags(true), "-smp", "2")
+	} else if m.slowClock {
+		flags = qemu.SlowClockFlags()
+	}
+	return qemu.Program, flags, "console=ttyS0 tsc=reliable clocksource=tsc"
 }
 
 // copyOutput copies lines up to exitMark, and returns the exit code after it.
@@ -151,7 +160,7 @@ func (m *machine) writeInitramfs(path, modulesFrom string) error {
 	for _, dir := range []string{"dev", "proc", "sys", "tmp", "run", modulesDir} {
 		a.addDir(dir)
 	}
-	a.addFile(self, "init")
+	a.addFile(cmp.Or(m.arm64Init, self), "init")
 	a.addFile(m.binary, testBinary)
 	if err := m.addPrograms(a); err != nil {
 		return err

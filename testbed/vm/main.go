@@ -36,6 +36,7 @@ func main() {
 	flag.StringVar(&m.busybox, "busybox", "", "a static BusyBox `binary`, for tests that run sh or sleep")
 	flag.DurationVar(&m.timeout, "timeout", 2*time.Hour, "time after which the machine is switched off")
 	flag.IntVar(&m.memory, "memory", 2048, "memory of the machine, in MiB")
+	flag.StringVar(&m.arm64Init, "arm64", "", "emulate an arm64 machine, with this `binary`, which is vm built for it")
 	flag.BoolVar(&m.kvm, "kvm", false, "use KVM instead of emulation")
 	flag.BoolVar(&m.slowClock, "slow-clock", false, "without KVM, slow the machine's clock down with its CPU")
 	flag.Func("program", "a `program` of the host to put on the PATH (repeatable)", func(name string) error {

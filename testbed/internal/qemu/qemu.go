@@ -16,6 +16,8 @@ const Program = "qemu-system-x86_64"
 // kernel copies memory byte by byte, which takes a third of the BPF verifier's time.
 const emulatedCPU = "max,la57=off,erms=off,fsrm=off,smap=off,pku=off"
 
+const slowClock = "shift=0,sleep=off"
+
 // probeTimeout is several times as long as an emulated boot. A KVM that needs more
 // has no benefit.
 const probeTimeout = 20 * time.Second
@@ -32,7 +34,15 @@ func CPUFlags(kvm bool) []string {
 // instruction, and skips idle time. The guest then meets its deadlines however slow
 // the emulation is.
 func SlowClockFlags() []string {
-	return []string{"-accel", "tcg", "-cpu", emulatedCPU, "-icount", "shift=0,sleep=off"}
+	return []string{"-accel", "tcg", "-cpu", emulatedCPU, "-icount", slowClock}
+}
+
+// Arm64Program is the QEMU binary for arm64 guests.
+const Arm64Program = "qemu-system-aarch64"
+
+// Arm64Flags emulates a server with Graviton2's CPU, and the clock of [SlowClockFlags].
+func Arm64Flags() []string {
+	return []string{"-machine", "virt", "-accel", "tcg", "-cpu", "neoverse-n1", "-icount", slowClock}
 }
 
 // ProbeKVM returns an error unless KVM can boot a kernel image. Inside another VM,

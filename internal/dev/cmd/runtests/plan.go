@@ -83,7 +83,7 @@ func areaNames() (names []string) {
 	for _, area := range testenv.Areas {
 		names = append(names, string(area))
 	}
-	return append(names, "clsact", "race", "portable", "modules", "clients", "sig-network", "policy-suites", "kernels", "machine", "promises")
+	return append(names, "clsact", "race", "portable", "modules", "clients", "sig-network", "policy-suites", "kernels", "arm64", "machine", "promises")
 }
 
 func releaseSteps(all []test, areas []string) (steps []step, err error) {
@@ -125,7 +125,7 @@ func areaSteps(all []test, area string) []step {
 		kubernetes := moduleStep(name, "testbed/kubernetes", all)
 		kubernetes.env = []string{"CGO_ENABLED=0", "GOFLAGS=" + buildflags.Development()}
 		return []step{kubernetes, moduleStep(name, "deploy/package", all)}
-	case "clients", "kernels":
+	case "clients", "kernels", "arm64":
 		return []step{{name: name, task: "test:" + area}}
 	case "sig-network":
 		return []step{{name: name, task: "test:kubernetes"}}

@@ -80,7 +80,7 @@ func goEnvironment() (root, goflags string, err error) {
 // or that measures it.
 func needsReleaseFlags(arg string) bool {
 	family, _, _ := strings.Cut(arg, ":")
-	return slices.Contains([]string{"image", "package", "release", "bench", "promises", "soak"}, family)
+	return arg == "test:arm64" || slices.Contains([]string{"image", "package", "release", "bench", "promises", "soak"}, family)
 }
 
 // ownTask recognizes "demo [-- ARGS]" and "test [-- ARGS]". Anything else, such as
