@@ -39,7 +39,7 @@ var (
 	}
 )
 
-// soakBed has three distant clusters and a VM. West is chained, and east has a
+// soakBed has three distant clusters and a group of VMs. West is chained, and east has a
 // Gateway and a scope for north.
 type soakBed struct {
 	*matrixBed
@@ -60,6 +60,12 @@ type soakBed struct {
 	random *rand.Rand
 	serial int
 	web    map[string][]*matrixPod
+	// orders has the Service's pod in each cluster.
+	orders map[string]*matrixPod
+	// workers are the autoscaled VMs, oldest first. freeIP was the last one's to go.
+	workers    []string
+	groupToken string
+	freeIP     netip.Addr
 }
 
 func newSoakBed(t *testing.T, seed uint64) *soakBed {
@@ -67,12 +73,14 @@ func newSoakBed(t *testing.T, seed uint64) *soakBed {
 		Clusters: soakClusters, Nodes: 1, NodeCredentials: true, Encryption: "all", Timeout: 10 * time.Minute,
 		NetworkOf: map[string]testbed.Network{"west": testbed.NetworkCalico},
 		Distance:  testbed.Distance{RTT: 80 * time.Millisecond, Jitter: 10 * time.Millisecond},
+
+		DefaultRuntime: soaking,
 	})
 	return &soakBed{
 		matrixBed:  &matrixBed{T: t, bed: bed, platform: platform, sockets: map[string]func() *nodeSockets{}},
 		hosts:      joinBed{&mesh{T: t, bed: bed}, testbed.MachinesOf(bed)},
 		clusterIPs: map[string]netip.Addr{}, gateways: map[string]netip.Addr{},
-		random: rand.New(rand.NewPCG(seed, 0)), web: map[string][]*matrixPod{},
+		random: rand.New(rand.NewPCG(seed, 0)), web: map[string][]*matrixPod{}, orders: map[string]*matrixPod{},
 	}
 }
 
@@ -94,6 +102,9 @@ func (s *soakBed) deploy() {
 	s.hosts.serve(soakVM)
 	s.hosts.on(soakVM, `setsid -f redis-server --protected-mode no --save "" --tcp-keepalive 0 >/dev/null 2>&1
 		clustermesh service expose default/vm --port 8080 --port 6379`)
+
+	s.groupToken = s.hosts.on(soakVM, "clustermesh node token workers --reusable --remove-after 20s")
+	s.must(s.launchWorker())
 }
 
 func (s *soakBed) deployPods() {
@@ -116,6 +127,7 @@ func (s *soakBed) deployPods() {
 		startDatabases(cluster, "node2")
 		s.hosts.on(cluster+"/pod:db-node2", "redis-cli config set tcp-keepalive 0")
 		s.serveWebSocket(s.bed.Internals().PodNS(cluster, "db-node2"))
+		s.orders[cluster] = start(cluster+"/node1", "orders", testbed.PodSpec{ReadyPort: backendPort})
 	}
 	for _, node := range soakNodes {
 		s.must(s.replaceBackend(node))
@@ -182,7 +194,8 @@ func (s *soakBed) deployServices() {
 	for _, service := range []struct{ name, annotations, app, ports string }{
 		{"web", "", "web", web}, {"web-l7", withL7, "web", web},
 		{"db", remote, "db", db}, {"db-l7", remote + withL7, "db", db},
-		{"vm", "", "vm", web + ", " + redis},
+		{"vm", "", "vm", web + ", " + redis}, {"site", "", "site", "{port: 8080}"},
+		{"orders", `causeway.io/failover: "west,east", ` + withL7, "orders", web},
 	} {
 		for _, cluster := range soakClusters {
 			s.apply(cluster, fmt.Sprintf(`{apiVersion: v1, kind: Service,

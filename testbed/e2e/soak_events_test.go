@@ -35,6 +35,8 @@ func (s *soakBed) events() (round []soakEvent) {
 	add("replace a backend", s.replaceBackend, soakNodes...)
 	add("run short-lived pods", s.runJobs, s.pick(soakNodes, 3)...)
 	add("add and delete a Service", s.cycleService, s.pick(soakClusters, 1)...)
+	add("deploy a broken version", s.deployBrokenVersion, s.pick(soakNodes, 1)...)
+	add("replace an autoscaled VM", s.replaceWorker, "vms")
 	add("change the policies", s.changePolicies, s.pick(soakClusters, 2)...)
 	add("change the scope", s.changeScope, "east")
 	add("rotate the WireGuard key", s.rotateWireGuardKey, s.pick(soakRestarts["wireguard"], 2)...)

@@ -15,6 +15,7 @@ import (
 	"github.com/miekg/dns"
 
 	"causeway/internal/wait"
+	"causeway/testbed"
 )
 
 // soakSilence is how long a denied request gets to pass.
@@ -49,6 +50,9 @@ func (s *soakBed) probes() (all []soakProbe) {
 	}
 	for _, node := range soakGateways {
 		all = append(all, soakProbe{"gateway", node, false, s.toGateway(node, "http/1.1").request("GET")})
+	}
+	for _, p := range s.strangers {
+		all = append(all, soakProbe{"autoscaled VMs", p.String(), false, s.toService(p, "site", backendPort).request("GET")})
 	}
 	// No policy selects these pods, so only the scope separates them.
 	west, north := s.strangers[2], s.strangers[4]
@@ -142,24 +146,35 @@ func (dial soakDialer) connect(ctx context.Context) error {
 func (dial soakDialer) request(method string) func(context.Context) error {
 	const size = 3000
 	return func(ctx context.Context) error {
-		conn, err := dial(ctx)
-		if err != nil {
-			return err
-		}
-		defer conn.Close()
-		deadline, _ := ctx.Deadline()
-		conn.SetDeadline(deadline)
-		fmt.Fprintf(conn, "%s /bytes/%d HTTP/1.1\r\nHost: %s\r\n\r\n", method, size, soakSite)
-		response, err := http.ReadResponse(bufio.NewReader(conn), nil)
-		if err != nil {
-			return fmt.Errorf("from %s: %w", conn.LocalAddr(), err)
-		}
-		body, err := io.ReadAll(response.Body)
-		if err == nil && (response.StatusCode != http.StatusOK || len(body) != size) {
-			err = fmt.Errorf("from %s: %s %v %.200q", conn.LocalAddr(), response.Status, response.Header, body)
+		_, body, err := dial.roundTrip(ctx, method, fmt.Sprint("/bytes/", size))
+		if err == nil && len(body) != size {
+			err = fmt.Errorf("the response is %.200q, want %d bytes", body, size)
 		}
 		return err
 	}
+}
+
+// roundTrip makes one request on a new connection. Any status but 200 is an error.
+func (dial soakDialer) roundTrip(ctx context.Context, method, path string) (server string, body []byte, err error) {
+	conn, err := dial(ctx)
+	if err != nil {
+		return "", nil, err
+	}
+	defer conn.Close()
+
+	deadline, _ := ctx.Deadline()
+	conn.SetDeadline(deadline)
+	fmt.Fprintf(conn, "%s %s HTTP/1.1\r\nHost: %s\r\n\r\n", method, path, soakSite)
+	response, err := http.ReadResponse(bufio.NewReader(conn), nil)
+	if err != nil {
+		return "", nil, fmt.Errorf("from %s: %w", conn.LocalAddr(), err)
+	}
+
+	body, err = io.ReadAll(response.Body)
+	if err == nil && response.StatusCode != http.StatusOK {
+		err = fmt.Errorf("from %s: %s %v %.200q", conn.LocalAddr(), response.Status, response.Header, body)
+	}
+	return response.Header.Get(testbed.ServedByHeader), body, err
 }
 
 // lookUp resolves a name. Like a resolver, it repeats a query that gets no response.
