@@ -54,11 +54,11 @@ func DefaultTiming() Timing {
 
 // StaleAfter returns ClusterStale for a number of peers. With many, memberlist probes
 // each of them less often, so the time grows to keep speakers from sending datapath
-// probes constantly. Up to 128 peers it at most doubles, so that a dead cluster is
-// found within 5 s even if no other cluster accuses its members.
+// probes constantly. It doubles by 8 peers, and triples only in the largest mesh, so that
+// a dead cluster is found within 5 s even if no other cluster accuses its members.
 func (t Timing) StaleAfter(peers int) time.Duration {
 	scaled := t.ClusterStale * time.Duration(peers)
-	return max(t.ClusterStale, min(scaled/4, 2*t.ClusterStale), scaled/64)
+	return max(t.ClusterStale, min(scaled/4, 2*t.ClusterStale), scaled/85)
 }
 
 // evidence holds all inputs to a verdict on a node: its memberlist state, local
