@@ -10,7 +10,6 @@ import (
 	"sync"
 	"testing"
 
-	"causeway/internal/dev/testenv"
 	"causeway/testbed/internal/host"
 )
 
@@ -24,7 +23,6 @@ var building sync.Mutex
 // user of this machine.
 func Program(t testing.TB, commit string) string {
 	t.Helper()
-	testenv.Tools(t, "git")
 	building.Lock()
 	defer building.Unlock()
 
@@ -59,7 +57,6 @@ func Program(t testing.TB, commit string) string {
 // Chart returns the directory of a release's Helm chart, which lasts for the test.
 func Chart(t testing.TB, commit string) string {
 	t.Helper()
-	testenv.Tools(t, "git")
 	const chart = "deploy/helm/causeway"
 	return filepath.Join(extract(t, commit, chart), chart)
 }
@@ -71,7 +68,7 @@ func extract(t testing.TB, commit, path string) string {
 	const script = `git -C "$(git rev-parse --show-toplevel)" archive "$1" "$2" | tar -x -C "$3"`
 	cmd := exec.CommandContext(t.Context(), "bash", "-o", "pipefail", "-c", script, "extract", commit, path, dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("extracting the release %s, which needs a clone with its history: %v\n%s", commit, err, out)
+		t.Fatalf("extracting the release %s, which needs git and a clone with its history: %v\n%s", commit, err, out)
 	}
 	return dir
 }
