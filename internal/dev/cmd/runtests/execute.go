@@ -32,7 +32,9 @@ func execute(ctx context.Context, steps []step, finished func(step, stepResult) 
 	if r.results, finish, err = resultsDirectory(); err != nil {
 		return fmt.Errorf("creating the directory for results: %w", err)
 	}
-	defer func() { finish(err != nil && ctx.Err() == nil) }()
+	// An interruption is no failure, but must not lose the logs of an earlier one.
+	stepFailed := false
+	defer func() { finish(stepFailed || (err != nil && ctx.Err() == nil)) }()
 
 	if r.gotestsum, err = buildGotestsum(); err != nil {
 		return err
@@ -49,6 +51,8 @@ func execute(ctx context.Context, steps []step, finished func(step, stepResult) 
 		if ctx.Err() != nil {
 			return errors.New("interrupted")
 		}
+		stepFailed = stepFailed || err != nil
+
 		took := time.Since(began).Round(time.Second).Seconds()
 		fmt.Printf("--- %s: %.0f s\n", s.name, took)
 		if finished != nil {
