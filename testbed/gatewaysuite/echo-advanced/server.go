@@ -6,7 +6,9 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/signal"
 	"slices"
+	"syscall"
 
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc"
@@ -50,7 +52,17 @@ func serve(args []string) error {
 	for _, port := range *grpcPorts {
 		go listen(port, grpcServer(hostname).Serve)
 	}
-	return <-failed
+
+	// A pod that is only a client has no ports. Without cgo, waiting for nothing but
+	// its listeners would end it as deadlocked.
+	stop := make(chan os.Signal, 1)
+	signal.Notify(stop, syscall.SIGTERM)
+	select {
+	case err := <-failed:
+		return err
+	case <-stop:
+		return nil
+	}
 }
 
 func httpServer(hostname string) *http.Server {
