@@ -56,9 +56,10 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	return nil
 }
 
-// ready reports whether enough Services are known to translate the objects.
+// ready reports whether enough Services are known to translate the objects. It must not
+// wait for their frontends: a node without saved rows derives none until the translation.
 func (p *gatewayObjectsPart) ready(started time.Time) bool {
-	return p.knowsServices() && (p.store.allPeers(p.store.channels.IsSynced) || time.Since(started) > peerSyncWait)
+	return p.knowsServices() && (p.store.allPeers(p.store.channels.IsApplied) || time.Since(started) > peerSyncWait)
 }
 
 // untranslated reports objects that wait for the Services, while the kernel may still serve those.
@@ -74,5 +75,5 @@ func (p *gatewayObjectsPart) untranslated(started time.Time) []string {
 // etcd, the last known ones do: it counts as synced only half a minute later.
 func (p *gatewayObjectsPart) knowsServices() bool {
 	own := p.store.own()
-	return p.store.channels.IsUsable(own.ID) && own.Follower.State().Standing().IsListed()
+	return p.store.channels.IsApplied(own.ID) && own.Follower.State().Standing().IsListed()
 }

@@ -55,6 +55,8 @@ func (p *prunePart) storeRestored(ctx context.Context, c *peers.Channel) {
 // tables. If the local cluster's services come from Kubernetes, that must have
 // synced too.
 func (p *prunePart) afterDerived(ctx context.Context, c *peers.Channel, done func()) {
+	p.store.channels.SetApplied(c.ID)
+
 	derive := func() {
 		p.node.own.After(ctx, func() {
 			p.services.balancer.After(ctx, func() { p.encryption.tunnels.After(ctx, done) })

@@ -78,13 +78,15 @@ type Channels struct {
 	synced map[identity.ClusterID]bool
 	// restored holds those whose last known entries are.
 	restored map[identity.ClusterID]bool
+	// applied holds those that will be synced or restored once their rows are derived.
+	applied map[identity.ClusterID]bool
 }
 
 // NewChannels returns a set that contains only the local cluster's channel.
 func NewChannels(own *Channel) *Channels {
 	c := &Channels{
 		own: own, peers: map[string]*Channel{}, left: map[string]peering.Peer{}, synced: map[identity.ClusterID]bool{},
-		restored: map[identity.ClusterID]bool{},
+		restored: map[identity.ClusterID]bool{}, applied: map[identity.ClusterID]bool{},
 	}
 	c.indexStores()
 	return c
@@ -167,6 +169,21 @@ func (c *Channels) MayPruneServices(id identity.ClusterID) bool {
 	return c.synced[id] || c.goneLocked(id)
 }
 
+// SetApplied records that the tables hold a cluster's current or last known entries.
+func (c *Channels) SetApplied(id identity.ClusterID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.applied[id] = true
+}
+
+// IsApplied is IsUsable without the derived rows. Whatever their derivation waits for
+// must not wait for those.
+func (c *Channels) IsApplied(id identity.ClusterID) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.applied[id] || c.goneLocked(id)
+}
+
 // SetSynced records that the tables hold all of a cluster's entries and the rows
 // derived from them.
 func (c *Channels) SetSynced(id identity.ClusterID) {
@@ -223,6 +240,7 @@ func (c *Channels) clearSynced(id identity.ClusterID) {
 	defer c.mu.Unlock()
 	delete(c.synced, id)
 	delete(c.restored, id)
+	delete(c.applied, id)
 }
 
 // indexStores rebuilds c.stores.
