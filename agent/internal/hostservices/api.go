@@ -12,7 +12,6 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/statefile"
 	"causeway/datapath"
-	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/lb"
 )
@@ -120,7 +119,7 @@ func (m *Manager) prepare(want api.HostService) (*spec, error) {
 		}
 
 		bound, _ := datapath.Listeners(p.Protocol, p.HostPort) // The health check reports an error.
-		if len(s.Addresses) == 0 && accepts(bound, loopback) && !accepts(bound, s.server(m.cfg.Node, identity.IPv4, socket)) {
+		if len(s.Addresses) == 0 && onlyOnLoopback(bound, m.cfg.Node) {
 			return nil, fmt.Errorf("port %s is open only on 127.0.0.1, and %s: make the server listen on this host's IP, "+
 				"or accept that with --address 127.0.0.1", socket, api.LoopbackRisk)
 		}

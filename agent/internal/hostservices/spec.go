@@ -179,3 +179,8 @@ func accepts(listeners []netip.Addr, a netip.Addr) bool {
 		return l == a || (l.IsUnspecified() && l.Is4() == a.Is4())
 	})
 }
+
+// onlyOnLoopback reports whether a port's listeners are at 127.0.0.1, and at none of the node's IPs.
+func onlyOnLoopback(listeners []netip.Addr, node identity.Node) bool {
+	return slices.Contains(listeners, loopback) && !accepts(listeners, node.Address) && !accepts(listeners, node.OtherAddress)
+}
