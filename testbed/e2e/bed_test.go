@@ -17,7 +17,7 @@ import (
 // Ports of the Service shop and of its backends.
 const shopPort, backendPort = 80, 8080
 
-var dirs = bedtest.Dirs{Clean: testbed.Clean, Leftovers: testbed.Leftovers}
+var dirs = bedtest.Dirs{Clean: testbed.Clean, Leftovers: testbed.Leftovers, RealBinary: true}
 
 // mustUp starts a test-bed that ends with the test. By default it has two
 // clusters of two nodes, which run the current source.

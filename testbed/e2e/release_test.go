@@ -233,6 +233,7 @@ func releasedBed(t *testing.T, release string, flags ...string) (old, now progra
 		t.Fatal(err)
 	}
 	old = program{T: t, path: releases.Program(t, release), dir: filepath.Join(dir, "bed")}
+	bedtest.RemoveIfKilled(t, old.dir)
 	t.Cleanup(func() {
 		if out, err := exec.Command(old.path, "testbed", "down", "--dir", old.dir).CombinedOutput(); err != nil {
 			t.Errorf("taking the test-bed down: %v: %s", err, out)

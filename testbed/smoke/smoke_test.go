@@ -83,7 +83,7 @@ func startMesh(t *testing.T) *mesh {
 		t.Fatalf("building clustermesh: %v\n%s", err, out)
 	}
 
-	m.dir = bedtest.Dirs{Clean: testbed.Clean, Leftovers: testbed.Leftovers}.New(t)
+	m.dir = bedtest.Dirs{Clean: testbed.Clean, Leftovers: testbed.Leftovers, RealBinary: true}.New(t)
 	bedtest.KeepLogs(t, m.dir)
 	m.run("", "testbed", "--dir", m.dir, "up", "--clusters", strings.Join(clusters, ","), "--nodes", "1")
 

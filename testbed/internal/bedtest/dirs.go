@@ -11,11 +11,13 @@ import (
 	"time"
 )
 
-// Dirs creates directories for test-beds. Its fields are the functions of package
+// Dirs creates directories for test-beds. Its functions are those of package
 // testbed, which this package cannot import because testbed's tests import it.
 type Dirs struct {
 	Clean     func(context.Context, string) error
 	Leftovers func(string) ([]string, error)
+	// RealBinary means that the test-beds run clustermesh, as [RemoveIfKilled] requires.
+	RealBinary bool
 }
 
 // New returns a directory for a test-bed. It cleans up after a failing test,
@@ -25,6 +27,10 @@ func (d Dirs) New(t *testing.T) string {
 	dir, err := os.MkdirTemp("/tmp", "cw")
 	if err != nil {
 		t.Fatal(err)
+	}
+
+	if d.RealBinary {
+		RemoveIfKilled(t, dir)
 	}
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
