@@ -55,6 +55,7 @@ func (p *prunePart) storeRestored(ctx context.Context, c *peers.Channel) {
 // tables. If the local cluster's services come from Kubernetes, that must have
 // synced too.
 func (p *prunePart) afterDerived(ctx context.Context, c *peers.Channel, done func()) {
+	// The derivation may wait for the gateway objects' translation, which waits for this.
 	p.store.channels.SetApplied(c.ID)
 
 	derive := func() {

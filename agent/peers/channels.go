@@ -176,8 +176,8 @@ func (c *Channels) SetApplied(id identity.ClusterID) {
 	c.applied[id] = true
 }
 
-// IsApplied is IsUsable without the derived rows. Whatever their derivation waits for
-// must not wait for those.
+// IsApplied is like IsUsable, but does not wait for derived rows such as frontends. Code that
+// the derivation itself waits for must use it, or the two would deadlock.
 func (c *Channels) IsApplied(id identity.ClusterID) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()

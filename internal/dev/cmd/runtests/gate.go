@@ -2,10 +2,10 @@ package main
 
 import "slices"
 
-// gate has the release areas that every release must pass, with the minutes that each
-// takes on two CPUs that it shares with another run. They cover what users meet first, and
-// what breaks a running mesh. The other areas are the extended tier, which runs for the
-// changes that affect it.
+// gate has the release areas that every release must pass, with the approximate minutes
+// that each takes on two CPUs that it shares with another run. They cover what users meet
+// first, and what breaks a running mesh. The other areas are the extended tier, which runs
+// for the changes that affect it.
 var gate = map[string]int{
 	"nodes": 46, "matrix": 27, "upgrade": 50, "mesh": 36, "store": 11, "datapath": 34, "clsact": 31, "l7": 7, "clients": 9,
 	"policy": 21, "gateway": 23, "kubernetes": 5, "controlplane": 5, "conformance": 5, "testbed": 4, "large": 3,
