@@ -29,7 +29,7 @@ var excludedSpecs = []struct{ names, reason string }{
 	{`\[Feature:NetworkPolicy\]`, "go tool task test:policy runs them"},
 	{`\[Feature:Ingress\]`, "they are about an Ingress controller, which Causeway is not"},
 	{`SCTP|sctp`, "Causeway balances TCP and UDP"},
-	{`\[Feature:LoadBalancer\]|Type LoadBalancer|Provider:GCE`, "they want a cloud with load balancers"},
+	{`\[Feature:LoadBalancer\]|Type LoadBalancer|Provider:gce`, "they need a cloud provider or its load balancers"},
 	{`\[Disruptive\]|[Kk]ube-?[Pp]roxy`, "they look into kube-proxy, or restart it"},
 	{`Internet connection|Forward PTR`, "they ask the internet"},
 	{`\[Feature:\w*-?Performance\w*\]`, "they measure, for hours or with a program that the machine may lack"},
