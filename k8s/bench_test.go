@@ -25,7 +25,7 @@ func benchSlice(service string, slice, endpoints int) *discoveryv1.EndpointSlice
 	s := &discoveryv1.EndpointSlice{
 		ObjectMeta: metav1.ObjectMeta{
 			Namespace: "bench", Name: fmt.Sprintf("%s-%05d", service, slice), UID: types.UID(fmt.Sprintf("%036d", slice)), ResourceVersion: "1",
-			Labels:          map[string]string{discoveryv1.LabelServiceName: service, discoveryv1.LabelManagedBy: "endpointslice-controller.k8s.io"},
+			Labels:          map[string]string{discoveryv1.LabelServiceName: service, discoveryv1.LabelManagedBy: sliceController},
 			OwnerReferences: []metav1.OwnerReference{{APIVersion: "v1", Kind: "Service", Name: service, UID: types.UID(fmt.Sprintf("%036d", slice))}},
 			ManagedFields:   []metav1.ManagedFieldsEntry{{Manager: "kube-controller-manager", Operation: "Update", FieldsV1: metav1.NewFieldsV1(strings.Repeat("f", 800))}},
 		},

@@ -2,7 +2,6 @@ package k8s
 
 import (
 	"github.com/cilium/statedb"
-	discoveryv1 "k8s.io/api/discovery/v1"
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/clustermesh/table"
@@ -15,6 +14,7 @@ type endpointSlices struct {
 	*Source
 	known    map[types.NamespacedName]knownSlice
 	replicas map[lb.Name]replicaCounts
+	headless headlessSlices
 	// interner interns node names and hints.
 	interner interner
 }
@@ -24,8 +24,9 @@ func (e *endpointSlices) all(txn statedb.WriteTxn, objects []*wireSlice) error {
 	for key := range e.known {
 		gone[key] = struct{}{}
 	}
+	e.headless = headlessSlices{}
 	for _, object := range objects {
-		delete(gone, types.NamespacedName{Namespace: object.Namespace, Name: object.Name})
+		delete(gone, object.key())
 		if err := e.put(txn, object); err != nil {
 			return err
 		}
@@ -38,11 +39,22 @@ func (e *endpointSlices) all(txn statedb.WriteTxn, objects []*wireSlice) error {
 	return nil
 }
 
-// put updates the rows of a slice. It decodes and writes only the endpoints
-// that changed, regardless of the size of the slice or service.
 func (e *endpointSlices) put(txn statedb.WriteTxn, object *wireSlice) error {
-	key := types.NamespacedName{Namespace: object.Namespace, Name: object.Name}
-	service := lb.Name{Namespace: object.Namespace, Name: object.Labels[discoveryv1.LabelServiceName]}
+	e.headless.remove(object.key())
+	if onlyIfHeadless(object) {
+		e.headless.add(object)
+	}
+	return e.apply(txn, object)
+}
+
+// apply updates the rows of a slice. It decodes and writes only the endpoints
+// that changed, regardless of the size of the slice or service.
+func (e *endpointSlices) apply(txn statedb.WriteTxn, object *wireSlice) error {
+	key, service := object.key(), object.service()
+	if onlyIfHeadless(object) && !localService(txn, &e.cfg, service).Headless {
+		return e.remove(txn, key)
+	}
+
 	old := e.known[key]
 	if old.service != service {
 		if err := e.remove(txn, key); err != nil {
@@ -61,7 +73,8 @@ func (e *endpointSlices) put(txn statedb.WriteTxn, object *wireSlice) error {
 }
 
 func (e *endpointSlices) drop(txn statedb.WriteTxn, object *wireSlice) error {
-	return e.remove(txn, types.NamespacedName{Namespace: object.Namespace, Name: object.Name})
+	e.headless.remove(object.key())
+	return e.remove(txn, object.key())
 }
 
 func (e *endpointSlices) remove(txn statedb.WriteTxn, key types.NamespacedName) error {

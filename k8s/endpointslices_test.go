@@ -157,6 +157,51 @@ func testEndpointSlices(t *testing.T, h *harness) {
 		apply(s)
 		h.waitBackends(shop)
 	})
+	t.Run("the headless label", func(t *testing.T) {
+		db := lb.Name{Namespace: namespace, Name: "db"}
+		services := h.api.client.CoreV1().Services(namespace)
+		create := func(clusterIP string) {
+			t.Helper()
+			service := &corev1.Service{
+				ObjectMeta: metav1.ObjectMeta{Name: db.Name},
+				Spec:       corev1.ServiceSpec{ClusterIP: clusterIP, Ports: []corev1.ServicePort{{Name: "http", Port: 80}}},
+			}
+			if _, err := services.Create(t.Context(), service, metav1.CreateOptions{}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		replace := func(clusterIP string) {
+			t.Helper()
+			if err := services.Delete(t.Context(), db.Name, metav1.DeleteOptions{}); err != nil {
+				t.Fatal(err)
+			}
+			create(clusterIP)
+		}
+
+		create("")
+		apply(newSlice("db-a", "db", endpoint("10.1.0.1", "")))
+		apply(newSlice("db-b", "db", endpoint("10.1.0.2", "")))
+		h.waitBackends(db, "10.1.0.1 db-a", "10.1.0.2 db-b")
+
+		labeled := newSlice("db-b", "db", endpoint("10.1.0.2", ""))
+		labeled.Labels[labelHeadless] = ""
+		apply(labeled)
+		h.waitBackends(db, "10.1.0.1 db-a")
+
+		// The slices stay as they are while their Service is replaced.
+		replace(corev1.ClusterIPNone)
+		h.waitBackends(db, "10.1.0.1 db-a", "10.1.0.2 db-b")
+		replace("")
+		h.waitBackends(db, "10.1.0.1 db-a")
+
+		// A slice that was deleted while it was ignored does not return.
+		remove("db-b")
+		labeled = newSlice("db-c", "db", endpoint("10.1.0.3", ""))
+		labeled.Labels[labelHeadless] = ""
+		apply(labeled)
+		replace(corev1.ClusterIPNone)
+		h.waitBackends(db, "10.1.0.1 db-a", "10.1.0.3 db-c")
+	})
 	t.Run("names that look like parts", func(t *testing.T) {
 		apply(newSlice("x", "names", endpoint("10.1.0.1", "")))
 		apply(newSlice("x.1", "names", endpoint("10.1.0.2", "")))

@@ -13,9 +13,10 @@ import (
 	"causeway/lb"
 )
 
-// kube-proxy ignores Services with these labels, whatever their values. The first
-// means that another proxy serves the Service, and the second that none should
+// Services with these labels are not served, whatever the values. The first means that
+// another proxy serves the Service, and the second that none should
 // (https://kubernetes.io/docs/reference/labels-annotations-taints/#servicekubernetesioservice-proxy-name).
+// Recent versions of kube-proxy read the second only on EndpointSlices.
 const (
 	labelServiceProxyName = "service.kubernetes.io/service-proxy-name"
 	labelHeadless         = corev1.IsHeadlessService

@@ -91,6 +91,9 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 	if err := s.write(txn, row); err != nil {
 		return err
 	}
+	if err := s.endpointSlices.serviceChanged(txn, name); err != nil {
+		return err
+	}
 	return fillCiliumService(txn, &s.cfg, object)
 }
 
@@ -116,7 +119,10 @@ func (s *services) removeRow(txn statedb.WriteTxn, name lb.Name) error {
 	if err := emptyCiliumService(txn, &s.cfg, name); err != nil {
 		return err
 	}
-	return table.Remove(txn, s.cfg.Tables.Services, s.cfg.Cluster+"/"+name.String())
+	if err := table.Remove(txn, s.cfg.Tables.Services, s.cfg.Cluster+"/"+name.String()); err != nil {
+		return err
+	}
+	return s.endpointSlices.serviceChanged(txn, name)
 }
 
 // reportWarnings reports a Service's warnings as Events and rejections.

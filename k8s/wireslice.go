@@ -6,8 +6,11 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/types"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"causeway/lb"
 )
 
 // wireSlice is an EndpointSlice whose endpoints are still encoded. The API server
@@ -18,6 +21,15 @@ type wireSlice struct {
 	addressType discoveryv1.AddressType
 	ports       []discoveryv1.EndpointPort
 	endpoints   [][]byte // each a discoveryv1.Endpoint
+}
+
+func (s *wireSlice) key() types.NamespacedName {
+	return types.NamespacedName{Namespace: s.Namespace, Name: s.Name}
+}
+
+// service returns the Service that s belongs to. Its name is empty if there is none.
+func (s *wireSlice) service() lb.Name {
+	return lb.Name{Namespace: s.Namespace, Name: s.Labels[discoveryv1.LabelServiceName]}
 }
 
 // Fields of the messages EndpointSlice and EndpointSliceList, see
