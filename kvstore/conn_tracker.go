@@ -27,6 +27,8 @@ type connTracker struct {
 	last          time.Time
 	err           string
 	denied        bool // err is a denial of read access
+	// wasDenied is true from a denial until the next linearizable read.
+	wasDenied bool
 	// allowed is closed and replaced when the denial ends.
 	allowed chan struct{}
 	// watches holds the watches that have something to report.
@@ -39,7 +41,7 @@ type connTracker struct {
 	silent     int
 	space      float64
 	position   position
-	// generation is closed and replaced when etcd was wiped, restored or replaced.
+	// generation is closed and replaced when etcd may have been wiped, restored or replaced.
 	generation chan struct{}
 }
 
@@ -79,7 +81,7 @@ func (c *connTracker) lastPosition() position {
 	return c.position
 }
 
-// currentGeneration returns a channel that is closed when etcd is found to have been
+// currentGeneration returns a channel that is closed when etcd may have been
 // wiped, restored or replaced.
 func (c *connTracker) currentGeneration() <-chan struct{} {
 	c.mu.Lock()
@@ -138,12 +140,23 @@ func (c *connTracker) record(now position, before *position) {
 	linearizable := before != nil
 	// A request that began in an earlier generation is no evidence about this one.
 	wentBack := linearizable && before.generation == c.position.generation && now.behind(*before)
+	proven := wentBack || now.clusterID != c.position.clusterID
+
+	// A rebuilt etcd denies us until our user is restored. By then, its revision may have
+	// passed the old one, so any denial may hide a rebuild.
+	suspected := linearizable && c.wasDenied
+	if suspected {
+		c.wasDenied = false
+	}
+
 	now.generation = c.position.generation
-	replaced := c.position.clusterID != 0 && (wentBack || now.clusterID != c.position.clusterID)
+	replaced := c.position.clusterID != 0 && (proven || suspected)
 	if replaced {
 		now.generation++
 		close(c.generation)
 		c.generation = make(chan struct{})
+	}
+	if replaced && proven {
 		c.log.Warn("etcd was wiped, restored or replaced; relisting all keys",
 			"endpoint", c.endpointList(), "revision", now.revision, "revisionBefore", c.position.revision)
 	}
@@ -191,9 +204,10 @@ func (c *connTracker) recordFailure(err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.err = c.endpointList() + ": " + why
-	wasDenied := c.denied
+	before := c.denied
 	c.denied = denied(err)
-	if !c.connected && wasDenied == c.denied {
+	c.wasDenied = c.wasDenied || c.denied
+	if !c.connected && before == c.denied {
 		return
 	}
 	if c.connected {

@@ -153,6 +153,47 @@ func TestRestoredServer(t *testing.T) {
 	})
 }
 
+// A rebuilt etcd may have the old cluster ID, and be past the old revision by the time
+// that it admits a peer again. The peer must not resume its watch there.
+func TestRebuiltServerOvertakesADeniedWatch(t *testing.T) {
+	t.Parallel()
+	ctx := t.Context()
+	server, _, agent := prepared(t)
+	server.kill()
+	empty := t.TempDir()
+	must(t, os.CopyFS(empty, os.DirFS(server.config.DataDir)))
+	server.start(t)
+
+	must(t, agent.Put(ctx, Prefix+"p/node", []byte("old")))
+	must(t, agent.Put(ctx, Prefix+"p/gone", []byte("old")))
+	must(t, server.access(t).GrantRead(ctx, "peer-west", Prefix))
+	peer := server.dialAs(t, "peer-west")
+	w := follow(t, peer, Prefix+"p/")
+	state := map[string]string{}
+	for _, ev := range w.next().Events {
+		applyTo(state, ev)
+	}
+
+	server.kill()
+	server.wipe(t)
+	must(t, os.CopyFS(server.config.DataDir, os.DirFS(empty)))
+	server.start(t)
+	testenv.Eventually(t, "the peer is denied", func() bool { return peer.Status().Denied })
+	must(t, agent.Put(ctx, Prefix+"p/node", []byte("new")))
+	for range 5 {
+		must(t, agent.Put(ctx, Prefix+"other", nil))
+	}
+	must(t, agent.Put(ctx, Prefix+"p/last", []byte("new")))
+	must(t, server.access(t).GrantRead(ctx, "peer-west", Prefix))
+
+	want := map[string]string{Prefix + "p/node": "new", Prefix + "p/last": "new"}
+	for !maps.Equal(state, want) {
+		for _, ev := range w.next().Events {
+			applyTo(state, ev)
+		}
+	}
+}
+
 // A retrying writer and a watch that only applies its events agree after any
 // number of crashes, and no revision of a key is delivered twice.
 func TestWatchThroughManyCrashes(t *testing.T) {

@@ -71,7 +71,10 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 	}
 
 	must(t, a.GrantRead(ctx, "peer-west", Prefix))
-	watch.want("put causeway/v1/a=2") // from a relist or an event
+	// The change comes with the new listing, unless the watch resumes first.
+	if events := watch.next().Events; len(events) != 1 || string(events[0].Value) != "2" {
+		t.Errorf("the watch delivered %v, want the new value", events)
+	}
 	testenv.Eventually(t, "the peer sees that it is let in again", func() bool {
 		s := peer.Status()
 		return s.Connected && !s.Denied && s.LastError == ""

@@ -86,12 +86,10 @@ type State struct {
 	Slots []Slot `json:"slots"`
 }
 
-// ClusterToken returns etcd's --initial-cluster-token. It changes when the data is
-// lost, so that clients see another cluster ID.
+// ClusterToken returns etcd's --initial-cluster-token. It differs between installations
+// with the same Token, such as Helm's, and changes when the data is lost. Clients then see
+// another cluster ID, and do not resume their watches.
 func (s State) ClusterToken() string {
-	if s.Epoch == 0 {
-		return s.Token
-	}
 	return fmt.Sprintf("%s-%s-%d", s.Token, s.Nonce, s.Epoch)
 }
 
