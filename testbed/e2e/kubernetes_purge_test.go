@@ -157,9 +157,10 @@ func TestKubernetesUninstallUnderTraffic(t *testing.T) {
 			m.withManifest(c, foreignImport+"---\n"+shopExport, "delete")
 			m.killUninstall(c, "CustomResourceDefinition agentqueries.causeway.io", "--purge")
 			m.must("uninstall", "--context", c, "--yes", "--purge")
-			for _, trace := range traces(before[c], m.allObjects(c)) {
-				m.Error(trace)
-			}
+			// Kubernetes deletes a provisioned volume only after its claim.
+			m.eventually("the cluster is as before the installation", func() string {
+				return strings.Join(traces(before[c], m.allObjects(c)), "\n")
+			})
 		})
 	}
 }
