@@ -27,6 +27,11 @@ var volatileLabels = map[string]bool{
 	"batch.kubernetes.io/controller-uid":       true,
 	"job-name":                                 true,
 	"controller-uid":                           true,
+
+	// Since Kubernetes 1.35, a pod gets these from its node. With them, a pod that moves to
+	// another zone would need a new identity, and could not start while etcd is down.
+	corev1.LabelTopologyZone:   true,
+	corev1.LabelTopologyRegion: true,
 }
 
 // IsPassing reports whether key is a per-pod or per-revision label, which

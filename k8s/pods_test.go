@@ -181,6 +181,7 @@ func TestPodLabels(t *testing.T) {
 	for _, key := range []string{
 		"pod-template-hash", "controller-revision-hash", "pod-template-generation", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index",
 		"batch.kubernetes.io/job-completion-index", "batch.kubernetes.io/job-name", "batch.kubernetes.io/controller-uid", "job-name", "controller-uid",
+		"topology.kubernetes.io/zone", "topology.kubernetes.io/region",
 	} {
 		pod := newPod("shop", "node1", maps.Clone(base))
 		pod.Namespace, pod.Labels[key] = "web", "x"
