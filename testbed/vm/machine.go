@@ -56,6 +56,7 @@ var modules = []string{
 	"nf_tables", "nfnetlink", "libcrc32c", "crc32c_generic", "nf_conntrack", "nf_defrag_ipv4", "nf_defrag_ipv6", "nf_conntrack_netlink", "x_tables", "nft_compat", "xt_conntrack", "nf_nat", "nft_chain_nat", "nft_masq", "nft_ct",
 	"nft_nat", "nft_fib", "nft_fib_ipv4", "nft_fib_ipv6", "nft_fib_inet", "nf_reject_ipv4", "nf_reject_ipv6", "nft_reject", "nft_reject_inet",
 	"nft_limit", "nft_numgen", "sch_netem", "inet_diag", "tcp_diag", "udp_diag",
+	"ifb", "sch_tbf", "act_mirred", // for the bandwidth plugin's limits
 }
 
 // run boots the machine, copies the test's output to out, and returns its exit code.
