@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 
 	"golang.org/x/sys/unix"
@@ -46,6 +47,9 @@ func runJob() (code int, err error) {
 	if err := loadModules(); err != nil {
 		return 0, err
 	}
+	if err := favorSoftIRQs(); err != nil {
+		return 0, err
+	}
 	var j job
 	text, err := os.ReadFile("/" + jobFile)
 	if err != nil {
@@ -62,6 +66,31 @@ func runJob() (code int, err error) {
 		return exit.ExitCode(), nil
 	}
 	return 0, err
+}
+
+// favorSoftIRQs gives ksoftirqd the highest priority. All veths share one queue per CPU, which
+// Linux 6.1 leaves to that thread under load. A busy sender would otherwise starve it, and so cut
+// the links between all of a test-bed's nodes.
+func favorSoftIRQs() error {
+	processes, err := os.ReadDir("/proc")
+	if err != nil {
+		return err
+	}
+
+	for _, p := range processes {
+		pid, err := strconv.Atoi(p.Name())
+		if err != nil {
+			continue
+		}
+		name, err := os.ReadFile(filepath.Join("/proc", p.Name(), "comm"))
+		if err != nil || !strings.HasPrefix(string(name), "ksoftirqd/") {
+			continue
+		}
+		if err := unix.Setpriority(unix.PRIO_PROCESS, pid, -20); err != nil {
+			return fmt.Errorf("raising the priority of ksoftirqd: %w", err)
+		}
+	}
+	return nil
 }
 
 // loadModules loads all modules, in several rounds to satisfy dependencies. It skips
