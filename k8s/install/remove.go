@@ -135,15 +135,25 @@ func (r *removal) stopWriters(ctx context.Context) error {
 
 // cleanNodes removes the datapath, and meanwhile the remaining objects.
 func (r *removal) cleanNodes(ctx context.Context) error {
+	// The cleaner's pods may need the quota.
+	unneeded := func(e kube.Entry) bool { return e.GetKind() != "ResourceQuota" }
+
+	// They also delete etcd's data, which a running member would write again.
+	if r.purge && r.nodes.v.onNodes {
+		if err := r.delete(ctx, unneeded); err != nil {
+			return err
+		}
+	}
+
 	if r.restore {
 		if err := r.nodes.start(ctx, r.nodes.v.undo(r.purge)); err != nil {
 			return err
 		}
 	}
-	// The cleaner's pods may need the quota.
-	if err := r.delete(ctx, func(e kube.Entry) bool { return e.GetKind() != "ResourceQuota" }); err != nil {
+	if err := r.delete(ctx, unneeded); err != nil {
 		return err
 	}
+
 	r.c.markPeeringsUninstalled(ctx, r.report)
 	if r.restore {
 		if err := r.nodes.finish(ctx); err != nil {

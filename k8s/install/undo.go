@@ -83,7 +83,10 @@ func firstStepOnly(set *appsv1.DaemonSet) *appsv1.DaemonSet {
 // configuration, so that pods start without agents. The second waits for the agent
 // to stop, and removes its kernel state, which would otherwise send connections to
 // stale backends of global Services until the node reboots. It repeats both when
-// it stops, in case the agent was only restarting.
+// it stops, in case the agent was only restarting. Nothing may depend on that: a
+// slow node deletes the pod before its last container has started.
+//
+// With purge, the second step also deletes etcd's data, so etcd must have stopped.
 func (v values) undo(purge bool) *appsv1.DaemonSet {
 	yes, no := true, false
 	command := []string{
@@ -94,10 +97,10 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 		command = append(command, "--if-other")
 	}
 	clean := append(slices.Clone(command), "--data-path")
-	atEnd := append(slices.Clone(clean), "--stay")
 	if purge && v.onNodes {
-		atEnd = append(atEnd, "--store-data="+v.storeToken)
+		clean = append(clean, "--store-data="+v.storeToken)
 	}
+	atEnd := append(slices.Clone(clean), "--stay")
 	var volumes []corev1.Volume
 	var mounts []corev1.VolumeMount
 	for _, h := range v.hostPaths() {

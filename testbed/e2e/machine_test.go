@@ -229,6 +229,7 @@ func (m *machine) byCLI(node testbed.NodeState, config machineConfig, before []s
 	m.eventually("pods are gone", func() string {
 		return k.kubectl("--context", "east", "get", "pods", "-l", "app=shop", "-o", "name")
 	})
+	k.must("disconnect", "west", "--context", "east")
 	if out := k.must("uninstall", "--context", "east", "--yes", "--purge"); strings.Contains(out, "warning") {
 		t.Error("uninstall warned")
 	}
