@@ -28,10 +28,9 @@ var volatileLabels = map[string]bool{
 	"job-name":                                 true,
 	"controller-uid":                           true,
 
-	// Since Kubernetes 1.35, a pod gets these from its node. With them, a pod that moves to
-	// another zone would need a new identity, and could not start while etcd is down.
-	corev1.LabelTopologyZone:   true,
-	corev1.LabelTopologyRegion: true,
+	// Identities keep these keys, but not their values: see policy.Withheld.
+	policy.ZoneLabel:   true,
+	policy.RegionLabel: true,
 }
 
 // IsPassing reports whether key is a per-pod or per-revision label, which
@@ -47,9 +46,13 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 			return nil, fmt.Errorf("label %s is %q, but the pod's namespace is %s; remove the label",
 				key, value, pod.Namespace)
 		}
-		ours := key == policy.ServiceAccountLabel || strings.HasPrefix(key, policy.PortLabels)
-		if !ours && (!volatileLabels[key] || used[key]) {
+		switch {
+		case key == policy.ServiceAccountLabel, strings.HasPrefix(key, policy.PortLabels):
+			// A pod must not choose its synthetic labels.
+		case !volatileLabels[key], used[key]:
 			labels[key] = value
+		case policy.IsPlacement(key):
+			labels[key] = policy.Withheld
 		}
 	}
 	// Add the synthetic labels that policies use. A pod without room for them

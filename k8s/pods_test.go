@@ -186,6 +186,9 @@ func TestPodLabels(t *testing.T) {
 		pod := newPod("shop", "node1", maps.Clone(base))
 		pod.Namespace, pod.Labels[key] = "web", "x"
 		want := identity.Labels{"app": "shop", "example.org/tier": "front", identity.NamespaceLabel: "web"}
+		if strings.HasPrefix(key, "topology.") {
+			want[key] = "withheld"
+		}
 		if got, err := podLabels(pod, nil); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("with %s: %v, %v", key, got, err)
 		}
