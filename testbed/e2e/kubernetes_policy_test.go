@@ -132,6 +132,31 @@ func TestKubernetesPolicies(t *testing.T) {
 	m.gets("west", pod, "000")
 }
 
+// A peer publishes its pods' zones only while one of its own policies uses them.
+func TestKubernetesPoliciesOfAPeersZone(t *testing.T) {
+	testenv.Release(t, testenv.Kubernetes)
+	m := newKubeMesh(t, "zones", 1, 0)
+	shop := "http://" + m.in("east", "get", "pods", "-l", "app=shop", "-o", "jsonpath={.items[0].status.podIP}") + ":8080/"
+	denyZone := func(zone string) string {
+		return ciliumAbout("shop", `enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEndpoints: [
+			{matchLabels: {io.cilium.k8s.policy.cluster: west, topology.kubernetes.io/zone: `+zone+`}}]}]`)
+	}
+	m.in("west", "label", "--overwrite", "pod/client", "topology.kubernetes.io/zone=a")
+	m.gets("west", shop, "200")
+
+	m.enforce("east", denyZone("b"))
+	m.gets("west", shop, "000")
+	m.gets("east", shop, "200")
+	if said, _ := run(t, m.bed, "east/node1", "clustermesh", "policy", "status"); !strings.Contains(said, "by topology.kubernetes.io/zone") {
+		t.Errorf("policy status does not warn:\n%s", said)
+	}
+
+	m.enforce("west", written("NetworkPolicy", "publish", "podSelector: {matchLabels: {topology.kubernetes.io/zone: none}}"))
+	m.gets("west", shop, "200")
+	m.enforce("east", denyZone("a"))
+	m.gets("west", shop, "000")
+}
+
 // An agent that starts without the API server keeps enforcing policies, and
 // later catches up on deletions.
 func TestKubernetesPoliciesWithoutAPIServer(t *testing.T) {
