@@ -48,8 +48,9 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 			break
 		}
 		path.Problem += "; " + ports + " must be open between the nodes of both clusters, in both directions"
-		if gossips {
-			path.Problem += "; other traffic gets through, so it is being filtered"
+		if gossips { // A node is as silent to a sender with the wrong key as a firewall is.
+			path.Problem += "; other traffic gets through, so it is being filtered, " +
+				"or one node has a stale record of the other"
 		}
 	case s.belowMinMTU:
 		path.Problem = fmt.Sprintf(
