@@ -16,6 +16,9 @@ import (
 // volatileLabels holds the labels that vary between a workload's pods or revisions.
 // Identities are per workload, and so omit them. See
 // https://kubernetes.io/docs/reference/labels-annotations-taints/.
+//
+// Adding a key opens access: a peer's deny rule that selects by it stops matching.
+// That is why the zone and region, which pods get from their nodes, are not here.
 var volatileLabels = map[string]bool{
 	"pod-template-hash":                        true,
 	"controller-revision-hash":                 true,
@@ -27,10 +30,6 @@ var volatileLabels = map[string]bool{
 	"batch.kubernetes.io/controller-uid":       true,
 	"job-name":                                 true,
 	"controller-uid":                           true,
-
-	// Identities keep these keys, but not their values: see policy.Withheld.
-	policy.ZoneLabel:   true,
-	policy.RegionLabel: true,
 }
 
 // IsPassing reports whether key is a per-pod or per-revision label, which
@@ -46,13 +45,9 @@ func podLabels(pod *corev1.Pod, used map[string]bool) (identity.Labels, error) {
 			return nil, fmt.Errorf("label %s is %q, but the pod's namespace is %s; remove the label",
 				key, value, pod.Namespace)
 		}
-		switch {
-		case key == policy.ServiceAccountLabel, strings.HasPrefix(key, policy.PortLabels):
-			// A pod must not choose its synthetic labels.
-		case !volatileLabels[key], used[key]:
+		ours := key == policy.ServiceAccountLabel || strings.HasPrefix(key, policy.PortLabels)
+		if !ours && (!volatileLabels[key] || used[key]) {
 			labels[key] = value
-		case policy.IsPlacement(key):
-			labels[key] = policy.Withheld
 		}
 	}
 	// Add the synthetic labels that policies use. A pod without room for them

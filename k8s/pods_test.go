@@ -181,14 +181,10 @@ func TestPodLabels(t *testing.T) {
 	for _, key := range []string{
 		"pod-template-hash", "controller-revision-hash", "pod-template-generation", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index",
 		"batch.kubernetes.io/job-completion-index", "batch.kubernetes.io/job-name", "batch.kubernetes.io/controller-uid", "job-name", "controller-uid",
-		"topology.kubernetes.io/zone", "topology.kubernetes.io/region",
 	} {
 		pod := newPod("shop", "node1", maps.Clone(base))
 		pod.Namespace, pod.Labels[key] = "web", "x"
 		want := identity.Labels{"app": "shop", "example.org/tier": "front", identity.NamespaceLabel: "web"}
-		if strings.HasPrefix(key, "topology.") {
-			want[key] = "withheld"
-		}
 		if got, err := podLabels(pod, nil); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("with %s: %v, %v", key, got, err)
 		}

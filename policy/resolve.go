@@ -46,8 +46,8 @@ func (p *Policy) Peers() iter.Seq[*Peer] {
 }
 
 // Resolve returns the policy as it applies in a cluster. Peer selectors that
-// name no cluster are limited to that one, they fail closed for [Withheld]
-// values, and references are expanded with find.
+// name no cluster are limited to that one, and references are expanded with
+// find.
 func (p *Policy) Resolve(cluster string, find func(*Reference) []Document) *Policy {
 	here := *p
 	here.Guest, here.Specs = p.Ref.Cluster != cluster, slices.Clone(p.Specs)
@@ -66,7 +66,6 @@ func (p *Policy) Resolve(cluster string, find func(*Reference) []Document) *Poli
 				if rule.Action == Deny && peer.Of != nil && slices.ContainsFunc(find(peer.Of), func(d Document) bool { return d.Incomplete }) {
 					peer = Peer{Kind: World} // Any address may have been meant.
 				}
-				peer.Pods = peer.Pods.failingClosed(rule.Action)
 				rules[j].Peers = append(rules[j].Peers, peer.resolve(cluster, find)...)
 			}
 		}

@@ -17,7 +17,7 @@ func warnings(p *policy.Policy, cluster, plain string) (all []string) {
 		all = append(all, "it requires authentication, but packets of some nodes, such as "+plain+
 			", are not encrypted and will be dropped")
 	}
-	if key := p.RemoteLabel(cluster, k8s.IsPassing); key != "" {
+	if key := unpublishedLabel(p, cluster); key != "" {
 		all = append(all, "it selects pods of other clusters by "+key+
 			", which a cluster publishes only while one of its own policies uses that label: select by another label")
 	}
@@ -62,4 +62,23 @@ func authenticates(p *policy.Policy) bool {
 	return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool {
 		return slices.ContainsFunc(s.Rules, func(r policy.Rule) bool { return r.Authenticated })
 	})
+}
+
+// unpublishedLabel returns a label by which the policy selects other clusters'
+// pods, but which their identities omit by default.
+func unpublishedLabel(p *policy.Policy, cluster string) string {
+	onlyHere := func(r policy.Requirement) bool {
+		return r.Key == policy.ClusterLabel && !r.Not && slices.Equal(r.Values, []string{cluster})
+	}
+	for peer := range p.Peers() {
+		if !peer.Pods.Names(policy.ClusterLabel) || slices.ContainsFunc(peer.Pods, onlyHere) {
+			continue
+		}
+		for _, r := range peer.Pods {
+			if k8s.IsPassing(r.Key) {
+				return r.Key
+			}
+		}
+	}
+	return ""
 }

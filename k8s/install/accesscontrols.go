@@ -7,8 +7,12 @@ import (
 	"strings"
 	"time"
 
+	appsv1 "k8s.io/api/apps/v1"
+
 	"causeway/gateway"
 	"causeway/internal/routing"
+	"causeway/internal/version"
+	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/objects"
 )
 
@@ -84,9 +88,14 @@ func (c *apiClient) checkGatewayRemoval(ctx context.Context, has, o Options) err
 }
 
 // sharingWarnings names the traffic from other clusters that stops once agents
-// publish access controls and their settings.
+// publish access controls and their settings. Helm records no version, so each of its
+// upgrades warns.
 func (c *apiClient) sharingWarnings(ctx context.Context, has *Options) []string {
-	if has == nil || !has.Gateway.Enabled || !c.mayPredate(ctx, has, "0.6.0-0") {
+	if has == nil || !has.Gateway.Enabled {
+		return nil
+	}
+	agents, err := kube.Get[appsv1.DaemonSet](ctx, c, has.Namespace, AgentName)
+	if err == nil && !version.After("0.6.0-0", agents.Annotations[annotationInstaller]) {
 		return nil
 	}
 	all, err := c.restrictions(ctx, *has)

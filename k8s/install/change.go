@@ -76,7 +76,6 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	}
 	f.Warnings = append(f.Warnings, c.api.sharingWarnings(ctx, has)...)
 	f.Warnings = append(f.Warnings, c.api.failoverWarnings(ctx, has)...)
-	f.Warnings = append(f.Warnings, c.api.placementWarnings(ctx, has)...)
 	f.Warnings = append(f.Warnings, c.api.unknownFieldWarnings(ctx, has, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.guessWarnings(ctx, has, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.apiServerWarnings(ctx, *o)...)

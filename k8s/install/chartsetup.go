@@ -95,7 +95,7 @@ func configMapVolume(volume, configMap string) corev1.Volume {
 // inspectionRules let the setup Job read what the checks and the detection need,
 // cluster-wide.
 func inspectionRules() []rbacv1.PolicyRule {
-	rules := []rbacv1.PolicyRule{
+	return []rbacv1.PolicyRule{
 		rule("", []string{"nodes", "pods"}, "list"),
 		rule("apps", []string{"daemonsets"}, "list"),
 		rule("storage.k8s.io", []string{"storageclasses"}, "list"),
@@ -114,12 +114,6 @@ func inspectionRules() []rbacv1.PolicyRule {
 		// The same for routes, and which objects have unknown fields.
 		rule(gatewayGroup, kinds.All.In(gatewayGroup).Resources(""), "list"),
 	}
-
-	// Which policies select other clusters' pods by zone or region.
-	for _, k := range policyKinds() {
-		rules = append(rules, rule(k.Group, []string{k.Resource}, "list"))
-	}
-	return rules
 }
 
 // pluginRules add the objects of other CNI plugins, in chained mode.

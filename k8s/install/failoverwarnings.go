@@ -5,17 +5,23 @@ import (
 	"maps"
 	"slices"
 
+	appsv1 "k8s.io/api/apps/v1"
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
 	"causeway/lb"
 )
 
 // failoverWarnings names the Services whose failover order no longer keeps failing
-// requests in one cluster.
+// requests in one cluster. Helm records no version, so each of its upgrades warns.
 func (c *apiClient) failoverWarnings(ctx context.Context, has *Options) []string {
-	if !c.mayPredate(ctx, has, "0.6.0") {
+	if has == nil {
+		return nil
+	}
+	agents, err := kube.Get[appsv1.DaemonSet](ctx, c, has.Namespace, AgentName)
+	if err == nil && !version.After("0.6.0", agents.Annotations[annotationInstaller]) {
 		return nil
 	}
 

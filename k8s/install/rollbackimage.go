@@ -33,16 +33,6 @@ func markInstaller(objects []runtime.Object) {
 	}
 }
 
-// mayPredate reports whether there is an installation that may be older than a release.
-// Helm records no version, so that is true for each of its upgrades.
-func (c *apiClient) mayPredate(ctx context.Context, has *Options, release string) bool {
-	if has == nil {
-		return false
-	}
-	agents, err := kube.Get[appsv1.DaemonSet](ctx, c, has.Namespace, AgentName)
-	return err != nil || version.After(release, agents.Annotations[annotationInstaller])
-}
-
 // RollbackImage returns the agents' image from before the upgrade to this version,
 // or "" if their DaemonSet's history does not reach back that far.
 func (c *Cluster) RollbackImage(ctx context.Context, namespace string) (string, error) {

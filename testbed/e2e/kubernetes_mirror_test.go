@@ -249,6 +249,9 @@ func mirrorWithoutControlPlane(m *kubeMesh) {
 			return ""
 		})
 	}
+	// The pod will move while etcd is down. In another zone, it would wait for a new
+	// identity: see "Pods without etcd" in docs/use/new-nodes.md.
+	m.kubectl("--context", "east", "label", "nodes", "--all", "--overwrite", "topology.kubernetes.io/zone=near")
 	m.apply("east", mirroredExport)
 	waitImport()
 	m.system("east", "scale", "deployment/"+install.ControllerName, "--replicas=0")

@@ -132,7 +132,7 @@ func TestKubernetesPolicies(t *testing.T) {
 	m.gets("west", pod, "000")
 }
 
-// A peer publishes its pods' zones only while one of its own policies uses them.
+// No policy in west uses the label, and yet east's deny rule must see it.
 func TestKubernetesPoliciesOfAPeersZone(t *testing.T) {
 	testenv.Release(t, testenv.Kubernetes)
 	m := newKubeMesh(t, "zones", 1, 0)
@@ -144,17 +144,11 @@ func TestKubernetesPoliciesOfAPeersZone(t *testing.T) {
 	m.in("west", "label", "--overwrite", "pod/client", "topology.kubernetes.io/zone=a")
 	m.gets("west", shop, "200")
 
-	m.enforce("east", denyZone("b"))
-	m.gets("west", shop, "000")
-	m.gets("east", shop, "200")
-	if said, _ := run(t, m.bed, "east/node1", "clustermesh", "policy", "status"); !strings.Contains(said, "by topology.kubernetes.io/zone") {
-		t.Errorf("policy status does not warn:\n%s", said)
-	}
-
-	m.enforce("west", written("NetworkPolicy", "publish", "podSelector: {matchLabels: {topology.kubernetes.io/zone: none}}"))
-	m.gets("west", shop, "200")
 	m.enforce("east", denyZone("a"))
 	m.gets("west", shop, "000")
+
+	m.enforce("east", denyZone("b"))
+	m.gets("west", shop, "200")
 }
 
 // An agent that starts without the API server keeps enforcing policies, and
