@@ -140,21 +140,23 @@ func (s linkState) silent(now time.Time) bool {
 func (l *link) run(ctx context.Context) {
 	l.awaitFirstReply(ctx)
 	for n := 0; ctx.Err() == nil; n++ {
-		if nodes := l.NodesToAsk(l.cluster); len(nodes) > 0 {
+		nodes := l.NodesToAsk(l.cluster)
+		if len(nodes) > 0 {
 			l.retainNodes(nodes)
 			l.probe(ctx, nodes[n%len(nodes)])
 			l.trackOutage(nodes)
 			l.tryRaiseMTU(ctx, nodes)
 			l.renewIfSilent(nodes)
 		}
-		l.pause(ctx)
+		l.pause(ctx, len(nodes) > 0)
 	}
 }
 
-// pause waits until the next burst is due.
-func (l *link) pause(ctx context.Context) {
+// pause waits until the next burst is due. A path that was not probed is not idle,
+// so that it becomes silent.
+func (l *link) pause(ctx context.Context, probed bool) {
 	l.mu.Lock()
-	idle := l.state.idle(time.Now())
+	idle := probed && l.state.idle(time.Now())
 	l.mu.Unlock()
 
 	interval := l.interval(idle)

@@ -287,3 +287,15 @@ func TestIdlePathIsSilentOnlyAfterSeveralLostBursts(t *testing.T) {
 		}
 	})
 }
+
+func TestIdlePathWithoutNodesIsNotOK(t *testing.T) {
+	withTenClusters(t, func(t *testing.T, path *fakePath, _ *mtuRecorder) {
+		tables := path.links.cfg.Tables
+		tabletest.Remove(t, tables, tables.Nodes, "west/node1")
+
+		time.Sleep(10 * time.Second)
+		if p := path.links.Path("west", true); p.OK {
+			t.Errorf("10 s after the last node that can be probed, the path is %+v", p)
+		}
+	})
+}
