@@ -30,8 +30,8 @@ const (
 	// UDP is avoided once a test loses leaveLoss, and until one loses less than
 	// returnLoss.
 	leaveLoss, returnLoss = 0.10, 0.06
-	// A policer that limits the current rate drops at least half of a test's padding.
-	// Less than policerLoss more than before may be random loss that has just begun.
+	// During a test, a policer that limits the current rate drops at least half of the share
+	// that it passed before. Less than policerLoss may be random loss that has just begun.
 	policerLoss = 0.35
 
 	udpTestTime = 2 * time.Second
@@ -154,6 +154,8 @@ func (c choice) next(s sample) (choice, padding) {
 	var completed bool
 	c.history, completed = c.history.add(s)
 	switch {
+	case c.gainedHeadroom():
+		c.compare()
 	case c.phase == testingTCP:
 		c.continueTCP(s)
 	case c.phase == testingUDP:
@@ -214,6 +216,17 @@ func (c *choice) compare() {
 	case c.phase != watching:
 		c.conclude(udpFine)
 	}
+}
+
+// gainedHeadroom reports whether the traffic has slowed so much since a light comparison
+// began that a full one is possible. A policer does that, and would pass the light one.
+func (c *choice) gainedHeadroom() bool {
+	if c.phase == watching || c.verdict != udpFine || 2*c.udpRate <= maxTestRate {
+		return false
+	}
+
+	// It must have halved, or a rate near the limit would restart the comparison forever.
+	return 2*c.history.rate() <= min(maxTestRate, c.udpRate)
 }
 
 // retest starts a test of avoided UDP when one is due.
@@ -307,7 +320,7 @@ func (c *choice) continueUDP(s sample) {
 	switch {
 	case c.verdict != udpFine:
 		c.conclude(c.verdict)
-	case c.testLoss > 1.5*c.baseline.loss()+policerLoss:
+	case 1-c.testLoss < (1-policerLoss)*(1-c.baseline.loss()):
 		c.conclude(udpPoliced)
 	default:
 		c.conclude(udpLossy)

@@ -150,11 +150,13 @@ func TestBadUDPIsAvoidedUntilItRecovers(t *testing.T) {
 	}{
 		{"20% loss", lossy, udpLossy},
 		{"20% loss without traffic", lossy.with(func(n *network) { n.demand = 0 }), udpLossy},
+		{"50% loss without traffic", lossy.with(func(n *network) { n.udpLoss, n.demand = 0.5, 0 }), udpLossy},
 		{"20% loss and 2% over TCP", lossy.with(func(n *network) { n.tcpLoss = 0.02 }), udpLossy},
 		{"20% loss on a slow link", lossy.with(func(n *network) { n.capacity = mbit }), udpLossy},
 		{"a policer", policed, udpPoliced},
 		{"a policer and a proxy", policed.with(func(n *network) { n.proxied = true }), udpPoliced},
 		{"a policer and a flood", policed.with(func(n *network) { n.overshoot = 0.3 }), udpPoliced},
+		{"a policer and twice its rate", policed.with(func(n *network) { n.overshoot = 1 }), udpPoliced},
 		{"a policer of 10 Mbit/s", policed.with(func(n *network) { n.policer = 10 * mbit }), udpPoliced},
 	} {
 		simulate(t, c.name, func(t *testing.T, s *simulation) {
@@ -185,6 +187,30 @@ func TestRisingLossIsNotCalledAPolicer(t *testing.T) {
 		s.run(lossy, time.Minute)
 		if s.verdict != udpLossy {
 			t.Errorf("with 20%% loss from %s on, the verdict is %d", onset, s.verdict)
+		}
+	}
+}
+
+// A policer that slows a fast transfer drops what is in flight. That starts a comparison
+// while the measured rate is still the old one.
+func TestPolicerOfARunningTransferIsAvoidedQuickly(t *testing.T) {
+	t.Parallel()
+	const within = 10 * time.Second
+
+	for _, policer := range []float64{mbit, 10 * mbit} {
+		slowed := policed.with(func(n *network) { n.policer = policer })
+		unaware := slowed.with(func(n *network) { n.overshoot = n.capacity / policer })
+
+		for onset := 5 * time.Second; onset < 6*time.Second; onset += 2 * tick {
+			s := &simulation{rtt: 80 * time.Millisecond, random: rand.New(rand.NewPCG(1, 0))}
+			s.run(clean, onset)
+			s.run(unaware, 500*time.Millisecond)
+
+			changes := s.run(slowed, time.Minute)
+			if len(changes) != 1 || changes[0] > within || s.verdict != udpPoliced {
+				t.Errorf("with %.0f Mbit/s from %s on, the verdict is %d after changes at %v",
+					policer/mbit, onset, s.verdict, changes)
+			}
 		}
 	}
 }
