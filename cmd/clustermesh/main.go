@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 	"time"
 
 	"causeway/agent/api"
@@ -69,6 +70,9 @@ func run(ctx context.Context, e *cli.Env, args []string) int {
 	var silent *cli.ExitError
 	if err != nil && !(errors.As(err, &silent) && silent.Err == nil) {
 		text := cli.CleanError(cli.HideTokens(err.Error()))
+		if code == cli.ExitInterrupted {
+			text = strings.ReplaceAll(text, context.Canceled.Error(), "interrupted")
+		}
 		if helmvalues.Managed() { // An agent's fatal error appears in its pod's status.
 			text = helmvalues.Advice(text)
 		}

@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"reflect"
 	"slices"
@@ -121,6 +122,9 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 			}
 		}
 		if !wait.Sleep(ctx, pollInterval) {
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return ctx.Err()
+			}
 			return fmt.Errorf("%s: not ready in time (%s): the controller goes on; see clustermesh status",
 				object, last)
 		}

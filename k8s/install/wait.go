@@ -2,6 +2,7 @@ package install
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -91,6 +92,8 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(S
 			hopeful = time.Now()
 		}
 		switch {
+		case errors.Is(ctx.Err(), context.Canceled):
+			return fmt.Errorf("%s: %w while waiting for its pods; the rollout continues", e, ctx.Err())
 		case wait.Expired(ctx):
 			return fmt.Errorf("%s: not ready in time (%s): see more with kubectl -n %s describe pods -l %s=%s",
 				e, lastStatus, e.GetNamespace(), labelComponent, component)

@@ -48,6 +48,9 @@ func (i *installFlags) awaitMigration(ctx context.Context, report func(install.S
 		select {
 		case <-time.After(time.Second):
 		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.Canceled) {
+				return ctx.Err()
+			}
 			return fmt.Errorf("%s: not ready in time (%s): the migration continues; see clustermesh node credentials, and remove dead nodes with clustermesh node forget", object, output)
 		}
 	}
