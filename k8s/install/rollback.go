@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
+	"causeway/agent/api"
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/k8s"
@@ -60,6 +61,27 @@ func (c *Cluster) CheckRollbackPods(ctx context.Context, o *Options, proxied rol
 	services, _ := kube.List[corev1.Service](ctx, c.api, o.Namespace, metav1.ListOptions{})
 	shared := slices.ContainsFunc(services, func(s corev1.Service) bool { return k8s.RecordsSharedPolicies(&s) })
 	return checker.CheckPods(proxied, shared || o.PolicyMode == string(policy.EnforceAlways))
+}
+
+// CheckRollbackProxy adds to lost those of an agent's Services that the previous version
+// would not serve. It takes the options of CheckRollback, and changes nothing.
+func (c *Cluster) CheckRollbackProxy(ctx context.Context, o *Options, services []api.Service, lost *rollback.Losses) error {
+	if o.Mode == ModeChained {
+		return nil
+	}
+
+	// kubeadm's DaemonSet has the first label, and static pods usually the second.
+	for _, selector := range []string{"k8s-app=kube-proxy", "component=kube-proxy"} {
+		pods, err := kube.List[corev1.Pod](ctx, c.api, metav1.NamespaceSystem, metav1.ListOptions{LabelSelector: selector})
+		if err != nil {
+			return fmt.Errorf("the API server %s: looking for kube-proxy: %w", c.api.Host, err)
+		}
+		if len(pods) > 0 {
+			lost.CheckBesideKubeProxy(services)
+			break
+		}
+	}
+	return nil
 }
 
 func (c *Cluster) rollbackChecker(ctx context.Context, o *Options, lost *rollback.Losses) (rollback.Checker, error) {

@@ -26,6 +26,18 @@ var (
 	}
 )
 
+// generators are the annotations whose removal deletes the objects that they generate.
+var generators = map[string]Loss{
+	"causeway.io/export-services": {
+		Feature: "exported namespaces", Effect: "their ServiceExports would no longer follow their Services",
+		Fix: "kubectl apply a ServiceExport for each Service first, or peers lose it; then remove the annotation",
+	},
+	"causeway.io/external-host": {
+		Feature: "backends that are shared by DNS name", Effect: "they would keep their last addresses",
+		Fix: "create an EndpointSlice with the addresses first, or the Service has no backends; then remove the annotation",
+	},
+}
+
 // A Checker finds the objects that use a kind, field or annotation that is newer
 // than Target.
 type Checker struct {
@@ -117,7 +129,11 @@ func (c Checker) check(k kinds.Kind, o Object) {
 	}
 	for _, key := range slices.Sorted(maps.Keys(given)) {
 		if a, known := annotations.Lookup(key); known && slices.Contains(a.On, k.Name) && c.lacks(a.SinceFor(given[key])) {
-			add(loss, a.Restricts, " ("+key+")")
+			if generator, found := generators[key]; found {
+				add(generator, a.Restricts, " ("+key+")")
+			} else {
+				add(loss, a.Restricts, " ("+key+")")
+			}
 		}
 	}
 }

@@ -91,6 +91,19 @@ func TestObjects(t *testing.T) {
 	}
 }
 
+// "Remove them" alone would delete the exports and the backends.
+func TestGeneratedObjectsAreReplacedFirst(t *testing.T) {
+	for _, c := range []struct{ kind, annotation, want string }{
+		{"Namespace", "causeway.io/export-services: '*'", "ServiceExport"},
+		{"Service", "causeway.io/external-host: db.example.com", "EndpointSlice"},
+	} {
+		lost := check(t, Checker{Target: "0.5.0"}, c.kind, noted(c.annotation))
+		if len(lost) != 1 || !strings.Contains(lost[0].Fix, c.want) {
+			t.Errorf("%s: got %+v, want a fix that names a %s", c.annotation, lost, c.want)
+		}
+	}
+}
+
 func TestEveryNewAnnotationIsFound(t *testing.T) {
 	for _, a := range annotations.All() {
 		if len(a.On) == 0 || a.On[0] == "IngressClass" {

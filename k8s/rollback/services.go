@@ -19,6 +19,22 @@ var peerAnnotations = Loss{
 	Fix:     "remove them there, or pass --force if this cluster has no clients",
 }
 
+// proxiedServices keep working until their node reboots or loses this version's nftables table.
+var proxiedServices = Loss{
+	Feature: "L7 Services in cni mode beside kube-proxy",
+	Effect:  "their requests would time out once a node reboots, or its table inet causeway-l7 is deleted",
+	Fix:     "turn off L7 for them (see docs/use/l7.md)",
+}
+
+// CheckBesideKubeProxy adds the Services that [Target] cannot serve in cni mode if kube-proxy runs.
+func (all *Losses) CheckBesideKubeProxy(services []api.Service) {
+	for _, s := range services {
+		if slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.L7 }) {
+			all.Add(proxiedServices, "Service "+s.Name.Namespace+"/"+cmp.Or(s.Import, s.Name.Name))
+		}
+	}
+}
+
 // CheckServices adds the annotations that are newer than target, on the Services that
 // only a cluster's peers declare. One of its agents lists them.
 func (all *Losses) CheckServices(target, cluster string, services []api.Service) {

@@ -98,6 +98,9 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 		plan.Unchecked = fmt.Sprintf("peers' Services and the proxies' ports (%v), %s", err, plan.Unchecked)
 	}
 	plan.Losses.CheckServices(rollback.Target, o.ClusterName, services)
+	if err := c.CheckRollbackProxy(ctx, o, services, &plan.Losses); err != nil {
+		return err
+	}
 	if err := c.CheckRollbackPods(ctx, o, rollback.FindProxiedPorts(services, gateways), &plan.Losses); err != nil {
 		return err
 	}
