@@ -74,9 +74,7 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	if err := c.detector.describePolicyMode(ctx, *o, &f); err != nil {
 		return f, err
 	}
-	f.Warnings = append(f.Warnings, c.api.sharingWarnings(ctx, has)...)
-	f.Warnings = append(f.Warnings, c.api.failoverWarnings(ctx, has)...)
-	f.Warnings = append(f.Warnings, c.api.unknownFieldWarnings(ctx, has, *o)...)
+	f.Warnings = append(f.Warnings, c.api.upgradeWarnings(ctx, has, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.guessWarnings(ctx, has, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.apiServerWarnings(ctx, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.webhookWarnings(ctx, *o)...)

@@ -105,7 +105,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err != nil {
 		return err
 	}
-	markInstaller(objects)
+	markInstaller(objects, c.api.installerOf(ctx, o, s.Rollback))
 	all, err := kube.Entries(objects)
 	if err != nil {
 		return err

@@ -18,10 +18,8 @@ func (o *Options) rollbackLosses(target string) (lost rollback.Losses) {
 		return o.resetByHelm(target)
 	}
 
-	for _, option := range installopt.All {
-		if version.After(option.Since, target) && option.IsSet(o) {
-			lost.Add(rejectedOptions, "--"+option.Flag)
-		}
+	for _, flag := range o.flagsNewerThan(target) {
+		lost.Add(rejectedOptions, flag)
 	}
 	return lost
 }

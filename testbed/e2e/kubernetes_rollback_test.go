@@ -179,11 +179,36 @@ func TestKubernetesRollbackOfAFailedUpgrade(t *testing.T) {
 	})
 	m.mustOld("install", "--context", "east", "--mode", "chained", "--image", rollingImage+"released")
 	b.mark()
-	if out, err := k.clustermesh("upgrade", "--context", "east", "--image", "no/such", "--timeout", "20s"); err == nil {
+
+	for args, want := range map[string]string{
+		"--image no/such":       "the image no/such does not run",
+		"--lb-algorithm maglev": "is version " + version.Previous + ", which lacks --lb-algorithm",
+	} {
+		if out, err := k.clustermesh(strings.Fields("upgrade --context east " + args)...); err == nil || !strings.Contains(out, want) {
+			t.Fatalf("upgrade %s: got %v, want %q:\n%s", args, err, want, out)
+		}
+		k.wantImage("east", rollingImage+"released")
+	}
+
+	// Neither a change of options nor a rollback may silence the next upgrade's warnings.
+	wantPrevious := func() {
+		t.Helper()
+		got := k.kubectl("--context", "east", "-n", install.DefaultNamespace, "get", "daemonset", install.AgentName,
+			"-o", `jsonpath={.metadata.annotations.causeway\.io/installer}`)
+		if !version.IsPrevious(strings.TrimSpace(got)) {
+			t.Errorf("the agents of %s are marked as %q", version.Previous, got)
+		}
+	}
+	k.must("upgrade", "--context", "east")
+	wantPrevious()
+
+	out, err := k.clustermesh("upgrade", "--context", "east", "--image", "no/such", "--timeout", "20s", "--check=false")
+	if err == nil {
 		t.Fatalf("an upgrade to a missing image succeeds:\n%s", out)
 	}
 	k.must("rollback", "--context", "east")
 	k.wantImage("east", rollingImage+"released")
+	wantPrevious()
 	b.awaitMembers("node1", "node2", "node3")
 	b.wantMark()
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -103,12 +104,14 @@ func upgradeAndRollBack(t *testing.T, helm string, east, west installation) {
 	}
 
 	for _, in := range mesh {
+		preview := b.run("workstation", "sh", "-c", "clustermesh upgrade --dry-run --context "+in.Name+" 2>&1")
+		if strings.Contains(preview, "masqueradePeers") != in.helm {
+			t.Errorf("only a Helm release changes masqueradePeers, but the dry run in %s prints:\n%s", in.Name, preview)
+		}
 		upgrade("upgrade", in)
 	}
 	for _, in := range mesh {
-		change("rollback", in, previous, func(b bed) {
-			b.t.Log(b.run("workstation", "clustermesh", "rollback", "--context", in.Name))
-		})
+		change("rollback", in, previous, in.rollBack)
 	}
 	upgrade("second upgrade", west)
 
@@ -159,6 +162,20 @@ func (in installation) deploy(b bed, verb string, to build) error {
 	b.t.Log(command)
 	_, err := kubeadm.Output(b.command("workstation", strings.Fields(command)...))
 	return err
+}
+
+// rollBack accepts the loss of the L7 Service where it never worked with the previous release.
+func (in installation) rollBack(b bed) {
+	command := []string{"clustermesh", "rollback", "--context", in.Name}
+	if !slices.Contains(in.urls, l7URL) {
+		out, err := b.command("workstation", command...).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), "L7 Services in cni mode beside kube-proxy: Service default/l7\n") {
+			b.t.Fatalf("the rollback must name the L7 Service, and stop: %v\n%s", err, out)
+		}
+		command = append(command, "--force")
+	}
+
+	b.t.Log(b.run("workstation", command...))
 }
 
 // installWithOldCA follows docs/guide/backup.md.

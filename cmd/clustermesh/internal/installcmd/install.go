@@ -30,7 +30,8 @@ type installFlags struct {
 	skipVirtual             bool
 	timeout                 time.Duration
 	f                       render.Format
-	oldImage                string // the image before an upgrade
+	oldImage                string          // the image before an upgrade
+	installed               install.Options // all options before an upgrade
 }
 
 // installer implements install and upgrade, and reports the steps of any command
@@ -84,7 +85,8 @@ options are kept; only the flags that you pass change an option. If you pass no 
 keeps its registry and name and gets this release's tag. Otherwise only --image changes it.
 
 Agents are replaced on 10% of the nodes at a time, and etcd members one by one. A node keeps
-forwarding traffic while its agent restarts.
+forwarding traffic while its agent restarts. A new image is first verified in a pod, unless you pass
+--wait=false. For a Helm release, --dry-run lists what this version would change in its behavior.
 
 --node-credentials migrates a cluster whose nodes share one certificate, and also selects this
 release's image. It keeps the CA, whose key all nodes could read until then. Use --new-authority if
@@ -154,6 +156,8 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	o, err := i.options(ins, cmd, c, upgrade)
 	if errors.Is(err, install.ErrHelmRelease) && i.newCA {
 		return ins.replaceReleaseCA(cmd, i, c)
+	} else if errors.Is(err, install.ErrHelmRelease) && upgrade && i.dry && i.f == render.FormatTable {
+		return ins.previewRelease(cmd.Context(), c, i.kube.Namespace)
 	} else if err != nil {
 		return err
 	}
@@ -184,6 +188,11 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	}
 	if i.newCA {
 		if err := i.checkNoPeers(cmd.Context()); err != nil {
+			return err
+		}
+	}
+	if upgrade && i.check && i.wait && !i.dry {
+		if err := ins.checkImage(cmd.Context(), c, i, *o); err != nil {
 			return err
 		}
 	}
@@ -259,7 +268,7 @@ func (i *installFlags) options(
 	case err != nil:
 		return nil, err
 	case upgrade:
-		i.oldImage = o.Image
+		i.oldImage, i.installed = o.Image, *o
 		// Earlier releases cannot migrate.
 		i.migrates = *i.values["node-credentials"].(*bool) && !o.NodeCredentials
 		if i.migrates || !reconfigures(cmd.Flags()) {
