@@ -15,31 +15,37 @@ import (
 // configuration file. "--flag=value" is split into two items.
 const k3sArgsAnnotation = "k3s.io/node-args"
 
-// k3sWarnings reports k3s's embedded policy controller in cni mode. The flag that disables
-// it is set on servers, and applies to all nodes.
+// k3sWarnings reports k3s's embedded policy controller in cni mode.
 func k3sWarnings(s podnetwork.Survey, o Options) []string {
-	isK3s := func(n corev1.Node) bool { return strings.Contains(n.Status.NodeInfo.KubeletVersion, "+k3s") }
-	if o.Mode != ModeCNI || !slices.ContainsFunc(s.Nodes, isK3s) || slices.ContainsFunc(s.Nodes, disablesK3sPolicies) {
+	if o.Mode != ModeCNI || !k3sEmbeds(s.Nodes, "network-policy") {
 		return nil
 	}
 	return []string{"k3s's embedded network policy controller does not know other clusters' pods, " +
 		"and may drop traffic that Causeway allows: start all k3s servers with --disable-network-policy"}
 }
 
-func disablesK3sPolicies(n corev1.Node) bool {
+// k3sEmbeds reports whether the nodes run a component inside k3s. The flag that disables
+// it is set on servers, and applies to all nodes.
+func k3sEmbeds(nodes []corev1.Node, component string) bool {
+	isK3s := func(n corev1.Node) bool { return strings.Contains(n.Status.NodeInfo.KubeletVersion, "+k3s") }
+	disables := func(n corev1.Node) bool { return hasK3sFlag(n, "--disable-"+component) }
+	return slices.ContainsFunc(nodes, isK3s) && !slices.ContainsFunc(nodes, disables)
+}
+
+func hasK3sFlag(n corev1.Node, flag string) bool {
 	var args []string
 	_ = json.Unmarshal([]byte(n.Annotations[k3sArgsAnnotation]), &args) // Without them, the flag counts as unset.
 
-	disabled := false
+	set := false
 	for i, arg := range args {
-		if arg != "--disable-network-policy" {
+		if arg != flag {
 			continue
 		}
-		disabled = true
+		set = true
 		if i+1 < len(args) {
 			value, err := strconv.ParseBool(args[i+1])
-			disabled = value || err != nil // The next item may be another flag.
+			set = value || err != nil // The next item may be another flag.
 		}
 	}
-	return disabled
+	return set
 }

@@ -70,18 +70,27 @@ func (c *Cluster) CheckRollbackProxy(ctx context.Context, o *Options, services [
 		return nil
 	}
 
-	// kubeadm's DaemonSet has the first label, and static pods usually the second.
-	for _, selector := range []string{"k8s-app=kube-proxy", "component=kube-proxy"} {
-		pods, err := kube.List[corev1.Pod](ctx, c.api, metav1.NamespaceSystem, metav1.ListOptions{LabelSelector: selector})
-		if err != nil {
-			return fmt.Errorf("the API server %s: looking for kube-proxy: %w", c.api.Host, err)
-		}
-		if len(pods) > 0 {
-			lost.CheckBesideKubeProxy(services)
-			break
-		}
+	beside, err := c.api.runsKubeProxy(ctx)
+	if err != nil {
+		return fmt.Errorf("the API server %s: looking for kube-proxy: %w", c.api.Host, err)
+	}
+	if beside {
+		lost.CheckBesideKubeProxy(services)
 	}
 	return nil
+}
+
+func (c *apiClient) runsKubeProxy(ctx context.Context) (bool, error) {
+	// kubeadm's DaemonSet has the first label, and static pods usually the second.
+	for _, selector := range []string{"k8s-app=kube-proxy", "component=kube-proxy"} {
+		pods, err := kube.List[corev1.Pod](ctx, c, metav1.NamespaceSystem, metav1.ListOptions{LabelSelector: selector})
+		if err != nil || len(pods) > 0 {
+			return len(pods) > 0, err
+		}
+	}
+
+	nodes, err := kube.List[corev1.Node](ctx, c, "", metav1.ListOptions{})
+	return k3sEmbeds(nodes, "kube-proxy"), err
 }
 
 func (c *Cluster) rollbackChecker(ctx context.Context, o *Options, lost *rollback.Losses) (rollback.Checker, error) {

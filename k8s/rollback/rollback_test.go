@@ -170,6 +170,21 @@ func TestValues(t *testing.T) {
 	}
 }
 
+func TestL7ServicesBesideKubeProxy(t *testing.T) {
+	var services []api.Service
+	for name, frontend := range map[string]lb.Frontend{"l4": {}, "l7": {L7: true}, "turned-off": {L7: true, Draining: true}} {
+		s := api.Service{Frontends: []api.Frontend{{Frontend: frontend}}}
+		s.Name = lb.Name{Namespace: "shop", Name: name}
+		services = append(services, s)
+	}
+
+	var lost Losses
+	lost.CheckBesideKubeProxy(services)
+	if len(lost) != 1 || lost[0].UsedBy() != "Service shop/l7" {
+		t.Errorf("got %+v, want only shop/l7", lost)
+	}
+}
+
 func TestServicesOfPeers(t *testing.T) {
 	own := lb.Service{Cluster: "east", Global: true}
 	bounded := lb.Service{Cluster: "west", Global: true, Annotations: map[string]string{lb.AnnotationOnlyClusters: "a=b"}}

@@ -23,13 +23,13 @@ var peerAnnotations = Loss{
 var proxiedServices = Loss{
 	Feature: "L7 Services in cni mode beside kube-proxy",
 	Effect:  "their requests would time out once a node reboots, or its table inet causeway-l7 is deleted",
-	Fix:     "turn off L7 for them (see docs/use/l7.md)",
+	Fix:     "turn off L7 for them, and detach their routes (see docs/use/l7.md)",
 }
 
 // CheckBesideKubeProxy adds the Services that [Target] cannot serve in cni mode if kube-proxy runs.
 func (all *Losses) CheckBesideKubeProxy(services []api.Service) {
 	for _, s := range services {
-		if slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.L7 }) {
+		if slices.ContainsFunc(s.Frontends, func(f api.Frontend) bool { return f.L7 && !f.Draining }) {
 			all.Add(proxiedServices, "Service "+s.Name.Namespace+"/"+cmp.Or(s.Import, s.Name.Name))
 		}
 	}
