@@ -46,7 +46,7 @@ var otherGroups = []Group{
 		{Names: "causeway.io/config", Since: "0.2.0",
 			Meaning: "On pod templates: a hash of the configuration, so that a change replaces the pods"},
 		{Names: "causeway.io/installer", Since: "0.5.0",
-			Meaning: "On the agents' DaemonSet: the version of the CLI that chose its image, or the one that a rollback returned to"},
+			Meaning: "On the agents' DaemonSet: the version of its image, or else of the CLI that chose it"},
 		{Names: "causeway.io/purged", Since: "0.2.0",
 			Meaning: "On the Namespace `kube-system`: when an installation was purged"},
 		{Names: "causeway.io/retried", Since: "0.4.0",

@@ -20,38 +20,52 @@ import (
 	"causeway/k8s/rollback"
 )
 
-// brokenImageError means that a node has tried the image, and could not pull or run it.
-type brokenImageError string
+// pullPatience covers the kubelet's retries after 10 s and 30 s, so that a registry's
+// brief failure does not reject an image.
+const pullPatience = 35 * time.Second
 
-func (e brokenImageError) Error() string { return string(e) }
+// errBrokenImage means that a node has tried the image, and could not pull or run it.
+var errBrokenImage = errors.New("does not run")
+
+// An ImageCheck is the result of [Cluster.CheckUpgradeImage].
+type ImageCheck struct {
+	// Version is the value for [Settings].ImageVersion.
+	Version string
+	// Warning says why the image is not verified.
+	Warning string
+}
 
 // CheckUpgradeImage runs the image in a pod if it changes, or if o turns on an option that
 // the previous version lacks. A bad image would otherwise stop an agent and an etcd member.
 // If the pod gets no chance to run in time, it only warns, because the upgrade may be the repair.
-func (c *Cluster) CheckUpgradeImage(ctx context.Context, has, o Options, timeout time.Duration) (warning string, err error) {
+func (c *Cluster) CheckUpgradeImage(
+	ctx context.Context, has, o Options, timeout time.Duration, report func(Step),
+) (ImageCheck, error) {
 	before, after := has.flagsNewerThan(version.Previous), o.flagsNewerThan(version.Previous)
 	adds := slices.ContainsFunc(after, func(flag string) bool { return !slices.Contains(before, flag) })
 	if has.Image == o.Image && !adds {
-		return "", nil
+		return ImageCheck{}, nil
 	}
 
+	report(Step{Object: "image " + o.Image, Did: Waiting, Text: "running it in a test pod"})
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	isPrevious, err := c.api.isPreviousImage(bounded, o)
 
-	var broken brokenImageError
 	switch {
 	case ctx.Err() != nil:
-		return "", ctx.Err()
-	case errors.As(err, &broken):
-		return "", fmt.Errorf("%w; nothing was changed, and --check=false proceeds anyway", err)
+		return ImageCheck{}, ctx.Err()
+	case errors.Is(err, errBrokenImage):
+		return ImageCheck{}, fmt.Errorf("%w; nothing was changed, and --check=false proceeds anyway", err)
 	case err != nil:
-		return "the image is not verified: " + err.Error(), nil
+		return ImageCheck{Warning: err.Error()}, nil
 	case isPrevious && len(after) > 0:
-		return "", fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with --image",
+		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with --image",
 			o.Image, version.Previous, strings.Join(after, ", "))
+	case isPrevious:
+		return ImageCheck{Version: version.Previous}, nil
 	}
-	return "", nil
+	return ImageCheck{Version: version.Number}, nil
 }
 
 // flagsNewerThan returns the flags of the options in use that a version lacks.
@@ -93,7 +107,7 @@ func (c *apiClient) isPreviousImage(ctx context.Context, o Options) (bool, error
 
 	pod, err := kube.Create(ctx, c, pod)
 	if err != nil {
-		return false, fmt.Errorf("create a pod that checks the image %s: %w", o.Image, err)
+		return false, fmt.Errorf("the image %s is not verified: create a pod: %w", o.Image, err)
 	}
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
@@ -104,8 +118,10 @@ func (c *apiClient) isPreviousImage(ctx context.Context, o Options) (bool, error
 	}()
 
 	output, err := c.outputOf(ctx, pod.Namespace, pod.Name)
-	if err != nil {
-		return false, fmt.Errorf("the image %s does not run: %w", o.Image, err)
+	if errors.Is(err, errBrokenImage) {
+		return false, fmt.Errorf("the image %s %w", o.Image, err)
+	} else if err != nil {
+		return false, fmt.Errorf("the image %s is not verified: %w", o.Image, err)
 	}
 	return slices.ContainsFunc(strings.Fields(output), version.IsPrevious), nil
 }
@@ -114,6 +130,8 @@ func (c *apiClient) isPreviousImage(ctx context.Context, o Options) (bool, error
 func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, jobSeconds*time.Second)
 	defer cancel()
+
+	var firstFailedPull time.Time
 	for {
 		pod, err := kube.Get[corev1.Pod](ctx, c, namespace, name)
 		if err != nil {
@@ -123,17 +141,42 @@ func (c *apiClient) outputOf(ctx context.Context, namespace, name string) (strin
 			log, err := c.Core.Get().AbsPath("/api/v1/namespaces", namespace, "pods", name, "log").DoRaw(ctx)
 			return string(log), err
 		}
-		why := cmp.Or(podstatus.Reasons([]corev1.Pod{*pod}, nil), "its pod is "+string(pod.Status.Phase))
-		if pod.Status.Phase == corev1.PodFailed || slices.ContainsFunc(pod.Status.ContainerStatuses, cannotPull) {
-			return "", brokenImageError(why)
+		if err := failureOf(pod); err != nil {
+			return "", err
 		}
-		if !wait.Sleep(ctx, pollInterval) {
-			return "", fmt.Errorf("%s: %w", why, ctx.Err())
+
+		pullFailed := waitsFor(pod, "ErrImagePull", "ImagePullBackOff")
+		if pullFailed && firstFailedPull.IsZero() {
+			firstFailedPull = time.Now()
+		}
+		expired := !wait.Sleep(ctx, pollInterval)
+		switch {
+		case pullFailed && (expired || time.Since(firstFailedPull) > pullPatience):
+			return "", fmt.Errorf("%w: %s", errBrokenImage, describePod(pod))
+		case expired:
+			return "", fmt.Errorf("%s: %w", describePod(pod), ctx.Err())
 		}
 	}
 }
 
-func cannotPull(s corev1.ContainerStatus) bool {
-	return s.State.Waiting != nil && slices.Contains(
-		[]string{"ErrImagePull", podstatus.ReasonNeverPull, "ImagePullBackOff", "InvalidImageName"}, s.State.Waiting.Reason)
+// failureOf returns an error if waiting for the pod is pointless.
+func failureOf(pod *corev1.Pod) error {
+	failed := pod.Status.Phase == corev1.PodFailed
+	switch {
+	case failed && pod.Status.Reason != "": // The kubelet rejected or evicted it, which says nothing about the image.
+		return fmt.Errorf("node %s did not run its pod: %s", pod.Spec.NodeName, cmp.Or(pod.Status.Message, pod.Status.Reason))
+	case failed || waitsFor(pod, podstatus.ReasonNeverPull, "InvalidImageName"):
+		return fmt.Errorf("%w: %s", errBrokenImage, describePod(pod))
+	}
+	return nil
+}
+
+func waitsFor(pod *corev1.Pod, reasons ...string) bool {
+	return slices.ContainsFunc(pod.Status.ContainerStatuses, func(s corev1.ContainerStatus) bool {
+		return s.State.Waiting != nil && slices.Contains(reasons, s.State.Waiting.Reason)
+	})
+}
+
+func describePod(pod *corev1.Pod) string {
+	return cmp.Or(podstatus.Reasons([]corev1.Pod{*pod}, nil), "its pod is "+string(pod.Status.Phase))
 }

@@ -28,8 +28,8 @@ type Settings struct {
 	ForceConflicts bool
 	// DryRun validates all objects on the API server without changing anything.
 	DryRun bool
-	// Rollback means that the image is the previous version's.
-	Rollback bool
+	// ImageVersion is the image's version. By default, a new image counts as this version.
+	ImageVersion string
 	// Report is called with the outcome for each object.
 	Report func(Step)
 }
@@ -105,7 +105,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err != nil {
 		return err
 	}
-	markInstaller(objects, c.api.installerOf(ctx, o, s.Rollback))
+	markInstaller(objects, c.api.installerOf(ctx, o, s))
 	all, err := kube.Entries(objects)
 	if err != nil {
 		return err

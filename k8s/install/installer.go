@@ -14,15 +14,19 @@ import (
 	"causeway/k8s/install/internal/kube"
 )
 
-// annotationInstaller has the version of the CLI that chose the agents' image.
+// UnknownVersion marks an image that still needs an upgrade's warnings, but to which
+// no rollback returns.
+const UnknownVersion = "unknown"
+
+// annotationInstaller has the version of the agents' image, or else of the CLI that chose it.
 // Kubernetes copies it to each new ControllerRevision, and it restarts no pod.
 const annotationInstaller = "causeway.io/installer"
 
 // installerOf returns the value of annotationInstaller for the options' image. An upgrade's
 // warnings depend on it, so it must not advance while the previous version runs.
-func (c *apiClient) installerOf(ctx context.Context, o Options, isRollback bool) string {
-	if isRollback {
-		return version.Previous
+func (c *apiClient) installerOf(ctx context.Context, o Options, s Settings) string {
+	if s.ImageVersion != "" {
+		return s.ImageVersion
 	}
 
 	// If this read fails, so does the apply that follows it.
@@ -30,7 +34,7 @@ func (c *apiClient) installerOf(ctx context.Context, o Options, isRollback bool)
 	if err != nil || agents.Spec.Template.Spec.Containers[0].Image != o.Image {
 		return version.Number
 	}
-	return cmp.Or(agents.Annotations[annotationInstaller], version.Number)
+	return cmp.Or(agents.Annotations[annotationInstaller], UnknownVersion) // 0.4.0 set none
 }
 
 func markInstaller(objects []runtime.Object, installer string) {

@@ -8,9 +8,9 @@ import (
 	"causeway/internal/helmvalues"
 )
 
-const masqueradeWarning = "with --masquerade-peers, which is the chart's default, peers' pods are external clients " +
+const masqueradeWarning = "unless the values set --masquerade-peers to false, peers' pods are external clients " +
 	"at this cluster's node ports and host ports. There, policy rules that select those pods stop matching, " +
-	"deny rules too. Set it to false to keep their identity"
+	"deny rules too"
 
 // upgradeWarnings names what behaves differently once this version runs with o.
 func (c *apiClient) upgradeWarnings(ctx context.Context, has *Options, o Options) []string {

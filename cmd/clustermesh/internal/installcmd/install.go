@@ -86,7 +86,8 @@ keeps its registry and name and gets this release's tag. Otherwise only --image 
 
 Agents are replaced on 10% of the nodes at a time, and etcd members one by one. A node keeps
 forwarding traffic while its agent restarts. A new image is first verified in a pod, unless you pass
---wait=false. For a Helm release, --dry-run lists what this version would change in its behavior.
+--check=false or --wait=false. For a Helm release, --dry-run lists what this version would change in
+its behavior.
 
 --node-credentials migrates a cluster whose nodes share one certificate, and also selects this
 release's image. It keeps the CA, whose key all nodes could read until then. Use --new-authority if
@@ -191,8 +192,9 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 			return err
 		}
 	}
+	settings := install.Settings{ForceConflicts: i.force, DryRun: i.dry}
 	if upgrade && i.check && i.wait && !i.dry {
-		if err := ins.checkImage(cmd.Context(), c, i, *o); err != nil {
+		if settings.ImageVersion, err = ins.checkImage(cmd.Context(), c, i, *o); err != nil {
 			return err
 		}
 	}
@@ -202,7 +204,8 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 		created = created || s.Did == install.Created
 		say(s)
 	}
-	if err := c.Install(cmd.Context(), *o, install.Settings{ForceConflicts: i.force, DryRun: i.dry, Report: report}); err != nil || i.dry {
+	settings.Report = report
+	if err := c.Install(cmd.Context(), *o, settings); err != nil || i.dry {
 		return err
 	}
 	if i.newCA {

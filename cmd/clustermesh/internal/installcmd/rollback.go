@@ -95,7 +95,7 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 
 	services, gateways, err := r.askAgent(ctx)
 	if err != nil { // This is no loss, because a failed upgrade leaves agents down.
-		plan.Unchecked = fmt.Sprintf("peers' Services and the proxies' ports (%v), %s", err, plan.Unchecked)
+		plan.Unchecked = fmt.Sprintf("peers' Services, L7 Services and the proxies' ports (%v), %s", err, plan.Unchecked)
 	}
 	plan.Losses.CheckServices(rollback.Target, o.ClusterName, services)
 	if err := c.CheckRollbackProxy(ctx, o, services, &plan.Losses); err != nil {
@@ -183,11 +183,16 @@ func (r *rollbackFlags) apply(
 	if o.Release != "" {
 		err = helmRelease{r.kube, o.Release}.rollBack(ctx, p.Revision, r.timeout, report)
 	} else {
-		err = c.Install(ctx, o, install.Settings{Rollback: true, ForceConflicts: r.forceConflicts, Report: func(s install.Step) {
+		settings := install.Settings{ImageVersion: rollback.Target, ForceConflicts: r.forceConflicts}
+		if r.image != "" && !r.check {
+			settings.ImageVersion = install.UnknownVersion // A later rollback must not return to a mistyped image.
+		}
+		settings.Report = func(s install.Step) {
 			if s.Did != install.Unchanged {
 				report(s)
 			}
-		}})
+		}
+		err = c.Install(ctx, o, settings)
 	}
 	if err != nil {
 		return err

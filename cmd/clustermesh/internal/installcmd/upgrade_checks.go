@@ -12,12 +12,13 @@ import (
 // imagePatience bounds the delay of an upgrade in a cluster that cannot run the image check.
 const imagePatience = 2 * time.Minute
 
-func (ins installer) checkImage(ctx context.Context, c *install.Cluster, i *installFlags, o install.Options) error {
-	warning, err := c.CheckUpgradeImage(ctx, i.installed, o, min(i.timeout, imagePatience))
-	if warning != "" {
-		fmt.Fprintln(ins.Err, "warning:", render.Printable(warning))
+// checkImage returns the image's version, or "" if no pod has run it.
+func (ins installer) checkImage(ctx context.Context, c *install.Cluster, i *installFlags, o install.Options) (string, error) {
+	check, err := c.CheckUpgradeImage(ctx, i.installed, o, min(i.timeout, imagePatience), ins.reportSteps(i.f, false))
+	if check.Warning != "" {
+		fmt.Fprintln(ins.Err, "warning:", render.Printable(check.Warning))
 	}
-	return err
+	return check.Version, err
 }
 
 // previewRelease is the dry run for a Helm release, whose setup Job warns only once

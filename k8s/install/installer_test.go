@@ -1,0 +1,27 @@
+package install
+
+import (
+	"testing"
+
+	"causeway/internal/version"
+)
+
+func TestInstallerFollowsTheImage(t *testing.T) {
+	const previous = annotationInstaller + ": '" + version.Previous + "'"
+	for name, c := range map[string]struct{ annotations, image, verified, want string }{
+		"an upgrade":                 {previous, "new", "", version.Number},
+		"a change of options":        {previous, "old", "", version.Previous},
+		"the old image in a mirror":  {previous, "mirror/old", version.Previous, version.Previous},
+		"a change of options, 0.4.0": {"", "old", "", UnknownVersion},
+	} {
+		cluster := clusterOf(t, map[string]string{
+			AgentName: "{apiVersion: apps/v1, kind: DaemonSet, metadata: {annotations: {" + c.annotations +
+				"}}, spec: {template: {spec: {containers: [{image: old}]}}}}",
+		})
+
+		o := Options{Namespace: DefaultNamespace, Image: c.image}
+		if got := cluster.api.installerOf(t.Context(), o, Settings{ImageVersion: c.verified}); got != c.want {
+			t.Errorf("%s: got %q, want %q", name, got, c.want)
+		}
+	}
+}
