@@ -28,7 +28,10 @@ type Settings struct {
 	ForceConflicts bool
 	// DryRun validates all objects on the API server without changing anything.
 	DryRun bool
-	// ImageVersion is the image's version. By default, a new image counts as this version.
+	// Rollback means that the image is the previous version's.
+	Rollback bool
+	// ImageVersion is the image's version, and overrides Rollback. With neither, a new
+	// image counts as this version.
 	ImageVersion string
 	// Report is called with the outcome for each object.
 	Report func(Step)

@@ -28,6 +28,9 @@ func (c *apiClient) installerOf(ctx context.Context, o Options, s Settings) stri
 	if s.ImageVersion != "" {
 		return s.ImageVersion
 	}
+	if s.Rollback {
+		return version.Previous
+	}
 
 	// If this read fails, so does the apply that follows it.
 	agents, err := kube.Get[appsv1.DaemonSet](ctx, c, o.Namespace, AgentName)

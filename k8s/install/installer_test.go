@@ -8,11 +8,16 @@ import (
 
 func TestInstallerFollowsTheImage(t *testing.T) {
 	const previous = annotationInstaller + ": '" + version.Previous + "'"
-	for name, c := range map[string]struct{ annotations, image, verified, want string }{
-		"an upgrade":                 {previous, "new", "", version.Number},
-		"a change of options":        {previous, "old", "", version.Previous},
-		"the old image in a mirror":  {previous, "mirror/old", version.Previous, version.Previous},
-		"a change of options, 0.4.0": {"", "old", "", UnknownVersion},
+	for name, c := range map[string]struct {
+		annotations, image string
+		settings           Settings
+		want               string
+	}{
+		"an upgrade":                 {previous, "new", Settings{}, version.Number},
+		"a change of options":        {previous, "old", Settings{}, version.Previous},
+		"the old image in a mirror":  {previous, "mirror/old", Settings{ImageVersion: version.Previous}, version.Previous},
+		"a change of options, 0.4.0": {"", "old", Settings{}, UnknownVersion},
+		"a rollback":                 {"", "older", Settings{Rollback: true}, version.Previous},
 	} {
 		cluster := clusterOf(t, map[string]string{
 			AgentName: "{apiVersion: apps/v1, kind: DaemonSet, metadata: {annotations: {" + c.annotations +
@@ -20,7 +25,7 @@ func TestInstallerFollowsTheImage(t *testing.T) {
 		})
 
 		o := Options{Namespace: DefaultNamespace, Image: c.image}
-		if got := cluster.api.installerOf(t.Context(), o, Settings{ImageVersion: c.verified}); got != c.want {
+		if got := cluster.api.installerOf(t.Context(), o, c.settings); got != c.want {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}
