@@ -41,7 +41,8 @@ type ImageCheck struct {
 func (c *Cluster) CheckUpgradeImage(
 	ctx context.Context, has, o Options, timeout time.Duration, report func(Step),
 ) (ImageCheck, error) {
-	before, after := has.flagsNewerThan(version.Previous), o.flagsNewerThan(version.Previous)
+	before := has.flagsNewerThan(version.Previous)
+	after := o.flagsNewerThan(version.Previous)
 	adds := slices.ContainsFunc(after, func(flag string) bool { return !slices.Contains(before, flag) })
 	if has.Image == o.Image && !adds {
 		return ImageCheck{}, nil
@@ -101,9 +102,12 @@ func (c *apiClient) isPreviousImage(ctx context.Context, o Options) (bool, error
 	v := o.values()
 	pod := &corev1.Pod{ObjectMeta: v.podMeta(cleanupComponent, nil), Spec: v.unprivilegedPod("check", []string{"version"})}
 	v.customize(cleanupComponent, &pod.Spec)
-	pod.GenerateName, pod.Namespace = "causeway-image-check-", o.Namespace
-	pod.Spec.RestartPolicy, pod.Spec.ActiveDeadlineSeconds = corev1.RestartPolicyNever, new(int64(jobSeconds))
-	pod.Spec.ServiceAccountName, pod.Spec.AutomountServiceAccountToken = StoreName, new(false)
+	pod.GenerateName = "causeway-image-check-"
+	pod.Namespace = o.Namespace
+	pod.Spec.RestartPolicy = corev1.RestartPolicyNever
+	pod.Spec.ActiveDeadlineSeconds = new(int64(jobSeconds))
+	pod.Spec.ServiceAccountName = StoreName
+	pod.Spec.AutomountServiceAccountToken = new(false)
 
 	pod, err := kube.Create(ctx, c, pod)
 	if err != nil {

@@ -33,6 +33,7 @@ func (c *Cluster) PreviewRelease(ctx context.Context, namespace string) (release
 		return "", nil, fmt.Errorf("%w in the namespace %s of %s", ErrNotInstalled, namespace, c.api.Host)
 	}
 
+	// The record cannot tell an explicit false from an older chart's default, so the warning is conditional.
 	wanted := *has
 	wanted.MasqueradePeers = true
 	for _, warning := range c.api.upgradeWarnings(ctx, has, wanted) {

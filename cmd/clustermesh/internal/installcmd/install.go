@@ -30,8 +30,7 @@ type installFlags struct {
 	skipVirtual             bool
 	timeout                 time.Duration
 	f                       render.Format
-	oldImage                string          // the image before an upgrade
-	installed               install.Options // all options before an upgrade
+	installed               install.Options // the options before an upgrade
 }
 
 // installer implements install and upgrade, and reports the steps of any command
@@ -182,7 +181,7 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 			return err
 		}
 	}
-	if i.migrates && i.check && i.oldImage == o.Image {
+	if i.migrates && i.check && i.installed.Image == o.Image {
 		if err := i.checkCanMigrate(cmd.Context()); err != nil {
 			return err
 		}
@@ -241,11 +240,11 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 func (ins installer) reportImage(i *installFlags, image string, chosen bool) {
 	own := upgradedImage(image, version.ImageTag())
 	switch {
-	case i.oldImage == "":
-	case i.oldImage != image && i.f == render.FormatTable:
-		ins.Printer().Printf("image: %s → %s\n", render.Printable(i.oldImage), render.Printable(image))
-	case i.oldImage != image:
-		fmt.Fprintf(ins.Err, "image: %s → %s\n", render.Printable(i.oldImage), render.Printable(image))
+	case i.installed.Image == "":
+	case i.installed.Image != image && i.f == render.FormatTable:
+		ins.Printer().Printf("image: %s → %s\n", render.Printable(i.installed.Image), render.Printable(image))
+	case i.installed.Image != image:
+		fmt.Fprintf(ins.Err, "image: %s → %s\n", render.Printable(i.installed.Image), render.Printable(image))
 	case own != image && !chosen:
 		fmt.Fprintf(ins.Err, "warning: the image stays %s, which may not support this CLI's options; to upgrade it too, add --image %s\n",
 			render.Printable(image), render.Printable(own))
@@ -271,7 +270,7 @@ func (i *installFlags) options(
 	case err != nil:
 		return nil, err
 	case upgrade:
-		i.oldImage, i.installed = o.Image, *o
+		i.installed = *o
 		// Earlier releases cannot migrate.
 		i.migrates = *i.values["node-credentials"].(*bool) && !o.NodeCredentials
 		if i.migrates || !reconfigures(cmd.Flags()) {

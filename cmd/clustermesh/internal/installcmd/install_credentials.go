@@ -27,7 +27,7 @@ func (i *installFlags) checkCanMigrate(ctx context.Context) error {
 	case err != nil:
 		return fmt.Errorf("check whether the agents can migrate: %w; --check=false proceeds anyway", err)
 	case status.Credentials.User == "":
-		return errors.New("the installed image " + render.Printable(i.oldImage) + " does not support per-node credentials: pass one of 0.3.0 or later with --image")
+		return errors.New("the installed image " + render.Printable(i.installed.Image) + " does not support per-node credentials: pass one of 0.3.0 or later with --image")
 	}
 	return nil
 }
