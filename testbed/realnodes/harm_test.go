@@ -111,6 +111,30 @@ func TestDoNoHarmInCNIMode(t *testing.T) {
 	b.clustermesh("east", "connect", "--to", "west")
 	b.awaitHealthy()
 	b.part("connected", h.compare)
+	b.part("denial of a peer's pods", testPeerDenial)
+}
+
+// testPeerDenial follows the warning about a deny rule that a host port bypasses.
+func testPeerDenial(b bed) {
+	hostPort := fmt.Sprintf("http://%s:80", b.Node("east-2").Address())
+	awaitWarning := func(want bool) {
+		b.eventually(fmt.Sprint("a warning about the deny rule: ", want), func() error {
+			status := b.run("workstation", "clustermesh", "policy", "status", "--context", "east")
+			if strings.Contains(strings.Join(strings.Fields(status), " "), "deny west's node IPs too") != want {
+				return fmt.Errorf("policy status prints:\n%s", status)
+			}
+			return nil
+		})
+	}
+
+	b.apply("east", "deny-peer.yaml", nil)
+	awaitWarning(true)
+	b.awaitServers("west/peer", hostPort, "web")
+
+	b.apply("east", "deny-peer.yaml", b.Node("west-1").Address().String())
+	awaitWarning(false)
+	b.awaitServers("west/peer", hostPort, "failed: timeout")
+	b.awaitServers("outside", hostPort, "web")
 }
 
 // harmPod has the values of testdata/harm-pod.yaml.
