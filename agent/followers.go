@@ -12,7 +12,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // followersPart creates the followers that apply etcds to the tables, and runs the
@@ -75,7 +75,7 @@ func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clus
 			listed()
 			p.prune.storeRestored(ctx, c)
 		}
-		cfg.Applied = func(batch kvstore.Batch) {
+		cfg.Applied = func(batch kv.Batch) {
 			p.identities.allocator.Observe(batch)
 			listed()
 		}

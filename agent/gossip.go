@@ -21,6 +21,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -145,7 +146,7 @@ func (p *gossipPart) publish(pub table.Publication, gone bool) {
 
 // shows reports whether a peer gets an entry from etcd unchanged.
 func (p *gossipPart) shows(export scope.Namespaces, e gossip.Entry) bool {
-	read, key := p.tables.DB.ReadTxn(), kvstore.Prefix+e.Key
+	read, key := p.tables.DB.ReadTxn(), kv.Prefix+e.Key
 	return visibility.ShowsWhole(export, key, e.Value, func(namespace string) bool {
 		local, known := p.tables.LocalNamespace(read, p.self.Cluster, namespace)
 		// A starting agent has its pods before it has listed their Namespaces.
@@ -157,7 +158,7 @@ func (p *gossipPart) shows(export scope.Namespaces, e gossip.Entry) bool {
 // cluster-owned slice.
 func (p *gossipPart) publishNews(n clustermesh.News) {
 	p.member.Publish(gossip.Entry{
-		Node: p.self, Key: strings.TrimPrefix(n.Key, kvstore.Prefix), Version: n.Version, Withdrawn: n.Withdrawn,
+		Node: p.self, Key: strings.TrimPrefix(n.Key, kv.Prefix), Version: n.Version, Withdrawn: n.Withdrawn,
 		Value: n.Value,
 	})
 }
@@ -165,7 +166,7 @@ func (p *gossipPart) publishNews(n clustermesh.News) {
 // entryOf converts a publication to a gossip entry. Only addresses, claims and
 // slices are gossiped.
 func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
-	key := strings.TrimPrefix(p.Key, kvstore.Prefix)
+	key := strings.TrimPrefix(p.Key, kv.Prefix)
 	if kind, _, _ := strings.Cut(key, "/"); (kind != "addresses" && kind != "claims" && kind != "slices") ||
 		p.Value == "" {
 		return e, false
@@ -178,40 +179,40 @@ func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
 func (p *gossipPart) deliver(e gossip.Entry) {
 	if f := p.follower(e.Node.Cluster); f != nil {
 		f.Offer(clustermesh.News{
-			Node: e.Node.Node, Key: kvstore.Prefix + e.Key, Version: e.Version, Withdrawn: e.Withdrawn, Value: e.Value,
+			Node: e.Node.Node, Key: kv.Prefix + e.Key, Version: e.Version, Withdrawn: e.Withdrawn, Value: e.Value,
 		})
 	}
 }
 
 func (p *gossipPart) settled(e gossip.Entry) bool {
-	if key := kvstore.Prefix + e.Key; e.Node == p.self && lb.OfClusterKey(key) {
+	if key := kv.Prefix + e.Key; e.Node == p.self && lb.OfClusterKey(key) {
 		return p.export.exporter == nil || p.export.exporter.Settled(key)
 	}
 	if e.Node == p.self {
 		row, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(),
-			p.tables.Publications.ByKey(kvstore.Prefix+e.Key))
+			p.tables.Publications.ByKey(kv.Prefix+e.Key))
 		if !ok { // Until etcd is back, only gossip has the withdrawal.
 			return p.store.etcd.Status().Connected
 		}
 		return row.Status().Kind == table.Done
 	}
 	f := p.follower(e.Node.Cluster)
-	return f == nil || f.Settled(kvstore.Prefix+e.Key)
+	return f == nil || f.Settled(kv.Prefix+e.Key)
 }
 
 func (p *gossipPart) known(e gossip.Entry) (known, gone bool) {
-	if e.Node == p.self && lb.OfClusterKey(kvstore.Prefix+e.Key) {
+	if e.Node == p.self && lb.OfClusterKey(kv.Prefix+e.Key) {
 		return true, false // only the current exporter may withdraw it
 	}
 	if e.Node == p.self {
-		_, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(), p.tables.Publications.ByKey(kvstore.Prefix+e.Key))
+		_, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(), p.tables.Publications.ByKey(kv.Prefix+e.Key))
 		return ok, !ok
 	}
 	f := p.follower(e.Node.Cluster)
 	if f == nil {
 		return true, false // the cluster is not watched
 	}
-	return f.Known(kvstore.Prefix+e.Key, e.Version, e.Withdrawn)
+	return f.Known(kv.Prefix+e.Key, e.Version, e.Withdrawn)
 }
 
 // sealSecretFile lets an agent that starts without etcd open sealed entries.

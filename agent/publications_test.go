@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/testbed/bubble"
 )
@@ -39,7 +40,7 @@ func testBacklog(t *testing.T) {
 		{Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(node)), Leased: true},
 	}
 	for i := range backlog {
-		key := fmt.Sprintf("%saddresses/east/10.1.%d.%d", kvstore.Prefix, i/250, i%250)
+		key := fmt.Sprintf("%saddresses/east/10.1.%d.%d", kv.Prefix, i/250, i%250)
 		publications = append(publications, table.Publication{Key: key, Value: "x", Leased: true})
 	}
 	tabletest.Put(t, tables, tables.Publications, publications...)

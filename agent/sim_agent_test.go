@@ -25,6 +25,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/history"
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -254,7 +255,7 @@ func (a *simAgent) startPeering(_ context.Context, r *runner) error {
 	cfg.Forgotten = func(context.Context, string) error { return nil }
 	cfg.Administer = func(context.Context, *pki.Authority) (peering.Administrator, error) {
 		if !a.etcd.Status().Connected {
-			return nil, kvstore.ErrUnavailable
+			return nil, kv.ErrUnavailable
 		}
 		return etcd, nil
 	}
@@ -302,7 +303,7 @@ func (a *simAgent) startPeers(ctx context.Context, r *runner) error {
 	cfg.Networks = func() ([]peering.Network, error) { return nil, nil }
 	cfg.Guard = nil
 	cfg.SetScopes = nil
-	cfg.OpenStore = func(c *peers.Channel) kvstore.Store {
+	cfg.OpenStore = func(c *peers.Channel) kv.Store {
 		etcd := a.machine.world.etcds[c.Cluster]
 		return &simPeerStore{Memory: etcd.client(a.machine), etcd: etcd, user: func() string { return new(c.Peer()).OwnUser() }}
 	}

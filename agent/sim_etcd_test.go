@@ -15,6 +15,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -98,7 +99,7 @@ func (e *simEtcd) updateClients() {
 	defer e.mu.Unlock()
 	for client, m := range e.clients {
 		switch {
-		case client.Status().LastError == kvstore.ErrClosed.Error():
+		case client.Status().LastError == kv.ErrClosed.Error():
 			delete(e.clients, client)
 		case e.down || (m != nil && m.cut.Load()):
 			client.Disconnect()
@@ -194,7 +195,7 @@ func (e *simEtcd) selection(user string) (s kvstore.Selection, ok bool) {
 		inputs = append(inputs, entry.Value)
 	}
 	s = filter.Compile(user, inputs)
-	return s, known && (prefix == kvstore.Prefix || !s.Provisional)
+	return s, known && (prefix == kv.Prefix || !s.Provisional)
 }
 
 // simPeerStore is a peer's client, which needs a user and is subject to the read filter.
@@ -204,8 +205,8 @@ type simPeerStore struct {
 	user func() string
 }
 
-func (s *simPeerStore) Watch(ctx context.Context, prefix string) <-chan kvstore.Batch {
-	out := make(chan kvstore.Batch)
+func (s *simPeerStore) Watch(ctx context.Context, prefix string) <-chan kv.Batch {
+	out := make(chan kv.Batch)
 	go func() {
 		defer close(out)
 		s.filter(ctx, prefix, out)
@@ -213,7 +214,7 @@ func (s *simPeerStore) Watch(ctx context.Context, prefix string) <-chan kvstore.
 	return out
 }
 
-func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kvstore.Batch) {
+func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kv.Batch) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	users := make(chan struct{}, 1)
@@ -221,10 +222,10 @@ func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kvs
 	defer s.etcd.changeUsers(func() { delete(s.etcd.readers, users) })
 
 	data, records := s.Memory.Watch(ctx, prefix), s.Memory.Watch(ctx, peering.PeersPrefix)
-	view := simView{stored: map[string]kvstore.Entry{}, shown: map[string][]byte{}}
+	view := simView{stored: map[string]kv.Entry{}, shown: map[string][]byte{}}
 	var selection kvstore.Selection
 	for allowed := false; ; {
-		var batch kvstore.Batch
+		var batch kv.Batch
 		open := true
 		select {
 		case batch, open = <-data:
@@ -242,7 +243,7 @@ func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kvs
 			view.relist = view.relist || !allowed || selection.ID != before
 		}
 		if !allowed {
-			s.Fail(kvstore.ErrDenied)
+			s.Fail(kv.ErrDenied)
 			continue
 		}
 		s.Fail(nil)
@@ -261,24 +262,24 @@ func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kvs
 
 // simView turns etcd's entries into those that a peer's watch delivers.
 type simView struct {
-	stored   map[string]kvstore.Entry
+	stored   map[string]kv.Entry
 	shown    map[string][]byte
 	revision int64
 	relist   bool
 }
 
-func (v *simView) store(batch kvstore.Batch) {
+func (v *simView) store(batch kv.Batch) {
 	v.revision = batch.Revision
 	v.relist = v.relist || batch.Listed
 	for _, e := range batch.Events {
 		delete(v.stored, e.Key)
-		if e.Kind == kvstore.EventPut {
+		if e.Kind == kv.EventPut {
 			v.stored[e.Key] = e.Entry
 		}
 	}
 }
 
-func (v *simView) show(events []kvstore.Event, s kvstore.Selection) kvstore.Batch {
+func (v *simView) show(events []kv.Event, s kvstore.Selection) kv.Batch {
 	keys := map[string]bool{}
 	for _, e := range events {
 		keys[e.Key] = true
@@ -289,7 +290,7 @@ func (v *simView) show(events []kvstore.Event, s kvstore.Selection) kvstore.Batc
 		}
 	}
 
-	var deleted, put []kvstore.Event
+	var deleted, put []kv.Event
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		entry, visible := v.stored[key]
 		if visible && s.Admit != nil {
@@ -299,14 +300,14 @@ func (v *simView) show(events []kvstore.Event, s kvstore.Selection) kvstore.Batc
 		switch before, had := v.shown[key]; {
 		case visible && (!had || !bytes.Equal(before, entry.Value)):
 			v.shown[key] = entry.Value
-			put = append(put, kvstore.Event{Kind: kvstore.EventPut, Entry: entry})
+			put = append(put, kv.Event{Kind: kv.EventPut, Entry: entry})
 		case !visible && had:
 			delete(v.shown, key)
-			deleted = append(deleted, kvstore.Event{Kind: kvstore.EventDelete, Entry: kvstore.Entry{Key: key, Revision: v.revision}})
+			deleted = append(deleted, kv.Event{Kind: kv.EventDelete, Entry: kv.Entry{Key: key, Revision: v.revision}})
 		}
 	}
 
-	batch := kvstore.Batch{Events: append(deleted, put...), Listed: v.relist, Revision: v.revision}
+	batch := kv.Batch{Events: append(deleted, put...), Listed: v.relist, Revision: v.revision}
 	v.relist = false
 	return batch
 }

@@ -21,11 +21,11 @@ import (
 	"causeway/gateway"
 	"causeway/identity"
 	"causeway/internal/dev/history"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
 	"causeway/k8s"
 	kubeobjects "causeway/k8s/objects"
-	"causeway/kvstore"
 	"causeway/lb"
 )
 
@@ -144,7 +144,7 @@ func (s *simAPIServer) applyObjects(file io.Reader) error {
 }
 
 // runController publishes the gateway rows.
-func (s *simAPIServer) runController(ctx context.Context, etcd kvstore.Store, log *slog.Logger) {
+func (s *simAPIServer) runController(ctx context.Context, etcd kv.Store, log *slog.Logger) {
 	_ = publish.Lead(ctx, etcd, publish.Config{Holder: "controller", Log: log}, func(ctx context.Context, term *publish.Term) error {
 		translator := gateway.New(gateway.Config{Namespace: "causeway-system"})
 		var known map[routing.ID]gateway.Object

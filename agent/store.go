@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/identity"
 	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // storePart is the client of the local etcd, which need not be reachable yet. It
@@ -23,7 +24,7 @@ type storePart struct {
 	log    *slog.Logger
 	roster *clustermesh.Roster
 
-	etcd     kvstore.Store
+	etcd     kv.Store
 	channels *peers.Channels
 	// listed is closed when the tables have the local etcd's first listing, or its
 	// last known entries.
@@ -56,7 +57,7 @@ func (p *storePart) Start(ctx context.Context, r *runner) error {
 }
 
 // watch makes etcd the local cluster's channel.
-func (p *storePart) watch(etcd kvstore.Store, r *runner) {
+func (p *storePart) watch(etcd kv.Store, r *runner) {
 	p.etcd = etcd
 	p.channels = peers.NewChannels(&peers.Channel{Cluster: p.cfg.Cluster.Name, ID: p.cfg.Cluster.ID, Local: true, Store: etcd})
 	p.listed = make(chan struct{})

@@ -15,6 +15,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/kvstore"
@@ -130,7 +131,7 @@ func (p *storePart) tryCert(ctx context.Context, pair pki.Pair) error {
 	}
 	defer store.Close()
 	_, err = store.Get(ctx, identity.ClusterKey)
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		return nil
 	}
 	return err

@@ -16,9 +16,9 @@ import (
 	"causeway/agent/internal/workloads"
 	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
+	"causeway/internal/kv"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
-	"causeway/kvstore"
 )
 
 // svidDirSuffix names the directory of saved SVIDs after the agent's socket. That
@@ -110,8 +110,8 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 	return p.startFederation(issuer, r)
 }
 
-func (p *workloadIdentityPart) peerStores() map[string]kvstore.Store {
-	stores := map[string]kvstore.Store{}
+func (p *workloadIdentityPart) peerStores() map[string]kv.Store {
+	stores := map[string]kv.Store{}
 	for _, c := range p.store.channels.OfPeers() {
 		stores[c.Cluster] = c.Store
 	}

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -232,13 +233,13 @@ func TestRefusals(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			m := newMesh(t)
 			good(m)
-			m.put(kvstore.Prefix+test.key, test.value)
+			m.put(kv.Prefix+test.key, test.value)
 			m.refused(test.key, test.reason)
 			m.putAddress(address("10.2.1.77", "node1", identity.Compose(2, 301)))
 			m.until("nothing else is disturbed", func(txn statedb.ReadTxn) bool {
 				return m.hasAddress(txn, "10.2.1.77")
 			})
-			if err := m.west.Delete(context.Background(), kvstore.Prefix+test.key); err != nil {
+			if err := m.west.Delete(context.Background(), kv.Prefix+test.key); err != nil {
 				t.Fatal(err)
 			}
 			m.until("what is gone is no longer shown as refused", func(statedb.ReadTxn) bool {

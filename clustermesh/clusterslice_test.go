@@ -12,7 +12,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/testbed/bubble"
 )
@@ -33,9 +33,9 @@ func westSlice(sequence uint64, backends ...string) lb.Slice {
 }
 
 // shopA is the key of that slice.
-const shopA = kvstore.Prefix + "slices/west/web/shop/_shop-a"
+const shopA = kv.Prefix + "slices/west/web/shop/_shop-a"
 
-func sliceEvent(s lb.Slice) kvstore.Event { return putEvent(s.Key(), lb.EncodeSlice(s)) }
+func sliceEvent(s lb.Slice) kv.Event { return putEvent(s.Key(), lb.EncodeSlice(s)) }
 
 // backends returns the shop's backends as ADDRESS@NODE.
 func (m *mesh) backends() []string {
@@ -199,7 +199,7 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	m.follower = NewFollower(FollowerConfig{
 		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "west", Node: "node1"}, Tables: m.tables,
 		Refusals: m.refusals, Claims: m.follower.Claims, Log: slog.New(slog.DiscardHandler),
-		Exported: func(b kvstore.Batch) {
+		Exported: func(b kv.Batch) {
 			for _, ev := range b.Events {
 				told = append(told, ev.Key)
 			}

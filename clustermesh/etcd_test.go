@@ -21,6 +21,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/testbed/port"
 )
@@ -100,7 +101,7 @@ func (e *etcd) wipe(t testing.TB) {
 }
 
 // open returns a client, optionally with a custom dialer.
-func (e *etcd) open(t testing.TB, dial func(context.Context, string) (net.Conn, error)) kvstore.Store {
+func (e *etcd) open(t testing.TB, dial func(context.Context, string) (net.Conn, error)) kv.Store {
 	t.Helper()
 	cert, key := filepath.Join(e.dir, "cert.pem"), filepath.Join(e.dir, "key.pem")
 	s, err := kvstore.Dial(context.Background(), kvstore.Config{

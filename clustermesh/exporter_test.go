@@ -19,6 +19,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/journal"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -29,7 +30,7 @@ type kube struct {
 	journal  *journal.Journal
 	t        testing.TB
 	tables   *table.Tables
-	store    kvstore.Store
+	store    kv.Store
 	exporter *Exporter
 	follower *Follower
 	synced   chan struct{}
@@ -43,7 +44,7 @@ var eastInfo = identity.ClusterInfo{
 }
 
 // newKube returns an unstarted agent with two nodes in its tables.
-func newKube(t testing.TB, node string, store kvstore.Store) *kube {
+func newKube(t testing.TB, node string, store kv.Store) *kube {
 	t.Helper()
 	k := &kube{t: t, store: store, synced: make(chan struct{}), told: make(chan News, 1000)}
 	var err error
@@ -140,13 +141,13 @@ func (k *kube) apply(rows ...any) {
 type without[T any] struct{ row T }
 
 const (
-	shopKey  = kvstore.Prefix + "services/east/web/shop"
-	sliceOne = kvstore.Prefix + "slices/east/web/shop/_shop-a"
-	sliceTwo = kvstore.Prefix + "slices/east/web/shop/_shop-b"
+	shopKey  = kv.Prefix + "services/east/web/shop"
+	sliceOne = kv.Prefix + "slices/east/web/shop/_shop-a"
+	sliceTwo = kv.Prefix + "slices/east/web/shop/_shop-b"
 )
 
 // exportedIn returns a store's exported entries, as KEY: ADDRESS@NODE….
-func exportedIn(t testing.TB, s kvstore.Store) map[string]string {
+func exportedIn(t testing.TB, s kv.Store) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	for _, prefix := range []string{lb.ServicesPrefix("east"), lb.SlicesPrefix("east")} {
@@ -161,7 +162,7 @@ func exportedIn(t testing.TB, s kvstore.Store) map[string]string {
 	return out
 }
 
-func describeEntry(t testing.TB, e kvstore.Entry) string {
+func describeEntry(t testing.TB, e kv.Entry) string {
 	t.Helper()
 	if !lb.OfClusterKey(e.Key) {
 		if _, err := lb.DecodeService(e.Key, e.Value); err != nil {
@@ -180,7 +181,7 @@ func describeEntry(t testing.TB, e kvstore.Entry) string {
 	return strings.Join(backends, " ")
 }
 
-func wantPublished(t testing.TB, s kvstore.Store, when string, want map[string]string) {
+func wantPublished(t testing.TB, s kv.Store, when string, want map[string]string) {
 	t.Helper()
 	if got := exportedIn(t, s); !maps.Equal(got, want) {
 		t.Errorf("%s: the store has\n%v\nwant\n%v", when, got, want)
@@ -196,7 +197,7 @@ func newEast(t testing.TB) *kvstore.Memory {
 	return s
 }
 
-func putEast(t testing.TB, s kvstore.Store) {
+func putEast(t testing.TB, s kv.Store) {
 	t.Helper()
 	if err := s.Put(context.Background(), identity.ClusterKey, identity.EncodeCluster(eastInfo)); err != nil {
 		t.Fatal(err)
@@ -373,16 +374,16 @@ func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
 // Another writer's changes are reverted immediately, and no other key is written.
 func TestWhatSomebodyElseHasChangedIsPutRight(t *testing.T) {
 	want := map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}
-	for name, change := range map[string]func(ctx context.Context, s kvstore.Store) error{
-		"a slice was deleted":     func(ctx context.Context, s kvstore.Store) error { return s.Delete(ctx, sliceOne) },
-		"a slice was overwritten": func(ctx context.Context, s kvstore.Store) error { return s.Put(ctx, sliceOne, []byte("x")) },
-		"a service was deleted":   func(ctx context.Context, s kvstore.Store) error { return s.Delete(ctx, shopKey) },
-		"a service was written":   func(ctx context.Context, s kvstore.Store) error { return s.Put(ctx, shopKey, []byte("{}")) },
-		"a service was declared": func(ctx context.Context, s kvstore.Store) error {
+	for name, change := range map[string]func(ctx context.Context, s kv.Store) error{
+		"a slice was deleted":     func(ctx context.Context, s kv.Store) error { return s.Delete(ctx, sliceOne) },
+		"a slice was overwritten": func(ctx context.Context, s kv.Store) error { return s.Put(ctx, sliceOne, []byte("x")) },
+		"a service was deleted":   func(ctx context.Context, s kv.Store) error { return s.Delete(ctx, shopKey) },
+		"a service was written":   func(ctx context.Context, s kv.Store) error { return s.Put(ctx, shopKey, []byte("{}")) },
+		"a service was declared": func(ctx context.Context, s kv.Store) error {
 			return s.Put(ctx, lb.ServicesPrefix("east")+"web/cart", []byte("{}"))
 		},
-		"a slice was added": func(ctx context.Context, s kvstore.Store) error { return s.Put(ctx, sliceTwo, []byte("{}")) },
-		"an older slice came back": func(ctx context.Context, s kvstore.Store) error {
+		"a slice was added": func(ctx context.Context, s kv.Store) error { return s.Put(ctx, sliceTwo, []byte("{}")) },
+		"an older slice came back": func(ctx context.Context, s kv.Store) error {
 			return s.Put(ctx, sliceOne, inTermOne(1, shopPod(1, 9, "shop-a")))
 		},
 	} {
@@ -459,7 +460,7 @@ func TestAWipedOrRestoredStoreIsWrittenAnew(t *testing.T) {
 	})
 }
 
-func sliceIn(t testing.TB, s kvstore.Store, key string) lb.Slice {
+func sliceIn(t testing.TB, s kv.Store, key string) lb.Slice {
 	t.Helper()
 	e, err := s.Get(context.Background(), key)
 	if err != nil {
@@ -639,7 +640,7 @@ func TestNobodyCanBlockTheElectionWithNonsense(t *testing.T) {
 // pausableStore is a store whose transactions can be delayed, as if the process had
 // been suspended just before it sent them.
 type pausableStore struct {
-	kvstore.Store
+	kv.Store
 	mu   sync.Mutex
 	gate chan struct{} // nil if not paused
 	at   chan struct{} // signaled for each blocked transaction
@@ -658,7 +659,7 @@ func (p *pausableStore) pause() (waiting <-chan struct{}, resume func()) {
 	}
 }
 
-func (p *pausableStore) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
+func (p *pausableStore) Txn(ctx context.Context, conds []kv.Condition, ops []kv.Op) error {
 	p.mu.Lock()
 	gate, at := p.gate, p.at
 	p.mu.Unlock()
@@ -670,7 +671,7 @@ func (p *pausableStore) Txn(ctx context.Context, conds []kvstore.Condition, ops 
 }
 
 // eventually waits for a condition, and reevaluates it whenever the store changes.
-func eventually(t testing.TB, s kvstore.Store, what string, condition func() bool) {
+func eventually(t testing.TB, s kv.Store, what string, condition func() bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*waitTimeout)
 	defer cancel()
@@ -687,7 +688,7 @@ func eventually(t testing.TB, s kvstore.Store, what string, condition func() boo
 	}
 }
 
-func publishedIs(t testing.TB, s kvstore.Store, want map[string]string) func() bool {
+func publishedIs(t testing.TB, s kv.Store, want map[string]string) func() bool {
 	return func() bool { return maps.Equal(exportedIn(t, s), want) }
 }
 
@@ -877,7 +878,7 @@ func BenchmarkOneEndpointsChange(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer x.close()
-	x.fence = kvstore.Condition{Key: leaderKey}
+	x.fence = kv.Condition{Key: leaderKey}
 	x.limit.SetLimit(1e9)
 	if _, err := x.step(b.Context()); err != nil {
 		b.Fatal(err)

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -42,32 +43,32 @@ func stopped(t *testing.T) *mesh {
 	return m
 }
 
-func putEvent(key string, value []byte) kvstore.Event {
-	return kvstore.Event{Kind: kvstore.EventPut, Entry: kvstore.Entry{Key: key, Value: value}}
+func putEvent(key string, value []byte) kv.Event {
+	return kv.Event{Kind: kv.EventPut, Entry: kv.Entry{Key: key, Value: value}}
 }
 
-func deleteEvent(key string) kvstore.Event {
-	return kvstore.Event{Kind: kvstore.EventDelete, Entry: kvstore.Entry{Key: key}}
+func deleteEvent(key string) kv.Event {
+	return kv.Event{Kind: kv.EventDelete, Entry: kv.Entry{Key: key}}
 }
 
-func clusterEvent() kvstore.Event {
+func clusterEvent() kv.Event {
 	return putEvent(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
 	}))
 }
 
-func nodeEvent(n identity.Node) kvstore.Event {
+func nodeEvent(n identity.Node) kv.Event {
 	return putEvent(identity.NodeKey(n.Cluster, n.Name), identity.EncodeNode(n))
 }
 
-func addressEvent(a identity.Address) kvstore.Event {
+func addressEvent(a identity.Address) kv.Event {
 	return putEvent(identity.AddressKey(a.Cluster, a.Prefix.Addr()), identity.EncodeAddress(a))
 }
 
-func (m *mesh) apply(revision int64, listed bool, events ...kvstore.Event) {
+func (m *mesh) apply(revision int64, listed bool, events ...kv.Event) {
 	// The follower clears a listing, whose events a test may use again.
-	m.follower.apply(kvstore.Batch{Events: slices.Clone(events), Listed: listed, Revision: revision})
+	m.follower.apply(kv.Batch{Events: slices.Clone(events), Listed: listed, Revision: revision})
 }
 
 func TestANodeAtAnAddressOfAnotherClustersRangeIsRefused(t *testing.T) {
@@ -190,7 +191,7 @@ func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 }
 
 func TestLostReservationsAreNotHeld(t *testing.T) {
-	m, key := stopped(t), kvstore.Prefix+"clusterips/west/100.64.64.9"
+	m, key := stopped(t), kv.Prefix+"clusterips/west/100.64.64.9"
 	m.apply(100, true, clusterEvent(), putEvent(key, []byte("default/shop")))
 	m.apply(4, true, deleteEvent(key))
 	if held := m.follower.State().Held; held != 0 {
@@ -200,7 +201,7 @@ func TestLostReservationsAreNotHeld(t *testing.T) {
 
 func TestAnOlderSliceDoesNotOverwriteANewerOne(t *testing.T) {
 	m := stopped(t)
-	slice := func(sequence uint64, ip string) kvstore.Event {
+	slice := func(sequence uint64, ip string) kv.Event {
 		s := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"},
 			Slice: "node1", Node: "node1",
 			Incarnation: 1, Sequence: sequence, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
@@ -263,7 +264,7 @@ func TestNothingIsPrunedForAStoreThatHasJustBegun(t *testing.T) {
 
 func TestRefusalsAreBoundedInSize(t *testing.T) {
 	r := table.NewRefusals()
-	key := kvstore.Prefix + strings.Repeat("k", 1<<20)
+	key := kv.Prefix + strings.Repeat("k", 1<<20)
 	r.Add("west", key, errors.New(strings.Repeat("x", 1<<20)))
 	list := r.List()
 	if len(list) != 1 || len(list[0].Key) > 1000 || len(list[0].Reason) > 2000 {
@@ -372,7 +373,7 @@ func testPublisherDoesNotWait(t *testing.T) {
 	start := time.Now()
 	for range 100 {
 		if err := p.Update(context.Background(),
-			table.Publication{Key: identity.ClusterKey, Value: "x"}); !errors.Is(err, kvstore.ErrUnavailable) {
+			table.Publication{Key: identity.ClusterKey, Value: "x"}); !errors.Is(err, kv.ErrUnavailable) {
 			t.Fatalf("the error is %v", err)
 		}
 	}
@@ -385,9 +386,9 @@ func testPublisherDoesNotWait(t *testing.T) {
 // client does.
 type blockingStore struct{ *kvstore.Memory }
 
-func (s *blockingStore) Create(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
+func (s *blockingStore) Create(ctx context.Context, key string, value []byte, opts ...kv.PutOption) error {
 	err := s.Memory.Create(ctx, key, value, opts...)
-	if errors.Is(err, kvstore.ErrUnavailable) {
+	if errors.Is(err, kv.ErrUnavailable) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	return err

@@ -16,7 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // vpcAgent is the control plane of one of west's nodes, wired as in the agent.
@@ -81,7 +81,7 @@ func (a *vpcAgent) routes(ip, node string) {
 func TestClaimsAndRangesInEtcd(t *testing.T) {
 	server := startEtcd(t)
 	store := server.open(t, nil)
-	stored := func(key string) (e kvstore.Entry) {
+	stored := func(key string) (e kv.Entry) {
 		e, _ = store.Get(t.Context(), key)
 		return e
 	}
@@ -150,9 +150,9 @@ func TestClaimsAndRangesInEtcd(t *testing.T) {
 }
 
 func TestFreeNumber(t *testing.T) {
-	var reserved []kvstore.Entry
+	var reserved []kv.Entry
 	for n := uint16(1); n <= identity.MaxNodeNumber; n++ {
-		reserved = append(reserved, kvstore.Entry{Key: identity.NumberKey("west", n)})
+		reserved = append(reserved, kv.Entry{Key: identity.NumberKey("west", n)})
 	}
 	if n, err := FreeNumber("west", reserved); err == nil {
 		t.Errorf("got %d although all are reserved", n)

@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -266,7 +267,7 @@ func TestWhatIsWrittenAgainBeginsWithTheClusterAndEndsWithTheMark(t *testing.T) 
 	}
 }
 
-func publisher(store kvstore.Store, instance string) *Publisher {
+func publisher(store kv.Store, instance string) *Publisher {
 	return &Publisher{Store: store, Node: identity.Node{Cluster: "east", ClusterID: 1, Name: "node1",
 		Address:  netip.MustParseAddr("172.29.1.11"),
 		PodCIDRs: prefixes("10.1.1.0/24"), Instance: instance, Version: identity.Version{Incarnation: 1, Sequence: 1}}}

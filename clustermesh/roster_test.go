@@ -12,6 +12,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/testbed/bubble"
 )
@@ -57,18 +58,18 @@ func TestRosterChoosesLiveNodesThatCanForward(t *testing.T) {
 
 // slowHeartbeats takes 100 ms to show a write to the nodes, or rejects it.
 type slowHeartbeats struct {
-	kvstore.Store
+	kv.Store
 	full   atomic.Bool
 	writes atomic.Int64
 	seen   atomic.Int64 // Unix nanoseconds
 }
 
-func (s *slowHeartbeats) Status() kvstore.Status { return kvstore.Status{Connected: true} }
+func (s *slowHeartbeats) Status() kv.Status { return kv.Status{Connected: true} }
 
-func (s *slowHeartbeats) Put(context.Context, string, []byte, ...kvstore.PutOption) error {
+func (s *slowHeartbeats) Put(context.Context, string, []byte, ...kv.PutOption) error {
 	s.writes.Add(1)
 	if s.full.Load() {
-		return kvstore.ErrUnavailable
+		return kv.ErrUnavailable
 	}
 	time.Sleep(100 * time.Millisecond)
 	s.seen.Store(time.Now().UnixNano())

@@ -10,11 +10,11 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/k8s"
 	"causeway/k8s/objects"
 	"causeway/k8s/peerings"
-	"causeway/kvstore"
 )
 
 // advertiseInterval is how often the addresses are written again, after a failure
@@ -74,7 +74,7 @@ func (a *advertiser) offer(addresses []string) {
 }
 
 // run writes the addresses until ctx is done.
-func (a *advertiser) run(ctx context.Context, store kvstore.Store, log *slog.Logger) {
+func (a *advertiser) run(ctx context.Context, store kv.Store, log *slog.Logger) {
 	var addresses []string
 	var again <-chan time.Time
 	for {

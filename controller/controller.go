@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh/caholder"
 	"causeway/controller/pool"
 	"causeway/gateway"
+	"causeway/internal/kv"
 	"causeway/internal/routing/publish"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/upstream"
@@ -74,7 +75,7 @@ type controller struct {
 	Config
 	instance string
 	api      *objects.Client
-	store    kvstore.Store
+	store    kv.Store
 	rest     *k8s.ClientConfig
 	nodes    *nodeapi.Server  // nil if disabled
 	holder   *caholder.Holder // nil if disabled

@@ -12,10 +12,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
 	"causeway/clustermesh/caholder"
+	"causeway/internal/kv"
 	"causeway/internal/trust/svid"
 	"causeway/internal/trust/svid/federation"
 	"causeway/k8s"
-	"causeway/kvstore"
 )
 
 // Items of the ConfigMaps of federation.
@@ -109,7 +109,7 @@ func (m federationMaps) Save(ctx context.Context, s federation.State, version st
 	}
 	err := m.kube.PatchConfigMap(ctx, k8s.TrustBundleName, version, items)
 	if apierrors.IsConflict(err) {
-		return kvstore.ErrConflict
+		return kv.ErrConflict
 	}
 	return err
 }

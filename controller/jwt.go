@@ -5,8 +5,8 @@ import (
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"causeway/internal/kv"
 	"causeway/internal/trust/svid"
-	"causeway/kvstore"
 )
 
 // jwtItem is the item of the workload CA's Secret that holds the JWT signing keys.
@@ -25,7 +25,7 @@ func (s jwtSecret) Load(ctx context.Context) (svid.Stored, error) {
 func (s jwtSecret) Save(ctx context.Context, data []byte, version string) error {
 	err := s.secret.kube.PatchSecret(ctx, s.secret.name, version, jwtItem, data)
 	if apierrors.IsConflict(err) {
-		return kvstore.ErrConflict
+		return kv.ErrConflict
 	}
 	return err
 }

@@ -10,16 +10,16 @@ import (
 	"k8s.io/apimachinery/pkg/api/meta"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/kv"
 	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
 	"causeway/k8s/peerings"
-	"causeway/kvstore"
 )
 
 const (
 	// peeringsLeaderKey elects the replica that reconciles Peerings. Every replica
 	// answers peers.
-	peeringsLeaderKey = kvstore.PrivatePrefix + "peerings-leader"
+	peeringsLeaderKey = kv.PrivatePrefix + "peerings-leader"
 	peeringsLeaderTTL = 10 * time.Second
 	peeringsInterval  = 2 * time.Second
 	// After emptyRounds without a Peering, only one in that many runs. Such a round
@@ -92,7 +92,7 @@ func (c *controller) markUnchecked(ctx context.Context, client *peerings.Client,
 	}
 }
 
-func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, held *kvstore.Held) {
+func (c *controller) leadPeerings(ctx context.Context, client *peerings.Client, held *kv.Held) {
 	ctx, cancel := context.WithCancel(ctx)
 	var rounds sync.WaitGroup
 	rounds.Go(func() {

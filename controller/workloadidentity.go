@@ -8,10 +8,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
+	"causeway/internal/kv"
 	"causeway/internal/trust/svid"
 	"causeway/internal/trust/upstream"
 	"causeway/k8s"
-	"causeway/kvstore"
 )
 
 const (
@@ -82,7 +82,7 @@ func (s caSecret) Load(ctx context.Context) (svid.Stored, error) {
 func (s caSecret) Save(ctx context.Context, data []byte, version string) error {
 	err := s.kube.PatchSecret(ctx, s.name, version, stateItem, data)
 	if apierrors.IsConflict(err) {
-		return kvstore.ErrConflict
+		return kv.ErrConflict
 	}
 	return err
 }

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/testbed/port"
 )
@@ -40,7 +41,7 @@ func etcd(t *testing.T) opener {
 	})
 	select {
 	case address := <-ready:
-		return func() kvstore.Store {
+		return func() kv.Store {
 			s, err := kvstore.Dial(t.Context(), kvstore.Config{
 				Endpoints: []string{address.String()}, CAFile: cert, CertFile: cert, KeyFile: key,
 			})

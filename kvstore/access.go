@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -361,9 +362,9 @@ func (a *Access) explain(action, name string, err error) error {
 	switch {
 	case denied(err):
 		return fmt.Errorf("%s: %w: %s: this requires a certificate for user %s",
-			where, ErrDenied, plainCause(err, a.timeout), rootUser)
+			where, kv.ErrDenied, plainCause(err, a.timeout), rootUser)
 	case unavailable(err):
-		return fmt.Errorf("%s: %w: %s", where, ErrUnavailable, plainCause(err, a.timeout))
+		return fmt.Errorf("%s: %w: %s", where, kv.ErrUnavailable, plainCause(err, a.timeout))
 	}
 	return fmt.Errorf("%s: %w", where, err)
 }

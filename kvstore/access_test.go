@@ -11,6 +11,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"causeway/internal/kv"
 	"causeway/testbed/port"
 )
 
@@ -32,14 +33,14 @@ func (p *process) as(t testing.TB, user string) Config {
 }
 
 // dialAs returns a Store that authenticates as user.
-func (p *process) dialAs(t testing.TB, user string) Store {
+func (p *process) dialAs(t testing.TB, user string) kv.Store {
 	t.Helper()
 	return p.dial(t, func(c *Config) { *c = p.as(t, user) })
 }
 
 // prepared starts an etcd with the user "agent", and returns it with that
 // user's Store.
-func prepared(t *testing.T) (*process, *Access, Store) {
+func prepared(t *testing.T) (*process, *Access, kv.Store) {
 	t.Helper()
 	p := startProcess(t)
 	a := p.access(t)
@@ -51,33 +52,33 @@ func TestAccess(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	p, a, agent := prepared(t)
-	must(t, agent.Put(ctx, Prefix+"nodes/east/node1", []byte("1"), Leased))
-	must(t, agent.Put(ctx, PrivatePrefix+"ca", []byte("2")))
-	if err := agent.Put(ctx, "other", nil); !errors.Is(err, ErrDenied) {
+	must(t, agent.Put(ctx, kv.Prefix+"nodes/east/node1", []byte("1"), kv.Leased))
+	must(t, agent.Put(ctx, kv.PrivatePrefix+"ca", []byte("2")))
+	if err := agent.Put(ctx, "other", nil); !errors.Is(err, kv.ErrDenied) {
 		t.Errorf("an agent writes outside of what is Causeway's: %v", err)
 	}
 	stranger := p.dialAs(t, "client")
-	if _, err := stranger.Get(ctx, Prefix+"nodes/east/node1"); !errors.Is(err, ErrDenied) {
+	if _, err := stranger.Get(ctx, kv.Prefix+"nodes/east/node1"); !errors.Is(err, kv.ErrDenied) {
 		t.Errorf("a certificate without a user reads: %v", err)
 	}
-	must(t, a.GrantRead(ctx, "peer-west", Prefix))
+	must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
 	peer := p.dialAs(t, "peer-west")
-	if entries, err := peer.List(ctx, Prefix); err != nil || len(entries) != 1 {
+	if entries, err := peer.List(ctx, kv.Prefix); err != nil || len(entries) != 1 {
 		t.Errorf("a peer lists %v, %v", entries, err)
 	}
 	for what, err := range map[string]error{
-		"writes":                    peer.Put(ctx, Prefix+"nodes/east/node1", nil),
-		"deletes":                   peer.Delete(ctx, Prefix+"nodes/east/node1"),
-		"writes on a lease":         peer.Put(ctx, Prefix+"nodes/east/node1", nil, Leased),
-		"reads what is private":     second(peer.List(ctx, PrivatePrefix)),
-		"reads the private key":     second(peer.Get(ctx, PrivatePrefix+"ca")),
+		"writes":                    peer.Put(ctx, kv.Prefix+"nodes/east/node1", nil),
+		"deletes":                   peer.Delete(ctx, kv.Prefix+"nodes/east/node1"),
+		"writes on a lease":         peer.Put(ctx, kv.Prefix+"nodes/east/node1", nil, kv.Leased),
+		"reads what is private":     second(peer.List(ctx, kv.PrivatePrefix)),
+		"reads the private key":     second(peer.Get(ctx, kv.PrivatePrefix+"ca")),
 		"lists more than it may":    second(peer.List(ctx, "causeway/")),
 		"lists all":                 second(peer.List(ctx, "")),
-		"writes on a condition":     peer.Create(ctx, Prefix+"x", nil),
+		"writes on a condition":     peer.Create(ctx, kv.Prefix+"x", nil),
 		"administers":               second(OpenAccess(ctx, p.as(t, "peer-west"))),
 		"administers, as the agent": second(OpenAccess(ctx, p.as(t, "agent"))),
 	} {
-		if !errors.Is(err, ErrDenied) {
+		if !errors.Is(err, kv.ErrDenied) {
 			t.Errorf("a peer %s: %v", what, err)
 		}
 	}
@@ -98,24 +99,24 @@ func TestAccessOfAUserThatHadMore(t *testing.T) {
 		_, err = a.client.UserGrantRole(ctx, "peer-west", role)
 		must(t, err)
 	}
-	_, err := a.client.RoleGrantPermission(ctx, "peer-west", Prefix, clientv3.GetPrefixRangeEnd(Prefix),
+	_, err := a.client.RoleGrantPermission(ctx, "peer-west", kv.Prefix, clientv3.GetPrefixRangeEnd(kv.Prefix),
 		clientv3.PermissionType(clientv3.PermReadWrite))
 	must(t, err)
 	if readers, err := a.Readers(ctx); err != nil || len(readers) != 0 {
 		t.Errorf("readers %v, %v", readers, err)
 	}
-	must(t, a.GrantRead(ctx, "peer-west", Prefix))
+	must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
 	peer := p.dialAs(t, "peer-west")
 	for what, err := range map[string]error{
 		"the prefix of before":        second(peer.List(ctx, "other/")),
 		"another role's key":          second(peer.Get(ctx, "x")),
-		"writing in what it may read": peer.Put(ctx, Prefix+"x", nil),
+		"writing in what it may read": peer.Put(ctx, kv.Prefix+"x", nil),
 	} {
-		if !errors.Is(err, ErrDenied) {
+		if !errors.Is(err, kv.ErrDenied) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
-	if _, err := peer.List(ctx, Prefix); err != nil {
+	if _, err := peer.List(ctx, kv.Prefix); err != nil {
 		t.Error(err)
 	}
 }
@@ -124,18 +125,18 @@ func TestRevoke(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	p, a, _ := prepared(t)
-	must(t, a.GrantRead(ctx, "peer-west", Prefix))
-	must(t, a.GrantRead(ctx, "peer-north", Prefix))
+	must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
+	must(t, a.GrantRead(ctx, "peer-north", kv.Prefix))
 	if readers, err := a.Readers(ctx); err != nil || !slices.Equal(readers, []string{"peer-north", "peer-west"}) {
 		t.Errorf("readers %v, %v", readers, err)
 	}
 	peer := p.dialAs(t, "peer-west")
-	_, err := peer.List(ctx, Prefix)
+	_, err := peer.List(ctx, kv.Prefix)
 	must(t, err)
 	for range 2 {
 		must(t, a.Revoke(ctx, "peer-west"))
 	}
-	if _, err := peer.List(ctx, Prefix); !errors.Is(err, ErrDenied) {
+	if _, err := peer.List(ctx, kv.Prefix); !errors.Is(err, kv.ErrDenied) {
 		t.Errorf("a revoked user reads: %v", err)
 	}
 	if readers, err := a.Readers(ctx); err != nil || !slices.Equal(readers, []string{"peer-north"}) {
@@ -168,7 +169,7 @@ func TestPrepareByMany(t *testing.T) {
 			})
 			if round == 1 {
 				wg.Go(func() {
-					if err := errors.Join(a.GrantRead(ctx, "peer-west", Prefix),
+					if err := errors.Join(a.GrantRead(ctx, "peer-west", kv.Prefix),
 						a.Revoke(ctx, "peer-"+time.Now().String())); err != nil {
 						t.Errorf("round %d: %v", round, err)
 					}
@@ -177,8 +178,8 @@ func TestPrepareByMany(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	must(t, p.dialAs(t, "agent").Put(ctx, Prefix+"x", nil))
-	_, err := p.dialAs(t, "peer-west").List(ctx, Prefix)
+	must(t, p.dialAs(t, "agent").Put(ctx, kv.Prefix+"x", nil))
+	_, err := p.dialAs(t, "peer-west").List(ctx, kv.Prefix)
 	must(t, err)
 }
 
@@ -187,29 +188,29 @@ func TestPrepareByMany(t *testing.T) {
 func TestUsersChangeUnderRequests(t *testing.T) {
 	t.Parallel()
 	p, a, agent := prepared(t)
-	must(t, a.GrantRead(t.Context(), "peer-west", Prefix))
+	must(t, a.GrantRead(t.Context(), "peer-west", kv.Prefix))
 	peer := p.dialAs(t, "peer-west")
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	wg.Go(func() {
 		defer cancel()
 		for range 20 {
-			if err := errors.Join(a.GrantRead(t.Context(), "peer-north", Prefix),
+			if err := errors.Join(a.GrantRead(t.Context(), "peer-north", kv.Prefix),
 				a.Revoke(t.Context(), "peer-north")); err != nil {
 				t.Error(err)
 			}
 		}
 	})
 	for ctx.Err() == nil {
-		if err := agent.Put(t.Context(), Prefix+"x", nil, Leased); err != nil {
+		if err := agent.Put(t.Context(), kv.Prefix+"x", nil, kv.Leased); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := peer.List(t.Context(), Prefix); err != nil {
+		if _, err := peer.List(t.Context(), kv.Prefix); err != nil {
 			t.Fatal(err)
 		}
 	}
 	wg.Wait()
-	for _, s := range []Store{agent, peer} {
+	for _, s := range []kv.Store{agent, peer} {
 		if status := s.Status(); !status.Connected || status.Denied || status.Reconnects != 0 {
 			t.Errorf("status %+v", status)
 		}
@@ -225,9 +226,9 @@ func TestAccessSaysWhatIsWrong(t *testing.T) {
 		is   error
 		want string
 	}{
-		{second(OpenAccess(ctx, p.as(t, "peer-west"))), ErrDenied, "requires a certificate for user root"},
-		{a.GrantRead(ctx, "root", Prefix), nil, "choose another name"},
-		{a.GrantRead(ctx, "", Prefix), nil, "a user name is required"},
+		{second(OpenAccess(ctx, p.as(t, "peer-west"))), kv.ErrDenied, "requires a certificate for user root"},
+		{a.GrantRead(ctx, "root", kv.Prefix), nil, "choose another name"},
+		{a.GrantRead(ctx, "", kv.Prefix), nil, "a user name is required"},
 		{a.GrantRead(ctx, "peer-west", ""), nil, "an empty prefix"},
 		{a.Revoke(ctx, "root"), nil, "choose another name"},
 		{a.Prepare(ctx, "root"), nil, "choose another name"},
@@ -238,7 +239,7 @@ func TestAccessSaysWhatIsWrong(t *testing.T) {
 	}
 	gone := p.as(t, rootUser)
 	gone.Endpoints, gone.RequestTimeout = []string{port.Reserve(t)}, 3*time.Second
-	if _, err := OpenAccess(ctx, gone); !errors.Is(err, ErrUnavailable) ||
+	if _, err := OpenAccess(ctx, gone); !errors.Is(err, kv.ErrUnavailable) ||
 		!strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("without a server: %v", err)
 	}

@@ -20,6 +20,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/kv"
 )
 
 // authorizeAttempts bounds how often a request is checked while the keys that it
@@ -276,9 +278,9 @@ func (v *localView) Peek(key string) ([]byte, bool) {
 	return nil, false
 }
 
-func (v *localView) List(prefix string) (all []Entry) {
+func (v *localView) List(prefix string) (all []kv.Entry) {
 	for _, kv := range v.read(prefix, []byte(clientv3.GetPrefixRangeEnd(prefix)), 0) {
-		all = append(all, Entry{Key: string(kv.GetKey()), Value: kv.GetValue(), Revision: kv.GetModRevision()})
+		all = append(all, kv.Entry{Key: string(kv.GetKey()), Value: kv.GetValue(), Revision: kv.GetModRevision()})
 	}
 	return all
 }

@@ -9,6 +9,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/internal/kv"
 )
 
 // ownKeys lets the user node-NAME write keys that end in NAME, and take a key that
@@ -34,7 +36,7 @@ func (r ownKeys) Authorize(user string, writes []Write, stored View) error {
 
 func addNodes(t *testing.T, p *process) *Access {
 	a := p.access(t)
-	must(t, a.PrepareRole(t.Context(), Role{Name: "node", Write: []string{Prefix}}))
+	must(t, a.PrepareRole(t.Context(), Role{Name: "node", Write: []string{kv.Prefix}}))
 	must(t, a.AddUser(t.Context(), "node-a", "node"))
 	must(t, a.AddUser(t.Context(), "node-b", "node"))
 	return a
@@ -45,7 +47,7 @@ func TestConfinedUser(t *testing.T) {
 	ctx, p := t.Context(), startProcess(t)
 	addNodes(t, p)
 	a, b := p.rawAs(t, "node-a"), p.rawAs(t, "node-b")
-	const own, others = Prefix + "a", Prefix + "b"
+	const own, others = kv.Prefix + "a", kv.Prefix + "b"
 	lease, err := b.Grant(ctx, 600)
 	must(t, err)
 	must(t, second(b.Put(ctx, others, "b", clientv3.WithLease(lease.ID))))
@@ -58,13 +60,13 @@ func TestConfinedUser(t *testing.T) {
 	for what, err := range map[string]error{
 		"put":                     second(a.Put(ctx, others, "a")),
 		"delete":                  second(a.Delete(ctx, others)),
-		"delete a range":          second(a.Delete(ctx, own, clientv3.WithRange(Prefix+"c"))),
+		"delete a range":          second(a.Delete(ctx, own, clientv3.WithRange(kv.Prefix+"c"))),
 		"write in a transaction":  second(a.Txn(ctx).Then(clientv3.OpPut(own, "a"), clientv3.OpPut(others, "a")).Commit()),
 		"write in a branch":       second(a.Txn(ctx).If(never).Else(clientv3.OpPut(others, "a")).Commit()),
 		"write in a nested one":   second(a.Txn(ctx).Then(nested).Commit()),
 		"keep the value":          second(a.Put(ctx, own, "", clientv3.WithIgnoreValue())),
 		"keep the lease":          second(a.Put(ctx, own, "a", clientv3.WithIgnoreLease())),
-		"read outside its role":   second(a.Txn(ctx).Then(clientv3.OpGet(PrivatePrefix + "ca")).Commit()),
+		"read outside its role":   second(a.Txn(ctx).Then(clientv3.OpGet(kv.PrivatePrefix + "ca")).Commit()),
 		"compact":                 second(a.Compact(ctx, 2)),
 		"list leases":             second(a.Leases(ctx)),
 		"list alarms":             second(a.AlarmList(ctx)),
@@ -98,19 +100,19 @@ func TestConfinedUsersRace(t *testing.T) {
 	t.Parallel()
 	ctx, p := t.Context(), startProcess(t)
 	addNodes(t, p)
-	stores := []Store{p.dialAs(t, "node-a"), p.dialAs(t, "node-b")}
+	stores := []kv.Store{p.dialAs(t, "node-a"), p.dialAs(t, "node-b")}
 	for i := range 50 {
-		key := Prefix + strings.Repeat("x", i) + "free"
+		key := kv.Prefix + strings.Repeat("x", i) + "free"
 		var results [2]error
 		var writers sync.WaitGroup
 		for j, s := range stores {
 			writers.Go(func() { results[j] = s.Put(ctx, key, nil) })
 		}
 		writers.Wait()
-		if (results[0] == nil) == (results[1] == nil) || !errors.Is(errors.Join(results[:]...), ErrDenied) {
+		if (results[0] == nil) == (results[1] == nil) || !errors.Is(errors.Join(results[:]...), kv.ErrDenied) {
 			t.Fatalf("want one write and one denial, got %v", results)
 		}
-		if err := stores[0].Create(ctx, key, nil); !errors.Is(err, ErrConflict) {
+		if err := stores[0].Create(ctx, key, nil); !errors.Is(err, kv.ErrConflict) {
 			t.Fatalf("a write whose own condition is false: got %v, want a conflict", err)
 		}
 	}
@@ -121,8 +123,8 @@ func TestRemovedUserIsCutOffOnAllMembers(t *testing.T) {
 	ctx, members := t.Context(), startMembers(t, 3)
 	access := addNodes(t, members[0])
 	a := members[1].rawAs(t, "node-a")
-	must(t, second(a.Get(ctx, Prefix)))
-	watch := a.Watch(ctx, Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	must(t, second(a.Get(ctx, kv.Prefix)))
+	watch := a.Watch(ctx, kv.Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	created := <-watch
 	must(t, created.Err())
 	must(t, access.Revoke(ctx, "node-a"))

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"causeway/internal/kv"
 )
 
 // BenchmarkPutToWatch measures the time from a Put until another client's watch
@@ -20,7 +22,7 @@ func BenchmarkPutToWatch(b *testing.B) {
 		start := time.Now()
 		value := fmt.Append(nil, i)
 		go func() {
-			if err := s.Put(b.Context(), "p/a", value, Leased); err != nil {
+			if err := s.Put(b.Context(), "p/a", value, kv.Leased); err != nil {
 				b.Error(err)
 			}
 		}()

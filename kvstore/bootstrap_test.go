@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // captureLog collects the warnings of all later starts of a member.
@@ -62,7 +63,7 @@ func TestFirstStartInAnyOrder(t *testing.T) {
 				for _, p := range m {
 					p.waitReady(t)
 				}
-				put(t, m[0].dial(t, nil), Prefix+"a", []byte("1"))
+				put(t, m[0].dial(t, nil), kv.Prefix+"a", []byte("1"))
 				for _, p := range m {
 					p.has(t, "a", "1")
 				}
@@ -86,7 +87,7 @@ func TestLateMemberJoins(t *testing.T) {
 			network.block(2, 1)
 			m[2].begin(t)
 			startAll(t, m[:2])
-			put(t, m[0].dial(t, nil), Prefix+"a", []byte("1"))
+			put(t, m[0].dial(t, nil), kv.Prefix+"a", []byte("1"))
 			network.heal()
 			m[2].waitReady(t)
 			m[2].has(t, "a", "1")
@@ -100,7 +101,7 @@ func TestEmptyMemberWaitsWhileCutOff(t *testing.T) {
 	m := newMembers(t, 3)
 	network := newPeerNet(t, m)
 	startAll(t, m)
-	put(t, m[0].dial(t, nil), Prefix+"a", []byte("1"))
+	put(t, m[0].dial(t, nil), kv.Prefix+"a", []byte("1"))
 	m[2].kill()
 	m[2].wipe(t)
 	network.block(2, 0)
@@ -117,7 +118,7 @@ func TestEmptyMajorityFormsNoSecondStore(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
 	m := startMembers(t, 3)
-	put(t, m[2].dial(t, nil), Prefix+"a", []byte("1"))
+	put(t, m[2].dial(t, nil), kv.Prefix+"a", []byte("1"))
 	for _, p := range m {
 		p.kill()
 	}
@@ -137,7 +138,7 @@ func TestEmptyMajorityFormsNoSecondStore(t *testing.T) {
 	m[2].kill()
 	m[2].wipe(t)
 	m[2].start(t)
-	put(t, m[2].dial(t, nil), Prefix+"a", []byte("2"))
+	put(t, m[2].dial(t, nil), kv.Prefix+"a", []byte("2"))
 	for _, p := range m[:2] {
 		p.waitReady(t)
 		p.has(t, "a", "2")
@@ -164,7 +165,7 @@ func TestFirstStartResumes(t *testing.T) {
 	}
 	network.heal()
 	startAll(t, m)
-	put(t, m[0].dial(t, nil), Prefix+"a", []byte("1"))
+	put(t, m[0].dial(t, nil), kv.Prefix+"a", []byte("1"))
 	m[2].has(t, "a", "1")
 }
 
@@ -174,7 +175,7 @@ func TestDivergedMemberDoesNotStart(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
 	m := startMembers(t, 3)
-	put(t, m[2].dial(t, nil), Prefix+"a", []byte("old"))
+	put(t, m[2].dial(t, nil), kv.Prefix+"a", []byte("old"))
 	m[2].signal(t, syscall.SIGTERM) // flushes the database
 	must(t, m[2].cmd.Wait())
 	old := m[2].config.DataDir
@@ -185,7 +186,7 @@ func TestDivergedMemberDoesNotStart(t *testing.T) {
 	}
 	startAll(t, m)
 	for _, p := range m {
-		put(t, p.dial(t, nil), Prefix+"a", []byte("new"))
+		put(t, p.dial(t, nil), kv.Prefix+"a", []byte("new"))
 	}
 	// A leader that remembers the member's longer log would make its Raft panic,
 	// sometimes before the hash check.

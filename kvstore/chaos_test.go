@@ -18,6 +18,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -207,7 +208,7 @@ func (c *chaos) write(ctx context.Context, i int) bool {
 	defer cancel()
 	c.mu.Lock()
 	c.next++
-	key := fmt.Sprint(Prefix, "chaos/", c.next)
+	key := fmt.Sprint(kv.Prefix, "chaos/", c.next)
 	c.mu.Unlock()
 	resp, err := c.clients[i].Put(ctx, key, strconv.Itoa(i))
 	if err != nil {
@@ -231,7 +232,7 @@ func (c *chaos) read(ctx context.Context, i int, linearizable bool) bool {
 	if !linearizable {
 		options = append(options, clientv3.WithSerializable())
 	}
-	resp, err := c.clients[i].Get(ctx, Prefix+"chaos/", options...)
+	resp, err := c.clients[i].Get(ctx, kv.Prefix+"chaos/", options...)
 	if err != nil {
 		return false
 	}

@@ -8,6 +8,7 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -46,7 +47,7 @@ func (b *Bed) Expire(ctx context.Context, cluster, peer string) error {
 	})
 }
 
-func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer string) error {
+func (b *Bed) expire(ctx context.Context, store kv.Store, cluster, peer string) error {
 	key := peering.PeerKey(peer)
 	entry, err := store.Get(ctx, key)
 	if err != nil {
@@ -76,7 +77,7 @@ func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer str
 }
 
 // storeOf opens a cluster's etcd as root.
-func (kr *kvstoreRunner) storeOf(ctx context.Context, c *ClusterState) (kvstore.Store, error) {
+func (kr *kvstoreRunner) storeOf(ctx context.Context, c *ClusterState) (kv.Store, error) {
 	root, err := kr.rootConfig(c)
 	if err != nil {
 		return nil, err

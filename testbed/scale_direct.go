@@ -12,8 +12,8 @@ import (
 
 	"causeway/agent"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/internal/wait"
-	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
 
@@ -234,9 +234,9 @@ func (p *directPeer) fill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ops := []kvstore.Op{
-		{Kind: kvstore.OpPut, Key: entry.Key, Value: identity.EncodeCluster(info)},
-		{Kind: kvstore.OpPut, Key: node.Key, Value: node.Value}, // without the lease, which its agent cannot renew
+	ops := []kv.Op{
+		{Kind: kv.OpPut, Key: entry.Key, Value: identity.EncodeCluster(info)},
+		{Kind: kv.OpPut, Key: node.Key, Value: node.Value}, // without the lease, which its agent cannot renew
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(2)
@@ -249,7 +249,7 @@ func (p *directPeer) fill(ctx context.Context) error {
 		if len(ops) == perTxn {
 			flush()
 		}
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
 	})
 	flush()
 	return g.Wait()

@@ -10,7 +10,7 @@ import (
 	"sync"
 
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/testbed/internal/plan"
 )
@@ -34,7 +34,7 @@ type directPeer struct {
 	sizes                     []int
 	first                     int
 	endpoints, nodes, entries int
-	store                     kvstore.Store
+	store                     kv.Store
 
 	mu sync.Mutex
 	// unready has the endpoints that setReady has removed.

@@ -14,7 +14,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // Channel is a watch on one cluster's etcd.
@@ -22,7 +22,7 @@ type Channel struct {
 	Cluster  string
 	ID       identity.ClusterID
 	Local    bool // true for the local cluster
-	Store    kvstore.Store
+	Store    kv.Store
 	Follower *clustermesh.Follower
 
 	// The remaining fields are set only for a peer. cancel stops the follower, and

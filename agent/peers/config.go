@@ -16,8 +16,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/internal/scope"
-	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -48,7 +48,7 @@ type Config struct {
 	// Dial, if not nil, opens the connections that probe a peer's TCP ports.
 	Dial peering.DialFunc
 	// OpenStore, if not nil, replaces the etcd client of a channel.
-	OpenStore func(*Channel) kvstore.Store
+	OpenStore func(*Channel) kv.Store
 	// Follow returns a Follower that syncs a channel into the tables.
 	Follow func(ctx context.Context, c *Channel) *clustermesh.Follower
 	// Guard, if not nil, applies a peer's export scope before its nodes are added.

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -30,7 +31,7 @@ func (cfg *Config) dial(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // openStore returns the client of a peer's etcd. files gives the paths of its credentials.
-func (p *Peers) openStore(c *Channel, files func(name string) string) (kvstore.Store, error) {
+func (p *Peers) openStore(c *Channel, files func(name string) string) (kv.Store, error) {
 	if p.cfg.OpenStore != nil {
 		return p.cfg.OpenStore(c), nil
 	}

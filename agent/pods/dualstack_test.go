@@ -22,6 +22,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -67,7 +68,7 @@ func (nopTarget[T]) Prune(context.Context, iter.Seq[T], func(identity.ClusterID)
 }
 
 // dualStackConfig returns the configuration of a dual-stack node.
-func dualStackConfig(t *testing.T, store kvstore.Store) Config {
+func dualStackConfig(t *testing.T, store kv.Store) Config {
 	log := slog.New(slog.DiscardHandler)
 	return Config{
 		Tables: tabletest.New(t), Identities: identity.NewAllocator(store, "east", 1, "node1", log), Log: log, File: filepath.Join(t.TempDir(), "endpoints.json"), Encrypted: true,
@@ -134,7 +135,7 @@ func (n dualStackNode) add(t *testing.T, name string) identity.Endpoint {
 func (n dualStackNode) published(txn statedb.ReadTxn, kind string) string {
 	var keys []string
 	for row := range n.tables.Publications.All(txn) {
-		if rest, ok := strings.CutPrefix(row.Object.Key, kvstore.Prefix+kind+"/east/"); ok {
+		if rest, ok := strings.CutPrefix(row.Object.Key, kv.Prefix+kind+"/east/"); ok {
 			keys = append(keys, rest)
 		}
 	}

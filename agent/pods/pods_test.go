@@ -10,10 +10,11 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
-func newTestPods(t *testing.T, store kvstore.Store) *Pods {
+func newTestPods(t *testing.T, store kv.Store) *Pods {
 	t.Helper()
 	cfg := dualStackConfig(t, store)
 	cfg.Node.PodCIDRs = cfg.Node.PodCIDRs[:1]
@@ -21,7 +22,7 @@ func newTestPods(t *testing.T, store kvstore.Store) *Pods {
 }
 
 // used counts the references to identities in the store.
-func used(t *testing.T, store kvstore.Store) int {
+func used(t *testing.T, store kv.Store) int {
 	t.Helper()
 	entries, err := store.List(context.Background(), identity.IdentitiesPrefix("east")+"refs/")
 	if err != nil {

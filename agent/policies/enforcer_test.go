@@ -12,7 +12,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -94,10 +94,10 @@ func TestUnprotectedPodIsNotAdmitted(t *testing.T) {
 }
 
 // unresponsiveStore is an etcd that never responds to a watch.
-type unresponsiveStore struct{ kvstore.Store }
+type unresponsiveStore struct{ kv.Store }
 
-func (unresponsiveStore) Watch(ctx context.Context, _ string) <-chan kvstore.Batch {
-	batches := make(chan kvstore.Batch)
+func (unresponsiveStore) Watch(ctx context.Context, _ string) <-chan kv.Batch {
+	batches := make(chan kv.Batch)
 	context.AfterFunc(ctx, func() { close(batches) })
 	return batches
 }

@@ -7,6 +7,7 @@ import (
 
 	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -26,12 +27,12 @@ func TestPodsProxyGetsOnlyTheSecretsOfItsRoutes(t *testing.T) {
 		_, _, _ = gateway(), pods(), localAPI()
 		step := func(c routing.Change, want [3]string) {
 			t.Helper()
-			op := kvstore.Op{Kind: kvstore.OpDelete, Key: c.Key().String()}
+			op := kv.Op{Kind: kv.OpDelete, Key: c.Key().String()}
 			if c.Gone == nil {
-				op.Kind = kvstore.OpPut
+				op.Kind = kv.OpPut
 				op.Value, _ = c.Encode()
 			}
-			if err := store.Txn(t.Context(), nil, []kvstore.Op{{Kind: kvstore.OpPut, Key: routing.SyncedKey},
+			if err := store.Txn(t.Context(), nil, []kv.Op{{Kind: kv.OpPut, Key: routing.SyncedKey},
 				op}); err != nil {
 				t.Fatal(err)
 			}

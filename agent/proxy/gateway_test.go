@@ -33,6 +33,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -90,11 +91,11 @@ func TestRoutingFeeds(t *testing.T) {
 			table.NewRefusals())
 		tabletest.Run(t, rows.Run)
 		commit := func(changes ...routing.Change) {
-			ops := []kvstore.Op{{Kind: kvstore.OpPut, Key: routing.SyncedKey}}
+			ops := []kv.Op{{Kind: kv.OpPut, Key: routing.SyncedKey}}
 			for _, c := range changes {
-				op := kvstore.Op{Kind: kvstore.OpDelete, Key: c.Key().String()}
+				op := kv.Op{Kind: kv.OpDelete, Key: c.Key().String()}
 				if c.Gone == nil {
-					op.Kind = kvstore.OpPut
+					op.Kind = kv.OpPut
 					op.Value, _ = c.Encode()
 				}
 				ops = append(ops, op)

@@ -12,6 +12,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -22,9 +23,9 @@ func named(name, extra string) []byte {
 
 func file(manifests ...[]byte) []byte { return bytes.Join(manifests, []byte("---\n")) }
 
-func stored(t *testing.T, store kvstore.Store) int {
+func stored(t *testing.T, store kv.Store) int {
 	t.Helper()
-	entries, err := store.List(context.Background(), kvstore.Prefix)
+	entries, err := store.List(context.Background(), kv.Prefix)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +105,7 @@ type conflictingStore struct {
 	left int
 }
 
-func (r *conflictingStore) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
+func (r *conflictingStore) Txn(ctx context.Context, conds []kv.Condition, ops []kv.Op) error {
 	if r.left > 0 {
 		r.left--
 		entry, err := r.Get(ctx, conds[0].Key)
@@ -137,14 +138,14 @@ func TestADeletionThatLostARaceIsTriedAgain(t *testing.T) {
 
 // newDualStackServices returns a Declarer for a cluster with service CIDRs of
 // both families.
-func newDualStackServices(t *testing.T, store kvstore.Store) *Declarer {
+func newDualStackServices(t *testing.T, store kv.Store) *Declarer {
 	s := newServices(t, store)
 	s.Cluster.ServiceCIDRs = append(s.Cluster.ServiceCIDRs, netip.MustParsePrefix("fd00:1::/112"))
 	return s
 }
 
 // reserved lists the addresses that are reserved in the store.
-func reserved(t *testing.T, store kvstore.Store) []string {
+func reserved(t *testing.T, store kv.Store) []string {
 	t.Helper()
 	entries, err := store.List(t.Context(), reservationPrefix("east"))
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -124,7 +125,7 @@ func manifest(extra string) []byte {
 		"spec: {selector: {app: shop}, ports: [{port: 80, targetPort: 8080}]" + extra + "}\n")
 }
 
-func newServices(t *testing.T, store kvstore.Store) *Declarer {
+func newServices(t *testing.T, store kv.Store) *Declarer {
 	before := programTimeout
 	programTimeout = 0 // there is no kernel to wait for
 	t.Cleanup(func() { programTimeout = before })
@@ -188,7 +189,7 @@ func TestRefusedManifestsChangeNothing(t *testing.T) {
 	if list := s.Refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "nearby") {
 		t.Errorf("status does not show the refusal: %+v", list)
 	}
-	if entries, err := store.List(context.Background(), kvstore.Prefix); err != nil || len(entries) != 0 {
+	if entries, err := store.List(context.Background(), kv.Prefix); err != nil || len(entries) != 0 {
 		t.Errorf("the store holds %d entries (%v) after a refusal, want none", len(entries), err)
 	}
 }

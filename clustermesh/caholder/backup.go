@@ -16,7 +16,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/globaldns"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -24,7 +24,7 @@ import (
 // Backups backs up and restores the local etcd.
 type Backups struct {
 	Cluster string
-	Store   kvstore.Store
+	Store   kv.Store
 	Peering *peering.Service
 	Now     func() time.Time
 	// CA is set if etcd must not hold the CA key. A backup still includes it.
@@ -40,8 +40,8 @@ func BackupPrefixes(cluster string) []string {
 		peering.AuthorityKey, peering.RingKey, ClusterIDKey, peering.PeersPrefix, nodecreds.RevokedPrefix,
 		policy.ExportPrefix(cluster),
 		policiesPrefix, gatewaysPrefix,
-		kvstore.PrivatePrefix + "policy/keys/",
-		lb.ServicesPrefix(cluster), kvstore.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster),
+		kv.PrivatePrefix + "policy/keys/",
+		lb.ServicesPrefix(cluster), kv.Prefix + "clusterips/" + cluster + "/", identity.IDsPrefix(cluster),
 		identity.LabelsPrefix(cluster),
 	}
 }
@@ -186,8 +186,8 @@ func (b Backups) restoreEntry(ctx context.Context, e api.BackupEntry, overwrite 
 	}
 	store := b.Store
 	err := store.Create(ctx, e.Key, e.Value)
-	if errors.Is(err, kvstore.ErrConflict) {
-		var existing kvstore.Entry
+	if errors.Is(err, kv.ErrConflict) {
+		var existing kv.Entry
 		existing, err = store.Get(ctx, e.Key)
 		switch {
 		case err != nil:

@@ -25,6 +25,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -35,7 +36,7 @@ type Config struct {
 	Name      string
 	Authority *pki.Authority
 	// Store must be able to write all of Causeway's keys.
-	Store kvstore.Store
+	Store kv.Store
 	// Endpoints are etcd's. Dial, if not nil, connects to them.
 	Endpoints []string
 	Dial      func(ctx context.Context, address string) (net.Conn, error)

@@ -16,11 +16,12 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
 // start runs the holder of a cluster with node credentials and no agents.
-func start(t *testing.T) (*api.Client, kvstore.Store, *pki.Authority) {
+func start(t *testing.T) (*api.Client, kv.Store, *pki.Authority) {
 	t.Helper()
 	ca, err := pki.NewAuthority("east", time.Now())
 	if err != nil {
@@ -69,7 +70,7 @@ func TestBackupHasTheCAButEtcdNeverDoes(t *testing.T) {
 	if done, err := client.Restore(ctx, backup, true); err != nil || done.Written != 1 {
 		t.Fatalf("restored %+v: %v", done, err)
 	}
-	if _, err := store.Get(ctx, peering.AuthorityKey); !errors.Is(err, kvstore.ErrNotFound) {
+	if _, err := store.Get(ctx, peering.AuthorityKey); !errors.Is(err, kv.ErrNotFound) {
 		t.Errorf("reading the CA key from etcd: %v", err)
 	}
 	other, _, _ := start(t)

@@ -9,17 +9,17 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/policy"
 )
 
 // ClusterIDKey holds the ID of a cluster whose configuration has none: a number
 // from 1 to 255, as text.
-const ClusterIDKey = kvstore.PrivatePrefix + "cluster-id"
+const ClusterIDKey = kv.PrivatePrefix + "cluster-id"
 
 const (
-	// maxRenumberOps bounds the writes of one transaction (kvstore.Store.Txn).
+	// maxRenumberOps bounds the writes of one transaction (kv.Store.Txn).
 	maxRenumberOps  = 100
 	renumberTimeout = 10 * time.Second
 )
@@ -27,7 +27,7 @@ const (
 // Renumber assigns a cluster without peers another ID, which restarts its agents.
 // It rewrites the Services, which belong to no node. Identities get new numbers
 // when they are next needed.
-func Renumber(ctx context.Context, store kvstore.Store, name string, id identity.ClusterID) error {
+func Renumber(ctx context.Context, store kv.Store, name string, id identity.ClusterID) error {
 	records, err := store.List(ctx, peering.PeersPrefix)
 	if err != nil {
 		return err
@@ -45,8 +45,8 @@ func Renumber(ctx context.Context, store kvstore.Store, name string, id identity
 	return renumber(ctx, store, name, id)
 }
 
-func renumber(ctx context.Context, store kvstore.Store, name string, id identity.ClusterID) error {
-	services, err := store.List(ctx, kvstore.Prefix+"services/"+name+"/")
+func renumber(ctx context.Context, store kv.Store, name string, id identity.ClusterID) error {
+	services, err := store.List(ctx, kv.Prefix+"services/"+name+"/")
 	if err != nil {
 		return err
 	}
@@ -54,18 +54,18 @@ func renumber(ctx context.Context, store kvstore.Store, name string, id identity
 	if err != nil {
 		return err
 	}
-	var ops []kvstore.Op
+	var ops []kv.Op
 	for _, e := range services {
 		service, err := lb.DecodeService(e.Key, e.Value)
 		if err != nil {
 			continue // agents ignore it too
 		}
 		service.ClusterID = uint8(id)
-		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: e.Key, Value: lb.EncodeService(service)})
+		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: e.Key, Value: lb.EncodeService(service)})
 	}
 	for _, e := range identities {
 		if !strings.HasPrefix(e.Key, policy.ExportPrefix(name)) && e.Key != identity.DrainKey(name) {
-			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: e.Key})
+			ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: e.Key})
 		}
 	}
 	// An agent that calls this restarts as soon as it sees the ID, possibly before the
@@ -73,7 +73,7 @@ func renumber(ctx context.Context, store kvstore.Store, name string, id identity
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), renumberTimeout)
 	defer cancel()
 	// The ID is written last, so that restarting agents find entries that match it.
-	ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: ClusterIDKey, Value: []byte(strconv.Itoa(int(id)))})
+	ops = append(ops, kv.Op{Kind: kv.OpPut, Key: ClusterIDKey, Value: []byte(strconv.Itoa(int(id)))})
 	for len(ops) > 0 {
 		n := min(len(ops), maxRenumberOps)
 		if err := store.Txn(ctx, nil, ops[:n]); err != nil {

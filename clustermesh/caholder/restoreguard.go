@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/internal/kv"
 	"causeway/internal/scope"
-	"causeway/kvstore"
 	"causeway/policy"
 )
 
@@ -26,7 +26,7 @@ type restoreGuard struct {
 
 func (b Backups) newRestoreGuard(ctx context.Context, from api.Backup, overwrite bool) (*restoreGuard, error) {
 	hidden, err := b.Store.Get(ctx, policy.LocalNamespacesKey(b.Cluster))
-	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+	if err != nil && !errors.Is(err, kv.ErrNotFound) {
 		return nil, err
 	}
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/internal/kv"
 	"causeway/internal/kv/durable"
 	"causeway/internal/policyset"
 	"causeway/kvstore"
@@ -14,7 +15,7 @@ func TestRestoreKeepsWithdrawnAccess(t *testing.T) {
 	client, store, _ := start(t)
 	ctx := t.Context()
 	layout := policyset.Layout("east")
-	layout.Summarize = func(c durable.Copy) kvstore.Op { return policyset.LocalNamespaces("east", c) }
+	layout.Summarize = func(c durable.Copy) kv.Op { return policyset.LocalNamespaces("east", c) }
 	set := durable.New(durable.Config{Layout: layout, Store: store})
 	must := func(err error) {
 		t.Helper()
@@ -22,22 +23,22 @@ func TestRestoreKeepsWithdrawnAccess(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	put := func(kind, name string, local bool) kvstore.Op {
+	put := func(kind, name string, local bool) kv.Op {
 		d := policy.Document{Ref: policy.Ref{Cluster: "east", Kind: kind, Name: name}, Local: local}
-		return kvstore.Op{Kind: kvstore.OpPut, Key: policiesPrefix + d.Path(), Value: d.Encode()}
+		return kv.Op{Kind: kv.OpPut, Key: policiesPrefix + d.Path(), Value: d.Encode()}
 	}
-	hide := func(names ...string) kvstore.Op {
+	hide := func(names ...string) kv.Op {
 		value := policy.LocalNamespaces("east", names).Encode()
-		return kvstore.Op{Kind: kvstore.OpPut, Key: policy.LocalNamespacesKey("east"), Value: value}
+		return kv.Op{Kind: kv.OpPut, Key: policy.LocalNamespacesKey("east"), Value: value}
 	}
-	change := func(ops ...kvstore.Op) {
+	change := func(ops ...kv.Op) {
 		values := map[string][]byte{}
 		for _, op := range ops {
 			values[strings.TrimPrefix(op.Key, policiesPrefix)] = op.Value
 		}
 		must(set.Change(ctx, values))
 	}
-	has := func(op kvstore.Op) bool {
+	has := func(op kv.Op) bool {
 		entry, _ := store.Get(ctx, op.Key)
 		return string(entry.Value) == string(op.Value)
 	}
@@ -60,7 +61,7 @@ func TestRestoreKeepsWithdrawnAccess(t *testing.T) {
 	}
 
 	hidden := put(policy.KindNamespace, "shop", true)
-	change(kvstore.Op{Key: consent.Key}, kvstore.Op{Key: allow.Key}, hidden)
+	change(kv.Op{Key: consent.Key}, kv.Op{Key: allow.Key}, hidden)
 
 	done, err := client.Restore(ctx, backup, false)
 	must(err)

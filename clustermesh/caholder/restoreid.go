@@ -13,7 +13,7 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
@@ -65,7 +65,7 @@ func (b Backups) planID(ctx context.Context, from api.Backup, peers []peering.Pe
 
 // compareConnections returns the peers whose connections in etcd are not in the
 // backup, and the backup's other peers.
-func compareConnections(records []kvstore.Entry, saved []peering.Peer) (later, needed []string) {
+func compareConnections(records []kv.Entry, saved []peering.Peer) (later, needed []string) {
 	for _, e := range records {
 		p, err := peering.DecodePeer(e.Key, e.Value)
 		same := func(s peering.Peer) bool { return s.Connection() == p.Connection() }
@@ -92,7 +92,7 @@ func parseID(text []byte) identity.ClusterID {
 // valueOf returns nil for a missing key.
 func (b Backups) valueOf(ctx context.Context, key string) ([]byte, error) {
 	entry, err := b.Store.Get(ctx, key)
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		return nil, nil
 	}
 	return entry.Value, err
@@ -125,14 +125,14 @@ func (b Backups) restoreIdentity(ctx context.Context, e api.BackupEntry, done *a
 		return nil // agents would reject it, and allocate another
 	}
 	labels := identity.LabelsKey(b.Cluster, id.Labels)
-	ops := []kvstore.Op{
-		{Kind: kvstore.OpPut, Key: e.Key, Value: e.Value}, {Kind: kvstore.OpPut, Key: labels, Value: e.Value},
+	ops := []kv.Op{
+		{Kind: kv.OpPut, Key: e.Key, Value: e.Value}, {Kind: kv.OpPut, Key: labels, Value: e.Value},
 	}
-	err = b.Store.Txn(ctx, []kvstore.Condition{{Key: e.Key}, {Key: labels}}, ops)
+	err = b.Store.Txn(ctx, []kv.Condition{{Key: e.Key}, {Key: labels}}, ops)
 	switch {
 	case err == nil:
 		done.Written += len(ops)
-	case errors.Is(err, kvstore.ErrConflict):
+	case errors.Is(err, kv.ErrConflict):
 		done.Same, err = done.Same+len(ops), nil
 	}
 	return err

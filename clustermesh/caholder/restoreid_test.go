@@ -7,7 +7,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 func TestRestoreAfterAgentsHaveStarted(t *testing.T) {
@@ -41,7 +41,7 @@ func TestRestoreAfterAgentsHaveStarted(t *testing.T) {
 			backup := &api.Backup{Version: api.BackupVersion, Cluster: "east", Entries: entriesOf("7", "saved")}
 			done, err1 := client.Restore(ctx, backup, overwrite)
 			id, err2 := store.Get(ctx, ClusterIDKey)
-			stored, err3 := store.List(ctx, kvstore.Prefix+"identities/")
+			stored, err3 := store.List(ctx, kv.Prefix+"identities/")
 			if err := errors.Join(err1, err2, err3); err != nil || string(id.Value) != "7" || len(done.Other) > 0 ||
 				len(stored) != c.keys {
 				t.Errorf("%s: ID %s, %d keys, %+v, %v", c.what, id.Value, len(stored), done, err)

@@ -8,13 +8,13 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
 // restoreRing replaces the gossip key that a rebuilt cluster has generated. Newer keys
 // stay, and so do those of a cluster that has peers already, which may be using them.
-func (b Backups) restoreRing(ctx context.Context, existing kvstore.Entry, backup []byte, done *api.Restored) error {
+func (b Backups) restoreRing(ctx context.Context, existing kv.Entry, backup []byte, done *api.Restored) error {
 	var now, saved peering.StoredRing
 	_ = lb.Unmarshal(existing.Value, &now) // damaged keys count as the oldest
 	if err := lb.Unmarshal(backup, &saved); err != nil {

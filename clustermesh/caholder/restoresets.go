@@ -9,16 +9,16 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/internal/kv"
 	"causeway/internal/kv/durable"
 	"causeway/internal/policyset"
-	"causeway/kvstore"
 	"causeway/policy"
 )
 
 // The durable sets in a backup.
 const (
 	policiesPrefix = policyset.Prefix
-	gatewaysPrefix = kvstore.PrivatePrefix + "gateway/objects/"
+	gatewaysPrefix = kv.PrivatePrefix + "gateway/objects/"
 )
 
 // setRestore collects the outcome of restoring the durable sets.
@@ -32,10 +32,10 @@ type setRestore struct {
 // restoreSets merges the backup's copies like any others, so that later decisions win, even
 // those that only a node knows. It reverts those only if the request says so.
 func (g *restoreGuard) restoreSets(ctx context.Context, from api.Backup, done *api.Restored) error {
-	var entries []kvstore.Entry
+	var entries []kv.Entry
 	for _, e := range from.Entries {
 		if g.inSet(e.Key) {
-			entries = append(entries, kvstore.Entry{Key: e.Key, Value: e.Value})
+			entries = append(entries, kv.Entry{Key: e.Key, Value: e.Value})
 		}
 	}
 	before, err := g.listSets(ctx)
@@ -46,7 +46,7 @@ func (g *restoreGuard) restoreSets(ctx context.Context, from api.Backup, done *a
 	r := &setRestore{restoreGuard: g, done: done}
 	layouts := []durable.Layout{policyset.Layout(g.Cluster), {Prefix: gatewaysPrefix}}
 	if slices.ContainsFunc(entries, declaresNamespace) { // Only without Kubernetes.
-		layouts[0].Summarize = func(c durable.Copy) kvstore.Op { return policyset.LocalNamespaces(g.Cluster, c) }
+		layouts[0].Summarize = func(c durable.Copy) kv.Op { return policyset.LocalNamespaces(g.Cluster, c) }
 	}
 	for _, layout := range layouts {
 		if err := r.merge(ctx, layout, layout.Parse(entries)); err != nil {
@@ -70,7 +70,7 @@ func (g *restoreGuard) restoreSets(ctx context.Context, from api.Backup, done *a
 	return err
 }
 
-func declaresNamespace(e kvstore.Entry) bool {
+func declaresNamespace(e kv.Entry) bool {
 	return strings.HasPrefix(e.Key, policiesPrefix+policy.KindNamespace+"/")
 }
 

@@ -11,13 +11,14 @@ import (
 	"causeway/agent/api"
 	"causeway/identity/pki"
 	"causeway/internal/globaldns"
+	"causeway/internal/kv"
 	"causeway/internal/routing/served"
 	"causeway/kvstore"
 )
 
 const (
 	roleName = "node"
-	private  = kvstore.PrivatePrefix
+	private  = kv.PrivatePrefix
 	// These keys belong to package peering.
 	authorityKey = private + "ca"
 	newStoreKey  = private + "new-store"
@@ -30,7 +31,7 @@ func role(kubernetes bool) kvstore.Role {
 		Name: roleName,
 		Read: []string{ModeKey, private + "peers/", private + "holders/"},
 		Write: []string{
-			kvstore.Prefix, migratedPrefix, private + "gossip", private + "cluster-id", private + "policy/declared/", private + "policy/nodes/",
+			kv.Prefix, migratedPrefix, private + "gossip", private + "cluster-id", private + "policy/declared/", private + "policy/nodes/",
 		},
 	}
 	r.Read, r.Write = append(r.Read, private+"global-dns/"), append(r.Write, globaldns.PublisherKey)
@@ -62,9 +63,9 @@ func RootConfig(endpoints []string, authority *pki.Authority) kvstore.Config {
 }
 
 // Mode returns a cluster's mode, one of the api.Credentials constants.
-func Mode(ctx context.Context, store kvstore.Store) (string, error) {
+func Mode(ctx context.Context, store kv.Store) (string, error) {
 	entry, err := store.Get(ctx, ModeKey)
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		return api.CredentialsShared, nil
 	}
 	return string(entry.Value), err
@@ -73,18 +74,18 @@ func Mode(ctx context.Context, store kvstore.Store) (string, error) {
 // Prepare initializes the embedded etcd for per-node credentials. If it holds the
 // CA key, agents may be using shared credentials, and a migration starts. It is
 // idempotent, and members may run it concurrently.
-func Prepare(ctx context.Context, root kvstore.Config, store kvstore.Store, kubernetes bool) error {
+func Prepare(ctx context.Context, root kvstore.Config, store kv.Store, kubernetes bool) error {
 	err := administer(ctx, root, func(a *kvstore.Access) error { return a.PrepareRole(ctx, role(kubernetes)) })
 	if err != nil {
 		return err
 	}
 	return untilSettled(func() error {
 		ca, err := store.Get(ctx, authorityKey)
-		if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+		if err != nil && !errors.Is(err, kv.ErrNotFound) {
 			return err
 		}
 		if ca.Revision != 0 {
-			return store.Txn(ctx, []kvstore.Condition{{Key: authorityKey, Revision: ca.Revision}}, []kvstore.Op{setMode(api.CredentialsMigrating)})
+			return store.Txn(ctx, []kv.Condition{{Key: authorityKey, Revision: ca.Revision}}, []kv.Op{setMode(api.CredentialsMigrating)})
 		}
 		if mode, err := Mode(ctx, store); err != nil || mode != api.CredentialsShared {
 			return err
@@ -93,12 +94,12 @@ func Prepare(ctx context.Context, root kvstore.Config, store kvstore.Store, kube
 		if err := administer(ctx, root, func(a *kvstore.Access) error { return a.Revoke(ctx, pki.UserAgent) }); err != nil {
 			return err
 		}
-		return store.Txn(ctx, []kvstore.Condition{{Key: authorityKey}, {Key: ModeKey}}, []kvstore.Op{setMode(api.CredentialsPerNode), put(newStoreKey, struct{}{})})
+		return store.Txn(ctx, []kv.Condition{{Key: authorityKey}, {Key: ModeKey}}, []kv.Op{setMode(api.CredentialsPerNode), put(newStoreKey, struct{}{})})
 	})
 }
 
-func setMode(mode string) kvstore.Op {
-	return kvstore.Op{Kind: kvstore.OpPut, Key: ModeKey, Value: []byte(mode)}
+func setMode(mode string) kv.Op {
+	return kv.Op{Kind: kv.OpPut, Key: ModeKey, Value: []byte(mode)}
 }
 
 // administer runs f on a connection for managing users.

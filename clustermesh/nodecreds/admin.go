@@ -9,7 +9,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
@@ -102,7 +102,7 @@ func (s *Service) Forget(ctx context.Context, node string) error {
 		return err
 	}
 	switch entry, err := s.Store.Get(ctx, identity.NodeKey(s.Cluster, node)); {
-	case errors.Is(err, kvstore.ErrNotFound):
+	case errors.Is(err, kv.ErrNotFound):
 		if revision == 0 {
 			return api.Missing("cluster %s has no node %q: see clustermesh node credentials", s.Cluster, node)
 		}

@@ -25,6 +25,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/internal/trust/nodeapi"
 	"causeway/kvstore"
 	"causeway/testbed/port"
@@ -111,7 +112,7 @@ func (c *cluster) startEtcd() {
 
 func (c *cluster) file(name string) string { return filepath.Join(c.dir, name) }
 
-func (c *cluster) dial(cfg kvstore.Config) kvstore.Store {
+func (c *cluster) dial(cfg kvstore.Config) kv.Store {
 	cfg.RequestTimeout = 30 * time.Second
 	store, err := kvstore.Dial(context.Background(), cfg)
 	must(c.t, err)
@@ -172,7 +173,7 @@ func (c *cluster) token(name string) string {
 }
 
 // join gets a credential, and publishes the node's entry with it.
-func (n *node) join() kvstore.Store {
+func (n *node) join() kv.Store {
 	t := n.c.t
 	t.Helper()
 	if n.c.objects == nil {
@@ -184,12 +185,12 @@ func (n *node) join() kvstore.Store {
 	return store
 }
 
-func (n *node) dial() kvstore.Store {
+func (n *node) dial() kv.Store {
 	return n.c.dial(kvstore.Config{Endpoints: []string{n.c.etcd}, CAFile: n.Files.CA(), CertFile: n.Files.Pair(), KeyFile: n.Files.Pair()})
 }
 
-func (n *node) publish(store kvstore.Store) error {
-	return store.Put(n.c.t.Context(), identity.NodeKey("east", n.Node), identity.EncodeNode(n.entry), kvstore.Leased)
+func (n *node) publish(store kv.Store) error {
+	return store.Put(n.c.t.Context(), identity.NodeKey("east", n.Node), identity.EncodeNode(n.entry), kv.Leased)
 }
 
 func (c *cluster) keys(prefix string) (keys []string) {
@@ -245,7 +246,7 @@ func TestNodesAreConfined(t *testing.T) {
 	one, two := c.node(1).join(), c.node(2).join()
 	for _, key := range []string{"ca", "tokens/a", "workload-ca", "credentials/nodes/node1", "credentials/tokens/node2", "credentials/revoked/node1"} {
 		_, err := one.Get(ctx, private+key)
-		if err2 := one.Put(ctx, private+key, []byte("{}")); !errors.Is(err, kvstore.ErrDenied) || !errors.Is(err2, kvstore.ErrDenied) {
+		if err2 := one.Put(ctx, private+key, []byte("{}")); !errors.Is(err, kv.ErrDenied) || !errors.Is(err2, kv.ErrDenied) {
 			t.Errorf("%s: read: %v; write: %v", key, err, err2)
 		}
 	}
@@ -284,8 +285,8 @@ func TestRevoke(t *testing.T) {
 	good, bad := c.node(1), c.node(2)
 	goodStore, badStore := good.join(), bad.join()
 	// A second connection has a second lease.
-	must(t, bad.dial().Put(ctx, identity.AddressKey("east", netip.MustParseAddr("10.1.2.9")), []byte(`{"node":"node2"}`), kvstore.Leased))
-	<-badStore.Watch(ctx, kvstore.Prefix)
+	must(t, bad.dial().Put(ctx, identity.AddressKey("east", netip.MustParseAddr("10.1.2.9")), []byte(`{"node":"node2"}`), kv.Leased))
+	<-badStore.Watch(ctx, kv.Prefix)
 	must(t, os.Remove(bad.machine.TokenFile))
 
 	_, err := c.Revoke(ctx, "node9")
@@ -293,13 +294,13 @@ func TestRevoke(t *testing.T) {
 	wantError(t, "readmit a valid node", c.Readmit(ctx, "node1"), "not revoked")
 	_, err = c.Revoke(ctx, "node2")
 	must(t, err)
-	if left := c.keys(kvstore.Prefix); !slices.Equal(left, []string{identity.NodeKey("east", "node1")}) || c.rotations.Load() != 1 {
+	if left := c.keys(kv.Prefix); !slices.Equal(left, []string{identity.NodeKey("east", "node1")}) || c.rotations.Load() != 1 {
 		t.Errorf("after the revocation, etcd has %v, and secrets were replaced %d times", left, c.rotations.Load())
 	}
 	cutOff := func(when string) {
 		t.Helper()
 		testenv.Succeeds(t, when, func() error {
-			if _, err := badStore.Get(ctx, identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) {
+			if _, err := badStore.Get(ctx, identity.ClusterKey); !errors.Is(err, kv.ErrDenied) {
 				return fmt.Errorf("read: %v", err)
 			}
 			return nil
@@ -388,7 +389,7 @@ func TestMigration(t *testing.T) {
 		}
 		return nil
 	})
-	if _, err := shared.Get(ctx, identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) || len(c.keys(peering.AuthorityKey)) > 0 {
+	if _, err := shared.Get(ctx, identity.ClusterKey); !errors.Is(err, kv.ErrDenied) || len(c.keys(peering.AuthorityKey)) > 0 {
 		t.Errorf("afterwards the shared user gets %v, and etcd has %v", err, c.keys(peering.AuthorityKey))
 	}
 	wantError(t, "the shared certificate afterwards", nodes[0].Renew(ctx), "no longer valid")
@@ -451,17 +452,17 @@ func TestNodeObjectsLimitClaims(t *testing.T) {
 	one.Claims = own
 	must(t, one.Renew(ctx))
 	old := one.dial()
-	_, err := old.List(ctx, kvstore.Prefix) // It connects with the present certificate.
+	_, err := old.List(ctx, kv.Prefix) // It connects with the present certificate.
 	must(t, err)
 	kube.set("node1", &NodeObject{"recreated", own})
 	must(t, one.Renew(ctx))
-	if _, err := old.Get(ctx, identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) {
+	if _, err := old.Get(ctx, identity.ClusterKey); !errors.Is(err, kv.ErrDenied) {
 		t.Errorf("the user of a replaced Node gets %v", err)
 	}
 	wantError(t, "forget a Node that exists", c.forgetDeleted(ctx, "node1"), "still has its Node")
 	kube.set("node1", nil)
 	must(t, c.forgetDeleted(ctx, "node1"))
-	if left := slices.Concat(c.keys(kvstore.Prefix), c.keys(grantsPrefix)); !slices.Equal(left, []string{grantsPrefix + "node2"}) {
+	if left := slices.Concat(c.keys(kv.Prefix), c.keys(grantsPrefix)); !slices.Equal(left, []string{grantsPrefix + "node2"}) {
 		t.Errorf("after node1 was deleted, etcd has %v", left)
 	}
 

@@ -13,6 +13,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/internal/trust/nodeapi"
 	"causeway/kvstore"
 )
@@ -187,10 +188,10 @@ func (s *Service) grant(ctx context.Context, a applicant, csr string) ([]byte, e
 		return nil, err
 	}
 	g.Expires = leaf.NotAfter
-	conditions := []kvstore.Condition{
+	conditions := []kv.Condition{
 		{Key: RevokedPrefix + g.Node, Revision: revokedAt}, {Key: grantsPrefix + g.Node, Revision: hadAt}, {Key: departedPrefix + g.Node, Revision: departedAt},
 	}
-	ops := []kvstore.Op{put(grantsPrefix+g.Node, g), {Kind: kvstore.OpDelete, Key: departedPrefix + g.Node}}
+	ops := []kv.Op{put(grantsPrefix+g.Node, g), {Kind: kv.OpDelete, Key: departedPrefix + g.Node}}
 	if a.token != nil {
 		conditions, ops = append(conditions, a.token.unchanged()), append(ops, a.token.spend(g.User, csr)...)
 	}
@@ -252,7 +253,7 @@ func (s *Service) sign(user string, groups []string, csr string) ([]byte, *x509.
 }
 
 // claim commits a grant with new claims, unless another node has one of them.
-func (s *Service) claim(ctx context.Context, g Grant, conditions []kvstore.Condition, ops []kvstore.Op) error {
+func (s *Service) claim(ctx context.Context, g Grant, conditions []kv.Condition, ops []kv.Op) error {
 	s.claiming.Lock()
 	defer s.claiming.Unlock()
 	_, revision, err := read[struct{}](ctx, s.Store, claimsKey)
@@ -270,7 +271,7 @@ func (s *Service) claim(ctx context.Context, g Grant, conditions []kvstore.Condi
 			}
 		}
 	}
-	return s.Store.Txn(ctx, append(conditions, kvstore.Condition{Key: claimsKey, Revision: revision}), append(ops, put(claimsKey, struct{}{})))
+	return s.Store.Txn(ctx, append(conditions, kv.Condition{Key: claimsKey, Revision: revision}), append(ops, put(claimsKey, struct{}{})))
 }
 
 // release frees wanted claims that a node has, if its Node object no longer does.
@@ -329,7 +330,7 @@ func (s *Service) forgetDeleted(ctx context.Context, node string) error {
 		exists, err = s.hasObject(ctx, node)
 	}
 	switch {
-	case errors.Is(err, kvstore.ErrNotFound):
+	case errors.Is(err, kv.ErrNotFound):
 		return nil
 	case err != nil:
 		return err

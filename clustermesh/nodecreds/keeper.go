@@ -18,9 +18,9 @@ import (
 	"causeway/agent/api"
 	"causeway/identity/pki"
 	"causeway/internal/atomicfile"
+	"causeway/internal/kv"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/wait"
-	"causeway/kvstore"
 )
 
 // Files is the directory of a node's credential.
@@ -185,7 +185,7 @@ func (k *Keeper) store(r Response) error {
 // Run renews the certificate until ctx ends, or returns [ErrChanged]. It renews at
 // the start, since the node's claims may have changed, and whenever etcd is
 // unusable, since that may have lost the user or have a new CA.
-func (k *Keeper) Run(ctx context.Context, store kvstore.Store) error {
+func (k *Keeper) Run(ctx context.Context, store kv.Store) error {
 	var retryAt, lostSince time.Time
 	for pause, started := firstPause, false; ; {
 		status := store.Status()
@@ -250,17 +250,17 @@ func (k *Keeper) Problems() []string {
 }
 
 // MarkMigrated tells the CA holder that a node uses its own credential.
-func MarkMigrated(ctx context.Context, store kvstore.Store, node string) error {
-	return store.Put(ctx, migratedPrefix+node, []byte("{}"), kvstore.Leased)
+func MarkMigrated(ctx context.Context, store kv.Store, node string) error {
+	return store.Put(ctx, migratedPrefix+node, []byte("{}"), kv.Leased)
 }
 
 // WatchMode calls changed with a cluster's mode until ctx ends or it fails.
-func WatchMode(ctx context.Context, store kvstore.Store, changed func(mode string) error) error {
+func WatchMode(ctx context.Context, store kv.Store, changed func(mode string) error) error {
 	mode := api.CredentialsShared
 	for batch := range store.Watch(ctx, ModeKey) {
 		for _, e := range batch.Events {
 			mode = string(e.Value)
-			if e.Kind == kvstore.EventDelete {
+			if e.Kind == kv.EventDelete {
 				mode = api.CredentialsShared
 			}
 		}

@@ -19,8 +19,8 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/atomicfile"
+	"causeway/internal/kv"
 	"causeway/internal/trust/nodeapi"
-	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -163,7 +163,7 @@ func (s *Service) ServiceAccountOf(ctx context.Context, node, namespace, name, u
 	}
 	a, err := s.published(ctx, node, ip)
 	switch {
-	case errors.Is(err, kvstore.ErrNotFound):
+	case errors.Is(err, kv.ErrNotFound):
 		return "", fmt.Errorf("the pod's address %s is not in etcd yet", ip)
 	case err != nil:
 		return "", err
@@ -183,7 +183,7 @@ func (s *Service) ServiceAccountOf(ctx context.Context, node, namespace, name, u
 func (s *Service) published(ctx context.Context, node string, ip netip.Addr) (identity.Address, error) {
 	decode := identity.DecodeAddress
 	entry, err := s.Store.Get(ctx, identity.AddressKey(s.Cluster, ip))
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		decode = identity.DecodeClaim
 		entry, err = s.Store.Get(ctx, identity.ClaimKey(s.Cluster, node, ip))
 	}

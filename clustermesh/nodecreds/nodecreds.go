@@ -19,12 +19,12 @@ import (
 	"slices"
 	"time"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // Keys in etcd.
 const (
-	prefix = kvstore.PrivatePrefix + "credentials/"
+	prefix = kv.PrivatePrefix + "credentials/"
 	// ModeKey holds api.CredentialsMigrating or api.CredentialsPerNode as text. It
 	// is absent while credentials are shared.
 	ModeKey = prefix + "mode"
@@ -107,10 +107,10 @@ func encode(record any) []byte {
 }
 
 // read returns the record at a key and its revision, which is 0 if there is none.
-func read[T any](ctx context.Context, store kvstore.Store, key string) (record T, revision int64, err error) {
+func read[T any](ctx context.Context, store kv.Store, key string) (record T, revision int64, err error) {
 	entry, err := store.Get(ctx, key)
 	switch {
-	case errors.Is(err, kvstore.ErrNotFound):
+	case errors.Is(err, kv.ErrNotFound):
 		return record, 0, nil
 	case err != nil:
 		return record, 0, err
@@ -122,7 +122,7 @@ func read[T any](ctx context.Context, store kvstore.Store, key string) (record T
 }
 
 // readAll returns the valid records under a prefix.
-func readAll[T any](ctx context.Context, store kvstore.Store, prefix string) (all []T, err error) {
+func readAll[T any](ctx context.Context, store kv.Store, prefix string) (all []T, err error) {
 	entries, err := store.List(ctx, prefix)
 	for _, e := range entries {
 		var record T
@@ -133,15 +133,15 @@ func readAll[T any](ctx context.Context, store kvstore.Store, prefix string) (al
 	return all, err
 }
 
-func put(key string, record any) kvstore.Op {
-	return kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: encode(record)}
+func put(key string, record any) kv.Op {
+	return kv.Op{Kind: kv.OpPut, Key: key, Value: encode(record)}
 }
 
 // untilSettled repeats an attempt that lost a race for a key.
 func untilSettled(attempt func() error) (err error) {
 	for range 8 {
 		err = attempt()
-		if !errors.Is(err, kvstore.ErrConflict) {
+		if !errors.Is(err, kv.ErrConflict) {
 			break
 		}
 	}

@@ -11,8 +11,8 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/internal/trust/nodeapi"
-	"causeway/kvstore"
 )
 
 // revocation is the record of a node that is revoked, or has had a user revoked.
@@ -160,7 +160,7 @@ func (s *Service) change(ctx context.Context, node string, edit func(*revocation
 			return err
 		}
 		r.Version = max(s.Now().UnixNano(), r.Version+1)
-		return s.Store.Txn(ctx, []kvstore.Condition{{Key: RevokedPrefix + node, Revision: revision}}, []kvstore.Op{put(RevokedPrefix+node, r)})
+		return s.Store.Txn(ctx, []kv.Condition{{Key: RevokedPrefix + node, Revision: revision}}, []kv.Op{put(RevokedPrefix+node, r)})
 	})
 	if err == nil {
 		s.learn(r)
@@ -289,7 +289,7 @@ func (s *Service) checkExists(ctx context.Context, node string) error {
 	}
 	// A node that was forgotten still has its certificate, and a token may be unused.
 	for _, key := range []string{RevokedPrefix + node, departedPrefix + node, tokensPrefix + node} {
-		if _, err := s.Store.Get(ctx, key); !errors.Is(err, kvstore.ErrNotFound) {
+		if _, err := s.Store.Get(ctx, key); !errors.Is(err, kv.ErrNotFound) {
 			return err
 		}
 	}
@@ -327,7 +327,7 @@ func (s *Service) Readmit(ctx context.Context, node string) error {
 }
 
 // WatchRevoked calls changed with the names of the revoked nodes until ctx ends.
-func WatchRevoked(ctx context.Context, store kvstore.Store, changed func(nodes []string)) {
+func WatchRevoked(ctx context.Context, store kv.Store, changed func(nodes []string)) {
 	revoked := map[string]string{}
 	for batch := range store.Watch(ctx, RevokedPrefix) {
 		for _, e := range batch.Events {

@@ -15,6 +15,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/globaldns"
+	"causeway/internal/kv"
 	"causeway/internal/routing/served"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -195,7 +196,7 @@ func (j *judge) vacant(w kvstore.Write) error {
 // and agents maintain it. On Kubernetes any agent can become the exporter. Without
 // Kubernetes, any agent applies Services and policies.
 func (j *judge) configuration(key string) bool {
-	prefixes := []string{lb.ServicesPrefix(j.cluster), kvstore.Prefix + "clusterips/" + j.cluster + "/", policy.ExportPrefix(j.cluster)}
+	prefixes := []string{lb.ServicesPrefix(j.cluster), kv.Prefix + "clusterips/" + j.cluster + "/", policy.ExportPrefix(j.cluster)}
 	if j.Object == "" {
 		prefixes = append(prefixes, private+"policy/declared/", private+"policy/keys/", private+"workload-ca-rotation")
 	} else {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -27,10 +28,10 @@ func (k keys) Get(key string) ([]byte, bool)  { value, ok := k[key]; return valu
 func (k keys) Peek(key string) ([]byte, bool) { return k.Get(key) }
 func (k keys) Empty(prefix string) bool       { return len(k.List(prefix)) == 0 }
 
-func (k keys) List(prefix string) (all []kvstore.Entry) {
+func (k keys) List(prefix string) (all []kv.Entry) {
 	for _, key := range slices.Sorted(maps.Keys(k)) {
 		if strings.HasPrefix(key, prefix) {
-			all = append(all, kvstore.Entry{Key: key, Value: k[key]})
+			all = append(all, kv.Entry{Key: key, Value: k[key]})
 		}
 	}
 	return all
@@ -43,7 +44,7 @@ func TestRules(t *testing.T) {
 		if rest, ok := strings.CutPrefix(short, "private/"); ok {
 			return private + rest
 		}
-		return kvstore.Prefix + strings.TrimPrefix(short, kvstore.Prefix)
+		return kv.Prefix + strings.TrimPrefix(short, kv.Prefix)
 	}
 	plain := func(k, v string) writes { return writes{{Key: key(k), Value: []byte(v)}} }
 	leased := func(k, v string) writes { return writes{{Key: key(k), Value: []byte(v), Leased: true}} }

@@ -14,6 +14,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -23,7 +24,7 @@ type Config struct {
 	Authority *pki.Authority
 	// Root is how to connect to etcd as root, and Store is such a connection.
 	Root  kvstore.Config
-	Store kvstore.Store
+	Store kv.Store
 	// Nodes is nil without Kubernetes.
 	Nodes  Nodes
 	Mirror Mirror
@@ -179,7 +180,7 @@ func (s *Service) finishMigration(ctx context.Context) error {
 	if err := s.deleteUser(ctx, pki.UserAgent); err != nil {
 		return err
 	}
-	if err := s.Store.Txn(ctx, nil, []kvstore.Op{{Kind: kvstore.OpDelete, Key: authorityKey}, setMode(api.CredentialsPerNode)}); err != nil {
+	if err := s.Store.Txn(ctx, nil, []kv.Op{{Kind: kv.OpDelete, Key: authorityKey}, setMode(api.CredentialsPerNode)}); err != nil {
 		return err
 	}
 	s.Log.Info("all nodes have their own credentials; deleted the shared etcd user and the CA key in etcd")
@@ -205,8 +206,8 @@ func (s *Service) pruneDepartures(ctx context.Context) error {
 		if json.Unmarshal(e.Value, &d) == nil && s.Now().Before(d.Expires) {
 			continue
 		}
-		err := s.Store.Txn(ctx, []kvstore.Condition{{Key: e.Key, Revision: e.Revision}}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: e.Key}})
-		if err != nil && !errors.Is(err, kvstore.ErrConflict) {
+		err := s.Store.Txn(ctx, []kv.Condition{{Key: e.Key, Revision: e.Revision}}, []kv.Op{{Kind: kv.OpDelete, Key: e.Key}})
+		if err != nil && !errors.Is(err, kv.ErrConflict) {
 			return err
 		}
 	}
@@ -260,11 +261,11 @@ func (s *Service) remove(ctx context.Context, node string) error {
 		err = s.evict(ctx, node)
 	}
 	if err == nil {
-		ops := []kvstore.Op{{Kind: kvstore.OpDelete, Key: grantsPrefix + node}}
+		ops := []kv.Op{{Kind: kv.OpDelete, Key: grantsPrefix + node}}
 		if revision != 0 {
 			ops = append(ops, put(departedPrefix+node, departure{User: g.User, Expires: s.Now().Add(validity).UTC()}))
 		}
-		err = s.Store.Txn(ctx, []kvstore.Condition{{Key: grantsPrefix + node, Revision: revision}}, ops)
+		err = s.Store.Txn(ctx, []kv.Condition{{Key: grantsPrefix + node, Revision: revision}}, ops)
 	}
 	if err != nil {
 		return fmt.Errorf("remove node %s: %w", node, err)
@@ -280,7 +281,7 @@ func (s *Service) evict(ctx context.Context, node string) error {
 	}
 	for prefix, byValue := range map[string]bool{
 		identity.AddressesPrefix(s.Cluster): true, identity.NumbersPrefix(s.Cluster): true, exporterKey: true,
-		kvstore.Prefix: false, private + "policy/nodes/": false, migratedPrefix: false,
+		kv.Prefix: false, private + "policy/nodes/": false, migratedPrefix: false,
 	} {
 		entries, err := s.Store.List(ctx, prefix)
 		if err != nil {

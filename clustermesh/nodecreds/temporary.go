@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/internal/wait"
-	"causeway/kvstore"
 )
 
 // This file has the members that join with a group token, and are removed when they are down.
@@ -62,7 +62,7 @@ func temporaryOf(cert *x509.Certificate) (t Temporary) {
 // isRunning reports whether a node's agent responds at the address that it has published.
 func (s *Service) isRunning(ctx context.Context, node string) (n identity.Node, running bool, err error) {
 	entry, err := s.Store.Get(ctx, identity.NodeKey(s.Cluster, node))
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		return n, false, nil
 	}
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity/pki"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
@@ -171,7 +171,7 @@ func (s *Service) CreateToken(ctx context.Context, r api.JoinTokenRequest) (api.
 	record := tokenRecord{
 		Node: r.Node, Secret: digest(t.secret), Expires: s.Now().Add(ttl).UTC(), Namespaces: r.Namespaces, Temporary: terms,
 	}
-	err = s.Store.Txn(ctx, []kvstore.Condition{{Key: RevokedPrefix + r.Node, Revision: revision}}, []kvstore.Op{put(t.key(), record)})
+	err = s.Store.Txn(ctx, []kv.Condition{{Key: RevokedPrefix + r.Node, Revision: revision}}, []kv.Op{put(t.key(), record)})
 	if err != nil {
 		return api.JoinToken{}, err
 	}
@@ -180,14 +180,14 @@ func (s *Service) CreateToken(ctx context.Context, r api.JoinTokenRequest) (api.
 
 // RevokeToken deletes the group token and the join token of a name. Nodes that have joined stay.
 func (s *Service) RevokeToken(ctx context.Context, name string) error {
-	var ops []kvstore.Op
+	var ops []kv.Op
 	for _, key := range []string{groupTokensPrefix + name, tokensPrefix + name} {
 		record, revision, err := read[tokenRecord](ctx, s.Store, key)
 		if err != nil {
 			return err
 		}
 		if revision != 0 && record.User == "" {
-			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
+			ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
 		}
 	}
 	if ops == nil {
@@ -240,17 +240,17 @@ func (t *presentedToken) usableFor(csr string) error {
 	return nil
 }
 
-func (t *presentedToken) unchanged() kvstore.Condition {
-	return kvstore.Condition{Key: t.key, Revision: t.revision}
+func (t *presentedToken) unchanged() kv.Condition {
+	return kv.Condition{Key: t.key, Revision: t.revision}
 }
 
-func (t *presentedToken) spend(user, csr string) []kvstore.Op {
+func (t *presentedToken) spend(user, csr string) []kv.Op {
 	if t.reusable() {
 		return nil
 	}
 	spent := t.tokenRecord
 	spent.User, spent.CSR = user, digest([]byte(csr))
-	return []kvstore.Op{put(t.key, spent)}
+	return []kv.Op{put(t.key, spent)}
 }
 
 // abandon removes a node whose join has failed, and makes its token valid again.

@@ -11,6 +11,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -53,13 +54,13 @@ var ErrOtherAuthority = errors.New("etcd holds a different CA")
 // StoreAuthority writes the cluster's CA to its etcd, so that agents can issue
 // certificates. It does nothing if the CA is already stored, and returns
 // ErrOtherAuthority if a different one is.
-func StoreAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) error {
+func StoreAuthority(ctx context.Context, store kv.Store, a *pki.Authority) error {
 	stored, err := checkAuthority(ctx, store, a)
 	if err != nil || stored {
 		return err
 	}
 	err = store.Create(ctx, AuthorityKey, EncodeAuthority(a))
-	if errors.Is(err, kvstore.ErrConflict) { // created concurrently
+	if errors.Is(err, kv.ErrConflict) { // created concurrently
 		_, err = checkAuthority(ctx, store, a)
 	}
 	return err
@@ -67,10 +68,10 @@ func StoreAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) 
 
 // checkAuthority reports whether etcd holds the CA. It returns
 // ErrOtherAuthority if etcd holds a different one.
-func checkAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) (stored bool, err error) {
+func checkAuthority(ctx context.Context, store kv.Store, a *pki.Authority) (stored bool, err error) {
 	entry, err := store.Get(ctx, AuthorityKey)
 	switch {
-	case errors.Is(err, kvstore.ErrNotFound):
+	case errors.Is(err, kv.ErrNotFound):
 		return false, nil
 	case err != nil:
 		return false, err

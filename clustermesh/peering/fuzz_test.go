@@ -26,6 +26,7 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv/fuzzdoc"
+	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/kvstore"
 )
@@ -75,7 +76,7 @@ func (h *handlers) reset() {
 	record := TokenRecord{ID: tokenID, Expires: time.Now().Add(time.Hour), Secret: sum[:]}
 	must(h.t, h.Store.Put(ctx, tokenKey(tokenID), encodeTokenRecord(record)))
 	must(h.t, h.Store.Put(ctx, PeerKey("north"), EncodePeer(h.peer)))
-	h.users = map[string]string{h.peer.User: kvstore.Prefix}
+	h.users = map[string]string{h.peer.User: kv.Prefix}
 	h.tokens.failures = failureLimiter{}
 }
 

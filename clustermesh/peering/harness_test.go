@@ -28,6 +28,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/testbed/port"
 )
@@ -181,8 +182,8 @@ func (c *cluster) storeConfig(authority *x509.Certificate, pair pki.Pair) kvstor
 	}
 }
 
-func (c *cluster) dial(authority *pki.Authority, pair pki.Pair) kvstore.Store {
-	store := mustGet[kvstore.Store](c.t)(kvstore.Dial(context.Background(), c.storeConfig(authority.Cert, pair)))
+func (c *cluster) dial(authority *pki.Authority, pair pki.Pair) kv.Store {
+	store := mustGet[kv.Store](c.t)(kvstore.Dial(context.Background(), c.storeConfig(authority.Cert, pair)))
 	c.t.Cleanup(func() { store.Close() })
 	return store
 }

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -23,7 +24,7 @@ import (
 
 // HoldersPrefix contains the data that CA holders publish for agents. Nodes may
 // only read it.
-const HoldersPrefix = kvstore.PrivatePrefix + "holders/"
+const HoldersPrefix = kv.PrivatePrefix + "holders/"
 
 const (
 	// replicasPrefix has a leased key for each running holder, with its host:port.
@@ -56,7 +57,7 @@ func (h *holderDirectory) watch(ctx context.Context) error {
 		}
 		changed := false
 		for _, e := range batch.Events {
-			switch gone := e.Kind == kvstore.EventDelete; {
+			switch gone := e.Kind == kv.EventDelete; {
 			case h.merges.apply(e), h.expiry.apply(e):
 			case h.applyTransit(e):
 				changed = true

@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -197,7 +198,7 @@ func (h *Holder) restoreCopy(ctx context.Context, p Peer) error {
 	}
 	_, err := h.Store.Get(ctx, newStoreKey)
 	switch {
-	case errors.Is(err, kvstore.ErrNotFound):
+	case errors.Is(err, kv.ErrNotFound):
 		err = errors.New("etcd is not new")
 	case err != nil:
 		return err

@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // lateRecords lists no peer records, and never delivers one.
-type lateRecords struct{ kvstore.Store }
+type lateRecords struct{ kv.Store }
 
-func (s lateRecords) Watch(ctx context.Context, prefix string) <-chan kvstore.Batch {
+func (s lateRecords) Watch(ctx context.Context, prefix string) <-chan kv.Batch {
 	if prefix == PeersPrefix {
 		prefix += "none/"
 	}

@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
@@ -268,7 +269,7 @@ var errBadRequest = errors.New("the CSR was rejected")
 // only if there is a record. It rolls back on failure.
 func (v *server) admit(
 	ctx context.Context, local *localCluster, access Administrator, t presentedToken, joiner side, p Peer,
-	request []byte, unlocked kvstore.Condition,
+	request []byte, unlocked kv.Condition,
 ) (cert []byte, err error) {
 	authority, err := v.keys.authority(ctx)
 	if err != nil {
@@ -291,7 +292,7 @@ func (v *server) admit(
 		return nil, fmt.Errorf("create user %s in the local etcd: %w", p.User, err)
 	}
 	used, use := t.usedBy(p.Name(), v.Now())
-	err = local.writeWithAliases(ctx, &p, joiner, []kvstore.Condition{
+	err = local.writeWithAliases(ctx, &p, joiner, []kv.Condition{
 		used, unlocked, {Key: PeerKey(p.Name()), Revision: old.revision},
 	}, use)
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
@@ -327,7 +328,7 @@ func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster strin
 		return reject(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"it cannot accept peers until its etcd is upgraded: %s", sanitize(err.Error()))
 	}
-	if !errors.Is(err, kvstore.ErrConflict) {
+	if !errors.Is(err, kv.ErrConflict) {
 		return v.localFailure(err)
 	}
 	if _, err := v.authenticateToken(ctx, req.GetToken(), cluster); err != nil {

@@ -22,8 +22,8 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/internal/scope"
-	"causeway/kvstore"
 )
 
 // meshWorld has clusters that can merge. It fails the test if a change of the gossip
@@ -37,7 +37,7 @@ type meshWorld struct {
 type meshCluster struct {
 	*declaring
 	base  *cluster
-	store kvstore.Store
+	store kv.Store
 	info  identity.ClusterInfo
 	// install, if not nil, can keep the nodes from installing keys. meshWorld.mu guards it.
 	install func(now, next [][]byte) error

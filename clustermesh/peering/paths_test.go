@@ -18,7 +18,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/tunnel/transit"
 )
 
@@ -46,7 +46,7 @@ type site struct {
 	encryption identity.Encryption
 	lacks      string
 	// memory is the store without injected faults.
-	memory kvstore.Store
+	memory kv.Store
 }
 
 func newInternet(t *testing.T) *internet { return &internet{t: t, sites: map[string]*site{}} }

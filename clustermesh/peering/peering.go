@@ -21,9 +21,9 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/internal/ports"
 	"causeway/internal/scope"
-	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/tunnel/transit"
 )
@@ -289,7 +289,7 @@ type Config struct {
 	Networks func() ([]Network, error)
 	// Requires lists the capabilities that a peer must have.
 	Requires []string
-	Store    kvstore.Store
+	Store    kv.Store
 	// StoreEndpoints lists the local etcd endpoints advertised to peers.
 	// Address is this node's peering API address. Endpoints lists the API
 	// addresses of the cluster's live nodes, this node first.

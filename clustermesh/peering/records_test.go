@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -146,14 +147,14 @@ func TestWatchPeersOutlivesItsStore(t *testing.T) {
 		}
 	}()
 	key := PeerKey(west.Name())
-	put := kvstore.Event{Kind: kvstore.EventPut, Entry: kvstore.Entry{Key: key, Value: EncodePeer(west), Revision: 40}}
-	gone := kvstore.Event{Kind: kvstore.EventDelete, Entry: kvstore.Entry{Key: key}}
-	w.apply(kvstore.Batch{Events: []kvstore.Event{put}, Listed: true, Revision: 50})
-	w.apply(kvstore.Batch{Events: []kvstore.Event{gone}, Listed: true, Revision: 3})
+	put := kv.Event{Kind: kv.EventPut, Entry: kv.Entry{Key: key, Value: EncodePeer(west), Revision: 40}}
+	gone := kv.Event{Kind: kv.EventDelete, Entry: kv.Entry{Key: key}}
+	w.apply(kv.Batch{Events: []kv.Event{put}, Listed: true, Revision: 50})
+	w.apply(kv.Batch{Events: []kv.Event{gone}, Listed: true, Revision: 3})
 	if all := w.all(); len(all.List) != 1 || !all.Lost {
 		t.Errorf("the store was emptied, and the peers are %+v", all)
 	}
-	w.apply(kvstore.Batch{Events: []kvstore.Event{gone}, Revision: 4})
+	w.apply(kv.Batch{Events: []kv.Event{gone}, Revision: 4})
 	if all := w.all(); len(all.List) != 0 {
 		t.Errorf("the peer was disconnected, and the peers are %+v", all)
 	}

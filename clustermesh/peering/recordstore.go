@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"causeway/clustermesh/peering/internal/intent"
-	"causeway/kvstore"
+		"causeway/internal/kv"
 )
 
 // recordStore reads and writes the peer records in the local etcd, and the etcd
@@ -25,7 +25,7 @@ type storedPeer struct {
 // get reads a peer's record. found is false if there is none.
 func (r *recordStore) get(ctx context.Context, cluster string) (p storedPeer, found bool, err error) {
 	entry, err := r.Store.Get(ctx, PeerKey(cluster))
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		return p, false, nil
 	}
 	if err != nil {
@@ -43,7 +43,7 @@ func (r *recordStore) swap(ctx context.Context, p storedPeer) error {
 		return err
 	}
 	if from.recordRevision != p.revision {
-		return fmt.Errorf("write the record of peer %s: %w", p.Name(), kvstore.ErrConflict)
+		return fmt.Errorf("write the record of peer %s: %w", p.Name(), kv.ErrConflict)
 	}
 	r.keys.seal(&p.Peer)
 	to := peerState{from.storedIntent, &p.Peer}
@@ -65,7 +65,7 @@ func (r *recordStore) update(ctx context.Context, of Peer, change func(*Peer)) e
 			return err
 		}
 		change(&p.Peer)
-		if err := r.swap(ctx, p); !errors.Is(err, kvstore.ErrConflict) {
+		if err := r.swap(ctx, p); !errors.Is(err, kv.ErrConflict) {
 			return err
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/peering/internal/intent"
-	"causeway/kvstore"
+		"causeway/internal/kv"
 )
 
 // restore implements [Service.Restore].
@@ -54,26 +54,26 @@ const (
 	// Meanwhile a peer with a valid certificate and no record may have been lost with
 	// the previous store. It must not be told that it was disconnected, because it
 	// would drop its side of the connection.
-	newStoreKey = kvstore.PrivatePrefix + "new-store"
+	newStoreKey = kv.PrivatePrefix + "new-store"
 	// restoredKey replaces it after a restore, which may lack the newer peers.
-	restoredKey = kvstore.PrivatePrefix + "restored"
+	restoredKey = kv.PrivatePrefix + "restored"
 )
 
-var endOfNewStore = []kvstore.Op{{Kind: kvstore.OpDelete, Key: newStoreKey}, {Kind: kvstore.OpDelete, Key: restoredKey}}
+var endOfNewStore = []kv.Op{{Kind: kv.OpDelete, Key: newStoreKey}, {Kind: kv.OpDelete, Key: restoredKey}}
 
 // finishRestore implements [Service.FinishRestore].
 func (r *recordStore) finishRestore(ctx context.Context) error {
 	if isNew, err := r.exists(ctx, newStoreKey); !isNew {
 		return err
 	}
-	return r.Store.Txn(ctx, nil, []kvstore.Op{
-		{Kind: kvstore.OpDelete, Key: newStoreKey}, {Kind: kvstore.OpPut, Key: restoredKey, Value: []byte("{}")},
+	return r.Store.Txn(ctx, nil, []kv.Op{
+		{Kind: kv.OpDelete, Key: newStoreKey}, {Kind: kv.OpPut, Key: restoredKey, Value: []byte("{}")},
 	})
 }
 
 func (r *recordStore) exists(ctx context.Context, key string) (bool, error) {
 	_, err := r.Store.Get(ctx, key)
-	if errors.Is(err, kvstore.ErrNotFound) {
+	if errors.Is(err, kv.ErrNotFound) {
 		return false, nil
 	}
 	return err == nil, err

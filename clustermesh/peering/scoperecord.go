@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/kvstore"
 )
@@ -47,7 +48,7 @@ func checkScope(s scope.Scope) error {
 // granted.
 func readPrefix(s scope.Scope) string {
 	if s.Export.All() {
-		return kvstore.Prefix
+		return kv.Prefix
 	}
 	return kvstore.FilteredPrefix
 }

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"causeway/clustermesh/gossip"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 )
 
@@ -15,7 +15,7 @@ const sealSecretKey = HoldersPrefix + "seal-secret"
 func newSealSecret() []byte { return encode(gossip.NewKey()) }
 
 // applySealSecret passes the seal secret to the agent, and tracks whether etcd has one.
-func (h *holderDirectory) applySealSecret(batch kvstore.Batch) {
+func (h *holderDirectory) applySealSecret(batch kv.Batch) {
 	if batch.Listed {
 		h.hasSealSecret.CompareAndSwap(nil, new(false))
 	}
@@ -23,9 +23,9 @@ func (h *holderDirectory) applySealSecret(batch kvstore.Batch) {
 		if e.Key != sealSecretKey {
 			continue
 		}
-		h.hasSealSecret.Store(new(e.Kind != kvstore.EventDelete))
+		h.hasSealSecret.Store(new(e.Kind != kv.EventDelete))
 		var secret []byte
-		if e.Kind != kvstore.EventDelete && lb.Unmarshal(e.Value, &secret) == nil &&
+		if e.Kind != kv.EventDelete && lb.Unmarshal(e.Value, &secret) == nil &&
 			h.Node != nil && h.Node.SealSecret != nil {
 			h.Node.SealSecret(secret)
 		}

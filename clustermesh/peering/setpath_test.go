@@ -11,7 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // encrypting is a site option.
@@ -167,7 +167,7 @@ func TestResponderGuardsItsRecords(t *testing.T) {
 
 // failingStore fails from its nth write of a peer record until it is repaired.
 type failingStore struct {
-	kvstore.Store
+	kv.Store
 	// left counts down to the failure. applied lets the failing write take effect.
 	left    atomic.Int64
 	applied atomic.Bool
@@ -175,18 +175,18 @@ type failingStore struct {
 
 func (s *failingStore) down() bool { return s.left.Load() == 0 }
 
-func (s *failingStore) Get(ctx context.Context, key string) (kvstore.Entry, error) {
+func (s *failingStore) Get(ctx context.Context, key string) (kv.Entry, error) {
 	if s.down() {
-		return kvstore.Entry{}, kvstore.ErrUnavailable
+		return kv.Entry{}, kv.ErrUnavailable
 	}
 	return s.Store.Get(ctx, key)
 }
 
 func (s *failingStore) CompareAndSwap(
-	ctx context.Context, key string, revision int64, value []byte, _ ...kvstore.PutOption,
+	ctx context.Context, key string, revision int64, value []byte, _ ...kv.PutOption,
 ) error {
 	if s.down() {
-		return kvstore.ErrUnavailable
+		return kv.ErrUnavailable
 	}
 	if s.left.Add(-1) != 0 {
 		return s.Store.CompareAndSwap(ctx, key, revision, value)
@@ -194,7 +194,7 @@ func (s *failingStore) CompareAndSwap(
 	if s.applied.Load() {
 		_ = s.Store.CompareAndSwap(ctx, key, revision, value)
 	}
-	return kvstore.ErrUnavailable
+	return kv.ErrUnavailable
 }
 
 // Either cluster loses its etcd at each write of a change, with or without that write.
@@ -216,7 +216,7 @@ func TestInterruptedPathChangeSettles(t *testing.T) {
 	})
 	// applied returns the path on which a cluster's agents are.
 	applied := func(s, of *site) PathChoice {
-		entry := mustGet[kvstore.Entry](t)(s.memory.Get(t.Context(), PeerKey(of.Self.Cluster)))
+		entry := mustGet[kv.Entry](t)(s.memory.Get(t.Context(), PeerKey(of.Self.Cluster)))
 		p := mustGet[Peer](t)(DecodePeer(entry.Key, entry.Value)).At(s.Now())
 		return p.Choice()
 	}

@@ -10,8 +10,8 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/internal/scope"
-	"causeway/kvstore"
 )
 
 func exporting(t testing.TB, names ...string) scope.Scope {
@@ -24,7 +24,7 @@ func (c *cluster) visibleAt(peer *cluster) func() string {
 	record := c.peer(peer.Self.Cluster)
 	store := peer.dial(peer.authority, pki.Pair{Cert: []byte(record.Cert), Key: []byte(record.Key)})
 	return func() string {
-		entries, err := store.List(c.t.Context(), kvstore.Prefix+"services/")
+		entries, err := store.List(c.t.Context(), kv.Prefix+"services/")
 		if err != nil {
 			return err.Error()
 		}
@@ -41,7 +41,7 @@ func TestScopesLimitWhatPeersRead(t *testing.T) {
 	east, west := newEtcdCluster(t, "east", 1), newEtcdCluster(t, "west", 2)
 	for _, c := range []*cluster{east, west} {
 		for _, namespace := range []string{"db", "web"} {
-			key := kvstore.Prefix + "services/" + c.Self.Cluster + "/" + namespace + "/shop"
+			key := kv.Prefix + "services/" + c.Self.Cluster + "/" + namespace + "/shop"
 			must(t, c.Store.Put(t.Context(), key, []byte("{}")))
 		}
 	}
@@ -107,7 +107,7 @@ func TestOlderReleasesRejectScopedRecords(t *testing.T) {
 		t.Fatalf("the record has state %s and scope %v", p.State, p.Scope)
 	}
 	for _, prefix := range []string{PeersPrefix, tokensPrefix} {
-		entries := mustGet[[]kvstore.Entry](t)(east.Store.List(t.Context(), prefix))
+		entries := mustGet[[]kv.Entry](t)(east.Store.List(t.Context(), prefix))
 		var older struct {
 			State  State
 			Secret []byte

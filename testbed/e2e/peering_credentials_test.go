@@ -13,12 +13,12 @@ import (
 	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/testbed"
 )
 
 // copyOfPeer connects to a cluster's etcd with a copy of a peer's present certificate.
-func (m *mesh) copyOfPeer(cluster, peer string) kvstore.Store {
+func (m *mesh) copyOfPeer(cluster, peer string) kv.Store {
 	m.Helper()
 	dir := m.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(m.bed.Internals().Path(peer, "node1", "state", "peers", cluster))); err != nil {
@@ -90,11 +90,11 @@ func TestPeeringWithNodeCredentials(t *testing.T) {
 	m.command("east/node1", "clustermesh", "kvstore", "backup", backup)
 	m.command("east/node1", "clustermesh", "kvstore", "restore", backup)
 
-	stolen, keys := []kvstore.Store{m.copyOfPeer("west", "east"), m.copyOfPeer("north", "east")}, m.gossipKeys("east")
+	stolen, keys := []kv.Store{m.copyOfPeer("west", "east"), m.copyOfPeer("north", "east")}, m.gossipKeys("east")
 	r := m.during("east", 100, func() { t.Log(m.command("east/node1", "clustermesh", "node", "revoke", "node2")) })
 	m.wantAll(r, nil, "east", "west", "north")
 	for _, store := range stolen {
-		if _, err := store.Get(t.Context(), identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) {
+		if _, err := store.Get(t.Context(), identity.ClusterKey); !errors.Is(err, kv.ErrDenied) {
 			t.Errorf("the revoked node's certificate at a peer: %v", err)
 		}
 	}
@@ -161,7 +161,7 @@ func TestReleasedPeersOfNodeCredentials(t *testing.T) {
 				m.start(agent)
 			}
 			m.eventually("the upgraded peer rejects the node", func() string {
-				if _, err := stolen.Get(t.Context(), identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) {
+				if _, err := stolen.Get(t.Context(), identity.ClusterKey); !errors.Is(err, kv.ErrDenied) {
 					return fmt.Sprint(err)
 				}
 				return ""

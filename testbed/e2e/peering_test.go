@@ -18,6 +18,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed"
@@ -149,13 +150,13 @@ func (m *mesh) serviceIP(cluster string) string {
 }
 
 // asPeer connects to a cluster's etcd with a peer's certificate.
-func (m *mesh) asPeer(cluster, peer string) kvstore.Store {
+func (m *mesh) asPeer(cluster, peer string) kv.Store {
 	m.Helper()
 	dir := filepath.Join(m.bed.Internals().Path(peer, "node1", "state", "peers", cluster))
 	return m.storeWith(cluster, dir, "client.crt", "client.key", "ca.crt")
 }
 
-func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kvstore.Store {
+func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kv.Store {
 	m.Helper()
 	state, err := m.bed.State()
 	if err != nil {
@@ -184,18 +185,18 @@ func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kvstore
 func (m *mesh) wantReadOnly(cluster, peer string) {
 	m.Helper()
 	store, ctx := m.asPeer(cluster, peer), m.Context()
-	entries, err := store.List(ctx, kvstore.Prefix)
+	entries, err := store.List(ctx, kv.Prefix)
 	if err != nil || len(entries) == 0 {
 		m.Errorf("as %s in %s: %d entries, %v", peer, cluster, len(entries), err)
 	}
 	_, err1 := store.List(ctx, "causeway/")
-	_, err2 := store.List(ctx, kvstore.PrivatePrefix)
+	_, err2 := store.List(ctx, kv.PrivatePrefix)
 	_, err3 := store.Get(ctx, "other")
 	for what, err := range map[string]error{
-		"a listing of all": err1, "of what is private": err2, "another key": err3, "a write": store.Put(ctx, kvstore.Prefix+"nodes/"+cluster+"/x", []byte("x")),
-		"a deletion": store.Delete(ctx, kvstore.Prefix+"cluster"), "a leased write": store.Put(ctx, kvstore.Prefix+"x", []byte("x"), kvstore.Leased),
+		"a listing of all": err1, "of what is private": err2, "another key": err3, "a write": store.Put(ctx, kv.Prefix+"nodes/"+cluster+"/x", []byte("x")),
+		"a deletion": store.Delete(ctx, kv.Prefix+"cluster"), "a leased write": store.Put(ctx, kv.Prefix+"x", []byte("x"), kv.Leased),
 	} {
-		if !errors.Is(err, kvstore.ErrDenied) {
+		if !errors.Is(err, kv.ErrDenied) {
 			m.Errorf("as %s in %s, %s: %v, want it denied", peer, cluster, what, err)
 		}
 	}
@@ -359,7 +360,7 @@ func TestPeerGoneForGood(t *testing.T) {
 	if files, _ := os.ReadDir(m.bed.Internals().Path("east", "node1", "state", "peers", "west")); len(files) > 0 {
 		t.Errorf("files are left: %v", files)
 	}
-	if _, err := asWest.List(ctx, kvstore.Prefix); !errors.Is(err, kvstore.ErrDenied) {
+	if _, err := asWest.List(ctx, kv.Prefix); !errors.Is(err, kv.ErrDenied) {
 		t.Errorf("its certificate still reads: %v", err)
 	}
 	m.disconnect("east", "west") // again: nothing to do

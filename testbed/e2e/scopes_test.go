@@ -15,7 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 	"causeway/lb"
 	"causeway/testbed"
 )
@@ -145,9 +145,9 @@ func (b scopeBed) wantNothingLeaked() {
 			b.Errorf("%s has a hidden name: %q", where, data[max(0, i-100):min(len(data), i+100)])
 		}
 	}
-	entries, err := b.asPeer("east", "west").List(b.Context(), kvstore.Prefix)
+	entries, err := b.asPeer("east", "west").List(b.Context(), kv.Prefix)
 	b.must(err)
-	if !slices.ContainsFunc(entries, func(e kvstore.Entry) bool { return strings.Contains(e.Key, "shop/cart") }) {
+	if !slices.ContainsFunc(entries, func(e kv.Entry) bool { return strings.Contains(e.Key, "shop/cart") }) {
 		b.Errorf("west cannot read the exported Service among %d entries", len(entries))
 	}
 	for _, e := range entries {

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -39,7 +40,7 @@ func must(t *testing.T, err error) {
 }
 
 // newDrainer returns an agent of east that has restored its state from file.
-func newDrainer(t *testing.T, store kvstore.Store, file string) *Drainer {
+func newDrainer(t *testing.T, store kv.Store, file string) *Drainer {
 	d := &Drainer{
 		Cluster: "east", Tables: tabletest.New(t), Store: store, File: file, Log: discard,
 		Peers: func() []api.Peer { return nil },
@@ -49,7 +50,7 @@ func newDrainer(t *testing.T, store kvstore.Store, file string) *Drainer {
 }
 
 // follow copies east's etcd to the tables of an agent in a cluster.
-func follow(t *testing.T, tables *table.Tables, store kvstore.Store, self identity.ClusterInfo) {
+func follow(t *testing.T, tables *table.Tables, store kv.Store, self identity.ClusterInfo) {
 	tabletest.Run(t, clustermesh.NewFollower(clustermesh.FollowerConfig{
 		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: self.Name, Node: "node1"},
 		Store: store, Tables: tables,
@@ -174,13 +175,13 @@ func TestRejectedDrainChangesNothing(t *testing.T) {
 		!strings.Contains(err.Error(), "this agent is in cluster east") {
 		t.Errorf("draining another cluster: %v", err)
 	}
-	store.Fail(kvstore.ErrUnavailable)
+	store.Fail(kv.ErrUnavailable)
 	if _, err := d.Set(t.Context(), "east", true); err == nil ||
 		!strings.Contains(err.Error(), "etcd of cluster east") {
 		t.Errorf("without etcd: %v", err)
 	}
 	store.Fail(nil)
-	if _, err := store.Get(t.Context(), d.key()); !errors.Is(err, kvstore.ErrNotFound) {
+	if _, err := store.Get(t.Context(), d.key()); !errors.Is(err, kv.ErrNotFound) {
 		t.Errorf("the entry exists: %v", err)
 	}
 	if _, err := identity.DecodeDrain(d.key(), identity.EncodeDrain(identity.Drain{

@@ -15,6 +15,7 @@ import (
 	"causeway/flow"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -30,7 +31,7 @@ type cluster struct {
 	t         *testing.T
 	info      identity.ClusterInfo
 	authority *pki.Authority
-	etcd      kvstore.Store
+	etcd      kv.Store
 
 	mu    sync.Mutex
 	nodes []*node

@@ -34,6 +34,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/internal/trust/svid"
 	"causeway/kvstore"
 	"causeway/policy"
@@ -53,7 +54,7 @@ type node struct {
 	failure atomic.Pointer[error]
 
 	mu    sync.Mutex
-	peers map[string]kvstore.Store
+	peers map[string]kv.Store
 }
 
 func (n *node) Sign(ctx context.Context, pod svid.Pod, csr []byte) ([]*x509.Certificate, error) {
@@ -89,7 +90,7 @@ func newNode(t *testing.T, cluster string, ttl time.Duration) *node {
 		Tables: Tables{DB: n.tables.DB, Endpoints: n.tables.Endpoints},
 		Listen: []netip.AddrPort{netip.MustParseAddrPort(port.Reserve(t))},
 		KeyDir: filepath.Join(dir, "keys"), BundleFile: filepath.Join(dir, "bundles.json"),
-		Peers: func() map[string]kvstore.Store {
+		Peers: func() map[string]kv.Store {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			return maps.Clone(n.peers)
@@ -123,7 +124,7 @@ func (n *node) start() {
 	})
 }
 
-func (n *node) setPeers(peers map[string]kvstore.Store) {
+func (n *node) setPeers(peers map[string]kv.Store) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.peers = peers
@@ -349,7 +350,7 @@ func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 	}
 	link := west.etcd.Client()
 	defer link.Close()
-	east.setPeers(map[string]kvstore.Store{"west": link})
+	east.setPeers(map[string]kv.Store{"west": link})
 	east.eventually(trusted)
 
 	// West publishes its root as east's.
@@ -385,7 +386,7 @@ func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 func TestPeerBundleUpdatesAreRateLimited(t *testing.T) {
 	t.Parallel()
 	east, west := newNode(t, "east", time.Hour), newNode(t, "west", time.Hour)
-	east.setPeers(map[string]kvstore.Store{"west": west.etcd})
+	east.setPeers(map[string]kv.Store{"west": west.etcd})
 	trust, _ := west.Issuer.Trust(t.Context())
 	bundle, start := trust.Bundle, time.Now()
 	const updates = 3
@@ -408,7 +409,7 @@ func TestReplacedCAIsAdoptedAtOnce(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "east", time.Hour)
 	old, source := n.mustFetch("127.0.0.2"), n.source("127.0.0.2")
-	n.check(n.etcd.Delete(t.Context(), kvstore.PrivatePrefix+"workload-ca"))
+	n.check(n.etcd.Delete(t.Context(), kv.PrivatePrefix+"workload-ca"))
 	n.check(n.Sync(t.Context()))
 	n.eventually(func() error {
 		if _, _, err := x509svid.Verify(old.Certificates, source); err == nil {

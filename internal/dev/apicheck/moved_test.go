@@ -31,7 +31,7 @@ func (m module) with(t *testing.T, path, source string) module {
 func TestMovedTypesAreStillCompared(t *testing.T) {
 	old := module{}.
 		with(t, exporter, `package kvstore; type Op struct{ Key string }; func Do(...Op) {}`).
-		with(t, "causeway/user", `package user; import "causeway/kvstore"; func Use(kvstore.Op) {}`)
+		with(t, "causeway/user", `package user; import "causeway/kvstore"; func Use(kv.Op) {}`)
 	for _, c := range []struct{ field, export, params, want string }{
 		{"Key string", "type Op = kv.Op", "kv.Op", ""},
 		{"Key int", "type Op = kv.Op", "kv.Op", "Op.Key: changed"},

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/kvstore"
 	"causeway/testbed/bubble"
@@ -29,7 +30,7 @@ type candidate struct {
 	term *Term // nil on standby
 }
 
-func start(t *testing.T, store kvstore.Store, rows ...routing.Change) *candidate {
+func start(t *testing.T, store kv.Store, rows ...routing.Change) *candidate {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan struct{})
 	c := &candidate{rows: rows, stop: func() { cancel(); <-done }}
@@ -61,7 +62,7 @@ func (c *candidate) write(changes ...routing.Change) *Term {
 }
 
 // expect compares the stored routes, as NAME=RULE, and requires the marker.
-func expect(t *testing.T, store kvstore.Store, want ...string) {
+func expect(t *testing.T, store kv.Store, want ...string) {
 	t.Helper()
 	synctest.Wait()
 	entries, err := store.List(t.Context(), routing.RowsPrefix)
@@ -143,11 +144,11 @@ func TestDeposedLeaderCannotWrite(t *testing.T) {
 
 // limited rejects what etcd would, and records the keys in order.
 type limited struct {
-	kvstore.Store
+	kv.Store
 	keys []string
 }
 
-func (l *limited) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
+func (l *limited) Txn(ctx context.Context, conds []kv.Condition, ops []kv.Op) error {
 	size := 0
 	for _, op := range ops {
 		size += len(op.Key) + len(op.Value)

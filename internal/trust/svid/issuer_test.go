@@ -19,6 +19,7 @@ import (
 
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -177,7 +178,7 @@ func TestScheduledRotationHasNoOutage(t *testing.T) {
 func TestRotationWaitsUntilPeersCanSeeTheRoot(t *testing.T) {
 	c := newCluster(t, nil)
 	old := c.published()
-	c.etcd.Fail(kvstore.ErrUnavailable)
+	c.etcd.Fail(kv.ErrUnavailable)
 	must(0, c.store.RequestRotation(t.Context()))
 	c.pass(2 * time.Hour)
 	c.etcd.Fail(nil)

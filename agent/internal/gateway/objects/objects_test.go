@@ -16,6 +16,7 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/kv"
 	"causeway/internal/routing"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -112,7 +113,7 @@ func (a *testAgent) expect(method, query, body, want string) {
 
 // expectBackend checks the state of the route's backend in etcd, after every
 // election and retry has had its time.
-func expectBackend(t *testing.T, store kvstore.Store, want string) {
+func expectBackend(t *testing.T, store kv.Store, want string) {
 	t.Helper()
 	<-time.After(time.Minute)
 	key := routing.Key{

@@ -22,6 +22,7 @@ import (
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
 	"causeway/internal/installopt"
+	"causeway/internal/kv"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
 	"causeway/internal/trust/svid/federation"
@@ -127,7 +128,7 @@ func (h holderFlags) checkSPIFFE() error {
 
 // federationConfig declares no domains if there is no file, so that removing the
 // flag removes the trust.
-func (h holderFlags) federationConfig(store kvstore.Store) *federation.Config {
+func (h holderFlags) federationConfig(store kv.Store) *federation.Config {
 	cfg, _ := h.federation.Config(store) // checkHolder has checked it.
 	if cfg.Declaration == nil {
 		cfg.Declaration = func(context.Context) ([]byte, error) { return nil, nil }
@@ -232,7 +233,7 @@ func (c *etcdCerts) serveHolder(ctx context.Context, addr net.Addr, ca *pki.Auth
 
 // newHolder returns a CA holder that listens on the node API's IP.
 func (c *etcdCerts) newHolder(
-	nodeAPI net.Addr, etcd []string, ca *pki.Authority, store kvstore.Store, log *slog.Logger,
+	nodeAPI net.Addr, etcd []string, ca *pki.Authority, store kv.Store, log *slog.Logger,
 ) *caholder.Holder {
 	ip, port := nodeAPI.(*net.TCPAddr).IP, strconv.Itoa(int(c.holder.port))
 	name, _ := os.Hostname() // It only labels tokens and messages.

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 	"causeway/testbed/port"
 )
@@ -51,7 +52,7 @@ func (s *testEtcd) run(during func()) error {
 
 func (s *testEtcd) file(name string) string { return filepath.Join(s.dir, "pki", name) }
 
-func (s *testEtcd) dial(cert string) kvstore.Store {
+func (s *testEtcd) dial(cert string) kv.Store {
 	s.Helper()
 	store, err := kvstore.Dial(context.Background(), kvstore.Config{
 		Endpoints: []string{s.address}, CAFile: s.file("ca.crt"), CertFile: s.file(cert + ".crt"), KeyFile: s.file(cert + ".key"),
@@ -88,7 +89,7 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 			t.Errorf("etcd's CA differs from the file's, %v", err)
 		}
 		// A certificate without an etcd user has no access.
-		if _, err := server.Get(ctx, kvstore.Prefix+"x"); !errors.Is(err, kvstore.ErrDenied) {
+		if _, err := server.Get(ctx, kv.Prefix+"x"); !errors.Is(err, kv.ErrDenied) {
 			t.Errorf("the server's own certificate: %v", err)
 		}
 	}
@@ -170,7 +171,7 @@ func TestKVStoreInit(t *testing.T) {
 	server, agent := s.dial(pki.FileServer), s.dial(pki.FileAgent)
 	defer server.Close()
 	defer agent.Close()
-	if _, err := server.Get(ctx, kvstore.Prefix+"x"); !errors.Is(err, kvstore.ErrDenied) {
+	if _, err := server.Get(ctx, kv.Prefix+"x"); !errors.Is(err, kv.ErrDenied) {
 		t.Errorf("a certificate without a user: %v", err)
 	}
 	if _, err := agent.Get(ctx, peering.AuthorityKey); err != nil {

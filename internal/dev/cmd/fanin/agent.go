@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -31,7 +32,7 @@ type agent struct {
 	tables     *table.Tables
 	roster     *clustermesh.Roster
 	listener   net.Listener
-	stores     map[string]kvstore.Store // by cluster
+	stores     map[string]kv.Store // by cluster
 	identities *identity.Allocator
 	identity   identity.Number
 	followers  []*clustermesh.Follower
@@ -41,7 +42,7 @@ var discard = slog.New(slog.DiscardHandler)
 
 // newAgent publishes a node and its identities.
 func (m *mesh) newAgent(c *cluster, i int) (a *agent, err error) {
-	a = &agent{mesh: m, cluster: c, stores: map[string]kvstore.Store{}, node: identity.Node{
+	a = &agent{mesh: m, cluster: c, stores: map[string]kv.Store{}, node: identity.Node{
 		Cluster: c.Name, ClusterID: c.ID, Name: fmt.Sprint("node", i), Instance: fmt.Sprint("instance", i),
 		Address:     netip.AddrFrom4([4]byte{172, 16, byte(c.ID), byte(i + 1)}),
 		PodCIDRs:    []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(c.ID), byte(i), 0}), 24)},
@@ -76,7 +77,7 @@ func (m *mesh) newAgent(c *cluster, i int) (a *agent, err error) {
 	if a.listener, err = tls.Listen("tcp", "127.0.0.1:0", m.tls); err != nil {
 		return nil, err
 	}
-	return a, own.Put(m.ctx, identity.NodeKey(c.Name, a.node.Name), identity.EncodeNode(a.node), kvstore.Leased)
+	return a, own.Put(m.ctx, identity.NodeKey(c.Name, a.node.Name), identity.EncodeNode(a.node), kv.Leased)
 }
 
 // connect creates the clients of the peers' etcds, and serves them to other nodes.
@@ -120,7 +121,7 @@ func (a *agent) start() error {
 		f := clustermesh.NewFollower(clustermesh.FollowerConfig{
 			Cluster: c.Name, ID: c.ID, Self: a.node.NodeName(), Store: a.stores[c.Name], Tables: a.tables, Refusals: refusals, Claims: claims, Log: discard,
 		})
-		f.Applied = func(batch kvstore.Batch) {
+		f.Applied = func(batch kv.Batch) {
 			switch {
 			case refusals.Total(c.Name) > 0:
 				m.cancel(fmt.Errorf("%s rejected an entry of %s", a.node.NodeName(), c.Name))
@@ -188,9 +189,9 @@ func (a *agent) pod(n int) identity.Address {
 }
 
 // noteArrival reports the measured change once the tables have it.
-func (a *agent) noteArrival(f *clustermesh.Follower, batch kvstore.Batch) {
+func (a *agent) noteArrival(f *clustermesh.Follower, batch kv.Batch) {
 	ch := a.mesh.change.Load()
-	if ch == nil || !slices.ContainsFunc(batch.Events, func(ev kvstore.Event) bool { return ev.Key == ch.key }) {
+	if ch == nil || !slices.ContainsFunc(batch.Events, func(ev kv.Event) bool { return ev.Key == ch.key }) {
 		return
 	}
 	if known, _ := f.Known(ch.key, identity.Version{Incarnation: 1}, false); known {

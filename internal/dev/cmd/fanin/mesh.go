@@ -17,6 +17,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/kv"
 	"causeway/kvstore"
 )
 
@@ -43,7 +44,7 @@ type mesh struct {
 type cluster struct {
 	identity.ClusterInfo
 	etcd   *etcdProcess
-	writer kvstore.Store
+	writer kv.Store
 	agents []*agent
 }
 
