@@ -1,5 +1,9 @@
 package kvstore
 
+import (
+	"causeway/internal/kv"
+)
+
 // Confinement restricts some users of the embedded server further than etcd's
 // roles can, which know only key ranges. A confined user may read, watch, write
 // single keys as Authorize permits, and use its own leases. The server rejects
@@ -35,5 +39,5 @@ type View interface {
 	Get(key string) (value []byte, exists bool)
 	Empty(prefix string) bool
 	Peek(key string) (value []byte, exists bool)
-	List(prefix string) []Entry
+	List(prefix string) []kv.Entry
 }

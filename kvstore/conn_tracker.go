@@ -8,6 +8,8 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"causeway/internal/kv"
 )
 
 // connTracker tracks whether etcd is reachable, which etcd cluster responds, and its
@@ -199,7 +201,7 @@ func (c *connTracker) logConnected() {
 func (c *connTracker) recordFailure(err error) {
 	why := plainCause(err, probeTimeout)
 	if denied(err) {
-		why = c.explainDenial(Prefix, why)
+		why = c.explainDenial(kv.Prefix, why)
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -301,7 +303,7 @@ func (c *connTracker) recordInspection(findings []string, degraded string, membe
 }
 
 // fillStatus sets the fields of s that describe the connection.
-func (c *connTracker) fillStatus(s *Status) {
+func (c *connTracker) fillStatus(s *kv.Status) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	s.Connected = c.connected

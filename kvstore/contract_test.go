@@ -10,20 +10,21 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // harness is an implementation of Store under the contract test.
 type harness struct {
 	// open returns a client of the shared store, which is initially empty.
-	open func(t *testing.T) Store
+	open func(t *testing.T) kv.Store
 	// limited is open with a quota for watches.
-	limited func(t *testing.T, q Quota) Store
+	limited func(t *testing.T, q Quota) kv.Store
 	// expire disconnects all clients until their leases expire, calls during, and
 	// reconnects them.
-	expire func(t *testing.T, during func(Store))
+	expire func(t *testing.T, during func(kv.Store))
 	// cut disconnects all clients, calls during, compacts the history, and
 	// reconnects them.
-	cut func(t *testing.T, during func(Store))
+	cut func(t *testing.T, during func(kv.Store))
 	// wipe replaces the store by an empty one.
 	wipe func(t *testing.T)
 }
@@ -70,7 +71,7 @@ func testContract(t *testing.T, start func(t *testing.T) *harness) {
 func testBasics(t *testing.T, h *harness) {
 	s := h.open(t)
 	ctx := t.Context()
-	if _, err := s.Get(ctx, "a"); !errors.Is(err, ErrNotFound) || !strings.Contains(err.Error(), `"a"`) {
+	if _, err := s.Get(ctx, "a"); !errors.Is(err, kv.ErrNotFound) || !strings.Contains(err.Error(), `"a"`) {
 		t.Fatalf("get of a missing key: %v", err)
 	}
 	must(t, s.Put(ctx, "a", []byte("1")))
@@ -86,7 +87,7 @@ func testBasics(t *testing.T, h *harness) {
 	}
 	must(t, s.Delete(ctx, "a"))
 	must(t, s.Delete(ctx, "a"))
-	if _, err := s.Get(ctx, "a"); !errors.Is(err, ErrNotFound) {
+	if _, err := s.Get(ctx, "a"); !errors.Is(err, kv.ErrNotFound) {
 		t.Fatalf("get of a deleted key: %v", err)
 	}
 	status := s.Status()
@@ -96,7 +97,7 @@ func testBasics(t *testing.T, h *harness) {
 	}
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
-	if err := s.Put(canceled, "b", nil); !errors.Is(err, context.Canceled) || errors.Is(err, ErrUnavailable) {
+	if err := s.Put(canceled, "b", nil); !errors.Is(err, context.Canceled) || errors.Is(err, kv.ErrUnavailable) {
 		t.Fatalf("put with a canceled context: %v", err)
 	}
 }
@@ -105,19 +106,19 @@ func testConditionalWrites(t *testing.T, h *harness) {
 	s, other := h.open(t), h.open(t)
 	ctx := t.Context()
 	must(t, s.Create(ctx, "a", []byte("1")))
-	if err := other.Create(ctx, "a", []byte("2")); !errors.Is(err, ErrConflict) {
+	if err := other.Create(ctx, "a", []byte("2")); !errors.Is(err, kv.ErrConflict) {
 		t.Fatalf("second create: %v", err)
 	}
 	e := get(t, other, "a")
 	must(t, other.CompareAndSwap(ctx, "a", e.Revision, []byte("3")))
-	if err := s.CompareAndSwap(ctx, "a", e.Revision, []byte("4")); !errors.Is(err, ErrConflict) {
+	if err := s.CompareAndSwap(ctx, "a", e.Revision, []byte("4")); !errors.Is(err, kv.ErrConflict) {
 		t.Fatalf("swap from an old revision: %v", err)
 	}
 	if e := get(t, s, "a"); string(e.Value) != "3" {
 		t.Fatalf("value is %q", e.Value)
 	}
 	must(t, s.CompareAndSwap(ctx, "new", 0, []byte("5")))
-	if err := s.CompareAndSwap(ctx, "missing", 7, nil); !errors.Is(err, ErrConflict) {
+	if err := s.CompareAndSwap(ctx, "missing", 7, nil); !errors.Is(err, kv.ErrConflict) {
 		t.Fatalf("swap of a missing key: %v", err)
 	}
 }
@@ -127,15 +128,15 @@ func testTxn(t *testing.T, h *harness) {
 	ctx := t.Context()
 	must(t, s.Put(ctx, "old", []byte("x")))
 	rev := get(t, s, "old").Revision
-	conds := []Condition{{Key: "old", Revision: rev}, {Key: "new"}}
-	ops := []Op{
-		{Kind: OpPut, Key: "new", Value: []byte("y")}, {Kind: OpDelete, Key: "old"}, {Kind: OpDelete, Key: "never"},
+	conds := []kv.Condition{{Key: "old", Revision: rev}, {Key: "new"}}
+	ops := []kv.Op{
+		{Kind: kv.OpPut, Key: "new", Value: []byte("y")}, {Kind: kv.OpDelete, Key: "old"}, {Kind: kv.OpDelete, Key: "never"},
 	}
 	must(t, s.Txn(ctx, conds, ops))
 	if keys := listKeys(t, s, ""); !slices.Equal(keys, []string{"new"}) {
 		t.Fatalf("keys %v", keys)
 	}
-	if err := s.Txn(ctx, conds, []Op{{Kind: OpPut, Key: "half", Value: nil}}); !errors.Is(err, ErrConflict) {
+	if err := s.Txn(ctx, conds, []kv.Op{{Kind: kv.OpPut, Key: "half", Value: nil}}); !errors.Is(err, kv.ErrConflict) {
 		t.Fatalf("second transaction: %v", err)
 	}
 	if keys := listKeys(t, s, ""); !slices.Equal(keys, []string{"new"}) {
@@ -147,12 +148,12 @@ func testTxnPrefix(t *testing.T, h *harness) {
 	s := h.open(t)
 	ctx := t.Context()
 	release := func() error {
-		return s.Txn(ctx, []Condition{{Key: "refs/7/", Prefix: true}}, []Op{{Kind: OpDelete, Key: "ids/7"}})
+		return s.Txn(ctx, []kv.Condition{{Key: "refs/7/", Prefix: true}}, []kv.Op{{Kind: kv.OpDelete, Key: "ids/7"}})
 	}
 	must(t, s.Put(ctx, "ids/7", []byte("labels")))
 	must(t, s.Put(ctx, "refs/7/node1", nil))
 	must(t, s.Put(ctx, "refs/70/node1", nil))
-	if err := release(); !errors.Is(err, ErrConflict) {
+	if err := release(); !errors.Is(err, kv.ErrConflict) {
 		t.Fatalf("release of a used identity: %v", err)
 	}
 	must(t, s.Delete(ctx, "refs/7/node1"))
@@ -164,21 +165,21 @@ func testTxnPrefix(t *testing.T, h *harness) {
 
 func testBadTxn(t *testing.T, h *harness) {
 	s := h.open(t)
-	put := Op{Kind: OpPut, Key: "a"}
-	many := make([]Op, maxTxnOps+1)
+	put := kv.Op{Kind: kv.OpPut, Key: "a"}
+	many := make([]kv.Op, maxTxnOps+1)
 	for i := range many {
-		many[i] = Op{Kind: OpPut, Key: fmt.Sprint(i)}
+		many[i] = kv.Op{Kind: kv.OpPut, Key: fmt.Sprint(i)}
 	}
 	for want, txn := range map[string]struct {
-		conds []Condition
-		ops   []Op
+		conds []kv.Condition
+		ops   []kv.Op
 	}{
-		"written twice":   {ops: []Op{put, put}},
-		"empty key":       {ops: []Op{{Kind: OpPut}}},
-		"kind":            {ops: []Op{{Key: "a"}}},
+		"written twice":   {ops: []kv.Op{put, put}},
+		"empty key":       {ops: []kv.Op{{Kind: kv.OpPut}}},
+		"kind":            {ops: []kv.Op{{Key: "a"}}},
 		"at most":         {ops: many},
-		"prefix":          {conds: []Condition{{Key: "p", Prefix: true, Revision: 3}}, ops: []Op{put}},
-		"on an empty key": {conds: []Condition{{}}, ops: []Op{put}},
+		"prefix":          {conds: []kv.Condition{{Key: "p", Prefix: true, Revision: 3}}, ops: []kv.Op{put}},
+		"on an empty key": {conds: []kv.Condition{{}}, ops: []kv.Op{put}},
 	} {
 		if err := s.Txn(t.Context(), txn.conds, txn.ops); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("want an error with %q, got %v", want, err)
@@ -196,9 +197,9 @@ func testList(t *testing.T, h *harness) {
 	must(t, s.Put(ctx, "a", nil))
 	must(t, s.Put(ctx, "z", nil))
 	for i := 0; i < n; i += 100 {
-		var ops []Op
+		var ops []kv.Op
 		for j := i; j < i+100; j++ {
-			ops = append(ops, Op{Kind: OpPut, Key: fmt.Sprintf("many/%05d", j), Value: fmt.Append(nil, j)})
+			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: fmt.Sprintf("many/%05d", j), Value: fmt.Append(nil, j)})
 		}
 		must(t, s.Txn(ctx, nil, ops))
 	}
@@ -242,7 +243,7 @@ func testWatch(t *testing.T, h *harness) {
 	w.want("delete p/a")
 	must(t, other.Put(ctx, "p/c", []byte("2"))) // the same value, written again: a change of revision
 	w.want("put p/c=2")
-	must(t, other.Txn(ctx, nil, []Op{{Kind: OpPut, Key: "p/a", Value: []byte("3")}, {Kind: OpDelete, Key: "p/b"}}))
+	must(t, other.Txn(ctx, nil, []kv.Op{{Kind: kv.OpPut, Key: "p/a", Value: []byte("3")}, {Kind: kv.OpDelete, Key: "p/b"}}))
 	w.want("put p/a=3, delete p/b")
 	if w.revision <= before {
 		t.Fatalf("revision went from %d to %d", before, w.revision)
@@ -269,7 +270,7 @@ func testWatchEnds(t *testing.T, h *harness) {
 	if _, open := <-s.Watch(t.Context(), ""); open {
 		t.Fatal("a closed store watches")
 	}
-	if err := s.Put(t.Context(), "a", nil); !errors.Is(err, ErrClosed) {
+	if err := s.Put(t.Context(), "a", nil); !errors.Is(err, kv.ErrClosed) {
 		t.Fatalf("put to a closed store: %v", err)
 	}
 	if status := s.Status(); status.Connected || status.LastError == "" {
@@ -286,7 +287,7 @@ func testWatchCompacted(t *testing.T, h *harness) {
 	}
 	w := follow(t, s, "p/")
 	w.want("listed: put p/changed=1, put p/deleted=1, put p/same=1")
-	h.cut(t, func(s Store) {
+	h.cut(t, func(s kv.Store) {
 		must(t, s.Put(ctx, "p/changed", []byte("2")))
 		must(t, s.Delete(ctx, "p/deleted"))
 		must(t, s.Put(ctx, "p/gone again", nil))
@@ -320,19 +321,19 @@ func testLeaseExpiry(t *testing.T, h *harness) {
 	if lease := s.Status().Lease; lease != "" {
 		t.Fatalf("lease %s before a leased write", lease)
 	}
-	must(t, s.Put(ctx, "leased/put", []byte("1"), Leased))
-	must(t, s.Put(ctx, "leased/put", []byte("2"), Leased))
-	must(t, s.Create(ctx, "leased/created", []byte("3"), Leased))
-	must(t, s.Txn(ctx, nil, []Op{{Kind: OpPut, Key: "leased/txn", Value: []byte("4"), Leased: true}}))
-	must(t, s.Put(ctx, "leased/deleted", nil, Leased))
+	must(t, s.Put(ctx, "leased/put", []byte("1"), kv.Leased))
+	must(t, s.Put(ctx, "leased/put", []byte("2"), kv.Leased))
+	must(t, s.Create(ctx, "leased/created", []byte("3"), kv.Leased))
+	must(t, s.Txn(ctx, nil, []kv.Op{{Kind: kv.OpPut, Key: "leased/txn", Value: []byte("4"), Leased: true}}))
+	must(t, s.Put(ctx, "leased/deleted", nil, kv.Leased))
 	must(t, s.Delete(ctx, "leased/deleted"))
-	must(t, s.Put(ctx, "kept", []byte("5"), Leased))
+	must(t, s.Put(ctx, "kept", []byte("5"), kv.Leased))
 	must(t, s.Put(ctx, "kept", []byte("6")))
 	lease := s.Status().Lease
 	if lease == "" {
 		t.Fatal("no lease after leased writes")
 	}
-	h.expire(t, func(Store) {})
+	h.expire(t, func(kv.Store) {})
 	testenv.Eventually(t, "leased keys are back", func() bool {
 		entries, err := other.List(ctx, "leased/")
 		return err == nil && len(entries) == 3
@@ -345,16 +346,16 @@ func testLeaseExpiry(t *testing.T, h *harness) {
 	if now := s.Status().Lease; now == lease || now == "" {
 		t.Errorf("lease was %q and is %q", lease, now)
 	}
-	must(t, s.Put(ctx, "leased/more", nil, Leased))
+	must(t, s.Put(ctx, "leased/more", nil, kv.Leased))
 }
 
 func testEvict(t *testing.T, h *harness) {
 	gone, other := h.open(t), h.open(t)
 	ctx := t.Context()
-	must(t, gone.Put(ctx, "left/a", nil, Leased))
-	must(t, gone.Put(ctx, "left/b", nil, Leased))
+	must(t, gone.Put(ctx, "left/a", nil, kv.Leased))
+	must(t, gone.Put(ctx, "left/b", nil, kv.Leased))
 	must(t, gone.Put(ctx, "left/kept", nil))
-	must(t, other.Put(ctx, "left/other", nil, Leased))
+	must(t, other.Put(ctx, "left/other", nil, kv.Leased))
 	must(t, gone.Close())
 	must(t, other.Evict(ctx, "left/nothing"))
 	must(t, other.Evict(ctx, "left/a"))
@@ -368,7 +369,7 @@ func testEvict(t *testing.T, h *harness) {
 		t.Errorf("there are %v", names)
 	}
 	must(t, other.Evict(ctx, "left/kept"))
-	if _, err := other.Get(ctx, "left/kept"); !errors.Is(err, ErrNotFound) {
+	if _, err := other.Get(ctx, "left/kept"); !errors.Is(err, kv.ErrNotFound) {
 		t.Errorf("a key without a lease: %v", err)
 	}
 }
@@ -376,7 +377,7 @@ func testEvict(t *testing.T, h *harness) {
 func testLeaseWiped(t *testing.T, h *harness) {
 	s, other := h.open(t), h.open(t)
 	ctx := t.Context()
-	must(t, s.Put(ctx, "leased", []byte("1"), Leased))
+	must(t, s.Put(ctx, "leased", []byte("1"), kv.Leased))
 	must(t, s.Put(ctx, "lost", []byte("1")))
 	h.wipe(t)
 	testenv.Eventually(t, "the leased key is back", func() bool {
@@ -391,13 +392,13 @@ func testLeaseWiped(t *testing.T, h *harness) {
 func testClose(t *testing.T, h *harness) {
 	s, other := h.open(t), h.open(t)
 	ctx := t.Context()
-	must(t, s.Put(ctx, "leased", nil, Leased))
+	must(t, s.Put(ctx, "leased", nil, kv.Leased))
 	must(t, s.Put(ctx, "kept", nil))
 	must(t, s.Close())
 	if keys := listKeys(t, other, ""); !slices.Equal(keys, []string{"kept", "leased"}) {
 		t.Fatalf("keys after close: %v", keys)
 	}
-	h.expire(t, func(Store) {})
+	h.expire(t, func(kv.Store) {})
 	testenv.Eventually(t, "keys of a closed store expire", func() bool {
 		entries, err := other.List(ctx, "")
 		return err == nil && len(entries) == 1
@@ -407,15 +408,15 @@ func testClose(t *testing.T, h *harness) {
 func testClaimed(t *testing.T, h *harness) {
 	s := h.open(t)
 	ctx := t.Context()
-	must(t, s.Create(ctx, "claimed", []byte("first"), Leased))
-	must(t, s.Put(ctx, "owned", []byte("first"), Leased))
+	must(t, s.Create(ctx, "claimed", []byte("first"), kv.Leased))
+	must(t, s.Put(ctx, "owned", []byte("first"), kv.Leased))
 	lost := s.Status().Lease
-	h.expire(t, func(direct Store) {
+	h.expire(t, func(direct kv.Store) {
 		must(t, direct.Create(ctx, "claimed", []byte("second")))
 		must(t, direct.Create(ctx, "owned", []byte("second")))
 	})
 	testenv.Eventually(t, "there is a new lease", func() bool { return s.Status().Lease != lost })
-	must(t, s.Put(ctx, "done", nil, Leased)) // waits until the keys are written again
+	must(t, s.Put(ctx, "done", nil, kv.Leased)) // waits until the keys are written again
 	if claimed, owned := get(t, s, "claimed"), get(t, s, "owned"); string(claimed.Value) != "second" ||
 		string(owned.Value) != "first" {
 		t.Fatalf("claimed is of the %s writer, owned of the %s", claimed.Value, owned.Value)
@@ -432,20 +433,20 @@ func testHold(t *testing.T, h *harness) {
 	if e := get(t, other, "leader"); string(e.Value) != "first" || e.Revision != held.Revision {
 		t.Fatalf("it is there as %+v, held at revision %d", e, held.Revision)
 	}
-	if _, err := other.Hold(ctx, "leader", []byte("second"), holdTTL); !errors.Is(err, ErrConflict) {
+	if _, err := other.Hold(ctx, "leader", []byte("second"), holdTTL); !errors.Is(err, kv.ErrConflict) {
 		t.Fatalf("a second holder: %v", err)
 	}
 	fenced := func() error {
-		return s.Txn(ctx, []Condition{{Key: "leader", Revision: held.Revision}}, []Op{{
-			Kind: OpPut, Key: "work", Value: []byte("done"),
+		return s.Txn(ctx, []kv.Condition{{Key: "leader", Revision: held.Revision}}, []kv.Op{{
+			Kind: kv.OpPut, Key: "work", Value: []byte("done"),
 		}})
 	}
 	must(t, fenced())
 	if _, err := s.Hold(ctx, "short", nil, time.Millisecond); err == nil {
 		t.Fatal("a lease that nobody could keep alive")
 	}
-	h.expire(t, func(direct Store) {
-		if _, err := direct.Get(ctx, "leader"); !errors.Is(err, ErrNotFound) {
+	h.expire(t, func(direct kv.Store) {
+		if _, err := direct.Get(ctx, "leader"); !errors.Is(err, kv.ErrNotFound) {
 			t.Errorf("after its lease it is there: %v", err)
 		}
 	})
@@ -456,7 +457,7 @@ func testHold(t *testing.T, h *harness) {
 	}
 	again, err := other.Hold(ctx, "leader", []byte("second"), holdTTL)
 	must(t, err)
-	if err := fenced(); !errors.Is(err, ErrConflict) {
+	if err := fenced(); !errors.Is(err, kv.ErrConflict) {
 		t.Fatalf("a write of who held it before: %v", err)
 	}
 	must(t, held.Release(ctx))
@@ -499,15 +500,15 @@ func testHoldWiped(t *testing.T, h *harness) {
 // watcher reads a Watch in a test.
 type watcher struct {
 	t        *testing.T
-	ch       <-chan Batch
+	ch       <-chan kv.Batch
 	revision int64
 }
 
-func follow(t *testing.T, s Store, prefix string) *watcher {
+func follow(t *testing.T, s kv.Store, prefix string) *watcher {
 	return &watcher{t: t, ch: s.Watch(t.Context(), prefix)}
 }
 
-func (w *watcher) next() Batch {
+func (w *watcher) next() kv.Batch {
 	w.t.Helper()
 	select {
 	case b, open := <-w.ch:
@@ -562,15 +563,15 @@ func (w *watcher) wantGone(n int) {
 	w.t.Helper()
 	b := w.next()
 	if !b.Listed || len(b.Events) != n ||
-		slices.ContainsFunc(b.Events, func(ev Event) bool { return ev.Kind != EventDelete }) {
+		slices.ContainsFunc(b.Events, func(ev kv.Event) bool { return ev.Kind != kv.EventDelete }) {
 		w.t.Fatalf("watch delivered %s, want %d deletions", describe(b), n)
 	}
 }
 
-func describe(b Batch) string {
+func describe(b kv.Batch) string {
 	var parts []string
 	for _, ev := range b.Events {
-		if ev.Kind == EventDelete {
+		if ev.Kind == kv.EventDelete {
 			parts = append(parts, "delete "+ev.Key)
 		} else {
 			parts = append(parts, fmt.Sprintf("put %s=%s", ev.Key, ev.Value))
@@ -590,14 +591,14 @@ func must(t testing.TB, err error) {
 	}
 }
 
-func get(t *testing.T, s Store, key string) Entry {
+func get(t *testing.T, s kv.Store, key string) kv.Entry {
 	t.Helper()
 	e, err := s.Get(t.Context(), key)
 	must(t, err)
 	return e
 }
 
-func listKeys(t *testing.T, s Store, prefix string) []string {
+func listKeys(t *testing.T, s kv.Store, prefix string) []string {
 	t.Helper()
 	entries, err := s.List(t.Context(), prefix)
 	must(t, err)

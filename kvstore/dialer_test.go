@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/kv"
 )
 
 func TestDialerMakesBothSidesSendSmallSegments(t *testing.T) {
@@ -60,12 +62,12 @@ func TestWatchingSendsNothing(t *testing.T) {
 			return countingConn{conn, writes}, err
 		}
 	})
-	w := follow(t, store, Prefix)
+	w := follow(t, store, kv.Prefix)
 	w.next()
 	writer, before := server.dial(t, nil), writes.Load()
 	const events = 200
 	for i := range events {
-		must(t, writer.Put(t.Context(), Prefix+"a", fmt.Append(nil, i)))
+		must(t, writer.Put(t.Context(), kv.Prefix+"a", fmt.Append(nil, i)))
 		w.next()
 	}
 	if sent := writes.Load() - before; sent > events/4 { // allow for health checks

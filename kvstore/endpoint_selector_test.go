@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // logBuffer is a log buffer that is safe for concurrent use.
@@ -59,7 +60,7 @@ func TestMemberWithoutTheStore(t *testing.T) {
 		endpoints = append(endpoints, "https://"+p.config.ListenClient)
 	}
 	any := m[0].dial(t, nil).(*etcd)
-	must(t, any.Put(ctx, Prefix+"a", nil))
+	must(t, any.Put(ctx, kv.Prefix+"a", nil))
 	// The leader keeps running: elections are not the subject here.
 	silent := slices.Index(endpoints, follower(t, any, endpoints))
 	var log *logBuffer
@@ -78,7 +79,7 @@ func TestMemberWithoutTheStore(t *testing.T) {
 	m[silent].signal(t, syscall.SIGSTOP)
 	for i := range 20 {
 		key := fmt.Sprintf("p/%02d", i)
-		must(t, s.Put(ctx, key, nil, Leased))
+		must(t, s.Put(ctx, key, nil, kv.Leased))
 		w.want("put " + key + "=")
 	}
 	if status := s.Status(); !status.Connected || strings.Contains(log.String(), "lost the connection to etcd") {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -19,21 +20,21 @@ import (
 func (e *etcd) requestError(action, key string, err error) error {
 	where := fmt.Sprintf("kvstore: %s %q at %s", action, key, e.endpointList())
 	switch {
-	case errors.Is(err, ErrConflict), errors.Is(err, ErrNotFound):
+	case errors.Is(err, kv.ErrConflict), errors.Is(err, kv.ErrNotFound):
 		return fmt.Errorf("%s: %w", where, err)
 	case e.ctx.Err() != nil:
-		return fmt.Errorf("%s: %w", where, ErrClosed)
+		return fmt.Errorf("%s: %w", where, kv.ErrClosed)
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("%s: %w", where, err)
 	case denied(err):
-		return fmt.Errorf("%s: %w: %w", where, ErrDenied, err)
+		return fmt.Errorf("%s: %w: %w", where, kv.ErrDenied, err)
 	case !unavailable(err):
 		return fmt.Errorf("%s: %w", where, err)
 	}
 	if why := e.tracker.lastError(); why != "" {
-		return fmt.Errorf("%s: %w: %w (%s)", where, ErrUnavailable, err, why)
+		return fmt.Errorf("%s: %w: %w (%s)", where, kv.ErrUnavailable, err, why)
 	}
-	return fmt.Errorf("%s: %w: %w", where, ErrUnavailable, err)
+	return fmt.Errorf("%s: %w: %w", where, kv.ErrUnavailable, err)
 }
 
 // unavailable reports whether err means that etcd was unreachable, timed out, or
@@ -72,7 +73,7 @@ func denied(err error) bool {
 	case codes.PermissionDenied, codes.Unauthenticated:
 		return true
 	}
-	if errors.Is(err, ErrDenied) {
+	if errors.Is(err, kv.ErrDenied) {
 		return true
 	}
 	for _, is := range []error{rpctypes.ErrUserEmpty, rpctypes.ErrUserNotFound, rpctypes.ErrAuthFailed} {

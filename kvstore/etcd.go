@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -90,7 +91,7 @@ type etcd struct {
 // connection, and Status reports its state. Dial fails if cfg is invalid, for
 // example if a certificate is missing. The Store runs until ctx is done or it
 // is closed. The caller must call Close in either case.
-func Dial(ctx context.Context, cfg Config) (Store, error) {
+func Dial(ctx context.Context, cfg Config) (kv.Store, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
@@ -230,14 +231,14 @@ func (e *etcd) Move(endpoints []string) error {
 }
 
 // Status implements Store.
-func (e *etcd) Status() Status {
-	s := Status{Endpoints: *e.endpoints.Load()}
+func (e *etcd) Status() kv.Status {
+	s := kv.Status{Endpoints: *e.endpoints.Load()}
 	e.tracker.fillStatus(&s)
 	if id := e.session.leaseID(); id != clientv3.NoLease {
 		s.Lease = fmt.Sprintf("%x", int64(id))
 	}
 	if e.ctx.Err() != nil {
-		s.Connected, s.LastError = false, ErrClosed.Error()
+		s.Connected, s.LastError = false, kv.ErrClosed.Error()
 	}
 	return s
 }
@@ -269,46 +270,46 @@ func (e *etcd) get(ctx context.Context, key string, opts ...clientv3.OpOption) (
 }
 
 // Get implements Store.
-func (e *etcd) Get(ctx context.Context, key string) (Entry, error) {
+func (e *etcd) Get(ctx context.Context, key string) (kv.Entry, error) {
 	resp, err := e.get(ctx, key)
 	if err != nil {
-		return Entry{}, e.requestError("get", key, err)
+		return kv.Entry{}, e.requestError("get", key, err)
 	}
 	if len(resp.Kvs) == 0 {
-		return Entry{}, e.requestError("get", key, ErrNotFound)
+		return kv.Entry{}, e.requestError("get", key, kv.ErrNotFound)
 	}
 	kv := resp.Kvs[0]
-	return Entry{Key: key, Value: kv.Value, Revision: kv.ModRevision}, nil
+	return kv.Entry{Key: key, Value: kv.Value, Revision: kv.ModRevision}, nil
 }
 
 // Put implements Store.
-func (e *etcd) Put(ctx context.Context, key string, value []byte, opts ...PutOption) error {
-	return e.write(ctx, "put", key, nil, []Op{putOp(key, value, opts)})
+func (e *etcd) Put(ctx context.Context, key string, value []byte, opts ...kv.PutOption) error {
+	return e.write(ctx, "put", key, nil, []kv.Op{putOp(key, value, opts)})
 }
 
 // Create implements Store.
-func (e *etcd) Create(ctx context.Context, key string, value []byte, opts ...PutOption) error {
-	return e.write(ctx, "create", key, []Condition{{Key: key}}, []Op{putOp(key, value, opts)})
+func (e *etcd) Create(ctx context.Context, key string, value []byte, opts ...kv.PutOption) error {
+	return e.write(ctx, "create", key, []kv.Condition{{Key: key}}, []kv.Op{putOp(key, value, opts)})
 }
 
 // CompareAndSwap implements Store.
-func (e *etcd) CompareAndSwap(ctx context.Context, key string, revision int64, value []byte, opts ...PutOption) error {
-	conds := []Condition{{Key: key, Revision: revision}}
-	return e.write(ctx, "compare and swap", key, conds, []Op{putOp(key, value, opts)})
+func (e *etcd) CompareAndSwap(ctx context.Context, key string, revision int64, value []byte, opts ...kv.PutOption) error {
+	conds := []kv.Condition{{Key: key, Revision: revision}}
+	return e.write(ctx, "compare and swap", key, conds, []kv.Op{putOp(key, value, opts)})
 }
 
 // Delete implements Store.
 func (e *etcd) Delete(ctx context.Context, key string) error {
-	return e.write(ctx, "delete", key, nil, []Op{{Kind: OpDelete, Key: key}})
+	return e.write(ctx, "delete", key, nil, []kv.Op{{Kind: kv.OpDelete, Key: key}})
 }
 
 // Txn implements Store.
-func (e *etcd) Txn(ctx context.Context, conds []Condition, ops []Op) error {
+func (e *etcd) Txn(ctx context.Context, conds []kv.Condition, ops []kv.Op) error {
 	return e.write(ctx, "transaction on", txnName(conds, ops), conds, ops)
 }
 
 // write implements all methods that modify keys.
-func (e *etcd) write(ctx context.Context, action, key string, conds []Condition, ops []Op) error {
+func (e *etcd) write(ctx context.Context, action, key string, conds []kv.Condition, ops []kv.Op) error {
 	if err := checkTxn(conds, ops); err != nil {
 		return fmt.Errorf("kvstore: %s %q: %w", action, key, err)
 	}
@@ -323,7 +324,7 @@ func (e *etcd) write(ctx context.Context, action, key string, conds []Condition,
 	}
 	e.tracker.recordResponse(resp.Header)
 	if !resp.Succeeded {
-		return e.requestError(action, key, ErrConflict)
+		return e.requestError(action, key, kv.ErrConflict)
 	}
 	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/testbed/port"
 )
 
@@ -26,7 +27,7 @@ func TestRestartedServerFlapsNothing(t *testing.T) {
 	server := startProcess(t)
 	s, observer := server.dial(t, nil), server.dial(t, nil)
 	ctx := t.Context()
-	must(t, s.Put(ctx, "p/leased", []byte("1"), Leased))
+	must(t, s.Put(ctx, "p/leased", []byte("1"), kv.Leased))
 	must(t, s.Put(ctx, "p/plain", []byte("1")))
 	w := follow(t, observer, "p/")
 	w.want("listed: put p/leased=1, put p/plain=1")
@@ -41,7 +42,7 @@ func TestRestartedServerFlapsNothing(t *testing.T) {
 		return s.Status().Connected && observer.Status().Connected
 	})
 	w.wantNothing(quietPeriod)
-	must(t, s.Put(ctx, "p/new", []byte("2"), Leased))
+	must(t, s.Put(ctx, "p/new", []byte("2"), kv.Leased))
 	w.want("put p/new=2")
 	status := s.Status()
 	if status.Lease != lease || status.Reconnects != 1 || status.LastError != "" {
@@ -71,8 +72,8 @@ func TestDialWithoutServer(t *testing.T) {
 	testenv.Eventually(t, "the first try has failed", func() bool {
 		return strings.HasSuffix(s.Status().LastError, "connection refused")
 	})
-	err := s.Put(t.Context(), "p/a", nil, Leased)
-	if !errors.Is(err, ErrUnavailable) {
+	err := s.Put(t.Context(), "p/a", nil, kv.Leased)
+	if !errors.Is(err, kv.ErrUnavailable) {
 		t.Fatalf("put without a server: %v", err)
 	}
 	for _, want := range []string{`"p/a"`, server.config.ListenClient, "connection refused"} {
@@ -88,7 +89,7 @@ func TestDialWithoutServer(t *testing.T) {
 	server.start(t)
 	w.want("listed: ")
 	// A busy machine may miss the short timeout.
-	testenv.Eventually(t, "it is written", func() bool { return s.Put(t.Context(), "p/a", nil, Leased) == nil })
+	testenv.Eventually(t, "it is written", func() bool { return s.Put(t.Context(), "p/a", nil, kv.Leased) == nil })
 	w.want("put p/a=")
 }
 
@@ -119,16 +120,16 @@ func TestRestoredServer(t *testing.T) {
 	ctx := t.Context()
 	must(t, s.Put(ctx, "p/same", []byte("1")))
 	must(t, s.Put(ctx, "p/changed", []byte("1")))
-	must(t, s.Put(ctx, "p/old lease", []byte("1"), Leased))
+	must(t, s.Put(ctx, "p/old lease", []byte("1"), kv.Leased))
 	server.kill()
 	backup := t.TempDir()
 	must(t, os.CopyFS(backup, os.DirFS(server.config.DataDir)))
 	server.start(t)
 
 	must(t, s.Put(ctx, "p/changed", []byte("2")))
-	must(t, s.Put(ctx, "p/old lease", []byte("2"), Leased))
+	must(t, s.Put(ctx, "p/old lease", []byte("2"), kv.Leased))
 	must(t, s.Put(ctx, "p/plain", []byte("2")))
-	must(t, s.Put(ctx, "p/leased", []byte("2"), Leased))
+	must(t, s.Put(ctx, "p/leased", []byte("2"), kv.Leased))
 	w := follow(t, observer, "p/")
 	w.want("listed: put p/changed=2, put p/leased=2, put p/old lease=2, put p/plain=2, put p/same=1")
 
@@ -164,11 +165,11 @@ func TestRebuiltServerOvertakesADeniedWatch(t *testing.T) {
 	must(t, os.CopyFS(empty, os.DirFS(server.config.DataDir)))
 	server.start(t)
 
-	must(t, agent.Put(ctx, Prefix+"p/node", []byte("old")))
-	must(t, agent.Put(ctx, Prefix+"p/gone", []byte("old")))
-	must(t, server.access(t).GrantRead(ctx, "peer-west", Prefix))
+	must(t, agent.Put(ctx, kv.Prefix+"p/node", []byte("old")))
+	must(t, agent.Put(ctx, kv.Prefix+"p/gone", []byte("old")))
+	must(t, server.access(t).GrantRead(ctx, "peer-west", kv.Prefix))
 	peer := server.dialAs(t, "peer-west")
-	w := follow(t, peer, Prefix+"p/")
+	w := follow(t, peer, kv.Prefix+"p/")
 	state := map[string]string{}
 	for _, ev := range w.next().Events {
 		applyTo(state, ev)
@@ -179,14 +180,14 @@ func TestRebuiltServerOvertakesADeniedWatch(t *testing.T) {
 	must(t, os.CopyFS(server.config.DataDir, os.DirFS(empty)))
 	server.start(t)
 	testenv.Eventually(t, "the peer is denied", func() bool { return peer.Status().Denied })
-	must(t, agent.Put(ctx, Prefix+"p/node", []byte("new")))
+	must(t, agent.Put(ctx, kv.Prefix+"p/node", []byte("new")))
 	for range 5 {
-		must(t, agent.Put(ctx, Prefix+"other", nil))
+		must(t, agent.Put(ctx, kv.Prefix+"other", nil))
 	}
-	must(t, agent.Put(ctx, Prefix+"p/last", []byte("new")))
-	must(t, server.access(t).GrantRead(ctx, "peer-west", Prefix))
+	must(t, agent.Put(ctx, kv.Prefix+"p/last", []byte("new")))
+	must(t, server.access(t).GrantRead(ctx, "peer-west", kv.Prefix))
 
-	want := map[string]string{Prefix + "p/node": "new", Prefix + "p/last": "new"}
+	want := map[string]string{kv.Prefix + "p/node": "new", kv.Prefix + "p/last": "new"}
 	for !maps.Equal(state, want) {
 		for _, ev := range w.next().Events {
 			applyTo(state, ev)
@@ -241,17 +242,17 @@ func TestWatchThroughManyCrashes(t *testing.T) {
 	}
 }
 
-func writeThroughCrashes(ctx context.Context, s Store, n int) error {
+func writeThroughCrashes(ctx context.Context, s kv.Store, n int) error {
 	retry := func(f func() error) error {
 		for {
-			if err := f(); !errors.Is(err, ErrUnavailable) {
+			if err := f(); !errors.Is(err, kv.ErrUnavailable) {
 				return err
 			}
 		}
 	}
 	for i := range n {
 		key := fmt.Sprintf("p/%02d", i%100)
-		write := func() error { return s.Put(ctx, key, fmt.Append(nil, i), Leased) }
+		write := func() error { return s.Put(ctx, key, fmt.Append(nil, i), kv.Leased) }
 		if i%7 == 0 {
 			write = func() error { return s.Delete(ctx, key) }
 		}
@@ -262,8 +263,8 @@ func writeThroughCrashes(ctx context.Context, s Store, n int) error {
 	return retry(func() error { return s.Put(ctx, "p/end", []byte("end")) })
 }
 
-func applyTo(state map[string]string, ev Event) {
-	if ev.Kind == EventDelete {
+func applyTo(state map[string]string, ev kv.Event) {
+	if ev.Kind == kv.EventDelete {
 		delete(state, ev.Key)
 	} else {
 		state[ev.Key] = string(ev.Value)
@@ -282,7 +283,7 @@ func TestStrangersAreRefused(t *testing.T) {
 		"no TLS":                           func(c *Config) { c.Endpoints = []string{"http://" + server.config.ListenClient} },
 	} {
 		s := server.dial(t, func(c *Config) { c.RequestTimeout = quick; change(c) })
-		if _, err := s.Get(t.Context(), "a"); !errors.Is(err, ErrUnavailable) {
+		if _, err := s.Get(t.Context(), "a"); !errors.Is(err, kv.ErrUnavailable) {
 			t.Errorf("%s: get returned %v", name, err)
 		}
 		testenv.Eventually(t, name+": status says why", func() bool { return s.Status().LastError != "" })
@@ -299,7 +300,7 @@ func TestServerStopsAtOnceInSpiteOfWatches(t *testing.T) {
 	t.Parallel()
 	server := startProcess(t)
 	s := server.dial(t, nil)
-	must(t, s.Put(t.Context(), "a", nil, Leased))
+	must(t, s.Put(t.Context(), "a", nil, kv.Leased))
 	for range 10 {
 		follow(t, s, "").want("listed: put a=")
 	}
@@ -443,7 +444,7 @@ func TestExpiredCertificates(t *testing.T) {
 	testenv.Eventually(t, "the server's certificate has expired", func() bool {
 		return strings.Contains(s.Status().LastError, "x509: certificate has expired or is not yet valid")
 	})
-	for _, status := range []Status{late.Status(), shown.Status(), s.Status()} {
+	for _, status := range []kv.Status{late.Status(), shown.Status(), s.Status()} {
 		if status.Connected || status.Denied {
 			t.Errorf("status %+v", status)
 		}

@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+
+	"causeway/internal/kv"
 )
 
 // serveRange responds as etcd would if it had only the visible entries. Limits,
@@ -19,7 +21,7 @@ import (
 func (r *filteredReader) serveRange(ctx context.Context, req *pb.RangeRequest, handler grpc.UnaryHandler) (any, error) {
 	// etcd always authorizes the user and waits for a quorum. It also reads the
 	// keys if none are hidden.
-	upstream := &pb.RangeRequest{Key: []byte(Prefix), CountOnly: true, Serializable: req.Serializable}
+	upstream := &pb.RangeRequest{Key: []byte(kv.Prefix), CountOnly: true, Serializable: req.Serializable}
 	before, err := r.selectionAt(ctx, r.kv.Rev())
 	switch {
 	case r.indirect:

@@ -19,6 +19,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/kv"
 )
 
 // readFilter applies a [Filter] in the server's gRPC interceptors. It covers Range
@@ -53,7 +55,7 @@ func (f *readFilter) readerOf(ctx context.Context) (*filteredReader, error) {
 	users := server.AuthStore()
 	return &filteredReader{
 		filter: f.filter, kv: server.Watchable(), user: user, inputs: f.filter.Inputs(user),
-		indirect: !mayRead(users, user, Prefix) && mayRead(users, user, FilteredPrefix),
+		indirect: !mayRead(users, user, kv.Prefix) && mayRead(users, user, FilteredPrefix),
 		noRoles:  !users.IsAuthEnabled(),
 	}, nil
 }
@@ -163,7 +165,7 @@ func (r *filteredReader) read(ctx context.Context, key, end []byte, revision int
 
 // show returns an entry as the user sees it, or nil if it is hidden or nil.
 func (s *Selection) show(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
-	if kv == nil || !bytes.HasPrefix(kv.Key, []byte(Prefix)) {
+	if kv == nil || !bytes.HasPrefix(kv.Key, []byte(kv.Prefix)) {
 		return nil
 	}
 	value, visible := kv.Value, true
@@ -181,5 +183,5 @@ func (s *Selection) show(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
 
 // withinPrefix reports whether a request's range has only keys under Prefix.
 func withinPrefix(key, end []byte) bool {
-	return bytes.HasPrefix(key, []byte(Prefix)) && string(end) != "\x00" && string(end) <= prefixEnd
+	return bytes.HasPrefix(key, []byte(kv.Prefix)) && string(end) != "\x00" && string(end) <= prefixEnd
 }

@@ -13,9 +13,10 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
-const hiddenWordKey = PrivatePrefix + "hidden-word"
+const hiddenWordKey = kv.PrivatePrefix + "hidden-word"
 
 // wordFilter hides the entries whose value contains the word at hiddenWordKey.
 type wordFilter struct{}
@@ -41,7 +42,7 @@ func (p *process) restartFiltered(t *testing.T, filtered bool) {
 
 // startFiltered returns a server that hides "secret" from peer-west, and an
 // agent's Store.
-func startFiltered(t *testing.T) (*process, *Access, Store) {
+func startFiltered(t *testing.T) (*process, *Access, kv.Store) {
 	p := startProcess(t)
 	p.restartFiltered(t, true)
 	a := p.access(t)
@@ -52,23 +53,23 @@ func startFiltered(t *testing.T) (*process, *Access, Store) {
 	return p, a, agent
 }
 
-func shortKey(kv *mvccpb.KeyValue) string { return strings.TrimPrefix(string(kv.GetKey()), Prefix) }
+func shortKey(kv *mvccpb.KeyValue) string { return strings.TrimPrefix(string(kv.GetKey()), kv.Prefix) }
 
 func TestFilteredRanges(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	p, _, agent := startFiltered(t)
 	// More hidden keys in a row than one read returns.
-	var ops []Op
+	var ops []kv.Op
 	for i := range listPage + 50 {
-		ops = append(ops, Op{Kind: OpPut, Key: fmt.Sprintf("%sb/%04d", Prefix, i), Value: []byte("secret")})
+		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: fmt.Sprintf("%sb/%04d", kv.Prefix, i), Value: []byte("secret")})
 		if len(ops) == 50 {
 			must(t, agent.Txn(ctx, nil, ops))
 			ops = nil
 		}
 	}
 	for key, value := range map[string]string{"a": "2", "c": "1", "d": "secret"} {
-		put(t, agent, Prefix+key, []byte(value))
+		put(t, agent, kv.Prefix+key, []byte(value))
 	}
 	peer, all := p.rawAs(t, "peer-west"), clientv3.WithPrefix()
 	for _, c := range []struct {
@@ -90,7 +91,7 @@ func TestFilteredRanges(t *testing.T) {
 		{"d", []clientv3.OpOption{clientv3.WithCountOnly()}, "count 0"},
 		{"a", nil, "a=2 count 1"},
 	} {
-		resp, err := peer.Get(ctx, Prefix+c.key, c.options...)
+		resp, err := peer.Get(ctx, kv.Prefix+c.key, c.options...)
 		must(t, err)
 		got := ""
 		for _, kv := range resp.Kvs {
@@ -107,8 +108,8 @@ func TestFilteredRanges(t *testing.T) {
 	for what, err := range map[string]error{
 		"a private key":       second(peer.Get(ctx, hiddenWordKey)),
 		"all keys":            second(peer.Get(ctx, "", all)),
-		"all keys from a key": second(peer.Get(ctx, Prefix, clientv3.WithFromKey())),
-		"in a transaction":    second(peer.Txn(ctx).Then(clientv3.OpGet(Prefix + "d")).Commit()),
+		"all keys from a key": second(peer.Get(ctx, kv.Prefix, clientv3.WithFromKey())),
+		"in a transaction":    second(peer.Txn(ctx).Then(clientv3.OpGet(kv.Prefix + "d")).Commit()),
 		"a private key's changes": func() error {
 			resp := testenv.Receive(t, "a response", peer.Watch(ctx, hiddenWordKey, clientv3.WithRev(1)))
 			return resp.Err()
@@ -119,9 +120,9 @@ func TestFilteredRanges(t *testing.T) {
 		}
 	}
 
-	before := get(t, agent, Prefix+"a").Revision
+	before := get(t, agent, kv.Prefix+"a").Revision
 	put(t, agent, hiddenWordKey, []byte("2"))
-	if _, err := peer.Get(ctx, Prefix+"a", clientv3.WithRev(before)); !errors.Is(err, rpctypes.ErrCompacted) {
+	if _, err := peer.Get(ctx, kv.Prefix+"a", clientv3.WithRev(before)); !errors.Is(err, rpctypes.ErrCompacted) {
 		t.Errorf("a revision from before the change of scope: %v", err)
 	}
 }
@@ -130,9 +131,9 @@ func TestFilterIsClosedBeforeAuthentication(t *testing.T) {
 	t.Parallel()
 	p := startProcess(t)
 	p.restartFiltered(t, true)
-	put(t, p.dialAs(t, "agent"), Prefix+"a", []byte("secret"))
+	put(t, p.dialAs(t, "agent"), kv.Prefix+"a", []byte("secret"))
 	peer := pb.NewKVClient(p.rawAs(t, "peer-west").ActiveConnection())
-	resp, err := peer.Range(t.Context(), &pb.RangeRequest{Key: []byte(Prefix + "a")})
+	resp, err := peer.Range(t.Context(), &pb.RangeRequest{Key: []byte(kv.Prefix + "a")})
 	if err == nil || !strings.Contains(err.Error(), "scope is not known") {
 		t.Errorf("a peer of the previous etcd reads %v, %v", resp, err)
 	}
@@ -147,12 +148,12 @@ func TestFilteredWatch(t *testing.T) {
 		"a=1", "hidden=secret", "hidden=secret2", "hidden=", "a=secret", "a=secret2", "a=2", "a=3", "a=", "end=1",
 	} {
 		if key, value, _ := strings.Cut(write, "="); value == "" {
-			must(t, agent.Delete(ctx, Prefix+key))
+			must(t, agent.Delete(ctx, kv.Prefix+key))
 		} else {
-			must(t, agent.Put(ctx, Prefix+key, []byte(value)))
+			must(t, agent.Put(ctx, kv.Prefix+key, []byte(value)))
 		}
 	}
-	changes := p.rawAs(t, "peer-west").Watch(ctx, Prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(),
+	changes := p.rawAs(t, "peer-west").Watch(ctx, kv.Prefix, clientv3.WithPrefix(), clientv3.WithPrevKV(),
 		clientv3.WithRev(start))
 	got := ""
 	for !strings.Contains(got, "end") {
@@ -180,11 +181,11 @@ func TestChangeOfSelectionReachesAllNodes(t *testing.T) {
 		s.etcd.restartFiltered(t, true)
 		a := s.etcd.access(t) // Without authentication, a user without a scope reads nothing.
 		must(t, a.Prepare(t.Context(), "agent"))
-		must(t, a.GrantRead(t.Context(), "peer-west", Prefix))
+		must(t, a.GrantRead(t.Context(), "peer-west", kv.Prefix))
 		s.writer, s.etcd.client = s.etcd.dialAs(t, "agent"), s.etcd.as(t, "peer-west")
 		put(t, s.writer, hiddenWordKey, []byte("red"))
-		put(t, s.writer, Prefix+"a", []byte("red"))
-		put(t, s.writer, Prefix+"b", []byte("blue"))
+		put(t, s.writer, kv.Prefix+"a", []byte("red"))
+		put(t, s.writer, kv.Prefix+"b", []byte("blue"))
 	})
 	see := func(want map[string]string) {
 		t.Helper()
@@ -192,26 +193,26 @@ func TestChangeOfSelectionReachesAllNodes(t *testing.T) {
 			testenv.Eventually(t, fmt.Sprintf("node%d has %v", i, want), func() bool { return n.has(want) })
 		}
 	}
-	see(map[string]string{Prefix + "b": "blue"})
+	see(map[string]string{kv.Prefix + "b": "blue"})
 	put(t, s.writer, hiddenWordKey, []byte("blue"))
-	see(map[string]string{Prefix + "a": "red"})
-	put(t, s.writer, Prefix+"a", []byte("blue"))
-	put(t, s.writer, Prefix+"b", []byte("green"))
-	see(map[string]string{Prefix + "b": "green"})
+	see(map[string]string{kv.Prefix + "a": "red"})
+	put(t, s.writer, kv.Prefix+"a", []byte("blue"))
+	put(t, s.writer, kv.Prefix+"b", []byte("green"))
+	see(map[string]string{kv.Prefix + "b": "green"})
 	must(t, s.writer.Delete(t.Context(), hiddenWordKey))
-	see(map[string]string{Prefix + "a": "blue", Prefix + "b": "green"})
+	see(map[string]string{kv.Prefix + "a": "blue", kv.Prefix + "b": "green"})
 }
 
 func TestServerWithoutFilterDeniesAFilteredUser(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	p, a, agent := startFiltered(t)
-	put(t, agent, Prefix+"a", []byte("secret"))
+	put(t, agent, kv.Prefix+"a", []byte("secret"))
 	must(t, a.CheckFilter(ctx))
 
 	must(t, agent.Delete(ctx, hiddenWordKey))
 	short := p.dial(t, func(c *Config) { *c = p.as(t, "peer-west"); c.RequestTimeout = defaultRequestTimeout / 5 })
-	if entries, err := short.List(ctx, Prefix); err == nil {
+	if entries, err := short.List(ctx, kv.Prefix); err == nil {
 		t.Errorf("a user whose scope is unknown lists %v", entries)
 	}
 
@@ -219,7 +220,7 @@ func TestServerWithoutFilterDeniesAFilteredUser(t *testing.T) {
 	if err := p.access(t).CheckFilter(ctx); !errors.Is(err, ErrNoFilter) {
 		t.Errorf("CheckFilter: %v", err)
 	}
-	if entries, err := p.dialAs(t, "peer-west").List(ctx, Prefix); !errors.Is(err, ErrDenied) {
+	if entries, err := p.dialAs(t, "peer-west").List(ctx, kv.Prefix); !errors.Is(err, kv.ErrDenied) {
 		t.Errorf("after a rollback, the peer lists %v, %v", entries, err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 func memoryHarness(t *testing.T) *harness {
@@ -22,7 +23,7 @@ func memoryHarness(t *testing.T) *harness {
 			c.Reconnect()
 		}
 	}
-	open := func(t *testing.T, q Quota) Store {
+	open := func(t *testing.T, q Quota) kv.Store {
 		c := server.Client()
 		c.SetQuota(q)
 		clients = append(clients, c)
@@ -30,12 +31,12 @@ func memoryHarness(t *testing.T) *harness {
 		return c
 	}
 	return &harness{
-		open:    func(t *testing.T) Store { return open(t, Quota{}) },
+		open:    func(t *testing.T) kv.Store { return open(t, Quota{}) },
 		limited: open,
-		expire: func(t *testing.T, during func(Store)) {
+		expire: func(t *testing.T, during func(kv.Store)) {
 			away(func() { server.ExpireLeases(); during(server) })
 		},
-		cut: func(t *testing.T, during func(Store)) {
+		cut: func(t *testing.T, during func(kv.Store)) {
 			away(func() { during(server); server.Compact() })
 		},
 		wipe: func(*testing.T) { server.Wipe() },
@@ -48,13 +49,13 @@ func etcdHarness(t *testing.T) *harness {
 	server := startProcess(t)
 	link := startLink(t, server.config.ListenClient)
 	const ttl = 2 * time.Second
-	open := func(t *testing.T, q Quota) Store {
+	open := func(t *testing.T, q Quota) kv.Store {
 		return server.dial(t, func(c *Config) { c.Endpoints, c.LeaseTTL, c.Quota = []string{link.address}, ttl, q })
 	}
 	return &harness{
-		open:    func(t *testing.T) Store { return open(t, Quota{}) },
+		open:    func(t *testing.T) kv.Store { return open(t, Quota{}) },
 		limited: open,
-		expire: func(t *testing.T, during func(Store)) {
+		expire: func(t *testing.T, during func(kv.Store)) {
 			link.cut()
 			direct := server.dial(t, nil)
 			testenv.Eventually(t, "all leases expire", func() bool {
@@ -64,7 +65,7 @@ func etcdHarness(t *testing.T) *harness {
 			during(direct)
 			link.heal()
 		},
-		cut: func(t *testing.T, during func(Store)) {
+		cut: func(t *testing.T, during func(kv.Store)) {
 			link.cut()
 			direct := server.dial(t, nil)
 			during(direct)
@@ -79,7 +80,7 @@ func etcdHarness(t *testing.T) *harness {
 	}
 }
 
-func compact(t *testing.T, s Store) {
+func compact(t *testing.T, s kv.Store) {
 	t.Helper()
 	_, err := s.(*etcd).client.Compact(t.Context(), s.Status().Revision, clientv3.WithCompactPhysical())
 	must(t, err)

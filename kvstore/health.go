@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -96,7 +97,7 @@ func (e *etcd) probeMember(ctx context.Context, member pb.KVClient) error {
 	var header metadata.MD
 	resp, err := withTimeout(ctx, e.wan, probeTimeout, func(ctx context.Context) (*pb.RangeResponse, error) {
 		return retryOnAuthChange(ctx, func() (*pb.RangeResponse, error) {
-			req := &pb.RangeRequest{Key: []byte(Prefix + "heartbeat"), CountOnly: true}
+			req := &pb.RangeRequest{Key: []byte(kv.Prefix + "heartbeat"), CountOnly: true}
 			return member.Range(ctx, req, grpc.Header(&header))
 		})
 	})

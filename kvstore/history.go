@@ -17,6 +17,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -93,7 +94,7 @@ func (s *Shared) useHistory(revision int64) (h *history, release func(), err err
 		h.ctx, h.cancel = context.WithCancel(s.ctx)
 		if !s.spawn(h.run) {
 			h.cancel()
-			return nil, nil, ErrClosed
+			return nil, nil, kv.ErrClosed
 		}
 		s.history = h
 	}
@@ -169,7 +170,7 @@ func (h *history) stream() error {
 		return err
 	}
 	_, last := h.span()
-	if err := stream.Send(watchRequest(Prefix, last+1)); err != nil {
+	if err := stream.Send(watchRequest(kv.Prefix, last+1)); err != nil {
 		return err
 	}
 	requests.Go(func() { h.requestProgress(ctx, stream) })

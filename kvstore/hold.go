@@ -24,7 +24,7 @@ func checkHold(ttl time.Duration) error {
 }
 
 // Hold implements Store.
-func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*Held, error) {
+func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*kv.Held, error) {
 	if err := checkHold(ttl); err != nil {
 		return nil, fmt.Errorf("kvstore: hold %q: %w", key, err)
 	}
@@ -39,10 +39,10 @@ func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Dura
 	}
 	resp, err := retryOnAuthChange(rctx, func() (*clientv3.TxnResponse, error) {
 		put := clientv3.OpPut(key, string(value), clientv3.WithLease(lease.ID))
-		return e.client.Txn(rctx).If(etcdCompares([]Condition{{Key: key}})...).Then(put).Commit()
+		return e.client.Txn(rctx).If(etcdCompares([]kv.Condition{{Key: key}})...).Then(put).Commit()
 	})
 	if err == nil && !resp.Succeeded {
-		err = ErrConflict
+		err = kv.ErrConflict
 	}
 	if err != nil {
 		// The write may have been applied. Revoking the lease then deletes the key.
@@ -58,7 +58,7 @@ func (e *etcd) Hold(ctx context.Context, key string, value []byte, ttl time.Dura
 		e.keepAlive(kctx, lease.ID, time.Duration(lease.TTL)*time.Second, begun)
 	}) {
 		stop()
-		return nil, e.requestError("hold", key, ErrClosed)
+		return nil, e.requestError("hold", key, kv.ErrClosed)
 	}
 	return kv.NewHeld(resp.Header.Revision, lost, func(ctx context.Context) error {
 		stop()

@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -294,6 +295,6 @@ func corruption(all []member) string {
 func (e *etcd) neverCompacted(ctx context.Context) bool {
 	ctx, cancel := e.request(ctx)
 	defer cancel()
-	_, err := e.client.Get(ctx, Prefix, clientv3.WithCountOnly(), clientv3.WithRev(1))
+	_, err := e.client.Get(ctx, kv.Prefix, clientv3.WithCountOnly(), clientv3.WithRev(1))
 	return err == nil // and not rpctypes.ErrCompacted
 }

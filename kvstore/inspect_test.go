@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/testbed/port"
 )
 
@@ -93,7 +94,7 @@ func TestUnsafeStoreGivesNoRights(t *testing.T) {
 	}
 	defer access.Close()
 	for what, err := range map[string]error{
-		"prepare": access.Prepare(t.Context(), "agent"), "let a peer read": access.GrantRead(t.Context(), "peer", Prefix),
+		"prepare": access.Prepare(t.Context(), "agent"), "let a peer read": access.GrantRead(t.Context(), "peer", kv.Prefix),
 	} {
 		if !errors.Is(err, ErrUnsafe) || !strings.Contains(err.Error(), old) ||
 			!strings.Contains(err.Error(), "3.6.9") {
@@ -149,18 +150,18 @@ func TestFullEtcdIsReportedAndStaysReadable(t *testing.T) {
 	server.config.QuotaBytes = 8 << 20
 	server.start(t)
 	s := server.dial(t, func(c *Config) { c.Inspect = true })
-	put(t, s, Prefix+"kept", []byte("1"))
+	put(t, s, kv.Prefix+"kept", []byte("1"))
 	testenv.Eventually(t, "the first inspection", func() bool { return s.Status().Members == 1 })
 	fillUp(t, s, 1000)
 	// The next periodic inspection is minutes away.
 	// Defragmenting can make room once, so the writes go on.
 	more := 0
 	testenv.Within(t, 2*time.Minute, "status says that etcd is full", func() bool {
-		if s.Put(t.Context(), fmt.Sprint(Prefix, "more/", more), make([]byte, 256<<10)) == nil {
+		if s.Put(t.Context(), fmt.Sprint(kv.Prefix, "more/", more), make([]byte, 256<<10)) == nil {
 			more++
 		}
 		status := s.Status()
 		return status.Connected && status.Space > 0.8 && len(status.Findings) > 0
 	})
-	follow(t, server.dial(t, nil), Prefix+"kept").want("listed: put " + Prefix + "kept=1")
+	follow(t, server.dial(t, nil), kv.Prefix+"kept").want("listed: put " + kv.Prefix + "kept=1")
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/kv"
 	"causeway/internal/packed"
 )
 
@@ -33,7 +34,7 @@ func newKeyTracker(quota Quota) *keyTracker {
 	return &keyTracker{seed: maphash.MakeSeed(), quota: quota}
 }
 
-func (s *keyTracker) version(e Entry) version {
+func (s *keyTracker) version(e kv.Entry) version {
 	return version{revision: e.Revision, hash: maphash.Bytes(s.seed, e.Value), size: len(e.Key) + len(e.Value)}
 }
 
@@ -46,15 +47,15 @@ func (q Quota) allows(entries int, bytes int64) bool {
 // that exceed the quota, and duplicates, which a resumed watch can produce. A key
 // whose new value exceeds the quota is delivered as deleted. created reports whether
 // a put created its key.
-func (s *keyTracker) apply(ev Event, created bool) (Event, bool) {
+func (s *keyTracker) apply(ev kv.Event, created bool) (kv.Event, bool) {
 	old, known := s.keys.get(ev.Key)
 	if known && ev.Revision <= old.revision {
-		return Event{}, false
+		return kv.Event{}, false
 	}
-	if ev.Kind == EventDelete {
+	if ev.Kind == kv.EventDelete {
 		if !known {
 			s.excess = max(0, s.excess-1)
-			return Event{}, false
+			return kv.Event{}, false
 		}
 		s.drop(ev.Key, old)
 		return ev, true
@@ -77,10 +78,10 @@ func (s *keyTracker) apply(ev Event, created bool) (Event, bool) {
 		s.excess++
 	}
 	if !known {
-		return Event{}, false
+		return kv.Event{}, false
 	}
 	s.drop(ev.Key, old)
-	return Event{Kind: EventDelete, Entry: Entry{Key: ev.Key, Revision: ev.Revision}}, true
+	return kv.Event{Kind: kv.EventDelete, Entry: kv.Entry{Key: ev.Key, Revision: ev.Revision}}, true
 }
 
 func (s *keyTracker) drop(key string, old version) {
@@ -102,8 +103,8 @@ type listing struct {
 	listedBytes int64
 	record      versionRecord
 	// puts continues chunks. One growing slice would be copied five times over.
-	chunks    [][]Event
-	puts      []Event
+	chunks    [][]kv.Event
+	puts      []kv.Event
 	confirmed int // tracked keys that are still there
 	// entries and bytes are the quota in use: by listed, and by the tracked
 	// keys that the listing has not reached yet.
@@ -125,7 +126,7 @@ func (s *keyTracker) list(sameStore bool) *listing {
 }
 
 // add takes the next entry, in the order of keys.
-func (l *listing) add(e Entry) {
+func (l *listing) add(e kv.Entry) {
 	v := l.tracker.version(e)
 	old, known := l.tracker.keys.get(e.Key)
 	if known {
@@ -149,9 +150,9 @@ func (l *listing) add(e Entry) {
 	l.listedBytes += int64(v.size)
 	if !known || old.hash != v.hash || (l.sameStore && old.revision != v.revision) {
 		if len(l.puts) == listPage {
-			l.chunks, l.puts = append(l.chunks, l.puts), make([]Event, 0, listPage)
+			l.chunks, l.puts = append(l.chunks, l.puts), make([]kv.Event, 0, listPage)
 		}
-		l.puts = append(l.puts, Event{Kind: EventPut, Entry: e})
+		l.puts = append(l.puts, kv.Event{Kind: kv.EventPut, Entry: e})
 	}
 }
 
@@ -161,23 +162,23 @@ func (l *listing) enough() bool { return l.full && l.confirmed == l.tracker.keys
 // finish completes a listing at revision, whose last rest entries were not added. It
 // returns the difference from the delivered keys: deletions first, then puts, each
 // in key order.
-func (l *listing) finish(revision int64, rest int) []Event {
+func (l *listing) finish(revision int64, rest int) []kv.Event {
 	s := l.tracker
-	var deletes []Event
+	var deletes []kv.Event
 	now := keyVersions{l.listed.Tree()}
 	for key := range s.keys.without(now) {
-		deletes = append(deletes, Event{Kind: EventDelete, Entry: Entry{Key: key, Revision: revision}})
+		deletes = append(deletes, kv.Event{Kind: kv.EventDelete, Entry: kv.Entry{Key: key, Revision: revision}})
 	}
 	// Deleted keys have held their share of the quota until now.
 	s.freed = l.sameStore && len(deletes) > 0
 	s.keys, s.excess, s.bytes = now, l.excess+rest, l.listedBytes
-	return slices.Concat(slices.Concat([][]Event{deletes}, l.chunks, [][]Event{l.puts})...)
+	return slices.Concat(slices.Concat([][]kv.Event{deletes}, l.chunks, [][]kv.Event{l.puts})...)
 }
 
 // replace applies a complete listing at once.
-func (s *keyTracker) replace(entries []Entry, revision int64, sameStore bool) []Event {
+func (s *keyTracker) replace(entries []kv.Entry, revision int64, sameStore bool) []kv.Event {
 	l := s.list(sameStore)
-	byKey := func(a, b Entry) int { return strings.Compare(a.Key, b.Key) }
+	byKey := func(a, b kv.Entry) int { return strings.Compare(a.Key, b.Key) }
 	for _, e := range slices.SortedFunc(slices.Values(entries), byKey) {
 		l.add(e)
 	}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // rawAs returns a plain etcd client that authenticates as user.
@@ -32,15 +33,15 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	p, a, agent := prepared(t)
-	must(t, a.GrantRead(ctx, "peer-west", Prefix))
+	must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
 	peer := p.dialAs(t, "peer-west")
-	watch := follow(t, peer, Prefix)
+	watch := follow(t, peer, kv.Prefix)
 	watch.want("listed: ")
-	must(t, agent.Put(ctx, Prefix+"a", []byte("1")))
+	must(t, agent.Put(ctx, kv.Prefix+"a", []byte("1")))
 	watch.want("put causeway/v1/a=1")
-	raw := p.rawAs(t, "peer-west").Watch(ctx, Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+	raw := p.rawAs(t, "peer-west").Watch(ctx, kv.Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 	<-raw
-	own := follow(t, agent, Prefix)
+	own := follow(t, agent, kv.Prefix)
 	own.want("listed: put causeway/v1/a=1")
 
 	began := time.Now()
@@ -53,9 +54,9 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 	case <-time.After(waitTimeout):
 		t.Error("the watch of a revoked user goes on")
 	}
-	must(t, agent.Put(ctx, Prefix+"a", []byte("2")))
+	must(t, agent.Put(ctx, kv.Prefix+"a", []byte("2")))
 	own.want("put causeway/v1/a=2")
-	var status Status
+	var status kv.Status
 	testenv.Eventually(t, "the peer sees that it is denied, by its watch and by its health check", func() bool {
 		status = peer.Status()
 		return status.Denied && !status.Connected
@@ -70,7 +71,7 @@ func TestRevokedUserIsCutOff(t *testing.T) {
 		t.Errorf("status of an agent: %+v", s)
 	}
 
-	must(t, a.GrantRead(ctx, "peer-west", Prefix))
+	must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
 	// The change comes with the new listing, unless the watch resumes first.
 	if events := watch.next().Events; len(events) != 1 || string(events[0].Value) != "2" {
 		t.Errorf("the watch delivered %v, want the new value", events)
@@ -94,10 +95,10 @@ func TestUserThatLosesARoleIsCutOff(t *testing.T) {
 			t.Parallel()
 			ctx := t.Context()
 			p, a, agent := prepared(t)
-			must(t, a.GrantRead(ctx, "peer-west", Prefix))
-			must(t, a.GrantRead(ctx, "peer-north", Prefix))
-			west := p.rawAs(t, "peer-west").Watch(ctx, Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
-			north := p.rawAs(t, "peer-north").Watch(ctx, Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+			must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
+			must(t, a.GrantRead(ctx, "peer-north", kv.Prefix))
+			west := p.rawAs(t, "peer-west").Watch(ctx, kv.Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
+			north := p.rawAs(t, "peer-north").Watch(ctx, kv.Prefix, clientv3.WithPrefix(), clientv3.WithCreatedNotify())
 			<-west
 			<-north
 			must(t, take(ctx, a))
@@ -109,7 +110,7 @@ func TestUserThatLosesARoleIsCutOff(t *testing.T) {
 			case <-time.After(waitTimeout):
 				t.Error("the watch goes on")
 			}
-			must(t, agent.Put(ctx, Prefix+"a", nil))
+			must(t, agent.Put(ctx, kv.Prefix+"a", nil))
 			if resp := <-north; len(resp.Events) != 1 {
 				t.Errorf("another peer's watch got %+v", resp)
 			}
@@ -140,13 +141,13 @@ func TestDeniedWatchIsToldInStatus(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	p, a, _ := prepared(t)
-	must(t, a.GrantRead(ctx, "peer-west", Prefix))
+	must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
 	peer := p.dialAs(t, "peer-west")
 	watchCtx, cancel := context.WithCancel(ctx)
-	out := peer.Watch(watchCtx, PrivatePrefix)
+	out := peer.Watch(watchCtx, kv.PrivatePrefix)
 	testenv.Eventually(t, "status tells of a watch that is denied", func() bool {
 		s := peer.Status()
-		return s.Connected && s.Denied && strings.Contains(s.LastError, PrivatePrefix)
+		return s.Connected && s.Denied && strings.Contains(s.LastError, kv.PrivatePrefix)
 	})
 	cancel()
 	for range out {
@@ -166,14 +167,14 @@ func TestLimitedUser(t *testing.T) {
 		if prepare {
 			a := p.access(t)
 			must(t, a.Prepare(ctx, "agent"))
-			must(t, a.GrantRead(ctx, "peer-west", Prefix))
+			must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
 		}
-		if _, err := peer.Get(ctx, Prefix, clientv3.WithPrefix()); err != nil {
+		if _, err := peer.Get(ctx, kv.Prefix, clientv3.WithPrefix()); err != nil {
 			t.Errorf("read: %v", err)
 		}
 		for what, err := range map[string]error{
-			"put":          second(peer.Put(ctx, Prefix+"x", "")),
-			"delete":       second(peer.Delete(ctx, Prefix+"x")),
+			"put":          second(peer.Put(ctx, kv.Prefix+"x", "")),
+			"delete":       second(peer.Delete(ctx, kv.Prefix+"x")),
 			"empty txn":    second(peer.Txn(ctx).Commit()),
 			"compact":      second(peer.Compact(ctx, 1)),
 			"lease":        second(peer.Grant(ctx, 100)),
@@ -213,7 +214,7 @@ func takeSnapshot(ctx context.Context, c *clientv3.Client) error {
 func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	t.Parallel()
 	p, a, _ := prepared(t)
-	must(t, a.GrantRead(t.Context(), "peer-west", Prefix))
+	must(t, a.GrantRead(t.Context(), "peer-west", kv.Prefix))
 	watches := pb.NewWatchClient(p.rawAs(t, "peer-west").ActiveConnection())
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
@@ -222,7 +223,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	must(t, err)
 	for range limitedWatches + 1 {
 		must(t, stream.Send(&pb.WatchRequest{
-			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}},
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(kv.Prefix)}},
 		}))
 	}
 	for n := 0; err == nil; n++ {
@@ -240,7 +241,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 		stream, err := watches.Watch(ctx)
 		must(t, err)
 		err = stream.Send(&pb.WatchRequest{
-			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}},
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(kv.Prefix)}},
 		})
 		if !errors.Is(err, io.EOF) { // EOF means that the stream was rejected, and Recv returns the cause
 			must(t, err)
@@ -255,7 +256,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 	}
 	// Another connection is unaffected, and this one is served again once some
 	// streams end.
-	_, err = p.dialAs(t, "peer-west").List(t.Context(), Prefix)
+	_, err = p.dialAs(t, "peer-west").List(t.Context(), kv.Prefix)
 	must(t, err)
 	cancel()
 	testenv.Eventually(t, "calls are counted down", func() bool {
@@ -264,7 +265,7 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 		stream, err := watches.Watch(ctx)
 		must(t, err)
 		must(t, stream.Send(&pb.WatchRequest{
-			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(Prefix)}},
+			RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte(kv.Prefix)}},
 		}))
 		_, err = stream.Recv()
 		return err == nil
@@ -274,9 +275,9 @@ func TestLimitedUserCannotPileUpWatches(t *testing.T) {
 func TestDeniedErrorsKeepTheCause(t *testing.T) {
 	t.Parallel()
 	p, _, _ := prepared(t)
-	_, err := p.dialAs(t, "peer-west").Get(t.Context(), Prefix+"a")
-	if !errors.Is(err, ErrDenied) || !strings.Contains(fmt.Sprint(err), "permission denied") ||
-		errors.Is(err, ErrUnavailable) {
+	_, err := p.dialAs(t, "peer-west").Get(t.Context(), kv.Prefix+"a")
+	if !errors.Is(err, kv.ErrDenied) || !strings.Contains(fmt.Sprint(err), "permission denied") ||
+		errors.Is(err, kv.ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
 }

@@ -8,13 +8,15 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
+
+	"causeway/internal/kv"
 )
 
 // List implements Store.
-func (e *etcd) List(ctx context.Context, prefix string) (entries []Entry, err error) {
+func (e *etcd) List(ctx context.Context, prefix string) (entries []kv.Entry, err error) {
 	for c := newCursor(prefix, e.newPageSizer()); ; {
 		from, limit := c.from, c.size.limit
-		_, err := e.listPages(ctx, e.page, c, func(page []Entry) (enough bool) {
+		_, err := e.listPages(ctx, e.page, c, func(page []kv.Entry) (enough bool) {
 			entries = append(entries, page...)
 			return false
 		})
@@ -55,7 +57,7 @@ type pager func(ctx context.Context, from, end string, revision, limit int64) (*
 // advances c. Each page has its own request timeout. If take stops the listing, rest
 // is the number of remaining entries.
 func (e *etcd) listPages(
-	ctx context.Context, read pager, c *cursor, take func(page []Entry) (enough bool),
+	ctx context.Context, read pager, c *cursor, take func(page []kv.Entry) (enough bool),
 ) (rest int, err error) {
 	for {
 		began := time.Now()
@@ -93,9 +95,9 @@ func (e *etcd) page(ctx context.Context, from, end string, revision, limit int64
 // entriesOf returns the entries of a page, and their size in bytes. It rejects keys
 // that are out of range or out of order, because a listing whose pages do not
 // advance would never end.
-func entriesOf(resp *clientv3.GetResponse, from, prefix string) (page []Entry, size int, err error) {
+func entriesOf(resp *clientv3.GetResponse, from, prefix string) (page []kv.Entry, size int, err error) {
 	last := ""
-	page = make([]Entry, 0, len(resp.Kvs))
+	page = make([]kv.Entry, 0, len(resp.Kvs))
 	for _, kv := range resp.Kvs {
 		key := string(kv.Key)
 		if !strings.HasPrefix(key, prefix) || key < from || key <= last {
@@ -103,7 +105,7 @@ func entriesOf(resp *clientv3.GetResponse, from, prefix string) (page []Entry, s
 		}
 		last = key
 		size += len(key) + len(kv.Value)
-		page = append(page, Entry{Key: key, Value: kv.Value, Revision: kv.ModRevision})
+		page = append(page, kv.Entry{Key: key, Value: kv.Value, Revision: kv.ModRevision})
 	}
 	return page, size, nil
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // rawClient returns an etcd client of one member.
@@ -21,7 +22,7 @@ func (p *process) rawClient(t *testing.T, user string) *clientv3.Client {
 }
 
 // fillUp writes to a number of keys in turn until etcd reports that it is full.
-func fillUp(t *testing.T, s Store, keys int) {
+func fillUp(t *testing.T, s kv.Store, keys int) {
 	t.Helper()
 	// The limit is in bytes, because the time depends on the machine's load.
 	const size, limit = 256 << 10, 1 << 30
@@ -31,7 +32,7 @@ func fillUp(t *testing.T, s Store, keys int) {
 			t.Fatalf("etcd is not full after %d MiB", limit>>20)
 		}
 		testenv.Succeeds(t, "a write", func() error {
-			err := s.Put(t.Context(), fmt.Sprint(Prefix, "fill/", i%keys), value)
+			err := s.Put(t.Context(), fmt.Sprint(kv.Prefix, "fill/", i%keys), value)
 			full = errors.Is(err, rpctypes.ErrNoSpace)
 			if full {
 				return nil
@@ -41,10 +42,10 @@ func fillUp(t *testing.T, s Store, keys int) {
 	}
 }
 
-func waitWritable(t *testing.T, s Store) {
+func waitWritable(t *testing.T, s kv.Store) {
 	t.Helper()
 	testenv.Within(t, 3*time.Minute, "etcd accepts writes", func() bool {
-		return s.Put(t.Context(), Prefix+"probe", nil) == nil
+		return s.Put(t.Context(), kv.Prefix+"probe", nil) == nil
 	})
 }
 
@@ -58,13 +59,13 @@ func TestFullStoreRecovers(t *testing.T) {
 	startAll(t, m)
 	must(t, m[0].access(t).Prepare(t.Context(), "agent"))
 	agent := m[0].dialAs(t, "agent")
-	put(t, agent, Prefix+"a", []byte("1"))
+	put(t, agent, kv.Prefix+"a", []byte("1"))
 
 	fillUp(t, agent, 1) // with history
 	waitWritable(t, agent)
 
 	fillUp(t, agent, 1000) // with live keys, which only the user can delete
-	_, err := m[1].rawClient(t, "agent").Delete(t.Context(), Prefix+"fill/", clientv3.WithPrefix())
+	_, err := m[1].rawClient(t, "agent").Delete(t.Context(), kv.Prefix+"fill/", clientv3.WithPrefix())
 	must(t, err)
 	waitWritable(t, agent)
 
@@ -80,16 +81,16 @@ func TestQuotaShrinks(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
 	p := startProcess(t)
-	restart := func(quota int64) Store {
+	restart := func(quota int64) kv.Store {
 		p.kill()
 		p.config.QuotaBytes = quota
 		p.start(t)
 		return p.dial(t, nil)
 	}
 	s := p.dial(t, nil)
-	put(t, s, Prefix+"a", []byte("1"))
+	put(t, s, kv.Prefix+"a", []byte("1"))
 	for i := range 64 { // 4 MiB of live data and 12 MiB of history
-		put(t, s, fmt.Sprint(Prefix, "fill/", i%16), make([]byte, 256<<10))
+		put(t, s, fmt.Sprint(kv.Prefix, "fill/", i%16), make([]byte, 256<<10))
 	}
 	waitWritable(t, restart(8<<20))
 
@@ -122,7 +123,7 @@ func TestCorruptMemberIsReplaced(t *testing.T) {
 	ctx := t.Context()
 	m := startMembers(t, 3)
 	root := m[2].rawClient(t, rootUser)
-	resp, err := root.Put(ctx, Prefix+"a", "1")
+	resp, err := root.Put(ctx, kv.Prefix+"a", "1")
 	must(t, err)
 	_, err = pb.NewMaintenanceClient(root.ActiveConnection()).Alarm(ctx,
 		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: resp.Header.MemberId, Alarm: pb.AlarmType_CORRUPT})

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/testbed/port"
 )
 
@@ -67,8 +68,8 @@ func TestMembers(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
 	m := startMembers(t, 3)
-	must(t, m[0].dial(t, nil).Put(ctx, Prefix+"a", []byte("1")))
-	if got, err := m[1].dial(t, nil).Get(ctx, Prefix+"a"); err != nil || string(got.Value) != "1" {
+	must(t, m[0].dial(t, nil).Put(ctx, kv.Prefix+"a", []byte("1")))
+	if got, err := m[1].dial(t, nil).Get(ctx, kv.Prefix+"a"); err != nil || string(got.Value) != "1" {
 		t.Fatalf("another member has %v, %v", got, err)
 	}
 	for _, path := range []string{"/livez", "/readyz"} {
@@ -85,10 +86,10 @@ func TestMembers(t *testing.T) {
 		c.Endpoints = []string{m[0].config.ListenClient, m[1].config.ListenClient, m[2].config.ListenClient}
 	})
 	testenv.Eventually(t, "a write without the third member", func() bool {
-		return all.Put(ctx, Prefix+"b", []byte("2")) == nil
+		return all.Put(ctx, kv.Prefix+"b", []byte("2")) == nil
 	})
 	m[2].start(t)
-	if got, err := m[2].dial(t, nil).Get(ctx, Prefix+"b"); err != nil || string(got.Value) != "2" {
+	if got, err := m[2].dial(t, nil).Get(ctx, kv.Prefix+"b"); err != nil || string(got.Value) != "2" {
 		t.Errorf("the third member, back again, has %v, %v", got, err)
 	}
 }
@@ -101,15 +102,15 @@ func TestMembersRevoke(t *testing.T) {
 	m := startMembers(t, 3)
 	a := m[0].access(t)
 	must(t, a.Prepare(ctx, "agent"))
-	must(t, a.GrantRead(ctx, "peer-west", Prefix))
-	must(t, a.GrantRead(ctx, "peer-north", Prefix))
+	must(t, a.GrantRead(ctx, "peer-west", kv.Prefix))
+	must(t, a.GrantRead(ctx, "peer-north", kv.Prefix))
 
-	west := m[1].dialAs(t, "peer-west").(*etcd).client.Watch(ctx, Prefix, clientv3.WithPrefix(),
+	west := m[1].dialAs(t, "peer-west").(*etcd).client.Watch(ctx, kv.Prefix, clientv3.WithPrefix(),
 		clientv3.WithCreatedNotify())
 	if first := <-west; first.Err() != nil {
 		t.Fatal(first.Err())
 	}
-	north := m[1].dialAs(t, "peer-north").(*etcd).client.Watch(ctx, Prefix, clientv3.WithPrefix())
+	north := m[1].dialAs(t, "peer-north").(*etcd).client.Watch(ctx, kv.Prefix, clientv3.WithPrefix())
 	must(t, a.Revoke(ctx, "peer-west"))
 	timeout := time.After(waitTimeout)
 	for ended := false; !ended; {
@@ -120,7 +121,7 @@ func TestMembersRevoke(t *testing.T) {
 			t.Fatal("the watch of a user whose rights were taken at another member goes on")
 		}
 	}
-	must(t, m[2].dialAs(t, "agent").Put(ctx, Prefix+"x", nil))
+	must(t, m[2].dialAs(t, "agent").Put(ctx, kv.Prefix+"x", nil))
 	select {
 	case answer := <-north:
 		if answer.Err() != nil || len(answer.Events) != 1 {

@@ -37,7 +37,7 @@ type Memory struct {
 	excess       map[*memoryWatch]int // keys omitted because of the quota
 }
 
-var _ Store = (*Memory)(nil)
+var _ kv.Store = (*Memory)(nil)
 
 // NewMemory returns a client of a new, empty store.
 func NewMemory() *Memory {
@@ -132,21 +132,21 @@ func (m *Memory) Wipe() {
 }
 
 // Get implements Store.
-func (m *Memory) Get(ctx context.Context, key string) (Entry, error) {
+func (m *Memory) Get(ctx context.Context, key string) (kv.Entry, error) {
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
 	if err := m.usable(ctx); err != nil {
-		return Entry{}, m.requestError("get", key, err)
+		return kv.Entry{}, m.requestError("get", key, err)
 	}
 	k, ok := m.store.keys[key]
 	if !ok {
-		return Entry{}, m.requestError("get", key, ErrNotFound)
+		return kv.Entry{}, m.requestError("get", key, kv.ErrNotFound)
 	}
 	return k.entry(key), nil
 }
 
 // List implements Store.
-func (m *Memory) List(ctx context.Context, prefix string) ([]Entry, error) {
+func (m *Memory) List(ctx context.Context, prefix string) ([]kv.Entry, error) {
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
 	if err := m.usable(ctx); err != nil {
@@ -156,38 +156,38 @@ func (m *Memory) List(ctx context.Context, prefix string) ([]Entry, error) {
 }
 
 // Put implements Store.
-func (m *Memory) Put(ctx context.Context, key string, value []byte, opts ...PutOption) error {
-	return m.write(ctx, "put", key, nil, []Op{putOp(key, value, opts)})
+func (m *Memory) Put(ctx context.Context, key string, value []byte, opts ...kv.PutOption) error {
+	return m.write(ctx, "put", key, nil, []kv.Op{putOp(key, value, opts)})
 }
 
 // Create implements Store.
-func (m *Memory) Create(ctx context.Context, key string, value []byte, opts ...PutOption) error {
-	return m.write(ctx, "create", key, []Condition{{Key: key}}, []Op{putOp(key, value, opts)})
+func (m *Memory) Create(ctx context.Context, key string, value []byte, opts ...kv.PutOption) error {
+	return m.write(ctx, "create", key, []kv.Condition{{Key: key}}, []kv.Op{putOp(key, value, opts)})
 }
 
 // CompareAndSwap implements Store.
 func (m *Memory) CompareAndSwap(
-	ctx context.Context, key string, revision int64, value []byte, opts ...PutOption,
+	ctx context.Context, key string, revision int64, value []byte, opts ...kv.PutOption,
 ) error {
-	conds := []Condition{{Key: key, Revision: revision}}
-	return m.write(ctx, "compare and swap", key, conds, []Op{putOp(key, value, opts)})
+	conds := []kv.Condition{{Key: key, Revision: revision}}
+	return m.write(ctx, "compare and swap", key, conds, []kv.Op{putOp(key, value, opts)})
 }
 
 // Delete implements Store.
 func (m *Memory) Delete(ctx context.Context, key string) error {
-	return m.write(ctx, "delete", key, nil, []Op{{Kind: OpDelete, Key: key}})
+	return m.write(ctx, "delete", key, nil, []kv.Op{{Kind: kv.OpDelete, Key: key}})
 }
 
 // Txn implements Store.
-func (m *Memory) Txn(ctx context.Context, conds []Condition, ops []Op) error {
+func (m *Memory) Txn(ctx context.Context, conds []kv.Condition, ops []kv.Op) error {
 	return m.write(ctx, "transaction on", txnName(conds, ops), conds, ops)
 }
 
 // Status implements Store.
-func (m *Memory) Status() Status {
+func (m *Memory) Status() kv.Status {
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
-	status := Status{
+	status := kv.Status{
 		Connected:   !m.disconnected && !m.closed,
 		Endpoints:   []string{"memory"},
 		LastContact: m.lastContact,
@@ -202,8 +202,8 @@ func (m *Memory) Status() Status {
 	}
 	switch {
 	case m.closed:
-		status.LastError = ErrClosed.Error()
-	case errors.Is(m.fault, ErrDenied):
+		status.LastError = kv.ErrClosed.Error()
+	case errors.Is(m.fault, kv.ErrDenied):
 		status.Connected, status.Denied, status.LastError = false, true, "memory: "+m.fault.Error()
 	case m.disconnected:
 		status.LastError = "memory: disconnected"
@@ -233,21 +233,21 @@ func (m *Memory) requestError(action, key string, err error) error {
 func (m *Memory) usable(ctx context.Context) error {
 	switch {
 	case m.closed:
-		return ErrClosed
+		return kv.ErrClosed
 	case ctx.Err() == context.DeadlineExceeded:
-		return fmt.Errorf("%w: %w", ErrUnavailable, ctx.Err())
+		return fmt.Errorf("%w: %w", kv.ErrUnavailable, ctx.Err())
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case m.fault != nil:
 		return m.fault
 	case m.disconnected:
-		return fmt.Errorf("%w: disconnected", ErrUnavailable)
+		return fmt.Errorf("%w: disconnected", kv.ErrUnavailable)
 	}
 	m.lastContact = time.Now()
 	return nil
 }
 
-func (m *Memory) write(ctx context.Context, action, key string, conds []Condition, ops []Op) error {
+func (m *Memory) write(ctx context.Context, action, key string, conds []kv.Condition, ops []kv.Op) error {
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
 	if err := checkTxn(conds, ops); err != nil {
@@ -258,7 +258,7 @@ func (m *Memory) write(ctx context.Context, action, key string, conds []Conditio
 	}
 	for _, c := range conds {
 		if !m.store.satisfies(c) {
-			return m.requestError(action, key, ErrConflict)
+			return m.requestError(action, key, kv.ErrConflict)
 		}
 	}
 	if anyLeased(ops) {
@@ -272,15 +272,15 @@ func (m *Memory) write(ctx context.Context, action, key string, conds []Conditio
 	return nil
 }
 
-func (m *Memory) do(op Op, conds []Condition, revision int64) {
+func (m *Memory) do(op kv.Op, conds []kv.Condition, revision int64) {
 	lease := int64(0)
-	if op.Kind == OpPut && op.Leased {
+	if op.Kind == kv.OpPut && op.Leased {
 		lease = m.lease
 		m.owned[op.Key] = ownedKey{value: slices.Clone(op.Value), claimed: claims(conds, op.Key)}
 	} else {
 		delete(m.owned, op.Key)
 	}
-	if op.Kind == OpDelete {
+	if op.Kind == kv.OpDelete {
 		m.store.delete(op.Key, revision)
 		return
 	}
@@ -288,7 +288,7 @@ func (m *Memory) do(op Op, conds []Condition, revision int64) {
 }
 
 // Hold implements Store. ExpireLeases deletes the key.
-func (m *Memory) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*Held, error) {
+func (m *Memory) Hold(ctx context.Context, key string, value []byte, ttl time.Duration) (*kv.Held, error) {
 	if err := checkHold(ttl); err != nil {
 		return nil, fmt.Errorf("kvstore: hold %q: %w", key, err)
 	}
@@ -298,8 +298,8 @@ func (m *Memory) Hold(ctx context.Context, key string, value []byte, ttl time.Du
 	if err := m.usable(ctx); err != nil {
 		return nil, m.requestError("hold", key, err)
 	}
-	if !s.satisfies(Condition{Key: key}) {
-		return nil, m.requestError("hold", key, ErrConflict)
+	if !s.satisfies(kv.Condition{Key: key}) {
+		return nil, m.requestError("hold", key, kv.ErrConflict)
 	}
 	lease, lost := s.grant(), make(chan struct{})
 	s.terms[lease] = leaseTerm{ttl: ttl, renewed: time.Now()}
@@ -383,7 +383,7 @@ type memoryStore struct {
 }
 
 type memoryEvent struct {
-	Event
+	kv.Event
 	created bool
 }
 
@@ -393,8 +393,8 @@ type memoryKey struct {
 	lease    int64
 }
 
-func (k memoryKey) entry(key string) Entry {
-	return Entry{Key: key, Value: slices.Clone(k.value), Revision: k.revision}
+func (k memoryKey) entry(key string) kv.Entry {
+	return kv.Entry{Key: key, Value: slices.Clone(k.value), Revision: k.revision}
 }
 
 func (s *memoryStore) client() *Memory {
@@ -413,7 +413,7 @@ func (s *memoryStore) grant() int64 {
 	return s.granted
 }
 
-func (s *memoryStore) satisfies(c Condition) bool {
+func (s *memoryStore) satisfies(c kv.Condition) bool {
 	if !c.Prefix {
 		return s.keys[c.Key].revision == c.Revision
 	}
@@ -425,8 +425,8 @@ func (s *memoryStore) satisfies(c Condition) bool {
 	return true
 }
 
-func (s *memoryStore) list(prefix string) []Entry {
-	var entries []Entry
+func (s *memoryStore) list(prefix string) []kv.Entry {
+	var entries []kv.Entry
 	for _, key := range slices.Sorted(maps.Keys(s.keys)) {
 		if strings.HasPrefix(key, prefix) {
 			entries = append(entries, s.keys[key].entry(key))
@@ -440,7 +440,7 @@ func (s *memoryStore) put(key string, value []byte, lease, revision int64) {
 	_, exists := s.keys[key]
 	s.keys[key] = k
 	s.revision = revision
-	s.history = append(s.history, memoryEvent{Event{Kind: EventPut, Entry: k.entry(key)}, !exists})
+	s.history = append(s.history, memoryEvent{kv.Event{Kind: kv.EventPut, Entry: k.entry(key)}, !exists})
 }
 
 func (s *memoryStore) delete(key string, revision int64) {
@@ -449,7 +449,7 @@ func (s *memoryStore) delete(key string, revision int64) {
 	}
 	delete(s.keys, key)
 	s.revision = revision
-	deleted := Event{Kind: EventDelete, Entry: Entry{Key: key, Revision: revision}}
+	deleted := kv.Event{Kind: kv.EventDelete, Entry: kv.Entry{Key: key, Revision: revision}}
 	s.history = append(s.history, memoryEvent{Event: deleted})
 }
 

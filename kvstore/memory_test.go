@@ -3,6 +3,8 @@ package kvstore
 import (
 	"errors"
 	"testing"
+
+	"causeway/internal/kv"
 )
 
 func TestMemoryFaults(t *testing.T) {
@@ -22,11 +24,11 @@ func TestMemoryFaults(t *testing.T) {
 	must(t, other.Put(ctx, "b", nil))
 	w.want("put b=")
 	m.Fail(nil)
-	must(t, m.Put(ctx, "a", nil, Leased))
+	must(t, m.Put(ctx, "a", nil, kv.Leased))
 	w.want("put a=")
 
 	m.Disconnect()
-	if err := m.Put(ctx, "c", nil); !errors.Is(err, ErrUnavailable) {
+	if err := m.Put(ctx, "c", nil); !errors.Is(err, kv.ErrUnavailable) {
 		t.Errorf("put returned %v", err)
 	}
 	if status := m.Status(); status.Connected || status.LastError == "" {

@@ -1,12 +1,16 @@
 package kvstore
 
-import "context"
+import (
+	"context"
+
+	"causeway/internal/kv"
+)
 
 // Waiting is a Memory whose Get, while disconnected, blocks until its context
 // is done, as the etcd client does when the server is unavailable.
 type Waiting struct{ *Memory }
 
-func (w Waiting) Get(ctx context.Context, key string) (Entry, error) {
+func (w Waiting) Get(ctx context.Context, key string) (kv.Entry, error) {
 	if !w.Status().Connected {
 		<-ctx.Done()
 	}

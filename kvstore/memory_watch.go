@@ -5,11 +5,13 @@ import (
 	"slices"
 	"sort"
 	"strings"
+
+	"causeway/internal/kv"
 )
 
 // Watch implements Store.
-func (m *Memory) Watch(ctx context.Context, prefix string) <-chan Batch {
-	out := make(chan Batch)
+func (m *Memory) Watch(ctx context.Context, prefix string) <-chan kv.Batch {
+	out := make(chan kv.Batch)
 	m.store.mu.Lock()
 	defer m.store.mu.Unlock()
 	if m.closed {
@@ -36,7 +38,7 @@ type memoryWatch struct {
 	revision   int64
 }
 
-func (w *memoryWatch) run(ctx context.Context, out chan<- Batch) {
+func (w *memoryWatch) run(ctx context.Context, out chan<- kv.Batch) {
 	for ctx.Err() == nil {
 		batch, ready, changed := w.next()
 		if !ready {
@@ -55,13 +57,13 @@ func (w *memoryWatch) run(ctx context.Context, out chan<- Batch) {
 
 // next returns the next batch or, if none is ready, a channel that is closed
 // when one may be.
-func (w *memoryWatch) next() (b Batch, ready bool, changed <-chan struct{}) {
+func (w *memoryWatch) next() (b kv.Batch, ready bool, changed <-chan struct{}) {
 	s := w.store
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
 	case w.disconnected:
-		return Batch{}, false, s.changed
+		return kv.Batch{}, false, s.changed
 	case w.generation != s.generation || w.revision < s.compacted:
 		b = w.list()
 		return b, true, nil
@@ -85,11 +87,11 @@ func (w *memoryWatch) next() (b Batch, ready bool, changed <-chan struct{}) {
 	return b, len(b.Events) > 0, s.changed
 }
 
-func (w *memoryWatch) list() Batch {
+func (w *memoryWatch) list() kv.Batch {
 	s := w.store
 	sameStore := w.generation == -1 || w.generation == s.generation
 	w.generation, w.revision = s.generation, s.revision
-	b := Batch{Events: w.keys.replace(s.list(w.prefix), s.revision, sameStore), Listed: true, Revision: s.revision}
+	b := kv.Batch{Events: w.keys.replace(s.list(w.prefix), s.revision, sameStore), Listed: true, Revision: s.revision}
 	w.excess[w] = w.keys.excess
 	return b
 }

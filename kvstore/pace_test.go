@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // The clients are a sample of a cluster of 1,000 nodes.
@@ -35,7 +36,7 @@ func TestAgentsReconnectGently(t *testing.T) {
 				}
 				return conn, err
 			}
-		}), Prefix))
+		}), kv.Prefix))
 	}
 	converge := func() {
 		want := contents(t, writer)
@@ -50,7 +51,7 @@ func TestAgentsReconnectGently(t *testing.T) {
 	connected = nil
 	mu.Unlock()
 	server.start(t)
-	put(t, writer, Prefix+"restarted", nil)
+	put(t, writer, kv.Prefix+"restarted", nil)
 	converge()
 	mu.Lock()
 	slices.SortFunc(connected, time.Time.Compare)
@@ -68,7 +69,7 @@ func TestAgentsReconnectGently(t *testing.T) {
 	const ranges = `grpc_server_started_total\{grpc_method="Range".*\}`
 	before := server.metric(t, ranges)
 	for range 5 {
-		put(t, writer, Prefix+"heartbeat", nil)
+		put(t, writer, kv.Prefix+"heartbeat", nil)
 		<-time.After(time.Second)
 	}
 	if got := server.metric(t, ranges) - before; got == 0 || got > clients {
@@ -80,7 +81,7 @@ func TestHeartbeatsReplaceHealthChecksInALargeMesh(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, 2, func(s *site) { s.peers = 9 })
 	s.nodes[1].SetProxies(nil, 2) // as in a cluster that is too small to share
-	put(t, s.writer, Prefix+"heartbeat", nil)
+	put(t, s.writer, kv.Prefix+"heartbeat", nil)
 	want := contents(t, s.writer)
 	for _, n := range s.nodes {
 		testenv.Eventually(t, "a node has the heartbeat", func() bool { return n.has(want) })
@@ -90,7 +91,7 @@ func TestHeartbeatsReplaceHealthChecksInALargeMesh(t *testing.T) {
 	const ranges = `grpc_server_started_total\{grpc_method="Range".*\}`
 	before, began := s.etcd.metric(t, ranges), time.Now()
 	for range 6 {
-		put(t, s.writer, Prefix+"heartbeat", nil)
+		put(t, s.writer, kv.Prefix+"heartbeat", nil)
 		<-time.After(time.Second)
 	}
 	got := s.etcd.metric(t, ranges) - before

@@ -25,6 +25,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
@@ -119,7 +120,7 @@ func (c *proxyConn) check(
 	ctx, cancel := context.WithTimeout(c.named(ctx), timeout)
 	defer cancel()
 	resp, err := pb.NewKVClient(c.conn).Range(ctx, &pb.RangeRequest{
-		Key: []byte(Prefix), CountOnly: true, Serializable: !fresh, MinModRevision: known.revision,
+		Key: []byte(kv.Prefix), CountOnly: true, Serializable: !fresh, MinModRevision: known.revision,
 		MinCreateRevision: int64(known.term),
 	}, grpc.Header(&header))
 	if values := header.Get(rttHeader); len(values) == 1 {
@@ -410,7 +411,7 @@ func (s *Shared) streamHistory(ctx context.Context, w *watch, generation <-chan 
 		}
 		return w.forwarded(generation, events, header)
 	})
-	if errors.Is(err, rpctypes.ErrCompacted) && w.prefix == Prefix {
+	if errors.Is(err, rpctypes.ErrCompacted) && w.prefix == kv.Prefix {
 		s.recordReadFailure(selfNode, err)
 	}
 	return err

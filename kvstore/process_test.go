@@ -19,6 +19,7 @@ import (
 	"go.uber.org/goleak"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/testbed/port"
 )
 
@@ -174,7 +175,7 @@ func (p *process) wipe(t testing.TB) {
 }
 
 // dial returns a Store on the server; change, if not nil, edits its configuration.
-func (p *process) dial(t testing.TB, change func(*Config)) Store {
+func (p *process) dial(t testing.TB, change func(*Config)) kv.Store {
 	t.Helper()
 	cfg := p.client
 	if change != nil {
@@ -197,11 +198,11 @@ const waitTimeout = 40 * time.Second
 
 // put writes a value, and retries on ErrUnavailable: on a busy machine, a large
 // write may exceed the request timeout.
-func put(t testing.TB, s Store, key string, value []byte) {
+func put(t testing.TB, s kv.Store, key string, value []byte) {
 	t.Helper()
 	testenv.Eventually(t, "written: "+key, func() bool {
 		err := s.Put(t.Context(), key, value)
-		if err != nil && !errors.Is(err, ErrUnavailable) {
+		if err != nil && !errors.Is(err, kv.ErrUnavailable) {
 			t.Fatal(err)
 		}
 		return err == nil

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/kv"
 )
 
 const (
@@ -105,8 +107,8 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 		return &pb.RangeResponse{Header: header}, err
 	}
 	from, end := string(req.Key), string(req.RangeEnd)
-	if !strings.HasPrefix(from, Prefix) || end <= from || end > prefixEnd || req.Revision <= 0 || req.Limit <= 0 {
-		return nil, status.Errorf(codes.InvalidArgument, "want a range under %s, with a revision and a limit", Prefix)
+	if !strings.HasPrefix(from, kv.Prefix) || end <= from || end > prefixEnd || req.Revision <= 0 || req.Limit <= 0 {
+		return nil, status.Errorf(codes.InvalidArgument, "want a range under %s, with a revision and a limit", kv.Prefix)
 	}
 	limit := min(req.Limit, listPage)
 	if end != prefixEnd { // a single key or a few, not worth a snapshot

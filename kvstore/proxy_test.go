@@ -19,6 +19,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/testbed/bubble"
 )
@@ -54,19 +55,19 @@ func transcript(t *testing.T, ctx context.Context, client pb.WatchClient, req *p
 
 func TestProxyWatchRespondsLikeEtcd(t *testing.T) {
 	t.Parallel()
-	const prefix = Prefix + "a/"
+	const prefix = kv.Prefix + "a/"
 	s := startSite(t, 1, func(s *site) {
 		// A proxy's history starts historyMargin revisions back.
 		for range historyMargin + 2 {
-			put(t, s.writer, Prefix+"old", nil)
+			put(t, s.writer, kv.Prefix+"old", nil)
 		}
 	})
 	s.converge(0)
 	compact(t, s.writer)
 	start := s.writer.Status().Revision + 1
 	put(t, s.writer, prefix+"one", []byte("1"))
-	put(t, s.writer, Prefix+"b/other", []byte("2"))
-	ops := []Op{{Kind: OpDelete, Key: prefix + "one"}, {Kind: OpPut, Key: prefix + "two"}}
+	put(t, s.writer, kv.Prefix+"b/other", []byte("2"))
+	ops := []kv.Op{{Kind: kv.OpDelete, Key: prefix + "one"}, {Kind: kv.OpPut, Key: prefix + "two"}}
 	must(t, s.writer.Txn(t.Context(), nil, ops))
 	put(t, s.writer, prefix+"three", []byte("3"))
 	put(t, s.writer, prefix+"end", nil)
@@ -100,7 +101,7 @@ func TestProxyWatchRespondsLikeEtcd(t *testing.T) {
 	}
 
 	for name, req := range map[string]*pb.WatchRequest{
-		"private keys": watchRequest(PrivatePrefix, start),
+		"private keys": watchRequest(kv.PrivatePrefix, start),
 		"all keys":     watchRequest("", start),
 		"no revision":  watchRequest(prefix, 0),
 		"no watch":     {},
@@ -132,7 +133,7 @@ func (h fedHistory) commit(values int) {
 	revision, value := h.header().Revision+1, make([]byte, 1<<20)
 	var events []*mvccpb.Event
 	for i := range values {
-		kv := &mvccpb.KeyValue{Key: fmt.Append(nil, Prefix, i), Value: value, ModRevision: revision}
+		kv := &mvccpb.KeyValue{Key: fmt.Append(nil, kv.Prefix, i), Value: value, ModRevision: revision}
 		events = append(events, &mvccpb.Event{Kv: kv})
 	}
 	must(h.t, h.add(events, &pb.ResponseHeader{Revision: revision}))
@@ -189,7 +190,7 @@ func TestWatchProxySurvivesStarvation(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				h := newFedHistory(t)
-				client := h.watch(Prefix, true)
+				client := h.watch(kv.Prefix, true)
 				h.commit(1)
 				h.commit(1)
 				c.end(h, client)
@@ -208,7 +209,7 @@ func TestWatchProxySurvivesStarvation(t *testing.T) {
 func TestProxyDropsOnlyTheClientThatCannotCatchUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newFedHistory(t)
-		stuck, reading, idle := h.watch(Prefix, true), h.watch(Prefix, true), h.watch(Prefix+"none/", true)
+		stuck, reading, idle := h.watch(kv.Prefix, true), h.watch(kv.Prefix, true), h.watch(kv.Prefix+"none/", true)
 		for revision := int64(1); revision <= 2*historyBytes>>20; revision++ {
 			if first, _ := h.span(); (len(stuck.ended) > 0) != (first > 2) {
 				t.Fatalf("the history starts at %d, and the client that needs 2 is dropped: %t", first, first <= 2)
@@ -230,7 +231,7 @@ func TestProxySendsWholeRevisions(t *testing.T) {
 		h := newFedHistory(t)
 		h.commit(3)
 		h.commit(2)
-		client := h.watch(Prefix, true)
+		client := h.watch(kv.Prefix, true)
 		for _, want := range []int{3, 2} {
 			if resp := client.next(); len(resp.GetEvents()) != want || resp.Fragment {
 				t.Errorf("got %d events, fragment %t; want %d", len(resp.GetEvents()), resp.GetFragment(), want)
@@ -242,7 +243,7 @@ func TestProxySendsWholeRevisions(t *testing.T) {
 func TestProxyNotifiesOfProgressIfAsked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newFedHistory(t)
-		asking, other := h.watch(Prefix+"none/", true), h.watch(Prefix+"none/", false)
+		asking, other := h.watch(kv.Prefix+"none/", true), h.watch(kv.Prefix+"none/", false)
 		h.commit(1)
 		if asking.next() != nil {
 			t.Error("got a notification before the pause was over")
@@ -262,14 +263,14 @@ func TestProxyNotifiesOfProgressIfAsked(t *testing.T) {
 func TestProxyRetainsOnlyRequestedFields(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newFedHistory(t)
-		want := &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte(Prefix), ModRevision: 1}}
+		want := &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte(kv.Prefix), ModRevision: 1}}
 		padded := proto.CloneOf(want)
 		padded.PrevKv = &mvccpb.KeyValue{Value: []byte("padding")}
 		unknown := protowire.AppendString(protowire.AppendTag(nil, 99, protowire.BytesType), "padding")
 		padded.ProtoReflect().SetUnknown(unknown)
 		padded.Kv.ProtoReflect().SetUnknown(unknown)
 		must(t, h.add([]*mvccpb.Event{padded}, &pb.ResponseHeader{}))
-		if got := h.watch(Prefix, true).next().GetEvents(); len(got) != 1 || !proto.Equal(got[0], want) {
+		if got := h.watch(kv.Prefix, true).next().GetEvents(); len(got) != 1 || !proto.Equal(got[0], want) {
 			t.Errorf("got %v, want %v", got, want)
 		}
 	})

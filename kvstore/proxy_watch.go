@@ -14,6 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"causeway/internal/kv"
 )
 
 // Watch implements pb.WatchServer, for one watch per stream. It reads only the
@@ -29,8 +31,8 @@ func (p *proxyService) Watch(stream pb.Watch_WatchServer) error {
 	}
 	create := req.GetCreateRequest()
 	prefix, end := string(create.GetKey()), string(create.GetRangeEnd())
-	if !strings.HasPrefix(prefix, Prefix) || end != clientv3.GetPrefixRangeEnd(prefix) || create.StartRevision <= 0 {
-		return status.Errorf(codes.InvalidArgument, "want a watch on a prefix under %s, with a start revision", Prefix)
+	if !strings.HasPrefix(prefix, kv.Prefix) || end != clientv3.GetPrefixRangeEnd(prefix) || create.StartRevision <= 0 {
+		return status.Errorf(codes.InvalidArgument, "want a watch on a prefix under %s, with a start revision", kv.Prefix)
 	}
 	h, release, err := s.useHistory(create.StartRevision)
 	if err != nil {
@@ -63,7 +65,7 @@ func (h *history) serveWatch(ctx context.Context, req *pb.WatchCreateRequest, se
 		})
 	})
 	if !started {
-		return ErrClosed
+		return kv.ErrClosed
 	}
 	var err error
 	select {

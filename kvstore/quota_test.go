@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // testQuota fills a store beyond a watch's quota.
@@ -40,7 +41,7 @@ func testQuota(t *testing.T, h *harness) {
 	follow(t, s, "p/").want("listed: put p/2=x, put p/3=x, put p/6=z")
 }
 
-func wantExcess(t *testing.T, s Store, want int) {
+func wantExcess(t *testing.T, s kv.Store, want int) {
 	t.Helper()
 	testenv.Eventually(t, fmt.Sprintf("%d keys are left out", want), func() bool { return s.Status().Excess == want })
 }
@@ -78,7 +79,7 @@ func testQuotaCompacted(t *testing.T, h *harness) {
 	}
 	w := follow(t, limited, "p/")
 	w.want("listed: put p/a=x, put p/b=x")
-	h.cut(t, func(s Store) {
+	h.cut(t, func(s kv.Store) {
 		must(t, s.Delete(ctx, "p/b"))
 		must(t, s.Put(ctx, "p/0", []byte("x")))
 		must(t, s.Put(ctx, "p/d", []byte("x")))
@@ -105,7 +106,7 @@ func TestQuotaOfALargeStore(t *testing.T) {
 	ctx := t.Context()
 	const n, per = 6000, 100
 	for i := 0; i < n; i += per {
-		var ops []Op
+		var ops []kv.Op
 		for j := range per {
 			ops = append(ops, putOp(fmt.Sprintf("p/%05d", i+j), []byte("x"), nil))
 		}

@@ -6,12 +6,13 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // has fails unless a client reads the value of a key through a member.
 func (p *process) has(t *testing.T, key, want string) {
 	t.Helper()
-	if got, err := p.dialAs(t, "agent").Get(t.Context(), Prefix+key); err != nil || string(got.Value) != want {
+	if got, err := p.dialAs(t, "agent").Get(t.Context(), kv.Prefix+key); err != nil || string(got.Value) != want {
 		t.Errorf("%s at %s: %q, %v, want %q", key, p.config.Name, got.Value, err, want)
 	}
 }
@@ -28,7 +29,7 @@ func TestMemberWithoutItsData(t *testing.T) {
 		m[2].wipe(t)
 		agent := m[0].dialAs(t, "agent")
 		testenv.Eventually(t, "a write without the member", func() bool {
-			return agent.Put(ctx, Prefix+"a", []byte(value)) == nil
+			return agent.Put(ctx, kv.Prefix+"a", []byte(value)) == nil
 		})
 		m[2].start(t)
 		m[2].has(t, "a", value)
@@ -36,7 +37,7 @@ func TestMemberWithoutItsData(t *testing.T) {
 	m[0].kill()
 	agent := m[2].dialAs(t, "agent")
 	testenv.Eventually(t, "a write without another member", func() bool {
-		return agent.Put(ctx, Prefix+"a", []byte("3")) == nil
+		return agent.Put(ctx, kv.Prefix+"a", []byte("3")) == nil
 	})
 	m[1].has(t, "a", "3")
 }
@@ -48,7 +49,7 @@ func TestMemberWaitsForTheMajority(t *testing.T) {
 	ctx := t.Context()
 	m := startMembers(t, 3)
 	must(t, m[0].access(t).Prepare(ctx, "agent"))
-	must(t, m[0].dialAs(t, "agent").Put(ctx, Prefix+"a", []byte("1")))
+	must(t, m[0].dialAs(t, "agent").Put(ctx, kv.Prefix+"a", []byte("1")))
 	root := m[0].dialAs(t, rootUser).(*etcd).client
 	m[1].kill()
 	m[2].kill()
@@ -75,7 +76,7 @@ func TestMemberThatRuns(t *testing.T) {
 	if !strings.Contains(line, "already running at") || !strings.Contains(line, "--data-dir") {
 		t.Errorf("a second one says %q", line)
 	}
-	must(t, m[2].dial(t, nil).Put(t.Context(), Prefix+"a", nil))
+	must(t, m[2].dial(t, nil).Put(t.Context(), kv.Prefix+"a", nil))
 }
 
 // Data that was only unavailable, such as on an unmounted disk, is reported as

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 )
 
 // managed stands in for the controller of servers that have a roster.
@@ -70,7 +71,7 @@ func TestSingleMemberMoves(t *testing.T) {
 	m.list("", 0)
 	old.start(t)
 	client := old.dial(t, func(c *Config) { c.Spare = []string{"https://" + next.config.ListenClient} })
-	put(t, client, Prefix+"a", []byte("1"))
+	put(t, client, kv.Prefix+"a", []byte("1"))
 
 	m.list("", 0, 1)
 	m.join(1)
@@ -83,7 +84,7 @@ func TestSingleMemberMoves(t *testing.T) {
 	})
 	old.kill()
 	testenv.Eventually(t, "the client follows", func() bool {
-		e, err := client.Get(t.Context(), Prefix+"a")
+		e, err := client.Get(t.Context(), kv.Prefix+"a")
 		return err == nil && string(e.Value) == "1"
 	})
 
@@ -107,7 +108,7 @@ func TestSurvivorContinuesAlone(t *testing.T) {
 	m.list("", 0, 1, 2)
 	startAll(t, m.members)
 	last := m.members[2]
-	put(t, last.dial(t, nil), Prefix+"a", []byte("1"))
+	put(t, last.dial(t, nil), kv.Prefix+"a", []byte("1"))
 	m.members[0].kill()
 	m.members[1].kill()
 

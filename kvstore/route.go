@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
@@ -99,7 +100,7 @@ func (s *Shared) awaitRoute(ctx context.Context) (*route, error) {
 			return nil, ctx.Err()
 		}
 	}
-	return nil, ErrClosed
+	return nil, kv.ErrClosed
 }
 
 func (s *Shared) setRoute(kind routeKind, via ...*proxyConn) {

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/semaphore"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -53,8 +54,8 @@ type ownedKey struct {
 }
 
 // claims reports whether a write of key is conditional on that key.
-func claims(conds []Condition, key string) bool {
-	return slices.ContainsFunc(conds, func(c Condition) bool { return !c.Prefix && c.Key == key })
+func claims(conds []kv.Condition, key string) bool {
+	return slices.ContainsFunc(conds, func(c kv.Condition) bool { return !c.Prefix && c.Key == key })
 }
 
 const (
@@ -92,7 +93,7 @@ func (s *session) leaseID() clientv3.LeaseID {
 
 // write commits a transaction. If the lease has expired, it acquires a new one and
 // retries once.
-func (s *session) write(ctx context.Context, conds []Condition, ops []Op) (*clientv3.TxnResponse, error) {
+func (s *session) write(ctx context.Context, conds []kv.Condition, ops []kv.Op) (*clientv3.TxnResponse, error) {
 	resp, lease, err := s.tryWrite(ctx, conds, ops)
 	if !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 		return resp, err
@@ -105,7 +106,7 @@ func (s *session) write(ctx context.Context, conds []Condition, ops []Op) (*clie
 }
 
 func (s *session) tryWrite(
-	ctx context.Context, conds []Condition, ops []Op,
+	ctx context.Context, conds []kv.Condition, ops []kv.Op,
 ) (*clientv3.TxnResponse, clientv3.LeaseID, error) {
 	if err := s.gate.Acquire(ctx, 1); err != nil {
 		return nil, clientv3.NoLease, err
@@ -135,11 +136,11 @@ func (s *session) tryWrite(
 }
 
 // remember updates the owned keys after a successful write.
-func (s *session) remember(conds []Condition, ops []Op) {
+func (s *session) remember(conds []kv.Condition, ops []kv.Op) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, op := range ops {
-		if op.Kind != OpPut || !op.Leased {
+		if op.Kind != kv.OpPut || !op.Leased {
 			delete(s.owned, op.Key)
 			continue
 		}

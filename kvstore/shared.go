@@ -110,12 +110,12 @@ func (s *Shared) SetProxies(proxies []Proxy, nodes int) {
 }
 
 // Watch implements Store. prefix must start with Prefix.
-func (s *Shared) Watch(ctx context.Context, prefix string) <-chan Batch {
+func (s *Shared) Watch(ctx context.Context, prefix string) <-chan kv.Batch {
 	return s.startWatch(ctx, prefix, s)
 }
 
 // Status implements Store.
-func (s *Shared) Status() Status {
+func (s *Shared) Status() kv.Status {
 	status := s.etcd.Status()
 	s.state.Lock()
 	defer s.state.Unlock()

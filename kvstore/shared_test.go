@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/testbed/port"
 )
@@ -70,7 +71,7 @@ func (c faultyConn) Read(b []byte) (int, error) {
 type site struct {
 	t      *testing.T
 	etcd   *process
-	writer Store
+	writer kv.Store
 	nodes  []*siteNode
 	// wan counts the bytes that all nodes have read from the etcd.
 	wan atomic.Int64
@@ -140,7 +141,7 @@ func (s *site) start(i int) {
 		proxies = append(proxies, Proxy{Node: other.proxy.Node, Address: other.proxy.Address, Self: other == n})
 	}
 	store.SetProxies(proxies, len(s.nodes))
-	n.Shared, n.mirror = store, startMirror(t, store, Prefix)
+	n.Shared, n.mirror = store, startMirror(t, store, kv.Prefix)
 	n.stop = sync.OnceFunc(func() { cancel(); serving.Wait(); must(t, store.Close()) })
 	t.Cleanup(n.stop)
 }
@@ -153,7 +154,7 @@ type mirror struct {
 	forged   bool
 }
 
-func startMirror(t *testing.T, s Store, prefix string) *mirror {
+func startMirror(t *testing.T, s kv.Store, prefix string) *mirror {
 	m := &mirror{values: map[string]string{}}
 	batches := s.Watch(t.Context(), prefix)
 	go func() {
@@ -184,11 +185,11 @@ func (m *mirror) record() (listings int, forged bool) {
 	return m.listings, m.forged
 }
 
-func contents(t *testing.T, s Store) map[string]string {
-	var entries []Entry
+func contents(t *testing.T, s kv.Store) map[string]string {
+	var entries []kv.Entry
 	testenv.Eventually(t, "etcd is listed", func() bool {
 		var err error
-		entries, err = s.List(t.Context(), Prefix)
+		entries, err = s.List(t.Context(), kv.Prefix)
 		return err == nil
 	})
 	want := map[string]string{}
@@ -234,12 +235,12 @@ func (s *site) wantListings(first, want int) {
 }
 
 // fill writes keys with values of 1,000 bytes.
-func fill(t *testing.T, s Store, name string, keys int) {
+func fill(t *testing.T, s kv.Store, name string, keys int) {
 	for at := 0; at < keys; at += 100 {
-		var ops []Op
+		var ops []kv.Op
 		for i := at; i < min(at+100, keys); i++ {
-			ops = append(ops, Op{
-				Kind: OpPut, Key: fmt.Sprintf("%s%s/%05d", Prefix, name, i),
+			ops = append(ops, kv.Op{
+				Kind: kv.OpPut, Key: fmt.Sprintf("%s%s/%05d", kv.Prefix, name, i),
 				Value: fmt.Appendf(nil, "%01000d", rand.Int()),
 			})
 		}
@@ -265,11 +266,11 @@ func TestSharedWatchCrossesTheWANTwice(t *testing.T) {
 
 	// The listing is the snapshot with the changes since.
 	for i := 0; i < 2500; i += 97 {
-		must(t, s.writer.Delete(t.Context(), fmt.Sprintf("%sold/%05d", Prefix, i)))
-		put(t, s.writer, fmt.Sprintf("%sold/%05d", Prefix, i+1), []byte("changed"))
+		must(t, s.writer.Delete(t.Context(), fmt.Sprintf("%sold/%05d", kv.Prefix, i)))
+		put(t, s.writer, fmt.Sprintf("%sold/%05d", kv.Prefix, i+1), []byte("changed"))
 	}
-	put(t, s.writer, Prefix+"zzz", []byte("last"))
-	put(t, s.writer, PrivatePrefix+"unseen", []byte("raises the revision"))
+	put(t, s.writer, kv.Prefix+"zzz", []byte("last"))
+	put(t, s.writer, kv.PrivatePrefix+"unseen", []byte("raises the revision"))
 	s.converge(0)
 	before = s.wan.Load()
 	for i := 2; i < len(s.nodes); i++ {
@@ -282,13 +283,13 @@ func TestSharedWatchCrossesTheWANTwice(t *testing.T) {
 	}
 
 	// A second, narrower watch shares the same upstream.
-	narrow := startMirror(t, s.nodes[9].Shared, Prefix+"zzz")
+	narrow := startMirror(t, s.nodes[9].Shared, kv.Prefix+"zzz")
 	testenv.Eventually(t, "the narrow watch lists", func() bool {
-		return narrow.has(map[string]string{Prefix + "zzz": "last"})
+		return narrow.has(map[string]string{kv.Prefix + "zzz": "last"})
 	})
-	put(t, s.writer, Prefix+"zzz", []byte("later"))
+	put(t, s.writer, kv.Prefix+"zzz", []byte("later"))
 	testenv.Eventually(t, "the narrow watch follows", func() bool {
-		return narrow.has(map[string]string{Prefix + "zzz": "later"})
+		return narrow.has(map[string]string{kv.Prefix + "zzz": "later"})
 	})
 	s.awaitWatchers(2)
 }
@@ -328,12 +329,12 @@ func TestSharedWatchIgnoresOneProxysForgery(t *testing.T) {
 			t.Parallel()
 			s := startSite(t, 5, func(s *site) {
 				if when == "listing" {
-					put(t, s.writer, Prefix+"key", []byte("honest"))
+					put(t, s.writer, kv.Prefix+"key", []byte("honest"))
 				}
 				s.nodes[0].forging.Store(true)
 			})
 			s.converge(0)
-			put(t, s.writer, Prefix+"key", []byte("honest"))
+			put(t, s.writer, kv.Prefix+"key", []byte("honest"))
 			s.converge(0)
 			s.awaitVia(4, "node2", "node3")
 			for _, n := range s.nodes {
@@ -364,7 +365,7 @@ func TestSharedWatchThroughAnOutage(t *testing.T) {
 		})
 	}
 	s.etcd.start(t)
-	put(t, s.writer, Prefix+"restarted", nil)
+	put(t, s.writer, kv.Prefix+"restarted", nil)
 	s.converge(0)
 	s.wantListings(0, 1)
 	if got := s.etcd.metric(t, watchersMetric); got > MaxProxies {
@@ -374,7 +375,7 @@ func TestSharedWatchThroughAnOutage(t *testing.T) {
 	s.etcd.kill()
 	s.etcd.wipe(t)
 	s.etcd.start(t)
-	put(t, s.writer, Prefix+"wiped", nil)
+	put(t, s.writer, kv.Prefix+"wiped", nil)
 	s.converge(0)
 	s.awaitWatchers(2)
 }
@@ -389,14 +390,14 @@ func TestSharedWatchOfARestoredEtcd(t *testing.T) {
 		s.etcd.start(t)
 	})
 	for i := range 20 {
-		put(t, s.writer, fmt.Sprint(Prefix, "lost/", i), nil)
+		put(t, s.writer, fmt.Sprint(kv.Prefix, "lost/", i), nil)
 	}
 	s.converge(0)
 	s.etcd.kill()
 	s.etcd.wipe(t)
 	must(t, os.CopyFS(s.etcd.config.DataDir, os.DirFS(backup)))
 	s.etcd.start(t)
-	put(t, s.writer, Prefix+"restored", nil)
+	put(t, s.writer, kv.Prefix+"restored", nil)
 	s.converge(0)
 	s.awaitVia(3, "node0", "node1")
 }
@@ -404,7 +405,7 @@ func TestSharedWatchOfARestoredEtcd(t *testing.T) {
 func TestSharedWatchWhenOnlyTheProxiesAreCutOff(t *testing.T) {
 	t.Parallel()
 	s := startSite(t, MaxProxies+1, func(s *site) {
-		put(t, s.writer, Prefix+"key", nil)
+		put(t, s.writer, kv.Prefix+"key", nil)
 		for _, n := range s.nodes[:MaxProxies] {
 			n.cutOff.Store(true)
 		}
@@ -422,7 +423,7 @@ func TestSharedWatchDropsASlowNode(t *testing.T) {
 	slow := s.nodes[2]
 	slow.lock.Lock()
 	for i := range 3 * historyBytes >> 20 {
-		put(t, s.writer, Prefix+"large", bytes.Repeat([]byte{byte(i)}, 1<<20))
+		put(t, s.writer, kv.Prefix+"large", bytes.Repeat([]byte{byte(i)}, 1<<20))
 	}
 	proxy := s.nodes[0].Shared
 	testenv.Eventually(t, "the proxy has dropped the stream", func() bool {

@@ -14,6 +14,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"causeway/internal/kv"
 )
 
 const (
@@ -61,7 +63,7 @@ type chunk struct {
 	data  []byte // a RangeResponse, compressed with S2
 }
 
-var prefixEnd = clientv3.GetPrefixRangeEnd(Prefix)
+var prefixEnd = clientv3.GetPrefixRangeEnd(kv.Prefix)
 
 // page returns the first keys of Prefix from a key on, as of a revision. All
 // proxies return the same page, whatever their snapshots' revisions.
@@ -108,7 +110,7 @@ func (h *history) snapshotFor(revision int64) (*snapshot, []*mvccpb.Event, error
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.snapshot == nil && revision+1 >= h.first {
-		h.snapshot = &snapshot{revision: revision, sem: make(chan struct{}, 1), next: Prefix, size: h.s.newPageSizer()}
+		h.snapshot = &snapshot{revision: revision, sem: make(chan struct{}, 1), next: kv.Prefix, size: h.s.newPageSizer()}
 	}
 	if h.snapshot == nil || revision < h.snapshot.revision {
 		return nil, nil, errListAgain
@@ -186,7 +188,7 @@ func (p *snapshot) chunkAt(ctx context.Context, h *history, key string) (chunk, 
 		fetched := make(chan error, 1)
 		if !h.s.spawn(func() { fetched <- p.fetch(h.ctx, h.s); <-p.sem }) {
 			<-p.sem
-			return chunk{}, ErrClosed
+			return chunk{}, kv.ErrClosed
 		}
 		select {
 		case err := <-fetched:
@@ -215,7 +217,7 @@ func (p *snapshot) fetch(ctx context.Context, s *Shared) error {
 		}
 		return forwardedError(err)
 	}
-	_, size, err := entriesOf(resp, p.next, Prefix)
+	_, size, err := entriesOf(resp, p.next, kv.Prefix)
 	if err == nil {
 		err = p.add(resp)
 	}

@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	"causeway/internal/kv"
 )
 
 // stream runs one etcd watch from the next revision, and delivers its events until
@@ -113,15 +115,15 @@ func (w *watch) deliverChanges(events []*mvccpb.Event, resp *pb.WatchResponse) b
 		return true
 	}
 	w.revision = max(w.revision, events[len(events)-1].Kv.ModRevision)
-	batch := Batch{Revision: w.revision}
+	batch := kv.Batch{Revision: w.revision}
 	for _, raw := range events {
 		key := string(raw.Kv.Key)
 		if !strings.HasPrefix(key, w.prefix) {
 			continue // not requested
 		}
-		ev := Event{Kind: EventPut, Entry: Entry{Key: key, Value: raw.Kv.Value, Revision: raw.Kv.ModRevision}}
+		ev := kv.Event{Kind: kv.EventPut, Entry: kv.Entry{Key: key, Value: raw.Kv.Value, Revision: raw.Kv.ModRevision}}
 		if raw.Type == mvccpb.Event_DELETE {
-			ev.Kind, ev.Value = EventDelete, nil
+			ev.Kind, ev.Value = kv.EventDelete, nil
 		}
 		if ev, needed := w.keys.apply(ev, raw.Kv.CreateRevision == raw.Kv.ModRevision); needed {
 			batch.Events = append(batch.Events, ev)

@@ -6,18 +6,20 @@ import (
 	"slices"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"causeway/internal/kv"
 )
 
 // maxTxnOps is etcd's default limit on a transaction's ops, and on its conditions.
 const maxTxnOps = 128
 
-func putOp(key string, value []byte, opts []PutOption) Op {
-	return Op{Kind: OpPut, Key: key, Value: value, Leased: slices.Contains(opts, Leased)}
+func putOp(key string, value []byte, opts []kv.PutOption) kv.Op {
+	return kv.Op{Kind: kv.OpPut, Key: key, Value: value, Leased: slices.Contains(opts, kv.Leased)}
 }
 
 // checkTxn rejects the transactions that etcd would, so that every Store
 // behaves alike and gives a reason.
-func checkTxn(conds []Condition, ops []Op) error {
+func checkTxn(conds []kv.Condition, ops []kv.Op) error {
 	if len(ops) > maxTxnOps || len(conds) > maxTxnOps {
 		return fmt.Errorf("%d conditions and %d ops in one transaction: at most %d each",
 			len(conds), len(ops), maxTxnOps)
@@ -36,7 +38,7 @@ func checkTxn(conds []Condition, ops []Op) error {
 		switch {
 		case op.Key == "":
 			return errors.New("write of an empty key")
-		case op.Kind != OpPut && op.Kind != OpDelete:
+		case op.Kind != kv.OpPut && op.Kind != kv.OpDelete:
 			return fmt.Errorf("unknown kind of op %d on %q", op.Kind, op.Key)
 		case written[op.Key]:
 			return fmt.Errorf("%q is written twice in one transaction", op.Key)
@@ -47,7 +49,7 @@ func checkTxn(conds []Condition, ops []Op) error {
 }
 
 // txnName returns a key that identifies the transaction in messages.
-func txnName(conds []Condition, ops []Op) string {
+func txnName(conds []kv.Condition, ops []kv.Op) string {
 	if len(ops) > 0 {
 		return ops[0].Key
 	}
@@ -58,14 +60,14 @@ func txnName(conds []Condition, ops []Op) string {
 }
 
 // anyLeased reports whether ops need the session's lease.
-func anyLeased(ops []Op) bool {
-	return slices.ContainsFunc(ops, func(op Op) bool { return op.Kind == OpPut && op.Leased })
+func anyLeased(ops []kv.Op) bool {
+	return slices.ContainsFunc(ops, func(op kv.Op) bool { return op.Kind == kv.OpPut && op.Leased })
 }
 
 // etcdCompares translates conditions. A prefix is unused exactly if no key in its
 // range has a create revision: etcd compares every key in the range, and treats an
 // empty range as one missing key.
-func etcdCompares(conds []Condition) []clientv3.Cmp {
+func etcdCompares(conds []kv.Condition) []clientv3.Cmp {
 	var cmps []clientv3.Cmp
 	for _, c := range conds {
 		switch {
@@ -81,11 +83,11 @@ func etcdCompares(conds []Condition) []clientv3.Cmp {
 }
 
 // etcdOps translates ops, and attaches the leased ones to lease.
-func etcdOps(ops []Op, lease clientv3.LeaseID) []clientv3.Op {
+func etcdOps(ops []kv.Op, lease clientv3.LeaseID) []clientv3.Op {
 	var out []clientv3.Op
 	for _, op := range ops {
 		switch {
-		case op.Kind == OpDelete:
+		case op.Kind == kv.OpDelete:
 			out = append(out, clientv3.OpDelete(op.Key))
 		case op.Leased:
 			out = append(out, clientv3.OpPut(op.Key, string(op.Value), clientv3.WithLease(lease)))

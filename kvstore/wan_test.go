@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"causeway/internal/dev/testenv/slowlink"
+	"causeway/internal/kv"
 	"causeway/testbed/bubble"
 )
 
@@ -45,7 +46,7 @@ func startDistantEtcd(t *testing.T, link *slowlink.Link, keys, size int) *distan
 	d.revision.Store(1)
 	value := make([]byte, size)
 	for i := range keys {
-		d.kvs = append(d.kvs, &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%s%07d", Prefix, i), Value: value, ModRevision: 1})
+		d.kvs = append(d.kvs, &mvccpb.KeyValue{Key: fmt.Appendf(nil, "%s%07d", kv.Prefix, i), Value: value, ModRevision: 1})
 	}
 	server := grpc.NewServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 		MinTime: time.Second, PermitWithoutStream: true,
@@ -99,7 +100,7 @@ func (d *distantEtcd) config() Config {
 	}}
 }
 
-func (d *distantEtcd) dial(t *testing.T, remote bool, otherMembers ...string) Store {
+func (d *distantEtcd) dial(t *testing.T, remote bool, otherMembers ...string) kv.Store {
 	cfg := d.config()
 	cfg.Remote, cfg.Endpoints = remote, append(cfg.Endpoints, otherMembers...)
 	s, err := Dial(t.Context(), cfg)
@@ -109,7 +110,7 @@ func (d *distantEtcd) dial(t *testing.T, remote bool, otherMembers ...string) St
 }
 
 // dialSite returns the stores of a cluster's nodes, which share the etcd.
-func (d *distantEtcd) dialSite(t *testing.T, nodes int) (stores []Store) {
+func (d *distantEtcd) dialSite(t *testing.T, nodes int) (stores []kv.Store) {
 	listeners := map[string]*bufconn.Listener{}
 	for i := range nodes {
 		listeners[fmt.Sprint(i)] = bufconn.Listen(1 << 20)
@@ -133,7 +134,7 @@ func (d *distantEtcd) dialSite(t *testing.T, nodes int) (stores []Store) {
 	return stores
 }
 
-func wantBatch(t *testing.T, batches <-chan Batch, events int, within time.Duration) Batch {
+func wantBatch(t *testing.T, batches <-chan kv.Batch, events int, within time.Duration) kv.Batch {
 	t.Helper()
 	select {
 	case b := <-batches:
@@ -143,11 +144,11 @@ func wantBatch(t *testing.T, batches <-chan Batch, events int, within time.Durat
 		return b
 	case <-time.After(within):
 		t.Fatalf("no batch within %s", within)
-		return Batch{}
+		return kv.Batch{}
 	}
 }
 
-func wantSteady(t *testing.T, s Store) {
+func wantSteady(t *testing.T, s kv.Store) {
 	t.Helper()
 	if status := s.Status(); !status.Connected || status.Reconnects > 0 {
 		t.Errorf("the connection was reported as lost: %+v", status)
@@ -165,7 +166,7 @@ func TestSlowLinkListsAndWatches(t *testing.T) {
 				Kv: &mvccpb.KeyValue{Key: d.kvs[0].Key, Value: make([]byte, keys*size), ModRevision: 2},
 			}}
 			s := d.dial(t, true, "http://two:1", "http://three:1")
-			batches := s.Watch(t.Context(), Prefix)
+			batches := s.Watch(t.Context(), kv.Prefix)
 			transfer := time.Duration(keys*size/link.Rate) * time.Second
 			wantBatch(t, batches, keys, transfer*3/2)
 			wantBatch(t, batches, 1, transfer*3/2)
@@ -184,10 +185,10 @@ func TestSlowLinkListsThroughProxies(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			const keys, size = 2000, 500
 			d := startDistantEtcd(t, link, keys, size)
-			var watches []<-chan Batch
+			var watches []<-chan kv.Batch
 			stores := d.dialSite(t, 5)
 			for _, s := range stores {
-				watches = append(watches, s.Watch(t.Context(), Prefix))
+				watches = append(watches, s.Watch(t.Context(), kv.Prefix))
 			}
 			for _, batches := range watches {
 				wantBatch(t, batches, keys, 5*time.Minute)
@@ -224,7 +225,7 @@ func TestListingResumesAfterATimeout(t *testing.T) {
 				}
 				return nil
 			}
-			if b := wantBatch(t, d.dial(t, remote).Watch(t.Context(), Prefix), keys, time.Minute); b.Revision != 1 {
+			if b := wantBatch(t, d.dial(t, remote).Watch(t.Context(), kv.Prefix), keys, time.Minute); b.Revision != 1 {
 				t.Errorf("listed at revision %d", b.Revision)
 			}
 			if d.sent.Load() > keys+limits[1] || limits[2] >= limits[1] || limits[len(limits)-1] != listPage {
@@ -241,7 +242,7 @@ func TestListShrinksItsPagesOnASlowLink(t *testing.T) {
 			time.Sleep(time.Duration(req.Limit) * 10 * time.Millisecond)
 			return nil
 		}
-		if entries, err := d.dial(t, false).List(t.Context(), Prefix); err != nil || len(entries) != 3000 {
+		if entries, err := d.dial(t, false).List(t.Context(), kv.Prefix); err != nil || len(entries) != 3000 {
 			t.Errorf("%d entries, %v", len(entries), err)
 		}
 	})
@@ -260,7 +261,7 @@ func TestListingStartsOverAfterACompaction(t *testing.T) {
 			}
 			return nil
 		}
-		if b := wantBatch(t, d.dial(t, true).Watch(t.Context(), Prefix), 2999, time.Minute); b.Revision != 5 {
+		if b := wantBatch(t, d.dial(t, true).Watch(t.Context(), kv.Prefix), 2999, time.Minute); b.Revision != 5 {
 			t.Errorf("listed at revision %d", b.Revision)
 		}
 	})

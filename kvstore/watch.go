@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"causeway/internal/kv"
 	"causeway/internal/wait"
 )
 
@@ -16,7 +17,7 @@ import (
 const quotaRelistDelay = 3 * time.Second
 
 // Watch implements Store.
-func (e *etcd) Watch(ctx context.Context, prefix string) <-chan Batch {
+func (e *etcd) Watch(ctx context.Context, prefix string) <-chan kv.Batch {
 	return e.startWatch(ctx, prefix, e)
 }
 
@@ -38,8 +39,8 @@ func (e *etcd) streamFor(ctx context.Context, w *watch, generation <-chan struct
 	return w.stream(ctx, generation)
 }
 
-func (e *etcd) startWatch(ctx context.Context, prefix string, from source) <-chan Batch {
-	out := make(chan Batch)
+func (e *etcd) startWatch(ctx context.Context, prefix string, from source) <-chan kv.Batch {
+	out := make(chan kv.Batch)
 	started := e.spawn(func() {
 		defer close(out)
 		ctx, cancel := context.WithCancel(ctx)
@@ -61,7 +62,7 @@ type watch struct {
 	*etcd
 	source source
 	prefix string
-	out    chan<- Batch
+	out    chan<- kv.Batch
 	ended  <-chan struct{}
 	keys   *keyTracker
 	// revision is the revision up to which all changes were delivered.
@@ -87,7 +88,7 @@ func (w *watch) run(ctx context.Context) {
 			continue // the listing may mix two stores
 		}
 		w.listed, w.listedAt, w.revision = generation, time.Now(), revision
-		batch := Batch{Events: l.finish(revision, rest), Listed: true, Revision: revision}
+		batch := kv.Batch{Events: l.finish(revision, rest), Listed: true, Revision: revision}
 		w.tracker.recordExcess(w, w.keys.excess)
 		// Such a listing is delivered only if it found changes.
 		if (!forQuota || len(batch.Events) > 0) && !w.deliver(batch) {
@@ -106,7 +107,7 @@ func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *listing, 
 	c, generation := newCursor(w.prefix, w.source.pageSizerFor(ctx)), w.tracker.currentGeneration()
 	for pause := minBackoff; ; {
 		from := c.from
-		rest, err := w.listPages(ctx, w.source.pageFor, c, func(page []Entry) (enough bool) {
+		rest, err := w.listPages(ctx, w.source.pageFor, c, func(page []kv.Entry) (enough bool) {
 			for _, entry := range page {
 				l.add(entry)
 			}
@@ -201,7 +202,7 @@ func (w *watch) scheduleQuotaRelist() {
 
 // deliver gives up only when the watch ends, and not when its stream does: the
 // batch already counts as seen, so no later stream or listing would repeat it.
-func (w *watch) deliver(b Batch) bool {
+func (w *watch) deliver(b kv.Batch) bool {
 	select {
 	case w.out <- b:
 		return true
