@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering/internal/intent"
+	"causeway/internal/intent"
 )
 
 // BackupIntents returns the decisions about all current and former peers.

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/clustermesh/peering/internal/intent"
+	"causeway/internal/intent"
 	"causeway/internal/wait/rtt"
 )
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/peering/internal/intent"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/intent"
 	"causeway/kvstore"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/clustermesh/peering/internal/intent"
 	"causeway/identity/pki"
+	"causeway/internal/intent"
 )
 
 // Every node has the intents of all former peers, so their number is bounded. A limit

@@ -3,7 +3,7 @@ package peering
 import (
 	"time"
 
-	"causeway/clustermesh/peering/internal/intent"
+	"causeway/internal/intent"
 	"causeway/internal/scope"
 )
 

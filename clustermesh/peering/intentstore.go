@@ -9,10 +9,10 @@ import (
 	"errors"
 	"fmt"
 
-	"causeway/clustermesh/peering/internal/intent"
 	"causeway/identity/pki"
-	"causeway/kvstore"
+	"causeway/internal/intent"
 	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
 )
 

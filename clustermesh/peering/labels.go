@@ -4,7 +4,7 @@ import (
 	"context"
 	"fmt"
 
-	"causeway/clustermesh/peering/internal/intent"
+	"causeway/internal/intent"
 	"causeway/lb"
 )
 

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"causeway/clustermesh/peering/internal/intent"
 	"causeway/identity/pki"
+	"causeway/internal/intent"
 	"causeway/internal/kv"
 )
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/clustermesh/peering/internal/intent"
+	"causeway/internal/intent"
 )
 
 func TestComparePeers(t *testing.T) {

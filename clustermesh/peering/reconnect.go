@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"causeway/clustermesh/peering/internal/intent"
 	"causeway/identity"
+	"causeway/internal/intent"
 	"causeway/internal/scope"
 )
 

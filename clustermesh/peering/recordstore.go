@@ -5,8 +5,8 @@ import (
 	"errors"
 	"fmt"
 
-	"causeway/clustermesh/peering/internal/intent"
-		"causeway/internal/kv"
+	"causeway/internal/intent"
+	"causeway/internal/kv"
 )
 
 // recordStore reads and writes the peer records in the local etcd, and the etcd

@@ -9,8 +9,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"causeway/clustermesh/peering/internal/intent"
-		"causeway/internal/kv"
+	"causeway/internal/intent"
+	"causeway/internal/kv"
 )
 
 // restore implements [Service.Restore].
