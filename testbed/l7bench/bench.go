@@ -115,7 +115,7 @@ func compare(l load, proxies []proxy, all map[string][]sample) (regressed error)
 	if timed := all[byLatency]; timed != nil {
 		ratio := relative(timed, all["ours"]).CPU
 		fmt.Printf("least_latency takes %.2f of the CPU time of round_robin\n", ratio)
-		regressed = errors.Join(regressed, costGate(1.05, 1.05).Check(os.Stdout, l.title+": CPU time of least_latency", ratio))
+		regressed = errors.Join(regressed, costGate(1.04, 1.05).Check(os.Stdout, l.title+": CPU time of least_latency", ratio))
 	}
 	fmt.Println()
 	return regressed
