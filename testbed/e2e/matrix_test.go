@@ -148,15 +148,26 @@ func TestKubernetesMatrix(t *testing.T) {
 	checks, modes = selectedBy(t, "CAUSEWAY_MATRIX_CHECKS", checks), selectedBy(t, "CAUSEWAY_MATRIX_MODES", modes)
 	results := matrixResults{}
 	var mu sync.Mutex
-	t.Cleanup(func() {
-		results.print(checks, modes)
-		if os.Getenv("CAUSEWAY_MATRIX_RECORD") == "true" {
-			results.record(t)
+	t.Cleanup(func() { results.print(checks, modes) })
+	if os.Getenv("CAUSEWAY_MATRIX_RECORD") == "true" {
+		run, err := matrix.RunOf("../..", time.Now())
+		if err != nil {
+			t.Fatal(err)
 		}
-	})
+		t.Cleanup(func() { results.record(t, run) })
+	}
+
 	for _, mode := range modes {
 		t.Run(mode, func(t *testing.T) {
 			parallel(t)
+			t.Cleanup(func() {
+				mu.Lock()
+				defer mu.Unlock()
+				if t.Failed() {
+					results.failUnreached(checks, mode)
+				}
+			})
+
 			bed := newMatrixBed(t, mode, publicZone)
 			for _, check := range checks {
 				if !matrix.IsTested(check, mode) {
@@ -209,18 +220,32 @@ func cellResult(t *testing.T, unsupported bool) string {
 	return "ok"
 }
 
+// failUnreached keeps a mode that broke down from retaining an earlier run's passes.
+func (r matrixResults) failUnreached(checks []string, mode string) {
+	for _, check := range checks {
+		cell := [2]string{check, mode}
+		if _, reached := r[cell]; !reached && matrix.IsTested(check, mode) {
+			r[cell] = "FAIL"
+		}
+	}
+}
+
 // record updates the results from which the manual's page is generated.
-func (r matrixResults) record(t *testing.T) {
+func (r matrixResults) record(t *testing.T, run matrix.Run) {
 	const path = "../../" + matrix.ResultsFile
 	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
 
-	recorded := matrix.ParseResults(string(text))
+	recorded, err := matrix.ParseResults(string(text))
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	for cell, outcome := range r {
 		if outcome != "" {
-			recorded.Record(matrix.Cell{Check: cell[0], Mode: cell[1]}, outcome != "FAIL")
+			recorded.Record(matrix.Cell{Check: cell[0], Mode: cell[1]}, run, outcome != "FAIL")
 		}
 	}
 	if err := os.WriteFile(path, []byte(recorded.String()), 0o644); err != nil {

@@ -1,7 +1,7 @@
 // Package matrix lists the features that are checked in every mode, and the
 // cells that are unsupported. TestKubernetesMatrix in testbed/e2e runs each cell,
 // and docs/use/support.md is generated from its recorded results, so the manual
-// cannot claim a cell that has not passed. The package holds only data and renders it.
+// cannot claim a cell that has not passed.
 package matrix
 
 import "slices"

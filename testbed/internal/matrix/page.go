@@ -1,6 +1,7 @@
 package matrix
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -19,7 +20,7 @@ recorded results. [Platforms](platforms.md) lists the distributions, CNI plugins
 | model | It has passed with a model of the primary CNI plugin |
 | partly | It leaves out clients on another node of the cluster, which this plugin [hides](policy.md#chained-mode) |
 | **no** | Unsupported. The test checks that a user who tries it is told why |
-| untested | The check exists, but has no passing result |
+| untested | No run of this version has recorded a pass |
 | – | Not tested: the feature is only for Kubernetes or only for Linux hosts, or Cilium may handle that traffic |
 `
 
@@ -56,7 +57,7 @@ func Page(results Results) string {
 		"without kube-proxy. Except on real nodes, Kubernetes has the test-bed's own container runtime.\n"+
 		"Combinations of modes are not part of this test.\n", "Mode", "Setup", "Last run")
 	for _, mode := range Modes {
-		row("`"+mode.Name+"`", mode.Description, strings.Join(results.versions(mode.Name), ", "))
+		row("`"+mode.Name+"`", mode.Description, results.lastRuns(mode.Name))
 	}
 
 	table("\n## Checks\n\n"+
@@ -69,6 +70,15 @@ func Page(results Results) string {
 	return page.String()
 }
 
+// lastRuns names the runs from which a mode's results come.
+func (r Results) lastRuns(mode string) string {
+	var all []string
+	for _, run := range r.runs(mode) {
+		all = append(all, fmt.Sprintf("%s, commit `%s`", run.Date, run.Commit))
+	}
+	return cmp.Or(strings.Join(all, "; "), "untested")
+}
+
 func (r Results) cell(check, mode string) string {
 	gap := GapAt(check, mode)
 	switch {
@@ -76,7 +86,7 @@ func (r Results) cell(check, mode string) string {
 		return fmt.Sprintf("**no** (%d)", gap+1)
 	case !IsTested(check, mode):
 		return "–"
-	case r[Cell{check, mode}] == "":
+	case r[Cell{check, mode}] == Run{}:
 		return "untested"
 	case slices.Contains(modelled, mode):
 		return "model"

@@ -2,6 +2,7 @@ package matrix
 
 import (
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -14,30 +15,43 @@ const ResultsFile = "testbed/internal/matrix/results.txt"
 // Cell is a check in a mode.
 type Cell struct{ Check, Mode string }
 
-// Results has the version of Causeway with which each cell last ran, if it passed.
-type Results map[Cell]string
+// Results has the last run of each cell, if the cell passed in it.
+type Results map[Cell]Run
 
-const resultsHeading = "# The checks that have passed, by mode and version. Written by: go tool task test:matrix RECORD=true\n"
+const resultsHeading = "# MODE VERSION COMMIT DATE, and the checks that passed in that run.\n" +
+	"# Written only by: go tool task test:matrix RECORD=true\n"
 
-// ParseResults reads lines of the form "MODE VERSION CHECK…".
-func ParseResults(text string) Results {
+var resultsRow = regexp.MustCompile(`^(\S+) (\d+\.\d+\.\d+) ([0-9a-f]{12,40}) (\d{4}-\d\d-\d\d) (\S.*)$`)
+
+// ParseResults reads the rows of the current version. Those of an earlier one say
+// nothing about this code, so their cells are untested.
+func ParseResults(text string) (Results, error) {
 	results := Results{}
-	for line := range strings.Lines(text) {
-		fields := strings.Fields(line)
-		if len(fields) < 2 || strings.HasPrefix(line, "#") {
+	for number, line := range strings.Split(text, "\n") {
+		if line == "" || strings.HasPrefix(line, "#") {
 			continue
 		}
-		for _, check := range fields[2:] {
-			results[Cell{check, fields[0]}] = fields[1]
+		row := resultsRow.FindStringSubmatch(line)
+		if row == nil {
+			return nil, fmt.Errorf("%s:%d: the row names no version, commit and date: delete it, and run its mode",
+				ResultsFile, number+1)
+		}
+
+		run := Run{Version: row[2], Commit: row[3], Date: row[4]}
+		if run.Version != version.Number {
+			continue
+		}
+		for check := range strings.FieldsSeq(row[5]) {
+			results[Cell{Check: check, Mode: row[1]}] = run
 		}
 	}
-	return results
+	return results, nil
 }
 
-// Record notes a run of the current version.
-func (r Results) Record(c Cell, passed bool) {
+// Record notes the outcome of a cell in a run.
+func (r Results) Record(c Cell, run Run, passed bool) {
 	if passed {
-		r[c] = version.Number
+		r[c] = run
 	} else {
 		delete(r, c)
 	}
@@ -48,26 +62,26 @@ func (r Results) String() string {
 	var text strings.Builder
 	text.WriteString(resultsHeading)
 	for _, mode := range Modes {
-		for _, v := range r.versions(mode.Name) {
-			fmt.Fprint(&text, mode.Name, " ", v)
+		for _, run := range r.runs(mode.Name) {
+			row := []string{mode.Name, run.Version, run.Commit, run.Date}
 			for _, check := range Checks {
-				if r[Cell{check.Name, mode.Name}] == v {
-					fmt.Fprint(&text, " ", check.Name)
+				if r[Cell{check.Name, mode.Name}] == run {
+					row = append(row, check.Name)
 				}
 			}
-			text.WriteString("\n")
+			text.WriteString(strings.Join(row, " ") + "\n")
 		}
 	}
 	return text.String()
 }
 
-// versions returns those that a mode's cells have passed with, in the order of the checks.
-func (r Results) versions(mode string) []string {
-	var all []string
+// runs returns those in which a mode's cells have passed, in the order of the checks.
+func (r Results) runs(mode string) []Run {
+	var all []Run
 	for _, check := range Checks {
-		v := r[Cell{check.Name, mode}]
-		if v != "" && !slices.Contains(all, v) {
-			all = append(all, v)
+		run, passed := r[Cell{check.Name, mode}]
+		if passed && !slices.Contains(all, run) {
+			all = append(all, run)
 		}
 	}
 	return all
