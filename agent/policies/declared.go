@@ -46,6 +46,8 @@ type declaredStore struct {
 	// inTable is the copy that the table has. changed, if set, is called after each new one.
 	inTable atomic.Pointer[durable.Copy]
 	changed func()
+	// invalid has the paths in that copy whose values were rejected.
+	invalid sync.Map
 }
 
 func newDeclaredStore(cfg Config) *declaredStore {
@@ -89,8 +91,10 @@ func (s *declaredStore) setTable(c durable.Copy) error {
 		d, err := policy.DecodeDocument(v.cluster, path, value)
 		if err != nil {
 			s.cfg.Log.Warn("entry rejected", "key", DeclaredPrefix+path, "reason", err)
+			s.invalid.Store(path, true)
 			continue
 		}
+		s.invalid.Delete(path)
 		if _, err := table.Put(txn, v.Documents, d, table.Equal); err != nil {
 			return err
 		}
@@ -101,6 +105,7 @@ func (s *declaredStore) setTable(c durable.Copy) error {
 		if _, ok := values[d.Path()]; ok {
 			continue
 		}
+		s.invalid.Delete(d.Path())
 		if err := table.Remove(txn, v.Documents, d.Key()); err != nil {
 			return err
 		}
@@ -109,6 +114,12 @@ func (s *declaredStore) setTable(c durable.Copy) error {
 	txn.Commit()
 	s.inTable.Store(&c)
 	return nil
+}
+
+// isInvalid reports whether the table has an earlier version of a document than the set.
+func (s *declaredStore) isInvalid(path string) bool {
+	_, invalid := s.invalid.Load(path)
+	return invalid
 }
 
 // problems describes the policies that etcd has lost and does not get back.

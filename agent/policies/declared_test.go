@@ -34,3 +34,23 @@ func TestStaleNodeRevertsNoPolicy(t *testing.T) {
 		}
 	})
 }
+
+// A damaged entry must not lift a policy, not even after a restart without etcd.
+func TestInvalidDocumentKeepsItsLastVersion(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		n.apply(cnp("client", toFriend))
+		valid := *n.cfg.view().declared()[0]
+		n.must(n.declared.set.Change(n.Context(), map[string][]byte{valid.Path(): []byte("damaged")}))
+		n.advance(retryInterval)
+
+		etcd := kvstore.NewMemory().Client()
+		etcd.Disconnect()
+		n.config.Store = etcd
+		for range 2 {
+			n.restart()
+			if has := n.cfg.view().declared(); len(has) != 1 || has[0].Version() != valid.Version() {
+				n.Fatalf("the node has %v, want %v", has, valid)
+			}
+		}
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
 	"causeway/internal/kv/durable"
+	"causeway/internal/upgrade"
 	"causeway/policy"
 )
 
@@ -17,13 +18,13 @@ import (
 // Kubernetes objects: without the API server, a starting agent leaves the
 // kernel unchanged, and no new pod arrives.
 type stateFile struct {
-	// Decisions has the declared documents. 0.5.0 uses Documents and their Version
-	// instead, and drops it.
+	// Decisions has the declared documents.
 	Decisions *durable.Copy `json:"decisions,omitempty"`
-	Version   int64         `json:"version,omitempty"`
 	// Cluster keeps a node that has moved from merging another cluster's decisions.
 	Cluster string `json:"cluster,omitempty"`
 
+	// Documents has the accepted policies of other clusters, and the last valid version
+	// of each declared document whose decision is invalid.
 	Documents []policy.Document            `json:"documents,omitempty"`
 	Found     map[string][]policy.Document `json:"found,omitempty"`
 	Ports     map[string][]string          `json:"ports,omitempty"`
@@ -43,7 +44,13 @@ type savedState struct {
 // restore loads the saved documents into the table.
 func restore(cfg Config, declared *declaredStore) (*savedState, error) {
 	k := &savedState{cfg: cfg, declared: declared}
-	intact, _ := statefile.Load("policies.json", cfg.File, cfg.Log, statefile.JSON(&k.stateFile))
+	intact, _ := statefile.Load("policies.json", cfg.File, cfg.Log, func(data []byte) error {
+		data, err := upgrade.PoliciesFile(data, cfg.Node.Cluster)
+		if err != nil {
+			return err
+		}
+		return statefile.JSON(&k.stateFile)(data)
+	})
 	if !intact {
 		// On Kubernetes the set has only consents, without which less is allowed.
 		if cfg.Kubernetes == nil && statefile.WasUsed(cfg.File) {
@@ -61,7 +68,12 @@ func restore(cfg Config, declared *declaredStore) (*savedState, error) {
 	if err := k.insertDocuments(); err != nil {
 		return nil, err
 	}
-	declared.set.Restore(k.decisions())
+
+	var decisions durable.Copy
+	if k.Decisions != nil {
+		decisions = *k.Decisions
+	}
+	declared.set.Restore(decisions)
 	return k, nil
 }
 
@@ -81,22 +93,6 @@ func (k *savedState) insertDocuments() error {
 	return nil
 }
 
-// decisions returns the saved copy of the durable set, whichever release wrote the file.
-func (k *savedState) decisions() durable.Copy {
-	if k.Decisions != nil {
-		return *k.Decisions
-	}
-
-	values, version := map[string][]byte{}, k.Version
-	for _, d := range k.Documents {
-		if d.Cluster == k.cfg.Node.Cluster {
-			values[d.Path()] = d.Encode()
-			version = max(version, 1) // 0.4.0 saves no version
-		}
-	}
-	return durable.Whole(values, version)
-}
-
 // dropStale removes the restored rows whose cluster has synced without them.
 func (k *savedState) dropStale() (err error) {
 	documents := k.cfg.Tables.Documents
@@ -114,10 +110,8 @@ func (k *savedState) dropStale() (err error) {
 func (k *savedState) save(found map[string][]policy.Document, ports map[string][]string, remote remoteState) {
 	now := stateFile{Ports: maps.Clone(ports), Remote: remote}
 
-	// The copy comes first, so that Documents is not older than Version.
 	if c := k.declared.inTable.Load(); c.Version() != 0 {
 		now.Decisions = c
-		now.Version = c.Version()
 		now.Cluster = k.cfg.Node.Cluster
 	}
 	v := k.cfg.view()
@@ -126,7 +120,8 @@ func (k *savedState) save(found map[string][]policy.Document, ports map[string][
 		now.Found = found
 	}
 	for d := range withPrefix(v, v.Documents, "") {
-		if v.isDeclared(d.Ref) || (d.Cluster != v.cluster && d.IsPolicy() && v.accepts(d.Cluster)) {
+		accepted := d.Cluster != v.cluster && d.IsPolicy() && v.accepts(d.Cluster)
+		if accepted || (v.isDeclared(d.Ref) && k.declared.isInvalid(d.Path())) {
 			now.Documents = append(now.Documents, *d)
 		}
 	}

@@ -212,6 +212,6 @@ func (s *peerState) revertTo(p Peer, now time.Time) {
 	default:
 		s.Link.Set(link.Then(linkOf(p)), now)
 	}
-	s.setScope(p.Scope, Directions{true, true}, now)
+	s.SetScope(p.Scope, intent.Both, now)
 	s.Relay.Set(p.Relay, now)
 }

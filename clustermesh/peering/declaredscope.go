@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"causeway/internal/intent"
 	"causeway/internal/scope"
 )
 
@@ -26,7 +27,7 @@ func (s *Service) EditScope(ctx context.Context, peer string, edit func(*scope.S
 	edit(&all)
 	edit(&none)
 	edit(&to)
-	return to, s.records.setScope(ctx, peer, to, Directions{
+	return to, s.records.setScope(ctx, peer, to, intent.Directions{
 		Export: all.Export == none.Export || to.Export != p.Scope.Export,
 		Import: all.Import == none.Import || to.Import != p.Scope.Import,
 	})

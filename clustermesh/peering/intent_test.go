@@ -121,7 +121,7 @@ func TestDisconnectHoldsUntilLifted(t *testing.T) {
 
 func TestOldBackupWidensOnlyOnRequest(t *testing.T) {
 	t.Parallel()
-	for _, release := range []string{"current", "0.4.0"} {
+	for _, release := range []string{"current", "without intents"} {
 		t.Run(release, func(t *testing.T) {
 			east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
 			west.mustConnect(east)
@@ -256,8 +256,8 @@ func TestHolderAcceptsOnlySealedIntents(t *testing.T) {
 	east.wantScope("west", importing(t))
 }
 
-// 0.4.0 writes only records: before an upgrade, during it, and after a rollback.
-func TestCommandsOfTheEarlierReleaseCount(t *testing.T) {
+// Early releases stored their commands only in records.
+func TestRecordsWithoutTheirIntentsCount(t *testing.T) {
 	t.Parallel()
 	east, west, ctx := newCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
 	west.mustConnect(east)

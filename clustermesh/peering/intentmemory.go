@@ -182,7 +182,7 @@ func (m *memory) displaced(p Peer) bool {
 }
 
 // vanished names the peers that have an active intent but no record, although etcd has
-// not lost it. Either 0.4.0 has deleted the record, or its watch is behind.
+// not lost it. Either the record was deleted, or its watch is behind.
 func (m *memory) vanished() (peers []string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

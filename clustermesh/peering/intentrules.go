@@ -1,14 +1,15 @@
 package peering
 
 import (
+	"encoding/json"
 	"time"
 
 	"causeway/internal/intent"
-	"causeway/internal/scope"
+	"causeway/internal/upgrade"
 )
 
 // The rules that keep a peer's record within its intent, without I/O. The record
-// repeats the decisions, because etcd's filter and 0.4.0 read only that. See
+// repeats the decisions, because etcd's filter reads only that. See
 // docs/develop/intent.md.
 
 // storedIntent is the value of a key under intentPrefix.
@@ -38,29 +39,45 @@ func linkOf(p Peer) intent.Link {
 	return l
 }
 
-// adopt updates the intent after a write to the record alone, as by 0.4.0.
+// adopt completes an intent that was not written together with its record.
 func (s *peerState) adopt(now time.Time) {
-	link, p := s.Link.Value, s.record
-	switch {
-	case p == nil:
+	switch link := s.Link.Value; {
+	case s.record == nil:
+		// Whoever has deleted the record alone wanted the peer gone.
 		if link.State == intent.Active && !s.Lost {
 			s.Link.Set(link.In(intent.Disconnected), now)
 		}
-	case p.State == Joining: // a connect that fails must decide nothing
 	case s.Lost:
-		s.adoptCopy(*p)
-	case !link.Knows(p.Connection()):
-		s.connect(*p)
-	case !link.Rejects(p.Connection()):
-		s.Export.Update(p.Scope.Export, now)
-		s.Import.Update(p.Scope.Import, now)
-		s.Relay.Update(p.Relay, now)
-		s.Link.Amend(link.Then(linkOf(*p)))
+		s.adoptCopy(*s.record)
+	default:
+		s.upgrade(now)
+	}
+}
+
+// upgrade adds the decisions that only the record has. That also replaces a damaged intent.
+func (s *peerState) upgrade(now time.Time) {
+	var upgraded intent.Intent
+	value, err := upgrade.PeerIntent(encode(s.Intent), EncodePeer(*s.record), now)
+	if err == nil {
+		err = json.Unmarshal(value, &upgraded)
+	}
+	if err == nil { // Both were just encoded, so they always decode.
+		s.Intent = upgraded
+	}
+}
+
+// replace takes a new version of the record, whose user may be another or may have left.
+func (s *peerState) replace(p Peer) {
+	s.record = &p
+
+	link := s.Link.Value
+	if !s.Lost && p.State != Joining && link.State == intent.Active && link.Connection == p.Connection() {
+		s.Link.Amend(link.Then(linkOf(p)))
 	}
 }
 
 // adoptCopy accepts the connection of a restored record if it is newer than the
-// intent. That is the case if 0.4.0 made the copy.
+// intent. That is the case if the copy came without its intent.
 func (s *peerState) adoptCopy(p Peer) {
 	newer := s.Link.Version == 0 || (p.State == Connected && p.Since.UnixMicro() > s.Link.Version)
 	if newer && p.State != Joining && !s.Link.Value.Knows(p.Connection()) {
@@ -68,36 +85,9 @@ func (s *peerState) adoptCopy(p Peer) {
 	}
 }
 
-// connect makes p the latest connection. Limits that nobody asked to lift remain.
+// connect makes p the latest connection.
 func (s *peerState) connect(p Peer) {
-	at := p.Since
-	if p.State == Left {
-		at = time.Time{} // its decisions are of unknown age
-	}
-	s.Link.Set(s.Link.Value.Then(linkOf(p)), at)
-	asked := Directions{!p.Scope.Export.All(), !p.Scope.Import.All()}
-	if p.Asked != nil {
-		asked = *p.Asked
-	}
-	s.setScope(p.Scope, asked, at)
-	switch {
-	case s.DeniesRelay():
-	case p.Relay == nil:
-		s.Relay.Amend(nil)
-	default:
-		s.Relay.Update(p.Relay, at)
-	}
-}
-
-// setScope decides the given directions, also if their values stay the same: that
-// overrides an older decision which only an unreachable node knows.
-func (s *peerState) setScope(to scope.Scope, which Directions, at time.Time) {
-	if which.Export {
-		s.Export.Set(to.Export, at)
-	}
-	if which.Import {
-		s.Import.Set(to.Import, at)
-	}
+	s.Connect(intent.Connection{Link: linkOf(p), Since: p.Since, Scope: p.Scope, Asked: p.Asked, Relay: p.Relay})
 }
 
 // disconnect ends the connection, and bans introductions.

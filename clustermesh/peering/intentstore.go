@@ -17,7 +17,7 @@ import (
 )
 
 // intentPrefix has a key for each current or former peer. It is under
-// HoldersPrefix, which an etcd of 0.4.0 lets nodes read too.
+// HoldersPrefix, which nodes may read too.
 const intentPrefix = HoldersPrefix + "intent/"
 
 func decodeIntent(value []byte) (i storedIntent, err error) {
@@ -75,7 +75,7 @@ func (r *recordStore) read(ctx context.Context, peer string) (s snapshot, err er
 	}
 }
 
-// current returns a peer's state, with any edits of 0.4.0 in its intent.
+// current returns a peer's state, with its intent completed.
 func (r *recordStore) current(ctx context.Context, peer string) (snapshot, error) {
 	s, err := r.read(ctx, peer)
 	if err = errors.Join(err, s.damage); err == nil {

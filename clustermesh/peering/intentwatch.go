@@ -164,7 +164,7 @@ func (w *accessWatch) runRepairs(ctx context.Context) {
 		}
 		w.memory.missing(todo)
 		pause = repairInterval
-		if err := errors.Join(w.writeBack(ctx, todo), w.adoptEdits(ctx)); err != nil && ctx.Err() == nil {
+		if err := errors.Join(w.writeBack(ctx, todo), w.repairIntents(ctx)); err != nil && ctx.Err() == nil {
 			w.Log.Warn("failed to restore or update the peers in the local etcd; will retry", "error", err)
 			pause = repairRetry
 		}
@@ -193,7 +193,7 @@ func (w *accessWatch) writeBack(ctx context.Context, todo repairs) error {
 		if w.memory.foreign(p) {
 			return true
 		}
-		// The other records do not wait, because a CA holder of 0.4.0 rejects all intents.
+		// Only the records that a pending intent limits wait for it.
 		if limitedBy(p, todo.intents) || limitedBy(p, others) {
 			return false
 		}
@@ -232,9 +232,9 @@ func limitedBy(p Peer, intents map[string]storedIntent) bool {
 	return false
 }
 
-// adoptEdits gives the records that 0.4.0 has written their intents, and deletes the
+// repairIntents stores the intents that lack something of their records, and deletes the
 // expired ones.
-func (w *accessWatch) adoptEdits(ctx context.Context) error {
+func (w *accessWatch) repairIntents(ctx context.Context) error {
 	states := w.memory.states()
 	if len(states) == 0 {
 		return nil

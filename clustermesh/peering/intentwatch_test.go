@@ -38,6 +38,6 @@ func TestRestartedNodeKeepsAPeerWhoseRecordIsLate(t *testing.T) {
 	}
 	must(t, east.records.Store.Delete(t.Context(), PeerKey("west")))
 	if len(restart()) != 0 {
-		t.Error("the node keeps a peer that 0.4.0 has disconnected")
+		t.Error("the node keeps a peer whose record was deleted")
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/intent"
 	"causeway/internal/kv"
 	"causeway/internal/ports"
 	"causeway/internal/scope"
@@ -105,7 +106,7 @@ type Peer struct {
 	Labels lb.ClusterLabels `json:"labels,omitempty"`
 	// Asked is set while the peer is joining. The other directions of Scope are
 	// inherited from an earlier connection.
-	Asked *Directions `json:"asked,omitempty"`
+	Asked *intent.Directions `json:"asked,omitempty"`
 	// Declared is true if a Peering resource manages the connection. It only selects
 	// the advice in messages.
 	Declared bool `json:"declared,omitempty"`
@@ -131,12 +132,6 @@ type Peer struct {
 	Exposed time.Time `json:"exposed,omitzero"`
 	// Seal authenticates the record when an agent returns its copy.
 	Seal string `json:"seal,omitempty"`
-}
-
-// Directions selects directions of a scope.
-type Directions struct {
-	Export bool `json:"export,omitempty"`
-	Import bool `json:"import,omitempty"`
 }
 
 // PreviousCert is a former Cert and Key of a [Peer].

@@ -22,7 +22,7 @@ const widenFlag = "--allow-wider-access"
 type terms struct {
 	earlier snapshot
 	scope   scope.Scope
-	asked   Directions
+	asked   intent.Directions
 	// isolated is true if the limits rule out introductions.
 	isolated bool
 	// wider describes what the scope adds to the earlier one.
@@ -34,9 +34,10 @@ type terms struct {
 // termsFor combines a request with the earlier decisions. Without widen, a direction
 // that the request does not limit keeps its earlier limit.
 func termsFor(earlier snapshot, requested scope.Scope, widen bool) terms {
-	t := terms{earlier: earlier, scope: requested, asked: Directions{true, true}}
+	t := terms{earlier: earlier, scope: requested, asked: intent.Both}
 	if !widen {
-		t.scope, t.asked = requested.Or(earlier.Scope()), Directions{!requested.Export.All(), !requested.Import.All()}
+		t.scope = requested.Or(earlier.Scope())
+		t.asked = intent.Limited(requested)
 		t.isolated = t.renews() && earlier.record.Isolated
 	}
 	t.isolated, t.wider = t.isolated || t.scope.Limited(), t.scope.Beyond(earlier.Scope())
@@ -201,7 +202,7 @@ func (d *Decisions) Forget(ctx context.Context, peer string) (lifted string, err
 		}
 		if state.Scope().Limited() {
 			all = append(all, fmt.Sprintf("the scope (%s)", state.Scope()))
-			state.setScope(scope.Scope{}, Directions{true, true}, d.Now())
+			state.SetScope(scope.Scope{}, intent.Both, d.Now())
 		}
 		if state.DeniesRelay() {
 			all = append(all, "hub deny")

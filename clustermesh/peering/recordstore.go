@@ -45,11 +45,13 @@ func (r *recordStore) swap(ctx context.Context, p storedPeer) error {
 	if from.recordRevision != p.revision {
 		return fmt.Errorf("write the record of peer %s: %w", p.Name(), kv.ErrConflict)
 	}
-	r.keys.seal(&p.Peer)
-	to := peerState{from.storedIntent, &p.Peer}
-	if !from.Lost { // otherwise the record is a copy that decide has yet to check
-		to.adopt(r.Now())
+
+	to := from.peerState
+	if to.record != nil && !to.Lost { // A lost one is a copy that decide has yet to check.
+		to.upgrade(r.Now())
 	}
+	r.keys.seal(&p.Peer)
+	to.replace(p.Peer)
 	if to.Scope() != p.Scope || relayText(to.Relay.Value) != relayText(p.Relay) {
 		to.storedIntent = from.storedIntent // or the difference would look like a decision
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/identity"
+	"causeway/internal/intent"
 	"causeway/internal/scope"
 	"causeway/kvstore"
 )
@@ -17,11 +18,11 @@ var ErrScopeUnsupported = errors.New("this cluster cannot enforce the scope")
 // SetScope replaces the scope of a peer, without reconnecting. The peer takes no
 // part, and may be unreachable. It needs the CA key.
 func (s *Service) SetScope(ctx context.Context, peer string, to scope.Scope) error {
-	return s.records.setScope(ctx, peer, to, Directions{true, true})
+	return s.records.setScope(ctx, peer, to, intent.Both)
 }
 
 // setScope stores the given directions of a scope.
-func (r *recordStore) setScope(ctx context.Context, peer string, to scope.Scope, which Directions) error {
+func (r *recordStore) setScope(ctx context.Context, peer string, to scope.Scope, which intent.Directions) error {
 	p, found, err := r.get(ctx, peer)
 	switch {
 	case err != nil:
@@ -44,9 +45,11 @@ func (r *recordStore) setScope(ctx context.Context, peer string, to scope.Scope,
 		}
 		if s.record.State == Joining {
 			joining := *s.record
-			joining.Scope, joining.Asked, s.record = to, &Directions{true, true}, &joining
+			joining.Scope = to
+			joining.Asked = new(intent.Both)
+			s.record = &joining
 		}
-		s.setScope(to, which, r.Now())
+		s.SetScope(to, which, r.Now())
 		return nil
 	})
 	if err != nil {

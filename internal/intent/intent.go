@@ -23,7 +23,7 @@ type Intent struct {
 	// Relay is the consent to be the peer's hub. Nil leaves it to the configuration.
 	Relay Decision[*bool] `json:"relay,omitzero"`
 	Link  Decision[Link]  `json:"link,omitzero"`
-	// Labels are never adopted from a record, because 0.4.0 drops them there.
+	// Labels grant access, so they are never taken from a record.
 	Labels Decision[Labels] `json:"labels,omitzero"`
 }
 

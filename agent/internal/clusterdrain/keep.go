@@ -11,8 +11,8 @@ import (
 	"causeway/internal/kv/standing"
 )
 
-// The drain is a durable set with one entry, whose version is its Since. Peers and 0.5.0
-// read that entry, so it has no stamp.
+// The drain is a durable set with one entry, whose version is its Since. Peers read
+// that entry, so it has no stamp.
 
 // patience is how long a lost drain waits before it is written back, so that a node that
 // knows of its undoing comes first. Followers keep a lost entry for at least 30 s.

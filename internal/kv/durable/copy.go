@@ -28,15 +28,6 @@ type Copy struct {
 	Floor int64 `json:"floor,omitempty"`
 }
 
-// Whole returns the copy of a release that has one version for the whole set.
-func Whole(values map[string][]byte, version int64) Copy {
-	c := Copy{Entries: map[string]Entry{}, Floor: version}
-	for key, value := range values {
-		c.Entries[key] = Entry{Value: value, Version: version}
-	}
-	return c
-}
-
 // Version returns that of the newest decision, or 0 if there has never been one.
 func (c Copy) Version() int64 {
 	version := c.Floor

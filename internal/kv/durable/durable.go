@@ -129,9 +129,7 @@ func (s *Set) absorb(etcd *stored) (merged Copy, behind bool) {
 	if !behind {
 		s.failure = nil
 	}
-
-	// An agent of 0.5.0 would answer each write-back of a partial set with its own.
-	return merged, behind && (whole || !etcd.isLegacy())
+	return merged, behind
 }
 
 // Run follows etcd and writes back what it lacks, until ctx is done.

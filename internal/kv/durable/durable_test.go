@@ -8,7 +8,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,7 +74,7 @@ func format(values map[string][]byte) string {
 	return strings.Join(words, " ")
 }
 
-// expect compares the nodes, and what 0.5.0 would read in etcd.
+// expect compares the nodes, and the values in etcd.
 func expect(t *testing.T, etcd *kvstore.Memory, want string, nodes ...node) {
 	t.Helper()
 	settle()
@@ -126,8 +125,8 @@ func TestRestoredEtcdRevertsNothing(t *testing.T) {
 	})
 }
 
-// legacyWrite writes as 0.5.0 does: the values, and then a mark with only a version.
-func legacyWrite(t *testing.T, etcd *kvstore.Memory, version int64, ops ...kv.Op) {
+// writeUnstamped writes the old format: the values, and then a mark with only a version.
+func writeUnstamped(t *testing.T, etcd *kvstore.Memory, version int64, ops ...kv.Op) {
 	t.Helper()
 	ops = append(ops, put(markName, fmt.Sprintf(`{"version":%d}`, version)))
 	if err := etcd.Txn(t.Context(), nil, ops); err != nil {
@@ -135,29 +134,38 @@ func legacyWrite(t *testing.T, etcd *kvstore.Memory, version int64, ops ...kv.Op
 	}
 }
 
+// whole returns a copy that has one version for all of its values.
+func whole(values map[string][]byte, version int64) Copy {
+	c := Copy{Entries: map[string]Entry{}, Floor: version}
+	for key, value := range values {
+		c.Entries[key] = Entry{Value: value, Version: version}
+	}
+	return c
+}
+
 func put(key, value string) kv.Op {
 	return kv.Op{Kind: kv.OpPut, Key: prefix + key, Value: []byte(value)}
 }
 
-func TestWritesOfEarlierReleases(t *testing.T) {
+func TestUnstampedSetsOpen(t *testing.T) {
 	onEtcd(t, func(t *testing.T, etcd *kvstore.Memory) {
-		legacyWrite(t, etcd, 5, put("a", "1"), put("b", "1"))
-		missedADeletion := func(s *Set) { s.Restore(Whole(map[string][]byte{"a": []byte("1"), "gone": []byte("1")}, 4)) }
+		writeUnstamped(t, etcd, 5, put("a", "1"), put("b", "1"))
+		missedADeletion := func(s *Set) { s.Restore(whole(map[string][]byte{"a": []byte("1"), "gone": []byte("1")}, 4)) }
 		n := start(t, etcd, missedADeletion)
 		expect(t, etcd, "a=1 b=1", n)
 
 		n.set("c=1")
-		legacyWrite(t, etcd, time.Now().UnixMicro(), put("a", "2"), kv.Op{Kind: kv.OpDelete, Key: prefix + "c"})
+		writeUnstamped(t, etcd, time.Now().UnixMicro(), put("a", "2"), kv.Op{Kind: kv.OpDelete, Key: prefix + "c"})
 		expect(t, etcd, "a=2 b=1", n, start(t, etcd, missedADeletion))
 
 		n.store.Disconnect()
 		etcd.Wipe()
-		legacyWrite(t, etcd, 5, put("a", "1"), put("b", "1"), put("c", "0"))
+		writeUnstamped(t, etcd, 5, put("a", "1"), put("b", "1"), put("c", "0"))
 		n.store.Reconnect()
 		expect(t, etcd, "a=2 b=1", n)
 
-		legacyWrite(t, etcd, 0, put("b", "0.4.0"))
-		expect(t, etcd, "a=2 b=0.4.0", n)
+		writeUnstamped(t, etcd, 0, put("b", "unversioned"))
+		expect(t, etcd, "a=2 b=unversioned", n)
 	})
 }
 
@@ -168,7 +176,7 @@ func TestLostCopyTrustsNoEmptyEtcd(t *testing.T) {
 			t.Errorf("the state is %s", state)
 		}
 
-		start(t, etcd, func(s *Set) { s.Restore(Whole(map[string][]byte{"a": []byte("1")}, 4)) })
+		start(t, etcd, func(s *Set) { s.Restore(whole(map[string][]byte{"a": []byte("1")}, 4)) })
 		expect(t, etcd, "a=1", n)
 	})
 }
@@ -198,35 +206,14 @@ func TestLossDuringAWriteBackDeletesNothing(t *testing.T) {
 		onEtcd(t, func(t *testing.T, etcd *kvstore.Memory) {
 			n := start(t, etcd, func(s *Set) {
 				s.cfg.Store = &wiping{etcd, after}
-				s.Restore(Whole(values, 4))
+				s.Restore(whole(values, 4))
 			})
 			expect(t, etcd, format(values), n)
 		})
 	}
 }
 
-// racing lets 0.5.0 write just before the first transaction.
-type racing struct {
-	*kvstore.Memory
-	first func()
-}
-
-func (r *racing) Txn(ctx context.Context, conditions []kv.Condition, ops []kv.Op) error {
-	r.first()
-	return r.Memory.Txn(ctx, conditions, ops)
-}
-
-func TestChangeSurvivesARaceWithAnEarlierRelease(t *testing.T) {
-	onEtcd(t, func(t *testing.T, etcd *kvstore.Memory) {
-		n := start(t, etcd, func(s *Set) {
-			s.cfg.Store = &racing{etcd, sync.OnceFunc(func() { legacyWrite(t, etcd, time.Now().UnixMicro()+5, put("old", "1")) })}
-		})
-		n.set("new=1")
-		expect(t, etcd, "new=1 old=1", n)
-	})
-}
-
-func TestEarlierReleaseTakesNoPartialSet(t *testing.T) {
+func TestSetWithoutASecretWaitsForIt(t *testing.T) {
 	onEtcd(t, func(t *testing.T, etcd *kvstore.Memory) {
 		saved := Copy{Entries: map[string]Entry{"route": {Value: []byte("1"), Version: 9}, "secret": {Withheld: true, Version: 9}}}
 		n := start(t, etcd, func(s *Set) { s.Restore(saved) })
@@ -234,12 +221,11 @@ func TestEarlierReleaseTakesNoPartialSet(t *testing.T) {
 			t.Error("a set without its secret has a mark")
 		}
 
-		// Its copy is older, and it would write that again whenever the mark is gone.
-		legacyWrite(t, etcd, 5, put("secret", "old"))
-		revision := etcd.Status().Revision
+		// A snapshot in the old format has an older value, which must not come back.
+		writeUnstamped(t, etcd, 5, put("secret", "old"))
 		settle()
-		if _, state := n.Current(); state != standing.Lost || etcd.Status().Revision != revision {
-			t.Errorf("the state is %s, after %d more writes", state, etcd.Status().Revision-revision)
+		if c, state := n.Current(); state != standing.Lost || format(c.Values()) != "route=1" {
+			t.Errorf("the set is %s with %q", state, format(c.Values()))
 		}
 
 		n.set("secret=new")

@@ -10,15 +10,15 @@ import (
 
 	"causeway/internal/kv"
 	"causeway/internal/kv/batch"
+	"causeway/internal/upgrade"
 )
 
 // Under a set's prefix, etcd has each value at its key, the key's stamp at mark/KEY, and
-// the mark. 0.5.0 knows only the values and the mark's version, and may write both.
+// the mark.
 const (
 	markName    = "mark"
 	stampPrefix = markName + "/"
-	// partialName replaces markName while a value is withheld. To 0.5.0 the set is then still
-	// lost, so it writes its own copy back, or waits, instead of doing without the value.
+	// partialName replaces markName while a value is withheld.
 	partialName = stampPrefix
 )
 
@@ -43,9 +43,9 @@ func (l Layout) IsMetadata(etcdKey string) bool {
 
 // mark tells an empty set from a lost one.
 type mark struct {
-	// Version is that of the newest decision. 0.4.0 writes none.
+	// Version is that of the newest decision.
 	Version int64 `json:"version"`
-	// Floor is nil if an earlier release wrote the mark.
+	// Floor is nil if the mark is damaged or in an old format.
 	Floor *int64 `json:"floor,omitempty"`
 }
 
@@ -84,9 +84,6 @@ type stored struct {
 
 // exists reports whether etcd has the set, as opposed to none or a part of it.
 func (s *stored) exists() bool { return s.markRevision != 0 || s.partialRevision != 0 }
-
-// isLegacy reports whether an earlier release has written last.
-func (s *stored) isLegacy() bool { return s.markRevision != 0 && s.mark.Floor == nil }
 
 func (l Layout) parse(entries []kv.Entry) *stored {
 	s := &stored{Layout: l, slots: map[string]slot{}}
@@ -140,28 +137,43 @@ func (s *stored) update(etcdKey string, value []byte, revision int64) {
 	}
 }
 
-// copy returns etcd's copy. known is the reader's own.
-func (s *stored) copy(known Copy) Copy {
-	c := Copy{Entries: make(map[string]Entry, len(s.slots))}
-
-	// unstamped is the version of whatever was written without a stamp.
-	unstamped := after(s.mark.Version)
-	switch {
-	case s.markRevision == 0 && s.partial.Floor != nil:
-		c.Floor = *s.partial.Floor
-	case s.markRevision == 0:
-	case s.mark.Floor != nil:
-		c.Floor = *s.mark.Floor
-	case s.mark.Version != 0:
-		// 0.5.0 has written the whole set.
-		unstamped = s.mark.Version
-		c.Floor = unstamped
-	default:
-		// So has 0.4.0, whose set counts as current.
-		unstamped = after(known.Version())
-		c.Floor = unstamped
+// upgraded returns the set in today's format. known is the reader's own copy.
+func (s *stored) upgraded(known Copy) *stored {
+	if s.markRevision == 0 || s.mark.Floor != nil {
+		return s
 	}
 
+	keys := map[string][]byte{}
+	keys[markName], _ = json.Marshal(s.mark) // Numbers always encode.
+	for key, at := range s.slots {
+		if at.valueRevision != 0 {
+			keys[key] = at.value
+		}
+		if at.stampRevision != 0 {
+			keys[stampPrefix+key], _ = json.Marshal(at.stamp)
+		}
+	}
+
+	converted := s.parse(nil)
+	for key, value := range upgrade.DurableSet(keys, after(known.Version())) {
+		converted.update(s.Prefix+key, value, 1)
+	}
+	return converted
+}
+
+// copy returns etcd's copy. known is the reader's own.
+func (s *stored) copy(known Copy) Copy {
+	s = s.upgraded(known)
+	c := Copy{Entries: make(map[string]Entry, len(s.slots))}
+	switch {
+	case s.mark.Floor != nil:
+		c.Floor = *s.mark.Floor
+	case s.partial.Floor != nil:
+		c.Floor = *s.partial.Floor
+	}
+
+	// unstamped is the version of a value whose stamp is missing or damaged.
+	unstamped := after(s.mark.Version)
 	for key, at := range s.slots {
 		e := Entry{Value: at.value, Version: at.stamp.Version, Deleted: at.valueRevision == 0}
 		if e.Deleted && at.stamp.Withheld {
