@@ -279,8 +279,8 @@ func (v *localView) Peek(key string) ([]byte, bool) {
 }
 
 func (v *localView) List(prefix string) (all []kv.Entry) {
-	for _, kv := range v.read(prefix, []byte(clientv3.GetPrefixRangeEnd(prefix)), 0) {
-		all = append(all, kv.Entry{Key: string(kv.GetKey()), Value: kv.GetValue(), Revision: kv.GetModRevision()})
+	for _, pair := range v.read(prefix, []byte(clientv3.GetPrefixRangeEnd(prefix)), 0) {
+		all = append(all, kv.Entry{Key: string(pair.GetKey()), Value: pair.GetValue(), Revision: pair.GetModRevision()})
 	}
 	return all
 }

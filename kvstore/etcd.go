@@ -278,8 +278,8 @@ func (e *etcd) Get(ctx context.Context, key string) (kv.Entry, error) {
 	if len(resp.Kvs) == 0 {
 		return kv.Entry{}, e.requestError("get", key, kv.ErrNotFound)
 	}
-	kv := resp.Kvs[0]
-	return kv.Entry{Key: key, Value: kv.Value, Revision: kv.ModRevision}, nil
+	pair := resp.Kvs[0]
+	return kv.Entry{Key: key, Value: pair.Value, Revision: pair.ModRevision}, nil
 }
 
 // Put implements Store.

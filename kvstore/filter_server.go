@@ -164,20 +164,20 @@ func (r *filteredReader) read(ctx context.Context, key, end []byte, revision int
 }
 
 // show returns an entry as the user sees it, or nil if it is hidden or nil.
-func (s *Selection) show(kv *mvccpb.KeyValue) *mvccpb.KeyValue {
-	if kv == nil || !bytes.HasPrefix(kv.Key, []byte(kv.Prefix)) {
+func (s *Selection) show(pair *mvccpb.KeyValue) *mvccpb.KeyValue {
+	if pair == nil || !bytes.HasPrefix(pair.Key, []byte(kv.Prefix)) {
 		return nil
 	}
-	value, visible := kv.Value, true
+	value, visible := pair.Value, true
 	if s.Admit != nil {
-		value, visible = s.Admit(string(kv.Key), kv.Value)
+		value, visible = s.Admit(string(pair.Key), pair.Value)
 	}
 	if !visible {
 		return nil
 	}
 	return &mvccpb.KeyValue{
-		Key: kv.Key, Value: value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision,
-		Version: kv.Version, Lease: kv.Lease,
+		Key: pair.Key, Value: value, CreateRevision: pair.CreateRevision, ModRevision: pair.ModRevision,
+		Version: pair.Version, Lease: pair.Lease,
 	}
 }
 

@@ -98,14 +98,14 @@ func (e *etcd) page(ctx context.Context, from, end string, revision, limit int64
 func entriesOf(resp *clientv3.GetResponse, from, prefix string) (page []kv.Entry, size int, err error) {
 	last := ""
 	page = make([]kv.Entry, 0, len(resp.Kvs))
-	for _, kv := range resp.Kvs {
-		key := string(kv.Key)
+	for _, pair := range resp.Kvs {
+		key := string(pair.Key)
 		if !strings.HasPrefix(key, prefix) || key < from || key <= last {
 			return nil, 0, fmt.Errorf("the server returned the unrequested key %.200q", key)
 		}
 		last = key
-		size += len(key) + len(kv.Value)
-		page = append(page, kv.Entry{Key: key, Value: kv.Value, Revision: kv.ModRevision})
+		size += len(key) + len(pair.Value)
+		page = append(page, kv.Entry{Key: key, Value: pair.Value, Revision: pair.ModRevision})
 	}
 	return page, size, nil
 }
