@@ -17,7 +17,6 @@ const module = "causeway"
 // goFile is the header of a source file.
 type goFile struct {
 	path    string // slash-separated, from the module's root
-	pkg     string // the name in the package clause
 	doc     bool   // has a package comment
 	imports []string
 }
@@ -56,7 +55,7 @@ func parseHead(name string, source []byte) (goFile, error) {
 	if err != nil {
 		return goFile{}, err
 	}
-	f := goFile{path: name, pkg: parsed.Name.Name, doc: parsed.Doc != nil}
+	f := goFile{path: name, doc: parsed.Doc != nil}
 	for _, spec := range parsed.Imports {
 		imported, err := strconv.Unquote(spec.Path.Value)
 		if err != nil {

@@ -12,7 +12,7 @@ import (
 // uncached are the packages whose tests build programs from this module, or run
 // the go command on it. Go's test cache does not see those inputs.
 var uncached = []string{
-	".", "clustermesh/table", "deploy/image", "internal/dev/apicheck", "internal/dev/cmd/runtests", "testbed", smoke, e2e,
+	".", "clustermesh/table", "deploy/image", "internal/dev/cmd/runtests", "testbed", smoke, e2e,
 }
 
 // cacheable reports whether the result of the test may come from Go's cache.

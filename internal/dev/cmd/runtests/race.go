@@ -6,10 +6,9 @@ import "causeway/internal/dev/testenv"
 // A single test declares its exemption with testenv.WithoutRace.
 var (
 	dirsWithoutRace = map[string]string{
-		".":                     "it only reads the source",
-		"internal/dev/apicheck": "it only reads the source",
-		e2e:                     "the product runs in other processes",
-		smoke:                   "the product runs in other processes",
+		".":   "it only reads the source",
+		e2e:   "the product runs in other processes",
+		smoke: "the product runs in other processes",
 	}
 	areasWithoutRace = map[testenv.Area]string{
 		testenv.Large:   "big inputs take ten times as long, and sync.Pool drops objects",
