@@ -37,7 +37,7 @@ tasks:
     cmd: go run ./internal/dev/cmd/runtests default {{.CLI_ARGS}}
 
   test:merge:
-    desc: "What CI runs after the core tests: the default tier, race detector, compatibility and Kubernetes (root)"
+    desc: "What CI runs after the core tests: the default tier, race detector, an upgrade and Kubernetes (root)"
     cmd: go run ./internal/dev/cmd/runtests merge
 
   test:release:
@@ -650,12 +650,11 @@ tasks:
     cmd: CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -v -timeout 1h -run '^TestTransitSpeed$' ./testbed/e2e -transit-rounds {{.ROUNDS | default 9}} -transit-time {{.TIME | default "3s"}}
 
   bench:aged:
-    desc: "The connection rate of an aged node, compared with a fresh one and with 0.4.0 (root, an idle machine)"
+    desc: "The connection rate of an aged node, compared with a fresh one (root, an idle machine)"
     summary: |
       Fills a node's tables with "testbed age". Then measures new connections to node ports, to a
-      cluster IP in packets and under a policy, interleaved with a fresh node, and with a fresh and an
-      aged node of 0.4.0. Each round has new fresh nodes. Prints the median ratios with confidence
-      intervals. The target is 0.97. Takes about five minutes.
+      cluster IP in packets and under a policy, interleaved with a fresh node. Each round has a new
+      fresh node. Prints the median ratios with confidence intervals. The target is 0.97.
 
       More rounds:  go tool task bench:aged ROUNDS=10
     cmd: CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -v -timeout 1h -run '^TestAgedSpeed$' ./testbed/e2e -aged-rounds {{.ROUNDS | default 4}}

@@ -18,8 +18,8 @@ import (
 const (
 	// DefaultTurnover is the default of [AgeOptions.Turnover].
 	DefaultTurnover = 2
-	// fixedTableSize is the table size of agents up to 0.4.0, which do not report it.
-	fixedTableSize = 128 << 10
+	// assumedCapacity is the table size to use until the agent has reported one.
+	assumedCapacity = 128 << 10
 )
 
 // connectionTables are the resources in an agent's status that maps.connections sizes.
@@ -102,7 +102,7 @@ func (a *Ager) readResources(ctx context.Context) []api.ResourceUsage {
 			largest = max(largest, r.Capacity)
 		}
 	}
-	a.capacity = cmp.Or(largest, fixedTableSize)
+	a.capacity = cmp.Or(largest, a.capacity)
 	return status.Resources
 }
 

@@ -56,7 +56,7 @@ func (b *Bed) NewAger(ctx context.Context, node identity.NodeName) (*Ager, error
 	if s.hasKubernetes() {
 		return nil, errors.New("nodes of Kubernetes clusters cannot be aged: start the test-bed without --kubernetes")
 	}
-	a := &Ager{bed: b, capacity: fixedTableSize}
+	a := &Ager{bed: b, capacity: assumedCapacity}
 	if a.cluster, err = s.cluster(node.Cluster); err != nil {
 		return nil, err
 	}

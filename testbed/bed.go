@@ -32,9 +32,6 @@ type Options struct {
 	// Binary is the clustermesh binary to copy and run. The default is the
 	// running one.
 	Binary string
-	// MountBPF gives nodes a BPF file system at boot, as systemd does outside a
-	// container. Agents before 0.6.0 need that, and later ones mount their own.
-	MountBPF bool
 	// AliasPodIPs leaves the pod CIDRs of clusters that are routed by address
 	// undeclared, so that their connections get aliases.
 	AliasPodIPs bool

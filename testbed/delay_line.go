@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"runtime/debug"
-	"strings"
 
 	"causeway/datapath/fault"
 	"causeway/testbed/internal/delay"
@@ -30,17 +28,6 @@ type delayLine struct{ layout }
 
 func (dl delayLine) socket() string { return dl.path("delay.sock") }
 func (dl delayLine) log() string    { return dl.path(underlayName, "delay.log") }
-
-// program prefers the running CLI, because the bed's binary may be a release
-// without a delay line.
-func (dl delayLine) program() string {
-	if info, ok := debug.ReadBuildInfo(); ok && strings.HasSuffix(info.Path, "/cmd/clustermesh") {
-		if self, err := os.Executable(); err == nil && fileExists(self) {
-			return self
-		}
-	}
-	return dl.binary()
-}
 
 // apply configures the delays of s, and records a new process in s. The caller
 // holds the state's lock.
@@ -87,7 +74,7 @@ func (dl delayLine) start(ctx context.Context, s *State) error {
 		return err
 	}
 	p, err := spawn(spec{
-		argv: []string{dl.program(), "testbed", "delay-line", dl.socket()},
+		argv: []string{dl.binary(), "testbed", "delay-line", dl.socket()},
 		env:  dl.environ(""), netns: dl.underlayNS(), cgroup: cgroup, log: dl.log(), timerSlack: true,
 	})
 	if err != nil {

@@ -61,8 +61,8 @@ func isMountPoint(path string) (bool, error) {
 
 // preparePinDir creates a node's /sys/fs/bpf. As in a container, it is a shared
 // mount without a BPF file system, unless something other than the agent needs one.
-func preparePinDir(s *State, c *ClusterState, dir string) error {
-	if s.MountBPF || c.network().needsBPFFS {
+func preparePinDir(c *ClusterState, dir string) error {
+	if c.network().needsBPFFS {
 		return mountBPF(dir)
 	}
 	return mountShared(dir)

@@ -45,7 +45,7 @@ func (ar *agentRunner) configureFeatures(cfg *agent.Config, o *Options) {
 	}
 	if o.WorkloadIdentity && o.Kubernetes {
 		cfg.WorkloadIdentity.KubeletDir = ar.kubeletDir(cfg.Cluster.Name, cfg.Node.Name)
-	} else if o.WorkloadIdentity && cfg.Cluster.Chained { // Earlier releases reject the section.
+	} else if o.WorkloadIdentity && cfg.Cluster.Chained {
 		cfg.WorkloadSocket.Path = ar.workloadSocket(cfg.Cluster.Name, cfg.Node.Name)
 	}
 	if o.credentials(cfg.Cluster.Name) != nil {

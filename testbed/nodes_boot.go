@@ -220,7 +220,7 @@ func (p NodePool) reboot(ctx context.Context, s *State, c *ClusterState, n *Node
 			}
 		}
 	}
-	err := errors.Join(preparePinDir(s, c, p.bed.bpffs(c.Name, n.Name)),
+	err := errors.Join(preparePinDir(c, p.bed.bpffs(c.Name, n.Name)),
 		host.MakeCgroup(s.cgroup(plan.CgroupNode(c.Name, n.Name))))
 	if err != nil {
 		return err

@@ -50,9 +50,8 @@ type State struct {
 	CgroupRoot string `json:"cgroupRoot"`
 	// Underlay is the address family of the network between the nodes.
 	Underlay Underlay `json:"underlay"`
-	// Links, MountBPF and Bare as in Options.
+	// Links and Bare as in Options.
 	Links    Links          `json:"links,omitzero"`
-	MountBPF bool           `json:"mountBPF,omitempty"`
 	Bare     bool           `json:"bare,omitempty"`
 	Clusters []ClusterState `json:"clusters"`
 	// DefaultRuntime as in Options.
@@ -204,7 +203,6 @@ func newState(l layout, o *Options) (*State, error) {
 	}
 	s := &State{Version: stateVersion, ID: l.id, Phase: PhaseStarting, Created: time.Now().UTC(), Boot: boot, Underlay: cmp.Or(o.Underlay, UnderlayIPv4), Bare: o.Bare}
 	s.Links = o.Links
-	s.MountBPF = o.MountBPF
 	s.DefaultRuntime = o.DefaultRuntime
 	s.Agents = AgentOptions{
 		LogLevel: o.LogLevel, BigTCP: o.BigTCP, AssignIDs: o.AssignIDs,

@@ -362,7 +362,7 @@ func (b builder) prepareNode(s *State, c ClusterState, n NodeState, o *Options) 
 			return err
 		}
 	}
-	if err := preparePinDir(s, &c, b.bpffs(c.Name, n.Name)); err != nil {
+	if err := preparePinDir(&c, b.bpffs(c.Name, n.Name)); err != nil {
 		return err
 	}
 	if err := host.MakeCgroup(s.cgroup(plan.CgroupNode(c.Name, n.Name))); err != nil {

@@ -32,8 +32,7 @@ func TestIdleConnectionsAtMemoryLimit(t *testing.T) {
 			t.Errorf("sizing.md does not mention %dMi: %v", size, err)
 		}
 	}
-	cgroup, o := newMemoryCgroup(t, agentLimit), idleOptions(t, testbed.Options{MasqueradeBPF: true})
-	o.MountBPF = *agedRelease
+	cgroup, o := newMemoryCgroup(t, agentLimit), idleOptions(testbed.Options{MasqueradeBPF: true})
 	o.Binary = cgroup.wrap(o.Binary)
 	peak := cgroup.watch()
 	newAgedBed(t, o).surviveChurn()

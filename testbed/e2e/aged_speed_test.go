@@ -17,44 +17,41 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
 	"causeway/testbed/internal/conngen"
-	"causeway/testbed/internal/releases"
 )
 
 var agedRounds = flag.Int("aged-rounds", 0, "rounds of TestAgedSpeed; 0 is a smoke test that hardly ages the nodes")
 
-// Measuring ages a node, so each round has new fresh ones, and takes so few
-// samples that the NAT table of 0.4.0 stays a third empty.
+// Measuring ages a node, so each round has a new fresh one, and takes few samples.
 const rateSamples, connectionsPerSample = 40, 320
 
-const agedSide = "aged"
-
-// recordedAged has the ratios of docs/use/performance.md, by path and then as there.
-var recordedAged = map[string][3]float64{
-	"node port, near backend": {0.96, 0.94, 0.96},
-	"node port, far backend":  {0.96, 0.95, 0.98},
-	"packets to a cluster IP": {0.96, 0.95, 1.00},
-	"under policy":            {0.95, 0.90, 0.94},
+// recordedAged has the ratios of docs/use/performance.md, by path.
+var recordedAged = map[string]float64{
+	"node port, near backend": 0.96,
+	"node port, far backend":  0.96,
+	"packets to a cluster IP": 0.96,
+	"under policy":            0.95,
 }
 
 // ratePaths holds a node's generators by the name of their path.
 type ratePaths map[string]*conngen.Generator
 
 // TestAgedSpeed is "task bench:aged". It compares the connection rate of an aged
-// node with a fresh one's, and with both under 0.4.0, in interleaved samples.
+// node with a fresh one's, in interleaved samples.
 func TestAgedSpeed(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	old, aging, samples := releases.Program(t, evictingRelease), testbed.AgeOptions{Turnover: 1}, rateSamples
+	testenv.Release(t, testenv.Datapath)
+	aging, samples := testbed.AgeOptions{Turnover: 1}, rateSamples
 	if *agedRounds == 0 {
 		aging, samples = testbed.AgeOptions{Connections: 1000}, 6
 	}
-	sides := map[string]ratePaths{"0.4.0 aged": newRatePaths(t, old, &aging), agedSide: newRatePaths(t, "", &aging)}
+
+	sides := map[string]ratePaths{"aged": newRatePaths(t, &aging)}
 	rates := map[[2]string][]float64{} // by path and side
 	for round := range max(*agedRounds, 1) {
 		if !t.Run(fmt.Sprint("round ", round+1), func(t *testing.T) {
-			sides["fresh"], sides["0.4.0 fresh"] = newRatePaths(t, "", nil), newRatePaths(t, old, nil)
+			sides["fresh"] = newRatePaths(t, nil)
 			names := slices.Collect(maps.Keys(sides))
 			for range samples {
-				for path := range sides[agedSide] {
+				for path := range sides["aged"] {
 					for _, i := range rand.Perm(len(names)) {
 						key := [2]string{path, names[i]}
 						rates[key] = append(rates[key], connectionRate(t, sides[names[i]][path]))
@@ -65,11 +62,10 @@ func TestAgedSpeed(t *testing.T) {
 			return
 		}
 	}
-	for _, path := range slices.Sorted(maps.Keys(sides[agedSide])) {
-		for i, side := range []string{"fresh", "0.4.0 fresh", "0.4.0 aged"} {
-			reportRate(t, path+": aged against "+side, recordedAged[path][i],
-				rates[[2]string{path, agedSide}], rates[[2]string{path, side}])
-		}
+
+	for _, path := range slices.Sorted(maps.Keys(sides["aged"])) {
+		reportRate(t, path+": aged against fresh", recordedAged[path],
+			rates[[2]string{path, "aged"}], rates[[2]string{path, "fresh"}])
 	}
 }
 
@@ -98,9 +94,9 @@ func connectionRate(t *testing.T, g *conngen.Generator) float64 {
 }
 
 // newRatePaths starts a cluster, and ages its first node unless aging is nil.
-func newRatePaths(t *testing.T, binary string, aging *testbed.AgeOptions) ratePaths {
+func newRatePaths(t *testing.T, aging *testbed.AgeOptions) ratePaths {
 	b := newAgedBed(t, testbed.Options{
-		Clusters: []string{"east"}, Binary: binary, Encryption: identity.EncryptOff, MasqueradeBPF: true,
+		Clusters: []string{"east"}, Encryption: identity.EncryptOff, MasqueradeBPF: true,
 	})
 	// A fresh node has the neighbor's pods and policy too.
 	neighbor, paths := b.ager(agedNode), ratePaths{}

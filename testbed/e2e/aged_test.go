@@ -14,16 +14,11 @@ import (
 	"causeway/testbed/internal/releases"
 )
 
-var (
-	agedFullSize = flag.Bool("aged-full-size", false, "give the tests of idle connections tables of the default size")
-	agedRelease  = flag.Bool("aged-release", false, "run the tests of idle connections with 0.4.0, which fails them")
-)
+var agedFullSize = flag.Bool("aged-full-size", false, "give the tests of idle connections tables of the default size")
 
-// idleOptions applies the flags to a test-bed for surviveChurn.
-func idleOptions(t *testing.T, o testbed.Options) testbed.Options {
-	if *agedRelease {
-		o.Binary = releases.Program(t, evictingRelease)
-	} else if !*agedFullSize {
+// idleOptions applies the flag to a test-bed for surviveChurn.
+func idleOptions(o testbed.Options) testbed.Options {
+	if !*agedFullSize {
 		o.MaxConnections = smallTables
 	}
 	return o
@@ -51,7 +46,7 @@ func (b agedBed) surviveChurn() {
 func TestIdleConnectionsSurviveChurn(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
-	newAgedBed(t, idleOptions(t, testbed.Options{Nodes: 1, MasqueradeBPF: true})).surviveChurn()
+	newAgedBed(t, idleOptions(testbed.Options{Nodes: 1, MasqueradeBPF: true})).surviveChurn()
 }
 
 func TestIdleConnectionsInEveryMode(t *testing.T) {
@@ -63,7 +58,7 @@ func TestIdleConnectionsInEveryMode(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			newAgedBed(t, idleOptions(t, o)).surviveChurn()
+			newAgedBed(t, idleOptions(o)).surviveChurn()
 		})
 	}
 }
@@ -128,30 +123,27 @@ func (b agedBed) holdOpen(n int) {
 }
 
 func TestIdleConnectionsSurviveUpgradeAndRollback(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
+	testenv.Release(t, testenv.Upgrade)
 	t.Parallel()
-	old := releases.Program(t, evictingRelease)
-	b := newAgedBed(t, testbed.Options{Nodes: 1, MasqueradeBPF: true, Binary: old})
+	old := releases.Program(t, releases.Latest)
+	b := newAgedBed(t, testbed.Options{Nodes: 1, MasqueradeBPF: true, MaxConnections: smallTables, Binary: old})
 	current, err := realBinary()
 	b.must(err)
 	kinds, neighbor := b.idleKinds(), b.ager(agedNode)
-	// More than any table of the release holds.
-	const many = 200_000
-	b.age(neighbor, testbed.AgeOptions{Connections: many})
+	churn := testbed.AgeOptions{Turnover: 3}
+	b.age(neighbor, churn)
+
 	var conns []idleConn
-	for _, step := range []struct {
-		name, binary string
-		churn        int
-	}{
-		{"the upgrade", current, many},
-		{"the rollback", old, 2000}, // too few to evict any
-		{"the second upgrade", current, many},
+	for _, step := range []struct{ name, binary string }{
+		{"the upgrade", current},
+		{"the rollback", old},
+		{"the second upgrade", current},
 	} {
 		conns = append(conns, b.openIdle(kinds...)...)
 		b.kill(agedAgent)
 		program{T: t, dir: b.bed.Dir()}.install(step.binary)
 		b.start(agedAgent)
-		b.age(neighbor, testbed.AgeOptions{Connections: step.churn})
+		b.age(neighbor, churn)
 		conns = b.wantAlive("after "+step.name, conns)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/netip"
-	"path/filepath"
 	"slices"
 	"testing"
 
@@ -38,7 +37,6 @@ func startBed(t *testing.T, o testbed.Options) *testbed.Bed {
 			t.Fatal(err)
 		}
 	}
-	o.MountBPF = o.MountBPF || releaseNames[filepath.Base(o.Binary)] != ""
 	if len(o.Clusters) == 0 {
 		o.Clusters = []string{"east", "west"}
 	}

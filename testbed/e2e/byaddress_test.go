@@ -244,23 +244,6 @@ func TestRoutedByAddressInAMixedMesh(t *testing.T) {
 	b.waitServers(pods[2], services["north"], false, "north/a")
 }
 
-// West's nodes run a release that cannot route by address.
-func TestReleasedPeerOfAClusterRoutedByAddress(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	t.Parallel()
-	b := vpcMesh(t, testbed.Options{NetworkOf: map[string]testbed.Network{"east": testbed.NetworkAzure}, Unconnected: true})
-	for _, node := range []string{"node2", "node1"} { // first only some of them
-		b.startRelease("west", node, secondRelease)
-		for _, pair := range [][2]string{{"east", "west"}, {"west", "east"}} {
-			said, code := b.join(pair[0], pair[1])
-			b.wantPrinted(said, "upgrade Causeway on all nodes of west")
-			if code == 0 || b.peerOf("east", "west") != nil {
-				t.Fatalf("connect in %s ended with %d", pair[1], code)
-			}
-		}
-	}
-}
-
 // The test-bed's VPC has no IPv6, so this test adds the pods' IPv6 addresses itself.
 func TestRoutedByAddressDualStack(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)

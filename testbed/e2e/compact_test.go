@@ -51,13 +51,13 @@ func (m *mesh) awaitCompact(compact bool, load *echoes) {
 	}
 }
 
-// The encoding follows a rollback and an upgrade under traffic, even if the other node's
+// The encoding survives a rollback and an upgrade under traffic, even if the other node's
 // agent is down and reads nothing from etcd.
 func TestCompactTCPWithThePreviousRelease(t *testing.T) {
-	testenv.Release(t, testenv.Datapath)
+	testenv.Release(t, testenv.Upgrade)
 	t.Parallel()
-	releases.Program(t, latestRelease)
-	m := sameRanges(t, testbed.Options{MountBPF: true, Links: testbed.Links{Checksums: true}})
+	releases.Program(t, releases.Latest)
+	m := sameRanges(t, testbed.Options{Links: testbed.Links{Checksums: true}})
 	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
 	m.connect("east", "west")
 	m.talk(east, west)
@@ -68,8 +68,8 @@ func TestCompactTCPWithThePreviousRelease(t *testing.T) {
 	eastAgent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
 	m.kill(eastAgent)
 	t.Logf("the rollback stalled traffic for %s", load.across("a rollback", func() {
-		m.launchRelease("west", "node1", latestRelease)
-		m.awaitCompact(false, load)
+		m.launchPrevious("west", "node1")
+		m.awaitCompact(true, load)
 	}))
 	m.start(eastAgent)
 	m.talk(west, east)

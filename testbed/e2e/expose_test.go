@@ -279,26 +279,3 @@ func TestExposedServerAccess(t *testing.T) {
 		m.until(exposeClient, direct, "exit 28.")
 	})
 }
-
-func TestExposeBesideAnOlderRelease(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	testenv.Tools(t, "curl", "ss", "git")
-	parallel(t)
-	m := newExposeBed(t, testbed.Options{Nodes: 1})
-	m.startRelease("east", "node1", evictingRelease)
-	fetch := curlLine(m.declare(shop, "east")[0])
-	m.serveOn(firstHost, ":8080", "west/vm")
-	m.sh(firstHost, "clustermesh service expose default/shop --port 8080", "(ready)")
-	m.until(exposeClient, fetch, "west/vm")
-	ip := m.meshIP(firstHost)
-
-	// That release could not unexpose the server, so it must not leave it open.
-	m.startRelease("west", "node1", evictingRelease)
-	m.awaitBackend(ip, false)
-	m.until(exposeClient, curlLine(ip.String()+":8080"), "exit 28.")
-
-	agent := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}
-	m.kill(agent)
-	m.start(agent)
-	m.until(exposeClient, fetch, "west/vm")
-}

@@ -54,7 +54,7 @@ func TestExternalBackendFaults(t *testing.T) {
 	testenv.Bed(t)
 	parallel(t)
 	mode := matrixModes["calico"]
-	mode.AliasPodIPs = true // as in the previous release
+	mode.AliasPodIPs = true
 	e := withDatabase(newMatrixVariant(t, "calico", mode))
 	e.step("traffic", externalBed.checkTraffic)
 	service := e.frontend("west", "external")
@@ -72,11 +72,7 @@ func TestExternalBackendFaults(t *testing.T) {
 		e.awaitForwarders("external", 0)
 		e.await("the forwarder is hidden", func() error { return e.closed(forwarder.Address, backendPort) })
 	})
-	e.step("the client's node runs 0.4.0 from here on", func(e externalBed) {
-		e.faults().configure(identity.NodeName{Cluster: "west", Node: e.peer.node}, func(c *agent.Config) {
-			c.Cluster.ExternalBackendCIDRs = nil
-		})
-		e.faults().startRelease("west", e.peer.node, evictingRelease)
+	e.step("a second Service for the same server", func(e externalBed) {
 		e.awaitServer(e.offer("later", "", endpointAt(e.server.ip), backendPort))
 	})
 	e.step("an agent restarts, and a node joins", func(e externalBed) {

@@ -221,17 +221,3 @@ func (b *fleetBed) keepAsking(from string, paths map[string]map[string]netip.Add
 		return results
 	}
 }
-
-func TestBoundaryWithAnOlderAgent(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	parallel(t)
-	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 2})
-	manifest := fleetService("shop", "causeway.io/only-clusters: cluster=east")
-	b.declare(manifest, "east")
-	b.waitHealthy("east")
-	b.startRelease("east", "node2", evictingRelease)
-	const problem = "before 0.5.0, which ignores it: node2"
-	b.waitPrinted("east/node1", problem, "status")
-	_, err := b.agent("east").ApplyServices(t.Context(), []byte(strings.Replace(manifest, "shop", "cart", 1)))
-	b.wantPrinted(fmt.Sprint(err), problem)
-}

@@ -156,18 +156,16 @@ func TestPeersRepairTheGossipKeysOfAnOldBackup(t *testing.T) {
 	m.waitHealthy("east", "west", "north")
 }
 
-func TestGossipKeysWithAnOlderRelease(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
+func TestGossipKeysWithThePreviousRelease(t *testing.T) {
+	testenv.Release(t, testenv.Upgrade)
 	parallel(t)
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 1, Unconnected: true})}
-	m.startRelease("west", "node1", evictingRelease)
+	m.startPrevious("west", "node1")
 	m.joinWith("east", "west")
 	backup := filepath.Join(t.TempDir(), "east.json")
 	m.command("east/node1", "clustermesh", "kvstore", "backup", backup)
 
-	// The release sends its key by gossip, so it must not get to use it.
-	m.command("west/node1", "clustermesh", "keyring", "add")
-	m.waitPrinted("west/node1", "cluster east", "keyring", "use", m.gossipKeys("west")[1])
+	m.awaitGossipKey(m.rotateGossipKeys("west"), "east", "west")
 	old := m.rotateGossipKeys("east")
 	m.awaitGossipKey(old, "east", "west")
 	m.waitHealthy("east", "west")
@@ -200,7 +198,7 @@ func (m *mesh) wantSealedGossip(pod string) {
 }
 
 func TestSealedGossipAcrossARollback(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
+	testenv.Release(t, testenv.Upgrade)
 	parallel(t)
 	m := newUnconnected(t, 2, "east", "west")
 	m.joinWith("east", "west")
@@ -209,9 +207,9 @@ func TestSealedGossipAcrossARollback(t *testing.T) {
 	m.command("east/node1", "clustermesh", "peers", "set-scope", "west", "--export", "default")
 	capture.await("sealed/east/node1/keys")
 	m.wantSealedGossip("upgraded")
-	m.startRelease("west", "node2", evictingRelease)
+	m.startPrevious("west", "node2")
 	m.wantSealedGossip("mixed")
-	m.startRelease("west", "node1", evictingRelease)
+	m.startPrevious("west", "node1")
 	m.wantSealedGossip("released")
 	m.waitHealthy("east", "west")
 

@@ -4,17 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
 
-	"causeway/internal/dev/testenv"
 	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/testbed"
-	"causeway/testbed/internal/releases"
 )
 
 // historyNamespaces each have a pod on every node of east, one in west, and the global
@@ -38,17 +35,7 @@ type historyBed struct {
 	isolated bool
 }
 
-// historyRelease is the commit to run instead of the working tree, if any.
-var historyRelease = os.Getenv("CAUSEWAY_HISTORY_RELEASE")
-
 func newHistoryBed(t *testing.T, o testbed.Options) *historyBed {
-	testenv.Bed(t)
-	var err error
-	if historyRelease != "" {
-		o.Binary = releases.Program(t, historyRelease)
-	} else if o.Binary, err = realBinary(); err != nil {
-		t.Fatal(err)
-	}
 	o.Unconnected = true
 	b := &historyBed{pods: map[[2]string]*party{}}
 	b.mesh = &mesh{T: t, bed: mustUp(t, o)}

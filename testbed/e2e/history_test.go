@@ -22,14 +22,10 @@ type history struct {
 	*historyBed
 	random  *rand.Rand
 	backups []string
-	// unconfirmed is true if commands may return before the nodes have followed.
-	unconfirmed bool
 }
 
 func newHistory(t *testing.T, seed uint64, o testbed.Options) *history {
-	return &history{
-		historyBed: newHistoryBed(t, o), random: rand.New(rand.NewPCG(seed, 0)), unconfirmed: historyRelease != "",
-	}
+	return &history{historyBed: newHistoryBed(t, o), random: rand.New(rand.NewPCG(seed, 0))}
 }
 
 type historyStep struct {
@@ -118,7 +114,7 @@ func (h *history) decide(followed func(*api.Peer) bool, args ...string) {
 		client.Close()
 		h.must(err)
 		i := slices.IndexFunc(peers, func(p api.Peer) bool { return p.Name == "west" && p.State != "left" })
-		if i >= 0 && !followed(&peers[i]) && !h.unconfirmed {
+		if i >= 0 && !followed(&peers[i]) {
 			h.Errorf("%v has succeeded, but %s has not followed", args, node)
 		}
 	}
@@ -168,7 +164,7 @@ func (h *history) reconnect(flags ...string) {
 func (h *history) connectWithScope() {
 	to := h.randomScope()
 	flags := scopeArgs(to)
-	if to.Intersect(h.granted) != to && historyRelease == "" {
+	if to.Intersect(h.granted) != to {
 		flags = append(flags, "--allow-wider-access")
 	}
 	h.granted = to
@@ -312,10 +308,9 @@ func TestAccessHistories(t *testing.T) {
 
 // The commands run on node1, whose agent is rolled back and upgraded.
 func TestAccessHistoryAcrossReleases(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
+	testenv.Release(t, testenv.Upgrade)
 	h := newHistory(t, 1, testbed.Options{Nodes: 2})
-	h.unconfirmed = true
-	rollBack := func(node string) { h.startRelease("east", node, evictingRelease) }
+	rollBack := func(node string) { h.startPrevious("east", node) }
 	upgrade := func(node string) {
 		agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: node}
 		h.kill(agent)

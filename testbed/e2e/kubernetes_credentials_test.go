@@ -164,7 +164,6 @@ func TestKubernetesNodeIsConfinedAndRevoked(t *testing.T) {
 // offerImage makes a program available as an image, for containers that start later.
 func (k *kube) offerImage(name, program string) {
 	k.Helper()
-	k.prepareNodesForReleases()
 	k.addImages(map[string]any{
 		"image": "*" + name, "command": []string{"/clustermesh"}, "files": map[string]string{"/clustermesh": program},
 		"env": map[string]string{"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"},
@@ -174,7 +173,7 @@ func (k *kube) offerImage(name, program string) {
 func TestKubernetesReleasedMeshMigrates(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
-	released := releases.Program(t, secondRelease)
+	released := releases.Program(t, releases.Latest)
 	k := bareBed(t, 2, testbed.NetworkCNI)
 	const image, rate = "registry.example.com/causeway/clustermesh:", 100
 	k.offerImage("clustermesh:released", released)

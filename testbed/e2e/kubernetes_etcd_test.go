@@ -276,7 +276,7 @@ func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 	parallel(t)
 	b := newEtcdBed(t, 3, 3)
 	values := b.base + "serviceCIDRs: [100.64.64.0/18, 'fd00:100:1::/112']\netcd: {nodes: [node1, node2, node3]}"
-	b.installRelease(thirdRelease, values)
+	b.installRelease(releases.Latest, values)
 
 	fewest, stop := make(chan int), make(chan struct{})
 	go func() {
@@ -315,7 +315,7 @@ func TestKubernetesRollbackWithHelm(t *testing.T) {
 	parallel(t)
 	b := newEtcdBed(t, 3, 1)
 	values := b.base + "etcd: {members: 1}"
-	b.installRelease(latestRelease, values)
+	b.installRelease(releases.Latest, values)
 	b.helm.offerToCLI()
 	b.helm.upgrade(values, "--set", "clustersetDNS.enabled=true", "--set", "limits.connections=100000")
 	b.awaitAgents()

@@ -125,7 +125,7 @@ func rollingInstall(cluster, tag string) []string {
 }
 
 func newRollingMesh(t *testing.T) *rollingMesh {
-	m := &rollingMesh{program: releases.Program(t, latestRelease)}
+	m := &rollingMesh{program: releases.Program(t, releases.Latest)}
 	k := ownKubernetes(t, westDialsEast(testbed.Options{
 		Clusters: []string{"east", "west"}, Nodes: 2, Bare: true, SameRanges: true, Network: testbed.NetworkCNI,
 	}))

@@ -166,7 +166,7 @@ func (m *rollingMesh) rebuildEast(backup string) {
 func TestKubernetesRollbackOfAFailedUpgrade(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
 	parallel(t)
-	released := releases.Program(t, latestRelease)
+	released := releases.Program(t, releases.Latest)
 	k := ownKubernetes(t, testbed.Options{
 		Clusters: []string{"east"}, Nodes: 3, Bare: true, Network: testbed.NetworkChained,
 	})

@@ -212,32 +212,6 @@ func TestMergeWithL7(t *testing.T) {
 	}
 }
 
-// West runs the latest release, and its mesh switches to the other's gossip keys.
-func TestMergeWithAnOlderRelease(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	t.Parallel()
-	names := []string{"east", "west", "north", "south"}
-	b := newPolicyBed(t, testbed.Options{Clusters: names, Nodes: 1, Unconnected: true})
-	b.startRelease("west", "node1", thirdRelease)
-	var all []mergingCluster
-	for _, name := range names {
-		all = append(all, b.startMerging(name, shop, "shop", "client"))
-	}
-	b.connect("east", "west")
-	b.connect("north", "south")
-	all[1].waitShopIn(2)
-	said, code := b.join("west", "north")
-	b.wantPrinted(said, "cannot merge meshes")
-	if code != 1 {
-		t.Errorf("with the older cluster's token, connect ended with %d", code)
-	}
-	wantNoFailure(all[:2], func() { b.mustJoin("north", "east", "east, west will switch", "merged the meshes") })
-	for _, c := range all {
-		c.waitShopIn(4)
-	}
-	b.waitHealthy(names...)
-}
-
 // The pod-network IPs of nodes without a pod CIDR contain the cluster ID, so these nodes
 // have the same ones. Their packets also carry the identity expected at the destination.
 func TestRoutedByAddressWithTheSameID(t *testing.T) {
@@ -253,16 +227,4 @@ func TestRoutedByAddressWithTheSameID(t *testing.T) {
 	b.talkByAlias(west, east)
 	b.waitServers(east, b.declare(shop, "west", "east")[0], false, "east/a", "west/a")
 	b.waitHealthy("east", "west")
-}
-
-func TestOlderReleaseWithTheSameIDIsRejected(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	t.Parallel()
-	b := newPolicyBed(t, testbed.Options{Nodes: 1, Unconnected: true, IDOf: map[string]identity.ClusterID{"west": 1}})
-	b.startRelease("west", "node1", thirdRelease)
-	said, code := b.join("west", "east")
-	b.wantPrinted(said, "cluster ID 1", "upgrade Causeway on all nodes of west")
-	if code == 0 || b.peerOf("east", "west") != nil {
-		t.Errorf("connect ended with %d:\n%s", code, said)
-	}
 }

@@ -12,7 +12,6 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
-	"causeway/testbed/internal/releases"
 )
 
 const (
@@ -58,7 +57,6 @@ func (p *nativePair) awaitTCPEncapsulation(tunneled bool, path markedPath) {
 func TestNativeNodePort(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
-	releases.Program(t, latestRelease)
 	p := newNativePair(t)
 	path, client := p.exposeShop(), p.clusterState("east").KVStore.Address
 	p.awaitTCPEncapsulation(false, path)
@@ -82,13 +80,9 @@ func TestNativeNodePort(t *testing.T) {
 	p.inject(err)
 	defer open.Close()
 	for _, node := range []string{"node1", "node2"} {
-		p.startRelease("east", node, latestRelease)
-		p.awaitTCPEncapsulation(true, path)
-		p.inject(echoMarked(open, "rollback", 10_000))
-
 		p.configure(identity.NodeName{Cluster: "east", Node: node}, func(*agent.Config) {})
 		p.awaitTCPEncapsulation(false, path)
-		p.inject(echoMarked(open, "upgraded", 10_000))
+		p.inject(echoMarked(open, "restarted", 10_000))
 	}
 
 	p.dropPodIPs()

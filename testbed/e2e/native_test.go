@@ -251,17 +251,25 @@ func echoesFullDatagram(conn net.Conn) (echoed bool, err error) {
 }
 
 func TestNativeRoutingWithThePreviousRelease(t *testing.T) {
-	testenv.Release(t, testenv.Datapath)
+	testenv.Release(t, testenv.Upgrade)
 	t.Parallel()
-	releases.Program(t, evictingRelease)
+	releases.Program(t, releases.Latest)
 	p := newNativePair(t)
-	node2 := identity.NodeName{Cluster: "east", Node: "node2"}
-	p.withoutLoss("a node is rolled back and upgraded", map[string]markedPath{"IPv4": p.v4, "IPv6": p.v6}, func() {
-		p.configure(node2, func(c *agent.Config) { c.Routing = "" })
-		p.startRelease("east", "node2", evictingRelease)
-		p.awaitEncapsulation(true, p.v4)
-		p.configure(node2, func(c *agent.Config) { c.Routing = api.RoutingHybrid })
+	nodePort := p.exposeShop()
+	wantNative := func() {
 		p.awaitEncapsulation(false, p.v4)
+		p.awaitTCPEncapsulation(false, nodePort)
+	}
+	wantNative()
+
+	p.withoutLoss("each node is rolled back and upgraded", map[string]markedPath{"IPv4": p.v4, "IPv6": p.v6}, func() {
+		for _, node := range []string{"node1", "node2"} {
+			p.startPrevious("east", node)
+			wantNative()
+
+			p.configure(identity.NodeName{Cluster: "east", Node: node}, func(*agent.Config) {})
+			wantNative()
+		}
 	})
 }
 

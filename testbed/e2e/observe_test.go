@@ -162,11 +162,13 @@ func TestObserveOverlappingCIDRs(t *testing.T) {
 }
 
 func TestObservePeerOfThePreviousRelease(t *testing.T) {
-	testenv.Release(t, testenv.Flows)
+	testenv.Release(t, testenv.Upgrade)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
 	client, server := b.party("east/default/client", "node1"), b.party("west/default/server", "node1")
-	b.startRelease("west", "node1", secondRelease)
+	b.startPrevious("west", "node1")
 	b.echoOnce(client, server.at(7001))
-	b.wantPrinted(b.observed("east/node1", "--port 7001", "established, seen at east/node1"), "no flows from cluster west: does not support flows; upgrade")
+	for _, node := range []string{"east/node1", "west/node1"} {
+		b.observed(node, "--port 7001", "established, east/node1 → west/node1")
+	}
 }

@@ -281,19 +281,3 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 	m.waitPrinted("east/node1", "10.200.0.0/16, the alias of west's 10.1.0.0/16, hides addresses in 10.200.9.0/24", "status")
 	m.allTalk(east, west)
 }
-
-// North runs the first release. It works with two overlapping clusters as far as
-// its own checks allow, and the rest is reported.
-func TestReleasedPeerBesideSameRanges(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	t.Parallel()
-	m := apart(t, 1, "east", "west", "north")
-	m.setCIDRs("west", "10.1.0.0/16", map[string]string{"node1": "10.1.1.0/24"})
-	east, west, north := m.server("east", "node1", "a"), m.server("west", "node1", "a"), m.server("north", "node1", "a")
-	m.startReleased("north", "node1")
-	m.connect("east", "north")
-	said, _ := m.join("east", "west")
-	m.wantPrinted(said, "connected with east, but not with north", "north has agents of 0.1.0, which do not support aliases: upgrade Causeway there")
-	m.allTalk(east, west)
-	m.allTalk(east, north)
-}

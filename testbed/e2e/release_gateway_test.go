@@ -28,26 +28,13 @@ spec:
     http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: shop, port: {number: 80}}}}]}
 `
 
-func TestReleasedGatewayOverTransit(t *testing.T) {
-	testenv.Merge(t, testenv.Compat)
-	upgradeGateway(t, latestRelease)
-}
-
-func TestOlderReleasesGatewayOverTransit(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	for _, release := range olderReleases[2:] {
-		t.Run(release, func(t *testing.T) { upgradeGateway(t, release) })
-	}
-}
-
-// upgradeGateway covers the state that 0.3.0 was the first to store: gateways, node
-// credentials and paths. An Ingress in east reaches its only backend, in west,
-// through upgrades and a rollback.
-func upgradeGateway(t *testing.T, release string) {
+// An Ingress in east reaches its only backend, in west, through upgrades and a
+// rollback. That needs the stored gateway, node credentials and paths.
+func TestUpgradeKeepsGatewayAndTransit(t *testing.T) {
+	testenv.Merge(t, testenv.Upgrade)
 	testenv.Tools(t, "curl", "nft", "haproxy")
 	t.Parallel()
-	old, now := releasedBed(t, release,
-		"--nodes", "1", "--node-credentials", "--nat", "east=load-balancer,west=dial-out")
+	old, now := releasedBed(t, "--nodes", "1", "--node-credentials", "--nat", "east=load-balancer,west=dial-out")
 	ca, err := pki.NewAuthority("sites", time.Now())
 	if err != nil {
 		t.Fatal(err)

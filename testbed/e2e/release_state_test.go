@@ -11,6 +11,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/version"
 	"causeway/testbed/internal/bedtest"
 )
 
@@ -56,24 +57,14 @@ spec:
       rules: {http: [{path: "/public.*"}]}
 `
 
-func TestReleasedState(t *testing.T) {
-	testenv.Merge(t, testenv.Compat)
-	upgradeState(t, latestRelease)
-}
-
-func TestOlderReleasesState(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	for _, release := range olderReleases[1:] { // the first has no aliases or policies
-		t.Run(release, func(t *testing.T) { upgradeState(t, release) })
-	}
-}
-
-// upgradeState has a release store aliases, services and shared policies. They
-// must survive the upgrade of each cluster, and a rollback.
-func upgradeState(t *testing.T, release string) {
+// The previous release stores aliases, services and shared policies. They must
+// survive the upgrade of each cluster and a rollback, and so must its JSON fields
+// and metrics.
+func TestUpgradeKeepsStateAndSchema(t *testing.T) {
+	testenv.Merge(t, testenv.Upgrade)
 	testenv.Tools(t, "curl")
 	t.Parallel()
-	old, now := releasedBed(t, release, "--nodes", "1", "--same-ranges")
+	old, now := releasedBed(t, "--nodes", "1", "--same-ranges")
 	apply := func(kind, cluster, manifest string) string {
 		file := filepath.Join(t.TempDir(), "manifest.yaml")
 		bedtest.WriteFile(t, file, manifest)
@@ -114,7 +105,7 @@ func upgradeState(t *testing.T, release string) {
 	// upgrade and after the rollback.
 	stable := without(had, without(had, old.schema("east/node1")))
 	if gone := without(stable, slices.Concat(schemas[0], schemas[1])); len(gone) > 0 {
-		t.Errorf("JSON fields and metrics of %s are missing: %q", release, gone)
+		t.Errorf("JSON fields and metrics of %s are missing: %q", version.Previous, gone)
 	}
 }
 
@@ -172,7 +163,7 @@ func (p program) storedState() (state string) {
 	return state
 }
 
-// releasedQueries are read-only commands of the second release with JSON output.
+// releasedQueries are read-only commands with JSON output.
 var releasedQueries = []string{
 	"status", "peers", "service list", "endpoint list", "node list", "identity list", "address list", "members",
 	"encryption status", "certs", "policy status", "l7 list", "bpf lb list", "bpf drops",

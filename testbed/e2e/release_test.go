@@ -15,8 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"causeway/internal/dev/testenv"
 	"causeway/internal/version"
 	"causeway/testbed"
@@ -24,26 +22,6 @@ import (
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/releases"
 )
-
-// Released commits. Their commands, flags, JSON fields and stored state must keep
-// working, and their agents must share a mesh with current ones.
-const (
-	firstRelease  = "d5a214fa1128"
-	secondRelease = "777786299b78"
-	thirdRelease  = "f73770f6e0c1"
-	// evictingRelease is 0.4.0, the last whose tables evict open connections.
-	evictingRelease = "a82ba81ff54e"
-	latestRelease   = releases.Latest
-)
-
-// The tests build releases without the release flags, which 0.4.0 is the first to report.
-var releaseNames = map[string]string{
-	firstRelease: "0.1.0", secondRelease: "0.2.0", thirdRelease: "0.3.0", evictingRelease: "0.4.0-dev",
-	latestRelease: version.Previous + "-dev",
-}
-
-// olderReleases are tested in the release tier, so that CI builds only one.
-var olderReleases = []string{firstRelease, secondRelease, thirdRelease, evictingRelease}
 
 // program is a clustermesh of some release, run as its users do.
 type program struct {
@@ -164,37 +142,30 @@ func TestFieldsThatAreGone(t *testing.T) {
 	}
 }
 
-func TestReleasedCommands(t *testing.T) {
-	testenv.Merge(t, testenv.Compat)
-	wantCommandsOf(t, latestRelease)
-}
-
-func TestOlderReleasesCommands(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	wantCommandsOf(t, olderReleases...)
-}
-
-func wantCommandsOf(t *testing.T, commits ...string) {
+func TestUpgradeKeepsCommandsAndFlags(t *testing.T) {
+	testenv.Merge(t, testenv.Upgrade)
 	current, err := realBinary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	now := program{T: t, path: current}
-	has := now.offers()
-	for _, release := range commits {
-		had := program{T: t, path: releases.Program(t, release)}.offers()
-		if !slices.Contains(had, "clustermesh service apply --filename") {
-			t.Errorf("found only these commands and flags in %s: %q", release, had)
-		}
-		for _, offer := range without(had, has) {
-			if !now.acceptsFlag(offer) {
-				t.Errorf("%q of release %s is missing", offer, release)
-			}
-			has = append(has, offer) // check each once
-		}
-	}
 	if now.acceptsFlag("clustermesh install --no-such-flag") {
 		t.Error("an unknown flag counts as accepted")
+	}
+
+	had := program{T: t, path: releases.Program(t, releases.Latest)}.offers()
+	if !slices.Contains(had, "clustermesh service apply --filename") {
+		t.Errorf("found only these commands and flags in %s: %q", version.Previous, had)
+	}
+
+	for _, offer := range without(had, now.offers()) {
+		// The simulations run as tests instead. docs/use/upgrade.md says how.
+		if strings.HasPrefix(offer+" ", "clustermesh sim ") {
+			continue
+		}
+		if !now.acceptsFlag(offer) {
+			t.Errorf("%q of %s is missing", offer, version.Previous)
+		}
 	}
 }
 
@@ -219,9 +190,9 @@ spec:
   ports: [{port: 80, targetPort: 8080}]
 `
 
-// releasedBed has a release start the clusters east and west. It returns that
-// release's CLI and the current one.
-func releasedBed(t *testing.T, release string, flags ...string) (old, now program) {
+// releasedBed has the previous release start the clusters east and west. It returns
+// that release's CLI and the current one.
+func releasedBed(t *testing.T, flags ...string) (old, now program) {
 	t.Helper()
 	testenv.Bed(t)
 	current, err := realBinary()
@@ -232,7 +203,7 @@ func releasedBed(t *testing.T, release string, flags ...string) (old, now progra
 	if err != nil {
 		t.Fatal(err)
 	}
-	old = program{T: t, path: releases.Program(t, release), dir: filepath.Join(dir, "bed")}
+	old = program{T: t, path: releases.Program(t, releases.Latest), dir: filepath.Join(dir, "bed")}
 	bedtest.RemoveIfKilled(t, old.dir)
 	t.Cleanup(func() {
 		if out, err := exec.Command(old.path, "testbed", "down", "--dir", old.dir).CombinedOutput(); err != nil {
@@ -260,23 +231,12 @@ func (p program) restart(kind, name string) {
 	p.run("testbed", "start", kind, name)
 }
 
-func TestReleasedMesh(t *testing.T) {
-	testenv.Merge(t, testenv.Compat)
+// The agents and etcd of one of two clusters are upgraded and rolled back. No request
+// may fail meanwhile.
+func TestUpgradeAndRollbackUnderLoad(t *testing.T) {
+	testenv.Merge(t, testenv.Upgrade)
 	t.Parallel()
-	upgradeUnderLoad(t, latestRelease)
-}
-
-func TestOlderReleasesMesh(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	for _, release := range olderReleases {
-		t.Run(release, func(t *testing.T) { upgradeUnderLoad(t, release) })
-	}
-}
-
-// upgradeUnderLoad upgrades the agents and etcd of one of two clusters, and rolls
-// them back. No request may fail meanwhile.
-func upgradeUnderLoad(t *testing.T, release string) {
-	old, now := releasedBed(t, release, "--nodes", "2")
+	old, now := releasedBed(t, "--nodes", "2")
 	manifest := filepath.Join(t.TempDir(), "shop.yaml")
 	bedtest.WriteFile(t, manifest, releasedService)
 	var address string
@@ -314,7 +274,8 @@ func upgradeUnderLoad(t *testing.T, release string) {
 		old.restart("agent", "east/node2")
 	}
 	replaceBy(now.path)
-	behind := fmt.Sprintf("behind %s: 2 nodes of west on %s (node1, node2)", version.Development, releaseNames[release])
+	// The tests build the release without the release flags.
+	behind := fmt.Sprintf("behind %s: 2 nodes of west on %s-dev (node1, node2)", version.Development, version.Previous)
 	testenv.Eventually(t, "status says "+behind, func() bool {
 		out, _ := now.try("status", "--node", "east/node1", "--dir", now.dir)
 		return strings.Contains(out, behind) && !strings.Contains(out, "of east on")
@@ -343,8 +304,7 @@ func upgradeUnderLoad(t *testing.T, release string) {
 		}
 		old.run(append(command, "--node", "east/node1")...) // the released command at a new agent
 	}
-	// West does not reject the entry of a drain, even if it predates drains. It
-	// stays for the rollback.
+	// West does not reject the entry of a drain, which stays for the rollback.
 	if out := now.run("drain", "--cluster", "east", "--node", "east/node1"); !strings.Contains(out, "is drained") {
 		t.Errorf("drain says %q", out)
 	}
@@ -360,45 +320,23 @@ func upgradeUnderLoad(t *testing.T, release string) {
 	}
 }
 
-// startReleased puts an agent of the first release in the place of a node's.
-func (m *mesh) startReleased(cluster, node string) {
+// startPrevious replaces a node's agent with the previous release's.
+func (m *mesh) startPrevious(cluster, node string) {
 	m.Helper()
-	m.startRelease(cluster, node, firstRelease)
-}
-
-func (m *mesh) startRelease(cluster, node, release string) {
-	m.Helper()
-	m.launchRelease(cluster, node, release)
+	m.launchPrevious(cluster, node)
 	m.command(cluster+"/"+node, "clustermesh", "status", "--wait", "1m")
 }
 
-// launchRelease replaces a node's agent with a release's, which need not become healthy.
-func (m *mesh) launchRelease(cluster, node, release string) {
+// launchPrevious is startPrevious for an agent that need not become healthy.
+func (m *mesh) launchPrevious(cluster, node string) {
 	m.Helper()
 	v, installed := testbed.Victim{Kind: "agent", Cluster: cluster, Node: node}, m.bed.Internals().Binary()
 	m.kill(v)
-	if err := errors.Join(os.Rename(installed, installed+".now"), host.PlaceProgram(releases.Program(m.T, release), installed)); err != nil {
+	if err := errors.Join(os.Rename(installed, installed+".now"), host.PlaceProgram(releases.Program(m.T, releases.Latest), installed)); err != nil {
 		m.Fatal(err)
 	}
 	m.start(v)
 	if err := os.Rename(installed+".now", installed); err != nil {
 		m.Fatal(err)
-	}
-}
-
-// prepareNodesForReleases gives bare nodes what releases before 0.6.0 need: a BPF
-// file system and the loopback plugin.
-func (k *kube) prepareNodesForReleases() {
-	k.Helper()
-	for _, c := range mustState(k.T, k.bed).Clusters {
-		for _, n := range c.Nodes {
-			plugin := filepath.Join(k.bed.Internals().CNI(c.Name, n.Name, "bin"), "loopback")
-			err := errors.Join(
-				unix.Mount("bpf", k.bed.PinDir(c.Name, n.Name), "bpf", 0, "mode=0700"),
-				host.PlaceProgram(filepath.Join(k.bed.BinDir(), "loopback"), plugin))
-			if err != nil {
-				k.Fatal(err)
-			}
-		}
 	}
 }

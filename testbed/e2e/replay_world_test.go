@@ -39,7 +39,7 @@ func newBedWorld(t *testing.T, previous bool) *bedWorld {
 	}
 	o := testbed.Options{Clusters: recorded.Clusters, Nodes: 2, Binary: current}
 	if previous {
-		o.Binary = releases.Program(t, latestRelease)
+		o.Binary = releases.Program(t, releases.Latest)
 	}
 
 	w := &bedWorld{
@@ -83,7 +83,7 @@ func (w *bedWorld) SetExtraPod(recorded.Node, string, bool) bool { return false 
 func (w *bedWorld) SetRelease(n recorded.Node, previous bool) {
 	w.programs[n] = w.current
 	if previous {
-		w.programs[n] = releases.Program(w.T, latestRelease)
+		w.programs[n] = releases.Program(w.T, releases.Latest)
 	}
 }
 

@@ -71,21 +71,25 @@ func TestPeersWeakerSettingsAreRejected(t *testing.T) {
 	s.waitPrinted("west/node1", "the settings of rateLimits in west", "status")
 }
 
-func TestPreviousReleaseComparesOnlyKindsOfControl(t *testing.T) {
+// Each release must read the settings that the other one publishes.
+func TestWeakerSettingsAreRejectedAcrossReleases(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
 	parallel(t)
-	s := newLimitedShop(t)
-	s.startRelease("west", "node1", latestRelease)
+	for _, previous := range []string{"west", "east"} {
+		t.Run(previous, func(t *testing.T) {
+			s := newLimitedShop(t)
+			s.startPrevious(previous, "node1")
 
-	s.limit("west", 1000)
-	s.limit("east", 100)
-	s.waitPrinted("east/node1", "nodes of west run 0.5.0 and compare only the kinds of access control", "status")
-	s.waitPrinted("west/node1", `"basicAuth,rateLimits"`, "service", "list", "-o", "json")
-	s.awaitWest("with a wrong password", "wrong", "401")
-	s.awaitWest("with a peer of 0.5.0", "secret", "200")
+			s.limit("west", 100)
+			s.limit("east", 100)
+			s.awaitWest("with a wrong password", "wrong", "401")
+			s.awaitWest("with the same limit", "secret", "200")
 
-	west := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}
-	s.kill(west)
-	s.start(west)
-	s.awaitWest("after its upgrade", "secret", "503")
+			s.limit("west", 1000)
+			s.awaitWest("with a higher limit", "secret", "503")
+
+			s.limit("west", 50)
+			s.awaitWest("with a lower limit", "secret", "200")
+		})
+	}
 }

@@ -294,14 +294,13 @@ func (g *guardedShop) checkAccessLog() {
 	})
 }
 
-// A peer without the access control is rejected, whether or not its release knows why.
+// A peer without the access control is rejected.
 func TestAccessControlRejectsPeers(t *testing.T) {
 	testenv.Default(t)
 	testenv.Tools(t, "curl")
 	parallel(t)
 	e := newEdge(&mesh{T: t, bed: mustUp(t, testbed.Options{Clusters: []string{"east", "west"}, Nodes: 1})})
 	e.server("east", "node1", "shop")
-	e.startRelease("west", "node1", evictingRelease)
 	addresses := []string{e.mesh.declare(shop, "east")[0], e.mesh.declare(shop, "west")[0]}
 	expect := func(when, status string) {
 		t.Helper()
@@ -317,16 +316,10 @@ func TestAccessControlRejectsPeers(t *testing.T) {
 	}
 	expect("without a policy", "200")
 	e.applyObjects(joinManifests(passwordFor("shop")))
-	expect("with a peer of 0.4.0", "000")
-	e.waitPrinted("east/node1", "nodes of west before 0.5.0 do not use the backends of default/shop", "status")
-	e.command("east/node1", "clustermesh", "gateway", "delete", "routepolicy/default/shop")
-	expect("after the policy's deletion", "200")
-
-	peer := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}
-	e.kill(peer)
-	e.start(peer)
-	e.applyObjects(joinManifests(passwordFor("shop")))
 	e.mesh.declare(shop, "east") // It must keep the control.
 	e.waitPrinted("west/node1", "east requires basicAuth", "status")
-	expect("after the peer's upgrade", "000")
+	expect("with a policy in east only", "000")
+
+	e.command("east/node1", "clustermesh", "gateway", "delete", "routepolicy/default/shop")
+	expect("after the policy's deletion", "200")
 }

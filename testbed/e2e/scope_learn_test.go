@@ -31,13 +31,10 @@ type learnBed struct {
 	gossip *gossipCapture // at west
 }
 
-func newLearnBed(t *testing.T, nodes int, older ...string) learnBed {
+func newLearnBed(t *testing.T, nodes int) learnBed {
 	b := learnBed{scopeBed: scopeBed{policyBed: newPolicyBed(t, testbed.Options{
 		Unconnected: true, Clusters: []string{"east", "west", "north"}, Nodes: nodes,
 	})}}
-	for _, cluster := range older {
-		b.startRelease(cluster, "node1", thirdRelease)
-	}
 	b.connect("east", "north")
 	b.wantConnected("east", "north")
 	b.buyer = b.localParty("west/shop/buyer")
@@ -303,22 +300,5 @@ func TestScopedPeerLearnsNoHiddenName(t *testing.T) {
 	b.wantEtcdToHide(hiddenName, narrowedName)
 	for _, cluster := range []string{"east", "west", "north"} {
 		b.command(cluster+"/node1", "clustermesh", "status", "--wait", "1m")
-	}
-}
-
-func TestReleasedPeersLearnNoHiddenName(t *testing.T) {
-	testenv.Release(t, testenv.Mesh)
-	testenv.Tools(t, "etcdctl")
-	for _, older := range []string{"west", "north"} {
-		t.Run(older, func(t *testing.T) {
-			b := newLearnBed(t, 1, older)
-			b.wantChangesToBeHidden()
-			b.wantNarrowingToHide()
-			b.command(older+"/node1", "clustermesh", "status", "--wait", "1m")
-			if n := b.peerOf(older, "east").Refused; n > 0 {
-				b.Errorf("%s has rejected %d of east's entries or messages", older, n)
-			}
-			b.waitPrinted("east/node1", "cluster "+older+" learns of no new pods", "status")
-		})
 	}
 }

@@ -26,7 +26,7 @@ func TestTenClusters(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m := newWideMesh(t, 10, true, testbed.Options{Binary: releases.Program(t, latestRelease)})
+	m := newWideMesh(t, 10, true, testbed.Options{Binary: releases.Program(t, releases.Latest)})
 	dead := m.clusters[9]
 	clients := m.clients(m.clusters[:9]...)
 	m.awaitServices(clients)

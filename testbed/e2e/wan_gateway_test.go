@@ -124,39 +124,6 @@ func TestRebootedNodeTakesNoAddressThatItCannotServe(t *testing.T) {
 	b.wantOnlyAnnouncer(vip, owner)
 }
 
-// An agent that reports no readiness gives up and takes back its address as before.
-func TestAnnouncementsBesideAnOlderRelease(t *testing.T) {
-	testenv.Release(t, testenv.Compat)
-	b, vip := newGatewayBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 2})
-	b.awaitStatus(b.world, vip, "/ping", http.StatusFound)
-	owner := b.announcer(vip, b.nodesOf("east")...)
-	other := b.without(owner)[0]
-	b.startRelease("east", other, thirdRelease)
-	b.wantOnlyAnnouncer(vip, b.announcer(vip, owner, other))
-
-	node := testbed.Victim{Kind: "node", Cluster: "east", Node: owner}
-	b.kill(node)
-	b.awaitNeighbor(vip, other)
-	b.start(node)
-	// For 5 s after its start, the earlier release keeps every address that it has.
-	b.eventually("only "+owner+" responds", func() string {
-		for range 30 {
-			b.neighbor(vip, true)
-			status, err := statusAt(b.world, vip, "/ping", time.Second)
-			if mac := b.neighbor(vip, false); status != http.StatusFound || mac != b.macOf(owner) {
-				return fmt.Sprintf("status %d, %v, from %s", status, err, mac)
-			}
-		}
-		return ""
-	})
-
-	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: other}
-	b.kill(agent)
-	b.start(agent)
-	b.startRelease("east", owner, thirdRelease)
-	b.wantOnlyAnnouncer(vip, b.announcer(vip, owner, other))
-}
-
 // clearKernel removes the BPF objects of a dead node, its last known state and the
 // local route of vip, which a Kubernetes node loses in a reboot.
 func (b announceBed) clearKernel(node string, vip netip.Addr) {

@@ -55,7 +55,6 @@ const (
 	Scenarios    Area = "scenarios"
 	Distance     Area = "distance" // latency, loss and partial partitions
 	Upgrade      Area = "upgrade"  // from the previous release, and back
-	Compat       Area = "compat"   // with older releases
 	Testbed      Area = "testbed"
 	Large        Area = "large" // big inputs, without the race detector
 	Kubernetes   Area = "kubernetes"
@@ -74,7 +73,7 @@ const (
 
 // Areas lists the areas in the order in which a release run takes them.
 var Areas = []Area{
-	Store, Mesh, Datapath, L7, Policy, Scenarios, Distance, Upgrade, Compat, Testbed, Large,
+	Store, Mesh, Datapath, L7, Policy, Scenarios, Distance, Upgrade, Testbed, Large,
 	Kubernetes, ControlPlane, Install, Migrate, Conformance, Gateway, Flows, Matrix, Applications, Hosts, Nodes, PKI,
 }
 

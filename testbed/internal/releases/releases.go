@@ -14,7 +14,7 @@ import (
 )
 
 // Latest is the commit of version.Previous.
-const Latest = "010316fc03c8"
+const Latest = "2c32464e5da5"
 
 // building keeps tests that run side by side from building a release twice.
 var building sync.Mutex

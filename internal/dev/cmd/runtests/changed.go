@@ -34,8 +34,9 @@ var watched = map[string][]string{
 		"agent/internal/pathcheck", "agent/internal/outages", "agent/links", "clustermesh", "kvstore", "tunnel/transit",
 		"internal/journal", "testbed/internal/delay",
 	},
-	"upgrade":      {"identity", "agent/api", "datapath/bpf", "k8s/install", "k8s/rollback", "internal/version"},
-	"compat":       {"identity", "agent/api", "datapath/bpf", "internal/dev/apicheck", "internal/version", "internal/annotations"},
+	"upgrade": {
+		"identity", "agent/api", "datapath/bpf", "k8s/install", "k8s/rollback", "internal/version", "internal/annotations",
+	},
 	"testbed":      {"testbed", "internal/dev/testenv", "internal/dev/cmd/runtests", "internal/dev/cmd/task", "internal/dev/cmd/restyle"},
 	"large":        {"kvstore", "k8s", "clustermesh/gossip", "clustermesh/table", "internal/packed", "tunnel/tun"},
 	"kubernetes":   {"k8s", "agent/pods", "agent/services", "internal/cilium", "diagnose/connectivity"},

@@ -142,7 +142,7 @@ func TestUnknownAreaIsRejected(t *testing.T) {
 
 func TestAffected(t *testing.T) {
 	files := []string{"datapath/bpf/lib/drops.h", "deploy/helm/Chart.yaml"}
-	if got, want := affectedAreas(&sources{}, nil, files), []string{"datapath", "policy", "upgrade", "compat", "install", "migrate", "flows", "matrix", "nodes", "clsact"}; !slices.Equal(got, want) {
+	if got, want := affectedAreas(&sources{}, nil, files), []string{"datapath", "policy", "upgrade", "install", "migrate", "flows", "matrix", "nodes", "clsact"}; !slices.Equal(got, want) {
 		t.Errorf("areas %q, want %q", got, want)
 	}
 	changed, importers := affectedPackages(files, map[string][]string{
