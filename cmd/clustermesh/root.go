@@ -126,7 +126,6 @@ func addCommands(root *cobra.Command, e *cli.Env) {
 	addGroup(root, "try", "Local testing:",
 		testbedcmd.NewDemoCommand(e),
 		testbedcmd.NewTestbedCommand(e),
-		testbedcmd.NewSimCommand(e),
 	)
 	root.AddCommand(
 		daemoncmd.NewDNSServerCommand(e),

@@ -17,29 +17,26 @@ import (
 // It covers only memberlist's part of failure detection, up to declaring a
 // member dead, which Causeway treats as unconfirmed.
 type Measured struct {
-	Engine  string  `json:"engine"` // "model" or "real"
-	Members int     `json:"members"`
-	Loss    float64 `json:"loss"`
-	Deaths  int     `json:"deaths"`
+	Engine  string // "model" or "real"
+	Members int
+	Loss    float64
+	Deaths  int
 	// Accused and AccusedByAll are the times until the first and the last
 	// member declare the failed member dead.
-	Accused      Quantiles `json:"accusedMs"`
-	AccusedByAll Quantiles `json:"accusedByAllMs"`
+	Accused      Quantiles
+	AccusedByAll Quantiles
 	// PacketsPerSecond and BytesPerSecond are a member's steady-state send
 	// rates. FalseAccusationsPerHour is how often a live member is declared
 	// dead.
-	PacketsPerSecond        float64 `json:"packetsPerSecond"`
-	BytesPerSecond          float64 `json:"bytesPerSecond"`
-	FalseAccusationsPerHour float64 `json:"falseAccusationsPerNodeHour"`
+	PacketsPerSecond        float64
+	BytesPerSecond          float64
+	FalseAccusationsPerHour float64
 }
-
-// MaxReal is the maximum number of real members that Compare should run at
-// once. More would need over two CPUs to keep their timing.
-const MaxReal = 300
 
 // Compare returns modeled and measured results for a single pool, for each loss
 // rate and each size in o.Nodes up to most. Measurements run in real time and
-// take about 30 s each. If ctx is done, it returns the context's error.
+// take about 30 s each. More than 300 members need over two CPUs to keep their
+// timing. If ctx is done, it returns the context's error.
 func Compare(ctx context.Context, o Options, most int) (all []Measured, err error) {
 	for _, n := range o.Nodes {
 		for _, loss := range o.Loss {

@@ -1,8 +1,8 @@
 // Package sim simulates gossip without a network. For a given mesh size, it
 // estimates the latency, traffic and false positive rate of node and cluster
 // failure detection. A model covers all sizes. To validate it, real memberlist
-// instances run on an in-memory network, at sizes that fit on one machine. See
-// docs/develop/gossip.md for results.
+// instances run on an in-memory network, at sizes that fit on one machine. The
+// benchmarks print the results in docs/develop/gossip.md.
 package sim
 
 import (
@@ -13,7 +13,6 @@ import (
 	"math/rand/v2"
 	"runtime"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"causeway/clustermesh/gossip"
@@ -37,10 +36,6 @@ type Options struct {
 	Cluster gossip.Profile // cluster pool settings
 	Mesh    gossip.Profile // mesh pool settings
 	Timing  gossip.Timing  // failure detection settings
-
-	// Progress, if not nil, receives the completed and total row counts. It may
-	// be called from any goroutine.
-	Progress func(done, all int)
 }
 
 // Limits on Options.
@@ -70,31 +65,31 @@ func Defaults() Options {
 // Row holds the model's results for one combination. Times are in milliseconds
 // since the failure.
 type Row struct {
-	Nodes    int     `json:"nodes"`
-	Clusters int     `json:"clusters"`
-	Loss     float64 `json:"loss"`
-	Trials   int     `json:"trials"`
+	Nodes    int
+	Clusters int
+	Loss     float64
+	Trials   int
 
 	// Accused is when the first pool member declares the node dead, Detected is
 	// when the failure is confirmed, and Everywhere is when the last node in
 	// the mesh learns of it.
-	Accused    Quantiles `json:"accusedMs"`
-	Detected   Quantiles `json:"detectedMs"`
-	Everywhere Quantiles `json:"everywhereMs"`
+	Accused    Quantiles
+	Detected   Quantiles
+	Everywhere Quantiles
 	// Missed is the fraction of verdicts that needed a push/pull sync because
 	// gossip did not reach every node.
-	Missed float64 `json:"missed"`
+	Missed float64
 	// ClusterEverywhere is when the last node in the other clusters learns that
 	// a whole cluster has failed. It is nil for a single cluster.
-	ClusterEverywhere *Quantiles `json:"clusterEverywhereMs,omitempty"`
+	ClusterEverywhere *Quantiles
 
 	// PacketsPerSecond and the following fields give the steady-state send
 	// rates of an ordinary node and a speaker, and an ordinary node's traffic
 	// per change.
-	PacketsPerSecond      float64 `json:"packetsPerSecond"`
-	BytesPerSecond        float64 `json:"bytesPerSecond"`
-	SpeakerBytesPerSecond float64 `json:"speakerBytesPerSecond"`
-	BytesPerChange        float64 `json:"bytesPerChange"`
+	PacketsPerSecond      float64
+	BytesPerSecond        float64
+	SpeakerBytesPerSecond float64
+	BytesPerChange        float64
 
 	// FalseAccusationsPerHour is how often a pool member declares a live node
 	// dead, and FalseQuarantinesPerDay is how often that is wrongly confirmed,
@@ -102,14 +97,14 @@ type Row struct {
 	// calculated as the probe failure rate times the probability of a late
 	// refutation, averaged over all trials. For quarantines, this is multiplied
 	// by the probability of losing all datapath probes.
-	FalseAccusationsPerHour float64 `json:"falseAccusationsPerNodeHour"`
-	FalseQuarantinesPerDay  float64 `json:"falseQuarantinesPerNodeDay"`
+	FalseAccusationsPerHour float64
+	FalseQuarantinesPerDay  float64
 }
 
 // Quantiles summarizes times across trials, in milliseconds.
 type Quantiles struct {
-	P50 float64 `json:"p50"`
-	P99 float64 `json:"p99"`
+	P50 float64
+	P99 float64
 }
 
 // Check returns an error if the options are invalid or select nothing to
@@ -181,17 +176,10 @@ func Run(ctx context.Context, o Options) ([]Row, error) {
 		return nil, err
 	}
 	rows := o.combinations()
-	var done atomic.Int64
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(runtime.GOMAXPROCS(0))
 	for i := range rows {
-		g.Go(func() error {
-			err := o.simulate(ctx, &rows[i])
-			if n := done.Add(1); err == nil && o.Progress != nil {
-				o.Progress(int(n), len(rows))
-			}
-			return err
-		})
+		g.Go(func() error { return o.simulate(ctx, &rows[i]) })
 	}
 	return rows, g.Wait()
 }

@@ -207,8 +207,8 @@ func TestCheck(t *testing.T) {
 
 func TestInterrupted(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
 	o := Defaults()
-	o.Progress = func(int, int) { cancel() }
 	if _, err := Run(ctx, o); !errors.Is(err, context.Canceled) {
 		t.Errorf("got %v", err)
 	}

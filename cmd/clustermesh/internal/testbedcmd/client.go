@@ -12,4 +12,3 @@ func NewDemoCommand(*cli.Env) *cobra.Command { return cli.LinuxOnly("demo", "Run
 func NewTestbedCommand(*cli.Env) *cobra.Command {
 	return cli.LinuxOnly("testbed", "Run local test clusters")
 }
-func NewSimCommand(*cli.Env) *cobra.Command { return cli.LinuxOnly("sim", "Run simulations") }

@@ -1,3 +1,2 @@
-// Package testbedcmd implements demo, testbed and sim, which run or simulate
-// clusters on one machine.
+// Package testbedcmd implements demo and testbed, which run clusters on one machine.
 package testbedcmd
