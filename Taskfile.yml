@@ -323,6 +323,7 @@ tasks:
     cmds:
       - go run ./internal/dev/cmd/restyle .
       - go vet -tags machine,promises,disable_pgv ./...
+      - go vet -tags image,disable_pgv ./cmd/clustermesh ./cmd/clustermesh/internal/testbedcmd
       - go run honnef.co/go/tools/cmd/staticcheck -tags machine,promises,disable_pgv ./...
       - go test -vet=off -count=1 .
       - |
@@ -399,7 +400,7 @@ tasks:
     desc: "Build or push the OCI image without a container engine"
     summary: |
       Builds a static binary, packs it into an otherwise empty image and prints the digest. The
-      build is reproducible.
+      binary omits demo and testbed. The build is reproducible.
 
       Push it for amd64 and arm64, with the credentials of docker, podman or skopeo:
         go tool task image -- -push registry.example.com/causeway/clustermesh:v1

@@ -115,7 +115,7 @@ func (h *helpPage) addCommon(flagNames []string) {
 		fmt.Fprintf(&h.text, "\nUse \"%s --help-all\" for all flags.\n", c.CommandPath())
 		return
 	}
-	h.text.WriteString("\nUse \"clustermesh --help-all\" for all commands, such as gateway and testbed.\n")
+	h.text.WriteString("\nUse \"clustermesh --help-all\" for all commands, such as gateway and rollback.\n")
 	h.text.WriteString("Use \"clustermesh COMMAND --help\" for more information about a command.\n")
 }
 
@@ -123,7 +123,7 @@ func (h *helpPage) addCommonCommands() {
 	for _, group := range commonCommands {
 		var commands []*cobra.Command
 		for name := range strings.FieldsSeq(group.names) {
-			if c, _, err := h.cmd.Find([]string{name}); err == nil {
+			if c, _, err := h.cmd.Find([]string{name}); err == nil && !c.Hidden {
 				commands = append(commands, c)
 			}
 		}

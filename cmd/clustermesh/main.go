@@ -5,6 +5,9 @@
 // root.go assembles the command tree from the packages internal/*cmd. Files with
 // the constraint "linux && !client" need Linux. Their package's client.go replaces
 // them on macOS and Windows, and on Linux with the build tag "client".
+//
+// The container image runs privileged on every node, so its build tag "image" omits
+// the test-bed, which can kill nodes and drop packets. Files named image.go replace it.
 package main
 
 import (

@@ -1,4 +1,4 @@
-//go:build linux && !client
+//go:build linux && !client && !image
 
 package main
 

@@ -1,6 +1,6 @@
 // Command image builds the clustermesh OCI image without a container engine, and
-// saves or pushes it. The image contains only the static binary, and the build is
-// bit-for-bit reproducible.
+// saves or pushes it. The image contains only the static binary, without the test-bed,
+// and the build is bit-for-bit reproducible.
 package main
 
 import (
@@ -26,6 +26,7 @@ import (
 	"github.com/google/go-containerregistry/pkg/v1/tarball"
 	"github.com/google/go-containerregistry/pkg/v1/types"
 
+	"causeway/internal/buildflags"
 	"causeway/internal/version"
 )
 
@@ -45,8 +46,8 @@ func main() {
 	tag := flag.String("tag", "causeway/clustermesh:dev", "the image's `NAME` in FILE.tar")
 	arch := flag.String("arch", "", "`ARCHITECTURES` (default: amd64,arm64 if -push builds the binary, otherwise this machine's)")
 	source := flag.String("source", "./cmd/clustermesh", "the program's `PACKAGE`")
-	binary := flag.String("binary", "", "a static binary `FILE` to pack instead of building one")
-	label := flag.String("version", version.Development, "the `VERSION` of that binary, for the image's label")
+	binary := flag.String("binary", "", "a static binary `FILE` to pack as it is, for tests; the image's own omits the test-bed")
+	release := flag.Bool("release", false, "build the release instead of a development version")
 	flag.Parse()
 	if (*output == "") == (*push == "") || flag.NArg() > 0 {
 		fmt.Fprintln(os.Stderr, "image: specify either -push or -output, and no arguments")
@@ -56,7 +57,7 @@ func main() {
 	if *push != "" && *binary == "" {
 		*arch = cmp.Or(*arch, "amd64,arm64")
 	}
-	c := contents{*source, *binary, *label, strings.Split(cmp.Or(*arch, runtime.GOARCH), ",")}
+	c := contents{*source, *binary, *release, strings.Split(cmp.Or(*arch, runtime.GOARCH), ",")}
 	var err error
 	if *push != "" {
 		err = c.publish(*push, *plainHTTP)
@@ -71,8 +72,16 @@ func main() {
 
 // contents selects an image's binary: a file, or else a package to build.
 type contents struct {
-	source, binary, version string
-	architectures           []string
+	source, binary string
+	release        bool
+	architectures  []string
+}
+
+func (c contents) version() string {
+	if c.release {
+		return version.Number
+	}
+	return version.Development
 }
 
 func (c contents) save(output, tag string) error {
@@ -128,12 +137,12 @@ func (c contents) images() (map[string]v1.Image, error) {
 			file, err = c.binary, checkBinary(c.binary, arch)
 		} else {
 			fmt.Fprintf(os.Stderr, "building for linux/%s\n", arch)
-			err = build(c.source, arch, file)
+			err = c.build(arch, file)
 		}
 		if err != nil {
 			return nil, err
 		}
-		if images[arch], err = pack(file, arch, c.version); err != nil {
+		if images[arch], err = pack(file, arch, c.version()); err != nil {
 			return nil, err
 		}
 	}
@@ -141,13 +150,17 @@ func (c contents) images() (map[string]v1.Image, error) {
 }
 
 // build compiles a static binary for an architecture.
-func build(source, arch, file string) error {
-	// The tag omits the validators of Envoy's messages, which only tests call.
-	cmd := exec.Command("go", "build", "-trimpath", "-tags", "disable_pgv", "-ldflags", "-s -w", "-o", file, source)
+func (c contents) build(arch, file string) error {
+	ldflags := "-s -w"
+	if c.release {
+		ldflags += " " + version.ReleaseFlags
+	}
+
+	cmd := exec.Command("go", "build", "-trimpath", "-tags", buildflags.ImageTags, "-ldflags", ldflags, "-o", file, c.source)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOOS=linux", "GOARCH="+arch)
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {
-		return fmt.Errorf("building %s for %s: %w", source, arch, err)
+		return fmt.Errorf("building %s for %s: %w", c.source, arch, err)
 	}
 	return checkBinary(file, arch)
 }

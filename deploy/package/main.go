@@ -106,6 +106,11 @@ func (p *packer) run(source string, systems, architectures []string) error {
 			if err := p.pack(system, arch, binary); err != nil {
 				return fmt.Errorf("%s/%s: %w", system, arch, err)
 			}
+			if p.release && system == "linux" {
+				if err := p.packImage(source, arch); err != nil {
+					return fmt.Errorf("%s/%s: %w", system, arch, err)
+				}
+			}
 		}
 	}
 	if p.release {
@@ -269,9 +274,6 @@ func (p *packer) packLinux(arch, binary string) error {
 		if err := p.write(packager.ConventionalFileName(info), func(w io.Writer) error { return packager.Package(info, w) }); err != nil {
 			return fmt.Errorf("%s: %w", kind, err)
 		}
-	}
-	if p.release {
-		return p.packImage(arch, binary)
 	}
 	return nil
 }

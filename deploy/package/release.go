@@ -22,10 +22,11 @@ var (
 	chartVersions  = regexp.MustCompile(`(?m)^(version|appVersion): .*$`)
 )
 
-// packImage puts the packages' own binary into an image archive.
-func (p *packer) packImage(arch, binary string) error {
+// packImage writes an image archive. The image has a binary of its own, without the
+// test-bed.
+func (p *packer) packImage(source, arch string) error {
 	file := filepath.Join(p.work, "image.tar")
-	cmd := exec.Command("go", "run", "./deploy/image", "-binary", binary, "-version", p.version, "-arch", arch,
+	cmd := exec.Command("go", "run", "./deploy/image", "-release", "-source", source, "-arch", arch,
 		"-tag", "causeway/clustermesh:v"+p.version, "-output", file)
 	cmd.Stderr = os.Stderr
 	if err := cmd.Run(); err != nil {

@@ -23,6 +23,10 @@ const perFlow = "causeway/agent/internal/flowmetrics"
 // one in GOFLAGS, so it must repeat this.
 const Tag = "disable_pgv"
 
+// ImageTags build the container image's binary, which omits the test-bed. The tag "image"
+// selects files only under cmd/, so all other packages come from the cache.
+const ImageTags = Tag + ",image"
+
 // Development returns the flags in the syntax of GOFLAGS. Stack traces and profiles
 // work without DWARF, but a debugger needs a plain "go build".
 func Development() string {

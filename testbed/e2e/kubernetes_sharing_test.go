@@ -134,7 +134,10 @@ END
 }
 
 func (s sharingBed) install(binary, postgres string) {
-	files := map[string]string{"usr/local/bin/clustermesh": binary, "usr/local/bin/psql": filepath.Join(postgres, "psql")}
+	files := map[string]string{
+		"usr/local/bin/clustermesh": kubeadmtest.WorkloadBinary(s.T),
+		"usr/local/bin/psql":        filepath.Join(postgres, "psql"),
+	}
 	linked := s.run(s.nodes.Outside, "ldd "+files["usr/local/bin/psql"])
 	for _, library := range regexp.MustCompile(`/lib\S+`).FindAllString(linked, -1) {
 		files["usr"+library] = library

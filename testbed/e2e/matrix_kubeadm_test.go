@@ -57,7 +57,7 @@ func upWithKubeadm(t *testing.T, mode matrixMode, o testbed.Options) kubeadmPlat
 // install creates the host port pods, and then installs and connects Causeway.
 func (p kubeadmPlatform) install(ctx context.Context, binary string, o testbed.Options) error {
 	err := p.nodes.LoadImage(ctx, kubeadm.Image{Name: matrixImage, Files: map[string]string{
-		"usr/local/bin/clustermesh": binary,
+		"usr/local/bin/clustermesh": kubeadmtest.WorkloadBinary(p.T),
 		"usr/local/bin/spiffeapp":   buildSPIFFEApp(p.T, p.TempDir()),
 	}})
 	if err != nil {

@@ -9,11 +9,13 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
 
+	"causeway/internal/buildflags"
 	"causeway/testbed/internal/kubeadm"
 )
 
@@ -24,12 +26,20 @@ const (
 	holdVariable = "CAUSEWAY_HOLD"
 )
 
-// Binary returns the path of the static clustermesh binary under test.
+// Binary returns the path of the static clustermesh binary under test, which is built
+// as the image's is.
 func Binary(t testing.TB) string {
 	t.Helper()
 	if binary := os.Getenv(BinaryVariable); binary != "" {
 		return binary
 	}
+	return build(t, "causeway/cmd/clustermesh", "-tags="+buildflags.ImageTags)
+}
+
+// WorkloadBinary returns the path of a static clustermesh binary for test pods. It has
+// "testbed serve" and "testbed load", which the image omits.
+func WorkloadBinary(t testing.TB) string {
+	t.Helper()
 	return build(t, "causeway/cmd/clustermesh")
 }
 
@@ -120,10 +130,11 @@ func describe(t testing.TB, name string) {
 	}
 }
 
-func build(t testing.TB, pkg string) string {
+func build(t testing.TB, pkg string, flags ...string) string {
 	t.Helper()
 	binary := filepath.Join(t.TempDir(), filepath.Base(pkg))
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-ldflags=-s -w", "-o", binary, pkg)
+	args := slices.Concat([]string{"build", "-ldflags=-s -w", "-o", binary}, flags, []string{pkg})
+	cmd := exec.CommandContext(t.Context(), "go", args...)
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	_, err := kubeadm.Output(cmd)
 	check(t, err)
