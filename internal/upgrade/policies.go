@@ -50,7 +50,12 @@ func PoliciesFile(data []byte, cluster string) ([]byte, error) {
 			others = append(others, document)
 		}
 	}
-	if len(set.Entries) == 0 && old.Version == 0 {
+
+	// A peer's policies are saved only with the cluster's consent. So a file with nothing
+	// else is from a former cluster, and its version must delete nothing in this one.
+	moved := len(set.Entries) == 0 && len(others) > 0
+	unused := len(set.Entries) == 0 && old.Version == 0
+	if moved || unused {
 		return data, nil
 	}
 
