@@ -103,7 +103,7 @@ func (g *gatewayEndpoints) needsEndpoints(s *corev1.Service) bool {
 // gatewaySlices returns a slice for each of a Service's IP families.
 func gatewaySlices(s *corev1.Service, nodes []target) (all []*discoveryv1.EndpointSlice) {
 	for i, family := range families(s) {
-		// The first replaces an earlier release's placeholder, and so has its name.
+		// The first has a placeholder while there are no nodes.
 		name := s.Name + "-placeholder"
 		if i > 0 {
 			name = s.Name + "-" + strings.ToLower(string(family))

@@ -50,7 +50,7 @@ func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
 	var err error
 	request.Requested, err = requestedIPs(s, annotation)
 	unrequested := func(ip netip.Addr) bool { return !slices.Contains(request.Requested, ip) }
-	// Earlier releases ignored MetalLB's annotation, and an upgrade must move no address.
+	// MetalLB's annotation may be a leftover, so it moves no address that is in use.
 	if request.Wanted && strings.HasPrefix(annotation, "metallb.") && slices.ContainsFunc(request.Status, unrequested) {
 		problems = append(problems, pool.Problem{Reason: reasonIgnored, Message: fmt.Sprintf("The annotation %s is "+
 			"ignored, because the Service already has another address: use %s to move it",

@@ -98,8 +98,6 @@ type Restriction struct {
 	Port    string
 	// By lists the objects with the control.
 	By []routing.ID
-	// Shared is set if the cluster offers the port's backends to others.
-	Shared bool
 }
 
 // Restrictions returns the ports that were restricted at the last Flush.
@@ -117,7 +115,6 @@ func (t *Translator) Restrictions() (all []Restriction) {
 			}
 			for _, name := range []lb.Name{port.Service, lb.DerivedName(port.Service)} {
 				if s, ok := t.objects[serviceID(name)].(*corev1.Service); ok {
-					r.Shared = r.Shared || isShared(s)
 					r.Service.Name = cmp.Or(s.Annotations[lb.AnnotationImport], r.Service.Name)
 				}
 			}

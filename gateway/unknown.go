@@ -51,16 +51,8 @@ func (r *run) reportUnknown(o Object) {
 
 const reasonUnknownField = "UnknownField"
 
-// WithUnknownFields returns the objects that were not fully served at the last Flush,
-// because they have unknown fields.
-func (t *Translator) WithUnknownFields() (ids []routing.ID) {
-	for _, n := range t.notices() {
-		ids = append(ids, n.object)
-	}
-	return ids
-}
-
-// Notices has a message for each object of [Translator.WithUnknownFields].
+// Notices has a message for each object that was not fully served at the last Flush,
+// because it has unknown fields.
 func (t *Translator) Notices() (messages []string) {
 	for _, n := range t.notices() {
 		messages = append(messages, n.message)

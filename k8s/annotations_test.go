@@ -49,7 +49,6 @@ func TestPoolAnnotationsAreAccepted(t *testing.T) {
 	}
 }
 
-// Older peers would reject them.
 func TestGlobalDNSAnnotationsAreNotExported(t *testing.T) {
 	s := annotatedService(map[string]string{
 		lb.AnnotationGlobal: "true", "causeway.io/global-dns": "true", "causeway.io/global-dns-hosts": "shop.g.test",

@@ -195,11 +195,8 @@ func (b *Boot) Shared(ctx context.Context) (bool, error) {
 	if err != nil && !apierrors.IsNotFound(err) {
 		return false, fmt.Errorf("read Service %s/%s: %w", b.namespace, sharedService, err)
 	}
-	return RecordsSharedPolicies(&service), nil
+	return service.Annotations[annotationShared] == "true", nil
 }
-
-// RecordsSharedPolicies reports whether a Service has the mark of [Boot.SetShared].
-func RecordsSharedPolicies(s *corev1.Service) bool { return s.Annotations[annotationShared] == "true" }
 
 // SetShared records whether the cluster enforces a policy of another cluster.
 func (b *Boot) SetShared(ctx context.Context, shared bool) error {

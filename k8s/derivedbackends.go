@@ -12,8 +12,8 @@ import (
 // This file copies an exported Service's backends to its derived Service, in the
 // tables. Traffic thus follows a rollout even if no EndpointSlice can be written.
 
-// derivedBackends returns the copies of some backends. Their slices have the names that
-// agents of 0.4.0 read from the API server, so either release publishes the same.
+// derivedBackends returns the copies of some backends. Their slices are named like the
+// EndpointSlices that Mirror writes for them.
 func derivedBackends(txn statedb.ReadTxn, cfg *Config, derived *lb.Service, exported []lb.Backend) []lb.Backend {
 	copies := renamed(derived.Name, lb.ExportedBackends(derived, exported))
 	return append(copies, ciliumBackends(txn, cfg, derived, exported)...)

@@ -24,7 +24,7 @@ const LabelSourceCluster = v1beta1.LabelSourceCluster
 
 // ExportedBy is the endpointslice.kubernetes.io/managed-by label value on
 // EndpointSlices that Causeway writes for the local endpoints of exported
-// Services. Only agents of 0.4.0 read them as backends.
+// Services. They are for kube-proxy and DNS, and agents do not read them.
 const ExportedBy = "export." + ManagedBy
 
 const (

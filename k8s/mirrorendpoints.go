@@ -90,7 +90,7 @@ func (m *mirror) desired(read statedb.ReadTxn, view lb.ServiceView, of mirrorOwn
 	}
 	endpoints, own, limit := m.remoteEndpoints(read, view, local)
 	if exported, derived := local.DerivedOf(); derived {
-		// Agents of 0.4.0 read these as backends, so no selection applies.
+		// No selection applies, as in the slices that Kubernetes writes for local pods.
 		for _, b := range lb.ExportedBackends(local, m.tables.BackendsOf(read, exported)) {
 			endpoints = append(endpoints, mirrorEndpoint{
 				Backend: b, local: true, object: m.source.names.object(b.Node),

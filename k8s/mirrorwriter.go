@@ -14,7 +14,6 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/internal/trust/nodeapi"
 	"causeway/lb"
 )
 
@@ -109,8 +108,8 @@ func (w *mirrorWriter) write(ctx context.Context, r writeRequest) ([]byte, error
 	if w.failingSince.IsZero() {
 		w.failingSince = time.Now()
 	}
-	if older := errors.Is(err, nodeapi.ErrUnimplemented); older || time.Since(w.failingSince) > controllerPatience {
-		if body, err := r.execute(ctx, w.direct); older || !apierrors.IsForbidden(err) {
+	if time.Since(w.failingSince) > controllerPatience {
+		if body, err := r.execute(ctx, w.direct); !apierrors.IsForbidden(err) {
 			return body, err
 		}
 	}

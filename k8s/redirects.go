@@ -8,7 +8,6 @@ import (
 	"github.com/cilium/statedb"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
-	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -62,27 +61,14 @@ func (r *redirects) run(ctx context.Context, tasks *errgroup.Group) {
 	k := kind[*unstructured.Unstructured]{
 		name: redirectResource.Resource, slim: func(*unstructured.Unstructured) {}, all: r.all, put: r.put, drop: r.drop,
 	}
+	note := func(err error) { r.api.noteKind(redirectResource.Resource, err) }
 	tasks.Go(func() error {
 		watch.Run(ctx, watch.Kind{
 			Name: k.name, Example: &unstructured.Unstructured{}, From: from, EmptyIfAbsent: true,
-			CRD: redirectResource.GroupResource().String(), CRDClient: r.core, Listed: r.note, Watched: r.note,
+			CRD: redirectResource.GroupResource().String(), CRDClient: r.core, Listed: note, Watched: note,
 		}, &store[*unstructured.Unstructured]{s: r.Source, kind: k, ctx: ctx})
 		return nil
 	})
-}
-
-// note records the outcome of a request. An agent whose RBAC rules predate the kind
-// reports that, and must not wait for it.
-func (r *redirects) note(err error) {
-	r.api.noteKind(redirectResource.Resource, err)
-	if !apierrors.IsForbidden(err) {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.policies == nil {
-		_ = r.all(nil, nil) // It cannot fail.
-	}
 }
 
 func (r *redirects) all(_ statedb.WriteTxn, objects []*unstructured.Unstructured) error {

@@ -15,7 +15,7 @@ func runtimeUID(pod *corev1.Pod) string {
 }
 
 // hasUID reports whether a UID names a pod. The mirror pod's own UID does too, because
-// endpoints that 0.5.0 has saved have it.
+// an endpoint keeps the UID with which it was saved for as long as its pod runs.
 func hasUID(pod *corev1.Pod, uid string) bool {
 	return uid == runtimeUID(pod) || uid == string(pod.UID)
 }

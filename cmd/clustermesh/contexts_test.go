@@ -122,7 +122,7 @@ func TestContextErrors(t *testing.T) {
 		code int
 		want string
 	}{
-		{fakePod{name: "east", version: "old"}, "status --context east", cli.ExitFailed, "too old for remote queries"},
+		{fakePod{name: "east", version: "old"}, "status --context east", cli.ExitFailed, "there first"},
 		{fakePod{name: "east", socket: "/nowhere"}, "status --context east", cli.ExitFailed, "/nowhere"},
 		{fakePod{name: "east"}, "status --context east --socket /run/x", cli.ExitUsage, "cannot be combined"},
 		{fakePod{name: "east"}, "status --context east --all-contexts", cli.ExitUsage, "mutually exclusive"},

@@ -1,5 +1,5 @@
 // Package annotations lists the annotations that Causeway defines or implements,
-// with the version that introduced each. Validation, the rollback's checks and the
+// and which of them are new. Validation, the rollback's checks and the
 // manual's tables derive from it. The packages that use the values parse them.
 package annotations
 
@@ -40,10 +40,11 @@ type Group struct {
 type Row struct {
 	// Names are separated by spaces.
 	Names string
+	// Since is the first version with the annotation, or empty if the previous release has it.
 	Since string
 	// Choices lists the valid values of a Published annotation that has no parser.
 	Choices []string
-	// Added has the version that introduced each value that is newer than Since.
+	// Added has the first version of each value that the previous release lacks.
 	Added map[string]string
 	// Replacement is the current name of a deprecated annotation.
 	Replacement string
@@ -61,7 +62,7 @@ type Annotation struct {
 	*Group
 }
 
-// SinceFor returns the first version that supports the annotation with this value.
+// SinceFor is Since for the annotation with this value.
 func (a Annotation) SinceFor(value string) string {
 	for added, since := range a.Added {
 		if strings.EqualFold(added, strings.TrimSpace(value)) {

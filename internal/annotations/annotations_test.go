@@ -7,10 +7,6 @@ import (
 	"regexp"
 	"strings"
 	"testing"
-
-	"golang.org/x/mod/semver"
-
-	"causeway/internal/version"
 )
 
 func TestTableIsWellFormed(t *testing.T) {
@@ -20,9 +16,6 @@ func TestTableIsWellFormed(t *testing.T) {
 			t.Errorf("%s is listed twice", a.Name)
 		}
 		seen[a.Name] = true
-		if !semver.IsValid("v"+a.Since) || semver.Compare("v"+a.Since, "v"+version.Number) > 0 {
-			t.Errorf("%s: Since is %q, want a version up to %s", a.Name, a.Since, version.Number)
-		}
 		if a.Rows[0].Meaning == "" || (len(a.On) == 0 && !a.Managed) {
 			t.Errorf("the group of %s needs On, and a Meaning in its first row", a.Name)
 		}

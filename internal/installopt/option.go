@@ -21,7 +21,8 @@ type Option struct {
 	// Flag has no dashes, and is empty if only the chart has the option. Value is
 	// the dotted name of the Helm value.
 	Flag, Value string
-	// Since is the first version with the flag or the value.
+	// Since is the first version with the flag or the value, or empty if the previous
+	// release has them.
 	Since string
 	// Field is the dotted JSON name in install.Options, if it differs from Value.
 	Field string
@@ -51,7 +52,7 @@ type Option struct {
 	Schema Schema
 
 	// Agent is the KEY or SECTION.KEY in the agents' configuration. It is omitted
-	// while the option is zero, because earlier releases reject unknown keys.
+	// while the option is zero, because the image of a rollback rejects unknown keys.
 	Agent string
 	// AgentValue is written instead of the option's value, and AgentPrefix before it.
 	AgentValue  any

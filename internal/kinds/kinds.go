@@ -1,5 +1,5 @@
-// Package kinds lists the Kubernetes resources that configure Causeway, with the
-// version that introduced each. Watches, manifest parsers, RBAC, the installed CRDs
+// Package kinds lists the Kubernetes resources that configure Causeway, and
+// which of them are new. Watches, manifest parsers, RBAC, the installed CRDs
 // and the rollback's checks derive from it.
 package kinds
 
@@ -42,13 +42,14 @@ type Kind struct {
 	ClusterScoped          bool
 	// Status is the part of Users that patches the status.
 	Users, Status Users
-	Since         string
+	// Since is the first version that uses the kind, or empty if the previous release does.
+	Since string
 	// Restricts marks an access control. A rollback that would drop it cannot be forced.
 	Restricts bool
 	Added     []Field
 }
 
-// A Field is newer than its kind.
+// A Field is one that the previous release lacks, although it has the kind.
 type Field struct {
 	// Path is dotted, and a list on the way stands for its items.
 	Path, Since string

@@ -7,7 +7,6 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/annotations"
-	"causeway/internal/version"
 )
 
 func TestTableIsWellFormed(t *testing.T) {
@@ -17,11 +16,6 @@ func TestTableIsWellFormed(t *testing.T) {
 			t.Errorf("%s must be listed once, with Versions, and with Status among its Users", k.Name)
 		}
 		names = append(names, k.Name)
-		for _, f := range append([]Field{{Since: k.Since}}, k.Added...) {
-			if !version.After(f.Since, "0.0.0") || version.After(f.Since, version.Number) {
-				t.Errorf("%s %s: Since is %q, want a version up to %s", k.Name, f.Path, f.Since, version.Number)
-			}
-		}
 	}
 	for _, a := range annotations.All() {
 		for _, name := range a.On {

@@ -41,7 +41,7 @@ const (
 type Port struct {
 	Number    uint16
 	Protocols string
-	// Since is the first version that uses it.
+	// Since is the first version that uses it, or empty if the previous release does.
 	Since string
 	// Flag is the flag of "clustermesh install" that changes it, if any.
 	Flag string
@@ -57,43 +57,66 @@ const (
 
 // All lists the ports: first those that every cluster needs.
 var All = []Port{
-	{WireGuard, udp, "0.1.0", "wireguard-ports", mesh, "WireGuard"},
-	{WireGuard2, udp, "0.1.0", "wireguard-ports", mesh, "WireGuard; key rotation alternates between the two ports"},
-	{OtherWireGuard, udp, "0.3.0", "wireguard-ports", mesh, "WireGuard's first port **beside Cilium**"},
-	{OtherWireGuard2, udp, "0.3.0", "wireguard-ports", mesh, "WireGuard's second port **beside Cilium**"},
-	{VXLAN, udp, "0.1.0", "vxlan-port", mesh, "VXLAN; [host firewalls](#host-firewall) must allow it even with encryption"},
-	{OtherVXLAN, udp, "0.3.0", "vxlan-port", mesh, "VXLAN, [if the CNI plugin uses the default port](#vxlan-port)"},
-	{MeshGossip, both, "0.1.0", "mesh-gossip-port", mesh, "Gossip between clusters, in which any node may take part"},
-	{Peering, tcp, "0.1.0", "peering-port", mesh, "Peering API: connect, status queries and certificate renewal. " +
-		"Reading [flows](flows.md) needs the same port on every node. Within a cluster, it also " +
-		"[forwards peers' etcds](operate.md#watches-on-peers), and the CA holder calls agents on it"},
-	{EtcdClient, tcp, "0.1.0", "etcd-client-port", mesh, "etcd on Kubernetes and joined hosts; " +
-		"**elsewhere 2379/tcp**, or your etcd's port. Two nodes normally read a peer's, but any node may"},
-	{EtcdPeer, tcp, "0.1.0", "etcd-peer-port", "etcd's nodes", "Replication between etcd members on Kubernetes"},
-	{Gossip, both, "0.1.0", "gossip-port", cluster, "Gossip within a cluster"},
-	{NodeAPI, tcp, "0.3.0", "node-api-port", cluster, "The [node API](security.md#node-api), on the controller's " +
-		"nodes or, without Kubernetes, in `clustermesh kvstore --node-credentials`"},
-	{Holder, tcp, "0.3.0", "holder-port", cluster, "The [CA holder](join.md#the-ca-holder), on the same hosts. " +
-		"With per-node credentials, agents forward the peering API to it"},
+	{Number: WireGuard, Protocols: udp, Flag: "wireguard-ports", From: mesh, Purpose: "WireGuard"},
+	{Number: WireGuard2, Protocols: udp, Flag: "wireguard-ports", From: mesh,
+		Purpose: "WireGuard; key rotation alternates between the two ports"},
+	{Number: OtherWireGuard, Protocols: udp, Flag: "wireguard-ports", From: mesh,
+		Purpose: "WireGuard's first port **beside Cilium**"},
+	{Number: OtherWireGuard2, Protocols: udp, Flag: "wireguard-ports", From: mesh,
+		Purpose: "WireGuard's second port **beside Cilium**"},
+	{Number: VXLAN, Protocols: udp, Flag: "vxlan-port", From: mesh,
+		Purpose: "VXLAN; [host firewalls](#host-firewall) must allow it even with encryption"},
+	{Number: OtherVXLAN, Protocols: udp, Flag: "vxlan-port", From: mesh,
+		Purpose: "VXLAN, [if the CNI plugin uses the default port](#vxlan-port)"},
+	{Number: MeshGossip, Protocols: both, Flag: "mesh-gossip-port", From: mesh,
+		Purpose: "Gossip between clusters, in which any node may take part"},
+	{Number: Peering, Protocols: tcp, Flag: "peering-port", From: mesh,
+		Purpose: "Peering API: connect, status queries and certificate renewal. " +
+			"Reading [flows](flows.md) needs the same port on every node. Within a cluster, it also " +
+			"[forwards peers' etcds](operate.md#watches-on-peers), and the CA holder calls agents on it"},
+	{Number: EtcdClient, Protocols: tcp, Flag: "etcd-client-port", From: mesh,
+		Purpose: "etcd on Kubernetes and joined hosts; " +
+			"**elsewhere 2379/tcp**, or your etcd's port. Two nodes normally read a peer's, but any node may"},
+	{Number: EtcdPeer, Protocols: tcp, Flag: "etcd-peer-port", From: "etcd's nodes",
+		Purpose: "Replication between etcd members on Kubernetes"},
+	{Number: Gossip, Protocols: both, Flag: "gossip-port", From: cluster, Purpose: "Gossip within a cluster"},
+	{Number: NodeAPI, Protocols: tcp, Flag: "node-api-port", From: cluster,
+		Purpose: "The [node API](security.md#node-api), on the controller's " +
+			"nodes or, without Kubernetes, in `clustermesh kvstore --node-credentials`"},
+	{Number: Holder, Protocols: tcp, Flag: "holder-port", From: cluster,
+		Purpose: "The [CA holder](join.md#the-ca-holder), on the same hosts. " +
+			"With per-node credentials, agents forward the peering API to it"},
 
-	{Transit, both, "0.3.0", "transit-port", "transit peers", "[Transit](#behind-nat) links"},
-	{TransitCluster, both, "0.3.0", "transit-cluster-port", cluster, "Traffic to the cluster's transit nodes"},
-	{Metrics, tcp, "0.2.0", "metrics-port", "Prometheus", "[Metrics](metrics.md) on Kubernetes"},
-	{Healthz, tcp, "0.2.0", "healthz-port", "load balancers", "[Health checks](services.md) on Kubernetes"},
-	{Hubble, tcp, "0.3.0", "hubble-port", "Hubble's clients", "[Hubble's API](hubble.md#access), if enabled"},
-	{XDS, tcp, "0.1.0", "", "xDS clients", "The usual port for `xds.listen`, which is off by default"},
-	{UIAgent, tcp, "0.4.0", "ui-agent-port", "the UI's pod", "The agents' API for the [shared UI](shared-ui.md)"},
-	{OIDC, tcp, "0.4.0", "oidc-port", "clients of the Service `causeway-oidc`",
-		"[OIDC discovery](workload-jwt.md#oidc-discovery) on the controller's nodes, with `--jwt-issuer`"},
-	{GlobalDNS, both, "0.4.0", "global-dns-port", "the Service `causeway-global-dns`", "[Global DNS](global-dns.md)"},
+	{Number: Transit, Protocols: both, Flag: "transit-port", From: "transit peers",
+		Purpose: "[Transit](#behind-nat) links"},
+	{Number: TransitCluster, Protocols: both, Flag: "transit-cluster-port", From: cluster,
+		Purpose: "Traffic to the cluster's transit nodes"},
+	{Number: Metrics, Protocols: tcp, Flag: "metrics-port", From: "Prometheus",
+		Purpose: "[Metrics](metrics.md) on Kubernetes"},
+	{Number: Healthz, Protocols: tcp, Flag: "healthz-port", From: "load balancers",
+		Purpose: "[Health checks](services.md) on Kubernetes"},
+	{Number: Hubble, Protocols: tcp, Flag: "hubble-port", From: "Hubble's clients",
+		Purpose: "[Hubble's API](hubble.md#access), if enabled"},
+	{Number: XDS, Protocols: tcp, From: "xDS clients",
+		Purpose: "The usual port for `xds.listen`, which is off by default"},
+	{Number: UIAgent, Protocols: tcp, Flag: "ui-agent-port", From: "the UI's pod",
+		Purpose: "The agents' API for the [shared UI](shared-ui.md)"},
+	{Number: OIDC, Protocols: tcp, Flag: "oidc-port", From: "clients of the Service `causeway-oidc`",
+		Purpose: "[OIDC discovery](workload-jwt.md#oidc-discovery) on the controller's nodes, with `--jwt-issuer`"},
+	{Number: GlobalDNS, Protocols: both, Flag: "global-dns-port", From: "the Service `causeway-global-dns`",
+		Purpose: "[Global DNS](global-dns.md)"},
 
-	{WorkloadAPI, tcp, "0.3.0", "workload-api-port", "the node's pods",
-		"[Workload identity](workload-identity.md), except in chained mode"},
-	{PolicyProxy, both, "0.2.0", "", "the node's pods", "The proxy to which [policies](policy.md) redirect traffic"},
-	{EtcdHealth, tcp, "0.1.0", "etcd-health-port", "loopback", "The kubelet's probes of etcd"},
-	{TransitForward, udp, "0.3.0", "transit-forward-port", "loopback", "Forwarding to transit peers"},
-	{Echo, udp, "0.1.0", "", "inside the tunnel", "Path probes, which BPF programs answer. " +
-		"[Native routing](native-routing.md) also probes it between pod CIDRs, over UDP and TCP"},
+	{Number: WorkloadAPI, Protocols: tcp, Flag: "workload-api-port", From: "the node's pods",
+		Purpose: "[Workload identity](workload-identity.md), except in chained mode"},
+	{Number: PolicyProxy, Protocols: both, From: "the node's pods",
+		Purpose: "The proxy to which [policies](policy.md) redirect traffic"},
+	{Number: EtcdHealth, Protocols: tcp, Flag: "etcd-health-port", From: "loopback",
+		Purpose: "The kubelet's probes of etcd"},
+	{Number: TransitForward, Protocols: udp, Flag: "transit-forward-port", From: "loopback",
+		Purpose: "Forwarding to transit peers"},
+	{Number: Echo, Protocols: udp, From: "inside the tunnel",
+		Purpose: "Path probes, which BPF programs answer. " +
+			"[Native routing](native-routing.md) also probes it between pod CIDRs, over UDP and TCP"},
 }
 
 // Lookup returns the description of a default port, or the zero Port.

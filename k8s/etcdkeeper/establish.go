@@ -10,7 +10,6 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/api/resource"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/k8s/etcdkeeper/plan"
 )
@@ -19,14 +18,10 @@ import (
 func (c *Client) Survey(ctx context.Context) (*Objects, error) { return c.read(ctx, true) }
 
 // Existing returns the layout of the data that exists, or nil if there is none. The
-// volumes reveal it if the state is missing, or if an earlier release has run since
-// it was stored.
+// volumes reveal it if the state is missing.
 func (o *Objects) Existing() *plan.State {
 	var s plan.State
 	for i := range plan.MaxSlots {
-		if o.Set != nil && !managed(o.Set) && i >= legacyMembers(&o.Set.Spec.Template.Spec) {
-			break
-		}
 		for _, v := range o.Volumes[i] {
 			s.Generation = max(s.Generation, generationOf(v, i))
 		}
@@ -37,28 +32,19 @@ func (o *Objects) Existing() *plan.State {
 		slot := plan.Slot{Index: i, Role: plan.Voter, Volume: v.Name}
 		if OnNode(v) {
 			slot.Dir, slot.Node, s.OnNodes = path.Clean(v.Spec.HostPath.Path), hostnameOf(v), true
-			// Helm 3.19 cannot roll back to a chart that renders an object which exists,
-			// but is not in the current release.
-			slot.Rename = o.legacyClientSide() && v.Annotations["meta.helm.sh/release-name"] != ""
 			s.Token, _, _ = strings.Cut(strings.TrimPrefix(slot.Dir, plan.DataRoot+"/"), "/")
 		}
 		s.Slots = append(s.Slots, slot)
 	}
-	if o.current() && (len(s.Slots) > 0 || o.Set != nil) {
+	if o.Record != nil && (len(s.Slots) > 0 || o.Set != nil) {
 		return &o.Record.State
 	}
 	if len(s.Slots) == 0 {
 		return nil
 	}
 	s.Members = len(s.Slots) - 1 + len(s.Slots)%2 // An even number was in transition.
-	if o.Set != nil && !managed(o.Set) {
-		s.Members = legacyMembers(&o.Set.Spec.Template.Spec)
-	}
 	return &s
 }
-
-// current reports whether the stored state applies.
-func (o *Objects) current() bool { return o.Record != nil && (o.Set == nil || managed(o.Set)) }
 
 // Used reports whether a member may have written data.
 func (o *Objects) Used() bool {
@@ -67,21 +53,11 @@ func (o *Objects) Used() bool {
 		return false
 	}
 	// kubectl apply creates the first claim before the setup Job runs.
-	if first := o.Pods[0]; o.Record == nil && !s.OnNodes && len(s.Slots) == 1 && o.Set != nil && managed(o.Set) {
+	if first := o.Pods[0]; o.Record == nil && !s.OnNodes && len(s.Slots) == 1 && o.Set != nil {
 		return (first != nil && first.Status.Phase != corev1.PodPending) ||
 			o.dataVolume(s.Slots[0].Index).CreationTimestamp.Before(&o.Set.CreationTimestamp)
 	}
 	return slices.ContainsFunc(s.Slots, func(s plan.Slot) bool { return s.Role != "" })
-}
-
-// legacyMembers returns the number of members that an earlier release started with.
-func legacyMembers(pod *corev1.PodSpec) int {
-	for _, arg := range pod.Containers[0].Args {
-		if list, ok := strings.CutPrefix(arg, "--initial-cluster="); ok {
-			return strings.Count(list, ",") + 1
-		}
-	}
-	return plan.MaxSlots
 }
 
 func generationOf(v *corev1.PersistentVolume, index int) int {
@@ -112,7 +88,7 @@ type Setup struct {
 }
 
 // Establish prepares a first start, or a start with retained data. It stores the state
-// unless a current one exists, and provides its volumes. It returns that state.
+// unless one exists, and provides its volumes. It returns that state.
 func (c *Client) Establish(ctx context.Context, setup Setup) (state plan.State, err error) {
 	const attempts = 5 // Controllers and other Jobs may write at the same time.
 	for range attempts {
@@ -129,7 +105,7 @@ func (c *Client) establish(ctx context.Context, setup Setup) (plan.State, error)
 	if err != nil {
 		return plan.State{}, err
 	}
-	if !o.current() || o.Existing() == nil {
+	if o.Record == nil || o.Existing() == nil {
 		if err := c.storeFirstState(ctx, o, setup); err != nil {
 			return plan.State{}, err
 		}
@@ -155,24 +131,11 @@ func (c *Client) keepReplicas(o *Objects) []change {
 		return c.scale(o, o.Record.State)
 	}
 	// Server-side apply keeps a field that has another owner.
-	changes := []change{func(ctx context.Context) error {
+	return []change{func(ctx context.Context) error {
 		return c.applyNamed(ctx, statefulSets, fieldManager, &fields{
 			"metadata": fields{"name": plan.Name}, "spec": fields{"replicas": int64(*o.Set.Spec.Replicas)},
 		})
 	}}
-	if !o.legacyClientSide() {
-		return changes
-	}
-	return append(changes, c.shelter(o)...)
-}
-
-// legacyClientSide reports whether an earlier release's StatefulSet was applied without
-// server-side apply, as Helm 3 does.
-func (o *Objects) legacyClientSide() bool {
-	applied := func(f metav1.ManagedFieldsEntry) bool {
-		return f.Operation == metav1.ManagedFieldsOperationApply && f.Manager != fieldManager
-	}
-	return o.Set != nil && !managed(o.Set) && !slices.ContainsFunc(o.Set.ManagedFields, applied)
 }
 
 func (c *Client) storeFirstState(ctx context.Context, o *Objects, setup Setup) error {

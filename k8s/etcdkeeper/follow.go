@@ -70,13 +70,6 @@ func (c *Client) volumeOf(slot plan.Slot, size resource.Quantity) *corev1.Persis
 	}
 }
 
-// Earlier charts rendered the volumes, with argoSync to keep them. Without
-// argoCompare, Argo CD would report them as out of sync from now on.
-const (
-	argoSync    = "argocd.argoproj.io/sync-options"
-	argoCompare = "argocd.argoproj.io/compare-options"
-)
-
 // provide creates the slots' volumes, and frees retained ones for a new claim. It
 // comes first, because a claim that finds no volume gets a provisioned one.
 func (c *Client) provide(o *Objects, s plan.State, size resource.Quantity) (changes []change) {
@@ -101,11 +94,8 @@ func (c *Client) provide(o *Objects, s plan.State, size resource.Quantity) (chan
 		if s.OnNodes && v.Spec.Capacity.Storage().Cmp(size) < 0 {
 			spec["capacity"] = corev1.ResourceList{corev1.ResourceStorage: size}
 		}
-		meta := fields{"resourceVersion": v.ResourceVersion}
-		if v.Annotations[argoSync] != "" && v.Annotations[argoCompare] == "" {
-			meta["annotations"] = fields{argoCompare: "IgnoreExtraneous"}
-		}
-		if len(spec) > 0 || len(meta) > 1 {
+		if len(spec) > 0 {
+			meta := fields{"resourceVersion": v.ResourceVersion}
 			changes = append(changes, c.patching(volumes, v.Name, fields{"metadata": meta, "spec": spec}))
 		}
 	}
@@ -124,8 +114,8 @@ func (c *Client) scale(o *Objects, s plan.State) []change {
 	return []change{c.patching(statefulSets, plan.Name, fields{"spec": spec})}
 }
 
-// nudge makes the StatefulSet's controller retry a missing pod. It watches neither
-// claims nor sheltered pods, and its backoff after failing on those grows to minutes.
+// nudge makes the StatefulSet's controller retry a missing pod. It does not watch
+// claims, and its backoff after failing on one grows to minutes.
 func (c *Client) nudge(o *Objects, w plan.World) []change {
 	const patience = 2 * time.Second
 	if !slices.ContainsFunc(w.State.Slots, func(s plan.Slot) bool {
@@ -193,50 +183,6 @@ func (c *Client) protect(o *Objects, w plan.World, holdAll bool) (changes []chan
 			meta["annotations"] = fields{doNotDisrupt: mark(pin)}
 		}
 		changes = append(changes, c.patching(pods, pod.Name, fields{"metadata": meta}))
-	}
-	return changes
-}
-
-// shelter takes all pods but the first from the StatefulSet. Earlier charts rendered
-// its replicas, which Helm resets to 1 when a chart stops doing so. A StatefulSet
-// does not delete pods that have another controller.
-func (c *Client) shelter(o *Objects) (changes []change) {
-	owner := metav1.OwnerReference{
-		APIVersion: "v1", Kind: configMaps.name, Name: StateName, UID: o.Record.meta.UID, Controller: new(true),
-	}
-	for _, pod := range o.Pods[1:] {
-		if pod != nil && !sheltered(pod) {
-			changes = append(changes, c.patching(pods, pod.Name, fields{
-				"metadata": fields{"ownerReferences": []metav1.OwnerReference{owner}},
-			}))
-		}
-	}
-	return changes
-}
-
-func sheltered(pod *corev1.Pod) bool {
-	return pod != nil && slices.ContainsFunc(pod.OwnerReferences, func(r metav1.OwnerReference) bool {
-		return r.Name == StateName
-	})
-}
-
-// unshelter lets the StatefulSet adopt those pods again. It then updates them, so the
-// others must be back from their own restarts, unless the quorum is gone anyway.
-func (c *Client) unshelter(o *Objects, w plan.World) (changes []change) {
-	_, replicas := ordinals(o.Set)
-	restarting, stuck := w.Updating, false
-	for _, slot := range w.State.Slots {
-		m := w.Members[slot.Index]
-		restarting = restarting || (slot.Rename && !w.Unsettled()) || !m.Healthy || m.Terminating
-		stuck = stuck || (!w.Quorum && m.DownFor >= plan.ReplaceAfter)
-	}
-	if replicas != len(w.State.Slots) || o.Set.Status.ObservedGeneration < o.Set.Generation || (restarting && !stuck) {
-		return nil
-	}
-	for _, pod := range o.Pods {
-		if sheltered(pod) {
-			changes = append(changes, c.patching(pods, pod.Name, fields{"metadata": fields{"ownerReferences": nil}}))
-		}
 	}
 	return changes
 }

@@ -130,7 +130,7 @@ func (k *Keeper) pass(ctx context.Context) (busy bool, err error) {
 	}
 	authority := k.keepAuthority(ctx)
 	o, err := c.read(ctx, false)
-	if err != nil || o.Set == nil || o.Set.DeletionTimestamp != nil || !managed(o.Set) {
+	if err != nil || o.Set == nil || o.Set.DeletionTimestamp != nil {
 		return err == nil, err
 	}
 	size := *o.Set.Spec.VolumeClaimTemplates[0].Spec.Resources.Requests.Storage()
@@ -154,7 +154,7 @@ func (k *Keeper) pass(ctx context.Context) (busy bool, err error) {
 		// The remaining pods look evictable until the removed one is seen as not ready.
 		holdAll := step.Action == plan.Remove && w.Members[step.Index].Healthy && !w.Members[step.Index].Learner
 		changes = slices.Concat(c.provide(o, w.State, size), c.scale(o, w.State), c.discard(o, w, hostnames),
-			c.protect(o, w, holdAll), c.unshelter(o, w), c.nudge(o, w))
+			c.protect(o, w, holdAll), c.nudge(o, w))
 		busy = step.Action != plan.None || len(changes) > 0 || joining(w)
 	}
 	if authority != "" {

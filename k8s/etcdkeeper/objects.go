@@ -120,13 +120,6 @@ func (o *Objects) stale(s plan.State, index int) bool {
 	return s.OnNodes && claim.Spec.VolumeName != "" && claim.Spec.VolumeName != slot.Volume
 }
 
-// managed reports whether a StatefulSet is of a release that has a keeper.
-func managed(set *appsv1.StatefulSet) bool {
-	return slices.ContainsFunc(set.Spec.Template.Spec.Containers[0].Env, func(e corev1.EnvVar) bool {
-		return e.Name == Env
-	})
-}
-
 // ordinals returns the StatefulSet's first ordinal and its number of pods.
 func ordinals(set *appsv1.StatefulSet) (start, replicas int) {
 	if set.Spec.Ordinals != nil {

@@ -68,9 +68,7 @@ func (ob *observer) observe(
 	status := o.Set.Status
 	ob.setUID = o.Set.UID
 	w = plan.World{State: o.Record.State, Want: spec.Members, Listed: spec.Nodes}
-	// The StatefulSet updates no pod while it cannot create the sheltered ones.
-	w.Updating = status.ObservedGeneration < o.Set.Generation ||
-		(status.UpdatedReplicas < status.Replicas && !slices.ContainsFunc(o.Pods[:], sheltered)) ||
+	w.Updating = status.ObservedGeneration < o.Set.Generation || status.UpdatedReplicas < status.Replicas ||
 		slices.ContainsFunc(o.Pods[:], unready)
 	if err := ob.observeMembers(ctx, o, spec, &w); err != nil {
 		return w, nil, err

@@ -27,8 +27,8 @@ const (
 	reportKey  = "report.json"
 	holderKey  = "holder"
 
-	// Env is set in the pods of etcd and the controller. It is not a flag, because the
-	// CLI may deploy an image of an earlier release.
+	// Env is set in the pods of etcd and the controller. It tells them that a keeper
+	// manages the members.
 	Env = "CAUSEWAY_ETCD_STATE"
 	// HoldLabel marks a pod that must not be evicted.
 	HoldLabel = "causeway.io/etcd-hold"

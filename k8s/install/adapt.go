@@ -15,6 +15,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/identity"
+	"causeway/internal/installopt"
+	"causeway/internal/ports"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podnetwork"
 )
@@ -193,25 +195,6 @@ func (det detector) podRanges(ctx context.Context, s podnetwork.Survey, services
 	return info.PodCIDRs, nil
 }
 
-// guessWarnings names the installed pod CIDRs that may be guesses of 0.4.0, which did
-// not record that.
-func (det detector) guessWarnings(ctx context.Context, has *Options, o Options) (warnings []string) {
-	if has == nil || !o.RouteByAddress || o.AliasPodIPs {
-		return nil
-	}
-	var pools []netip.Prefix
-	if s, err := podnetwork.Take(ctx, det.api.Client); err == nil {
-		pools, _ = det.podRanges(ctx, s, o.ServiceCIDRs) // An error only adds warnings.
-	}
-	for _, cidr := range o.PodCIDRs {
-		if (cidr.Bits() == 16 || cidr.Bits() == 48) && slices.Contains(has.PodCIDRs, cidr) && !slices.Contains(pools, cidr) {
-			warnings = append(warnings, fmt.Sprintf("new peers let this cluster claim real IPs anywhere in %s: "+
-				"if 0.4.0 has guessed that CIDR, pass the pods' subnets with --pod-cidr, or pass --alias-pod-ips", cidr))
-		}
-	}
-	return warnings
-}
-
 // adaptPorts moves the tunnels off UDP ports that the CNI plugin uses. Nodes
 // announce these ports, so other clusters need not match them.
 func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error {
@@ -219,13 +202,13 @@ func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error
 	if err != nil {
 		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", c.api.Host, err)
 	}
-	if user := podnetwork.UserOf(used, DefaultVXLANPort); user != "" && o.VXLANPort == 0 {
-		o.VXLANPort = o.freePort(used, otherVXLANPort)
-		f.detect("VXLAN port: %d, because %d is used by %s", o.VXLANPort, DefaultVXLANPort, user)
+	if user := podnetwork.UserOf(used, ports.VXLAN); user != "" && o.VXLANPort == 0 {
+		o.VXLANPort = o.freePort(used, ports.OtherVXLAN)
+		f.detect("VXLAN port: %d, because %d is used by %s", o.VXLANPort, ports.VXLAN, user)
 	}
 	for _, port := range o.Ports.WithDefaults().WireGuard {
 		if user := podnetwork.UserOf(used, int(port)); user != "" && len(o.Ports.WireGuard) == 0 {
-			first := o.freePort(used, otherWireGuardPort)
+			first := o.freePort(used, ports.OtherWireGuard)
 			o.Ports.WireGuard = []uint16{first, o.freePort(used, int(first)+1)}
 			f.detect("WireGuard ports: %d and %d, because %d is used by %s", first, o.Ports.WireGuard[1], port, user)
 		}
@@ -237,7 +220,7 @@ func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error
 // StorageClass. New EKS clusters are usually both.
 func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *Options, f *Findings) error {
 	eligible := o.storeCandidates(s.Nodes)
-	if n := len(chooseNodes(eligible, DefaultMembers)); o.Members == 0 && 0 < n && n < DefaultMembers {
+	if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Members == 0 && 0 < n && n < installopt.DefaultMembers {
 		o.Members, f.Warnings = 1, append(f.Warnings, oneMemberWarning)
 	}
 	if o.StorageClass != "" || len(o.StoreNodes) > 0 {
@@ -246,7 +229,7 @@ func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *Option
 	if err := c.preflight.checkStorage(ctx, *o); !errors.Is(err, errNoDefaultClass) {
 		return nil // the preflight checks report other errors
 	}
-	members := cmp.Or(o.Members, DefaultMembers)
+	members := cmp.Or(o.Members, installopt.DefaultMembers)
 	if chosen := chooseNodes(eligible, members); len(chosen) == members {
 		o.StoreNodes = chosen
 		f.Warnings = append(f.Warnings,

@@ -66,7 +66,7 @@ func (det detector) advertisedPort(ctx context.Context) string {
 }
 
 // apiServerWarnings suggests kubeadm's name for the API server if the options have
-// an IP, which releases before 0.6.0 detected.
+// an IP.
 func (det detector) apiServerWarnings(ctx context.Context, o Options) []string {
 	if o.APIServer == "" || hasHostName(o.APIServer) {
 		return nil

@@ -13,9 +13,6 @@ import (
 	"causeway/k8s/install/internal/kube"
 )
 
-// FieldManager is the field manager name for server-side apply.
-const FieldManager = kube.FieldManager
-
 // Outcomes for an object.
 const (
 	Created    = "created"

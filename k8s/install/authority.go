@@ -149,7 +149,7 @@ func patchObject[T any, P kube.Typed[T]](ctx context.Context, c *apiClient, obje
 		return err
 	}
 	if _, err := c.Resource(e).Patch(ctx, e.GetName(), types.MergePatchType, patch,
-		metav1.PatchOptions{FieldManager: FieldManager}); err != nil {
+		metav1.PatchOptions{FieldManager: kube.FieldManager}); err != nil {
 		return c.Explain(e, err)
 	}
 	return nil

@@ -9,10 +9,11 @@ import (
 
 // The CLI and the chart's setup Job change an installation in the same steps:
 //
+//	CheckVersion  rejects an installation that is too old to change
 //	Plan          completes the options from the cluster
 //	CheckCluster  runs the preflight checks, which the user may skip
 //	admit         runs the checks that cannot be skipped
-//	repair        does what applying the objects cannot
+//	prepareStore  does for etcd what applying the objects cannot
 //
 // Only the last one modifies the cluster. [Cluster.Install] or Helm then applies
 // the objects. In each step, has is nil for a new installation.
@@ -74,8 +75,6 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 	if err := c.detector.describePolicyMode(ctx, *o, &f); err != nil {
 		return f, err
 	}
-	f.Warnings = append(f.Warnings, c.api.upgradeWarnings(ctx, has, *o)...)
-	f.Warnings = append(f.Warnings, c.detector.guessWarnings(ctx, has, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.apiServerWarnings(ctx, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.webhookWarnings(ctx, *o)...)
 	if o.Release != "" {
@@ -153,10 +152,4 @@ func (c *Cluster) admit(ctx context.Context, has *Options, o Options) error {
 		return err
 	}
 	return c.api.checkStoreData(ctx, o)
-}
-
-// repair prepares an installation for the objects of o, which admit has accepted.
-// The namespace and the CA exist. It is idempotent.
-func (c *Cluster) repair(ctx context.Context, _ *Options, o Options, report func(Step)) error {
-	return c.api.prepareStore(ctx, o, report)
 }

@@ -10,6 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"causeway/internal/ports"
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/valuesfile"
@@ -264,5 +265,5 @@ func chartHelpers(config []byte) string {
 {{- include "causeway.check" . -}}
 %[4]s
 {{- end -}}
-`, StoreName, portAt("ports.etcdPeer", StorePeerPort), portAt("ports.etcdClient", StoreClientPort), config)
+`, StoreName, portAt("ports.etcdPeer", ports.EtcdPeer), portAt("ports.etcdClient", ports.EtcdClient), config)
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"causeway/internal/dashboards"
+	"causeway/internal/installopt"
 )
 
 func flowReplacements() []replacement {
@@ -25,7 +26,7 @@ func flowReplacements() []replacement {
 }
 
 // flowHelpers are the templates for [Flows.flowsText], [Flows.volumes] and
-// [Tracing.proxyText]. They tolerate values that were saved by an earlier chart.
+// [Tracing.proxyText]. They tolerate missing values; see valueAt.
 func flowHelpers() string {
 	var settings, volumes, mounts strings.Builder
 	addSecret := func(with, volume string) {
@@ -33,12 +34,12 @@ func flowHelpers() string {
 			"%s\n- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n{{- end }}\n",
 			with, volume)
 		fmt.Fprintf(&mounts, "%s\n- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with,
-			volume, secretsDir+volume)
+			volume, installopt.SecretsDir+volume)
 	}
 	for _, s := range otlpSecrets {
 		fmt.Fprintf(&settings, "{{- if get $otlp %q }}", s.value)
 		for _, setting := range slices.Sorted(maps.Keys(s.files)) {
-			fmt.Fprintf(&settings, "{{ $_ := set $otlp %q %q }}", setting, secretsDir+s.volume+"/"+s.files[setting])
+			fmt.Fprintf(&settings, "{{ $_ := set $otlp %q %q }}", setting, installopt.SecretsDir+s.volume+"/"+s.files[setting])
 		}
 		fmt.Fprintf(&settings, "{{ end }}{{ $_ := unset $otlp %q }}\n", s.value)
 		with := fmt.Sprintf(`{{- with and (dig "flows" "export" "otlp" "endpoint" "" $values) `+

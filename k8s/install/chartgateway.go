@@ -14,7 +14,7 @@ type chartPart struct {
 	objects   []runtime.Object
 }
 
-// The parentheses tolerate values that were saved by an earlier chart.
+// The parentheses tolerate a missing section; see valueAt.
 const gatewayEnabled = "(.Values.gateway).enabled"
 
 func (v values) controllerParts() []chartPart {

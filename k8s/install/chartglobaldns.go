@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"regexp"
 	"strings"
+
+	"causeway/internal/ports"
 )
 
 const (
@@ -27,7 +29,7 @@ func globalDNSHelper() string {
 {{- with get $.Values.globalDNS $key }}{{ $_ := set $section $key . }}{{ end -}}
 {{- end -}}
 {{- if ` + globalDNSBalanced + ` }}{{ $_ := set $section "listen" (print ":" ` +
-		portAt("globalDNS.port", defaultGlobalDNSPort) + `) }}{{ end }}
+		portAt("globalDNS.port", ports.GlobalDNS) + `) }}{{ end }}
 globalDNS: {{ toJson $section }}{{ end -}}
 {{- end -}}
 `
@@ -46,6 +48,6 @@ func globalDNSReplacements() []replacement {
 			`${1}annotations: {{ mergeOverwrite (dict "` + awsBothProtocols + `" "true") ` +
 				`(.Values.globalDNS.annotations | default dict) | toJson }}`},
 		{regexp.MustCompile("x-globalDNSPolicy-x"), "Local"},
-		action(fmt.Sprint(globalDNSPortPlaceholder), portAt("globalDNS.port", defaultGlobalDNSPort)),
+		action(fmt.Sprint(globalDNSPortPlaceholder), portAt("globalDNS.port", ports.GlobalDNS)),
 	}
 }

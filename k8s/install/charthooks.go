@@ -18,7 +18,7 @@ const (
 	setupName      = "causeway-setup"
 	setupComponent = "setup"
 	setupEvents    = "pre-install,pre-upgrade,pre-rollback"
-	// Values that an earlier chart has saved do not have it.
+	// The value may be missing; see valueAt.
 	generatesAuthority = `ne (dig "authority" "generate" true .Values.AsMap) false`
 )
 

@@ -10,7 +10,7 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/internal/envoyconfig"
-	"causeway/internal/kinds"
+	"causeway/internal/installopt"
 	"causeway/k8s/etcdkeeper"
 )
 
@@ -38,7 +38,7 @@ const valuesHelper = `{{- define "causeway.cniBinDir" -}}
 {{- .Values.cni.binDir | default (ternary "` + gkeBinDir + `" "" (contains "-gke." .Capabilities.KubeVersion.Version)) -}}
 {{- end -}}
 {{- define "causeway.image" -}}
-{{- .Values.image | default (print "` + DefaultImage + `:" .Chart.AppVersion) -}}
+{{- .Values.image | default (print "` + installopt.DefaultImage + `:" .Chart.AppVersion) -}}
 {{- end -}}
 {{- define "causeway.values" -}}
 {{- $values := omit .Values.AsMap "global" | deepCopy -}}
@@ -111,8 +111,7 @@ func inspectionRules() []rbacv1.PolicyRule {
 		rule("", []string{"services"}, "list"),
 		rule("causeway.io", []string{"routepolicies"}, "list"),
 		rule("multicluster.x-k8s.io", []string{"serviceimports"}, "list"),
-		// The same for routes, and which objects have unknown fields.
-		rule(gatewayGroup, kinds.All.In(gatewayGroup).Resources(""), "list"),
+		rule(gatewayGroup, []string{"httproutes", "grpcroutes"}, "list"),
 	}
 }
 
@@ -144,7 +143,6 @@ func surveyRules() []rbacv1.PolicyRule {
 func releaseRules() []rbacv1.PolicyRule {
 	return []rbacv1.PolicyRule{
 		named(rule("", []string{"configmaps"}, "get", "create", "patch"), OptionsName),
-		named(rule("", []string{"configmaps"}, "get"), AgentName),
 		named(rule("apps", []string{"daemonsets"}, "get"), AgentName),
 		named(rule("apps", []string{"statefulsets"}, "get"), StoreName),
 		rule("", []string{"namespaces"}, "get"), // In a Role, this covers only its own.
@@ -153,7 +151,7 @@ func releaseRules() []rbacv1.PolicyRule {
 	}
 }
 
-// repairRules are those of [Cluster.repair], in the namespace and cluster-wide.
+// repairRules are those of prepareStore, in the namespace and cluster-wide.
 func repairRules() (namespaced, clusterWide []rbacv1.PolicyRule) {
 	return []rbacv1.PolicyRule{
 			named(rule("", []string{"configmaps"}, "get", "create", "patch"), etcdkeeper.StateName),

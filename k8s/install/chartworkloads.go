@@ -13,7 +13,8 @@ import (
 )
 
 // valueAt is the template expression for a dotted value. It yields "" if the
-// value is missing, as in values that an earlier chart has saved.
+// value is missing: "helm upgrade --reuse-values" keeps the defaults of the chart that
+// first installed the release.
 func valueAt(name string) string {
 	return `(dig "` + strings.ReplaceAll(name, ".", `" "`) + `" "" $.Values.AsMap)`
 }
@@ -85,7 +86,7 @@ func placeholderPorts() (all Ports, replacements []replacement) {
 // checkHelper rejects the combinations of values that [Options.Check] rejects
 // and the schema cannot express.
 func checkHelper() string {
-	pairs := fmt.Sprintf(`"the policy proxy" %d "vxlanPort" %s`, proxyPort, portAt("vxlanPort", DefaultVXLANPort))
+	pairs := fmt.Sprintf(`"the policy proxy" %d "vxlanPort" %s`, ports.PolicyProxy, portAt("vxlanPort", ports.VXLAN))
 	for _, value := range []string{"metrics.port", "hubble.port", "hubble.loopbackPort"} {
 		pairs += fmt.Sprintf(" %q %s", value, portAt(value, 0))
 	}

@@ -18,6 +18,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/crds"
+	"causeway/k8s/install/internal/kube"
 )
 
 // everyCiliumField has the fields of Cilium 1.20, and those that it has dropped.
@@ -134,7 +135,7 @@ func applyCiliumCRDs(t *testing.T, client dynamic.Interface, manifests []byte) {
 			t.Fatal(err)
 		}
 		if _, err := crds.Apply(t.Context(), crd.GetName(), &crd,
-			metav1.ApplyOptions{FieldManager: FieldManager}); err != nil {
+			metav1.ApplyOptions{FieldManager: kube.FieldManager}); err != nil {
 			t.Fatal(err)
 		}
 	}

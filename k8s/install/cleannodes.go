@@ -120,7 +120,7 @@ func (c *Cluster) agentNamespaces(ctx context.Context) (namespaces []string, err
 }
 
 // HasLeftovers reports whether a namespace has the CA of an installation, but not
-// its agents. That is all that a Helm release without stored options leaves.
+// its agents. It is for a namespace whose stored options are gone too.
 func (c *Cluster) HasLeftovers(ctx context.Context, namespace string) bool {
 	_, agents := kube.Get[appsv1.DaemonSet](ctx, c.api, namespace, AgentName)
 	_, ca := kube.Get[corev1.Secret](ctx, c.api, namespace, AuthorityName)

@@ -9,6 +9,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"causeway/internal/installopt"
 	"causeway/internal/trust/upstream"
 	"causeway/k8s/install/internal/naming"
 )
@@ -27,8 +28,8 @@ const (
 	healthFlag    = "--health-socket=" + healthSocket
 )
 
-// ExternalCIDRsEnv is the default of the controller's --external-backend-cidrs, which the
-// image of a rollback would reject. It has CIDRs separated by commas, or "none".
+// ExternalCIDRsEnv is the default of the controller's --external-backend-cidrs. It has
+// CIDRs separated by commas, or "none". It is always set; see templateMarks.
 const ExternalCIDRsEnv = "CAUSEWAY_EXTERNAL_BACKEND_CIDRS"
 
 // controllerAccess returns the objects that the controller needs even if it only
@@ -134,7 +135,7 @@ func (v values) controller() *appsv1.Deployment {
 	return &appsv1.Deployment{
 		ObjectMeta: v.meta(ControllerName, controllerComponent),
 		Spec: appsv1.DeploymentSpec{
-			Replicas: new(cmp.Or(v.controllerReplicas, DefaultControllerReplicas)),
+			Replicas: new(cmp.Or(v.controllerReplicas, installopt.DefaultReplicas)),
 			Selector: &metav1.LabelSelector{MatchLabels: selector(controllerComponent)},
 			Strategy: appsv1.DeploymentStrategy{Type: appsv1.RollingUpdateDeploymentStrategyType},
 			Template: corev1.PodTemplateSpec{

@@ -39,7 +39,7 @@ func (o *Options) credentialsArgs() []string {
 }
 
 const (
-	// nodeCredentialsEnabled is false for values that an earlier chart has saved.
+	// nodeCredentialsEnabled is false if "helm upgrade --reuse-values" has no such value.
 	nodeCredentialsEnabled = ".Values.nodeCredentials"
 	// credentialsTemplate is credentialsArgs as a template.
 	credentialsTemplate = `{{ if ` + nodeCredentialsEnabled + ` }} ` + NodeCredentialsFlag + `{{ end }}`

@@ -50,7 +50,7 @@ func (c *Cluster) CRDs(ctx context.Context, report func(Step)) ([]byte, error) {
 		if strings.HasSuffix(has.GetName(), ciliumSuffix) {
 			return isCiliumSubstitute(has)
 		}
-		return specManagedBy(has, FieldManager, "kubectl")
+		return specManagedBy(has, kube.FieldManager, "kubectl")
 	})
 	if err != nil {
 		return nil, err
@@ -182,7 +182,7 @@ func isCiliumSubstitute(o *unstructured.Unstructured) bool {
 	return err == nil && strings.HasSuffix(o.GetName(), ciliumSuffix) && bytes.Contains(spec, []byte("Causeway"))
 }
 
-func installedByUs(o *unstructured.Unstructured) bool { return specManagedBy(o, FieldManager) }
+func installedByUs(o *unstructured.Unstructured) bool { return specManagedBy(o, kube.FieldManager) }
 
 // specManagedBy reports whether an object's spec has field managers, and only
 // the given ones. Labels and annotations, such as Argo CD's, are not ownership.
@@ -205,7 +205,7 @@ func specManagedBy(o *unstructured.Unstructured, managers ...string) (managed bo
 // onlyManagedByUs reports whether nobody else has set any field outside the status.
 func onlyManagedByUs(o *unstructured.Unstructured) bool {
 	return !slices.ContainsFunc(o.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
-		return f.Manager != FieldManager && f.Subresource == ""
+		return f.Manager != kube.FieldManager && f.Subresource == ""
 	})
 }
 

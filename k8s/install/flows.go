@@ -15,7 +15,6 @@ import (
 
 // Flows is "flows" in the chart's values. It equals that section of the agent
 // configuration, except that it has Secrets and a host path in place of files.
-// The zero value is not stored, because older releases reject unknown options.
 type Flows struct {
 	// Enabled defaults to true if nil.
 	Enabled       *bool      `json:"enabled,omitempty"`
@@ -86,9 +85,8 @@ func (o *Options) checkFlows() error {
 const (
 	hostRoot     = "/host"
 	exportVolume = "flow-export"
-	secretsDir   = installopt.SecretsDir
 	traceVolume  = "trace-ca"
-	traceCAFile  = secretsDir + traceVolume + "/ca.crt"
+	traceCAFile  = installopt.SecretsDir + traceVolume + "/ca.crt"
 )
 
 // otlpSecrets maps the Secrets of FlowOTLP to volumes, and their keys to the
@@ -126,7 +124,7 @@ func (f Flows) flowsText() string {
 		}
 		delete(otlp, s.value)
 		for setting, key := range s.files {
-			otlp[setting] = secretsDir + s.volume + "/" + key
+			otlp[setting] = installopt.SecretsDir + s.volume + "/" + key
 		}
 	}
 	return "\nflows: " + jsonText(section)
@@ -170,7 +168,7 @@ func (f Flows) volumes(t Tracing) (volumes []corev1.Volume, mounts []corev1.Volu
 		}
 		source := corev1.SecretVolumeSource{SecretName: name, Optional: new(true), DefaultMode: new(int32(0o400))}
 		volumes = append(volumes, corev1.Volume{Name: volume, VolumeSource: corev1.VolumeSource{Secret: &source}})
-		mounts = append(mounts, corev1.VolumeMount{Name: volume, MountPath: secretsDir + volume, ReadOnly: true})
+		mounts = append(mounts, corev1.VolumeMount{Name: volume, MountPath: installopt.SecretsDir + volume, ReadOnly: true})
 	}
 	for _, s := range otlpSecrets {
 		addSecret(s.volume, installopt.FieldAt(f.Export.OTLP, s.value).String())

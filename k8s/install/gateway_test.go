@@ -122,7 +122,7 @@ func TestGatewayCRDOwnership(t *testing.T) {
 	}
 	current := crd("gateways").GetAnnotations()[bundleVersionAnnotation]
 	for _, before := range []struct{ resource, manager, version string }{
-		{"referencegrants", "istio", "v1.2.0"}, {"tcproutes", FieldManager, "v1.99.0"}, {"udproutes", FieldManager, "v1.5.0"},
+		{"referencegrants", "istio", "v1.2.0"}, {"tcproutes", kube.FieldManager, "v1.99.0"}, {"udproutes", kube.FieldManager, "v1.5.0"},
 	} {
 		e := kube.Entry{Unstructured: crd(before.resource).DeepCopy()}
 		annotations := e.GetAnnotations()

@@ -15,8 +15,7 @@ const (
 	IngressDedicated = "dedicated"
 )
 
-// Gateway configures Gateway API and Ingress. The zero value disables them and
-// is not stored, because older CLIs reject options that they do not know.
+// Gateway configures Gateway API and Ingress. The zero value disables them.
 type Gateway struct {
 	Enabled bool `json:"enabled,omitempty"`
 	// Addresses is how clients reach a Gateway by default. Empty means

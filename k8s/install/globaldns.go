@@ -34,8 +34,6 @@ const (
 
 const (
 	globalDNSComponent = "global-dns"
-	// defaultGlobalDNSPort leaves port 53 to the nodes' own resolvers.
-	defaultGlobalDNSPort = ports.GlobalDNS
 	// These limits are the agent's.
 	maxDNSZones, maxDNSZoneLength, maxDNSRate = installopt.MaxDNSZones, 180, installopt.MaxDNSRate
 )
@@ -62,8 +60,7 @@ type GlobalDNS struct {
 	SkipDelegationCheck bool     `json:"skipDelegationCheck,omitempty"`
 }
 
-// IsZero keeps the disabled feature out of the stored options, which older CLIs
-// would reject.
+// IsZero keeps the disabled feature out of the stored options.
 func (g GlobalDNS) IsZero() bool { return len(g.Zones) == 0 }
 
 func (g GlobalDNS) balanced() bool { return len(g.Zones) > 0 && g.Mode != GlobalDNSNodes }
@@ -72,7 +69,7 @@ func (g GlobalDNS) balanced() bool { return len(g.Zones) > 0 && g.Mode != Global
 func (g GlobalDNS) port() int {
 	switch {
 	case g.balanced():
-		return int(cmp.Or(g.Port, defaultGlobalDNSPort))
+		return int(cmp.Or(g.Port, ports.GlobalDNS))
 	case len(g.Zones) > 0:
 		return 53
 	}
@@ -151,7 +148,7 @@ func (g GlobalDNS) settings() map[string]any {
 }
 
 // configText is the agent's "globalDNS" section, which starts a line. It is empty
-// by default, because older releases reject unknown fields.
+// by default.
 func (g GlobalDNS) configText() string {
 	if len(g.Zones) == 0 {
 		return ""

@@ -34,8 +34,8 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*Options, error
 	if err != nil {
 		return nil, err
 	} else if stored == nil {
-		return nil, fmt.Errorf("the Helm release in the namespace %s has a chart before 0.4.0, "+
-			"which stores no options: run helm upgrade first", namespace)
+		return nil, fmt.Errorf("the Helm release has no ConfigMap %s/%s with its options: "+
+			"run helm upgrade, which stores them", namespace, OptionsName)
 	}
 	o = &Options{}
 	return o, yaml.UnmarshalStrict([]byte(stored.Data[optionsKey]), o) // Installed has parsed it.
@@ -97,9 +97,9 @@ func (c *apiClient) handOver(ctx context.Context, e kube.Entry, namespace string
 		}
 	}
 	managers := has.GetManagedFields()
-	if slices.ContainsFunc(managers, appliedBy(FieldManager)) && h.FieldManager != FieldManager {
+	if slices.ContainsFunc(managers, appliedBy(kube.FieldManager)) && h.FieldManager != kube.FieldManager {
 		managers = slices.DeleteFunc(managers, appliedBy(h.FieldManager)) // from an abandoned handover
-		managers[slices.IndexFunc(managers, appliedBy(FieldManager))].Manager = h.FieldManager
+		managers[slices.IndexFunc(managers, appliedBy(kube.FieldManager))].Manager = h.FieldManager
 	}
 	patch, err := json.Marshal(map[string]any{"metadata": map[string]any{
 		"resourceVersion": has.GetResourceVersion(), "managedFields": managers,

@@ -28,18 +28,16 @@ const (
 	hubbleSecretName  = "hubble-ui-client-certs"
 )
 
-const defaultHubblePort = ports.Hubble
-
 // port returns the mTLS port in effect, or 0.
 func (h Hubble) port() int {
 	if h.Service {
-		return cmp.Or(h.Port, defaultHubblePort)
+		return cmp.Or(h.Port, ports.Hubble)
 	}
 	return h.Port
 }
 
 // configText is the agent's "hubble" section, which starts a line. It is empty
-// by default, because older releases reject unknown fields.
+// by default.
 func (h Hubble) configText() string {
 	section := map[string]string{}
 	if h.port() != 0 {
@@ -93,7 +91,7 @@ func (v scope) hubblePart() chartPart {
 }
 
 func hubbleReplacement() replacement {
-	return action(fmt.Sprint(hubblePortPlaceholder), portAt("hubble.port", defaultHubblePort))
+	return action(fmt.Sprint(hubblePortPlaceholder), portAt("hubble.port", ports.Hubble))
 }
 
 // hubbleHelper is the template for [Hubble.configText].

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -17,7 +18,6 @@ import (
 	"causeway/internal/wait"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/podstatus"
-	"causeway/k8s/rollback"
 )
 
 // pullPatience covers the kubelet's retries after 10 s and 30 s, so that a registry's
@@ -26,6 +26,12 @@ const pullPatience = 35 * time.Second
 
 // errBrokenImage means that a node has tried the image, and could not pull or run it.
 var errBrokenImage = errors.New("does not run")
+
+// errNoVersion means that the image runs, but does not print a version as Causeway does.
+var errNoVersion = errors.New("names no version")
+
+// versionOutput matches the line of "clustermesh version".
+var versionOutput = regexp.MustCompile(`(?m)^clustermesh (\d+\.\d+\.\d+(?:-[\w.-]+)?) `)
 
 // An ImageCheck is the result of [Cluster.CheckUpgradeImage].
 type ImageCheck struct {
@@ -51,22 +57,30 @@ func (c *Cluster) CheckUpgradeImage(
 	report(Step{Object: "image " + o.Image, Did: Waiting, Text: "running it in a test pod"})
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	isPrevious, err := c.api.isPreviousImage(bounded, o)
+	found, err := c.api.imageVersion(bounded, o)
 
 	switch {
 	case ctx.Err() != nil:
 		return ImageCheck{}, ctx.Err()
 	case errors.Is(err, errBrokenImage):
 		return ImageCheck{}, fmt.Errorf("%w; nothing was changed, and --check=false proceeds anyway", err)
+	case errors.Is(err, errNoVersion):
+		return ImageCheck{}, fmt.Errorf("%w, so it is not Causeway %s or later: pass another with --image",
+			err, version.Previous)
 	case err != nil:
 		return ImageCheck{Warning: err.Error()}, nil
-	case isPrevious && len(after) > 0:
-		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with --image",
-			o.Image, version.Previous, strings.Join(after, ", "))
-	case isPrevious:
-		return ImageCheck{Version: version.Previous}, nil
 	}
-	return ImageCheck{Version: version.Number}, nil
+
+	if !version.IsSupported(found) {
+		return ImageCheck{}, fmt.Errorf("the image %s is version %s: pass one of %s or later with --image",
+			o.Image, found, version.Previous)
+	}
+	release, _, _ := strings.Cut(found, "-") // A development build has its release's options.
+	if lacks := o.flagsNewerThan(release); len(lacks) > 0 {
+		return ImageCheck{}, fmt.Errorf("the image %s is version %s, which lacks %s: pass a newer one with --image",
+			o.Image, found, strings.Join(lacks, ", "))
+	}
+	return ImageCheck{Version: found}, nil
 }
 
 // flagsNewerThan returns the flags of the options in use that a version lacks.
@@ -79,26 +93,26 @@ func (o *Options) flagsNewerThan(target string) (flags []string) {
 	return flags
 }
 
-// CheckRollbackImage runs the options' image in a pod, and rejects it unless it is
-// the previous version. Its tag may have been deleted or moved since the upgrade.
-func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) error {
-	isPrevious, err := c.api.isPreviousImage(ctx, o)
-	if err != nil {
-		return fmt.Errorf("%w; --check=false proceeds anyway", err)
+// CheckRollbackImage runs the options' image in a pod, and returns its version. It
+// rejects all but the previous one: the tag may have been deleted or moved since the upgrade.
+func (c *Cluster) CheckRollbackImage(ctx context.Context, o Options) (string, error) {
+	found, err := c.api.imageVersion(ctx, o)
+	if err != nil && !errors.Is(err, errNoVersion) {
+		return "", fmt.Errorf("%w; --check=false proceeds anyway", err)
 	}
 
-	if !isPrevious {
+	if !version.IsPrevious(found) {
 		fix := "pass that version's image with --image"
 		if o.Release != "" {
 			fix = "run helm upgrade with that version's chart, values and image"
 		}
-		return fmt.Errorf("the image %s is not version %s: %s", o.Image, rollback.Target, fix)
+		return "", fmt.Errorf("the image %s is not version %s: %s", o.Image, version.Previous, fix)
 	}
-	return nil
+	return found, nil
 }
 
-// isPreviousImage has a pod print the version of the options' image.
-func (c *apiClient) isPreviousImage(ctx context.Context, o Options) (bool, error) {
+// imageVersion has a pod print the version of the options' image.
+func (c *apiClient) imageVersion(ctx context.Context, o Options) (string, error) {
 	v := o.values()
 	pod := &corev1.Pod{ObjectMeta: v.podMeta(cleanupComponent, nil), Spec: v.unprivilegedPod("check", []string{"version"})}
 	v.customize(cleanupComponent, &pod.Spec)
@@ -111,7 +125,7 @@ func (c *apiClient) isPreviousImage(ctx context.Context, o Options) (bool, error
 
 	pod, err := kube.Create(ctx, c, pod)
 	if err != nil {
-		return false, fmt.Errorf("the image %s is not verified: create a pod: %w", o.Image, err)
+		return "", fmt.Errorf("the image %s is not verified: create a pod: %w", o.Image, err)
 	}
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 10*time.Second)
@@ -123,11 +137,16 @@ func (c *apiClient) isPreviousImage(ctx context.Context, o Options) (bool, error
 
 	output, err := c.outputOf(ctx, pod.Namespace, pod.Name)
 	if errors.Is(err, errBrokenImage) {
-		return false, fmt.Errorf("the image %s %w", o.Image, err)
+		return "", fmt.Errorf("the image %s %w", o.Image, err)
 	} else if err != nil {
-		return false, fmt.Errorf("the image %s is not verified: %w", o.Image, err)
+		return "", fmt.Errorf("the image %s is not verified: %w", o.Image, err)
 	}
-	return slices.ContainsFunc(strings.Fields(output), version.IsPrevious), nil
+
+	match := versionOutput.FindStringSubmatch(output)
+	if match == nil {
+		return "", fmt.Errorf("the image %s %w", o.Image, errNoVersion)
+	}
+	return match[1], nil
 }
 
 // outputOf waits until a pod has succeeded, and returns its log.

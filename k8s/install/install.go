@@ -28,10 +28,7 @@ type Settings struct {
 	ForceConflicts bool
 	// DryRun validates all objects on the API server without changing anything.
 	DryRun bool
-	// Rollback means that the image is the previous version's.
-	Rollback bool
-	// ImageVersion is the image's version, and overrides Rollback. With neither, a new
-	// image counts as this version.
+	// ImageVersion is the image's version. Without it, a new image counts as this version.
 	ImageVersion string
 	// Report is called with the outcome for each object.
 	Report func(Step)
@@ -162,7 +159,7 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	if err := c.ensureAuthority(ctx, o, false, s.Report); err != nil {
 		return err
 	}
-	if err := c.repair(ctx, has, o, s.Report); err != nil {
+	if err := c.api.prepareStore(ctx, o, s.Report); err != nil {
 		return err
 	}
 	if rest, err = c.api.withoutReplicas(ctx, rest); err != nil {

@@ -14,22 +14,18 @@ import (
 	"causeway/k8s/install/internal/kube"
 )
 
-// UnknownVersion marks an image that still needs an upgrade's warnings, but to which
-// no rollback returns.
+// UnknownVersion marks an image that nothing has verified. No rollback returns to it.
 const UnknownVersion = "unknown"
 
 // annotationInstaller has the version of the agents' image, or else of the CLI that chose it.
 // Kubernetes copies it to each new ControllerRevision, and it restarts no pod.
 const annotationInstaller = "causeway.io/installer"
 
-// installerOf returns the value of annotationInstaller for the options' image. An upgrade's
-// warnings depend on it, so it must not advance while the previous version runs.
+// installerOf returns the value of annotationInstaller for the options' image. A rollback
+// finds its image by it, so it must not advance while the previous version runs.
 func (c *apiClient) installerOf(ctx context.Context, o Options, s Settings) string {
 	if s.ImageVersion != "" {
 		return s.ImageVersion
-	}
-	if s.Rollback {
-		return version.Previous
 	}
 
 	// If this read fails, so does the apply that follows it.
@@ -37,7 +33,7 @@ func (c *apiClient) installerOf(ctx context.Context, o Options, s Settings) stri
 	if err != nil || agents.Spec.Template.Spec.Containers[0].Image != o.Image {
 		return version.Number
 	}
-	return cmp.Or(agents.Annotations[annotationInstaller], UnknownVersion) // 0.4.0 set none
+	return cmp.Or(agents.Annotations[annotationInstaller], UnknownVersion) // kubectl or Helm has applied it.
 }
 
 func markInstaller(objects []runtime.Object, installer string) {

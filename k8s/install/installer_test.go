@@ -13,11 +13,10 @@ func TestInstallerFollowsTheImage(t *testing.T) {
 		settings           Settings
 		want               string
 	}{
-		"an upgrade":                 {previous, "new", Settings{}, version.Number},
-		"a change of options":        {previous, "old", Settings{}, version.Previous},
-		"the old image in a mirror":  {previous, "mirror/old", Settings{ImageVersion: version.Previous}, version.Previous},
-		"a change of options, 0.4.0": {"", "old", Settings{}, UnknownVersion},
-		"a rollback":                 {"", "older", Settings{Rollback: true}, version.Previous},
+		"an upgrade":                {previous, "new", Settings{}, version.Number},
+		"a change of options":       {previous, "old", Settings{}, version.Previous},
+		"the old image in a mirror": {previous, "mirror/old", Settings{ImageVersion: version.Previous}, version.Previous},
+		"an unmarked DaemonSet":     {"", "old", Settings{}, UnknownVersion},
 	} {
 		cluster := clusterOf(t, map[string]string{
 			AgentName: "{apiVersion: apps/v1, kind: DaemonSet, metadata: {annotations: {" + c.annotations +

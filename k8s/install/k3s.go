@@ -17,18 +17,18 @@ const k3sArgsAnnotation = "k3s.io/node-args"
 
 // k3sWarnings reports k3s's embedded policy controller in cni mode.
 func k3sWarnings(s podnetwork.Survey, o Options) []string {
-	if o.Mode != ModeCNI || !k3sEmbeds(s.Nodes, "network-policy") {
+	if o.Mode != ModeCNI || !k3sEnforcesPolicies(s.Nodes) {
 		return nil
 	}
 	return []string{"k3s's embedded network policy controller does not know other clusters' pods, " +
 		"and may drop traffic that Causeway allows: start all k3s servers with --disable-network-policy"}
 }
 
-// k3sEmbeds reports whether the nodes run a component inside k3s. The flag that disables
-// it is set on servers, and applies to all nodes.
-func k3sEmbeds(nodes []corev1.Node, component string) bool {
+// k3sEnforcesPolicies reports whether the nodes run k3s's network policy controller. The
+// flag that disables it is set on servers, and applies to all nodes.
+func k3sEnforcesPolicies(nodes []corev1.Node) bool {
 	isK3s := func(n corev1.Node) bool { return strings.Contains(n.Status.NodeInfo.KubeletVersion, "+k3s") }
-	disables := func(n corev1.Node) bool { return hasK3sFlag(n, "--disable-"+component) }
+	disables := func(n corev1.Node) bool { return hasK3sFlag(n, "--disable-network-policy") }
 	return slices.ContainsFunc(nodes, isK3s) && !slices.ContainsFunc(nodes, disables)
 }
 

@@ -35,17 +35,3 @@ func TestWarningAboutK3sPolicyController(t *testing.T) {
 		}
 	}
 }
-
-// k3s has no kube-proxy pod.
-func TestKubeProxyInsideK3sIsFound(t *testing.T) {
-	for args, want := range map[string]bool{`["server"]`: true, `["server","--disable-kube-proxy"]`: false} {
-		cluster := clusterOf(t, map[string]string{
-			"pods": "{apiVersion: v1, kind: PodList}",
-			"nodes": "{apiVersion: v1, kind: NodeList, items: [{metadata: {annotations: {" + k3sArgsAnnotation + ": '" + args +
-				"'}}, status: {nodeInfo: {kubeletVersion: v1.34.1+k3s1}}}]}",
-		})
-		if got, err := cluster.api.runsKubeProxy(t.Context()); got != want || err != nil {
-			t.Errorf("%s: got %v, %v", args, got, err)
-		}
-	}
-}

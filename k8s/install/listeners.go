@@ -71,9 +71,6 @@ func (p Ports) WithDefaults() Ports {
 	return p
 }
 
-// proxyPort is where policies redirect connections. The BPF programs fix it.
-const proxyPort = ports.PolicyProxy
-
 // A listener is a port that an installation uses on nodes.
 type listener struct {
 	flag string
@@ -82,12 +79,12 @@ type listener struct {
 }
 
 func (o *Options) listeners() []listener {
-	chosen, metrics := o.Ports.WithDefaults(), uint16(DefaultMetricsPort)
+	chosen, metrics := o.Ports.WithDefaults(), uint16(ports.Metrics)
 	if o.MetricsPort != nil {
 		metrics = *o.MetricsPort
 	}
 	all := []listener{
-		{"--vxlan-port", int(cmp.Or(o.VXLANPort, DefaultVXLANPort)), true}, {"--metrics-port", int(metrics), false},
+		{"--vxlan-port", int(cmp.Or(o.VXLANPort, ports.VXLAN)), true}, {"--metrics-port", int(metrics), false},
 		{"--hubble-port", o.Hubble.port(), false}, {"--hubble-loopback-port", o.Hubble.LoopbackPort, false},
 		{"--ui-agent-port", o.UI.agentPort(), false}, {"--oidc-port", o.WorkloadIdentity.JWT.port(), false},
 		{"--bundle-endpoint-port", int(o.WorkloadIdentity.BundleEndpointPort), false},
@@ -106,7 +103,7 @@ func (o *Options) checkListeners() error {
 	if w := o.Ports.WireGuard; len(w) > 0 && (len(w) != 2 || w[0] == w[1] || slices.Contains(w, 0)) {
 		return errors.New("--wireguard-ports: want two different ports, such as 51881,51882")
 	}
-	users := map[int]string{proxyPort: "the policy proxy"}
+	users := map[int]string{ports.PolicyProxy: "the policy proxy"}
 	for _, l := range slices.Backward(o.listeners()) {
 		if other, taken := users[l.port]; taken {
 			return fmt.Errorf("%s %d is already in use for %s: choose another port", l.flag, l.port, other)

@@ -4,7 +4,6 @@ import (
 	"fmt"
 
 	"causeway/internal/installopt"
-	"causeway/k8s/rollback"
 )
 
 // LoadBalancer configures how Services are served to external clients.
@@ -34,22 +33,3 @@ func (o *Options) checkLoadBalancer() error {
 	}
 	return nil
 }
-
-// What is lost when Helm's rollback resets these values.
-var (
-	servedExternalIPs = rollback.Loss{
-		Feature: "ignored externalIPs", Fatal: true,
-		Effect: "any Service could divert the traffic of any address again",
-		Fix:    "remove them from Services, enable the admission plugin DenyServiceExternalIPs, and unset this value",
-	}
-	l3Interfaces = rollback.Loss{
-		Feature: "node ports on L3 interfaces",
-		Effect:  "clients on those interfaces would be refused",
-		Fix:     "let them connect through an Ethernet interface",
-	}
-	defaultMaglev = rollback.Loss{
-		Feature: "Maglev as the default",
-		Effect:  "Services would select backends at random",
-		Fix:     "give those that need it the annotation service.cilium.io/lb-algorithm: maglev",
-	}
-)

@@ -2,10 +2,7 @@ package install
 
 import (
 	"context"
-	"fmt"
-	"slices"
 
-	corev1 "k8s.io/api/core/v1"
 	rbacv1 "k8s.io/api/rbac/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
@@ -16,7 +13,7 @@ import (
 )
 
 // mirrorRoleName names the ClusterRole of agents that do not write through the
-// controller: those without the node API, and those of 0.4.0.
+// controller, because the installation has no node API.
 const mirrorRoleName = "causeway-agent-mirror"
 
 // mirrorRules are for mirrored EndpointSlices, derived Services and ServiceImports.
@@ -51,29 +48,24 @@ func upgradeBindingRule(verbs ...string) rbacv1.PolicyRule {
 func keepAgentWritesRules() []rbacv1.PolicyRule {
 	return []rbacv1.PolicyRule{
 		named(rule(rbacv1.GroupName, []string{"clusterroles"}, "get"), AgentName),
-		named(rule(rbacv1.GroupName, []string{"clusterroles"}, "get", "bind"), mirrorRoleName),
+		named(rule(rbacv1.GroupName, []string{"clusterroles"}, "bind"), mirrorRoleName),
 		upgradeBindingRule("get", "list", "watch", "create", "patch", "delete"),
 	}
 }
 
-// keepAgentWrites binds mirrorRoleName if agents that need it will run during
-// a change. Their slices would otherwise be stale for as long as one of them
+// keepAgentWrites binds mirrorRoleName for the old agents when a change turns
+// on the node API. Their slices would otherwise be stale for as long as one of them
 // leads. The controller deletes the binding; see k8s.MirrorGuard.EndUpgrade.
 func keepAgentWrites(ctx context.Context, c *apiClient, has *Options, o Options, report func(Step)) error {
-	if has == nil || !o.hasNodeAPI() {
+	if has == nil || has.hasNodeAPI() || !o.hasNodeAPI() {
 		return nil
-	}
-	if has.hasNodeAPI() {
-		if older, err := agentsPredateMirrorRole(ctx, c, o.Namespace); !older {
-			return err
-		}
 	}
 	owner, err := findObject[rbacv1.ClusterRole](ctx, c, "", AgentName)
 	if owner == nil {
 		return err
 	}
 	binding := mirrorBinding(scope{o.Namespace}, k8s.UpgradeBindingName)
-	// Any version's uninstall deletes the owner.
+	// An uninstall deletes the owner, and thereby the binding.
 	binding.OwnerReferences = []metav1.OwnerReference{
 		{APIVersion: rbacv1.SchemeGroupVersion.String(), Kind: "ClusterRole", Name: owner.Name, UID: owner.UID},
 	}
@@ -86,22 +78,4 @@ func keepAgentWrites(ctx context.Context, c *apiClient, has *Options, o Options,
 		return err
 	}
 	return c.apply(ctx, all, true, false, report)
-}
-
-// agentsPredateMirrorRole compares ages, because kubectl creates the role before the
-// setup Job runs.
-func agentsPredateMirrorRole(ctx context.Context, c *apiClient, namespace string) (bool, error) {
-	role, err := findObject[rbacv1.ClusterRole](ctx, c, "", mirrorRoleName)
-	if err != nil {
-		return false, err
-	}
-	agents, err := kube.List[corev1.Pod](ctx, c, namespace, metav1.ListOptions{
-		LabelSelector: selectorText(agentComponent),
-	})
-	if err != nil {
-		return false, fmt.Errorf("the API server %s: list the agents' Pods: %w", c.Host, err)
-	}
-	return slices.ContainsFunc(agents, func(p corev1.Pod) bool {
-		return role == nil || p.CreationTimestamp.Before(&role.CreationTimestamp)
-	}), nil
 }

@@ -95,7 +95,6 @@ func nodeAPIText(quotedNamespace string) string {
 }
 
 // featureText holds the agents' sections for features that use the controller.
-// It is empty by default, because earlier releases reject them.
 func (o *Options) featureText() (text string) {
 	if o.hasNodeAPI() {
 		text += nodeAPIText(strconv.Quote(o.Namespace))

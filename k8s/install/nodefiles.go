@@ -9,28 +9,9 @@ import (
 )
 
 // NodeFiles describes the files that an installation places on a node.
-type NodeFiles struct {
-	// Mode is ModeCNI or ModeChained.
-	Mode string
-	// Authority is the directory that contains ca.crt and ca.key. PKI is the
-	// directory for the agent's certificate.
-	Authority, PKI string
-	// NodeCredentials replaces Authority: the agent gets its own certificate, and a
-	// shared one is deleted.
-	NodeCredentials bool
-	// BinDir and ConfDir are the container runtime's CNI plugin and configuration
-	// directories.
-	BinDir, ConfDir string
-	// Program is the binary to install as the plugin. It must act as one when
-	// invoked under the plugin's name.
-	Program string
-	// Stage leaves a plugin that is not in the chain yet to [JoinChain], so that an
-	// agent that does not work stops no pods. It applies to ModeChained.
-	Stage bool
-}
+type NodeFiles = nodefiles.Files
 
-// Environment variables of "clustermesh prepare-node". They are not flags, because
-// the pods may run the image of an earlier release, which would reject those.
+// Environment variables of "clustermesh prepare-node".
 const (
 	// EnvStage is set in agent pods. See [NodeFiles.Stage].
 	EnvStage = "CAUSEWAY_STAGE"
@@ -50,14 +31,14 @@ var ErrNoNetwork = nodefiles.ErrNoNetwork
 // CNI configuration, which marks the node's network as ready. It writes each
 // file atomically and is idempotent. Alongside Cilium there is no plugin to install.
 func PrepareNode(f NodeFiles, now time.Time) error {
-	return nodefiles.Prepare(nodefiles.Files(f), now)
+	return nodefiles.Prepare(f, now)
 }
 
 // UndoNode removes the CNI configuration and then the plugin, but keeps the
 // agent's state. In chained mode, the primary plugin's configuration takes
 // effect again, and a binary that was in the chain is kept: see [RemovePlugin].
 func UndoNode(f NodeFiles) error {
-	return nodefiles.Undo(nodefiles.Files(f))
+	return nodefiles.Undo(f)
 }
 
 // GiveBackNode hands a ModeCNI node over to another CNI plugin and reports
@@ -66,14 +47,14 @@ func UndoNode(f NodeFiles) error {
 // pods, and the node would be drained as NotReady. The plugin binary is kept for
 // those pods.
 func GiveBackNode(f NodeFiles) (given bool, err error) {
-	return nodefiles.GiveBack(nodefiles.Files(f))
+	return nodefiles.GiveBack(f)
 }
 
 // RemovePlugin deletes the plugin's binary after an uninstall, unless the runtime
 // may still call it. containerd deletes a pod with the current configuration.
 // CRI-O and Multus use the pod's cached one, and fail without the binary.
 func RemovePlugin(f NodeFiles, runtime string) (kept bool, err error) {
-	return nodefiles.RemovePlugin(nodefiles.Files(f), runtime)
+	return nodefiles.RemovePlugin(f, runtime)
 }
 
 // InChain reports whether the container runtime calls the plugin.

@@ -47,14 +47,6 @@ const (
 	Program = "/clustermesh"
 )
 
-// Default ports of the etcd pods. The pods listen on node IPs, so these avoid the ports
-// of any other etcd on the node. See also the agent's ports.
-const (
-	StoreClientPort = ports.EtcdClient
-	StorePeerPort   = ports.EtcdPeer
-	StoreHealthPort = ports.EtcdHealth // loopback only
-)
-
 // Paths on nodes.
 const (
 	stateDir        = "/var/lib/causeway"
@@ -133,7 +125,7 @@ func (o *Options) values() values {
 		chained: strconv.FormatBool(o.Mode == ModeChained),
 		members: int32(o.Members), storageClass: o.StorageClass, storageSize: o.StorageSize, storeToken: o.StoreToken,
 	}
-	v.metricsPort = DefaultMetricsPort
+	v.metricsPort = ports.Metrics
 	if o.MetricsPort != nil {
 		v.metricsPort = int32(*o.MetricsPort)
 	}

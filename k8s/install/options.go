@@ -22,7 +22,6 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/installopt"
-	"causeway/internal/ports"
 	"causeway/k8s/install/internal/naming"
 	"causeway/lb"
 )
@@ -39,12 +38,6 @@ const (
 // Defaults of Options.
 const (
 	DefaultNamespace = "causeway-system"
-	DefaultImage     = installopt.DefaultImage
-	DefaultStorage   = installopt.DefaultStorage
-	DefaultMembers   = installopt.DefaultMembers
-	// DefaultMetricsPort is the port on which agents serve metrics at their node
-	// IPs.
-	DefaultMetricsPort = ports.Metrics
 
 	DefaultCNIBinDir  = "/opt/cni/bin"
 	DefaultCNIConfDir = "/etc/cni/net.d"
@@ -106,9 +99,9 @@ type Options struct {
 	// Masquerade sets masquerade in the agent configuration.
 	Masquerade Masquerade `json:"masquerade,omitzero"`
 	// MetricsPort is the port on which agents serve metrics at their node IPs. 0
-	// disables it, and nil means DefaultMetricsPort.
+	// disables it, and nil means ports.Metrics.
 	MetricsPort *uint16 `json:"metricsPort,omitempty"`
-	// VXLANPort is the agents' UDP port for VXLAN; 0 means DefaultVXLANPort.
+	// VXLANPort is the agents' UDP port for VXLAN; 0 means ports.VXLAN.
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 	// MTU sets node.mtu in the agent configuration; 0 means that of the interface.
 	MTU uint16 `json:"mtu,omitempty"`
@@ -123,7 +116,7 @@ type Options struct {
 	Etcd       Workload `json:"etcd,omitzero"`
 	Controller Workload `json:"controller,omitzero"`
 	// ControllerReplicas is the number of the controller's pods; 0 means
-	// DefaultControllerReplicas.
+	// installopt.DefaultReplicas.
 	ControllerReplicas int32 `json:"controllerReplicas,omitempty"`
 	// AgentUpdateStrategy controls how an upgrade replaces agents.
 	AgentUpdateStrategy UpdateStrategy `json:"agentUpdateStrategy,omitzero"`
@@ -160,7 +153,7 @@ type Options struct {
 	// Transit exposes one port for peers that cannot reach the nodes.
 	Transit Transit `json:"transit,omitzero"`
 	// NodeCredentials gives each node its own etcd user, and keeps the CA key from
-	// agents. It is false in installations of earlier releases.
+	// agents.
 	NodeCredentials bool `json:"nodeCredentials,omitempty"`
 	// Members is the number of etcd members: 1, 3 or 5.
 	Members int `json:"members"`
@@ -185,20 +178,20 @@ type Options struct {
 // SetDefaults applies defaults to unset options.
 func (o *Options) SetDefaults() {
 	setDefault(&o.Namespace, DefaultNamespace)
-	setDefault(&o.Image, DefaultImage)
+	setDefault(&o.Image, installopt.DefaultImage)
 	setDefault(&o.Mode, ModeCNI)
 	if o.Mode == ModeChained {
 		setDefault(&o.Encryption, identity.EncryptInterCluster) // the primary plugin carries intra-cluster traffic
 	}
 	setDefault(&o.Encryption, identity.EncryptAll)
 	if o.BigTCP == api.BigTCPOff {
-		o.BigTCP = "" // Images of earlier releases reject the key.
+		o.BigTCP = "" // Naming the default must not restart the agents.
 	}
 	if o.Routing == api.RoutingTunnel {
 		o.Routing = ""
 	}
-	setDefault(&o.Members, DefaultMembers)
-	setDefault(&o.StorageSize, DefaultStorage)
+	setDefault(&o.Members, installopt.DefaultMembers)
+	setDefault(&o.StorageSize, installopt.DefaultStorage)
 }
 
 func setDefault[T comparable](field *T, value T) {
@@ -253,7 +246,7 @@ func (o *Options) Check() error {
 		return err
 	}
 	if !matches(installopt.ImagePattern, o.Image) {
-		return fmt.Errorf("--image %q is not an image name, such as %s:v1", o.Image, DefaultImage)
+		return fmt.Errorf("--image %q is not an image name, such as %s:v1", o.Image, installopt.DefaultImage)
 	}
 	if o.Mode != ModeCNI && o.Mode != ModeChained {
 		return fmt.Errorf("--mode %q is not one of %s and %s", o.Mode, ModeCNI, ModeChained)
@@ -339,7 +332,7 @@ func (o *Options) Check() error {
 			o.Members)
 	}
 	if q, err := resource.ParseQuantity(o.StorageSize); err != nil || q.Sign() <= 0 {
-		return fmt.Errorf("--etcd-storage-size %q is not a size, such as %s", o.StorageSize, DefaultStorage)
+		return fmt.Errorf("--etcd-storage-size %q is not a size, such as %s", o.StorageSize, installopt.DefaultStorage)
 	}
 	if o.StorageClass != "" {
 		if err := lb.CheckName("--etcd-storage-class", strings.ReplaceAll(o.StorageClass, ".", "-")); err != nil {

@@ -3,7 +3,6 @@ package install
 import (
 	"cmp"
 	"reflect"
-	"regexp"
 	"testing"
 
 	"causeway/internal/installopt"
@@ -20,9 +19,6 @@ func TestEveryOptionIsInTheTable(t *testing.T) {
 		fields[cmp.Or(o.Field, o.Value)], names[o.Value], names["--"+o.Flag] = true, true, true
 		if o.In(new(Options)).IsValid() == (o.Field == installopt.NoField) {
 			t.Fatalf("%s: want either a field in Options or NoField", o.Value)
-		}
-		if !regexp.MustCompile(`^\d+\.\d+\.\d+$`).MatchString(o.Since) {
-			t.Errorf("%s: Since is %q, want a version", o.Value, o.Since)
 		}
 		if o.Flag != "" && valueType(o).Kind() == reflect.Bool && o.Default == nil {
 			t.Errorf("--%s is boolean, so it needs a Default", o.Flag)

@@ -83,9 +83,6 @@ func (w *Workload) checkPodMeta() error {
 	return checkLabels("pod-labels", w.PodLabels)
 }
 
-// DefaultControllerReplicas is the default of [Options.ControllerReplicas].
-const DefaultControllerReplicas = installopt.DefaultReplicas
-
 // UpdateStrategy is the part of a DaemonSet's strategy that agents support. They
 // cannot surge, because a node runs only one.
 type UpdateStrategy struct {
@@ -139,7 +136,7 @@ func rolloutActions(e kube.Entry) []replacement {
 	switch e.GetName() {
 	case ControllerName:
 		spec["replicas"] = "x-replicas-x"
-		return []replacement{action("x-replicas-x", portAt("controller.replicas", DefaultControllerReplicas))}
+		return []replacement{action("x-replicas-x", portAt("controller.replicas", installopt.DefaultReplicas))}
 	case AgentName:
 		spec["updateStrategy"] = "x-strategy-x"
 		return []replacement{action("x-strategy-x", `include "causeway.updateStrategy" .`)}

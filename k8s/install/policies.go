@@ -9,9 +9,9 @@ import (
 	"causeway/k8s/install/internal/kube"
 )
 
-// PolicyWarning returns a warning if the cluster has NetworkPolicies, because
-// earlier releases did not enforce them and they were written for a single
-// cluster. It returns "" if there are none or the user cannot list them.
+// PolicyWarning returns a warning for a cluster that is about to join a mesh, if it
+// has NetworkPolicies, because those were written for a single cluster. It returns ""
+// if there are none or the user cannot list them.
 func (c *Cluster) PolicyWarning(ctx context.Context) string {
 	policies := kube.OfKind("networking.k8s.io/v1", "NetworkPolicy")
 	// The shared UI's own policy is no news.

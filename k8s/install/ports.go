@@ -10,15 +10,6 @@ import (
 	"causeway/k8s/install/internal/podnetwork"
 )
 
-// DefaultVXLANPort is the agents' VXLAN port unless Options sets another.
-const DefaultVXLANPort = ports.VXLAN
-
-// The first ports to try if the CNI plugin uses the default ones.
-const (
-	otherVXLANPort     = ports.OtherVXLAN
-	otherWireGuardPort = ports.OtherWireGuard
-)
-
 // freePort returns the first port from port on that neither a plugin nor the
 // installation uses.
 func (o *Options) freePort(used []podnetwork.PortUse, port int) uint16 {
@@ -39,7 +30,7 @@ func (pf preflight) checkPorts(ctx context.Context, o Options) error {
 	if err != nil {
 		return fmt.Errorf("find the CNI plugin's UDP ports at %s: %w", pf.api.Host, err)
 	}
-	vxlan := int(cmp.Or(o.VXLANPort, DefaultVXLANPort))
+	vxlan := int(cmp.Or(o.VXLANPort, ports.VXLAN))
 	for _, u := range used {
 		own := o.listeners()
 		i := slices.IndexFunc(own, func(l listener) bool { return l.udp && l.port == u.Port })
@@ -47,7 +38,7 @@ func (pf preflight) checkPorts(ctx context.Context, o Options) error {
 		case u.Port == vxlan:
 			return fmt.Errorf("UDP port %d is used by %s, so Causeway cannot use it for VXLAN: "+
 				"choose another, such as --vxlan-port %d",
-				vxlan, u.User, o.freePort(used, otherVXLANPort))
+				vxlan, u.User, o.freePort(used, ports.OtherVXLAN))
 		case i >= 0:
 			return fmt.Errorf("UDP port %d is used by %s, and Causeway's agents need it too: choose another with %s",
 				u.Port, u.User, own[i].flag)

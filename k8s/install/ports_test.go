@@ -30,6 +30,10 @@ func clusterOf(t *testing.T, objects map[string]string) *Cluster {
 			w.WriteHeader(http.StatusForbidden)
 			return
 		}
+		if name == "log" {
+			w.Write([]byte(text))
+			return
+		}
 		if text[0] == '[' {
 			text = "{apiVersion: v1, kind: ThingList, items: " + text + "}"
 		}

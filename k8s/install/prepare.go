@@ -3,7 +3,6 @@ package install
 import (
 	"context"
 	"fmt"
-	"slices"
 
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -64,7 +63,7 @@ func (c *Cluster) prepareRelease(ctx context.Context, p Preparation, report func
 	if err := keepAgentWrites(ctx, c.api, s.has, s.wanted, report); err != nil {
 		return err
 	}
-	if err := c.repair(ctx, s.has, s.wanted, report); err != nil {
+	if err := c.api.prepareStore(ctx, s.wanted, report); err != nil {
 		return err
 	}
 	if err := c.record(ctx, s.wanted, s.detected, report); err != nil {
@@ -85,7 +84,7 @@ func (c *Cluster) createUnrendered(ctx context.Context, p Preparation, report fu
 	if err != nil {
 		return err
 	}
-	// Earlier charts had the user apply them with kubectl, which owns their fields.
+	// kubectl owns their fields if the user has applied the output of "clustermesh crds".
 	if err := c.api.apply(ctx, crds, true, false, report); err != nil {
 		return err
 	}
@@ -142,24 +141,11 @@ func (c *Cluster) PrepareGateway(ctx context.Context, report func(Step)) error {
 	return c.api.apply(ctx, []kube.Entry{gatewayClass()}, false, false, report)
 }
 
-// StopGateway deletes the controller's Deployment and the GatewayClass. It rejects
-// a Deployment from kubectl apply, which runs the pre-delete hook of charts before
-// 0.5.0 at once.
+// StopGateway deletes the controller's Deployment and the GatewayClass.
 func (c *Cluster) StopGateway(ctx context.Context, namespace string, report func(Step)) error {
 	controller, err := kube.AsEntry(values{scope: scope{namespace}}.controller())
 	if err != nil {
 		return err
-	}
-	has, err := c.api.Resource(controller).Get(ctx, ControllerName, metav1.GetOptions{})
-	if err != nil && !apierrors.IsNotFound(err) {
-		return c.api.Explain(controller, err)
-	}
-	if err == nil && slices.ContainsFunc(has.GetManagedFields(), func(f metav1.ManagedFieldsEntry) bool {
-		return f.Manager == "kubectl-client-side-apply" ||
-			(f.Manager == "kubectl" && f.Operation == metav1.ManagedFieldsOperationApply)
-	}) {
-		return fmt.Errorf("%s was applied with kubectl, so it stays: "+
-			"render the chart without --validate and --api-versions, or delete the Deployment first", controller)
 	}
 	if err := c.api.delete(ctx, controller, report); err != nil {
 		return err

@@ -109,7 +109,7 @@ func TestPrepare(t *testing.T) {
 	must(nil, err)
 	o := testOptions()
 	must(kube.Create(ctx, c.api, o.values().namespaceObject()))
-	// One CRD is another operator's, and kubectl applied the rest for an earlier chart.
+	// One CRD is another operator's, and kubectl has applied the rest.
 	const foreign = "serviceimports.multicluster.x-k8s.io"
 	all, err := definitions()
 	must(nil, err)

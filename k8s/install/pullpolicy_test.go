@@ -12,7 +12,7 @@ import (
 func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 	for image, never := range map[string]bool{
 		"causeway/clustermesh":                         true,
-		"causeway/clustermesh:v0.4.0":                  true,
+		"causeway/clustermesh:v1.2.3":                  true,
 		"causeway/clustermesh:v1@sha256:0":             false,
 		"docker.io/causeway/clustermesh:v1":            false,
 		"registry.example.com/causeway/clustermesh:v1": false,

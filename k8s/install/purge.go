@@ -113,7 +113,7 @@ func (s sweeper) mcsUser(ctx context.Context) (string, error) {
 func (s sweeper) whyShared(ctx context.Context, namespace *corev1.Namespace) (string, error) {
 	// The API server adds this label in the name of whoever creates a namespace.
 	for _, creator := range managersOf(namespace, "f:metadata", "f:labels", "f:"+corev1.LabelMetadataName) {
-		if creator != FieldManager && creator != "helm" {
+		if creator != kube.FieldManager && creator != "helm" {
 			return "it was created by " + creator, nil
 		}
 	}
@@ -130,7 +130,7 @@ func (s sweeper) whyShared(ctx context.Context, namespace *corev1.Namespace) (st
 // releaseNamespace removes the labels and annotations that the CLI has applied.
 func (s sweeper) releaseNamespace(ctx context.Context, name string) error {
 	has, err := findObject[corev1.Namespace](ctx, s.api, "", name)
-	if has == nil || !slices.Contains(managersOf(has, "f:metadata"), FieldManager) {
+	if has == nil || !slices.Contains(managersOf(has, "f:metadata"), kube.FieldManager) {
 		return err
 	}
 	e := kube.OfKind("v1", "Namespace")

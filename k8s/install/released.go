@@ -16,15 +16,12 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/yaml"
 
-	"causeway/identity"
-	"causeway/identity/pki"
 	"causeway/k8s/install/internal/kube"
-	"causeway/k8s/install/internal/naming"
 	"causeway/k8s/install/internal/podnetwork"
 )
 
 // This file finds out how a Helm release is installed. Its stored options are
-// not enough: earlier charts stored none, and Helm may fail or skip its hooks.
+// not enough, because Helm may fail or skip its hooks.
 
 // findObject is kube.Get, but returns nil if the object does not exist.
 func findObject[T any, P kube.Typed[T]](ctx context.Context, c *apiClient, namespace, name string) (*T, error) {
@@ -38,26 +35,22 @@ func findObject[T any, P kube.Typed[T]](ctx context.Context, c *apiClient, names
 }
 
 // released returns the installed options, or nil for a new installation, and the
-// settings that were detected earlier. Options that no object reveals are those
-// of wanted.
-func (c *apiClient) released(ctx context.Context, wanted Options) (has *Options, d detected, err error) {
-	stored, err := findObject[corev1.ConfigMap](ctx, c, wanted.Namespace, OptionsName)
+// settings that were detected earlier.
+func (c *apiClient) released(ctx context.Context, namespace string) (has *Options, d detected, err error) {
+	stored, err := findObject[corev1.ConfigMap](ctx, c, namespace, OptionsName)
+	if stored == nil {
+		return nil, d, err
+	}
+	agents, err := findObject[appsv1.DaemonSet](ctx, c, namespace, AgentName)
 	if err != nil {
 		return nil, d, err
 	}
-	agents, err := findObject[appsv1.DaemonSet](ctx, c, wanted.Namespace, AgentName)
+	store, err := findObject[appsv1.StatefulSet](ctx, c, namespace, StoreName)
 	if err != nil {
 		return nil, d, err
 	}
-	store, err := findObject[appsv1.StatefulSet](ctx, c, wanted.Namespace, StoreName)
-	if err != nil {
-		return nil, d, err
-	}
-	if stored != nil {
-		has, d, err = c.storedOptions(ctx, stored, store != nil || agents != nil)
-	} else if agents != nil {
-		has, err = c.unstoredOptions(ctx, wanted, agents)
-	}
+
+	has, d, err = c.storedOptions(ctx, stored, store != nil || agents != nil)
 	if has == nil || err != nil {
 		return nil, d, err
 	}
@@ -65,13 +58,9 @@ func (c *apiClient) released(ctx context.Context, wanted Options) (has *Options,
 		has.Agent.NodeSelector, has.Agent.Tolerations = schedulingOf(&agents.Spec.Template.Spec)
 	}
 	if store != nil {
-		if err := c.readStore(ctx, has, store, stored == nil); err != nil {
+		if err := c.readStore(ctx, has, store); err != nil {
 			return nil, d, err
 		}
-	}
-	// An earlier chart may have applied a rename. Undoing it is the repair.
-	if has.ClusterName != wanted.ClusterName && c.authorityIsOf(ctx, wanted) {
-		has.ClusterName = wanted.ClusterName
 	}
 	return has, d, nil
 }
@@ -94,43 +83,6 @@ func (c *apiClient) storedOptions(
 		}
 	}
 	return has, d, nil
-}
-
-// unstoredOptions reads the agents' configuration if an earlier chart installed
-// them. Otherwise they are waiting for the setup Job, and it returns nil.
-func (c *apiClient) unstoredOptions(ctx context.Context, has Options, agents *appsv1.DaemonSet) (*Options, error) {
-	// kubectl may have replaced the template already.
-	templates, err := c.revisions(ctx, has.Namespace, agentComponent)
-	if err != nil {
-		return nil, err
-	}
-	if !slices.ContainsFunc(append(slices.Collect(maps.Values(templates)), agents.Spec.Template), predatesOptions) {
-		return nil, nil
-	}
-	configMap, err := findObject[corev1.ConfigMap](ctx, c, has.Namespace, AgentName)
-	if configMap == nil {
-		return &has, err
-	}
-	var config struct {
-		Cluster struct{ ID identity.ClusterID }
-	}
-	var d detected
-	for _, to := range []any{&config, &d} {
-		if err := yaml.Unmarshal([]byte(configMap.Data["agent.yaml"]), to); err != nil {
-			return nil, fmt.Errorf("ConfigMap %s/%s: %w", has.Namespace, AgentName, err)
-		}
-	}
-	has.ClusterName, has.ClusterID, has.Mode = d.Cluster.Name, config.Cluster.ID, ModeCNI
-	if d.Cluster.Chained {
-		has.Mode = ModeChained
-	}
-	has.PodCIDRs, has.ServiceCIDRs = d.Cluster.PodCIDRs, d.Cluster.ServiceCIDRs
-	has.RouteByAddress = d.Cluster.RouteByAddress
-	return &has, nil
-}
-
-func predatesOptions(agents corev1.PodTemplateSpec) bool {
-	return !slices.ContainsFunc(agents.Spec.Volumes, func(v corev1.Volume) bool { return v.Name == optionsVolume })
 }
 
 // revisions returns a component's current and earlier pod templates, by the
@@ -163,12 +115,9 @@ func templateOf(revision appsv1.ControllerRevision) (corev1.PodTemplateSpec, err
 	return patch.Spec.Template, nil
 }
 
-// readStore sets the options that etcd's StatefulSet and volumes reveal. With
-// all, it includes those that only affect the pods.
-func (c *apiClient) readStore(ctx context.Context, has *Options, store *appsv1.StatefulSet, all bool) error {
-	if all {
-		has.readStorePods(&store.Spec.Template)
-	}
+// readStore sets the options that etcd's StatefulSet and volumes reveal, except those
+// that only affect the pods.
+func (c *apiClient) readStore(ctx context.Context, has *Options, store *appsv1.StatefulSet) error {
 	has.StoreToken = podnetwork.PodSetting(&store.Spec.Template.Spec, "--initial-cluster-token")
 	for _, claim := range store.Spec.VolumeClaimTemplates {
 		has.StorageClass = ""
@@ -234,14 +183,4 @@ func schedulingOf(pod *corev1.PodSpec) (selector map[string]string, tolerations 
 		}
 	}
 	return selector, tolerations
-}
-
-// authorityIsOf reports whether the CA was generated for the cluster's name.
-func (c *apiClient) authorityIsOf(ctx context.Context, o Options) bool {
-	secret, err := kube.Get[corev1.Secret](ctx, c, o.Namespace, AuthorityName)
-	if err != nil {
-		return false
-	}
-	cert, err := pki.ParseAuthorityCert(secret.Data[naming.AuthorityCert])
-	return err == nil && cert.Subject.CommonName == "authority of cluster "+o.ClusterName
 }

@@ -98,7 +98,7 @@ func (r *removal) prepare(ctx context.Context) error {
 	if namespace == nil || namespace.DeletionTimestamp != nil { // It admits no pod.
 		return err
 	}
-	if r.restore, err = r.c.needsNodeRestore(ctx, &r.nodes.v, r.report); err != nil {
+	if r.restore, err = r.c.needsNodeRestore(ctx, &r.nodes.v); err != nil {
 		return err
 	}
 	if r.o.hasRoutes() {

@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"net/url"
 
-	appsv1 "k8s.io/api/apps/v1"
-	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
@@ -33,13 +31,16 @@ type setup struct {
 }
 
 // checkRelease converts a release's values, and checks them as the CLI checks its
-// flags. It changes no existing object.
+// flags. It changes nothing.
 func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(Step)) (*setup, error) {
 	given, err := parseRelease(p.Release, p.Namespace, p.Values)
 	if err != nil {
 		return nil, err
 	}
-	has, d, err := c.api.released(ctx, given.Options)
+	if err := c.CheckVersion(ctx, p.Namespace); err != nil {
+		return nil, err
+	}
+	has, d, err := c.api.released(ctx, p.Namespace)
 	if err != nil {
 		return nil, err
 	}
@@ -48,9 +49,6 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(S
 		d.adopt(given, *has, has.Release == "") // The CLI may have chosen its ports.
 		d.fill(&r)
 		setDefault(&has.ClusterID, d.LastID)
-		if err := c.unblockAgents(ctx, *has, d, report); err != nil {
-			return nil, err
-		}
 		if sameSize(has.StorageSize, r.StorageSize) { // The API server rewrites 1024Mi as 1Gi.
 			has.StorageSize = r.StorageSize
 		}
@@ -76,19 +74,6 @@ func (c *Cluster) checkRelease(ctx context.Context, p Preparation, report func(S
 	}
 	d.adopt(given, *o, true)
 	return &setup{has, *o, d}, nil
-}
-
-// unblockAgents stores the options of an earlier chart's installation if kubectl has
-// already upgraded its agents. Their new pods must start even if a check fails.
-func (c *Cluster) unblockAgents(ctx context.Context, has Options, d detected, report func(Step)) error {
-	if stored, err := findObject[corev1.ConfigMap](ctx, c.api, has.Namespace, OptionsName); stored != nil || err != nil {
-		return err
-	}
-	agents, err := findObject[appsv1.DaemonSet](ctx, c.api, has.Namespace, AgentName)
-	if agents == nil || predatesOptions(agents.Spec.Template) {
-		return err
-	}
-	return c.record(ctx, has, d, report)
 }
 
 // isTransient reports whether an error came from the API server or the way there.

@@ -2,7 +2,6 @@ package install
 
 import (
 	"errors"
-	"fmt"
 	"maps"
 	"regexp"
 	"slices"
@@ -15,7 +14,6 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/rest"
-	"sigs.k8s.io/yaml"
 
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/etcdkeeper"
@@ -54,7 +52,7 @@ func (r *releaseTest) must(_ any, err error) {
 }
 
 // apply applies either the hooks or the other objects, and returns the Job's values.
-func (r *releaseTest) apply(o Options, values string, hooks bool, change ...func(kube.Entry)) string {
+func (r *releaseTest) apply(o Options, values string, hooks bool) string {
 	r.Helper()
 	objects, err := renderWith(r.T, o, values)
 	r.must(nil, err)
@@ -62,9 +60,6 @@ func (r *releaseTest) apply(o Options, values string, hooks bool, change ...func
 		e := kube.Entry{Unstructured: &unstructured.Unstructured{Object: objects[name].(map[string]any)}}
 		if (e.GetAnnotations()["helm.sh/hook"] != "") != hooks {
 			continue
-		}
-		for _, change := range change {
-			change(e)
 		}
 		r.must(r.admin.api.Resource(e).Apply(r.Context(), e.GetName(), e.Unstructured, metav1.ApplyOptions{
 			FieldManager: "helm", Force: true,
@@ -161,30 +156,6 @@ func (r *releaseTest) recordVoters() {
 		map[string]any{"data": map[string]string{"state.json": jsonText(state)}}))
 }
 
-// addVolumes creates the volumes that the chart of 0.3.0 renders.
-func (r *releaseTest) addVolumes(o Options) {
-	r.Helper()
-	const text = `
-metadata: {name: %[1]s}
-spec:
-  capacity: {storage: 2Gi}
-  accessModes: [ReadWriteOnce]
-  persistentVolumeReclaimPolicy: Retain
-  claimRef: {namespace: %[2]s, name: data-%[1]s}
-  hostPath: {path: %[3]s/%[1]s}
-  nodeAffinity:
-    required:
-      nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [%[4]s]}]}]
-`
-	for i, node := range o.StoreNodes {
-		var v corev1.PersistentVolume
-		dir := plan.DataRoot + "/" + o.StoreToken
-		r.must(nil, yaml.Unmarshal(fmt.Appendf(nil, text, memberName(i), o.Namespace, dir, node), &v))
-		v.Labels = o.values().store().Labels
-		r.must(r.admin.CoreV1().PersistentVolumes().Create(r.Context(), &v, metav1.CreateOptions{}))
-	}
-}
-
 // addCalico makes the cluster look like one with Calico's VXLAN, without pod CIDRs.
 func (r *releaseTest) addCalico() {
 	r.must(nil, patchObject(r.Context(), r.admin.api, &corev1.Node{ObjectMeta: metav1.ObjectMeta{Name: "node1"}},
@@ -250,35 +221,12 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	r.must(r.setup(o, detect+"image: example.com/causeway:v2\nsetup: {check: false}"))
 }
 
-func TestSetupTakesOverAnEarlierChart(t *testing.T) {
+// After the loss of its namespace, Causeway's pods are not another plugin's.
+func TestSetupRecognizesPodsOfALostInstallation(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	r := newReleaseTest(t)
-	o := testOptions()
-	o.StoreNodes, o.NodeCredentials = []string{"host1", "host2", "host3"}, true
-	earlier := func(e kube.Entry) {
-		if volumes, _, _ := unstructured.NestedSlice(e.Object, "spec", "template", "spec", "volumes"); volumes != nil {
-			text := strings.ReplaceAll(jsonText(e.Object), `"name":"`+optionsVolume+`"`, `"name":"other"`)
-			r.must(nil, e.UnmarshalJSON([]byte(text)))
-		}
-	}
-	r.must(nil, r.admin.Prepare(t.Context(),
-		Preparation{Namespace: o.Namespace, ClusterName: o.ClusterName, Authority: true}, func(Step) {}))
-	r.addVolumes(o)
-	r.apply(o, "", false, earlier)
-	r.startMembers(true, 0, 1)
-	r.rejects(o, "clusterName: west", "clusterName: cannot change")
-	r.rejects(o, "{mode: chained, encryption: ''}", "mode: cannot change")
-	r.rejects(o, "image: example.com/causeway:v2", "quorum")
+	r.upgrade(testOptions(), "")
 
-	// The earlier chart applies a rename, which the next upgrade may undo.
-	r.apply(o, "clusterName: east-prod", false, earlier)
-	r.startMembers(true, 2, 1, 0)
-	r.upgrade(o, "{routeByAddress: '', podCIDRs: []}")
-	if got, want := r.detected(), "cluster: name: east podCIDRs: - 10.1.0.0/16"; got != want {
-		t.Errorf("detected %q, want %q", got, want)
-	}
-
-	// After the loss of its namespace, Causeway's pods are not another plugin's.
 	crd, err := r.admin.api.Resource(peeringCRD()).Get(t.Context(), peeringCRD().GetName(), metav1.GetOptions{})
 	r.must(nil, err)
 	runningPod(t, r.admin, "web", "node1", false)

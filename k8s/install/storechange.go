@@ -109,8 +109,7 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 		}
 		if stored != nil {
 			r := stored.Report
-			// The controller of an earlier release reports nothing.
-			if r.Want == 0 || (r.Want == o.Members && slices.Equal(r.Listed, o.StoreNodes) && !r.Busy) {
+			if r.Want == o.Members && slices.Equal(r.Listed, o.StoreNodes) && !r.Busy {
 				if last != "" {
 					report(Step{Object: object, Did: Ready})
 				}

@@ -12,6 +12,7 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/internal/installopt"
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
@@ -83,7 +84,7 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (warnings []str
 	}
 	eligible := o.storeCandidates(nodes)
 	if !store.Used() && has == nil {
-		if n := len(chooseNodes(eligible, DefaultMembers)); o.Members == 0 && 0 < n && n < DefaultMembers {
+		if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Members == 0 && 0 < n && n < installopt.DefaultMembers {
 			o.Members, warnings = 1, []string{oneMemberWarning}
 		}
 		return warnings, nil

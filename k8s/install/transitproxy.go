@@ -50,7 +50,7 @@ func (v *values) addProxyVolumes(o *Options) {
 				Name: s.volume, VolumeSource: corev1.VolumeSource{Secret: &source},
 			})
 			v.flowMounts = append(v.flowMounts, corev1.VolumeMount{
-				Name: s.volume, MountPath: secretsDir + s.volume, ReadOnly: true,
+				Name: s.volume, MountPath: installopt.SecretsDir + s.volume, ReadOnly: true,
 			})
 		}
 	}
@@ -65,7 +65,7 @@ func addProxyTemplates(volumes, mounts *strings.Builder) {
 		fmt.Fprintf(volumes, "- {name: %s, secret: {secretName: {{ quote . }}, optional: true, defaultMode: 256}}\n"+
 			"{{- end }}\n", s.volume)
 		fmt.Fprintf(mounts, "%s- {name: %s, mountPath: %s, readOnly: true}\n{{- end }}\n", with, s.volume,
-			secretsDir+s.volume)
+			installopt.SecretsDir+s.volume)
 	}
 	fmt.Fprintf(volumes, "{{- if and %s (not %s) }}{{ fail %q }}{{ end }}\n", valueAt("transit.noProxy"),
 		valueAt("transit.proxy"), "transit.noProxy requires transit.proxy")

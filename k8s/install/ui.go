@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"causeway/internal/ports"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"
 )
@@ -210,7 +211,7 @@ func (v values) uiParts() []chartPart {
 
 func uiReplacements() []replacement {
 	return []replacement{
-		action(fmt.Sprint(uiAgentPortPlaceholder), portAt("ui.agentPort", DefaultUIAgentPort)),
+		action(fmt.Sprint(uiAgentPortPlaceholder), portAt("ui.agentPort", ports.UIAgent)),
 		listItems("x-uiArgs-x", "causeway.uiArgs"),
 		{
 			regexp.MustCompile(`(?m)^( *)ingress: x-uiIngress-x$`),
@@ -233,7 +234,7 @@ func uiHelpers() string {
 {{- end -}}
 {{- define "causeway.ui" -}}
 {{- if ` + uiEnabled + ` }}
-ui: {listen: "0.0.0.0:{{ ` + portAt("ui.agentPort", DefaultUIAgentPort) + ` }}"}{{ end -}}
+ui: {listen: "0.0.0.0:{{ ` + portAt("ui.agentPort", ports.UIAgent) + ` }}"}{{ end -}}
 {{- end -}}
 {{- define "causeway.uiIngress" -}}
 {{- $from := list }}{{ $rules := list -}}

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	rbacv1 "k8s.io/api/rbac/v1"
+
+	"causeway/internal/ports"
 )
 
 func withUI(o *Options) {
@@ -31,7 +33,7 @@ func TestUIOptionsAreChecked(t *testing.T) {
 		`proxies "192.0.2.256"`:   {Enabled: true, TrustedProxies: []string{"192.0.2.256"}},
 		"--ui-allow-namespaces":   {Enabled: true, AllowNamespaces: []string{"*"}},
 		"want 192.0.2.0/24":       {Enabled: true, AllowCIDRs: []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")}},
-		"in use for --ui-agent-p": {Enabled: true, AgentPort: DefaultMetricsPort},
+		"in use for --ui-agent-p": {Enabled: true, AgentPort: ports.Metrics},
 	} {
 		o := testOptions()
 		o.UI = u

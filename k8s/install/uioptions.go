@@ -34,19 +34,16 @@ type UI struct {
 	GroupPrefix string `json:"groupPrefix,omitempty"`
 	// Observers are the groups that may run "clustermesh observe" through the UI.
 	Observers []string `json:"observers,omitempty"`
-	// AgentPort is where agents serve the UI; 0 means DefaultUIAgentPort.
+	// AgentPort is where agents serve the UI; 0 means ports.UIAgent.
 	AgentPort uint16 `json:"agentPort,omitempty"`
 }
-
-// DefaultUIAgentPort is the port on which agents serve the shared UI.
-const DefaultUIAgentPort = ports.UIAgent
 
 // agentPort returns the port in effect, or 0.
 func (u UI) agentPort() int {
 	if !u.Enabled {
 		return 0
 	}
-	return int(cmp.Or(u.AgentPort, DefaultUIAgentPort))
+	return int(cmp.Or(u.AgentPort, ports.UIAgent))
 }
 
 // A uiSetting is a string option that becomes a flag of the UI's command. The flag

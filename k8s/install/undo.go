@@ -26,33 +26,21 @@ const (
 // needsNodeRestore reports whether agents have written CNI configurations to
 // nodes. It also sets v's image to one that is known to run, because the
 // configured one may not exist.
-func (c *Cluster) needsNodeRestore(ctx context.Context, v *values, report func(Step)) (bool, error) {
+func (c *Cluster) needsNodeRestore(ctx context.Context, v *values) (bool, error) {
 	pods, err := kube.List[corev1.Pod](ctx, c.api, v.namespace, metav1.ListOptions{
 		LabelSelector: selectorText(agentComponent),
 	})
 	if err != nil {
 		return false, fmt.Errorf("the agents' pods at %s: %w", c.api.Host, err)
 	}
-	old := false
 	for _, p := range pods {
 		for _, s := range p.Status.InitContainerStatuses {
 			if s.State.Terminated == nil || s.State.Terminated.ExitCode != 0 {
 				continue
 			}
-			if v.mode == ModeCNI && p.Annotations[annotationConfig] == "" {
-				old = true // releases before --if-other lack this annotation
-				continue
-			}
 			v.image = p.Spec.InitContainers[0].Image
 			return true, nil
 		}
-	}
-	if old {
-		report(Step{
-			Object: "nodes", Did: Left,
-			Text: "they still use Causeway's CNI configuration: " +
-				"run clustermesh prepare-node --undo on each before installing another CNI plugin",
-		})
 	}
 	// Without pods, an earlier uninstall may have missed a node.
 	return v.mode == ModeChained || len(pods) == 0, nil

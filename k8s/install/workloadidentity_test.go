@@ -28,7 +28,6 @@ func TestWorkloadIdentityOptionsAreValidated(t *testing.T) {
 	}
 }
 
-// Earlier releases reject options and configuration that they do not know.
 func TestUnusedWorkloadIdentityLeavesNoTrace(t *testing.T) {
 	objects, err := Objects(testOptions())
 	if err != nil {

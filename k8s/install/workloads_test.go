@@ -9,6 +9,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"sigs.k8s.io/yaml"
 
+	"causeway/internal/ports"
 	"causeway/k8s/install/internal/kube"
 )
 
@@ -114,7 +115,7 @@ func TestCheckRejectsBadPodOptions(t *testing.T) {
 	for want, change := range map[string]func(*Options){
 		"--wireguard-ports":        func(o *Options) { o.Ports.WireGuard = []uint16{51881} },
 		"in use for --gossip-port": func(o *Options) { o.VXLANPort = 7956 },
-		"the policy proxy":         func(o *Options) { o.Ports.Peering = proxyPort },
+		"the policy proxy":         func(o *Options) { o.Ports.Peering = ports.PolicyProxy },
 		"--agent-resources":        func(o *Options) { _ = o.Agent.SetResources([]string{"requests.cpu=2", "limits.cpu=1"}) },
 		"--etcd-resources":         func(o *Options) { _ = o.Etcd.SetResources([]string{"limits.ram=1Gi"}) },
 		"--etcd-tolerations":       func(o *Options) { o.Etcd.SetTolerations([]string{"a=b:Never"}) },

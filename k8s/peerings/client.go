@@ -209,8 +209,7 @@ func (c *Client) Origin(ctx context.Context, peer string) (o peering.Origin, err
 	if err == nil {
 		err = json.Unmarshal(data, &crd)
 	}
-	// The role of an earlier release does not allow the request.
-	if err != nil && !apierrors.IsNotFound(err) && !apierrors.IsForbidden(err) {
+	if err != nil && !apierrors.IsNotFound(err) {
 		return o, fmt.Errorf("read the CRD %s: %w", CRDName, err)
 	}
 	o.Epoch, o.EpochStart = string(crd.UID), crd.CreationTimestamp.Time
@@ -236,7 +235,7 @@ func (c *Client) MarkUnchecked(ctx context.Context, minAge time.Duration, messag
 		if p == nil || meta.IsStatusConditionPresentAndEqual(p.Status.Conditions, Ready, metav1.ConditionUnknown) {
 			continue
 		}
-		// A leader of an earlier release sets no time.
+		// A new Peering has no time until its first check.
 		if last := p.Status.LastCheckTime; minAge == 0 || (!last.IsZero() && time.Since(last.Time) >= minAge) {
 			errs = errors.Join(errs, patchStatus(ctx, c.api, p, p.unchecked(message)))
 		}

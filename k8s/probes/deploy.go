@@ -198,10 +198,6 @@ func (c *Cluster) awaitPod(ctx context.Context, p *connectivity.Pod) error {
 func podState(pod corev1.Pod) (state string, hopeless bool) {
 	for _, s := range pod.Status.ContainerStatuses {
 		switch ended, waiting := s.State.Terminated, s.State.Waiting; {
-		case ended != nil && strings.Contains(ended.Message, "unknown command"):
-			return "the image " + s.Image +
-				" is too old for this test: run clustermesh upgrade or helm upgrade, " +
-				"or specify an --image of 0.3.0 or later", true
 		case ended != nil:
 			return fmt.Sprintf("exited with code %d: %s",
 				ended.ExitCode, cmp.Or(strings.TrimSpace(ended.Message), ended.Reason)), true

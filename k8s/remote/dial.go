@@ -9,6 +9,8 @@ import (
 	"net"
 	"strings"
 	"time"
+
+	"causeway/internal/version"
 )
 
 // SocketCommand is the subcommand that relays its stdin and stdout to the
@@ -63,9 +65,7 @@ func dialError(a Agent, err error, stderr string) error {
 	var exit *ExitError
 	switch {
 	case strings.Contains(stderr, "unknown command"):
-		return fmt.Errorf(
-			"%s is too old for remote queries from this CLI: "+
-				"run clustermesh upgrade or helm upgrade, or run the command in its pod", a)
+		return version.Check(a.String(), "")
 	case errors.As(err, &exit) && stderr != "":
 		return fmt.Errorf("%s: %s", a, stderr)
 	case err == nil:

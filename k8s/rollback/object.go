@@ -33,19 +33,6 @@ func (o Object) text(dotted string) (text string) {
 	return text
 }
 
-// number accepts the types of both JSON decoders.
-func (o Object) number(dotted string) int64 {
-	for _, value := range o.at(dotted) {
-		switch v := value.(type) {
-		case int64:
-			return v
-		case float64:
-			return int64(v)
-		}
-	}
-	return 0
-}
-
 // texts returns the strings at a path, which may end at a list.
 func (o Object) texts(dotted string) (found []string) {
 	for _, value := range o.at(dotted) {

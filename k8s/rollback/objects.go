@@ -26,22 +26,9 @@ var (
 	}
 )
 
-// generators are the annotations whose removal deletes the objects that they generate.
-var generators = map[string]Loss{
-	"causeway.io/export-services": {
-		Feature: "exported namespaces", Effect: "their ServiceExports would no longer follow their Services",
-		Fix: "kubectl apply a ServiceExport for each Service first, or peers lose it; then remove the annotation",
-	},
-	"causeway.io/external-host": {
-		Feature: "backends that are shared by DNS name", Effect: "they would keep their last addresses",
-		Fix: "create an EndpointSlice with the addresses first, or the Service has no backends; then remove the annotation",
-	},
-}
-
-// A Checker finds the objects that use a kind, field or annotation that is newer
-// than Target.
+// A Checker finds the objects that use a kind, field or annotation that the
+// previous version lacks.
 type Checker struct {
-	Target string
 	Losses *Losses
 	// Chained and Gateway are the installation's options. With Cilium, that enforces
 	// its own kinds, before and after a rollback.
@@ -69,7 +56,8 @@ func (c Checker) Run() error {
 	return nil
 }
 
-func (c Checker) lacks(since string) bool { return version.After(since, c.Target) }
+// isNew takes a table's Since, which is empty if the previous version has the row.
+func isNew(since string) bool { return version.After(since, version.Previous) }
 
 var allAnnotations = sync.OnceValue(annotations.All)
 
@@ -78,11 +66,11 @@ func (c Checker) affects(k kinds.Kind) bool {
 	if (onlyGateway && !c.Gateway) || (c.Cilium && k.Group == "cilium.io") {
 		return false
 	}
-	return c.lacks(k.Since) ||
-		slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return c.lacks(f.Since) }) ||
+	return isNew(k.Since) ||
+		slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return isNew(f.Since) }) ||
 		slices.ContainsFunc(allAnnotations(), func(a annotations.Annotation) bool {
 			return slices.Contains(a.On, k.Name) &&
-				slices.ContainsFunc(append(slices.Collect(maps.Values(a.Added)), a.Since), c.lacks)
+				slices.ContainsFunc(append(slices.Collect(maps.Values(a.Added)), a.Since), isNew)
 		})
 }
 
@@ -115,11 +103,11 @@ func (c Checker) check(k kinds.Kind, o Object) {
 		}
 		c.Losses.Add(loss, o.String()+detail)
 	}
-	if c.lacks(k.Since) && k.Custom() {
+	if isNew(k.Since) && k.Custom() {
 		add(newSettings, k.Restricts, "")
 	}
 	for _, f := range k.Added {
-		if c.lacks(f.Since) && len(o.at(f.Path)) > 0 {
+		if isNew(f.Since) && len(o.at(f.Path)) > 0 {
 			add(newSettings, f.Restricts, " ("+f.Path+")")
 		}
 	}
@@ -128,12 +116,8 @@ func (c Checker) check(k kinds.Kind, o Object) {
 		loss = serviceAnnotations
 	}
 	for _, key := range slices.Sorted(maps.Keys(given)) {
-		if a, known := annotations.Lookup(key); known && slices.Contains(a.On, k.Name) && c.lacks(a.SinceFor(given[key])) {
-			if generator, found := generators[key]; found {
-				add(generator, a.Restricts, " ("+key+")")
-			} else {
-				add(loss, a.Restricts, " ("+key+")")
-			}
+		if a, known := annotations.Lookup(key); known && slices.Contains(a.On, k.Name) && isNew(a.SinceFor(given[key])) {
+			add(loss, a.Restricts, " ("+key+")")
 		}
 	}
 }

@@ -1,19 +1,12 @@
-// Package rollback finds what a cluster uses that version [Target] lacks. The rules
+// Package rollback finds what a cluster uses that the previous version lacks. The rules
 // for objects derive from the tables in internal/annotations and internal/kinds.
-//
-// This package is not a stable API.
 package rollback
 
 import (
 	"fmt"
 	"slices"
 	"strings"
-
-	"causeway/internal/version"
 )
-
-// Target is the version that a rollback returns to.
-const Target = version.Previous
 
 // Unchecked describes the uses that leave no trace in the cluster.
 const Unchecked = "Linux hosts, and the other fixes that it undoes (see docs/use/upgrade.md)"

@@ -1,9 +1,9 @@
 package rollback
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -32,7 +32,43 @@ func features(all Losses) string {
 	return strings.Join(names, "; ")
 }
 
-// check targets 0.3.0, for which the tables have every sort of addition.
+// change sets a field of a table until the test ends.
+func change[T any](t *testing.T, field *T, value T) {
+	before := *field
+	t.Cleanup(func() { *field = before })
+	*field = value
+}
+
+func kindRow(name string) *kinds.Kind {
+	return &kinds.All[slices.IndexFunc(kinds.All, func(k kinds.Kind) bool { return k.Name == name })]
+}
+
+func annotationRow(t *testing.T, name string) *annotations.Row {
+	a, known := annotations.Lookup(name)
+	if !known {
+		t.Fatalf("there is no annotation %s", name)
+	}
+	return a.Row
+}
+
+// markNew gives the tables every sort of addition, until the test ends.
+func markNew(t *testing.T) {
+	for _, name := range []string{"CiliumLocalRedirectPolicy", "RoutePolicy"} {
+		change(t, &kindRow(name).Since, version.Number)
+	}
+	change(t, &kindRow("Peering").Added, []kinds.Field{
+		{Path: "spec.export", Since: version.Number, Restricts: true}, {Path: "spec.via", Since: version.Number},
+	})
+
+	for _, name := range []string{
+		"clustermesh.cilium.io/global", "causeway.io/global-dns-hosts", "causeway.io/l7-external",
+		lb.AnnotationOnlyClusters, "nginx.ingress.kubernetes.io/auth-type",
+	} {
+		change(t, &annotationRow(t, name).Since, version.Number)
+	}
+	change(t, &annotationRow(t, "causeway.io/tls-inspection").Added, map[string]string{"all": version.Number})
+}
+
 func check(t *testing.T, c Checker, kind, object string) (lost Losses) {
 	t.Helper()
 	objects := parse[map[string][]Object](t, `
@@ -41,7 +77,7 @@ IngressClass:
 - metadata: {name: public, annotations: {ingressclass.kubernetes.io/is-default-class: "true"}}
   spec: {controller: causeway.io/ingress-controller}
 `+kind+": [{kind: "+kind+", "+object+"}]")
-	c.Target, c.Losses = cmp.Or(c.Target, "0.3.0"), &lost
+	c.Losses = &lost
 	c.List = func(k kinds.Kind, each func(Object)) error {
 		for _, o := range objects[k.Name] {
 			each(o)
@@ -60,7 +96,7 @@ func noted(annotations string) string {
 
 func TestObjects(t *testing.T) {
 	basicAuth := noted("nginx.ingress.kubernetes.io/auth-type: basic")
-	for _, c := range []struct {
+	cases := []struct {
 		kind, object string
 		want         Loss
 	}{
@@ -81,25 +117,17 @@ func TestObjects(t *testing.T) {
 		{"Ingress", basicAuth + ", spec: {ingressClassName: cilium}", newControls},
 		{"Ingress", basicAuth + ", spec: {ingressClassName: nginx}", Loss{}},
 		{"Ingress", noted("nginx.ingress.kubernetes.io/auth-url: 'http://a'"), Loss{}},
-	} {
-		if got := features(check(t, Checker{Gateway: true}, c.kind, c.object)); got != c.want.Feature {
-			t.Errorf("%s {%s}: got %q, want %q", c.kind, c.object, got, c.want.Feature)
-		}
-		if lost := check(t, Checker{Target: "0.4.0", Gateway: true}, c.kind, c.object); len(lost) > 0 {
-			t.Errorf("0.4.0 supports %s {%s}, but got %+v", c.kind, c.object, lost)
+	}
+	for _, c := range cases {
+		if lost := check(t, Checker{Gateway: true}, c.kind, c.object); len(lost) > 0 {
+			t.Errorf("%s supports %s {%s}, but got %+v", version.Previous, c.kind, c.object, lost)
 		}
 	}
-}
 
-// "Remove them" alone would delete the exports and the backends.
-func TestGeneratedObjectsAreReplacedFirst(t *testing.T) {
-	for _, c := range []struct{ kind, annotation, want string }{
-		{"Namespace", "causeway.io/export-services: '*'", "ServiceExport"},
-		{"Service", "causeway.io/external-host: db.example.com", "EndpointSlice"},
-	} {
-		lost := check(t, Checker{Target: "0.5.0"}, c.kind, noted(c.annotation))
-		if len(lost) != 1 || !strings.Contains(lost[0].Fix, c.want) {
-			t.Errorf("%s: got %+v, want a fix that names a %s", c.annotation, lost, c.want)
+	markNew(t)
+	for _, c := range cases {
+		if got := features(check(t, Checker{Gateway: true}, c.kind, c.object)); got != c.want.Feature {
+			t.Errorf("%s {%s}: got %q, want %q", c.kind, c.object, got, c.want.Feature)
 		}
 	}
 }
@@ -109,16 +137,20 @@ func TestEveryNewAnnotationIsFound(t *testing.T) {
 		if len(a.On) == 0 || a.On[0] == "IngressClass" {
 			continue
 		}
-		for _, target := range []string{"0.3.0", Target} {
-			lost := check(t, Checker{Target: target, Gateway: true}, a.On[0], noted(a.Name+": x"))
-			if strings.Contains(fmt.Sprint(lost), a.On[0]+" a ("+a.Name+")") != version.After(a.Since, target) {
-				t.Errorf("%s is from %s, and a rollback to %s loses %+v", a.Name, a.Since, target, lost)
+		t.Run(a.Name, func(t *testing.T) {
+			for since, want := range map[string]bool{"": false, version.Number: true} {
+				change(t, &a.Since, since)
+				lost := check(t, Checker{Gateway: true}, a.On[0], noted(a.Name+": x"))
+				if strings.Contains(fmt.Sprint(lost), a.On[0]+" a ("+a.Name+")") != want {
+					t.Errorf("with Since %q, a rollback loses %+v", since, lost)
+				}
 			}
-		}
+		})
 	}
 }
 
 func TestUnservedKindsAreNoLoss(t *testing.T) {
+	markNew(t)
 	for kind, c := range map[string]Checker{"CiliumLocalRedirectPolicy": {Cilium: true}, "RoutePolicy": {}} {
 		if lost := check(t, c, kind, ""); len(lost) > 0 {
 			t.Errorf("%s: %+v", kind, lost)
@@ -127,8 +159,9 @@ func TestUnservedKindsAreNoLoss(t *testing.T) {
 }
 
 func TestUnreadableResourceFailsTheCheck(t *testing.T) {
+	markNew(t)
 	forbidden := errors.New("forbidden")
-	c := Checker{Target: "0.3.0", List: func(kinds.Kind, func(Object)) error { return forbidden }}
+	c := Checker{List: func(kinds.Kind, func(Object)) error { return forbidden }}
 	if err := c.Run(); !errors.Is(err, forbidden) {
 		t.Errorf("got %v", err)
 	}
@@ -145,10 +178,10 @@ func TestManyUsersAreCounted(t *testing.T) {
 }
 
 func TestLastRevision(t *testing.T) {
-	const previous = "causeway-" + Target
+	const previous = "causeway-" + version.Previous
 	history := []Revision{
 		{1, "superseded", previous}, {2, "superseded", previous + "-dev"}, {3, "failed", previous},
-		{4, "superseded", "causeway-0.1.0"}, {5, "deployed", "causeway-" + version.Number},
+		{4, "superseded", "causeway-0.0.9"}, {5, "deployed", "causeway-" + version.Number},
 	}
 	if r, found := LastRevision(history); r.Number != 2 || !found {
 		t.Errorf("got %+v", r)
@@ -170,37 +203,23 @@ func TestValues(t *testing.T) {
 	}
 }
 
-func TestL7ServicesBesideKubeProxy(t *testing.T) {
-	var services []api.Service
-	for name, frontend := range map[string]lb.Frontend{"l4": {}, "l7": {L7: true}, "turned-off": {L7: true, Draining: true}} {
-		s := api.Service{Frontends: []api.Frontend{{Frontend: frontend}}}
-		s.Name = lb.Name{Namespace: "shop", Name: name}
-		services = append(services, s)
-	}
-
-	var lost Losses
-	lost.CheckBesideKubeProxy(services)
-	if len(lost) != 1 || lost[0].UsedBy() != "Service shop/l7" {
-		t.Errorf("got %+v, want only shop/l7", lost)
-	}
-}
-
 func TestServicesOfPeers(t *testing.T) {
 	own := lb.Service{Cluster: "east", Global: true}
 	bounded := lb.Service{Cluster: "west", Global: true, Annotations: map[string]string{lb.AnnotationOnlyClusters: "a=b"}}
-	for _, c := range []struct {
-		target   string
-		declared []lb.Service
-		want     Loss
-	}{
-		{"0.4.0", []lb.Service{bounded}, peerAnnotations},
-		{"0.4.0", []lb.Service{own, bounded}, Loss{}},
-		{"0.5.0", []lb.Service{bounded}, Loss{}},
-	} {
+	losses := func(declared ...lb.Service) string {
 		var lost Losses
-		lost.CheckServices(c.target, "east", []api.Service{{Declared: c.declared}})
-		if features(lost) != c.want.Feature {
-			t.Errorf("%+v to %s: got %+v, want %q", c.declared, c.target, lost, c.want.Feature)
-		}
+		lost.CheckServices("east", []api.Service{{Declared: declared}})
+		return features(lost)
+	}
+	if got := losses(bounded); got != "" {
+		t.Errorf("with a released annotation: got %q", got)
+	}
+
+	markNew(t)
+	if got := losses(bounded); got != peerAnnotations.Feature {
+		t.Errorf("with a new annotation: got %q", got)
+	}
+	if got := losses(own, bounded); got != "" {
+		t.Errorf("with the cluster's own Service: got %q", got)
 	}
 }

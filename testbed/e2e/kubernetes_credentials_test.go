@@ -15,6 +15,7 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/nodecreds"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/ports"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
@@ -61,7 +62,7 @@ func (k *kube) system(cluster string, args ...string) string {
 func (k *kube) asNode(name string) (n asNode, etcd string) {
 	ip := addr(k.system("east", "get", "pod", install.StoreName+"-0", "-o", "jsonpath={.status.podIP}"))
 	files := nodecreds.Files(k.bed.Internals().Path("east", name, "host", "lib", "credentials"))
-	return asNode{k.T, k.bed, name, files}, netip.AddrPortFrom(ip, install.StoreClientPort).String()
+	return asNode{k.T, k.bed, name, files}, netip.AddrPortFrom(ip, ports.EtcdClient).String()
 }
 
 func TestKubernetesNodeIsConfinedAndRevoked(t *testing.T) {
@@ -184,7 +185,8 @@ func TestKubernetesReleasedMeshMigrates(t *testing.T) {
 		return string(out), err
 	}
 	k.inBoth(func(cluster string) (string, error) {
-		return old("install", "--context", cluster, "--etcd-members", "1", "--image", image+"released")
+		return old("install", "--context", cluster, "--etcd-members", "1", "--image", image+"released",
+			"--node-credentials=false")
 	})
 	if out, err := old("connect", "--context", "east", "--to", "west"); err != nil {
 		t.Fatal(err, out)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/installopt"
 	"causeway/k8s/install"
 	"causeway/testbed"
 )
@@ -266,7 +267,7 @@ func traces(before, after map[string]string) (found []string) {
 	ours := regexp.MustCompile(`(?i)causeway|derived-\w{16}`)
 	volatile := regexp.MustCompile(`^(Event|Endpoints|EndpointSlice) `)
 	mentions := func(text string) int {
-		return len(ours.FindAllString(strings.ReplaceAll(text, install.DefaultImage, ""), -1)) // The load runs that image.
+		return len(ours.FindAllString(strings.ReplaceAll(text, installopt.DefaultImage, ""), -1)) // The load runs that image.
 	}
 	for name, text := range after {
 		if (before[name] == "" && !volatile.MatchString(name)) || mentions(text) > mentions(before[name]) {

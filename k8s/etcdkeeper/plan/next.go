@@ -41,7 +41,6 @@ func Next(w World) Step {
 	if all, _ := w.voters(); w.Quorum && (!w.State.Survivor || all == 1) {
 		rules = []func() Step{
 			w.record, w.removeStray, w.shrink, w.refill, w.finishJoin, w.replace, w.grow, w.move,
-			w.rename,
 		}
 	}
 	for _, rule := range rules {
@@ -260,20 +259,6 @@ func (w World) move() Step {
 		}
 	}
 	return Step{}
-}
-
-// rename restarts a member with a new volume for the same directory, if all is well.
-func (w World) rename() Step {
-	i := slices.IndexFunc(w.State.Slots, func(s Slot) bool { return s.Rename })
-	if i < 0 || w.Unsettled() || w.Updating {
-		return Step{}
-	}
-	s := w.State.clone()
-	s.Generation++
-	slot := &s.Slots[i]
-	slot.Rename, slot.StaleClaim = false, w.Members[slot.Index].Claim
-	slot.Volume = fmt.Sprintf("%s-%d", PodName(slot.Index), s.Generation)
-	return Step{Action: Save, State: s, Reason: "restarting " + PodName(slot.Index) + " with the volume " + slot.Volume}
 }
 
 // restartFirstStart begins with one member if a first start waits in vain for all. A

@@ -61,8 +61,6 @@ type Slot struct {
 	// Node is the hostname of that node. It is empty until the scheduler has placed
 	// a member for which no node was free, so that autoscalers add one.
 	Node string `json:"node,omitempty"`
-	// Rename is true if the data has to get a PersistentVolume of another name.
-	Rename bool `json:"rename,omitempty"`
 	// StaleClaim is the UID of the claim for the slot's previous volume.
 	StaleClaim string `json:"staleClaim,omitempty"`
 }

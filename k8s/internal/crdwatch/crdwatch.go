@@ -29,7 +29,7 @@ const (
 
 // Retry calls try until its error is not NotFound, or ctx ends. Between calls
 // it waits for a change of the named CRD, such as "agentqueries.causeway.io".
-// If the CRD cannot be watched, as under the RBAC rules of an older release, it
+// If the CRD cannot be watched, as when RBAC rules forbid that, it
 // backs off to one call every 30 to 60 seconds. The client may be for any group.
 func Retry[T any](ctx context.Context, client rest.Interface, name string, try func() (T, error)) (T, error) {
 	result, err := try()

@@ -27,7 +27,7 @@ func TestRetry(t *testing.T) {
 	}{
 		"absent":          {http.StatusOK, "", 2, 2 * time.Second},
 		"another version": {http.StatusOK, `{"type":"ADDED","object":{"metadata":{"resourceVersion":"3"}}}`, 12, 2 * time.Second},
-		"older RBAC":      {http.StatusForbidden, "", 250, time.Minute},
+		"forbidden":       {http.StatusForbidden, "", 250, time.Minute},
 		"overloaded":      {http.StatusServiceUnavailable, "", 260, time.Minute},
 	} {
 		bubble.Test(t, func(t *testing.T) {

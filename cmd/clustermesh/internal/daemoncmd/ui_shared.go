@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
+	"causeway/internal/ports"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/ui"
@@ -48,7 +49,7 @@ docs/use/shared-ui.md).`,
 	flags.StringVar(&f.flowsListen, "flows-listen", "", "`HOST:PORT` for \"clustermesh observe\" (default: disabled)")
 	flags.StringVar(&f.basePath, "base-path", "", "`PATH` under which browsers see the UI")
 	flags.StringSliceVar(&f.agents, "agents", nil, "`HOSTS` of interchangeable agents (required)")
-	flags.Uint16Var(&f.agentPort, "agent-port", install.DefaultUIAgentPort, "`PORT` of the agents' ui.listen")
+	flags.Uint16Var(&f.agentPort, "agent-port", ports.UIAgent, "`PORT` of the agents' ui.listen")
 	flags.StringVar(&f.certs, "certs", "", "`DIR` with ca.crt, tls.crt and tls.key for the agents (required)")
 	flags.StringSliceVar(&f.proxy.Addresses, "trusted-proxies", nil,
 		"`ADDRESSES` whose identity headers are accepted: IPs, CIDRs or DNS names")

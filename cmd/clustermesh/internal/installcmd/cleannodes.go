@@ -39,7 +39,7 @@ helm uninstall. To do the same later, run clustermesh uninstall.`,
 	return cmd
 }
 
-// cleanLeftovers is "uninstall" after a Helm release that stored no options.
+// cleanLeftovers is "uninstall" for an installation that has left no options.
 func cleanLeftovers(
 	ctx context.Context, e *cli.Env, c *install.Cluster, o install.Options, yes, purge bool, report func(install.Step),
 ) error {

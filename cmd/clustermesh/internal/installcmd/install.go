@@ -26,7 +26,7 @@ type installFlags struct {
 	set                     []string
 	merges                  setValues // the part of set that is no flag
 	force, dry, wait, check bool
-	newCA, migrates         bool
+	newCA                   bool
 	skipVirtual             bool
 	timeout                 time.Duration
 	f                       render.Format
@@ -85,8 +85,8 @@ keeps its registry and name and gets this release's tag. Otherwise only --image 
 
 Agents are replaced on 10% of the nodes at a time, and etcd members one by one. A node keeps
 forwarding traffic while its agent restarts. A new image is first verified in a pod, unless you pass
---check=false or --wait=false. For a Helm release, --dry-run lists what this version would change in
-its behavior.
+--check=false or --wait=false. The cluster must run ` + version.Previous + ` or later. For a Helm release, --dry-run
+checks only that.
 
 --node-credentials migrates a cluster whose nodes share one certificate, and also selects this
 release's image. It keeps the CA, whose key all nodes could read until then. Use --new-authority if
@@ -125,7 +125,7 @@ func (i *installFlags) add(e *cli.Env, cmd *cobra.Command) {
 	cli.WaitAndTimeoutFlags(cmd, &i.wait, &i.timeout, "all pods are ready")
 }
 
-func defaultImage() string { return install.DefaultImage + ":" + version.ImageTag() }
+func defaultImage() string { return installopt.DefaultImage + ":" + version.ImageTag() }
 
 // release matches a release version. The image tags of other builds are unknown.
 var release = regexp.MustCompile(`^v[0-9]+\.[0-9]+\.[0-9]+(-(alpha|beta|rc)[.0-9]*)?$`)
@@ -151,6 +151,9 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 
 	c, err := i.kube.Open()
 	if err != nil {
+		return err
+	}
+	if err := i.checkVersion(cmd.Context(), c); err != nil {
 		return err
 	}
 	o, err := i.options(ins, cmd, c, upgrade)
@@ -181,11 +184,6 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 			return err
 		}
 	}
-	if i.migrates && i.check && i.installed.Image == o.Image {
-		if err := i.checkCanMigrate(cmd.Context()); err != nil {
-			return err
-		}
-	}
 	if i.newCA {
 		if err := i.checkNoPeers(cmd.Context()); err != nil {
 			return err
@@ -197,7 +195,9 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 			return err
 		}
 	}
-	ins.WarnAboutPolicies(cmd.Context(), i.kube)
+	if !upgrade {
+		ins.WarnAboutPolicies(cmd.Context(), i.kube)
+	}
 	created, say := false, ins.reportSteps(i.f, i.dry)
 	report := func(s install.Step) {
 		created = created || s.Did == install.Created
@@ -271,9 +271,8 @@ func (i *installFlags) options(
 		return nil, err
 	case upgrade:
 		i.installed = *o
-		// Earlier releases cannot migrate.
-		i.migrates = *i.values["node-credentials"].(*bool) && !o.NodeCredentials
-		if i.migrates || !reconfigures(cmd.Flags()) {
+		migrates := *i.values["node-credentials"].(*bool) && !o.NodeCredentials
+		if migrates || !reconfigures(cmd.Flags()) {
 			o.Image = upgradedImage(o.Image, version.ImageTag())
 		}
 	}

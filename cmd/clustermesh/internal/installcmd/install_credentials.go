@@ -9,28 +9,9 @@ import (
 
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
 )
-
-// checkCanMigrate rejects a migration with an image whose etcd and agents would
-// exit on the new flags.
-func (i *installFlags) checkCanMigrate(ctx context.Context) error {
-	c, err := i.kube.Agent()
-	if err != nil {
-		return err
-	}
-	defer c.Close()
-	status, err := c.Status(ctx)
-	switch {
-	case err != nil:
-		return fmt.Errorf("check whether the agents can migrate: %w; --check=false proceeds anyway", err)
-	case status.Credentials.User == "":
-		return errors.New("the installed image " + render.Printable(i.installed.Image) + " does not support per-node credentials: pass one of 0.3.0 or later with --image")
-	}
-	return nil
-}
 
 // awaitMigration returns once the shared credentials no longer work.
 func (i *installFlags) awaitMigration(ctx context.Context, report func(install.Step)) error {

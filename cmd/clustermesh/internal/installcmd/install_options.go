@@ -97,7 +97,7 @@ func (values optionFlags) apply(flags *pflag.FlagSet, o *install.Options) error 
 		}
 		option.Set(o, value)
 	}
-	// Released versions ignore these settings when the feature is being disabled.
+	// A command that disables a feature may still have its settings, which are ignored.
 	if flags.Changed("global-dns-zone") {
 		installopt.ByFlag("global-dns-zone").ResetDependents(o)
 	}

@@ -9,8 +9,8 @@ import (
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/version"
 	"causeway/k8s/install"
-	"causeway/k8s/remote"
 	"causeway/k8s/rollback"
 
 	"github.com/spf13/cobra"
@@ -38,12 +38,12 @@ func NewRollbackCommand(e *cli.Env) *cobra.Command {
 	r := &rollbackFlags{f: render.FormatTable}
 	cmd := &cobra.Command{
 		Use:   "rollback",
-		Short: "Return a Kubernetes cluster to version " + rollback.Target,
-		Long: `Return a Kubernetes cluster to version ` + rollback.Target + `, with its data, peers and options. Traffic
+		Short: "Return a Kubernetes cluster to version " + version.Previous,
+		Long: `Return a Kubernetes cluster to version ` + version.Previous + `, with its data, peers and options. Traffic
 continues, as in an upgrade.
 
-The command first checks the options, objects, pods and peers' Services. If they need a feature
-or a security fix that ` + rollback.Target + ` lacks, it lists each with its effect and a fix, and changes nothing.
+The command first checks the options, objects and peers' Services. If they need a feature that
+` + version.Previous + ` lacks, it lists each with its effect and a fix, and changes nothing.
 
 It uses the image from before the upgrade, and verifies it in a pod. For a Helm release, it runs
 helm rollback to the last revision from before the upgrade. An interrupted rollback can be repeated.
@@ -55,14 +55,14 @@ Exit codes:
   130  interrupted`,
 		Example: `  clustermesh rollback --context east --dry-run
   clustermesh rollback --context east
-  clustermesh rollback --context east --image registry.example.com/causeway/clustermesh:v` + rollback.Target,
+  clustermesh rollback --context east --image registry.example.com/causeway/clustermesh:v` + version.Previous,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return installer{&e.Console}.rollBack(cmd.Context(), r) },
 	}
 	r.kube.Add(cmd)
 	e.OutputFlag(cmd, &r.f)
 	flags := cmd.Flags()
-	flags.StringVar(&r.image, "image", "", "container `IMAGE` of "+rollback.Target+" (default: the one before the upgrade)")
+	flags.StringVar(&r.image, "image", "", "container `IMAGE` of "+version.Previous+" (default: the one before the upgrade)")
 	flags.BoolVar(&r.dry, "dry-run", false, "only list what would be lost")
 	flags.BoolVar(&r.force, "force", false, "accept the losses that are not fatal")
 	flags.BoolVar(&r.forceConflicts, "force-conflicts", false, "take over fields that another field manager owns")
@@ -79,6 +79,12 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 	if err != nil {
 		return err
 	}
+	// The agents are not asked, because a rollback to a wrong image is repaired by another.
+	if r.check {
+		if err := c.CheckVersion(ctx, r.kube.Namespace); err != nil {
+			return err
+		}
+	}
 	o, lost, err := c.CheckRollback(ctx, r.kube.Namespace)
 	if err != nil {
 		return err
@@ -87,23 +93,17 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 		return cli.UsageError("--image does not apply to the Helm release %s, which returns to its former values", o.Release)
 	}
 	plan := rollbackPlan{
-		Version: rollback.Target, Image: r.image, Losses: append(rollback.Losses{}, lost...), Unchecked: rollback.Unchecked,
+		Version: version.Previous, Image: r.image, Losses: append(rollback.Losses{}, lost...), Unchecked: rollback.Unchecked,
 	}
 	if r.dry || !r.check {
-		plan.Unchecked = "whether the image is " + rollback.Target + ", " + plan.Unchecked
+		plan.Unchecked = "whether the image is " + version.Previous + ", " + plan.Unchecked
 	}
 
-	services, gateways, err := r.askAgent(ctx)
+	services, err := r.services(ctx)
 	if err != nil { // This is no loss, because a failed upgrade leaves agents down.
-		plan.Unchecked = fmt.Sprintf("peers' Services, L7 Services and the proxies' ports (%v), %s", err, plan.Unchecked)
+		plan.Unchecked = fmt.Sprintf("peers' Services (%v), %s", err, plan.Unchecked)
 	}
-	plan.Losses.CheckServices(rollback.Target, o.ClusterName, services)
-	if err := c.CheckRollbackProxy(ctx, o, services, &plan.Losses); err != nil {
-		return err
-	}
-	if err := c.CheckRollbackPods(ctx, o, rollback.FindProxiedPorts(services, gateways), &plan.Losses); err != nil {
-		return err
-	}
+	plan.Losses.CheckServices(o.ClusterName, services)
 
 	noTarget := r.findTarget(ctx, c, o, &plan)
 	if ctx.Err() != nil {
@@ -124,33 +124,27 @@ func (ins installer) rollBack(ctx context.Context, r *rollbackFlags) error {
 		return noTarget
 	}
 	o.Image = plan.Image
-	if err := r.preflight(ctx, c, *o); err != nil || r.dry {
+	imageVersion, err := r.preflight(ctx, c, *o)
+	if err != nil || r.dry {
 		return err
 	}
-	if err := r.apply(ctx, c, *o, plan, ins.reportSteps(r.f, false)); err != nil {
+	if err := r.apply(ctx, c, *o, plan.Revision, imageVersion, ins.reportSteps(r.f, false)); err != nil {
 		return fmt.Errorf("the rollback has not finished: %w; repeat this command to finish it", err)
 	}
 	if o.Release == "" {
-		fmt.Fprintf(ins.Err, "note: change this cluster's options only with the CLI of %s\n", rollback.Target)
+		fmt.Fprintf(ins.Err, "note: change this cluster's options only with the CLI of %s\n", version.Previous)
 	}
 	return nil
 }
 
-// askAgent gets the Services and Gateways from any of the cluster's agents.
-func (r *rollbackFlags) askAgent(ctx context.Context) ([]api.Service, []api.Gateway, error) {
-	place := remote.Place{Cluster: cli.ContextArg(r.kube.Context), Namespace: r.kube.Namespace}
-	c, err := cli.RemoteClient(r.kube.Kubeconfig, r.kube.Context, place)
+// services gets the Services from any of the cluster's agents.
+func (r *rollbackFlags) services(ctx context.Context) ([]api.Service, error) {
+	c, err := r.kube.Agent()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	defer c.Close()
-
-	services, err := c.Services(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
-	list, err := c.Gateways(ctx)
-	return services, list.Gateways, err
+	return c.Services(ctx)
 }
 
 // findTarget sets the plan's image, and a Helm release's revision.
@@ -162,31 +156,33 @@ func (r *rollbackFlags) findTarget(ctx context.Context, c *install.Cluster, o *i
 		p.Image, err = c.RollbackImage(ctx, o.Namespace)
 	}
 	if p.Image == "" && err == nil {
-		return errors.New("the agents' history has no image of " + rollback.Target + ": pass one with --image")
+		return errors.New("the agents' history has no image of " + version.Previous + ": pass one with --image")
 	}
 	return err
 }
 
-func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o install.Options) error {
-	if !r.check {
-		return nil
+// preflight returns the version to record for the image.
+func (r *rollbackFlags) preflight(ctx context.Context, c *install.Cluster, o install.Options) (string, error) {
+	if !r.check && r.image != "" {
+		return install.UnknownVersion, nil // A later rollback must not return to a mistyped image.
 	}
+	if !r.check {
+		return version.Previous, nil // The agents' history says so.
+	}
+
 	if err := c.CheckRollbackCluster(ctx, o); err != nil || r.dry {
-		return err
+		return "", err
 	}
 	return c.CheckRollbackImage(ctx, o)
 }
 
 func (r *rollbackFlags) apply(
-	ctx context.Context, c *install.Cluster, o install.Options, p rollbackPlan, report func(install.Step),
+	ctx context.Context, c *install.Cluster, o install.Options, revision int, imageVersion string, report func(install.Step),
 ) (err error) {
 	if o.Release != "" {
-		err = helmRelease{r.kube, o.Release}.rollBack(ctx, p.Revision, r.timeout, report)
+		err = helmRelease{r.kube, o.Release}.rollBack(ctx, revision, r.timeout, report)
 	} else {
-		settings := install.Settings{ImageVersion: rollback.Target, ForceConflicts: r.forceConflicts}
-		if r.image != "" && !r.check {
-			settings.ImageVersion = install.UnknownVersion // A later rollback must not return to a mistyped image.
-		}
+		settings := install.Settings{ImageVersion: imageVersion, ForceConflicts: r.forceConflicts}
 		settings.Report = func(s install.Step) {
 			if s.Did != install.Unchanged {
 				report(s)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/internal/version"
 	"causeway/k8s/install"
 	"causeway/k8s/rollback"
 )
@@ -53,14 +54,14 @@ func (h helmRelease) run(ctx context.Context, out any, command string, operands 
 
 // plan finds the revision to return to, and the values that have changed since.
 func (h helmRelease) plan(ctx context.Context, p *rollbackPlan) error {
-	const manual = "apply the chart and values of " + rollback.Target + " with the tool that manages the release"
+	const manual = "apply the chart and values of " + version.Previous + " with the tool that manages the release"
 	var history []rollback.Revision
 	if err := h.run(ctx, &history, "history"); err != nil {
 		return fmt.Errorf("%w; %s", err, manual)
 	}
 	revision, found := rollback.LastRevision(history)
 	if !found {
-		return fmt.Errorf("the history of the Helm release %s has no revision of %s: %s", h.name, rollback.Target, manual)
+		return fmt.Errorf("the history of the Helm release %s has no revision of %s: %s", h.name, version.Previous, manual)
 	}
 	var before, now, givenBefore, givenNow rollback.Object
 	then := fmt.Sprint(" --revision=", revision.Number)

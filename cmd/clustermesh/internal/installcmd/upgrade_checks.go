@@ -5,12 +5,33 @@ import (
 	"fmt"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/version"
 	"causeway/k8s/install"
 )
 
 // imagePatience bounds the delay of an upgrade in a cluster that cannot run the image check.
 const imagePatience = 2 * time.Minute
+
+// agentPatience bounds the delay of an upgrade whose agents do not respond.
+const agentPatience = 20 * time.Second
+
+// checkVersion rejects a cluster that runs an unsupported version.
+func (i *installFlags) checkVersion(ctx context.Context, c *install.Cluster) error {
+	ask := func(ctx context.Context) (*api.Status, error) {
+		agent, err := i.kube.Agent()
+		if err != nil {
+			return nil, err
+		}
+		defer agent.Close()
+
+		ctx, cancel := context.WithTimeout(ctx, agentPatience)
+		defer cancel()
+		return agent.Status(ctx)
+	}
+	return c.CheckAgentVersions(ctx, i.kube.Namespace, ask, !i.check)
+}
 
 // checkImage returns the image's version, or "" if no pod has run it.
 func (ins installer) checkImage(ctx context.Context, c *install.Cluster, i *installFlags, o install.Options) (string, error) {
@@ -21,21 +42,19 @@ func (ins installer) checkImage(ctx context.Context, c *install.Cluster, i *inst
 	return check.Version, err
 }
 
-// previewRelease is the dry run for a Helm release, whose setup Job warns only once
-// the upgrade is under way.
+// previewRelease is the dry run for a Helm release, whose agents have passed checkVersion.
+// It adds the check of the setup Job, which cannot ask them.
 func (ins installer) previewRelease(ctx context.Context, c *install.Cluster, namespace string) error {
-	release, warnings, err := c.PreviewRelease(ctx, namespace)
+	if err := c.CheckVersion(ctx, namespace); err != nil {
+		return err
+	}
+	o, err := c.Stored(ctx, namespace)
 	if err != nil {
 		return err
 	}
 
-	for _, warning := range warnings {
-		fmt.Fprintln(ins.Err, "warning:", render.Printable(warning))
-	}
-	if len(warnings) == 0 {
-		ins.Printer().Printf("found nothing in use whose behavior would change\n")
-	}
+	ins.Printer().Printf("the installed version can be upgraded to %s\n", version.Number)
 	ins.Printer().Printf("not checked: the image, flags and values; use helm upgrade for the release %s\n",
-		render.Printable(release))
+		render.Printable(o.Release))
 	return nil
 }

@@ -11,6 +11,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/installopt"
 	"causeway/k8s/install"
 	"causeway/testbed"
 
@@ -203,7 +204,7 @@ func printUp(p *render.Printer, bed *testbed.Bed, o testbed.Options) {
 	}
 	if o.Bare {
 		members := ""
-		if o.Nodes < install.DefaultMembers {
+		if o.Nodes < installopt.DefaultMembers {
 			members = " --etcd-members 1"
 		}
 		for _, c := range o.Clusters {

@@ -135,16 +135,8 @@ rules:
 - apiGroups:
   - gateway.networking.k8s.io
   resources:
-  - gatewayclasses
-  - gateways
-  - listenersets
   - httproutes
   - grpcroutes
-  - tlsroutes
-  - tcproutes
-  - udproutes
-  - backendtlspolicies
-  - referencegrants
   verbs:
   - list
 - apiGroups:
@@ -186,7 +178,6 @@ rules:
   resources:
   - clusterroles
   verbs:
-  - get
   - bind
 - apiGroups:
   - rbac.authorization.k8s.io

@@ -24,14 +24,6 @@ rules:
   - create
   - patch
 - apiGroups:
-  - ""
-  resourceNames:
-  - causeway-agent
-  resources:
-  - configmaps
-  verbs:
-  - get
-- apiGroups:
   - apps
   resourceNames:
   - causeway-agent

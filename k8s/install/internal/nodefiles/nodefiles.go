@@ -37,15 +37,25 @@ const (
 	configVersion = "1.0.0"
 )
 
-// Files describes the files on a node. install.NodeFiles documents the fields,
-// and is converted to it.
+// Files describes the files that an installation places on a node.
 type Files struct {
-	Mode            string
-	Authority, PKI  string
+	// Mode is naming.ModeCNI or naming.ModeChained.
+	Mode string
+	// Authority is the directory that contains ca.crt and ca.key. PKI is the
+	// directory for the agent's certificate.
+	Authority, PKI string
+	// NodeCredentials replaces Authority: the agent gets its own certificate, and a
+	// shared one is deleted.
 	NodeCredentials bool
+	// BinDir and ConfDir are the container runtime's CNI plugin and configuration
+	// directories.
 	BinDir, ConfDir string
-	Program         string
-	Stage           bool
+	// Program is the binary to install as the plugin. It must act as one when
+	// invoked under the plugin's name.
+	Program string
+	// Stage leaves a plugin that is not in the chain yet to [JoinChain], so that an
+	// agent that does not work stops no pods. It applies to naming.ModeChained.
+	Stage bool
 }
 
 // Prepare installs the agent's certificate, the CNI plugin and finally the

@@ -1,0 +1,48 @@
+package install
+
+import (
+	"slices"
+	"strings"
+	"testing"
+
+	"causeway/internal/installopt"
+	"causeway/internal/version"
+)
+
+// markNew makes an option one that the previous version lacks, until the test ends.
+func markNew(t *testing.T, flag string) {
+	option := &installopt.All[slices.IndexFunc(installopt.All, func(o installopt.Option) bool { return o.Flag == flag })]
+	since := option.Since
+	t.Cleanup(func() { option.Since = since })
+	option.Since = version.Number
+}
+
+// The image of a rollback would reject the key of a new option, in the agents'
+// configuration and in the options.
+func TestNewOptionPreventsARollbackOnlyIfSet(t *testing.T) {
+	markNew(t, "max-connections")
+	for _, limit := range []int{0, 500_000} {
+		o := Options{Limits: Limits{Backends: 1000, Connections: limit}}
+		for _, text := range []string{o.settingsText("maps", true), jsonText(o)} {
+			if strings.Contains(text, "connections") != (limit > 0) {
+				t.Errorf("with the limit %d: %s", limit, text)
+			}
+		}
+		if lost := o.rollbackLosses(); lost.Fatal() != (limit > 0) {
+			t.Errorf("with the limit %d, a rollback loses %+v", limit, lost)
+		}
+
+		o.Release = "causeway"
+		if lost := o.rollbackLosses(); len(lost) > 0 {
+			t.Errorf("Helm resets the limit %d, but a rollback loses %+v", limit, lost)
+		}
+	}
+}
+
+func TestReleasedOptionsAllowARollback(t *testing.T) {
+	o := Options{Routing: "hybrid", LoadBalancer: LoadBalancer{Algorithm: "maglev", IgnoreExternalIPs: true}}
+	o.SetDefaults()
+	if lost := o.rollbackLosses(); len(lost) > 0 {
+		t.Errorf("a rollback loses %+v", lost)
+	}
+}
