@@ -258,25 +258,25 @@ func testCAIsRestored(t *testing.T, b *etcdBed) {
 	}
 }
 
-// installRelease installs a release with its own chart, and marks etcd.
-func (b *etcdBed) installRelease(release, values string) {
+// installRelease installs the previous release with its own chart, and marks etcd.
+func (b *etcdBed) installRelease(values string) {
 	t := b.T
-	b.offerImage("released", releases.Program(t, release))
-	b.helm.chart = releases.Chart(t, release)
+	b.offerImage("released", releases.Program(t, releases.Latest))
+	b.helm.chart = releases.Chart(t, releases.Latest)
 	b.helm.install(values, "--set", "image=released")
 	b.awaitAgents()
 	b.mark()
 	b.helm.chart = helmChart
 }
 
-// The chart of 0.3.0 rendered the replicas and the volumes. Helm 3 resets a field
-// that a chart stops rendering.
+// etcd keeps its quorum and data while Helm upgrades it from the previous release.
 func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
 	b := newEtcdBed(t, 3, 3)
 	values := b.base + "serviceCIDRs: [100.64.64.0/18, 'fd00:100:1::/112']\netcd: {nodes: [node1, node2, node3]}"
-	b.installRelease(releases.Latest, values)
+	b.installRelease(values)
+	b.awaitMembers("node1", "node2", "node3")
 
 	fewest, stop := make(chan int), make(chan struct{})
 	go func() {
@@ -315,7 +315,7 @@ func TestKubernetesRollbackWithHelm(t *testing.T) {
 	parallel(t)
 	b := newEtcdBed(t, 3, 1)
 	values := b.base + "etcd: {members: 1}"
-	b.installRelease(releases.Latest, values)
+	b.installRelease(values)
 	b.helm.offerToCLI()
 	b.helm.upgrade(values, "--set", "clustersetDNS.enabled=true", "--set", "limits.connections=100000")
 	b.awaitAgents()

@@ -180,17 +180,13 @@ func TestKubernetesRollbackOfAFailedUpgrade(t *testing.T) {
 	m.mustOld("install", "--context", "east", "--mode", "chained", "--image", rollingImage+"released")
 	b.mark()
 
-	for args, want := range map[string]string{
-		"--image no/such":       "the image no/such does not run",
-		"--lb-algorithm maglev": "is version " + version.Previous + ", which lacks --lb-algorithm",
-	} {
-		if out, err := k.clustermesh(strings.Fields("upgrade --context east " + args)...); err == nil || !strings.Contains(out, want) {
-			t.Fatalf("upgrade %s: got %v, want %q:\n%s", args, err, want, out)
-		}
-		k.wantImage("east", rollingImage+"released")
+	out, err := k.clustermesh("upgrade", "--context", "east", "--image", "no/such")
+	if err == nil || !strings.Contains(out, "the image no/such does not run") {
+		t.Fatalf("an upgrade to a missing image: %v\n%s", err, out)
 	}
+	k.wantImage("east", rollingImage+"released")
 
-	// Neither a change of options nor a rollback may silence the next upgrade's warnings.
+	// A later rollback finds its image by this mark, so a change of options must keep it.
 	wantPrevious := func() {
 		t.Helper()
 		got := k.kubectl("--context", "east", "-n", install.DefaultNamespace, "get", "daemonset", install.AgentName,
@@ -202,7 +198,7 @@ func TestKubernetesRollbackOfAFailedUpgrade(t *testing.T) {
 	k.must("upgrade", "--context", "east")
 	wantPrevious()
 
-	out, err := k.clustermesh("upgrade", "--context", "east", "--image", "no/such", "--timeout", "20s", "--check=false")
+	out, err = k.clustermesh("upgrade", "--context", "east", "--image", "no/such", "--timeout", "20s", "--check=false")
 	if err == nil {
 		t.Fatalf("an upgrade to a missing image succeeds:\n%s", out)
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -22,12 +21,14 @@ import (
 // installation is how a cluster's administrator runs Causeway.
 type installation struct {
 	kubeadm.Cluster
-	// helm selects the chart, and settings then has its values instead of flags.
-	helm     bool
-	settings string
-	// urls are those that work in the cluster with the previous release.
-	urls []string
+	// helm selects the chart instead of the CLI.
+	helm bool
+	// chained is the only setting that may differ from the defaults.
+	chained bool
 }
+
+// upgradeURLs get traffic from every cluster.
+var upgradeURLs = []string{l4URL, l7URL}
 
 // TestUpgradeAndRollback has the previous release install a mesh. It is upgraded and
 // rolled back under traffic, and then east is rebuilt from that release's backup.
@@ -35,23 +36,14 @@ func TestUpgradeAndRollback(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
 	testenv.RealNodes(t)
 	helm := testenv.Helm(t, 3)
-	both := []string{l4URL, l7URL}
-	chained := kubeadm.Cluster{Name: "west", Nodes: 2, Network: kubeadm.PTP, Storage: true}
+	east := kubeadm.Cluster{Name: "east", Nodes: 2}
+	west := kubeadm.Cluster{Name: "west", Nodes: 2, Network: kubeadm.PTP, Storage: true}
 
-	// In cni mode, 0.5.0 either replaces kube-proxy, or does without lb-l7 and leaves
-	// the health port to it.
 	t.Run("cni by CLI and chained by Helm", func(t *testing.T) {
-		upgradeAndRollBack(t, helm,
-			installation{Cluster: kubeadm.Cluster{Name: "east", Nodes: 2, KubeProxy: "none"}, urls: both},
-			installation{Cluster: chained, helm: true, settings: "mode=chained", urls: both})
+		upgradeAndRollBack(t, helm, installation{Cluster: east}, installation{Cluster: west, helm: true, chained: true})
 	})
 	t.Run("cni by Helm and chained by CLI", func(t *testing.T) {
-		upgradeAndRollBack(t, helm,
-			installation{
-				Cluster: kubeadm.Cluster{Name: "east", Nodes: 2},
-				helm:    true, settings: "ports.healthz=10266", urls: []string{l4URL},
-			},
-			installation{Cluster: chained, settings: "--mode chained", urls: both})
+		upgradeAndRollBack(t, helm, installation{Cluster: east, helm: true}, installation{Cluster: west, chained: true})
 	})
 }
 
@@ -67,10 +59,6 @@ func upgradeAndRollBack(t *testing.T, helm string, east, west installation) {
 
 	previous := b.push(oldCLI, version.Previous, releases.Chart(t, releases.Latest))
 	b.stage("installation", func(b bed) {
-		for _, n := range b.Nodes() {
-			b.run(n.Name, "mount", "-t", "bpf", "bpf", "/sys/fs/bpf") // 0.5.0 does not.
-		}
-
 		var installs errgroup.Group
 		for _, in := range mesh {
 			installs.Go(func() error { return in.deploy(b, "install", previous) })
@@ -104,10 +92,7 @@ func upgradeAndRollBack(t *testing.T, helm string, east, west installation) {
 	}
 
 	for _, in := range mesh {
-		preview := b.run("workstation", "sh", "-c", "clustermesh upgrade --dry-run --context "+in.Name+" 2>&1")
-		if strings.Contains(preview, "masqueradePeers") != in.helm {
-			t.Errorf("only a Helm release changes masqueradePeers, but the dry run in %s prints:\n%s", in.Name, preview)
-		}
+		b.t.Log(b.run("workstation", "clustermesh", "upgrade", "--dry-run", "--context", in.Name))
 		upgrade("upgrade", in)
 	}
 	for _, in := range mesh {
@@ -151,12 +136,15 @@ func (b bed) push(binary, version, chart string) build {
 // deploy runs "install" or "upgrade", with the CLI or Helm.
 func (in installation) deploy(b bed, verb string, to build) error {
 	command := fmt.Sprintf("clustermesh %s --context %s --image %s", verb, in.Name, to.image)
-	switch {
-	case in.helm:
+	chained := " --mode chained"
+	if in.helm {
 		command = fmt.Sprintf("helm %s causeway %s --kube-context %s -n causeway-system --create-namespace --wait %s"+
-			" --set clusterName=%[3]s,image=%[5]s,%s", verb, to.chart, in.Name, inTime, to.image, in.settings)
-	case verb == "install":
-		command += " " + in.settings
+			" --set clusterName=%[3]s,image=%[5]s", verb, to.chart, in.Name, inTime, to.image)
+		chained = ",mode=chained"
+	}
+	// The CLI keeps the installed options, whereas Helm needs all values again.
+	if in.chained && (in.helm || verb == "install") {
+		command += chained
 	}
 
 	b.t.Log(command)
@@ -164,18 +152,8 @@ func (in installation) deploy(b bed, verb string, to build) error {
 	return err
 }
 
-// rollBack accepts the loss of the L7 Service where it never worked with the previous release.
 func (in installation) rollBack(b bed) {
-	command := []string{"clustermesh", "rollback", "--context", in.Name}
-	if !slices.Contains(in.urls, l7URL) {
-		out, err := b.command("workstation", command...).CombinedOutput()
-		if err == nil || !strings.Contains(string(out), "L7 Services in cni mode beside kube-proxy: Service default/l7\n") {
-			b.t.Fatalf("the rollback must name the L7 Service, and stop: %v\n%s", err, out)
-		}
-		command = append(command, "--force")
-	}
-
-	b.t.Log(b.run("workstation", command...))
+	b.t.Log(b.run("workstation", "clustermesh", "rollback", "--context", in.Name))
 }
 
 // installWithOldCA follows docs/guide/backup.md.
@@ -189,7 +167,7 @@ func (in installation) installWithOldCA(b bed, to build, backup string) {
 
 func (in installation) applyWorkloads(b bed) {
 	b.apply(in.Name, "mesh.yaml", in.Name)
-	b.apply(in.Name, "traffic.yaml", in.urls)
+	b.apply(in.Name, "traffic.yaml", upgradeURLs)
 	b.apply(in.Name, "stranger.yaml", nil)
 }
 
@@ -204,7 +182,7 @@ func awaitTraffic(b bed, mesh []installation) {
 
 	for _, in := range mesh {
 		for _, pod := range trafficPods(b, in.Name) {
-			for _, url := range in.urls {
+			for _, url := range upgradeURLs {
 				b.awaitServers(in.Name+"/"+pod, url, "east", "west")
 			}
 		}
