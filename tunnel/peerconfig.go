@@ -61,16 +61,6 @@ func (p *peer) repair(have *wgtypes.Peer, keepalive time.Duration) wgtypes.PeerC
 	return cfg
 }
 
-// completion returns the change that gives a peer of an earlier release the allowed IP of
-// compact TCP, if it lacks that.
-func completion(have *wgtypes.Peer) []wgtypes.PeerConfig {
-	if len(have.AllowedIPs) != 1 || have.AllowedIPs[0].IP.To4() == nil {
-		return nil
-	}
-	address := netip.AddrFrom4([4]byte(have.AllowedIPs[0].IP.To4()))
-	return []wgtypes.PeerConfig{{PublicKey: have.PublicKey, UpdateOnly: true, AllowedIPs: allowedIPs(address)}}
-}
-
 // initiation returns the changes that trigger a handshake. Enabling persistent
 // keepalive makes WireGuard send a packet, for which it needs a session.
 func (p *peer) initiation(keepalive time.Duration) []wgtypes.PeerConfig {

@@ -105,7 +105,6 @@ func (w *WireGuard) repairPeers(s *slot, device *wgtypes.Device, now time.Time) 
 		want := w.peers.byKey[key]
 		if want == nil && !w.pruned {
 			// An earlier agent added it, and etcd may not have synced yet.
-			list = append(list, completion(have)...)
 			continue
 		}
 		if want == nil {

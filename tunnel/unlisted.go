@@ -34,7 +34,7 @@ func (t *slotRouting) ensureUnlistedAddresses() error {
 	if err := t.ensureLocalRoutes(); err != nil {
 		return err
 	}
-	// An earlier release assigned these.
+	// These are left from a run without Unlisted.
 	for _, a := range slices.DeleteFunc(assigned, isPlaceholder) {
 		if err := t.links.AddrDel(link, &a); err != nil {
 			return fmt.Errorf("remove address %s from %s: %w", a.IP, t.link.name, err)

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// An upgrade removes the tunnel addresses from the devices, and a rollback
+// Turning Unlisted on removes the tunnel addresses from the devices, and turning it off
 // restores them.
 func TestUnlistingAddressesLosesNothing(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {

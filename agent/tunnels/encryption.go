@@ -36,6 +36,9 @@ type WireGuard interface {
 	End(ctx context.Context, slot uint8) error
 	Received(slot uint8) (uint64, error)
 	Renew(node identity.NodeName, since time.Time)
+	Retry(cluster string)
+	Stalled(node identity.NodeName) bool
+	Warnings() []string
 	Status() (tunnel.WireGuardStatus, error)
 	Run(ctx context.Context) error
 	Close() error
@@ -366,16 +369,10 @@ func (e *Encryption) Renew(node identity.NodeName, since time.Time) {
 	}
 }
 
-// retrier is not part of WireGuard, because a released interface cannot grow.
-type retrier interface{ Retry(cluster string) }
-
-var _ retrier = (*tunnel.WireGuard)(nil)
-
 // Retry repeats the unanswered WireGuard handshakes with a cluster's nodes.
 func (e *Encryption) Retry(cluster string) {
-	wg, _, _ := e.current()
-	if r, ok := wg.(retrier); ok {
-		r.Retry(cluster)
+	if wg, _, _ := e.current(); wg != nil {
+		wg.Retry(cluster)
 	}
 }
 

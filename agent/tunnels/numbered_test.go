@@ -1,7 +1,6 @@
 package tunnels
 
 import (
-	"strings"
 	"testing"
 
 	"causeway/identity"
@@ -14,11 +13,6 @@ func TestTunnelsOfANumberedNode(t *testing.T) {
 		rules := tunnelRules{self: from, mode: identity.EncryptInterCluster, slots: []uint8{0}, mtu: testMTUs}
 		return rules.derive(to, nil, transitionPeriod, 0, none)
 	}
-	if row := derive(self, peer); row.Mode != identity.TunnelClosed ||
-		!strings.Contains(row.Why, "upgrade Causeway on it") {
-		t.Errorf("to a node of an older release: %s, %q", row.Mode, row.Why)
-	}
-	peer.AcceptsNumbered = true
 	there, back := derive(self, peer), derive(peer, self)
 	if there.Mode != identity.TunnelWireGuard || there.Local.String() != "254.0.0.6" || there.Local != back.Remote ||
 		there.Remote != back.Local {

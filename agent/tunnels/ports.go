@@ -1,7 +1,6 @@
 package tunnels
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"net/netip"
@@ -85,7 +84,7 @@ func (p *Ports) Target(n identity.Node) string {
 // invalid over transit, and if the node has published no key that it needs.
 func (p *Ports) Endpoint(n identity.Node) netip.AddrPort {
 	if !p.Encrypts(n) {
-		return netip.AddrPortFrom(n.Location(), cmp.Or(n.VXLANPort, p.VXLAN))
+		return netip.AddrPortFrom(n.Location(), n.VXLANPort)
 	}
 	if len(n.TunnelKeys) == 0 {
 		return netip.AddrPort{}

@@ -144,9 +144,6 @@ func (r *tunnelRules) encrypts(n identity.Node) bool {
 // closedReason explains why nothing may be sent to a node, or returns "".
 func (r *tunnelRules) closedReason(n identity.Node, encrypted bool) string {
 	switch {
-	case r.self.Numbered() && !n.Numbered() && !n.AcceptsNumbered:
-		return fmt.Sprintf("node %s runs a version before 0.3.0, which cannot reach nodes without a pod CIDR: "+
-			"upgrade Causeway on it", n.NodeName())
 	case (!encrypted || n.Path.Indirect()) && n.Address.Is4() != r.self.Address.Is4():
 		return fmt.Sprintf(
 			"node %s has address %s and this node has %s: node.address must be in the same IP family on all nodes",
@@ -157,7 +154,7 @@ func (r *tunnelRules) closedReason(n identity.Node, encrypted bool) string {
 		return "this node's WireGuard device is missing: " + r.missing
 	case len(n.TunnelKeys) == 0:
 		return fmt.Sprintf(
-			"node %s has not published a WireGuard key: its encryption.mode differs, or its agent is too old",
+			"node %s has not published a WireGuard key: its encryption.mode differs",
 			n.NodeName())
 	case !n.TunnelAddress(0).IsValid() || n.TunnelAddress(0).Is4() != r.self.TunnelAddress(0).Is4():
 		return fmt.Sprintf("the first pod CIDR of node %s is in a different IP family than this node's: "+

@@ -21,14 +21,6 @@ const (
 	stallRepairSpread = 100 * time.Millisecond
 )
 
-// stallWatcher is not part of WireGuard, because a released interface cannot grow.
-type stallWatcher interface {
-	Stalled(node identity.NodeName) bool
-	Warnings() []string
-}
-
-var _ stallWatcher = (*tunnel.WireGuard)(nil)
-
 // describeStall explains a stall. Neither node can tell which of them has it.
 func describeStall(node identity.NodeName) string {
 	return fmt.Sprintf("WireGuard handshakes with %s complete, but none of its packets are decrypted: the device "+
@@ -38,9 +30,8 @@ func describeStall(node identity.NodeName) string {
 
 // StallWarnings describes why this node's WireGuard devices may stall.
 func (e *Encryption) StallWarnings() []string {
-	wg, _, _ := e.current()
-	if w, ok := wg.(stallWatcher); ok {
-		return w.Warnings()
+	if wg, _, _ := e.current(); wg != nil {
+		return wg.Warnings()
 	}
 	return nil
 }
@@ -48,7 +39,7 @@ func (e *Encryption) StallWarnings() []string {
 // noteStall schedules a rotation if a node's session has stalled. With automatic
 // rotation off, the other slot's port may be closed, so that is left to an administrator.
 func (r *rotator) noteStall(node identity.NodeName) {
-	if w, ok := r.wg.(stallWatcher); !ok || r.enc.cfg.Every == 0 || !w.Stalled(node) {
+	if r.enc.cfg.Every == 0 || !r.wg.Stalled(node) {
 		return
 	}
 

@@ -147,6 +147,12 @@ func (f *fakeWireGuard) End(_ context.Context, slot uint8) error {
 
 func (f *fakeWireGuard) Renew(identity.NodeName, time.Time) {}
 
+func (f *fakeWireGuard) Retry(string) {}
+
+func (f *fakeWireGuard) Stalled(identity.NodeName) bool { return false }
+
+func (f *fakeWireGuard) Warnings() []string { return nil }
+
 func (f *fakeWireGuard) Received(slot uint8) (uint64, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

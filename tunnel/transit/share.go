@@ -24,7 +24,7 @@ func share(file owned, mode fs.FileMode) {
 	}
 }
 
-// shareDir shares dir, and a configuration that an older release has left in it.
+// shareDir shares dir, and any configuration that it already has.
 func shareDir(dir string) {
 	for path, mode := range map[string]fs.FileMode{dir: 0o750, ConfigFile(dir): 0o640} {
 		if file, err := os.Open(path); err == nil {

@@ -70,7 +70,7 @@ const (
 	HubUp              = "up"
 	HubUnreachable     = "hub-unreachable"  // No link to the hub works.
 	HubPeerUnreachable = "peer-unreachable" // The hub reports that it has no link to the peer.
-	HubDenied          = "denied"           // The hub does not relay for one of the clusters, or is too old.
+	HubDenied          = "denied"           // The hub does not relay for one of the clusters.
 	HubUnknown         = "unknown"          // The hub, or this cluster's transit nodes, have not reported.
 )
 

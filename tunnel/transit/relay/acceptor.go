@@ -40,8 +40,8 @@ type acceptor struct {
 	hub  *hub
 	keys *keyring
 	// anonymous has the connections that have not named a known key yet, and
-	// unproven those that have, but without a fresh proof: older releases, nodes
-	// with a wrong clock, and attackers who have seen the key's ID.
+	// unproven those that have, but without a fresh proof: nodes with a wrong
+	// clock, and attackers who have seen the key's ID.
 	anonymous, unproven admissionQueue
 	unprovenHandshakes  *rate.Limiter
 }

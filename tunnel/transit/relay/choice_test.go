@@ -293,7 +293,7 @@ func TestVerdictsArePassedOnOnce(t *testing.T) {
 		"a hub's own":    {link(udpPoliced, false, true), udpPoliced, udpPoliced},
 		"a relayed one":  {link(udpLossy, true, true), udpLossy, udpFine},
 		"a dead hub's":   {link(udpLossy, false, false), udpFine, udpFine},
-		"an older hub's": {&path{ctx: t.Context()}, udpFine, udpFine},
+		"none heard yet": {&path{ctx: t.Context()}, udpFine, udpFine},
 	} {
 		announce, all := combine(quality{}, []*path{c.link})
 		if all.verdict != c.acts || verdict(announce.Verdict) != c.passes || announce.Relayed != (c.passes != udpFine) {
@@ -302,13 +302,13 @@ func TestVerdictsArePassedOnOnce(t *testing.T) {
 	}
 }
 
-func TestReachesKeepTheirMeaningForOlderNodes(t *testing.T) {
+func TestReachEncoding(t *testing.T) {
 	want := reach{class: classTCP, rtt: 80 * time.Millisecond, udp: quality{udpPoliced, 7000}}
 	b := appendReach(nil, 7, want)
 	if got := parseReaches(b)[7]; got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
-	// Release 0.3.0 keeps a peer's last entry, in which TCP is 1.
+	// The main entry comes last, and TCP is 1.
 	if last := string(b[len(b)-reachSize:]); len(b)%reachSize != 0 || last != "\x07\x01\x03\x20" {
 		t.Errorf("the entries are %x", b)
 	}

@@ -195,14 +195,9 @@ func (d *detour) tick(now time.Time) (best reach) {
 			best = r
 		}
 	}
-	switch {
-	case best.class != classDown:
+	if best.class != classDown {
 		best.why = 0
 		d.peer.rtt.Store(int64(best.rtt))
-	case best.why == detourSilent:
-		if _, older := d.gateway.relayLinks(); older {
-			best.why = detourHubTooOld
-		}
 	}
 	busy := d.peer.busy.Swap(false)
 	if busy {
@@ -231,12 +226,8 @@ func (d *detour) dial(ctx context.Context, request wire.Request) (net.Conn, erro
 // dialThrough asks p to relay a stream to request.Cluster. rtt is that of the
 // whole path, or 0.
 func (p *peer) dialThrough(ctx context.Context, request wire.Request, rtt time.Duration) (net.Conn, error) {
-	self := p.hub.self.Cluster
-	links, older := p.relayLinks()
-	switch {
-	case older:
-		return nil, errors.New(detourHubTooOld.explain(self, p.cluster, request.Cluster))
-	case len(links) == 0:
+	links := p.streamLinks()
+	if len(links) == 0 {
 		return nil, fmt.Errorf("transit node %s has no link to the hub %s: %s",
 			p.hub.self.Node, p.cluster, p.noLinkReason(forStreams))
 	}

@@ -16,7 +16,7 @@ const (
 	detourNoHub detourState = iota + 1
 	detourHubDown
 	detourSilent
-	detourHubTooOld
+	_ // reserved
 	detourDenied
 	detourNotRelayed
 	detourPeerDown
@@ -42,7 +42,7 @@ func (s detourState) String() string {
 		return transit.HubUp
 	case detourNoHub, detourHubDown:
 		return transit.HubUnreachable
-	case detourHubTooOld, detourDenied, detourNotRelayed:
+	case detourDenied, detourNotRelayed:
 		return transit.HubDenied
 	case detourPeerDown:
 		return transit.HubPeerUnreachable
@@ -58,8 +58,6 @@ func (s detourState) explain(from, via, to string) string {
 	case detourHubDown:
 		return fmt.Sprintf("no link to the hub %s works, so nothing is known about %s: "+
 			"run clustermesh troubleshoot %[1]s", via, to)
-	case detourHubTooOld:
-		return fmt.Sprintf("the hub %s runs 0.3.0, which cannot relay between its peers: upgrade Causeway there", via)
 	case detourDenied:
 		return fmt.Sprintf("the hub %s does not relay for %s: run in %[1]s: clustermesh hub allow %[2]s", via, from)
 	case detourNotRelayed:

@@ -100,7 +100,7 @@ func TestPeerConnectsWhileAStrangerWithItsKeyIDFloods(t *testing.T) {
 	}
 	// Behind a load balancer, the peer has the same address as the flood.
 	survives("the peer", "127.0.0.1", func(conn net.Conn) error { return open(conn, key) })
-	survives("an older peer, which sends no proof", "127.0.0.2", func(conn net.Conn) error {
+	survives("a peer without a fresh proof", "127.0.0.2", func(conn net.Conn) error {
 		config, err := key.TLS(true)
 		must(t, err)
 		_, err = wire.Ask(t.Context(), tls.Client(conn, config), request)
@@ -175,7 +175,6 @@ func TestReplayedHellosDisplaceNoSession(t *testing.T) {
 	t.Parallel()
 	target, _, key := newTarget(t)
 	recent := func() *wire.Handshake { return wire.NewHello(key, 1, wire.Greeting{Node: "node1"}) }
-	// An older release's hello has no valid time either.
 	undated := func() (hello *wire.Handshake) {
 		bubble.Test(t, func(*testing.T) { hello = recent() }) // in the year 2000
 		return hello
@@ -199,9 +198,9 @@ func TestReplayedHellosDisplaceNoSession(t *testing.T) {
 			}
 		}
 	}
-	current, older := greet(t, target, recent()), greet(t, target, undated())
+	current, skewed := greet(t, target, recent()), greet(t, target, undated())
 	replay(captured)
-	older.confirm(key)
+	skewed.confirm(key)
 	replay(archived)
 	current.confirm(key)
 }

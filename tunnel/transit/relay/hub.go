@@ -101,7 +101,7 @@ func (h *hub) listen(address string, keys *keyring) error {
 }
 
 func (h *hub) greeting() wire.Greeting {
-	return wire.Greeting{Node: h.self.Node, Relays: uint8(len(h.tables.Load().relays)), Hubs: true}
+	return wire.Greeting{Node: h.self.Node, Relays: uint8(len(h.tables.Load().relays)), Hubs: wire.AnnouncesHubs}
 }
 
 // close notifies the nodes and peers first, so that they need not detect it.

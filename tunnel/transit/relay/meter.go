@@ -18,7 +18,7 @@ type meter struct {
 	recentLoss float64
 
 	mu sync.Mutex
-	// reports is true once the other end has sent counts. An older release does not.
+	// reports is true once the other end has sent counts.
 	reports bool
 	last    wire.PongBody
 	news    delivery
@@ -66,7 +66,7 @@ func (m *meter) record(now wire.PongBody, up bool) {
 }
 
 // take returns what has been reported since the last call, and whether the other
-// end reports at all.
+// end has reported yet.
 func (m *meter) take() (news delivery, reports bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -71,8 +71,8 @@ type path struct {
 	meter meter
 	// routes is set on a link to a hub.
 	routes atomic.Pointer[routeTable]
-	// queried is true if the other end uses this cluster as a hub. An older release
-	// would close a link on which it gets a Relayed frame.
+	// queried is true if the other end uses this cluster as a hub. Only then does it know
+	// the sources of Relayed frames.
 	queried atomic.Bool
 	// lastProbe is the time of the last probe received, as from clock.
 	lastProbe      atomic.Int64

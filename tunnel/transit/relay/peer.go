@@ -180,21 +180,21 @@ func (p *peer) ping(link *path, now time.Time) {
 	p.queryRoutes(link, now)
 }
 
-// pong responds to a ping, with counts if the ping has them.
+// pong responds to a ping with this end's counts.
 func (p *peer) pong(link *path, run wire.Run) {
-	var response []byte
 	payload := payloadOf(run)
-	if ping, ok := wire.Decode[wire.PingBody](payload[min(tokenSize, len(payload)):]); ok {
-		link.meter.heard.Store(&ping)
-		pong := wire.PongBody{Sent: ping.Sent, Received: link.meter.in.load(), Bytes: uint32(link.received.Load())}
-		if tcp, ok := link.carrier.(*tcpCarrier); ok {
-			pong.Gaps = tcp.socket.refresh(time.Now(), link.roundTrip())
-		}
-		response = wire.Encode(pong)
+	ping, ok := wire.Decode[wire.PingBody](payload[min(tokenSize, len(payload)):])
+	if !ok {
+		return
 	}
-	if body := link.pong(run, response); len(body) > 0 {
-		p.relays.Store(int32(body[0]))
+	link.meter.heard.Store(&ping)
+
+	pong := wire.PongBody{Sent: ping.Sent, Received: link.meter.in.load(), Bytes: uint32(link.received.Load())}
+	if tcp, ok := link.carrier.(*tcpCarrier); ok {
+		pong.Gaps = tcp.socket.refresh(time.Now(), link.roundTrip())
 	}
+	link.pong(run, wire.Encode(pong))
+	p.relays.Store(int32(ping.Relays))
 }
 
 // receive stamps frames with the cluster that the link's key belongs to, so a

@@ -28,12 +28,11 @@ const (
 	reachSize = 4
 	rttUnit   = 100 * time.Microsecond
 	// qualityFlag marks an entry with a verdict and a loss instead. It precedes
-	// the peer's main entry, which replaces it in release 0.3.0.
+	// the peer's main entry.
 	qualityFlag = 0x80
 )
 
-// encodedClasses has the classes in the order of their numbers. Release 0.3.0
-// takes the last for classUDP.
+// encodedClasses has the classes in the order of their numbers.
 var encodedClasses = []class{classDown, classTCP, classUDP, classAvoidedUDP}
 
 func appendReach(b []byte, peer uint8, r reach) []byte {

@@ -25,7 +25,7 @@ type freshness int
 const (
 	// fresh is a recent stamp, seen for the first time.
 	fresh freshness = iota
-	// undated may be an old replay, or come from an older release or a wrong clock.
+	// undated may be an old replay, or come from a wrong clock.
 	undated
 	// repeated is a replay, or the original if a copy has overtaken it.
 	repeated

@@ -145,15 +145,11 @@ func (p *peer) relayStream(ctx context.Context, stream net.Conn, request wire.Re
 		Purpose: wire.ForRelayed, Cluster: p.cluster, Service: request.Service, Address: request.Address,
 	}
 	h.splice(ctx, stream, func(ctx context.Context) (net.Conn, error) {
-		switch links, older := to.peer.relayLinks(); {
-		case older:
-			return nil, fmt.Errorf("cluster %s runs 0.3.0, which cannot be reached through a hub: "+
-				"upgrade Causeway there", to.peer.cluster)
-		case len(links) == 0:
+		links := to.peer.streamLinks()
+		if len(links) == 0 {
 			return nil, errors.New(detourPeerDown.explain(p.cluster, h.self.Cluster, to.peer.cluster))
-		default:
-			return openStream(ctx, links, links[0].roundTrip(), onward)
 		}
+		return openStream(ctx, links, links[0].roundTrip(), onward)
 	})
 }
 
@@ -186,17 +182,4 @@ func (s *spoke) describe(status *transit.PeerStatus) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	status.RelayedFromBytes, status.RelayedToBytes, status.RelayedStreams = s.from.Load(), s.to.Load(), s.total
-}
-
-// relayLinks is streamLinks without those to transit nodes of a release that has
-// no hubs, which would connect a relayed stream to their own cluster. older is
-// true if there are only such links.
-func (p *peer) relayLinks() (links []*path, older bool) {
-	all := p.streamLinks()
-	for _, link := range all {
-		if link.remote.Hubs {
-			links = append(links, link)
-		}
-	}
-	return links, len(links) == 0 && len(all) > 0
 }

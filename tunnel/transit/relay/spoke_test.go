@@ -10,11 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hashicorp/yamux"
-
 	"causeway/internal/dev/testenv"
 	"causeway/tunnel/transit"
-	"causeway/tunnel/transit/internal/wire"
 )
 
 // star is a hub, east, with two transit nodes, and two clusters that dial it.
@@ -216,40 +213,4 @@ func TestHubFailuresAreToldApart(t *testing.T) {
 	s.east.nodes[1].start()
 	s.awaitState(t, transit.HubUp, "")
 	s.awaitTraffic(t)
-}
-
-// linkAsOlderRelease opens a control link whose greeting is that of release 0.3.0.
-func linkAsOlderRelease(t *testing.T, from string, id uint8, to *cluster, spoke bool) {
-	key := secret()
-	to.peers[&cluster{name: from}] = &transit.Peer{Cluster: from, ID: id, Keys: [][]byte{key}, Spoke: spoke}
-	to.configure()
-	testenv.Eventually(t, "the link opens", func() bool {
-		raw, err := net.Dial("tcp", to.nodes[0].exposed().String())
-		if err != nil {
-			return false
-		}
-		conn, _, err := wire.Open(t.Context(), raw, wire.LinkKey(key, from), wire.Request{
-			Greeting: wire.Greeting{Node: "node1", Relays: 1}, Purpose: wire.ForControl,
-		})
-		if err != nil {
-			return false
-		}
-		config := yamux.DefaultConfig()
-		config.LogOutput = io.Discard
-		session, err := yamux.Client(conn, config)
-		must(t, err)
-		t.Cleanup(func() { session.Close() })
-		return true
-	})
-}
-
-func TestHubsRejectOlderReleases(t *testing.T) {
-	t.Parallel()
-	east, west := newCluster(t, "east", 1, 1, 1, true), newCluster(t, "west", 2, 1, 1, false)
-	join(west, east, east.nodes[0].exposed().String())
-	east.peers[west].Spoke = true
-	linkAsOlderRelease(t, "north", 3, east, true)
-	west.nodes[0].awaitRejection(northAsGuest, "cluster north runs 0.3.0, which cannot be reached through a hub")
-	east.nodes[0].awaitRejection(transit.Target{Cluster: "north", Service: transit.Onward, Address: "south"},
-		"the hub north runs 0.3.0, which cannot relay")
 }

@@ -166,7 +166,7 @@ func TestUnprivilegedProcess(t *testing.T) {
 	east, west := newCluster(t, "east", 1, 1, 1, true), newCluster(t, "west", 2, 1, 1, true)
 	a, b := east.nodes[0], west.nodes[0]
 	a.stop()
-	// An older release has left the files private.
+	// The files start out private.
 	for path, mode := range map[string]os.FileMode{a.dir: 0o700, transit.ConfigFile(a.dir): 0o600} {
 		must(t, errors.Join(os.Chown(path, 0, 0), os.Chmod(path, mode)))
 	}

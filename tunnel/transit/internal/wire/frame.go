@@ -124,11 +124,9 @@ type mac struct {
 	gcm   cipher.AEAD
 	nonce [12]byte
 	short [atTag + largestHandshake]byte
-	// whole is the size up to which a datagram is covered whole.
-	whole int
 }
 
-func newMAC(key [32]byte, whole int) mac {
+func newMAC(key [32]byte) mac {
 	block, err := aes.NewCipher(key[:16])
 	if err != nil {
 		panic(err) // Only a wrong key size fails.
@@ -137,7 +135,7 @@ func newMAC(key [32]byte, whole int) mac {
 	if err != nil {
 		panic(err)
 	}
-	return mac{gcm: gcm, whole: whole}
+	return mac{gcm: gcm}
 }
 
 // load sets the nonce, which is the frame's length and counter, and returns the
@@ -149,7 +147,7 @@ func (m *mac) load(h Header, frame []byte) []byte {
 	if !h.HasDatagram() {
 		return slices.Concat(frame[:atTag], covered)
 	}
-	if len(covered) > m.whole {
+	if len(covered) > largestHandshake {
 		covered = covered[len(covered)-innerTag:]
 	}
 	*(*[atTag]byte)(m.short[:]) = [atTag]byte(frame)

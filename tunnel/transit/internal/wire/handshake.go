@@ -26,10 +26,6 @@ const (
 	atMAC    = 96
 )
 
-// flagWholeHandshakes offers tags that cover WireGuard's handshakes whole. 0.4.0 neither
-// sets nor reads it, but its MAC covers it, so nobody on the path can clear it.
-const flagWholeHandshakes = 1
-
 // AnySlot in a Greeting requests the datagrams that no session for a particular
 // WireGuard slot takes.
 const AnySlot = 2
@@ -41,8 +37,7 @@ type Greeting struct {
 	Relays uint8 `json:"relays,omitempty"`
 	// Slot is the WireGuard slot that a node's session receives for.
 	Slot uint8 `json:"-"`
-	// Hubs is true if the sender knows ForRelay and ForRelayed. It is sent only
-	// over TLS.
+	// Hubs is [AnnouncesHubs] from a transit node. It is sent only over TLS.
 	Hubs bool `json:"hubs,omitempty"`
 }
 
@@ -124,10 +119,6 @@ func NewSession(key Key, hello, welcome *Handshake, dialer bool) (*Sealer, *Open
 	if !dialer {
 		out, in, index = in, out, hello.Index()
 	}
-	whole := innerTag
-	if hello[atFlags]&welcome[atFlags]&flagWholeHandshakes != 0 {
-		whole = largestHandshake
-	}
-	return &Sealer{mac: newMAC(derive(key.secret[:], salt, out), whole), index: index},
-		&Opener{mac: newMAC(derive(key.secret[:], salt, in), whole)}
+	return &Sealer{mac: newMAC(derive(key.secret[:], salt, out)), index: index},
+		&Opener{mac: newMAC(derive(key.secret[:], salt, in))}
 }

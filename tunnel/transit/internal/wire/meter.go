@@ -5,8 +5,7 @@ import (
 	"math"
 )
 
-// The bodies of probes on a link, after their token. Release 0.3.0 sends only
-// the first byte of a ping's body and none of a pong's, and ignores the rest.
+// The bodies of probes on a link, after their token.
 
 // Counts are the totals of one direction of a link. They wrap around.
 type Counts struct {

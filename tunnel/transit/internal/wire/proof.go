@@ -13,7 +13,7 @@ import (
 
 // Stamp identifies one handshake attempt: 8 bytes of Unix time in milliseconds,
 // and 8 random bytes. It lets a listener recognize a replay from the dialer's
-// first message. Older dialers send 16 random bytes instead.
+// first message.
 type Stamp [16]byte
 
 // NewStamp returns a unique stamp for the given time.
@@ -29,8 +29,7 @@ func (s Stamp) Within(d time.Duration, now time.Time) bool {
 	return now.Add(-d).UnixMilli() <= at && at <= now.Add(d).UnixMilli()
 }
 
-// proofPrefix starts the ALPN entry that carries a proof. Listeners never select
-// it, and older ones ignore it.
+// proofPrefix starts the ALPN entry that carries a proof. Listeners never select it.
 const proofPrefix = "causeway-proof/"
 
 // Proof returns the ALPN entry with which a ClientHello proves the key. TLS

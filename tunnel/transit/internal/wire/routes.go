@@ -6,9 +6,8 @@ import (
 )
 
 // A cluster asks its hub about the clusters behind it with Reach frames on a
-// link. Release 0.3.0 ignores them. The payload is one byte of flags and a
-// list. Clusters are named by [IDOf], because their IDs need not be the same
-// everywhere.
+// link. The payload is one byte of flags and a list. Clusters are named by
+// [IDOf], because their IDs need not be the same everywhere.
 
 // MaxRoutes is the number of entries that keeps a response below any path MTU.
 const MaxRoutes = 80
