@@ -143,9 +143,7 @@ func (c *Claims) Reserved(ip netip.Addr) (cluster string, ok bool) {
 }
 
 // Claim reserves a cluster's ID and CIDRs, or returns an error naming the
-// conflicting cluster. It also rejects a cluster whose encryption settings are
-// incompatible with the local cluster's, because one side would send plaintext
-// where the other requires encryption.
+// conflicting cluster.
 func (c *Claims) Claim(info identity.ClusterInfo) error {
 	_, err := c.claim(info)
 	return err
@@ -159,12 +157,6 @@ func (c *Claims) claim(info identity.ClusterInfo) (addressing, error) {
 }
 
 func (c *Claims) claimLocked(info identity.ClusterInfo, with addressing) error {
-	if ours, theirs := c.self.EncryptionMode(), info.EncryptionMode(); info.Name != c.self.Name &&
-		!c.self.Agrees(info) {
-		return fmt.Errorf("cluster %s: its encryption.mode is %s, but cluster %s uses %s; "+
-			"set both to all or inter-cluster, or both to off",
-			info.Name, theirs, c.self.Name, ours)
-	}
 	if c.self.AliasesAll(info) {
 		if p, missing := with.aliases.Unaliased(with.real.Aliased(info).Ranges()); missing {
 			return fmt.Errorf("cluster %s: CIDR %s may contain other machines; %w", info.Name, p, errOverlap)

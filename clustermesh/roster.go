@@ -34,7 +34,7 @@ type Roster struct {
 
 type rosterNode struct {
 	name string
-	// proxy is the node's peering API, if it can forward peers' etcds.
+	// proxy is the node's peering API, which forwards peers' etcds.
 	proxy netip.AddrPort
 }
 
@@ -81,11 +81,7 @@ func (r *Roster) read() (live []rosterNode, nodesChanged, livenessChanged <-chan
 		if down[n.Name] && n.Name != r.self.Node {
 			continue
 		}
-		entry := rosterNode{name: n.Name}
-		if n.EtcdProxy && n.PeeringPort != 0 {
-			entry.proxy = netip.AddrPortFrom(n.Address, n.PeeringPort)
-		}
-		live = append(live, entry)
+		live = append(live, rosterNode{name: n.Name, proxy: netip.AddrPortFrom(n.Address, n.PeeringPort)})
 	}
 	slices.SortFunc(live, func(a, b rosterNode) int { return cmp.Compare(a.name, b.name) })
 	return live, nodesChanged, livenessChanged
@@ -112,9 +108,7 @@ func (r *Roster) Proxies(peer string) []kv.Proxy {
 	}
 	var all []ranked
 	for _, n := range *r.live.Load() {
-		if n.proxy.IsValid() {
-			all = append(all, ranked{n, xxhash.Sum64String("proxy of " + peer + "\x00" + n.name)})
-		}
+		all = append(all, ranked{n, xxhash.Sum64String("proxy of " + peer + "\x00" + n.name)})
 	}
 	if len(all) < minShared {
 		return nil

@@ -17,31 +17,30 @@ import (
 	"causeway/testbed/bubble"
 )
 
-func TestRosterChoosesLiveNodesThatCanForward(t *testing.T) {
+func TestRosterChoosesLiveNodes(t *testing.T) {
 	tables := tabletest.New(t)
-	add := func(i int, forwards bool) {
+	add := func(i int) {
 		n := node(fmt.Sprint("node", i), fmt.Sprint("172.29.2.", 10+i), fmt.Sprintf("10.2.%d.0/24", i))
-		n.EtcdProxy, n.PeeringPort = forwards, 7958
+		n.PeeringPort = 7958
 		tabletest.Put(t, tables, tables.Nodes, n)
 	}
 	r := NewRoster(tables, identity.NodeName{Cluster: "west", Node: "node2"})
 	tabletest.Run(t, func(ctx context.Context) error { r.Run(ctx, func() {}); return nil })
-	add(0, false) // an older release
-	add(1, true)
-	add(2, true)
-	tabletest.Eventually(t, "three nodes", func() bool { return r.Nodes() == 3 })
-	if got := r.Proxies("east"); got != nil || r.Rank() != 2 {
-		t.Errorf("two nodes that can forward: proxies %v, rank %d", got, r.Rank())
+	add(1)
+	add(2)
+	tabletest.Eventually(t, "two nodes", func() bool { return r.Nodes() == 2 })
+	if got := r.Proxies("east"); got != nil || r.Rank() != 1 {
+		t.Errorf("two nodes: proxies %v, rank %d", got, r.Rank())
 	}
-	for i := 3; i < 9; i++ {
-		add(i, true)
+	for i := 3; i <= 9; i++ {
+		add(i)
 	}
 	tabletest.Eventually(t, "nine nodes", func() bool { return r.Nodes() == 9 })
 	first := map[string]bool{}
 	for i := range 50 {
 		first[r.Proxies(fmt.Sprint("peer", i))[0].Node] = true
 	}
-	if len(first) < 6 || first["node0"] {
+	if len(first) < 6 {
 		t.Errorf("the first proxies of 50 peers: %v", first)
 	}
 	before := r.Proxies("east")

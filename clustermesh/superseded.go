@@ -19,7 +19,7 @@ import (
 // servicesMarker is the value of the sync marker for a cluster's services.
 type servicesMarker struct {
 	identity.Heartbeat
-	// Term is the exporter's. Agents of 0.4.0 omit it.
+	// Term is the exporter's.
 	Term uint64 `json:"term,omitempty"`
 }
 

@@ -13,8 +13,6 @@ type Followed struct {
 	Nodes int `json:"nodes"`
 	// Lagging has the reason for each node that has not.
 	Lagging map[string]string `json:"lagging,omitempty"`
-	// Unknown lists the nodes whose release does not report it.
-	Unknown []string `json:"unknown,omitempty"`
 }
 
 // AwaitNodes waits up to 10 s for all nodes to apply the latest change of a peer.

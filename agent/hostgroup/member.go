@@ -214,7 +214,7 @@ func (e *enrollment) Issue(ctx context.Context, r nodecreds.Request) (nodecreds.
 		}
 	}
 	response, err := e.Machine.Issue(ctx, r)
-	if err == nil && response.Granted != nil {
+	if err == nil {
 		e.cfg.Node.PodCIDRs = response.Granted.PodCIDRs
 	}
 	return response, err

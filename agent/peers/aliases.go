@@ -41,26 +41,19 @@ func aliasedIDs(records []peering.Peer) (ids []int) {
 }
 
 // withTrustedAliases replaces a record's aliases with those in use on this
-// node, if they were edited manually or dropped by an agent that predates
-// aliases.
+// node, if they were edited manually.
 func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
+	err := record.CheckAliases()
+	if err == nil {
+		return record
+	}
+	p.cfg.Refusals.Add(p.cfg.Self.Cluster, peering.PeerKey(record.Name()), err)
+
 	var known peering.Peer
-	c := p.cfg.Channels.Get(record.Name())
-	if c != nil && !storeChanged(c.Peer(), record) {
+	if c := p.cfg.Channels.Get(record.Name()); c != nil && !storeChanged(c.Peer(), record) {
 		known = c.Peer()
 	}
-	err := record.CheckAliases()
-	if err != nil {
-		p.cfg.Refusals.Add(p.cfg.Self.Cluster, peering.PeerKey(record.Name()), err)
-	}
-	dropped := err == nil && len(record.Aliases) == 0 && len(known.Aliases) > 0 &&
-		slices.Equal(record.Cluster.Ranges(), known.Cluster.Ranges())
-	if c != nil {
-		c.aliasesDropped.Store(dropped)
-	}
-	if err != nil || dropped {
-		record.Aliases, record.AliasesSum, record.RealIPs = known.Aliases, known.AliasesSum, known.RealIPs
-	}
+	record.Aliases, record.AliasesSum, record.RealIPs = known.Aliases, known.AliasesSum, known.RealIPs
 	return record
 }
 
@@ -91,7 +84,7 @@ func (p *Peers) updateAliases(ctx context.Context, c *Channel) {
 	key := peering.PeerKey(c.Cluster) + "/aliases"
 	switch now := state.Announced; {
 	case now == nil || state.Restored: // the record may be newer
-	case record.Settled(*now, p.cfg.Claims.Self()) && !state.Overlaps && !c.aliasesDropped.Load():
+	case record.Settled(*now, p.cfg.Claims.Self()) && !state.Overlaps:
 		c.lastAliasUpdate = time.Time{}
 		p.cfg.Refusals.Clear(c.Cluster, key)
 	case (time.Since(c.lastAliasUpdate) >= aliasRetryDelay || !slices.Equal(c.lastAliasCIDRs, now.PodCIDRs)) &&

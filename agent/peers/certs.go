@@ -225,13 +225,7 @@ const certReplaceGrace = 5 * time.Second
 
 // revocationProblem reports that a revoked node still has access to a peer.
 func revocationProblem(p peering.Peer, now time.Time) string {
-	switch {
-	case p.Exposed.IsZero():
-		return ""
-	case p.Access == peering.AccessFull:
-		return fmt.Sprintf("peer %[1]s: a revoked node keeps its access, because %[1]s runs a version "+
-			"before 0.3.0: upgrade %[1]s, or disconnect and reconnect it", p.Name())
-	case now.Sub(p.Exposed) < certReplaceGrace:
+	if p.Exposed.IsZero() || now.Sub(p.Exposed) < certReplaceGrace {
 		return ""
 	}
 	return fmt.Sprintf("peer %s: a revoked node keeps its access until the peer has replaced this "+

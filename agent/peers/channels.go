@@ -32,10 +32,8 @@ type Channel struct {
 	conns  *connTracker
 	// sharedAs names the etcd to the nodes that this one forwards it to.
 	sharedAs string
-	// aliasesDropped is true if the stored record has lost its aliases.
 	// lastAliasUpdate, which only maintainAliases uses, is the time of the last
 	// attempt to update the record.
-	aliasesDropped  atomic.Bool
 	lastAliasUpdate time.Time
 	// importNarrowed is true once the import scope has lost a namespace.
 	importNarrowed atomic.Bool

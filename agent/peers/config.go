@@ -79,7 +79,7 @@ type Config struct {
 	// they are stored.
 	WatchAccess func(ctx context.Context, saved []byte, save func([]byte), applied ...peering.Peer) <-chan peering.Peers
 	// SetScopes, if not nil, is [gossip.Gossip.SetScopes].
-	SetScopes func(exports map[string]scope.Namespaces, secrets []string)
+	SetScopes func(exports map[string]scope.Namespaces)
 
 	Gossip  Gossip
 	Peering Peering

@@ -135,8 +135,8 @@ func (p *Peers) Run(ctx context.Context) error {
 	return nil
 }
 
-// intentDir has the saved scopes and disconnects. 0.4.0 takes it for a former peer's
-// directory and deletes it, so that it cannot become stale during a rollback.
+// intentDir has the saved scopes and disconnects. It is among the peers' directories,
+// and has a name that no cluster can have.
 const intentDir, intentFile = "_intent", "intent.json"
 
 func (p *Peers) watchAccess(ctx context.Context) <-chan peering.Peers {

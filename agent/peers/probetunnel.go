@@ -69,9 +69,6 @@ func (l *linkProbe) echoes(
 	if len(nodes) == 0 {
 		return checkResult{err: errNoNode, cause: causeNoNode}
 	}
-	if mismatch := l.cfg.vxlanMismatch(l.peer.Name()); mismatch != "" {
-		return checkResult{err: errors.New("the VXLAN ports differ"), cause: mismatch}
-	}
 	var t checkResult
 	// ask waits longer after a probe was queued through an outage. Fewer attempts then
 	// leave time to find the cause.
@@ -116,21 +113,4 @@ func (l *linkProbe) mtu(ctx context.Context) checkResult {
 		t.detail = fmt.Sprintf("%d bytes for pods", through)
 	}
 	return t
-}
-
-// vxlanMismatch explains that a peer uses another VXLAN port than this node. It
-// is empty if the ports match, or the peer's is unknown.
-func (cfg *Config) vxlanMismatch(cluster string) string {
-	c := cfg.Channels.Get(cluster)
-	if c == nil {
-		return ""
-	}
-	peer := c.Follower.State().Info
-	if peer == nil {
-		return ""
-	}
-	return identity.ClusterInfo{
-		Name: cfg.Self.Cluster, VXLANPort: cfg.Ports.VXLAN,
-		Capabilities: []string{identity.CapabilityNodeVXLANPort},
-	}.VXLANMismatch(*peer)
 }

@@ -11,10 +11,6 @@ import (
 // An outage has many symptoms. These functions keep a peer's status from repeating
 // them, and from blaming each port that does not respond.
 
-// DataPathPrefix begins the problem of a path whose probes get no reply. Peers of
-// 0.5.0 match it. Use [api.Path.Silent] instead.
-const DataPathPrefix = "data path: no reply through the tunnel"
-
 // emptyPool describes a peer that has no node in the mesh pool, without advice.
 func emptyPool(cluster string) string {
 	return "gossip: no node of " + cluster + " is in the mesh pool"

@@ -19,7 +19,7 @@ func TestReportOfACutOffNodeIsNotItsClusters(t *testing.T) {
 	p, c := &Peers{cfg: Config{Tables: tables}}, &Channel{Cluster: "west"}
 	last := report{lastResponse: time.Now(), remote: peering.Report{
 		Node: identity.NodeName{Cluster: "west", Node: "node2"}, Loss: 100,
-		Problems: []string{DataPathPrefix + " from east/node1"},
+		Problems: []string{"no reply from east/node1"}, Code: api.CodeNoReply,
 	}}
 	if in := p.inbound(c, last, api.Path{OK: true}); in.Problem == "" {
 		t.Errorf("from a reachable node: %+v", in)

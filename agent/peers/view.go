@@ -47,7 +47,7 @@ func leftPeer(p peering.Peer) api.Peer {
 		Why: []string{fmt.Sprintf(
 			"peer left: cluster %s has disconnected this cluster; remove it with: %s",
 			p.Name(), peering.DisconnectCommand(p.Name(), p.Declared))},
-		SyncLag: -1, Out: api.Path{Last: -1}, In: api.Path{Last: -1}, Version: p.Cluster.AgentVersion(),
+		SyncLag: -1, Out: api.Path{Last: -1}, In: api.Path{Last: -1}, Version: p.Cluster.Version,
 	}
 }
 
@@ -60,24 +60,18 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		Endpoints:       record.Endpoints,
 		PeerCertExpires: record.UserExpires, Entries: follower.Accepted, Quota: p.cfg.Quota, Excess: store.Excess,
 		Refused: p.cfg.Refusals.Total(c.Cluster),
-		Version: record.Cluster.AgentVersion(), SyncLag: -1, Aliases: record.Aliases, IDAlias: record.IDAlias,
+		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases, IDAlias: record.IDAlias,
 		Path: cmp.Or(record.Path, identity.PathDirect), Declared: record.Declared, Scope: record.Scope,
 	}
 	out.RealCIDRs, out.SpareAliases = record.RealIPs.CIDRs, record.RealIPs.Spare
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
 	out.Labels = record.Labels.Map()
 	out.AnnouncedLabels = table.AnnouncedLabels(p.cfg.Tables, p.cfg.Tables.DB.ReadTxn(), c.Cluster).Map()
-	if record.Access == peering.AccessFull {
-		out.Warnings = append(out.Warnings, peering.FullAccessWarning(c.Cluster))
-	}
 	if warning := changeWarning(record, time.Now()); warning != "" {
 		out.Warnings = append(out.Warnings, warning)
 	}
-	if warning := p.sealingWarning(c.Cluster); warning != "" {
-		out.Warnings = append(out.Warnings, warning)
-	}
 	if follower.Info != nil {
-		out.Version = follower.Info.AgentVersion()
+		out.Version = follower.Info.Version
 	}
 	if !follower.Heartbeat.IsZero() {
 		out.SyncLag = max(0, time.Since(follower.Heartbeat).Milliseconds())
@@ -108,7 +102,6 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 			"raise peering.quota, or find out why the peer has so many",
 			store.Excess, p.cfg.Quota))
 	}
-	problem(p.cfg.vxlanMismatch(c.Cluster))
 	out.Gossip = p.gossipPlane(c.Cluster, overview)
 	out.Out = p.cfg.Links.Path(c.Cluster, out.Gossip.OK)
 	problem(out.Out.Problem)

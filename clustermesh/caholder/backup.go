@@ -172,7 +172,7 @@ func (b Backups) pauseNames(ctx context.Context) (resume func()) {
 }
 
 // replacesCA recognizes the request of "upgrade --new-authority", which replaces
-// etcd's files next. Released CLIs send it as a backup that holds only the CA
+// etcd's files next. The CLI sends it as a backup that holds only the CA
 // and, unlike any real backup, has no date.
 func replacesCA(from api.Backup) bool {
 	return from.At.IsZero() && len(from.Entries) == 1 && from.Entries[0].Key == peering.AuthorityKey

@@ -2,7 +2,6 @@ package caholder
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"net/netip"
 	"strings"
@@ -77,7 +76,7 @@ func agentListens(ctx context.Context, n identity.Node) bool {
 	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 	defer cancel()
 
-	endpoint := netip.AddrPortFrom(n.Address, cmp.Or(n.PeeringPort, peering.DefaultPort))
+	endpoint := netip.AddrPortFrom(n.Address, n.PeeringPort)
 	key, listens := peering.NodeKeyAt(ctx, n.Cluster, endpoint.String())
 	return listens && (key == nil || bytes.Equal(key, n.GossipKey))
 }

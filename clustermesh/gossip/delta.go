@@ -22,7 +22,6 @@ const (
 	kindFacts   = "facts"     // facts/CLUSTER/NODE: a node's own state
 	kindVerdict = "verdicts"  // verdicts/CLUSTER/NODE: a node's liveness, decided by its cluster
 	kindSealed  = "sealed"    // sealed/CLUSTER/NODE/HASH: an entry that only some clusters can read
-	kindKeyring = "keyring"   // keyring: the gossip keys, from 0.4.0 and earlier; ignored
 )
 
 // Size limits of a delta, in bytes. An etcd value is at most 64 KiB.

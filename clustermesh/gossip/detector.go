@@ -495,7 +495,7 @@ func (d *detector) observersOf(subject identity.NodeName, candidates []identity.
 }
 
 // lostEchoes returns an observer's unanswered echoes without those whose replies
-// cannot have returned yet. Correcting it here also covers earlier releases.
+// cannot have returned yet.
 func (d *detector) lostEchoes(o observation) uint32 {
 	return o.Probes - min(o.Probes, uint32(d.rttTo(o.From.Cluster)/d.timing.Urgent))
 }

@@ -29,8 +29,6 @@ type directory struct {
 	rekeyed []identity.NodeName
 	// version counts the rebuilds.
 	version uint64
-	// olderNodes is true if one of nodes cannot open sealed entries.
-	olderNodes bool
 	// admitted may be read without Gossip.mu.
 	admitted atomic.Pointer[admission]
 }
@@ -63,7 +61,7 @@ func (dir *directory) rebuild() {
 	}
 	clear(dir.nodes)
 	dir.byCluster, dir.speakers = map[string][]identity.NodeName{}, map[string][]identity.NodeName{}
-	dir.addresses, dir.olderNodes = make(map[netip.Addr]bool, len(dir.all)), false
+	dir.addresses = make(map[netip.Addr]bool, len(dir.all))
 	dir.version++
 	for _, n := range dir.all {
 		a.addresses[n.Address] = true
@@ -71,7 +69,6 @@ func (dir *directory) rebuild() {
 			dir.nodes[n.NodeName()], a.nodes[n.NodeName()] = n, n.OwnAddress()
 			dir.byCluster[n.Cluster] = append(dir.byCluster[n.Cluster], n.NodeName())
 			dir.addresses[n.Address] = true
-			dir.olderNodes = dir.olderNodes || !n.Scopes
 		}
 		if n.Path.Indirect() {
 			a.indirect[n.Cluster], a.standIns[n.NodeName()] = true, n.Address

@@ -13,7 +13,7 @@ import (
 
 // FuzzRecords covers the values of deltas, which FuzzMessage cannot sign.
 func FuzzRecords(f *testing.F) {
-	f.Add(encode(&facts{Speaker: true, Unreachable: lostWest, SealKey: make([]byte, 32)}), uint64(0))
+	f.Add(encode(&facts{Speaker: true, Unreachable: lostWest, HPKEKey: make([]byte, 32)}), uint64(0))
 	for _, state := range slices.Sorted(maps.Keys(severity)) {
 		f.Add(encode(&verdict{State: state, Reason: "silent", Since: 1 << 60}), severity[state])
 	}

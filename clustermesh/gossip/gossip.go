@@ -217,7 +217,7 @@ func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
 		byNode: map[identity.NodeName]facts{}, complete: map[identity.NodeName]completed{},
 		own: facts{
 			Draining: cfg.Draining, Shared: cfg.Draining, Votes: map[string]identity.ReachState{},
-			RTTs: map[string]uint32{}, Silent: map[string][]string{}, Readiness: cfg.Readiness, HPKE: true,
+			RTTs: map[string]uint32{}, Silent: map[string][]string{}, Readiness: cfg.Readiness, HPKE: announcesHPKE,
 		},
 	}
 	g.verdicts = &verdictStore{

@@ -87,8 +87,7 @@ func (f keyFile) read() (ring Ring, err error) {
 	return ring, checkKeys(ring.Keys)
 }
 
-// changedLine starts the comment that records Ring.At. Earlier versions ignore
-// it.
+// changedLine starts the comment that records Ring.At.
 const changedLine = "# changed "
 
 // readOrCreate reads the keyring, creating the file with one new key if it is

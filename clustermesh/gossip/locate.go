@@ -43,9 +43,8 @@ func (dir *directory) replyAddress(from identity.NodeName, replyTo string) strin
 	return at
 }
 
-// sender returns the node that sent a state, or the zero name for an earlier
-// release. The sender is encoded as a first digest without entries, which
-// earlier releases ignore.
+// sender returns the node that sent a state, or the zero name if it names none. The
+// sender is encoded as a first digest without entries.
 func (s *state) sender() identity.NodeName {
 	if len(s.Digests) == 0 || s.Digests[0].Count > 0 {
 		return identity.NodeName{}

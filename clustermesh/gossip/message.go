@@ -10,7 +10,7 @@ import (
 // type is the first byte, and the rest is CBOR.
 const (
 	msgDeltas       = 'd' // []Delta: updates
-	msgSealed       = 's' // []Delta: sealed updates, which releases without scopes ignore
+	msgSealed       = 's' // []Delta: sealed updates
 	msgProbeRequest = 'a' // probeRequest: a request to probe a node
 	msgObservation  = 'o' // observation: the response to a probeRequest
 	msgPull         = 'p' // pull: a request for some signers' entries

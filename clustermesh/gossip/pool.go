@@ -270,8 +270,6 @@ const (
 	packetSize = 1200
 	// maxPacket is the largest message, in bytes, that is certain to fit in a
 	// packet with memberlist's headers, encryption and the longest label.
-	// Earlier releases send messages of up to 1200 bytes in larger packets,
-	// which are also accepted.
 	maxPacket = 1000
 )
 

@@ -29,14 +29,14 @@ type privacy struct {
 	// sealsAll is true if no entry of this node is sent unsealed.
 	sealsAll bool
 	// readers has the public keys that the peers' speakers announce, sorted.
-	readers map[string][]reader
-	// own is this cluster's key.
-	own reader
+	readers map[string][]string
+	// own is this cluster's public key. It is empty until the node has the seal secret.
+	own string
 	// granted has the public keys in this node's grants, followed by its own.
 	granted []string
 	// unopened has the latest sealed deltas for which this node had no key.
 	unopened []unopenedDelta
-	// stale is true if the stored entries were sealed for other secrets or scopes.
+	// stale is true if the stored entries were sealed for other scopes.
 	stale    bool
 	sequence uint64
 }
@@ -45,15 +45,13 @@ type privacy struct {
 const maxReaderKeys = 3
 
 // SetScopes sets each peer's export scope. Call it before SetPeers adds the peer.
-// secrets must be known to this cluster's nodes and to no peer. They replace the seal
-// secret for 0.4.0: entries are sealed for the first, and opened with any.
-func (g *Gossip) SetScopes(exports map[string]scope.Namespaces, secrets []string) {
+func (g *Gossip) SetScopes(exports map[string]scope.Namespaces) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	p, now := &g.privacy, time.Now()
-	p.stale = p.sealer.setSecrets(secrets) || !maps.Equal(p.exports, exports)
+	p.stale = !maps.Equal(p.exports, exports)
 	p.exports = maps.Clone(exports)
-	g.facts.own.SealKey, g.facts.own.Scoped = p.sealer.publicKey(), false
+	g.facts.own.Scoped = false
 	for _, export := range exports {
 		g.facts.own.Scoped = g.facts.own.Scoped || !export.All()
 	}
@@ -77,9 +75,8 @@ func (g *Gossip) updatePrivacy(now time.Time) {
 		}
 	}
 	own := g.privacy.announceOwnReader()
-	readers := g.privacy.peerReaders(own.hpke)
-	// Another cluster's scope must not cut off nodes that cannot open entries.
-	sealsAll := scoped[g.Self.Cluster] || (len(scoped) > 0 && !g.dir.olderNodes)
+	readers := g.privacy.peerReaders()
+	sealsAll := len(scoped) > 0
 	purge := p.stale || sealsAll != p.sealsAll || !maps.Equal(scoped, p.scoped)
 	reseal := p.stale || own != p.own || (sealsAll && !maps.EqualFunc(readers, p.readers, slices.Equal))
 	p.scoped, p.readers, p.sealsAll, p.stale = scoped, readers, sealsAll, false
@@ -160,8 +157,8 @@ func (g *Gossip) publishEntry(d Delta, now time.Time) {
 		g.deltas.publish(d, false, now)
 		return
 	}
-	if !p.sealer.hasSecret() {
-		return // this node has not read the peer records yet, so etcd is up
+	if p.own == "" {
+		return // this node has yet to read the seal secret from etcd, which delivers the entry
 	}
 	if plain := g.deltas.ledger.get(d.Key); plain != nil && d.newer(plain) {
 		g.deltas.ledger.drop(d.Key)
@@ -174,8 +171,8 @@ func (g *Gossip) publishEntry(d Delta, now time.Time) {
 }
 
 // readersOf returns the public keys of the clusters that may see an entry.
-func (p *privacy) readersOf(d *Delta) []reader {
-	keys := []reader{p.own}
+func (p *privacy) readersOf(d *Delta) []string {
+	keys := []string{p.own}
 	shown := map[scope.Namespaces]bool{}
 	for peer, export := range p.exports {
 		if _, known := shown[export]; !known {
@@ -205,7 +202,6 @@ func (p *privacy) withholds(d *Delta) bool {
 	if !d.isEntry() || d.Cluster != p.cfg.Self.Cluster {
 		return d.isEntry() && p.scoped[d.Cluster]
 	}
-	// Without a secret the cluster has no peer.
 	return p.scoped[d.Cluster] || (p.sealsAll && d.Signer() == p.cfg.Self) ||
-		(p.sealer.hasSecret() && !p.shows(scope.Namespaces{}, d))
+		(len(p.exports) > 0 && !p.shows(scope.Namespaces{}, d))
 }

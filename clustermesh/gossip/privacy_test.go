@@ -49,7 +49,7 @@ func (m *mesh) setExports(cluster string, toWest scope.Namespaces) {
 	delete(exports, cluster)
 	for _, n := range m.nodes {
 		if n.row.Cluster == cluster {
-			n.SetScopes(exports, []string{"known only in " + cluster})
+			n.SetScopes(exports)
 		}
 	}
 }
@@ -65,11 +65,11 @@ func only(namespaces ...string) scope.Namespaces {
 	return set
 }
 
-func meshWithSecrets(t *testing.T, older string) *mesh {
+func meshWithSecrets(t *testing.T) *mesh {
 	m := newMesh(t)
 	for _, name := range []string{"east/n1", "east/n2", "west/n1", "north/n1", "north/n2"} {
 		n := m.add(name)
-		n.row.Scopes, n.Shows = name != older, showsSlice
+		n.Shows = showsSlice
 		n.SetSealSecret(mac(nil, []byte(n.row.Cluster)))
 	}
 	for cluster := range m.clusters() {
@@ -101,7 +101,7 @@ func (m *mesh) wantHidden(from, word string, keys ...string) {
 
 func TestEntriesReachOnlyThePeersThatMaySeeThem(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
-		m := meshWithSecrets(t, "")
+		m := meshWithSecrets(t)
 		east, north := m.nodes["east/n1"], m.nodes["north/n1"]
 		m.awaitEntry("north/n2", east.publishSlice("secret-earlier"))
 
@@ -144,7 +144,7 @@ func TestEntriesReachOnlyThePeersThatMaySeeThem(t *testing.T) {
 
 func TestResealedEntryIsForwarded(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
-		m := meshWithSecrets(t, "")
+		m := meshWithSecrets(t)
 		m.setExports("east", only("web"))
 		owner, other := m.nodes["east/n1"], m.nodes["east/n2"]
 		key := owner.publishSlice("secret")
@@ -164,29 +164,9 @@ func TestResealedEntryIsForwarded(t *testing.T) {
 	})
 }
 
-func TestAnotherClustersScopeLeavesOlderNodesTheirEntries(t *testing.T) {
-	inFakeTime(t, func(t *testing.T) {
-		m := meshWithSecrets(t, "north/n2")
-		m.setExports("east", only("web"))
-		time.Sleep(3 * time.Second)
-		north := m.nodes["north/n1"]
-		key := north.publishSlice("plain")
-		m.awaitEntry("east/n2", key)
-		if !north.offers("plain") {
-			t.Error("north seals an entry that one of its nodes cannot open")
-		}
-		east := m.nodes["east/n2"]
-		east.Gossip.mu.Lock()
-		defer east.Gossip.mu.Unlock()
-		if d := east.deltas.ledger.get(key); d == nil || east.deltas.sharedIn(meshPool)(d) {
-			t.Error("east has not stored north's entry, or relays it to the mesh pool")
-		}
-	})
-}
-
 func TestLocalEntriesStayInTheCluster(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
-		m := meshWithSecrets(t, "")
+		m := meshWithSecrets(t)
 		east := m.nodes["east/n1"]
 		local := east.publishSlice("local-secret")
 		m.awaitEntry("east/n2", local)
@@ -195,29 +175,52 @@ func TestLocalEntriesStayInTheCluster(t *testing.T) {
 	})
 }
 
+func TestNodeWithoutTheSealSecretSendsNothingHidden(t *testing.T) {
+	inFakeTime(t, func(t *testing.T) {
+		m := newMesh(t)
+		for _, name := range []string{"east/n1", "west/n1"} {
+			m.add(name).Shows = showsSlice
+		}
+		east := m.nodes["east/n1"]
+		m.nodes["west/n1"].SetSealSecret(NewKey())
+		m.setExports("east", only("web"))
+		m.start()
+		m.wantHidden("west/n1", "secret", east.publishSlice("secret"))
+
+		east.SetSealSecret(NewKey())
+		m.awaitEntry("west/n1", east.publishSlice("web"))
+	})
+}
+
 func TestSealedDeltaOpensOnlyForItsReaders(t *testing.T) {
-	sealerOf := func(cluster string, secrets ...string) *sealer {
+	sealerOf := func(cluster string) *sealer {
 		s := newSealer(identity.NodeName{Cluster: cluster, Node: "n1"}, []byte(cluster))
-		s.setSecrets(secrets)
+		s.wraps.setSecret(mac(nil, []byte(cluster)))
+		s.wraps.active = s.wraps.epochs[0]
 		return s
 	}
-	east, north, west := sealerOf("east", "e"), sealerOf("north", "n"), sealerOf("west", "w")
+	east, north, west, renewed := sealerOf("east"), sealerOf("north"), sealerOf("west"), sealerOf("north")
+	renewed.wraps.setSecret(NewKey())
+	peers := []string{"no valid key", string(make([]byte, 32)), north.wraps.active.public}
+	grants := Delta{Cluster: "east", Node: "n1", Value: east.wraps.grants("east", append(peers, west.wraps.active.public))}
+	for _, s := range []*sealer{north, west, renewed} {
+		s.wraps.receive(&grants)
+	}
+
 	entry := Delta{Cluster: "east", Node: "n1", Key: "addresses/east/10.0.1.5", Sequence: 7, Value: []byte("value")}
-	own := reader{public: string(east.publicKey())}
-	sealed := east.seal(entry, []reader{
-		own, {public: "no valid key"}, {public: string(make([]byte, 32))}, {public: string(north.publicKey())},
-	})
+	own := east.wraps.active.public
+	sealed := east.seal(entry, append([]string{own}, peers...))
 	var received Delta
 	if err := decode(encode(&sealed), &received); err != nil {
 		t.Fatal(err)
 	}
 	moved, stolen := received, received
 	moved.Key, stolen.Node = east.keyOf("addresses/east/10.0.1.6"), "n2"
-	facts := east.seal(Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1"}, []reader{own})
+	facts := east.seal(Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1"}, []string{own})
 	if west.open(&received) || east.open(&moved) || east.open(&stolen) || east.open(&facts) {
 		t.Error("a delta opens for another cluster, under another key or signer, or without being an entry")
 	}
-	for _, s := range []*sealer{east, north, sealerOf("north", "renewed", "n")} {
+	for _, s := range []*sealer{east, north, renewed} {
 		d := received
 		if !s.open(&d) || !bytes.Equal(encode(d.inner), encode(&entry)) || d.local {
 			t.Errorf("%s opened %+v", s.self, d.inner)
@@ -225,37 +228,9 @@ func TestSealedDeltaOpensOnlyForItsReaders(t *testing.T) {
 	}
 }
 
-// opensWithTLSKey reports whether a cluster's secret for 0.4.0 opens a node's entry.
-func (n *node) opensWithTLSKey(key, cluster string) bool {
-	n.Gossip.mu.Lock()
-	defer n.Gossip.mu.Unlock()
-	s := newSealer(identity.NodeName{Cluster: cluster}, nil)
-	s.setSecrets([]string{"known only in " + cluster})
-	return s.open(new(*n.deltas.ledger.get(n.privacy.sealer.keyOf(key))))
-}
-
-func TestHPKEIsUsedUnlessAClusterHasAnOlderNode(t *testing.T) {
-	inFakeTime(t, func(t *testing.T) {
-		m := meshWithSecrets(t, "")
-		m.setExports("east", only("web"))
-		east, rolledBack := m.nodes["east/n1"], m.nodes["north/n2"].Gossip
-		key := east.publishSlice("web")
-		for _, older := range []bool{false, true, false} {
-			rolledBack.mu.Lock()
-			rolledBack.facts.own.HPKE = !older
-			rolledBack.mu.Unlock()
-			time.Sleep(5 * time.Second)
-			if east.opensWithTLSKey(key, "north") != older || east.opensWithTLSKey(key, "west") ||
-				east.opensWithTLSKey(key, "east") {
-				t.Errorf("north has an older node: %t, and the wrong clusters have slots of 0.4.0", older)
-			}
-		}
-	})
-}
-
 func TestEntriesArriveWhileSealSecretsChange(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
-		m := meshWithSecrets(t, "")
+		m := meshWithSecrets(t)
 		m.setExports("east", only("web"))
 		time.Sleep(3 * time.Second)
 		for _, cluster := range []string{"east", "north", "east"} {

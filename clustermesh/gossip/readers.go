@@ -1,15 +1,11 @@
 package gossip
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
 	"causeway/identity"
 )
-
-// Clusters agree on HPKE through their nodes' facts. Those are signed, and missing ones
-// count for nothing, so neither changing nor dropping messages causes a downgrade.
 
 // SetSealSecret sets the 32 random bytes from which this cluster's HPKE key and wrapping
 // keys are derived. All its nodes must get them, and no peer.
@@ -32,17 +28,13 @@ func (g *Gossip) SetSealSecret(secret []byte) {
 	g.wake()
 }
 
-// announceOwnReader chooses this cluster's key, and puts it into the facts.
-func (p *privacy) announceOwnReader() reader {
+// announceOwnReader chooses this cluster's public key, and puts it into the facts.
+func (p *privacy) announceOwnReader() string {
 	s := p.sealer
-	hpke := len(s.wraps.epochs) > 0
-	for name, f := range p.facts.byNode {
-		hpke = hpke && (f.HPKE || name.Cluster != p.cfg.Self.Cluster)
+	if len(s.wraps.epochs) == 0 {
+		return ""
 	}
-	p.facts.own.HPKEKey = nil
-	if !hpke {
-		return reader{public: string(s.publicKey())}
-	}
+
 	// A node that is away from etcd lacks the latest secret, and depends on gossip.
 	previous := s.wraps.epochs[len(s.wraps.epochs)-1]
 	id := previous.id()
@@ -52,23 +44,19 @@ func (p *privacy) announceOwnReader() reader {
 		s.wraps.active = previous
 	}
 	p.facts.own.HPKEKey = []byte(s.wraps.active.public)
-	return reader{public: s.wraps.active.public, hpke: true}
+	return s.wraps.active.public
 }
 
 // peerReaders returns the keys that each peer's speakers announce.
-func (p *privacy) peerReaders(hpke bool) map[string][]reader {
-	readers := map[string][]reader{}
+func (p *privacy) peerReaders() map[string][]string {
+	readers := map[string][]string{}
 	for name, f := range p.facts.byNode {
-		switch {
-		case !f.Speaker || name.Cluster == p.cfg.Self.Cluster:
-		case hpke && f.HPKEKey != nil:
-			readers[name.Cluster] = append(readers[name.Cluster], reader{public: string(f.HPKEKey), hpke: true})
-		case f.SealKey != nil:
-			readers[name.Cluster] = append(readers[name.Cluster], reader{public: string(f.SealKey)})
+		if f.Speaker && name.Cluster != p.cfg.Self.Cluster && f.HPKEKey != nil {
+			readers[name.Cluster] = append(readers[name.Cluster], string(f.HPKEKey))
 		}
 	}
 	for cluster, keys := range readers {
-		slices.SortFunc(keys, func(a, b reader) int { return cmp.Compare(a.public, b.public) })
+		slices.Sort(keys)
 		keys = slices.Compact(keys)
 		readers[cluster] = keys[:min(len(keys), maxReaderKeys)]
 	}
@@ -77,19 +65,15 @@ func (p *privacy) peerReaders(hpke bool) map[string][]reader {
 
 // publishGrants has a speaker send the wrapping keys, if they are needed and have changed.
 func (p *privacy) publishGrants(now time.Time) {
-	if !p.sealsAll || !p.facts.own.Speaker {
+	if !p.sealsAll || !p.facts.own.Speaker || p.own == "" {
 		return
 	}
 	var readers []string
 	for _, keys := range p.readers {
-		for _, r := range keys {
-			if r.hpke {
-				readers = append(readers, r.public)
-			}
-		}
+		readers = append(readers, keys...)
 	}
 	slices.Sort(readers)
-	granted := append(slices.Clip(readers), p.own.public)
+	granted := append(slices.Clip(readers), p.own)
 	if len(readers) == 0 || slices.Equal(granted, p.granted) {
 		return
 	}

@@ -56,9 +56,8 @@ func (g *Gossip) SetReadiness(r Readiness) {
 // metadata may be far older than those.
 const factsGrace = 3 * time.Second
 
-// Readinesses returns the readiness of this cluster's nodes, by name. It is nil
-// for a node of a release that does not report it. Nodes about which nothing is
-// known are omitted.
+// Readinesses returns the readiness of this cluster's nodes, by name. Nodes about
+// which nothing is known are omitted.
 func (g *Gossip) Readinesses() map[string]*Readiness {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -72,13 +71,11 @@ func (g *Gossip) Readinesses() map[string]*Readiness {
 		m, isMember := members[name]
 		last, d := g.facts.byNode[name].Readiness, g.deltas.ledger.get(factsKey(name))
 		switch {
-		case isMember && m.run == (agentRun{}):
-			all[name.Node] = nil
 		case d == nil && time.Since(g.pools.started) < factsGrace:
 		case isMember && (d == nil || d.Incarnation < m.run.incarnation):
 			all[name.Node] = &Readiness{Services: m.run.services, Gateways: m.run.gateways}
-		case d == nil:
-		case isMember || last == nil:
+		case d == nil || last == nil:
+		case isMember:
 			all[name.Node] = last
 		default: // It may have rebooted since.
 			r := *last
@@ -136,7 +133,7 @@ func metaOf(cfg *Config, pool string) []byte {
 	return append(binary.BigEndian.AppendUint64(nil, cfg.Incarnation), byte(r.Services), byte(r.Gateways))
 }
 
-// parseMeta returns the zero value for an earlier release. It ignores extra bytes.
+// parseMeta returns the zero value if there is no metadata. It ignores extra bytes.
 func parseMeta(meta []byte) agentRun {
 	if len(meta) < 10 {
 		return agentRun{}

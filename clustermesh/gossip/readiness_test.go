@@ -12,7 +12,6 @@ func TestReadiness(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := newMesh(t)
 		observer, subject := m.add("east/n1"), m.add("east/n2")
-		m.add("east/old")
 		for _, n := range []*node{observer, subject} {
 			n.readiness = &Readiness{}
 			n.make(n.SigningKey)
@@ -27,7 +26,7 @@ func TestReadiness(t *testing.T) {
 				return ""
 			})
 		}
-		expect("an earlier release", "old", nil)
+		expect("at the start", "n2", &Readiness{})
 		ready := Readiness{
 			Services: ReadyToServe, Gateways: ReadyInPart, Down: []netip.Prefix{netip.MustParsePrefix("2001:db8::/64")},
 		}

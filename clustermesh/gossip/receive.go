@@ -99,7 +99,7 @@ const maxEarly = 4096
 // receive applies and forwards a delta from another member, if it is new and
 // its signer is authorized.
 func (g *Gossip) receive(d Delta, via string, now time.Time) {
-	if d.Key == kindKeyring || !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) {
+	if !g.dir.inMesh(d.Cluster) || !g.deltas.ledger.isNew(&d) {
 		return
 	}
 	if d.kind() == kindSealed && !d.isGrants() && !g.privacy.sealer.open(&d) {
@@ -118,7 +118,7 @@ func (g *Gossip) receive(d Delta, via string, now time.Time) {
 		return
 	}
 	if d.isObsoleteGrants(signer) {
-		return // 0.5.0 offers them for as long as it runs
+		return // A member that has not seen the signer's new key yet still offers them.
 	}
 	err := errors.Join(d.verify(signer.GossipKey), d.opened().authorizeAddress(signer.OwnPodCIDRs()))
 	urgent := err == nil && g.isUrgent(&d)

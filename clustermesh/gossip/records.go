@@ -43,20 +43,16 @@ type facts struct {
 	// Shared is true if these facts are gossiped to the whole mesh, because the
 	// node is or was a speaker or has been drained.
 	Shared bool `cbor:"9,keyasint,omitempty"`
-	// Zone is the node's topology zone. It is empty if the node has none, or runs
-	// an earlier release.
+	// Zone is the node's topology zone. It is empty if the node has none.
 	Zone string `cbor:"20,keyasint,omitempty"`
-	// Readiness is nil if the node runs an earlier release.
+	// Readiness says which load balancer addresses the node can serve.
 	Readiness *Readiness `cbor:"13,keyasint,omitempty"`
 	// Scoped is true if the node's cluster limits its exports to a peer; see
 	// privacy.go.
 	Scoped bool `cbor:"40,keyasint,omitempty"`
-	// SealKey is the X25519 public key for which peers seal entries for the node's
-	// cluster.
-	SealKey []byte `cbor:"41,keyasint,omitempty"`
-	// HPKE is false before 0.5.0. HPKEKey replaces SealKey, and is set unless the node
-	// knows one in its cluster without HPKE.
-	HPKE    bool   `cbor:"42,keyasint,omitempty"`
+	// HPKE is always announcesHPKE. The number 41 is reserved.
+	HPKE bool `cbor:"42,keyasint,omitempty"`
+	// HPKEKey is the public key for which peers seal entries for the node's cluster.
 	HPKEKey []byte `cbor:"43,keyasint,omitempty"`
 	// SealEpoch identifies the node's latest seal secret.
 	SealEpoch string `cbor:"44,keyasint,omitempty"`
@@ -100,7 +96,7 @@ func decodeFacts(d *Delta) (f facts, err error) {
 		return f, fmt.Errorf("%s: %w", d.Key, err)
 	}
 	if len(f.Votes) > 255 || len(f.Silent) > 255 || len(f.RTTs) > 255 || len(f.Blocked) > 255 ||
-		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys || len(f.SealKey) > 32 || len(f.HPKEKey) > 32 ||
+		len(f.Keys) > maxKeys || len(f.ClusterKeys) > maxKeys || len(f.HPKEKey) > 32 ||
 		(f.Readiness != nil && len(f.Readiness.Down) > identity.MaxSubnets) {
 		return f, fmt.Errorf("%s: exceeds the limits of a mesh", d.Key)
 	}

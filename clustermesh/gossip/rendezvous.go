@@ -48,10 +48,9 @@ func speakersOf(live []identity.NodeName) []identity.NodeName {
 // spreadSpeakers chooses a cluster's speakers among its live nodes, in as many
 // zones as possible.
 //
-// Agents of earlier releases announce no zone and use speakersOf. So a node
-// without a zone is chosen exactly if speakersOf chooses it, and the other seats
-// go to nodes with zones. The highest-ranking node is always chosen, which leaves
-// a speaker even while the nodes disagree on the zones.
+// A node without a known zone is chosen exactly if speakersOf chooses it, and the
+// other seats go to nodes with zones. The highest-ranking node is always chosen,
+// which leaves a speaker even while the nodes disagree on the zones.
 func spreadSpeakers(live []identity.NodeName, zoneOf func(identity.NodeName) string) (chosen []identity.NodeName) {
 	var zoned []identity.NodeName
 	for rank, name := range rendezvous("speaker", live, len(live)) {

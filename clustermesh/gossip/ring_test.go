@@ -128,24 +128,15 @@ func TestLearnRing(t *testing.T) {
 func TestKeysDoNotTravelInGossip(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := east(t)
-		n, released, away := m.nodes["east/n1"], m.nodes["east/n2"].Gossip, m.nodes["east/n3"]
+		n, away := m.nodes["east/n1"], m.nodes["east/n3"]
 		away.withoutEtcd = true
 		if err := n.AddKey(NewKey()); err != nil {
 			t.Fatal(err)
 		}
-		released.mu.Lock()
-		released.deltas.publish(Delta{Key: kindKeyring, Incarnation: n.Ring().At, Value: encode(n.Ring().Keys)},
-			true, time.Now())
-		released.mu.Unlock()
 		ctx, cancel := context.WithTimeout(t.Context(), waitTimeout)
 		defer cancel()
 		if err := n.AwaitRing(ctx, n.Ring().Keys); err == nil || !strings.Contains(err.Error(), "node east/n3") {
 			t.Errorf("got %v, want an error that names the node", err)
-		}
-		away.mu.Lock()
-		defer away.mu.Unlock()
-		if len(away.refused) > 0 {
-			t.Errorf("the keyring of 0.4.0 counts as a fault: %q", away.refused)
 		}
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
-	"crypto/ecdh"
 	"crypto/ed25519"
 	"crypto/hmac"
 	"crypto/rand"
@@ -19,14 +18,7 @@ import (
 
 // Every peer has the gossip keys. An entry that some peer must not see is therefore
 // encrypted again, with a random key of its own. That key is wrapped for each cluster
-// that may read the entry; see wrapkeys.go. If either cluster has a node of 0.4.0, the
-// wrapping key is the X25519 (RFC 7748) secret of the sender and the reader instead.
-
-// reader is a cluster's public key, for HPKE or else for X25519.
-type reader struct {
-	public string
-	hpke   bool
-}
+// that may read the entry; see wrapkeys.go.
 
 // A slot is a wrapped key, followed by a hint with which its reader finds it.
 const (
@@ -37,8 +29,8 @@ const (
 // envelope is the value of a sealed delta.
 type envelope struct {
 	_ struct{} `cbor:",toarray"`
-	// Sender is the signer's X25519 public key.
-	Sender []byte
+	// Unused is ignored. It keeps the other fields at their places in the array.
+	Unused []byte
 	// Slots has one slot for each reader. The first is for the signer's cluster.
 	Slots []byte
 	// Box is a sealedEntry, encrypted with AES-GCM.
@@ -59,35 +51,12 @@ type sealer struct {
 	// names is the HMAC key that hides etcd keys.
 	names []byte
 	wraps wrapKeys
-
-	// The remaining fields are for 0.4.0.
-	sender *ecdh.PrivateKey
-	// cluster has the private keys that are derived from secrets.
-	secrets []string
-	cluster []*ecdh.PrivateKey
-	shared  map[keyPair][]byte
 }
-
-type keyPair struct {
-	private *ecdh.PrivateKey
-	public  string
-}
-
-// maxShared limits the cached results of X25519.
-const maxShared = 8192
 
 func mac(key, text []byte) []byte {
 	h := hmac.New(sha256.New, key)
 	h.Write(text)
 	return h.Sum(nil)
-}
-
-func deriveKey(secret []byte, purpose string) *ecdh.PrivateKey {
-	key, err := ecdh.X25519().NewPrivateKey(mac(secret, []byte(purpose)))
-	if err != nil {
-		panic(err) // any 32 bytes are valid
-	}
-	return key
 }
 
 func newAEAD(key []byte) cipher.AEAD {
@@ -105,50 +74,8 @@ func newAEAD(key []byte) cipher.AEAD {
 func newSealer(self identity.NodeName, nodeKey ed25519.PrivateKey) *sealer {
 	return &sealer{
 		self: self, names: mac(nodeKey, []byte("causeway gossip name v1")),
-		sender: deriveKey(nodeKey, "causeway gossip sender v1"), shared: map[keyPair][]byte{},
 		wraps: wrapKeys{received: map[string]map[string][][]byte{}},
 	}
-}
-
-func (s *sealer) setSecrets(secrets []string) (changed bool) {
-	if slices.Equal(s.secrets, secrets) {
-		return false
-	}
-	s.secrets, s.cluster = slices.Clone(secrets), nil
-	for _, secret := range secrets {
-		s.cluster = append(s.cluster, deriveKey([]byte(secret), "causeway gossip reader v1"))
-	}
-	clear(s.shared)
-	return true
-}
-
-func (s *sealer) hasSecret() bool { return len(s.cluster) > 0 }
-
-// publicKey returns the key for which entries are sealed for this cluster, or nil.
-func (s *sealer) publicKey() []byte {
-	if !s.hasSecret() {
-		return nil
-	}
-	return s.cluster[0].PublicKey().Bytes()
-}
-
-// pad is wrapPad with an X25519 secret. It returns nil if the public key is invalid.
-func (s *sealer) pad(private *ecdh.PrivateKey, public string, digest [sha256.Size]byte) []byte {
-	secret, cached := s.shared[keyPair{private, public}]
-	if !cached {
-		key, err := ecdh.X25519().NewPublicKey([]byte(public))
-		if err == nil {
-			secret, err = private.ECDH(key)
-		}
-		if err != nil {
-			return nil
-		}
-		if len(s.shared) >= maxShared {
-			clear(s.shared)
-		}
-		s.shared[keyPair{private, public}] = secret
-	}
-	return wrapPad(secret, digest)
 }
 
 func sealedPrefix(signer identity.NodeName) string { return kindSealed + "/" + signer.String() + "/" }
@@ -158,23 +85,18 @@ func (s *sealer) keyOf(key string) string {
 	return sealedPrefix(s.self) + hex.EncodeToString(mac(s.names, []byte(key))[:12])
 }
 
-// seal returns a delta without a version or signature that the readers can open. The
-// first is this cluster.
-func (s *sealer) seal(d Delta, readers []reader) Delta {
+// seal returns a delta without a version or signature that the readers can open. They
+// are public keys, of which the first is this cluster's.
+func (s *sealer) seal(d Delta, readers []string) Delta {
 	outer := Delta{Cluster: d.Cluster, Node: d.Node, Key: s.keyOf(d.Key), inner: &d}
 	key := make([]byte, entryKeySize)
 	_, _ = rand.Read(key) // it never fails
-	e := envelope{Sender: s.sender.PublicKey().Bytes(), Box: newAEAD(key).Seal(nil, nil, encode(&sealedEntry{
+	e := envelope{Box: newAEAD(key).Seal(nil, nil, encode(&sealedEntry{
 		Key: d.Key, Incarnation: d.Incarnation, Sequence: d.Sequence, Withdrawn: d.Withdrawn, Value: d.Value,
 	}), []byte(outer.Key))}
 	digest := sha256.Sum256(e.Box)
-	for _, r := range readers {
-		var slot []byte
-		if r.hpke {
-			slot = wrapPad(s.wraps.active.wrappingKey(r.public), digest)
-		} else {
-			slot = s.pad(s.sender, r.public, digest)
-		}
+	for _, reader := range readers {
+		slot := wrapPad(s.wraps.active.wrappingKey(reader), digest)
 		subtle.XORBytes(slot, slot, key)
 		e.Slots = append(e.Slots, slot...)
 	}
@@ -202,10 +124,7 @@ func (s *sealer) open(d *Delta) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(s.cluster, func(private *ecdh.PrivateKey) bool {
-		pad := s.pad(private, string(e.Sender), digest)
-		return pad != nil && e.open(d, pad)
-	})
+	return false
 }
 
 // open tries the slots that have pad's hint.

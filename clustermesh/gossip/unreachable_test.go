@@ -86,7 +86,7 @@ func TestOnlySomeNodesReport(t *testing.T) {
 	})
 }
 
-func TestReportIsBoundedAndIgnoredByEarlierReleases(t *testing.T) {
+func TestReportIsBounded(t *testing.T) {
 	huge := slices.Repeat([]UnreachableNodes{{
 		Cluster: strings.Repeat("c", 32), Count: 5000, Nodes: slices.Repeat([]string{strings.Repeat("n", 60)}, 5000),
 		Since: time.Now().Unix(),
@@ -94,12 +94,6 @@ func TestReportIsBoundedAndIgnoredByEarlierReleases(t *testing.T) {
 	value := encode(&facts{Draining: true, Unreachable: limitReport(huge)})
 	if len(value) > maxPacket/2 {
 		t.Errorf("the facts have %d bytes", len(value))
-	}
-	var released struct {
-		Draining bool `cbor:"2,keyasint,omitempty"`
-	}
-	if err := decode(value, &released); err != nil || !released.Draining {
-		t.Errorf("without the field: %+v, %v", released, err)
 	}
 }
 

@@ -65,7 +65,7 @@ func (w *wrapKeys) setSecret(secret []byte) (changed bool) {
 	return true
 }
 
-// grantsKey looks like the key of a sealed entry, which 0.4.0 ignores if it cannot open it.
+// grantsKey is among the keys of the signer's sealed entries, whose names are hexadecimal.
 func grantsKey(signer identity.NodeName) string { return sealedPrefix(signer) + "keys" }
 
 func (d *Delta) isGrants() bool { return d.kind() == kindSealed && d.Key == grantsKey(d.Signer()) }

@@ -9,8 +9,8 @@ import (
 	"causeway/identity"
 )
 
-// There are three speakers in as many zones as possible. With agents of the
-// previous release, which ignore zones, there are three too.
+// There are three speakers in as many zones as possible. If some nodes
+// have no zone and know of none, there are three too.
 func TestSpreadSpeakers(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
 	for trial := range 1000 {

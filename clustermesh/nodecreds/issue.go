@@ -41,8 +41,8 @@ type Request struct {
 type Response struct {
 	Cert string `json:"cert"`
 	CA   string `json:"ca"`
-	// Granted includes the CIDRs from Request.PodPools. Releases before 0.5.0 omit it.
-	Granted *Claims `json:"granted,omitempty"`
+	// Granted includes the CIDRs from Request.PodPools.
+	Granted Claims `json:"granted"`
 }
 
 // applicant is an authenticated caller that asks for a certificate.
@@ -99,7 +99,7 @@ func (s *Service) issue(ctx context.Context, caller string, presented nodeapi.Cr
 	if err := untilSettled(func() (err error) { cert, err = s.grant(ctx, a, r.CSR); return err }); err != nil {
 		return Response{}, err
 	}
-	return Response{Cert: string(cert), CA: string(s.Authority.CertPEM()), Granted: &a.Claims}, nil
+	return Response{Cert: string(cert), CA: string(s.Authority.CertPEM()), Granted: a.Claims}, nil
 }
 
 // makeRoom frees a machine's name if it may take it, and chooses its pod CIDRs.

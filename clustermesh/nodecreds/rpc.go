@@ -99,7 +99,6 @@ func (c Client) Forget(ctx context.Context, node string) error {
 }
 
 // Abandon is Forget for a caller whose join has failed. Its token becomes valid again.
-// Releases before 0.6.0 lack it.
 func (c Client) Abandon(ctx context.Context) error { return c.call(ctx, abandonPath, nil, new(any)) }
 
 func (c Client) call(ctx context.Context, path string, request, response any) error {

@@ -90,7 +90,6 @@ func (a *agentDirectory) endpoints(preferred string) []string {
 	var first, last, rest []string
 	for _, n := range a.nodes {
 		switch at := netip.AddrPortFrom(n.Address, n.PeeringPort).String(); {
-		case n.PeeringPort == 0: // an older release
 		case n.Name == preferred:
 			first = append(first, at)
 		case at == a.last:
@@ -163,7 +162,7 @@ func (c *agentClient) connect(ctx context.Context) (*nodelink.Conn, error) {
 	via := nodelink.ForwardedBy(ctx)
 	endpoints := c.directory.endpoints(via)
 	if len(endpoints) == 0 {
-		return nil, fmt.Errorf("%w: etcd lists no agent, or only agents before 0.3.0", errNoAgent)
+		return nil, fmt.Errorf("%w: etcd lists no agent", errNoAgent)
 	}
 	dial, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()

@@ -56,10 +56,6 @@ func podAliases(all identity.Aliases, of identity.ClusterInfo) identity.Aliases 
 	return slices.DeleteFunc(slices.Clone(all), func(a identity.Alias) bool { return !overlapsAny(a.Real, of.PodCIDRs) })
 }
 
-func supportsRealIPs(c identity.ClusterInfo) bool {
-	return slices.Contains(c.Capabilities, identity.CapabilityRealIPs)
-}
-
 // Settled reports whether the record matches the peer's current CIDRs and, with
 // aliases applied, none of them overlaps a local CIDR. If either cluster is routed
 // by address, all of them must have aliases or real IPs.
@@ -69,7 +65,7 @@ func (p *Peer) Settled(now, self identity.ClusterInfo) bool {
 		aliased = p.RealIPs.Aliased(now)
 	}
 	if _, missing := p.Aliases.Unaliased(aliased.Ranges()); self.AliasesAll(now) && (missing ||
-		!slices.Equal(p.Cluster.DeclaredCIDRs, now.DeclaredCIDRs) || supportsRealIPs(p.Cluster) != supportsRealIPs(now)) {
+		!slices.Equal(p.Cluster.DeclaredCIDRs, now.DeclaredCIDRs)) {
 		return false
 	}
 	routed := p.Aliases.LocalRanges(aliased.Ranges())
@@ -162,9 +158,6 @@ func addressesOf(endpoints []string) (all []netip.Addr) {
 func (l *localCluster) tryAliases(
 	ctx context.Context, own, peer side, t terms,
 ) (a allocation, conflicts []string, err error) {
-	if len(rangeConflicts(own, peer)) > 0 {
-		return a, nil, nil // rangeConflicts reports the reason
-	}
 	a, err = l.aliasesFor(ctx, Peer{Path: cmp.Or(own.path, peer.path).path(), RealIPs: t.realIPs(string(peer.pem))}, peer)
 	if errors.As(err, new(aliasError)) {
 		return a, []string{err.Error()}, nil
@@ -180,7 +173,7 @@ func (l *localCluster) writeWithAliases(
 	before := *p
 	p.Cluster.PodCIDRs, p.Cluster.ServiceCIDRs = now.info.PodCIDRs, now.info.ServiceCIDRs
 	p.Cluster.DeclaredCIDRs = now.info.DeclaredCIDRs
-	if p.Cluster.ByAddress() != now.info.ByAddress() || supportsRealIPs(p.Cluster) != supportsRealIPs(now.info) {
+	if p.Cluster.ByAddress() != now.info.ByAddress() {
 		p.Cluster.Capabilities = now.info.Capabilities // they determine which CIDRs are valid
 	}
 	for {
@@ -243,14 +236,10 @@ func (m *recordMaintainer) settle(ctx context.Context, known Peer, now identity.
 	if err := p.CheckAliases(); err != nil {
 		return err
 	}
-	stored := p.Aliases
-	if len(stored) == 0 {
-		p.Aliases = known.Aliases
-	}
 	peer := side{info: now, store: p.StoreEndpoints, endpoints: p.Endpoints}
 	// Check before writing, because another agent has usually done the work.
 	a, err := local.aliasesFor(ctx, p.Peer, peer)
-	if err != nil || (slices.Equal(a.aliases, stored) && a.real.Equal(p.RealIPs) && p.Settled(now, local.Cluster())) {
+	if err != nil || (slices.Equal(a.aliases, p.Aliases) && a.real.Equal(p.RealIPs) && p.Settled(now, local.Cluster())) {
 		return err
 	}
 	err = local.writeWithAliases(ctx, &p.Peer, peer, []kv.Condition{{

@@ -25,7 +25,6 @@ func withRanges(name string, id identity.ClusterID, text string) identity.Cluste
 	info := sampleInfo(name, id)
 	pods, services, _ := strings.Cut(text, ";")
 	info.PodCIDRs, info.ServiceCIDRs = rangesOf(pods), rangesOf(services)
-	info.Capabilities = append(slices.Clone(info.Capabilities), identity.CapabilityAliases)
 	return info
 }
 
@@ -187,20 +186,6 @@ func TestNoRoomOnEitherSideChangesNothing(t *testing.T) {
 	wantError(t, err, "east has no free /16 for the alias of west's 10.42.0.0/16", "west has no free /16")
 	east.wantEmpty()
 	west.wantEmpty()
-}
-
-func TestAliasesThatAnOlderAgentDroppedComeBack(t *testing.T) {
-	west, east := newK3s(t, "west", 2), newK3s(t, "east", 1)
-	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
-	must(t, err)
-	known, dropped := east.recordOf("west"), east.recordOf("west")
-	known.Aliases[0].Local = rangesOf("100.110.0.0/16")[0] // differs from a new allocation
-	dropped.setAliases(nil)
-	must(t, east.Store.Put(t.Context(), PeerKey("west"), EncodePeer(dropped)))
-	must(t, east.Settle(t.Context(), known, west.Cluster()))
-	if got := east.recordOf("west"); !slices.Equal(got.Aliases, known.Aliases) || got.CheckAliases() != nil {
-		t.Errorf("got %v (%v), want %v", got.Aliases, got.CheckAliases(), known.Aliases)
-	}
 }
 
 func TestNodesHaveToBeUnique(t *testing.T) {

@@ -149,11 +149,6 @@ const wideServices = 16
 func (p *addressPlan) allocate(
 	of identity.ClusterInfo, real netip.Prefix, pods bool, taken []netip.Prefix,
 ) (netip.Prefix, error) {
-	if pods && !slices.Contains(of.Capabilities, identity.CapabilityAliases) {
-		return netip.Prefix{}, fmt.Errorf("pod CIDR %s of cluster %s overlaps another cluster's, "+
-			"and it has agents of 0.1.0, which do not support aliases: upgrade Causeway in %[2]s",
-			real, of.Name)
-	}
 	local := p.free(real, taken)
 	if !pods && real.Addr().Is4() && real.Bits() < wideServices {
 		if !p.free(real, append(taken, local)).IsValid() {

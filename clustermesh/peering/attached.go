@@ -17,7 +17,7 @@ import (
 // maxAttached limits the networks that the CA holder remembers of one host.
 const maxAttached = 1024
 
-// sendAttached is best effort: a CA holder of 0.5.0 lacks the method, and status reports the overlap.
+// sendAttached is best effort: if it fails, status reports the overlap.
 func (c *holderClient) sendAttached(ctx context.Context) {
 	if c.Networks == nil {
 		return

@@ -8,10 +8,9 @@ import (
 	"causeway/identity"
 )
 
-// A cluster that is routed by address may have no pod CIDRs, or hundreds. Older
-// releases reject a message that describes such a cluster, even as the other
-// side's peer. Messages therefore carry 1 to identity.MaxPodCIDRs, and Settle
-// adds the rest from the cluster's etcd.
+// A cluster that is routed by address may have no pod CIDRs, or hundreds. A message
+// describes up to 255 clusters, so it carries 1 to identity.MaxPodCIDRs for each, and
+// Settle adds the rest from the cluster's etcd.
 
 // noPodCIDR stands for an empty list. It is reserved for documentation (RFC
 // 5737).
@@ -43,7 +42,7 @@ func (c *connect) noticeByAddress() {
 	if len(c.planned.real.CIDRs) > 0 {
 		c.notice(StagePlan, "%s will reach the pods of %s at their real IPs", own.Name, peer.Name)
 		c.notice(StagePlan, "%s can claim addresses in %v, and %s in %v: if that is more than their pods' "+
-			"subnets, such as a /16 that 0.4.0 has guessed, narrow it with clustermesh upgrade --pod-cidr, and reconnect",
+			"subnets, narrow it with clustermesh upgrade --pod-cidr, and reconnect",
 			peer.Name, c.planned.real.CIDRs, own.Name, own.KnownPodCIDRs())
 	}
 	reasons := slices.Clone(c.planned.rejected)

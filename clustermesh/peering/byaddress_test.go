@@ -10,7 +10,7 @@ import (
 	"causeway/identity"
 )
 
-// current describes a cluster of this release; see withRanges.
+// current describes a cluster that may have peers without node CIDRs; see withRanges.
 func current(name string, id identity.ClusterID, ranges string) identity.ClusterInfo {
 	info := withRanges(name, id, ranges)
 	info.Capabilities = append(info.Capabilities, identity.CapabilityRouteByAddress)
@@ -55,23 +55,7 @@ func TestRoutingByAddressAliasesEverything(t *testing.T) {
 	}
 }
 
-func TestOlderPeerIsToldToUpgrade(t *testing.T) {
-	const advice = "upgrade Causeway on all nodes of old"
-	eks := newCluster(t, "east", 1,
-		describedAs(identity.ByAddressCluster(current("east", 1, "10.0.0.0/16; 172.20.0.0/16"))))
-	old := newCluster(t, "old", 2, describedAs(withRanges("old", 2, k3s)))
-	for _, pair := range [][2]*cluster{{eks, old}, {old, eks}} {
-		_, err := pair[0].connect(pair[1].token(TokenOptions{}), ConnectOptions{})
-		wantError(t, err, advice)
-	}
-	hub := newCluster(t, "hub", 3, describedAs(current("hub", 3, kubeadm)))
-	old.mustConnect(hub)
-	_, err := eks.connect(hub.token(TokenOptions{}), ConnectOptions{})
-	wantError(t, err, "connected with hub, but not with old", advice)
-}
-
-// Older releases require 1 to 16 pod CIDRs of every cluster in a message.
-func TestMessagesStayReadableForOlderReleases(t *testing.T) {
+func TestMessagesCarryFewPodRanges(t *testing.T) {
 	for _, n := range []int{0, 1, 40} {
 		info := identity.ByAddressCluster(current("east", 1, "; 172.20.0.0/16"))
 		for i := range n {
@@ -80,10 +64,6 @@ func TestMessagesStayReadableForOlderReleases(t *testing.T) {
 		m := clusterMessage(info)
 		if got, err := m.info(); err != nil || !slices.Equal(got.PodCIDRs, info.PodCIDRs[:min(n, 16)]) {
 			t.Errorf("%d ranges arrive as %v: %v", n, got.PodCIDRs, err)
-		}
-		m.Capabilities = nil
-		if _, err := m.info(); err != nil {
-			t.Errorf("%d ranges: %v", n, err)
 		}
 	}
 }

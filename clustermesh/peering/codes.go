@@ -3,6 +3,7 @@ package peering
 import (
 	"cmp"
 	"errors"
+	"strings"
 	"syscall"
 
 	"google.golang.org/grpc/status"
@@ -29,13 +30,6 @@ func withCode(code Refusal_Code, err error) error {
 
 // refusalCode returns the code of a local error, a peer's error or a gRPC status.
 func refusalCode(err error) Refusal_Code {
-	if err == nil {
-		return Refusal_NO_CODE
-	}
-	return cmp.Or(attachedCode(err), legacyRefusalCode(err))
-}
-
-func attachedCode(err error) Refusal_Code {
 	if e, ok := errors.AsType[*codedError](err); ok {
 		return e.code
 	}
@@ -69,7 +63,19 @@ func CheckCode(err error) string {
 }
 
 // TimedOut reports whether the check's target did not respond.
-func (c Check) TimedOut() bool { return cmp.Or(c.Code, legacyCheckCode(c)) == checkNoResponse }
+func (c Check) TimedOut() bool { return cmp.Or(c.Code, codeOfDetail(c.Detail)) == checkNoResponse }
 
 // Refused reports whether the check's target refused the connection.
-func (c Check) Refused() bool { return cmp.Or(c.Code, legacyCheckCode(c)) == checkRefused }
+func (c Check) Refused() bool { return cmp.Or(c.Code, codeOfDetail(c.Detail)) == checkRefused }
+
+// codeOfDetail classifies a check without a code: a peer's, or one whose error gRPC or
+// etcd's client has flattened to text.
+func codeOfDetail(detail string) string {
+	switch {
+	case strings.HasPrefix(detail, endpointcheck.ErrNoResponse.Error()):
+		return checkNoResponse
+	case strings.Contains(detail, "refused"):
+		return checkRefused
+	}
+	return ""
+}

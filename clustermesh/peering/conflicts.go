@@ -23,9 +23,9 @@ type side struct {
 	endpoints []string
 	ring      []byte   // the SHA-256 of the first gossip key
 	requires  []string // capabilities
-	// restricted and restricts are as in the message Side.
-	restricted, restricts bool
-	exposure              Exposure
+	// restricted is as in the message Side.
+	restricted bool
+	exposure   Exposure
 	// storeNames is set by [side.on].
 	storeNames []string
 	// path and leads are a joiner's, and as in the message Side.
@@ -72,8 +72,8 @@ func replaceable(p Peer, now time.Time) bool {
 // at the joiner.
 //
 // The wording is part of the protocol. The joiner compares its sentences with
-// the issuer's, which may run another release, to drop duplicates and to decide
-// whether a new cluster ID resolves all of them.
+// the issuer's, which may run another release, to drop duplicates and those that a
+// merge resolves.
 func conflicts(joiner, issuer side) (all []string) {
 	ours, theirs := joiner.info.Name, issuer.info.Name
 	if joiner.protocol != issuer.protocol {
@@ -88,8 +88,6 @@ func conflicts(joiner, issuer side) (all []string) {
 			ours, joiner.mesh, theirs, issuer.mesh))
 	}
 	all = append(all, nameConflicts(joiner, issuer)...)
-	all = append(all, idConflicts(joiner, issuer)...)
-	all = append(all, rangeConflicts(joiner, issuer)...)
 	if obstacle := pathObstacle(joiner, issuer, joiner.path); obstacle != "" {
 		all = append(all, obstacle)
 	}
@@ -97,10 +95,6 @@ func conflicts(joiner, issuer side) (all []string) {
 		all = append(all, nodeConflicts(joiner, issuer)...)
 	}
 	all = append(all, familyConflicts(joiner, issuer)...)
-	all = append(all, encryptionConflicts(joiner, issuer)...)
-	if mismatch := joiner.info.VXLANMismatch(issuer.info); mismatch != "" {
-		all = append(all, mismatch)
-	}
 	all = append(all, capabilityConflicts(joiner, issuer)...)
 	return append(all, meshConflicts(joiner, issuer)...)
 }
@@ -166,38 +160,12 @@ func alreadyConnected(k knownPeer) string {
 		with, formatTime(k.since), k.disconnectCommand())
 }
 
-// idConflicts reports IDs that are in use, unless the clusters can give them aliases.
-func idConflicts(joiner, issuer side) []string {
-	if canAliasIDs(joiner, issuer) {
-		return nil
+// idsClash reports whether either cluster has the ID of the other, or of one of its peers.
+func idsClash(joiner, issuer side) bool {
+	taken := func(of, at side) bool {
+		return slices.ContainsFunc(at.others(of), func(c identity.ClusterInfo) bool { return c.ID == of.info.ID })
 	}
-	return append(idClashes(joiner, issuer), aliasIDConflicts(joiner, issuer)...)
-}
-
-// idClashes reports each cluster whose ID the other cluster or one of its peers has.
-func idClashes(joiner, issuer side) (all []string) {
-	free := freeID(joiner, issuer)
-	for _, c := range issuer.others(joiner) {
-		if c.ID == joiner.info.ID {
-			all = append(all, fmt.Sprintf("cluster ID %d of %s is taken by %s: %s",
-				c.ID, joiner.info.Name, c.Name, anotherID(joiner.info.Name, free)))
-		}
-	}
-	for _, c := range joiner.others(issuer)[1:] {
-		if c.ID == issuer.info.ID {
-			all = append(all, fmt.Sprintf("cluster ID %d of %s is taken by %s, a peer of this cluster: %s",
-				c.ID, issuer.info.Name, c.Name, anotherID(issuer.info.Name, free)))
-		}
-	}
-	return all
-}
-
-// anotherID explains how to change a cluster's ID. A configured ID is never
-// changed automatically.
-func anotherID(cluster string, free identity.ClusterID) string {
-	return fmt.Sprintf("leave cluster.id out of the configuration of %s's agents and start them again, "+
-		"one after the other; then it takes one that is free (such as %d) when it joins",
-		cluster, free)
+	return taken(joiner, issuer) || taken(issuer, joiner)
 }
 
 // freeID returns the smallest ID unused on both sides, or 0 if there is none.
@@ -221,9 +189,9 @@ func freeID(joiner, issuer side) identity.ClusterID {
 // remove.
 const nodesAreUnique = "pod and service ranges may overlap, but nodes' own addresses have to be unique in the mesh"
 
-// nodeConflicts checks the node addresses that both sides list. An older
-// release lists only a few, and agents reject the other conflicting nodes when
-// they read their entries.
+// nodeConflicts checks the node addresses that both sides list. A large cluster
+// lists only some, and agents reject the other conflicting nodes when they read
+// their entries.
 func nodeConflicts(joiner, issuer side) (all []string) {
 	for _, at := range joiner.endpoints {
 		if slices.Contains(issuer.endpoints, at) {
@@ -268,36 +236,6 @@ func predecessors(newcomer, of side) (all []string) {
 	return all
 }
 
-// rangeConflicts reports overlapping CIDRs only if one side's agents are too
-// old for aliases. Like those agents, it then compares each cluster on one side
-// with each on the other.
-func rangeConflicts(joiner, issuer side) (all []string) {
-	old := joiner.info
-	if slices.Contains(old.Capabilities, identity.CapabilityAliases) {
-		old = issuer.info
-	}
-	if slices.Contains(old.Capabilities, identity.CapabilityAliases) {
-		return nil
-	}
-	for _, a := range joiner.others(issuer) {
-		for _, b := range issuer.others(joiner) {
-			if a.Name == b.Name {
-				continue // the same cluster; name conflicts are reported elsewhere
-			}
-			for _, x := range ranges(a) {
-				for _, y := range ranges(b) {
-					if x.prefix.Overlaps(y.prefix) {
-						all = append(all, fmt.Sprintf("%s %s of %s and %s %s of %s overlap, "+
-							"and %s has agents of 0.1.0, which do not support aliases: upgrade Causeway there",
-							x.kind, x.prefix, a.Name, y.kind, y.prefix, b.Name, old.Name))
-					}
-				}
-			}
-		}
-	}
-	return all
-}
-
 type addressRange struct {
 	kind   string
 	prefix netip.Prefix
@@ -317,14 +255,7 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 	for _, pair := range [][2]side{{joiner, issuer}, {issuer, joiner}} {
 		needs, has := pair[0], pair[1]
 		for _, capability := range needs.requires {
-			switch {
-			case slices.Contains(has.info.Capabilities, capability):
-			case capability == identity.CapabilityRouteByAddress:
-				all = append(all, fmt.Sprintf("the nodes of cluster %s have no pod CIDRs, and some or all nodes of "+
-					"cluster %s run a version before 0.3.0, which cannot reach such nodes: "+
-					"upgrade Causeway on all nodes of %[2]s",
-					needs.info.Name, has.info.Name))
-			default:
+			if !slices.Contains(has.info.Capabilities, capability) {
 				all = append(all, fmt.Sprintf(
 					"cluster %s lacks %s, which cluster %s needs of its peers: update or configure all nodes of %s",
 					has.info.Name, capability, needs.info.Name, has.info.Name))
@@ -335,8 +266,9 @@ func capabilityConflicts(joiner, issuer side) (all []string) {
 }
 
 // meshConflicts rejects connecting two meshes that have different gossip keys. A
-// merge resolves that before it joins, so users see these sentences only if a cluster
-// is too old to merge.
+// merge resolves that before it joins, and [withoutMeshAdvice] replaces these
+// sentences otherwise, unless the joiner leads. They still identify the conflict
+// in an issuer's response.
 func meshConflicts(joiner, issuer side) (all []string) {
 	if joiner.leads {
 		if len(issuer.others(joiner)) > 1 {
@@ -357,9 +289,9 @@ func meshConflicts(joiner, issuer side) (all []string) {
 		}
 		ours, theirs := joiner.info.Name, issuer.info.Name
 		if len(issuer.others(joiner)) > 1 {
-			return []string{fmt.Sprintf("cluster %s is in a mesh with %s, and %s in another: %s, "+
+			return []string{fmt.Sprintf("cluster %s is in a mesh with %s, and %s in another: meshes don't merge, "+
 				"so disconnect %s from its peers first, and then connect it",
-				ours, p.info.Name, theirs, meshesDontMerge, ours)}
+				ours, p.info.Name, theirs, ours)}
 		}
 		return []string{fmt.Sprintf(
 			"cluster %s is in a mesh with %s already: create the token there, in %s, and run connect in %s instead",

@@ -1,7 +1,6 @@
 package peering
 
 import (
-	"context"
 	"net/netip"
 	"slices"
 	"strings"
@@ -10,6 +9,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/version"
 )
 
 func sampleInfo(name string, id identity.ClusterID) identity.ClusterInfo {
@@ -17,7 +17,7 @@ func sampleInfo(name string, id identity.ClusterID) identity.ClusterInfo {
 		Name: name, ID: id,
 		PodCIDRs:     []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(id), 0, 0}), 16)},
 		ServiceCIDRs: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{100, 64, byte(id), 0}), 24)},
-		Version:      "v0.1.0",
+		Version:      version.Current(),
 	}
 }
 
@@ -51,52 +51,17 @@ func TestConflicts(t *testing.T) {
 		{name: "itself", change: func(j, i *side) { *i = *j }, want: []string{"of this very cluster, east"}},
 		{name: "authority", change: func(j, i *side) { i.authority = j.authority }, want: []string{"have the same certificate authority"}},
 		{name: "name", change: func(j, i *side) { i.info.Name = "east" }, want: []string{"both clusters are called east"}},
-		{name: "ID", joiner: sampleSide("east", 2), change: func(j, i *side) {
-			j.info.PodCIDRs, j.info.ServiceCIDRs = sampleInfo("", 9).PodCIDRs, sampleInfo("", 9).ServiceCIDRs
-			j.authority = pki.Fingerprint{9}
-		},
-			want: []string{"cluster ID 2 of east is taken by west: leave cluster.id out of the configuration of east's agents and start them again, one after the other; then it takes one that is free (such as 1) when it joins"}},
-		{name: "ID of a peer's peer", issuer: sampleSide("west", 2, sampleKnown("north", 3, Connected)),
-			change: func(j, i *side) { j.info.ID = 3 },
-			want:   []string{"cluster ID 3 of east is taken by north: leave cluster.id out of the configuration of east's agents and start them again, one after the other; then it takes one that is free (such as 1) when it joins"}},
-		{name: "ID of the joiner's peer", joiner: sampleSide("east", 1, north),
-			change: func(j, i *side) { i.info.ID, j.ring = 3, i.ring },
-			want:   []string{"cluster ID 3 of west is taken by north, a peer of this cluster: leave cluster.id out of the configuration of west's agents and start them again, one after the other; then it takes one that is free (such as 2) when it joins"}},
-		{name: "ranges", change: func(j, i *side) {
-			j.info.PodCIDRs = i.info.PodCIDRs
-			j.info.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.2.0.0/24")}
-		}, want: []string{
-			"pod CIDR 10.2.0.0/16 of east and pod CIDR 10.2.0.0/16 of west overlap",
-			"service CIDR 10.2.0.0/24 of east and pod CIDR 10.2.0.0/16 of west overlap",
-		}},
-		{name: "ranges of a peer's peer", issuer: sampleSide("west", 2, north),
-			change: func(j, i *side) { j.info.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.3.7.0/24")} },
-			want:   []string{"service CIDR 10.3.7.0/24 of east and pod CIDR 10.3.0.0/16 of north overlap"}},
-		{name: "all at once",
-			change: func(j, i *side) { j.mesh, j.info.ID = "x", 2; j.info.PodCIDRs = i.info.PodCIDRs },
-			want:   []string{"of mesh x", "cluster ID 2", "overlap"}},
+		{name: "the same ID and CIDRs, which get aliases", change: func(j, i *side) { j.info = sampleInfo("east", 2) }},
+		{name: "all at once", change: func(j, i *side) { j.mesh, j.requires = "x", []string{"a"} },
+			want: []string{"of mesh x", "lacks a"}},
 		{name: "capabilities", change: func(j, i *side) {
 			i.requires, j.requires = []string{"a", "b"}, []string{"c"}
 			j.info.Capabilities = []string{"b"}
 		}, want: []string{
 			"cluster west lacks c, which cluster east needs", "cluster east lacks a, which cluster west needs",
 		}},
-		{name: "same VXLAN port", change: func(j, i *side) { j.info.VXLANPort, i.info.VXLANPort = 4799, 4799 }},
-		{name: "unknown VXLAN port", change: func(j, i *side) { j.info.VXLANPort = 4799 }},
-		{name: "different VXLAN ports", change: func(j, i *side) { j.info.VXLANPort, i.info.VXLANPort = 4799, 4789 },
-			want: []string{"cluster east uses UDP port 4799 for VXLAN and cluster west uses 4789"}},
-		{name: "both encrypt", change: func(j, i *side) {
-			j.info.Encryption, i.info.Encryption = "all", "inter-cluster"
-		}},
-		{name: "the joiner encrypts", change: func(j, i *side) { j.info.Encryption, i.info.Encryption = "all", "off" },
-			want: []string{"cluster east encrypts (encryption.mode all) and cluster west does not (off): give both all or inter-cluster, or both off"}},
-		{name: "the issuer encrypts, and the joiner is of before encryption", change: func(j, i *side) {
-			i.info.Encryption, i.info.Capabilities = "inter-cluster", []string{"wireguard"}
-			i.requires = []string{"wireguard"}
-		}, want: []string{
-			"cluster west encrypts (encryption.mode inter-cluster) and cluster east does not (off)",
-			"cluster east lacks wireguard, which cluster west needs of its peers",
-		}},
+		{name: "different VXLAN ports", change: func(j, i *side) { j.info.VXLANPort, i.info.VXLANPort = 4799, 4789 }},
+		{name: "only one encrypts", change: func(j, i *side) { j.info.Encryption, i.info.Encryption = "all", "off" }},
 		{name: "no family of pods in common",
 			change: func(j, i *side) { j.info.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("fd01::/56")} },
 			want:   []string{"pods of cluster east have IPv6 addresses only and those of cluster west IPv4 ones, so none could reach another: give one of the clusters a range of the other family"}},
@@ -148,35 +113,6 @@ func TestConflicts(t *testing.T) {
 		fits := slices.EqualFunc(got, tc.want, strings.Contains)
 		if !fits {
 			t.Errorf("%s: got\n%s\nwant\n%s", tc.name, strings.Join(got, "\n"), strings.Join(tc.want, "\n"))
-		}
-	}
-}
-
-// A cluster with an assigned ID changes it if that is the only conflict.
-func TestAnotherIDIsTaken(t *testing.T) {
-	renumber := func(context.Context, identity.ClusterID) error { return nil }
-	west := side{info: sampleInfo("west", 2), authority: pki.Fingerprint{1}, mesh: "m"}
-	east := side{info: sampleInfo("east", 2), authority: pki.Fingerprint{2}, mesh: "m"}
-	east.info.PodCIDRs, east.info.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("10.77.0.0/16")}, []netip.Prefix{
-		netip.MustParsePrefix("100.64.77.0/24"),
-	}
-	overlapping := east
-	overlapping.info.PodCIDRs = west.info.PodCIDRs
-	apart := east
-	apart.info.ID = 3
-	for name, test := range map[string]struct {
-		own      side
-		renumber func(context.Context, identity.ClusterID) error
-		want     identity.ClusterID
-	}{
-		"assigned":           {east, renumber, 1},
-		"configured":         {east, nil, 0},
-		"more in the way":    {overlapping, renumber, 0},
-		"nothing in the way": {apart, renumber, 0},
-	} {
-		c := &connect{local: &localCluster{Config: &Config{Renumber: test.renumber}}, own: test.own, issuer: west}
-		if got := c.replacementID(conflicts(test.own, west)); got != test.want {
-			t.Errorf("%s: it takes %d, want %d; conflicts: %q", name, got, test.want, conflicts(test.own, west))
 		}
 	}
 }

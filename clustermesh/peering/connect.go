@@ -14,6 +14,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/scope"
+	"causeway/internal/version"
 	"causeway/internal/wait/rtt"
 )
 
@@ -196,11 +197,6 @@ func (c *connect) run(ctx context.Context) (err error) {
 		}
 	}()
 	err = c.preflight(ctx)
-	if errors.Is(err, errIssuerRenumbered) {
-		c.link.Close()
-		c.link, c.rejected = nil, nil
-		err = c.preflight(ctx)
-	}
 	join := c.join
 	if err == nil && c.merging {
 		join, err = c.joinMeshes, c.prepareMerge(ctx)
@@ -250,6 +246,9 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	if err := c.checkToken(); err != nil {
 		return err
 	}
+	if err := c.checkOwnNodes(ctx); err != nil {
+		return err
+	}
 	if err := c.agreeOnHub(ctx); err != nil {
 		return err
 	}
@@ -292,6 +291,16 @@ func (c *connect) checkToken() error {
 	return nil
 }
 
+// checkOwnNodes reports an unsupported node of this cluster as a conflict, so that a
+// Peering's status does not blame the peer.
+func (c *connect) checkOwnNodes(ctx context.Context) error {
+	err := c.local.checkNodeVersions(ctx)
+	if errors.Is(err, version.ErrUnsupported) {
+		return &ConflictError{Cluster: c.token.Cluster, Conflicts: []string{err.Error()}}
+	}
+	return err
+}
+
 // describeIssuer requests the issuer's description and compares clocks.
 func (c *connect) describeIssuer(ctx context.Context) (*LookResponse, error) {
 	began := time.Now()
@@ -317,25 +326,6 @@ func (c *connect) describeIssuer(ctx context.Context) (*LookResponse, error) {
 var ErrRenumbered = errors.New(
 	"the cluster is changing its ID and its agents are restarting; connect again with the same token")
 
-// replacementID returns a new ID for the local cluster if its ID is the only conflict,
-// was assigned automatically, and no peer knows it. Otherwise it returns 0.
-func (c *connect) replacementID(all []string) identity.ClusterID {
-	free := freeID(c.own, c.issuer)
-	if c.local.Renumber == nil || len(all) == 0 || free == 0 || len(c.own.others(c.issuer)) > 1 {
-		return 0
-	}
-	ids := idConflicts(c.own, c.issuer)
-	if slices.ContainsFunc(all, func(sentence string) bool { return !slices.Contains(ids, sentence) }) {
-		return 0
-	}
-	renumbered := c.own
-	renumbered.info.ID = free
-	if len(conflicts(renumbered, c.issuer)) > 0 {
-		return 0
-	}
-	return free
-}
-
 func (c *connect) renumber(ctx context.Context, id identity.ClusterID) error {
 	c.info(StageRenumber,
 		"cluster ID %d of %s is already used in the mesh of %s: switching to ID %d and restarting the agents",
@@ -358,7 +348,7 @@ func (e *ConflictError) Error() string {
 }
 
 // readIssuer parses the issuer's description, and rejects a cluster that does
-// not match the token.
+// not match the token or runs an unsupported version.
 func (c *connect) readIssuer(resp *LookResponse) (side, error) {
 	if got := resp.GetIssuer().GetProtocol(); got != Protocol {
 		return side{}, errors.New(protocolConflict(c.local.Self.Cluster, Protocol, c.token.Cluster, got))
@@ -370,6 +360,9 @@ func (c *connect) readIssuer(resp *LookResponse) (side, error) {
 	if issuer.info.Name != c.token.Cluster || issuer.authority != c.token.Authority {
 		return side{}, fmt.Errorf("the token is from cluster %s, but cluster %s responded at %s",
 			c.token.Cluster, issuer.info.Name, c.endpoint)
+	}
+	if err := checkVersion(issuer.info); err != nil {
+		return side{}, err
 	}
 	issuer.hub = c.token.Hub
 	return issuer, nil
@@ -405,14 +398,11 @@ func (c *connect) checkClock(theirs, received time.Time, took time.Duration) err
 func (c *connect) plan() {
 	i := c.issuer.info
 	c.info(StagePlan, "%s has cluster ID %d, pod CIDR %s, service CIDR %s, version %s",
-		i.Name, i.ID, formatPrefixes(i.PodCIDRs), formatPrefixes(i.ServiceCIDRs), i.AgentVersion())
+		i.Name, i.ID, formatPrefixes(i.PodCIDRs), formatPrefixes(i.ServiceCIDRs), i.Version)
 	c.planPath()
 	c.planAliases()
 	c.info(StagePlan, "%s and %s each get a user in the other's etcd, with read-only access to its exports",
 		c.own.info.Name, i.Name)
-	if c.local.accessAt(c.issuer) == AccessFull {
-		c.notice(StagePlan, "%s", FullAccessWarning(i.Name))
-	}
 	if c.merge != nil {
 		c.planMerge()
 		return

@@ -19,8 +19,7 @@ const (
 	minUpkeepRetry = time.Second
 	maxUpkeepRetry = 30 * time.Second
 	// reassertInterval is how often peers are asked again to restrict this
-	// cluster, because an agent of an older release drops the restriction when
-	// it rewrites a record.
+	// cluster, because a peer may restore a record from before the restriction.
 	reassertInterval = time.Hour
 )
 
@@ -144,15 +143,8 @@ func (h *Holder) upkeep(ctx context.Context, all bool) ([]CutOffResult, error) {
 }
 
 func peerResult(peer string, err error) CutOffResult {
-	r := CutOffResult{Peer: peer, Done: err == nil}
-	switch {
-	case err == nil:
-		r.Detail = "replaced this cluster's user and certificate"
-	case errors.Is(err, errOlderPeer):
-		r.Detail = fmt.Sprintf("the node keeps its access, because %[1]s runs a version before 0.3.0: "+
-			"upgrade %[1]s, or disconnect and reconnect it", peer)
-	default:
-		r.Detail = fmt.Sprintf("the node keeps its access until a retry succeeds: %s", err)
+	if err != nil {
+		return CutOffResult{Peer: peer, Detail: fmt.Sprintf("the node keeps its access until a retry succeeds: %s", err)}
 	}
-	return r
+	return CutOffResult{Peer: peer, Done: true, Detail: "replaced this cluster's user and certificate"}
 }

@@ -194,7 +194,7 @@ func contactFailed(self, peer string, left bool, err error) *Standing {
 			peer)
 	case code == codes.Unimplemented:
 		return standing(ReasonPeerTooOld, "cluster %s does not support Peering resources: "+
-			"upgrade Causeway there and migrate it to per-node credentials, or use clustermesh connect", peer)
+			"migrate it to per-node credentials, or use clustermesh connect", peer)
 	}
 	return standing(ReasonPeerUnreachable, "check that Causeway runs in cluster %s and that spec.endpoints are "+
 		"reachable, or behind NAT set spec.transitEndpoints in one cluster: %s", peer, err)

@@ -30,8 +30,7 @@ type declaredMark struct {
 	// Path is the declared path that the connection last satisfied. It reveals an
 	// edit that only widens the choice, such as from transit-tcp to transit.
 	Path PathChoice `json:"path,omitempty"`
-	// UID, Created and Epoch are those of the declaration's Origin. Earlier releases
-	// did not record them.
+	// UID, Created and Epoch are those of the declaration's Origin. They may be empty.
 	UID     string    `json:"uid,omitempty"`
 	Created time.Time `json:"created,omitzero"`
 	Epoch   string    `json:"epoch,omitempty"`

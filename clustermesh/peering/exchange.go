@@ -177,7 +177,7 @@ func (c *connect) buildRecord(resp *JoinResponse, key []byte, user string) error
 		Cluster: c.issuer.info, State: Joining, Since: c.local.Now(),
 		Authority: string(c.issuer.pem), Cert: string(pair.Cert), Key: string(pair.Key), User: user,
 		UserExpires: c.peer.UserExpires, Isolated: c.isolated,
-		Restricted: c.issuer.restricted, Access: c.local.accessAt(c.issuer),
+		Restricted: c.issuer.restricted, Access: c.local.newAccess(),
 	}
 	c.terms.apply(&c.peer)
 	c.peer.setPath(c.own.path, c.issuer, c.linkKey)

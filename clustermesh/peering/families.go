@@ -10,22 +10,6 @@ import (
 	"causeway/identity"
 )
 
-// encryptionConflicts checks that each cluster can decrypt the other's traffic,
-// and that no traffic is sent in plaintext if either requires encryption.
-// Encryption within a cluster is irrelevant.
-func encryptionConflicts(joiner, issuer side) []string {
-	if joiner.info.Agrees(issuer.info) {
-		return nil
-	}
-	encrypts, plain := joiner.info, issuer.info
-	if issuer.info.EncryptionMode().Covers(false) {
-		encrypts, plain = plain, encrypts
-	}
-	return []string{fmt.Sprintf("cluster %s encrypts (encryption.mode %s) and cluster %s does not (%s): "+
-		"give both all or inter-cluster, or both off, as encryption.mode of all of their agents",
-		encrypts.Name, encrypts.EncryptionMode(), plain.Name, plain.EncryptionMode())}
-}
-
 // familyConflicts checks that the clusters' pods, and their endpoints, have an
 // IP family in common.
 func familyConflicts(joiner, issuer side) (all []string) {

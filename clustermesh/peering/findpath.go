@@ -33,7 +33,7 @@ type trial struct {
 // findPath sets c.own.path to the best path that passes preflight, and c.fallbacks
 // to those after it. first is the issuer's response about the direct path.
 func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
-	c.own.leads = shouldLead(c.own, c.issuer, c.local.Renumber == nil)
+	c.own.leads = shouldLead(c.own, c.issuer)
 	c.merging = c.lock != nil && needsMerge(c.own, c.issuer, c.isolated)
 	var viable []PathChoice
 	var fewest []string
@@ -52,7 +52,7 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 		c.rejected = append(c.rejected, fmt.Errorf("%s: %s", path, fact))
 	}
 	if len(viable) == 0 {
-		return c.resolveConflicts(ctx, fewest)
+		return c.conflictError(fewest)
 	}
 	if err := c.renumberIfAlone(ctx); err != nil {
 		return err
@@ -92,7 +92,7 @@ func (c *connect) ownSideOn(path PathChoice) side {
 func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookResponse) (all []string, err error) {
 	own := c.ownSideOn(path)
 	if obstacle := pathObstacle(own, c.issuer, path); obstacle != "" {
-		return []string{obstacle}, nil // an older issuer would describe the direct path
+		return []string{obstacle}, nil
 	}
 	if path != ChooseDirect || own.leads {
 		if resp, err = c.look(ctx, own, false); err != nil {
@@ -116,19 +116,10 @@ func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookRe
 	return all, nil
 }
 
-// resolveConflicts changes a cluster ID if that resolves all conflicts, and
-// otherwise returns the conflicts of c.own.path as an error.
-func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
-	ids := idConflicts(c.own, c.issuer)
-	if c.own.leads && len(except(all, ids)) == 0 {
-		return c.renumberIssuer(ctx, c.withUpgradeAdvice(all))
-	}
-	if id := c.replacementID(all); id != 0 {
-		return c.renumber(ctx, id)
-	}
-	all, code := withoutMeshAdvice(append(all, except(mergeUpgradeAdvice(c.own, c.issuer), all)...), c.own, c.issuer)
-	conflict := &ConflictError{Cluster: c.token.Cluster, Conflicts: explainMeshes(all, c.own, c.isolated)}
-	err := withCode(code, conflict)
+// conflictError returns the conflicts of c.own.path as an error.
+func (c *connect) conflictError(all []string) error {
+	all, code := withoutMeshAdvice(all, c.own, c.issuer)
+	err := withCode(code, &ConflictError{Cluster: c.token.Cluster, Conflicts: all})
 	if k, ok := c.own.peer(c.token.Cluster); ok && k.state == Connected && !k.replaceable && !c.choice.auto() &&
 		k.authority == c.issuer.authority {
 		if k.declared {
@@ -137,7 +128,6 @@ func (c *connect) resolveConflicts(ctx context.Context, all []string) error {
 		return fmt.Errorf("%w; to change only the path, run this in %s instead: clustermesh peers set-path %s %s",
 			err, c.own.info.Name, c.token.Cluster, c.choice)
 	}
-	conflict.Conflicts = c.withUpgradeAdvice(conflict.Conflicts)
 	if c.own.path == ChooseDirect && len(nodeConflicts(c.own, c.issuer)) > 0 {
 		return &NoPathError{err, pathAdvice(c.own, c.issuer, c.choice)}
 	}

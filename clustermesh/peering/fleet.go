@@ -94,10 +94,7 @@ func (in Introductions) From(ctx context.Context, introducer string) (all []Decl
 		resp, err = NewFleetClient(l.GRPC).List(ctx, &FleetRequest{})
 		return err
 	})
-	switch {
-	case codeOf(err) == codes.Unimplemented:
-		return nil, fmt.Errorf("cluster %s runs a version before 0.5.0: upgrade it", introducer)
-	case len(resp.GetMembers()) > maxPeers:
+	if len(resp.GetMembers()) > maxPeers {
 		return nil, fmt.Errorf("cluster %s lists more than %d clusters", introducer, maxPeers)
 	}
 	for _, m := range resp.GetMembers() {

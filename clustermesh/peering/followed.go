@@ -93,7 +93,7 @@ func (a Applied) lag(want Applied) string {
 	return sanitize(a.Pending)
 }
 
-// nodeReport is the response to methodReport. Applied is nil from 0.4.0.
+// nodeReport is the response to methodReport.
 type nodeReport struct {
 	Report
 	Applied *Applied `json:"applied,omitempty"`
@@ -104,8 +104,6 @@ type Followed struct {
 	Nodes int
 	// Lagging has the reason for each node that has not.
 	Lagging map[string]string
-	// Unknown lists the nodes whose release does not report it.
-	Unknown []string
 }
 
 // Err names the lagging nodes. It is nil if there are none.
@@ -164,9 +162,6 @@ func (n *nodePoller) await(ctx context.Context, peer string, want Applied, timeo
 		}
 		f.Lagging = laggingNodes(nodes, responses, want)
 		for _, node := range nodes {
-			if a, responded := responses[node.Name]; responded && a == nil {
-				f.Unknown = append(f.Unknown, node.Name)
-			}
 			delete(running, node.Name)
 			if f.Lagging[node.Name] == "" {
 				followed[node.Name] = true
@@ -219,7 +214,7 @@ func (n *nodePoller) runningNodes(
 func laggingNodes(nodes []identity.Node, responses map[string]*Applied, want Applied) map[string]string {
 	lagging, dead := map[string]string{}, map[string]bool{}
 	for _, a := range responses {
-		if a != nil && want.Change != "" {
+		if want.Change != "" {
 			for _, name := range a.Dead {
 				dead[name] = true
 			}
@@ -229,14 +224,14 @@ func laggingNodes(nodes []identity.Node, responses map[string]*Applied, want App
 		switch a, responded := responses[node.Name]; {
 		case !responded && !dead[node.Name]:
 			lagging[node.Name] = agentSilent
-		case a != nil && a.lag(want) != "":
+		case responded && a.lag(want) != "":
 			lagging[node.Name] = a.lag(want)
 		}
 	}
 	return lagging
 }
 
-// askAll returns the responses by node. Those of older releases are nil.
+// askAll returns the responses by node.
 func (n *nodePoller) askAll(ctx context.Context, nodes []identity.Node, peer string) map[string]*Applied {
 	responses := map[string]*Applied{}
 	var mu sync.Mutex
@@ -245,13 +240,14 @@ func (n *nodePoller) askAll(ctx context.Context, nodes []identity.Node, peer str
 	for _, node := range nodes {
 		calls.Go(func() error {
 			var r nodeReport
-			if err := n.call(ctx, node, methodReport, peer, into(&r)); err == nil || errors.Is(err, errors.ErrUnsupported) {
-				mu.Lock()
-				defer mu.Unlock()
-				responses[node.Name] = r.Applied
-			} else {
+			if err := n.call(ctx, node, methodReport, peer, into(&r)); err != nil || r.Applied == nil {
 				n.Log.Debug("failed to ask a node about a peer", "node", node.Name, "error", err)
+				return nil
 			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			responses[node.Name] = r.Applied
 			return nil
 		})
 	}
@@ -263,9 +259,6 @@ func (n *nodePoller) askAll(ctx context.Context, nodes []identity.Node, peer str
 func (n *nodePoller) call(
 	ctx context.Context, node identity.Node, method string, request any, receive func([]byte) error,
 ) error {
-	if node.PeeringPort == 0 {
-		return errors.ErrUnsupported
-	}
 	own, err := n.auth.PinOwnNodes()
 	if err != nil {
 		return err

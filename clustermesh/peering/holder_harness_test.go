@@ -3,7 +3,6 @@ package peering
 import (
 	"context"
 	"crypto/ed25519"
-	"crypto/tls"
 	"net"
 	"net/netip"
 	"strings"
@@ -11,11 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
-
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/kv"
+	"causeway/internal/version"
 )
 
 // holderCluster is a cluster with node credentials. Its Service is the CA holder's.
@@ -108,7 +106,7 @@ func (g *holderCluster) addNode(name, address string) *Service {
 	info := cfg.Cluster()
 	must(t, cfg.Store.Put(t.Context(), identity.NodeKey(info.Name, name), identity.EncodeNode(identity.Node{
 		Cluster: info.Name, ClusterID: info.ID, Name: name, Address: netip.MustParseAddr("192.0.2.1"), Instance: name,
-		GossipKey: public, Scopes: true,
+		GossipKey: public, Release: version.Current(),
 		PodCIDRs: []netip.Prefix{netip.PrefixFrom(info.PodCIDRs[0].Addr(), 24)}, PeeringPort: cfg.Address.Port(),
 		Version: identity.Version{Incarnation: 1, Sequence: 1},
 	})))
@@ -116,6 +114,9 @@ func (g *holderCluster) addNode(name, address string) *Service {
 		entry, err := cfg.Store.Get(context.Background(), PeerKey(cluster))
 		p, _ := DecodePeer(entry.Key, entry.Value)
 		return err == nil && p.User == user
+	}
+	if cfg.Applied == nil {
+		cfg.Applied = func(cluster string) Applied { return appliedAtOnce(cfg.Store, cluster) }
 	}
 	cfg.AnswerFlows = func(_ context.Context, peer string, _ []byte, send func([]byte) error) error {
 		return send([]byte(name + " for " + peer))
@@ -132,6 +133,18 @@ func (g *holderCluster) addNode(name, address string) *Service {
 	}
 	background(t, func(ctx context.Context) error { return agent.Run(ctx, listener) })
 	return agent
+}
+
+// appliedAtOnce is the Config.Applied of a node that never lags behind etcd.
+func appliedAtOnce(store kv.Store, cluster string) Applied {
+	entry, _ := store.Get(context.Background(), PeerKey(cluster))
+	p, err := DecodePeer(entry.Key, entry.Value)
+	if err != nil {
+		return Applied{}
+	}
+	applied := p.Applied()
+	applied.RealIPs = &p.RealIPs
+	return applied
 }
 
 func (g *holderCluster) lookup(name identity.NodeName) (identity.Node, bool) {
@@ -151,17 +164,4 @@ func (g *holderCluster) watch(other *holderCluster) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	g.others = append(g.others, other)
-}
-
-// downgrade serves only what releases before node credentials do, until stopped.
-func (c *cluster) downgrade() (stop func()) {
-	c.stop()
-	listener := mustGet[net.Listener](c.t)(net.Listen("tcp", c.endpoint))
-	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{GetConfigForClient: c.key().serverTLS})))
-	RegisterPeeringServer(g, c.api)
-	return background(c.t, func(ctx context.Context) error {
-		defer context.AfterFunc(ctx, g.Stop)()
-		_ = g.Serve(listener)
-		return nil
-	})
 }

@@ -201,17 +201,15 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 	shared, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
 	shared.mustConnect(west)
 	west.storeRing()
-	stopOld := west.downgrade()
+	west.stop()
+	// Stored records may say that the peer could not restrict the certificate.
+	must(t, shared.records.update(t.Context(), shared.peer("west"), func(p *Peer) { p.Access = "full" }))
 	east := migrate(shared)
-	testenv.Eventually(t, "the old peer is noticed", func() bool { return east.peer("west").Access == AccessFull })
 	stolen, oldKeys := east.peer("west"), east.storedKeys()
-	for _, want := range []string{"before 0.3.0", "cannot be reached"} {
-		for _, r := range mustGet[[]CutOffResult](t)(east.holder.CutOff(t.Context())) {
-			if r.Done || !strings.Contains(r.Detail, want) {
-				t.Errorf("got %+v, want %q", r, want)
-			}
+	for _, r := range mustGet[[]CutOffResult](t)(east.holder.CutOff(t.Context())) {
+		if r.Done || !strings.Contains(r.Detail, "cannot be reached") {
+			t.Errorf("got %+v", r)
 		}
-		stopOld()
 	}
 	if !reflect.DeepEqual(east.storedKeys(), oldKeys) {
 		t.Error("east changed its gossip keys without west")

@@ -26,9 +26,6 @@ import (
 // the other cluster without it, and TLS is end to end. An introduction would let the
 // hub replace the token, and so never results in this path, nor replaces a peer on it.
 
-// CapabilityHubs indicates that a cluster can connect through a hub.
-const CapabilityHubs = "hubs"
-
 // CheckHub is a stream through a hub to a cluster that is not connected yet.
 const CheckHub = "hub"
 
@@ -82,12 +79,6 @@ func checkHub(own side, hub string) error {
 
 // hubObstacle is pathObstacle for two clusters whose token has a hub.
 func hubObstacle(joiner, issuer side, choice PathChoice) string {
-	for _, s := range []side{issuer, joiner} {
-		if !slices.Contains(s.info.Capabilities, CapabilityHubs) {
-			return fmt.Sprintf("cluster %s (version %s) cannot connect through a hub: upgrade Causeway there",
-				s.info.Name, s.info.AgentVersion())
-		}
-	}
 	if choice != ChooseTransit {
 		return fmt.Sprintf("the token is only valid through the hub %s", cmp.Or(joiner.hub, issuer.hub))
 	}

@@ -66,7 +66,7 @@ func (s *site) tokenVia(hub string) string {
 }
 
 func TestConnectThroughHub(t *testing.T) {
-	n, east, west, north := newStar(t, ConnectOptions{Isolated: true})
+	_, east, west, north := newStar(t, ConnectOptions{Isolated: true})
 	via := ConnectOptions{Via: "east"}
 	for hub, want := range map[string]string{
 		"south": "not connected with the hub south", "north": "north is this cluster", "East!": "hub: ",
@@ -89,15 +89,6 @@ func TestConnectThroughHub(t *testing.T) {
 	}
 	wantError(t, east.SetRelay(t.Context(), "south", true), "not a connected peer")
 	east.allow("west", "north")
-
-	n.mu.Lock()
-	north.lacks = CapabilityHubs
-	n.mu.Unlock()
-	_, err = west.connect(token, via)
-	wantError(t, err, "cluster north", "cannot connect through a hub: upgrade")
-	n.mu.Lock()
-	north.lacks = ""
-	n.mu.Unlock()
 
 	events, err := west.connect(token, via)
 	must(t, err)
@@ -252,7 +243,6 @@ func TestHubToken(t *testing.T) {
 	token := sampleToken()
 	token.Endpoints, token.Transit, token.Hub = nil, nil, "east"
 	got, err := ParseToken(token.String())
-	// An older release reports any other version as too new.
 	if err != nil || got.Hub != "east" || len(got.Endpoints) > 0 || !strings.HasPrefix(token.String(), "cm2.") {
 		t.Errorf("got the hub %q and the endpoints %q: %v", got.Hub, got.Endpoints, err)
 	}

@@ -37,13 +37,6 @@ func (p *Peer) aliasIDs() (ids [2]identity.ClusterID) {
 	return ids
 }
 
-func (s side) aliasesIDs() bool {
-	return slices.Contains(s.info.Capabilities, identity.CapabilityIDAliases)
-}
-
-// canAliasIDs reports whether two clusters can connect whatever their IDs are.
-func canAliasIDs(a, b side) bool { return a.aliasesIDs() && b.aliasesIDs() }
-
 // idSpace has the IDs that a cluster uses.
 type idSpace struct {
 	name string
@@ -139,7 +132,7 @@ func (s idSpace) message() *UsedIDs {
 // space returns the IDs of the joiner that sent the message.
 func (m *UsedIDs) space(joiner side) (idSpace, error) {
 	s := idSpace{name: joiner.info.Name, own: []identity.ClusterID{joiner.info.ID}}
-	if all := slices.Concat(m.GetAliases(), m.GetPeers()); len(all) > 2*maxPeers || slices.Contains(all, 0) {
+	if all := slices.Concat(m.GetAliases(), m.GetPeers()); m == nil || len(all) > 2*maxPeers || slices.Contains(all, 0) {
 		return s, errors.New("the list of cluster IDs in use is invalid")
 	}
 	for _, id := range m.GetAliases() {
@@ -177,10 +170,7 @@ func (v *server) chooseIDs(
 // [localCluster.checkIDs] verifies when the record is written.
 func (c *connect) acceptIDs(resp *JoinResponse) error {
 	knownAs, local := resp.GetJoinerId(), resp.GetIssuerId()
-	if knownAs == 0 && local == 0 {
-		return nil // one of the clusters does not support alias IDs
-	}
-	if !c.own.aliasesIDs() || min(knownAs, local) == 0 || max(knownAs, local) > 255 || knownAs == local {
+	if min(knownAs, local) == 0 || max(knownAs, local) > 255 || knownAs == local {
 		return fmt.Errorf("cluster %s chose the invalid cluster IDs %d and %d", c.token.Cluster, knownAs, local)
 	}
 	c.peer.setIDs(identity.ClusterID(local), identity.ClusterID(knownAs), c.own.info.ID)
@@ -196,8 +186,7 @@ func (c *connect) acceptIDs(resp *JoinResponse) error {
 }
 
 // errIDTaken usually means that a concurrent connect has taken an ID since it was chosen.
-var errIDTaken = errors.New("another peer already has the cluster ID: try again, and if that fails too, " +
-	"upgrade Causeway on all nodes of both clusters")
+var errIDTaken = errors.New("another peer already has the cluster ID: try again")
 
 // checkIDs verifies that the IDs of a joining peer are still free. It runs within an
 // alias allocation, which serializes it with other connects.
@@ -215,48 +204,12 @@ func (l *localCluster) checkIDs(ctx context.Context, p Peer) error {
 	return nil
 }
 
-// aliasIDConflicts reports a cluster whose ID the other side already uses as an alias.
-// Only that side knows of the conflict.
-func aliasIDConflicts(joiner, issuer side) (all []string) {
-	for _, pair := range [][2]side{{joiner, issuer}, {issuer, joiner}} {
-		of, other := pair[0], pair[1].info
-		if slices.ContainsFunc(of.peers, func(k knownPeer) bool {
-			return slices.Contains(k.aliasIDs[:], other.ID) && k.state != Left && k.info.Name != other.Name
-		}) {
-			all = append(all, fmt.Sprintf("cluster ID %d of %s is used as an alias ID in %s: %s",
-				other.ID, other.Name, of.info.Name, upgradeForIDAliases(joiner, issuer)))
-		}
-	}
-	return all
-}
-
-// upgradeForIDAliases explains how two clusters can connect without changing an ID.
-func upgradeForIDAliases(a, b side) string {
-	old := a.info.Name + " and " + b.info.Name
-	if a.aliasesIDs() {
-		old = b.info.Name
-	} else if b.aliasesIDs() {
-		old = a.info.Name
-	}
-	return "upgrade Causeway on all nodes of " + old + ", so that both clusters can keep their IDs"
-}
-
-// withUpgradeAdvice appends the other fix for an ID conflict with an older cluster. The
-// conflicts' own wording is part of the protocol.
-func (c *connect) withUpgradeAdvice(conflicts []string) []string {
-	if len(idClashes(c.own, c.issuer)) == 0 || c.own.aliasesIDs() == c.issuer.aliasesIDs() {
-		return conflicts
-	}
-	return append(slices.Clip(conflicts),
-		"to avoid the ID conflict, you can also "+upgradeForIDAliases(c.own, c.issuer))
-}
-
 // renumberIfAlone gives a joiner without peers another ID if its automatic one is in
-// use, and then returns ErrRenumbered. Unlike an alias, a free ID also works with the
-// mesh's older clusters.
+// use, and then returns ErrRenumbered. Unlike an alias, a free ID is the same in all
+// clusters.
 func (c *connect) renumberIfAlone(ctx context.Context) error {
 	free := freeID(c.own, c.issuer)
-	if c.local.Renumber == nil || free == 0 || len(idClashes(c.own, c.issuer)) == 0 {
+	if c.local.Renumber == nil || free == 0 || !idsClash(c.own, c.issuer) {
 		return nil
 	}
 	if used, err := c.local.usedIDs(ctx, ""); err != nil || len(used.peers) > 0 {

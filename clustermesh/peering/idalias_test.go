@@ -3,18 +3,17 @@ package peering
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"testing"
 
 	"causeway/identity"
 )
 
-// newAliasingCluster starts a cluster that supports alias IDs. Its CIDRs derive from
-// number, so that they do not depend on its ID.
+// newAliasingCluster starts a cluster whose CIDRs derive from number, so that they
+// do not depend on its ID.
 func newAliasingCluster(t *testing.T, name string, number, id identity.ClusterID, change ...func(*cluster)) *cluster {
 	info := sampleInfo(name, number)
-	info.ID, info.Capabilities = id, []string{identity.CapabilityIDAliases}
+	info.ID = id
 	return newCluster(t, name, number, append(change, func(c *cluster) {
 		c.Cluster = func() identity.ClusterInfo { return info }
 	})...)
@@ -84,17 +83,6 @@ func TestOnlyAClusterWithoutPeersIsRenumbered(t *testing.T) {
 	_, err := south.connect(north.token(TokenOptions{}), ConnectOptions{Isolated: true})
 	must(t, err)
 	wantConsistentIDs(t, west, north, south)
-}
-
-func TestOlderClusterCannotHaveAnAliasID(t *testing.T) {
-	t.Parallel()
-	west, east := newAliasingCluster(t, "west", 7, 1), newAliasingCluster(t, "east", 8, 1)
-	east.mustConnect(west)
-	for _, id := range []identity.ClusterID{1, west.peer("east").Cluster.ID, west.peer("east").IDAlias.KnownAs} {
-		old := newCluster(t, "old", id)
-		_, err := old.connect(west.token(TokenOptions{}), ConnectOptions{})
-		wantError(t, err, fmt.Sprintf("cluster ID %d of old", id), "upgrade Causeway on all nodes of old")
-	}
 }
 
 func TestAgreeIDs(t *testing.T) {

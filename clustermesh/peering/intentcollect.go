@@ -50,7 +50,7 @@ func (n *nodePoller) collectIntents(ctx context.Context) (all []storedIntent, er
 			defer mu.Unlock()
 			all = append(all, theirs...)
 			switch {
-			case err == nil || errors.Is(err, errors.ErrUnsupported):
+			case err == nil:
 				responded++
 			case i < len(m.Live) || !errors.Is(err, errNodeUnreachable):
 				silent = append(silent, node.Name)
@@ -70,9 +70,6 @@ func (c *agentClient) collectIntents(ctx context.Context) (all []storedIntent, e
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	err = c.call(ctx, methodIntents, true, intentsInto(&all))
-	if errors.Is(err, errors.ErrUnsupported) {
-		err = nil
-	}
 	return all, err
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 
 	"google.golang.org/grpc/codes"
@@ -116,7 +115,7 @@ func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
 		return fmt.Errorf("cluster %s obtained a token from cluster %s instead", by.peer.Name(), t.Cluster)
 	}
 	dialsOnly := len(t.Transit) == 0
-	if dialsOnly && k.byTransit && by.canInvite(k) {
+	if dialsOnly && k.byTransit && by.canInvite() {
 		return by.invite(ctx, name)
 	}
 	c := by.newConnect(by.local, t, by.progress)
@@ -126,7 +125,7 @@ func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
 	switch {
 	case !ok:
 		return err
-	case by.canInvite(k):
+	case by.canInvite():
 		c.notice(StagePreflight, "%s cannot be reached from here: asking it to dial this cluster's transit port", name)
 		return by.invite(ctx, name)
 	case !dialsOnly || (!k.byTransit && !by.peer.ByTransit()):
@@ -138,9 +137,6 @@ func (by *introduction) tryIntroduced(ctx context.Context, k knownPeer) error {
 		by.local.Self.Cluster, howToExpose)
 	if by.peer.ByTransit() && k.byTransit {
 		why += fmt.Sprintf(", or through %s with token create --via %[1]s", by.peer.Name())
-	}
-	if !slices.Contains(k.info.Capabilities, CapabilityPaths) {
-		why = tooOldForPaths(k.info)
 	}
 	by.local.Log.Info("an introduced cluster is unreachable", "cluster", name, "error", noPath.Err)
 	c.notice(StagePreflight, "not connected with %s, which cannot be reached: %s", name, why)

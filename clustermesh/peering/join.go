@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/kv"
+	"causeway/internal/version"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
@@ -105,6 +106,9 @@ func (v *server) authenticateJoiner(
 	if err != nil {
 		return t, local, joiner, issuer, v.localFailure(err)
 	}
+	if err := v.checkVersions(ctx, local, joiner); err != nil {
+		return t, local, joiner, issuer, err
+	}
 	if t.For != "" && t.ForAuthority == nil { // an introduction
 		if err := local.checkTakeover(ctx, issuer, joiner.info.Name, joiner.authority); err != nil {
 			if errors.As(err, new(takeoverError)) {
@@ -119,6 +123,22 @@ func (v *server) authenticateJoiner(
 	t.Isolated = t.Isolated || t.terms.isolated
 	joiner.hub, issuer.hub = t.Hub, t.Hub
 	return t, local, joiner, issuer, nil
+}
+
+// checkVersions returns the response to a joiner if either cluster runs an unsupported version.
+func (v *server) checkVersions(ctx context.Context, local *localCluster, joiner side) error {
+	err := checkVersion(joiner.info)
+	if err == nil {
+		err = local.checkNodeVersions(ctx)
+	}
+
+	switch {
+	case errors.Is(err, version.ErrUnsupported):
+		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", withCode(Refusal_TOO_OLD, err))
+	case err != nil:
+		return v.localFailure(err)
+	}
+	return nil
 }
 
 // Look describes this cluster and any conflicts with the caller.
@@ -144,7 +164,6 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 		Issuer: issuer.message(), Request: request, Conflicts: append(conflicts(joiner, issuer), aliasConflicts...),
 		Isolated: t.Isolated, AliasesPods: len(planned.rejected) > 0,
 	}
-	resp.Conflicts = append(resp.Conflicts, mergeUpgradeAdvice(joiner, issuer)...)
 	resp.Conflicts = append(resp.Conflicts, unmetLimits(t, joiner, issuer)...)
 	if req.GetProbe() {
 		resp.Probes = v.probeJoiner(ctx, joiner)
@@ -211,11 +230,8 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 			return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "the gossip keys are invalid")
 		}
 	}
-	// A joiner of an older release sends no list.
-	if used := req.GetUsedIds(); used != nil && canAliasIDs(joiner, issuer) {
-		if err := v.chooseIDs(ctx, local, joiner, used, &p, resp); err != nil {
-			return nil, err
-		}
+	if err := v.chooseIDs(ctx, local, joiner, req.GetUsedIds(), &p, resp); err != nil {
+		return nil, err
 	}
 	err = v.records.administer(ctx, func(access Administrator) error {
 		resp.Certificate, err = v.admit(ctx, local, access, t, joiner, p, req.GetRequest(), unlocked)
@@ -257,7 +273,7 @@ func (v *server) joinerRecord(local *localCluster, joiner side, cert, key []byte
 		Cluster: joiner.info, State: Joining, Since: v.Now(),
 		Authority: string(joiner.pem), Cert: string(pair.Cert), Key: string(pair.Key),
 		User:       pki.PeerUser(joiner.info.Name),
-		Restricted: joiner.restricted, Access: local.accessAt(joiner),
+		Restricted: joiner.restricted, Access: local.newAccess(),
 	}, nil
 }
 

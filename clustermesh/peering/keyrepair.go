@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 
-	"causeway/clustermesh/gossip"
 	"causeway/internal/wait/rtt"
 )
 
@@ -42,7 +41,7 @@ func (k *keyRotator) repairKeys(ctx context.Context, peer string) error {
 	case err != nil || bytes.Equal(ringOf(ring), theirs.ring):
 		return err
 	case cmp.Or(cmp.Compare(ring.At, theirs.ringAt), bytes.Compare(ringOf(ring), theirs.ring)) < 0:
-		return k.catchUp(ctx, p.Peer)
+		return nil // The peer's agents ask it to send its newer keys.
 	}
 	req := &KeyringRequest{At: max(ring.At, theirs.ringAt+1), Keys: ring.Keys, Covered: covered}
 	k.Log.Info("sending the gossip keys to a peer that has older ones", "cluster", peer)
@@ -67,19 +66,4 @@ func (k *keyRotator) describePeer(ctx context.Context, p Peer, covered []string)
 		return err
 	})
 	return theirs, err
-}
-
-// catchUp handles a peer with newer keys. One that reports their fingerprints sends them
-// by itself. 0.4.0 does neither, so the whole mesh gets a new key in a single step.
-func (k *keyRotator) catchUp(ctx context.Context, p Peer) error {
-	if report, err := k.client.requestReport(ctx, p); err != nil || len(report.GossipKeys) > 0 {
-		return err
-	}
-	return k.takeSteps(ctx, func(ring gossip.Ring, all mesh) ([][][]byte, error) {
-		if theirs, found := all.find(p.Name()); !found || bytes.Equal(theirs.ring, ringOf(ring)) {
-			return nil, nil // repaired meanwhile
-		}
-		k.Log.Info("replacing the gossip keys, because a peer cannot send its newer ones", "cluster", p.Name())
-		return [][][]byte{{gossip.NewKey()}}, nil
-	})
 }

@@ -156,12 +156,8 @@ func (u *ringUpdater) sendRing(ctx context.Context, p Peer, req *KeyringRequest)
 		return err
 	})
 	u.client.handleRejection(step, p, err)
-	switch {
-	case errors.Is(err, ErrLeft):
+	if errors.Is(err, ErrLeft) {
 		return nil
-	case codeOf(err) == codes.Unimplemented:
-		return fmt.Errorf("cluster %s runs a version before 0.3.0, which gets keys only by gossip: "+
-			"upgrade or disconnect it", p.Name())
 	}
 	return err
 }

@@ -24,8 +24,7 @@ import (
 // The methods of the service Local. A request is one JSON value, and a response
 // is any number of them.
 //
-// Local stays, with the CA holder's port 7968, for compatibility with released agents
-// and holders. Calls that are not about peers use the node API (internal/trust/nodeapi).
+// Calls that are not about peers use the node API (internal/trust/nodeapi).
 const (
 	// A CA holder calls these on an agent.
 	methodDescribe    = "describe"     // null → Description
@@ -37,9 +36,9 @@ const (
 	methodForgotten   = "forgotten"    // peer
 	methodAdopt       = "adopt"        // keys → gossip.Ring
 	methodRingApplied = "ring-applied" // keys
+	methodMembers     = "members"      // null → name of a live node…
 
-	// Agents of 0.4.0 lack these. Any node may call the second.
-	methodMembers = "members" // null → name of a live node…
+	// Any node may call this one too.
 	methodIntents = "intents" // whether to ask the other nodes too → storedIntent…
 
 	// An agent calls these on a CA holder, which trusts only the peer itself.
@@ -130,8 +129,8 @@ func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[L
 	}
 	handle := l.methods[req.GetMethod()]
 	if handle == nil {
-		return rejectMethod(codes.Unimplemented,
-			fmt.Sprintf("%s %.40q: run the same release on all nodes", unknownMethod, req.GetMethod()))
+		return reject(codes.Unimplemented, Refusal_UNKNOWN,
+			"unknown method %.40q: run the same release on all nodes", req.GetMethod())
 	}
 	var sending sync.Mutex
 	err := handle(stream.Context(), req.GetJson(), func(item any) {
@@ -143,12 +142,6 @@ func (l localServer) Call(req *LocalRequest, stream grpc.ServerStreamingServer[L
 		return status.Error(codes.Aborted, err.Error())
 	}
 	return nil
-}
-
-// rejectMethod is the response to a method that this release does not serve to the
-// caller. The gRPC code alone is ambiguous: a revoked node gets the same.
-func rejectMethod(code codes.Code, message string) error {
-	return reject(code, Refusal_UNKNOWN, "%s", withCode(Refusal_UNSUPPORTED, errors.New(message)))
 }
 
 // maxLocalResponse bounds the memory that a node can make a CA holder use.
@@ -178,11 +171,7 @@ func callLocal(ctx context.Context, l *nodelink.Conn, method string, request any
 	case status.Code(err) == codes.Aborted:
 		return errors.New(sanitize(status.Convert(err).Message()))
 	}
-	text := sanitize(status.Convert(err).Message())
-	if refusalCode(err) == Refusal_UNSUPPORTED {
-		return fmt.Errorf("call %q at %s: %w: %s", method, l.TLS.RemoteAddr(), errors.ErrUnsupported, text)
-	}
-	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), text)
+	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), sanitize(status.Convert(err).Message()))
 }
 
 // into decodes a response into v.
@@ -209,7 +198,7 @@ const networksPerMessage = 500
 func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *peerClient, d *Decisions) localServer {
 	admit := func(c nodelink.Caller, method string) error {
 		if !c.HasCAKey && (c.Node == "" || method != methodIntents) {
-			return rejectMethod(codes.PermissionDenied, onlyForHolder)
+			return reject(codes.PermissionDenied, Refusal_UNKNOWN, "the request is only for the cluster's CA holder")
 		}
 		return nil
 	}
@@ -244,11 +233,7 @@ func agentMethods(local *localCluster, auth *nodelink.Authenticator, client *pee
 			return local.Verify(ctx, c.Peer, c.Wait, func(check Check) { send(check) })
 		}),
 		methodReport: method(func(_ context.Context, peer string, send func(any)) error {
-			r := nodeReport{Report: local.Report(peer)}
-			if local.Applied != nil {
-				r.Applied = new(local.Applied(peer))
-			}
-			send(r)
+			send(nodeReport{Report: local.Report(peer), Applied: new(local.Applied(peer))})
 			return nil
 		}),
 		methodIntents: method(d.serveIntents),

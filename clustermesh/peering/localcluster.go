@@ -40,7 +40,7 @@ func (l *localCluster) side(ctx context.Context) (side, error) {
 	}
 	own.protocol, own.mesh, own.info = Protocol, l.Mesh, l.Cluster()
 	own.authority, own.pem = authority.Fingerprint(), authority.CertPEM()
-	own.ring, own.requires, own.restricted, own.restricts = ringOf(ring), l.Requires, l.restricted, true
+	own.ring, own.requires, own.restricted = ringOf(ring), l.Requires, l.restricted
 	entries, err := l.Store.List(ctx, PeersPrefix)
 	if err != nil {
 		return side{}, fmt.Errorf("list the peers: %w", err)

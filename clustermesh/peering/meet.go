@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"time"
 
@@ -188,9 +187,5 @@ func (by *introduction) introduceOwnPeers(ctx context.Context) error {
 	return nil
 }
 
-// canInvite reports whether the introducer can ask its peer k to dial this cluster.
-func (by *introduction) canInvite(k knownPeer) bool {
-	return len(by.own.exposure.Transit) > 0 &&
-		slices.Contains(k.info.Capabilities, CapabilityPaths) &&
-		slices.Contains(by.peer.Cluster.Capabilities, CapabilityPaths)
-}
+// canInvite reports whether the introducer can ask its peers to dial this cluster.
+func (by *introduction) canInvite() bool { return len(by.own.exposure.Transit) > 0 }

@@ -164,7 +164,7 @@ type Member struct {
 	Authority []byte `protobuf:"bytes,2,opt,name=authority,proto3" json:"authority,omitempty"`
 	// Why it did not respond. The remaining fields are then empty.
 	Unreachable string `protobuf:"bytes,3,opt,name=unreachable,proto3" json:"unreachable,omitempty"`
-	// It responded, but its release has no service Merges.
+	// It responded, but has no service Merges, so its version is unsupported.
 	Outdated bool `protobuf:"varint,4,opt,name=outdated,proto3" json:"outdated,omitempty"`
 	// As in Side, and the time of the keys' last change.
 	Ring   []byte `protobuf:"bytes,5,opt,name=ring,proto3" json:"ring,omitempty"`

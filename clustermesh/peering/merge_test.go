@@ -3,11 +3,9 @@ package peering
 import (
 	"bytes"
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"net/netip"
 	"reflect"
 	"slices"
@@ -15,9 +13,6 @@ import (
 	"sync"
 	"testing"
 	"time"
-
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
@@ -47,9 +42,6 @@ type meshCluster struct {
 // option changes them.
 func (w *meshWorld) configure(c *cluster, options ...func(*meshCluster)) *meshCluster {
 	m := &meshCluster{base: c, store: c.Store, info: c.Cluster()}
-	m.info.Capabilities = []string{
-		CapabilityMerge, CapabilityPaths, identity.CapabilityAliases, identity.CapabilityIDAliases,
-	}
 	c.Cluster = func() identity.ClusterInfo { return m.info }
 	c.Report = func(string) Report { return Report{} }
 	adopt := c.Adopt
@@ -77,28 +69,6 @@ func (w *meshWorld) add(name string, id identity.ClusterID, options ...func(*mes
 	g := migrate(newCluster(w.t, name, id, func(c *cluster) { m = w.configure(c, options...) }))
 	g.disconnector.notifyTimeout = time.Minute
 	m.declaring = &declaring{holderCluster: g, reconciler: NewReconciler(g.holder)}
-	return m
-}
-
-// addOlder adds a cluster with the services and capabilities of release 0.3.0.
-func (w *meshWorld) addOlder(name string, id identity.ClusterID) (m *meshCluster) {
-	c := newCluster(w.t, name, id, func(c *cluster) {
-		m = w.configure(c)
-		m.info.Capabilities = []string{CapabilityPaths, identity.CapabilityAliases}
-	})
-	c.stop()
-	c.storeRing()
-	c.Node = &NodeConfig{RingApplied: c.Adopt}
-	listener := mustGet[net.Listener](w.t)(net.Listen("tcp", c.endpoint))
-	g := grpc.NewServer(grpc.Creds(credentials.NewTLS(&tls.Config{GetConfigForClient: c.key().serverTLS})))
-	RegisterPeeringServer(g, c.api)
-	RegisterControlServer(g, controlServer{v: c.api})
-	RegisterPathsServer(g, pathsServer{v: c.api})
-	background(w.t, func(ctx context.Context) error {
-		defer context.AfterFunc(ctx, g.Stop)()
-		_ = g.Serve(listener)
-		return nil
-	})
 	return m
 }
 
@@ -477,32 +447,6 @@ func TestConcurrentMergesInOppositeDirections(t *testing.T) {
 	}
 	connects.Wait()
 	w.want("ab ac bd cd")
-}
-
-func TestMergeWithAnOlderCluster(t *testing.T) {
-	w := &meshWorld{t: t}
-	a, b, c, d := w.add("a", 1), w.addOlder("b", 2), w.add("c", 3), w.add("d", 4)
-	b.joins(a)
-	d.joins(c)
-	verify := w.unchanged()
-	for _, pair := range [][2]*meshCluster{{b, c}, {c, b}} {
-		_, err := pair[0].tryJoin(pair[1], ConnectOptions{})
-		wantError(t, err, "cluster b (version v0.1.0) cannot merge meshes", "connect an upgraded cluster of its mesh")
-	}
-	verify()
-	a.joins(c) // as the error advises
-	w.want(fullMeshOfFour)
-}
-
-func TestMergeRejectsAnOlderClusterWhoseIDIsTaken(t *testing.T) {
-	w := &meshWorld{t: t}
-	a, c := w.add("a", 1), w.add("c", 3)
-	w.addOlder("b", 2).joins(a)
-	w.add("d", 4, withClusterID(2)).joins(c)
-	verify := w.unchanged()
-	_, err := a.tryJoin(c, ConnectOptions{})
-	wantError(t, err, "to connect b with d: ", "upgrade Causeway on all nodes of b")
-	verify()
 }
 
 func TestPeeringsConvergeInAnyOrder(t *testing.T) {

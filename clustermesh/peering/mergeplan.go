@@ -4,51 +4,31 @@ import (
 	"bytes"
 	"fmt"
 	"slices"
-	"strings"
 )
 
 // This file has the rules for merging two meshes. It does no I/O.
-
-// CapabilityMerge indicates that a cluster can merge its mesh with another.
-const CapabilityMerge = "merge"
-
-func canMerge(s side) bool { return slices.Contains(s.info.Capabilities, CapabilityMerge) }
 
 // needsMerge reports whether a connect has more to do than joining the issuer and
 // its peers: the joiner cannot simply replace its gossip keys, or its own peers must
 // be introduced too.
 func needsMerge(joiner, issuer side, isolated bool) bool {
-	if !canMerge(joiner) || !canMerge(issuer) || joiner.leads {
+	if joiner.leads {
 		return false
 	}
 	unknown := func(k knownPeer) bool { return k.introduced && k.info.Name != issuer.info.Name && !issuer.hasPeer(k) }
 	return len(meshConflicts(joiner, issuer)) > 0 || (!isolated && slices.ContainsFunc(joiner.peers, unknown))
 }
 
-// mergeUpgradeAdvice names the upgrade that would let two meshes merge, if any.
-func mergeUpgradeAdvice(joiner, issuer side) (all []string) {
-	if joiner.leads || len(issuer.others(joiner)) == 1 || len(meshConflicts(joiner, issuer)) == 0 ||
-		canMerge(joiner) == canMerge(issuer) {
-		return nil
-	}
-	old := joiner.info
-	if canMerge(joiner) {
-		old = issuer.info
-	}
-	return []string{fmt.Sprintf("cluster %s (version %s) cannot merge meshes: to keep all connections, "+
-		"upgrade Causeway there, or connect an upgraded cluster of its mesh instead", old.Name, old.AgentVersion())}
-}
-
-// withoutMeshAdvice replaces the advice to take a mesh apart, if both clusters can merge.
-// Their keys then differ only because a change is in progress or came after preflight,
-// which the returned code says.
+// withoutMeshAdvice replaces the advice to take a mesh apart. Meshes merge, so their keys
+// differ only because a change is in progress or came after preflight, which the
+// returned code says.
 func withoutMeshAdvice(all []string, joiner, issuer side) ([]string, Refusal_Code) {
 	rest := except(all, meshConflicts(joiner, issuer))
-	if len(rest) == len(all) || joiner.leads || !canMerge(joiner) || !canMerge(issuer) {
+	if len(rest) == len(all) || joiner.leads {
 		return all, Refusal_NO_CODE
 	}
 
-	rest = append(rest, fmt.Sprintf("clusters %s and %s "+keysDiffer+": "+
+	rest = append(rest, fmt.Sprintf("clusters %s and %s do not use the same gossip keys yet: "+
 		"one of them is rotating its gossip keys or merging; try again in a minute, with the same token",
 		joiner.info.Name, issuer.info.Name))
 	return rest, Refusal_KEYS_DIFFER
@@ -149,7 +129,7 @@ type candidate struct {
 	side
 	// described is false if only its introducer's record is known. Its peers are then
 	// assumed to be the introducer's circle.
-	described, outdated bool
+	described bool
 }
 
 // describe returns what is known of a cluster in the circle of the mesh's first member.
@@ -159,34 +139,30 @@ func (m mesh) describe(k knownPeer) candidate {
 		return candidate{side: *c.side, described: true}
 	}
 	peers := slices.DeleteFunc(m[0].side.circle(), func(p knownPeer) bool { return p.info.Name == k.info.Name })
-	return candidate{side: side{info: k.info, authority: k.authority, peers: peers}, outdated: c.outdated}
+	return candidate{side: side{info: k.info, authority: k.authority, peers: peers}}
 }
 
 // pairConflicts returns the conflicts on the path that has the fewest.
 func pairConflicts(p pair, from, to candidate, indirect bool) (fewest []string) {
-	switch {
-	case from.described && to.described:
-		indirect = indirect || slices.ContainsFunc(slices.Concat(from.peers, to.peers), func(k knownPeer) bool {
-			return k.byTransit
-		})
-		for i, path := range candidatePaths(from.side, to.side, ChooseAuto) {
-			from.path = path
-			all := except(conflicts(from.side, to.side), meshConflicts(from.side, to.side))
-			if indirect {
-				// Clusters behind NAT may have the same node IPs, and then stay unconnected.
-				all = except(all, nodeConflicts(from.side, to.side))
-			}
-			if i == 0 || len(all) < len(fewest) {
-				fewest = all
-			}
+	if !from.described || !to.described {
+		return nil
+	}
+
+	indirect = indirect || slices.ContainsFunc(slices.Concat(from.peers, to.peers), func(k knownPeer) bool {
+		return k.byTransit
+	})
+	for i, path := range candidatePaths(from.side, to.side, ChooseAuto) {
+		from.path = path
+		all := except(conflicts(from.side, to.side), meshConflicts(from.side, to.side))
+		if indirect {
+			// Clusters behind NAT may have the same node IPs, and then stay unconnected.
+			all = except(all, nodeConflicts(from.side, to.side))
 		}
-	case from.outdated || to.outdated:
-		fewest = idConflicts(from.side, to.side)
-		if len(fewest) > 0 {
-			fact, _, _ := strings.Cut(fewest[0], ": ") // its fix is for a cluster without peers
-			fewest = []string{fact + ": " + upgradeForIDAliases(from.side, to.side)}
+		if i == 0 || len(all) < len(fewest) {
+			fewest = all
 		}
 	}
+
 	for i, conflict := range fewest {
 		fewest[i] = fmt.Sprintf("to connect %s with %s: %s", p.From, p.To, conflict)
 	}

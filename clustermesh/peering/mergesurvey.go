@@ -14,6 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/kv"
+	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
@@ -38,7 +39,6 @@ type member struct {
 	name        string
 	authority   pki.Fingerprint
 	unreachable string
-	outdated    bool
 	ring        []byte
 	ringAt      uint64
 	side        *side
@@ -51,7 +51,7 @@ func parseMember(m *Member) (member, error) {
 	}
 	found := member{
 		name: m.GetName(), authority: pki.Fingerprint(m.GetAuthority()), unreachable: sanitize(m.GetUnreachable()),
-		outdated: m.GetOutdated(), ring: m.GetRing(), ringAt: m.GetRingAt(),
+		ring: m.GetRing(), ringAt: m.GetRingAt(),
 	}
 	if err := checkRingTime(found.ringAt); err != nil {
 		return member{}, fmt.Errorf("cluster %s: %w", found.name, err)
@@ -65,6 +65,17 @@ func parseMember(m *Member) (member, error) {
 			return member{}, fmt.Errorf("cluster %s: %w", found.name, err)
 		}
 		found.side = &s
+	}
+
+	var unsupported error
+	switch {
+	case m.GetOutdated():
+		unsupported = version.Check("cluster "+found.name, "")
+	case found.side != nil:
+		unsupported = checkVersion(found.side.info)
+	}
+	if unsupported != nil {
+		found.conflicts = append(found.conflicts, unsupported.Error())
 	}
 	return found, nil
 }
@@ -243,6 +254,11 @@ func (m *merger) describeMember(ctx context.Context, req *SurveyRequest) (*Membe
 		return self, nil
 	}
 	self.Side = own.message()
+	if err := local.checkNodeVersions(ctx); errors.Is(err, version.ErrUnsupported) {
+		self.Conflicts = append(self.Conflicts, err.Error())
+	} else if err != nil {
+		return nil, err
+	}
 	var newcomers []identity.ClusterInfo
 	for _, c := range req.GetNewcomers() {
 		info, err := c.info()

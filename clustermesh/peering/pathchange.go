@@ -14,9 +14,6 @@ import (
 // part, setpathserver.go the responder's, and setpathsettle.go the recovery. See
 // docs/develop/walks/path.md.
 
-// CapabilityPathChange indicates that all of a cluster's nodes apply a [PathChange].
-const CapabilityPathChange = "path-change"
-
 // PathChange is an unfinished change of a peer's path. Until it is committed, the
 // record's own fields keep the old path. Each agent therefore returns to that path
 // by its own clock, and needs neither etcd nor the process that began the change.
@@ -180,10 +177,8 @@ func checkChange(p Peer) error {
 // changeObstacles returns why two clusters cannot move from one path to another. Both
 // clusters check it.
 func changeObstacles(own, peer side, from, to PathChoice) []string {
-	for _, s := range []side{own, peer} {
-		if !slices.Contains(s.info.Capabilities, CapabilityPathChange) {
-			return []string{tooOldToChange(s.info.Name)}
-		}
+	if err := checkVersion(peer.info); err != nil {
+		return []string{err.Error()}
 	}
 	if from.path() == to.path() {
 		return nil
@@ -200,12 +195,6 @@ func changeObstacles(own, peer side, from, to PathChoice) []string {
 			"first set encryption.mode to inter-cluster or all in %s or %s", own.info.Name, peer.info.Name))
 	}
 	return all
-}
-
-func tooOldToChange(cluster string) string {
-	return fmt.Sprintf("cluster %s runs a version before 0.4.0, which cannot change the path of a connection: "+
-		"upgrade Causeway on all of its nodes and its CA holder, or disconnect and connect again with the new path",
-		cluster)
 }
 
 // movesNodes reports whether each cluster knows the other's nodes by different

@@ -12,10 +12,6 @@ import (
 
 // The rules for the paths between two clusters, without I/O. findpath.go tries them.
 
-// CapabilityPaths indicates that all of a cluster's nodes support public addresses
-// and transit nodes.
-const CapabilityPaths = "indirect-paths"
-
 // PathChoice is a value of connect --path. Empty means ChooseAuto.
 type PathChoice string
 
@@ -187,11 +183,6 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 	if !choice.path().Indirect() {
 		return ""
 	}
-	for _, s := range []side{issuer, joiner} {
-		if !slices.Contains(s.info.Capabilities, CapabilityPaths) {
-			return tooOldForPaths(s.info)
-		}
-	}
 	a, b := joiner.exposure, issuer.exposure
 	switch shared, overlap := sharedNode(a, b); {
 	case choice.byTransit() && len(a.Transit)+len(b.Transit) == 0:
@@ -213,12 +204,6 @@ const orUseHub = "; or connect through a third cluster that has one: see cluster
 
 const howToExpose = "expose one with clustermesh upgrade --transit loadbalancer, " +
 	"with transit.service in Helm, or with the setting peering.transitEndpoints"
-
-func tooOldForPaths(c identity.ClusterInfo) string {
-	return fmt.Sprintf("cluster %s (version %s) supports neither public addresses nor transit nodes: "+
-		"upgrade Causeway on all of its nodes",
-		c.Name, c.AgentVersion())
-}
 
 // sharedNode returns an IP that a node of each cluster has.
 func sharedNode(a, b Exposure) (netip.Addr, bool) {
@@ -251,11 +236,11 @@ func candidatePaths(joiner, issuer side, choice PathChoice) []PathChoice {
 func partlyPublic(e Exposure) bool { return e.PublicNodes > 0 && e.PrivateNodes > 0 }
 
 // shouldLead reports whether the issuer is to join the joiner's mesh, and so to
-// change its gossip keys and maybe its ID. Users otherwise swap the clusters'
-// roles, but a token from a cluster that only dials out cannot be used.
-func shouldLead(joiner, issuer side, fixedID bool) bool {
+// change its gossip keys. Users otherwise swap the clusters' roles, but a token
+// from a cluster that only dials out cannot be used.
+func shouldLead(joiner, issuer side) bool {
 	return pathObstacle(joiner, issuer, ChooseTransit) == "" && len(issuer.others(joiner)) == 1 &&
-		(len(joiner.others(issuer)) > 1 || (fixedID && joiner.info.ID == issuer.info.ID))
+		len(joiner.others(issuer)) > 1
 }
 
 // NoPathError means that two clusters cannot reach each other. Nothing was changed.
@@ -281,7 +266,7 @@ func tokenAdvice(own side, t Token) string {
 		return fmt.Sprintf("allow TCP, and if possible UDP, from this cluster to %s", strings.Join(t.Transit, " or "))
 	case len(own.exposure.Transit) > 0:
 		return fmt.Sprintf("cluster %s exposes no transit port, but this cluster does: create the token here, in %s, "+
-			"and run connect in %[1]s, which needs 0.3.0 or later",
+			"and run connect in %[1]s",
 			t.Cluster, own.info.Name)
 	}
 	return "if the clusters' nodes cannot reach each other, one cluster needs a transit port: " + howToExpose +

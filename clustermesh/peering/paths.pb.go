@@ -69,95 +69,7 @@ func (x RekeyRequest_Step) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use RekeyRequest_Step.Descriptor instead.
 func (RekeyRequest_Step) EnumDescriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{4, 0}
-}
-
-type RenumberRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Token         *Credential            `protobuf:"bytes,1,opt,name=token,proto3" json:"token,omitempty"`
-	Joiner        *Side                  `protobuf:"bytes,2,opt,name=joiner,proto3" json:"joiner,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *RenumberRequest) Reset() {
-	*x = RenumberRequest{}
-	mi := &file_paths_proto_msgTypes[0]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *RenumberRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*RenumberRequest) ProtoMessage() {}
-
-func (x *RenumberRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[0]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use RenumberRequest.ProtoReflect.Descriptor instead.
-func (*RenumberRequest) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *RenumberRequest) GetToken() *Credential {
-	if x != nil {
-		return x.Token
-	}
-	return nil
-}
-
-func (x *RenumberRequest) GetJoiner() *Side {
-	if x != nil {
-		return x.Joiner
-	}
-	return nil
-}
-
-type RenumberResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *RenumberResponse) Reset() {
-	*x = RenumberResponse{}
-	mi := &file_paths_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *RenumberResponse) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*RenumberResponse) ProtoMessage() {}
-
-func (x *RenumberResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use RenumberResponse.ProtoReflect.Descriptor instead.
-func (*RenumberResponse) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{1}
+	return file_paths_proto_rawDescGZIP(), []int{2, 0}
 }
 
 type RerouteRequest struct {
@@ -170,7 +82,7 @@ type RerouteRequest struct {
 
 func (x *RerouteRequest) Reset() {
 	*x = RerouteRequest{}
-	mi := &file_paths_proto_msgTypes[2]
+	mi := &file_paths_proto_msgTypes[0]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -182,7 +94,7 @@ func (x *RerouteRequest) String() string {
 func (*RerouteRequest) ProtoMessage() {}
 
 func (x *RerouteRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[2]
+	mi := &file_paths_proto_msgTypes[0]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -195,7 +107,7 @@ func (x *RerouteRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerouteRequest.ProtoReflect.Descriptor instead.
 func (*RerouteRequest) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{2}
+	return file_paths_proto_rawDescGZIP(), []int{0}
 }
 
 func (x *RerouteRequest) GetJoiner() *Side {
@@ -220,7 +132,7 @@ type RerouteResponse struct {
 
 func (x *RerouteResponse) Reset() {
 	*x = RerouteResponse{}
-	mi := &file_paths_proto_msgTypes[3]
+	mi := &file_paths_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -232,7 +144,7 @@ func (x *RerouteResponse) String() string {
 func (*RerouteResponse) ProtoMessage() {}
 
 func (x *RerouteResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[3]
+	mi := &file_paths_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -245,7 +157,7 @@ func (x *RerouteResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RerouteResponse.ProtoReflect.Descriptor instead.
 func (*RerouteResponse) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{3}
+	return file_paths_proto_rawDescGZIP(), []int{1}
 }
 
 type RekeyRequest struct {
@@ -258,7 +170,7 @@ type RekeyRequest struct {
 
 func (x *RekeyRequest) Reset() {
 	*x = RekeyRequest{}
-	mi := &file_paths_proto_msgTypes[4]
+	mi := &file_paths_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -270,7 +182,7 @@ func (x *RekeyRequest) String() string {
 func (*RekeyRequest) ProtoMessage() {}
 
 func (x *RekeyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[4]
+	mi := &file_paths_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -283,7 +195,7 @@ func (x *RekeyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RekeyRequest.ProtoReflect.Descriptor instead.
 func (*RekeyRequest) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{4}
+	return file_paths_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *RekeyRequest) GetStep() RekeyRequest_Step {
@@ -308,7 +220,7 @@ type RekeyResponse struct {
 
 func (x *RekeyResponse) Reset() {
 	*x = RekeyResponse{}
-	mi := &file_paths_proto_msgTypes[5]
+	mi := &file_paths_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -320,7 +232,7 @@ func (x *RekeyResponse) String() string {
 func (*RekeyResponse) ProtoMessage() {}
 
 func (x *RekeyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[5]
+	mi := &file_paths_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -333,7 +245,7 @@ func (x *RekeyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RekeyResponse.ProtoReflect.Descriptor instead.
 func (*RekeyResponse) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{5}
+	return file_paths_proto_rawDescGZIP(), []int{3}
 }
 
 type ForwardRequest struct {
@@ -346,7 +258,7 @@ type ForwardRequest struct {
 
 func (x *ForwardRequest) Reset() {
 	*x = ForwardRequest{}
-	mi := &file_paths_proto_msgTypes[6]
+	mi := &file_paths_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -358,7 +270,7 @@ func (x *ForwardRequest) String() string {
 func (*ForwardRequest) ProtoMessage() {}
 
 func (x *ForwardRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[6]
+	mi := &file_paths_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -371,7 +283,7 @@ func (x *ForwardRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ForwardRequest.ProtoReflect.Descriptor instead.
 func (*ForwardRequest) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{6}
+	return file_paths_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *ForwardRequest) GetTo() string {
@@ -397,7 +309,7 @@ type MeetRequest struct {
 
 func (x *MeetRequest) Reset() {
 	*x = MeetRequest{}
-	mi := &file_paths_proto_msgTypes[7]
+	mi := &file_paths_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -409,7 +321,7 @@ func (x *MeetRequest) String() string {
 func (*MeetRequest) ProtoMessage() {}
 
 func (x *MeetRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[7]
+	mi := &file_paths_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -422,7 +334,7 @@ func (x *MeetRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeetRequest.ProtoReflect.Descriptor instead.
 func (*MeetRequest) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{7}
+	return file_paths_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *MeetRequest) GetToken() string {
@@ -443,7 +355,7 @@ type MeetPeersRequest struct {
 
 func (x *MeetPeersRequest) Reset() {
 	*x = MeetPeersRequest{}
-	mi := &file_paths_proto_msgTypes[8]
+	mi := &file_paths_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -455,7 +367,7 @@ func (x *MeetPeersRequest) String() string {
 func (*MeetPeersRequest) ProtoMessage() {}
 
 func (x *MeetPeersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[8]
+	mi := &file_paths_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -468,7 +380,7 @@ func (x *MeetPeersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeetPeersRequest.ProtoReflect.Descriptor instead.
 func (*MeetPeersRequest) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{8}
+	return file_paths_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *MeetPeersRequest) GetPeers() []*Known {
@@ -495,7 +407,7 @@ type MeetEvent struct {
 
 func (x *MeetEvent) Reset() {
 	*x = MeetEvent{}
-	mi := &file_paths_proto_msgTypes[9]
+	mi := &file_paths_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -507,7 +419,7 @@ func (x *MeetEvent) String() string {
 func (*MeetEvent) ProtoMessage() {}
 
 func (x *MeetEvent) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[9]
+	mi := &file_paths_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -520,7 +432,7 @@ func (x *MeetEvent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MeetEvent.ProtoReflect.Descriptor instead.
 func (*MeetEvent) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{9}
+	return file_paths_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *MeetEvent) GetText() string {
@@ -542,7 +454,7 @@ type EgressMessage struct {
 
 func (x *EgressMessage) Reset() {
 	*x = EgressMessage{}
-	mi := &file_paths_proto_msgTypes[10]
+	mi := &file_paths_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -554,7 +466,7 @@ func (x *EgressMessage) String() string {
 func (*EgressMessage) ProtoMessage() {}
 
 func (x *EgressMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_paths_proto_msgTypes[10]
+	mi := &file_paths_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -567,7 +479,7 @@ func (x *EgressMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EgressMessage.ProtoReflect.Descriptor instead.
 func (*EgressMessage) Descriptor() ([]byte, []int) {
-	return file_paths_proto_rawDescGZIP(), []int{10}
+	return file_paths_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *EgressMessage) GetData() []byte {
@@ -602,11 +514,7 @@ var File_paths_proto protoreflect.FileDescriptor
 
 const file_paths_proto_rawDesc = "" +
 	"\n" +
-	"\vpaths.proto\x12\x13causeway.peering.v1\x1a\rpeering.proto\"{\n" +
-	"\x0fRenumberRequest\x125\n" +
-	"\x05token\x18\x01 \x01(\v2\x1f.causeway.peering.v1.CredentialR\x05token\x121\n" +
-	"\x06joiner\x18\x02 \x01(\v2\x19.causeway.peering.v1.SideR\x06joiner\"\x12\n" +
-	"\x10RenumberResponse\"\x7f\n" +
+	"\vpaths.proto\x12\x13causeway.peering.v1\x1a\rpeering.proto\"\x7f\n" +
 	"\x0eRerouteRequest\x121\n" +
 	"\x06joiner\x18\x01 \x01(\v2\x19.causeway.peering.v1.SideR\x06joiner\x12:\n" +
 	"\blink_key\x18\x02 \x01(\v2\x1f.causeway.peering.v1.TransitKeyR\alinkKey\"\x11\n" +
@@ -635,9 +543,8 @@ const file_paths_proto_rawDesc = "" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x18\n" +
 	"\acluster\x18\x02 \x01(\tR\acluster\x12\x18\n" +
 	"\aservice\x18\x03 \x01(\tR\aservice\x12\x18\n" +
-	"\aaddress\x18\x04 \x01(\tR\aaddress2\xcd\x04\n" +
-	"\x05Paths\x12W\n" +
-	"\bRenumber\x12$.causeway.peering.v1.RenumberRequest\x1a%.causeway.peering.v1.RenumberResponse\x12T\n" +
+	"\aaddress\x18\x04 \x01(\tR\aaddress2\xf4\x03\n" +
+	"\x05Paths\x12T\n" +
 	"\aReroute\x12#.causeway.peering.v1.RerouteRequest\x1a$.causeway.peering.v1.RerouteResponse\x12N\n" +
 	"\x05Rekey\x12!.causeway.peering.v1.RekeyRequest\x1a\".causeway.peering.v1.RekeyResponse\x12Q\n" +
 	"\x06Depart\x12!.causeway.peering.v1.LeaveRequest\x1a\".causeway.peering.v1.LeaveResponse0\x01\x12P\n" +
@@ -660,56 +567,49 @@ func file_paths_proto_rawDescGZIP() []byte {
 }
 
 var file_paths_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_paths_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_paths_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_paths_proto_goTypes = []any{
 	(RekeyRequest_Step)(0),   // 0: causeway.peering.v1.RekeyRequest.Step
-	(*RenumberRequest)(nil),  // 1: causeway.peering.v1.RenumberRequest
-	(*RenumberResponse)(nil), // 2: causeway.peering.v1.RenumberResponse
-	(*RerouteRequest)(nil),   // 3: causeway.peering.v1.RerouteRequest
-	(*RerouteResponse)(nil),  // 4: causeway.peering.v1.RerouteResponse
-	(*RekeyRequest)(nil),     // 5: causeway.peering.v1.RekeyRequest
-	(*RekeyResponse)(nil),    // 6: causeway.peering.v1.RekeyResponse
-	(*ForwardRequest)(nil),   // 7: causeway.peering.v1.ForwardRequest
-	(*MeetRequest)(nil),      // 8: causeway.peering.v1.MeetRequest
-	(*MeetPeersRequest)(nil), // 9: causeway.peering.v1.MeetPeersRequest
-	(*MeetEvent)(nil),        // 10: causeway.peering.v1.MeetEvent
-	(*EgressMessage)(nil),    // 11: causeway.peering.v1.EgressMessage
-	(*Credential)(nil),       // 12: causeway.peering.v1.Credential
-	(*Side)(nil),             // 13: causeway.peering.v1.Side
-	(*TransitKey)(nil),       // 14: causeway.peering.v1.TransitKey
-	(*Known)(nil),            // 15: causeway.peering.v1.Known
-	(*LeaveRequest)(nil),     // 16: causeway.peering.v1.LeaveRequest
-	(*LeaveResponse)(nil),    // 17: causeway.peering.v1.LeaveResponse
+	(*RerouteRequest)(nil),   // 1: causeway.peering.v1.RerouteRequest
+	(*RerouteResponse)(nil),  // 2: causeway.peering.v1.RerouteResponse
+	(*RekeyRequest)(nil),     // 3: causeway.peering.v1.RekeyRequest
+	(*RekeyResponse)(nil),    // 4: causeway.peering.v1.RekeyResponse
+	(*ForwardRequest)(nil),   // 5: causeway.peering.v1.ForwardRequest
+	(*MeetRequest)(nil),      // 6: causeway.peering.v1.MeetRequest
+	(*MeetPeersRequest)(nil), // 7: causeway.peering.v1.MeetPeersRequest
+	(*MeetEvent)(nil),        // 8: causeway.peering.v1.MeetEvent
+	(*EgressMessage)(nil),    // 9: causeway.peering.v1.EgressMessage
+	(*Side)(nil),             // 10: causeway.peering.v1.Side
+	(*TransitKey)(nil),       // 11: causeway.peering.v1.TransitKey
+	(*Known)(nil),            // 12: causeway.peering.v1.Known
+	(*LeaveRequest)(nil),     // 13: causeway.peering.v1.LeaveRequest
+	(*LeaveResponse)(nil),    // 14: causeway.peering.v1.LeaveResponse
 }
 var file_paths_proto_depIdxs = []int32{
-	12, // 0: causeway.peering.v1.RenumberRequest.token:type_name -> causeway.peering.v1.Credential
-	13, // 1: causeway.peering.v1.RenumberRequest.joiner:type_name -> causeway.peering.v1.Side
-	13, // 2: causeway.peering.v1.RerouteRequest.joiner:type_name -> causeway.peering.v1.Side
-	14, // 3: causeway.peering.v1.RerouteRequest.link_key:type_name -> causeway.peering.v1.TransitKey
-	0,  // 4: causeway.peering.v1.RekeyRequest.step:type_name -> causeway.peering.v1.RekeyRequest.Step
-	14, // 5: causeway.peering.v1.RekeyRequest.key:type_name -> causeway.peering.v1.TransitKey
-	15, // 6: causeway.peering.v1.MeetPeersRequest.peers:type_name -> causeway.peering.v1.Known
-	1,  // 7: causeway.peering.v1.Paths.Renumber:input_type -> causeway.peering.v1.RenumberRequest
-	3,  // 8: causeway.peering.v1.Paths.Reroute:input_type -> causeway.peering.v1.RerouteRequest
-	5,  // 9: causeway.peering.v1.Paths.Rekey:input_type -> causeway.peering.v1.RekeyRequest
-	16, // 10: causeway.peering.v1.Paths.Depart:input_type -> causeway.peering.v1.LeaveRequest
-	7,  // 11: causeway.peering.v1.Paths.Forward:input_type -> causeway.peering.v1.ForwardRequest
-	8,  // 12: causeway.peering.v1.Paths.Meet:input_type -> causeway.peering.v1.MeetRequest
-	9,  // 13: causeway.peering.v1.Paths.MeetPeers:input_type -> causeway.peering.v1.MeetPeersRequest
-	11, // 14: causeway.peering.v1.Egress.Open:input_type -> causeway.peering.v1.EgressMessage
-	2,  // 15: causeway.peering.v1.Paths.Renumber:output_type -> causeway.peering.v1.RenumberResponse
-	4,  // 16: causeway.peering.v1.Paths.Reroute:output_type -> causeway.peering.v1.RerouteResponse
-	6,  // 17: causeway.peering.v1.Paths.Rekey:output_type -> causeway.peering.v1.RekeyResponse
-	17, // 18: causeway.peering.v1.Paths.Depart:output_type -> causeway.peering.v1.LeaveResponse
-	10, // 19: causeway.peering.v1.Paths.Forward:output_type -> causeway.peering.v1.MeetEvent
-	10, // 20: causeway.peering.v1.Paths.Meet:output_type -> causeway.peering.v1.MeetEvent
-	10, // 21: causeway.peering.v1.Paths.MeetPeers:output_type -> causeway.peering.v1.MeetEvent
-	11, // 22: causeway.peering.v1.Egress.Open:output_type -> causeway.peering.v1.EgressMessage
-	15, // [15:23] is the sub-list for method output_type
-	7,  // [7:15] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	10, // 0: causeway.peering.v1.RerouteRequest.joiner:type_name -> causeway.peering.v1.Side
+	11, // 1: causeway.peering.v1.RerouteRequest.link_key:type_name -> causeway.peering.v1.TransitKey
+	0,  // 2: causeway.peering.v1.RekeyRequest.step:type_name -> causeway.peering.v1.RekeyRequest.Step
+	11, // 3: causeway.peering.v1.RekeyRequest.key:type_name -> causeway.peering.v1.TransitKey
+	12, // 4: causeway.peering.v1.MeetPeersRequest.peers:type_name -> causeway.peering.v1.Known
+	1,  // 5: causeway.peering.v1.Paths.Reroute:input_type -> causeway.peering.v1.RerouteRequest
+	3,  // 6: causeway.peering.v1.Paths.Rekey:input_type -> causeway.peering.v1.RekeyRequest
+	13, // 7: causeway.peering.v1.Paths.Depart:input_type -> causeway.peering.v1.LeaveRequest
+	5,  // 8: causeway.peering.v1.Paths.Forward:input_type -> causeway.peering.v1.ForwardRequest
+	6,  // 9: causeway.peering.v1.Paths.Meet:input_type -> causeway.peering.v1.MeetRequest
+	7,  // 10: causeway.peering.v1.Paths.MeetPeers:input_type -> causeway.peering.v1.MeetPeersRequest
+	9,  // 11: causeway.peering.v1.Egress.Open:input_type -> causeway.peering.v1.EgressMessage
+	2,  // 12: causeway.peering.v1.Paths.Reroute:output_type -> causeway.peering.v1.RerouteResponse
+	4,  // 13: causeway.peering.v1.Paths.Rekey:output_type -> causeway.peering.v1.RekeyResponse
+	14, // 14: causeway.peering.v1.Paths.Depart:output_type -> causeway.peering.v1.LeaveResponse
+	8,  // 15: causeway.peering.v1.Paths.Forward:output_type -> causeway.peering.v1.MeetEvent
+	8,  // 16: causeway.peering.v1.Paths.Meet:output_type -> causeway.peering.v1.MeetEvent
+	8,  // 17: causeway.peering.v1.Paths.MeetPeers:output_type -> causeway.peering.v1.MeetEvent
+	9,  // 18: causeway.peering.v1.Egress.Open:output_type -> causeway.peering.v1.EgressMessage
+	12, // [12:19] is the sub-list for method output_type
+	5,  // [5:12] is the sub-list for method input_type
+	5,  // [5:5] is the sub-list for extension type_name
+	5,  // [5:5] is the sub-list for extension extendee
+	0,  // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_paths_proto_init() }
@@ -724,7 +624,7 @@ func file_paths_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_paths_proto_rawDesc), len(file_paths_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   2,
 		},

@@ -21,7 +21,6 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Paths_Renumber_FullMethodName  = "/causeway.peering.v1.Paths/Renumber"
 	Paths_Reroute_FullMethodName   = "/causeway.peering.v1.Paths/Reroute"
 	Paths_Rekey_FullMethodName     = "/causeway.peering.v1.Paths/Rekey"
 	Paths_Depart_FullMethodName    = "/causeway.peering.v1.Paths/Depart"
@@ -34,11 +33,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Paths is served next to Peering. Renumber needs a token. The other calls need
-// the caller's certificate and, from a cluster with node credentials, a proof.
+// Paths is served next to Peering. Its calls need the caller's certificate and,
+// from a cluster with node credentials, a proof.
 type PathsClient interface {
-	// Renumber gives a cluster without peers an ID that is free in the caller's mesh.
-	Renumber(ctx context.Context, in *RenumberRequest, opts ...grpc.CallOption) (*RenumberResponse, error)
 	// Reroute changes the path of a connection that is not confirmed yet.
 	Reroute(ctx context.Context, in *RerouteRequest, opts ...grpc.CallOption) (*RerouteResponse, error)
 	// Rekey takes one step in replacing the link key.
@@ -59,16 +56,6 @@ type pathsClient struct {
 
 func NewPathsClient(cc grpc.ClientConnInterface) PathsClient {
 	return &pathsClient{cc}
-}
-
-func (c *pathsClient) Renumber(ctx context.Context, in *RenumberRequest, opts ...grpc.CallOption) (*RenumberResponse, error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	out := new(RenumberResponse)
-	err := c.cc.Invoke(ctx, Paths_Renumber_FullMethodName, in, out, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	return out, nil
 }
 
 func (c *pathsClient) Reroute(ctx context.Context, in *RerouteRequest, opts ...grpc.CallOption) (*RerouteResponse, error) {
@@ -171,11 +158,9 @@ type Paths_MeetPeersClient = grpc.ServerStreamingClient[MeetEvent]
 // All implementations must embed UnimplementedPathsServer
 // for forward compatibility.
 //
-// Paths is served next to Peering. Renumber needs a token. The other calls need
-// the caller's certificate and, from a cluster with node credentials, a proof.
+// Paths is served next to Peering. Its calls need the caller's certificate and,
+// from a cluster with node credentials, a proof.
 type PathsServer interface {
-	// Renumber gives a cluster without peers an ID that is free in the caller's mesh.
-	Renumber(context.Context, *RenumberRequest) (*RenumberResponse, error)
 	// Reroute changes the path of a connection that is not confirmed yet.
 	Reroute(context.Context, *RerouteRequest) (*RerouteResponse, error)
 	// Rekey takes one step in replacing the link key.
@@ -198,9 +183,6 @@ type PathsServer interface {
 // pointer dereference when methods are called.
 type UnimplementedPathsServer struct{}
 
-func (UnimplementedPathsServer) Renumber(context.Context, *RenumberRequest) (*RenumberResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Renumber not implemented")
-}
 func (UnimplementedPathsServer) Reroute(context.Context, *RerouteRequest) (*RerouteResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Reroute not implemented")
 }
@@ -238,24 +220,6 @@ func RegisterPathsServer(s grpc.ServiceRegistrar, srv PathsServer) {
 		t.testEmbeddedByValue()
 	}
 	s.RegisterService(&Paths_ServiceDesc, srv)
-}
-
-func _Paths_Renumber_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
-	in := new(RenumberRequest)
-	if err := dec(in); err != nil {
-		return nil, err
-	}
-	if interceptor == nil {
-		return srv.(PathsServer).Renumber(ctx, in)
-	}
-	info := &grpc.UnaryServerInfo{
-		Server:     srv,
-		FullMethod: Paths_Renumber_FullMethodName,
-	}
-	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(PathsServer).Renumber(ctx, req.(*RenumberRequest))
-	}
-	return interceptor(ctx, in, info, handler)
 }
 
 func _Paths_Reroute_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
@@ -345,10 +309,6 @@ var Paths_ServiceDesc = grpc.ServiceDesc{
 	ServiceName: "causeway.peering.v1.Paths",
 	HandlerType: (*PathsServer)(nil),
 	Methods: []grpc.MethodDesc{
-		{
-			MethodName: "Renumber",
-			Handler:    _Paths_Renumber_Handler,
-		},
 		{
 			MethodName: "Reroute",
 			Handler:    _Paths_Reroute_Handler,

@@ -3,8 +3,6 @@ package peering
 import (
 	"context"
 	"errors"
-	"fmt"
-	"strings"
 	"time"
 
 	"google.golang.org/grpc"
@@ -86,71 +84,6 @@ func depart(ctx context.Context, l *link, req *LeaveRequest) error {
 		_, err = stream.Recv()
 	}
 	return err
-}
-
-// Renumber switches to a free ID for a joiner that leads, if the ID is the only
-// conflict.
-func (h pathsServer) Renumber(ctx context.Context, req *RenumberRequest) (*RenumberResponse, error) {
-	v := h.v
-	_, local, joiner, issuer, err := v.authenticateJoiner(ctx, req.GetToken(), req.GetJoiner())
-	if err != nil {
-		return nil, err
-	}
-	all, free := conflicts(joiner, issuer), freeID(joiner, issuer)
-	if len(all) == 0 {
-		return &RenumberResponse{}, nil
-	}
-	issuer.info.ID = free
-	if !joiner.leads || local.Renumber == nil || free == 0 ||
-		len(conflicts(joiner, issuer)) > 0 {
-		return nil, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", strings.Join(all, "; "))
-	}
-	v.Log.Info("changing the cluster ID to join another cluster's mesh", "cluster", joiner.info.Name, "id", free)
-	// An agent that serves this call restarts as a result.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinTimeout)
-	defer cancel()
-	if err := local.Renumber(ctx, free); err != nil {
-		return nil, v.localFailure(err)
-	}
-	return &RenumberResponse{}, nil
-}
-
-// errIssuerRenumbered means that preflight must start over.
-var errIssuerRenumbered = errors.New("the other cluster has changed its ID")
-
-// renumberIssuer asks the issuer to change its ID, and waits for its agents.
-func (c *connect) renumberIssuer(ctx context.Context, conflicts []string) error {
-	timeout := c.network.timeout(c.token.Cluster, renumberTimeout, 2*rtt.Request)
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	old := c.issuer.info
-	_, err := NewPathsClient(c.link.GRPC).Renumber(ctx, &RenumberRequest{
-		Token: c.credential(), Joiner: c.own.message(),
-	})
-	err = fromPeer(old.Name, err)
-	switch {
-	case reasonIn(err) == Refusal_CONFLICT:
-		return &ConflictError{Cluster: old.Name, Conflicts: conflicts}
-	case err != nil && codeOf(err) != codes.Unavailable:
-		return err
-	}
-	c.notice(StagePreflight, "cluster ID %d of %s is already used in the mesh of %s: "+
-		"%[2]s is switching to a free ID and restarting its agents",
-		old.ID, old.Name, c.own.info.Name)
-	for wait.Sleep(ctx, 200*time.Millisecond) {
-		again := issuerConn{network: c.network, token: c.token}
-		if again.dial(ctx, c.own, discardCheck) != nil {
-			continue
-		}
-		resp, err := again.look(ctx, c.own, false)
-		again.link.Close()
-		if err == nil && resp.GetIssuer().GetCluster().GetId() != uint32(old.ID) {
-			return errIssuerRenumbered
-		}
-	}
-	return fmt.Errorf("the agents of cluster %s were restarting with a new cluster ID and were not ready within %s: "+
-		"check their logs, then connect again",
-		old.Name, timeout)
 }
 
 // adoptJoinerKeys adopts the gossip keys of a joiner that leads. If that fails, it removes

@@ -114,7 +114,7 @@ type Peer struct {
 	// AliasesSum is a checksum showing that an agent allocated them.
 	Aliases    identity.Aliases `json:"aliases,omitempty"`
 	AliasesSum string           `json:"aliasesSum,omitempty"`
-	// RealIPs is not in the checksum, so that 0.4.0 replaces it with aliases.
+	// RealIPs is not in the checksum.
 	RealIPs identity.RealIPs `json:"realIPs,omitzero"`
 
 	// Restricted is true if the peer has node credentials. User then only reads:
@@ -254,7 +254,6 @@ type Report struct {
 	// records.
 	State State
 	// GossipKeys has the fingerprints of the node's gossip keys, primary key first.
-	// It is empty before 0.5.0.
 	GossipKeys []string
 	// Transport is the current transport to a transit peer. It is not sent to
 	// the peer.
@@ -325,7 +324,7 @@ type Config struct {
 	// Report returns this node's view of a peer connection, without running new
 	// checks.
 	Report func(peer string) Report
-	// Applied, if not nil, returns what this node enforces for a peer.
+	// Applied returns what this node enforces for a peer.
 	Applied func(peer string) Applied
 	// ProbedRTT, if not nil, returns the RTT of the node's probes of a peer, or 0.
 	// Timeouts grow with it.

@@ -89,7 +89,7 @@ func (Refusal_Reason) EnumDescriptor() ([]byte, []int) {
 }
 
 // Code identifies an error that the caller acts on. Unlike Reason, it is passed on
-// by a cluster that relays the error. 0.5.0 does not send it.
+// by a cluster that relays the error.
 type Refusal_Code int32
 
 const (
@@ -98,8 +98,8 @@ const (
 	Refusal_KEYS_DIFFER Refusal_Code = 1
 	// An earlier disconnect or scope keeps an introduced cluster apart.
 	Refusal_NOT_INTRODUCED Refusal_Code = 2
-	// The node does not serve this method of the Local service to the caller.
-	Refusal_UNSUPPORTED Refusal_Code = 3
+	// One of the clusters runs an unsupported version.
+	Refusal_TOO_OLD Refusal_Code = 4
 )
 
 // Enum value maps for Refusal_Code.
@@ -108,13 +108,13 @@ var (
 		0: "NO_CODE",
 		1: "KEYS_DIFFER",
 		2: "NOT_INTRODUCED",
-		3: "UNSUPPORTED",
+		4: "TOO_OLD",
 	}
 	Refusal_Code_value = map[string]int32{
 		"NO_CODE":        0,
 		"KEYS_DIFFER":    1,
 		"NOT_INTRODUCED": 2,
-		"UNSUPPORTED":    3,
+		"TOO_OLD":        4,
 	}
 )
 
@@ -153,8 +153,8 @@ type Cluster struct {
 	Version       string                 `protobuf:"bytes,5,opt,name=version,proto3" json:"version,omitempty"`
 	Capabilities  []string               `protobuf:"bytes,6,rep,name=capabilities,proto3" json:"capabilities,omitempty"`
 	ServiceCidrs  []string               `protobuf:"bytes,7,rep,name=service_cidrs,json=serviceCidrs,proto3" json:"service_cidrs,omitempty"`
-	Encryption    string                 `protobuf:"bytes,8,opt,name=encryption,proto3" json:"encryption,omitempty"`                 // all, inter-cluster, off
-	VxlanPort     uint32                 `protobuf:"varint,9,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"` // 0 from releases that do not announce it
+	Encryption    string                 `protobuf:"bytes,8,opt,name=encryption,proto3" json:"encryption,omitempty"` // all, inter-cluster, off
+	VxlanPort     uint32                 `protobuf:"varint,9,opt,name=vxlan_port,json=vxlanPort,proto3" json:"vxlan_port,omitempty"`
 	DeclaredCidrs []string               `protobuf:"bytes,10,rep,name=declared_cidrs,json=declaredCidrs,proto3" json:"declared_cidrs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -378,7 +378,7 @@ type Side struct {
 	Requires []string `protobuf:"bytes,9,rep,name=requires,proto3" json:"requires,omitempty"`
 	// Its nodes have no CA key. Its calls that change anything must carry a proof (credentials.proto).
 	Restricted bool `protobuf:"varint,10,opt,name=restricted,proto3" json:"restricted,omitempty"`
-	// It enforces that for its peers.
+	// Always true; see skew06.go.
 	Restricts    bool          `protobuf:"varint,11,opt,name=restricts,proto3" json:"restricts,omitempty"`
 	Reachability *Reachability `protobuf:"bytes,12,opt,name=reachability,proto3" json:"reachability,omitempty"`
 	// From a joiner: the path that the request is about, as in connect --path. Empty is direct.
@@ -1044,8 +1044,7 @@ type JoinResponse struct {
 	Certificate []byte                 `protobuf:"bytes,1,opt,name=certificate,proto3" json:"certificate,omitempty"`
 	// The gossip keys of the issuer's mesh.
 	Keys [][]byte `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
-	// The ID by which the issuer knows the joiner, and the reverse. They are set if both
-	// clusters have the capability id-aliases.
+	// The ID by which the issuer knows the joiner, and the reverse.
 	JoinerId      uint32 `protobuf:"varint,40,opt,name=joiner_id,json=joinerId,proto3" json:"joiner_id,omitempty"`
 	IssuerId      uint32 `protobuf:"varint,41,opt,name=issuer_id,json=issuerId,proto3" json:"issuer_id,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1435,9 +1434,9 @@ type ReportResponse struct {
 	Loss     float64                `protobuf:"fixed64,7,opt,name=loss,proto3" json:"loss,omitempty"`
 	Mtu      int64                  `protobuf:"varint,8,opt,name=mtu,proto3" json:"mtu,omitempty"`
 	State    string                 `protobuf:"bytes,9,opt,name=state,proto3" json:"state,omitempty"`
-	// Fingerprints, primary key first. Empty before 0.5.0.
+	// Fingerprints, primary key first.
 	GossipKeys []string `protobuf:"bytes,10,rep,name=gossip_keys,json=gossipKeys,proto3" json:"gossip_keys,omitempty"`
-	// The code of the first problem, as in the agent's API. 0.5.0 does not send it.
+	// The code of the first problem, as in the agent's API.
 	Code          string `protobuf:"bytes,11,opt,name=code,proto3" json:"code,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2356,7 +2355,7 @@ const file_peering_proto_rawDesc = "" +
 	"\rInviteRequest\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\tR\acluster\"&\n" +
 	"\x0eInviteResponse\x12\x14\n" +
-	"\x05token\x18\x01 \x01(\tR\x05token\"\xa0\x02\n" +
+	"\x05token\x18\x01 \x01(\tR\x05token\"\xa2\x02\n" +
 	"\aRefusal\x12;\n" +
 	"\x06reason\x18\x01 \x01(\x0e2#.causeway.peering.v1.Refusal.ReasonR\x06reason\x125\n" +
 	"\x04code\x18\x02 \x01(\x0e2!.causeway.peering.v1.Refusal.CodeR\x04code\"V\n" +
@@ -2367,12 +2366,12 @@ const file_peering_proto_rawDesc = "" +
 	"LOOK_AGAIN\x10\x02\x12\t\n" +
 	"\x05TOKEN\x10\x03\x12\f\n" +
 	"\bCONFLICT\x10\x04\x12\f\n" +
-	"\bREPLACED\x10\x05\"I\n" +
+	"\bREPLACED\x10\x05\"K\n" +
 	"\x04Code\x12\v\n" +
 	"\aNO_CODE\x10\x00\x12\x0f\n" +
 	"\vKEYS_DIFFER\x10\x01\x12\x12\n" +
-	"\x0eNOT_INTRODUCED\x10\x02\x12\x0f\n" +
-	"\vUNSUPPORTED\x10\x03\"#\n" +
+	"\x0eNOT_INTRODUCED\x10\x02\x12\v\n" +
+	"\aTOO_OLD\x10\x04\"\x04\b\x03\x10\x03\"#\n" +
 	"\rPolicyMessage\x12\x12\n" +
 	"\x04json\x18\x01 \x01(\fR\x04json\"!\n" +
 	"\vFlowRequest\x12\x12\n" +

@@ -2,11 +2,6 @@ package peering
 
 import (
 	"context"
-	"errors"
-	"fmt"
-
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 
 	"causeway/internal/wait/rtt"
 )
@@ -25,14 +20,10 @@ func (v *server) Policy(ctx context.Context, req *PolicyMessage) (*PolicyMessage
 func (c *peerClient) requestPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
 	ctx, cancel := c.network.withTimeout(ctx, peer.Name(), requestTimeout, rtt.Request)
 	defer cancel()
-	older := false
 	err = c.requestNode(ctx, peer, func(l *link) error {
 		m, err := l.Policy(ctx, &PolicyMessage{Json: question})
-		answer, older = m.GetJson(), status.Code(err) == codes.Unimplemented
+		answer = m.GetJson()
 		return err
 	})
-	if older {
-		err = fmt.Errorf("cluster %s runs 0.1.0, which has no policy support: %w", peer.Name(), errors.ErrUnsupported)
-	}
 	return answer, err
 }

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/version"
 	"causeway/internal/wait/rtt"
 )
 
@@ -58,9 +57,6 @@ func (r readdresser) run(ctx context.Context) (handled bool, err error) {
 	return true, nil
 }
 
-// tokenCannotChange begins the conflicts of [unmetLimits]. It is part of the protocol.
-const tokenCannotChange = "a token cannot change "
-
 // unmetLimits returns a conflict if a token asks for other limits than the issuer has for
 // a joiner that is connected already. It names no namespace.
 func unmetLimits(t presentedToken, joiner, issuer side) []string {
@@ -105,17 +101,9 @@ func (r readdresser) checkTokenLimits(ctx context.Context) error {
 		}
 	}
 
-	// An older issuer tells only whether there are any limits.
-	issuer, err := c.readIssuer(resp)
-	if err != nil {
-		return err
-	}
-	if resp.GetIsolated() && version.After("0.6.0-0", issuer.info.AgentVersion()) {
-		return fmt.Errorf("%s (version %s) cannot tell whether it has the token's scope: "+
-			"check that there, and change it with clustermesh peers set-scope %s",
-			c.peer.Name(), issuer.info.AgentVersion(), own.info.Name)
-	}
-	return nil
+	// An issuer of an unsupported version does not report these conflicts.
+	_, err = c.readIssuer(resp)
+	return err
 }
 
 // mayReaddress reports whether the connect asks for the very connection that a record has.

@@ -15,11 +15,6 @@ import (
 // realIPsObstacle returns why two clusters cannot use any real pod IPs, or "".
 func realIPsObstacle(a, b identity.ClusterInfo) string {
 	for _, c := range []identity.ClusterInfo{a, b} {
-		if !slices.Contains(c.Capabilities, identity.CapabilityRealIPs) {
-			return fmt.Sprintf("%s has agents before 0.5.0: upgrade Causeway there", c.Name)
-		}
-	}
-	for _, c := range []identity.ClusterInfo{a, b} {
 		if len(c.KnownPodCIDRs()) == 0 {
 			return fmt.Sprintf("the pod CIDRs of %s are not known: declare them there with "+
 				"clustermesh upgrade --pod-cidr, or podCIDRs in Helm or the agents' configuration", c.Name)

@@ -10,9 +10,7 @@ import (
 )
 
 func withNodeCIDRs(name string, id identity.ClusterID, pods string) identity.ClusterInfo {
-	info := current(name, id, pods+"; 172.20.0.0/16")
-	info.Capabilities = append(info.Capabilities, identity.CapabilityRealIPs)
-	return info
+	return current(name, id, pods+"; 172.20.0.0/16")
 }
 
 func withPools(name string, id identity.ClusterID, pods string) identity.ClusterInfo {
@@ -36,7 +34,6 @@ func TestRealIPsOfANewPeer(t *testing.T) {
 		"undeclared":      {peer: withPools("west", 2, ""), why: "--pod-cidr"},
 		"overlap":         {peer: withPools("west", 2, "10.0.0.0/8"), why: "overlap"},
 		"a third cluster": {peer: withPools("west", 2, "10.2.0.0/16 10.5.0.0/16"), real: "10.2.0.0/16", why: "north"},
-		"0.4.0":           {peer: current("west", 2, k3s), why: "upgrade"},
 		"opted out":       {peer: reluctant, why: "aliasPodIPs"},
 	} {
 		north := withPools("north", 3, "10.4.0.0/14")

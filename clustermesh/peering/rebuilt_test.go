@@ -62,7 +62,7 @@ func TestRecreatedDeclarationReconnects(t *testing.T) {
 		change     func()
 		reconnects bool
 	}{
-		{"an upgrade from a release without UIDs", func() {}, false},
+		{"a mark without a UID", func() {}, false},
 		{"a new UID", func() {}, true},
 		{"a new UID under a new leader", func() { east.reconciler = NewReconciler(east.holder) }, true},
 		{"a restore from a backup", east.newEpoch, false},
@@ -269,9 +269,5 @@ func TestAdviceFitsADeclaredPeer(t *testing.T) {
 	if strings.Contains(err.Error(), "clustermesh disconnect") {
 		t.Error(err)
 	}
-	old := "give this one another cluster.name, or run in east: clustermesh disconnect west"
-	if got := forOlderPeering(old, "west"); !strings.HasSuffix(got,
-		"run in east: kubectl delete peering west, and create that Peering again 10 s later") {
-		t.Error(got)
-	}
+
 }

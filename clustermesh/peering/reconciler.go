@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/version"
 )
 
 const (
@@ -329,7 +330,6 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 		r.contactFailed(t, err)
 	case failure != nil:
 		t.last = *connectFailed(failure)
-		t.last.Message = forOlderPeering(t.last.Message, r.h.Self.Cluster)
 		t.pause = min(max(2*t.pause, firstConnectRetry), lastConnectRetry)
 		t.next = r.h.Now().Add(t.pause)
 	default:
@@ -338,6 +338,9 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 }
 
 func connectFailed(err error) *Standing {
+	if errors.Is(err, version.ErrUnsupported) {
+		return standing(ReasonPeerTooOld, "%s", err)
+	}
 	if _, conflict := errors.AsType[*ConflictError](err); conflict || reasonIn(err) == Refusal_CONFLICT {
 		return standing(ReasonConflict, "%s", err)
 	}

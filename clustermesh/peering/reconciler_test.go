@@ -197,8 +197,8 @@ func TestDeclarationAdoptsAPeerAndJoinsItsMesh(t *testing.T) {
 }
 
 func TestStandingsSayWhatToFix(t *testing.T) {
-	east, west, old := newDeclaring(t, "east", 1), newDeclaring(t, "west", 1), newCluster(t, "old", 3)
-	old.downgrade()
+	needy := func(c *cluster) { c.Requires = []string{"telepathy"} }
+	east, west, shared := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2, needy), newCluster(t, "shared", 3)
 	for _, c := range []struct{ peer, secret, endpoint, reason, text string }{
 		{"east", testSecret, west.endpoint, ReasonInvalidSpec, "is this cluster"},
 		{"west", testSecret, "host:0", ReasonInvalidSpec, "port"},
@@ -206,14 +206,14 @@ func TestStandingsSayWhatToFix(t *testing.T) {
 		{"west", strings.Repeat("ab", 20), west.endpoint, ReasonSecretTooWeak, "random"},
 		{"west", testSecret, port.Reserve(t), ReasonPeerUnreachable, "refused"},
 		{"north", testSecret, west.endpoint, ReasonPeerUnreachable, "west"},
-		{"old", testSecret, old.endpoint, ReasonPeerTooOld, "upgrade"},
+		{"shared", testSecret, shared.endpoint, ReasonPeerTooOld, "per-node credentials"},
 	} {
 		east.declare(c.peer, c.secret, c.endpoint)
 		east.want(c.peer, c.reason, c.text)
 		east.undeclare(c.peer)
 	}
 	declareBoth(east, west)
-	west.want("east", ReasonConflict, "cluster ID 1")
+	west.want("east", ReasonConflict, "lacks telepathy")
 	west.declared.mu.Lock()
 	west.declared.all["east"] = Declaration{
 		Peer: "east", Endpoints: []string{east.endpoint}, SecretErr: errors.New("no Secret"),

@@ -81,8 +81,8 @@ func (t terms) checkIntroduction(self string, liftDisconnect bool) error {
 		return nil
 	}
 
-	err := fmt.Errorf("cluster %s %s %s, %s: connect the two with a token, "+
-		"or first run clustermesh peers forget %[3]s in %[1]s", self, decision, t.earlier.Peer, notIntroduced)
+	err := fmt.Errorf("cluster %s %s %s, which an introduction cannot lift: connect the two with a token, "+
+		"or first run clustermesh peers forget %[3]s in %[1]s", self, decision, t.earlier.Peer)
 	return withCode(Refusal_NOT_INTRODUCED, err)
 }
 

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/version"
 )
 
 // reject returns the error for a rejected request, with a code and reason for
@@ -19,7 +20,7 @@ func reject(code codes.Code, reason Refusal_Reason, format string, args ...any) 
 	refusal := &Refusal{Reason: reason}
 	for _, arg := range args {
 		if cause, ok := arg.(error); ok {
-			refusal.Code = cmp.Or(refusal.Code, attachedCode(cause))
+			refusal.Code = cmp.Or(refusal.Code, refusalCode(cause))
 		}
 	}
 
@@ -73,6 +74,7 @@ func (e *remoteError) Error() string {
 
 func (e *remoteError) Is(target error) bool {
 	return (target == ErrLeft && e.reason == Refusal_LEFT) ||
+		(target == version.ErrUnsupported && e.refusal == Refusal_TOO_OLD) ||
 		(target == context.DeadlineExceeded && e.code == codes.DeadlineExceeded)
 }
 
@@ -88,7 +90,7 @@ func fromPeer(cluster string, err error) error {
 	}
 	s := status.Convert(err)
 	return &remoteError{
-		cluster: cluster, reason: reasonOf(err), refusal: attachedCode(err),
+		cluster: cluster, reason: reasonOf(err), refusal: refusalCode(err),
 		code: s.Code(), message: sanitize(s.Message()),
 	}
 }

@@ -215,7 +215,9 @@ func joinRequest(t testing.TB, joiner *cluster, text string) (*connect, *JoinReq
 	must(t, err)
 	request, _, err := pki.NewRequest()
 	must(t, err)
-	return c, &JoinRequest{Token: c.credential(), Joiner: c.own.message(), Certificate: cert, Request: request}
+	return c, &JoinRequest{
+		Token: c.credential(), Joiner: c.own.message(), Certificate: cert, Request: request, UsedIds: &UsedIDs{},
+	}
 }
 
 func TestReplay(t *testing.T) {
@@ -297,7 +299,7 @@ func TestJoinRefuses(t *testing.T) {
 		"no request":              {func(r *JoinRequest) { r.Request = []byte("x") }, "CSR was rejected"},
 		"a leaf as the authority": {func(r *JoinRequest) { r.Joiner.Authority = r.Certificate }, "is not a CA certificate"},
 		"another mesh":            {func(r *JoinRequest) { r.Joiner.Mesh = "prod" }, "of mesh prod"},
-		"west's ranges":           {func(r *JoinRequest) { r.Joiner.Cluster.PodCidrs = []string{"10.2.0.0/16"} }, "overlap"},
+		"no list of IDs":          {func(r *JoinRequest) { r.UsedIds = nil }, "list of cluster IDs"},
 		"another protocol":        {func(r *JoinRequest) { r.Joiner.Protocol = 2 }, "update Causeway in west"},
 		"no name":                 {func(r *JoinRequest) { r.Joiner.Cluster.Name = "../x" }, "DNS label"},
 		"no endpoints":            {func(r *JoinRequest) { r.Joiner.Endpoints = nil }, "0 endpoints"},
@@ -306,6 +308,7 @@ func TestJoinRefuses(t *testing.T) {
 	} {
 		req := &JoinRequest{
 			Token: good.Token, Joiner: c.own.message(), Certificate: good.Certificate, Request: good.Request,
+			UsedIds: good.UsedIds,
 		}
 		tc.change(req)
 		_, err := c.link.Join(t.Context(), req)
@@ -354,13 +357,12 @@ func TestKeysThatNobodyAgreedOnStay(t *testing.T) {
 
 func TestConflictsAreToldBeforeAnythingIsWritten(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
-	info := sampleInfo("east", 2)
-	info.ServiceCIDRs = []netip.Prefix{netip.MustParsePrefix("100.64.2.128/25")}
+	info := sampleInfo("east", 1)
+	info.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("fd01::/56")}
 	east.Cluster = func() identity.ClusterInfo { return info }
+	east.Requires, west.Requires = []string{"a"}, []string{"b"}
 	e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
-	wantError(t, err, "cluster ID 2 of east is taken by west: leave cluster.id out of the configuration of east's agents and start them again, one after the other; then it takes one that is free (such as 1) when it joins",
-		"pod CIDR 10.2.0.0/16 of east and pod CIDR 10.2.0.0/16 of west overlap",
-		"service CIDR 100.64.2.128/25 of east and service CIDR 100.64.2.0/24 of west overlap")
+	wantError(t, err, "pods of cluster east have IPv6 addresses only", "cluster west lacks a", "cluster east lacks b")
 	var conflict *ConflictError
 	if !errors.As(err, &conflict) || len(conflict.Conflicts) != 3 {
 		t.Errorf("conflicts are %#v\n%s", conflict, e)

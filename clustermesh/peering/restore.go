@@ -113,30 +113,3 @@ func (v *server) checkLost(ctx context.Context, peer, user string) error {
 	return reject(codes.Unavailable, Refusal_UNKNOWN, "its etcd has lost this connection, and no restored backup "+
 		"had it: run clustermesh kvstore restore there with a newer one, or disconnect and reconnect")
 }
-
-// restoreFromBackup implements [Service.RestorePeer].
-func (r *recordStore) restoreFromBackup(ctx context.Context, p Peer, overwrite bool, write func() error) error {
-	return r.administer(ctx, func(access Administrator) error {
-		old, found, err := r.get(ctx, p.Name())
-		if err != nil && old.revision == 0 { // a damaged record can be overwritten
-			return err
-		}
-		// Revoke first: after the write, nothing names the old user.
-		if found && overwrite && (old.User != p.User || p.State == Left) {
-			if err := access.Revoke(ctx, old.User); err != nil {
-				return err
-			}
-		}
-		if err := write(); err != nil {
-			return err
-		}
-		now, found, err := r.get(ctx, p.Name())
-		if err != nil && now.revision == 0 {
-			return err
-		}
-		if !found || now.State == Left {
-			return nil
-		}
-		return access.GrantRead(ctx, now.User, readPrefix(now.Scope))
-	})
-}

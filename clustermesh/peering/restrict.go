@@ -14,32 +14,18 @@ import (
 )
 
 // Access is the access that a peer grants to this cluster's certificate, which
-// every node has. It is empty until the peer has been asked.
+// every node has. A record with any value but AccessRead has yet to be restricted.
 type Access string
 
-const (
-	// AccessRead means that the certificate can only read.
-	AccessRead Access = "read"
-	// AccessFull means that the peer's release cannot restrict the certificate.
-	AccessFull Access = "full"
-)
+// AccessRead means that the certificate can only read.
+const AccessRead Access = "read"
 
-// FullAccessWarning explains AccessFull.
-func FullAccessWarning(peer string) string {
-	return fmt.Sprintf("%[1]s runs a version before 0.3.0, which cannot restrict this cluster's nodes: "+
-		"root on any node, even a revoked one, can read %[1]s's exports, "+
-		"disconnect it and introduce clusters to it; upgrade %[1]s", peer)
-}
-
-// accessAt returns the Access of a new connection.
-func (l *localCluster) accessAt(peer side) Access {
-	switch {
-	case !l.restricted:
-		return ""
-	case peer.restricts:
+// newAccess returns the Access of a new connection.
+func (l *localCluster) newAccess() Access {
+	if l.restricted {
 		return AccessRead
 	}
-	return AccessFull
+	return ""
 }
 
 // controlServer serves the calls that always need a proof.
@@ -115,9 +101,6 @@ func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []b
 // restrictTimeout is the delay that a dead nearby peer adds to a revocation.
 const restrictTimeout = 6 * time.Second
 
-// errOlderPeer means that a peer's release lacks the service Control.
-var errOlderPeer = errors.New("it runs a version before 0.3.0")
-
 // restrict asks a peer to limit this cluster's certificate to reading, and to
 // replace it if a revoked node knows it. The caller holds upkeepKey.
 func (h *Holder) restrict(ctx context.Context, p Peer) error {
@@ -168,12 +151,10 @@ func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 	switch {
 	case errors.Is(err, ErrLeft):
 		return nil // it has deleted the user
-	case codeOf(err) == codes.Unimplemented:
-		return errors.Join(h.setAccess(ctx, p, AccessFull), errOlderPeer)
 	case err != nil:
 		return err
 	case request == nil:
-		return h.setAccess(ctx, p, AccessRead)
+		return h.markRestricted(ctx, p)
 	}
 	pair, err := p.issued(resp.GetCertificate(), key, h.Self.Cluster, h.Now())
 	if err != nil {
@@ -191,11 +172,11 @@ func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 	return err
 }
 
-func (h *Holder) setAccess(ctx context.Context, p Peer, access Access) error {
-	if p.Access == access && p.Seal == sealOf(h.cfg.Authority, p) {
+func (h *Holder) markRestricted(ctx context.Context, p Peer) error {
+	if p.Access == AccessRead && p.Seal == sealOf(h.cfg.Authority, p) {
 		return nil
 	}
-	return h.records.update(ctx, p, func(p *Peer) { p.Access = access })
+	return h.records.update(ctx, p, func(p *Peer) { p.Access = AccessRead })
 }
 
 // check asks a peer that has rejected an agent. If the peer has left, request records

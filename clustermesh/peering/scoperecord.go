@@ -10,10 +10,9 @@ import (
 	"causeway/kvstore"
 )
 
-// scopedState precedes the stored state of a peer that has a scope. A release
-// without scopes rejects such a record as damaged. It then neither serves the
-// peer, which it would do without limits, nor rewrites the record without its
-// scope.
+// scopedState precedes the stored state of a peer that has a scope. A record that
+// has lost its scope is then rejected as damaged, instead of serving the peer
+// without limits.
 const scopedState = "scoped-"
 
 // storedState returns the state that a record is stored with.
@@ -58,7 +57,7 @@ func readPrefix(s scope.Scope) string {
 func (p *Peer) introduces() bool { return p.State == Connected && !p.Isolated && !p.Scope.Limited() }
 
 // storedToken is the stored form of a TokenRecord. A token with a scope has its
-// hash in ScopedSecret, so that a release without scopes cannot accept it.
+// hash in ScopedSecret, so that it is invalid without its scope.
 type storedToken struct {
 	TokenRecord
 	ScopedSecret []byte `json:"scopedSecret,omitempty"`

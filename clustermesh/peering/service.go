@@ -235,8 +235,7 @@ func (s *Service) Relocate(ctx context.Context, name string) error {
 
 // Settle updates a peer's record with its current CIDRs and allocates aliases
 // where needed. Any agent may call it. The known record is the one applied on
-// this node. It supplies the aliases if the stored record has none, because
-// agents of earlier releases drop them when writing.
+// this node, and identifies the connection.
 func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterInfo) error {
 	return s.role.settle(ctx, known, now)
 }
@@ -245,16 +244,6 @@ func (s *Service) Settle(ctx context.Context, known Peer, now identity.ClusterIn
 // lost them. Existing records and newer decisions remain. Any agent may call it.
 func (s *Service) Restore(ctx context.Context, peers []Peer) error {
 	return s.role.restore(ctx, peers)
-}
-
-// RestorePeer calls write, which restores p's record from a backup, and makes
-// the etcd users match the resulting record, because etcd stores users apart
-// from keys. overwrite is true if write replaces an existing record. It is
-// idempotent.
-//
-// Deprecated: Use [Decisions.RestorePeers], which keeps newer scopes.
-func (s *Service) RestorePeer(ctx context.Context, p Peer, overwrite bool, write func() error) error {
-	return s.records.restoreFromBackup(ctx, p, overwrite, write)
 }
 
 // FinishRestore records that a backup has been restored. Peers that still have
@@ -275,8 +264,7 @@ func (s *Service) AskChecks(ctx context.Context, peer Peer, report func(Check)) 
 	return s.client.requestNode(ctx, peer, func(l *link) error { return s.client.remoteVerify(ctx, l, false, report) })
 }
 
-// AskPolicy sends a network policy query to a peer. It returns
-// errors.ErrUnsupported if the peer's release does not support policies.
+// AskPolicy sends a network policy query to a peer.
 func (s *Service) AskPolicy(ctx context.Context, peer Peer, question []byte) (answer []byte, err error) {
 	return s.client.requestPolicy(ctx, peer, question)
 }

@@ -103,8 +103,6 @@ func (c *pathSwitch) plan(ctx context.Context, name string) (err error) {
 		return err
 	})
 	switch {
-	case codeOf(err) == codes.Unimplemented:
-		return errors.New(tooOldToChange(name))
 	case err != nil && codeOf(err) == codes.OK:
 		return fmt.Errorf("its peering API must be reachable on the current path: %w", err)
 	case err != nil:

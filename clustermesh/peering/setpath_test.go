@@ -110,21 +110,22 @@ func TestSetPathRejects(t *testing.T) {
 	for problem, option := range map[string]func(*site){
 		"have a node at 172.29.0.11": sameNodes,
 		"would be plaintext":         func(s *site) { s.encryption = identity.EncryptOff },
-		"upgrade Causeway on all":    func(s *site) { s.lacks = CapabilityPathChange },
 	} {
 		_, east, west := onEveryPath(t, ChooseTransit, option)
 		wantError(t, west.setPath(east, ChooseDirect), problem)
 		wantSettled(t, east, west, ChooseTransit)
 	}
 
-	_, east, west := onEveryPath(t, ChooseDirect)
+	n, east, west := onEveryPath(t, ChooseDirect)
 	wantError(t, west.SetPath(t.Context(), "east", PathOptions{Path: ChooseTransit}, func(Event) {}),
 		"--allow-node-address-change")
 	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: ChooseTransit}, func(Event) {}), "not a peer")
 	_, err := west.connect(east.token(TokenOptions{}), ConnectOptions{Path: ChooseTransitTCP})
 	wantError(t, err, "already connected", "clustermesh peers set-path east transit-tcp")
-	defer east.downgrade()()
-	wantError(t, west.setPath(east, ChooseTransit), "cluster east runs a version before 0.4.0")
+	n.mu.Lock()
+	east.release = tooOld
+	n.mu.Unlock()
+	wantError(t, west.setPath(east, ChooseTransit), "cluster east runs "+tooOld, installFirst)
 	wantSettled(t, east, west, ChooseDirect)
 }
 

@@ -4,9 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
-	"causeway/identity"
 	"causeway/internal/intent"
 	"causeway/internal/scope"
 	"causeway/kvstore"
@@ -30,13 +28,7 @@ func (r *recordStore) setScope(ctx context.Context, peer string, to scope.Scope,
 	case !found || p.State == Left:
 		return fmt.Errorf("cluster %.80q is not a connected peer: see clustermesh peers", peer)
 	}
-	// Older nodes already reject a scoped record, and must not prevent narrowing it.
-	if !p.Scope.Limited() {
-		if err := r.checkNodesEnforce(ctx, to); err != nil {
-			return err
-		}
-	}
-	if err := r.checkEtcdEnforces(ctx, to); err != nil {
+	if err := r.checkEnforceable(ctx, to); err != nil {
 		return err
 	}
 	err = r.decide(ctx, peer, func(s *peerState) error {
@@ -62,42 +54,13 @@ func (r *recordStore) setScope(ctx context.Context, peer string, to scope.Scope,
 	return nil
 }
 
-// checkEnforceable rejects a scope for a new peer that this cluster would not
-// enforce.
-func (r *recordStore) checkEnforceable(ctx context.Context, s scope.Scope) error {
-	if err := r.checkNodesEnforce(ctx, s); err != nil {
-		return err
-	}
-	return r.checkEtcdEnforces(ctx, s)
-}
-
-func (r *recordStore) checkNodesEnforce(ctx context.Context, s scope.Scope) error {
-	if !s.Limited() {
-		return nil
-	}
-	entries, err := r.Store.List(ctx, identity.NodesPrefix(r.Self.Cluster))
-	if err != nil {
-		return fmt.Errorf("list the nodes: %w", err)
-	}
-	var older []string
-	for _, e := range entries {
-		if n, err := identity.DecodeNode(e.Key, e.Value); err == nil && !n.Scopes {
-			older = append(older, n.Name)
-		}
-	}
-	if len(older) > 0 {
-		return fmt.Errorf("%w: these nodes run a version before 0.4.0: %.300s: upgrade them first",
-			ErrScopeUnsupported, strings.Join(older, ", "))
-	}
-	return nil
-}
-
 // filterChecker is an Administrator that can tell whether etcd filters reads.
 type filterChecker interface {
 	CheckFilter(ctx context.Context) error
 }
 
-func (r *recordStore) checkEtcdEnforces(ctx context.Context, s scope.Scope) error {
+// checkEnforceable rejects a scope that this cluster would not enforce.
+func (r *recordStore) checkEnforceable(ctx context.Context, s scope.Scope) error {
 	if err := checkScope(s); err != nil || s.Export.All() {
 		return err
 	}
@@ -107,7 +70,7 @@ func (r *recordStore) checkEtcdEnforces(ctx context.Context, s scope.Scope) erro
 			err = checker.CheckFilter(ctx)
 		}
 		if errors.Is(err, kvstore.ErrNoFilter) {
-			return fmt.Errorf("%w: %w: limiting exports needs clustermesh kvstore of 0.4.0 or later, "+
+			return fmt.Errorf("%w: %w: limiting exports needs clustermesh kvstore, "+
 				"and does not work with an external etcd", ErrScopeUnsupported, err)
 		}
 		return err

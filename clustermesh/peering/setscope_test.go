@@ -3,11 +3,9 @@ package peering
 import (
 	"encoding/json"
 	"errors"
-	"net/netip"
 	"strings"
 	"testing"
 
-	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/kv"
@@ -83,20 +81,10 @@ func TestScopesThatCannotBeEnforcedAreRejected(t *testing.T) {
 		}
 	}
 	must(t, east.SetScope(ctx, "west", imports))
-
-	older := identity.Node{
-		Cluster: "west", ClusterID: 2, Name: "node7", Address: netip.MustParseAddr("172.29.2.17"), Instance: "a",
-		PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.7.0/24")}, Version: identity.Version{Incarnation: 1},
-	}
-	must(t, west.Store.Put(ctx, identity.NodeKey("west", "node7"), identity.EncodeNode(older)))
-	if err := west.SetScope(ctx, "east", imports); !errors.Is(err, ErrScopeUnsupported) ||
-		!strings.Contains(err.Error(), "node7") {
-		t.Errorf("with a node of an older release: %v", err)
-	}
 }
 
-// Release 0.3.0 accepts only its three states, and tokens with a secret.
-func TestOlderReleasesRejectScopedRecords(t *testing.T) {
+// A record or token that loses its scope must not be valid without it.
+func TestScopedRecordsHaveTheirOwnStoredForm(t *testing.T) {
 	t.Parallel()
 	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
 	limited := scope.Scope{Import: scope.None()}
@@ -108,13 +96,13 @@ func TestOlderReleasesRejectScopedRecords(t *testing.T) {
 	}
 	for _, prefix := range []string{PeersPrefix, tokensPrefix} {
 		entries := mustGet[[]kv.Entry](t)(east.Store.List(t.Context(), prefix))
-		var older struct {
+		var stored struct {
 			State  State
 			Secret []byte
 		}
-		if len(entries) != 1 || json.Unmarshal(entries[0].Value, &older) != nil ||
-			older.State == Connected || older.Secret != nil {
-			t.Errorf("an older release would use one of %d records under %s", len(entries), prefix)
+		if len(entries) != 1 || json.Unmarshal(entries[0].Value, &stored) != nil ||
+			stored.State == Connected || stored.Secret != nil {
+			t.Errorf("one of %d records under %s has the unscoped form", len(entries), prefix)
 		}
 	}
 }

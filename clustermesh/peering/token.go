@@ -27,8 +27,7 @@ import (
 // TokenPrefix begins a token. The digit is the format version.
 const TokenPrefix = "cm1."
 
-// hubTokenPrefix begins a token that has its hub's name in place of endpoints. A
-// release without hubs rejects it as too new.
+// hubTokenPrefix begins a token that has its hub's name in place of endpoints.
 const hubTokenPrefix = "cm2."
 
 const (
@@ -62,9 +61,7 @@ type Token struct {
 	Hub string
 }
 
-// transitMark precedes the transit addresses among a token's endpoints. Older
-// releases treat them all as API endpoints, which they try last and without
-// success.
+// transitMark precedes the transit addresses among a token's endpoints.
 const transitMark = "transit.invalid:1"
 
 // setEndpoints gives the token as many addresses of each kind as fit.

@@ -47,7 +47,6 @@ type TokenOptions struct {
 	// Via makes the token valid only through this hub, and implies Isolated.
 	Via string
 	// authority, if set, is the fingerprint of the only CA that may use the token.
-	// It is a string so that the struct stays comparable, as released.
 	authority string
 }
 
@@ -204,7 +203,7 @@ func (s *tokenStore) list(ctx context.Context) (records []TokenRecord, err error
 	return records, nil
 }
 
-// ErrNoToken means that the token does not exist. Older CLIs match on its text.
+// ErrNoToken means that the token does not exist.
 var ErrNoToken = errors.New("there is no token")
 
 // delete revokes a token, or returns [ErrNoToken].

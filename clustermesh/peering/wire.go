@@ -103,7 +103,7 @@ func (s side) message() *Side {
 	m := &Side{
 		Protocol: s.protocol, Mesh: s.mesh, Cluster: clusterMessage(s.info), Authority: s.pem, StoreEndpoints: s.store,
 		Endpoints: s.endpoints, Ring: s.ring, Requires: s.requires,
-		Restricted: s.restricted, Restricts: s.restricts, Reachability: s.exposure.message(),
+		Restricted: s.restricted, Restricts: restrictsPeers, Reachability: s.exposure.message(),
 		Path: string(s.path), Leads: s.leads,
 	}
 	m.MergeId = s.mergeID
@@ -122,7 +122,7 @@ func parseSide(m *Side) (s side, err error) {
 		protocol: m.GetProtocol(), mesh: m.GetMesh(), store: m.GetStoreEndpoints(), endpoints: m.GetEndpoints(),
 		ring: m.GetRing(), requires: m.GetRequires(),
 	}
-	s.restricted, s.restricts = m.GetRestricted(), m.GetRestricts()
+	s.restricted = m.GetRestricted()
 	s.path, s.leads = PathChoice(m.GetPath()), m.GetLeads()
 	s.mergeID = m.GetMergeId()
 	if err := s.path.Check(); err != nil {

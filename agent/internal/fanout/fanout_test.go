@@ -73,7 +73,7 @@ func TestMissingNodesAreNamed(t *testing.T) {
 	must(t, err)
 	want := map[string]string{
 		"east/hung": "not responding", "east/off": "turned off", "west/w1": "not responding",
-		"north/": "does not support flows; upgrade", "south/": "not responding",
+		"north/": "flows are not served", "south/": "not responding",
 	}
 	for name, reason := range want {
 		if !strings.Contains(got.nodes[name].Error, reason) {

@@ -30,11 +30,8 @@ const (
 	peerFlowWindow = 1 << 20
 )
 
-var (
-	errNoFlows = errors.New("does not support flows; upgrade it")
-	// ErrNoReply means that a node or peer did not respond.
-	ErrNoReply = errors.New("not responding")
-)
+// ErrNoReply means that a node or peer did not respond.
+var ErrNoReply = errors.New("not responding")
 
 // FlowClient reads flows from node servers, over pooled connections.
 type FlowClient struct {
@@ -177,8 +174,6 @@ func (c *flowCall) explain(err error, timedOut bool) error {
 		return fmt.Errorf("%w: no heartbeat for %s", ErrNoReply, c.silence)
 	case timedOut:
 		return fmt.Errorf("%w: no response within %s", ErrNoReply, c.timeout)
-	case code == codes.Unimplemented:
-		return errNoFlows
 	case code == codes.Unavailable, code == codes.Canceled:
 		return fmt.Errorf("%w: the connection was closed", ErrNoReply)
 	}

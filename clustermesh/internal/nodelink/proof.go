@@ -20,7 +20,7 @@ import (
 // Every node has the certificate that a peer issued, because it reads the
 // peer's etcd. To distinguish itself from a node, the CA holder signs each
 // connection with the key of its peering API certificate. The peer checks that
-// against the CA in its record. Older releases ignore the metadata.
+// against the CA in its record.
 const (
 	proofCertKey      = "causeway-proof-cert-bin"
 	proofSignatureKey = "causeway-proof-signature-bin"

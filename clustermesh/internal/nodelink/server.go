@@ -37,7 +37,7 @@ type Server struct {
 // yieldDelay exceeds the stagger of a distant client, but no client's timeout.
 const yieldDelay = 750 * time.Millisecond
 
-// yield delays a handshake while this node is not ready. Clients of all releases use
+// yield delays a handshake while this node is not ready. Clients use
 // the first endpoint that completes one, so they get another node. If there is none,
 // they still get this one's response, which says what is wrong.
 func (s *Server) yield(ctx context.Context, serverName string) {

@@ -2,11 +2,8 @@ package peercmd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"net/http"
-	"strings"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
@@ -19,23 +16,11 @@ import (
 
 const widenFlag = "allow-wider-access"
 
-// unknownRoute reports whether the server's release lacks a route.
-func unknownRoute(err error) bool {
-	rejected, ok := errors.AsType[*api.Error](err)
-	return ok && (rejected.Status == http.StatusNotFound || rejected.Status == http.StatusMethodNotAllowed)
-}
-
 // awaitNodes fails unless all nodes apply a change of a peer that is already stored.
-func awaitNodes(ctx context.Context, c *api.Client, peer string, warnings io.Writer) error {
+func awaitNodes(ctx context.Context, c *api.Client, peer string) error {
 	f, err := c.AwaitNodes(ctx, peer)
-	switch {
-	case unknownRoute(err):
-		return nil
-	case err != nil:
+	if err != nil {
 		return fmt.Errorf("the change for %s is stored, but the nodes could not be checked: %w", peer, err)
-	case len(f.Unknown) > 0:
-		fmt.Fprintf(warnings, "warning: these nodes run an older version, and cannot confirm the change: %.300s\n",
-			render.Printable(strings.Join(f.Unknown, ", ")))
 	}
 	if err := peering.Followed(f).Err(); err != nil {
 		return fmt.Errorf("the change for %s is stored, but %w. They apply it once their agents run and reach etcd: "+
@@ -77,8 +62,6 @@ This connects nothing. It prints the limits that it lifts.`,
 			defer c.Close()
 			done, err := c.ForgetPeer(cmd.Context(), args[0])
 			switch name := render.Printable(args[0]); {
-			case unknownRoute(err):
-				return errors.New("this cluster runs 0.4.0 or earlier, which remembers no former peers")
 			case err != nil:
 				return err
 			case done.Lifted == "":

@@ -98,7 +98,7 @@ Exit codes:
 				return cli.UsageError("--path: %v", err)
 			}
 			if req.Path == string(peering.ChooseAuto) {
-				req.Path = "" // Older agents reject the field.
+				req.Path = "" // Manifests omit the default.
 			}
 			if req.Widen && manifests.wanted() {
 				return cli.UsageError("--%s does not apply to Peerings: edit spec.export and spec.import", widenFlag)
@@ -177,10 +177,8 @@ func (cn connector) showJoin(
 		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted; " + v.abortText())}
 	case err != nil && bounded.Err() != nil:
 		return fmt.Errorf("not connected within %s, while %s; %s", render.Duration(timeout), v.currentStep(), v.abortText())
-	case api.IsUnknownField(err, "path"):
-		return errors.New("--path needs 0.3.0 or later: upgrade this cluster, or omit the flag")
 	case err != nil:
-		return v.redact(explainOldVia(scopeUnsupported(err)))
+		return v.redact(err)
 	case v.last.NoPath:
 		return noPathError{v.redact(errors.New(v.last.Error))}
 	case v.last.Error != "":

@@ -124,7 +124,7 @@ func (cn connector) joinClusters(
 			TTL: int64((timeout + tokenMargin) / time.Second), Via: req.Via, Scope: scopes[issuer], Widen: req.Widen,
 		})
 		if err != nil {
-			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), explainOldVia(scopeUnsupported(err)))
+			return fmt.Errorf("create a token at %s: %w", issuer.Socket(), err)
 		}
 		unused = append(unused, issuedToken{token, issuer, joiner})
 		return nil

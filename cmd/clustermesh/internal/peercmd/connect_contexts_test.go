@@ -28,7 +28,6 @@ func TestJoinClusters(t *testing.T) {
 		{"a repair", `{"stage":"done","peer":"west","repaired":true}`, "{}", cli.ExitOK, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
 		{"a connect that fails", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "{}", cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
 		{"and a token that is gone", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, "", cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
-		{"and one that is gone at an older agent", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, `{"error":"there is no token tid: look"}`, cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", ""},
 		{"and a token that stays", `{"stage":"undo","atMs":2,"error":"no packets pass"}`, `{"error":"etcd is down"}`, cli.ExitFailed, "[POST /v1/tokens DELETE /v1/tokens/tid]", "failed to delete token tid at west, which expires within 2m"},
 	} {
 		from := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": c.connected})

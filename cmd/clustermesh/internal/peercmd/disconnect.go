@@ -55,7 +55,7 @@ Exit codes:
 			if !r.Known {
 				namePeers(cmd.Context(), e, c, args[0])
 			}
-			lagging := awaitNodes(cmd.Context(), c, args[0], e.Err)
+			lagging := awaitNodes(cmd.Context(), c, args[0])
 			if f != render.FormatTable {
 				return errors.Join(render.Encode(e.Out, f, r, false), lagging)
 			}

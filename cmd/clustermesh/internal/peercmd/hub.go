@@ -80,14 +80,12 @@ func setRelay(e *cli.Env, allow bool, done string) func(*cobra.Command, []string
 				stored = append(stored, peer)
 			case rejected == nil:
 				return err
-			case unknownRoute(err):
-				return errors.New("this cluster cannot be a hub: upgrade it to 0.4.0 or later")
 			default:
 				failures = append(failures, err)
 			}
 		}
 		for _, peer := range stored {
-			if err := awaitNodes(cmd.Context(), c, peer, e.Err); err != nil {
+			if err := awaitNodes(cmd.Context(), c, peer); err != nil {
 				failures = append(failures, err)
 			} else {
 				fmt.Fprintf(e.Out, done, render.Printable(peer))
@@ -118,12 +116,4 @@ also shows what that node has relayed since its transit process started.`,
 			p.Table(t)
 		},
 	}.Command(e)
-}
-
-// explainOldVia replaces the error of an agent or CA holder that does not know --via.
-func explainOldVia(err error) error {
-	if api.IsUnknownField(err, "via") {
-		return errors.New("this cluster cannot connect through a hub: upgrade it to 0.4.0 or later")
-	}
-	return err
 }

@@ -178,15 +178,12 @@ func printPeers(p *render.Printer, peers []api.Peer) {
 	}
 }
 
-// stateAge returns when a peer's state began. An older agent knows only when it was added.
+// stateAge returns when a peer's state began.
 func stateAge(p *render.Printer, x api.Peer) string {
-	switch {
-	case !x.StateSince.IsZero():
-		return p.Age(x.StateSince) + " ago"
-	case x.State == render.PeerConnected:
-		return p.Age(x.Since) + " ago"
+	if x.StateSince.IsZero() {
+		return "unknown"
 	}
-	return "unknown"
+	return p.Age(x.StateSince) + " ago"
 }
 
 func planeWord(plane api.Plane) string {
@@ -268,9 +265,7 @@ func PrintPeer(p *render.Printer, x *api.Peer) {
 	for _, warning := range x.Warnings {
 		printField(p, "warning", p.Paint(render.Yellow, render.Printable(warning)))
 	}
-	if x.Path != "" { // An agent of an earlier release does not report it.
-		printField(p, "path", peerPathText(x))
-	}
+	printField(p, "path", peerPathText(x))
 	if a := x.IDAlias; a.Real != 0 {
 		printField(p, "alias ID", fmt.Sprintf("%d in this cluster; its own ID is %d", x.ID, a.Real))
 	}

@@ -1,7 +1,6 @@
 package peercmd
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"strings"
@@ -45,13 +44,10 @@ Exit codes:
 				return err
 			}
 			defer c.Close()
-			err = c.SetPeerLabels(cmd.Context(), peer, labels)
-			if unknownRoute(err) {
-				return errors.New("this cluster runs 0.4.0 or earlier, which has no cluster labels: upgrade it first")
-			} else if err != nil {
+			if err := c.SetPeerLabels(cmd.Context(), peer, labels); err != nil {
 				return err
 			}
-			if err := awaitNodes(cmd.Context(), c, peer, e.Err); err != nil {
+			if err := awaitNodes(cmd.Context(), c, peer); err != nil {
 				return err
 			}
 			fmt.Fprintf(e.Out, "labels of %s: %s\n", peer, args[1])

@@ -79,9 +79,6 @@ type podIPsSide struct {
 
 func (s *podIPsSide) set(ctx context.Context, req api.PodIPsRequest) {
 	s.now, s.err = s.client.SetPodIPs(ctx, s.peer, req)
-	if unknownRoute(s.err) {
-		s.err = errors.New("the cluster runs 0.4.0 or earlier: upgrade it first")
-	}
 	if s.err != nil {
 		s.err = fmt.Errorf("the pods of %s: %w", s.peer, s.err)
 	}

@@ -49,17 +49,6 @@ func scopeFlags(cmd *cobra.Command, s *scope.Scope) {
 	cmd.Flags().Var(&namespacesFlag{to: &s.Import}, "import", "`NAMESPACES` that the peer may add backends to, or none")
 }
 
-// scopeUnsupported explains the error of an agent that predates scopes.
-func scopeUnsupported(err error) error {
-	if api.IsUnknownField(err, "scope") {
-		return errors.New("this cluster does not support --export and --import: upgrade it to 0.4.0 or later")
-	}
-	if api.IsUnknownField(err, "widen") {
-		return errors.New("this cluster runs 0.4.0 or earlier, which keeps no earlier scopes: omit --" + widenFlag)
-	}
-	return err
-}
-
 func newSetScopeCommand(e *cli.Env) *cobra.Command {
 	var wanted scope.Scope
 	f := render.FormatTable
@@ -99,8 +88,6 @@ Exit codes:
 			defer c.Close()
 			now, err := c.ChangeScope(cmd.Context(), args[0], req)
 			switch {
-			case unknownRoute(err):
-				return errors.New("this cluster does not support scopes: upgrade it to 0.4.0 or later")
 			case err != nil:
 				return err
 			case f != render.FormatTable:
@@ -115,7 +102,7 @@ Exit codes:
 			if !now.Scope.Import.All() {
 				warnOfNameServer(e, cmd, args[0])
 			}
-			return errors.Join(err, awaitNodes(cmd.Context(), c, args[0], e.Err))
+			return errors.Join(err, awaitNodes(cmd.Context(), c, args[0]))
 		},
 	}
 	e.OutputFlag(cmd, &f)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"net/http"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
@@ -97,10 +96,6 @@ func (cn connector) setPath(ctx context.Context, c *api.Client, peer string, req
 	}
 	open := func(ctx context.Context) iter.Seq2[api.ConnectEvent, error] { return c.SetPath(ctx, peer, req) }
 	err := cli.Follow(ctx, open, event, waiting)
-	status := 0
-	if rejected, ok := errors.AsType[*api.Error](err); ok {
-		status = rejected.Status
-	}
 	outcome := fmt.Sprintf("unless the change was committed, both clusters return to the old path: "+
 		"check clustermesh peers %s", peer)
 	switch {
@@ -110,9 +105,6 @@ func (cn connector) setPath(ctx context.Context, c *api.Client, peer string, req
 		return errors.New(v.last.Error)
 	case ctx.Err() != nil:
 		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted; " + outcome)}
-	case status == http.StatusNotFound || status == http.StatusMethodNotAllowed:
-		return errors.New("this cluster cannot change the path of a connection: upgrade it to 0.4.0 or later, " +
-			"or disconnect and connect again with --path")
 	case err != nil && v.last.Stage == "":
 		return err
 	}

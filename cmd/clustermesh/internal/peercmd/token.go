@@ -62,7 +62,7 @@ Exit codes:
 			req.Widen = widen
 			t, err := c.CreateToken(cmd.Context(), req)
 			if err != nil {
-				return explainOldVia(scopeUnsupported(err))
+				return err
 			}
 			warnOfImports(e, cmd, limits, "import")
 			printNotes(e.Err, t)
