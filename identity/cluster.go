@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"time"
 
 	"causeway/internal/kv"
@@ -41,24 +40,6 @@ type ClusterInfo struct {
 // CapabilityNodeVXLANPort indicates that all of a cluster's nodes announce their
 // VXLAN port, and send to the one that each other node announces.
 const CapabilityNodeVXLANPort = "node-vxlan-port"
-
-// VXLANMismatch explains that two clusters cannot exchange packets because their
-// VXLAN ports differ and one runs an older release. It is empty otherwise, or if
-// a port is unknown.
-func (c ClusterInfo) VXLANMismatch(other ClusterInfo) string {
-	if c.VXLANPort == other.VXLANPort || c.VXLANPort == 0 || other.VXLANPort == 0 {
-		return ""
-	}
-	for _, old := range []ClusterInfo{c, other} {
-		if !slices.Contains(old.Capabilities, CapabilityNodeVXLANPort) {
-			return fmt.Sprintf("cluster %s uses UDP port %d for VXLAN and cluster %s uses %d: "+
-				"upgrade Causeway in %s, or set the same node.vxlanPort in both (on Kubernetes: "+
-				"clustermesh upgrade --vxlan-port)",
-				c.Name, c.VXLANPort, other.Name, other.VXLANPort, old.Name)
-		}
-	}
-	return ""
-}
 
 // EncryptionMode returns the cluster's encryption mode, or EncryptOff for an
 // older version that does not publish one.

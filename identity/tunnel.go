@@ -39,13 +39,6 @@ func (e Encryption) Covers(sameCluster bool) bool {
 // only the peer requires it.
 const CapabilityAsked = "wireguard-if-asked"
 
-// Agrees reports whether two clusters have compatible encryption settings: both
-// or neither encrypt inter-cluster traffic, or both have CapabilityAsked.
-func (c ClusterInfo) Agrees(other ClusterInfo) bool {
-	return c.EncryptionMode().Covers(false) == other.EncryptionMode().Covers(false) ||
-		(slices.Contains(c.Capabilities, CapabilityAsked) && slices.Contains(other.Capabilities, CapabilityAsked))
-}
-
 // Wants reports whether n requires encryption for traffic with nodes in
 // cluster, in which case that traffic is encrypted. The calling node passes its
 // mode as own, which is assumed for nodes in its cluster that are too old to
