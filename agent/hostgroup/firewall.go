@@ -18,7 +18,8 @@ import (
 )
 
 // ufw and firewalld would drop the mesh's own traffic. Their own commands open it, so that the
-// rules survive a reload, and administrators see them.
+// rules survive a reload, and administrators see them. A rule that exists already is the
+// administrator's, and is neither changed nor recorded.
 
 // trustedSources has the private networks, and the addresses inside tunnels. Peers and further
 // hosts are not known before they connect, and every port authenticates its clients.
@@ -39,42 +40,59 @@ func hostPorts(cfg agent.Config, first bool) map[string][]uint16 {
 	return map[string][]uint16{"tcp": tcp, "udp": slices.Concat(both, cfg.Encryption.Ports, []uint16{cfg.Node.VXLANPort})}
 }
 
-// A firewallChange is a command, and the one that reverts it.
+// A firewallChange is a command, and the one that reverts it, if any.
 type firewallChange struct{ do, undo []string }
 
-func ufwChanges(open map[string][]uint16) []firewallChange {
-	rules := [][]string{{"allow", "in", "on", podLinks}}
+// ufwChanges returns the rules that ufw lacks. Adding any other would replace the action and the
+// comment of the existing one.
+func (r *record) ufwChanges(ctx context.Context, open map[string][]uint16) (changes []firewallChange, _ error) {
+	existing, err := ufwMatches(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	allow := func(match string, rule ...string) {
+		undo := slices.Concat([]string{"ufw", "delete", "allow"}, rule)
+		recorded := slices.ContainsFunc(r.Undo, func(other []string) bool { return slices.Equal(other, undo) })
+		if recorded || existing[match] {
+			return
+		}
+		do := slices.Concat([]string{"ufw", "allow"}, rule, []string{"comment", "causeway"})
+		changes = append(changes, firewallChange{do, undo})
+	}
+
+	allow("in on "+podLinks, "in", "on", podLinks)
 	for _, protocol := range []string{"tcp", "udp"} {
 		list := strings.ReplaceAll(strings.Trim(fmt.Sprint(slices.Sorted(slices.Values(open[protocol]))), "[]"), " ", ",")
 		for _, source := range trustedSources {
-			rules = append(rules, []string{"allow", "proto", protocol, "from", source, "to", "any", "port", list})
+			match := fmt.Sprintf("from %s to any port %s proto %s", source, list, protocol)
+			allow(match, "proto", protocol, "from", source, "to", "any", "port", list)
 		}
 	}
-
-	var changes []firewallChange
-	for _, rule := range rules {
-		changes = append(changes, firewallChange{
-			do: slices.Concat([]string{"ufw"}, rule, []string{"comment", "causeway"}), undo: append([]string{"ufw", "delete"}, rule...),
-		})
-	}
-	return changes
+	return changes, nil
 }
 
-// firewalldChanges avoids a reload, which would drop other programs' runtime rules. The tunnels
-// are in the default zone, which may differ from the uplink's.
-func firewalldChanges(open map[string][]uint16, zones []string) (changes []firewallChange) {
-	change := func(zone, option string, values ...string) {
-		for _, permanent := range [][]string{nil, {"--permanent"}} {
-			start := slices.Concat([]string{"firewall-cmd", "--zone=" + zone}, permanent)
-			c := firewallChange{do: slices.Clone(start), undo: slices.Clone(start)}
-			for _, value := range values {
-				c.do = append(c.do, "--add-"+option+"="+value)
-				c.undo = append(c.undo, "--remove-"+option+"="+value)
-			}
-			changes = append(changes, c)
-		}
+// ufwMatches returns ufw's rules as it prints them, without their actions, logging and comments.
+func ufwMatches(ctx context.Context) (map[string]bool, error) {
+	out, err := runTool(ctx, "ufw", "show", "added")
+	if err != nil {
+		return nil, err
 	}
 
+	matches := map[string]bool{}
+	for line := range strings.Lines(out) {
+		rule, _, _ := strings.Cut(line, " comment '")
+		words := slices.DeleteFunc(strings.Fields(rule), func(word string) bool { return word == "log" || word == "log-all" })
+		if len(words) > 2 && words[0] == "ufw" {
+			matches[strings.Join(words[2:], " ")] = true
+		}
+	}
+	return matches, nil
+}
+
+// firewalldChanges returns the rules that firewalld lacks. It avoids a reload, which would drop
+// other programs' runtime rules.
+func (r *record) firewalldChanges(ctx context.Context, open map[string][]uint16, zones []string) ([]firewallChange, error) {
 	var rules []string
 	for _, source := range trustedSources {
 		family := "ipv4"
@@ -88,65 +106,155 @@ func firewalldChanges(open map[string][]uint16, zones []string) (changes []firew
 		}
 	}
 
-	change("trusted", "interface", podLinks)
-	for _, zone := range zones {
-		change(zone, "rich-rule", rules...)
+	changes, err := r.zoneChanges(ctx, "trusted", "interface", []string{podLinks})
+	if err != nil {
+		return nil, err
 	}
-	return changes
+	for _, zone := range zones {
+		more, err := r.zoneChanges(ctx, zone, "rich-rule", rules)
+		if err != nil {
+			return nil, err
+		}
+		changes = append(changes, more...)
+	}
+	return changes, nil
 }
 
-// findFirewall returns the changes for the host's active firewall, if it has one.
-func findFirewall(ctx context.Context, cfg agent.Config, first bool) (name string, changes []firewallChange) {
-	open := hostPorts(cfg, first)
+// zoneChanges returns the changes that add values to a zone's permanent and runtime
+// configuration. option is the kind of value, as in --add-OPTION.
+func (r *record) zoneChanges(ctx context.Context, zone, option string, values []string) (changes []firewallChange, _ error) {
+	runtime := []string{"firewall-cmd", "--zone=" + zone}
+	permanent := append(slices.Clone(runtime), "--permanent")
+
+	// A reload turns a permanent value into a runtime one, so the administrator's is never removed.
+	administrators := map[string]bool{}
+
+	for _, command := range [][]string{permanent, runtime} {
+		unrecorded := slices.DeleteFunc(slices.Clone(values), func(value string) bool {
+			return r.undoes(command, "--remove-"+option+"="+value)
+		})
+		if len(unrecorded) == 0 {
+			continue
+		}
+		existing, err := zoneValues(ctx, command, option)
+		if err != nil {
+			return nil, err
+		}
+
+		var add, remove []string
+		for _, value := range unrecorded {
+			if slices.Contains(existing, value) {
+				administrators[value] = true
+				continue
+			}
+			add = append(add, "--add-"+option+"="+value)
+			if !administrators[value] {
+				remove = append(remove, "--remove-"+option+"="+value)
+			}
+		}
+
+		c := firewallChange{do: slices.Concat(command, add)}
+		if len(remove) > 0 {
+			c.undo = slices.Concat(command, remove)
+		}
+		if len(add) > 0 {
+			changes = append(changes, c)
+		}
+	}
+	return changes, nil
+}
+
+// zoneValues lists a zone's interfaces, or its rich rules without the quotes that firewalld adds.
+func zoneValues(ctx context.Context, command []string, option string) ([]string, error) {
+	out, err := runTool(ctx, append(slices.Clone(command), "--list-"+option+"s")...)
+	if option == "interface" {
+		return strings.Fields(out), err
+	}
+	return strings.Split(strings.ReplaceAll(out, `"`, ""), "\n"), err
+}
+
+// undoes reports whether the record has a command of firewall-cmd with a removal.
+func (r *record) undoes(command []string, removal string) bool {
+	return slices.ContainsFunc(r.Undo, func(undo []string) bool {
+		first := slices.IndexFunc(undo, func(arg string) bool { return strings.HasPrefix(arg, "--remove-") })
+		return first >= 0 && slices.Equal(undo[:first], command) && slices.Contains(undo, removal)
+	})
+}
+
+// findFirewall returns the missing changes of the host's active firewall, if it has one.
+func (r *record) findFirewall(ctx context.Context, cfg agent.Config) (name string, changes []firewallChange, err error) {
+	open := hostPorts(cfg, r.first())
 	if settings, _ := os.ReadFile("/etc/ufw/ufw.conf"); bytes.Contains(settings, []byte("\nENABLED=yes")) {
 		if _, err := exec.LookPath("ufw"); err == nil {
-			return "ufw", ufwChanges(open)
+			changes, err = r.ufwChanges(ctx, open)
+			return "ufw", changes, err
 		}
 	}
 
 	// The command takes long to find out that the daemon is not running.
 	if _, err := os.Stat("/run/firewalld"); err != nil {
-		return "", nil
+		return "", nil, nil
 	}
 	zone, err := runTool(ctx, "firewall-cmd", "--get-default-zone")
 	if err != nil {
-		return "", nil
+		return "", nil, nil
 	}
+
+	// The tunnels are in the default zone, which may differ from the uplink's.
 	zones := []string{zone}
 	if own, err := runTool(ctx, "firewall-cmd", "--get-zone-of-interface="+ifaddr.Owner(cfg.Node.Address)); err == nil && own != zone {
 		zones = append(zones, own)
 	}
-	return "firewalld", firewalldChanges(open, zones)
+	changes, err = r.firewalldChanges(ctx, open, zones)
+	return "firewalld", changes, err
 }
 
-// openFirewall makes the changes that the record does not have yet.
+// openFirewall makes the changes that neither the record nor the firewall has yet.
 func (r *record) openFirewall(ctx context.Context, print Printer) error {
 	cfg, err := agent.LoadConfig(configFile)
 	if err != nil {
 		return err
 	}
-	name, changes := findFirewall(ctx, cfg, r.first())
-	changes = slices.DeleteFunc(changes, func(c firewallChange) bool {
-		return slices.ContainsFunc(r.Undo, func(undo []string) bool { return slices.Equal(undo, c.undo) })
-	})
-	if len(changes) == 0 {
-		return nil
+
+	// A join that was killed may have recorded a change without making it.
+	if r.Phase != joined {
+		r.closeFirewall(ctx, print)
 	}
 
+	name, changes, err := r.findFirewall(ctx, cfg)
+	if err != nil || len(changes) == 0 {
+		return err
+	}
 	print("opening Causeway's ports in %s, for private networks", name)
+	return r.changeFirewall(ctx, changes, func() error { return r.enter(r.Phase) })
+}
+
+// changeFirewall records each change before it makes it. A rule without a record would later
+// pass for the administrator's.
+func (r *record) changeFirewall(ctx context.Context, changes []firewallChange, save func() error) error {
 	for _, c := range changes {
-		out, err := runTool(ctx, c.do...)
-		switch {
-		case err != nil && strings.Contains(err.Error(), "IPv6 support not enabled"):
-			continue
-		case err != nil:
+		before := r.Undo
+		if c.undo != nil {
+			r.Undo = append(r.Undo, c.undo)
+		}
+		if err := save(); err != nil {
 			return err
-		case strings.Contains(out, "Skipping adding existing rule"), strings.Contains(out, "Rule updated"):
-			continue // It is the administrator's.
 		}
 
-		r.Undo = append(r.Undo, c.undo)
-		if err := r.enter(r.Phase); err != nil {
+		_, failed := runTool(ctx, c.do...)
+		if failed == nil {
+			continue
+		}
+
+		// The command may have added some of its rules. The next attempt starts without them.
+		if c.undo != nil {
+			_, _ = runTool(context.WithoutCancel(ctx), c.undo...)
+		}
+		r.Undo = before
+		if strings.Contains(failed.Error(), "IPv6 support not enabled") {
+			failed = nil
+		}
+		if err := errors.Join(failed, save()); err != nil {
 			return err
 		}
 	}

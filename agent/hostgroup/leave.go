@@ -7,16 +7,11 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"causeway/agent"
 	"causeway/agent/api"
 	"causeway/clustermesh/nodecreds"
-	"causeway/internal/wait"
 )
-
-// drainTime lets all clusters learn of a drain, and short requests finish.
-const drainTime = 2 * time.Second
 
 // LeaveOptions configures [Leave].
 type LeaveOptions struct {
@@ -99,12 +94,7 @@ func checkAlone(ctx context.Context, r *record, services supervisor) error {
 func drain(ctx context.Context) {
 	c := api.NewClient(api.DefaultSocket)
 	defer c.Close()
-	if _, err := c.DrainForShutdown(ctx); err == nil {
-		return
-	}
-	if _, err := c.Drain(ctx); err == nil { // The agent may be that of 0.5.0.
-		wait.Sleep(ctx, drainTime)
-	}
+	_, _ = c.DrainForShutdown(ctx) // The agent may have stopped.
 }
 
 // removal says what the mesh learns when a host is removed.
@@ -211,7 +201,9 @@ func forget(ctx context.Context, r *record, failedJoin bool) error {
 func removeContents(dir string) error {
 	paths, err := filepath.Glob(dir + "/*")
 	for _, path := range paths {
-		err = errors.Join(err, os.RemoveAll(path))
+		if filepath.Base(path) != lostAndFound {
+			err = errors.Join(err, os.RemoveAll(path))
+		}
 	}
 	return err
 }

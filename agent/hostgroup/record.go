@@ -38,6 +38,9 @@ const (
 	runDir   = "/run/causeway"
 	joinLock = runDir + "/join.lock"
 
+	// lostAndFound belongs to the file system, where a directory is a mount point.
+	lostAndFound = "lost+found"
+
 	credentials = nodecreds.Files(stateDir + "/credentials")
 )
 
@@ -128,7 +131,7 @@ func (r *record) restoreFiles() (err error) {
 	return err
 }
 
-// readSysctls leaves out forwarding, which the agent records for each boot. Records of 0.5.0 have it.
+// readSysctls leaves out forwarding, which the agent records for each boot.
 func readSysctls() map[string]string {
 	values := map[string]string{}
 	for _, pattern := range []string{"ipv6/conf/*/accept_ra", "netfilter/nf_conntrack_tcp_timeout_*"} {
@@ -142,8 +145,8 @@ func readSysctls() map[string]string {
 	return values
 }
 
-// restoreSysctls reports whether it has restored forwarding. A bridge means that containers
-// or VMs may have come to depend on that.
+// restoreSysctls reports whether it has restored forwarding, if the record has it. A bridge means
+// that containers or VMs may have come to depend on that.
 func (r *record) restoreSysctls() (restored bool, err error) {
 	bridges, _ := filepath.Glob("/sys/class/net/*/bridge") // The pattern is valid.
 	kept := func(path string) bool {
@@ -175,7 +178,7 @@ func checkUnused() error {
 	}
 	for _, dir := range []string{stateDir, PKIDir} {
 		entries, _ := os.ReadDir(dir)
-		if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" }) {
+		if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != lostAndFound }) {
 			return fmt.Errorf("%s has the state of another installation: delete it if that is no longer needed", dir)
 		}
 	}
