@@ -25,10 +25,6 @@ import (
 	"causeway/tunnel"
 )
 
-// Version is the agent protocol version. It is not the release's, which
-// api.Status reports.
-const Version = "0.1.0"
-
 // ClockOffsetEnv names an environment variable that offsets the agent's clock by
 // a Go duration, such as 5m or -1h. The test-bed uses it to simulate clock skew,
 // because Linux has no per-namespace wall clock. Do not set it on a real node.

@@ -4,14 +4,12 @@ import (
 	"context"
 	"log/slog"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"causeway/agent/api"
 	"causeway/agent/internal/clusterdrain"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
-	"causeway/identity"
 	"causeway/internal/wait"
 )
 
@@ -32,8 +30,7 @@ func (p *clusterDrainPart) Start(ctx context.Context, r *runner) error {
 	drainer := &clusterdrain.Drainer{
 		Cluster: p.cfg.Cluster.Name, Tables: p.tables, Store: p.store.etcd,
 		File:  filepath.Join(p.cfg.StateDir, "cluster-drain.json"),
-		Peers: func() []api.Peer { return p.peers.watches.List() }, Older: p.ignoresDrains, Now: p.clock.Now,
-		Log: p.log,
+		Peers: func() []api.Peer { return p.peers.watches.List() }, Now: p.clock.Now, Log: p.log,
 	}
 	r.api.ClusterDrain = drainer
 	// Drained clusters serve as a last resort only once the other clusters'
@@ -54,17 +51,4 @@ func (p *clusterDrainPart) awaitBackends(ctx context.Context) {
 			return
 		}
 	}
-}
-
-// ignoresDrains reports whether a peer runs a release without cluster drains.
-func (p *clusterDrainPart) ignoresDrains(peer string) bool {
-	for _, c := range p.store.channels.OfPeers() {
-		if c.Cluster != peer {
-			continue
-		}
-		if info := c.Follower.State().Info; info != nil {
-			return !slices.Contains(info.Capabilities, identity.CapabilityClusterDrain)
-		}
-	}
-	return false
 }

@@ -23,7 +23,7 @@ import (
 const companionCgroupEnv = "CAUSEWAY_COMPANION_CGROUP"
 
 // gatewayCgroupSuffix turns proxy.cgroup into the gateway proxy's cgroup. It is no
-// child, because version 0.4.0 starts processes in proxy.cgroup itself.
+// child, because the other proxy runs in proxy.cgroup itself.
 const gatewayCgroupSuffix = "-gateway"
 
 func (c *Config) setCompanionDefaults() {

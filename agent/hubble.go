@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/flow/hubble"
 	"causeway/identity/pki"
+	"causeway/internal/version"
 )
 
 // noHubbleSocket is the value of hubble.socket that disables the socket.
@@ -31,7 +32,9 @@ type hubblePart struct {
 }
 
 func (p *hubblePart) Start(_ context.Context, r *runner) error {
-	s := hubble.Server{Flows: p.flows.observer, Name: p.cfg.Cluster.Name + "/" + p.cfg.Node.Name, Version: Version}
+	s := hubble.Server{
+		Flows: p.flows.observer, Name: p.cfg.Cluster.Name + "/" + p.cfg.Node.Name, Version: version.Current(),
+	}
 	mtls := &pki.ServerTLS{
 		Authority: p.peering.service.Authority, Sign: p.peering.serverSigner(), User: "hubble",
 		Clients: []string{pki.UserHubble}, Now: p.clock.Now,

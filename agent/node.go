@@ -11,7 +11,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -20,7 +19,6 @@ import (
 	"causeway/agent/peers"
 	"causeway/agent/statefile"
 	"causeway/clustermesh"
-	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
@@ -101,48 +99,23 @@ func (p *nodePart) register(r *runner, describe func(instance string, incarnatio
 func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 	c := p.cfg
 	labels, _ := lb.NewClusterLabels(c.Cluster.Labels) // Config.check has validated them.
-	return identity.Node{
+	return withFlagsFor06(identity.Node{
 		Cluster: c.Cluster.Name, ClusterID: c.Cluster.ID, Name: c.Node.Name, Instance: instance,
 		Address: c.Node.Address, OtherAddress: c.Node.OtherAddress, PublicAddress: c.publicAddress(c.Node.externalIPs),
 		PodCIDRs: c.Node.PodCIDRs, Chained: c.Cluster.Chained, MTU: p.datapath.device.MTU,
 		GossipKey: publicKey(p.signingKey), TunnelKeys: p.encryption.enc.Keys(), Encryption: c.Encryption.Mode,
 		VXLANPort: c.Node.VXLANPort, PeeringPort: c.Peering.Port, Transit: p.transit.entry(),
-		Gateways: true, Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
-		Number: p.nodeNumber.number, Families: p.nodeNumber.self().Families, AcceptsNumbered: true, EtcdProxy: true,
-		ChangesPaths: true, AliasesIDs: true, ClusterTunnel: c.Cluster.Chained, Scopes: true, EncryptsPods: encryptsPods(c),
-		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels, Boundaries: true,
+		Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
+		Number:  p.nodeNumber.number, Families: p.nodeNumber.self().Families, EncryptsPods: encryptsPods(c),
+		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels,
 		NativeRouting: datapath.NativeOf(p.datapath.bpf) != nil,
 		Version:       identity.Version{Incarnation: incarnation, Sequence: 1},
-	}
+	})
 }
 
 // clusterInfo describes the cluster as it is now, for peers. Unlike Config.info
-// it has the pod ranges discovered so far, and offers routing by address,
-// indirect paths, path changes, alias IDs and real IPs only if every node supports them.
-func (p *nodePart) clusterInfo() identity.ClusterInfo {
-	info := p.claims.Self()
-	nodes := p.tables.Nodes
-	lacking := map[string]bool{}
-	for row := range nodes.Prefix(p.tables.DB.ReadTxn(), nodes.ByKey(info.Name+"/")) {
-		if !row.Object.AcceptsNumbered {
-			lacking[identity.CapabilityRouteByAddress] = true
-		}
-		if len(row.Object.Transit.Key) == 0 {
-			lacking[peering.CapabilityPaths] = true
-		}
-		if !row.Object.ChangesPaths {
-			lacking[peering.CapabilityPathChange] = true
-		}
-		if !row.Object.Boundaries { // also new in 0.5.0
-			lacking[identity.CapabilityRealIPs] = true
-		}
-		if !row.Object.AliasesIDs {
-			lacking[identity.CapabilityIDAliases] = true
-		}
-	}
-	info.Capabilities = slices.DeleteFunc(slices.Clone(info.Capabilities), func(c string) bool { return lacking[c] })
-	return info
-}
+// it has the pod ranges discovered so far.
+func (p *nodePart) clusterInfo() identity.ClusterInfo { return p.claims.Self() }
 
 // loadInstance returns the ID that distinguishes this machine from another with
 // the same name. It creates the ID on first use.

@@ -90,7 +90,7 @@ func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) p
 	c, channels, member := p.cfg, p.store.channels, p.gossip.member
 	left := leftovers{tables: p.tables, channels: channels, bpf: p.datapath.bpf}
 	return peering.Config{
-		Self: p.node.info.NodeName(), Mesh: c.Gossip.Mesh, Cluster: p.node.clusterInfo, Requires: c.requires(),
+		Self: p.node.info.NodeName(), Mesh: c.Gossip.Mesh, Cluster: p.node.clusterInfo,
 		Store: p.store.etcd, StoreEndpoints: c.Peering.StoreEndpoints, Resolve: p.store.resolveEndpoints,
 		Address: address, Endpoints: p.endpoints, Known: p.endpointsOf, Exposure: p.exposure,
 		TransitEndpoints: c.Peering.TransitEndpoints, DialTransit: p.transit.dial,

@@ -42,7 +42,6 @@ func (p *restrictionsPart) Start(_ context.Context, r *runner) (err error) {
 	r.Report(api.ProblemPolicy, keeper.Bypasses)
 	r.Report(api.ProblemPolicy, p.outdated)
 	r.Report(api.ProblemWithheld, keeper.Withheld)
-	r.ReportDegraded(api.ProblemUncompared, keeper.Uncompared)
 	r.Go(keeper.Run)
 	return nil
 }

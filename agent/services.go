@@ -84,7 +84,7 @@ func (p *servicesPart) awaitAccessControls(ctx context.Context) error {
 
 // protectL7 keeps kube-proxy and Cilium away from the connections to L7 Services. Beside
 // kube-proxy's netfilter modes, numbered nodes and those in cni mode serve them at the
-// cluster IP, as they were released; shadow addresses would cut open connections.
+// cluster IP. A change to shadow addresses would cut open connections.
 func (p *servicesPart) protectL7() {
 	switch node := p.node.info; {
 	case node.Chained && p.cilium.primary:

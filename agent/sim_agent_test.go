@@ -26,6 +26,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/dev/history"
 	"causeway/internal/kv"
+	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -178,12 +179,12 @@ func (a *simAgent) startNode(_ context.Context, r *runner) error {
 
 	a.node = nodePart{cfg: a.cfg, log: a.log, tables: a.tables, store: &a.store}
 	err := a.node.register(r, func(instance string, incarnation uint64) identity.Node {
-		return identity.Node{
+		return withFlagsFor06(identity.Node{
 			Cluster: m.Cluster, ClusterID: m.id, Name: m.Name, Instance: instance, Address: m.address,
 			PodCIDRs: a.cfg.Node.PodCIDRs, MTU: 1450, GossipKey: publicKey(a.node.signingKey), Encryption: identity.EncryptOff,
-			VXLANPort: a.cfg.Node.VXLANPort, PeeringPort: a.cfg.Peering.Port, Gateways: true, AcceptsNumbered: true,
-			AliasesIDs: true, Scopes: true, Boundaries: true, Version: identity.Version{Incarnation: incarnation, Sequence: 1},
-		}
+			VXLANPort: a.cfg.Node.VXLANPort, PeeringPort: a.cfg.Peering.Port, Release: version.Current(),
+			Version: identity.Version{Incarnation: incarnation, Sequence: 1},
+		})
 	})
 	if err != nil {
 		return err
@@ -364,15 +365,17 @@ type simHealthy struct {
 	peers.Links
 }
 
-func (simHealthy) Attach() string                     { return "tcx" }
-func (simHealthy) Drops() ([]datapath.Drop, error)    { return nil, nil }
-func (simHealthy) Overview() gossip.Overview          { return gossip.Overview{} }
-func (simHealthy) Summary() (api.L7Summary, []string) { return api.L7Summary{}, nil }
-func (simHealthy) Handle(*http.ServeMux)              {}
-func (simHealthy) SetPeers([]string)                  {}
-func (simHealthy) Open(string)                        {}
-func (simHealthy) NodesToAsk(string) []identity.Node  { return nil }
-func (simHealthy) Close(string)                       {}
-func (simHealthy) Path(string, bool) api.Path         { return api.Path{OK: true, Known: true} }
+func (simHealthy) Attach() string                          { return "tcx" }
+func (simHealthy) Drops() ([]datapath.Drop, error)         { return nil, nil }
+func (simHealthy) Overview() gossip.Overview               { return gossip.Overview{} }
+func (simHealthy) Summary() (api.L7Summary, []string)      { return api.L7Summary{}, nil }
+func (simHealthy) Handle(*http.ServeMux)                   {}
+func (simHealthy) Failovers() []string                     { return nil }
+func (simHealthy) Shares(bool) map[lb.PortKey]*api.Serving { return nil }
+func (simHealthy) SetPeers([]string)                       {}
+func (simHealthy) Open(string)                             {}
+func (simHealthy) NodesToAsk(string) []identity.Node       { return nil }
+func (simHealthy) Close(string)                            {}
+func (simHealthy) Path(string, bool) api.Path              { return api.Path{OK: true, Known: true} }
 
 func (simHealthy) Probe(context.Context, netip.AddrPort) (time.Duration, error) { return 0, nil }

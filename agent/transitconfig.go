@@ -107,7 +107,7 @@ func (p *transitConfigPart) followLabels(ctx context.Context) {
 	if node.There {
 		excluded = node.Excluded && p.cfg.Transit.Port != 0
 	}
-	// The node withdraws its port, which agents of earlier releases understand too.
+	// The node withdraws its port, so that the others do not choose it.
 	switch {
 	case !excluded || p.role.Preferred:
 	case !p.knowsNodes():

@@ -1,7 +1,6 @@
 package flow
 
 import (
-	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -214,28 +213,6 @@ func TestSuccessesDoNotEvictFailures(t *testing.T) {
 		check(Query{Since: began, First: 3}, "[500 501 200]", 94*time.Second, 1)
 		respond(s, append([]int{502}, successes...)...)
 		check(Query{Include: failed, Since: began}, "[501 502]", time.Second, 1)
-	})
-}
-
-func TestNewFiltersWorkWithOlderAgents(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		s := NewStore(StoreConfig{Capacity: 100})
-		respond(s, 200, 500, 201, 501, 502, 202)
-		older := func(q Query, yield func(Item) error) error {
-			if slices.ContainsFunc(slices.Concat(q.Include, q.Exclude), isNewer) {
-				return errors.New(`rejected the request: json: unknown field "failures"`)
-			}
-			return s.Observe(t.Context(), q, yield)
-		}
-		for want, q := range map[string]Query{
-			"[500 501 502]": {Include: failed}, "[501 502]": {Include: failed, Last: 2},
-			"[500]": {Include: failed, First: 1}, "[200 201 202]": {Exclude: failed},
-		} {
-			got := statusesOf(t, func(yield func(Item) error) error { return ObserveCompatibly(q, yield, older) })
-			if fmt.Sprint(got) != want {
-				t.Errorf("got %v, want %s", got, want)
-			}
-		}
 	})
 }
 

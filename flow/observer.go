@@ -15,6 +15,9 @@ type Observer interface {
 	Observe(ctx context.Context, q Query, yield func(Item) error) error
 	// Graph returns the traffic between workloads in the last window.
 	Graph(ctx context.Context, scope Scope, window time.Duration) (Graph, error)
+	// ServiceGraph returns a graph of the last [MaxWindow] that has Series in place
+	// of Edges. service is NAMESPACE/NAME, with the derived name for an import.
+	ServiceGraph(ctx context.Context, scope Scope, service string) (Graph, error)
 	// Nodes returns the state of each node in the scope, responding or not.
 	Nodes(ctx context.Context, scope Scope) ([]NodeState, error)
 }

@@ -2,8 +2,6 @@ package flow
 
 import (
 	"cmp"
-	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,24 +13,6 @@ import (
 
 // SeriesStep is the time that one [Point] covers.
 const SeriesStep = 15 * time.Second
-
-// SeriesObserver is an [Observer] that also has each Service's traffic over time.
-// Call it through [ServiceGraph].
-type SeriesObserver interface {
-	// ServiceGraph returns a graph of the last [MaxWindow] that has Series in place
-	// of Edges. service is NAMESPACE/NAME, with the derived name for an import.
-	ServiceGraph(ctx context.Context, scope Scope, service string) (Graph, error)
-}
-
-// ServiceGraph calls [SeriesObserver.ServiceGraph]. Its error wraps
-// [errors.ErrUnsupported] if o keeps no series.
-func ServiceGraph(ctx context.Context, o Observer, scope Scope, service string) (Graph, error) {
-	source, ok := o.(SeriesObserver)
-	if !ok {
-		return Graph{}, fmt.Errorf("reading a Service's traffic over time: %w", errors.ErrUnsupported)
-	}
-	return source.ServiceGraph(ctx, scope, service)
-}
 
 // Series is the traffic of one cluster's clients to a Service's backends in one cluster.
 type Series struct {

@@ -30,7 +30,7 @@ func describeSeries(g Graph) string {
 
 func shopGraph(t *testing.T, s *Store) Graph {
 	t.Helper()
-	g, err := ServiceGraph(t.Context(), s, Node, "web/shop")
+	g, err := s.ServiceGraph(t.Context(), Node, "web/shop")
 	if err != nil {
 		t.Fatal(err)
 	}

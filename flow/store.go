@@ -51,10 +51,7 @@ type loss struct {
 
 const maxLosses = 64
 
-var (
-	_ Observer       = (*Store)(nil)
-	_ SeriesObserver = (*Store)(nil)
-)
+var _ Observer = (*Store)(nil)
 
 // NewStore returns an empty Store.
 func NewStore(cfg StoreConfig) *Store {
@@ -200,7 +197,7 @@ func (s *Store) lostSince(since time.Time) (count uint64) {
 	return count
 }
 
-// ServiceGraph implements [SeriesObserver].
+// ServiceGraph implements [Observer].
 func (s *Store) ServiceGraph(_ context.Context, scope Scope, service string) (Graph, error) {
 	if err := cmp.Or(scope.Check(), CheckService(service)); err != nil {
 		return Graph{}, err

@@ -10,6 +10,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/internal/routing"
+	"causeway/internal/version"
 	"causeway/lb"
 )
 
@@ -48,7 +49,7 @@ func (r *run) bypassOf(id routing.ID) string {
 	case is && isGenerated(s):
 		return id.String() + " is the load balancer of a Gateway or of Ingresses: target those instead"
 	case is:
-		own, shared = Bypass(*r.cfg, s), shared || isShared(s)
+		own = Bypass(*r.cfg, s)
 	case imported.headless:
 		own = id.String() + " is headless, so clients in the cluster reach its backends directly"
 	case r.cfg.Chained && shared:
@@ -56,7 +57,7 @@ func (r *run) bypassOf(id routing.ID) string {
 	}
 	ways := []string{own}
 	for _, b := range slices.Sorted(maps.Keys(nodeBypasses)) {
-		if node, open := bypassingNodes.one(r, bypassID(b, ""), ""); open && (shared || b != lb.BypassUnpublished) {
+		if node, open := bypassingNodes.one(r, bypassID(b, ""), ""); open {
 			ways = append(ways, fmt.Sprintf(nodeBypasses[b], node))
 		}
 	}
@@ -76,11 +77,10 @@ func isShared(s *corev1.Service) bool {
 var nodeBypasses = map[lb.Bypass]string{
 	lb.BypassSidecars: "pods with a sidecar, as on node %s, may connect to the backends directly: " +
 		"enforce the control in their service mesh too, or exclude the Service from it",
-	lb.BypassIPVS:       "kube-proxy in IPVS mode takes the cluster IP, as on node %s: remove kube-proxy",
-	lb.BypassFailure:    "node %s could not block kube-proxy or reset older connections: see its status",
-	lb.BypassUnenforced: "nodes before 0.4.0, such as %s, enforce no access control: finish the upgrade",
-	lb.BypassUnpublished: "nodes before 0.5.0, such as %s, may share the backends with other clusters " +
-		"unchecked: finish the upgrade",
+	lb.BypassIPVS:    "kube-proxy in IPVS mode takes the cluster IP, as on node %s: remove kube-proxy",
+	lb.BypassFailure: "node %s could not block kube-proxy or reset older connections: see its status",
+	lb.BypassUnsupported: "nodes with an unsupported version, such as %s, may not enforce it: " +
+		"install " + version.Previous + " there first",
 }
 
 // kindBypass is that of a placeholder object, which exists while a way is open on

@@ -8,7 +8,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/identity"
 	"causeway/internal/routing"
+	"causeway/internal/version"
 	"causeway/lb"
 )
 
@@ -79,9 +81,9 @@ func TestEnforcedFollowsTheNodes(t *testing.T) {
 		}
 	}
 	set(notEnforced, lb.BypassSidecars)
-	set(isEnforced, lb.BypassUnpublished)
-	c.apply("ServiceImport web: spec: {type: ClusterSetIP, ports: [{name: http, port: 80}]}")
-	set(notEnforced, lb.BypassUnpublished)
+	set(notEnforced, identity.Node{}.AllBypasses()...)
+	set(isEnforced, identity.Node{Release: version.Previous}.AllBypasses()...)
+	set(notEnforced, lb.BypassUnsupported)
 	set(isEnforced)
 }
 

@@ -7,10 +7,6 @@ import (
 	"strings"
 )
 
-// CapabilityAliases indicates that a cluster can connect to clusters with
-// overlapping CIDRs.
-const CapabilityAliases = "aliases"
-
 // Alias maps a peer's CIDR to a local substitute, because it overlaps a CIDR of
 // this cluster or another peer. Host bits are preserved: with 10.244.0.0/16
 // aliased to 100.104.0.0/16, the peer's 10.244.1.7 is 100.104.1.7 locally. The

@@ -12,15 +12,8 @@ import (
 // use the same subnets. Its PodCIDRs are then only the ranges that contain its
 // pods. They grow as pods appear, and are never routed as a whole.
 
-const (
-	// CapabilityRouteByAddress indicates that all of a cluster's nodes can work
-	// with peers that are routed by address.
-	CapabilityRouteByAddress = "route-by-address"
-	// CapabilityNoNodeCIDRs marks a cluster that is routed by address. It is a
-	// capability because older releases preserve those in the records that they
-	// pass on or rewrite.
-	CapabilityNoNodeCIDRs = "no-node-cidrs"
-)
+// CapabilityNoNodeCIDRs marks a cluster that is routed by address.
+const CapabilityNoNodeCIDRs = "no-node-cidrs"
 
 // MaxPodRanges limits the PodCIDRs of a cluster that is routed by address.
 const MaxPodRanges = 256

@@ -27,8 +27,7 @@ type ClusterInfo struct {
 	ServiceCIDRs []netip.Prefix `json:"serviceCIDRs"`
 	// Version is the Causeway version, for display.
 	Version string `json:"version"`
-	// Encryption is the cluster's encryption mode. Older versions leave it
-	// empty, which means EncryptOff.
+	// Encryption is the cluster's encryption mode. Empty means EncryptOff.
 	Encryption Encryption `json:"encryption,omitempty"`
 	// Capabilities advertises to peers the features that all the cluster's
 	// nodes support.
@@ -37,12 +36,7 @@ type ClusterInfo struct {
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 }
 
-// CapabilityNodeVXLANPort indicates that all of a cluster's nodes announce their
-// VXLAN port, and send to the one that each other node announces.
-const CapabilityNodeVXLANPort = "node-vxlan-port"
-
-// EncryptionMode returns the cluster's encryption mode, or EncryptOff for an
-// older version that does not publish one.
+// EncryptionMode returns the cluster's encryption mode, which is never empty.
 func (c ClusterInfo) EncryptionMode() Encryption { return cmp.Or(c.Encryption, EncryptOff) }
 
 // EncodeCluster returns the stored form of c, for ClusterKey.

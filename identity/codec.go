@@ -19,37 +19,30 @@ import (
 
 // storedNode is the value at NodeKey.
 type storedNode struct {
-	Cluster   string     `json:"cluster"`
-	ClusterID ClusterID  `json:"clusterID"`
-	Name      string     `json:"name"`
-	Address   netip.Addr `json:"address"`
-	// OtherAddress was added after version 1 of the format. Older readers
-	// ignore it.
+	Cluster      string         `json:"cluster"`
+	ClusterID    ClusterID      `json:"clusterID"`
+	Name         string         `json:"name"`
+	Address      netip.Addr     `json:"address"`
 	OtherAddress netip.Addr     `json:"otherAddress,omitzero"`
 	PodCIDRs     []netip.Prefix `json:"podCIDRs,omitempty"`
 	Instance     string         `json:"instance"`
 	GossipKey    []byte         `json:"gossipKey,omitempty"`
 	// TunnelKeys lists the preferred key first.
-	TunnelKeys []TunnelKey `json:"tunnelKeys,omitempty"`
-	Chained    bool        `json:"chained,omitempty"`
-	MTU        int         `json:"mtu,omitempty"`
-	// Encryption and Aliased were also added after version 1 of the format.
-	Encryption Encryption `json:"encryption,omitempty"`
-	Aliased    []int      `json:"aliased,omitempty"`
-	// SecondaryIPs was added in 0.5.0.
-	SecondaryIPs []netip.Addr `json:"secondaryIPs,omitempty"`
-	// Gateways, Subnets and EtcdProxy were also added after version 1.
-	Gateways  bool           `json:"gateways,omitempty"`
-	Subnets   []netip.Prefix `json:"subnets,omitempty"`
-	EtcdProxy bool           `json:"etcdProxy,omitempty"`
-	// These were added in 0.4.0.
-	Release       string `json:"release,omitempty"`
-	ChangesPaths  bool   `json:"changesPaths,omitempty"`
-	AliasesIDs    bool   `json:"aliasesIDs,omitempty"`
-	ClusterTunnel bool   `json:"clusterTunnel,omitempty"`
-	Scopes        bool   `json:"scopes,omitempty"`
-	// Bypasses was added in 0.5.0.
-	Bypasses []lb.Bypass `json:"bypasses,omitempty"`
+	TunnelKeys    []TunnelKey    `json:"tunnelKeys,omitempty"`
+	Chained       bool           `json:"chained,omitempty"`
+	MTU           int            `json:"mtu,omitempty"`
+	Encryption    Encryption     `json:"encryption,omitempty"`
+	Aliased       []int          `json:"aliased,omitempty"`
+	SecondaryIPs  []netip.Addr   `json:"secondaryIPs,omitempty"`
+	Gateways      bool           `json:"gateways,omitempty"`
+	Subnets       []netip.Prefix `json:"subnets,omitempty"`
+	EtcdProxy     bool           `json:"etcdProxy,omitempty"`
+	Release       string         `json:"release,omitempty"`
+	ChangesPaths  bool           `json:"changesPaths,omitempty"`
+	AliasesIDs    bool           `json:"aliasesIDs,omitempty"`
+	ClusterTunnel bool           `json:"clusterTunnel,omitempty"`
+	Scopes        bool           `json:"scopes,omitempty"`
+	Bypasses      []lb.Bypass    `json:"bypasses,omitempty"`
 	// Number and Families replace PodCIDRs in a cluster that is routed by address.
 	Number          uint16   `json:"number,omitempty"`
 	Families        []Family `json:"families,omitempty"`
@@ -57,9 +50,8 @@ type storedNode struct {
 	PeeringPort     uint16   `json:"peeringPort,omitempty"`
 	VXLANPort       uint16   `json:"vxlanPort,omitempty"`
 	// PublicAddress is for peers that cannot reach Address.
-	PublicAddress netip.Addr  `json:"publicAddress,omitzero"`
-	Transit       NodeTransit `json:"transit,omitzero"`
-	// These were added in 0.5.0.
+	PublicAddress netip.Addr       `json:"publicAddress,omitzero"`
+	Transit       NodeTransit      `json:"transit,omitzero"`
 	Locality      Locality         `json:"locality,omitzero"`
 	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
 	Boundaries    bool             `json:"boundaries,omitempty"`

@@ -7,9 +7,6 @@ import (
 	"causeway/lb"
 )
 
-// CapabilityClusterDrain indicates that a cluster's agents honor a [Drain].
-const CapabilityClusterDrain = "cluster-drain"
-
 // Drain is a row of the drains table: whether a cluster has asked the mesh to
 // send the new connections of its global services elsewhere. Undoing a drain
 // rewrites the entry, so a missing one means that etcd has lost it.
@@ -21,8 +18,7 @@ type Drain struct {
 	Since time.Time `json:"since"`
 }
 
-// DrainKey returns the key of a cluster's [Drain]. It is under identities/
-// because older releases ignore unknown keys there.
+// DrainKey returns the key of a cluster's [Drain].
 func DrainKey(cluster string) string { return IdentitiesPrefix(cluster) + "drain" }
 
 // EncodeDrain returns the stored form of d.

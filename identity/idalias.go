@@ -6,9 +6,6 @@ import (
 	"net/netip"
 )
 
-// CapabilityIDAliases indicates that all of a cluster's nodes support [IDAlias].
-const CapabilityIDAliases = "id-aliases"
-
 // IDAlias describes a peering in which a cluster's ID is already in use on the
 // other side. That side then knows the cluster by an alias ID, so no cluster has
 // to change its ID. Tables, BPF maps and the peer's record hold a peer's local ID:

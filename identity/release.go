@@ -1,37 +1,23 @@
 package identity
 
-import "slices"
+import (
+	"cmp"
 
-// Versions up to 0.3.0 all call themselves 0.1.0, and their nodes publish no
-// version. They are told apart by features that each always announces.
-const (
-	firstRelease  = "0.1.0"
-	secondRelease = "0.2.0"
-	thirdRelease  = "0.3.0"
+	"causeway/internal/version"
+	"causeway/lb"
 )
 
-// AgentVersion returns the Causeway version that the node runs.
-func (n Node) AgentVersion() string {
-	switch {
-	case n.Release != "":
-		return n.Release
-	case n.Gateways:
-		return thirdRelease
-	case n.Encryption != "":
-		return secondRelease
-	}
-	return firstRelease
-}
+// AgentVersion returns the Causeway version that the node runs, for display.
+func (n Node) AgentVersion() string { return cmp.Or(n.Release, "unknown") }
 
-// AgentVersion returns the Causeway version of the agent that described the cluster.
-func (c ClusterInfo) AgentVersion() string {
-	switch {
-	case c.Version != firstRelease:
-		return c.Version
-	case slices.Contains(c.Capabilities, CapabilityClusterDrain):
-		return thirdRelease
-	case slices.Contains(c.Capabilities, CapabilityAliases):
-		return secondRelease
+// IsSupported reports whether the node's agent is recent enough to work with this
+// program. Nothing is known about what any other node enforces.
+func (n Node) IsSupported() bool { return version.IsSupported(n.Release) }
+
+// AllBypasses returns the ways in which the node's clients can avoid access controls.
+func (n Node) AllBypasses() []lb.Bypass {
+	if !n.IsSupported() {
+		return []lb.Bypass{lb.BypassUnsupported}
 	}
-	return firstRelease
+	return n.Bypasses
 }

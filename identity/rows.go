@@ -82,13 +82,10 @@ type Node struct {
 	// because nothing proves that it is not another machine's. It is also true
 	// on an indirect path, where Address is the alias.
 	AddressAliased bool `json:"addressAliased,omitempty"`
-	// AcceptsNumbered is true if the node's agent supports numbered nodes.
-	AcceptsNumbered bool `json:"acceptsNumbered,omitempty"`
 	// PeeringPort is the TCP port of the node's peering API, or 0 if the node
 	// does not publish it.
 	PeeringPort uint16 `json:"peeringPort,omitempty"`
-	// VXLANPort is the UDP port on which the node receives VXLAN. It is 0 for
-	// older releases, which need all nodes to use the same.
+	// VXLANPort is the UDP port on which the node receives VXLAN.
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 	// Aliased lists the IDs of the clusters whose pods the node addresses by
 	// alias IP.
@@ -103,33 +100,19 @@ type Node struct {
 	// TunnelKeys lists the node's WireGuard keys, preferred key first. It is
 	// empty if the node does not encrypt.
 	TunnelKeys []TunnelKey `json:"tunnelKeys,omitempty"`
-	// Transit is zero if the agent predates transit nodes.
+	// Transit is the node's part in relaying traffic to peers.
 	Transit NodeTransit `json:"transit,omitzero"`
-	// Encryption is the node's encryption mode. It is empty if the agent
-	// predates this field.
+	// Encryption is the node's encryption mode.
 	Encryption Encryption `json:"encryption,omitempty"`
 	// MTU is the pod MTU in bytes, or 0 if the node does not publish it.
 	MTU int `json:"mtu,omitempty"`
 	// Chained is true if another CNI plugin assigns the node's pod IPs. That
 	// plugin may use any address in the CIDR except the first two.
 	Chained bool `json:"chained,omitempty"`
-	// EtcdProxy is true if the node can forward peers' etcds to the other nodes of
-	// its cluster, on PeeringPort.
-	EtcdProxy bool `json:"etcdProxy,omitempty"`
-	// ChangesPaths is true if the node's agent can move a connected peer to another
-	// path.
-	ChangesPaths bool `json:"changesPaths,omitempty"`
-	// Release is the agent's version, since 0.4.0; see [Node.AgentVersion].
+	// Release is the agent's version; see [Node.IsSupported].
 	Release string `json:"release,omitempty"`
 	// Bypasses is set only while the node has a Service with an access control.
 	Bypasses []lb.Bypass `json:"bypasses,omitempty"`
-	// Scopes is true if the node's agent enforces the scopes of peers.
-	Scopes bool `json:"scopes,omitempty"`
-	// AliasesIDs is true if the node's agent supports [IDAlias].
-	AliasesIDs bool `json:"aliasesIDs,omitempty"`
-	// ClusterTunnel is true if the node, in chained mode, carries the traffic within
-	// its cluster that needs its sender's identity.
-	ClusterTunnel bool `json:"clusterTunnel,omitempty"`
 	// EncryptsPods is true if the node, in chained mode, encrypts its primary plugin's
 	// pod traffic with the nodes that do so too.
 	EncryptsPods bool `json:"encryptsPods,omitempty"`
@@ -138,21 +121,27 @@ type Node struct {
 	// OverlayIPs lists the IPs of that plugin's tunnel devices, if the node has no
 	// pod CIDR. It connects to other nodes' pods from those.
 	OverlayIPs []netip.Addr `json:"overlayIPs,omitempty"`
-	// Gateways is true if the node accepts the identity Ingress and announces
-	// load balancer addresses. Earlier releases do neither.
-	Gateways bool `json:"gateways,omitempty"`
 	// Subnets lists up to MaxSubnets networks that the node's external
 	// interfaces are on, which determine the addresses that it can announce.
 	Subnets []netip.Prefix `json:"subnets,omitempty"`
 	// SecondaryIPs lists the node's other IPs in the CIDRs for external backends, so
 	// that no other node forwards to them.
 	SecondaryIPs []netip.Addr `json:"secondaryIPs,omitempty"`
-	// Locality is zero for agents before 0.5.0.
+	// Locality is the node's region and zone, as far as they are known.
 	Locality Locality `json:"locality,omitzero"`
 	// ClusterLabels are from the agent's configuration; see [Node.AnnouncedLabels].
 	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
-	// Boundaries is true if the node's agent enforces causeway.io/only-clusters.
-	Boundaries bool `json:"boundaries,omitempty"`
+
+	// Only 0.6.0 reads these flags. Every supported agent sets them; see agent/skew06.go.
+	AcceptsNumbered bool `json:"acceptsNumbered,omitempty"`
+	AliasesIDs      bool `json:"aliasesIDs,omitempty"`
+	Boundaries      bool `json:"boundaries,omitempty"`
+	ChangesPaths    bool `json:"changesPaths,omitempty"`
+	ClusterTunnel   bool `json:"clusterTunnel,omitempty"`
+	EtcdProxy       bool `json:"etcdProxy,omitempty"`
+	Gateways        bool `json:"gateways,omitempty"`
+	Scopes          bool `json:"scopes,omitempty"`
+
 	Version
 	// Local is true for the node that the agent runs on.
 	Local bool `json:"local,omitempty"`
@@ -204,7 +193,7 @@ type Address struct {
 	// Endpoint is "namespace/name" of the pod; empty for a node's own address
 	// or its pod CIDR.
 	Endpoint string `json:"endpoint,omitempty"`
-	// Workload is as in [Endpoint]. Earlier releases do not publish it.
+	// Workload is as in [Endpoint].
 	Workload string `json:"workload,omitempty"`
 	// Forwarding is set for a forwarder to an external backend.
 	Forwarding Forwarding `json:"forwarding,omitzero"`

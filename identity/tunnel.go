@@ -35,10 +35,6 @@ func (e Encryption) Covers(sameCluster bool) bool {
 	return e == EncryptAll || (e == EncryptInterCluster && !sameCluster)
 }
 
-// CapabilityAsked indicates that a cluster encrypts traffic to a peer even if
-// only the peer requires it.
-const CapabilityAsked = "wireguard-if-asked"
-
 // Wants reports whether n requires encryption for traffic with nodes in
 // cluster, in which case that traffic is encrypted. The calling node passes its
 // mode as own, which is assumed for nodes in its cluster that are too old to

@@ -14,7 +14,7 @@ func (v ServiceView) serves(s *Service) bool {
 	restricted := v.hasUse(Restricted) ||
 		(v.Access.Guarded && slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return v.Access.pending(p.key()) }))
 	proxied := v.asksForL7(s) || v.hasMeshRoutes() || len(v.Proxied) > 0
-	return s.Cluster == v.Self && (restricted || (v.GlobalL7 && proxied))
+	return s.Cluster == v.Self && (restricted || proxied)
 }
 
 // asksForL7 reports whether a declaration has AnnotationL7, and no other proxy
@@ -35,13 +35,6 @@ func (v ServiceView) hasUse(role Use) bool {
 	}
 	return false
 }
-
-// proxies reports whether the node's proxy may take connections.
-func (v ServiceView) proxies() bool { return !v.GlobalOnly || v.GlobalL7 }
-
-// olderNodes is the reason why it may not.
-const olderNodes = "in chained mode the proxy needs all of this cluster's nodes to run 0.4.0 or later: " +
-	"finish the upgrade"
 
 // publishes reports whether this node serves a port of the local declaration at
 // its node port and external IPs.

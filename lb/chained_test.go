@@ -47,9 +47,6 @@ func TestWhatAChainedNodeServes(t *testing.T) {
 		"lb-l7":             {func(_ *ServiceView, s *Service) { s.Annotations = l7 }, []string{clusterIP + " L7"}},
 		"lb-l7 with Cilium": {func(v *ServiceView, s *Service) { s.Annotations, v.LeaveLocalL7 = l7, true }, nil},
 		"a mesh route":      {func(v *ServiceView, _ *Service) { v.Uses = route }, []string{clusterIP + " L7"}},
-		"a mesh route during an upgrade": {
-			func(v *ServiceView, _ *Service) { v.Uses, v.GlobalL7 = route, false }, []string{"problem: mesh routes"},
-		},
 		"L7 for external clients": {
 			func(_ *ServiceView, s *Service) { s.Annotations = external },
 			[]string{clusterIP + " L7", inside + proxied, outside + " delegates" + proxied},
@@ -70,7 +67,7 @@ func TestWhatAChainedNodeServes(t *testing.T) {
 		s := routedService("east", 1, nil)
 		s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, NodePort: 30080}}
 		view := ServiceView{
-			Self: "east", SelfID: 1, Declared: []Service{s}, GlobalOnly: true, GlobalL7: true, GlobalExternal: true,
+			Self: "east", SelfID: 1, Declared: []Service{s}, GlobalOnly: true, GlobalExternal: true,
 			NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},
 		}
 		c.change(&view, &view.Declared[0])

@@ -21,7 +21,7 @@ func TestProxiedPortsDrain(t *testing.T) {
 	} {
 		s := routedService("east", 1, c.annotations)
 		r := Resolve(ServiceView{
-			Self: "east", Declared: []Service{s}, Access: c.access, Proxied: c.proxied, GlobalOnly: c.chained, GlobalL7: true,
+			Self: "east", Declared: []Service{s}, Access: c.access, Proxied: c.proxied, GlobalOnly: c.chained,
 		}, nil)
 
 		if (len(r.Frontends) > 0) != c.served {

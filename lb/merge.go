@@ -47,9 +47,8 @@ type ServiceView struct {
 	// Labels are for [AnnotationPrefer], and include those that peers announce.
 	Labels Fleet
 	// GlobalOnly leaves non-global services and external traffic to another load
-	// balancer. L7 is then unavailable, unless GlobalL7 enables it, which also takes
-	// over the non-global services that use it.
-	GlobalOnly, GlobalL7 bool
+	// balancer. The non-global services that use L7 are still taken over.
+	GlobalOnly bool
 	// LeaveLocalL7 leaves AnnotationL7 of non-global services to that load balancer.
 	LeaveLocalL7 bool
 	// GlobalExternal, with GlobalOnly, gives global services external frontends, for

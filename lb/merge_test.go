@@ -437,7 +437,7 @@ func TestGlobalOnly(t *testing.T) {
 		s.Annotations, s.Ports[0].NodePort = map[string]string{AnnotationL7: "enabled"}, 30080
 	})
 	backend, view := behind(service), inEast(service)
-	view.GlobalOnly = true
+	view.GlobalOnly, view.LeaveLocalL7 = true, true
 	if frontends := Resolve(view, nil).Frontends; len(frontends) != 0 || len(Targets(view, backend)) != 0 ||
 		len(Resolve(view, nil).Problems) != 0 {
 		t.Errorf("a service of the cluster alone has frontends %v, targets %v, problems %v",
@@ -450,19 +450,10 @@ func TestGlobalOnly(t *testing.T) {
 		t.Errorf("with PolicyFrontends it resolves to %+v", r)
 	}
 	view.Declared[0].Global = true
-	frontends := Resolve(view, nil).Frontends
-	if len(frontends) != 1 || frontends[0].Address != service.ClusterIPs[0] || frontends[0].L7 ||
-		len(Targets(view, backend)) != 1 || len(Resolve(view, nil).Routes) != 0 {
-		t.Errorf("a global one has frontends %+v, targets %v, routes %v",
-			frontends, Targets(view, backend), Resolve(view, nil).Routes)
-	}
-	if problems := Resolve(view, nil).Problems; len(problems) != 1 || problems[0].What != "L7" {
-		t.Errorf("that it is not balanced at L7 is told as %v", problems)
-	}
-	view.GlobalL7 = true
-	if r := Resolve(view, nil); len(r.Frontends) != 1 || !r.Frontends[0].L7 || len(r.Routes) != 1 ||
-		len(r.Problems) != 0 {
-		t.Errorf("with GlobalL7 it resolves to %+v", r)
+	r := Resolve(view, nil)
+	if len(r.Frontends) != 1 || r.Frontends[0].Address != service.ClusterIPs[0] || !r.Frontends[0].L7 ||
+		len(Targets(view, backend)) != 1 || len(r.Routes) != 1 || len(r.Problems) != 0 {
+		t.Errorf("a global one resolves to %+v, with targets %v", r, Targets(view, backend))
 	}
 }
 

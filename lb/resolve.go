@@ -40,9 +40,6 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	if unused := view.l7ExternalProblem(); unused != nil {
 		r.Problems = append(r.Problems, *unused)
 	}
-	if view.hasMeshRoutes() && !view.proxies() {
-		r.Problems = append(r.Problems, Problem{view.Self, "mesh routes", "they do not apply, because " + olderNodes})
-	}
 	r.ByCluster, r.Nearest = l4.byCluster, l4.split != nil && l4.split.Nearest
 	if l4.counted || view.zonal() {
 		r.Counted = new(l4.preference)

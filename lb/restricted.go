@@ -54,8 +54,6 @@ func (v ServiceView) whyClosed(p ServicePort) string {
 		return "an access control needs HTTP, and this port is " + string(p.Protocol) + ": limit it to the HTTP ports"
 	case v.app(PortKey{Port: p.key(), Protocol: TCP}) == AppTCP:
 		return "an access control needs plain HTTP, and this port's appProtocol is not: limit it to the HTTP ports"
-	case !v.proxies():
-		return olderNodes
 	}
 	return ""
 }
@@ -71,8 +69,7 @@ const (
 	// BypassFailure means that the agent could not block kube-proxy, or reset the
 	// connections from before a control.
 	BypassFailure Bypass = "failure"
-	// BypassUnenforced and BypassUnpublished follow from the agent's version: it
-	// knows no access controls, or does not publish them to peers.
-	BypassUnenforced  Bypass = "unenforced"
-	BypassUnpublished Bypass = "unpublished"
+	// BypassUnsupported means that the agent is too old to be relied on. It follows
+	// from the node's version, and is never published.
+	BypassUnsupported Bypass = "unsupported"
 )

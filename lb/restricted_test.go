@@ -14,18 +14,17 @@ func TestRestrictedPortsLeadToTheProxyOrNowhere(t *testing.T) {
 	for _, key := range external {
 		open = append(open, key+proxied)
 	}
-	chained := func(v *ServiceView) { v.GlobalOnly, v.GlobalL7, v.GlobalExternal = true, true, true }
+	chained := func(v *ServiceView) { v.GlobalOnly, v.GlobalExternal = true, true }
 	for name, c := range map[string]struct {
 		change func(*ServiceView, *Service)
 		cause  string
 	}{
-		"by default":              {func(*ServiceView, *Service) {}, ""},
-		"externalTrafficPolicy":   {func(_ *ServiceView, s *Service) { s.ExternalLocal = true }, ""},
-		"internalTrafficPolicy":   {func(_ *ServiceView, s *Service) { s.InternalLocal = true }, ""},
-		"chained":                 {func(v *ServiceView, s *Service) { chained(v); s.ExternalLocal = true }, ""},
-		"beside Cilium":           {func(v *ServiceView, _ *Service) { chained(v); v.LeaveLocalL7 = true }, ""},
-		"chained with older ones": {func(v *ServiceView, _ *Service) { chained(v); v.GlobalL7 = false }, "upgrade"},
-		"TLS":                     {func(_ *ServiceView, s *Service) { s.Ports[0].AppProtocol = "https" }, "appProtocol"},
+		"by default":            {func(*ServiceView, *Service) {}, ""},
+		"externalTrafficPolicy": {func(_ *ServiceView, s *Service) { s.ExternalLocal = true }, ""},
+		"internalTrafficPolicy": {func(_ *ServiceView, s *Service) { s.InternalLocal = true }, ""},
+		"chained":               {func(v *ServiceView, s *Service) { chained(v); s.ExternalLocal = true }, ""},
+		"beside Cilium":         {func(v *ServiceView, _ *Service) { chained(v); v.LeaveLocalL7 = true }, ""},
+		"TLS":                   {func(_ *ServiceView, s *Service) { s.Ports[0].AppProtocol = "https" }, "appProtocol"},
 	} {
 		s := routedService("east", 1, nil)
 		s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, NodePort: 30080}}
@@ -58,7 +57,7 @@ func TestAllFrontendsTakesOnlyItsPortFromKubeProxy(t *testing.T) {
 	s := routedService("east", 1, nil)
 	s.Ports[0].NodePort, s.Ports[1].NodePort = 30080, 30081
 	view := routedView(MeshParent|AllFrontends, s)
-	view.GlobalOnly, view.GlobalL7, view.GlobalExternal = true, true, true
+	view.GlobalOnly, view.GlobalExternal = true, true
 	view.NodeAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 	want := []string{
 		"100.64.1.1:80/TCP L7", "100.64.1.1:81/TCP", "192.0.2.1:30080/TCP to 100.64.1.1:80",

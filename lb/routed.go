@@ -41,7 +41,7 @@ type RoutedPort struct {
 
 // isParent reports whether routes govern pods' requests to a port.
 func (v ServiceView) isParent(p ServicePort) bool {
-	return v.Uses[p.key()]&MeshParent != 0 && p.Protocol == TCP && v.proxies()
+	return v.Uses[p.key()]&MeshParent != 0 && p.Protocol == TCP
 }
 
 // routedPorts returns the TCP ports that are backends of routes, in each family

@@ -60,9 +60,6 @@ func (v ServiceView) l7() (options L7Options, on bool, problem *Problem) {
 	if !v.serves(s) || !v.asksForL7(s) {
 		return L7Options{}, false, nil
 	}
-	if !v.proxies() {
-		return L7Options{}, false, &Problem{s.Cluster, "L7", "it is balanced at L4, because " + olderNodes}
-	}
 	parsed, err := ParseAnnotations(s.Annotations)
 	if err != nil {
 		return L7Options{}, false, &Problem{

@@ -11,6 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/version"
 	"causeway/lb"
 	"causeway/testbed/internal/plan"
 )
@@ -96,6 +97,7 @@ func (p *directPeer) node(n int) identity.Node {
 	return identity.Node{
 		Cluster: p.cluster.Name, ClusterID: p.cluster.ID, Name: fmt.Sprintf("ip-%d-%d-%d-%d", b[0], b[1], b[2], b[3]), Address: address,
 		PodCIDRs: []netip.Prefix{netip.PrefixFrom(offset(p.podCIDR().Addr(), n<<7), 25)}, Instance: syntheticName(12, address), Version: syntheticVersion(n, 1),
+		Release: version.Current(),
 	}
 }
 

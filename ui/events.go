@@ -2,7 +2,6 @@ package ui
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -115,9 +114,6 @@ func (m *mesh) mergeHistories(results []result[*api.History]) (events []api.Even
 }
 
 func missingCluster(v view, err error) flow.NodeState {
-	if errors.Is(err, errors.ErrUnsupported) {
-		err = errors.New("its agent's release is too old")
-	}
 	return flow.NodeState{Node: v.cluster() + "/", Error: err.Error()}
 }
 

@@ -3,7 +3,6 @@ package ui
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"html"
 	"io"
@@ -40,8 +39,6 @@ type fakeMesh struct {
 	series           flow.Graph
 	// outageBegan is when every dead cluster was lost.
 	outageBegan time.Time
-	// old makes the agents lack what 0.5.0 lacks.
-	old bool
 	// gateways are east's.
 	gateways api.GatewayList
 	port     uint16
@@ -84,9 +81,7 @@ func (m *fakeMesh) status(cluster string) *api.Status {
 			peer.State, peer.StateSince = "not connected", m.outageBegan
 			s.Gossip.Clusters = append(s.Gossip.Clusters, identity.Reach{Cluster: c, State: identity.Unreachable})
 			lost := api.Problem{ID: api.ProblemPeer, Message: "peer " + c + " is not connected: dial tcp: i/o timeout"}
-			if !m.old {
-				lost.Cluster = c
-			}
+			lost.Cluster = c
 			s.AddCoded(lost)
 		}
 		s.Peers = append(s.Peers, peer)
@@ -149,7 +144,7 @@ func (m *fakeMesh) handle(cluster string, r *http.Request) (any, error) {
 		return m.status(cluster), nil
 	case path == api.PathServiceSummary:
 		return overview.Summarize(m.services(cluster), r.FormValue("detail")), nil
-	case path == api.PathHistory && !m.old:
+	case path == api.PathHistory:
 		return api.History{Events: m.events}, nil
 	case path == api.PathGateways && cluster == "east":
 		return m.gateways, nil
@@ -254,10 +249,6 @@ func (f fanOut) Graph(ctx context.Context, scope flow.Scope, window time.Duratio
 }
 
 func (f fanOut) ServiceGraph(_ context.Context, _ flow.Scope, service string) (flow.Graph, error) {
-	if f.m.old {
-		return flow.Graph{}, errors.ErrUnsupported
-	}
-
 	var g flow.Graph
 	for _, s := range f.m.series.Series {
 		if service == "shop/cart" && (s.From == f.cluster || s.To == f.cluster) {

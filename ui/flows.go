@@ -34,11 +34,6 @@ type flowsView struct {
 }
 
 func (s *server) flowsPage(r *request) (*page, error) {
-	for i := range r.query["service"] { // Older links have derived names.
-		for _, v := range r.mesh.views {
-			r.query["service"][i] = v.show(r.ctx, r.query["service"][i])
-		}
-	}
 	sel, err := parseFilters(r.query)
 	if err != nil {
 		return nil, err

@@ -3,7 +3,6 @@ package ui
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -94,19 +93,11 @@ type routeBackend struct {
 func (s *server) gatewayLists(r *request) []result[api.GatewayList] {
 	return each(r.mesh.views, func(v view) result[api.GatewayList] {
 		return detail(s, r, v, []string{"gateways"}, gatewaysAge, func(ctx context.Context, c *api.Client) (api.GatewayList, error) {
-			list, err := fetchGateways(ctx, c)
+			list, err := c.Gateways(ctx)
 			v.showInGateways(ctx, &list)
 			return list, err
 		})
 	})
-}
-
-func fetchGateways(ctx context.Context, c *api.Client) (api.GatewayList, error) {
-	list, err := c.Gateways(ctx)
-	if errors.Is(err, api.ErrNotFound) { // The agent predates gateways.
-		err = nil
-	}
-	return list, err
 }
 
 func (s *server) gatewaysPage(r *request) (*page, error) {
@@ -287,7 +278,7 @@ func (b gatewayBuilder) serviceRoutes(attachments []api.ServiceRoute) (rows []ro
 }
 
 func (b gatewayBuilder) routeRow(ref api.ObjectRef, parents string, t flow.Tally) routeRow {
-	route, known := b.routes[ref] // An older agent lists only the name.
+	route, known := b.routes[ref]
 	row := routeRow{
 		ObjectRef: ref, Hosts: some(route.Hostnames), Parents: parents, Problems: route.Problems,
 		Rates: ratesOf(t, b.window), Failures: failureCounts(t.Failures), severity: severity(t),

@@ -53,7 +53,7 @@ func (m *mesh) incident() (in outage) {
 func (m *mesh) causeProblem(v view, cause *incident.Cause) *problem {
 	kind := cmp.Or(remedies[cause.ID], otherRemedy)
 	p := &problem{ID: cause.ID, Title: cause.Title, Tone: warn}
-	if slices.ContainsFunc(v.status.AllProblems(), func(p api.Problem) bool { return p.Message == cause.Title }) {
+	if slices.ContainsFunc(v.status.ProblemDetails, func(p api.Problem) bool { return p.Message == cause.Title }) {
 		p.Title, p.Advice, p.generic = kind.title, kind.advice, true
 		cause.Detail = cause.Title
 	}
@@ -140,7 +140,7 @@ func (h *health) addTrouble(m *mesh, in outage, t serviceTable) serviceTable {
 		switch {
 		case troubled[row.Name]:
 		case m.lostBackends(row, lost):
-			// Its event is yet to come or was left out, or the agent is too old for events.
+			// Its event is yet to come or was left out.
 			troubled[row.Name] = true
 			h.MoreServices = max(0, h.MoreServices-1)
 			h.Services = append(h.Services, eventRow{

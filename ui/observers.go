@@ -104,7 +104,7 @@ func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Du
 func (all observers) ServiceGraph(ctx context.Context, scope flow.Scope, service string) (sum flow.Graph, _ error) {
 	results := each(all, func(v view) (r result[flow.Graph]) {
 		r.err = v.source.query(ctx, func(ctx context.Context) (err error) {
-			r.value, err = flow.ServiceGraph(ctx, v.agent.Flows, scope, service)
+			r.value, err = v.agent.Flows.ServiceGraph(ctx, scope, service)
 			return err
 		})
 		return r

@@ -168,16 +168,6 @@ func TestMarksAreWhereTheBarsChange(t *testing.T) {
 	}
 }
 
-func TestOlderAgentsStillShowAnOutage(t *testing.T) {
-	t.Parallel()
-	m := newMesh(t)
-	m.old = true
-	m.kill("west", true)
-	base := start(t, Source{m.agent("east")})
-	await(t, base, "west is unreachable", "shop/search", "keeps no events: upgrade it")
-	await(t, base+"/service?name=shop/cart", "keep no traffic over time. Upgrade them", "2 of 2 backends ready")
-}
-
 func TestUnqueriedClustersAreMarked(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)

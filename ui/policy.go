@@ -162,7 +162,7 @@ func (s *server) loadRules(r *request, v *policyView) {
 			v.NoRules = fmt.Sprintf("Cluster %s does not share this policy's rules with its peers. To see them, add that cluster to the UI:", ref.Cluster)
 			v.Command = r.mesh.command(ref.Cluster, "ui")
 		case missing:
-			v.NoRules = fmt.Sprintf("Cluster %s does not report this policy. It was deleted, or the agent needs an upgrade.", ref.Cluster)
+			v.NoRules = fmt.Sprintf("Cluster %s does not report this policy. It may have been deleted.", ref.Cluster)
 		case res.value != nil:
 			v.Rules = res.value
 		default:

@@ -2,7 +2,6 @@ package ui
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -56,9 +55,6 @@ func (s *server) serviceGraph(r *request, service string) result[flow.Graph] {
 
 func (m *mesh) serviceCharts(res result[flow.Graph], events timeline) serviceCharts {
 	c := serviceCharts{Unavailable: unavailable(res, "the traffic over time"), Events: events}
-	if errors.Is(res.err, errors.ErrUnsupported) {
-		c.Unavailable = "The queried agents keep no traffic over time. Upgrade them."
-	}
 	if c.Unavailable != "" {
 		return c
 	}

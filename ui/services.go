@@ -3,13 +3,11 @@ package ui
 import (
 	"cmp"
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
 
 	"causeway/agent/api"
-	"causeway/agent/overview"
 )
 
 // maxServices is the length of the list on the Services page.
@@ -57,14 +55,8 @@ type route struct {
 	Tone   tone
 }
 
-// fetchSummary falls back to the full list for an agent without summaries.
 func fetchSummary(ctx context.Context, c *api.Client, name string) (api.ServiceSummary, error) {
 	summary, err := c.ServiceSummary(ctx, name)
-	if errors.Is(err, api.ErrNotFound) {
-		var all []api.Service
-		all, err = c.Services(ctx)
-		summary = overview.Summarize(all, name)
-	}
 	return *cmp.Or(summary, &api.ServiceSummary{}), err
 }
 
@@ -191,7 +183,7 @@ func countTone(ready, all int) tone {
 func (m *mesh) routes(reports []serviceReport) (routes []route) {
 	for _, r := range reports {
 		serving := r.Serving
-		if serving == nil { // An older agent does not say what affinity does.
+		if serving == nil {
 			continue
 		}
 		next := route{Servers: m.tags(serving.Clusters), Reason: serving.Reason}

@@ -156,7 +156,7 @@ type Service struct {
 	Import string `json:"import,omitempty"`
 	// ImportProblem says why this cluster fails to import or mirror the service.
 	ImportProblem string `json:"importProblem,omitempty"`
-	// Mismatch is nil if none is known, and from version 0.4.0.
+	// Mismatch is nil if none is known.
 	Mismatch *Mismatch `json:"mismatch,omitempty"`
 	// Mistakes are those in the annotations of this cluster's declaration.
 	Mistakes []lb.Mistake `json:"mistakes,omitempty"`
@@ -188,7 +188,7 @@ type Frontend struct {
 	// Real is the address in its own cluster, if the frontend has an alias IP.
 	Real   netip.Addr `json:"realAddress,omitzero"`
 	Status RowStatus  `json:"status"`
-	// Serving is set for a global Service, except by version 0.4.0.
+	// Serving is set for a global Service.
 	Serving *Serving `json:"serving,omitempty"`
 	// MaglevFull means that the node has no room for the port's Maglev table, and
 	// selects backends at random.
@@ -285,13 +285,13 @@ type Status struct {
 	PodRanges  []netip.Prefix `json:"podRanges,omitempty"`
 	// Encryption is a summary. PathEncryption serves the details.
 	Encryption EncryptionSummary `json:"encryption"`
-	// PolicyMode is absent in earlier releases, and until policies have been read.
+	// PolicyMode is absent until policies have been read.
 	PolicyMode policy.Mode `json:"policyMode,omitzero"`
 	// Migration is Handover.Stage, if the agent has cluster.standby.
 	Migration string `json:"migration,omitempty"`
 	// Routing is present with routing: hybrid.
 	Routing *Routing `json:"routing,omitempty"`
-	// BigTCP is absent in earlier releases.
+	// BigTCP is the state of BIG TCP on this node.
 	BigTCP BigTCP `json:"bigTCP,omitzero"`
 	// DNSDelegations has the last check of each global DNS zone.
 	DNSDelegations []DNSDelegation `json:"dnsDelegations,omitempty"`
@@ -320,7 +320,7 @@ type Status struct {
 	// Unreachable lists the node pairs whose path is broken: this node's, and then
 	// those that other nodes of its cluster report.
 	Unreachable []Unreachable `json:"unreachable,omitempty"`
-	// PathCheck is absent in earlier releases.
+	// PathCheck describes the probes of the paths to other nodes.
 	PathCheck PathCheck `json:"pathCheck,omitzero"`
 	// Maps holds the use of the BPF maps that grow with the mesh.
 	Maps []MapUsage `json:"maps,omitempty"`

@@ -22,7 +22,7 @@ type Backup struct {
 	// Entries holds the etcd keys, in the format of docs/develop/formats.md.
 	Entries []BackupEntry `json:"entries"`
 	// Intents has the scopes and disconnects of current and former peers. They are
-	// not among the entries, because 0.4.0 rejects a backup with an unknown key.
+	// not among the entries.
 	Intents []json.RawMessage `json:"intents,omitempty"`
 	// Options is set only in a request to restore the backup.
 	Options RestoreOptions `json:"options,omitzero"`

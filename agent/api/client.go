@@ -15,6 +15,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"causeway/internal/version"
 )
 
 // ErrNoAgent means that the socket does not exist or has no listener.
@@ -367,6 +369,9 @@ func (c *Client) sendError(ctx context.Context, err error) error {
 	var urlErr *url.Error // its text repeats the method and a placeholder host
 	if errors.As(err, &urlErr) {
 		err = urlErr.Err
+	}
+	if errors.Is(err, version.ErrUnsupported) {
+		return err // It names the agent.
 	}
 	return fmt.Errorf("query the agent at %s: %w", c.socket, err)
 }

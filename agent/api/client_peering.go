@@ -27,12 +27,7 @@ func (c *Client) Tokens(ctx context.Context) ([]TokenInfo, error) {
 // DeleteToken revokes a token. The error matches [ErrNotFound] if the token does
 // not exist.
 func (c *Client) DeleteToken(ctx context.Context, id string) error {
-	err := c.do(ctx, http.MethodDelete, namedPath(PathTokens, id), "", nil, nil)
-	e, ok := errors.AsType[*Error](err)
-	if ok && legacyTokenNotFound(e) {
-		e.Status = http.StatusNotFound
-	}
-	return err
+	return c.do(ctx, http.MethodDelete, namedPath(PathTokens, id), "", nil, nil)
 }
 
 // Connect joins the cluster that issued the token and yields progress events.

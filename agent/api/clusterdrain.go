@@ -24,8 +24,6 @@ type ClusterDrainResult struct {
 	// Mirrored lists the others that opt in to mirrored EndpointSlices. Their local
 	// pods stay ready in Kubernetes' own slices.
 	Mirrored []string `json:"mirrored,omitempty"`
-	// OlderPeers run a release that ignores the drain.
-	OlderPeers []string `json:"olderPeers,omitempty"`
 	// UnreachablePeers are not connected, and may learn of the change only later.
 	UnreachablePeers []string `json:"unreachablePeers,omitempty"`
 }

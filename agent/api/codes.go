@@ -1,13 +1,9 @@
 package api
 
-import (
-	"cmp"
-
-	"causeway/lb"
-)
+import "causeway/lb"
 
 // Codes identify the messages that programs act on. Unlike a message, a code stays the
-// same across releases. Agents of 0.5.0 send none, so read them through the methods below.
+// same across releases.
 const (
 	// CodeForwardDropIPv4 and CodeForwardDropIPv6 mark a [Problem]: the FORWARD policy
 	// of the node's iptables-legacy has dropped packets.
@@ -37,32 +33,27 @@ const (
 // DropsForwarded reports whether the problem is a FORWARD policy that drops the pods'
 // packets of one IP family.
 func (p Problem) DropsForwarded(ipv6 bool) bool {
-	code := cmp.Or(p.Code, legacyProblemCode(p))
 	if ipv6 {
-		return code == CodeForwardDropIPv6
+		return p.Code == CodeForwardDropIPv6
 	}
-	return code == CodeForwardDropIPv4
+	return p.Code == CodeForwardDropIPv4
 }
 
 // Silent reports whether no probed node responds on the path.
-func (p Path) Silent() bool { return cmp.Or(p.Code, legacyPathCode(p)) == CodeNoReply }
-
-func (t Try) code() string { return cmp.Or(t.Code, legacyTryCode(t)) }
+func (p Path) Silent() bool { return p.Code == CodeNoReply }
 
 // Refused reports whether the connection was answered with a reset.
-func (t Try) Refused() bool { return t.code() == CodeRefused }
+func (t Try) Refused() bool { return t.Code == CodeRefused }
 
 // NodeUnreachable reports whether the backend's node is known to be unreachable.
-func (t Try) NodeUnreachable() bool { return t.code() == CodeNodeUnreachable }
+func (t Try) NodeUnreachable() bool { return t.Code == CodeNodeUnreachable }
 
 // NodeResponds reports whether packets are known to reach the backend's node.
 func (t Try) NodeResponds() bool {
-	code := t.code()
-	return t.Error == "" || code == CodeRefused || code == CodeNodeResponds || code == CodeNodeIsLocal
+	return t.Error == "" || t.Code == CodeRefused || t.Code == CodeNodeResponds || t.Code == CodeNodeIsLocal
 }
 
 // Diverted reports whether a lack of backends keeps traffic from where it should go.
 func (s *Serving) Diverted() bool {
-	code := cmp.Or(s.Code, legacyServingCode(s))
-	return code == lb.CodeFailover || code == lb.CodeSpillover || code == lb.CodeFailOpen
+	return s.Code == lb.CodeFailover || s.Code == lb.CodeSpillover || s.Code == lb.CodeFailOpen
 }

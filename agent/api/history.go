@@ -2,9 +2,6 @@ package api
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"net/http"
 	"net/url"
 	"time"
 
@@ -125,17 +122,8 @@ type History struct {
 	Missing []flow.NodeState `json:"missing,omitempty"`
 }
 
-// History returns recent events. Its error wraps [errors.ErrUnsupported] if the agent
-// is too old.
+// History returns recent events.
 func (c *Client) History(ctx context.Context, q HistoryQuery) (*History, error) {
 	query := url.Values{"scope": {string(q.Scope)}, "since": {q.Since.String()}, "service": {q.Service}}
-	history, err := get[*History](ctx, c, PathHistory+"?"+query.Encode())
-
-	// An older agent denies readers the routes that it does not know.
-	var rejected *Error
-	if errors.As(err, &rejected) && (rejected.Status == http.StatusNotFound || rejected.Status == http.StatusForbidden) {
-		message := fmt.Sprintf("the agent at %s keeps no events: upgrade it (%s)", c.socket, rejected.Message)
-		return nil, &flowError{&Error{Status: rejected.Status, Message: message}, errors.ErrUnsupported}
-	}
-	return history, err
+	return get[*History](ctx, c, PathHistory+"?"+query.Encode())
 }

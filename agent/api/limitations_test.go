@@ -8,7 +8,7 @@ func TestAcknowledgedLimitationDoesNotDegrade(t *testing.T) {
 		s.AddLimitation(Problem{ID: id, Message: "text"}, []string{ProblemScopeBypassed})
 	}
 
-	open := s.AllProblems()
+	open := s.ProblemDetails
 	if len(open) != 1 || open[0].ID != ProblemDenyBypassed || !open[0].Degraded || len(s.Problems) > 0 {
 		t.Errorf("the problems are %+v", open)
 	}

@@ -39,12 +39,7 @@ func (o observer) Observe(ctx context.Context, q flow.Query, yield func(flow.Ite
 	if _, err := q.Compile(); err != nil {
 		return err
 	}
-	return flow.ObserveCompatibly(q, yield, func(q flow.Query, yield func(flow.Item) error) error {
-		return o.observe(ctx, q, yield)
-	})
-}
 
-func (o observer) observe(ctx context.Context, q flow.Query, yield func(flow.Item) error) error {
 	body, err := json.Marshal(q)
 	if err != nil {
 		return fmt.Errorf("%w: %w", flow.ErrInvalid, err)
@@ -90,7 +85,6 @@ func (o observer) Graph(ctx context.Context, scope flow.Scope, window time.Durat
 	return graph, o.explain(err)
 }
 
-// ServiceGraph implements [flow.SeriesObserver].
 func (o observer) ServiceGraph(ctx context.Context, scope flow.Scope, service string) (flow.Graph, error) {
 	if err := cmp.Or(scope.Check(), flow.CheckService(service)); err != nil {
 		return flow.Graph{}, err
@@ -98,14 +92,7 @@ func (o observer) ServiceGraph(ctx context.Context, scope flow.Scope, service st
 
 	query := url.Values{"scope": {string(scope)}, "service": {service}}
 	graph, err := get[flow.Graph](ctx, o.client, PathObserveGraph+"?"+query.Encode())
-	err = o.explain(err)
-
-	// The values are valid, so an older agent has rejected the parameter itself.
-	if errors.Is(err, flow.ErrInvalid) {
-		message := fmt.Sprintf("the agent at %s keeps no traffic over time; upgrade it", o.client.socket)
-		err = &flowError{&Error{Status: http.StatusBadRequest, Message: message}, errors.ErrUnsupported}
-	}
-	return graph, err
+	return graph, o.explain(err)
 }
 
 func (o observer) Nodes(ctx context.Context, scope flow.Scope) ([]flow.NodeState, error) {
@@ -125,9 +112,6 @@ func (o observer) explain(err error) error {
 		return &flowError{rejected, flow.ErrInvalid}
 	case http.StatusNotImplemented:
 		return &flowError{rejected, flow.ErrOff}
-	case http.StatusNotFound:
-		return &flowError{&Error{Status: rejected.Status, Message: fmt.Sprintf(
-			"the agent at %s does not support flows; upgrade it", o.client.socket)}, errors.ErrUnsupported}
 	}
 	return err
 }

@@ -30,13 +30,12 @@ func HandleObserver(mux *http.ServeMux, o flow.Observer) {
 
 // requestedGraph returns the edges of a window, or the series of a Service.
 func requestedGraph(r *http.Request, o flow.Observer) (flow.Graph, error) {
-	series, hasSeries := o.(flow.SeriesObserver)
-	if hasSeries && r.URL.Query().Has("service") {
+	if r.URL.Query().Has("service") {
 		scope, _, err := flowParameters(r, "scope", "service")
 		if err != nil {
 			return flow.Graph{}, err
 		}
-		return series.ServiceGraph(r.Context(), scope, r.URL.Query().Get("service"))
+		return o.ServiceGraph(r.Context(), scope, r.URL.Query().Get("service"))
 	}
 
 	scope, window, err := flowParameters(r, "scope", "window")

@@ -56,7 +56,7 @@ type Token struct {
 	Cluster   string    `json:"cluster"`
 	Endpoints []string  `json:"endpoints"`
 	// Transit lists the cluster's transit addresses. DialOnly is true if there are
-	// none although its release supports them.
+	// none.
 	Transit  []string `json:"transit,omitempty"`
 	DialOnly bool     `json:"dialOnly,omitempty"`
 	// Via is the hub through which the token is valid. There are then no addresses.
@@ -200,7 +200,7 @@ type Peer struct {
 	// Warnings lists security limits of the connection, which still works, and an
 	// interrupted path change.
 	Warnings []string `json:"warnings,omitempty"`
-	// Path is how the clusters' nodes reach each other. Earlier releases omit it.
+	// Path is how the clusters' nodes reach each other.
 	Path identity.Path `json:"path,omitempty"`
 	// Transit is the state of the links, if Path is transit.
 	Transit *transit.PeerStatus `json:"transit,omitempty"`

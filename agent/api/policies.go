@@ -24,7 +24,7 @@ const (
 type PolicyStatus struct {
 	Cluster  string   `json:"cluster"`
 	Policies []Policy `json:"policies"`
-	// Mode is that of the responding node. It is absent in earlier releases.
+	// Mode is that of the responding node.
 	Mode policy.Mode `json:"mode,omitzero"`
 	// Accepted lists the clusters whose shared policies apply here.
 	Accepted []string `json:"accepted,omitempty"`
@@ -41,8 +41,7 @@ type Policy struct {
 	policy.Ref
 	Version policy.ID `json:"version,string"`
 	Audit   bool      `json:"audit,omitempty"`
-	// Ignored is set in the mode "never". So is Audit, or earlier clients would show
-	// the policy as enforced.
+	// Ignored is set in the mode "never". So is Audit, because the policy is not enforced.
 	Ignored bool `json:"ignored,omitempty"`
 	// Offered is true if the policy is not enforced because its cluster is not
 	// accepted.

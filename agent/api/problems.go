@@ -65,6 +65,8 @@ const (
 	ProblemUnreachable = "node-unreachable"
 	// ProblemWorkloadIdentity concerns SVIDs and trust bundles.
 	ProblemWorkloadIdentity = "workload-identity"
+	// ProblemUnsupported names a cluster's live nodes whose version is too old for this one.
+	ProblemUnsupported = "unsupported-version"
 	// ProblemOther is the ID of a problem whose source declares none.
 	ProblemOther = "other"
 
@@ -96,8 +98,6 @@ const (
 	ProblemNodeCIDR = "node-cidr"
 	// ProblemUnresolved is a Service's DNS name for which pods get NXDOMAIN.
 	ProblemUnresolved = "name-not-resolved"
-	// ProblemUncompared is a cluster whose older nodes compare only the kinds of access control.
-	ProblemUncompared = "access-controls-not-compared"
 	// ProblemUnknownField is a Gateway API object that is not fully served, because it
 	// has a field that this version does not know.
 	ProblemUnknownField = "unknown-field"
@@ -142,20 +142,4 @@ func (s *Status) AddCoded(problems ...Problem) {
 func (s *Status) AddDegraded(id, message string) {
 	s.Degraded = append(s.Degraded, message)
 	s.ProblemDetails = append(s.ProblemDetails, Problem{ID: id, Message: message, Degraded: true})
-}
-
-// AllProblems returns ProblemDetails. If the agent is too old to report them, it
-// returns Problems and Degraded without IDs.
-func (s *Status) AllProblems() []Problem {
-	if len(s.ProblemDetails) > 0 {
-		return s.ProblemDetails
-	}
-	var all []Problem
-	for _, message := range s.Problems {
-		all = append(all, Problem{Message: message})
-	}
-	for _, message := range s.Degraded {
-		all = append(all, Problem{Message: message, Degraded: true})
-	}
-	return all
 }

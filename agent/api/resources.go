@@ -6,7 +6,7 @@ type ResourceUsage struct {
 	Name string `json:"name"`
 	Used int    `json:"used"`
 	// Extended is the part of Used that is in the maps by which a connection table
-	// has grown. A rollback to 0.4.0 loses it.
+	// has grown.
 	Extended int `json:"extended,omitempty"`
 	// Capacity is 0 if it is unknown.
 	Capacity int `json:"capacity"`

@@ -27,14 +27,14 @@ type GlobalService struct {
 	// Import and Mismatch are those of the [Service].
 	Import   string    `json:"import,omitempty"`
 	Mismatch *Mismatch `json:"mismatch,omitempty"`
-	// Serving is nil if the agent is too old to report it.
+	// Serving is where the node sends the service's new connections.
 	Serving *Serving `json:"serving,omitempty"`
 }
 
 // Serving lists the clusters that get a node's new connections to a service.
 type Serving struct {
 	Clusters []string `json:"clusters"`
-	// Shares has each one's fraction of the traffic. Version 0.4.0 omits it.
+	// Shares has each one's fraction of the traffic.
 	Shares map[string]float64 `json:"shares,omitempty"`
 	// Reason is a short phrase, such as "local affinity".
 	Reason string `json:"reason"`
@@ -75,7 +75,7 @@ type BackendCount struct {
 }
 
 // ServiceSummary summarizes the global services. If detail is a NAMESPACE/NAME,
-// that service is included in full. Older agents return an *Error with status 404.
+// that service is included in full.
 func (c *Client) ServiceSummary(ctx context.Context, detail string) (*ServiceSummary, error) {
 	path := PathServiceSummary
 	if detail != "" {

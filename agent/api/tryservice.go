@@ -17,7 +17,7 @@ type Try struct {
 	Took    float64 `json:"tookMs"`
 	Error   string  `json:"error,omitempty"`
 	// Node is the backend's node. Cause says whether that node responds, if the
-	// backend did not. Earlier releases omit both.
+	// backend did not.
 	Node  string `json:"node,omitempty"`
 	Cause string `json:"cause,omitempty"`
 	// Code is [CodeRefused], one of the CodeNode constants, or empty.
@@ -29,16 +29,8 @@ type Try struct {
 	PathMTU int `json:"pathMTU,omitempty"`
 }
 
-// Phrases in a Try's Cause that state whether the backend's node responds. CLIs of 0.5.0
-// match them.
-const (
-	TryNodeIsLocal     = "the backend is on this node"
-	TryNodeResponds    = "responds through the tunnel"
-	TryNodeUnreachable = "cannot reach its node"
-)
-
 // TryBackends is like TryService, but tests the service's backends that have one of
-// the IPs. An agent of an earlier release ignores the IPs.
+// the IPs.
 func (c *Client) TryBackends(ctx context.Context, name lb.Name, ips []netip.Addr) ([]Try, error) {
 	query := url.Values{}
 	for _, ip := range ips {

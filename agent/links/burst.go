@@ -123,8 +123,5 @@ func (ls *Links) awaitLate(nonce uint64, late func(time.Duration)) {
 
 // sendWhole sends an echo that gets no reply if the path between the ends fragments it.
 func (ls *Links) sendWhole(node identity.Node, nonce uint64, size int, ends datapath.EchoEnds) error {
-	if sender, ok := ls.cfg.Echo.(wholeSender); ok {
-		return sender.SendWhole(node.PodSide(), nonce, size, ends)
-	}
-	return ls.cfg.Echo.SendPods(node.PodSide(), nonce, size)
+	return ls.cfg.Echo.SendWhole(node.PodSide(), nonce, size, ends)
 }

@@ -24,14 +24,8 @@ import (
 type echoSender interface {
 	Send(node netip.Addr, nonce uint64) error
 	SendPods(podSide netip.Addr, nonce uint64, size int) error
-}
-
-// wholeSender is not part of echoSender, because a released interface cannot grow.
-type wholeSender interface {
 	SendWhole(podSide netip.Addr, nonce uint64, size int, ends datapath.EchoEnds) error
 }
-
-var _ wholeSender = (*datapath.Echo)(nil)
 
 // Config holds the dependencies and callbacks of Links.
 type Config struct {

@@ -32,6 +32,10 @@ type fakePath struct {
 
 func (f *fakePath) Send(node netip.Addr, nonce uint64) error { return f.SendPods(node, nonce, 0) }
 
+func (f *fakePath) SendWhole(to netip.Addr, nonce uint64, size int, _ datapath.EchoEnds) error {
+	return f.SendPods(to, nonce, size)
+}
+
 func (f *fakePath) SendPods(to netip.Addr, nonce uint64, size int) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()

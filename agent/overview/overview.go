@@ -18,11 +18,12 @@ type View struct {
 	// From names the queried context or node, for messages.
 	From string
 	// Flags select the same agent in a suggested command.
-	Flags    []string
-	Status   *api.Status
+	Flags  []string
+	Status *api.Status
+	// Services has those that were requested in full.
 	Services []api.Service
 	Err      error
-	// Summary lists global services that Services may omit.
+	// Summary lists the global services.
 	Summary []api.GlobalService
 }
 
@@ -89,7 +90,7 @@ func Of(views []View) *Mesh {
 	for _, v := range views {
 		if v.Status != nil {
 			b.addPeerReports(v.Status)
-			services = slices.Concat(services, v.Summary, Summarize(v.Services, "").Global)
+			services = append(services, v.Summary...)
 		}
 	}
 	b.mesh.Clusters = []Cluster{}

@@ -93,14 +93,14 @@ func TestServices(t *testing.T) {
 		"no backends": {api.Service{Declared: []lb.Service{declared("east", "http", true), declared("west", "http", true)}},
 			map[string]Backends{"east": {}, "west": {}}, "no backend is ready in east and west"},
 	} {
-		got := Of([]View{{Status: &api.Status{Cluster: "east"}, Services: []api.Service{c.service}}}).Services
+		got := Of([]View{{Status: &api.Status{Cluster: "east"}, Summary: Summarize([]api.Service{c.service}, "").Global}}).Services
 		if len(got) != 1 || !reflect.DeepEqual(got[0].Clusters, c.want) ||
 			!strings.HasPrefix(got[0].Problem, c.problem) || (c.problem == "") != (got[0].Problem == "") {
 			t.Errorf("%s: got %+v, want %v and %q", name, got, c.want, c.problem)
 		}
 	}
 	own := api.Service{Declared: []lb.Service{declared("east", "http", false)}}
-	if got := Of([]View{{Status: &api.Status{Cluster: "east"}, Services: []api.Service{own}}}).Services; len(got) != 0 {
+	if got := Of([]View{{Status: &api.Status{Cluster: "east"}, Summary: Summarize([]api.Service{own}, "").Global}}).Services; len(got) != 0 {
 		t.Errorf("a cluster's own service is none of the mesh's: %+v", got)
 	}
 }
@@ -150,9 +150,9 @@ func TestTargetPortIsSuggestedOnlyAfterARefusal(t *testing.T) {
 		try  api.Try
 		want string
 	}{
-		{api.Try{Error: "connect: connection refused"}, "targetPort"},
+		{api.Try{Error: "connect: connection refused", Code: api.CodeRefused}, "targetPort"},
 		{api.Try{Error: "i/o timeout", Cause: "cannot reach west/node2"}, "i/o timeout; cannot reach west/node2"},
-		{api.Try{Error: "i/o timeout"}, "i/o timeout"}, // from an earlier release
+		{api.Try{Error: "i/o timeout"}, "i/o timeout"},
 	} {
 		steps := Walk(&api.Service{}, []api.Try{test.try})
 		if got := steps[len(steps)-1].Detail; !strings.HasSuffix(got, test.want) {

@@ -86,8 +86,7 @@ func (c *Config) forwarderFirewall() tunnel.ForwarderFirewall {
 	return tunnel.ForwarderFirewall{PodLinks: LinkPrefix, Kubernetes: c.Kubernetes != nil}
 }
 
-// forwardersFile is separate from the pods' file. After a rollback, 0.4.0 thus
-// disconnects the forwarders, instead of leaving them open and unmanaged.
+// forwardersFile has the forwarders' endpoints, which are not in the pods' file.
 func (c *Config) forwardersFile() string {
 	return filepath.Join(filepath.Dir(c.File), "forwarders.json")
 }

@@ -17,8 +17,7 @@ func hasSidecar(k kubernetes, ep identity.Endpoint) bool {
 	return ep.Sidecar
 }
 
-// updateSidecar follows a running pod's annotations. It also completes the endpoints
-// that an earlier release has created.
+// updateSidecar follows a running pod's annotations.
 func (r *relabeler) updateSidecar(id string) error {
 	old, ok := r.registry.get(id)
 	if !ok || old.Sandbox == "" {

@@ -14,8 +14,7 @@ func workloadOf(k kubernetes, ep identity.Endpoint) string {
 	return ""
 }
 
-// updateWorkload follows a change of a pod's owner. It also completes the
-// endpoints that an earlier release has created.
+// updateWorkload follows a change of a pod's owner.
 func (r *relabeler) updateWorkload(id string) error {
 	old, ok := r.registry.get(id)
 	if !ok || old.Sandbox == "" {

@@ -57,10 +57,6 @@ func (e *enforcer) syncAuthentication(v view) {
 	}
 	if first || c.catalog || c.pods {
 		e.state.auth = e.state.primary.authRules(e.state.policies)
-		// An earlier release would take any packet from an encrypting node as proven.
-		if len(e.state.auth) > 0 && v.hasOlderNode() {
-			e.state.auth = nil
-		}
 		if e.cfg.EncryptInCluster != nil {
 			e.cfg.EncryptInCluster(len(e.state.auth) > 0)
 		}
@@ -94,14 +90,4 @@ func (e *enforcer) syncAuthentication(v view) {
 		e.cfg.Log.Error("failed to update the kernel; rules with authentication may drop traffic between nodes",
 			"error", err)
 	}
-}
-
-// hasOlderNode reports whether a node of this cluster cannot tunnel within it.
-func (v view) hasOlderNode() bool {
-	for n := range withPrefix(v, v.Nodes, v.cluster+"/") {
-		if !n.ClusterTunnel {
-			return true
-		}
-	}
-	return false
 }

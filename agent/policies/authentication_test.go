@@ -35,11 +35,6 @@ func TestAuthenticationTunnelsOnlyItsPods(t *testing.T) {
 			}
 		}
 		expect("with the rule", true)
-		older := identity.Node{Cluster: "east", Name: "older"}
-		put(n, n.tables.Nodes, older)
-		expect("with a node of an earlier release", false)
-		remove(n, n.tables.Nodes, older)
-		expect("after its upgrade", true)
 		n.apply(cnp("server", "ingress: [{fromEndpoints: [{}]}]"))
 		expect("without the rule", false)
 	})

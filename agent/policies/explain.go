@@ -151,10 +151,7 @@ func (e *explainer) evaluateSide(ctx context.Context, c check) (api.PolicySide, 
 		return api.PolicySide{Allowed: true, Why: "a third cluster decides this: ask cluster " + e.cluster}, nil
 	}
 	a, err := e.queryPeer(ctx, cluster, peerRequest{Side: &c.sideQuestion})
-	switch {
-	case errors.Is(err, errors.ErrUnsupported):
-		return api.PolicySide{Allowed: true, Why: err.Error()}, nil
-	case err != nil:
+	if err != nil {
 		return a.Side, api.Unavailable("query cluster %s for the policies of %s: %w", cluster, c.subject.name, err)
 	}
 	return a.Side, nil

@@ -19,6 +19,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/version"
 	"causeway/k8s"
 	"causeway/kvstore"
 	"causeway/policy"
@@ -198,6 +199,7 @@ func onNode(t *testing.T, test func(*testNode)) {
 		n.config = Config{
 			Node: identity.Node{
 				Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Local: true,
+				Release: version.Current(),
 			},
 			Store: kvstore.NewMemory().Client(), File: filepath.Join(t.TempDir(), "policies.json"),
 			Mesh: fakeMesh{}, AwaitProxy: func() {}, Log: slog.New(slog.DiscardHandler),

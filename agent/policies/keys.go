@@ -54,15 +54,7 @@ func keyProblems(keys inspection.Status) []string {
 const staleKeysMessage = "TLS inspection uses the keys that it has, but cannot get new ones: "
 
 // addKeyStatus adds a node's report about its keys to s.
-func addKeyStatus(s *api.PolicyStatus, node string, keys *inspection.Status) {
-	if keys == nil {
-		keys = &inspection.Status{Problems: map[string]string{}}
-		for _, one := range s.Policies {
-			if one.NeedsKeys {
-				keys.Problems[one.Key()] = "TLS inspection needs 0.3.0 or later: upgrade the agent"
-			}
-		}
-	}
+func addKeyStatus(s *api.PolicyStatus, node string, keys inspection.Status) {
 	for i := range s.Policies {
 		one := &s.Policies[i]
 		if problem := keys.Problems[one.Key()]; problem != "" && one.KeyProblem == "" {

@@ -12,14 +12,13 @@ import (
 func TestKeysCondition(t *testing.T) {
 	ref := policy.Ref{Cluster: "east", Kind: policy.KindCilium, Namespace: "shop", Name: "api"}
 	about := func(text string) map[string]string { return map[string]string{ref.Key(): text} }
-	for want, keys := range map[string]*inspection.Status{
+	for want, keys := range map[string]inspection.Status{
 		"Available: every node":                       {},
 		"Pending: node b has not received Secret a/b": {Waiting: about("Secret a/b")},
 		"Unavailable: Secret a/b: gone (on node b)":   {Problems: about("Secret a/b: gone")},
-		"Unavailable: TLS inspection needs":           nil,
 	} {
 		s := api.PolicyStatus{Policies: []api.Policy{{Ref: ref, NeedsKeys: true}, {}}}
-		addKeyStatus(&s, "a", new(inspection.Status))
+		addKeyStatus(&s, "a", inspection.Status{})
 		addKeyStatus(&s, "b", keys)
 		c := conditionsOf(s.Policies[0])[1]
 		if got := c.Reason + ": " + c.Message; !strings.HasPrefix(got, want) ||

@@ -10,6 +10,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/version"
 	"causeway/policy"
 )
 
@@ -71,9 +72,8 @@ func TestModesThatDoNotEnforce(t *testing.T) {
 				n.Errorf("%s: audited is %t", mode, audited)
 			}
 
-			// This node runs a release without modes.
-			put(n, n.tables.Nodes, identity.Node{Cluster: "east", Name: "node2"})
-			n.must(n.config.Store.Put(n.Context(), reportsPrefix+"node2", []byte(`{"digest": "0"}`)))
+			put(n, n.tables.Nodes, identity.Node{Cluster: "east", Name: "node2", Release: version.Previous})
+			n.must(n.config.Store.Put(n.Context(), reportsPrefix+"node2", []byte(`{"digest": "0", "mode": "default"}`)))
 			s, err := n.status(n.Context())
 			n.must(err)
 			if !s.Policies[0].Audit || s.Policies[0].Ignored == mode.Audit || s.Policies[1].Audit ||
@@ -87,6 +87,26 @@ func TestModesThatDoNotEnforce(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestPoliciesArePendingWithAnUnsupportedNode(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		n.apply(cnp("client", "egressDeny: [{toEntities: [all]}]"))
+		report, err := json.Marshal(nodeReport{Digest: n.applied.Load().digest})
+		n.must(err)
+		n.must(n.config.Store.Put(n.Context(), reportsPrefix+"node2", report))
+
+		for release, unsupported := range map[string]bool{version.Previous: false, "0.5.0": true} {
+			put(n, n.tables.Nodes, identity.Node{Cluster: "east", Name: "node2", Release: release})
+			s, err := n.status(n.Context())
+			n.must(err)
+
+			named := strings.Contains(fmt.Sprint(s.Problems), "node node2 runs "+release)
+			if s.Policies[0].Pending != unsupported || named != unsupported {
+				n.Errorf("with a node of %s, the status is %+v", release, s)
+			}
+		}
+	})
 }
 
 func TestUnknownModeIsAProblem(t *testing.T) {

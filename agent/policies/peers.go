@@ -57,7 +57,7 @@ func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]b
 	default:
 		var s api.PolicyStatus
 		s, err = p.statusOf(ctx, now)
-		if !now.mode.Enforces() { // As a problem, which earlier releases understand.
+		if !now.mode.Enforces() {
 			s.Problems = []string{"it is not enforced, because the policy mode is " + now.mode.String()}
 		}
 		a.Status = api.PolicyStatus{

@@ -6,7 +6,6 @@ package policies
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"maps"
 	"net/netip"
@@ -201,11 +200,7 @@ func (p *Policies) Admit(ctx context.Context, ep identity.Endpoint) error {
 	ctx, cancel := context.WithTimeout(ctx, admitTimeout)
 	defer cancel()
 	if k := p.cfg.Kubernetes; k != nil {
-		err := k.Await(ctx, ep.Namespace, ep.Sandbox != "")
-		if errors.Is(err, k8s.ErrForbidden) && !p.enforcer.kernel.maps.Loaded() {
-			return nil // The RBAC rules are from a release without policies; status reports that.
-		}
-		if err != nil {
+		if err := k.Await(ctx, ep.Namespace, ep.Sandbox != ""); err != nil {
 			return api.Unavailable("pod %s is waiting for its network policies: %w", ep.ID(), err)
 		}
 	}

@@ -1,7 +1,6 @@
 package policies
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -15,6 +14,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/kv"
 	"causeway/internal/trust/inspection"
+	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/policy"
 )
@@ -28,9 +28,9 @@ type nodeReport struct {
 	Problems []string  `json:"problems,omitempty"`
 	// Addresses are those of the node's interfaces, for explain.
 	Addresses []netip.Addr `json:"addresses,omitempty"`
-	// Keys is nil for a release without TLS inspection.
-	Keys *inspection.Status `json:"keys,omitempty"`
-	// Mode is the mode's name. Releases without it have the default.
+	// Keys is the state of the keys for TLS inspection.
+	Keys inspection.Status `json:"keys"`
+	// Mode is the mode's name.
 	Mode string `json:"mode,omitempty"`
 	// Unenforced is set if the kernel lacks the policies of a pod or of the node.
 	Unenforced bool `json:"unenforced,omitempty"`
@@ -47,7 +47,7 @@ func (p *Policies) publishReports(ctx context.Context) {
 	for last := ""; ctx.Err() == nil; {
 		now, keys := p.applied.Load(), p.cfg.Keys.Changed()
 		report := nodeReport{
-			now.digest, now.listProblems(), p.hostAddresses(), new(p.cfg.Keys.Status()), now.mode.String(),
+			now.digest, now.listProblems(), p.hostAddresses(), p.cfg.Keys.Status(), now.mode.String(),
 			len(now.unenforced) > 0,
 		}
 		value, _ := json.Marshal(report) // cannot fail
@@ -131,6 +131,12 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 			continue
 		}
 		s.Nodes++
+		if err := version.Check("node "+n.Name, n.Release); err != nil {
+			markAllPending(s.Policies)
+			s.Problems = append(s.Problems, err.Error())
+			continue
+		}
+
 		switch r, ok := reports[n.Name]; {
 		case r.Digest == now.digest:
 			for _, problem := range r.Problems {
@@ -144,15 +150,14 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 			now.rollout.markPending(s.Policies, r.Digest)
 			markKeysPending(s.Policies, n.Name)
 			what := "different policies"
-			if mode := cmp.Or(r.Mode, string(policy.EnforceDefault)); mode != now.mode.String() {
-				what = "the policy mode " + mode
+			if r.Mode != now.mode.String() {
+				what = "the policy mode " + r.Mode
 				markAllPending(s.Policies)
 			}
 			s.Waiting = append(s.Waiting, "node "+n.Name+" has "+what)
 		default:
 			markAllPending(s.Policies)
-			s.Waiting = append(s.Waiting,
-				"node "+n.Name+" has no policies: its agent is starting, or runs 0.1.0")
+			s.Waiting = append(s.Waiting, "node "+n.Name+" has no policies: its agent is starting")
 		}
 	}
 	return s, err

@@ -18,7 +18,7 @@ func (p *Proxies) readRecords(ctx context.Context, proc *process) {
 	}
 	sink := p.cfg.Records(p.cfg.Gateway)
 	for delay := startupStatusInterval; ; delay = min(2*delay, time.Second) {
-		// This fails until the proxy listens, and always with an earlier release.
+		// This fails until the proxy listens.
 		if body, err := proc.admin.open(ctx, http.MethodGet, proxyrecord.Path); err == nil {
 			err = proxyrecord.Read(body, sink)
 			body.Close()

@@ -22,8 +22,7 @@ func (p *Proxies) Reset(ctx context.Context, outages []state.Outage, counts []in
 	var errs []error
 	for _, proc := range p.snapshot().all() {
 		got, err := proc.admin.reset(ctx, request)
-		// A draining proxy of an earlier release does not have the call.
-		if err != nil && !proc.hasExited() && proc.snapshot().Version == p.cfg.Version {
+		if err != nil && !proc.hasExited() {
 			errs = append(errs, err)
 		}
 		for i := range min(len(got), len(counts)) {

@@ -40,9 +40,8 @@ type Rooms struct {
 	Refusals *table.Refusals
 	Channels *peers.Channels
 	// ProblemsByID yields the ID and message of each problem that no row status
-	// reflects. Problems returns more of them, without IDs. Either may be nil.
+	// reflects. It may be nil.
 	ProblemsByID iter.Seq2[string, string]
-	Problems     func() []string
 	// Impairments return the ID and messages of problems that only degrade the node.
 	Impairments []func() (id string, messages []string)
 
@@ -167,8 +166,6 @@ type Rooms struct {
 	// DiagnoseTimeout returns why a backend on a node did not respond, as the Code and
 	// Cause of an api.Try. It may be nil.
 	DiagnoseTimeout func(context.Context, identity.NodeName) (code, cause string)
-	// ExplainTimeout is used if DiagnoseTimeout is nil, and gives no code. It may be nil.
-	ExplainTimeout func(context.Context, identity.NodeName) string
 	// MeasureMTU returns the MTU and PathMTU of an api.Try. It may be nil.
 	MeasureMTU func(context.Context, identity.NodeName) (mtu, path int)
 	// DNSDelegation checks the delegation of the global DNS zones. It is nil
@@ -263,5 +260,9 @@ type Services interface {
 // L7 reports on L7 load balancing and registers its own handlers.
 type L7 interface {
 	Summary() (api.L7Summary, []string)
+	// Shares reports how the pods' proxy, or the gateway's, divides requests.
+	Shares(gateway bool) map[lb.PortKey]*api.Serving
+	// Failovers describes the Services whose requests a cluster fails.
+	Failovers() []string
 	Handle(mux *http.ServeMux)
 }

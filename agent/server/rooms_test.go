@@ -44,6 +44,7 @@ func (fakeComponents) State(statedb.ReadTxn) api.Encryption             { return
 func (fakeComponents) Overview() gossip.Overview                        { return gossip.Overview{} }
 func (fakeComponents) Shares(bool) map[lb.PortKey]*api.Serving          { return nil }
 func (fakeComponents) Summary() (api.L7Summary, []string)               { return api.L7Summary{}, nil }
+func (fakeComponents) Failovers() []string                              { return nil }
 func (fakeComponents) Handle(*http.ServeMux)                            {}
 func (fakeComponents) Delete(context.Context, lb.Name) error {
 	return api.Missing("there is no such service")
@@ -74,8 +75,7 @@ func newIdleServer(t *testing.T) *Server {
 	return New(Rooms{
 		Node: node, Version: "1", Config: map[string]string{"socket": "here"}, Now: time.Now,
 		Tables: tables, Refusals: refusals, Channels: peers.NewChannels(own),
-		Problems:     func() []string { return []string{"the roof leaks"} },
-		ProblemsByID: maps.All(map[string]string{api.ProblemListen: "the port is taken", "": "no ID"}),
+		ProblemsByID: maps.All(map[string]string{api.ProblemListen: "the port is taken", "": "the roof leaks"}),
 		Datapath:     fakeComponents{}, Encryption: fakeComponents{}, Gossip: fakeComponents{}, Peers: noPeers{},
 		Certs: noCerts{}, Pods: fakeComponents{}, Services: fakeComponents{}, L7: fakeComponents{},
 		Kubernetes: func() *api.Kubernetes { return nil }, Exporter: func() *api.Exporter { return nil },
@@ -114,7 +114,7 @@ func TestStatusSaysWhatEachRoomSays(t *testing.T) {
 	}
 	if len(ids) != len(status.Problems) || ids[status.Problems[0]] != api.ProblemEtcd ||
 		ids["the port is taken"] != api.ProblemListen ||
-		ids["no ID"] != api.ProblemOther || ids["the roof leaks"] != api.ProblemOther {
+		ids["the roof leaks"] != api.ProblemOther {
 		t.Errorf("the IDs are %q", ids)
 	}
 	// Empty lists are encoded as [], not null, so that clients can iterate over

@@ -39,6 +39,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 		Gossip: s.membersOf(overview),
 		Tables: map[string]api.Table{},
 	}
+	out.AddProblems(api.ProblemUnsupported, unsupportedNodes(txn, s.Tables)...)
 	s.addUnreachable(&out, overview)
 	if self, ok := s.Tables.KnownNodes(txn).ByName(s.Node.NodeName()); ok && self.Numbered() {
 		out.NodeNumber, out.PodRanges = self.Number, self.Ranges.RealRanges()
@@ -128,7 +129,7 @@ func (s *Server) status() (api.Status, []<-chan struct{}, error) {
 	var l7Problems []string
 	out.L7, l7Problems = s.L7.Summary()
 	out.AddProblems(api.ProblemL7Proxy, l7Problems...)
-	for _, message := range failoversOf(s.L7) {
+	for _, message := range s.L7.Failovers() {
 		out.AddDegraded(api.ProblemClusterFailing, message)
 	}
 	s.componentProblems(&out)
@@ -203,9 +204,6 @@ func (s *Server) componentProblems(out *api.Status) {
 		for id, message := range s.ProblemsByID {
 			out.AddProblems(cmp.Or(id, api.ProblemOther), message)
 		}
-	}
-	if s.Problems != nil {
-		out.AddProblems(api.ProblemOther, s.Problems()...)
 	}
 	for _, impairment := range s.Impairments {
 		id, messages := impairment()

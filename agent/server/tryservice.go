@@ -61,11 +61,8 @@ func (s *Server) tryService(w http.ResponseWriter, r *http.Request) {
 			ctx, cancel := context.WithTimeout(r.Context(), explainTimeout)
 			defer cancel()
 			node := identity.NodeName{Cluster: t.Cluster, Node: t.Node}
-			switch {
-			case s.DiagnoseTimeout != nil:
+			if s.DiagnoseTimeout != nil {
 				t.Code, t.Cause = s.DiagnoseTimeout(ctx, node)
-			case s.ExplainTimeout != nil:
-				t.Cause = s.ExplainTimeout(ctx, node)
 			}
 		})
 	}

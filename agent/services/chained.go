@@ -13,16 +13,5 @@ func (b *Deriver) LeaveLocalL7() { b.views.leaveLocalL7 = true }
 func (b *Deriver) onNode(read statedb.ReadTxn, n identity.Node, gone bool) error {
 	b.markServicesAt(read, n.Address)
 	b.onLocality(read, n, gone)
-	if !b.node.Chained || b.node.Numbered() || n.Cluster != b.node.Cluster {
-		return nil
-	}
-	if gone || n.ClusterTunnel {
-		delete(b.olderNodes, n.Name)
-	} else {
-		b.olderNodes[n.Name] = struct{}{}
-	}
-	if has := len(b.olderNodes) > 0; b.views.hasOlderNodes.Swap(has) != has {
-		b.markAll(read)
-	}
 	return nil
 }

@@ -36,9 +36,6 @@ type Deriver struct {
 	shadowL7 atomic.Bool
 	handover atomic.Pointer[cilium.Handover] // nil unless in standby
 	standIns *standIns                       // nil unless enabled
-	// olderNodes holds this cluster's nodes that lack identity.Node.ClusterTunnel, if
-	// that matters.
-	olderNodes map[string]struct{}
 
 	// uses and udp track how gateway rows use services.
 	uses *portUses
@@ -73,7 +70,7 @@ type Deriver struct {
 // not use, and refusals records the rejections.
 func New(tables *table.Tables, node identity.Node, guard lb.Guard, refusals *table.Refusals) *Deriver {
 	b := &Deriver{
-		tables: tables, node: node, guard: guard, olderNodes: map[string]struct{}{},
+		tables: tables, node: node, guard: guard,
 		recheck: make(chan struct{}, 1), recheckAddrs: make(chan struct{}, 1), recheckBounded: make(chan struct{}, 1),
 		dirty: map[lb.Name]struct{}{}, uses: newPortUses(), udp: newUDPGateways(), steering: newSteering(tables),
 		drained: make(chan struct{}, 1),
@@ -119,11 +116,6 @@ func (b *Deriver) Reserve(addresses []netip.AddrPort) { b.frontends.reserved = a
 
 // DefaultToMaglev sets lb.ServiceView.Maglev. Call it before Run.
 func (b *Deriver) DefaultToMaglev() { b.views.maglev = true }
-
-// EnableGlobalL7 does nothing.
-//
-// Deprecated: L7 is available in chained mode without it.
-func (b *Deriver) EnableGlobalL7() {}
 
 // SetPolicyFrontends sets lb.ServiceView.PolicyFrontends. It never blocks.
 func (b *Deriver) SetPolicyFrontends(needed bool) {

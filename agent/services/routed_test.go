@@ -157,26 +157,15 @@ func TestUDPListenersSkipNodeIPsOfAFamilyWithoutPods(t *testing.T) {
 	}
 }
 
-// Until every node of the cluster can reply through the tunnel.
-func TestUDPListenersAreRejectedInChainedMode(t *testing.T) {
+func TestUDPListenersAreServedInChainedMode(t *testing.T) {
 	tables, node := tabletest.New(t), eastNode
 	node.Chained = true
 	b := New(tables, node, nil, table.NewRefusals())
 	tabletest.Run(t, b.Run)
-	older := node
-	older.Name = "older"
-	tabletest.Put(t, tables, tables.Nodes, older)
 	udpEdge(t, tables)
-	waitDerived(t, b)
-	if list := b.frontends.refusals.List(); len(list) != 1 || !strings.Contains(list[0].Reason, "chained mode") ||
-		len(tables.FrontendsOf(tables.DB.ReadTxn(), edgeService)) > 0 {
-		t.Errorf("rejections: %+v", list)
-	}
-	older.ClusterTunnel = true
-	tabletest.Put(t, tables, tables.Nodes, older)
 	waitDerived(t, b)
 	if list := b.frontends.refusals.List(); len(list) > 0 ||
 		len(tables.FrontendsOf(tables.DB.ReadTxn(), edgeService)) == 0 {
-		t.Errorf("after the upgrade, rejections: %+v", list)
+		t.Errorf("rejections: %+v", list)
 	}
 }

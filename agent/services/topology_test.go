@@ -104,7 +104,7 @@ func TestZonesAcrossClusters(t *testing.T) {
 		{"the proxy gets all", declare(zone, lb.AnnotationL7, "enabled"), "[e1 e2 w1 w2]"},
 		{"the older name", declare("PreferClose"), "[e1 w1]"},
 		{"another region", place("west", "node1", "us", "a"), "[e1]"},
-		{"an older peer", place("west", "node1", "", ""), "[e1]"},
+		{"a peer without a zone", place("west", "node1", "", ""), "[e1]"},
 		{"this node moves", place("east", "node1", "eu", "b"), "[e1 e2 w2]"},
 		{"no distribution", declare(""), "[e1 e2 w1 w2]"},
 	} {

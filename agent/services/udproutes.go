@@ -2,7 +2,6 @@ package services
 
 import (
 	"cmp"
-	"fmt"
 	"net/netip"
 	"slices"
 	"strconv"
@@ -178,8 +177,6 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	row, _, exists := t.Gateways.Get(txn, t.Gateways.ByKey(id.String()))
 	if exists && row.Object.Serves(lb.UDP) {
 		used = []lb.Name{}
-	}
-	if used != nil && w.views.tunnelsInCluster() {
 		resolved.Frontends = w.udpFrontends(row.Object, name)
 	}
 	excluded := map[lb.PortKey]lb.ClusterSet{}
@@ -203,10 +200,6 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	w.udp.setBackends(id, used)
 	if err := w.frontends.syncFrontends(txn, name, resolved); err != nil {
 		return err
-	}
-	if used != nil && !w.views.tunnelsInCluster() {
-		w.frontends.recordRejection(name, w.node.Cluster, fmt.Sprintf("UDP listeners of %s", id),
-			"in chained mode they need all of this cluster's nodes to run 0.4.0 or later: finish the upgrade")
 	}
 	return w.targets.replaceTargets(txn, name, targets)
 }

@@ -38,8 +38,6 @@ type viewer struct {
 	policyFrontends atomic.Bool
 	leaveLocalL7    bool
 	maglev          bool
-	// hasOlderNodes mirrors Deriver.olderNodes for other goroutines.
-	hasOlderNodes atomic.Bool
 }
 
 // View returns this node's view of a service.
@@ -59,7 +57,7 @@ func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := lb.ServiceView{
 		Self: v.node.Cluster, SelfID: uint8(v.node.ClusterID), Node: v.node.Name, NodeAddresses: v.nodePortAddresses(),
-		GlobalOnly: v.node.Chained, GlobalL7: v.tunnelsInCluster(), LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true,
+		GlobalOnly: v.node.Chained, LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true,
 		Declared: v.tables.ServicesNamed(txn, name), PolicyFrontends: v.policyFrontends.Load(), Maglev: v.maglev,
 	}
 	view.Boundary = table.Boundary(v.tables, txn, v.node.NodeName(), v.boundaries.Selector(name, &view))
@@ -87,11 +85,6 @@ func (v *viewer) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	}
 	return view
 }
-
-// tunnelsInCluster reports whether this node's proxy and NAT reach the pods of
-// its own cluster. In chained mode with pod CIDRs, their nodes must know to reply
-// through the tunnel.
-func (v *viewer) tunnelsInCluster() bool { return !v.hasOlderNodes.Load() }
 
 // nodePortAddresses returns the addresses that serve node ports. In chained mode
 // those are the node's primary ones, because kube-proxy may keep the others closed.

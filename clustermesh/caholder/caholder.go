@@ -136,6 +136,7 @@ func (h *Holder) Serve(ctx context.Context, listener net.Listener) error {
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if requests.TryRLock() {
 				defer requests.RUnlock()
+				api.SetVersion(w)
 				h.Mux.ServeHTTP(w, r)
 			}
 		}),

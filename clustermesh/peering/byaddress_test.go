@@ -13,7 +13,7 @@ import (
 // current describes a cluster that may have peers without node CIDRs; see withRanges.
 func current(name string, id identity.ClusterID, ranges string) identity.ClusterInfo {
 	info := withRanges(name, id, ranges)
-	info.Capabilities = append(info.Capabilities, identity.CapabilityRouteByAddress)
+	info.Capabilities = append(info.Capabilities, "route-by-address")
 	return info
 }
 
@@ -21,7 +21,7 @@ func describedAs(info identity.ClusterInfo) func(*cluster) {
 	return func(c *cluster) {
 		c.Cluster = func() identity.ClusterInfo { return info }
 		if info.ByAddress() {
-			c.Requires = []string{identity.CapabilityRouteByAddress}
+			c.Requires = []string{"route-by-address"}
 		}
 	}
 }

@@ -10,7 +10,7 @@ import (
 
 func TestClusterDrain(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{
-		"POST /v1/drain/cluster/east":   `{"cluster":"east","drained":true,"changed":true,"services":3,"remaining":["web/db"],"olderPeers":["north"]}`,
+		"POST /v1/drain/cluster/east":   `{"cluster":"east","drained":true,"changed":true,"services":3,"remaining":["web/db"]}`,
 		"DELETE /v1/drain/cluster/east": `{"cluster":"east","changed":true,"services":3}`,
 	})
 	if got := runCLI(t, nil, "drain", "--cluster", "", "--socket", a.Socket); got.code != cli.ExitUsage || len(a.Requests) > 0 {
@@ -18,7 +18,7 @@ func TestClusterDrain(t *testing.T) {
 	}
 	got := runCLI(t, nil, "drain", "--cluster", "east", "--socket", a.Socket)
 	if got.code != cli.ExitOK || !strings.Contains(got.out, "2 of its 3 global Services") ||
-		!strings.Contains(got.err, "no ready backend elsewhere: web/db") || !strings.Contains(got.err, "peer north runs a version before 0.3.0") {
+		!strings.Contains(got.err, "no ready backend elsewhere: web/db") {
 		t.Errorf("drain: %+v", got)
 	}
 	if got := runCLI(t, nil, "drain", "--undo", "--cluster", "east", "--socket", a.Socket); got.code != cli.ExitOK || !strings.Contains(got.out, "back in service") || got.err != "" {

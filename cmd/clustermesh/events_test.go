@@ -26,11 +26,6 @@ func TestEvents(t *testing.T) {
 			t.Errorf("events %s: got %+v, want\n%s", name, got, want)
 		}
 	}
-
-	old := clitest.NewFakeAgent(t, nil)
-	if got := runCLI(t, nil, "events", "--socket", old.Socket); got.code != cli.ExitFailed || !strings.Contains(got.err, "upgrade it") {
-		t.Errorf("with an older agent: %+v", got)
-	}
 }
 
 func TestEventsFoldServicesOnATerminal(t *testing.T) {

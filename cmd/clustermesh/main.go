@@ -18,7 +18,6 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	_ "causeway/cmd/clustermesh/heap" // defers GC during startup
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/daemoncmd"
@@ -46,7 +45,7 @@ func main() {
 				return width
 			},
 		},
-		Connect:        api.NewClient,
+		Connect:        cli.LocalClient,
 		Testbed:        localTestbed{},
 		InCluster:      cli.ClusterClient,
 		AdminInCluster: cli.ClusterAdminClient,

@@ -213,13 +213,12 @@ func TestObserveEndsCleanly(t *testing.T) {
 	}
 }
 
-func TestObserveWithUnsupportedAgent(t *testing.T) {
+func TestObserveWithoutFlows(t *testing.T) {
 	off := http.NewServeMux()
 	api.HandleObserver(off, flow.Off("east/e1"))
 	for want, socket := range map[string]string{
-		"does not support flows; upgrade": clitest.NewFakeAgent(t, nil).Socket,
-		"flows are turned off":            clitest.ServeAgent(t, off),
-		"stopped or restarted":            clitest.NewFakeAgent(t, map[string]string{"POST /v1/observe": `{"nodes":[{"node":"east/e1"}]}`}).Socket,
+		"flows are turned off": clitest.ServeAgent(t, off),
+		"stopped or restarted": clitest.NewFakeAgent(t, map[string]string{"POST /v1/observe": `{"nodes":[{"node":"east/e1"}]}`}).Socket,
 	} {
 		if got := runCLI(t, nil, "observe", "--socket", socket); got.code != cli.ExitFailed || !strings.Contains(got.err, want) {
 			t.Errorf("got %+v, want %q", got, want)

@@ -87,7 +87,7 @@ func TestControllerProbe(t *testing.T) {
 	}
 }
 
-// The installed probes are cheap here, and ordinary commands to the image of 0.3.0.
+// The installed probes are cheap, and are valid commands.
 func TestInstalledProbes(t *testing.T) {
 	o := install.Options{ClusterName: "east"}
 	o.SetDefaults()

@@ -81,9 +81,4 @@ Add --verbose for details.
 	if !strings.HasPrefix(piped.out, verdict) || !strings.Contains(piped.out, "PENDING") || onTerminal(t, "status", "--verbose", "--socket", a.Socket) != piped {
 		t.Errorf("a pipe and --verbose must both get the details:\n%s", piped.out)
 	}
-
-	older := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": "{" + rest})
-	if got := onTerminal(t, "status", "--socket", older.Socket); !strings.HasPrefix(got.out, "east/node1: problems\n  - west is down\n  - node2 is drained\n") {
-		t.Errorf("an agent without IDs is shown as\n%s", got.out)
-	}
 }

@@ -48,7 +48,7 @@ func didYouMean(lines []string) string {
 }
 
 // explainUnknownCommand replaces cobra's suggestions, which lack the rest of the
-// command line. k8s/remote recognizes an older agent by the first line.
+// command line.
 func explainUnknownCommand(root *cobra.Command, args []string, err error) error {
 	message, _, _ := strings.Cut(err.Error(), "\n")
 	i := slices.IndexFunc(args, func(arg string) bool { return strings.Contains(message, fmt.Sprintf("command %q", arg)) })

@@ -25,7 +25,7 @@ var (
 	resolver       = pod("east", "dns-0", "10.1.0.53", 53)
 	denyingPolicy  = []flow.Policy{{Kind: "NetworkPolicy", Namespace: "shop", Name: "deny"}}
 	connected      = Probe{From: "east/n", Try: api.Try{Cluster: "west", Node: "n", Address: "10.2.0.1:8080", MTU: 1390, PathMTU: 1390}}
-	nodeResponding = "its node west/n " + api.TryNodeResponds
+	nodeResponding = "its node west/n responds through the tunnel"
 )
 
 func pod(cluster, name, ip string, port uint16) flow.End {
@@ -309,7 +309,7 @@ func TestFind(t *testing.T) {
 				s.Service.Backends[i].Quarantined, s.Service.Backends[i].NodeDown = true, true
 			}
 			s.Status.Unreachable = []api.Unreachable{{From: "east/n", Cluster: "west", Nodes: []string{"n"}}}
-			s.probeFails("i/o timeout", "east/n "+api.TryNodeUnreachable+" west/n; UDP port 51871", &api.PolicyAnswer{})
+			s.probeFails("i/o timeout", "east/n cannot reach its node west/n; UDP port 51871", &api.PolicyAnswer{})
 			s.ongoing(connection(web, cart0, unanswered(flow.StateNeverArrived)), request(web, "/", 504, "timeout"))
 		}},
 		{"lost packets", "failing packets-lost", "west/n sends to east/n", func(s *scene) {

@@ -11,18 +11,7 @@ import (
 )
 
 func TestForwardPolicyExplainsExternalFailures(t *testing.T) {
-	t.Run("reworded", func(t *testing.T) {
-		checkForwardPolicy(t, api.Problem{ID: api.ProblemDatapath, Code: api.CodeForwardDropIPv4, Message: "reworded"})
-	})
-	t.Run("from 0.5.0", func(t *testing.T) {
-		checkForwardPolicy(t, api.Problem{
-			ID:      api.ProblemDatapath,
-			Message: "pods may not reach hosts outside the mesh: the FORWARD policy of iptables-legacy has dropped packets",
-		})
-	})
-}
-
-func checkForwardPolicy(t *testing.T, problems ...api.Problem) {
+	problems := []api.Problem{{ID: api.ProblemDatapath, Code: api.CodeForwardDropIPv4, Message: "reworded"}}
 	for _, tc := range []struct {
 		to, node string
 		want     ID

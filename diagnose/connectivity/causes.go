@@ -35,7 +35,7 @@ func likelyCause(t *trial, failed []step) string {
 	switch t.Check {
 	case PodToPod:
 		switch {
-		case failed[0].result.Masqueraded():
+		case failed[0].result.WrongSource:
 			return "another component masquerades traffic between the clusters: run clustermesh status --context {from-context}"
 		case !slices.ContainsFunc(failed, func(s step) bool { return s.Kind != failed[0].Kind }) && len(failed) == len(t.steps)/2:
 			return "only " + string(failed[0].Kind) + " fails, so " + otherPolicy

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
-	"strings"
 
 	"causeway/diagnose/connectivity/probe"
 )
@@ -199,13 +198,6 @@ func (r *run) serviceL4(p *path) *trial {
 
 func (r *run) serviceL7(p *path) *trial {
 	t := r.begin(p, ServiceL7, "requests on one connection reach both remote backends, also beside local ones")
-
-	// Only agents of earlier releases reject this, and they send no code.
-	for _, rejected := range p.from.status.Refusals {
-		if strings.HasPrefix(rejected.Key, "L7 of service "+r.Namespace+"/") && strings.Contains(rejected.Reason, "chained mode") {
-			t.skip(p.from.name + " does not support lb-l7: " + rejected.Reason)
-		}
-	}
 	t.fromBoth(probe.Probe{Kind: probe.L7, Address: t.clusterIP(l7Prefix + p.to.name), Servers: r.servers(p.to)})
 
 	merged := t.clusterIP(r.mergedName(p.from, p.to) + l7Suffix)

@@ -48,8 +48,8 @@ type Options struct {
 	MaxAddresses int
 	// Since and Until, if set, limit the records by their time.
 	Since, Until time.Time
-	// ClusterIPs identifies the Services that kube-proxy balances, which the flows
-	// of older agents show as external addresses.
+	// ClusterIPs identifies the Services that kube-proxy balances, which a flow shows
+	// as an external address if its agent did not know the Service yet.
 	ClusterIPs map[netip.Addr]lb.Name
 }
 

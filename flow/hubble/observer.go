@@ -60,7 +60,7 @@ func grpcError(ctx context.Context, err error) error {
 		return status.FromContextError(ctx.Err()).Err()
 	case errors.Is(err, flow.ErrInvalid):
 		code = codes.InvalidArgument
-	case errors.Is(err, flow.ErrOff), errors.Is(err, errors.ErrUnsupported):
+	case errors.Is(err, flow.ErrOff):
 		code = codes.FailedPrecondition
 	}
 	return status.Error(code, printable(err.Error()))

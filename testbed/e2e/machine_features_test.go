@@ -197,7 +197,7 @@ func (m *machine) wantHealthy() {
 		if json.NewDecoder(strings.NewReader(out)).Decode(&status) != nil {
 			return fmt.Sprint(out, err)
 		}
-		for _, p := range status.AllProblems() {
+		for _, p := range status.ProblemDetails {
 			if p.ID != api.ProblemGossip {
 				return p.Message
 			}

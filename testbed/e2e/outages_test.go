@@ -346,7 +346,7 @@ func (o *outageRow) breakNetwork(err error) {
 		testenv.Succeeds(o.T, "the healed network", func() error {
 			status, err := client.Status(ctx)
 			if err == nil && (!status.OK || status.Peers[0].Out.Narrowed) {
-				err = fmt.Errorf("after healing: %v", status.AllProblems())
+				err = fmt.Errorf("after healing: %v", status.ProblemDetails)
 			}
 			return err
 		})

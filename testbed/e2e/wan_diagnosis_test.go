@@ -101,7 +101,7 @@ func (b diagnosisBed) awaitHealthy() {
 	b.eventually("all nodes are healthy", func() string {
 		for _, cluster := range []string{"east", "west"} {
 			for _, node := range b.nodesOf(cluster) {
-				if problems := b.statusOf(cluster + "/" + node).AllProblems(); len(problems) > 0 {
+				if problems := b.statusOf(cluster + "/" + node).ProblemDetails; len(problems) > 0 {
 					last = fmt.Sprint(cluster, "/", node, ": ", problems)
 					return last
 				}
@@ -117,13 +117,13 @@ func (b diagnosisBed) awaitPair(node string, parts ...string) {
 	b.Helper()
 	b.eventually(fmt.Sprintf("%s reports %q", node, parts), func() string {
 		status := b.statusOf(node)
-		for _, p := range status.AllProblems() {
+		for _, p := range status.ProblemDetails {
 			if p.ID == api.ProblemUnreachable && !status.OK && containsEach(p.Message, parts...) {
-				b.Logf("%s: %v", node, status.AllProblems())
+				b.Logf("%s: %v", node, status.ProblemDetails)
 				return ""
 			}
 		}
-		return fmt.Sprint(status.AllProblems())
+		return fmt.Sprint(status.ProblemDetails)
 	})
 }
 
@@ -131,7 +131,7 @@ func (b diagnosisBed) wantOnlyPairs(nodes ...string) {
 	b.Helper()
 	for _, node := range nodes {
 		b.eventually(node+" reports the outage once", func() string {
-			if all := b.statusOf(node).AllProblems(); len(all) != 1 || all[0].ID != api.ProblemUnreachable {
+			if all := b.statusOf(node).ProblemDetails; len(all) != 1 || all[0].ID != api.ProblemUnreachable {
 				return fmt.Sprint(all)
 			}
 			return ""
@@ -144,7 +144,7 @@ var portAdvice = regexp.MustCompile(`(?i)\bports? \d+|only over TCP|certificate`
 func (b diagnosisBed) wantNoPort(nodes ...string) {
 	b.Helper()
 	for _, node := range nodes {
-		if text := fmt.Sprint(b.statusOf(node).AllProblems()); portAdvice.MatchString(text) {
+		if text := fmt.Sprint(b.statusOf(node).ProblemDetails); portAdvice.MatchString(text) {
 			b.Errorf("%s names a cause without evidence: %s", node, text)
 		}
 	}

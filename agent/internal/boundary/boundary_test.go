@@ -1,6 +1,7 @@
 package boundary
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -10,6 +11,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/routing"
+	"causeway/internal/version"
 	"causeway/lb"
 )
 
@@ -19,11 +21,11 @@ func service(cluster, name string, only lb.ClusterSelector) lb.Service {
 	})
 }
 
-// snapshot is of east in the EU. Its peer west claims to be there, with an older agent.
+// snapshot is of east in the EU. Its peer west claims to be there.
 func snapshot(t *testing.T, services ...lb.Service) Snapshot {
 	tables := tabletest.New(t)
-	self := identity.Node{Cluster: "east", Name: "node1", ClusterLabels: "area=eu", Boundaries: true}
-	tabletest.Put(t, tables, tables.Nodes, self, identity.Node{Cluster: "west", Name: "old", ClusterLabels: "area=eu"})
+	self := identity.Node{Cluster: "east", Name: "node1", ClusterLabels: "area=eu", Release: version.Previous}
+	tabletest.Put(t, tables, tables.Nodes, self, identity.Node{Cluster: "west", Name: "node1", ClusterLabels: "area=eu"})
 	tabletest.Put(t, tables, tables.Peers, table.Peer{Name: "west", ID: 2})
 	tabletest.Put(t, tables, tables.Services, services...)
 	tabletest.Put(t, tables, tables.Backends, tabletest.Backend("east", 1, "10.1.1.2"))
@@ -70,13 +72,29 @@ func TestProblems(t *testing.T) {
 		"":                          {service("east", "shop", "area=eu")},
 		"the selector is invalid":   {service("east", "shop", "eu")},
 		"no cluster that declares":  {service("east", "shop", "area=ue")},
-		"which ignores it: old":     {service("east", "shop", "area=eu"), service("west", "shop", "")},
 		"DNS leads to its own pods": {headless},
 	} {
 		got := strings.Join(snapshot(t, services...).Problems([]lb.Name{services[0].Name}), "\n")
 		if !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+func TestBoundaryNeedsSupportedNodes(t *testing.T) {
+	s := snapshot(t)
+	bounded, unbounded := service("east", "shop", "area=eu"), service("east", "shop", "")
+	if err := s.CheckEnforced(&bounded); err != nil {
+		t.Errorf("with an old node only in a peer: %v", err)
+	}
+
+	tabletest.Put(t, s.Tables, s.Tables.Nodes, identity.Node{Cluster: "east", Name: "old", Release: "0.5.0"})
+	s.Read = s.Tables.DB.ReadTxn()
+	if err := s.CheckEnforced(&bounded); !errors.Is(err, version.ErrUnsupported) {
+		t.Errorf("with an old node in this cluster: %v", err)
+	}
+	if err := s.CheckEnforced(&unbounded); err != nil {
+		t.Errorf("without a boundary: %v", err)
 	}
 }
 

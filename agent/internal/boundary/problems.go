@@ -3,8 +3,8 @@ package boundary
 import (
 	"fmt"
 	"slices"
-	"strings"
 
+	"causeway/internal/version"
 	"causeway/lb"
 )
 
@@ -16,9 +16,8 @@ func (s Snapshot) Problems(services []lb.Name) (all []string) {
 	if len(services) == 0 {
 		return nil
 	}
-	older := s.olderNodes()
 	for _, name := range services {
-		for _, problem := range s.problemsOf(name, older) {
+		for _, problem := range s.problemsOf(name) {
 			all = append(all, fmt.Sprintf("%s of service %s: %s", lb.AnnotationOnlyClusters, name, problem))
 		}
 	}
@@ -37,7 +36,7 @@ func (s Snapshot) Problems(services []lb.Name) (all []string) {
 	return all
 }
 
-func (s Snapshot) problemsOf(name lb.Name, older map[string][]string) (all []string) {
+func (s Snapshot) problemsOf(name lb.Name) (all []string) {
 	view := s.view(name)
 	local := view.Of(view.Self)
 	if local == nil || view.Boundary.Selector == "" {
@@ -48,11 +47,6 @@ func (s Snapshot) problemsOf(name lb.Name, older map[string][]string) (all []str
 	} else if !s.admitsAny(view) {
 		all = append(all, fmt.Sprintf("it has no backends, because no cluster that declares it matches %q: "+
 			"check this cluster's labels, and the assigned ones in clustermesh peers", view.Boundary.Selector))
-	}
-	for _, d := range view.Declared {
-		if nodes := older[d.Cluster]; len(nodes) > 0 && local.Global && d.Global {
-			all = append(all, ignoredBy(d.Cluster, nodes))
-		}
 	}
 	if way := s.bypass(local); way != "" && !view.Boundary.Admits(view.Self) {
 		for range s.Tables.EachBackendFrom(s.Read, view.Self, name) {
@@ -77,30 +71,17 @@ func (s Snapshot) bypass(local *lb.Service) string {
 	return ""
 }
 
-// olderNodes lists the nodes that ignore boundaries, by cluster.
-func (s Snapshot) olderNodes() map[string][]string {
-	older := map[string][]string{}
-	for row := range s.Tables.Nodes.All(s.Read) {
-		if n := &row.Object; !n.Boundaries {
-			older[n.Cluster] = append(older[n.Cluster], n.Name)
-		}
-	}
-	return older
-}
-
-func ignoredBy(cluster string, nodes []string) string {
-	return fmt.Sprintf("these nodes of cluster %s run a version before 0.5.0, which ignores it: %.200s: upgrade them",
-		cluster, strings.Join(nodes, ", "))
-}
-
-// CheckEnforced rejects a Service whose boundary a node of its cluster would ignore.
+// CheckEnforced rejects a Service whose boundary a node of its cluster might ignore.
 func (s Snapshot) CheckEnforced(service *lb.Service) error {
 	if lb.OnlyClusters(service.Annotations) == "" {
 		return nil
 	}
-	if nodes := s.olderNodes()[service.Cluster]; len(nodes) > 0 {
-		return fmt.Errorf("%s of service %s: %s", lb.AnnotationOnlyClusters, service.Name,
-			ignoredBy(service.Cluster, nodes))
+
+	nodes := s.Tables.Nodes
+	for row := range nodes.Prefix(s.Read, nodes.ByKey(service.Cluster+"/")) {
+		if err := version.Check("node "+row.Object.Name, row.Object.Release); err != nil {
+			return fmt.Errorf("%s of service %s cannot be enforced: %w", lb.AnnotationOnlyClusters, service.Name, err)
+		}
 	}
 	return nil
 }

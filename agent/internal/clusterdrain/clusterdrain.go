@@ -29,9 +29,8 @@ type Drainer struct {
 	Store kv.Store
 	// File holds the newest entry, also of a drain that was undone.
 	File string
-	// Peers lists the peers, and Older reports whether one ignores drains.
+	// Peers lists the peers.
 	Peers func() []api.Peer
-	Older func(peer string) bool
 	// Now dates decisions. The default is time.Now.
 	Now func() time.Time
 	Log *slog.Logger

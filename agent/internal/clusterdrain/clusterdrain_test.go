@@ -195,10 +195,9 @@ func TestResultNamesWhatDoesNotMove(t *testing.T) {
 	d := newDrainer(t, kvstore.NewMemory(), filepath.Join(t.TempDir(), "drain"))
 	d.Peers = func() []api.Peer {
 		return []api.Peer{
-			{Name: "new", State: "connected"}, {Name: "old", State: "connected"}, {Name: "far", State: "not connected"},
+			{Name: "near", State: "connected"}, {Name: "far", State: "not connected"},
 		}
 	}
-	d.Older = func(peer string) bool { return peer == "old" }
 	for name, remote := range map[string]lb.Target{
 		"moves": {}, "dead": {NodeDown: true}, "drained": {Drained: true}, "private": {},
 	} {
@@ -216,7 +215,7 @@ func TestResultNamesWhatDoesNotMove(t *testing.T) {
 	}
 	want := &api.ClusterDrainResult{
 		Cluster: "east", Services: 3, Remaining: []string{"default/dead", "default/drained"},
-		OlderPeers: []string{"old"}, UnreachablePeers: []string{"far"},
+		UnreachablePeers: []string{"far"},
 	}
 	if got := d.describe(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)

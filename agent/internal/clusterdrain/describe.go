@@ -34,8 +34,6 @@ func (d *Drainer) describe() *api.ClusterDrainResult {
 	for _, peer := range d.Peers() {
 		switch {
 		case peer.State == "left":
-		case d.Older(peer.Name):
-			result.OlderPeers = append(result.OlderPeers, peer.Name)
 		case peer.State != "connected":
 			result.UnreachablePeers = append(result.UnreachablePeers, peer.Name)
 		}

@@ -105,7 +105,7 @@ func (f *Feed) problemLocked(name string, r globaldns.Resolution, health globald
 	case r.Conflict != "":
 		return r.Conflict + "; remove it from one of them"
 	case r.Unbounded != "":
-		return r.Unbounded + "; set causeway.io/only-clusters there too, with 0.5.0 or later"
+		return r.Unbounded + "; set causeway.io/only-clusters there too"
 	case len(r.Record.Candidates) == 0:
 		return `no cluster has a usable address for it; see "clustermesh global-dns list"`
 	}

@@ -76,7 +76,7 @@ func (d *Directory) IsExternal(read statedb.ReadTxn, b lb.Backend) bool {
 }
 
 // Forwarders returns the backends that peers get instead of b. All but the first are
-// standbys, marked as terminating: every release uses those only as a last resort,
+// standbys, marked as terminating: peers use those only as a last resort,
 // so b has the share of one pod, and peers can fail over without this cluster's help.
 func (d *Directory) Forwarders(read statedb.ReadTxn, b lb.Backend) (published []lb.Backend, err error) {
 	host, err := d.check(read, b)

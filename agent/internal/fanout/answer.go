@@ -82,7 +82,6 @@ func (m *Mesh) readRequest(peer string, encoded []byte) (req request, err error)
 		return req, errors.New("it is not connected to this cluster")
 	}
 	req.For, req.ForIDs = reader{peer, peers[i].Cluster.ID}, peers[i].IDAlias
-	req.Scoped = !peers[i].Scope.Export.All()
 	return req, nil
 }
 

@@ -101,32 +101,16 @@ func (m *Mesh) sources(scope flow.Scope) []source {
 	}
 	for _, n := range m.cfg.Nodes(m.cfg.Self.Cluster) {
 		if n.Name != m.cfg.Self.Node {
-			all = append(all, source{m.cfg.Self.Cluster + "/" + n.Name, compatible(m.nodeQuery(n))})
+			all = append(all, source{m.cfg.Self.Cluster + "/" + n.Name, m.nodeQuery(n)})
 		}
 	}
 	if scope == flow.Cluster {
 		return all
 	}
 	for _, p := range m.cfg.Peers() {
-		all = append(all, source{p.Name() + "/", compatible(m.peerQuery(p))})
+		all = append(all, source{p.Name() + "/", m.peerQuery(p)})
 	}
 	return all
-}
-
-// compatible lets query reach agents that do not know all of its filters.
-func compatible(
-	query func(context.Context, request, func(message) error) error,
-) func(context.Context, request, func(message) error) error {
-	return func(ctx context.Context, req request, yield func(message) error) error {
-		if req.Operation != observe {
-			return query(ctx, req, yield)
-		}
-		return flow.ObserveCompatibly(req.Query, func(item flow.Item) error { return yield(message{Item: item}) },
-			func(q flow.Query, yield func(flow.Item) error) error {
-				req.Query = q
-				return query(ctx, req, items(yield))
-			})
-	}
 }
 
 func (m *Mesh) nodeQuery(n Node) func(context.Context, request, func(message) error) error {

@@ -61,15 +61,9 @@ func TestScopeHidesNamespacesFromFlowQueries(t *testing.T) {
 	}
 }
 
-// Nodes of a release without scopes reject the field, as they do any unknown one.
-func TestRequestsOfScopedPeersAreMarked(t *testing.T) {
-	for export, want := range map[scope.Namespaces]bool{{}: false, scope.None(): true} {
-		west := peering.Peer{Scope: scope.Scope{Export: export}}
-		west.Cluster.Name = "west"
-		m := &Mesh{cfg: Config{Peers: func() []peering.Peer { return []peering.Peer{west} }}}
-		req, err := m.readRequest("west", []byte(`{"operation":"`+string(states)+`"}`))
-		if err != nil || req.Scoped != want {
-			t.Errorf("with the export scope %s: %+v, %v", export, req, err)
-		}
+func TestScopedRequestOfThePreviousReleaseIsAccepted(t *testing.T) {
+	request := `{"operation":"` + string(states) + `","scoped":true}`
+	if _, err := new(Mesh).readRequest("", []byte(request)); err != nil {
+		t.Error(err)
 	}
 }

@@ -3,7 +3,6 @@ package fanout
 import (
 	"context"
 	"slices"
-	"strings"
 	"time"
 
 	"causeway/flow"
@@ -16,9 +15,7 @@ const (
 	maxPoints = int((flow.MaxWindow+2*maxAhead)/flow.SeriesStep) + 1
 )
 
-var _ flow.SeriesObserver = (*Mesh)(nil)
-
-// ServiceGraph implements [flow.SeriesObserver]. Of a peer, it has the traffic that
+// ServiceGraph implements [flow.Observer]. Of a peer, it has the traffic that
 // the peer's clients have sent to this cluster.
 func (m *Mesh) ServiceGraph(ctx context.Context, scope flow.Scope, service string) (flow.Graph, error) {
 	if err := flow.CheckService(service); err != nil {
@@ -32,10 +29,6 @@ func (m *Mesh) ServiceGraph(ctx context.Context, scope flow.Scope, service strin
 	g := s.graph
 	g.Series = slices.Clone(g.Series)
 	for _, n := range s.nodes {
-		// The text is encoding/json's, from a release that does not know request.Service.
-		if strings.Contains(n.Error, "unknown field") {
-			n.Error = "its release keeps no traffic over time; upgrade it"
-		}
 		switch {
 		case n.Error != "":
 			g.Missing = append(g.Missing, n)

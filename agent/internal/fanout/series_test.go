@@ -1,8 +1,6 @@
 package fanout
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
 	"strings"
 	"testing"
@@ -63,34 +61,6 @@ func TestSeriesHaveWhatAPeerShares(t *testing.T) {
 	}
 	if _, got := seriesOf(t, e1, "secret/db"); got != "" {
 		t.Errorf("a Service outside the scope has %s", got)
-	}
-}
-
-func TestSeriesNameOlderAgents(t *testing.T) {
-	t.Parallel()
-	older := func(_ *Config, p *peering.Config) {
-		p.AnswerFlows = func(_ context.Context, _ string, request []byte, _ func([]byte) error) error {
-			var known struct{ Operation, Node string }
-			decoder := json.NewDecoder(strings.NewReader(string(request)))
-			decoder.DisallowUnknownFields()
-			return decoder.Decode(&known)
-		}
-	}
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
-	e1 := east.addNode("e1")
-	east.addNode("e2", older)
-	west.addNode("w1", older)
-	connect(east, west)
-	e1.store.Add(dialed(east.pod("a", 1), west.pod("b", 2), "default/shop"))
-
-	g, got := seriesOf(t, e1, "default/shop")
-	if got != "east>west:1" || len(g.Missing) != 2 {
-		t.Fatalf("got %s, missing %v", got, g.Missing)
-	}
-	for _, n := range g.Missing {
-		if !strings.Contains(n.Error, "upgrade it") {
-			t.Errorf("%s: %s", n.Node, n.Error)
-		}
 	}
 }
 

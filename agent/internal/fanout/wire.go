@@ -38,8 +38,7 @@ type request struct {
 	// and For is the peer on whose behalf the request is made.
 	Node string `json:"node,omitempty"`
 	For  reader `json:"for,omitzero"`
-	// Scoped is set if For has a limited scope, so that a node of a release without
-	// scopes rejects the request.
+	// Scoped has no effect. 0.6.0 sends it, and unknown fields are rejected.
 	Scoped bool `json:"scoped,omitempty"`
 	// ForIDs is the IDAlias of that peer.
 	ForIDs identity.IDAlias `json:"forIDs,omitzero"`

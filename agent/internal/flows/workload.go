@@ -20,7 +20,7 @@ var (
 var workloadLabels = []string{"app.kubernetes.io/name", "app", "k8s-app", "name"}
 
 // guessWorkload names the workload of a pod without a published owner: a bare
-// pod, one outside Kubernetes, or one on a node of an earlier release. It uses
+// pod, or one outside Kubernetes. It uses
 // only data that every node has, so both ends of a connection agree.
 func guessWorkload(pod string, labels map[string]string) (name, kind string) {
 	if m := cronJobPod.FindStringSubmatch(pod); m != nil {

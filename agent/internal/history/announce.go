@@ -8,7 +8,6 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/internal/version"
 )
 
 // announce passes on a Service's event, if that falls to this node. A node that has announced
@@ -42,8 +41,8 @@ func (r *Recorder) announces(read statedb.ReadTxn, e api.Event) bool {
 		if l.State == identity.NodeSuspect || l.State == identity.NodeDead {
 			dead++
 		}
-		n, known := t.KnownNodes(read).ByName(l.NodeName())
-		if known && l.State == identity.NodeAlive && !version.IsPrevious(n.AgentVersion()) {
+		_, known := t.KnownNodes(read).ByName(l.NodeName())
+		if known && l.State == identity.NodeAlive {
 			others = append(others, l.Node)
 		}
 	}

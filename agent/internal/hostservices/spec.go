@@ -22,7 +22,7 @@ type spec struct {
 	// Loopback says for each socketName whether the server is at 127.0.0.1, once a
 	// server has been seen. It then never changes: when a reverse proxy on the node's
 	// IP stops, the server behind it on 127.0.0.1 must not take its place.
-	// Only releases before 0.6.0 chose 127.0.0.1 by themselves.
+	// An entry is true only if it was loaded that way.
 	Loopback map[string]bool `json:"loopback,omitempty"`
 	// Applied means that a user has applied the Service. If it disappears, a global
 	// one must not replace it.

@@ -21,10 +21,6 @@ const (
 	kindGoodbye // the agent is stopping
 )
 
-// sinceRelease6 says that a node takes the probes for its pods' IPs, and native packets
-// for node ports. One of 0.5.0 would pass the former on to the pods, and drop the latter.
-const sinceRelease6 = 1
-
 // version identifies an announcement. Generations restart with each agent's session.
 type version struct{ Session, Generation uint32 }
 
@@ -32,7 +28,7 @@ type version struct{ Session, Generation uint32 }
 type header struct {
 	Kind kind
 	// Count is the number of pods in this part of an announcement. In a hello it is
-	// sinceRelease6, or zero from 0.5.0.
+	// helloCountFor06.
 	Count       uint8
 	Part, Parts uint16
 	// Filtered says in a hello that a flow probe fails, for IPv4 and IPv6. An ACL is

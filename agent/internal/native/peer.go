@@ -38,7 +38,6 @@ type peer struct {
 	silent     int       // the rounds since
 	generation uint32    // of the acknowledged announcement
 	announced  bool      // in this round
-	current    bool      // see sinceRelease6
 	written    datapath.NativePath
 	err        error
 
@@ -70,7 +69,7 @@ func (p *peer) probe(self *Node, now time.Time) (failed uint64) {
 		p.sendFlowProbes(self)
 	}
 	filtered := [2]bool{p.paths[0].flows.failed() != nil, p.paths[1].flows.failed() != nil}
-	p.send(message{header: header{Kind: kindHello, Count: sinceRelease6, Nonce: p.rounds[0].nonce, Filtered: filtered}})
+	p.send(message{header: header{Kind: kindHello, Count: helloCountFor06, Nonce: p.rounds[0].nonce, Filtered: filtered}})
 	p.writePath()
 	return failed
 }
@@ -96,10 +95,7 @@ func (p *peer) sendFlowProbes(self *Node) {
 			continue
 		}
 
-		var targets []netip.Addr
-		if p.current {
-			targets = p.inbox.pods[familyOf(side)]
-		}
+		targets := p.inbox.pods[familyOf(side)]
 		for _, f := range p.paths[familyOf(side)].flows.next(pods, targets) {
 			payload := message{header: header{Kind: kindProbe, Token: f.token}}.encode()
 			m := datapath.NativeMessage{Peer: cmp.Or(f.pod, side), Carrier: f.carrier, Flow: f.NativeFlow, Payload: payload}
@@ -148,7 +144,6 @@ func (p *peer) handleTunneled(m message, own announcement) {
 	switch sent := p.sentAt(m.Nonce); {
 	case m.Kind == kindHello:
 		p.lastHello = m.Nonce
-		p.current = m.Count == sinceRelease6
 		p.paths[0].filteredBack, p.paths[1].filteredBack = m.Filtered[0], m.Filtered[1]
 		p.acknowledge(m)
 	case m.Kind == kindPods && p.inbox.add(m):
@@ -186,7 +181,6 @@ func (p *peer) announce(a announcement, ack message) {
 func (p *peer) suspend() {
 	clear(p.rounds[:])
 	p.generation, p.silent = 0, threshold
-	p.current = false // The next agent may be older.
 	p.writePath()
 }
 
@@ -197,9 +191,7 @@ func (p *peer) writePath() {
 			Hop: p.hop, Generation: p.generation,
 			Expires: [2]time.Time{p.paths[0].expires(p.acked), p.paths[1].expires(p.acked)},
 		}
-		if p.current {
-			copy(want.Sides[:], p.Sides)
-		}
+		copy(want.Sides[:], p.Sides)
 	}
 	if want == p.written {
 		return

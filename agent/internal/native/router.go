@@ -170,7 +170,7 @@ func (r *Router) Handle(in datapath.NativeMessage) {
 }
 
 // Stop returns both directions to the tunnel without waiting for the leases, because the
-// next agent may be of a release that cannot receive natively.
+// next agent may not have native routing enabled.
 func (r *Router) Stop() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

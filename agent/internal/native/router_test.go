@@ -40,7 +40,6 @@ type host struct {
 	running Pods
 	busy    netip.Addr
 	full    bool
-	isOld   bool // It sends the hellos of 0.5.0.
 
 	pods    map[netip.Addr]datapath.NativePod
 	paths   map[netip.Addr]datapath.NativePath
@@ -64,9 +63,6 @@ func (h *host) Send(m datapath.NativeMessage, _ datapath.NextHop) error {
 	to := h.net.hosts[slices.IndexFunc(h.net.hosts, func(h *host) bool { return h.row.PodCIDRs[familyOf(m.Peer)].Contains(m.Peer) })]
 	if m.Peer == h.net.blocked {
 		return nil
-	}
-	if m.Carrier == datapath.NativeTunnel && kind(m.Payload[0]) == kindHello && h.isOld {
-		m.Payload[1] = 0
 	}
 	m.Peer = cmp.Or(m.Flow.Source.Addr(), h.row.PodSides()[familyOf(m.Peer)])
 	if h.net.drops == nil || !h.net.drops(m) {
@@ -234,14 +230,8 @@ func TestFallbackForOnePod(t *testing.T) {
 		}
 	}
 
-	// An older node would not respond to any such probe.
-	b.isOld = true
 	n.run(Interval)
 	n.blocked = b.ip(77)
-	traffic()
-	n.want(true, "")
-
-	b.isOld = false
 	traffic()
 	n.want(false, "IPv4: probes to its pod IP "+n.blocked.String())
 	n.run(2 * longestHoldDown)

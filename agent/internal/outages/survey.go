@@ -163,13 +163,13 @@ func (m *Monitor) ExplainTimeout(ctx context.Context, name identity.NodeName) (c
 	n, known := m.node(txn, name)
 	switch {
 	case name == m.cfg.Self:
-		return api.CodeNodeIsLocal, api.TryNodeIsLocal + ": " + inPod
+		return api.CodeNodeIsLocal, "the backend is on this node: " + inPod
 	case !known || !m.cfg.Network.CanProbe(n):
 		return "", "the backend is on node " + name.String()
 	case m.liveness(txn, name).Probe != identity.ProbeUnreachable && m.responds(ctx, n):
-		return api.CodeNodeResponds, fmt.Sprintf("its node %s %s: %s", name, api.TryNodeResponds, inPod)
+		return api.CodeNodeResponds, fmt.Sprintf("its node %s responds through the tunnel: %s", name, inPod)
 	}
 
-	cause = fmt.Sprintf("%s %s %s; %s", m.cfg.Self, api.TryNodeUnreachable, name, m.Explain(ctx, name))
+	cause = fmt.Sprintf("%s cannot reach its node %s; %s", m.cfg.Self, name, m.Explain(ctx, name))
 	return api.CodeNodeUnreachable, cause
 }

@@ -92,8 +92,7 @@ func checkSecurityHeader(ctx context.Context) error {
 	return nil
 }
 
-// jwtBundlesResponse omits trust domains without JWT keys, such as those of peers
-// that run an earlier release.
+// jwtBundlesResponse omits trust domains without JWT keys.
 func (s *trustStore) jwtBundlesResponse(*pod) (proto.Message, time.Duration, error) {
 	if len(s.bundles[s.cfg.Cluster].JWTKeys) == 0 {
 		return nil, 0, status.Error(codes.Unavailable,

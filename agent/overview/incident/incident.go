@@ -47,7 +47,7 @@ func (c Cause) Titled() bool { return len(c.Consequences) > 0 }
 // Of groups a status's problems by cause. A problem is folded under another only if
 // both are about the same cluster, so that an unrelated one is never hidden.
 func Of(s *api.Status) Incident {
-	t := triage{status: s, rest: slices.Clone(s.AllProblems())}
+	t := triage{status: s, rest: slices.Clone(s.ProblemDetails)}
 	t.cutOff()
 	for i := range s.Peers {
 		t.lostPeer(&s.Peers[i])

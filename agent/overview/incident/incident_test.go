@@ -144,7 +144,7 @@ func TestIncident(t *testing.T) {
 			t.Errorf("%s: it began at %v, want %v", name, incident.Causes[0].Since, began)
 		}
 
-		for _, p := range s.AllProblems() {
+		for _, p := range s.ProblemDetails {
 			if !slices.ContainsFunc(incident.Causes, func(c Cause) bool { return c.Title == p.Message || slices.Contains(c.Consequences, p) }) {
 				t.Errorf("%s: the problem %q is lost", name, p.Message)
 			}

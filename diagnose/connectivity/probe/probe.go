@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"strings"
 	"sync"
 	"time"
 )
@@ -61,14 +60,8 @@ type Result struct {
 	Inconclusive bool `json:"inconclusive,omitempty"`
 	// MTU is the size of LargeUDP's packet.
 	MTU int `json:"mtu,omitempty"`
-	// WrongSource means that the server saw another source address. See [Result.Masqueraded].
+	// WrongSource means that the server saw another source address.
 	WrongSource bool `json:"wrongSource,omitempty"`
-}
-
-// Masqueraded reports whether the probe failed because its source address was changed.
-func (r Result) Masqueraded() bool {
-	// The text is the fallback for probe pods of 0.5.0, which omit WrongSource.
-	return r.WrongSource || strings.Contains(r.Error, "source address")
 }
 
 const (

@@ -21,7 +21,7 @@ var meshProblems = []string{
 	api.ProblemUnreachable, api.ProblemEtcdMember, api.ProblemDrained, api.ProblemPacketLoss, api.ProblemPathMTU,
 	api.ProblemTransitDegraded, api.ProblemClusterDrained, api.ProblemMTUBlackHole, api.ProblemMerge,
 	api.ProblemFragments, api.ProblemWireGuardUnsafe, api.ProblemNotFIPS,
-	api.ProblemResourceExhausted, api.ProblemStateDir, api.ProblemCompanion,
+	api.ProblemResourceExhausted, api.ProblemStateDir, api.ProblemCompanion, api.ProblemUnsupported,
 }
 
 // Status keeps the state of nodes and links, the user's troubled Services, and the IDs
@@ -33,7 +33,7 @@ func (v View) Status(from *api.Status) *api.Status {
 	}
 	s.Services = v.events(s.Services)
 
-	for _, p := range from.AllProblems() {
+	for _, p := range from.ProblemDetails {
 		if !slices.Contains(meshProblems, p.ID) && !v.isNamedIn(p.Message) {
 			continue
 		}

@@ -35,7 +35,7 @@ func (o observer) ServiceGraph(ctx context.Context, scope flow.Scope, service st
 	if !o.view.owns(service) {
 		return flow.Graph{}, notReadable("this Service")
 	}
-	g, err := flow.ServiceGraph(ctx, o.all, scope, service)
+	g, err := o.all.ServiceGraph(ctx, scope, service)
 	return o.view.Graph(g), err
 }
 

@@ -224,7 +224,7 @@ func TestCountsIgnoreOtherNamespaces(t *testing.T) {
 func TestStatus(t *testing.T) {
 	s := &api.Status{Cluster: "east", Announcements: []api.Announcement{{For: "secret/db"}}}
 	s.AddProblems(api.ProblemPolicy, "NetworkPolicy secret/db is not enforced")
-	if got := shop.Status(s); !got.OK || len(got.AllProblems()) != 0 {
+	if got := shop.Status(s); !got.OK || len(got.ProblemDetails) != 0 {
 		t.Errorf("another namespace's problem shows: %+v", got)
 	}
 	s.AddProblems(api.ProblemMapFull, "secret/a does not fit", "secret/b does not fit")

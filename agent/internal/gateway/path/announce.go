@@ -159,8 +159,6 @@ func (a *announcer) elect(read statedb.ReadTxn, p plan, n node, settling bool, n
 		case !p.Virtual[address]:
 		case vacant:
 			a.report.Unserved = append(a.report.Unserved, address)
-		case slices.ContainsFunc(members, func(m member) bool { return m.name.Node == o.node && m.readiness == nil }):
-			a.report.Served = append(a.report.Served, address) // An earlier release does not report it.
 		default:
 			a.report.Others = append(a.report.Others, address)
 		}
@@ -233,24 +231,20 @@ func (a *announcer) members(read statedb.ReadTxn, settling bool) (all []member) 
 		unknown.Services, unknown.Gateways = gossip.ReadyToServe, gossip.ReadyToServe
 	}
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(a.cfg.Node.Cluster+"/")) {
-		if n := &row.Object; n.Gateways {
-			m := member{name: n.NodeName(), subnets: n.Subnets, state: identity.NodeAlive}
-			if liveness, _, ok := t.Liveness.Get(read, t.Liveness.ByKey(m.name.String())); ok {
-				m.draining = liveness.Object.Draining
-				if !n.Local {
-					m.state = liveness.Object.State
-				}
+		n := &row.Object
+		m := member{name: n.NodeName(), subnets: n.Subnets, state: identity.NodeAlive}
+		if liveness, _, ok := t.Liveness.Get(read, t.Liveness.ByKey(m.name.String())); ok {
+			m.draining = liveness.Object.Draining
+			if !n.Local {
+				m.state = liveness.Object.State
 			}
-			switch r, known := reported[n.Name]; {
-			case n.Local:
-				m.readiness = &a.own
-			case known:
-				m.readiness = r
-			default:
-				m.readiness = unknown
-			}
-			all = append(all, m)
 		}
+
+		m.readiness = cmp.Or(reported[n.Name], unknown)
+		if n.Local {
+			m.readiness = &a.own
+		}
+		all = append(all, m)
 	}
 	return all
 }

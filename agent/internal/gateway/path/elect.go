@@ -10,11 +10,10 @@ import (
 
 // member is a node of this cluster that can announce addresses.
 type member struct {
-	name     identity.NodeName
-	subnets  []netip.Prefix
-	state    identity.LivenessState
-	draining bool
-	// readiness is nil if the node runs an earlier release.
+	name      identity.NodeName
+	subnets   []netip.Prefix
+	state     identity.LivenessState
+	draining  bool
 	readiness *gossip.Readiness
 }
 
@@ -36,17 +35,11 @@ type claim struct {
 // the same members choose the same node.
 func elect(c claim, members []member) (announcer string, rivals int) {
 	all, anywhere := candidates(c, members)
-	first := choose(c, all, assumeReady)
 	level := func(m member) gossip.ReadinessLevel { return m.level(c, anywhere) }
 	for _, m := range all {
-		if m.readiness == nil || level(m) != gossip.NotReady {
+		if level(m) != gossip.NotReady {
 			rivals++
 		}
-	}
-	// Earlier releases ignore readiness. Such a node announces the address if it is
-	// the first choice, and never in place of a node that is not ready.
-	if slices.ContainsFunc(all, func(m member) bool { return m.name.Node == first && m.readiness == nil }) {
-		return first, rivals
 	}
 	return choose(c, all, level), rivals
 }
@@ -76,11 +69,11 @@ func candidates(c claim, members []member) (all []member, anywhere bool) {
 
 func (c claim) mayBeHeldBy(m member) bool { return !c.known || c.previous == m.name.Node }
 
-// level returns how well a member that reports its readiness can serve an address.
+// level returns how well a member can serve an address.
 // It is never ReadyToKeep.
 func (m member) level(c claim, anywhere bool) gossip.ReadinessLevel {
 	r := m.readiness
-	if r == nil || r.Offline || (!anywhere && contains(r.Down, c.address)) {
+	if r.Offline || (!anywhere && contains(r.Down, c.address)) {
 		return gossip.NotReady
 	}
 	level := r.Services

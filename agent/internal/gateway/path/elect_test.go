@@ -14,6 +14,7 @@ func cluster(size int) (all []member) {
 	for i := range size {
 		all = append(all, member{
 			name: identity.NodeName{Cluster: "east", Node: fmt.Sprint(i)}, subnets: subnet, state: identity.NodeAlive,
+			readiness: at(full),
 		})
 	}
 	return all

@@ -108,8 +108,6 @@ type Path struct {
 	busy []uint16
 	// externalIPs is what onService records.
 	externalIPs map[lb.Name][]netip.Addr
-	// hadProxy is true if a gateway proxy ran when the agent started.
-	hadProxy bool
 	// published is the readiness that the other nodes have.
 	published gossip.Readiness
 	reelect   atomic.Bool
@@ -124,10 +122,11 @@ func New(cfg Config) *Path {
 	p := &Path{cfg: cfg, announcer: announcer{cfg: cfg}, externalIPs: map[lb.Name][]netip.Addr{}}
 	held, _ := cfg.Gateway.Announced() // The announcer reports a failure.
 	r := &p.readiness
-	r.resumed, p.hadProxy = len(held) > 0, cfg.Gateway.Listening()
-	r.proxyUp, r.peersSynced = p.hadProxy, r.resumed && !waitMarker(cfg.WaitFile).exists()
+	r.resumed = len(held) > 0
+	hadProxy := cfg.Gateway.Listening()
+	r.proxyUp, r.peersSynced = hadProxy, r.resumed && !waitMarker(cfg.WaitFile).exists()
 	p.published, _ = r.update(condition{
-		serving: p.hadProxy, listening: p.hadProxy, links: cfg.Gateway.Attachment().Links,
+		serving: hadProxy, listening: hadProxy, links: cfg.Gateway.Attachment().Links,
 	}, time.Now())
 	t, a := cfg.Tables, &p.announcer
 	p.follow = table.NewFollow(t,
@@ -183,7 +182,7 @@ func (p *Path) Run(ctx context.Context) error {
 	var due time.Time
 	wasComplete, hasServices := false, false
 	p.markWaiting()
-	p.report(time.Now())
+	p.report()
 	return p.follow.Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
 		if now := p.cfg.Gateway.Attachment(); !reflect.DeepEqual(now, p.attachment) {
 			p.attachment, p.announcer.stale = now, true
@@ -266,13 +265,10 @@ func (p *Path) markWaiting() {
 }
 
 // report passes on the state of the Gateways' addresses. The first report in a
-// cluster makes the controller expect one for each. Where Gateways already run, it
-// therefore waits until gossip shows which have announcers of an earlier release.
-func (p *Path) report(now time.Time) {
-	a := &p.announcer
-	settled := a.held != nil && !now.Before(a.started.Add(settleTime))
-	if p.cfg.Report != nil && (settled || !p.hadProxy) {
-		p.cfg.Report(a.report)
+// cluster makes the controller expect one for each.
+func (p *Path) report() {
+	if p.cfg.Report != nil {
+		p.cfg.Report(p.announcer.report)
 	}
 }
 
@@ -287,7 +283,7 @@ func (p *Path) step(read statedb.ReadTxn, complete, restored bool) (again time.T
 		p.failed = failed
 		p.Again()
 	}
-	p.report(now)
+	p.report()
 	setStatus(read, p.cfg.Tables.Gateways, servingErr)
 	setStatus(read, p.cfg.Tables.Announcements, announcingErr)
 
@@ -359,7 +355,7 @@ func (p *Path) reject(a netip.Addr) string {
 func (p *Path) sources(read statedb.ReadTxn) map[netip.Addr]bool {
 	all, nodes := map[netip.Addr]bool{}, p.cfg.Tables.Nodes
 	for row := range nodes.Prefix(read, nodes.ByKey(p.cfg.Node.Cluster+"/")) {
-		if n := &row.Object; n.Gateways && !n.Local {
+		if n := &row.Object; !n.Local {
 			for _, a := range n.PodSides() {
 				all[a] = true
 			}

@@ -40,7 +40,7 @@ func ranked() (all []member) {
 
 func TestElectByReadiness(t *testing.T) {
 	const nobody = -1
-	type reports = [3]*gossip.Readiness // nil is an earlier release
+	type reports = [3]*gossip.Readiness
 	noProxy := &gossip.Readiness{Services: full}
 	linkDown := &gossip.Readiness{Services: full, Gateways: full, Down: subnet}
 	offline := &gossip.Readiness{Services: full, Gateways: full, Offline: true}
@@ -49,19 +49,17 @@ func TestElectByReadiness(t *testing.T) {
 		service        bool
 		previous, want int
 	}{
-		"all ready":                     {reports{at(full), at(full), at(full)}, false, 1, 0},
-		"rebooted":                      {reports{at(none), at(full), at(full)}, false, 1, 1},
-		"rebooted before a takeover":    {reports{at(none), at(full), at(full)}, false, 0, 1},
-		"waiting for a peer":            {reports{at(part), at(part), at(full)}, false, 2, 2},
-		"all waiting for a peer":        {reports{at(none), at(part), at(part)}, false, 2, 1},
-		"restarted owner":               {reports{at(keep), at(full), at(full)}, false, 0, 0},
-		"restarted after a move":        {reports{at(keep), at(full), at(full)}, false, 1, 1},
-		"no proxy":                      {reports{noProxy, at(full), at(full)}, false, 0, 1},
-		"no proxy, for a Service":       {reports{noProxy, at(full), at(full)}, true, 0, 0},
-		"links down":                    {reports{linkDown, offline, at(full)}, true, 0, 2},
-		"none ready":                    {reports{at(none), noProxy, linkDown}, false, 0, nobody},
-		"earlier release first":         {reports{nil, at(full), at(full)}, false, 1, 0},
-		"earlier release as a stand-in": {reports{at(none), nil, at(full)}, false, 2, 2},
+		"all ready":                  {reports{at(full), at(full), at(full)}, false, 1, 0},
+		"rebooted":                   {reports{at(none), at(full), at(full)}, false, 1, 1},
+		"rebooted before a takeover": {reports{at(none), at(full), at(full)}, false, 0, 1},
+		"waiting for a peer":         {reports{at(part), at(part), at(full)}, false, 2, 2},
+		"all waiting for a peer":     {reports{at(none), at(part), at(part)}, false, 2, 1},
+		"restarted owner":            {reports{at(keep), at(full), at(full)}, false, 0, 0},
+		"restarted after a move":     {reports{at(keep), at(full), at(full)}, false, 1, 1},
+		"no proxy":                   {reports{noProxy, at(full), at(full)}, false, 0, 1},
+		"no proxy, for a Service":    {reports{noProxy, at(full), at(full)}, true, 0, 0},
+		"links down":                 {reports{linkDown, offline, at(full)}, true, 0, 2},
+		"none ready":                 {reports{at(none), noProxy, linkDown}, false, 0, nobody},
 	} {
 		members, want := ranked(), ""
 		for i := range members {

@@ -6,14 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cilium/statedb"
-
-	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
 
-// maxNamed is the number of ports or nodes that status names for one cause.
+// maxNamed is the number of ports that status names for one cause.
 const maxNamed = 5
 
 func (k *Keeper) snapshot() (frontends []lb.Frontend, rulesErr, resetErr error) {
@@ -90,29 +87,7 @@ func (k *Keeper) Bypasses() (problems []string) {
 	if resetErr != nil {
 		report(all, "for the connections that were open before it: "+resetErr.Error())
 	}
-	// Restrictions were added in the same release as path changes.
-	older := k.nodesWithout(read, k.cfg.Cluster, func(n identity.Node) bool { return n.ChangesPaths })
-	if len(older) > 0 {
-		report(all, "on the nodes of a version before 0.4.0 ("+some(older)+"): finish the upgrade")
-		return problems
-	}
-	older = k.nodesWithout(read, k.cfg.Cluster, identity.Node.SharesControls)
-	if shared := k.sharedByCluster(read, frontends)[k.cfg.Cluster]; len(older) > 0 && len(shared) > 0 {
-		report(shared, "for other clusters whenever a node before 0.5.0 ("+some(older)+") publishes the Service: "+
-			"finish the upgrade")
-	}
 	return problems
-}
-
-// nodesWithout returns a cluster's nodes whose agents lack a feature.
-func (k *Keeper) nodesWithout(read statedb.ReadTxn, cluster string, has func(identity.Node) bool) (names []string) {
-	nodes := k.cfg.Tables.Nodes
-	for row := range nodes.Prefix(read, nodes.ByKey(cluster+"/")) {
-		if !has(row.Object) {
-			names = append(names, row.Object.Name)
-		}
-	}
-	return names
 }
 
 // some lists the first few of the distinct names.

@@ -132,14 +132,13 @@ func TestStatusNamesClosedPortsAndBypasses(t *testing.T) {
 		expect(n.Closed(), "its access control is invalid: Lua")
 
 		n = start(t, true, errors.New("no module"))
-		tabletest.Put(t, n.tables, n.tables.Nodes, identity.Node{Cluster: "east", Name: "old"})
-		expect(n.Bypasses(), "node ports that Cilium serves", "no module", "before 0.4.0 (old)")
+		expect(n.Bypasses(), "node ports that Cilium serves", "no module")
 		n.with(func() { n.err = nil })
 		for row := range n.tables.Frontends.All(n.tables.DB.ReadTxn()) {
 			row.Answer(&table.Status{Kind: table.Done})
 		}
 		time.Sleep(minute)
-		expect(n.Bypasses(), "Cilium", "before 0.4.0")
+		expect(n.Bypasses(), "Cilium")
 	})
 }
 
@@ -151,21 +150,6 @@ func TestSidecarsArePublished(t *testing.T) {
 			synctest.Wait()
 			if got := fmt.Sprint(n.open); (got == "[sidecars]") != has {
 				t.Errorf("with a sidecar %t: published %s", has, got)
-			}
-		}
-	})
-}
-
-func TestStatusNamesNodesThatShareNoControls(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
-		n := start(t, false, nil)
-		tabletest.Put(t, n.tables, n.tables.Services, tabletest.Shop("west", 2, "100.64.128.9"))
-		for release, want := range map[string]int{"0.4.0": 1, "0.5.0-dev": 0, "0.5.0": 0} {
-			for _, cluster := range []string{"east", "west"} {
-				tabletest.Put(t, n.tables, n.tables.Nodes, identity.Node{Cluster: cluster, Name: "a", ChangesPaths: true, Release: release})
-			}
-			if len(n.Bypasses()) != want || len(n.Withheld()) != want {
-				t.Errorf("%s: got %q and %q", release, n.Bypasses(), n.Withheld())
 			}
 		}
 	})

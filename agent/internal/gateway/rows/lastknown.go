@@ -62,7 +62,7 @@ func (r *Rows) RestoreLastKnown() error {
 	return nil
 }
 
-// isOlder is false for the marks of 0.5.0, which have no version.
+// isOlder is false for a mark without a version.
 func isOlder(version, than int64) bool { return version != 0 && version < than }
 
 // Usable reports whether the rows have been listed or restored.

@@ -26,7 +26,7 @@ func mustSave(c routing.Change) bool {
 		(c.Route != nil && (c.Route.InMesh() || len(c.Route.Guards) > 0 || c.Route.Protocol() == lb.UDP))
 }
 
-// savedRow is an element of Config.File. One has only a version, which 0.5.0 ignores.
+// savedRow is an element of Config.File. One has only a version.
 type savedRow struct {
 	routing.Change
 	Version int64 `json:"version,omitempty"`
@@ -44,11 +44,7 @@ func (r *Rows) Restore() error {
 	_, err := os.Stat(r.unknownFile())
 	r.distrust = (!r.loaded || err == nil) && statefile.WasUsed(r.cfg.File)
 
-	// After a rollback, 0.5.0 would take a missing or damaged file for an empty one.
 	if !r.loaded {
-		if err := r.markUnknown(); !statefile.Unwritable(err) {
-			return err
-		}
 		return nil
 	}
 

@@ -106,7 +106,8 @@ func RemoteClient(kubeconfig, name string, at remote.Place) (*api.Client, error)
 	if err != nil {
 		return nil, UsageError("%v", err)
 	}
-	return api.NewDialingClient(at.Cluster, func(ctx context.Context) (net.Conn, error) { return remote.Reach(ctx, rest, at) }), nil
+	dial := func(ctx context.Context) (net.Conn, error) { return remote.Reach(ctx, rest, at) }
+	return api.NewDialingClient(at.Cluster, dial).RequireSupported(), nil
 }
 
 // EachContext wraps a RunE so that it runs once per selected context.

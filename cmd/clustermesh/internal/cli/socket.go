@@ -42,6 +42,9 @@ func (e *Env) Client(cmd *cobra.Command) (*api.Client, error) {
 	return e.Connect(socket), nil
 }
 
+// LocalClient returns a client for an agent's socket.
+func LocalClient(socket string) *api.Client { return api.NewClient(socket).RequireSupported() }
+
 // Socket returns the agent's socket. The order of precedence is flags, the
 // environment, this machine's agent, and the enclosing test-bed node.
 func (e *Env) Socket(cmd *cobra.Command) (string, error) {

@@ -39,7 +39,7 @@ func TopViews() (views []overview.View) {
 				s.Peers = append(s.Peers, api.Peer{Name: other, State: "connected", Out: api.Path{OK: true, Known: true, RTT: 11.9}})
 			}
 		}
-		views = append(views, overview.View{From: c, Status: s, Services: services})
+		views = append(views, overview.View{From: c, Status: s, Services: services, Summary: overview.Summarize(services, "").Global})
 	}
 	return views
 }

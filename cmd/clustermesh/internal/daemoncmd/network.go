@@ -56,7 +56,7 @@ policies select them. Needs root, and a running agent without Kubernetes.`,
 				return err
 			}
 			if !state.Containers {
-				return errors.New("this agent connects only Kubernetes pods: use a host without Kubernetes, and version 0.5.0 or later")
+				return errors.New("this agent connects only Kubernetes pods: use a host without Kubernetes")
 			}
 			if network.Socket, err = filepath.Abs(c.Socket()); err != nil {
 				return err

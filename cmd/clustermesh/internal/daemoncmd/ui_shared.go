@@ -76,7 +76,7 @@ func (f *sharedUIFlags) serve(ctx context.Context) error {
 	if _, err := dialer.TLS(); err != nil {
 		return cli.UsageError("--certs: %v", err)
 	}
-	client := api.NewDialingClient(f.cluster, dialer.Dial)
+	client := api.NewDialingClient(f.cluster, dialer.Dial).RequireSupported()
 	defer client.Close()
 	pages, err := net.Listen("tcp", f.listen)
 	if err != nil {

@@ -65,6 +65,9 @@ Exit codes:
 			if o.cpuProfile < 0 || o.cpuProfile > api.MaxCPUProfile {
 				return cli.UsageError("--cpu-profile %v: want 0s to %v", o.cpuProfile, api.MaxCPUProfile)
 			}
+
+			// A report about a failed upgrade needs the old agents' bundles too.
+			cmd.SetContext(api.WithAnyVersion(cmd.Context()))
 			c, err := e.Client(cmd)
 			if err != nil {
 				return err

@@ -105,7 +105,7 @@ func testConnectivity(e *cli.Env, cmd *cobra.Command, f connectivityFlags) error
 		} else if err != nil {
 			return fmt.Errorf("%s: %w", names[i], err)
 		}
-		agent := api.NewDialingClient(names[i], c.DialAgent)
+		agent := api.NewDialingClient(names[i], c.DialAgent).RequireSupported()
 		defer agent.Close()
 		f.Clusters = append(f.Clusters, connectivity.Cluster{Context: names[i], Agent: agent, Probes: c})
 	}

@@ -243,7 +243,7 @@ func (ts troubleshooter) troubleshootPod(cmd *cobra.Command, pod lb.Name, f rend
 	case cmd.Context().Err() != nil:
 		return &cli.ExitError{Code: cli.ExitInterrupted, Err: errors.New("interrupted")}
 	case recent == nil:
-		return errors.New("diagnosing a pod needs flow records, which this agent does not have: turn flows on, or upgrade")
+		return errors.New("diagnosing a pod needs flow records, which this agent does not have: turn flows on")
 	case recent.Error != "":
 		return fmt.Errorf("read the flows of pod %s: %s", pod, recent.Error)
 	case len(recent.items) == 0:

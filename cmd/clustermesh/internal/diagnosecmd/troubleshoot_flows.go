@@ -127,7 +127,7 @@ func (ts troubleshooter) readRecent(cmd *cobra.Command, s flowSelection) *recent
 	defer c.Close()
 	recent, err := readFlows(cmd.Context(), c.Observer(), s, ts.Now().Add(-recentWindow))
 	switch {
-	case errors.Is(err, errors.ErrUnsupported), errors.Is(err, flow.ErrOff), cmd.Context().Err() != nil:
+	case errors.Is(err, flow.ErrOff), cmd.Context().Err() != nil:
 		return nil
 	case err != nil:
 		return &recentFlows{Error: err.Error()}

@@ -25,8 +25,7 @@ drain persists across agent restarts until you undo it.
 
 With --cluster, move the whole cluster's share of all global Services to the other
 clusters instead. NAME must be the cluster that the command connects to. Its own clients
-move too, and its other Services are not affected. The command lists any peers that
-are too old to follow a cluster drain.
+move too, and its other Services are not affected.
 
 With --shutdown, the drain lasts only until the agent restarts, and the command waits up to
 10 s for the connections to the host's exposed servers. systemd runs it on a joined host.
@@ -113,9 +112,6 @@ func printClusterDrain(e *cli.Env, r *api.ClusterDrainResult, agentFlags string)
 			fmt.Fprintf(e.Err, "warning: ingress controllers in %s that read the EndpointSlices of %s keep using local pods too: "+
 				"point them at the cluster IP (docs/use/ingress-controllers.md), or scale the pods down\n",
 				name, render.Printable(strings.Join(r.Mirrored, ", ")))
-		}
-		for _, peer := range r.OlderPeers {
-			fmt.Fprintf(e.Err, "warning: peer %s runs a version before 0.3.0 and keeps sending connections to %s: upgrade it, or drain each node of %s\n", render.Printable(peer), name, name)
 		}
 	case r.Changed:
 		fmt.Fprintf(e.Out, "cluster %s is back in service for its %d global Services\n", name, r.Services)

@@ -111,12 +111,8 @@ func nextRotation(p *render.Printer, s *api.Encryption) string {
 	return "next key rotation: " + p.Until(s.Next)
 }
 
-// encryptionText summarizes node-to-node encryption in one line. It is empty if
-// the agent does not report it.
+// encryptionText summarizes node-to-node encryption in one line.
 func encryptionText(s api.EncryptionSummary) string {
-	if s.Mode == "" {
-		return ""
-	}
 	text := "encryption " + string(s.Mode)
 	if s.Kind != "" {
 		text += " with WireGuard (" + s.Kind + ")"

@@ -141,9 +141,9 @@ func printCredentials(p *render.Printer, all *api.Credentials) {
 	printGroupTokens(p, all.GroupTokens)
 }
 
-// credentialsText describes a node's credential, or is empty for an older agent.
+// credentialsText describes a node's credential, or is empty if its expiry is unknown.
 func credentialsText(c api.OwnCredentials) string {
-	if c.Mode == "" || c.Expires.IsZero() {
+	if c.Expires.IsZero() {
 		return ""
 	}
 	return render.Printable(fmt.Sprintf("%s, user %s, certificate expires %s", c.Mode, c.User, c.Expires.UTC().Format(time.DateOnly)))

@@ -1,7 +1,6 @@
 package inspectcmd
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -49,9 +48,6 @@ a live member, and are removed once they have been down for a while.`,
 		}
 
 		token, err := c.CreateJoinToken(cmd.Context(), request)
-		if api.IsUnknownField(err, "reusable") {
-			return errors.New("--reusable needs 0.6.0 or later: upgrade the group's first host")
-		}
 		if err == nil {
 			_, err = fmt.Fprintln(e.Out, token.Token)
 		}

@@ -100,9 +100,7 @@ func printStatus(p *render.Printer, s *api.Status) {
 	}
 	p.Printf("  cluster ID %d, address %s, %s\n", s.ClusterID, s.Address, pods)
 	p.Printf("  datapath %s on %s, pod MTU %d, %d packets dropped\n", s.Datapath.Attach, s.Datapath.Device, s.Datapath.PodMTU, s.Datapath.Drops)
-	if text := encryptionText(s.Encryption); text != "" {
-		p.Printf("  %s\n", text)
-	}
+	p.Printf("  %s\n", encryptionText(s.Encryption))
 	if s.Routing != nil {
 		p.Printf("  routing %s\n", strings.Join(routingLines(s.Routing), "\n    "))
 	}
@@ -112,9 +110,7 @@ func printStatus(p *render.Printer, s *api.Status) {
 	if s.Migration != "" {
 		p.Printf("  migration %s\n", render.Printable(cilium.DescribeStage(s.Migration)))
 	}
-	if text := bigTCPText(s.BigTCP); text != "" {
-		p.Printf("  BIG TCP %s\n", text)
-	}
+	p.Printf("  BIG TCP %s\n", bigTCPText(s.BigTCP))
 	if text := servicecmd.DelegationsText(s.DNSDelegations); text != "" {
 		p.Printf("  global DNS %s\n", text)
 	}

@@ -8,11 +8,9 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 )
 
-// bigTCPText describes the state in a line. It is empty for an earlier release.
+// bigTCPText describes the state in a line.
 func bigTCPText(s api.BigTCP) string {
 	switch {
-	case s.Mode == "":
-		return ""
 	case s.Mode == api.BigTCPOff:
 		return "off (not configured)"
 	case !s.Enabled:

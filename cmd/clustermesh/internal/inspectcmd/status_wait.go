@@ -12,6 +12,7 @@ import (
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/version"
 )
 
 // statusPollInterval is the polling interval of status --wait.
@@ -66,7 +67,7 @@ func waitHealthy(ctx context.Context, e *cli.Env, c *api.Client, wait time.Durat
 // isPermanent reports whether a retry would fail in the same way.
 func isPermanent(err error) bool {
 	var rejected *api.Error
-	return errors.As(err, &rejected) || errors.Is(err, syscall.EACCES)
+	return errors.Is(err, version.ErrUnsupported) || errors.As(err, &rejected) || errors.Is(err, syscall.EACCES)
 }
 
 // pendingProblems describes the node's problems and its disconnected peers,

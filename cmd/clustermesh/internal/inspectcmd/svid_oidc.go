@@ -45,7 +45,7 @@ often than that.`,
 func writeOIDCDocuments(out io.Writer, dir string, w api.WorkloadIdentity) error {
 	switch {
 	case w.JWKS == "":
-		return errors.New("the agent has no current JWT keys: see clustermesh status; they need 0.4.0 or later")
+		return errors.New("the agent has no current JWT keys: see clustermesh status")
 	case w.JWTIssuer == "":
 		return errors.New("the cluster's JWT-SVIDs have no issuer URL: set one with --jwt-issuer, " +
 			"or with workloadIdentity.jwtIssuer where agents sign SVIDs")

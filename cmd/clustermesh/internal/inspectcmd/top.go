@@ -2,8 +2,6 @@ package inspectcmd
 
 import (
 	"context"
-	"errors"
-	"net/http"
 	"net/http/httptrace"
 	"os"
 	"strings"
@@ -131,17 +129,14 @@ func (s *source) view(ctx context.Context, detail string) overview.View {
 		return v
 	}
 	summary, err := s.client.ServiceSummary(ctx, detail)
-	var rejected *api.Error
-	switch {
-	case errors.As(err, &rejected) && rejected.Status == http.StatusNotFound: // an older agent
-		v.Services, v.Err = s.client.Services(ctx)
-	case err != nil:
+	if err != nil {
 		v.Err = err
-	default:
-		v.Summary = summary.Global
-		if summary.Detail != nil {
-			v.Services = []api.Service{*summary.Detail}
-		}
+		return v
+	}
+
+	v.Summary = summary.Global
+	if summary.Detail != nil {
+		v.Services = []api.Service{*summary.Detail}
 	}
 	return v
 }

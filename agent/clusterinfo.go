@@ -1,0 +1,22 @@
+package agent
+
+import (
+	"causeway/identity"
+	"causeway/internal/version"
+)
+
+// info returns the cluster as configured. See also nodePart.clusterInfo.
+func (c *Config) info() identity.ClusterInfo {
+	info := identity.ClusterInfo{
+		Name: c.Cluster.Name, ID: c.Cluster.ID, PodCIDRs: c.Cluster.PodCIDRs, ServiceCIDRs: c.Cluster.ServiceCIDRs,
+		Encryption: c.Encryption.Mode,
+		Version:    version.Current(), Capabilities: capabilitiesFor06(), VXLANPort: c.Node.VXLANPort,
+	}
+	if c.Peering.AliasPodIPs {
+		info.Capabilities = append(info.Capabilities, identity.CapabilityPrefersAliases)
+	}
+	if c.Cluster.RouteByAddress {
+		return identity.ByAddressCluster(info)
+	}
+	return info
+}
