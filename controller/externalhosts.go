@@ -198,9 +198,17 @@ func (e *externalHosts) sliceOf(
 	slice := newSlice(s, s.Name+"-external-host-"+strings.ToLower(string(family)), objects.HostSliceManager, family)
 	slice.Annotations = map[string]string{annotationExternalHost: host}
 
+	// With split-horizon DNS, a fallback server has only addresses that are of no use.
+	isAllowed := func(ip netip.Addr) bool { return e.forbids(ip) == "" }
+	otherHorizon := state.Fallback && !slices.ContainsFunc(state.Addresses, isAllowed)
+
 	addresses := state.Addresses
-	if stored := e.slices[objects.IDOf(slice)]; !state.Known && stored != nil {
+	if stored := e.slices[objects.IDOf(slice)]; stored != nil && (!state.Known || otherHorizon) {
 		addresses = storedAnswer(stored, host)
+	}
+	if otherHorizon {
+		problems = append(problems, fmt.Sprintf("The first name server does not answer for %s, and the next one gives "+
+			"no allowed address, so the Service keeps the addresses that it had: check the first name server", host))
 	}
 
 	for _, ip := range addresses {
@@ -232,7 +240,7 @@ func (e *externalHosts) sliceOf(
 	return slice, problems
 }
 
-// storedAnswer returns the answer that an earlier leader has had for host.
+// storedAnswer returns the addresses that were last written for host.
 func storedAnswer(stored *discoveryv1.EndpointSlice, host string) (addresses []netip.Addr) {
 	if stored.Annotations[annotationExternalHost] != host {
 		return nil

@@ -101,6 +101,21 @@ func TestExternalHostUsesOnlyAllowedAnswers(t *testing.T) {
 	f.want("[]", "has no address")
 }
 
+func TestExternalHostIgnoresAnotherHorizon(t *testing.T) {
+	f := &hostsFixture{T: t, slices: map[routing.ID]objects.Object{}}
+	f.elect(serviceOfHost("db.example.com"))
+	f.resolve("10.0.8.1")
+	f.want("[10.0.8.1]", "")
+
+	f.resolve("203.0.113.1")
+	f.answer.Fallback = true
+	f.want("[10.0.8.1]", "check the first name server")
+
+	f.resolve("10.0.8.2")
+	f.answer.Fallback = true
+	f.want("[10.0.8.2]", "")
+}
+
 func TestExternalHostOutlastsItsLeader(t *testing.T) {
 	f := &hostsFixture{T: t, slices: map[routing.ID]objects.Object{}}
 	stored := func() {

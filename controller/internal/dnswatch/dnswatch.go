@@ -23,6 +23,8 @@ type State struct {
 	// that there are none.
 	Known     bool
 	Addresses []netip.Addr // sorted
+	// Fallback means that the addresses are not from the first name server, which is down.
+	Fallback bool
 	// Problem is why lookups have failed since Failing, or "". The addresses are then
 	// those of the last answer.
 	Problem string

@@ -9,13 +9,15 @@ const (
 	// minPause and maxPause limit the time between lookups, whatever the TTL.
 	minPause = time.Second
 	maxPause = 30 * time.Second
-	// idlePause is the time between lookups of a name that has no address.
+	// idlePause is the time between lookups of a name that has no address, and the
+	// longest while a fallback server answers.
 	idlePause = 5 * time.Second
 
 	// negativesNeeded answers in a row withdraw the addresses. A single one may come from
 	// a zone whose record is being replaced.
 	negativesNeeded = 3
-	// failuresNeeded lookups in a row make a problem. A single one is a lost datagram.
+	// failuresNeeded lookups in a row make a problem, and that many queries in a row make a
+	// server count as down. A single one is a lost datagram.
 	failuresNeeded = 3
 
 	// rotations changes within rotationWindow are more than failovers explain.
@@ -52,6 +54,7 @@ func (h *history) record(found answer, err error, now time.Time) time.Duration {
 		}
 
 		h.Known, h.Addresses = true, nil
+		h.Fallback = false
 		return idlePause
 	}
 	h.negatives = 0
@@ -61,6 +64,7 @@ func (h *history) record(found answer, err error, now time.Time) time.Duration {
 		h.changes = append(h.changes, now)
 	}
 	h.Known, h.Addresses, h.Rotates = true, found.addresses, len(h.changes) >= rotations
+	h.Fallback = found.fallback
 
 	return min(max(found.ttl, minPause), maxPause)
 }

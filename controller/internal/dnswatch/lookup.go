@@ -1,6 +1,7 @@
 package dnswatch
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,14 +25,17 @@ const (
 type answer struct {
 	addresses []netip.Addr
 	ttl       time.Duration
+	// fallback means that it is not from the first name server.
+	fallback bool
 }
 
 // resolver asks recursive name servers. It uses no search domains, because a name
 // must mean the same in every namespace.
 type resolver struct {
 	resolvConf string
-	// first is the server that answered last, so that a dead one costs one timeout.
-	first int
+	port       string // replaces 53 in tests
+	// failures counts each server's failed queries since its last answer.
+	failures map[string]int
 }
 
 func (r *resolver) lookup(ctx context.Context, q Question) (answer, error) {
@@ -44,23 +48,43 @@ func (r *resolver) lookup(ctx context.Context, q Question) (answer, error) {
 		return answer{}, fmt.Errorf("%s lists no name server", r.resolvConf)
 	}
 
-	// A fallback, such as a public resolver, may not know a private zone. So only the
-	// first server can say that a name has no address.
-	for i := range conf.Servers {
-		index := (r.first + i) % len(conf.Servers)
-		server := conf.Servers[index]
+	return r.askInOrder(ctx, conf.Servers, cmp.Or(r.port, conf.Port), q)
+}
 
-		found, failed := ask(ctx, net.JoinHostPort(server, conf.Port), q)
-		if failed == nil && (index == 0 || len(found.addresses) > 0) {
-			r.first = index
+// askInOrder starts with the first server at every lookup. A fallback, such as a public
+// resolver, may not know a private zone, or may have other addresses for it. So its answer
+// counts only while all servers before it are down, and cannot say that there is no address.
+func (r *resolver) askInOrder(ctx context.Context, servers []string, port string, q Question) (answer, error) {
+	if r.failures == nil {
+		r.failures = map[string]int{}
+	}
+
+	var firstErr error
+	earlierAreDown := true
+	for i, server := range servers {
+		found, err := ask(ctx, net.JoinHostPort(server, port), q)
+		if err != nil {
+			r.failures[server]++
+			earlierAreDown = earlierAreDown && r.failures[server] >= failuresNeeded
+			firstErr = cmp.Or(firstErr, fmt.Errorf("name server %s: %w", server, err))
+			continue
+		}
+		delete(r.failures, server)
+
+		if i == 0 {
 			return found, nil
 		}
-		if index == 0 {
-			err = fmt.Errorf("name server %s: %w", server, failed)
+		if !earlierAreDown {
+			break
+		}
+		if len(found.addresses) > 0 {
+			found.fallback = true
+			found.ttl = min(found.ttl, idlePause) // The first server may be back soon.
+			return found, nil
 		}
 	}
 
-	return answer{}, err
+	return answer{}, firstErr
 }
 
 func ask(ctx context.Context, server string, q Question) (answer, error) {
