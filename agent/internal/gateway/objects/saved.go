@@ -1,7 +1,6 @@
 package objects
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -9,6 +8,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/agent/statefile"
+	"causeway/internal/envoyconfig"
 	"causeway/internal/kv"
 	"causeway/internal/kv/durable"
 	"causeway/internal/routing"
@@ -21,16 +21,13 @@ import (
 // maxNamed is the number of lost objects that a message names.
 const maxNamed = 20
 
-// isSecret reports whether an object may have a private key or a password hash.
+// isSecret reports whether an object may have a key, a password or its hash.
 func isSecret(key string, value []byte) bool {
 	switch id, _ := parseKey("", key); id.Kind {
 	case routing.KindSecret:
 		return true
 	case routing.KindEnvoyConfig, routing.KindClusterwideEnvoyConfig:
-		// The first is supported. The others are rejected, but only after they are stored.
-		lower := bytes.ToLower(value)
-		return bytes.Contains(lower, []byte("basic_auth")) || bytes.Contains(lower, []byte("private")) ||
-			bytes.Contains(lower, []byte("v3.secret"))
+		return envoyconfig.HasSecret(value)
 	}
 	return false
 }
