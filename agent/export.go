@@ -10,7 +10,6 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/services"
 	"causeway/clustermesh"
-	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/trust/nodeapi"
@@ -66,7 +65,7 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 			return wait.IsClosed(p.kubernetes.source.Synced()) && p.store.channels.IsUsable(p.cfg.Cluster.ID)
 		},
 		Incarnation: func(node string) uint64 {
-			return gossip.IncarnationOf(p.gossip.member, identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
+			return p.gossip.member.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
 		},
 	})
 	r.api.Unexportable, r.api.ImportProblems = p.exporter.Unexportable, p.exporter.LeaderProblems

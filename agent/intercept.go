@@ -56,7 +56,7 @@ func (p *interceptPart) Start(_ context.Context, r *runner) (err error) {
 		return nil
 	}
 	cfg := intercept.Config{
-		Tables: p.tables, Kernel: datapath.InterceptorOf(p.datapath.bpf), Self: p.node.info, Declared: p.cfg.Cluster.PodCIDRs,
+		Tables: p.tables, Kernel: p.datapath.bpf.Interceptor(), Self: p.node.info, Declared: p.cfg.Cluster.PodCIDRs,
 		Exclusive: p.cfg.Cluster.ExclusivePodCIDRs,
 		Announced: func() []netip.Prefix { return p.node.claims.Self().PodCIDRs },
 		Complete:  func() bool { return p.store.channels.IsUsable(p.cfg.Cluster.ID) },

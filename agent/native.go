@@ -48,7 +48,7 @@ type nativePart struct {
 }
 
 func (p *nativePart) Start(_ context.Context, r *runner) (err error) {
-	kernel := datapath.NativeOf(p.datapath.bpf)
+	kernel := p.datapath.bpf.Native()
 	if kernel == nil {
 		if p.cfg.Routing == api.RoutingHybrid {
 			r.Report(api.ProblemDatapath, func() []string {

@@ -20,7 +20,6 @@ import (
 	"causeway/agent/statefile"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
-	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/version"
 	"causeway/lb"
@@ -108,7 +107,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		Subnets: p.datapath.bpf.Gateway().Attachment().Subnets(),
 		Number:  p.nodeNumber.number, Families: p.nodeNumber.self().Families, EncryptsPods: encryptsPods(c),
 		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels,
-		NativeRouting: datapath.NativeOf(p.datapath.bpf) != nil,
+		NativeRouting: p.datapath.bpf.Native() != nil,
 		Version:       identity.Version{Incarnation: incarnation, Sequence: 1},
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"causeway/agent/internal/outages"
-	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 )
@@ -37,7 +36,7 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 		Network: outages.Network{
 			Ports: ports, VXLANPort: ports.VXLAN, Renew: ports.Renew, LinkDown: p.probes.linkDown,
 			AgentPorts: p.agentPorts, Dial: new(net.Dialer).DialContext, Outdated: p.outdated,
-			Unregistered: func(n identity.Node) bool { return gossip.RestartedSince(p.gossip.member, n) },
+			Unregistered: func(n identity.Node) bool { return p.gossip.member.RestartedSince(n) },
 			CanProbe:     p.canProbe, Probe: p.probe, Doubt: p.pathCheck.checker.Doubt,
 		},
 	})

@@ -2,6 +2,7 @@ package datapath
 
 import (
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -76,16 +77,18 @@ func addShaperFilter(ifindex int, at hook, sel *netlink.TcU32Sel, ifb int) error
 	return nil
 }
 
-// tunnelShaper manages the tunnel device's filters for pods' egress limits. Its zero value
-// is for cni mode, which has no limits.
+// tunnelShaper manages the tunnel device's filters for pods' egress limits. It keeps
+// SETTING_TUNNEL_SHAPED set while there is one, because compact TCP would leave before it.
 type tunnelShaper struct {
 	tunnel   int
 	settings *table[uint32, uint32]
+	// chained is false in cni mode, which has no limits, but may inherit filters.
+	chained bool
 }
 
 // adopt extends a pod's limits to its tunneled packets. It returns the endpoint's flags for that.
 func (s tunnelShaper) adopt(ep bpfEndpoint) (flags uint8, err error) {
-	if s.tunnel == 0 {
+	if !s.chained {
 		return 0, nil
 	}
 
@@ -97,8 +100,8 @@ func (s tunnelShaper) adopt(ep bpfEndpoint) (flags uint8, err error) {
 		return flags, err
 	}
 
-	if limits.ifb != 0 { // Compact TCP would leave before the filter.
-		if err := s.settings.put(uint32(bpfSettingSETTING_TUNNEL_SHAPED), 1); err != nil {
+	if limits.ifb != 0 {
+		if err := s.setShaped(true); err != nil {
 			return flags, err
 		}
 	}
@@ -120,8 +123,11 @@ func (s tunnelShaper) adopt(ep bpfEndpoint) (flags uint8, err error) {
 		exists = exists || current
 		return !current
 	})
-	if err != nil || exists || limits.ifb == 0 {
+	if err != nil || exists {
 		return flags, err
+	}
+	if limits.ifb == 0 {
+		return flags, s.followFilters()
 	}
 
 	if err := ensureClsact(s.tunnel, false); err != nil {
@@ -132,13 +138,12 @@ func (s tunnelShaper) adopt(ep bpfEndpoint) (flags uint8, err error) {
 
 // prune removes the filters of pods that are no longer connected.
 func (s tunnelShaper) prune(endpoints *table[bpfEndpointKey, bpfEndpoint]) error {
-	if s.tunnel == 0 {
-		return nil
-	}
-	filters, err := listFilters(s.tunnel, egress)
-	filters = slices.DeleteFunc(filters, func(f netlink.Filter) bool { return f.Attrs().Priority != shaperPriority })
-	if err != nil || len(filters) == 0 {
+	filters, err := s.filters()
+	if err != nil {
 		return err
+	}
+	if len(filters) == 0 {
+		return s.setShaped(false)
 	}
 
 	connected := map[[2]netlink.TcU32Key]bool{}
@@ -149,10 +154,36 @@ func (s tunnelShaper) prune(endpoints *table[bpfEndpointKey, bpfEndpoint]) error
 		return err
 	}
 
-	return removeFilters(filters, func(f netlink.Filter) bool {
-		u32, ok := f.(*netlink.U32)
-		return ok && u32.Sel != nil && len(u32.Sel.Keys) == 2 && !connected[[2]netlink.TcU32Key(u32.Sel.Keys)]
+	err = removeFilters(filters, func(f netlink.Filter) bool {
+		return !connected[[2]netlink.TcU32Key(f.(*netlink.U32).Sel.Keys)]
 	})
+	return errors.Join(err, s.followFilters())
+}
+
+// filters returns those that match a pod's MAC, which are all of type *netlink.U32.
+func (s tunnelShaper) filters() ([]netlink.Filter, error) {
+	all, err := listFilters(s.tunnel, egress)
+	return slices.DeleteFunc(all, func(f netlink.Filter) bool {
+		u32, ok := f.(*netlink.U32)
+		return !ok || u32.Priority != shaperPriority || u32.Sel == nil || len(u32.Sel.Keys) != 2
+	}), err
+}
+
+// followFilters derives the setting from the kernel's filters, which outlive the agent.
+func (s tunnelShaper) followFilters() error {
+	filters, err := s.filters()
+	if err != nil {
+		return err
+	}
+	return s.setShaped(len(filters) > 0)
+}
+
+func (s tunnelShaper) setShaped(shaped bool) error {
+	value := uint32(0)
+	if shaped {
+		value = 1
+	}
+	return s.settings.put(uint32(bpfSettingSETTING_TUNNEL_SHAPED), value)
 }
 
 // fromMAC matches a source MAC, which the pod program has verified. Unlike the source IP, it

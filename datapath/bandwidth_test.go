@@ -3,6 +3,7 @@ package datapath_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
@@ -113,6 +114,80 @@ func TestBandwidthLimitsAndPolicyBothApply(t *testing.T) {
 			})
 			expectShaped("without Causeway", 1, func() { neighbor.ns.reach(t, server) })
 		})
+	}
+}
+
+// Compact TCP would bypass an egress limit, so a node sends it only while no pod has one.
+func TestCompactTCPFollowsTheBandwidthLimits(t *testing.T) {
+	t.Parallel()
+	m := newEncryptedMeshWith(t, options{chained: true}, 1, 2)
+	east, west := m.nodes[0], m.nodes[1]
+	for _, n := range m.nodes {
+		n.addChainedPod(299) // Its address is a tunnel address in this mesh.
+		n.addChainedPod(299)
+	}
+	conn := east.addChainedPod(300).ns.mustDial(t, "tcp", west.addChainedPod(300).echoAt(t, 7001))
+
+	wantCompact := func(when string, want bool) {
+		t.Helper()
+		const size = 1 << 20
+		must(t, east.dp.OfferCompactTCP())
+		must(t, conn.SetDeadline(time.Now().Add(10*packetTimeout)))
+		exchange(t, conn, 1)
+
+		before := east.vxlanBytes()
+		exchange(t, conn, size)
+		if inVXLAN := east.vxlanBytes() - before; (inVXLAN < size) != want {
+			t.Errorf("%s: the node sent %d bytes in VXLAN, for %d bytes of TCP", when, inVXLAN, size)
+		}
+	}
+	addLimitedPod := func() *pod {
+		t.Helper()
+		p := east.addChainedPod(301)
+		p.limitBandwidth(t)
+		wantCompact("with a limit", false)
+		return p
+	}
+	disconnect := func(p *pod) {
+		east.ns.do(t, func() { must(t, east.dp.Endpoints().Delete(t.Context(), p.row)) })
+	}
+	deleteLink := func(name string) {
+		east.ns.do(t, func() { must(t, netlink.LinkDel(&netlink.Device{LinkAttrs: netlink.LinkAttrs{Name: name}})) })
+	}
+	wantCompact("at first", true)
+
+	limited := addLimitedPod()
+	disconnect(east.addChainedPod(302))
+	wantCompact("after another pod was deleted", false)
+	east.restart()
+	wantCompact("after a restart", false)
+	disconnect(limited)
+	wantCompact("after the pod was deleted", true)
+	deleteLink("shaper")
+
+	limited = addLimitedPod()
+	must(t, east.dp.Close())
+	deleteLink("shaper")
+	deleteLink(limited.link.Name)
+	east.load()
+	wantCompact("after the pod was deleted while the agent was down", true)
+
+	limited = addLimitedPod()
+	must(t, east.dp.Endpoints().Forget(limited.row))
+	east.restart()
+	wantCompact("after the agent died while it deleted the pod", true)
+	deleteLink("shaper")
+
+	limited = addLimitedPod()
+	deleteLink("shaper")
+	east.ns.do(t, func() {
+		root := netlink.QdiscAttrs{LinkIndex: limited.row.IfIndex, Parent: netlink.HANDLE_ROOT}
+		must(t, netlink.QdiscDel(&netlink.Tbf{QdiscAttrs: root}))
+		must(t, east.dp.Endpoints().Update(t.Context(), limited.row))
+	})
+	wantCompact("after the limits were removed", true)
+	if east.dp.Endpoints().IsShaped(limited.row) {
+		t.Error("the pod's packets still take the detour for an ingress limit")
 	}
 }
 

@@ -20,8 +20,7 @@ const filterPriority = 1
 
 // fallbackPriority is used if a non-BPF filter holds filterPriority, which then
 // accepts no BPF filter. Ours runs after it, and Problems reports that. The
-// previous release's filters also have this priority. The programs for external
-// clients run after the guard.
+// programs for external clients run after the guard.
 const (
 	fallbackPriority        = 0xca
 	fallbackPriorityOutside = 0xcb
@@ -84,9 +83,6 @@ func setFilter(name string, ifindex int, at hook, prog *ebpf.Program) error {
 	isPod := strings.HasPrefix(name, podLinkPrefix) || strings.HasPrefix(name, toPodPrefix)
 	switch err := ensureClsact(ifindex, isPod); {
 	case errors.Is(err, errIngressQdisc) && at == ingress: // That qdisc will do.
-	case errors.Is(err, errIngressQdisc):
-		// An earlier release may have attached it there, in the wrong direction.
-		return errors.Join(err, removeFilter(name, ifindex, at))
 	case err != nil:
 		return err
 	}

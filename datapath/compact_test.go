@@ -178,7 +178,7 @@ func TestCompactTCPIsNegotiated(t *testing.T) {
 	}
 	wantCompact("at first", true)
 
-	b.restart() // Like a rollback, it withdraws the offer.
+	b.restart() // It withdraws the offer.
 	wantCompact("without one node's offer", false)
 
 	must(t, b.dp.OfferCompactTCP())

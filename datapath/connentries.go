@@ -15,7 +15,7 @@ import (
 // for each use, because the agent adds and removes them.
 type connEntries[K, V comparable] struct {
 	first table[K, V]
-	// dir is the path of connDir, or empty if an earlier release has pinned the maps.
+	// dir is the path of connDir.
 	dir, extensions string
 }
 
@@ -24,7 +24,7 @@ func extensionName(extensions string, segment int) string { return extensions + 
 // segments yields the table's segments, which are valid during their iteration.
 func (e *connEntries[K, V]) segments(writable bool, err *error) iter.Seq[*table[K, V]] {
 	return func(yield func(*table[K, V]) bool) {
-		more := yield(&e.first) && e.dir != ""
+		more := yield(&e.first)
 		for segment := 1; more && segment < connSegments; segment++ {
 			path := filepath.Join(e.dir, extensionName(e.extensions, segment))
 			m, failed := ebpf.LoadPinnedMap(path, &ebpf.LoadPinOptions{ReadOnly: !writable})

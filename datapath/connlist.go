@@ -1,9 +1,7 @@
 package datapath
 
 import (
-	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"time"
@@ -18,10 +16,8 @@ type question = judgeQuestion
 // dropped root, and can no longer pass the directories above them.
 func (v *PolicyView) openConnDir() (err error) {
 	v.connDir, err = os.Open(filepath.Join(v.pinDir, connDir))
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	} else if err != nil {
-		return err
+	if err != nil {
+		return fmt.Errorf("open the connection tables: %w", err)
 	}
 	dir := fmt.Sprintf("/proc/self/fd/%d", v.connDir.Fd())
 	v.conns.dir, v.conns.extensions = dir, judgeMapConnMorePolicy

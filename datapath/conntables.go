@@ -16,12 +16,12 @@ import (
 )
 
 // connDir has the pins of the maps whose names start with connPrefix, and of the
-// extensions. It is among the programs' pins, which releases before 0.5.0 prune:
-// a rollback frees their memory, and the next upgrade finds nothing stale.
+// extensions. Those, and the arrays that hold them, start with extensionPrefix.
 const (
-	connDirName = "connections"
-	connDir     = "programs/" + connDirName
-	connPrefix  = "conn_"
+	connDirName     = "connections"
+	connDir         = "programs/" + connDirName
+	connPrefix      = "conn_"
+	extensionPrefix = connPrefix + "more_"
 )
 
 // connKind describes one of the tables of bpf/lib/conn_table.h.
@@ -90,6 +90,9 @@ func newConnTables(pinDir string, spec *ebpf.CollectionSpec, limit int) (*connTa
 	if err == nil {
 		err = c.share(spec)
 	}
+	if err == nil {
+		err = c.unpinUnknown()
+	}
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
@@ -111,6 +114,21 @@ func (c *connTables) share(spec *ebpf.CollectionSpec) error {
 			return err
 		}
 		c.shared[name] = pinned
+	}
+	return nil
+}
+
+// unpinUnknown frees the maps that another version has left in the directory. It keeps all
+// extensions, because those of the policy tables are opened later.
+func (c *connTables) unpinUnknown() error {
+	pins, err := os.ReadDir(c.dir)
+	for _, pin := range pins {
+		if name := pin.Name(); c.shared[name] == nil && !strings.HasPrefix(name, extensionPrefix) {
+			err = errors.Join(err, os.Remove(filepath.Join(c.dir, name)))
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("remove the unused maps in %s: %w", c.dir, err)
 	}
 	return nil
 }
@@ -167,8 +185,8 @@ func (c *connTables) use(id sweepConnTable, first *ebpf.Map, sweeper *ebpf.Progr
 	return nil
 }
 
-// begin creates the first segment's ledger. An earlier release may have left that
-// map full, so its entries get their slots before a new connection can evict one.
+// begin creates the first segment's ledger. The pinned map may be full
+// already, so its entries get their slots before a new connection can evict one.
 func (t *connTable) begin() error {
 	t.all.mu.Lock()
 	defer t.all.mu.Unlock()

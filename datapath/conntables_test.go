@@ -6,10 +6,12 @@ import (
 	"net"
 	"net/netip"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
@@ -242,7 +244,7 @@ func TestConnectionTimeouts(t *testing.T) {
 	}
 }
 
-// A rollback removes the ledgers, as upgrade does.
+// Pinned entries may have no ledger, as after upgrade.
 func TestConnectionsAreAdoptedBeyondALowerLimit(t *testing.T) {
 	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
@@ -302,4 +304,26 @@ func TestConnectionTablesGrowAndShrink(t *testing.T) {
 		return extensions() == 0
 	})
 	client.ns.churn(t, at, 30)
+}
+
+func TestUnusedConnectionPinsAreRemoved(t *testing.T) {
+	t.Parallel()
+	n := newMesh(t, options{}, 1).nodes[0]
+	client := n.addPod(300).allowAll()
+	open := client.ns.hoard(t, n.openService(80, nil, n.addPod(301).serveIdentify().addr()), 1)
+	dir := filepath.Join(n.config.PinDir, "programs", "connections")
+	before, _ := filepath.Glob(filepath.Join(dir, "*"))
+
+	for _, name := range []string{"conn_limits", "conn_ports"} {
+		stale, err := ebpf.NewMap(&ebpf.MapSpec{Type: ebpf.Array, KeySize: 4, ValueSize: 4, MaxEntries: 1})
+		must(t, err)
+		must(t, stale.Pin(filepath.Join(dir, name)))
+		must(t, stale.Close())
+	}
+	n.restart()
+
+	if after, _ := filepath.Glob(filepath.Join(dir, "*")); !slices.Equal(after, before) {
+		t.Errorf("the pins are %q, want %q", after, before)
+	}
+	wantAlive(t, open...)
 }

@@ -15,7 +15,7 @@ const (
 	upkeepInterval = 500 * time.Millisecond
 	// A table is swept within these intervals, so that it costs 0.5 % of a CPU.
 	minSweepInterval, maxSweepInterval = 5 * time.Second, time.Minute
-	// Adoption is repeated ever less often. An earlier release's programs stay
+	// Adoption is repeated ever less often. The previous agent's programs stay
 	// attached for a while, and later only races leave entries without a slot.
 	minAdoptionInterval, maxAdoptionInterval = 5 * time.Second, 30 * time.Minute
 	// growthSample is the number of slots that tell whether a segment is filling.
@@ -59,8 +59,8 @@ func (d *Datapath) Connections() (all []Usage) {
 	return all
 }
 
-// KeepConnections maintains the connection tables until ctx ends: it adopts an
-// earlier release's entries, grows and shrinks the tables, counts their use and
+// KeepConnections maintains the connection tables until ctx ends: it adopts the
+// entries without a slot, grows and shrinks the tables, counts their use and
 // follows the ephemeral port range. The programs free entries without it. It must
 // run in the node's network namespace. Failures are among [Datapath.Problems].
 func (d *Datapath) KeepConnections(ctx context.Context) error {

@@ -239,9 +239,6 @@ func (d *Datapath) load(cfg Config) error {
 		return err
 	}
 	d.Maps, d.origin = newMaps(maps), readOrigin(maps)
-	if err := d.restoreFlags(); err != nil {
-		return fmt.Errorf("adopt the previous agent's settings: %w", err)
-	}
 	d.nat.dir, d.nat.extensions = d.conns.dir, bpfMapConnMoreNat
 	if err := d.adoptLazy(cfg.PinDir, spec); err != nil {
 		return err
@@ -255,8 +252,8 @@ func (d *Datapath) load(cfg Config) error {
 	if d.scopes, err = newScopeMap(maps, d.lazy[exportsMap], &d.Maps.nodes); err != nil {
 		return fmt.Errorf("adopt the previous agent's scopes: %w", err)
 	}
-	if err := d.repairUDPShares(); err != nil {
-		return err
+	if err := d.restoreSettings(); err != nil {
+		return fmt.Errorf("adopt the previous agent's settings: %w", err)
 	}
 	d.tunnels = newTunnelMap(d.Maps, d.node, cfg.PodMTU)
 	d.tunnels.handover.m, d.tunnels.unreserved = maps.HandoverStage, d.lossCounter(bpfMapLossLOSS_RESERVED_PORTS)
@@ -265,10 +262,8 @@ func (d *Datapath) load(cfg Config) error {
 		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.admitPod, detach: d.detachPod,
 		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod, sidecars: sidecarSet{t: &d.Maps.sidecars},
 	}
-	if cfg.Chained {
-		d.endpoints.chained = true
-		d.endpoints.shaper = tunnelShaper{cfg.VXLANIndex, &d.settings}
-	}
+	d.endpoints.chained = cfg.Chained
+	d.endpoints.shaper = tunnelShaper{tunnel: cfg.VXLANIndex, settings: &d.settings, chained: cfg.Chained}
 	if err := d.endpoints.sidecars.restore(); err != nil {
 		return err
 	}
@@ -286,7 +281,7 @@ func loadMaps(spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map,
 	pinDir := cfg.PinDir
 	sizeLRUs(spec, cfg.cpuCount())
 	if cfg.Masquerade == nil {
-		shrinkMasqueradeMaps(spec)
+		spec.Maps[bpfMapMasquerades].MaxEntries = 1
 	}
 	if !cfg.NativeRouting {
 		disableNative(spec, pinDir)
@@ -294,7 +289,8 @@ func loadMaps(spec *ebpf.CollectionSpec, cfg Config, conns map[string]*ebpf.Map,
 	err := errors.Join(
 		configureFlows(spec, !cfg.DisableFlows), unpinIfDifferent(spec, pinDir, flowMaps),
 		unpinIfDifferent(spec, pinDir, []string{bpfMapFlowDatagrams}), unpinIfDifferent(spec, pinDir, nativeMaps),
-		unpinIfDifferent(spec, pinDir, masqueradeMaps), resizeMaps(spec, pinDir, cfg.MapSizes, log),
+		unpinIfDifferent(spec, pinDir, []string{bpfMapMasquerades}), sizeMasqueradeQueue06(spec, pinDir),
+		resizeMaps(spec, pinDir, cfg.MapSizes, log),
 	)
 	if err != nil {
 		return nil, err

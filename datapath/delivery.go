@@ -5,8 +5,7 @@ import (
 	"strconv"
 )
 
-// deliveryLinkPrefix names the attachments of bpf/delivery.c. The previous release
-// has its flow counter there, so each replaces the other's. It extends toPodPrefix,
+// deliveryLinkPrefix names the attachments of bpf/delivery.c. It extends toPodPrefix,
 // so that [Policies.reattach] removes the pins of deleted pods.
 const deliveryLinkPrefix = toPodPrefix + "flows-"
 

@@ -224,7 +224,7 @@ func (e *Echo) forward(record *ringbuf.Record) error {
 	}
 	var answer bpfEchoAnswer
 	if _, err := binary.Decode(record.RawSample, binary.NativeEndian, &answer); err != nil {
-		return nil // A short record comes from an older program that is about to be replaced.
+		return fmt.Errorf("decode a probe's reply: %w", err)
 	}
 	received := EchoAnswer{Node: netip.AddrFrom16(answer.Node.Bytes).Unmap(), Nonce: answer.Nonce, At: time.Now()}
 	select {

@@ -62,7 +62,7 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 		}
 		value.Flags = uint8(bpfEndpointFlagENDPOINT_WATCHED)
 		if old.Ifindex == value.Ifindex {
-			value.Flags = old.Flags
+			value.Flags = old.Flags &^ uint8(bpfEndpointFlagENDPOINT_SHAPED)
 		}
 		value.Flags |= shaped
 		if err == nil {
@@ -87,7 +87,8 @@ func (m *EndpointMap) Update(_ context.Context, ep identity.Endpoint) error {
 	return errors.Join(m.sidecars.update(ep), m.detachAll(replaced))
 }
 
-// restoreLimits applies the pods' egress limits to a tunnel device that may be new.
+// restoreLimits applies the pods' egress limits to a tunnel device that may be new, and
+// removes those that have ended without the agent.
 func (m *EndpointMap) restoreLimits() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -98,7 +99,7 @@ func (m *EndpointMap) restoreLimits() error {
 		_, err := m.shaper.adopt(ep)
 		errs = append(errs, err)
 	}
-	return errors.Join(append(errs, listErr)...)
+	return errors.Join(append(errs, listErr, m.shaper.prune(m.t))...)
 }
 
 // saveFormerIdentity keeps a pod reachable by its previous identity, for

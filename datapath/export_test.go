@@ -10,6 +10,7 @@ import (
 
 	"github.com/cilium/ebpf"
 
+	"causeway/identity"
 	"causeway/policy"
 )
 
@@ -31,7 +32,7 @@ func (d *Datapath) Writes() uint64 {
 	return m.addresses.writes.Load() + m.l7Addresses.writes.Load() + m.endpoints.writes.Load() +
 		m.nodes.writes.Load() + m.frontends.writes.Load() +
 		m.services.writes.Load() + m.slots.writes.Load() + m.outsideFrontends.writes.Load() +
-		m.outsideUsed.saved.writes.Load() + m.sources.writes.Load() + m.backends.writes.Load() +
+		m.outsideUsed.copy06.writes.Load() + m.sources.writes.Load() + m.backends.writes.Load() +
 		m.splits.writes.Load() + m.clusterSlots.writes.Load() + m.maglev.writes.Load()
 }
 
@@ -104,7 +105,7 @@ func (d *Datapath) EvictTranslations() (err error) {
 	return err
 }
 
-// ForgetSequenceNumbers makes the NAT entries look like those of an earlier release.
+// ForgetSequenceNumbers gives the NAT entries the layout with a time in place of those numbers.
 func (d *Datapath) ForgetSequenceNumbers() (err error) {
 	for key, entry := range maps.Collect(d.nat.scan(&err)) {
 		entry.Seen, entry.State = uint64(uptime()), entry.State&(1<<natFlagBits-1)
@@ -113,7 +114,7 @@ func (d *Datapath) ForgetSequenceNumbers() (err error) {
 	return err
 }
 
-// AdmitUncounted admits an address for an hour as 0.4.0 does, without shares.
+// AdmitUncounted admits an address for an hour, without counting it toward a share.
 func (v *PolicyView) AdmitUncounted(link int, a netip.Addr, id policy.ID) error {
 	names := withPeers(judgeNamed{}, map[policy.ID]uint32{id: uint32((uptime() + time.Hour).Seconds())})
 	return v.named.write(judgeNamedKey{Link: uint32(link), Address: toIP(a)}, names)
@@ -154,4 +155,13 @@ func (d *Datapath) DeliveryProgram() *ebpf.Program { return d.delivery.DeliverTo
 func (m *EndpointMap) AfterAttach(f func() error) {
 	attach := m.attach
 	m.attach = func(ifindex int) error { return errors.Join(attach(ifindex), f()) }
+}
+
+// Forget deletes only a pod's entry, which is the first step of Delete.
+func (m *EndpointMap) Forget(ep identity.Endpoint) error { return m.t.del(endpointKeys(ep)[0]) }
+
+// IsShaped reports whether a pod's entry has the flag of an ingress limit.
+func (m *EndpointMap) IsShaped(ep identity.Endpoint) bool {
+	value, _, _ := m.t.get(endpointKeys(ep)[0])
+	return value.Flags&uint8(bpfEndpointFlagENDPOINT_SHAPED) != 0
 }

@@ -439,7 +439,7 @@ func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
 	proxied.service, proxied.redirected = n.shop(), true
 	var upstream []flowEnd
 	for backend, at := range map[*pod]netip.AddrPort{near: nearAt, far: farAt} {
-		conn, err := n.dialAs(t, client.row.Identity, unix.SO_PRIORITY, at)
+		conn, err := n.dialAs(t, client.row.Identity, at)
 		if err != nil {
 			t.Fatal(err)
 		}

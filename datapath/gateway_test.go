@@ -233,25 +233,13 @@ func TestGatewayConnectsAsIngress(t *testing.T) {
 					return backend.node.drops(datapath.DropPolicy) > 0
 				})
 			}
-
-			// The previous release drops the identity.
-			must(t, n.dp.Tunnels().Update(t.Context(), n.tunnelTo(other)))
-			other.admit(remote.row, policy.World)
-			conn, err := n.dialAsGateway(t, n.row.PodSide(),
-				local.aliasAddr(remote, netip.AddrPortFrom(remote.addr(), 7080)), packetTimeout)
-			if err != nil {
-				t.Fatalf("a node that does not accept ingress must see world: %v", err)
-			}
-			conn.Close()
 		})
 	}
 }
 
-// routeFromPodSide connects the node's pod-side address with a node that accepts
-// the identity ingress.
+// routeFromPodSide connects the node's pod-side address with another node.
 func (n *node) routeFromPodSide(other *node) {
 	t, row := n.mesh.t, n.tunnelTo(other)
-	row.Gateways = true
 	must(t, n.dp.Tunnels().Update(t.Context(), row))
 	must(t, n.routes.Update(t.Context(), row))
 	pods := other.podRange()

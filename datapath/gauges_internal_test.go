@@ -26,7 +26,7 @@ var withoutGauge = []struct{ maps, reason string }{
 	{"policy_detours conn_more_detour", "reported by Connections as `redirected-connections`"},
 	{"conn_ledgers conn_holders conn_rejections pin() grow() addExtension()", "parts of those four tables"},
 	{"conn_settings", "their limits, the ranges and sequences of `nat-ports`, flags, and the rate limit of native samples"},
-	{"masquerade_queue", "unused, and kept for a rollback"},
+	{"masquerade_queue", "always empty; see skew06.go"},
 	{
 		"addresses backends slots cluster_slots frontends outside_frontends services splits",
 		"sized by a setting, and reported by MapUsage and the problem map-full",

@@ -31,9 +31,8 @@ type Interceptor struct {
 	attachErr atomic.Pointer[error]
 }
 
-// InterceptorOf returns the interceptor, which is idle without
-// [Config.EncryptPods].
-func InterceptorOf(d *Datapath) *Interceptor { return &d.interceptor }
+// Interceptor returns the interceptor, which is idle without [Config.EncryptPods].
+func (d *Datapath) Interceptor() *Interceptor { return &d.interceptor }
 
 // InterceptEntry is either an IP of another node, or pod IPs whose packets are
 // dropped while the address map has no node for them.

@@ -20,7 +20,7 @@ func (n *node) intercept(t *testing.T, other *node) identity.Tunnel {
 	row, ip := n.encryptedTo(other, 0, 0), other.row.Address
 	row.EncryptsPods = true
 	must(t, n.dp.Tunnels().Update(t.Context(), row))
-	must(t, datapath.InterceptorOf(n.dp).Put(datapath.InterceptEntry{Prefix: netip.PrefixFrom(ip, ip.BitLen()), Node: ip}))
+	must(t, n.dp.Interceptor().Put(datapath.InterceptEntry{Prefix: netip.PrefixFrom(ip, ip.BitLen()), Node: ip}))
 	return row
 }
 

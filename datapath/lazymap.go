@@ -30,8 +30,8 @@ const (
 // lazyMap is a pinned map that is created by the first write, in any process,
 // and reads as empty until then. It is safe for concurrent use.
 //
-// The pin is authoritative and the slot follows it, because releases before
-// 0.5.0 create and replace pins without knowing of slots.
+// The pin is authoritative and the slot follows it, because a process may die
+// between the two writes, and resizing replaces only the pin.
 type lazyMap struct {
 	pinDir, name string
 	spec         func() (*ebpf.MapSpec, error)
@@ -151,7 +151,7 @@ func (l *lazyMap) pinNew() (*ebpf.Map, error) {
 func (l *lazyMap) link(m *ebpf.Map) error {
 	slot, err := ebpf.LoadPinnedMap(l.path()+slotSuffix, nil)
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil // No program reads the map, or the agent runs an older release.
+		return nil // No program reads the map.
 	}
 	if err != nil {
 		return err
@@ -248,13 +248,4 @@ func (all lazyMaps) each(do func(*lazyMap) error) (err error) {
 		err = errors.Join(err, do(l))
 	}
 	return err
-}
-
-func (all lazyMaps) allExist() bool {
-	for _, l := range all {
-		if l.MaxEntries() == 0 {
-			return false
-		}
-	}
-	return true
 }

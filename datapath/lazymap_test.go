@@ -75,7 +75,7 @@ func TestMapsAreCreatedOnFirstUse(t *testing.T) {
 
 	n.openSticky(first, second)
 	want("with session affinity", "policy_detours", "policy_named", "sessions")
-	// After a rollback, an earlier release may have pinned a map that no slot holds.
+	// An agent may have died after it pinned the map, and before it filled the slot.
 	must(t, n.pinned(t, "sessions_slot").Delete(uint32(0)))
 	n.restart()
 	if by := client.answers(t, 40); len(by) != 1 {

@@ -62,7 +62,8 @@ func (m *Maps) withFailures(f *writeBudget) *Maps {
 	broken := &Maps{}
 	broken.frontends.m = m.frontends.m
 	broken.outsideFrontends.m = m.outsideFrontends.m
-	broken.outsideUsed.bind(m.outsideUsed.key, m.outsideUsed.settings.m, m.outsideUsed.saved.m)
+	broken.outsideUsed.bind(m.outsideUsed.key, m.outsideUsed.settings.m)
+	broken.outsideUsed.copy06.m = m.outsideUsed.copy06.m
 	broken.sources.m = m.sources.m
 	broken.l7Addresses.m = m.l7Addresses.m
 	broken.splits.m = m.splits.m

@@ -199,8 +199,7 @@ func (t *splitTables) removeBackend(svc *service, be *backend) error {
 }
 
 // restore adopts the previous agent's splits, completes any interrupted change,
-// and deletes the entries that no frontend uses. An earlier release, which does
-// not know these maps, may have run in between.
+// and deletes the entries that no frontend uses.
 func (t *splitTables) restore(frontends map[frontendID]bpfFrontend, services map[uint32]*service) (err error) {
 	used := map[uint32]bool{}
 	for _, f := range frontends {

@@ -164,8 +164,8 @@ func TestFullSplitMapIsReportedAndBlocksNothing(t *testing.T) {
 	must(t, compareSplit(m, &f, byKey([]lb.Target{b, c})))
 }
 
-// An earlier release rewrites frontends without a split or Maglev, and leaves the new maps alone.
-func TestLeftoversOfADowngradeAreDeleted(t *testing.T) {
+// An agent may die after it has rewritten a frontend without a split or Maglev.
+func TestUnusedSplitsAndTablesAreDeleted(t *testing.T) {
 	m := newTestMaps(t, smallMaps)
 	frontends, targets := newTestBalancer(t, m)
 	f := splitFrontend(lb.SplitCluster{ID: 2})

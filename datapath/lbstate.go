@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"sync"
 
 	"golang.org/x/sys/unix"
@@ -150,18 +151,39 @@ func (b *balancer) setFrontend(key frontendID, policy bpfFrontend, port portID) 
 	return err
 }
 
-// putFrontend writes a frontend. The first external frontend enables the
-// programs' lookups for external packets, and the first local redirect theirs.
+// putFrontend writes a frontend, and enables the lookups that it needs.
 func (b *balancer) putFrontend(key frontendID, policy bpfFrontend) error {
-	switch err := b.maps.frontendsOf(key.outside).put(key.bpfFrontendKey, policy); {
-	case err != nil:
+	if err := b.maps.frontendsOf(key.outside).put(key.bpfFrontendKey, policy); err != nil {
 		return err
-	case key.outside:
-		return b.maps.outsideUsed.set(true)
-	case key.Cluster == redirectSpace:
-		return b.maps.redirectsUsed.set(true)
+	}
+	if flag := b.flagFor(key); flag != nil {
+		return flag.set(true)
 	}
 	return nil
+}
+
+// flagFor returns the flag without which the programs skip a frontend, or nil.
+func (b *balancer) flagFor(key frontendID) *usedFlag {
+	switch {
+	case key.outside:
+		return &b.maps.outsideUsed
+	case key.Cluster == redirectSpace:
+		return &b.maps.redirectsUsed
+	}
+	return nil
+}
+
+// neededFlags returns the flags that the current frontends need.
+func (b *balancer) neededFlags() (flags []*usedFlag) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+
+	for key := range b.frontends {
+		if flag := b.flagFor(key); flag != nil && !slices.Contains(flags, flag) {
+			flags = append(flags, flag)
+		}
+	}
+	return flags
 }
 
 func (b *balancer) deleteFrontend(key frontendID) error {

@@ -52,7 +52,7 @@ func lruSize(declared uint32, cpus int) uint32 {
 }
 
 // sizeLRUs sizes those of an object's LRU maps for the CPUs that are private to it,
-// or that every release replaces when their size differs.
+// or that an agent replaces when their size differs.
 func sizeLRUs(spec *ebpf.CollectionSpec, cpus int) {
 	for name, m := range spec.Maps {
 		switch name {
@@ -71,7 +71,7 @@ func sizeLRUs(spec *ebpf.CollectionSpec, cpus int) {
 }
 
 // largeSuffix marks the pin of an enlarged map. It needs its own name, because
-// releases before 0.5.0 reject a pin of another size.
+// loading rejects a pin of another size than the declared one.
 const largeSuffix = "_large"
 
 // enlarge replaces *m, the LRU map that is pinned as name, if it is too small for

@@ -101,10 +101,10 @@ func OpenMaps(pinDir string) (*Maps, error) {
 func newMaps(all *bpfMaps) *Maps {
 	m := &Maps{drops: all.Drops, l7Listeners: all.L7Listeners, l7Fallbacks: all.L7Fallbacks}
 	m.l7Addresses.m, m.l7Targets.m = all.L7Addresses, all.L7Targets
-	m.redirectsUsed.bind(bpfSettingSETTING_REDIRECTS_USED, all.ConnSettings, all.RedirectsUsed)
+	m.redirectsUsed.bind(bpfSettingSETTING_REDIRECTS_USED, all.ConnSettings)
 	m.sidecars.m = all.Sidecars
 	m.gatewayListeners = all.GatewayListeners
-	m.gatewayUsed.bind(bpfSettingSETTING_GATEWAY_USED, all.ConnSettings, all.GatewayUsed)
+	m.gatewayUsed.bind(bpfSettingSETTING_GATEWAY_USED, all.ConnSettings)
 	m.gatewayIPs.m = all.GatewayIps
 	m.announced.m = all.GatewayAnnounced
 	m.activity.m = all.NodeActivity
@@ -118,7 +118,7 @@ func newMaps(all *bpfMaps) *Maps {
 	m.former.m = all.FormerIdentities
 	m.flows.m, m.sightings.m, m.aliases.m = all.Flows, all.Sightings, all.Aliases
 	m.outsideFrontends.m = all.OutsideFrontends
-	m.outsideUsed.bind(bpfSettingSETTING_OUTSIDE_USED, all.ConnSettings, all.OutsideUsed)
+	m.outsideUsed.bind(bpfSettingSETTING_OUTSIDE_USED, all.ConnSettings)
 	m.sources.m = all.Sources
 	m.ownAddresses.m = all.OwnAddresses
 	m.addresses.m, m.endpoints.m, m.nodes.m = all.Addresses, all.Endpoints, all.Nodes
@@ -127,19 +127,20 @@ func newMaps(all *bpfMaps) *Maps {
 	m.close = []*ebpf.Map{all.Addresses, all.Endpoints, all.Nodes, all.Frontends, all.Services, all.Slots,
 		all.NativePaths, all.NativeSources, all.NativeMessages, all.UnderlayFragments, all.CompactPeers,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.SessionsSlot, all.EchoAnswers,
-		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.OutsideUsed, all.Sources, all.Nat,
+		all.L7Addresses, all.L7Listeners, all.L7Fallbacks, all.OutsideFrontends, all.Sources, all.Nat,
 		all.OwnAddresses, all.Aliases, all.NodeActivity,
-		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayUsed, all.GatewayIps,
+		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayIps,
 		all.GatewayPortsSlot, all.PolicySockets, all.GatewayAnnounced,
 		all.UdpSockets, all.UdpLater, all.UdpShares, all.MapLosses,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities, all.DualPeersSlot,
-		all.Splits, all.ClusterSlotsSlot, all.Maglev, all.L7Targets, all.RedirectsUsed, all.Sidecars, all.AuthRoles,
+		all.Splits, all.ClusterSlotsSlot, all.Maglev, all.L7Targets, all.Sidecars, all.AuthRoles,
 		all.Intercepts,
 		all.BalancerProgram, all.PeerScopes, all.PeerExportsSlot, all.HiddenSockets,
 		all.ConnLedgers, all.ConnSettings, all.ConnHolders, all.ConnRejections, all.Scratch,
 		all.ConnMoreNat, all.ConnMoreMasq, all.HandoverStage,
-		all.Masquerades, all.MasqueradeQueue, all.MasqueradeIps, all.Unmasqueraded, all.PolicyCache, all.PolicyEpoch}
+		all.Masquerades, all.MasqueradeIps, all.Unmasqueraded, all.PolicyCache, all.PolicyEpoch}
+	m.bindFlagCopies06(all)
 	return m
 }
 

@@ -171,8 +171,8 @@ func copyMap(to, from *ebpf.Map) (entries int, err error) {
 // adoptMapSizes makes an object file's spec match the maps that it will share.
 func adoptMapSizes(spec *ebpf.CollectionSpec, maps map[string]*ebpf.Map) {
 	for name, m := range spec.Maps {
-		if _, sized := sizedMaps[name]; sized || slices.Contains(masqueradeMaps, name) ||
-			slices.Contains(nativeMaps, name) || (m.Type == ebpf.LRUHash && maps[name] != nil) {
+		if _, sized := sizedMaps[name]; sized || slices.Contains(nativeMaps, name) ||
+			(m.Type == ebpf.LRUHash && maps[name] != nil) {
 			m.MaxEntries = maps[name].MaxEntries()
 		}
 	}

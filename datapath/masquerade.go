@@ -18,9 +18,6 @@ type Masquerade struct {
 	Exclude []netip.Prefix
 }
 
-// masqueradeMaps are shrunk while the feature is off.
-var masqueradeMaps = []string{bpfMapMasquerades, bpfMapMasqueradeQueue}
-
 // metadataServices always go through the host stack, because firewall rules
 // commonly block or redirect pods' access to them.
 var metadataServices = []netip.Prefix{
@@ -29,12 +26,6 @@ var metadataServices = []netip.Prefix{
 }
 
 const masqueradeIsOff = "masquerade.bpf has no effect, so nftables masquerades: "
-
-func shrinkMasqueradeMaps(spec *ebpf.CollectionSpec) {
-	for _, name := range masqueradeMaps {
-		spec.Maps[name].MaxEntries = 1
-	}
-}
 
 // configureMasquerade adds the programs' variables.
 func (d *Datapath) configureMasquerade(cfg Config, maps *bpfMaps, variables map[string]any) error {

@@ -169,7 +169,7 @@ func (t *nameTable[K, V]) classify(
 		switch {
 		case pod == nil:
 			stale = append(stale, e)
-		// Only under an earlier release can a pod have gained half of the map.
+		// A pinned map may have uncounted entries, with which one pod exceeds half of it.
 		case e.until > began[e.peer] && names[e.peer] < namesKeptPerAddress && pod.inUse < t.limit/2:
 			names[e.peer]++
 			pod.inUse++

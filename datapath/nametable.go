@@ -7,8 +7,8 @@ import (
 	"time"
 )
 
-// nameTable divides a map of DNS answers among pods. For the sake of rollbacks
-// these are LRU maps, so it keeps them from ever filling up.
+// nameTable divides a map of DNS answers among pods. These are LRU maps,
+// which would evict any pod's entries, so it keeps them from ever filling up.
 //
 // A pod may add an entry while it has less than a quarter of the map, and less
 // than what is free. Otherwise it waits for a sweep (see namesweep.go), which other
@@ -36,8 +36,7 @@ type nameTable[K, V comparable] struct {
 	retry map[uint32]time.Time
 }
 
-// nameLimit leaves a margin for concurrent writers, and for a draining proxy of a
-// release that does not count its entries.
+// nameLimit leaves a margin for concurrent writers.
 func nameLimit(cpus int) int { return usableEntries(namedMax-256, cpus) }
 
 // overShareError means that a pod has no room left, and nothing to give up.

@@ -54,8 +54,8 @@ type NativePath struct {
 	Sides [2]netip.Addr
 }
 
-// NativeOf returns nil unless Config.NativeRouting is in effect.
-func NativeOf(d *Datapath) *Native {
+// Native returns nil unless Config.NativeRouting is in effect.
+func (d *Datapath) Native() *Native {
 	if d.native.link == 0 {
 		return nil
 	}

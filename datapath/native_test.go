@@ -28,10 +28,10 @@ func (p *pod) sendNatively(t *testing.T, to *node) datapath.NativePath {
 	defer socket.Close()
 	hop, err := socket.NextHop(to.row.Address)
 	must(t, err)
-	sender, later := datapath.NativeOf(p.node.dp), time.Now().Add(time.Hour)
+	sender, later := p.node.dp.Native(), time.Now().Add(time.Hour)
 	path := datapath.NativePath{Hop: hop, Expires: [2]time.Time{later, later}, Generation: 2}
 	path.Sides[0] = to.podSide()
-	must(t, datapath.NativeOf(to.dp).SetSources(p.node.row.Address, map[netip.Addr]identity.Number{p.addr(): p.row.Identity}))
+	must(t, to.dp.Native().SetSources(p.node.row.Address, map[netip.Addr]identity.Number{p.addr(): p.row.Identity}))
 	must(t, sender.SetPods(map[netip.Addr]datapath.NativePod{p.addr(): {Identity: p.row.Identity, Generation: 2}}))
 	must(t, sender.SetPath(to.row.Address, path))
 	outlastNativeCache()
@@ -120,14 +120,14 @@ func testNativeSender(t *testing.T, client, server *pod) {
 	client.setLocalIdentity(t, trusted)
 	stale := path
 	stale.Generation--
-	must(t, datapath.NativeOf(n.dp).SetPath(to, stale))
+	must(t, n.dp.Native().SetPath(to, stale))
 	want("an identity that is not acknowledged", true, datagram)
 	stale = path
 	stale.Expires[client.addr().BitLen()/128] = time.Now()
-	must(t, datapath.NativeOf(n.dp).SetPath(to, stale))
+	must(t, n.dp.Native().SetPath(to, stale))
 	want("a lease in the other family only", true, datagram)
 
-	must(t, datapath.NativeOf(n.dp).SetPath(to, path))
+	must(t, n.dp.Native().SetPath(to, path))
 	want("a new lease", false, datagram)
 	n.setTunnel(server.node, identity.TunnelClosed)
 	n.dropsSYN(t, "a node that needs encryption", client.ns, at, datapath.DropUnencrypted)
@@ -143,7 +143,7 @@ func testNativeReceiver(t *testing.T, client, server *pod) {
 
 	n.restart()
 	client.ns.dialAndExchange(t, "udp", at, 100).Close()
-	must(t, datapath.NativeOf(n.dp).SetSources(client.node.row.Address, nil))
+	must(t, n.dp.Native().SetSources(client.node.row.Address, nil))
 	outlastNativeCache()
 	n.dropsSYN(t, "a pod that is not announced", client.ns, at, datapath.DropSpoofedAddress)
 

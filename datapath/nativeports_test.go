@@ -60,21 +60,21 @@ func TestNativeNodePort(t *testing.T) {
 		defer conn.Close()
 		s.wantTunneled(t, "with both paths", conn, false, false)
 
-		must(t, datapath.NativeOf(s.entry.dp).SetPath(there.row.Address, datapath.NativePath{}))
+		must(t, s.entry.dp.Native().SetPath(there.row.Address, datapath.NativePath{}))
 		s.wantTunneled(t, "without a path from the entry node", conn, true, false)
-		must(t, datapath.NativeOf(s.entry.dp).SetPath(there.row.Address, s.out))
+		must(t, s.entry.dp.Native().SetPath(there.row.Address, s.out))
 
 		expired := s.back
 		expired.Expires = [2]time.Time{}
-		must(t, datapath.NativeOf(there.dp).SetPath(here, expired))
+		must(t, there.dp.Native().SetPath(here, expired))
 		s.wantTunneled(t, "after the backend's lease", conn, true, true)
 
-		old := s.back
-		old.Sides = [2]netip.Addr{}
-		must(t, datapath.NativeOf(there.dp).SetPath(here, old))
-		s.wantTunneled(t, "with an entry node of 0.5.0", conn, true, true)
+		sideless := s.back
+		sideless.Sides = [2]netip.Addr{}
+		must(t, there.dp.Native().SetPath(here, sideless))
+		s.wantTunneled(t, "without the entry node's pod-side addresses", conn, true, true)
 
-		must(t, datapath.NativeOf(there.dp).SetPath(here, s.back))
+		must(t, there.dp.Native().SetPath(here, s.back))
 		s.wantTunneled(t, "with both paths again", conn, false, false)
 		if unwanted := unwantedDrops(s.entry, there); len(unwanted) != 0 {
 			t.Errorf("packets were dropped: %v", unwanted)

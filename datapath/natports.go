@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"os"
+	"slices"
 	"sync/atomic"
 )
 
@@ -102,7 +103,8 @@ func (d *Datapath) portProblems() (problems []string) {
 		problems = append(problems, fmt.Sprintf("%sit needs the ports below the sysctl net.ipv4.ip_local_port_range, "+
 			"which must start at %d or higher", masqueradeIsOff, firstUserPort+minNATPorts))
 	}
-	if d.outsideUsed.isSet() && free.count < fewNATPorts {
+	// The flag itself stays set after the last external frontend.
+	if free.count < fewNATPorts && slices.Contains(d.balancer.neededFlags(), &d.outsideUsed) {
 		shared := ""
 		if free.overlap {
 			shared = ", which the host's sockets use too"

@@ -49,7 +49,7 @@ func (n *node) numberedTunnelTo(other *node) identity.Tunnel {
 	row := identity.Tunnel{
 		Cluster: r.Cluster, ClusterID: r.ClusterID, Node: r.Name, Mode: identity.TunnelPlain, Address: r.Address,
 		MTU:    n.mesh.options.podMTU(),
-		Number: r.Number, Families: r.Families, AddressAliased: peer, Unrouted: !peer, Gateways: true,
+		Number: r.Number, Families: r.Families, AddressAliased: peer, Unrouted: !peer,
 	}
 	if r.Numbered() {
 		row.Ranges = n.rangesOf(other)

@@ -57,7 +57,6 @@ const (
 	outsideMapLearned           = "learned"
 	outsideMapMaglev            = "maglev"
 	outsideMapMasqueradeIps     = "masquerade_ips"
-	outsideMapMasqueradeQueue   = "masquerade_queue"
 	outsideMapMasquerades       = "masquerades"
 	outsideMapNat               = "nat"
 	outsideMapNativeCache       = "native_cache"
@@ -208,7 +207,6 @@ type outsideMapSpecs struct {
 	Learned           *ebpf.MapSpec `ebpf:"learned"`
 	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
 	MasqueradeIps     *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	MasqueradeQueue   *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades       *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
 	NativeCache       *ebpf.MapSpec `ebpf:"native_cache"`
@@ -331,7 +329,6 @@ type outsideMaps struct {
 	Learned           *ebpf.Map `ebpf:"learned"`
 	Maglev            *ebpf.Map `ebpf:"maglev"`
 	MasqueradeIps     *ebpf.Map `ebpf:"masquerade_ips"`
-	MasqueradeQueue   *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades       *ebpf.Map `ebpf:"masquerades"`
 	Nat               *ebpf.Map `ebpf:"nat"`
 	NativeCache       *ebpf.Map `ebpf:"native_cache"`
@@ -405,7 +402,6 @@ func (m *outsideMaps) Close() error {
 		m.Learned,
 		m.Maglev,
 		m.MasqueradeIps,
-		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
 		m.NativeCache,

@@ -55,7 +55,6 @@ const (
 	outsideL3MapLearned           = "learned"
 	outsideL3MapMaglev            = "maglev"
 	outsideL3MapMasqueradeIps     = "masquerade_ips"
-	outsideL3MapMasqueradeQueue   = "masquerade_queue"
 	outsideL3MapMasquerades       = "masquerades"
 	outsideL3MapNat               = "nat"
 	outsideL3MapNativeCache       = "native_cache"
@@ -202,7 +201,6 @@ type outsideL3MapSpecs struct {
 	Learned           *ebpf.MapSpec `ebpf:"learned"`
 	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
 	MasqueradeIps     *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	MasqueradeQueue   *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades       *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
 	NativeCache       *ebpf.MapSpec `ebpf:"native_cache"`
@@ -323,7 +321,6 @@ type outsideL3Maps struct {
 	Learned           *ebpf.Map `ebpf:"learned"`
 	Maglev            *ebpf.Map `ebpf:"maglev"`
 	MasqueradeIps     *ebpf.Map `ebpf:"masquerade_ips"`
-	MasqueradeQueue   *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades       *ebpf.Map `ebpf:"masquerades"`
 	Nat               *ebpf.Map `ebpf:"nat"`
 	NativeCache       *ebpf.Map `ebpf:"native_cache"`
@@ -395,7 +392,6 @@ func (m *outsideL3Maps) Close() error {
 		m.Learned,
 		m.Maglev,
 		m.MasqueradeIps,
-		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
 		m.NativeCache,

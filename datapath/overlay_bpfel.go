@@ -60,7 +60,6 @@ const (
 	overlayMapMaglev            = "maglev"
 	overlayMapMapLosses         = "map_losses"
 	overlayMapMasqueradeIps     = "masquerade_ips"
-	overlayMapMasqueradeQueue   = "masquerade_queue"
 	overlayMapMasquerades       = "masquerades"
 	overlayMapNat               = "nat"
 	overlayMapNativeCache       = "native_cache"
@@ -215,7 +214,6 @@ type overlayMapSpecs struct {
 	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
 	MapLosses         *ebpf.MapSpec `ebpf:"map_losses"`
 	MasqueradeIps     *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	MasqueradeQueue   *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades       *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
 	NativeCache       *ebpf.MapSpec `ebpf:"native_cache"`
@@ -344,7 +342,6 @@ type overlayMaps struct {
 	Maglev            *ebpf.Map `ebpf:"maglev"`
 	MapLosses         *ebpf.Map `ebpf:"map_losses"`
 	MasqueradeIps     *ebpf.Map `ebpf:"masquerade_ips"`
-	MasqueradeQueue   *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades       *ebpf.Map `ebpf:"masquerades"`
 	Nat               *ebpf.Map `ebpf:"nat"`
 	NativeCache       *ebpf.Map `ebpf:"native_cache"`
@@ -421,7 +418,6 @@ func (m *overlayMaps) Close() error {
 		m.Maglev,
 		m.MapLosses,
 		m.MasqueradeIps,
-		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
 		m.NativeCache,

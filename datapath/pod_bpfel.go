@@ -53,7 +53,6 @@ const (
 	podMapLearned           = "learned"
 	podMapMaglev            = "maglev"
 	podMapMasqueradeIps     = "masquerade_ips"
-	podMapMasqueradeQueue   = "masquerade_queue"
 	podMapMasquerades       = "masquerades"
 	podMapNat               = "nat"
 	podMapNativeCache       = "native_cache"
@@ -198,7 +197,6 @@ type podMapSpecs struct {
 	Learned           *ebpf.MapSpec `ebpf:"learned"`
 	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
 	MasqueradeIps     *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	MasqueradeQueue   *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades       *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
 	NativeCache       *ebpf.MapSpec `ebpf:"native_cache"`
@@ -319,7 +317,6 @@ type podMaps struct {
 	Learned           *ebpf.Map `ebpf:"learned"`
 	Maglev            *ebpf.Map `ebpf:"maglev"`
 	MasqueradeIps     *ebpf.Map `ebpf:"masquerade_ips"`
-	MasqueradeQueue   *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades       *ebpf.Map `ebpf:"masquerades"`
 	Nat               *ebpf.Map `ebpf:"nat"`
 	NativeCache       *ebpf.Map `ebpf:"native_cache"`
@@ -390,7 +387,6 @@ func (m *podMaps) Close() error {
 		m.Learned,
 		m.Maglev,
 		m.MasqueradeIps,
-		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
 		m.NativeCache,

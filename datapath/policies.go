@@ -113,13 +113,6 @@ func (p *Policies) load(v *PolicyView) error {
 	if err := v.lazy.each((*lazyMap).adopt); err != nil {
 		return err
 	}
-	// Releases before 0.5.0 create every map. One of their proxies may still be
-	// draining, and cannot evaluate any policy without these two.
-	if p.d.lazy.allExist() {
-		if err := errors.Join(v.lazy[namedMap].create(), v.lazy[detoursMap].create()); err != nil {
-			return err
-		}
-	}
 	l, err := p.loader.with(v.all, p.d.conns.shared)
 	if err != nil {
 		return err

@@ -10,8 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
@@ -187,8 +185,7 @@ func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
 	})
 }
 
-// The proxies connect from the node's pod network IP, and so does the NAT of an
-// earlier release, which sends no client address.
+// The proxies connect from the node's pod network IP, which hides the client's address.
 func TestHiddenClientsFailClosed(t *testing.T) {
 	t.Parallel()
 	m := newPodsMesh(t, options{}, 1, 2)
@@ -204,7 +201,7 @@ func TestHiddenClientsFailClosed(t *testing.T) {
 		backend.ns.do(t, func() { serveEcho(t, at) })
 		as := func(who identity.Number) dialer {
 			return func(timeout time.Duration) (net.Conn, error) {
-				return n.dialAsWithin(t, who, unix.SO_PRIORITY, at, timeout)
+				return n.dialAsWithin(t, who, at, timeout)
 			}
 		}
 		clients := []dialer{as(client.row.Identity), as(identity.World), func(timeout time.Duration) (net.Conn, error) {

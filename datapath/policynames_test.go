@@ -21,7 +21,7 @@ func TestCachedAnswersKeepTheirExpiry(t *testing.T) {
 	for range 600 { // more than one batch
 		addresses = append(addresses, addresses[len(addresses)-1].Next())
 	}
-	must(t, view.RecordAnswer(client.addr(), "a.example.", addresses, time.Hour)) // as under an older agent
+	must(t, view.RecordAnswer(client.addr(), "a.example.", addresses, time.Hour)) // before the cache exists
 	must(t, view.CacheAnswers())
 	must(t, view.RecordAnswer(client.addr(), "A.example.", addresses, time.Hour))
 	must(t, view.RecordAnswer(client.addr(), "a.example.", addresses, time.Second))

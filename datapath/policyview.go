@@ -41,7 +41,7 @@ type PolicyView struct {
 	counters      nameCounters
 
 	pinDir  string
-	connDir *os.File // nil under a release before 0.5.0
+	connDir *os.File
 	lazy    lazyMaps
 
 	writeMu sync.Mutex
@@ -56,7 +56,6 @@ func OpenPolicyView(pinDir string) (*PolicyView, error) {
 	}
 	v.detours.first.m = v.lazy[detoursMap]
 	v.initNames()
-	optional := []string{judgeMapPolicyNodes, judgeMapPolicyPodCidrs, judgeMapPolicyNamedSlot, judgeMapPolicyDetoursSlot}
 	for name, into := range map[string]*kernelMap{
 		bpfMapEndpoints: &v.endpoints.m, bpfMapAddresses: &v.addresses.m, bpfMapNodes: &v.nodes.m,
 		judgeMapPolicySubjects: &v.subjects.m, judgeMapPolicyRules: &v.rules.m, judgeMapPolicyClasses: &v.classes.m,
@@ -68,9 +67,6 @@ func OpenPolicyView(pinDir string) (*PolicyView, error) {
 		m, err := ebpf.LoadPinnedMap(filepath.Join(pinDir, name+largeSuffix), nil)
 		if errors.Is(err, fs.ErrNotExist) {
 			m, err = ebpf.LoadPinnedMap(filepath.Join(pinDir, name), nil)
-		}
-		if slices.Contains(optional, name) && errors.Is(err, fs.ErrNotExist) {
-			continue // The agent runs an older release.
 		}
 		if err != nil {
 			return nil, errors.Join(fmt.Errorf("opening map %s in %s: %w", name, pinDir, err), v.Close())
@@ -184,7 +180,7 @@ func hostPrefixKey(a netip.Addr) bpfAddressKey { return toPrefixKey(netip.Prefix
 // locate fills in a peer's identity, and reports whether that is authenticated.
 func (v *PolicyView) locate(s *policy.Sighting) (authenticated bool, err error) {
 	address, inMesh, err := v.addresses.get(hostPrefixKey(s.Peer))
-	if !inMesh && err == nil && v.nodeAddresses.m != nil {
+	if !inMesh && err == nil {
 		var node uint32
 		node, _, err = v.nodeAddresses.get(toIP(s.Peer))
 		s.PeerIdentity = cmp.Or(s.PeerIdentity, identity.Number(node))
@@ -253,7 +249,7 @@ func (v *PolicyView) addressPeers(s *policy.Sighting, set uint64) (peers []polic
 		class, _, err = v.ranges.get(hostPrefixKey(s.Peer))
 		return nil, class, err
 	}
-	if !s.PeerIdentity.Reserved() && s.Source&sourceRelayed == 0 && v.podCIDRs.m != nil {
+	if !s.PeerIdentity.Reserved() && s.Source&sourceRelayed == 0 {
 		class, _, err = v.podCIDRs.get(hostPrefixKey(s.Peer))
 	}
 	return []policy.ID{id, id | policy.Outside}, class, err

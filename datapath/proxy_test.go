@@ -347,13 +347,13 @@ func TestNodeIsNotReachableAtAService(t *testing.T) {
 
 // dialAs connects as the node's proxy does on behalf of an identity, which it
 // sets with a socket option unless it is 0.
-func (n *node) dialAs(t *testing.T, who identity.Number, option int, to netip.AddrPort) (net.Conn, error) {
+func (n *node) dialAs(t *testing.T, who identity.Number, to netip.AddrPort) (net.Conn, error) {
 	t.Helper()
-	return n.dialAsWithin(t, who, option, to, packetTimeout)
+	return n.dialAsWithin(t, who, to, packetTimeout)
 }
 
 func (n *node) dialAsWithin(
-	t *testing.T, who identity.Number, option int, to netip.AddrPort, timeout time.Duration,
+	t *testing.T, who identity.Number, to netip.AddrPort, timeout time.Duration,
 ) (net.Conn, error) {
 	t.Helper()
 	var source netip.Addr
@@ -369,7 +369,7 @@ func (n *node) dialAsWithin(
 				must(t, unix.SetsockoptInt(int(fd), unix.SOL_IPV6, unix.IPV6_FREEBIND, 1))
 			}
 			if who != 0 {
-				must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option,
+				must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY,
 					int(int32(uint32(identity.ProxyTag|uint32(who))))))
 			}
 		})
@@ -417,14 +417,11 @@ func TestProxyConnectsInTheClientsName(t *testing.T) {
 		farAt, nearAt := at(far), at(near)
 		for _, c := range []struct {
 			as, vni identity.Number
-			option  int
 		}{
-			{client.row.Identity, client.row.Identity, unix.SO_PRIORITY}, {0, identity.RemoteNode, 0},
-			{identity.Host, identity.RemoteNode, unix.SO_PRIORITY},
-			{client.row.Identity, client.row.Identity, unix.SO_MARK}, // as in the previous release
+			{client.row.Identity, client.row.Identity}, {0, identity.RemoteNode}, {identity.Host, identity.RemoteNode},
 		} {
 			next := a.capture()
-			conn, err := a.dialAs(t, c.as, c.option, farAt)
+			conn, err := a.dialAs(t, c.as, farAt)
 			if err != nil {
 				t.Errorf("as %s: %v", c.as, err)
 				continue
@@ -439,7 +436,7 @@ func TestProxyConnectsInTheClientsName(t *testing.T) {
 				t.Errorf("as %s: on the wire is VNI %d, want %d", c.as, p.vni, c.vni)
 			}
 		}
-		conn, err := a.dialAs(t, client.row.Identity, unix.SO_PRIORITY, nearAt)
+		conn, err := a.dialAs(t, client.row.Identity, nearAt)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -112,7 +112,7 @@ func (r *socketReset) serviceOf(s *tcpSocket) lb.FrontendKey {
 	if s.peer.Backend == backend && s.peer.BackendPort == port {
 		return lb.FrontendKey{Address: s.peer.Service.addr(), Port: toBE16(s.peer.ServicePort), Protocol: lb.TCP}
 	}
-	// The programs of earlier releases stored nothing in the socket.
+	// A socket without that storage may still be in the cache.
 	key := bpfTranslationKey{
 		Cookie: s.cookie, Address: backend, Port: port, Protocol: unix.IPPROTO_TCP, Cluster: addressSpace,
 	}

@@ -12,7 +12,7 @@ import (
 )
 
 // withoutBackends points a restricted frontend at a port that has no targets. The
-// programs then have nothing to fall back to, whichever release they are from and
+// programs then have nothing to fall back to,
 // whether or not an agent runs. The proxy gets the real targets from the agent.
 func withoutBackends(f lb.Frontend) lb.Frontend {
 	f.ServicePort.Port += "/restricted" // No port has such a name.

@@ -7,20 +7,12 @@ import "errors"
 type usedFlag struct {
 	key      bpfSetting
 	settings table[uint32, uint32]
-	// saved is the flag's own map. The previous release reads and writes only that,
-	// so it is the one to trust at a start.
-	saved table[uint32, uint32]
+	copy06   flagCopy06
 }
 
-func (f *usedFlag) bind(key bpfSetting, settings, saved kernelMap) {
+func (f *usedFlag) bind(key bpfSetting, settings kernelMap) {
 	f.key = key
 	f.settings.m = settings
-	f.saved.m = saved
-}
-
-func (f *usedFlag) isSet() bool {
-	value, _, _ := f.saved.get(0)
-	return value != 0
 }
 
 func (f *usedFlag) set(used bool) error {
@@ -29,23 +21,21 @@ func (f *usedFlag) set(used bool) error {
 		value = 1
 	}
 
-	if err := f.saved.put(0, value); err != nil {
+	if err := f.copy06.write(value); err != nil {
 		return err
 	}
 	return f.settings.put(uint32(f.key), value)
 }
 
-// restoreFlags must precede the programs, which would otherwise skip the open
-// connections of node ports and Gateways after an upgrade.
-func (m *Maps) restoreFlags() error {
-	// After a rollback, the WireGuard devices no longer take compact TCP.
-	errs := []error{m.settings.put(uint32(bpfSettingSETTING_COMPACT), 0)}
-	for _, f := range []*usedFlag{&m.outsideUsed, &m.gatewayUsed, &m.redirectsUsed} {
-		value, _, err := f.saved.get(0)
-		if err == nil {
-			err = f.set(value != 0)
-		}
-		errs = append(errs, err)
+// restoreSettings corrects the settings that a previous agent has left. It must precede the
+// programs, which would otherwise skip the open connections of node ports and Gateways if
+// the settings map is new.
+func (d *Datapath) restoreSettings() error {
+	// This agent has yet to prepare its WireGuard devices for compact TCP.
+	errs := []error{d.settings.put(uint32(bpfSettingSETTING_COMPACT), 0)}
+
+	for _, flag := range d.balancer.neededFlags() {
+		errs = append(errs, flag.set(true))
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, d.Gateway().updateUsedFlag())...)
 }

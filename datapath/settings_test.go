@@ -6,8 +6,8 @@ import (
 	"testing"
 )
 
-// Release 0.5.0 has the flags only in their own maps. An agent that ignored those would
-// skip the node ports until it rewrites a frontend.
+// The pinned frontends may be older than the settings map. An agent that did not derive
+// the flags would skip the node ports until it rewrites a frontend.
 func TestNodePortsSurviveWithoutTheSettingsMap(t *testing.T) {
 	t.Parallel()
 	m := newOutsideMesh(t, options{}, 1)

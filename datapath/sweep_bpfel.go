@@ -81,7 +81,6 @@ const (
 	sweepMapFrontends        = "frontends"
 	sweepMapLearned          = "learned"
 	sweepMapMasqueradeIps    = "masquerade_ips"
-	sweepMapMasqueradeQueue  = "masquerade_queue"
 	sweepMapMasquerades      = "masquerades"
 	sweepMapNat              = "nat"
 	sweepMapOutsideFrontends = "outside_frontends"
@@ -165,7 +164,6 @@ type sweepMapSpecs struct {
 	Frontends        *ebpf.MapSpec `ebpf:"frontends"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
 	MasqueradeIps    *ebpf.MapSpec `ebpf:"masquerade_ips"`
-	MasqueradeQueue  *ebpf.MapSpec `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.MapSpec `ebpf:"masquerades"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	OutsideFrontends *ebpf.MapSpec `ebpf:"outside_frontends"`
@@ -223,7 +221,6 @@ type sweepMaps struct {
 	Frontends        *ebpf.Map `ebpf:"frontends"`
 	Learned          *ebpf.Map `ebpf:"learned"`
 	MasqueradeIps    *ebpf.Map `ebpf:"masquerade_ips"`
-	MasqueradeQueue  *ebpf.Map `ebpf:"masquerade_queue"`
 	Masquerades      *ebpf.Map `ebpf:"masquerades"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	OutsideFrontends *ebpf.Map `ebpf:"outside_frontends"`
@@ -248,7 +245,6 @@ func (m *sweepMaps) Close() error {
 		m.Frontends,
 		m.Learned,
 		m.MasqueradeIps,
-		m.MasqueradeQueue,
 		m.Masquerades,
 		m.Nat,
 		m.OutsideFrontends,

@@ -107,7 +107,7 @@ func TestSocketsOutliveTheirCachedTranslations(t *testing.T) {
 			t.Errorf("flows that name the Service, by protocol: %v", attributed)
 		}
 
-		// 0.4.0 needs the cache after a rollback, so only open sockets occupy it.
+		// Some sockets rely on the cache alone, so only open ones occupy it.
 		unconnected.WriteToUDPAddrPort([]byte("?"), n.shop())
 		open := []net.Conn{unconnected}
 		for _, network := range []string{"tcp", "udp"} {

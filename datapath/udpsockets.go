@@ -66,20 +66,6 @@ func (s *UDPSockets) Lost() (lost []LostSocket, err error) {
 	}
 }
 
-// repairUDPShares keeps a pod from being charged for more sockets than the node has.
-// After a rollback, sockets close without returning their part of the share.
-func (m *Maps) repairUDPShares() error {
-	all, err := (&table[uint64, bpfUdpPeer]{m: m.udpPeers}).usage()
-	total := int64(all.Used)
-	for namespace, share := range m.udpShares.scan(&err) {
-		if share.Peers > total && err == nil {
-			share.Peers = total
-			err = m.udpShares.write(namespace, share)
-		}
-	}
-	return err
-}
-
 // udpBatch is the number of sockets read at a time. It must exceed the size of
 // any hash bucket.
 const udpBatch = 1024

@@ -53,11 +53,6 @@ func TestMapsGrowWithCPUs(t *testing.T) {
 			t.Errorf("%+v, want one entry, and room beyond the CPUs' free lists", u)
 		}
 	}
-	for pin, want := range map[string]uint32{"flows": 16384, "sightings": 16384, "policy_denials": 4096} {
-		if got := n.pinned(t, pin).MaxEntries(); got != want {
-			t.Errorf("%s has %d entries, but 0.4.0 starts only with %d", pin, got, want)
-		}
-	}
 }
 
 func TestBusyUDPFlowsAreSampled(t *testing.T) {

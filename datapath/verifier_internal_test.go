@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/netip"
-	"slices"
 	"testing"
 
 	"causeway/internal/dev/testenv"
@@ -75,7 +74,7 @@ func TestProgramsLoad(t *testing.T) {
 			}
 			for name, m := range spec.Maps {
 				m.Pinning = ebpf.PinNone
-				if slices.Contains(masqueradeMaps, name) {
+				if name == bpfMapMasquerades {
 					m.MaxEntries = 1
 				}
 			}

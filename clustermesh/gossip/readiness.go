@@ -87,7 +87,7 @@ func (g *Gossip) Readinesses() map[string]*Readiness {
 }
 
 // IncarnationOf returns that of the latest agent heard from on a node, or 0.
-func IncarnationOf(g *Gossip, node identity.NodeName) uint64 {
+func (g *Gossip) IncarnationOf(node identity.NodeName) uint64 {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if d := g.deltas.ledger.get(factsKey(node)); d != nil {
@@ -98,8 +98,8 @@ func IncarnationOf(g *Gossip, node identity.NodeName) uint64 {
 
 // RestartedSince reports whether a node runs a later agent than the one that wrote
 // its entry, even if that agent cannot send its facts.
-func RestartedSince(g *Gossip, entry identity.Node) bool {
-	if IncarnationOf(g, entry.NodeName()) > entry.Incarnation {
+func (g *Gossip) RestartedSince(entry identity.Node) bool {
+	if g.IncarnationOf(entry.NodeName()) > entry.Incarnation {
 		return true
 	}
 	g.mu.Lock()

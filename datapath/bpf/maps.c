@@ -61,8 +61,7 @@ struct {
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
 } layout SEC(".maps");
 
-/* Copies of three settings. No program reads them, but those of 0.5.0 do after a rollback,
- * and they tell a starting agent what the node has had. */
+/* No program uses the next four maps. They are pinned for the sake of ../skew06.go. */
 #define FLAG_MAP(name)                               \
 	struct {                                     \
 		__uint(type, BPF_MAP_TYPE_ARRAY);    \
@@ -75,6 +74,13 @@ struct {
 FLAG_MAP(outside_used);
 FLAG_MAP(gateway_used);
 FLAG_MAP(redirects_used);
+
+struct {
+	__uint(type, BPF_MAP_TYPE_QUEUE);
+	__uint(max_entries, 16 * 1024);
+	__type(value, struct nat_tuple);
+	__uint(pinning, LIBBPF_PIN_BY_NAME);
+} masquerade_queue SEC(".maps");
 
 /* Referenced so that bpf2go generates these types too. */
 const enum drop_reason unused_drop_reason __attribute__((unused));

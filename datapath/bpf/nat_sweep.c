@@ -18,7 +18,8 @@ static __always_inline bool pod_is_gone(const struct conn_work *w, const struct 
 	return conn_is_idle(w->view.seen, w->now, CONN_IDLE_PENDING) && !endpoint_lookup(pod);
 }
 
-/* Completes an entry of a release before 0.5.0 that is only a key, and returns its phase. */
+/* Dates a bare key, completes it if its socket is open, and returns its phase; see
+ * nat_complete_bare. */
 static __always_inline enum conn_phase nat_complete(struct __sk_buff *skb, struct conn_work *w)
 {
 	const struct nat_tuple *key = &w->view.key.tuple;
@@ -32,8 +33,7 @@ static __always_inline enum conn_phase nat_complete(struct __sk_buff *skb, struc
 	nat_tuple_reverse(&w->other.tuple, key);
 	if (key->protocol != IPPROTO_TCP || !socket_is_open(socket_state(skb, &w->other.tuple, OWN_NETNS, true)))
 		return CONN_UNKNOWN;
-	entry->to = *key;
-	entry->state = NAT_ANSWERED;
+	nat_complete_bare(entry, key);
 	return CONN_OPEN;
 }
 
@@ -76,7 +76,8 @@ __noinline int nat_is_main(void)
 		return nat_remove();
 	if (key->cluster != NAT_EXTERNAL)
 		return key->cluster == NAT_POD_REPLIES;
-	/* Only a reverse entry has other flags. Before 0.5.0, it starts without any. */
+	/* Only a reverse entry has other flags. A pinned pair may have none at all, and then
+	 * the forward entry is the one whose key is a frontend. */
 	if ((entry->state | other->state) & ~NAT_TUNNELED)
 		return (entry->state & ~NAT_TUNNELED) != 0;
 	return !outside_lookup(&key->dst, key->dport, key->protocol);

@@ -335,16 +335,6 @@ int from_overlay(struct __sk_buff *skb)
 	return balance(skb, &p, true, identity, &verdict) ? verdict : to_host(skb, identity);
 }
 
-/* Returns the identity of the gateway proxy's packets to a node. An earlier release
- * gets the least privileged one that it accepts: world, or this node for responses
- * from one of its addresses. */
-static __always_inline __u32 gateway_identity(struct __sk_buff *skb, const struct packet *p, const struct node *to)
-{
-	if (to && (to->flags & NODE_GATEWAYS))
-		return IDENTITY_INGRESS;
-	return !is_pod_side(&p->src) && is_tcp_reply(skb, p) ? IDENTITY_REMOTE_NODE : IDENTITY_WORLD;
-}
-
 /* Returns the identity for a packet that no pod program has redirected: this node's, or
  * that of the proxy's client. */
 static __always_inline __u32 sender_identity(struct __sk_buff *skb, const struct packet *p)
@@ -435,7 +425,7 @@ int to_overlay(struct __sk_buff *skb)
 	if (outside_is_used() && !nat_host_reply(skb, &p, &link, &reply))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	node = node_lookup(&dst->tunnel);
-	identity = is_from_gateway(skb) ? gateway_identity(skb, &p, node) : sender_identity(skb, &p);
+	identity = is_from_gateway(skb) ? IDENTITY_INGRESS : sender_identity(skb, &p);
 	if (node && !identity_is_reserved(identity) && scope_hides(node->cluster, identity))
 		return drop(skb, DROP_SCOPE_SOURCE, EGRESS); /* the proxy's client */
 	if (node && !reply && !is_pod_side(&p.src) && !scope_track_host(skb, node->cluster))

@@ -423,9 +423,8 @@ int to_pod(struct __sk_buff *skb)
 	ep = endpoint_lookup(&w->packet.dst);
 	if (ep && ep->ifindex != skb->ifindex)
 		return PASS; /* A bridge floods another pod's packet. */
-	/* An agent without policy support clears the flag, but leaves this program
-	 * attached. On a bridge, a pod also receives multicast and link-local
-	 * packets. */
+	/* The flag and this program's attachment do not change together. On a bridge, a pod
+	 * also receives multicast and link-local packets. */
 	if (ep ? ep->flags & ENDPOINT_POLICY : chained_cluster) {
 		const __u32 sender = routed_sender(skb, &w->packet);
 

@@ -63,9 +63,7 @@ static __always_inline int reject(struct __sk_buff *skb, enum direction directio
 static __always_inline void tag(struct __sk_buff *skb)
 {
 	skb->priority = wireguard_tag;
-	/* For a redirect, which clears the priority, and for the previous release's overlay
-	 * program, in case of a rollback. */
-	skb->mark = wireguard_tag;
+	skb->mark = wireguard_tag; /* for a redirect, which clears the priority */
 }
 
 static __always_inline __u32 own_slot(void)

@@ -3,7 +3,7 @@
  *
  * The otherwise unused inner source MAC holds a tag and the address's last 4 bytes. The
  * rest of an IPv6 address follows the IP packet, where every IP stack ignores it as
- * link-layer padding. Earlier releases can therefore ignore both. */
+ * link-layer padding. */
 #pragma once
 
 #include "net.h"

@@ -5,7 +5,7 @@
  * hold what VXLAN's headers would. from_wireguard restores the packet, and passes it to
  * the VXLAN device, where from_overlay checks it like any other.
  *
- * Each pair of nodes negotiates this in its packets, so that a rollback needs neither
+ * Each pair of nodes negotiates this in its packets, so that a change needs neither
  * etcd nor the other node's agent. A node that accepts compact TCP sends it, or VXLAN
  * with COMPACT_OFFER_TTL. Any other packet from it withdraws the offer, and so does silence.
  * See docs/develop/formats.md. */

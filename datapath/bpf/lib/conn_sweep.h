@@ -13,7 +13,8 @@ enum conn_job {
 	 * counts the open ones. */
 	CONN_SWEEP,
 	/* These two are followed by count keys. They give slots to the entries that have none,
-	 * such as an earlier release's, and delete those that have ended. */
+	 * because they are older than the ledger or have lost a race, and delete those that
+	 * have ended. */
 	CONN_ADOPT_OPEN,
 	CONN_ADOPT_REST,
 };

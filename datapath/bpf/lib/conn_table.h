@@ -1,7 +1,7 @@
 /* The storage of the connection tables. conn_ledger.h decides what they hold.
  *
- * A table has up to four segments. The first is a preallocated LRU map with the format
- * and size that earlier releases expect, so an upgrade or a rollback copies nothing. It
+ * A table has up to four segments. The first is a preallocated LRU map with a fixed
+ * format and size, so an upgrade or a rollback copies nothing. It
  * never evicts, because the ledger keeps it from filling. The others, the extensions, are
  * hash maps that the agent adds when open connections need the room. An entry never
  * moves, so a change of the limit cannot lose one.

@@ -49,8 +49,7 @@ struct echo {
 };
 
 /* May follow the message of a large echo, which then counts only if the underlay has not
- * fragmented it. These are the source addresses of the two nodes' packets, after any NAT.
- * Releases before 0.6.0 send zeros, and return these unread. */
+ * fragmented it. These are the source addresses of the two nodes' packets, after any NAT. */
 struct echo_ends {
 	struct ip_addr requester;
 	struct ip_addr responder;

@@ -16,8 +16,8 @@ enum endpoint_flag {
 	/* Programs set the next two, on first use: */
 	ENDPOINT_NAT = 2, /* it sends packets to Services; see nat_pods.h */
 	ENDPOINT_SERVES_NAT = 4, /* it has external clients; see nat_forward.h */
-	/* It was added under programs that set ENDPOINT_SERVES_NAT in CNI mode too, which
-	 * those of release f73770f6 do not. */
+	/* ENDPOINT_SERVES_NAT has been kept since the entry was added. A pinned entry without
+	 * this flag may have external clients that no program has noted. */
 	ENDPOINT_WATCHED = 8,
 	ENDPOINT_FOREIGN_NAT = 16, /* set by programs; see foreign_nat.h */
 	ENDPOINT_SHAPED = 32, /* a qdisc on its veth limits its ingress; see ../../bandwidth.go */

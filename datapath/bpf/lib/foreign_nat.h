@@ -5,7 +5,7 @@
  * reset it. So replies return the way that their connection came.
  *
  * The entries share NAT_TUNNEL_ARRIVALS with cluster_tunnel.h and handover.h, whose remote
- * addresses differ, so that the previous release can expire them after a rollback. */
+ * addresses differ. */
 #pragma once
 
 #include "addresses.h"

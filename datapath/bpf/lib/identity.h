@@ -40,21 +40,10 @@ static __always_inline bool identity_is_reserved(__u32 identity)
  * there is no tag. */
 static __always_inline __u32 identity_take_tag(struct __sk_buff *skb)
 {
-	__u32 priority = skb->priority, mark = skb->mark;
-	__u32 identity = 0;
+	const __u32 priority = skb->priority;
 
-	/* Keeps the compiler from using one pointer for both fields, which the verifier rejects. */
-	asm volatile("" : "+r"(priority), "+r"(mark));
-	if ((priority & PROXY_TAG_MASK) == PROXY_TAG) {
-		identity = priority & ~PROXY_TAG_MASK;
-		priority = 0;
-	} else if ((mark & PROXY_TAG_MASK) == PROXY_TAG) {
-		/* The previous release's proxy, which runs until its last connection
-		 * ends, puts the tag in the mark. */
-		identity = mark & ~PROXY_TAG_MASK;
-		mark = 0;
-	}
-	skb->priority = priority;
-	skb->mark = mark;
-	return identity;
+	if ((priority & PROXY_TAG_MASK) != PROXY_TAG)
+		return 0;
+	skb->priority = 0;
+	return priority & ~PROXY_TAG_MASK;
 }

@@ -3,8 +3,7 @@
 
 #include "net.h"
 
-/* The VNI of intercepted packets. It is in the range of reserved identities, so earlier
- * releases drop it. */
+/* The VNI of intercepted packets. It is in the range of reserved identities, so no pod has it. */
 #define INTERCEPT_VNI 255
 /* The priority of such a packet for the host, on its way to the load balancer. */
 #define INTERCEPT_TAG 0xca000005

@@ -11,7 +11,6 @@
 
 /* Two entries per connection. Preallocated like every LRU map: about 40 MiB. */
 #define MASQUERADES_MAX (256 * 1024)
-#define MASQUERADES_RECENT (16 * 1024)
 
 /* Entries keep time in ticks of 134 ms. */
 #define MASQUERADE_TICK_SHIFT 27
@@ -44,14 +43,6 @@ static __always_inline struct masquerade *masquerade_lookup(const struct nat_tup
 {
 	return conn_lookup(&masquerades, &conn_more_masq, key);
 }
-
-/* Unused. After a rollback, release 0.4.0 keeps the connections only if it finds this map. */
-struct {
-	__uint(type, BPF_MAP_TYPE_QUEUE);
-	__uint(max_entries, MASQUERADES_RECENT);
-	__type(value, struct nat_tuple);
-	__uint(pinning, LIBBPF_PIN_BY_NAME);
-} masquerade_queue SEC(".maps");
 
 #define UNMASQUERADED_MAX 4096
 

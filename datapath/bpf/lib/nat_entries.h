@@ -134,6 +134,14 @@ __noinline int nat_add_single(__u32 lane)
 	return conn_commit(conn_store(&nat, &conn_more_nat, conn_segment(w), &work->key, &work->entry, BPF_ANY));
 }
 
+/* A pinned map may hold an untranslated connection as a bare key, with a value of zeros.
+ * Its next packet or ../nat_sweep.c completes the entry, whichever comes first. */
+static __always_inline void nat_complete_bare(struct nat *entry, const struct nat_tuple *key)
+{
+	entry->to = *key;
+	entry->state = NAT_ANSWERED;
+}
+
 /* Tracks the packet on an untranslated connection with the key work->key. Reports whether
  * that exists. A client's SYN belongs to none that has ended. */
 __noinline int nat_track_single(int from_client)
@@ -143,12 +151,10 @@ __noinline int nat_track_single(int from_client)
 
 	if (!entry || (is_syn(&work->packet) && (!from_client || nat_phase(entry) != CONN_OPEN)))
 		return false;
-	if (!entry->to.protocol) { /* Releases before 0.5.0 store only the key. */
-		entry->to = work->key;
-		entry->state = NAT_ANSWERED;
-	} else if (nat_is_expired(entry)) {
+	if (!entry->to.protocol)
+		nat_complete_bare(entry, &work->key);
+	else if (nat_is_expired(entry))
 		return false;
-	}
 	nat_touch(entry, &work->packet, from_client);
 	return true;
 }

@@ -21,7 +21,7 @@ enum node_flag {
 	NODE_EITHER = 1,
 	/* Its pods have alias IPs; see aliases.h. */
 	NODE_ALIASED = 2,
-	/* It accepts the ingress identity, which earlier releases drop. */
+	/* Set for every node, and read by no program; see ../../skew06.go. */
 	NODE_GATEWAYS = 4,
 	/* Its addresses have aliases in its cluster's ranges; see alias_ranges.h. */
 	NODE_RANGES = 8,

@@ -72,7 +72,7 @@ enum effect_flag {
 	EFFECT_NARROW = 8,
 	EFFECT_DNS = 16,
 	EFFECT_AUTHENTICATED = 32,
-	/* With EFFECT_ALLOW: how the rule matches. Sets of earlier releases have neither. */
+	/* With EFFECT_ALLOW: how the rule matches. A pinned set may have neither. */
 	EFFECT_BY_NAME = 64,
 	EFFECT_BY_ADDRESS = 128,
 };
@@ -265,8 +265,7 @@ static __noinline bool is_authenticated(const struct question *q)
 }
 
 /* Adds the effects for a client whose address is hidden, and reports whether it
- * is one. A set lacks that peer if its ingress rules have no CIDR, or if an
- * earlier release has compiled it. */
+ * is one. A set lacks that peer if its ingress rules have no CIDR. */
 static __always_inline bool sum_add_hidden(struct sum *sum, const struct question *q)
 {
 	const __u64 peer = ip_addr_is_v4(&q->peer.address) ? PEER_HIDDEN_V4 : PEER_HIDDEN_V6;

@@ -26,15 +26,14 @@ struct connection {
 	__u64 judged; /* time of the verdict, in ns since boot, plus JUDGED_FLAGS */
 	__u64 allowed; /* when it was last allowed, as a conn_stamp */
 	__u8 verdict;
-	/* Bytes and not bits, because two CPUs write them. Releases before 0.5.0 clear them. */
+	/* Bytes and not bits, because two CPUs write them. They are 0 if unknown. */
 	__u8 opening; /* enum opening, or 0 */
 	__u8 closed[2]; /* the TCP_FIN and TCP_RST of the client, and of the server */
 	__u32 masqueraded; /* set if it has a host address, but is not the host's */
 };
 
-/* The connection was allowed by a rule that requires authentication. The pinned maps
- * have no spare field. A release without this bit reads it as an expired verdict,
- * and overwrites it. */
+/* The connection was allowed by a rule that requires authentication. It is a bit of
+ * the time, because the pinned maps have no spare field. */
 #define JUDGED_AUTHENTICATED (1ULL << 63)
 /* Likewise: the connection is known to be open until its closed bytes say otherwise. */
 #define JUDGED_TRACKED (1ULL << 62)

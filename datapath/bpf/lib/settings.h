@@ -1,5 +1,5 @@
 /* The numbers that the agent changes while the programs run. They share a map, because a
- * program can use only 64. A starting agent writes all of them; see ../../settings.go. */
+ * program can use only 64. The map is pinned, so they outlive the agent; see ../../settings.go. */
 #pragma once
 
 #include "net.h"
@@ -21,7 +21,7 @@ enum setting {
 	SETTING_REDIRECTS_USED,
 	/* Nonzero while this node accepts compact TCP; see compact.h. */
 	SETTING_COMPACT,
-	/* Nonzero once the VXLAN device has had a filter for a pod's bandwidth limit. */
+	/* Nonzero while the VXLAN device has a filter for a pod's bandwidth limit. */
 	SETTING_TUNNEL_SHAPED,
 	/* By slot: the index of the WireGuard device. */
 	SETTING_WIREGUARD_LINKS = 32,

@@ -7,8 +7,8 @@
 #include "udp_peers.h"
 
 /* Preallocated like every LRU map: about 4 MiB. It is a cache of what tcp_peers.h and
- * udp_sockets.h store in the sockets. Releases before 0.5.0 rely on it alone, so it is
- * always written, and read first. */
+ * udp_sockets.h store in the sockets. A socket without that storage relies on it alone,
+ * so it is always written, and read first. */
 #define TRANSLATIONS_MAX (32 * 1024)
 
 struct translation_key {

@@ -14,7 +14,7 @@
 
 static __always_inline bool is_from_wireguard(const struct __sk_buff *skb)
 {
-	/* A device may still have the previous release's program, which sets only the mark. */
+	/* A redirect clears the priority, and leaves only the mark. */
 	return (skb->priority & WIREGUARD_TAG_MASK) == WIREGUARD_TAG ||
 	       (skb->mark & WIREGUARD_TAG_MASK) == WIREGUARD_TAG;
 }
