@@ -13,7 +13,6 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/kv"
-	"causeway/kvstore"
 	"causeway/testbed/bubble"
 )
 
@@ -44,7 +43,7 @@ func TestRosterChoosesLiveNodes(t *testing.T) {
 		t.Errorf("the first proxies of 50 peers: %v", first)
 	}
 	before := r.Proxies("east")
-	i := slices.IndexFunc(before, func(p kvstore.Proxy) bool { return !p.Self })
+	i := slices.IndexFunc(before, func(p kv.Proxy) bool { return !p.Self })
 	if at := netip.MustParseAddrPort(before[i].Address); at.Port() != 7958 {
 		t.Errorf("a proxy's address is %s", at)
 	}

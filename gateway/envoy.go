@@ -134,8 +134,6 @@ func serveEnvoy(r *run, id routing.ID) {
 		if i > 0 {
 			route.ID.Name += "/" + strconv.Itoa(i) // No object's name has a slash.
 		}
-		route.Rules = slices.Clone(route.Rules)
-		route.CloseForOlderProxies()
 		if err := r.row(routing.Change{Route: &route}); err == nil {
 			out.served += len(route.Parents)
 		} else {

@@ -11,8 +11,8 @@ import (
 )
 
 // FilteredPrefix has no keys. A user who may read it is served the keys under
-// [Prefix] that the embedded server's [Filter] admits. Any other etcd, including
-// that of an earlier release, denies this user every key.
+// [Prefix] that the embedded server's [Filter] admits. An etcd without
+// that filter denies this user every key.
 const FilteredPrefix = "causeway/filtered/v1/"
 
 // Filter hides keys from the limited users of the embedded server. Roles cannot

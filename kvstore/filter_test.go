@@ -221,6 +221,6 @@ func TestServerWithoutFilterDeniesAFilteredUser(t *testing.T) {
 		t.Errorf("CheckFilter: %v", err)
 	}
 	if entries, err := p.dialAs(t, "peer-west").List(ctx, kv.Prefix); !errors.Is(err, kv.ErrDenied) {
-		t.Errorf("after a rollback, the peer lists %v, %v", entries, err)
+		t.Errorf("without the filter, the peer lists %v, %v", entries, err)
 	}
 }

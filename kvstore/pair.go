@@ -59,7 +59,7 @@ const (
 
 // proxyConn is a client of a proxy.
 type proxyConn struct {
-	Proxy
+	kv.Proxy
 	name string
 	conn *grpc.ClientConn
 	// rtt is its RTT to the etcd as a time.Duration, or 0 if it has not reported one.
@@ -82,7 +82,7 @@ func wanTimeoutOf(proxies []*proxyConn, base time.Duration, trips int) time.Dura
 	return rtt.Timeout(base, time.Duration(slices.Min(reported)), trips)
 }
 
-func newProxyConn(p Proxy, share SharedConfig) (*proxyConn, error) {
+func newProxyConn(p kv.Proxy, share SharedConfig) (*proxyConn, error) {
 	conn, err := grpc.NewClient("passthrough:///proxy",
 		grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return share.Dial(ctx, p) }),
 		grpc.WithTransportCredentials(insecure.NewCredentials()), // share.Dial has secured the connection

@@ -73,7 +73,7 @@ func TestProxyWatchRespondsLikeEtcd(t *testing.T) {
 	put(t, s.writer, prefix+"end", nil)
 	must(t, s.writer.Delete(t.Context(), prefix+"end"))
 
-	dial := func(ctx context.Context, p Proxy) (net.Conn, error) {
+	dial := func(ctx context.Context, p kv.Proxy) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", p.Address)
 	}
 	proxy, err := newProxyConn(s.nodes[0].proxy, SharedConfig{Name: "west", Dial: dial})

@@ -123,7 +123,7 @@ func (s *Shared) setRoute(kind routeKind, via ...*proxyConn) {
 // router chooses a Shared's route and checks its health. Its goroutine owns it.
 type router struct {
 	*Shared
-	conns map[Proxy]*proxyConn
+	conns map[kv.Proxy]*proxyConn
 	// failing is since when no two proxies have worked, or zero.
 	failing time.Time
 	// verifyAt is when this node tries an etcd that the proxies cannot reach, and
@@ -232,7 +232,7 @@ func (r *router) candidates() (others []*proxyConn, self, decided bool) {
 	maps.DeleteFunc(r.penalties, func(_ string, p penalty) bool { return now.After(p.until) })
 	all, decided := r.proxies, r.decided
 	_, selfAvoided := r.penalties[selfNode]
-	usable := slices.DeleteFunc(slices.Clone(all), func(p Proxy) bool {
+	usable := slices.DeleteFunc(slices.Clone(all), func(p kv.Proxy) bool {
 		_, avoided := r.penalties[p.Node]
 		return avoided
 	})

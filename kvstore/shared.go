@@ -13,10 +13,6 @@ import (
 )
 
 const (
-	// MaxProxies is how many proxies a Shared considers. It uses two, so at most
-	// this many nodes of a cluster watch a peer's etcd, and normally two.
-	MaxProxies = kv.MaxProxies
-
 	// proxyLinger is how long a node stays a proxy after the last request for it.
 	proxyLinger = 15 * time.Second
 	// stallPenalty is how long a proxy is avoided after it failed to deliver, and
@@ -27,16 +23,13 @@ const (
 	maxReadFailures = 8
 )
 
-// Proxy is a node of the local cluster that may forward a peer's etcd.
-type Proxy = kv.Proxy
-
 // SharedConfig configures how a cluster's nodes share a peer's etcd.
 type SharedConfig struct {
 	// Name identifies the etcd to the proxies: see [NewProxyServer].
 	Name string
 	// Dial connects to another node's [ProxyServer]. It must authenticate the
 	// node and encrypt the connection.
-	Dial func(ctx context.Context, p Proxy) (net.Conn, error)
+	Dial func(ctx context.Context, p kv.Proxy) (net.Conn, error)
 	// Peers, if set, returns the number of etcds that the node follows in this way.
 	// With many, it sends no health checks while the watches deliver the heartbeat.
 	Peers func() int
@@ -57,7 +50,7 @@ type Shared struct {
 	// state guards the fields below. It is taken before etcd.mu.
 	state sync.Mutex
 	// proxies is valid once decided is set.
-	proxies []Proxy
+	proxies []kv.Proxy
 	decided bool
 	nodes   int
 	route   *route
@@ -91,15 +84,15 @@ func DialShared(ctx context.Context, cfg Config, share SharedConfig) (*Shared, e
 	s := &Shared{etcd: e, share: share, log: cfg.Log, penalties: map[string]penalty{}, readFailures: map[string]int{}}
 	s.route = newRoute(e.ctx, routeNone, nil)
 	e.spawn(func() { connectionChanges(e.ctx, e.client.ActiveConnection(), e.checkNow) })
-	e.spawn(func() { (&router{Shared: s, conns: map[Proxy]*proxyConn{}}).run(e.ctx) })
+	e.spawn(func() { (&router{Shared: s, conns: map[kv.Proxy]*proxyConn{}}).run(e.ctx) })
 	e.spawn(func() { e.session.run(e.ctx, e.tracker) })
 	return s, nil
 }
 
 // SetProxies sets the proxies in order of preference, which must be the same on
 // all nodes, and the number of nodes. Without proxies, watches are direct.
-func (s *Shared) SetProxies(proxies []Proxy, nodes int) {
-	proxies = slices.Clone(proxies[:min(len(proxies), MaxProxies)])
+func (s *Shared) SetProxies(proxies []kv.Proxy, nodes int) {
+	proxies = slices.Clone(proxies[:min(len(proxies), kv.MaxProxies)])
 	s.state.Lock()
 	changed := !s.decided || !slices.Equal(proxies, s.proxies)
 	s.proxies, s.decided, s.nodes = proxies, true, nodes

@@ -82,7 +82,7 @@ type site struct {
 type siteNode struct {
 	*Shared
 	*mirror
-	proxy Proxy
+	proxy kv.Proxy
 	stop  func()
 	// hung, forging and cutOff are faults: the proxy sends nothing, it alters the
 	// value "honest", and the node cannot connect to the etcd.
@@ -93,7 +93,7 @@ func startSite(t *testing.T, nodes int, prepare func(*site)) *site {
 	s := &site{t: t, etcd: startObserved(t)}
 	s.writer = s.etcd.dial(t, nil)
 	for i := range nodes {
-		s.nodes = append(s.nodes, &siteNode{proxy: Proxy{Node: fmt.Sprint("node", i), Address: port.Reserve(t)}})
+		s.nodes = append(s.nodes, &siteNode{proxy: kv.Proxy{Node: fmt.Sprint("node", i), Address: port.Reserve(t)}})
 	}
 	if prepare != nil {
 		prepare(s)
@@ -116,7 +116,7 @@ func (s *site) start(i int) {
 		return faultyConn{conn, func(data []byte) { s.wan.Add(int64(len(data))) }}, err
 	}
 	store, err := DialShared(ctx, cfg,
-		SharedConfig{Name: "west", Peers: func() int { return s.peers }, Dial: func(dial context.Context, p Proxy) (net.Conn, error) {
+		SharedConfig{Name: "west", Peers: func() int { return s.peers }, Dial: func(dial context.Context, p kv.Proxy) (net.Conn, error) {
 			to := s.nodes[slices.IndexFunc(s.nodes, func(n *siteNode) bool { return n.proxy.Node == p.Node })]
 			conn, err := new(net.Dialer).DialContext(dial, "tcp", p.Address)
 			return faultyConn{conn, func(data []byte) {
@@ -136,9 +136,9 @@ func (s *site) start(i int) {
 			t.Error(err)
 		}
 	})
-	var proxies []Proxy
+	var proxies []kv.Proxy
 	for _, other := range s.nodes {
-		proxies = append(proxies, Proxy{Node: other.proxy.Node, Address: other.proxy.Address, Self: other == n})
+		proxies = append(proxies, kv.Proxy{Node: other.proxy.Node, Address: other.proxy.Address, Self: other == n})
 	}
 	store.SetProxies(proxies, len(s.nodes))
 	n.Shared, n.mirror = store, startMirror(t, store, kv.Prefix)
@@ -368,8 +368,8 @@ func TestSharedWatchThroughAnOutage(t *testing.T) {
 	put(t, s.writer, kv.Prefix+"restarted", nil)
 	s.converge(0)
 	s.wantListings(0, 1)
-	if got := s.etcd.metric(t, watchersMetric); got > MaxProxies {
-		t.Errorf("etcd has %d watchers after its restart, want at most %d", got, MaxProxies)
+	if got := s.etcd.metric(t, watchersMetric); got > kv.MaxProxies {
+		t.Errorf("etcd has %d watchers after its restart, want at most %d", got, kv.MaxProxies)
 	}
 
 	s.etcd.kill()
@@ -404,13 +404,13 @@ func TestSharedWatchOfARestoredEtcd(t *testing.T) {
 
 func TestSharedWatchWhenOnlyTheProxiesAreCutOff(t *testing.T) {
 	t.Parallel()
-	s := startSite(t, MaxProxies+1, func(s *site) {
+	s := startSite(t, kv.MaxProxies+1, func(s *site) {
 		put(t, s.writer, kv.Prefix+"key", nil)
-		for _, n := range s.nodes[:MaxProxies] {
+		for _, n := range s.nodes[:kv.MaxProxies] {
 			n.cutOff.Store(true)
 		}
 	})
-	s.converge(MaxProxies)
+	s.converge(kv.MaxProxies)
 }
 
 // A node that stops reading must not make a proxy retain the peer's events.

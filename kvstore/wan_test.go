@@ -115,7 +115,7 @@ func (d *distantEtcd) dialSite(t *testing.T, nodes int) (stores []kv.Store) {
 	for i := range nodes {
 		listeners[fmt.Sprint(i)] = bufconn.Listen(1 << 20)
 	}
-	dial := func(ctx context.Context, p Proxy) (net.Conn, error) { return listeners[p.Node].DialContext(ctx) }
+	dial := func(ctx context.Context, p kv.Proxy) (net.Conn, error) { return listeners[p.Node].DialContext(ctx) }
 	for i := range nodes {
 		s, err := DialShared(t.Context(), d.config(), SharedConfig{Name: "west", Dial: dial})
 		must(t, err)
@@ -124,9 +124,9 @@ func (d *distantEtcd) dialSite(t *testing.T, nodes int) (stores []kv.Store) {
 			NewProxyServer(func(string) *Shared { return s }).Serve(t.Context(), listeners[fmt.Sprint(i)])
 		})
 		t.Cleanup(func() { serving.Wait(); s.Close() })
-		var proxies []Proxy
+		var proxies []kv.Proxy
 		for j := range nodes {
-			proxies = append(proxies, Proxy{Node: fmt.Sprint(j), Self: i == j})
+			proxies = append(proxies, kv.Proxy{Node: fmt.Sprint(j), Self: i == j})
 		}
 		s.SetProxies(proxies, nodes)
 		stores = append(stores, s)

@@ -12,7 +12,7 @@ import (
 // NormalizeAnnotations prepares annotations written for Cilium for
 // [ParseAnnotations]. It returns a copy in which Cilium's legacy names are
 // replaced by the current ones and unimplemented annotations are removed, with
-// a warning for each removal. Store the copy: older agents reject both kinds.
+// a warning for each removal. Store the copy: ParseAnnotations rejects both kinds.
 func NormalizeAnnotations(given map[string]string) (normalized map[string]string, warnings []string) {
 	normalized = maps.Clone(given)
 	for _, key := range slices.Sorted(maps.Keys(given)) {

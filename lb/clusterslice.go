@@ -29,8 +29,7 @@ func (s Service) Exported() Service {
 
 // Speaks reports whether b is published to other clusters when several slices
 // contain its address. Among duplicates with the same ports, only one is: the
-// first that accepts new connections. Older agents keep one row per address,
-// and would delete it as soon as either slice dropped the address.
+// first that accepts new connections. The others would only add rows on every peer's nodes.
 func (b Backend) Speaks(at []Backend) bool {
 	return !slices.ContainsFunc(at, func(other Backend) bool {
 		if !slices.Equal(other.Ports, b.Ports) {

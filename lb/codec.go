@@ -22,8 +22,8 @@ const (
 // day, as in Kubernetes.
 const MaxSessionAffinity = 24 * 60 * 60
 
-// storedService hides the backends of a service with access controls from agents
-// before 0.5.0, which would use them unchecked.
+// storedService hides the backends of a service with access controls from any reader
+// that does not know those, which would use them unchecked.
 type storedService struct {
 	Service
 	// SharedWithControls is set instead of Shared.

@@ -44,11 +44,11 @@ func TestPeersBackendsNeedTheSameKindsOfControl(t *testing.T) {
 	}
 }
 
-func TestEarlierReleasesSeeRestrictedServicesAsNotShared(t *testing.T) {
+func TestRestrictedServiceIsNotStoredAsShared(t *testing.T) {
 	s, _ := guardedInWest("jwt")
-	var earlier Service
-	if err := Unmarshal(EncodeService(s), &earlier); err != nil || earlier.Shared {
-		t.Errorf("an earlier release reads %+v, %v", earlier, err)
+	var plain Service
+	if err := Unmarshal(EncodeService(s), &plain); err != nil || plain.Shared {
+		t.Errorf("a reader without controls gets %+v, %v", plain, err)
 	}
 	key := ServiceKey("west", s.Name)
 	if got, err := DecodeService(key, EncodeService(s)); err != nil || !reflect.DeepEqual(got, s) {

@@ -90,7 +90,7 @@ func (s ControlSettings) check() error {
 }
 
 // unmetBy returns those of a port's kinds for which own is not as strict as s.
-// Releases before 0.6.0 publish no settings, and so require none.
+// Empty settings require nothing.
 func (s ControlSettings) unmetBy(own ControlSettings, kinds Controls) (weaker Controls) {
 	if s == "" || s == own || s == own.digest() {
 		return ""

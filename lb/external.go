@@ -25,8 +25,8 @@ func ForwarderName(service Name, target netip.Addr) Name {
 func IsForwarderName(name string) bool { return strings.HasSuffix(name, forwarderSuffix) }
 
 // ForwarderCIDRs have the forwarders' IPs in a cluster that is routed by address. No
-// node has a route to them, and peers give them aliases. Agents of 0.4.0 reject
-// 240.0.0.0/4, so the IPv4 CIDR is from the benchmarking range of RFC 2544.
+// node has a route to them, and peers give them aliases. The IPv4 CIDR is
+// from the benchmarking range of RFC 2544.
 var ForwarderCIDRs = []netip.Prefix{netip.MustParsePrefix("198.19.240.0/20"), netip.MustParsePrefix("fdca:5ffc::/116")}
 
 // neverForwarded has the CIDRs that no administrator can allow, besides the addresses

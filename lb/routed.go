@@ -124,14 +124,6 @@ func (v ServiceView) RoutedAffinity() Affinity {
 	return options.affinity
 }
 
-// RoutedSplit returns how a UDPRoute's flows are divided among clusters, or nil.
-//
-// Deprecated: Use [ServiceView.SplitOf], because ports may differ.
-func (v ServiceView) RoutedSplit() *Split {
-	options, _ := v.l4()
-	return options.split
-}
-
 // SplitOf returns how the flows to a port are divided among clusters, or nil.
 func (v ServiceView) SplitOf(port PortKey) *Split {
 	options, _ := v.l4()

@@ -97,10 +97,10 @@ type Service struct {
 	// TrafficDistribution is the unparsed value from the manifest.
 	TrafficDistribution string `json:"trafficDistribution,omitempty"`
 	// Unready counts the pods that should be backends but are not ready, without a
-	// rollout's surge. It is 0 without Kubernetes, and from agents before 0.5.0.
+	// rollout's surge. It is 0 without Kubernetes.
 	Unready uint16 `json:"unready,omitempty"`
 	// Unexported tells peers that the cluster has backends that it cannot export.
-	// The cluster's own row does not have it, nor do entries from 0.4.0.
+	// The cluster's own row does not have it.
 	Unexported bool `json:"unexported,omitempty"`
 	// Slices has the manual EndpointSlices in a cluster without Kubernetes. Only the
 	// cluster's own row has them.
@@ -186,7 +186,7 @@ type PortKey struct {
 func (k PortKey) Whole() bool { return !k.NodeLocal && k.Near == Anywhere }
 
 // String formats the key. The result also identifies the port in the BPF maps
-// (see datapath's portID), so IPv4 is implicit to match older agents' maps.
+// (see datapath's portID), which outlive the agent, so its format must not change.
 func (k PortKey) String() string {
 	s := k.Service.String() + ":" + k.Port + "/" + string(k.Protocol)
 	if k.Family == IPv6 {

@@ -9,8 +9,7 @@ import (
 )
 
 // Inspection is an L7 rule that terminates or originates TLS, or that has header
-// checks. It is a field of its own in [L7], so that a proxy of an earlier release
-// sees a rule that allows nothing.
+// checks.
 type Inspection struct {
 	// ServerNames selects connections by SNI. If it is empty, the rule selects
 	// those that no other rule names. For plaintext it restricts the Host.

@@ -75,8 +75,7 @@ func (m Mode) Isolation(cluster string) *Policy {
 	return p
 }
 
-// Version returns a hash of the mode's name. It is 0 for the default, so that agents
-// agree with those of releases without modes.
+// Version returns a hash of the mode's name. It is 0 for the default.
 func (m Mode) Version() ID {
 	if m.IsDefault() {
 		return 0

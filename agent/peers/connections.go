@@ -43,7 +43,7 @@ func (p *Peers) openStore(c *Channel, files func(name string) string) (kv.Store,
 		Log:     p.cfg.Log.With("store", c.Cluster), Dial: c.conns.dial, Verify: storeVerifier(c),
 	}, kvstore.SharedConfig{
 		Name: c.sharedAs,
-		Dial: func(ctx context.Context, to kvstore.Proxy) (net.Conn, error) {
+		Dial: func(ctx context.Context, to kv.Proxy) (net.Conn, error) {
 			return p.cfg.DialProxy(ctx, to.Node, to.Address)
 		},
 		Peers: func() int { return len(p.cfg.Channels.OfPeers()) },

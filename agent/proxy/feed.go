@@ -73,7 +73,7 @@ type Feed struct {
 // SelfOf returns the description of a node that is sent to proxies.
 func SelfOf(n identity.Node) state.Self {
 	self := state.Self{
-		Cluster: n.Cluster, Node: n.Name, Priority: identity.ProxyTag, Mark: identity.ProxyTag,
+		Cluster: n.Cluster, Node: n.Name, Priority: identity.ProxyTag,
 		HostIdentity: uint32(identity.Host),
 	}
 	self.WorldIdentity, self.Pods, self.Sources = uint32(identity.World), n.PodCIDRs, n.PodSides()

@@ -152,7 +152,7 @@ func TestFeed(t *testing.T) {
 	self := &state.Self{
 		Cluster: "east", Node: "node1",
 		Sources:  []netip.Addr{netip.MustParseAddr("10.1.1.1"), netip.MustParseAddr("fd00:10:1:1::1")},
-		Priority: 0xcb000000, Mark: 0xcb000000, HostIdentity: 1,
+		Priority: 0xcb000000, HostIdentity: 1,
 		WorldIdentity: 2,
 		Pods:          []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24"), netip.MustParsePrefix("fd00:10:1:1::/64")},
 	}

@@ -29,7 +29,7 @@ func cost() dashboard {
 					orZero("sum("+priced("source_cluster")+")")).wide(6),
 				stat("Between zones", size, "Bytes between the zones of a region, in both directions.", bytes("zone")).wide(6),
 				stat("Between regions", size, "Bytes between regions, in both directions.", bytes("region")).wide(6),
-				stat("Unknown", size, "Bytes without a price: a node has no zone or an older agent, or kube-proxy chose the backend.", bytes("unknown")).wide(6),
+				stat("Unknown", size, "Bytes without a price: a node has no zone, or kube-proxy chose the backend.", bytes("unknown")).wide(6),
 			),
 			section("Ranking",
 				table("Cost by Service", "Cost", dollars, "The row without a Service is traffic to pod and node IPs.", top(50, priced("service"))),

@@ -1,6 +1,6 @@
 // Package exitmarks has the phrases by which the installer recognizes why an agent does not
 // run. They pass through the kubelet's Events and container statuses, which carry only
-// text, so they serve as codes. Agents of earlier releases use them too: do not reword them.
+// text, so they serve as codes. The agents may be of another version: do not reword them.
 package exitmarks
 
 const (

@@ -103,8 +103,7 @@ func (d *Document) Without(down map[string]bool) *Document {
 // MaxShortfall leaves a cluster with a ready backend in the answers.
 const MaxShortfall = 99
 
-// DocumentsPrefix is followed by an [ID.Path]. It is under identities/ because
-// older releases ignore unknown keys there.
+// DocumentsPrefix is followed by an [ID.Path].
 func DocumentsPrefix(cluster string) string { return kv.Prefix + "identities/" + cluster + "/dns/" }
 
 // Key returns the document's etcd key.

@@ -8,8 +8,7 @@ import (
 )
 
 // DetectedEnv names the file with the settings that the chart's setup Job has
-// detected. It is set in agents' pods. It is not a flag, so that the same pod can
-// run an earlier release.
+// detected. It is set in agents' pods.
 const DetectedEnv = "CAUSEWAY_DETECTED"
 
 // Managed reports whether this process runs in an agent's pod of a Helm release.

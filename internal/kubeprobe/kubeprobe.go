@@ -1,8 +1,7 @@
 // Package kubeprobe runs the kubelet's exec probes, as "clustermesh probe agent" and
 // "clustermesh probe controller SOCKET". It exits with 0, or prints a reason.
 //
-// Pod specs spell them as commands that the images of every version have, because a
-// rollback changes only the image.
+// Pod specs spell them as the ordinary commands "node list" and "controller ready".
 //
 // It runs them while the program is being initialized. The other packages take
 // about 20 times as much CPU to initialize, which a busy node cannot spare every few

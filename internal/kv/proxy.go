@@ -1,6 +1,7 @@
 package kv
 
-// MaxProxies is how many proxies a kvstore.Shared considers.
+// MaxProxies is how many proxies a kvstore.Shared considers. It uses two, so at most
+// this many nodes of a cluster watch a peer's etcd, and normally two.
 const MaxProxies = 4
 
 // Proxy is a node of the local cluster that may forward a peer's etcd.

@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// encodedFilter is the JSON of a [Filter]. An [Auth] or [ExternalAuth] that an older
-// proxy would misread has another name, so that it responds with 500 instead of
-// asking the authorization server a different question.
+// encodedFilter is the stored form of a [Filter]. An [Auth] or [ExternalAuth] with more than
+// the basic settings has another name. A reader that does not know that name responds
+// with 500, instead of asking the authorization server a different question.
 type encodedFilter struct {
 	filterFields
 	ExtendedAuth         *Auth         `json:"extendedAuth,omitempty"`
@@ -44,16 +44,16 @@ func (f *Filter) UnmarshalJSON(data []byte) error {
 	return err
 }
 
-// firstVariables are those that every release expands, but not in braces.
-var firstVariables = []string{"scheme", "host", "http_host", "request_uri", "escaped_request_uri"}
+// basicVariables are those that a basic Auth may use, but not in braces.
+var basicVariables = []string{"scheme", "host", "http_host", "request_uri", "escaped_request_uri"}
 
-// extended reports whether access may depend on a setting that an older proxy
-// ignores. The URL to return to after signing in is not one.
+// extended reports whether access may depend on a setting beyond the basic
+// ones. The URL to return to after signing in is not one.
 func (a *Auth) extended() bool {
 	matters := func(h Header) bool { return !strings.EqualFold(h.Name, "x-auth-request-redirect") }
 	extended := len(a.RenamedHeaders) > 0 || slices.ContainsFunc(a.Headers, matters) || strings.Contains(a.URL, "${")
 	Expand(a.URL, func(name string) string {
-		extended = extended || !slices.Contains(firstVariables, name)
+		extended = extended || !slices.Contains(basicVariables, name)
 		return ""
 	})
 	return extended

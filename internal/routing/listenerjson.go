@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// restrictedSuffix ends the encoded name of a listener with an access control. An
-// agent or proxy that does not know Listener.Filters drops them, and then finds no
+// restrictedSuffix ends the encoded name of a listener with an access control. A
+// reader that loses Listener.Filters keeps the suffix, and then finds no
 // route for that name. The listener still claims its hostname, so that no broader
 // one serves it. Kubernetes allows no "#" in a listener's name.
 const restrictedSuffix = "#restricted"
@@ -15,7 +15,7 @@ const restrictedSuffix = "#restricted"
 // plainListeners has the default encoding.
 type plainListeners Listeners
 
-// MarshalJSON encodes the row so that earlier releases fail closed.
+// MarshalJSON adds restrictedSuffix.
 func (l *Listeners) MarshalJSON() ([]byte, error) {
 	encoded := plainListeners(*l)
 	encoded.Listeners = slices.Clone(l.Listeners)

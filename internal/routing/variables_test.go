@@ -24,11 +24,10 @@ func TestExpand(t *testing.T) {
 	}
 }
 
-// An older proxy must not ask an authorization server without the newer settings.
-func TestExtendedAuthIsAnUnknownFilterToOlderProxies(t *testing.T) {
+func TestExtendedAuthIsStoredUnderItsOwnName(t *testing.T) {
 	for _, tc := range []struct {
 		auth  Auth
-		known bool
+		basic bool
 	}{
 		{Auth{URL: "http://a/?u=$scheme$host$escaped_request_uri", SignIn: "/$request_method"}, true},
 		{Auth{URL: "http://a/", Headers: []Header{{"X-Auth-Request-Redirect", "/"}}, AlwaysSetCookie: true}, true},
@@ -39,10 +38,10 @@ func TestExtendedAuthIsAnUnknownFilterToOlderProxies(t *testing.T) {
 	} {
 		sent := Filter{Auth: &tc.auth}
 		text, _ := json.Marshal(sent)
-		var older struct{ Auth *struct{} }
+		var stored struct{ Auth *struct{} }
 		var got Filter
-		if json.Unmarshal(text, &older) != nil || (older.Auth != nil) != tc.known {
-			t.Errorf("an older proxy knows %s: want %v", text, tc.known)
+		if json.Unmarshal(text, &stored) != nil || (stored.Auth != nil) != tc.basic {
+			t.Errorf("%s has the basic name: want %v", text, tc.basic)
 		}
 		if json.Unmarshal(text, &got) != nil || !reflect.DeepEqual(got, sent) {
 			t.Errorf("%s decodes to %+v", text, got.Auth)
@@ -50,13 +49,13 @@ func TestExtendedAuthIsAnUnknownFilterToOlderProxies(t *testing.T) {
 	}
 }
 
-func TestVariableHeadersAreAnUnknownFilterToOlderProxies(t *testing.T) {
+func TestVariableHeadersAreStoredUnderTheirOwnName(t *testing.T) {
 	sent := Filter{ExternalAuth: &ExternalAuth{VariableHeaders: []Header{{"X-Scheme", "${scheme}"}}}}
 	text, _ := json.Marshal(sent)
-	var older filterFields
+	var stored filterFields
 	var got Filter
-	if json.Unmarshal(text, &older) != nil || older.ExternalAuth != nil {
-		t.Errorf("an older proxy knows %s", text)
+	if json.Unmarshal(text, &stored) != nil || stored.ExternalAuth != nil {
+		t.Errorf("%s has the basic name", text)
 	}
 	if json.Unmarshal(text, &got) != nil || !reflect.DeepEqual(got, sent) {
 		t.Errorf("%s decodes to %+v", text, got.ExternalAuth)

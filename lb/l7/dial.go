@@ -141,7 +141,7 @@ func dialFrom(
 	case found:
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
 	}
-	if found || self.Priority != 0 || self.Mark != 0 {
+	if found || self.Priority != 0 {
 		d.Control = func(_, _ string, raw syscall.RawConn) error {
 			var err error
 			controlErr := raw.Control(func(fd uintptr) { err = prepare(int(fd), source, self, from) })
@@ -196,16 +196,13 @@ func prepare(fd int, source netip.Addr, self state.Self, from sender) error {
 
 // tag stores the client's identity in a socket option, which the datapath reads.
 func tag(fd int, self state.Self, identity uint32) error {
-	option, name, value := unix.SO_PRIORITY, "SO_PRIORITY", self.Priority
-	if value == 0 {
-		option, name, value = unix.SO_MARK, "SO_MARK", self.Mark
-	}
-	if value == 0 {
+	if self.Priority == 0 {
 		return nil
 	}
-	// Both options are unsigned, so only the bits matter.
-	if err := unroot.SetSocketOption(fd, option, int(int32(value|identity))); err != nil {
-		return optionError(name+" (it needs CAP_NET_ADMIN)", err)
+
+	// The option is unsigned, so only the bits matter.
+	if err := unroot.SetSocketOption(fd, unix.SO_PRIORITY, int(int32(self.Priority|identity))); err != nil {
+		return optionError("SO_PRIORITY (it needs CAP_NET_ADMIN)", err)
 	}
 	return nil
 }

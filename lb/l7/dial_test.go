@@ -27,7 +27,7 @@ func TestDialFromTheNodesAddressWithTheClientsIdentity(t *testing.T) {
 	p.table.Apply(updates(addr(t, "10.0.0.1:80"), lb.AppTCP, back))
 	self := state.Self{Sources: []netip.Addr{netip.MustParseAddr("fd00::1"), netip.MustParseAddr("127.0.0.9")}}
 	if os.Geteuid() == 0 && testenv.Includes(t, testenv.TierDefault) {
-		self.Priority, self.Mark = 0xcb000000, 0xcb000000
+		self.Priority = 0xcb000000
 	}
 	p.table.Apply([]state.Update{{Self: &self}})
 	conn, err := p.dialer.dial(context.Background(), p.table.Ports()[0].Endpoints()[0], state.Client{Identity: 0x10102})
@@ -38,20 +38,18 @@ func TestDialFromTheNodesAddressWithTheClientsIdentity(t *testing.T) {
 	if got := <-from; got != "127.0.0.9" {
 		t.Errorf("the backend is spoken to from %s", got)
 	}
-	testenv.Root(t) // to set the priority and the mark
+	testenv.Root(t) // to set the priority
 	raw, err := conn.(syscall.Conn).SyscallConn()
 	if err != nil {
 		t.Fatal(err)
 	}
-	var priority, mark int
+	var priority int
 	if controlErr := raw.Control(func(fd uintptr) {
 		priority, err = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY)
-		mark, _ = unix.GetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK)
 	}); controlErr != nil || err != nil {
 		t.Fatal(controlErr, err)
 	}
-	if uint32(priority) != 0xcb010102 || mark != 0 {
-		t.Errorf("the connection's priority is %x and its mark %x, want it in the priority alone",
-			uint32(priority), uint32(mark))
+	if uint32(priority) != 0xcb010102 {
+		t.Errorf("the connection's priority is %x", uint32(priority))
 	}
 }

@@ -88,7 +88,6 @@ func TestOrderedRouteInTheMesh(t *testing.T) {
 				starting("/users/", b, routing.PathEdit{Pattern: `^/users/([0-9]+)`, Value: "/$1/profile"}),
 			},
 		}
-		row.CloseForOlderProxies()
 		p.feed.apply([]state.Update{{Routing: &routing.Change{Route: row}}})
 		c := clientOf(t, address, http2, nil)
 		for url, result := range map[string]string{

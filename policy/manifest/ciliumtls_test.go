@@ -215,18 +215,6 @@ func TestInspectionDecisions(t *testing.T) {
 	}
 }
 
-// A proxy of the previous release decodes only these fields of an L7 rule.
-func TestOlderProxyAllowsNothing(t *testing.T) {
-	for _, entry := range []string{"serverNames: [a.example], " + terminating + getOnly, "rules: {http: [{headerMatches: [{name: a, secret: {name: b}}]}]}"} {
-		p, _ := Parse(inspecting(t, "", toWorld(entry)))
-		text, _ := json.Marshal(p.Specs[0].Rules[0].L7)
-		var old struct{ HTTP, DNS, ServerNames []any }
-		if err := json.Unmarshal(text, &old); err != nil || len(old.HTTP)+len(old.DNS)+len(old.ServerNames) > 0 {
-			t.Errorf("it would enforce a part of %s", text)
-		}
-	}
-}
-
 func TestInspectingAllNames(t *testing.T) {
 	clusterwide := func(spec string) *policy.Document {
 		d := inspecting(t, "all", spec)

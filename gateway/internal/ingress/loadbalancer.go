@@ -28,7 +28,7 @@ type LoadBalancer struct {
 var copiedPrefixes = []string{"lbipam.cilium.io/", "nodeipam.cilium.io/", "service.beta.kubernetes.io/", "service.kubernetes.io/", "cloud.google.com/"}
 
 // alsoCopied are copied too, but do not imply a dedicated load balancer. That would
-// change the address of an Ingress that a release without them has served.
+// change the address of an Ingress that is already served by the shared one.
 var alsoCopied = []string{"metallb.io/", "metallb.universe.tf/", "networking.gke.io/load-balancer-"}
 
 // addressRequests are the copied annotations that ask for specific addresses.

@@ -187,7 +187,7 @@ func (t *translation) stringPrefix(p path, m routing.Match, s *settings) []routi
 	case !specific || m.PathType != routing.Prefix || strings.HasSuffix(m.Path, "/") || challenge.MatchString(m.Path):
 		return nil
 	case (s.guarded() || t.closed != nil) && s.canary == nil && t.CheckRegex(m.Path) == nil:
-		// A proxy that predates StringPrefix would let such requests reach an open rule.
+		// This ignores case, so that no spelling of a guarded path reaches an open rule.
 		return []routing.Match{{Path: m.Path, PathType: routing.RegexPrefix}}
 	}
 	return []routing.Match{{Path: m.Path, PathType: routing.StringPrefix}}

@@ -38,7 +38,9 @@ func TestOrderedRoutes(t *testing.T) {
 		in("shop.test", "query", header(routing.FieldMatch{Name: ":path", Value: "/h?q=1"})),
 	)
 	row.Ordered = true
-	row.CloseForOlderProxies()
+	for i := range row.Rules {
+		row.Rules[i].Host = "(no host)" // Stored rows may have one, which must not count.
+	}
 	x := newEdge(row)
 	expectServed(t, x, map[string]string{
 		"GET shop.test/a/b": "first", "GET SHOP.test:80/ab": "first", "GET shop.test/any": "first",
@@ -52,11 +54,6 @@ func TestOrderedRoutes(t *testing.T) {
 		"GET shop.test:30080/any": "any", "GET example/": "404",
 	})
 
-	// An agent of the previous release drops the fields that it does not know.
-	older := *row
-	older.Ordered = false
-	x.Apply(routing.Change{Route: &older})
-	expectServed(t, x, map[string]string{"GET shop.test/a": "404", "GET shop.test/h X=v1": "404"})
 	x.Apply(routing.Change{Gone: &routing.Key{Table: routing.Routes, ID: row.ID}})
 	if len(x.tables) > 0 {
 		t.Errorf("the deleted route still takes memory: %v", x.tables)

@@ -67,6 +67,6 @@ func TestRestrictedListenerFailsClosedWithoutItsFilters(t *testing.T) {
 		t.Error("a listener has lost its routes")
 	}
 	if served(control, false) {
-		t.Error("an earlier release serves the listener without its access control")
+		t.Error("a listener that has lost its access control is served")
 	}
 }

@@ -211,10 +211,7 @@ func (d *decoder) record(r *Record, data []byte) bool {
 	for range counts[1] {
 		r.CNAMEs = append(r.CNAMEs, d.name())
 	}
-	r.Detail = ""
-	if len(d.data) > 0 { // Proxies of earlier releases omit it.
-		r.Detail = string(d.text(maxDetail))
-	}
+	r.Detail = string(d.text(maxDetail))
 	return !d.failed && r.Protocol <= DNSOverTCP
 }
 

@@ -11,7 +11,7 @@ import (
 
 // VersionOf returns the version in the value of routing.SyncedKey, which increases with
 // every write of rows. A node can tell from it that etcd has gone back. It is 0 if the
-// leader is of 0.5.0.
+// value has none.
 func VersionOf(value []byte) int64 {
 	var mark struct {
 		Version int64 `json:"version"`

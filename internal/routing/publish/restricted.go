@@ -10,9 +10,7 @@ import (
 )
 
 // marker gives every rule that leads to a restricted Service port the filter
-// ServiceFilters. A proxy of an earlier release knows no filters of Services, but
-// responds with 500 to a filter that it does not know. A current one responds with
-// 503 while the Service's row is missing.
+// ServiceFilters. A proxy then responds with 503 while the Service's row is missing.
 //
 // It is done here, where all rows pass, so that no translator can forget it.
 type marker struct {
@@ -132,26 +130,21 @@ func (m *marker) note(id routing.ID, r *routing.Route, was map[routing.ServicePo
 	return r
 }
 
-// nobody is a namespace that cannot exist.
-const nobody = "-"
-
-// storable returns the form in which a Service's filters are stored. An earlier
-// release reads the row as a route without rules, and responds with 404 to its
-// clients. That is right only for an access control.
+// storable returns a row of a Service's filters, or a closed one if it has an access control
+// and is too large. Deleting it, as for a route that is too large, would open the Service.
 func storable(r *routing.Route) *routing.Route {
-	stored := *r
 	if !r.Restricts() {
-		stored.Parents = slices.Clone(r.Parents)
-		for i := range stored.Parents {
-			stored.Parents[i].Clients = nobody
-		}
-	} else if _, err := (routing.Change{Route: r}).Encode(); err != nil {
-		// Deleting the row, as for a route that is too large, would open the Service.
-		stored.Filters = []routing.Filter{{Respond: &routing.Respond{
-			Status: http.StatusServiceUnavailable, Body: "route is invalid\n", Closed: "its policies are too large",
-		}}}
+		return r
 	}
-	return &stored
+	if _, err := (routing.Change{Route: r}).Encode(); err == nil {
+		return r
+	}
+
+	closed := *r
+	closed.Filters = []routing.Filter{{Respond: &routing.Respond{
+		Status: http.StatusServiceUnavailable, Body: "route is invalid\n", Closed: "its policies are too large",
+	}}}
+	return &closed
 }
 
 // portsOf returns a route's Service parents and the ports that it sends to.

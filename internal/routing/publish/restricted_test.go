@@ -60,9 +60,7 @@ func TestRulesThatLeadToRestrictedPortsAreMarked(t *testing.T) {
 	expect("edge:0:0:0 policy", routing.Change{Gone: new(policy.Key())})
 
 	settings := row("policy", port("vault"), []routing.Filter{{HSTS: &routing.HSTS{}}})
-	if stored := expect("policy", settings); stored[0].Route.Parents[0].Clients != nobody {
-		t.Error("an earlier release would respond with 404 because of a setting")
-	}
+	expect("policy", settings)
 	huge := row("policy", port("vault"), []routing.Filter{
 		{ClientCertificate: &routing.ClientCertificate{CAs: strings.Repeat("x", routing.MaxRow)}},
 	})

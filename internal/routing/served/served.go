@@ -24,7 +24,8 @@ import (
 const (
 	// Prefix and an IP are the key of a record.
 	Prefix = kv.PrivatePrefix + "gateway/served/"
-	// markKey exists once any agent writes records. Earlier releases do not.
+	// markKey exists once any agent has written its records. Until then, as after a loss of
+	// etcd's data, a missing record means nothing.
 	markKey = Prefix + "mark"
 	// Value is the value of all keys.
 	Value = "{}"

@@ -27,7 +27,6 @@ const (
 func TrustDomain(cluster, mesh string) string { return cluster + "." + mesh }
 
 // BundleKey returns the etcd key from which peers read a cluster's bundle.
-// Earlier releases ignore unknown keys under this prefix, and report others.
 func BundleKey(cluster string) string { return identity.IdentitiesPrefix(cluster) + "trust-bundle" }
 
 // Bundle holds the authorities that verify one trust domain's SVIDs.

@@ -27,7 +27,7 @@ const (
 )
 
 // ErrNoJWT means that the authority issues only X.509 SVIDs.
-var ErrNoJWT = errors.New("this cluster issues no JWT-SVIDs: upgrade its controller or clustermesh kvstore")
+var ErrNoJWT = errors.New("this cluster issues no JWT-SVIDs: its controller or clustermesh kvstore runs without --trust-domain")
 
 // JWTConfig configures JWT-SVIDs.
 type JWTConfig struct {

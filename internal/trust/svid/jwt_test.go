@@ -206,9 +206,6 @@ func TestJWTTrustCrossesTheNodeAPI(t *testing.T) {
 	if got.JWTIssuer != "https://oidc.example" || !signedByOneOf(c.token(0), got.Bundle.JWTKeys) {
 		t.Errorf("issuer %q, keys %v", got.JWTIssuer, slices.Collect(maps.Keys(got.Bundle.JWTKeys)))
 	}
-	if err := new(GetTrustResponse).Jwt.addTo(&got); err != nil || len(got.Bundle.JWTKeys) > 0 {
-		t.Errorf("from an earlier release: %v", err)
-	}
 }
 
 func TestBadJWTSettings(t *testing.T) {

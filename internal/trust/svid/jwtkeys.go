@@ -24,8 +24,7 @@ const (
 	jwtKeyBits      = 2048
 )
 
-// jwtState is the stored state of the JWT signing keys. It is kept apart from the
-// CA's, from which an issuer of an earlier release would drop unknown fields.
+// jwtState is the stored state of the JWT signing keys. It is kept apart from the CA's.
 type jwtState struct {
 	Active  *jwtKey   `json:"active,omitempty"`
 	Next    *jwtKey   `json:"next,omitempty"`

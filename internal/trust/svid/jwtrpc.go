@@ -54,7 +54,7 @@ func encodeJWTTrust(t Trust) *JWTTrust {
 	return out
 }
 
-// addTo adds x to t. x is nil if the controller is of an earlier release.
+// addTo adds x to t.
 func (x *JWTTrust) addTo(t *Trust) (err error) {
 	t.JWTIssuer, t.JWTProblem, t.Bundle.JWTKeys = x.GetIssuer(), x.GetProblem(), map[string]crypto.PublicKey{}
 	for id, der := range x.GetKeys() {

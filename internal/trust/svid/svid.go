@@ -48,7 +48,7 @@ type Trust struct {
 	// is zero until its root has been published.
 	Rotating bool
 	Switch   time.Time
-	// Federation is nil if the issuer has none, as in earlier releases.
+	// Federation is nil if the issuer has none.
 	Federation *Federation
 	// NameDigests has the [NamesDigest] of each of the calling node's pods, by UID,
 	// if SVIDs have DNS names.

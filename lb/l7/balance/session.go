@@ -52,13 +52,12 @@ func (p *Port) Serves() bool {
 	return len(plan.preferred) > 0 && plan.condition == healthy
 }
 
-// Hashes returns a function that reports whether consistent hashing now selects e
-// for a hash.
-func (e *Endpoint) Hashes() func(hash uint64) bool {
+// Hashes reports whether consistent hashing now selects e for a hash.
+func (e *Endpoint) Hashes(hash uint64) bool {
 	plan := e.port.plan.Load()
 	if len(plan.preferred) == 0 {
-		return func(uint64) bool { return false }
+		return false
 	}
 	table := plan.maglev()
-	return func(hash uint64) bool { return plan.preferred[table[hash%uint64(len(table))]] == e }
+	return plan.preferred[table[hash%uint64(len(table))]] == e
 }

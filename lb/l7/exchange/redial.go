@@ -18,11 +18,7 @@ const maxHandshakes = 3
 
 // NodeDown reports whether e's node is out of service. A terminating or drained
 // pod is quarantined too, but must be left to finish its requests.
-func NodeDown(e *balance.Endpoint) bool {
-	t := e.Target()
-	// Agents of earlier releases do not set NodeDown.
-	return t.NodeDown || (t.Quarantined && !t.Terminating && !t.Drained)
-}
+func NodeDown(e *balance.Endpoint) bool { return e.Target().NodeDown }
 
 // Redial returns to a backend whose connection attempt timed out, once no other
 // is left. The connect timeout is short for the sake of failover, but a server

@@ -193,45 +193,10 @@ func (c *Call) readBody(fd uintptr) bool {
 	return true
 }
 
-// Fault classifies the error of a call.
-type Fault uint8
-
-const (
-	// Unsent: a pooled connection turned out to be closed before anything was sent.
-	Unsent Fault = iota
-	// Stale: a pooled connection broke without a response. Usually the backend had
-	// closed it as idle, but it may have executed the request.
-	Stale
-	// Rejected: a new TLS connection broke without a response. That is how a TLS 1.3
-	// server rejects the client's certificate.
-	Rejected
-	// Lost: the connection broke otherwise.
-	Lost
-	// Malformed: the response was invalid.
-	Malformed
-)
-
 // Ending classifies an error of Ask, Next or Read.
 func (c *Call) Ending(err error) exchange.Ending {
 	started := c.x.resp.status != 0 || (c.x.resp.buf != nil && c.x.resp.buf.len() > 0)
 	return endingOfError(c.e, c.u, err, started, c.u.sent == 0)
-}
-
-// Fault classifies an error of Ask, Next or Read.
-//
-// Deprecated: Use [Call.Ending], which [exchange.Judge] takes.
-func (c *Call) Fault(err error) Fault {
-	switch c.Ending(err) {
-	case exchange.Unsent:
-		return Unsent
-	case exchange.Stale:
-		return Stale
-	case exchange.CertificateRejected, exchange.NotRenegotiated:
-		return Rejected
-	case exchange.Malformed:
-		return Malformed
-	}
-	return Lost
 }
 
 // ChallengeWait returns how long the response should wait for the rest of the

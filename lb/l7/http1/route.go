@@ -111,7 +111,7 @@ func (x *transfer) acquire(e *balance.Endpoint, fresh bool, until time.Time) (*u
 	defer cancel()
 	stream, err := bridge.Open(ctx, c.env, c.client, e, d.tls, x.query.Request)
 	if errors.Is(err, bridge.ErrOverflow) {
-		return nil, ErrOverflow
+		return nil, exchange.ErrOverflow
 	} else if err != nil {
 		return nil, err
 	}

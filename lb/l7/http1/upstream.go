@@ -14,10 +14,6 @@ import (
 	"causeway/lb/l7/exchange"
 )
 
-// ErrOverflow means that a backend's connections and its queue are at their
-// limits, or the client's share of the proxy's sockets is.
-var ErrOverflow = exchange.ErrOverflow
-
 // upstream is a connection to a backend.
 type upstream struct {
 	link
@@ -104,7 +100,7 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 		p.evict() // Reuse its slot.
 	case len(p.waiting) >= options.MaxPending:
 		p.mu.Unlock()
-		return nil, ErrOverflow
+		return nil, exchange.ErrOverflow
 	default:
 		ready := make(chan *upstream, 1)
 		p.waiting = append(p.waiting, ready)
@@ -154,13 +150,13 @@ func (d *dialer) wait(p *pool, ready chan *upstream, until time.Time) (*upstream
 	defer p.mu.Unlock()
 	if i := slices.Index(p.waiting, ready); i >= 0 {
 		p.waiting = slices.Delete(p.waiting, i, i+1)
-		return nil, ErrOverflow
+		return nil, exchange.ErrOverflow
 	}
 	if u := <-ready; u != nil {
 		u.conn.Close()
 	}
 	p.releaseSlot()
-	return nil, ErrOverflow
+	return nil, exchange.ErrOverflow
 }
 
 func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream, error) {

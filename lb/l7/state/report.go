@@ -36,7 +36,7 @@ type ProxyStatus struct {
 	// Failovers describes the ports that have a failing cluster.
 	Failovers []string `json:"failovers,omitempty"`
 	// Sockets counts the connections of clients and to backends, and Queries the
-	// pending DNS queries over UDP. Version 0.4.0 reports neither.
+	// pending DNS queries over UDP.
 	Sockets Usage `json:"sockets,omitzero"`
 	Queries Usage `json:"queries,omitzero"`
 	// HeapLimit is its GOMEMLIMIT in bytes, or 0 if it has none.

@@ -18,10 +18,6 @@ import (
 // Knows is the query parameter set by a proxy that has synced before.
 const Knows = "knows"
 
-// Enforces is the query parameter set by a proxy that honors lb.Route.Restricted.
-// Those of earlier releases do not, and are not told of such ports.
-const Enforces = "enforces"
-
 // KeysUID is the user and group ID of the pods' proxy once it holds keys. It is
 // not the gateway proxy's, by which the datapath identifies that one.
 const KeysUID = 64_732
@@ -70,11 +66,8 @@ type Self struct {
 	// Sources holds the source IPs of backend connections, at most one per family.
 	Sources []netip.Addr `json:"sources,omitempty"`
 	// Priority is the base SO_PRIORITY of backend connections, combined with the
-	// client's identity. If it is 0, Mark is used instead.
+	// client's identity. 0 disables the tag.
 	Priority uint32 `json:"priority,omitempty"`
-	// Mark is the equivalent SO_MARK, for proxies and agents of the previous
-	// release; 0 disables marking.
-	Mark uint32 `json:"mark,omitempty"`
 	// HostIdentity is the identity of clients other than local pods. If
 	// WorldIdentity is set, it applies instead to those that are not the node
 	// itself.

@@ -105,7 +105,7 @@ func (a *agent) connect() (err error) {
 	return nil
 }
 
-func (a *agent) dialProxy(ctx context.Context, p kvstore.Proxy) (net.Conn, error) {
+func (a *agent) dialProxy(ctx context.Context, p kv.Proxy) (net.Conn, error) {
 	to := a.cluster.agents[slices.IndexFunc(a.cluster.agents, func(other *agent) bool { return other.node.Name == p.Node })]
 	return (&tls.Dialer{Config: a.mesh.tls}).DialContext(ctx, "tcp", to.listener.Addr().String())
 }

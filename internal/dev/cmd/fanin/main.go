@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/benchgate"
-	"causeway/kvstore"
+	"causeway/internal/kv"
 )
 
 // propagationGate is for the p99 in ms. That depends on the machine's CPUs, and
@@ -139,8 +139,8 @@ func report(o options, startBytes int64, first, idle, busy sample, latencies []t
 	}
 	switch {
 	case o.direct:
-	case watchers > kvstore.MaxProxies:
-		return fmt.Errorf("an etcd has %.1f watchers per peer cluster, and the limit is %d", watchers, kvstore.MaxProxies)
+	case watchers > kv.MaxProxies:
+		return fmt.Errorf("an etcd has %.1f watchers per peer cluster, and the limit is %d", watchers, kv.MaxProxies)
 	default:
 		return propagationGate(o).Check(os.Stdout, "propagation p99 in ms", 1000*p99.Seconds())
 	}

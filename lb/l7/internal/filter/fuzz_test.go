@@ -57,9 +57,9 @@ func FuzzJWT(f *testing.F) {
 }
 
 func FuzzBasicAuthAndSession(f *testing.F) {
-	now, always := time.UnixMilli(1_800_000_000_000), func(uint64) bool { return true }
+	now := time.UnixMilli(1_800_000_000_000)
 	f.Add("basic YWw6YTpi")
-	f.Add((&token{seed: 1, started: now, places: []place{{1, 2}, {3, 4}}}).encode(always))
+	f.Add((&token{seed: 1, started: now, places: []place{{1, 2}, {3, 4}}}).encode())
 	f.Fuzz(func(t *testing.T, value string) {
 		user, password, ok := parseBasic(value)
 		r := http.Request{Header: http.Header{"Authorization": {value}}}
@@ -68,7 +68,7 @@ func FuzzBasicAuthAndSession(f *testing.F) {
 		}
 		session := parseToken(value, now)
 		session.set(place{5, 6})
-		if again := parseToken(session.encode(always), now); !reflect.DeepEqual(again, session) {
+		if again := parseToken(session.encode(), now); !reflect.DeepEqual(again, session) {
 			t.Errorf("the session %+v became %+v", session, again)
 		}
 	})

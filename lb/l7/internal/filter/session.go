@@ -108,21 +108,18 @@ func (v *visit) served(e *balance.Endpoint, plan *exchange.Plan) {
 	if e == v.endpoint && !v.pruned {
 		return
 	}
-	hashes, at := e.Hashes(), place{v.backend.tag, e.SessionID()}
+	at := place{v.backend.tag, e.SessionID()}
 	switch {
 	case v.endpoint != nil && v.KeepOnFailure:
 		at.endpoint = v.endpoint.SessionID()
-	case v.Balanced && (hashes(v.seed) || (v.resumed && v.KeepOnFailure)):
+	case v.Balanced && (e.Hashes(v.seed) || (v.resumed && v.KeepOnFailure)):
 		at.endpoint = 0
 	}
 	if !v.pruned && slices.Contains(v.places, at) {
 		return
 	}
 	v.set(at)
-	value := v.encode(func(hash uint64) bool {
-		return byWeight(v.main, v.canary, hash).at(hash) == v.backend && hashes(hash)
-	})
-	if edit := v.edit(value); !isReservedHeader(edit.Name) {
+	if edit := v.edit(v.encode()); !isReservedHeader(edit.Name) {
 		plan.Response = append(plan.Response, edit)
 	}
 }

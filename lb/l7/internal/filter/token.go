@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"math/rand/v2"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -35,14 +34,12 @@ const (
 	// Sizes before encoding, in bytes.
 	tokenHead, placeSize = 16, 12
 	maxPlaces            = 8
-	// maxSalts bounds the search in [token.encode] to about 50 µs.
-	maxSalts = 4096
 )
 
 func newToken(now time.Time) token { return token{seed: rand.Uint64(), started: now} }
 
-// parseToken accepts any value. One in another format, such as an earlier
-// release's, becomes the seed, and so selects what it selected then.
+// parseToken accepts any value. One in another format, such as another ingress
+// controller's cookie, becomes the seed. Anything after a second dot is ignored.
 func parseToken(value string, now time.Time) token {
 	rest, ours := strings.CutPrefix(value, tokenPrefix)
 	text, _, _ := strings.Cut(rest, ".")
@@ -72,21 +69,12 @@ func (t *token) set(p place) {
 	t.places = append(t.places[max(0, len(t.places)+1-maxPlaces):], p)
 }
 
-// encode returns the value. Proxies of earlier releases select by its hash, so it
-// searches for a salt with which they agree.
-func (t *token) encode(agrees func(hash uint64) bool) string {
+// encode returns the value.
+func (t *token) encode() string {
 	raw := binary.BigEndian.AppendUint64(nil, t.seed)
 	raw = binary.BigEndian.AppendUint64(raw, uint64(t.started.UnixMilli()))
 	for _, p := range t.places {
 		raw = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(raw, p.backend), p.endpoint)
 	}
-	value := append(base64.RawURLEncoding.AppendEncode([]byte(tokenPrefix), raw), '.')
-	unsalted := len(value)
-	for salt := range int64(maxSalts) {
-		value = strconv.AppendInt(value[:unsalted], salt, 36)
-		if agrees(balance.Hash(value)) {
-			break
-		}
-	}
-	return string(value)
+	return tokenPrefix + base64.RawURLEncoding.EncodeToString(raw)
 }

@@ -1,4 +1,6 @@
-package translate
+// These tests cover both directions of translation between HTTP versions, through the
+// engines. Only an HTTP/1 client needs the bridge.
+package bridge_test
 
 import (
 	"bufio"
@@ -19,6 +21,7 @@ import (
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/routed"
 	"causeway/lb/l7/state"
 )
 
@@ -120,12 +123,24 @@ func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...st
 				client := &exchange.Client{Conn: conn, Port: p.table.Ports()[0], Pod: pod,
 					Frontend: netip.MustParseAddrPort(p.address),
 					Address:  netip.MustParseAddrPort(conn.RemoteAddr().String())}
-				for Serve(ctx, p.env, client) { // It is idle.
-				}
+				serveClient(ctx, p.env, client)
 			})
 		}
 	})
 	return p
+}
+
+// serveClient runs the engine that a client's first bytes select, until the connection ends.
+func serveClient(ctx context.Context, env *exchange.Env, client *exchange.Client) {
+	const method = "PRI " // of the HTTP/2 preface
+	unblock := context.AfterFunc(ctx, func() { client.Conn.Close() })
+	first := make([]byte, len(method))
+	n, _ := io.ReadFull(client.Conn, first) // After an error, the engine cleans up.
+	unblock()
+
+	client.Read = first[:n]
+	for routed.Serve(ctx, env, client, string(first) == method) { // It is idle.
+	}
 }
 
 func listen(t *testing.T) net.Listener {

@@ -1,4 +1,4 @@
-package translate
+package bridge_test
 
 import (
 	"net/http"
