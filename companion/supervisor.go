@@ -34,7 +34,7 @@ type Supervisor struct {
 func (s *Supervisor) Last() *Process { return s.last }
 
 // Adopt returns the process that serves a socket, or nil if there is none. ours
-// recognizes it by its command line, which may be an earlier release's.
+// recognizes it by its command line, which may be another version's.
 func (s *Supervisor) Adopt(socket string, ours func(pid int, args []string) bool) (*Process, error) {
 	pid, err := Serving(socket)
 	if err != nil {

@@ -169,7 +169,7 @@ func TestOverlayTakesOnlyWhatCameByItsWay(t *testing.T) {
 			{"encrypted, in a slot without key", encrypted, slot1, wireGuardTag, 0, datapath.DropUnknownNode},
 			{"encrypted, but not out of WireGuard", encrypted, slot0, 0, 0, datapath.DropCleartext},
 			{"encrypted, with somebody's mark", encrypted, slot0, wireGuardTag, 0xffffffff, ""},
-			{"encrypted, out of a device with the program of the release before", encrypted, slot0, 0, wireGuardTag, ""},
+			{"encrypted, after a redirect has cleared the priority", encrypted, slot0, 0, wireGuardTag, ""},
 			{"encrypted, but with somebody's mark and priority alone", encrypted, slot0, 0x1234, 0x1234, datapath.DropCleartext},
 			{"encrypted, but on the underlay", encrypted, underlay, 0, 0, datapath.DropCleartext},
 			{"encrypted, from the underlay's address", encrypted, underlay, wireGuardTag, 0, datapath.DropCleartext},

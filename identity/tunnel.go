@@ -218,8 +218,7 @@ type Tunnel struct {
 	Self bool `json:"self,omitempty"`
 	// Chained is copied from the Node.
 	Chained bool `json:"chained,omitempty"`
-	// Gateways and VXLANPort are copied from the Node.
-	Gateways  bool   `json:"gateways,omitempty"`
+	// VXLANPort is copied from the Node.
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`
 	// Unrouted is true if another CNI plugin routes traffic to the node's pods.
 	Unrouted bool `json:"unrouted,omitempty"`
@@ -256,7 +255,7 @@ func (t Tunnel) Equal(other Tunnel) bool {
 		t.Address == other.Address && slices.Equal(t.PodCIDRs, other.PodCIDRs) && slices.Equal(t.Keys, other.Keys) &&
 		t.Local == other.Local && t.Remote == other.Remote && t.MTU == other.MTU && t.Either == other.Either &&
 		t.Self == other.Self && t.VXLANPort == other.VXLANPort &&
-		t.Chained == other.Chained && t.Gateways == other.Gateways && t.Unrouted == other.Unrouted &&
+		t.Chained == other.Chained && t.Unrouted == other.Unrouted &&
 		t.Mesh == other.Mesh && slices.Equal(t.RealPodCIDRs, other.RealPodCIDRs) &&
 		t.Number == other.Number && slices.Equal(t.Families, other.Families) && slices.Equal(t.Ranges, other.Ranges) &&
 		t.AddressAliased == other.AddressAliased && slices.Equal(t.Dual, other.Dual) &&

@@ -112,7 +112,7 @@ func TestDamageAnywhereDiscardsTheJournal(t *testing.T) {
 
 func TestAJournalThatMayHaveMissedChangesIsNotLoaded(t *testing.T) {
 	for what, next := range map[string]func(*node, *Journal) *Journal{
-		"a release without journals ran": func(n *node, _ *Journal) *Journal {
+		"an agent ran that wrote no journal": func(n *node, _ *Journal) *Journal {
 			n.run.Incarnation++
 			return n.open(n.start())
 		},

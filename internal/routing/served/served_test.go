@@ -40,7 +40,7 @@ func TestRecordsFollowTheReports(t *testing.T) {
 			}
 		}
 		a, b := start(), start()
-		expect("with agents of an earlier release", false)
+		expect("before any agent has written", false)
 		a.Set(Report{})
 		expect("before a node serves it", true)
 		a.Set(Report{Served: one})

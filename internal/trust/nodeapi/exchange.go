@@ -22,9 +22,6 @@ const (
 	exchangeTimeout = 20 * time.Second
 )
 
-// ErrUnimplemented means that the server predates a service.
-var ErrUnimplemented = errors.New("the controller runs an earlier version")
-
 func exchangeStream(handler grpc.StreamHandler) grpc.StreamDesc {
 	return grpc.StreamDesc{StreamName: "Exchange", Handler: handler, ClientStreams: true, ServerStreams: true}
 }
@@ -74,15 +71,13 @@ func (e *Exchange) Do(ctx context.Context, request []byte) ([]byte, error) {
 	if err != nil && reused && ctx.Err() == nil { // Its replica or token may be gone.
 		err = e.try(ctx, in, out)
 	}
-	switch s := status.Convert(err); {
+	switch {
 	case err == nil:
 		return out.Value, nil
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
-	case s.Code() == codes.Unimplemented:
-		return nil, ErrUnimplemented
 	default:
-		return nil, errors.New(s.Message())
+		return nil, errors.New(status.Convert(err).Message())
 	}
 }
 
