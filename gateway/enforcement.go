@@ -68,11 +68,6 @@ func joinWays(ways ...string) string {
 	return strings.Join(slices.DeleteFunc(ways, func(way string) bool { return way == "" }), "; ")
 }
 
-func isShared(s *corev1.Service) bool {
-	annotations, _ := lb.NormalizeAnnotations(s.Annotations)
-	return annotations[lb.AnnotationGlobal] == "true" && annotations[lb.AnnotationShared] != "false"
-}
-
 // nodeBypasses has a message, with a node's name, for each way that nodes report.
 var nodeBypasses = map[lb.Bypass]string{
 	lb.BypassSidecars: "pods with a sidecar, as on node %s, may connect to the backends directly: " +

@@ -56,7 +56,6 @@ type Record struct {
 	Members string
 
 	holder, version string
-	meta            metav1.ObjectMeta
 }
 
 // Host returns the DNS name of a slot's pod.
@@ -93,7 +92,6 @@ func (c *Client) Record(ctx context.Context) (*Record, error) {
 	}
 	r := &Record{
 		Members: stored.Data[MembersKey], holder: stored.Data[holderKey], version: stored.ResourceVersion,
-		meta: stored.ObjectMeta,
 	}
 	_ = json.Unmarshal([]byte(stored.Data[reportKey]), &r.Report) // The next pass replaces it.
 	if err = json.Unmarshal([]byte(stored.Data[stateKey]), &r.State); err == nil {

@@ -155,7 +155,6 @@ func releaseRules() []rbacv1.PolicyRule {
 func repairRules() (namespaced, clusterWide []rbacv1.PolicyRule) {
 	return []rbacv1.PolicyRule{
 			named(rule("", []string{"configmaps"}, "get", "create", "patch"), etcdkeeper.StateName),
-			named(rule("", []string{"pods"}, "patch"), memberNames()...),
 			rule("", []string{"persistentvolumeclaims"}, "list"),
 			named(rule("", []string{"persistentvolumeclaims"}, "patch"), claimNames()...),
 			// It is recreated when its claim template changes.

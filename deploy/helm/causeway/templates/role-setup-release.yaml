@@ -70,18 +70,6 @@ rules:
   - patch
 - apiGroups:
   - ""
-  resourceNames:
-  - causeway-etcd-0
-  - causeway-etcd-1
-  - causeway-etcd-2
-  - causeway-etcd-3
-  - causeway-etcd-4
-  resources:
-  - pods
-  verbs:
-  - patch
-- apiGroups:
-  - ""
   resources:
   - persistentvolumeclaims
   verbs:
