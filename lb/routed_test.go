@@ -57,7 +57,7 @@ func TestOnlyTheParentPortBecomesL7(t *testing.T) {
 		t.Errorf("got %+v", r)
 	}
 	view.GlobalOnly, view.Declared[0].Global = true, true
-	if r := Resolve(view, nil); len(r.Frontends) != 2 || len(l7Ports(r)) > 0 {
+	if r := Resolve(view, nil); len(r.Frontends) != 2 || !slices.Equal(l7Ports(r), []string{"http"}) {
 		t.Errorf("in chained mode: %+v", r.Frontends)
 	}
 }

@@ -148,6 +148,8 @@ func (m *fakeMesh) handle(cluster string, r *http.Request) (any, error) {
 		return api.History{Events: m.events}, nil
 	case path == api.PathGateways && cluster == "east":
 		return m.gateways, nil
+	case path == api.PathGateways:
+		return api.GatewayList{}, nil
 	case path == api.PathPolicies && cluster == rules.Cluster:
 		return api.PolicyStatus{Policies: []api.Policy{{Ref: rules.Ref}}}, nil
 	case path == api.PathPolicies:

@@ -46,7 +46,7 @@ const statusOK = `{"ok":true,"problems":[],"version":"v1","cluster":"east","clus
 "podCIDR":"10.1.1.0/24","started":"2025-06-01T11:57:00Z","datapath":{"attach":"tcx","device":"causeway0","podMTU":1450,"drops":3},"kubernetes":{"connected":true,"synced":true,"server":"https://172.29.1.2:6443","version":"v1.34.10"},
 "stores":[{"cluster":"east","clusterID":1,"local":true,"endpoints":["https://172.29.1.2:2379"],"connected":true,"synced":true,"entries":12,"heartbeatAgeMs":400},
 {"cluster":"west","clusterID":2,"endpoints":["https://172.29.2.2:2379"],"lastError":"dial tcp: refused","refused":1,"reconnects":2,"heartbeatAgeMs":-1}],
-"tables":{"nodes":{"rows":4},"addresses":{"rows":20,"pending":1}},
+"encryption":{"mode":"off"},"bigTCP":{"mode":"off"},"tables":{"nodes":{"rows":4},"addresses":{"rows":20,"pending":1}},
 "refusals":[{"cluster":"west","key":"addresses/east/10.1.1.1","reason":"not west's\u001b[31m to say","count":1,"last":"2025-06-01T11:59:00Z"}]}`
 
 func TestStatus(t *testing.T) {
@@ -55,6 +55,8 @@ func TestStatus(t *testing.T) {
 	want := `east/node1: ok
   cluster ID 1, address 172.29.1.11, pod CIDR 10.1.1.0/24
   datapath tcx on causeway0, pod MTU 1450, 3 packets dropped
+  encryption off
+  BIG TCP off (not configured)
   Kubernetes v1.34.10 at https://172.29.1.2:6443, connected
   version v1, up 3m
 
@@ -75,7 +77,8 @@ west           1      1m ago  addresses/east/10.1.1.1  not west's\x1b[31m to say
 }
 
 func TestStatusWithProblemsExitsWith1(t *testing.T) {
-	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"ok":false,"problems":["store west is away"],"cluster":"east","node":"node1"}`})
+	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"ok":false,"problems":["store west is away"],
+"problemDetails":[{"id":"other","message":"store west is away"}],"cluster":"east","node":"node1"}`})
 	got := runCLI(t, nil, "status", "--socket", a.Socket)
 	if got.code != cli.ExitFailed || got.err != "" || !strings.Contains(got.out, "east/node1: problems\n  - store west is away\n") {
 		t.Errorf("got %+v", got)

@@ -11,7 +11,7 @@ import (
 )
 
 func TestTopOnce(t *testing.T) {
-	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK, "GET /v1/services": `[]`})
+	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK, "GET /v1/services/summary": `{}`})
 	if got := runCLI(t, nil, "top", "--socket", agent.Socket); got.code != cli.ExitOK || !strings.HasPrefix(got.out, "MESH  ") || strings.Contains(got.out, "\x1b") {
 		t.Errorf("in a pipe: %+v", got)
 	}

@@ -19,7 +19,9 @@ func TestUIServesUntilInterrupted(t *testing.T) {
 			http.NotFound(w, r)
 			return
 		}
-		api.Answer(w, api.Status{Cluster: "east", Node: "node1", Problems: []string{"etcd is full"}}, nil)
+		status := api.Status{Cluster: "east", Node: "node1"}
+		status.AddProblems(api.ProblemEtcd, "etcd is full")
+		api.Answer(w, status, nil)
 	}))
 	ctx, interrupt := context.WithCancel(t.Context())
 	defer interrupt()

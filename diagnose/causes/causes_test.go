@@ -147,6 +147,9 @@ func (s *scene) ongoing(events ...event) { s.every(10, 0, events...) }
 func (s *scene) probeFails(err, cause string, policy *api.PolicyAnswer) {
 	p := &s.Probes[0]
 	p.Error, p.Cause, p.Policy, p.MTU, p.PathMTU = err, cause, policy, 0, 0
+	if cause == nodeResponding {
+		p.Code = api.CodeNodeResponds
+	}
 }
 
 func (s *scene) behindGateway(backend api.RouteBackend, expiry time.Time) {
@@ -310,6 +313,7 @@ func TestFind(t *testing.T) {
 			}
 			s.Status.Unreachable = []api.Unreachable{{From: "east/n", Cluster: "west", Nodes: []string{"n"}}}
 			s.probeFails("i/o timeout", "east/n cannot reach its node west/n; UDP port 51871", &api.PolicyAnswer{})
+			s.Probes[0].Code = api.CodeNodeUnreachable
 			s.ongoing(connection(web, cart0, unanswered(flow.StateNeverArrived)), request(web, "/", 504, "timeout"))
 		}},
 		{"lost packets", "failing packets-lost", "west/n sends to east/n", func(s *scene) {

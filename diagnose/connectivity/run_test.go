@@ -25,7 +25,6 @@ type fake struct {
 	mesh     []*fake
 	ipv4Only bool
 	dnsDown  bool
-	refusals []api.Refusal
 	// offset makes its pod IPs unique. Peers have then switched to those.
 	offset int
 	// unpeered and unknown name a cluster that is no peer, or whose pods are
@@ -48,7 +47,7 @@ func (f *fake) ips(pod int) []netip.Addr {
 }
 
 func (f *fake) Status(context.Context) (*api.Status, error) {
-	s := &api.Status{Cluster: f.name, Refusals: f.refusals}
+	s := &api.Status{Cluster: f.name}
 	for i, other := range f.mesh {
 		if other != f && other.name != f.unpeered && other.unpeered != f.name {
 			peer := api.Peer{Name: other.name, State: "connected", Scope: f.scope}
@@ -146,15 +145,12 @@ func TestFailuresNameTheirCheck(t *testing.T) {
 		skip            []string
 		failed, skipped string
 	}{
-		"healthy":      {},
-		"no tunnel":    {east: fake{fails: failing(probe.TCP)}, failed: "pod-to-pod", skipped: dependents},
-		"unknown pods": {east: fake{unknown: "west"}, failed: "pod-to-pod", skipped: dependents},
-		"black hole":   {east: fake{fails: failing(probe.LargeUDP)}, failed: "mtu"},
-		"no proxy":     {east: fake{fails: failing(probe.L7)}, failed: "service-l7"},
-		"excluded":     {east: fake{fails: failing(probe.L7)}, skip: []string{ServiceL7}, skipped: "service-l7"},
-		"chained": {skipped: "service-l7", east: fake{
-			fails: failing(probe.L7), refusals: []api.Refusal{{Key: "L7 of service test/l7-west", Reason: "in chained mode"}},
-		}},
+		"healthy":       {},
+		"no tunnel":     {east: fake{fails: failing(probe.TCP)}, failed: "pod-to-pod", skipped: dependents},
+		"unknown pods":  {east: fake{unknown: "west"}, failed: "pod-to-pod", skipped: dependents},
+		"black hole":    {east: fake{fails: failing(probe.LargeUDP)}, failed: "mtu"},
+		"no proxy":      {east: fake{fails: failing(probe.L7)}, failed: "service-l7"},
+		"excluded":      {east: fake{fails: failing(probe.L7)}, skip: []string{ServiceL7}, skipped: "service-l7"},
 		"no DNS":        {east: fake{fails: failing(probe.Lookup)}, failed: "dns dns-headless dns-clusterset"},
 		"no clusterset": {east: fake{fails: failing(probe.Zone)}, skipped: "dns-clusterset"},
 		"DNS refuses connections": {failed: "dns dns-headless dns-clusterset", east: fake{

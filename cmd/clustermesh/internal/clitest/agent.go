@@ -9,6 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"causeway/agent/api"
 )
 
 // FakeAgent serves canned responses, keyed by "METHOD path", on a Unix socket.
@@ -27,6 +29,10 @@ func (a *FakeAgent) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.Requests = append(a.Requests, fmt.Sprintf("%s %s %s", r.Method, r.URL.RequestURI(), body))
 	}
 	response, ok := a.Responses[r.Method+" "+r.URL.Path]
+	if !ok && r.URL.Path == api.PathObserve {
+		api.Answer(w, nil, api.Unsupported("flows are turned off"))
+		return
+	}
 	if !ok {
 		w.WriteHeader(http.StatusNotFound)
 		io.WriteString(w, `{"error":"there is no such thing"}`)

@@ -46,7 +46,7 @@ func TestTopFitsTheTerminal(t *testing.T) {
 func TestTopShowsProblems(t *testing.T) {
 	views := clitest.TopViews()
 	views[0].Status.Peers[0].Out = api.Path{Known: true}
-	views[0].Status.Problems = []string{"peer west is not connected: port 7957 is closed"}
+	views[0].Status.AddProblems(api.ProblemPeer, "peer west is not connected: port 7957 is closed")
 	views[1].Status.Stores[0].MembersAway = 1
 	text := drawTop(&topScreen{}, views, 0, 0)
 	for _, want := range []string{"2 problems", "broken !", "2/3 !", "! east: peer west is not connected: port 7957 is closed", `! port 80 is named "http" in east and has no name in west`} {
