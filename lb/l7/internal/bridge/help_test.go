@@ -133,14 +133,22 @@ func start(t *testing.T, app lb.AppProtocol, change func(*setup), backends ...st
 // serveClient runs the engine that a client's first bytes select, until the connection ends.
 func serveClient(ctx context.Context, env *exchange.Env, client *exchange.Client) {
 	const method = "PRI " // of the HTTP/2 preface
-	unblock := context.AfterFunc(ctx, func() { client.Conn.Close() })
-	first := make([]byte, len(method))
-	n, _ := io.ReadFull(client.Conn, first) // After an error, the engine cleans up.
-	unblock()
+	client.Read = awaitBytes(ctx, client.Conn, len(method))
+	http2 := string(client.Read) == method
 
-	client.Read = first[:n]
-	for routed.Serve(ctx, env, client, string(first) == method) { // It is idle.
+	for routed.Serve(ctx, env, client, http2) { // It is idle.
+		if !http2 { // That engine does not wait by itself.
+			client.Read = awaitBytes(ctx, client.Conn, 1)
+		}
 	}
+}
+
+// awaitBytes returns fewer than n bytes after an error, which the engine then meets too.
+func awaitBytes(ctx context.Context, conn net.Conn, n int) []byte {
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	read := make([]byte, n)
+	n, _ = io.ReadFull(conn, read)
+	return read[:n]
 }
 
 func listen(t *testing.T) net.Listener {
