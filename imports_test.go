@@ -14,12 +14,13 @@ var layers = []layer{
 	{folders: "policy", uses: "identity"},
 	{folders: "flow", uses: "identity"},
 	{folders: "internal/routing internal/globaldns", uses: "lb"},
+	{folders: "internal/intent internal/upgrade internal/kv/durable", uses: "lb"},
 	{folders: "gateway", uses: "internal/routing"},
 	{folders: "controller/pool", uses: "gateway"},
 	{folders: "clustermesh/table", uses: "policy internal/routing"},
 
 	// Protocols between processes. A client must not link the process that it calls.
-	{folders: "internal/trust internal/policyset", uses: "policy"},
+	{folders: "internal/trust internal/policyset", uses: "internal/upgrade policy"},
 	{folders: "tunnel/transit", uses: "internal"},
 	{folders: "lb/l7/state", uses: "internal/routing internal/trust"},
 	{folders: "agent/api agent/overview", uses: "flow lb/l7/state tunnel/transit"},
@@ -33,7 +34,7 @@ var layers = []layer{
 	// Sources write rows, and do not depend on the targets.
 	{folders: "kvstore", uses: "internal"},
 	{folders: "clustermesh/gossip", uses: "identity"},
-	{folders: "clustermesh", uses: "clustermesh/gossip clustermesh/table kvstore tunnel/transit"},
+	{folders: "clustermesh", uses: "clustermesh/gossip clustermesh/table internal/upgrade kvstore tunnel/transit"},
 	{folders: "clustermesh/caholder clustermesh/nodecreds", uses: "agent/api clustermesh internal/policyset"},
 	{folders: "k8s", uses: "agent/api clustermesh/table"},
 	{folders: "k8s/peerings", uses: "clustermesh k8s"},
