@@ -18,6 +18,7 @@ func TestHubCommands(t *testing.T) {
 	} {
 		a := clitest.NewFakeAgent(t, map[string]string{
 			"POST /v1/tokens": clitest.TokenResponse, "POST /v1/peers/west/relay": "{}", "POST /v1/peers/north/relay": "{}",
+			"POST /v1/peers/west/await-nodes": "{}", "POST /v1/peers/north/await-nodes": "{}",
 		})
 		got := runCLI(t, nil, append(strings.Fields(args), "--socket", a.Socket)...)
 		requested := strings.Join(strings.Fields(strings.Join(a.Requests, " ")), " ")

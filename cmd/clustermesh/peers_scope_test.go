@@ -24,7 +24,7 @@ func TestScopeFlags(t *testing.T) {
 		"peers set-scope west":               "",
 		"connect TOKEN --to-export a":        "",
 	} {
-		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/tokens": clitest.TokenResponse, "POST /v1/peers/west/scope": "{}"})
+		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/tokens": clitest.TokenResponse, "POST /v1/peers/west/scope": "{}", "POST /v1/peers/west/await-nodes": "{}"})
 		got := runCLI(t, nil, append(strings.Fields(args), "--socket", a.Socket)...)
 		requested := strings.TrimSpace(strings.Join(a.Requests, "\n"))
 		if requested != want || (got.code == cli.ExitOK) != (want != "") {

@@ -13,7 +13,7 @@ import (
 )
 
 const peersResponse = `[
-{"name":"west","id":2,"state":"connected","why":[],"since":"2025-06-01T11:57:00Z","control":{"ok":true,"detail":"etcd answers"},"gossip":{"ok":true,"detail":"2 of 2 speakers"},
+{"name":"west","id":2,"state":"connected","why":[],"since":"2025-06-01T11:57:00Z","stateSince":"2025-06-01T11:57:00Z","control":{"ok":true,"detail":"etcd answers"},"gossip":{"ok":true,"detail":"2 of 2 speakers"},
 "out":{"ok":true,"known":true,"lastMs":300,"rttMs":0.42,"loss":0,"mtu":1450,"from":"east/node1"},"in":{"ok":true,"known":true,"lastMs":400,"rttMs":0.5,"loss":12.5,"mtu":1450,"from":"west/node1"},
 "syncLagMs":400,"clockSkewMs":12,"certExpires":"2025-08-30T12:00:00Z","peerCertExpires":"2025-08-29T12:00:00Z","storeEndpoints":["https://172.29.2.2:2379"],
 "endpoints":["172.29.2.11:7958","172.29.2.12:7958"],"nodes":2,"entries":12,"quota":250000,"version":"v1"},
@@ -47,6 +47,7 @@ func TestOnePeerInDetail(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/peers": peersResponse})
 	for name, want := range map[string]string{
 		"west": `west (ID 2): connected, added 3m ago
+  path             direct
   control plane    ok: etcd answers
   gossip           ok: 2 of 2 speakers
   data path out    ok: RTT 0.42 ms, 0% lost, last probe reply 300ms ago, pod MTU 1450, as east/node1 measures it
@@ -64,6 +65,7 @@ func TestOnePeerInDetail(t *testing.T) {
 		"far": `far (ID 3): not connected for 9m, added 1h0m ago
   - nothing answers at UDP 4789 of far/node1
   - no pod can be reached\x1b[31m
+  path             direct
   control plane    broken: etcd is away
   gossip           ok: 1 of 1
   data path out    broken: no echo, no probe reply yet
@@ -130,7 +132,7 @@ func TestDisconnect(t *testing.T) {
 		`{"cluster":"west","known":true,"tookMs":20}`:                                             "disconnected from west in 0.02s; the peer was not notified and will find out on its next request\n",
 		`{"cluster":"west"}`: "west is not a peer: nothing to do\n",
 	} {
-		a := clitest.NewFakeAgent(t, map[string]string{"DELETE /v1/peers/west": response})
+		a := clitest.NewFakeAgent(t, map[string]string{"DELETE /v1/peers/west": response, "POST /v1/peers/west/await-nodes": "{}"})
 		if got := runCLI(t, nil, "disconnect", "west", "--force", "--socket", a.Socket); got != (result{cli.ExitOK, want, ""}) || a.Requests[0] != "DELETE /v1/peers/west?force=true " {
 			t.Errorf("got %+v, requests %q, want %q", got, a.Requests, want)
 		}

@@ -21,6 +21,7 @@ func TestStatusShowsPeers(t *testing.T) {
 	want := `west          https://172.29.2.2:2379  0        1         2           none       unavailable: dial tcp: refused
 
 peer west (ID 2): connected, added 3m ago
+  path             direct
   control plane    ok: etcd answers
   gossip           ok: 2 of 2 speakers
   data path out    ok: RTT 0.42 ms, 0% lost, last probe reply 300ms ago, pod MTU 1450, as east/node1 measures it
@@ -31,6 +32,7 @@ peer west (ID 2): connected, added 3m ago
 peer far (ID 3): not connected for 9m, added 1h0m ago
   - nothing answers at UDP 4789 of far/node1
   - no pod can be reached\x1b[31m
+  path             direct
   control plane    broken: etcd is away
   gossip           ok: 1 of 1
   data path out    broken: no echo, no probe reply yet
