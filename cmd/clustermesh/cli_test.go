@@ -80,7 +80,7 @@ func TestStatusWithProblemsExitsWith1(t *testing.T) {
 	a := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": `{"ok":false,"problems":["store west is away"],
 "problemDetails":[{"id":"other","message":"store west is away"}],"cluster":"east","node":"node1"}`})
 	got := runCLI(t, nil, "status", "--socket", a.Socket)
-	if got.code != cli.ExitFailed || got.err != "" || !strings.Contains(got.out, "east/node1: problems\n  - store west is away\n") {
+	if got.code != cli.ExitFailed || got.err != "" || !strings.Contains(got.out, "east/node1: problems\n  - store west is away [other]\n") {
 		t.Errorf("got %+v", got)
 	}
 }
