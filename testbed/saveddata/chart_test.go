@@ -1,0 +1,138 @@
+package saveddata
+
+import (
+	"bytes"
+	"maps"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"k8s.io/apimachinery/pkg/util/diff"
+)
+
+const chartDir = "../../deploy/helm/causeway"
+
+// intendedChanges lists how the chart differs from the last release's. Each edits the
+// saved YAML, and must match in at least one example. Empty the list when the next
+// release is saved.
+var intendedChanges = []struct{ why, old, now string }{
+	{
+		why: "the setup Job no longer looks for unknown fields in Gateway API objects",
+		old: `
+  - gatewayclasses
+  - gateways
+  - listenersets
+  - httproutes
+  - grpcroutes
+  - tlsroutes
+  - tcproutes
+  - udproutes
+  - backendtlspolicies
+  - referencegrants
+  verbs:
+  - list
+-`,
+		now: `
+  - httproutes
+  - grpcroutes
+  verbs:
+  - list
+-`,
+	},
+	{
+		why: "the setup Job no longer reads ClusterRoles",
+		old: "\n  - clusterroles\n  verbs:\n  - get\n  - bind\n",
+		now: "\n  - clusterroles\n  verbs:\n  - bind\n",
+	},
+	{
+		why: "the setup Job no longer reads options from the agents' configuration",
+		old: `
+- apiGroups:
+  - ""
+  resourceNames:
+  - causeway-agent
+  resources:
+  - configmaps
+  verbs:
+  - get
+- apiGroups:
+  - apps`,
+		now: `
+- apiGroups:
+  - apps`,
+	},
+	{
+		why: "the setup Job no longer patches etcd's pods",
+		old: `
+- apiGroups:
+  - ""
+  resourceNames:
+  - causeway-etcd-0
+  - causeway-etcd-1
+  - causeway-etcd-2
+  - causeway-etcd-3
+  - causeway-etcd-4
+  resources:
+  - pods
+  verbs:
+  - patch
+-`,
+		now: "\n-",
+	},
+}
+
+var chartVersion = regexp.MustCompile(`(?m)^version: (.*)$`)
+
+// An upgrade with the same values must change only what is meant to change.
+func TestChartRendersTheSavedObjects(t *testing.T) {
+	r := readRelease(t, latestVersion(t))
+	description, err := os.ReadFile(filepath.Join(chartDir, "Chart.yaml"))
+	check(t, err)
+	savedVersion := regexp.MustCompile(regexp.QuoteMeta(r.version) + `(-dev)?`)
+	version := chartVersion.FindSubmatch(description)[1]
+	if !r.has("chart/*.values") {
+		t.Fatalf("the chart of %s is not saved", r.version)
+	}
+
+	matched := map[string]bool{}
+	for file, values := range r.files {
+		example, isValues := strings.CutSuffix(file, ".values")
+		if !isValues || !strings.HasPrefix(file, "chart/") {
+			continue
+		}
+
+		saved := savedVersion.ReplaceAll(r.files[example+".yaml"], version)
+		for _, change := range intendedChanges {
+			matched[change.why] = matched[change.why] || bytes.Contains(saved, []byte(change.old))
+			saved = bytes.ReplaceAll(saved, []byte(change.old), []byte(change.now))
+		}
+		t.Run(filepath.Base(example), func(t *testing.T) { wantObjects(t, values, saved) })
+	}
+
+	for _, change := range intendedChanges {
+		if !matched[change.why] {
+			t.Errorf("the change %q matches nothing: remove it", change.why)
+		}
+	}
+}
+
+func wantObjects(t *testing.T, values, saved []byte) {
+	want, err := ParseObjects(saved)
+	check(t, err)
+	got, err := RenderChart(chartDir, values)
+	check(t, err)
+
+	// The CRDs are saved with only one example.
+	hasCRDs := slices.ContainsFunc(slices.Collect(maps.Keys(want)), func(name string) bool { return IsCRD(name, want[name]) })
+	if !hasCRDs {
+		maps.DeleteFunc(got, IsCRD)
+	}
+	if !reflect.DeepEqual(want, got) {
+		t.Errorf("the objects differ (-saved +now); if that is intended, add it to intendedChanges:\n%s",
+			diff.Diff(want, got))
+	}
+}
