@@ -207,7 +207,7 @@ func (p *transitConfigPart) addCluster(ctx context.Context, cfg *transit.Config)
 		if liveness, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(n.NodeName().String())); ok {
 			state = liveness.Object.State
 		}
-		if state == identity.NodeAlive && !n.Local && n.PeeringPort != 0 && len(apis) < maxTransitAPIs {
+		if state == identity.NodeAlive && !n.Local && len(apis) < maxTransitAPIs {
 			apis = append(apis, netip.AddrPortFrom(n.Address, n.PeeringPort).String())
 		}
 		if len(n.Transit.Key) == 0 {

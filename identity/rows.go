@@ -82,8 +82,7 @@ type Node struct {
 	// because nothing proves that it is not another machine's. It is also true
 	// on an indirect path, where Address is the alias.
 	AddressAliased bool `json:"addressAliased,omitempty"`
-	// PeeringPort is the TCP port of the node's peering API, or 0 if the node
-	// does not publish it.
+	// PeeringPort is the TCP port of the node's peering API.
 	PeeringPort uint16 `json:"peeringPort,omitempty"`
 	// VXLANPort is the UDP port on which the node receives VXLAN.
 	VXLANPort uint16 `json:"vxlanPort,omitempty"`

@@ -36,20 +36,10 @@ func (e Encryption) Covers(sameCluster bool) bool {
 }
 
 // Wants reports whether n requires encryption for traffic with nodes in
-// cluster, in which case that traffic is encrypted. The calling node passes its
-// mode as own, which is assumed for nodes in its cluster that are too old to
-// publish one.
-func (n *Node) Wants(cluster string, own Encryption) bool {
-	same := n.Cluster == cluster
-	switch {
-	case n.Path.Indirect():
-		return true // VXLAN crosses neither NAT nor a transit node.
-	case n.Encryption != "":
-		return n.Encryption.Covers(same)
-	case same:
-		return own.Covers(true)
-	}
-	return len(n.TunnelKeys) > 0
+// cluster, in which case that traffic is encrypted.
+func (n *Node) Wants(cluster string) bool {
+	// VXLAN crosses neither NAT nor a transit node.
+	return n.Path.Indirect() || n.Encryption.Covers(n.Cluster == cluster)
 }
 
 // WireGuardKeySize is the length of a Curve25519 public key, in bytes.

@@ -96,8 +96,6 @@ func (d *Document) Encode() []byte { return marshal(d) }
 func (d *Document) Version() ID { return hash(d.Encode()) }
 
 // ExportPrefix returns the etcd key prefix of a cluster's exported documents.
-// It is under the identities prefix, where agents without policy support ignore
-// unknown keys.
 func ExportPrefix(cluster string) string { return identity.IdentitiesPrefix(cluster) + "policy/" }
 
 // DecodeDocument parses a stored document and checks that it belongs to the

@@ -42,7 +42,7 @@ const transitAdvice = "run clustermesh status on both nodes to check their trans
 
 // Encrypts reports whether packets to a node are encrypted.
 func (p *Ports) Encrypts(n identity.Node) bool {
-	return p.Mode.Covers(n.Cluster == p.Cluster) || n.Wants(p.Cluster, p.Mode)
+	return p.Mode.Covers(n.Cluster == p.Cluster) || n.Wants(p.Cluster)
 }
 
 // Of describes the underlay UDP ports on which a node receives pod traffic, for

@@ -138,7 +138,7 @@ func (r *tunnelRules) keepsOldMode(
 // it is if either requires it.
 func (r *tunnelRules) encrypts(n identity.Node) bool {
 	same := n.Cluster == r.self.Cluster
-	return r.mode.Covers(same) || r.self.Encryption.Covers(same) || n.Wants(r.self.Cluster, r.mode)
+	return r.mode.Covers(same) || r.self.Encryption.Covers(same) || n.Wants(r.self.Cluster)
 }
 
 // closedReason explains why nothing may be sent to a node, or returns "".

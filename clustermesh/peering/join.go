@@ -14,7 +14,6 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/kv"
-	"causeway/internal/version"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 )
@@ -132,10 +131,7 @@ func (v *server) checkVersions(ctx context.Context, local *localCluster, joiner 
 		err = local.checkNodeVersions(ctx)
 	}
 
-	switch {
-	case errors.Is(err, version.ErrUnsupported):
-		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", withCode(Refusal_TOO_OLD, err))
-	case err != nil:
+	if err != nil {
 		return v.localFailure(err)
 	}
 	return nil

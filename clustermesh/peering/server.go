@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/kv"
+	"causeway/internal/version"
 )
 
 // maxVerifying limits concurrent Verify calls from peers.
@@ -46,6 +47,9 @@ func (v *server) localFailure(err error) error {
 	v.Log.Warn("failed to handle a peer's request", "error", err)
 	if errors.Is(err, errNoRing) {
 		return reject(codes.Unavailable, Refusal_UNKNOWN, "%s", errNoRing)
+	}
+	if errors.Is(err, version.ErrUnsupported) {
+		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", withCode(Refusal_TOO_OLD, err))
 	}
 	if errors.Is(err, errNoAgent) {
 		return reject(codes.Unavailable, Refusal_UNKNOWN, "%s; try again", errNoAgent)

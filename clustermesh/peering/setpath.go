@@ -149,9 +149,13 @@ func checkChangeable(p Peer, now time.Time) error {
 	return nil
 }
 
+// ownSide describes this cluster, unless one of its nodes runs an unsupported version.
 func (c *pathChanger) ownSide(ctx context.Context) (side, error) {
 	local, err := c.node.describe(ctx)
 	if err != nil {
+		return side{}, err
+	}
+	if err := local.checkNodeVersions(ctx); err != nil {
 		return side{}, err
 	}
 	return local.side(ctx)

@@ -122,6 +122,12 @@ func TestSetPathRejects(t *testing.T) {
 	wantError(t, west.SetPath(t.Context(), "north", PathOptions{Path: ChooseTransit}, func(Event) {}), "not a peer")
 	_, err := west.connect(east.token(TokenOptions{}), ConnectOptions{Path: ChooseTransitTCP})
 	wantError(t, err, "already connected", "clustermesh peers set-path east transit-tcp")
+
+	for _, s := range []*site{east, west} {
+		key := s.registerNode(tooOld)
+		wantError(t, west.setPath(east, ChooseTransit), "node7 runs "+tooOld, installFirst)
+		must(t, s.Store.Delete(t.Context(), key))
+	}
 	n.mu.Lock()
 	east.release = tooOld
 	n.mu.Unlock()
