@@ -13,8 +13,8 @@ import (
 	"causeway/agent/proxy"
 	"causeway/clustermesh"
 	"causeway/identity"
-	"causeway/kvstore"
 	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // storePart is the client of the local etcd, which need not be reachable yet. It

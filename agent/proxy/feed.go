@@ -65,9 +65,6 @@ type Feed struct {
 	// Keys supplies those for TLS inspection. It is only set for a feed on the pods'
 	// proxy's own socket.
 	Keys *inspectkeys.Keeper
-
-	// lax is set in one reader's copy if it would ignore lb.Route.Restricted.
-	lax bool
 }
 
 // SelfOf returns the description of a node that is sent to proxies.
@@ -91,9 +88,7 @@ func (f *Feed) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	out := http.NewResponseController(w)
 	// Unblock the write to a stalled client when the request is canceled.
 	defer context.AfterFunc(r.Context(), func() { _ = out.SetWriteDeadline(time.Now()) })()
-	reader := *f
-	reader.lax = !r.URL.Query().Has(state.Enforces)
-	err := reader.run(r.Context(), r.URL.Query().Has(state.Knows), func(updates []state.Update) error {
+	err := f.run(r.Context(), r.URL.Query().Has(state.Knows), func(updates []state.Update) error {
 		for len(updates) > 0 {
 			line, n, err := encodeLine(updates)
 			if err != nil {
@@ -270,7 +265,7 @@ func (c *l7Changes) port(txn statedb.ReadTxn, key lb.PortKey, emit func(state.Up
 // reader did not need before.
 func (c *l7Changes) route(txn statedb.ReadTxn, r lb.Route, gone bool, emit func(state.Update)) {
 	old, sent := c.sentRoutes[r.Port]
-	if gone || (r.Restricted && c.feed.lax) {
+	if gone {
 		if sent {
 			for key := range c.sentTargets[r.Port] {
 				emit(state.Update{TargetGone: &key})

@@ -26,7 +26,7 @@ func tunnelNode(cluster string, number int, slots ...uint8) identity.Node {
 		PodCIDRs: []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(id), byte(number), 0}), 24)},
 	}
 	for _, slot := range slots {
-		n.Encryption = identity.EncryptAll
+		n.Encryption = identity.EncryptInterCluster
 		n.TunnelKeys = append(n.TunnelKeys, identity.TunnelKey{
 			Slot: slot, Key: identity.WireGuardKey{byte(id), byte(number), slot}, Port: 51871 + uint16(slot),
 		})

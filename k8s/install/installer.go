@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 
 	appsv1 "k8s.io/api/apps/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
@@ -17,7 +18,7 @@ import (
 // UnknownVersion marks an image that nothing has verified. No rollback returns to it.
 const UnknownVersion = "unknown"
 
-// annotationInstaller has the version of the agents' image, or else of the CLI that chose it.
+// annotationInstaller has the version of the agents' image, or else of the CLI that installed it.
 // Kubernetes copies it to each new ControllerRevision, and it restarts no pod.
 const annotationInstaller = "causeway.io/installer"
 
@@ -30,10 +31,15 @@ func (c *apiClient) installerOf(ctx context.Context, o Options, s Settings) stri
 
 	// If this read fails, so does the apply that follows it.
 	agents, err := kube.Get[appsv1.DaemonSet](ctx, c, o.Namespace, AgentName)
-	if err != nil || agents.Spec.Template.Spec.Containers[0].Image != o.Image {
+	switch {
+	case err != nil:
+		return version.Number // It is a new installation.
+	case agents.Spec.Template.Spec.Containers[0].Image == o.Image:
+		return cmp.Or(agents.Annotations[annotationInstaller], UnknownVersion) // kubectl or Helm may have applied it.
+	case strings.HasSuffix(o.Image, ":"+version.ImageTag()):
 		return version.Number
 	}
-	return cmp.Or(agents.Annotations[annotationInstaller], UnknownVersion) // kubectl or Helm has applied it.
+	return UnknownVersion
 }
 
 func markInstaller(objects []runtime.Object, installer string) {

@@ -13,7 +13,9 @@ func TestInstallerFollowsTheImage(t *testing.T) {
 		settings           Settings
 		want               string
 	}{
-		"an upgrade":                {previous, "new", Settings{}, version.Number},
+		"an upgrade":                {previous, "new", Settings{ImageVersion: version.Development}, version.Development},
+		"an unverified image":       {previous, "new", Settings{}, UnknownVersion},
+		"this version's tag":        {previous, "new:" + version.ImageTag(), Settings{}, version.Number},
 		"a change of options":       {previous, "old", Settings{}, version.Previous},
 		"the old image in a mirror": {previous, "mirror/old", Settings{ImageVersion: version.Previous}, version.Previous},
 		"an unmarked DaemonSet":     {"", "old", Settings{}, UnknownVersion},

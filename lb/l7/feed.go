@@ -86,7 +86,7 @@ func (f *feed) readAgent(ctx context.Context, socket string) (read bool, err err
 		return conn, err
 	}}
 	defer transport.CloseIdleConnections()
-	from := "http://agent/v1/l7/updates?" + state.Enforces
+	from := "http://agent/v1/l7/updates?" + enforcesParameter
 	if synced, _ := f.status(); synced {
 		from += "&" + state.Knows
 	}

@@ -18,10 +18,6 @@ import (
 // Knows is the query parameter set by a proxy that has synced before.
 const Knows = "knows"
 
-// Enforces is the query parameter set by a proxy that honors lb.Route.Restricted.
-// An agent tells no other reader of such ports.
-const Enforces = "enforces"
-
 // KeysUID is the user and group ID of the pods' proxy once it holds keys. It is
 // not the gateway proxy's, by which the datapath identifies that one.
 const KeysUID = 64_732
