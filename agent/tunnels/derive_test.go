@@ -117,6 +117,7 @@ func TestHowPacketsGetToANode(t *testing.T) {
 		{"the path takes less", all, narrow, []uint8{0}, 1290, identity.TunnelWireGuard, "10.1.1.2>10.2.1.2", 1290, ""},
 		{"the path takes more", all, tunnelNode("west", 1, 0), []uint8{0}, 1400, identity.TunnelWireGuard, "10.1.1.2>10.2.1.2", 1390, ""},
 	} {
+		self.Encryption = tc.mode
 		rules := tunnelRules{self: self, mode: tc.mode, slots: tc.slots, missing: "no TUN here", mtu: testMTUs}
 		row := rules.derive(tc.node, nil, transitionPeriod, tc.path, none)
 		outer := ""

@@ -53,7 +53,7 @@ func (ins installer) previewRelease(ctx context.Context, c *install.Cluster, nam
 		return err
 	}
 
-	for _, warning := range install.ReleaseWarnings(o) {
+	for _, warning := range install.ReleaseWarnings(*o) {
 		fmt.Fprintln(ins.Err, "warning:", render.Printable(warning))
 	}
 	ins.Printer().Printf("the installed version can be upgraded to %s\n", version.Number)
