@@ -33,7 +33,6 @@ import (
 const (
 	clusterDomain = "cluster.local"
 	apiServerPort = 6443
-	kubeletPort   = 10250
 	// Loopback ports on the control plane's machine. Causeway's etcd uses 2379 on its
 	// external address.
 	etcdPort, etcdPeerPort = 2389, 2390

@@ -2,6 +2,7 @@ package installcmd
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -19,6 +20,12 @@ const agentPatience = 20 * time.Second
 
 // checkVersion rejects a cluster that runs an unsupported version.
 func (i *installFlags) checkVersion(ctx context.Context, c *install.Cluster) error {
+	// The command is about to be referred to Helm, which should not wait for an agent.
+	_, err := c.Installed(ctx, i.kube.Namespace)
+	if errors.Is(err, install.ErrHelmRelease) && !i.dry && !i.newCA {
+		return nil
+	}
+
 	ask := func(ctx context.Context) (*api.Status, error) {
 		agent, err := i.kube.Agent()
 		if err != nil {
