@@ -42,7 +42,7 @@ func reissue(t *testing.T, ca CA, file []byte) []byte {
 }
 
 var (
-	keyWithDeadline = regexp.MustCompile(`/(tokens|group-tokens|credentials/nodes|guests)/|/key-expiry$`)
+	keyWithDeadline = regexp.MustCompile(`/(tokens|group-tokens|credentials/nodes|guests)/|/(key-expiry|jwt-signing-keys)$`)
 	timestamp       = regexp.MustCompile(`\d{4}-\d\d-\d\dT[\d:.]+Z`)
 )
 
