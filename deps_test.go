@@ -31,7 +31,7 @@ var heavy = []struct {
 			"agent", "agent/health", "agent/internal/gate", "agent/internal/gateway/objects", "agent/internal/inspectkeys",
 			"agent/pods", "agent/policies", "agent/proxy", "agent/server", "agent/services", "cmd/...", "controller/...",
 			"deploy/...", "gateway/gatewaycheck", "k8s/...", "testbed", "ui/uiaccess",
-			"agent/hostgroup", "agent/internal/hostservices",
+			"agent/hostgroup", "agent/internal/hostservices", "testbed/saveddata/...",
 		},
 		instead: "pass rows or API types, and keep the client in k8s/",
 	},

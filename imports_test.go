@@ -72,7 +72,7 @@ var libraries = []struct{ prefix, folders, why string }{
 	{"github.com/vishvananda", "datapath tunnel internal/routedump testbed agent/internal/pathcheck/probebench", "only targets use netlink"},
 	{"golang.zx2c4.com/wireguard", "tunnel", "encryption is part of the tunnel"},
 	{"github.com/hashicorp/memberlist", "clustermesh/gossip", "gossip is one source among several"},
-	{"go.etcd.io", "kvstore", "use internal/kv, which has a fake"},
+	{"go.etcd.io", "kvstore testbed/saveddata", "use internal/kv, which has a fake"},
 	{"github.com/google/renameio", "internal/atomicfile", "it does not sync the directory"},
 	{"k8s.io", kubernetesTypes, "Kubernetes is one source among several"},
 	{"sigs.k8s.io/mcs-api", "k8s gateway", "Kubernetes is one source among several"},
