@@ -149,8 +149,8 @@ func (e *Echo) SendPods(podSide netip.Addr, nonce uint64, size int) error {
 }
 
 // SendWhole is like SendPods, but gets no response if the underlay between the ends
-// fragments the probe or its response. A node before 0.6.0 does not notice that for
-// the probe. See bpf/lib/underlay_fragments.h.
+// fragments the probe or its response. For how the two nodes notice that,
+// see bpf/lib/underlay_fragments.h.
 func (e *Echo) SendWhole(podSide netip.Addr, nonce uint64, size int, ends EchoEnds) error {
 	podSide = podSide.Unmap()
 	if e.pods != nil && size == 0 {
