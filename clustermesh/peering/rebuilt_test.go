@@ -43,15 +43,6 @@ func (c *declaring) allowReplacing(old *declaring) {
 
 func (c *declaring) connection(peer string) string { return new(c.peer(peer)).Connection() }
 
-// roundWithBackoff is round as the controller runs it.
-func (c *declaring) roundWithBackoff() {
-	var all []Declaration
-	for _, d := range c.declared.all {
-		all = append(all, d)
-	}
-	c.reconciler.Reconcile(c.t.Context(), all, func(peer string, s Standing) { c.standings[peer] = s })
-}
-
 func TestRecreatedDeclarationReconnects(t *testing.T) {
 	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
 	east.newEpoch()
@@ -102,26 +93,21 @@ func TestOlderDeclarationIsARestore(t *testing.T) {
 	}
 }
 
-// The documented remedy for two meshes works without a pause.
-func TestRecreatingMovesClustersToTheOtherMesh(t *testing.T) {
+func TestDeclarationsMergeTwoMeshes(t *testing.T) {
 	testenv.Merge(t, testenv.Store)
 	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
 	north, south := newDeclaring(t, "north", 3), newDeclaring(t, "south", 4)
 	declareBoth(east, west)
 	declareBoth(north, south)
-	south.recreate("north")
 	converge(t, east, west, north, south)
+	before := north.connection("south")
+
 	declareBoth(east, north)
 	declareBoth(east, south)
-	north.want("east", ReasonConflict, "an isolated link or a Peering is no exception")
-	south.want("east", ReasonConflict, "delete its Peerings for north and create them again")
-	for _, c := range []*declaring{north, south} {
-		c.reconciler.tracked["east"].next = time.Now().Add(time.Hour)
-	}
-	south.recreate("north")
-	south.roundWithBackoff()
-	north.roundWithBackoff()
 	converge(t, east, west, north, south)
+	if north.connection("south") != before {
+		t.Error("the merge has replaced the connection between north and south")
+	}
 }
 
 // rebuild stops a cluster, and returns one with the same name and nothing else.
@@ -269,5 +255,4 @@ func TestAdviceFitsADeclaredPeer(t *testing.T) {
 	if strings.Contains(err.Error(), "clustermesh disconnect") {
 		t.Error(err)
 	}
-
 }
