@@ -53,7 +53,9 @@ func startFiltered(t *testing.T) (*process, *Access, kv.Store) {
 	return p, a, agent
 }
 
-func shortKey(pair *mvccpb.KeyValue) string { return strings.TrimPrefix(string(pair.GetKey()), kv.Prefix) }
+func shortKey(pair *mvccpb.KeyValue) string {
+	return strings.TrimPrefix(string(pair.GetKey()), kv.Prefix)
+}
 
 func TestFilteredRanges(t *testing.T) {
 	t.Parallel()
