@@ -32,7 +32,8 @@ func (p *movesPart) run(ctx context.Context) error {
 	}
 	err = moves.Run(ctx, moves.Config{
 		Tables: p.tables, Datapath: kernel, Node: p.node.info, Synced: p.store.channels.IsSynced, Log: p.log,
-		Vacate: p.vacate.guard.Vacate,
+		Vacate:    p.vacate.guard.Vacate,
+		Connected: func() bool { return p.store.channels.Own().Store.Status().Connected },
 	})
 	return errors.Join(err, kernel.Close())
 }

@@ -837,6 +837,21 @@ type bpfOwnAddress struct {
 	Address bpfIpAddr
 }
 
+type bpfParkedSlot struct {
+	_       structs.HostLayout
+	Ticket  uint64
+	Parking struct {
+		_       structs.HostLayout
+		Since   uint64
+		Link    uint32
+		Mark    uint32
+		Len     uint16
+		FromPod uint16
+		Pad     uint32
+	}
+	Bytes [224]uint8
+}
+
 type bpfPolicyProgram uint32
 
 const (
@@ -926,6 +941,7 @@ const (
 	bpfSettingSETTING_PEER_CLIENTS    bpfSetting = 31
 	bpfSettingSETTING_WIREGUARD_LINKS bpfSetting = 32
 	bpfSettingSETTING_HOST_POLICY     bpfSetting = 34
+	bpfSettingSETTING_CURRENT_UNTIL   bpfSetting = 35
 	bpfSettingSETTING_SHARED_NETWORK  bpfSetting = 40
 	bpfSettingSETTING_SYN_TIMEOUTS    bpfSetting = 48
 	bpfSettingSETTING_NAT_SEQUENCES   bpfSetting = 64
@@ -1151,6 +1167,7 @@ const (
 	bpfMapOutsideFrontends    = "outside_frontends"
 	bpfMapOutsideUsed         = "outside_used"
 	bpfMapOwnAddresses        = "own_addresses"
+	bpfMapParkedPackets       = "parked_packets"
 	bpfMapPeerExportsSlot     = "peer_exports_slot"
 	bpfMapPeerScopes          = "peer_scopes"
 	bpfMapPodLinks            = "pod_links"
@@ -1358,6 +1375,7 @@ type bpfMapSpecs struct {
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OutsideUsed       *ebpf.MapSpec `ebpf:"outside_used"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.MapSpec `ebpf:"parked_packets"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
@@ -1543,6 +1561,7 @@ type bpfMaps struct {
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OutsideUsed       *ebpf.Map `ebpf:"outside_used"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.Map `ebpf:"parked_packets"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
 	PodLinks          *ebpf.Map `ebpf:"pod_links"`
@@ -1639,6 +1658,7 @@ func (m *bpfMaps) Close() error {
 		m.OutsideFrontends,
 		m.OutsideUsed,
 		m.OwnAddresses,
+		m.ParkedPackets,
 		m.PeerExportsSlot,
 		m.PeerScopes,
 		m.PodLinks,

@@ -48,6 +48,7 @@ const (
 	chainedMapGatewayPortsSlot  = "gateway_ports_slot"
 	chainedMapHandoverStage     = "handover_stage"
 	chainedMapHiddenSockets     = "hidden_sockets"
+	chainedMapIntercepts        = "intercepts"
 	chainedMapL7Addresses       = "l7_addresses"
 	chainedMapL7Listeners       = "l7_listeners"
 	chainedMapL7Targets         = "l7_targets"
@@ -63,6 +64,7 @@ const (
 	chainedMapOrigins           = "origins"
 	chainedMapOutsideFrontends  = "outside_frontends"
 	chainedMapOwnAddresses      = "own_addresses"
+	chainedMapParkedPackets     = "parked_packets"
 	chainedMapPeerExportsSlot   = "peer_exports_slot"
 	chainedMapPeerScopes        = "peer_scopes"
 	chainedMapPodLinks          = "pod_links"
@@ -195,6 +197,7 @@ type chainedMapSpecs struct {
 	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
+	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
 	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
@@ -210,6 +213,7 @@ type chainedMapSpecs struct {
 	Origins           *ebpf.MapSpec `ebpf:"origins"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.MapSpec `ebpf:"parked_packets"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
@@ -316,6 +320,7 @@ type chainedMaps struct {
 	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
 	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
+	Intercepts        *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
 	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
@@ -331,6 +336,7 @@ type chainedMaps struct {
 	Origins           *ebpf.Map `ebpf:"origins"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.Map `ebpf:"parked_packets"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
 	PodLinks          *ebpf.Map `ebpf:"pod_links"`
@@ -388,6 +394,7 @@ func (m *chainedMaps) Close() error {
 		m.GatewayPortsSlot,
 		m.HandoverStage,
 		m.HiddenSockets,
+		m.Intercepts,
 		m.L7Addresses,
 		m.L7Listeners,
 		m.L7Targets,
@@ -403,6 +410,7 @@ func (m *chainedMaps) Close() error {
 		m.Origins,
 		m.OutsideFrontends,
 		m.OwnAddresses,
+		m.ParkedPackets,
 		m.PeerExportsSlot,
 		m.PeerScopes,
 		m.PodLinks,

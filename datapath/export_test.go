@@ -170,3 +170,20 @@ func (m *EndpointMap) UsesNAT(ep identity.Endpoint) bool {
 	value, _, _ := m.t.get(endpointKeys(ep)[0])
 	return value.Flags&uint8(bpfEndpointFlagENDPOINT_NAT) != 0
 }
+
+// ForgetNotes empties the map origins, as if its notes had expired.
+func (d *Datapath) ForgetNotes() error {
+	notes, err := ebpf.LoadPinnedMap(filepath.Join(d.policies.pinDir, bpfMapOrigins), nil)
+	if err != nil {
+		return err
+	}
+	defer notes.Close()
+
+	var key bpfNatTuple
+	for notes.NextKey(nil, &key) == nil {
+		if err := notes.Delete(&key); err != nil {
+			return err
+		}
+	}
+	return nil
+}

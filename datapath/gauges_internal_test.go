@@ -47,6 +47,7 @@ var withoutGauge = []struct{ maps, reason string }{
 	{"unmasqueraded masquerade_ips host_guard", "the node's own configuration and subnets; a failed write is the agent's error"},
 	{"intercepts", "several times the pod IPs of the largest Kubernetes cluster; a failed write is a problem in status"},
 	{"flow_events", "its losses are counted, and reported with the flows"},
+	{"parked_packets", "a ring whose entries are needed only for a round trip between two nodes"},
 	{"underlay_fragments sent_packets", "a cache in which each entry replaces an earlier one"},
 	{"compact_peers", "what does not fit uses VXLAN"},
 	{"echo_answers", "a ring that holds replies to the agent's own probes"},

@@ -21,6 +21,7 @@ const (
 	interceptMapAliases           = "aliases"
 	interceptMapAttempts          = "attempts"
 	interceptMapBackends          = "backends"
+	interceptMapBalancerProgram   = "balancer_program"
 	interceptMapConnHolders       = "conn_holders"
 	interceptMapConnLedgers       = "conn_ledgers"
 	interceptMapConnMoreNat       = "conn_more_nat"
@@ -35,6 +36,8 @@ const (
 	interceptMapFlowEvents        = "flow_events"
 	interceptMapFlowLimits        = "flow_limits"
 	interceptMapFlowTable         = "flow_table"
+	interceptMapFlows             = "flows"
+	interceptMapFormerIdentities  = "former_identities"
 	interceptMapFragmented        = "fragmented"
 	interceptMapFrontends         = "frontends"
 	interceptMapGatewayIps        = "gateway_ips"
@@ -46,14 +49,22 @@ const (
 	interceptMapLearned           = "learned"
 	interceptMapMoverProgram      = "mover_program"
 	interceptMapNat               = "nat"
+	interceptMapNativePaths       = "native_paths"
+	interceptMapNativeSources     = "native_sources"
 	interceptMapNodeActivity      = "node_activity"
 	interceptMapNodes             = "nodes"
 	interceptMapOrigins           = "origins"
 	interceptMapOutsideFrontends  = "outside_frontends"
 	interceptMapOwnAddresses      = "own_addresses"
+	interceptMapParkedPackets     = "parked_packets"
+	interceptMapPeerExportsSlot   = "peer_exports_slot"
+	interceptMapPeerScopes        = "peer_scopes"
+	interceptMapPolicyPrograms    = "policy_programs"
 	interceptMapScratch           = "scratch"
 	interceptMapServices          = "services"
+	interceptMapSightings         = "sightings"
 	interceptMapSlots             = "slots"
+	interceptMapSocketBackends    = "socket_backends"
 	interceptMapTcpPeers          = "tcp_peers"
 	interceptMapTranslations      = "translations"
 	interceptMapUdpPeers          = "udp_peers"
@@ -70,15 +81,18 @@ const (
 	interceptVarGatewayPortsTypes = "gateway_ports_types"
 	interceptVarGatewayUid        = "gateway_uid"
 	interceptVarLazyIndex         = "lazy_index"
+	interceptVarNativeIfindex     = "native_ifindex"
 	interceptVarNodeAddress       = "node_address"
 	interceptVarNodeNamespace     = "node_namespace"
 	interceptVarNodeOther         = "node_other"
 	interceptVarNumberedCluster   = "numbered_cluster"
 	interceptVarOwnCluster        = "own_cluster"
+	interceptVarPeerExportsTypes  = "peer_exports_types"
 	interceptVarPodSideAddress    = "pod_side_address"
 	interceptVarPodSideOther      = "pod_side_other"
 	interceptVarScratchKeys       = "scratch_keys"
 	interceptVarTunnelIfindex     = "tunnel_ifindex"
+	interceptVarUnderlayIfindex   = "underlay_ifindex"
 	interceptVarVxlanPort         = "vxlan_port"
 )
 
@@ -138,6 +152,7 @@ type interceptMapSpecs struct {
 	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
 	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
 	Backends          *ebpf.MapSpec `ebpf:"backends"`
+	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
 	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
 	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
 	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
@@ -152,6 +167,8 @@ type interceptMapSpecs struct {
 	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
+	Flows             *ebpf.MapSpec `ebpf:"flows"`
+	FormerIdentities  *ebpf.MapSpec `ebpf:"former_identities"`
 	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
@@ -163,14 +180,22 @@ type interceptMapSpecs struct {
 	Learned           *ebpf.MapSpec `ebpf:"learned"`
 	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
+	NativePaths       *ebpf.MapSpec `ebpf:"native_paths"`
+	NativeSources     *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
 	Origins           *ebpf.MapSpec `ebpf:"origins"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.MapSpec `ebpf:"parked_packets"`
+	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
+	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
 	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
 	Services          *ebpf.MapSpec `ebpf:"services"`
+	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
 	Slots             *ebpf.MapSpec `ebpf:"slots"`
+	SocketBackends    *ebpf.MapSpec `ebpf:"socket_backends"`
 	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations      *ebpf.MapSpec `ebpf:"translations"`
 	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
@@ -190,15 +215,18 @@ type interceptVariableSpecs struct {
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
 	LazyIndex         *ebpf.VariableSpec `ebpf:"lazy_index"`
+	NativeIfindex     *ebpf.VariableSpec `ebpf:"native_ifindex"`
 	NodeAddress       *ebpf.VariableSpec `ebpf:"node_address"`
 	NodeNamespace     *ebpf.VariableSpec `ebpf:"node_namespace"`
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
 	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
 	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex   *ebpf.VariableSpec `ebpf:"underlay_ifindex"`
 	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
@@ -227,6 +255,7 @@ type interceptMaps struct {
 	Aliases           *ebpf.Map `ebpf:"aliases"`
 	Attempts          *ebpf.Map `ebpf:"attempts"`
 	Backends          *ebpf.Map `ebpf:"backends"`
+	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
 	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
 	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
 	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
@@ -241,6 +270,8 @@ type interceptMaps struct {
 	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable         *ebpf.Map `ebpf:"flow_table"`
+	Flows             *ebpf.Map `ebpf:"flows"`
+	FormerIdentities  *ebpf.Map `ebpf:"former_identities"`
 	Fragmented        *ebpf.Map `ebpf:"fragmented"`
 	Frontends         *ebpf.Map `ebpf:"frontends"`
 	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
@@ -252,14 +283,22 @@ type interceptMaps struct {
 	Learned           *ebpf.Map `ebpf:"learned"`
 	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
 	Nat               *ebpf.Map `ebpf:"nat"`
+	NativePaths       *ebpf.Map `ebpf:"native_paths"`
+	NativeSources     *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
 	Nodes             *ebpf.Map `ebpf:"nodes"`
 	Origins           *ebpf.Map `ebpf:"origins"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.Map `ebpf:"parked_packets"`
+	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
+	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
+	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
 	Scratch           *ebpf.Map `ebpf:"scratch"`
 	Services          *ebpf.Map `ebpf:"services"`
+	Sightings         *ebpf.Map `ebpf:"sightings"`
 	Slots             *ebpf.Map `ebpf:"slots"`
+	SocketBackends    *ebpf.Map `ebpf:"socket_backends"`
 	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
 	Translations      *ebpf.Map `ebpf:"translations"`
 	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
@@ -274,6 +313,7 @@ func (m *interceptMaps) Close() error {
 		m.Aliases,
 		m.Attempts,
 		m.Backends,
+		m.BalancerProgram,
 		m.ConnHolders,
 		m.ConnLedgers,
 		m.ConnMoreNat,
@@ -288,6 +328,8 @@ func (m *interceptMaps) Close() error {
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,
+		m.Flows,
+		m.FormerIdentities,
 		m.Fragmented,
 		m.Frontends,
 		m.GatewayIps,
@@ -299,14 +341,22 @@ func (m *interceptMaps) Close() error {
 		m.Learned,
 		m.MoverProgram,
 		m.Nat,
+		m.NativePaths,
+		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,
 		m.Origins,
 		m.OutsideFrontends,
 		m.OwnAddresses,
+		m.ParkedPackets,
+		m.PeerExportsSlot,
+		m.PeerScopes,
+		m.PolicyPrograms,
 		m.Scratch,
 		m.Services,
+		m.Sightings,
 		m.Slots,
+		m.SocketBackends,
 		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,
@@ -327,15 +377,18 @@ type interceptVariables struct {
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
 	LazyIndex         *ebpf.Variable `ebpf:"lazy_index"`
+	NativeIfindex     *ebpf.Variable `ebpf:"native_ifindex"`
 	NodeAddress       *ebpf.Variable `ebpf:"node_address"`
 	NodeNamespace     *ebpf.Variable `ebpf:"node_namespace"`
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
 	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
+	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
 	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
 	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
+	UnderlayIfindex   *ebpf.Variable `ebpf:"underlay_ifindex"`
 	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 

@@ -135,7 +135,7 @@ func newMaps(all *bpfMaps) *Maps {
 		all.NativePaths, all.NativeSources, all.NativeMessages, all.UnderlayFragments, all.CompactPeers, all.Origins,
 		all.Backends, all.Drops, all.Flows, all.Layout, all.Translations, all.UdpPeers, all.SessionsSlot, all.EchoAnswers,
 		all.L7Addresses, all.L7Listeners, all.OutsideFrontends, all.Sources, all.Nat,
-		all.OwnAddresses, all.Aliases, all.NodeActivity, all.SentPackets,
+		all.OwnAddresses, all.Aliases, all.NodeActivity, all.SentPackets, all.ParkedPackets,
 		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayIps,
 		all.GatewayPortsSlot, all.PolicySockets, all.GatewayAnnounced,
 		all.UdpSockets, all.UdpLater, all.UdpDirect, all.UdpRequests, all.UdpShares, all.PodLinks, all.MapLosses,

@@ -58,6 +58,16 @@ func (m *Moves) Lease(cluster identity.ClusterID, d time.Duration) error {
 	return m.d.leases.write(uint32(cluster), uint64(monotonic()+d))
 }
 
+// currentUntilShift is CURRENT_UNTIL_SHIFT.
+const currentUntilShift = 27
+
+// Vouch declares for some time that this node has missed no change of its chained cluster's pods.
+// After that, their nodes must confirm each backend; see bpf/lib/backend_confirmation.h.
+func (m *Moves) Vouch(d time.Duration) error {
+	until := (monotonic() + d) >> currentUntilShift
+	return m.d.settings.put(uint32(bpfSettingSETTING_CURRENT_UNTIL), uint32(until))
+}
+
 // monotonic is the clock of bpf_ktime_get_coarse_ns. CLOCK_MONOTONIC is up to a
 // tick ahead of it, so a lease that had just ended would still hold.
 func monotonic() time.Duration {

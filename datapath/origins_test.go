@@ -372,18 +372,10 @@ func TestDenyRulesExposeNoPayloadOfAnEncryptedOverlay(t *testing.T) {
 	route{friend, nodePort}.source(t)
 	wantDenied(t, m, "an ingress rule", []route{{foe, nodePort}})
 
-	tunneled := func() (bytes uint64) {
-		other.ns.do(t, func() {
-			link, err := netlink.LinkByName(tunnel.DefaultName)
-			must(t, err)
-			bytes = link.Attrs().Statistics.TxBytes
-		})
-		return bytes
-	}
 	const size = 1200
-	before := tunneled()
+	before := other.tunnelBytes(t)
 	route{friend, nodePort}.wantServed(t, size)
-	if sent := tunneled() - before; sent >= size {
+	if sent := other.tunnelBytes(t) - before; sent >= size {
 		t.Errorf("%d bytes have taken the unencrypted tunnel", sent)
 	}
 }

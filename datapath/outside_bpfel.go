@@ -71,6 +71,7 @@ const (
 	outsideMapOrigins           = "origins"
 	outsideMapOutsideFrontends  = "outside_frontends"
 	outsideMapOwnAddresses      = "own_addresses"
+	outsideMapParkedPackets     = "parked_packets"
 	outsideMapPeerExportsSlot   = "peer_exports_slot"
 	outsideMapPeerScopes        = "peer_scopes"
 	outsideMapPolicyCache       = "policy_cache"
@@ -228,6 +229,7 @@ type outsideMapSpecs struct {
 	Origins           *ebpf.MapSpec `ebpf:"origins"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.MapSpec `ebpf:"parked_packets"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
@@ -357,6 +359,7 @@ type outsideMaps struct {
 	Origins           *ebpf.Map `ebpf:"origins"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.Map `ebpf:"parked_packets"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
 	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
@@ -436,6 +439,7 @@ func (m *outsideMaps) Close() error {
 		m.Origins,
 		m.OutsideFrontends,
 		m.OwnAddresses,
+		m.ParkedPackets,
 		m.PeerExportsSlot,
 		m.PeerScopes,
 		m.PolicyCache,

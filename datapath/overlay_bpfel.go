@@ -73,6 +73,7 @@ const (
 	overlayMapOrigins           = "origins"
 	overlayMapOutsideFrontends  = "outside_frontends"
 	overlayMapOwnAddresses      = "own_addresses"
+	overlayMapParkedPackets     = "parked_packets"
 	overlayMapPeerExportsSlot   = "peer_exports_slot"
 	overlayMapPeerScopes        = "peer_scopes"
 	overlayMapPodLinks          = "pod_links"
@@ -233,6 +234,7 @@ type overlayMapSpecs struct {
 	Origins           *ebpf.MapSpec `ebpf:"origins"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.MapSpec `ebpf:"parked_packets"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
@@ -367,6 +369,7 @@ type overlayMaps struct {
 	Origins           *ebpf.Map `ebpf:"origins"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
+	ParkedPackets     *ebpf.Map `ebpf:"parked_packets"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
 	PodLinks          *ebpf.Map `ebpf:"pod_links"`
@@ -450,6 +453,7 @@ func (m *overlayMaps) Close() error {
 		m.Origins,
 		m.OutsideFrontends,
 		m.OwnAddresses,
+		m.ParkedPackets,
 		m.PeerExportsSlot,
 		m.PeerScopes,
 		m.PodLinks,

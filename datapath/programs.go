@@ -111,6 +111,7 @@ func newLoader(cfg Config, maps *bpfMaps, conns map[string]*ebpf.Map) (*loader, 
 		bpfMapNativeMessages:    maps.NativeMessages,
 		bpfMapUnderlayFragments: maps.UnderlayFragments,
 		bpfMapOrigins:           maps.Origins,
+		bpfMapParkedPackets:     maps.ParkedPackets,
 		bpfMapSentPackets:       maps.SentPackets,
 		bpfMapCompactPeers:      maps.CompactPeers,
 	}

@@ -33,6 +33,11 @@ func sizeMasqueradeQueue06(spec *ebpf.CollectionSpec, pinDir string) error {
 	return unpinIfDifferent(spec, pinDir, []string{bpfMapMasqueradeQueue})
 }
 
+// VouchForever06 replaces [Moves.Vouch] while the cluster has a node of 0.6.0, which confirms nothing.
+func (m *Moves) VouchForever06() error {
+	return m.d.settings.put(uint32(bpfSettingSETTING_CURRENT_UNTIL), 0)
+}
+
 // nodeFlags06 are set for every node. Without them, 0.6.0's programs would send the gateway
 // proxy's packets with the identity world, until its agent has rewritten the node.
 const nodeFlags06 = uint8(bpfNodeFlagNODE_GATEWAYS)

@@ -109,7 +109,7 @@ func TestProgramsLoad(t *testing.T) {
 // wantFewMaps keeps room below the kernel's MAX_USED_MAPS of 64, which Linux 6.1
 // reports only as "argument list too long". Maps in dead code count too.
 func wantFewMaps(t *testing.T, spec *ebpf.CollectionSpec) {
-	const most = 61
+	const most = 62
 	for name, p := range spec.Programs {
 		used := map[string]bool{}
 		for _, ins := range p.Instructions {

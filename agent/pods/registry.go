@@ -37,6 +37,8 @@ type registry struct {
 	byID  map[string]identity.Endpoint
 	pools addressPools
 	freed freedIPs
+	// cooling is used only in chained mode. In cni mode, every packet names its backend.
+	cooling coolingIPs
 	// rejected counts the pods that found no free address.
 	rejected uint64
 	// missingNetNS holds the endpoints whose namespace was missing when they were
@@ -53,7 +55,7 @@ func newRegistry(cfg Config, identities *identitySource, relabels *relabelQueue)
 	r := &registry{
 		cfg: cfg, links: kernelLinks{}, identities: identities, relabels: relabels,
 		linksChanged: make(chan struct{}, 1), forwarding: map[string]bool{}, contested: contested{},
-		byID: map[string]identity.Endpoint{},
+		byID: map[string]identity.Endpoint{}, cooling: coolingIPs{},
 	}
 	r.pools = newAddressPools(cfg.Node.PodCIDRs, &r.freed)
 	if cfg.Node.Chained {
@@ -264,6 +266,9 @@ func (r *registry) release(ep identity.Endpoint) {
 	if !ep.Tentative { // Otherwise the pod keeps running.
 		r.freed.add(ep)
 	}
+	if ep.Chained && !ep.Tentative {
+		r.cooling.add(ep, time.Now())
+	}
 }
 
 func (r *registry) insertRow(ep identity.Endpoint) error {
@@ -286,6 +291,10 @@ func (r *registry) removeRow(ep identity.Endpoint) error {
 
 // waitReady returns when the pod's first process may run.
 func (r *registry) waitReady(ctx context.Context, ep identity.Endpoint) error {
+	if err := r.waitCooled(ctx, ep); err != nil {
+		return err
+	}
+
 	if err := r.waitReconciled(ctx, ep); err != nil || r.cfg.Admit == nil {
 		return err
 	}

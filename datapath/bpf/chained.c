@@ -7,6 +7,7 @@
 #include "lib/alias_ranges.h"
 #include "lib/attempts.h"
 #include "lib/auth_roles.h"
+#include "lib/backend_confirmation.h"
 #include "lib/cilium.h"
 #include "lib/cluster_tunnel.h"
 #include "lib/drops.h"
@@ -98,8 +99,8 @@ static __always_inline bool takes_tunnel(struct __sk_buff *skb, const struct end
 	return numbered_cluster || tunnel_track(skb, TUNNEL_RETURNS);
 }
 
-/* Returns why a packet for a backend of this cluster must not be sent, or 0. The primary plugin
- * carries no expected identity, so this node decides by what it knows. */
+/* Returns why a packet for a backend of this cluster must not be sent, by what this node knows, or 0.
+ * lib/backend_confirmation.h covers what it may have missed. */
 __noinline int check_cluster_backend(struct __sk_buff *skb, const struct packet *p, __u32 backend)
 {
 	const struct address *address;
@@ -186,8 +187,13 @@ int from_chained_pod(struct __sk_buff *skb)
 	if (!address && src && !real_ip_route(skb, &p, src->identity, mark, &address))
 		return refuse_from_pod(skb, &p, DROP_TABLE_FULL);
 	if (!address || (address->owner == own_cluster && !takes_tunnel(skb, src, address)) || packet_has_vlan(skb) ||
-	    (src && takes_own_network(skb, src, address, mark)))
+	    (src && takes_own_network(skb, src, address, mark))) {
+		if (src && !is_returned(skb, mark) && backend_is_in_doubt(skb, &p, backend)) {
+			count_outside_tunnel(skb, &p, src, backend, mark);
+			return confirmation_request(skb, &p, backend, src->ifindex, true);
+		}
 		return to_plugin(skb, &p, src, address ? address->identity : IDENTITY_WORLD, mark);
+	}
 
 	if (!src)
 		return drop(skb, DROP_SPOOFED_ADDRESS, EGRESS);
@@ -209,11 +215,12 @@ int to_cilium_host(struct __sk_buff *skb)
 	__u8 macs[2 * ETH_ALEN];
 	struct packet p;
 
-	if (!packet_is_ip(skb) || !packet_parse(skb, &p) || !skips_cilium_from_proxy(skb, &p))
+	if (!packet_is_ip(skb) || !packet_parse(skb, &p))
 		return PASS;
-	ep = endpoint_lookup(&p.dst);
+	ep = skips_cilium_from_proxy(skb, &p) ? endpoint_lookup(&p.dst) : NULL;
 	if (!ep)
-		return PASS;
+		return confirm_for_host(skb);
+
 	__builtin_memcpy(macs, ep->mac, ETH_ALEN);
 	__builtin_memcpy(macs + ETH_ALEN, ep->host_mac, ETH_ALEN);
 	if (bpf_skb_store_bytes(skb, 0, macs, sizeof(macs), 0))

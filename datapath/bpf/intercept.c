@@ -7,11 +7,14 @@
  * so their policies and conntrack see both directions on both nodes.
  *
  * If it has lost its pod's address, the other node learns of that pod; see lib/origins.h.
- * A datagram may have to return to its client first; see lib/held_netfilter.h. */
+ * A datagram may have to return to its client first; see lib/held_netfilter.h. A host process's
+ * packet may have to wait for its backend's node; see lib/backend_confirmation.h. */
 #include "lib/addresses.h"
+#include "lib/backend_confirmation.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
 #include "lib/ethernet.h"
+#include "lib/expected_backend.h"
 #include "lib/held_netfilter.h"
 #include "lib/identity.h"
 #include "lib/intercept.h"
@@ -214,6 +217,38 @@ static __noinline int turn_or_return(struct __sk_buff *skb, struct packet *p, __
 	return divert(skb, p, node, INTERCEPT_DELIVER, origin);
 }
 
+/* Returns the link on which a host's packet can continue after a round trip. A device that
+ * takes its tunnel key from the packet, as Open vSwitch's do, would then get none. */
+static __noinline __u32 resumable_link(struct __sk_buff *skb)
+{
+	struct ip_addr remote;
+	__u32 vni;
+
+	return tunnel_get_key(skb, &remote, &vni) ? 0 : skb->ifindex;
+}
+
+/* Like confirm_for_host, for any link. A packet can get an Ethernet header only if it does not pass. */
+static __noinline int confirm_on_link(struct __sk_buff *skb, __u32 link_header_len)
+{
+	const struct bpf_sock *sk = skb->sk;
+	struct packet p = {};
+	__u32 backend;
+
+	if (!sk || packet_has_vlan(skb) || !packet_is_ip(skb) || !load_addresses(skb, link_header_len, &p))
+		return PASS;
+	p.protocol = load_protocol(skb, link_header_len);
+	if (p.protocol != IPPROTO_UDP && (p.protocol != IPPROTO_TCP || sk->state != BPF_TCP_SYN_SENT))
+		return PASS;
+
+	backend = socket_expects(skb, &p);
+	if (!confirmation_is_due(skb, &p, backend))
+		return PASS;
+
+	if ((!link_header_len && !packet_add_ethernet(skb)) || !packet_parse(skb, &p))
+		return drop(skb, DROP_MALFORMED, EGRESS);
+	return confirmation_request(skb, &p, backend, resumable_link(skb), false);
+}
+
 /* link_encrypts is set for the primary plugin's WireGuard device. */
 static __always_inline int intercept(struct __sk_buff *skb, __u32 link_header_len, bool link_encrypts)
 {
@@ -222,6 +257,13 @@ static __always_inline int intercept(struct __sk_buff *skb, __u32 link_header_le
 	const struct node *node = NULL;
 	struct packet p;
 	bool encrypt;
+
+	if (!skb->ingress_ifindex && entries_are_in_doubt()) {
+		const int verdict = confirm_on_link(skb, link_header_len);
+
+		if (verdict != PASS)
+			return verdict;
+	}
 
 	if (!origin && !encrypts_pods)
 		return PASS;

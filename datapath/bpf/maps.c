@@ -42,6 +42,7 @@
 #include "lib/nodes.h"
 #include "lib/open_ports.h"
 #include "lib/origins.h"
+#include "lib/parked_packets.h"
 #include "lib/peer_scope.h"
 #include "lib/peer_scope_backends.h"
 #include "lib/policy_cache.h"

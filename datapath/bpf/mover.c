@@ -26,6 +26,7 @@
 #include "lib/reject.h"
 #include "lib/services.h"
 #include "lib/syn_timeouts.h"
+#include "lib/transport_checksum.h"
 
 /* Sets work->to and work->backend to where the SYN has gone. Returns false if it must stay:
  * that is the proxy, the choice is kube-proxy's, or the backend has accepted it. */
@@ -169,20 +170,6 @@ static __always_inline bool move(struct nat_work *work, struct search *s, struct
 	return true;
 }
 
-/* Sets the TCP checksum of a packet whose checksum field is 0. The helper adds the
- * header's part only if the packet does not leave that to the hardware. */
-static __always_inline bool store_checksum(struct __sk_buff *skb, const struct nat_tuple *t, __u32 tcp_at, __s64 header)
-{
-	const __u32 check = tcp_at + __builtin_offsetof(struct tcphdr, check);
-	__be32 rest = bpf_htonl(IPPROTO_TCP + skb->len - tcp_at);
-	/* An IPv4-mapped address has the same ones' complement sum as the IPv4 address. */
-	__s64 pseudo = bpf_csum_diff(NULL, 0, (__be32 *)t, sizeof(struct nat_addresses), 0);
-
-	pseudo = bpf_csum_diff(NULL, 0, &rest, sizeof(rest), pseudo);
-	return !bpf_l4_csum_replace(skb, check, 0, pseudo, BPF_F_PSEUDO_HDR) &&
-	       !bpf_l4_csum_replace(skb, check, 0, header, 0);
-}
-
 /* Replaces the packet with the attempt's SYN. */
 static __noinline bool restore_syn(struct __sk_buff *skb, const struct nat_work *work, struct attempt *a)
 {
@@ -201,7 +188,7 @@ static __noinline bool restore_syn(struct __sk_buff *skb, const struct nat_work 
 	if (bpf_skb_change_tail(skb, ETH_HLEN + len + 1, 0) || bpf_skb_change_tail(skb, ETH_HLEN + len, 0) ||
 	    bpf_skb_store_bytes(skb, ETH_HLEN, a->syn, len, BPF_F_INVALIDATE_HASH))
 		return false;
-	return store_checksum(skb, &work->packet.tuple, ETH_HLEN + ip_len,
+	return checksum_store(skb, (const struct nat_addresses *)&work->packet.tuple, IPPROTO_TCP, ETH_HLEN + ip_len,
 			      bpf_csum_diff(NULL, 0, (__be32 *)tcp, tcp_len, 0));
 }
 

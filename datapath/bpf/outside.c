@@ -3,6 +3,8 @@
  * traffic arrives here too. Other packets pass, subject to host policy. */
 #include "lib/addresses.h"
 #include "lib/announce.h"
+#include "lib/backend_confirmation.h"
+#include "lib/cilium.h"
 #include "lib/drops.h"
 #include "lib/external_frontends.h"
 #include "lib/foreign_nat.h"
@@ -153,6 +155,7 @@ int to_outside(struct __sk_buff *skb)
 	bool reply = false;
 	struct packet p;
 	__u32 link;
+	int verdict;
 
 	if (skb->priority == REPLY_TAG) {
 		skb->priority = 0;
@@ -168,6 +171,9 @@ int to_outside(struct __sk_buff *skb)
 		return drop(skb, DROP_UNENCRYPTED, EGRESS);
 	if (!skb->ingress_ifindex)
 		sent_by_host(skb);
+	/* Elsewhere intercept.c does this, after the host's policy. Beside Cilium, the host has none of ours. */
+	if (beside_cilium && (verdict = confirm_for_host(skb)) != PASS)
+		return verdict;
 	if (!outside_is_used() || packet_has_vlan(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))
 		return pass_from_stack(skb);
 	if (!nat_host_reply(skb, &p, &link, &reply))

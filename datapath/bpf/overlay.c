@@ -4,6 +4,7 @@
 #include "lib/addresses.h"
 #include "lib/alias_ranges.h"
 #include "lib/aliases.h"
+#include "lib/backend_confirmation.h"
 #include "lib/backend_tag.h"
 #include "lib/client_relay.h"
 #include "lib/client_tag.h"
@@ -477,6 +478,8 @@ int from_overlay(struct __sk_buff *skb)
 		return drop(skb, DROP_MALFORMED, INGRESS);
 	if (chained_cluster && identity == INTERCEPT_VNI)
 		return receive_intercepted(skb, &p, node);
+	if (chained_cluster && identity == CONFIRMATION_VNI)
+		return confirmation_receive(skb, &p, node);
 	if (identity == IDENTITY_REMOTE_NODE && !tcp_lacks_rst(skb, ETH_HLEN + p.header_len))
 		identity = refused_identity(skb, &p, &node->address) ?: identity;
 	if (identity == IDENTITY_REMOTE_NODE && ip_addr_is(&p.dst, &pod_side_address) && !is_node_address(node, &p.src))

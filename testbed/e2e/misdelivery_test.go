@@ -55,18 +55,23 @@ func newCartBed(t *testing.T) *cartBed {
 	b.cart = b.run("cart", "cart")
 	b.pod(testbed.PodSpec{Cluster: "east", Node: "node1", Name: "client", Command: []string{"sleep", "infinity"}})
 
-	for _, cluster := range []string{"west", "east"} {
-		client := b.bed.Client(cluster, "node1")
-		results, err := client.ApplyServices(t.Context(), []byte(cartServices))
-		client.Close()
-		if err != nil {
-			t.Fatal(err)
-		}
-		for i, layer := range []string{"L4", "L7"} {
-			b.services[layer] = &mesh{T: t, bed: b.bed, shop: "http://" + results[i].ClusterIPs[0] + "/"}
-		}
-	}
+	b.share("west")
+	b.share("east")
 	return b
+}
+
+// share declares cart's Services in a cluster, and directs the load to their IPs there.
+func (b *cartBed) share(cluster string) {
+	client := b.bed.Client(cluster, "node1")
+	defer client.Close()
+
+	results, err := client.ApplyServices(b.Context(), []byte(cartServices))
+	if err != nil {
+		b.Fatal(err)
+	}
+	for i, layer := range []string{"L4", "L7"} {
+		b.services[layer] = &mesh{T: b.T, bed: b.bed, shop: "http://" + results[i].ClusterIPs[0] + "/"}
+	}
 }
 
 // run starts a server that responds with the name of its app.
@@ -118,6 +123,17 @@ func (b *cartBed) wantNoStranger(when, layer string, r *testbed.LoadResult) {
 	}
 }
 
+func (b *cartBed) wantNoStrangerNow(when string) {
+	b.Helper()
+	for layer, service := range b.services {
+		r, err := service.load(b.Context(), "east", 20, time.Second)
+		if err != nil {
+			b.Fatal(err)
+		}
+		b.wantNoStranger(when, layer, r)
+	}
+}
+
 func (b *cartBed) awaitServed() {
 	b.Helper()
 	for layer, service := range b.services {
@@ -160,13 +176,7 @@ func TestRebootMisdeliversNothing(t *testing.T) {
 		}
 		return ""
 	})
-	for layer, service := range b.services {
-		r, err := service.load(t.Context(), "east", 20, time.Second)
-		if err != nil {
-			t.Fatal(err)
-		}
-		b.wantNoStranger("without the client's agent", layer, r)
-	}
+	b.wantNoStrangerNow("without the client's agent")
 	b.recovers("as the client's agent returns", func() { b.start(eastAgent) })
 
 	b.remove(stranger)
@@ -178,5 +188,72 @@ func TestRebootMisdeliversNothing(t *testing.T) {
 		if err := b.bed.HealAll(t.Context()); err != nil {
 			t.Fatal(err)
 		}
+	})
+}
+
+// The primary plugin carries the requests, and the client's node misses every announcement.
+func TestChainedClusterMisdeliversNothing(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	testenv.Bed(t)
+	t.Parallel()
+	binary, err := realBinary()
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Nodes: 2, Network: testbed.NetworkCalico, Binary: binary})}
+	m.pod(testbed.PodSpec{Cluster: "east", Node: "node1", Name: "client", Command: []string{"sleep", "infinity"}})
+	b := &cartBed{mesh: m, services: map[string]*mesh{}}
+	b.share("east")
+	run := func(app string, at netip.Addr) netip.Addr {
+		return m.pod(testbed.PodSpec{
+			Cluster: "east", Node: "node2", Name: app, Labels: map[string]string{"app": app}, ReadyPort: 8080, Address: at,
+			Command: []string{"clustermesh", "testbed", "serve", "--name", app + "/" + app},
+		}).Address
+	}
+	remove := func(name string) {
+		if _, err := m.bed.DeletePod(t.Context(), "east", name, 0); err != nil {
+			t.Fatal(err)
+		}
+	}
+	cutOff := func() {
+		if err := m.bed.Partition(t.Context(), testbed.Partition{A: "east/node1", B: "east/node2", Loss: 100}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	heal := func() {
+		if err := m.bed.HealAll(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	old := run("cart", netip.Addr{})
+	b.awaitServed()
+
+	clientAgent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	backendAgent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node2"}
+	m.kill(clientAgent)
+	r, err := b.services["L4"].load(t.Context(), "east", 20, 3*time.Second)
+	m.wantAll(r, err, "cart")
+
+	cutOff()
+	remove("cart")
+	run("billing", old)
+	run("cart", netip.Addr{})
+	m.kill(backendAgent)
+	heal()
+
+	direct := &mesh{T: t, bed: m.bed, shop: fmt.Sprintf("http://%s:8080/", old)}
+	m.eventually("the new pod is reachable by its own IP", func() string {
+		if r, err := direct.load(t.Context(), "east", 20, 200*time.Millisecond); err != nil || r.By["billing"] == 0 {
+			return fmt.Sprintf("%v, %s", err, brief(r))
+		}
+		return ""
+	})
+	b.wantNoStrangerNow("without agents")
+
+	b.recovers("as the agents return", func() {
+		m.start(clientAgent)
+		m.start(backendAgent)
 	})
 }

@@ -4,8 +4,12 @@
 // While this agent runs, it holds a lease that stops other nodes from replacing
 // its address entries. When another node's agent is down, this one notifies
 // that node's datapath directly of the pods that start and stop here. It does
-// that in a chained cluster with pod CIDRs too, where the primary plugin would
-// carry a stale backend's requests to any pod.
+// that in a chained cluster with pod CIDRs too, so that the node stops choosing
+// a backend that is gone.
+//
+// In any chained cluster, the primary plugin would carry a stale backend's requests
+// to any pod. So the datapath asks the backend's node first, unless this agent
+// vouches for its entries.
 package moves
 
 import (
@@ -45,6 +49,8 @@ type Datapath interface {
 		lookup func(identity.ClusterID, netip.Prefix) (identity.Address, bool),
 	) error
 	Announce(podSide, pod netip.Addr, id identity.Number) error
+	Vouch(time.Duration) error
+	VouchForever06() error
 }
 
 // Config holds the dependencies of [Run].
@@ -54,6 +60,8 @@ type Config struct {
 	Node     identity.Node
 	// Synced reports whether the tables have all of a cluster's addresses.
 	Synced func(identity.ClusterID) bool
+	// Connected reports whether this cluster's etcd responds.
+	Connected func() bool
 	// Vacate reports whether the backends of an IP's earlier pods are gone.
 	Vacate func(context.Context, netip.Addr) bool
 	Log    *slog.Logger
@@ -66,6 +74,7 @@ type mover struct {
 	numbered map[identity.NodeName]identity.ClusterID
 	clusters map[identity.ClusterID]cluster
 	pods     *ownerChanges
+	contact  *contact
 	started  time.Time
 	due      time.Time
 	failing  bool
@@ -82,7 +91,7 @@ type cluster struct {
 func Run(ctx context.Context, cfg Config) error {
 	m := &mover{
 		Config: cfg, numbered: map[identity.NodeName]identity.ClusterID{}, clusters: map[identity.ClusterID]cluster{},
-		pods: newOwnerChanges(), started: time.Now(),
+		pods: newOwnerChanges(), contact: newContact(), started: time.Now(),
 	}
 	inputs := []table.Input{table.Each(cfg.Tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, gone bool) error {
 		m.onNode(n, gone)
@@ -95,12 +104,29 @@ func Run(ctx context.Context, cfg Config) error {
 				return nil
 			}))
 	}
+	if cfg.Node.Chained {
+		inputs = append(inputs,
+			table.Each(cfg.Tables.Liveness, func(_ statedb.ReadTxn, l identity.Liveness, gone bool) error {
+				m.onLiveness(l, gone)
+				return nil
+			}))
+	}
 	return table.NewFollow(cfg.Tables, inputs...).Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
 		return m.step(ctx, read)
 	})
 }
 
+func (m *mover) onLiveness(l identity.Liveness, gone bool) {
+	if l.Cluster == m.Node.Cluster {
+		m.contact.onLiveness(l, gone)
+	}
+}
+
 func (m *mover) onNode(n identity.Node, gone bool) {
+	if n.Cluster == m.Node.Cluster {
+		m.contact.onNode(n, gone)
+	}
+
 	if id, ok := m.numbered[n.NodeName()]; ok {
 		delete(m.numbered, n.NodeName())
 		m.clusters[id] = (cluster{n.Cluster, m.clusters[id].nodes - 1})
@@ -129,16 +155,33 @@ func (m *mover) step(ctx context.Context, read statedb.ReadTxn) (wakeAt time.Tim
 		}
 		errs = append(errs, m.settle(ctx))
 	}
+	if m.Node.Chained {
+		errs = append(errs, m.vouch(now))
+	}
+
 	err := errors.Join(errs...)
 	if err != nil && !m.failing {
 		m.Log.Warn("failed to follow moving pod addresses; new pods may be unreachable from nodes whose agent is down",
 			"error", err)
 	}
 	m.failing = err != nil
-	if len(m.clusters) == 0 && len(m.pods.changes) == 0 && !m.occupied {
+	if !m.Node.Chained && len(m.clusters) == 0 && len(m.pods.changes) == 0 && !m.occupied {
 		return time.Time{}, nil
 	}
 	return m.due, nil
+}
+
+// vouch tells the datapath whether it may rely on its entries for this cluster's pods.
+func (m *mover) vouch(now time.Time) error {
+	current := m.contact.check(now, m.Synced(m.Node.ClusterID) && m.Connected())
+	switch {
+	case m.contact.hasNodes06():
+		return m.Datapath.VouchForever06()
+	case current:
+		return m.Datapath.Vouch(vouchFor)
+	default:
+		return m.Datapath.Vouch(0)
+	}
 }
 
 // settle limits its waiting, because the leases must be renewed.

@@ -31,6 +31,8 @@ func (*announcements) Settle(
 	return nil
 }
 
+func (*announcements) Vouch(time.Duration) error { return nil }
+
 func TestChainedNodeAnnouncesWithinItsCluster(t *testing.T) {
 	tables, err := table.NewTables()
 	if err != nil {
@@ -65,7 +67,8 @@ func TestChainedNodeAnnouncesWithinItsCluster(t *testing.T) {
 		now, sent := time.Now(), new(announcements)
 		m := &mover{
 			Tables: tables, Datapath: sent, Node: self, Log: slog.New(slog.DiscardHandler),
-			pods: newOwnerChanges(), started: now.Add(-c.running),
+			Synced: func(identity.ClusterID) bool { return false },
+			pods:   newOwnerChanges(), contact: newContact(), started: now.Add(-c.running),
 		}
 		m.pods.record(identity.Endpoint{Name: "new", Address: netip.MustParseAddr("10.1.1.7"), Created: now}, false, now)
 

@@ -138,9 +138,8 @@ static __noinline bool move_to_alias(__u32 cluster, struct ip_addr *a)
 	return range_map(cluster, VIEW_LOCAL, a);
 }
 
-/* Applies an announcement from a node of this chained cluster that has pod CIDRs. The primary
- * plugin carries no expected identity, so only this keeps a backend's requests from the next
- * pod at its address. The mark ends when the agent rewrites the entry. */
+/* Applies an announcement from a node of this chained cluster that has pod CIDRs. A backend
+ * whose pod is gone is then no longer chosen. The mark ends when the agent rewrites the entry. */
 static __noinline void address_supersede(const struct ip_addr *node_addr, const struct move_message *m)
 {
 	struct address *address = (struct address *)address_lookup(&m->address);

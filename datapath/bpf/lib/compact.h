@@ -150,7 +150,7 @@ __noinline int compact_send(struct __sk_buff *skb)
 	/* The helper names the addresses from the receiver's side. A pod's bandwidth limit
 	 * follows this program on the VXLAN device; see ../../bandwidth.go. */
 	if (bpf_skb_get_tunnel_key(skb, &key, sizeof(key), 0) || key.tunnel_ttl != COMPACT_OFFER_TTL ||
-	    key.tunnel_id == INTERCEPT_VNI || key.tunnel_id == QUESTION_VNI || setting(SETTING_TUNNEL_SHAPED))
+	    vni_needs_macs(key.tunnel_id) || setting(SETTING_TUNNEL_SHAPED))
 		return PASS;
 	header.src.tunnel = bpf_htonl(key.remote_ipv4);
 	header.dst.tunnel = bpf_htonl(key.local_ipv4);

@@ -7,10 +7,18 @@
 #define INTERCEPT_VNI 255
 /* The VNI of the packets of sender_questions.h. */
 #define QUESTION_VNI 251
+/* The VNI of those of backend_confirmation.h. */
+#define CONFIRMATION_VNI 250
 /* The priority of an intercepted packet for the host, on its way to the load balancer. */
 #define INTERCEPT_TAG 0xca000005
 /* The priority of a copy that intercept.c has made for INTERCEPT_HEADERS. */
 #define INTERCEPT_COPY_TAG 0xca00000b
+
+/* Reports whether a VNI's packets have a header of their own in place of the MACs. */
+static __always_inline bool vni_needs_macs(__u32 vni)
+{
+	return vni == INTERCEPT_VNI || vni == QUESTION_VNI || vni == CONFIRMATION_VNI;
+}
 
 /* What the receiver does with a packet. Each value makes the source MAC a locally administered
  * unicast one. A node of 0.6.0 delivers every packet. */

@@ -124,6 +124,17 @@ static __always_inline bool note_expects_asking(const struct origin_note *note)
 	return origin_asks(note->origin) && note->more >= 0;
 }
 
+/* In the cluster field of a key: keeps the notes of other headers apart. */
+enum note_space {
+	/* Those of sender_questions.h: */
+	NOTE_PENDING = 1, /* by tuple. Its link is the packet's, and its origin the destination MAC. */
+	NOTE_ANSWERED, /* by a datagram's tuple */
+	NOTE_SILENCE, /* by a node's address: written with the first question since its last answer */
+	/* That of backend_confirmation.h, by a backend's address. Its origin is the identity, and more
+	 * is set once a renewal is under way. */
+	NOTE_CONFIRMED,
+};
+
 /* By the tuple that a packet has between the nodes. */
 struct {
 	__uint(type, BPF_MAP_TYPE_LRU_HASH);

@@ -35,13 +35,6 @@
  * questions; see ../../askednodes.go. */
 #define SPACE_ASKED_NODES 0xfc
 
-/* Keeps these notes apart from the others in the map origins. */
-enum question_note {
-	NOTE_PENDING = 1, /* by tuple. Its link is the packet's, and its origin the destination MAC. */
-	NOTE_ANSWERED, /* by a datagram's tuple */
-	NOTE_SILENCE, /* by a node's address: written with the first question since its last answer */
-};
-
 /* A node counts as silent by the time that a SYN is retransmitted. */
 #define SILENCE_LIMIT (SECOND * 9 / 10)
 /* A flow's node is asked again after the first time. The answer holds until the second, because

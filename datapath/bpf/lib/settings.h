@@ -33,6 +33,9 @@ enum setting {
 	SETTING_WIREGUARD_LINKS = 32,
 	/* Nonzero while the host has a policy. */
 	SETTING_HOST_POLICY = 34,
+	/* Chained mode: until when the entries of this cluster's pods are known to be current, or 0
+	 * if its nodes cannot confirm them; see backend_confirmation.h. */
+	SETTING_CURRENT_UNTIL,
 	/* The next 8 have a bit for each cluster; see real_addresses.h. */
 	SETTING_SHARED_NETWORK = 40,
 	/* The next 16 have two bits for each cluster; see syn_timeouts.h. */

@@ -1,0 +1,225 @@
+package datapath_test
+
+import (
+	"net"
+	"testing"
+	"time"
+
+	"github.com/vishvananda/netlink"
+
+	"causeway/datapath"
+	"causeway/internal/dev/testenv"
+	"causeway/lb"
+	"causeway/tunnel"
+)
+
+// doubtingNode is a chained node whose agent does not vouch for its entries. Its Service's only
+// backend is on another node of the cluster, behind the primary plugin's network.
+type doubtingNode struct {
+	*node
+	there          *node
+	client, server *pod
+	moves          *datapath.Moves
+}
+
+type pluginNetwork struct {
+	options
+	// connect replaces the routes over the uplinks.
+	connect      func(t *testing.T, nodes [2]*node)
+	besideCilium bool
+}
+
+func newDoubtingNode(t *testing.T, network pluginNetwork) doubtingNode {
+	network.chained, network.outside = true, true
+	m := newMesh(t, network.options, 1, 1)
+	d := doubtingNode{node: m.nodes[0], there: m.nodes[1]}
+	if network.besideCilium {
+		d.config.BesideCilium = true
+		d.restart()
+	}
+
+	d.client, d.server = d.addChainedPod(300), d.there.addChainedPod(cart)
+	m.learnRanges()
+	for i, n := range m.nodes {
+		must(t, n.routes.Delete(t.Context(), n.tunnelTo(m.nodes[1-i])))
+		n.ns.do(t, func() {
+			sysctl(t, "net/ipv6/conf/all/forwarding", "1")
+			must(t, tunnel.PrepareForProxies(n.device, n.row.HasIPv6()))
+		})
+	}
+	if network.connect != nil {
+		network.connect(t, [2]*node(m.nodes))
+	} else {
+		m.routeAsPlugin(m.nodes...)
+	}
+
+	d.openShopAt(t, d.server)
+	d.moves = d.openMoves()
+	must(t, d.moves.Vouch(0))
+	return d
+}
+
+// connectByVXLAN gives two nodes an overlay like Flannel's.
+func connectByVXLAN(t *testing.T, nodes [2]*node) {
+	for i, n := range nodes {
+		other := nodes[1-i].row
+		own, gateway := n.row.PodCIDRs[0].Addr().String(), other.PodCIDRs[0].Addr().String()
+		n.ns.command(t, "ip", "link", "add", "plugin-vx", "up", "type", "vxlan", "id", "1", "dstport", "8472",
+			"remote", other.Address.String())
+		n.ns.command(t, "ip", "address", "add", own+"/32", "dev", "plugin-vx")
+		n.ns.command(t, "ip", "route", "add", other.PodCIDRs[0].String(), "via", gateway, "dev", "plugin-vx", "onlink")
+		n.ns.do(t, func() {
+			_, err := n.dp.ServeLinks()
+			must(t, err)
+		})
+	}
+}
+
+// tunnelBytes counts what the node has sent into Causeway's tunnel.
+func (n *node) tunnelBytes(t *testing.T) (bytes uint64) {
+	n.ns.do(t, func() {
+		link, err := netlink.LinkByName(tunnel.DefaultName)
+		must(t, err)
+		bytes = link.Attrs().Statistics.TxBytes
+	})
+	return bytes
+}
+
+// forget makes the node's next packet for the backend ask again.
+func (d doubtingNode) forget(t *testing.T) { must(t, d.dp.ForgetNotes()) }
+
+func eachPluginNetwork(t *testing.T, test func(t *testing.T, d doubtingNode)) {
+	for name, network := range variants(t, map[string]pluginNetwork{
+		"routed":        {},
+		"IPv6":          {options: allIPv6},
+		"clsact":        {options: options{clsact: true}},
+		"VXLAN":         {connect: connectByVXLAN},
+		"WireGuard":     {connect: connectByWireGuard},
+		"beside Cilium": {besideCilium: true},
+	}, "routed") {
+		t.Run(name, func(t *testing.T) {
+			testenv.Tools(t, "ip")
+			test(t, newDoubtingNode(t, network))
+		})
+	}
+}
+
+// The client's node misses every announcement, as when it is cut off.
+func TestChainedBackendIsConfirmedByItsNode(t *testing.T) {
+	eachPluginNetwork(t, func(t *testing.T, d doubtingNode) {
+		backend := d.server.echoAt(t, 7080)
+
+		// Until the process joins the cgroup, its packets are translated as a sandbox's are.
+		sandboxed := d.client.ns.mustDial(t, "udp", d.shop())
+		d.join()
+		sockets := map[string]net.Conn{
+			"a sandbox":             sandboxed,
+			"a connected socket":    d.client.ns.mustDial(t, "udp", d.shop()),
+			"an unconnected socket": unconnected{d.client.inbox(5000).conn, d.shop()},
+			"a host process":        d.ns.mustDial(t, "udp", d.shop()),
+		}
+		if d.config.BesideCilium { // Cilium balances a sandbox's packets within the cluster.
+			delete(sockets, "a sandbox")
+		}
+		dialers := map[string]dialer{
+			"a pod":          d.client.ns.dialer(t, "tcp", d.shop()),
+			"a host process": d.ns.dialer(t, "tcp", d.shop()),
+		}
+
+		d.testNothingIsLost(t, sockets, dialers)
+
+		d.forget(t)
+		d.server.unplug(t)
+		d.there.refuses(t, "a pod that ends without its agent", datapath.DropNoEndpoint, dialers["a pod"])
+
+		d.there.ns.do(t, func() { must(t, d.there.dp.Endpoints().Delete(t.Context(), d.server.row)) })
+		stranger := d.server.successor(t)
+		stranger.echoAt(t, 7080)
+		d.there.refuses(t, "a pod, to the next pod", datapath.DropMoved, dialers["a pod"])
+		d.there.refuses(t, "a host process, to the next pod", datapath.DropMoved, dialers["a host process"])
+		for who, conn := range sockets {
+			must(t, conn.SetDeadline(time.Time{}))
+			d.there.dropsDatagram(t, who, conn)
+		}
+
+		// A connection to the pod's own IP reaches whichever pod has it.
+		wantReply(t, "from the new pod to the client", stranger.ns.mustDial(t, "udp", d.client.echo()))
+		exchange(t, d.client.ns.mustDial(t, "tcp", backend), 1000)
+	})
+}
+
+// testNothingIsLost sends each kind of first packet to a backend that is still there.
+func (d doubtingNode) testNothingIsLost(t *testing.T, sockets map[string]net.Conn, dialers map[string]dialer) {
+	// A pod's first packet may otherwise wait for its gateway's MAC.
+	exchange(t, sockets["a connected socket"], 1)
+
+	for who, conn := range sockets {
+		for _, size := range []int{1, 216, 217, 1301, 4000} {
+			d.forget(t)
+			packets, bytes := d.tunnelPackets(t), d.tunnelBytes(t)
+			must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
+			exchange(t, conn, size)
+
+			// The tunnel is unencrypted, which the plugin's network may not be.
+			const headers = 100
+			if packets, bytes = d.tunnelPackets(t)-packets, d.tunnelBytes(t)-bytes; packets != 1 || bytes > headers {
+				t.Errorf("%s, %d bytes: %d packets with %d bytes took the tunnel, want only the headers", who, size, packets, bytes)
+			}
+		}
+	}
+
+	for who, dial := range dialers {
+		d.forget(t)
+		before := d.there.tunnelPackets(t)
+		conn, err := dial(packetTimeout)
+		if err != nil {
+			t.Fatalf("%s: %v", who, err)
+		}
+		exchangeAndClose(t, conn, 1<<16)
+		if d.there.tunnelPackets(t) == before {
+			t.Errorf("%s has connected without a confirmation", who)
+		}
+	}
+
+	if dropped := unwantedDrops(d.node, d.there); len(dropped) > 0 {
+		t.Errorf("dropped: %v", dropped)
+	}
+}
+
+func TestCurrentNodeNeedsNoConfirmation(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	d := newDoubtingNode(t, pluginNetwork{})
+	d.server.echoAt(t, 7080)
+	d.join()
+
+	for state, declare := range map[string]func() error{
+		"while its agent vouches": func() error { return d.moves.Vouch(time.Hour) },
+		"beside a node of 0.6.0":  d.moves.VouchForever06,
+	} {
+		must(t, declare())
+		before := d.tunnelPackets(t)
+		d.client.ns.reach(t, d.shop())
+		d.ns.reach(t, d.shop())
+		if n := d.tunnelPackets(t) - before; n > 0 {
+			t.Errorf("%s, %d packets took the tunnel", state, n)
+		}
+	}
+}
+
+// The refusal comes from the tunnel, although the SYN was bound for the plugin's network.
+func TestUnconfirmedSYNMoves(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	d := newDoubtingNode(t, pluginNetwork{})
+	d.server.remove(t)
+	d.server.successor(t).serve()
+
+	survivor := d.there.addChainedPod(cart).serve()
+	must(t, d.dp.Targets().Update(t.Context(), d.shopTarget(survivor, lb.TCP)))
+	d.join()
+
+	for d.there.drops(datapath.DropMoved) < 3 && !t.Failed() {
+		if got := d.client.ns.ask(t, d.shop()); got != survivor.addr().String() {
+			t.Fatalf("got a response from %s, want %s", got, survivor.addr())
+		}
+	}
+}
