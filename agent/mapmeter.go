@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/agent/internal/limitations"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 )
@@ -36,12 +35,8 @@ func (p *mapMeterPart) Start(_ context.Context, r *runner) error {
 		return all
 	})
 
-	var replies limitations.AmbiguousReplies
-	r.ReportDegraded(api.ProblemAmbiguousReplies, func() []string { return replies.Problems(time.Now()) })
-
 	r.Go(func(ctx context.Context) error {
 		for tick := time.Tick(meterInterval); ; {
-			replies.Note(p.datapath.bpf.Maps.AmbiguousReplies(), time.Now())
 			if err := meter.Count(time.Now()); err != nil {
 				p.log.Warn("the reported usage of BPF maps is out of date", "error", err)
 			}

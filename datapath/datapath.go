@@ -268,7 +268,7 @@ func (d *Datapath) load(cfg Config) error {
 	d.addresses = &AddressMap{t: &d.Maps.addresses, node: d.node, owner: cfg.ClusterID}
 	d.endpoints = &EndpointMap{
 		t: &d.Maps.endpoints, former: &d.Maps.former, owner: cfg.ClusterID, attach: d.admitPod, detach: d.detachPod,
-		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod,
+		hasPolicy: d.policies.hasSubject, connected: d.tracker.rememberPod, attachInside: d.attachInside,
 		sidecars: namespaceSet{t: &d.Maps.sidecars}, podLinks: namespaceSet{t: &d.Maps.podLinks},
 	}
 	d.endpoints.chained = cfg.Chained
@@ -436,6 +436,9 @@ func (d *Datapath) attachAll(cfg Config) error {
 		return err
 	}
 	if err := d.attachCiliumHost(cfg); err != nil {
+		return err
+	}
+	if err := d.announceInside(); err != nil {
 		return err
 	}
 	if err := d.sockets.attach(); err != nil {

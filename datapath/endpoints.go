@@ -26,6 +26,8 @@ type EndpointMap struct {
 	attach    func(ifindex int) error
 	detach    func(ifindex int) error
 	hasPolicy func(ifindex uint32) (bool, error)
+	// attachInside attaches what a pod needs in its own network namespace.
+	attachInside func(identity.Endpoint) error
 	// connected is called once an endpoint is in the map.
 	connected func(identity.Endpoint)
 	sidecars  namespaceSet

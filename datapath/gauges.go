@@ -100,10 +100,6 @@ func (p *Policies) gauges() []*gauge {
 	}
 }
 
-// AmbiguousReplies counts the UDP replies that may have had the wrong sender, because their
-// socket awaited replies from one backend under several addresses.
-func (m *Maps) AmbiguousReplies() uint64 { return m.lossCounter(bpfMapLossLOSS_UDP_SENDER)() }
-
 // lossCounter reads a counter of bpf/lib/map_losses.h.
 func (m *Maps) lossCounter(loss bpfMapLoss) func() uint64 {
 	return func() (sum uint64) {

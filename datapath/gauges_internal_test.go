@@ -35,7 +35,7 @@ var withoutGauge = []struct{ maps, reason string }{
 		"former_identities hidden_sockets sidecars pod_links policy_subjects udp_shares",
 		"one entry per pod, and as large as `pod-ips`",
 	},
-	{"socket_backends tcp_peers udp_sockets udp_later udp_direct udp_requests", "stored in each socket, without a limit for the node"},
+	{"socket_backends tcp_peers udp_sockets udp_later udp_direct", "stored in each socket, without a limit for the node"},
 	{"attempts", "needed only during a handshake; an eviction delays a move"},
 	{"origins", "needed only for a round trip between two nodes, and always full of old ones"},
 	{"left_neighbors", "addresses that SYNs have left; a pod's ARP requests keep those in use"},

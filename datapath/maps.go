@@ -138,7 +138,7 @@ func newMaps(all *bpfMaps) *Maps {
 		all.OwnAddresses, all.Aliases, all.NodeActivity, all.SentPackets,
 		all.TcpPeers, all.Sightings, all.PolicyPrograms, all.GatewayListeners, all.GatewayIps,
 		all.GatewayPortsSlot, all.PolicySockets, all.GatewayAnnounced,
-		all.UdpSockets, all.UdpLater, all.UdpDirect, all.UdpRequests, all.UdpShares, all.PodLinks, all.MapLosses,
+		all.UdpSockets, all.UdpLater, all.UdpDirect, all.UdpShares, all.PodLinks, all.MapLosses,
 		all.FlowTable, all.FlowEvents, all.FlowCounters, all.FlowLimits, all.FlowDatagrams,
 		all.AliasRanges, all.Learned, all.LearnedCounts, all.AddressLeases, all.FormerIdentities, all.DualPeersSlot,
 		all.SocketBackends,

@@ -24,7 +24,8 @@ func reachesStack(l nodeLink, links []nodeLink) bool {
 }
 
 // programsForOthers returns the programs of bpf/links.c for the links that are not served, and
-// a problem for each one that the node's policy cannot cover.
+// a problem for each one that the node's policy cannot cover. Without a policy or a guard, and on the
+// loopback, they only translate UDP stand-ins.
 //
 // They are attached under the names of bpf/outside.c, so that any version replaces or removes them.
 func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
@@ -40,6 +41,7 @@ func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
 		covered[index] = true
 	}
 	hasPolicy := d.policies.coversNode.Load()
+	plain := programPair{d.otherLinks.ToPlainLink, d.otherLinks.FromPlainLink}
 	if hasPolicy {
 		for _, ep := range d.Maps.endpoints.all(&err) {
 			covered[int(ep.Ifindex)] = true
@@ -50,9 +52,14 @@ func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
 		a := l.Attrs()
 		header, known := linkHeaders[a.EncapType]
 		hasAddress := slices.ContainsFunc(l.addresses, func(p netip.Prefix) bool { return p.Addr().IsGlobalUnicast() })
+		// A pod's veth gets programs of its own. Both ends of cilium_host are in this namespace.
+		mayLeadToPod := l.Type() == "veth" && (!hasAddress || a.NetNsID >= 0)
 
 		switch {
-		case covered[a.Index] || !reachesStack(l, links):
+		case covered[a.Index]:
+		case a.RawFlags&unix.IFF_LOOPBACK != 0:
+			programs[a.Index] = plain
+		case !reachesStack(l, links):
 		case !known && hasPolicy && hasAddress:
 			problems = append(problems, fmt.Sprintf("the host firewall does not cover interface %s, whose type %s "+
 				"Causeway cannot read: filter it with nftables", a.Name, a.EncapType))
@@ -60,6 +67,8 @@ func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
 			programs[a.Index] = programPair{d.otherLinks.ToLinkL3, d.otherLinks.FromLinkL3}
 		case known && (hasPolicy || d.guardedHost):
 			programs[a.Index] = programPair{d.otherLinks.ToLink, d.otherLinks.FromLink}
+		case known && !mayLeadToPod:
+			programs[a.Index] = plain
 		}
 	}
 	return programs, problems, err

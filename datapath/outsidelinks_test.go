@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/vishvananda/netlink"
@@ -136,7 +137,9 @@ func TestNodePortOnEachLink(t *testing.T) {
 			if got := n.serveLinks(t); slices.Contains(got, near) {
 				t.Errorf("%s is gone, and the node answers at %v", life, got)
 			}
-			if left, _ := filepath.Glob(filepath.Join(n.config.PinDir, "links", "outside-*-*")); len(left) != 0 {
+			left, _ := filepath.Glob(filepath.Join(n.config.PinDir, "links", "outside-*-*"))
+			left = slices.DeleteFunc(left, func(pin string) bool { return strings.HasSuffix(pin, "-1") }) // the loopback's
+			if len(left) != 0 {
 				t.Errorf("%s is gone, and its programs are pinned: %v", life, left)
 			}
 		}

@@ -81,11 +81,19 @@ func (m *EndpointMap) updateSidecar(ep identity.Endpoint) error {
 
 // addPodLink adds a pod to the map of bpf/lib/udp_stand_ins.h.
 func (m *EndpointMap) addPodLink(ep identity.Endpoint) error {
-	link := uint32(ep.IfIndex)
-	if ep.NetNS == "" || m.podLinks.has(link) {
+	if ep.NetNS == "" {
 		return nil
 	}
 
+	// The pod's sockets rely on the program once it is in the map.
+	if err := m.attachInside(ep); err != nil {
+		return fmt.Errorf("endpoint %s: %w", ep.ID(), err)
+	}
+
+	link := uint32(ep.IfIndex)
+	if m.podLinks.has(link) {
+		return nil
+	}
 	cookie, err := podCookie(ep)
 	if err != nil {
 		return nil // The pod is being deleted, or has no sockets on this kernel.

@@ -112,28 +112,33 @@ func linkAsNamespace(link uint32) uint64 { return ^uint64(link) }
 
 // podCookie returns the cookie of a pod's network namespace.
 func podCookie(ep identity.Endpoint) (cookie uint64, err error) {
+	err = inEndpoint(ep, func(int) (err error) {
+		cookie, err = namespaceCookie()
+		return err
+	})
+	return cookie, err
+}
+
+// inEndpoint runs do in a pod's network namespace, with the index of its end of the veth.
+func inEndpoint(ep identity.Endpoint, do func(ifindex int) error) error {
 	veth, err := netlink.LinkByIndex(ep.IfIndex)
 	if err != nil {
-		return 0, fmt.Errorf("find interface %s: %w", ep.HostLink, err)
+		return fmt.Errorf("find interface %s: %w", ep.HostLink, err)
 	}
 	path := ep.NetNS
 	if !peerInNamespace(veth, path) { // A path below /proc is only valid while its process runs.
 		found, err := FindPods(ep.Addresses())
 		path = found[ep.Address].NetNS
 		if path == "" {
-			return 0, errors.Join(fmt.Errorf("network namespace %s no longer exists", ep.NetNS), err)
+			return errors.Join(fmt.Errorf("network namespace %s no longer exists", ep.NetNS), err)
 		}
 	}
 	ns, err := netns.GetFromPath(path)
 	if err != nil {
-		return 0, fmt.Errorf("open network namespace %s: %w", path, err)
+		return fmt.Errorf("open network namespace %s: %w", path, err)
 	}
 	defer ns.Close()
-	err = inNamespace(ns, func() (err error) {
-		cookie, err = namespaceCookie()
-		return err
-	})
-	return cookie, err
+	return inNamespace(ns, func() error { return do(veth.Attrs().ParentIndex) })
 }
 
 // HasCiliumInterface reports whether the node has the interface that Cilium's

@@ -72,26 +72,6 @@ func TestSocketsOutliveTheirCachedTranslations(t *testing.T) {
 		server.listenUDP(t, 9000).WriteToUDPAddrPort([]byte("!"), replyTo)
 		wantSender(unconnected, netip.AddrPortFrom(server.addr(), 9000))
 
-		// The datapath does not know this pod's namespace, so the address that was used last decides.
-		direct := netip.AddrPortFrom(server.addr(), target.Number)
-		for _, to := range []netip.AddrPort{n.shop(), direct, n.shop(), direct} {
-			unconnected.WriteToUDPAddrPort([]byte("?"), to)
-			backends[len(backends)-1].WriteToUDPAddrPort([]byte("!"), replyTo)
-			wantSender(unconnected, to)
-		}
-		if got := n.dp.Maps.AmbiguousReplies(); got != 0 {
-			t.Errorf("%d replies to requests in turn are ambiguous", got)
-		}
-
-		// Replies to concurrent requests look the same, so they are counted for status.
-		unconnected.WriteToUDPAddrPort([]byte("?"), n.shop())
-		unconnected.WriteToUDPAddrPort([]byte("?"), direct)
-		backends[len(backends)-1].WriteToUDPAddrPort([]byte("!"), replyTo)
-		wantSender(unconnected, direct)
-		if got := n.dp.Maps.AmbiguousReplies(); got != 1 {
-			t.Errorf("%d replies to concurrent requests are ambiguous, want 1", got)
-		}
-
 		n.allFlowEvents(t)
 		if a, b := peerName(t, tcp.(*net.TCPConn)), peerName(t, udp.(*net.UDPConn)); a != n.shop() || b != n.shop() {
 			t.Errorf("getpeername says %s for TCP and %s for UDP, want %s", a, b, n.shop())

@@ -15,8 +15,6 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"causeway/datapath"
-	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
 	"causeway/policy"
@@ -216,36 +214,29 @@ func TestUnconnectedSocketKeepsItsBackend(t *testing.T) {
 	})
 }
 
+// useTunnelMTU spares chained pods the loss of their first large datagram to path MTU discovery.
+func (n *node) useTunnelMTU(t *testing.T, pods ...*pod) {
+	for _, p := range pods {
+		p.ns.do(t, func() {
+			eth0, err := netlink.LinkByName("eth0")
+			must(t, err)
+			must(t, netlink.LinkSetMTU(eth0, n.mesh.options.podMTU()))
+		})
+		p.node.ns.do(t, func() {
+			veth, err := netlink.LinkByIndex(p.row.IfIndex)
+			must(t, err)
+			must(t, netlink.LinkSetMTU(veth, n.mesh.options.podMTU()))
+		})
+	}
+}
+
 func TestRepliesComeFromTheRequestsAddress(t *testing.T) {
 	eachUDPMode(t, func(t *testing.T, n *node, client, local, remote *pod) {
-		// A chained pod would lose its first large datagram to path MTU discovery.
-		for _, p := range []*pod{client, local, remote} {
-			p.ns.do(t, func() {
-				eth0, err := netlink.LinkByName("eth0")
-				must(t, err)
-				must(t, netlink.LinkSetMTU(eth0, n.mesh.options.podMTU()))
-			})
-			p.node.ns.do(t, func() {
-				veth, err := netlink.LinkByIndex(p.row.IfIndex)
-				must(t, err)
-				must(t, netlink.LinkSetMTU(veth, n.mesh.options.podMTU()))
-			})
-		}
-
+		n.useTunnelMTU(t, client, local, remote)
 		for i, backend := range []*pod{local, remote} {
-			services := n.openServices(100+uint16(i)*10, 2, backend.addr())
-			direct := netip.AddrPortFrom(backend.addr(), 7080)
-			for _, to := range [][]netip.AddrPort{
-				services, {services[0], direct}, {direct, services[0]}, {services[0], direct, services[1]},
-			} {
-				for _, network := range []string{n.udp(), "udp"} {
-					n.wantOwnReplies(t, client.ns.unconnected(t, network), to)
-					n.wantOwnReplies(t, n.ns.unconnected(t, network), to)
-				}
-			}
-		}
-		if got := n.dp.Maps.AmbiguousReplies(); got != 0 {
-			t.Errorf("%d replies are ambiguous", got)
+			orders := n.orders(100+uint16(i)*10, backend.addr())
+			n.wantOwnRepliesIn(t, client.ns, orders)
+			n.wantOwnRepliesIn(t, n.ns, orders)
 		}
 	})
 }
@@ -276,9 +267,7 @@ func TestHostStandInsPassPolicies(t *testing.T) {
 		realPort := policy.Rule{
 			Peers: []policy.Peer{{Any: true}}, Ports: []policy.Port{{Protocol: policy.UDP, First: 7080, Last: 7080}},
 		}
-		host := &pod{
-			node: n, ns: n.ns, row: identity.Endpoint{Address: n.row.Address, IfIndex: datapath.NodeLink, Identity: identity.Host},
-		}
+		host := n.asPod(n.ns, n.row.Address)
 		toLocal, toRemote := n.openServices(100, 2, local.addr()), n.openServices(200, 2, remote.addr())
 
 		local.enforce(policy.Ingress, realPort)
@@ -336,17 +325,25 @@ func TestHostSocketAtAStandInsSourcePort(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachUDPMode(t, func(t *testing.T, n *node, _, local, remote *pod) {
 		for i, backend := range []*pod{local, remote} {
-			services := n.openServices(100+uint16(i)*10, 2, backend.addr())
-			first := n.ns.unconnected(t, n.udp())
-			flows := first.flows(t, services...)
-
-			taken := netip.MustParseAddrPort(flows[services[1]].client).Port()
-			second := n.ns.boundTo(t, n.udp(), taken)
-			second.flows(t, netip.AddrPortFrom(backend.addr(), 7080))
-			second.Close()
-			first.wantFlows(t, "after another socket", flows)
+			n.wantPortToBeShared(t, n.ns, 100+uint16(i)*10, backend)
 		}
 	})
+}
+
+// wantPortToBeShared binds a socket to the source port of another's stand-in. It opens two Services,
+// at port and the next.
+func (n *node) wantPortToBeShared(t *testing.T, ns namespace, port uint16, backend *pod) {
+	t.Helper()
+	services := n.openServices(port, 2, backend.addr())
+	first := ns.unconnected(t, n.udp())
+	defer first.Close()
+	flows := first.flows(t, services...)
+
+	taken := netip.MustParseAddrPort(flows[services[1]].client).Port()
+	second := ns.boundTo(t, n.udp(), taken)
+	second.flows(t, netip.AddrPortFrom(backend.addr(), 7080))
+	second.Close()
+	first.wantFlows(t, "after another socket", flows)
 }
 
 // The socket has room for 100 backends, and the others are only in the cache.
@@ -404,43 +401,6 @@ func TestThreadsShareASocketsBackends(t *testing.T) {
 		}
 		s.Close()
 	}
-}
-
-// A host's socket with a mark gets no other source port.
-func TestSocketsWithoutStandInsAvoidSharingABackend(t *testing.T) {
-	testenv.Release(t, testenv.Datapath)
-	eachUDPMode(t, func(t *testing.T, n *node, _, local, remote *pod) {
-		marked := func() udpClient {
-			s := n.ns.unconnected(t, n.udp())
-			raw, err := s.SyscallConn()
-			must(t, err)
-			must(t, raw.Control(func(fd uintptr) { must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_MARK, 1)) }))
-			return s
-		}
-		services := n.openServices(100, 2, local.addr(), remote.addr())
-		for range 8 {
-			marked().flows(t, services...)
-			marked().flows(t, netip.AddrPortFrom(local.addr(), 7080), services[0])
-		}
-
-		// With one backend, requests work in turn.
-		to := append(n.openServices(200, 2, remote.addr()), netip.AddrPortFrom(remote.addr(), 7080))
-		s := marked()
-		for _, at := range slices.Repeat(to, 2) {
-			s.flows(t, at)
-		}
-		if got := n.dp.Maps.AmbiguousReplies(); got != 0 {
-			t.Errorf("%d replies to requests in turn are ambiguous", got)
-		}
-
-		s.send(t, to[0])
-		s.send(t, to[1])
-		_, _, err := s.ReadFromUDPAddrPort(make([]byte, 256))
-		must(t, err)
-		if got := n.dp.Maps.AmbiguousReplies(); got != 1 {
-			t.Errorf("%d replies to concurrent requests are ambiguous, want 1", got)
-		}
-	})
 }
 
 func TestSocketKeepsItsBackendWhenItConnects(t *testing.T) {

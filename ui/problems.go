@@ -65,7 +65,6 @@ var remedies = map[string]remedy{
 	api.ProblemNotFIPS:         {"WireGuard is not FIPS-approved", "Encrypt elsewhere too, and acknowledge it.", "status"},
 	api.ProblemPathMTU:         {"The path MTU is reduced", "TCP adapts; large UDP datagrams may fail.", "peers"},
 
-	api.ProblemAmbiguousReplies:  {"UDP replies may have the wrong sender", "Use one socket per address.", "status"},
 	api.ProblemClientIPPreserved: {"Peers cannot use a load balancer", "Use a global Service, or acknowledge it.", "status"},
 }
 

@@ -9,7 +9,7 @@ import (
 // Limitations lists the IDs of the problems that an administrator can acknowledge. They
 // follow from the environment, and only degrade a node.
 func Limitations() []string {
-	return []string{ProblemClientIPPreserved, ProblemAmbiguousReplies, ProblemNotFIPS}
+	return []string{ProblemClientIPPreserved, ProblemNotFIPS}
 }
 
 // CheckAcknowledged rejects an ID that is not among the [Limitations].

@@ -88,8 +88,6 @@ const (
 	ProblemMismatch = "service-mismatch"
 	// ProblemClusterFailing is a cluster whose ready backends fail most of a Service's requests.
 	ProblemClusterFailing = "cluster-failing"
-	// ProblemAmbiguousReplies is a UDP socket that uses one backend under several addresses at once.
-	ProblemAmbiguousReplies = "udp-replies-ambiguous"
 	// ProblemHostService is a server of "service expose" that clients cannot use.
 	ProblemHostService = "host-service"
 	// ProblemNodeCIDR is a node to which the controller cannot give a usable pod CIDR.

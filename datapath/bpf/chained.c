@@ -83,7 +83,7 @@ static __always_inline int to_plugin(struct __sk_buff *skb, const struct packet 
 		sent_by_pod(skb, p, src->identity);
 	if (!is_tcp_data(skb, p) && origin_may_matter(peer))
 		origin_tag(skb, p, src->identity, origin_bits_to(skb, peer, mark));
-	return host_receive(skb, p, src->identity, src->flags & ENDPOINT_SERVES_HOST);
+	return host_receive(skb, src->identity);
 }
 
 /* Reports whether a packet to an address of this cluster takes the tunnel. */

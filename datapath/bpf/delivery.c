@@ -20,7 +20,9 @@
 #include "lib/pod_side.h"
 #include "lib/real_addresses.h"
 #include "lib/returned_flows.h"
+#include "lib/settings.h"
 #include "lib/udp_host_stand_ins.h"
+#include "lib/udp_stand_ins.h"
 #include "lib/verdict.h"
 
 /* Returns the sender's identity for a packet from a host socket, or 0. */
@@ -79,7 +81,7 @@ int deliver_to_pod(struct __sk_buff *skb)
 
 	if (!skb->ingress_ifindex && !endpoint_is_expected(ep, host_expects(skb, &p)))
 		return drop(skb, DROP_MOVED, INGRESS);
-	reason = host_translate(skb, &p, ep);
+	reason = host_translate(skb);
 	if (reason)
 		return drop(skb, reason, INGRESS);
 	if (in_both_meshes(&p.src)) {
@@ -99,6 +101,16 @@ int deliver_to_pod(struct __sk_buff *skb)
 		return reply_divert(skb, ep, fate, INGRESS);
 	/* The primary plugin's programs know the connection by its backend. */
 	return fate == REPLY_RESTORED ? TC_ACT_OK : PASS;
+}
+
+/* Beside Cilium: tc ingress on the pod's side of the veth. Cilium redirects its own packets there,
+ * past deliver_to_pod, and its policies must see a reply's real ports first. */
+SEC("tc")
+int inside_pod(struct __sk_buff *skb)
+{
+	if (setting(SETTING_POD_STAND_INS) && !(skb->tc_index & PORTS_TRANSLATED))
+		stand_in_restore(skb, 0);
+	return PASS;
 }
 
 char _license[] SEC("license") = "Dual MIT/GPL";

@@ -57,7 +57,6 @@
 #include "lib/tcp_peers.h"
 #include "lib/udp_direct.h"
 #include "lib/udp_peers.h"
-#include "lib/udp_requests.h"
 #include "lib/udp_sockets.h"
 #include "lib/udp_stand_ins.h"
 #include "lib/underlay_fragments.h"

@@ -25,7 +25,9 @@
 #include "lib/real_addresses.h"
 #include "lib/sender_questions.h"
 #include "lib/sent_packets.h"
+#include "lib/settings.h"
 #include "lib/tunnel.h"
+#include "lib/udp_host_stand_ins.h"
 #include "lib/verdict.h"
 
 /* Recognizes this node's tunnel packets over IPv4 without a map lookup. They are most of
@@ -50,7 +52,9 @@ static __always_inline int pass_to_stack(struct __sk_buff *skb)
 		return drop(skb, DROP_NOT_A_ROUTER, INGRESS);
 	if (chained_cluster && is_left_to_pod_link(skb, INGRESS))
 		return PASS;
-	return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+	if (setting(SETTING_HOST_STAND_INS) && is_own_vxlan(skb, false))
+		return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+	return host_receive(skb, IDENTITY_WORLD);
 }
 
 /* A primary plugin's bridge with an unknown name counts as an uplink. */
@@ -153,6 +157,7 @@ int to_outside(struct __sk_buff *skb)
 	bool reply = false;
 	struct packet p;
 	__u32 link;
+	int reason;
 
 	if (skb->priority == REPLY_TAG) {
 		skb->priority = 0;
@@ -166,6 +171,9 @@ int to_outside(struct __sk_buff *skb)
 		return drop(skb, DROP_NOT_A_ROUTER, EGRESS);
 	if (escapes_tunnel(skb, ETH_HLEN))
 		return drop(skb, DROP_UNENCRYPTED, EGRESS);
+	reason = host_translate(skb);
+	if (reason)
+		return drop(skb, reason, EGRESS);
 	if (!skb->ingress_ifindex)
 		sent_by_host(skb);
 	if (!outside_is_used() || packet_has_vlan(skb) || !packet_is_ip(skb) || !packet_parse(skb, &p))

@@ -13,7 +13,7 @@
 #include "lib/nat_forward.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
-#include "lib/policy_call.h"
+#include "lib/udp_host_stand_ins.h"
 #include "lib/verdict.h"
 
 /* Reports whether a packet without a link-layer header is TCP or UDP, and certainly not
@@ -61,7 +61,7 @@ int from_outside_l3(struct __sk_buff *skb)
 		return verdict;
 	if (guard_rejects(skb, ETH_HLEN, INGRESS))
 		return drop(skb, DROP_NOT_A_ROUTER, INGRESS);
-	return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+	return host_receive(skb, IDENTITY_WORLD);
 }
 
 /* Reverse-translates the replies of host-network backends. Only a redirect removes the
@@ -84,9 +84,13 @@ int to_outside_l3(struct __sk_buff *skb)
 	if (reason)
 		return l3_drop(skb, reason, EGRESS);
 
-	if (!outside_is_used() && !l3_needs_policy(skb, EGRESS))
+	if (!outside_is_used() && !l3_needs_policy(skb, EGRESS) && !l3_needs_translation(skb, EGRESS))
 		return PASS;
-	if (!packet_add_ethernet(skb) || (packet_parse(skb, &p) && !nat_host_reply(skb, &p, &link, &reply)))
+	reason = packet_add_ethernet(skb) ? host_translate(skb) : DROP_MALFORMED;
+	if (reason)
+		return drop(skb, reason, EGRESS);
+
+	if (packet_parse(skb, &p) && !nat_host_reply(skb, &p, &link, &reply))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	if (!reply)
 		return l3_from_stack(skb);

@@ -209,7 +209,7 @@ static __always_inline int check_destination(struct __sk_buff *skb, const struct
 static __always_inline int to_host(struct __sk_buff *skb, const struct packet *p, __u32 sender)
 {
 	flow_received(skb, IDENTITY_HOST, sender);
-	return forwarded(skb, INGRESS, host_receive(skb, p, sender, !identity_is_reserved(sender)));
+	return forwarded(skb, INGRESS, host_receive(skb, sender));
 }
 
 static __always_inline int echo_send_reply(struct __sk_buff *skb, const struct packet *p, struct echo *echo,
@@ -635,7 +635,7 @@ int to_overlay(struct __sk_buff *skb)
 		skb->priority = 0;
 		reply = true;
 	}
-	reason = host_translate(skb, &p, NULL);
+	reason = host_translate(skb);
 	if (reason)
 		return drop(skb, reason, EGRESS);
 	if (outside_is_used() && !nat_host_reply(skb, &p, &link, &reply))

@@ -37,7 +37,7 @@ static __always_inline int to_stack(struct __sk_buff *skb, const struct packet *
 {
 	flow_stats_add(skb, p, EGRESS, src->identity, peer);
 	flow_sent(skb, src->identity, peer);
-	return forwarded(skb, EGRESS, host_receive(skb, p, src->identity, src->flags & ENDPOINT_SERVES_HOST));
+	return forwarded(skb, EGRESS, host_receive(skb, src->identity));
 }
 
 static __always_inline int to_world(struct __sk_buff *skb, const struct packet *p, const struct endpoint *src,
@@ -46,7 +46,7 @@ static __always_inline int to_world(struct __sk_buff *skb, const struct packet *
 	count_outside_tunnel(skb, p, src, peer, mark);
 	sent_by_pod(skb, p, src->identity);
 	if (!masquerade_takes(skb, p))
-		return forwarded(skb, EGRESS, host_receive(skb, p, src->identity, src->flags & ENDPOINT_SERVES_HOST));
+		return forwarded(skb, EGRESS, host_receive(skb, src->identity));
 	if (masquerade_send(skb) != TC_ACT_REDIRECT)
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	return forwarded(skb, EGRESS, TC_ACT_REDIRECT);

@@ -438,11 +438,8 @@ int to_node(struct __sk_buff *skb)
 	if (verdict == PASS && action == ACTION_DENY)
 		return drop(skb, DROP_POLICY, INGRESS);
 
-	if (verdict == PASS && !identity_is_reserved(sender) && host_restore_ports(skb)) {
-		/* This verdict replaces tc_index with the class, and a bridge must not judge the reply again. */
-		skb->tc_classid = skb->tc_index & FROM_POD_LINK;
-		return TC_ACT_OK;
-	}
+	if (verdict == PASS)
+		verdict = host_restore(skb);
 	if (chained_cluster && verdict == PASS && skb->cb[CB_BALANCE])
 		bpf_tail_call(skb, &balancer_program, 0);
 	return verdict;
@@ -533,7 +530,7 @@ int to_pod(struct __sk_buff *skb)
 		return release(skb, ep, datagram_turn(skb));
 	}
 
-	reason = ep ? host_translate(skb, &w->packet, ep) : 0;
+	reason = ep ? host_translate(skb) : 0;
 	if (reason)
 		return drop(skb, reason, INGRESS);
 	/* The flag and this program's attachment do not change together. On a bridge, a pod

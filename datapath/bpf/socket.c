@@ -28,7 +28,6 @@
 #include "lib/socket_translations.h"
 #include "lib/tcp_peers.h"
 #include "lib/udp_peers.h"
-#include "lib/udp_requests.h"
 #include "lib/udp_send.h"
 #include "lib/udp_sockets.h"
 
@@ -281,7 +280,6 @@ static __always_inline int send_to(struct bpf_sock_addr *ctx, struct peer *peer)
 	frontend = socket_frontend(ctx, peer, IPPROTO_UDP);
 	if (!frontend) {
 		udp_send_direct(ctx, peer);
-		udp_note_request(ctx, peer);
 		return ALLOW;
 	}
 
@@ -290,7 +288,6 @@ static __always_inline int send_to(struct bpf_sock_addr *ctx, struct peer *peer)
 	if (!udp_send_to_service(ctx, frontend, peer))
 		return refuse(ctx, peer, IPPROTO_UDP);
 	socket_backend_remember(ctx, &peer->address, frontend->service);
-	udp_note_request(ctx, peer);
 	return ALLOW;
 }
 
@@ -497,7 +494,6 @@ int recvmsg4(struct bpf_sock_addr *ctx)
 {
 	struct peer peer = peer_read4(ctx);
 
-	udp_note_reply(ctx, &peer);
 	to_service(ctx, &peer);
 	peer_write4(ctx, &peer);
 	return ALLOW;
@@ -508,7 +504,6 @@ int recvmsg6(struct bpf_sock_addr *ctx)
 {
 	struct peer peer = peer_read6(ctx);
 
-	udp_note_reply(ctx, &peer);
 	to_service(ctx, &peer);
 	peer_write6(ctx, &peer);
 	return ALLOW;

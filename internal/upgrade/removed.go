@@ -39,7 +39,7 @@ var removals = []removal{
 // removedLimitations are the IDs that the option acknowledge no longer takes.
 var removedLimitations = []string{
 	"deny-rule-bypassed", "plugin-policy-bypassed", "scope-bypassed", "started-without-policy",
-	"unknown-pods-unencrypted",
+	"udp-replies-ambiguous", "unknown-pods-unencrypted",
 }
 
 func errRemoved(name, step string) error {

@@ -4,7 +4,6 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
-	"time"
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
@@ -25,20 +24,4 @@ func TestClientIPPreserved(t *testing.T) {
 	want(t, "real IPs", ClientIPPreserved([]table.Peer{real}, services), "Service shop/cart")
 	want(t, "aliases", ClientIPPreserved([]table.Peer{{Name: "west"}}, services), "")
 	want(t, "no such Service", ClientIPPreserved([]table.Peer{real}, nil), "")
-}
-
-func TestAmbiguousRepliesAreReportedWhileRecent(t *testing.T) {
-	var replies AmbiguousReplies
-	start := time.Unix(1000, 0)
-	for _, step := range []struct {
-		after    time.Duration
-		count    uint64
-		reported bool
-	}{{0, 7, false}, {time.Minute, 7, false}, {2 * time.Minute, 8, true}, {6 * time.Minute, 8, true}, {8 * time.Minute, 8, false}} {
-		now := start.Add(step.after)
-		replies.Note(step.count, now)
-		if got := replies.Problems(now); (got != nil) != step.reported {
-			t.Errorf("after %s with a count of %d: %q", step.after, step.count, got)
-		}
-	}
 }

@@ -21,7 +21,6 @@ enum endpoint_flag {
 	ENDPOINT_WATCHED = 8,
 	ENDPOINT_FOREIGN_NAT = 16, /* set by programs; see foreign_nat.h */
 	ENDPOINT_SHAPED = 32, /* a qdisc on its veth limits its ingress; see ../../bandwidth.go */
-	ENDPOINT_SERVES_HOST = 64, /* set by programs; see udp_host_stand_ins.h */
 	ENDPOINT_RETURNED = 128, /* set by programs; see returned_flows.h */
 };
 

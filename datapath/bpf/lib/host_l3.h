@@ -16,6 +16,7 @@
 #include "pod_side.h"
 #include "policy_call.h"
 #include "settings.h"
+#include "udp_host_stand_ins.h"
 #include "verdict.h"
 
 /* A bit of skb->tc_index, next to HOST_ONLY. The packet was redirected to the device that
@@ -60,6 +61,11 @@ __noinline int l3_needs_policy(struct __sk_buff *skb, __u32 direction)
 	return is_host_address(&own) || is_pod_side(&own) || gateway_is_virtual(&own);
 }
 
+static __always_inline bool l3_needs_header(struct __sk_buff *skb, enum direction direction)
+{
+	return (l3_needs_policy(skb, direction) && !l3_is_vxlan(skb)) || l3_needs_translation(skb, direction);
+}
+
 /* Adds the header to an arriving packet, which later programs then see with it. underlay.c reads
  * the first byte of the source MAC as the next header of IPv6, and must find none. */
 static __always_inline bool l3_add_ethernet(struct __sk_buff *skb)
@@ -81,11 +87,11 @@ static __always_inline int l3_to_stack(struct __sk_buff *skb)
 {
 	if (guard_rejects(skb, 0, INGRESS))
 		return l3_drop(skb, DROP_NOT_A_ROUTER, INGRESS);
-	if (!l3_needs_policy(skb, INGRESS) || l3_is_vxlan(skb))
+	if (!l3_needs_header(skb, INGRESS))
 		return PASS;
 	if (!l3_add_ethernet(skb))
 		return drop(skb, DROP_MALFORMED, INGRESS);
-	return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+	return host_receive(skb, IDENTITY_WORLD);
 }
 
 /* Returns why a packet without a header must not leave, or 0. */

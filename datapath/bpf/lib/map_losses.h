@@ -9,7 +9,7 @@ enum map_loss {
 	LOSS_UDP_PEERS,
 	LOSS_LEARNED,
 	LOSS_RESERVED_PORTS, /* see handover_ports.h */
-	LOSS_UDP_SENDER, /* see udp_requests.h */
+	/* 0.6.0 uses the next number. */
 };
 
 struct {

@@ -46,6 +46,10 @@ enum nat_state {
 /* The ingress interface of a client in the host's network; see udp_host_stand_ins.h. */
 #define NAT_LINK_HOST 0xffffffff
 
+/* A bit of skb->tc_index, next to NO_PEER_REQUEST. Several programs may see a host's request or a
+ * pod's reply, and only the first may translate its ports. */
+#define PORTS_TRANSLATED 0x2000
+
 struct nat {
 	struct nat_tuple to; /* the translated tuple */
 	/* Forward entry: the backend's number. Reverse entry: the index of the client's

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "attempt_replies.h"
+#include "cilium.h"
 #include "endpoints.h"
 #include "nat.h"
 #include "nat_entries.h"
@@ -44,6 +45,12 @@ __noinline int pod_nat_reply(struct __sk_buff *skb, __u32 fate)
 	work->to = reverse->to;
 	if (nat_translate(skb, n, &work->to))
 		return REPLY_MALFORMED;
+
+	/* For inside_pod. The verdict TC_ACT_OK replaces tc_index with the class. */
+	if (beside_cilium) {
+		skb->tc_index |= PORTS_TRANSLATED;
+		skb->tc_classid = PORTS_TRANSLATED;
+	}
 	return fate == REPLY_REFUSES ? fate : REPLY_RESTORED;
 }
 

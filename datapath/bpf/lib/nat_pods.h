@@ -69,18 +69,6 @@ static __always_inline enum pod_nat pod_nat_direct(struct nat_work *work)
 	return POD_NAT_UNCHANGED;
 }
 
-/* Adds the entries for POD_NAT_MOVE. real_port is from stand_in_port. Returns 0 or an enum drop_reason. */
-static __always_inline int pod_nat_move(struct nat_work *work, __be16 real_port)
-{
-	nat_begin(work, 0);
-	work->to = work->packet.tuple;
-	if (real_port) {
-		work->to.dport = real_port;
-		work->contested = true;
-	}
-	return nat_commit();
-}
-
 /* Finds the translation of a pod's reply to itself. */
 static __always_inline bool pod_nat_hairpin(struct nat_work *work)
 {

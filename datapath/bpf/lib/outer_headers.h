@@ -117,7 +117,7 @@ static __always_inline enum datagram_kind datagram_parse6(struct __sk_buff *skb,
 }
 
 /* Classifies the packet whose IP header is at offset. *d must be zeroed. For
- * DATAGRAM_OTHER, it is valid only if the packet is a UDP fragment. */
+ * DATAGRAM_OTHER, it is valid only if the packet is UDP. */
 static __always_inline enum datagram_kind datagram_parse(struct __sk_buff *skb, __u32 offset, struct datagram *d)
 {
 	switch (skb->protocol) {

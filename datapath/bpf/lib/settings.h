@@ -33,6 +33,11 @@ enum setting {
 	SETTING_WIREGUARD_LINKS = 32,
 	/* Nonzero while the host has a policy. */
 	SETTING_HOST_POLICY = 34,
+	/* A program sets these two once a host's socket, or a pod's, has used one of udp_stand_ins.h. */
+	SETTING_HOST_STAND_INS = 37,
+	SETTING_POD_STAND_INS,
+	/* Beside Cilium: nonzero if the pods in pod_links have the program inside_pod. */
+	SETTING_INSIDE_PODS,
 	/* The next 8 have a bit for each cluster; see real_addresses.h. */
 	SETTING_SHARED_NETWORK = 40,
 	/* The next 16 have two bits for each cluster; see syn_timeouts.h. */

@@ -3,7 +3,7 @@
  * A socket keeps one backend for each address that it sends to, while that backend may get new
  * connections. Each backend port in turn belongs to one of the socket's addresses, which replies
  * get as their sender. Other addresses need one of udp_stand_ins.h, or else another backend.
- * Without either, the address that was used last has the port; see udp_requests.h.
+ * Without either, nothing shows which address a reply is for, so it gets no sender.
  *
  * Threads may share a socket, and can be preempted. So whoever takes something writes first,
  * and then checks that no other thread has done the same. */
@@ -15,7 +15,6 @@
 #include "socket_choice.h"
 #include "socket_translations.h"
 #include "udp_direct.h"
-#include "udp_requests.h"
 #include "udp_sockets.h"
 #include "udp_stand_ins.h"
 
@@ -27,7 +26,8 @@
 /* One datagram's translation. */
 struct udp_send {
 	struct translation_key dialed; /* the key of its udp_choice */
-	struct translation_key sent; /* the backend's address, with its port or a stand-in */
+	struct translation_key sent; /* the backend, or a stand-in */
+	struct ip_addr real_address;
 	__u32 number; /* of the backend */
 	__be16 real_port;
 	__u8 pad[2];
@@ -41,6 +41,12 @@ static __always_inline bool udp_is_dialed(const struct udp_send *s, const struct
 static __always_inline __be16 udp_stands_in_for(const struct udp_send *s)
 {
 	return s->sent.port == s->real_port ? 0 : s->real_port;
+}
+
+static __always_inline void udp_use_backend(struct udp_send *s)
+{
+	s->sent.address = s->real_address;
+	s->sent.port = s->real_port;
 }
 
 /* Puts a choice back into the cache, from the socket's records. Reports whether there is one. */
@@ -114,6 +120,8 @@ __noinline int udp_is_taken(struct bpf_sock_addr *ctx, const struct udp_send *s)
 		return false;
 	if (udp_is_dialed(s, &owner.address, owner.port))
 		return false;
+	if (!owner.port) /* See udp_claim_for_nobody. */
+		return true;
 	if (ctx->sk->state == BPF_TCP_ESTABLISHED && ctx->sk->dst_port == key.port)
 		return true;
 
@@ -124,12 +132,12 @@ __noinline int udp_is_taken(struct bpf_sock_addr *ctx, const struct udp_send *s)
 	choice = udp_choice_of(ctx, &key);
 	number = choice ? choice->number : 0;
 	backend = bpf_map_lookup_elem(&backends, &number);
-	return number == UDP_NO_SERVICE || (backend && ip_addr_equal(&backend->address, &s->sent.address));
+	return number == UDP_NO_SERVICE || (backend && ip_addr_equal(&backend->address, &s->real_address));
 }
 
-/* Makes the replies from s->sent come from s->dialed. Unless force is set, it returns false if
- * they belong to another address. */
-__noinline int udp_claim(struct bpf_sock_addr *ctx, const struct udp_send *s, __u32 force)
+/* Makes the replies from s->sent come from s->dialed. Returns false if they belong to another
+ * address. */
+__noinline int udp_claim(struct bpf_sock_addr *ctx, const struct udp_send *s)
 {
 	struct translation_key key;
 	struct translation dialed;
@@ -139,15 +147,13 @@ __noinline int udp_claim(struct bpf_sock_addr *ctx, const struct udp_send *s, __
 		return false;
 	key = s->sent;
 	dialed = (struct translation){ s->dialed.address, s->dialed.port, udp_stands_in_for(s) };
-	if (force)
-		udp_note_takeover(ctx, &key);
 
-	flags = force || bpf_map_lookup_elem(&translations, &key) ? BPF_ANY : BPF_NOEXIST;
-	if (!force && (udp_direct_find(ctx, &key, false) || udp_is_taken(ctx, s)))
+	flags = bpf_map_lookup_elem(&translations, &key) ? BPF_ANY : BPF_NOEXIST;
+	if (udp_direct_find(ctx, &key, false) || udp_is_taken(ctx, s))
 		return false;
-	if (bpf_map_update_elem(&translations, &key, &dialed, flags) && !force && udp_is_taken(ctx, s))
+	if (bpf_map_update_elem(&translations, &key, &dialed, flags) && udp_is_taken(ctx, s))
 		return false;
-	if (udp_direct_find(ctx, &key, force) && !force) {
+	if (udp_direct_find(ctx, &key, false)) {
 		bpf_map_delete_elem(&translations, &key);
 		return false;
 	}
@@ -156,22 +162,45 @@ __noinline int udp_claim(struct bpf_sock_addr *ctx, const struct udp_send *s, __
 	return true;
 }
 
-/* Claims a stand-in, and sets s->sent.port to it. Threads try them in the same order. */
+/* Lets several addresses use s->sent, so that their datagrams arrive. Its replies then have the
+ * unspecified address and port 0, which no application takes for a peer's. Returns 0. */
+__noinline int udp_claim_for_nobody(struct bpf_sock_addr *ctx, const struct udp_send *s)
+{
+	const struct translation *cached;
+	struct translation nobody = {};
+	struct translation_key key;
+
+	if (!s)
+		return 0;
+	key = s->sent;
+	cached = bpf_map_lookup_elem(&translations, &key);
+	if (cached && !cached->port)
+		return 0;
+
+	if (ip_addr_is_v4(&key.address))
+		nobody.address = ip_addr_v4(0);
+	bpf_map_update_elem(&translations, &key, &nobody, BPF_ANY);
+	udp_remember(ctx, &key, &nobody, 0);
+	return 0;
+}
+
+/* Claims a stand-in, and sets s->sent to it. Threads try them in the same order. */
 static __always_inline bool udp_claim_stand_in(struct bpf_sock_addr *ctx, struct udp_send *s)
 {
 	__u64 draw;
 
 	if (!stand_in_works(ctx, &s->sent.address))
 		return false;
+	stand_in_prepare(ctx, &s->sent.address);
 
 	draw = udp_peer_hash(&s->dialed.address, s->dialed.port);
 	for (int i = 0; i < UDP_ATTEMPTS; i++) {
 		draw = hash_word(draw + i, 32);
 		s->sent.port = bpf_htons(STAND_IN_FIRST + draw % (1 << STAND_IN_BITS));
-		if (udp_stands_in_for(s) && udp_claim(ctx, s, false))
+		if (udp_stands_in_for(s) && udp_claim(ctx, s))
 			return true;
 	}
-	s->sent.port = s->real_port;
+	udp_use_backend(s);
 	return false;
 }
 
@@ -185,13 +214,15 @@ static __always_inline bool udp_resume(struct bpf_sock_addr *ctx, struct udp_sen
 		return false;
 	s->sent.port = choice->port;
 	if (s->sent.port == s->real_port || may_be_stand_in(s->sent.port)) {
+		if (udp_stands_in_for(s))
+			stand_in_prepare(ctx, &s->sent.address);
 		cached = bpf_map_lookup_elem(&translations, &s->sent);
 		if (cached && udp_is_dialed(s, &cached->address, cached->port) && cached->real_port == udp_stands_in_for(s))
 			return true;
-		if (udp_stands_in_for(s) && udp_claim(ctx, s, false))
+		if (udp_stands_in_for(s) && udp_claim(ctx, s))
 			return true;
 	}
-	s->sent.port = s->real_port;
+	udp_use_backend(s);
 	return false;
 }
 
@@ -204,19 +235,17 @@ __noinline int udp_draw(struct bpf_sock_addr *ctx, const struct frontend *fronte
 		return false;
 	to.address = s->dialed.address;
 	s->number = socket_choose(ctx, frontend, kept, &to);
-	s->sent.address = to.address;
-	s->sent.port = to.port;
+	s->real_address = to.address;
 	s->real_port = to.port;
+	udp_use_backend(s);
 	return s->number != 0;
 }
 
 /* Draws again while a new backend would share its replies with another address. Returns false
  * if the Service has no backend left. */
-__noinline int udp_avoid_sharing(struct bpf_sock_addr *ctx, const struct frontend *frontend, struct udp_send *s)
+static __always_inline bool udp_avoid_sharing(struct bpf_sock_addr *ctx, const struct frontend *frontend,
+					      struct udp_send *s)
 {
-	if (!s)
-		return false;
-
 	for (int i = 0; i < UDP_ATTEMPTS; i++) {
 		if (!udp_direct_find(ctx, &s->sent, false) && !udp_is_taken(ctx, s))
 			break;
@@ -233,8 +262,15 @@ static __always_inline void udp_send_begin(struct bpf_sock_addr *ctx, struct udp
 	s->dialed = udp_choice_key(ctx, peer);
 	s->sent = s->dialed;
 	s->sent.cluster = CLUSTER_MESH;
+	s->real_address = peer->address;
 	s->real_port = peer->port;
 	s->number = UDP_NO_SERVICE;
+}
+
+static __always_inline void udp_send_end(const struct udp_send *s, struct peer *peer)
+{
+	peer->address = s->sent.address;
+	peer->port = s->sent.port;
 }
 
 /* Replaces a Service's address in peer with the socket's backend. Returns false if there is none. */
@@ -261,17 +297,16 @@ __noinline int udp_send_to_service(struct bpf_sock_addr *ctx, const struct front
 	}
 
 	if (!udp_resume(ctx, &s, choice)) {
-		if (!udp_claim(ctx, &s, false) && !udp_claim_stand_in(ctx, &s))
-			udp_claim(ctx, &s, true);
+		if (!udp_claim(ctx, &s) && !udp_claim_stand_in(ctx, &s))
+			udp_claim_for_nobody(ctx, &s);
 		if (choice)
 			choice->port = s.sent.port;
 	}
-	peer->address = s.sent.address;
-	peer->port = s.sent.port;
+	udp_send_end(&s, peer);
 	return true;
 }
 
-/* Handles a datagram to an address that is no Service's. It replaces the port in peer if the
+/* Handles a datagram to an address that is no Service's. It replaces peer with a stand-in if the
  * socket reaches that through a Service too. Returns 0. */
 __noinline int udp_send_direct(struct bpf_sock_addr *ctx, struct peer *peer)
 {
@@ -296,7 +331,7 @@ __noinline int udp_send_direct(struct bpf_sock_addr *ctx, struct peer *peer)
 
 	choice = udp_choice_of(ctx, &s.dialed);
 	if (choice && choice->number == UDP_NO_SERVICE && udp_resume(ctx, &s, choice)) {
-		peer->port = s.sent.port;
+		udp_send_end(&s, peer);
 		return 0;
 	}
 
@@ -309,17 +344,11 @@ __noinline int udp_send_direct(struct bpf_sock_addr *ctx, struct peer *peer)
 		udp_direct_find(ctx, &s.sent, true);
 	}
 
-	if (!stand_in_works(ctx, &s.sent.address)) {
-		udp_note_takeover(ctx, &s.sent);
-		udp_forget(ctx, &s.sent);
-		udp_direct_add(ctx, &s.sent);
-		return 0;
-	}
 	choice = udp_propose(&s, choice ? choice->number : 0);
 	if (!udp_claim_stand_in(ctx, &s))
-		udp_note_takeover(ctx, &s.sent);
+		udp_claim_for_nobody(ctx, &s);
 	else if (choice)
 		choice->port = s.sent.port;
-	peer->port = s.sent.port;
+	udp_send_end(&s, peer);
 	return 0;
 }

@@ -10,13 +10,14 @@
 #include "addresses.h"
 #include "cilium.h"
 #include "endpoints.h"
-#include "handover_stage.h"
 #include "host_addresses.h"
 #include "identity.h"
 #include "nat.h"
+#include "nat_conntrack.h"
 #include "nat_entries.h"
 #include "nat_packet.h"
 #include "net.h"
+#include "settings.h"
 #include "socket_translations.h"
 
 /* Stand-ins are the highest ports. Those stay usable: only a socket's translation makes one a stand-in. */
@@ -38,22 +39,22 @@ static __always_inline bool may_be_stand_in(__be16 port)
 	return bpf_ntohs(port) >= STAND_IN_FIRST;
 }
 
-/* Reports whether a host socket's datagrams to a backend pass the tunnel or a pod's veth, and the
- * replies our programs. A mark or a device may select another route. */
-static __always_inline bool stand_in_works_for_host(const struct bpf_sock *sk, const struct ip_addr *to)
+/* Returns the address that stands in for a pod's own, in the family of another. The pod would reach
+ * itself through its loopback, which has no program. No host has these: they are the dummy address
+ * of RFC 7600, and one from the discard prefix of RFC 6666. */
+static __always_inline struct ip_addr self_stand_in(const struct ip_addr *like)
 {
-	const struct endpoint *ep = endpoint_lookup(to);
-	const struct address *address;
+	const struct ip_addr v6 = { .bytes = { 0x01, [15] = 8 } };
 
-	if (sk->mark || sk->bound_dev_if)
-		return false;
-	if (ep)
-		return !beside_cilium && !identity_is_reserved(ep->identity);
+	return ip_addr_is_v4(like) ? ip_addr_v4(bpf_htonl(0xc0000008)) : v6;
+}
 
-	address = address_lookup(to);
-	if (!address || address->kind != ADDRESS_REMOTE || identity_is_reserved(address->identity))
-		return false;
-	return address->owner != chained_cluster && !ip_addr_equal(to, &address->tunnel) && !in_both_meshes(to);
+/* Not inlined, to keep the address off its callers' stacks. */
+static __noinline bool is_self_stand_in(const struct ip_addr *a)
+{
+	const struct ip_addr self = self_stand_in(a);
+
+	return ip_addr_equal(a, &self);
 }
 
 /* Reports whether programs would translate a socket's datagrams to a backend, and their replies. */
@@ -65,21 +66,40 @@ __noinline int stand_in_works(struct bpf_sock_addr *ctx, const struct ip_addr *b
 	const struct endpoint *ep;
 	struct ip_addr to;
 
-	if (!backend)
-		return false;
+	if (!link || !backend)
+		return namespace == node_namespace;
+	if (!beside_cilium || setting(SETTING_INSIDE_PODS))
+		return true;
+
 	to = *backend;
-	if (!link)
-		return namespace == node_namespace && stand_in_works_for_host(ctx->sk, &to);
-
-	/* Cilium redirects its own packets into a pod, past the program that would translate replies. */
-	if (beside_cilium) {
-		address = address_lookup(&to);
-		return address && address->owner != own_cluster && !in_both_meshes(&to);
-	}
-
-	/* A pod reaches itself through its loopback. */
 	ep = endpoint_lookup(&to);
-	return !ep || ep->ifindex != *link;
+	if (ep)
+		return ep->ifindex == *link;
+	address = address_lookup(&to);
+	return address && replies_are_seen(address->owner);
+}
+
+/* Readies the programs for a socket's datagram with a stand-in, and replaces the backend's address
+ * if it is the pod's own. Returns 0. */
+__noinline int stand_in_prepare(struct bpf_sock_addr *ctx, struct ip_addr *backend)
+{
+	const __u64 namespace = bpf_get_netns_cookie(ctx);
+	const __u32 *link = bpf_map_lookup_elem(&pod_links, &namespace);
+	const __u32 index = link ? SETTING_POD_STAND_INS : SETTING_HOST_STAND_INS;
+	__u32 *used = bpf_map_lookup_elem(&conn_settings, &index);
+	const struct endpoint *ep;
+	struct ip_addr to;
+
+	if (used && !*used)
+		*used = true;
+	if (!link || !backend)
+		return 0;
+
+	to = *backend;
+	ep = endpoint_lookup(&to);
+	if (ep && ep->ifindex == *link)
+		*backend = self_stand_in(&to);
+	return 0;
 }
 
 /* Returns the port that the parsed packet's destination port stands in for, or 0. It deletes a
@@ -111,4 +131,43 @@ __noinline int stand_in_resolve(struct __sk_buff *skb)
 static __always_inline __be16 stand_in_port(struct __sk_buff *skb, const struct nat_tuple *t)
 {
 	return t->protocol == IPPROTO_UDP && may_be_stand_in(t->dport) ? stand_in_resolve(skb) : 0;
+}
+
+/* Adds the entries for POD_NAT_MOVE. real_port is from stand_in_port. Returns 0 or an enum drop_reason. */
+static __always_inline int pod_nat_move(struct nat_work *work, __be16 real_port)
+{
+	nat_begin(work, 0);
+	work->to = work->packet.tuple;
+	if (real_port) {
+		work->to.dport = real_port;
+		work->contested = true;
+		if (is_self_stand_in(&work->to.dst))
+			work->to.dst = work->to.src;
+	}
+	return nat_commit();
+}
+
+/* Gives a reply, or an ICMP error, the ports that the socket knows. link is NAT_LINK_HOST for the
+ * host's sockets, and 0 for a pod's. Reports whether it has. */
+__noinline int stand_in_restore(struct __sk_buff *skb, __u32 link)
+{
+	struct nat_work *work = nat_scratch();
+	struct nat *reverse;
+
+	if (!work || !packet_is_ip(skb) || packet_has_vlan(skb) || !nat_read(skb))
+		return false;
+	if (work->packet.tuple.protocol != IPPROTO_UDP || !work->packet.ports)
+		return false;
+
+	work->packet.tuple.cluster = NAT_POD_REPLIES;
+	reverse = nat_lookup(&work->packet.tuple);
+	if (!reverse || reverse->backend != link || nat_is_expired(reverse))
+		return false;
+	/* A Service that nat_pods.h balances has another address, which later fragments would lack. */
+	if (!ip_addr_equal(&reverse->to.src, &work->packet.tuple.src))
+		return false;
+
+	nat_touch(reverse, &work->packet, false);
+	work->to = reverse->to;
+	return !nat_translate(skb, &work->packet, &work->to);
 }

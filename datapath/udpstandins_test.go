@@ -1,0 +1,277 @@
+package datapath_test
+
+import (
+	"fmt"
+	"net/netip"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cilium/ebpf"
+	"github.com/cilium/ebpf/asm"
+	"github.com/cilium/ebpf/link"
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
+
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/lb"
+	"causeway/policy"
+	"causeway/testbed/neighbours"
+)
+
+// asPod returns a machine's own network as a backend.
+func (n *node) asPod(ns namespace, address netip.Addr) *pod {
+	return &pod{
+		node: n, ns: ns, row: identity.Endpoint{Address: address, IfIndex: datapath.NodeLink, Identity: identity.Host},
+	}
+}
+
+// orders returns the ways in which a socket can reach a backend under several addresses. It
+// opens two Services for that, at port and the next.
+func (n *node) orders(port uint16, backend netip.Addr) [][]netip.AddrPort {
+	services, direct := n.openServices(port, 2, backend), netip.AddrPortFrom(backend, 7080)
+	return [][]netip.AddrPort{services, {services[0], direct}, {direct, services[0]}, {services[0], direct, services[1]}}
+}
+
+// wantOwnRepliesIn is wantOwnReplies for each order, with new sockets.
+func (n *node) wantOwnRepliesIn(t *testing.T, ns namespace, orders [][]netip.AddrPort) {
+	t.Helper()
+	for _, to := range orders {
+		for _, network := range []string{n.udp(), "udp"} {
+			n.wantOwnReplies(t, ns.unconnected(t, network), to)
+		}
+	}
+}
+
+func (s udpClient) with(t *testing.T, option, value int) udpClient {
+	raw, err := s.SyscallConn()
+	must(t, err)
+	must(t, raw.Control(func(fd uintptr) { must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, value)) }))
+	return s
+}
+
+// wantNoSender sends to addresses that share a backend's port. Each datagram must arrive, and no
+// reply may come from any address.
+func (s udpClient) wantNoSender(t *testing.T, to []netip.AddrPort) {
+	t.Helper()
+	buf := make([]byte, 256)
+	for range 3 {
+		missing := map[string]bool{}
+		for _, at := range to {
+			s.send(t, at)
+			missing[at.String()] = true
+		}
+
+		for range to {
+			must(t, s.SetReadDeadline(time.Now().Add(packetTimeout)))
+			size, from, err := s.ReadFromUDPAddrPort(buf)
+			if err != nil {
+				t.Fatalf("the datagrams to %v have not arrived: %v", missing, err)
+			}
+			request := strings.Fields(string(buf[:size]))[2]
+			if from.Port() != 0 || !from.Addr().IsUnspecified() {
+				t.Errorf("of %v, the reply to a request for %s is from %s", to, request, from)
+			}
+			delete(missing, request)
+		}
+	}
+}
+
+// eachStandInMode runs a test with IPv4, and in the release tier in every mode.
+func eachStandInMode(t *testing.T, test func(t *testing.T, opts options)) {
+	chained6 := allIPv6
+	chained6.chained = true
+	all := map[string]options{
+		"IPv4": {}, "IPv6": allIPv6, "clsact": {clsact: true}, "chained": {chained: true}, "chained IPv6": chained6,
+	}
+	for name, opts := range variants(t, all, "IPv4") {
+		t.Run(name, func(t *testing.T) { test(t, opts) })
+	}
+}
+
+func TestPodReachesItselfUnderSeveralAddresses(t *testing.T) {
+	eachStandInMode(t, func(t *testing.T, opts options) {
+		n := newMesh(t, opts, 1).nodes[0]
+		self := n.addAnyPod(300).withNamespace(t)
+		n.join()
+		self.serveDatagrams(t)
+
+		n.wantOwnRepliesIn(t, self.ns, n.orders(100, self.addr()))
+	})
+}
+
+func TestHostSocketsGetTheirRepliesOnEveryInterface(t *testing.T) {
+	eachStandInMode(t, func(t *testing.T, opts options) {
+		m := newOutsideMesh(t, opts, 1, 1, 2)
+		n, sibling, peer := m.nodes[0], m.nodes[1], m.nodes[2]
+		vpnEnd, vpnFar := opts.subnetEnds(1)
+		gateway, containerIP := opts.subnetEnds(2)
+		backends := map[string]*pod{
+			"the host itself":    n.asPod(n.ns, n.row.Address),
+			"another node":       n.asPod(sibling.ns, sibling.row.Address),
+			"a peer's node":      n.asPod(peer.ns, peer.row.Address),
+			"another node's pod": sibling.addAnyPod(301),
+			"behind a VPN":       n.asPod(n.vpnClient(t, vpnEnd, vpnFar).ns, vpnFar),
+			"behind a bridge":    n.asPod(n.bridgedMachine(t, "docker0", gateway, containerIP).ns, containerIP),
+		}
+		if opts.chained {
+			m.routeAsPlugin(n, sibling)
+		}
+
+		orders := map[string][][]netip.AddrPort{}
+		for name, backend := range backends {
+			orders[name] = n.orders(100+10*uint16(len(orders)), backend.serveDatagrams(t).addr())
+		}
+		n.join()
+
+		check := func(when string) {
+			n.serveLinks(t)
+			for name := range backends {
+				t.Run(when+"/"+name, func(t *testing.T) { n.wantOwnRepliesIn(t, n.ns, orders[name]) })
+			}
+		}
+		check("at first")
+
+		for _, to := range orders["another node"] {
+			n.wantOwnReplies(t, n.ns.unconnected(t, n.udp()).with(t, unix.SO_MARK, 1), to)
+			n.wantOwnReplies(t, n.ns.unconnected(t, n.udp()).with(t, unix.SO_BINDTOIFINDEX, n.linkIndex("eth0")), to)
+		}
+
+		// The policy allows only the backends' real port, and the replies only as such.
+		n.asPod(n.ns, n.row.Address).enforce(policy.Egress, policy.Rule{
+			Peers: []policy.Peer{{Any: true}}, Ports: []policy.Port{{Protocol: policy.UDP, First: 7080, Last: 7080}},
+		})
+		check("with an egress policy")
+		n.asPod(n.ns, n.row.Address).enforce(policy.Ingress)
+		check("with an ingress policy")
+
+		if !opts.chained && testenv.Includes(t, testenv.TierRelease) {
+			n.config.L3Interfaces = "vpn0"
+			n.restart()
+			n.openOutside(netip.AddrPortFrom(vpnEnd, nodePort), false, backends["another node's pod"])
+			check("with node ports on the VPN")
+		}
+	})
+}
+
+// redirectInto delivers all of a pod's packets as Cilium does, past the other pod's host-side hook.
+func (p *pod) redirectInto(t *testing.T, other *pod) {
+	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{
+		Type: ebpf.SchedCLS, License: "MIT", Instructions: asm.Instructions{
+			asm.Mov.Imm(asm.R1, int32(other.row.IfIndex)), asm.Mov.Imm(asm.R2, 0), asm.FnRedirectPeer.Call(), asm.Return(),
+		},
+	})
+	must(t, err)
+	defer program.Close()
+
+	p.node.ns.do(t, func() {
+		veth, err := netlink.LinkByIndex(p.row.IfIndex)
+		must(t, err)
+		must(t, neighbours.Cilium(veth, program.FD()))
+		must(t, p.node.dp.Endpoints().Update(t.Context(), p.row))
+	})
+}
+
+func TestRepliesBesideCilium(t *testing.T) {
+	all := map[string]options{"IPv4": {}, "IPv6": allIPv6, "clsact": {clsact: true}}
+	for name, opts := range variants(t, all, "IPv4") {
+		t.Run(name, func(t *testing.T) {
+			opts.chained = true
+			m := newOutsideMesh(t, opts, 1, 2)
+			n := m.nodes[0]
+			n.config.BesideCilium = true
+			n.restart()
+			client := n.addAnyPod(300).withNamespace(t).serveDatagrams(t)
+			local, remote := n.addAnyPod(301).serveDatagrams(t), m.nodes[1].addAnyPod(301).serveDatagrams(t)
+			n.useTunnelMTU(t, client, local, remote)
+			n.join()
+
+			n.wantOwnRepliesIn(t, n.ns, n.orders(100, local.addr()))
+			local.redirectInto(t, client)
+			n.wantOwnRepliesIn(t, client.ns, n.orders(110, client.addr()))
+			n.wantOwnRepliesIn(t, client.ns, n.orders(120, remote.addr()))
+			n.wantPortToBeShared(t, client.ns, 130, remote)
+
+			if n.dp.Attach() == datapath.AttachClsact {
+				for _, to := range n.orders(140, local.addr()) {
+					client.ns.unconnected(t, n.udp()).wantNoSender(t, to)
+				}
+				return
+			}
+			n.wantOwnRepliesIn(t, client.ns, n.orders(140, local.addr()))
+			n.wantPortToBeShared(t, client.ns, 150, local)
+
+			n.ns.do(t, func() { must(t, n.dp.Endpoints().Delete(t.Context(), client.row)) })
+			testenv.Eventually(t, "the pod has no program", func() (gone bool) {
+				client.ns.do(t, func() {
+					attached, err := link.QueryPrograms(link.QueryOptions{Target: n.linkIndexHere("eth0"), Attach: ebpf.AttachTCXIngress})
+					gone = err == nil && len(attached.Programs) == 0
+				})
+				return gone
+			})
+		})
+	}
+}
+
+func TestRepliesDuringAHandover(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	eachFamily(t, func(t *testing.T, opts options) {
+		opts.numbered, opts.handover = true, true
+		m := newOutsideMesh(t, opts, 1, 2)
+		east, west := m.nodes[0], m.nodes[1]
+		client, server := east.startPod(opts.inSubnet(101), 300).publish(), west.startPod(opts.inSubnet(102), 300).publish()
+		network, vip := "udp4", shop.Addr()
+		if opts.underlay6 {
+			network, vip = "udp6", shop6.Addr()
+		}
+		server.serveDatagramsOn(server.ns.boundTo(t, network, 7080).UDPConn)
+
+		var services []netip.AddrPort
+		for port := range uint16(2) {
+			f := shopFrontend(lb.UDP, lb.AffinityNone)
+			f.Address, f.Port, f.ServicePort.Port = vip, 100+port, fmt.Sprint(port)
+			must(t, east.dp.Frontends().Update(t.Context(), f))
+			must(t, east.dp.Targets().Update(t.Context(), lb.Target{
+				Port: f.ServicePort, Address: server.addr(), Number: 7080, Cluster: west.row.Cluster, ClusterID: 2,
+			}))
+			services = append(services, netip.AddrPortFrom(vip, f.Port))
+		}
+		direct := netip.AddrPortFrom(server.addr(), 7080)
+		east.join()
+
+		for stages := range 9 {
+			for i, stage := range []int{stages / 3, stages % 3} {
+				must(t, m.nodes[i].dp.Tunnels().SetHandover(stage >= 1, stage == 2))
+			}
+			for _, ns := range []namespace{client.ns, east.ns} {
+				ns.unconnected(t, network).flows(t, services[0], direct, services[1])
+				ns.unconnected(t, network).flows(t, direct, services[0], services[1])
+			}
+		}
+	})
+}
+
+// The datapath does not know this namespace, as with a container that is no pod.
+func TestSocketsWithoutStandInsGetNoWrongSender(t *testing.T) {
+	eachFamily(t, func(t *testing.T, opts options) {
+		n := newMesh(t, opts, 1).nodes[0]
+		client, a, b := n.addPod(300), n.addPod(301).serveDatagrams(t), n.addPod(302).serveDatagrams(t)
+		n.join()
+
+		// Each address gets a backend of its own while there is one.
+		services := n.openServices(100, 2, a.addr(), b.addr())
+		for range 4 {
+			client.ns.unconnected(t, n.udp()).flows(t, services...)
+			client.ns.unconnected(t, n.udp()).flows(t, netip.AddrPortFrom(a.addr(), 7080), services[0])
+		}
+
+		for _, to := range n.orders(200, a.addr()) {
+			s := client.ns.unconnected(t, n.udp())
+			s.wantNoSender(t, to)
+			must(t, n.dp.EvictTranslations())
+			s.wantNoSender(t, to)
+		}
+	})
+}
