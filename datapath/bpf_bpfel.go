@@ -261,7 +261,6 @@ const (
 	bpfEndpointFlagENDPOINT_WATCHED     bpfEndpointFlag = 8
 	bpfEndpointFlagENDPOINT_FOREIGN_NAT bpfEndpointFlag = 16
 	bpfEndpointFlagENDPOINT_SHAPED      bpfEndpointFlag = 32
-	bpfEndpointFlagENDPOINT_SERVES_HOST bpfEndpointFlag = 64
 	bpfEndpointFlagENDPOINT_RETURNED    bpfEndpointFlag = 128
 )
 
@@ -608,7 +607,6 @@ const (
 	bpfMapLossLOSS_UDP_PEERS      bpfMapLoss = 0
 	bpfMapLossLOSS_LEARNED        bpfMapLoss = 1
 	bpfMapLossLOSS_RESERVED_PORTS bpfMapLoss = 2
-	bpfMapLossLOSS_UDP_SENDER     bpfMapLoss = 3
 )
 
 type bpfMasquerade struct {
@@ -926,6 +924,9 @@ const (
 	bpfSettingSETTING_PEER_CLIENTS    bpfSetting = 31
 	bpfSettingSETTING_WIREGUARD_LINKS bpfSetting = 32
 	bpfSettingSETTING_HOST_POLICY     bpfSetting = 34
+	bpfSettingSETTING_HOST_STAND_INS  bpfSetting = 37
+	bpfSettingSETTING_POD_STAND_INS   bpfSetting = 38
+	bpfSettingSETTING_INSIDE_PODS     bpfSetting = 39
 	bpfSettingSETTING_SHARED_NETWORK  bpfSetting = 40
 	bpfSettingSETTING_SYN_TIMEOUTS    bpfSetting = 48
 	bpfSettingSETTING_NAT_SEQUENCES   bpfSetting = 64
@@ -1041,17 +1042,6 @@ type bpfUdpPeer struct {
 	ServicePort uint16
 	BackendPort uint16
 	Process     uint32
-}
-
-type bpfUdpRequests struct {
-	_         structs.HostLayout
-	Added     uint64
-	Contested uint64
-	Ring      [32]struct {
-		_        structs.HostLayout
-		Peer     uint64
-		Requests uint64
-	}
 }
 
 type bpfUdpShare struct {
@@ -1174,7 +1164,6 @@ const (
 	bpfMapUdpDirect           = "udp_direct"
 	bpfMapUdpLater            = "udp_later"
 	bpfMapUdpPeers            = "udp_peers"
-	bpfMapUdpRequests         = "udp_requests"
 	bpfMapUdpShares           = "udp_shares"
 	bpfMapUdpSockets          = "udp_sockets"
 	bpfMapUnderlayFragments   = "underlay_fragments"
@@ -1381,7 +1370,6 @@ type bpfMapSpecs struct {
 	UdpDirect         *ebpf.MapSpec `ebpf:"udp_direct"`
 	UdpLater          *ebpf.MapSpec `ebpf:"udp_later"`
 	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpRequests       *ebpf.MapSpec `ebpf:"udp_requests"`
 	UdpShares         *ebpf.MapSpec `ebpf:"udp_shares"`
 	UdpSockets        *ebpf.MapSpec `ebpf:"udp_sockets"`
 	UnderlayFragments *ebpf.MapSpec `ebpf:"underlay_fragments"`
@@ -1566,7 +1554,6 @@ type bpfMaps struct {
 	UdpDirect         *ebpf.Map `ebpf:"udp_direct"`
 	UdpLater          *ebpf.Map `ebpf:"udp_later"`
 	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
-	UdpRequests       *ebpf.Map `ebpf:"udp_requests"`
 	UdpShares         *ebpf.Map `ebpf:"udp_shares"`
 	UdpSockets        *ebpf.Map `ebpf:"udp_sockets"`
 	UnderlayFragments *ebpf.Map `ebpf:"underlay_fragments"`
@@ -1662,7 +1649,6 @@ func (m *bpfMaps) Close() error {
 		m.UdpDirect,
 		m.UdpLater,
 		m.UdpPeers,
-		m.UdpRequests,
 		m.UdpShares,
 		m.UdpSockets,
 		m.UnderlayFragments,

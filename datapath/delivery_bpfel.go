@@ -78,6 +78,7 @@ const (
 	deliveryMapUdpShares         = "udp_shares"
 	deliveryMapUnderlayFragments = "underlay_fragments"
 	deliveryProgDeliverToPod     = "deliver_to_pod"
+	deliveryProgInsidePod        = "inside_pod"
 	deliveryVarBesideCilium      = "beside_cilium"
 	deliveryVarChainedCluster    = "chained_cluster"
 	deliveryVarClusterSlotsTypes = "cluster_slots_types"
@@ -144,6 +145,7 @@ type deliverySpecs struct {
 // It can be passed ebpf.CollectionSpec.Assign.
 type deliveryProgramSpecs struct {
 	DeliverToPod *ebpf.ProgramSpec `ebpf:"deliver_to_pod"`
+	InsidePod    *ebpf.ProgramSpec `ebpf:"inside_pod"`
 }
 
 // deliveryMapSpecs contains maps before they are loaded into the kernel.
@@ -421,11 +423,13 @@ type deliveryVariables struct {
 // It can be passed to loadDeliveryObjects or ebpf.CollectionSpec.LoadAndAssign.
 type deliveryPrograms struct {
 	DeliverToPod *ebpf.Program `ebpf:"deliver_to_pod"`
+	InsidePod    *ebpf.Program `ebpf:"inside_pod"`
 }
 
 func (p *deliveryPrograms) Close() error {
 	return _DeliveryClose(
 		p.DeliverToPod,
+		p.InsidePod,
 	)
 }
 

@@ -21,7 +21,11 @@ const (
 	otherLinksMapAttempts          = "attempts"
 	otherLinksMapBackends          = "backends"
 	otherLinksMapBalancerProgram   = "balancer_program"
+	otherLinksMapClusterSlotsSlot  = "cluster_slots_slot"
+	otherLinksMapConnHolders       = "conn_holders"
+	otherLinksMapConnLedgers       = "conn_ledgers"
 	otherLinksMapConnMoreNat       = "conn_more_nat"
+	otherLinksMapConnRejections    = "conn_rejections"
 	otherLinksMapConnSettings      = "conn_settings"
 	otherLinksMapDrops             = "drops"
 	otherLinksMapEchoAnswers       = "echo_answers"
@@ -31,25 +35,36 @@ const (
 	otherLinksMapFlowEvents        = "flow_events"
 	otherLinksMapFlowLimits        = "flow_limits"
 	otherLinksMapFlowTable         = "flow_table"
+	otherLinksMapFragmented        = "fragmented"
 	otherLinksMapFrontends         = "frontends"
 	otherLinksMapGatewayIps        = "gateway_ips"
 	otherLinksMapGatewayListeners  = "gateway_listeners"
 	otherLinksMapGatewayPortsSlot  = "gateway_ports_slot"
 	otherLinksMapGuardContacts     = "guard_contacts"
 	otherLinksMapHandoverStage     = "handover_stage"
+	otherLinksMapHiddenSockets     = "hidden_sockets"
 	otherLinksMapHostGuard         = "host_guard"
 	otherLinksMapL7Addresses       = "l7_addresses"
 	otherLinksMapL7Listeners       = "l7_listeners"
+	otherLinksMapL7Targets         = "l7_targets"
 	otherLinksMapLearned           = "learned"
+	otherLinksMapMaglev            = "maglev"
 	otherLinksMapMoverProgram      = "mover_program"
 	otherLinksMapNat               = "nat"
 	otherLinksMapNodes             = "nodes"
 	otherLinksMapOutsideFrontends  = "outside_frontends"
 	otherLinksMapOwnAddresses      = "own_addresses"
+	otherLinksMapPeerExportsSlot   = "peer_exports_slot"
+	otherLinksMapPeerScopes        = "peer_scopes"
+	otherLinksMapPodLinks          = "pod_links"
 	otherLinksMapPolicyPrograms    = "policy_programs"
+	otherLinksMapPolicySockets     = "policy_sockets"
 	otherLinksMapScratch           = "scratch"
 	otherLinksMapServices          = "services"
+	otherLinksMapSessionsSlot      = "sessions_slot"
 	otherLinksMapSlots             = "slots"
+	otherLinksMapSources           = "sources"
+	otherLinksMapSplits            = "splits"
 	otherLinksMapTcpPeers          = "tcp_peers"
 	otherLinksMapTranslations      = "translations"
 	otherLinksMapUdpPeers          = "udp_peers"
@@ -57,9 +72,13 @@ const (
 	otherLinksMapUnderlayFragments = "underlay_fragments"
 	otherLinksProgFromLink         = "from_link"
 	otherLinksProgFromLinkL3       = "from_link_l3"
+	otherLinksProgFromPlainLink    = "from_plain_link"
 	otherLinksProgToLink           = "to_link"
 	otherLinksProgToLinkL3         = "to_link_l3"
+	otherLinksProgToPlainLink      = "to_plain_link"
+	otherLinksVarBesideCilium      = "beside_cilium"
 	otherLinksVarChainedCluster    = "chained_cluster"
+	otherLinksVarClusterSlotsTypes = "cluster_slots_types"
 	otherLinksVarConnNumbers       = "conn_numbers"
 	otherLinksVarFlowsEnabled      = "flows_enabled"
 	otherLinksVarGatewayPortsTypes = "gateway_ports_types"
@@ -72,9 +91,11 @@ const (
 	otherLinksVarNodeOther         = "node_other"
 	otherLinksVarNumberedCluster   = "numbered_cluster"
 	otherLinksVarOwnCluster        = "own_cluster"
+	otherLinksVarPeerExportsTypes  = "peer_exports_types"
 	otherLinksVarPodSideAddress    = "pod_side_address"
 	otherLinksVarPodSideOther      = "pod_side_other"
 	otherLinksVarScratchKeys       = "scratch_keys"
+	otherLinksVarSessionsTypes     = "sessions_types"
 	otherLinksVarVxlanPort         = "vxlan_port"
 )
 
@@ -120,10 +141,12 @@ type otherLinksSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type otherLinksProgramSpecs struct {
-	FromLink   *ebpf.ProgramSpec `ebpf:"from_link"`
-	FromLinkL3 *ebpf.ProgramSpec `ebpf:"from_link_l3"`
-	ToLink     *ebpf.ProgramSpec `ebpf:"to_link"`
-	ToLinkL3   *ebpf.ProgramSpec `ebpf:"to_link_l3"`
+	FromLink      *ebpf.ProgramSpec `ebpf:"from_link"`
+	FromLinkL3    *ebpf.ProgramSpec `ebpf:"from_link_l3"`
+	FromPlainLink *ebpf.ProgramSpec `ebpf:"from_plain_link"`
+	ToLink        *ebpf.ProgramSpec `ebpf:"to_link"`
+	ToLinkL3      *ebpf.ProgramSpec `ebpf:"to_link_l3"`
+	ToPlainLink   *ebpf.ProgramSpec `ebpf:"to_plain_link"`
 }
 
 // otherLinksMapSpecs contains maps before they are loaded into the kernel.
@@ -135,7 +158,11 @@ type otherLinksMapSpecs struct {
 	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
 	Backends          *ebpf.MapSpec `ebpf:"backends"`
 	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
+	ClusterSlotsSlot  *ebpf.MapSpec `ebpf:"cluster_slots_slot"`
+	ConnHolders       *ebpf.MapSpec `ebpf:"conn_holders"`
+	ConnLedgers       *ebpf.MapSpec `ebpf:"conn_ledgers"`
 	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
+	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
 	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
 	Drops             *ebpf.MapSpec `ebpf:"drops"`
 	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
@@ -145,25 +172,36 @@ type otherLinksMapSpecs struct {
 	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
+	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
 	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	GuardContacts     *ebpf.MapSpec `ebpf:"guard_contacts"`
 	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
+	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	HostGuard         *ebpf.MapSpec `ebpf:"host_guard"`
 	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
+	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned           *ebpf.MapSpec `ebpf:"learned"`
+	Maglev            *ebpf.MapSpec `ebpf:"maglev"`
 	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
 	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
+	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
 	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
+	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
 	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
 	Services          *ebpf.MapSpec `ebpf:"services"`
+	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
 	Slots             *ebpf.MapSpec `ebpf:"slots"`
+	Sources           *ebpf.MapSpec `ebpf:"sources"`
+	Splits            *ebpf.MapSpec `ebpf:"splits"`
 	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations      *ebpf.MapSpec `ebpf:"translations"`
 	UdpPeers          *ebpf.MapSpec `ebpf:"udp_peers"`
@@ -175,7 +213,9 @@ type otherLinksMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type otherLinksVariableSpecs struct {
+	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
+	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
@@ -188,9 +228,11 @@ type otherLinksVariableSpecs struct {
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
 	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
+	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
 	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
@@ -219,7 +261,11 @@ type otherLinksMaps struct {
 	Attempts          *ebpf.Map `ebpf:"attempts"`
 	Backends          *ebpf.Map `ebpf:"backends"`
 	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
+	ClusterSlotsSlot  *ebpf.Map `ebpf:"cluster_slots_slot"`
+	ConnHolders       *ebpf.Map `ebpf:"conn_holders"`
+	ConnLedgers       *ebpf.Map `ebpf:"conn_ledgers"`
 	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
+	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
 	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
 	Drops             *ebpf.Map `ebpf:"drops"`
 	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
@@ -229,25 +275,36 @@ type otherLinksMaps struct {
 	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable         *ebpf.Map `ebpf:"flow_table"`
+	Fragmented        *ebpf.Map `ebpf:"fragmented"`
 	Frontends         *ebpf.Map `ebpf:"frontends"`
 	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
 	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
 	GuardContacts     *ebpf.Map `ebpf:"guard_contacts"`
 	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
+	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
 	HostGuard         *ebpf.Map `ebpf:"host_guard"`
 	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
+	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
 	Learned           *ebpf.Map `ebpf:"learned"`
+	Maglev            *ebpf.Map `ebpf:"maglev"`
 	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
 	Nat               *ebpf.Map `ebpf:"nat"`
 	Nodes             *ebpf.Map `ebpf:"nodes"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
+	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
+	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
+	PodLinks          *ebpf.Map `ebpf:"pod_links"`
 	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
+	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
 	Scratch           *ebpf.Map `ebpf:"scratch"`
 	Services          *ebpf.Map `ebpf:"services"`
+	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
 	Slots             *ebpf.Map `ebpf:"slots"`
+	Sources           *ebpf.Map `ebpf:"sources"`
+	Splits            *ebpf.Map `ebpf:"splits"`
 	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
 	Translations      *ebpf.Map `ebpf:"translations"`
 	UdpPeers          *ebpf.Map `ebpf:"udp_peers"`
@@ -262,7 +319,11 @@ func (m *otherLinksMaps) Close() error {
 		m.Attempts,
 		m.Backends,
 		m.BalancerProgram,
+		m.ClusterSlotsSlot,
+		m.ConnHolders,
+		m.ConnLedgers,
 		m.ConnMoreNat,
+		m.ConnRejections,
 		m.ConnSettings,
 		m.Drops,
 		m.EchoAnswers,
@@ -272,25 +333,36 @@ func (m *otherLinksMaps) Close() error {
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,
+		m.Fragmented,
 		m.Frontends,
 		m.GatewayIps,
 		m.GatewayListeners,
 		m.GatewayPortsSlot,
 		m.GuardContacts,
 		m.HandoverStage,
+		m.HiddenSockets,
 		m.HostGuard,
 		m.L7Addresses,
 		m.L7Listeners,
+		m.L7Targets,
 		m.Learned,
+		m.Maglev,
 		m.MoverProgram,
 		m.Nat,
 		m.Nodes,
 		m.OutsideFrontends,
 		m.OwnAddresses,
+		m.PeerExportsSlot,
+		m.PeerScopes,
+		m.PodLinks,
 		m.PolicyPrograms,
+		m.PolicySockets,
 		m.Scratch,
 		m.Services,
+		m.SessionsSlot,
 		m.Slots,
+		m.Sources,
+		m.Splits,
 		m.TcpPeers,
 		m.Translations,
 		m.UdpPeers,
@@ -303,7 +375,9 @@ func (m *otherLinksMaps) Close() error {
 //
 // It can be passed to loadOtherLinksObjects or ebpf.CollectionSpec.LoadAndAssign.
 type otherLinksVariables struct {
+	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
+	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
@@ -316,9 +390,11 @@ type otherLinksVariables struct {
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
 	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
+	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
 	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
+	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
 	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
@@ -326,18 +402,22 @@ type otherLinksVariables struct {
 //
 // It can be passed to loadOtherLinksObjects or ebpf.CollectionSpec.LoadAndAssign.
 type otherLinksPrograms struct {
-	FromLink   *ebpf.Program `ebpf:"from_link"`
-	FromLinkL3 *ebpf.Program `ebpf:"from_link_l3"`
-	ToLink     *ebpf.Program `ebpf:"to_link"`
-	ToLinkL3   *ebpf.Program `ebpf:"to_link_l3"`
+	FromLink      *ebpf.Program `ebpf:"from_link"`
+	FromLinkL3    *ebpf.Program `ebpf:"from_link_l3"`
+	FromPlainLink *ebpf.Program `ebpf:"from_plain_link"`
+	ToLink        *ebpf.Program `ebpf:"to_link"`
+	ToLinkL3      *ebpf.Program `ebpf:"to_link_l3"`
+	ToPlainLink   *ebpf.Program `ebpf:"to_plain_link"`
 }
 
 func (p *otherLinksPrograms) Close() error {
 	return _OtherLinksClose(
 		p.FromLink,
 		p.FromLinkL3,
+		p.FromPlainLink,
 		p.ToLink,
 		p.ToLinkL3,
+		p.ToPlainLink,
 	)
 }
 

@@ -73,9 +73,11 @@ const (
 	outsideMapOwnAddresses      = "own_addresses"
 	outsideMapPeerExportsSlot   = "peer_exports_slot"
 	outsideMapPeerScopes        = "peer_scopes"
+	outsideMapPodLinks          = "pod_links"
 	outsideMapPolicyCache       = "policy_cache"
 	outsideMapPolicyEpoch       = "policy_epoch"
 	outsideMapPolicyPrograms    = "policy_programs"
+	outsideMapPolicySockets     = "policy_sockets"
 	outsideMapScratch           = "scratch"
 	outsideMapSentPackets       = "sent_packets"
 	outsideMapServices          = "services"
@@ -230,9 +232,11 @@ type outsideMapSpecs struct {
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
 	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
 	PolicyEpoch       *ebpf.MapSpec `ebpf:"policy_epoch"`
 	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
+	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
 	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
 	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
 	Services          *ebpf.MapSpec `ebpf:"services"`
@@ -359,9 +363,11 @@ type outsideMaps struct {
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
+	PodLinks          *ebpf.Map `ebpf:"pod_links"`
 	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
 	PolicyEpoch       *ebpf.Map `ebpf:"policy_epoch"`
 	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
+	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
 	Scratch           *ebpf.Map `ebpf:"scratch"`
 	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
 	Services          *ebpf.Map `ebpf:"services"`
@@ -438,9 +444,11 @@ func (m *outsideMaps) Close() error {
 		m.OwnAddresses,
 		m.PeerExportsSlot,
 		m.PeerScopes,
+		m.PodLinks,
 		m.PolicyCache,
 		m.PolicyEpoch,
 		m.PolicyPrograms,
+		m.PolicySockets,
 		m.Scratch,
 		m.SentPackets,
 		m.Services,

@@ -72,9 +72,11 @@ const (
 	outsideL3MapOwnAddresses      = "own_addresses"
 	outsideL3MapPeerExportsSlot   = "peer_exports_slot"
 	outsideL3MapPeerScopes        = "peer_scopes"
+	outsideL3MapPodLinks          = "pod_links"
 	outsideL3MapPolicyCache       = "policy_cache"
 	outsideL3MapPolicyEpoch       = "policy_epoch"
 	outsideL3MapPolicyPrograms    = "policy_programs"
+	outsideL3MapPolicySockets     = "policy_sockets"
 	outsideL3MapScratch           = "scratch"
 	outsideL3MapSentPackets       = "sent_packets"
 	outsideL3MapServices          = "services"
@@ -226,9 +228,11 @@ type outsideL3MapSpecs struct {
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
+	PodLinks          *ebpf.MapSpec `ebpf:"pod_links"`
 	PolicyCache       *ebpf.MapSpec `ebpf:"policy_cache"`
 	PolicyEpoch       *ebpf.MapSpec `ebpf:"policy_epoch"`
 	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
+	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
 	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
 	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
 	Services          *ebpf.MapSpec `ebpf:"services"`
@@ -354,9 +358,11 @@ type outsideL3Maps struct {
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
 	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
+	PodLinks          *ebpf.Map `ebpf:"pod_links"`
 	PolicyCache       *ebpf.Map `ebpf:"policy_cache"`
 	PolicyEpoch       *ebpf.Map `ebpf:"policy_epoch"`
 	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
+	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
 	Scratch           *ebpf.Map `ebpf:"scratch"`
 	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
 	Services          *ebpf.Map `ebpf:"services"`
@@ -432,9 +438,11 @@ func (m *outsideL3Maps) Close() error {
 		m.OwnAddresses,
 		m.PeerExportsSlot,
 		m.PeerScopes,
+		m.PodLinks,
 		m.PolicyCache,
 		m.PolicyEpoch,
 		m.PolicyPrograms,
+		m.PolicySockets,
 		m.Scratch,
 		m.SentPackets,
 		m.Services,

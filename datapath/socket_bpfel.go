@@ -45,6 +45,7 @@ const (
 	socketMapL7Listeners       = "l7_listeners"
 	socketMapL7Targets         = "l7_targets"
 	socketMapLearned           = "learned"
+	socketMapMaglev            = "maglev"
 	socketMapMapLosses         = "map_losses"
 	socketMapNat               = "nat"
 	socketMapNodes             = "nodes"
@@ -59,13 +60,13 @@ const (
 	socketMapSidecars          = "sidecars"
 	socketMapSlots             = "slots"
 	socketMapSocketBackends    = "socket_backends"
+	socketMapSources           = "sources"
 	socketMapSplits            = "splits"
 	socketMapTcpPeers          = "tcp_peers"
 	socketMapTranslations      = "translations"
 	socketMapUdpDirect         = "udp_direct"
 	socketMapUdpLater          = "udp_later"
 	socketMapUdpPeers          = "udp_peers"
-	socketMapUdpRequests       = "udp_requests"
 	socketMapUdpShares         = "udp_shares"
 	socketMapUdpSockets        = "udp_sockets"
 	socketProgConnect4         = "connect4"
@@ -186,6 +187,7 @@ type socketMapSpecs struct {
 	L7Listeners      *ebpf.MapSpec `ebpf:"l7_listeners"`
 	L7Targets        *ebpf.MapSpec `ebpf:"l7_targets"`
 	Learned          *ebpf.MapSpec `ebpf:"learned"`
+	Maglev           *ebpf.MapSpec `ebpf:"maglev"`
 	MapLosses        *ebpf.MapSpec `ebpf:"map_losses"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
@@ -200,13 +202,13 @@ type socketMapSpecs struct {
 	Sidecars         *ebpf.MapSpec `ebpf:"sidecars"`
 	Slots            *ebpf.MapSpec `ebpf:"slots"`
 	SocketBackends   *ebpf.MapSpec `ebpf:"socket_backends"`
+	Sources          *ebpf.MapSpec `ebpf:"sources"`
 	Splits           *ebpf.MapSpec `ebpf:"splits"`
 	TcpPeers         *ebpf.MapSpec `ebpf:"tcp_peers"`
 	Translations     *ebpf.MapSpec `ebpf:"translations"`
 	UdpDirect        *ebpf.MapSpec `ebpf:"udp_direct"`
 	UdpLater         *ebpf.MapSpec `ebpf:"udp_later"`
 	UdpPeers         *ebpf.MapSpec `ebpf:"udp_peers"`
-	UdpRequests      *ebpf.MapSpec `ebpf:"udp_requests"`
 	UdpShares        *ebpf.MapSpec `ebpf:"udp_shares"`
 	UdpSockets       *ebpf.MapSpec `ebpf:"udp_sockets"`
 }
@@ -287,6 +289,7 @@ type socketMaps struct {
 	L7Listeners      *ebpf.Map `ebpf:"l7_listeners"`
 	L7Targets        *ebpf.Map `ebpf:"l7_targets"`
 	Learned          *ebpf.Map `ebpf:"learned"`
+	Maglev           *ebpf.Map `ebpf:"maglev"`
 	MapLosses        *ebpf.Map `ebpf:"map_losses"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
@@ -301,13 +304,13 @@ type socketMaps struct {
 	Sidecars         *ebpf.Map `ebpf:"sidecars"`
 	Slots            *ebpf.Map `ebpf:"slots"`
 	SocketBackends   *ebpf.Map `ebpf:"socket_backends"`
+	Sources          *ebpf.Map `ebpf:"sources"`
 	Splits           *ebpf.Map `ebpf:"splits"`
 	TcpPeers         *ebpf.Map `ebpf:"tcp_peers"`
 	Translations     *ebpf.Map `ebpf:"translations"`
 	UdpDirect        *ebpf.Map `ebpf:"udp_direct"`
 	UdpLater         *ebpf.Map `ebpf:"udp_later"`
 	UdpPeers         *ebpf.Map `ebpf:"udp_peers"`
-	UdpRequests      *ebpf.Map `ebpf:"udp_requests"`
 	UdpShares        *ebpf.Map `ebpf:"udp_shares"`
 	UdpSockets       *ebpf.Map `ebpf:"udp_sockets"`
 }
@@ -343,6 +346,7 @@ func (m *socketMaps) Close() error {
 		m.L7Listeners,
 		m.L7Targets,
 		m.Learned,
+		m.Maglev,
 		m.MapLosses,
 		m.Nat,
 		m.Nodes,
@@ -357,13 +361,13 @@ func (m *socketMaps) Close() error {
 		m.Sidecars,
 		m.Slots,
 		m.SocketBackends,
+		m.Sources,
 		m.Splits,
 		m.TcpPeers,
 		m.Translations,
 		m.UdpDirect,
 		m.UdpLater,
 		m.UdpPeers,
-		m.UdpRequests,
 		m.UdpShares,
 		m.UdpSockets,
 	)
