@@ -259,26 +259,33 @@ func TestEgressDenyRulesStopOneWayDatagramsInAnEncryptedMesh(t *testing.T) {
 }
 
 // A node whose IP is on lo masquerades with its uplink's, which the other nodes do not know.
-func TestAllowedDatagramsArriveFromANodesSecondAddress(t *testing.T) {
+func TestEgressDenyRulesStopOneWayDatagramsFromANodesSecondAddress(t *testing.T) {
 	testenv.Release(t, testenv.Migrate)
 	t.Parallel()
 	testenv.Tools(t, "nft")
 	m := newMesh(t, options{chained: true, outside: true}, 1, 1)
 	other, home := m.nodes[0], m.nodes[1]
-	server, friend := home.addChainedPod(300), other.addChainedPod(301)
+	server, friend, foe := home.addChainedPod(300), other.addChainedPod(301), other.addChainedPod(302)
 	m.learnRanges()
 	m.routeAsPlugin(other, home)
 	home.translateAsKubernetes(t, server, netip.MustParsePrefix("0.0.0.0/0"))
-	home.ns.do(t, func() { must(t, tunnel.PrepareForProxies(home.device, false)) })
+	for _, n := range m.nodes {
+		n.ns.do(t, func() { must(t, tunnel.PrepareForProxies(n.device, false)) })
+	}
 
 	second := m.options.underlayAddress(1, 100)
 	other.ns.command(t, "ip", "address", "add", second.String()+"/16", "dev", "eth0")
+	other.ns.do(t, func() {
+		_, err := other.dp.ServeLinks()
+		must(t, err)
+	})
 	other.ns.command(t, "nft", fmt.Sprintf(`table ip plugin {
-		chain out { type nat hook postrouting priority srcnat; ip saddr %s snat to %s; }; }`, friend.addr(), second))
+		chain out { type nat hook postrouting priority srcnat; ip saddr %s snat to %s; }; }`, other.row.PodCIDRs[0], second))
 
-	denyEgressToServer(t, map[*pod]string{server: "server", friend: "friend"})
+	denyEgressToServer(t, map[*pod]string{server: "server", friend: "friend", foe: "foe"})
 	s := newSink(t, server.ns, netip.AddrPortFrom(server.addr(), 7080))
 	for _, port := range []uint16{80, 30080} {
-		s.wantDelivered(t, route{friend, netip.AddrPortFrom(home.row.Address, port)}, 101)
+		to := netip.AddrPortFrom(home.row.Address, port)
+		s.checkOneWay(t, map[string][]route{"friend": {{friend, to}}, "foe": {{foe, to}}}, 101)
 	}
 }

@@ -192,26 +192,36 @@ static __always_inline int send_headers(struct __sk_buff *skb, const struct pack
 	return divert(skb, p, node, INTERCEPT_HEADERS, origin);
 }
 
+/* Returns the node to which a held datagram returns, or NULL. */
+static __noinline const struct node *node_of_client(const struct packet *p)
+{
+	const struct address *dst = address_lookup(&p->dst);
+	const struct ip_addr *at;
+
+	if (dst && dst->kind == ADDRESS_REMOTE)
+		at = dst->owner == own_cluster ? &dst->tunnel : NULL;
+	else
+		at = held_source_node(&p->dst);
+	return at ? node_lookup(at) : NULL;
+}
+
 /* Handles a datagram that asks for its backend, or is held. Returns PASS if it goes on as any other packet. */
 static __noinline int turn_or_return(struct __sk_buff *skb, struct packet *p, __u64 origin, __u32 link_header_len)
 {
 	const struct address *dst = address_lookup(&p->dst);
-	const bool in_cluster = dst && dst->kind == ADDRESS_REMOTE && dst->owner == own_cluster;
 	const struct node *node;
 
-	if (!in_cluster)
-		return origin_is_held(origin) ? drop(skb, DROP_NO_NODE, EGRESS) : PASS;
-	if (origin_asks(origin) && !is_pod_address(dst, ADDRESS_REMOTE))
+	if (origin_asks(origin) && !(is_pod_address(dst, ADDRESS_REMOTE) && dst->owner == own_cluster))
 		return PASS;
 
 	if ((!link_header_len && !packet_add_ethernet(skb)) || !packet_parse(skb, p))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	if (origin_asks(origin))
-		return hold_at_remote_pod(skb, origin, dst->identity);
+		return hold_at_remote_pod(skb, origin, dst ? dst->identity : 0);
 
 	/* A note would apply to the backend's real replies too, so the datagram keeps its tag in the
 	 * tunnel. It has taken that on its way here. */
-	node = node_lookup(&dst->tunnel);
+	node = node_of_client(p);
 	if (!node || (node->mode != NODE_WIREGUARD && node->mode != NODE_PLAIN))
 		return drop(skb, DROP_NO_NODE, EGRESS);
 	return divert(skb, p, node, INTERCEPT_DELIVER, origin);

@@ -24,6 +24,7 @@
 #include "lib/handover.h"
 #include "lib/handover_stage.h"
 #include "lib/held_datagrams.h"
+#include "lib/held_netfilter.h"
 #include "lib/host_access.h"
 #include "lib/host_addresses.h"
 #include "lib/identity.h"
@@ -311,9 +312,8 @@ static __noinline int note_intercepted(struct __sk_buff *skb, const struct packe
 {
 	const __u8 purpose = INTERCEPT_RESUME;
 
-	/* A held datagram would find no way back, so even an allowed one would be lost. */
-	if (origin_asks(origin) && has_unpublished_source(skb, p))
-		origin = origin_without_asking(origin);
+	if (origin_asks(origin) && has_unpublished_source(skb, p) && !held_source_add(p, &node->address))
+		return DROP_TABLE_FULL;
 
 	if (!(origin_asks(origin) && origin_note_count(skb, p)) && !origin_note_add(skb, p, origin, 0))
 		return DROP_MALFORMED;

@@ -13,12 +13,45 @@
 #include "drops.h"
 #include "endpoints.h"
 #include "net.h"
+#include "nodes.h"
 #include "origins.h"
 #include "protocols.h"
 #include "verdict.h"
 
 /* The mark of a held datagram on its backend's veth. The backend's own policies do not apply to it. */
 #define MARK_HELD 0xca00000c
+
+/* Takes the place of a struct origin_note. */
+struct source_note {
+	__u64 written;
+	struct ip_addr node;
+};
+
+_Static_assert(sizeof(struct source_note) == sizeof(struct origin_note), "they share a map");
+
+/* Records that a node has masqueraded an asking datagram with an address that it does not publish,
+ * so that the held one finds its way back. Returns false if that fails. */
+__noinline int held_source_add(const struct packet *p, const struct ip_addr *node)
+{
+	struct source_note note = { .written = bpf_ktime_get_coarse_ns() };
+	struct nat_tuple key = { .cluster = NOTE_SOURCE };
+
+	if (!p || !node)
+		return false;
+
+	key.src = p->src;
+	note.node = *node;
+	return !bpf_map_update_elem(&origins, &key, &note, BPF_ANY);
+}
+
+/* Returns the underlay address of the node that has just used an address in that way, or NULL. */
+static __always_inline const struct ip_addr *held_source_node(const struct ip_addr *a)
+{
+	const struct nat_tuple key = { .src = *a, .cluster = NOTE_SOURCE };
+	const struct source_note *note = bpf_map_lookup_elem(&origins, &key);
+
+	return note && bpf_ktime_get_coarse_ns() - note->written < ORIGIN_LIFETIME ? &note->node : NULL;
+}
 
 /* Swaps two adjacent fields of up to 16 bytes each. */
 static __always_inline bool fields_swap(struct __sk_buff *skb, __u32 at, const __u32 size)

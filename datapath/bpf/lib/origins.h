@@ -133,6 +133,8 @@ enum note_space {
 	/* That of backend_confirmation.h, by a backend's address. Its origin is the identity, and more
 	 * is set once a renewal is under way. */
 	NOTE_CONFIRMED,
+	/* That of held_netfilter.h, by an address that a node masquerades with. It is a struct source_note. */
+	NOTE_SOURCE,
 };
 
 /* By the tuple that a packet has between the nodes. */
