@@ -30,6 +30,7 @@ type interfacesPart struct {
 	datapath    *datapathPart
 	services    *servicesPart
 	gatewayPath *gatewayPathPart `start:"later"`
+	node        *nodePart
 }
 
 func (p *interfacesPart) Start(_ context.Context, r *runner) error {
@@ -43,6 +44,8 @@ func (p *interfacesPart) run(ctx context.Context) error {
 	changed, again := make(chan struct{}, 1), make(<-chan time.Time)
 	go p.watch(ctx, changed)
 	for {
+		p.node.encryptInCluster(ctx, besidePluginEncryption, p.datapath.bpf.PluginEncrypts())
+
 		select {
 		case <-changed:
 		case <-again:

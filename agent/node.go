@@ -48,6 +48,8 @@ type nodePart struct {
 	external *external.Directory
 	// previousIncarnation is that of the node's previous agent, or 0.
 	previousIncarnation uint64
+	// inCluster holds the reasons to encrypt the tunnel within a chained cluster.
+	inCluster encryptionReasons
 }
 
 func (p *nodePart) Start(_ context.Context, r *runner) error { return p.register(r, p.describe) }

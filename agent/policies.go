@@ -16,7 +16,6 @@ import (
 	"causeway/agent/policies"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
-	"causeway/identity"
 	"causeway/internal/ports"
 	"causeway/internal/trust/nodeapi"
 )
@@ -68,15 +67,7 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
 		AwaitProxy: func() { p.l7Proxy.proxies.Await() },
 	}
-	if c.Encryption.Mode == identity.EncryptInterCluster {
-		cfg.EncryptInCluster = func(needed bool) {
-			mode := c.Encryption.Mode
-			if needed {
-				mode = identity.EncryptAll
-			}
-			p.node.own.SetEncryption(ctx, mode)
-		}
-	}
+	cfg.EncryptInCluster = func(needed bool) { p.node.encryptInCluster(ctx, forAuthentication, needed) }
 	if source := p.kubernetes.source; source != nil {
 		cfg.OptionalMarker, cfg.NoTransit = api.OptionalMarker(c.Socket), p.datapath.noTransit()
 		cfg.RunningPods = source.RunningPods

@@ -128,7 +128,7 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 			cfg: cfg, log: log, tables: tables, refusals: refusals, cilium: &cilium, store: &store, routes: &routes,
 			node: &node, gatewayRows: &gatewayRows,
 		}),
-		&interfacesPart{log: log, datapath: &datapath, services: &services, gatewayPath: &gatewayPath},
+		&interfacesPart{log: log, datapath: &datapath, services: &services, gatewayPath: &gatewayPath, node: &node},
 		set(&identities, identitiesPart{
 			cfg: cfg, log: log, tables: tables, roster: roster, store: &store, pods: &pods,
 		}),

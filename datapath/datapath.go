@@ -126,6 +126,8 @@ type Datapath struct {
 	tracker  tracker
 
 	besideCilium bool
+	// pluginEncrypts is the result of PluginEncrypts.
+	pluginEncrypts atomic.Bool
 
 	// outsideL3 is loaded only if there are l3Names; see Config.L3Interfaces.
 	outsideL3  outsideL3Programs

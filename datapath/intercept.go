@@ -160,6 +160,18 @@ func isPodOverlay(l nodeLink) bool {
 	return isForeignTunnel(l) && len(l.sources) > 0 && slices.Contains([]string{"vxlan", "geneve", "ipip"}, l.Type())
 }
 
+// pluginWireGuardNames start the names of the WireGuard devices of Calico, Flannel, Cilium and Antrea.
+// The type alone would also match an administrator's VPN.
+var pluginWireGuardNames = []string{"wireguard.cali", "wg-v6.cali", "flannel-wg", "cilium_wg", "antrea-wg"}
+
+func isPluginWireGuard(l nodeLink) bool {
+	return slices.ContainsFunc(pluginWireGuardNames, func(name string) bool { return strings.HasPrefix(l.Attrs().Name, name) })
+}
+
+// PluginEncrypts reports whether the last [Datapath.ServeLinks] has found that a primary CNI plugin
+// encrypts its pods' traffic.
+func (d *Datapath) PluginEncrypts() bool { return d.pluginEncrypts.Load() }
+
 // OverlayIPs returns the addresses of other software's tunnel devices, in the
 // calling thread's network namespace.
 func OverlayIPs() (ips []netip.Addr, _ error) {

@@ -105,6 +105,7 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 	// another machine's.
 	err = d.setOwnAddresses(addresses)
 
+	d.pluginEncrypts.Store(d.isChained && slices.ContainsFunc(links, isPluginWireGuard))
 	overlay := withBit(0, 1, slices.ContainsFunc(links, isPodOverlay))
 	err = errors.Join(err, d.settings.put(uint32(bpfSettingSETTING_POD_OVERLAY), uint32(overlay)))
 

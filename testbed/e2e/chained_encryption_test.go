@@ -426,3 +426,50 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 		})
 	}
 }
+
+// The proxy's requests leave the primary plugin's network for the tunnel, and must not lose its encryption.
+func TestTunnelIsEncryptedBesideThePluginsWireGuard(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	testenv.Tools(t, "ip")
+	parallel(t)
+	m := sameRanges(t, testbed.Options{
+		Clusters: []string{"east"}, Nodes: 2, Network: testbed.NetworkCalico, Encryption: identity.EncryptInterCluster,
+	})
+	client := m.server("east", "node1", "client")
+	m.serverAt("east", "node2", "cart", "cart", netip.Addr{})
+
+	api := m.bed.Client("east", "node1")
+	defer api.Close()
+	services, err := api.ApplyServices(t.Context(), []byte(cartServices))
+	if err != nil {
+		t.Fatal(err)
+	}
+	proxied := markedPath{m.netnsOf(client), netip.AddrPortFrom(netip.MustParseAddr(services[1].ClusterIPs[0]), 80)}
+	awaitWire := func(plaintext bool) {
+		m.eventually(fmt.Sprint("plaintext on the wire is ", plaintext), func() string {
+			conn, err := m.dialPath(proxied, "tcp")
+			if err != nil {
+				return err.Error()
+			}
+			defer conn.Close()
+
+			marker := newMarker()
+			end := m.wiretap(marker)
+			err = echoMarked(conn, marker, 1000)
+			if seen := end(); err != nil || seen.marked > 0 != plaintext {
+				return fmt.Sprint(err, seen)
+			}
+			return ""
+		})
+	}
+
+	// The kernel may lack WireGuard, and only the device's name counts.
+	m.command("east/node2", "ip", "tuntap", "add", "vpn0", "mode", "tun")
+	awaitWire(true)
+
+	m.command("east/node2", "ip", "tuntap", "add", "wireguard.cali", "mode", "tun")
+	awaitWire(false)
+
+	m.command("east/node2", "ip", "link", "delete", "wireguard.cali")
+	awaitWire(true)
+}
