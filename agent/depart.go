@@ -40,6 +40,7 @@ func DrainNode(ctx context.Context) error {
 	}
 	defer d.Close()
 	encrypted, err := d.StopEncrypting()
+	err = errors.Join(err, d.EndConfirmations())
 	if used, failed := d.CarriesTraffic(); !used && !encrypted {
 		return errors.Join(err, failed)
 	}

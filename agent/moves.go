@@ -32,6 +32,7 @@ func (p *movesPart) run(ctx context.Context) error {
 	}
 	err = moves.Run(ctx, moves.Config{
 		Tables: p.tables, Datapath: kernel, Node: p.node.info, Synced: p.store.channels.IsSynced, Log: p.log,
+		Usable:    p.store.channels.IsUsable,
 		Vacate:    p.vacate.guard.Vacate,
 		Connected: func() bool { return p.store.channels.Own().Store.Status().Connected },
 	})

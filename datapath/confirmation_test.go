@@ -1,11 +1,15 @@
 package datapath_test
 
 import (
+	"errors"
 	"net"
+	"os/exec"
+	"regexp"
 	"testing"
 	"time"
 
 	"github.com/vishvananda/netlink"
+	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
@@ -194,8 +198,17 @@ func TestCurrentNodeNeedsNoConfirmation(t *testing.T) {
 
 	for state, declare := range map[string]func() error{
 		"while its agent vouches": func() error { return d.moves.Vouch(time.Hour) },
-		"beside a node of 0.6.0":  d.moves.VouchForever06,
+		"during an uninstall": func() error {
+			departure, err := datapath.OpenDeparture(d.config.PinDir, d.cgroups)
+			if err != nil {
+				return err
+			}
+			defer departure.Close()
+			return departure.EndConfirmations()
+		},
+		"beside a node of 0.6.0": d.moves.EndConfirmations,
 	} {
+		must(t, d.moves.Vouch(0))
 		must(t, declare())
 		before := d.tunnelPackets(t)
 		d.client.ns.reach(t, d.shop())
@@ -203,6 +216,49 @@ func TestCurrentNodeNeedsNoConfirmation(t *testing.T) {
 		if n := d.tunnelPackets(t) - before; n > 0 {
 			t.Errorf("%s, %d packets took the tunnel", state, n)
 		}
+	}
+}
+
+func TestNodeWithoutAnAgentHearsOfARollback(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	d := newDoubtingNode(t, pluginNetwork{})
+	d.server.echoAt(t, 7080)
+	d.join()
+
+	must(t, d.there.openMoves().AnnounceRollback06(d.row.PodSide()))
+	testenv.Eventually(t, "the node asks no more", func() bool {
+		d.forget(t)
+		before := d.tunnelPackets(t)
+		d.client.ns.reach(t, d.shop())
+		return d.tunnelPackets(t) == before
+	})
+}
+
+// The node is current, but the socket has chosen its backend before the IP passed to another pod.
+func TestHostsRepeatedSYNReachesNoOtherPod(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	testenv.Tools(t, "nft")
+	d := newDoubtingNode(t, pluginNetwork{})
+	must(t, d.moves.Vouch(time.Hour))
+	d.join()
+
+	d.there.ns.command(t, "nft", "table inet lossy { chain in { type filter hook prerouting priority 0; tcp dport 7080 counter drop; }; }")
+	result := make(chan error)
+	go func() {
+		_, err := d.ns.dial(t, "tcp", d.shop())
+		result <- err
+	}()
+	testenv.Eventually(t, "the first SYN is lost", func() bool {
+		var table []byte
+		d.there.ns.do(t, func() { table, _ = exec.Command("nft", "list table inet lossy").Output() })
+		return regexp.MustCompile(`packets [1-9]`).Match(table)
+	})
+
+	d.server.remove(t)
+	d.server.successor(t).serve().publishTo(d.node)
+	d.there.ns.command(t, "nft", "delete table inet lossy")
+	if err := <-result; !errors.Is(err, unix.ECONNREFUSED) {
+		t.Errorf("got %v, want a refusal", err)
 	}
 }
 

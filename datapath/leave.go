@@ -20,13 +20,15 @@ type Departure struct {
 	own uint8
 }
 
+const settingsPin = connDir + "/" + bpfMapConnSettings
+
 // OpenDeparture opens the maps in pinDir. The error is fs.ErrNotExist if there are
 // none. cgroup is that of [Config].
 func OpenDeparture(pinDir, cgroup string) (_ *Departure, err error) {
 	d := &Departure{maps: map[string]*ebpf.Map{}, cgroup: cgroup, pinDir: pinDir}
 	for _, name := range []string{
 		bpfMapFrontends, bpfMapOutsideFrontends, bpfMapServices, bpfMapL7Addresses, bpfMapAddresses,
-		bpfMapEndpoints, bpfMapTcpPeers, bpfMapUdpPeers, bpfMapTranslations, bpfMapNat,
+		bpfMapEndpoints, bpfMapTcpPeers, bpfMapUdpPeers, bpfMapTranslations, bpfMapNat, settingsPin,
 	} {
 		path := filepath.Join(pinDir, name)
 		if _, err = os.Stat(path); err == nil {
@@ -71,6 +73,11 @@ func (d *Departure) CarriesTraffic() (_ bool, err error) {
 		}
 	}
 	return false, err
+}
+
+// EndConfirmations is like that of [Moves]. The other nodes may remove their programs before this one.
+func (d *Departure) EndConfirmations() error {
+	return tableOf[uint32, uint32](d, settingsPin).put(uint32(bpfSettingSETTING_CURRENT_UNTIL), 0)
 }
 
 // StopEncrypting leaves pod traffic to the primary plugin, and reports whether it was

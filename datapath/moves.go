@@ -68,6 +68,12 @@ func (m *Moves) Vouch(d time.Duration) error {
 	return m.d.settings.put(uint32(bpfSettingSETTING_CURRENT_UNTIL), uint32(until))
 }
 
+// EndConfirmations makes the programs rely on their entries until the next [Moves.Vouch], because a
+// node of the cluster would not answer.
+func (m *Moves) EndConfirmations() error {
+	return m.d.settings.put(uint32(bpfSettingSETTING_CURRENT_UNTIL), 0)
+}
+
 // monotonic is the clock of bpf_ktime_get_coarse_ns. CLOCK_MONOTONIC is up to a
 // tick ahead of it, so a lease that had just ended would still hold.
 func monotonic() time.Duration {

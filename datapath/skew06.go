@@ -1,6 +1,8 @@
 package datapath
 
 import (
+	"net/netip"
+
 	"github.com/cilium/ebpf"
 
 	"causeway/identity"
@@ -33,9 +35,10 @@ func sizeMasqueradeQueue06(spec *ebpf.CollectionSpec, pinDir string) error {
 	return unpinIfDifferent(spec, pinDir, []string{bpfMapMasqueradeQueue})
 }
 
-// VouchForever06 replaces [Moves.Vouch] while the cluster has a node of 0.6.0, which confirms nothing.
-func (m *Moves) VouchForever06() error {
-	return m.d.settings.put(uint32(bpfSettingSETTING_CURRENT_UNTIL), 0)
+// AnnounceRollback06 has the effect of [Moves.EndConfirmations] on another node, whose agent is down.
+// A node of 0.6.0 confirms nothing, and a rollback replaces several agents at once.
+func (m *Moves) AnnounceRollback06(podSide netip.Addr) error {
+	return m.Announce(podSide, netip.IPv6Unspecified(), identity.Unknown)
 }
 
 // nodeFlags06 are set for every node. Without them, 0.6.0's programs would send the gateway

@@ -156,6 +156,29 @@ func TestHostSocketsGetTheirRepliesOnEveryInterface(t *testing.T) {
 	})
 }
 
+// With the plugin's traffic encrypted, the replies arrive on no interface of the plugin's.
+func TestHostSocketsGetTheirRepliesThroughInterception(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	m := newEncryptedMeshWith(t, options{chained: true, outside: true}, 1, 1)
+	n, sibling := m.nodes[0], m.nodes[1]
+	sibling.addChainedPod(299) // Its address is a tunnel address in this mesh.
+	backend := sibling.addChainedPod(300).serveDatagrams(t)
+
+	m.learnRanges()
+	m.routeAsPlugin(n, sibling)
+	for from, to := range map[*node]*node{n: sibling, sibling: n} {
+		must(t, from.routes.Delete(t.Context(), from.tunnelTo(to)))
+		from.intercept(t, to)
+	}
+
+	orders := n.orders(100, backend.addr())
+	n.join()
+	n.wantOwnRepliesIn(t, n.ns, orders)
+
+	n.openOutside(n.nodePort(), false, backend)
+	n.wantOwnRepliesIn(t, n.ns, orders)
+}
+
 // redirectInto delivers all of a pod's packets as Cilium does, past the other pod's host-side hook.
 func (p *pod) redirectInto(t *testing.T, other *pod) {
 	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{

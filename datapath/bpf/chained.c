@@ -188,7 +188,7 @@ int from_chained_pod(struct __sk_buff *skb)
 		return refuse_from_pod(skb, &p, DROP_TABLE_FULL);
 	if (!address || (address->owner == own_cluster && !takes_tunnel(skb, src, address)) || packet_has_vlan(skb) ||
 	    (src && takes_own_network(skb, src, address, mark))) {
-		if (src && !is_returned(skb, mark) && backend_is_in_doubt(skb, &p, backend)) {
+		if (src && backend && entries_are_in_doubt() && !is_returned(skb, mark) && needs_confirmation(skb, &p, backend)) {
 			count_outside_tunnel(skb, &p, src, backend, mark);
 			return confirmation_request(skb, &p, backend, src->ifindex, true);
 		}

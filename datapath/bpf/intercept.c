@@ -268,7 +268,7 @@ static __always_inline int intercept(struct __sk_buff *skb, __u32 link_header_le
 	struct packet p;
 	bool encrypt;
 
-	if (!skb->ingress_ifindex && entries_are_in_doubt()) {
+	if (host_may_ask(skb)) {
 		const int verdict = confirm_on_link(skb, link_header_len);
 
 		if (verdict != PASS)

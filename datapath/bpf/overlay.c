@@ -336,8 +336,8 @@ static __always_inline int resume_intercepted(struct __sk_buff *skb, const struc
 static __always_inline int receive_intercepted(struct __sk_buff *skb, const struct packet *p, const struct node *node)
 {
 	const struct intercept_header *header = packet_at(skb, 0, sizeof(*header));
+	int reason, verdict;
 	__u64 origin;
-	int reason;
 
 	if (!header || node->cluster != chained_cluster)
 		return drop(skb, DROP_FOREIGN_IDENTITY, INGRESS);
@@ -359,12 +359,17 @@ static __always_inline int receive_intercepted(struct __sk_buff *skb, const stru
 	origin_set(skb, origin);
 	activity_received(skb, p, node);
 	skb->tc_index |= NO_PEER_REQUEST;
-	if (outside_is_used() && !endpoint_lookup(&p->dst)) {
-		skb->priority = INTERCEPT_TAG;
-		host_policy_before_balance(skb, IDENTITY_WORLD);
+	if (!outside_is_used() || endpoint_lookup(&p->dst))
+		return host_receive(skb, IDENTITY_WORLD);
+
+	skb->priority = INTERCEPT_TAG;
+	host_policy_before_balance(skb, IDENTITY_WORLD);
+	verdict = host_restore(skb);
+	if (verdict == PASS)
 		bpf_tail_call(skb, &balancer_program, 0);
-	}
-	return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
+
+	skb->priority = 0;
+	return verdict;
 }
 
 /* Like alias_to_local, but a reply keeps the address that its pod has dialed. */

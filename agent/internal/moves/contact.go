@@ -21,8 +21,9 @@ type contact struct {
 	// silent holds the nodes whose agent is not known to be alive. If this node is cut off, it
 	// suspects others before it misses etcd.
 	silent map[string]bool
-	// nodes06 holds those whose programs confirm no backend.
-	nodes06 map[string]bool
+	// mute holds those that confirm no backend, because they run 0.6.0. It also has this node once
+	// it is being uninstalled, because the others then remove their programs at any time.
+	mute map[string]bool
 	// checked is the time of the last check, and broken that of the last one without full contact.
 	checked, broken time.Time
 	// lapsed is true if a node has been silent at any time since the last check.
@@ -30,7 +31,7 @@ type contact struct {
 }
 
 func newContact() *contact {
-	return &contact{silent: map[string]bool{}, nodes06: map[string]bool{}}
+	return &contact{silent: map[string]bool{}, mute: map[string]bool{}}
 }
 
 func (c *contact) onLiveness(l identity.Liveness, gone bool) {
@@ -44,14 +45,14 @@ func (c *contact) onLiveness(l identity.Liveness, gone bool) {
 }
 
 func (c *contact) onNode(n identity.Node, gone bool) {
-	if gone || !version.IsPrevious(n.Release) {
-		delete(c.nodes06, n.Name)
+	if gone || !(n.Uninstalled || version.IsPrevious(n.Release)) {
+		delete(c.mute, n.Name)
 		return
 	}
-	c.nodes06[n.Name] = true
+	c.mute[n.Name] = true
 }
 
-func (c *contact) hasNodes06() bool { return len(c.nodes06) > 0 }
+func (c *contact) hasMuteNodes() bool { return len(c.mute) > 0 }
 
 // check reports whether the entries are current. watching is whether etcd's changes arrive now.
 func (c *contact) check(now time.Time, watching bool) bool {

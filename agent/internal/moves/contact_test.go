@@ -21,13 +21,15 @@ func (v *vouching) Vouch(d time.Duration) error {
 	return nil
 }
 
-func (v *vouching) VouchForever06() error { return v.Vouch(forever) }
+func (v *vouching) EndConfirmations() error { return v.Vouch(forever) }
 
 func TestAgentVouchesOnlyInFullContact(t *testing.T) {
-	told, connected, now := new(vouching), true, time.Now()
+	told, now := &vouching{lasts: forever}, time.Now()
+	usable, connected := false, true
 	m := &mover{
 		Datapath: told, Node: identity.Node{Cluster: "east", Name: "self", Chained: true}, contact: newContact(),
-		Synced:    func(identity.ClusterID) bool { return true },
+		Synced:    func(identity.ClusterID) bool { return usable },
+		Usable:    func(identity.ClusterID) bool { return usable },
 		Connected: func() bool { return connected },
 	}
 	after := func(d time.Duration, what string, want time.Duration) {
@@ -51,6 +53,8 @@ func TestAgentVouchesOnlyInFullContact(t *testing.T) {
 		m.onLiveness(identity.Liveness{Cluster: cluster, Node: "other", State: state}, false)
 	}
 
+	after(time.Minute, "before an upgraded agent knows the other nodes", forever)
+	usable = true
 	recovers("the start")
 
 	report("west", identity.NodeDead)
@@ -82,4 +86,7 @@ func TestAgentVouchesOnlyInFullContact(t *testing.T) {
 	old.Release = version.Number
 	m.onNode(old, false)
 	after(interval, "after its upgrade", 0)
+
+	m.onNode(identity.Node{Cluster: "east", Name: "self", Release: version.Number, Uninstalled: true}, false)
+	after(interval, "during an uninstall", forever)
 }

@@ -50,7 +50,8 @@ type Datapath interface {
 	) error
 	Announce(podSide, pod netip.Addr, id identity.Number) error
 	Vouch(time.Duration) error
-	VouchForever06() error
+	EndConfirmations() error
+	AnnounceRollback06(podSide netip.Addr) error
 }
 
 // Config holds the dependencies of [Run].
@@ -60,6 +61,8 @@ type Config struct {
 	Node     identity.Node
 	// Synced reports whether the tables have all of a cluster's addresses.
 	Synced func(identity.ClusterID) bool
+	// Usable reports whether they have at least its last known entries.
+	Usable func(identity.ClusterID) bool
 	// Connected reports whether this cluster's etcd responds.
 	Connected func() bool
 	// Vacate reports whether the backends of an IP's earlier pods are gone.
@@ -153,7 +156,7 @@ func (m *mover) step(ctx context.Context, read statedb.ReadTxn) (wakeAt time.Tim
 				errs = append(errs, m.Datapath.Lease(id, lease))
 			}
 		}
-		errs = append(errs, m.settle(ctx))
+		errs = append(errs, m.settle(ctx), m.announceRollback06(read))
 	}
 	if m.Node.Chained {
 		errs = append(errs, m.vouch(now))
@@ -175,8 +178,10 @@ func (m *mover) step(ctx context.Context, read statedb.ReadTxn) (wakeAt time.Tim
 func (m *mover) vouch(now time.Time) error {
 	current := m.contact.check(now, m.Synced(m.Node.ClusterID) && m.Connected())
 	switch {
-	case m.contact.hasNodes06():
-		return m.Datapath.VouchForever06()
+	case m.contact.hasMuteNodes():
+		return m.Datapath.EndConfirmations()
+	case !m.Usable(m.Node.ClusterID):
+		return nil // Only the previous agent has known whether all nodes answer.
 	case current:
 		return m.Datapath.Vouch(vouchFor)
 	default:

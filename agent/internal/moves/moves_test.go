@@ -31,8 +31,6 @@ func (*announcements) Settle(
 	return nil
 }
 
-func (*announcements) Vouch(time.Duration) error { return nil }
-
 func TestChainedNodeAnnouncesWithinItsCluster(t *testing.T) {
 	tables, err := table.NewTables()
 	if err != nil {
@@ -68,6 +66,7 @@ func TestChainedNodeAnnouncesWithinItsCluster(t *testing.T) {
 		m := &mover{
 			Tables: tables, Datapath: sent, Node: self, Log: slog.New(slog.DiscardHandler),
 			Synced: func(identity.ClusterID) bool { return false },
+			Usable: func(identity.ClusterID) bool { return false },
 			pods:   newOwnerChanges(), contact: newContact(), started: now.Add(-c.running),
 		}
 		m.pods.record(identity.Endpoint{Name: "new", Address: netip.MustParseAddr("10.1.1.7"), Created: now}, false, now)

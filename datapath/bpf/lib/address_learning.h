@@ -16,6 +16,7 @@
 #include "map_losses.h"
 #include "net.h"
 #include "nodes.h"
+#include "settings.h"
 
 #define CLUSTERS_MAX 256
 #define LEARNED_PER_CLUSTER 4096
@@ -150,17 +151,30 @@ static __noinline void address_supersede(const struct ip_addr *node_addr, const 
 	address->learned = address->identity == bpf_ntohl(m->identity) ? 0 : ADDRESS_SUPERSEDED;
 }
 
+/* Applies a message without an address: the cluster has a node that confirms no backend; see ../../skew06.go. */
+static __always_inline void confirmations_end(void)
+{
+	const __u32 index = SETTING_CURRENT_UNTIL;
+	__u32 *until = bpf_map_lookup_elem(&conn_settings, &index);
+
+	if (until)
+		*until = 0;
+}
+
 /* Applies the packet if it is a node's move_message, and reports whether it was one. */
 __noinline int move_receive(struct __sk_buff *skb, const struct ip_addr *node_addr, __u32 cluster)
 {
 	const bool v4 = skb->protocol == bpf_htons(ETH_P_IP);
 	const __u32 udp = ETH_HLEN + (v4 ? sizeof(struct iphdr) : sizeof(struct ipv6hdr));
+	const struct ip_addr no_pod = {};
 	struct move_message m;
 
 	if (!node_addr || bpf_skb_load_bytes(skb, udp + sizeof(struct udphdr), &m, sizeof(m)) ||
 	    __builtin_memcmp(m.magic, MOVE_MAGIC, sizeof(m.magic)))
 		return false;
-	if (cluster == chained_cluster && !numbered_cluster)
+	if (cluster == chained_cluster && ip_addr_equal(&m.address, &no_pod))
+		confirmations_end();
+	else if (cluster == chained_cluster && !numbered_cluster)
 		address_supersede(node_addr, &m);
 	else if (move_to_alias(cluster, &m.address))
 		address_learn(node_addr, &m.address, bpf_ntohl(m.identity), true);

@@ -6,6 +6,8 @@
  * packet then takes the plugin's path as usual. See docs/develop/netfilter.md. */
 #pragma once
 
+#include <linux/in6.h>
+
 #include "addresses.h"
 #include "aliases.h"
 #include "attempt_replies.h"
@@ -15,10 +17,12 @@
 #include "endpoints.h"
 #include "expected_backend.h"
 #include "expected_identity.h"
+#include "identity.h"
 #include "intercept.h"
 #include "nat_packet.h"
 #include "nat_reply.h"
 #include "net.h"
+#include "node_activity.h"
 #include "nodes.h"
 #include "origins.h"
 #include "parked_packets.h"
@@ -27,6 +31,7 @@
 #include "reject.h"
 #include "returned_flows.h"
 #include "settings.h"
+#include "socket_backends.h"
 #include "tunnel.h"
 #include "verdict.h"
 
@@ -60,6 +65,17 @@ static __always_inline bool entries_are_in_doubt(void)
 	return until && bpf_ktime_get_coarse_ns() >> CURRENT_UNTIL_SHIFT >= until;
 }
 
+/* Reports whether a packet that leaves the host stack may need a confirmation. A socket can repeat
+ * its SYN long after this node has heard of the next pod, and nothing moves a host's SYN. */
+static __always_inline bool host_may_ask(const struct __sk_buff *skb)
+{
+	const struct bpf_sock *sk = skb->sk;
+
+	if (!chained_cluster || skb->ingress_ifindex || !sk)
+		return false;
+	return sk->state == BPF_TCP_SYN_SENT ? setting(SETTING_CURRENT_UNTIL) : entries_are_in_doubt();
+}
+
 /* Reports whether a packet for a backend must wait for that backend's node. */
 __noinline int confirmation_is_due(struct __sk_buff *skb, const struct packet *p, __u32 backend)
 {
@@ -67,10 +83,12 @@ __noinline int confirmation_is_due(struct __sk_buff *skb, const struct packet *p
 	struct origin_note *note;
 	__u64 age;
 
-	if (!p || !backend)
+	if (!p || !backend || identity_cluster(backend) != own_cluster)
 		return false;
 	key.dst = p->dst;
-	if (!is_behind_plugin(address_lookup(&key.dst)))
+	if (endpoint_lookup(&key.dst))
+		return false;
+	if (!entries_are_in_doubt() && backend_identity(&key.dst) == backend)
 		return false;
 
 	note = bpf_map_lookup_elem(&origins, &key);
@@ -115,40 +133,49 @@ static __always_inline bool cut_to_headers(struct __sk_buff *skb, __u32 transpor
 	return !bpf_skb_change_tail(skb, at + (words >> 4) * 4, 0);
 }
 
-/* Parks a packet, and readies its headers for the tunnel. Returns 0 or an enum drop_reason. */
-__noinline int confirmation_prepare(struct __sk_buff *skb, const struct packet *p, __u32 backend, __u32 link,
-				    __u32 from_pod)
+/* Parks a packet, and leaves its headers as a request. Returns false if that fails. */
+__noinline int confirmation_park(struct __sk_buff *skb, const struct packet *p, __u32 link, __u32 from_pod)
 {
 	struct confirmation_header header = { .kind = CONFIRMATION_REQUEST };
 	const __u32 transport = alias_transport(skb);
-	const struct node *node;
 	struct parking *parking;
 	__u32 ticket;
 
-	if (!p || !transport)
-		return DROP_MALFORMED;
-	node = node_of_backend(p);
-	if (!node)
-		return DROP_NO_NODE;
-	if (node->mode != NODE_PLAIN && node->mode != NODE_WIREGUARD)
-		return DROP_UNENCRYPTED;
-
-	parking = packet_park(skb, p, transport, &ticket);
+	parking = p && transport ? packet_park(skb, p, transport, &ticket) : NULL;
 	if (!parking)
-		return DROP_MALFORMED;
+		return false;
+
 	parking->link = link;
 	parking->mark = skb->mark;
 	parking->from_pod = from_pod;
 
 	header.ticket = ticket;
-	if (!cut_to_headers(skb, transport) || bpf_skb_store_bytes(skb, ETH_ALEN, &header, sizeof(header), 0))
-		return DROP_MALFORMED;
+	return cut_to_headers(skb, transport) && !bpf_skb_store_bytes(skb, ETH_ALEN, &header, sizeof(header), 0);
+}
+
+static __noinline bool confirmation_set_key(struct __sk_buff *skb, const struct node *node)
+{
+	return tunnel_set_key(skb, node, CONFIRMATION_VNI, false);
+}
+
+/* Readies a request for the tunnel. Returns 0 or an enum drop_reason. */
+__noinline int confirmation_address(struct __sk_buff *skb, const struct packet *p, __u32 backend)
+{
+	const struct node *node = p ? node_of_backend(p) : NULL;
+
+	if (!node)
+		return DROP_NO_NODE;
+	if (node->mode != NODE_PLAIN && node->mode != NODE_WIREGUARD)
+		return DROP_UNENCRYPTED;
+
+	/* The agent probes a node that does not answer, and then avoids its backends. */
+	activity_sent(skb, p, node);
 	expected_identity_set(skb, node, backend, 0);
 
 	/* Other software's routing rules must not apply to the outer packet. */
 	skb->mark = 0;
 	skb->priority = 0;
-	return tunnel_set_key(skb, node, CONFIRMATION_VNI, false) ? 0 : DROP_NO_TUNNEL;
+	return confirmation_set_key(skb, node) ? 0 : DROP_NO_TUNNEL;
 }
 
 /* Asks a backend's node about a parsed packet, and returns the tc verdict. link and from_pod are
@@ -156,15 +183,15 @@ __noinline int confirmation_prepare(struct __sk_buff *skb, const struct packet *
 static __always_inline int confirmation_request(struct __sk_buff *skb, const struct packet *p, __u32 backend, __u32 link,
 						bool from_pod)
 {
-	const int reason = confirmation_prepare(skb, p, backend, link, from_pod);
+	const int reason = confirmation_park(skb, p, link, from_pod) ? confirmation_address(skb, p, backend) : DROP_MALFORMED;
 
 	return reason ? drop(skb, reason, EGRESS) : bpf_redirect(tunnel_ifindex, 0);
 }
 
 /* Like confirmation_is_due, for any parsed packet. A later fragment is useless without the first. */
-static __always_inline bool backend_is_in_doubt(struct __sk_buff *skb, const struct packet *p, __u32 backend)
+static __always_inline bool needs_confirmation(struct __sk_buff *skb, const struct packet *p, __u32 backend)
 {
-	return backend && entries_are_in_doubt() && alias_transport(skb) && confirmation_is_due(skb, p, backend);
+	return backend && alias_transport(skb) && confirmation_is_due(skb, p, backend);
 }
 
 /* Handles a packet that leaves the host stack on an Ethernet link. Returns PASS unless it must wait. */
@@ -174,14 +201,14 @@ __noinline int confirm_for_host(struct __sk_buff *skb)
 	struct packet *p;
 	__u32 backend;
 
-	if (!work || skb->ingress_ifindex || !entries_are_in_doubt() || !packet_is_ip(skb))
+	if (!work || !host_may_ask(skb) || !packet_is_ip(skb))
 		return PASS;
 	p = &work->headers;
 	if (!packet_parse(skb, p))
 		return PASS;
 
 	backend = host_expects(skb, p);
-	return backend_is_in_doubt(skb, p, backend) ? confirmation_request(skb, p, backend, skb->ifindex, false) : PASS;
+	return needs_confirmation(skb, p, backend) ? confirmation_request(skb, p, backend, skb->ifindex, false) : PASS;
 }
 
 /* Returns a request to its node, with the answer. Only a SYN learns of a refusal. */
@@ -196,8 +223,7 @@ static __always_inline int confirmation_answer(struct __sk_buff *skb, const stru
 	if (reason && p->protocol != IPPROTO_TCP)
 		return TC_ACT_SHOT;
 
-	if (bpf_skb_store_bytes(skb, ETH_ALEN, &kind, sizeof(kind), 0) ||
-	    !tunnel_set_key(skb, node, CONFIRMATION_VNI, false))
+	if (bpf_skb_store_bytes(skb, ETH_ALEN, &kind, sizeof(kind), 0) || !confirmation_set_key(skb, node))
 		return drop(skb, DROP_NO_TUNNEL, EGRESS);
 	return bpf_redirect(tunnel_ifindex, 0);
 }
@@ -245,6 +271,7 @@ static __always_inline int confirmation_receive(struct __sk_buff *skb, const str
 	const struct parking *parking;
 	const struct endpoint *src;
 	const struct node *asked;
+	__u32 link, mark;
 
 	if (node->cluster != chained_cluster)
 		return drop(skb, DROP_FOREIGN_IDENTITY, INGRESS);
@@ -254,6 +281,8 @@ static __always_inline int confirmation_receive(struct __sk_buff *skb, const str
 	asked = node_of_backend(p);
 	if (!asked || !ip_addr_equal(&asked->address, &node->address))
 		return drop(skb, DROP_FOREIGN_IDENTITY, INGRESS);
+	activity_record_received(skb, &node->address, IPPROTO_NONE, 0);
+
 	parking = parking_of(header->ticket);
 	if (!parking || bpf_ktime_get_coarse_ns() - parking->since >= CONFIRMATION_LIFETIME)
 		return drop(skb, DROP_NO_CONNECTION, EGRESS);
@@ -264,6 +293,9 @@ static __always_inline int confirmation_receive(struct __sk_buff *skb, const str
 	if (header->kind != CONFIRMATION_GRANTED)
 		return confirmation_reset(skb, src);
 
+	/* packet_unpark fails if the record has been overwritten by then. */
+	link = parking->link;
+	mark = parking->mark;
 	confirmation_note(p, expected_identity_get(skb, node), parking->since);
 	if (!packet_unpark(skb, p, alias_transport(skb), header->ticket))
 		return drop(skb, DROP_NO_CONNECTION, EGRESS);
@@ -273,6 +305,6 @@ static __always_inline int confirmation_receive(struct __sk_buff *skb, const str
 		skb->cb[CB_ALLOWED_PEER] = PEER_RETURNED;
 		return as_from_pod(skb, src, MARK_ALLOWED);
 	}
-	skb->mark = parking->mark;
-	return bpf_redirect_neigh(parking->link ?: routed_link(skb, p), NULL, 0, 0);
+	skb->mark = mark;
+	return bpf_redirect_neigh(link ?: routed_link(skb, p), NULL, 0, 0);
 }

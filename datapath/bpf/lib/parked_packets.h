@@ -7,7 +7,11 @@
 #include "net.h"
 #include "transport_checksum.h"
 
-#define PARKED_SLOTS 1024
+/* SYNs have a ring of their own, which no flood of datagrams overwrites. Its tickets have this bit. */
+#define PARKED_SYN_TICKET 0x80000000
+#define PARKED_DATAGRAM_SLOTS 1024
+#define PARKED_SYN_SLOTS 256
+#define PARKED_SLOTS (PARKED_DATAGRAM_SLOTS + PARKED_SYN_SLOTS)
 #define PARKED_SLOT_BYTES 224
 /* Enough for a jumbo frame. */
 #define PARKED_SLOTS_PER_PACKET 42
@@ -29,10 +33,10 @@ struct parked_slot {
 	__u8 bytes[PARKED_SLOT_BYTES];
 };
 
-/* A ring. The entry after its end has the next ticket. */
+/* The two rings, and then an entry for each that counts its tickets. */
 struct {
 	__uint(type, BPF_MAP_TYPE_ARRAY);
-	__uint(max_entries, PARKED_SLOTS + 1);
+	__uint(max_entries, PARKED_SLOTS + 2);
 	__type(key, __u32);
 	__type(value, struct parked_slot);
 	__uint(pinning, LIBBPF_PIN_BY_NAME);
@@ -40,7 +44,8 @@ struct {
 
 static __always_inline struct parked_slot *parked_slot_of(__u32 ticket)
 {
-	const __u32 index = ticket % PARKED_SLOTS;
+	const __u32 index = ticket & PARKED_SYN_TICKET ? PARKED_DATAGRAM_SLOTS + ticket % PARKED_SYN_SLOTS
+						       : ticket % PARKED_DATAGRAM_SLOTS;
 
 	return bpf_map_lookup_elem(&parked_packets, &index);
 }
@@ -86,8 +91,9 @@ __noinline int parked_slot_drain(struct __sk_buff *skb, __u32 ticket, __u32 at, 
 static __always_inline struct parking *packet_park(struct __sk_buff *skb, const struct packet *p, __u32 transport,
 						   __u32 *ticket)
 {
-	const __u32 at = transport >> 8, last = PARKED_SLOTS;
-	struct parked_slot *counter = bpf_map_lookup_elem(&parked_packets, &last);
+	const bool tcp = (transport & 0xff) == IPPROTO_TCP;
+	const __u32 at = transport >> 8, counter_index = PARKED_SLOTS + tcp;
+	struct parked_slot *counter = bpf_map_lookup_elem(&parked_packets, &counter_index);
 	__u32 len = skb->len - at, slots;
 	struct parked_slot *first;
 
@@ -98,7 +104,10 @@ static __always_inline struct parking *packet_park(struct __sk_buff *skb, const 
 	if (!counter)
 		return NULL;
 
-	*ticket = __sync_fetch_and_add(&counter->ticket, (__u64)slots);
+	/* A packet's later tickets must not reach the bit. */
+	*ticket = __sync_fetch_and_add(&counter->ticket, (__u64)slots) % (PARKED_SYN_TICKET / 2);
+	if (tcp)
+		*ticket |= PARKED_SYN_TICKET;
 	for (__u32 i = 0; i < PARKED_SLOTS_PER_PACKET && i < slots; i++) {
 		if (!parked_slot_fill(skb, *ticket + i, at + i * PARKED_SLOT_BYTES))
 			return NULL;
