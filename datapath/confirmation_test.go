@@ -166,7 +166,9 @@ func (d doubtingNode) testNothingIsLost(t *testing.T, sockets map[string]net.Con
 
 			// The tunnel is unencrypted, which the plugin's network may not be.
 			const headers = 100
-			if packets, bytes = d.tunnelPackets(t)-packets, d.tunnelBytes(t)-bytes; packets != 1 || bytes > headers {
+			packets = d.tunnelPackets(t) - packets
+			bytes = d.tunnelBytes(t) - bytes
+			if packets != 1 || bytes > headers {
 				t.Errorf("%s, %d bytes: %d packets with %d bytes took the tunnel, want only the headers", who, size, packets, bytes)
 			}
 		}

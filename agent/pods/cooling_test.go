@@ -35,7 +35,9 @@ func TestReusedIPWaitsOnlyAfterAnotherWorkload(t *testing.T) {
 
 	now = now.Add(reuseDelay)
 	want("a late pod", at("10.1.0.2", billing), 0)
-	if cooling.add(at("10.1.0.3", cart), now); len(cooling) != 1 {
+
+	cooling.add(at("10.1.0.3", cart), now)
+	if len(cooling) != 1 {
 		t.Errorf("%d IPs are remembered, want only the last", len(cooling))
 	}
 }
