@@ -34,6 +34,15 @@ func (p *Policies) PutAskedNodes(nodes map[netip.Addr]netip.Addr, replace bool) 
 	return errors.Join(errs...)
 }
 
+// AsksNodes reports whether there are such addresses, also if they are the previous agent's.
+func (p *Policies) AsksNodes() bool {
+	m := p.d.addresses
+	m.mu.Lock()
+	defer m.mu.Unlock()
+
+	return m.findBlackholes() != nil || len(m.asked) > 0
+}
+
 func askedNodeKey(a netip.Addr) bpfAddressKey {
 	key := hostPrefixKey(a)
 	key.Cluster = askedNodesSpace

@@ -28,6 +28,13 @@ type balancerBed struct {
 }
 
 func newBalancerBed(t *testing.T, opts options) *balancerBed {
+	b := newSilentBalancerBed(t, opts)
+	b.server.serveIdentify()
+	return b
+}
+
+// newSilentBalancerBed has a server that does not listen yet.
+func newSilentBalancerBed(t *testing.T, opts options) *balancerBed {
 	testenv.Tools(t, "nft")
 	opts.outside = true
 	create := newMesh
@@ -47,7 +54,7 @@ func newBalancerBed(t *testing.T, opts options) *balancerBed {
 		}
 	}
 
-	b := &balancerBed{t: t, m: m, server: add(home, 300).serveIdentify(), friend: add(peer, 301), foe: add(peer, 302)}
+	b := &balancerBed{t: t, m: m, server: add(home, 300), friend: add(peer, 301), foe: add(peer, 302)}
 	b.host = &pod{ns: peer.ns, row: identity.Endpoint{Address: peer.row.Address}}
 	b.origins = datapath.Origins{ByQuestion: true, Peers: opts.chained, OwnPods: opts.chained}
 	m.learnRanges()

@@ -2,9 +2,11 @@ package datapath
 
 import (
 	"errors"
+	"io/fs"
 	"net/netip"
 
 	"github.com/cilium/ebpf"
+	"golang.org/x/sys/unix"
 
 	"causeway/identity"
 )
@@ -15,9 +17,11 @@ type LocalPods struct {
 	maps      []*ebpf.Map
 	endpoints table[bpfEndpointKey, bpfEndpoint]
 	addresses table[bpfAddressKey, bpfAddress]
+	// notes has no map if the programs are those of 0.6.0.
+	notes table[bpfNatTuple, bpfOriginNote]
 }
 
-// OpenLocalPods opens the endpoint and address maps that an agent has pinned.
+// OpenLocalPods opens the maps that an agent has pinned.
 func OpenLocalPods(pinDir string) (*LocalPods, error) {
 	p := &LocalPods{}
 	for name, into := range map[string]*kernelMap{bpfMapEndpoints: &p.endpoints.m, bpfMapAddresses: &p.addresses.m} {
@@ -27,6 +31,14 @@ func OpenLocalPods(pinDir string) (*LocalPods, error) {
 		}
 		p.maps, *into = append(p.maps, m), m
 	}
+
+	notes, err := loadPinnedTable(pinDir, bpfMapOrigins, &ebpf.LoadPinOptions{ReadOnly: true})
+	if errors.Is(err, fs.ErrNotExist) {
+		return p, nil
+	} else if err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	p.maps, p.notes.m = append(p.maps, notes), notes
 	return p, nil
 }
 
@@ -52,6 +64,24 @@ func (p *LocalPods) Remote(a netip.Addr, ownCluster uint8) (who identity.Number,
 		seen, _ = masqueradedAs(&p.addresses, a, entry) // On failure it keeps its address.
 	}
 	return who, seen, true
+}
+
+// Behind returns the pod that has opened a TCP connection to the proxy from its node's address, outside
+// the tunnel; see note_proxied_sender in bpf/lib/nat_forward.h. The pod is unknown if the note is gone,
+// so a client gains nothing by displacing that.
+func (p *LocalPods) Behind(client, proxy netip.AddrPort) (pod identity.Number, ok bool) {
+	if _, asked, err := p.addresses.get(askedNodeKey(client.Addr())); !asked {
+		return identity.Unknown, err != nil
+	}
+	if p.notes.m == nil {
+		return identity.Unknown, true
+	}
+
+	note, found, _ := p.notes.get(bpfNatTuple{
+		Src: toIP(client.Addr()), Sport: toBE16(client.Port()), Dst: toIP(proxy.Addr()), Dport: toBE16(proxy.Port()),
+		Protocol: unix.IPPROTO_TCP, Cluster: uint8(bpfNoteSpaceNOTE_PROXIED),
+	})
+	return identity.Number(note.Origin &^ senderFlags), !found || note.Origin != 0
 }
 
 // Close releases the file descriptors. The maps stay pinned.

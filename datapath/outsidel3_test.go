@@ -18,6 +18,13 @@ import (
 // device named vpn0, with its address.
 func (n *node) vpnClient(t *testing.T, near, far netip.Addr) externalHost {
 	t.Helper()
+	client := externalHost{ns: newNamespace(t), addr: far}
+	connectByVPN(t, [2]namespace{n.ns, client.ns}, [2]netip.Addr{near, far})
+	return client
+}
+
+func connectByVPN(t *testing.T, machines [2]namespace, addresses [2]netip.Addr) {
+	t.Helper()
 	open := func(own netip.Addr) *os.File {
 		tun := &netlink.Tuntap{
 			LinkAttrs: attrs("vpn0"), Mode: netlink.TUNTAP_MODE_TUN, Flags: netlink.TUNTAP_NO_PI, Queues: 1, NonPersist: true,
@@ -29,10 +36,10 @@ func (n *node) vpnClient(t *testing.T, near, far netip.Addr) externalHost {
 		return tun.Fds[0]
 	}
 
-	client := externalHost{ns: newNamespace(t), addr: far}
 	var ends [2]*os.File
-	n.ns.do(t, func() { ends[0] = open(near) })
-	client.ns.do(t, func() { ends[1] = open(far) })
+	for i, ns := range machines {
+		ns.do(t, func() { ends[i] = open(addresses[i]) })
+	}
 
 	var copying sync.WaitGroup
 	for i := range ends {
@@ -51,7 +58,6 @@ func (n *node) vpnClient(t *testing.T, near, far netip.Addr) externalHost {
 		ends[1].Close()
 		copying.Wait()
 	})
-	return client
 }
 
 // Clients on such an interface reach every kind of backend, but only while it is listed.

@@ -53,8 +53,9 @@ func (s Subject) needsBackends() bool {
 // bpf/lib/origins.h. The nodes of a cluster derive it from the same policies.
 type Origins struct {
 	Peers, OwnPods, Outsiders bool
-	// ByQuestion applies in every mode; see [Policies.PutAskedNodes].
+	// ByQuestion and Denials apply in every mode; see [Policies.PutAskedNodes].
 	ByQuestion bool
+	Denials    identity.PodDenials
 }
 
 // PutOrigins may be called without Open.
@@ -63,7 +64,18 @@ func (p *Policies) PutOrigins(needed Origins) error {
 	bits = withBit(bits, uint64(bpfOriginNeedORIGINS_OF_OWN_PODS), needed.OwnPods)
 	bits = withBit(bits, uint64(bpfOriginNeedORIGINS_OF_OUTSIDERS), needed.Outsiders)
 	bits = withBit(bits, uint64(bpfOriginNeedORIGINS_BY_QUESTION), needed.ByQuestion)
+	bits = withBit(bits, uint64(bpfOriginNeedORIGINS_DENY_CLIENTS), needed.Denials.Ingress)
+	bits = withBit(bits, uint64(bpfOriginNeedORIGINS_DENY_BACKENDS), needed.Denials.Egress)
 	return p.d.settings.put(uint32(bpfSettingSETTING_ORIGINS), uint32(bits))
+}
+
+// Denials returns the last Origins.Denials, which may be the previous agent's. It may be called without Open.
+func (p *Policies) Denials() identity.PodDenials {
+	bits, _, _ := p.d.settings.get(uint32(bpfSettingSETTING_ORIGINS)) // An array has all its keys.
+	return identity.PodDenials{
+		Ingress: bits&uint32(bpfOriginNeedORIGINS_DENY_CLIENTS) != 0,
+		Egress:  bits&uint32(bpfOriginNeedORIGINS_DENY_BACKENDS) != 0,
+	}
 }
 
 // NeedsFrontends reports whether any subject relies on frontends that are

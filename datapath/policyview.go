@@ -301,13 +301,10 @@ const (
 )
 
 // The flags of a sender, as in bpf/lib/identity.h.
-const (
-	senderClaimed = 1 << 27
-	senderFlags   = identity.Masqueraded | senderClaimed
-)
+const senderFlags = identity.Masqueraded | identity.Claimed
 
 func setSenderFlags(s *policy.Sighting, sender uint32) {
-	s.Masqueraded, s.Claimed = sender&identity.Masqueraded != 0, sender&senderClaimed != 0
+	s.Masqueraded, s.Claimed = sender&identity.Masqueraded != 0, sender&identity.Claimed != 0
 }
 
 // senderOf returns the other end's identity with its flags.
@@ -317,7 +314,7 @@ func senderOf(s policy.Sighting) uint32 {
 		sender |= identity.Masqueraded
 	}
 	if s.Claimed {
-		sender |= senderClaimed
+		sender |= identity.Claimed
 	}
 	return sender
 }

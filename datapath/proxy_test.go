@@ -371,7 +371,7 @@ func (n *node) dialAsWithin(
 			}
 			if who != 0 {
 				must(t, unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, unix.SO_PRIORITY,
-					int(int32(uint32(identity.ProxyTag|uint32(who))))))
+					int(int32(uint32(identity.ProxyTag^uint32(who))))))
 			}
 		})
 	}

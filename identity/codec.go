@@ -57,6 +57,7 @@ type storedNode struct {
 	Boundaries    bool             `json:"boundaries,omitempty"`
 	EncryptsPods  bool             `json:"encryptsPods,omitempty"`
 	NativeRouting bool             `json:"nativeRouting,omitempty"`
+	DeniesPods    PodDenials       `json:"deniesPods,omitzero"`
 	Uninstalled   bool             `json:"uninstalled,omitempty"`
 	OverlayIPs    []netip.Addr     `json:"overlayIPs,omitempty"`
 	Version
@@ -92,7 +93,7 @@ func EncodeNode(n Node) []byte {
 		Number: n.Number, Families: n.Families, AcceptsNumbered: n.AcceptsNumbered, PeeringPort: n.PeeringPort,
 		Uninstalled: n.Uninstalled, VXLANPort: n.VXLANPort, Release: n.Release, Bypasses: n.Bypasses,
 		PublicAddress: n.PublicAddress, Transit: n.Transit, Locality: n.Locality,
-		ClusterLabels: n.ClusterLabels, Boundaries: n.Boundaries,
+		ClusterLabels: n.ClusterLabels, Boundaries: n.Boundaries, DeniesPods: n.DeniesPods,
 	})
 }
 
@@ -129,7 +130,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		Number: s.Number, Families: s.Families, AcceptsNumbered: s.AcceptsNumbered, PeeringPort: s.PeeringPort,
 		Uninstalled: s.Uninstalled, VXLANPort: s.VXLANPort, Release: s.Release, Bypasses: s.Bypasses,
 		PublicAddress: s.PublicAddress, Transit: s.Transit, Locality: s.Locality.Sanitized(),
-		ClusterLabels: s.ClusterLabels.Sanitized(), Boundaries: s.Boundaries,
+		ClusterLabels: s.ClusterLabels.Sanitized(), Boundaries: s.Boundaries, DeniesPods: s.DeniesPods,
 	}
 	if err := checkNode(n); err != nil {
 		return Node{}, err

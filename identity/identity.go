@@ -88,3 +88,7 @@ const ProxyTag = 0xcb000000
 // Masqueraded is a flag beside the identity in ProxyTag, for a client from another node.
 // Unless a rule selects that, policies take it for an external client.
 const Masqueraded = 1 << 26
+
+// Claimed is a flag beside Masqueraded: only deny rules apply to the identity. ProxyTag has this
+// bit, so a client is combined with the tag by XOR.
+const Claimed = 1 << 27

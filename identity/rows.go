@@ -112,6 +112,8 @@ type Node struct {
 	Release string `json:"release,omitempty"`
 	// Bypasses is set only while the node has a Service with an access control.
 	Bypasses []lb.Bypass `json:"bypasses,omitempty"`
+	// DeniesPods makes other nodes look for the pods behind load balancer IPs.
+	DeniesPods PodDenials `json:"deniesPods,omitzero"`
 	// EncryptsPods is true if the node, in chained mode, encrypts its primary plugin's
 	// pod traffic with the nodes that do so too.
 	EncryptsPods bool `json:"encryptsPods,omitempty"`
@@ -147,6 +149,12 @@ type Node struct {
 	Version
 	// Local is true for the node that the agent runs on.
 	Local bool `json:"local,omitempty"`
+}
+
+// PodDenials tells in which directions a cluster has rules that deny pods.
+type PodDenials struct {
+	Ingress bool `json:"ingress,omitempty"`
+	Egress  bool `json:"egress,omitempty"`
 }
 
 // NodeTransit holds the data that a node's own cluster needs to relay traffic

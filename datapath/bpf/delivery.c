@@ -32,8 +32,7 @@ static __always_inline __u32 local_sender(struct __sk_buff *skb, const struct pa
 		return 0;
 	if (is_from_gateway(skb))
 		return IDENTITY_INGRESS;
-	return is_pod_side(&p->src) && (priority & PROXY_TAG_MASK) == PROXY_TAG ? priority & ~PROXY_TAG_MASK
-										: IDENTITY_HOST;
+	return is_pod_side(&p->src) && is_proxy_tag(priority) ? priority ^ PROXY_TAG : IDENTITY_HOST;
 }
 
 /* Reports whether the host has forwarded a packet from a peer to a pod that is hidden from

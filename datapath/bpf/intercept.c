@@ -11,6 +11,7 @@
  * packet may have to wait for its backend's node; see lib/backend_confirmation.h. */
 #include "lib/addresses.h"
 #include "lib/backend_confirmation.h"
+#include "lib/backend_questions.h"
 #include "lib/drops.h"
 #include "lib/endpoints.h"
 #include "lib/ethernet.h"
@@ -217,6 +218,19 @@ static __noinline int turn_or_return(struct __sk_buff *skb, struct packet *p, __
 	return divert(skb, p, node, INTERCEPT_DELIVER, origin);
 }
 
+/* Names the backend in a held datagram or a SYN-ACK to the peer's node that has sent the request over
+ * the network. Returns PASS if the packet goes on as any other. */
+static __noinline int name_backend_to_peer(struct __sk_buff *skb, const struct packet *p, __u64 origin, __u32 link_header_len)
+{
+	const bool is_held = origin_is_held(origin);
+
+	if (!asked_peer_at(&p->dst) || (!is_held && load_protocol(skb, link_header_len) != IPPROTO_TCP))
+		return PASS;
+	if (!link_header_len && !packet_add_ethernet(skb))
+		return TC_ACT_SHOT;
+	return is_held ? ask_about_held(skb, origin) : ask_about_reply(skb, origin, link_header_len);
+}
+
 /* Returns the link on which a host's packet can continue after a round trip. A device that
  * takes its tunnel key from the packet, as Open vSwitch's do, would then get none. */
 static __noinline __u32 resumable_link(struct __sk_buff *skb)
@@ -277,6 +291,13 @@ static __always_inline int intercept(struct __sk_buff *skb, __u32 link_header_le
 	if (origin && endpoint_lookup(&p.dst)) {
 		origin_set(skb, origin);
 		return PASS;
+	}
+
+	if (origin_bits(origin) & ORIGIN_OWN_POD) {
+		const int verdict = name_backend_to_peer(skb, &p, origin, link_header_len);
+
+		if (verdict != PASS)
+			return verdict == TC_ACT_SHOT ? drop(skb, DROP_NO_TUNNEL, EGRESS) : verdict;
 	}
 
 	if (origin_bits(origin) & ORIGIN_ASKS) {

@@ -119,6 +119,7 @@ const enum guard_kind unused_guard_kind __attribute__((unused));
 const enum guard_flag unused_guard_flag __attribute__((unused));
 const enum intercept_kind unused_intercept_kind __attribute__((unused));
 const enum origin_need unused_origin_need __attribute__((unused));
+const enum note_space unused_note_space __attribute__((unused));
 const enum node_mode unused_node_mode __attribute__((unused));
 const enum node_flag unused_node_flag __attribute__((unused));
 const enum range_view unused_range_view __attribute__((unused));

@@ -14,6 +14,7 @@
 #include "lib/nat_reply.h"
 #include "lib/net.h"
 #include "lib/policy_call.h"
+#include "lib/sender_questions.h"
 #include "lib/verdict.h"
 
 /* Reports whether a packet without a link-layer header is TCP or UDP, and certainly not
@@ -57,6 +58,8 @@ int from_outside_l3(struct __sk_buff *skb)
 		return l3_to_stack(skb);
 	if (!packet_add_ethernet(skb))
 		return drop(skb, DROP_MALFORMED, INGRESS);
+	if (may_need_question(skb) && (verdict = ask_for_sender(skb)) != PASS)
+		return verdict == TC_ACT_SHOT ? drop(skb, DROP_NO_TUNNEL, INGRESS) : verdict;
 	if (packet_parse(skb, &p) && balance(skb, &p, false, IDENTITY_WORLD, &verdict))
 		return verdict;
 	if (guard_rejects(skb, ETH_HLEN, INGRESS))

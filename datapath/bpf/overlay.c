@@ -5,6 +5,7 @@
 #include "lib/alias_ranges.h"
 #include "lib/aliases.h"
 #include "lib/backend_confirmation.h"
+#include "lib/backend_questions.h"
 #include "lib/backend_tag.h"
 #include "lib/client_relay.h"
 #include "lib/client_tag.h"
@@ -47,6 +48,7 @@
 #include "lib/policy_call.h"
 #include "lib/policy_programs.h"
 #include "lib/protocols.h"
+#include "lib/question_header.h"
 #include "lib/real_node_ips.h"
 #include "lib/reject.h"
 #include "lib/returned_flows.h"
@@ -367,6 +369,40 @@ static __always_inline int receive_intercepted(struct __sk_buff *skb, const stru
 	return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
 }
 
+/* Returns an answer to the node that asks. The policies add to it while an egress rule denies pods. */
+static __always_inline int answer_send(struct __sk_buff *skb, const struct node *node)
+{
+	if (setting(SETTING_ORIGINS) & ORIGINS_DENY_BACKENDS) {
+		skb->cb[0] = QUESTION_VNI;
+		skb->cb[CB_ASKING_CLUSTER] = node->cluster;
+		bpf_tail_call(skb, &policy_programs, PROGRAM_INGRESS);
+	}
+	return bpf_redirect(tunnel_ifindex, 0);
+}
+
+/* Handles a node's packet with QUESTION_VNI, and returns the tc verdict. */
+static __always_inline int question_receive(struct __sk_buff *skb, const struct node *node)
+{
+	struct nat_work *work = nat_scratch();
+	const struct question_header *header;
+	int reason;
+
+	if (!work || !packet_parse(skb, &work->headers) || !(header = packet_at(skb, 0, sizeof(*header))))
+		return drop(skb, DROP_MALFORMED, INGRESS);
+
+	if (header->kind == QUESTION) {
+		reason = question_answer(skb, &node->address);
+		return reason ? drop(skb, reason, INGRESS) : answer_send(skb, node);
+	}
+	if (header->kind == ANSWER && (header->flags & QUESTION_BACKEND))
+		return backend_answer_accept(skb, &node->address, header->flags);
+
+	reason = header->kind == ANSWER ? answer_accept(skb, &node->address) : DROP_MALFORMED;
+	if (reason)
+		return drop(skb, reason, INGRESS);
+	return work->link ? bpf_redirect(work->link, BPF_F_INGRESS) : TC_ACT_SHOT; /* Consumed, so not counted as a drop. */
+}
+
 /* Like alias_to_local, but a reply keeps the address that its pod has dialed. */
 static __always_inline bool source_to_local(struct __sk_buff *skb, const struct node *node, __u32 identity)
 {
@@ -650,7 +686,7 @@ int to_overlay(struct __sk_buff *skb)
 	if (chained_cluster && node && name_translated_backend(skb, &p, node))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	if (identity & SENDER_MASQUERADED) {
-		if (node && pod_tag_write(skb, node, identity_of(identity), NULL, 0))
+		if (node && pod_tag_write(skb, node, identity & ~SENDER_MASQUERADED, NULL, 0))
 			return drop(skb, DROP_MALFORMED, EGRESS);
 		identity = IDENTITY_WORLD;
 	}

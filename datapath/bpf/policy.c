@@ -23,6 +23,7 @@
 #include "lib/held_netfilter.h"
 #include "lib/host_firewall.h"
 #include "lib/identity.h"
+#include "lib/intercept.h"
 #include "lib/nat.h"
 #include "lib/nat_pod_replies.h"
 #include "lib/net.h"
@@ -35,6 +36,7 @@
 #include "lib/policy_conntrack.h"
 #include "lib/policy_parse.h"
 #include "lib/policy_programs.h"
+#include "lib/policy_questions.h"
 #include "lib/policy_rules.h"
 #include "lib/policy_scope.h"
 #include "lib/proxy_redirect.h"
@@ -353,6 +355,8 @@ int judge_ingress(struct __sk_buff *skb)
 
 	if (!w || !packet_parse(skb, &w->packet))
 		return drop(skb, DROP_MALFORMED, INGRESS);
+	if (sender == QUESTION_VNI)
+		return answer_complete(skb, &w->eval);
 	ep = endpoint_lookup(&w->packet.dst);
 	if (!ep)
 		return drop(skb, DROP_NO_ENDPOINT, INGRESS);

@@ -243,7 +243,7 @@ func tag(fd int, self state.Self, identity uint32) error {
 	}
 
 	// The option is unsigned, so only the bits matter.
-	if err := unroot.SetSocketOption(fd, unix.SO_PRIORITY, int(int32(self.Priority|identity))); err != nil {
+	if err := unroot.SetSocketOption(fd, unix.SO_PRIORITY, int(int32(self.Priority^identity))); err != nil {
 		return optionError("SO_PRIORITY (it needs CAP_NET_ADMIN)", err)
 	}
 	return nil

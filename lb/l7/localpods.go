@@ -16,6 +16,8 @@ type LocalPods interface {
 	// Remote returns the identity of a client on another node, and the address that
 	// servers see for it.
 	Remote(a netip.Addr, ownCluster uint8) (who identity.Number, seen netip.Addr, ok bool)
+	// Behind returns the pod that has opened a connection from its node's address.
+	Behind(client, proxy netip.AddrPort) (pod identity.Number, ok bool)
 	Close() error
 }
 
@@ -44,13 +46,18 @@ func (n *newPods) mayHave(self state.Self, a netip.Addr) bool {
 }
 
 // identifyRemote gives an external client from another node of the mesh its identity, so that
-// the backends' rules for it apply. A peer's pod gets its node's IP, as at any node port.
+// the backends' rules for it apply. A peer's pod gets its node's IP, as at any node port. One that has
+// come outside the tunnel has that already, and only deny rules apply to it.
 func (n *newPods) identifyRemote(self state.Self, client *exchange.Client) {
 	pods := n.kernel.Load()
 	if pods == nil || self.ClusterID == 0 {
 		return
 	}
 
+	if pod, ok := (*pods).Behind(client.Address, client.Frontend); ok {
+		client.Pod.Identity = uint32(pod) | identity.Masqueraded | identity.Claimed
+		return
+	}
 	if who, seen, ok := (*pods).Remote(client.Address.Addr(), self.ClusterID); ok {
 		client.Pod.Identity = uint32(who) | identity.Masqueraded
 		client.Address = netip.AddrPortFrom(seen, client.Address.Port())

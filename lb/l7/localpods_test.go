@@ -20,6 +20,11 @@ func (p onePeer) Remote(a netip.Addr, _ uint8) (identity.Number, netip.Addr, boo
 	return p.identity, p.node, a == p.pod
 }
 
+// Behind has the pod connect from its node's address.
+func (p onePeer) Behind(client, _ netip.AddrPort) (identity.Number, bool) {
+	return p.identity, client.Addr() == p.node
+}
+
 func TestClientsFromOtherNodesKeepTheirIdentity(t *testing.T) {
 	peer := onePeer{
 		pod: netip.MustParseAddr("10.2.1.5"), node: netip.MustParseAddr("172.29.2.11"), identity: identity.Compose(2, 300),
@@ -34,6 +39,7 @@ func TestClientsFromOtherNodesKeepTheirIdentity(t *testing.T) {
 		tag        uint32
 	}{
 		"a peer's pod":                   {1, peer.pod, peer.node, uint32(peer.identity) | identity.Masqueraded},
+		"a pod outside the tunnel":       {1, peer.node, peer.node, uint32(peer.identity) | identity.Masqueraded | identity.Claimed},
 		"an external client":             {1, outside, outside, world},
 		"a datapath that lacks the flag": {0, peer.pod, peer.pod, world},
 	} {

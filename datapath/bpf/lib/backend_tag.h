@@ -78,26 +78,37 @@ __noinline int backends_compare(__u32 service, __u32 group)
 	return 0;
 }
 
-/* Like backend_tag_write, for the proxy's reply that nat_host_reply has translated. The proxy
- * chooses a backend per request, so the tag names an unknown pod unless all have one identity. */
-__noinline int proxy_tag_write(struct __sk_buff *skb, const struct node *node)
+/* Sets work->sender and work->to as backends_compare does, for all backends of the proxy's TCP port. The proxy
+ * chooses one per request, so that is an unknown pod unless all have one identity. Returns false if the
+ * proxy has no such port. */
+static __always_inline bool proxy_backends_compare(struct nat_work *work, const struct ip_addr *address, __be16 port)
 {
-	struct nat_work *work = nat_scratch();
-	const struct frontend *frontend;
-	const struct nat_tuple *t;
+	const struct frontend *frontend = frontend_lookup(address, port, IPPROTO_TCP);
 
-	if (!work || !reply_names_backend(&work->packet))
-		return 0;
-	t = &work->packet.tuple;
-	frontend = frontend_lookup(&t->src, t->sport, t->protocol);
-	if (!frontend || !frontend_is_l7(frontend, t->protocol))
-		return 0;
+	if (!frontend || !frontend_is_l7(frontend, IPPROTO_TCP))
+		return false;
 
 	work->sender = 0;
 	work->to.dport = 0;
 	backends_compare(frontend->service, GROUP_LOCAL);
 	backends_compare(frontend->service, GROUP_REMOTE);
-	if (!work->sender || (frontend->flags & FRONTEND_ROUTED))
-		return pod_tag_write(skb, node, 0, NULL, work->to.dport ?: t->sport);
-	return pod_tag_write(skb, node, work->sender, &work->to.dst, work->to.dport);
+	if (frontend->flags & FRONTEND_ROUTED)
+		work->sender = 0;
+	if (!work->to.dport)
+		work->to.dport = port;
+	return true;
+}
+
+/* Like backend_tag_write, for the proxy's reply that nat_host_reply has translated. */
+__noinline int proxy_tag_write(struct __sk_buff *skb, const struct node *node)
+{
+	struct nat_work *work = nat_scratch();
+	const struct nat_tuple *t;
+
+	if (!work || !reply_names_backend(&work->packet))
+		return 0;
+	t = &work->packet.tuple;
+	if (t->protocol != IPPROTO_TCP || !proxy_backends_compare(work, &t->src, t->sport))
+		return 0;
+	return pod_tag_write(skb, node, work->sender, work->sender ? &work->to.dst : NULL, work->to.dport);
 }

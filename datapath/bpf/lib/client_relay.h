@@ -4,6 +4,7 @@
 
 #include "addresses.h"
 #include "client_tag.h"
+#include "host_addresses.h"
 #include "identity.h"
 #include "net.h"
 #include "nodes.h"
@@ -47,6 +48,33 @@ __noinline int pod_tag_write(struct __sk_buff *skb, const struct node *node, __u
 	return bpf_skb_store_bytes(skb, ETH_ALEN, &mac, sizeof(mac), 0) != 0;
 }
 
+/* Like pod_tag_verify, for a claimed pod behind the address of its node; see sender_questions.h. Identities
+ * differ between clusters only in the cluster's ID, which that node tells. The address is kept as in
+ * client_verify. */
+static __noinline void asked_tag_verify(struct __sk_buff *skb, __u32 cluster, const struct ip_addr *source)
+{
+	const struct address *known = address_lookup(source);
+	const struct node *node = node_lookup(source);
+	const bool is_ours = is_host_address(source) || (known && known->owner == own_cluster);
+	struct pod_mac *mac = pod_mac(skb);
+	__u32 identity;
+
+	if (!mac)
+		return;
+	identity = pod_mac_identity(mac);
+	if (identity_is_reserved(identity))
+		identity = 0;
+	else if (node || is_ours)
+		identity = identity_in_cluster(identity, node ? node->cluster : own_cluster);
+	else if (identity_cluster(identity) != cluster)
+		identity = 0;
+	pod_mac_set_identity(mac, identity);
+
+	mac->flags |= POD_TAG_CLAIMED;
+	if (is_ours || (known && (known->owner != cluster || known->identity != IDENTITY_REMOTE_NODE)))
+		mac->flags &= ~(POD_TAG_ADDRESS | POD_TAG_AT_NODE);
+}
+
 /* Limits a tag from another cluster's node to what that node can vouch for: its own pods.
  *
  * Any other identity is a claim, which can only get the packet denied. Each cluster numbers
@@ -59,8 +87,13 @@ __noinline int pod_tag_verify(struct __sk_buff *skb, __u32 cluster)
 	struct pod_mac *mac;
 	__u32 identity;
 
-	if (pod_tag_address(skb, &address))
+	if (pod_tag_address(skb, &address)) {
+		if (pod_tag_is_at_node(skb)) {
+			asked_tag_verify(skb, cluster, &address);
+			return 0;
+		}
 		known = address_lookup(&address);
+	}
 	mac = pod_mac(skb);
 	if (!mac)
 		return 0;

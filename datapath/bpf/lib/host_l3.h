@@ -12,9 +12,12 @@
 #include "host_guard.h"
 #include "identity.h"
 #include "net.h"
+#include "origins.h"
 #include "outer_headers.h"
 #include "pod_side.h"
 #include "policy_call.h"
+#include "sender_questions.h"
+#include "sent_packets.h"
 #include "settings.h"
 #include "verdict.h"
 
@@ -76,24 +79,45 @@ static __always_inline int l3_drop(struct __sk_buff *skb, enum drop_reason reaso
 	return drop(skb, reason, direction);
 }
 
-/* Returns the verdict for an arriving packet that still has no header. */
+/* Reports whether a packet without a header is from a node that sender_questions.h asks. */
+__noinline int l3_is_from_asked_node(struct __sk_buff *skb)
+{
+	struct ip_ends ends;
+
+	return ip_ends_load(skb, 0, &ends) && asked_entry_at(&ends.src);
+}
+
+/* Returns the verdict for an arriving packet that still has no header. In chained mode, netfilter
+ * may lead it to a pod. */
 static __always_inline int l3_to_stack(struct __sk_buff *skb)
 {
+	bool asks;
+	int verdict;
+
 	if (guard_rejects(skb, 0, INGRESS))
 		return l3_drop(skb, DROP_NOT_A_ROUTER, INGRESS);
-	if (!l3_needs_policy(skb, INGRESS) || l3_is_vxlan(skb))
+	asks = chained_cluster && may_need_question(skb) && l3_is_from_asked_node(skb);
+	if ((!asks && !l3_needs_policy(skb, INGRESS)) || l3_is_vxlan(skb))
 		return PASS;
 	if (!l3_add_ethernet(skb))
 		return drop(skb, DROP_MALFORMED, INGRESS);
+
+	if (asks && (verdict = ask_for_sender(skb)) != PASS)
+		return verdict == TC_ACT_SHOT ? drop(skb, DROP_NO_TUNNEL, INGRESS) : verdict;
 	return host_policy_call(skb, INGRESS, IDENTITY_WORLD);
 }
 
-/* Returns why a packet without a header must not leave, or 0. */
+/* Returns why a packet without a header must not leave, or 0. Records it if it is the host's. */
 static __always_inline int l3_check_leaving(struct __sk_buff *skb)
 {
 	if (guard_rejects(skb, 0, EGRESS))
 		return DROP_NOT_A_ROUTER;
-	return escapes_tunnel(skb, 0) && !l3_is_vxlan(skb) ? DROP_UNENCRYPTED : 0;
+	if (escapes_tunnel(skb, 0) && !l3_is_vxlan(skb))
+		return DROP_UNENCRYPTED;
+
+	if (!skb->ingress_ifindex)
+		sent_by_host_l3(skb);
+	return 0;
 }
 
 /* A tail call replaces only this function, so its caller gets the verdict. The function is

@@ -42,14 +42,20 @@ static __always_inline __u32 identity_of(__u32 sender)
 	return sender & ~SENDER_FLAGS;
 }
 
-/* The L7 proxy sets its sockets' priority to this tag (identity.ProxyTag) plus the
- * client's identity, and SENDER_MASQUERADED for a client from another node. Pods cannot
+/* The L7 proxy sets its sockets' priority to this tag (identity.ProxyTag) XOR the
+ * client as a sender, which has flags if it is from another node. Pods cannot
  * forge it, because the kernel clears the priority when a packet leaves the pod. */
 #define PROXY_TAG 0xcb000000
-#define PROXY_TAG_MASK (0xff000000 & ~SENDER_MASQUERADED)
+#define PROXY_TAG_MASK (0xff000000 & ~SENDER_FLAGS)
 
 /* The socket priority of the policy proxy's upstream legs: policy.OnwardTag. */
 #define UPSTREAM_TAG 0xca000004
+
+/* Reports whether a priority is the proxy's tag. */
+static __always_inline bool is_proxy_tag(__u32 priority)
+{
+	return !((priority ^ PROXY_TAG) & PROXY_TAG_MASK);
+}
 
 /* Removes the proxy's tag from a packet, and returns the client as a sender, or 0 if
  * there is no tag. */
@@ -57,8 +63,8 @@ static __always_inline __u32 identity_take_tag(struct __sk_buff *skb)
 {
 	const __u32 priority = skb->priority;
 
-	if ((priority & PROXY_TAG_MASK) != PROXY_TAG)
+	if (!is_proxy_tag(priority))
 		return 0;
 	skb->priority = 0;
-	return priority & ~PROXY_TAG_MASK;
+	return priority ^ PROXY_TAG;
 }

@@ -4,6 +4,7 @@
 #pragma once
 
 #include "addresses.h"
+#include "backend_questions.h"
 #include "client_relay.h"
 #include "client_tag.h"
 #include "deliver.h"
@@ -84,10 +85,26 @@ __noinline int take_asked_sender(struct __sk_buff *skb)
 	return source && !identity_is_reserved(source->identity) ? 0 : pod | SENDER_FLAGS;
 }
 
-/* Reports whether a backend's node understands such a sender, and trusts this node with its address. */
-static __always_inline bool takes_asked_senders(const struct node *node)
+/* Like take_asked_sender, for a backend's node. That must understand such a sender, and learns of no
+ * pod that a scope hides from it. */
+__noinline int asked_sender_for(struct __sk_buff *skb, const struct node *node)
 {
-	return node->cluster == own_cluster && asked_node_at(&node->address);
+	const __u32 pod = node && asked_entry_at(&node->address) ? take_asked_sender(skb) : 0;
+
+	return node && identity_cluster(pod) == own_cluster && scope_hides(node->cluster, identity_of(pod)) ? 0 : pod;
+}
+
+/* Tells the proxy who is behind an external SYN in the scratch space, if its source is asked. Returns 0. */
+__noinline int note_proxied_sender(struct __sk_buff *skb)
+{
+	struct nat_work *work = nat_scratch();
+
+	if (!work || !l7_has_address(&work->to.dst) || !asked_entry_at(&work->to.src))
+		return 0;
+
+	work->key = work->to;
+	question_note_add(work, NOTE_PROXIED, (__u32)take_asked_sender(skb), 0);
+	return 0;
 }
 
 /* Returns the length of what follows an external packet in the tunnel. */
@@ -140,8 +157,8 @@ static __always_inline int to_remote_backend(struct __sk_buff *skb, const struct
 	 * pass for an external one. */
 	if (is_peer_pod(sender))
 		peer_pod = sender;
-	else if (!tunneled && origin_get(skb) && takes_asked_senders(node))
-		peer_pod = take_asked_sender(skb);
+	else if (!tunneled && origin_get(skb))
+		peer_pod = asked_sender_for(skb, node);
 	if (identity_cluster(sender) != own_cluster || !is_pod_side(&to->src)) {
 		sender = IDENTITY_WORLD;
 		known = !tunneled;
@@ -174,6 +191,15 @@ static __always_inline int to_backend(struct __sk_buff *skb, const struct packet
 		const int reason = datagram_hold(skb);
 
 		return reason ? drop(skb, reason, INGRESS) : bpf_redirect(tunnel_ifindex, 0);
+	}
+
+	if (!tunneled && serves && (is_syn(n) || can_be_held(n)) && senders_are_asked()) {
+		const int verdict = ask_about_backend(skb);
+
+		if (verdict != PASS)
+			return verdict == TC_ACT_SHOT ? drop(skb, DROP_NO_TUNNEL, INGRESS) : verdict;
+		if (is_syn(n))
+			note_proxied_sender(skb);
 	}
 
 	ep = endpoint_lookup(&to->dst);

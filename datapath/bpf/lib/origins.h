@@ -21,6 +21,8 @@ enum origin_need {
 	ORIGINS_OF_OWN_PODS = 2,
 	ORIGINS_OF_OUTSIDERS = 4,
 	ORIGINS_BY_QUESTION = 8, /* in every mode; see sender_questions.h */
+	ORIGINS_DENY_BACKENDS = 16, /* in every mode: an egress rule denies pods; see backend_questions.h */
+	ORIGINS_DENY_CLIENTS = 32, /* an ingress rule does. Only the next agent reads this. */
 };
 
 /* The tag is in two fields that forwarding, NAT and queues preserve, unlike the priority. The
@@ -115,8 +117,14 @@ __noinline int origin_sender(__u64 origin)
 struct origin_note {
 	__u64 written; /* in ns since boot */
 	__u64 origin; /* on the receiving node */
-	__u32 link; /* on the sending node: where the packet continues */
-	__s32 more; /* if the origin asks: how many such datagrams have yet to arrive, less one */
+	union {
+		__u32 link; /* on the sending node: where the packet continues */
+		__u32 backend_allowed; /* NOTE_ANSWERED: when the sender's node last allowed the backend, or 0 */
+	};
+	union {
+		__s32 more; /* if the origin asks: how many such datagrams have yet to arrive, less one */
+		__u32 needs_backend; /* NOTE_ANSWERED: set if that node must allow it */
+	};
 };
 
 static __always_inline bool note_expects_asking(const struct origin_note *note)
@@ -128,11 +136,16 @@ static __always_inline bool note_expects_asking(const struct origin_note *note)
 enum note_space {
 	/* Those of sender_questions.h: */
 	NOTE_PENDING = 1, /* by tuple. Its link is the packet's, and its origin the destination MAC. */
-	NOTE_ANSWERED, /* by a datagram's tuple */
+	NOTE_ANSWERED, /* by tuple */
 	NOTE_SILENCE, /* by a node's address: written with the first question since its last answer */
 	/* That of backend_confirmation.h, by a backend's address. Its origin is the identity, and more
 	 * is set once a renewal is under way. */
 	NOTE_CONFIRMED,
+	/* That of backend_questions.h: NOTE_PENDING for a SYN-ACK, by its SYN's tuple. */
+	NOTE_PENDING_REPLY,
+	/* For the L7 proxy, by a connection's translated tuple. Its origin is a sender, or 0 for a node
+	 * itself; see ../../localpods.go. */
+	NOTE_PROXIED,
 };
 
 /* By the tuple that a packet has between the nodes. */

@@ -43,6 +43,10 @@ struct {
  * goes to the load balancer once it is allowed. */
 #define CB_BALANCE 1
 
+/* PROGRAM_INGRESS completes an answer if the sender is QUESTION_VNI; see policy_questions.h. This word
+ * of skb->cb then has the cluster of the node that asks. */
+#define CB_ASKING_CLUSTER 1
+
 /* Added to the sender's identity in a call to PROGRAM_TO_NODE; see returned_packets.h. */
 enum server_flag {
 	SERVER_ASKED = 1 << 28, /* another cluster's packet is for a server of the node */

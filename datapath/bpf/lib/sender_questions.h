@@ -1,7 +1,7 @@
 /* The pod behind a node's address, in a packet that has come over the network.
  *
  * A pod's connection to a load balancer's IP does not take the tunnel, so it arrives from its node's
- * address. While an ingress rule denies pods, the receiver sends such a SYN or datagram through the
+ * address. While a rule of the mesh denies pods, the receiver sends such a SYN or datagram through the
  * tunnel to that node, which returns it with the sender; see sent_packets.h. The packet then arrives
  * on its link again, with a tag of origins.h. See docs/develop/netfilter.md. */
 #pragma once
@@ -9,6 +9,7 @@
 #include "addresses.h"
 #include "alias_ranges.h"
 #include "aliases.h"
+#include "cilium.h"
 #include "conn_tuple.h"
 #include "drops.h"
 #include "endpoints.h"
@@ -23,6 +24,7 @@
 #include "peer_scope.h"
 #include "pmtu.h"
 #include "protocols.h"
+#include "question_header.h"
 #include "sent_packets.h"
 #include "socket_state.h"
 #include "tunnel.h"
@@ -41,28 +43,21 @@
  * conntrack reserves the tuple for 30 s. */
 #define ANSWER_RENEWAL (10 * SECOND)
 #define ANSWER_LIFETIME (25 * SECOND)
-
-/* Each value makes the source MAC a locally administered unicast one. */
-enum question_kind {
-	QUESTION = 2,
-	ANSWER = 6,
-};
-
-/* Takes the place of the inner Ethernet header. */
-struct question_header {
-	__u8 local[2]; /* makes the destination MAC a locally administered unicast one */
-	__be32 v4; /* in an answer about an IPv4 packet: the pod's real address */
-	__u8 kind; /* enum question_kind */
-	__u8 cut; /* nonzero if this is only the start of a packet that has gone ahead */
-	__be16 identity; /* in an answer: the lower 16 bits, IDENTITY_HOST for the node, or 0 if unknown */
-	__u8 unused[2];
-} __attribute__((packed));
+/* A flow's backend is named again after about a second, because it or the rules may change. In the
+ * ticks of sent_packets.h. */
+#define BACKEND_RENEWAL 60
 
 /* Not inlined, like the next functions, to keep their map keys apart on the stack. */
-static __noinline const struct node *asked_node_at(const struct ip_addr *a)
+static __noinline const struct address *asked_entry_at(const struct ip_addr *a)
 {
 	const struct address_key key = { .prefix_len = ADDRESS_FULL_PREFIX, .cluster = SPACE_ASKED_NODES, .address = *a };
-	const struct address *entry = bpf_map_lookup_elem(&addresses, &key);
+
+	return bpf_map_lookup_elem(&addresses, &key);
+}
+
+static __noinline const struct node *asked_node_at(const struct ip_addr *a)
+{
+	const struct address *entry = asked_entry_at(a);
 	const struct node *node = entry ? node_lookup(&entry->tunnel) : NULL;
 
 	/* A peer must not get another machine's packets by claiming its address. */
@@ -105,9 +100,9 @@ static __always_inline bool may_be_between_pods(struct __sk_buff *skb, struct na
 }
 
 /* Returns the note of a kind for work->key, if it is younger than a limit. */
-static __always_inline const struct origin_note *question_note_find(struct nat_work *work, __u8 kind, __u64 limit)
+static __always_inline struct origin_note *question_note_find(struct nat_work *work, __u8 kind, __u64 limit)
 {
-	const struct origin_note *note;
+	struct origin_note *note;
 
 	work->key.cluster = kind;
 	note = bpf_map_lookup_elem(&origins, &work->key);
@@ -122,12 +117,21 @@ static __noinline void question_note_add(struct nat_work *work, __u8 kind, __u64
 	bpf_map_update_elem(&origins, &work->key, &note, BPF_ANY);
 }
 
-/* Returns the origin of a packet that no answer explains. */
-static __always_inline __u64 origin_without_answer(struct nat_work *work)
+/* Returns the answer about an earlier datagram of the flow. Each SYN gets its own. */
+static __always_inline const struct origin_note *earlier_answer(struct nat_work *work, __u64 limit)
 {
-	const struct origin_note *earlier = question_note_find(work, NOTE_ANSWERED, ANSWER_LIFETIME);
+	return work->key.protocol == IPPROTO_UDP ? question_note_find(work, NOTE_ANSWERED, limit) : NULL;
+}
 
-	return earlier ? earlier->origin : ORIGIN_UNKNOWN_POD;
+/* Reports whether the sender's node must allow the backend first; see backend_questions.h. */
+static __always_inline bool backend_is_due(const struct origin_note *answer)
+{
+	return answer->needs_backend && (!answer->backend_allowed || sent_now() - answer->backend_allowed > BACKEND_RENEWAL);
+}
+
+static __always_inline void backend_set_allowed(struct origin_note *answer)
+{
+	answer->backend_allowed = sent_now() ?: 1;
 }
 
 /* Counts a question to a node, and reports whether that has stopped answering. */
@@ -158,14 +162,34 @@ static __always_inline void origin_replace(struct __sk_buff *skb, __u64 origin)
 	origin_set(skb, origin);
 }
 
-/* Lets a copy of a packet go on without an answer, and cuts the packet down to what its print covers. */
+/* Tags the packet with the tuple work->key according to an answer, which may be NULL. A datagram then
+ * asks netfilter for its backend, if that is due; see held_netfilter.h. */
+static __noinline void origin_from_answer(struct __sk_buff *skb, const struct nat_work *work, const struct origin_note *answer)
+{
+	__u64 origin = answer ? answer->origin : ORIGIN_UNKNOWN_POD;
+
+	if (chained_cluster && !beside_cilium && answer && work->key.protocol == IPPROTO_UDP && backend_is_due(answer)) {
+		if (!origin) /* A hidden pod is an outsider. */
+			origin = origin_make(ORIGIN_TAGGED | ORIGIN_SUSPECTED | ORIGIN_ADDRESS, ip_addr_to_v4(&work->key.src));
+		origin |= (__u64)ORIGIN_ASKS << 32;
+	}
+	origin_replace(skb, origin);
+}
+
+/* Lets a copy of a packet go on without an answer. */
 static __always_inline bool send_ahead(struct __sk_buff *skb, struct nat_work *work)
+{
+	origin_from_answer(skb, work, earlier_answer(work, ANSWER_LIFETIME));
+	skb->mark = MARK_ASKED;
+	return !bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS);
+}
+
+/* Cuts a packet down to what its print covers. */
+static __always_inline bool question_cut(struct __sk_buff *skb)
 {
 	const __u32 kept = (alias_transport(skb) >> 8) + UDP_HEADER_LEN + PRINTED_PAYLOAD;
 
-	origin_replace(skb, origin_without_answer(work));
-	skb->mark = MARK_ASKED;
-	return !bpf_clone_redirect(skb, skb->ifindex, BPF_F_INGRESS) && (skb->len <= kept || !bpf_skb_change_tail(skb, kept, 0));
+	return skb->len <= kept || !bpf_skb_change_tail(skb, kept, 0);
 }
 
 /* Readies a question or an answer for the tunnel. Its addresses are the network's, so they get no alias. */
@@ -177,25 +201,42 @@ static __noinline bool question_prepare(struct __sk_buff *skb, const struct node
 	return (node->mode == NODE_PLAIN || node->mode == NODE_WIREGUARD) && tunnel_set_key(skb, node, QUESTION_VNI, oversized);
 }
 
-/* Turns the packet in the scratch space into a question. Returns the tc verdict. */
-static __always_inline int question_send(struct __sk_buff *skb, struct nat_work *work, const struct node *node)
+/* Counts a question, and reports whether its packet would not return. Linux fragments only an IPv4
+ * tunnel's packets. */
+static __always_inline bool cannot_make_trip(struct __sk_buff *skb, const struct nat_work *work, const struct node *node)
+{
+	return is_silent(node) || (segment_len(skb, &work->headers) > node->mtu && !ip_addr_is_v4(&node->remote));
+}
+
+/* Notes the packet in the scratch space as pending, and sends it with a header. Returns the tc verdict. */
+static __always_inline int question_transmit(struct __sk_buff *skb, struct nat_work *work, const struct node *node,
+					     const struct question_header *header, enum note_space pending)
 {
 	const bool oversized = segment_len(skb, &work->headers) > node->mtu;
-	struct question_header header = { .local = { 2 }, .kind = QUESTION };
 	__u64 mac = 0;
 
 	if (bpf_skb_load_bytes(skb, 0, &mac, ETH_ALEN))
 		return TC_ACT_SHOT;
-	question_note_add(work, NOTE_PENDING, mac, skb->ifindex);
+	question_note_add(work, pending, mac, skb->ifindex);
 
-	/* Linux fragments only an IPv4 tunnel's packets. */
-	header.cut = is_silent(node) || (oversized && !ip_addr_is_v4(&node->remote));
-	if (header.cut && !send_ahead(skb, work))
+	if ((header->flags & QUESTION_CUT) && !question_cut(skb))
 		return TC_ACT_SHOT;
-
-	if (bpf_skb_store_bytes(skb, 0, &header, sizeof(header), 0) || !question_prepare(skb, node, oversized))
+	if (bpf_skb_store_bytes(skb, 0, header, sizeof(*header), 0) || !question_prepare(skb, node, oversized))
 		return TC_ACT_SHOT;
 	return bpf_redirect(tunnel_ifindex, 0);
+}
+
+/* Turns the packet in the scratch space into a question about its sender. Returns the tc verdict. */
+static __always_inline int question_send(struct __sk_buff *skb, struct nat_work *work, const struct node *node)
+{
+	struct question_header header = { .local = QUESTION_LOCAL_MAC, .kind = QUESTION };
+
+	if (cannot_make_trip(skb, work, node)) {
+		header.flags = QUESTION_CUT;
+		if (!send_ahead(skb, work))
+			return TC_ACT_SHOT;
+	}
+	return question_transmit(skb, work, node, &header, NOTE_PENDING);
 }
 
 /* Reports whether the stack could reassemble a SYN from a fragment that lacks the flags. */
@@ -242,11 +283,11 @@ __noinline int ask_for_sender(struct __sk_buff *skb)
 	if (!may_be_between_pods(skb, work, node) || question_note_find(work, 0, ORIGIN_LIFETIME))
 		return PASS;
 
-	note = question_note_find(work, NOTE_ANSWERED, ANSWER_RENEWAL);
-	if (!note && node->mode != NODE_CLOSED)
+	note = earlier_answer(work, ANSWER_RENEWAL);
+	if ((!note || note->origin == ORIGIN_UNKNOWN_POD) && node->mode != NODE_CLOSED)
 		return question_send(skb, work, node);
 
-	origin_replace(skb, note ? note->origin : origin_without_answer(work));
+	origin_from_answer(skb, work, note ?: earlier_answer(work, ANSWER_LIFETIME));
 	return PASS;
 }
 
@@ -295,39 +336,72 @@ static __always_inline __u64 answer_origin(const struct __sk_buff *skb, const st
 	return v4 ? origin_make(ORIGIN_TAGGED | ORIGIN_SUSPECTED | ORIGIN_ADDRESS, v4) : ORIGIN_UNKNOWN_POD;
 }
 
-/* Notes an answer, and restores its packet, which continues on work->link unless that is 0.
- * Returns 0 or an enum drop_reason. */
-__noinline int answer_accept(struct __sk_buff *skb, const struct ip_addr *from)
+/* Restores a packet with the tuple work->key that a node has returned, and sets work->link to where it
+ * continues. Returns 0 or an enum drop_reason. */
+static __always_inline int answer_match(struct __sk_buff *skb, struct nat_work *work, const struct ip_addr *from,
+					enum note_space kind)
 {
-	struct nat_work *work = nat_scratch();
+	const struct node *node = asked_node_at(&work->key.src);
 	const struct origin_note *pending;
-	struct question_header header;
-	const struct node *node;
-	__u64 origin, mac;
+	__u64 mac;
 
-	if (!work || !from || bpf_skb_load_bytes(skb, 0, &header, sizeof(header)) || !question_key(skb, work))
-		return DROP_MALFORMED;
-	node = asked_node_at(&work->headers.src);
 	if (!node || !ip_addr_equal(&node->address, from))
 		return DROP_FOREIGN_IDENTITY;
 
 	/* Any other packet has not passed the network's firewalls. */
-	pending = question_note_find(work, NOTE_PENDING, ORIGIN_LIFETIME);
+	pending = question_note_find(work, kind, ORIGIN_LIFETIME);
 	if (!pending)
 		return DROP_NO_CONNECTION;
-	work->link = header.cut ? 0 : pending->link;
+	work->link = pending->link;
 	mac = pending->origin;
 	if (bpf_skb_store_bytes(skb, 0, &mac, ETH_ALEN, 0))
 		return DROP_MALFORMED;
+
 	end_silence(&node->address);
+	return 0;
+}
 
-	origin = answer_origin(skb, node, bpf_ntohs(header.identity), header.v4);
-	if (origin == ORIGIN_UNKNOWN_POD)
-		origin = origin_without_answer(work);
-	else if (work->key.protocol == IPPROTO_UDP)
-		question_note_add(work, NOTE_ANSWERED, origin, 0);
+/* Notes an answer about work->key, and tags its packet. One without a sender leaves the flow what it was. */
+static __noinline void answer_apply(struct __sk_buff *skb, struct nat_work *work, __u64 origin, bool needs_backend)
+{
+	struct origin_note answer = { .written = bpf_ktime_get_coarse_ns(), .origin = origin, .needs_backend = needs_backend };
+	const struct origin_note *earlier = earlier_answer(work, ANSWER_LIFETIME);
 
-	origin_replace(skb, origin);
+	if (earlier && origin == ORIGIN_UNKNOWN_POD && earlier->origin != origin) {
+		origin_from_answer(skb, work, earlier);
+		return;
+	}
+	if (earlier)
+		answer.backend_allowed = earlier->backend_allowed;
+
+	/* In chained mode, the note spares the SYN-ACK its question. */
+	work->key.cluster = NOTE_ANSWERED;
+	if (work->key.protocol == IPPROTO_UDP || needs_backend || chained_cluster)
+		bpf_map_update_elem(&origins, &work->key, &answer, BPF_ANY);
+	origin_from_answer(skb, work, &answer);
+}
+
+/* Notes an answer about a sender, and restores its packet, which continues on work->link unless that is 0.
+ * Returns 0 or an enum drop_reason. */
+__noinline int answer_accept(struct __sk_buff *skb, const struct ip_addr *from)
+{
+	const struct node *node = from ? node_lookup(from) : NULL;
+	struct nat_work *work = nat_scratch();
+	struct question_header header;
+	bool needs_backend;
+	int reason;
+
+	if (!work || !from || !node || bpf_skb_load_bytes(skb, 0, &header, sizeof(header)) || !question_key(skb, work))
+		return DROP_MALFORMED;
+	reason = answer_match(skb, work, from, NOTE_PENDING);
+	if (reason)
+		return reason;
+	if (header.flags & QUESTION_CUT)
+		work->link = 0;
+
+	/* Within a chained cluster, origins.h names the backends. */
+	needs_backend = (header.flags & ANSWER_NEEDS_BACKEND) && node->cluster != chained_cluster;
+	answer_apply(skb, work, answer_origin(skb, node, bpf_ntohs(header.identity), header.v4), needs_backend);
 	skb->mark = MARK_ASKED;
 	return 0;
 }
@@ -338,43 +412,25 @@ __noinline int question_answer(struct __sk_buff *skb, const struct ip_addr *from
 	const struct node *node = from ? node_lookup(from) : NULL;
 	struct nat_work *work = nat_scratch();
 	struct question_header *header;
-	__u64 sender;
+	struct ip_addr pod = {};
+	__u32 sender;
 
 	if (!work || !node)
 		return DROP_UNKNOWN_NODE;
 
 	/* A hidden pod is the external client that it is without the mesh. */
-	sender = sent_packet_sender(skb);
-	if (!identity_is_reserved(sender >> 32) && scope_hides(node->cluster, sender >> 32))
-		sender = (__u64)IDENTITY_HOST << 32;
+	sender = sent_packet_sender(skb, &pod);
+	if (!identity_is_reserved(sender) && scope_hides(node->cluster, sender))
+		sender = IDENTITY_HOST;
 
 	header = packet_at(skb, 0, sizeof(*header));
 	if (!header)
 		return DROP_MALFORMED;
 	header->kind = ANSWER;
-	header->identity = bpf_htons(sender >> 32);
-	header->v4 = sender;
-
-	return question_prepare(skb, node, segment_len(skb, &work->headers) > node->mtu) ? 0 : DROP_NO_TUNNEL;
-}
-
-/* Handles a node's packet with QUESTION_VNI, and returns the tc verdict. */
-static __always_inline int question_receive(struct __sk_buff *skb, const struct node *node)
-{
-	struct nat_work *work = nat_scratch();
-	const struct question_header *header;
-	int reason;
-
-	if (!work || !packet_parse(skb, &work->headers) || !(header = packet_at(skb, 0, sizeof(*header))))
-		return drop(skb, DROP_MALFORMED, INGRESS);
-
-	if (header->kind == QUESTION) {
-		reason = question_answer(skb, &node->address);
-		return reason ? drop(skb, reason, INGRESS) : bpf_redirect(tunnel_ifindex, 0);
+	if (!(header->flags & QUESTION_BACKEND)) {
+		header->identity = bpf_htons(sender);
+		header->v4 = identity_is_reserved(sender) ? 0 : ip_addr_to_v4(&pod);
 	}
 
-	reason = header->kind == ANSWER ? answer_accept(skb, &node->address) : DROP_MALFORMED;
-	if (reason)
-		return drop(skb, reason, INGRESS);
-	return work->link ? bpf_redirect(work->link, BPF_F_INGRESS) : TC_ACT_SHOT; /* Consumed, so not counted as a drop. */
+	return question_prepare(skb, node, segment_len(skb, &work->headers) > node->mtu) ? 0 : DROP_NO_TUNNEL;
 }

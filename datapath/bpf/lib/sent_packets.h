@@ -12,7 +12,7 @@
 #include "nodes.h"
 #include "protocols.h"
 
-/* For each of TCP and UDP, so that a stream of datagrams displaces no SYN. 1.5 MiB in all. */
+/* For each of TCP and UDP, so that a stream of datagrams displaces no SYN. 2.5 MiB in all. */
 #define SENT_PACKET_BITS 15
 
 /* Times are in ticks of 17 ms. A record lasts 2 s. */
@@ -28,7 +28,7 @@ struct sent_packet {
 	__u32 written;
 	__u32 contested; /* when another identity has last sent the same packet, or 0 */
 	__u32 identity;
-	__be32 v4; /* the pod's address, for an IPv4 packet */
+	struct ip_addr pod;
 };
 
 /* By the print. An array, because every datagram to the network writes it. */
@@ -53,13 +53,13 @@ static __always_inline __u64 print_add(__u64 print, __u64 word)
 }
 
 /* Covers the IPv4 ID or the flow label too, which tell equal datagrams of two sockets apart. */
-static __always_inline __u64 datagram_print(struct __sk_buff *skb, __u32 at)
+static __always_inline __u64 datagram_print(struct __sk_buff *skb, __u32 network, __u32 at)
 {
-	const __be32 *ip = packet_at(skb, ETH_HLEN, 2 * sizeof(*ip));
 	__u64 words[PRINTED_PAYLOAD / 8] = {}, print, len;
 	__be16 stated;
+	__be32 ip[2];
 
-	if (!ip)
+	if (bpf_skb_load_bytes(skb, network, ip, sizeof(ip)))
 		return 0;
 	print = skb->protocol == bpf_htons(ETH_P_IP) ? ip[1] & bpf_htonl(0xffff0000) : ip[0] & bpf_htonl(0xfffff);
 	print = print_add(0, print);
@@ -80,21 +80,30 @@ static __always_inline __u64 datagram_print(struct __sk_buff *skb, __u32 at)
 }
 
 /* A SYN is known by its sequence number. */
-static __always_inline __u64 syn_print(struct __sk_buff *skb, __u32 at)
+static __always_inline __u64 sequence_print(__be32 sequence)
 {
-	__u32 head[4];
-
-	if (bpf_skb_load_bytes(skb, at, head, sizeof(head)) || (((__u8 *)head)[TCP_FLAGS] & (TCP_SYN | TCP_ACK)) != TCP_SYN)
-		return 0;
-	return (print_add(0, head[1]) | 3) - 1;
+	return (print_add(0, sequence) | 3) - 1;
 }
 
-/* Returns the print of a SYN or a datagram, whose lowest bit is set for the latter, or 0. */
-__noinline __u64 packet_print(struct __sk_buff *skb, __u32 transport)
+/* Returns the print of a SYN or, with is_reply, that of the SYN which a SYN-ACK acknowledges. Returns 0
+ * for other segments. */
+static __always_inline __u64 syn_print(struct __sk_buff *skb, __u32 at, bool is_reply)
+{
+	const __u8 flags = is_reply ? TCP_SYN | TCP_ACK : TCP_SYN;
+	__be32 head[4];
+
+	if (bpf_skb_load_bytes(skb, at, head, sizeof(head)) || (((__u8 *)head)[TCP_FLAGS] & (TCP_SYN | TCP_ACK)) != flags)
+		return 0;
+	return sequence_print(is_reply ? bpf_htonl(bpf_ntohl(head[2]) - 1) : head[1]);
+}
+
+/* Returns the print of a SYN or a datagram, whose lowest bit is set for the latter, or 0. network is the
+ * offset of the IP header, and transport is like the result of alias_transport. */
+__noinline __u64 packet_print(struct __sk_buff *skb, __u32 network, __u32 transport)
 {
 	if ((transport & 0xff) == IPPROTO_TCP)
-		return syn_print(skb, transport >> 8);
-	return (transport & 0xff) == IPPROTO_UDP ? datagram_print(skb, transport >> 8) : 0;
+		return syn_print(skb, transport >> 8, false);
+	return (transport & 0xff) == IPPROTO_UDP ? datagram_print(skb, network, transport >> 8) : 0;
 }
 
 static __always_inline struct sent_packet *sent_packet_slot(__u64 print)
@@ -109,10 +118,9 @@ static __always_inline __u32 sent_now(void)
 	return bpf_ktime_get_coarse_ns() >> SENT_TICK_SHIFT;
 }
 
-/* Returns 0. */
-__noinline int sent_packet_record(struct __sk_buff *skb, __u32 identity, __u32 v4)
+/* pod is NULL for the host. Returns 0. */
+__noinline int sent_print_record(__u64 print, __u32 identity, const struct ip_addr *pod)
 {
-	const __u64 print = packet_print(skb, alias_transport(skb));
 	struct sent_packet *sent = sent_packet_slot(print);
 	__u32 now;
 
@@ -128,16 +136,23 @@ __noinline int sent_packet_record(struct __sk_buff *skb, __u32 identity, __u32 v
 	/* The print is written first and read last, so that it never vouches for another packet's sender. */
 	*(volatile __u64 *)&sent->print = print;
 	*(volatile __u32 *)&sent->identity = identity;
-	sent->v4 = v4;
+	if (pod)
+		sent->pod = *pod;
 	sent->written = now;
 	return 0;
+}
+
+/* Like sent_print_record. */
+__noinline int sent_packet_record(struct __sk_buff *skb, __u32 identity, const struct ip_addr *pod)
+{
+	return sent_print_record(packet_print(skb, ETH_HLEN, alias_transport(skb)), identity, pod);
 }
 
 /* Records a pod's packet that leaves the mesh. */
 static __always_inline void sent_by_pod(struct __sk_buff *skb, const struct packet *p, __u32 identity)
 {
 	if (p->protocol != IPPROTO_TCP || p->fragment || !tcp_lacks_syn(skb, ETH_HLEN + p->header_len))
-		sent_packet_record(skb, identity, ip_addr_to_v4(&p->src));
+		sent_packet_record(skb, identity, &p->src);
 }
 
 /* Records one of the host's own packets on an uplink. Tunnels between nodes would displace all
@@ -155,20 +170,59 @@ __noinline int sent_by_host(struct __sk_buff *skb)
 	ports = p.protocol == IPPROTO_UDP ? packet_at(skb, ETH_HLEN + p.header_len, 2 * sizeof(*ports)) : NULL;
 	if (ports && !is_in_node_port_range(ports[1]) && node_lookup(&p.dst))
 		return 0;
-	return sent_packet_record(skb, IDENTITY_HOST, 0);
+	return sent_packet_record(skb, IDENTITY_HOST, NULL);
 }
 
-/* Returns the identity that has sent a packet above its IPv4 address, or 0 if that is unknown. */
-__noinline __u64 sent_packet_sender(struct __sk_buff *skb)
+/* Like sent_by_host, on a device without a link-layer header. It reads only plain IP headers. */
+__noinline int sent_by_host_l3(struct __sk_buff *skb)
 {
-	const __u64 print = packet_print(skb, alias_transport(skb));
-	const volatile struct sent_packet *sent = sent_packet_slot(print);
-	const __u32 now = sent_now();
-	__u64 sender;
+	const bool v4 = skb->protocol == bpf_htons(ETH_P_IP);
+	struct ip_addr dst;
+	__be16 ports[2];
+	__u32 protocol, at;
 
-	if (!sent || now - sent->written >= SENT_LIFETIME || (sent->contested && now - sent->contested < SENT_LIFETIME))
+	if (v4) {
+		struct iphdr ip;
+
+		if (bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)) || (ip.frag_off & bpf_htons(IPV4_FRAGMENT_OFFSET)))
+			return 0;
+		dst = ip_addr_v4(ip.daddr);
+		protocol = ip.protocol;
+		at = ip.ihl * 4;
+	} else {
+		struct ipv6hdr ip;
+
+		if (skb->protocol != bpf_htons(ETH_P_IPV6) || bpf_skb_load_bytes(skb, 0, &ip, sizeof(ip)))
+			return 0;
+		__builtin_memcpy(&dst, &ip.daddr, sizeof(dst));
+		protocol = ip.nexthdr;
+		at = sizeof(ip);
+	}
+
+	if (protocol == IPPROTO_UDP && !bpf_skb_load_bytes(skb, at, ports, sizeof(ports)) &&
+	    !is_in_node_port_range(ports[1]) && node_lookup(&dst))
+		return 0;
+	return sent_print_record(packet_print(skb, 0, at << 8 | protocol), IDENTITY_HOST, NULL);
+}
+
+/* Returns the identity that has sent a packet, or the SYN that it acknowledges, and sets *pod to a pod's
+ * address. Returns 0 if that is unknown. */
+__noinline int sent_packet_sender(struct __sk_buff *skb, struct ip_addr *pod)
+{
+	const __u32 transport = alias_transport(skb), now = sent_now();
+	const volatile struct sent_packet *sent;
+	__u64 print = packet_print(skb, ETH_HLEN, transport);
+	__u32 identity;
+
+	if (!print && (transport & 0xff) == IPPROTO_TCP)
+		print = syn_print(skb, transport >> 8, true);
+	sent = sent_packet_slot(print);
+	if (!pod || !sent || now - sent->written >= SENT_LIFETIME ||
+	    (sent->contested && now - sent->contested < SENT_LIFETIME))
 		return 0;
 
-	sender = (__u64)sent->identity << 32 | sent->v4;
-	return sent->print == print ? sender : 0;
+	identity = sent->identity;
+	*pod = ((const struct sent_packet *)sent)->pod;
+	asm volatile("" ::: "memory");
+	return sent->print == print ? identity : 0;
 }
