@@ -815,13 +815,26 @@ const (
 	bpfNodeModeNODE_CLOSED    bpfNodeMode = 3
 )
 
+type bpfNoteSpace uint32
+
+const (
+	bpfNoteSpaceNOTE_PENDING       bpfNoteSpace = 1
+	bpfNoteSpaceNOTE_ANSWERED      bpfNoteSpace = 2
+	bpfNoteSpaceNOTE_SILENCE       bpfNoteSpace = 3
+	bpfNoteSpaceNOTE_CONFIRMED     bpfNoteSpace = 4
+	bpfNoteSpaceNOTE_PENDING_REPLY bpfNoteSpace = 5
+	bpfNoteSpaceNOTE_PROXIED       bpfNoteSpace = 6
+)
+
 type bpfOriginNeed uint32
 
 const (
-	bpfOriginNeedORIGINS_OF_PEERS     bpfOriginNeed = 1
-	bpfOriginNeedORIGINS_OF_OWN_PODS  bpfOriginNeed = 2
-	bpfOriginNeedORIGINS_OF_OUTSIDERS bpfOriginNeed = 4
-	bpfOriginNeedORIGINS_BY_QUESTION  bpfOriginNeed = 8
+	bpfOriginNeedORIGINS_OF_PEERS      bpfOriginNeed = 1
+	bpfOriginNeedORIGINS_OF_OWN_PODS   bpfOriginNeed = 2
+	bpfOriginNeedORIGINS_OF_OUTSIDERS  bpfOriginNeed = 4
+	bpfOriginNeedORIGINS_BY_QUESTION   bpfOriginNeed = 8
+	bpfOriginNeedORIGINS_DENY_BACKENDS bpfOriginNeed = 16
+	bpfOriginNeedORIGINS_DENY_CLIENTS  bpfOriginNeed = 32
 )
 
 type bpfOriginNote struct {
@@ -898,7 +911,8 @@ type bpfSentPacket struct {
 	Written   uint32
 	Contested uint32
 	Identity  uint32
-	V4        uint32
+	Pod       bpfIpAddr
+	_         [4]byte
 }
 
 type bpfService struct {
@@ -1256,6 +1270,7 @@ const (
 	bpfVarUnusedNativeSize    = "unused_native_size"
 	bpfVarUnusedNodeFlag      = "unused_node_flag"
 	bpfVarUnusedNodeMode      = "unused_node_mode"
+	bpfVarUnusedNoteSpace     = "unused_note_space"
 	bpfVarUnusedOriginNeed    = "unused_origin_need"
 	bpfVarUnusedPolicyProgram = "unused_policy_program"
 	bpfVarUnusedRangeView     = "unused_range_view"
@@ -1470,6 +1485,7 @@ type bpfVariableSpecs struct {
 	UnusedNativeSize    *ebpf.VariableSpec `ebpf:"unused_native_size"`
 	UnusedNodeFlag      *ebpf.VariableSpec `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.VariableSpec `ebpf:"unused_node_mode"`
+	UnusedNoteSpace     *ebpf.VariableSpec `ebpf:"unused_note_space"`
 	UnusedOriginNeed    *ebpf.VariableSpec `ebpf:"unused_origin_need"`
 	UnusedPolicyProgram *ebpf.VariableSpec `ebpf:"unused_policy_program"`
 	UnusedRangeView     *ebpf.VariableSpec `ebpf:"unused_range_view"`
@@ -1754,6 +1770,7 @@ type bpfVariables struct {
 	UnusedNativeSize    *ebpf.Variable `ebpf:"unused_native_size"`
 	UnusedNodeFlag      *ebpf.Variable `ebpf:"unused_node_flag"`
 	UnusedNodeMode      *ebpf.Variable `ebpf:"unused_node_mode"`
+	UnusedNoteSpace     *ebpf.Variable `ebpf:"unused_note_space"`
 	UnusedOriginNeed    *ebpf.Variable `ebpf:"unused_origin_need"`
 	UnusedPolicyProgram *ebpf.Variable `ebpf:"unused_policy_program"`
 	UnusedRangeView     *ebpf.Variable `ebpf:"unused_range_view"`

@@ -61,6 +61,7 @@ const (
 	interceptMapPeerScopes        = "peer_scopes"
 	interceptMapPolicyPrograms    = "policy_programs"
 	interceptMapScratch           = "scratch"
+	interceptMapSentPackets       = "sent_packets"
 	interceptMapServices          = "services"
 	interceptMapSightings         = "sightings"
 	interceptMapSlots             = "slots"
@@ -73,6 +74,7 @@ const (
 	interceptProgInterceptL2      = "intercept_l2"
 	interceptProgInterceptL3      = "intercept_l3"
 	interceptProgInterceptWg      = "intercept_wg"
+	interceptVarBesideCilium      = "beside_cilium"
 	interceptVarChainedCluster    = "chained_cluster"
 	interceptVarConnNumbers       = "conn_numbers"
 	interceptVarDualPeersTypes    = "dual_peers_types"
@@ -192,6 +194,7 @@ type interceptMapSpecs struct {
 	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
 	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
+	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
 	Services          *ebpf.MapSpec `ebpf:"services"`
 	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
 	Slots             *ebpf.MapSpec `ebpf:"slots"`
@@ -207,6 +210,7 @@ type interceptMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type interceptVariableSpecs struct {
+	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
 	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
@@ -295,6 +299,7 @@ type interceptMaps struct {
 	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
 	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
 	Scratch           *ebpf.Map `ebpf:"scratch"`
+	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
 	Services          *ebpf.Map `ebpf:"services"`
 	Sightings         *ebpf.Map `ebpf:"sightings"`
 	Slots             *ebpf.Map `ebpf:"slots"`
@@ -353,6 +358,7 @@ func (m *interceptMaps) Close() error {
 		m.PeerScopes,
 		m.PolicyPrograms,
 		m.Scratch,
+		m.SentPackets,
 		m.Services,
 		m.Sightings,
 		m.Slots,
@@ -369,6 +375,7 @@ func (m *interceptMaps) Close() error {
 //
 // It can be passed to loadInterceptObjects or ebpf.CollectionSpec.LoadAndAssign.
 type interceptVariables struct {
+	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
 	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`

@@ -156,6 +156,7 @@ const (
 	judgeMapGatewayPortsSlot   = "gateway_ports_slot"
 	judgeMapHandoverStage      = "handover_stage"
 	judgeMapHiddenSockets      = "hidden_sockets"
+	judgeMapIntercepts         = "intercepts"
 	judgeMapL7Addresses        = "l7_addresses"
 	judgeMapL7Listeners        = "l7_listeners"
 	judgeMapL7Targets          = "l7_targets"
@@ -188,6 +189,7 @@ const (
 	judgeMapPolicySubjects     = "policy_subjects"
 	judgeMapPolicyWork         = "policy_work"
 	judgeMapScratch            = "scratch"
+	judgeMapSentPackets        = "sent_packets"
 	judgeMapServices           = "services"
 	judgeMapSessionsSlot       = "sessions_slot"
 	judgeMapSightings          = "sightings"
@@ -318,6 +320,7 @@ type judgeMapSpecs struct {
 	GatewayPortsSlot  *ebpf.MapSpec `ebpf:"gateway_ports_slot"`
 	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
+	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
 	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
@@ -350,6 +353,7 @@ type judgeMapSpecs struct {
 	PolicySubjects    *ebpf.MapSpec `ebpf:"policy_subjects"`
 	PolicyWork        *ebpf.MapSpec `ebpf:"policy_work"`
 	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
+	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
 	Services          *ebpf.MapSpec `ebpf:"services"`
 	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
 	Sightings         *ebpf.MapSpec `ebpf:"sightings"`
@@ -448,6 +452,7 @@ type judgeMaps struct {
 	GatewayPortsSlot  *ebpf.Map `ebpf:"gateway_ports_slot"`
 	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
+	Intercepts        *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
 	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
@@ -480,6 +485,7 @@ type judgeMaps struct {
 	PolicySubjects    *ebpf.Map `ebpf:"policy_subjects"`
 	PolicyWork        *ebpf.Map `ebpf:"policy_work"`
 	Scratch           *ebpf.Map `ebpf:"scratch"`
+	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
 	Services          *ebpf.Map `ebpf:"services"`
 	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
 	Sightings         *ebpf.Map `ebpf:"sightings"`
@@ -529,6 +535,7 @@ func (m *judgeMaps) Close() error {
 		m.GatewayPortsSlot,
 		m.HandoverStage,
 		m.HiddenSockets,
+		m.Intercepts,
 		m.L7Addresses,
 		m.L7Listeners,
 		m.L7Targets,
@@ -561,6 +568,7 @@ func (m *judgeMaps) Close() error {
 		m.PolicySubjects,
 		m.PolicyWork,
 		m.Scratch,
+		m.SentPackets,
 		m.Services,
 		m.SessionsSlot,
 		m.Sightings,

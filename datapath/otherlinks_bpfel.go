@@ -18,12 +18,14 @@ import (
 const (
 	otherLinksMapAddresses         = "addresses"
 	otherLinksMapAliasRanges       = "alias_ranges"
+	otherLinksMapAliases           = "aliases"
 	otherLinksMapAttempts          = "attempts"
 	otherLinksMapBackends          = "backends"
 	otherLinksMapBalancerProgram   = "balancer_program"
 	otherLinksMapConnMoreNat       = "conn_more_nat"
 	otherLinksMapConnSettings      = "conn_settings"
 	otherLinksMapDrops             = "drops"
+	otherLinksMapDualPeersSlot     = "dual_peers_slot"
 	otherLinksMapEchoAnswers       = "echo_answers"
 	otherLinksMapEndpoints         = "endpoints"
 	otherLinksMapFlowCounters      = "flow_counters"
@@ -31,6 +33,7 @@ const (
 	otherLinksMapFlowEvents        = "flow_events"
 	otherLinksMapFlowLimits        = "flow_limits"
 	otherLinksMapFlowTable         = "flow_table"
+	otherLinksMapFragmented        = "fragmented"
 	otherLinksMapFrontends         = "frontends"
 	otherLinksMapGatewayIps        = "gateway_ips"
 	otherLinksMapGatewayListeners  = "gateway_listeners"
@@ -38,16 +41,21 @@ const (
 	otherLinksMapGuardContacts     = "guard_contacts"
 	otherLinksMapHandoverStage     = "handover_stage"
 	otherLinksMapHostGuard         = "host_guard"
+	otherLinksMapIntercepts        = "intercepts"
 	otherLinksMapL7Addresses       = "l7_addresses"
 	otherLinksMapL7Listeners       = "l7_listeners"
 	otherLinksMapLearned           = "learned"
 	otherLinksMapMoverProgram      = "mover_program"
 	otherLinksMapNat               = "nat"
 	otherLinksMapNodes             = "nodes"
+	otherLinksMapOrigins           = "origins"
 	otherLinksMapOutsideFrontends  = "outside_frontends"
 	otherLinksMapOwnAddresses      = "own_addresses"
+	otherLinksMapPeerExportsSlot   = "peer_exports_slot"
+	otherLinksMapPeerScopes        = "peer_scopes"
 	otherLinksMapPolicyPrograms    = "policy_programs"
 	otherLinksMapScratch           = "scratch"
+	otherLinksMapSentPackets       = "sent_packets"
 	otherLinksMapServices          = "services"
 	otherLinksMapSlots             = "slots"
 	otherLinksMapTcpPeers          = "tcp_peers"
@@ -59,8 +67,10 @@ const (
 	otherLinksProgFromLinkL3       = "from_link_l3"
 	otherLinksProgToLink           = "to_link"
 	otherLinksProgToLinkL3         = "to_link_l3"
+	otherLinksVarBesideCilium      = "beside_cilium"
 	otherLinksVarChainedCluster    = "chained_cluster"
 	otherLinksVarConnNumbers       = "conn_numbers"
+	otherLinksVarDualPeersTypes    = "dual_peers_types"
 	otherLinksVarFlowsEnabled      = "flows_enabled"
 	otherLinksVarGatewayPortsTypes = "gateway_ports_types"
 	otherLinksVarGatewayUid        = "gateway_uid"
@@ -72,9 +82,11 @@ const (
 	otherLinksVarNodeOther         = "node_other"
 	otherLinksVarNumberedCluster   = "numbered_cluster"
 	otherLinksVarOwnCluster        = "own_cluster"
+	otherLinksVarPeerExportsTypes  = "peer_exports_types"
 	otherLinksVarPodSideAddress    = "pod_side_address"
 	otherLinksVarPodSideOther      = "pod_side_other"
 	otherLinksVarScratchKeys       = "scratch_keys"
+	otherLinksVarTunnelIfindex     = "tunnel_ifindex"
 	otherLinksVarVxlanPort         = "vxlan_port"
 )
 
@@ -132,12 +144,14 @@ type otherLinksProgramSpecs struct {
 type otherLinksMapSpecs struct {
 	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
 	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
+	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
 	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
 	Backends          *ebpf.MapSpec `ebpf:"backends"`
 	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
 	ConnMoreNat       *ebpf.MapSpec `ebpf:"conn_more_nat"`
 	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
 	Drops             *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -145,6 +159,7 @@ type otherLinksMapSpecs struct {
 	FlowEvents        *ebpf.MapSpec `ebpf:"flow_events"`
 	FlowLimits        *ebpf.MapSpec `ebpf:"flow_limits"`
 	FlowTable         *ebpf.MapSpec `ebpf:"flow_table"`
+	Fragmented        *ebpf.MapSpec `ebpf:"fragmented"`
 	Frontends         *ebpf.MapSpec `ebpf:"frontends"`
 	GatewayIps        *ebpf.MapSpec `ebpf:"gateway_ips"`
 	GatewayListeners  *ebpf.MapSpec `ebpf:"gateway_listeners"`
@@ -152,16 +167,21 @@ type otherLinksMapSpecs struct {
 	GuardContacts     *ebpf.MapSpec `ebpf:"guard_contacts"`
 	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
 	HostGuard         *ebpf.MapSpec `ebpf:"host_guard"`
+	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
 	Learned           *ebpf.MapSpec `ebpf:"learned"`
 	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
 	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
+	Origins           *ebpf.MapSpec `ebpf:"origins"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
+	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
+	PeerScopes        *ebpf.MapSpec `ebpf:"peer_scopes"`
 	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
 	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
+	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
 	Services          *ebpf.MapSpec `ebpf:"services"`
 	Slots             *ebpf.MapSpec `ebpf:"slots"`
 	TcpPeers          *ebpf.MapSpec `ebpf:"tcp_peers"`
@@ -175,8 +195,10 @@ type otherLinksMapSpecs struct {
 //
 // It can be passed ebpf.CollectionSpec.Assign.
 type otherLinksVariableSpecs struct {
+	BesideCilium      *ebpf.VariableSpec `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -188,9 +210,11 @@ type otherLinksVariableSpecs struct {
 	NodeOther         *ebpf.VariableSpec `ebpf:"node_other"`
 	NumberedCluster   *ebpf.VariableSpec `ebpf:"numbered_cluster"`
 	OwnCluster        *ebpf.VariableSpec `ebpf:"own_cluster"`
+	PeerExportsTypes  *ebpf.VariableSpec `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.VariableSpec `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
+	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
@@ -216,12 +240,14 @@ func (o *otherLinksObjects) Close() error {
 type otherLinksMaps struct {
 	Addresses         *ebpf.Map `ebpf:"addresses"`
 	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
+	Aliases           *ebpf.Map `ebpf:"aliases"`
 	Attempts          *ebpf.Map `ebpf:"attempts"`
 	Backends          *ebpf.Map `ebpf:"backends"`
 	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
 	ConnMoreNat       *ebpf.Map `ebpf:"conn_more_nat"`
 	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
 	Drops             *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
 	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints         *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
@@ -229,6 +255,7 @@ type otherLinksMaps struct {
 	FlowEvents        *ebpf.Map `ebpf:"flow_events"`
 	FlowLimits        *ebpf.Map `ebpf:"flow_limits"`
 	FlowTable         *ebpf.Map `ebpf:"flow_table"`
+	Fragmented        *ebpf.Map `ebpf:"fragmented"`
 	Frontends         *ebpf.Map `ebpf:"frontends"`
 	GatewayIps        *ebpf.Map `ebpf:"gateway_ips"`
 	GatewayListeners  *ebpf.Map `ebpf:"gateway_listeners"`
@@ -236,16 +263,21 @@ type otherLinksMaps struct {
 	GuardContacts     *ebpf.Map `ebpf:"guard_contacts"`
 	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
 	HostGuard         *ebpf.Map `ebpf:"host_guard"`
+	Intercepts        *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
 	Learned           *ebpf.Map `ebpf:"learned"`
 	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
 	Nat               *ebpf.Map `ebpf:"nat"`
 	Nodes             *ebpf.Map `ebpf:"nodes"`
+	Origins           *ebpf.Map `ebpf:"origins"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
+	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
+	PeerScopes        *ebpf.Map `ebpf:"peer_scopes"`
 	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
 	Scratch           *ebpf.Map `ebpf:"scratch"`
+	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
 	Services          *ebpf.Map `ebpf:"services"`
 	Slots             *ebpf.Map `ebpf:"slots"`
 	TcpPeers          *ebpf.Map `ebpf:"tcp_peers"`
@@ -259,12 +291,14 @@ func (m *otherLinksMaps) Close() error {
 	return _OtherLinksClose(
 		m.Addresses,
 		m.AliasRanges,
+		m.Aliases,
 		m.Attempts,
 		m.Backends,
 		m.BalancerProgram,
 		m.ConnMoreNat,
 		m.ConnSettings,
 		m.Drops,
+		m.DualPeersSlot,
 		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
@@ -272,6 +306,7 @@ func (m *otherLinksMaps) Close() error {
 		m.FlowEvents,
 		m.FlowLimits,
 		m.FlowTable,
+		m.Fragmented,
 		m.Frontends,
 		m.GatewayIps,
 		m.GatewayListeners,
@@ -279,16 +314,21 @@ func (m *otherLinksMaps) Close() error {
 		m.GuardContacts,
 		m.HandoverStage,
 		m.HostGuard,
+		m.Intercepts,
 		m.L7Addresses,
 		m.L7Listeners,
 		m.Learned,
 		m.MoverProgram,
 		m.Nat,
 		m.Nodes,
+		m.Origins,
 		m.OutsideFrontends,
 		m.OwnAddresses,
+		m.PeerExportsSlot,
+		m.PeerScopes,
 		m.PolicyPrograms,
 		m.Scratch,
+		m.SentPackets,
 		m.Services,
 		m.Slots,
 		m.TcpPeers,
@@ -303,8 +343,10 @@ func (m *otherLinksMaps) Close() error {
 //
 // It can be passed to loadOtherLinksObjects or ebpf.CollectionSpec.LoadAndAssign.
 type otherLinksVariables struct {
+	BesideCilium      *ebpf.Variable `ebpf:"beside_cilium"`
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
@@ -316,9 +358,11 @@ type otherLinksVariables struct {
 	NodeOther         *ebpf.Variable `ebpf:"node_other"`
 	NumberedCluster   *ebpf.Variable `ebpf:"numbered_cluster"`
 	OwnCluster        *ebpf.Variable `ebpf:"own_cluster"`
+	PeerExportsTypes  *ebpf.Variable `ebpf:"peer_exports_types"`
 	PodSideAddress    *ebpf.Variable `ebpf:"pod_side_address"`
 	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
 	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
+	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
