@@ -108,6 +108,7 @@ func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 		Number:  p.nodeNumber.number, Families: p.nodeNumber.self().Families, EncryptsPods: encryptsPods(c),
 		Release: version.Current(), Locality: c.Node.locality(c.Node.labeled), ClusterLabels: labels,
 		NativeRouting: p.datapath.bpf.Native() != nil,
+		DeniesPods:    p.datapath.bpf.Policies().Denials(), // so that peers keep asking during a restart
 		Incarnation:   incarnation, Sequence: 1,
 	})
 }

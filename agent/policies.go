@@ -66,7 +66,8 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		JoinedHost:         c.Joined,
 		SetPolicyFrontends: p.services.balancer.SetPolicyFrontends,
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
-		AwaitProxy: func() { p.l7Proxy.proxies.Await() },
+		AwaitProxy:     func() { p.l7Proxy.proxies.Await() },
+		PublishDenials: func(denials identity.PodDenials) { p.node.own.SetPodDenials(ctx, denials) },
 	}
 	if c.Encryption.Mode == identity.EncryptInterCluster {
 		cfg.EncryptInCluster = func(needed bool) {

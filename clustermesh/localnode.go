@@ -160,6 +160,19 @@ func (l *Own) SetBypasses(ctx context.Context, bypasses []lb.Bypass) {
 	})
 }
 
+// SetPodDenials asynchronously publishes in which directions this node's policies deny pods.
+func (l *Own) SetPodDenials(ctx context.Context, denials identity.PodDenials) {
+	l.After(ctx, func() {
+		if l.Node.DeniesPods == denials {
+			return
+		}
+		l.Node.DeniesPods, l.Node.Version = denials, l.nextVersion()
+		if err := l.putNode(); err != nil {
+			l.Log.Error("failed to publish that this node's policies deny pods", "error", err)
+		}
+	})
+}
+
 // SetLocality asynchronously publishes this node's zone and region.
 func (l *Own) SetLocality(ctx context.Context, at identity.Locality) {
 	l.After(ctx, func() {

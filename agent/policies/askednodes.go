@@ -1,9 +1,9 @@
 package policies
 
 import (
+	"cmp"
 	"maps"
 	"net/netip"
-	"slices"
 	"strings"
 
 	"causeway/agent/api"
@@ -14,28 +14,65 @@ import (
 // Outside the tunnel, as at a load balancer's IP, a pod has the address of its node. This file decides
 // which nodes the datapath asks for that pod; see datapath/bpf/lib/sender_questions.h.
 
-// asksNodes reports whether a rule needs their answers. Cilium delivers a packet past the programs
-// that would apply one.
-func (c primaryCNI) asksNodes(policies []*policy.Policy) bool {
-	deniesPods := func(r policy.Rule) bool { return isIngressDenial(r) && selectsPods(&r) }
+func podDenials(policies []*policy.Policy) (denials identity.PodDenials) {
+	for _, p := range policies {
+		for _, spec := range p.Specs {
+			for i := range spec.Rules {
+				r := &spec.Rules[i]
+				denies := r.Action == policy.Deny && selectsPods(r)
+				denials.Ingress = denials.Ingress || (denies && r.Direction == policy.Ingress)
+				denials.Egress = denials.Egress || (denies && r.Direction == policy.Egress)
+			}
+		}
+	}
+	return denials
+}
 
-	return c != ciliumPrimary && slices.ContainsFunc(policies, func(p *policy.Policy) bool {
-		return slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return slices.ContainsFunc(s.Rules, deniesPods) })
-	})
+// asksNodes reports whether one of this cluster's ingress rules needs their answers. Cilium delivers a
+// packet past the programs that would apply one.
+func (c primaryCNI) asksNodes(policies []*policy.Policy) bool {
+	return c != ciliumPrimary && podDenials(policies).Ingress
 }
 
 func answersQuestions(n *identity.Node) bool {
-	return !n.Local && !n.Uninstalled && !n.Path.Indirect() && !ignoresQuestions06(n)
+	return !n.Uninstalled && !n.Path.Indirect() && !ignoresQuestions06(n)
+}
+
+// askedClusters returns which clusters' nodes this node must ask, or nil for none. Any client may get a
+// backend in a cluster that has an ingress rule, but an egress rule concerns only its own cluster's pods.
+func (e *enforcer) askedClusters(v view) func(cluster string) bool {
+	all := e.state.primary.asksNodes(e.state.policies)
+	// Within a chained cluster, nodes name their pods and backends unasked.
+	denyEgress := map[string]bool{}
+	if !e.cfg.Node.Chained && podDenials(e.state.policies).Egress {
+		denyEgress[v.cluster] = true
+	}
+
+	for n := range withPrefix(v, v.Nodes, "") {
+		if n.Cluster == v.cluster {
+			continue
+		}
+		all = all || n.DeniesPods.Ingress
+		if n.DeniesPods.Egress {
+			denyEgress[n.Cluster] = true
+		}
+	}
+
+	if !all && len(denyEgress) == 0 {
+		return nil
+	}
+	return func(cluster string) bool { return all || denyEgress[cluster] }
 }
 
 // askedNodes maps the addresses that other nodes send from to those nodes. Of a peer's node, only
-// the first address can be proven.
-func (v view) askedNodes() map[netip.Addr]netip.Addr {
+// the first address can be proven. A node on an indirect path is listed, although no packet comes from its
+// stand-in address: that tells the datapath that it understands the senders that answers name.
+func (v view) askedNodes(isAsked func(cluster string) bool) map[netip.Addr]netip.Addr {
 	first, others := map[netip.Addr]netip.Addr{}, map[netip.Addr]netip.Addr{}
 	shared := map[netip.Addr]bool{}
 
 	for n := range withPrefix(v, v.Nodes, "") {
-		if !answersQuestions(n) {
+		if n.Local || n.Uninstalled || ignoresQuestions06(n) || !isAsked(n.Cluster) {
 			continue
 		}
 		first[n.Address] = n.Address
@@ -59,11 +96,13 @@ func (v view) askedNodes() map[netip.Addr]netip.Addr {
 // until the peers have been read.
 func (e *enforcer) syncAskedNodes(v view) {
 	var nodes map[netip.Addr]netip.Addr
-	if e.state.primary.asksNodes(e.state.policies) {
-		nodes = v.askedNodes()
+	if isAsked := e.askedClusters(v); isAsked != nil {
+		nodes = v.askedNodes(isAsked)
 	}
 
-	if err := e.kernel.maps.PutAskedNodes(nodes, nodes == nil || e.allSynced()); err != nil {
+	synced := e.allSynced()
+	e.asks = nodes != nil || (!synced && e.kernel.maps.AsksNodes())
+	if err := e.kernel.maps.PutAskedNodes(nodes, synced); err != nil {
 		e.kernel.problems["asked nodes"] = "deny rules may miss pods at load balancer IPs: " + err.Error()
 	}
 }
@@ -71,17 +110,32 @@ func (e *enforcer) syncAskedNodes(v view) {
 // namesPod reports whether a pod's node would name it.
 func (v view) namesPod(pod namedEnd) bool {
 	n, known := get(v, v.Nodes, identity.Node{Cluster: pod.node.Cluster, Name: pod.node.Node})
-	n.Local = false // The node that asks may be another one.
 	return known && answersQuestions(&n)
 }
 
+// asksAboutBackend reports whether nodes name a pod's backends to its node.
+func (e *explainer) asksAboutBackend(pod namedEnd) bool {
+	if pod.node.Cluster == e.cluster {
+		return !e.cfg.Node.Chained && podDenials(e.snapshot.policies).Egress
+	}
+
+	n, _ := get(e.view, e.Nodes, identity.Node{Cluster: pod.node.Cluster, Name: pod.node.Node})
+	return n.DeniesPods.Egress
+}
+
 // evaluateBehindNode applies a backend's ingress deny rules to the pod behind its client's address.
-// It reports false if none denies that pod. Only this cluster's nodes pass an answer on.
+// It reports false if none denies that pod.
 func (e *explainer) evaluateBehindNode(q sideQuestion, to namedEnd) (s api.PolicySide, denied bool) {
-	pod, err := e.locate(q.Behind, q.IPv6)
-	if err != nil || to.Kind != policy.Pod || !strings.HasPrefix(q.Relay, e.cluster+"/") ||
-		!e.snapshot.primary.asksNodes(e.snapshot.policies) {
+	entry, _, _ := strings.Cut(cmp.Or(q.Entry, q.Relay), "/")
+	if to.Kind != policy.Pod || !podDenials(e.snapshot.policies).Ingress ||
+		(entry == e.cluster && e.snapshot.primary == ciliumPrimary) {
 		return s, false
+	}
+
+	// The proxy passes on no address, which a third cluster's identity needs.
+	pod, err := e.locate(q.Behind, q.IPv6)
+	if err != nil || (q.Client != "" && entry != e.cluster && entry != pod.Cluster) {
+		pod.End = policy.End{Kind: policy.Stranger, Address: policy.Anywhere(to.Address).Addr()}
 	}
 
 	c := policy.Connection{From: pod.End, To: to.End, Protocol: policy.Protocols[q.Protocol], Port: q.Port}

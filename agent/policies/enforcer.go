@@ -48,6 +48,9 @@ type enforcer struct {
 	retryAt  time.Time
 	// authSynced is true once the kernel has the roles of state.auth.
 	authSynced bool
+	// asks is true while the kernel has nodes to ask. published is the last argument of Config.PublishDenials.
+	asks      bool
+	published *identity.PodDenials
 }
 
 // changes accumulates the table changes since the last step.
@@ -201,7 +204,6 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 		e.markOptional()
 		e.syncAuthentication(v) // first, so that no rule waits for its tunnel
 		e.kernel.apply(v, e.desiredSubjects(v))
-		e.syncOrigins()
 		e.needKeys(v)
 		e.state.history = e.state.history.with(e.state.policies, began, time.Now())
 		e.retryAt = time.Now().Add(retryInterval)
@@ -210,6 +212,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 	}
 	if c.catalog || c.pods || c.ports || retry || c.referred[policy.KindNode] {
 		e.syncAskedNodes(v)
+		e.syncOrigins()
 	}
 	if c.referred[policy.KindNode] {
 		e.kernel.updatePodCIDRs(v)

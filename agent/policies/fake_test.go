@@ -78,6 +78,8 @@ func (k *fakeKernel) PutAuthRoles(roles map[identity.Number]datapath.AuthRole, r
 	return nil
 }
 
+func (k *fakeKernel) AsksNodes() bool { return len(k.asked) > 0 }
+
 func (k *fakeKernel) PutAskedNodes(nodes map[netip.Addr]netip.Addr, replace bool) error {
 	k.locked(func() {
 		if replace || k.asked == nil {

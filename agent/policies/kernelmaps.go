@@ -25,6 +25,7 @@ type KernelMaps interface {
 	PutAuthRoles(roles map[identity.Number]datapath.AuthRole, replace bool) error
 	PutOrigins(datapath.Origins) error
 	PutAskedNodes(nodes map[netip.Addr]netip.Addr, replace bool) error
+	AsksNodes() bool
 	CacheAnswers() error
 	Readmit(map[int]map[policy.ID]policy.Pattern) error
 	Move(datapath.Subject) error

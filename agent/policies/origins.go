@@ -47,16 +47,21 @@ func selectsPods(r *policy.Rule) bool {
 	return slices.ContainsFunc(r.Peers, func(p policy.Peer) bool { return p.Kind == policy.Pod })
 }
 
-// syncOrigins follows changes of the policies.
+// syncOrigins follows changes of the policies, and of the nodes that are asked.
 func (e *enforcer) syncOrigins() {
 	var needed datapath.Origins
 	if e.cfg.Node.Chained {
 		needed = e.state.primary.origins(e.state.policies)
 	}
-	needed.ByQuestion = e.state.primary.asksNodes(e.state.policies)
+	needed.ByQuestion, needed.Denials = e.asks, podDenials(e.state.policies)
 
 	// A failure is retried with the other problems.
 	if err := e.kernel.maps.PutOrigins(needed); err != nil {
 		e.kernel.problems["origins"] = "rules may miss pods at node ports and host ports: " + err.Error()
+	}
+
+	if e.cfg.PublishDenials != nil && (e.published == nil || *e.published != needed.Denials) {
+		e.published = &needed.Denials
+		e.cfg.PublishDenials(needed.Denials)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/datapath"
+	"causeway/identity"
 	"causeway/k8s"
 	"causeway/lb"
 )
@@ -45,6 +46,7 @@ func TestOriginsFollowTheRules(t *testing.T) {
 				n.apply(c.manifest)
 
 				scope := n.kernel.subjects[server.IfIndex].Scope
+				n.kernel.origins.Denials = identity.PodDenials{} // TestNodesAreAskedForPeersRules has them.
 				if n.kernel.origins != c.origins || scope.DeniesClients != c.deniesClients {
 					n.Errorf("the origins are %+v, and the scope is %+v", n.kernel.origins, scope)
 				}

@@ -77,6 +77,8 @@ type Config struct {
 	// EncryptInCluster, if set, is called in chained mode with whether policies need
 	// encryption between this cluster's nodes. It must not block.
 	EncryptInCluster func(needed bool)
+	// PublishDenials, if set, is called with the node's identity.Node.DeniesPods. It must not block.
+	PublishDenials func(identity.PodDenials)
 	// Masquerades reports whether pods reach an address outside the mesh with their
 	// node's source address; nil means never.
 	Masquerades func(netip.Addr) bool

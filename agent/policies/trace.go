@@ -187,6 +187,11 @@ func (e *explainer) received(tr trace, to, owner namedEnd) (trace, error) {
 		c := tr.newCheck(policy.Egress, to, tr.port)
 		c.Entry, tr.behindPort = e.cluster, &c
 	case client.Kind == policy.Pod && e.namesPod(client):
+		if e.asksAboutBackend(client) {
+			c := tr.newCheck(policy.Egress, to, tr.port)
+			c.subject, c.From, c.Entry = client, client.name, e.cluster
+			tr.behindPort = &c
+		}
 		tr.leg.Behind = client.name
 		tr = tr.withStep("it bypasses the tunnel, so it arrives as an external client with the IP of %s, "+
 			"and rules that select the pod can only deny it", tr.from.name)
