@@ -27,7 +27,7 @@ type path struct {
 	from caller
 	home string
 	// to names the destination. address is what the caller dials, and subject is what
-	// "policy explain" in home calls it.
+	// "policy explain" in its entry calls it.
 	to, address, subject string
 }
 
@@ -36,14 +36,31 @@ const (
 	toL7         = "lb-l7"
 	toBalancer   = "load balancer IP"
 	toNodeServer = "server of the node"
+	// toPeersBalancer is that of the global Service in the cluster peerOf[home].
+	toPeersBalancer = "pod behind a peer's load balancer IP"
+	toL7Balancer    = "load balancer IP with l7-external"
 )
 
 // schemes returns the protocols of a path.
 func (p path) schemes() []string {
-	if p.to == toL7 {
+	if p.to == toL7 || p.to == toL7Balancer {
 		return []string{"http"}
 	}
 	return []string{"http", "udp"}
+}
+
+// entry returns the cluster that has the address.
+func (p path) entry() string {
+	if p.to == toPeersBalancer {
+		return peerOf[p.home]
+	}
+	return p.home
+}
+
+// hidesAddress reports whether the backend's policies may not know the client's address, which then
+// matches every CIDR of a deny rule.
+func (p path) hidesAddress() bool {
+	return p.to == toL7Balancer || (p.to == toPeersBalancer && p.from.cluster != "")
 }
 
 func (p path) server() string {
@@ -59,7 +76,11 @@ func lastNode(b bed, cluster string) kubeadm.Node {
 	return nodes[len(nodes)-1]
 }
 
-func balancerIP(clusterIndex int) string { return fmt.Sprint("198.51.100.", clusterIndex+1) }
+// balancerIP returns the IP of a path to the servers of a cluster.
+func balancerIP(to string, clusterIndex int) string {
+	first := map[string]int{toBalancer: 1, toPeersBalancer: 11, toL7Balancer: 21}[to]
+	return fmt.Sprint("198.51.100.", first+clusterIndex)
+}
 
 // callersOf returns the clients of a cluster's servers.
 func callersOf(b bed, home string) []caller {
@@ -100,9 +121,16 @@ func pathsTo(b bed, home string) (all []path) {
 		add := func(to, address, subject string) { all = append(all, path{from, home, to, address, subject}) }
 		for to, address := range map[string]string{
 			"node port, local backend": last + ":30001", "node port, remote backend": first + ":30001",
-			"host port": last + ":80", toBalancer: balancerIP(index) + ":80", toNodeServer: last + ":8080",
+			"host port": last + ":80", toBalancer: balancerIP(toBalancer, index) + ":80", toNodeServer: last + ":8080",
 		} {
 			add(to, address, address)
+		}
+
+		// A cluster's own nodes balance these IPs like cluster IPs.
+		for to, entry := range map[string]string{toPeersBalancer: peerOf[home], toL7Balancer: home} {
+			if address := balancerIP(to, index) + ":80"; from.cluster != entry {
+				add(to, address, address)
+			}
 		}
 
 		if from.cluster != "" {
@@ -189,11 +217,11 @@ func (p path) explain(b bed) (allowed bool, output string, err error) {
 		from = "node/" + p.from.cluster + "/" + p.from.place
 	}
 
-	out, err := b.command("workstation", "clustermesh", "policy", "explain", from, p.subject, "--context", p.home).CombinedOutput()
+	out, err := b.command("workstation", "clustermesh", "policy", "explain", from, p.subject, "--context", p.entry()).CombinedOutput()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 && strings.Contains(string(out), "denied") {
 		return false, string(out), nil
 	} else if err != nil {
-		return false, "", fmt.Errorf("policy explain %s %s in %s: %w\n%s", from, p.subject, p.home, err, out)
+		return false, "", fmt.Errorf("policy explain %s %s in %s: %w\n%s", from, p.subject, p.entry(), err, out)
 	}
 	return true, string(out), nil
 }

@@ -40,11 +40,6 @@ func atWeb(selects func(from caller, home string) bool) func(path) bool {
 
 var deniesBadPods = atWeb(func(from caller, _ string) bool { return from.app == "bad" })
 
-// deniesEgressToWeb lacks another cluster's load balancer IP: nothing tells the client's node where that leads.
-func deniesEgressToWeb(p path) bool {
-	return deniesBadPods(p) && (p.to != toBalancer || p.from.cluster == p.home)
-}
-
 var denials = []denial{
 	{
 		"Admin deny-all", clusterPolicy,
@@ -69,13 +64,13 @@ var denials = []denial{
 	{
 		"Admin egress deny", clusterPolicy,
 		"tier: Admin, priority: 1, subject: " + badPods + ", egress: [{action: Deny, to: [" + webPods + "]}]",
-		deniesEgressToWeb,
+		deniesBadPods,
 	},
 	{
 		"egressDeny by label", ciliumPolicy,
 		"endpointSelector: {matchLabels: {app: bad}}, egress: [{toEntities: [all]}], " +
 			"egressDeny: [{toEndpoints: [{matchLabels: {app: web}}]}]",
-		deniesEgressToWeb,
+		deniesBadPods,
 	},
 	{
 		"host firewall", hostPolicy,
@@ -127,23 +122,31 @@ func deployPaths(b bed) {
 	}
 
 	b.run("outside", "sysctl", "-w", "net.ipv4.ip_forward=1")
-	for i, name := range names {
+	for _, name := range names {
 		first, last := name+"-1", lastNode(b, name)
 		b.apply(name, "clusternetworkpolicies.yaml", nil)
 		b.apply(name, "paths.yaml", map[string]any{"Cluster": name, "Clusters": names, "Pods": []pod{
 			{"good", "good", first}, {"bad", "bad", first},
 			{"near", "bad", last.Name}, {"web", "web", last.Name}, {"host", "host", last.Name},
 		}})
+	}
 
-		// The outside host is the load balancer.
-		b.run("outside", "ip", "route", "add", balancerIP(i), "via", last.Address().String())
-		b.kubectl(name, "patch", "service", "web", "--subresource=status",
-			"-p", fmt.Sprintf(`{"status": {"loadBalancer": {"ingress": [{"ip": %q}]}}}`, balancerIP(i)))
+	for i, name := range names {
+		assignBalancerIP(b, name, "web", balancerIP(toBalancer, i))
+		assignBalancerIP(b, name, "proxied", balancerIP(toL7Balancer, i))
+		assignBalancerIP(b, peerOf[name], "l4-"+name, balancerIP(toPeersBalancer, i))
 	}
 
 	for _, name := range names {
 		b.awaitPods(name)
 	}
+}
+
+// assignBalancerIP makes the outside host a Service's load balancer.
+func assignBalancerIP(b bed, cluster, service, ip string) {
+	b.run("outside", "ip", "route", "add", ip, "via", lastNode(b, cluster).Address().String())
+	b.kubectl(cluster, "patch", "service", service, "--subresource=status",
+		"-p", fmt.Sprintf(`{"status": {"loadBalancer": {"ingress": [{"ip": %q}]}}}`, ip))
 }
 
 // awaitAllPaths keeps a path that never works from passing as denied.
@@ -164,6 +167,10 @@ func (d denial) test(b bed, paths []path) {
 	}
 	for _, c := range b.Clusters {
 		b.clustermesh(c.Name, "policy", "status", "--wait=2m")
+	}
+
+	if strings.Contains(d.spec, "fromCIDR") {
+		paths = slices.DeleteFunc(slices.Clone(paths), path.hidesAddress)
 	}
 
 	takeDatagrams(b, paths)

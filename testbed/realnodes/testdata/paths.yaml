@@ -31,6 +31,7 @@ metadata:
   annotations: {service.cilium.io/global: "true"}
 spec:
   clusterIP: 10.96.0.4{{$i}}
+  type: LoadBalancer
   selector: {app: web, home: {{$home}}}
   ports:
   - {name: tcp, port: 80, targetPort: 8080}
@@ -57,3 +58,13 @@ spec:
   ports:
   - {name: tcp, port: 80, targetPort: 8080, nodePort: 30001}
   - {name: udp, port: 80, targetPort: 8080, nodePort: 30001, protocol: UDP}
+---
+apiVersion: v1
+kind: Service
+metadata:
+  name: proxied
+  annotations: {service.cilium.io/lb-l7: enabled, causeway.io/l7-external: "true"}
+spec:
+  type: LoadBalancer
+  selector: {app: web}
+  ports: [{name: http, port: 80, targetPort: 8080}]
