@@ -13,6 +13,8 @@
 #include "lib/nat_forward.h"
 #include "lib/nat_reply.h"
 #include "lib/net.h"
+#include "lib/policy_call.h"
+#include "lib/sender_questions.h"
 #include "lib/udp_host_stand_ins.h"
 #include "lib/verdict.h"
 
@@ -57,6 +59,8 @@ int from_outside_l3(struct __sk_buff *skb)
 		return l3_to_stack(skb);
 	if (!packet_add_ethernet(skb))
 		return drop(skb, DROP_MALFORMED, INGRESS);
+	if (may_need_question(skb) && (verdict = ask_for_sender(skb)) != PASS)
+		return verdict == TC_ACT_SHOT ? drop(skb, DROP_NO_TUNNEL, INGRESS) : verdict;
 	if (packet_parse(skb, &p) && balance(skb, &p, false, IDENTITY_WORLD, &verdict))
 		return verdict;
 	if (guard_rejects(skb, ETH_HLEN, INGRESS))
