@@ -18,13 +18,13 @@ import (
 	"causeway/lb"
 )
 
-// foreignBalancer returns a connect4 program that translates the shop's address
+// foreignBalancer returns a program for a hook that translates the shop's address
 // to one backend, as Cilium does for a Service with one local endpoint.
-func foreignBalancer(t *testing.T, backend netip.Addr) *ebpf.Program {
+func foreignBalancer(t *testing.T, hook ebpf.AttachType, backend netip.Addr) *ebpf.Program {
 	const userIP4, userPort = 4, 24 // offsets in struct bpf_sock_addr
 	word := func(b []byte) int32 { return int32(binary.NativeEndian.Uint32(b)) }
 	program, err := ebpf.NewProgram(&ebpf.ProgramSpec{
-		Type: ebpf.CGroupSockAddr, AttachType: ebpf.AttachCGroupInet4Connect, License: "MIT",
+		Type: ebpf.CGroupSockAddr, AttachType: hook, License: "MIT",
 		Instructions: asm.Instructions{
 			asm.LoadMem(asm.R2, asm.R1, userIP4, asm.Word),
 			asm.JNE.Imm32(asm.R2, word(shop.Addr().AsSlice()), "allow"),
@@ -69,7 +69,7 @@ func TestChildCgroupsRunBeforeTheRoot(t *testing.T) {
 		n.load()
 	}
 	answers := func(p *pod) bool { return client.answers(t, 3)[p.addr().String()] == 3 }
-	foreign := foreignBalancer(t, local.addr())
+	foreign := foreignBalancer(t, ebpf.AttachCGroupInet4Connect, local.addr())
 	startCilium := func() link.Link {
 		l, err := link.AttachCgroup(link.CgroupOptions{
 			Path: n.cgroups, Attach: ebpf.AttachCGroupInet4Connect, Program: foreign,
@@ -142,7 +142,8 @@ func TestChildCgroupsExplainFailures(t *testing.T) {
 	}
 	defer root.Close()
 	must(t, link.RawAttachProgram(link.RawAttachProgramOptions{
-		Target: int(root.Fd()), Attach: ebpf.AttachCGroupInet4Connect, Program: foreignBalancer(t, shop.Addr()),
+		Target: int(root.Fd()), Attach: ebpf.AttachCGroupInet4Connect,
+		Program: foreignBalancer(t, ebpf.AttachCGroupInet4Connect, shop.Addr()),
 	}))
 	n.ns.do(t, func() {
 		if _, err := datapath.Load(n.config); err == nil ||

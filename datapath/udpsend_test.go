@@ -246,7 +246,8 @@ func (n *node) wantOwnReplies(t *testing.T, s udpClient, to []netip.AddrPort) {
 	t.Helper()
 	flows := s.flows(t, to...)
 	own := s.LocalAddr().(*net.UDPAddr).AddrPort().Port()
-	if got := netip.MustParseAddrPort(flows[to[0]].client); own != 0 && got.Port() != own {
+	got := netip.MustParseAddrPort(flows[to[0]].client)
+	if own != 0 && got.Port() != own && !n.config.BesideCilium { // Cilium may need that port.
 		t.Errorf("the first address is used from %s, want port %d", got, own)
 	}
 

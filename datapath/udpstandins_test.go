@@ -215,6 +215,42 @@ func TestRepliesBesideCilium(t *testing.T) {
 	}
 }
 
+// Cilium translates its own Services after our hook, and knows their replies by the backend's address.
+func TestCiliumsServiceSharesABackend(t *testing.T) {
+	n := newOutsideMesh(t, options{chained: true}, 1).nodes[0]
+	n.config.BesideCilium = true
+	n.restart()
+	client, backend := n.addAnyPod(300).withNamespace(t), n.addAnyPod(301).serveDatagrams(t)
+	ours, ciliums := n.openService(100, nil, backend.addr()), n.shop()
+	clients := []namespace{n.ns}
+	if n.dp.Attach() == datapath.AttachTCX {
+		clients = append(clients, client.ns)
+	}
+
+	// This is half of Cilium's socket load balancer, so its replies keep the backend's address.
+	translator, err := link.AttachCgroup(link.CgroupOptions{
+		Path: n.cgroups, Attach: ebpf.AttachCGroupUDP4Sendmsg,
+		Program: foreignBalancer(t, ebpf.AttachCGroupUDP4Sendmsg, backend.addr()),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer translator.Close()
+	n.join()
+
+	for _, ns := range clients {
+		s := ns.unconnected(t, "udp4")
+		s.flows(t, ours)
+
+		s.send(t, ciliums)
+		must(t, s.SetReadDeadline(time.Now().Add(packetTimeout)))
+		_, from, err := s.ReadFromUDPAddrPort(make([]byte, 256))
+		if want := netip.AddrPortFrom(backend.addr(), 7080); from != want {
+			t.Errorf("Cilium sees its Service's reply come from %s, want %s: %v", from, want, err)
+		}
+	}
+}
+
 func TestRepliesDuringAHandover(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {

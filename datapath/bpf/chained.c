@@ -214,6 +214,12 @@ int to_cilium_host(struct __sk_buff *skb)
 	const struct endpoint *ep;
 	__u8 macs[2 * ETH_ALEN];
 	struct packet p;
+	int reason;
+
+	/* The program of links.c may run later, and a parked datagram has lost the socket that knows its stand-in. */
+	reason = host_translate(skb);
+	if (reason)
+		return drop(skb, reason, EGRESS);
 
 	if (!packet_is_ip(skb) || !packet_parse(skb, &p))
 		return PASS;

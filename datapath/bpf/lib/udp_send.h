@@ -297,7 +297,9 @@ __noinline int udp_send_to_service(struct bpf_sock_addr *ctx, const struct front
 	}
 
 	if (!udp_resume(ctx, &s, choice)) {
-		if (!udp_claim(ctx, &s) && !udp_claim_stand_in(ctx, &s))
+		const bool claimed = !stand_in_comes_first(ctx, &s.real_address) && udp_claim(ctx, &s);
+
+		if (!claimed && !udp_claim_stand_in(ctx, &s))
 			udp_claim_for_nobody(ctx, &s);
 		if (choice)
 			choice->port = s.sent.port;

@@ -10,6 +10,7 @@
 #include "addresses.h"
 #include "cilium.h"
 #include "endpoints.h"
+#include "handover_stage.h"
 #include "host_addresses.h"
 #include "identity.h"
 #include "nat.h"
@@ -77,6 +78,23 @@ __noinline int stand_in_works(struct bpf_sock_addr *ctx, const struct ip_addr *b
 		return ep->ifindex == *link;
 	address = address_lookup(&to);
 	return address && replies_are_seen(address->owner);
+}
+
+/* Reports whether a socket needs a stand-in even for its first address of a backend. Cilium translates
+ * its own Services after our hook, so nothing here shows whether one of them leads there too. */
+__noinline int stand_in_comes_first(struct bpf_sock_addr *ctx, const struct ip_addr *backend)
+{
+	const struct address *address;
+	struct ip_addr to;
+
+	if (!beside_cilium || !backend)
+		return false;
+
+	to = *backend;
+	address = address_lookup(&to);
+	if (address && address->owner != own_cluster && !handover)
+		return false;
+	return stand_in_works(ctx, backend);
 }
 
 /* Readies the programs for a socket's datagram with a stand-in, and replaces the backend's address
