@@ -58,6 +58,10 @@ func (p *ciliumPart) Start(_ context.Context, r *runner) (err error) {
 	return tunnel.RemoveRenamed(p.vxlanName(), p.cfg.Encryption.DeviceName)
 }
 
+// sharesPorts reports whether Causeway serves other clusters' pods at Cilium's node ports
+// and host ports. It mirrors cilium_ports_are_shared in datapath/bpf/lib/cilium_ports.h.
+func (p *ciliumPart) sharesPorts() bool { return p.primary && !p.cfg.Cluster.Standby }
+
 func (p *ciliumPart) vxlanName() string {
 	if p.primary {
 		return ciliumDeviceName

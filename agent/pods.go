@@ -44,6 +44,7 @@ func (p *podsPart) Start(_ context.Context, r *runner) error {
 		Away:         func() bool { return !p.store.etcd.Status().Connected },
 		Encrypted:    p.cfg.Encryption.Mode != identity.EncryptOff,
 		OutsideChain: p.cilium.primary,
+		PeerPorts:    p.cilium.sharesPorts(),
 	}
 	if h := p.cfg.HostDNS; h.Enabled {
 		cfg.DNS = func(namespace string) *api.ContainerDNS {

@@ -65,6 +65,7 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		WireGuardPorts: c.Encryption.Ports, TransitPort: c.Transit.Port, PeerPorts: c.peerPorts(),
 		JoinedHost:         c.Joined,
 		SetPolicyFrontends: p.services.balancer.SetPolicyFrontends,
+		SharesCiliumPorts:  p.cilium.sharesPorts(),
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
 		AwaitProxy: func() { p.l7Proxy.proxies.Await() },
 	}

@@ -38,6 +38,9 @@ func (p *servicesPart) Start(ctx context.Context, r *runner) error {
 		return err
 	}
 	p.protectL7()
+	if p.cilium.sharesPorts() {
+		p.balancer.ServePeerPorts()
+	}
 	return nil
 }
 

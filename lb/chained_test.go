@@ -2,6 +2,7 @@ package lb
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"testing"
@@ -11,8 +12,11 @@ import (
 func describeFrontends(r Resolution) (all []string) {
 	for _, f := range r.Frontends {
 		text := f.FrontendKey.String()
-		for word, set := range map[string]bool{" L7": f.L7, " policy": f.PolicyOnly, " delegates": f.Delegates} {
-			if set {
+		words := map[string]bool{
+			" L7": f.L7, " policy": f.PolicyOnly, " delegates": f.Delegates, " local": f.PolicyOnly && f.ServicePort.NodeLocal,
+		}
+		for _, word := range slices.Sorted(maps.Keys(words)) {
+			if words[word] {
 				text += word
 			}
 		}

@@ -44,6 +44,10 @@ func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 			c.publish(owner)
 		}
 	}
+
+	if own := v.local(); own != nil && v.hasPeerPorts(own) {
+		c.publishToPeers(own)
+	}
 	return c.list
 }
 

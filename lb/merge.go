@@ -57,6 +57,9 @@ type ServiceView struct {
 	// PolicyFrontends, with GlobalOnly, gives the cluster IPs of the other services
 	// frontends too, marked PolicyOnly.
 	PolicyFrontends bool
+	// PeerPorts, with GlobalOnly, gives the remaining node ports external frontends
+	// that are marked PolicyOnly, because the other load balancer is Cilium.
+	PeerPorts bool
 	// Maglev is this cluster's default for a service without [AnnotationAlgorithm].
 	Maglev bool
 	// Uses holds the roles that routes give to ports, by [PortKey.Port]. A service
@@ -98,7 +101,7 @@ func (v ServiceView) Of(cluster string) *Service {
 // non-global declaration is private to its cluster: a local one excludes all
 // others, and a remote one is ignored.
 func (v ServiceView) merged(s *Service) bool {
-	if !v.serves(s) && !v.PolicyFrontends && len(v.Uses) == 0 {
+	if !v.serves(s) && !v.PolicyFrontends && len(v.Uses) == 0 && !v.hasPeerPorts(s) {
 		return false
 	}
 	if s.Cluster == v.Self {

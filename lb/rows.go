@@ -256,7 +256,8 @@ type Frontend struct {
 	// Withheld lists the peers whose backends are [Withheld], separated by commas.
 	Withheld string `json:"withheld,omitempty"`
 	// PolicyOnly limits it to pods whose network policy must see the backend. In
-	// chained mode, kube-proxy serves all other clients.
+	// chained mode, kube-proxy serves all other clients. With Outside, those are the
+	// pods of other clusters; see [ServiceView.PeerPorts].
 	PolicyOnly bool `json:"policyOnly,omitempty"`
 	// SessionAffinity is the service's timeout in seconds.
 	SessionAffinity uint32 `json:"sessionAffinity,omitempty"`

@@ -24,7 +24,7 @@ type hostPorts struct {
 	clusterID uint8
 	node      string
 	// chained is true if another CNI plugin connects the pods and serves their
-	// host ports.
+	// host ports to all clients.
 	chained bool
 	// current holds the slice of each existing service.
 	current map[lb.Name]lb.Slice
@@ -39,7 +39,6 @@ func newHostPorts(tables *table.Tables, source kubernetes, node identity.Node) *
 	return &hostPorts{
 		tables: tables, source: source, cluster: node.Cluster, clusterID: uint8(node.ClusterID), node: node.Name,
 		complete: make(chan struct{}),
-		chained:  node.Chained,
 	}
 }
 

@@ -39,6 +39,8 @@ type Config struct {
 	// OutsideChain means that the container runtime never calls Causeway's CNI
 	// plugin, so all pods are found through Kubernetes.
 	OutsideChain bool
+	// PeerPorts is lb.ServiceView.PeerPorts, which needs the host ports in the tables.
+	PeerPorts bool
 	// Admit, if non-nil, blocks until a new pod's policies are enforced.
 	Admit func(context.Context, identity.Endpoint) error
 	// AdmitUnattached, if non-nil, returns why a chained pod may not start while
@@ -85,6 +87,7 @@ func New(cfg Config) *Pods {
 	}
 	if cfg.Kubernetes != nil {
 		p.hostPorts = newHostPorts(cfg.Tables, cfg.Kubernetes, cfg.Node)
+		p.hostPorts.chained = cfg.Node.Chained && !cfg.PeerPorts
 	}
 	return p
 }

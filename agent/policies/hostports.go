@@ -66,7 +66,7 @@ func (e *explainer) toHostPort(tr trace, pod netip.AddrPort, to, owner namedEnd)
 		if tr, err = e.received(tr, to, owner); err != nil {
 			return nil, err
 		}
-		tr.leg.Relay, tr.leg.Translated = owner.node.String(), e.cfg.Node.Chained
+		tr.leg.Relay, tr.leg.Translated = owner.node.String(), e.cfg.Node.Chained && !e.bypassesCilium(tr.from, owner)
 	}
 
 	tr = tr.withStep("it is a host port of node %s", owner.node.Node)

@@ -35,6 +35,8 @@ type Config struct {
 	Maps KernelMaps
 	// Cilium means that Cilium is known to be the primary CNI plugin.
 	Cilium bool
+	// SharesCiliumPorts is lb.ServiceView.PeerPorts.
+	SharesCiliumPorts bool
 	// Mode is the configured mode. Without an Enforcement, Cilium's is followed.
 	Mode policy.Mode
 	// OptionalMarker, if set, is the file that lets pods start without the agent.

@@ -131,6 +131,9 @@ func (e *explainer) toAddress(tr trace, to namedEnd) ([]trace, error) {
 	owner := to
 	e.resolveHostAddress(&owner, &owner)
 	g, f := e.gatewayAt(owner, q), e.frontendAt(owner, tr.from, q)
+	if f != nil && f.Outside && f.PolicyOnly && !e.bypassesCilium(tr.from, owner) {
+		f = nil
+	}
 	pod, isHostPort := e.hostPortAt(owner, q)
 	service, port, isProxied := e.kubeProxyPort(owner, q)
 	if ended, err := e.stopsAtNode(tr, to, g != nil || f != nil || isHostPort || isProxied); ended != nil || err != nil {
@@ -229,7 +232,7 @@ func (e *explainer) fromOutside(tr trace, f *lb.Frontend, to, owner namedEnd) ([
 		return []trace{tr.rejectedBy("%s has externalTrafficPolicy Local, and no backend on node %s",
 			service, node)}, nil
 	}
-	if f.Delegates && known {
+	if f.Delegates && known && !e.bypassesCilium(tr.from, owner) {
 		return e.delegated(tr, service, targets)
 	}
 	return e.toBackends(tr, service, targets)

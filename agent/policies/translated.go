@@ -37,6 +37,12 @@ func (p *Policies) mappedHostPorts() (all []hostPort) {
 	return all[:min(len(all), maxHostPorts)]
 }
 
+// bypassesCilium reports whether Causeway serves a client at a node's port in Cilium's place.
+// It mirrors datapath/bpf/lib/cilium_ports.h.
+func (e *explainer) bypassesCilium(from, at namedEnd) bool {
+	return e.cfg.SharesCiliumPorts && at.Kind == policy.RemoteNode && from.Kind == policy.Pod && from.Cluster != e.cluster
+}
+
 // kubeProxyPort returns the Service port that kube-proxy serves at a node port or an external IP.
 func (e *explainer) kubeProxyPort(at namedEnd, q api.PolicyQuestion) (_ *lb.Service, _ lb.ServicePort, found bool) {
 	ofNode := at.Kind == policy.RemoteNode && at.node.Cluster == e.cluster
@@ -49,7 +55,7 @@ func (e *explainer) kubeProxyPort(at namedEnd, q api.PolicyQuestion) (_ *lb.Serv
 			matches := (ofNode && p.NodePort == q.Port) || (p.Port == q.Port && slices.Contains(s.ExternalIPs, at.Address))
 			return matches && string(p.Protocol) == q.Protocol
 		})
-		if i >= 0 && s.Cluster == e.cluster {
+		if i >= 0 && s.Cluster == e.cluster && !strings.HasPrefix(s.Name.Name, hostPortPrefix) {
 			return s, s.Ports[i], true
 		}
 	}

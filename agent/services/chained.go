@@ -9,6 +9,9 @@ import (
 // LeaveLocalL7 sets lb.ServiceView.LeaveLocalL7. Call it before Run.
 func (b *Deriver) LeaveLocalL7() { b.views.leaveLocalL7 = true }
 
+// ServePeerPorts sets lb.ServiceView.PeerPorts. Call it before Run.
+func (b *Deriver) ServePeerPorts() { b.views.peerPorts = true }
+
 // onNode notes a node that has changed.
 func (b *Deriver) onNode(read statedb.ReadTxn, n identity.Node, gone bool) error {
 	b.markServicesAt(read, n.Address)

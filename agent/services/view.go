@@ -37,6 +37,7 @@ type viewer struct {
 
 	policyFrontends atomic.Bool
 	leaveLocalL7    bool
+	peerPorts       bool
 	maglev          bool
 }
 
@@ -57,7 +58,7 @@ func (b *Deriver) View(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 func (v *viewer) sharedView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := lb.ServiceView{
 		Self: v.node.Cluster, SelfID: uint8(v.node.ClusterID), Node: v.node.Name, NodeAddresses: v.nodePortAddresses(),
-		GlobalOnly: v.node.Chained, LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true,
+		GlobalOnly: v.node.Chained, LeaveLocalL7: v.leaveLocalL7, GlobalExternal: true, PeerPorts: v.peerPorts,
 		Declared: v.tables.ServicesNamed(txn, name), PolicyFrontends: v.policyFrontends.Load(), Maglev: v.maglev,
 	}
 	view.Boundary = table.Boundary(v.tables, txn, v.node.NodeName(), v.boundaries.Selector(name, &view))

@@ -9,6 +9,7 @@
 
 #include "addresses.h"
 #include "cilium.h"
+#include "cilium_ports.h"
 #include "conn_tuple.h"
 #include "external_frontends.h"
 #include "fragments.h"
@@ -34,6 +35,7 @@ enum host_access {
 	HOST_HIDDEN, /* by the cluster's export scope */
 	HOST_SERVER,
 	HOST_UNKNOWN, /* it may be for any port, so it is not returned */
+	HOST_REFUSED, /* it has no backend here, but Cilium may know of one, so it is not returned */
 };
 
 /* Kubernetes' default range. */
@@ -100,24 +102,48 @@ static __always_inline int host_socket_state(struct __sk_buff *skb, struct nat_w
 	return socket_state(skb, &work->to, OWN_NETNS, true);
 }
 
-/* Reports whether Cilium would serve the port in work->key. It does so only on its own devices. */
-static __noinline bool is_left_to_cilium_port(struct __sk_buff *skb, struct nat_work *work)
+/* Returns the enum host_access of an open port in work->key, beside Cilium. What cilium_ports.h
+ * cannot serve must take the network, on which Cilium gets it. */
+__noinline int cilium_port_access(struct __sk_buff *skb)
 {
-	const struct frontend *frontend = outside_lookup(&work->key.dst, work->key.dport, work->key.protocol);
+	struct nat_work *work = nat_scratch();
+	const struct frontend *frontend;
 
-	if (frontend)
-		return frontend->flags & FRONTEND_DELEGATES;
-	return !host_socket_state(skb, work);
+	if (!work)
+		return HOST_HIDDEN;
+	frontend = outside_lookup(&work->key.dst, work->key.dport, work->key.protocol);
+	if (!frontend)
+		return host_socket_state(skb, work) ? HOST_OPEN : HOST_SERVER;
+	if (!(frontend->flags & FRONTEND_DELEGATES))
+		return HOST_OPEN;
+
+	/* Our NAT applies no source ranges to the tunnel. */
+	if (!cilium_ports_are_shared() || (frontend->flags & FRONTEND_SOURCES))
+		return HOST_SERVER;
+	if (frontend->flags & FRONTEND_L7_TARGET)
+		return HOST_OPEN;
+
+	switch (port_backends_of(frontend->service)) {
+	case PORT_HAS_PODS:
+		return HOST_OPEN;
+	case PORT_HAS_OTHERS:
+		return HOST_SERVER;
+	default:
+		return host_socket_state(skb, work) ? HOST_SERVER : HOST_REFUSED;
+	}
 }
 
 /* Returns the enum host_access of a port in work->key that no map has. It may be a node port that the
  * agent has yet to learn, which returned packets would reach without their identity, past deny rules. */
 __noinline int unlisted_port_access(struct __sk_buff *skb, __u32 cluster, __u32 path)
 {
+	const bool is_cilium = beside_cilium && path == PATH_REAL_IP;
 	struct nat_work *work = nat_scratch();
 	__u16 port;
 
-	if (!work || joined_host || path == PATH_TUNNEL_ONLY || (beside_cilium && path == PATH_REAL_IP))
+	if (!work || joined_host || path == PATH_TUNNEL_ONLY)
+		return HOST_SERVER;
+	if (is_cilium && (!cilium_ports_are_shared() || work->key.protocol == IPPROTO_SCTP))
 		return HOST_SERVER;
 	port = bpf_ntohs(work->key.dport);
 	if (port < FIRST_NODE_PORT || port > LAST_NODE_PORT)
@@ -126,7 +152,9 @@ __noinline int unlisted_port_access(struct __sk_buff *skb, __u32 cluster, __u32 
 	/* Only kube-proxy serves SCTP, whose sockets cannot be looked up. */
 	if (work->key.protocol == IPPROTO_SCTP ? !chained_cluster : host_socket_state(skb, work))
 		return HOST_SERVER;
-	return peer_is_scoped(cluster) ? HOST_HIDDEN : HOST_OPEN;
+	if (peer_is_scoped(cluster))
+		return HOST_HIDDEN;
+	return is_cilium ? HOST_REFUSED : HOST_OPEN;
 }
 
 /* Reports whether a packet other than a SYN, for a port with that access, continues a connection. */
@@ -146,16 +174,22 @@ static __noinline bool is_host_reply(struct __sk_buff *skb, struct nat_work *wor
 /* Returns the enum host_access of a packet that connection_read has parsed. */
 static __always_inline int connection_access(struct __sk_buff *skb, struct nat_work *work, __u32 cluster, __u32 path)
 {
+	bool listed;
 	int access;
 
 	work->key = work->packet.tuple;
 	work->key.cluster = NAT_HOST_REPLIES;
 	access = host_port_access(cluster);
-	if (beside_cilium && access == HOST_OPEN && path == PATH_REAL_IP && is_left_to_cilium_port(skb, work))
-		access = HOST_SERVER;
+	listed = access != HOST_SERVER;
+	if (beside_cilium && access == HOST_OPEN && path == PATH_REAL_IP)
+		access = cilium_port_access(skb);
+
+	/* A connection outlives its Service's last backend. */
+	if (access == HOST_REFUSED && work->key.protocol == IPPROTO_TCP && !is_syn(&work->packet))
+		return HOST_OPEN;
 	if (access == HOST_OPEN || (!is_syn(&work->packet) && is_host_reply(skb, work, access)))
 		return HOST_OPEN;
-	return access == HOST_SERVER ? unlisted_port_access(skb, cluster, path) : access;
+	return listed ? access : unlisted_port_access(skb, cluster, path);
 }
 
 /* Reports whether a packet that connection_read has rejected may have ports nevertheless. */

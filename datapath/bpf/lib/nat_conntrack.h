@@ -10,6 +10,7 @@
 
 #include "affinity.h"
 #include "cilium.h"
+#include "cilium_ports.h"
 #include "cluster_split.h"
 #include "conn_ledger.h"
 #include "conn_table.h"
@@ -265,13 +266,22 @@ static __noinline bool nat_to_proxy(const struct frontend *f, struct nat_tuple *
 }
 
 /* Cilium redirects packets into a pod, past the program that would translate replies. */
-static __always_inline bool nat_delegates(const struct frontend *f, const struct nat_tuple *t,
-					  const struct backend *backend)
+static __noinline bool nat_delegates(const struct frontend *f, const struct nat_work *work,
+				     const struct backend *backend)
 {
+	const struct nat_tuple *t = &work->packet.tuple;
+
 	if (handover && t->cluster == NAT_EXTERNAL)
 		return false; /* Cilium could choose a remote backend, and keep ClusterMesh in use. */
 	return backend->owner == chained_cluster &&
-	       ((f->flags & FRONTEND_DELEGATES) || (beside_cilium && t->cluster != NAT_EXTERNAL));
+	       (frontend_delegates(f, work->sender) || (beside_cilium && t->cluster != NAT_EXTERNAL));
+}
+
+/* Reports whether a frontend with FRONTEND_POLICY_ONLY leaves a new connection to Cilium. An external
+ * one is for cilium_ports.h, or keeps the open connections of a Service that was given back. */
+static __noinline bool nat_is_ciliums_client(const struct nat_work *work)
+{
+	return work->packet.tuple.cluster == NAT_EXTERNAL && !bypasses_cilium(work->sender);
 }
 
 static __noinline __u32 nat_flow_hash(const struct frontend *f)
@@ -302,8 +312,7 @@ __noinline int nat_choose(const struct frontend *frontend, __u32 tunneled)
 	if (!work || !frontend)
 		return DROP_NO_BACKEND;
 	n = &work->packet;
-	/* A Service that was given back keeps only its open connections. */
-	if (handover && n->tuple.cluster == NAT_EXTERNAL && (frontend->flags & FRONTEND_POLICY_ONLY))
+	if ((frontend->flags & FRONTEND_POLICY_ONLY) && nat_is_ciliums_client(work))
 		return DROP_NO_BACKEND;
 	if ((frontend->flags & FRONTEND_SOURCES) && !tunneled && !nat_source_is_admitted(&n->tuple))
 		return DROP_SOURCE;
@@ -322,7 +331,7 @@ __noinline int nat_choose(const struct frontend *frontend, __u32 tunneled)
 	work->to.dst = backend->address;
 	work->to.dport = backend->port;
 	work->backend = id;
-	if (!chained_cluster || !nat_delegates(frontend, &n->tuple, backend))
+	if (!chained_cluster || !nat_delegates(frontend, work, backend))
 		return 0;
 	work->key = n->tuple;
 	work->entry.to = work->to;

@@ -4,6 +4,7 @@
 #pragma once
 
 #include "addresses.h"
+#include "cilium_ports.h"
 #include "client_relay.h"
 #include "client_tag.h"
 #include "deliver.h"
@@ -261,7 +262,7 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 	else
 		reason = nat_create(frontend, tunneled);
 	/* kube-proxy may know a connection that we do not, and rejects the others. */
-	if (reason == NAT_LEFT || (reason && reason != DROP_SOURCE && (frontend->flags & FRONTEND_DELEGATES)))
+	if (reason == NAT_LEFT || (reason && reason != DROP_SOURCE && frontend_delegates(frontend, sender)))
 		return false;
 	/* At a host address, the host stack refuses the connection. */
 	if ((reason == DROP_NO_CONNECTION || reason == DROP_NO_BACKEND) && is_host_address(&p->dst))

@@ -157,13 +157,18 @@ static __always_inline bool nat_reply(struct __sk_buff *skb, const struct packet
  * the reply is not taken for a client's packet. The kernel does not know about host
  * ports, and assigns them to sockets and masqueraded pods. TCP needs no entry, since
  * its replies do not start a connection. */
-static __always_inline void nat_track_host_udp(struct nat_work *work)
+static __always_inline void nat_track_host_udp(const struct __sk_buff *skb, struct nat_work *work)
 {
 	const struct nat_tuple *sent = &work->packet.tuple;
+	const struct frontend *frontend;
 	struct nat *entry;
 
-	if (sent->protocol != IPPROTO_UDP || work->packet.quoted ||
-	    !outside_lookup(&sent->src, sent->sport, IPPROTO_UDP))
+	if (sent->protocol != IPPROTO_UDP || work->packet.quoted)
+		return;
+	frontend = outside_lookup(&sent->src, sent->sport, IPPROTO_UDP);
+
+	/* Cilium's own clients need no entries. */
+	if (!frontend || ((frontend->flags & FRONTEND_POLICY_ONLY) && skb->ifindex != tunnel_ifindex))
 		return;
 	nat_tuple_reverse(&work->key, sent);
 	entry = nat_lookup(&work->key);
@@ -187,7 +192,7 @@ static __always_inline bool nat_host_reply(struct __sk_buff *skb, const struct p
 		return true;
 	reverse = nat_lookup_reply(&work->packet);
 	if (!reverse) {
-		nat_track_host_udp(work);
+		nat_track_host_udp(skb, work);
 		return true;
 	}
 	*is_reply = true;

@@ -19,6 +19,7 @@
 #include "pmtu.h"
 #include "policy_call.h"
 #include "policy_programs.h"
+#include "reject.h"
 #include "returned_flows.h"
 #include "tunnel.h"
 #include "verdict.h"
@@ -82,6 +83,9 @@ static __always_inline int guard_host(struct __sk_buff *skb, const struct node *
 		return PASS;
 	case HOST_HIDDEN:
 		return drop(skb, DROP_SCOPE_DESTINATION, INGRESS);
+	case HOST_REFUSED:
+		record_drop(skb, DROP_NO_BACKEND, INGRESS);
+		return reject_packet(skb) ? reject_through_tunnel(skb, IDENTITY_REMOTE_NODE) : TC_ACT_SHOT;
 	case HOST_UNKNOWN:
 		flags &= ~SERVER_RETURNABLE;
 	}

@@ -1,0 +1,136 @@
+package datapath_test
+
+import (
+	"errors"
+	"fmt"
+	"net/netip"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/lb"
+	"causeway/policy"
+)
+
+// ciliumPortsBed is a portsBed whose node port Cilium serves. A NAT rule on the uplink stands
+// for Cilium. It leads to a server of the node, which shows that a client has taken the network.
+type ciliumPortsBed struct{ portsBed }
+
+func newCiliumPortsBed(t *testing.T) *ciliumPortsBed {
+	testenv.Tools(t, "nft")
+	m := newMesh(t, options{numbered: true, outside: true}, 1, 1, 2)
+	for _, n := range m.nodes[:2] {
+		n.config.BesideCilium = true
+		n.restart()
+	}
+	east, west := m.nodes[0], m.nodes[2]
+	for _, pair := range [][2]*node{{east, west}, {west, east}} {
+		row := pair[0].numberedTunnelTo(pair[1])
+		row.AtAddress = true
+		must(t, pair[0].dp.Tunnels().Update(t.Context(), row))
+	}
+
+	b := &ciliumPortsBed{portsBed{
+		entry: east, peer: west.startPod(m.options.inSubnet(20), 400).publish(),
+		backends: map[string]*pod{
+			"local":  east.startPod(m.options.inSubnet(21), 300).publish().serveIdentify(),
+			"remote": m.nodes[1].startPod(m.options.inSubnet(22), 301).publish().serveIdentify(),
+		},
+		ends: map[identity.Number]*policy.End{
+			identity.World: {Kind: policy.World}, identity.RemoteNode: {Kind: policy.RemoteNode},
+		},
+	}}
+	b.ends[b.peer.row.Identity] = &policy.End{Kind: policy.Pod, Labels: map[string]string{"app": "peer"}}
+	for place, backend := range b.backends {
+		b.ends[backend.row.Identity] = &policy.End{Kind: policy.Pod, Labels: map[string]string{"app": place}}
+	}
+
+	east.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(east.row.Address, 7080)) })
+	east.ns.command(t, "nft", fmt.Sprintf(`table inet cilium { chain in { type nat hook prerouting priority dstnat;
+		iifname eth0 meta l4proto { tcp, udp } th dport %d redirect to :7080; }; }`, nodePort))
+	west.ns.command(t, "nft", `table inet pods { chain out { type nat hook postrouting priority srcnat;
+		oifname eth0 meta iif != 0 masquerade; }; }`)
+	return b
+}
+
+// open gives the port the frontends of a Service that is not global, and at most one backend.
+func (b *ciliumPortsBed) open(t *testing.T, backend *pod) {
+	if b.serving != nil {
+		b.entry.deleteOutsideTarget(b.serving)
+	}
+	b.serving = backend
+
+	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+		f := b.entry.outsideFrontend(b.entry.nodePort(), protocol, false)
+		f.Delegates, f.PolicyOnly = true, true
+		must(t, b.entry.dp.Frontends().Update(t.Context(), f))
+		if backend != nil {
+			must(t, b.entry.dp.Targets().Update(t.Context(), b.entry.shopTarget(backend, protocol)))
+		}
+	}
+}
+
+func (b *ciliumPortsBed) wantServer(t *testing.T, what string, from namespace, want netip.Addr) {
+	t.Helper()
+	for _, network := range outsideVariants {
+		got, conn := externalHost{ns: from}.ask(t, network, b.entry.nodePort())
+		conn.Close()
+		if got.by != want {
+			t.Errorf("%s: %s is served by %s, want %s", what, network, got.by, want)
+		}
+	}
+}
+
+func (b *ciliumPortsBed) wantRefusal(t *testing.T, what string) {
+	t.Helper()
+	for _, network := range outsideVariants {
+		conn, err := b.peer.ns.dial(t, network, b.entry.nodePort())
+		if err == nil {
+			conn.Write([]byte("?"))
+			_, err = readServedBy(conn)
+			conn.Close()
+		}
+		if !errors.Is(err, unix.ECONNREFUSED) {
+			t.Errorf("%s: %s: %v, want a refusal", what, network, err)
+		}
+	}
+}
+
+func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
+	t.Parallel()
+	b := newCiliumPortsBed(t)
+	cilium, anybody := b.entry.row.Address, allow(policy.Peer{Any: true})
+	wantAdmitted := func(what string, judge *node, want bool) {
+		t.Helper()
+		for _, network := range outsideVariants {
+			if got := judge.admits(t, b.peer.ns.dialer(t, network, b.entry.nodePort()), 1); got != want {
+				t.Errorf("%s: %s is admitted = %v", what, network, got)
+			}
+		}
+	}
+
+	b.wantRefusal(t, "a port that the agent has yet to learn")
+	b.open(t, nil)
+	b.wantRefusal(t, "a port without a backend")
+
+	b.open(t, b.entry.asPod(b.entry.ns, b.backends["remote"].node.row.Address))
+	b.wantServer(t, "a backend in a host's network", b.peer.ns, cilium)
+
+	for place, backend := range b.backends {
+		b.open(t, backend)
+		b.wantServer(t, "the pod", b.peer.ns, backend.addr())
+		b.wantServer(t, "its node", b.peer.node.ns, cilium)
+
+		b.enforce(backend, policy.Ingress, anybody, deny(app("peer")))
+		wantAdmitted("the "+place+" backend denies the pod", backend.node, false)
+		b.enforce(backend, policy.Ingress, allow(app("peer")))
+		wantAdmitted("the "+place+" backend allows the pod", backend.node, true)
+
+		b.enforce(b.peer, policy.Egress, anybody, deny(app(place)))
+		wantAdmitted("the pod denies the "+place+" backend", b.peer.node, false)
+		b.enforce(b.peer, policy.Egress, anybody, deny(app("other")))
+		wantAdmitted("the pod allows the "+place+" backend", b.peer.node, true)
+	}
+}
