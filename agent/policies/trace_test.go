@@ -163,6 +163,23 @@ func TestExplainFollowsNodePortsToKubeProxy(t *testing.T) {
 	})
 }
 
+func TestExplainFollowsOnlyPeersPodsPastCilium(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		friend := n.withPorts()
+		n.Policies.cfg.SharesCiliumPorts = true
+		put(n, n.tables.Frontends, lb.Frontend{
+			Address: n.config.Node.Address, Port: 30082, Protocol: lb.TCP, Outside: true,
+			ServicePort: n.service(friend), Delegates: true, PolicyOnly: true,
+		})
+
+		n.apply(cnp("friend", "ingress: [{fromEntities: [world]}]"))
+		n.wantWays("west/default/guest node/node2 30082", "+friend")
+		n.wantWays("198.51.100.10 node/node2 30082", "+node/east/node2")
+		n.apply(cnp("friend", "ingress: [{fromEntities: [all]}], ingressDeny: [{fromEndpoints: [{matchLabels: {app: guest}}]}]"))
+		n.wantWays("west/default/guest node/node2 30082", "-friend")
+	})
+}
+
 func TestExplainUsesResolvedNames(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		n.threePods()

@@ -62,7 +62,7 @@ type ciliumMesh struct {
 
 // newCiliumMesh starts the clusters and their workloads, without Causeway.
 func newCiliumMesh(t *testing.T, network testbed.Network, o testbed.Options) *ciliumMesh {
-	testenv.Tools(t, "clang-19", "iptables")
+	testenv.Tools(t, "clang-19", "iptables", "perl")
 	o.Clusters, o.Bare = []string{"east", "west"}, true
 	o.Network, o.NetworkOf = testbed.NetworkChained, map[string]testbed.Network{"west": network}
 	k := ownKubernetes(t, o)
@@ -107,6 +107,10 @@ func testAlongsideCilium(t *testing.T, network testbed.Network) {
 	part("L7", (*ciliumMesh).checkL7)
 	part("new pod", (*ciliumMesh).checkNewPod)
 	part("policies", (*ciliumMesh).checkPolicies)
+	part("server", (*ciliumMesh).startServer)
+	part("peers at ports", (*ciliumMesh).checkPeersAtPorts)
+	part("reply sources", (*ciliumMesh).checkReplySources)
+	part("without agents", (*ciliumMesh).checkWithoutAgents)
 	part("restarts", (*ciliumMesh).checkRestarts)
 	if now := m.ciliumState(); now != before {
 		t.Errorf("Causeway changed Cilium's state from\n%s\nto\n%s", before, now)
@@ -248,15 +252,22 @@ func (m *ciliumMesh) checkServices() {
 		!strings.Contains(out, m.west[0]) || !strings.Contains(out, m.east[0]) {
 		m.Errorf("40 requests to the node port from outside got %q", out)
 	}
-	global := "http://" + m.in("west", "get", "service", "shop", "-o", "jsonpath={.spec.clusterIP}") + "/hostname?[1-30]"
-	// The first attempt creates a cgroup, which the agent has yet to notice.
-	m.eventually("30 requests of a host process to the global Service", func() string {
-		out, _ := run(m.T, m.bed, "west/node1", "curl", "-sS", "--max-time", "5", "-H", "Connection: close", global)
-		if !strings.Contains(out, m.east[0]) || strings.Count(out, "shop-") != 30 {
-			return "the responses are " + out
-		}
-		return ""
-	})
+	m.waitForHostProcesses()
+}
+
+// waitForHostProcesses waits until those of west reach east through a global Service. The
+// first attempt on a node creates a top-level cgroup, which the agent has yet to notice.
+func (m *ciliumMesh) waitForHostProcesses() {
+	global := "http://" + m.clusterIP("shop") + "/hostname?[1-30]"
+	for _, node := range []string{"west/node1", "west/node2"} {
+		m.eventually("30 requests of a process of "+node+" to the global Service", func() string {
+			out, _ := run(m.T, m.bed, node, "curl", "-sS", "--max-time", "5", "-H", "Connection: close", global)
+			if !strings.Contains(out, m.east[0]) || strings.Count(out, "shop-") != 30 {
+				return "the responses are " + out
+			}
+			return ""
+		})
+	}
 }
 
 // Only a proxy can spread one connection's requests over both clusters. Cilium's
