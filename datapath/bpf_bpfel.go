@@ -822,6 +822,7 @@ const (
 	bpfNoteSpaceNOTE_CONFIRMED     bpfNoteSpace = 4
 	bpfNoteSpaceNOTE_PENDING_REPLY bpfNoteSpace = 5
 	bpfNoteSpaceNOTE_PROXIED       bpfNoteSpace = 6
+	bpfNoteSpaceNOTE_SOURCE        bpfNoteSpace = 7
 )
 
 type bpfOriginNeed uint32

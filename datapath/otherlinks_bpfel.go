@@ -18,6 +18,7 @@ import (
 const (
 	otherLinksMapAddresses         = "addresses"
 	otherLinksMapAliasRanges       = "alias_ranges"
+	otherLinksMapAliases           = "aliases"
 	otherLinksMapAttempts          = "attempts"
 	otherLinksMapBackends          = "backends"
 	otherLinksMapBalancerProgram   = "balancer_program"
@@ -28,6 +29,7 @@ const (
 	otherLinksMapConnRejections    = "conn_rejections"
 	otherLinksMapConnSettings      = "conn_settings"
 	otherLinksMapDrops             = "drops"
+	otherLinksMapDualPeersSlot     = "dual_peers_slot"
 	otherLinksMapEchoAnswers       = "echo_answers"
 	otherLinksMapEndpoints         = "endpoints"
 	otherLinksMapFlowCounters      = "flow_counters"
@@ -44,6 +46,7 @@ const (
 	otherLinksMapHandoverStage     = "handover_stage"
 	otherLinksMapHiddenSockets     = "hidden_sockets"
 	otherLinksMapHostGuard         = "host_guard"
+	otherLinksMapIntercepts        = "intercepts"
 	otherLinksMapL7Addresses       = "l7_addresses"
 	otherLinksMapL7Listeners       = "l7_listeners"
 	otherLinksMapL7Targets         = "l7_targets"
@@ -52,6 +55,7 @@ const (
 	otherLinksMapMoverProgram      = "mover_program"
 	otherLinksMapNat               = "nat"
 	otherLinksMapNodes             = "nodes"
+	otherLinksMapOrigins           = "origins"
 	otherLinksMapOutsideFrontends  = "outside_frontends"
 	otherLinksMapOwnAddresses      = "own_addresses"
 	otherLinksMapPeerExportsSlot   = "peer_exports_slot"
@@ -60,6 +64,7 @@ const (
 	otherLinksMapPolicyPrograms    = "policy_programs"
 	otherLinksMapPolicySockets     = "policy_sockets"
 	otherLinksMapScratch           = "scratch"
+	otherLinksMapSentPackets       = "sent_packets"
 	otherLinksMapServices          = "services"
 	otherLinksMapSessionsSlot      = "sessions_slot"
 	otherLinksMapSlots             = "slots"
@@ -80,6 +85,7 @@ const (
 	otherLinksVarChainedCluster    = "chained_cluster"
 	otherLinksVarClusterSlotsTypes = "cluster_slots_types"
 	otherLinksVarConnNumbers       = "conn_numbers"
+	otherLinksVarDualPeersTypes    = "dual_peers_types"
 	otherLinksVarFlowsEnabled      = "flows_enabled"
 	otherLinksVarGatewayPortsTypes = "gateway_ports_types"
 	otherLinksVarGatewayUid        = "gateway_uid"
@@ -96,6 +102,7 @@ const (
 	otherLinksVarPodSideOther      = "pod_side_other"
 	otherLinksVarScratchKeys       = "scratch_keys"
 	otherLinksVarSessionsTypes     = "sessions_types"
+	otherLinksVarTunnelIfindex     = "tunnel_ifindex"
 	otherLinksVarVxlanPort         = "vxlan_port"
 )
 
@@ -155,6 +162,7 @@ type otherLinksProgramSpecs struct {
 type otherLinksMapSpecs struct {
 	Addresses         *ebpf.MapSpec `ebpf:"addresses"`
 	AliasRanges       *ebpf.MapSpec `ebpf:"alias_ranges"`
+	Aliases           *ebpf.MapSpec `ebpf:"aliases"`
 	Attempts          *ebpf.MapSpec `ebpf:"attempts"`
 	Backends          *ebpf.MapSpec `ebpf:"backends"`
 	BalancerProgram   *ebpf.MapSpec `ebpf:"balancer_program"`
@@ -165,6 +173,7 @@ type otherLinksMapSpecs struct {
 	ConnRejections    *ebpf.MapSpec `ebpf:"conn_rejections"`
 	ConnSettings      *ebpf.MapSpec `ebpf:"conn_settings"`
 	Drops             *ebpf.MapSpec `ebpf:"drops"`
+	DualPeersSlot     *ebpf.MapSpec `ebpf:"dual_peers_slot"`
 	EchoAnswers       *ebpf.MapSpec `ebpf:"echo_answers"`
 	Endpoints         *ebpf.MapSpec `ebpf:"endpoints"`
 	FlowCounters      *ebpf.MapSpec `ebpf:"flow_counters"`
@@ -181,6 +190,7 @@ type otherLinksMapSpecs struct {
 	HandoverStage     *ebpf.MapSpec `ebpf:"handover_stage"`
 	HiddenSockets     *ebpf.MapSpec `ebpf:"hidden_sockets"`
 	HostGuard         *ebpf.MapSpec `ebpf:"host_guard"`
+	Intercepts        *ebpf.MapSpec `ebpf:"intercepts"`
 	L7Addresses       *ebpf.MapSpec `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.MapSpec `ebpf:"l7_listeners"`
 	L7Targets         *ebpf.MapSpec `ebpf:"l7_targets"`
@@ -189,6 +199,7 @@ type otherLinksMapSpecs struct {
 	MoverProgram      *ebpf.MapSpec `ebpf:"mover_program"`
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
 	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
+	Origins           *ebpf.MapSpec `ebpf:"origins"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
@@ -197,6 +208,7 @@ type otherLinksMapSpecs struct {
 	PolicyPrograms    *ebpf.MapSpec `ebpf:"policy_programs"`
 	PolicySockets     *ebpf.MapSpec `ebpf:"policy_sockets"`
 	Scratch           *ebpf.MapSpec `ebpf:"scratch"`
+	SentPackets       *ebpf.MapSpec `ebpf:"sent_packets"`
 	Services          *ebpf.MapSpec `ebpf:"services"`
 	SessionsSlot      *ebpf.MapSpec `ebpf:"sessions_slot"`
 	Slots             *ebpf.MapSpec `ebpf:"slots"`
@@ -217,6 +229,7 @@ type otherLinksVariableSpecs struct {
 	ChainedCluster    *ebpf.VariableSpec `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.VariableSpec `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.VariableSpec `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.VariableSpec `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.VariableSpec `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.VariableSpec `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.VariableSpec `ebpf:"gateway_uid"`
@@ -233,6 +246,7 @@ type otherLinksVariableSpecs struct {
 	PodSideOther      *ebpf.VariableSpec `ebpf:"pod_side_other"`
 	ScratchKeys       *ebpf.VariableSpec `ebpf:"scratch_keys"`
 	SessionsTypes     *ebpf.VariableSpec `ebpf:"sessions_types"`
+	TunnelIfindex     *ebpf.VariableSpec `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.VariableSpec `ebpf:"vxlan_port"`
 }
 
@@ -258,6 +272,7 @@ func (o *otherLinksObjects) Close() error {
 type otherLinksMaps struct {
 	Addresses         *ebpf.Map `ebpf:"addresses"`
 	AliasRanges       *ebpf.Map `ebpf:"alias_ranges"`
+	Aliases           *ebpf.Map `ebpf:"aliases"`
 	Attempts          *ebpf.Map `ebpf:"attempts"`
 	Backends          *ebpf.Map `ebpf:"backends"`
 	BalancerProgram   *ebpf.Map `ebpf:"balancer_program"`
@@ -268,6 +283,7 @@ type otherLinksMaps struct {
 	ConnRejections    *ebpf.Map `ebpf:"conn_rejections"`
 	ConnSettings      *ebpf.Map `ebpf:"conn_settings"`
 	Drops             *ebpf.Map `ebpf:"drops"`
+	DualPeersSlot     *ebpf.Map `ebpf:"dual_peers_slot"`
 	EchoAnswers       *ebpf.Map `ebpf:"echo_answers"`
 	Endpoints         *ebpf.Map `ebpf:"endpoints"`
 	FlowCounters      *ebpf.Map `ebpf:"flow_counters"`
@@ -284,6 +300,7 @@ type otherLinksMaps struct {
 	HandoverStage     *ebpf.Map `ebpf:"handover_stage"`
 	HiddenSockets     *ebpf.Map `ebpf:"hidden_sockets"`
 	HostGuard         *ebpf.Map `ebpf:"host_guard"`
+	Intercepts        *ebpf.Map `ebpf:"intercepts"`
 	L7Addresses       *ebpf.Map `ebpf:"l7_addresses"`
 	L7Listeners       *ebpf.Map `ebpf:"l7_listeners"`
 	L7Targets         *ebpf.Map `ebpf:"l7_targets"`
@@ -292,6 +309,7 @@ type otherLinksMaps struct {
 	MoverProgram      *ebpf.Map `ebpf:"mover_program"`
 	Nat               *ebpf.Map `ebpf:"nat"`
 	Nodes             *ebpf.Map `ebpf:"nodes"`
+	Origins           *ebpf.Map `ebpf:"origins"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
@@ -300,6 +318,7 @@ type otherLinksMaps struct {
 	PolicyPrograms    *ebpf.Map `ebpf:"policy_programs"`
 	PolicySockets     *ebpf.Map `ebpf:"policy_sockets"`
 	Scratch           *ebpf.Map `ebpf:"scratch"`
+	SentPackets       *ebpf.Map `ebpf:"sent_packets"`
 	Services          *ebpf.Map `ebpf:"services"`
 	SessionsSlot      *ebpf.Map `ebpf:"sessions_slot"`
 	Slots             *ebpf.Map `ebpf:"slots"`
@@ -316,6 +335,7 @@ func (m *otherLinksMaps) Close() error {
 	return _OtherLinksClose(
 		m.Addresses,
 		m.AliasRanges,
+		m.Aliases,
 		m.Attempts,
 		m.Backends,
 		m.BalancerProgram,
@@ -326,6 +346,7 @@ func (m *otherLinksMaps) Close() error {
 		m.ConnRejections,
 		m.ConnSettings,
 		m.Drops,
+		m.DualPeersSlot,
 		m.EchoAnswers,
 		m.Endpoints,
 		m.FlowCounters,
@@ -342,6 +363,7 @@ func (m *otherLinksMaps) Close() error {
 		m.HandoverStage,
 		m.HiddenSockets,
 		m.HostGuard,
+		m.Intercepts,
 		m.L7Addresses,
 		m.L7Listeners,
 		m.L7Targets,
@@ -350,6 +372,7 @@ func (m *otherLinksMaps) Close() error {
 		m.MoverProgram,
 		m.Nat,
 		m.Nodes,
+		m.Origins,
 		m.OutsideFrontends,
 		m.OwnAddresses,
 		m.PeerExportsSlot,
@@ -358,6 +381,7 @@ func (m *otherLinksMaps) Close() error {
 		m.PolicyPrograms,
 		m.PolicySockets,
 		m.Scratch,
+		m.SentPackets,
 		m.Services,
 		m.SessionsSlot,
 		m.Slots,
@@ -379,6 +403,7 @@ type otherLinksVariables struct {
 	ChainedCluster    *ebpf.Variable `ebpf:"chained_cluster"`
 	ClusterSlotsTypes *ebpf.Variable `ebpf:"cluster_slots_types"`
 	ConnNumbers       *ebpf.Variable `ebpf:"conn_numbers"`
+	DualPeersTypes    *ebpf.Variable `ebpf:"dual_peers_types"`
 	FlowsEnabled      *ebpf.Variable `ebpf:"flows_enabled"`
 	GatewayPortsTypes *ebpf.Variable `ebpf:"gateway_ports_types"`
 	GatewayUid        *ebpf.Variable `ebpf:"gateway_uid"`
@@ -395,6 +420,7 @@ type otherLinksVariables struct {
 	PodSideOther      *ebpf.Variable `ebpf:"pod_side_other"`
 	ScratchKeys       *ebpf.Variable `ebpf:"scratch_keys"`
 	SessionsTypes     *ebpf.Variable `ebpf:"sessions_types"`
+	TunnelIfindex     *ebpf.Variable `ebpf:"tunnel_ifindex"`
 	VxlanPort         *ebpf.Variable `ebpf:"vxlan_port"`
 }
 
