@@ -185,7 +185,6 @@ func (m *ciliumMesh) checkWithoutAgents() {
 		return agents("get", "pods", "-l", "app.kubernetes.io/component=agent", "-o", "name")
 	})
 
-	// The four clients take turns, so each finds its node's confirmation expired at some point.
 	m.checkReplySources()
 
 	// TCP would hide a lost SYN, so the socket's count of retransmissions tells.
