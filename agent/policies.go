@@ -16,6 +16,7 @@ import (
 	"causeway/agent/policies"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
+	"causeway/identity"
 	"causeway/internal/ports"
 	"causeway/internal/trust/nodeapi"
 )

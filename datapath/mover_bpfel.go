@@ -56,6 +56,7 @@ const (
 	moverMapNat               = "nat"
 	moverMapNodeActivity      = "node_activity"
 	moverMapNodes             = "nodes"
+	moverMapOrigins           = "origins"
 	moverMapOutsideFrontends  = "outside_frontends"
 	moverMapOwnAddresses      = "own_addresses"
 	moverMapPeerExportsSlot   = "peer_exports_slot"
@@ -188,6 +189,7 @@ type moverMapSpecs struct {
 	Nat               *ebpf.MapSpec `ebpf:"nat"`
 	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
+	Origins           *ebpf.MapSpec `ebpf:"origins"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
@@ -296,6 +298,7 @@ type moverMaps struct {
 	Nat               *ebpf.Map `ebpf:"nat"`
 	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
 	Nodes             *ebpf.Map `ebpf:"nodes"`
+	Origins           *ebpf.Map `ebpf:"origins"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
@@ -357,6 +360,7 @@ func (m *moverMaps) Close() error {
 		m.Nat,
 		m.NodeActivity,
 		m.Nodes,
+		m.Origins,
 		m.OutsideFrontends,
 		m.OwnAddresses,
 		m.PeerExportsSlot,

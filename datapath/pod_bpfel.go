@@ -64,6 +64,7 @@ const (
 	podMapNativeSources     = "native_sources"
 	podMapNodeActivity      = "node_activity"
 	podMapNodes             = "nodes"
+	podMapOrigins           = "origins"
 	podMapOutsideFrontends  = "outside_frontends"
 	podMapOwnAddresses      = "own_addresses"
 	podMapPeerExportsSlot   = "peer_exports_slot"
@@ -215,6 +216,7 @@ type podMapSpecs struct {
 	NativeSources     *ebpf.MapSpec `ebpf:"native_sources"`
 	NodeActivity      *ebpf.MapSpec `ebpf:"node_activity"`
 	Nodes             *ebpf.MapSpec `ebpf:"nodes"`
+	Origins           *ebpf.MapSpec `ebpf:"origins"`
 	OutsideFrontends  *ebpf.MapSpec `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.MapSpec `ebpf:"peer_exports_slot"`
@@ -342,6 +344,7 @@ type podMaps struct {
 	NativeSources     *ebpf.Map `ebpf:"native_sources"`
 	NodeActivity      *ebpf.Map `ebpf:"node_activity"`
 	Nodes             *ebpf.Map `ebpf:"nodes"`
+	Origins           *ebpf.Map `ebpf:"origins"`
 	OutsideFrontends  *ebpf.Map `ebpf:"outside_frontends"`
 	OwnAddresses      *ebpf.Map `ebpf:"own_addresses"`
 	PeerExportsSlot   *ebpf.Map `ebpf:"peer_exports_slot"`
@@ -418,6 +421,7 @@ func (m *podMaps) Close() error {
 		m.NativeSources,
 		m.NodeActivity,
 		m.Nodes,
+		m.Origins,
 		m.OutsideFrontends,
 		m.OwnAddresses,
 		m.PeerExportsSlot,

@@ -49,6 +49,7 @@ const (
 	socketMapMapLosses         = "map_losses"
 	socketMapNat               = "nat"
 	socketMapNodes             = "nodes"
+	socketMapOrigins           = "origins"
 	socketMapOwnAddresses      = "own_addresses"
 	socketMapPeerExportsSlot   = "peer_exports_slot"
 	socketMapPeerScopes        = "peer_scopes"
@@ -191,6 +192,7 @@ type socketMapSpecs struct {
 	MapLosses        *ebpf.MapSpec `ebpf:"map_losses"`
 	Nat              *ebpf.MapSpec `ebpf:"nat"`
 	Nodes            *ebpf.MapSpec `ebpf:"nodes"`
+	Origins          *ebpf.MapSpec `ebpf:"origins"`
 	OwnAddresses     *ebpf.MapSpec `ebpf:"own_addresses"`
 	PeerExportsSlot  *ebpf.MapSpec `ebpf:"peer_exports_slot"`
 	PeerScopes       *ebpf.MapSpec `ebpf:"peer_scopes"`
@@ -293,6 +295,7 @@ type socketMaps struct {
 	MapLosses        *ebpf.Map `ebpf:"map_losses"`
 	Nat              *ebpf.Map `ebpf:"nat"`
 	Nodes            *ebpf.Map `ebpf:"nodes"`
+	Origins          *ebpf.Map `ebpf:"origins"`
 	OwnAddresses     *ebpf.Map `ebpf:"own_addresses"`
 	PeerExportsSlot  *ebpf.Map `ebpf:"peer_exports_slot"`
 	PeerScopes       *ebpf.Map `ebpf:"peer_scopes"`
@@ -350,6 +353,7 @@ func (m *socketMaps) Close() error {
 		m.MapLosses,
 		m.Nat,
 		m.Nodes,
+		m.Origins,
 		m.OwnAddresses,
 		m.PeerExportsSlot,
 		m.PeerScopes,

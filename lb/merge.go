@@ -57,7 +57,7 @@ type ServiceView struct {
 	// PolicyFrontends, with GlobalOnly, gives the cluster IPs of the other services
 	// frontends too, marked PolicyOnly.
 	PolicyFrontends bool
-	// PeerPorts, with GlobalOnly, gives the remaining node ports external frontends
+	// PeerPorts, with GlobalOnly, gives the remaining node ports and external IPs frontends
 	// that are marked PolicyOnly, because the other load balancer is Cilium.
 	PeerPorts bool
 	// Maglev is this cluster's default for a service without [AnnotationAlgorithm].

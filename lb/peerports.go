@@ -6,15 +6,15 @@ import (
 	"strings"
 )
 
-// Cilium takes another cluster's pod at a node port for that pod's node, so rules that
-// deny it would not hold. This file gives those ports frontends for only these pods.
+// Cilium takes another cluster's pod at a node port or an external IP for that pod's node, so
+// rules that deny it would not hold. This file gives them frontends for only these pods.
 
 // hasPeerPorts reports whether a declaration gets such frontends.
 func (v ServiceView) hasPeerPorts(s *Service) bool {
 	if !v.PeerPorts || s.Cluster != v.Self || s.Headless || isForCiliumEnvoy(s) {
 		return false
 	}
-	return slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return len(v.atNode(s, p)) > 0 })
+	return slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return len(v.peerPorts(s, p)) > 0 })
 }
 
 // isForCiliumEnvoy reports whether Cilium leads a Service's connections to its Envoy,
@@ -27,21 +27,21 @@ func isForCiliumEnvoy(s *Service) bool {
 	return name == "cilium-ingress" || strings.HasPrefix(name, "cilium-ingress-") || strings.HasPrefix(name, "cilium-gateway-")
 }
 
-// atNode returns where this node's addresses serve a port. An external IP with source
-// ranges is left out, because those do not apply in the tunnel.
-func (v ServiceView) atNode(s *Service, p ServicePort) (all []netip.AddrPort) {
+// peerPorts returns where those pods reach a port. An address of this node with source ranges
+// is left out, because those do not apply in the tunnel.
+func (v ServiceView) peerPorts(s *Service, p ServicePort) (all []netip.AddrPort) {
 	for _, ip := range v.NodeAddresses {
-		if !slices.Contains(s.families(), FamilyOf(ip)) {
-			continue
-		}
 		if p.hasNodePortAt(ip) {
 			all = append(all, netip.AddrPortFrom(ip, p.NodePort))
 		}
-		if slices.Contains(s.ExternalIPs, ip) && !slices.Contains(s.RestrictedIPs, ip) {
+	}
+	for _, ip := range s.ExternalIPs {
+		if !slices.Contains(v.NodeAddresses, ip) || !slices.Contains(s.RestrictedIPs, ip) {
 			all = append(all, netip.AddrPortFrom(ip, p.Port))
 		}
 	}
-	return all
+
+	return slices.DeleteFunc(all, func(at netip.AddrPort) bool { return !slices.Contains(s.families(), FamilyOf(at.Addr())) })
 }
 
 // publishToPeers adds those frontends where publish has added no external one.
@@ -51,7 +51,7 @@ func (c *claims) publishToPeers(own *Service) {
 			continue
 		}
 
-		for _, at := range c.view.atNode(own, p) {
+		for _, at := range c.view.peerPorts(own, p) {
 			key := FrontendKey{Address: at.Addr(), Port: at.Port(), Protocol: p.Protocol, Outside: true}
 			if slices.ContainsFunc(c.list, func(other claim) bool { return other.FrontendKey == key }) {
 				continue
@@ -66,6 +66,9 @@ func (c *claims) publishToPeers(own *Service) {
 
 			f := c.frontend(own, key, target)
 			f.Delegates, f.PolicyOnly = true, true
+			if at.Port() == p.Port && slices.Contains(own.RestrictedIPs, at.Addr()) {
+				f.Sources = own.sourcesAt(at.Addr())
+			}
 			c.list = append(c.list, claim{Frontend: f})
 		}
 	}

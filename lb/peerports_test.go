@@ -9,6 +9,7 @@ import (
 func TestFrontendsForPeersBesideCilium(t *testing.T) {
 	const clusterIP, inside, outside = "100.64.1.1:80/TCP", "192.0.2.1:30080/TCP", "192.0.2.1:30080/TCP/outside"
 	const forPeers, forPeersLocal = " delegates policy", " delegates local policy"
+	const balancer = "198.51.100.1:80/TCP/outside"
 	node := netip.MustParseAddr("192.0.2.1")
 	external := []netip.Addr{node, netip.MustParseAddr("198.51.100.1")}
 
@@ -24,9 +25,13 @@ func TestFrontendsForPeersBesideCilium(t *testing.T) {
 			func(s *Service) { s.Global, s.ExternalLocal = true, true }, []string{clusterIP, inside, outside + forPeersLocal},
 		},
 		"external IPs": {
-			func(s *Service) { s.ExternalIPs = external }, []string{outside + forPeers, "192.0.2.1:80/TCP/outside" + forPeers},
+			func(s *Service) { s.ExternalIPs = external },
+			[]string{outside + forPeers, "192.0.2.1:80/TCP/outside" + forPeers, balancer + forPeers},
 		},
-		"source ranges":    {func(s *Service) { s.ExternalIPs, s.RestrictedIPs = external, external }, []string{outside + forPeers}},
+		"source ranges": {
+			func(s *Service) { s.ExternalIPs, s.RestrictedIPs = external, external },
+			[]string{outside + forPeers, balancer + forPeers},
+		},
 		"no node port":     {func(s *Service) { s.Ports[0].NodePort = 0 }, nil},
 		"Cilium's L7":      {func(s *Service) { s.Annotations = map[string]string{AnnotationL7: "enabled"} }, nil},
 		"Cilium's Ingress": {func(s *Service) { s.Name.Name = "cilium-ingress" }, nil},
@@ -50,6 +55,9 @@ func TestFrontendsForPeersBesideCilium(t *testing.T) {
 			Ports: []BackendPort{{Name: "http", Protocol: TCP, Port: 8080}},
 		})
 		for _, f := range r.Frontends {
+			if restricted := slices.Contains(s.RestrictedIPs, f.Address) && f.Port == 80; restricted != (f.Sources != "") {
+				t.Errorf("%s: %s has the source ranges %q", name, f.FrontendKey, f.Sources)
+			}
 			if !slices.ContainsFunc(targets, func(target Target) bool { return target.Port == f.ServicePort }) {
 				t.Errorf("%s: %s has no target among %v", name, f.FrontendKey, targets)
 			}

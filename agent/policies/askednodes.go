@@ -28,12 +28,6 @@ func podDenials(policies []*policy.Policy) (denials identity.PodDenials) {
 	return denials
 }
 
-// asksNodes reports whether one of this cluster's ingress rules needs their answers. Cilium delivers a
-// packet past the programs that would apply one.
-func (c primaryCNI) asksNodes(policies []*policy.Policy) bool {
-	return c != ciliumPrimary && podDenials(policies).Ingress
-}
-
 func answersQuestions(n *identity.Node) bool {
 	return !n.Uninstalled && !n.Path.Indirect() && !ignoresQuestions06(n)
 }
@@ -41,7 +35,8 @@ func answersQuestions(n *identity.Node) bool {
 // askedClusters returns which clusters' nodes this node must ask, or nil for none. Any client may get a
 // backend in a cluster that has an ingress rule, but an egress rule concerns only its own cluster's pods.
 func (e *enforcer) askedClusters(v view) func(cluster string) bool {
-	all := e.state.primary.asksNodes(e.state.policies)
+	all := podDenials(e.state.policies).Ingress
+
 	// Within a chained cluster, nodes name their pods and backends unasked.
 	denyEgress := map[string]bool{}
 	if !e.cfg.Node.Chained && podDenials(e.state.policies).Egress {
@@ -128,7 +123,7 @@ func (e *explainer) asksAboutBackend(pod namedEnd) bool {
 func (e *explainer) evaluateBehindNode(q sideQuestion, to namedEnd) (s api.PolicySide, denied bool) {
 	entry, _, _ := strings.Cut(cmp.Or(q.Entry, q.Relay), "/")
 	if to.Kind != policy.Pod || !podDenials(e.snapshot.policies).Ingress ||
-		(entry == e.cluster && e.snapshot.primary == ciliumPrimary) {
+		(entry == e.cluster && e.snapshot.primary == ciliumPrimary && !e.cfg.SharesCiliumPorts) {
 		return s, false
 	}
 

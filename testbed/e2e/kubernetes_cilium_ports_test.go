@@ -43,12 +43,36 @@ spec:
   - {name: echo, port: 81, targetPort: 8081, protocol: UDP}
 `
 
+// ciliumBalancers has an external IP on each node, which east reaches over the network, as a load balancer's.
+const ciliumBalancers = `
+---
+apiVersion: v1
+kind: Service
+metadata: {name: balanced}
+spec:
+  externalIPs: [` + serverNodesIP + `, ` + otherNodesIP + `]
+  selector: {app: server}
+  ports:
+  - {name: web, port: 80, targetPort: 8080}
+  - {name: sink, port: 80, targetPort: 9000, protocol: UDP}
+`
+
+const serverNodesIP, otherNodesIP = "172.29.2.111", "172.29.2.112"
+
 // The node with the server, and the other one.
 const serverNode, otherNode = "172.29.2.11", "172.29.2.12"
 
 // startServer deploys what the other checks of this file use.
 func (m *ciliumMesh) startServer() {
-	m.create("west", ciliumServer+
+	for ip, node := range map[string]string{serverNodesIP: serverNode, otherNodesIP: otherNode} {
+		for _, from := range []string{"east/node1", "east/node2"} {
+			if out, code := run(m.T, m.bed, from, "ip", "route", "add", ip, "via", node); code != 0 {
+				m.Fatalf("routing %s from %s: %s", ip, from, out)
+			}
+		}
+	}
+
+	m.create("west", ciliumServer+ciliumBalancers+
 		fmt.Sprintf(ciliumServerService, "plain", false, "Cluster", 30081)+
 		fmt.Sprintf(ciliumServerService, "first", true, "Cluster", 30082)+
 		fmt.Sprintf(ciliumServerService, "plain-local", false, "Local", 30083)+
@@ -65,11 +89,12 @@ func (m *ciliumMesh) startServer() {
 	m.waitForHostProcesses()
 }
 
-// checkPeersAtPorts expects east's pod to keep its identity at west's node ports and host ports.
+// checkPeersAtPorts expects east's pod to keep its identity at west's node ports, host ports and external IPs.
 func (m *ciliumMesh) checkPeersAtPorts() {
 	m.in("east", "label", "--overwrite", "pod", "client", "app=client")
 	keepSource := []string{serverNode + ":30083", serverNode + ":30084", serverNode + ":8090"}
 	ports := append([]string{serverNode + ":30081", otherNode + ":30081", serverNode + ":30082", otherNode + ":30082"}, keepSource...)
+	ports = append(ports, serverNodesIP+":80", otherNodesIP+":80")
 	allGet := func(status string) {
 		m.Helper()
 		for _, port := range ports {
@@ -95,7 +120,7 @@ func (m *ciliumMesh) checkPeersAtPorts() {
 		m.sendOneWay("denied-in-"+rule.cluster, ports)
 
 		// The client's node is no pod, and stays Cilium's client.
-		for _, port := range []string{serverNode + ":30081", otherNode + ":30081", serverNode + ":30083"} {
+		for _, port := range []string{serverNode + ":30081", otherNode + ":30081", serverNode + ":30083", otherNodesIP + ":80"} {
 			if out, _ := run(m.T, m.bed, "east/node1", "curl", "-sS", "--max-time", "30", "http://"+port+"/hostname"); out != "server" {
 				m.Errorf("east's node gets %q at %s", out, port)
 			}

@@ -1,7 +1,8 @@
 /* Other clusters' pods at the node ports and host ports that Cilium serves.
  *
  * Cilium does so only on its own devices, and takes such a pod for its node. Our NAT therefore
- * serves these pods from the tunnel, as in CNI mode, and leaves all other clients to Cilium. */
+ * serves these pods from the tunnel, as in CNI mode, and leaves all other clients to Cilium. It does
+ * the same at a load balancer's IP, if an answer of sender_questions.h has named such a pod. */
 #pragma once
 
 #include "addresses.h"
@@ -10,6 +11,7 @@
 #include "handover_stage.h"
 #include "identity.h"
 #include "net.h"
+#include "origins.h"
 #include "peer_clients.h"
 #include "services.h"
 
@@ -28,7 +30,7 @@ static __always_inline bool cilium_ports_are_shared(void)
 /* Reports whether a packet with a sender is such a pod's. */
 static __always_inline bool bypasses_cilium(__u32 sender)
 {
-	return cilium_ports_are_shared() && is_peer_pod(sender);
+	return cilium_ports_are_shared() && (is_peer_pod(sender) || (sender & SENDER_CLAIMED));
 }
 
 /* Reports whether the cluster's own load balancer may take a sender's connections to a frontend. */
@@ -58,4 +60,16 @@ __noinline int port_backends_of(__u32 service)
 
 	address = address_lookup(&backend->address);
 	return address && !identity_is_reserved(address->identity) ? PORT_HAS_PODS : PORT_HAS_OTHERS;
+}
+
+/* Returns SENDER_CLAIMED if our NAT must serve a packet from the network, and otherwise 0. An unknown
+ * pod counts too, because it matches every deny selector. */
+__noinline int claim_from_cilium(struct __sk_buff *skb, __u32 service)
+{
+	const __u32 pod = senders_are_asked() ? origin_sender(origin_get(skb)) : 0;
+	const __u32 identity = identity_of(pod);
+
+	if (!pod || (identity && !is_peer_pod(identity)))
+		return 0;
+	return port_backends_of(service) == PORT_HAS_OTHERS ? 0 : SENDER_CLAIMED;
 }

@@ -262,6 +262,8 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 		return true;
 	}
 	work->sender = sender;
+	if (frontend && !tunneled && cilium_ports_are_shared())
+		work->sender |= claim_from_cilium(skb, frontend->service);
 	if (frontend) {
 		client = nat_lookup(&n->tuple);
 		if (nat_refuses(n, client)) {
@@ -288,7 +290,7 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 	else
 		reason = nat_create(frontend, tunneled);
 	/* kube-proxy may know a connection that we do not, and rejects the others. */
-	if (reason == NAT_LEFT || (reason && reason != DROP_SOURCE && frontend_delegates(frontend, sender)))
+	if (reason == NAT_LEFT || (reason && reason != DROP_SOURCE && frontend_delegates(frontend, work->sender)))
 		return false;
 	/* At a host address, the host stack refuses the connection. */
 	if ((reason == DROP_NO_CONNECTION || reason == DROP_NO_BACKEND) && is_host_address(&p->dst))

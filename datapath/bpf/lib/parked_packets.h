@@ -50,13 +50,17 @@ static __always_inline struct parked_slot *parked_slot_of(__u32 ticket)
 	return bpf_map_lookup_elem(&parked_packets, &index);
 }
 
-/* Returns the number of bytes that belong into the slot for an offset. */
+/* Returns the number of bytes that belong into the slot for an offset. Linux 6.1 learns that it is
+ * not 0 only from the addition. */
 static __always_inline __u64 parked_slot_len(const struct __sk_buff *skb, __u32 at)
 {
-	__u64 len = skb->len - at;
+	__u64 last = skb->len - at - 1;
 
-	OPAQUE(len);
-	return len < PARKED_SLOT_BYTES ? len : PARKED_SLOT_BYTES;
+	OPAQUE(last);
+	if (last >= PARKED_SLOT_BYTES)
+		last = PARKED_SLOT_BYTES - 1;
+	OPAQUE(last);
+	return last + 1;
 }
 
 /* Copies the packet from an offset into one slot. Returns false if that fails. */
@@ -65,7 +69,7 @@ __noinline int parked_slot_fill(struct __sk_buff *skb, __u32 ticket, __u32 at)
 	struct parked_slot *slot = parked_slot_of(ticket);
 	const __u64 len = parked_slot_len(skb, at);
 
-	if (!slot || len < 1)
+	if (!slot)
 		return false;
 
 	*(volatile __u64 *)&slot->ticket = ticket;
@@ -79,7 +83,7 @@ __noinline int parked_slot_drain(struct __sk_buff *skb, __u32 ticket, __u32 at, 
 	struct parked_slot *slot = parked_slot_of(ticket);
 	const __u64 len = parked_slot_len(skb, at);
 
-	if (!slot || !sum || len < 1 || bpf_skb_store_bytes(skb, at, slot->bytes, len, 0))
+	if (!slot || !sum || bpf_skb_store_bytes(skb, at, slot->bytes, len, 0))
 		return false;
 
 	*sum = bpf_csum_diff(NULL, 0, (__be32 *)slot->bytes, sizeof(slot->bytes), *sum);
