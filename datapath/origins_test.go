@@ -416,3 +416,31 @@ func TestRealIPsOfAPeerAreDeniedButNotAllowed(t *testing.T) {
 	}, roles)
 	wantDenied(t, m, "an allow rule", []route{to(friend, server)})
 }
+
+// The backend's SYN-ACK arrives on a device without a link-layer header, as with Calico's IP-in-IP.
+func TestEgressDenyRulesHoldBehindAnL3Overlay(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	t.Parallel()
+	testenv.Tools(t, "nft", "ip")
+	m := newMesh(t, options{chained: true, outside: true}, 1, 1, 2)
+	entry, home, peer := m.nodes[0], m.nodes[1], m.nodes[2]
+	server := home.addChainedPod(300).serveIdentify()
+	friend, foe := peer.addChainedPod(301), peer.addChainedPod(302)
+	m.learnRanges()
+
+	// As in Calico, each end has an address in its node's pod CIDR.
+	ends := [2]netip.Addr{entry.inRange(200), home.inRange(200)}
+	connectByVPN(t, [2]namespace{entry.ns, home.ns}, ends)
+	for n, other := range map[*node]*node{entry: home, home: entry} {
+		must(t, n.routes.Delete(t.Context(), n.tunnelTo(other)))
+		n.ns.command(t, "ip", "route", "delete", n.row.PodCIDRs[0].String(), "dev", "vpn0")
+		n.ns.command(t, "ip", "route", "add", other.row.PodCIDRs[0].String(), "dev", "vpn0")
+		n.serveLinks(t)
+	}
+	entry.translateAsKubernetes(t, server, netip.MustParsePrefix("10.0.0.0/8"))
+
+	denyEgressToServer(t, map[*pod]string{server: "server", friend: "friend", foe: "foe"})
+	nodePort := netip.AddrPortFrom(entry.row.Address, 30080)
+	route{friend, nodePort}.source(t)
+	wantDenied(t, m, "an egress rule", []route{{foe, nodePort}})
+}

@@ -5,6 +5,8 @@
  * its stack gets the packet. */
 #pragma once
 
+#include "addresses.h"
+#include "cluster_tunnel.h"
 #include "drops.h"
 #include "ethernet.h"
 #include "gateway.h"
@@ -16,6 +18,7 @@
 #include "outer_headers.h"
 #include "pod_side.h"
 #include "policy_call.h"
+#include "protocols.h"
 #include "sender_questions.h"
 #include "sent_packets.h"
 #include "settings.h"
@@ -93,21 +96,56 @@ __noinline int l3_is_from_asked_node(struct __sk_buff *skb)
 	return ip_ends_load(skb, 0, &ends) && asked_entry_at(&ends.src);
 }
 
+/* Chained mode: returns the identity of the own cluster's pod that has sent a packet through the primary
+ * plugin's overlay, if the packet needs a tag of origins.h. Otherwise it returns 0. */
+__noinline int l3_origin_pod(struct __sk_buff *skb)
+{
+	const bool v4 = skb->protocol == bpf_htons(ETH_P_IP);
+	const struct address *address;
+	struct ip_ends ends;
+	__u8 head[10];
+
+	if (!origins_are_used() || origin_get(skb) || bpf_skb_load_bytes(skb, 0, head, sizeof(head)))
+		return 0;
+
+	const __u8 protocol = head[v4 ? __builtin_offsetof(struct iphdr, protocol) : __builtin_offsetof(struct ipv6hdr, nexthdr)];
+
+	if (protocol == IPPROTO_TCP && tcp_lacks_syn(skb, v4 ? (head[0] & 0x0f) * 4 : sizeof(struct ipv6hdr)))
+		return 0;
+	if (!ip_ends_load(skb, 0, &ends))
+		return 0;
+
+	address = address_lookup(&ends.src);
+	return is_behind_plugin(address) && !identity_is_reserved(address->identity) ? address->identity : 0;
+}
+
+/* Tags a packet that has got its header. Returns 0. */
+__noinline int l3_tag_origin(struct __sk_buff *skb, __u32 pod)
+{
+	struct packet p;
+
+	return packet_parse(skb, &p) ? origin_tag(skb, &p, pod, 0) : 0;
+}
+
 /* Returns the verdict for an arriving packet that still has no header. In chained mode, netfilter
  * may lead it to a pod. */
 static __always_inline int l3_to_stack(struct __sk_buff *skb)
 {
-	bool asks;
 	int verdict;
+	bool asks;
+	__u32 pod;
 
 	if (guard_rejects(skb, 0, INGRESS))
 		return l3_drop(skb, DROP_NOT_A_ROUTER, INGRESS);
 	asks = chained_cluster && may_need_question(skb) && l3_is_from_asked_node(skb) && !l3_is_vxlan(skb);
-	if (!asks && !l3_needs_header(skb, INGRESS))
+	pod = chained_cluster ? l3_origin_pod(skb) : 0;
+	if (!asks && !pod && !l3_needs_header(skb, INGRESS))
 		return PASS;
 	if (!l3_add_ethernet(skb))
 		return drop(skb, DROP_MALFORMED, INGRESS);
 
+	if (pod)
+		l3_tag_origin(skb, pod);
 	if (asks && (verdict = ask_for_sender(skb)) != PASS)
 		return verdict == TC_ACT_SHOT ? drop(skb, DROP_NO_TUNNEL, INGRESS) : verdict;
 	return host_receive(skb, IDENTITY_WORLD);
