@@ -56,9 +56,9 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 	r.Report(api.ProblemMTUBlackHole, own.BlackHoles)
 	r.ReportDegraded(api.ProblemFragments, own.Fragmenting)
 	r.Go(p.dispatchReplies)
-	if !p.cfg.Cluster.Chained || encryptsPods(p.cfg) { // otherwise another CNI plugin carries traffic within the cluster
-		r.Go(own.Run)
-	}
+
+	// A chained cluster needs its tunnel too: for proxies, deny rules and the confirmation of backends.
+	r.Go(own.Run)
 	return nil
 }
 

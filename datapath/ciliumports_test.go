@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
@@ -132,5 +133,50 @@ func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
 		wantAdmitted("the pod denies the "+place+" backend", b.peer.node, false)
 		b.enforce(b.peer, policy.Egress, anybody, deny(app("other")))
 		wantAdmitted("the pod allows the "+place+" backend", b.peer.node, true)
+	}
+}
+
+func TestDenyRulesHoldAtCiliumsLoadBalancerIPs(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	t.Parallel()
+	b := newCiliumPortsBed(t)
+	east, west, anybody := b.entry, b.peer.node, allow(policy.Peer{Any: true})
+
+	at := netip.AddrPortFrom(outsider(east.row.Address), nodePort)
+	west.ns.command(t, "ip", "route", "add", at.Addr().String(), "via", east.row.Address.String())
+	for _, backend := range b.backends {
+		asked := map[netip.Addr]netip.Addr{west.row.Address: west.row.Address, backend.node.row.Address: backend.node.row.Address}
+		must(t, east.dp.Policies().PutAskedNodes(asked, false))
+		must(t, backend.node.dp.Policies().PutOrigins(datapath.Origins{ByQuestion: true, Peers: true}))
+	}
+	wantServer := func(what string, from namespace, want netip.Addr) {
+		t.Helper()
+		for _, network := range outsideVariants {
+			got, conn := externalHost{ns: from}.ask(t, network, at)
+			conn.Close()
+			if got.by != want {
+				t.Errorf("%s: %s is served by %s, want %s", what, network, got.by, want)
+			}
+		}
+	}
+
+	for place, backend := range b.backends {
+		b.open(t, backend)
+		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+			f := east.outsideFrontend(at, protocol, false)
+			f.Delegates, f.PolicyOnly = true, true
+			must(t, east.dp.Frontends().Update(t.Context(), f))
+		}
+
+		b.enforce(backend, policy.Ingress, anybody, deny(app("other")))
+		wantServer("the pod", b.peer.ns, backend.addr())
+		wantServer("its node", west.ns, east.row.Address)
+
+		b.enforce(backend, policy.Ingress, anybody, deny(app("peer")))
+		for _, network := range outsideVariants {
+			if backend.node.admits(t, b.peer.ns.dialer(t, network, at), 1) {
+				t.Errorf("the %s backend admits a denied pod's %s", place, network)
+			}
+		}
 	}
 }

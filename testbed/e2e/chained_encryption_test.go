@@ -427,6 +427,19 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 	}
 }
 
+func TestChainedClusterReportsItsBlockedTunnel(t *testing.T) {
+	testenv.Release(t, testenv.Migrate)
+	testenv.Tools(t, "nft")
+	parallel(t)
+	m := sameRanges(t, testbed.Options{
+		Clusters: []string{"east"}, Nodes: 2, Network: testbed.NetworkCalico, Encryption: identity.EncryptInterCluster,
+	})
+
+	// Calico has the default port.
+	m.command("east/node2", "nft", "table inet blocked { chain in { type filter hook prerouting priority -300; udp dport 4799 drop; }; }")
+	m.waitPrinted("east/node1", "UDP port 4799 (VXLAN)", "status")
+}
+
 // The proxy's requests leave the primary plugin's network for the tunnel, and must not lose its encryption.
 func TestTunnelIsEncryptedBesideThePluginsWireGuard(t *testing.T) {
 	testenv.Release(t, testenv.Migrate)

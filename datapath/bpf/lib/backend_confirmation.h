@@ -6,8 +6,6 @@
  * packet then takes the plugin's path as usual. See docs/develop/netfilter.md. */
 #pragma once
 
-#include <linux/in6.h>
-
 #include "addresses.h"
 #include "aliases.h"
 #include "attempt_replies.h"
@@ -22,7 +20,6 @@
 #include "nat_packet.h"
 #include "nat_reply.h"
 #include "net.h"
-#include "node_activity.h"
 #include "nodes.h"
 #include "origins.h"
 #include "parked_packets.h"
@@ -168,8 +165,6 @@ __noinline int confirmation_address(struct __sk_buff *skb, const struct packet *
 	if (node->mode != NODE_PLAIN && node->mode != NODE_WIREGUARD)
 		return DROP_UNENCRYPTED;
 
-	/* The agent probes a node that does not answer, and then avoids its backends. */
-	activity_sent(skb, p, node);
 	expected_identity_set(skb, node, backend, 0);
 
 	/* Other software's routing rules must not apply to the outer packet. */
@@ -281,7 +276,6 @@ static __always_inline int confirmation_receive(struct __sk_buff *skb, const str
 	asked = node_of_backend(p);
 	if (!asked || !ip_addr_equal(&asked->address, &node->address))
 		return drop(skb, DROP_FOREIGN_IDENTITY, INGRESS);
-	activity_record_received(skb, &node->address, IPPROTO_NONE, 0);
 
 	parking = parking_of(header->ticket);
 	if (!parking || bpf_ktime_get_coarse_ns() - parking->since >= CONFIRMATION_LIFETIME)

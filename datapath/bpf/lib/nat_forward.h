@@ -210,8 +210,7 @@ static __always_inline int to_backend(struct __sk_buff *skb, const struct packet
 		return drop(skb, DROP_MALFORMED, INGRESS);
 	if (ep && serves)
 		endpoint_set_flag(ep, ENDPOINT_SERVES_NAT);
-	/* In chained mode, the policies read the tag themselves. */
-	if (ep && serves && !tunneled && !chained_cluster && origin_get(skb))
+	if (ep && serves && !tunneled && origin_get(skb))
 		sender = take_asked_sender(skb) ?: sender;
 	if (ep && (is_peer_pod(sender) || (sender & SENDER_CLAIMED))) {
 		if (client_write(skb, &n->tuple.src, true, LOCAL_MTU))
