@@ -955,6 +955,7 @@ const (
 	bpfSettingSETTING_WIREGUARD_LINKS bpfSetting = 32
 	bpfSettingSETTING_HOST_POLICY     bpfSetting = 34
 	bpfSettingSETTING_CURRENT_UNTIL   bpfSetting = 35
+	bpfSettingSETTING_HIDDEN_PATHS    bpfSetting = 36
 	bpfSettingSETTING_HOST_STAND_INS  bpfSetting = 37
 	bpfSettingSETTING_POD_STAND_INS   bpfSetting = 38
 	bpfSettingSETTING_INSIDE_PODS     bpfSetting = 39

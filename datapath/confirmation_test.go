@@ -1,10 +1,13 @@
 package datapath_test
 
 import (
+	"bytes"
 	"errors"
+	"math/rand/v2"
 	"net"
 	"os/exec"
 	"regexp"
+	"slices"
 	"testing"
 	"time"
 
@@ -190,6 +193,48 @@ func (d doubtingNode) testNothingIsLost(t *testing.T, sockets map[string]net.Con
 	if dropped := unwantedDrops(d.node, d.there); len(dropped) > 0 {
 		t.Errorf("dropped: %v", dropped)
 	}
+}
+
+// QUIC libraries send with UDP_SEGMENT.
+func TestBatchWaitsForItsConfirmation(t *testing.T) {
+	eachPluginNetwork(t, func(t *testing.T, d doubtingNode) {
+		// No wire lies between these nodes, so each datagram arrives in a buffer of its batch's size.
+		backend := d.server.ns.boundTo(t, "udp", 7080).with(t, unix.SO_RCVBUFFORCE, 16<<20)
+		d.join()
+
+		for who, ns := range map[string]namespace{"a pod": d.client.ns, "a host process": d.ns} {
+			conn := ns.mustDial(t, "udp", d.shop()).(*net.UDPConn)
+
+			// The first datagram may wait for its gateway's MAC.
+			for _, batch := range []struct{ each, total int }{{1, 1}, {3, 10}, {216, 432}, {1200, 48_001}, {100, 6400}} {
+				d.forget(t)
+				sent := make([]byte, batch.total)
+				_, _ = rand.NewChaCha8([32]byte{}).Read(sent)
+				missing := slices.Collect(slices.Chunk(sent, batch.each))
+				sendBatch(t, conn, sent, batch.each)
+
+				must(t, backend.SetReadDeadline(time.Now().Add(packetTimeout)))
+				for buf := make([]byte, 2000); len(missing) > 0; {
+					size, err := backend.Read(buf)
+					i := slices.IndexFunc(missing, func(datagram []byte) bool { return bytes.Equal(datagram, buf[:size]) })
+					if err != nil || i < 0 {
+						t.Fatalf("%s, %+v: got %d bytes that were not sent while %d datagrams are missing: %v",
+							who, batch, size, len(missing), err)
+					}
+					missing = slices.Delete(missing, i, i+1)
+				}
+			}
+		}
+	})
+}
+
+func sendBatch(t *testing.T, conn *net.UDPConn, payload []byte, each int) {
+	raw, err := conn.SyscallConn()
+	must(t, err)
+	must(t, raw.Control(func(fd uintptr) { must(t, unix.SetsockoptInt(int(fd), unix.SOL_UDP, unix.UDP_SEGMENT, each)) }))
+
+	_, err = conn.Write(payload)
+	must(t, err)
 }
 
 func TestCurrentNodeNeedsNoConfirmation(t *testing.T) {

@@ -2,10 +2,10 @@ package datapath
 
 import (
 	"fmt"
-	"net/netip"
 	"slices"
 	"strings"
 
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 )
 
@@ -21,6 +21,21 @@ func reachesStack(l nodeLink, links []nodeLink) bool {
 	return a.MasterIndex == 0 || slices.ContainsFunc(links, func(master nodeLink) bool {
 		return master.Attrs().Index == a.MasterIndex && master.Type() == "vrf"
 	})
+}
+
+// hasHiddenPaths reports whether the host's packets can leave where no program reads them. An IPsec
+// policy encrypts them before any interface, unless it belongs to an xfrm interface.
+func hasHiddenPaths(links []nodeLink) bool {
+	unreadable := func(l nodeLink) bool {
+		_, known := linkHeaders[l.Attrs().EncapType]
+		return !known && l.hasGlobalAddress() && reachesStack(l, links)
+	}
+	encrypts := func(p netlink.XfrmPolicy) bool {
+		return p.Dir == netlink.XFRM_DIR_OUT && len(p.Tmpls) > 0 && p.Ifid == 0
+	}
+
+	policies, _ := netlink.XfrmPolicyList(netlink.FAMILY_ALL) // This fails if the kernel has no IPsec.
+	return slices.ContainsFunc(links, unreadable) || slices.ContainsFunc(policies, encrypts)
 }
 
 // programsForOthers returns the programs of bpf/links.c for the links that are not served, and
@@ -51,7 +66,7 @@ func (d *Datapath) programsForOthers(links []nodeLink, served []int) (
 	for _, l := range links {
 		a := l.Attrs()
 		header, known := linkHeaders[a.EncapType]
-		hasAddress := slices.ContainsFunc(l.addresses, func(p netip.Prefix) bool { return p.Addr().IsGlobalUnicast() })
+		hasAddress := l.hasGlobalAddress()
 		// A pod's veth gets programs of its own. Both ends of cilium_host are in this namespace.
 		mayLeadToPod := l.Type() == "veth" && (!hasAddress || a.NetNsID >= 0)
 

@@ -109,6 +109,9 @@ func (d *Datapath) ServeLinks() ([]netip.Addr, error) {
 	overlay := withBit(0, 1, slices.ContainsFunc(links, isPodOverlay))
 	err = errors.Join(err, d.settings.put(uint32(bpfSettingSETTING_POD_OVERLAY), uint32(overlay)))
 
+	hidden := withBit(0, 1, hasHiddenPaths(links))
+	err = errors.Join(err, d.settings.put(uint32(bpfSettingSETTING_HIDDEN_PATHS), uint32(hidden)))
+
 	var wires []int
 	if holdsOnlyAddresses(links, d.underlay) {
 		wires = uplinks(links)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netlink/nl"
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 )
 
@@ -20,6 +21,10 @@ type nodeLink struct {
 	addresses []netip.Prefix
 	// sources are those with global scope, in the kernel's order.
 	sources []netip.Prefix
+}
+
+func (l nodeLink) hasGlobalAddress() bool {
+	return slices.ContainsFunc(l.addresses, func(p netip.Prefix) bool { return p.Addr().IsGlobalUnicast() })
 }
 
 // containerBridges matches the bridges that connect only local containers and
@@ -131,18 +136,31 @@ func listNodeLinks() ([]nodeLink, error) {
 	return links, nil
 }
 
-// WatchLinks calls changed whenever interfaces or addresses in the calling
-// thread's network namespace may have changed, until ctx is canceled or the
-// netlink subscription fails. The first call follows the subscription, so no
-// change is missed.
+// WatchLinks calls changed whenever interfaces, addresses or IPsec policies in the
+// calling thread's network namespace may have changed, until ctx is canceled or a
+// netlink subscription fails. The first call follows the subscriptions, so no
+// change is missed. Calls may be concurrent.
 func WatchLinks(ctx context.Context, changed func()) error {
-	socket, err := nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
+	links, err := nl.Subscribe(unix.NETLINK_ROUTE, unix.RTNLGRP_LINK, unix.RTNLGRP_IPV4_IFADDR,
 		unix.RTNLGRP_IPV6_IFADDR)
 	if err != nil {
 		return fmt.Errorf("watching links and addresses: %w", err)
 	}
+
+	watches, ctx := errgroup.WithContext(ctx)
+	// This fails if the kernel has no IPsec.
+	if policies, err := nl.Subscribe(unix.NETLINK_XFRM, nl.XFRMNLGRP_POLICY); err == nil {
+		watches.Go(func() error { return watchSocket(ctx, policies, changed) })
+	}
+	watches.Go(func() error { return watchSocket(ctx, links, changed) })
+	return watches.Wait()
+}
+
+// watchSocket calls changed at once and after each message, and closes the socket at the end.
+func watchSocket(ctx context.Context, socket *nl.NetlinkSocket, changed func()) error {
 	defer socket.Close()
 	defer context.AfterFunc(ctx, func() { _ = socket.Close() })()
+
 	for {
 		changed()
 		if _, _, err := socket.Receive(); ctx.Err() != nil {

@@ -156,6 +156,39 @@ func TestHostSocketsGetTheirRepliesOnEveryInterface(t *testing.T) {
 	})
 }
 
+// IPsec would encrypt a datagram before a program has replaced its stand-in.
+func TestHostWithIPsecSendsNoStandInPastThePrograms(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	m := newOutsideMesh(t, options{}, 1, 2)
+	n := m.nodes[0]
+	gateway, outsideIP := options{}.subnetEnds(2)
+	outside := n.asPod(n.bridgedMachine(t, "br0", gateway, outsideIP).ns, outsideIP).serveDatagrams(t)
+	local, remote := n.addAnyPod(300).serveDatagrams(t), m.nodes[1].addAnyPod(301).serveDatagrams(t)
+	n.serveLinks(t)
+	n.join()
+
+	shared := n.orders(100, outside.addr())[0]
+	older := n.ns.unconnected(t, n.udp())
+	older.flows(t, shared...)
+
+	// The template is optional, so that the test needs no ESP in the kernel.
+	n.ns.do(t, func() {
+		must(t, netlink.XfrmPolicyAdd(&netlink.XfrmPolicy{
+			Dir: netlink.XFRM_DIR_OUT, Src: netlink.NewIPNet(gateway.AsSlice()), Dst: netlink.NewIPNet(outsideIP.AsSlice()),
+			Tmpls: []netlink.XfrmPolicyTmpl{{
+				Src: gateway.AsSlice(), Dst: outsideIP.AsSlice(),
+				Proto: netlink.XFRM_PROTO_ESP, Mode: netlink.XFRM_MODE_TRANSPORT, Optional: 1,
+			}},
+		}))
+	})
+	n.serveLinks(t)
+
+	older.wantNoSender(t, shared)
+	n.ns.unconnected(t, n.udp()).wantNoSender(t, shared)
+	n.wantOwnRepliesIn(t, n.ns, n.orders(110, local.addr()))
+	n.wantOwnRepliesIn(t, n.ns, n.orders(120, remote.addr()))
+}
+
 // With the plugin's traffic encrypted, the replies arrive on no interface of the plugin's.
 func TestHostSocketsGetTheirRepliesThroughInterception(t *testing.T) {
 	testenv.Release(t, testenv.Migrate)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"net/netip"
+	"slices"
 	"time"
 
 	"causeway/identity"
@@ -52,6 +53,56 @@ func (c coolingIPs) delay(ep identity.Endpoint, now time.Time) (longest time.Dur
 	return longest
 }
 
+// snapshotInterval is shorter than any backend's life.
+const snapshotInterval = 500 * time.Millisecond
+
+// mayGetOthersIPs reports whether the primary plugin can give this node's pods an IP that another
+// node has just freed.
+func (r *registry) mayGetOthersIPs() bool {
+	return r.cfg.Node.Chained && r.cfg.Node.Numbered() && !r.cfg.OutsideChain
+}
+
+// keepSnapshots keeps the tables of the last reuseDelay, until ctx is done.
+func (r *registry) keepSnapshots(ctx context.Context) error {
+	for {
+		r.takeSnapshot()
+		if wait.SleepErr(ctx, snapshotInterval) != nil {
+			return nil
+		}
+	}
+}
+
+func (r *registry) takeSnapshot() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+
+	copy(r.snapshots[1:], r.snapshots[:])
+	r.snapshots[0] = r.cfg.Tables.DB.ReadTxn()
+}
+
+// wasAnotherNodes reports whether another workload may have had one of a pod's IPs on another node
+// within reuseDelay. It is called with mu held.
+func (r *registry) wasAnotherNodes(ep identity.Endpoint) bool {
+	if !r.mayGetOthersIPs() {
+		return false
+	}
+	if r.cfg.Away != nil && r.cfg.Away() {
+		return true
+	}
+
+	isOthers := func(claim identity.Address) bool {
+		return claim.Node != r.cfg.Node.Name && claim.Identity != ep.Identity
+	}
+	for _, read := range r.snapshots {
+		for _, a := range ep.Addresses() {
+			if read != nil && slices.ContainsFunc(r.cfg.Tables.ClaimsTo(read, r.cfg.Node.Cluster, a), isOthers) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // waitCooled returns once no other node takes a new pod's IPs for another workload's.
 func (r *registry) waitCooled(ctx context.Context, ep identity.Endpoint) error {
 	if ep.Found() {
@@ -60,6 +111,9 @@ func (r *registry) waitCooled(ctx context.Context, ep identity.Endpoint) error {
 
 	r.mu.Lock()
 	delay := r.cooling.delay(ep, time.Now())
+	if r.wasAnotherNodes(ep) {
+		delay = reuseDelay
+	}
 	r.mu.Unlock()
 
 	if delay <= 0 {

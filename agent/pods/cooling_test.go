@@ -1,11 +1,15 @@
 package pods
 
 import (
+	"context"
 	"net/netip"
 	"testing"
 	"time"
 
+	"causeway/clustermesh/table"
+	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/kvstore"
 )
 
 func TestReusedIPWaitsOnlyAfterAnotherWorkload(t *testing.T) {
@@ -40,4 +44,46 @@ func TestReusedIPWaitsOnlyAfterAnotherWorkload(t *testing.T) {
 	if len(cooling) != 1 {
 		t.Errorf("%d IPs are remembered, want only the last", len(cooling))
 	}
+}
+
+func TestIPFromAnotherNodeWaits(t *testing.T) {
+	cfg, away := dualStackConfig(t, kvstore.NewMemory()), false
+	cfg.Node.PodCIDRs, cfg.Node.Number, cfg.Node.Chained = nil, 9, true
+	cfg.Away = func() bool { return away }
+	r := New(cfg).registry
+
+	// A wait fails at once with this context.
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	want := func(what, ip string, id identity.Number, waits bool) {
+		t.Helper()
+		err := r.waitCooled(ended, identity.Endpoint{Address: netip.MustParseAddr(ip), Identity: id})
+		if (err != nil) != waits {
+			t.Errorf("%s waits: %t, want %t", what, err != nil, waits)
+		}
+	}
+
+	const cart, billing = 500, 600
+	claim := identity.Address{Cluster: "east", Prefix: netip.MustParsePrefix("10.0.1.7/32"), Node: "node2", Identity: cart}
+	tabletest.Put(t, cfg.Tables, cfg.Tables.Claims, claim)
+	r.takeSnapshot()
+
+	txn := cfg.Tables.DB.WriteTxn(cfg.Tables.Claims)
+	if err := table.Remove(txn, cfg.Tables.Claims, cfg.Tables.Claims.Key(claim)); err != nil {
+		t.Fatal(err)
+	}
+	txn.Commit()
+
+	for range reuseDelay / snapshotInterval {
+		r.takeSnapshot()
+		want("another workload's pod", "10.0.1.7", billing, true)
+		want("a pod of the same workload", "10.0.1.7", cart, false)
+		want("a pod at another IP", "10.0.1.8", billing, false)
+	}
+
+	r.takeSnapshot()
+	want("a late pod", "10.0.1.7", billing, false)
+
+	away = true
+	want("a pod on a node that hears of no other", "10.0.1.8", billing, true)
 }

@@ -101,6 +101,9 @@ func (p *Pods) Run(ctx context.Context) error {
 		tasks.Go(func() error { return p.discovery.run(ctx) })
 	}
 	tasks.Go(func() error { return p.registry.reapDeleted(ctx) })
+	if p.registry.mayGetOthersIPs() {
+		tasks.Go(func() error { return p.registry.keepSnapshots(ctx) })
+	}
 	if p.hostPorts != nil {
 		tasks.Go(func() error { return p.hostPorts.Run(ctx) })
 	}

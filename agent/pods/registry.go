@@ -15,6 +15,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/cilium/statedb"
+
 	"causeway/agent/api"
 	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
@@ -39,6 +41,8 @@ type registry struct {
 	freed freedIPs
 	// cooling is used only in chained mode. In cni mode, every packet names its backend.
 	cooling coolingIPs
+	// snapshots holds the recent tables, newest first, if the node mayGetOthersIPs.
+	snapshots [reuseDelay/snapshotInterval + 1]statedb.ReadTxn
 	// rejected counts the pods that found no free address.
 	rejected uint64
 	// missingNetNS holds the endpoints whose namespace was missing when they were

@@ -265,7 +265,7 @@ static __noinline int confirm_on_link(struct __sk_buff *skb, __u32 link_header_l
 		return PASS;
 
 	backend = socket_expects(skb, &p);
-	if (!confirmation_is_due(skb, &p, backend))
+	if (!confirmation_is_due(&p, backend))
 		return PASS;
 
 	if ((!link_header_len && !packet_add_ethernet(skb)) || !packet_parse(skb, &p))

@@ -74,7 +74,7 @@ static __always_inline bool host_may_ask(const struct __sk_buff *skb)
 }
 
 /* Reports whether a packet for a backend must wait for that backend's node. */
-__noinline int confirmation_is_due(struct __sk_buff *skb, const struct packet *p, __u32 backend)
+__noinline int confirmation_is_due(const struct packet *p, __u32 backend)
 {
 	struct nat_tuple key = { .cluster = NOTE_CONFIRMED };
 	struct origin_note *note;
@@ -95,8 +95,7 @@ __noinline int confirmation_is_due(struct __sk_buff *skb, const struct packet *p
 	if (age >= CONFIRMATION_LIFETIME)
 		return true;
 
-	/* A batch of datagrams cannot be parked. */
-	if (age < CONFIRMATION_RENEWAL || note->more || skb->gso_size)
+	if (age < CONFIRMATION_RENEWAL || note->more)
 		return false;
 	note->more = 1;
 	return true;
@@ -130,24 +129,28 @@ static __always_inline bool cut_to_headers(struct __sk_buff *skb, __u32 transpor
 	return !bpf_skb_change_tail(skb, at + (words >> 4) * 4, 0);
 }
 
-/* Parks a packet, and leaves its headers as a request. Returns false if that fails. */
+/* Parks a packet, and leaves its headers as the request for its first record. Returns the number of
+ * records, shifted left by 8, with the distance of their tickets. Returns 0 if that fails. */
 __noinline int confirmation_park(struct __sk_buff *skb, const struct packet *p, __u32 link, __u32 from_pod)
 {
 	struct confirmation_header header = { .kind = CONFIRMATION_REQUEST };
 	const __u32 transport = alias_transport(skb);
-	struct parking *parking;
-	__u32 ticket;
+	const __u32 count = parked_count(skb, transport), each = parked_slots_each(skb, transport);
 
-	parking = p && transport ? packet_park(skb, p, transport, &ticket) : NULL;
-	if (!parking)
-		return false;
+	if (!transport || !count || count > BATCH_DATAGRAMS_MAX)
+		return 0;
+	header.ticket = parked_slots_reserve(count * each, (transport & 0xff) == IPPROTO_TCP);
 
-	parking->link = link;
-	parking->mark = skb->mark;
-	parking->from_pod = from_pod;
+	for (__u32 i = 0; i < count; i++) {
+		const __u32 ticket = header.ticket + i * each;
 
-	header.ticket = ticket;
-	return cut_to_headers(skb, transport) && !bpf_skb_store_bytes(skb, ETH_ALEN, &header, sizeof(header), 0);
+		if (!packet_park(skb, p, transport, ticket, i) || !parking_set_way(skb, ticket, link, from_pod))
+			return 0;
+	}
+
+	if (!cut_to_headers(skb, transport) || bpf_skb_store_bytes(skb, ETH_ALEN, &header, sizeof(header), 0))
+		return 0;
+	return count << 8 | each;
 }
 
 static __noinline bool confirmation_set_key(struct __sk_buff *skb, const struct node *node)
@@ -173,20 +176,39 @@ __noinline int confirmation_address(struct __sk_buff *skb, const struct packet *
 	return confirmation_set_key(skb, node) ? 0 : DROP_NO_TUNNEL;
 }
 
+/* Sends a request for each record, and returns the tc verdict, which sends the last. parked is the
+ * result of confirmation_park. */
+__noinline int confirmation_send(struct __sk_buff *skb, __u32 parked)
+{
+	const __u32 field = ETH_ALEN + __builtin_offsetof(struct confirmation_header, ticket);
+	__u32 ticket;
+
+	if (bpf_skb_load_bytes(skb, field, &ticket, sizeof(ticket)))
+		return TC_ACT_SHOT;
+
+	for (__u32 i = 1; i < BATCH_DATAGRAMS_MAX && i < parked >> 8; i++) {
+		bpf_clone_redirect(skb, tunnel_ifindex, 0);
+		ticket += parked & 0xff;
+		bpf_skb_store_bytes(skb, field, &ticket, sizeof(ticket), 0);
+	}
+	return bpf_redirect(tunnel_ifindex, 0);
+}
+
 /* Asks a backend's node about a parsed packet, and returns the tc verdict. link and from_pod are
  * those of struct parking. */
 static __always_inline int confirmation_request(struct __sk_buff *skb, const struct packet *p, __u32 backend, __u32 link,
 						bool from_pod)
 {
-	const int reason = confirmation_park(skb, p, link, from_pod) ? confirmation_address(skb, p, backend) : DROP_MALFORMED;
+	const __u32 parked = confirmation_park(skb, p, link, from_pod);
+	const int reason = parked ? confirmation_address(skb, p, backend) : DROP_MALFORMED;
 
-	return reason ? drop(skb, reason, EGRESS) : bpf_redirect(tunnel_ifindex, 0);
+	return reason ? drop(skb, reason, EGRESS) : confirmation_send(skb, parked);
 }
 
 /* Like confirmation_is_due, for any parsed packet. A later fragment is useless without the first. */
 static __always_inline bool needs_confirmation(struct __sk_buff *skb, const struct packet *p, __u32 backend)
 {
-	return backend && alias_transport(skb) && confirmation_is_due(skb, p, backend);
+	return backend && alias_transport(skb) && confirmation_is_due(p, backend);
 }
 
 /* Handles a packet that leaves the host stack on an Ethernet link. Returns PASS unless it must wait. */

@@ -20,6 +20,9 @@
 #define ECHO_REQUEST_V6 128
 #define ECHO_REPLY_V6 129
 
+#define UDP_LENGTH 4 /* offset of the length */
+#define UDP_HEADER_LEN 8
+
 #define TCP_SEQ 4 /* offset of the sequence number */
 #define TCP_FLAGS 13 /* offset of the flags */
 #define TCP_FIN 0x01

@@ -19,7 +19,6 @@
 #define SENT_TICK_SHIFT 24
 #define SENT_LIFETIME 120
 
-#define UDP_HEADER_LEN 8
 /* How much of a datagram's payload its print covers. */
 #define PRINTED_PAYLOAD 32
 

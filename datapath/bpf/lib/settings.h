@@ -36,6 +36,8 @@ enum setting {
 	/* Chained mode: until when the entries of this cluster's pods are known to be current, or 0
 	 * if its nodes cannot confirm them; see backend_confirmation.h. */
 	SETTING_CURRENT_UNTIL,
+	/* Nonzero while the host's packets can leave unseen: by an IPsec policy, or on a link without programs. */
+	SETTING_HIDDEN_PATHS,
 	/* A program sets these two once a host's socket, or a pod's, has used one of udp_stand_ins.h. */
 	SETTING_HOST_STAND_INS = 37,
 	SETTING_POD_STAND_INS,

@@ -213,7 +213,7 @@ static __always_inline bool udp_resume(struct bpf_sock_addr *ctx, struct udp_sen
 	if (!choice)
 		return false;
 	s->sent.port = choice->port;
-	if (s->sent.port == s->real_port || may_be_stand_in(s->sent.port)) {
+	if (s->sent.port == s->real_port || (may_be_stand_in(s->sent.port) && stand_in_works(ctx, &s->sent.address))) {
 		if (udp_stands_in_for(s))
 			stand_in_prepare(ctx, &s->sent.address);
 		cached = bpf_map_lookup_elem(&translations, &s->sent);

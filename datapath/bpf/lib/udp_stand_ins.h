@@ -58,6 +58,17 @@ static __noinline bool is_self_stand_in(const struct ip_addr *a)
 	return ip_addr_equal(a, &self);
 }
 
+/* Reports whether the host's datagrams to a backend pass a program, in plaintext. */
+static __always_inline bool host_path_is_seen(const struct ip_addr *backend)
+{
+	const struct address *address;
+
+	if (!setting(SETTING_HIDDEN_PATHS) || endpoint_lookup(backend))
+		return true;
+	address = address_lookup(backend);
+	return address && address->kind == ADDRESS_REMOTE && address->owner != chained_cluster;
+}
+
 /* Reports whether programs would translate a socket's datagrams to a backend, and their replies. */
 __noinline int stand_in_works(struct bpf_sock_addr *ctx, const struct ip_addr *backend)
 {
@@ -67,12 +78,14 @@ __noinline int stand_in_works(struct bpf_sock_addr *ctx, const struct ip_addr *b
 	const struct endpoint *ep;
 	struct ip_addr to;
 
-	if (!link || !backend)
-		return namespace == node_namespace;
+	if (!backend)
+		return false;
+	to = *backend;
+	if (!link)
+		return namespace == node_namespace && host_path_is_seen(&to);
 	if (!beside_cilium || setting(SETTING_INSIDE_PODS))
 		return true;
 
-	to = *backend;
 	ep = endpoint_lookup(&to);
 	if (ep)
 		return ep->ifindex == *link;
