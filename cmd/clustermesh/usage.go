@@ -8,6 +8,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/spelling"
 	"causeway/internal/upgrade"
 	"causeway/lb"
 
@@ -98,7 +99,7 @@ func similarNames(parent *cobra.Command, typed string) []string {
 		all = slices.Concat(all, []string{c.Name()}, c.Aliases)
 	}
 
-	if nearest := cli.Nearest(typed, all); nearest != "" && len(similar) == 0 {
+	if nearest := spelling.Nearest(typed, all); nearest != "" && len(similar) == 0 {
 		return []string{nearest}
 	}
 	return similar
@@ -108,7 +109,7 @@ func similarNames(parent *cobra.Command, typed string) []string {
 func withLikelyFlag(c *cobra.Command, args []string, typed string) []string {
 	var names []string
 	c.Flags().VisitAll(func(f *pflag.Flag) { names = append(names, f.Name) })
-	meant := cli.Nearest(typed, names)
+	meant := spelling.Nearest(typed, names)
 	if meant == "" && strings.HasSuffix(typed, "-context") { // such as Helm's --kube-context
 		meant = "context"
 	}

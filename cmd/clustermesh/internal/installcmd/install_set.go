@@ -16,6 +16,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/internal/installopt"
+	"causeway/internal/spelling"
 	"causeway/internal/upgrade"
 	"causeway/k8s/install"
 )
@@ -99,7 +100,7 @@ func unknownValue(name string) error {
 		return cli.UsageError("--set: %v", err)
 	}
 
-	meant := cmp.Or(installopt.ByFlag(name).Value, cli.Nearest(name, valueNames()))
+	meant := cmp.Or(installopt.ByFlag(name).Value, spelling.Nearest(name, valueNames()))
 	if meant != "" {
 		return cli.UsageError("--set %s: there is no such value; did you mean %s?", name, meant)
 	}

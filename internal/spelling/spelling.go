@@ -1,4 +1,5 @@
-package cli
+// Package spelling finds what a mistyped name was meant to be.
+package spelling
 
 import "strings"
 
@@ -10,7 +11,11 @@ func Nearest(typed string, names []string) (nearest string) {
 
 	best := min((len(typed)+1)/4, 2) + 1
 	for _, name := range names {
-		if d := editDistance(typed, strings.ToLower(plain.Replace(name))); d < best {
+		plainName := strings.ToLower(plain.Replace(name))
+		if len(typed) >= len(plainName)+best {
+			continue // This bounds the work for a long input.
+		}
+		if d := editDistance(typed, plainName); d < best {
 			nearest, best = name, d
 		}
 	}
