@@ -55,6 +55,21 @@ func TestHistory(t *testing.T) {
 	}
 }
 
+func TestCachedNegativeAnswerCountsOnce(t *testing.T) {
+	const ttl = time.Minute
+	var h history
+	start := time.Unix(0, 0)
+	h.record(answer{addresses: []netip.Addr{netip.MustParseAddr("10.0.0.1")}}, nil, start)
+
+	now := start
+	for len(h.Addresses) > 0 {
+		now = now.Add(h.record(answer{ttl: ttl - now.Sub(start)%ttl}, nil, now))
+	}
+	if kept := now.Sub(start) - idlePause; kept != 2*time.Minute {
+		t.Errorf("the addresses stayed for %v, want until the third answer of the zone itself", kept)
+	}
+}
+
 func TestResponses(t *testing.T) {
 	zone := map[string][]string{
 		"db.test.": {
@@ -76,13 +91,17 @@ func TestResponses(t *testing.T) {
 			record, _ := dns.NewRR(text)
 			response.Answer = append(response.Answer, record)
 		}
+		if response.Rcode == dns.RcodeNameError {
+			soa, _ := dns.NewRR("test. 60 SOA ns.test. admin.test. 1 1 1 1 900")
+			response.Ns = []dns.RR{soa}
+		}
 		_ = w.WriteMsg(response)
 	}))
 
 	for name, want := range map[string]string{
 		"db.test":     "[10.0.0.1 10.0.0.2] 7s <nil>",
-		"loop.test":   "[] 5s <nil>",
-		"gone.test":   "[] 30s <nil>",
+		"loop.test":   "[] 0s <nil>",
+		"gone.test":   "[] 1m0s <nil>",
 		"broken.test": "[] 0s it responded with SERVFAIL",
 	} {
 		found, err := ask(t.Context(), socket.LocalAddr().String(), Question{Name: name})

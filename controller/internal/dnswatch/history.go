@@ -16,6 +16,8 @@ const (
 	// negativesNeeded answers in a row withdraw the addresses. A single one may come from
 	// a zone whose record is being replaced.
 	negativesNeeded = 3
+	// maxNegativeTTL limits how long a negative answer is taken for a cache's copy of the previous one.
+	maxNegativeTTL = 5 * time.Minute
 	// failuresNeeded lookups in a row make a problem, and that many queries in a row make a
 	// server count as down. A single one is a lost datagram.
 	failuresNeeded = 3
@@ -30,6 +32,8 @@ type history struct {
 	State
 	negatives, failures int
 	changes             []time.Time
+	// cachedUntil is when the name server forgets the last negative answer that has counted.
+	cachedUntil time.Time
 }
 
 // record takes the result of a lookup, and returns the time until the next.
@@ -48,16 +52,9 @@ func (h *history) record(found answer, err error, now time.Time) time.Duration {
 	h.failures, h.Problem, h.Failing = 0, "", time.Time{}
 
 	if len(found.addresses) == 0 {
-		h.negatives++
-		if h.negatives < negativesNeeded {
-			return minPause
-		}
-
-		h.Known, h.Addresses = true, nil
-		h.Fallback = false
-		return idlePause
+		return h.recordNegative(found.ttl, now)
 	}
-	h.negatives = 0
+	h.negatives, h.cachedUntil = 0, time.Time{}
 
 	h.changes = slices.DeleteFunc(h.changes, func(at time.Time) bool { return now.Sub(at) > rotationWindow })
 	if h.Known && !slices.Equal(h.Addresses, found.addresses) {
@@ -67,4 +64,20 @@ func (h *history) record(found answer, err error, now time.Time) time.Duration {
 	h.Fallback = found.fallback
 
 	return min(max(found.ttl, minPause), maxPause)
+}
+
+// recordNegative is record for an answer without addresses.
+func (h *history) recordNegative(ttl time.Duration, now time.Time) time.Duration {
+	// Without addresses to keep, a copy is as good as a new answer.
+	if len(h.Addresses) == 0 || !now.Before(h.cachedUntil) {
+		h.negatives++
+		h.cachedUntil = now.Add(min(ttl, maxNegativeTTL))
+	}
+	if h.negatives < negativesNeeded {
+		return minPause
+	}
+
+	h.Known, h.Addresses = true, nil
+	h.Fallback = false
+	return idlePause
 }

@@ -111,7 +111,21 @@ func ask(ctx context.Context, server string, q Question) (answer, error) {
 		return answer{}, fmt.Errorf("it responded with %s", dns.RcodeToString[response.Rcode])
 	}
 
-	return addressesOf(response.Answer, dns.Fqdn(q.Name), kind), nil
+	found := addressesOf(response.Answer, dns.Fqdn(q.Name), kind)
+	if len(found.addresses) == 0 {
+		found.ttl = negativeTTL(response.Ns)
+	}
+	return found, nil
+}
+
+// negativeTTL returns how long a cache repeats a negative answer (RFC 2308, section 5).
+func negativeTTL(authority []dns.RR) time.Duration {
+	for _, record := range authority {
+		if soa, ok := record.(*dns.SOA); ok {
+			return time.Duration(min(soa.Hdr.Ttl, soa.Minttl)) * time.Second
+		}
+	}
+	return 0
 }
 
 // addressesOf follows a response's CNAMEs from name. Records of other names are ignored.
