@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"net/netip"
 	"sync"
 	"syscall"
 	"time"
@@ -70,9 +71,21 @@ func (p *MetricsPort) Close() {
 	}
 }
 
-// ServeMetrics serves metrics on p until ctx is done.
-func (s *Server) ServeMetrics(ctx context.Context, p *MetricsPort) error {
-	return p.serve(ctx, metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics), portRetryInterval)
+// ServeMetrics serves metrics on p until ctx is done, but not to the clients that isPeers reports.
+func (s *Server) ServeMetrics(ctx context.Context, p *MetricsPort, isPeers func(netip.Addr) bool) error {
+	handler := metricsHandler(s.snapshot, s.ProxyMetrics, s.FlowMetrics)
+	return p.serve(ctx, rejecting(isPeers, handler), portRetryInterval)
+}
+
+func rejecting(isPeers func(netip.Addr) bool, next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		client, _ := netip.ParseAddrPort(r.RemoteAddr) // The listener is TCP.
+		if isPeers(client.Addr().Unmap()) {
+			http.Error(w, "this address belongs to another cluster: scrape from the node's own cluster", http.StatusForbidden)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 func (p *MetricsPort) serve(ctx context.Context, handler http.Handler, retry time.Duration) error {

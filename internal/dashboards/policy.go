@@ -39,9 +39,9 @@ func policy() dashboard {
 			),
 			section("DNS",
 				graph("Responses", perSecond, "To clients in the source namespaces, by response code.", query{rate("rcode", responses), "{{rcode}}"}).stack().wide(8),
-				table("Top names", "Queries", count, "Queries in the time range.", top(20, total("query", queries))).wide(8),
-				table("Denied names", "Queries", count, "Queries that a DNS rule denied in the time range.",
-					top(20, total("query, source", `hubble_dns_queries_total{source_namespace=~"$source_namespace", rcode="Policy denied"}`))).wide(8),
+				table("Top clients", "Queries", count, "Queries in the time range.", top(20, total("source", queries))).wide(8),
+				table("Denied clients", "Queries", count, "Queries that a DNS rule denied in the time range. clustermesh observe has the names.",
+					top(20, total("source", `hubble_dns_queries_total{source_namespace=~"$source_namespace", rcode="Policy denied"}`))).wide(8),
 			),
 		},
 	}

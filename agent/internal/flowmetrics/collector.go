@@ -151,8 +151,6 @@ func (s *sample) labelValues(i id, family *metric) []string {
 		values[1] = other
 	case i == ports:
 		values[1] = strconv.Itoa(int(s.port))
-	case (i == dnsQueries || i == dnsResponses) && values[3] != other:
-		values[3] += "." // Hubble's names are absolute.
 	}
 	if !family.ends {
 		return values

@@ -5,7 +5,6 @@ import (
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"causeway/flow"
@@ -66,7 +65,7 @@ func (u *update) result(result string) {
 		}
 	}
 	if r.Direction == flow.Egress && r.Request == nil && r.Destination.Identity == identity.World {
-		u.add(externalConnections, &u.forward, 1, values(r.Destination.Host(), result, "", ""))
+		u.add(externalConnections, &u.forward, 1, values(result, "", "", ""))
 	}
 }
 
@@ -284,17 +283,17 @@ func (u *update) request(q *flow.Request) {
 const maxIPsReturned = 16
 
 func (u *update) dns(d *flow.DNS) {
-	query, qtype := strings.ToLower(strings.TrimSuffix(d.Query, ".")), qtypeLabel(d.Type)
+	qtype := qtypeLabel(d.Type)
 	if u.r.Verdict == flow.Dropped {
-		u.add(dnsQueries, &u.forward, 1, values("Policy denied", qtype, "0", query))
+		u.add(dnsQueries, &u.forward, 1, values("Policy denied", qtype, "0", ""))
 		return
 	}
-	u.add(dnsQueries, &u.forward, 1, values("", qtype, "0", query))
+	u.add(dnsQueries, &u.forward, 1, values("", qtype, "0", ""))
 	if d.RCode == "" {
 		return
 	}
 	u.add(dnsResponses, &u.forward, 1,
-		values(rcodeLabel(d.RCode), qtype, strconv.Itoa(min(len(d.IPs), maxIPsReturned)), query))
+		values(rcodeLabel(d.RCode), qtype, strconv.Itoa(min(len(d.IPs), maxIPsReturned)), ""))
 	var v4 uint64
 	for _, ip := range d.IPs {
 		if ip.Is4() {

@@ -84,6 +84,7 @@ const (
 	metricCount
 )
 
+// No label has a DNS name, because scrapes are not authenticated. Flow records have those.
 var metrics = [metricCount]metric{
 	flowsProcessed: hubbleMetric("flows_processed_total", "Flows, as Hubble's API returns them.",
 		"protocol", "type", "subtype", "verdict", "ENDS"),
@@ -100,10 +101,9 @@ var metrics = [metricCount]metric{
 		"method", "protocol", "status", "reporter", "ENDS"),
 	httpDuration: hubbleMetric("http_request_duration_seconds", "Latency of HTTP and gRPC requests.",
 		"method", "reporter", "ENDS"),
-	dnsQueries: hubbleMetric("dns_queries_total", "DNS queries.", "rcode", "qtypes", "ips_returned",
-		"query", "ENDS"),
+	dnsQueries: hubbleMetric("dns_queries_total", "DNS queries.", "rcode", "qtypes", "ips_returned", "ENDS"),
 	dnsResponses: hubbleMetric("dns_responses_total", "DNS responses. The source is the server.",
-		"rcode", "qtypes", "ips_returned", "query", "ENDS").reversing(),
+		"rcode", "qtypes", "ips_returned", "ENDS").reversing(),
 	dnsResponseTypes: hubbleMetric("dns_response_types_total",
 		"A, AAAA and CNAME records in DNS responses. The source is the server.", "type", "qtypes", "ENDS").reversing(),
 	verdicts: hubbleMetric("policy_verdicts_total", "Policy verdicts on connections, requests and DNS queries.",
@@ -141,8 +141,8 @@ var metrics = [metricCount]metric{
 		"IP bytes from clients to a Service's backends, balanced at L4.", "service", "ENDS").joining(2),
 
 	externalConnections: ownMetric("external_connections_total",
-		"Connections to hosts outside the mesh, by DNS name if it is known, and by result: `ok` or the kind of failure.",
-		"host", "result", "ENDS"),
+		"Connections to hosts outside the mesh, by result: `ok` or the kind of failure.",
+		"result", "ENDS"),
 }
 
 // These have no series in the table.

@@ -217,8 +217,8 @@ func TestHubblesLabels(t *testing.T) {
 		"hubble_http_responses_total,source_workload=web":                                       2,
 		"hubble_http_request_duration_seconds,source_namespace=shop":                            3,
 		"hubble_dns_queries_total,source=shop/client,qtypes=A,rcode=":                           3,
-		"hubble_dns_queries_total,rcode=Policy denied,query=denied.test.":                       1,
-		"hubble_dns_responses_total,rcode=No Error,ips_returned=1,query=example.com.":           1,
+		"hubble_dns_queries_total,rcode=Policy denied":                                          1,
+		"hubble_dns_responses_total,rcode=No Error,ips_returned=1":                              1,
 		"hubble_dns_responses_total,rcode=Non-Existent Domain,destination=shop/client":          1,
 		"hubble_dns_responses_total":                                                            2,
 		"hubble_dns_response_types_total,type=A":                                                1,
@@ -403,17 +403,20 @@ func TestServiceResults(t *testing.T) {
 	})
 }
 
-func TestExternalHostsAreNamedAndBounded(t *testing.T) {
-	m := counted(DefaultSeries)
-	for i := range 1000 {
-		for _, r := range connection(flow.Egress) {
-			r.Service, r.Destination = nil, end("", "", "world")
-			r.Destination.Identity, r.Destination.Names = identity.World, []string{fmt.Sprint("h", i, ".test")}
-			m.Add(r)
+func TestNoMetricHasADNSName(t *testing.T) {
+	m := counted(DefaultSeries, query("secret.test.", "NOERROR", netip.IPv6Loopback()))
+	for _, r := range connection(flow.Egress) {
+		r.Service, r.Destination = nil, end("", "", "world")
+		r.Destination.Identity, r.Destination.Names = identity.World, []string{"secret.test"}
+		m.Add(r)
+	}
+
+	expect(t, m, map[string]float64{
+		"causeway_external_connections_total,result=ok,source=shop/client": 1, "hubble_dns_queries_total": 1,
+	})
+	for _, family := range scrape(t, m) {
+		if strings.Contains(family.String(), "secret") {
+			t.Errorf("%s has the name", family.GetName())
 		}
 	}
-	expect(t, m, map[string]float64{
-		"causeway_external_connections_total,host=h0.test,result=ok,source=shop/client": 1,
-		"causeway_external_connections_total,host=other,source=shop/client":             1000 - maxPerPair,
-	})
 }

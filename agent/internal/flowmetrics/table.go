@@ -11,7 +11,7 @@ const other = "other"
 
 const (
 	// maxPerPair bounds a metric's series between two workloads, so that a port
-	// scan or random DNS names use up little of the metric's limit.
+	// scan uses up little of the metric's limit.
 	maxPerPair = 64
 	// maxOthers bounds a metric's series with the ends "other".
 	maxOthers = 256
@@ -247,13 +247,8 @@ func (t *table) release(m id, p *pair) {
 
 // coarse returns l without the values that a client can choose freely.
 func (l labels) coarse(m id) labels {
-	switch m {
-	case ports:
+	if m == ports {
 		l.port = otherPort
-	case dnsQueries, dnsResponses:
-		l.values[3] = other
-	case externalConnections:
-		l.values[0] = other
 	}
 	return l
 }
