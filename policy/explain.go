@@ -38,6 +38,8 @@ func explainPeerMiss(r Cited, e *End) Miss {
 	miss := Miss{Cited: r, Why: "it allows " + listed(r.Peers), distance: far}
 	if miss.ByName() && e.Kind == World && len(e.Names) == 0 {
 		miss.Why += "; it also allows this address once the pod has resolved a matching name to it"
+	} else if miss.ByName() && e.Kind == World {
+		miss.Why += "; only the name that the pod queries counts, and not the target of its CNAME"
 	}
 	for _, p := range r.Peers {
 		if p.Kind != Pod || e.Kind != Pod {

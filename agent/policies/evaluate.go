@@ -43,6 +43,8 @@ type sideQuestion struct {
 	// that it has resolved to the destination's address.
 	host     string
 	resolved []string
+	// dialedPort is the port that goes with host, if Port may be a backend's by now.
+	dialedPort uint16
 	// origin is the client of a proxy that routes.
 	origin match.Origin
 	// outsideTunnel is set if the leg takes the nodes' own network, where no scope applies.
@@ -181,6 +183,7 @@ func (v view) decide(
 		}
 	}
 	describe(&s, verdict)
+	s.Nearly = append(s.Nearly, hostPortMiss(policies, d, c, verdict)...)
 	s.Nearly = append(s.Nearly, claimNotes(policies, d, c, verdict)...)
 	return s
 }

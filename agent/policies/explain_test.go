@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/lb"
 	"causeway/policy"
@@ -38,6 +39,33 @@ func TestExplainFQDNNeedsDNSRule(t *testing.T) {
 		n.apply(strings.Replace(cnp("client", anyName), "name: client", "name: dns", 1))
 		n.warns("")
 		n.explains("client", "www.example", true)
+	})
+}
+
+func TestExplainSendsTheHostThatAClientWould(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		n.threePods()
+		n.apply(cnp("client", `egress: [{toEndpoints: [{}], toPorts: [{ports: [{port: "53"}], rules: {dns: [{matchPattern: "*"}]}}]},
+			{toFQDNs: [{matchName: api.example}], toPorts: [{ports: [{port: "80"}, {port: "8080"}],
+				rules: {http: [{host: api.example, path: /a}]}}]}]`))
+
+		for _, c := range []struct {
+			to      string
+			port    uint16
+			allowed bool
+			nearly  string
+		}{
+			{"api.example", 80, true, ""},
+			{"api.example", 8080, false, "clients send api.example:8080"},
+			{"alias.example", 80, false, "CNAME"},
+		} {
+			answers, err := n.Explain(n.Context(), api.PolicyQuestion{
+				From: "client", To: c.to, Port: c.port, Protocol: "TCP", Request: "GET /a",
+			})
+			if err != nil || answers[0].Allowed != c.allowed || !strings.Contains(strings.Join(answers[0].Egress.Nearly, ""), c.nearly) {
+				t.Errorf("%+v: got %+v, %v", c, answers, err)
+			}
+		}
 	})
 }
 

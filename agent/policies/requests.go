@@ -3,7 +3,10 @@ package policies
 import (
 	"bytes"
 	"cmp"
+	"fmt"
+	"net"
 	"slices"
+	"strconv"
 	"strings"
 
 	"causeway/internal/routing"
@@ -26,7 +29,7 @@ func (q sideQuestion) l7Content() *policy.Said {
 			s.Stage = policy.Terminated
 		}
 		if host := cmp.Or(q.ServerName, q.host); host != "" && q.request().Host() == nil {
-			q.setHeader("Host", host)
+			q.setHeader("Host", q.hostHeader(host))
 		}
 		s.Request = q.request()
 		return s
@@ -36,6 +39,37 @@ func (q sideQuestion) l7Content() *policy.Said {
 		return &policy.Said{ServerName: q.ServerName, Stage: policy.Hello}
 	}
 	return nil
+}
+
+// hostHeader returns the Host that a client sends for a name or an IP. It has the port that the
+// client has dialed, unless that is the scheme's.
+func (q sideQuestion) hostHeader(name string) string {
+	usual := ":80"
+	if q.ServerName != "" {
+		usual = ":443"
+	}
+
+	port := cmp.Or(q.dialedPort, q.Port)
+	return strings.TrimSuffix(net.JoinHostPort(name, strconv.Itoa(int(port))), usual)
+}
+
+// hostPortMiss returns a note if L7 rules deny a request only for the port in its Host.
+func hostPortMiss(policies []*policy.Policy, d policy.Direction, c policy.Connection, verdict policy.Verdict) []string {
+	if verdict.Reason != policy.NotSaid || c.Said == nil {
+		return nil
+	}
+	sent, ok := c.Said.Request.(request)
+	name, _, err := net.SplitHostPort(string(sent.Host()))
+	if !ok || err != nil {
+		return nil
+	}
+
+	said := *c.Said
+	said.Request, c.Said = sent.withHost(name), &said
+	if !policy.Decide(policies, d, &c).Allowed {
+		return nil
+	}
+	return []string{fmt.Sprintf("a rule allows the Host %s, but clients send %s, and host must match the port too", name, sent.Host())}
 }
 
 func (q sideQuestion) request() request {
@@ -117,6 +151,13 @@ type request struct {
 func (r request) Method() []byte { return []byte(r.method) }
 func (r request) Path() []byte   { return []byte(r.path) }
 func (r request) Host() []byte   { return r.Field("host") }
+
+func (r request) withHost(host string) request {
+	q := sideQuestion{Headers: r.headers}
+	q.setHeader("Host", host)
+	r.headers = q.Headers
+	return r
+}
 
 // Field joins a header's lines, as the proxy does.
 func (r request) Field(name string) (joined []byte) {

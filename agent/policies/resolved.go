@@ -45,7 +45,7 @@ func (e *explainer) withResolvedNames(tr trace, a netip.Addr) (trace, error) {
 // toName follows a connection to each address that the client has for a name.
 func (e *explainer) toName(tr trace, to namedEnd) (all []trace, err error) {
 	name := strings.ToLower(strings.TrimSuffix(to.name, "."))
-	tr.leg.host = name
+	tr.leg.host, tr.leg.dialedPort = name, tr.leg.Port
 	tr, names, err := e.resolved(tr)
 	if err != nil {
 		return nil, err

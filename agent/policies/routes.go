@@ -223,8 +223,7 @@ func (tr trace) forwarding(address netip.Addr) trace {
 	q := &tr.leg
 	q.origin = match.Origin{Address: tr.from.Address, Chain: tr.from.Address.String(), HTTPS: q.ServerName != ""}
 	if q.Request != "" && q.request().Host() == nil {
-		host := cmp.Or(q.ServerName, q.host, netip.AddrPortFrom(address, q.Port).String())
-		q.setHeader("Host", host)
+		q.setHeader("Host", q.hostHeader(cmp.Or(q.ServerName, q.host, address.String())))
 	}
 	return tr
 }

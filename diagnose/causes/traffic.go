@@ -3,6 +3,7 @@ package causes
 import (
 	"cmp"
 	"fmt"
+	"net/url"
 	"path"
 	"strconv"
 	"strings"
@@ -134,7 +135,7 @@ func denial(a *attempt) finding {
 			return fmt.Sprintf("%s rejects %s from %s", policies, what, f.clients()), fix
 		case q != nil:
 			what = f.each(requestText) + " to " + workloadName(last.to)
-			fix += " --request " + shellQuoted(strings.TrimSpace(q.Method+" "+cmp.Or(q.Path, "/")))
+			fix += " --request " + shellQuoted(strings.TrimSpace(q.Method+" "+cmp.Or(q.Path, "/"))) + hostFlags(q)
 		case last.record.DNS != nil:
 			what = "DNS queries for " + f.each((*attempt).query)
 			return fmt.Sprintf("%s denies %s from %s", policies, what, f.clients()), "add the name to the policy's rules.dns"
@@ -146,6 +147,19 @@ func denial(a *attempt) finding {
 	})
 	f.configured = true
 	return f
+}
+
+// hostFlags makes policy explain evaluate the Host that the client has sent. Flows do not record the
+// SNI, which clients take from the same URL.
+func hostFlags(q *flow.Request) (flags string) {
+	if q.Host == "" {
+		return ""
+	}
+	if q.TLS {
+		name := (&url.URL{Host: q.Host}).Hostname()
+		flags = " --server-name " + shellQuoted(name)
+	}
+	return flags + " --header " + shellQuoted("Host: "+q.Host)
 }
 
 // shellQuoted keeps a client's path from becoming a command when it is pasted.
