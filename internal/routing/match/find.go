@@ -3,6 +3,7 @@ package match
 import (
 	"bytes"
 	"errors"
+	"net/http"
 	"slices"
 	"strings"
 
@@ -58,6 +59,17 @@ func (r *Request) Header(name string) []byte {
 		r.lastName, r.lastValue = name, r.Headers.Field(name)
 	}
 	return r.lastValue
+}
+
+// isGRPC reports whether the request is a call of gRPC or gRPC-Web, or a browser's preflight for the latter.
+func (r *Request) isGRPC() bool {
+	switch string(r.Method) {
+	case http.MethodPost:
+		return bytes.HasPrefix(r.Header("content-type"), []byte("application/grpc"))
+	case http.MethodOptions:
+		return bytes.Contains(r.Header("access-control-request-headers"), []byte("x-grpc-web"))
+	}
+	return false
 }
 
 // Parameter returns the decoded value of a query parameter, or nil.

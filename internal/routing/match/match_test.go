@@ -73,7 +73,7 @@ func served(t *testing.T, x *Index, request string) string {
 }
 
 func TestPrecedence(t *testing.T) {
-	const h = routing.KindHTTPRoute
+	const h, call = routing.KindHTTPRoute, " Content-Type=application/grpc+proto"
 	version := []routing.FieldMatch{{Name: "version", Value: "v[0-9]", Regex: true}}
 	thief := route(routing.KindIngress, "thief", 1, "", routing.Rule{Name: "thief", Host: "in.test", Canary: &routing.Canary{}, Matches: []routing.Match{path(routing.Prefix, "/long/er")}})
 	thief.ID.Namespace = "other"
@@ -114,10 +114,10 @@ func TestPrecedence(t *testing.T) {
 		"GET wide.test/":                           "404",
 		"GET wide.test/any":                        "any",
 		"GET a.isolated.test/any":                  "404",
-		"POST grpc.test/a.B/Put":                   "by-both",
-		"POST grpc.test/a.B/Get":                   "by-service",
-		"POST grpc.test/c.D/Get":                   "by-method",
-		"POST grpc.test/c.D/Put":                   "404",
+		"POST grpc.test/a.B/Put" + call:            "by-both",
+		"POST grpc.test/a.B/Get" + call:            "by-service",
+		"POST grpc.test/c.D/Get" + call:            "by-method",
+		"POST grpc.test/c.D/Put" + call:            "404",
 		"GET a.in.test/":                           "one-label+canary",
 		"GET a.b.in.test/":                         "404",
 		"GET in.test/LONGest":                      "nginx",
@@ -133,6 +133,30 @@ func TestPrecedence(t *testing.T) {
 	} {
 		if got := served(t, x, request); got != want {
 			t.Errorf("%s: got %s, want %s", request, got, want)
+		}
+	}
+}
+
+func TestGRPCRouteTakesOnlyCalls(t *testing.T) {
+	for _, m := range []routing.GRPCMatch{{}, {Service: "a.B"}, {Method: "Get"}, {Service: "a.B", Method: "Get"}, {Service: "a.*", Regex: true}} {
+		for grpcAge := range int64(3) {
+			x := newEdge(
+				route(routing.KindHTTPRoute, "app", 1, "app.test", rule("pages", path(routing.Prefix, "/"))),
+				route(routing.KindGRPCRoute, "app", grpcAge, "app.test", rule("calls", routing.Match{GRPC: &m})))
+
+			for request, want := range map[string]string{
+				"GET app.test/a.B/Get":                                               "pages",
+				"GET app.test/a.B/Get Content-Type=application/grpc":                 "pages",
+				"POST app.test/a.B/Get Content-Type=application/json":                "pages",
+				"OPTIONS app.test/a.B/Get":                                           "pages",
+				"POST app.test/a.B/Get Content-Type=application/grpc":                "calls",
+				"POST app.test/a.B/Get Content-Type=application/grpc-web-text":       "calls",
+				"OPTIONS app.test/a.B/Get Access-Control-Request-Headers=x-grpc-web": "calls",
+			} {
+				if got := served(t, x, request); got != want {
+					t.Errorf("%+v of age %d: %s takes the %s, want the %s", m, grpcAge, request, got, want)
+				}
+			}
 		}
 	}
 }

@@ -198,12 +198,27 @@ func compareEntries(a, b *Entry) int {
 	return cmp.Or(
 		cmp.Compare(b.weight, a.weight),
 		cmp.Compare(b.patternLength(), a.patternLength()),
-		cmp.Compare(min(len(b.Match.Method), 1), min(len(a.Match.Method), 1)),
-		cmp.Compare(len(b.Match.Headers), len(a.Match.Headers)),
+		cmp.Compare(b.methodConditions(), a.methodConditions()),
+		cmp.Compare(b.headerConditions(), a.headerConditions()),
 		cmp.Compare(len(b.Match.Query), len(a.Match.Query)),
 		compareRoutes(a.Rule.Route, b.Rule.Route),
 		cmp.Compare(a.Rule.Index, b.Rule.Index),
 	)
+}
+
+// methodConditions and headerConditions count those that a gRPC match implies too.
+func (e *Entry) methodConditions() int {
+	if e.Match.Method != "" || e.Match.GRPC != nil {
+		return 1
+	}
+	return 0
+}
+
+func (e *Entry) headerConditions() int {
+	if e.Match.GRPC != nil {
+		return len(e.Match.Headers) + 1
+	}
+	return len(e.Match.Headers)
 }
 
 func (e *Entry) patternLength() int {
@@ -250,6 +265,9 @@ func (e *Entry) covers(path []byte) bool {
 func (e *Entry) accepts(r *Request) bool {
 	m := e.Match
 	if m.Method != "" && m.Method != string(r.Method) && !e.answersPreflight(r) {
+		return false
+	}
+	if m.GRPC != nil && !r.isGRPC() {
 		return false
 	}
 	for i := range m.Headers {
