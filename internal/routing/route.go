@@ -111,6 +111,9 @@ type Rule struct {
 	Session     *Session      `json:"session,omitempty"`
 	// HeaderTimeout limits each attempt's wait for the response to begin, or is 0.
 	HeaderTimeout time.Duration `json:"headerTimeout,omitempty"`
+	// ResponseTimeout limits the time from the end of the request to the end of the response,
+	// across all attempts, or is 0.
+	ResponseTimeout time.Duration `json:"responseTimeout,omitempty"`
 	// Hash lists what consistent hashing selects an endpoint by, unless there is a
 	// Session or the backend's Balancing names another algorithm.
 	Hash []HashSource `json:"hash,omitempty"`

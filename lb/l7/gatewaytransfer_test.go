@@ -134,18 +134,22 @@ func TestGatewayHeaderTimeout(t *testing.T) {
 	})
 }
 
-func TestGatewayHeaderTimeoutStartsAfterTheUpload(t *testing.T) {
+func TestGatewayTimeoutsThatStartAfterTheUpload(t *testing.T) {
+	const timeout, pause = 10 * time.Millisecond, 200 * time.Millisecond
 	allVersions(t, func(t *testing.T, b *bodyBed) {
 		rule := b.rule(func(_ http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)
 			<-r.Context().Done()
 		})
-		rule.HeaderTimeout = 10 * time.Millisecond
-		b.route(routing.KindHTTPRoute, "web", rule)
-		const pause = 200 * time.Millisecond
-		began := time.Now()
-		want(t, "response", b.summary(b.start("POST /", &trickle{3, pause})), "504|timeout\n")
-		want(t, "after the upload", time.Since(began) > 3*pause, true)
+
+		for name, limits := range map[string][2]time.Duration{"header": {timeout, 0}, "response": {0, timeout}} {
+			rule.HeaderTimeout, rule.ResponseTimeout = limits[0], limits[1]
+			b.route(routing.KindHTTPRoute, "web", rule)
+
+			began := time.Now()
+			want(t, name+" timeout", b.summary(b.start("POST /", &trickle{3, pause})), "504|timeout\n")
+			want(t, name+" timeout after the upload", time.Since(began) > 3*pause, true)
+		}
 	})
 }
 

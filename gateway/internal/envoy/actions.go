@@ -55,15 +55,13 @@ func (t *translation) forward(n *node, rule *routing.Rule, s scope, selected sel
 }
 
 func timeouts(n *node, rule *routing.Rule, s scope) {
-	timeout := n.get("timeout").duration(defaultRouteTimeout)
+	rule.ResponseTimeout = n.get("timeout").duration(defaultRouteTimeout)
 	stream := n.get("max_stream_duration")
-	if limit := stream.get("max_stream_duration").duration(0); limit != 0 && (timeout == 0 || limit < timeout) {
-		timeout = limit
-	}
+	rule.Timeout = new(stream.get("max_stream_duration").duration(0))
 	if field := stream.get("grpc_timeout_header_max"); field.duration(0) != 0 {
 		field.approximate("it is ignored: a gRPC deadline always applies as the client sent it")
 	}
-	rule.Timeout, rule.IdleTimeout = &timeout, n.get("idle_timeout").duration(s.idleTimeout)
+	rule.IdleTimeout = n.get("idle_timeout").duration(s.idleTimeout)
 }
 
 // weightedClusters moves the scope's header edits to the backends, if theirs must

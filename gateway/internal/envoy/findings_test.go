@@ -146,7 +146,7 @@ func TestEnvoysDefaults(t *testing.T) {
 	route := routesIn(rows)[0]
 	rule := route.Rules[0]
 	want(t, "route", fmt.Sprint(route.Ordered, route.AllFrontends, route.KeepForwarded), "true true true")
-	want(t, "rule", fmt.Sprint(*rule.Timeout, rule.IdleTimeout, rule.Retry.Attempts), "15s 5m0s 0")
+	want(t, "rule", fmt.Sprint(*rule.Timeout, rule.ResponseTimeout, rule.IdleTimeout, rule.Retry.Attempts), "0s 15s 5m0s 0")
 	b := rule.Backends[0].Balancing
 	want(t, "cluster", fmt.Sprint(b.Algorithm, " ", b.ConnectTimeout, b.MaxRequests, b.MaxRetries),
 		"round_robin 5s 1024 3")

@@ -102,6 +102,6 @@ func effectOf(r *Rule) routing.Rule {
 	effect := *r.Rule
 	effect.Name, effect.Matches, effect.Host, effect.Domains, effect.Default = "", nil, "", nil, false
 	effect.Timeout, effect.BackendTimeout, effect.IdleTimeout, effect.HeaderTimeout = nil, nil, 0, 0
-	effect.Retry, effect.Session, effect.Hash = nil, nil, nil
+	effect.ResponseTimeout, effect.Retry, effect.Session, effect.Hash = 0, nil, nil, nil
 	return effect
 }

@@ -237,8 +237,8 @@ func (p *Plan) Speaks(app lb.AppProtocol) bool { return p != nil && p.App == app
 
 // Timeouts are those that apply to a request. 0 is no limit.
 type Timeouts struct {
-	// Request, Attempt, Idle and Header are as in [RouteLimits].
-	Request, Attempt, Idle, Header time.Duration
+	// Request, Attempt, Idle, Header and Response are as in [RouteLimits].
+	Request, Attempt, Idle, Header, Response time.Duration
 	// Try is the port's limit on an attempt's wait for the response headers.
 	Try time.Duration
 }
@@ -258,7 +258,7 @@ func (p *Plan) Timeouts(port *lb.L7Options) Timeouts {
 	if d := p.Limits.HeaderTimeout; d > 0 {
 		t.Header, t.Try = d, 0
 	}
-	t.Idle = p.Limits.IdleTimeout
+	t.Idle, t.Response = p.Limits.IdleTimeout, p.Limits.ResponseTimeout
 	return t
 }
 

@@ -162,6 +162,8 @@ type RouteLimits struct {
 	// HeaderTimeout, if not 0, limits each attempt from the end of the request to
 	// the start of the response. It replaces the port's limit on that.
 	HeaderTimeout time.Duration
+	// ResponseTimeout, if not 0, is like Timeout, but starts at the end of the request.
+	ResponseTimeout time.Duration
 	// Retry, if set, replaces the port's retry rules.
 	Retry *RetryRule
 	// MaxBody, if not 0, results in 413 for a longer request body.

@@ -1,6 +1,9 @@
 package http1
 
-import "time"
+import (
+	"sync/atomic"
+	"time"
+)
 
 // deadlines holds the time limits of a request. Zero means no limit.
 type deadlines struct {
@@ -9,10 +12,45 @@ type deadlines struct {
 	try     time.Duration // how long an attempt may wait for the response
 	header  time.Duration // the same, but not for a connection
 	idle    time.Duration // how long a body may make no progress
+	// response, if not nil, is a deadline that starts when the upload ends.
+	response *responseDeadline
+}
+
+// responseDeadline is shared by the goroutines of an upload and of its response.
+type responseDeadline struct {
+	timeout time.Duration
+	at      atomic.Pointer[time.Time]
+}
+
+// limitResponse adds a timeout that starts at the end of the request, which may be now.
+func (d *deadlines) limitResponse(timeout time.Duration, requestEnded bool) {
+	d.response = nil
+	switch {
+	case timeout <= 0:
+	case requestEnded:
+		d.request = sooner(d.request, time.Now().Add(timeout))
+	default:
+		d.response = &responseDeadline{timeout: timeout}
+	}
+}
+
+// endUpload starts the timeout of limitResponse.
+func (d *deadlines) endUpload() {
+	if r := d.response; r != nil {
+		r.at.CompareAndSwap(nil, new(time.Now().Add(r.timeout)))
+	}
+}
+
+// whole returns when the request times out, whatever its attempts do.
+func (d *deadlines) whole() time.Time {
+	if d.response == nil || d.response.at.Load() == nil {
+		return d.request
+	}
+	return sooner(d.request, *d.response.at.Load())
 }
 
 // earliest returns when the request or its current attempt times out.
-func (d *deadlines) earliest() time.Time { return sooner(d.request, d.attempt) }
+func (d *deadlines) earliest() time.Time { return sooner(d.whole(), d.attempt) }
 
 // within returns the earlier of that and timeout from now, unless timeout is 0.
 func (d *deadlines) within(timeout time.Duration) time.Time {

@@ -47,14 +47,14 @@ func (x *transfer) handleConnectError(e *balance.Endpoint, err error) bool {
 
 	x.redial.Failed(e, err)
 	if rule := x.plan.Retry(); rule != nil && j.Reason == exchange.ReasonConnectFailed {
-		x.redial.Retry(rule, x.deadlines.request) // Without it, only other backends are tried.
+		x.redial.Retry(rule, x.deadlines.whole()) // Without it, only other backends are tried.
 	}
 
 	x.lastFailure = failures[j.Reason]
 	if passed(x.deadlines.earliest()) {
 		x.lastFailure = timedOut
 	}
-	if passed(x.deadlines.request) {
+	if passed(x.deadlines.whole()) {
 		x.giveUp()
 		return false
 	}
@@ -119,7 +119,7 @@ func (x *transfer) handleResponseError(e *balance.Endpoint, u *upstream, err err
 // endingOfTimeout tells which limit has interrupted the wait for a response.
 func (x *transfer) endingOfTimeout(e *balance.Endpoint, blocked bool) exchange.Ending {
 	switch {
-	case passed(x.deadlines.request):
+	case passed(x.deadlines.whole()):
 		return exchange.RequestTimedOut
 	case exchange.NodeDown(e):
 		return exchange.NodeLost
@@ -166,7 +166,7 @@ func (x *transfer) beginRetry(e *balance.Endpoint, ending exchange.Ending, j exc
 	case j.Retry == exchange.RetryFresh:
 		x.retries++
 		return x.up.claimBody()
-	case passed(x.deadlines.request), !x.takeRetry(), !x.up.claimBody():
+	case passed(x.deadlines.whole()), !x.takeRetry(), !x.up.claimBody():
 		return false
 	}
 
@@ -224,7 +224,7 @@ func (x *transfer) discardForRetry(e *balance.Endpoint, u *upstream) bool {
 // askedPushback is [exchange.Pushback] for the response.
 func (x *transfer) askedPushback() (delay time.Duration, allowed bool) {
 	if value := x.resp.joined(exchange.PushbackHeader); x.toHTTP2 && value != nil {
-		return exchange.Pushback([]string{string(value)}, x.deadlines.request)
+		return exchange.Pushback([]string{string(value)}, x.deadlines.whole())
 	}
 	return 0, true
 }
@@ -235,7 +235,7 @@ func (x *transfer) takeRetry() bool {
 		return false
 	}
 	if rule := x.plan.Retry(); rule != nil {
-		return x.redial.Retry(rule, x.deadlines.request)
+		return x.redial.Retry(rule, x.deadlines.whole())
 	}
 	if !x.record.Port.Retry(x.retries + 1) {
 		return false

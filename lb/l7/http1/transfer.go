@@ -116,6 +116,7 @@ func (x *transfer) run() {
 	x.deadlines.request = after(x.record.Began, timeouts.Request)
 	x.deadlines.try, x.deadlines.idle = cmp.Or(timeouts.Idle, timeouts.Try), cmp.Or(timeouts.Idle, options.IdleTimeout)
 	x.deadlines.header = timeouts.Header
+	x.deadlines.limitResponse(timeouts.Response, x.req.complete)
 	fresh := false
 	for tries := 0; ; tries++ {
 		if p := x.rewind(); p != nil {

@@ -19,7 +19,7 @@ func (x *transfer) switchProtocols(u *upstream) balance.Outcome {
 	c.closing, c.aborting = true, true // At the end, both sides have closed or must see a reset.
 	x.record.Status = x.resp.status
 	first := x.resp.buf.bytes()[x.resp.size:]
-	x.deadlines.request, x.deadlines.attempt = time.Time{}, time.Time{} // Request timeouts no longer apply.
+	x.deadlines.request, x.deadlines.attempt, x.deadlines.response = time.Time{}, time.Time{}, nil // Request timeouts no longer apply.
 	x.armBody(scopeBoth)
 	x.writeResponse(first)
 	before := x.req.in.bytes()[x.req.taken:]

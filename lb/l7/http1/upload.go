@@ -153,6 +153,7 @@ func (x *transfer) finishUpload() {
 	if c.up != nil && len(x.up.rest) == 0 {
 		c.served.Store(c.up)
 	}
+	x.deadlines.endUpload()
 	if x.up.responding {
 		return
 	}

@@ -198,6 +198,7 @@ func (c *client) pingAcked(b *batch, data []byte) {
 // sweep runs the stream's timers. mu is held.
 func (s *stream) sweep(b *batch, now time.Time) {
 	s.startHeaderTimeout()
+	s.startResponseTimeout(now)
 	s.sweepUpload(b, now)
 	s.noteSilence()
 	switch {
@@ -247,6 +248,17 @@ func (s *stream) startHeaderTimeout() {
 	}
 	if s.clientEnd && !s.committed && s.endpoint != nil && !s.unsent() {
 		s.timers.tryDeadline = time.Now().Add(s.route.timeouts.Header)
+	}
+}
+
+// startResponseTimeout starts a route's ResponseTimeout once the client has sent the whole request.
+// Later calls find an earlier deadline, and keep it.
+func (s *stream) startResponseTimeout(now time.Time) {
+	if s.route == nil || s.route.timeouts.Response <= 0 || !s.clientEnd {
+		return
+	}
+	if at := now.Add(s.route.timeouts.Response); s.timers.deadline.IsZero() || at.Before(s.timers.deadline) {
+		s.timers.deadline = at
 	}
 }
 

@@ -83,6 +83,7 @@ func describeLimits(r *routing.Rule) (p phrases) {
 	if r.BackendTimeout != nil {
 		p.add(*r.BackendTimeout != 0, "timeout %s per attempt", *r.BackendTimeout)
 	}
+	p.add(r.ResponseTimeout != 0, "timeout %s after the request's end", r.ResponseTimeout)
 	p.add(r.IdleTimeout != 0, "idle timeout %s", r.IdleTimeout)
 	p.add(r.HeaderTimeout != 0, "response header timeout %s", r.HeaderTimeout)
 	if r.Retry != nil {

@@ -66,7 +66,7 @@ func prepared(m *match.Rule) *rule {
 func limitsOf(r *routing.Rule) *exchange.RouteLimits {
 	l := exchange.RouteLimits{
 		Timeout: r.Timeout, AttemptTimeout: r.BackendTimeout, IdleTimeout: r.IdleTimeout, MaxBody: r.MaxBody,
-		HeaderTimeout: r.HeaderTimeout,
+		HeaderTimeout: r.HeaderTimeout, ResponseTimeout: r.ResponseTimeout,
 	}
 	if r.Retry != nil {
 		l.Retry = &exchange.RetryRule{
