@@ -53,10 +53,17 @@ func (b *policyBuilder) jwt(spec *routepolicy.JWT) (*routing.JWT, error) {
 func (b *policyBuilder) jwtProvider(spec *routepolicy.JWTProvider) (p routing.JWTProvider, first error) {
 	p = routing.JWTProvider{
 		Issuer: spec.Issuer, Audiences: spec.Audiences, Require: spec.RequireClaims, Forward: spec.ForwardToken,
+		Expires: true,
 	}
-	if spec.Issuer == "" || isEmptyList(spec.Audiences) {
+	switch {
+	case spec.Audiences == nil:
+		return p, errors.New(`audiences is missing: list this application's, or set ["*"] to accept the issuer's tokens for any other`)
+	case spec.Issuer == "" || isEmptyList(spec.Audiences):
 		return p, errors.New("issuer, audiences or one of them is empty")
+	case slices.Contains(spec.Audiences, anyAudience):
+		p.Audiences = nil
 	}
+
 	for _, claim := range slices.Sorted(maps.Keys(spec.RequireClaims)) {
 		if values := spec.RequireClaims[claim]; values == nil || isEmptyList(values) {
 			return p, fmt.Errorf("requireClaims: claim %.64q has no value, or an empty one", claim)
@@ -79,6 +86,8 @@ func (b *policyBuilder) jwtProvider(spec *routepolicy.JWTProvider) (p routing.JW
 	first = cmp.Or(first, inField("jwks", b.setKeys(&p, spec.JWKS)))
 	return p, first
 }
+
+const anyAudience = "*"
 
 func tokenSource(spec routepolicy.TokenSource) (routing.TokenSource, error) {
 	header, err := optionalHeader("header", spec.Header)

@@ -152,7 +152,7 @@ metadata: {name: a}
 spec:
   targetRefs: [{kind: Ingress, name: a}]
   forwardAuth: {url: "http://sso.shop.svc:4180/auth"}
-  jwt: {providers: [{issuer: "https://sso.example", jwks: {configMapRef: {name: keys}}}]}
+  jwt: {providers: [{issuer: "https://sso.example", audiences: [shop], jwks: {configMapRef: {name: keys}}}]}
 ---
 apiVersion: causeway.io/v1
 kind: RoutePolicy

@@ -97,6 +97,8 @@ type JWTProvider struct {
 	Issuer string `json:"issuer"`
 	// Audiences are those of which a token needs one. Empty accepts any.
 	Audiences []string `json:"audiences,omitempty"`
+	// Expires rejects a token without the claim exp.
+	Expires bool `json:"expires,omitempty"`
 	// Keys is a JWKS with only public keys. If it is empty, it is fetched from URL.
 	// Backend and TLS are as in [Auth].
 	Keys    string      `json:"keys,omitempty"`

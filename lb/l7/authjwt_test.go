@@ -67,7 +67,7 @@ func TestJWT(t *testing.T) {
 	atEverySite(t, func(t *testing.T, s *site) {
 		key := newSigningKey(t, "a")
 		s.protect(requireJWT(routing.JWTProvider{
-			Issuer: testIssuer, Audiences: []string{"shop"}, Keys: key.jwks,
+			Issuer: testIssuer, Audiences: []string{"shop"}, Expires: true, Keys: key.jwks,
 			Require:      map[string][]string{"scope": {"write"}, "realm.roles": {"admin", "staff"}},
 			ClaimHeaders: map[string]string{"x-user": "sub", "x_roles": "realm.roles", "x-id": "id"},
 		}))
@@ -97,6 +97,7 @@ func TestJWT(t *testing.T) {
 			"another issuer":  {key.token(tokenClaims{"iss": testIssuer + "/"}), "issuer"},
 			"no audience":     {key.token(tokenClaims{"aud": []string{}}), "audience"},
 			"expired":         {key.token(tokenClaims{"exp": in(-time.Minute)}), "expired"},
+			"endless":         {key.token(tokenClaims{"exp": nil}), "no expiry"},
 			"early":           {key.token(tokenClaims{"nbf": in(time.Hour)}), "not valid yet"},
 			"a second token":  {valid + ", Bearer x", "malformed"},
 		} {

@@ -187,13 +187,13 @@ spec:
                     items:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
-                      required: [issuer, jwks]
+                      required: [issuer, audiences, jwks]
                       properties:
                         issuer:
                           <<: *text
                           description: The required iss claim.
                         audiences:
-                          description: The values of which the aud claim must have one. By default, any is accepted.
+                          description: The values of which the aud claim must have one. The value "*" accepts any.
                           type: array
                           minItems: 1
                           maxItems: 16

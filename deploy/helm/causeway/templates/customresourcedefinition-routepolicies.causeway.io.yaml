@@ -541,7 +541,7 @@ spec:
                       properties:
                         audiences:
                           description: The values of which the aud claim must have
-                            one. By default, any is accepted.
+                            one. The value "*" accepts any.
                           items:
                             maxLength: 2048
                             minLength: 1
@@ -695,6 +695,7 @@ spec:
                           type: object
                       required:
                       - issuer
+                      - audiences
                       - jwks
                       type: object
                       x-kubernetes-preserve-unknown-fields: true

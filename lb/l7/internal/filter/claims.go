@@ -38,6 +38,8 @@ func checkClaims(p *routing.JWTProvider, standard jwt.Claims, all claims, now ti
 		return errTokenExpired
 	case err != nil:
 		return errTokenEarly
+	case p.Expires && standard.Expiry == nil:
+		return errTokenEndless
 	}
 	for name, accepted := range p.Require {
 		values := all.values(name)

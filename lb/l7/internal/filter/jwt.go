@@ -38,6 +38,7 @@ var (
 	errTokenSignature = errors.New("the token has an invalid signature")
 	errTokenAudience  = errors.New("the token is for another audience")
 	errTokenExpired   = errors.New("the token has expired")
+	errTokenEndless   = errors.New("the token has no expiry time")
 	errTokenEarly     = errors.New("the token is not valid yet")
 	errTokenClaims    = errors.New("the token lacks a required claim")
 	errTooManyTokens  = errors.New("the request has too many tokens")
