@@ -84,7 +84,7 @@ func TestIngressFailsClosed(t *testing.T) {
 	}
 	t.Run("the client would choose the server", func(t *testing.T) {
 		w := newIngressWorld(t, Config{})
-		w.put(ingressOf("web", ingressNginx+"auth-url: https://$host/a", "h.example Prefix / a", "*.g Prefix / a", "default a"))
+		w.put(ingressOf("web", ingressNginx+"auth-url: https://$host/a", "h.example Prefix / a", "*.g Prefix / a", forAllHosts, "default a"))
 		w.expect("http://h.example/", "a", "http://x.g/", "503", "http://other/", "503")
 	})
 }

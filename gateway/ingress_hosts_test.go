@@ -110,7 +110,7 @@ func TestUnsupportedProtectionClosesAHost(t *testing.T) {
 		"copied to a host": {
 			mutual + "- Prefix /a a | @ssl-redirect: false; tls nope h; - Prefix /b b", "h/b=503", "shop/i0",
 		},
-		"default backend": {mutual + "h Prefix /a a | default b; h Prefix /c c", "h/x=503 g/x=b", "shop/i0"},
+		"default backend": {mutual + "h Prefix /a a | " + forAllHosts + "; default b; h Prefix /c c", "h/x=503 g/x=b", "shop/i0"},
 		"ACME solver": {
 			mutual + "h Prefix / a | h ImplementationSpecific " + acmePath + " b", "h" + acmePath + "=b h/x=503", "",
 		},

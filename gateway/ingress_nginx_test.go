@@ -27,13 +27,22 @@ func TestIngressHSTS(t *testing.T) {
 	}
 }
 
+const forAllHosts = "causeway.io/default-backend-for-all-hosts: true"
+
 func TestIngressDefaultBackendOnlyForItsHosts(t *testing.T) {
-	const own = "causeway.io/default-backend-for-all-hosts: false"
 	for rule, other := range map[string]string{"h Prefix /x a": "404", "- Prefix /x a": "c", "a: b": "c"} {
 		w := newIngressWorld(t, Config{})
-		w.put(ingressOf("web", own, "default c", rule))
+		w.put(ingressOf("web", "default c", rule))
 		w.expect("http://h/y", "c", "http://other/", other)
 	}
+
+	w := newIngressWorld(t, Config{})
+	w.put(ingressOf("blog", "default c", "blog Prefix /x a"))
+	w.put(ingressOf("shop", "shop Prefix /api b"))
+	w.expect("http://shop/favicon.ico", "404")
+
+	w.put(ingressOf("blog", forAllHosts, "default c", "blog Prefix /x a"))
+	w.expect("http://shop/favicon.ico", "c")
 }
 
 func TestIngressCanaryTotalIsAtLeast100(t *testing.T) {

@@ -43,7 +43,7 @@ var gatewayGroups = []Group{
 			Values:  "By default 31536000 seconds, `true` and `false`, as in ingress-nginx",
 			Meaning: "That header's directives"},
 		{Names: "causeway.io/default-backend-for-all-hosts",
-			Values: "`true` (default), `false` (as in ingress-nginx)",
+			Values: "`false` (default, as in ingress-nginx), `true` (default for the class `cilium`)",
 			Meaning: "With `false`, a `defaultBackend` beside rules serves only those rules' hosts and those in " +
 				"`spec.tls`, and not the bare IP. A rule without a host still stands for all hosts"},
 		{Names: "causeway.io/auth-url-verify",

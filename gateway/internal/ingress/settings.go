@@ -90,7 +90,7 @@ func (t *translation) settings() *settings {
 	s.anyHeaderNames, s.hsts = t.anyHeaderNames(), t.hsts()
 	// In ingress-nginx, that takes an Ingress without rules, or a rule without a host.
 	// With client certificates, it would make the handshakes of all hosts ask for one.
-	forAll := t.flag(t.getOrClass(catchAll), true, false) && s.clientCertificate == nil
+	forAll := t.flag(t.getOrClass(catchAll), t.CiliumClass, false) && s.clientCertificate == nil
 	s.catchAll = forAll || len(t.Spec.Rules) == 0 || t.hasHostlessRule()
 	t.timeouts(s)
 	t.redirects(s)
