@@ -1,6 +1,7 @@
 package k8s
 
 import (
+	"fmt"
 	"maps"
 	"strings"
 	"testing"
@@ -25,11 +26,11 @@ func TestUnimplementedCiliumAnnotations(t *testing.T) {
 		"service.cilium.io/forwarding-mode": "dsr", "service.cilium.io/weight": "10",
 		"service.cilium.io/node": "edge", "service.cilium.io/node-selector": "role=edge",
 		"service.cilium.io/proxy-delegation": "none", "service.cilium.io/src-ranges-policy": "deny",
-		"service.cilium.io/type": "LoadBalancer", "lbipam.cilium.io/sharing-key": "edge",
+		"lbipam.cilium.io/sharing-key": "edge",
 	} {
 		s := annotatedService(others)
 		s.Annotations[key] = value
-		row, remarks, _ := serviceRow(s, nil)
+		row, remarks, _ := serviceRow(s)
 		if !row.Global || !maps.Equal(row.Annotations, others) || len(remarks) != 1 || remarks[0].isUserError() ||
 			!strings.Contains(remarks[0].message, key) {
 			t.Errorf("%s: %+v, %v", key, row, remarks)
@@ -44,7 +45,7 @@ func TestPoolAnnotationsAreAccepted(t *testing.T) {
 	s := annotatedService(map[string]string{
 		lb.AnnotationGlobal: "true", "causeway.io/load-balancer-ips": "192.0.2.1", "lbipam.cilium.io/ips": "192.0.2.1",
 	})
-	if row, remarks, _ := serviceRow(s, nil); !row.Global || len(row.Annotations) != 1 || remarks != nil {
+	if row, remarks, _ := serviceRow(s); !row.Global || len(row.Annotations) != 1 || remarks != nil {
 		t.Errorf("%+v, %v", row, remarks)
 	}
 }
@@ -53,7 +54,7 @@ func TestGlobalDNSAnnotationsAreNotExported(t *testing.T) {
 	s := annotatedService(map[string]string{
 		lb.AnnotationGlobal: "true", "causeway.io/global-dns": "true", "causeway.io/global-dns-hosts": "shop.g.test",
 	})
-	if row, remarks, _ := serviceRow(s, nil); !row.Global || len(row.Annotations) != 1 || remarks != nil {
+	if row, remarks, _ := serviceRow(s); !row.Global || len(row.Annotations) != 1 || remarks != nil {
 		t.Errorf("%+v, %v", row, remarks)
 	}
 }
@@ -62,7 +63,7 @@ func TestLegacyCiliumAnnotations(t *testing.T) {
 	row, remarks, _ := serviceRow(annotatedService(map[string]string{
 		"io.cilium/global-service": "true", "io.cilium/shared-service": "false",
 		"io.cilium/service-affinity": "remote", lb.AnnotationAffinity: "local",
-	}), nil)
+	}))
 	if !row.Global || row.Shared || row.Affinity != lb.AffinityLocal || remarks != nil {
 		t.Errorf("%+v, %v", row, remarks)
 	}
@@ -72,7 +73,34 @@ func TestSourceDenyListFailsClosed(t *testing.T) {
 	s := annotatedService(map[string]string{"service.cilium.io/src-ranges-policy": "deny"})
 	s.Spec.Type, s.Spec.LoadBalancerSourceRanges = corev1.ServiceTypeLoadBalancer, []string{"198.51.100.0/24"}
 	s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
-	if row, _, _ := serviceRow(s, nil); len(row.RestrictedIPs) != 1 || len(row.SourceRanges) != 0 {
+	if row, _, _ := serviceRow(s); len(row.RestrictedIPs) != 1 || len(row.SourceRanges) != 0 {
 		t.Errorf("%v admits %v", row.RestrictedIPs, row.SourceRanges)
+	}
+}
+
+func TestServiceIsExposedOnlyWhereItsOwnerAllows(t *testing.T) {
+	for annotation, want := range map[string]string{
+		"":                                          "[10.96.0.9] 30080 [198.51.100.7 192.0.2.1]",
+		"service.cilium.io/type=ClusterIP":          "[10.96.0.9] 0 [198.51.100.7]",
+		"service.cilium.io/type=NodePort":           "[] 30080 [198.51.100.7]",
+		"service.cilium.io/type=LoadBalancer":       "[] 0 [198.51.100.7 192.0.2.1]",
+		"service.cilium.io/type=Loadbalancer":       "[10.96.0.9] 0 []",
+		"service.cilium.io/node=edge":               "[10.96.0.9] 0 []",
+		"service.cilium.io/node-selector=role=edge": "[10.96.0.9] 0 []",
+	} {
+		key, value, _ := strings.Cut(annotation, "=")
+		s := annotatedService(map[string]string{key: value})
+		s.Spec.Type, s.Spec.ExternalIPs, s.Spec.Ports[0].NodePort = corev1.ServiceTypeLoadBalancer, []string{"198.51.100.7"}, 30080
+		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
+
+		row, warnings, _ := serviceRow(s)
+		if got := fmt.Sprint(row.ClusterIPs, row.Ports[0].NodePort, row.ExternalIPs); got != want {
+			t.Errorf("%s: served at %s, want %s; %v", annotation, got, want, warnings)
+		}
+
+		s.Annotations[lb.AnnotationGlobal] = "true"
+		if row, warnings, _ = serviceRow(s); !row.Shared || len(row.ClusterIPs) != 1 {
+			t.Errorf("%s: a global Service becomes %+v, with %v", annotation, row, warnings)
+		}
 	}
 }

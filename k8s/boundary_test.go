@@ -10,16 +10,19 @@ import (
 
 func TestInvalidAnnotationsDoNotLiftABoundary(t *testing.T) {
 	const key = lb.AnnotationOnlyClusters
-	former := &lb.Service{Annotations: map[string]string{key: "area=old"}}
-	for want, annotations := range map[lb.ClusterSelector]map[string]string{
-		"eu":       {key: "eu"},
-		" ":        {key: ""},
-		"area=eu":  {key: "area=eu", lb.AnnotationAffinity: "typo"},
-		"area=old": {"causeway.io/only-cluster": "area=eu"},
+	for _, c := range []struct {
+		annotations map[string]string
+		want        lb.ClusterSelector
+	}{
+		{map[string]string{key: "eu"}, lb.NoClusters},
+		{map[string]string{key: ""}, lb.NoClusters},
+		{map[string]string{key: "area=eu", lb.AnnotationAffinity: "typo"}, "area=eu"},
+		{map[string]string{"causeway.io/only-cluster": "area=eu"}, lb.NoClusters},
+		{map[string]string{"causeway.oi/only-clusters": "area=eu"}, lb.NoClusters},
 	} {
 		var row lb.Service
-		if warnings := annotate(&row, annotations, former); lb.OnlyClusters(row.Annotations) != want || len(warnings) != 1 {
-			t.Errorf("%v becomes %v, with %v", annotations, row.Annotations, warnings)
+		if warnings := annotate(&row, c.annotations); lb.OnlyClusters(row.Annotations) != c.want || len(warnings) != 1 {
+			t.Errorf("%v becomes %v, with %v", c.annotations, row.Annotations, warnings)
 		}
 	}
 }

@@ -111,10 +111,9 @@ func (g *MirrorGuard) admitSlice(ctx context.Context, r writeRequest, s *discove
 	if err != nil {
 		return err
 	}
-	// After an invalid value, agents go on with the previous one.
 	annotations, _ := lb.NormalizeAnnotations(ourAnnotations(service.Annotations))
-	if global := annotations[lb.AnnotationGlobal]; global == "" || global == "false" ||
-		s.Labels[discoveryv1.LabelManagedBy] != ManagedBy {
+	annotations, _ = lb.SalvageAnnotations(annotations)
+	if annotations[lb.AnnotationGlobal] != "true" || s.Labels[discoveryv1.LabelManagedBy] != ManagedBy {
 		return forbidden(r, "only the remote endpoints of a global Service are mirrored")
 	}
 	return nil

@@ -13,19 +13,17 @@ import (
 	"causeway/lb"
 )
 
-// Services with these labels are not served, whatever the values. The first means that
-// another proxy serves the Service, and the second that none should
-// (https://kubernetes.io/docs/reference/labels-annotations-taints/#servicekubernetesioservice-proxy-name).
-// Recent versions of kube-proxy read the second only on EndpointSlices.
 const (
+	// labelServiceProxyName means that another proxy serves the Service, whatever its value
+	// (https://kubernetes.io/docs/reference/labels-annotations-taints/#servicekubernetesioservice-proxy-name).
 	labelServiceProxyName = "service.kubernetes.io/service-proxy-name"
-	labelHeadless         = corev1.IsHeadlessService
+	// labelHeadless counts only on EndpointSlices, as for kube-proxy.
+	labelHeadless = corev1.IsHeadlessService
 )
 
 // Reasons of the Events that a Service may get.
 const (
-	// ReasonInvalidAnnotation means that an annotation was rejected, so all of
-	// the Service's Causeway annotations are ignored.
+	// ReasonInvalidAnnotation means that an annotation was rejected; see [lb.SalvageAnnotations].
 	ReasonInvalidAnnotation = "InvalidAnnotation"
 	// ReasonNotGlobal means that the Service works locally but cannot be exported
 	// to peers.
@@ -63,16 +61,9 @@ func (r serviceWarning) isUserError() bool { return r.reason != ReasonUnsupporte
 // without its cluster. ok is false if Causeway must not serve it, because it
 // has type ExternalName or its labels opt out.
 //
-// Causeway's annotations apply all or nothing. If one is invalid, the row keeps
-// the annotations of former. For a new Service, former is nil, and the row is
-// neither global nor balanced at L7. Native Kubernetes fields always follow the
-// spec. The row has no selector, because its backends come from EndpointSlices.
-func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, warnings []serviceWarning, ok bool) {
-	_, others := s.Labels[labelServiceProxyName]
-	_, unserved := s.Labels[labelHeadless]
-	// A truly headless Service still needs a row for cross-cluster DNS.
-	unserved = unserved && s.Spec.ClusterIP != corev1.ClusterIPNone
-	if s.Spec.Type == corev1.ServiceTypeExternalName || others || unserved {
+// The row has no selector, because its backends come from EndpointSlices.
+func serviceRow(s *corev1.Service) (row lb.Service, warnings []serviceWarning, ok bool) {
+	if _, others := s.Labels[labelServiceProxyName]; others || s.Spec.Type == corev1.ServiceTypeExternalName {
 		return lb.Service{}, nil, false
 	}
 	row = lb.Service{
@@ -106,7 +97,8 @@ func serviceRow(s *corev1.Service, former *lb.Service) (row lb.Service, warnings
 			row.SourceRanges = sourceRanges(s.Spec.LoadBalancerSourceRanges, unsupported)
 		}
 	}
-	warnings = append(warnings, annotate(&row, s.Annotations, former)...)
+	warnings = append(warnings, annotate(&row, s.Annotations)...)
+	warnings = append(warnings, limitExposure(&row, s)...)
 	return row, warnings, true
 }
 
@@ -214,42 +206,27 @@ func parseAddresses(texts []string, field string, unsupported func(string, ...an
 	return addresses
 }
 
-// annotate applies a Service's annotations to row. If they are invalid, it
-// applies those of former. A boundary always applies, and closes the Service if it
-// is invalid itself.
-func annotate(row *lb.Service, annotations map[string]string, former *lb.Service) (all []serviceWarning) {
-	// Read as an allow list, a deny list would admit exactly the wrong clients.
-	if strings.EqualFold(annotations["service.cilium.io/src-ranges-policy"], "deny") {
-		row.SourceRanges = nil
-	}
+// maxInvalidAnnotations limits a Service's Events about them.
+const maxInvalidAnnotations = 8
+
+// annotate applies a Service's annotations to row.
+func annotate(row *lb.Service, annotations map[string]string) (all []serviceWarning) {
 	annotations, warnings := lb.NormalizeAnnotations(ourAnnotations(annotations))
 	for _, warning := range warnings {
 		all = append(all, serviceWarning{ReasonUnsupported, warning})
 	}
-	ours := ourAnnotations(annotations)
-	only := lb.OnlyClusters(ours)
-	if err := only.Check(); err != nil {
-		delete(ours, lb.AnnotationOnlyClusters)
-		all = append(all, serviceWarning{ReasonInvalidAnnotation, fmt.Sprintf(
-			"annotation %s: %v; the Service has no backends until this is fixed", lb.AnnotationOnlyClusters, err)})
+
+	valid, messages := lb.SalvageAnnotations(ourAnnotations(annotations))
+	for _, message := range messages[:min(len(messages), maxInvalidAnnotations)] {
+		all = append(all, serviceWarning{ReasonInvalidAnnotation, message})
 	}
-	switch options, err := lb.ParseAnnotations(ours); {
-	case err == nil:
-		row.Global, row.Shared, row.Affinity, row.Annotations = options.Global, options.Shared, options.Affinity, ours
-	case former == nil:
-		all = append(all, serviceWarning{
-			ReasonInvalidAnnotation,
-			fmt.Sprintf("%v; all of the Service's annotations are ignored until this is fixed", err),
-		})
-	default:
-		row.Global, row.Shared, row.Affinity = former.Global, former.Shared, former.Affinity
-		row.Annotations = former.Annotations
-		all = append(all, serviceWarning{
-			ReasonInvalidAnnotation,
-			fmt.Sprintf("%v; the Service's previous annotations apply until this is fixed", err),
-		})
+
+	options, _ := lb.ParseAnnotations(valid) // They are valid.
+	row.Global, row.Shared, row.Affinity = options.Global, options.Shared, options.Affinity
+	if len(valid) > 0 {
+		row.Annotations = valid
 	}
-	row.Annotations = lb.WithOnlyClusters(row.Annotations, only)
+
 	if !row.Global {
 		return all
 	}
@@ -271,8 +248,8 @@ func ourAnnotations(all map[string]string) map[string]string {
 			continue
 		}
 		if strings.HasPrefix(key, "service.cilium.io/") || strings.HasPrefix(key, "io.cilium/") ||
-			strings.HasPrefix(key, "causeway.io/") ||
-			strings.HasPrefix(key, "lbipam.cilium.io/") {
+			strings.HasPrefix(key, "causeway.io/") || strings.HasPrefix(key, "lbipam.cilium.io/") ||
+			lb.HasMistypedPrefix(key) {
 			if ours == nil {
 				ours = map[string]string{}
 			}

@@ -46,21 +46,14 @@ func (s *services) all(txn statedb.WriteTxn, objects []*corev1.Service) error {
 }
 
 func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
-	t, name := s.cfg.Tables, lb.Name{Namespace: object.Namespace, Name: object.Name}
-	key := s.cfg.Cluster + "/" + name.String()
-	var former *lb.Service
-	// Ignore the row if it belongs to an earlier Service with the same name,
-	// whose deletion was missed.
-	if row, _, ok := t.Services.Get(txn, t.Services.ByKey(key)); ok && s.known[name] == object.UID {
-		former = new(s.local.declared(row.Object))
-	}
+	name := lb.Name{Namespace: object.Namespace, Name: object.Name}
 	s.known[name] = object.UID
 	s.activeMulticluster.serviceChanged(name)
 	var ignored []serviceWarning
 	if s.cfg.IgnoreExternalIPs {
 		object, ignored = withoutExternalIPs(object)
 	}
-	row, warnings, ok := serviceRow(object, former)
+	row, warnings, ok := serviceRow(object)
 	if ok {
 		warnings = append(warnings, ignored...)
 	}

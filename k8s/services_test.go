@@ -64,7 +64,7 @@ var serviceCases = []struct {
 	{name: "external-name", spec: corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: "example.org"}, none: true},
 	{name: "other-proxy", labels: map[string]string{labelServiceProxyName: "mine"}, none: true},
 	{name: "other-proxy-without-name", labels: map[string]string{labelServiceProxyName: ""}, none: true},
-	{name: "headless-by-label", labels: map[string]string{labelHeadless: ""}, none: true},
+	{name: "headless-by-label", labels: map[string]string{labelHeadless: ""}},
 	{name: "node-port", spec: corev1.ServiceSpec{Type: corev1.ServiceTypeNodePort},
 		want: func(row *lb.Service, made *corev1.Service) {
 			row.Ports[0].NodePort = uint16(made.Spec.Ports[0].NodePort)
@@ -352,12 +352,12 @@ func testAnnotations(t *testing.T, h *harness) {
 			refused: `annotation service.cilium.io/global has the value "yes"`, event: "InvalidAnnotation: annotation service.cilium.io/global has the value"},
 		{what: "corrected", annotations: map[string]string{global: "true"}, global: true, shared: true},
 		{what: "all that can be said", annotations: map[string]string{global: "true", shared: "false", affinity: "local"}, global: true, affinity: lb.AffinityLocal},
-		{what: "a later one that is refused leaves it as it was", annotations: map[string]string{global: "true", shared: "false", affinity: "locl"}, global: true, affinity: lb.AffinityLocal,
+		{what: "an invalid one is left out", annotations: map[string]string{global: "true", affinity: "locl"}, global: true, shared: true,
 			refused: `affinity has the value "locl"`},
-		{what: "but its spec counts", annotations: map[string]string{global: "true", affinity: "locl"}, ports: []corev1.ServicePort{{Port: 81}}, global: true, affinity: lb.AffinityLocal,
-			refused: `affinity has the value "locl"`},
-		{what: "another Service of the name starts anew", annotations: map[string]string{global: "true", affinity: "locl"}, again: true,
-			refused: `affinity has the value "locl"`},
+		{what: "but does not keep another from applying", annotations: map[string]string{global: "true", shared: "false", affinity: "locl"},
+			ports: []corev1.ServicePort{{Port: 81}}, global: true, refused: `affinity has the value "locl"`},
+		{what: "a new Service gets the same", annotations: map[string]string{global: "true", shared: "false", affinity: "locl"}, again: true,
+			global: true, refused: `affinity has the value "locl"`},
 		{what: "what other clusters could not take stays at home", annotations: map[string]string{global: "true"}, ports: manyPorts(70), refused: "70 ports"},
 		{what: "no annotations", ports: []corev1.ServicePort{{Port: 80}}},
 	} {

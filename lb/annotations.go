@@ -86,6 +86,9 @@ func checkAnnotation(key, value string) error {
 					quote(key), prefix, strings.Join(knownAnnotations(prefix), ", "))
 			}
 		}
+		if HasMistypedPrefix(key) {
+			return fmt.Errorf("annotation %s is not known; did you mean %s?", quote(key), meantAnnotation(key))
+		}
 	case a.Replacement != "":
 		return fmt.Errorf("annotation %s is Cilium's deprecated name: use %s", key, a.Replacement)
 	case a.Choices != nil && !slices.Contains(a.Choices, value):

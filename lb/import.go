@@ -43,6 +43,9 @@ func MergeExports(exports map[string]Export) Import {
 		ports = append(ports, merged.addPorts(cluster, exports[cluster].Ports, exports[first].Ports)...)
 		only = only.And(OnlyClusters(exports[cluster].Annotations))
 	}
+	if _, rejected := ValidAnnotations(balancingAnnotations(merged.Annotations)); slices.ContainsFunc(rejected, Rejection.Closes) {
+		only = NoClusters
+	}
 	merged.Annotations = WithOnlyClusters(merged.Annotations, only)
 	conflict := func(reason string, sentences ...string) {
 		if len(sentences) > 0 {

@@ -11,7 +11,7 @@ const (
 	Random       L7Algorithm = "random"
 	// LeastLatency keeps requests in the nearest cluster while no other is faster.
 	LeastLatency L7Algorithm = "least_latency"
-	// Hashed is Maglev hashing, selected by L7Options.HashHeader or HashCookie.
+	// Hashed is Maglev hashing, selected by L7Options.HashHeader, HashCookie or HashClient.
 	Hashed L7Algorithm = "hash"
 )
 

@@ -34,8 +34,10 @@ const (
 type L7Options struct {
 	Algorithm L7Algorithm `json:"algorithm"`
 	// HashHeader or HashCookie names the hash input if Algorithm is Hashed.
-	HashHeader string   `json:"hashHeader,omitempty"`
-	HashCookie string   `json:"hashCookie,omitempty"`
+	HashHeader string `json:"hashHeader,omitempty"`
+	HashCookie string `json:"hashCookie,omitempty"`
+	// HashClient makes the client's IP that input.
+	HashClient bool     `json:"hashClient,omitempty"`
 	Affinity   Affinity `json:"affinity"`
 	// Weights is sorted by cluster name. Unlisted clusters receive traffic only
 	// if no listed cluster has a healthy backend.

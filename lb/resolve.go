@@ -33,7 +33,10 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	options, on, problem := view.l7()
 	l4, l4Problem := view.l4()
 	claims := view.claims(on, l4, guard)
-	r := Resolution{Problems: view.problems(on, problem)}
+	var r Resolution
+	if problem != nil {
+		r.Problems = append(r.Problems, *problem)
+	}
 	if l4Problem != nil && problem == nil && len(view.Uses) == 0 {
 		r.Problems = append(r.Problems, *l4Problem)
 	}
@@ -58,7 +61,7 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	}
 	if on || len(view.Uses) > 0 || len(view.Proxied) > 0 {
 		unguarded, _ := resolveClaims(claims, false)
-		r.Routes = view.routes(unguarded, options)
+		r.Routes = view.routes(unguarded, view.withSessionAffinity(options))
 	}
 	for i := range r.Routes {
 		addReadiness(view, &r.Routes[i])

@@ -67,24 +67,34 @@ func (v ServiceView) routedPorts(options L7Options) (ports []RoutedPort) {
 }
 
 // routedOptions returns how routes' requests are balanced, which does not
-// depend on AnnotationL7. Invalid annotations result in the defaults.
+// depend on AnnotationL7.
 func (v ServiceView) routedOptions() (L7Options, *Problem) {
 	s := v.governing()
 	if s == nil {
 		return DefaultL7Options(), nil
 	}
+
 	annotations, source := v.routedAnnotations(s)
-	parsed, err := ParseAnnotations(annotations)
-	if err == nil {
-		parsed.Route, err = parseL7(annotations, parsed.Affinity)
-	}
+	parsed, err := parseValid(annotations)
+	options := v.Labels.withTiers(v.Self, parsed.Route)
 	if err != nil {
-		return DefaultL7Options(), &Problem{
-			s.Cluster, "routes",
-			fmt.Sprintf("routes use the default load balancing, because %s are invalid: %v", source, err),
-		}
+		return options, &Problem{s.Cluster, "routes", fmt.Sprintf("routes ignore one of %s: %v", source, err)}
 	}
-	return v.Labels.withTiers(v.Self, parsed.Route), nil
+	return options, nil
+}
+
+// parseValid parses the valid annotations, with the L7 options even if L7 is off. The error is
+// about the first invalid one.
+func parseValid(annotations map[string]string) (parsed Options, err error) {
+	valid, rejected := ValidAnnotations(annotations)
+	if len(rejected) > 0 {
+		err = rejected[0].Err
+	}
+
+	// Neither fails for valid annotations.
+	parsed, _ = ParseAnnotations(valid)
+	parsed.Route, _ = parseL7(valid, parsed.Affinity)
+	return parsed, err
 }
 
 // routedAnnotations returns the annotations that configure load balancing, and describes
@@ -95,12 +105,18 @@ func (v ServiceView) routedAnnotations(governing *Service) (annotations map[stri
 	if !derived {
 		return governing.Annotations, "the annotations in cluster " + governing.Cluster
 	}
-	annotations = importOf(v.participants()).Annotations
-	maps.DeleteFunc(annotations, func(key, _ string) bool {
+	return balancingAnnotations(importOf(v.participants()).Annotations),
+		"the exportedAnnotations of ServiceExport " + name.String()
+}
+
+// balancingAnnotations returns those of an export's annotations that Causeway reads.
+func balancingAnnotations(exported map[string]string) map[string]string {
+	read := maps.Clone(exported)
+	maps.DeleteFunc(read, func(key, _ string) bool {
 		return key != AnnotationAffinity && key != AnnotationAlgorithm && key != AnnotationL7Algorithm &&
-			!strings.HasPrefix(key, "causeway.io/")
+			!strings.HasPrefix(key, "causeway.io/") && !HasMistypedPrefix(key)
 	})
-	return annotations, "the exportedAnnotations of ServiceExport " + name.String()
+	return read
 }
 
 // importOf merges the exports of derived Services, if there are any.

@@ -32,21 +32,13 @@ type Problem struct {
 	Reason  string
 }
 
-// problems returns problem if it is not nil, and otherwise the settings that
-// have no effect because L7 is on.
-func (v ServiceView) problems(on bool, problem *Problem) []Problem {
-	if problem != nil {
-		return []Problem{*problem}
+// withSessionAffinity keeps each client of a Service with that setting at one backend, unless an
+// annotation has chosen what to hash.
+func (v ServiceView) withSessionAffinity(o L7Options) L7Options {
+	if s := v.governing(); s != nil && s.SessionAffinity != 0 && o.Algorithm != Hashed {
+		o.Algorithm, o.HashClient = Hashed, true
 	}
-	s := v.governing()
-	if !on || s.SessionAffinity == 0 ||
-		!slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return p.Protocol == TCP }) {
-		return nil
-	}
-	return []Problem{{s.Cluster, "session affinity", fmt.Sprintf("sessionAffinity ClientIP has no effect on TCP "+
-		"ports while annotation %s is enabled, because requests are balanced instead of connections; "+
-		"set %s to send a client's requests to one backend, or set sessionAffinity to None",
-		AnnotationL7, AnnotationL7Hash)}}
+	return o
 }
 
 // l7 returns the service's L7 options and whether L7 is on. An agent of another

@@ -95,9 +95,22 @@ func TestGuardDoesNotEndRoutes(t *testing.T) {
 	}
 }
 
+func TestSessionAffinityAtL7(t *testing.T) {
+	sticky := func(s *Service) { s.SessionAffinity = 60 }
+
+	o := Resolve(inEast(declared(1, sticky, annotated())), nil).Routes[0].Options
+	if o.Algorithm != Hashed || !o.HashClient {
+		t.Errorf("session affinity gives %+v", o)
+	}
+
+	o = Resolve(inEast(declared(1, sticky, annotated(AnnotationL7Hash, "cookie:id"))), nil).Routes[0].Options
+	if o.HashCookie != "id" || o.HashClient {
+		t.Errorf("with l7-hash, it gives %+v", o)
+	}
+}
+
 func TestProblems(t *testing.T) {
 	sticky := func(s *Service) { s.SessionAffinity = 60 }
-	udp := ports(ServicePort{Name: "dns", Protocol: UDP, Port: 53, TargetPort: 53})
 	for _, test := range []struct {
 		name string
 		view ServiceView
@@ -105,12 +118,7 @@ func TestProblems(t *testing.T) {
 	}{
 		{"nothing", inEast(declared(1)), ""},
 		{"L7", inEast(declared(1, annotated())), ""},
-		{"clients stay with their backend", inEast(declared(1, sticky)), ""},
-		{"both", inEast(declared(1, sticky, annotated()), declared(2)), "east session affinity"},
-		{"both, of UDP alone", inEast(declared(1, sticky, annotated(), udp)), ""},
-		{"both, L7 switched off", inEast(declared(1, sticky, annotated(AnnotationL7, "disabled"))), ""},
-		{"both, only there", inEast(declared(2, sticky, annotated())), "west session affinity"},
-		{"one here, one there", inEast(declared(1, annotated()), declared(2, sticky)), ""},
+		{"L7 and session affinity", inEast(declared(1, sticky, annotated()), declared(2)), ""},
 		{"does not parse", inEast(declared(1, sticky, annotated(AnnotationL7Retries, "lots"))), "east L7"},
 	} {
 		var got []string

@@ -105,7 +105,7 @@ type l4Options struct {
 }
 
 // l4 returns how the service's connections are balanced. The settings have the
-// same source as at L7. If they are invalid, the defaults apply.
+// same source as at L7. An invalid one is left out.
 func (v ServiceView) l4() (l4Options, *Problem) {
 	o := l4Options{affinity: v.affinity(), preference: Preference{Affinity: v.affinity()}, maglev: v.Maglev}
 	s := v.governing()
@@ -126,20 +126,15 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 	if len(relevant) == 0 {
 		return o, nil
 	}
-	parsed, err := ParseAnnotations(relevant)
-	if err == nil {
-		parsed.Route, err = parseL7(relevant, parsed.Affinity)
-	}
+	var problem *Problem
+	parsed, err := parseValid(relevant)
 	if err != nil {
-		return o, &Problem{
-			s.Cluster, "load balancing",
-			fmt.Sprintf("connections use the default load balancing, because %s are invalid: %v", source, err),
-		}
+		problem = &Problem{s.Cluster, "load balancing", fmt.Sprintf("connections ignore one of %s: %v", source, err)}
 	}
 	if _, derived := s.DerivedOf(); derived && s.Cluster == v.Self {
 		o.affinity = l4Affinity(parsed.Affinity)
 	}
-	if algorithm, ok := relevant[AnnotationAlgorithm]; ok {
+	if algorithm := relevant[AnnotationAlgorithm]; algorithm == AlgorithmMaglev || algorithm == AlgorithmRandom {
 		o.maglev = algorithm == AlgorithmMaglev
 	}
 	o.prefer(v, new(v.Labels.withTiers(v.Self, parsed.Route)))
@@ -147,7 +142,7 @@ func (v ServiceView) l4() (l4Options, *Problem) {
 		o.split.Strict = annotations[AnnotationFailoverStrict] == "true" && !o.counted
 	}
 	o.byCluster = o.byCluster || len(parsed.Route.Prefer) > 0 // Labels may make tiers later.
-	return o, nil
+	return o, problem
 }
 
 // prefer sets how connections choose among clusters.

@@ -59,9 +59,9 @@ func TestSplits(t *testing.T) {
 		{name: "an annotation of a newer release", declared: []Service{declared(2,
 			withAnnotations(AnnotationFailover, "west", "causeway.io/new", "x"))}, want: "west 2"},
 		{name: "invalid", declared: []Service{declared(2,
-			withAnnotations(AnnotationClusters, "east"))}, problem: "in cluster west are invalid"},
+			withAnnotations(AnnotationClusters, "east"))}, problem: "ignore one of the annotations in cluster west"},
 		{name: "contradictory", declared: []Service{declared(2,
-			withAnnotations(AnnotationClusters, "east=1", AnnotationFailover, "west"))}, problem: "contradict"},
+			withAnnotations(AnnotationClusters, "east=1", AnnotationFailover, "west"))}, want: "east=1 1", problem: "contradict"},
 	} {
 		view := inEast(c.declared...)
 		view.Peers, view.Nearest = map[string]uint8{"west": 2, "north": 3}, []string{"north", "west"}

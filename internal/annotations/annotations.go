@@ -16,7 +16,7 @@ const (
 	// Local annotations are read from their object, and are not sent to peers.
 	Local Use = iota
 	// Published annotations are stored with their Service and sent to peers. An
-	// agent that does not know one rejects all of the Service's annotations.
+	// agent of 0.6.0 that does not know one rejects all of the Service's annotations.
 	Published
 	// Unimplemented annotations are Cilium's, and are ignored with a warning.
 	Unimplemented

@@ -160,7 +160,7 @@ var cases = map[string]struct{ values, objects, verdicts, text string }{
 	"DSR":        {"loadBalancer: {mode: dsr}", service("", "type: NodePort"), "works differs", "Service default/x"},
 	"unused DSR": {"loadBalancer: {mode: dsr}", service("", "type: NodePort, externalTrafficPolicy: Local"), "works works", ""},
 	"SCTP":       {"sctp: {enabled: true}", service("", "ports: [{port: 1, protocol: SCTP}]"), "works blocked", "SCTP"},
-	"some nodes": {"", service("service.cilium.io/node: edge", ""), "works exposed", "all nodes"},
+	"some nodes": {"", service("service.cilium.io/node: edge", ""), "works closed", "no node serves"},
 	"misspelled": {"", service("io.cilium/global-service: 'true', service.cilium.io/afinity: local", ""), "closed closed", "afinity"},
 	"Envoy":      {"", custom("EnvoyConfig", "resources: [{'@type': x}]"), "works ignored", "EnvoyConfig default/x"},
 	"one pool":   {l2, pool + custom("L2AnnouncementPolicy", "loadBalancerIPs: true"), "works works", "192.0.2.64-192.0.2.95"},

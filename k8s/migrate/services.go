@@ -45,13 +45,16 @@ func checkServices(c *check) {
 
 func checkAnnotations(c *check, of subject, s corev1.Service) {
 	given, _ := lb.NormalizeAnnotations(s.Annotations)
-	maps.DeleteFunc(given, func(key, _ string) bool { return !strings.HasPrefix(key, servicePrefix) })
+	maps.DeleteFunc(given, func(key, _ string) bool {
+		return !strings.HasPrefix(key, servicePrefix) || key == servicePrefix+"type"
+	})
 	report, invalid := c.Replace.add, differs
 	if strings.EqualFold(given[lb.AnnotationGlobal], "true") {
 		report, invalid = c.both, closed
 	}
-	if _, err := lb.ParseAnnotations(given); err != nil {
-		report(invalid, of, "All of its annotations would be ignored: "+err.Error())
+	_, messages := lb.SalvageAnnotations(given)
+	for _, message := range messages {
+		report(invalid, of, "An annotation would be rejected: "+message)
 	}
 	for _, key := range slices.Sorted(maps.Keys(s.Annotations)) {
 		a, known := annotations.Lookup(key)
@@ -65,8 +68,8 @@ func checkAnnotations(c *check, of subject, s corev1.Service) {
 			if strings.EqualFold(value, "deny") {
 				report(closed, of, message)
 			}
-		case name == "type", name == "node", name == "node-selector":
-			report(exposed, of, message)
+		case name == "node", name == "node-selector":
+			report(closed, of, message)
 		default:
 			report(differs, of, message)
 		}

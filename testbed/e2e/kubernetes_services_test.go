@@ -167,6 +167,8 @@ var servicesCases = []struct {
 		asks: []serviceRequest{{from: "pod1", url: named, want: "west", kept: true}}},
 	{name: "l7-hash", spec: web, annotations: `service.cilium.io/lb-l7: enabled, causeway.io/l7-hash: "header:User-Agent"`,
 		asks: []serviceRequest{{from: "pod1", url: named, want: "both", one: true}}},
+	{name: "l7-affinity", spec: web + ", sessionAffinity: ClientIP", annotations: `service.cilium.io/lb-l7: enabled`,
+		asks: []serviceRequest{{from: "pod1", url: named, want: "both", one: true}}},
 	{name: "refused", spec: web, annotations: `service.cilium.io/global: "yes"`, west: global, asks: []serviceRequest{{from: "pod1", url: named, want: "both"}},
 		event: `InvalidAnnotation: annotation service.cilium.io/global has the value "yes"`},
 	{name: "misspelt", spec: web, annotations: `service.cilium.io/globl: "true"`, event: `InvalidAnnotation: annotation "service.cilium.io/globl" is not known`},

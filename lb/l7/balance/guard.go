@@ -27,6 +27,10 @@ type Guard interface {
 func (p *Port) Pick(q *Query) (*Endpoint, error) {
 	q.probe = nil
 	plan := p.plan.Load()
+	if plan.algorithm == lb.Hashed && !q.Hashed && p.Route().Options.HashClient {
+		q.Hash, q.Hashed = q.callerHash(), true
+	}
+
 	e, err := p.pickAllowed(plan, q)
 	if errors.Is(err, ErrForbidden) {
 		q.Guard.Refused(e.address)

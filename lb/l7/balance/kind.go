@@ -21,6 +21,13 @@ func CallerAt(address netip.Addr) uint64 {
 	return 31*binary.BigEndian.Uint64(ip[:8]) + binary.BigEndian.Uint64(ip[8:])
 }
 
+// callerHash spreads neighboring IPs evenly.
+func (q *Query) callerHash() uint64 {
+	var bytes [8]byte
+	binary.BigEndian.PutUint64(bytes[:], q.Caller)
+	return Hash(bytes[:])
+}
+
 // path hashes the method and the path, without its query and its IDs. It is 0 for a TCP
 // connection.
 func (q *Query) path() uint64 {

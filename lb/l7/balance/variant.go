@@ -88,7 +88,7 @@ func (p *Port) follow(base *Port) {
 func override(r lb.Route, b *routing.Balancing) *lb.Route {
 	o := &r.Options
 	if b.Algorithm != "" {
-		o.Algorithm, o.HashHeader, o.HashCookie = lb.L7Algorithm(b.Algorithm), "", ""
+		o.Algorithm, o.HashHeader, o.HashCookie, o.HashClient = lb.L7Algorithm(b.Algorithm), "", "", false
 	}
 	if out := b.Outliers; out != nil {
 		// These remain in use for the ejections of one client identity.

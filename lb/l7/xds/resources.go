@@ -121,6 +121,14 @@ func routeOf(r *lb.Route) *route.RouteConfiguration {
 		action.HashPolicy = []*route.RouteAction_HashPolicy{{PolicySpecifier: &route.RouteAction_HashPolicy_Header_{
 			Header: &route.RouteAction_HashPolicy_Header{HeaderName: o.HashHeader}}}}
 	}
+	if o.HashClient { // gRPC knows only its channel, and Envoy only its client's IP.
+		action.HashPolicy = []*route.RouteAction_HashPolicy{
+			{PolicySpecifier: &route.RouteAction_HashPolicy_FilterState_{
+				FilterState: &route.RouteAction_HashPolicy_FilterState{Key: "io.grpc.channel_id"}}},
+			{PolicySpecifier: &route.RouteAction_HashPolicy_ConnectionProperties_{
+				ConnectionProperties: &route.RouteAction_HashPolicy_ConnectionProperties{SourceIp: true}}},
+		}
+	}
 	if o.HashCookie != "" {
 		action.HashPolicy = []*route.RouteAction_HashPolicy{{PolicySpecifier: &route.RouteAction_HashPolicy_Cookie_{
 			Cookie: &route.RouteAction_HashPolicy_Cookie{Name: o.HashCookie}}}}

@@ -91,6 +91,8 @@ func algorithmText(o lb.L7Options) string {
 		return "hash of header " + o.HashHeader
 	case o.HashCookie != "":
 		return "hash of cookie " + o.HashCookie
+	case o.HashClient:
+		return "hash of the client's IP"
 	}
 	return string(o.Algorithm)
 }
