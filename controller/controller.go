@@ -37,9 +37,10 @@ type Config struct {
 	// service account is used.
 	Kubeconfig, Context string
 	Etcd                Etcd
-	// Gateway enables Gateway API and Ingress. The controller sets its InPool
-	// and BundleVersion.
-	Gateway *gateway.Config
+	// Gateway enables Gateway API and Ingress. The access controls of Services need no setting.
+	Gateway bool
+	// Translation applies to both. The controller sets its InPool, BundleVersion and DNSZones.
+	Translation gateway.Config
 	// Pool holds the addresses for LoadBalancer Services. It may be empty.
 	Pool pool.Pool
 	// NodeCIDRs are the pools from which Nodes get their pod CIDRs, if there are any.
@@ -77,6 +78,7 @@ type controller struct {
 	Config
 	instance string
 	api      *objects.Client
+	reader   *objects.Reader
 	store    kv.Store
 	rest     *k8s.ClientConfig
 	nodes    *nodeapi.Server  // nil if disabled
@@ -137,9 +139,12 @@ func connect(ctx context.Context, cfg Config) (*controller, error) {
 	host, _ := os.Hostname() // It only labels the leader key and Events.
 	c := &controller{Config: cfg, rest: rest, instance: fmt.Sprintf("%s-%d", host, os.Getpid())}
 	c.api, err = objects.New(objects.Config{
-		REST: rest, Gateway: cfg.Gateway != nil, Namespace: cfg.Holder.Namespace, Instance: c.instance, Log: cfg.Log,
+		REST: rest, Gateway: cfg.Gateway, Namespace: cfg.Holder.Namespace, Instance: c.instance, Log: cfg.Log,
 	})
 	if err != nil {
+		return nil, err
+	}
+	if c.reader, err = objects.NewReader(rest); err != nil {
 		return nil, err
 	}
 	store, err := cfg.Etcd.config(cfg.Log)

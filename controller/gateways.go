@@ -11,9 +11,12 @@ import (
 	"causeway/k8s/objects"
 )
 
-// gateways is the task for Gateway API and Ingress.
+// gateways is the task for Gateway API, Ingress and the access controls of Services. It also deletes
+// the generated Services of a gateway that has been disabled.
 type gateways struct {
 	translator *gateway.Translator
+	// beforeFlush, if not nil, completes the translator's objects.
+	beforeFlush func()
 	// namesChanged is set if the last update changed the global DNS names.
 	namesChanged bool
 }
@@ -36,6 +39,10 @@ func (g *gateways) update(changed map[routing.ID]objects.Object) ([]routing.Chan
 			g.translator.Put(o)
 		}
 	}
+	if g.beforeFlush != nil {
+		g.beforeFlush()
+	}
+
 	changes := g.translator.Flush(time.Now())
 	g.namesChanged = changes.NamesChanged
 	return changes.Rows, func(w *objects.Writer) {
@@ -52,14 +59,6 @@ func (g *gateways) update(changed map[routing.ID]objects.Object) ([]routing.Chan
 			w.Warn(e.Object, e.Reason, e.Message)
 		}
 	}
-}
-
-// notices returns the messages for the agents' status. g is nil if the gateway is off.
-func (g *gateways) notices() []string {
-	if g == nil {
-		return nil
-	}
-	return g.translator.Notices()
 }
 
 // generated reports whether a Service is the load balancer of a Gateway or of

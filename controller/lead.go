@@ -51,35 +51,27 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	writing.Go(func() { advertiser.run(ctx, c.store, c.Log) })
 	noticed := notices.NewWriter()
 	writing.Go(func() { noticed.Run(ctx, c.store, c.Log) })
-	tasks := []task{addresses, newTransitEndpoints(c.Holder.Namespace), advertiser, newDNSEndpoints(c.Holder.Namespace)}
-	bundle := c.api.BundleVersion()
-	serving := &servedAddresses{addresses: addresses, records: served.Records{}}
-	var records, nodes <-chan kv.Batch
-	var routes *gateways
-	if c.Gateway != nil {
-		cfg := *c.Gateway
-		cfg.DNSZones = c.DNSZones
-		routes = newGateways(cfg, c.Pool, bundle)
-		serving.translator, tasks = routes.translator, append(tasks, serving, routes)
-		tasks = append(tasks, newGatewayEndpoints(!c.Pool.Empty()))
-		// The first statuses need all records.
-		records = c.store.Watch(ctx, served.Prefix)
-		for batch := range records {
-			serving.apply(batch)
-			if batch.Listed {
-				break
-			}
-		}
-		nodes = c.store.Watch(ctx, nodesPrefix)
-		for batch := range nodes {
-			routes.applyNodes(batch)
-			if batch.Listed {
-				break
-			}
-		}
-	} else {
-		tasks = append(tasks, leftovers{})
+	bundle, cfg := c.api.BundleVersion(), c.Translation
+	cfg.DNSZones = c.DNSZones
+	routes := newGateways(cfg, c.Pool, bundle)
+	serving := &servedAddresses{addresses: addresses, translator: routes.translator, records: served.Records{}}
+	tasks := []task{
+		addresses, newTransitEndpoints(c.Holder.Namespace), advertiser, newDNSEndpoints(c.Holder.Namespace), serving, routes,
 	}
+
+	var records <-chan kv.Batch
+	var named *contents
+	if c.Gateway {
+		tasks = append(tasks, newGatewayEndpoints(!c.Pool.Empty()))
+		records = c.watchListed(ctx, served.Prefix, serving.apply)
+	} else {
+		named = &contents{
+			get: c.reader.GetStripped, translator: routes.translator, log: c.Log, known: map[routing.ID]objects.Object{},
+		}
+		routes.beforeFlush = func() { named.fetch(ctx) }
+	}
+	nodes := c.watchListed(ctx, nodesPrefix, routes.applyNodes)
+
 	names, err := c.newDNSNames(ctx, routes, term.Apply)
 	if err != nil {
 		return err
@@ -96,13 +88,13 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	policies := &policyKeeper{store: c.store, definition: c.api.PolicyDefinition, log: c.Log}
 	reminder := time.NewTicker(reminderInterval)
 	defer reminder.Stop()
+	reread := time.NewTicker(contentsInterval)
+	defer reread.Stop()
 	// Upgraded CRDs need a new translator, and so a new term.
 	for bundle == c.api.BundleVersion() {
 		changed, orphans := feed.Take(), len(policies.orphans)
-		if c.Gateway != nil {
-			if err := policies.restore(ctx, changed); err != nil {
-				return err
-			}
+		if err := policies.restore(ctx, changed); err != nil {
+			return err
 		}
 		var rows []routing.Change
 		var writes []func(*objects.Writer)
@@ -111,7 +103,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 			rows, writes = append(rows, more...), append(writes, write)
 		}
 		term.Write(rows)
-		noticed.Set(routes.notices())
+		noticed.Set(routes.translator.Notices())
 		for _, write := range writes {
 			write(writer)
 		}
@@ -130,6 +122,8 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 				return nil
 			}
 			routes.applyNodes(batch)
+		case <-named.due(reread):
+			named.refresh(ctx)
 		case <-woken:
 			hosts.stale = true
 		case <-reminder.C:
@@ -143,4 +137,16 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 		}
 	}
 	return nil
+}
+
+// watchListed returns a watch once its existing keys have been applied, which the first statuses need.
+func (c *controller) watchListed(ctx context.Context, prefix string, apply func(kv.Batch)) <-chan kv.Batch {
+	batches := c.store.Watch(ctx, prefix)
+	for batch := range batches {
+		apply(batch)
+		if batch.Listed {
+			break
+		}
+	}
+	return batches
 }

@@ -21,7 +21,7 @@ const removeTimeout = time.Minute
 // row and generated Service. Unless cfg.Pool names a pool that stays in use, it
 // also takes back the addresses that a pool assigned. It can be repeated.
 func Remove(ctx context.Context, cfg Config) error {
-	cfg.Gateway = nil
+	cfg.Gateway = false
 	c, err := connect(ctx, cfg)
 	if err != nil {
 		return err

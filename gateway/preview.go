@@ -20,11 +20,7 @@ func (t *Translator) Missing() map[routing.ID][]routing.ID {
 	all := map[routing.ID][]routing.ID{}
 	for _, task := range t.tasks {
 		for _, c := range task.reads {
-			_, isView := c.key.of.(viewer)
-			referred := c.key.of == any(services) || c.key.of == any(serviceImports)
-			if kind := c.key.id.Kind; kind == routing.KindSecret || kind == "ConfigMap" {
-				referred = isView || c.key.of == nil
-			}
+			referred := c.key.of == any(services) || c.key.of == any(serviceImports) || c.isContent()
 			if referred && t.objects[c.key.id] == nil {
 				all[task.id] = append(all[task.id], c.key.id)
 			}

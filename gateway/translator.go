@@ -20,6 +20,8 @@ type Translator struct {
 	graph
 	// written holds the rows that Flush has returned.
 	written map[routing.Key]routing.Change
+	// unflushed holds the tasks that have run since the last Flush.
+	unflushed []*task
 }
 
 // New returns a translator without objects.
@@ -50,7 +52,11 @@ func (t *Translator) Delete(id routing.ID) { t.store(id, nil) }
 // Flush returns what has to change. The first call returns every row.
 func (t *Translator) Flush(now time.Time) Changes {
 	var changes Changes
-	for _, task := range t.settle(&t.cfg, now) {
+	ran := append(t.unflushed, t.settle(&t.cfg, now)...)
+	slices.SortFunc(ran, func(a, b *task) int { return a.compare(b.taskKey) })
+	t.unflushed = nil
+
+	for _, task := range slices.Compact(ran) {
 		out := task.effects
 		changes.Statuses = append(changes.Statuses, out.statuses...)
 		changes.Services = append(changes.Services, out.services...)

@@ -123,7 +123,7 @@ func (cr *controlPlaneRunner) bringUpController(ctx context.Context, s *State, c
 // bringUpGateway installs Gateway API and the gateway's own CRDs.
 func (cr *controlPlaneRunner) bringUpGateway(ctx context.Context, c *ClusterState) error {
 	crds := string(install.GatewayCRDs())
-	for _, k := range kinds.For(kinds.Gateway).Where(kinds.Kind.Owned) {
+	for _, k := range kinds.For(kinds.Controls).Where(kinds.Kind.Owned) {
 		crds = string(k.Definition()) + "\n---\n" + crds
 	}
 	if err := cr.executor.applyManifest(ctx, c.Name, crds); err != nil {

@@ -31,6 +31,8 @@ const (
 	// Sharing makes the controller cache it for external hosts and exported
 	// namespaces. It needs Controller.
 	Sharing
+	// Controls makes the controller cache it for the access controls of Services. It needs Controller.
+	Controls
 )
 
 // A Kind is one row of the table.

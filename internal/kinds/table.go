@@ -55,12 +55,12 @@ var All = List{
 	{Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Group: gatewayAPI, Versions: v("v1 v1alpha3"),
 		FileVersions: v("v1alpha2"), Users: Gateway | File, Status: Gateway, Restricts: true},
 	{Name: "ReferenceGrant", Resource: "referencegrants", Group: gatewayAPI, Versions: v("v1 v1beta1 v1alpha2"),
-		Users: Gateway | File},
+		Users: Controller | Controls | File},
 
 	{Name: "ServiceExport", Resource: "serviceexports", Group: mcs, Versions: v("v1beta1 v1alpha1"),
 		Users: MCS | Controller | Sharing, Status: MCS},
 	{Name: "ServiceImport", Resource: "serviceimports", Group: mcs, Versions: v("v1beta1 v1alpha1"),
-		Users: MCS | Gateway, Status: MCS},
+		Users: MCS | Controller | Controls, Status: MCS},
 
 	{Name: "ClusterNetworkPolicy", Resource: "clusternetworkpolicies", Group: "policy." + networking,
 		Versions: v("v1beta1 v1alpha2"), Users: Agent | Policy, Status: Agent, ClusterScoped: true,
@@ -75,9 +75,9 @@ var All = List{
 	{Name: "CiliumLocalRedirectPolicy", Resource: "ciliumlocalredirectpolicies", Group: cilium, Versions: v("v2"),
 		Users: Agent},
 	{Name: "CiliumEnvoyConfig", Resource: "ciliumenvoyconfigs", Group: cilium, Versions: v("v2"),
-		Users: Gateway | File, Status: Gateway, Restricts: true},
+		Users: Controller | Controls | File, Status: Controller, Restricts: true},
 	{Name: "CiliumClusterwideEnvoyConfig", Resource: "ciliumclusterwideenvoyconfigs", Group: cilium,
-		Versions: v("v2"), Users: Gateway | File, Status: Gateway, ClusterScoped: true, Restricts: true},
+		Versions: v("v2"), Users: Controller | Controls | File, Status: Controller, ClusterScoped: true, Restricts: true},
 
 	{Name: "AgentQuery", Resource: "agentqueries", Group: own, Versions: v("v1"), Users: Relay,
 		Status: Relay, ClusterScoped: true},
@@ -86,5 +86,5 @@ var All = List{
 	{Name: "Peering", Resource: "peerings", Group: own, Versions: v("v1"), Users: Controller,
 		Status: Controller, ClusterScoped: true},
 	{Name: "RoutePolicy", Resource: "routepolicies", Group: own, Versions: v("v1"),
-		Users: Gateway | File, Status: Gateway, Restricts: true},
+		Users: Controller | Controls | File, Status: Controller, Restricts: true},
 }

@@ -12,9 +12,16 @@ import (
 	"causeway/k8s/objects"
 )
 
-// restrictions returns the Service ports that have an access control. It reads no
+var (
+	// serviceControls are the kinds that can restrict a Service in every installation.
+	serviceControls = []string{routing.KindRoutePolicy, routing.KindEnvoyConfig, routing.KindClusterwideEnvoyConfig}
+	// meshRoutes can do so with the gateway.
+	meshRoutes = []string{routing.KindHTTPRoute, routing.KindGRPCRoute}
+)
+
+// restrictions returns the Service ports to which some kinds give an access control. It reads no
 // Secrets: a control without its Secret restricts the same ports.
-func (c *apiClient) restrictions(ctx context.Context, has Options) ([]gateway.Restriction, error) {
+func (c *apiClient) restrictions(ctx context.Context, has Options, kinds []string) ([]gateway.Restriction, error) {
 	reader, err := objects.NewReader(c.Config)
 	if err != nil {
 		return nil, err
@@ -22,10 +29,7 @@ func (c *apiClient) restrictions(ctx context.Context, has Options) ([]gateway.Re
 
 	translator := gateway.New(gateway.Config{Chained: has.Mode == ModeChained})
 	found := false
-	for _, kind := range []string{
-		routing.KindRoutePolicy, routing.KindHTTPRoute, routing.KindGRPCRoute, routing.KindEnvoyConfig,
-		routing.KindClusterwideEnvoyConfig, routing.KindService, "ServiceImport",
-	} {
+	for _, kind := range slices.Concat(kinds, []string{routing.KindService, "ServiceImport"}) {
 		if kind == routing.KindService && !found {
 			break // Nothing refers to a Service.
 		}
@@ -63,15 +67,22 @@ func nameSome(names []string) string {
 	return strings.Join(names, ", ")
 }
 
-// checkGatewayRemoval rejects a change that would open restricted Services.
+// checkGatewayRemoval rejects a change that would open the Services that mesh routes restrict.
 func (c *apiClient) checkGatewayRemoval(ctx context.Context, has, o Options) error {
 	if !has.Gateway.Enabled || o.Gateway.Enabled {
 		return nil
 	}
-	all, err := c.restrictions(ctx, has)
-	if err != nil || len(all) == 0 {
+	all, err := c.restrictions(ctx, has, slices.Concat(serviceControls, meshRoutes))
+	if err != nil {
 		return err
 	}
-	return fmt.Errorf("without the gateway, these Services would lose their access controls and admit every client: "+
-		"%s: delete those objects first, or keep the gateway", describeRestrictions(all))
+
+	all = slices.DeleteFunc(all, func(r gateway.Restriction) bool {
+		return !slices.ContainsFunc(r.By, func(by routing.ID) bool { return slices.Contains(meshRoutes, by.Kind) })
+	})
+	if len(all) == 0 {
+		return nil
+	}
+	return fmt.Errorf("without the gateway, these Services would lose the access controls of their routes: "+
+		"%s: delete those routes first, or keep the gateway", describeRestrictions(all))
 }

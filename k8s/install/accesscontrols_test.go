@@ -1,24 +1,83 @@
 package install
 
 import (
+	"fmt"
+	"regexp"
 	"strings"
 	"testing"
+
+	"causeway/k8s/rollback"
 )
 
-func TestGatewayStaysWhileServicesAreRestricted(t *testing.T) {
-	const named = "shop/pay port http (RoutePolicy shop/login)"
-	for fields, rejected := range map[string]bool{"basicAuth: {secretRef: {name: users}}": true, "hsts: {}": false} {
-		cluster := clusterOf(t, map[string]string{
-			"routepolicies": `{apiVersion: causeway.io/v1, kind: RoutePolicyList, items: [{metadata: {namespace: shop,
-				name: login}, spec: {targetRefs: [{kind: Service, name: pay}], ` + fields + "}}]}",
-			"services": `{apiVersion: v1, kind: ServiceList, items: [{spec: {ports: [{name: http, port: 80}]},
-				metadata: {namespace: shop, name: pay}}]}`,
-		})
+// restrictedCluster has a Service, a mesh route for it, and a RoutePolicy.
+func restrictedCluster(t *testing.T, target, fields string) *Cluster {
+	return clusterOf(t, map[string]string{
+		"routepolicies": `{apiVersion: causeway.io/v1, kind: RoutePolicyList, items: [{metadata: {namespace: shop,
+			name: login}, spec: {targetRefs: [{kind: ` + target + `, name: pay}], ` + fields + "}}]}",
+		"httproutes": `{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRouteList, items: [{metadata: {namespace: shop,
+			name: pay}, spec: {parentRefs: [{group: "", kind: Service, name: pay}], rules: [{backendRefs: [{name: pay, port: 80}]}]}}]}`,
+		"services": `{apiVersion: v1, kind: ServiceList, items: [{spec: {ports: [{name: http, port: 80}]},
+			metadata: {namespace: shop, name: pay}}]}`,
+	})
+}
+
+const password = "basicAuth: {secretRef: {name: users}}"
+
+func TestGatewayStaysWhileRoutesRestrictServices(t *testing.T) {
+	for _, c := range []struct {
+		target, fields string
+		rejected       bool
+	}{{"HTTPRoute", password, true}, {"HTTPRoute", "hsts: {}", false}, {"Service", password, false}} {
 		has := Options{Namespace: "causeway", Gateway: Gateway{Enabled: true}}
 
-		err := cluster.api.checkGatewayRemoval(t.Context(), has, Options{})
-		if (err != nil) != rejected || (err != nil && !strings.Contains(err.Error(), named)) {
-			t.Errorf("%s: removing the gateway: %v", fields, err)
+		err := restrictedCluster(t, c.target, c.fields).api.checkGatewayRemoval(t.Context(), has, Options{})
+		if (err != nil) != c.rejected || (err != nil && !strings.Contains(err.Error(), "shop/pay port http (HTTPRoute shop/pay)")) {
+			t.Errorf("%+v: removing the gateway: %v", c, err)
 		}
+	}
+}
+
+func TestControlsThat06Ignores(t *testing.T) {
+	const named = "shop/pay port http (RoutePolicy shop/login)"
+	api := restrictedCluster(t, "Service", password).api
+
+	for _, enabled := range []bool{false, true} {
+		o := Options{Gateway: Gateway{Enabled: enabled}}
+		lines, err := api.controlClosures(t.Context(), o)
+		if err != nil || strings.Contains(strings.Join(lines, ""), named) == enabled {
+			t.Errorf("gateway %t: an upgrade warns with %q, %v", enabled, lines, err)
+		}
+
+		var lost rollback.Losses
+		err = api.addControlLosses(t.Context(), o, &lost)
+		if refused := len(lost) == 1 && lost[0].Fatal && lost[0].UsedBy() == named; err != nil || refused == enabled {
+			t.Errorf("gateway %t: a rollback loses %+v, %v", enabled, lost, err)
+		}
+	}
+}
+
+func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
+	api := clusterOf(t, map[string]string{
+		"routepolicies": `{apiVersion: causeway.io/v1, kind: RoutePolicyList, items: [
+			{metadata: {namespace: shop, name: any}, spec: {jwt: {providers: [{issuer: a}]}}},
+			{metadata: {namespace: shop, name: own}, spec: {jwt: {providers: [{issuer: a, audiences: [b]}]}}}]}`,
+		"services": `{apiVersion: v1, kind: ServiceList, items: [
+			{metadata: {namespace: shop, name: db, annotations: {service.cilium.io/global: "true", causeway.io/failovr: east}}},
+			{metadata: {namespace: shop, name: edge, annotations: {service.cilium.io/node: edge}}},
+			{metadata: {namespace: shop, name: web, annotations: {service.cilium.io/global: "true", causeway.io/l7-timout: 1s,
+				causeway.io/global-dns: "true"}}}]}`,
+		"ingresses": `{apiVersion: networking.k8s.io/v1, kind: IngressList, items: [
+			{metadata: {namespace: shop, name: blog}, spec: {ingressClassName: causeway, defaultBackend: {}, rules: [{host: a}]}},
+			{metadata: {namespace: shop, name: all}, spec: {ingressClassName: causeway, defaultBackend: {}}},
+			{metadata: {namespace: shop, name: other}, spec: {ingressClassName: nginx, defaultBackend: {}, rules: [{host: a}]}}]}`,
+	}).api
+
+	audiences, audiencesErr := api.audienceClosures(t.Context())
+	annotated, annotatedErr := api.annotationClosures(t.Context())
+	ingresses, ingressesErr := api.ingressClosures(t.Context(), Options{Gateway: Gateway{Enabled: true}})
+
+	names := regexp.MustCompile(`shop/\w+`).FindAllString(fmt.Sprint(audiences, annotated, ingresses), -1)
+	if got := strings.Join(names, " "); got != "shop/any shop/db shop/edge shop/blog" {
+		t.Errorf("it names %q: %v, %v, %v", got, audiencesErr, annotatedErr, ingressesErr)
 	}
 }

@@ -80,8 +80,8 @@ func (v values) hookParts() []chartPart {
 			tlsInspectionEnabled,
 			grant(setupName+"-tls-inspection", definitions([]string{grantCRD}, "get", "create", "patch")),
 		},
-		// The CLI runs a Job when the gateway is disabled. A chart cannot know that
-		// it was enabled, so the controller deletes the generated Services.
+		// The CLI deletes the generated Services when the gateway is disabled. A chart
+		// cannot know that it was enabled, so the controller does.
 		{"not " + gatewayEnabled, []runtime.Object{
 			v.controllerClusterRole(ControllerName+"-leftovers",
 				[]rbacv1.PolicyRule{rule("", []string{"services"}, "delete")}),

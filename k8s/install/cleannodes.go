@@ -85,7 +85,7 @@ func (c *Cluster) CleanRelease(ctx context.Context, namespace, image string, rep
 		if !o.hasRoutes() {
 			return err
 		}
-		return errors.Join(err, c.api.releaseServices(ctx, report), c.api.deleteGatewayClass(ctx, report))
+		return errors.Join(err, c.api.releaseServices(ctx, anyService, report), c.api.deleteGatewayClass(ctx, report))
 	})
 }
 

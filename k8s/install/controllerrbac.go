@@ -7,18 +7,19 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/internal/envoyconfig"
 	"causeway/internal/kinds"
 	"causeway/k8s/peerings"
 )
 
 // ControllerRules returns the controller's cluster-wide RBAC rules. Only the
-// gateway's include Secrets.
+// gateway's can list Secrets.
 func ControllerRules(gateway bool) []rbacv1.PolicyRule {
 	all := kinds.For(kinds.Controller)
 	rules := slices.Concat(
 		watchRules(kinds.Controller, all.In("")), []rbacv1.PolicyRule{rule("", []string{"events"}, "create")},
 		holderRules(), watchRules(kinds.Controller, all.NotIn("")), crdRules(all))
+	// Those that the access controls of Services name.
+	rules = append(rules, rule("", []string{"secrets", "configmaps"}, "get"))
 	// Those of introduced clusters.
 	rules = append(rules, rule(peerings.Group, []string{peerings.Resource}, "create", "update"))
 	// For causeway.io/external-host and causeway.io/export-services.
@@ -38,9 +39,7 @@ func gatewayRules() []rbacv1.PolicyRule {
 	all := kinds.For(kinds.Gateway)
 	// Each Gateway has a generated Service.
 	rules := append(watchRules(kinds.Gateway, all.In("")), rule("", []string{"services"}, "create", "patch", "delete"))
-	for _, part := range []kinds.List{all.NotIn("", envoyconfig.Group), all.In(envoyconfig.Group)} {
-		rules = slices.Concat(rules, watchRules(kinds.Gateway, part), crdRules(part))
-	}
+	rules = slices.Concat(rules, watchRules(kinds.Gateway, all.NotIn("")), crdRules(all))
 
 	// The schemas tell an unknown field's default from a value that somebody has set.
 	definitions := rule("apiextensions.k8s.io", []string{"customresourcedefinitions"}, "get")

@@ -22,8 +22,8 @@ import (
 	"causeway/k8s/install/internal/kube"
 )
 
-// Agents keep serving routes while the controller is down. To turn the gateway
-// off, a Job therefore has to delete the controller's output.
+// Agents keep serving routes while the controller is down. To uninstall it, a Job
+// therefore has to delete its output.
 const (
 	cleanupName      = "causeway-controller-cleanup"
 	cleanupComponent = "cleanup"
@@ -34,11 +34,9 @@ const (
 // errCleanup means that the cleanup Job ran out of attempts or time.
 var errCleanup = errors.New("the controller's routes and addresses could not be removed")
 
-// cleanupJob deletes the routes and generated Services. It also releases the
-// pool's addresses, unless args name a pool that stays in use.
-func (v values) cleanupJob(args []string) kube.Entry {
-	pod := v.controllerPod(append([]string{"--remove"}, args...))
-	return v.job(cleanupName, cleanupComponent, pod)
+// cleanupJob deletes the routes and generated Services, and releases the pool's addresses.
+func (v values) cleanupJob() kube.Entry {
+	return v.job(cleanupName, cleanupComponent, v.controllerPod([]string{"--remove"}))
 }
 
 func (v values) job(name, component string, pod corev1.PodSpec) kube.Entry {
@@ -76,8 +74,8 @@ func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Optio
 		}
 		return nil
 	}
-	if (has.Gateway.Enabled && !wanted.Gateway.Enabled) || (has.hasRoutes() && !wanted.hasRoutes()) {
-		if err := c.cleanUp(ctx, has.values(), wanted.AddressPool, s.Report); err != nil {
+	if has.Gateway.Enabled && !wanted.Gateway.Enabled {
+		if err := c.api.stopGateway(ctx, has.values(), s.Report); err != nil {
 			return fmt.Errorf("%w; the controller is stopped: fix the cause and repeat this command", err)
 		}
 	}
@@ -88,6 +86,26 @@ func (c *Cluster) removeDisabled(ctx context.Context, has *Options, wanted Optio
 	}
 	return nil
 }
+
+// stopGateway deletes the controller and its generated Services. The next controller replaces its
+// rows in one step, so the access controls of Services never lapse.
+func (c *apiClient) stopGateway(ctx context.Context, v values, report func(Step)) error {
+	controller, err := kube.Entries(kube.WithKinds([]runtime.Object{v.controller()}))
+	if err != nil {
+		return err
+	}
+	if err := c.delete(ctx, controller[0], report); err != nil {
+		return err
+	}
+
+	return c.releaseServices(ctx, isGenerated, report)
+}
+
+func isGenerated(s *corev1.Service) bool {
+	return s.Labels[gateway.LabelServiceProxy] == gateway.ServiceProxyName
+}
+
+func anyService(*corev1.Service) bool { return true }
 
 // obsoleteObjects returns the objects that are no longer wanted, in the
 // order of deletion.
@@ -105,9 +123,9 @@ func obsoleteObjects(has, wanted Options) ([]kube.Entry, error) {
 
 // cleanUp stops the controller and runs the cleanup Job. It does nothing if the
 // controller's permissions are already gone.
-func (c *Cluster) cleanUp(ctx context.Context, v values, keptPool []string, report func(Step)) error {
+func (c *Cluster) cleanUp(ctx context.Context, v values, report func(Step)) error {
 	all, err := kube.Entries(kube.WithKinds([]runtime.Object{
-		v.controllerRoleBinding(), v.controller(), v.cleanupJob(poolArgs(keptPool)).Unstructured,
+		v.controllerRoleBinding(), v.controller(), v.cleanupJob().Unstructured,
 	}))
 	if err != nil {
 		return err
@@ -170,26 +188,28 @@ func condition(object *unstructured.Unstructured, kind string) (message string, 
 // uninstallController cleans up after the controller. A broken installation
 // must remain removable, so a failed Job is only a warning.
 func (c *Cluster) uninstallController(ctx context.Context, v values, report func(Step)) error {
-	err := c.cleanUp(ctx, v, nil, report)
+	err := c.cleanUp(ctx, v, report)
 	if errors.Is(err, errCleanup) {
 		report(Step{Object: "routes", Did: Left, Text: "warning: " + err.Error()})
 	} else if err != nil {
 		return err
 	}
 	// The Job does not run if a Helm release is already gone.
-	return c.api.releaseServices(ctx, report)
+	return c.api.releaseServices(ctx, anyService, report)
 }
 
-// releaseServices deletes the generated Services, and takes the pool's addresses from
-// the others. It does not wait for a cloud's load balancers to be deleted.
-func (c *apiClient) releaseServices(ctx context.Context, report func(Step)) error {
+// releaseServices deletes the selected Services that are generated, and takes the pool's addresses
+// from the others. It does not wait for a cloud's load balancers to be deleted.
+func (c *apiClient) releaseServices(ctx context.Context, selects func(*corev1.Service) bool, report func(Step)) error {
 	return retry.RetryOnConflict(retry.DefaultBackoff, func() error {
 		services, err := kube.List[corev1.Service](ctx, c, metav1.NamespaceAll, metav1.ListOptions{})
 		if err != nil {
 			return fmt.Errorf("the API server %s: list Services: %w", c.Host, err)
 		}
 		for i := range services {
-			err = errors.Join(err, c.releaseService(ctx, &services[i], report))
+			if selects(&services[i]) {
+				err = errors.Join(err, c.releaseService(ctx, &services[i], report))
+			}
 		}
 		return err
 	})
@@ -201,7 +221,7 @@ func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, repor
 	switch released := pool.WithAddresses(s, nil, time.Now()); {
 	case s.DeletionTimestamp != nil:
 		return nil
-	case s.Labels[gateway.LabelServiceProxy] == gateway.ServiceProxyName:
+	case isGenerated(s):
 		request = c.Core.Delete()
 	case released != nil:
 		request, object = c.Core.Put().SubResource("status").Body(released), "the pool's addresses of "+object

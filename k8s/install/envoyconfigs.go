@@ -15,7 +15,7 @@ var envoyResources = []string{envoyconfig.Resource, envoyconfig.ClusterwideResou
 // envoyWarnings reports Envoy configurations that nothing would enforce. It
 // reports none that the user cannot list.
 func (det detector) envoyWarnings(ctx context.Context, o Options) (warnings []string) {
-	if o.Gateway.Enabled && o.Mode != ModeChained {
+	if o.Mode != ModeChained {
 		return nil
 	}
 	for _, resource := range envoyResources {
@@ -24,22 +24,17 @@ func (det detector) envoyWarnings(ctx context.Context, o Options) (warnings []st
 		if err != nil || len(list.Items) == 0 {
 			continue
 		}
+
 		first := &list.Items[0]
-		var advice string
-		switch {
-		case o.Mode == ModeChained && first.Object["status"] == nil:
-			if found, err := det.findCilium(ctx); found != nil || err != nil {
-				continue
-			}
-			advice = "in chained mode, Causeway leaves them to Cilium, whose CRD they have, but Cilium was not " +
-				"found: save them, delete the CRD, upgrade with the gateway enabled and apply them again"
-		case !o.Gateway.Enabled:
-			advice = "enable the gateway (--gateway, or gateway.enabled with Helm)"
-		default:
+		if first.Object["status"] != nil {
+			continue
+		}
+		if found, err := det.findCilium(ctx); found != nil || err != nil {
 			continue
 		}
 		warnings = append(warnings, fmt.Sprintf("%s objects, such as %s, are not enforced, and neither are their "+
-			"access controls: %s", first.GetKind(), first.GetName(), advice))
+			"access controls: in chained mode, Causeway leaves them to Cilium, whose CRD they have, but Cilium was not "+
+			"found: save them, delete the CRD, upgrade and apply them again", first.GetKind(), first.GetName()))
 	}
 	return warnings
 }

@@ -23,19 +23,17 @@ func TestEnvoyWarnings(t *testing.T) {
 	const ours = "[{apiVersion: cilium.io/v2, kind: CiliumEnvoyConfig, metadata: {name: login}, status: {}}]"
 	for _, c := range []struct {
 		objects, plugin string
-		chained, on     bool
+		chained         bool
 		want            string
 	}{
 		{objects: "[]"},
 		{objects: forbidden},
-		{objects: ciliums, on: true},
-		{objects: ciliums, want: "enable the gateway"},
-		{objects: ours, chained: true, want: "enable the gateway"},
-		{objects: ours, chained: true, on: true},
+		{objects: ciliums},
+		{objects: ours, chained: true},
 		{objects: ciliums, chained: true, plugin: "cilium"},
-		{objects: ciliums, chained: true, on: true, plugin: "kindnet", want: "Cilium was not found"},
+		{objects: ciliums, chained: true, plugin: "kindnet", want: "Cilium was not found"},
 	} {
-		o := Options{Gateway: Gateway{Enabled: c.on}}
+		var o Options
 		if c.chained {
 			o.Mode = ModeChained
 		}

@@ -55,7 +55,7 @@ func (c *Cluster) CheckRollback(ctx context.Context, namespace string) (*Options
 		checker.Cilium = cilium != nil
 	}
 
-	err = checker.Run()
+	err = errors.Join(checker.Run(), c.api.addControlLosses(ctx, *o, &lost))
 	return o, lost, err
 }
 

@@ -65,7 +65,8 @@ func TestRoutePolicyResource(t *testing.T) {
 	}
 	for _, fields := range []string{
 		"targetRefs: [{kind: TCPRoute, name: a}]", "sourceRanges: {allow: []}", "rateLimits: [{requests: 1, by: Header}]",
-		"connectionLimit: {}", "jwt: {providers: [{issuer: a, jwks: {}}]}", "maxBodySize: 1Ti", "hsts: {maxage: 1h}",
+		"connectionLimit: {}", "jwt: {providers: [{issuer: a, audiences: [b], jwks: {}}]}",
+		"jwt: {providers: [{issuer: a, jwks: {inline: c}}]}", "maxBodySize: 1Ti", "hsts: {maxage: 1h}",
 		"externalAuth: {protocol: GRPC, backendRef: {name: a, port: 1}, http: {}}",
 	} {
 		if create(policy(fields), dry) == nil {

@@ -63,10 +63,15 @@ func (c *Cluster) Closures(ctx context.Context, o Options, mesh MeshState) ([]st
 	plugins, pluginsErr := c.pluginPolicyClosures(ctx, o)
 	chained, chainedErr := c.chainedClosures(ctx, o, mesh.Peers)
 	imports, importsErr := c.api.importClosures(ctx)
+	controls, controlsErr := c.api.controlClosures(ctx, o)
+	audiences, audiencesErr := c.api.audienceClosures(ctx)
+	annotated, annotatedErr := c.api.annotationClosures(ctx)
+	ingresses, ingressesErr := c.api.ingressClosures(ctx, o)
 
-	all := slices.Concat(policies, ports, plugins, chained, imports, clientIPClosures(o, mesh.Peers),
-		nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
-	return all, errors.Join(policiesErr, portsErr, pluginsErr, chainedErr, importsErr)
+	all := slices.Concat(policies, ports, plugins, chained, imports, controls, audiences, annotated, ingresses,
+		clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
+	return all, errors.Join(policiesErr, portsErr, pluginsErr, chainedErr, importsErr, controlsErr, audiencesErr, annotatedErr,
+		ingressesErr)
 }
 
 func (c *apiClient) importClosures(ctx context.Context) (lines []string, err error) {

@@ -25,6 +25,7 @@ import (
 	"k8s.io/klog/v2"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/kinds"
 	"causeway/internal/routing"
 	"causeway/k8s/internal/crdwatch"
 	"causeway/k8s/internal/watch"
@@ -34,7 +35,7 @@ import (
 type Config struct {
 	REST *rest.Config
 	// Gateway adds the kinds of Gateway API and Ingress, and those that they
-	// refer to. Those for the address pool and for sharing are always watched.
+	// refer to. Those for the address pool, for sharing and for access controls are always watched.
 	Gateway bool
 	// Namespace, if set, adds the agents' pods in it. The cache is complete without
 	// them if RBAC does not allow that.
@@ -225,6 +226,7 @@ func (r *resource) noteList(err error) {
 	defer r.c.mu.Unlock()
 	switch log := r.c.cfg.Log; {
 	case apierrors.IsNotFound(err) && r.Name == KindServiceExport: // An annotated Namespace gets an Event.
+	case apierrors.IsNotFound(err) && r.Users&kinds.Controls != 0 && !r.c.cfg.Gateway: // Most clusters lack some.
 	case apierrors.IsNotFound(err) && !r.absent:
 		r.absent = true
 		log.Warn("a CRD is not installed or serves no supported version; waiting for it",

@@ -70,9 +70,9 @@ const irrelevantSecrets = "type!=helm.sh/release.v1,type!=kubernetes.io/service-
 	"type!=kubernetes.io/dockercfg,type!=kubernetes.io/dockerconfigjson,type!=bootstrap.kubernetes.io/token"
 
 // cachedKinds lists the resources that the controller always needs and, with gateway,
-// those of the translator.
+// those of Gateway API and Ingress.
 func cachedKinds(gateway bool) (all []kind) {
-	users := kinds.Pool | kinds.Sharing
+	users := kinds.Pool | kinds.Sharing | kinds.Controls
 	if gateway {
 		users |= kinds.Gateway
 	}

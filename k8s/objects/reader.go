@@ -69,6 +69,15 @@ func (r *Reader) Get(ctx context.Context, id routing.ID) (Object, error) {
 	return o, err
 }
 
+// GetStripped is like Get, but returns the object as a [Client] would cache it.
+func (r *Reader) GetStripped(ctx context.Context, id routing.ID) (Object, error) {
+	o, err := r.Get(ctx, id)
+	if o != nil {
+		strip(o)
+	}
+	return o, err
+}
+
 // read returns nil without an error if there is no such object or resource.
 func (r *Reader) read(
 	ctx context.Context, res *resource, narrow func(*rest.Request) *rest.Request,
@@ -99,7 +108,7 @@ func (r *Reader) isAbsent(ctx context.Context, k kinds.Kind) bool {
 
 // NewObject returns an empty object of one of the cached kinds, or nil.
 func NewObject(apiVersion, kind string) Object {
-	for _, k := range kinds.For(kinds.Pool | kinds.Gateway) {
+	for _, k := range kinds.For(kinds.Pool | kinds.Controls | kinds.Gateway) {
 		matches := func(version string) bool { return path.Join(k.Group, version) == apiVersion }
 		if k.Name == kind && slices.ContainsFunc(k.Versions, matches) {
 			return withTypes(k).example

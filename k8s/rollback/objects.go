@@ -44,20 +44,25 @@ type Checker struct {
 // Run lists only the kinds that have something new.
 func (c Checker) Run() error {
 	for _, k := range kinds.All.Where(c.affects) {
-		served, err := c.served(k)
-		if err != nil {
-			return err
-		}
-		err = c.List(k, func(o Object) {
-			if served(o) {
-				c.check(k, o)
-			}
-		})
-		if err != nil {
+		if err := c.EachServed(k, func(o Object) { c.check(k, o) }); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// EachServed is like List, but skips other controllers' Ingresses and routes.
+func (c Checker) EachServed(k kinds.Kind, each func(Object)) error {
+	served, err := c.served(k)
+	if err != nil {
+		return err
+	}
+
+	return c.List(k, func(o Object) {
+		if served(o) {
+			each(o)
+		}
+	})
 }
 
 // isNew takes a table's Since, which is empty if the previous version has the row.

@@ -151,7 +151,7 @@ func TestEveryNewAnnotationIsFound(t *testing.T) {
 
 func TestUnservedKindsAreNoLoss(t *testing.T) {
 	markNew(t)
-	for kind, c := range map[string]Checker{"CiliumLocalRedirectPolicy": {Cilium: true}, "RoutePolicy": {}} {
+	for kind, c := range map[string]Checker{"CiliumLocalRedirectPolicy": {Cilium: true}, "BackendTLSPolicy": {}} {
 		if lost := check(t, c, kind, ""); len(lost) > 0 {
 			t.Errorf("%s: %+v", kind, lost)
 		}

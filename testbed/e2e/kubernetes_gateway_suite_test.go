@@ -52,7 +52,7 @@ func (k *kube) applySuitesCRDs() {
 	}
 
 	args := []string{"--context", "east", "apply", "--server-side", "--force-conflicts"}
-	for _, kind := range kinds.For(kinds.Gateway) {
+	for _, kind := range kinds.For(kinds.Gateway | kinds.Controls) {
 		if kind.Group == gatewayv1.GroupName {
 			file := kind.Group + "_" + kind.Resource + ".yaml"
 			args = append(args, "-f", filepath.Join(strings.TrimSpace(string(dir)), "config/crd/experimental", file))

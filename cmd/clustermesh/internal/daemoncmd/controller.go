@@ -27,8 +27,7 @@ import (
 
 type controllerFlags struct {
 	controller.Config
-	gateway                     gateway.Config
-	enabled, remove             bool
+	remove                      bool
 	pool, podCIDRs, external    []string
 	addresses, ingress, logging string
 	svidTTL                     string
@@ -44,9 +43,10 @@ func NewControllerCommand() *cobra.Command {
 		Short: "Run the cluster's controller",
 		Long: `Run the controller until SIGINT or SIGTERM. "clustermesh install" deploys it.
 
-With --gateway it implements Gateway API and Ingress. With --address-pool it assigns
-addresses to LoadBalancer Services. With --trust-domain it signs SVIDs for pods. Replicas
-elect a leader in the cluster's etcd, and agents keep serving while no replica runs.`,
+It translates the RoutePolicies and CiliumEnvoyConfigs of Services. With --gateway it
+implements Gateway API and Ingress. With --address-pool it assigns addresses to
+LoadBalancer Services. With --trust-domain it signs SVIDs for pods. Replicas elect a
+leader in the cluster's etcd, and agents keep serving while no replica runs.`,
 		Example: `  clustermesh controller --kubeconfig controller.kubeconfig --gateway \
     --etcd-endpoints https://172.29.1.2:2379 --ca ca.crt --ca-key ca.key \
     --address-pool 192.0.2.64/27`,
@@ -66,7 +66,7 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 		},
 	}
 	flags := cmd.Flags()
-	flags.BoolVar(&f.enabled, "gateway", false, "implement Gateway API and Ingress")
+	flags.BoolVar(&f.Gateway, "gateway", false, "implement Gateway API and Ingress")
 	flags.StringSliceVar(&f.pool, "address-pool", nil, "`ADDRESSES` for LoadBalancer Services, as CIDR or FIRST-LAST (repeatable)")
 	flags.StringVar(&f.addresses, "gateway-addresses", string(gateway.LoadBalancer), "default address `MODE` of gateways: loadbalancer or nodes")
 	flags.StringVar(&f.ingress, "ingress-mode", "shared", "default load balancer `MODE` of Ingresses: shared or dedicated")
@@ -80,8 +80,8 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 	} {
 		flags.IntVar(value, name, 0, installopt.ByFlag(name).Usage)
 	}
-	flags.BoolVar(&f.gateway.Chained, "chained", false, "the agents run in chained mode")
-	flags.StringVar(&f.gateway.Namespace, "namespace", install.DefaultNamespace, "Causeway's `NAMESPACE`")
+	flags.BoolVar(&f.Translation.Chained, "chained", false, "the agents run in chained mode")
+	flags.StringVar(&f.Translation.Namespace, "namespace", install.DefaultNamespace, "Causeway's `NAMESPACE`")
 	flags.StringVar(&f.nodeAPI, "node-api-address", "", "serve agents on this `IP`")
 	flags.Uint16Var(&f.nodeAPIPort, "node-api-port", nodeapi.Port, "TCP `PORT` on which to serve agents")
 	flags.StringVar(&f.WorkloadIdentity.TrustDomain, "trust-domain", "",
@@ -124,7 +124,7 @@ elect a leader in the cluster's etcd, and agents keep serving while no replica r
 
 func (f *controllerFlags) config() (cfg controller.Config, err error) {
 	cfg = f.Config
-	cfg.TaintNewNodes = f.gateway.Chained // In cni mode, pods wait for the agent anyway.
+	cfg.TaintNewNodes = f.Translation.Chained // In cni mode, pods wait for the agent anyway.
 	if cfg.Pool, err = pool.Parse(f.pool); err != nil {
 		return cfg, cli.UsageError("--address-pool: %v", err)
 	}
@@ -156,14 +156,12 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 			return cfg, cli.UsageError("--global-dns-zone: %v", err)
 		}
 	}
-	f.gateway.Addresses, f.gateway.DedicatedIngress = gateway.AddressMode(f.addresses), f.ingress == "dedicated"
+	cfg.Translation.Addresses, cfg.Translation.DedicatedIngress = gateway.AddressMode(f.addresses), f.ingress == "dedicated"
 	switch {
-	case f.gateway.Addresses != gateway.LoadBalancer && f.gateway.Addresses != gateway.Nodes:
+	case cfg.Translation.Addresses != gateway.LoadBalancer && cfg.Translation.Addresses != gateway.Nodes:
 		return cfg, cli.UsageError("--gateway-addresses %q: must be loadbalancer or nodes", f.addresses)
 	case f.ingress != "shared" && f.ingress != "dedicated":
 		return cfg, cli.UsageError("--ingress-mode %q: must be shared or dedicated", f.ingress)
-	case f.enabled:
-		cfg.Gateway = &f.gateway
 	}
 	cfg.WorkloadIdentity.StateSecret = install.WorkloadCAName
 	if cfg.WorkloadIdentity.JWT, err = parseJWTFlags(f.jwt, cfg.WorkloadIdentity.TrustDomain); err != nil {
@@ -183,7 +181,7 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 		if err != nil || ip.IsUnspecified() {
 			return cfg, cli.UsageError("--node-api-address %q: must be an IP of this machine that agents can reach", f.nodeAPI)
 		}
-		cfg.NodeAPI = controller.NodeAPI{Address: netip.AddrPortFrom(ip, f.nodeAPIPort), Namespace: f.gateway.Namespace, ServiceAccount: install.AgentName}
+		cfg.NodeAPI = controller.NodeAPI{Address: netip.AddrPortFrom(ip, f.nodeAPIPort), Namespace: f.Translation.Namespace, ServiceAccount: install.AgentName}
 	}
 	if in := cfg.TLSInspection; in.Enabled && (in.Cluster == "" || f.nodeAPI == "") {
 		return cfg, cli.UsageError("--tls-inspection requires --cluster and --node-api-address")
@@ -195,7 +193,7 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 		return cfg, cli.UsageError(
 			"--inspection-ca-issuer and --inspection-ca-secret require --tls-inspection, and exclude each other")
 	}
-	cfg.Holder.Cluster, cfg.Holder.Namespace = cfg.TLSInspection.Cluster, f.gateway.Namespace
+	cfg.Holder.Cluster, cfg.Holder.Namespace = cfg.TLSInspection.Cluster, f.Translation.Namespace
 	if h := cfg.Holder; h.NodeCredentials && (h.Cluster == "" || f.nodeAPI == "" || cfg.Etcd.CAKeyFile == "") {
 		return cfg, cli.UsageError("--node-credentials requires --cluster, --node-api-address and --ca-key")
 	}

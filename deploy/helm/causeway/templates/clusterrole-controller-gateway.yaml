@@ -52,7 +52,6 @@ rules:
   - tcproutes
   - udproutes
   - backendtlspolicies
-  - referencegrants
   verbs:
   - list
   - watch
@@ -71,35 +70,6 @@ rules:
   verbs:
   - patch
 - apiGroups:
-  - multicluster.x-k8s.io
-  resources:
-  - serviceimports
-  verbs:
-  - list
-  - watch
-- apiGroups:
-  - causeway.io
-  resources:
-  - routepolicies
-  verbs:
-  - list
-  - watch
-- apiGroups:
-  - causeway.io
-  resources:
-  - routepolicies/status
-  verbs:
-  - patch
-- apiGroups:
-  - apiextensions.k8s.io
-  resourceNames:
-  - routepolicies.causeway.io
-  resources:
-  - customresourcedefinitions
-  verbs:
-  - get
-  - watch
-- apiGroups:
   - apiextensions.k8s.io
   resourceNames:
   - gatewayclasses.gateway.networking.k8s.io
@@ -111,32 +81,6 @@ rules:
   - tcproutes.gateway.networking.k8s.io
   - udproutes.gateway.networking.k8s.io
   - backendtlspolicies.gateway.networking.k8s.io
-  - referencegrants.gateway.networking.k8s.io
-  - serviceimports.multicluster.x-k8s.io
-  resources:
-  - customresourcedefinitions
-  verbs:
-  - watch
-- apiGroups:
-  - cilium.io
-  resources:
-  - ciliumenvoyconfigs
-  - ciliumclusterwideenvoyconfigs
-  verbs:
-  - list
-  - watch
-- apiGroups:
-  - cilium.io
-  resources:
-  - ciliumenvoyconfigs/status
-  - ciliumclusterwideenvoyconfigs/status
-  verbs:
-  - patch
-- apiGroups:
-  - apiextensions.k8s.io
-  resourceNames:
-  - ciliumenvoyconfigs.cilium.io
-  - ciliumclusterwideenvoyconfigs.cilium.io
   resources:
   - customresourcedefinitions
   verbs:

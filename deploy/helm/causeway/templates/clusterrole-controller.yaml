@@ -60,16 +60,40 @@ rules:
   - list
   - watch
 - apiGroups:
-  - multicluster.x-k8s.io
+  - gateway.networking.k8s.io
   resources:
-  - serviceexports
+  - referencegrants
   verbs:
   - list
   - watch
 - apiGroups:
+  - multicluster.x-k8s.io
+  resources:
+  - serviceexports
+  - serviceimports
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - cilium.io
+  resources:
+  - ciliumenvoyconfigs
+  - ciliumclusterwideenvoyconfigs
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - cilium.io
+  resources:
+  - ciliumenvoyconfigs/status
+  - ciliumclusterwideenvoyconfigs/status
+  verbs:
+  - patch
+- apiGroups:
   - causeway.io
   resources:
   - peerings
+  - routepolicies
   verbs:
   - list
   - watch
@@ -77,12 +101,14 @@ rules:
   - causeway.io
   resources:
   - peerings/status
+  - routepolicies/status
   verbs:
   - patch
 - apiGroups:
   - apiextensions.k8s.io
   resourceNames:
   - peerings.causeway.io
+  - routepolicies.causeway.io
   resources:
   - customresourcedefinitions
   verbs:
@@ -91,11 +117,22 @@ rules:
 - apiGroups:
   - apiextensions.k8s.io
   resourceNames:
+  - referencegrants.gateway.networking.k8s.io
   - serviceexports.multicluster.x-k8s.io
+  - serviceimports.multicluster.x-k8s.io
+  - ciliumenvoyconfigs.cilium.io
+  - ciliumclusterwideenvoyconfigs.cilium.io
   resources:
   - customresourcedefinitions
   verbs:
   - watch
+- apiGroups:
+  - ""
+  resources:
+  - secrets
+  - configmaps
+  verbs:
+  - get
 - apiGroups:
   - causeway.io
   resources:

@@ -1,0 +1,76 @@
+package controller
+
+import (
+	"context"
+	"log/slog"
+	"reflect"
+	"time"
+
+	"causeway/gateway"
+	"causeway/internal/routing"
+	"causeway/k8s/objects"
+)
+
+// contentsInterval is how long a changed password may take to apply without the gateway.
+const contentsInterval = 5 * time.Second
+
+// contents gives the translator the Secrets and ConfigMaps that access controls refer to. Without
+// the gateway, the controller may get those by name, but neither list nor watch them.
+type contents struct {
+	get        func(context.Context, routing.ID) (objects.Object, error)
+	translator *gateway.Translator
+	log        *slog.Logger
+	// known has nil for one that is missing or has never been read, which closes what it protects.
+	known map[routing.ID]objects.Object
+}
+
+// fetch reads those that have become wanted. Call it before each Flush.
+func (c *contents) fetch(ctx context.Context) {
+	for more := true; more; {
+		more = false
+		for _, id := range c.translator.WantedContents(time.Now()) {
+			if _, known := c.known[id]; !known {
+				c.known[id], more = nil, true
+				c.read(ctx, id)
+			}
+		}
+	}
+}
+
+// refresh reads all again, and forgets those that nothing refers to.
+func (c *contents) refresh(ctx context.Context) {
+	used := c.translator.UsedContents()
+	for id := range c.known {
+		if used[id] {
+			c.read(ctx, id)
+			continue
+		}
+
+		delete(c.known, id)
+		c.translator.Delete(id)
+	}
+}
+
+// read keeps the last version after an error, as a watch would.
+func (c *contents) read(ctx context.Context, id routing.ID) {
+	o, err := c.get(ctx, id)
+	switch {
+	case err != nil && ctx.Err() == nil:
+		c.log.Warn("cannot read an object that an access control refers to", "object", id.String(), "error", err)
+	case err != nil, reflect.DeepEqual(o, c.known[id]):
+	case o == nil:
+		c.known[id] = nil
+		c.translator.Delete(id)
+	default:
+		c.known[id] = o
+		c.translator.Put(o)
+	}
+}
+
+// due returns a channel that fires when it is time to refresh, or nil if there is nothing to read.
+func (c *contents) due(ticker *time.Ticker) <-chan time.Time {
+	if c == nil || len(c.known) == 0 {
+		return nil
+	}
+	return ticker.C
+}

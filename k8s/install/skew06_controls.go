@@ -1,0 +1,120 @@
+package install
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	networkingv1 "k8s.io/api/networking/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/utils/ptr"
+
+	"causeway/gateway"
+	"causeway/internal/kinds"
+	"causeway/internal/routepolicy"
+	"causeway/internal/routing"
+	"causeway/k8s"
+	"causeway/k8s/rollback"
+	"causeway/lb"
+)
+
+// This file finds the settings that 0.6.0 accepts without enforcing them.
+
+var ignoredControls = rollback.Loss{
+	Feature: "access controls without the gateway", Fatal: true, Effect: "nothing would enforce them",
+	Fix: "run clustermesh upgrade --gateway, or delete them",
+}
+
+// controlsIgnoredBy06 returns the ports that only this version restricts.
+func (c *apiClient) controlsIgnoredBy06(ctx context.Context, o Options) ([]gateway.Restriction, error) {
+	if o.Gateway.Enabled {
+		return nil, nil
+	}
+	return c.restrictions(ctx, o, serviceControls)
+}
+
+func (c *apiClient) controlClosures(ctx context.Context, o Options) ([]string, error) {
+	all, err := c.controlsIgnoredBy06(ctx, o)
+	if len(all) == 0 {
+		return nil, err
+	}
+	return []string{fmt.Sprintf("these access controls will take effect without the gateway: %s; "+
+		"delete those that you do not want", describeRestrictions(all))}, nil
+}
+
+// audienceClosures names the RoutePolicies that have relied on 0.6.0's default, which was any audience.
+func (c *apiClient) audienceClosures(ctx context.Context) (lines []string, err error) {
+	err = c.scan(ctx, kinds.Named(routepolicy.Kind), func(object rollback.Object) {
+		text, _ := json.Marshal(object["spec"]) // It was decoded from JSON.
+		spec, _, _ := routepolicy.Parse(text)
+		lacksAudiences := func(p routepolicy.JWTProvider) bool { return p.Audiences == nil }
+		if spec.JWT == nil || !slices.ContainsFunc(spec.JWT.Providers, lacksAudiences) {
+			return
+		}
+
+		policy := unstructured.Unstructured{Object: object}
+		lines = append(lines, fmt.Sprintf("RoutePolicy %s/%s will close its targets; add audiences to its jwt providers",
+			policy.GetNamespace(), policy.GetName()))
+	})
+	return lines, err
+}
+
+// annotationClosures names the Services with an annotation that 0.6.0 has ignored.
+func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err error) {
+	err = c.scan(ctx, kinds.Named("Service"), func(object rollback.Object) {
+		service := unstructured.Unstructured{Object: object}
+		name, given := service.GetNamespace()+"/"+service.GetName(), service.GetAnnotations()
+
+		for _, key := range k8s.ExposureAnnotations {
+			if _, has := given[key]; has {
+				lines = append(lines, fmt.Sprintf("Service %s will lose the addresses that %s may exclude; "+
+					"to keep them, remove it", name, key))
+			}
+		}
+
+		normalized, _ := lb.NormalizeAnnotations(given)
+		if valid, _ := lb.SalvageAnnotations(normalized); lb.OnlyClusters(valid) == lb.NoClusters {
+			lines = append(lines, fmt.Sprintf("Service %s will have no backends; "+
+				"fix the annotation that its Event %s names", name, k8s.ReasonInvalidAnnotation))
+		}
+	})
+	return lines, err
+}
+
+// ingressClosures names the Ingresses whose default backend has served other hosts.
+func (c *apiClient) ingressClosures(ctx context.Context, o Options) (lines []string, err error) {
+	const forAll = "causeway.io/default-backend-for-all-hosts"
+	if !o.Gateway.Enabled {
+		return nil, nil
+	}
+
+	checker := rollback.Checker{
+		Chained: o.Mode == ModeChained,
+		List:    func(k kinds.Kind, each func(rollback.Object)) error { return c.scan(ctx, k, each) },
+	}
+	err = checker.EachServed(kinds.Named(routing.KindIngress), func(object rollback.Object) {
+		var i networkingv1.Ingress
+		if runtime.DefaultUnstructuredConverter.FromUnstructured(object, &i) != nil {
+			return
+		}
+
+		_, decided := i.Annotations[forAll]
+		isCiliums := ptr.Deref(i.Spec.IngressClassName, "") == "cilium"
+		hostless := slices.ContainsFunc(i.Spec.Rules, func(r networkingv1.IngressRule) bool { return r.Host == "" })
+		if i.Spec.DefaultBackend != nil && len(i.Spec.Rules) > 0 && !decided && !isCiliums && !hostless {
+			lines = append(lines, fmt.Sprintf(`the defaultBackend of Ingress %s/%s will serve only its own hosts; `+
+				`to keep the others, set %s: "true" on it or its class`, i.Namespace, i.Name, forAll))
+		}
+	})
+	return lines, err
+}
+
+func (c *apiClient) addControlLosses(ctx context.Context, o Options, lost *rollback.Losses) error {
+	all, err := c.controlsIgnoredBy06(ctx, o)
+	for _, r := range all {
+		lost.Add(ignoredControls, describeRestrictions([]gateway.Restriction{r}))
+	}
+	return err
+}
