@@ -136,6 +136,40 @@ func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
 	}
 }
 
+func TestPeersPodsGetOnlyThePodsOfAMixedPort(t *testing.T) {
+	t.Parallel()
+	b := newCiliumPortsBed(t)
+	server, host := b.backends["remote"], b.entry.asPod(b.entry.ns, b.backends["remote"].node.row.Address)
+	b.open(t, nil)
+
+	for name, c := range map[string]struct {
+		order       []*pod
+		quarantined bool
+	}{
+		"the pod is first":       {order: []*pod{server, host}},
+		"the pod is last":        {order: []*pod{host, server}},
+		"the pod is quarantined": {order: []*pod{host, server}, quarantined: true},
+	} {
+		for _, backend := range c.order {
+			for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+				target := b.entry.shopTarget(backend, protocol)
+				target.Quarantined = c.quarantined && backend == server
+				must(t, b.entry.dp.Targets().Update(t.Context(), target))
+			}
+		}
+
+		// Each connection draws a backend.
+		for range 10 {
+			b.wantServer(t, name, b.peer.ns, server.addr())
+		}
+		b.wantServer(t, name+", for its node", b.peer.node.ns, b.entry.row.Address)
+
+		for _, backend := range c.order {
+			b.entry.deleteOutsideTarget(backend)
+		}
+	}
+}
+
 func TestDenyRulesHoldAtCiliumsLoadBalancerIPs(t *testing.T) {
 	testenv.Release(t, testenv.Migrate)
 	t.Parallel()

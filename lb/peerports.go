@@ -57,12 +57,9 @@ func (c *claims) publishToPeers(own *Service) {
 				continue
 			}
 
+			// Topology does not narrow the backends, because the datapath must see every pod that Cilium could choose.
 			target := portKey(own.Name, p, key.Address)
-			if own.ExternalLocal {
-				target.NodeLocal = true
-			} else {
-				target.Near = c.view.near(target, false)
-			}
+			target.NodeLocal = own.ExternalLocal
 
 			f := c.frontend(own, key, target)
 			f.Delegates, f.PolicyOnly = true, true

@@ -123,7 +123,7 @@ __noinline int cilium_port_access(struct __sk_buff *skb)
 	if (frontend->flags & FRONTEND_L7_TARGET)
 		return HOST_OPEN;
 
-	switch (port_backends_of(frontend->service)) {
+	switch (port_backends_of(frontend)) {
 	case PORT_HAS_PODS:
 		return HOST_OPEN;
 	case PORT_HAS_OTHERS:

@@ -284,6 +284,14 @@ static __noinline bool nat_is_ciliums_client(const struct nat_work *work)
 	return work->packet.tuple.cluster == NAT_EXTERNAL && !bypasses_cilium(work->sender);
 }
 
+/* Reports whether our NAT would take a client past the rules that Cilium has for a backend. */
+static __noinline bool nat_skips_ciliums_rules(const struct frontend *f, const struct nat_work *work,
+					       const struct backend *backend)
+{
+	return (f->flags & FRONTEND_DELEGATES) && bypasses_cilium(work->sender) && backend->owner == chained_cluster &&
+	       !is_pod_backend(backend);
+}
+
 static __noinline __u32 nat_flow_hash(const struct frontend *f)
 {
 	const struct nat_work *work = nat_scratch();
@@ -326,6 +334,11 @@ __noinline int nat_choose(const struct frontend *frontend, __u32 tunneled)
 	if (backend && backend->owner != own_cluster && identity_cluster(work->sender) == own_cluster &&
 	    scope_hides(backend->owner, work->sender))
 		backend = scope_replace_backend(frontend, &session, work->sender, nat_flow_hash(frontend), &id);
+	if (backend && nat_skips_ciliums_rules(frontend, work, backend)) {
+		/* A port without pods gets here only if the tunnel is the client's only path. */
+		id = port_find_pod(frontend->service, id) ?: id;
+		backend = backend_of(frontend->service, &id);
+	}
 	if (!backend || ip_addr_is_v4(&backend->address) != ip_addr_is_v4(&n->tuple.dst))
 		return DROP_NO_BACKEND;
 	work->to.dst = backend->address;

@@ -262,7 +262,7 @@ static __always_inline bool balance(struct __sk_buff *skb, const struct packet *
 	}
 	work->sender = sender;
 	if (frontend && !tunneled && cilium_ports_are_shared())
-		work->sender |= claim_from_cilium(skb, frontend->service);
+		work->sender |= claim_from_cilium(skb, frontend);
 	if (frontend) {
 		client = nat_lookup(&n->tuple);
 		if (nat_refuses(n, client)) {
