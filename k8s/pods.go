@@ -19,10 +19,15 @@ import (
 	"causeway/lb"
 )
 
-// runningAddresses returns a pod's addresses while it runs in a network of its own.
+// needsNetwork reports whether a pod has a network of its own, or is about to get one.
 // A pod is Pending while its init containers run.
+func needsNetwork(pod *corev1.Pod) bool {
+	return (pod.Status.Phase == corev1.PodRunning || pod.Status.Phase == corev1.PodPending) && !pod.Spec.HostNetwork
+}
+
+// runningAddresses returns a pod's addresses while it runs in a network of its own.
 func runningAddresses(pod *corev1.Pod) (addresses []netip.Addr) {
-	if (pod.Status.Phase != corev1.PodRunning && pod.Status.Phase != corev1.PodPending) || pod.Spec.HostNetwork {
+	if !needsNetwork(pod) {
 		return nil
 	}
 	for _, ip := range pod.Status.PodIPs {
@@ -65,7 +70,7 @@ type knownPod struct {
 type RunningPod struct {
 	// UID is the one that the container runtime reports, also for a static pod.
 	Namespace, Name, UID string
-	// Addresses holds the pod's IPs. There is at least one.
+	// Addresses holds the pod's IPs. There is at least one, except in [Source.HostPortPods].
 	Addresses []netip.Addr
 	HostPorts []HostPort
 	// Ending is true if the pod is terminating.
@@ -81,17 +86,29 @@ func (s *Source) PodsListed() <-chan struct{} { return s.pods.listed }
 // RunningPods returns this node's running pods and a channel that is closed when
 // the list may have changed.
 func (s *Source) RunningPods() (running []RunningPod, changed <-chan struct{}) {
+	return s.podsWhere(func(pod knownPod) bool { return len(pod.addresses) > 0 })
+}
+
+// HostPortPods is like RunningPods, for the pods with host ports. Beside Cilium it includes those
+// that have no IP yet, because Cilium may serve their ports before this agent learns it.
+func (s *Source) HostPortPods() (pods []RunningPod, changed <-chan struct{}) {
+	return s.podsWhere(func(pod knownPod) bool {
+		return len(pod.hostPorts) > 0 && (len(pod.addresses) > 0 || (s.cfg.Cilium && needsNetwork(pod.object)))
+	})
+}
+
+func (s *Source) podsWhere(matches func(knownPod) bool) (pods []RunningPod, changed <-chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, pod := range s.pods.known {
-		if len(pod.addresses) > 0 {
-			running = append(running, RunningPod{
+		if matches(pod) {
+			pods = append(pods, RunningPod{
 				Namespace: key.Namespace, Name: key.Name, UID: pod.uid, Addresses: pod.addresses,
 				HostPorts: pod.hostPorts, Ending: pod.terminating, MirrorUID: mirrorUID(pod.object),
 			})
 		}
 	}
-	return running, s.pods.changed
+	return pods, s.pods.changed
 }
 
 // HostPortsOf returns the host ports of a pod on this node, even before its status has an IP.
@@ -210,7 +227,7 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 	key := types.NamespacedName{Namespace: object.Namespace, Name: object.Name}
 	slimPod(object)
 	labels, err := podLabels(object, p.policyLabels)
-	ports, skipped := hostPorts(object)
+	ports, skipped := hostPorts(object, p.cfg.Cilium)
 	now := knownPod{
 		object: object, uid: runtimeUID(object), labels: labels, err: err, addresses: runningAddresses(object),
 		terminating: object.DeletionTimestamp != nil, hostPorts: ports,
@@ -220,7 +237,8 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 		workloadOf(old.object) == workloadOf(object) && maps.Equal(old.object.Annotations, object.Annotations)
 	p.known[key] = now
 	p.redirects.podsChanged()
-	if same && slices.Equal(old.addresses, now.addresses) && old.terminating == now.terminating {
+	if same && slices.Equal(old.addresses, now.addresses) && old.terminating == now.terminating &&
+		needsNetwork(old.object) == needsNetwork(object) {
 		return nil
 	}
 	p.notify()
@@ -258,12 +276,17 @@ type HostPort struct {
 }
 
 // hostPorts returns a pod's host ports, and a user-facing message for each
-// unsupported one.
-func hostPorts(pod *corev1.Pod) (ports []HostPort, skipped []string) {
+// unsupported one. Unlike the kubelet, Cilium also serves those of init containers.
+func hostPorts(pod *corev1.Pod, cilium bool) (ports []HostPort, skipped []string) {
 	if pod.Spec.HostNetwork {
 		return nil, nil
 	}
-	for _, c := range pod.Spec.Containers {
+	containers := pod.Spec.Containers
+	if cilium {
+		containers = slices.Concat(pod.Spec.InitContainers, containers)
+	}
+
+	for _, c := range containers {
 		for _, p := range c.Ports {
 			if p.HostPort == 0 {
 				continue

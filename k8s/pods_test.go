@@ -15,6 +15,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/identity"
+	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -254,5 +255,31 @@ func testRefused(t *testing.T, api *apiServer) {
 	}
 	if h.Status().Synced || strings.Contains(h.Status().LastError, guestToken) {
 		t.Errorf("%+v", h.Status())
+	}
+}
+
+func TestHostPortsOfAStartingPod(t *testing.T) {
+	pod := newPod("shop", "node1", nil)
+	pod.Spec.InitContainers = []corev1.Container{{Ports: []corev1.ContainerPort{{ContainerPort: 81, HostPort: 81}}}}
+	pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{ContainerPort: 80, HostPort: 80}}
+	report := func(s *Source, phase corev1.PodPhase) ([]RunningPod, <-chan struct{}) {
+		pod.Status.Phase = phase
+		if err := s.pods.put(nil, pod.DeepCopy()); err != nil {
+			t.Fatal(err)
+		}
+		return s.HostPortPods()
+	}
+
+	if got, _ := report(newSource(Config{}), corev1.PodPending); len(got) != 0 {
+		t.Errorf("without Cilium, a pod without an IP has host ports: %+v", got)
+	}
+
+	s := newSource(Config{Cilium: true})
+	got, changed := report(s, corev1.PodPending)
+	if len(got) != 1 || len(got[0].HostPorts) != 2 {
+		t.Errorf("beside Cilium, got %+v, want the pod with both ports", got)
+	}
+	if got, _ := report(s, corev1.PodFailed); len(got) != 0 || !wait.IsClosed(changed) {
+		t.Errorf("after the pod has failed, %+v remain; notified: %t", got, wait.IsClosed(changed))
 	}
 }

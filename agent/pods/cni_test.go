@@ -178,6 +178,8 @@ func (f *fakePods) RunningPods() ([]k8s.RunningPod, <-chan struct{}) {
 	return slices.Clone(f.running), f.changed
 }
 
+func (f *fakePods) HostPortPods() ([]k8s.RunningPod, <-chan struct{}) { return f.RunningPods() }
+
 func (f *fakePods) PodsListed() <-chan struct{} { return nil }
 
 func (f *fakePods) set(id, uid string, labels identity.Labels) {

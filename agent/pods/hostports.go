@@ -52,7 +52,7 @@ func hostPortService(p k8s.RunningPod) lb.Name {
 func (h *hostPorts) Run(ctx context.Context) error {
 	listed, all := h.source.PodsListed(), false
 	for {
-		running, changed := h.source.RunningPods()
+		running, changed := h.source.HostPortPods()
 		unmirrored, endpointsChanged := h.unmirrored(running)
 		if err := h.reconcile(append(running, unmirrored...)); err != nil {
 			return fmt.Errorf("pod host ports: %w", err)
@@ -78,8 +78,10 @@ func (h *hostPorts) unmirrored(running []k8s.RunningPod) (pods []k8s.RunningPod,
 	endpoints := h.tables.Endpoints
 	read := h.tables.DB.ReadTxn()
 	for _, pod := range h.served {
-		sameName := func(p k8s.RunningPod) bool { return p.Namespace == pod.Namespace && p.Name == pod.Name }
-		if !pod.Static() || slices.ContainsFunc(running, sameName) {
+		replaces := func(p k8s.RunningPod) bool {
+			return p.Namespace == pod.Namespace && p.Name == pod.Name && len(p.Addresses) > 0
+		}
+		if !pod.Static() || slices.ContainsFunc(running, replaces) {
 			continue
 		}
 		row, _, connected := endpoints.Get(read, endpoints.ByKey(pod.Namespace+"/"+pod.Name))
@@ -154,10 +156,10 @@ func (h *hostPorts) rows(p k8s.RunningPod) (lb.Service, lb.Slice) {
 }
 
 // hostAddress returns the lb.ServicePort.NodeAddress of a host port. Without a
-// hostIP, the port is open only in the IP families that the pod has.
+// hostIP, the port is open only in the IP families that the pod has, or may get.
 func hostAddress(p k8s.RunningPod, port k8s.HostPort) netip.Addr {
 	switch {
-	case port.Address.IsValid():
+	case port.Address.IsValid(), len(p.Addresses) == 0:
 		return port.Address
 	case !slices.ContainsFunc(p.Addresses, netip.Addr.Is6):
 		return netip.IPv4Unspecified()

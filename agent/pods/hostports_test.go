@@ -32,6 +32,10 @@ func TestHostPortsUseThePodsFamilies(t *testing.T) {
 			t.Errorf("a pod with %v has its host port at %v, want %v", pod.Addresses, got, want)
 		}
 	}
+
+	if service, _ := new(hostPorts).rows(podWithHostPort("")); service.Ports[0].NodeAddress.IsValid() {
+		t.Errorf("a starting pod has its host port only at %v", service.Ports[0].NodeAddress)
+	}
 }
 
 func TestHostPortsOutliveAMirrorPod(t *testing.T) {

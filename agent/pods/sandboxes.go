@@ -23,6 +23,8 @@ type kubernetes interface {
 	// RunningPods returns the running pods that do not use the host network, and
 	// a channel that is closed when the list may have changed.
 	RunningPods() ([]k8s.RunningPod, <-chan struct{})
+	// HostPortPods is like RunningPods, for the pods with host ports. They may lack addresses.
+	HostPortPods() ([]k8s.RunningPod, <-chan struct{})
 	// PodsListed returns a channel that is closed after the initial pod list.
 	PodsListed() <-chan struct{}
 }

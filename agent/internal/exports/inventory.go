@@ -116,6 +116,11 @@ func (v *Inventory) setService(s lb.Service, gone bool) {
 	if s.Cluster != v.node.Cluster {
 		return
 	}
+	// Such a row has host ports, and its pod may lack a sandbox. Config.HostPorts has those that are open.
+	if v.node.Chained && len(s.ClusterIPs) == 0 && s.ExternalLocal {
+		return
+	}
+
 	p := ports{namespace: s.Name.Namespace}
 	for _, port := range s.Ports {
 		if port.NodePort != 0 && v.servesOwn(port.NodeAddress) {

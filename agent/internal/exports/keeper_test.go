@@ -161,7 +161,7 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 
 func TestKeeperOpensOnlyWhatTheMeshServes(t *testing.T) {
 	tables, kernel := tabletest.New(t), &fakeKernel{exports: map[identity.ClusterID]datapath.Exports{}}
-	node := identity.Node{Cluster: "east", Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
+	node := identity.Node{Cluster: "east", Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Chained: true}
 	keeper := New(Config{
 		Tables: tables, Node: node, Kernel: kernel, AgentPorts: []uint16{7956}, Complete: func() bool { return true },
 		Gone: func(identity.ClusterID) bool { return false },
@@ -194,7 +194,11 @@ func TestKeeperOpensOnlyWhatTheMeshServes(t *testing.T) {
 		Cluster: "east", Service: name, Address: node.Address, Slice: "a", Endpoint: "shop/exporter",
 		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 9100}},
 	}
-	put(t, tables, tables.Services, service)
+	withoutSandbox := lb.Service{
+		Cluster: "east", Name: lb.Name{Namespace: "shop", Name: "host-ports.pending"}, ExternalLocal: true,
+		Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 22, NodePort: 22}},
+	}
+	put(t, tables, tables.Services, service, withoutSandbox)
 	put(t, tables, tables.Backends, backend)
 	tabletest.Run(t, keeper.Run)
 	put(t, tables, tables.Peers, table.Peer{Name: "west", ID: 2})
