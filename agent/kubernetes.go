@@ -63,9 +63,7 @@ func (p *kubernetesPart) Start(ctx context.Context, r *runner) (err error) {
 		}
 	})
 	if !p.cilium.primary {
-		if p.redirects, err = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects); err != nil {
-			return err
-		}
+		p.redirects = p.source.OnLocalRedirects(p.services.balancer.SetLocalRedirects)
 	}
 	r.Report(api.ProblemKubernetes, p.source.Problems)
 	r.Go(p.source.Run)

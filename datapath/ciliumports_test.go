@@ -113,6 +113,9 @@ func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
 	}
 
 	b.wantRefusal(t, "a port that the agent has yet to learn")
+	listed := datapath.Exports{datapath.ExportPort(lb.TCP, nodePort): {}, datapath.ExportPort(lb.UDP, nodePort): {}}
+	must(t, b.entry.dp.Scopes().SetOpenPorts(listed, true))
+	b.wantRefusal(t, "a port that is listed before it has a frontend")
 	b.open(t, nil)
 	b.wantRefusal(t, "a port without a backend")
 
@@ -133,6 +136,22 @@ func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
 		wantAdmitted("the pod denies the "+place+" backend", b.peer.node, false)
 		b.enforce(b.peer, policy.Egress, anybody, deny(app("other")))
 		wantAdmitted("the pod allows the "+place+" backend", b.peer.node, true)
+	}
+}
+
+func TestCiliumsEnvoyKeepsItsPorts(t *testing.T) {
+	t.Parallel()
+	b := newCiliumPortsBed(t)
+
+	// The Services of Cilium's Ingress and Gateways need no backend.
+	for what, backend := range map[string]*pod{"with a pod": b.backends["local"], "without a backend": nil} {
+		b.open(t, backend)
+		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+			f := b.entry.outsideFrontend(b.entry.nodePort(), protocol, false)
+			f.Delegates, f.PolicyOnly, f.Routed = true, true, true
+			must(t, b.entry.dp.Frontends().Update(t.Context(), f))
+		}
+		b.wantServer(t, what, b.peer.ns, b.entry.row.Address)
 	}
 }
 

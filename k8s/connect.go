@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/runtime/serializer"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/clientcmd"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
@@ -112,6 +113,9 @@ func Connect(cfg Config) (*Source, error) {
 	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
 	if s.mcs, err = clientFor(rc, "/apis", v1beta1.SchemeGroupVersion); err != nil {
 		return nil, err
+	}
+	if s.custom, err = dynamic.NewForConfig(rc); err != nil {
+		return nil, fmt.Errorf("kubernetes: %w", err)
 	}
 	s.rest = rc
 	s.server = s.core.Get().URL().Host

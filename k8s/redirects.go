@@ -2,22 +2,15 @@ package k8s
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"github.com/cilium/statedb"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
-	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
-	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
-	apiwatch "k8s.io/apimachinery/pkg/watch"
-	"k8s.io/client-go/dynamic"
-	"k8s.io/client-go/tools/cache"
 
 	"causeway/internal/wait"
-	"causeway/k8s/internal/watch"
 	"causeway/lb"
 )
 
@@ -28,7 +21,6 @@ var redirectResource = schema.GroupVersionResource{
 // redirects joins CiliumLocalRedirectPolicies with this node's pods. Source.mu guards it.
 type redirects struct {
 	*Source
-	client   dynamic.ResourceInterface
 	report   func([]lb.LocalRedirect)
 	policies map[lb.Name]redirectPolicy // nil until they are listed
 	// reported is closed after the first report.
@@ -38,36 +30,14 @@ type redirects struct {
 // OnLocalRedirects registers f to be called with all local redirects whenever one
 // may have changed. It returns a channel that is closed after the first call. Call
 // it before Run. f must not block.
-func (s *Source) OnLocalRedirects(f func([]lb.LocalRedirect)) (reported <-chan struct{}, err error) {
-	client, err := dynamic.NewForConfig(s.rest)
-	if err != nil {
-		return nil, fmt.Errorf("kubernetes: %w", err)
-	}
-	s.redirects = &redirects{
-		Source: s, client: client.Resource(redirectResource), report: f, reported: make(chan struct{}),
-	}
-	return s.redirects.reported, nil
+func (s *Source) OnLocalRedirects(f func([]lb.LocalRedirect)) (reported <-chan struct{}) {
+	s.redirects = &redirects{Source: s, report: f, reported: make(chan struct{})}
+	return s.redirects.reported
 }
 
 func (r *redirects) run(ctx context.Context, tasks *errgroup.Group) {
-	from := &cache.ListWatch{
-		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
-			return r.client.List(ctx, o)
-		},
-		WatchFuncWithContext: func(ctx context.Context, o metav1.ListOptions) (apiwatch.Interface, error) {
-			return r.client.Watch(ctx, o)
-		},
-	}
-	k := kind[*unstructured.Unstructured]{
-		name: redirectResource.Resource, slim: func(*unstructured.Unstructured) {}, all: r.all, put: r.put, drop: r.drop,
-	}
-	note := func(err error) { r.api.noteKind(redirectResource.Resource, err) }
-	tasks.Go(func() error {
-		watch.Run(ctx, watch.Kind{
-			Name: k.name, Example: &unstructured.Unstructured{}, From: from, EmptyIfAbsent: true,
-			CRD: redirectResource.GroupResource().String(), CRDClient: r.core, Listed: note, Watched: note,
-		}, &store[*unstructured.Unstructured]{s: r.Source, kind: k, ctx: ctx})
-		return nil
+	r.followOptional(ctx, tasks, redirectResource, kind[*unstructured.Unstructured]{
+		slim: func(*unstructured.Unstructured) {}, all: r.all, put: r.put, drop: r.drop,
 	})
 }
 

@@ -24,6 +24,7 @@ type services struct {
 	// preserving has the Services for which preservesClientIPs is true.
 	preserving map[lb.Name]struct{}
 	local      localNamespaces
+	envoy      envoyRedirects
 }
 
 func (s *services) all(txn statedb.WriteTxn, objects []*corev1.Service) error {

@@ -13,9 +13,12 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/apimachinery/pkg/fields"
 	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/tools/cache"
 
@@ -41,6 +44,8 @@ type Source struct {
 	slices rest.Interface
 	// wireSlices is like slices, but decodes into wireSlice.
 	wireSlices rest.Interface
+	// custom reads the kinds that have no Go type here.
+	custom dynamic.Interface
 	// mcs (for MCS-API types and writes) and leaderClient (for Services) are the
 	// leader agent's clients.
 	mcs, leaderClient rest.Interface
@@ -92,6 +97,7 @@ func newSource(cfg Config) *Source {
 	s.services = &services{
 		Source: s, known: map[lb.Name]types.UID{}, labels: map[lb.Name]map[string]string{},
 		placeholders: map[lb.Name]bool{}, preserving: map[lb.Name]struct{}{},
+		envoy: envoyRedirects{byService: map[lb.Name][]envoyRedirect{}},
 	}
 	s.endpointSlices = &endpointSlices{
 		Source: s, known: map[types.NamespacedName]knownSlice{}, interner: newInterner(&s.names),
@@ -128,15 +134,19 @@ func (s *Source) Run(ctx context.Context) error {
 	})
 	follow(ctx, tasks, s, s.core, kind[*corev1.Node]{
 		name: "nodes", fields: fields.OneTermEqualSelector(metav1.ObjectNameField, s.cfg.Node), slim: slimNode,
-		all: func(_ statedb.WriteTxn, nodes []*corev1.Node) error {
+		all: func(txn statedb.WriteTxn, nodes []*corev1.Node) error {
 			s.nodesListed = true
-			s.updateOwnNode(append(nodes, nil)[0])
-			return nil
+			return s.putNode(txn, append(nodes, nil)[0])
 		},
-		put:    func(_ statedb.WriteTxn, node *corev1.Node) error { s.updateOwnNode(node); return nil },
-		drop:   func(statedb.WriteTxn, *corev1.Node) error { s.updateOwnNode(nil); return nil },
+		put:    s.putNode,
+		drop:   func(txn statedb.WriteTxn, _ *corev1.Node) error { return s.putNode(txn, nil) },
 		tables: true, // The zone affects how rows are interpreted.
 	})
+	if s.cfg.Cilium {
+		for _, resource := range envoyResources {
+			s.services.followEnvoyConfigs(ctx, tasks, resource)
+		}
+	}
 	if s.redirects != nil {
 		s.redirects.run(ctx, tasks)
 	}
@@ -146,6 +156,15 @@ func (s *Source) Run(ctx context.Context) error {
 	tasks.Go(func() error { return s.api.watch(ctx, s.core, s.cfg.Log) })
 	tasks.Go(func() error { return s.events.run(ctx) })
 	return tasks.Wait()
+}
+
+// putNode applies this agent's Node, which is nil if it does not exist.
+func (s *Source) putNode(txn statedb.WriteTxn, node *corev1.Node) error {
+	s.updateOwnNode(node)
+	if node == nil {
+		return nil
+	}
+	return s.services.setNodeLabels(txn, node.Labels)
 }
 
 // object is a pointer to an API type.
@@ -194,6 +213,29 @@ func follow[T object](ctx context.Context, tasks *errgroup.Group, s *Source, cli
 			Name: k.name, Example: example, From: watch.From(client, k.name, k.labels, selected),
 			CRD: k.crd, CRDClient: s.core, Listed: note, Watched: note,
 		}, &store[T]{s: s, kind: k, ctx: ctx})
+		return nil
+	})
+}
+
+// followOptional starts watching a custom resource, which has no objects while its CRD is absent.
+func (s *Source) followOptional(
+	ctx context.Context, tasks *errgroup.Group, resource schema.GroupVersionResource, k kind[*unstructured.Unstructured],
+) {
+	k.name = resource.Resource
+	client := s.custom.Resource(resource)
+	from := &cache.ListWatch{
+		ListWithContextFunc: func(ctx context.Context, o metav1.ListOptions) (runtime.Object, error) {
+			return client.List(ctx, o)
+		},
+		WatchFuncWithContext: client.Watch,
+	}
+
+	note := func(err error) { s.api.noteKind(k.name, err) }
+	tasks.Go(func() error {
+		watch.Run(ctx, watch.Kind{
+			Name: k.name, Example: &unstructured.Unstructured{}, From: from, EmptyIfAbsent: true,
+			CRD: resource.GroupResource().String(), CRDClient: s.core, Listed: note, Watched: note,
+		}, &store[*unstructured.Unstructured]{s: s, kind: k, ctx: ctx})
 		return nil
 	})
 }
@@ -263,7 +305,7 @@ func (s *Source) replace(ctx context.Context, name string, all func(statedb.Writ
 		return errors.Join(s.applyBatch(), s.transact(all)) // The batched changes predate the list.
 	}
 	s.initialLists[name] = all
-	if len(s.initialLists) < tableKinds {
+	if len(s.initialLists) < s.tableKinds() {
 		s.mu.Unlock()
 		select {
 		case <-s.synced:
@@ -287,8 +329,14 @@ func (s *Source) replace(ctx context.Context, name string, all func(statedb.Writ
 	return err
 }
 
-// tableKinds is the number of kinds that set kind.tables.
-const tableKinds = 3
+// tableKinds returns the number of kinds that set kind.tables.
+func (s *Source) tableKinds() int {
+	const builtIn = 3
+	if s.cfg.Cilium {
+		return builtIn + len(envoyResources)
+	}
+	return builtIn
+}
 
 // change applies f immediately if the rate limit allows, and otherwise in the
 // next batch. s.mu must be held.

@@ -190,6 +190,7 @@ func TestAgainstAPIServer(t *testing.T) {
 	t.Run("EndpointSlices", func(t *testing.T) { testEndpointSlices(t, h) })
 	t.Run("LargeSlice", func(t *testing.T) { testLargeSlice(t, h) })
 	t.Run("Pods", func(t *testing.T) { testPods(t, h) })
+	t.Run("CiliumEnvoy", func(t *testing.T) { testCiliumEnvoy(t, h) })
 	t.Run("Refused", func(t *testing.T) { testRefused(t, api) })
 }
 

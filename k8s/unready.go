@@ -134,6 +134,7 @@ func (e *endpointSlices) recount(txn statedb.WriteTxn, old, now knownSlice) erro
 // write writes a row with its current number of unready pods. A derived Service has
 // that of the exported one, because its own slices omit those pods.
 func (s *services) write(txn statedb.WriteTxn, row lb.Service) error {
+	row.EnvoyPorts = s.envoy.portsOf(&row)
 	row.Unready = 0
 	if row.CountsUnready() {
 		name := row.Name

@@ -3,7 +3,6 @@ package lb
 import (
 	"net/netip"
 	"slices"
-	"strings"
 )
 
 // Cilium takes another cluster's pod at a node port or an external IP for that pod's node, so
@@ -11,24 +10,13 @@ import (
 
 // hasPeerPorts reports whether a declaration gets such frontends.
 func (v ServiceView) hasPeerPorts(s *Service) bool {
-	if !v.PeerPorts || s.Cluster != v.Self || s.Headless || isForCiliumEnvoy(s) {
+	if !v.PeerPorts || s.Cluster != v.Self || s.Headless {
 		return false
 	}
 	return slices.ContainsFunc(s.Ports, func(p ServicePort) bool { return len(v.peerPorts(s, p)) > 0 })
 }
 
-// isForCiliumEnvoy reports whether Cilium leads a Service's connections to its Envoy,
-// which must keep them. The names are those of its Ingress and Gateway controllers.
-func isForCiliumEnvoy(s *Service) bool {
-	if value, asked := s.Annotations[AnnotationL7]; asked && value != "disabled" && !s.Global {
-		return true
-	}
-	name := s.Name.Name
-	return name == "cilium-ingress" || strings.HasPrefix(name, "cilium-ingress-") || strings.HasPrefix(name, "cilium-gateway-")
-}
-
-// peerPorts returns where those pods reach a port. An address of this node with source ranges
-// is left out, because those do not apply in the tunnel.
+// peerPorts returns where those pods reach a port.
 func (v ServiceView) peerPorts(s *Service, p ServicePort) (all []netip.AddrPort) {
 	for _, ip := range v.NodeAddresses {
 		if p.hasNodePortAt(ip) {
@@ -36,15 +24,14 @@ func (v ServiceView) peerPorts(s *Service, p ServicePort) (all []netip.AddrPort)
 		}
 	}
 	for _, ip := range s.ExternalIPs {
-		if !slices.Contains(v.NodeAddresses, ip) || !slices.Contains(s.RestrictedIPs, ip) {
-			all = append(all, netip.AddrPortFrom(ip, p.Port))
-		}
+		all = append(all, netip.AddrPortFrom(ip, p.Port))
 	}
 
 	return slices.DeleteFunc(all, func(at netip.AddrPort) bool { return !slices.Contains(s.families(), FamilyOf(at.Addr())) })
 }
 
-// publishToPeers adds those frontends where publish has added no external one.
+// publishToPeers adds those frontends where publish has added no external one. A port that is left
+// to Cilium needs one too, because the datapath refuses these pods at a port that has none yet.
 func (c *claims) publishToPeers(own *Service) {
 	for _, p := range own.Ports {
 		if c.view.Restricts(p.key()) { // Only the proxy may reach its backends.
@@ -53,20 +40,30 @@ func (c *claims) publishToPeers(own *Service) {
 
 		for _, at := range c.view.peerPorts(own, p) {
 			key := FrontendKey{Address: at.Addr(), Port: at.Port(), Protocol: p.Protocol, Outside: true}
-			if slices.ContainsFunc(c.list, func(other claim) bool { return other.FrontendKey == key }) {
-				continue
+			i := slices.IndexFunc(c.list, func(other claim) bool { return other.FrontendKey == key })
+			if i < 0 {
+				i = len(c.list)
+				c.list = append(c.list, claim{Frontend: c.peerFrontend(own, p, key)})
 			}
 
-			// Topology does not narrow the backends, because the datapath must see every pod that Cilium could choose.
-			target := portKey(own.Name, p, key.Address)
-			target.NodeLocal = own.ExternalLocal
-
-			f := c.frontend(own, key, target)
-			f.Delegates, f.PolicyOnly = true, true
-			if at.Port() == p.Port && slices.Contains(own.RestrictedIPs, at.Addr()) {
-				f.Sources = own.sourcesAt(at.Addr())
+			// Any backend that Causeway chose, even in another cluster, would be reached past Envoy's filters.
+			if f := &c.list[i]; slices.Contains(own.EnvoyPorts, p.Port) && !f.L7Target.IsValid() {
+				f.Routed, f.PolicyOnly = true, true
 			}
-			c.list = append(c.list, claim{Frontend: f})
 		}
 	}
+}
+
+// peerFrontend returns one of those frontends. Topology does not narrow its backends, because the
+// datapath must see every pod that Cilium could choose.
+func (c *claims) peerFrontend(own *Service, p ServicePort, key FrontendKey) Frontend {
+	target := portKey(own.Name, p, key.Address)
+	target.NodeLocal = own.ExternalLocal
+
+	f := c.frontend(own, key, target)
+	f.Delegates, f.PolicyOnly = true, true
+	if key.Port == p.Port && slices.Contains(own.RestrictedIPs, key.Address) {
+		f.Sources = own.sourcesAt(key.Address)
+	}
+	return f
 }

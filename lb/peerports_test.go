@@ -30,12 +30,15 @@ func TestFrontendsForPeersBesideCilium(t *testing.T) {
 		},
 		"source ranges": {
 			func(s *Service) { s.ExternalIPs, s.RestrictedIPs = external, external },
-			[]string{outside + forPeers, balancer + forPeers},
+			[]string{outside + forPeers, "192.0.2.1:80/TCP/outside" + forPeers, balancer + forPeers},
 		},
-		"no node port":     {func(s *Service) { s.Ports[0].NodePort = 0 }, nil},
-		"Cilium's L7":      {func(s *Service) { s.Annotations = map[string]string{AnnotationL7: "enabled"} }, nil},
-		"Cilium's Ingress": {func(s *Service) { s.Name.Name = "cilium-ingress" }, nil},
-		"Cilium's Gateway": {func(s *Service) { s.Name.Name = "cilium-gateway-shop" }, nil},
+		"no node port":          {func(s *Service) { s.Ports[0].NodePort = 0 }, nil},
+		"lb-l7 without Envoy":   {func(s *Service) { s.Annotations = map[string]string{AnnotationL7: "enabled"} }, []string{outside + forPeers}},
+		"Envoy":                 {func(s *Service) { s.EnvoyPorts = []uint16{80} }, []string{outside + forPeers}},
+		"Envoy at another port": {func(s *Service) { s.EnvoyPorts = []uint16{81} }, []string{outside + forPeers}},
+		"global with Envoy": {
+			func(s *Service) { s.Global, s.EnvoyPorts = true, []uint16{80} }, []string{clusterIP, inside, outside + forPeers},
+		},
 	} {
 		s := routedService("east", 1, nil)
 		s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, NodePort: 30080}}
@@ -57,6 +60,9 @@ func TestFrontendsForPeersBesideCilium(t *testing.T) {
 		for _, f := range r.Frontends {
 			if restricted := slices.Contains(s.RestrictedIPs, f.Address) && f.Port == 80; restricted != (f.Sources != "") {
 				t.Errorf("%s: %s has the source ranges %q", name, f.FrontendKey, f.Sources)
+			}
+			if f.Routed != (f.Outside && slices.Contains(s.EnvoyPorts, 80)) {
+				t.Errorf("%s: %s is left to Envoy = %v", name, f.FrontendKey, f.Routed)
 			}
 			if !slices.ContainsFunc(targets, func(target Target) bool { return target.Port == f.ServicePort }) {
 				t.Errorf("%s: %s has no target among %v", name, f.FrontendKey, targets)

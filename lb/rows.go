@@ -99,6 +99,8 @@ type Service struct {
 	// Unready counts the pods that should be backends but are not ready, without a
 	// rollout's surge. It is 0 without Kubernetes.
 	Unready uint16 `json:"unready,omitempty"`
+	// EnvoyPorts are the ports that Cilium redirects to its Envoy on this node.
+	EnvoyPorts []uint16 `json:"-"`
 	// Unexported tells peers that the cluster has backends that it cannot export.
 	// The cluster's own row does not have it.
 	Unexported bool `json:"unexported,omitempty"`
@@ -246,7 +248,8 @@ type Frontend struct {
 	// ExemptsBackends keeps a local redirect from applying to its own backends.
 	ExemptsBackends bool `json:"exemptsBackends,omitempty"`
 	// Routed marks an L7 frontend whose port is the parent of a route. The proxy
-	// gets its connections even if the port has no backends.
+	// gets its connections even if the port has no backends. With Outside, it marks
+	// one of [Service.EnvoyPorts], whose connections are all left to Cilium.
 	Routed bool `json:"routed,omitempty"`
 	// Restricted marks a port with an access control. Its connections are never
 	// balanced at L4: unless the proxy takes them, they are rejected.

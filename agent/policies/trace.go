@@ -131,7 +131,7 @@ func (e *explainer) toAddress(tr trace, to namedEnd) ([]trace, error) {
 	owner := to
 	e.resolveHostAddress(&owner, &owner)
 	g, f := e.gatewayAt(owner, q), e.frontendAt(owner, tr.from, q)
-	if f != nil && f.Outside && f.PolicyOnly && !e.bypassesCilium(tr.from, owner) {
+	if f != nil && f.Outside && f.PolicyOnly && (f.Routed || !e.bypassesCilium(tr.from, owner)) {
 		f = nil
 	}
 	pod, isHostPort := e.hostPortAt(owner, q)
@@ -239,6 +239,9 @@ func (e *explainer) fromOutside(tr trace, f *lb.Frontend, to, owner namedEnd) ([
 	}
 	if f.Delegates && known && !e.bypassesCilium(tr.from, owner) {
 		return e.delegated(tr, service, targets)
+	}
+	if f.Delegates && known {
+		targets = e.preferPods(targets)
 	}
 	return e.toBackends(tr, service, targets)
 }

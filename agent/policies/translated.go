@@ -43,6 +43,15 @@ func (e *explainer) bypassesCilium(from, at namedEnd) bool {
 	return e.cfg.SharesCiliumPorts && at.Kind == policy.RemoteNode && from.Kind == policy.Pod && from.Cluster != e.cluster
 }
 
+// preferPods returns the backends that such a client gets: only the pods, if there are any.
+func (v view) preferPods(targets []netip.AddrPort) []netip.AddrPort {
+	isOther := func(t netip.AddrPort) bool { return v.endAt(t.Addr()).Kind != policy.Pod }
+	if pods := slices.DeleteFunc(slices.Clone(targets), isOther); len(pods) > 0 {
+		return pods
+	}
+	return targets
+}
+
 // kubeProxyPort returns the Service port that kube-proxy serves at a node port or an external IP.
 func (e *explainer) kubeProxyPort(at namedEnd, q api.PolicyQuestion) (_ *lb.Service, _ lb.ServicePort, found bool) {
 	ofNode := at.Kind == policy.RemoteNode && at.node.Cluster == e.cluster

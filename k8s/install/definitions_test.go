@@ -148,8 +148,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 	must(err)
 	policies, err := source.Policies()
 	must(err)
-	_, err = source.OnLocalRedirects(func([]lb.LocalRedirect) {})
-	must(err)
+	source.OnLocalRedirects(func([]lb.LocalRedirect) {})
 	server, err := relay.NewServer(source.REST(), "node1", func() []string { return nil }, log)
 	must(err)
 	all, err := definitions()
@@ -177,7 +176,7 @@ func testAbsentCRDs(t *testing.T, cp *controlPlane, c *testClient) {
 		start := time.Now()
 		for _, e := range all {
 			resource, _, _ := strings.Cut(e.GetName(), ".")
-			if resource == "controllercommands" || slices.Contains(envoyResources, resource) { // Only the controller watches them.
+			if resource == "controllercommands" || slices.Contains(envoyResources, resource) { // Agents watch the latter only beside Cilium.
 				continue
 			}
 			testenv.Within(t, 2*time.Minute, "a watch of "+resource,

@@ -140,6 +140,42 @@ func (m *ciliumMesh) checkPeersAtPorts() {
 	}
 }
 
+// ciliumEnvoyCRD stands for the one that Cilium creates if its Envoy is enabled.
+const ciliumEnvoyCRD = `
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: ciliumenvoyconfigs.cilium.io}
+spec:
+  group: cilium.io
+  scope: Namespaced
+  names: {kind: CiliumEnvoyConfig, plural: ciliumenvoyconfigs}
+  versions: [{name: v2, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+`
+
+// checkEnvoyPorts expects Cilium to get east's pod at the ports of an Envoy configuration. This
+// Cilium has no Envoy, so a rule that admits only that pod shows who has served it.
+func (m *ciliumMesh) checkEnvoyPorts() {
+	bothGet := func(status string) {
+		m.Helper()
+		for _, port := range []string{":30081", ":30082"} {
+			m.gets("east", "http://"+otherNode+port+"/hostname", status)
+		}
+	}
+	m.in("east", "label", "--overwrite", "pod", "client", "app=client")
+	m.create("west", ciliumAbout("server", "ingress: [{fromEndpoints: [{matchLabels: {app: client, io.cilium.k8s.policy.cluster: east}}]}]"))
+	defer m.in("west", "delete", "cnp", "server")
+	bothGet("200")
+
+	m.create("west", ciliumEnvoyCRD)
+	defer m.in("west", "delete", "crd", "ciliumenvoyconfigs.cilium.io")
+	m.in("west", "wait", "--for=condition=Established", "crd/ciliumenvoyconfigs.cilium.io", inTime)
+	m.create("west", "{apiVersion: cilium.io/v2, kind: CiliumEnvoyConfig, metadata: {name: login}, spec: {services: [{name: plain}, {name: first}]}}")
+	bothGet("000")
+
+	m.in("west", "delete", "ciliumenvoyconfig", "login")
+	bothGet("200")
+}
+
 // sendOneWay sends one datagram from east's client to each port, with a text and that port.
 func (m *ciliumMesh) sendOneWay(text string, ports []string) {
 	m.Helper()

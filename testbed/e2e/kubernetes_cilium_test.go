@@ -109,6 +109,7 @@ func testAlongsideCilium(t *testing.T, network testbed.Network) {
 	part("policies", (*ciliumMesh).checkPolicies)
 	part("server", (*ciliumMesh).startServer)
 	part("peers at ports", (*ciliumMesh).checkPeersAtPorts)
+	part("Envoy ports", (*ciliumMesh).checkEnvoyPorts)
 	part("reply sources", (*ciliumMesh).checkReplySources)
 	part("without agents", (*ciliumMesh).checkWithoutAgents)
 	part("restarts", (*ciliumMesh).checkRestarts)

@@ -17,7 +17,7 @@
 
 enum port_backends {
 	PORT_HAS_PODS,
-	PORT_HAS_OTHERS, /* only backends in the host's network or outside the cluster, where only Cilium has policies */
+	PORT_HAS_OTHERS, /* Envoy, or only backends in the host's network or outside the cluster: Cilium has their rules */
 	PORT_HAS_NONE,
 };
 
@@ -92,6 +92,8 @@ static __always_inline enum port_backends port_backends_of(const struct frontend
 {
 	const struct service *s = service_of(f);
 
+	if (f->flags & FRONTEND_ROUTED)
+		return PORT_HAS_OTHERS;
 	if (!s || !service_has_backends(f))
 		return PORT_HAS_NONE;
 	if (!s->count[GROUP_LOCAL] && !s->quarantined[GROUP_LOCAL])

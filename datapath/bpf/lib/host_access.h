@@ -103,23 +103,31 @@ static __always_inline int host_socket_state(struct __sk_buff *skb, struct nat_w
 }
 
 /* Returns the enum host_access of an open port in work->key, beside Cilium. What cilium_ports.h
- * cannot serve must take the network, on which Cilium gets it. */
-__noinline int cilium_port_access(struct __sk_buff *skb)
+ * cannot serve must take the network if it can, because Cilium gets it there. */
+__noinline int cilium_port_access(struct __sk_buff *skb, __u32 path)
 {
+	const int left_to_cilium = path == PATH_REAL_IP ? HOST_SERVER : HOST_OPEN;
 	struct nat_work *work = nat_scratch();
 	const struct frontend *frontend;
 
 	if (!work)
 		return HOST_HIDDEN;
 	frontend = outside_lookup(&work->key.dst, work->key.dport, work->key.protocol);
-	if (!frontend)
-		return host_socket_state(skb, work) ? HOST_OPEN : HOST_SERVER;
+	if (!frontend && host_socket_state(skb, work))
+		return HOST_OPEN;
+
+	/* The agent may list a port before it has written its frontend. */
+	if (!frontend) {
+		const bool listed = port_is_listed(work->key.protocol, bpf_ntohs(work->key.dport));
+
+		return listed && cilium_ports_are_shared() ? HOST_REFUSED : left_to_cilium;
+	}
 	if (!(frontend->flags & FRONTEND_DELEGATES))
 		return HOST_OPEN;
 
 	/* Our NAT applies no source ranges to the tunnel. */
 	if (!cilium_ports_are_shared() || (frontend->flags & FRONTEND_SOURCES))
-		return HOST_SERVER;
+		return left_to_cilium;
 	if (frontend->flags & FRONTEND_L7_TARGET)
 		return HOST_OPEN;
 
@@ -127,7 +135,7 @@ __noinline int cilium_port_access(struct __sk_buff *skb)
 	case PORT_HAS_PODS:
 		return HOST_OPEN;
 	case PORT_HAS_OTHERS:
-		return HOST_SERVER;
+		return left_to_cilium;
 	default:
 		return host_socket_state(skb, work) ? HOST_SERVER : HOST_REFUSED;
 	}
@@ -181,8 +189,8 @@ static __always_inline int connection_access(struct __sk_buff *skb, struct nat_w
 	work->key.cluster = NAT_HOST_REPLIES;
 	access = host_port_access(cluster);
 	listed = access != HOST_SERVER;
-	if (beside_cilium && access == HOST_OPEN && path == PATH_REAL_IP)
-		access = cilium_port_access(skb);
+	if (beside_cilium && access == HOST_OPEN)
+		access = cilium_port_access(skb, path);
 
 	/* A connection outlives its Service's last backend. */
 	if (access == HOST_REFUSED && work->key.protocol == IPPROTO_TCP && !is_syn(&work->packet))

@@ -279,9 +279,9 @@ static __noinline bool nat_delegates(const struct frontend *f, const struct nat_
 
 /* Reports whether a frontend with FRONTEND_POLICY_ONLY leaves a new connection to Cilium. An external
  * one is for cilium_ports.h, or keeps the open connections of a Service that was given back. */
-static __noinline bool nat_is_ciliums_client(const struct nat_work *work)
+static __noinline bool nat_is_ciliums_client(const struct frontend *f, const struct nat_work *work)
 {
-	return work->packet.tuple.cluster == NAT_EXTERNAL && !bypasses_cilium(work->sender);
+	return work->packet.tuple.cluster == NAT_EXTERNAL && ((f->flags & FRONTEND_ROUTED) || !bypasses_cilium(work->sender));
 }
 
 /* Reports whether our NAT would take a client past the rules that Cilium has for a backend. */
@@ -320,7 +320,7 @@ __noinline int nat_choose(const struct frontend *frontend, __u32 tunneled)
 	if (!work || !frontend)
 		return DROP_NO_BACKEND;
 	n = &work->packet;
-	if ((frontend->flags & FRONTEND_POLICY_ONLY) && nat_is_ciliums_client(work))
+	if ((frontend->flags & FRONTEND_POLICY_ONLY) && nat_is_ciliums_client(frontend, work))
 		return DROP_NO_BACKEND;
 	if ((frontend->flags & FRONTEND_SOURCES) && !tunneled && !nat_source_is_admitted(&n->tuple))
 		return DROP_SOURCE;

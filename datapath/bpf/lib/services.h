@@ -29,7 +29,7 @@ enum frontend_flag {
 	FRONTEND_L7 = 1, /* this node's proxy takes its connections while it listens; see l7.h */
 	FRONTEND_SOURCES = 2, /* restricted to some clients; see source_ranges.h */
 	FRONTEND_POLICY_ONLY = 4, /* left to kube-proxy for most clients; see policy_sockets.h and cilium_ports.h */
-	FRONTEND_ROUTED = 8, /* has mesh routes, so the proxy serves it even without backends */
+	FRONTEND_ROUTED = 8, /* a proxy serves it even without backends: ours for mesh routes, or if external, Cilium's */
 	FRONTEND_SPLIT = 16, /* chooses a cluster first; see cluster_split.h */
 	FRONTEND_L7_TARGET = 32, /* the proxy takes its connections at another address; see l7_targets.h */
 	FRONTEND_DELEGATES = 64, /* leaves this cluster's backends to kube-proxy; see nat_conntrack.h */

@@ -19,4 +19,21 @@ rules:
   verbs:
   - list
   - watch
+- apiGroups:
+  - cilium.io
+  resources:
+  - ciliumenvoyconfigs
+  - ciliumclusterwideenvoyconfigs
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - apiextensions.k8s.io
+  resourceNames:
+  - ciliumenvoyconfigs.cilium.io
+  - ciliumclusterwideenvoyconfigs.cilium.io
+  resources:
+  - customresourcedefinitions
+  verbs:
+  - watch
 {{- end }}

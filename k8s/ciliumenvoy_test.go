@@ -1,0 +1,99 @@
+package k8s
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"github.com/cilium/statedb"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+
+	"causeway/lb"
+)
+
+const envoyServices = `
+{apiVersion: v1, kind: Service, metadata: {namespace: envoy, name: shop}, spec: {ports: [{name: a, port: 80}, {name: b, port: 81}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {namespace: envoy, name: edge}, spec: {ports: [{port: 80}]}}
+---
+{apiVersion: v1, kind: Service, metadata: {namespace: envoy, name: cilium-ingress}, spec: {ports: [{port: 80}]}}
+---
+apiVersion: v1
+kind: Service
+metadata: {namespace: envoy, name: global, annotations: {service.cilium.io/global: "true", service.cilium.io/lb-l7: enabled}}
+spec: {ports: [{port: 80}]}
+`
+
+const envoyConfigs = `
+apiVersion: cilium.io/v2
+kind: CiliumEnvoyConfig
+metadata: {namespace: envoy, name: cilium-envoy-lb-global}
+spec: {services: [{name: global}], resources: []}
+---
+apiVersion: cilium.io/v2
+kind: CiliumEnvoyConfig
+metadata: {namespace: default, name: foreign}
+spec: {services: [{namespace: envoy, name: cilium-ingress}], resources: []}
+---
+apiVersion: cilium.io/v2
+kind: CiliumEnvoyConfig
+metadata: {namespace: envoy, name: login}
+spec: {services: [{name: shop, ports: [81]}], resources: []}
+---
+apiVersion: cilium.io/v2
+kind: CiliumClusterwideEnvoyConfig
+metadata: {name: login}
+spec: {nodeSelector: {matchLabels: {role: edge}}, services: [{namespace: envoy, name: edge}], resources: []}
+`
+
+func testCiliumEnvoy(t *testing.T, shared *harness) {
+	api, namespace := shared.api, shared.namespace("envoy")
+	start := func() *harness {
+		h := newHarness(t, api, api.kubeconfig(t, adminToken))
+		h.cfg.Cilium, h.cfg.Node = true, "envoy"
+		return h.run().waitSynced()
+	}
+	missing := func(h *harness, read statedb.ReadTxn, want map[string][]uint16) string {
+		for _, name := range []string{"shop", "edge", "cilium-ingress", "global"} {
+			row := h.service(read, lb.Name{Namespace: namespace, Name: name})
+			if row == nil || !slices.Equal(row.EnvoyPorts, want[name]) {
+				return fmt.Sprintf("%s has the row %+v, want Envoy at %v", name, row, want[name])
+			}
+		}
+		return ""
+	}
+	await := func(h *harness, want map[string][]uint16) {
+		t.Helper()
+		h.wait(func(read statedb.ReadTxn) string { return missing(h, read, want) })
+	}
+	must := func(_ any, err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+
+	// By default, Cilium does not even create the CRDs.
+	api.createAll(t, envoyServices+"---\n{apiVersion: v1, kind: Node, metadata: {name: envoy}}")
+	h := start()
+	await(h, nil)
+
+	api.createAll(t, "", "install/internal/crds/cilium.yaml")
+	api.createAll(t, envoyConfigs)
+	await(h, map[string][]uint16{"shop": {81}})
+
+	label := []byte(`{"metadata": {"labels": {"role": "edge"}}}`)
+	must(api.client.CoreV1().Nodes().Patch(t.Context(), "envoy", types.MergePatchType, label, metav1.PatchOptions{}))
+	both := map[string][]uint16{"shop": {81}, "edge": {80}}
+	await(h, both)
+
+	restarted := start()
+	if problem := missing(restarted, restarted.tables.DB.ReadTxn(), both); problem != "" {
+		t.Errorf("right after a restart, %s", problem)
+	}
+
+	const login = "/apis/cilium.io/v2/namespaces/envoy/ciliumenvoyconfigs/login"
+	must(api.client.CoreV1().RESTClient().Delete().AbsPath(login).DoRaw(t.Context()))
+	await(h, map[string][]uint16{"edge": {80}})
+}
