@@ -25,6 +25,18 @@ metadata: {namespace: envoy, name: global, annotations: {service.cilium.io/globa
 spec: {ports: [{port: 80}]}
 `
 
+// envoyCRD takes a resource, its kind and its scope.
+const envoyCRD = `
+apiVersion: apiextensions.k8s.io/v1
+kind: CustomResourceDefinition
+metadata: {name: %[1]s.cilium.io}
+spec:
+  group: cilium.io
+  names: {plural: %[1]s, kind: %[2]s}
+  scope: %[3]s
+  versions: [{name: v2, served: true, storage: true, schema: {openAPIV3Schema: {type: object, x-kubernetes-preserve-unknown-fields: true}}}]
+`
+
 const envoyConfigs = `
 apiVersion: cilium.io/v2
 kind: CiliumEnvoyConfig
@@ -79,7 +91,8 @@ func testCiliumEnvoy(t *testing.T, shared *harness) {
 	h := start()
 	await(h, nil)
 
-	api.createAll(t, "", "install/internal/crds/cilium.yaml")
+	api.createAll(t, fmt.Sprintf(envoyCRD, "ciliumenvoyconfigs", "CiliumEnvoyConfig", "Namespaced"))
+	api.createAll(t, fmt.Sprintf(envoyCRD, "ciliumclusterwideenvoyconfigs", "CiliumClusterwideEnvoyConfig", "Cluster"))
 	api.createAll(t, envoyConfigs)
 	await(h, map[string][]uint16{"shop": {81}})
 
