@@ -113,6 +113,9 @@ func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
 	}
 
 	b.wantRefusal(t, "a port that the agent has yet to learn")
+	listed := datapath.Exports{datapath.ExportPort(lb.TCP, nodePort): {}, datapath.ExportPort(lb.UDP, nodePort): {}}
+	must(t, b.entry.dp.Scopes().SetOpenPorts(listed, true))
+	b.wantRefusal(t, "a port that is listed before it has a frontend")
 	b.open(t, nil)
 	b.wantRefusal(t, "a port without a backend")
 
@@ -133,6 +136,56 @@ func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
 		wantAdmitted("the pod denies the "+place+" backend", b.peer.node, false)
 		b.enforce(b.peer, policy.Egress, anybody, deny(app("other")))
 		wantAdmitted("the pod allows the "+place+" backend", b.peer.node, true)
+	}
+}
+
+func TestCiliumsEnvoyKeepsItsPorts(t *testing.T) {
+	t.Parallel()
+	b := newCiliumPortsBed(t)
+
+	// The Services of Cilium's Ingress and Gateways need no backend.
+	for what, backend := range map[string]*pod{"with a pod": b.backends["local"], "without a backend": nil} {
+		b.open(t, backend)
+		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+			f := b.entry.outsideFrontend(b.entry.nodePort(), protocol, false)
+			f.Delegates, f.PolicyOnly, f.Routed = true, true, true
+			must(t, b.entry.dp.Frontends().Update(t.Context(), f))
+		}
+		b.wantServer(t, what, b.peer.ns, b.entry.row.Address)
+	}
+}
+
+func TestPeersPodsGetOnlyThePodsOfAMixedPort(t *testing.T) {
+	t.Parallel()
+	b := newCiliumPortsBed(t)
+	server, host := b.backends["remote"], b.entry.asPod(b.entry.ns, b.backends["remote"].node.row.Address)
+	b.open(t, nil)
+
+	for name, c := range map[string]struct {
+		order       []*pod
+		quarantined bool
+	}{
+		"the pod is first":       {order: []*pod{server, host}},
+		"the pod is last":        {order: []*pod{host, server}},
+		"the pod is quarantined": {order: []*pod{host, server}, quarantined: true},
+	} {
+		for _, backend := range c.order {
+			for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+				target := b.entry.shopTarget(backend, protocol)
+				target.Quarantined = c.quarantined && backend == server
+				must(t, b.entry.dp.Targets().Update(t.Context(), target))
+			}
+		}
+
+		// Each connection draws a backend.
+		for range 10 {
+			b.wantServer(t, name, b.peer.ns, server.addr())
+		}
+		b.wantServer(t, name+", for its node", b.peer.node.ns, b.entry.row.Address)
+
+		for _, backend := range c.order {
+			b.entry.deleteOutsideTarget(backend)
+		}
 	}
 }
 
