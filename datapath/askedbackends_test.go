@@ -124,7 +124,7 @@ func (b *portsBed) balancerIP(place string) netip.AddrPort {
 // The receiving cluster has no rule of its own.
 func TestDenyRulesHoldAtLoadBalancerIPsForBackendsElsewhere(t *testing.T) {
 	t.Parallel()
-	test := func(t *testing.T, opts options) {
+	test := func(t *testing.T, opts options, masqueraded bool) {
 		t.Parallel()
 		testenv.Tools(t, "nft")
 		b := newPortsBed(t, opts)
@@ -137,17 +137,24 @@ func TestDenyRulesHoldAtLoadBalancerIPsForBackendsElsewhere(t *testing.T) {
 
 		client.ns.command(t, "ip", "route", "add", outsider(b.peer.addr()).String(), "via", b.entry.row.Address.String())
 		client.masqueradePort81(t)
+		if !masqueraded {
+			client.ns.command(t, "nft", "delete table inet plugin")
+			client.routePodIPs(t, b.entry)
+		}
 		b.entry.askAll(t, datapath.Origins{})
 		must(t, client.dp.Policies().PutOrigins(datapath.Origins{Denials: identity.PodDenials{Egress: true}}))
 
 		b.checkIngressAtBalancerIP(t)
 		b.checkEgressAtBalancerIP(t)
-		b.checkProxyAtBalancerIP(t)
+		if masqueraded { // The proxy knows any other pod by its IP.
+			b.checkProxyAtBalancerIP(t)
+		}
 	}
 
-	t.Run("IPv4", func(t *testing.T) { test(t, options{}) })
+	t.Run("IPv4", func(t *testing.T) { test(t, options{}, true) })
 	if testenv.Includes(t, testenv.TierRelease) {
-		t.Run("IPv6", func(t *testing.T) { test(t, allIPv6) })
+		t.Run("IPv6", func(t *testing.T) { test(t, allIPv6, true) })
+		t.Run("not masqueraded", func(t *testing.T) { test(t, options{}, false) })
 	}
 }
 

@@ -48,14 +48,15 @@ __noinline int pod_tag_write(struct __sk_buff *skb, const struct node *node, __u
 	return bpf_skb_store_bytes(skb, ETH_ALEN, &mac, sizeof(mac), 0) != 0;
 }
 
-/* Like pod_tag_verify, for a claimed pod behind the address of its node; see sender_questions.h. Identities
- * differ between clusters only in the cluster's ID, which that node tells. The address is kept as in
- * client_verify. */
+/* Like pod_tag_verify, for a claimed pod that has come over the network; see sender_questions.h. Identities
+ * differ between clusters only in the cluster's ID, which the source tells: the pod's node, or the pod if this
+ * node has that identity there. The address is kept as in client_verify. */
 static __noinline void asked_tag_verify(struct __sk_buff *skb, __u32 cluster, const struct ip_addr *source)
 {
 	const struct address *known = address_lookup(source);
 	const struct node *node = node_lookup(source);
 	const bool is_ours = is_host_address(source) || (known && known->owner == own_cluster);
+	const __u32 pod = known && !identity_is_reserved(known->identity) ? known->identity : 0;
 	struct pod_mac *mac = pod_mac(skb);
 	__u32 identity;
 
@@ -64,10 +65,10 @@ static __noinline void asked_tag_verify(struct __sk_buff *skb, __u32 cluster, co
 	identity = pod_mac_identity(mac);
 	if (identity_is_reserved(identity))
 		identity = 0;
-	else if (node || is_ours)
+	else if (node || is_host_address(source) || (is_ours && known && known->identity == IDENTITY_REMOTE_NODE))
 		identity = identity_in_cluster(identity, node ? node->cluster : own_cluster);
 	else if (identity_cluster(identity) != cluster)
-		identity = 0;
+		identity = (__u16)pod == (__u16)identity ? pod : 0;
 	pod_mac_set_identity(mac, identity);
 
 	mac->flags |= POD_TAG_CLAIMED;

@@ -88,12 +88,12 @@ static __always_inline int l3_drop(struct __sk_buff *skb, enum drop_reason reaso
 	return drop(skb, reason, direction);
 }
 
-/* Reports whether a packet without a header is from a node that sender_questions.h asks. */
+/* Reports whether a packet without a header is from an address that sender_questions.h asks about. */
 __noinline int l3_is_from_asked_node(struct __sk_buff *skb)
 {
 	struct ip_ends ends;
 
-	return ip_ends_load(skb, 0, &ends) && asked_entry_at(&ends.src);
+	return ip_ends_load(skb, 0, &ends) && asked_node_at(&ends.src);
 }
 
 /* Chained mode: returns the identity of the own cluster's pod that has sent a packet through the primary

@@ -82,8 +82,9 @@ __noinline int take_asked_sender(struct __sk_buff *skb)
 		return 0;
 	origin_clear(skb);
 
+	/* A chained cluster's own pods are tagged for their addresses. */
 	source = address_lookup(&work->packet.tuple.src);
-	return source && !identity_is_reserved(source->identity) ? 0 : pod | SENDER_FLAGS;
+	return source && source->owner == chained_cluster && !identity_is_reserved(source->identity) ? 0 : pod | SENDER_FLAGS;
 }
 
 /* Like take_asked_sender, for a backend's node. That must understand such a sender, and learns of no

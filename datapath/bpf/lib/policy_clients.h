@@ -31,8 +31,13 @@ static __always_inline bool is_from_network(const struct question *q)
 /* Turns the question about a masqueraded pod into that about the external client. */
 static __noinline void question_externalize(struct question *q)
 {
+	const bool has_source = is_from_network(q);
+
 	q->identity = IDENTITY_WORLD;
 	q->began &= ~SENDER_FLAGS;
+	if (has_source)
+		return;
+
 	if (!(q->began & SOURCE_HIDDEN))
 		peer_client_masquerade(&q->peer.address, address_lookup(&q->peer.address));
 	else if (is_at_node_address(q))

@@ -1,9 +1,10 @@
 /* The pod behind a node's address, in a packet that has come over the network.
  *
  * A pod's connection to a load balancer's IP does not take the tunnel, so it arrives from its node's
- * address. While a rule of the mesh denies pods, the receiver sends such a SYN or datagram through the
- * tunnel to that node, which returns it with the sender; see sent_packets.h. The packet then arrives
- * on its link again, with a tag of origins.h. See docs/develop/netfilter.md. */
+ * address, or from its own if that is not masqueraded. While a rule of the mesh denies pods, the receiver
+ * sends such a SYN or datagram through the tunnel to the pod's node, which returns it with the sender; see
+ * sent_packets.h. The packet then arrives on its link again, with a tag of origins.h. See
+ * docs/develop/netfilter.md. */
 #pragma once
 
 #include "addresses.h"
@@ -55,12 +56,35 @@ static __noinline const struct address *asked_entry_at(const struct ip_addr *a)
 	return bpf_map_lookup_elem(&addresses, &key);
 }
 
-static __noinline const struct node *asked_node_at(const struct ip_addr *a)
+/* Returns the address map's entry for another node's pod or pod CIDR, or NULL. The real IP behind an alias
+ * has none, because it may be another machine's. A chained cluster knows its own pods by their addresses. */
+static __noinline const struct address *pod_entry_at(const struct ip_addr *a)
+{
+	const struct address *address = address_lookup(a);
+
+	if (!address || address->kind != ADDRESS_REMOTE || address->owner == chained_cluster)
+		return NULL;
+	return address->identity && identity_is_reserved(address->identity) ? NULL : address;
+}
+
+static __noinline const struct node *node_of_entry(const struct address *entry)
+{
+	return node_lookup(&entry->tunnel);
+}
+
+/* Returns the node that answers for a source address, or NULL. */
+static __always_inline const struct node *asked_node_at(const struct ip_addr *a)
 {
 	const struct address *entry = asked_entry_at(a);
-	const struct node *node = entry ? node_lookup(&entry->tunnel) : NULL;
+	const struct node *node;
+
+	if (!entry) {
+		entry = pod_entry_at(a);
+		return entry && asked_entry_at(&entry->tunnel) ? node_of_entry(entry) : NULL;
+	}
 
 	/* A peer must not get another machine's packets by claiming its address. */
+	node = node_of_entry(entry);
 	if (!node || node_is_unproven(node))
 		return NULL;
 	return node->cluster == own_cluster || !(node->flags & NODE_RANGES) || node_is_at_address(node) ? node : NULL;
@@ -321,17 +345,17 @@ static __noinline __be32 local_address_of(const struct node *node, __u32 identit
 }
 
 /* Returns the origin that an answer names. A node can name only its own cluster's pods. */
-static __always_inline __u64 answer_origin(const struct __sk_buff *skb, const struct node *node, __u16 named, __be32 v4)
+static __always_inline __u64 answer_origin(const struct nat_work *work, const struct node *node, __u16 named, __be32 v4)
 {
 	const __u32 identity = identity_in_cluster(named, node->cluster);
 
 	if (identity_is_reserved(named))
 		return named == IDENTITY_HOST ? 0 : ORIGIN_UNKNOWN_POD;
 	if (!(setting(SETTING_ORIGINS) & ORIGINS_OF_OUTSIDERS) || node->cluster == own_cluster ||
-	    skb->protocol != bpf_htons(ETH_P_IP))
+	    work->headers.version != 4 || v4 == ip_addr_to_v4(&work->key.src))
 		return origin_make(ORIGIN_TAGGED | ORIGIN_SUSPECTED, identity);
 
-	/* Rules may deny the node's address too, and only the pod's address leads to both. */
+	/* The pod is masqueraded. Rules may deny the node's address too, and only the pod's address leads to both. */
 	v4 = local_address_of(node, identity, v4);
 	return v4 ? origin_make(ORIGIN_TAGGED | ORIGIN_SUSPECTED | ORIGIN_ADDRESS, v4) : ORIGIN_UNKNOWN_POD;
 }
@@ -401,7 +425,7 @@ __noinline int answer_accept(struct __sk_buff *skb, const struct ip_addr *from)
 
 	/* Within a chained cluster, origins.h names the backends. */
 	needs_backend = (header.flags & ANSWER_NEEDS_BACKEND) && node->cluster != chained_cluster;
-	answer_apply(skb, work, answer_origin(skb, node, bpf_ntohs(header.identity), header.v4), needs_backend);
+	answer_apply(skb, work, answer_origin(work, node, bpf_ntohs(header.identity), header.v4), needs_backend);
 	skb->mark = MARK_ASKED;
 	return 0;
 }
