@@ -102,10 +102,18 @@ func (e *explainer) answer(ctx context.Context, from namedEnd, tr trace) (api.Po
 		if !side.Allowed {
 			continue
 		}
-		s, err := e.evaluateSide(ctx, c)
+		verdict, err := e.evaluateSide(ctx, c)
 		if err != nil {
 			return a, err
 		}
+		s := verdict.Side
+		if verdict.ByEgress {
+			side = &a.Egress
+		}
+		if !side.Allowed {
+			continue
+		}
+
 		// Only a rule denies the backend behind a node's port. Otherwise the verdict for that node stands.
 		if c.Direction == policy.Egress && c.Entry != "" && (s.Allowed || s.Rule == "") {
 			side.Audit = cmp.Or(side.Audit, s.Audit)
@@ -134,59 +142,63 @@ func (e *explainer) answer(ctx context.Context, from namedEnd, tr trace) (api.Po
 }
 
 // evaluateAny returns the first verdict that allows, or else the last.
-func (e *explainer) evaluateAny(ctx context.Context, checks []check) (s api.PolicySide, err error) {
+func (e *explainer) evaluateAny(ctx context.Context, checks []check) (_ api.PolicySide, err error) {
+	var verdict peerResponse
 	for _, c := range checks {
-		s, err = e.evaluateSide(ctx, c)
-		if err != nil || s.Allowed {
+		verdict, err = e.evaluateSide(ctx, c)
+		if err != nil || verdict.Side.Allowed {
 			break
 		}
 	}
-	return s, err
+	return verdict.Side, err
 }
 
 // evaluateSide evaluates a check, in its subject's cluster.
-func (e *explainer) evaluateSide(ctx context.Context, c check) (api.PolicySide, error) {
+func (e *explainer) evaluateSide(ctx context.Context, c check) (a peerResponse, err error) {
 	cluster := c.subject.Cluster
 	if c.subject.Kind == policy.RemoteNode {
 		cluster = c.subject.node.Cluster
 	}
 	switch {
 	case cluster == "" || cluster == e.cluster:
-		return e.evaluate(c.sideQuestion)
+		a.Side, err = e.evaluate(c.sideQuestion)
+		return a, err
 	case e.peer != "" && cluster != e.peer: // A peer must not learn a third cluster's policies from this one.
-		return api.PolicySide{Allowed: true, Why: "a third cluster decides this: ask cluster " + e.cluster}, nil
+		a.Side = api.PolicySide{Allowed: true, Why: "a third cluster decides this: ask cluster " + e.cluster}
+		return a, nil
 	}
-	a, err := e.queryPeer(ctx, cluster, peerRequest{Side: &c.sideQuestion})
+	a, err = e.queryPeer(ctx, cluster, peerRequest{Side: &c.sideQuestion})
 	if err != nil {
-		return a.Side, api.Unavailable("query cluster %s for the policies of %s: %w", cluster, c.subject.name, err)
+		return a, api.Unavailable("query cluster %s for the policies of %s: %w", cluster, c.subject.name, err)
 	}
-	return a.Side, nil
+	return a, nil
 }
 
 // sideForPeer answers a peer, which does not know this cluster's node ports and
 // Gateways. For a connection to a node it gets the first denial behind them.
-func (e *explainer) sideForPeer(ctx context.Context, q sideQuestion) (api.PolicySide, error) {
+func (e *explainer) sideForPeer(ctx context.Context, q sideQuestion) (peerResponse, error) {
 	from, errFrom := e.locate(q.From, q.IPv6)
 	to, errTo := e.locate(q.To, q.IPv6)
 	if err := errors.Join(errFrom, errTo); err != nil {
-		return api.PolicySide{}, err
+		return peerResponse{}, err
 	}
 	firstLeg := !q.Proxied && q.Relay == "" && from.Kind != policy.Gateway
 	if !firstLeg || q.Direction != policy.Ingress || to.Kind != policy.RemoteNode || to.node.Cluster != e.cluster {
-		return e.evaluate(q)
+		s, err := e.evaluate(q)
+		return peerResponse{Side: s}, err
 	}
 	traces, err := e.toAddress(trace{leg: q, from: from, egressChecked: true}, to)
 	if err != nil {
-		return api.PolicySide{Why: err.Error()}, nil
+		return peerResponse{Side: api.PolicySide{Why: err.Error()}}, nil
 	}
 	all, err := e.answers(ctx, from, traces)
 	if err != nil {
-		return api.PolicySide{}, err
+		return peerResponse{}, err
 	}
 	first := all[max(0, slices.IndexFunc(all, func(a api.PolicyAnswer) bool { return !a.Allowed }))]
 	if !first.Egress.Allowed {
 		first.Egress.Why = "the client's own egress rules apply behind this port: " + first.Egress.Why
-		return first.Egress, nil
+		return peerResponse{Side: first.Egress, ByEgress: true}, nil
 	}
-	return first.Ingress, nil
+	return peerResponse{Side: first.Ingress}, nil
 }

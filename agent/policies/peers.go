@@ -20,7 +20,11 @@ type peerRequest struct {
 }
 
 type peerResponse struct {
-	Side   api.PolicySide   `json:"side,omitzero"`
+	Side api.PolicySide `json:"side,omitzero"`
+	// ByEgress means that Side is a denial by the client's own egress rules, which the peer has found
+	// behind its port while it was asked about ingress.
+	ByEgress bool `json:"byEgress,omitempty"`
+
 	Status api.PolicyStatus `json:"status,omitzero"`
 	Error  string           `json:"error,omitempty"`
 }
@@ -51,9 +55,9 @@ func (p *Policies) Answer(ctx context.Context, cluster string, text []byte) ([]b
 	case q.Side != nil && !p.synced():
 		err = errors.New(notSyncedMessage)
 	case q.Side != nil && !export.All():
-		a.Side = p.newExplainer(ctx, now, cluster).sideForScopedPeer(ctx, *q.Side, export)
+		a = p.newExplainer(ctx, now, cluster).sideForScopedPeer(ctx, *q.Side, export)
 	case q.Side != nil:
-		a.Side, err = p.newExplainer(ctx, now, cluster).sideForPeer(ctx, *q.Side)
+		a, err = p.newExplainer(ctx, now, cluster).sideForPeer(ctx, *q.Side)
 	default:
 		var s api.PolicyStatus
 		s, err = p.statusOf(ctx, now)

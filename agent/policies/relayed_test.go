@@ -95,11 +95,37 @@ func (n *testNode) askedByWest(q sideQuestion) (allowed bool) {
 		n.Fatal(err)
 	}
 
-	s, err := n.newExplainer(n.Context(), now, "west").sideForPeer(n.Context(), q)
+	a, err := n.newExplainer(n.Context(), now, "west").sideForPeer(n.Context(), q)
 	if err != nil {
 		n.Fatal(err)
 	}
-	return s.Allowed
+	return a.Side.Allowed
+}
+
+func TestExplainBlamesEgressForADenialBehindAPeersPort(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		n.withPorts()
+
+		// West denies its pod the backend behind east's port.
+		n.Policies.cfg.Ask = func(context.Context, string, []byte) ([]byte, error) {
+			return []byte(`{"side": {"rule": "egressDeny[0]"}}`), nil
+		}
+		q := sideQuestion{Direction: policy.Ingress}
+		q.From, q.To, q.Port, q.Protocol = "west/default/guest", "node/east/node2", 30080, "TCP"
+		question, _ := json.Marshal(peerRequest{Side: &q})
+		response, err := n.Answer(n.Context(), "west", question)
+		if err != nil {
+			n.Fatal(err)
+		}
+
+		// The clusters change places, and east gets that response.
+		n.Policies.cfg.Ask = func(context.Context, string, []byte) ([]byte, error) { return response, nil }
+		for _, a := range n.wantWays("client node/west/node1 30080", "-node/west/node1") {
+			if a.Egress.Allowed || a.Egress.Rule != "egressDeny[0]" || !a.Ingress.Allowed {
+				n.Errorf("egress is %+v, and ingress %+v", a.Egress, a.Ingress)
+			}
+		}
+	})
 }
 
 func TestDenyRulesAtOtherNodesPorts(t *testing.T) {

@@ -18,20 +18,25 @@ func (v view) exportsTo(peer string) scope.Namespaces { return v.Exports(v.read,
 
 // sideForScopedPeer is sideForPeer for such a peer. A hidden pod gets the same
 // response as one that does not exist.
-func (e *explainer) sideForScopedPeer(ctx context.Context, q sideQuestion, export scope.Namespaces) api.PolicySide {
+func (e *explainer) sideForScopedPeer(ctx context.Context, q sideQuestion, export scope.Namespaces) peerResponse {
 	for _, name := range []string{q.From, q.To} {
 		if end, err := e.locate(name, q.IPv6); err != nil || !e.showsEnd(end, export) {
-			return api.PolicySide{Why: "the scope that cluster " + e.cluster + " exports has no such endpoint"}
+			return peerResponse{Side: api.PolicySide{Why: "the scope that cluster " + e.cluster + " exports has no such endpoint"}}
 		}
 	}
-	s, err := e.sideForPeer(ctx, q)
+
+	a, err := e.sideForPeer(ctx, q)
+	why := "cluster " + e.cluster + " denies it; its scope hides the rules"
 	switch {
 	case err != nil:
-		return api.PolicySide{Why: "cluster " + e.cluster + " cannot evaluate this; run policy explain there"}
-	case s.Allowed:
-		return api.PolicySide{Allowed: true, Why: "cluster " + e.cluster + " allows it; its scope hides the rules"}
+		why = "cluster " + e.cluster + " cannot evaluate this; run policy explain there"
+	case a.Side.Allowed:
+		why = "cluster " + e.cluster + " allows it; its scope hides the rules"
+	case a.ByEgress:
+		why = "the client's own egress rules deny the backend; the scope of cluster " + e.cluster + " hides the details"
 	}
-	return api.PolicySide{Why: "cluster " + e.cluster + " denies it; its scope hides the rules"}
+	a.Side = api.PolicySide{Allowed: err == nil && a.Side.Allowed, Why: why}
+	return a
 }
 
 // showsEnd hides the pods of third clusters too.
@@ -60,5 +65,5 @@ func withoutDetails(a peerResponse, cluster string) peerResponse {
 		}
 		s.Policies = append(s.Policies, one)
 	}
-	return peerResponse{Side: a.Side, Status: s}
+	return peerResponse{Side: a.Side, ByEgress: a.ByEgress, Status: s}
 }
