@@ -96,6 +96,26 @@ const (
 	ackWait = 250 * time.Millisecond
 )
 
+// slowConnect is the wait for a backend after which a request is sent only if its client is still
+// there. Before that, a client that does not await its response is served as without a proxy.
+const slowConnect = 500 * time.Millisecond
+
+// clientGaveUp reports whether the client has left while the proxy was connecting. That can take many
+// seconds if a policy drops the SYNs, and the client has then seen its request fail. Over TLS, a
+// half-close cannot be probed, and counts as leaving.
+func (x *transfer) clientGaveUp() bool {
+	c := x.c
+	if c.conn == nil || time.Since(x.record.Began) < slowConnect || !c.sentFIN() {
+		return false
+	}
+	if c.Encrypted() {
+		return true
+	}
+
+	x.probed = true
+	return !x.probe.mayBeWaiting(&c.link) || c.rejectsData()
+}
+
 // sentFIN reports whether the client has closed at least its direction.
 func (l *link) sentFIN() bool { return l.poll(unix.POLLRDHUP) != 0 }
 

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/lb/l7/balance"
+	"causeway/lb/l7/state"
 )
 
 // A backend sees its client disconnect as promptly as without a proxy.
@@ -97,6 +99,40 @@ func TestHalfClosed(t *testing.T) {
 	if responses, end := p.raw(t, "POST / HTTP/1.1\r\nHost: a\r\n\r\n"); fmt.Sprint(responses) != "[200 0 <nil>]" ||
 		end != io.EOF {
 		t.Errorf("%q, %v", responses, end)
+	}
+}
+
+// A policy may drop the proxy's SYNs until after the client has given up.
+func TestRequestIsNotSentAfterItsClientGaveUp(t *testing.T) {
+	for _, leaves := range []bool{true, false} {
+		arrived := make(chan bool, 1)
+		p := start(t, nil, listen(t, func(c net.Conn) {
+			_, err := http.ReadRequest(bufio.NewReader(c))
+			arrived <- err == nil
+			io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
+		}))
+
+		dial, closed := p.env.Dial, make(chan struct{})
+		p.env.Dial = func(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
+			<-time.After(slowConnect) // the network's delay
+			<-closed
+			return dial(ctx, e, pod)
+		}
+
+		c := p.dial(t)
+		io.WriteString(c, "POST / HTTP/1.1\r\nHost: a\r\n\r\n")
+		c.CloseWrite()
+		if leaves {
+			c.Close()
+		}
+		close(closed)
+
+		if got := testenv.Receive(t, "the backend's connection", arrived); got == leaves {
+			t.Errorf("leaves %t: the request has arrived = %t", leaves, got)
+		}
+		if responses, _ := readResponses(c); !leaves && fmt.Sprint(responses) != "[200 ok]" {
+			t.Errorf("a half-closed client got %q", responses)
+		}
 	}
 }
 

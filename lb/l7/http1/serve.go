@@ -116,7 +116,7 @@ func (c *conn) write(p []byte) (int, error) {
 	if c.timedOut() || c.ended.Load() {
 		fd = noFD // Go's poller then returns the deadline error.
 	}
-	if x := c.x; x != nil && x.toHTTP2 {
+	if x := c.x; x != nil && (x.toHTTP2 || x.probed) {
 		return x.probe.write(&c.link, fd, p, x.record.Status != 0)
 	}
 	return c.writeAt(fd, p)

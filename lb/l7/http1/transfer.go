@@ -29,7 +29,8 @@ type transfer struct {
 	delivery delivery
 
 	toHTTP2 bool     // the backends speak HTTP/2
-	probe   finProbe // only for such backends
+	probe   finProbe // only for such backends, or if probed is set
+	probed  bool     // the client has sent a FIN during a slow connection attempt
 
 	plan  *exchange.Plan // nil without a router
 	spare *exchange.Plan // kept for later requests
@@ -150,6 +151,13 @@ func (x *transfer) run() {
 		}
 		if !u.reused && !x.toHTTP2 {
 			x.attempt.Dialed()
+		}
+		if (tries > 0 || !u.reused) && x.clientGaveUp() {
+			u.close()
+			x.attempt.End(balance.Neutral)
+			x.record.Local = "client gone"
+			c.abort()
+			return
 		}
 		c.setUpstream(u)
 		x.armTry()
