@@ -192,7 +192,7 @@ func (*simKernel) PutNodeAddresses(map[netip.Addr]identity.Number) error        
 func (*simKernel) PutAuthRoles(map[identity.Number]datapath.AuthRole, bool) error        { return nil }
 func (*simKernel) PutOrigins(datapath.Origins) error                                     { return nil }
 func (*simKernel) AsksNodes() bool                                                       { return false }
-func (*simKernel) PutAskedNodes(map[netip.Addr]netip.Addr, bool) error                   { return nil }
+func (*simKernel) PutAskedNodes(map[netip.Addr]datapath.AskedNode, bool) error           { return nil }
 func (*simKernel) CacheAnswers() error                                                   { return nil }
 func (*simKernel) Readmit(map[int]map[policy.ID]policy.Pattern) error                    { return nil }
 func (*simKernel) Attach(int) error                                                      { return nil }

@@ -28,7 +28,7 @@ type AddressMap struct {
 	// held has the owners of the IPs of Hold.
 	held map[bpfAddressKey]identity.ClusterID
 	// asked has the entries of PutAskedNodes. It is read with the blackholes.
-	asked map[netip.Addr]netip.Addr
+	asked map[netip.Addr]AskedNode
 	// keys and values are the buffers of UpdateAll.
 	keys   []bpfAddressKey
 	values []bpfAddress
@@ -275,12 +275,12 @@ func (m *AddressMap) findBlackholes() (err error) {
 		return nil
 	}
 	found, others := map[bpfAddressKey]bool{}, map[bpfAddressKey]identity.ClusterID{}
-	asked := map[netip.Addr]netip.Addr{}
+	asked := map[netip.Addr]AskedNode{}
 	for k, v := range m.t.scan(&err) {
 		_, held := m.held[k]
 		switch {
 		case k.Cluster == askedNodesSpace:
-			asked[k.Address.addr()] = v.Tunnel.addr()
+			asked[k.Address.addr()] = AskedNode{Address: v.Tunnel.addr(), DeniesEgress: v.Identity == askedDeniesEgress}
 		case !v.blackhole():
 			others[k] = identity.ClusterID(v.Owner)
 		case !held: // Otherwise it would outlast the hold.

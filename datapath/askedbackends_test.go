@@ -15,10 +15,10 @@ import (
 
 // askAll has a node ask every other one, as its agent does while a rule of the mesh denies pods.
 func (n *node) askAll(t *testing.T, origins datapath.Origins) {
-	all := map[netip.Addr]netip.Addr{}
+	all := map[netip.Addr]datapath.AskedNode{}
 	for _, other := range n.mesh.nodes {
 		if other != n {
-			all[other.row.Address] = other.row.Address
+			all[other.row.Address] = datapath.AskedNode{Address: other.row.Address, DeniesEgress: other.dp.Policies().Denials().Egress}
 		}
 	}
 
@@ -107,6 +107,90 @@ func TestEgressDenyRulesWithUnknownSendersAndHiddenPods(t *testing.T) {
 			n.limit(t, peer)
 		}
 		route{b.foe, b.ips[0]}.wantServed(t, 1)
+	})
+}
+
+// wantWithheld sends datagrams along a route until its receiver drops one for the lack of an answer.
+func (b *balancerBed) wantWithheld(s *sink, r route, size int) {
+	t, home := b.t, b.server.node
+	t.Helper()
+	before := home.drops(datapath.DropNoTunnel)
+	testenv.Eventually(t, "a datagram from "+r.String()+" is dropped", func() bool {
+		r.send(t, size).Close()
+		return len(s.arrivals) > 0 || home.drops(datapath.DropNoTunnel) > before
+	})
+
+	if len(s.arrivals) > 0 {
+		t.Fatalf("an unchecked datagram from %s has arrived", r)
+	}
+}
+
+func TestSilentNodeReachesNoPodUnderEgressDenyRules(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	t.Parallel()
+	for name, chained := range map[string]bool{"cni": false, "chained": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			newSilentBalancerBed(t, options{chained: chained}).testSilentNode()
+		})
+	}
+}
+
+func (b *balancerBed) testSilentNode() {
+	t, home, peer := b.t, b.server.node, b.foe.node
+	backend := netip.AddrPortFrom(b.server.addr(), 7080)
+	s := newSink(t, b.server.ns, backend)
+	b.server.ns.do(t, func() {
+		l, err := net.Listen("tcp", backend.String())
+		must(t, err)
+		t.Cleanup(func() { l.Close() })
+	})
+
+	// The tunnel depends on servers in the host's network, such as etcd.
+	onHost := &pod{node: home, ns: home.ns, row: identity.Endpoint{Address: home.row.Address}}
+	onHost.serveIdentify()
+	toHost := route{b.host, netip.AddrPortFrom(b.ips[1].Addr().Next(), 81)}
+	peer.ns.command(t, "ip", "route", "add", toHost.to.Addr().String(), "via", home.row.Address.String())
+	if b.m.options.chained {
+		home.balanceAsKubeProxy(t, toHost.to, onHost)
+	} else {
+		home.openOutside(toHost.to, true, onHost) // This makes it another Service.
+	}
+
+	b.denyEgress()
+	peer.blockTunnel(t)
+	denied, allowed := route{b.foe, b.ips[0]}, route{b.friend, b.ips[0]}
+	b.wantWithheld(s, denied, 1)
+	if denied.from.ns.connects(t, denied.to) {
+		t.Errorf("TCP from %s connects", denied)
+	}
+	toHost.source(t)
+
+	peer.ns.command(t, "nft", "delete table inet cut")
+	testenv.Eventually(t, allowed.String()+" connects again", func() bool { return allowed.from.ns.connects(t, allowed.to) })
+	s.wantDelivered(t, allowed, 101)
+}
+
+// A tunnel over IPv6 cannot return such a datagram. Only a chained pod has an MTU that allows it.
+func TestEgressDenyRulesStopDatagramsThatExceedTheTunnel(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	t.Parallel()
+	opts := allIPv6
+	opts.chained = true
+	b := newSilentBalancerBed(t, opts)
+	s := newSink(t, b.server.ns, netip.AddrPortFrom(b.server.addr(), 7080))
+	b.denyEgress()
+
+	const size = 1450
+	b.wantWithheld(s, route{b.foe, b.ips[0]}, size)
+
+	// An allowed flow loses only its start.
+	conn := route{b.friend, b.ips[0]}.send(t, size)
+	defer conn.Close()
+	testenv.Eventually(t, "an allowed datagram arrives", func() bool {
+		_, err := conn.Write(make([]byte, size))
+		must(t, err)
+		return len(s.arrivals) > 0
 	})
 }
 
@@ -282,7 +366,7 @@ func TestDenyRulesHoldOnAnL3Interface(t *testing.T) {
 		b.wantServed(b.foe)
 
 		askAtVPNAddress := func() {
-			must(t, home.dp.Policies().PutAskedNodes(map[netip.Addr]netip.Addr{far: peer.row.Address}, false))
+			must(t, home.dp.Policies().PutAskedNodes(map[netip.Addr]datapath.AskedNode{far: {Address: peer.row.Address}}, false))
 		}
 		b.enforce(false, denyFoe())
 		askAtVPNAddress()

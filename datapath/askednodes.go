@@ -8,11 +8,24 @@ import (
 // The programs ask a node about the packets that come from its addresses over the network. The
 // address map has those in a space of its own, to save them a map. See bpf/lib/sender_questions.h.
 
-const askedNodesSpace = 0xfc
+const (
+	askedNodesSpace = 0xfc
+	// askedDeniesEgress takes the place of an entry's identity.
+	askedDeniesEgress = 1
+)
 
-// PutAskedNodes adds addresses, each with the underlay address of the node that answers for it.
+// AskedNode is a node that answers for an address.
+type AskedNode struct {
+	// Address is its underlay address.
+	Address netip.Addr
+	// DeniesEgress means that an egress rule of its cluster denies pods. Without its answer, its
+	// packets then reach no pod.
+	DeniesEgress bool
+}
+
+// PutAskedNodes adds addresses, each with the node that answers for it and for its pods' addresses.
 // With replace, it removes all others, also those of the previous agent. It may be called without Open.
-func (p *Policies) PutAskedNodes(nodes map[netip.Addr]netip.Addr, replace bool) error {
+func (p *Policies) PutAskedNodes(nodes map[netip.Addr]AskedNode, replace bool) error {
 	m := p.d.addresses
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -27,7 +40,7 @@ func (p *Policies) PutAskedNodes(nodes map[netip.Addr]netip.Addr, replace bool) 
 		}
 	}
 	for a := range m.asked {
-		if replace && !nodes[a].IsValid() {
+		if replace && !nodes[a].Address.IsValid() {
 			errs = append(errs, m.deleteAsked(a))
 		}
 	}
@@ -50,11 +63,17 @@ func askedNodeKey(a netip.Addr) bpfAddressKey {
 }
 
 // The caller of putAsked and deleteAsked holds m.mu.
-func (m *AddressMap) putAsked(a, node netip.Addr) error {
+func (m *AddressMap) putAsked(a netip.Addr, node AskedNode) error {
 	key := askedNodeKey(a)
-	err := m.t.write(key, bpfAddress{
-		Owner: uint8(m.owner), Kind: uint8(bpfAddressKindADDRESS_REMOTE), PrefixLen: uint8(key.PrefixLen), Tunnel: toIP(node),
-	})
+	entry := bpfAddress{
+		Owner: uint8(m.owner), Kind: uint8(bpfAddressKindADDRESS_REMOTE), PrefixLen: uint8(key.PrefixLen),
+		Tunnel: toIP(node.Address),
+	}
+	if node.DeniesEgress {
+		entry.Identity = askedDeniesEgress
+	}
+
+	err := m.t.write(key, entry)
 	if err == nil {
 		m.asked[a] = node
 	}

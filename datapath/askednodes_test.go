@@ -117,9 +117,9 @@ func (b *balancerBed) enforce(isolates bool, rules ...policy.Rule) {
 	spec := policy.Spec{Isolates: [2]bool{policy.Ingress: isolates}, Rules: rules}
 	b.server.enforceRoles(b.t, spec, map[*pod]string{b.friend: "friend", b.foe: "foe"})
 
-	all := map[netip.Addr]netip.Addr{}
+	all := map[netip.Addr]datapath.AskedNode{}
 	for _, n := range b.m.nodes {
-		all[n.row.Address] = n.row.Address
+		all[n.row.Address] = datapath.AskedNode{Address: n.row.Address}
 	}
 	for _, n := range b.m.nodes[:2] {
 		must(b.t, n.dp.Policies().PutOrigins(b.origins))
@@ -228,6 +228,10 @@ func TestAskedPodsKeepTheirNodesRules(t *testing.T) {
 	})
 }
 
+func (n *node) blockTunnel(t *testing.T) {
+	n.ns.command(t, "nft", "table inet cut { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }")
+}
+
 func TestSilentNodeFailsClosedOnlyUnderDenyRules(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
@@ -236,7 +240,7 @@ func TestSilentNodeFailsClosedOnlyUnderDenyRules(t *testing.T) {
 		onPort := denyFoe()
 		onPort.Ports = []policy.Port{{Protocol: policy.TCP, First: 7081, Last: 7081}}
 		b.enforce(false, onPort)
-		peer.ns.command(t, "nft", "table inet cut { chain in { type filter hook input priority 0; udp dport 4789 drop; }; }")
+		peer.blockTunnel(t)
 
 		// The first SYN is lost, and its retransmission goes ahead.
 		for _, r := range b.routesOf(b.foe) {
@@ -278,7 +282,7 @@ func TestDenyRulesHoldAtASecondaryIP(t *testing.T) {
 		b.wantServed(b.foe)
 
 		b.enforce(false, denyFoe())
-		must(t, home.dp.Policies().PutAskedNodes(map[netip.Addr]netip.Addr{source: other.row.Address}, false))
+		must(t, home.dp.Policies().PutAskedNodes(map[netip.Addr]datapath.AskedNode{source: {Address: other.row.Address}}, false))
 		b.wantServed(b.friend, &pod{ns: other.ns, row: identity.Endpoint{Address: source}})
 		wantDenied(t, b.m, "a deny rule", b.routesOf(b.foe))
 	})

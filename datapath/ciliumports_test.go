@@ -145,7 +145,9 @@ func TestDenyRulesHoldAtCiliumsLoadBalancerIPs(t *testing.T) {
 	at := netip.AddrPortFrom(outsider(east.row.Address), nodePort)
 	west.ns.command(t, "ip", "route", "add", at.Addr().String(), "via", east.row.Address.String())
 	for _, backend := range b.backends {
-		asked := map[netip.Addr]netip.Addr{west.row.Address: west.row.Address, backend.node.row.Address: backend.node.row.Address}
+		asked := map[netip.Addr]datapath.AskedNode{
+			west.row.Address: {Address: west.row.Address}, backend.node.row.Address: {Address: backend.node.row.Address},
+		}
 		must(t, east.dp.Policies().PutAskedNodes(asked, false))
 		must(t, backend.node.dp.Policies().PutOrigins(datapath.Origins{ByQuestion: true, Peers: true}))
 	}

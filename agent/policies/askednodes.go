@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/policy"
 )
@@ -32,13 +33,14 @@ func answersQuestions(n *identity.Node) bool {
 	return !n.Uninstalled && !n.Path.Indirect() && !ignoresQuestions06(n)
 }
 
-// askedClusters returns which clusters' nodes this node must ask, or nil for none. Any client may get a
-// backend in a cluster that has an ingress rule, but an egress rule concerns only its own cluster's pods.
-func (e *enforcer) askedClusters(v view) func(cluster string) bool {
-	all := podDenials(e.state.policies).Ingress
+// askedClusters returns whether this node must ask all nodes, and the clusters whose nodes it must ask
+// for their egress rules. Any client may get a backend in a cluster that has an ingress rule, but an
+// egress rule concerns only its own cluster's pods.
+func (e *enforcer) askedClusters(v view) (all bool, denyEgress map[string]bool) {
+	all = podDenials(e.state.policies).Ingress
 
 	// Within a chained cluster, nodes name their pods and backends unasked.
-	denyEgress := map[string]bool{}
+	denyEgress = map[string]bool{}
 	if !e.cfg.Node.Chained && podDenials(e.state.policies).Egress {
 		denyEgress[v.cluster] = true
 	}
@@ -52,37 +54,34 @@ func (e *enforcer) askedClusters(v view) func(cluster string) bool {
 			denyEgress[n.Cluster] = true
 		}
 	}
-
-	if !all && len(denyEgress) == 0 {
-		return nil
-	}
-	return func(cluster string) bool { return all || denyEgress[cluster] }
+	return all, denyEgress
 }
 
 // askedNodes maps the addresses that other nodes send from to those nodes. Of a peer's node, only
 // the first address can be proven. A node on an indirect path is listed, although no packet comes from its
 // stand-in address: that tells the datapath that it understands the senders that answers name.
-func (v view) askedNodes(isAsked func(cluster string) bool) map[netip.Addr]netip.Addr {
-	first, others := map[netip.Addr]netip.Addr{}, map[netip.Addr]netip.Addr{}
+func (v view) askedNodes(all bool, denyEgress map[string]bool) map[netip.Addr]datapath.AskedNode {
+	first, others := map[netip.Addr]datapath.AskedNode{}, map[netip.Addr]datapath.AskedNode{}
 	shared := map[netip.Addr]bool{}
 
 	for n := range withPrefix(v, v.Nodes, "") {
-		if n.Local || n.Uninstalled || ignoresQuestions06(n) || !isAsked(n.Cluster) {
+		if n.Local || n.Uninstalled || ignoresQuestions06(n) || (!all && !denyEgress[n.Cluster]) {
 			continue
 		}
-		first[n.Address] = n.Address
+		node := datapath.AskedNode{Address: n.Address, DeniesEgress: denyEgress[n.Cluster]}
+		first[n.Address] = node
 		if n.Cluster != v.cluster {
 			continue
 		}
 
 		for _, a := range append(v.addressesOfNode(n.Name), n.SecondaryIPs...) {
-			shared[a] = shared[a] || (others[a].IsValid() && others[a] != n.Address)
-			others[a] = n.Address
+			shared[a] = shared[a] || (others[a].Address.IsValid() && others[a] != node)
+			others[a] = node
 		}
 	}
 
 	// Nodes behind one NAT share an ExternalIP.
-	maps.DeleteFunc(others, func(a, _ netip.Addr) bool { return shared[a] || !a.IsValid() })
+	maps.DeleteFunc(others, func(a netip.Addr, _ datapath.AskedNode) bool { return shared[a] || !a.IsValid() })
 	maps.Copy(others, first)
 	return others
 }
@@ -90,9 +89,9 @@ func (v view) askedNodes(isAsked func(cluster string) bool) map[netip.Addr]netip
 // syncAskedNodes follows changes of the policies and the nodes. The previous agent's entries stay
 // until the peers have been read.
 func (e *enforcer) syncAskedNodes(v view) {
-	var nodes map[netip.Addr]netip.Addr
-	if isAsked := e.askedClusters(v); isAsked != nil {
-		nodes = v.askedNodes(isAsked)
+	var nodes map[netip.Addr]datapath.AskedNode
+	if all, denyEgress := e.askedClusters(v); all || len(denyEgress) > 0 {
+		nodes = v.askedNodes(all, denyEgress)
 	}
 
 	synced := e.allSynced()

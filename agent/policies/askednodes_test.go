@@ -8,6 +8,7 @@ import (
 	"slices"
 	"testing"
 
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/version"
 	"causeway/lb"
@@ -32,7 +33,9 @@ func TestNodesAreAskedWhileARuleDeniesPods(t *testing.T) {
 		put(n, n.tables.Nodes, identity.Node{Cluster: "west", Name: "old", Address: peer.Next(), Release: version.Previous})
 
 		n.apply(cnp("friend", denyGuest))
-		want := map[netip.Addr]netip.Addr{own: own, secondary: own, own.Next(): own.Next(), peer: peer}
+		want := map[netip.Addr]datapath.AskedNode{
+			own: {Address: own}, secondary: {Address: own}, own.Next(): {Address: own.Next()}, peer: {Address: peer},
+		}
 		if !maps.Equal(n.kernel.asked, want) || !n.kernel.origins.ByQuestion {
 			n.Errorf("the kernel asks %v for %+v, want %v", n.kernel.asked, n.kernel.origins, want)
 		}
@@ -77,6 +80,9 @@ func TestNodesAreAskedForPeersRules(t *testing.T) {
 			asked := slices.SortedFunc(maps.Keys(n.kernel.asked), netip.Addr.Compare)
 			if !slices.Equal(asked, c.want) || n.kernel.origins.ByQuestion != (len(c.want) > 0) {
 				n.Errorf("%+v: the kernel asks %v for %+v", c, asked, n.kernel.origins)
+			}
+			if n.kernel.asked[west].DeniesEgress != c.ofWest.Egress || n.kernel.asked[own].DeniesEgress != c.ofOurs.Egress {
+				n.Errorf("%+v: the kernel knows the egress rules as %v", c, n.kernel.asked)
 			}
 			if published != c.ofOurs || n.kernel.origins.Denials != c.ofOurs {
 				n.Errorf("%+v: the node publishes %+v, and the kernel has %+v", c, published, n.kernel.origins.Denials)

@@ -30,7 +30,7 @@ import (
 type fakeKernel struct {
 	roles          map[identity.Number]datapath.AuthRole
 	origins        datapath.Origins
-	asked          map[netip.Addr]netip.Addr
+	asked          map[netip.Addr]datapath.AskedNode
 	loaded, cilium bool
 	sets           map[policy.ID]*policy.Set
 	subjects       map[int]datapath.Subject
@@ -80,10 +80,10 @@ func (k *fakeKernel) PutAuthRoles(roles map[identity.Number]datapath.AuthRole, r
 
 func (k *fakeKernel) AsksNodes() bool { return len(k.asked) > 0 }
 
-func (k *fakeKernel) PutAskedNodes(nodes map[netip.Addr]netip.Addr, replace bool) error {
+func (k *fakeKernel) PutAskedNodes(nodes map[netip.Addr]datapath.AskedNode, replace bool) error {
 	k.locked(func() {
 		if replace || k.asked == nil {
-			k.asked = map[netip.Addr]netip.Addr{}
+			k.asked = map[netip.Addr]datapath.AskedNode{}
 		}
 		maps.Copy(k.asked, nodes)
 	})

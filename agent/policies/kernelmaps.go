@@ -24,7 +24,7 @@ type KernelMaps interface {
 	PutNodeAddresses(map[netip.Addr]identity.Number) error
 	PutAuthRoles(roles map[identity.Number]datapath.AuthRole, replace bool) error
 	PutOrigins(datapath.Origins) error
-	PutAskedNodes(nodes map[netip.Addr]netip.Addr, replace bool) error
+	PutAskedNodes(nodes map[netip.Addr]datapath.AskedNode, replace bool) error
 	AsksNodes() bool
 	CacheAnswers() error
 	Readmit(map[int]map[policy.ID]policy.Pattern) error

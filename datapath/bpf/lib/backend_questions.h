@@ -58,6 +58,8 @@ static __always_inline int backend_question_send(struct __sk_buff *skb, struct n
 			backend_set_allowed(answer);
 			if (!send_ahead(skb, work))
 				return TC_ACT_SHOT;
+		} else {
+			count_drop(DROP_NO_TUNNEL, INGRESS, skb->len);
 		}
 	}
 	return question_transmit(skb, work, node, header, NOTE_PENDING);
@@ -141,12 +143,17 @@ static __always_inline const struct node *asked_peer_at(const struct ip_addr *a)
 }
 
 /* Reports whether the node of the SYN with the tuple work->key must see its SYN-ACK. It must if the
- * answer is gone, because a backend repeats that packet for a minute. */
-static __always_inline bool reply_is_due(struct nat_work *work, const struct node *node)
+ * answer is gone, because a backend repeats that packet for a minute. A silent node is skipped only
+ * if no egress rule can deny the connection. */
+static __always_inline bool reply_is_due(struct __sk_buff *skb, struct nat_work *work, const struct node *node)
 {
 	const struct origin_note *answer = question_note_find(work, NOTE_ANSWERED, ANSWER_LIFETIME);
 
-	return answer ? backend_is_due(answer) : node->mode != NODE_CLOSED && !is_silent(node);
+	if (answer)
+		return backend_is_due(answer);
+	if (node->mode != NODE_CLOSED && !is_silent(node))
+		return true;
+	return node_denies_egress(node) && may_be_between_pods(skb, work, node);
 }
 
 /* Handles a pod's packet with an origin, on its way to a peer's node. Returns PASS if it goes on. */
@@ -159,7 +166,8 @@ __noinline int ask_about_reply(struct __sk_buff *skb, __u64 origin, __u32 link_h
 	if (!work || !packet_parse(skb, &work->headers))
 		return TC_ACT_SHOT;
 	node = asked_peer_at(&work->headers.dst);
-	if (node && reply_key(skb, work) && backend_name(&header, node, origin_identity(origin)) && reply_is_due(work, node)) {
+	if (node && reply_key(skb, work) && backend_name(&header, node, origin_identity(origin)) &&
+	    reply_is_due(skb, work, node)) {
 		header.port = bpf_htons(origin_port(origin));
 		return question_transmit(skb, work, node, &header, NOTE_PENDING_REPLY);
 	}

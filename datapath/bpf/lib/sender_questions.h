@@ -37,6 +37,8 @@
 /* The address space whose entries lead from a node's addresses to the node, if it answers
  * questions; see ../../askednodes.go. */
 #define SPACE_ASKED_NODES 0xfc
+/* Takes the place of such an entry's identity if an egress rule of the node's cluster denies pods. */
+#define ASKED_DENIES_EGRESS 1
 
 /* A node counts as silent by the time that a SYN is retransmitted. */
 #define SILENCE_LIMIT (SECOND * 9 / 10)
@@ -88,6 +90,13 @@ static __always_inline const struct node *asked_node_at(const struct ip_addr *a)
 	if (!node || node_is_unproven(node))
 		return NULL;
 	return node->cluster == own_cluster || !(node->flags & NODE_RANGES) || node_is_at_address(node) ? node : NULL;
+}
+
+static __always_inline bool node_denies_egress(const struct node *node)
+{
+	const struct address *entry = asked_entry_at(&node->address);
+
+	return entry && entry->identity == ASKED_DENIES_EGRESS;
 }
 
 static __noinline bool is_for_frontend(const struct nat_tuple *t)
@@ -156,6 +165,21 @@ static __always_inline bool backend_is_due(const struct origin_note *answer)
 static __always_inline void backend_set_allowed(struct origin_note *answer)
 {
 	answer->backend_allowed = sent_now() ?: 1;
+}
+
+/* Stands in for the answer that a packet with the tuple work->key will not get. If an egress rule may
+ * deny its backend, it then reaches no pod until the node has allowed that. Other servers stay open. */
+static __noinline void answer_presume(struct nat_work *work, const struct node *node)
+{
+	struct origin_note answer = { .origin = ORIGIN_UNKNOWN_POD, .needs_backend = true };
+
+	/* An earlier answer must not expire before the packet has a backend. */
+	if (!node_denies_egress(node) || earlier_answer(work, ANSWER_LIFETIME - SECOND))
+		return;
+
+	answer.written = bpf_ktime_get_coarse_ns();
+	work->key.cluster = NOTE_ANSWERED;
+	bpf_map_update_elem(&origins, &work->key, &answer, BPF_ANY);
 }
 
 /* Counts a question to a node, and reports whether that has stopped answering. */
@@ -257,6 +281,7 @@ static __always_inline int question_send(struct __sk_buff *skb, struct nat_work 
 
 	if (cannot_make_trip(skb, work, node)) {
 		header.flags = QUESTION_CUT;
+		answer_presume(work, node);
 		if (!send_ahead(skb, work))
 			return TC_ACT_SHOT;
 	}
@@ -311,7 +336,11 @@ __noinline int ask_for_sender(struct __sk_buff *skb)
 	if ((!note || note->origin == ORIGIN_UNKNOWN_POD) && node->mode != NODE_CLOSED)
 		return question_send(skb, work, node);
 
-	origin_from_answer(skb, work, note ?: earlier_answer(work, ANSWER_LIFETIME));
+	if (!note) {
+		answer_presume(work, node);
+		note = earlier_answer(work, ANSWER_LIFETIME);
+	}
+	origin_from_answer(skb, work, note);
 	return PASS;
 }
 
@@ -390,6 +419,8 @@ static __noinline void answer_apply(struct __sk_buff *skb, struct nat_work *work
 {
 	struct origin_note answer = { .written = bpf_ktime_get_coarse_ns(), .origin = origin, .needs_backend = needs_backend };
 	const struct origin_note *earlier = earlier_answer(work, ANSWER_LIFETIME);
+	/* In chained mode, the note spares the SYN-ACK its question. */
+	const bool is_needed = work->key.protocol == IPPROTO_UDP || needs_backend || chained_cluster;
 
 	if (earlier && origin == ORIGIN_UNKNOWN_POD && earlier->origin != origin) {
 		origin_from_answer(skb, work, earlier);
@@ -398,10 +429,9 @@ static __noinline void answer_apply(struct __sk_buff *skb, struct nat_work *work
 	if (earlier)
 		answer.backend_allowed = earlier->backend_allowed;
 
-	/* In chained mode, the note spares the SYN-ACK its question. */
+	/* It replaces a presumed answer in any case. */
 	work->key.cluster = NOTE_ANSWERED;
-	if (work->key.protocol == IPPROTO_UDP || needs_backend || chained_cluster)
-		bpf_map_update_elem(&origins, &work->key, &answer, BPF_ANY);
+	bpf_map_update_elem(&origins, &work->key, &answer, is_needed ? BPF_ANY : BPF_EXIST);
 	origin_from_answer(skb, work, &answer);
 }
 
