@@ -155,3 +155,28 @@ func TestExplainAppliesDenyRulesAtALoadBalancerIP(t *testing.T) {
 		}
 	})
 }
+
+func TestExplainAppliesOnlyDenyRulesToAPodThatIsNotMasqueraded(t *testing.T) {
+	onNode(t, func(n *testNode) {
+		n.withPorts()
+		n.Policies.cfg.Masquerades = func(netip.Addr) bool { return false }
+
+		secondary := netip.MustParseAddr("198.18.1.12")
+		n.declare(policy.Document{
+			Cluster: "east", Kind: policy.KindNode, Name: "node2", Addresses: []netip.Prefix{hostPrefix(secondary)},
+		})
+		put(n, n.tables.Nodes, identity.Node{
+			Cluster: "east", Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Local: true, Release: version.Number,
+		})
+
+		const client = "[{fromEndpoints: [{matchLabels: {app: client}}]}]"
+		for rules, want := range map[string]string{
+			"ingress: [{fromEntities: [world]}]":                         "+friend",
+			"ingress: [{fromEntities: [world]}], ingressDeny: " + client: "-friend",
+			"ingress: " + client:                                         "-friend",
+		} {
+			n.apply(cnp("friend", rules))
+			n.wantWays("client 198.18.1.12 30080", want)
+		}
+	})
+}

@@ -25,8 +25,8 @@ type sideQuestion struct {
 	// has given it that node's address too.
 	Translated  bool `json:"translated,omitempty"`
 	Masqueraded bool `json:"masqueraded,omitempty"`
-	// Behind is the pod that has sent outside the tunnel, from the address of its node From. Only deny
-	// rules apply to it.
+	// Behind is the pod that has sent outside the tunnel, from the address of its node From, or
+	// from its own if it is From too. Only deny rules apply to it.
 	Behind string `json:"behind,omitempty"`
 	// Client is the pod or node whose connection the proxy of the cluster Entry has received
 	// at a node port or an external IP. From is then only an address.
@@ -69,6 +69,9 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 	if d == policy.Ingress && q.Behind != "" {
 		if s, denied := e.evaluateBehindNode(q, to); denied {
 			return s, nil
+		}
+		if q.Behind == q.From {
+			from.End = policy.End{Kind: policy.World, Address: from.Address}
 		}
 	}
 	if to.Kind == policy.World && e.gatewayAt(to, q.PolicyQuestion) != nil {
@@ -134,12 +137,21 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 	return enforced, nil
 }
 
-// isMasqueraded reports whether a pod's connection arrives from its node: only
+// bypassesTunnel reports whether a pod's connection to a node takes the network: only
 // the primary addresses of other nodes are reached through the tunnel.
-func (p *Policies) isMasqueraded(from, to *namedEnd) bool {
+func bypassesTunnel(from, to *namedEnd) bool {
 	secondary := to.Kind == policy.RemoteNode && to.identity == identity.Unknown
-	return secondary && from.Kind == policy.Pod && from.node != to.node &&
-		p.cfg.Masquerades != nil && p.cfg.Masquerades(to.Address)
+	return secondary && from.Kind == policy.Pod && from.node != to.node
+}
+
+// isMasqueraded reports whether such a connection arrives from the pod's node.
+func (p *Policies) isMasqueraded(from, to *namedEnd) bool {
+	return bypassesTunnel(from, to) && p.cfg.Masquerades != nil && p.cfg.Masquerades(to.Address)
+}
+
+// keepsOwnIP reports whether it arrives from the pod's own IP.
+func (p *Policies) keepsOwnIP(from, to *namedEnd) bool {
+	return bypassesTunnel(from, to) && p.cfg.Masquerades != nil && !p.cfg.Masquerades(to.Address)
 }
 
 func (v view) isAliased(p *namedEnd) bool {

@@ -185,8 +185,13 @@ func (e *explainer) received(tr trace, to, owner namedEnd) (trace, error) {
 		return tr, err
 	}
 
+	source := "the IP of " + tr.from.name
+	if tr.from.Kind == policy.Pod {
+		source = "its own IP"
+	}
+
 	switch {
-	case tr.from.Kind == policy.Pod:
+	case tr.from.Kind == policy.Pod && !e.keepsOwnIP(&client, &owner):
 		c := tr.newCheck(policy.Egress, to, tr.port)
 		c.Entry, tr.behindPort = e.cluster, &c
 	case client.Kind == policy.Pod && e.namesPod(client):
@@ -196,11 +201,11 @@ func (e *explainer) received(tr trace, to, owner namedEnd) (trace, error) {
 			tr.behindPort = &c
 		}
 		tr.leg.Behind = client.name
-		tr = tr.withStep("it bypasses the tunnel, so it arrives as an external client with the IP of %s, "+
-			"and rules that select the pod can only deny it", tr.from.name)
+		tr = tr.withStep("it bypasses the tunnel, so it arrives as an external client with %s, "+
+			"and rules that select the pod can only deny it", source)
 	case client.Kind == policy.Pod:
-		tr = tr.withStep("it bypasses the tunnel, so it arrives as an external client with the IP of %s, "+
-			"and rules that select the pod do not apply", tr.from.name)
+		tr = tr.withStep("it bypasses the tunnel, so it arrives as an external client with %s, "+
+			"and rules that select the pod do not apply", source)
 	}
 	return tr, nil
 }
