@@ -1,9 +1,10 @@
 /* The pod behind a node's address, in a packet that has come over the network.
  *
  * A pod's connection to a load balancer's IP does not take the tunnel, so it arrives from its node's
- * address. While a rule of the mesh denies pods, the receiver sends such a SYN or datagram through the
- * tunnel to that node, which returns it with the sender; see sent_packets.h. The packet then arrives
- * on its link again, with a tag of origins.h. See docs/develop/netfilter.md. */
+ * address, or from its own if that is not masqueraded. While a rule of the mesh denies pods, the receiver
+ * sends such a SYN or datagram through the tunnel to the pod's node, which returns it with the sender; see
+ * sent_packets.h. The packet then arrives on its link again, with a tag of origins.h. See
+ * docs/develop/netfilter.md. */
 #pragma once
 
 #include "addresses.h"
@@ -36,6 +37,8 @@
 /* The address space whose entries lead from a node's addresses to the node, if it answers
  * questions; see ../../askednodes.go. */
 #define SPACE_ASKED_NODES 0xfc
+/* Takes the place of such an entry's identity if an egress rule of the node's cluster denies pods. */
+#define ASKED_DENIES_EGRESS 1
 
 /* A node counts as silent by the time that a SYN is retransmitted. */
 #define SILENCE_LIMIT (SECOND * 9 / 10)
@@ -55,15 +58,45 @@ static __noinline const struct address *asked_entry_at(const struct ip_addr *a)
 	return bpf_map_lookup_elem(&addresses, &key);
 }
 
-static __noinline const struct node *asked_node_at(const struct ip_addr *a)
+/* Returns the address map's entry for another node's pod or pod CIDR, or NULL. The real IP behind an alias
+ * has none, because it may be another machine's. A chained cluster knows its own pods by their addresses. */
+static __noinline const struct address *pod_entry_at(const struct ip_addr *a)
+{
+	const struct address *address = address_lookup(a);
+
+	if (!address || address->kind != ADDRESS_REMOTE || address->owner == chained_cluster)
+		return NULL;
+	return address->identity && identity_is_reserved(address->identity) ? NULL : address;
+}
+
+static __noinline const struct node *node_of_entry(const struct address *entry)
+{
+	return node_lookup(&entry->tunnel);
+}
+
+/* Returns the node that answers for a source address, or NULL. */
+static __always_inline const struct node *asked_node_at(const struct ip_addr *a)
 {
 	const struct address *entry = asked_entry_at(a);
-	const struct node *node = entry ? node_lookup(&entry->tunnel) : NULL;
+	const struct node *node;
+
+	if (!entry) {
+		entry = pod_entry_at(a);
+		return entry && asked_entry_at(&entry->tunnel) ? node_of_entry(entry) : NULL;
+	}
 
 	/* A peer must not get another machine's packets by claiming its address. */
+	node = node_of_entry(entry);
 	if (!node || node_is_unproven(node))
 		return NULL;
 	return node->cluster == own_cluster || !(node->flags & NODE_RANGES) || node_is_at_address(node) ? node : NULL;
+}
+
+static __always_inline bool node_denies_egress(const struct node *node)
+{
+	const struct address *entry = asked_entry_at(&node->address);
+
+	return entry && entry->identity == ASKED_DENIES_EGRESS;
 }
 
 static __noinline bool is_for_frontend(const struct nat_tuple *t)
@@ -132,6 +165,21 @@ static __always_inline bool backend_is_due(const struct origin_note *answer)
 static __always_inline void backend_set_allowed(struct origin_note *answer)
 {
 	answer->backend_allowed = sent_now() ?: 1;
+}
+
+/* Stands in for the answer that a packet with the tuple work->key will not get. If an egress rule may
+ * deny its backend, it then reaches no pod until the node has allowed that. Other servers stay open. */
+static __noinline void answer_presume(struct nat_work *work, const struct node *node)
+{
+	struct origin_note answer = { .origin = ORIGIN_UNKNOWN_POD, .needs_backend = true };
+
+	/* An earlier answer must not expire before the packet has a backend. */
+	if (!node_denies_egress(node) || earlier_answer(work, ANSWER_LIFETIME - SECOND))
+		return;
+
+	answer.written = bpf_ktime_get_coarse_ns();
+	work->key.cluster = NOTE_ANSWERED;
+	bpf_map_update_elem(&origins, &work->key, &answer, BPF_ANY);
 }
 
 /* Counts a question to a node, and reports whether that has stopped answering. */
@@ -233,6 +281,7 @@ static __always_inline int question_send(struct __sk_buff *skb, struct nat_work 
 
 	if (cannot_make_trip(skb, work, node)) {
 		header.flags = QUESTION_CUT;
+		answer_presume(work, node);
 		if (!send_ahead(skb, work))
 			return TC_ACT_SHOT;
 	}
@@ -287,7 +336,11 @@ __noinline int ask_for_sender(struct __sk_buff *skb)
 	if ((!note || note->origin == ORIGIN_UNKNOWN_POD) && node->mode != NODE_CLOSED)
 		return question_send(skb, work, node);
 
-	origin_from_answer(skb, work, note ?: earlier_answer(work, ANSWER_LIFETIME));
+	if (!note) {
+		answer_presume(work, node);
+		note = earlier_answer(work, ANSWER_LIFETIME);
+	}
+	origin_from_answer(skb, work, note);
 	return PASS;
 }
 
@@ -321,17 +374,17 @@ static __noinline __be32 local_address_of(const struct node *node, __u32 identit
 }
 
 /* Returns the origin that an answer names. A node can name only its own cluster's pods. */
-static __always_inline __u64 answer_origin(const struct __sk_buff *skb, const struct node *node, __u16 named, __be32 v4)
+static __always_inline __u64 answer_origin(const struct nat_work *work, const struct node *node, __u16 named, __be32 v4)
 {
 	const __u32 identity = identity_in_cluster(named, node->cluster);
 
 	if (identity_is_reserved(named))
 		return named == IDENTITY_HOST ? 0 : ORIGIN_UNKNOWN_POD;
 	if (!(setting(SETTING_ORIGINS) & ORIGINS_OF_OUTSIDERS) || node->cluster == own_cluster ||
-	    skb->protocol != bpf_htons(ETH_P_IP))
+	    work->headers.version != 4 || v4 == ip_addr_to_v4(&work->key.src))
 		return origin_make(ORIGIN_TAGGED | ORIGIN_SUSPECTED, identity);
 
-	/* Rules may deny the node's address too, and only the pod's address leads to both. */
+	/* The pod is masqueraded. Rules may deny the node's address too, and only the pod's address leads to both. */
 	v4 = local_address_of(node, identity, v4);
 	return v4 ? origin_make(ORIGIN_TAGGED | ORIGIN_SUSPECTED | ORIGIN_ADDRESS, v4) : ORIGIN_UNKNOWN_POD;
 }
@@ -366,6 +419,8 @@ static __noinline void answer_apply(struct __sk_buff *skb, struct nat_work *work
 {
 	struct origin_note answer = { .written = bpf_ktime_get_coarse_ns(), .origin = origin, .needs_backend = needs_backend };
 	const struct origin_note *earlier = earlier_answer(work, ANSWER_LIFETIME);
+	/* In chained mode, the note spares the SYN-ACK its question. */
+	const bool is_needed = work->key.protocol == IPPROTO_UDP || needs_backend || chained_cluster;
 
 	if (earlier && origin == ORIGIN_UNKNOWN_POD && earlier->origin != origin) {
 		origin_from_answer(skb, work, earlier);
@@ -374,10 +429,9 @@ static __noinline void answer_apply(struct __sk_buff *skb, struct nat_work *work
 	if (earlier)
 		answer.backend_allowed = earlier->backend_allowed;
 
-	/* In chained mode, the note spares the SYN-ACK its question. */
+	/* It replaces a presumed answer in any case. */
 	work->key.cluster = NOTE_ANSWERED;
-	if (work->key.protocol == IPPROTO_UDP || needs_backend || chained_cluster)
-		bpf_map_update_elem(&origins, &work->key, &answer, BPF_ANY);
+	bpf_map_update_elem(&origins, &work->key, &answer, is_needed ? BPF_ANY : BPF_EXIST);
 	origin_from_answer(skb, work, &answer);
 }
 
@@ -401,7 +455,7 @@ __noinline int answer_accept(struct __sk_buff *skb, const struct ip_addr *from)
 
 	/* Within a chained cluster, origins.h names the backends. */
 	needs_backend = (header.flags & ANSWER_NEEDS_BACKEND) && node->cluster != chained_cluster;
-	answer_apply(skb, work, answer_origin(skb, node, bpf_ntohs(header.identity), header.v4), needs_backend);
+	answer_apply(skb, work, answer_origin(work, node, bpf_ntohs(header.identity), header.v4), needs_backend);
 	skb->mark = MARK_ASKED;
 	return 0;
 }
