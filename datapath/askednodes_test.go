@@ -64,7 +64,7 @@ func newSilentBalancerBed(t *testing.T, opts options) *balancerBed {
 		ip = ip.Next()
 		at := netip.AddrPortFrom(ip, 81)
 		b.ips = append(b.ips, at)
-		peer.ns.command(t, "ip", "route", "add", ip.String(), "via", n.row.Address.String())
+		peer.ns.command(t, "ip", "route", "add", ip.String(), "via", n.gatewayFor(ip))
 		if opts.chained {
 			n.balanceAsKubeProxy(t, at, b.server)
 		} else {
@@ -79,6 +79,14 @@ func newSilentBalancerBed(t *testing.T, opts options) *balancerBed {
 
 	peer.masqueradePort81(t)
 	return b
+}
+
+// gatewayFor returns the node's address in the family of another.
+func (n *node) gatewayFor(ip netip.Addr) string {
+	if ip.Is6() == n.row.Address.Is6() {
+		return n.row.Address.String()
+	}
+	return n.row.OtherAddress.String()
 }
 
 func (n *node) masqueradePort81(t *testing.T) {

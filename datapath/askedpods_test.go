@@ -13,7 +13,7 @@ import (
 // routePodIPs lets the nodes reach a node's pods over the network, as in a shared VPC.
 func (n *node) routePodIPs(t *testing.T, from ...*node) {
 	for _, other := range from {
-		other.ns.command(t, "ip", "route", "add", "default", "via", n.row.Address.String())
+		other.ns.command(t, "ip", "route", "add", "default", "via", n.gatewayFor(n.row.PodCIDRs[0].Addr()))
 		other.ns.do(t, func() { sysctl(t, "net/ipv4/conf/eth0/rp_filter", "2") })
 		if n.mesh.options.chained {
 			other.masqueradePeers() // Its rules also keep the replies out of the tunnel.
@@ -32,10 +32,25 @@ func TestDenyRulesHoldForPodsThatAreNotMasqueraded(t *testing.T) {
 	inBothModes(t, options{}, (*balancerBed).testUnmasqueraded)
 }
 
-func TestDenyRulesHoldForPodsThatAreNotMasqueradedWithWireGuard(t *testing.T) {
+func TestDenyRulesHoldForPodsThatAreNotMasqueradedInEveryVariant(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
-	inBothModes(t, options{encrypted: true}, (*balancerBed).testUnmasqueraded)
+	for name, opts := range map[string]options{"WireGuard": {encrypted: true}, "IPv6": allIPv6} {
+		t.Run(name, func(t *testing.T) { inBothModes(t, opts, (*balancerBed).testUnmasqueraded) })
+	}
+}
+
+func TestIPv6PodOnAnIPv4NodeReachesAPeersLoadBalancer(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	t.Parallel()
+	b := newBalancerBed(t, options{ranges: []int{6}, dual: true})
+
+	// Kubernetes requires this, and so does a BPF program's route lookup.
+	for _, n := range b.m.nodes {
+		n.ns.do(t, func() { sysctl(t, "net/ipv4/ip_forward", "1") })
+	}
+	b.unmasquerade()
+	b.wantServed(b.foe)
 }
 
 func (b *balancerBed) testUnmasqueraded() {

@@ -666,7 +666,7 @@ int to_overlay(struct __sk_buff *skb)
 		/* A request to a load balancer's IP never comes through the tunnel. */
 		if (underlay_ifindex && !is_host_address(&p.src) && !is_pod_side(&p.src)) {
 			skb->priority = REPLY_TAG;
-			return forwarded(skb, EGRESS, bpf_redirect_neigh(uplink_to(skb, &p.dst), NULL, 0, 0));
+			return forwarded(skb, EGRESS, reply_redirect(skb, uplink_to(skb, &p.dst)));
 		}
 		skb->priority = 0;
 	}

@@ -15,6 +15,7 @@
 #include "identity.h"
 #include "l7.h"
 #include "nat_packet.h"
+#include "nat_reply.h"
 #include "net.h"
 #include "nodes.h"
 #include "origins.h"
@@ -230,7 +231,7 @@ __noinline int backend_answer_accept(struct __sk_buff *skb, const struct ip_addr
 	if (flags & (ANSWER_DENIED | QUESTION_CUT))
 		return TC_ACT_SHOT;
 	if (is_reply)
-		return bpf_redirect_neigh(work->link, NULL, 0, 0);
+		return reply_redirect(skb, work->link);
 	if (!answer)
 		return TC_ACT_SHOT;
 

@@ -76,7 +76,51 @@ static __always_inline __u32 nat_egress_link(struct __sk_buff *skb, struct nat_w
 	link = nat_route(skb, work, ingress_link, BPF_FIB_LOOKUP_OUTPUT);
 	if (!link)
 		link = nat_route(skb, work, LOOPBACK_IFINDEX, 0);
+	else if (link == tunnel_ifindex) /* See reply_redirect. */
+		link = ingress_link;
 	return link > LOOPBACK_IFINDEX ? link : ingress_link;
+}
+
+/* Sets work->route to that of the node which has an IPv6 packet's destination behind the tunnel.
+ * Returns false if there is none. Not inlined, to keep its map key off its caller's stack. */
+static __noinline bool route_to_pods_node(struct __sk_buff *skb, struct nat_work *work, __u32 link)
+{
+	const struct address *address;
+
+	if (bpf_skb_load_bytes(skb, ETH_HLEN + __builtin_offsetof(struct ipv6hdr, daddr), &work->to.dst, sizeof(work->to.dst)))
+		return false;
+	address = address_lookup(&work->to.dst);
+	if (!address || address->kind != ADDRESS_REMOTE || address->owner == chained_cluster ||
+	    address->identity == IDENTITY_REMOTE_NODE)
+		return false;
+
+	work->to.src = ip_addr_load(&node_address);
+	work->to.dst = address->tunnel;
+	return nat_route(skb, work, link, BPF_FIB_LOOKUP_OUTPUT) == link;
+}
+
+/* Sends a reply to the network that its request has come from, and returns the tc verdict.
+ *
+ * A pod that is not masqueraded has an address that the host routes into the tunnel. Over IPv6, the
+ * kernel finds that route whatever the link, so the reply takes the next hop to the pod's node. */
+__noinline int reply_redirect(struct __sk_buff *skb, __u32 link)
+{
+	struct bpf_redir_neigh next = { .nh_family = AF_INET6 };
+	struct nat_work *work = nat_scratch();
+
+	if (!work || skb->protocol != bpf_htons(ETH_P_IPV6) || !route_to_pods_node(skb, work, link))
+		return bpf_redirect_neigh(link, NULL, 0, 0);
+
+	if (work->route.family == AF_INET6) {
+		__builtin_memcpy(next.ipv6_nh, work->route.ipv6_dst, sizeof(next.ipv6_nh));
+		return bpf_redirect_neigh(link, &next, sizeof(next), 0);
+	}
+
+	/* The helper takes no IPv4 next hop for this packet. The tunnel keeps that neighbor resolved. */
+	if (bpf_skb_store_bytes(skb, 0, work->route.dmac, ETH_ALEN, 0) ||
+	    bpf_skb_store_bytes(skb, ETH_ALEN, work->route.smac, ETH_ALEN, 0))
+		return TC_ACT_SHOT;
+	return bpf_redirect(link, 0);
 }
 
 /* Tunnels a translated reply to a client that came through the tunnel. It has the
@@ -148,7 +192,7 @@ static __always_inline bool nat_reply(struct __sk_buff *skb, const struct packet
 		*verdict = drop(skb, DROP_TTL_EXPIRED, direction);
 	} else {
 		skb->priority = REPLY_TAG;
-		*verdict = forwarded(skb, direction, bpf_redirect_neigh(nat_egress_link(skb, work, link), NULL, 0, 0));
+		*verdict = forwarded(skb, direction, reply_redirect(skb, nat_egress_link(skb, work, link)));
 	}
 	return true;
 }
