@@ -92,6 +92,7 @@ func TestServiceIsExposedOnlyWhereItsOwnerAllows(t *testing.T) {
 		s := annotatedService(map[string]string{key: value})
 		s.Spec.Type, s.Spec.ExternalIPs, s.Spec.Ports[0].NodePort = corev1.ServiceTypeLoadBalancer, []string{"198.51.100.7"}, 30080
 		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
+		slimService(s)
 
 		row, warnings, _ := serviceRow(s)
 		if got := fmt.Sprint(row.ClusterIPs, row.Ports[0].NodePort, row.ExternalIPs); got != want {

@@ -16,9 +16,9 @@ const (
 	awsTargetGroups = awsAnnotations + "target-group-attributes"
 )
 
-// keepBalancerAnnotations adds to kept those of all that preservesClientIPs reads.
+// keepBalancerAnnotations adds to kept those of all that preservesClientIPs and limitExposure read.
 func keepBalancerAnnotations(all, kept map[string]string) map[string]string {
-	for _, key := range []string{awsType, awsTargetType, awsScheme, awsTargetGroups} {
+	for _, key := range []string{awsType, awsTargetType, awsScheme, awsTargetGroups, annotationType} {
 		if all[key] == "" {
 			continue
 		}

@@ -56,6 +56,10 @@ type ServicePort struct {
 	ControlSettings ControlSettings `json:"controlSettings,omitempty"`
 }
 
+// HostPortsPrefix and a pod's name are the name of the service that has its host ports. No
+// Kubernetes Service has a dot in its name.
+const HostPortsPrefix = "host-ports."
+
 // Service is a row of the services table: one cluster's declaration of a service.
 type Service struct {
 	Cluster   string `json:"cluster"`

@@ -42,10 +42,9 @@ func newHostPorts(tables *table.Tables, source kubernetes, node identity.Node) *
 	}
 }
 
-// hostPortService returns the name of a pod's service. The dot keeps it from
-// colliding with a Kubernetes Service.
+// hostPortService returns the name of a pod's service.
 func hostPortService(p k8s.RunningPod) lb.Name {
-	return lb.Name{Namespace: p.Namespace, Name: "host-ports." + p.Name}
+	return lb.Name{Namespace: p.Namespace, Name: lb.HostPortsPrefix + p.Name}
 }
 
 // Run reconciles host ports with the running pods until ctx is done.

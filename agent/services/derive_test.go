@@ -389,15 +389,16 @@ func TestProblemsOfAServiceAreShown(t *testing.T) {
 	tables := tabletest.New(t)
 	b, refusals := startDeriver(t, tables, nil)
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
-		s.SessionAffinity, s.Annotations = 60, map[string]string{lb.AnnotationL7: "enabled"}
+		s.ExternalLocal = true
+		s.Annotations = map[string]string{lb.AnnotationL7: "enabled", lb.AnnotationL7External: "true"}
 	}))
 	waitDerived(t, b)
 	if list := refusals.List(); len(list) != 1 || !strings.Contains(list[0].Key,
-		"session affinity of service default/shop") || !strings.Contains(list[0].Reason, lb.AnnotationL7Hash) {
+		"external clients of service default/shop") || !strings.Contains(list[0].Reason, lb.AnnotationL7External) {
 		t.Errorf("refusals are %+v", list)
 	}
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
-		s.SessionAffinity = 60
+		s.ExternalLocal = true
 	}))
 	waitDerived(t, b)
 	if list := refusals.List(); len(list) != 0 {

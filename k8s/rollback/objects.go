@@ -24,6 +24,10 @@ var (
 		Feature: `Peerings that import "*"`, Effect: "they would import nothing",
 		Fix: "list the namespaces instead",
 	}
+	anyAudience = Loss{
+		Feature: `RoutePolicies with the audience "*"`, Effect: "they would reject every token",
+		Fix: "list the audiences instead",
+	}
 	serviceAnnotations = Loss{
 		Feature: "new Service annotations", Effect: "agents may reject all of the Service's annotations",
 		Fix: "remove them",
@@ -75,7 +79,7 @@ func (c Checker) affects(k kinds.Kind) bool {
 	if (onlyGateway && !c.Gateway) || (c.Cilium && k.Group == "cilium.io") {
 		return false
 	}
-	return isNew(k.Since) || k.Name == "Peering" ||
+	return isNew(k.Since) || k.Name == "Peering" || k.Name == "RoutePolicy" ||
 		slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return isNew(f.Since) }) ||
 		slices.ContainsFunc(allAnnotations(), func(a annotations.Annotation) bool {
 			return slices.Contains(a.On, k.Name) &&
@@ -124,6 +128,9 @@ func (c Checker) check(k kinds.Kind, o Object) {
 		if k.Name == "Peering" && slices.Contains(o.texts(path), "*") {
 			add(importOfAll, false, " ("+path+")")
 		}
+	}
+	if k.Name == "RoutePolicy" && slices.Contains(o.texts("spec.jwt.providers.audiences"), "*") {
+		add(anyAudience, false, "")
 	}
 	loss, given := newSettings, o.annotations()
 	if k.Name == "Service" || k.Name == "ServiceExport" {

@@ -51,8 +51,8 @@ func (s policySite) get(headers ...string) outcome {
 
 // jwtSpec returns the field jwt, with more of its fields.
 func jwtSpec(jwks, claim, more string) string {
-	return fmt.Sprintf("jwt: {providers: [{issuer: '%s', jwks: {%s}, claimToHeaders: [{claim: %s, header: X-User}]}], %s}",
-		testIssuer, jwks, claim, more)
+	return fmt.Sprintf("jwt: {providers: [{issuer: '%s', audiences: ['*'], jwks: {%s}, "+
+		"claimToHeaders: [{claim: %s, header: X-User}]}], %s}", testIssuer, jwks, claim, more)
 }
 
 func (k signingKey) inline() string { return "inline: '" + k.jwks + "'" }

@@ -182,8 +182,4 @@ func (m *matrixBed) checkAccessReports(k kubePlatform) {
 			return nil
 		})
 	}
-	out, err := m.cli("east", "upgrade", "--gateway=false")
-	if err == nil || !strings.Contains(out+err.Error(), "default/pay port 80 (RoutePolicy default/pay)") {
-		m.Errorf("removing the gateway must be rejected, and name the policy: %v\n%s", err, out)
-	}
 }

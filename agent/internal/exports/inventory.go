@@ -5,6 +5,7 @@ package exports
 import (
 	"net/netip"
 	"slices"
+	"strings"
 
 	"github.com/cilium/statedb"
 
@@ -117,7 +118,7 @@ func (v *Inventory) setService(s lb.Service, gone bool) {
 		return
 	}
 	// Such a row has host ports, and its pod may lack a sandbox. Config.HostPorts has those that are open.
-	if v.node.Chained && len(s.ClusterIPs) == 0 && s.ExternalLocal {
+	if v.node.Chained && strings.HasPrefix(s.Name.Name, lb.HostPortsPrefix) {
 		return
 	}
 

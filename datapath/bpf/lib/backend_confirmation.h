@@ -135,13 +135,15 @@ __noinline int confirmation_park(struct __sk_buff *skb, const struct packet *p, 
 {
 	struct confirmation_header header = { .kind = CONFIRMATION_REQUEST };
 	const __u32 transport = alias_transport(skb);
-	const __u32 count = parked_count(skb, transport), each = parked_slots_each(skb, transport);
+	const __u32 each = parked_slots_each(skb, transport);
+	__u32 count = parked_count(skb, transport);
 
 	if (!transport || !count || count > BATCH_DATAGRAMS_MAX)
 		return 0;
+	OPAQUE(count); /* Linux 6.1 loses the bound of a spilled value, so the loop keeps its own. */
 	header.ticket = parked_slots_reserve(count * each, (transport & 0xff) == IPPROTO_TCP);
 
-	for (__u32 i = 0; i < count; i++) {
+	for (__u32 i = 0; i < BATCH_DATAGRAMS_MAX && i < count; i++) {
 		const __u32 ticket = header.ticket + i * each;
 
 		if (!packet_park(skb, p, transport, ticket, i) || !parking_set_way(skb, ticket, link, from_pod))

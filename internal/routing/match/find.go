@@ -65,7 +65,9 @@ func (r *Request) Header(name string) []byte {
 func (r *Request) isGRPC() bool {
 	switch string(r.Method) {
 	case http.MethodPost:
-		return bytes.HasPrefix(r.Header("content-type"), []byte("application/grpc"))
+		// Some servers ignore its case, as HTTP requires.
+		media, want := r.Header("content-type"), []byte("application/grpc")
+		return len(media) >= len(want) && bytes.EqualFold(media[:len(want)], want)
 	case http.MethodOptions:
 		return bytes.Contains(r.Header("access-control-request-headers"), []byte("x-grpc-web"))
 	}
