@@ -15,7 +15,7 @@ var layers = []layer{
 	{folders: "flow", uses: "identity"},
 	{folders: "internal/routing internal/globaldns", uses: "lb"},
 	{folders: "internal/intent internal/upgrade internal/kv/durable", uses: "lb"},
-	{folders: "gateway", uses: "internal/routing"},
+	{folders: "gateway", uses: "internal/routing policy"},
 	{folders: "controller/pool", uses: "gateway"},
 	{folders: "clustermesh/table", uses: "policy internal/routing"},
 

@@ -14,6 +14,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/internal/wallclock"
 	"causeway/agent/policies"
+	"causeway/agent/proxy"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/identity"
@@ -33,6 +34,7 @@ type policiesPart struct {
 	datapath    *datapathPart
 	node        *nodePart
 	services    *servicesPart
+	gatewayRows *gatewayRowsPart
 	gatewayPath *gatewayPathPart
 	kubernetes  *kubernetesPart
 	inspection  *inspectionPart
@@ -69,6 +71,10 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
 		AwaitProxy:     func() { p.l7Proxy.proxies.Await() },
 		PublishDenials: func(denials identity.PodDenials) { p.node.own.SetPodDenials(ctx, denials) },
+	}
+	cfg.HasRoutes = func() bool { return p.gatewayRows.rows.Listed() || p.gatewayRows.rows.Restored() }
+	if proxy.Runs06(ctx, c.proxyDir()) || proxy.Runs06(ctx, c.gatewayDir()) {
+		cfg.Proxies06 = p.node.info.PodSides()
 	}
 	cfg.EncryptInCluster = func(needed bool) { p.node.encryptInCluster(ctx, forAuthentication, needed) }
 	if source := p.kubernetes.source; source != nil {

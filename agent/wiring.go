@@ -162,7 +162,7 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 		set(&policies, policiesPart{
 			cfg: cfg, log: log, tables: tables, cilium: &cilium, store: &store, datapath: &datapath, node: &node,
 			services: &services, gatewayPath: &gatewayPath, kubernetes: &kubernetes, inspection: &inspection,
-			peering: &peering, l7Proxy: &l7Proxy, clock: clock,
+			gatewayRows: &gatewayRows, peering: &peering, l7Proxy: &l7Proxy, clock: clock,
 		}),
 		set(&flowCollector, flowCollectorPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node, services: &services,

@@ -5,6 +5,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/routing"
 )
 
 // nodesPrefix has only this cluster's nodes, because each cluster has its own etcd.
@@ -15,8 +16,20 @@ func (g *gateways) applyNodes(batch kv.Batch) {
 	for _, e := range batch.Events {
 		if e.Kind == kv.EventDelete {
 			g.translator.SetBypasses(path.Base(e.Key), nil)
+			g.translator.SetMember(path.Base(e.Key), false)
 		} else if n, err := identity.DecodeNode(e.Key, e.Value); err == nil {
 			g.translator.SetBypasses(n.Name, n.AllBypasses())
+			g.translator.SetMember(n.Name, true)
+		}
+	}
+}
+
+// applyReports tells it which pod guards the nodes have applied. A report expires with its
+// agent, but the guards stay in the kernel.
+func (g *gateways) applyReports(batch kv.Batch) {
+	for _, e := range batch.Events {
+		if e.Kind == kv.EventPut {
+			g.translator.SetGuardReport(routing.DecodeGuardReport(e.Key, e.Value))
 		}
 	}
 }

@@ -71,6 +71,7 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 		routes.beforeFlush = func() { named.fetch(ctx) }
 	}
 	nodes := c.watchListed(ctx, nodesPrefix, routes.applyNodes)
+	reports := c.watchListed(ctx, routing.ReportsPrefix, routes.applyReports)
 
 	names, err := c.newDNSNames(ctx, routes, term.Apply)
 	if err != nil {
@@ -122,6 +123,11 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 				return nil
 			}
 			routes.applyNodes(batch)
+		case batch, open := <-reports:
+			if !open {
+				return nil
+			}
+			routes.applyReports(batch)
 		case <-named.due(reread):
 			named.refresh(ctx)
 		case <-woken:

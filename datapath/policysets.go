@@ -13,7 +13,7 @@ type ruleSet struct {
 	// previous one may have died halfway.
 	complete bool
 	// scopeBits has SCOPE_HAS_RULES of bpf/lib/policy_scope.h set for each direction
-	// with rules, and SCOPE_DENIES_EGRESS.
+	// with rules, SCOPE_DENIES_EGRESS and SCOPE_GUARDED.
 	scopeBits uint32
 }
 
@@ -21,7 +21,7 @@ type ruleSet struct {
 // bpf/lib/policy_rules.h.
 const rulePrefixBits = 32 + 64 + 64
 
-const scopeDeniesEgress = 128
+const scopeDeniesEgress, scopeGuarded = 128, 256
 
 func (p *Policies) set(id policy.ID) *ruleSet {
 	if p.sets[id] == nil {
@@ -48,6 +48,9 @@ func (p *Policies) PutSet(s *policy.Set) error {
 		has.scopeBits |= 16 << m.Direction
 		if m.Direction == policy.Egress && m.Effect.Denies() {
 			has.scopeBits |= scopeDeniesEgress
+		}
+		if m.Effect.Guards() {
+			has.scopeBits |= scopeGuarded
 		}
 	}
 	entries, err := s.Entries()

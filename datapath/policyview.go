@@ -127,7 +127,7 @@ func (v *PolicyView) Detour(
 		PeerIdentity: identity.Number(q.Identity), Protocol: protocol, Port: q.Port, Began: q.Began,
 	}
 	if s.Direction == policy.Ingress {
-		s.Began, s.Source = q.Began&^(sourceFlags|senderFlags), q.Began&sourceFlags
+		s.Began, s.Source = q.Began&^(sourceFlags|senderFlags|sourceChecked), q.Began&sourceFlags
 		setSenderFlags(&s, q.Began)
 	}
 	return s, nil
@@ -297,6 +297,7 @@ const (
 	sourceRelayed    = 1 << 30
 	sourceUnverified = 1 << 29
 	sourceCarried    = 1 << 28
+	sourceChecked    = 1 << 25
 	sourceFlags      = sourceHidden | sourceRelayed | sourceUnverified | sourceCarried
 )
 

@@ -29,6 +29,8 @@ func Bypass(cfg Config, s *corev1.Service) string {
 	switch {
 	case s.Spec.ClusterIP == corev1.ClusterIPNone || s.Spec.Type == corev1.ServiceTypeExternalName:
 		return name + " has no cluster IP, so clients in the cluster reach its backends directly"
+	case s.Labels[LabelServiceProxy] != "":
+		return name + " has the label " + LabelServiceProxy + ", so another proxy serves it unchecked: remove the label"
 	case !cfg.Chained:
 		return ""
 	}
@@ -41,21 +43,25 @@ func Bypass(cfg Config, s *corev1.Service) string {
 }
 
 // bypassOf says how clients can avoid the access controls of a Service or
-// ServiceImport, or returns "".
-func (r *run) bypassOf(id routing.ID) string {
+// ServiceImport, or returns "". rows are those that have the controls.
+func (r *run) bypassOf(id routing.ID, rows ...*routing.Route) string {
 	imported, shared := serviceImports.get(r, id.Namespace, id.Name)
+	guards, authenticates, guarded := guardsIn(rows, id)
 	var own string
 	switch s, is := r.object(id).(*corev1.Service); {
 	case is && isGenerated(s):
 		return id.String() + " is the load balancer of a Gateway or of Ingresses: target those instead"
+	case is && guarded: // Whichever way a client takes, the pods refuse it.
 	case is:
 		own = Bypass(*r.cfg, s)
+	case id.Kind == kindServiceImport && authenticates:
+		own = "clients can connect to the pods of " + id.String() + " directly: target the Service in each cluster that has them"
 	case imported.headless:
 		own = id.String() + " is headless, so clients in the cluster reach its backends directly"
 	case r.cfg.Chained && shared:
 		own = Bypass(*r.cfg, &corev1.Service{Namespace: id.Namespace, Name: id.Name})
 	}
-	ways := []string{own}
+	ways := []string{own, r.unguarded(guards)}
 	for _, b := range slices.Sorted(maps.Keys(nodeBypasses)) {
 		if node, open := bypassingNodes.one(r, bypassID(b, ""), ""); open {
 			ways = append(ways, fmt.Sprintf(nodeBypasses[b], node))

@@ -134,7 +134,9 @@ func serveEnvoy(r *run, id routing.ID) {
 		if i > 0 {
 			route.ID.Name += "/" + strconv.Itoa(i) // No object's name has a slash.
 		}
+		r.guardPods(&route, nil)
 		if err := r.row(routing.Change{Route: &route}); err == nil {
+			out.rows = append(out.rows, &route)
 			out.served += len(route.Parents)
 		} else {
 			tooLarge := envoyconfig.Finding{Path: "spec", Message: err.Error(), Rejected: true}
@@ -154,7 +156,9 @@ func serveEnvoy(r *run, id routing.ID) {
 	out.closed = len(closed)
 	if len(closed) > 0 {
 		// It has only ports, whose number the object's size limits.
-		_ = r.row(routing.Change{Route: closedPorts(o, closed, slices.Concat(out.Rejected, out.conflicts)[0])})
+		row := closedPorts(o, closed, slices.Concat(out.Rejected, out.conflicts)[0])
+		r.guardPods(row, nil)
+		r.writeGuardedRow(row)
 	}
 	out.report(r, o)
 }

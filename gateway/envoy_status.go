@@ -36,6 +36,8 @@ type envoyOutcome struct {
 	envoy.Result
 	served, closed int // ports
 	conflicts      []envoyconfig.Finding
+	// rows are those of the ports that are served.
+	rows []*routing.Route
 }
 
 // report says the same in conditions, Events and a report. Cilium's own CRD
@@ -109,7 +111,7 @@ func (out envoyOutcome) otherWaysIn(r *run) (bypasses, imports []envoyconfig.Fin
 	}
 	for _, target := range out.Targets {
 		name := target.Service
-		if ways := joinWays(r.bypassOf(serviceID(name)), r.bypassOfRules(target.ServicePort)); ways != "" {
+		if ways := joinWays(r.bypassOf(serviceID(name), out.rows...), r.bypassOfRules(target.ServicePort)); ways != "" {
 			bypasses = append(bypasses, envoyconfig.Finding{Path: target.Path, Message: ways})
 		}
 		if _, exists := serviceImports.get(r, name.Namespace, name.Name); exists {

@@ -94,6 +94,8 @@ type Restriction struct {
 	Port    string
 	// By lists the objects with the control.
 	By []routing.ID
+	// GuardsPods is set if the port's pods are closed to other clients too.
+	GuardsPods bool
 }
 
 // Restrictions returns the ports that were restricted at the last Flush.
@@ -105,7 +107,7 @@ func (t *Translator) Restrictions() (all []Restriction) {
 		id := row.Route.ID
 		id.Name, _, _ = strings.Cut(id.Name, "/")
 		for _, port := range row.Route.RestrictedPorts() {
-			r := Restriction{Service: port.Service, Port: port.Port, By: []routing.ID{id}}
+			r := Restriction{Service: port.Service, Port: port.Port, By: []routing.ID{id}, GuardsPods: len(row.Route.PodGuards) > 0}
 			if row.Route.OnlyFilters() {
 				r.By = t.restrictingPolicies(id)
 			}

@@ -173,6 +173,7 @@ func (b *routeBuilder) publish() {
 		}
 	}
 	if len(b.row.Parents) > 0 && len(b.row.Rules) > 0 {
+		b.run.guardPods(&b.row, b.directClients())
 		// A copy, so that the row does not keep the builder alive.
 		if err := b.run.row(routing.Change{Route: new(b.row)}); err != nil {
 			b.rejected = unsupported(err)

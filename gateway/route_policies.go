@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"regexp"
@@ -28,6 +29,8 @@ type routeGuards struct {
 	section string
 	// closed has a message for each cause of closed rules.
 	closed []string
+	// direct has the directClients of the policies of ExtensionRefs.
+	direct []json.RawMessage
 }
 
 // errClosed marks a filter whose policy closes its rule.
@@ -83,6 +86,11 @@ func (b *routeBuilder) extensionRef(ref *gatewayv1.LocalObjectReference) ([]rout
 	targetsRule := func(a attachedPolicy) bool { return a.age.id == id && a.covers(b.section) }
 	if slices.ContainsFunc(b.policies.policies, targetsRule) {
 		return nil, nil
+	}
+	for _, item := range p.direct {
+		if !slices.ContainsFunc(b.direct, func(has json.RawMessage) bool { return slices.Equal(has, item) }) {
+			b.direct = append(b.direct, item)
+		}
 	}
 	if p.closed != nil {
 		return nil, errClosed{p.closing()}
@@ -271,9 +279,10 @@ func (b *routeBuilder) closeRejected() {
 	for _, rule := range b.row.Rules {
 		row.Rules = append(row.Rules, routing.Rule{Name: rule.Name, Matches: rule.Matches, Closed: closed})
 	}
+	b.run.guardPods(&row, b.directClients())
 	if b.run.row(routing.Change{Route: new(row)}) != nil {
 		row.Rules = []routing.Rule{{Matches: []routing.Match{startingAs("/")}, Closed: closed}}
-		_ = b.run.row(routing.Change{Route: &row}) // Only thousands of hostnames would not fit.
+		b.run.writeGuardedRow(&row) // Only thousands of hostnames would not fit.
 	}
 }
 
@@ -336,7 +345,7 @@ func (b *routeBuilder) guardService(a *attachment) (bypass string) {
 	for _, p := range a.parents {
 		bypass = cmp.Or(bypass, b.run.bypassOfRules(p.Service))
 	}
-	return joinWays(b.run.bypassOf(a.ancestor), bypass)
+	return joinWays(b.run.bypassOf(a.ancestor, &b.row), bypass)
 }
 
 // guardedPorts has a value for each row whose rules restrict a Service's port, the

@@ -35,6 +35,8 @@ type routePolicy struct {
 	// closed is why one of them cannot be enforced. The policy then has no filters.
 	closed   *problem
 	settings []setting
+	// direct has the items of directClients, also if the policy is closed.
+	direct []json.RawMessage
 	// controlBytes and settingBytes are what each copy adds to a row.
 	controlBytes, settingBytes int
 }
@@ -93,6 +95,11 @@ func resolveRoutePolicy(r *run, id routing.ID) {
 	controls, err := b.controls(&spec)
 	if err == nil && len(controls) > 0 {
 		err = invalidTarget
+	}
+	if invalid := checkDirectClients(id.Namespace, spec.DirectClients); invalid == nil {
+		p.direct = spec.DirectClients
+	} else {
+		err = cmp.Or(err, invalid)
 	}
 	p.controlBytes = encodedSize(controls)
 	if p.controlBytes > maxPolicyBytes {

@@ -78,7 +78,7 @@ func (p resolvedPolicy) verdict() verdict {
 	if len(p.ignored) > 0 {
 		v.ignored = problemf(gatewayv1.PolicyReasonInvalid, "ignored: %s", strings.Join(p.ignored, "; "))
 	}
-	if len(p.controls)+len(p.settings) == 0 {
+	if len(p.controls)+len(p.settings)+len(p.direct) == 0 {
 		v.rejected = cmp.Or(v.rejected, v.ignored, problemf(gatewayv1.PolicyReasonInvalid, "the spec sets nothing"))
 	}
 	return v
@@ -166,7 +166,7 @@ func (p resolvedPolicy) withConflicts(r *run, v verdict, t policyTarget, set *po
 	if len(lost) > 0 {
 		v.conflict = problemf(gatewayv1.PolicyReasonConflicted, "%s", strings.Join(lost, "; "))
 	}
-	if len(lost) == len(p.settings) && len(p.controls) == 0 {
+	if len(lost) == len(p.settings) && len(p.controls)+len(p.direct) == 0 {
 		v.rejected = cmp.Or(v.rejected, v.conflict)
 	}
 	if len(replaced) > 0 {

@@ -149,15 +149,13 @@ func applyServicePolicies(r *run, id routing.ID) {
 		names = append(names, port.name)
 	}
 	set := r.policiesFor(id, names)
-	if slices.ContainsFunc(append(names, ""), set.restricts) {
-		set.state.bypass = r.bypassOf(id)
-	}
+	restricts := slices.ContainsFunc(append(names, ""), set.restricts)
 	for _, port := range imported.ports {
 		if !slices.Contains(names, port.name) { // Only other clusters export it.
 			s.ports = append(slices.Clip(s.ports), port)
 		}
 	}
-	if s.externalName && set.state.bypass != "" {
+	if s.externalName && restricts {
 		set.state.closed = cmp.Or(set.state.closed, problemf(gatewayv1.PolicyReasonInvalid,
 			"routes do not use %s, as no access control can be enforced for an ExternalName: target them", id))
 	}
@@ -167,6 +165,7 @@ func applyServicePolicies(r *run, id routing.ID) {
 			break
 		}
 	}
+	var written []*routing.Route
 	for _, port := range s.ports {
 		p := set.at(port.name)
 		r.warnClosed(o, p.closed)
@@ -189,8 +188,13 @@ func applyServicePolicies(r *run, id routing.ID) {
 			}
 		}
 		if len(row.Filters) > 0 {
-			_ = r.row(routing.Change{Route: row}) // It fits.
+			r.guardPods(row, nil)
+			r.writeGuardedRow(row)
+			written = append(written, row)
 		}
+	}
+	if restricts {
+		set.state.bypass = r.bypassOf(id, written...)
 	}
 	set.publish(r)
 }

@@ -22,19 +22,21 @@ type Translator struct {
 	written map[routing.Key]routing.Change
 	// unflushed holds the tasks that have run since the last Flush.
 	unflushed []*task
+	guards    guardReports
 }
 
 // New returns a translator without objects.
 func New(cfg Config) *Translator {
 	cfg.Addresses = cmp.Or(cfg.Addresses, LoadBalancer)
 	jobs := slices.Concat(commonJobs(), gatewayJobs(), routePolicyJobs(), ingressJobs(), envoyJobs(), globalDNSJobs())
-	return &Translator{cfg: cfg, graph: newGraph(jobs), written: map[routing.Key]routing.Change{}}
+	return &Translator{cfg: cfg, graph: newGraph(jobs), written: map[routing.Key]routing.Change{}, guards: newGuardReports()}
 }
 
 func commonJobs() []job {
 	return []job{
 		{stage: stageInputs, kind: "Node", do: publishNode},
 		{stage: stageInputs, kind: kindBypass, do: publishBypass},
+		{stage: stageInputs, kind: kindUnguarded, do: publishUnguarded},
 		{stage: stageBalancers, topic: balancerRequests, do: provideBalancer},
 		{stage: stageStatuses, kind: routing.KindService, only: isGenerated, do: collectService},
 		{stage: stageStatuses, topic: guardedServices, do: publishGuard},
@@ -52,6 +54,7 @@ func (t *Translator) Delete(id routing.ID) { t.store(id, nil) }
 // Flush returns what has to change. The first call returns every row.
 func (t *Translator) Flush(now time.Time) Changes {
 	var changes Changes
+	t.confirmGuards()
 	ran := append(t.unflushed, t.settle(&t.cfg, now)...)
 	slices.SortFunc(ran, func(a, b *task) int { return a.compare(b.taskKey) })
 	t.unflushed = nil

@@ -92,3 +92,7 @@ const Masqueraded = 1 << 26
 // Claimed is a flag beside Masqueraded: only deny rules apply to the identity. ProxyTag has this
 // bit, so a client is combined with the tag by XOR.
 const Claimed = 1 << 27
+
+// Checked is a flag in ProxyTag, for a connection whose requests have passed a Service's
+// authentication. The gateway proxy may not set a tag, and uses CheckedPriority instead.
+const Checked, CheckedPriority = 1 << 25, 5

@@ -73,6 +73,9 @@ type Route struct {
 	// Restricted means that a gateway row has an access control for the port. A
 	// proxy must not serve the port without that row.
 	Restricted bool `json:"restricted,omitempty"`
+	// Authenticated means that the access control asks who the client is. The port's pods then
+	// admit only the connections that a proxy marks as checked.
+	Authenticated bool `json:"authenticated,omitempty"`
 	// Draining is as in [Frontend]. The proxy asks HTTP clients to reconnect.
 	Draining bool `json:"draining,omitempty"`
 }

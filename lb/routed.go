@@ -29,6 +29,8 @@ const (
 	// ExportRestricted is a port of a derived Service whose exported Service has
 	// that port Restricted.
 	ExportRestricted
+	// Authenticated is a Restricted port whose access control asks who the client is.
+	Authenticated
 )
 
 // RoutedPort is a row of the routed-ports table: a TCP port that routes send
@@ -58,6 +60,7 @@ func (v ServiceView) routedPorts(options L7Options) (ports []RoutedPort) {
 				if !slices.ContainsFunc(ports, func(r RoutedPort) bool { return r.Port == key }) {
 					ports = append(ports, RoutedPort{Route{
 						Port: key, Number: p.Port, App: v.app(key), Options: options, Restricted: v.Restricts(p.key()),
+						Authenticated: v.Uses[p.key()]&Authenticated != 0,
 					}, use})
 				}
 			}

@@ -74,7 +74,7 @@ func (v ServiceView) routes(frontends []Frontend, options L7Options) []Route {
 		done[f.ServicePort] = true
 		routes = append(routes, Route{
 			Port: f.ServicePort, Number: f.Port, App: v.app(f.ServicePort), Options: options, Restricted: f.Restricted,
-			Draining: f.Draining,
+			Authenticated: v.Uses[f.ServicePort.Port]&Authenticated != 0, Draining: f.Draining,
 		})
 	}
 	slices.SortFunc(routes, func(a, b Route) int { return cmp.Compare(a.Port.String(), b.Port.String()) })

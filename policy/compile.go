@@ -41,6 +41,7 @@ func Compile(policies []*Policy, subject *End, others Receivers) *Set {
 			c.rule(r, Match{Direction: d, Effect: effect, L7: r.L7}, c.withPortNumbers(exemptionsOf(rules, place), d))
 		}
 	}
+	c.addGuards(policies)
 	if c.ingressCIDRs {
 		// These entries show the datapath that the set supports hidden clients.
 		c.Matches = append(c.Matches, Match{Direction: Ingress, Peers: []ID{hiddenV4, hiddenV6}})

@@ -39,6 +39,7 @@ const (
 	Isolated                      // no rule allows it
 	Unauthenticated               // a rule requires authentication
 	NotSaid                       // no L7 rule allows the content
+	Guarded                       // see [Refuses]
 )
 
 // Verdict is the decision for one side of a connection.

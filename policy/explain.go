@@ -104,6 +104,9 @@ func (v Verdict) reason() string {
 		return "no policy isolates " + subject + ", and no rule denies it"
 	case v.Reason == Isolated:
 		return fmt.Sprintf("%s is isolated by %s, and no rule allows it", subject, listed(v.Isolating))
+	case v.Reason == Guarded:
+		return fmt.Sprintf("%s requires authentication, so its pods admit only the requests that have passed that, "+
+			"their own node, and the directClients of its RoutePolicy", v.By[0].Policy)
 	case v.Reason == Unauthenticated:
 		return fmt.Sprintf("%s requires authentication, which needs two pods with WireGuard between their nodes", v.By[0])
 	case v.Reason == NotSaid || v.Narrowed():

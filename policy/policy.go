@@ -85,6 +85,8 @@ type Spec struct {
 	// after that tier's rules.
 	Isolates [2]bool
 	Rules    []Rule
+	// Guards are independent of all rules; see [Refuses].
+	Guards []Guard `json:",omitempty"`
 }
 
 // About reports whether the spec selects e.

@@ -77,6 +77,9 @@ const (
 	// name does not lift the L7 rules of other names at its address.
 	flagByName
 	flagByAddress
+	// The port has a [Guard], and the guard lists the peer.
+	flagGuarded
+	flagDirect
 )
 
 func ranked(place int, a Action) uint32 { return (math.MaxUint32>>2-uint32(place))<<2 | uint32(a) }

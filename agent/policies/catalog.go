@@ -75,6 +75,8 @@ type catalog struct {
 	mode    policy.Mode
 	// isolation is the built-in policy of the mode "always", or nil.
 	isolation *entry
+	// guards apply in every mode.
+	guards guardSet
 	// references holds the last result of each reference. byAddress marks the
 	// referenced Services whose backends are matched by address.
 	references map[string][]policy.Document
@@ -133,6 +135,7 @@ func (c *catalog) usedLabels() map[string]bool {
 	for _, e := range c.all {
 		maps.Copy(keys, e.labelKeys)
 	}
+	c.guards.addLabels(keys)
 	for _, found := range c.references {
 		for _, d := range found {
 			for key := range d.Selector {
@@ -220,6 +223,9 @@ func (c *catalog) active(v view) (all []*policy.Policy, digest policy.ID) {
 		if e := c.entries[key]; e.resolved != nil && !e.ignored {
 			all, digest = append(all, e.resolved), digest+e.version
 		}
+	}
+	for _, version := range slices.Sorted(maps.Keys(c.guards)) {
+		all = append(all, c.guards[version].policy)
 	}
 	if c.isolation != nil {
 		all = append(all, c.isolation.resolved)

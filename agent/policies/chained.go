@@ -43,9 +43,9 @@ func findPrimary(v view, chained bool, kernel KernelMaps) primaryCNI {
 }
 
 // handles reports whether the plugin is responsible for a policy. It never sees
-// one that another cluster shares.
+// one that another cluster shares, or a guard.
 func (c primaryCNI) handles(p *policy.Policy) bool {
-	if c == noPrimary || p.Guest {
+	if c == noPrimary || p.Guest || p.IsGuard() {
 		return false
 	}
 

@@ -33,6 +33,9 @@ func (p *Policies) Deciding(s policy.Sighting, denial policy.Denial, names []str
 		if v := policy.Decide(policies, s.Direction, &c); v.Allowed == (denial == 0) {
 			return decidingRefs(v)
 		}
+		if v, refused := policy.Refuses(policies, &c); refused && denial == policy.Dropped && s.Direction == policy.Ingress {
+			return decidingRefs(v)
+		}
 	}
 	return nil
 }

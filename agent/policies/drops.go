@@ -109,7 +109,13 @@ func (f *seenFlow) deniedBy(policies []*policy.Policy) (why string, denied bool)
 	}
 	c := f.Connection
 	c.Carried = true // The record does not say whether a proxy took the connection past a primary plugin.
-	switch verdict := policy.Decide(policies, f.Direction, &c); {
+	verdict := policy.Decide(policies, f.Direction, &c)
+	if verdict.Allowed && f.Direction == policy.Ingress && f.Denial == policy.Dropped {
+		if refusal, refused := policy.Refuses(policies, &c); refused {
+			verdict = refusal
+		}
+	}
+	switch {
 	case verdict.Allowed:
 		return "it is allowed now", false
 	case f.Denial == policy.Refused && verdict.Reason == policy.Isolated:

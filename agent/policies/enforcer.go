@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/routing"
 	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/policy"
@@ -46,6 +47,9 @@ type enforcer struct {
 	state    snapshot
 	changed  changes
 	retryAt  time.Time
+	// guardRows holds the pod guards of the rows that have any.
+	guardRows map[routing.ID][]routing.PodGuard
+	unmarked  unmarkedProxies
 	// authSynced is true once the kernel has the roles of state.auth.
 	authSynced bool
 	// asks is true while the kernel has nodes to ask. published is the last argument of Config.PublishDenials.
@@ -60,8 +64,8 @@ type changes struct {
 	// clusters holds those with changed nodes or namespaces.
 	clusters map[string]bool
 	// referred holds the kinds of changed objects that policies may refer to.
-	referred             map[string]bool
-	catalog, pods, ports bool
+	referred                     map[string]bool
+	catalog, pods, ports, guards bool
 }
 
 func newChanges() changes {
@@ -76,7 +80,8 @@ func newEnforcer(
 ) *enforcer {
 	e := &enforcer{
 		cfg: cfg, saved: saved, listed: listed, publish: publish, started: time.Now(), changed: newChanges(),
-		kernel: newKernelSync(cfg, m),
+		kernel: newKernelSync(cfg, m), guardRows: map[routing.ID][]routing.PodGuard{},
+		unmarked: newUnmarkedProxies(cfg.Proxies06),
 	}
 	e.kernel.requestFrontends() // before those of the previous agent are pruned
 	e.catalog = catalog{entries: map[string]*entry{}, references: saved.Found, remote: saved.Remote, mesh: cfg.Mesh}
@@ -105,6 +110,10 @@ func newEnforcer(
 			func() bool { return len(e.catalog.byAddress) > 0 },
 			func(b lb.Backend) { c.catalog = c.catalog || e.catalog.byAddress[b.Service] },
 			func() { c.catalog = true }),
+		table.Each(t.GatewayRoutes, func(_ statedb.ReadTxn, row *routing.Route, gone bool) error {
+			e.noteGuards(row, gone)
+			return nil
+		}),
 		onChange(t.Services, func(lb.Service) { c.referred[policy.KindService] = true }),
 		onChange(t.Nodes, func(n identity.Node) {
 			c.clusters[n.Cluster] = true
@@ -151,6 +160,9 @@ func (e *enforcer) readyToApply() bool {
 	}
 	select {
 	case <-e.listed:
+		if !waited && e.cfg.HasRoutes != nil && !e.cfg.HasRoutes() {
+			return false
+		}
 		return waited || e.allSynced() || (!e.acceptsSharedPolicies() && (!e.kernel.maps.Loaded() || e.canSkipPeers()))
 	default:
 		// After a reboot, waiting for an etcd that is down leaves the host unprotected.
@@ -166,8 +178,12 @@ func (e *enforcer) acceptsSharedPolicies() bool {
 func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 	v, c, first := e.cfg.view(), &e.changed, e.state.entries == nil
 	// The listing may have arrived after this step's snapshot was taken.
-	if !e.syncMode() ||
-		(first && (!e.readyToApply() || v.Documents.Revision(read) != v.Documents.Revision(v.DB.ReadTxn()))) {
+	isCurrent := func() bool {
+		latest := v.DB.ReadTxn()
+		return v.Documents.Revision(read) == v.Documents.Revision(latest) &&
+			v.GatewayRoutes.Revision(read) == v.GatewayRoutes.Revision(latest)
+	}
+	if !e.syncMode() || (first && (!e.readyToApply() || !isCurrent())) {
 		return time.Now().Add(max(pollInterval, min(time.Since(e.started)/20, time.Second))), nil
 	}
 	synced := v.kubernetes || e.cfg.Mesh.Settled(v.cluster)
@@ -181,6 +197,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 		c.catalog, c.ports, e.kernel.needsGC = true, true, true
 	}
 	e.syncOmissions()
+	e.syncGuards(v)
 	for kind := range c.referred {
 		c.catalog = c.catalog || e.catalog.refersTo(kind)
 	}
@@ -228,7 +245,7 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 	if len(e.kernel.problems) > 0 && next.IsZero() {
 		next = e.retryAt
 	}
-	return wait.Earliest(next, e.catalog.nextExpiry), nil
+	return wait.Earliest(wait.Earliest(next, e.unmarked.due), e.catalog.nextExpiry), nil
 }
 
 // readCatalog returns false while objects that a policy refers to are still
@@ -254,6 +271,7 @@ func (e *enforcer) readCatalog(v view, synced bool) bool {
 	}
 	before := e.state
 	e.state.entries, e.state.remote = maps.Clone(e.catalog.entries), e.catalog.remote
+	e.state.guards, e.state.admitsUnmarked = e.catalog.guards, len(e.unmarked.addresses) > 0
 	e.state.policies, e.state.digest = e.catalog.active(v)
 	e.state.rollout = rolloutAfter(&before, &e.state)
 	return true

@@ -18,6 +18,8 @@ type sideQuestion struct {
 	Direction policy.Direction `json:"direction"`
 	// Proxied is set if the proxy of the client's node balances the connection.
 	Proxied bool `json:"proxied,omitempty"`
+	// Checked is set if a proxy has authenticated the client for the backend's Service.
+	Checked bool `json:"checked,omitempty"`
 	// Relay is the CLUSTER/NODE that has received the connection at a node port or
 	// an external IP. NODE is empty if it may be any.
 	Relay string `json:"relay,omitempty"`
@@ -124,6 +126,12 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 		return e.decide(s, policies, d, c, q.resolved)
 	}
 	enforced := decide(policy.Enforced(e.snapshot.policies))
+	if enforced.Allowed && d == policy.Ingress && !q.Checked {
+		if verdict, refused := policy.Refuses(e.snapshot.policies, &c); refused {
+			enforced = api.PolicySide{Node: s.Node}
+			describe(&enforced, verdict)
+		}
+	}
 	if audited := decide(e.snapshot.policies); enforced.Allowed && !audited.Allowed {
 		enforced.Audit = audited.Why
 	}

@@ -10,11 +10,16 @@ import (
 // In chained mode, netfilter hides clients and backends behind nodes' addresses. This file decides when
 // the datapath recovers them; see datapath/bpf/lib/origins.h.
 
-// origins returns whose origins the nodes must tell each other. Without a deny rule, this
-// cluster's own connections take no detour.
+// origins returns whose origins the nodes must tell each other. Without a deny rule or a guard's
+// list of clients, this cluster's own connections take no detour.
 func (c primaryCNI) origins(policies []*policy.Policy) (needed datapath.Origins) {
 	for _, p := range policies {
 		for _, spec := range p.Specs {
+			for _, g := range spec.Guards {
+				if slices.ContainsFunc(g.Direct, func(p policy.Peer) bool { return p.Kind == policy.Pod }) {
+					needed.Peers, needed.OwnPods = true, true
+				}
+			}
 			for i := range spec.Rules {
 				r := &spec.Rules[i]
 				ingress, denies := r.Direction == policy.Ingress, r.Action == policy.Deny && !c.handles(p)

@@ -61,6 +61,10 @@ type Config struct {
 	// Listed, if set, is closed when the tables have the local etcd's first listing,
 	// or its last known entries.
 	Listed <-chan struct{}
+	// HasRoutes, if set, reports the same for the rows of routes, which have the pod guards.
+	HasRoutes func() bool
+	// Proxies06 has the node's pod-side addresses if proxies of 0.6.0 run as the agent starts.
+	Proxies06 []netip.Addr
 	// MeshPorts and StorePorts are exempt from host firewalls.
 	MeshPorts, StorePorts []uint16
 	// So are WireGuardPorts for any address while a peer is on the public path,
@@ -125,6 +129,9 @@ type snapshot struct {
 	primary  primaryCNI
 	auth     authRules
 	remote   remoteState
+	guards   guardSet
+	// admitsUnmarked is true while the guards admit some proxies whatever they send.
+	admitsUnmarked bool
 	// problems is keyed by pod. unenforced holds the pods whose policies a
 	// problem has left unenforced.
 	problems   map[string]string

@@ -153,6 +153,7 @@ func (e *explainer) toRouteBackend(tr trace, family lb.Family, route routing.ID,
 	if tr, admitted := e.pastService(tr, b.ServicePort); !admitted {
 		return []trace{tr}
 	}
+	tr.leg.Checked = e.authenticates(b.ServicePort) || (tr.leg.Checked && tr.dialed.Namespace == b.Service.Namespace)
 	var targets []netip.AddrPort
 	for _, f := range []lb.Family{family, lb.IPv4, lb.IPv6} {
 		if len(targets) == 0 {

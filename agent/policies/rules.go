@@ -25,6 +25,9 @@ func (p *Policies) getRules(r *http.Request) (any, error) {
 	if isolation := now.mode.Isolation(p.cfg.Node.Cluster); isolation != nil && isolation.Ref == ref {
 		e = &entry{parsed: isolation} // Flows name it.
 	}
+	if i := slices.IndexFunc(now.policies, func(p *policy.Policy) bool { return p.IsGuard() && p.Ref == ref }); i >= 0 {
+		e = &entry{parsed: now.policies[i]} // And these.
+	}
 	if e == nil {
 		return nil, api.Missing("cluster %s has no policy %.300q; clustermesh policy status lists its policies",
 			p.cfg.Node.Cluster, ref.Key())
@@ -80,6 +83,16 @@ func describeSpec(spec policy.Spec) api.PolicySpec {
 		}
 		if r.L7 != nil {
 			rule.L7 = describeL7(r.L7)
+		}
+		out.Rules = append(out.Rules, rule)
+	}
+	for _, g := range spec.Guards {
+		rule := api.PolicyRule{
+			Name: "directClients", Direction: policy.Ingress.String(), Action: actionNames[policy.Allow],
+			Peers: []string{"proxies that have authenticated the client"}, Ports: []string{g.Port.String()},
+		}
+		for _, peer := range g.Direct {
+			rule.Peers = append(rule.Peers, describePeer(peer))
 		}
 		out.Rules = append(out.Rules, rule)
 	}

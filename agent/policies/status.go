@@ -13,6 +13,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/routing"
 	"causeway/internal/trust/inspection"
 	"causeway/internal/version"
 	"causeway/internal/wait"
@@ -20,8 +21,8 @@ import (
 )
 
 // reportsPrefix is the etcd key prefix under which nodes report their applied
-// policies. Nothing watches it, so a change costs etcd one write per node.
-const reportsPrefix = kv.PrivatePrefix + "policy/nodes/"
+// policies. Only the routes' leader watches it, so a change costs etcd one write per node.
+const reportsPrefix = routing.ReportsPrefix
 
 type nodeReport struct {
 	Digest   policy.ID `json:"digest,string"`
@@ -36,6 +37,7 @@ type nodeReport struct {
 	Unenforced bool `json:"unenforced,omitempty"`
 	// HostPorts are those of the node's pods, for explain.
 	HostPorts []hostPort `json:"hostPorts,omitempty"`
+	routing.GuardReport
 }
 
 // minReportInterval is the minimum time between two reports of a node.
@@ -50,7 +52,7 @@ func (p *Policies) publishReports(ctx context.Context) {
 		now, keys := p.applied.Load(), p.cfg.Keys.Changed()
 		report := nodeReport{
 			now.digest, now.listProblems(), p.hostAddresses(), p.cfg.Keys.Status(), now.mode.String(),
-			len(now.unenforced) > 0, p.hostPorts(),
+			len(now.unenforced) > 0, p.hostPorts(), now.guardReport(p.cfg.view()),
 		}
 		value, _ := json.Marshal(report) // cannot fail
 		if now.entries != nil && string(value) != last {
@@ -127,6 +129,7 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 		s.Accepted = append(s.Accepted, consent.Name)
 	}
 	reports, err := p.listReports(ctx)
+	guards := slices.Sorted(maps.Keys(now.guards))
 	for n := range withPrefix(v, v.Nodes, v.cluster+"/") {
 		liveness, _ := get(v, v.Liveness, identity.Liveness{Cluster: n.Cluster, Node: n.Name})
 		if liveness.State == identity.NodeDead {
@@ -145,6 +148,9 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 				s.Problems = append(s.Problems, "node "+n.Name+": "+problem)
 			}
 			addKeyStatus(&s, n.Name, r.Keys)
+			if !slices.Equal(r.Guards, guards) && !version.IsPrevious(n.Release) {
+				s.Waiting = append(s.Waiting, "node "+n.Name+" guards other pods of authenticated Services")
+			}
 			if r.Unenforced {
 				markAllPending(s.Policies)
 			}

@@ -20,6 +20,8 @@ type trace struct {
 	// and from is its client.
 	leg  sideQuestion
 	from namedEnd
+	// dialed is the Service that the client has connected to, if any.
+	dialed lb.Name
 	// gatewayNode runs the gateway proxy, if that is the client.
 	gatewayNode *namedEnd
 	// egressChecked is set once the client's egress is among the checks.
@@ -165,6 +167,8 @@ func (e *explainer) toAddress(tr trace, to namedEnd) ([]trace, error) {
 func (e *explainer) toFrontend(tr trace, f *lb.Frontend) ([]trace, error) {
 	f = e.proxiedAt(f)
 	tr.leg.Proxied = f.L7 && !f.Draining
+	tr.leg.Checked = tr.leg.Proxied && e.authenticates(routing.ServicePort{Service: f.ServicePort.Service, Port: f.ServicePort.Port})
+	tr.dialed = f.ServicePort.Service
 	targets := e.inScope(tr.from, e.targets(f.ServicePort, tr.from.node.Node))
 	foreign := tr.from.node.Cluster != "" && tr.from.node.Cluster != e.cluster
 	if foreign && tr.from.node.Node != "" {

@@ -76,6 +76,9 @@ func usesOf(r *routing.Route) (all []portUse) {
 		imported := routing.ServicePort{Service: lb.DerivedName(p.Service), Port: p.Port}
 		all = append(all, portUse{p, lb.Restricted}, portUse{imported, lb.ExportRestricted})
 	}
+	for _, p := range r.AuthenticatedPorts() {
+		all = append(all, portUse{p, lb.Authenticated})
+	}
 	for b := range r.Backends() {
 		for _, one := range []lb.Use{lb.GatewayBackend, lb.MeshBackend, lb.UDPBackend} {
 			if use&one != 0 {

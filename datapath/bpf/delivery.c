@@ -34,7 +34,7 @@ static __always_inline __u32 local_sender(struct __sk_buff *skb, const struct pa
 		return 0;
 	if (is_from_gateway(skb))
 		return IDENTITY_INGRESS;
-	return is_pod_side(&p->src) && is_proxy_tag(priority) ? priority ^ PROXY_TAG : IDENTITY_HOST;
+	return is_pod_side(&p->src) && is_proxy_tag(priority) ? proxy_tag_sender(priority) : IDENTITY_HOST;
 }
 
 /* Reports whether the host has forwarded a packet from a peer to a pod that is hidden from

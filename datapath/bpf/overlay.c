@@ -7,6 +7,7 @@
 #include "lib/backend_confirmation.h"
 #include "lib/backend_questions.h"
 #include "lib/backend_tag.h"
+#include "lib/checked.h"
 #include "lib/client_relay.h"
 #include "lib/client_tag.h"
 #include "lib/cluster_tunnel.h"
@@ -651,7 +652,7 @@ int to_overlay(struct __sk_buff *skb)
 	struct ip_addr remote;
 	struct packet p;
 	__u32 identity, link;
-	bool reply = false;
+	bool checked, reply = false;
 	int reason;
 
 	if (tunnel_get_key(skb, &remote, &identity))
@@ -685,6 +686,7 @@ int to_overlay(struct __sk_buff *skb)
 	if (outside_is_used() && !nat_host_reply(skb, &p, &link, &reply))
 		return drop(skb, DROP_MALFORMED, EGRESS);
 	node = node_lookup(&dst->tunnel);
+	checked = is_checked_here(skb, &p.src);
 	identity = is_from_gateway(skb) ? IDENTITY_INGRESS : sender_identity(skb, &p);
 	if (node && reply && l7_has_address(&p.src) && proxy_tag_write(skb, node))
 		return drop(skb, DROP_MALFORMED, EGRESS);
@@ -707,6 +709,8 @@ int to_overlay(struct __sk_buff *skb)
 		return drop(skb, reason, EGRESS);
 	activity_sent(skb, &p, node);
 	expected_identity_set(skb, node, host_expects(skb, &p), dst->identity);
+	if (checked)
+		checked_set(skb);
 	mss_clamp(skb, &p, node->mtu);
 	if (chained_cluster && origin_is_held(origin_get(skb)) && held_tag_from_origin(skb, node))
 		return drop(skb, DROP_MALFORMED, EGRESS);

@@ -6,6 +6,7 @@
 #include "lib/addresses.h"
 #include "lib/attempt_replies.h"
 #include "lib/auth_roles.h"
+#include "lib/checked.h"
 #include "lib/cilium.h"
 #include "lib/cluster_tunnel.h"
 #include "lib/deliver.h"
@@ -140,7 +141,8 @@ static __always_inline bool packet_in_scope(const struct policy_work *w)
 
 	if (chained_cluster && eval->origin && !(origin_bits(eval->origin) & ORIGIN_OWN_POD) && origin_sender(eval->origin))
 		return true;
-	return in_scope(eval->subject.scope & SCOPE_ANY, eval->direction == EGRESS ? &w->packet.dst : &w->packet.src);
+	return in_scope(eval->subject.scope & (SCOPE_ANY | SCOPE_GUARDED),
+			eval->direction == EGRESS ? &w->packet.dst : &w->packet.src);
 }
 
 /* Reports whether an allowed packet's verdict holds for its whole connection. The host's
@@ -176,7 +178,7 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 	if (!w)
 		return NEXT_DROP;
 	eval = &w->eval;
-	eval->denial = eval->first = eval->authenticated = eval->allowed = eval->unprotected = 0;
+	eval->denial = eval->first = eval->authenticated = eval->allowed = eval->unprotected = eval->refused = 0;
 	eval->direction = direction;
 	eval->sender = identity_of(sender);
 	eval->sender_flags = sender & SENDER_FLAGS;
@@ -233,7 +235,8 @@ __noinline int evaluate_packet(struct __sk_buff *skb, __u32 link, __u32 directio
 	case VERDICT_NO_ROOM:
 		return NEXT_REJECT;
 	default:
-		return NEXT_DROP;
+		/* A reset also ends the pooled connections of a proxy that serves another Service. */
+		return eval->refused && direction == INGRESS ? NEXT_REJECT : NEXT_DROP;
 	}
 }
 
@@ -274,13 +277,13 @@ static __always_inline int reinject_from_pod(struct __sk_buff *skb, const struct
 	return as_from_pod(skb, ep, mark);
 }
 
-/* Rejects a packet that evaluate_and_report has found no room for. The response takes the
- * path of a real one, on which any NAT is reversed. */
+/* Rejects a packet that a guard refuses, or that evaluate_and_report has found no room for. The
+ * response takes the path of a real one, on which any NAT is reversed. */
 static __noinline int reject(struct __sk_buff *skb, const struct policy_work *w)
 {
 	const struct endpoint *ep = endpoint_lookup(&w->eval.pod);
 
-	count_drop(DROP_TABLE_FULL, w->eval.direction, skb->len);
+	count_drop(w->eval.refused ? DROP_POLICY : DROP_TABLE_FULL, w->eval.direction, skb->len);
 	if (!ep || !reject_packet(skb))
 		return TC_ACT_SHOT;
 	if (w->eval.direction == INGRESS)
@@ -365,6 +368,7 @@ int judge_ingress(struct __sk_buff *skb)
 		sender = IDENTITY_REMOTE_NODE;
 	if (skb->ifindex == tunnel_ifindex)
 		sender = pod_tag_sender(skb, sender);
+	w->eval.checked = skb->ifindex == tunnel_ifindex && checked_get(skb) ? SOURCE_CHECKED : 0;
 	switch (evaluate_and_report(skb, w, ep->ifindex, INGRESS, sender, true)) {
 	case NEXT_PROXY:
 		return reinject_from_pod(skb, ep, MARK_FOR_PROXY);
@@ -526,6 +530,7 @@ int to_pod(struct __sk_buff *skb)
 	ep = endpoint_lookup(&w->packet.dst);
 	if (ep && ep->ifindex != skb->ifindex)
 		return PASS; /* A bridge floods another pod's packet. */
+	w->eval.checked = is_checked_here(skb, &w->packet.src) ? SOURCE_CHECKED : 0;
 	if (ep && asks_for_local_pod(skb))
 		return hold_at_local_pod(skb, ep);
 	if (chained_cluster && ep && origin_is_held(origin_get(skb))) {

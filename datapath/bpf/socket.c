@@ -372,8 +372,8 @@ static __always_inline int from_proxy(struct bpf_sock_addr *ctx, const struct ip
 		return ALLOW;
 	if (ctx->protocol != IPPROTO_UDP)
 		socket_backend_remember(ctx, &peer->address, 0);
-	/* With pod CIDRs, the primary plugin carries the gateway proxy's connections. */
-	routed = numbered_cluster || (chained_cluster && !is_gateway(ctx));
+	/* With pod CIDRs, the primary plugin carries the gateway proxy's connections, unless it would lose their mark. */
+	routed = numbered_cluster || (chained_cluster && (!is_gateway(ctx) || ctx->sk->priority == GATEWAY_CHECKED));
 	if (!is_replaced(&peer->address) && !is_fenced(&peer->address) &&
 	    (!routed || proxy_route(ctx, &peer->address, v4)))
 		return ALLOW;

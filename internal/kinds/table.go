@@ -86,5 +86,6 @@ var All = List{
 	{Name: "Peering", Resource: "peerings", Group: own, Versions: v("v1"), Users: Controller,
 		Status: Controller, ClusterScoped: true},
 	{Name: "RoutePolicy", Resource: "routepolicies", Group: own, Versions: v("v1"),
-		Users: Controller | Controls | File, Status: Controller, Restricts: true},
+		Users: Controller | Controls | File, Status: Controller, Restricts: true,
+		Added: []Field{{Path: "spec.directClients", Since: "0.7.0"}}},
 }

@@ -1,6 +1,8 @@
 package routepolicy
 
 import (
+	"encoding/json"
+
 	"k8s.io/apimachinery/pkg/util/intstr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 )
@@ -20,6 +22,9 @@ type Spec struct {
 	ForwardAuth       *ForwardAuth       `json:"forwardAuth"`
 	ExternalAuth      *ExternalAuth      `json:"externalAuth"`
 	DirectResponse    *DirectResponse    `json:"directResponse"`
+
+	// DirectClients select pods as the peers of a NetworkPolicy do.
+	DirectClients []json.RawMessage `json:"directClients"`
 
 	Settings
 }

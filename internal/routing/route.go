@@ -38,6 +38,8 @@ type Route struct {
 	Filters []Filter `json:"filters,omitempty"`
 	// Guards are in a row of their own, which has no Parents.
 	Guards []Guard `json:"guards,omitempty"`
+	// PodGuards are for those of [Route.AuthenticatedPorts] that a local Service has.
+	PodGuards []PodGuard `json:"podGuards,omitempty"`
 }
 
 // Parent is a listener or, for traffic inside the mesh, a Service port that a

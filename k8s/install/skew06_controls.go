@@ -35,13 +35,24 @@ func (c *apiClient) controlsIgnoredBy06(ctx context.Context, o Options) ([]gatew
 	return c.restrictions(ctx, o, serviceControls)
 }
 
-func (c *apiClient) controlClosures(ctx context.Context, o Options) ([]string, error) {
-	all, err := c.controlsIgnoredBy06(ctx, o)
-	if len(all) == 0 {
-		return nil, err
+func (c *apiClient) controlClosures(ctx context.Context, o Options) (lines []string, err error) {
+	kinds := serviceControls
+	if o.Gateway.Enabled {
+		kinds = slices.Concat(kinds, meshRoutes)
 	}
-	return []string{fmt.Sprintf("these access controls will take effect without the gateway: %s; "+
-		"delete those that you do not want", describeRestrictions(all))}, nil
+	all, err := c.restrictions(ctx, o, kinds)
+	if len(all) > 0 && !o.Gateway.Enabled {
+		lines = append(lines, fmt.Sprintf("these access controls will take effect without the gateway: %s; "+
+			"delete those that you do not want", describeRestrictions(all)))
+	}
+
+	guarded := slices.DeleteFunc(all, func(r gateway.Restriction) bool { return !r.GuardsPods })
+	if len(guarded) > 0 {
+		lines = append(lines, fmt.Sprintf("the pods of these ports will refuse the clients that have not authenticated, "+
+			"also through other Services: %s; after the upgrade, list their scrapers in directClients",
+			describeRestrictions(guarded)))
+	}
+	return lines, err
 }
 
 // audienceClosures names the RoutePolicies that have relied on 0.6.0's default, which was any audience.

@@ -79,7 +79,7 @@ func (c Checker) affects(k kinds.Kind) bool {
 	if (onlyGateway && !c.Gateway) || (c.Cilium && k.Group == "cilium.io") {
 		return false
 	}
-	return isNew(k.Since) || k.Name == "Peering" || k.Name == "RoutePolicy" ||
+	return isNew(k.Since) || k.Name == "Peering" ||
 		slices.ContainsFunc(k.Added, func(f kinds.Field) bool { return isNew(f.Since) }) ||
 		slices.ContainsFunc(allAnnotations(), func(a annotations.Annotation) bool {
 			return slices.Contains(a.On, k.Name) &&

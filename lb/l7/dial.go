@@ -14,6 +14,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/identity"
 	"causeway/internal/share"
 	"causeway/internal/unroot"
 	"causeway/lb"
@@ -52,10 +53,12 @@ type sender struct {
 	// hops is the TTL, or 0 for the default. All pods use the node's address, so their
 	// shares of that node's connection tables go by this; see conn_lane_of in the datapath.
 	hops int
+	// checked is as in state.Client.
+	checked bool
 }
 
 func senderOf(client state.Client) sender {
-	s := sender{identity: client.Identity}
+	s := sender{identity: client.Identity, checked: client.Checked}
 	if client.Endpoint != "" {
 		// Neighboring IPs never collide, and none gets less than Linux's default.
 		const lowest, lanes = 65, 191
@@ -63,6 +66,12 @@ func senderOf(client state.Client) sender {
 		s.hops = lowest + int(binary.BigEndian.Uint32(ip[12:])%lanes)
 	}
 	return s
+}
+
+// probeSender returns the sender of a connection that carries no client's request, and so may pass
+// a pod's guard. The gateway proxy's mark may select another path, so it has that of its requests.
+func (d *dialer) probeSender(e *balance.Endpoint, as uint32) sender {
+	return sender{identity: as, checked: d.table.Self().Priority != 0 || e.Port().Route().Authenticated}
 }
 
 // dial connects to a backend on behalf of a pod, from the node's source
@@ -90,7 +99,7 @@ func (d *dialer) openProbe(path balance.Path) (int, error) {
 	}
 
 	source, found := sourceFor(self.Sources, to)
-	err = prepare(fd, source, self, sender{identity: path.Identity})
+	err = prepare(fd, source, self, d.probeSender(path.Endpoint, path.Identity))
 	if err == nil && found {
 		err = os.NewSyscallError("bind", unix.Bind(fd, silence.Sockaddr(netip.AddrPortFrom(source, 0))))
 	}
@@ -130,7 +139,7 @@ func (d *dialer) connect(ctx context.Context, e *balance.Endpoint, from sender) 
 	self, timeout := d.table.Self(), d.timeout
 	if e.Port().IsExternal() {
 		self, timeout = state.Self{}, externalTimeout // It connects from the node's own address.
-		from.hops = 0
+		from.hops, from.checked = 0, false
 	}
 	timeout = lb.ConnectTimeout(cmp.Or(e.Port().ConnectTimeout(), timeout), e.RTT())
 	return e.ConnectAs(from.identity, func() (net.Conn, error) {
@@ -141,7 +150,7 @@ func (d *dialer) connect(ctx context.Context, e *balance.Endpoint, from sender) 
 // dialAsNode connects to a backend for a health check. Those use the reserved
 // files, so that a full proxy does not take backends for unhealthy.
 func (d *dialer) dialAsNode(ctx context.Context, e *balance.Endpoint) (net.Conn, error) {
-	conn, err := d.connect(ctx, e, sender{identity: d.table.Self().HostIdentity})
+	conn, err := d.connect(ctx, e, d.probeSender(e, d.table.Self().HostIdentity))
 	if err == nil {
 		d.conns.upstreams.addHealthCheck(conn, e)
 	}
@@ -233,17 +242,23 @@ func prepare(fd int, source netip.Addr, self state.Self, from sender) error {
 			return optionError(name, err)
 		}
 	}
-	return tag(fd, self, from.identity)
+	return tag(fd, self, from)
 }
 
 // tag stores the client's identity in a socket option, which the datapath reads.
-func tag(fd int, self state.Self, identity uint32) error {
-	if self.Priority == 0 {
+func tag(fd int, self state.Self, from sender) error {
+	priority := self.Priority ^ from.identity
+	switch {
+	case self.Priority == 0 && !from.checked:
 		return nil
+	case self.Priority == 0:
+		priority = identity.CheckedPriority
+	case from.checked:
+		priority ^= identity.Checked
 	}
 
 	// The option is unsigned, so only the bits matter.
-	if err := unroot.SetSocketOption(fd, unix.SO_PRIORITY, int(int32(self.Priority^identity))); err != nil {
+	if err := unroot.SetSocketOption(fd, unix.SO_PRIORITY, int(int32(priority))); err != nil {
 		return optionError("SO_PRIORITY (it needs CAP_NET_ADMIN)", err)
 	}
 	return nil

@@ -15,10 +15,13 @@ import (
 	"time"
 
 	"causeway/agent/api"
+	"causeway/testbed"
 )
 
 func (m *matrixBed) checkAccessControl() {
+	m.start(m.server("west", "node2", "pay", "pay"), m.server("west", "node2", "ledger", "ledger"))
 	m.checkPeersAccessControl()
+	m.part("pods", (*matrixBed).checkGuardedPods)
 	if m.mode.Kubernetes {
 		k := m.kubernetes()
 		m.checkLocalAccessControl()
@@ -41,26 +44,32 @@ func passwordFor(service string) []string {
 // noResponse stands for the status of a request whose connection fails.
 const noResponse = 0
 
+// request returns the status of a request with ann's password, if any, and the pod that has served it.
+func (m *matrixBed) request(from *matrixPod, to netip.AddrPort, password string) (status int, pod string, err error) {
+	request, _ := http.NewRequest("GET", "http://pay.test/", nil)
+	if password != "" {
+		request.SetBasicAuth("ann", password)
+	}
+
+	err = m.connected(from, to, func(conn net.Conn) error {
+		conn.SetDeadline(time.Now().Add(matrixTimeout))
+		if err := request.Write(conn); err != nil {
+			return err
+		}
+		response, err := http.ReadResponse(bufio.NewReader(conn), request)
+		if err == nil {
+			status, pod = response.StatusCode, response.Header.Get(testbed.ServedByHeader)
+		}
+		return err
+	})
+	return status, pod, err
+}
+
 // awaitStatus waits until a request with ann's password, if any, gets a status.
 func (m *matrixBed) awaitStatus(from *matrixPod, to netip.AddrPort, password string, want int) {
 	m.Helper()
 	m.await(fmt.Sprintf("status %d from %s", want, to), func() error {
-		request, _ := http.NewRequest("GET", "http://pay.test/", nil)
-		if password != "" {
-			request.SetBasicAuth("ann", password)
-		}
-		got := noResponse
-		err := m.connected(from, to, func(conn net.Conn) error {
-			conn.SetDeadline(time.Now().Add(matrixTimeout))
-			if err := request.Write(conn); err != nil {
-				return err
-			}
-			response, err := http.ReadResponse(bufio.NewReader(conn), request)
-			if err == nil {
-				got = response.StatusCode
-			}
-			return err
-		})
+		got, _, err := m.request(from, to, password)
 		if got != want {
 			return errors.Join(fmt.Errorf("got %d", got), err)
 		}
@@ -100,23 +109,20 @@ func (m *matrixBed) westsClusterIP(service string) (at netip.AddrPort) {
 
 // The Service has its only pod and its password in west. The clients are in east.
 func (m *matrixBed) checkPeersAccessControl() {
-	const selector = "pod: other-cluster"
+	const selector = "app: pay"
 	clusterIP := m.service("pay", selector, "")
 	direct := map[netip.AddrPort]*matrixPod{clusterIP: m.client}
 	if m.mode.Kubernetes {
 		direct[m.nodePort("pay", selector, "", 30083)[0]] = nil
 	}
 	direct[m.westsClusterIP("pay")] = m.client
-	m.apply("east", `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: pay},
-  spec: {gatewayClassName: causeway, listeners: [{name: http, protocol: HTTP, port: 8402}]}}`,
-		`{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute, metadata: {name: pay},
-  spec: {parentRefs: [{name: pay}], rules: [{backendRefs: [{name: pay, port: 80}]}]}}`)
+	gateway := m.gatewayTo(8402, "pay")
 	expect := func(password string, directly, atGateway int) {
 		m.Helper()
 		for to, from := range direct {
 			m.awaitStatus(from, to, password, directly)
 		}
-		m.awaitStatus(nil, netip.AddrPortFrom(m.nodeIP("east", "node1"), 8402), password, atGateway)
+		m.awaitStatus(nil, gateway, password, atGateway)
 	}
 	expect("", http.StatusOK, http.StatusOK)
 	held, err := m.dial(m.client, "tcp", clusterIP)
@@ -148,7 +154,7 @@ func (m *matrixBed) checkPeersAccessControl() {
 
 // East has only the ServiceImport, and takes the same policy as west.
 func (m *matrixBed) checkExportsAccessControl(k kubePlatform) {
-	m.apply("west", strings.Replace(m.serviceManifest("ledger", "pod: other-cluster", ""), `service.cilium.io/global: "true",`, "", 1),
+	m.apply("west", strings.Replace(m.serviceManifest("ledger", "app: ledger", ""), `service.cilium.io/global: "true",`, "", 1),
 		"{apiVersion: multicluster.x-k8s.io/v1alpha1, kind: ServiceExport, metadata: {name: ledger}}")
 	var imported netip.AddrPort
 	m.await("the ServiceImport", func() (err error) {

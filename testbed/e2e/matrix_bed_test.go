@@ -81,18 +81,14 @@ func newMatrixVariant(t *testing.T, mode string, settings matrixMode, dnsZones .
 	o.ExternalCIDR = netip.PrefixFrom(database, database.BitLen())
 	m.up(o)
 
-	server := func(cluster, node, name, app string) *matrixPod {
-		command := []string{"clustermesh", "testbed", "serve", "--name", name}
-		return &matrixPod{cluster: cluster, node: m.machines().nodeName(cluster, node), name: name, app: app, command: command}
-	}
-	m.client, m.stranger = server("east", "node1", "client", "client"), server("east", "node1", "stranger", "stranger")
+	m.client, m.stranger = m.server("east", "node1", "client", "client"), m.server("east", "node1", "stranger", "stranger")
 	m.backends = []*matrixPod{
-		server("east", "node1", "same-node", "backend"),
-		server("east", "node2", "other-node", "backend"),
-		server("west", "node2", "other-cluster", "backend"),
+		m.server("east", "node1", "same-node", "backend"),
+		m.server("east", "node2", "other-node", "backend"),
+		m.server("west", "node2", "other-cluster", "backend"),
 	}
 	if len(o.DropPodIPs) > 0 {
-		m.backends = append(m.backends, server("east", filteredNode, "filtered-node", "backend"))
+		m.backends = append(m.backends, m.server("east", filteredNode, "filtered-node", "backend"))
 	}
 	m.local = slices.DeleteFunc(slices.Clone(m.backends), func(p *matrixPod) bool { return p.cluster != "east" })
 	pods := append([]*matrixPod{m.client, m.stranger}, m.backends...)
@@ -187,6 +183,12 @@ func (m *matrixBed) await(what string, check func() error) {
 			m.Fatalf("%s: %v", what, err)
 		}
 	}
+}
+
+// server describes a pod for start.
+func (m *matrixBed) server(cluster, node, name, app string) *matrixPod {
+	command := []string{"clustermesh", "testbed", "serve", "--name", name}
+	return &matrixPod{cluster: cluster, node: m.machines().nodeName(cluster, node), name: name, app: app, command: command}
 }
 
 // start runs pods that listen at backendPort, until the test-bed ends.

@@ -113,7 +113,7 @@ static __always_inline bool compact_carries(const struct __sk_buff *skb, const s
 
 	return ip->protocol == IPPROTO_TCP && ip->ihl == sizeof(*ip) / 4 &&
 	       ip->frag_off == bpf_htons(IPV4_DONT_FRAGMENT) && eth->h_source[0] != CLIENT_TAG && !skb->vlan_present &&
-	       (len ? len >= sizeof(*ip) + sizeof(struct tcphdr) : skb->gso_size);
+	       !mac_is_checked(eth->h_dest) && (len ? len >= sizeof(*ip) + sizeof(struct tcphdr) : skb->gso_size);
 }
 
 static __always_inline __u16 compact_fold(__u64 sum)

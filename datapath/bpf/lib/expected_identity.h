@@ -17,6 +17,8 @@
 
 /* The first half of the MAC: locally administered, unicast. */
 #define EXPECTED_IDENTITY_TAG 0x06ca5e
+/* A bit in its last byte; see checked.h. */
+#define EXPECTED_CHECKED 1
 #define FORMER_IDENTITIES 4
 
 struct former {
@@ -40,10 +42,15 @@ static __always_inline void expected_identity_tag(__u8 *mac)
 	mac[2] = (__u8)EXPECTED_IDENTITY_TAG;
 }
 
+static __always_inline bool mac_is_checked(const __u8 *mac)
+{
+	return (mac[0] << 16 | mac[1] << 8 | mac[2]) == (EXPECTED_IDENTITY_TAG | EXPECTED_CHECKED);
+}
+
 /* Returns the expected identity in a destination MAC, or 0 if it has none. */
 static __always_inline __u32 expected_identity_in(const __u8 *mac)
 {
-	if ((mac[0] << 16 | mac[1] << 8 | mac[2]) != EXPECTED_IDENTITY_TAG)
+	if ((mac[0] << 16 | mac[1] << 8 | (mac[2] & ~EXPECTED_CHECKED)) != EXPECTED_IDENTITY_TAG)
 		return 0;
 	return mac[3] << 16 | mac[4] << 8 | mac[5];
 }

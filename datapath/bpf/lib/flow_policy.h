@@ -44,7 +44,7 @@ __noinline int flow_report_policy(struct __sk_buff *skb, const struct evaluation
 
 	if (!eval)
 		return 0;
-	if (next == NEXT_REJECT)
+	if (next == NEXT_REJECT && !eval->refused)
 		return flow_drop(skb, DROP_TABLE_FULL, eval->direction);
 	attrs = flow_verdict_of(eval);
 	if (next == NEXT_DROP && attrs != FLOW_DENIED)

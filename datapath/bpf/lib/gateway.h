@@ -16,6 +16,9 @@
 /* The gateway proxy's user: routing.ProxyUID. */
 volatile const __u32 gateway_uid = 0;
 
+/* Its sockets' priority for checked.h, since it may not set a tag: identity.CheckedPriority. */
+#define GATEWAY_CHECKED 5
+
 /* Like l7_listeners, for the gateway proxy. */
 struct {
 	__uint(type, BPF_MAP_TYPE_SOCKMAP);

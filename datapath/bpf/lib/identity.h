@@ -46,7 +46,9 @@ static __always_inline __u32 identity_of(__u32 sender)
  * client as a sender, which has flags if it is from another node. Pods cannot
  * forge it, because the kernel clears the priority when a packet leaves the pod. */
 #define PROXY_TAG 0xcb000000
-#define PROXY_TAG_MASK (0xff000000 & ~SENDER_FLAGS)
+/* One more flag in it; see checked.h. */
+#define PROXY_CHECKED (1U << 25)
+#define PROXY_TAG_MASK (0xff000000 & ~(SENDER_FLAGS | PROXY_CHECKED))
 
 /* The socket priority of the policy proxy's upstream legs: policy.OnwardTag. */
 #define UPSTREAM_TAG 0xca000004
@@ -55,6 +57,12 @@ static __always_inline __u32 identity_of(__u32 sender)
 static __always_inline bool is_proxy_tag(__u32 priority)
 {
 	return !((priority ^ PROXY_TAG) & PROXY_TAG_MASK);
+}
+
+/* Returns the client in the proxy's tag, as a sender. */
+static __always_inline __u32 proxy_tag_sender(__u32 priority)
+{
+	return (priority ^ PROXY_TAG) & ~PROXY_CHECKED;
 }
 
 /* Removes the proxy's tag from a packet, and returns the client as a sender, or 0 if
@@ -66,5 +74,5 @@ static __always_inline __u32 identity_take_tag(struct __sk_buff *skb)
 	if (!is_proxy_tag(priority))
 		return 0;
 	skb->priority = 0;
-	return priority ^ PROXY_TAG;
+	return proxy_tag_sender(priority);
 }

@@ -23,6 +23,7 @@
 #include "pod_side.h"
 #include "pod_tag.h"
 #include "policy_clients.h"
+#include "policy_guards.h"
 #include "policy_origins.h"
 #include "policy_parse.h"
 #include "policy_rules.h"
@@ -71,6 +72,8 @@ struct evaluation {
 	__u32 verifies_senders; /* set if the connection requires authentication */
 	__u32 awaited; /* for policy_cache.h: the directions whose next packet changes the state */
 	__u32 lane; /* of a fresh connection; see conn_lane_of */
+	__u32 checked; /* SOURCE_CHECKED if a packet to a pod has the mark of checked.h */
+	__u32 refused; /* set if only a guard denies the connection */
 	/* Chained mode: */
 	__u32 carried; /* set if the primary plugin does not see the packet, so all policies apply */
 	__u32 unprotected; /* set if that plugin carries it between nodes, so it proves no identity */
@@ -349,6 +352,12 @@ __noinline int connection_evaluate(struct evaluation *eval, struct connection *c
 		c->question.identity = destination_identity(&c->question);
 	*q = c->question;
 	verdict = connection_ask(eval, c, eval->subject.set, SCOPE_ENFORCED(q->direction), q);
+	if (verdict != VERDICT_DENY && (eval->subject.scope & SCOPE_GUARDED) && c->question.direction == INGRESS)
+		eval->refused = guard_refuses(eval->subject.set, c, &eval->reported);
+	if (eval->refused) {
+		*q = eval->reported;
+		verdict = VERDICT_DENY;
+	}
 	/* The proxy must evaluate the pod that an origin has named. */
 	if (verdict == VERDICT_PROXY && c->masqueraded && eval->packet.opens && q->identity != c->question.identity) {
 		c->question.identity = q->identity;
@@ -571,6 +580,23 @@ __noinline int connection_set_lane(struct __sk_buff *skb, struct evaluation *eva
 	return 0;
 }
 
+/* Notes a packet's mark on an incoming connection. The pod's own packets cannot tell, so if a
+ * guard is newer than a proxy's connection, they pass until the proxy has sent one. Returns 0. */
+__noinline int connection_set_checked(struct evaluation *eval, struct connection *c, __u32 is_fresh)
+{
+	if (!eval || !c || c->question.direction != INGRESS || eval->link == NODE_LINK)
+		return 0;
+
+	if (eval->direction == INGRESS) {
+		c->question.began |= eval->checked;
+	} else if (is_fresh && (eval->subject.scope & SCOPE_GUARDED) && (c->question.began & SOURCE_HIDDEN) &&
+		   !(eval->packet.n.flags & TCP_SYN)) {
+		c->question.began |= SOURCE_CHECKED;
+		eval->packet.untracked = true;
+	}
+	return 0;
+}
+
 /* Tracks an allowed packet. */
 static __always_inline void connection_advance(struct evaluation *eval, struct connection *c)
 {
@@ -603,6 +629,8 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 	if (c && (key->tuple.protocol == IPPROTO_TCP || !conn_is_idle(c->allowed, eval->now, CONN_IDLE_DATAGRAMS))) {
 		if (may_name_client(skb, eval))
 			connection_set_client(skb, eval, c);
+		if (eval->checked)
+			connection_set_checked(eval, c, false);
 		if (chained_cluster && eval->origin && !connection_set_origin(eval, c))
 			return VERDICT_DENY;
 		verdict = connection_verdict(eval, c, eval->sender);
@@ -624,8 +652,8 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 	q->identity = eval->direction == EGRESS && q->direction == INGRESS ? identity_at(&q->peer.address)
 									   : eval->sender;
 	q->began = eval->now / SECOND;
-	if (q->direction == INGRESS) /* After two years, the time would reach the flags. */
-		q->began &= ~SOURCE_FLAGS;
+	if (q->direction == INGRESS) /* After a year, the time would reach the flags. */
+		q->began &= ~(SOURCE_FLAGS | SOURCE_CHECKED);
 	q->protocol = eval->packet.protocol;
 	q->port = is_icmp(q->protocol) ? eval->packet.type
 				       : bpf_ntohs(q->direction == EGRESS ? key->tuple.dport : key->tuple.sport);
@@ -638,6 +666,7 @@ static __always_inline enum verdict connection_track(struct __sk_buff *skb, stru
 	if (chained_cluster && eval->origin && !connection_set_origin(eval, &eval->fresh))
 		return VERDICT_DENY;
 	connection_set_lane(skb, eval);
+	connection_set_checked(eval, &eval->fresh, true);
 	verdict = connection_verdict(eval, &eval->fresh, eval->sender);
 	if (!eval->denial) {
 		eval->reported = *q;

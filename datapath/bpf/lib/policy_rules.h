@@ -79,6 +79,9 @@ enum effect_flag {
 	/* With EFFECT_ALLOW: how the rule matches. A pinned set may have neither. */
 	EFFECT_BY_NAME = 64,
 	EFFECT_BY_ADDRESS = 128,
+	/* See policy_guards.h: the port has a guard, and the guard lists the peer. */
+	EFFECT_GUARDED = 256,
+	EFFECT_DIRECT = 512,
 };
 
 struct effect {
@@ -174,6 +177,7 @@ struct question {
 #define SOURCE_UNVERIFIED (1U << 29) /* that node is not reached through WireGuard */
 #define SOURCE_FLAGS (SOURCE_HIDDEN | SOURCE_RELAYED | SOURCE_UNVERIFIED | SENDER_FLAGS)
 #define SOURCE_CARRIED (1U << 28) /* chained mode: the primary plugin has not seen the connection */
+#define SOURCE_CHECKED (1U << 25) /* see checked.h */
 
 enum verdict {
 	VERDICT_DENY = 0,

@@ -22,6 +22,8 @@
 #define SCOPE_DENIES_EGRESS 128
 /* There is an ingress deny rule, so the origins of all clients count; see policy_origins.h. */
 #define SCOPE_DENIES_CLIENTS 64
+/* In every mode: a port has a guard, which applies to all clients; see policy_guards.h. */
+#define SCOPE_GUARDED 256
 
 /* Reports whether a rule set applies to a peer, given the set's scope bits. */
 __noinline int in_scope(__u32 bits, const struct ip_addr *peer)

@@ -323,6 +323,25 @@ spec:
                   failureStatus:
                     <<: *rejection
                     description: The status of requests while the server fails. The default is 403.
+              directClients:
+                description: >-
+                  The pods that may connect to the pods behind an authenticated Service port without
+                  authentication, as a scraper does. Each item selects pods as in a NetworkPolicy.
+                type: array
+                maxItems: 16
+                items:
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                  minProperties: 1
+                  properties:
+                    podSelector:
+                      description: A label selector. Without namespaceSelector, it selects in the policy's namespace.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    namespaceSelector:
+                      description: A label selector for the pods' namespaces.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
               directResponse:
                 description: Responds in place of the backends, to the requests that the other access controls admit.
                 type: object

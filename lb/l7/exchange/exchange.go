@@ -66,6 +66,15 @@ func (c *Client) Who() state.Client {
 	return *c.Now.Load()
 }
 
+// Toward is Who, for a connection to one of a port's backends. The authentication of the Service that
+// the client has dialed counts for those of its namespace too, as when a route splits its requests.
+func (c *Client) Toward(port *balance.Port) state.Client {
+	who := c.Who()
+	who.Checked = port.Route().Authenticated ||
+		(c.Port != nil && c.Port.Route().Authenticated && c.Port.Key().Service.Namespace == port.Key().Service.Namespace)
+	return who
+}
+
 // Query returns the initial balancer query for r.
 func (c *Client) Query(r Request) balance.Query {
 	return balance.Query{

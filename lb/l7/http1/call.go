@@ -63,7 +63,7 @@ func Reuse(env *exchange.Env, client *exchange.Client, to Destination) *Call {
 	}
 	p := poolOf(to.Endpoint)
 	p.mu.Lock()
-	u := p.takeIdle(poolKey{client.Who().Identity, to.TLS})
+	u := p.takeIdle(poolKey{client.Toward(to.Endpoint.Port()).Tag(), to.TLS})
 	p.mu.Unlock()
 	switch {
 	case u == nil:

@@ -78,7 +78,7 @@ func (d *dialer) acquire(e *balance.Endpoint, pin *exchange.Pin, fresh bool, unt
 	if pin == nil {
 		return d.connect(e, fresh, until)
 	}
-	own := exchange.PinnedConns[*privateConns](pin, e, d.client.Who().Identity, newPrivateConns)
+	own := exchange.PinnedConns[*privateConns](pin, e, d.client.Toward(e.Port()).Tag(), newPrivateConns)
 	if u := own.take(d.tls); u != nil {
 		return u, nil
 	}

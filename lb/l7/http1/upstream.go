@@ -67,7 +67,9 @@ type dialer struct {
 	tls    *tls.Config
 }
 
-func (d *dialer) key() poolKey { return poolKey{d.client.Who().Identity, d.tls} }
+func (d *dialer) key(e *balance.Endpoint) poolKey {
+	return poolKey{d.client.Toward(e.Port()).Tag(), d.tls}
+}
 
 // within returns a context that ends at until, unless that is zero.
 func (d *dialer) within(until time.Time) (context.Context, context.CancelFunc) {
@@ -80,7 +82,7 @@ func (d *dialer) within(until time.Time) (context.Context, context.CancelFunc) {
 // connect returns a pooled connection to an endpoint, or a new one if there is
 // none or fresh is set. until limits the wait unless it is zero.
 func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*upstream, error) {
-	p, key := poolOf(e), d.key()
+	p, key := poolOf(e), d.key(e)
 	options := &e.Port().Route().Options
 	p.mu.Lock()
 	var u *upstream
@@ -107,7 +109,7 @@ func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*ups
 		ready := make(chan *upstream, 1)
 		p.waiting = append(p.waiting, ready)
 		p.mu.Unlock()
-		u, err := d.wait(p, ready, until)
+		u, err := d.wait(e, ready, until)
 		if u != nil || err != nil {
 			return u, err
 		}
@@ -136,12 +138,13 @@ func (u *upstream) expired() bool {
 }
 
 // wait waits for a connection, or returns nil when the caller may open one.
-func (d *dialer) wait(p *pool, ready chan *upstream, until time.Time) (*upstream, error) {
+func (d *dialer) wait(e *balance.Endpoint, ready chan *upstream, until time.Time) (*upstream, error) {
+	p := poolOf(e)
 	ctx, cancel := d.within(until)
 	defer cancel()
 	select {
 	case u := <-ready:
-		if u != nil && u.key != d.key() {
+		if u != nil && u.key != d.key(e) {
 			u.conn.Close()
 			u = nil
 		}
@@ -167,7 +170,7 @@ func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream,
 	}
 	ctx, cancel := d.within(until)
 	defer cancel()
-	pod := d.client.Who()
+	pod := d.client.Toward(e.Port())
 	socket, err := d.env.Connect(ctx, e, pod, d.tls)
 	if err != nil {
 		p.mu.Lock()
@@ -175,7 +178,7 @@ func (d *dialer) dial(p *pool, e *balance.Endpoint, until time.Time) (*upstream,
 		p.mu.Unlock()
 		return nil, err
 	}
-	u := &upstream{link: newLink(socket), pool: p, key: poolKey{pod.Identity, d.tls}}
+	u := &upstream{link: newLink(socket), pool: p, key: poolKey{pod.Tag(), d.tls}}
 	u.step = u.readable
 	u.acks = d.env.Silence.Follow(socket, balance.Path{Endpoint: e, Identity: pod.Identity})
 	return u, nil

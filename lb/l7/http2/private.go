@@ -23,7 +23,7 @@ func (s *stream) pin() {
 
 // poolFor returns the connections to e that the stream may use.
 func (s *stream) poolFor(e *balance.Endpoint) *pool {
-	pod, env, cfg := s.c.x.Who(), s.c.env, s.plan().BackendTLS()
+	pod, env, cfg := s.c.x.Toward(e.Port()), s.c.env, s.plan().BackendTLS()
 	if !s.req.private {
 		if s.c.x.Server == nil {
 			// Many clients use the pool, so it must not depend on the first one's
@@ -33,7 +33,7 @@ func (s *stream) poolFor(e *balance.Endpoint) *pool {
 		return poolOf(e, pod, env, cfg)
 	}
 	for pin := s.c.pin.Load(); ; pin.End() {
-		p := exchange.PinnedConns[*pool](pin, e, pod.Identity, func() exchange.PrivateConns {
+		p := exchange.PinnedConns[*pool](pin, e, pod.Tag(), func() exchange.PrivateConns {
 			return &pool{e: e, pod: pod, env: env, tls: cfg, private: true}
 		})
 		if p.tls == cfg {

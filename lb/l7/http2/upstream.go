@@ -63,7 +63,7 @@ func poolsOf(e *balance.Endpoint) *sync.Map {
 }
 
 func poolOf(e *balance.Endpoint, pod state.Client, env *exchange.Env, cfg *tls.Config) *pool {
-	all, key := poolsOf(e), poolKey{pod.Identity, env, cfg}
+	all, key := poolsOf(e), poolKey{pod.Tag(), env, cfg}
 	if p, ok := all.Load(key); ok {
 		return p.(*pool)
 	}
@@ -77,7 +77,7 @@ func (p *pool) dropIfUnused() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.tls != nil && len(p.conns)+p.dialing+len(p.pending) == 0 {
-		poolsOf(p.e).CompareAndDelete(poolKey{p.pod.Identity, p.env, p.tls}, p)
+		poolsOf(p.e).CompareAndDelete(poolKey{p.pod.Tag(), p.env, p.tls}, p)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"time"
 
+	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/internal/trust/inspection"
 	"causeway/lb"
@@ -95,6 +96,18 @@ type Client struct {
 	// HiddenFrom has the clusters to which the pod's namespace is not exported,
 	// separated by commas. The datapath drops its packets to them.
 	HiddenFrom string `json:"hiddenFrom,omitempty"`
+	// Checked is set by the proxy, for a backend that gets only the requests that have passed
+	// a Service's authentication.
+	Checked bool `json:"-"`
+}
+
+// Tag returns what the datapath learns about the client's connections. Only clients with the
+// same tag may share one.
+func (c Client) Tag() uint32 {
+	if c.Checked {
+		return c.Identity | identity.Checked
+	}
+	return c.Identity
 }
 
 // Cluster describes the network path to a cluster.

@@ -48,8 +48,8 @@ var Checks = []Check{
 	{"l7-external", "[L7 at a node port](l7.md#external-clients)",
 		"The requests of one external connection reach all backends"},
 	{"access-control", "[Access control on a Service](l7.md#access-controls)",
-		"Another cluster's pod and gateway are rejected until it requires a password too. On Kubernetes, source " +
-			"ranges reject an external host at each node port, and one of two pods"},
+		"Another cluster's pod and gateway are rejected until it requires a password too. The pods refuse " +
+			"other Services and direct clients, except their node and a listed one. On Kubernetes, source ranges reject an external host at each node port, and one of two pods"},
 	{"udp-listener", "[UDP listener](gateway.md)", "An external host and a pod get each backend's echo"},
 	{"sidecar", "[Sidecar](sandboxes.md#sidecars)",
 		"A proxy behind an nftables redirect reads the cluster IP from `SO_ORIGINAL_DST`, and reaches all backends"},

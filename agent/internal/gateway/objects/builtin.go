@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/util/intstr"
 	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -65,6 +66,9 @@ func service(name lb.Name, self string, declared []lb.Service) *corev1.Service {
 	if used[0].Cluster == self && used[0].Shared {
 		out.Annotations = map[string]string{lb.AnnotationGlobal: "true"}
 	}
+	if used[0].Cluster == self {
+		out.Spec.Selector = used[0].Selector
+	}
 	if used[0].Headless {
 		out.Spec.ClusterIP = corev1.ClusterIPNone
 	}
@@ -72,6 +76,7 @@ func service(name lb.Name, self string, declared []lb.Service) *corev1.Service {
 		for _, p := range s.Ports {
 			port := corev1.ServicePort{
 				Name: p.Name, Protocol: corev1.Protocol(p.Protocol), Port: int32(p.Port), AppProtocol: &p.AppProtocol,
+				TargetPort: intstr.FromInt32(int32(p.TargetPort)),
 			}
 			if p.AppProtocol == "" {
 				port.AppProtocol = nil

@@ -70,7 +70,7 @@ func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 		l.translator.Put(builtin(id))
 	}
 	tables := o.cfg.Tables
-	return table.NewFollow(tables,
+	follow := table.NewFollow(tables,
 		table.Each(tables.Services, func(read statedb.ReadTxn, s lb.Service, _ bool) error {
 			l.needNamespace(s.Name.Namespace)
 			l.unpublished[s.Name] = struct{}{}
@@ -84,6 +84,9 @@ func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 			return nil
 		}),
 		table.Each(tables.Nodes, func(_ statedb.ReadTxn, n identity.Node, gone bool) error {
+			if n.Cluster == o.cfg.Cluster {
+				l.translator.SetMember(n.Name, !gone)
+			}
 			if n.Cluster == o.cfg.Cluster && gone {
 				l.translator.Delete(routing.ID{Kind: "Node", Name: n.Name})
 				l.translator.SetBypasses(n.Name, nil)
@@ -96,7 +99,17 @@ func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 		table.When(func() <-chan struct{} {
 			return o.current().replaced
 		}, func(statedb.ReadTxn) error { return nil }),
-	).Run(ctx, func(statedb.ReadTxn) (time.Time, error) { return time.Time{}, l.step(ctx) })
+	)
+
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var reports guardReports
+	reports.watch(ctx, o.cfg.Store, follow.Again)
+
+	return follow.Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
+		reports.moveTo(l.translator)
+		return time.Time{}, l.step(ctx)
+	})
 }
 
 // step writes the rows, and then the statuses that report them.

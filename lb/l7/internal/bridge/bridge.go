@@ -47,10 +47,10 @@ func Open(
 	ctx context.Context, env *exchange.Env, client *exchange.Client, e *balance.Endpoint, cfg *tls.Config,
 	r exchange.Request,
 ) (net.Conn, error) {
-	pod, p := client.Who(), poolOf(e)
-	kind := connKind{identity: pod.Identity, protocol: exchange.HTTP2, tls: cfg}
+	pod, p := client.Toward(e.Port()), poolOf(e)
+	kind := connKind{identity: pod.Tag(), protocol: exchange.HTTP2, tls: cfg}
 	if pin := client.Pin(); pin != nil {
-		p = exchange.PinnedConns[*pool](pin, e, pod.Identity, newPrivatePool)
+		p = exchange.PinnedConns[*pool](pin, e, pod.Tag(), newPrivatePool)
 	} else if bytes.HasPrefix(r.Field("content-type"), []byte("application/grpc")) {
 		kind.protocol = exchange.GRPC
 	}

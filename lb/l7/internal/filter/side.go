@@ -77,7 +77,9 @@ func (b *backend) destination(r *request, sent exchange.Protocol) (d destination
 	}
 	protocol := b.protocol(r, d.port, sent)
 	d.client, d.guard = c.client.Who(), c.client.Guard
-	d.identity, d.http2 = d.client.Identity, protocol == lb.AppHTTP2
+	// The request may precede the authentication of its own Service, so only this port's counts.
+	d.client.Checked = d.port.Route().Authenticated
+	d.identity, d.http2 = d.client.Tag(), protocol == lb.AppHTTP2
 	if b.TLS != nil {
 		d.tls = c.f.tlsFor(b, r.clientCertificate(), protocol)
 	}
@@ -125,7 +127,7 @@ func (s *sideClient) close() {
 // send sends a request to one of a port's endpoints that policy allows. One
 // without a body, or a repeatable one, moves on to the next after a failure.
 func (s *sideClient) send(d destination, request *http.Request) (*http.Response, error) {
-	query := balance.Query{Guard: d.guard, Request: policyView{request}, Identity: d.identity}
+	query := balance.Query{Guard: d.guard, Request: policyView{request}, Identity: d.client.Identity}
 	var failed error
 	for {
 		e, err := d.port.Pick(&query)
