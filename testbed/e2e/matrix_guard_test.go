@@ -89,7 +89,7 @@ func (m *matrixBed) gatewayTo(port uint16, service string) netip.AddrPort {
 // probes sends a request to a pod from its node, as the kubelet does.
 func (m *matrixBed) probes(pod *matrixPod) error {
 	node := *pod
-	node.netns = "/proc/thread-self/ns/net" // The socket server runs on the node.
+	node.netns = ""
 	return m.connected(&node, netip.AddrPortFrom(pod.ip, backendPort), func(conn net.Conn) error {
 		_, err := servedOn(conn, "/")
 		return err

@@ -60,7 +60,7 @@ func startSocketServer(t *testing.T, run func(argv []string, stdin *os.File) err
 	return &nodeSockets{server: pair[0]}
 }
 
-// dial connects from a network namespace of the node.
+// dial connects from a network namespace of the node, or from its own if netns is empty.
 func (s *nodeSockets) dial(ctx context.Context, netns, network string, to netip.AddrPort) (net.Conn, error) {
 	dialer := net.Dialer{Control: func(network, _ string, raw syscall.RawConn) error {
 		socket, err := s.open(netns, network)
@@ -104,7 +104,11 @@ func serveSockets() int {
 		}
 		if err == nil {
 			network, netns, _ := strings.Cut(string(request[:n]), " ")
-			err = host.InNS(netns, func() error { return sendSocket(network) })
+			if netns == "" {
+				err = sendSocket(network)
+			} else {
+				err = host.InNS(netns, func() error { return sendSocket(network) })
+			}
 		}
 		if err != nil {
 			fmt.Fprintln(os.Stderr, "socket server:", err)
