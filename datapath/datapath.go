@@ -91,8 +91,8 @@ type Config struct {
 	// in chained mode, or unless the underlay interface is Ethernet.
 	NativeRouting bool
 	// L3Interfaces names the interfaces without a link-layer header that serve external
-	// clients too. It has no effect in chained mode. The names are separated by spaces,
-	// because a slice would keep callers from comparing Configs.
+	// clients too, as the underlay always does. It has no effect in chained mode. The names
+	// are separated by spaces, because a slice would keep callers from comparing Configs.
 	L3Interfaces string
 	// MapSizes also applies to pinned maps, which keep their entries.
 	MapSizes MapSizes
@@ -129,11 +129,11 @@ type Datapath struct {
 	// pluginEncrypts is the result of PluginEncrypts.
 	pluginEncrypts atomic.Bool
 
-	// outsideL3 is loaded only if there are l3Names; see Config.L3Interfaces.
+	// outsideL3 is loaded only if there are l3Names, or the underlay has no link-layer header.
 	outsideL3  outsideL3Programs
 	l3Names    []string
 	l3Problems atomic.Pointer[[]string]
-	// underlayIndex is set with l3Names, whatever the type of that interface.
+	// underlayIndex is set with outsideL3, whatever the type of that interface.
 	underlayIndex int
 
 	// otherLinks is for the interfaces that serve no external clients.

@@ -29,9 +29,6 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 	}
 	if linkHeaders[link.Attrs().EncapType] == ethernetHeader {
 		d.underlay = cfg.UnderlayIndex
-	} else {
-		d.log.Warn("external clients are not served on this interface because it is not Ethernet",
-			"link", link.Attrs().Name, "kind", link.Attrs().EncapType)
 	}
 	if err := l.load(&d.outside, _OutsideBytes, variables); err != nil {
 		return err
@@ -45,7 +42,7 @@ func (d *Datapath) loadOutside(cfg Config, variables map[string]any, l *loader) 
 		return err
 	}
 
-	if cfg.L3Interfaces == "" || cfg.Chained {
+	if cfg.Chained || (cfg.L3Interfaces == "" && d.underlay != 0) {
 		return nil
 	}
 	d.l3Names = strings.Fields(cfg.L3Interfaces)

@@ -68,7 +68,7 @@ func TestUplinks(t *testing.T) {
 	own.Attrs().Alias = ownAlias + "east"
 	names := []string{"tun0", "wg0", "causeway-wg0", "eth1", "docker0", "absent"}
 	l3, problems := l3Links(append(links, own), names, 19)
-	if len(problems) != 3 || !slices.Equal(l3, []int{20}) {
+	if len(problems) != 2 || !slices.Equal(l3, []int{19, 20}) {
 		t.Errorf("with the node's IP on wg0, served are %v, with the problems %q", l3, problems)
 	}
 

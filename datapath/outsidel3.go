@@ -6,13 +6,14 @@ import (
 	"strings"
 )
 
-// l3Links returns the indexes of the named links that bpf/outside_l3.c can serve, and a
-// problem for each one that is neither among them nor served anyway. A name that no link
-// has is no problem, because nodes share their configuration.
+// l3Links returns the indexes of the links that bpf/outside_l3.c serves: the named ones, and the
+// underlay if it has no link-layer header. It also returns a problem for each named link that is
+// neither among them nor served anyway. A name that no link has is no problem, because nodes
+// share their configuration.
 func l3Links(links []nodeLink, names []string, underlay int) (indexes []int, problems []string) {
 	for _, l := range links {
 		a := l.Attrs()
-		if !slices.Contains(names, a.Name) {
+		if a.Index != underlay && !slices.Contains(names, a.Name) {
 			continue
 		}
 
@@ -25,8 +26,6 @@ func l3Links(links []nodeLink, names []string, underlay int) (indexes []int, pro
 				continue
 			}
 			why = "it has a link-layer header"
-		case a.Index == underlay: // The guard would not expect the header that the programs add.
-			why = "it has the node's IP, and so carries the tunnel"
 		default:
 			indexes = append(indexes, a.Index)
 			continue

@@ -2,6 +2,7 @@ package datapath_test
 
 import (
 	"errors"
+	"net"
 	"net/netip"
 	"os"
 	"sync"
@@ -10,8 +11,10 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
+	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/ports"
 )
 
 // vpnClient connects a node to a machine as a userspace VPN does: each has a TUN
@@ -136,5 +139,78 @@ func TestNodePortOnAnL3Interface(t *testing.T) {
 		n.config.L3Interfaces = ""
 		n.restart()
 		wantRefusal("after it was removed from the list")
+	})
+}
+
+// moveUnderlayToVPN gives the IPs of a mesh's two nodes to the ends of a VPN, which then
+// carries their tunnel.
+func (m *mesh) moveUnderlayToVPN(t *testing.T) {
+	t.Helper()
+	a, b := m.nodes[0], m.nodes[1]
+	connectByVPN(t, [2]namespace{a.ns, b.ns}, [2]netip.Addr{a.row.Address, b.row.Address})
+
+	for n, other := range map[*node]*node{a: b, b: a} {
+		n.ns.do(t, func() {
+			ethernet, err := netlink.LinkByIndex(n.config.UnderlayIndex)
+			must(t, err)
+			must(t, netlink.LinkDel(ethernet))
+
+			vpn, err := netlink.LinkByName("vpn0")
+			must(t, err)
+			must(t, netlink.LinkSetMTU(vpn, ethernet.Attrs().MTU))
+			n.config.UnderlayIndex = vpn.Attrs().Index
+		})
+		n.ns.command(t, "ip", "route", "replace", other.row.Address.String(), "dev", "vpn0")
+		n.restart()
+	}
+}
+
+// A node whose own IP is on such an interface serves its node ports there without a setting.
+func TestNodePortOnAnL3Underlay(t *testing.T) {
+	testenv.Release(t, testenv.Datapath)
+	eachVariant(t, func(t *testing.T, opts options) {
+		m := newOutsideMesh(t, opts, 1, 1)
+		n, other := m.nodes[0], m.nodes[1]
+		m.moveUnderlayToVPN(t)
+
+		// The other node has no frontend, so its processes are ordinary clients.
+		client, at := externalHost{ns: other.ns, addr: other.row.Address}, netip.AddrPortFrom(n.row.Address, nodePort)
+		n.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(n.row.Address, 7080)) })
+		host := &pod{node: n, row: identity.Endpoint{Address: n.row.Address}}
+
+		for _, backend := range []*pod{n.addPod(300).serveIdentify(), other.addPod(301).serveIdentify(), host} {
+			n.openOutside(at, false, backend)
+			for _, network := range outsideVariants {
+				got, conn := client.ask(t, network, at)
+				if got.by != backend.addr() {
+					t.Errorf("%s: answered by %s, want %s", network, got.by, backend.addr())
+				}
+				if network == "tcp" {
+					exchange(t, conn, 1<<20)
+				}
+				conn.Close()
+			}
+			n.deleteOutsideTarget(backend)
+		}
+		if unwanted := unwantedDrops(m.nodes...); len(unwanted) != 0 {
+			t.Errorf("packets were dropped: %v", unwanted)
+		}
+
+		// Fragments get a header before the guard sees them. It still rejects a stranger's VXLAN.
+		n.openOutside(at, false, host)
+		stranger := other.row.Address.Next().Next()
+		other.ns.command(t, "ip", "address", "add", stranger.String(), "dev", "vpn0", "nodad")
+		other.ns.do(t, func() { must(t, datapath.DetachGuard(other.config.PinDir)) })
+		other.ns.do(t, func() {
+			from, to := netip.AddrPortFrom(stranger, 0), netip.AddrPortFrom(n.row.Address, ports.VXLAN)
+			conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(from), net.UDPAddrFromAddrPort(to))
+			must(t, err)
+			defer conn.Close()
+
+			const vxlanFlags = 0x08
+			_, err = conn.Write(append([]byte{vxlanFlags}, make([]byte, 3000)...))
+			must(t, err)
+		})
+		testenv.Eventually(t, "the guard drops the first fragment", func() bool { return n.drops(datapath.DropCleartext) == 1 })
 	})
 }

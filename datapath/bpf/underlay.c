@@ -7,13 +7,28 @@
  * In chained mode it also applies the notes of lib/origins.h, for whose map outside.c has no room. */
 #include <linux/if_ether.h>
 
+#include "lib/net.h"
+
 /* The length of the link-layer header in bytes: ETH_HLEN, or 0 on an L3 device. */
 volatile const __u32 link_header_len = ETH_HLEN;
-#define FLOW_NETWORK_OFFSET link_header_len
+
+/* Returns the offset of the IP header. On an L3 device, the programs that run before these give
+ * some arriving packets the header of lib/ethernet.h, which does not begin with an IP version. */
+static __always_inline __u32 network_offset(const struct __sk_buff *skb)
+{
+	__u8 first;
+
+	if (link_header_len)
+		return link_header_len;
+	if (bpf_skb_load_bytes(skb, 0, &first, sizeof(first)))
+		return 0;
+	return first >> 4 == 4 || first >> 4 == 6 ? 0 : ETH_HLEN;
+}
+
+#define FLOW_NETWORK_OFFSET network_offset(skb)
 
 #include "lib/drops.h"
 #include "lib/identity.h"
-#include "lib/net.h"
 #include "lib/nodes.h"
 #include "lib/origins.h"
 #include "lib/outer_headers.h"
@@ -136,7 +151,7 @@ int from_underlay(struct __sk_buff *skb)
 
 	if (packet_has_vlan(skb))
 		return PASS;
-	kind = datagram_parse(skb, link_header_len, &d);
+	kind = datagram_parse(skb, network_offset(skb), &d);
 	if (d.fragment && d.udp)
 		fragmented_record(skb, &d.src, d.udp);
 	if (chained_cluster && kind != DATAGRAM_VXLAN)

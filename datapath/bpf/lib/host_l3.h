@@ -72,15 +72,6 @@ static __always_inline bool l3_needs_header(struct __sk_buff *skb, enum directio
 	return (l3_needs_policy(skb, direction) && !l3_is_vxlan(skb)) || l3_needs_translation(skb, direction);
 }
 
-/* Adds the header to an arriving packet, which later programs then see with it. underlay.c reads
- * the first byte of the source MAC as the next header of IPv6, and must find none. */
-static __always_inline bool l3_add_ethernet(struct __sk_buff *skb)
-{
-	const __u8 none = IPPROTO_NONE;
-
-	return packet_add_ethernet(skb) && !bpf_skb_store_bytes(skb, ETH_ALEN, &none, sizeof(none), 0);
-}
-
 /* Drops a packet without a header. Its flow record needs one. */
 static __always_inline int l3_drop(struct __sk_buff *skb, enum drop_reason reason, enum direction direction)
 {
@@ -141,7 +132,7 @@ static __always_inline int l3_to_stack(struct __sk_buff *skb)
 	pod = chained_cluster ? l3_origin_pod(skb) : 0;
 	if (!asks && !pod && !l3_needs_header(skb, INGRESS))
 		return PASS;
-	if (!l3_add_ethernet(skb))
+	if (!packet_add_ethernet(skb))
 		return drop(skb, DROP_MALFORMED, INGRESS);
 
 	if (pod)
