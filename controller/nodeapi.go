@@ -35,7 +35,7 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 		return err
 	}
 	cfg := caholder.NodeAPIConfig{SVID: c.svidConfig(kube), Log: c.Log, Kubernetes: &caholder.Kubernetes{
-		Directory: kube, Nodes: nodeObjects{kube}, Accounts: kube,
+		Directory: kube, Nodes: nodeObjects{kube}, Addresses: kube.NodeAddresses, Accounts: kube,
 		Authenticate: func(ctx context.Context, token string) (string, error) {
 			return kube.Authenticate(ctx, c.NodeAPI.ServiceAccount, token)
 		},

@@ -33,18 +33,41 @@ func (n *NodeAPI) Node(ctx context.Context, name string) (*NodeObject, error) {
 		return nil, nil
 	}
 	node := &list.Items[0]
-	out := &NodeObject{UID: string(node.UID)}
-	for _, a := range node.Status.Addresses {
-		if ip, err := netip.ParseAddr(a.Address); err == nil {
-			out.Addresses = append(out.Addresses, ip)
-		}
-	}
+	out := &NodeObject{UID: string(node.UID), Addresses: statusIPs(node)}
 	for _, text := range append(node.Spec.PodCIDRs, node.Spec.PodCIDR) {
 		if p, err := netip.ParsePrefix(text); err == nil {
 			out.PodCIDRs = append(out.PodCIDRs, p)
 		}
 	}
 	return out, nil
+}
+
+func statusIPs(node *corev1.Node) (all []netip.Addr) {
+	for _, a := range node.Status.Addresses {
+		if ip, err := netip.ParseAddr(a.Address); err == nil {
+			all = append(all, ip)
+		}
+	}
+	return all
+}
+
+// NodeAddresses returns the IPs of all Nodes. It reads them in pages, because Nodes are large.
+func (n *NodeAPI) NodeAddresses(ctx context.Context) (all []netip.Addr, _ error) {
+	for next := ""; ; {
+		var page corev1.NodeList
+		err := n.core.Get().Resource("nodes").Param("limit", "250").Param("continue", next).Do(ctx).Into(&page)
+		if err != nil {
+			return nil, fmt.Errorf("list Nodes: %w", err)
+		}
+
+		for i := range page.Items {
+			all = append(all, statusIPs(&page.Items[i])...)
+		}
+		next = page.Continue
+		if next == "" {
+			return all, nil
+		}
+	}
 }
 
 // NodeNames returns the names of all Nodes.

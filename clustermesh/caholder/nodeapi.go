@@ -5,6 +5,7 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"net/netip"
 
 	"golang.org/x/sync/errgroup"
 
@@ -35,6 +36,7 @@ type Kubernetes struct {
 	Authenticate nodeapi.Authenticator
 	Directory    nodeapi.Directory
 	Nodes        nodecreds.Nodes
+	Addresses    func(context.Context) ([]netip.Addr, error)
 	Accounts     svid.Accounts
 }
 
@@ -53,12 +55,14 @@ func NewNodeAPI(cfg NodeAPIConfig) (n *NodeAPI, err error) {
 	switch k := cfg.Kubernetes; {
 	case k != nil:
 		server.Authenticate, server.Directory, accounts = k.Authenticate, k.Directory, k.Accounts
+		server.Addresses = k.Addresses
 		if cfg.Holder != nil {
 			credentials = cfg.Holder.newCredentials(k.Nodes, cfg.Mirror)
 		}
 	case cfg.Holder != nil:
 		credentials = cfg.Holder.newCredentials(nil, cfg.Mirror)
 		server.TLS, server.Identify, accounts = credentials.ServerTLS(), credentials.Identify, credentials
+		server.Addresses = credentials.Addresses
 	default:
 		return nil, errors.New("the node API needs Kubernetes or per-node credentials to authenticate nodes")
 	}

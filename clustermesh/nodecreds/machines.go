@@ -69,6 +69,15 @@ func (s *Service) ServerTLS() *tls.Config {
 	}
 }
 
+// Addresses returns the IPs of the nodes that have credentials.
+func (s *Service) Addresses(ctx context.Context) (all []netip.Addr, err error) {
+	grants, err := readAll[Grant](ctx, s.Store, grantsPrefix)
+	for _, g := range grants {
+		all = append(all, g.Addresses...)
+	}
+	return all, err
+}
+
 // Identify is the [nodeapi.Identifier] without Kubernetes. A join token, or the
 // shared certificate during a migration, is good only for getting a certificate.
 func (s *Service) Identify(ctx context.Context, c nodeapi.Credential) (string, error) {

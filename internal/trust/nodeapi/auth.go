@@ -21,7 +21,9 @@ const (
 	// address and in total.
 	reviewsPerSecond, reviewBurst        = 2, 16
 	allReviewsPerSecond, allReviewsBurst = 100, 500
-	reviewTimeout                        = 4 * time.Second
+	// A node's address gets these even when the total is used up.
+	reservedReviewsPerSecond, reservedReviewBurst = 0.2, 4
+	reviewTimeout                                 = 4 * time.Second
 	// maxEntries bounds each of the maps below.
 	maxEntries = 16384
 )
@@ -36,6 +38,8 @@ type auth struct {
 	nodes      limiters[string]
 	sources    limiters[netip.Addr]
 	allSources *rate.Limiter
+	addresses  *nodeAddresses
+	reserved   limiters[netip.Addr]
 
 	mu       sync.Mutex
 	reviewed map[[sha256.Size]byte]verdict
@@ -52,6 +56,8 @@ func newAuth(review Authenticator, validFor time.Duration) *auth {
 		nodes:      limiters[string]{rate: callsPerSecond, burst: callBurst},
 		sources:    limiters[netip.Addr]{rate: reviewsPerSecond, burst: reviewBurst},
 		allSources: rate.NewLimiter(allReviewsPerSecond, allReviewsBurst),
+		addresses:  newNodeAddresses(),
+		reserved:   limiters[netip.Addr]{rate: reservedReviewsPerSecond, burst: reservedReviewBurst},
 	}
 }
 
@@ -64,7 +70,7 @@ func (a *auth) admit(ctx context.Context) (string, error) {
 	if owner != "" && !a.nodes.allow(owner) {
 		return "", errRate
 	}
-	node, err := a.authenticate(ctx, func() bool { return owner != "" || (a.sources.allow(c.source) && a.allSources.Allow()) })
+	node, err := a.authenticate(ctx, func() bool { return owner != "" || a.allowReview(c.source) })
 	switch {
 	case err != nil:
 		return "", err
@@ -74,6 +80,14 @@ func (a *auth) admit(ctx context.Context) (string, error) {
 		return "", errRate
 	}
 	return node, nil
+}
+
+// allowReview reports whether an anonymous connection may cause a review now.
+func (a *auth) allowReview(source netip.Addr) bool {
+	if !a.sources.allow(source) {
+		return false
+	}
+	return a.allSources.Allow() || (a.addresses.has(source) && a.reserved.allow(source))
 }
 
 // authenticate returns the caller's node unless that is revoked.

@@ -15,7 +15,10 @@ import (
 const (
 	maxAnonymous           = 128
 	maxAnonymousPerAddress = 16
-	maxPerNode             = 8
+	// reservedPerAddress anonymous connections of a node's address do not count
+	// toward maxAnonymous, so that strangers cannot keep its agent from connecting.
+	reservedPerAddress = 4
+	maxPerNode         = 8
 	// firstCall bounds the TLS handshake and the first authentication together.
 	firstCall = 5 * time.Second
 )
@@ -23,15 +26,16 @@ const (
 // limitedListener closes connections beyond the limits at once.
 type limitedListener struct {
 	net.Listener
+	nodes *nodeAddresses
 
 	mu        sync.Mutex
-	anonymous int
+	anonymous int // without the reserved connections
 	bySource  map[netip.Addr]int
 	byNode    map[string]int
 }
 
-func limit(l net.Listener) *limitedListener {
-	return &limitedListener{Listener: l, bySource: map[netip.Addr]int{}, byNode: map[string]int{}}
+func limit(l net.Listener, nodes *nodeAddresses) *limitedListener {
+	return &limitedListener{Listener: l, nodes: nodes, bySource: map[netip.Addr]int{}, byNode: map[string]int{}}
 }
 
 func (l *limitedListener) Accept() (net.Conn, error) {
@@ -51,10 +55,18 @@ func (l *limitedListener) admit(raw net.Conn) *conn {
 	c := &conn{Conn: raw, l: l, source: sourceOf(raw.RemoteAddr())}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.anonymous >= maxAnonymous || l.bySource[c.source] >= maxAnonymousPerAddress {
+
+	switch open := l.bySource[c.source]; {
+	case open >= maxAnonymousPerAddress:
+		return nil
+	case l.anonymous < maxAnonymous:
+		l.anonymous++
+	case open < reservedPerAddress && l.nodes.has(c.source):
+		c.reserved = true
+	default:
 		return nil
 	}
-	l.anonymous++
+
 	l.bySource[c.source]++
 	c.expiry = time.AfterFunc(firstCall, func() { c.Close() })
 	return c
@@ -65,6 +77,8 @@ type conn struct {
 	net.Conn
 	l      *limitedListener
 	source netip.Addr
+	// reserved means that it was admitted only because its source is a node.
+	reserved bool
 
 	// Guarded by l.mu.
 	expiry *time.Timer
@@ -137,7 +151,10 @@ func (c *conn) release() {
 		decrement(c.l.byNode, c.node)
 		return
 	}
-	c.l.anonymous--
+
+	if !c.reserved {
+		c.l.anonymous--
+	}
 	decrement(c.l.bySource, c.source)
 }
 

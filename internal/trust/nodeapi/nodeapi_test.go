@@ -54,6 +54,7 @@ func (d *directory) PatchReplicas(_ context.Context, patch map[string]*string) e
 // testReplica accepts the tokens "of-NODE". Its service names the caller.
 type testReplica struct {
 	health.UnimplementedHealthServer
+	server  *Server
 	address netip.AddrPort
 	stop    func()
 	reviews atomic.Int32
@@ -88,10 +89,14 @@ func startReplica(t *testing.T, d Directory, address string, reviewEvery time.Du
 		t.Fatal(err)
 	}
 	r := &testReplica{address: netip.MustParseAddrPort(l.Addr().String())}
-	s, err := NewServer(ServerConfig{Authenticate: r.review, Directory: d, ReviewEvery: reviewEvery, Log: slog.New(slog.DiscardHandler)})
+	s, err := NewServer(ServerConfig{
+		Authenticate: r.review, Directory: d, ReviewEvery: reviewEvery, Log: slog.New(slog.DiscardHandler),
+		Addresses: func(context.Context) ([]netip.Addr, error) { return []netip.Addr{nodeIP}, nil },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
+	r.server = s
 	health.RegisterHealthServer(s, r)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
@@ -108,6 +113,9 @@ func startReplica(t *testing.T, d Directory, address string, reviewEvery time.Du
 }
 
 const anyPort = "127.0.0.1:0"
+
+// nodeIP is the source of clients' connections, and the only node's address.
+var nodeIP = netip.MustParseAddr("127.0.0.1")
 
 func newTestClient(t *testing.T, d Directory, token string) (c *Client, tokenFile string) {
 	t.Helper()
@@ -261,7 +269,7 @@ func (c connFrom) RemoteAddr() net.Addr { return net.TCPAddrFromAddrPort(netip.A
 func (connFrom) Close() error           { return nil }
 
 func TestConnectionLimits(t *testing.T) {
-	l := limit(nil)
+	l := limit(nil, newNodeAddresses())
 	open := func(host, n int) (admitted []*conn) {
 		for range n {
 			if c := l.admit(connFrom{ip: netip.AddrFrom4([4]byte{192, 0, 2, byte(host)})}); c != nil {

@@ -29,6 +29,9 @@ type ServerConfig struct {
 	// Kubernetes, where callers have a client certificate or a join token.
 	TLS      *tls.Config
 	Identify Identifier
+	// Addresses, if set, lists the IPs of the cluster's nodes. Each gets connections
+	// and reviews that other sources cannot use up.
+	Addresses func(context.Context) ([]netip.Addr, error)
 	// ReviewEvery is how long a token's review is cached. An open stream ends
 	// within twice this time after its token becomes invalid. Default 30 s.
 	ReviewEvery time.Duration
@@ -90,8 +93,11 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 	if s.cfg.Directory != nil {
 		tasks.Go(func() { s.announce(ctx, address) })
 	}
+	if s.cfg.Addresses != nil {
+		tasks.Go(func() { s.auth.addresses.follow(ctx, s.cfg.Addresses, s.cfg.Log) })
+	}
 	tasks.Go(func() { <-ctx.Done(); s.grpc.Stop() })
-	if err := s.grpc.Serve(limit(l)); ctx.Err() == nil {
+	if err := s.grpc.Serve(limit(l, s.auth.addresses)); ctx.Err() == nil {
 		return fmt.Errorf("serve the node API: %w", err)
 	}
 	return nil
