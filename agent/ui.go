@@ -7,13 +7,12 @@ import (
 	"net"
 	"net/netip"
 
-	"golang.org/x/net/netutil"
-
 	"causeway/agent/api"
 	"causeway/agent/internal/listener"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
+	"causeway/internal/connlimit"
 )
 
 // maxUIConnections leaves room for the 256 flow queries that a node admits.
@@ -44,7 +43,7 @@ func (p *uiPart) Start(_ context.Context, r *runner) error {
 		Setting: "ui.listen", Address: p.cfg.UI.Listen,
 		Listen: func(address string) (net.Listener, error) { return net.Listen("tcp", address) },
 		Serve: func(ctx context.Context, l net.Listener) error {
-			return p.localAPI.server().ServeUI(ctx, tls.NewListener(netutil.LimitListener(l, maxUIConnections), config))
+			return p.localAPI.server().ServeUI(ctx, tls.NewListener(connlimit.Listener(l, maxUIConnections), config))
 		},
 	}
 	r.Report(api.ProblemListen, l.Problems)

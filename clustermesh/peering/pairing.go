@@ -16,6 +16,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
+	"causeway/internal/connlimit"
 	"causeway/internal/wait/rtt"
 )
 
@@ -165,7 +166,7 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 // authenticatePair verifies the caller's proof, and returns a response with the
 // server's. Until then it reveals only whether the caller's name is declared.
 func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairResponse, error) {
-	source := nodelink.SourceOf(nodelink.RemoteAddr(ctx))
+	source := connlimit.SourceOf(nodelink.RemoteAddr(ctx))
 	if err := h.tokens.failures.allowed(source, h.Now()); err != nil {
 		return nil, reject(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
 	}

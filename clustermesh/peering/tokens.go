@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/connlimit"
 	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/lb"
@@ -236,7 +237,7 @@ type presentedToken struct {
 
 // authenticateToken validates a client's token. Its error is suitable as the response.
 func (v *server) authenticateToken(ctx context.Context, c *Credential, cluster string) (presentedToken, error) {
-	source := nodelink.SourceOf(nodelink.RemoteAddr(ctx))
+	source := connlimit.SourceOf(nodelink.RemoteAddr(ctx))
 	if err := v.tokens.failures.allowed(source, v.Now()); err != nil {
 		// Not logged: the earlier failures were, and these are unbounded.
 		return presentedToken{}, reject(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)

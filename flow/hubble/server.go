@@ -10,7 +10,6 @@ import (
 
 	observerpb "github.com/cilium/cilium/api/v1/observer"
 	peerpb "github.com/cilium/cilium/api/v1/peer"
-	"golang.org/x/net/netutil"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health"
@@ -18,6 +17,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"causeway/flow"
+	"causeway/internal/connlimit"
 )
 
 // Limits of each listener.
@@ -87,7 +87,7 @@ func (s Server) serve(ctx context.Context, l net.Listener, options ...grpc.Serve
 
 	defer server.Stop()
 	defer context.AfterFunc(ctx, server.Stop)()
-	if err := server.Serve(netutil.LimitListener(l, maxConnections)); err != nil && ctx.Err() == nil {
+	if err := server.Serve(connlimit.Listener(l, maxConnections)); err != nil && ctx.Err() == nil {
 		return fmt.Errorf("serving Hubble's API on %s: %w", l.Addr(), err)
 	}
 	return nil

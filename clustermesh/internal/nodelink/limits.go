@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/peer"
 
+	"causeway/internal/connlimit"
 	"causeway/internal/wait/rtt"
 )
 
@@ -76,6 +77,8 @@ type openConn struct {
 	expiry *time.Timer
 	// rtt is that of the TLS handshake, or 0 until the client has responded.
 	rtt time.Duration
+	// displaceable is nil for a relayed connection, whose client is authenticated.
+	displaceable *limitedConn
 }
 
 func newFirstRequests() *firstRequests { return &firstRequests{open: map[string]*openConn{}} }
@@ -99,6 +102,8 @@ func (f *firstRequests) expect(conn *limitedConn, relayed bool) {
 	timeout := firstRequestTimeout
 	if relayed {
 		timeout = rtt.Timeout(firstRequestTimeout, 0, firstRequestTrips)
+	} else {
+		c.displaceable = conn
 	}
 	c.expiry = time.AfterFunc(timeout, func() { conn.Close() })
 	f.open[conn.RemoteAddr().String()] = c
@@ -129,6 +134,18 @@ func (f *firstRequests) forget(remote string) {
 		c.stopTimeout()
 		delete(f.open, remote)
 	}
+}
+
+// silent returns the connections of unknown clients that have not sent a request.
+func (f *firstRequests) silent() (all []*limitedConn) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, c := range f.open {
+		if c.expiry != nil && c.displaceable != nil {
+			all = append(all, c.displaceable)
+		}
+	}
+	return all
 }
 
 // received records that a complete request has arrived on the connection of ctx.
@@ -205,23 +222,47 @@ func (l *limitedListener) Accept() (net.Conn, error) {
 		if err != nil {
 			return nil, err
 		}
-		source := SourceOf(conn.RemoteAddr())
+		source := connlimit.SourceOf(conn.RemoteAddr())
 		limit := maxConnectionsPerAddress
-		relayed := source == SourceOf(conn.LocalAddr()) && !source.Addr().IsLoopback()
+		relayed := source == connlimit.SourceOf(conn.LocalAddr()) && !source.Addr().IsLoopback()
 		if relayed {
 			limit = maxConnectionsFromSelf
+		}
+		if greedy := l.displaced(source, limit); greedy != nil {
+			greedy.Close()
 		}
 		if !l.acquire(source, limit) {
 			conn.Close()
 			continue
 		}
-		limited := &limitedConn{Conn: conn, release: sync.OnceFunc(func() {
+		limited := &limitedConn{Conn: conn, source: source, release: sync.OnceFunc(func() {
 			l.first.forget(conn.RemoteAddr().String())
 			l.release(source)
 		})}
 		l.first.expect(limited, relayed)
 		return limited, nil
 	}
+}
+
+// displaced returns the connection that must make room for a source's new one, or nil. If the
+// listener is full, that is a silent one of the source that has the most. Otherwise a few
+// addresses could keep everybody else out.
+func (l *limitedListener) displaced(source netip.Prefix, limit int) (greedy *limitedConn) {
+	silent := l.first.silent()
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.total < maxConnections || l.by[source] >= limit {
+		return nil
+	}
+
+	most := l.by[source] + 1
+	for _, c := range silent {
+		if n := l.by[c.source]; n > most {
+			greedy, most = c, n
+		}
+	}
+	return greedy
 }
 
 func (l *limitedListener) acquire(source netip.Prefix, limit int) bool {
@@ -247,6 +288,7 @@ func (l *limitedListener) release(source netip.Prefix) {
 
 type limitedConn struct {
 	net.Conn
+	source  netip.Prefix
 	release func()
 }
 
@@ -257,19 +299,3 @@ func (c *limitedConn) Close() error {
 
 // releaseSlot stops counting a connection that another server has taken over.
 func (c *limitedConn) releaseSlot() { c.release() }
-
-// SourceOf returns the key for per-source limits: an IPv4 address, or an IPv6
-// /64, because one machine may have all of it.
-func SourceOf(remote net.Addr) netip.Prefix {
-	from, err := netip.ParseAddrPort(remote.String())
-	if err != nil {
-		return netip.Prefix{} // all such sources share one limit
-	}
-	address := from.Addr().Unmap().WithZone("")
-	bits := 32
-	if address.Is6() {
-		bits = 64
-	}
-	prefix, _ := address.Prefix(bits) // the length is valid
-	return prefix
-}

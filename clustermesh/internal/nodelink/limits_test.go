@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/connlimit"
 	"causeway/internal/dev/testenv"
 )
 
@@ -92,6 +93,20 @@ func TestConnectionsOfAnAddressAreBounded(t *testing.T) {
 	})
 }
 
+func TestSilentAddressesCannotKeepOthersOut(t *testing.T) {
+	west := startServer(t)
+	for i := range maxConnections {
+		silent := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 1, byte(1+i/maxConnectionsPerAddress))}}
+		conn, err := silent.Dial("tcp", west.endpoint)
+		must(t, err)
+		defer conn.Close()
+	}
+
+	conn, err := dialer.DialTLS(t.Context(), west.pin, west.endpoint)
+	must(t, err)
+	conn.Close()
+}
+
 func TestSources(t *testing.T) {
 	at := func(address string) net.Addr { return net.TCPAddrFromAddrPort(netip.MustParseAddrPort(address)) }
 	for _, tc := range []struct {
@@ -102,17 +117,17 @@ func TestSources(t *testing.T) {
 		{"[::ffff:10.0.0.1]:1", "10.0.0.1:1", true},
 		{"[fd00::1]:1", "[fd00::2:1]:1", true}, {"[fd00::1]:1", "[fd00:0:0:1::1]:1", false},
 	} {
-		if got := SourceOf(at(tc.a)) == SourceOf(at(tc.b)); got != tc.same {
+		if got := connlimit.SourceOf(at(tc.a)) == connlimit.SourceOf(at(tc.b)); got != tc.same {
 			t.Errorf("%s and %s: %v", tc.a, tc.b, got)
 		}
 	}
 	l := limitListener(nil, newFirstRequests())
 	for i := range maxConnections {
-		if !l.acquire(SourceOf(at(fmt.Sprintf("10.0.%d.1:1", i))), maxConnectionsPerAddress) {
+		if !l.acquire(connlimit.SourceOf(at(fmt.Sprintf("10.0.%d.1:1", i))), maxConnectionsPerAddress) {
 			t.Fatalf("%d is too many", i)
 		}
 	}
-	if l.acquire(SourceOf(at("10.1.0.1:1")), maxConnectionsPerAddress) {
+	if l.acquire(connlimit.SourceOf(at("10.1.0.1:1")), maxConnectionsPerAddress) {
 		t.Error("more than there may be")
 	}
 }

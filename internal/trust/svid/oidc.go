@@ -12,8 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"golang.org/x/net/netutil"
-
+	"causeway/internal/connlimit"
 	"causeway/internal/ports"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/wait"
@@ -100,7 +99,7 @@ func (i *Issuer) serveOIDCOnce(ctx context.Context) error {
 	server.SetKeepAlivesEnabled(false)
 	defer server.Close()
 	defer context.AfterFunc(ctx, func() { server.Close() })()
-	return server.Serve(netutil.LimitListener(l, maxOIDCConnections))
+	return server.Serve(connlimit.Listener(l, maxOIDCConnections))
 }
 
 func (i *Issuer) setListenProblem(err error) {

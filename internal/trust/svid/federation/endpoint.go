@@ -13,8 +13,8 @@ import (
 	"github.com/spiffe/go-spiffe/v2/bundle/spiffebundle"
 	spiffefederation "github.com/spiffe/go-spiffe/v2/federation"
 	"github.com/spiffe/go-spiffe/v2/spiffeid"
-	"golang.org/x/net/netutil"
 
+	"causeway/internal/connlimit"
 	"causeway/internal/trust/nodeapi"
 	"causeway/internal/trust/svid"
 )
@@ -112,5 +112,5 @@ func (f *Federator) serveOn(ctx context.Context, listener net.Listener) error {
 	server.SetKeepAlivesEnabled(false)
 	defer context.AfterFunc(ctx, func() { server.Close() })()
 	config := &tls.Config{GetCertificate: f.certificate, MinVersion: tls.VersionTLS12}
-	return server.Serve(tls.NewListener(netutil.LimitListener(listener, maxConnections), config))
+	return server.Serve(tls.NewListener(connlimit.Listener(listener, maxConnections), config))
 }
