@@ -63,6 +63,7 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 	switch {
 	case p.kubernetes.source != nil:
 		cfg.Authority = svid.Remote(p.credentials.nodeAPI)
+		cfg.NamesEndpoint = p.kubernetes.source.PodNamesWorkloadAPI
 	case p.cfg.nodeCredentials():
 		cfg.Authority = signByAddress{svid.Remote(p.credentials.nodeAPI), p.tables}
 		cfg.Rotate = (&svid.EtcdStore{Etcd: p.store.etcd}).RequestRotation

@@ -431,10 +431,10 @@ func slimPod(p *corev1.Pod) {
 	}
 	spec := corev1.PodSpec{HostNetwork: p.Spec.HostNetwork, ServiceAccountName: p.Spec.ServiceAccountName}
 	for _, c := range p.Spec.InitContainers { // Sidecars are among them.
-		spec.InitContainers = append(spec.InitContainers, corev1.Container{Ports: c.Ports})
+		spec.InitContainers = append(spec.InitContainers, slimContainer(&c))
 	}
 	for _, c := range p.Spec.Containers {
-		spec.Containers = append(spec.Containers, corev1.Container{Ports: c.Ports})
+		spec.Containers = append(spec.Containers, slimContainer(&c))
 	}
 	p.Spec, p.Status = spec, corev1.PodStatus{Phase: p.Status.Phase, PodIPs: p.Status.PodIPs}
 	if serving {

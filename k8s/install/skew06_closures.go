@@ -60,6 +60,7 @@ func (c *Cluster) CheckProbes(ctx context.Context, o Options) error {
 func (c *Cluster) Closures(ctx context.Context, o Options, mesh MeshState) ([]string, error) {
 	policies, policiesErr := c.policyClosures(ctx)
 	ports, portsErr := c.portClosures(ctx, o)
+	svids, svidsErr := c.api.workloadAPIClosures(ctx, o)
 	plugins, pluginsErr := c.pluginPolicyClosures(ctx, o)
 	chained, chainedErr := c.chainedClosures(ctx, o, mesh.Peers)
 	imports, importsErr := c.api.importClosures(ctx)
@@ -70,8 +71,9 @@ func (c *Cluster) Closures(ctx context.Context, o Options, mesh MeshState) ([]st
 
 	all := slices.Concat(policies, ports, plugins, chained, imports, controls, audiences, annotated, ingresses,
 		clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
+	all = append(all, svids...)
 	return all, errors.Join(policiesErr, portsErr, pluginsErr, chainedErr, importsErr, controlsErr, audiencesErr, annotatedErr,
-		ingressesErr)
+		ingressesErr, svidsErr)
 }
 
 func (c *apiClient) importClosures(ctx context.Context) (lines []string, err error) {

@@ -46,22 +46,22 @@ func (s *Server) serveOnce(ctx context.Context, address netip.AddrPort) error {
 		return err
 	}
 	s.problems.set("listen "+address.String(), "")
-	server := s.newGRPCServer()
+	server := s.newGRPCServer(s.onlyPodsThatAsk(address.Port())...)
 	defer server.Stop()
 	defer context.AfterFunc(ctx, server.Stop)()
 	return server.Serve(podListener{l, s.callers})
 }
 
 // newGRPCServer returns a server for any listener whose connections are podConns.
-func (s *Server) newGRPCServer() *grpc.Server {
-	server := grpc.NewServer(
+func (s *Server) newGRPCServer(options ...grpc.ServerOption) *grpc.Server {
+	server := grpc.NewServer(append(options,
 		grpc.ConnectionTimeout(5*time.Second), grpc.MaxConcurrentStreams(maxStreamsPerConnection),
 		grpc.MaxRecvMsgSize(maxRequestBytes), grpc.MaxHeaderListSize(8<<10), grpc.WaitForHandlers(true),
 		grpc.KeepaliveParams(keepalive.ServerParameters{MaxConnectionIdle: time.Minute}),
 		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{
 			MinTime: 10 * time.Second, PermitWithoutStream: true,
 		}),
-	)
+	)...)
 	workload.RegisterSpiffeWorkloadAPIServer(server, &service{s: s})
 	sds.Register(server, s.certs.sdsUpdate, s.cfg.Log)
 	return server

@@ -46,7 +46,10 @@ type Config struct {
 	Rotate func(context.Context) error
 	// Listen holds the node's addresses with the port.
 	Listen []netip.AddrPort
-	CSI    CSIConfig
+	// NamesEndpoint reports whether a Kubernetes pod's spec asks for the TCP endpoint at
+	// a port, and whether the pod is known. It is nil without Kubernetes.
+	NamesEndpoint func(namespace, name, uid string, port uint16) (names, known bool)
+	CSI           CSIConfig
 	// Socket is the path of a plain machine's socket, or empty. Processes identify
 	// its callers outside pods.
 	Socket    string

@@ -1,6 +1,7 @@
 package workloads
 
 import (
+	"cmp"
 	"context"
 	"crypto"
 	"crypto/x509"
@@ -61,6 +62,7 @@ func (n *node) Sign(ctx context.Context, pod svid.Pod, csr []byte) ([]*x509.Cert
 	if err := n.failure.Load(); err != nil {
 		return nil, *err
 	}
+	pod.ServiceAccount = cmp.Or(pod.ServiceAccount, pod.Name) // The controller would ask the API server.
 	return n.Issuer.Sign(ctx, pod, csr)
 }
 
