@@ -52,7 +52,7 @@ func (p *firewallPart) Start(_ context.Context, r *runner) (err error) {
 	}
 
 	r.api.DescribeNetwork = nodenet.Describer{CNIConfDir: p.cfg.CNIConfDir}.Describe
-	r.api.CodedProblems = p.forwardProblems
+	r.api.CodedProblems = append(r.api.CodedProblems, p.forwardProblems)
 	return nil
 }
 

@@ -43,7 +43,7 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 	p.closeEcho = sync.OnceFunc(func() { _ = p.echo.Close() })
 	enc, ports := p.encryption.enc, p.encryption.ports
 	p.links = links.New(links.Config{
-		Tables: p.tables, Self: p.node.info.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: enc.MTUTo,
+		Tables: p.tables, Self: p.node.info.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: p.mtuTo,
 		LinkDown: p.linkDown, Narrowed: p.encryption.tunnels.SetMTU, Renew: enc.Renew, Unlearn: p.unlearnMTU,
 		Closed: func(n identity.Node, _ time.Time) string { return p.outages.monitor.Blocked(n.Cluster) },
 		Doubt:  func(n identity.NodeName) { p.pathCheck.checker.Doubt(n) },
@@ -53,8 +53,7 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 		Alive: func() []identity.Node { return liveNodes(p.tables, p.cfg.Cluster.Name) }, Dropped: peers.Dropped,
 	}
 	r.Report(api.ProblemBlocked, own.Problems)
-	r.Report(api.ProblemMTUBlackHole, own.BlackHoles)
-	r.ReportDegraded(api.ProblemFragments, own.Fragmenting)
+	r.api.CodedProblems = append(r.api.CodedProblems, func() []api.Problem { return ownMTUProblems(own) })
 	r.Go(p.dispatchReplies)
 
 	// A chained cluster needs its tunnel too: for proxies, deny rules and the confirmation of backends.
@@ -81,6 +80,25 @@ func (p *probesPart) dispatchReplies(ctx context.Context) error {
 		return errors.New("can no longer read datapath probe replies")
 	}
 	return nil
+}
+
+// ownMTUProblems have a code, by which troubleshoot tells them from those of peers.
+func ownMTUProblems(own *links.Own) (problems []api.Problem) {
+	for _, message := range own.Narrowed() {
+		problems = append(problems, api.Problem{ID: api.ProblemPathMTU, Code: api.CodeOwnCluster, Message: message, Degraded: true})
+	}
+	return problems
+}
+
+// mtuTo implements links.Config.MTUTo. The tunnel within the cluster carries larger packets than
+// those to peers, if only the latter are encrypted.
+func (p *probesPart) mtuTo(n identity.Node) int {
+	enc, tunnels := p.encryption.enc, p.tables.Tunnels
+	row, _, ok := tunnels.Get(p.tables.DB.ReadTxn(), tunnels.ByKey(n.NodeName().String()))
+	if ok && n.Cluster == p.cfg.Cluster.Name && row.Object.Mode == identity.TunnelPlain {
+		return enc.PodMTU()
+	}
+	return enc.MTUTo(n)
 }
 
 // unlearnMTU implements links.Config.Unlearn.

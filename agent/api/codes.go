@@ -10,6 +10,9 @@ const (
 	CodeForwardDropIPv4 = "forward-drop-ipv4"
 	CodeForwardDropIPv6 = "forward-drop-ipv6"
 
+	// CodeOwnCluster marks a [ProblemPathMTU] that is about the paths within the cluster.
+	CodeOwnCluster = "own-cluster"
+
 	// CodeClusterDown, CodeNodeDown and CodeAgentDown mark a [Problem] of gossip: a cluster
 	// or a node does not respond, or only its agents do not.
 	CodeClusterDown = "cluster-down"

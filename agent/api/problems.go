@@ -51,8 +51,6 @@ const (
 	ProblemTransit       = "transit-failing"
 	// ProblemMerge is a merge of two meshes that is in progress or being retried.
 	ProblemMerge = "merge-unfinished"
-	// ProblemMTUBlackHole is a path within the cluster that drops large packets.
-	ProblemMTUBlackHole = "mtu-black-hole"
 	// ProblemResourceExhausted is one of Status.Resources that is nearly full, or
 	// has recently rejected or evicted something.
 	ProblemResourceExhausted = "resource-exhausted"
@@ -76,8 +74,6 @@ const (
 	ProblemDrained    = "node-drained"
 	ProblemPacketLoss = "packet-loss"
 	ProblemPathMTU    = "path-mtu-reduced"
-	// ProblemFragments is a path within the cluster that fragments large packets.
-	ProblemFragments = "path-fragments"
 	// ProblemWireGuardUnsafe is a kernel device with a setting that can stall it.
 	ProblemWireGuardUnsafe = "wireguard-may-stall"
 	// ProblemTransitDegraded is a transit node that is down, or a fallback to TCP.

@@ -12,6 +12,7 @@ import (
 	"net/netip"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"causeway/clustermesh/table"
@@ -63,6 +64,8 @@ type Links struct {
 	pending map[uint64]pendingEcho
 
 	targets targetCache
+	// ownLimit is the size to which packets within the local cluster are limited, or 0.
+	ownLimit atomic.Int32
 }
 
 // pendingEcho is an echo that may still be answered.

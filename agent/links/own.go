@@ -27,7 +27,7 @@ const (
 	gossipFailureThreshold = 2
 )
 
-// Own monitors the paths to a few other nodes in the local cluster.
+// Own monitors the paths to a few other nodes in the local cluster, and the MTU to all.
 type Own struct {
 	Cluster string
 	Links   *Links
@@ -40,6 +40,8 @@ type Own struct {
 
 	mu    sync.Mutex
 	paths map[identity.NodeName]*ownPath
+	// narrow has the MTU of each path that is not full-size, or 0 if that is below minMTU.
+	narrow map[identity.NodeName]int
 }
 
 // ownPath is the path to one node.
@@ -51,10 +53,6 @@ type ownPath struct {
 	rtt                    rttEstimate
 	// gossipFailures counts the consecutive failed probes of gossip's TCP port.
 	gossipFailures int
-	// mtu and pathMTU are the last result of CheckMTU.
-	mtu, pathMTU int
-	// wholeMTU is the largest size that the path does not fragment, or 0 if unknown.
-	wholeMTU int
 }
 
 func (p *ownPath) silent(now time.Time) bool {
@@ -174,6 +172,7 @@ func (o *Own) Problems() (list []string) {
 				p.node.NodeName(), o.Gossip))
 		}
 	}
+	list = append(list, o.tooNarrow(alive)...)
 	slices.Sort(list)
 	return list
 }

@@ -45,11 +45,11 @@ func (ls *Links) mtuTo(node identity.Node) int {
 }
 
 // fullMTU returns the full MTU to a node: the smaller of the two nodes' MTUs.
-func (l *link) fullMTU(node identity.Node) int {
+func (ls *Links) fullMTU(node identity.Node) int {
 	if node.MTU > 0 {
-		return min(l.mtuTo(node), node.MTU)
+		return min(ls.mtuTo(node), node.MTU)
 	}
-	return l.mtuTo(node)
+	return ls.mtuTo(node)
 }
 
 // currentMTU returns the current maximum packet size to a node.
@@ -156,9 +156,9 @@ func (ls *Links) unlearn(node identity.Node) {
 }
 
 // confirmSize reports whether a size is delivered in two bursts in a row.
-func (l *link) confirmSize(ctx context.Context, node identity.Node, size int) bool {
+func (ls *Links) confirmSize(ctx context.Context, node identity.Node, size int) bool {
 	for range 2 {
-		if delivered, _ := l.proberFor(node, echoTimeout).delivers(ctx, size); !delivered {
+		if delivered, _ := ls.proberFor(node, echoTimeout).delivers(ctx, size); !delivered {
 			return false
 		}
 	}

@@ -68,8 +68,8 @@ type Rooms struct {
 	Unexportable func(statedb.ReadTxn, lb.Name) error
 	// MistakeFinder returns a function that checks a Service's annotations. It may be nil.
 	MistakeFinder func(statedb.ReadTxn) func([]lb.Service) []lb.Mistake
-	// CodedProblems returns the problems that have a code. It may be nil.
-	CodedProblems func() []api.Problem
+	// CodedProblems return the problems that have a code.
+	CodedProblems []func() []api.Problem
 	// Limitations returns the api.Limitations that apply, and may be nil. Acknowledged has
 	// the IDs of those that do not degrade the node.
 	Limitations  func() []api.Problem

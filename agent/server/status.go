@@ -197,8 +197,8 @@ func (s *Server) addEtcdMembers(out *api.Status) {
 
 // componentProblems adds the problems that components have registered.
 func (s *Server) componentProblems(out *api.Status) {
-	if s.CodedProblems != nil {
-		out.AddCoded(s.CodedProblems()...)
+	for _, problems := range s.CodedProblems {
+		out.AddCoded(problems()...)
 	}
 	if s.ProblemsByID != nil {
 		for id, message := range s.ProblemsByID {

@@ -216,6 +216,9 @@ func (e *Encryption) rules() tunnelRules {
 // MTU returns this node's MTU for inter-cluster pod traffic, in bytes.
 func (e *Encryption) MTU() int { return e.cfg.MTU.between(e.cfg.Mode) }
 
+// PodMTU returns the MTU of pods' interfaces, in bytes.
+func (e *Encryption) PodMTU() int { return e.cfg.MTU.Of(e.cfg.Mode) }
+
 // MTUTo is like MTU, but allows for the overhead of the path to a node.
 func (e *Encryption) MTUTo(n identity.Node) int {
 	if n.Path.Indirect() {

@@ -66,7 +66,7 @@ const (
 	PacketsLost        ID = "packets-lost"
 	NodeUnreachable    ID = api.ProblemUnreachable
 	NodeDown           ID = "node-down"
-	MTUBlackHole       ID = api.ProblemMTUBlackHole
+	MTUBlackHole       ID = "mtu-black-hole"
 	MTUReduced         ID = api.ProblemPathMTU
 	PeerDisconnected   ID = api.ProblemPeer
 	Unknown            ID = "unknown"

@@ -157,6 +157,12 @@ func (d *diagnosis) checkNetwork() {
 		d.state(NodeDown, Degraded, blocker, d.subject,
 			"the backends on "+list(down)+" are out of service, because their nodes do not respond", "see clustermesh members")
 	}
+	for _, p := range d.Status.ProblemDetails {
+		if p.ID == api.ProblemPathMTU && p.Code == api.CodeOwnCluster && clusters[d.Status.Cluster] {
+			d.state(MTUReduced, Degraded, independent, d.subject, p.Message,
+				"TCP adapts; for large UDP datagrams, raise the MTU between the nodes")
+		}
+	}
 	for _, p := range d.Status.Peers {
 		switch {
 		case !clusters[p.Name]:

@@ -2,6 +2,7 @@ package e2e
 
 import (
 	"fmt"
+	"net/netip"
 	"os"
 	"strconv"
 	"strings"
@@ -146,20 +147,39 @@ func TestRouteWithAnMTU(t *testing.T) {
 	m.waitLimit(0)
 }
 
-// Within a cluster nothing adapts, so status reports the fragments. They are no black hole.
-func TestFragmentsWithinACluster(t *testing.T) {
+// Within a cluster too, the MTU follows a path that drops or fragments large packets. Its tunnel
+// is not encrypted here, so it has larger packets than those to peers.
+func TestNarrowPathWithinACluster(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
-	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Clusters: []string{"east"}})}
-	m.inject(m.bed.SetPathMTU(t.Context(), testbed.PathMTU{A: "east/node1", B: "east/node2", Size: 1400, Fragment: true}))
-	m.waitPrinted("east/node1", "lower Causeway's MTU by 112 bytes", "status")
-	m.wantPrinted(m.command("east/node1", "clustermesh", "status"), "packets of 1390 bytes to east/node2 are fragmented")
+	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Clusters: []string{"east"}, Encryption: identity.EncryptInterCluster})}
+	idle := []string{"sleep", "infinity"}
+	m.pod(testbed.PodSpec{Cluster: "east", Node: "node1", Name: "near", Command: idle})
+	far := m.pod(testbed.PodSpec{Cluster: "east", Node: "node2", Name: "far", Command: idle})
+	from, to := m.bed.Internals().PodNS("east", "near"), m.bed.Internals().PodNS("east", "far")
 
-	m.inject(m.bed.HealAll(t.Context()))
-	m.eventually("the report ends", func() string {
-		if status := m.command("east/node1", "clustermesh", "status"); strings.Contains(status, "fragmented") {
-			return status
-		}
-		return ""
-	})
+	for i, fragment := range []bool{false, true} {
+		m.inject(m.bed.SetPathMTU(t.Context(), testbed.PathMTU{A: "east/node1", B: "east/node2", Size: 1460, Fragment: fragment}))
+		upload := m.transfer(from, to, netip.AddrPortFrom(far.Address, uint16(7000+i)))
+
+		var received int64
+		m.eventually("300 kB arrive", func() string {
+			n, _, err := upload.look()
+			received += n
+			if received < 300_000 {
+				return fmt.Sprint(received, " bytes have arrived; error: ", err)
+			}
+			return ""
+		})
+		m.waitPrinted("east/node1", "the MTU within this cluster is reduced to 1410 bytes", "status")
+		upload.end()
+
+		m.inject(m.bed.HealAll(t.Context()))
+		m.eventually("the full MTU returns", func() string {
+			if status := m.command("east/node1", "clustermesh", "status"); strings.Contains(status, "is reduced") {
+				return status
+			}
+			return ""
+		})
+	}
 }

@@ -115,13 +115,13 @@ var outages = []struct {
 		o.shown = "cannot reach west/node2"
 		o.traffic(service)
 	}, is(causes.NodeUnreachable, causes.PacketsLost)},
-	{"mtu-black-hole", func(o *outageRow) {
+	{"narrow-node-path", func(o *outageRow) {
 		o.respond(func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, 100<<10)) })
 		service, _ := o.working(o.otherNode(), "")
 		o.breakNetwork(o.bed.SetMTU(o.Context(), "east/node1", "east/node2", 1300))
-		o.shown, o.pollBackoff = "large transfers hang", 2*time.Second
+		o.shown, o.pollBackoff = "the MTU within this cluster is reduced", 2*time.Second
 		o.traffic(service)
-	}, is(causes.MTUBlackHole)},
+	}, is(causes.MTUReduced, causes.MTUBlackHole)}, // the latter until the agent has adapted
 	{"narrow-peer-path", func(o *outageRow) {
 		service, _ := o.working(o.otherCluster(), "")
 		o.breakNetwork(o.bed.SetMTU(o.Context(), "east", "west", 1400))

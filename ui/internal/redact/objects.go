@@ -19,8 +19,8 @@ var meshProblems = []string{
 	api.ProblemFlowExport, api.ProblemGossip, api.ProblemKubernetes, api.ProblemL7Proxy, api.ProblemListen,
 	api.ProblemMapFull, api.ProblemBlocked, api.ProblemNodeClosed, api.ProblemPeer, api.ProblemTransit,
 	api.ProblemUnreachable, api.ProblemEtcdMember, api.ProblemDrained, api.ProblemPacketLoss, api.ProblemPathMTU,
-	api.ProblemTransitDegraded, api.ProblemClusterDrained, api.ProblemMTUBlackHole, api.ProblemMerge,
-	api.ProblemFragments, api.ProblemWireGuardUnsafe, api.ProblemNotFIPS,
+	api.ProblemTransitDegraded, api.ProblemClusterDrained, api.ProblemMerge,
+	api.ProblemWireGuardUnsafe, api.ProblemNotFIPS,
 	api.ProblemResourceExhausted, api.ProblemStateDir, api.ProblemCompanion, api.ProblemUnsupported,
 }
 
