@@ -153,9 +153,9 @@ var All = slices.Concat([]Option{
 	// etcd and the other pods. See also podOptions.
 	{Flag: "etcd-members", Value: "etcd.members", Field: "members", Default: DefaultMembers,
 		Schema: OneOf(0, 1, 3, 5),
-		Usage:  "etcd members, on separate nodes: 1, 3 or 5; a new cluster with fewer than three nodes gets 1",
+		Usage:  "etcd members, on separate nodes: 1, 3 or 5; by default, a cluster has 1 until it has three nodes",
 		Doc: "1, 3 or 5, on separate nodes; etcd grows or shrinks when you change it. Detected: the number " +
-			"of preferred nodes, or else 3, or 1 in a cluster of one or two nodes"},
+			"of preferred nodes, or else 3, or 1 until the cluster has three nodes"},
 	{Flag: "etcd-nodes", Value: "etcd.nodes", Field: "storeNodes", Schema: nodeNames,
 		Usage: "preferred `NODES` for etcd's data, one per member (default: chosen in cni mode; chained mode " +
 			"uses volumes)",

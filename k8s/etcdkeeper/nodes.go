@@ -75,6 +75,7 @@ func describeNode(n *corev1.Node, pod *corev1.PodSpec, a autoscaling, now time.T
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
 			node.Ready, node.Unreachable = c.Status == corev1.ConditionTrue, c.Status == corev1.ConditionUnknown
+			node.Steady = node.Ready && now.Sub(c.LastTransitionTime.Time) >= plan.SteadyAfter
 			silent = node.Unreachable && now.Sub(c.LastTransitionTime.Time) >= plan.ReplaceAfter
 		}
 	}

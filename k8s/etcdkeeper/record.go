@@ -35,7 +35,7 @@ const (
 
 // Spec is the wanted shape of etcd. The rest is in the StatefulSet.
 type Spec struct {
-	// Members is 0 to keep the current number.
+	// Members is 0 to leave the number to the keeper; see plan.World.Want.
 	Members int `json:"members"`
 	// Nodes lists the hostnames that members prefer.
 	Nodes []string `json:"nodes"`

@@ -221,7 +221,8 @@ func (c *Cluster) adaptPorts(ctx context.Context, o *Options, f *Findings) error
 func (c *Cluster) adaptStore(ctx context.Context, s podnetwork.Survey, o *Options, f *Findings) error {
 	eligible := o.storeCandidates(s.Nodes)
 	if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Members == 0 && 0 < n && n < installopt.DefaultMembers {
-		o.Members, f.Warnings = 1, append(f.Warnings, oneMemberWarning)
+		o.Members = 1
+		f.detect(oneMemberDetected)
 	}
 	if o.StorageClass != "" || len(o.StoreNodes) > 0 {
 		return nil

@@ -61,7 +61,7 @@ func TestAdapt(t *testing.T) {
 		},
 		"new EKS": {
 			objects: objects{"nodes": "[" + yamlNode("n0", "", "", "6.1.0") + "]", "daemonsets": yamlDaemon("aws-node", ""), "pods": yamlPod("192.168.7.9"), "storageclasses": "[{metadata: {name: gp2}}]"},
-			want:    "true [] 0 [] 1 [n0]", findings: []string{"AWS VPC CNI", "one member", "no default StorageClass", "VPC security groups"}, warnings: 3,
+			want:    "true [] 0 [] 1 [n0]", findings: []string{"AWS VPC CNI", "one member", "no default StorageClass", "VPC security groups"}, warnings: 2,
 		},
 		"EKS with policies": {
 			objects: objects{"nodes": threeNodes("", false), "daemonsets": yamlDaemon("aws-node", "args: [--enable-network-policy=true]")},

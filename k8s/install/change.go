@@ -27,6 +27,8 @@ type Planning struct {
 	SkipVirtual bool
 	// KeepRouting means that the user has chosen RouteByAddress, even if it is false.
 	KeepRouting bool
+	// KeepMembers means that the user has chosen Members or StoreNodes, even if they are unchanged.
+	KeepMembers bool
 }
 
 // Plan completes o with defaults and with settings detected in the cluster. It
@@ -35,6 +37,7 @@ type Planning struct {
 func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Findings, err error) {
 	var warnings []string
 	listed := o.StoreNodes
+	chosen := p.KeepMembers || o.choosesMembers(has)
 	small, err := c.fitStore(ctx, has, o)
 	if err != nil {
 		return f, err
@@ -66,12 +69,14 @@ func (c *Cluster) Plan(ctx context.Context, has, o *Options, p Planning) (f Find
 			}
 		}
 		f, err = c.Adapt(ctx, o, p.KeepRouting)
-		f.Warnings = slices.Concat(warnings, small, f.Warnings)
+		f.Detected = append(f.Detected, small...)
+		f.Warnings = slices.Concat(warnings, f.Warnings)
 	}
 	if err != nil {
 		return f, err
 	}
 	o.SetDefaults()
+	o.growsStore = o.Members == 1 && !chosen
 	f.Warnings = append(f.Warnings, c.detector.awsWarnings(ctx, *o)...)
 	f.Warnings = append(f.Warnings, c.detector.envoyWarnings(ctx, *o)...)
 	if err := c.detector.describePolicyMode(ctx, *o, &f); err != nil {

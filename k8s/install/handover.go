@@ -38,7 +38,9 @@ func (c *Cluster) Stored(ctx context.Context, namespace string) (*Options, error
 			"run helm upgrade, which stores them", namespace, OptionsName)
 	}
 	o = &Options{previous: readPreviousInstall(stored)}
-	return o, yaml.UnmarshalStrict(optionsText(stored), o) // Installed has parsed it.
+	err = yaml.UnmarshalStrict(optionsText(stored), o) // Installed has parsed it.
+	c.api.followGrowth(ctx, stored, o)
+	return o, err
 }
 
 // Handover configures [Cluster.HandOver].

@@ -59,6 +59,8 @@ func (c *apiClient) installed(ctx context.Context, namespace string) (*Options, 
 		return nil, fmt.Errorf("ConfigMap %s/%s has no options that this version can read: %w",
 			namespace, OptionsName, err)
 	}
+
+	c.followGrowth(ctx, configMap, o)
 	if o.Release == "" {
 		return o, nil
 	}

@@ -173,6 +173,9 @@ type Options struct {
 	// Release names the Helm release that manages the installation, if one does.
 	Release string `json:"helmRelease,omitempty"`
 
+	// growsStore means that Members is 1 only because the cluster was small. The controller
+	// then chooses the number.
+	growsStore bool
 	// rollsBack means that the objects are for the previous version.
 	rollsBack bool
 	previous  previousInstall

@@ -99,6 +99,9 @@ func (o *Options) optionsObject() (*corev1.ConfigMap, error) {
 	}
 
 	data := map[string]string{optionsKey: string(stored)}
+	if o.growsStore {
+		data[growsKey] = "true"
+	}
 	o.storePrevious(data)
 	return &corev1.ConfigMap{ObjectMeta: scope{o.Namespace}.meta(OptionsName, ""), Data: data}, nil
 }

@@ -109,7 +109,7 @@ func (c *apiClient) awaitMembers(ctx context.Context, o Options, report func(Ste
 		}
 		if stored != nil {
 			r := stored.Report
-			if r.Want == o.Members && slices.Equal(r.Listed, o.StoreNodes) && !r.Busy {
+			if (r.Want == o.Members || o.growsStore) && slices.Equal(r.Listed, o.StoreNodes) && !r.Busy {
 				if last != "" {
 					report(Step{Object: object, Did: Ready})
 				}

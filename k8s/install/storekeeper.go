@@ -33,8 +33,13 @@ func (c *apiClient) keeper(namespace string) *etcdkeeper.Client {
 // storeSpec is the template "causeway.storeSpec" of the chart.
 func (o *Options) storeSpec() etcdkeeper.Spec {
 	ports := o.Ports.WithDefaults()
+	members := o.Members
+	if o.growsStore {
+		members = 0
+	}
+
 	return etcdkeeper.Spec{
-		Members: o.Members, Nodes: append([]string{}, o.StoreNodes...), Token: o.StoreToken,
+		Members: members, Nodes: append([]string{}, o.StoreNodes...), Token: o.StoreToken,
 		OnNodes:    len(o.StoreNodes) > 0 || (o.Mode == ModeCNI && o.StorageClass == ""),
 		ClientPort: int(ports.EtcdClient), PeerPort: int(ports.EtcdPeer),
 	}

@@ -60,12 +60,11 @@ func (c *Cluster) PlaceStore(ctx context.Context, o *Options) error {
 	return nil
 }
 
-const oneMemberWarning = "etcd gets one member, because fewer than 3 nodes can run one. " +
-	"Traffic continues while it is down. Raise --etcd-members when the cluster has grown"
+const oneMemberDetected = "etcd: one member, which grows to 3 when the cluster has 3 nodes that can run one"
 
 // fitStore completes the number of members and their nodes, from the installed
 // options, from retained data or from the cluster's size.
-func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (warnings []string, err error) {
+func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []string, err error) {
 	setDefault(&o.Members, len(o.StoreNodes))
 	if has != nil {
 		setDefault(&o.Members, has.Members)
@@ -85,9 +84,9 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (warnings []str
 	eligible := o.storeCandidates(nodes)
 	if !store.Used() && has == nil {
 		if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Members == 0 && 0 < n && n < installopt.DefaultMembers {
-			o.Members, warnings = 1, []string{oneMemberWarning}
+			o.Members, detected = 1, []string{oneMemberDetected}
 		}
-		return warnings, nil
+		return detected, nil
 	}
 	s := store.Existing()
 	if s == nil {

@@ -169,7 +169,7 @@ ports: {}
 
 etcd:
   # 1, 3 or 5, on separate nodes; etcd grows or shrinks when you change it. Detected: the
-  # number of preferred nodes, or else 3, or 1 in a cluster of one or two nodes.
+  # number of preferred nodes, or else 3, or 1 until the cluster has three nodes.
   members: 0
   # Preferred nodes, one per member, by kubernetes.io/hostname. They store the data on their
   # disks. A member uses another node while its own is cordoned or gone.

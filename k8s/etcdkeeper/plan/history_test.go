@@ -293,3 +293,46 @@ func TestRandomHistories(t *testing.T) {
 		c.settle()
 	}
 }
+
+// Unless its size is set, a single member grows with its cluster, and keeps its quorum and data.
+func TestSingleMemberGrowsWithItsCluster(t *testing.T) {
+	for want, grown := range map[int]int{0: 3, 1: 1} {
+		c := newCluster(t, 1, 1, 2)
+		c.w.Want = want
+		for !c.w.Quorum || c.w.State.Slots[0].Role == "" {
+			c.step()
+		}
+
+		wantMembers := func(when string, members int) {
+			t.Helper()
+			for range 100 {
+				c.step()
+				if !c.hasQuorum() || c.store != 1 {
+					c.fatalf("%s, etcd has lost its quorum or its data", when)
+				}
+			}
+			if r := Describe(c.w); len(c.members) != members || r.Want != members || r.Busy {
+				c.fatalf("%s, etcd has %d members, want %d: %+v", when, len(c.members), members, r)
+			}
+		}
+		setNodes := func(to Node) {
+			for name := range c.w.Nodes {
+				c.w.Nodes[name] = to
+			}
+		}
+
+		setNodes(Node{Ready: true, Steady: true})
+		wantMembers("on two nodes", 1)
+
+		c.addNode()
+		c.w.Nodes["cordoned"] = Node{Ready: true, Steady: true, Fitness: Leaving}
+		wantMembers("with a new and a cordoned node", 1)
+
+		delete(c.w.Nodes, "cordoned")
+		setNodes(Node{Ready: true, Steady: true})
+		wantMembers("on three nodes", grown)
+
+		setNodes(Node{Ready: true})
+		wantMembers("after the nodes have restarted", grown)
+	}
+}

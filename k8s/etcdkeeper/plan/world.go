@@ -14,6 +14,10 @@ const (
 	// LostAfter is how long a member must stay lost before etcd goes on without its
 	// data and without a quorum. A deleted Node may register again.
 	LostAfter = time.Minute
+	// SteadyAfter is how long a node must have been ready before etcd grows onto it. An
+	// upgrade of a small node pool has extra nodes for a few minutes, and members on
+	// those would block its drains.
+	SteadyAfter = 10 * time.Minute
 	// learnerTimeout is how long a learner may take to copy the data.
 	learnerTimeout = 5 * time.Minute
 )
@@ -44,6 +48,8 @@ type Node struct {
 	// Ready is false also in a new cluster without a pod network. Unreachable is
 	// true if the kubelet has stopped reporting.
 	Ready, Unreachable bool
+	// Steady is true if it has been ready for SteadyAfter.
+	Steady bool
 }
 
 // Member is what is observed in a slot.
@@ -75,7 +81,8 @@ type Member struct {
 // World is the input of [Next].
 type World struct {
 	State State
-	// Want is the wanted number of members, or 0 for State.Members.
+	// Want is the wanted number of members. 0 keeps State.Members, except that a single
+	// member becomes three once there are nodes for them.
 	Want int
 	// Listed holds the hostnames that the user prefers.
 	Listed []string
@@ -88,7 +95,31 @@ type World struct {
 	Updating bool
 }
 
-func (w World) want() int { return cmp.Or(w.Want, w.State.Members) }
+// redundant is the smallest number of members that tolerates a failure.
+const redundant = 3
+
+func (w World) want() int {
+	if w.mayGrow() && w.steadyNodes() >= redundant {
+		return redundant
+	}
+	return cmp.Or(w.Want, w.State.Members)
+}
+
+// mayGrow reports whether etcd has a single member that nobody has asked for, and that is
+// healthy, not moving and not about to restart.
+func (w World) mayGrow() bool {
+	if w.Want != 0 || w.State.Members != 1 || len(w.State.Slots) != 1 {
+		return false
+	}
+	return w.healthyVoter(w.State.Slots[0].Index) && !w.Updating
+}
+
+func (w World) steadyNodes() (n int) {
+	for _, node := range w.Nodes {
+		n += count(node.Steady && node.Fitness == Fit)
+	}
+	return n
+}
 
 // DataNode returns the node to which a slot's data is tied, or "".
 func (w World) DataNode(index int) string {
@@ -107,7 +138,7 @@ func (w World) Lost(index int) bool {
 // Unsettled reports whether the next step may depend on nodes that are neither a
 // member's nor listed.
 func (w World) Unsettled() bool {
-	return len(w.State.Slots) != w.want() || slices.ContainsFunc(w.State.Slots, func(s Slot) bool {
+	return w.mayGrow() || len(w.State.Slots) != w.want() || slices.ContainsFunc(w.State.Slots, func(s Slot) bool {
 		return !w.healthyVoter(s.Index) || w.fitnessOf(s.Index) > Fit
 	})
 }

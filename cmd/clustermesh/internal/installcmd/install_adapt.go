@@ -16,6 +16,7 @@ func (ins installer) plan(cmd *cobra.Command, i *installFlags, c *install.Cluste
 	given := cmd.Flags().Changed
 	found, err := c.Plan(cmd.Context(), has, o, install.Planning{
 		SkipChecks: !i.check, SkipVirtual: i.skipVirtual, KeepRouting: given("route-by-address"),
+		KeepMembers: given("etcd-members") || given("etcd-nodes"),
 	})
 	if has == nil && err == nil && o.ClusterName != i.kube.Context && !given("cluster-name") {
 		found.Detected = slices.Insert(found.Detected, 0, "cluster name: "+o.ClusterName)

@@ -1,0 +1,54 @@
+package install
+
+import (
+	"context"
+	"slices"
+
+	corev1 "k8s.io/api/core/v1"
+)
+
+// A small cluster gets one etcd member, and the controller makes that three when the cluster has
+// grown. A release's values simply omit the number. The CLI stores it with the other options, so
+// it must remember that nobody chose it, and must learn of the growth.
+
+// growsKey in the ConfigMap OptionsName holds Options.growsStore.
+const growsKey = "etcd-grows"
+
+// choosesMembers reports whether options that are not completed yet fix the number of members.
+// has holds the installed options, or is nil.
+func (o *Options) choosesMembers(has *Options) bool {
+	if has == nil || o.Release != "" {
+		return o.Members != 0 || len(o.StoreNodes) > 0
+	}
+	return !has.growsStore || o.Members != has.Members || !slices.Equal(o.StoreNodes, has.StoreNodes)
+}
+
+// followGrowth updates stored options whose number of members is left to the controller. Once
+// that has added members, the options describe those, so that no later change removes them.
+func (c *apiClient) followGrowth(ctx context.Context, stored *corev1.ConfigMap, o *Options) {
+	o.growsStore = stored.Data[growsKey] != ""
+	if !o.growsStore {
+		return
+	}
+
+	// Without the record, the number stays the controller's. A damaged one must not prevent repairs.
+	record, _ := c.keeper(stored.Namespace).Record(ctx)
+	if record == nil || record.State.Members <= o.Members {
+		return
+	}
+
+	if len(o.StoreNodes) > 0 {
+		var hosts []string
+		for _, slot := range record.State.Slots {
+			if slot.Node != "" && !slices.Contains(hosts, slot.Node) {
+				hosts = append(hosts, slot.Node)
+			}
+		}
+		if len(hosts) != record.State.Members {
+			return // A member has no node yet.
+		}
+		o.StoreNodes = hosts
+	}
+
+	o.Members, o.growsStore = record.State.Members, false
+}
