@@ -121,6 +121,19 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 
 	t.Run("DNS names", func(t *testing.T) { nodeAPIBed{t, b.apiServer, b.kube}.checkPodNames() })
 
+	t.Run("node addresses", func(t *testing.T) {
+		ip := netip.MustParseAddr("192.0.2.7")
+		node := &corev1.Node{Name: "node7"}
+		node.Status.Addresses = []corev1.NodeAddress{
+			{Type: corev1.NodeHostName, Address: node.Name}, {Type: corev1.NodeInternalIP, Address: ip.String()},
+		}
+		b.check(core.Nodes().Create(ctx, node, metav1.CreateOptions{}))
+
+		if got, err := b.kube.NodeAddresses(ctx); err != nil || len(got) != 1 || got[0] != ip {
+			t.Errorf("got %v and %v, want %s", got, err, ip)
+		}
+	})
+
 	t.Run("tokens", func(t *testing.T) {
 		deleted := b.pod("agent2", "agent", "node2", nil)
 		tokens := map[string]string{

@@ -241,6 +241,18 @@ func TestJoinToken(t *testing.T) {
 	wantError(t, "an expired token", late.Renew(ctx), "expired")
 }
 
+// The node API reserves room for these addresses.
+func TestJoinedMachinesHaveKnownAddresses(t *testing.T) {
+	c := newCluster(t, nil).startHolder()
+	n := c.node(1).giveToken(c.token("node1"))
+	must(t, n.Renew(t.Context()))
+
+	got, err := c.Addresses(t.Context())
+	if err != nil || !slices.Contains(got, n.entry.Address) {
+		t.Errorf("got %v and %v, want %s", got, err, n.entry.Address)
+	}
+}
+
 func TestNodesAreConfined(t *testing.T) {
 	ctx, c := t.Context(), newCluster(t, nil).startHolder()
 	one, two := c.node(1).join(), c.node(2).join()

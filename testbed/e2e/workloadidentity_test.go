@@ -206,6 +206,18 @@ spec:
     - {name: SPIFFE_ENDPOINT_SOCKET, value: "tcp://$(HOST_IP):7967"}
 `
 
+// unnamedSPIFFEPod knows the endpoint at a node IP, but its spec does not show that.
+const unnamedSPIFFEPod = `
+{apiVersion: v1, kind: ConfigMap, metadata: {name: unnamed}, data: {SPIFFE_ENDPOINT_SOCKET: "tcp://%s:7967"}}
+---
+apiVersion: v1
+kind: Pod
+metadata: {name: unnamed}
+spec:
+  terminationGracePeriodSeconds: 0
+  containers: [{name: app, image: debian, command: [spiffeapp], envFrom: [{configMapRef: {name: unnamed}}]}]
+`
+
 // Clusters without a network get workload identity as docs/use/workload-identity.md
 // describes. East generates its CA, and west's comes from a Secret.
 func TestKubernetesWorkloadIdentity(t *testing.T) {
@@ -247,6 +259,15 @@ func TestKubernetesWorkloadIdentity(t *testing.T) {
 	// If this Service were served, east's pod could not reach the Workload API.
 	nodeIP := k.kubectl("--context", "east", "get", "nodes", "-o", `jsonpath={.items[0].status.addresses[?(@.type=="InternalIP")].address}`)
 	apply("east", fmt.Sprintf(`{apiVersion: v1, kind: Service, metadata: {name: takeover}, spec: {externalIPs: [%q], ports: [{port: 7967}]}}`, strings.Fields(nodeIP)[0]))
+	apply("east", fmt.Sprintf(unnamedSPIFFEPod, strings.Fields(nodeIP)[0]))
+	k.eventually("a pod whose spec does not name the endpoint is rejected", func() string {
+		if out, _ := k.try("", "--context", "east", "logs", "unnamed"); !strings.Contains(out, "does not name this endpoint") {
+			return "its log is: " + out
+		}
+		return ""
+	})
+	k.kubectl("--context", "east", "delete", "pod", "unnamed")
+
 	apply("east", spiffePod)
 	apply("west", spiffePod)
 	k.must("connect", "--context", "east", "--to", "west")

@@ -17,13 +17,15 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/spiffe/go-spiffe/v2/logger"
 	"github.com/spiffe/go-spiffe/v2/spiffetls/tlsconfig"
 	"github.com/spiffe/go-spiffe/v2/svid/x509svid"
 	"github.com/spiffe/go-spiffe/v2/workloadapi"
 )
 
 func main() {
-	source, err := workloadapi.NewX509Source(context.Background())
+	logErrors := workloadapi.WithClientOptions(workloadapi.WithLogger(logger.Std))
+	source, err := workloadapi.NewX509Source(context.Background(), logErrors)
 	if err != nil {
 		log.Fatal(err)
 	}
