@@ -12,6 +12,7 @@ import (
 	"causeway/gateway/internal/ingress"
 	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
+	"causeway/lb"
 )
 
 func (r ingressResolver) Permit(from, to routing.ID) error {
@@ -29,6 +30,14 @@ func (r ingressResolver) Users(secret routing.ID, key string) (routing.ID, error
 // serviceExists is for names that may be those of other servers, and so are not
 // [Translator.Missing].
 var serviceExists = newView(func(*corev1.Service) struct{} { return struct{}{} })
+
+// backendAnnotations leaves out what changes often, so that it wakes no Ingress.
+var backendAnnotations = newView(func(s *corev1.Service) map[string]string { return ingress.OfBackend(s.Annotations) })
+
+func (r ingressResolver) Annotations(service lb.Name) map[string]string {
+	all, _ := backendAnnotations.get(r.run, service.Namespace, service.Name)
+	return all
+}
 
 var secretHasKey = newView(func(s *corev1.Secret) bool { return len(secretValue(s, corev1.TLSPrivateKeyKey)) > 0 })
 

@@ -2,6 +2,9 @@ package gatewaycheck
 
 import (
 	"cmp"
+	"fmt"
+	"regexp"
+	"slices"
 	"strings"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -9,6 +12,7 @@ import (
 
 	"causeway/gateway"
 	"causeway/internal/routing"
+	"causeway/k8s/objects"
 )
 
 const (
@@ -82,7 +86,44 @@ func (c *check) noteController(name string) {
 		return
 	}
 	if by := class.Spec.Controller; !isNginx(by) && by != ciliumController && by != gateway.IngressControllerName {
-		c.note("The class %s belongs to %s. Access controls in its own resources and settings are not checked, and "+
-			"nor are all of its annotations", name, by)
+		c.note("The class %s belongs to %s. Access controls in its own resources and settings are not checked", name, by)
 	}
+}
+
+var (
+	// privateClass matches the names that say so, and those of controllers that never serve the public by default.
+	privateClass = regexp.MustCompile(`internal|private|intranet|tailscale|pomerium|(^|[-.])(int|priv|vpn|lan|ilb|rilb)($|[-.])`)
+	// publicOnRequest has, by class, the annotation and value with which such a controller serves the public.
+	publicOnRequest = map[string][2]string{
+		"alb":       {"alb.ingress.kubernetes.io/scheme", "internet-facing"},
+		"pomerium":  {"ingress.pomerium.io/allow_public_unauthenticated_access", "true"},
+		"tailscale": {"tailscale.com/funnel", "true"},
+	}
+)
+
+// lostPrivacy reports an Ingress whose class keeps the public out today. Causeway's load
+// balancer does so only if annotations ask for that.
+func (c *check) lostPrivacy(ing *networkingv1.Ingress, name string, out outcome) []Finding {
+	class := cmp.Or(c.class(name), &networkingv1.IngressClass{})
+	opener, hasOpener := publicOnRequest[name]
+	isPrivate := hasOpener || privateClass.MatchString(name)
+	if !isPrivate || (hasOpener && ing.Annotations[opener[0]] == opener[1]) {
+		return nil
+	}
+
+	isServed := class.Spec.Controller == gateway.IngressControllerName || class.Spec.Controller == ciliumController
+	if isServed || !out.admitsAnybody(objects.IDOf(ing)) {
+		return nil
+	}
+	return []Finding{{Verdict: Exposed, Field: "spec.ingressClassName", Message: fmt.Sprintf(
+		"the class %s seems to be private, but its load balancer would be public. Give the IngressClass the "+
+			"annotations of an internal load balancer, or %s, when you hand it over", name, gateway.AnnotationSourceRanges)}}
+}
+
+// admitsAnybody reports whether an Ingress has a rule that is neither closed nor limited to some addresses.
+func (out outcome) admitsAnybody(id routing.ID) bool {
+	hasSources := func(f routing.Filter) bool { return f.Sources != nil && len(f.Sources.Allow) > 0 }
+	return slices.ContainsFunc(cmp.Or(out.routes[id], &routing.Route{}).Rules, func(r routing.Rule) bool {
+		return r.Closed == nil && !slices.ContainsFunc(r.Filters, hasSources)
+	})
 }

@@ -73,6 +73,21 @@ func TestHarmlessAnnotations(t *testing.T) {
 		"a=differs b=closed")
 }
 
+func TestOtherControllersProtections(t *testing.T) {
+	const iap = `---
+{apiVersion: v1, kind: Service, metadata: {name: b, annotations: {cloud.google.com/backend-config: '{"default": "login"}'}},
+  spec: {ports: [{name: web, port: 8080}]}}`
+	r := checkText(t, ingress("a", "causeway", "k8s.apisix.apache.org/allowlist-source-range: 192.0.2.0/24")+
+		ingress("b", "gce", "")+
+		ingress("c", "gce", "kubernetes.io/ingress.allow-http: 'false'")+
+		ingress("d", "gce-internal", "")+
+		ingress("e", "alb", "")+
+		ingress("f", "alb", "alb.ingress.kubernetes.io/scheme: internet-facing")+
+		ingress("g", "nginx-internal", "@whitelist-source-range: 10.0.0.0/8")+
+		ingress("h", "gce", "cert-manager.io/private-key-size: '4096'")+iap)
+	expect(t, r, "a=closed b=closed c=differs d=exposed e=exposed f=differs g=works h=works", "sign-in", "seems to be private")
+}
+
 func TestLostPortsAndTargets(t *testing.T) {
 	policy := func(target string) string {
 		return "---\n{apiVersion: causeway.io/v1, kind: RoutePolicy, metadata: {name: p}, spec: {basicAuth: " +

@@ -64,10 +64,18 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 		"services": `{apiVersion: v1, kind: ServiceList, items: [
 			{metadata: {namespace: shop, name: db, annotations: {service.cilium.io/global: "true", causeway.io/failovr: east}}},
 			{metadata: {namespace: shop, name: edge, annotations: {service.cilium.io/node: edge}}},
+			{metadata: {namespace: shop, name: iap, annotations: {cloud.google.com/backend-config: '{"default": "login"}'}}},
 			{metadata: {namespace: shop, name: web, annotations: {service.cilium.io/global: "true", causeway.io/l7-timout: 1s,
 				causeway.io/global-dns: "true"}}}]}`,
 		"ingresses": `{apiVersion: networking.k8s.io/v1, kind: IngressList, items: [
 			{metadata: {namespace: shop, name: blog}, spec: {ingressClassName: causeway, defaultBackend: {}, rules: [{host: a}]}},
+			{metadata: {namespace: shop, name: office, annotations: {k8s.apisix.apache.org/allowlist-source-range: 192.0.2.0/24}},
+				spec: {ingressClassName: causeway, defaultBackend: {}}},
+			{metadata: {namespace: shop, name: secure, annotations: {kubernetes.io/ingress.allow-http: "false"}},
+				spec: {ingressClassName: causeway, defaultBackend: {}}},
+			{metadata: {namespace: shop, name: admin}, spec: {ingressClassName: causeway, defaultBackend: {service: {name: iap}}}},
+			{metadata: {namespace: shop, name: basic, annotations: {nginx.ingress.kubernetes.io/auth-type: basic, helm.sh/resource-policy: keep}},
+				spec: {ingressClassName: causeway, defaultBackend: {service: {name: web}}}},
 			{metadata: {namespace: shop, name: all}, spec: {ingressClassName: causeway, defaultBackend: {}}},
 			{metadata: {namespace: shop, name: other}, spec: {ingressClassName: nginx, defaultBackend: {}, rules: [{host: a}]}}]}`,
 	}).api
@@ -77,7 +85,7 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 	ingresses, ingressesErr := api.ingressClosures(t.Context(), Options{Gateway: Gateway{Enabled: true}})
 
 	names := regexp.MustCompile(`shop/\w+`).FindAllString(fmt.Sprint(audiences, annotated, ingresses), -1)
-	if got := strings.Join(names, " "); got != "shop/any shop/db shop/edge shop/blog" {
+	if got := strings.Join(names, " "); got != "shop/any shop/db shop/edge shop/blog shop/office shop/secure shop/admin" {
 		t.Errorf("it names %q: %v, %v, %v", got, audiencesErr, annotatedErr, ingressesErr)
 	}
 }

@@ -3,6 +3,7 @@ package install
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -83,12 +84,17 @@ func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err
 	return lines, err
 }
 
-// ingressClosures names the Ingresses whose default backend has served other hosts.
+// ingressClosures names the Ingresses that will serve fewer requests.
 func (c *apiClient) ingressClosures(ctx context.Context, o Options) (lines []string, err error) {
-	const forAll = "causeway.io/default-backend-for-all-hosts"
 	if !o.Gateway.Enabled {
 		return nil, nil
 	}
+
+	services := map[lb.Name]map[string]string{}
+	servicesErr := c.scan(ctx, kinds.Named("Service"), func(object rollback.Object) {
+		s := unstructured.Unstructured{Object: object}
+		services[lb.Name{Namespace: s.GetNamespace(), Name: s.GetName()}] = s.GetAnnotations()
+	})
 
 	checker := rollback.Checker{
 		Chained: o.Mode == ModeChained,
@@ -96,19 +102,38 @@ func (c *apiClient) ingressClosures(ctx context.Context, o Options) (lines []str
 	}
 	err = checker.EachServed(kinds.Named(routing.KindIngress), func(object rollback.Object) {
 		var i networkingv1.Ingress
-		if runtime.DefaultUnstructuredConverter.FromUnstructured(object, &i) != nil {
-			return
-		}
-
-		_, decided := i.Annotations[forAll]
-		isCiliums := ptr.Deref(i.Spec.IngressClassName, "") == "cilium"
-		hostless := slices.ContainsFunc(i.Spec.Rules, func(r networkingv1.IngressRule) bool { return r.Host == "" })
-		if i.Spec.DefaultBackend != nil && len(i.Spec.Rules) > 0 && !decided && !isCiliums && !hostless {
-			lines = append(lines, fmt.Sprintf(`the defaultBackend of Ingress %s/%s will serve only its own hosts; `+
-				`to keep the others, set %s: "true" on it or its class`, i.Namespace, i.Name, forAll))
+		if runtime.DefaultUnstructuredConverter.FromUnstructured(object, &i) == nil {
+			lines = slices.Concat(lines, defaultBackendClosure(&i), unreadClosure(&i, services))
 		}
 	})
-	return lines, err
+	return lines, errors.Join(servicesErr, err)
+}
+
+// defaultBackendClosure names an Ingress whose default backend has served other hosts.
+func defaultBackendClosure(i *networkingv1.Ingress) []string {
+	const forAll = "causeway.io/default-backend-for-all-hosts"
+	_, decided := i.Annotations[forAll]
+	isCiliums := ptr.Deref(i.Spec.IngressClassName, "") == "cilium"
+	hostless := slices.ContainsFunc(i.Spec.Rules, func(r networkingv1.IngressRule) bool { return r.Host == "" })
+	if i.Spec.DefaultBackend == nil || len(i.Spec.Rules) == 0 || decided || isCiliums || hostless {
+		return nil
+	}
+
+	return []string{fmt.Sprintf(`the defaultBackend of Ingress %s/%s will serve only its own hosts; `+
+		`to keep the others, set %s: "true" on it or its class`, i.Namespace, i.Name, forAll)}
+}
+
+// unreadClosure names an Ingress with another controller's protection.
+func unreadClosure(i *networkingv1.Ingress, services map[lb.Name]map[string]string) []string {
+	switch reason, redirected := gateway.UnreadEffects(i, services); {
+	case reason != "":
+		return []string{fmt.Sprintf("Ingress %s/%s will respond with 503, because %s; "+
+			"replace it with a RoutePolicy, or remove it", i.Namespace, i.Name, reason)}
+	case redirected:
+		return []string{fmt.Sprintf("Ingress %s/%s will redirect plain HTTP to HTTPS, as another controller's annotation asks; "+
+			"give it a certificate, or remove the annotation that clustermesh gateway check names", i.Namespace, i.Name)}
+	}
+	return nil
 }
 
 func (c *apiClient) addControlLosses(ctx context.Context, o Options, lost *rollback.Losses) error {

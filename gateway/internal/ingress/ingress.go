@@ -40,6 +40,8 @@ type Resolver interface {
 	Import(name lb.Name) routing.Backend
 	// HasService reports whether a Service exists.
 	HasService(lb.Name) bool
+	// Annotations returns [OfBackend] of a Service's annotations.
+	Annotations(service lb.Name) map[string]string
 	// Certificate returns why a Secret cannot be used for TLS, or nil.
 	Certificate(secret routing.ID) error
 	// CAs returns the PEM certificates in a Secret's ca.crt.

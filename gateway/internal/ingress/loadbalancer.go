@@ -49,6 +49,15 @@ func ForService(from map[string]string) map[string]string {
 	return to
 }
 
+// isForLoadBalancer reports whether an annotation takes effect on the Service of a dedicated
+// load balancer. GKE's backend-config is copied too, but only its Ingress controller reads it.
+func isForLoadBalancer(key string) bool {
+	if strings.HasPrefix(key, "cloud.google.com/") && purposeOf(key, "true") == protects {
+		return ofLoadBalancer.MatchString(words(key))
+	}
+	return hasAnyPrefix(key, copiedPrefixes...) || hasAnyPrefix(key, alsoCopied...)
+}
+
 // DropAddressRequests deletes the annotations that only one Service can have.
 func DropAddressRequests(annotations map[string]string) {
 	for _, key := range addressRequests {
@@ -91,7 +100,8 @@ func (t *translation) loadBalancer() (l LoadBalancer) {
 		}
 	}
 	for _, key := range keys {
-		if strings.HasSuffix(key, "source-ranges") {
+		mayProtect := isForLoadBalancer(key) && purposeOf(key, t.Annotations[key]) == protects
+		if mayProtect || strings.HasSuffix(key, "source-ranges") {
 			t.close(key, "applies only to a dedicated load balancer")
 		} else {
 			t.warn(ReasonUnsupported, "annotation %s has no effect, because it applies only to a dedicated load balancer", key)

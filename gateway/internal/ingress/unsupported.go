@@ -1,12 +1,8 @@
 package ingress
 
 import (
-	"cmp"
-	"maps"
 	"slices"
 	"strings"
-
-	"causeway/lb"
 )
 
 // This file lists the annotations and directives that are not translated: those
@@ -82,43 +78,8 @@ var unsupportedAnnotations = map[string]unsupported{
 	"use-port-in-redirects":   {"Use an HTTPRoute's RequestRedirect filter with a port", off},
 }
 
-// otherControllers are the annotation prefixes of other Ingress controllers.
-var otherControllers = []string{
-	oldNginx, "traefik.ingress.kubernetes.io/", "alb.ingress.kubernetes.io/", "nginx.org/", "nginx.com/",
-	"haproxy.org/", "haproxy-ingress.github.io/", "konghq.com/",
-}
-
 // oldNginx is the prefix that ingress-nginx had at first. Charts still set both.
 const oldNginx = "ingress.kubernetes.io/"
-
-// Words in the name of an annotation that may restrict access, and the names
-// that contain one but cannot, or only tune a control that another annotation sets.
-var (
-	restricting = []string{
-		"auth", "jwt", "snippet", "satisfy", "modsecurity", "owasp", "waf", "middlewares", "plugins", "cidrs",
-		"source-range", "whitelist", "allowlist", "allow-list", "blacklist", "denylist", "deny-list", "proxy-ssl-verify",
-	}
-	tuning = []string{
-		"auth-cache-", "auth-keepalive", "auth-realm", "auth-secret-type", "auth-always-set-cookie",
-		"auth-request-redirect", "modsecurity-transaction-id", "proxy-ssl-verify-depth", "global-rate-limit",
-		"stream-snippet",
-	}
-)
-
-// restricts reports whether ignoring an annotation could admit requests that
-// its author meant to reject.
-func (t *translation) restricts(key string) bool {
-	_, name, _ := strings.Cut(key, "/")
-	value := strings.TrimSpace(t.Annotations[key])
-	if strings.HasPrefix(name, "auth-tls-") && t.Annotations[nginx+"auth-tls-verify-client"] == "off" {
-		return false
-	}
-	if on, ok := parseBool(value); ok && !on && (strings.HasPrefix(name, "enable-") || name == "proxy-ssl-verify") {
-		return false
-	}
-	return value != "" && !hasAnyPrefix(name, tuning...) &&
-		slices.ContainsFunc(restricting, func(word string) bool { return strings.Contains(name, word) })
-}
 
 // needsNoAction reports whether an unread annotation can stay as it is.
 func (t *translation) needsNoAction(key string) bool {
@@ -132,42 +93,6 @@ func (t *translation) needsNoAction(key string) bool {
 		return (has && current == t.Annotations[key]) || slices.Contains(inert, name)
 	}
 	return key == "nginx.org/websocket-services"
-}
-
-// reportUnread reports the controllers' annotations that nothing has read.
-func (t *translation) reportUnread(s *settings) {
-	for _, key := range slices.Sorted(maps.Keys(t.Annotations)) {
-		switch {
-		case key == lb.AnnotationOnlyClusters:
-			t.close(key, "applies only to Services. Move it to the backends")
-		case t.read[key] || (!hasAnyPrefix(key, nginx, cilium, ciliumOld) && !hasAnyPrefix(key, otherControllers...)):
-		case t.needsNoAction(key):
-		case t.restricts(key):
-			t.close(key, "is not supported. "+insteadOfAnnotation(key, true))
-			t.noteGuard(key, s)
-		default:
-			t.warn(ReasonUnsupported, "annotation %s is not supported and has no effect. %s",
-				key, insteadOfAnnotation(key, false))
-		}
-	}
-}
-
-// The ends of the warnings about annotations that ingress-nginx ignores too.
-const (
-	UnknownToNginx      = "ingress-nginx does not have it either: check its spelling"
-	OfAnotherController = "It belongs to another controller: use ingress-nginx's annotation, a RoutePolicy or an HTTPRoute"
-)
-
-func insteadOfAnnotation(key string, restricts bool) string {
-	switch name, isNginx := strings.CutPrefix(key, nginx); {
-	case isNginx:
-		return cmp.Or(unsupportedAnnotations[name].instead, UnknownToNginx)
-	case hasAnyPrefix(key, cilium, ciliumOld):
-		return noReplacement + ": WebSockets and TCP keepalives need no setting"
-	case restricts:
-		return "Use a RoutePolicy, which has authentication, source ranges and rate limits"
-	}
-	return OfAnotherController
 }
 
 // inertDirectives tune nginx itself. The proxy has no timeout unless an annotation
