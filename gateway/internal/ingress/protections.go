@@ -30,52 +30,66 @@ func anyOf(expressions string) *regexp.Regexp {
 }
 
 var (
+	// protective has five groups: who the client is, where it is, what it sends, its
+	// certificate, and the names for code or further objects, which can hold any of those.
 	protective = anyOf(`
 		auth([^o]|ori[sz]) oidc openid jwt jwks saml ldap kerberos keycloak cognito okta -sso- -iap- -app-?id-
 		log-?in- sign-?in- passw credential api-?key -token- hmac signed- -satisfy-
 
 		-allow allow-?list white-?list -deny deny-?list black-?list -block(ed|s|list)?- -reject -forbid -restrict -permit
 		-acls?- -access- -rbac- -opa- -require- cidr source-(range|ip|address) -src- prefix-list -geo -countr(y|ies)-
-		-private- -internal- -vpn- -vpc- -exposure- -visibility-
+		-private- -internal- intranet -vpn- -vpc- tailscale- tailnet zero-?trust -exposure- -visibility- -nsgs?-
 
-		waf firewall secur(ity|ed)- modsec owasp coraza crowdsec -armor- -shield- protect -guard -d?dos- -bots?- captcha
-		csrf xsrf rate-?limit throttl -quota -limit-(r[a-z]+|conn[a-z]*)- conn(ection)?s?-limit
+		waf firewall secur(ity|ed)- modsec owasp coraza crowdsec appsec -armor- -shield- protect -guard -d?dos- -bots?-
+		virus captcha csrf xsrf rate-?limit throttl -quota -limit-(r[a-z]+|conn[a-z]*)- conn(ection)?s?-limit -[qr]ps-
+		-predicate -conditions?- -methods- -match- konghq-com-headers- -validat
 
 		-mtls- mutual client-(cert|ca-|crt|ssl|tls) -ca-(cert|secret) -cacert server-ca- verif tls-options? ssl-profile
 
-		plugin middleware filter snippet -lua- -script -i?rules?- rule-?set -polic(y|ies)- backend-?config -override-
-		config-(backend|frontend) -responder- -crd- -predicate -conditions?- -routes- -methods- konghq-com-headers-
+		plugin middleware filter snippet -lua- wasm script- -modules?- -extensions?- -handlers?- -chains?- -directives?-
+		-i?rules?- rule-?set -polic(y|ies)- -routes- -override- -responder- -crd- -config(uration|map)?- backendconfig
+	`)
+
+	// protectiveValue has the words that give away a value, unless the key is one of naming.
+	protectiveValue = anyOf(`auth([^o]|ori[sz]) oidc jwt saml -sso- allow-?list white-?list -deny -waf- -mtls- rate-?limit source-ip`)
+	// naming marks a value that names a host, a path or another object, which can be called anything.
+	naming = anyOf(`
+		host domain alias path -ur[il]- rewrite -target- redirect -root- cert secret -services?- namespace cookie header
+		destination -name- -tls-$
 	`)
 
 	// harmless has the phrases in which those words mean something else. They are
 	// removed before the search.
 	harmless = anyOf(`
 		-(cors|access-control|health-?checks?)-.* -allow-(http|shared-ip|backend-override)- -access-logs?-
-		-(ssl|tls|negotiation|lb|balanc[a-z]*|retry|traffic|referrer|security|cache|upstream)-policy-name-
-		-(ssl|tls|negotiation|lb|balanc[a-z]*|retry|traffic|referrer|content-security|cache|host|port)-policy-
+		-(ssl|tls|negotiation|lb|balanc[a-z]*|retry|referrer|security|cache|upstream)-policy-name-
+		-(ssl|tls|negotiation|lb|balanc[a-z]*|retry|(ex|in)ternal-traffic|referrer|content-security|cache|host|port)-policy-
 		-strict-transport-security- -xss-(filter|protection)- -frame-deny- -rewrite-rules?- -rule-(type|priority)-
+		-(keep|preserve)-source-ip- -websocket-routes- -path-match- -(tls|ssl)-config-
 		-(real-ip|trusted|forwarded|proxy-protocol)-.*
 
 		-auth-(cache|keepalive|realm|secret-type|always-set-cookie|request-redirect)- -modsecurity-transaction-id-
 		-proxy-ssl-verify-depth- -global-rate-limit-.* -limit-rate- -stream-snippet-
 	`)
 
-	// opening marks a switch that admits clients when it is on, and so protects when it is off.
+	// opening marks a switch about the public.
 	opening = anyOf(`-public- -external- -expose -internet- anonymous unauthenticated -funnel- -allow-(all|any)-$`)
-	// waiving marks a switch that turns a protection off.
+	// admitting has the words with which such a switch lets the public in.
+	admitting = anyOf(`allow access`)
+	// waiving marks a switch that turns something off.
 	waiving = anyOf(`-insecure- -skip- -disable- -no- -bypass-`)
 	// denying marks a list of the clients to reject.
 	denying = anyOf(`deny block black`)
 
 	// descriptive marks text for people, in which any word can occur.
-	descriptive = anyOf(`-(description|icon|title|owners?|team|contact|docs|tags|group|group-name|category|checksum|hash)-$`)
-	address     = anyOf(`-(ip|vip|address)-$`)
+	descriptive = anyOf(`-(description|icon|title|owners?|team|contact|docs|tags|group|group-name|category|notes?|checksum|hash)-$`)
+	address     = anyOf(`-(ip|vip|address)-(name-|pool-)?$`)
 	private     = anyOf(`-(internal|private|intranet|vpn|lan|tailscale|tailnet)-`)
 
 	httpsSwitch = anyOf(`
 		(ssl|tls|https)-(temporary-)?redirect redirect-(to-)?(ssl|tls|https) http-to-https force-(ssl|tls|https)
 		(ssl|tls|https)-(only|required) require-(ssl|tls|https) frontend-?config -router-tls-$ -redirect-entry-?point-
-		-termination-$
+		-termination-$ (ssl|tls)-passthrough
 	`)
 	plainSwitch = anyOf(`-(allow|enable)-http-$ -http-(allowed|enabled)-$`)
 	// listeners marks a list of the protocols or ports at which clients are accepted.
@@ -97,14 +111,16 @@ func purposeOf(key, value string) purpose {
 	name := words(key)
 	value = strings.TrimSpace(value)
 	on, isSwitch := parseBool(value)
-	isOff := (isSwitch && !on) || strings.EqualFold(value, "none")
+	isOff := (isSwitch && !on) || strings.EqualFold(value, "none") || value == "no"
 
 	switch {
 	case value == "":
 		return tunes
-	case isSwitch && opening.MatchString(name) && !plainSwitch.MatchString(name):
-		return purposeIf(!on, protects)
 	case plainSwitch.MatchString(name):
+		return purposeIf(!on, requiresHTTPS)
+	case isSwitch && opening.MatchString(withoutPrefix(key)):
+		return purposeIf(on == keepsPublicOut(withoutPrefix(key)), protects)
+	case isSwitch && waiving.MatchString(name) && httpsSwitch.MatchString(name):
 		return purposeIf(!on, requiresHTTPS)
 	case isSwitch && waiving.MatchString(name):
 		return purposeIf(!on && protective.MatchString(name), protects)
@@ -115,7 +131,16 @@ func purposeOf(key, value string) purpose {
 	case listeners.MatchString(name):
 		return purposeOfListeners(name, words(value))
 	}
-	return purposeIf(mayProtect(name, value), protects)
+	return purposeIf(mayProtect(key, value), protects)
+}
+
+func withoutPrefix(key string) string { return words(key[strings.Index(key, "/")+1:]) }
+
+// keepsPublicOut reports whether a switch about the public protects when it is on, as "external-auth"
+// and "disable-public-access" do. "allow-public" protects when it is off.
+func keepsPublicOut(name string) bool {
+	rest := admitting.ReplaceAllString(opening.ReplaceAllString(name, "-"), "")
+	return waiving.MatchString(rest) || protective.MatchString(rest)
 }
 
 func purposeIf(condition bool, p purpose) purpose {
@@ -137,7 +162,8 @@ func purposeOfListeners(name, value string) purpose {
 	return purposeIf(strings.Contains(name, "entry") && !plainPort.MatchString(value), protects)
 }
 
-func mayProtect(name, value string) bool {
+func mayProtect(key, value string) bool {
+	name := words(key)
 	meant := harmless.ReplaceAllString(name, "-")
 	some, all := clientRanges(value)
 
@@ -151,10 +177,12 @@ func mayProtect(name, value string) bool {
 	case address.MatchString(name):
 		a, err := netip.ParseAddr(value)
 		return (err == nil && a.IsPrivate()) || private.MatchString(words(value))
+	case naming.MatchString(withoutPrefix(key)) && !some:
+		return false
 	}
 
-	isOneName := !strings.ContainsAny(value, " ./:")
-	return some || (isOneName && private.MatchString(words(value)))
+	isOneWord := !strings.ContainsAny(value, " ./:")
+	return some || (isOneWord && private.MatchString(words(value))) || protectiveValue.MatchString(words(value))
 }
 
 // isDescription reports whether an annotation is text for people, unlike a "security-group".
