@@ -35,6 +35,8 @@ func TestOtherControllersAnnotations(t *testing.T) {
 			"example.com/features: gzip,oidc",
 			"example.com/requireLogin: true",
 			"example.com/clients: 192.0.2.0/24",
+			"example.com/trusted-ips: 192.0.2.0/24",
+			"example.com/access-control: staff",
 			"example.com/public: false",
 			"example.com/disable-public-access: true",
 			"example.com/enable-external-auth: true",

@@ -61,12 +61,11 @@ var (
 	// harmless has the phrases in which those words mean something else. They are
 	// removed before the search.
 	harmless = anyOf(`
-		-(cors|access-control|health-?checks?)-.* -allow-(http|shared-ip|backend-override)- -access-logs?-
-		-(ssl|tls|negotiation|lb|balanc[a-z]*|retry|referrer|security|cache|upstream)-policy-name-
+		-(cors|access-control-(allow|expose|max)|health-?checks?)-.* -allow-(http|shared-ip|backend-override)- -access-logs?-
 		-(ssl|tls|negotiation|lb|balanc[a-z]*|retry|(ex|in)ternal-traffic|referrer|content-security|cache|host|port)-policy-
 		-strict-transport-security- -xss-(filter|protection)- -frame-deny- -rewrite-rules?- -rule-(type|priority)-
 		-(keep|preserve)-source-ip- -websocket-routes- -path-match- -(tls|ssl)-config-
-		-(real-ip|trusted|forwarded|proxy-protocol)-.*
+		-(real-ip|trusted-prox[a-z]*|forwarded-(for|headers?)|proxy-protocol)-.*
 
 		-auth-(cache|keepalive|realm|secret-type|always-set-cookie|request-redirect)- -modsecurity-transaction-id-
 		-proxy-ssl-verify-depth- -global-rate-limit-.* -limit-rate- -stream-snippet-
@@ -93,9 +92,10 @@ var (
 	`)
 	plainSwitch = anyOf(`-(allow|enable)-http-$ -http-(allowed|enabled)-$`)
 	// listeners marks a list of the protocols or ports at which clients are accepted.
-	listeners   = anyOf(`entry-?points-$ -listen-ports-$ -protocols-$`)
-	plainPort   = anyOf(`-(web|http|grpc|ws)-`)
-	securePort  = anyOf(`-(web-?secure|https|grpcs|wss)-`)
+	listeners  = anyOf(`entry-?points-$ -listen-ports-$ -protocols-$`)
+	plainPort  = anyOf(`-(web|http|grpc|ws)-`)
+	securePort = anyOf(`-(web-?secure|https|grpcs|wss)-`)
+
 	camelHump   = regexp.MustCompile(`([a-z0-9])([A-Z])`)
 	punctuation = regexp.MustCompile(`[^a-z0-9]+`)
 )
@@ -173,7 +173,7 @@ func mayProtect(key, value string) bool {
 	case protective.MatchString(meant) && !isDescription(name):
 		return true
 	case meant != name || descriptive.MatchString(name):
-		return false
+		return false // The key explains the value, even a CIDR.
 	case address.MatchString(name):
 		a, err := netip.ParseAddr(value)
 		return (err == nil && a.IsPrivate()) || private.MatchString(words(value))

@@ -49,6 +49,22 @@ func namespace(name string, labels map[string]string) *corev1.Namespace {
 	return &corev1.Namespace{Name: name, Labels: all}
 }
 
+// annotationsOf returns what the translator needs of a local Service's annotations. Those
+// of other programs, which peers never get, may protect the Ingresses in front of it.
+func annotationsOf(s lb.Service) map[string]string {
+	all, ours := map[string]string{}, s.Exported().Annotations
+	for key, value := range s.Annotations {
+		if _, isOurs := ours[key]; !isOurs {
+			all[key] = value
+		}
+	}
+
+	if s.Shared {
+		all[lb.AnnotationGlobal] = "true"
+	}
+	return all
+}
+
 // service returns the Service that a name stands for in cluster self, or nil. As
 // for pods, a local one that is not global hides those of other clusters.
 func service(name lb.Name, self string, declared []lb.Service) *corev1.Service {
@@ -62,8 +78,8 @@ func service(name lb.Name, self string, declared []lb.Service) *corev1.Service {
 		return nil
 	}
 	out := &corev1.Service{Namespace: name.Namespace, Name: name.Name}
-	if used[0].Cluster == self && used[0].Shared {
-		out.Annotations = map[string]string{lb.AnnotationGlobal: "true"}
+	if used[0].Cluster == self {
+		out.Annotations = annotationsOf(used[0])
 	}
 	if used[0].Headless {
 		out.Spec.ClusterIP = corev1.ClusterIPNone

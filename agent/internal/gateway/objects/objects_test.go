@@ -171,6 +171,11 @@ func TestIngressWarningsComeAndGo(t *testing.T) {
 			"created [annotation nginx.ingress.kubernetes.io/auth-type is set without auth-secret")
 		a.expect("POST", "", fmt.Sprintf(ingress, ""), "configured []")
 		a.expect("POST", "", fmt.Sprintf(ingress, "kubernetes.io/ingress.class: nginx"), "class is not Causeway's")
+
+		guarded := tabletest.Shop("east", 1, "10.96.0.1")
+		guarded.Annotations = map[string]string{"konghq.com/plugins": "key-auth"}
+		tabletest.Put(t, a.tables, a.tables.Services, guarded)
+		a.expect("POST", "", fmt.Sprintf(ingress, ""), "konghq.com/plugins of Service shop is not supported")
 	})
 }
 
