@@ -48,8 +48,8 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 	view := gatewayview.View{
 		Tables: p.tables, Listed: p.gatewayRows.rows.Usable, Announcements: p.gatewayPath.path.Announcements,
 		Problems: objects.Problems, Leaf: p.gatewayRows.rows.Certificates().Leaf, Outage: p.gatewayProxy.outage,
-		ExplainPolicy: p.policies.enforcer.Explain,
-		Self:          identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
+		ExplainPolicy: p.policies.enforcer.Explain, ExplainClient: p.policies.enforcer.ExplainGatewayClient,
+		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 	}
 	r.api.Gateways, r.api.ListGateways = append(r.api.Gateways, objects, view), view.List
 	r.Go(objects.Run)

@@ -28,6 +28,7 @@ type gatewayProxyPart struct {
 	gatewayRows   *gatewayRowsPart
 	gatewayPath   *gatewayPathPart
 	kubernetes    *kubernetesPart
+	policies      *policiesPart
 	flowCollector *flowCollectorPart
 	probes        *probesPart
 
@@ -73,12 +74,21 @@ func (p *gatewayProxyPart) wanted() (bool, <-chan struct{}) {
 
 // blocked explains why a proxy that is needed cannot start, or returns "".
 func (p *gatewayProxyPart) blocked() string {
-	if rows := p.gatewayRows.rows; !rows.Restored() || rows.Whole() || p.proxies.Serving() {
+	var missing string
+	switch rows := p.gatewayRows.rows; {
+	case p.proxies.Serving():
+		return ""
+	case rows.Restored() && !rows.Whole():
+		missing = "etcd has the gateway's configuration"
+	case !p.policies.enforcer.Loaded():
+		missing = "the agent has read the network policies"
+	default:
 		return ""
 	}
+
 	for g := range p.tables.Gateways.Objects(p.tables.DB.ReadTxn()) {
 		if g.Serves(lb.TCP) {
-			return "this node has no gateway proxy, and starts one only once etcd has the gateway's configuration"
+			return "this node has no gateway proxy, and starts one only once " + missing
 		}
 	}
 	return ""
@@ -104,7 +114,12 @@ func (p *gatewayProxyPart) serveFeed(ctx context.Context, r *runner) error {
 	feed := &proxy.Feed{
 		Gateway: true, Tables: p.tables, Certificates: p.gatewayRows.rows.Certificates(),
 		Self: self, RTTs: p.probes.roundTrips, Derived: p.services.balancer.After, Readers: &p.proxies.Readers,
+		Policies: p.policies.enforcer.NewGatewayFeed,
 		Ready: func(derived bool) bool {
+			if !p.policies.enforcer.Loaded() {
+				return false // A new proxy would admit the clients that they deny.
+			}
+
 			// Without the Services, a new proxy is better than none, but it must not
 			// replace one that has them.
 			services := p.kubernetes.synced() || (!p.proxies.Serving() && time.Since(started) > peersGrace)

@@ -224,7 +224,7 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 		set(&gatewayProxy, gatewayProxyPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node,
 			services: &services, gatewayRows: &gatewayRows, kubernetes: &kubernetes, flowCollector: &flowCollector,
-			gatewayPath: &gatewayPath, probes: &probes, companions: &companions,
+			gatewayPath: &gatewayPath, probes: &probes, companions: &companions, policies: &policies,
 		}),
 		set(&l7Proxy, l7ProxyPart{
 			cfg: cfg, log: log, tables: tables, store: &store, datapath: &datapath, node: &node,

@@ -52,6 +52,9 @@ func (e Event) IgnoredByNginx() (unknown, foreign bool) {
 const AllowGateways = "Allow the peer namespaceSelector: {matchLabels: {causeway.io/entity: ingress}}, " +
 	"or fromEntities: [ingress] in Cilium's kinds"
 
+// AllowBackends is the advice for a gateway whose own network policies deny a backend.
+const AllowBackends = "Allow toEntities: [cluster] in a CiliumClusterwideNetworkPolicy that selects reserved:ingress"
+
 // Reference is an object's use of one in another namespace.
 type Reference struct {
 	From, To routing.ID

@@ -32,7 +32,7 @@ func (c *Connection) ends(d Direction) (subject, peer *End) {
 type Reason uint8
 
 const (
-	NoPod           Reason = iota // the subject is neither a pod nor a node
+	NoPod           Reason = iota // the subject is not a pod, a node or a gateway
 	OwnNode                       // a node reaches its pods unless a rule has DeniesHost
 	Open                          // allowed by default
 	ByRule                        // see Verdict.By
@@ -52,7 +52,7 @@ type Verdict struct {
 	// almost allow the connection. Both are set only if Reason is Isolated.
 	Isolating []*Policy
 	Near      []Miss
-	ofNode    bool
+	subject   Kind
 	// authenticated is set if it is allowed and a rule requires authentication.
 	authenticated bool
 	// note explains why a deny rule matches a pod, if that is not obvious.
@@ -79,11 +79,11 @@ func Decide(policies []*Policy, d Direction, c *Connection) Verdict {
 func decide(policies []*Policy, d Direction, c *Connection) (v Verdict) {
 	subject, peer := c.ends(d)
 	defer func() {
-		v.ofNode = subject.Kind == Host
+		v.subject = subject.Kind
 		v.note = v.denialNote(subject, peer)
 	}()
 	switch {
-	case subject.Kind != Pod && subject.Kind != Host:
+	case subject.Kind != Pod && subject.Kind != Host && subject.Kind != Gateway:
 		return Verdict{Allowed: true, Reason: NoPod}
 	case d == Ingress && peer.Kind == Host:
 		return fromOwnNode(policies, c)

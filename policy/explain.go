@@ -92,12 +92,18 @@ func (v Verdict) String() string {
 
 func (v Verdict) reason() string {
 	subject := "the pod"
-	if v.ofNode {
+	switch v.subject {
+	case Host:
 		subject = "the node"
+	case Gateway:
+		subject = "the gateway"
 	}
+
 	switch {
 	case v.Reason == NoPod:
-		return "policies apply to pods and nodes, and this is neither"
+		return "policies apply to pods, nodes and gateways, and this is none of them"
+	case v.Reason == OwnNode && v.subject == Gateway:
+		return "a node reaches its own gateway proxy unless a Cilium rule denies it"
 	case v.Reason == OwnNode:
 		return "a node reaches its own pods unless a Cilium rule denies it"
 	case v.Reason == Open:

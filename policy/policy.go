@@ -68,10 +68,8 @@ type Difference struct {
 type DifferenceKind int
 
 const (
-	// AllowsMoreLocally admits traffic within the cluster that Cilium denies.
-	AllowsMoreLocally DifferenceKind = iota
 	// AllowsMore admits traffic by a rule that Cilium rejects.
-	AllowsMore
+	AllowsMore DifferenceKind = iota
 	// DeniesMore denies traffic that Cilium admits.
 	DeniesMore
 )
@@ -81,6 +79,8 @@ type Spec struct {
 	Subject Selector
 	// Nodes, if set, selects nodes instead of pods. Resolve converts it to Subject.
 	Nodes *Reference
+	// Gateways is set if the spec also selects the gateway proxies.
+	Gateways bool
 	// Isolates enables default deny, by Direction. In the Baseline tier, it applies
 	// after that tier's rules.
 	Isolates [2]bool
@@ -89,6 +89,9 @@ type Spec struct {
 
 // About reports whether the spec selects e.
 func (s *Spec) About(e *End) bool {
+	if e.Kind == Gateway {
+		return s.Gateways
+	}
 	return (s.Nodes == nil) == (e.Kind == Pod) && s.Subject.Matches(e.Label)
 }
 

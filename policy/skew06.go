@@ -54,6 +54,18 @@ func NewlyDenied(policies []*Policy) (all []Closure) {
 	return all
 }
 
+// RestrictsGateways returns the directions in which an enforced policy can deny a gateway's
+// traffic. 0.6.0 applies no policy to gateways.
+func (p *Policy) RestrictsGateways() (directions [2]bool) {
+	for _, spec := range p.Specs {
+		for _, d := range []Direction{Egress, Ingress} {
+			denies := slices.ContainsFunc(spec.Rules, func(r Rule) bool { return r.Direction == d && r.Action == Deny })
+			directions[d] = directions[d] || (spec.Gateways && !p.Audit && (spec.Isolates[d] || denies))
+		}
+	}
+	return directions
+}
+
 func (r *Rule) newlyClosed() (all []Closed) {
 	denies := r.Action == Deny
 	for _, p := range r.Peers {

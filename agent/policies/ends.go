@@ -31,13 +31,18 @@ func (v view) endOf(a *identity.Address) namedEnd {
 	return p
 }
 
+// clusters returns this cluster, and then its peers.
+func (v view) clusters() []string {
+	all := []string{v.cluster}
+	for peer := range withPrefix(v, v.Peers, "") {
+		all = append(all, peer.Name)
+	}
+	return all
+}
+
 // endAt returns the end that has an address.
 func (v view) endAt(a netip.Addr) namedEnd {
-	clusters := []string{v.cluster}
-	for peer := range withPrefix(v, v.Peers, "") {
-		clusters = append(clusters, peer.Name)
-	}
-	for _, cluster := range clusters {
+	for _, cluster := range v.clusters() {
 		if row, ok := get(v, v.Addresses, identity.Address{Cluster: cluster, Prefix: hostPrefix(a)}); ok {
 			return v.endOf(&row)
 		}

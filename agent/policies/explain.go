@@ -156,10 +156,12 @@ func (e *explainer) evaluateAny(ctx context.Context, checks []check) (_ api.Poli
 // evaluateSide evaluates a check, in its subject's cluster.
 func (e *explainer) evaluateSide(ctx context.Context, c check) (a peerResponse, err error) {
 	cluster := c.subject.Cluster
-	if c.subject.Kind == policy.RemoteNode {
+	if c.subject.Kind == policy.RemoteNode || c.subject.Kind == policy.Gateway {
 		cluster = c.subject.node.Cluster
 	}
 	switch {
+	case c.decided != nil:
+		return peerResponse{Side: *c.decided}, nil
 	case cluster == "" || cluster == e.cluster:
 		a.Side, err = e.evaluate(c.sideQuestion)
 		return a, err

@@ -77,7 +77,8 @@ func (e *explainer) toGateway(tr trace, g *routing.Gateway, to, owner namedEnd) 
 	if len(nodes) > 0 {
 		tr.gatewayNode = &nodes[0]
 	}
-	tr.from = e.gateway(e.cluster, tr.leg.IPv6)
+	tr.gatewayClient, tr.from = tr.from, e.gateway(e.cluster, tr.leg.IPv6)
+	tr.egressChecked = !e.snapshot.selectsGateways()
 	at, _ := e.routes().Frontend(netip.AddrPortFrom(owner.Address, port))
 	return e.byListener(tr, at.Port)
 }
@@ -107,7 +108,7 @@ func (e *explainer) byListener(tr trace, at match.Port) []trace {
 	q, x := &tr.leg, e.routes()
 	host, _ := match.Hostname([]byte(cmp.Or(q.ServerName, string(q.request().Host()), q.host)))
 	if len(host) == 0 {
-		return e.byEveryRule(tr, lb.IPv4, e.listenersAt(at))
+		return e.byEveryRule(e.withGatewayIngress(tr, at.Number), lb.IPv4, e.listenersAt(at))
 	}
 	l := x.Listener(at, host)
 	switch {
@@ -124,6 +125,7 @@ func (e *explainer) byListener(tr trace, at match.Port) []trace {
 	if !isStream && q.Request != "" {
 		q.forwardAtEdge(x.Gateway(at.Gateway), l)
 	}
+	tr = e.withGatewayIngress(tr, at.Number)
 	if tr, admitted := tr.pastSources(l.Key.Of, l.Filters); !admitted {
 		return []trace{tr}
 	}

@@ -59,6 +59,12 @@ func describeEntry(ref policy.Ref, e *entry) api.PolicyRules {
 
 func describeSpec(spec policy.Spec) api.PolicySpec {
 	out := api.PolicySpec{Subject: selection("pods", spec.Subject)}
+	if spec.Gateways {
+		out.Subject = "gateways, and " + out.Subject
+	}
+	if spec.Gateways && spec.Subject.String() == "!"+policy.ClusterLabel { // No pod lacks that label.
+		out.Subject = "gateways"
+	}
 	if spec.Nodes != nil {
 		out.Subject = selection("nodes", spec.Nodes.Select)
 	}

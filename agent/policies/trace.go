@@ -22,6 +22,8 @@ type trace struct {
 	from namedEnd
 	// gatewayNode runs the gateway proxy, if that is the client.
 	gatewayNode *namedEnd
+	// gatewayClient has connected to that proxy.
+	gatewayClient namedEnd
 	// egressChecked is set once the client's egress is among the checks.
 	egressChecked bool
 	// behindPort is set if the client's egress deny rules apply to the backend too. It has
@@ -44,6 +46,8 @@ type trace struct {
 type check struct {
 	subject namedEnd
 	sideQuestion
+	// decided is the verdict, if it is known already.
+	decided *api.PolicySide
 }
 
 // maxBackends limits the backends of a Service, the addresses of a name and the
@@ -56,7 +60,7 @@ func (tr trace) withStep(format string, args ...any) trace {
 }
 
 func (tr trace) newCheck(d policy.Direction, to namedEnd, port uint16) check {
-	c := check{tr.from, tr.leg}
+	c := check{subject: tr.from, sideQuestion: tr.leg}
 	if d == policy.Ingress {
 		c.subject = to
 	}

@@ -120,6 +120,14 @@ func TestExplainFollowsGateways(t *testing.T) {
 		n.apply(cnp("client", "egress: [{toEntities: [ingress]}, "+anyQuery+"]"))
 		n.wantWays("client shop.example 80 GET /admin", "+foe")
 
+		n.apply(ccnp(ofGateways + "ingress: [{fromCIDR: [198.51.100.10/32]}], egress: [{toEntities: [cluster]}]"))
+		n.wantWays("198.51.100.10 192.0.2.1 80", "+foe -friend")
+		n.wantWays("198.51.100.11 192.0.2.1 80", "-foe -friend")
+		n.wantWays("client shop.example 80 GET /admin", "-foe")
+		n.apply(ccnp(ofGateways + "egress: [{toEntities: [host]}]"))
+		n.wantWays("198.51.100.10 192.0.2.1 80", "-foe -friend")
+		n.apply(ccnp(ofGateways + "egress: [{toEntities: [all]}]"))
+
 		n.apply("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: firewall}, " +
 			"spec: {nodeSelector: {}, ingress: [{fromEntities: [cluster]}]}}")
 		n.wantWays("198.51.100.10 192.0.2.1 80", "-foe -friend")

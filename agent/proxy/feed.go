@@ -57,8 +57,11 @@ type Feed struct {
 	// routes. It may be nil.
 	Derived func(ctx context.Context, done func())
 	// Gateway selects the gateway proxy's state, which has listeners instead of
-	// frontends, pods and policies.
+	// frontends and pods, and only its own policies.
 	Gateway bool
+	// Policies, if set, follows the gateway proxy's policies for one reader. It returns the
+	// inputs, and a function for each round's updates.
+	Policies func() ([]table.Input, func() []policy.GatewayUpdate)
 	// Certificates supplies the secret rows. It is only set for a feed on a proxy's
 	// own socket. The pods' proxy gets only those that its routes use.
 	Certificates *gatewayrows.Certificates
@@ -157,6 +160,13 @@ func (f *Feed) stream(
 	var nextRTTCheck time.Time
 	round, synced := 0, false
 	inputs := slices.Concat(c.inputs(&updates), rows.inputs(), rows.confined.inputs(rows.queue), keys.inputs())
+	policies := func() []policy.GatewayUpdate { return nil }
+	if f.Policies != nil {
+		var more []table.Input
+		more, policies = f.Policies()
+		inputs = append(inputs, more...)
+	}
+
 	follow, ended := table.NewFollow(f.Tables, inputs...), make(chan struct{})
 	defer close(ended)
 	defer f.Readers.remove(follow)
@@ -165,6 +175,9 @@ func (f *Feed) stream(
 		if !now.Before(nextRTTCheck) {
 			updates = append(updates, c.rttUpdates(f.RTTs())...)
 			nextRTTCheck = now.Add(rttInterval)
+		}
+		for _, u := range policies() {
+			updates = append(updates, state.Update{GatewayPolicy: &u})
 		}
 		updates = append(append(updates, keys.take()...), rows.take()...)
 		next := nextRTTCheck

@@ -216,7 +216,7 @@ func (c *check) judge(id routing.ID, out outcome, controllers []nginxInstance) (
 		class := c.class(o.Class)
 		o.Findings, err = c.deniedBackends(out.routes[id])
 		o.Findings = slices.Concat(out.ingressFindings(id, class != nil && isNginx(class.Spec.Controller)),
-			c.lostSettings(ing, controllers, out), c.lostPrivacy(ing, o.Class, out), o.Findings)
+			c.lostSettings(ing, controllers, out), c.lostPrivacy(ing, o.Class, out), c.deniedClients(o.Class), o.Findings)
 		c.noteController(o.Class)
 	case slices.Contains(checkedKinds, id.Kind):
 		o.Verdict, o.Findings = out.envoyFindings(id)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
+	networkingv1 "k8s.io/api/networking/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
@@ -172,6 +173,55 @@ func (t *target) decide(policies ...*policy.Policy) policy.Verdict {
 	return policy.Decide(policies, policy.Ingress, &c)
 }
 
+// egress evaluates the gateway's own policies. Whatever is unknown counts in the target's favor.
+func (n *network) egress(t target) policy.Verdict {
+	var assumed []*policy.Policy
+	for _, p := range n.policies {
+		q := *p
+		q.Specs = slices.Clone(p.Specs)
+		for i := range q.Specs {
+			q.Specs[i].Rules = t.assumedRules(q.Specs[i].Rules, false)
+			for j, r := range q.Specs[i].Rules {
+				q.Specs[i].Rules[j].Peers = t.assumedPeers(r)
+			}
+		}
+		assumed = append(assumed, &q)
+	}
+
+	c := policy.Connection{From: policy.End{Kind: policy.Gateway}, To: t.End, Protocol: policy.TCP, Port: t.port}
+	return policy.Decide(assumed, policy.Egress, &c)
+}
+
+// assumedPeers makes the target meet an allow rule's requirements, and no deny rule's, where that is unknown.
+func (t *target) assumedPeers(r policy.Rule) (peers []policy.Peer) {
+	for _, p := range r.Peers {
+		if r.Action == policy.Deny && slices.ContainsFunc(p.Pods, t.lacks) {
+			continue
+		}
+		p.Pods = slices.DeleteFunc(slices.Clone(p.Pods), t.lacks)
+		peers = append(peers, p)
+	}
+	return peers
+}
+
+// deniedClients reports that the gateway's own policies keep an Ingress from being public.
+// Cilium's Ingress controller applies them too.
+func (c *check) deniedClients(className string) []Finding {
+	class := cmp.Or(c.class(className), &networkingv1.IngressClass{})
+	if className == ciliumClass || class.Spec.Controller == ciliumController {
+		return nil
+	}
+
+	unknown := netip.IPv4Unspecified()
+	from := policy.End{Kind: policy.World, Address: unknown, Within: policy.Anywhere(unknown)}
+	https := policy.Connection{From: from, To: policy.End{Kind: policy.Gateway}, Protocol: policy.TCP, Port: 443}
+	if v := policy.Decide(c.network.policies, policy.Ingress, &https); !v.Allowed {
+		return []Finding{{Verdict: Differs, Reason: "NetworkPolicy", Message: fmt.Sprintf("external clients may get 403: %s. "+
+			"Allow them in a CiliumClusterwideNetworkPolicy that selects reserved:ingress", v)}}
+	}
+	return nil
+}
+
 // backendsOf returns the Service ports that a route's requests depend on.
 func backendsOf(route *routing.Route) (ports []routing.ServicePort) {
 	add := func(b *routing.Backend) {
@@ -209,7 +259,9 @@ func (c *check) deniedBackends(route *routing.Route) (findings []Finding, err er
 		}
 		for _, t := range c.network.targets(ref, service) {
 			f := Finding{Reason: "NetworkPolicy"}
-			if v := c.network.decide(t, true); !v.Allowed {
+			if v := c.network.egress(t); !v.Allowed {
+				f.Verdict, f.Message = Closed, fmt.Sprintf("gateways may not connect to %s: %s. %s", id, v, gateway.AllowBackends)
+			} else if v := c.network.decide(t, true); !v.Allowed {
 				f.Verdict, f.Message = Closed, fmt.Sprintf("gateways cannot reach %s: %s. %s", id, v, gateway.AllowGateways)
 			} else if v := c.network.decide(t, false); !v.Allowed {
 				f.Verdict, f.Message = Differs, fmt.Sprintf("the labels of the pods of %s or of their Namespace are "+

@@ -29,19 +29,22 @@ func TestNetworkPolicies(t *testing.T) {
 			"{endpointSelector: {}, " + rules + "}}\n"
 	}
 	for name, tc := range map[string]struct{ objects, want string }{
-		"only ingress-nginx":  {service + allow("app: a", nginx), "closed"},
-		"all namespaces":      {allow("", "from: [{namespaceSelector: {}}]"), "closed"},
-		"other pods":          {service + allow("app: b", nginx), "works"},
-		"a label of the pod":  {workload + allow("tier: web", nginx), "closed"},
-		"not one of the pod":  {workload + allow("role: db", nginx), "works"},
-		"unknown labels":      {service + allow("tier: web", nginx), "differs"},
-		"unknown but allowed": {allow("app: a", gateways+", ports: [{port: 1}]"), "works"},
-		"target ports":        {workload + allow("", gateways+", ports: [{port: http}, {port: 8080}]"), "works"},
-		"the Service's port":  {workload + allow("", gateways+", ports: [{port: 80}, {port: 8080}]"), "closed"},
-		"any address":         {allow("", "from: [{ipBlock: {cidr: 0.0.0.0/0}}]"), "works"},
-		"entity":              {allow("", nginx) + clusterwide("ingress: [{fromEntities: [ingress]}]"), "works"},
-		"deny":                {allow("", gateways) + clusterwide("ingressDeny: [{fromEntities: [all]}]"), "closed"},
-		"only egress":         {clusterwide("egress: [{}]"), "works"},
+		"only ingress-nginx":    {service + allow("app: a", nginx), "closed"},
+		"all namespaces":        {allow("", "from: [{namespaceSelector: {}}]"), "closed"},
+		"external lock-down":    {service + clusterwide("ingress: [{fromEntities: [cluster]}]"), "differs"},
+		"no egress":             {service + clusterwide("egress: [{toEntities: [host]}]"), "closed"},
+		"egress to the cluster": {service + clusterwide("egress: [{toEntities: [cluster]}]"), "works"},
+		"other pods":            {service + allow("app: b", nginx), "works"},
+		"a label of the pod":    {workload + allow("tier: web", nginx), "closed"},
+		"not one of the pod":    {workload + allow("role: db", nginx), "works"},
+		"unknown labels":        {service + allow("tier: web", nginx), "differs"},
+		"unknown but allowed":   {allow("app: a", gateways+", ports: [{port: 1}]"), "works"},
+		"target ports":          {workload + allow("", gateways+", ports: [{port: http}, {port: 8080}]"), "works"},
+		"the Service's port":    {workload + allow("", gateways+", ports: [{port: 80}, {port: 8080}]"), "closed"},
+		"any address":           {allow("", "from: [{ipBlock: {cidr: 0.0.0.0/0}}]"), "works"},
+		"entity":                {allow("", nginx) + clusterwide("ingress: [{fromEntities: [ingress, world]}]"), "works"},
+		"deny":                  {allow("", gateways) + clusterwide("ingressDeny: [{fromEntities: [all]}]"), "closed"},
+		"only egress":           {clusterwide("egress: [{toEndpoints: [{}]}]"), "works"},
 	} {
 		t.Run(name, func(t *testing.T) { expect(t, checkText(t, ingress("a", "nginx", "")+tc.objects), "a="+tc.want) })
 	}

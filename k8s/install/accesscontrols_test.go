@@ -89,3 +89,18 @@ func TestUpgradeNamesSettingsThatWillClose(t *testing.T) {
 		t.Errorf("it names %q: %v, %v, %v", got, audiencesErr, annotatedErr, ingressesErr)
 	}
 }
+
+func TestUpgradeNamesPoliciesThatWillRestrictGateways(t *testing.T) {
+	const head = "apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy"
+	api := clusterOf(t, map[string]string{"ciliumclusterwidenetworkpolicies": `{` + head + `List, items: [
+		{` + head + `, metadata: {name: lockdown}, spec: {endpointSelector: {}, ingress: [{fromEntities: [cluster]}]}},
+		{` + head + `, metadata: {name: dns}, spec: {endpointSelector: {}, egress: [{toEntities: [host]}]}},
+		{` + head + `, metadata: {name: adds}, spec: {endpointSelector: {}, egress: [{}], enableDefaultDeny: {egress: false}}},
+		{` + head + `, metadata: {name: pods}, spec: {endpointSelector: {matchLabels: {app: a}}, ingress: [{}]}}]}`}).api
+
+	lines, err := api.gatewayPolicyClosures(t.Context(), Options{Gateway: Gateway{Enabled: true}})
+	if len(lines) != 2 || !strings.Contains(lines[0], "lockdown will also restrict the clients") ||
+		!strings.Contains(lines[1], "dns will also restrict which backends") {
+		t.Errorf("got %q, %v", lines, err)
+	}
+}

@@ -59,6 +59,7 @@ func (c *Cluster) CheckProbes(ctx context.Context, o Options) error {
 // that keeps it open. The lines are valid even with an error, which names what was not examined.
 func (c *Cluster) Closures(ctx context.Context, o Options, mesh MeshState) ([]string, error) {
 	policies, policiesErr := c.policyClosures(ctx)
+	gateways, gatewaysErr := c.api.gatewayPolicyClosures(ctx, o)
 	ports, portsErr := c.portClosures(ctx, o)
 	plugins, pluginsErr := c.pluginPolicyClosures(ctx, o)
 	chained, chainedErr := c.chainedClosures(ctx, o, mesh.Peers)
@@ -68,9 +69,9 @@ func (c *Cluster) Closures(ctx context.Context, o Options, mesh MeshState) ([]st
 	annotated, annotatedErr := c.api.annotationClosures(ctx)
 	ingresses, ingressesErr := c.api.ingressClosures(ctx, o)
 
-	all := slices.Concat(policies, ports, plugins, chained, imports, controls, audiences, annotated, ingresses,
+	all := slices.Concat(policies, gateways, ports, plugins, chained, imports, controls, audiences, annotated, ingresses,
 		clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
-	return all, errors.Join(policiesErr, portsErr, pluginsErr, chainedErr, importsErr, controlsErr, audiencesErr, annotatedErr,
+	return all, errors.Join(policiesErr, gatewaysErr, portsErr, pluginsErr, chainedErr, importsErr, controlsErr, audiencesErr, annotatedErr,
 		ingressesErr)
 }
 

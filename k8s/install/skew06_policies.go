@@ -46,6 +46,27 @@ func (c *Cluster) policyClosures(ctx context.Context) (lines []string, err error
 	return slices.Compact(lines), nil // A rule with several port lists is parsed as several.
 }
 
+// gatewayPolicyClosures names the policies that will restrict gateways.
+func (c *apiClient) gatewayPolicyClosures(ctx context.Context, o Options) (lines []string, err error) {
+	if !o.Gateway.Enabled || !o.policyMode(nil).Enforces() {
+		return nil, nil
+	}
+
+	policies, err := c.listPolicies(ctx)
+	for _, p := range policies {
+		restricts := p.RestrictsGateways()
+		if restricts[policy.Ingress] {
+			lines = append(lines, p.String()+" will also restrict the clients of Gateways and Ingresses; "+
+				"to admit all, allow fromEntities: [all] in a policy that selects reserved:ingress")
+		}
+		if restricts[policy.Egress] {
+			lines = append(lines, p.String()+" will also restrict which backends Gateways and Ingresses reach; "+
+				"to keep all, allow toEntities: [all] in a policy that selects reserved:ingress")
+		}
+	}
+	return lines, err
+}
+
 // deniedProbes describes the rules that would fail the kubelet's probes or HTTP hooks after
 // an upgrade from 0.6.0, which always admits a pod's own node.
 func (c *Cluster) deniedProbes(ctx context.Context, o Options) (lines []string, err error) {

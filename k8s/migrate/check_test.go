@@ -145,7 +145,7 @@ var cases = map[string]struct{ values, objects, verdicts, text string }{
 	"audited L7": {"policyAuditMode: true", podPolicy("ingress: [{toPorts: [{ports: [{port: '80', protocol: TCP}], " +
 		"rules: {http: [{method: GET}]}}]}]"), "exposed exposed", "audit: true"},
 	"gateway subject": {"", custom("ClusterwideNetworkPolicy", "endpointSelector: {matchLabels: {'reserved:ingress': ''}}, "+
-		"ingress: [{}]"), "works exposed", "reserved:ingress"},
+		"ingress: [{}]"), "works works", "!reserved:ingress"},
 	"deny host":    {"", podPolicy("ingressDeny: [{fromEntities: [host]}]"), "works works", "!own node"},
 	"union":        {"", podPolicy("ingress: [{fromEntities: [host], fromEndpoints: [{}]}]"), "exposed exposed", "union"},
 	"default deny": {"", podPolicy("ingress: [{}], enableDefaultDeny: {egress: true}"), "differs closed", "egress"},

@@ -99,8 +99,6 @@ func (c policyCheck) checkPolicy(p *policy.Policy) {
 	// The other warnings are about mistakes that have the same effect in Cilium.
 	for _, d := range p.Differences {
 		switch d.Kind {
-		case policy.AllowsMoreLocally:
-			c.changesLocally(exposed, d.Warning)
 		case policy.AllowsMore:
 			c.changes(exposed, d.Warning)
 		case policy.DeniesMore:

@@ -13,6 +13,7 @@ import (
 	"causeway/internal/routing/match"
 	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
+	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/internal/filter"
 	"causeway/lb/l7/internal/routed"
@@ -40,6 +41,9 @@ func (p *proxy) serveGateway(c *connection) connState {
 	if !known {
 		return p.reject(client, "no listener")
 	}
+
+	// The guard needs the address that a PROXY header replaces.
+	client.Guard = p.own.Pass(client.Address.Addr())
 	setDeadline(client.Conn, p.cfg.Limits.HeaderTimeout)
 	if expectsProxyHeader(at, client.Address.Addr()) {
 		if err := readProxyHeader(client); err != nil {
@@ -187,6 +191,9 @@ func (p *proxy) serveStream(client *exchange.Client, to filter.Stream) connState
 			s.route = to.Route
 			p.forwardTCP(client, s)
 			return ended
+		}
+		if errors.Is(err, balance.ErrForbidden) {
+			to.Reason = err.Error()
 		}
 		p.cfg.Log.Debug("failed to connect to a backend", "port", to.Port.Key(), "error", err)
 	}

@@ -42,6 +42,7 @@ type proxy struct {
 	feed      *feed
 	table     *balance.Table
 	gate      *gate.Gate
+	own       gate.Gateway // a gateway proxy's own policies
 	filters   *filter.Filters
 	keys      *inspect.Keys
 	keyLoader *keyLoader
@@ -244,6 +245,7 @@ func (p *proxy) runTimers(ctx context.Context) {
 // applyRules applies the updates that are not about ports and backends.
 func (p *proxy) applyRules(updates []state.Update) error {
 	p.records.Enable(p.table.Self().Flows)
+	p.own.Apply(updates)
 	p.filters.Apply(updates)
 	p.resetUnrouted(updates)
 	return errors.Join(p.applyPolicies(updates), p.keyLoader.apply(updates))

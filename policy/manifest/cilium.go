@@ -81,7 +81,8 @@ func (r *ciliumReader) ciliumSpec(at string, text json.RawMessage, d severity) (
 		r.reject(at+".endpointSelector", "it is missing; {} selects all pods")
 	}
 	if given(s.EndpointSelector) || !given(s.NodeSelector) {
-		spec.Subject = r.ciliumSubject(at+".endpointSelector", s.EndpointSelector)
+		spec.Subject, spec.Gateways = r.ciliumSubject(at+".endpointSelector", s.EndpointSelector)
+		spec.Gateways = spec.Gateways && spec.Nodes == nil
 	}
 	spec.Isolates = r.defaultDeny(at, s)
 	d = max(d, r.since(before))

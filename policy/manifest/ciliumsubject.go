@@ -9,16 +9,27 @@ import (
 	"causeway/policy"
 )
 
-// ciliumSubject returns the pods that an endpointSelector applies to.
-func (r *ciliumReader) ciliumSubject(at string, text labelSelector) policy.Selector {
+// ciliumSubject returns the pods that an endpointSelector applies to, and whether it applies
+// to gateways.
+func (r *ciliumReader) ciliumSubject(at string, text labelSelector) (pods policy.Selector, gateways bool) {
 	s := r.selector(at, text)
+	gateways = r.namespace == "" && s.Matches(gatewayLabel)
+	return r.subjectPods(at, text, s), gateways
+}
+
+// gatewayLabel returns the only label of Cilium's ingress endpoint. So {} selects that endpoint,
+// and so does a selector that only excludes. A key without a source matches every source.
+func gatewayLabel(key string) (value string, ok bool) {
+	return "", key == "reserved:ingress" || key == "any:ingress" || key == "ingress"
+}
+
+func (r *ciliumReader) subjectPods(at string, text labelSelector, s policy.Selector) policy.Selector {
 	for _, q := range s {
 		name, reserved := strings.CutPrefix(q.Key, "reserved:")
 		if peers, known := entities[name]; reserved && known && !q.Not {
-			if name == string(policy.Gateway) {
-				r.warnOfDifference(policy.AllowsMoreLocally, at,
-					"%s selects nothing, so the policy does not restrict gateways; use the Gateway's source ranges and the backends' policies", q.Key)
-			} else if peers != nil {
+			if name == string(policy.Gateway) && r.namespace != "" {
+				r.warn(at, "%s selects gateways only in a %s", q.Key, policy.KindCiliumClusterwide)
+			} else if name != string(policy.Gateway) && peers != nil {
 				r.warn(at, "%s selects no pod; use nodeSelector for nodes", q.Key)
 			}
 			return matchNone()

@@ -2,6 +2,7 @@ package flows
 
 import (
 	"encoding/hex"
+	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
@@ -34,8 +35,8 @@ type proxySink struct {
 
 func (s *proxySink) Record(in *proxyrecord.Record) {
 	isDNS := in.Protocol == proxyrecord.DNSOverUDP || in.Protocol == proxyrecord.DNSOverTCP
-	if s.gateway && (isDNS || in.Denied || in.Audited || in.Redirected) {
-		s.rejected++ // It enforces no policies, and must not name IPs for pods.
+	if s.gateway && (isDNS || in.Redirected) {
+		s.rejected++ // It serves no pod's own connections, and must not name IPs for pods.
 		return
 	}
 	c := s.collector
@@ -131,6 +132,10 @@ func (c *Collector) proxied(in *proxyrecord.Record, gateway bool) *flow.Record {
 	r.Source, r.Destination = ns.end(in.Client, client, began), ns.end(in.Backend, identity.Unknown, began)
 	ns.addNames(r)
 	switch {
+	case gateway && in.Denied:
+		r.Verdict, r.Reason, r.Policies = flow.Dropped, datapath.DropPolicy, c.gatewayPolicies(r, in, policy.Refused)
+	case gateway && in.Audited:
+		r.Verdict, r.Policies = flow.Audited, c.gatewayPolicies(r, in, policy.WouldRefuse)
 	case in.Denied:
 		r.Verdict, r.Reason = flow.Dropped, datapath.DropPolicy
 		r.Policies = c.verdicts.deciding(r, r.Destination, protocol, policy.Refused)
@@ -150,11 +155,26 @@ func (c *Collector) proxied(in *proxyrecord.Record, gateway bool) *flow.Record {
 			r.Destination = service.end()
 		}
 	case gateway && !in.Backend.IsValid():
-		r.Destination = flow.End{
-			IP: in.Frontend.Addr(), Port: in.Frontend.Port(), Identity: identity.Ingress, Who: c.gateway,
-		}
+		r.Destination = c.gatewayAt(in.Frontend)
 	}
 	return r
+}
+
+func (c *Collector) gatewayAt(frontend netip.AddrPort) flow.End {
+	return flow.End{IP: frontend.Addr(), Port: frontend.Port(), Identity: identity.Ingress, Who: c.gateway}
+}
+
+// gatewayPolicies returns the gateway's own policies that deny the backend of a record, or
+// else its client.
+func (c *Collector) gatewayPolicies(r *flow.Record, in *proxyrecord.Record, denial policy.Denial) []flow.Policy {
+	gateway := c.gatewayAt(in.Frontend)
+	if in.Backend.IsValid() {
+		onward := &flow.Record{Time: r.Time, Direction: flow.Egress, Source: gateway}
+		if denying := c.verdicts.deciding(onward, r.Destination, policy.TCP, denial); len(denying) > 0 {
+			return denying
+		}
+	}
+	return c.verdicts.deciding(r, gateway, policy.TCP, denial)
 }
 
 var requestProtocols = [...]string{proxyrecord.HTTP1: "http/1.1", proxyrecord.HTTP2: "http/2", proxyrecord.GRPC: "grpc"}

@@ -54,6 +54,15 @@ func TestGatewayIsNotTrusted(t *testing.T) {
 		n.cfg.Store.Losses(flow.InProxy) != 1 {
 		t.Errorf("the gateway has reported a DNS query: %+v", r)
 	}
+
+	// A request whose client is denied has no backend.
+	for _, backend := range []netip.AddrPort{address(shopAt), {}} {
+		denied := n.fromProxy(true, func(in *proxyrecord.Record) { in.Denied, in.Status, in.Backend = true, 403, backend })
+		if denied == nil || denied.Verdict != flow.Dropped || denied.Reason != datapath.DropPolicy {
+			t.Errorf("a request that the gateway's policies deny is recorded as %+v", denied)
+		}
+	}
+
 	rejected := n.fromProxy(true, func(in *proxyrecord.Record) {
 		*in = proxyrecord.Record{End: in.End, Client: in.Client, Frontend: in.Frontend, Local: "source not allowed"}
 	})

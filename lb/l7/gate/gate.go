@@ -1,7 +1,8 @@
 // Package gate evaluates network policy in the proxy: for backends, HTTP requests,
 // SNI and DNS queries. It holds the rule sets that the agent sends, and reads a
 // pod's set and a peer's identity from the BPF maps, so that it agrees with the
-// datapath. It forwards no traffic.
+// datapath. The gateway proxy gets all of that from the agent instead. The package
+// forwards no traffic.
 package gate
 
 import (

@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"causeway/policy"
 )
@@ -18,6 +19,9 @@ type outcomes struct {
 	audited []uint64
 }
 
+// history has a connection's outcomes, which are nil until something is denied or audited.
+type history struct{ outcomes atomic.Pointer[outcomes] }
+
 const maxAudited = 128
 
 var requestSeed = maphash.MakeSeed()
@@ -26,36 +30,36 @@ func requestHash(method, path []byte) uint64 {
 	return maphash.Bytes(requestSeed, method)*31 + maphash.Bytes(requestSeed, path)
 }
 
-func (p *Pass) ensureOutcomes() *outcomes {
-	if p.outcomes.Load() == nil {
-		p.outcomes.CompareAndSwap(nil, new(outcomes))
+func (h *history) ensureOutcomes() *outcomes {
+	if h.outcomes.Load() == nil {
+		h.outcomes.CompareAndSwap(nil, new(outcomes))
 	}
-	return p.outcomes.Load()
+	return h.outcomes.Load()
 }
 
-func (p *Pass) noteDenial(backend netip.AddrPort) {
-	o := p.ensureOutcomes()
+func (h *history) noteDenial(backend netip.AddrPort) {
+	o := h.ensureOutcomes()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.denied = backend
 }
 
-func (p *Pass) noteAudit(r policy.Request, audited bool) {
-	if !audited && p.outcomes.Load() == nil {
+func (h *history) noteAudit(r policy.Request, audited bool) {
+	if !audited && h.outcomes.Load() == nil {
 		return
 	}
 	hash := requestHash(nil, nil)
 	if r != nil {
 		hash = requestHash(r.Method(), r.Path())
 	}
-	o := p.ensureOutcomes()
+	o := h.ensureOutcomes()
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	oldest := len(o.audited) - maxAudited + 1
 	if audited && oldest > 0 {
 		o.audited = slices.Delete(o.audited, 0, oldest)
 	}
-	o.audited = slices.DeleteFunc(o.audited, func(h uint64) bool { return h == hash })
+	o.audited = slices.DeleteFunc(o.audited, func(other uint64) bool { return other == hash })
 	if audited {
 		o.audited = append(o.audited, hash)
 	}
@@ -64,8 +68,8 @@ func (p *Pass) noteAudit(r policy.Request, audited bool) {
 // Outcome returns the backend that was denied last, and whether a policy in audit
 // mode would have denied the latest request with a method and path. Both are
 // empty for a connection that is not HTTP.
-func (p *Pass) Outcome(method, path []byte) (denied netip.AddrPort, audited bool) {
-	o := p.outcomes.Load()
+func (h *history) Outcome(method, path []byte) (denied netip.AddrPort, audited bool) {
+	o := h.outcomes.Load()
 	if o == nil {
 		return denied, false
 	}

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"causeway/identity"
@@ -14,6 +13,7 @@ import (
 
 // Pass evaluates policy for one connection. It is safe for concurrent use.
 type Pass struct {
+	history
 	gate *Gate
 	// from is the connection's source. at is the address that a policy
 	// redirected it to, if any.
@@ -31,8 +31,6 @@ type Pass struct {
 	mu       sync.Mutex
 	epoch    uint64
 	verdicts map[netip.AddrPort]*Verdict
-	// outcomes is nil until something is denied or audited.
-	outcomes atomic.Pointer[outcomes]
 }
 
 // Service returns the Pass for a connection to a service, where policy may

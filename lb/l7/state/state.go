@@ -47,6 +47,10 @@ type Update struct {
 	Set     *policy.Set `json:"set,omitempty"`
 	SetGone *policy.ID  `json:"setGone,omitempty"`
 
+	// GatewayPolicy changes the policies that select the gateway proxy. A new proxy
+	// gets them before Synced.
+	GatewayPolicy *policy.GatewayUpdate `json:"gatewayPolicy,omitempty"`
+
 	// Keys replaces the keys for TLS inspection. It is only sent on the proxy's own
 	// socket, never by the agent's local API.
 	Keys *inspection.Keys `json:"keys,omitempty"`

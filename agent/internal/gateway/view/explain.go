@@ -85,7 +85,8 @@ func (v View) explain(ctx context.Context, q api.GatewayQuestion) (answers []api
 		}
 		a := v.answer(read, e, prediction{
 			index: x, from: e.From, otherHost: !sendsName(u, name),
-			denialOf: func(b api.GatewayBackend) denial { return v.denialOf(ctx, b) },
+			clientDenial: v.clientDenial(ctx, e, source.Unmap().WithZone(""), sentRequest{q.Method, u, header}),
+			denialOf:     func(b api.GatewayBackend) denial { return v.denialOf(ctx, b) },
 			preflight: strings.EqualFold(q.Method, http.MethodOptions) && header.Get("Origin") != "" &&
 				header["Access-Control-Request-Method"] != nil,
 		})

@@ -30,8 +30,10 @@ func rejected(status int, format string, args ...any) *outcome {
 // prediction follows a request through its filters in the proxy's order.
 type prediction struct {
 	denialOf func(api.GatewayBackend) denial
-	index    *match.Index
-	from     match.Origin
+	// clientDenial is why the gateway's own policies deny the client, or empty.
+	clientDenial string
+	index        *match.Index
+	from         match.Origin
 	// tls is set if the gateway terminates HTTPS, and otherHost if the request's
 	// Host is not the name in the handshake.
 	tls, otherHost bool
@@ -77,6 +79,12 @@ func authenticates(filters []routing.Filter) bool {
 
 // beforeBackends returns the outcome if the listener or the rule responds.
 func (p *prediction) beforeBackends(e match.Explanation) *outcome {
+	if p.clientDenial != "" && p.from.Address.IsValid() {
+		return rejected(http.StatusForbidden, "%s", p.clientDenial)
+	} else if p.clientDenial != "" {
+		p.dependsOn("gateway's network policies")
+	}
+
 	outer, rule := e.Listener.Filters, &routing.Rule{}
 	if e.Entry != nil {
 		rule = e.Entry.Rule.Rule
@@ -191,6 +199,10 @@ func (p *prediction) atBackends(backends []routing.Backend, shown []api.GatewayB
 			continue
 		}
 		switch d := p.denialOf(shown[i]); {
+		case d.all && d.byEgress:
+			filtered, response = filtered+weight, rejected(http.StatusForbidden,
+				"gateways may not connect to %s: %s. %s", b.Service, d.why, gateway.AllowBackends)
+			continue
 		case d.all:
 			filtered, response = filtered+weight, rejected(http.StatusServiceUnavailable,
 				"gateways cannot reach %s: %s. %s", b.Service, d.why, gateway.AllowGateways)

@@ -21,6 +21,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/policy"
 )
 
 // View serves the local API's read-only gateway routes.
@@ -40,6 +41,9 @@ type View struct {
 	Outage func() string
 	// ExplainPolicy, if set, evaluates network policies.
 	ExplainPolicy func(context.Context, api.PolicyQuestion) ([]api.PolicyAnswer, error)
+	// ExplainClient, if set, evaluates the gateway's own ingress rules for a connection from peer,
+	// which speaks for client. Both are invalid for an unknown external client.
+	ExplainClient func(ctx context.Context, peer, client netip.Addr, port uint16, said *policy.Said) api.PolicySide
 }
 
 // Handle registers the routes.

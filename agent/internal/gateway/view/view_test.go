@@ -181,7 +181,7 @@ func TestExplainChecksNetworkPolicies(t *testing.T) {
 	} {
 		v.ExplainPolicy = func(_ context.Context, q api.PolicyQuestion) ([]api.PolicyAnswer, error) {
 			expectJSON(t, q, `'from':'ingress','to':'10.2.0.1','port':8080`)
-			return []api.PolicyAnswer{{Ingress: tc.side}}, tc.err
+			return []api.PolicyAnswer{{Egress: api.PolicySide{Allowed: true}, Ingress: tc.side}}, tc.err
 		}
 		answers, _ := v.explain(t.Context(), api.GatewayQuestion{URL: "shop/office", Source: "10.9.1.1"})
 		expectJSON(t, answers, tc.want...)

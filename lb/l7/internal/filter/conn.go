@@ -3,6 +3,7 @@ package filter
 import (
 	"context"
 	"net/http"
+	"net/netip"
 	"strings"
 	"sync/atomic"
 
@@ -61,6 +62,17 @@ func (c *Conn) inMesh() bool { return c.service.Port != "" }
 // Admits reports whether a Gateway's source ranges include the client.
 func (c *Conn) Admits(g *routing.Gateway) bool {
 	return c.internal || len(g.SourceRanges) == 0 || routing.Contains(g.SourceRanges, c.client.Address.Addr())
+}
+
+// clientGuard is a guard that also has rules about a gateway's clients.
+type clientGuard interface {
+	Admits(client netip.Addr, port uint16, r exchange.Request, serverName []byte) bool
+}
+
+// policyAdmits reports whether the gateway's network policies admit a client. r is nil for a stream.
+func (c *Conn) policyAdmits(client netip.Addr, r exchange.Request, serverName []byte) bool {
+	guard, ok := c.client.Guard.(clientGuard)
+	return !ok || guard.Admits(client, c.port.Number, r, serverName)
 }
 
 // request is the state of one call of Route. It must stay on the stack, so
@@ -178,6 +190,10 @@ func (c *Conn) findInGateway(r *request) (none match.Result) {
 		return none
 	}
 	c.forwardAtEdge(r, l)
+	if !c.policyAdmits(r.from.Address, r.message, nil) {
+		r.respond(http.StatusForbidden, balance.ErrForbidden.Error())
+		return none
+	}
 	r.Plain, r.pipeline.outer = !r.from.HTTPS, listenerSteps(l)
 	return r.checkMatch(index.Find(l, &r.Request))
 }

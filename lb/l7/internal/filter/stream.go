@@ -35,7 +35,9 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 	rule := prepared(found)
 	b := rule.next()
 	s := Stream{Route: rule.countersUnder(f.cfg.Observer, g.ID), conn: c, serverName: serverName, backend: b}
-	if rule.Closed != nil {
+	if !c.policyAdmits(c.client.Address.Addr(), nil, serverName) {
+		s.Reason = balance.ErrForbidden.Error()
+	} else if rule.Closed != nil {
 		s.Reason = "route is invalid"
 	} else {
 		s.Reason = c.rejectsStream(listenerSteps(l), &rule.steps)
