@@ -29,19 +29,22 @@ func TestNetworkPolicies(t *testing.T) {
 			"{endpointSelector: {}, " + rules + "}}\n"
 	}
 	for name, tc := range map[string]struct{ objects, want string }{
-		"only ingress-nginx":  {service + allow("app: a", nginx), "closed"},
-		"all namespaces":      {allow("", "from: [{namespaceSelector: {}}]"), "closed"},
-		"other pods":          {service + allow("app: b", nginx), "works"},
-		"a label of the pod":  {workload + allow("tier: web", nginx), "closed"},
-		"not one of the pod":  {workload + allow("role: db", nginx), "works"},
-		"unknown labels":      {service + allow("tier: web", nginx), "differs"},
-		"unknown but allowed": {allow("app: a", gateways+", ports: [{port: 1}]"), "works"},
-		"target ports":        {workload + allow("", gateways+", ports: [{port: http}, {port: 8080}]"), "works"},
-		"the Service's port":  {workload + allow("", gateways+", ports: [{port: 80}, {port: 8080}]"), "closed"},
-		"any address":         {allow("", "from: [{ipBlock: {cidr: 0.0.0.0/0}}]"), "works"},
-		"entity":              {allow("", nginx) + clusterwide("ingress: [{fromEntities: [ingress]}]"), "works"},
-		"deny":                {allow("", gateways) + clusterwide("ingressDeny: [{fromEntities: [all]}]"), "closed"},
-		"only egress":         {clusterwide("egress: [{}]"), "works"},
+		"only ingress-nginx":    {service + allow("app: a", nginx), "closed"},
+		"all namespaces":        {allow("", "from: [{namespaceSelector: {}}]"), "closed"},
+		"external lock-down":    {service + clusterwide("ingress: [{fromEntities: [cluster]}]"), "differs"},
+		"no egress":             {service + clusterwide("egress: [{toEntities: [host]}]"), "closed"},
+		"egress to the cluster": {service + clusterwide("egress: [{toEntities: [cluster]}]"), "works"},
+		"other pods":            {service + allow("app: b", nginx), "works"},
+		"a label of the pod":    {workload + allow("tier: web", nginx), "closed"},
+		"not one of the pod":    {workload + allow("role: db", nginx), "works"},
+		"unknown labels":        {service + allow("tier: web", nginx), "differs"},
+		"unknown but allowed":   {allow("app: a", gateways+", ports: [{port: 1}]"), "works"},
+		"target ports":          {workload + allow("", gateways+", ports: [{port: http}, {port: 8080}]"), "works"},
+		"the Service's port":    {workload + allow("", gateways+", ports: [{port: 80}, {port: 8080}]"), "closed"},
+		"any address":           {allow("", "from: [{ipBlock: {cidr: 0.0.0.0/0}}]"), "works"},
+		"entity":                {allow("", nginx) + clusterwide("ingress: [{fromEntities: [ingress, world]}]"), "works"},
+		"deny":                  {allow("", gateways) + clusterwide("ingressDeny: [{fromEntities: [all]}]"), "closed"},
+		"only egress":           {clusterwide("egress: [{toEndpoints: [{}]}]"), "works"},
 	} {
 		t.Run(name, func(t *testing.T) { expect(t, checkText(t, ingress("a", "nginx", "")+tc.objects), "a="+tc.want) })
 	}
@@ -71,6 +74,21 @@ func TestHarmlessAnnotations(t *testing.T) {
 	}
 	expect(t, checkText(t, ingress("a", "traefik", foreign)+ingress("b", "nginx", "@whitelist-source-rang: 10.0.0.0/8")),
 		"a=differs b=closed")
+}
+
+func TestOtherControllersProtections(t *testing.T) {
+	const iap = `---
+{apiVersion: v1, kind: Service, metadata: {name: b, annotations: {cloud.google.com/backend-config: '{"default": "login"}'}},
+  spec: {ports: [{name: web, port: 8080}]}}`
+	r := checkText(t, ingress("a", "causeway", "k8s.apisix.apache.org/allowlist-source-range: 192.0.2.0/24")+
+		ingress("b", "gce", "")+
+		ingress("c", "gce", "kubernetes.io/ingress.allow-http: 'false'")+
+		ingress("d", "gce-internal", "")+
+		ingress("e", "alb", "")+
+		ingress("f", "alb", "alb.ingress.kubernetes.io/scheme: internet-facing")+
+		ingress("g", "nginx-internal", "@whitelist-source-range: 10.0.0.0/8")+
+		ingress("h", "gce", "cert-manager.io/private-key-size: '4096'")+iap)
+	expect(t, r, "a=closed b=closed c=differs d=exposed e=exposed f=differs g=works h=works", "sign-in", "seems to be private")
 }
 
 func TestLostPortsAndTargets(t *testing.T) {

@@ -59,6 +59,7 @@ func (c *Cluster) CheckProbes(ctx context.Context, o Options) error {
 // that keeps it open. The lines are valid even with an error, which names what was not examined.
 func (c *Cluster) Closures(ctx context.Context, o Options, mesh MeshState) ([]string, error) {
 	policies, policiesErr := c.policyClosures(ctx)
+	gateways, gatewaysErr := c.api.gatewayPolicyClosures(ctx, o)
 	ports, portsErr := c.portClosures(ctx, o)
 	svids, svidsErr := c.api.workloadAPIClosures(ctx, o)
 	plugins, pluginsErr := c.pluginPolicyClosures(ctx, o)
@@ -69,11 +70,10 @@ func (c *Cluster) Closures(ctx context.Context, o Options, mesh MeshState) ([]st
 	annotated, annotatedErr := c.api.annotationClosures(ctx)
 	ingresses, ingressesErr := c.api.ingressClosures(ctx, o)
 
-	all := slices.Concat(policies, ports, plugins, chained, imports, controls, audiences, annotated, ingresses,
+	all := slices.Concat(policies, gateways, ports, plugins, chained, imports, controls, audiences, annotated, ingresses, svids,
 		clientIPClosures(o, mesh.Peers), nodeServerClosures(mesh.Peers), tokenClosures(mesh.Tokens), clusterIPClosures(mesh))
-	all = append(all, svids...)
-	return all, errors.Join(policiesErr, portsErr, pluginsErr, chainedErr, importsErr, controlsErr, audiencesErr, annotatedErr,
-		ingressesErr, svidsErr)
+	return all, errors.Join(policiesErr, gatewaysErr, portsErr, pluginsErr, chainedErr, importsErr, controlsErr, audiencesErr,
+		annotatedErr, ingressesErr, svidsErr)
 }
 
 func (c *apiClient) importClosures(ctx context.Context) (lines []string, err error) {
