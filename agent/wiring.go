@@ -80,7 +80,7 @@ func wire(cfg *Config, log *slog.Logger, clock wallclock.Clock, tables *table.Ta
 		&stateDirPart{cfg: cfg, log: log},
 		set(&cilium, ciliumPart{cfg: cfg, log: log, tables: tables}),
 		set(&vxlanPort, vxlanPortPart{cfg: cfg}),
-		&metricsPart{cfg: cfg, localAPI: &localAPI},
+		&metricsPart{cfg: cfg, tables: tables, localAPI: &localAPI},
 		&xdsPart{cfg: cfg, clock: clock, tables: tables, peering: &peering},
 		set(&boot, bootPart{cfg: cfg, log: log, localAPI: &localAPI, cilium: &cilium}),
 
