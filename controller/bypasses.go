@@ -24,12 +24,9 @@ func (g *gateways) applyNodes(batch kv.Batch) {
 	}
 }
 
-// applyReports tells it which pod guards the nodes have applied. A report expires with its
-// agent, but the guards stay in the kernel.
+// applyReports tells it which pod guards the nodes have applied.
 func (g *gateways) applyReports(batch kv.Batch) {
 	for _, e := range batch.Events {
-		if e.Kind == kv.EventPut {
-			g.translator.SetGuardReport(routing.DecodeGuardReport(e.Key, e.Value))
-		}
+		g.translator.SetGuardReport(routing.DecodeGuardReport(e.Key, e.Value, e.Kind == kv.EventDelete))
 	}
 }

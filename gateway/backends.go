@@ -69,7 +69,7 @@ func (b *routeBuilder) resolveBackend(
 		return backend, p
 	}
 	// The clients of a consumer route could not avoid the port's access controls.
-	if ref.Namespace != b.row.ID.Namespace && b.run.isGuarded(port.ref) {
+	if ref.Namespace != b.row.ID.Namespace && (b.run.isGuarded(port.ref) || b.lendsAuthentication(ref.ID)) {
 		if p := b.run.refs().permit(b.row.ID, ref); p != nil {
 			return backend, p
 		}

@@ -116,12 +116,9 @@ func (t *Translator) SetBypasses(node string, open []lb.Bypass) {
 var senders = newTopic[routing.ID]("routes to a port")
 
 func (r *run) publishSender(route *routing.Route) {
-	for _, rule := range route.Rules {
-		for _, b := range rule.Backends {
-			attached := slices.ContainsFunc(route.Parents, func(p routing.Parent) bool { return p.Service == b.ServicePort })
-			if b.Invalid == "" && !attached {
-				senders.publish(r, serviceID(b.Service), b.Port, route.ID)
-			}
+	for b := range route.Backends() {
+		if !slices.ContainsFunc(route.Parents, func(p routing.Parent) bool { return p.Service == b.ServicePort }) {
+			senders.publish(r, serviceID(b.Service), b.Port, route.ID)
 		}
 	}
 }

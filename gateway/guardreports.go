@@ -31,65 +31,84 @@ func publishUnguarded(r *run, id routing.ID) {
 
 // guardReports holds each node's last report. It outlasts the node's agent, as the guards do.
 type guardReports struct {
-	reports map[string]routing.GuardReport
-	nodes   map[string]bool
-	// applied counts, by version, the cluster's nodes that report it.
+	nodes map[string]guardingNode
+	// voters is the number of nodes that must confirm a guard, and applied counts those that have, by version.
+	voters  int
 	applied map[string]int
 	stale   bool
+	// started is set once the nodes that the translator has found at first are known.
+	started bool
+}
+
+type guardingNode struct {
+	report routing.GuardReport
+	// member is set while the cluster has the node, and stored while etcd has its report.
+	member, stored bool
+	// joining is set for a new node until its first report. Its pods wait for their policies.
+	joining bool
 }
 
 func newGuardReports() guardReports {
-	return guardReports{reports: map[string]routing.GuardReport{}, nodes: map[string]bool{}, applied: map[string]int{}}
+	return guardReports{nodes: map[string]guardingNode{}, applied: map[string]int{}}
 }
 
-// SetGuardReport replaces a node's report.
-func (t *Translator) SetGuardReport(node string, report routing.GuardReport) {
-	t.countReport(node, -1)
-	t.guards.reports[node] = report
-	t.countReport(node, 1)
+// SetGuardReport replaces a node's report. nil means that it has expired.
+func (t *Translator) SetGuardReport(node string, report *routing.GuardReport) {
+	n := t.guards.nodes[node]
+	n.stored = report != nil
+	if n.stored {
+		n.report, n.joining = *report, false
+	}
+	t.replaceNode(node, n)
 }
 
 // SetMember records whether a node belongs to the cluster, and so has to confirm each guard.
 func (t *Translator) SetMember(node string, member bool) {
-	if member == t.guards.nodes[node] {
+	n := t.guards.nodes[node]
+	if member == n.member {
 		return
 	}
 
-	t.guards.stale = true
-	if member {
-		t.guards.nodes[node] = true
-		t.countReport(node, 1)
-		return
-	}
-
-	t.countReport(node, -1)
-	delete(t.guards.nodes, node)
-	delete(t.guards.reports, node)
+	n.member, n.joining = member, t.guards.started && !n.stored
+	t.replaceNode(node, n)
 }
 
-// countReport adds a member's report, or takes it away.
-func (t *Translator) countReport(node string, sign int) {
-	if !t.guards.nodes[node] {
+func (t *Translator) replaceNode(name string, n guardingNode) {
+	t.countNode(name, -1)
+	if !n.member && !n.stored {
+		delete(t.guards.nodes, name)
 		return
 	}
 
-	report := t.guards.reports[node]
-	for _, version := range report.Guards {
-		t.guards.applied[version] += sign
-		t.guards.stale = true
+	t.guards.nodes[name] = n
+	t.countNode(name, 1)
+}
+
+// countNode adds a member's report, or takes it away.
+func (t *Translator) countNode(name string, sign int) {
+	n := t.guards.nodes[name]
+	if !n.member || n.joining {
+		return
 	}
 
-	for version, why := range report.Unguarded {
+	t.guards.voters += sign
+	t.guards.stale = true
+	for _, version := range n.report.Guards {
+		t.guards.applied[version] += sign
+	}
+
+	for version, why := range n.report.Unguarded {
 		if sign < 0 {
-			t.store(unguardedID(version, node), nil)
+			t.store(unguardedID(version, name), nil)
 			continue
 		}
-		t.store(unguardedID(version, node), &metav1.PartialObjectMetadata{Annotations: map[string]string{annotationWhy: why}})
+		t.store(unguardedID(version, name), &metav1.PartialObjectMetadata{Annotations: map[string]string{annotationWhy: why}})
 	}
 }
 
 // confirmGuards updates the placeholders of the guards whose confirmation has changed.
 func (t *Translator) confirmGuards() {
+	t.guards.started = t.guards.started || t.guards.voters > 0
 	if !t.guards.stale {
 		return
 	}
@@ -97,7 +116,7 @@ func (t *Translator) confirmGuards() {
 
 	for version, nodes := range t.guards.applied {
 		id := confirmedID(version)
-		switch is, was := nodes > 0 && nodes == len(t.guards.nodes), t.objects[id] != nil; {
+		switch is, was := nodes > 0 && nodes == t.guards.voters, t.objects[id] != nil; {
 		case is && !was:
 			t.store(id, &metav1.PartialObjectMetadata{})
 		case was && !is:

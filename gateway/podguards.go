@@ -93,6 +93,25 @@ func (b *routeBuilder) directClients() []json.RawMessage {
 	return all
 }
 
+// lendsAuthentication reports whether the authentication of one of a route's parents would open the
+// guarded pods behind another Service of that parent's namespace.
+func (b *routeBuilder) lendsAuthentication(backend routing.ID) bool {
+	authenticates := func(p attachedPolicy) bool {
+		return slices.ContainsFunc(p.controls, func(f routing.Filter) bool { return f.Authenticates() })
+	}
+
+	return slices.ContainsFunc(b.attachments, func(a attachment) bool {
+		if !a.inMesh() || a.ancestor.Namespace != backend.Namespace || a.ancestor.Name == backend.Name {
+			return false
+		}
+
+		// A Service's policies cover its ServiceImport too.
+		service := routing.ID{Kind: routing.KindService, Namespace: a.ancestor.Namespace, Name: a.ancestor.Name}
+		policies := slices.Concat(attachedPolicies.all(b.run, a.ancestor, ""), attachedPolicies.all(b.run, service, ""))
+		return slices.ContainsFunc(policies, authenticates)
+	})
+}
+
 // guardsIn returns the guards that rows have for a Service. authenticates is whether any row asks who
 // the client is, and complete whether each port of the Service that they restrict has a guard.
 func guardsIn(rows []*routing.Route, service routing.ID) (guards []routing.PodGuard, authenticates, complete bool) {

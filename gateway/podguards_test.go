@@ -73,7 +73,7 @@ func TestEnforcedWaitsForEveryNode(t *testing.T) {
 		c.settle()
 		c.expect("RoutePolicy p", "Accepted=True/Accepted "+want)
 	}
-	applied := routing.GuardReport{Guards: []string{c.podGuards()[0].Version()}}
+	applied := &routing.GuardReport{Guards: []string{c.podGuards()[0].Version()}}
 
 	c.translator.SetGuardReport("node1", applied)
 	c.translator.SetMember("node1", true)
@@ -82,7 +82,12 @@ func TestEnforcedWaitsForEveryNode(t *testing.T) {
 	c.translator.SetGuardReport("node2", applied)
 	expect(isEnforced)
 
-	c.translator.SetGuardReport("node2", routing.GuardReport{
+	// The guards outlive an agent, and a new node starts no pod without them.
+	c.translator.SetGuardReport("node1", nil)
+	c.translator.SetMember("node3", true)
+	expect(isEnforced)
+
+	c.translator.SetGuardReport("node2", &routing.GuardReport{
 		Guards: applied.Guards, Unguarded: map[string]string{applied.Guards[0]: "it is in the host network"},
 	})
 	expect(notEnforced)
@@ -94,4 +99,17 @@ func TestEnforcedWaitsForEveryNode(t *testing.T) {
 
 	c.apply(strings.Replace(payService, "8080", "8081", 1))
 	expect(notEnforced)
+}
+
+func TestAnotherNamespaceCannotBorrowAPassword(t *testing.T) {
+	const route = "HTTPRoute team/r: spec: {parentRefs: [{group: '', kind: Service, namespace: app, name: pay, port: 80}], " +
+		"rules: [{backendRefs: [{namespace: app, name: %s, port: 80}]}]}"
+	c := newCluster(t, standalone, payService, fmt.Sprintf(route, "web"))
+	c.expect("HTTPRoute team/r pay", "ResolvedRefs=True/ResolvedRefs")
+
+	c.apply(routePolicyOn("p", "Service pay http", needsToken))
+	c.expect("HTTPRoute team/r pay", "ResolvedRefs=False/RefNotPermitted")
+
+	c.apply(fmt.Sprintf(route, "pay"))
+	c.expect("HTTPRoute team/r pay", "ResolvedRefs=True/ResolvedRefs")
 }

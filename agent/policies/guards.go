@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/cilium/statedb"
+
 	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/lb"
@@ -117,6 +119,21 @@ func (v view) authenticates(port routing.ServicePort) bool {
 		}
 	}
 	return false
+}
+
+// guardReporter keeps the last report while nothing that it depends on has changed.
+type guardReporter struct {
+	applied        *snapshot
+	backends, pods statedb.Revision
+	last           routing.GuardReport
+}
+
+func (r *guardReporter) report(now *snapshot, v view) routing.GuardReport {
+	backends, pods := v.Backends.Revision(v.read), v.Endpoints.Revision(v.read)
+	if now != r.applied || backends != r.backends || pods != r.pods {
+		*r = guardReporter{now, backends, pods, now.guardReport(v)}
+	}
+	return r.last
 }
 
 // guardReport returns what the node does about the guards of a snapshot.

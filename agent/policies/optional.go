@@ -34,10 +34,10 @@ func setMarker(path string, present bool) error {
 	return nil
 }
 
-// Shared reports whether this node enforces a policy of another cluster. known is
-// false while it may have missed one.
+// Shared reports whether this node enforces a policy of another cluster, or a guard. Only etcd
+// tells which pods those select. known is false while it may have missed one.
 func (p *Policies) Shared() (enforced, known bool) {
 	now := p.applied.Load()
-	enforced = slices.ContainsFunc(now.policies, func(p *policy.Policy) bool { return p.Guest && !p.Audit })
+	enforced = slices.ContainsFunc(now.policies, func(p *policy.Policy) bool { return (p.Guest && !p.Audit) || p.IsGuard() })
 	return enforced, enforced || (now.entries != nil && p.enforcer.allSynced())
 }

@@ -48,11 +48,12 @@ const addressCheckInterval = 2 * time.Second
 
 // publishReports keeps this node's report up to date until ctx is done.
 func (p *Policies) publishReports(ctx context.Context) {
+	var guards guardReporter
 	for last := ""; ctx.Err() == nil; {
 		now, keys := p.applied.Load(), p.cfg.Keys.Changed()
 		report := nodeReport{
 			now.digest, now.listProblems(), p.hostAddresses(), p.cfg.Keys.Status(), now.mode.String(),
-			len(now.unenforced) > 0, p.hostPorts(), now.guardReport(p.cfg.view()),
+			len(now.unenforced) > 0, p.hostPorts(), guards.report(now, p.cfg.view()),
 		}
 		value, _ := json.Marshal(report) // cannot fail
 		if now.entries != nil && string(value) != last {

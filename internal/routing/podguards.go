@@ -62,10 +62,17 @@ type GuardReport struct {
 	Unguarded map[string]string `json:"unguarded,omitempty"`
 }
 
-// DecodeGuardReport parses an etcd entry under [ReportsPrefix]. An invalid one confirms nothing.
-func DecodeGuardReport(key string, value []byte) (node string, report GuardReport) {
-	if json.Unmarshal(value, &report) != nil {
-		report = GuardReport{}
+// DecodeGuardReport parses an etcd entry under [ReportsPrefix]. An invalid one confirms nothing,
+// and the report of a deleted one is nil.
+func DecodeGuardReport(key string, value []byte, deleted bool) (node string, report *GuardReport) {
+	node = strings.TrimPrefix(key, ReportsPrefix)
+	if deleted {
+		return node, nil
 	}
-	return strings.TrimPrefix(key, ReportsPrefix), report
+
+	report = &GuardReport{}
+	if json.Unmarshal(value, report) != nil {
+		return node, &GuardReport{}
+	}
+	return node, report
 }

@@ -67,7 +67,7 @@ const (
 func New(cfg Config) *Gate { return &Gate{cfg: cfg, held: map[string]rejection{}} }
 
 // Admit returns nil if a pod may start unattached, and otherwise why it must
-// wait. shared is true if the caller knows of a policy from another cluster.
+// wait. shared is true if the caller knows of a policy from another cluster, or of a pod guard.
 func (g *Gate) Admit(ctx context.Context, namespace, name, uid string, shared bool) error {
 	id, now := namespace+"/"+name, time.Now()
 	g.mu.Lock()
@@ -118,7 +118,7 @@ func mustWait(pod k8s.BootPod, shared, exposed bool) error {
 	case pod.Selected != "":
 		return fmt.Errorf("%s selects it", pod.Selected)
 	case shared:
-		return errors.New("a policy that another cluster shares may select it")
+		return errors.New("a policy that another cluster shares, or a Service's authentication, may apply to it")
 	case exposed && !pod.System:
 		return errors.New("it could reach other clusters with its node's identity")
 	}

@@ -12,7 +12,7 @@ import (
 // guardReports passes the nodes' reports on pod guards from etcd to the leader's loop.
 type guardReports struct {
 	mu      sync.Mutex
-	pending map[string]routing.GuardReport
+	pending map[string]*routing.GuardReport
 }
 
 // watch returns once etcd has been listed, so that the first statuses are right. It calls wake
@@ -39,13 +39,11 @@ func (g *guardReports) add(batch kv.Batch) {
 	defer g.mu.Unlock()
 
 	if g.pending == nil {
-		g.pending = map[string]routing.GuardReport{}
+		g.pending = map[string]*routing.GuardReport{}
 	}
 	for _, e := range batch.Events {
-		if e.Kind == kv.EventPut {
-			node, report := routing.DecodeGuardReport(e.Key, e.Value)
-			g.pending[node] = report
-		}
+		node, report := routing.DecodeGuardReport(e.Key, e.Value, e.Kind == kv.EventDelete)
+		g.pending[node] = report
 	}
 }
 

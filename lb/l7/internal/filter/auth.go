@@ -52,7 +52,19 @@ type onBehalfKey struct{}
 func dialExternal(ctx context.Context, network, address string) (net.Conn, error) {
 	dialer := net.Dialer{Timeout: authTimeout, Control: rejectNodeLocal}
 	dial := func() (net.Conn, error) { return dialer.DialContext(ctx, network, address) }
-	if c, ok := ctx.Value(onBehalfKey{}).(*Conn); ok && c.f.cfg.DialWithinShare != nil {
+	c, ok := ctx.Value(onBehalfKey{}).(*Conn)
+	if !ok {
+		return dial()
+	}
+
+	// A pod would take this connection for its node's, which passes its policies and guards.
+	dialer.Control = func(network, address string, raw syscall.RawConn) error {
+		if to, err := netip.ParseAddrPort(address); err == nil && c.f.cfg.Table.Pod(to.Addr().Unmap()) != nil {
+			return fmt.Errorf("an authorization server cannot be at %s, which is a pod of the node: use a Service", address)
+		}
+		return rejectNodeLocal(network, address, raw)
+	}
+	if c.f.cfg.DialWithinShare != nil {
 		return c.f.cfg.DialWithinShare(c.client.Who(), dial)
 	}
 	return dial()

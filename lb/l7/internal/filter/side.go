@@ -77,13 +77,27 @@ func (b *backend) destination(r *request, sent exchange.Protocol) (d destination
 	}
 	protocol := b.protocol(r, d.port, sent)
 	d.client, d.guard = c.client.Who(), c.client.Guard
-	// The request may precede the authentication of its own Service, so only this port's counts.
-	d.client.Checked = d.port.Route().Authenticated
+	d.client.Checked = r.checksSide(b, d.port)
 	d.identity, d.http2 = d.client.Tag(), protocol == lb.AppHTTP2
 	if b.TLS != nil {
 		d.tls = c.f.tlsFor(b, r.clientCertificate(), protocol)
 	}
 	return d, true
+}
+
+// checksSide reports whether an admitted request of the proxy's own may pass the guard of a port's pods.
+// It has not passed the authentication in another Service's rules, and may precede that of its own Service.
+func (r *request) checksSide(b *backend, port *balance.Port) bool {
+	if own := r.conn.f.serviceSteps(b.ServicePort); own != nil && own.authenticates {
+		return true
+	}
+
+	dialed, to := r.conn.client.Port, port.Key()
+	if dialed == nil || !dialed.Route().Authenticated || dialed.Key().Service.Namespace != to.Service.Namespace {
+		return false
+	}
+	p := &r.pipeline
+	return dialed.Key().Service == to.Service || (p.passedOuter && p.outer != nil && p.outer.authenticates)
 }
 
 // unreachable is the error for a backend that has no destination.
