@@ -66,6 +66,26 @@ func (u portUse) admit(listeners []listener) {
 	}
 }
 
+// markHolders sets mayHold, once all of a Gateway's listeners have been admitted.
+func (u portUse) markHolders(listeners []listener) {
+	for i := range listeners {
+		l := &listeners[i]
+		if l.Hostname == "" || checkHostname(l.Hostname, true) != nil {
+			continue
+		}
+
+		for _, other := range u[l.port()] {
+			if other == l {
+				continue
+			}
+			l.mayHold = l.conflictWith(other) == nil
+			if !l.mayHold {
+				break
+			}
+		}
+	}
+}
+
 // markOverlaps finds HTTPS listeners between which a browser may reuse a connection.
 func (u portUse) markOverlaps() {
 	for _, listeners := range u {

@@ -210,6 +210,7 @@ var gatewayClassNames = newView(classOf)
 func mergeListeners(r *run, id routing.ID) {
 	g, _ := resolvedGateways.one(r, id, "")
 	used := portUse{}
+	var admitted [][]listener
 	admit := func(of routing.ID, listeners []listener, rejected *problem) {
 		listeners = slices.Clone(listeners)
 		for i := range listeners {
@@ -219,7 +220,9 @@ func mergeListeners(r *run, id routing.ID) {
 			}
 			listeners[i].validateClients(v)
 		}
+		rejectUnvalidated(listeners, g.validation, used)
 		used.admit(listeners)
+		admitted = append(admitted, listeners)
 		mergedGroups.publish(r, of, "", listenerGroup{id, listeners, rejected})
 	}
 	admit(id, g.listeners, g.rejected)
@@ -240,6 +243,10 @@ func mergeListeners(r *run, id routing.ID) {
 		}
 	}
 	used.markOverlaps()
+	for _, listeners := range admitted {
+		used.markHolders(listeners)
+	}
+
 	request := g.request
 	request.ports = slices.SortedFunc(maps.Keys(used), func(a, b routing.Port) int {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Protocol, b.Protocol))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"maps"
 	"net/http"
+	"regexp"
 	"slices"
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
@@ -26,6 +27,11 @@ type listener struct {
 	hasPort bool
 	// hasUnknown is set if it is rejected for an unknown field.
 	hasUnknown bool
+	// guarded is set if it has an access control of its own.
+	guarded bool
+	// mayHold is set if it can take its hostname from the port's broader listeners,
+	// because no other listener has won it.
+	mayHold bool
 
 	rejected, conflict, unresolved, overlap *problem
 	// closed is why a RoutePolicy makes it reject everything.
@@ -67,15 +73,21 @@ func (l *listener) unusable() *problem {
 // holdsHostname reports whether a listener that is not served still takes its clients.
 // Otherwise they would reach a wildcard listener, and perhaps the same routes.
 func (l *listener) holdsHostname() bool {
-	return l.hasUnknown && l.hasPort && (l.Protocol == routing.HTTP || l.usesTLS())
+	if l.Protocol != routing.HTTP && !l.usesTLS() {
+		return false
+	}
+	return (l.hasUnknown && l.hasPort) || ((l.guarded || l.hasUnknown) && l.mayHold)
 }
 
 // rejecting returns the row's entry for a listener that only holds its hostname.
 func (l *listener) rejecting() routing.Listener {
 	out := l.Listener
 	out.Filters = []routing.Filter{{Respond: &routing.Respond{
-		Status: http.StatusInternalServerError, Body: "route is invalid\n", Closed: l.rejected.message,
+		Status: http.StatusInternalServerError, Body: "route is invalid\n", Closed: l.unusable().message,
 	}}}
+	if !l.hasUnknown { // Handshakes fail, as they do for any other name that is not served.
+		out.Certificates = nil
+	}
 	if l.Protocol == routing.TLS { // It then needs no certificate.
 		out.Passthrough, out.Certificates = true, nil
 	}
@@ -110,6 +122,10 @@ func (r *run) resolveListeners(o Object, specs []gatewayv1.Listener, unknown unk
 			l.resolveTLS(r, o, spec.TLS)
 		}
 		l.hasPort = l.rejected == nil
+
+		if p := unenforcedOption(spec.TLS); p != nil {
+			l.rejected, l.guarded = cmp.Or(l.rejected, p), true
+		}
 
 		own := append(unknown.Outside("spec.listeners"), unknown.In("spec.listeners[%d]", i)...)
 		if p := unknownProblem(gatewayv1.ListenerReasonUnsupportedValue, own); p != nil {
@@ -191,6 +207,26 @@ func (r *run) warnOfOptions(o Object, options map[gatewayv1.AnnotationKey]gatewa
 	}
 }
 
+// These match "KEY=VALUE" of the options with which other implementations require a
+// client certificate, or a newer version than TLS 1.2.
+var (
+	requiresClients = regexp.MustCompile(`(?i)=(istio_)?mutual$|/.*(mtls|client[-_]?(cert|auth|ca\b))`)
+	requiresTLS13   = regexp.MustCompile(`(?i)/.*min.*=.*1[._]?3`)
+)
+
+// unenforcedOption rejects a TLS option without which more clients would be admitted.
+func unenforcedOption(tls *gatewayv1.ListenerTLSConfig) *problem {
+	options := valueOr(tls, gatewayv1.ListenerTLSConfig{}).Options
+	for _, key := range slices.Sorted(maps.Keys(options)) {
+		option := string(key) + "=" + string(options[key])
+		if requiresClients.MatchString(option) || requiresTLS13.MatchString(option) {
+			return problemf(gatewayv1.ListenerReasonUnsupportedValue,
+				"TLS option %.256s restricts clients, and is not supported: remove it", key)
+		}
+	}
+	return nil
+}
+
 // clientValidation is how HTTPS listeners check their clients' certificates.
 type clientValidation struct {
 	cas      string
@@ -233,8 +269,32 @@ func (l *listener) validateClients(v *clientValidation) {
 		return
 	}
 
+	l.guarded = true
 	l.ClientCAs, l.InsecureFallback, l.unresolved = v.cas, v.fallback, cmp.Or(v.problem, l.unresolved)
 	if v.cas == "" {
 		l.rejected = cmp.Or(l.rejected, problemf(gatewayv1.ListenerReasonNoValidCACertificate, "%s", v.problem.message))
+	}
+}
+
+// rejectUnvalidated rejects the terminating TLS listeners of a port whose own entry
+// requires client certificates, unless that is meant for an HTTPS listener beside them.
+func rejectUnvalidated(listeners []listener, validation map[int32]*clientValidation, earlier portUse) {
+	for i := range listeners {
+		l := &listeners[i]
+		v := validation[int32(l.Port)]
+		if v == nil || v.fallback || l.Protocol != routing.TLS || l.Passthrough {
+			continue
+		}
+
+		validates := func(other listener) bool { return other.Protocol == routing.HTTPS && other.Port == l.Port }
+		isUsed := slices.ContainsFunc(listeners, validates)
+		for _, other := range earlier[l.port()] {
+			isUsed = isUsed || validates(*other)
+		}
+		if !isUsed {
+			l.guarded = true
+			l.rejected = cmp.Or(l.rejected, problemf(gatewayv1.ListenerReasonUnsupportedValue,
+				"tls.frontend.perPort requires client certificates on port %d, which only protocol HTTPS can check", l.Port))
+		}
 	}
 }

@@ -54,6 +54,10 @@ func (g *listenerGroup) applyPolicies(r *run, id routing.ID) {
 			p.settings = nil
 		}
 		l.Filters, l.closed = p.filters(), p.closed
+		if why := l.unusable(); why != nil && own.restricts(l.Name) {
+			l.guarded = true
+			own.closePart(l.Name, fmt.Sprintf("listener %s is not served: %s", l.Name, why.message))
+		}
 		if p.closed != nil && l.Protocol == routing.UDP {
 			l.rejected = cmp.Or(l.rejected, problemf(gatewayv1.ListenerReasonUnsupportedValue, "%s", p.closed.message))
 		}
