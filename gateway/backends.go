@@ -101,7 +101,7 @@ func (p servicePort) expectsTLS() bool {
 // kind of route, and records the route's parents as their ancestors.
 func (b *routeBuilder) policiesOf(service routing.ID) []tlsPolicy {
 	switch b.row.ID.Kind {
-	case routing.KindTCPRoute, routing.KindUDPRoute:
+	case routing.KindUDPRoute:
 		return nil
 	case routing.KindTLSRoute:
 		if !slices.ContainsFunc(b.attachments, func(a attachment) bool { return a.terminates }) {

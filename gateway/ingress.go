@@ -246,9 +246,32 @@ func (r ingressResolver) resolve(id routing.ID, wanted intstr.IntOrString) routi
 	if p != nil {
 		return routing.Backend{Service: lb.Name{Namespace: id.Namespace, Name: id.Name}, Port: wanted.String(), Invalid: p.message}
 	}
-	return routing.Backend{
+	backend := routing.Backend{
 		ServicePort: port.ref, External: port.external, HTTP2: lb.ParseAppProtocol(port.appProtocol) == lb.AppHTTP2,
 	}
+
+	policies := r.policiesOf(id)
+	if len(policies) == 0 && port.service != id {
+		policies = r.policiesOf(port.service)
+	}
+
+	switch policy := policyForPort(policies, port.name); {
+	case policy == nil:
+	case policy.rejected != nil:
+		backend.Invalid = fmt.Sprintf("%s is not accepted, so %s is not used", policy.age.id, id)
+	default:
+		backend.TLS = policy.tls
+	}
+	return backend
+}
+
+// policiesOf returns a backend's BackendTLSPolicies, and records the Ingress as their ancestor.
+func (r ingressResolver) policiesOf(service routing.ID) []tlsPolicy {
+	policies := tlsPolicies.all(r.run, service, "")
+	if len(policies) > 0 {
+		policyUses.publish(r.run, policyUse(service, r.ingress), "", struct{}{})
+	}
+	return policies
 }
 
 func (r ingressResolver) HasService(name lb.Name) bool {

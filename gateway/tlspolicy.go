@@ -25,6 +25,8 @@ type tlsPolicy struct {
 	sections             []string
 	tls                  *routing.BackendTLS
 	rejected, unresolved *problem
+	// misses is set if one of the sections is not a port of the Service.
+	misses bool
 }
 
 var (
@@ -80,7 +82,9 @@ func resolvePolicy(r *run, id routing.ID) {
 	}
 	services, sections := policyTargets(o)
 	for _, service := range services {
+		s, exists := r.refs().service(service)
 		policy.sections = sections[service]
+		policy.misses = exists && slices.ContainsFunc(policy.sections, s.lacksSection)
 		tlsPolicies.publish(r, service, "", policy)
 	}
 }
@@ -121,8 +125,25 @@ func oldestPolicy(policies []tlsPolicy, section string) (oldest *tlsPolicy) {
 	return oldest
 }
 
+// policyForPort returns a port's policy, or nil. A port without one gets a rejected
+// policy if any names a port that does not exist, since it may have been meant.
 func policyForPort(policies []tlsPolicy, name string) *tlsPolicy {
-	return cmp.Or(oldestPolicy(policies, name), oldestPolicy(policies, ""))
+	if p := cmp.Or(oldestPolicy(policies, name), oldestPolicy(policies, "")); p != nil {
+		return p
+	}
+
+	missing := slices.DeleteFunc(slices.Clone(policies), func(p tlsPolicy) bool { return !p.misses })
+	if len(missing) == 0 {
+		return nil
+	}
+
+	oldest := slices.MinFunc(missing, func(a, b tlsPolicy) int { return a.age.compare(b.age) })
+	oldest.rejected = problemf(gatewayv1.PolicyReasonTargetNotFound, "it names a port that does not exist")
+	return &oldest
+}
+
+func (s service) lacksSection(name string) bool {
+	return name != "" && !slices.ContainsFunc(s.ports, func(p servicePort) bool { return p.name == name })
 }
 
 // policyOutcome returns why a policy does not apply to one of its Services.
@@ -134,8 +155,9 @@ func (r *run) policyOutcome(id, target routing.ID) (rejected, unresolved *proble
 		switch winner := oldestPolicy(policies, section).age.id; {
 		case !exists:
 			rejected = problemf(gatewayv1.PolicyReasonTargetNotFound, "%s does not exist", target)
-		case section != "" && !slices.ContainsFunc(s.ports, func(p servicePort) bool { return p.name == section }):
-			rejected = problemf(gatewayv1.PolicyReasonTargetNotFound, "%s has no port named %s", target, section)
+		case s.lacksSection(section):
+			rejected = problemf(gatewayv1.PolicyReasonTargetNotFound,
+				"%s has no port named %s, so routes do not use its ports that have no policy", target, section)
 		case winner != id:
 			rejected = problemf(gatewayv1.PolicyReasonConflicted, "%s has the same target and takes precedence", winner)
 		}

@@ -23,13 +23,13 @@ func TestPolicyPrecedence(t *testing.T) {
 	c.apply(routeWith("HTTPRoute", "{backendRefs: [{name: web, port: 80}, {name: web, port: 443}]}"), routeWith("TLSRoute", toWeb), routeWith("TCPRoute", toWeb))
 	backends := c.route("HTTPRoute r").Rules[0].Backends
 	expectYAML(t, []any{backends[0].TLS, backends[1].TLS, c.route("TLSRoute r").Rules[0].Backends[0].TLS, c.route("TCPRoute r").Rules[0].Backends[0].TLS},
-		"[{hostname: older.com}, {hostname: section.com, dnsNames: ['*.a.com'], uris: ['spiffe://a/b']}, null, null]")
+		"[{hostname: older.com}, {hostname: section.com, dnsNames: ['*.a.com'], uris: ['spiffe://a/b']}, null, {hostname: older.com}]")
 	c.expect("BackendTLSPolicy older", "gw:Accepted=True/Accepted gw:ResolvedRefs=True/ResolvedRefs")
 	c.expect("BackendTLSPolicy section", "gw:Accepted=True/Accepted")
 	c.expect("BackendTLSPolicy newer", "gw:Accepted=False/Conflicted")
 	c.expect("BackendTLSPolicy typo", "gw:Accepted=False/TargetNotFound")
 
-	c.remove("BackendTLSPolicy older", "HTTPRoute r")
+	c.remove("BackendTLSPolicy older", "HTTPRoute r", "TCPRoute r")
 	c.expect("BackendTLSPolicy newer", "gw:Accepted=")
 	c.apply(tlsSecret(t, "a"), gatewayWith("{name: tls, port: 443, protocol: TLS, tls: {certificateRefs: [{name: a}]}}"))
 	c.expect("BackendTLSPolicy newer", "gw:Accepted=True/Accepted")
@@ -61,4 +61,30 @@ func TestInvalidPolicyFailsClosed(t *testing.T) {
 	if b := c.route("HTTPRoute r").Rules[0].Backends[0]; b.Invalid != "" || b.TLS.CAs == "" {
 		t.Errorf("with a valid CA, the backend is %s", encoded(b))
 	}
+}
+
+func TestPolicyForAMissingPortClosesThoseWithoutOne(t *testing.T) {
+	c := newCluster(t, standalone, gatewayWith(httpListener), routeWith("HTTPRoute", toWeb),
+		policyWith("p", "htp", trustSystem+", hostname: a.com"))
+	c.expect("HTTPRoute r", "gw:ResolvedRefs=False/InvalidBackendTLSPolicy")
+	c.expect("BackendTLSPolicy p", "gw:Accepted=False/TargetNotFound")
+
+	c.apply("Service web: spec: {ports: [{name: http, port: 80}, {name: htp, port: 81}]}")
+	c.expect("HTTPRoute r", "gw:ResolvedRefs=True/ResolvedRefs")
+}
+
+func TestPolicyAppliesToAnIngress(t *testing.T) {
+	w := newIngressWorld(t, Config{})
+	w.put(ingressService("shop", "web"), manifest(t, policyWith("shop/p", "", trustSystem+", hostname: a.com")),
+		ingressOf("older", "h Prefix /older b", ingressNginx+"backend-protocol: HTTPS", ingressNginx+"proxy-ssl-name: other"))
+
+	for _, protocol := range []string{"HTTP", "HTTPS"} {
+		w.put(ingressOf("web", "h Prefix / web", ingressNginx+"backend-protocol: "+protocol))
+		rule, _ := w.find("http://h/")
+		expectYAML(t, rule.Backends[0].TLS, "{hostname: a.com}")
+	}
+
+	w.put(manifest(t, policyWith("shop/p", "", "hostname: a.com")))
+	w.expect("http://h/", "500")
+	w.expectEvent("BackendTLSPolicy shop/p is not accepted")
 }

@@ -53,7 +53,7 @@ var All = List{
 	{Name: "UDPRoute", Resource: "udproutes", Group: gatewayAPI, Versions: v("v1 v1alpha2"),
 		FileVersions: v("v1alpha3"), Users: Gateway | File, Status: Gateway},
 	{Name: "BackendTLSPolicy", Resource: "backendtlspolicies", Group: gatewayAPI, Versions: v("v1 v1alpha3"),
-		FileVersions: v("v1alpha2"), Users: Gateway | File, Status: Gateway, Restricts: true},
+		FileVersions: v("v1alpha2"), Users: Controller | Controls | File, Status: Controller, Restricts: true},
 	{Name: "ReferenceGrant", Resource: "referencegrants", Group: gatewayAPI, Versions: v("v1 v1beta1 v1alpha2"),
 		Users: Controller | Controls | File},
 

@@ -185,7 +185,7 @@ func (t *translation) authFor(a *routing.Auth, host string) (*routing.Auth, *rou
 			return nil, t.closing(key, "names an ExternalName Service. Use the server's own name in the URL")
 		}
 		b.Weight = 1
-		if u.Scheme == "https" && b.TLS == nil {
+		if u.Scheme == "https" && (b.TLS == nil || (a.TLS != nil && a.TLS.CAs != "")) {
 			b.TLS = &routing.BackendTLS{Hostname: u.Hostname(), Unverified: true}
 			if a.TLS != nil {
 				b.TLS.CAs, b.TLS.Unverified = a.TLS.CAs, a.TLS.Unverified

@@ -208,7 +208,14 @@ func (t *translation) backend(ref networkingv1.IngressBackend, s *settings) []ro
 	case "GRPC", "GRPCS":
 		b.HTTP2 = true
 	}
-	if (s.protocol == "HTTPS" || s.protocol == "GRPCS") && b.TLS == nil {
+
+	// Only annotations that verify the backend too replace a BackendTLSPolicy.
+	verifies := s.backendTLS != nil && !s.backendTLS.Unverified
+	if b.TLS != nil && s.backendTLS != nil {
+		b.TLS = new(*b.TLS)
+		b.TLS.ClientCertificate = s.backendTLS.ClientCertificate
+	}
+	if (s.protocol == "HTTPS" || s.protocol == "GRPCS") && (b.TLS == nil || verifies) {
 		b.TLS = tlsTo(b, *cmp.Or(s.backendTLS, &routing.BackendTLS{Unverified: true}))
 	}
 	b.Balancing = s.balancing

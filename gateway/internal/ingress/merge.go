@@ -142,9 +142,9 @@ func (m *merge) inheritFilters(rule *routing.Rule) {
 }
 
 // inheritBackendTLS gives a TLS backend its host's proxy-ssl settings, unless the
-// Ingress has its own.
+// Ingress has its own, or a BackendTLSPolicy verifies the backend.
 func (m *merge) inheritBackendTLS(rule *routing.Rule) {
-	if m.ownBackendTLS || len(rule.Backends) != 1 || rule.Backends[0].TLS == nil {
+	if m.ownBackendTLS || len(rule.Backends) != 1 || rule.Backends[0].TLS == nil || !rule.Backends[0].TLS.Unverified {
 		return
 	}
 	if s, ok := m.oldest(rule.Host, func(s HostSettings) bool { return s.BackendTLS != nil }); ok {

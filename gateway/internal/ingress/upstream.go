@@ -136,7 +136,7 @@ func (t *translation) mirrorBackend(target string) (b routing.Backend, problem s
 		return b, form
 	}
 	b.Weight = 1
-	if u.Scheme == "https" {
+	if u.Scheme == "https" && b.TLS == nil {
 		b.TLS = &routing.BackendTLS{Hostname: u.Hostname(), Unverified: true}
 	}
 	return b, b.Invalid
