@@ -193,3 +193,16 @@ func TestCiliumsEnvoyConfigsAreIgnored(t *testing.T) {
 	c.apply(envoyConfig("config", ""))
 	c.expect(name, "causeway.io/Enforced=")
 }
+
+func TestEnvoyControlForAMissingPortClosesTheService(t *testing.T) {
+	onTargetPort := func(filters string) string {
+		return strings.Replace(envoyConfig("config", filters), "ports: [80]", "ports: [8080]", 1)
+	}
+
+	c := newCluster(t, Config{}, onTargetPort(""))
+	c.expectMeshRows()
+
+	c.apply(onTargetPort(denyAll))
+	c.expect("CiliumEnvoyConfig config", "Accepted=False/Closed")
+	c.expectMeshRows("config/closed")
+}

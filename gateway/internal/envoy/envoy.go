@@ -97,6 +97,7 @@ type translation struct {
 	// backendPorts has the ports that spec.backendServices lists.
 	backendPorts map[lb.Name][]string
 	targetIndex  map[routing.ServicePort]int
+	missedPorts  []missedPort
 	// patterns has the result of checking each regular expression.
 	patterns map[string]error
 
@@ -182,6 +183,9 @@ func (t *translation) buildRoutes(entries []serviceEntry) {
 		if !slices.ContainsFunc(entries, func(e serviceEntry) bool { return t.listenerOf(e) == listener }) {
 			listener.approximate("no entry of spec.services uses this listener, so it has no effect")
 		}
+	}
+	if slices.ContainsFunc(t.Routes, func(r routing.Route) bool { return r.Restricts() }) {
+		t.rejectMissedPorts()
 	}
 	t.Routes = routes
 	// As in Envoy, resources that nothing refers to have no effect.

@@ -80,11 +80,33 @@ func (t *translation) frontends(entry *node, service lb.Name) (ports []Port) {
 	for i, number := range numbers {
 		if port, err := t.Resolver.Port(service, strconv.Itoa(number)); err != nil {
 			entry.get("ports").items[i].unresolved("it is not redirected: %v", err)
+			t.missedPorts = append(t.missedPorts, missedPort{entry, entry.get("ports").items[i], all})
 		} else {
 			ports = append(ports, port)
 		}
 	}
 	return ports
+}
+
+// missedPort is an item of an entry's ports that its Service does not have.
+type missedPort struct {
+	entry, item *node
+	// candidates are all of the Service's ports.
+	candidates []Port
+}
+
+// rejectMissedPorts closes the ports that an access control may have been meant for.
+// Cilium leaves them open, for example if the list has a target port.
+func (t *translation) rejectMissedPorts() {
+	for _, missed := range t.missedPorts {
+		for _, port := range missed.candidates {
+			if _, redirected := t.targetIndex[port.ServicePort]; redirected {
+				continue
+			}
+			missed.item.complain("the Service has no such port, so the access control may be meant for another")
+			t.addTarget(serviceEntry{node: missed.entry}, Target{Port: port, Path: missed.entry.path()})
+		}
+	}
 }
 
 func (t *translation) readResources(spec *node) {
