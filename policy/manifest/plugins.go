@@ -31,6 +31,8 @@ var PluginTypes = []PluginType{
 	{pluginType("NetworkPolicy", "networkpolicies.projectcalico.org", "v3", true), true, calicoSubjects},
 	{pluginType("ClusterNetworkPolicy", "clusternetworkpolicies.networking.k8s.aws", "v1alpha1", false), false, eksClusterSubjects},
 	{pluginType("ApplicationNetworkPolicy", "applicationnetworkpolicies.networking.k8s.aws", "v1alpha1", true), false, eksSubjects},
+	{pluginType("AdminNetworkPolicy", "adminnetworkpolicies.policy.networking.k8s.io", "v1alpha1", false), false, adminSubjects},
+	{pluginType("BaselineAdminNetworkPolicy", "baselineadminnetworkpolicies.policy.networking.k8s.io", "v1alpha1", false), false, adminSubjects},
 }
 
 func pluginType(kind, crd, versions string, namespaced bool) Type {
@@ -140,6 +142,35 @@ func eksClusterSubjects(text json.RawMessage) []policy.Spec {
 		And(r.namespaces("", spec.Subject.Pods["namespaceSelector"])...).
 		And(r.namespaces("", spec.Subject.Namespaces)...)
 	return []policy.Spec{{Subject: pods, Isolates: isolates}}
+}
+
+// adminSubjects reads an AdminNetworkPolicy or a BaselineAdminNetworkPolicy, whose subject is
+// like that of AWS's kind. Only a direction with a rule that may deny needs isolation.
+func adminSubjects(text json.RawMessage) []policy.Spec {
+	type rule struct {
+		Action string `json:"action"`
+	}
+	var spec struct {
+		Ingress []rule `json:"ingress"`
+		Egress  []rule `json:"egress"`
+	}
+	if json.Unmarshal(text, &spec) != nil {
+		return allPods()
+	}
+
+	denies := func(r rule) bool { return r.Action != "Allow" && r.Action != "Pass" }
+	isolates := [2]bool{
+		policy.Egress: slices.ContainsFunc(spec.Egress, denies), policy.Ingress: slices.ContainsFunc(spec.Ingress, denies),
+	}
+	if isolates == [2]bool{} {
+		return nil
+	}
+
+	specs := eksClusterSubjects(text)
+	for i := range specs {
+		specs[i].Isolates = isolates
+	}
+	return specs
 }
 
 // antreaTarget is an item of appliedTo.
