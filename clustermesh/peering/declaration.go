@@ -51,7 +51,7 @@ type Declaration struct {
 	// missing.
 	Secret    []byte
 	SecretErr error
-	// Unknown is set if the declaration has fields of a newer release. It then makes no
+	// Unknown is set if the declaration has unknown fields. It then makes no
 	// connection, and only narrows the scope of an existing one.
 	Unknown error
 	// ReplaceCA is the fingerprint of a pinned CA that a rebuilt peer may replace.

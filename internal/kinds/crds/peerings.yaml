@@ -35,6 +35,8 @@ spec:
               name: {type: string, maxLength: 63, pattern: '^[a-z0-9]([-a-z0-9]*[a-z0-9])?$'}
           spec:
             type: object
+            # A pruned typo of export would export everything. The controller rejects it instead.
+            x-kubernetes-preserve-unknown-fields: true
             anyOf: [{required: [secretRef]}, {required: [introduced]}]
             properties:
               endpoints:
@@ -105,6 +107,7 @@ spec:
               acceptIntroductions:
                 description: Creates a Peering for each cluster that the other cluster introduces.
                 type: object
+                x-kubernetes-preserve-unknown-fields: true
                 properties:
                   clusters:
                     description: Selects new clusters by the labels that the introducer gives them. The default is all.
