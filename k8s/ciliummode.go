@@ -34,7 +34,9 @@ func CiliumPolicyMode(namespace string, config map[string]string, agent corev1.P
 	if err := m.Enforcement.Check(); err != nil {
 		return unknownCiliumMode("%s of %s: %v", cilium.PolicyKey, m.Source, err)
 	}
-	m.Nodes = m.Enforcement == policy.EnforceAlways && enabled("enable-host-firewall")
+
+	m.NoHostFirewall, m.NoClusterPolicies = !enabled(cilium.HostFirewallKey), !enabled(cilium.ClusterPolicyKey)
+	m.Nodes = m.Enforcement == policy.EnforceAlways && !m.NoHostFirewall
 	return m
 }
 

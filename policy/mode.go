@@ -32,6 +32,10 @@ type Mode struct {
 	Nodes bool `json:"nodes,omitempty"`
 	// BetweenClusters means that all other traffic is left to Cilium.
 	BetweenClusters bool `json:"betweenClusters,omitempty"`
+	// NoHostFirewall and NoClusterPolicies are set if that Cilium is known to ignore
+	// node selectors and ClusterNetworkPolicies.
+	NoHostFirewall    bool `json:"-"`
+	NoClusterPolicies bool `json:"-"`
 	// Source names the ConfigMap of the Cilium whose mode this is.
 	Source string `json:"source,omitempty"`
 	// Problem is why Cilium's mode is unknown. The mode is then EnforceAlways.

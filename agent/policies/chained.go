@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"causeway/datapath"
+	"causeway/internal/cilium"
 	"causeway/policy"
 )
 
@@ -87,13 +88,16 @@ func crossesClusters(subject, peer *namedEnd) bool {
 }
 
 // warnings lists the limitations of chained mode that affect a resolved policy.
-func (c primaryCNI) warnings(p *policy.Policy) (all []string) {
-	switch {
+func (c primaryCNI) warnings(p *policy.Policy, mode policy.Mode) (all []string) {
+	switch missing := missingCiliumSetting(p, mode); {
 	case c == noPrimary:
 		return nil
 	case p.Ref.OfPlugin():
 		return []string{"the primary CNI plugin does not see the traffic that Causeway carries, so the pods that it " +
 			"may select are isolated toward peers and Causeway's proxies, until a NetworkPolicy admits those"}
+	case c == ciliumPrimary && c.handles(p) && missing != "":
+		return []string{"nothing enforces it inside this cluster or toward the internet, because Cilium lacks " +
+			missing + ": set that to true in " + mode.Source}
 	case c.handles(p):
 		return []string{"in chained mode Causeway enforces it between clusters; " +
 			"other traffic is restricted only if the primary CNI plugin enforces " + p.Ref.Kind}
@@ -111,6 +115,17 @@ func (c primaryCNI) warnings(p *policy.Policy) (all []string) {
 		all = append(all, "in chained mode a host firewall also covers kube-proxy's node ports")
 	}
 	return all
+}
+
+// missingCiliumSetting returns the setting without which Cilium ignores a policy, or "".
+func missingCiliumSetting(p *policy.Policy, mode policy.Mode) string {
+	switch {
+	case mode.NoClusterPolicies && p.Ref.Kind == policy.KindClusterNetworkPolicy:
+		return cilium.ClusterPolicyKey
+	case mode.NoHostFirewall && slices.ContainsFunc(p.Specs, func(s policy.Spec) bool { return s.Nodes != nil }):
+		return cilium.HostFirewallKey
+	}
+	return ""
 }
 
 func hasRule(p *policy.Policy, matches func(*policy.Rule) bool) bool {

@@ -195,7 +195,7 @@ func (f *snapshot) list(v view) []api.Policy {
 				modeWarnings(f.mode, e))
 			if !f.mode.Suspends(one.Ref) {
 				notes = append(notes, v.peerBlockWarnings(e.resolved, f.primary)...)
-				notes = append(notes, f.primary.warnings(e.resolved)...)
+				notes = append(notes, f.primary.warnings(e.resolved, f.mode)...)
 				notes = append(notes, f.primary.clusterLabelWarnings(e.parsed, v.cluster)...)
 				notes = append(notes, f.primary.shadowWarnings(e.resolved, f.policies, v)...)
 			}

@@ -28,6 +28,8 @@ const (
 	SyncKey = "clustermesh-enable-endpoint-sync"
 	// ConfigName is Cilium's ConfigMap. PolicyKey and AuditKey set its policy mode.
 	ConfigName          = "cilium-config"
+	HostFirewallKey     = "enable-host-firewall"
+	ClusterPolicyKey    = "enable-k8s-cluster-network-policy"
 	PolicyKey, AuditKey = "enable-policy", "policy-audit-mode"
 )
 
