@@ -1,6 +1,7 @@
 package k8s
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
@@ -30,6 +31,8 @@ type exportState struct {
 	merged lb.Import
 	// problem is why this cluster cannot provide the exported service.
 	problem error
+	// closed is the invalid annotation because of which the import has no backends.
+	closed error
 }
 
 func (s *exportState) valid() bool { return s.exists && s.invalid == "" }
@@ -61,12 +64,10 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 		Since: e.CreationTimestamp.Unix(), Headless: service.Spec.ClusterIP == corev1.ClusterIPNone,
 		InternalTrafficPolicy: string(value(service.Spec.InternalTrafficPolicy)),
 		TrafficDistribution:   value(service.Spec.TrafficDistribution),
-		Labels:                e.Spec.ExportedLabels, Annotations: e.Spec.ExportedAnnotations,
+		Labels:                e.Spec.ExportedLabels,
 		SessionAffinity: sessionAffinity(&service.Spec),
 	}
-	state.export.Annotations = lb.WithOnlyClusters(e.Spec.ExportedAnnotations,
-		lb.OnlyClusters(service.Annotations).And(lb.OnlyClusters(e.Annotations)).
-			And(lb.OnlyClusters(e.Spec.ExportedAnnotations)))
+	state.export.Annotations, state.closed = exportedAnnotations(e, service)
 	for _, f := range service.Spec.IPFamilies {
 		state.export.Families = append(state.export.Families, string(f))
 	}
@@ -137,9 +138,9 @@ func (s *exportState) conditions() []metav1.Condition {
 	}
 	ready := condition(v1beta1.ServiceExportConditionReady, metav1.ConditionTrue,
 		v1beta1.ServiceExportReasonExported, "")
-	if s.problem != nil {
+	if problem := cmp.Or(s.closed, s.problem); problem != nil {
 		ready = condition(v1beta1.ServiceExportConditionReady, metav1.ConditionFalse,
-			v1beta1.ServiceExportReasonFailed, s.problem.Error())
+			v1beta1.ServiceExportReasonFailed, problem.Error())
 	}
 	conflict := condition(v1beta1.ServiceExportConditionConflict, metav1.ConditionFalse,
 		v1beta1.ServiceExportReasonNoConflicts, "")
