@@ -46,9 +46,8 @@ func (b *routeBuilder) backendOrAlias(spec gatewayv1.BackendObjectReference, ext
 func (b *routeBuilder) resolveBackend(
 	ref reference, number *int32, external func() bool,
 ) (backend routing.Backend, p *problem) {
-	if b.hasBoundary { // Rejecting the route would pass its requests to a broader one.
-		return backend, problemf(gatewayv1.RouteReasonUnsupportedValue,
-			"%s applies only to Services, so the route has no backends: move it to them", lb.AnnotationOnlyClusters)
+	if b.misplaced != nil { // Rejecting the route would pass its requests to a broader one.
+		return backend, problemf(gatewayv1.RouteReasonUnsupportedValue, "the route has no backends, because %v", b.misplaced)
 	}
 	if !ref.isService() {
 		return backend, problemf(gatewayv1.RouteReasonInvalidKind, "backend %s is a %s, and must be a Service or ServiceImport", ref.Name, ref.groupKind())

@@ -200,7 +200,15 @@ func resolveListenerSet(r *run, id routing.ID) {
 		specs = append(specs, gatewayv1.Listener(entry))
 	}
 	r.reportUnknown(o)
-	resolvedSets.publish(r, parent.ID, "", resolvedSet{ageOf(o), r.resolveListeners(o, specs, unknownIn(o))})
+	listeners := r.resolveListeners(o, specs, unknownIn(o))
+
+	if err := misplacedRestriction(o); err != nil {
+		for i := range listeners {
+			listeners[i].rejected = problemf(gatewayv1.ListenerReasonUnsupportedValue, "%v", err)
+			listeners[i].guarded = true
+		}
+	}
+	resolvedSets.publish(r, parent.ID, "", resolvedSet{ageOf(o), listeners})
 }
 
 var gatewayClassNames = newView(classOf)

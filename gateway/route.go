@@ -14,7 +14,6 @@ import (
 
 	"causeway/internal/routing"
 	"causeway/internal/unknownfields"
-	"causeway/lb"
 )
 
 // maxParents is Gateway API's limit for status.parents.
@@ -53,8 +52,8 @@ type routeBuilder struct {
 	invalid []*problem
 	// rejected applies to all parents. unresolved is the first bad reference.
 	rejected, unresolved *problem
-	// hasBoundary is set if the route has an annotation that only a Service can enforce.
-	hasBoundary bool
+	// misplaced is set if the route has a restriction that only another kind can enforce.
+	misplaced error
 	// unknown has the route's unknown fields that may restrict access.
 	unknown unknownfields.List
 	routeGuards
@@ -67,7 +66,7 @@ func translateRoute(r *run, id routing.ID) {
 		return
 	}
 	b := routeBuilder{run: r, row: routing.Route{ID: id, Created: ageOf(o).created}}
-	_, b.hasBoundary = o.GetAnnotations()[lb.AnnotationOnlyClusters]
+	b.misplaced = misplacedRestriction(o)
 	b.unknown = unknownIn(o)
 	var hostnames []string
 	for _, name := range fields.hostnames {

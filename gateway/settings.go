@@ -8,8 +8,10 @@ import (
 	"strconv"
 	"strings"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/validate/content"
 
+	"causeway/internal/annotations"
 	"causeway/lb"
 )
 
@@ -28,6 +30,23 @@ type balancerSettings struct {
 	trustedHops                  int
 }
 
+// restrictingSettings are those whose typos would leave a load balancer open, or public.
+var restrictingSettings = []string{
+	AnnotationSourceRanges, corev1.AnnotationLoadBalancerSourceRangesKey, AnnotationTrustedProxies,
+	AnnotationLoadBalancerClass, lb.AnnotationOnlyClusters,
+}
+
+// misplacedRestriction returns why an annotation of a route or a ListenerSet cannot restrict it, or nil.
+func misplacedRestriction(o Object) error {
+	if key := annotations.FindSimilar(o.GetAnnotations(), lb.AnnotationOnlyClusters); key != "" {
+		return fmt.Errorf("%s applies only to Services: move it to the backends", key)
+	}
+	if key := annotations.FindSimilar(o.GetAnnotations(), AnnotationSourceRanges); key != "" {
+		return fmt.Errorf("%s applies only to load balancers: use sourceRanges in a RoutePolicy", key)
+	}
+	return nil
+}
+
 // parseSettings reads annotations, of which later ones override earlier ones.
 // Some restrict access, so after an error nothing must be served.
 func parseSettings(mode AddressMode, layers ...map[string]string) (balancerSettings, error) {
@@ -43,6 +62,13 @@ func parseSettings(mode AddressMode, layers ...map[string]string) (balancerSetti
 			}
 		}
 	}
+
+	for _, layer := range layers {
+		if typo, meant := annotations.FindTypo(layer, restrictingSettings...); typo != "" && first == nil {
+			first = fmt.Errorf("annotation %.128q is unknown: did you mean %s?", typo, meant)
+		}
+	}
+
 	parse(lb.AnnotationOnlyClusters, func(string) error {
 		return errors.New("a boundary applies only to Services: move it to the backends")
 	})
