@@ -67,6 +67,8 @@ type Document struct {
 	Share    string          `json:"share,omitempty"`
 	Inspect  string          `json:"inspect,omitempty"`
 	Gateways string          `json:"gateways,omitempty"`
+	// MistypedShare is the name of an annotation that was probably meant to share it.
+	MistypedShare string `json:"mistypedShare,omitempty"`
 
 	Labels map[string]string `json:"labels,omitempty"`
 	// Addresses of a node or a group, and of a Service that has no Selector.

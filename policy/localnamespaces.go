@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/annotations"
 	"causeway/internal/scope"
 )
 
@@ -18,8 +19,12 @@ const KindLocalNamespaces = "LocalNamespaces"
 
 // IsLocalNamespace reports whether a Namespace with these annotations is kept out
 // of the mesh. As in Cilium, any value but "true", in any case, has that effect.
-func IsLocalNamespace(annotations map[string]string) bool {
-	value, ok := annotations[GlobalNamespaceAnnotation]
+// So it has under a typo of the name.
+func IsLocalNamespace(all map[string]string) bool {
+	value, ok := all[GlobalNamespaceAnnotation]
+	if !ok {
+		value, ok = all[annotations.FindSimilar(all, GlobalNamespaceAnnotation)]
+	}
 	return ok && !strings.EqualFold(value, "true")
 }
 

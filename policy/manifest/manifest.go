@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"causeway/internal/kinds"
+	"causeway/internal/annotations"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -76,6 +77,7 @@ func Read(cluster string, text []byte) (d policy.Document, err error) {
 	d.Audit, d.Share = o.Metadata.Annotations[policy.AuditAnnotation], o.Metadata.Annotations[policy.ShareAnnotation]
 	d.Inspect = o.Metadata.Annotations[policy.InspectAnnotation]
 	d.Gateways = o.Metadata.Annotations[policy.GatewaysAnnotation]
+	d.MistypedShare, _ = annotations.FindTypo(o.Metadata.Annotations, policy.ShareAnnotation)
 	d.Body, err = json.Marshal(body)
 	return d, err
 }
@@ -127,6 +129,9 @@ func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
 		if d.Share != "" && name != "*" && lb.CheckName("cluster", name) != nil {
 			r.reject("annotation "+policy.ShareAnnotation, `%.80q is not a cluster name: want comma-separated names, or "*"`, name)
 		}
+	}
+	if d.MistypedShare != "" && d.Share == "" {
+		r.reject("annotation "+d.MistypedShare, "it is unknown, so no peer enforces the policy: did you mean %s?", policy.ShareAnnotation)
 	}
 	switch d.Kind {
 	case policy.KindNetworkPolicy:
