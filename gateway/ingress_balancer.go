@@ -85,7 +85,7 @@ func requestShared(r *run, id routing.ID) {
 	}
 	b.age, b.namespace = age{slices.Min(sharedUsers.all(r, id, "")), id}, r.cfg.Namespace
 	b.ports = []routing.Port{{Protocol: lb.TCP, Number: ingressHTTP.Port}, {Protocol: lb.TCP, Number: ingressHTTPS.Port}}
-	b.publishForIngress(r, []routing.Listener{ingressHTTP, class.httpsListener(r)}, err)
+	b.publishForIngress(r, []routing.Listener{ingressHTTP, class.httpsListener(r)}, cmp.Or(err, class.check()))
 }
 
 // sharedOwner starts the owner annotation of a shared load balancer's Service.
@@ -138,7 +138,7 @@ func (t *ingressTask) requestDedicated(className string) {
 		}
 		b.ports = append(b.ports, routing.Port{Protocol: lb.TCP, Number: l.Port, NodePort: nodePort})
 	}
-	b.publishForIngress(t.run, listeners, err)
+	b.publishForIngress(t.run, listeners, cmp.Or(err, class.check()))
 }
 
 // ingressListeners returns the listeners that a load balancer serves, and why

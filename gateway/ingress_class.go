@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"errors"
 	"slices"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -19,11 +20,21 @@ const (
 type ingressClass struct {
 	controller  string
 	annotations map[string]string
+	// hasParameters is set if it refers to settings, which may ask for a private load balancer.
+	hasParameters bool
+}
+
+// check returns why the class's load balancers cannot be served, or nil.
+func (c ingressClass) check() error {
+	if c.hasParameters {
+		return errors.New("spec.parameters of the IngressClass is not supported: remove it, and use annotations")
+	}
+	return nil
 }
 
 var (
 	ingressClasses = newView(func(c *networkingv1.IngressClass) ingressClass {
-		return ingressClass{c.Spec.Controller, c.Annotations}
+		return ingressClass{c.Spec.Controller, c.Annotations, c.Spec.Parameters != nil}
 	})
 	// defaultIngressClasses has the classes marked as default, under the zero ID.
 	defaultIngressClasses = newTopic[age]("default IngressClasses")

@@ -74,7 +74,7 @@ func (t *translation) loadBalancer() (l LoadBalancer) {
 	}
 	port := func(name string) uint16 { return uint16(t.number(get(name), 1, math.MaxUint16, 0)) }
 	l.Class = get("loadbalancer-class").value
-	l.Type = corev1.ServiceType(t.oneOf(get("service-type"), "LoadBalancer", "NodePort", "ClusterIP"))
+	l.Type = t.serviceType(get("service-type"))
 	l.TrafficPolicy = corev1.ServiceExternalTrafficPolicy(t.oneOf(get("service-external-traffic-policy"), "Cluster", "Local"))
 	l.HTTPNodePort, l.HTTPSNodePort, l.HostPort = port("insecure-node-port"), port("secure-node-port"), port("host-listener-port")
 
@@ -91,11 +91,48 @@ func (t *translation) loadBalancer() (l LoadBalancer) {
 		}
 	}
 	for _, key := range keys {
-		if strings.HasSuffix(key, "source-ranges") {
+		// The shared load balancer has the class's annotations.
+		mayBePublic := asksForPrivate(key, t.Annotations[key]) && !t.classIsPrivate()
+		if strings.HasSuffix(key, "source-ranges") || mayBePublic {
 			t.close(key, "applies only to a dedicated load balancer")
 		} else {
 			t.warn(ReasonUnsupported, "annotation %s has no effect, because it applies only to a dedicated load balancer", key)
 		}
 	}
 	return LoadBalancer{}
+}
+
+// serviceType closes the Ingress for an unknown type, because the default is public.
+func (t *translation) serviceType(a annotation) corev1.ServiceType {
+	for _, known := range []corev1.ServiceType{corev1.ServiceTypeLoadBalancer, corev1.ServiceTypeNodePort, corev1.ServiceTypeClusterIP} {
+		if strings.EqualFold(a.value, string(known)) {
+			return known
+		}
+	}
+
+	if a.set() {
+		t.close(a.key, a.mustBe("one of LoadBalancer, NodePort, ClusterIP"))
+	}
+	return ""
+}
+
+// asksForPrivate reports whether an annotation keeps a load balancer off the internet.
+func asksForPrivate(key, value string) bool {
+	value = strings.ToLower(strings.TrimSpace(value))
+	switch {
+	case strings.HasSuffix(key, "-internal"), strings.HasSuffix(key, "-internal-load-balancer"):
+		return value != "false"
+	case strings.HasSuffix(key, "/service-type"):
+		return value == "clusterip"
+	}
+	return value == "internal" || value == "private" || value == "intranet"
+}
+
+func (t *translation) classIsPrivate() bool {
+	for key, value := range ForService(t.ClassAnnotations) {
+		if asksForPrivate(key, value) {
+			return true
+		}
+	}
+	return false
 }
