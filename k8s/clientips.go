@@ -16,16 +16,19 @@ const (
 	awsTargetGroups = awsAnnotations + "target-group-attributes"
 )
 
-// keepBalancerAnnotations adds to kept those of all that preservesClientIPs and limitExposure read.
+// keepBalancerAnnotations adds to kept those of all that preservesClientIPs, rangesOf and limitExposure read.
 func keepBalancerAnnotations(all, kept map[string]string) map[string]string {
-	for _, key := range []string{awsType, awsTargetType, awsScheme, awsTargetGroups, annotationType} {
-		if all[key] == "" {
+	read := []string{
+		awsType, awsTargetType, awsScheme, awsTargetGroups, annotationType, corev1.AnnotationLoadBalancerSourceRangesKey,
+	}
+	for key, value := range all {
+		if value == "" || (!slices.Contains(read, key) && !IsExposureMistake(key)) {
 			continue
 		}
 		if kept == nil {
 			kept = map[string]string{}
 		}
-		kept[key] = all[key]
+		kept[key] = value
 	}
 	return kept
 }

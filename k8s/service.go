@@ -2,6 +2,7 @@ package k8s
 
 import (
 	"fmt"
+	"maps"
 	"net/netip"
 	"slices"
 	"strings"
@@ -94,7 +95,7 @@ func serviceRow(s *corev1.Service) (row lb.Service, warnings []serviceWarning, o
 		row.ClusterIPs = parseAddresses(s.Spec.ClusterIPs, "clusterIPs", unsupported)
 		row.ExternalIPs, row.RestrictedIPs = externalIPs(s, unsupported)
 		if len(row.RestrictedIPs) > 0 {
-			row.SourceRanges = sourceRanges(s.Spec.LoadBalancerSourceRanges, unsupported)
+			row.SourceRanges = sourceRanges(rangesOf(s), unsupported)
 		}
 	}
 	warnings = append(warnings, annotate(&row, s.Annotations)...)
@@ -150,7 +151,7 @@ func externalIPs(s *corev1.Service, unsupported func(string, ...any)) (addresses
 			continue
 		}
 		addresses = append(addresses, a)
-		if len(s.Spec.LoadBalancerSourceRanges) > 0 {
+		if len(rangesOf(s)) > 0 {
 			restricted = append(restricted, a)
 		}
 	}
@@ -170,7 +171,17 @@ func withoutExternalIPs(s *corev1.Service) (*corev1.Service, []serviceWarning) {
 		"externalIPs has no effect, because this cluster sets loadBalancer.ignoreExternalIPs: use type LoadBalancer"}}
 }
 
-// sourceRanges parses spec.loadBalancerSourceRanges. The API server allows
+// rangesOf returns spec.loadBalancerSourceRanges or else, as cloud load balancers do, the
+// annotation that preceded it.
+func rangesOf(s *corev1.Service) []string {
+	list := strings.TrimSpace(s.Annotations[corev1.AnnotationLoadBalancerSourceRangesKey])
+	if len(s.Spec.LoadBalancerSourceRanges) > 0 || list == "" {
+		return s.Spec.LoadBalancerSourceRanges
+	}
+	return strings.Split(list, ",")
+}
+
+// sourceRanges parses a Service's source ranges. The API server allows
 // surrounding spaces and host bits. An invalid range is replaced by one that
 // matches no client, so that its family stays restricted.
 func sourceRanges(texts []string, unsupported func(string, ...any)) (ranges []netip.Prefix) {
@@ -216,7 +227,9 @@ func annotate(row *lb.Service, annotations map[string]string) (all []serviceWarn
 		all = append(all, serviceWarning{ReasonUnsupported, warning})
 	}
 
-	valid, messages := lb.SalvageAnnotations(ourAnnotations(annotations))
+	ours := ourAnnotations(annotations)
+	maps.DeleteFunc(ours, func(key, _ string) bool { return IsExposureMistake(key) }) // limitExposure reports these.
+	valid, messages := lb.SalvageAnnotations(ours)
 	for _, message := range messages[:min(len(messages), maxInvalidAnnotations)] {
 		all = append(all, serviceWarning{ReasonInvalidAnnotation, message})
 	}

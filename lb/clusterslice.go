@@ -16,6 +16,7 @@ func (s Service) Exported() Service {
 		s.Ports[i].NodePort = 0
 	}
 	s.Selector, s.ExternalIPs, s.RestrictedIPs, s.SourceRanges = nil, nil, nil, nil
+	s.Unexposed = nil
 	s.InternalLocal, s.ExternalLocal, s.HealthCheckNodePort = false, false, 0
 	if !s.Shared {
 		s.Unready = 0

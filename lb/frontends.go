@@ -42,6 +42,7 @@ func (v ServiceView) claims(l7 bool, l4 l4Options, guard Guard) []claim {
 		}
 		if owner.Cluster == v.Self {
 			c.publish(owner)
+			c.closeUnexposed(owner)
 		}
 	}
 

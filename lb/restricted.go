@@ -58,6 +58,25 @@ func (v ServiceView) whyClosed(p ServicePort) string {
 	return ""
 }
 
+// closeUnexposed claims the excluded IPs of restricted ports. Cilium may serve them
+// on the nodes that it selects, before netfilter could reject them.
+func (c *claims) closeUnexposed(own *Service) {
+	for _, key := range own.Unexposed {
+		i := slices.IndexFunc(own.Ports, func(p ServicePort) bool { return p.Port == key.Port && p.Protocol == key.Protocol })
+		isServed := slices.Contains(own.ExternalIPs, key.Address)
+		if !c.view.GlobalOnly || !key.Address.IsValid() || isServed || i < 0 || !c.view.Restricts(own.Ports[i].key()) {
+			continue
+		}
+
+		f := c.frontend(own, key, portKey(own.Name, own.Ports[i], key.Address))
+		f.Restricted = true
+		c.list = append(c.list, claim{Frontend: f})
+
+		f.Outside = true
+		c.list = append(c.list, claim{Frontend: f})
+	}
+}
+
 // Bypass is a way in which a node's clients can avoid Services' access controls.
 type Bypass string
 

@@ -99,3 +99,18 @@ func TestServiceImportDoesNotBypassItsServicesRestriction(t *testing.T) {
 		}
 	}
 }
+
+func TestExcludedIPOfARestrictedPortIsClosed(t *testing.T) {
+	s := routedService("east", 1, nil)
+	s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80}}
+	s.Unexposed = []FrontendKey{{Address: netip.MustParseAddr("192.0.2.9"), Port: 80, Protocol: TCP}}
+	view := routedView(MeshParent|Restricted, s)
+	view.GlobalOnly = true
+
+	r := Resolve(view, nil)
+	r.Problems = nil
+	want := []string{"100.64.1.1:80/TCP L7", "192.0.2.9:80/TCP", "192.0.2.9:80/TCP/outside"}
+	if got := describeFrontends(r); !slices.Equal(got, want) || !r.Frontends[2].Restricted {
+		t.Errorf("the frontends are %q, want %q", got, want)
+	}
+}

@@ -86,6 +86,9 @@ type Service struct {
 	// SourceRanges: load balancer IPs with loadBalancerSourceRanges.
 	RestrictedIPs []netip.Addr   `json:"restrictedIPs,omitempty"`
 	SourceRanges  []netip.Prefix `json:"sourceRanges,omitempty"`
+	// Unexposed are the addresses that its annotations exclude, and that kube-proxy would
+	// serve. Node ports have no Address.
+	Unexposed []FrontendKey `json:"-"`
 	// InternalLocal restricts clients to backends on their own node
 	// (internalTrafficPolicy Local), overriding all other settings.
 	InternalLocal bool `json:"internalLocal,omitempty"`

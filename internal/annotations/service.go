@@ -116,7 +116,7 @@ var serviceGroups = []Group{
 		{Names: "service.cilium.io/forwarding-mode",
 			Meaning: "direct server return is not available"},
 		{Names: "service.cilium.io/node service.cilium.io/node-selector",
-			Meaning: "no node serves its node ports, load balancer IPs or external IPs"},
+			Meaning: "no node serves its node ports, load balancer IPs or external IPs, unless Cilium itself does"},
 		{Names: "service.cilium.io/proxy-delegation",
 			Meaning: "traffic goes directly to the backends"},
 		{Names: "service.cilium.io/src-ranges-policy",

@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 
 	networkingv1 "k8s.io/api/networking/v1"
@@ -82,6 +83,12 @@ func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err
 			if _, has := given[key]; has {
 				lines = append(lines, fmt.Sprintf("Service %s will lose the addresses that %s may exclude; "+
 					"to keep them, remove it", name, key))
+			}
+		}
+
+		for _, key := range slices.Sorted(maps.Keys(given)) {
+			if k8s.IsExposureMistake(key) && service.GetLabels()[gateway.LabelServiceProxy] == "" {
+				lines = append(lines, fmt.Sprintf("Service %s will have only its cluster IP; fix or remove %s", name, key))
 			}
 		}
 

@@ -63,8 +63,11 @@ func (k *Keeper) Closed() (problems []string) {
 // cannot close.
 func (k *Keeper) Bypasses() (problems []string) {
 	frontends, rulesErr, resetErr := k.snapshot()
+	if names := k.unexposedServices(); len(names) > 0 && rulesErr != nil {
+		problems = append(problems, "kube-proxy may serve the excluded addresses of "+some(names)+": "+rulesErr.Error())
+	}
 	if len(frontends) == 0 {
-		return nil
+		return problems
 	}
 	read := k.cfg.Tables.DB.ReadTxn()
 	var all, withNodePort []string
@@ -88,6 +91,15 @@ func (k *Keeper) Bypasses() (problems []string) {
 		report(all, "for the connections that were open before it: "+resetErr.Error())
 	}
 	return problems
+}
+
+func (k *Keeper) unexposedServices() (names []string) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for name := range k.unexposed {
+		names = append(names, name.String())
+	}
+	return names
 }
 
 // some lists the first few of the distinct names.

@@ -1,6 +1,7 @@
 // Package restricted closes the remaining ways past a Service port's access
 // control: kube-proxy, and the connections that were balanced at L4 before. It
-// also reports the ports that are closed or can be bypassed.
+// also reports the ports that are closed or can be bypassed, and keeps kube-proxy from
+// the addresses that a Service's annotations exclude.
 //
 // It only reads tables, and reaches the kernel through functions. Package lb
 // decides which frontends are restricted.
@@ -66,6 +67,8 @@ type Keeper struct {
 	rulesErr, resetErr error
 	// withheld holds the frontends that may not use some peer's backends.
 	withheld map[lb.FrontendKey]lb.Frontend
+	// unexposed holds the excluded addresses of the local Services that have any.
+	unexposed map[lb.Name][]lb.FrontendKey
 }
 
 // New returns a Keeper that has read nothing yet.
@@ -73,13 +76,15 @@ func New(cfg Config) *Keeper {
 	return &Keeper{
 		cfg: cfg, rulesStale: true, unswept: map[lb.FrontendKey]struct{}{}, frontends: map[lb.FrontendKey]lb.Frontend{},
 		withheld: map[lb.FrontendKey]lb.Frontend{}, sidecars: map[string]struct{}{},
+		unexposed: map[lb.Name][]lb.FrontendKey{},
 	}
 }
 
 // Run works until ctx is done.
 func (k *Keeper) Run(ctx context.Context) error {
 	follow := table.NewFollow(k.cfg.Tables,
-		table.Each(k.cfg.Tables.Frontends, k.onFrontend), table.Each(k.cfg.Tables.Endpoints, k.onEndpoint))
+		table.Each(k.cfg.Tables.Frontends, k.onFrontend), table.Each(k.cfg.Tables.Endpoints, k.onEndpoint),
+		table.Each(k.cfg.Tables.Services, k.onService))
 	return follow.Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
 		k.writeRules(read)
 		again := k.sweep(ctx, read)
@@ -112,6 +117,25 @@ func (k *Keeper) onFrontend(_ statedb.ReadTxn, f lb.Frontend, gone bool) error {
 	if !was {
 		k.unswept[f.FrontendKey] = struct{}{}
 	}
+	return nil
+}
+
+func (k *Keeper) onService(_ statedb.ReadTxn, s lb.Service, gone bool) error {
+	if gone {
+		s.Unexposed = nil
+	}
+	if s.Cluster != k.cfg.Cluster || slices.Equal(s.Unexposed, k.unexposed[s.Name]) {
+		return nil
+	}
+
+	k.rulesStale = true
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(s.Unexposed) == 0 {
+		delete(k.unexposed, s.Name)
+		return nil
+	}
+	k.unexposed[s.Name] = s.Unexposed
 	return nil
 }
 
@@ -154,6 +178,17 @@ func (k *Keeper) writeRules(read statedb.ReadTxn) {
 			rules.Translated = append(rules.Translated, key)
 		}
 	}
+
+	for _, keys := range k.unexposed {
+		for _, key := range keys {
+			if key.Address.IsValid() {
+				rules.Translated = append(rules.Translated, key)
+			} else {
+				rules.NodePorts = append(rules.NodePorts, key)
+			}
+		}
+	}
+
 	inherits, err := k.cfg.SetRules(rules, k.cfg.Complete())
 	k.rulesStale = inherits || err != nil
 	k.mu.Lock()

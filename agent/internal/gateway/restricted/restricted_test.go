@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -151,6 +152,27 @@ func TestSidecarsArePublished(t *testing.T) {
 			if got := fmt.Sprint(n.open); (got == "[sidecars]") != has {
 				t.Errorf("with a sidecar %t: published %s", has, got)
 			}
+		}
+	})
+}
+
+func TestExcludedAddressesAreKeptFromKubeProxy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := start(t, false, nil)
+		port := lb.FrontendKey{Port: 30081, Protocol: lb.TCP}
+		ip := lb.FrontendKey{Address: netip.MustParseAddr("192.0.2.9"), Port: 80, Protocol: lb.TCP}
+
+		for _, unexposed := range [][]lb.FrontendKey{{port, ip}, nil} {
+			tabletest.Put(t, n.tables, n.tables.Services,
+				lb.Service{Cluster: "east", Name: lb.Name{Namespace: "shop", Name: "edge"}, Unexposed: unexposed})
+			synctest.Sleep(time.Second)
+
+			n.with(func() {
+				want := unexposed != nil
+				if slices.Contains(n.rules.NodePorts, port) != want || slices.Contains(n.rules.Translated, ip) != want {
+					t.Errorf("with %v excluded, the rules are %+v", unexposed, n.rules)
+				}
+			})
 		}
 	})
 }
