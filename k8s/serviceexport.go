@@ -65,7 +65,7 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 		InternalTrafficPolicy: string(value(service.Spec.InternalTrafficPolicy)),
 		TrafficDistribution:   value(service.Spec.TrafficDistribution),
 		Labels:                e.Spec.ExportedLabels,
-		SessionAffinity: sessionAffinity(&service.Spec),
+		SessionAffinity:       sessionAffinity(&service.Spec),
 	}
 	state.export.Annotations, state.closed = exportedAnnotations(e, service)
 	for _, f := range service.Spec.IPFamilies {

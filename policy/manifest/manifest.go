@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/kinds"
 	"causeway/internal/annotations"
+	"causeway/internal/kinds"
 	"causeway/lb"
 	"causeway/policy"
 )
