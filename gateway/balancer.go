@@ -28,6 +28,8 @@ type balancerRequest struct {
 	// owner makes Kubernetes delete the Service with it. It may be nil.
 	owner    *metav1.OwnerReference
 	settings balancerSettings
+	// delegatedRanges are the source ranges that the Service asks its load balancer to enforce.
+	delegatedRanges []netip.Prefix
 	// ports may request node ports.
 	ports []routing.Port
 	// addresses are the requested ones. With anyAddress, others are welcome too.
@@ -83,18 +85,47 @@ func (b *balancerRequest) onNodes(r *run) bool {
 	return b.settings.mode == Nodes
 }
 
-// adoptSourceRanges enforces the Service annotation that restricts a cloud's
-// load balancer, where it is certain that there is none to do so.
-func (b *balancerRequest) adoptSourceRanges(cfg *Config) (err error) {
+// adoptSourceRanges enforces the Service annotation that restricts a cloud's load balancer,
+// unless there may be one that does so, and whose proxies hide the clients' addresses.
+func (b *balancerRequest) adoptSourceRanges(cfg *Config) error {
 	const key = corev1.AnnotationLoadBalancerSourceRangesKey
-	pooled := b.settings.class == PoolClass || (b.settings.class == "" && cfg.InPool != nil)
-	direct := cfg.Standalone || b.settings.mode == Nodes || b.serviceType == corev1.ServiceTypeNodePort
-	if list := strings.TrimSpace(b.annotations[key]); list != "" && len(b.settings.sourceRanges) == 0 && (pooled || direct) {
-		if b.settings.sourceRanges, err = parseCIDRs(list); err != nil {
-			return fmt.Errorf("annotation %s: %w", key, err)
+	ranges, err := parseCIDRs(strings.TrimSpace(b.annotations[key]))
+	if err != nil {
+		return fmt.Errorf("annotation %s: %w", key, err)
+	}
+
+	s := &b.settings
+	pooled := s.class == PoolClass || (s.class == "" && cfg.InPool != nil)
+	direct := cfg.Standalone || s.mode == Nodes || b.serviceType == corev1.ServiceTypeNodePort
+	switch {
+	case len(ranges) == 0:
+	case len(s.sourceRanges) == 0 && (pooled || direct):
+		s.sourceRanges = ranges
+	case len(s.trustedProxies) > 0 || s.trustedHops > 0: // It may list those proxies, and not their clients.
+	case len(s.sourceRanges) == 0:
+		b.delegatedRanges = ranges
+	default:
+		// The Service's field overrides its annotation, so that must not be wider.
+		s.sourceRanges = commonRanges(s.sourceRanges, ranges)
+		if len(s.sourceRanges) == 0 {
+			return fmt.Errorf("annotations %s and %s have no address in common", key, AnnotationSourceRanges)
 		}
 	}
 	return nil
+}
+
+// commonRanges returns the CIDRs that both lists contain.
+func commonRanges(first, second []netip.Prefix) (common []netip.Prefix) {
+	isWithin := func(p netip.Prefix, list []netip.Prefix) bool {
+		return slices.ContainsFunc(list, func(wide netip.Prefix) bool { return wide.Bits() <= p.Bits() && wide.Contains(p.Addr()) })
+	}
+
+	for _, p := range slices.Concat(first, second) {
+		if isWithin(p, first) && isWithin(p, second) && !slices.Contains(common, p) {
+			common = append(common, p)
+		}
+	}
+	return common
 }
 
 var theNodes = routing.ID{Kind: "the nodes"}
@@ -132,6 +163,12 @@ func provideBalancer(r *run, id routing.ID) {
 	if !r.cfg.Standalone {
 		assigned = b.assignment(r)
 	}
+
+	// MetalLB leaves source ranges to kube-proxy, which ignores a generated Service.
+	if assigned.byMetalLB && len(b.delegatedRanges) > 0 {
+		row.SourceRanges = b.delegatedRanges
+	}
+
 	row.HealthCheck = assigned.healthCheck
 	out := b.provideAddresses(r, assigned, row)
 	places := b.places(r)

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/validate/content"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -137,6 +138,10 @@ func (g *resolvedGateway) configure(cfg *Config, o *gatewayv1.Gateway, c class) 
 		if len(content.IsLabelKey(string(key)))+len(content.IsLabelValue(value)) > 0 {
 			return fmt.Errorf("infrastructure label %.128q has an invalid name or value", key)
 		}
+	}
+	const rangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
+	if ranges := cmp.Or(o.Annotations[rangesKey], c.annotations[rangesKey]); ranges != "" {
+		b.annotations[rangesKey] = ranges
 	}
 	for _, key := range slices.Sorted(maps.Keys(infrastructure.Annotations)) {
 		b.annotations[string(key)] = string(infrastructure.Annotations[key])

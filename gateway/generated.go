@@ -82,6 +82,7 @@ type assignment struct {
 	hostnames            []string
 	nodePorts            map[string]uint16
 	healthCheck          routing.HealthCheck
+	byMetalLB            bool
 }
 
 var assignments = newView(func(s *corev1.Service) assignment {
@@ -97,6 +98,8 @@ var assignments = newView(func(s *corev1.Service) assignment {
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return a
 	}
+	a.byMetalLB = s.Annotations["metallb.io/ip-allocated-from-pool"] != "" ||
+		s.Annotations["metallb.universe.tf/ip-allocated-from-pool"] != ""
 	if port := s.Spec.HealthCheckNodePort; port != 0 {
 		a.healthCheck = routing.HealthCheck{Service: lb.Name{Namespace: s.Namespace, Name: s.Name}, Port: uint16(port)}
 	}

@@ -65,7 +65,7 @@ func parseSettings(mode AddressMode, layers ...map[string]string) (balancerSetti
 
 	for _, layer := range layers {
 		if typo, meant := annotations.FindTypo(layer, restrictingSettings...); typo != "" && first == nil {
-			first = fmt.Errorf("annotation %.128q is unknown: did you mean %s?", typo, meant)
+			first = fmt.Errorf("annotation %.128q is unknown, and resembles %s", typo, meant)
 		}
 	}
 
