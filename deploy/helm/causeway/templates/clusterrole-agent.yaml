@@ -188,6 +188,20 @@ rules:
   - list
   - watch
 - apiGroups:
+  - policy.networking.k8s.io
+  resources:
+  - adminnetworkpolicies
+  verbs:
+  - list
+  - watch
+- apiGroups:
+  - policy.networking.k8s.io
+  resources:
+  - baselineadminnetworkpolicies
+  verbs:
+  - list
+  - watch
+- apiGroups:
   - apiextensions.k8s.io
   resourceNames:
   - globalnetworkpolicies.crd.projectcalico.org
@@ -199,6 +213,8 @@ rules:
   - networkpolicies.projectcalico.org
   - clusternetworkpolicies.networking.k8s.aws
   - applicationnetworkpolicies.networking.k8s.aws
+  - adminnetworkpolicies.policy.networking.k8s.io
+  - baselineadminnetworkpolicies.policy.networking.k8s.io
   resources:
   - customresourcedefinitions
   verbs:

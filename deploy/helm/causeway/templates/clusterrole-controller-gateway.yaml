@@ -51,7 +51,6 @@ rules:
   - tlsroutes
   - tcproutes
   - udproutes
-  - backendtlspolicies
   verbs:
   - list
   - watch
@@ -66,7 +65,6 @@ rules:
   - tlsroutes/status
   - tcproutes/status
   - udproutes/status
-  - backendtlspolicies/status
   verbs:
   - patch
 - apiGroups:
@@ -80,7 +78,6 @@ rules:
   - tlsroutes.gateway.networking.k8s.io
   - tcproutes.gateway.networking.k8s.io
   - udproutes.gateway.networking.k8s.io
-  - backendtlspolicies.gateway.networking.k8s.io
   resources:
   - customresourcedefinitions
   verbs:

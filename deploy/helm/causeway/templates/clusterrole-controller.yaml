@@ -62,10 +62,17 @@ rules:
 - apiGroups:
   - gateway.networking.k8s.io
   resources:
+  - backendtlspolicies
   - referencegrants
   verbs:
   - list
   - watch
+- apiGroups:
+  - gateway.networking.k8s.io
+  resources:
+  - backendtlspolicies/status
+  verbs:
+  - patch
 - apiGroups:
   - multicluster.x-k8s.io
   resources:
@@ -117,6 +124,7 @@ rules:
 - apiGroups:
   - apiextensions.k8s.io
   resourceNames:
+  - backendtlspolicies.gateway.networking.k8s.io
   - referencegrants.gateway.networking.k8s.io
   - serviceexports.multicluster.x-k8s.io
   - serviceimports.multicluster.x-k8s.io

@@ -115,6 +115,18 @@ rules:
   verbs:
   - list
 - apiGroups:
+  - policy.networking.k8s.io
+  resources:
+  - adminnetworkpolicies
+  verbs:
+  - list
+- apiGroups:
+  - policy.networking.k8s.io
+  resources:
+  - baselineadminnetworkpolicies
+  verbs:
+  - list
+- apiGroups:
   - apiextensions.k8s.io
   resourceNames:
   - globalnetworkpolicies.projectcalico.org

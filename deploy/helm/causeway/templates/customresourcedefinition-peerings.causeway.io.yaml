@@ -107,6 +107,7 @@ spec:
                     maxItems: 16
                     type: array
                 type: object
+                x-kubernetes-preserve-unknown-fields: true
               allowNodeAddressChange:
                 description: Lets an edit of path move connected clusters to or from
                   the direct path. That ends open connections between a node's own
@@ -233,6 +234,7 @@ spec:
                 pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
                 type: string
             type: object
+            x-kubernetes-preserve-unknown-fields: true
           status:
             default:
               conditions:

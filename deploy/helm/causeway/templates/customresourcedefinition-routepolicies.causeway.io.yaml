@@ -224,6 +224,26 @@ spec:
                 x-kubernetes-validations:
                 - message: connections or requests must be set
                   rule: has(self.connections) || has(self.requests)
+              directClients:
+                description: The pods that may connect to the pods behind an authenticated
+                  Service port without authentication, as a scraper does. Each item
+                  selects pods as in a NetworkPolicy.
+                items:
+                  minProperties: 1
+                  properties:
+                    namespaceSelector:
+                      description: A label selector for the pods' namespaces.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    podSelector:
+                      description: A label selector. Without namespaceSelector, it
+                        selects in the policy's namespace.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                maxItems: 16
+                type: array
               directResponse:
                 description: Responds in place of the backends, to the requests that
                   the other access controls admit.
