@@ -2,6 +2,7 @@ package controller
 
 import (
 	"fmt"
+	"regexp"
 	"strings"
 
 	corev1 "k8s.io/api/core/v1"
@@ -25,6 +26,20 @@ var ignoredAnnotations = [][2]string{
 	{"metallb.io/address-pool", onePool}, {"metallb.universe.tf/address-pool", onePool},
 	{"metallb.io/allow-shared-ip", noSharing}, {"metallb.universe.tf/allow-shared-ip", noSharing},
 	{"lbipam.cilium.io/sharing-key", noSharing},
+}
+
+// privatePool matches the names of MetalLB's pools that keep a Service off the internet.
+var privatePool = regexp.MustCompile(`(?i)internal|private|intranet`)
+
+// checkPrivatePool returns an error if a Service asks for a private pool, which ours may not be.
+func checkPrivatePool(s *corev1.Service) error {
+	for _, a := range ignoredAnnotations {
+		if name := s.Annotations[a[0]]; a[1] == onePool && privatePool.MatchString(name) {
+			return fmt.Errorf("the annotation %s asks for the pool %.64q, and the only address pool may be public: "+
+				"remove it, or request an address with %s", a[0], name, gateway.AnnotationRequestedIPs)
+		}
+	}
+	return nil
 }
 
 // ignoredSettings warns about the settings that a Service has kept from another load

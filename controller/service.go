@@ -57,6 +57,9 @@ func requestOf(s *corev1.Service, p pool.Pool) (pool.Service, []pool.Problem) {
 			annotation, gateway.AnnotationRequestedIPs)})
 		request.Requested, err = requestedIPs(s, "")
 	}
+	if err == nil && len(request.Requested)+len(request.Status) == 0 {
+		err = checkPrivatePool(s)
+	}
 	if err != nil && request.Wanted {
 		request.Frozen = true
 		problems = append(problems, pool.Problem{Reason: "InvalidAddressRequest", Message: err.Error()})

@@ -109,7 +109,7 @@ func TestIngressAnnotationsOfMetalLB(t *testing.T) {
 		a := w.last.Services[0].Annotations
 		return strings.TrimSpace(a["metallb.io/address-pool"] + " " + a["metallb.io/loadBalancerIPs"])
 	}
-	w.put(ingressOf("shared", "h Prefix / a", "metallb.io/address-pool: private"))
+	w.put(ingressOf("shared", "h Prefix / a", "metallb.io/address-pool: second"))
 	w.expectEvent("metallb.io/address-pool has no effect")
 	if got := copied(); got != "public 192.0.2.1" {
 		t.Errorf("the shared Service has %q", got)
