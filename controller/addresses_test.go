@@ -103,8 +103,9 @@ func TestSettingsOfOtherLoadBalancers(t *testing.T) {
 		b.expect(annotate(gateway.AnnotationRequestedIPs, "10.0.0.8"), "10.0.0.8", "[10.0.0.8] local=false", "")
 		newBalancer(t).expect(annotate(name, "10.9.9.9"), "", "", "not in the address pool")
 	}
-	newBalancer(t).expect(annotate("metallb.io/address-pool", "internal"), "10.0.0.1", "[10.0.0.1] local=false",
+	newBalancer(t).expect(annotate("metallb.io/address-pool", "second"), "10.0.0.1", "[10.0.0.1] local=false",
 		"only one address pool")
+	newBalancer(t).expect(annotate("metallb.io/address-pool", "internal"), "", "", "may be public")
 	newBalancer(t).expect(func(s *corev1.Service) { s.Spec.LoadBalancerClass = new("io.cilium/l2-announcer") }, "", "",
 		"recreate the Service")
 }

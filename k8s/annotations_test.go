@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	corev1 "k8s.io/api/core/v1"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/lb"
 )
@@ -99,7 +100,7 @@ func TestServiceIsExposedOnlyWhereItsOwnerAllows(t *testing.T) {
 			t.Errorf("%s: served at %s, want %s; %v", annotation, got, want, warnings)
 		}
 
-		s.Annotations[lb.AnnotationGlobal] = "true"
+		metav1.SetMetaDataAnnotation(&s.ObjectMeta, lb.AnnotationGlobal, "true")
 		if row, warnings, _ = serviceRow(s); !row.Shared || len(row.ClusterIPs) != 1 {
 			t.Errorf("%s: a global Service becomes %+v, with %v", annotation, row, warnings)
 		}

@@ -3,6 +3,7 @@ package k8s
 import (
 	"testing"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/meta"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
@@ -23,6 +24,7 @@ func TestImportKeepsItsOrderAndBoundaryOrCloses(t *testing.T) {
 		for _, on := range []string{"Service", "ServiceExport", "exportedAnnotations"} {
 			given := map[string]map[string]string{on: {c.key: c.value}}
 			service, export := plainService("shop"), &v1beta1.ServiceExport{}
+			service.Spec.Ports = []corev1.ServicePort{{Port: 80, Protocol: corev1.ProtocolTCP}}
 			service.Annotations, export.Annotations = given["Service"], given["ServiceExport"]
 			export.Spec.ExportedAnnotations = given["exportedAnnotations"]
 

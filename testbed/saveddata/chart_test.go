@@ -49,6 +49,16 @@ var intendedChanges = []struct{ why, old, now string }{
                       pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$`,
 	},
 	{
+		why: "a Peering keeps the misspelled fields of acceptIntroductions",
+		old: "\n              allowNodeAddressChange:\n",
+		now: "\n                x-kubernetes-preserve-unknown-fields: true\n              allowNodeAddressChange:\n",
+	},
+	{
+		why: "a Peering keeps the misspelled fields of its spec",
+		old: "\n          spec:\n            anyOf:\n",
+		now: "\n          spec:\n            x-kubernetes-preserve-unknown-fields: true\n            anyOf:\n",
+	},
+	{
 		why: "agents watch the primary CNI plugin's policies",
 		old: `
 - apiGroups:
