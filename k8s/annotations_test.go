@@ -101,7 +101,8 @@ func TestServiceIsExposedOnlyWhereItsOwnerAllows(t *testing.T) {
 		}
 
 		metav1.SetMetaDataAnnotation(&s.ObjectMeta, lb.AnnotationGlobal, "true")
-		if row, warnings, _ = serviceRow(s); !row.Shared || len(row.ClusterIPs) != 1 {
+		row, warnings, _ = serviceRow(s)
+		if !row.Shared || len(row.ClusterIPs) != 1 {
 			t.Errorf("%s: a global Service becomes %+v, with %v", annotation, row, warnings)
 		}
 	}
