@@ -56,6 +56,11 @@ func (s *Source) Policies() (*Policies, error) {
 	for _, t := range manifest.Types {
 		p.watchAlways(t)
 	}
+	for _, t := range manifest.PluginTypes {
+		if t.Translated() {
+			p.watchAlways(t.Type).plugin = &t
+		}
+	}
 	s.policies, s.pods.labelsPending = p, true
 	return p, nil
 }
@@ -63,7 +68,9 @@ func (s *Source) Policies() (*Policies, error) {
 // WatchPlugins adds the policy kinds of other CNI plugins. Call it before Run.
 func (p *Policies) WatchPlugins() {
 	for _, t := range manifest.PluginTypes {
-		p.watchAlways(t.Type).plugin = &t
+		if !t.Translated() { // Those are watched in every mode.
+			p.watchAlways(t.Type).plugin = &t
+		}
 	}
 }
 

@@ -13,6 +13,15 @@ import (
 // KIND.GROUP, because those plugins reuse the names of Kubernetes' kinds.
 func (r Ref) OfPlugin() bool { return strings.Contains(r.Kind, ".") }
 
+// The predecessors of ClusterNetworkPolicy. They count as a plugin's kinds, but have their rules.
+const (
+	KindAdmin         = "AdminNetworkPolicy.policy.networking.k8s.io"
+	KindBaselineAdmin = "BaselineAdminNetworkPolicy.policy.networking.k8s.io"
+)
+
+// IsAdminPolicy reports whether r has one of those kinds.
+func (r Ref) IsAdminPolicy() bool { return r.Kind == KindAdmin || r.Kind == KindBaselineAdmin }
+
 // ReadByPlugins reports whether the policy is left to a primary CNI plugin other than Cilium.
 // Most ignore ClusterNetworkPolicies, so one that denies anything is not.
 func (p *Policy) ReadByPlugins() bool {

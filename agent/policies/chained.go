@@ -92,7 +92,7 @@ func (c primaryCNI) warnings(p *policy.Policy, mode policy.Mode) (all []string) 
 	switch missing := missingCiliumSetting(p, mode); {
 	case c == noPrimary:
 		return nil
-	case p.Ref.OfPlugin():
+	case p.Ref.OfPlugin() && !p.Ref.IsAdminPolicy():
 		return []string{"the primary CNI plugin does not see the traffic that Causeway carries, so the pods that it " +
 			"may select are isolated toward peers and Causeway's proxies, until a NetworkPolicy admits those"}
 	case c == ciliumPrimary && c.handles(p) && missing != "":

@@ -75,11 +75,14 @@ func identifiesClients(p *policy.Policy) bool {
 
 // pluginPolicyClosures names the primary CNI plugin's policies whose pods are isolated toward peers.
 func (c *Cluster) pluginPolicyClosures(ctx context.Context, o Options) (closures []string, err error) {
-	if o.Mode != ModeChained || !o.policyMode(nil).Enforces() {
+	if !o.policyMode(nil).Enforces() {
 		return nil, nil
 	}
 
 	for _, t := range policykinds.PluginTypes {
+		if o.Mode != ModeChained && !t.Translated() {
+			continue
+		}
 		if t.Aggregated {
 			err := crdwatch.Find(ctx, c.api.Core, t.CRDName())
 			if apierrors.IsNotFound(err) {
@@ -94,7 +97,9 @@ func (c *Cluster) pluginPolicyClosures(ctx context.Context, o Options) (closures
 		err := c.api.scan(ctx, kind, func(fields rollback.Object) {
 			object := unstructured.Unstructured{Object: fields}
 			d := t.Read(o.ClusterName, object.GetNamespace(), object.GetName(), fields["spec"])
-			if len(d.Body) > 0 {
+			if t.Translated() {
+				closures = append(closures, d.Ref.String()+": Causeway will enforce it, also toward peers")
+			} else if len(d.Body) > 0 {
 				closures = append(closures, d.Ref.String()+": the pods that it may select are isolated toward peers "+
 					"and Causeway's proxies, until a NetworkPolicy admits those")
 			}

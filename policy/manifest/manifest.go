@@ -136,7 +136,7 @@ func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
 	switch d.Kind {
 	case policy.KindNetworkPolicy:
 		networkPolicyReader{r}.read(p, d.Body)
-	case policy.KindClusterNetworkPolicy:
+	case policy.KindClusterNetworkPolicy, policy.KindAdmin, policy.KindBaselineAdmin:
 		clusterPolicyReader{r}.read(p, d.Body)
 	case policy.KindCilium, policy.KindCiliumClusterwide:
 		cilium.read(p, d.Body)

@@ -11,7 +11,8 @@ import (
 )
 
 // PluginType is a policy kind of another CNI plugin. Only its subjects are read, and any
-// part of them that cannot be read selects more pods, never fewer.
+// part of them that cannot be read selects more pods, never fewer. The exceptions are
+// the kinds of [policy.Ref.IsAdminPolicy], which are translated completely.
 type PluginType struct {
 	Type
 	// Aggregated marks a kind that counts only while a CRD defines it. Otherwise an
@@ -20,7 +21,8 @@ type PluginType struct {
 	subjects   func(spec json.RawMessage) []policy.Spec
 }
 
-// PluginTypes lists the kinds that agents watch in chained mode.
+// PluginTypes lists the kinds that agents watch in chained mode. In cni mode, they watch
+// only those that are translated.
 var PluginTypes = []PluginType{
 	{pluginType("GlobalNetworkPolicy", "globalnetworkpolicies.crd.projectcalico.org", "v1", false), false, calicoSubjects},
 	{pluginType("NetworkPolicy", "networkpolicies.crd.projectcalico.org", "v1", true), false, calicoSubjects},
@@ -31,8 +33,8 @@ var PluginTypes = []PluginType{
 	{pluginType("NetworkPolicy", "networkpolicies.projectcalico.org", "v3", true), true, calicoSubjects},
 	{pluginType("ClusterNetworkPolicy", "clusternetworkpolicies.networking.k8s.aws", "v1alpha1", false), false, eksClusterSubjects},
 	{pluginType("ApplicationNetworkPolicy", "applicationnetworkpolicies.networking.k8s.aws", "v1alpha1", true), false, eksSubjects},
-	{pluginType("AdminNetworkPolicy", "adminnetworkpolicies.policy.networking.k8s.io", "v1alpha1", false), false, adminSubjects},
-	{pluginType("BaselineAdminNetworkPolicy", "baselineadminnetworkpolicies.policy.networking.k8s.io", "v1alpha1", false), false, adminSubjects},
+	{pluginType("AdminNetworkPolicy", "adminnetworkpolicies.policy.networking.k8s.io", "v1alpha1", false), false, nil},
+	{pluginType("BaselineAdminNetworkPolicy", "baselineadminnetworkpolicies.policy.networking.k8s.io", "v1alpha1", false), false, nil},
 }
 
 func pluginType(kind, crd, versions string, namespaced bool) Type {
@@ -43,6 +45,9 @@ func pluginType(kind, crd, versions string, namespaced bool) Type {
 	}
 }
 
+// Translated reports whether Causeway enforces the kind's rules.
+func (t PluginType) Translated() bool { return policy.Ref{Kind: t.Kind}.IsAdminPolicy() }
+
 // CRDName returns the name of a custom kind's CRD.
 func (t Type) CRDName() string { return t.Resource + "." + t.Group }
 
@@ -52,9 +57,14 @@ var bothDirections = [2]bool{true, true}
 func allPods() []policy.Spec { return []policy.Spec{{Isolates: bothDirections}} }
 
 // Read converts an object's spec to a document, whose body is empty if it can select no pod.
-// The document omits the rules, so it is small and stays the same when they change.
+// Unless it is translated, the document omits the rules, so it is small and stays the same when they change.
 func (t PluginType) Read(cluster, namespace, name string, spec any) policy.Document {
 	d := policy.Document{Cluster: cluster, Kind: t.Kind, Namespace: namespace, Name: name}
+	if t.Translated() {
+		d.Body = adminPolicyBody(t.Kind, spec)
+		return d
+	}
+
 	specs := allPods()
 	if text, err := json.Marshal(spec); err == nil {
 		specs = t.subjects(text)
@@ -142,35 +152,6 @@ func eksClusterSubjects(text json.RawMessage) []policy.Spec {
 		And(r.namespaces("", spec.Subject.Pods["namespaceSelector"])...).
 		And(r.namespaces("", spec.Subject.Namespaces)...)
 	return []policy.Spec{{Subject: pods, Isolates: isolates}}
-}
-
-// adminSubjects reads an AdminNetworkPolicy or a BaselineAdminNetworkPolicy, whose subject is
-// like that of AWS's kind. Only a direction with a rule that may deny needs isolation.
-func adminSubjects(text json.RawMessage) []policy.Spec {
-	type rule struct {
-		Action string `json:"action"`
-	}
-	var spec struct {
-		Ingress []rule `json:"ingress"`
-		Egress  []rule `json:"egress"`
-	}
-	if json.Unmarshal(text, &spec) != nil {
-		return allPods()
-	}
-
-	denies := func(r rule) bool { return r.Action != "Allow" && r.Action != "Pass" }
-	isolates := [2]bool{
-		policy.Egress: slices.ContainsFunc(spec.Egress, denies), policy.Ingress: slices.ContainsFunc(spec.Ingress, denies),
-	}
-	if isolates == [2]bool{} {
-		return nil
-	}
-
-	specs := eksClusterSubjects(text)
-	for i := range specs {
-		specs[i].Isolates = isolates
-	}
-	return specs
 }
 
 // antreaTarget is an item of appliedTo.

@@ -1,7 +1,6 @@
 package manifest
 
 import (
-	"encoding/json"
 	"slices"
 	"strings"
 	"testing"
@@ -135,21 +134,5 @@ func TestPeersCannotSharePluginKinds(t *testing.T) {
 	d := PluginTypes[0].Read("west", "", "test", nil)
 	if p, err := ParseIn("east", &d); err == nil || len(p.Specs) > 0 {
 		t.Errorf("got %+v, %v", p, err)
-	}
-}
-
-func TestAdminNetworkPoliciesIsolateWhereTheyDeny(t *testing.T) {
-	const subject = `"subject": {"namespaces": {"matchLabels": {"team": "a"}}}`
-	for _, kind := range []string{"AdminNetworkPolicy", "BaselineAdminNetworkPolicy"} {
-		for rules, want := range map[string]string{
-			`"ingress": [{"action": "Deny"}], "egress": [{"action": "Allow"}]`: "web< db<",
-			`"egress": [{"action": "Pass"}, {"action": "Deny"}]`:               "web> db>",
-			`"ingress": [{"action": "Allow"}]`:                                 "",
-		} {
-			spec := json.RawMessage("{" + subject + ", " + rules + "}")
-			if got := isolatedBy(t, kind+".policy.networking.k8s.io", "", spec); got != want {
-				t.Errorf("%s with %s isolates %q, want %q", kind, rules, got, want)
-			}
-		}
 	}
 }
