@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 
+	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/api/validate/content"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
@@ -138,6 +139,10 @@ func (g *resolvedGateway) configure(cfg *Config, o *gatewayv1.Gateway, c class) 
 			return fmt.Errorf("infrastructure label %.128q has an invalid name or value", key)
 		}
 	}
+	const rangesKey = corev1.AnnotationLoadBalancerSourceRangesKey
+	if ranges := cmp.Or(o.Annotations[rangesKey], c.annotations[rangesKey]); ranges != "" {
+		b.annotations[rangesKey] = ranges
+	}
 	for _, key := range slices.Sorted(maps.Keys(infrastructure.Annotations)) {
 		b.annotations[string(key)] = string(infrastructure.Annotations[key])
 		if len(content.IsLabelKey(string(key))) > 0 {
@@ -200,7 +205,15 @@ func resolveListenerSet(r *run, id routing.ID) {
 		specs = append(specs, gatewayv1.Listener(entry))
 	}
 	r.reportUnknown(o)
-	resolvedSets.publish(r, parent.ID, "", resolvedSet{ageOf(o), r.resolveListeners(o, specs, unknownIn(o))})
+	listeners := r.resolveListeners(o, specs, unknownIn(o))
+
+	if err := misplacedRestriction(o); err != nil {
+		for i := range listeners {
+			listeners[i].rejected = problemf(gatewayv1.ListenerReasonUnsupportedValue, "%v", err)
+			listeners[i].guarded = true
+		}
+	}
+	resolvedSets.publish(r, parent.ID, "", resolvedSet{ageOf(o), listeners})
 }
 
 var gatewayClassNames = newView(classOf)
@@ -210,6 +223,7 @@ var gatewayClassNames = newView(classOf)
 func mergeListeners(r *run, id routing.ID) {
 	g, _ := resolvedGateways.one(r, id, "")
 	used := portUse{}
+	var admitted [][]listener
 	admit := func(of routing.ID, listeners []listener, rejected *problem) {
 		listeners = slices.Clone(listeners)
 		for i := range listeners {
@@ -219,7 +233,9 @@ func mergeListeners(r *run, id routing.ID) {
 			}
 			listeners[i].validateClients(v)
 		}
+		rejectUnvalidated(listeners, g.validation, used)
 		used.admit(listeners)
+		admitted = append(admitted, listeners)
 		mergedGroups.publish(r, of, "", listenerGroup{id, listeners, rejected})
 	}
 	admit(id, g.listeners, g.rejected)
@@ -240,6 +256,10 @@ func mergeListeners(r *run, id routing.ID) {
 		}
 	}
 	used.markOverlaps()
+	for _, listeners := range admitted {
+		used.markHolders(listeners)
+	}
+
 	request := g.request
 	request.ports = slices.SortedFunc(maps.Keys(used), func(a, b routing.Port) int {
 		return cmp.Or(cmp.Compare(a.Number, b.Number), cmp.Compare(a.Protocol, b.Protocol))

@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/annotations"
 	"causeway/internal/kinds"
 	"causeway/lb"
 	"causeway/policy"
@@ -76,6 +77,7 @@ func Read(cluster string, text []byte) (d policy.Document, err error) {
 	d.Audit, d.Share = o.Metadata.Annotations[policy.AuditAnnotation], o.Metadata.Annotations[policy.ShareAnnotation]
 	d.Inspect = o.Metadata.Annotations[policy.InspectAnnotation]
 	d.Gateways = o.Metadata.Annotations[policy.GatewaysAnnotation]
+	d.MistypedShare, _ = annotations.FindTypo(o.Metadata.Annotations, policy.ShareAnnotation)
 	d.Body, err = json.Marshal(body)
 	return d, err
 }
@@ -128,10 +130,13 @@ func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
 			r.reject("annotation "+policy.ShareAnnotation, `%.80q is not a cluster name: want comma-separated names, or "*"`, name)
 		}
 	}
+	if d.MistypedShare != "" && d.Share == "" {
+		r.reject("annotation "+d.MistypedShare, "it is unknown, so no peer enforces the policy: did you mean %s?", policy.ShareAnnotation)
+	}
 	switch d.Kind {
 	case policy.KindNetworkPolicy:
 		networkPolicyReader{r}.read(p, d.Body)
-	case policy.KindClusterNetworkPolicy:
+	case policy.KindClusterNetworkPolicy, policy.KindAdmin, policy.KindBaselineAdmin:
 		clusterPolicyReader{r}.read(p, d.Body)
 	case policy.KindCilium, policy.KindCiliumClusterwide:
 		cilium.read(p, d.Body)

@@ -49,6 +49,16 @@ var intendedChanges = []struct{ why, old, now string }{
                       pattern: ^(\*|[a-z0-9]([-a-z0-9]*[a-z0-9])?)$`,
 	},
 	{
+		why: "a Peering keeps the misspelled fields of acceptIntroductions",
+		old: "\n              allowNodeAddressChange:\n",
+		now: "\n                x-kubernetes-preserve-unknown-fields: true\n              allowNodeAddressChange:\n",
+	},
+	{
+		why: "a Peering keeps the misspelled fields of its spec",
+		old: "\n          spec:\n            anyOf:\n",
+		now: "\n          spec:\n            x-kubernetes-preserve-unknown-fields: true\n            anyOf:\n",
+	},
+	{
 		why: "agents watch the primary CNI plugin's policies",
 		old: `
 - apiGroups:
@@ -92,6 +102,8 @@ var intendedChanges = []struct{ why, old, now string }{
 - {apiGroups: [projectcalico.org], resources: [networkpolicies], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.aws], resources: [clusternetworkpolicies], verbs: [list, watch]}
 - {apiGroups: [networking.k8s.aws], resources: [applicationnetworkpolicies], verbs: [list, watch]}
+- {apiGroups: [policy.networking.k8s.io], resources: [adminnetworkpolicies], verbs: [list, watch]}
+- {apiGroups: [policy.networking.k8s.io], resources: [baselineadminnetworkpolicies], verbs: [list, watch]}
 - apiGroups: [apiextensions.k8s.io]
   resourceNames:
   - globalnetworkpolicies.crd.projectcalico.org
@@ -103,6 +115,8 @@ var intendedChanges = []struct{ why, old, now string }{
   - networkpolicies.projectcalico.org
   - clusternetworkpolicies.networking.k8s.aws
   - applicationnetworkpolicies.networking.k8s.aws
+  - adminnetworkpolicies.policy.networking.k8s.io
+  - baselineadminnetworkpolicies.policy.networking.k8s.io
   resources: [customresourcedefinitions]
   verbs: [get, watch]
 `,
