@@ -22,7 +22,7 @@ type gateways struct {
 }
 
 func newGateways(cfg gateway.Config, p pool.Pool, bundle string) *gateways {
-	cfg.BundleVersion = bundle
+	cfg.BundleVersion, cfg.HasNodes = bundle, true
 	if !p.Empty() {
 		cfg.InPool = p.Contains
 	}

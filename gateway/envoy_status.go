@@ -48,7 +48,9 @@ func (out envoyOutcome) report(r *run, o Object) {
 	warn := func(reason, effect string, findings []envoyconfig.Finding) *problem {
 		var messages []string
 		for _, f := range findings {
-			r.warn(o, reason, "%s%s", effect, f)
+			if f.Message != unconfirmed {
+				r.warn(o, reason, "%s%s", effect, f)
+			}
 			messages = append(messages, f.String())
 		}
 		if messages == nil {

@@ -85,6 +85,8 @@ type Config struct {
 	// Standalone is set outside Kubernetes. No Services are generated. A Gateway
 	// is served at its spec.addresses, which are announced, or else on the nodes.
 	Standalone bool
+	// HasNodes is set unless the result is a preview. Statuses then wait for the nodes' reports.
+	HasNodes bool
 	// BundleVersion is the version of the installed Gateway API CRDs, if known.
 	BundleVersion string
 	// DNSZones are the zones of global DNS. Without any, no names are requested.

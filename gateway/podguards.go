@@ -135,6 +135,10 @@ func guardsIn(rows []*routing.Route, service routing.ID) (guards []routing.PodGu
 	return guards, authenticates, complete && len(guards) > 0
 }
 
+// unconfirmed is true of every new guard for a moment, so it is no cause for an Event.
+const unconfirmed = "some nodes have not confirmed that they close the pods' port to other clients: " +
+	`if that lasts, see "clustermesh policy status"`
+
 // unguarded says why clients may reach pods despite their guards, or returns "".
 func (r *run) unguarded(guards []routing.PodGuard) string {
 	for _, g := range guards {
@@ -142,9 +146,8 @@ func (r *run) unguarded(guards []routing.PodGuard) string {
 		if why, open := unguardedPods.one(r, unguardedID(version, ""), ""); open {
 			return why
 		}
-		if r.object(confirmedID(version)) == nil {
-			return "some nodes have not confirmed that they close the pods' port to other clients: " +
-				`if that lasts, see "clustermesh policy status"`
+		if r.cfg.HasNodes && r.object(confirmedID(version)) == nil {
+			return unconfirmed
 		}
 	}
 	return ""

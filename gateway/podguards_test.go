@@ -67,7 +67,7 @@ func TestAuthenticationGuardsThePods(t *testing.T) {
 }
 
 func TestEnforcedWaitsForEveryNode(t *testing.T) {
-	c := newCluster(t, Config{Chained: true}, payService, routePolicyOn("p", "Service pay http", needsToken))
+	c := newCluster(t, Config{Chained: true, HasNodes: true}, payService, routePolicyOn("p", "Service pay http", needsToken))
 	expect := func(want string) {
 		t.Helper()
 		c.settle()
@@ -105,11 +105,11 @@ func TestAnotherNamespaceCannotBorrowAPassword(t *testing.T) {
 	const route = "HTTPRoute team/r: spec: {parentRefs: [{group: '', kind: Service, namespace: app, name: pay, port: 80}], " +
 		"rules: [{backendRefs: [{namespace: app, name: %s, port: 80}]}]}"
 	c := newCluster(t, standalone, payService, fmt.Sprintf(route, "web"))
-	c.expect("HTTPRoute team/r pay", "ResolvedRefs=True/ResolvedRefs")
+	c.expect("HTTPRoute team/r", "pay:ResolvedRefs=True/ResolvedRefs")
 
 	c.apply(routePolicyOn("p", "Service pay http", needsToken))
-	c.expect("HTTPRoute team/r pay", "ResolvedRefs=False/RefNotPermitted")
+	c.expect("HTTPRoute team/r", "pay:ResolvedRefs=False/RefNotPermitted")
 
 	c.apply(fmt.Sprintf(route, "pay"))
-	c.expect("HTTPRoute team/r pay", "ResolvedRefs=True/ResolvedRefs")
+	c.expect("HTTPRoute team/r", "pay:ResolvedRefs=True/ResolvedRefs")
 }

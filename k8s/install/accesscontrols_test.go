@@ -44,7 +44,9 @@ func TestControlsThat06Ignores(t *testing.T) {
 	for _, enabled := range []bool{false, true} {
 		o := Options{Gateway: Gateway{Enabled: enabled}}
 		lines, err := api.controlClosures(t.Context(), o)
-		if err != nil || strings.Contains(strings.Join(lines, ""), named) == enabled {
+		text := strings.Join(lines, "")
+		if err != nil || strings.Contains(text, "without the gateway: "+named) == enabled ||
+			!strings.Contains(text, "other Services: "+named) {
 			t.Errorf("gateway %t: an upgrade warns with %q, %v", enabled, lines, err)
 		}
 

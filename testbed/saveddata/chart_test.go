@@ -216,6 +216,38 @@ var intendedChanges = []struct{ why, old, now string }{
 -`,
 		now: "\n-",
 	},
+	{
+		why: "a RoutePolicy lists the direct clients of its pods",
+		old: "\n              directResponse:",
+		now: `
+              directClients:
+                description: The pods that may connect to the pods behind an authenticated
+                  Service port without authentication, as a scraper does. Each item
+                  selects pods as in a NetworkPolicy.
+                items:
+                  minProperties: 1
+                  properties:
+                    namespaceSelector:
+                      description: A label selector for the pods' namespaces.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                    podSelector:
+                      description: A label selector. Without namespaceSelector, it
+                        selects in the policy's namespace.
+                      type: object
+                      x-kubernetes-preserve-unknown-fields: true
+                  type: object
+                  x-kubernetes-preserve-unknown-fields: true
+                maxItems: 16
+                type: array
+              directResponse:`,
+	},
+	{why: "any audience must be asked for", old: "one. By default, any is accepted.", now: `one. The value "*" accepts any.`},
+	{
+		why: "a JWT provider needs audiences",
+		old: "- issuer\n                      - jwks",
+		now: "- issuer\n                      - audiences\n                      - jwks",
+	},
 }
 
 // addedObjects has the names of the objects that the last release's chart lacks.
@@ -280,6 +312,8 @@ func wantObjects(t *testing.T, values, saved []byte) {
 			}
 		}
 	}
+
+	compareRoles(t, want, got)
 
 	// The CRDs are saved with only one example.
 	hasCRDs := slices.ContainsFunc(slices.Collect(maps.Keys(want)), func(name string) bool { return IsCRD(name, want[name]) })

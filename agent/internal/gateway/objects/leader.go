@@ -52,7 +52,7 @@ type applied struct {
 func (o *Objects) lead(ctx context.Context, term *publish.Term) (err error) {
 	l := &leader{
 		Objects: o, term: term, access: routing.AccessRows{}, unpublished: map[lb.Name]struct{}{},
-		translator: gateway.New(gateway.Config{Standalone: true, Chained: o.cfg.Chained, DNSZones: o.cfg.DNSZones}),
+		translator: gateway.New(gateway.Config{Standalone: true, HasNodes: true, Chained: o.cfg.Chained, DNSZones: o.cfg.DNSZones}),
 		applied:    map[routing.ID]*applied{}, routes: map[routing.ID]bool{}, namespaces: map[string]bool{},
 	}
 
