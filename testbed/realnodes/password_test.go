@@ -2,6 +2,7 @@ package realnodes
 
 import (
 	"fmt"
+	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -39,6 +40,42 @@ func TestPassword(t *testing.T) {
 	}
 	awaitPayPods(b)
 	b.part("new pods", testPassword)
+	b.part("power cut", testPasswordThroughReboot)
+}
+
+// testPasswordThroughReboot tries the nodes' ports all the time, while kube-proxy and portmap
+// may be back before the agents.
+func testPasswordThroughReboot(b bed) {
+	var urls []string
+	for _, n := range b.Nodes() {
+		for _, port := range []int{30402, 30403, 8402} {
+			urls = append(urls, fmt.Sprint("http://", n.Address(), ":", port))
+		}
+	}
+
+	var clients []*exec.Cmd
+	logs := make([]strings.Builder, len(urls))
+	for i, url := range urls {
+		client := b.command("outside", "workload", "repeat", url)
+		client.Stdout = &logs[i]
+		b.must(client.Start())
+		clients = append(clients, client)
+	}
+
+	reboot(b, nodeAddresses(b))
+	for _, n := range b.Nodes() {
+		b.awaitServers("outside", fmt.Sprint("http://ann:secret@", n.Address(), ":30402"), "east", "west")
+	}
+
+	for i, client := range clients {
+		b.must(client.Cancel())
+		_ = client.Wait() // It has been killed.
+
+		log := logs[i].String()
+		if served := strings.Count(log, `"east `) + strings.Count(log, `"west `); served > 0 || log == "" {
+			b.t.Errorf("%s has served %d of %d requests without a password", urls[i], served, strings.Count(log, "\n"))
+		}
+	}
 }
 
 func awaitPayPods(b bed) {
