@@ -51,6 +51,10 @@ func (p *policiesPart) Start(ctx context.Context, r *runner) error {
 	}
 	cfg.Kernel = p.datapath.bpf.Policies()
 	cfg.Sightings = p.datapath.bpf.Sightings
+	cfg.HasRoutes = func() bool { return p.gatewayRows.rows.Listed() || p.gatewayRows.rows.Restored() }
+	if proxy.Runs06(ctx, p.cfg.proxyDir()) || proxy.Runs06(ctx, p.cfg.gatewayDir()) {
+		cfg.Proxies06 = p.node.info.PodSides()
+	}
 	return p.enforce(cfg, r)
 }
 
@@ -71,10 +75,6 @@ func (p *policiesPart) config(ctx context.Context) (_ policies.Config, err error
 		Masquerades:        c.Masquerade.applies, Announcer: p.announcer, Ask: p.askPeer,
 		AwaitProxy:     func() { p.l7Proxy.proxies.Await() },
 		PublishDenials: func(denials identity.PodDenials) { p.node.own.SetPodDenials(ctx, denials) },
-	}
-	cfg.HasRoutes = func() bool { return p.gatewayRows.rows.Listed() || p.gatewayRows.rows.Restored() }
-	if proxy.Runs06(ctx, c.proxyDir()) || proxy.Runs06(ctx, c.gatewayDir()) {
-		cfg.Proxies06 = p.node.info.PodSides()
 	}
 	cfg.EncryptInCluster = func(needed bool) { p.node.encryptInCluster(ctx, forAuthentication, needed) }
 	if source := p.kubernetes.source; source != nil {

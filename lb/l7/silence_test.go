@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/routing"
 	"causeway/lb"
@@ -274,5 +275,5 @@ func TestProbeComesFromTheNodesAddress(t *testing.T) {
 	source, _ := unix.Getsockname(fd)
 	priority, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_PRIORITY)
 	want(t, "the source", source.(*unix.SockaddrInet4).Addr, [4]byte{127, 0, 0, 9})
-	want(t, "the priority", uint32(priority), 0xcb010102)
+	want(t, "the priority", uint32(priority), 0xcb010102^identity.Checked)
 }

@@ -5,6 +5,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // This file guesses what an annotation is for, from its words. No list of controllers
@@ -25,9 +26,18 @@ const (
 
 // anyOf matches one of the expressions, which are separated by white space. They apply
 // to the result of [words], so a hyphen at either end asks for a word's boundary.
-func anyOf(expressions string) *regexp.Regexp {
-	return regexp.MustCompile(strings.Join(strings.Fields(expressions), "|"))
+func anyOf(expressions string) wordList {
+	return sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(strings.Join(strings.Fields(expressions), "|"))
+	})
 }
+
+// wordList is compiled on first use, because every command of the binary initializes this package.
+type wordList func() *regexp.Regexp
+
+func (l wordList) MatchString(text string) bool { return l().MatchString(text) }
+
+func (l wordList) ReplaceAllString(text, with string) string { return l().ReplaceAllString(text, with) }
 
 var (
 	// protective has five groups: who the client is, where it is, what it sends, its
