@@ -157,7 +157,7 @@ func TestSidecarsArePublished(t *testing.T) {
 }
 
 func TestExcludedAddressesAreKeptFromKubeProxy(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
 		n := start(t, false, nil)
 		port := lb.FrontendKey{Port: 30081, Protocol: lb.TCP}
 		ip := lb.FrontendKey{Address: netip.MustParseAddr("192.0.2.9"), Port: 80, Protocol: lb.TCP}
