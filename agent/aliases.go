@@ -8,7 +8,7 @@ import (
 	"causeway/agent/internal/handover"
 	"causeway/agent/peers"
 	"causeway/clustermesh/peering"
-	"causeway/lb"
+	"causeway/identity"
 	"causeway/tunnel"
 )
 
@@ -42,12 +42,12 @@ func (p *peeringPart) networks() (all []peering.Network, err error) {
 	}
 	for _, to := range p.cfg.Masquerade.Exclude {
 		// One that is wider than any network, such as 240.0.0.0/4, shows none.
-		if to.Bits() >= lb.AliasCIDR.Bits() {
+		if to.Bits() >= identity.AliasCIDR.Bits() {
 			all = append(all, peering.Network{Range: to, Use: "masquerade.exclude names it", Assumed: true})
 		}
 	}
 	if p.cfg.Cluster.RouteByAddress {
-		for _, cidr := range lb.ForwarderCIDRs {
+		for _, cidr := range identity.ForwarderCIDRs {
 			all = append(all, peering.Network{Range: cidr, Use: "it is reserved for external backends"})
 		}
 	}

@@ -16,6 +16,8 @@ import (
 	"causeway/agent/proxy"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
+	"causeway/internal/clusterlabels"
+	"causeway/internal/validate"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -29,13 +31,13 @@ func (c *Config) check() error {
 	if err := identity.CheckCluster(info); err != nil {
 		return fmt.Errorf("cluster: %w", err)
 	}
-	if _, err := lb.NewClusterLabels(c.Cluster.Labels); err != nil {
+	if _, err := clusterlabels.NewClusterLabels(c.Cluster.Labels); err != nil {
 		return fmt.Errorf("cluster.labels: %w", err)
 	}
 	if err := lb.CheckExternalCIDRs(c.Cluster.ExternalBackendCIDRs); err != nil {
 		return fmt.Errorf("cluster.externalBackendCIDRs: %w", err)
 	}
-	if err := lb.CheckName("node.name", c.Node.Name); err != nil {
+	if err := validate.Name("node.name", c.Node.Name); err != nil {
 		return err
 	}
 	if len(c.Node.Zone) > maxZoneLength {
@@ -181,7 +183,7 @@ func (c *Config) checkLoadBalancer() error {
 // checkAddress validates the node's addresses, which must be outside the
 // cluster's CIDRs.
 func (c *Config) checkAddress() error {
-	if err := lb.CheckAddress(c.Node.Address); err != nil {
+	if err := validate.Address(c.Node.Address); err != nil {
 		return fmt.Errorf("node.address: %w; want this node's IPv4 or IPv6 address on the underlay", err)
 	}
 	if c.Node.OtherAddress.IsValid() {
@@ -284,7 +286,7 @@ func (c *Config) checkProxy() error {
 }
 
 func (g GossipConfig) check() error {
-	if err := lb.CheckName("mesh", g.Mesh); err != nil {
+	if err := validate.Name("mesh", g.Mesh); err != nil {
 		return err
 	}
 	if g.Port == g.MeshPort {

@@ -12,9 +12,9 @@ import (
 	"causeway/agent/services"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
+	"causeway/internal/l4"
 	"causeway/internal/routing/served"
 	"causeway/k8s"
-	"causeway/lb"
 	"causeway/tunnel"
 )
 
@@ -104,7 +104,7 @@ func (p *gatewayPathPart) hostPorts() (ports []uint16) {
 	for _, pod := range running {
 		for _, h := range pod.HostPorts {
 			anyAddress := !h.Address.IsValid() || h.Address.IsUnspecified()
-			if h.Protocol == lb.TCP && (anyAddress || h.Address == p.cfg.Node.Address) {
+			if h.Protocol == l4.TCP && (anyAddress || h.Address == p.cfg.Node.Address) {
 				ports = append(ports, h.Port)
 			}
 		}

@@ -11,7 +11,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/proxy"
 	"causeway/clustermesh/table"
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // gatewayProxyPart supervises and configures the gateway proxy.
@@ -65,7 +65,7 @@ func (c *Config) gatewayDir() string { return filepath.Join(c.StateDir, "gateway
 func (p *gatewayProxyPart) wanted() (bool, <-chan struct{}) {
 	gateways, changed := p.tables.Gateways.AllWatch(p.tables.DB.ReadTxn())
 	for row := range gateways {
-		if row.Object.Serves(lb.TCP) {
+		if row.Object.Serves(l4.TCP) {
 			return p.gatewayRows.rows.Whole(), changed
 		}
 	}
@@ -87,7 +87,7 @@ func (p *gatewayProxyPart) blocked() string {
 	}
 
 	for g := range p.tables.Gateways.Objects(p.tables.DB.ReadTxn()) {
-		if g.Serves(lb.TCP) {
+		if g.Serves(l4.TCP) {
 			return "this node has no gateway proxy, and starts one only once " + missing
 		}
 	}

@@ -13,7 +13,7 @@ import (
 	"causeway/agent/internal/dnsfeed"
 	"causeway/clustermesh/table"
 	"causeway/internal/globaldns"
-	"causeway/lb"
+	"causeway/internal/validate"
 	"causeway/lb/l7"
 )
 
@@ -100,7 +100,7 @@ func (p *globalDNSPart) serverAddresses() (addresses []netip.Addr, onNodes bool)
 	if err != nil { // It has no IP, or is empty.
 		return nil, listen == ":53"
 	}
-	if ip := at.Addr(); at.Port() == 53 && ip != p.cfg.Node.Address && lb.CheckAddress(ip) == nil {
+	if ip := at.Addr(); at.Port() == 53 && ip != p.cfg.Node.Address && validate.Address(ip) == nil {
 		return []netip.Addr{ip}, false
 	}
 	return nil, at.Port() == 53 && !at.Addr().IsLoopback()

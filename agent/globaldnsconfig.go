@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"causeway/internal/globaldns"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // GlobalDNSConfig configures the authoritative DNS server for host names that
@@ -103,12 +103,12 @@ func (g GlobalDNSConfig) Check() error {
 		return fmt.Errorf("globalDNS.addresses has %d IPs; want at most %d", len(g.Addresses), globaldns.MaxAddresses)
 	}
 	for _, a := range g.Addresses {
-		if err := lb.CheckAddress(a); err != nil {
+		if err := validate.Address(a); err != nil {
 			return fmt.Errorf("globalDNS.addresses: %w", err)
 		}
 	}
 	for _, peer := range g.NameServerPeers {
-		if err := lb.CheckName("globalDNS.nameServerPeers: cluster", peer); err != nil {
+		if err := validate.Name("globalDNS.nameServerPeers: cluster", peer); err != nil {
 			return err
 		}
 	}

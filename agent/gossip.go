@@ -21,6 +21,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
 	"causeway/identity"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/kvstore"
@@ -172,7 +173,7 @@ func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
 		return e, false
 	}
 	e.Key, e.Value = key, []byte(p.Value)
-	return e, lb.Unmarshal(e.Value, &e.Version) == nil
+	return e, codec.Unmarshal(e.Value, &e.Version) == nil
 }
 
 // deliver passes an update to the follower of its cluster.

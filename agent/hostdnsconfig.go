@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"strings"
 
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -30,7 +31,7 @@ func (h HostDNSConfig) check(kubernetes bool) error {
 	const maxLength = 253 - 2*len(".") - 2*63 - len("svc.") // Any Service's name fits.
 	valid := len(h.Domain) <= maxLength && !strings.HasSuffix("."+h.Domain, "."+lb.ClustersetDomain)
 	for label := range strings.SplitSeq(h.domain(), ".") {
-		valid = valid && lb.CheckName("", label) == nil
+		valid = valid && validate.Name("", label) == nil
 	}
 	if !valid {
 		return fmt.Errorf("hostDNS.domain %q: want a lower-case domain outside %s, of at most %d characters and "+

@@ -21,8 +21,8 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/clusterlabels"
 	"causeway/internal/version"
-	"causeway/lb"
 )
 
 // nodePart describes this node, and is the source of the entries that it owns.
@@ -99,7 +99,7 @@ func (p *nodePart) register(r *runner, describe func(instance string, incarnatio
 
 func (p *nodePart) describe(instance string, incarnation uint64) identity.Node {
 	c := p.cfg
-	labels, _ := lb.NewClusterLabels(c.Cluster.Labels) // Config.check has validated them.
+	labels, _ := clusterlabels.NewClusterLabels(c.Cluster.Labels) // Config.check has validated them.
 	return withFlagsFor06(identity.Node{
 		Cluster: c.Cluster.Name, ClusterID: c.Cluster.ID, Name: c.Node.Name, Instance: instance,
 		Address: c.Node.Address, OtherAddress: c.Node.OtherAddress, PublicAddress: c.publicAddress(c.Node.externalIPs),

@@ -4,8 +4,8 @@ import (
 	"errors"
 
 	"causeway/internal/trust/nodeapi"
+	"causeway/internal/validate"
 	"causeway/k8s"
-	"causeway/lb"
 )
 
 func (c *Config) checkNodeAPI() error {
@@ -17,7 +17,7 @@ func (c *Config) checkNodeAPI() error {
 	case n.TokenFile == "":
 		return errors.New("nodeAPI.tokenFile is missing: want the path of a projected ServiceAccount token")
 	}
-	return lb.CheckName("nodeAPI.namespace", c.NodeAPI.Namespace)
+	return validate.Name("nodeAPI.namespace", c.NodeAPI.Namespace)
 }
 
 // controllerClient returns a client of the controller's node API, or nil if none

@@ -9,7 +9,7 @@ import (
 	"causeway/agent/statefile"
 	"causeway/clustermesh/peering"
 	"causeway/datapath/ciliummaps"
-	"causeway/lb"
+	"causeway/identity"
 	"causeway/tunnel"
 )
 
@@ -38,5 +38,5 @@ func (p *datapathPart) newReached() *tunnel.Reached {
 
 // mayCollide reports whether a peer could get an address. A public CIDR always has an alias.
 func mayCollide(a netip.Addr) bool {
-	return !peering.IsPublic(netip.PrefixFrom(a, a.BitLen())) || lb.AliasCIDR.Contains(a)
+	return !peering.IsPublic(netip.PrefixFrom(a, a.BitLen())) || identity.AliasCIDR.Contains(a)
 }

@@ -22,6 +22,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/history"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
@@ -119,7 +120,7 @@ func (s *simAPIServer) writeSlices() {
 		for _, pod := range pods {
 			b := lb.Backend{
 				Cluster: "north", ClusterID: 3, Service: lb.Name{Namespace: pod.Namespace, Name: "web"}, Address: pod.Address,
-				Node: node, Endpoint: pod.ID(), Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}}, Slice: "web",
+				Node: node, Endpoint: pod.ID(), Ports: []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}}, Slice: "web",
 			}
 			s.backends[table.BackendKey(b)] = b
 		}

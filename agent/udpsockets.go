@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -85,7 +86,7 @@ func (p *udpSocketsPart) stillServed(l datapath.LostSocket) bool {
 	}
 	t, txn := p.tables, p.tables.DB.ReadTxn()
 	frontend, _, ok := t.Frontends.Get(txn, t.Frontends.ByKey(table.FrontendKey(lb.Frontend{
-		Address: l.Service.Addr(), Port: l.Service.Port(), Protocol: lb.UDP,
+		Address: l.Service.Addr(), Port: l.Service.Port(), Protocol: l4.UDP,
 	})))
 	if !ok {
 		return l.Quarantined || l.Stranded // not known yet, as after a restart

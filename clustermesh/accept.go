@@ -289,7 +289,8 @@ func (f *Follower) acceptService(txn statedb.WriteTxn, key string, value []byte)
 		return err
 	}
 	service.ClusterID = f.scope.localOwner(service.ClusterID)
-	if err := f.scope.channel(txn).CheckService(service); err != nil {
+	channel := lb.Channel{Channel: f.scope.channel(txn)}
+	if err := channel.CheckService(service); err != nil {
 		return err
 	}
 	if f.scope.isExported(key) {
@@ -326,7 +327,8 @@ func (f *Follower) acceptSlice(txn statedb.WriteTxn, key string, value []byte) e
 	if err := f.scope.translateSlice(&slice); err != nil {
 		return err
 	}
-	if err := f.scope.channel(txn).CheckSlice(slice, owner); err != nil {
+	channel := lb.Channel{Channel: f.scope.channel(txn)}
+	if err := channel.CheckSlice(slice, owner); err != nil {
 		return err
 	}
 	if !f.versions.advance(key, identity.Version{Incarnation: slice.Incarnation, Sequence: slice.Sequence}) {

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -214,7 +215,7 @@ func TestRefusals(t *testing.T) {
 	other.Cluster, other.ClusterID = "east", 1
 	slice := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"},
 		Slice: "node1", Node: "node1",
-		Incarnation: 1, Sequence: 1, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 80}},
+		Incarnation: 1, Sequence: 1, Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 80}},
 		Backends: []lb.SliceBackend{{Address: netip.MustParseAddr("10.1.1.7")}}}
 	for _, test := range []struct {
 		name, key, reason string
@@ -371,7 +372,7 @@ func TestServicesOfOthersAreFollowedOnlyIfGlobal(t *testing.T) {
 	service := lb.Service{Cluster: "west", ClusterID: 2, Name: lb.Name{Namespace: "default", Name: "shop"},
 		Global: true, Shared: true, Affinity: lb.AffinityNone,
 		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.128.9")},
-		Ports:      []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Ports:      []lb.ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 		Selector:   map[string]string{"app": "shop"}}
 	m.put(lb.ServiceKey("west", service.Name), lb.EncodeService(service))
 	has := func(txn statedb.ReadTxn) bool { return len(m.tables.ServicesNamed(txn, service.Name)) == 1 }

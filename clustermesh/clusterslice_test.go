@@ -13,6 +13,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/testbed/bubble"
 )
@@ -23,7 +24,7 @@ func westSlice(sequence uint64, backends ...string) lb.Slice {
 	s := lb.Slice{
 		Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "_shop-a",
 		Incarnation: 1, Sequence: sequence,
-		Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
+		Ports: []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}},
 	}
 	for _, b := range backends {
 		ip, node, _ := strings.Cut(b, "@")

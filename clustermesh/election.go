@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
-	"causeway/lb"
 )
 
 // Election keys, which only the cluster's own agents can read.
@@ -68,7 +68,7 @@ func (l leadership) encode() []byte {
 // without a node, so that no agent waits for it.
 func decodeLeadership(e kv.Entry) leadership {
 	l := leadership{}
-	if err := lb.Unmarshal(e.Value, &l); err != nil {
+	if err := codec.Unmarshal(e.Value, &l); err != nil {
 		l = leadership{}
 	}
 	l.revision = e.Revision

@@ -13,7 +13,9 @@ func (e *Exporter) backendCheck(read statedb.ReadTxn) func(lb.Backend) error {
 	if e.Cluster.ByAddress() {
 		return func(b lb.Backend) error { return checkPodBackend(nodes, b) }
 	}
-	return identity.Channel{Cluster: e.Cluster.Name, ID: e.Cluster.ID, PodCIDRs: e.Cluster.PodCIDRs, Nodes: nodes}.CheckBackend
+
+	channel := identity.Channel{Cluster: e.Cluster.Name, ID: e.Cluster.ID, PodCIDRs: e.Cluster.PodCIDRs, Nodes: nodes}
+	return lb.Channel{Channel: channel}.CheckBackend
 }
 
 func (e *Exporter) isExternal(read statedb.ReadTxn, b lb.Backend) bool {

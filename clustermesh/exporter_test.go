@@ -20,6 +20,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/journal"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -101,7 +102,7 @@ func shop(global, shared bool) lb.Service {
 		Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "web", Name: "shop"}, Global: global, Shared: shared,
 		Affinity:   lb.AffinityNone,
 		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")},
-		Ports:      []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80, TargetPort: 8080, NodePort: 30080}},
+		Ports:      []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080, NodePort: 30080}},
 	}
 }
 
@@ -111,7 +112,7 @@ func shopPod(node, number int, slice string) lb.Backend {
 		Cluster: "east", ClusterID: 1, Service: shop(true, true).Name,
 		Address: netip.AddrFrom4([4]byte{10, 1, byte(node), byte(number)}), Node: fmt.Sprintf("node%d", node),
 		Endpoint: fmt.Sprintf("web/shop-%d-%d", node, number),
-		Ports:    []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}}, Slice: slice,
+		Ports:    []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}}, Slice: slice,
 	}
 }
 
@@ -253,7 +254,7 @@ func TestWhatIsForOthersIsPublished(t *testing.T) {
 }
 
 func metrics(b lb.Backend) lb.Backend {
-	b.Ports = []lb.BackendPort{{Name: "metrics", Protocol: lb.TCP, Port: 9090}}
+	b.Ports = []lb.BackendPort{{Name: "metrics", Protocol: l4.TCP, Port: 9090}}
 	return b
 }
 
@@ -816,7 +817,7 @@ func largeService(k *kube) []lb.Backend {
 			Cluster: "east", ClusterID: 1, Service: shop(true, true).Name,
 			Address: netip.AddrFrom4([4]byte{10, 1, byte(i >> 8), byte(i)}), Node: fmt.Sprintf("worker-%d", node),
 			Endpoint: fmt.Sprintf("web/shop-6d4b75cb6d-%s", suffix),
-			Ports:    []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
+			Ports:    []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}},
 			Slice:    fmt.Sprintf("shop-%d", i/100),
 		}
 		rows = append(rows, backends[i])

@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -204,7 +205,7 @@ func TestAnOlderSliceDoesNotOverwriteANewerOne(t *testing.T) {
 	slice := func(sequence uint64, ip string) kv.Event {
 		s := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"},
 			Slice: "node1", Node: "node1",
-			Incarnation: 1, Sequence: sequence, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+			Incarnation: 1, Sequence: sequence, Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 			Backends: []lb.SliceBackend{{Address: netip.MustParseAddr(ip), Endpoint: "default/pod"}}}
 		return putEvent(s.Key(), lb.EncodeSlice(s))
 	}

@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -24,7 +25,7 @@ func TestRowsHaveTheAliasID(t *testing.T) {
 	service := tabletest.Shop("west", 2, "100.64.128.9")
 	slice := lb.Slice{
 		Cluster: "west", ClusterID: 2, Service: service.Name, Slice: "node1", Node: "node1", Incarnation: 1, Sequence: 1,
-		Ports:    []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+		Ports:    []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 		Backends: []lb.SliceBackend{{Address: netip.MustParseAddr("10.2.1.7"), Endpoint: "default/pod"}},
 	}
 	m.putCluster()

@@ -8,6 +8,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/lb"
 	"causeway/policy"
@@ -19,7 +20,7 @@ func (m *mesh) publishNamespace(namespace string) {
 	service := lb.Service{
 		Cluster: "west", ClusterID: 2, Name: lb.Name{Namespace: namespace, Name: "shop"}, Global: true, Shared: true,
 		Affinity: lb.AffinityNone, ClusterIPs: []netip.Addr{netip.AddrFrom4([4]byte{100, 64, 128, namespace[0]})},
-		Ports:    []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Ports:    []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 		Selector: map[string]string{"app": "shop"},
 	}
 	m.put(lb.ServiceKey("west", service.Name), lb.EncodeService(service))

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/journal"
+	"causeway/internal/l4"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -169,12 +170,12 @@ func TestEveryKindOfRowIsRestored(t *testing.T) {
 		service := lb.Service{
 			Cluster: "west", ClusterID: 2, Name: lb.Name{Namespace: "default", Name: "shop"}, Global: true, Shared: true,
 			Affinity: lb.AffinityNone, ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.128.9")},
-			Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+			Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 		}
 		r.put(lb.ServiceKey("west", service.Name), lb.EncodeService(service))
 		slice := lb.Slice{
 			Cluster: "west", ClusterID: 2, Service: service.Name, Slice: "node1", Node: "node1", Incarnation: 1,
-			Sequence: 2, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+			Sequence: 2, Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 			Backends: []lb.SliceBackend{{Address: netip.MustParseAddr("10.2.1.5"), Endpoint: "default/pod"}},
 		}
 		r.put(slice.Key(), lb.EncodeSlice(slice))

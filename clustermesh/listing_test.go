@@ -9,6 +9,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -22,12 +23,12 @@ func largeListing(services int) []kv.Event {
 		events = append(events, putEvent(lb.ServiceKey("west", name), lb.EncodeService(lb.Service{
 			Cluster: "west", ClusterID: 2, Name: name, Global: true, Shared: true, Affinity: lb.AffinityNone,
 			ClusterIPs: []netip.Addr{netip.AddrFrom4([4]byte{100, 64, 129 + byte(i/200), 1 + byte(i%200)})},
-			Ports:      []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+			Ports:      []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 		})))
 		for n := range byte(2) {
 			s := lb.Slice{
 				Cluster: "west", ClusterID: 2, Service: name, Slice: lb.ClusterSliceName(fmt.Sprint("s", n)),
-				Incarnation: 1, Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
+				Incarnation: 1, Ports: []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}},
 				Backends: []lb.SliceBackend{{Address: netip.AddrFrom4([4]byte{10, 2, 1, 10 + n}), Node: "node2"}},
 			}
 			events = append(events, putEvent(s.Key(), lb.EncodeSlice(s)))

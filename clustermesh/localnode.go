@@ -6,7 +6,6 @@ import (
 	"slices"
 
 	"causeway/identity"
-	"causeway/lb"
 )
 
 // SetTunnelKeys publishes this node's WireGuard keys, preferred key first. It
@@ -148,7 +147,7 @@ func (l *Own) SetSubnets(ctx context.Context, subnets []netip.Prefix) {
 
 // SetBypasses asynchronously publishes how this node's clients can avoid Services'
 // access controls.
-func (l *Own) SetBypasses(ctx context.Context, bypasses []lb.Bypass) {
+func (l *Own) SetBypasses(ctx context.Context, bypasses []identity.Bypass) {
 	l.After(ctx, func() {
 		if slices.Equal(l.Node.Bypasses, bypasses) {
 			return

@@ -10,6 +10,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/globaldns"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -21,7 +22,7 @@ func beforeLoss(t *testing.T) (m *mesh, deletions []kv.Event) {
 	m = stopped(t)
 	slice := lb.Slice{
 		Cluster: "west", ClusterID: 2, Service: lostService, Slice: lb.ClusterSliceName("a"), Incarnation: 1, Sequence: 1,
-		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+		Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 	}
 	id := identity.Identity{Number: identity.Compose(2, 300), Labels: identity.Labels{"app": "shop"}}
 	name := globaldns.Document{Cluster: "west", Namespace: "default", Kind: "Service", Name: "shop"}

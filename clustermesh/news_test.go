@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -149,7 +150,7 @@ func TestSlicesByGossip(t *testing.T) {
 	slice := lb.Slice{
 		Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "web", Name: "shop"}, Slice: "node1", Node: "node1",
 		Incarnation: 1, Sequence: 3,
-		Ports:    []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+		Ports:    []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 		Backends: []lb.SliceBackend{{Address: address("10.2.1.5", "", 0).Prefix.Addr()}},
 	}
 	tell := func(withdrawn bool) {

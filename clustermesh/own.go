@@ -336,7 +336,7 @@ func (l *Own) endpointViews(read statedb.ReadTxn, service lb.Service) []lb.Endpo
 			continue
 		}
 		if ep.Service != "" {
-			views = append(views, ep.HostBackend())
+			views = append(views, lb.HostBackend(&ep))
 			continue
 		}
 		views = append(views, lb.EndpointView{

@@ -14,6 +14,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/kvstore"
 	"causeway/lb"
 )
@@ -55,7 +56,7 @@ func eastShop() lb.Service {
 	return lb.Service{Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "default", Name: "shop"},
 		Affinity:   lb.AffinityNone,
 		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.9")},
-		Ports:      []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Ports:      []lb.ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 		Selector:   map[string]string{"app": "shop"}}
 }
 
@@ -109,7 +110,7 @@ func TestInKubernetesSelectorsMakeNoBackends(t *testing.T) {
 	l, tables := startLocal(t, func(cfg *OwnConfig) { cfg.Kubernetes = true })
 	theirs := lb.Backend{Cluster: "east", ClusterID: 1, Service: eastShop().Name,
 		Address: netip.MustParseAddr("10.1.1.5"), Node: "node1", Slice: "shop-x7k2p",
-		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}}}
+		Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}}}
 	tabletest.Put(t, tables, tables.Backends, theirs)
 	tabletest.Put(t, tables, tables.Services, eastShop())
 	tabletest.Put(t, tables, tables.Endpoints, pod("a", "10.1.1.5", identity.EndpointReady))

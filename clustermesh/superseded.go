@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/lb"
 )
@@ -31,7 +32,7 @@ func encodeServicesMarker(node string, term uint64, now time.Time) []byte {
 // markerTerm returns 0 for a malformed marker.
 func markerTerm(value []byte) uint64 {
 	var m servicesMarker
-	_ = lb.Unmarshal(value, &m)
+	_ = codec.Unmarshal(value, &m)
 	return m.Term
 }
 

@@ -9,6 +9,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -290,7 +291,7 @@ func (b *portsBed) checkProxyAtBalancerIP(t *testing.T) {
 	n, at := b.entry, b.balancerIP("local")
 	n.openShop(lb.AffinityNone, b.backends["local"])
 	n.setFrontend(n.proxied(), n.l7Shop())
-	f := n.outsideFrontend(at, lb.TCP, false)
+	f := n.outsideFrontend(at, l4.TCP, false)
 	f.L7Target = n.shop()
 	must(t, n.dp.Frontends().Update(t.Context(), f))
 	must(t, n.dp.Proxy().Set(n.listenL7()))

@@ -11,7 +11,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/lb"
+	"causeway/internal/l4"
 	"causeway/policy"
 )
 
@@ -63,7 +63,7 @@ func (b *ciliumPortsBed) open(t *testing.T, backend *pod) {
 	}
 	b.serving = backend
 
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := b.entry.outsideFrontend(b.entry.nodePort(), protocol, false)
 		f.Delegates, f.PolicyOnly = true, true
 		must(t, b.entry.dp.Frontends().Update(t.Context(), f))
@@ -113,7 +113,7 @@ func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
 	}
 
 	b.wantRefusal(t, "a port that the agent has yet to learn")
-	listed := datapath.Exports{datapath.ExportPort(lb.TCP, nodePort): {}, datapath.ExportPort(lb.UDP, nodePort): {}}
+	listed := datapath.Exports{datapath.ExportPort(l4.TCP, nodePort): {}, datapath.ExportPort(l4.UDP, nodePort): {}}
 	must(t, b.entry.dp.Scopes().SetOpenPorts(listed, true))
 	b.wantRefusal(t, "a port that is listed before it has a frontend")
 	b.open(t, nil)
@@ -146,7 +146,7 @@ func TestCiliumsEnvoyKeepsItsPorts(t *testing.T) {
 	// The Services of Cilium's Ingress and Gateways need no backend.
 	for what, backend := range map[string]*pod{"with a pod": b.backends["local"], "without a backend": nil} {
 		b.open(t, backend)
-		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			f := b.entry.outsideFrontend(b.entry.nodePort(), protocol, false)
 			f.Delegates, f.PolicyOnly, f.Routed = true, true, true
 			must(t, b.entry.dp.Frontends().Update(t.Context(), f))
@@ -170,7 +170,7 @@ func TestPeersPodsGetOnlyThePodsOfAMixedPort(t *testing.T) {
 		"the pod is quarantined": {order: []*pod{host, server}, quarantined: true},
 	} {
 		for _, backend := range c.order {
-			for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+			for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 				target := b.entry.shopTarget(backend, protocol)
 				target.Quarantined = c.quarantined && backend == server
 				must(t, b.entry.dp.Targets().Update(t.Context(), target))
@@ -217,7 +217,7 @@ func TestDenyRulesHoldAtCiliumsLoadBalancerIPs(t *testing.T) {
 
 	for place, backend := range b.backends {
 		b.open(t, backend)
-		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			f := east.outsideFrontend(at, protocol, false)
 			f.Delegates, f.PolicyOnly = true, true
 			must(t, east.dp.Frontends().Update(t.Context(), f))

@@ -16,7 +16,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
-	"causeway/lb"
+	"causeway/internal/l4"
 	"causeway/tunnel"
 )
 
@@ -317,7 +317,7 @@ func TestUnconfirmedSYNMoves(t *testing.T) {
 	d.server.successor(t).serve()
 
 	survivor := d.there.addChainedPod(cart).serve()
-	must(t, d.dp.Targets().Update(t.Context(), d.shopTarget(survivor, lb.TCP)))
+	must(t, d.dp.Targets().Update(t.Context(), d.shopTarget(survivor, l4.TCP)))
 	d.join()
 
 	for d.there.drops(datapath.DropMoved) < 3 && !t.Failed() {

@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -37,7 +38,7 @@ type ConnectMoves struct{ Refused, Silent uint64 }
 func (m *Maps) ListConnectMoves() (all map[lb.FrontendKey]ConnectMoves, err error) {
 	all = map[lb.FrontendKey]ConnectMoves{}
 	for k, v := range m.moveCounts.all(&err) {
-		key := lb.FrontendKey{Address: k.Address.addr(), Port: toBE16(k.Port), Protocol: lb.TCP}
+		key := lb.FrontendKey{Address: k.Address.addr(), Port: toBE16(k.Port), Protocol: l4.TCP}
 		all[key] = ConnectMoves{
 			Refused: v.Moves[bpfFailureCauseFAILURE_REFUSED], Silent: v.Moves[bpfFailureCauseFAILURE_SILENT],
 		}

@@ -14,6 +14,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -31,7 +32,7 @@ func (n *node) movesAt(t *testing.T, at netip.AddrPort) datapath.ConnectMoves {
 	t.Helper()
 	all, err := n.dp.ListConnectMoves()
 	must(t, err)
-	return all[lb.FrontendKey{Address: at.Addr(), Port: at.Port(), Protocol: lb.TCP}]
+	return all[lb.FrontendKey{Address: at.Addr(), Port: at.Port(), Protocol: l4.TCP}]
 }
 
 // wantOnly connects to a Service repeatedly. One backend must serve all of it, under the
@@ -446,7 +447,7 @@ func TestSYNMovesOnlyToEligibleBackends(t *testing.T) {
 			{"not out of Local", func(k *lb.PortKey) { k.NodeLocal = true }, func(*lb.Target) {}, refused},
 			{"not to a drained backend", func(*lb.PortKey) {}, func(b *lb.Target) { b.Quarantined = true }, refused},
 		} {
-			f := shopFrontend(lb.TCP, lb.AffinityNone)
+			f := shopFrontend(l4.TCP, lb.AffinityNone)
 			f.Port = port + 20 + uint16(i)
 			f.ServicePort.Port = f.FrontendKey.String()
 			other := n.targetAt(f.ServicePort, open[1])
@@ -522,8 +523,8 @@ func TestSYNsThatSilenceDoesNotMove(t *testing.T) {
 		})
 	}
 
-	port := lb.PortKey{Service: shopPort(lb.TCP).Service, Protocol: lb.TCP}
-	port.Port = lb.FrontendKey{Address: sticky.Addr(), Port: sticky.Port(), Protocol: lb.TCP}.String()
+	port := lb.PortKey{Service: shopPort(l4.TCP).Service, Protocol: l4.TCP}
+	port.Port = lb.FrontendKey{Address: sticky.Addr(), Port: sticky.Port(), Protocol: l4.TCP}.String()
 	must(t, n.dp.Targets().Delete(t.Context(), n.targetAt(port, busy.addr())))
 	testenv.Eventually(t, "the session's SYN leaves a backend that is gone", func() bool {
 		return socketInfo(t, session).State == unix.BPF_TCP_ESTABLISHED

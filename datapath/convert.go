@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -45,21 +46,21 @@ func (k bpfAddressKey) prefix() netip.Prefix {
 	return netip.PrefixFrom(addr, bits)
 }
 
-func toProtocol(p lb.Protocol) (uint8, error) {
+func toProtocol(p l4.Protocol) (uint8, error) {
 	switch p {
-	case lb.TCP:
+	case l4.TCP:
 		return unix.IPPROTO_TCP, nil
-	case lb.UDP:
+	case l4.UDP:
 		return unix.IPPROTO_UDP, nil
 	}
 	return 0, fmt.Errorf("protocol %q is neither TCP nor UDP", p)
 }
 
-func fromProtocol(p uint8) lb.Protocol {
+func fromProtocol(p uint8) l4.Protocol {
 	if p == unix.IPPROTO_UDP {
-		return lb.UDP
+		return l4.UDP
 	}
-	return lb.TCP
+	return l4.TCP
 }
 
 func toAffinity(a lb.Affinity) (uint8, error) {

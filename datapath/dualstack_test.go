@@ -12,6 +12,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -167,7 +168,7 @@ func TestIPv6PeersAreLeftAlone(t *testing.T) {
 	n, _, local, _ := newShop(t)
 	at := netip.MustParseAddrPort("[::1]:80")
 	n.openShop(lb.AffinityNone, local)
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := shopFrontend(protocol, lb.AffinityNone)
 		f.Address = netip.MustParseAddr("0.0.0.1")
 		must(t, n.dp.Frontends().Update(t.Context(), f))
@@ -211,7 +212,7 @@ func TestBackendOfTheOtherFamilyIsNone(t *testing.T) {
 			if !local.addr().Is6() {
 				at = shop6
 			}
-			for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+			for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 				f := shopFrontend(protocol, lb.AffinityNone)
 				f.Address = at.Addr()
 				must(t, n.dp.Frontends().Update(t.Context(), f))

@@ -9,7 +9,7 @@ import (
 
 	"causeway/datapath/fault"
 	"causeway/internal/dev/testenv"
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 func TestFaults(t *testing.T) {
@@ -71,7 +71,7 @@ func TestFaults(t *testing.T) {
 	must(t, faults.Clear())
 
 	// A fault on one protocol and port matches the source or the destination port.
-	back := fault.Flow{From: b.row.Address, To: a.row.Address, Protocol: lb.UDP, Port: at.Port()}
+	back := fault.Flow{From: b.row.Address, To: a.row.Address, Protocol: l4.UDP, Port: at.Port()}
 	must(t, faults.SetLoss(back, 100))
 	if lost := countLost(t, a.ns, at, 20, time.Second/2); lost != 20 {
 		t.Errorf("%d of 20 answers from a blocked port were lost", lost)
@@ -82,7 +82,7 @@ func TestFaults(t *testing.T) {
 		conn.Close()
 	}
 	must(t, faults.SetLoss(back, 0))
-	towards := fault.Flow{From: a.row.Address, To: b.row.Address, Protocol: lb.TCP, Port: at.Port()}
+	towards := fault.Flow{From: a.row.Address, To: b.row.Address, Protocol: l4.TCP, Port: at.Port()}
 	must(t, faults.SetLoss(towards, 100))
 	if a.ns.connects(t, at) {
 		t.Error("connected to a blocked port")
@@ -101,8 +101,8 @@ func TestFaults(t *testing.T) {
 		}
 	}
 	for _, flow := range []fault.Flow{
-		{From: a.row.Address}, {Protocol: lb.UDP, Port: 1},
-		{From: a.row.Address, To: b.row.Address, Protocol: lb.UDP},
+		{From: a.row.Address}, {Protocol: l4.UDP, Port: 1},
+		{From: a.row.Address, To: b.row.Address, Protocol: l4.UDP},
 		{From: a.row.Address, To: b.row.Address, Port: 1},
 	} {
 		if err := faults.SetLoss(flow, 1); err == nil {

@@ -4,14 +4,14 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // Flow summarizes traffic to a local pod, or from this node to a destination
 // outside the cluster's pods.
 type Flow struct {
 	From, To identity.Number
-	Protocol lb.Protocol
+	Protocol l4.Protocol
 	Port     uint16
 	// Count is the number of connections, or of packets for UDP. Above 65,536
 	// packets it is an estimate.

@@ -16,6 +16,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -241,7 +242,7 @@ func (f flowMesh) testServices(t *testing.T) {
 
 	f.east.openShop(lb.AffinityRemote, f.near)
 	local := connection(f.client.ns.dialAndExchange(t, "tcp", service, 500), me, f.nearAt, f.near.row.Identity)
-	target := f.east.shopTarget(f.far, lb.TCP)
+	target := f.east.shopTarget(f.far, l4.TCP)
 	target.Address = f.farAt.Addr()
 	must(t, f.east.dp.Targets().Update(t.Context(), target))
 	remote := connection(f.client.ns.dialAndExchange(t, "tcp", service, 700), me, f.farAt, f.far.row.Identity)

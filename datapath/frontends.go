@@ -7,6 +7,7 @@ import (
 	"iter"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -68,8 +69,8 @@ func flagsOf(f lb.Frontend) (flags uint8) {
 		flag bpfFrontendFlag
 		set  bool
 	}{
-		{bpfFrontendFlagFRONTEND_L7, f.L7 && f.Protocol == lb.TCP && !f.Outside},
-		{bpfFrontendFlagFRONTEND_L7TARGET, f.L7Target.IsValid() && f.Protocol == lb.TCP},
+		{bpfFrontendFlagFRONTEND_L7, f.L7 && f.Protocol == l4.TCP && !f.Outside},
+		{bpfFrontendFlagFRONTEND_L7TARGET, f.L7Target.IsValid() && f.Protocol == l4.TCP},
 		{bpfFrontendFlagFRONTEND_ROUTED, f.Routed},
 		{bpfFrontendFlagFRONTEND_POLICY_ONLY, f.PolicyOnly},
 		{bpfFrontendFlagFRONTEND_SPLIT, f.Split != nil},

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -147,7 +148,7 @@ func newFuzzedNode(f *testing.F, opts options) fuzzedNode {
 
 // openIPv6NodePort names the family, without which both ports would share their backends.
 func (n fuzzedNode) openIPv6NodePort(f *testing.F, backend *pod) {
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		frontend := n.outsideFrontend(netip.AddrPortFrom(n.row.OtherAddress, nodePort), protocol, false)
 		frontend.ServicePort.Family = lb.IPv6
 		must(f, n.dp.Frontends().Update(f.Context(), frontend))

@@ -16,6 +16,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/policy"
@@ -102,7 +103,7 @@ func TestGatewaySeesDestinationAndClient(t *testing.T) {
 		client.ns.refuses(t, "a node port at a virtual IP", netip.AddrPortFrom(vip.Addr(), gatewayNodePort))
 
 		n.openOutside(vip, false, local.serveIdentify())
-		must(t, n.dp.Frontends().Delete(t.Context(), n.outsideFrontend(vip, lb.TCP, false)))
+		must(t, n.dp.Frontends().Delete(t.Context(), n.outsideFrontend(vip, l4.TCP, false)))
 		if got, _ := client.ask(t, "udp", vip); got.by != local.addr() {
 			t.Errorf("UDP on the Gateway's address and port is served by %s, want %s", got.by, local.addr())
 		}

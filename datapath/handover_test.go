@@ -16,6 +16,7 @@ import (
 	"causeway/datapath"
 	"causeway/datapath/ciliummaps"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -107,7 +108,7 @@ func TestHandoverSockets(t *testing.T) {
 				t.Errorf("nft: %v: %s", err, out)
 			}
 		})
-		f := shopFrontend(lb.TCP, lb.AffinityNone)
+		f := shopFrontend(l4.TCP, lb.AffinityNone)
 		f.Address, f.Port = service.Addr(), service.Port()
 		must(t, east.dp.Targets().Update(t.Context(), lb.Target{
 			Port: f.ServicePort, Address: backend.Addr(), Number: backend.Port(),

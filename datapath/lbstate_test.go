@@ -11,12 +11,13 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/identity"
-	"causeway/internal/dev/testenv"
-	"causeway/lb"
-
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
+
+	"causeway/identity"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
+	"causeway/lb"
 )
 
 // smallMaps are faster to list, because the kernel scans one bucket per entry
@@ -67,13 +68,13 @@ func newTestBalancer(t testing.TB, m *Maps) (*FrontendMap, *TargetMap) {
 
 func testPort(n int) lb.PortKey {
 	return lb.PortKey{
-		Service: lb.Name{Namespace: "default", Name: fmt.Sprintf("svc%d", n)}, Port: "http", Protocol: lb.TCP,
+		Service: lb.Name{Namespace: "default", Name: fmt.Sprintf("svc%d", n)}, Port: "http", Protocol: l4.TCP,
 	}
 }
 
 func testFrontend(address, service int) lb.Frontend {
 	return lb.Frontend{
-		Address: netip.AddrFrom4([4]byte{100, 64, 64, byte(address)}), Port: 80, Protocol: lb.TCP,
+		Address: netip.AddrFrom4([4]byte{100, 64, 64, byte(address)}), Port: 80, Protocol: l4.TCP,
 		ServicePort: testPort(service), ClusterID: 1, Affinity: lb.AffinityNone,
 	}
 }

@@ -1,6 +1,9 @@
 package datapath
 
-import "causeway/lb"
+import (
+	"causeway/internal/l4"
+	"causeway/lb"
+)
 
 // widerSpace is SPACE_WIDER of bpf/lib/services.h.
 const widerSpace = 0xfe
@@ -11,7 +14,7 @@ const widerSpace = 0xfe
 func widerKey(key frontendID) (wider frontendID, possible bool) {
 	wider = key
 	wider.Cluster = widerSpace
-	return wider, !key.outside && key.Cluster == addressSpace && fromProtocol(key.Protocol) == lb.TCP
+	return wider, !key.outside && key.Cluster == addressSpace && fromProtocol(key.Protocol) == l4.TCP
 }
 
 func needsWider(f lb.Frontend) bool { return f.ServicePort.Near != lb.Anywhere && !f.Restricted }

@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink/nl"
 	"golang.org/x/sys/unix"
 
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // diagV6Only is INET_DIAG_SKV6ONLY.
@@ -19,9 +19,9 @@ const diagV6Only = 11
 
 // Listeners returns the sorted IPs on which a port is open in the calling thread's
 // network namespace. A dual-stack socket has both 0.0.0.0 and ::.
-func Listeners(protocol lb.Protocol, port uint16) (bound []netip.Addr, err error) {
+func Listeners(protocol l4.Protocol, port uint16) (bound []netip.Addr, err error) {
 	number, state := byte(unix.IPPROTO_TCP), unix.BPF_TCP_LISTEN
-	if protocol == lb.UDP {
+	if protocol == l4.UDP {
 		number, state = unix.IPPROTO_UDP, unix.BPF_TCP_CLOSE // not connected
 	}
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {

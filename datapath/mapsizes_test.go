@@ -10,6 +10,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -63,7 +64,7 @@ func TestResizeKeepsTraffic(t *testing.T) {
 	exchange(t, established, 1<<16)
 
 	// The programs must use the new maps, not the ones that were copied.
-	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(server, lb.TCP)))
+	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(server, l4.TCP)))
 	if conn, err := client.ns.dial(t, "tcp", n.shop()); err == nil {
 		conn.Close()
 		t.Error("the Service still uses a deleted backend")

@@ -13,6 +13,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -51,7 +52,7 @@ func (p *pod) successor(t *testing.T) *pod {
 func (n *node) openShopAt(t *testing.T, p *pod) (backend netip.AddrPort) {
 	backend = netip.AddrPortFrom(n.aliasesOf(p.node).Local(p.addr()), 7080)
 	n.openShop(lb.AffinityNone)
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		target := n.shopTarget(p, protocol)
 		target.Address = backend.Addr()
 		must(t, n.dp.Targets().Update(t.Context(), target))
@@ -233,7 +234,7 @@ func TestSocketKeepsItsBackendsIdentity(t *testing.T) {
 				there.refuses(t, "the next pod", datapath.DropMoved, client.ns.dialer(t, "tcp", here.shop()))
 			}
 
-			must(t, here.dp.Targets().Delete(t.Context(), here.shopTarget(server, lb.UDP)))
+			must(t, here.dp.Targets().Delete(t.Context(), here.shopTarget(server, l4.UDP)))
 			stranger.publishTo(here)
 			if c.chained {
 				// The senders have the first pod's MAC for the address, until the new pod asks for theirs.

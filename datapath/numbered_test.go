@@ -13,6 +13,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -152,7 +153,7 @@ func TestServerAddressMoves(t *testing.T) {
 		address, client := m.options.inSubnet(7), sender.startPod(m.options.inSubnet(8), 300).publish()
 		server := first.startPod(address, 300).publish().serve()
 		at, service := sender.at(server, 7080), netip.AddrPortFrom(serviceAddress(address), shop.Port())
-		frontend, target := shopFrontend(lb.TCP, lb.AffinityNone), sender.shopTarget(server, lb.TCP)
+		frontend, target := shopFrontend(l4.TCP, lb.AffinityNone), sender.shopTarget(server, l4.TCP)
 		frontend.Address, target.Address = service.Addr(), at.Addr()
 		must(t, sender.dp.Frontends().Update(t.Context(), frontend))
 		must(t, sender.dp.Targets().Update(t.Context(), target))

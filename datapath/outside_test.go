@@ -19,6 +19,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -51,7 +52,7 @@ func newClient(t *testing.T, m *mesh) externalHost {
 func (n *node) nodePort() netip.AddrPort { return netip.AddrPortFrom(n.row.Address, nodePort) }
 
 // outsideFrontend returns an external frontend for the shop.
-func (n *node) outsideFrontend(at netip.AddrPort, p lb.Protocol, nodeLocal bool) lb.Frontend {
+func (n *node) outsideFrontend(at netip.AddrPort, p l4.Protocol, nodeLocal bool) lb.Frontend {
 	f := shopFrontend(p, lb.AffinityNone)
 	f.Address, f.Port, f.Outside = at.Addr(), at.Port(), true
 	f.Cluster, f.ClusterID = n.row.Cluster, uint8(n.row.ClusterID)
@@ -64,7 +65,7 @@ func (n *node) outsideFrontend(at netip.AddrPort, p lb.Protocol, nodeLocal bool)
 func (n *node) openOutside(at netip.AddrPort, nodeLocal bool, pods ...*pod) {
 	t := n.mesh.t
 	t.Helper()
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := n.outsideFrontend(at, protocol, nodeLocal)
 		must(t, n.dp.Frontends().Update(t.Context(), f))
 		for _, p := range pods {
@@ -208,7 +209,7 @@ func TestNodePort(t *testing.T) {
 		} {
 			t.Run(c.name, func(t *testing.T) {
 				at := netip.AddrPortFrom(n.row.Address, uint16(nodePort+i))
-				for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+				for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 					f := n.outsideFrontend(at, protocol, false)
 					f.ServicePort.Port = c.name
 					target := n.shopTarget(c.pod, protocol)
@@ -250,7 +251,7 @@ func newOutsideShop(t *testing.T, opts options) (n *node, client externalHost, h
 func (n *node) setOutsideTarget(p *pod, quarantined bool) {
 	t := n.mesh.t
 	t.Helper()
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		target := n.shopTarget(p, protocol)
 		target.Quarantined = quarantined
 		must(t, n.dp.Targets().Update(t.Context(), target))
@@ -260,7 +261,7 @@ func (n *node) setOutsideTarget(p *pod, quarantined bool) {
 func (n *node) deleteOutsideTarget(p *pod) {
 	t := n.mesh.t
 	t.Helper()
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(p, protocol)))
 	}
 }
@@ -305,7 +306,7 @@ func TestNodePortLocal(t *testing.T) {
 				}
 			}
 		}
-		target := b.shopTarget(there, lb.TCP)
+		target := b.shopTarget(there, l4.TCP)
 		target.Port.NodeLocal = true
 		must(t, b.dp.Targets().Delete(t.Context(), target))
 		if _, err := client.ns.dial(t, "tcp", b.nodePort()); !errors.Is(err, unix.ECONNREFUSED) {
@@ -386,7 +387,7 @@ func TestSessionFromOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
-		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			f := n.outsideFrontend(n.nodePort(), protocol, false)
 			f.SessionAffinity = 3600
 			must(t, n.dp.Frontends().Update(t.Context(), f))

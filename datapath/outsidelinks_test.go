@@ -14,6 +14,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -160,7 +161,7 @@ func TestNodePortForTheNodeItself(t *testing.T) {
 			at = netip.AddrPortFrom(netip.IPv6Loopback(), nodePort)
 		}
 		n.openShop(lb.AffinityNone, local)
-		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			f := shopFrontend(protocol, lb.AffinityNone)
 			f.Address, f.Port = at.Addr(), at.Port()
 			must(t, n.dp.Frontends().Update(t.Context(), f))

@@ -14,6 +14,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -40,7 +41,7 @@ func (n *node) addAnyPod(local uint16) *pod {
 func (n *node) openService(port uint16, change func(*lb.Frontend), backends ...netip.Addr) netip.AddrPort {
 	t, at := n.mesh.t, netip.AddrPortFrom(n.shop().Addr(), port)
 	t.Helper()
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := shopFrontend(protocol, lb.AffinityNone)
 		f.Address, f.Port = at.Addr(), port
 		if change != nil {
@@ -158,7 +159,7 @@ func TestOnePortToOneBackendByThreeAddresses(t *testing.T) {
 	must(t, n.dp.Close())
 	n.load()
 	n.ns.do(t, func() { must(t, n.dp.Endpoints().Update(t.Context(), p.row)) })
-	must(t, n.dp.Frontends().Delete(t.Context(), shopFrontend(lb.TCP, lb.AffinityNone)))
+	must(t, n.dp.Frontends().Delete(t.Context(), shopFrontend(l4.TCP, lb.AffinityNone)))
 	for _, conn := range conns {
 		exchange(t, conn, 1000)
 	}
@@ -245,7 +246,7 @@ func TestPacketClientsLeaveADeadBackend(t *testing.T) {
 	defer datagrams.Close()
 
 	m.nodes[1].unplug(t)
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		target := n.shopTarget(backend, protocol)
 		target.Quarantined = true
 		must(t, n.dp.Targets().Update(t.Context(), target))
@@ -319,7 +320,7 @@ func TestL7Targets(t *testing.T) {
 		n.openShop(lb.AffinityNone, backend)
 		n.setFrontend(n.proxied(), n.l7Shop())
 		for _, outside := range []bool{false, true} {
-			f := n.outsideFrontend(n.nodePort(), lb.TCP, false)
+			f := n.outsideFrontend(n.nodePort(), l4.TCP, false)
 			f.Outside, f.L7Target = outside, n.shop()
 			must(t, n.dp.Frontends().Update(t.Context(), f))
 		}

@@ -10,6 +10,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -65,10 +66,10 @@ func TestChainedPolicy(t *testing.T) {
 		denied("egress", vault, at(foe))
 		denied("ingress", foe, at(vault))
 
-		frontend := shopFrontend(lb.TCP, lb.AffinityNone)
+		frontend := shopFrontend(l4.TCP, lb.AffinityNone)
 		frontend.Address, frontend.PolicyOnly = n.shop().Addr(), true
 		must(t, n.dp.Frontends().Update(t.Context(), frontend))
-		must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(friend, lb.TCP)))
+		must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(friend, l4.TCP)))
 		n.join()
 		conn, err := vault.ns.dial(t, "tcp", n.shop())
 		must(t, err)

@@ -12,6 +12,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -325,7 +326,7 @@ func TestEgressDenyRulesReachTheBackendsOfProxiedPorts(t *testing.T) {
 
 	n.openShop(lb.AffinityNone, web)
 	n.setFrontend(n.proxied(), n.l7Shop())
-	f := n.outsideFrontend(n.nodePort(), lb.TCP, false)
+	f := n.outsideFrontend(n.nodePort(), l4.TCP, false)
 	f.L7Target = n.shop()
 	must(t, n.dp.Frontends().Update(t.Context(), f))
 	must(t, n.dp.Proxy().Set(n.listenL7()))
@@ -341,7 +342,7 @@ func TestEgressDenyRulesReachTheBackendsOfProxiedPorts(t *testing.T) {
 		t.Error("a rule for the backend does not deny the connection")
 	}
 
-	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(other, lb.TCP)))
+	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(other, l4.TCP)))
 	if admitsDenying("db") {
 		t.Error("a rule that may select one of several backends does not deny the connection")
 	}

@@ -19,6 +19,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -89,7 +90,7 @@ func (n *node) listenL7() (listeners []*net.TCPListener) {
 
 // l7Shop returns the shop's TCP frontend, balanced at L7.
 func (n *node) l7Shop() lb.Frontend {
-	f := shopFrontend(lb.TCP, lb.AffinityNone)
+	f := shopFrontend(l4.TCP, lb.AffinityNone)
 	f.Address, f.L7 = n.shop().Addr(), true
 	return f
 }
@@ -181,7 +182,7 @@ func TestL7PortWithoutBackendsRefuses(t *testing.T) {
 			}
 		}
 		refused()
-		target := n.shopTarget(backend, lb.TCP)
+		target := n.shopTarget(backend, l4.TCP)
 		for _, target.Quarantined = range []bool{false, true} {
 			must(t, n.dp.Targets().Update(t.Context(), target))
 			seen(t, client.ns.ask(t, n.shop()))
@@ -198,7 +199,7 @@ func TestL7PortWithoutBackendsRefuses(t *testing.T) {
 func TestMappedPeersUseTheProxyForIPv4(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	n, client, backend, _ := newShop(t)
-	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(backend, lb.TCP)))
+	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(backend, l4.TCP)))
 	n.setFrontend(n.proxied(), n.l7Shop())
 	must(t, n.dp.Proxy().Set(n.listenL7()[:1]))
 	s := client.ns.dualStack(t, unix.SOCK_STREAM)
@@ -257,7 +258,7 @@ func TestWithoutAProxyL4Balances(t *testing.T) {
 // A reloaded datapath keeps using the previous one's listeners.
 func TestProxyOutlivesTheAgent(t *testing.T) {
 	n, client, backend, _ := newShop(t)
-	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(backend, lb.TCP)))
+	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(backend, l4.TCP)))
 	n.setFrontend(n.proxied(), n.l7Shop())
 	must(t, n.dp.Proxy().Set(n.listenL7()))
 	must(t, n.dp.Close())

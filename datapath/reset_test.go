@@ -15,6 +15,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -37,7 +38,7 @@ func (n namespace) startProcess(t *testing.T) {
 // deadAt selects the connections through a frontend.
 func deadAt(at netip.AddrPort, outside bool, since time.Time) datapath.ResetRule {
 	return func(service lb.FrontendKey, _ netip.AddrPort) (time.Time, bool) {
-		return since, service == lb.FrontendKey{Address: at.Addr(), Port: at.Port(), Protocol: lb.TCP, Outside: outside}
+		return since, service == lb.FrontendKey{Address: at.Addr(), Port: at.Port(), Protocol: l4.TCP, Outside: outside}
 	}
 }
 
@@ -76,7 +77,7 @@ func TestSocketsToDeadBackendsAreReset(t *testing.T) {
 		n := m.nodes[0]
 		client, backend := n.addPod(300), m.nodes[1].addPod(301).serveIdentify()
 		n.openShop(lb.AffinityNone, backend)
-		other := shopFrontend(lb.TCP, lb.AffinityNone)
+		other := shopFrontend(l4.TCP, lb.AffinityNone)
 		other.Address, other.Port = n.shop().Addr(), 81
 		must(t, n.dp.Frontends().Update(t.Context(), other))
 		n.join()

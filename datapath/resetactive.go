@@ -7,6 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -91,7 +92,7 @@ func frontendOfDelegated(key bpfNatTuple, entry bpfNat) (_ lb.FrontendKey, ok bo
 		return lb.FrontendKey{}, false
 	}
 	outside := key.Cluster == uint8(bpfNatSpaceNAT_EXTERNAL)
-	return lb.FrontendKey{Address: key.Dst.addr(), Port: toBE16(key.Dport), Protocol: lb.TCP, Outside: outside}, true
+	return lb.FrontendKey{Address: key.Dst.addr(), Port: toBE16(key.Dport), Protocol: l4.TCP, Outside: outside}, true
 }
 
 // revoke marks a forward entry, and reports whether that was a change.

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -125,7 +126,7 @@ func TestDelegatedConnectionsAreReset(t *testing.T) {
 func TestSelectsFollowsTheKernel(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openShop(lb.AffinityNone, local, remote)
-	key := lb.FrontendKey{Address: n.shop().Addr(), Port: n.shop().Port(), Protocol: lb.TCP}
+	key := lb.FrontendKey{Address: n.shop().Addr(), Port: n.shop().Port(), Protocol: l4.TCP}
 	selects := func(what string, first, second bool) {
 		t.Helper()
 		if a, b := n.dp.Frontends().Selects(key, 1), n.dp.Frontends().Selects(key, 2); a != first || b != second {

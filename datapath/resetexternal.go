@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -113,7 +114,7 @@ func frontendOfReplies(key bpfNatTuple, entry bpfNat) (_ lb.FrontendKey, ok bool
 		entry.has(bpfNatStateNAT_DELEGATED) {
 		return lb.FrontendKey{}, false
 	}
-	return lb.FrontendKey{Address: entry.To.Src.addr(), Port: toBE16(entry.To.Sport), Protocol: lb.TCP, Outside: outside}, true
+	return lb.FrontendKey{Address: entry.To.Src.addr(), Port: toBE16(entry.To.Sport), Protocol: l4.TCP, Outside: outside}, true
 }
 
 func (n bpfNat) has(flags bpfNatState) bool { return n.State&uint32(flags) != 0 }

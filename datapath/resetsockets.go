@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/internal/tcpreset"
 	"causeway/lb"
 )
@@ -168,14 +169,14 @@ func (d *Datapath) resolveSocket(s *tcpSocket) clientSocket {
 func (d *Datapath) serviceOf(s *tcpSocket) lb.FrontendKey {
 	backend, port := toIP(s.remote.Addr()), toBE16(s.remote.Port())
 	if s.peer.Backend == backend && s.peer.BackendPort == port {
-		return lb.FrontendKey{Address: s.peer.Service.addr(), Port: toBE16(s.peer.ServicePort), Protocol: lb.TCP}
+		return lb.FrontendKey{Address: s.peer.Service.addr(), Port: toBE16(s.peer.ServicePort), Protocol: l4.TCP}
 	}
 	// A socket without that storage may still be in the cache.
 	key := bpfTranslationKey{
 		Cookie: s.cookie, Address: backend, Port: port, Protocol: unix.IPPROTO_TCP, Cluster: addressSpace,
 	}
 	if t, ok, _ := d.translations.get(key); ok {
-		return lb.FrontendKey{Address: t.Address.addr(), Port: toBE16(t.Port), Protocol: lb.TCP}
+		return lb.FrontendKey{Address: t.Address.addr(), Port: toBE16(t.Port), Protocol: l4.TCP}
 	}
 	return lb.FrontendKey{}
 }

@@ -12,15 +12,15 @@ import (
 	"testing"
 	"time"
 
+	"github.com/cilium/ebpf"
+	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
-
-	"github.com/cilium/ebpf"
-	"github.com/vishvananda/netlink"
 )
 
 // restart closes the node's datapath as a dying agent does, and loads it again.
@@ -192,14 +192,14 @@ func TestRestartWritesNothing(t *testing.T) {
 	// Use another order, with the targets first.
 	slices.Reverse(pods)
 	for _, p := range pods[:3] {
-		must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(p, lb.TCP)))
+		must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(p, l4.TCP)))
 	}
 	n.openShop(lb.AffinityLocal, pods[:3]...)
 	must(t, n.dp.SetBlackholes(ranges))
 	n.resync(pods...)
 	must(t, n.dp.Targets().Prune(t.Context(), values(n.shopTargets(pods[:3]...)), all))
 	must(t, n.dp.Frontends().Prune(t.Context(), values([]lb.Frontend{
-		shopFrontend(lb.TCP, ""), shopFrontend(lb.UDP, ""),
+		shopFrontend(l4.TCP, ""), shopFrontend(l4.UDP, ""),
 	}), all))
 	if writes := n.dp.Writes(); writes != 0 {
 		t.Errorf("the restart wrote to maps %d times", writes)
@@ -211,7 +211,7 @@ func TestRestartWritesNothing(t *testing.T) {
 	}
 
 	more := m.nodes[1].addPod(301)
-	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(more, lb.TCP)))
+	must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(more, l4.TCP)))
 	after, err = n.dp.ListFrontends()
 	must(t, err)
 	seen := make(map[uint32]bool)
@@ -400,7 +400,7 @@ func TestBlackholeGivesWay(t *testing.T) {
 
 func (n *node) shopTargets(pods ...*pod) (targets []lb.Target) {
 	for _, p := range pods {
-		targets = append(targets, n.shopTarget(p, lb.TCP), n.shopTarget(p, lb.UDP))
+		targets = append(targets, n.shopTarget(p, l4.TCP), n.shopTarget(p, l4.UDP))
 	}
 	return targets
 }

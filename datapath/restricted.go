@@ -6,6 +6,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -35,9 +36,9 @@ func (n natTable) forget(selects Selector) (err error) {
 		if (!outside && key.Cluster != uint8(bpfNatSpaceNAT_POD_REQUESTS)) || entry.has(bpfNatStateNAT_OWN) {
 			continue
 		}
-		frontend := lb.FrontendKey{Address: key.Dst.addr(), Port: toBE16(key.Dport), Protocol: lb.TCP, Outside: outside}
+		frontend := lb.FrontendKey{Address: key.Dst.addr(), Port: toBE16(key.Dport), Protocol: l4.TCP, Outside: outside}
 		if key.Protocol == unix.IPPROTO_UDP {
-			frontend.Protocol = lb.UDP
+			frontend.Protocol = l4.UDP
 		}
 		if !selects(frontend, entry.To.destination()) {
 			continue

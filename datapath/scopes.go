@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // Export is something that a peer with a scope may reach: the pods of an
@@ -22,8 +22,8 @@ type Export struct {
 func ExportPods(n identity.Number) Export { return Export{number: uint16(n)} }
 
 // ExportPort returns the Export for a port of this node.
-func ExportPort(protocol lb.Protocol, port uint16) Export {
-	if protocol == lb.UDP {
+func ExportPort(protocol l4.Protocol, port uint16) Export {
+	if protocol == l4.UDP {
 		return Export{unix.IPPROTO_UDP, port}
 	}
 	return Export{unix.IPPROTO_TCP, port}

@@ -10,6 +10,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -27,7 +28,7 @@ func exportSet(exports ...datapath.Export) datapath.Exports {
 }
 
 func exportPort(port uint16) []datapath.Export {
-	return []datapath.Export{datapath.ExportPort(lb.TCP, port), datapath.ExportPort(lb.UDP, port)}
+	return []datapath.Export{datapath.ExportPort(l4.TCP, port), datapath.ExportPort(l4.UDP, port)}
 }
 
 func TestScopeHidesPods(t *testing.T) {
@@ -111,11 +112,11 @@ func TestScopeSteersHiddenClients(t *testing.T) {
 		hidden.stays(t, path+", with the peer first", local)
 
 		home.openShop(lb.AffinityNone, trusted)
-		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			must(t, home.dp.Targets().Delete(t.Context(), home.shopTarget(local, protocol)))
 		}
 		hidden.stays(t, path+", without a local backend", trusted)
-		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			must(t, home.dp.Targets().Delete(t.Context(), home.shopTarget(trusted, protocol)))
 		}
 		home.dropsSYN(t, path+", with only the peer's", hidden.ns, home.shop(), datapath.DropScopeSource)

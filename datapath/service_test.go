@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/datapath"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -38,11 +39,11 @@ func (n *node) udp() string {
 	return "udp4"
 }
 
-func shopPort(p lb.Protocol) lb.PortKey {
+func shopPort(p l4.Protocol) lb.PortKey {
 	return lb.PortKey{Service: lb.Name{Namespace: "default", Name: "shop"}, Port: "http", Protocol: p}
 }
 
-func shopFrontend(p lb.Protocol, affinity lb.Affinity) lb.Frontend {
+func shopFrontend(p l4.Protocol, affinity lb.Affinity) lb.Frontend {
 	return lb.Frontend{
 		Address: shop.Addr(), Port: shop.Port(), Protocol: p,
 		ServicePort: shopPort(p), Cluster: "cluster1", ClusterID: 1, Affinity: affinity,
@@ -50,7 +51,7 @@ func shopFrontend(p lb.Protocol, affinity lb.Affinity) lb.Frontend {
 }
 
 // shopTarget returns the pod as a target on the node.
-func (n *node) shopTarget(p *pod, protocol lb.Protocol) lb.Target {
+func (n *node) shopTarget(p *pod, protocol l4.Protocol) lb.Target {
 	return lb.Target{
 		Port: shopPort(protocol), Address: p.addr(), Number: 7080,
 		Cluster: p.node.row.Cluster, ClusterID: uint8(p.node.row.ClusterID), Node: p.node.row.Name,
@@ -61,7 +62,7 @@ func (n *node) shopTarget(p *pod, protocol lb.Protocol) lb.Target {
 func (n *node) openShop(affinity lb.Affinity, pods ...*pod) {
 	t := n.mesh.t
 	t.Helper()
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		frontend := shopFrontend(protocol, affinity)
 		frontend.Address = n.shop().Addr()
 		must(t, n.dp.Frontends().Update(context.Background(), frontend))
@@ -154,7 +155,7 @@ func TestAffinity(t *testing.T) {
 		} {
 			n.openShop(c.affinity)
 			for _, p := range []*pod{local, remote} {
-				must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(p, lb.TCP)))
+				must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(p, l4.TCP)))
 			}
 			n.openShop(c.affinity, c.targets...)
 			by := client.answers(t, 40) // The chance that one of two gets all is 1 in 2⁴⁰.

@@ -13,6 +13,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -30,7 +31,7 @@ func (n *node) openSticky(pods ...*pod) {
 func (n *node) setSessionAffinity(d time.Duration) {
 	t := n.mesh.t
 	t.Helper()
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		frontend := shopFrontend(protocol, lb.AffinityNone)
 		frontend.Address, frontend.SessionAffinity = n.shop().Addr(), uint32(d.Seconds())
 		must(t, n.dp.Frontends().Update(t.Context(), frontend))
@@ -197,9 +198,9 @@ func TestNumberOfABackendThatHasGone(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	n, client, local, remote := newShop(t)
 	n.openSticky(local)
-	other := shopFrontend(lb.TCP, lb.AffinityNone)
+	other := shopFrontend(l4.TCP, lb.AffinityNone)
 	other.Port, other.ServicePort.Port = 81, "other"
-	target := n.shopTarget(remote, lb.TCP)
+	target := n.shopTarget(remote, l4.TCP)
 	target.Port = other.ServicePort
 	must(t, n.dp.Frontends().Update(t.Context(), other))
 	must(t, n.dp.Targets().Update(t.Context(), target))
@@ -222,14 +223,14 @@ func TestNodeLocalPortIsAServiceOfItsOwn(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, local, remote := newShopOf(t, opts)
 		n.openShop(lb.AffinityNone, local, remote)
-		frontend := shopFrontend(lb.TCP, lb.AffinityNone)
+		frontend := shopFrontend(l4.TCP, lb.AffinityNone)
 		frontend.Address, frontend.Port, frontend.ServicePort.NodeLocal = n.shop().Addr(), 82, true
 		must(t, n.dp.Frontends().Update(t.Context(), frontend))
 		at := netip.AddrPortFrom(n.shop().Addr(), 82)
 		if _, err := client.ns.dial(t, "tcp", at); !errors.Is(err, unix.ECONNREFUSED) {
 			t.Errorf("connecting gives %v, want %v", err, unix.ECONNREFUSED)
 		}
-		target := n.shopTarget(local, lb.TCP)
+		target := n.shopTarget(local, l4.TCP)
 		target.Port.NodeLocal = true
 		must(t, n.dp.Targets().Update(t.Context(), target))
 		for range 40 {
@@ -250,7 +251,7 @@ func TestNodeLocalPortIsAServiceOfItsOwn(t *testing.T) {
 func TestFrontendsForPacketsAreNotForSockets(t *testing.T) {
 	m := newMesh(t, options{}, 1)
 	n, frontends := m.nodes[0], m.nodes[0].dp.Frontends()
-	inside := shopFrontend(lb.TCP, lb.AffinityNone)
+	inside := shopFrontend(l4.TCP, lb.AffinityNone)
 	outside := inside
 	outside.Outside, outside.ServicePort.NodeLocal = true, true
 	for i, step := range []struct {

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"causeway/datapath"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -12,7 +13,7 @@ import (
 func (n *node) restrict(at netip.AddrPort, ranges ...netip.Prefix) {
 	t := n.mesh.t
 	t.Helper()
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := n.outsideFrontend(at, protocol, false)
 		f.Sources = lb.NewSources(ranges)
 		must(t, n.dp.Frontends().Update(t.Context(), f))

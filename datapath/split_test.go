@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -35,7 +36,7 @@ func ordered(ids ...uint8) *lb.Split {
 
 // setSplit applies a split to the shop's socket frontends.
 func (n *node) setSplit(split *lb.Split, sessionSeconds uint32) {
-	for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := shopFrontend(protocol, lb.AffinityNone)
 		f.Address, f.Split, f.SessionAffinity = n.shop().Addr(), split, sessionSeconds
 		must(n.mesh.t, n.dp.Frontends().Update(n.mesh.t.Context(), f))
@@ -137,7 +138,7 @@ func TestSplitFromOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	n, client, here, there := newOutsideShop(t, options{})
 	for _, maglev := range []bool{false, true} {
-		for _, protocol := range []lb.Protocol{lb.TCP, lb.UDP} {
+		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			f := n.outsideFrontend(n.nodePort(), protocol, false)
 			f.Split, f.Maglev = weighted(1, 9), maglev
 			must(t, n.dp.Frontends().Update(t.Context(), f))
@@ -155,7 +156,7 @@ func TestSplitFromOutside(t *testing.T) {
 func TestUDPFlowFromOutsideFailsBack(t *testing.T) {
 	t.Parallel()
 	n, client, here, there := newOutsideShop(t, options{})
-	f := n.outsideFrontend(n.nodePort(), lb.UDP, false)
+	f := n.outsideFrontend(n.nodePort(), l4.UDP, false)
 	f.Split = ordered(2, 1)
 	must(t, n.dp.Frontends().Update(t.Context(), f))
 	first, flow := client.ask(t, "udp", n.nodePort())
@@ -205,14 +206,14 @@ func TestMaglev(t *testing.T) {
 		port := uint16(nodePort)
 		round := func(n *node, sessionSeconds uint32) []netip.Addr {
 			port++
-			f := n.outsideFrontend(netip.AddrPortFrom(n.row.Address, port), lb.UDP, false)
+			f := n.outsideFrontend(netip.AddrPortFrom(n.row.Address, port), l4.UDP, false)
 			f.Maglev, f.SessionAffinity = true, sessionSeconds
 			must(t, n.dp.Frontends().Update(t.Context(), f))
 			return client.askFrom(t, netip.AddrPortFrom(f.Address, f.Port))
 		}
 		for i := range pods {
-			must(t, a.dp.Targets().Update(t.Context(), a.shopTarget(pods[i], lb.UDP)))
-			must(t, b.dp.Targets().Update(t.Context(), b.shopTarget(pods[len(pods)-1-i], lb.UDP)))
+			must(t, a.dp.Targets().Update(t.Context(), a.shopTarget(pods[i], l4.UDP)))
+			must(t, b.dp.Targets().Update(t.Context(), b.shopTarget(pods[len(pods)-1-i], l4.UDP)))
 		}
 		before := round(a, 0)
 		if !slices.Equal(before, round(b, 0)) {
@@ -240,7 +241,7 @@ func TestMaglev(t *testing.T) {
 		}
 
 		// This frontend predates the change, so only the delayed rebuild can update its table.
-		f := a.outsideFrontend(netip.AddrPortFrom(a.row.Address, nodePort), lb.TCP, false)
+		f := a.outsideFrontend(netip.AddrPortFrom(a.row.Address, nodePort), l4.TCP, false)
 		f.Maglev = true
 		must(t, a.dp.Frontends().Update(t.Context(), f))
 		a.setOutsideTarget(pods[1], false)

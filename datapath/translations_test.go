@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -46,7 +47,7 @@ func TestSocketsOutliveTheirCachedTranslations(t *testing.T) {
 		defer udp.Close()
 
 		// One socket sends to more backends than it can remember, and the latest reply.
-		unconnected, target := client.listenUDP(t, 40000), n.shopTarget(server, lb.UDP)
+		unconnected, target := client.listenUDP(t, 40000), n.shopTarget(server, l4.UDP)
 		var backends []*net.UDPConn
 		for port := range uint16(130) {
 			must(t, n.dp.Targets().Delete(t.Context(), target))

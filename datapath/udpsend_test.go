@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -201,7 +202,7 @@ func TestUnconnectedSocketKeepsItsBackend(t *testing.T) {
 			{"an order prefers the other", func() { n.setSplit(ordered(1, 2), 0) }, local},
 			{"its weight is tiny", func() { n.setSplit(weighted(1, 1_000_000), 0) }, local},
 			{"its weight is 0", func() { n.setSplit(weighted(0, 1), 0) }, remote},
-			{"it is removed", func() { must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(remote, lb.UDP))) }, local},
+			{"it is removed", func() { must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(remote, l4.UDP))) }, local},
 			{"another agent has started", func() { n.restart(); n.openShop(lb.AffinityRemote, local, remote) }, local},
 		} {
 			step.do()
@@ -310,7 +311,7 @@ func TestHostStandInsInOtherMeshes(t *testing.T) {
 
 		for i, backend := range backends {
 			service := netip.AddrPortFrom(shop.Addr(), 100+uint16(i))
-			f := shopFrontend(lb.UDP, lb.AffinityNone)
+			f := shopFrontend(l4.UDP, lb.AffinityNone)
 			f.Address, f.Port, f.ServicePort.Port = service.Addr(), service.Port(), service.String()
 			must(t, n.dp.Frontends().Update(t.Context(), f))
 			must(t, n.dp.Targets().Update(t.Context(), lb.Target{

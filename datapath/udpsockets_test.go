@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -101,7 +102,7 @@ func TestConnectedUDPSocketsGetAnotherBackend(t *testing.T) {
 				n.ns.connectUDP(t, "process of the node", family, n.shop()))
 		}
 		direct := client.ns.connectUDP(t, "pod", families[len(families)-1], netip.AddrPortFrom(local.addr(), 7080))
-		deleteLocal := func() { must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, lb.UDP))) }
+		deleteLocal := func() { must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, l4.UDP))) }
 
 		for _, step := range []struct {
 			what  string
@@ -114,7 +115,7 @@ func TestConnectedUDPSocketsGetAnotherBackend(t *testing.T) {
 			{"the second one's node is dead", func() { n.openShop(lb.AffinityNone, local); n.setQuarantine(true, remote) }, true, local},
 			{"all nodes are dead", func() { n.setQuarantine(true, local) }, false, local},
 			{"the last backend is gone", func() {
-				must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(remote, lb.UDP)))
+				must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(remote, l4.UDP)))
 				deleteLocal()
 			}, false, nil},
 			{"there is one again, and another agent", func() { n.restart(); n.openShop(lb.AffinityNone, remote) }, true, remote},
@@ -180,7 +181,7 @@ func TestInheritedUDPSocketsGetAnotherBackend(t *testing.T) {
 	s.closeAfterHandoff(t)
 
 	n.openShop(lb.AffinityNone, remote)
-	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, lb.UDP)))
+	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, l4.UDP)))
 	n.reconnect(t)
 	_, err = begin.Write([]byte("\n"))
 	must(t, err)
@@ -207,7 +208,7 @@ func TestUDPSocketThatNobodyHasIsEnded(t *testing.T) {
 	s.closeAfterHandoff(t)
 
 	n.openShop(lb.AffinityNone, remote)
-	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, lb.UDP)))
+	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, l4.UDP)))
 	lost, err := n.dp.UDPSockets().Lost()
 	must(t, err)
 	if err := n.dp.UDPSockets().Reconnect(lost); len(lost) != 1 || err == nil {
@@ -237,7 +238,7 @@ func TestClosedUDPSocketsAreForgotten(t *testing.T) {
 		must(t, conn.(*net.UDPConn).Close())
 	}
 	n.openShop(lb.AffinityNone, remote)
-	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, lb.UDP)))
+	must(t, n.dp.Targets().Delete(t.Context(), n.shopTarget(local, l4.UDP)))
 	lost, err := n.dp.UDPSockets().Lost()
 	if err != nil || len(lost) != 0 {
 		t.Errorf("%d closed sockets are still known, %v", len(lost), err)

@@ -16,6 +16,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 	"causeway/testbed/neighbours"
@@ -322,7 +323,7 @@ func TestRepliesDuringAHandover(t *testing.T) {
 
 		var services []netip.AddrPort
 		for port := range uint16(2) {
-			f := shopFrontend(lb.UDP, lb.AffinityNone)
+			f := shopFrontend(l4.UDP, lb.AffinityNone)
 			f.Address, f.Port, f.ServicePort.Port = vip, 100+port, fmt.Sprint(port)
 			must(t, east.dp.Frontends().Update(t.Context(), f))
 			must(t, east.dp.Targets().Update(t.Context(), lb.Target{

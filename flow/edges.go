@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/lb"
+	"causeway/lb/outcome"
 )
 
 // MaxWindow is how far back a graph reaches.
@@ -116,7 +117,7 @@ var edgeSeed = maphash.MakeSeed()
 
 // tallyOf returns what a record adds to its edge. Bytes come from connections
 // only, because a request's bytes are part of a connection's.
-func tallyOf(r *Record, failure Failure) (t Tally) {
+func tallyOf(r *Record, failure outcome.Failure) (t Tally) {
 	if failure != "" && !r.Relayed() {
 		t.Failures.Add(failure, 1)
 	}
@@ -125,7 +126,7 @@ func tallyOf(r *Record, failure Failure) (t Tally) {
 		if r.Request.Status == statusSwitchingProtocols {
 			t.Latency = 0 // It is the lifetime of a WebSocket.
 		}
-		if failure != "" && failure != FailureDenied {
+		if failure != "" && failure != outcome.FailureDenied {
 			t.Errors = 1
 		}
 	}
@@ -167,7 +168,7 @@ func (e End) Host() string {
 	return ""
 }
 
-func (t *edgeTable) add(r *Record, failure Failure, now time.Time) {
+func (t *edgeTable) add(r *Record, failure outcome.Failure, now time.Time) {
 	tally := tallyOf(r, failure)
 	if tally == (Tally{}) {
 		return

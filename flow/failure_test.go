@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/lb"
+	"causeway/lb/outcome"
 	"causeway/testbed/bubble"
 )
 
@@ -31,37 +32,37 @@ func TestRecordFailure(t *testing.T) {
 	overdue.Overdue = true
 	for name, c := range map[string]struct {
 		record Record
-		want   Failure
+		want   outcome.Failure
 	}{
 		"SYN":                  {tcp(Opened, tcpSYN, 0), ""},
-		"refused":              {tcp(Reset, tcpSYN, tcpRST|tcpACK), FailureRefused},
+		"refused":              {tcp(Reset, tcpSYN, tcpRST|tcpACK), outcome.FailureRefused},
 		"after the refusal":    {tcp(Updated, tcpSYN, tcpRST|tcpACK), ""},
-		"unanswered":           {tcp(Updated, tcpSYN, 0), FailureUnanswered},
+		"unanswered":           {tcp(Updated, tcpSYN, 0), outcome.FailureUnanswered},
 		"reported before":      {overdue, ""},
 		"replies bypass us":    {tcp(Updated, handshake, 0), ""},
-		"reset by the server":  {tcp(Reset, handshake, handshake|tcpRST), FailureReset},
+		"reset by the server":  {tcp(Reset, handshake, handshake|tcpRST), outcome.FailureReset},
 		"reset by the client":  {tcp(Reset, handshake|tcpRST, handshake), ""},
 		"reset after a close":  {tcp(Reset, handshake|tcpFIN, handshake|tcpRST), ""},
 		"stray packet":         {tcp(Reset, tcpACK, tcpRST), ""},
-		"denied":               {Record{Kind: KindPolicy, Verdict: Dropped}, FailureDenied},
+		"denied":               {Record{Kind: KindPolicy, Verdict: Dropped}, outcome.FailureDenied},
 		"audited":              {Record{Kind: KindPolicy, Verdict: Audited}, ""},
-		"no backend":           {Record{Kind: KindDrop, Verdict: Dropped, Reason: "service has no backend"}, FailureNoBackend},
+		"no backend":           {Record{Kind: KindDrop, Verdict: Dropped, Reason: "service has no backend"}, outcome.FailureNoBackend},
 		"path MTU discovery":   {Record{Kind: KindDrop, Verdict: Dropped, Reason: "larger than the way's MTU"}, ""},
-		"other drop":           {Record{Kind: KindDrop, Verdict: Dropped, Reason: "no such node"}, FailureDropped},
-		"DNS timeout":          {Record{Kind: KindDNS, DNS: &DNS{}}, FailureUnanswered},
+		"other drop":           {Record{Kind: KindDrop, Verdict: Dropped, Reason: "no such node"}, outcome.FailureDropped},
+		"DNS timeout":          {Record{Kind: KindDNS, DNS: &DNS{}}, outcome.FailureUnanswered},
 		"NXDOMAIN":             {Record{Kind: KindDNS, DNS: &DNS{RCode: "NXDOMAIN"}}, ""},
 		"404":                  {response(404, ""), ""},
 		"redirect":             {response(302, "redirect"), ""},
 		"slow upload":          {response(408, "body timeout"), ""},
-		"503":                  {response(503, "connect failed"), FailureHTTP},
-		"503 without backends": {response(503, "no backend"), FailureNoBackend},
-		"backend died":         {response(200, "backend closed early"), FailureTruncated},
-		"client gave up":       {response(0, "client gone"), FailureAbandoned},
+		"503":                  {response(503, "connect failed"), outcome.FailureHTTP},
+		"503 without backends": {response(503, "no backend"), outcome.FailureNoBackend},
+		"backend died":         {response(200, "backend closed early"), outcome.FailureTruncated},
+		"client gave up":       {response(0, "client gone"), outcome.FailureAbandoned},
 		"client ended watch":   {response(499, "client gone"), ""},
-		"body stalled":         {response(200, "backend stalled"), FailureTruncated},
+		"body stalled":         {response(200, "backend stalled"), outcome.FailureTruncated},
 		"client ended stream":  {response(200, "client gone"), ""},
 		"NOT_FOUND":            {call(5, ""), ""},
-		"UNAVAILABLE":          {call(14, ""), FailureGRPC},
+		"UNAVAILABLE":          {call(14, ""), outcome.FailureGRPC},
 		"canceled stream":      {call(2, "client gone"), ""},
 	} {
 		if got := c.record.Failure(); got != c.want {
@@ -77,12 +78,12 @@ func TestConnectionFailure(t *testing.T) {
 	silent := changed(sent(4, Updated), flags(tcpSYN, 0))
 	for name, c := range map[string]struct {
 		records []*Record
-		want    Failure
+		want    outcome.Failure
 	}{
-		"denied at the backend": {[]*Record{changed(received(1, ""), denied), silent}, FailureDenied},
-		"lost":                  {[]*Record{silent}, FailureUnanswered},
+		"denied at the backend": {[]*Record{changed(received(1, ""), denied), silent}, outcome.FailureDenied},
+		"lost":                  {[]*Record{silent}, outcome.FailureUnanswered},
 		"answered late":         {[]*Record{silent, changed(sent(7, Established), flags(tcpSYN, handshake))}, ""},
-		"refused":               {[]*Record{changed(sent(1, Reset), flags(tcpSYN, tcpRST))}, FailureRefused},
+		"refused":               {[]*Record{changed(sent(1, Reset), flags(tcpSYN, tcpRST))}, outcome.FailureRefused},
 	} {
 		if all := Join(append([]*Record{sent(1, Opened)}, c.records...), nil, at(10)); len(all) != 1 ||
 			all[0].Failure() != c.want {
@@ -196,7 +197,7 @@ func respond(s *Store, statuses ...int) {
 	}
 }
 
-var failed = []Filter{{Failures: []Failure{AnyFailure}}}
+var failed = []Filter{{Failures: []outcome.Failure{outcome.AnyFailure}}}
 
 func TestSuccessesDoNotEvictFailures(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {

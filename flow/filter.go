@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"causeway/lb"
+	"causeway/lb/outcome"
 )
 
 type condition = func(*Record) bool
@@ -270,9 +271,9 @@ func byTraceID(id string) (condition, error) {
 	return func(r *Record) bool { return r.Request != nil && strings.EqualFold(r.Request.TraceID, id) }, nil
 }
 
-func byFailure(kind Failure) (condition, error) {
-	if kind != AnyFailure && !slices.Contains(failureKinds[:], kind) {
-		return nil, fmt.Errorf("want %s or one of %v", AnyFailure, failureKinds)
+func byFailure(kind outcome.Failure) (condition, error) {
+	if kind != outcome.AnyFailure && !slices.Contains(failureKinds[:], kind) {
+		return nil, fmt.Errorf("want %s or one of %v", outcome.AnyFailure, failureKinds)
 	}
 	return func(r *Record) bool { return r.Failure().Matches(kind) }, nil
 }

@@ -3,6 +3,8 @@ package flow
 import (
 	"context"
 	"time"
+
+	"causeway/lb/outcome"
 )
 
 // Observer reads the flows of one node, or of several. A node's buffer, the
@@ -74,7 +76,7 @@ type Filter struct {
 	Queries  []string `json:"queries,omitempty"`
 	TraceIDs []string `json:"traceIDs,omitempty"`
 	// Failures are kinds of [Record.Failure], or [AnyFailure].
-	Failures []Failure `json:"failures,omitempty"`
+	Failures []outcome.Failure `json:"failures,omitempty"`
 	// Routes are a request's Route or Parent, as KIND/NAMESPACE/NAME.
 	Routes []string `json:"routes,omitempty"`
 }

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // SeriesStep is the time that one [Point] covers.
@@ -49,7 +49,7 @@ func (p Point) Attempts() uint64 { return max(p.Connections+p.Requests, p.Failur
 // CheckService rejects a name that is not NAMESPACE/NAME. Its error wraps [ErrInvalid].
 func CheckService(service string) error {
 	namespace, name, _ := strings.Cut(service, "/")
-	if lb.CheckName("namespace", namespace) != nil || name == "" || len(name) > maxServiceName {
+	if validate.Name("namespace", namespace) != nil || name == "" || len(name) > maxServiceName {
 		return fmt.Errorf("%w: service %.80q: want NAMESPACE/NAME", ErrInvalid, service)
 	}
 	return nil

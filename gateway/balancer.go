@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 // maxAddresses is Gateway API's limit for status.addresses.
@@ -63,7 +63,7 @@ var (
 	portClaims = newTopic[age]("port claims")
 )
 
-func portName(protocol lb.Protocol, number uint16) string {
+func portName(protocol l4.Protocol, number uint16) string {
 	return strconv.Itoa(int(number)) + "/" + string(protocol)
 }
 

@@ -9,9 +9,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/identity"
 	"causeway/internal/routing"
 	"causeway/internal/version"
-	"causeway/lb"
 )
 
 // ConditionEnforced is False, with ReasonBypass, on an object whose access control
@@ -75,12 +75,12 @@ func joinWays(ways ...string) string {
 }
 
 // nodeBypasses has a message, with a node's name, for each way that nodes report.
-var nodeBypasses = map[lb.Bypass]string{
-	lb.BypassSidecars: "pods with a sidecar, as on node %s, may connect to the backends directly: " +
+var nodeBypasses = map[identity.Bypass]string{
+	identity.BypassSidecars: "pods with a sidecar, as on node %s, may connect to the backends directly: " +
 		"enforce the control in their service mesh too, or exclude the Service from it",
-	lb.BypassIPVS:    "kube-proxy in IPVS mode takes the cluster IP, as on node %s: remove kube-proxy",
-	lb.BypassFailure: "node %s could not block kube-proxy or reset older connections: see its status",
-	lb.BypassUnsupported: "nodes with an unsupported version, such as %s, may not enforce it: " +
+	identity.BypassIPVS:    "kube-proxy in IPVS mode takes the cluster IP, as on node %s: remove kube-proxy",
+	identity.BypassFailure: "node %s could not block kube-proxy or reset older connections: see its status",
+	identity.BypassUnsupported: "nodes with an unsupported version, such as %s, may not enforce it: " +
 		"install " + version.Previous + " there first",
 }
 
@@ -88,7 +88,7 @@ var nodeBypasses = map[lb.Bypass]string{
 // a node.
 const kindBypass = "bypass"
 
-func bypassID(b lb.Bypass, node string) routing.ID {
+func bypassID(b identity.Bypass, node string) routing.ID {
 	return routing.ID{Kind: kindBypass, Namespace: string(b), Name: node}
 }
 
@@ -96,11 +96,11 @@ func bypassID(b lb.Bypass, node string) routing.ID {
 var bypassingNodes = newTopic[string]("nodes with a bypass")
 
 func publishBypass(r *run, id routing.ID) {
-	bypassingNodes.publish(r, bypassID(lb.Bypass(id.Namespace), ""), "", id.Name)
+	bypassingNodes.publish(r, bypassID(identity.Bypass(id.Namespace), ""), "", id.Name)
 }
 
 // SetBypasses records the ways past access controls that are open on a node.
-func (t *Translator) SetBypasses(node string, open []lb.Bypass) {
+func (t *Translator) SetBypasses(node string, open []identity.Bypass) {
 	for b := range nodeBypasses {
 		if slices.Contains(open, b) {
 			t.store(bypassID(b, node), &metav1.PartialObjectMetadata{})

@@ -71,7 +71,7 @@ func TestServicePolicyPrecedesItsServiceAndCoversTheImport(t *testing.T) {
 
 func TestEnforcedFollowsTheNodes(t *testing.T) {
 	c := newCluster(t, standalone, routePolicyOn("p", "Service web http", allowOffice))
-	set := func(want string, open ...lb.Bypass) {
+	set := func(want string, open ...identity.Bypass) {
 		t.Helper()
 		c.translator.SetBypasses("node7", open)
 		c.settle()
@@ -80,10 +80,10 @@ func TestEnforcedFollowsTheNodes(t *testing.T) {
 			t.Errorf("with %v: got %s", open, text)
 		}
 	}
-	set(notEnforced, lb.BypassSidecars)
+	set(notEnforced, identity.BypassSidecars)
 	set(notEnforced, identity.Node{}.AllBypasses()...)
 	set(isEnforced, identity.Node{Release: version.Previous}.AllBypasses()...)
-	set(notEnforced, lb.BypassUnsupported)
+	set(notEnforced, identity.BypassUnsupported)
 	set(isEnforced)
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"causeway/gateway/internal/envoy"
 	"causeway/internal/envoyconfig"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -207,7 +208,7 @@ func (r envoyResolver) Ports(name lb.Name) (ports []envoy.Port, err error) {
 	}
 	s, exists := r.run.refs().service(id)
 	for _, p := range s.ports {
-		if p.protocol == lb.TCP {
+		if p.protocol == l4.TCP {
 			ports = append(ports, envoy.Port{ServicePort: p.ref, Number: p.number})
 		}
 	}
@@ -227,7 +228,7 @@ func (r envoyResolver) Port(name lb.Name, port string) (envoy.Port, error) {
 	if err != nil {
 		return envoy.Port{}, err
 	}
-	found, p := r.run.refs().servicePort(id, intstr.Parse(port), lb.TCP)
+	found, p := r.run.refs().servicePort(id, intstr.Parse(port), l4.TCP)
 	if p != nil {
 		return envoy.Port{}, errors.New(p.message)
 	}

@@ -13,6 +13,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	mcsv1beta1 "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -63,7 +64,7 @@ type destination struct {
 // destination is [resolver.servicePort] for a rule's backend. It follows an
 // ExternalName if allowed, which is called only then, returns true.
 func (r resolver) destination(
-	from, id routing.ID, port intstr.IntOrString, protocol lb.Protocol, allowed func() bool,
+	from, id routing.ID, port intstr.IntOrString, protocol l4.Protocol, allowed func() bool,
 ) (to destination, p *problem) {
 	if s, _ := r.service(id); !s.externalName || !allowed() {
 		to.service = id

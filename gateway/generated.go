@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -93,7 +94,7 @@ var assignments = newView(func(s *corev1.Service) assignment {
 		}
 	}
 	for _, p := range s.Spec.Ports {
-		a.nodePorts[portName(cmp.Or(lb.Protocol(p.Protocol), lb.TCP), uint16(p.Port))] = uint16(p.NodePort)
+		a.nodePorts[portName(cmp.Or(l4.Protocol(p.Protocol), l4.TCP), uint16(p.Port))] = uint16(p.NodePort)
 	}
 	if s.Spec.Type != corev1.ServiceTypeLoadBalancer {
 		return a
@@ -242,7 +243,7 @@ func (b *balancerRequest) describeLoadBalancer(s *corev1.Service) {
 
 // sharesPort reports whether a port number is used for both TCP and UDP.
 func (b *balancerRequest) sharesPort() bool {
-	protocols := map[uint16]lb.Protocol{}
+	protocols := map[uint16]l4.Protocol{}
 	for _, p := range b.ports {
 		if other, seen := protocols[p.Number]; seen && other != p.Protocol {
 			return true

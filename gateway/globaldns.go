@@ -11,8 +11,8 @@ import (
 
 	"causeway/internal/globaldns"
 	"causeway/internal/globaldns/declare"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 // nameRequests has each task's requests for global DNS names, under the zero ID.
@@ -124,7 +124,7 @@ func (r *run) gatewayPort(id routing.ID) (port uint16) {
 		return 0
 	}
 	for _, p := range row.Gateway.Ports {
-		if p.Protocol == lb.TCP && (port == 0 || p.Number == ingressHTTPS.Port) {
+		if p.Protocol == l4.TCP && (port == 0 || p.Number == ingressHTTPS.Port) {
 			port = p.Number
 		}
 	}

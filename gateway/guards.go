@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"causeway/internal/routing"
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -14,7 +15,7 @@ func (r *run) guard(id routing.ID) { guardedServices.publish(r, id, "", struct{}
 // publishGuard publishes the row that keeps new ports closed; see [routing.Guard].
 func publishGuard(r *run, id routing.ID) {
 	name := lb.Name{Namespace: id.Namespace, Name: id.Name}
-	if lb.CheckName("namespace", id.Namespace) != nil || lb.CheckName("name", id.Name) != nil {
+	if validate.Name("namespace", id.Namespace) != nil || validate.Name("name", id.Name) != nil {
 		return // No such Service can exist.
 	}
 	row := &routing.Route{ID: id}

@@ -13,6 +13,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"causeway/gateway/internal/ingress"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -242,7 +243,7 @@ func (r ingressResolver) Import(name lb.Name) routing.Backend {
 }
 
 func (r ingressResolver) resolve(id routing.ID, wanted intstr.IntOrString) routing.Backend {
-	port, p := r.run.refs().destination(r.ingress, id, wanted, lb.TCP, func() bool { return r.externalNames })
+	port, p := r.run.refs().destination(r.ingress, id, wanted, l4.TCP, func() bool { return r.externalNames })
 	if p != nil {
 		return routing.Backend{Service: lb.Name{Namespace: id.Namespace, Name: id.Name}, Port: wanted.String(), Invalid: p.message}
 	}

@@ -13,8 +13,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 
 	"causeway/gateway/internal/ingress"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 // The listeners of an Ingress load balancer.
@@ -84,7 +84,7 @@ func requestShared(r *run, id routing.ID) {
 		err = fmt.Errorf("%s: %w", id, err)
 	}
 	b.age, b.namespace = age{slices.Min(sharedUsers.all(r, id, "")), id}, r.cfg.Namespace
-	b.ports = []routing.Port{{Protocol: lb.TCP, Number: ingressHTTP.Port}, {Protocol: lb.TCP, Number: ingressHTTPS.Port}}
+	b.ports = []routing.Port{{Protocol: l4.TCP, Number: ingressHTTP.Port}, {Protocol: l4.TCP, Number: ingressHTTPS.Port}}
 	b.publishForIngress(r, []routing.Listener{ingressHTTP, class.httpsListener(r)}, cmp.Or(err, class.check()))
 }
 
@@ -136,7 +136,7 @@ func (t *ingressTask) requestDedicated(className string) {
 		if l.Protocol == routing.HTTPS {
 			nodePort = want.HTTPSNodePort
 		}
-		b.ports = append(b.ports, routing.Port{Protocol: lb.TCP, Number: l.Port, NodePort: nodePort})
+		b.ports = append(b.ports, routing.Port{Protocol: l4.TCP, Number: l.Port, NodePort: nodePort})
 	}
 	b.publishForIngress(t.run, listeners, cmp.Or(err, class.check()))
 }
@@ -147,7 +147,7 @@ func (r *run) ingressListeners(id routing.ID) (served []routing.Listener, proble
 	want, _ := ingressBalancers.one(r, id, "")
 	got, _ := balancers.one(r, id, "")
 	for _, l := range want.listeners {
-		if why := got.unavailable[portName(lb.TCP, l.Port)]; why != "" {
+		if why := got.unavailable[portName(l4.TCP, l.Port)]; why != "" {
 			problems = append(problems, why)
 		} else {
 			served = append(served, l)

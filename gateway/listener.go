@@ -9,9 +9,9 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/unknownfields"
-	"causeway/lb"
 )
 
 // listener is a listener of a Gateway or ListenerSet. Each stage adds to a copy.
@@ -46,11 +46,11 @@ var routeKinds = map[routing.Protocol][]string{
 	routing.UDP:   {routing.KindUDPRoute},
 }
 
-func (l *listener) transport() lb.Protocol {
+func (l *listener) transport() l4.Protocol {
 	if l.Protocol == routing.UDP {
-		return lb.UDP
+		return l4.UDP
 	}
-	return lb.TCP
+	return l4.TCP
 }
 
 func (l *listener) port() routing.Port { return routing.Port{Protocol: l.transport(), Number: l.Port} }

@@ -7,9 +7,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/l4"
 	"causeway/internal/ports"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 var (
@@ -26,7 +26,7 @@ func (r *run) isNodeAddress(a netip.Addr) bool {
 // reservedPort returns what uses a port on nodes by default, or "". A listener
 // would take that traffic away, and could cut the node off.
 func reservedPort(p routing.Port, standalone bool) string {
-	n, tcp := p.Number, p.Protocol == lb.TCP
+	n, tcp := p.Number, p.Protocol == l4.TCP
 	switch {
 	case tcp && n == 22:
 		return "SSH"

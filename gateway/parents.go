@@ -7,6 +7,7 @@ import (
 
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/unknownfields"
 	"causeway/lb"
@@ -174,7 +175,7 @@ func (a *attachment) toService(r *run, route, to routing.ID) *problem {
 	for _, p := range s.ports {
 		// A route for the whole Service leaves out ports that are known not to be HTTP.
 		opaque := a.ref.Port == nil && a.ref.SectionName == nil && lb.ParseAppProtocol(cmp.Or(p.appProtocol, p.name)) == lb.AppTCP
-		if p.protocol != lb.TCP || opaque || !a.selects(p.name, p.number) {
+		if p.protocol != l4.TCP || opaque || !a.selects(p.name, p.number) {
 			continue
 		}
 		attached := routing.Parent{Service: p.ref}

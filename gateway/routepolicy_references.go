@@ -17,6 +17,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	mcsv1beta1 "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/l4"
 	"causeway/internal/routepolicy"
 	"causeway/internal/routing"
 	"causeway/lb"
@@ -151,7 +152,7 @@ func (b *policyBuilder) service(ref reference, number int32, tls *routing.Backen
 			policyUses.publish(b.run, policyUse(ref.ID, ancestor), "", struct{}{})
 		}
 	}
-	port, p := b.run.refs().servicePort(ref.ID, intstr.FromInt32(number), lb.TCP)
+	port, p := b.run.refs().servicePort(ref.ID, intstr.FromInt32(number), l4.TCP)
 	if p != nil {
 		return fail(p)
 	}

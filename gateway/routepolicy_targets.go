@@ -8,6 +8,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"causeway/gateway/internal/ingress"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -217,5 +218,5 @@ func (r *run) policyService(id routing.ID) (o Object, s, imported service) {
 
 // mayBeHTTP is false for a port that is known to carry something else, such as TLS.
 func (p servicePort) mayBeHTTP() bool {
-	return p.protocol == lb.TCP && lb.ParseAppProtocol(cmp.Or(p.appProtocol, p.name)) != lb.AppTCP
+	return p.protocol == l4.TCP && lb.ParseAppProtocol(cmp.Or(p.appProtocol, p.name)) != lb.AppTCP
 }

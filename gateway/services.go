@@ -10,6 +10,7 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	mcsv1beta1 "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -26,7 +27,7 @@ type servicePort struct {
 	ref      routing.ServicePort
 	name     string
 	number   int32
-	protocol lb.Protocol
+	protocol l4.Protocol
 	// appProtocol is as in the manifest: see [lb.ParseAppProtocol].
 	appProtocol string
 }
@@ -34,7 +35,7 @@ type servicePort struct {
 func newServicePort(of lb.Name, name string, number int32, protocol corev1.Protocol, app *string) servicePort {
 	return servicePort{
 		ref:  routing.ServicePort{Service: of, Port: cmp.Or(name, strconv.Itoa(int(number)))},
-		name: name, number: number, protocol: cmp.Or(lb.Protocol(protocol), lb.TCP), appProtocol: valueOr(app, ""),
+		name: name, number: number, protocol: cmp.Or(l4.Protocol(protocol), l4.TCP), appProtocol: valueOr(app, ""),
 	}
 }
 
@@ -65,7 +66,7 @@ func (r resolver) service(id routing.ID) (service, bool) {
 }
 
 // servicePort finds a port of a Service or ServiceImport by number or name.
-func (r resolver) servicePort(id routing.ID, port intstr.IntOrString, protocol lb.Protocol) (servicePort, *problem) {
+func (r resolver) servicePort(id routing.ID, port intstr.IntOrString, protocol l4.Protocol) (servicePort, *problem) {
 	s, exists := r.service(id)
 	switch {
 	case !exists:

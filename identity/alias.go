@@ -5,8 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
-
-	"causeway/lb"
 )
 
 // Alias maps a peer's CIDR to a local substitute, because it overlaps a CIDR of
@@ -153,7 +151,7 @@ func CheckAliasPool(pool []netip.Prefix) error {
 			// A pool may be wider than the CIDRs that it aliases.
 			first = netip.PrefixFrom(p.Addr(), max(p.Bits(), widestIPv6))
 		}
-		reserved := p == p.Masked() && containsPrefix([]netip.Prefix{lb.AliasCIDR}, p)
+		reserved := p == p.Masked() && containsPrefix([]netip.Prefix{AliasCIDR}, p)
 		if err := checkPrefix(first); err != nil && !reserved {
 			return err
 		}

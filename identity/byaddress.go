@@ -3,8 +3,6 @@ package identity
 import (
 	"net/netip"
 	"slices"
-
-	"causeway/lb"
 )
 
 // A cluster is routed by address if its nodes have no pod CIDRs: its CNI plugin
@@ -57,7 +55,7 @@ func rangeBits(a netip.Addr, existing int) int {
 	switch {
 	case a.Is6():
 		return 48
-	case existing < 8 && !containsAddr(lb.ForwarderCIDRs, a):
+	case existing < 8 && !containsAddr(ForwarderCIDRs, a):
 		return 16
 	case existing < 64:
 		return 20

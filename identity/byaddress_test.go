@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 func cidrs(text string) (all []netip.Prefix) {
@@ -190,7 +190,7 @@ func TestNodeLabel(t *testing.T) {
 		"node1", "ip-10-0-1-2.ec2.internal", "ip-10-0-1-2.eu-west-1.compute.internal", strings.Repeat("a", 200), strings.Repeat("a", 201),
 	} {
 		label := NodeLabel(name)
-		if err := lb.CheckName("node", label); err != nil || seen[label] || NodeLabel(label) != label ||
+		if err := validate.Name("node", label); err != nil || seen[label] || NodeLabel(label) != label ||
 			label[:5] != name[:5] {
 			t.Errorf("%s became %s: %v", name, label, err)
 		}

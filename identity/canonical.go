@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"causeway/internal/canonjson"
-	"causeway/lb"
+	"causeway/internal/codec"
 )
 
 // unmarshalAddress is lb.Unmarshal with a fast path. Addresses are most of a
@@ -14,14 +14,14 @@ func unmarshalAddress(value []byte) (storedAddress, error) {
 		return s, nil
 	}
 	var s storedAddress
-	err := lb.Unmarshal(value, &s)
+	err := codec.Unmarshal(value, &s)
 	return s, err
 }
 
 // canonicalAddress parses the output of EncodeAddress, unless it has escapes or is a
 // forwarder's. It returns false for all other input, valid or not.
 func canonicalAddress(value []byte) (s storedAddress, ok bool) {
-	if len(value) > lb.MaxValue {
+	if len(value) > codec.MaxValue {
 		return s, false
 	}
 	r := canonjson.Reader(value)
@@ -42,13 +42,13 @@ func unmarshalIdentity(value []byte) (storedIdentity, error) {
 		return s, nil
 	}
 	var s storedIdentity
-	err := lb.Unmarshal(value, &s)
+	err := codec.Unmarshal(value, &s)
 	return s, err
 }
 
 // canonicalIdentity is canonicalAddress for an identity with labels.
 func canonicalIdentity(value []byte) (s storedIdentity, ok bool) {
-	if len(value) > lb.MaxValue {
+	if len(value) > codec.MaxValue {
 		return s, false
 	}
 	r := canonjson.Reader(value)

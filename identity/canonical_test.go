@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/lb"
+	"causeway/internal/codec"
 )
 
 func fullAddressValue() []byte {
@@ -24,7 +24,7 @@ func checkCanonical(t *testing.T, value []byte) {
 		return
 	}
 	var want storedAddress
-	if err := lb.Unmarshal(value, &want); err != nil || got != want {
+	if err := codec.Unmarshal(value, &want); err != nil || got != want {
 		t.Errorf("%q is read as %+v; as JSON it is %+v, error %v", value, got, want, err)
 	}
 }
@@ -54,7 +54,7 @@ func TestCanonicalIdentityMatchesJSON(t *testing.T) {
 	check := func(value []byte) {
 		if got, ok := canonicalIdentity(value); ok {
 			var want storedIdentity
-			if err := lb.Unmarshal(value, &want); err != nil || !reflect.DeepEqual(got, want) {
+			if err := codec.Unmarshal(value, &want); err != nil || !reflect.DeepEqual(got, want) {
 				t.Fatalf("%q is read as %+v; as JSON it is %+v, error %v", value, got, want, err)
 			}
 		}

@@ -5,8 +5,6 @@ import (
 	"iter"
 	"net/netip"
 	"slices"
-
-	"causeway/lb"
 )
 
 // Channel is a source of entries and the scope it is authorized for: a
@@ -41,7 +39,7 @@ type Nodes interface {
 
 // CheckCluster returns an error if info does not describe the expected cluster.
 func (c Channel) CheckCluster(info ClusterInfo) error {
-	return c.checkCluster("cluster entry", info.Name, info.ID)
+	return c.CheckOrigin("cluster entry", info.Name, info.ID)
 }
 
 // CheckNode returns an error if the channel may not publish n. It rejects a
@@ -51,7 +49,7 @@ func (c Channel) CheckCluster(info ClusterInfo) error {
 // CIDRs, so they are unique too.
 func (c Channel) CheckNode(n Node) error {
 	what := "node entry " + n.NodeName().String()
-	if err := c.checkCluster(what, n.Cluster, n.ClusterID); err != nil {
+	if err := c.CheckOrigin(what, n.Cluster, n.ClusterID); err != nil {
 		return err
 	}
 	if n.Numbered() != c.ByAddress {
@@ -118,7 +116,7 @@ func (c Channel) checkConflicts(n Node) error {
 // the previously accepted node named by a.Node.
 func (c Channel) CheckAddress(a Address, owner Node) error {
 	what := string(a.Prefix.Addr().AppendTo(append(make([]byte, 0, 64), "address entry "...)))
-	if err := c.checkCluster(what, a.Cluster, c.ID); err != nil {
+	if err := c.CheckOrigin(what, a.Cluster, c.ID); err != nil {
 		return err
 	}
 	if err := c.checkNumber(what, a.Identity); err != nil {
@@ -127,52 +125,24 @@ func (c Channel) CheckAddress(a Address, owner Node) error {
 	if a.ClusterID != c.ID {
 		return fmt.Errorf("%s: cluster ID is %d, not %d", what, a.ClusterID, c.ID)
 	}
-	return c.checkOwner(what, a.Prefix.Addr(), a.Cluster, a.Node, owner)
+	return c.CheckOwner(what, a.Prefix.Addr(), a.Cluster, a.Node, owner)
 }
 
 // CheckIdentity returns an error if the channel may not define identity i.
 func (c Channel) CheckIdentity(i Identity) error {
 	what := fmt.Sprintf("identity entry %d", uint32(i.Number))
-	if err := c.checkCluster(what, i.Cluster, c.ID); err != nil {
+	if err := c.CheckOrigin(what, i.Cluster, c.ID); err != nil {
 		return err
 	}
 	return c.checkNumber(what, i.Number)
 }
 
-// CheckService returns an error if the channel may not publish s.
-func (c Channel) CheckService(s lb.Service) error {
-	return c.checkCluster("service entry "+s.Name.String(), s.Cluster, ClusterID(s.ClusterID))
-}
-
-// CheckSlice returns an error if the channel may not publish the backends in s.
-// The owner is the previously accepted node named by s.Node. A cluster-owned
-// slice has no owner, so each backend is checked against its own node. The
-// caller must omit backends whose nodes have not been accepted yet.
-func (c Channel) CheckSlice(s lb.Slice, owner Node) error {
-	what := fmt.Sprintf("slice entry %s/%s", s.Service, s.Slice)
-	if err := c.checkCluster(what, s.Cluster, ClusterID(s.ClusterID)); err != nil {
-		return err
-	}
-	for _, b := range s.Backends {
-		err := error(nil)
-		if s.OfCluster() {
-			err = c.checkBackend(what, b.Address, b.Node)
-		} else {
-			err = c.checkOwner(what, b.Address, s.Cluster, s.Node, owner)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// checkBackend applies the rules for a node's backends to a backend of a
+// CheckPodAddress applies the rules for a node's backends to a backend of a
 // cluster-owned slice. The address must be in the cluster's pod CIDRs and, if
 // the backend names a node, belong to that node. A peer's service can therefore
 // lead only to the peer's own pods, and not to another cluster's pods or to a
 // machine that only this cluster can reach.
-func (c Channel) checkBackend(what string, address netip.Addr, node string) error {
+func (c Channel) CheckPodAddress(what string, address netip.Addr, node string) error {
 	if !containsAddr(c.PodCIDRs, address) {
 		return fmt.Errorf(
 			"%s: address %s is outside of cluster %s's pod CIDRs %v: only its pods can be backends for other clusters",
@@ -182,19 +152,13 @@ func (c Channel) checkBackend(what string, address netip.Addr, node string) erro
 		return nil
 	}
 	if owner, ok := c.Nodes.ByName(NodeName{c.Cluster, node}); ok {
-		return c.checkOwner(what, address, c.Cluster, node, owner)
+		return c.CheckOwner(what, address, c.Cluster, node, owner)
 	}
 	return nil
 }
 
-// CheckBackend returns an error if peers would reject a cluster-owned slice
-// that contains b.
-func (c Channel) CheckBackend(b lb.Backend) error {
-	return c.checkBackend("slice "+b.Slice, b.Address, b.Node)
-}
-
-// checkCluster checks that an entry's cluster is the channel's, by name and by ID.
-func (c Channel) checkCluster(what, cluster string, id ClusterID) error {
+// CheckOrigin checks that an entry's cluster is the channel's, by name and by ID.
+func (c Channel) CheckOrigin(what, cluster string, id ClusterID) error {
 	if cluster != c.Cluster {
 		return fmt.Errorf("%s: it belongs to cluster %s, but came from cluster %s", what, cluster, c.Cluster)
 	}
@@ -211,9 +175,9 @@ func (c Channel) checkNumber(what string, n Number) error {
 	return nil
 }
 
-// checkOwner checks that owner is the node named by the entry, and that it may
+// CheckOwner checks that owner is the node named by the entry, and that it may
 // assign the address.
-func (c Channel) checkOwner(what string, a netip.Addr, cluster, node string, owner Node) error {
+func (c Channel) CheckOwner(what string, a netip.Addr, cluster, node string, owner Node) error {
 	if want := (NodeName{cluster, node}); owner.NodeName() != want {
 		return fmt.Errorf("%s: its node %s is not known", what, want)
 	}

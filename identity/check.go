@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"sync"
 
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // Limits on stored entries.
@@ -72,7 +72,7 @@ func checkPrefix(p netip.Prefix) error {
 	case p.Addr().Is6() && p.Bits() > narrowestIPv6:
 		return fmt.Errorf("prefix %s is narrower than /%d", p, narrowestIPv6)
 	}
-	if err := lb.CheckAddress(p.Addr()); err != nil {
+	if err := validate.Address(p.Addr()); err != nil {
 		return fmt.Errorf("prefix %s: %w", p, err)
 	}
 	return nil

@@ -7,8 +7,9 @@ import (
 	"net/netip"
 	"time"
 
+	"causeway/internal/codec"
 	"causeway/internal/kv"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // ClusterInfo describes a cluster. Each cluster publishes it in its own etcd
@@ -49,7 +50,7 @@ func DecodeCluster(key string, value []byte) (ClusterInfo, error) {
 	if key != ClusterKey {
 		return ClusterInfo{}, fmt.Errorf("cluster entry: key %s is not %s", quote(key), ClusterKey)
 	}
-	err := lb.Unmarshal(value, &c)
+	err := codec.Unmarshal(value, &c)
 	if err == nil {
 		err = CheckCluster(c)
 	}
@@ -61,7 +62,7 @@ func DecodeCluster(key string, value []byte) (ClusterInfo, error) {
 
 // CheckCluster validates c. It is used both before writing and after reading.
 func CheckCluster(c ClusterInfo) error {
-	if err := lb.CheckName("cluster", c.Name); err != nil {
+	if err := validate.Name("cluster", c.Name); err != nil {
 		return err
 	}
 	if c.ID == 0 {
@@ -156,7 +157,7 @@ func decodeSynced(key string, value []byte) (Heartbeat, error) {
 	if err != nil {
 		return Heartbeat{}, err
 	}
-	if err := lb.CheckName("cluster", parts[0]); err != nil {
+	if err := validate.Name("cluster", parts[0]); err != nil {
 		return Heartbeat{}, err
 	}
 	h, err := decodeHeartbeat(value)
@@ -171,12 +172,12 @@ func decodeSynced(key string, value []byte) (Heartbeat, error) {
 
 func decodeHeartbeat(value []byte) (Heartbeat, error) {
 	var h Heartbeat
-	if err := lb.Unmarshal(value, &h); err != nil {
+	if err := codec.Unmarshal(value, &h); err != nil {
 		return Heartbeat{}, err
 	}
 	h.At = h.At.UTC()
 	if year := h.At.Year(); year < 2000 || year >= 3000 {
 		return Heartbeat{}, fmt.Errorf("time %s is not plausible", h.At.Format(time.RFC3339Nano))
 	}
-	return h, lb.CheckName("node", h.Node)
+	return h, validate.Name("node", h.Node)
 }

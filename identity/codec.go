@@ -9,8 +9,10 @@ import (
 	"net/netip"
 	"strings"
 
+	"causeway/internal/clusterlabels"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // The stored forms are separate JSON types, so that a table row can gain fields
@@ -42,7 +44,7 @@ type storedNode struct {
 	AliasesIDs    bool           `json:"aliasesIDs,omitempty"`
 	ClusterTunnel bool           `json:"clusterTunnel,omitempty"`
 	Scopes        bool           `json:"scopes,omitempty"`
-	Bypasses      []lb.Bypass    `json:"bypasses,omitempty"`
+	Bypasses      []Bypass       `json:"bypasses,omitempty"`
 	// Number and Families replace PodCIDRs in a cluster that is routed by address.
 	Number          uint16   `json:"number,omitempty"`
 	Families        []Family `json:"families,omitempty"`
@@ -50,16 +52,16 @@ type storedNode struct {
 	PeeringPort     uint16   `json:"peeringPort,omitempty"`
 	VXLANPort       uint16   `json:"vxlanPort,omitempty"`
 	// PublicAddress is for peers that cannot reach Address.
-	PublicAddress netip.Addr       `json:"publicAddress,omitzero"`
-	Transit       NodeTransit      `json:"transit,omitzero"`
-	Locality      Locality         `json:"locality,omitzero"`
-	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
-	Boundaries    bool             `json:"boundaries,omitempty"`
-	EncryptsPods  bool             `json:"encryptsPods,omitempty"`
-	NativeRouting bool             `json:"nativeRouting,omitempty"`
-	DeniesPods    PodDenials       `json:"deniesPods,omitzero"`
-	Uninstalled   bool             `json:"uninstalled,omitempty"`
-	OverlayIPs    []netip.Addr     `json:"overlayIPs,omitempty"`
+	PublicAddress netip.Addr                  `json:"publicAddress,omitzero"`
+	Transit       NodeTransit                 `json:"transit,omitzero"`
+	Locality      Locality                    `json:"locality,omitzero"`
+	ClusterLabels clusterlabels.ClusterLabels `json:"clusterLabels,omitempty"`
+	Boundaries    bool                        `json:"boundaries,omitempty"`
+	EncryptsPods  bool                        `json:"encryptsPods,omitempty"`
+	NativeRouting bool                        `json:"nativeRouting,omitempty"`
+	DeniesPods    PodDenials                  `json:"deniesPods,omitzero"`
+	Uninstalled   bool                        `json:"uninstalled,omitempty"`
+	OverlayIPs    []netip.Addr                `json:"overlayIPs,omitempty"`
 	Version
 }
 
@@ -115,7 +117,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 		return Node{}, err
 	}
 	var s storedNode
-	if err := lb.Unmarshal(value, &s); err != nil {
+	if err := codec.Unmarshal(value, &s); err != nil {
 		return Node{}, err
 	}
 	n := Node{
@@ -168,7 +170,7 @@ func decodeNode(key string, value []byte) (Node, error) {
 // CheckOtherAddress verifies that a node's second address is valid and in a
 // different address family from its first.
 func CheckOtherAddress(other, address netip.Addr) error {
-	if err := lb.CheckAddress(other); err != nil {
+	if err := validate.Address(other); err != nil {
 		return err
 	}
 	if other.Is4() == address.Is4() {
@@ -178,10 +180,10 @@ func CheckOtherAddress(other, address netip.Addr) error {
 }
 
 func checkNode(n Node) error {
-	if err := lb.CheckName("cluster", n.Cluster); err != nil {
+	if err := validate.Name("cluster", n.Cluster); err != nil {
 		return err
 	}
-	if err := lb.CheckName("node", n.Name); err != nil {
+	if err := validate.Name("node", n.Name); err != nil {
 		return err
 	}
 	if n.Release != "" {
@@ -192,7 +194,7 @@ func checkNode(n Node) error {
 	if n.ClusterID == 0 {
 		return errors.New("cluster ID is missing")
 	}
-	if err := lb.CheckAddress(n.Address); err != nil {
+	if err := validate.Address(n.Address); err != nil {
 		return err
 	}
 	if n.OtherAddress.IsValid() {
@@ -288,7 +290,7 @@ func decodeAddress(key string, value []byte) (Address, error) {
 	if err != nil {
 		return Address{}, err
 	}
-	if err := lb.CheckName("cluster", parts[0]); err != nil {
+	if err := validate.Name("cluster", parts[0]); err != nil {
 		return Address{}, err
 	}
 	s, err := unmarshalAddress(value)
@@ -312,17 +314,17 @@ func decodeAddress(key string, value []byte) (Address, error) {
 }
 
 func checkAddress(s storedAddress) error {
-	if err := lb.CheckAddress(s.IP); err != nil {
+	if err := validate.Address(s.IP); err != nil {
 		return err
 	}
 	if err := checkNumber(s.Identity); err != nil {
 		return err
 	}
-	if err := lb.CheckName("node", s.Node); err != nil {
+	if err := validate.Name("node", s.Node); err != nil {
 		return err
 	}
 	if s.Endpoint != "" {
-		if err := lb.CheckEndpoint(s.Endpoint); err != nil {
+		if err := validate.Endpoint(s.Endpoint); err != nil {
 			return err
 		}
 	}
@@ -333,7 +335,7 @@ func checkAddress(s storedAddress) error {
 // subdomain.
 func validWorkload(text string) bool {
 	kind, _, _ := strings.Cut(text, "/")
-	return lb.CheckEndpoint(strings.ToLower(kind)+text[len(kind):]) == nil &&
+	return validate.Endpoint(strings.ToLower(kind)+text[len(kind):]) == nil &&
 		!strings.ContainsFunc(kind, func(r rune) bool { return r > 'z' })
 }
 
@@ -379,7 +381,7 @@ func decodeIdentity(key string, value []byte) (Identity, error) {
 	if err != nil {
 		return Identity{}, err
 	}
-	if err := lb.CheckName("cluster", parts[0]); err != nil {
+	if err := validate.Name("cluster", parts[0]); err != nil {
 		return Identity{}, err
 	}
 	s, err := unmarshalIdentity(value)

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/lb"
+	"causeway/internal/codec"
 )
 
 var (
@@ -103,8 +103,6 @@ func TestKeys(t *testing.T) {
 		LabelsKey("east", Labels{"b": "2", "a": "1"}):            "causeway/v1/identities/east/labels/06beefe2b477ff1d0fe92dfa45128217630672abff564dc7746f106833d3fc7a",
 		ClusterKey:   "causeway/v1/cluster",
 		HeartbeatKey: "causeway/v1/heartbeat",
-		lb.ServiceKey("east", lb.Name{Namespace: "web", Name: "a"}):   "causeway/v1/services/east/web/a",
-		lb.SliceKey("east", lb.Name{Namespace: "w", Name: "a"}, "n1"): "causeway/v1/slices/east/w/a/n1",
 	} {
 		if got != want {
 			t.Errorf("%s, want %s", got, want)
@@ -165,7 +163,7 @@ func TestDecodeNodeRefuses(t *testing.T) {
 		edit{`"sequence":3`, `"sequence":"3"`, "JSON"},
 		edit{`"sequence":3}`, `"sequence":3}x`, "JSON"},
 		edit{
-			`"sequence":3}`, `"sequence":3,"x":"` + strings.Repeat("x", lb.MaxValue) + `"}`,
+			`"sequence":3}`, `"sequence":3,"x":"` + strings.Repeat("x", codec.MaxValue) + `"}`,
 			"at most 65536 are allowed",
 		},
 		edit{nodeValue, `[]`, "JSON"},

@@ -4,7 +4,7 @@ import (
 	"hash/crc32"
 	"net/netip"
 
-	"causeway/lb"
+	"causeway/internal/codec"
 )
 
 // Departure states that a pod no longer has an IP.
@@ -37,6 +37,6 @@ func EncodeNodeMarker(m NodeMarker) []byte {
 // DecodeNodeMarker returns what it can read of a marker, whose presence alone has
 // a meaning.
 func DecodeNodeMarker(value []byte) (m NodeMarker) {
-	_ = lb.Unmarshal(value, &m)
+	_ = codec.Unmarshal(value, &m)
 	return m
 }

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/lb"
+	"causeway/internal/codec"
 )
 
 // Drain is a row of the drains table: whether a cluster has asked the mesh to
@@ -30,7 +30,7 @@ func EncodeDrain(d Drain) []byte {
 // DecodeDrain decodes and validates the entry at a DrainKey.
 func DecodeDrain(key string, value []byte) (Drain, error) {
 	var d Drain
-	if err := lb.Unmarshal(value, &d); err != nil {
+	if err := codec.Unmarshal(value, &d); err != nil {
 		return Drain{}, fmt.Errorf("drain entry: %w", err)
 	}
 	if key != DrainKey(d.Cluster) {

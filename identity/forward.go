@@ -2,9 +2,8 @@ package identity
 
 import (
 	"net/netip"
-	"slices"
 
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // A forwarder is an endpoint without processes. The kernel passes some of its
@@ -28,23 +27,11 @@ var ForwarderHost6 = netip.MustParseAddr("fdca:5ffd::ffff")
 // Forward passes one port of a forwarder on to a server. It applies to the
 // forwarder's address of the same family as To.
 type Forward struct {
-	Protocol lb.Protocol    `json:"protocol"`
+	Protocol l4.Protocol    `json:"protocol"`
 	Port     uint16         `json:"port"`
 	To       netip.AddrPort `json:"to"`
 	// ServicePort is the port of [Endpoint.Service] that it serves, if any.
 	ServicePort uint16 `json:"servicePort,omitempty"`
-}
-
-// HostBackend returns the view of an endpoint that has a Service.
-func (e *Endpoint) HostBackend() lb.EndpointView {
-	view := lb.EndpointView{ID: e.ID(), Ready: e.State == EndpointReady, Service: e.Service}
-	view.Addresses = slices.DeleteFunc(e.Addresses(), func(a netip.Addr) bool { return !slices.Contains(e.Serves, FamilyOf(a)) })
-	for _, f := range e.Forwards {
-		if p := (lb.ServicePort{Protocol: f.Protocol, Port: f.ServicePort, TargetPort: f.Port}); !slices.Contains(view.Ports, p) {
-			view.Ports = append(view.Ports, p)
-		}
-	}
-	return view
 }
 
 // ForwarderSource returns the address from which a forwarder connects to a server.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // Forwarding is what other nodes know of a forwarder to an external backend.
@@ -16,21 +16,18 @@ type Forwarding struct {
 	Reaches bool `json:"reaches,omitempty"`
 }
 
-// Covers reports whether all of the ports are forwarded.
-func (f Forwarding) Covers(ports []lb.BackendPort) bool {
-	open := strings.Split(f.Ports, ",")
-	return !slices.ContainsFunc(ports, func(p lb.BackendPort) bool {
-		return !slices.Contains(open, portText(p.Port, p.Protocol))
-	})
+// Covers reports whether a port is forwarded.
+func (f Forwarding) Covers(port uint16, protocol l4.Protocol) bool {
+	return slices.Contains(strings.Split(f.Ports, ","), portText(port, protocol))
 }
 
-func portText(port uint16, protocol lb.Protocol) string {
+func portText(port uint16, protocol l4.Protocol) string {
 	return strconv.Itoa(int(port)) + "/" + string(protocol)
 }
 
 // External reports whether the endpoint is a forwarder to an external backend.
 func (e *Endpoint) External() bool {
-	return e.Forwarder != 0 && e.Service == "" && lb.IsForwarderName(e.Name)
+	return e.Forwarder != 0 && e.Service == "" && IsForwarderName(e.Name)
 }
 
 // Forwarding is zero unless the endpoint is External.

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"fmt"
 
-	"causeway/lb"
+	"causeway/internal/clusterlabels"
 )
 
 // Locality is where a node runs. Empty fields are unknown.
@@ -70,11 +70,11 @@ func (l Locality) Sanitized() Locality {
 }
 
 // AnnouncedLabels returns the labels that the node gives its cluster.
-func (n *Node) AnnouncedLabels() lb.ClusterLabels {
+func (n *Node) AnnouncedLabels() clusterlabels.ClusterLabels {
 	if n.Locality.Region == "" {
 		return n.ClusterLabels
 	}
-	return n.ClusterLabels.Or(lb.ClusterLabels(lb.LabelRegion + "=" + n.Locality.Region))
+	return n.ClusterLabels.Or(clusterlabels.ClusterLabels(clusterlabels.LabelRegion + "=" + n.Locality.Region))
 }
 
 // CheckLabelValue verifies that a setting is empty or a Kubernetes label value.

@@ -5,7 +5,7 @@ import (
 	"encoding/hex"
 	"strings"
 
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // NodeLabel returns the mesh's name for a Kubernetes Node. Keys and DNS records
@@ -13,7 +13,7 @@ import (
 // (ip-10-0-1-2.ec2.internal). Such a name becomes its first label and a hash of
 // the whole. A DNS label, and the empty name, are returned unchanged.
 func NodeLabel(name string) string {
-	if name == "" || lb.CheckName("node", name) == nil {
+	if name == "" || validate.Name("node", name) == nil {
 		return name
 	}
 	first, _, _ := strings.Cut(name, ".")

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"net/netip"
 
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // Path is how the nodes of two clusters reach each other. The zero value means
@@ -92,7 +92,7 @@ func (t *Tunnel) Location() netip.Addr {
 // CheckPublicAddress verifies that a node's public IP is valid and in the family
 // of its node IP, as 1:1 NAT requires.
 func CheckPublicAddress(public, address netip.Addr) error {
-	if err := lb.CheckAddress(public); err != nil {
+	if err := validate.Address(public); err != nil {
 		return err
 	}
 	if public.Is4() != address.Is4() {

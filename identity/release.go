@@ -4,7 +4,6 @@ import (
 	"cmp"
 
 	"causeway/internal/version"
-	"causeway/lb"
 )
 
 // AgentVersion returns the Causeway version that the node runs, for display.
@@ -15,9 +14,9 @@ func (n Node) AgentVersion() string { return cmp.Or(n.Release, "unknown") }
 func (n Node) IsSupported() bool { return version.IsSupported(n.Release) }
 
 // AllBypasses returns the ways in which the node's clients can avoid access controls.
-func (n Node) AllBypasses() []lb.Bypass {
+func (n Node) AllBypasses() []Bypass {
 	if !n.IsSupported() {
-		return []lb.Bypass{lb.BypassUnsupported}
+		return []Bypass{BypassUnsupported}
 	}
 	return n.Bypasses
 }

@@ -4,7 +4,8 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/lb"
+	"causeway/internal/clusterlabels"
+	"causeway/internal/codec"
 )
 
 // Version orders one owner's writes, whether they arrive through etcd or
@@ -26,8 +27,8 @@ func (v Version) Newer(w Version) bool {
 // VersionOf returns the version of a stored address or slice, or false if the
 // value cannot be decoded.
 func VersionOf(value []byte) (v Version, ok bool) {
-	value, err := lb.Expand(value)
-	return v, err == nil && lb.Unmarshal(value, &v) == nil
+	value, err := codec.Expand(value)
+	return v, err == nil && codec.Unmarshal(value, &v) == nil
 }
 
 // NodeName names a node in the mesh.
@@ -111,7 +112,7 @@ type Node struct {
 	// Release is the agent's version; see [Node.IsSupported].
 	Release string `json:"release,omitempty"`
 	// Bypasses is set only while the node has a Service with an access control.
-	Bypasses []lb.Bypass `json:"bypasses,omitempty"`
+	Bypasses []Bypass `json:"bypasses,omitempty"`
 	// DeniesPods makes other nodes look for the pods behind load balancer IPs.
 	DeniesPods PodDenials `json:"deniesPods,omitzero"`
 	// EncryptsPods is true if the node, in chained mode, encrypts its primary plugin's
@@ -134,7 +135,7 @@ type Node struct {
 	// Locality is the node's region and zone, as far as they are known.
 	Locality Locality `json:"locality,omitzero"`
 	// ClusterLabels are from the agent's configuration; see [Node.AnnouncedLabels].
-	ClusterLabels lb.ClusterLabels `json:"clusterLabels,omitempty"`
+	ClusterLabels clusterlabels.ClusterLabels `json:"clusterLabels,omitempty"`
 
 	// Only 0.6.0 reads these flags. Every supported agent sets them; see agent/skew06.go.
 	AcceptsNumbered bool `json:"acceptsNumbered,omitempty"`

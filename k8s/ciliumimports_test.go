@@ -10,6 +10,7 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/cilium"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -24,7 +25,7 @@ func TestCiliumsDerivedServiceFollowsTheExport(t *testing.T) {
 		s.Annotations[lb.AnnotationGlobal] = "true"
 		return s
 	}
-	export := lb.EncodeExport(lb.Export{Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}})
+	export := lb.EncodeExport(lb.Export{Ports: []lb.ExportPort{{Name: "http", Protocol: l4.TCP, Port: 80}}})
 	theirs := service(ciliumsCart, map[string]string{})
 	importing := service(lb.DerivedName(cart), map[string]string{lb.AnnotationImport: cart.Name})
 	exporting := service(lb.DerivedName(cart), map[string]string{lb.AnnotationImport: cart.Name, lb.AnnotationExport: export})

@@ -12,6 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 
 	"causeway/internal/globaldns/declare"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -218,12 +219,12 @@ func convertPort(p corev1.ServicePort) (lb.ServicePort, error) {
 	return converted, nil
 }
 
-func convertProtocol(p corev1.Protocol) (lb.Protocol, error) {
+func convertProtocol(p corev1.Protocol) (l4.Protocol, error) {
 	switch p {
 	case "", corev1.ProtocolTCP:
-		return lb.TCP, nil
+		return l4.TCP, nil
 	case corev1.ProtocolUDP:
-		return lb.UDP, nil
+		return l4.UDP, nil
 	case corev1.ProtocolSCTP:
 		return "", errors.New("protocol SCTP is not available in this version, only TCP and UDP are")
 	}

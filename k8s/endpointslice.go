@@ -8,6 +8,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	discoveryv1 "k8s.io/api/discovery/v1"
 
+	"causeway/identity"
+	"causeway/internal/l4"
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -31,7 +34,7 @@ func readEndpoint(data []byte, pool interner) (b lb.Backend, pod replica, err er
 		return b, pod, nil
 	}
 	address, err := netip.ParseAddr(e.Addresses[0])
-	if err != nil || (lb.CheckAddress(address.Unmap()) != nil && !lb.AliasCIDR.Contains(address)) {
+	if err != nil || (validate.Address(address.Unmap()) != nil && !identity.AliasCIDR.Contains(address)) {
 		return b, pod, nil // the API server admits only reserved ranges here, which no pod has
 	}
 	b = lb.Backend{Address: address.Unmap(), Terminating: terminating}
@@ -112,7 +115,7 @@ func backendPorts(ports []discoveryv1.EndpointPort) []lb.BackendPort {
 		if p.Port == nil || *p.Port < 1 || *p.Port > 65535 {
 			continue
 		}
-		port := lb.BackendPort{Protocol: lb.TCP, Port: uint16(*p.Port)}
+		port := lb.BackendPort{Protocol: l4.TCP, Port: uint16(*p.Port)}
 		if p.Name != nil {
 			port.Name = *p.Name
 		}

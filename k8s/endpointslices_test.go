@@ -14,6 +14,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/utils/ptr"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -99,7 +100,7 @@ func testEndpointSlices(t *testing.T, h *harness) {
 		want := []lb.Backend{{
 			Cluster: "east", ClusterID: 1, Service: lb.Name{Namespace: namespace, Name: "fields"}, Address: netip.MustParseAddr("10.1.0.7"),
 			Node: "node1", Endpoint: namespace + "/shop-0.x", Hostname: "shop-0", Slice: "fields",
-			Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}, {Name: "dns", Protocol: lb.UDP, Port: 53}},
+			Ports: []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}, {Name: "dns", Protocol: l4.UDP, Port: 53}},
 		}}
 		h.wait(func(read statedb.ReadTxn) string {
 			if got := h.backends(read, want[0].Service); !reflect.DeepEqual(got, want) {

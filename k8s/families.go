@@ -7,6 +7,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -43,7 +44,7 @@ func clusterIPs(spec *corev1.ServiceSpec) ([]netip.Addr, error) {
 		}
 		ip, err := netip.ParseAddr(text)
 		if err == nil {
-			err = lb.CheckAddress(ip)
+			err = validate.Address(ip)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("spec.clusterIP %.80q: %w", text, err)

@@ -9,6 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -26,7 +27,7 @@ func (s *Source) HostPod(b lb.Backend) (labels identity.Labels, ports []lb.Backe
 	}
 	for _, c := range slices.Concat(pod.object.Spec.Containers, pod.object.Spec.InitContainers) {
 		for _, p := range c.Ports {
-			protocol := lb.Protocol(cmp.Or(p.Protocol, corev1.ProtocolTCP))
+			protocol := l4.Protocol(cmp.Or(p.Protocol, corev1.ProtocolTCP))
 			ports = append(ports, lb.BackendPort{Protocol: protocol, Port: uint16(p.ContainerPort)})
 		}
 	}

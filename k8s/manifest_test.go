@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/internal/codec"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -38,7 +40,7 @@ spec:
 
 var parsedShop = lb.Service{
 	Name: lb.Name{Namespace: "web", Name: "shop"}, Global: true, Shared: true, Affinity: lb.AffinityLocal,
-	Ports:    []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80, TargetPort: 8080}, {Name: "dns", Protocol: lb.UDP, Port: 53, TargetPort: 53}},
+	Ports:    []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}, {Name: "dns", Protocol: l4.UDP, Port: 53, TargetPort: 53}},
 	Selector: map[string]string{"app": "shop"},
 	Annotations: map[string]string{
 		"service.cilium.io/global": "true", "service.cilium.io/affinity": "local", "prometheus.io/scrape": "true",
@@ -185,7 +187,7 @@ func TestParseServicesRefuses(t *testing.T) {
 		{"name: shop\n", "name: " + strings.Repeat("s", 64) + "\n", "must be no more than 63"},
 		{"name: shop\n", "generateName: shop-\n", "metadata.generateName is not supported"},
 		{"namespace: web", "namespace: w_b", `metadata.namespace "w_b"`},
-		{"prometheus.io/scrape: \"true\"", "a: " + strings.Repeat("x", lb.MaxValue), "service web/shop: it is 66"},
+		{"prometheus.io/scrape: \"true\"", "a: " + strings.Repeat("x", codec.MaxValue), "service web/shop: it is 66"},
 		{"    prometheus.io/scrape: \"true\"\n", annotationsOf(lb.MaxAnnotations), "service web/shop: 130 annotations, at most 128 are allowed"},
 		{"affinity: local", "affinity: near", `document 1: service web/shop: annotation service.cilium.io/affinity has the value "near"; allowed values are`},
 		{"service.cilium.io/global", "service.cilium.io/globle", `annotation "service.cilium.io/globle" is not known`},

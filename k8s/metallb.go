@@ -9,6 +9,7 @@ import (
 	discoveryv1 "k8s.io/api/discovery/v1"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -52,7 +53,7 @@ func (m *mirror) setPlaceholder(
 	const discard = 9
 	for _, s := range mirrorSlices(mirrorOwner{name: of.name, uid: of.uid}, []mirrorEndpoint{{
 		Cluster: cluster, Address: local.ClusterIPs[0],
-		Ports: []lb.BackendPort{{Name: "causeway-remote", Protocol: lb.Protocol(corev1.ProtocolSCTP), Port: discard}}}}) {
+		Ports: []lb.BackendPort{{Name: "causeway-remote", Protocol: l4.Protocol(corev1.ProtocolSCTP), Port: discard}}}}) {
 		s.Name, s.Labels[labelServiceProxy] = name, "causeway"
 		want[name] = s
 	}

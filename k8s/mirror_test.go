@@ -11,21 +11,22 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/table"
-	"causeway/internal/dev/testenv"
-	"causeway/lb"
-
 	"github.com/cilium/statedb"
 	discoveryv1 "k8s.io/api/discovery/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/types"
+
+	"causeway/clustermesh/table"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
+	"causeway/lb"
 )
 
 // inWest returns a backend in cluster west.
 func inWest(service lb.Name, address, slice string, change ...func(*lb.Backend)) lb.Backend {
 	b := lb.Backend{
 		Cluster: "west", ClusterID: 2, Service: service, Address: netip.MustParseAddr(address), Node: "node7", Slice: slice,
-		Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
+		Ports: []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}},
 	}
 	for _, f := range change {
 		f(&b)
@@ -62,7 +63,7 @@ func mirrorText(list []discoveryv1.EndpointSlice) []string {
 func TestMirrorSlices(t *testing.T) {
 	name := lb.Name{Namespace: "web", Name: "shop"}
 	terminating := func(b *lb.Backend) { b.Terminating = true }
-	other := func(b *lb.Backend) { b.Ports = []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 9090}} }
+	other := func(b *lb.Backend) { b.Ports = []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 9090}} }
 	named := func(b *lb.Backend) { b.Hostname = "shop-0" }
 	for _, test := range []struct {
 		name      string
@@ -133,7 +134,7 @@ func TestMirror(t *testing.T) {
 		t.Helper()
 		write(func(txn statedb.WriteTxn) error {
 			_, _, err := h.tables.Services.Insert(txn, table.NewRow(lb.Service{
-				Cluster: cluster, ClusterID: id, Name: name, Global: true, Shared: true, Ports: []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80}},
+				Cluster: cluster, ClusterID: id, Name: name, Global: true, Shared: true, Ports: []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80}},
 			}))
 			return err
 		})

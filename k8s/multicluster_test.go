@@ -10,10 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"causeway/clustermesh/table"
-	"causeway/internal/dev/testenv"
-	"causeway/lb"
-
 	"github.com/cilium/statedb"
 	"golang.org/x/sync/errgroup"
 	corev1 "k8s.io/api/core/v1"
@@ -23,6 +19,11 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/mcs-api/config/crd"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
+
+	"causeway/clustermesh/table"
+	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
+	"causeway/lb"
 )
 
 // mesh is two clusters: east has a real API server, and west exists only as
@@ -247,7 +248,7 @@ func TestMulticluster(t *testing.T) {
 		"exported there": func(t *testing.T, name lb.Name, create func(*corev1.Service)) {
 			create(httpService(name.Name)) // not exported
 			m.west(t, name, &lb.Export{
-				Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}},
+				Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: l4.TCP, Port: 80}},
 				Families: []string{"IPv4"},
 			})
 			m.imported(t, "with an address", name, func(i *v1beta1.ServiceImport) bool {
@@ -262,7 +263,7 @@ func TestMulticluster(t *testing.T) {
 			m.export(t, name, v1beta1.ServiceExportSpec{})
 			m.slices(t, name, "east: http=8080/TCP; 10.1.0.5 rs")
 			m.west(t, name, &lb.Export{
-				Since: 1, Headless: true, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 81}},
+				Since: 1, Headless: true, Ports: []lb.ExportPort{{Name: "http", Protocol: l4.TCP, Port: 81}},
 				InternalTrafficPolicy: "Cluster",
 			})
 			m.conditions(t, name, exported+"Conflict=True/PortConflict,TypeConflict,IPFamilyConflict")
@@ -340,7 +341,7 @@ func TestMulticluster(t *testing.T) {
 			create(httpService(name.Name))
 			m.export(t, name, v1beta1.ServiceExportSpec{})
 			m.west(t, name, &lb.Export{
-				Since: time.Now().Unix() + 100, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}},
+				Since: time.Now().Unix() + 100, Ports: []lb.ExportPort{{Name: "http", Protocol: l4.TCP, Port: 80}},
 				Families: []string{"IPv4"}, InternalTrafficPolicy: "Cluster",
 			})
 			both := m.imported(t, "by both", name, func(i *v1beta1.ServiceImport) bool {
@@ -392,7 +393,7 @@ func TestMulticluster(t *testing.T) {
 	t.Run("a cluster that is not known yet", func(t *testing.T) {
 		name := lb.Name{Namespace: m.namespace("unknown"), Name: "shop"}
 		m.west(t, name, &lb.Export{
-			Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}, Families: []string{"IPv4"},
+			Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: l4.TCP, Port: 80}}, Families: []string{"IPv4"},
 		})
 		before := m.imported(t, "there", name, func(i *v1beta1.ServiceImport) bool {
 			return len(i.Spec.IPs) == 1 && len(i.Status.Clusters) == 1
@@ -421,7 +422,7 @@ func TestMulticluster(t *testing.T) {
 		}
 		exported(false)
 		other := lb.Name{Namespace: name.Namespace, Name: "later"}
-		m.west(t, other, &lb.Export{Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: lb.TCP, Port: 80}}})
+		m.west(t, other, &lb.Export{Since: 1, Ports: []lb.ExportPort{{Name: "http", Protocol: l4.TCP, Port: 80}}})
 		m.imported(t, "what comes later", other, func(i *v1beta1.ServiceImport) bool { return len(i.Spec.IPs) > 0 })
 		now := m.imported(t, "kept", name, func(*v1beta1.ServiceImport) bool { return true })
 		if now.UID != before.UID || !reflect.DeepEqual(now.Spec, before.Spec) || len(now.Status.Clusters) != 1 {

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"net/netip"
 
-	"causeway/identity"
-	"causeway/internal/exitmarks"
-	"causeway/lb"
-
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
+
+	"causeway/identity"
+	"causeway/internal/exitmarks"
+	"causeway/internal/validate"
 )
 
 // NodeAddresses holds the Node fields that an agent needs before it can start.
@@ -61,7 +61,7 @@ func readNode(
 func nodeExternalIPs(node *corev1.Node) (ips []netip.Addr) {
 	for _, a := range node.Status.Addresses {
 		if ip, err := netip.ParseAddr(a.Address); err == nil && a.Type == corev1.NodeExternalIP &&
-			lb.CheckAddress(ip) == nil {
+			validate.Address(ip) == nil {
 			ips = append(ips, ip)
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
-	"causeway/lb"
 )
 
 // needsNetwork reports whether a pod has a network of its own, or is about to get one.
@@ -269,7 +269,7 @@ func (p *pods) put(_ statedb.WriteTxn, object *corev1.Pod) error {
 // HostPort maps a port on the node to a pod's port.
 type HostPort struct {
 	Port, Target uint16
-	Protocol     lb.Protocol
+	Protocol     l4.Protocol
 	// Address restricts the port to one node address. 0.0.0.0 and :: match all
 	// addresses of their family, and the zero Addr matches all addresses.
 	Address netip.Addr

@@ -15,8 +15,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
-	"causeway/lb"
 	"causeway/policy"
 )
 
@@ -143,7 +143,7 @@ func testPods(t *testing.T, shared *harness) {
 	runs(corev1.PodRunning, RunningPod{
 		namespace, "shop", string(shop.UID),
 		[]netip.Addr{netip.MustParseAddr("10.1.1.7"), netip.MustParseAddr("fd00::7")},
-		[]HostPort{{Port: 80, Target: 8080, Protocol: lb.TCP}, {53, 53, lb.UDP, netip.MustParseAddr("127.0.0.1")}},
+		[]HostPort{{Port: 80, Target: 8080, Protocol: l4.TCP}, {53, 53, l4.UDP, netip.MustParseAddr("127.0.0.1")}},
 		false, "",
 	})
 	runs(corev1.PodSucceeded)

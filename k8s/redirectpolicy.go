@@ -15,6 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -89,7 +90,7 @@ func (p *redirectPolicy) readFrontend(spec *redirectSpec) (err error) {
 		return fmt.Errorf("addressMatcher.ip %.80q is not an IP address", address.IP)
 	}
 	// Link-local addresses are the usual ones: a DNS cache's, or a metadata service's.
-	if err := lb.CheckAddress(p.Address); err != nil && !(p.Address.Is4() && p.Address.IsLinkLocalUnicast()) {
+	if err := validate.Address(p.Address); err != nil && !(p.Address.Is4() && p.Address.IsLinkLocalUnicast()) {
 		return fmt.Errorf("addressMatcher.ip: %w", err)
 	}
 	p.Ports, err = redirectPorts("addressMatcher", address.ToPorts)

@@ -10,6 +10,7 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"sigs.k8s.io/yaml"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -35,8 +36,8 @@ func TestRedirectPolicies(t *testing.T) {
 		pod("other", "cache", "10.1.1.7", "True"), pod("dns", "web", "10.1.1.8", "True"),
 	}
 	service := &lb.Service{ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.0.10")}, Ports: []lb.ServicePort{
-		{Name: "dns", Protocol: lb.UDP, Port: 53}, {Name: "dns-tcp", Protocol: lb.TCP, Port: 53},
-		{Name: "metrics", Protocol: lb.TCP, Port: 9153},
+		{Name: "dns", Protocol: l4.UDP, Port: 53}, {Name: "dns-tcp", Protocol: l4.TCP, Port: 53},
+		{Name: "metrics", Protocol: l4.TCP, Port: 9153},
 	}}
 	const (
 		udp, tcp = `{port: "53", protocol: UDP, name: dns}`, `{port: "53", protocol: TCP, name: dns-tcp}`

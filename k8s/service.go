@@ -11,6 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 
 	"causeway/internal/annotations"
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -205,7 +206,7 @@ func parseAddresses(texts []string, field string, unsupported func(string, ...an
 		a, err := netip.ParseAddr(text)
 		if err == nil {
 			a = a.Unmap()
-			err = lb.CheckAddress(a)
+			err = validate.Address(a)
 		}
 		switch {
 		case err != nil:

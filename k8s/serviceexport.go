@@ -12,6 +12,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -73,7 +74,7 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 	}
 	for _, p := range service.Spec.Ports {
 		state.export.Ports = append(state.export.Ports, lb.ExportPort{
-			Name: p.Name, Protocol: lb.Protocol(p.Protocol), Port: uint16(p.Port), AppProtocol: value(p.AppProtocol),
+			Name: p.Name, Protocol: l4.Protocol(p.Protocol), Port: uint16(p.Port), AppProtocol: value(p.AppProtocol),
 		})
 	}
 	balanced := slices.ContainsFunc(state.export.Ports, func(p lb.ExportPort) bool { return p.Protocol != lb.SCTP })

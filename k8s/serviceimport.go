@@ -20,6 +20,7 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -124,7 +125,7 @@ func lastKnown(i *v1beta1.ServiceImport) lb.Export {
 	}
 	for _, p := range i.Spec.Ports {
 		e.Ports = append(e.Ports, lb.ExportPort{
-			Name: p.Name, Protocol: lb.Protocol(p.Protocol), Port: uint16(p.Port), AppProtocol: value(p.AppProtocol),
+			Name: p.Name, Protocol: l4.Protocol(p.Protocol), Port: uint16(p.Port), AppProtocol: value(p.AppProtocol),
 		})
 	}
 	return e

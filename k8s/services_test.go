@@ -18,6 +18,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/utils/ptr"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -128,9 +129,9 @@ var serviceCases = []struct {
 		{Name: "dns", Port: 53, Protocol: corev1.ProtocolUDP},
 	}}, want: func(row *lb.Service, _ *corev1.Service) {
 		row.Ports = []lb.ServicePort{
-			{Name: "http", Protocol: lb.TCP, Port: 80, AppProtocol: "kubernetes.io/h2c"},
-			{Name: "admin", Protocol: lb.TCP, Port: 81, TargetPort: 8081},
-			{Name: "dns", Protocol: lb.UDP, Port: 53, TargetPort: 53},
+			{Name: "http", Protocol: l4.TCP, Port: 80, AppProtocol: "kubernetes.io/h2c"},
+			{Name: "admin", Protocol: l4.TCP, Port: 81, TargetPort: 8081},
+			{Name: "dns", Protocol: l4.UDP, Port: 53, TargetPort: 53},
 		}
 	}},
 	{name: "sctp", spec: corev1.ServiceSpec{Ports: []corev1.ServicePort{{Name: "http", Port: 80}, {Name: "sig", Port: 3868, Protocol: corev1.ProtocolSCTP}}},
@@ -144,7 +145,7 @@ var serviceCases = []struct {
 			row.Ports = nil
 			for _, p := range made.Spec.Ports {
 				row.Ports = append(row.Ports, lb.ServicePort{
-					Name: p.Name, Protocol: lb.TCP, Port: uint16(p.Port), TargetPort: uint16(p.Port),
+					Name: p.Name, Protocol: l4.TCP, Port: uint16(p.Port), TargetPort: uint16(p.Port),
 				})
 			}
 		}},
@@ -224,7 +225,7 @@ func testServices(t *testing.T, h *harness) {
 			}
 			want := lb.Service{
 				Cluster: "east", ClusterID: 1, Name: name, Affinity: lb.AffinityNone,
-				Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 80}},
+				Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 80}},
 			}
 			if made.Spec.ClusterIP != corev1.ClusterIPNone && made.Spec.ClusterIP != "" {
 				want.ClusterIPs = addresses(made.Spec.ClusterIP)

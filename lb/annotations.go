@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/internal/annotations"
+	"causeway/internal/validate"
 )
 
 // Annotations of a Service, with Cilium's meanings (https://docs.cilium.io/en/stable/network/clustermesh/services/).
@@ -83,27 +84,27 @@ func checkAnnotation(key, value string) error {
 		for _, prefix := range annotationPrefixes {
 			if strings.HasPrefix(key, prefix) {
 				return fmt.Errorf("annotation %s is not known; the supported %s annotations are %s",
-					quote(key), prefix, strings.Join(knownAnnotations(prefix), ", "))
+					validate.Quote(key), prefix, strings.Join(knownAnnotations(prefix), ", "))
 			}
 		}
 		if HasMistypedPrefix(key) {
-			return fmt.Errorf("annotation %s is not known; did you mean %s?", quote(key), meantAnnotation(key))
+			return fmt.Errorf("annotation %s is not known; did you mean %s?", validate.Quote(key), meantAnnotation(key))
 		}
 	case a.Replacement != "":
 		return fmt.Errorf("annotation %s is Cilium's deprecated name: use %s", key, a.Replacement)
 	case a.Choices != nil && !slices.Contains(a.Choices, value):
 		return fmt.Errorf("annotation %s has the value %s; allowed values are %s",
-			key, quote(value), strings.Join(a.Choices, ", "))
+			key, validate.Quote(value), strings.Join(a.Choices, ", "))
 	case l7Annotations[key] != nil:
 		if err := l7Annotations[key](new(L7Options), value); err != nil {
-			return fmt.Errorf("annotation %s has the value %s; want %w", key, quote(value), err)
+			return fmt.Errorf("annotation %s has the value %s; want %w", key, validate.Quote(value), err)
 		}
 	case key == AnnotationOnlyClusters:
 		if err := OnlyClusters(map[string]string{key: value}).Check(); err != nil {
 			return fmt.Errorf("annotation %s: %w", key, err)
 		}
 	case key == AnnotationImport:
-		return CheckName("annotation "+key, value)
+		return validate.Name("annotation "+key, value)
 	case key == AnnotationExport:
 		if _, err := DecodeExport(value); err != nil {
 			return fmt.Errorf("annotation %s, which is managed by agents: %w", key, err)

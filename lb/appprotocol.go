@@ -3,6 +3,8 @@ package lb
 import (
 	"fmt"
 	"strings"
+
+	"causeway/internal/validate"
 )
 
 // MaxAppProtocol is the maximum length of a stored appProtocol in bytes: a DNS
@@ -38,7 +40,7 @@ func ParseAppProtocol(s string) AppProtocol { return appProtocols[strings.ToLowe
 func checkAppProtocol(p ServicePort) error {
 	if len(p.AppProtocol) > MaxAppProtocol {
 		return fmt.Errorf("port %d/%s: appProtocol %s has %d bytes, at most %d are allowed",
-			p.Port, p.Protocol, quote(p.AppProtocol), len(p.AppProtocol), MaxAppProtocol)
+			p.Port, p.Protocol, validate.Quote(p.AppProtocol), len(p.AppProtocol), MaxAppProtocol)
 	}
 	return nil
 }

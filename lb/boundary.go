@@ -41,20 +41,6 @@ type Boundary struct {
 	inside   map[string]bool
 }
 
-// Boundary evaluates a selector for the clients in cluster self.
-func (f Fleet) Boundary(self string, s ClusterSelector) Boundary {
-	b := Boundary{Selector: s}
-	if terms, _ := s.parse(); len(terms) > 0 {
-		b.inside = make(map[string]bool, len(f))
-		for cluster := range f {
-			b.inside[cluster] = !slices.ContainsFunc(terms, func(t selectorTerm) bool {
-				return !t.matches(f, self, cluster)
-			})
-		}
-	}
-	return b
-}
-
 // Admits reports whether a cluster is inside the boundary.
 func (b Boundary) Admits(cluster string) bool { return b.Selector == "" || b.inside[cluster] }
 

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/clusterlabels"
 )
 
 var testFleet = Fleet{
@@ -75,7 +77,7 @@ func TestAPeerCannotLiftABoundary(t *testing.T) {
 
 func TestInvalidClusterLabels(t *testing.T) {
 	for _, labels := range []map[string]string{{"cluster": "paris"}, {"a": "1,area=eu"}, {"a": ""}, {"a=b": "c"}} {
-		if got, err := NewClusterLabels(labels); err == nil {
+		if got, err := clusterlabels.NewClusterLabels(labels); err == nil {
 			t.Errorf("%v is accepted as %q", labels, got)
 		}
 	}

@@ -6,17 +6,19 @@ import (
 	"sync"
 
 	"causeway/internal/canonjson"
+	"causeway/internal/codec"
+	"causeway/internal/l4"
 )
 
-var expandBuffers = sync.Pool{New: func() any { return new([MaxValue]byte) }}
+var expandBuffers = sync.Pool{New: func() any { return new([codec.MaxValue]byte) }}
 
 // unmarshalSlice is Expand and Unmarshal with a fast path, because every agent
 // decodes a whole slice for each endpoint change in the mesh. It reuses the
 // memory of backends.
 func unmarshalSlice(value []byte, backends []SliceBackend) (Slice, error) {
-	buffer := expandBuffers.Get().(*[MaxValue]byte)
+	buffer := expandBuffers.Get().(*[codec.MaxValue]byte)
 	defer expandBuffers.Put(buffer)
-	value, err := expandInto(buffer[:0], value)
+	value, err := codec.ExpandInto(buffer[:0], value)
 	if err != nil {
 		return Slice{}, err
 	}
@@ -24,14 +26,14 @@ func unmarshalSlice(value []byte, backends []SliceBackend) (Slice, error) {
 		return s, nil
 	}
 	var s Slice
-	err = Unmarshal(value, &s)
+	err = codec.Unmarshal(value, &s)
 	return s, err
 }
 
 // canonicalSlice parses the JSON that EncodeSlice writes for a slice with ports.
 // It may return false for any other input, valid or not.
 func canonicalSlice(value []byte, backends []SliceBackend) (s Slice, ok bool) {
-	if len(value) > MaxValue {
+	if len(value) > codec.MaxValue {
 		return s, false
 	}
 	r := canonjson.Reader(value)
@@ -80,7 +82,7 @@ func canonicalPort(r *canonjson.Reader) (p BackendPort, ok bool) {
 	if len(*r) < unread && !r.Skip(",") {
 		return p, false
 	}
-	p.Protocol = Protocol(r.Text(`"protocol":"`))
+	p.Protocol = l4.Protocol(r.Text(`"protocol":"`))
 	p.Port = uint16(r.Uint(`,"port":`, 16))
 	return p, p.Protocol != ""
 }

@@ -7,12 +7,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/codec"
+	"causeway/internal/l4"
 )
 
 func sliceWithAllFields() Slice {
 	return Slice{
 		Cluster: "east", ClusterID: 255, Service: Name{"shop", "cart"}, Slice: "n", Node: "n", Incarnation: 1<<64 - 1,
-		Ports: []BackendPort{{Name: "http", Protocol: TCP, Port: 65535}, {Protocol: UDP, Port: 53}},
+		Ports: []BackendPort{{Name: "http", Protocol: l4.TCP, Port: 65535}, {Protocol: l4.UDP, Port: 53}},
 		Backends: []SliceBackend{
 			{Address: netip.MustParseAddr("10.1.1.2"), Endpoint: "shop/a", Node: "n", Terminating: true, Hostname: "a"},
 			{Address: netip.MustParseAddr("fd00::2")},
@@ -24,7 +27,7 @@ func sliceWithAllFields() Slice {
 func checkCanonical(t *testing.T, value []byte) {
 	if got, ok := canonicalSlice(value, nil); ok {
 		var want Slice
-		if err := Unmarshal(value, &want); err != nil || !reflect.DeepEqual(got, want) {
+		if err := codec.Unmarshal(value, &want); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("%q is read as %+v; as JSON it is %+v, error %v", value, got, want, err)
 		}
 	}

@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 // describeFrontends lists frontends with the settings that chained mode decides.
@@ -69,7 +71,7 @@ func TestWhatAChainedNodeServes(t *testing.T) {
 		},
 	} {
 		s := routedService("east", 1, nil)
-		s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, NodePort: 30080}}
+		s.Ports = []ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, NodePort: 30080}}
 		view := ServiceView{
 			Self: "east", SelfID: 1, Declared: []Service{s}, GlobalOnly: true, GlobalExternal: true,
 			NodeAddresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")},

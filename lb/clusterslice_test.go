@@ -9,6 +9,9 @@ import (
 	"testing"
 
 	"github.com/klauspost/compress/zstd"
+
+	"causeway/internal/codec"
+	"causeway/internal/l4"
 )
 
 const (
@@ -28,14 +31,14 @@ func TestDecodeClusterSlice(t *testing.T) {
 		t.Errorf("%+v is not known as the cluster's", got)
 	}
 	stored := EncodeSlice(got)
-	if plain, err := Expand(stored); err != nil || string(plain) != clusterSliceValue {
+	if plain, err := codec.Expand(stored); err != nil || string(plain) != clusterSliceValue {
 		t.Errorf("stored %s, %v", plain, err)
 	}
 	again, err := DecodeSlice(clusterSliceKey, stored)
 	if err != nil || !reflect.DeepEqual(again, got) {
 		t.Errorf("stored and read again: %+v, %v", again, err)
 	}
-	ports := []BackendPort{{"http", TCP, 8080}}
+	ports := []BackendPort{{"http", l4.TCP, 8080}}
 	want := []Backend{
 		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"},
 			Address: netip.MustParseAddr("10.1.1.5"), Node: "node1",
@@ -70,7 +73,7 @@ func TestDecodeClusterSliceRefuses(t *testing.T) {
 			if _, err := DecodeSlice(clusterSliceKey, []byte(v)); err != nil {
 				return err
 			}
-			_, err := DecodeSlice(clusterSliceKey, compress([]byte(v)))
+			_, err := DecodeSlice(clusterSliceKey, codec.Compress([]byte(v)))
 			return err
 		})
 	}
@@ -97,15 +100,15 @@ func TestExpandIsBounded(t *testing.T) {
 	defer encoder.Close()
 	bomb := encoder.EncodeAll(make([]byte, 16<<20), nil)
 	for name, value := range map[string][]byte{
-		"bomb": bomb, "cut": compress([]byte(clusterSliceValue))[:40], "magic alone": zstdMagic,
-		"long": append(compress(nil), make([]byte, MaxValue)...),
+		"bomb": bomb, "cut": codec.Compress([]byte(clusterSliceValue))[:40], "magic alone": bomb[:4],
+		"long": append(codec.Compress(nil), make([]byte, codec.MaxValue)...),
 	} {
-		if plain, err := Expand(value); err == nil || plain != nil {
+		if plain, err := codec.Expand(value); err == nil || plain != nil {
 			t.Errorf("%s: %d bytes came of %d, %v", name, len(plain), len(value), err)
 		}
 	}
-	full := []byte(strings.Repeat("x", MaxValue))
-	if plain, err := Expand(compress(full)); err != nil || len(plain) != MaxValue {
+	full := []byte(strings.Repeat("x", codec.MaxValue))
+	if plain, err := codec.Expand(codec.Compress(full)); err != nil || len(plain) != codec.MaxValue {
 		t.Errorf("the largest value: %d bytes, %v", len(plain), err)
 	}
 }
@@ -114,7 +117,7 @@ func TestExportedService(t *testing.T) {
 	s := Service{
 		Cluster: "east", ClusterID: 1, Name: Name{"web", "shop"}, Global: true, Shared: true, Affinity: AffinityLocal,
 		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")},
-		Ports:      []ServicePort{{Protocol: TCP, Port: 80, TargetPort: 8080, NodePort: 30080}},
+		Ports:      []ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 8080, NodePort: 30080}},
 		Selector:   map[string]string{"app": "shop"}, ExternalIPs: []netip.Addr{netip.MustParseAddr("203.0.113.7")},
 		InternalLocal: true, ExternalLocal: true, HealthCheckNodePort: 31000, SessionAffinity: 60,
 		Annotations: map[string]string{
@@ -123,7 +126,7 @@ func TestExportedService(t *testing.T) {
 		},
 	}
 	want := s
-	want.Ports = []ServicePort{{Protocol: TCP, Port: 80, TargetPort: 8080}}
+	want.Ports = []ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 8080}}
 	want.Selector, want.ExternalIPs = nil, nil
 	want.InternalLocal, want.ExternalLocal, want.HealthCheckNodePort = false, false, 0
 	want.Annotations = map[string]string{AnnotationGlobal: "true", "causeway.io/l7-retries": "1"}
@@ -137,7 +140,7 @@ func TestExportedService(t *testing.T) {
 
 func TestClusterSliceRefusesTwoSetsOfPorts(t *testing.T) {
 	backends := podBackends(2)
-	backends[1].Ports = []BackendPort{{"http", TCP, 8081}}
+	backends[1].Ports = []BackendPort{{"http", l4.TCP, 8081}}
 	if _, err := ClusterSlice(backends); err == nil || !strings.Contains(err.Error(), "listen on different ports") {
 		t.Errorf("%v", err)
 	}
@@ -158,7 +161,7 @@ func podBackends(n int) []Backend {
 			Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"},
 			Address: netip.AddrFrom4([4]byte{10, 1, byte(node), byte(i)}), Node: fmt.Sprintf("node%d", node),
 			Endpoint: fmt.Sprintf("web/shop-frontend-6d4b75cb6d-%s", suffix),
-			Ports:    []BackendPort{{"http", TCP, 8080}, {"metrics", TCP, 9090}}, Slice: "shop-frontend-x7k2p",
+			Ports:    []BackendPort{{"http", l4.TCP, 8080}, {"metrics", l4.TCP, 9090}}, Slice: "shop-frontend-x7k2p",
 		}
 	}
 	return backends

@@ -7,6 +7,10 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"causeway/internal/codec"
+	"causeway/internal/l4"
+	"causeway/internal/validate"
 )
 
 // Limits on stored services and slices.
@@ -56,13 +60,13 @@ func decodeService(key string, value []byte) (Service, error) {
 		return Service{}, err
 	}
 	var stored storedService
-	if err := Unmarshal(value, &stored); err != nil {
+	if err := codec.Unmarshal(value, &stored); err != nil {
 		return Service{}, err
 	}
 	s := stored.Service
 	s.Shared = s.Shared || stored.SharedWithControls
 	check := CheckService
-	if len(value) <= MaxValue/8 { // Encoding it again turns a byte into at most six.
+	if len(value) <= codec.MaxValue/8 { // Encoding it again turns a byte into at most six.
 		check = checkServiceFields
 	}
 	if err := check(s); err != nil {
@@ -80,8 +84,8 @@ func CheckService(s Service) error {
 	if err := checkServiceFields(s); err != nil {
 		return err
 	}
-	if size := len(EncodeService(s)); size > MaxValue {
-		return fmt.Errorf("it is %d bytes, at most %d are allowed: shorten its annotations", size, MaxValue)
+	if size := len(EncodeService(s)); size > codec.MaxValue {
+		return fmt.Errorf("it is %d bytes, at most %d are allowed: shorten its annotations", size, codec.MaxValue)
 	}
 	return nil
 }
@@ -93,7 +97,7 @@ func checkServiceFields(s Service) error {
 	switch s.Affinity {
 	case AffinityNone, AffinityLocal, AffinityRemote, AffinityNearest:
 	default:
-		return fmt.Errorf("affinity %s is not one of none, local, remote, nearest", quote(string(s.Affinity)))
+		return fmt.Errorf("affinity %s is not one of none, local, remote, nearest", validate.Quote(string(s.Affinity)))
 	}
 	if s.Shared && !s.Global {
 		return errors.New("it is shared but not global")
@@ -143,7 +147,7 @@ func checkFrontends(s Service) error {
 		}
 	}
 	for _, p := range s.Ports {
-		if p.Protocol == TCP && p.NodePort != 0 && p.NodePort == s.HealthCheckNodePort {
+		if p.Protocol == l4.TCP && p.NodePort != 0 && p.NodePort == s.HealthCheckNodePort {
 			return fmt.Errorf("node port %d of port %d/%s is also the health check node port",
 				p.NodePort, p.Port, p.Protocol)
 		}
@@ -156,7 +160,7 @@ func checkFrontends(s Service) error {
 func checkAddresses(field string, ips []netip.Addr) error {
 	seen := make(map[netip.Addr]bool, len(ips))
 	for _, ip := range ips {
-		if err := CheckAddress(ip); err != nil {
+		if err := validate.Address(ip); err != nil {
 			return fmt.Errorf("%s: %w", field, err)
 		}
 		if seen[ip] {
@@ -175,7 +179,7 @@ func CheckPorts(ports []ServicePort) error {
 		return fmt.Errorf("%d ports, 1 to %d are allowed", len(ports), MaxPorts)
 	}
 	type number struct {
-		protocol Protocol
+		protocol l4.Protocol
 		port     uint16
 	}
 	names, numbers, nodePorts := map[string]bool{}, map[number]bool{}, map[number]bool{}
@@ -191,7 +195,7 @@ func CheckPorts(ports []ServicePort) error {
 		}
 		n := number{p.Protocol, p.Port}
 		if names[p.Name] || numbers[n] {
-			return fmt.Errorf("port %s %d/%s is declared twice", quote(p.Name), p.Port, p.Protocol)
+			return fmt.Errorf("port %s %d/%s is declared twice", validate.Quote(p.Name), p.Port, p.Protocol)
 		}
 		names[p.Name], numbers[n] = true, true
 		onNodes := number{p.Protocol, p.NodePort}
@@ -203,39 +207,39 @@ func CheckPorts(ports []ServicePort) error {
 	return nil
 }
 
-func checkPort(name string, protocol Protocol, port uint16) error {
+func checkPort(name string, protocol l4.Protocol, port uint16) error {
 	if name != "" {
-		if err := CheckName("port name", name); err != nil {
+		if err := validate.Name("port name", name); err != nil {
 			return err
 		}
 	}
-	if protocol != TCP && protocol != UDP {
-		return fmt.Errorf("protocol %s is not one of TCP, UDP", quote(string(protocol)))
+	if protocol != l4.TCP && protocol != l4.UDP {
+		return fmt.Errorf("protocol %s is not one of TCP, UDP", validate.Quote(string(protocol)))
 	}
 	if port == 0 {
-		return fmt.Errorf("port %s has no number", quote(name))
+		return fmt.Errorf("port %s has no number", validate.Quote(name))
 	}
 	return nil
 }
 
 func checkOwner(cluster string, id uint8, service Name) error {
-	if err := CheckName("cluster", cluster); err != nil {
+	if err := validate.Name("cluster", cluster); err != nil {
 		return err
 	}
 	if id == 0 {
 		return errors.New("cluster ID is missing")
 	}
-	if err := CheckName("service's namespace", service.Namespace); err != nil {
+	if err := validate.Name("service's namespace", service.Namespace); err != nil {
 		return err
 	}
-	return CheckName("service's name", service.Name)
+	return validate.Name("service's name", service.Name)
 }
 
 // EncodeSlice returns the value to store under s.Key. Cluster-owned slices are
 // compressed, which shrinks a full one from 10 KB of JSON to about 2 KB.
 func EncodeSlice(s Slice) []byte {
 	if s.OfCluster() {
-		return compress(encode(s))
+		return codec.Compress(encode(s))
 	}
 	return encode(s)
 }
@@ -295,18 +299,18 @@ func CheckSlice(s Slice) error {
 func checkSliceName(s Slice) error {
 	if s.OfCluster() {
 		name, marked := strings.CutPrefix(s.Slice, clusterSliceMark)
-		if !marked || !isSubdomain(name) {
+		if !marked || !validate.IsSubdomain(name) {
 			return fmt.Errorf("the name %s of a slice without a node must be \"_\" followed by a DNS subdomain "+
 				"(1 to 253 of a-z, 0-9, \"-\" and \".\")",
-				quote(s.Slice))
+				validate.Quote(s.Slice))
 		}
 		return nil
 	}
-	if err := CheckName("node", s.Node); err != nil {
+	if err := validate.Name("node", s.Node); err != nil {
 		return err
 	}
 	if _, ok := sliceIndex(s.Node, s.Slice); !ok {
-		return fmt.Errorf("slice name %s is neither %s nor %s.NUMBER", quote(s.Slice), s.Node, s.Node)
+		return fmt.Errorf("slice name %s is neither %s nor %s.NUMBER", validate.Quote(s.Slice), s.Node, s.Node)
 	}
 	return nil
 }
@@ -321,7 +325,7 @@ func checkBackendPorts(ports []BackendPort) error {
 			return err
 		}
 		if names[p.Name] {
-			return fmt.Errorf("port %s is declared twice", quote(p.Name))
+			return fmt.Errorf("port %s is declared twice", validate.Quote(p.Name))
 		}
 		names[p.Name] = true
 	}
@@ -334,7 +338,7 @@ func checkBackends(s Slice) error {
 	}
 	var highest netip.Addr
 	for i, b := range s.Backends {
-		if err := CheckAddress(b.Address); err != nil {
+		if err := validate.Address(b.Address); err != nil {
 			return fmt.Errorf("backend: %w", err)
 		}
 		// Writers sort the backends, so the search rarely runs.
@@ -352,12 +356,12 @@ func checkBackends(s Slice) error {
 
 func checkBackend(s Slice, b SliceBackend) error {
 	if b.Endpoint != "" {
-		if err := CheckEndpoint(b.Endpoint); err != nil {
+		if err := validate.Endpoint(b.Endpoint); err != nil {
 			return err
 		}
 	}
 	if b.Hostname != "" {
-		if err := CheckName("hostname", b.Hostname); err != nil {
+		if err := validate.Name("hostname", b.Hostname); err != nil {
 			return err
 		}
 	}
@@ -365,16 +369,16 @@ func checkBackend(s Slice, b SliceBackend) error {
 	case b.Node == "" || b.Node == s.Node:
 		return nil
 	case !s.OfCluster():
-		return fmt.Errorf("it claims to be on node %s, but the slice belongs to node %s", quote(b.Node), s.Node)
+		return fmt.Errorf("it claims to be on node %s, but the slice belongs to node %s", validate.Quote(b.Node), s.Node)
 	}
-	return CheckName("node", b.Node)
+	return validate.Name("node", b.Node)
 }
 
 // entryName returns key without its common prefix, for use in errors.
 func entryName(key, kind string) string {
 	rest, found := strings.CutPrefix(key, keyPrefix+kind+"/")
 	if !found || len(rest) > 200 {
-		return quote(key)
+		return validate.Quote(key)
 	}
 	return rest
 }

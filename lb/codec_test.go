@@ -6,6 +6,10 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"causeway/internal/codec"
+	"causeway/internal/l4"
+	"causeway/internal/validate"
 )
 
 const (
@@ -30,8 +34,8 @@ func TestDecodeService(t *testing.T) {
 		Cluster: "east", ClusterID: 1, Name: Name{"web", "shop"}, Global: true, Shared: true, Affinity: AffinityLocal,
 		ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")},
 		Ports: []ServicePort{
-			{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080, AppProtocol: "kubernetes.io/h2c"},
-			{Name: "dns", Protocol: UDP, Port: 53, TargetPort: 5353},
+			{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080, AppProtocol: "kubernetes.io/h2c"},
+			{Name: "dns", Protocol: l4.UDP, Port: 53, TargetPort: 5353},
 		},
 		Selector:    map[string]string{"app": "shop"},
 		Annotations: map[string]string{"service.cilium.io/global": "true"},
@@ -57,11 +61,11 @@ func TestServicesOfKubernetesAreStored(t *testing.T) {
 		"node ports": func(s *Service) {
 			s.Ports[0].NodePort, s.HealthCheckNodePort = 30080, 30081
 			// the TCP port's node port, which UDP may share
-			s.Ports = append(s.Ports, ServicePort{Name: "quic", Protocol: UDP, Port: 80, NodePort: 30080})
+			s.Ports = append(s.Ports, ServicePort{Name: "quic", Protocol: l4.UDP, Port: 80, NodePort: 30080})
 		},
 		"without node ports": func(s *Service) {
 			s.Ports = append(s.Ports, ServicePort{
-				Name: "admin", Protocol: TCP, Port: 81,
+				Name: "admin", Protocol: l4.TCP, Port: 81,
 			})
 		},
 		// one may be a cluster IP too
@@ -101,10 +105,10 @@ func TestDecodeSlice(t *testing.T) {
 	want := []Backend{
 		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"},
 			Address: netip.MustParseAddr("10.1.1.5"), Node: "node1",
-			Endpoint: "web/shop-1", Ports: []BackendPort{{"http", TCP, 8080}}, Slice: "node1.2"},
+			Endpoint: "web/shop-1", Ports: []BackendPort{{"http", l4.TCP, 8080}}, Slice: "node1.2"},
 		{Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"},
 			Address: netip.MustParseAddr("10.1.1.6"), Node: "node1",
-			Ports: []BackendPort{{"http", TCP, 8080}}, Slice: "node1.2"},
+			Ports: []BackendPort{{"http", l4.TCP, 8080}}, Slice: "node1.2"},
 	}
 	if rows := got.Rows(); !reflect.DeepEqual(rows, want) {
 		t.Errorf("rows %+v", rows)
@@ -156,12 +160,12 @@ func TestDecodeServiceRefuses(t *testing.T) {
 		{`"true"}}`, `"true"}`, "JSON"},
 		{serviceValue, ``, "JSON"},
 		{serviceValue, `null`, `cluster "" is not a DNS label`},
-		{`io/global":"true"}`, `io/global":"` + strings.Repeat("x", MaxValue) + `"}`, "at most 65536 are allowed"},
+		{`io/global":"true"}`, `io/global":"` + strings.Repeat("x", codec.MaxValue) + `"}`, "at most 65536 are allowed"},
 		{`{"app":"shop"}`, many(MaxSelector+1, `"l%d":"v"`), "selector has 33 labels"},
 		{`{"service.cilium.io/global":"true"}`, many(MaxAnnotations+1, `"a%d":"v"`), "129 annotations"},
 		// It is small as stored, but too large once escaped, so it could not be
 		// written back.
-		{`"annotations":{`, `"annotations":{"a":"` + strings.Repeat("<", MaxValue/2) + `",`, "shorten its annotations"},
+		{`"annotations":{`, `"annotations":{"a":"` + strings.Repeat("<", codec.MaxValue/2) + `",`, "shorten its annotations"},
 	} {
 		expectRejected(t, e, serviceValue,
 			func(v string) error { _, err := DecodeService(serviceKey, []byte(v)); return err })
@@ -191,7 +195,7 @@ func TestDecodeSliceRefuses(t *testing.T) {
 		{`"ip":"10.1.1.6"`, `"ip":"224.0.0.1"`, "is a multicast address"},
 		{`"ip":"10.1.1.6"`, `"ip":"::ffff:10.1.1.6"`, "is IPv4 written as IPv6, write 10.1.1.6"},
 		{`"ip":"10.1.1.6"`, `"ip":""`, "address is missing"},
-		{`"sequence":7,`, `"sequence":7,` + strings.Repeat(" ", MaxValue), "at most 65536 are allowed"},
+		{`"sequence":7,`, `"sequence":7,` + strings.Repeat(" ", codec.MaxValue), "at most 65536 are allowed"},
 		{`"web/shop-1"`, `"shop-1"`, `backend 10.1.1.5: endpoint "shop-1" is not NAMESPACE/NAME`},
 		{`"web/shop-1"`, `"web/shop/1"`, `endpoint's name "shop/1"`},
 		{`"port":8080`, `"port":0`, "has no number"},
@@ -255,18 +259,18 @@ func TestCheckAddress(t *testing.T) {
 	for _, good := range []string{
 		"10.1.1.5", "172.29.1.11", "100.64.64.1", "2001:db8::1", "fd00::1", "223.255.255.255",
 	} {
-		if err := CheckAddress(netip.MustParseAddr(good)); err != nil {
+		if err := validate.Address(netip.MustParseAddr(good)); err != nil {
 			t.Error(err)
 		}
 	}
 	for _, bad := range []string{"0.0.0.0", "0.1.2.3", "::", "127.0.0.1", "127.9.9.9", "::1", "224.0.0.1", "ff02::1",
 		"169.254.1.1", "fe80::1",
 		"2001:db8::1%eth0", "255.255.255.255", "240.0.0.1", "::ffff:10.1.1.1"} {
-		if CheckAddress(netip.MustParseAddr(bad)) == nil {
+		if validate.Address(netip.MustParseAddr(bad)) == nil {
 			t.Errorf("%s is accepted", bad)
 		}
 	}
-	if CheckAddress(netip.Addr{}) == nil {
+	if validate.Address(netip.Addr{}) == nil {
 		t.Error("no address is accepted")
 	}
 }
@@ -297,7 +301,7 @@ func FuzzDecodeSlice(f *testing.F) {
 	f.Add(sliceKey, []byte(strings.Replace(sliceValue, `{"ip":"10.1.1.6"}`,
 		`{"ip":"fd00:10:1::5","endpoint":"web/shop-1"}`, 1)))
 	f.Add(clusterSliceKey, []byte(clusterSliceValue))
-	f.Add(clusterSliceKey, compress([]byte(clusterSliceValue)))
+	f.Add(clusterSliceKey, codec.Compress([]byte(clusterSliceValue)))
 	f.Add("causeway/v1/slices////", []byte(`{}`))
 	f.Fuzz(func(t *testing.T, key string, value []byte) {
 		s, err := DecodeSlice(key, value)

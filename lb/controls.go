@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+
+	"causeway/internal/validate"
 )
 
 // An access control is enforced on the client's node. So a cluster publishes which
@@ -45,9 +47,9 @@ func (c Controls) missingFrom(has Controls) Controls {
 
 // check accepts unknown kinds, which nothing covers.
 func (c Controls) check() error {
-	invalid := func(kind string) bool { return !isSubdomain(strings.ToLower(kind)) }
+	invalid := func(kind string) bool { return !validate.IsSubdomain(strings.ToLower(kind)) }
 	if len(c) > maxControls || slices.ContainsFunc(c.kinds(), invalid) {
-		return fmt.Errorf("access controls %s are not a list of names", quote(string(c)))
+		return fmt.Errorf("access controls %s are not a list of names", validate.Quote(string(c)))
 	}
 	return nil
 }

@@ -6,6 +6,9 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"causeway/internal/codec"
+	"causeway/internal/l4"
 )
 
 func guardedInWest(controls Controls) (Service, Backend) {
@@ -14,7 +17,7 @@ func guardedInWest(controls Controls) (Service, Backend) {
 	s = s.WithControls(func(Name) Access { return Access{Ports: map[string]Controls{"http": controls}} })
 	b := Backend{Cluster: "west", Service: s.Name, Address: netip.MustParseAddr("10.2.1.5")}
 	for _, p := range s.Ports {
-		b.Ports = append(b.Ports, BackendPort{Name: p.Name, Protocol: TCP, Port: p.Port})
+		b.Ports = append(b.Ports, BackendPort{Name: p.Name, Protocol: l4.TCP, Port: p.Port})
 	}
 	return s, b
 }
@@ -47,7 +50,7 @@ func TestPeersBackendsNeedTheSameKindsOfControl(t *testing.T) {
 func TestRestrictedServiceIsNotStoredAsShared(t *testing.T) {
 	s, _ := guardedInWest("jwt")
 	var plain Service
-	if err := Unmarshal(EncodeService(s), &plain); err != nil || plain.Shared {
+	if err := codec.Unmarshal(EncodeService(s), &plain); err != nil || plain.Shared {
 		t.Errorf("a reader without controls gets %+v, %v", plain, err)
 	}
 	key := ServiceKey("west", s.Name)
@@ -74,7 +77,7 @@ func TestRestrictedPortsAreNotMirrored(t *testing.T) {
 }
 
 func TestExportPublishesItsServicesControls(t *testing.T) {
-	export := EncodeExport(Export{Ports: []ExportPort{{Name: "http", Protocol: TCP, Port: 80}}})
+	export := EncodeExport(Export{Ports: []ExportPort{{Name: "http", Protocol: l4.TCP, Port: 80}}})
 	s := routedService("east", 1, map[string]string{AnnotationImport: "shop", AnnotationExport: export})
 	access := map[Name]Access{s.Name: {Guarded: true, Seen: []string{"http"}, Ports: map[string]Controls{"http": "jwt"}}}
 	s.Name, s.Shared = DerivedName(s.Name), true

@@ -5,10 +5,11 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strings"
-	"sync"
+
+	"causeway/internal/codec"
+	"causeway/internal/l4"
+	"causeway/internal/validate"
 )
 
 // Annotations reserved for agents, which set them on derived Services.
@@ -21,7 +22,7 @@ const (
 
 // SCTP ports are published to other clusters, but are not load-balanced and
 // appear in no table.
-const SCTP Protocol = "SCTP"
+const SCTP l4.Protocol = "SCTP"
 
 // Limits on an Export.
 const (
@@ -50,10 +51,10 @@ type Export struct {
 
 // ExportPort is a port of an exported Service.
 type ExportPort struct {
-	Name        string   `json:"name,omitempty"`
-	Protocol    Protocol `json:"protocol"`
-	Port        uint16   `json:"port"`
-	AppProtocol string   `json:"appProtocol,omitempty"`
+	Name        string      `json:"name,omitempty"`
+	Protocol    l4.Protocol `json:"protocol"`
+	Port        uint16      `json:"port"`
+	AppProtocol string      `json:"appProtocol,omitempty"`
 }
 
 func (p ExportPort) String() string {
@@ -94,7 +95,7 @@ func EncodeExport(e Export) string { return string(encode(e)) }
 // DecodeExport decodes and validates the value of [AnnotationExport].
 func DecodeExport(text string) (Export, error) {
 	var e Export
-	if err := Unmarshal([]byte(text), &e); err != nil {
+	if err := codec.Unmarshal([]byte(text), &e); err != nil {
 		return Export{}, err
 	}
 	return e, e.Check()
@@ -111,9 +112,9 @@ func (e *Export) Check() error {
 	case e.SessionAffinity > MaxSessionAffinity:
 		return fmt.Errorf("session affinity of %d s, at most %d are allowed", e.SessionAffinity, MaxSessionAffinity)
 	case !slices.Contains([]string{"", "Cluster", "Local"}, e.InternalTrafficPolicy):
-		return fmt.Errorf("internal traffic policy %s is not Cluster or Local", quote(e.InternalTrafficPolicy))
-	case e.TrafficDistribution != "" && !labelName().MatchString(e.TrafficDistribution):
-		return fmt.Errorf("traffic distribution %s is invalid", quote(e.TrafficDistribution))
+		return fmt.Errorf("internal traffic policy %s is not Cluster or Local", validate.Quote(e.InternalTrafficPolicy))
+	case e.TrafficDistribution != "" && !validate.LabelName().MatchString(e.TrafficDistribution):
+		return fmt.Errorf("traffic distribution %s is invalid", validate.Quote(e.TrafficDistribution))
 	case len(e.Families) > 2 || (len(e.Families) == 2 && e.Families[0] == e.Families[1]):
 		return fmt.Errorf("it must have one or two IP families, not %.80q", e.Families)
 	case slices.ContainsFunc(e.Families, func(f string) bool { return f != IPv4.String() && f != IPv6.String() }):
@@ -129,7 +130,7 @@ func checkExportPorts(ports []ExportPort) error {
 	for i, p := range ports {
 		protocol := p.Protocol
 		if protocol == SCTP {
-			protocol = TCP
+			protocol = l4.TCP
 		}
 		if err := checkPort(p.Name, protocol, p.Port); err != nil {
 			return err
@@ -150,25 +151,19 @@ func (p ExportPort) clashes(q ExportPort) bool {
 	return p.Name == q.Name || p.Name == "" || q.Name == "" || (p.Port == q.Port && p.Protocol == q.Protocol)
 }
 
-// labelName matches label values, and label names without their prefix
-// (https://kubernetes.io/docs/concepts/overview/working-with-objects/labels/#syntax-and-character-set).
-var labelName = sync.OnceValue(func() *regexp.Regexp {
-	return regexp.MustCompile(`^[A-Za-z0-9]([-A-Za-z0-9_.]{0,61}[A-Za-z0-9])?$`)
-})
-
 func (e *Export) checkMetadata() error {
 	if len(e.Labels) > maxExported || len(e.Annotations) > maxExported {
 		return fmt.Errorf("%d labels and %d annotations are exported, at most %d of each are allowed",
 			len(e.Labels), len(e.Annotations), maxExported)
 	}
 	for key, value := range e.Labels {
-		if !isMetadataKey(key) || (value != "" && !labelName().MatchString(value)) {
-			return fmt.Errorf("exported label %s: %s is not a valid Kubernetes label", quote(key), quote(value))
+		if !validate.IsMetadataKey(key) || (value != "" && !validate.LabelName().MatchString(value)) {
+			return fmt.Errorf("exported label %s: %s is not a valid Kubernetes label", validate.Quote(key), validate.Quote(value))
 		}
 	}
 	for key := range e.Annotations {
-		if !isMetadataKey(key) {
-			return fmt.Errorf("exported annotation %s is not a valid Kubernetes annotation", quote(key))
+		if !validate.IsMetadataKey(key) {
+			return fmt.Errorf("exported annotation %s is not a valid Kubernetes annotation", validate.Quote(key))
 		}
 	}
 	if size := len(encode(e)); size > maxExportSize {
@@ -176,14 +171,4 @@ func (e *Export) checkMetadata() error {
 			size, maxExportSize)
 	}
 	return nil
-}
-
-// isMetadataKey reports whether key is a valid label or annotation key, with or
-// without a prefix.
-func isMetadataKey(key string) bool {
-	prefix, name, found := strings.Cut(key, "/")
-	if !found {
-		return labelName().MatchString(key)
-	}
-	return isSubdomain(prefix) && labelName().MatchString(name)
 }

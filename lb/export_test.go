@@ -4,13 +4,16 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
+	"causeway/internal/validate"
 )
 
 // testExport returns the export of an ordinary Service.
 func testExport(change ...func(*Export)) Export {
 	e := Export{
 		Since: 100, SessionAffinity: 10, Families: []string{"IPv4", "IPv6"}, InternalTrafficPolicy: "Cluster",
-		Ports: []ExportPort{{Name: "tcp", Protocol: TCP, Port: 42}, {Name: "udp", Protocol: UDP, Port: 42}},
+		Ports: []ExportPort{{Name: "tcp", Protocol: l4.TCP, Port: 42}, {Name: "udp", Protocol: l4.UDP, Port: 42}},
 	}
 	for _, f := range change {
 		f(&e)
@@ -31,7 +34,7 @@ func TestDecodeExport(t *testing.T) {
 		"protocol":          {func(e *Export) { e.Ports[0].Protocol = "ICMP" }, `protocol "ICMP"`},
 		"one name":          {func(e *Export) { e.Ports[1].Name = "tcp" }, "same name or number"},
 		"without a name":    {func(e *Export) { e.Ports[1].Name = "" }, "same name or number"},
-		"one number":        {func(e *Export) { e.Ports[1].Protocol = TCP }, "same name or number"},
+		"one number":        {func(e *Export) { e.Ports[1].Protocol = l4.TCP }, "same name or number"},
 		"affinity":          {func(e *Export) { e.SessionAffinity = 86401 }, "86401 s, at most 86400"},
 		"policy":            {func(e *Export) { e.InternalTrafficPolicy = "Near" }, "not Cluster or Local"},
 		"distribution":      {func(e *Export) { e.TrafficDistribution = "a\nb" }, "traffic distribution"},
@@ -82,7 +85,7 @@ func TestDerivedOf(t *testing.T) {
 		Annotations: map[string]string{AnnotationImport: "hello", AnnotationExport: EncodeExport(testExport())},
 	}
 	if of, ok := s.DerivedOf(); !ok || of != name || s.Name.Namespace != "web" ||
-		CheckName("name", s.Name.Name) != nil {
+		validate.Name("name", s.Name.Name) != nil {
 		t.Errorf("%s is derived of %s, %t", s.Name, of, ok)
 	}
 	if e, ok := s.Export(); !ok || e.Since != 100 {

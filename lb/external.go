@@ -5,6 +5,9 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+
+	"causeway/identity"
+	"causeway/internal/validate"
 )
 
 // An external backend is an address outside the pod network. Peers reach it through
@@ -13,21 +16,11 @@ import (
 // MaxExternalPerNode limits the external backends that one node forwards to.
 const MaxExternalPerNode = 60
 
-const forwarderSuffix = ".external"
-
 // ForwarderName returns the name of an external backend's forwarders on all nodes.
 func ForwarderName(service Name, target netip.Addr) Name {
 	label := strings.ReplaceAll(strings.ReplaceAll(target.StringExpanded(), ".", "-"), ":", "-")
-	return Name{service.Namespace, service.Name + "." + label + forwarderSuffix}
+	return Name{service.Namespace, service.Name + "." + label + identity.ForwarderSuffix}
 }
-
-// IsForwarderName reports whether an endpoint's name has the form of [ForwarderName].
-func IsForwarderName(name string) bool { return strings.HasSuffix(name, forwarderSuffix) }
-
-// ForwarderCIDRs have the forwarders' IPs in a cluster that is routed by address. No
-// node has a route to them, and peers give them aliases. The IPv4 CIDR is
-// from the benchmarking range of RFC 2544.
-var ForwarderCIDRs = []netip.Prefix{netip.MustParsePrefix("198.19.240.0/20"), netip.MustParsePrefix("fdca:5ffc::/116")}
 
 // neverForwarded has the CIDRs that no administrator can allow, besides the addresses
 // that CheckAddress rejects.
@@ -38,7 +31,7 @@ var neverForwarded = []struct {
 	{"a cloud's metadata service", mustPrefixes("100.100.100.200/32 168.63.129.16/32 192.0.0.192/32 " +
 		"fd00:ec2::/32 fd20:ce::/32 fd00:c1::a9fe:a9fe/128 fd00:a9fe:a9fe::/48 fd00:42::42/128")},
 	{"an IPv6 form of an IPv4 address", mustPrefixes("::/64 64:ff9b::/32 2001::/32 2002::/16")},
-	{"reserved for Causeway", append(mustPrefixes("fdca:5ffc::/30"), ForwarderCIDRs...)},
+	{"reserved for Causeway", append(mustPrefixes("fdca:5ffc::/30"), identity.ForwarderCIDRs...)},
 }
 
 func mustPrefixes(list string) (cidrs []netip.Prefix) {
@@ -50,7 +43,7 @@ func mustPrefixes(list string) (cidrs []netip.Prefix) {
 
 // CheckExternalAddress rejects an address that can never be an external backend.
 func CheckExternalAddress(a netip.Addr) error {
-	if err := CheckAddress(a); err != nil {
+	if err := validate.Address(a); err != nil {
 		return err
 	}
 	for _, never := range neverForwarded {

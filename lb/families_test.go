@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/validate"
 )
 
 func TestFamiliesOfAService(t *testing.T) {
@@ -52,7 +54,7 @@ func TestCheckAddressOfEitherFamily(t *testing.T) {
 		"ff02::1": "multicast", "ff0e::1": "multicast", "224.0.0.1": "multicast",
 		"::ffff:10.1.1.5": "write 10.1.1.5", "240.0.0.1": "reserved",
 	} {
-		err := CheckAddress(netip.MustParseAddr(text))
+		err := validate.Address(netip.MustParseAddr(text))
 		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}

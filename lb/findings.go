@@ -6,6 +6,9 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+
+	"causeway/internal/l4"
+	"causeway/internal/validate"
 )
 
 // NoHealthyBackend returns a message if no cluster has a backend of a global
@@ -26,7 +29,7 @@ func NoHealthyBackend(view ServiceView, targets iter.Seq[Target]) string {
 		return withheld[0].String()
 	}
 	if s := view.Boundary.Selector; s != "" {
-		return fmt.Sprintf("no cluster within %s: %s has a healthy backend", AnnotationOnlyClusters, quote(string(s)))
+		return fmt.Sprintf("no cluster within %s: %s has a healthy backend", AnnotationOnlyClusters, validate.Quote(string(s)))
 	}
 	var clusters []string
 	for _, s := range byID(view.participants()) {
@@ -118,7 +121,7 @@ func unmerged(a, b ServicePort) string {
 // matched by name, so the clusters do not share that port's backends.
 func PortsDiffer(declared []Service) string {
 	type port struct {
-		protocol Protocol
+		protocol l4.Protocol
 		number   uint16
 	}
 	type namedIn struct{ name, key, cluster string }

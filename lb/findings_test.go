@@ -4,6 +4,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 func TestNoHealthyBackend(t *testing.T) {
@@ -37,11 +39,11 @@ func TestNoHealthyBackend(t *testing.T) {
 }
 
 func TestConflicts(t *testing.T) {
-	port := func(name string, number uint16, protocol Protocol) ServicePort {
+	port := func(name string, number uint16, protocol l4.Protocol) ServicePort {
 		return ServicePort{Name: name, Protocol: protocol, Port: number}
 	}
 	sticky := func(s *Service) { s.SessionAffinity, s.Affinity = 60, AffinityRemote }
-	nodePort := func(s *Service) { s.Ports = []ServicePort{port("http", 80, TCP)}; s.Ports[0].NodePort = 30080 }
+	nodePort := func(s *Service) { s.Ports = []ServicePort{port("http", 80, l4.TCP)}; s.Ports[0].NodePort = 30080 }
 	for _, test := range []struct {
 		name string
 		view ServiceView
@@ -50,21 +52,21 @@ func TestConflicts(t *testing.T) {
 		{"all say the same", inEast(declared(1), declared(2), declared(3)), nil},
 		{"what each may say for itself", inEast(declared(1, sticky), declared(2, nodePort, unshared)), nil},
 		{"one has a port more", inEast(declared(1),
-			declared(2, ports(port("http", 80, TCP), port("admin", 81, TCP)))), nil},
-		{"another number", inEast(declared(1), declared(2, ports(port("http", 8000, TCP)))), []string{"port http is 80/TCP in cluster east and 8000/TCP in cluster west"}},
-		{"another protocol", inEast(declared(2, ports(port("http", 80, UDP))),
+			declared(2, ports(port("http", 80, l4.TCP), port("admin", 81, l4.TCP)))), nil},
+		{"another number", inEast(declared(1), declared(2, ports(port("http", 8000, l4.TCP)))), []string{"port http is 80/TCP in cluster east and 8000/TCP in cluster west"}},
+		{"another protocol", inEast(declared(2, ports(port("http", 80, l4.UDP))),
 			declared(1)), []string{"80/TCP in cluster east and 80/UDP in cluster west, so they do not share backends"}},
-		{"without a name", inEast(declared(1, ports(port("", 80, TCP))),
-			declared(2, ports(port("", 8080, TCP)))),
+		{"without a name", inEast(declared(1, ports(port("", 80, l4.TCP))),
+			declared(2, ports(port("", 8080, l4.TCP)))),
 			[]string{"the unnamed port is 80/TCP in cluster east and 8080/TCP in cluster west, so they do not"}},
-		{"one number for two ports", inEast(declared(1), declared(2, ports(port("web", 80, TCP)))), []string{
+		{"one number for two ports", inEast(declared(1), declared(2, ports(port("web", 80, l4.TCP)))), []string{
 			`port 80 is named "http" in east and is named "web" in west, so they don't share its backends: give it the same name in both`,
 			"port web has no frontend: 100.64.1.10:80/TCP already maps to port http of the same service, as declared by cluster east",
 			"port http has no frontend: 100.64.2.10:80/TCP already maps to port web",
 		}},
-		{"the other is not global", inEast(declared(1), declared(2, private, ports(port("http", 8000, TCP)))), nil},
-		{"nor the own", inEast(declared(1, private), declared(2, ports(port("http", 8000, TCP)))), nil},
-		{"not declared here", inEast(declared(3), declared(2, ports(port("http", 8000, TCP)))), nil},
+		{"the other is not global", inEast(declared(1), declared(2, private, ports(port("http", 8000, l4.TCP)))), nil},
+		{"nor the own", inEast(declared(1, private), declared(2, ports(port("http", 8000, l4.TCP)))), nil},
+		{"not declared here", inEast(declared(3), declared(2, ports(port("http", 8000, l4.TCP)))), nil},
 	} {
 		got := Conflicts(test.view, Resolve(test.view, nil).Refused)
 		if len(got) != len(test.want) {

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/netip"
 	"slices"
+
+	"causeway/internal/l4"
 )
 
 // claim is a frontend that a declaration requests.
@@ -120,13 +122,13 @@ func (c *claims) isL7(p ServicePort) bool {
 }
 
 func (c *claims) wantsL7(p ServicePort) bool {
-	return (c.l7 && p.Protocol == TCP) || c.view.isParent(p)
+	return (c.l7 && p.Protocol == l4.TCP) || c.view.isParent(p)
 }
 
 // isDraining reports whether a port has left L7, but may have connections through
 // the proxy. A restricted port has no L4 for the new ones.
 func (c *claims) isDraining(p ServicePort) bool {
-	return p.Protocol == TCP && slices.Contains(c.view.Proxied, p.Port) && !c.wantsL7(p) && !c.view.Restricts(p.key())
+	return p.Protocol == l4.TCP && slices.Contains(c.view.Proxied, p.Port) && !c.wantsL7(p) && !c.view.Restricts(p.key())
 }
 
 // publish adds the local declaration's external frontends: node ports at this

@@ -3,6 +3,8 @@ package lb
 import (
 	"slices"
 	"strings"
+
+	"causeway/internal/validate"
 )
 
 // LabelHostService is a label of a host's server, whose value is the name of its
@@ -59,7 +61,7 @@ func hostSlice(node string, svc Service, endpoints []EndpointView) (Slice, bool)
 // node name gives no DNS label.
 func hostnameOf(node string) string {
 	name := strings.ReplaceAll(node, ".", "-")
-	if !isLabel(name, 63) {
+	if !validate.IsLabel(name, 63) {
 		return ""
 	}
 

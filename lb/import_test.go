@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 func TestMergeExports(t *testing.T) {
@@ -28,12 +30,12 @@ func TestMergeExports(t *testing.T) {
 			"[tcp 42/TCP udp 42/UDP stcp 142/SCTP]", "PortConflict",
 			"port stcp 142/SCTP is served by west but not by all clusters; port udp 42/UDP is not served by cluster west"},
 		{"another number",
-			map[string]Export{"east": younger(ports(ExportPort{Name: "tcp", Protocol: TCP, Port: 43})), "west": testExport(ports(tcp))}, "[tcp 42/TCP]", "PortConflict",
+			map[string]Export{"east": younger(ports(ExportPort{Name: "tcp", Protocol: l4.TCP, Port: 43})), "west": testExport(ports(tcp))}, "[tcp 42/TCP]", "PortConflict",
 			"port tcp 43/TCP of cluster east is not served because an older export has tcp 42/TCP"},
-		{"another name", map[string]Export{"east": testExport(ports(tcp)), "west": younger(ports(ExportPort{Name: "web", Protocol: TCP, Port: 42}))}, "[tcp 42/TCP]", "PortConflict", "port web 42/TCP of cluster west is not served"},
-		{"no name", map[string]Export{"east": testExport(ports(ExportPort{Protocol: TCP, Port: 80})), "west": younger(ports(tcp))}, "[80/TCP]", "PortConflict", "port tcp 42/TCP of cluster west is not served because an older export has 80/TCP"},
-		{"protocol above", map[string]Export{"east": testExport(ports(tcp)), "west": younger(ports(ExportPort{Name: "tcp", Protocol: TCP, Port: 42, AppProtocol: "http"}))}, "[tcp 42/TCP]", "PortConflict", `appProtocol "http" of port tcp 42/TCP in cluster west is ignored`},
-		{"of one second", map[string]Export{"west": testExport(ports(udp)), "east": testExport(ports(ExportPort{Name: "udp", Protocol: UDP, Port: 43}))}, "[udp 43/UDP]", "PortConflict", "port udp 42/UDP of cluster west is not served"},
+		{"another name", map[string]Export{"east": testExport(ports(tcp)), "west": younger(ports(ExportPort{Name: "web", Protocol: l4.TCP, Port: 42}))}, "[tcp 42/TCP]", "PortConflict", "port web 42/TCP of cluster west is not served"},
+		{"no name", map[string]Export{"east": testExport(ports(ExportPort{Protocol: l4.TCP, Port: 80})), "west": younger(ports(tcp))}, "[80/TCP]", "PortConflict", "port tcp 42/TCP of cluster west is not served because an older export has 80/TCP"},
+		{"protocol above", map[string]Export{"east": testExport(ports(tcp)), "west": younger(ports(ExportPort{Name: "tcp", Protocol: l4.TCP, Port: 42, AppProtocol: "http"}))}, "[tcp 42/TCP]", "PortConflict", `appProtocol "http" of port tcp 42/TCP in cluster west is ignored`},
+		{"of one second", map[string]Export{"west": testExport(ports(udp)), "east": testExport(ports(ExportPort{Name: "udp", Protocol: l4.UDP, Port: 43}))}, "[udp 43/UDP]", "PortConflict", "port udp 42/UDP of cluster west is not served"},
 		{"all else", map[string]Export{"east": testExport(), "west": younger(func(e *Export) {
 			e.Headless, e.SessionAffinity = true, 0
 			e.InternalTrafficPolicy, e.TrafficDistribution = "Local", "PreferClose"
@@ -67,15 +69,15 @@ func TestExportedBackends(t *testing.T) {
 		Cluster: "east", Name: DerivedName(name),
 		Annotations: map[string]string{AnnotationImport: "hello", AnnotationExport: EncodeExport(testExport())},
 		// an older export has another number
-		Ports: []ServicePort{{Name: "tcp", Protocol: TCP, Port: 42}, {Name: "udp", Protocol: UDP, Port: 43}},
+		Ports: []ServicePort{{Name: "tcp", Protocol: l4.TCP, Port: 42}, {Name: "udp", Protocol: l4.UDP, Port: 43}},
 	}
 	backends := []Backend{
 		{
 			Cluster: "east",
-			Ports:   []BackendPort{{Name: "tcp", Protocol: TCP, Port: 8042}, {Name: "udp", Protocol: UDP, Port: 8042}},
+			Ports:   []BackendPort{{Name: "tcp", Protocol: l4.TCP, Port: 8042}, {Name: "udp", Protocol: l4.UDP, Port: 8042}},
 		},
-		{Cluster: "west", Ports: []BackendPort{{Name: "tcp", Protocol: TCP, Port: 8042}}},
-		{Cluster: "east", Ports: []BackendPort{{Name: "udp", Protocol: UDP, Port: 8042}}},
+		{Cluster: "west", Ports: []BackendPort{{Name: "tcp", Protocol: l4.TCP, Port: 8042}}},
+		{Cluster: "east", Ports: []BackendPort{{Name: "udp", Protocol: l4.UDP, Port: 8042}}},
 	}
 	if got := ExportedBackends(&derived, backends); len(got) != 1 ||
 		!reflect.DeepEqual(got[0].Ports, backends[0].Ports[:1]) {

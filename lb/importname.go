@@ -4,6 +4,8 @@ import (
 	"regexp"
 	"strings"
 	"sync"
+
+	"causeway/internal/validate"
 )
 
 // Tables, JSON and metrics identify a multi-cluster service by its [DerivedName].
@@ -69,7 +71,7 @@ func ShownName(stored Name, imported string) Name {
 // are derived from, or "".
 func ImportName(declared []Service) string {
 	for i := range declared {
-		if name, ok := declared[i].DerivedOf(); ok && isLabel(name.Name, 63) {
+		if name, ok := declared[i].DerivedOf(); ok && validate.IsLabel(name.Name, 63) {
 			return name.Name
 		}
 	}

@@ -3,6 +3,8 @@ package lb
 import (
 	"fmt"
 	"strings"
+
+	"causeway/internal/validate"
 )
 
 // keyPrefix starts every key; it is kv.Prefix, which this package may not import.
@@ -34,7 +36,7 @@ func splitKey(key, kind string, n int) ([]string, error) {
 	rest, found := strings.CutPrefix(key, keyPrefix+kind+"/")
 	parts := strings.Split(rest, "/")
 	if !found || len(parts) != n {
-		return nil, fmt.Errorf("key %s is not a valid entry key under %s%s/", quote(key), keyPrefix, kind)
+		return nil, fmt.Errorf("key %s is not a valid entry key under %s%s/", validate.Quote(key), keyPrefix, kind)
 	}
 	return parts, nil
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"causeway/internal/validate"
 )
 
 // Annotations that configure an L7 Service, in addition to Cilium's.
@@ -174,7 +176,7 @@ func parseL7(annotations map[string]string, affinity Affinity) (L7Options, error
 func checkConflicts(annotations map[string]string, o L7Options) error {
 	both := func(a, b string) error {
 		return fmt.Errorf("annotations %s: %s and %s: %s contradict each other; remove one",
-			a, quote(annotations[a]), b, quote(annotations[b]))
+			a, validate.Quote(annotations[a]), b, validate.Quote(annotations[b]))
 	}
 	has := func(key string) bool { _, ok := annotations[key]; return ok }
 	switch {
@@ -199,8 +201,8 @@ func checkConflicts(annotations map[string]string, o L7Options) error {
 			AnnotationFailoverStrict, AnnotationFailover)
 	case o.Timeout > 0 && o.TryTimeout > o.Timeout:
 		return fmt.Errorf("annotation %s: %s is longer than %s: %s; make it shorter",
-			AnnotationL7TryTimeout, quote(annotations[AnnotationL7TryTimeout]),
-			AnnotationL7Timeout, quote(annotations[AnnotationL7Timeout]))
+			AnnotationL7TryTimeout, validate.Quote(annotations[AnnotationL7TryTimeout]),
+			AnnotationL7Timeout, validate.Quote(annotations[AnnotationL7Timeout]))
 	}
 	return nil
 }
@@ -211,7 +213,7 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 			if value, ok := annotations[key]; ok {
 				return L7Options{}, fmt.Errorf(
 					"annotation %s: %s has no effect without %s; add that, or remove this one",
-					key, quote(value), AnnotationL7Health)
+					key, validate.Quote(value), AnnotationL7Health)
 			}
 		}
 		return o, nil
@@ -227,8 +229,8 @@ func withHealthDefaults(annotations map[string]string, o L7Options) (L7Options, 
 		return L7Options{}, fmt.Errorf(
 			"annotation %s: %s is longer than %s: %s; a check must end before the next one begins",
 			AnnotationL7HealthTimeout,
-			quote(annotations[AnnotationL7HealthTimeout]), AnnotationL7HealthInterval,
-			quote(annotations[AnnotationL7HealthInterval]))
+			validate.Quote(annotations[AnnotationL7HealthTimeout]), AnnotationL7HealthInterval,
+			validate.Quote(annotations[AnnotationL7HealthInterval]))
 	}
 	return o, nil
 }

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"causeway/internal/validate"
 )
 
 // Limits on annotation values.
@@ -76,7 +78,7 @@ func parseWeights(o *L7Options, value string) error {
 	for _, part := range parts {
 		cluster, text, _ := strings.Cut(part, "=")
 		weight, err := strconv.ParseUint(text, 10, 32)
-		if err != nil || weight > maxClusterWeight || CheckName("cluster", cluster) != nil {
+		if err != nil || weight > maxClusterWeight || validate.Name("cluster", cluster) != nil {
 			return allowed
 		}
 		if slices.ContainsFunc(weights, func(w ClusterWeight) bool { return w.Cluster == cluster }) {
@@ -101,7 +103,7 @@ func parseFailover(o *L7Options, value string) error {
 		return allowed
 	}
 	for i, cluster := range parts {
-		if CheckName("cluster", cluster) != nil || slices.Contains(parts[:i], cluster) {
+		if validate.Name("cluster", cluster) != nil || slices.Contains(parts[:i], cluster) {
 			return allowed
 		}
 	}

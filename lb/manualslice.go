@@ -3,6 +3,8 @@ package lb
 import (
 	"fmt"
 	"slices"
+
+	"causeway/internal/validate"
 )
 
 // maxManualSlices limits [Service.Slices].
@@ -32,10 +34,10 @@ func checkManualSlices(s Service) error {
 		slice := m.Of(&s)
 		slice.Incarnation = 1
 		if err := CheckSlice(slice); err != nil {
-			return fmt.Errorf("EndpointSlice %s: %w", quote(m.Name), err)
+			return fmt.Errorf("EndpointSlice %s: %w", validate.Quote(m.Name), err)
 		}
 		if slices.ContainsFunc(s.Slices[:i], func(o ManualSlice) bool { return o.Name == m.Name }) {
-			return fmt.Errorf("EndpointSlice %s is declared twice", quote(m.Name))
+			return fmt.Errorf("EndpointSlice %s is declared twice", validate.Quote(m.Name))
 		}
 	}
 	return nil

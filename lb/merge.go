@@ -6,6 +6,8 @@ import (
 	"net/netip"
 	"slices"
 	"strconv"
+
+	"causeway/identity"
 )
 
 // ServiceView is an agent's view of one service: every cluster's declaration
@@ -202,7 +204,7 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 			Real:        b.Real,
 			Local:       owner.Cluster == v.Self,
 			Terminating: b.Terminating,
-			Standby:     b.Terminating && IsForwarderName(b.Endpoint),
+			Standby:     b.Terminating && identity.IsForwarderName(b.Endpoint),
 			Drained:     owner.Global && v.Drained[b.Cluster],
 			Hinted:      v.hinted(b.Hints),
 			Proximity:   proximity(v, &b),

@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 // world holds the clusters' services and backends. It is small, so that names,
@@ -70,7 +72,7 @@ func (w world) change(random *rand.Rand) (Name, string) {
 		for i, port := range []string{"http", "metrics", "admin"} {
 			if random.IntN(2) == 0 {
 				s.Ports = append(s.Ports, ServicePort{
-					Name: port, Protocol: TCP, Port: uint16(80 + i), TargetPort: uint16(8080 + i),
+					Name: port, Protocol: l4.TCP, Port: uint16(80 + i), TargetPort: uint16(8080 + i),
 				})
 			}
 		}
@@ -87,7 +89,7 @@ func (w world) change(random *rand.Rand) (Name, string) {
 	}
 	for i, port := range []string{"http", "metrics"} {
 		if random.IntN(4) > 0 {
-			b.Ports = append(b.Ports, BackendPort{port, TCP, uint16(8080 + i)})
+			b.Ports = append(b.Ports, BackendPort{port, l4.TCP, uint16(8080 + i)})
 		}
 	}
 	key := fmt.Sprintf("%s %s %s", cluster, name, b.Address)

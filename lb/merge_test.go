@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 // declared returns cluster id's declaration of web/shop, with cluster IP 100.64.ID.10, port http 80 → 8080.
@@ -14,7 +16,7 @@ func declared(id uint8, change ...func(*Service)) Service {
 		Cluster: []string{"", "east", "west", "north"}[id], ClusterID: id, Name: Name{"web", "shop"},
 		Global: true, Shared: true, Affinity: AffinityNone,
 		ClusterIPs: []netip.Addr{netip.AddrFrom4([4]byte{100, 64, id, 10})},
-		Ports:      []ServicePort{{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080}},
+		Ports:      []ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 	}
 	for _, f := range change {
 		f(&s)
@@ -54,7 +56,7 @@ func inEast(declared ...Service) ServiceView {
 }
 
 func TestTargets(t *testing.T) {
-	unnamed := ports(ServicePort{Name: "", Protocol: TCP, Port: 80, TargetPort: 8080})
+	unnamed := ports(ServicePort{Name: "", Protocol: l4.TCP, Port: 80, TargetPort: 8080})
 	for _, test := range []struct {
 		name string
 		view ServiceView
@@ -73,10 +75,10 @@ func TestTargets(t *testing.T) {
 		{"only there, not global", inEast(declared(2, private)), ""},
 		{"in two others", inEast(declared(2), declared(3)), "10.2.1.5:8080 http, 10.3.1.5:8080 http"},
 		{"affinity is not the targets' matter", inEast(declared(1, preferOwn), declared(2)), "10.1.1.5:8080 http, 10.2.1.5:8080 http"},
-		{"each cluster's target port", inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 8000, TargetPort: 9090}))), "10.1.1.5:8080 http, 10.2.1.5:9090 http"},
+		{"each cluster's target port", inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: l4.TCP, Port: 8000, TargetPort: 9090}))), "10.1.1.5:8080 http, 10.2.1.5:9090 http"},
 		{"a port that only one has",
-			inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080},
-				ServicePort{Name: "metrics", Protocol: TCP, Port: 9090, TargetPort: 9091}))),
+			inEast(declared(1), declared(2, ports(ServicePort{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080},
+				ServicePort{Name: "metrics", Protocol: l4.TCP, Port: 9090, TargetPort: 9091}))),
 			"10.1.1.5:8080 http, 10.2.1.5:8080 http, 10.2.1.5:9091 metrics"},
 		{"ports without names go by number", inEast(declared(1, unnamed),
 			declared(2, unnamed)), "10.1.1.5:8080 80, 10.2.1.5:8080 80"},
@@ -105,8 +107,8 @@ func TestTargetsWantTheOwnersDeclaration(t *testing.T) {
 	for name, change := range map[string]func(*Backend){
 		"of a cluster without a declaration": func(b *Backend) { b.Cluster = "north" },
 		"of another service":                 func(b *Backend) { b.Service.Name = "cart" },
-		"on a port that isn't declared":      func(b *Backend) { b.Ports = []BackendPort{{"grpc", TCP, 8080}} },
-		"with another protocol":              func(b *Backend) { b.Ports = []BackendPort{{"http", UDP, 8080}} },
+		"on a port that isn't declared":      func(b *Backend) { b.Ports = []BackendPort{{"grpc", l4.TCP, 8080}} },
+		"with another protocol":              func(b *Backend) { b.Ports = []BackendPort{{"http", l4.UDP, 8080}} },
 	} {
 		b := behind(declared(2))
 		change(&b)
@@ -131,7 +133,7 @@ func TestTargetsAreOfTheirAddressesFamily(t *testing.T) {
 }
 
 func TestFrontends(t *testing.T) {
-	metrics := ServicePort{Name: "metrics", Protocol: TCP, Port: 9090, TargetPort: 9091}
+	metrics := ServicePort{Name: "metrics", Protocol: l4.TCP, Port: 9090, TargetPort: 9091}
 	guard := func(cluster string, a netip.Addr) string {
 		if cluster == "east" {
 			t.Error("the own cluster's address was asked about")
@@ -158,19 +160,19 @@ func TestFrontends(t *testing.T) {
 			declared(2)), "100.64.2.10:80/TCP > http @west none", ""},
 		{"each cluster's number",
 			inEast(declared(1), declared(2,
-				ports(ServicePort{Name: "http", Protocol: TCP, Port: 8000, TargetPort: 8080}))),
+				ports(ServicePort{Name: "http", Protocol: l4.TCP, Port: 8000, TargetPort: 8080}))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.2.10:8000/TCP > http @west none", ""},
 		{"a port that only one has", inEast(declared(1),
-			declared(2, ports(ServicePort{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080}, metrics))),
+			declared(2, ports(ServicePort{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}, metrics))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.1.10:9090/TCP > metrics @east none, " +
 				"100.64.2.10:80/TCP > http @west none, 100.64.2.10:9090/TCP > metrics @west none", ""},
 		{"a port that two others number differently",
-			inEast(declared(1), declared(3, ports(ServicePort{Name: "metrics", Protocol: TCP, Port: 1, TargetPort: 9091})), declared(2, ports(metrics))),
+			inEast(declared(1), declared(3, ports(ServicePort{Name: "metrics", Protocol: l4.TCP, Port: 1, TargetPort: 9091})), declared(2, ports(metrics))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.1.10:9090/TCP > metrics @east none, " +
 				"100.64.2.10:80/TCP > http @west none, 100.64.2.10:9090/TCP > metrics @west none, " +
 				"100.64.3.10:1/TCP > metrics @north none, 100.64.3.10:80/TCP > http @north none", ""},
 		{"one number, two meanings", inEast(declared(1),
-			declared(2, ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}))),
+			declared(2, ports(ServicePort{Name: "web", Protocol: l4.TCP, Port: 80, TargetPort: 8080}))),
 			"100.64.1.10:80/TCP > http @east none, 100.64.2.10:80/TCP > web @west none",
 			"100.64.1.10:80/TCP already maps to port http of the same service, as declared by cluster east; " +
 				"100.64.2.10:80/TCP already maps to port web of the same service, as declared by cluster west"},
@@ -183,8 +185,8 @@ func TestFrontends(t *testing.T) {
 			"100.64.1.10:80/TCP > http @east none, [fd00:1::a]:80/TCP > http/IPv6 @east none", ""},
 		{"one family here, the other there", inEast(declared(1, ip("fd00:1::a")), declared(2)),
 			"100.64.2.10:80/TCP > http @west none, [fd00:1::a]:80/TCP > http/IPv6 @east none", ""},
-		{"TCP and UDP", inEast(declared(1, ports(ServicePort{Name: "dns", Protocol: UDP, Port: 53, TargetPort: 53},
-			ServicePort{Name: "dns-tcp", Protocol: TCP, Port: 53, TargetPort: 53}))),
+		{"TCP and UDP", inEast(declared(1, ports(ServicePort{Name: "dns", Protocol: l4.UDP, Port: 53, TargetPort: 53},
+			ServicePort{Name: "dns-tcp", Protocol: l4.TCP, Port: 53, TargetPort: 53}))),
 			"100.64.1.10:53/TCP > dns-tcp @east none, 100.64.1.10:53/UDP > dns @east none", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -306,7 +308,7 @@ func TestFrontendsOfKubernetes(t *testing.T) {
 		{"headless there, not here", inEast(declared(1), declared(2, headless)), "100.64.1.10:80/TCP > http/TCP", ""},
 		{"headless without ports", inEast(declared(1, headless, ports())), "", ""},
 		{"another cluster's address is the node's", inEast(declared(1, nodePort), declared(2, ip("172.29.1.11"),
-			ports(ServicePort{Name: "http", Protocol: TCP, Port: 30080, TargetPort: 80}))),
+			ports(ServicePort{Name: "http", Protocol: l4.TCP, Port: 30080, TargetPort: 80}))),
 			"100.64.1.10:80/TCP > http/TCP, 172.29.1.11:30080/TCP > http/TCP, 172.29.1.11:30080/TCP/outside > http/TCP",
 			"cluster IP 172.29.1.11: it is the address of node east/node1"},
 		{"balanced at L7, but at cluster IPs alone", inEast(declared(1, nodePort, external("192.0.2.7"), annotated())),
@@ -395,8 +397,8 @@ func TestTargetsOnTheNode(t *testing.T) {
 func TestElect(t *testing.T) {
 	claim := func(cluster string, id uint8, service string) Frontend {
 		return Frontend{
-			Address: netip.MustParseAddr("100.64.2.10"), Port: 80, Protocol: TCP,
-			ServicePort: PortKey{Service: Name{"web", service}, Port: "http", Protocol: TCP, Family: IPv4},
+			Address: netip.MustParseAddr("100.64.2.10"), Port: 80, Protocol: l4.TCP,
+			ServicePort: PortKey{Service: Name{"web", service}, Port: "http", Protocol: l4.TCP, Family: IPv4},
 			Cluster:     cluster, ClusterID: id,
 		}
 	}
@@ -461,10 +463,10 @@ func TestGlobalOnly(t *testing.T) {
 // best state among them.
 func TestTargetsAtOneAddress(t *testing.T) {
 	service := declared(1)
-	service.Ports = append(service.Ports, ServicePort{Name: "sql", Protocol: TCP, Port: 5432})
+	service.Ports = append(service.Ports, ServicePort{Name: "sql", Protocol: l4.TCP, Port: 5432})
 	entry := func(slice, port string, number uint16, terminating bool) Backend {
 		b := behind(service)
-		b.Slice, b.Terminating, b.Ports = slice, terminating, []BackendPort{{Name: port, Protocol: TCP, Port: number}}
+		b.Slice, b.Terminating, b.Ports = slice, terminating, []BackendPort{{Name: port, Protocol: l4.TCP, Port: number}}
 		return b
 	}
 	for _, test := range []struct {

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 func TestSelectMirrored(t *testing.T) {
@@ -32,7 +34,7 @@ func TestSelectMirrored(t *testing.T) {
 	} {
 		s := Service{
 			Cluster: "east", ClusterID: 1, Global: true, Annotations: map[string]string{AnnotationGlobal: "true"},
-			ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.9")}, Ports: []ServicePort{{Protocol: TCP, Port: 80}},
+			ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.9")}, Ports: []ServicePort{{Protocol: l4.TCP, Port: 80}},
 		}
 		for annotation := range strings.FieldsSeq(tt.annotations) {
 			key, value, _ := strings.Cut(annotation, ":")
@@ -48,7 +50,7 @@ func TestSelectMirrored(t *testing.T) {
 			cluster, state, _ := strings.Cut(text, "/")
 			b := Backend{
 				Cluster: cluster, Address: netip.MustParseAddr("10.0.0.1"), Terminating: state == "terminating",
-				Ports: []BackendPort{{Protocol: TCP, Port: 8080}},
+				Ports: []BackendPort{{Protocol: l4.TCP, Port: 8080}},
 			}
 			switch state {
 			case "ipv6":

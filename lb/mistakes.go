@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"causeway/internal/clusterlabels"
 )
 
 // Mistake is an annotation that is valid, but probably does not do what its author meant.
@@ -109,7 +111,7 @@ func (c *mistakeCheck) checkNames() {
 		named[AnnotationClusters] = append(named[AnnotationClusters], w.Cluster)
 	}
 	for _, t := range c.boundary() {
-		if t.key == LabelCluster {
+		if t.key == clusterlabels.LabelCluster {
 			named[AnnotationOnlyClusters] = append(named[AnnotationOnlyClusters], t.values...)
 		}
 	}

@@ -4,6 +4,8 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 func TestFrontendsForPeersBesideCilium(t *testing.T) {
@@ -41,7 +43,7 @@ func TestFrontendsForPeersBesideCilium(t *testing.T) {
 		},
 	} {
 		s := routedService("east", 1, nil)
-		s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, NodePort: 30080}}
+		s.Ports = []ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, NodePort: 30080}}
 		c.change(&s)
 		view := ServiceView{
 			Self: "east", SelfID: 1, Node: "node1", NodeAddresses: []netip.Addr{node}, Declared: []Service{s},
@@ -55,7 +57,7 @@ func TestFrontendsForPeersBesideCilium(t *testing.T) {
 
 		targets := Targets(view, Backend{
 			Cluster: "east", ClusterID: 1, Service: s.Name, Node: "node1", Address: netip.MustParseAddr("10.0.0.1"),
-			Ports: []BackendPort{{Name: "http", Protocol: TCP, Port: 8080}},
+			Ports: []BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}},
 		})
 		for _, f := range r.Frontends {
 			if restricted := slices.Contains(s.RestrictedIPs, f.Address) && f.Port == 80; restricted != (f.Sources != "") {

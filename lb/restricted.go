@@ -3,6 +3,8 @@ package lb
 import (
 	"fmt"
 	"slices"
+
+	"causeway/internal/l4"
 )
 
 // This file decides about ports with an access control, which only the proxy can
@@ -50,9 +52,9 @@ func (v ServiceView) whyClosed(p ServicePort) string {
 		name, _ := v.local().DerivedOf()
 		return fmt.Sprintf("it is the ServiceImport of %s, and lacks that Service's access control: "+
 			"apply it to the ServiceImport too", name)
-	case p.Protocol != TCP:
+	case p.Protocol != l4.TCP:
 		return "an access control needs HTTP, and this port is " + string(p.Protocol) + ": limit it to the HTTP ports"
-	case v.app(PortKey{Port: p.key(), Protocol: TCP}) == AppTCP:
+	case v.app(PortKey{Port: p.key(), Protocol: l4.TCP}) == AppTCP:
 		return "an access control needs plain HTTP, and this port's appProtocol is not: limit it to the HTTP ports"
 	}
 	return ""
@@ -76,19 +78,3 @@ func (c *claims) closeUnexposed(own *Service) {
 		c.list = append(c.list, claim{Frontend: f})
 	}
 }
-
-// Bypass is a way in which a node's clients can avoid Services' access controls.
-type Bypass string
-
-const (
-	// BypassSidecars means that a pod's own proxy may connect to backends directly.
-	BypassSidecars Bypass = "sidecars"
-	// BypassIPVS means that kube-proxy in IPVS mode takes the cluster IPs.
-	BypassIPVS Bypass = "ipvs"
-	// BypassFailure means that the agent could not block kube-proxy, or reset the
-	// connections from before a control.
-	BypassFailure Bypass = "failure"
-	// BypassUnsupported means that the agent is too old to be relied on. It follows
-	// from the node's version, and is never published.
-	BypassUnsupported Bypass = "unsupported"
-)

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 func TestRestrictedPortsLeadToTheProxyOrNowhere(t *testing.T) {
@@ -27,7 +29,7 @@ func TestRestrictedPortsLeadToTheProxyOrNowhere(t *testing.T) {
 		"TLS":                   {func(_ *ServiceView, s *Service) { s.Ports[0].AppProtocol = "https" }, "appProtocol"},
 	} {
 		s := routedService("east", 1, nil)
-		s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, NodePort: 30080}}
+		s.Ports = []ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, NodePort: 30080}}
 		s.ExternalIPs = []netip.Addr{netip.MustParseAddr("192.0.2.9")}
 		view := routedView(MeshParent|Restricted, s)
 		view.NodeAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
@@ -80,7 +82,7 @@ func TestPeersAddressesOfARestrictedServiceAreRestricted(t *testing.T) {
 }
 
 func TestServiceImportDoesNotBypassItsServicesRestriction(t *testing.T) {
-	export := EncodeExport(Export{Ports: []ExportPort{{Name: "http", Protocol: TCP, Port: 80}}})
+	export := EncodeExport(Export{Ports: []ExportPort{{Name: "http", Protocol: l4.TCP, Port: 80}}})
 	for name, c := range map[string]struct {
 		use            Use
 		export         string
@@ -102,8 +104,8 @@ func TestServiceImportDoesNotBypassItsServicesRestriction(t *testing.T) {
 
 func TestExcludedIPOfARestrictedPortIsClosed(t *testing.T) {
 	s := routedService("east", 1, nil)
-	s.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80}}
-	s.Unexposed = []FrontendKey{{Address: netip.MustParseAddr("192.0.2.9"), Port: 80, Protocol: TCP}}
+	s.Ports = []ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80}}
+	s.Unexposed = []FrontendKey{{Address: netip.MustParseAddr("192.0.2.9"), Port: 80, Protocol: l4.TCP}}
 	view := routedView(MeshParent|Restricted, s)
 	view.GlobalOnly = true
 

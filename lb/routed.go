@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"causeway/internal/l4"
 )
 
 // Use is the set of roles that a service port has in Gateway API routes and
@@ -43,7 +45,7 @@ type RoutedPort struct {
 
 // isParent reports whether routes govern pods' requests to a port.
 func (v ServiceView) isParent(p ServicePort) bool {
-	return v.Uses[p.key()]&MeshParent != 0 && p.Protocol == TCP
+	return v.Uses[p.key()]&MeshParent != 0 && p.Protocol == l4.TCP
 }
 
 // routedPorts returns the TCP ports that are backends of routes, in each family
@@ -52,11 +54,11 @@ func (v ServiceView) routedPorts(options L7Options) (ports []RoutedPort) {
 	for _, s := range v.byPrecedence() {
 		for _, p := range s.Ports {
 			use := v.Uses[p.key()] & (GatewayBackend | MeshBackend)
-			if use == 0 || p.Protocol != TCP || v.importsRestricted(p.key()) || v.isPending(p.key()) {
+			if use == 0 || p.Protocol != l4.TCP || v.importsRestricted(p.key()) || v.isPending(p.key()) {
 				continue
 			}
 			for _, family := range s.families() {
-				key := PortKey{Service: s.Name, Port: p.key(), Protocol: TCP, Family: family}
+				key := PortKey{Service: s.Name, Port: p.key(), Protocol: l4.TCP, Family: family}
 				if !slices.ContainsFunc(ports, func(r RoutedPort) bool { return r.Port == key }) {
 					ports = append(ports, RoutedPort{Route{
 						Port: key, Number: p.Port, App: v.app(key), Options: options, Restricted: v.Restricts(p.key()),

@@ -5,13 +5,15 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 func routedService(cluster string, id uint8, annotations map[string]string) Service {
 	return Service{
 		Cluster: cluster, ClusterID: id, Name: Name{"web", "shop"}, Affinity: AffinityNone, Annotations: annotations,
 		ClusterIPs: []netip.Addr{netip.AddrFrom4([4]byte{100, 64, id, 1})},
-		Ports:      []ServicePort{{Name: "http", Protocol: TCP, Port: 80}, {Name: "admin", Protocol: TCP, Port: 81}},
+		Ports:      []ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80}, {Name: "admin", Protocol: l4.TCP, Port: 81}},
 	}
 }
 
@@ -67,7 +69,7 @@ func TestChainedBackendHasTargetsButNoFrontends(t *testing.T) {
 	view.GlobalOnly = true
 	pod := Backend{
 		Cluster: "east", ClusterID: 1, Service: Name{"web", "shop"}, Address: netip.MustParseAddr("10.1.1.5"),
-		Ports: []BackendPort{{"http", TCP, 8080}},
+		Ports: []BackendPort{{"http", l4.TCP, 8080}},
 	}
 	if r := Resolve(view, nil); len(r.Routed) != 1 || len(r.Frontends) > 0 || len(Targets(view, pod)) != 1 {
 		t.Errorf("got %+v with targets %v", r, Targets(view, pod))
@@ -85,7 +87,7 @@ func TestServiceImportUsesTheOldestExportsAnnotations(t *testing.T) {
 		s.Global = true
 		if since > 0 {
 			s.Annotations[AnnotationExport] = EncodeExport(Export{
-				Since: since, Annotations: exported, Ports: []ExportPort{{"http", TCP, 80, "grpc"}},
+				Since: since, Annotations: exported, Ports: []ExportPort{{"http", l4.TCP, 80, "grpc"}},
 			})
 		}
 		return s

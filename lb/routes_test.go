@@ -5,6 +5,8 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 func annotated(more ...string) func(*Service) {
@@ -17,10 +19,10 @@ func annotated(more ...string) func(*Service) {
 }
 
 func TestRoutes(t *testing.T) {
-	three := ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}, ServicePort{
-		Name: "rpc", Protocol: TCP, Port: 90, TargetPort: 9090, AppProtocol: "grpc",
+	three := ports(ServicePort{Name: "web", Protocol: l4.TCP, Port: 80, TargetPort: 8080}, ServicePort{
+		Name: "rpc", Protocol: l4.TCP, Port: 90, TargetPort: 9090, AppProtocol: "grpc",
 	},
-		ServicePort{Name: "dns", Protocol: UDP, Port: 53, TargetPort: 53})
+		ServicePort{Name: "dns", Protocol: l4.UDP, Port: 53, TargetPort: 53})
 	both := ip("100.64.1.10", "fd00:1::a")
 	for _, test := range []struct {
 		name string
@@ -81,7 +83,7 @@ func TestAnnotationsThatDoNotParseAreAProblem(t *testing.T) {
 
 func TestTwoPortsOfOneNumber(t *testing.T) {
 	view := inEast(declared(1, annotated()),
-		declared(2, ports(ServicePort{Name: "web", Protocol: TCP, Port: 80, TargetPort: 8080}), ip("100.64.1.10")))
+		declared(2, ports(ServicePort{Name: "web", Protocol: l4.TCP, Port: 80, TargetPort: 8080}), ip("100.64.1.10")))
 	if routes := Resolve(view, nil).Routes; len(routes) != 1 || routes[0].Port.Port != "http" {
 		t.Errorf("routes %+v, want those that a frontend leads to", routes)
 	}

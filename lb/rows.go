@@ -7,6 +7,8 @@ import (
 	"iter"
 	"net/netip"
 	"slices"
+
+	"causeway/internal/l4"
 )
 
 // Name is a service's namespace and name, which is its identity across clusters.
@@ -16,14 +18,6 @@ type Name struct {
 }
 
 func (n Name) String() string { return n.Namespace + "/" + n.Name }
-
-// Protocol is the transport protocol of a port.
-type Protocol string
-
-const (
-	TCP Protocol = "TCP"
-	UDP Protocol = "UDP"
-)
 
 // Affinity selects which clusters' backends a global service prefers.
 type Affinity string
@@ -36,9 +30,9 @@ const (
 
 // ServicePort maps a service port to a backend port.
 type ServicePort struct {
-	Name     string   `json:"name,omitempty"`
-	Protocol Protocol `json:"protocol"`
-	Port     uint16   `json:"port"`
+	Name     string      `json:"name,omitempty"`
+	Protocol l4.Protocol `json:"protocol"`
+	Port     uint16      `json:"port"`
 	// TargetPort is the port of the selected backends. It is 0 for a named port,
 	// whose number comes from the slices.
 	TargetPort uint16 `json:"targetPort,omitempty"`
@@ -121,9 +115,9 @@ type Service struct {
 // BackendPort is a port that a backend listens on, matched to the service's
 // port by name and protocol.
 type BackendPort struct {
-	Name     string   `json:"name,omitempty"`
-	Protocol Protocol `json:"protocol"`
-	Port     uint16   `json:"port"`
+	Name     string      `json:"name,omitempty"`
+	Protocol l4.Protocol `json:"protocol"`
+	Port     uint16      `json:"port"`
 }
 
 // Backend is a row of the backends table: one address behind a service of one cluster.
@@ -180,10 +174,10 @@ func ByAddress(backends []Backend) iter.Seq[[]Backend] {
 // PortKey identifies a service port and address family across the mesh. A
 // frontend selects its backends by this key.
 type PortKey struct {
-	Service  Name     `json:"service"`
-	Port     string   `json:"port"` // the port's name, or its number if it has none
-	Protocol Protocol `json:"protocol"`
-	Family   Family   `json:"family"`
+	Service  Name        `json:"service"`
+	Port     string      `json:"port"` // the port's name, or its number if it has none
+	Protocol l4.Protocol `json:"protocol"`
+	Family   Family      `json:"family"`
 	// NodeLocal selects only the backends on this node.
 	NodeLocal bool `json:"nodeLocal,omitempty"`
 	// Near limits the backends to those that topology selects for this node. It
@@ -212,9 +206,9 @@ func (k PortKey) String() string {
 
 // FrontendKey is an address, port and protocol that clients connect to.
 type FrontendKey struct {
-	Address  netip.Addr `json:"address"`
-	Port     uint16     `json:"port"`
-	Protocol Protocol   `json:"protocol"`
+	Address  netip.Addr  `json:"address"`
+	Port     uint16      `json:"port"`
+	Protocol l4.Protocol `json:"protocol"`
 	// Outside selects packets from outside the cluster. If it is false, the
 	// frontend applies to sockets on the node.
 	Outside bool `json:"outside,omitempty"`

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"sync"
+
+	"causeway/internal/validate"
 )
 
 // MaxClusterSelector is the longest [ClusterSelector], in bytes.
@@ -45,9 +47,9 @@ func (s ClusterSelector) parse() (terms []selectorTerm, err error) {
 				t.values = list(m[5] + m[7])
 			}
 		}
-		if !isMetadataKey(t.key) || slices.ContainsFunc(t.values, func(v string) bool { return !labelName().MatchString(v) }) {
+		if !validate.IsMetadataKey(t.key) || slices.ContainsFunc(t.values, func(v string) bool { return !validate.LabelName().MatchString(v) }) {
 			return nil, fmt.Errorf("the selector is invalid at %s; want KEY=VALUE, KEY!=VALUE, KEY in (A,B), "+
-				"KEY notin (A,B) or same(KEY), separated by commas", quote(rest))
+				"KEY notin (A,B) or same(KEY), separated by commas", validate.Quote(rest))
 		}
 		terms, rest, more = append(terms, t), rest[len(m[0]):], m[8] != ""
 	}

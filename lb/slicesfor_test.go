@@ -6,12 +6,14 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 var shop = Service{
 	Cluster: "east", ClusterID: 1, Name: Name{"web", "shop"}, Affinity: AffinityNone,
 	ClusterIPs: []netip.Addr{netip.MustParseAddr("100.64.64.10")},
-	Ports:      []ServicePort{{Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080}},
+	Ports:      []ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 	Selector:   map[string]string{"app": "shop"},
 }
 
@@ -85,7 +87,7 @@ func TestSlicesFor(t *testing.T) {
 	}
 	// A new target port changes them all.
 	service := shop
-	service.Ports = []ServicePort{{Name: "http", Protocol: TCP, Port: 80, TargetPort: 9090}}
+	service.Ports = []ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 9090}}
 	if changed := changedSlices(SlicesFor("node1", service, endpoints[sliceBackends:], last)); len(changed) != 2 ||
 		changed[0].Ports[0].Port != 9090 {
 		t.Errorf("changed %+v", changed)
@@ -128,9 +130,9 @@ func TestSlicesHaveTheServicesFamilies(t *testing.T) {
 func TestSlicesLeaveOutNamedTargetPorts(t *testing.T) {
 	service := shop
 	service.Ports = []ServicePort{
-		{Name: "admin", Protocol: TCP, Port: 81}, {Name: "http", Protocol: TCP, Port: 80, TargetPort: 8080},
+		{Name: "admin", Protocol: l4.TCP, Port: 81}, {Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080},
 	}
-	for _, want := range [][]BackendPort{{{"http", TCP, 8080}}, {}} {
+	for _, want := range [][]BackendPort{{{"http", l4.TCP, 8080}}, {}} {
 		got := SlicesFor("node1", service, []EndpointView{shopEndpoint(1)}, nil)
 		if len(got) != 1 || !slices.Equal(got[0].Ports, want) || len(got[0].Backends) != 1 {
 			t.Fatalf("slices %+v, want one with ports %v", got, want)

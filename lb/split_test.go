@@ -7,6 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"causeway/internal/l4"
 )
 
 // withAnnotations sets annotations on a service without L7 load balancing.
@@ -143,7 +145,7 @@ func TestServiceImportIsSplitByItsExportedAnnotations(t *testing.T) {
 			s.Name = DerivedName(s.Name)
 			if exported != nil {
 				s.Annotations[AnnotationExport] = EncodeExport(Export{
-					Since: int64(id), Annotations: exported, Ports: []ExportPort{{"http", TCP, 80, ""}},
+					Since: int64(id), Annotations: exported, Ports: []ExportPort{{"http", l4.TCP, 80, ""}},
 				})
 			}
 		})
@@ -183,7 +185,7 @@ func TestUDPRouteFollowsASplit(t *testing.T) {
 			target("north", 4, false),
 		}}
 		got := map[string]int{}
-		for _, x := range WeightedTargets(PortKey{Protocol: UDP}, []Share{share}) {
+		for _, x := range WeightedTargets(PortKey{Protocol: l4.UDP}, []Share{share}) {
 			if !x.Quarantined {
 				got[x.Cluster] += int(x.Copies)
 			}

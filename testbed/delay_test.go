@@ -16,13 +16,13 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"causeway/internal/dev/testenv"
-	"causeway/lb"
+	"causeway/internal/l4"
 	"causeway/testbed/bubble"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/traffic"
-
-	"golang.org/x/sys/unix"
 )
 
 func TestDistanceRejectsBadInput(t *testing.T) {
@@ -38,7 +38,7 @@ func TestDistanceRejectsBadInput(t *testing.T) {
 		"invalid queue":        {RTT: rtt, Rate: Mbit, Queue: -1},
 		"needs a rate limit":   {RTT: rtt, Queue: rtt},
 		"must be TCP or UDP":   {RTT: rtt, Loss: 1, Protocol: "SCTP"},
-		"add --loss or --rate": {RTT: rtt, Protocol: lb.UDP},
+		"add --loss or --rate": {RTT: rtt, Protocol: l4.UDP},
 	} {
 		if err := d.Validate(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: %v, want %q", d, err, want)
@@ -281,7 +281,7 @@ func TestDelay(t *testing.T) {
 	wantEchoes(t, inFlight, 50)
 
 	// Half is lost in each direction, by datagram rather than by GSO packet.
-	set(Distance{RTT: rtt, Loss: 50, Protocol: lb.UDP})
+	set(Distance{RTT: rtt, Loss: 50, Protocol: l4.UDP})
 	for range 4 {
 		wantEchoes(t, west.burst(100), 1)
 	}

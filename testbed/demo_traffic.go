@@ -14,6 +14,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
@@ -189,7 +190,7 @@ func (d *demo) waitServers(ctx context.Context, service map[string]netip.Addr, w
 // shopFrontends returns the service's frontends, given its addresses by cluster.
 func shopFrontends(addresses map[string]netip.Addr) (keys []lb.FrontendKey) {
 	for _, a := range addresses {
-		keys = append(keys, lb.FrontendKey{Address: a, Port: shopPort, Protocol: lb.TCP})
+		keys = append(keys, lb.FrontendKey{Address: a, Port: shopPort, Protocol: l4.TCP})
 	}
 	return keys
 }

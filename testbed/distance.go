@@ -8,10 +8,10 @@ import (
 	"strings"
 	"time"
 
-	"causeway/lb"
-	"causeway/testbed/internal/delay"
-
 	"golang.org/x/sys/unix"
+
+	"causeway/internal/l4"
+	"causeway/testbed/internal/delay"
 )
 
 const (
@@ -39,7 +39,7 @@ type Distance struct {
 	// acts like a policer.
 	Queue time.Duration `json:"queue,omitempty"`
 	// Protocol restricts Loss and Rate to TCP or UDP. All packets are delayed.
-	Protocol lb.Protocol `json:"protocol,omitempty"`
+	Protocol l4.Protocol `json:"protocol,omitempty"`
 }
 
 func (d Distance) String() string {
@@ -82,7 +82,7 @@ func (d Distance) Validate() error {
 		return fmt.Errorf("invalid queue of %v: must be 0 to %v", d.Queue, maxDelay)
 	case d.Queue > 0 && d.Rate == 0:
 		return errors.New("a queue needs a rate limit: add --rate")
-	case d.Protocol != "" && d.Protocol != lb.TCP && d.Protocol != lb.UDP:
+	case d.Protocol != "" && d.Protocol != l4.TCP && d.Protocol != l4.UDP:
 		return fmt.Errorf("invalid protocol %q: must be TCP or UDP", d.Protocol)
 	case d.Protocol != "" && d.Loss == 0 && d.Rate == 0:
 		return errors.New("a protocol restricts only the loss and the rate limit: add --loss or --rate")
@@ -95,7 +95,7 @@ func (d Distance) shape() delay.Shape {
 	bytesIn := func(t time.Duration) int { return int(t.Seconds() * float64(d.Rate) / 8) }
 	s := delay.Shape{
 		Delay: d.RTT / 2, Jitter: d.Jitter / 2, Loss: d.Loss / 100, Rate: uint64(d.Rate), Queue: bytesIn(d.Queue),
-		Protocol: map[lb.Protocol]uint8{lb.TCP: unix.IPPROTO_TCP, lb.UDP: unix.IPPROTO_UDP}[d.Protocol],
+		Protocol: map[l4.Protocol]uint8{l4.TCP: unix.IPPROTO_TCP, l4.UDP: unix.IPPROTO_UDP}[d.Protocol],
 	}
 	if d.Queue == 0 {
 		s.Queue = max(bytesIn(max(d.RTT, minDefaultQueue)), minDefaultQueueBytes)

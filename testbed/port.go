@@ -5,13 +5,13 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // Port is a protocol and port number, such as udp/7956. The zero value matches
 // all packets.
 type Port struct {
-	Protocol lb.Protocol
+	Protocol l4.Protocol
 	Number   uint16
 }
 
@@ -19,8 +19,8 @@ type Port struct {
 func ParsePort(s string) (Port, error) {
 	protocol, number, ok := strings.Cut(s, "/")
 	n, err := strconv.ParseUint(number, 10, 16)
-	p := Port{Protocol: lb.Protocol(strings.ToUpper(protocol)), Number: uint16(n)}
-	if !ok || err != nil || n == 0 || (p.Protocol != lb.TCP && p.Protocol != lb.UDP) {
+	p := Port{Protocol: l4.Protocol(strings.ToUpper(protocol)), Number: uint16(n)}
+	if !ok || err != nil || n == 0 || (p.Protocol != l4.TCP && p.Protocol != l4.UDP) {
 		return Port{}, fmt.Errorf("invalid port %q: use udp/NUMBER or tcp/NUMBER, such as udp/7956", s)
 	}
 	return p, nil

@@ -12,17 +12,18 @@ import (
 	"strings"
 	"time"
 
+	"github.com/vishvananda/netlink"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/atomicfile"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
-
-	"github.com/vishvananda/netlink"
-	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
 )
 
 const (
@@ -316,7 +317,7 @@ func (m *scaleMeasurement) change(ctx context.Context, endpoint int, ready bool)
 	for i, a := range m.agents {
 		g.Go(func() error {
 			for {
-				n, err := a.maps.CountBackends(lb.FrontendKey{Address: m.frontend.Addr(), Port: m.frontend.Port(), Protocol: lb.TCP})
+				n, err := a.maps.CountBackends(lb.FrontendKey{Address: m.frontend.Addr(), Port: m.frontend.Port(), Protocol: l4.TCP})
 				if err != nil {
 					return err
 				}

@@ -10,16 +10,17 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent"
-	"causeway/identity"
-	"causeway/internal/kv"
-	"causeway/internal/wait"
-	"causeway/lb"
-	"causeway/testbed/internal/host"
-
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
+
+	"causeway/agent"
+	"causeway/identity"
+	"causeway/internal/kv"
+	"causeway/internal/l4"
+	"causeway/internal/wait"
+	"causeway/lb"
+	"causeway/testbed/internal/host"
 )
 
 // measuredCluster is the cluster of the agent that a direct run measures.
@@ -196,7 +197,7 @@ func (m *scaleMeasurement) waitInService(ctx context.Context) error {
 		reached := slices.DeleteFunc(status.Gossip.Clusters, func(r identity.Reach) bool {
 			return r.Cluster == measuredCluster || r.State != identity.Reachable
 		})
-		n, err := m.agents[0].maps.CountBackends(lb.FrontendKey{Address: m.frontend.Addr(), Port: m.frontend.Port(), Protocol: lb.TCP})
+		n, err := m.agents[0].maps.CountBackends(lb.FrontendKey{Address: m.frontend.Addr(), Port: m.frontend.Port(), Protocol: l4.TCP})
 		if err != nil || (n == m.o.Largest && len(reached) == m.o.Peers) {
 			return err
 		}

@@ -11,6 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/internal/version"
 	"causeway/lb"
 	"causeway/testbed/internal/plan"
@@ -119,7 +120,7 @@ func (p *directPeer) slice(service, n, from int) lb.Slice {
 	name, version := p.serviceName(service), syntheticVersion(0, p.sequence)
 	s := lb.Slice{
 		Cluster: p.cluster.Name, ClusterID: uint8(p.cluster.ID), Service: name, Slice: lb.ClusterSliceName(name.Name + "-" + syntheticName(8, name, n)),
-		Incarnation: version.Incarnation, Sequence: version.Sequence, Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
+		Incarnation: version.Incarnation, Sequence: version.Sequence, Ports: []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}},
 	}
 	for i := n * sliceEndpoints; i < min((n+1)*sliceEndpoints, p.sizes[service]); i++ {
 		if !p.unready[from+i] {
@@ -147,7 +148,7 @@ func (p *directPeer) each(put func(key string, value []byte)) {
 		put(identity.LabelsKey(cluster, id.Labels), identity.EncodeIdentity(id))
 		put(lb.ServiceKey(cluster, name), lb.EncodeService(lb.Service{
 			Cluster: cluster, ClusterID: uint8(p.cluster.ID), Name: name, Global: true, Shared: true, Affinity: lb.AffinityNone, ClusterIPs: []netip.Addr{p.clusterIP(service)},
-			Ports: []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80, TargetPort: 8080}}, Annotations: map[string]string{"service.cilium.io/global": "true"},
+			Ports: []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}}, Annotations: map[string]string{"service.cilium.io/global": "true"},
 		}))
 		for i := range size {
 			pod := p.pod(name, from+i)

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // forwardersTable is the nftables table in a forwarder's namespace, and the one
@@ -21,7 +21,7 @@ import (
 const forwardersTable = "causeway-forwarders"
 
 func forwardProtocol(f identity.Forward) byte {
-	if f.Protocol == lb.UDP {
+	if f.Protocol == l4.UDP {
 		return unix.IPPROTO_UDP
 	}
 	return unix.IPPROTO_TCP

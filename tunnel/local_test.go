@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -32,7 +33,7 @@ func localRoutes(t *testing.T) map[string]string {
 
 func l7Frontend(address string, port uint16, cluster uint8) lb.Frontend {
 	return lb.Frontend{
-		Address: netip.MustParseAddr(address), Port: port, Protocol: lb.TCP,
+		Address: netip.MustParseAddr(address), Port: port, Protocol: l4.TCP,
 		ClusterID: cluster, L7: true,
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -43,7 +44,7 @@ func (r Restrictions) elements() setElements {
 	// Each field of a concatenation is padded to 4 bytes.
 	port := func(k lb.FrontendKey) []byte {
 		protocol := byte(unix.IPPROTO_TCP)
-		if k.Protocol == lb.UDP {
+		if k.Protocol == l4.UDP {
 			protocol = unix.IPPROTO_UDP
 		}
 		return []byte{protocol, 0, 0, 0, byte(k.Port >> 8), byte(k.Port), 0, 0}

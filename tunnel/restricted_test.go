@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -44,7 +45,7 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 	})
 	s.firewall(FirewallConfig{VXLANPort: DefaultPort, PodLinks: "cw"})
 	key := func(ip netip.Addr, port uint16) lb.FrontendKey {
-		return lb.FrontendKey{Address: ip, Port: port, Protocol: lb.TCP}
+		return lb.FrontendKey{Address: ip, Port: port, Protocol: l4.TCP}
 	}
 	four, six := netip.MustParseAddr("100.64.64.7"), netip.MustParseAddr("fd00:64::7")
 	all := Restrictions{

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/tunnel/internal/conntrack"
 )
@@ -80,7 +81,7 @@ func savedRestrictions(withoutFIB, removed bool) savedTable {
 
 		var keys []lb.FrontendKey
 		for _, ip := range versionedIPs(version) {
-			keys = append(keys, lb.FrontendKey{Address: ip, Port: 80 + uint16(version), Protocol: lb.TCP})
+			keys = append(keys, lb.FrontendKey{Address: ip, Port: 80 + uint16(version), Protocol: l4.TCP})
 		}
 		if removed && version > 0 {
 			keys = nil

@@ -10,28 +10,29 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/lb/outcome"
 	"causeway/ui/internal/redact"
 	"causeway/ui/internal/servicemap"
 )
 
 // failureLabels say what happened, and do not guess why.
-var failureLabels = map[flow.Failure]struct{ text, meaning string }{
-	flow.FailureRefused:    {"refused", "The destination reset the SYN. Check that it listens on this port."},
-	flow.FailureUnanswered: {"unanswered", "The source got no reply."},
-	flow.FailureDenied:     {"denied", "A policy, source ranges, a limit or a client certificate check denied it."},
-	flow.FailureNoBackend:  {"no backend", "The Service had no usable backend."},
-	flow.FailureReset:      {"reset", "It was reset before it was complete."},
-	flow.FailureTruncated:  {"truncated", "The response began, and was not completed."},
-	flow.FailureAbandoned:  {"abandoned", "The client gave up before the response began."},
-	flow.FailureHTTP:       {"5xx", "The response had a 5xx status."},
-	flow.FailureGRPC:       {"gRPC error", "The gRPC status reports a fault of the server."},
-	flow.FailureDropped:    {"dropped", "A node dropped it."},
-	flow.FailureUnresolved: {"unresolved", "DNS returned NXDOMAIN for the Service's name."},
+var failureLabels = map[outcome.Failure]struct{ text, meaning string }{
+	outcome.FailureRefused:    {"refused", "The destination reset the SYN. Check that it listens on this port."},
+	outcome.FailureUnanswered: {"unanswered", "The source got no reply."},
+	outcome.FailureDenied:     {"denied", "A policy, source ranges, a limit or a client certificate check denied it."},
+	outcome.FailureNoBackend:  {"no backend", "The Service had no usable backend."},
+	outcome.FailureReset:      {"reset", "It was reset before it was complete."},
+	outcome.FailureTruncated:  {"truncated", "The response began, and was not completed."},
+	outcome.FailureAbandoned:  {"abandoned", "The client gave up before the response began."},
+	outcome.FailureHTTP:       {"5xx", "The response had a 5xx status."},
+	outcome.FailureGRPC:       {"gRPC error", "The gRPC status reports a fault of the server."},
+	outcome.FailureDropped:    {"dropped", "A node dropped it."},
+	outcome.FailureUnresolved: {"unresolved", "DNS returned NXDOMAIN for the Service's name."},
 }
 
 // failureCount is the number of failures of one kind.
 type failureCount struct {
-	Kind          flow.Failure
+	Kind          outcome.Failure
 	Text, Meaning string
 }
 
@@ -40,7 +41,7 @@ func failureCounts(f flow.Failures) (all []failureCount) {
 	counts := maps.Collect(f.All())
 	for kind, n := range f.All() {
 		label, times := failureLabels[kind], " "
-		if kind == flow.FailureHTTP || kind == flow.FailureGRPC || kind == flow.FailureNoBackend {
+		if kind == outcome.FailureHTTP || kind == outcome.FailureGRPC || kind == outcome.FailureNoBackend {
 			times = " × " // These labels are nouns.
 		}
 		all = append(all, failureCount{kind, fmt.Sprint(n, times, label.text), label.meaning})
@@ -124,7 +125,7 @@ func severity(t flow.Tally) int {
 	switch {
 	case faults.Failing():
 		return manyFailures
-	case t.Failing() && t.Failures.Most() == flow.FailureDenied:
+	case t.Failing() && t.Failures.Most() == outcome.FailureDenied:
 		return onlyDenials
 	case t.Failing():
 		return manyFailures
@@ -245,7 +246,7 @@ func (m *mesh) trafficProblem(d *demand, window time.Duration) *problem {
 	} else {
 		p.Tone = bad
 	}
-	switch anyFailure := string(flow.AnyFailure); {
+	switch anyFailure := string(outcome.AnyFailure); {
 	case d.service != "":
 		p.Title, p.Link = "Service "+d.service, link("/service", "name", d.service)
 		if cluster := m.clientCluster(clients); cluster != "" {

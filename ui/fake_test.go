@@ -20,6 +20,7 @@ import (
 	"causeway/agent/overview"
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -118,7 +119,7 @@ func (m *fakeMesh) services(cluster string) (all []api.Service) {
 			s.Declared = append(s.Declared, lb.Service{
 				Cluster: c, Name: s.Name, Global: true, Shared: true, Annotations: annotations, Selector: map[string]string{"app": spec.name},
 				ClusterIPs: []netip.Addr{netip.AddrFrom4([4]byte{100, 64, byte(j), byte(i + 1)})},
-				Ports:      []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+				Ports:      []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 			})
 			for n := range spec.backends[j] {
 				b := lb.Target{Cluster: c, Node: fmt.Sprint("node", n+1), Local: c == cluster, Quarantined: m.isDead(c), NodeDown: m.isDead(c),

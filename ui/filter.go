@@ -13,6 +13,7 @@ import (
 	"causeway/flow"
 	"causeway/flow/flowjoin"
 	"causeway/identity"
+	"causeway/lb/outcome"
 	"causeway/ui/internal/servicemap"
 )
 
@@ -63,7 +64,7 @@ var filterFields = func() []filterField {
 const primaryFields = 7
 
 func failureNames() []string {
-	names := []string{string(flow.AnyFailure)}
+	names := []string{string(outcome.AnyFailure)}
 	for _, kind := range flow.FailureKinds() {
 		names = append(names, string(kind))
 	}
@@ -99,7 +100,7 @@ func parseFilters(q url.Values) (selection, error) {
 		Services: q["service"], Kinds: convert[flow.Kind](q["kind"]), Verdicts: convert[flow.Verdict](q["verdict"]),
 		Protocols: q["protocol"], Nodes: q["node"], Reasons: q["reason"], Policies: q["policy"], Statuses: q["http-status"],
 		Methods: q["http-method"], Paths: q["http-path"], Queries: q["dns-query"], TraceIDs: q["trace-id"],
-		Failures: convert[flow.Failure](q["failure"]), Routes: q["route"],
+		Failures: convert[outcome.Failure](q["failure"]), Routes: q["route"],
 	}
 	var ports []uint16
 	for _, text := range q["port"] {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 const (
@@ -191,7 +191,7 @@ func (m *mesh) serviceProblems(t serviceTable) (all []*problem) {
 		if i == shownServiceProblems && len(failing) > i+1 {
 			return append(all, &problem{
 				Key: "more-traffic", Title: plural(len(failing)-i, "more destination") + " with failures", Tone: p.Tone,
-				Link: link("/flows", "failure", string(flow.AnyFailure)), subject: "others", denials: p.denials,
+				Link: link("/flows", "failure", string(outcome.AnyFailure)), subject: "others", denials: p.denials,
 			})
 		}
 		all = append(all, p)

@@ -14,6 +14,7 @@ import (
 
 	"causeway/flow"
 	"causeway/flow/flowjoin"
+	"causeway/lb/outcome"
 	"causeway/ui/internal/servicemap"
 )
 
@@ -216,7 +217,7 @@ func (m *mesh) connectionRow(c *flowjoin.Connection) flowRow {
 	switch failure := c.Failure(); {
 	case c.Drop != nil:
 	case c.Refused():
-		row.State, row.Tone, f[0].Value = "refused", bad, failureLabels[flow.FailureRefused].meaning
+		row.State, row.Tone, f[0].Value = "refused", bad, failureLabels[outcome.FailureRefused].meaning
 	case failure != "" && row.Tone != bad && c.State != flow.StateNodeMissing:
 		row.State, row.Tone, f[0].Value = failureLabels[failure].text, bad, failureLabels[failure].meaning
 	case c.Audited:
@@ -269,7 +270,7 @@ func describeRequest(row *flowRow, f *facts, q *flow.Request) {
 	}
 	if failure := q.Failure(); failure != "" {
 		row.Tone = bad
-		if failure == flow.FailureTruncated || failure == flow.FailureAbandoned {
+		if failure == outcome.FailureTruncated || failure == outcome.FailureAbandoned {
 			row.State = failureLabels[failure].text
 		}
 		f.add("Failure", failureLabels[failure].meaning)

@@ -18,6 +18,7 @@ import (
 	"causeway/flow"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/lb/outcome"
 	"causeway/ui/internal/servicemap"
 )
 
@@ -281,7 +282,7 @@ func (m *mesh) edgeRow(l *servicemap.Link, window time.Duration, filters ...stri
 	case l.Drops > 0 && l.Drops >= l.Failures.Total():
 		row.Failed = flowsBetween(asRecorded(l.From), asRecorded(l.To), "verdict", string(flow.Dropped))
 	case l.Failures.Total() > 0:
-		row.Failed = flowsBetween(l.From, l.To, append(filters, "failure", string(flow.AnyFailure))...)
+		row.Failed = flowsBetween(l.From, l.To, append(filters, "failure", string(outcome.AnyFailure))...)
 	}
 	return row
 }

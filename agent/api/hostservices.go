@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -33,7 +34,7 @@ type HostService struct {
 // HostServicePort maps a port of the Service to one of the host. Only Port is required.
 type HostServicePort struct {
 	Name     string      `json:"name,omitempty"`
-	Protocol lb.Protocol `json:"protocol,omitempty"`
+	Protocol l4.Protocol `json:"protocol,omitempty"`
 	Port     uint16      `json:"port"`
 	HostPort uint16      `json:"hostPort,omitempty"`
 }

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -88,7 +89,7 @@ func checkedService(name string, port uint16) lb.Service {
 	return lb.Service{
 		Cluster: "east", ClusterID: 1, Name: lb.Name{Namespace: "default", Name: name}, HealthCheckNodePort: port,
 		ExternalLocal: true,
-		Ports:         []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Ports:         []lb.ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 	}
 }
 

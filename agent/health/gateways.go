@@ -9,6 +9,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -47,7 +48,7 @@ func (g *Gateways) Run(ctx context.Context) error {
 		proxied := map[lb.Name]bool{}
 		for row := range h.tables.Gateways.All(read) {
 			if c := row.Object.HealthCheck; c.Port != 0 {
-				h.wanted[c.Service], proxied[c.Service] = c.Port, row.Object.Serves(lb.TCP)
+				h.wanted[c.Service], proxied[c.Service] = c.Port, row.Object.Serves(l4.TCP)
 			}
 		}
 		g.proxied.Store(&proxied)

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -18,7 +19,7 @@ func TestGatewayHealthCheckFollowsTheProxy(t *testing.T) {
 	ports := &checkPorts{at: map[uint16]string{}, changed: make(chan struct{}, 1)}
 	g.checks.listen = ports.listen
 	tabletest.Run(t, g.Run)
-	row := func(name string, protocol lb.Protocol, port uint16) *routing.Gateway {
+	row := func(name string, protocol l4.Protocol, port uint16) *routing.Gateway {
 		return &routing.Gateway{
 			ID:          routing.ID{Kind: routing.KindIngress, Namespace: "shop", Name: name},
 			Ports:       []routing.Port{{Protocol: protocol, Number: 80}},
@@ -31,11 +32,11 @@ func TestGatewayHealthCheckFollowsTheProxy(t *testing.T) {
 			t.Errorf("%s: status %d, want %d", what, got, want)
 		}
 	}
-	tabletest.Put(t, tables, tables.Gateways, row("web", lb.TCP, 30300), row("dns", lb.UDP, 30301))
+	tabletest.Put(t, tables, tables.Gateways, row("web", l4.TCP, 30300), row("dns", l4.UDP, 30301))
 	expect("TCP without a proxy", 30300, http.StatusServiceUnavailable)
 	expect("UDP, which needs none", 30301, http.StatusOK)
 	serving.Store(true)
 	expect("TCP with a proxy", 30300, http.StatusOK)
-	tabletest.Put(t, tables, tables.Gateways, row("web", lb.TCP, 0))
+	tabletest.Put(t, tables, tables.Gateways, row("web", l4.TCP, 0))
 	ports.await(t, 30300, false)
 }

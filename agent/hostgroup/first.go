@@ -17,7 +17,7 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
-	"causeway/lb"
+	"causeway/internal/validate"
 	"causeway/tunnel"
 )
 
@@ -93,10 +93,10 @@ func (j *joiner) planGroup(ctx context.Context, t peering.Token, id string) (non
 	hostname, _ := os.Hostname()
 	cfg.Node.Name = cmp.Or(cfg.Node.Name, nameOf(hostname))
 	cfg.Cluster.Name = cmp.Or(cfg.Cluster.Name, cfg.Node.Name)
-	if err := lb.CheckName("node", cfg.Node.Name); err != nil {
+	if err := validate.Name("node", cfg.Node.Name); err != nil {
 		return none, fmt.Errorf("%w: choose one with --name", err)
 	}
-	if err := lb.CheckName("cluster", cfg.Cluster.Name); err != nil {
+	if err := validate.Name("cluster", cfg.Cluster.Name); err != nil {
 		return none, fmt.Errorf("%w: choose one with --group", err)
 	}
 	issuer, err := j.survey(ctx, t)

@@ -18,8 +18,8 @@ import (
 	"causeway/clustermesh/nodecreds"
 	"causeway/internal/atomicfile"
 	"causeway/internal/trust/nodeapi"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
-	"causeway/lb"
 	"causeway/tunnel"
 )
 
@@ -78,7 +78,7 @@ func (j *joiner) ownName() (string, error) {
 	}
 	hostname, _ := os.Hostname()
 	name := cmp.Or(j.Config.Node.Name, nameOf(hostname))
-	if err := lb.CheckName("node", name); err != nil {
+	if err := validate.Name("node", name); err != nil {
 		return "", fmt.Errorf("%w: choose one with --name", err)
 	}
 	return name, nil

@@ -9,6 +9,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -57,7 +58,7 @@ func TestMeshOfOneView(t *testing.T) {
 func declared(cluster, port string, global bool) lb.Service {
 	return lb.Service{
 		Cluster: cluster, Global: global, Shared: global,
-		Ports: []lb.ServicePort{{Name: port, Protocol: lb.TCP, Port: 80}},
+		Ports: []lb.ServicePort{{Name: port, Protocol: l4.TCP, Port: 80}},
 	}
 }
 

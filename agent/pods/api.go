@@ -11,7 +11,7 @@ import (
 	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // Handle registers the local API handlers that add, update and delete pods.
@@ -147,7 +147,7 @@ func checkEndpoint(req api.EndpointRequest) (identity.Endpoint, error) {
 	if err := datapath.CheckInterfaceName(ep.Interface); err != nil {
 		return ep, api.Invalid("%w", err)
 	}
-	if err := lb.CheckEndpoint(ep.ID()); err != nil {
+	if err := validate.Endpoint(ep.ID()); err != nil {
 		return ep, api.Invalid("%w", err)
 	}
 	if len(req.Addresses) > 0 {

@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"causeway/identity"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // A numbered node has no pod CIDRs. Its pods may have any address, which it
@@ -15,7 +15,7 @@ import (
 // validAddress reports whether a pod on this node may have the address.
 func (r *registry) validAddress(a netip.Addr) bool {
 	if r.cfg.Node.Numbered() {
-		return lb.CheckAddress(a) == nil && slices.Contains(r.cfg.Node.Families, identity.FamilyOf(a))
+		return validate.Address(a) == nil && slices.Contains(r.cfg.Node.Families, identity.FamilyOf(a))
 	}
 	return r.pools.containing(a) != nil
 }

@@ -79,9 +79,9 @@ func takenAddresses(r *registry) func(netip.Addr) bool {
 // unclaimedAddresses yields the free addresses for a numbered node. Their order is
 // random, so that nodes rarely claim the same one at once.
 func unclaimedAddresses(family identity.Family, taken func(netip.Addr) bool) iter.Seq[netip.Addr] {
-	cidr := lb.ForwarderCIDRs[0]
+	cidr := identity.ForwarderCIDRs[0]
 	if family == identity.IPv6 {
-		cidr = lb.ForwarderCIDRs[1]
+		cidr = identity.ForwarderCIDRs[1]
 	}
 	return func(yield func(netip.Addr) bool) {
 		for _, n := range rand.Perm(1<<(cidr.Addr().BitLen()-cidr.Bits()) - 2) {

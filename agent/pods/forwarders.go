@@ -12,7 +12,7 @@ import (
 	"causeway/agent/statefile"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/lb"
+	"causeway/internal/validate"
 	"causeway/tunnel"
 )
 
@@ -22,7 +22,7 @@ import (
 func (p *Pods) PutForwarder(ctx context.Context, want identity.Endpoint) (_ identity.Endpoint, err error) {
 	r := p.registry
 	want.Labels = withNamespace(want.Labels, want.Namespace)
-	if err := errors.Join(lb.CheckEndpoint(want.ID()), identity.CheckLabels(want.Labels)); err != nil {
+	if err := errors.Join(validate.Endpoint(want.ID()), identity.CheckLabels(want.Labels)); err != nil {
 		return want, api.Invalid("%w", err)
 	}
 	ep, exists := r.get(want.ID())

@@ -6,14 +6,14 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
 	"causeway/k8s"
-	"causeway/lb"
 )
 
 func podWithHostPort(uid string, addresses ...string) k8s.RunningPod {
 	pod := k8s.RunningPod{
-		Namespace: "shop", Name: "web", UID: uid, HostPorts: []k8s.HostPort{{Port: 80, Target: 8080, Protocol: lb.TCP}},
+		Namespace: "shop", Name: "web", UID: uid, HostPorts: []k8s.HostPort{{Port: 80, Target: 8080, Protocol: l4.TCP}},
 	}
 	for _, a := range addresses {
 		pod.Addresses = append(pod.Addresses, netip.MustParseAddr(a))

@@ -10,6 +10,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/version"
 	"causeway/lb"
 	"causeway/policy"
@@ -120,7 +121,7 @@ func TestExplainAppliesDenyRulesBehindTheProxyAtALoadBalancerIP(t *testing.T) {
 		friend := n.withPorts()
 		for _, outside := range []bool{false, true} {
 			put(n, n.tables.Frontends, lb.Frontend{
-				Address: netip.MustParseAddr("192.0.2.1"), Port: 81, Protocol: lb.TCP, Outside: outside,
+				Address: netip.MustParseAddr("192.0.2.1"), Port: 81, Protocol: l4.TCP, Outside: outside,
 				ServicePort: n.service(friend), L7Target: netip.MustParseAddrPort("10.96.0.5:80"),
 			})
 		}

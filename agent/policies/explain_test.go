@@ -8,6 +8,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -77,11 +78,11 @@ func TestExplainClusterDNSNames(t *testing.T) {
 			{Name: lb.DerivedName(shop)},
 			{Name: lb.Name{Namespace: "default", Name: "db"}, Headless: true},
 		} {
-			s.Cluster, s.Ports = "east", []lb.ServicePort{{Protocol: lb.TCP, Port: 80}}
+			s.Cluster, s.Ports = "east", []lb.ServicePort{{Protocol: l4.TCP, Port: 80}}
 			put(n, n.tables.Services, s)
 			put(n, n.tables.Backends, lb.Backend{
 				Cluster: "east", Service: s.Name, Address: friend.Address, Hostname: "db-0",
-				Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+				Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 			})
 		}
 		const byName = `egress: [{toFQDNs: [{matchPattern: "*"}]}, {toEndpoints: [{}], toPorts: [{ports: [{port: "53"}], rules: {dns: [{matchPattern: "*"}]}}]}]`

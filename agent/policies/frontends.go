@@ -8,6 +8,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -36,7 +37,7 @@ func (v view) frontend(q api.PolicyQuestion, service lb.Name, byName bool) (foun
 }
 
 func (v view) frontendWith(a netip.Addr, q api.PolicyQuestion, outside bool) *lb.Frontend {
-	key := lb.FrontendKey{Address: a, Port: q.Port, Protocol: lb.Protocol(q.Protocol), Outside: outside}
+	key := lb.FrontendKey{Address: a, Port: q.Port, Protocol: l4.Protocol(q.Protocol), Outside: outside}
 	if r := v.redirectAt(key); r != nil {
 		return r
 	}

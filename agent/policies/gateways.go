@@ -8,6 +8,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
 	"causeway/lb"
@@ -38,14 +39,14 @@ func (v view) gateway(cluster string, ipv6 bool) namedEnd {
 // gatewayAt returns the Gateway whose proxy takes a connection, or nil.
 func (v view) gatewayAt(to namedEnd, q api.PolicyQuestion) *routing.Gateway {
 	ofNode := to.Kind == policy.RemoteNode && to.node.Cluster == v.cluster
-	if q.Protocol != string(lb.TCP) || (to.Kind != policy.World && !ofNode) {
+	if q.Protocol != string(l4.TCP) || (to.Kind != policy.World && !ofNode) {
 		return nil
 	}
 	for row := range v.Gateways.All(v.read) {
 		g := row.Object
 		hasAddress := slices.Contains(g.Addresses, to.Address) && (ofNode || !slices.Contains(g.NodeIPs, to.Address))
 		if slices.ContainsFunc(g.Ports, func(p routing.Port) bool {
-			return p.Protocol == lb.TCP && ((p.Number == q.Port && (hasAddress || (ofNode && g.OnNodes))) ||
+			return p.Protocol == l4.TCP && ((p.Number == q.Port && (hasAddress || (ofNode && g.OnNodes))) ||
 				(ofNode && p.NodePort != 0 && p.NodePort == q.Port))
 		}) {
 			return g
@@ -190,7 +191,7 @@ func (v view) gatewaysServing(name string, q api.PolicyQuestion) (all []netip.Ad
 		i := slices.IndexFunc(g.Addresses, func(a netip.Addr) bool {
 			return a.Is6() == q.IPv6 && !slices.Contains(g.ClusterIPs, a)
 		})
-		if i < 0 || q.Protocol != string(lb.TCP) {
+		if i < 0 || q.Protocol != string(l4.TCP) {
 			continue
 		}
 		attached := v.listenersAt(match.Port{Gateway: g.ID, Number: q.Port})

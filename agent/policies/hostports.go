@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"causeway/agent/api"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -20,7 +21,7 @@ const maxHostPorts = 256
 
 type hostPort struct {
 	At       netip.AddrPort `json:"at"`
-	Protocol lb.Protocol    `json:"protocol"`
+	Protocol l4.Protocol    `json:"protocol"`
 	Pod      netip.AddrPort `json:"pod"`
 }
 

@@ -8,8 +8,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/version"
-	"causeway/lb"
 	"causeway/policy"
 )
 
@@ -72,7 +72,7 @@ func (e *explainer) stopsAtNode(tr trace, to namedEnd, served bool) (_ []trace, 
 	export := e.exportTo(from.Cluster)
 
 	if hasNodePorts(tr.leg.Protocol) {
-		key := datapath.ExportPort(lb.Protocol(policy.Protocols[tr.leg.Protocol].String()), port)
+		key := datapath.ExportPort(l4.Protocol(policy.Protocols[tr.leg.Protocol].String()), port)
 		ports := exports.PortsOf(e.Tables, e.read, e.nodeOf(&to))
 		_, exported := ports.Exports(export)[key]
 		_, open := ports.Open()[key]

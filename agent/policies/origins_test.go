@@ -7,6 +7,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/k8s"
 	"causeway/lb"
 )
@@ -62,11 +63,11 @@ func TestExplainFollowsKubeProxyAndPortmap(t *testing.T) {
 		friend := n.withPorts()
 		web := lb.Name{Namespace: "default", Name: "web"}
 		put(n, n.tables.Services, lb.Service{
-			Cluster: "east", Name: web, Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, NodePort: 30090}},
+			Cluster: "east", Name: web, Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80, NodePort: 30090}},
 		})
 		txn := n.tables.DB.WriteTxn(n.tables.Backends, n.tables.Stale)
 		if err := table.PutSlice(txn, n.tables, lb.Slice{
-			Cluster: "east", Service: web, Slice: "web", Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+			Cluster: "east", Service: web, Slice: "web", Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 			Backends: []lb.SliceBackend{{Address: friend.Address}},
 		}); err != nil {
 			n.Fatal(err)
@@ -75,7 +76,7 @@ func TestExplainFollowsKubeProxyAndPortmap(t *testing.T) {
 
 		n.kernel.host = []netip.Addr{n.config.Node.Address}
 		n.Policies.cfg.RunningPods = func() ([]k8s.RunningPod, <-chan struct{}) {
-			ports := []k8s.HostPort{{Port: 80, Target: 8080, Protocol: lb.TCP}}
+			ports := []k8s.HostPort{{Port: 80, Target: 8080, Protocol: l4.TCP}}
 			return []k8s.RunningPod{{Addresses: friend.Addresses(), HostPorts: ports}}, nil
 		}
 

@@ -11,6 +11,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -24,7 +25,7 @@ func (n *testNode) withPorts() (friend identity.Endpoint) {
 
 	service, clusterIP := n.service(friend), netip.MustParseAddrPort("10.96.0.5:80")
 	at := func(a netip.Addr, port uint16, outside bool) lb.FrontendKey {
-		return lb.FrontendKey{Address: a, Port: port, Protocol: lb.TCP, Outside: outside}
+		return lb.FrontendKey{Address: a, Port: port, Protocol: l4.TCP, Outside: outside}
 	}
 	for _, f := range []lb.Frontend{
 		{FrontendKey: at(n.config.Node.Address, 30080, true)},
@@ -163,11 +164,11 @@ func TestExplainFollowsOtherNodesHostPorts(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		friend := n.withPorts()
 		port := lb.PortKey{
-			Service: lb.Name{Namespace: "default", Name: hostPortPrefix + "friend"}, Port: "80", Protocol: lb.TCP,
+			Service: lb.Name{Namespace: "default", Name: hostPortPrefix + "friend"}, Port: "80", Protocol: l4.TCP,
 			Family: lb.IPv4, NodeLocal: true,
 		}
 		put(n, n.tables.Targets, lb.Target{Port: port, Address: friend.Address, Number: 8080})
-		at := lb.FrontendKey{Address: netip.MustParseAddr("172.29.1.12"), Port: 80, Protocol: lb.TCP, Outside: true}
+		at := lb.FrontendKey{Address: netip.MustParseAddr("172.29.1.12"), Port: 80, Protocol: l4.TCP, Outside: true}
 		put(n, n.tables.Frontends, lb.Frontend{FrontendKey: at, ServicePort: port})
 
 		// This node's tables stand in for those of node2.

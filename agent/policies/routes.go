@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
 	"causeway/lb"
@@ -157,7 +158,7 @@ func (e *explainer) toRouteBackend(tr trace, family lb.Family, route routing.ID,
 	var targets []netip.AddrPort
 	for _, f := range []lb.Family{family, lb.IPv4, lb.IPv6} {
 		if len(targets) == 0 {
-			targets, tr.leg.IPv6 = e.inScope(tr.from, e.targets(b.Key(lb.TCP, f), "")), f == lb.IPv6
+			targets, tr.leg.IPv6 = e.inScope(tr.from, e.targets(b.Key(l4.TCP, f), "")), f == lb.IPv6
 		}
 	}
 	if tr.leg.Request != "" {

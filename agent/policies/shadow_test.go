@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/l4"
 	"causeway/k8s"
 	"causeway/lb"
 	"causeway/policy"
@@ -21,7 +22,7 @@ func TestWarningAboutShadowAddresses(t *testing.T) {
 	}
 	withL7At := func(address string) view {
 		tables := tabletest.New(t)
-		key := lb.FrontendKey{Address: netip.MustParseAddr(address), Port: 80, Protocol: lb.TCP}
+		key := lb.FrontendKey{Address: netip.MustParseAddr(address), Port: 80, Protocol: l4.TCP}
 		tabletest.Put(t, tables, tables.Frontends, lb.Frontend{FrontendKey: key, L7: true})
 		return view{Tables: tables, read: tables.DB.ReadTxn()}
 	}

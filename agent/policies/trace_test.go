@@ -8,6 +8,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -33,7 +34,7 @@ func (n *testNode) wantWays(question, want string) []api.PolicyAnswer {
 // service adds a Service on port 80 that is named after a pod.
 func (n *testNode) service(pod identity.Endpoint) lb.PortKey {
 	name := lb.Name{Namespace: "default", Name: pod.Name}
-	key := lb.PortKey{Service: name, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+	key := lb.PortKey{Service: name, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 	put(n, n.tables.Targets, lb.Target{Port: key, Address: pod.Address, Number: 8080})
 	return key
 }
@@ -71,7 +72,7 @@ func TestExplainFollowsMeshRoutes(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		_, friend, foe := n.threePods()
 		own, other, ip := n.service(friend), n.service(foe), netip.MustParseAddr("10.96.0.5")
-		key := lb.FrontendKey{Address: ip, Port: 80, Protocol: lb.TCP}
+		key := lb.FrontendKey{Address: ip, Port: 80, Protocol: l4.TCP}
 		put(n, n.tables.Frontends, lb.Frontend{FrontendKey: key, ServicePort: own, L7: true, Routed: true})
 		n.route(routing.Parent{Service: routing.ServicePort{Service: own.Service, Port: "80"}}, own, other)
 		n.apply(cnp("foe", onlyAdmin))
@@ -97,7 +98,7 @@ func TestExplainFollowsGateways(t *testing.T) {
 		id := routing.ID{Kind: routing.KindGateway, Namespace: "default", Name: "web"}
 		ip := netip.MustParseAddr("192.0.2.1")
 		put(n, n.tables.Gateways, &routing.Gateway{
-			ID: id, Addresses: []netip.Addr{ip}, Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}},
+			ID: id, Addresses: []netip.Addr{ip}, Ports: []routing.Port{{Protocol: l4.TCP, Number: 80, NodePort: 30080}},
 			SourceRanges: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24"), netip.MustParsePrefix("10.0.0.0/8")},
 		})
 		listeners := []routing.Listener{{Name: "http", Protocol: routing.HTTP, Port: 80}}
@@ -141,7 +142,7 @@ func TestExplainFollowsNodePorts(t *testing.T) {
 		n.node("node2", "172.29.1.12")
 		for _, outside := range []bool{false, true} {
 			put(n, n.tables.Frontends, lb.Frontend{
-				Address: n.config.Node.Address, Port: 30080, Protocol: lb.TCP, Outside: outside,
+				Address: n.config.Node.Address, Port: 30080, Protocol: l4.TCP, Outside: outside,
 				ServicePort: n.service(friend),
 			})
 		}
@@ -161,7 +162,7 @@ func TestExplainFollowsNodePortsToKubeProxy(t *testing.T) {
 		n.node("node1", "172.29.1.11")
 		n.node("node2", "172.29.1.12")
 		put(n, n.tables.Frontends, lb.Frontend{
-			Address: n.config.Node.Address, Port: 30080, Protocol: lb.TCP, Outside: true,
+			Address: n.config.Node.Address, Port: 30080, Protocol: l4.TCP, Outside: true,
 			ServicePort: n.service(friend), Delegates: true,
 		})
 		n.apply(cnp("friend", "ingress: [{fromCIDR: [198.51.100.0/24]}]"))
@@ -176,7 +177,7 @@ func TestExplainFollowsOnlyPeersPodsPastCilium(t *testing.T) {
 		friend := n.withPorts()
 		n.Policies.cfg.SharesCiliumPorts = true
 		put(n, n.tables.Frontends, lb.Frontend{
-			Address: n.config.Node.Address, Port: 30082, Protocol: lb.TCP, Outside: true,
+			Address: n.config.Node.Address, Port: 30082, Protocol: l4.TCP, Outside: true,
 			ServicePort: n.service(friend), Delegates: true, PolicyOnly: true,
 		})
 

@@ -18,16 +18,17 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 )
 
 var (
 	feedPort = lb.PortKey{
-		Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4,
+		Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4,
 	}
 	otherPort = lb.PortKey{
-		Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "81", Protocol: lb.TCP, Family: lb.IPv4,
+		Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "81", Protocol: l4.TCP, Family: lb.IPv4,
 	}
 )
 
@@ -40,7 +41,7 @@ func feedTarget(port lb.PortKey, address string) lb.Target {
 
 func feedFrontend(port lb.PortKey, address string, l7 bool) lb.Frontend {
 	return lb.Frontend{
-		Address: netip.MustParseAddr(address), Port: 80, Protocol: lb.TCP,
+		Address: netip.MustParseAddr(address), Port: 80, Protocol: l4.TCP,
 		ServicePort: port, Cluster: "east", L7: l7,
 	}
 }

@@ -8,8 +8,8 @@ import (
 
 	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/clustermesh/table"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 	"causeway/lb/l7/state"
 )
 
@@ -73,7 +73,7 @@ func (c *routingChanges) route(read statedb.ReadTxn, r *routing.Route, gone bool
 		served = r.OnListener() || len(r.Filters) > 0
 	}
 	var secrets []routing.Key
-	if !gone && served && r.Protocol() == lb.TCP {
+	if !gone && served && r.Protocol() == l4.TCP {
 		secrets = r.Secrets()
 		c.sentRoutes[r.ID] = struct{}{}
 		c.queue(routing.Change{Route: c.confined.put(read, r)}, false)

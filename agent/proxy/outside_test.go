@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
@@ -30,7 +31,7 @@ func TestExternalBackendsAreOutsideTheMesh(t *testing.T) {
 	})
 	tabletest.Put(t, tables, tables.Services, lb.Service{Cluster: "east", ClusterIPs: []netip.Addr{ip("10.96.0.1")}})
 	tabletest.Put(t, tables, tables.Frontends, lb.Frontend{
-		Address: ip("198.51.100.1"), Port: 80, Protocol: lb.TCP,
+		Address: ip("198.51.100.1"), Port: 80, Protocol: l4.TCP,
 	})
 	tabletest.Put(t, tables, tables.Gateways, &routing.Gateway{Addresses: []netip.Addr{ip("198.51.100.2")}})
 

@@ -26,6 +26,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/companion"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7"
 	"causeway/lb/l7/state"
@@ -77,7 +78,7 @@ func runTestProxy(version string) error {
 			}()
 		}
 	}()
-	port := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+	port := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 	at := netip.MustParseAddrPort(backend.Addr().String())
 	updates := []state.Update{
 		{Reset: true}, {Self: &state.Self{Cluster: "east", Node: "node1"}}, {Route: &lb.Route{Port: port, Number: 80, App: lb.AppTCP, Options: lb.DefaultL7Options()}},
@@ -91,7 +92,7 @@ func runTestProxy(version string) error {
 		}
 		a := netip.MustParseAddrPort(l.Addr().String())
 		updates = append(updates, state.Update{Frontend: &lb.Frontend{
-			Address: a.Addr(), Port: a.Port(), Protocol: lb.TCP, ServicePort: port,
+			Address: a.Addr(), Port: a.Port(), Protocol: l4.TCP, ServicePort: port,
 			L7: true,
 		}})
 		listeners = append(listeners, l)

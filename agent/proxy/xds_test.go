@@ -12,13 +12,14 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
 func TestXDSTellsOfL7ServicesAlone(t *testing.T) {
 	tables := tabletest.New(t)
 	x := &XDS{Tables: tables, Cluster: "east"}
-	port := lb.PortKey{Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+	port := lb.PortKey{Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 	other := port
 	other.Port = "81"
 	tabletest.Put(t, tables, tables.Routes, lb.Route{Port: port, Number: 80, Options: lb.DefaultL7Options()})

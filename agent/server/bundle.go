@@ -22,6 +22,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // maxBundleLog is the size of the log tail in a bundle, in bytes.
@@ -193,7 +194,7 @@ func (s *Server) addFailures(ctx context.Context, b *bundle) {
 		return
 	}
 	q := flow.Query{Scope: flow.Node, Last: maxBundleFailures, Include: []flow.Filter{
-		{Failures: []flow.Failure{flow.AnyFailure}}, {Verdicts: []flow.Verdict{flow.Dropped}},
+		{Failures: []outcome.Failure{outcome.AnyFailure}}, {Verdicts: []flow.Verdict{flow.Dropped}},
 	}}
 	var lines bytes.Buffer
 	encoder := json.NewEncoder(&lines)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -55,7 +56,7 @@ func (s *Server) delegatedAddresses(txn statedb.ReadTxn, name lb.Name) (all []ne
 	}
 	for _, ip := range own.ClusterIPs {
 		for _, p := range own.Ports {
-			if p.Protocol == lb.TCP {
+			if p.Protocol == l4.TCP {
 				all = append(all, netip.AddrPortFrom(ip, p.Port))
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"causeway/agent/overview"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -14,7 +15,7 @@ func TestServicesOfKubeProxyHaveTheirBackends(t *testing.T) {
 	s, name := &Server{}, lb.Name{Namespace: "shop", Name: "cart"}
 	s.Tables, s.Node = tabletest.New(t), identity.Node{Cluster: "east", Name: "node1", Chained: true}
 	tabletest.Put(t, s.Tables, s.Tables.Services, lb.Service{
-		Cluster: "east", Name: name, Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80}},
+		Cluster: "east", Name: name, Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80}},
 	})
 	problem := func() string {
 		services, _, err := s.services()
@@ -28,7 +29,7 @@ func TestServicesOfKubeProxyHaveTheirBackends(t *testing.T) {
 	}
 	tabletest.Put(t, s.Tables, s.Tables.Backends, lb.Backend{
 		Cluster: "east", Service: name, Node: "node2", Address: netip.MustParseAddr("10.1.2.3"),
-		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+		Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 	})
 	if got := problem(); got != "" {
 		t.Errorf("with a ready backend: %s", got)

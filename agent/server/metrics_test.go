@@ -19,6 +19,7 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/testbed/port"
 )
@@ -109,7 +110,7 @@ func TestBackendsInService(t *testing.T) {
 	backend := func(cluster, port, address string, quarantined bool) {
 		a := netip.MustParseAddr(address)
 		key := lb.TargetKey{
-			Port: lb.PortKey{Service: shop, Port: port, Protocol: lb.TCP, Family: lb.FamilyOf(a)}, Address: a,
+			Port: lb.PortKey{Service: shop, Port: port, Protocol: l4.TCP, Family: lb.FamilyOf(a)}, Address: a,
 			Number: 80,
 		}
 		tabletest.Put(t, tables, tables.Targets, lb.Target{TargetKey: key, Cluster: cluster, Quarantined: quarantined})

@@ -17,6 +17,7 @@ import (
 	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -118,7 +119,7 @@ func (s *Server) measurePaths(ctx context.Context, tries []api.Try) {
 func (s *Server) findBackends(name lb.Name, ips []string) []api.Try {
 	tries := []api.Try{}
 	for t := range s.targetsOf(s.read(), name) {
-		if t.Port.Protocol != lb.TCP || t.Terminating || !slices.Contains(ips, t.Address.String()) {
+		if t.Port.Protocol != l4.TCP || t.Terminating || !slices.Contains(ips, t.Address.String()) {
 			continue
 		}
 		try := api.Try{Cluster: t.Cluster, Node: t.Node, Address: netip.AddrPortFrom(t.Address, t.Number).String()}
@@ -138,7 +139,7 @@ func (s *Server) chooseBackends(name lb.Name) []api.Try {
 	for t := range s.targetsOf(txn, name) {
 		k, node := kind{t.Cluster, t.Port.Port}, identity.NodeName{Cluster: t.Cluster, Node: t.Node}
 		switch {
-		case t.Port.Protocol != lb.TCP || len(tries) == maxTries:
+		case t.Port.Protocol != l4.TCP || len(tries) == maxTries:
 			continue
 		case !t.Quarantined && !chosen[k]:
 			chosen[k] = true
@@ -174,7 +175,7 @@ func (s *Server) tryFrom(ctx context.Context, name lb.Name, pod string) ([]api.T
 	}
 	tries := []api.Try{}
 	for row := range s.Tables.Frontends.All(txn) {
-		if f := row.Object; f.ServicePort.Service == name && f.Protocol == lb.TCP && !f.Outside && !f.Redirect &&
+		if f := row.Object; f.ServicePort.Service == name && f.Protocol == l4.TCP && !f.Outside && !f.Redirect &&
 			len(tries) < maxTries {
 			tries = append(tries, api.Try{Address: netip.AddrPortFrom(f.Address, f.Port).String()})
 		}

@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/l4"
 	"causeway/k8s"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -81,7 +82,7 @@ func TestAuthorsAreToldWhatIsWrongAcrossClusters(t *testing.T) {
 
 		end()
 		tabletest.Put(t, tables, tables.Services, tabletest.Shop("west", 2, "100.64.64.9", func(s *lb.Service) {
-			s.Ports[0].Protocol = lb.UDP
+			s.Ports[0].Protocol = l4.UDP
 		}))
 		time.Sleep(time.Minute)
 		want("nobody leads")

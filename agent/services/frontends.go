@@ -11,6 +11,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -55,7 +56,7 @@ func (w *frontendWriter) syncFrontends(txn statedb.WriteTxn, name lb.Name, resol
 	}
 	for _, frontend := range resolved.Frontends {
 		key := frontend.FrontendKey
-		if key.Protocol == lb.TCP && slices.Contains(w.reserved, netip.AddrPortFrom(key.Address, key.Port)) {
+		if key.Protocol == l4.TCP && slices.Contains(w.reserved, netip.AddrPortFrom(key.Address, key.Port)) {
 			w.rejectFrontend(name, lb.Refusal{
 				Frontend: frontend, Reason: "the agent reserves this port on the node's IP; use another port",
 			})

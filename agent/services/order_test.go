@@ -12,6 +12,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/testbed/bubble"
 )
@@ -21,7 +22,7 @@ import (
 func TestFrontendsWaitForTargets(t *testing.T) {
 	shop := lb.Name{Namespace: "default", Name: "shop"}
 	port := func(number uint16) lb.PortKey {
-		return lb.PortKey{Service: shop, Port: fmt.Sprint(number), Protocol: lb.TCP, Family: lb.IPv4}
+		return lb.PortKey{Service: shop, Port: fmt.Sprint(number), Protocol: l4.TCP, Family: lb.IPv4}
 	}
 	bubble.Test(t, func(t *testing.T) {
 		tables, err := table.NewTables()
@@ -109,12 +110,12 @@ func TestFrontendsGoBeforeTargets(t *testing.T) {
 	}
 	port := func(service, name string) lb.PortKey {
 		return lb.PortKey{
-			Service: lb.Name{Namespace: "default", Name: service}, Port: name, Protocol: lb.TCP, Family: lb.IPv4,
+			Service: lb.Name{Namespace: "default", Name: service}, Port: name, Protocol: l4.TCP, Family: lb.IPv4,
 		}
 	}
 	txn := tables.DB.WriteTxn(tables.Frontends)
 	renamed := lb.Frontend{
-		Address: netip.MustParseAddr("10.96.0.1"), Port: 80, Protocol: lb.TCP,
+		Address: netip.MustParseAddr("10.96.0.1"), Port: 80, Protocol: l4.TCP,
 		ServicePort: port("renamed", "new"),
 	}
 	turned, near := renamed, port("turned", "http")

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -13,7 +14,7 @@ func TestLocalRedirectsFollowTheirService(t *testing.T) {
 	tables := tabletest.New(t)
 	b, refusals := startDeriver(t, tables, nil)
 	shop := tabletest.Shop("east", 1, "100.64.64.9")
-	port := []lb.BackendPort{{Protocol: lb.TCP, Port: 80}}
+	port := []lb.BackendPort{{Protocol: l4.TCP, Port: 80}}
 	r := lb.LocalRedirect{
 		Policy: lb.Name{Namespace: "default", Name: "cache"}, Service: "shop", BackendPorts: port,
 		Backends: []netip.Addr{netip.MustParseAddr("10.1.1.5")},
@@ -49,7 +50,7 @@ func TestLocalRedirectsFollowTheirService(t *testing.T) {
 func TestShadows(t *testing.T) {
 	at := func(address string) lb.FrontendKey {
 		a := netip.MustParseAddrPort(address)
-		return lb.FrontendKey{Address: a.Addr(), Port: a.Port(), Protocol: lb.TCP}
+		return lb.FrontendKey{Address: a.Addr(), Port: a.Port(), Protocol: l4.TCP}
 	}
 	shadow := netip.MustParseAddrPort("253.64.64.9:80")
 	all := withShadows([]lb.Frontend{

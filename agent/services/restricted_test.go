@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -25,7 +26,7 @@ func TestRestrictionOverridesLocalRedirects(t *testing.T) {
 		b, refusals := startDeriver(t, tables, nil)
 		redirect := lb.LocalRedirect{
 			Policy: lb.Name{Namespace: "default", Name: "cache"}, Service: "shop",
-			BackendPorts: []lb.BackendPort{{Protocol: lb.TCP, Port: 80}},
+			BackendPorts: []lb.BackendPort{{Protocol: l4.TCP, Port: 80}},
 			Backends:     []netip.Addr{netip.MustParseAddr("10.1.1.5")},
 		}
 		b.SetLocalRedirects([]lb.LocalRedirect{redirect})

@@ -6,6 +6,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -66,7 +67,7 @@ func usesOf(r *routing.Route) (all []portUse) {
 			if len(r.Filters) > 0 { // Gateways run these too.
 				use |= lb.GatewayBackend
 			}
-		case r.Protocol() == lb.UDP:
+		case r.Protocol() == l4.UDP:
 			use |= lb.UDPBackend
 		default:
 			use |= lb.GatewayBackend

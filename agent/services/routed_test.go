@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -63,9 +64,9 @@ func TestRolesOutliveTheirRouteForAWhile(t *testing.T) {
 // udpEdge writes a Gateway with UDP port 53, and the Service shop with one pod in
 // each of two clusters.
 func udpEdge(t *testing.T, tables *table.Tables) {
-	udp := func(s *lb.Service) { s.Ports[0].Protocol = lb.UDP }
+	udp := func(s *lb.Service) { s.Ports[0].Protocol = l4.UDP }
 	east, west := tabletest.Backend("east", 1, "10.1.1.2"), tabletest.Backend("west", 2, "10.2.1.2")
-	east.Ports[0].Protocol, west.Ports[0].Protocol = lb.UDP, lb.UDP
+	east.Ports[0].Protocol, west.Ports[0].Protocol = l4.UDP, l4.UDP
 	tabletest.Put(t, tables, tables.Services,
 		tabletest.Shop("east", 1, "100.64.64.9", udp),
 		tabletest.Shop("west", 2, "100.64.128.9", udp))
@@ -75,7 +76,7 @@ func udpEdge(t *testing.T, tables *table.Tables) {
 		ID:           edge,
 		Addresses:    []netip.Addr{netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1"), clusterIP},
 		ClusterIPs:   []netip.Addr{clusterIP},
-		Ports:        []routing.Port{{Protocol: lb.UDP, Number: 53, NodePort: 30053}, {Protocol: lb.TCP, Number: 80}},
+		Ports:        []routing.Port{{Protocol: l4.UDP, Number: 53, NodePort: 30053}, {Protocol: l4.TCP, Number: 80}},
 		SourceRanges: []netip.Prefix{netip.MustParsePrefix("198.51.100.0/24")},
 	})
 	tabletest.Put(t, tables, tables.GatewayListeners, &routing.Listeners{
@@ -142,7 +143,7 @@ func TestUDPRoute(t *testing.T) {
 func TestUDPListenersSkipNodeIPsOfAFamilyWithoutPods(t *testing.T) {
 	node := eastNode
 	node.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")}
-	gateway := &routing.Gateway{OnNodes: true, Ports: []routing.Port{{Number: 53, Protocol: lb.UDP}}}
+	gateway := &routing.Gateway{OnNodes: true, Ports: []routing.Port{{Number: 53, Protocol: l4.UDP}}}
 	served := func(ip string) bool {
 		b := New(tabletest.New(t), node, nil, table.NewRefusals())
 		b.SetNodeAddresses([]netip.Addr{netip.MustParseAddr(ip)})

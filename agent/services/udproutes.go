@@ -12,7 +12,9 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -47,7 +49,7 @@ func newUDPGateways() *udpGateways {
 }
 
 func (u *udpGateways) onGateway(_ statedb.ReadTxn, g *routing.Gateway, _ bool) error {
-	if _, known := u.backends[g.ID]; known || g.Serves(lb.UDP) {
+	if _, known := u.backends[g.ID]; known || g.Serves(l4.UDP) {
 		u.dirty[g.ID] = struct{}{}
 	}
 	return nil
@@ -65,7 +67,7 @@ func (u *udpGateways) onListeners(_ statedb.ReadTxn, l *routing.Listeners, gone 
 }
 
 func (u *udpGateways) onRoute(r *routing.Route, gone bool) {
-	if r.Protocol() != lb.UDP {
+	if r.Protocol() != l4.UDP {
 		return
 	}
 	for _, version := range []*routing.Route{cmp.Or(u.routes[r.ID], r), r} {
@@ -83,7 +85,7 @@ func (u *udpGateways) onRoute(r *routing.Route, gone bool) {
 
 // onTarget notes a change to one of a port's targets.
 func (u *udpGateways) onTarget(port lb.PortKey) {
-	if port.Protocol == lb.UDP {
+	if port.Protocol == l4.UDP {
 		u.onService(port.Service)
 	}
 }
@@ -175,7 +177,7 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	var targets []lb.Target
 	var used []lb.Name
 	row, _, exists := t.Gateways.Get(txn, t.Gateways.ByKey(id.String()))
-	if exists && row.Object.Serves(lb.UDP) {
+	if exists && row.Object.Serves(l4.UDP) {
 		used = []lb.Name{}
 		resolved.Frontends = w.udpFrontends(row.Object, name)
 	}
@@ -215,13 +217,13 @@ func (w *udpWriter) podsHaveFamilyOf(ip netip.Addr) bool {
 func (w *udpWriter) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []lb.Frontend) {
 	add := func(ip netip.Addr, number uint16, p routing.Port) {
 		f := lb.Frontend{
-			Address: ip, Port: number, Protocol: lb.UDP,
+			Address: ip, Port: number, Protocol: l4.UDP,
 			ServicePort: lb.PortKey{
-				Service: name, Port: strconv.Itoa(int(p.Number)), Protocol: lb.UDP, Family: lb.FamilyOf(ip),
+				Service: name, Port: strconv.Itoa(int(p.Number)), Protocol: l4.UDP, Family: lb.FamilyOf(ip),
 			},
 			Cluster: w.node.Cluster, ClusterID: uint8(w.node.ClusterID), Affinity: lb.AffinityNone,
 		}
-		if number == 0 || lb.CheckAddress(ip) != nil {
+		if number == 0 || validate.Address(ip) != nil {
 			return
 		}
 		frontends = append(frontends, f)
@@ -237,7 +239,7 @@ func (w *udpWriter) udpFrontends(g *routing.Gateway, name lb.Name) (frontends []
 		frontends = append(frontends, f)
 	}
 	for _, p := range g.Ports {
-		if p.Protocol != lb.UDP {
+		if p.Protocol != l4.UDP {
 			continue
 		}
 		for _, ip := range g.Addresses {
@@ -263,9 +265,9 @@ func (w *udpWriter) udpShares(txn statedb.ReadTxn, backends []routing.Backend, f
 		view := w.views.fullView(txn, backend.Service)
 		usable := backend.Invalid == "" && !view.Restricts(backend.Port)
 		if usable {
-			share.Affinity, share.Split = view.RoutedAffinity(), view.SplitOf(backend.Key(lb.UDP, family))
+			share.Affinity, share.Split = view.RoutedAffinity(), view.SplitOf(backend.Key(l4.UDP, family))
 			for target := range w.tables.EachTargetOf(txn, backend.Service) {
-				if target.Port == backend.Key(lb.UDP, family) {
+				if target.Port == backend.Key(l4.UDP, family) {
 					share.Targets = append(share.Targets, target)
 				}
 			}

@@ -6,14 +6,14 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/peering"
-	"causeway/lb"
+	"causeway/internal/clusterlabels"
 )
 
 // Access is implemented by [peering.Decisions].
 type Access interface {
 	AwaitNodes(ctx context.Context, peer string) (peering.Followed, error)
 	Forget(ctx context.Context, peer string) (lifted string, err error)
-	SetLabels(ctx context.Context, peer string, labels lb.ClusterLabels) error
+	SetLabels(ctx context.Context, peer string, labels clusterlabels.ClusterLabels) error
 	SetPodIPs(ctx context.Context, peer string, o peering.PodIPOptions) (peering.PodIPResult, error)
 	TokenNotes(ctx context.Context, o peering.TokenOptions) ([]string, error)
 }

@@ -15,6 +15,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/codec"
 	"causeway/internal/globaldns"
 	"causeway/internal/kv"
 	"causeway/lb"
@@ -106,7 +107,7 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 				return done, err
 			}
 		case e.Key == peering.RingKey:
-			if lb.Unmarshal(e.Value, new(peering.StoredRing)) != nil { // The error might quote a key.
+			if codec.Unmarshal(e.Value, new(peering.StoredRing)) != nil { // The error might quote a key.
 				return done, api.Invalid("the backup's gossip keys are damaged; nothing was changed; "+
 					"use another backup, or remove its entry %s", e.Key)
 			}

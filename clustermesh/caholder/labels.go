@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"causeway/agent/api"
-	"causeway/lb"
+	"causeway/internal/clusterlabels"
 )
 
 func (s Routes) setLabels(w http.ResponseWriter, r *http.Request) {
@@ -13,7 +13,7 @@ func (s Routes) setLabels(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, err)
 		return
 	}
-	switch labels, err := lb.NewClusterLabels(req.Labels); {
+	switch labels, err := clusterlabels.NewClusterLabels(req.Labels); {
 	case err != nil:
 		api.Answer(w, nil, api.Invalid("%w", err))
 	case s.Access == nil:

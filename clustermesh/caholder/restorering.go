@@ -8,16 +8,16 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
-	"causeway/lb"
 )
 
 // restoreRing replaces the gossip key that a rebuilt cluster has generated. Newer keys
 // stay, and so do those of a cluster that has peers already, which may be using them.
 func (b Backups) restoreRing(ctx context.Context, existing kv.Entry, backup []byte, done *api.Restored) error {
 	var now, saved peering.StoredRing
-	_ = lb.Unmarshal(existing.Value, &now) // damaged keys count as the oldest
-	if err := lb.Unmarshal(backup, &saved); err != nil {
+	_ = codec.Unmarshal(existing.Value, &now) // damaged keys count as the oldest
+	if err := codec.Unmarshal(backup, &saved); err != nil {
 		return fmt.Errorf("the backup's gossip keys are damaged: %w", err)
 	}
 	peers, err := b.Store.List(ctx, peering.PeersPrefix)

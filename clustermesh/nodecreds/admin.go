@@ -10,7 +10,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/kv"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // Handle adds the administrator's routes. Nodes must not be able to reach mux.
@@ -18,7 +18,7 @@ func (s *Service) Handle(mux *http.ServeMux) {
 	forNode := func(pattern string, do func(context.Context, string) (any, error)) {
 		mux.HandleFunc(pattern+"/{node}", func(w http.ResponseWriter, r *http.Request) {
 			node := identity.NodeLabel(r.PathValue("node"))
-			if err := lb.CheckName("node", node); err != nil {
+			if err := validate.Name("node", node); err != nil {
 				api.Answer(w, nil, api.Invalid("%v", err))
 				return
 			}

@@ -21,7 +21,7 @@ import (
 	"causeway/internal/atomicfile"
 	"causeway/internal/kv"
 	"causeway/internal/trust/nodeapi"
-	"causeway/lb"
+	"causeway/internal/validate"
 	"causeway/policy"
 )
 
@@ -110,7 +110,7 @@ func (s *Service) identifyShared(ctx context.Context, token string) (string, err
 		return "", err
 	}
 	node, ok := strings.CutPrefix(token, migratePrefix)
-	if mode != api.CredentialsMigrating || !ok || lb.CheckName("node", node) != nil {
+	if mode != api.CredentialsMigrating || !ok || validate.Name("node", node) != nil {
 		return "", denied("the shared certificate is no longer valid: join with a token from clustermesh node token")
 	}
 	return node, nil

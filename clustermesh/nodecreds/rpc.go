@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"causeway/internal/trust/nodeapi"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // The service on the node API. Its messages are JSON in a BytesValue.
@@ -35,7 +35,7 @@ func (s *Service) Register(server grpc.ServiceRegistrar) {
 			return response, err
 		}),
 		method(forgetPath, func(ctx context.Context, node string) (any, error) {
-			if err := lb.CheckName("node", node); err != nil {
+			if err := validate.Name("node", node); err != nil {
 				return nil, denied("%v", err)
 			}
 			if s.Nodes == nil && node == nodeapi.Node(ctx) {

@@ -14,6 +14,7 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/codec"
 	"causeway/internal/globaldns"
 	"causeway/internal/kv"
 	"causeway/internal/routing/served"
@@ -120,7 +121,7 @@ func gossipRing(w kvstore.Write) error {
 		At   uint64   `json:"at"`
 		Keys [][]byte `json:"keys"`
 	}
-	if err := lb.Unmarshal(w.Value, &ring); err != nil {
+	if err := codec.Unmarshal(w.Value, &ring); err != nil {
 		return err
 	}
 	if ring.At > uint64(time.Now().Add(maxRingSkew).UnixMilli()) {
@@ -159,7 +160,7 @@ func ownerByValue(value []byte) string {
 	var v struct {
 		Node string `json:"node"`
 	}
-	if lb.Unmarshal(value, &v) != nil {
+	if codec.Unmarshal(value, &v) != nil {
 		return ""
 	}
 	return v.Node
@@ -301,7 +302,7 @@ func (j *judge) labels(w kvstore.Write) error {
 	var entry struct {
 		ID uint32 `json:"id"`
 	}
-	if err := lb.Unmarshal(value, &entry); err != nil {
+	if err := codec.Unmarshal(value, &entry); err != nil {
 		return err
 	}
 	if w.Delete {

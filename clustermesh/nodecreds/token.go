@@ -16,7 +16,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity/pki"
 	"causeway/internal/kv"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 const (
@@ -86,7 +86,7 @@ func parseToken(text string) (t joinToken, err error) {
 	node, payload, _ := strings.Cut(rest, ".")
 	payload, _, _ = strings.Cut(payload, ".") // See Config.ExtendToken.
 	raw, err := base64.RawURLEncoding.DecodeString(payload)
-	if !ok || err != nil || len(raw) != len(t.ca)+secretSize || lb.CheckName("node", node) != nil {
+	if !ok || err != nil || len(raw) != len(t.ca)+secretSize || validate.Name("node", node) != nil {
 		return t, errors.New("not a complete join token: create one with clustermesh node token")
 	}
 	return joinToken{node: node, ca: pki.Fingerprint(raw[:len(t.ca)]), secret: raw[len(t.ca):], reusable: reusable}, nil
@@ -121,9 +121,9 @@ func checkTokenRequest(r api.JoinTokenRequest) (ttl time.Duration, terms Tempora
 	}
 	ttl = cmp.Or(time.Duration(r.TTLSeconds)*time.Second, usual)
 
-	invalid := lb.CheckName("node", r.Node)
+	invalid := validate.Name("node", r.Node)
 	for _, namespace := range r.Namespaces {
-		invalid = cmp.Or(invalid, lb.CheckName("namespace", namespace))
+		invalid = cmp.Or(invalid, validate.Name("namespace", namespace))
 	}
 	switch {
 	case invalid != nil:
@@ -209,7 +209,7 @@ func (s *Service) verifyToken(ctx context.Context, bearer string) (*presentedTok
 	text, node, _ := strings.Cut(bearer, "/")
 	t, err := parseToken(text)
 	if err == nil && t.reusable {
-		err = lb.CheckName("node", node)
+		err = validate.Name("node", node)
 	}
 	if err != nil {
 		return nil, denied("%v", err)

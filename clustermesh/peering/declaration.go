@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/identity"
+	"causeway/internal/clusterlabels"
 	"causeway/internal/scope"
-	"causeway/lb"
 	"causeway/tunnel/transit"
 )
 
@@ -127,7 +127,7 @@ func (d Declaration) Check(self string) *Standing {
 	if err := checkVia(d.Via, d.Peer, d.Path); err != nil {
 		return standing(ReasonInvalidSpec, "%s", err)
 	}
-	if _, err := lb.NewClusterLabels(d.Labels); err != nil {
+	if _, err := clusterlabels.NewClusterLabels(d.Labels); err != nil {
 		return standing(ReasonInvalidSpec, "spec.labels: %s", err)
 	}
 	distinct := len(slices.Compact(slices.Sorted(slices.Values(d.Secret))))

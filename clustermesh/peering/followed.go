@@ -15,9 +15,9 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
+	"causeway/internal/clusterlabels"
 	"causeway/internal/scope"
 	"causeway/internal/wait"
-	"causeway/lb"
 )
 
 // Finding out whether this cluster's nodes have applied a peer's record. They are
@@ -49,7 +49,7 @@ type Applied struct {
 	Scope      scope.Scope `json:"scope,omitzero"`
 	Relay      *bool       `json:"relay,omitempty"`
 	// Labels are the assigned ones.
-	Labels lb.ClusterLabels `json:"labels,omitempty"`
+	Labels clusterlabels.ClusterLabels `json:"labels,omitempty"`
 	// Change is the ID of a [PathChange].
 	Change string `json:"change,omitempty"`
 	// RealIPs is nil until the node's tables have those of its record.

@@ -10,10 +10,10 @@ import (
 	"fmt"
 
 	"causeway/identity/pki"
+	"causeway/internal/codec"
 	"causeway/internal/intent"
 	"causeway/internal/kv"
 	"causeway/kvstore"
-	"causeway/lb"
 )
 
 // intentPrefix has a key for each current or former peer. It is under
@@ -21,7 +21,7 @@ import (
 const intentPrefix = HoldersPrefix + "intent/"
 
 func decodeIntent(value []byte) (i storedIntent, err error) {
-	if err = lb.Unmarshal(value, &i); err == nil {
+	if err = codec.Unmarshal(value, &i); err == nil {
 		err = errors.Join(checkClusterName(i.Peer), checkScope(i.Scope()))
 	}
 	if err != nil {

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/internal/wait/rtt"
-	"causeway/lb"
 )
 
 // A revoked node or a former peer can decrypt gossip, so keys never travel by it. They
@@ -51,7 +51,7 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 		return nil
 	}
 	var r rotation
-	readable := lb.Unmarshal(entry.Value, &r) == nil
+	readable := codec.Unmarshal(entry.Value, &r) == nil
 	if err == nil {
 		err = h.rotator.rotate(ctx, r.Problem != "")
 	}
@@ -192,7 +192,7 @@ func (u *ringUpdater) applyRing(ctx context.Context, ring StoredRing) error {
 func (u *ringUpdater) readRing(ctx context.Context) (ring StoredRing, revision int64, err error) {
 	entry, err := u.Store.Get(ctx, RingKey)
 	if err == nil {
-		err = lb.Unmarshal(entry.Value, &ring)
+		err = codec.Unmarshal(entry.Value, &ring)
 	}
 	if err != nil {
 		return ring, 0, fmt.Errorf("read the gossip keys of cluster %s: %w", u.Self.Cluster, err)

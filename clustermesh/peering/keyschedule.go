@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/internal/wait"
-	"causeway/lb"
 )
 
 const (
@@ -67,7 +67,7 @@ func (w *watchedExpiry) apply(event kv.Event) bool {
 		return false
 	}
 	e := new(keyExpiry)
-	if event.Kind == kv.EventDelete || lb.Unmarshal(event.Value, e) != nil {
+	if event.Kind == kv.EventDelete || codec.Unmarshal(event.Value, e) != nil {
 		e = nil
 	}
 	w.Store(e)
@@ -109,7 +109,7 @@ func (k *keyRotator) expire(ctx context.Context) error {
 	}
 	now := k.Now().UTC()
 	e := keyExpiry{Due: now.Add(keyLifetime)}
-	_ = lb.Unmarshal(entry.Value, &e) // a missing or damaged record starts a new schedule
+	_ = codec.Unmarshal(entry.Value, &e) // a missing or damaged record starts a new schedule
 	ring, _, err := k.rings.readRing(ctx)
 	if err != nil || !e.needsWork(now) {
 		return err

@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 
+	"causeway/internal/clusterlabels"
 	"causeway/internal/intent"
-	"causeway/lb"
 )
 
 // SetLabels replaces the labels that this cluster assigns to a connected peer. The
 // peer takes no part. It needs the CA key.
-func (d *Decisions) SetLabels(ctx context.Context, peer string, labels lb.ClusterLabels) error {
+func (d *Decisions) SetLabels(ctx context.Context, peer string, labels clusterlabels.ClusterLabels) error {
 	if err := checkClusterName(peer); err != nil {
 		return err
 	}
@@ -27,7 +27,7 @@ func (d *Decisions) SetLabels(ctx context.Context, peer string, labels lb.Cluste
 	return d.records.setLabels(ctx, p.Peer, labels)
 }
 
-func (r *recordStore) setLabels(ctx context.Context, p Peer, labels lb.ClusterLabels) error {
+func (r *recordStore) setLabels(ctx context.Context, p Peer, labels clusterlabels.ClusterLabels) error {
 	err := r.decide(ctx, p.Name(), func(s *peerState) error {
 		if s.record == nil || s.record.Connection() != p.Connection() {
 			return fmt.Errorf("the connection with cluster %s changed meanwhile: try again", p.Name())
@@ -44,7 +44,7 @@ func (r *recordStore) setLabels(ctx context.Context, p Peer, labels lb.ClusterLa
 // applyLabels gives a peer the labels of its declaration. Invalid ones, which
 // [Declaration.Check] reports, count as none.
 func (r *Reconciler) applyLabels(ctx context.Context, t *declarationState, p Peer) error {
-	labels, _ := lb.NewClusterLabels(t.Labels)
+	labels, _ := clusterlabels.NewClusterLabels(t.Labels)
 	if labels == p.Labels {
 		return nil
 	}

@@ -3,13 +3,13 @@ package peering
 import (
 	"testing"
 
-	"causeway/lb"
+	"causeway/internal/clusterlabels"
 )
 
 func TestAssignedLabelsChangeOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	east, west, ctx := newCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
-	want := func(when string, labels lb.ClusterLabels) {
+	want := func(when string, labels clusterlabels.ClusterLabels) {
 		t.Helper()
 		if got := east.peer("west").Labels; got != labels {
 			t.Errorf("%s, west has %q, want %q", when, got, labels)

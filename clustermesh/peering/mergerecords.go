@@ -11,9 +11,9 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/internal/wait"
-	"causeway/lb"
 )
 
 // The records of unfinished merges. Any process with the CA key retries them, and
@@ -68,7 +68,7 @@ func (p *pendingMerges) apply(e kv.Event) bool {
 		p.records = map[string]mergeRecord{}
 	}
 	var r mergeRecord
-	if e.Kind == kv.EventDelete || lb.Unmarshal(e.Value, &r) != nil {
+	if e.Kind == kv.EventDelete || codec.Unmarshal(e.Value, &r) != nil {
 		delete(p.records, e.Key)
 	} else {
 		p.records[e.Key] = r
@@ -121,7 +121,7 @@ func (m *merger) load(ctx context.Context, key string) (r mergeRecord, revision 
 		return r, 0, false, nil
 	}
 	if err == nil {
-		err = lb.Unmarshal(entry.Value, &r)
+		err = codec.Unmarshal(entry.Value, &r)
 	}
 	if err != nil {
 		return r, 0, false, fmt.Errorf("read the record of a merge: %w", err)

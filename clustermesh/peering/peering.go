@@ -21,11 +21,11 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/clusterlabels"
 	"causeway/internal/intent"
 	"causeway/internal/kv"
 	"causeway/internal/ports"
 	"causeway/internal/scope"
-	"causeway/lb"
 	"causeway/tunnel/transit"
 )
 
@@ -105,7 +105,7 @@ type Peer struct {
 	// peer's own record has the scope of the other side.
 	Scope scope.Scope `json:"scope,omitzero"`
 	// Labels are those that this cluster has assigned to the peer.
-	Labels lb.ClusterLabels `json:"labels,omitempty"`
+	Labels clusterlabels.ClusterLabels `json:"labels,omitempty"`
 	// Asked is set while the peer is joining. The other directions of Scope are
 	// inherited from an earlier connection.
 	Asked *intent.Directions `json:"asked,omitempty"`

@@ -7,12 +7,11 @@ import (
 	"slices"
 
 	"causeway/identity"
-	"causeway/lb"
 )
 
 // DefaultAliases is the default alias pool. Its IPv4 CIDR is reserved, so no server
 // behind a default route has an address in it.
-var DefaultAliases = []netip.Prefix{lb.AliasCIDR, netip.MustParsePrefix("fdca:5e00::/24")}
+var DefaultAliases = []netip.Prefix{identity.AliasCIDR, netip.MustParsePrefix("fdca:5e00::/24")}
 
 // privateCIDRs are those that no server on the internet has: RFC 1918, 6598, 2544 and 4193.
 var privateCIDRs = []netip.Prefix{

@@ -13,9 +13,9 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/internal/scope"
-	"causeway/lb"
 )
 
 // Record keys. Only the cluster's own agents can read them.
@@ -44,7 +44,7 @@ func DecodePeer(key string, value []byte) (Peer, error) {
 	if !ok {
 		return Peer{}, fmt.Errorf("peer record: key %.100q does not begin with %s", key, PeersPrefix)
 	}
-	err := lb.Unmarshal(value, &p)
+	err := codec.Unmarshal(value, &p)
 	if err == nil {
 		err = readState(&p)
 	}
@@ -149,7 +149,7 @@ func encodeTokenRecord(r TokenRecord) []byte {
 
 func decodeTokenRecord(key string, value []byte) (TokenRecord, error) {
 	var stored storedToken
-	err := lb.Unmarshal(value, &stored)
+	err := codec.Unmarshal(value, &stored)
 	r := stored.record()
 	switch {
 	case err != nil:

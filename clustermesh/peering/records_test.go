@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/kvstore"
-	"causeway/lb"
 	"causeway/testbed/bubble"
 )
 
@@ -36,7 +36,7 @@ func TestPeerIsReadAsItWasWritten(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v", got, err)
 	}
-	if len(value) > lb.MaxValue {
+	if len(value) > codec.MaxValue {
 		t.Errorf("it takes %d bytes", len(value))
 	}
 }

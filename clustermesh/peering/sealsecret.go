@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"causeway/clustermesh/gossip"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
-	"causeway/lb"
 )
 
 // sealSecretKey has the argument of [gossip.Gossip.SetSealSecret]. It never leaves the
@@ -25,7 +25,7 @@ func (h *holderDirectory) applySealSecret(batch kv.Batch) {
 		}
 		h.hasSealSecret.Store(new(e.Kind != kv.EventDelete))
 		var secret []byte
-		if e.Kind != kv.EventDelete && lb.Unmarshal(e.Value, &secret) == nil &&
+		if e.Kind != kv.EventDelete && codec.Unmarshal(e.Value, &secret) == nil &&
 			h.Node != nil && h.Node.SealSecret != nil {
 			h.Node.SealSecret(secret)
 		}

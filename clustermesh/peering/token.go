@@ -21,7 +21,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 
 	"causeway/identity/pki"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // TokenPrefix begins a token. The digit is the format version.
@@ -196,7 +196,7 @@ func decodeToken(body []byte, hasHub bool) (Token, error) {
 	if len(e.ID) != idSize || len(e.Secret) != secretSize || len(e.Authority) != len(pki.Fingerprint{}) {
 		return Token{}, errors.New("its ID, secret or fingerprint has the wrong length")
 	}
-	if err := lb.CheckName("cluster", e.Cluster); err != nil {
+	if err := validate.Name("cluster", e.Cluster); err != nil {
 		return Token{}, err
 	}
 	if err := checkMesh(e.Mesh); err != nil {

@@ -16,7 +16,7 @@ import (
 	"causeway/internal/connlimit"
 	"causeway/internal/kv"
 	"causeway/internal/scope"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 const (
@@ -300,4 +300,4 @@ func (p presentedToken) usedBy(cluster string, now time.Time) (kv.Condition, kv.
 }
 
 // checkClusterName validates an untrusted name that becomes part of a key.
-func checkClusterName(name string) error { return lb.CheckName("cluster", name) }
+func checkClusterName(name string) error { return validate.Name("cluster", name) }

@@ -4,12 +4,13 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
+	"causeway/internal/clusterlabels"
 	"causeway/lb"
 )
 
 // AnnouncedLabels returns the labels that a cluster gives itself. Its nodes differ
 // during a rollout, so the first that has any decides.
-func AnnouncedLabels(t *Tables, txn statedb.ReadTxn, cluster string) lb.ClusterLabels {
+func AnnouncedLabels(t *Tables, txn statedb.ReadTxn, cluster string) clusterlabels.ClusterLabels {
 	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(cluster+"/")) {
 		if labels := row.Object.AnnouncedLabels(); labels != "" {
 			return labels

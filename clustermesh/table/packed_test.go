@@ -12,6 +12,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -191,11 +192,11 @@ func TestMemoryPerEndpoint(t *testing.T) {
 			}))
 			_, _, _ = tables.Backends.Insert(txn, NewRow(lb.Backend{
 				Cluster: "east", Service: service, Address: ip, Node: node, Endpoint: pod, Slice: "_" + service.Name +
-					"-x7k2p", Ports: []lb.BackendPort{{Name: "http", Protocol: lb.TCP, Port: 8080}},
+					"-x7k2p", Ports: []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}},
 			}))
 			_, _, _ = tables.Targets.Insert(txn, NewRow(lb.Target{
 				Cluster: "east", Node: node,
-				Port: lb.PortKey{Service: service, Port: "http", Protocol: lb.TCP}, Address: ip, Number: 8080,
+				Port: lb.PortKey{Service: service, Port: "http", Protocol: l4.TCP}, Address: ip, Number: 8080,
 			}))
 		}
 	})

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -22,7 +23,7 @@ func TestPutSliceWritesOnlyWhatChanged(t *testing.T) {
 		writes uint64
 	}{
 		{"new", func() {
-			s.Ports = []lb.BackendPort{{Protocol: lb.TCP, Port: 80}}
+			s.Ports = []lb.BackendPort{{Protocol: l4.TCP, Port: 80}}
 			s.Backends = []lb.SliceBackend{
 				{Address: ip("10.2.0.1")}, {Address: ip("10.2.0.2")}, {Address: ip("10.2.0.3")},
 			}
@@ -33,7 +34,7 @@ func TestPutSliceWritesOnlyWhatChanged(t *testing.T) {
 		{"long name", func() { s.Backends[0].Endpoint = "default/" + strings.Repeat("x", 200) }, 1},
 		{"same text in another field", func() { s.Backends[0].Endpoint, s.Backends[0].Hostname = "", s.Backends[0].Endpoint }, 1},
 		{"replaced", func() { s.Backends[2].Address = ip("10.2.0.4") }, 2},
-		{"port", func() { s.Ports = []lb.BackendPort{{Protocol: lb.TCP, Port: 81}} }, 3},
+		{"port", func() { s.Ports = []lb.BackendPort{{Protocol: l4.TCP, Port: 81}} }, 3},
 		{"removed", func() { s.Backends = s.Backends[1:] }, 1},
 		{"empty", func() { s.Backends = nil }, 2},
 	} {

@@ -14,6 +14,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
+	"causeway/internal/clusterlabels"
 	"causeway/internal/globaldns"
 	"causeway/internal/routing"
 	"causeway/internal/scope"
@@ -118,7 +119,7 @@ type Peer struct {
 	// Scope is what this cluster exports to the peer and imports from it.
 	Scope scope.Scope `json:"scope,omitzero"`
 	// Labels are those that this cluster has assigned to the peer.
-	Labels lb.ClusterLabels `json:"labels,omitempty"`
+	Labels clusterlabels.ClusterLabels `json:"labels,omitempty"`
 	// Limits06 closes the nodes' own servers to the peer's nodes of 0.6.0 too.
 	Limits06 bool `json:"-"`
 }

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"causeway/identity"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/lb"
@@ -108,7 +109,7 @@ func endpointOf(address []byte) string {
 	var a struct {
 		Endpoint string `json:"endpoint"`
 	}
-	if lb.Unmarshal(address, &a) != nil {
+	if codec.Unmarshal(address, &a) != nil {
 		return ""
 	}
 	return a.Endpoint
@@ -147,7 +148,7 @@ func (v View) admitSlice(key, path string, value []byte) (shown []byte, visible 
 	}
 	// Uncompressed, so that members of different releases return the same bytes.
 	shown, err = json.Marshal(s)
-	return shown, err == nil && len(shown) <= lb.MaxValue
+	return shown, err == nil && len(shown) <= codec.MaxValue
 }
 
 // showsUnderIdentities decides about identities, and the documents that are stored
@@ -160,7 +161,7 @@ func (v View) showsUnderIdentities(path string, value []byte) bool {
 		var id struct {
 			Labels identity.Labels `json:"labels"`
 		}
-		return lb.Unmarshal(value, &id) == nil && v.shows(id.Labels[identity.NamespaceLabel])
+		return codec.Unmarshal(value, &id) == nil && v.shows(id.Labels[identity.NamespaceLabel])
 	case "policy":
 		return v.showsDocument(rest, value)
 	case "dns": // "_" has the cluster's name servers

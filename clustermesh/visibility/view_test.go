@@ -8,6 +8,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -24,7 +25,7 @@ func must[T any](v T, err error) T {
 func slice(namespace string, endpoints ...string) (key, value string) {
 	s := lb.Slice{
 		Cluster: "east", ClusterID: 1, Service: lb.Name{Namespace: namespace, Name: "shop"}, Slice: "_shop",
-		Incarnation: 1, Sequence: 1, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 80}},
+		Incarnation: 1, Sequence: 1, Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 80}},
 	}
 	for i, endpoint := range endpoints {
 		address := netip.AddrFrom4([4]byte{10, 1, 1, byte(5 + i)})

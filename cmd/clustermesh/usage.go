@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/spelling"
 	"causeway/internal/upgrade"
-	"causeway/lb"
-
-	"github.com/spf13/cobra"
-	"github.com/spf13/pflag"
+	"causeway/internal/validate"
 )
 
 // explainUsage adds the likely command line, or else an example, to an error of
@@ -128,7 +128,7 @@ func withLikelyFlag(c *cobra.Command, args []string, typed string) []string {
 func withLikelyArguments(c *cobra.Command, args []string) (likely []string) {
 	name := commandName(c)
 	suggest := func(words ...string) { likely = append(likely, commandText(name, append(words, givenFlags(c)...))) }
-	areNames := !slices.ContainsFunc(args, func(arg string) bool { return lb.CheckName("", arg) != nil })
+	areNames := !slices.ContainsFunc(args, func(arg string) bool { return validate.Name("", arg) != nil })
 	lacksContext := !c.Flags().Changed("context")
 
 	switch {

@@ -15,6 +15,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -89,7 +90,7 @@ func (f family) backends(s *State) error {
 			active[[4]byte(id)] = f.addrPort(b, b[f.size:])
 		}
 	})
-	protocols := map[byte]lb.Protocol{0: "", unix.IPPROTO_TCP: lb.TCP, unix.IPPROTO_UDP: lb.UDP}
+	protocols := map[byte]l4.Protocol{0: "", unix.IPPROTO_TCP: l4.TCP, unix.IPPROTO_UDP: l4.UDP}
 	// address, port, slot, protocol -> backend ID (except in slot 0), count, reverse NAT index
 	return errors.Join(err, f.each("cilium_lb%d_services_v2", f.size+8, 12, func(key, value []byte) {
 		at, slot := f.addrPort(key, key[f.size:]), binary.NativeEndian.Uint16(key[f.size+2:])

@@ -17,7 +17,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"causeway/datapath"
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // Faults is a set of injected faults. They are pinned and persist until cleared.
@@ -34,7 +34,7 @@ type Flow struct {
 	To   netip.Addr `json:"to,omitzero"`
 	// Protocol and Port match the source or destination port; zero matches all
 	// packets. They require From and To.
-	Protocol lb.Protocol `json:"protocol,omitempty"`
+	Protocol l4.Protocol `json:"protocol,omitempty"`
 	Port     uint16      `json:"port,omitempty"`
 }
 

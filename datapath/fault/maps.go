@@ -10,7 +10,7 @@ import (
 	"github.com/cilium/ebpf"
 	"golang.org/x/sys/unix"
 
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 func put[K, V any](m *ebpf.Map, key K, value V) error {
@@ -54,9 +54,9 @@ func (a faultIpAddr) addr() netip.Addr { return netip.AddrFrom16(a.Bytes).Unmap(
 func toBE16(n uint16) uint16 { return bits.ReverseBytes16(n) }
 
 // protocols is indexed by IP protocol number.
-var protocols = map[uint8]lb.Protocol{unix.IPPROTO_TCP: lb.TCP, unix.IPPROTO_UDP: lb.UDP}
+var protocols = map[uint8]l4.Protocol{unix.IPPROTO_TCP: l4.TCP, unix.IPPROTO_UDP: l4.UDP}
 
-func toProtocol(p lb.Protocol) (uint8, error) {
+func toProtocol(p l4.Protocol) (uint8, error) {
 	for number, known := range protocols {
 		if p == known {
 			return number, nil

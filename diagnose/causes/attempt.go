@@ -11,13 +11,14 @@ import (
 
 	"causeway/flow"
 	"causeway/flow/flowjoin"
+	"causeway/lb/outcome"
 )
 
 // attempt is a connection, request or DNS query whose outcome is known.
 type attempt struct {
 	at       time.Time
 	from, to flow.End
-	failure  flow.Failure
+	failure  outcome.Failure
 	// record decided the outcome. connection is nil for a request or query.
 	record     *flow.Record
 	connection *flowjoin.Connection
@@ -53,7 +54,7 @@ func attemptOf(item flowjoin.Item) *attempt {
 	case c != nil:
 		a = attempt{at: c.Time, from: c.Source, to: c.Destination, failure: c.Failure(), record: c.Outcome(), connection: c}
 		service = c.Service
-		if a.failure == flow.FailureDenied || a.failure == flow.FailureDropped {
+		if a.failure == outcome.FailureDenied || a.failure == outcome.FailureDropped {
 			a.record = cmp.Or(c.Drop, a.record)
 		}
 		if a.failure == "" && (!accepted(c) || a.record.Verdict == flow.Redirected) {
@@ -100,7 +101,7 @@ const tcpFIN, tcpRST, tcpPSH = 0x01, 0x04, 0x08
 func (a *attempt) waitedInVain() bool {
 	const patience = 500 * time.Millisecond
 	c, r := a.connection, a.record
-	return c != nil && (a.failure == "" || a.failure == flow.FailureAbandoned) && r.Flags&tcpPSH != 0 &&
+	return c != nil && (a.failure == "" || a.failure == outcome.FailureAbandoned) && r.Flags&tcpPSH != 0 &&
 		r.Flags&(tcpFIN|tcpRST) != 0 && r.ReplyFlags&tcpPSH == 0 && c.Latest().Sub(c.Time) >= patience
 }
 

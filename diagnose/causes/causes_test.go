@@ -11,6 +11,7 @@ import (
 	"causeway/flow"
 	"causeway/flow/flowjoin"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -119,7 +120,7 @@ func newScene() *scene {
 	for _, cluster := range []string{"east", "west"} {
 		s.Declared = append(s.Declared, lb.Service{
 			Cluster: cluster, Global: true, Shared: true, Selector: map[string]string{"app": "cart"},
-			Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80}},
+			Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80}},
 		})
 	}
 	for _, e := range []flow.End{cart0, cart1} {

@@ -10,6 +10,7 @@ import (
 	"causeway/flow"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/lb/outcome"
 )
 
 // checkClusters reports the mistakes between clusters that leave some backends in
@@ -23,7 +24,7 @@ func (d *diagnosis) checkClusters() {
 		switch {
 		case m.ID == api.MismatchNotExported: // It explains nothing in this cluster.
 			d.state(NotExported, Failing, independent, d.subject, m.Message, "")
-		case d.failsNow(func(a *attempt) bool { return a.failure == flow.FailureNoBackend }):
+		case d.failsNow(func(a *attempt) bool { return a.failure == outcome.FailureNoBackend }):
 			d.state(ID(m.ID), Failing, blocker, d.subject, m.Message, "")
 		default:
 			d.state(ID(m.ID), Degraded, independent, d.subject, m.Message, "")
@@ -98,7 +99,7 @@ func (d *diagnosis) reportAgentsDown(peer string) {
 	if (overview.Diagnose(d.Service) != "" && len(d.Service.Backends) == 0) ||
 		(slices.ContainsFunc(d.Probes, func(p Probe) bool { return p.Cluster == peer && p.Error != "" && !p.Refused() }) &&
 			!slices.ContainsFunc(d.attempts, func(a *attempt) bool { return d.justReached(a, peer) })) ||
-		d.failsNow(func(a *attempt) bool { return a.to.Cluster == peer && a.failure == flow.FailureUnanswered }) {
+		d.failsNow(func(a *attempt) bool { return a.to.Cluster == peer && a.failure == outcome.FailureUnanswered }) {
 		impact = Failing
 	}
 	d.state(PeerAgentsDown, impact, blocker, d.subject, fmt.Sprintf("no agent of %s is in the mesh, so its backends "+

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // The node's own firewall drops packets after the datapath has recorded them as forwarded,
@@ -24,7 +24,7 @@ func (t Traffic) NodesWithoutExternalReplies() (nodes []string) {
 
 func (a *attempt) lacksExternalReply() bool {
 	external := a.to.Cluster == "" && a.to.IP.IsValid()
-	return external && a.connection != nil && a.failure == flow.FailureUnanswered && a.record.Total.ReplyPackets == 0
+	return external && a.connection != nil && a.failure == outcome.FailureUnanswered && a.record.Total.ReplyPackets == 0
 }
 
 // forwardProblem returns the problem with the FORWARD policy that explains an attempt, or "".

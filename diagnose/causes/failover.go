@@ -10,6 +10,7 @@ import (
 	"causeway/agent/api"
 	"causeway/flow"
 	"causeway/lb"
+	"causeway/lb/outcome"
 )
 
 const failingFix = "check the application's logs and its latest rollout there"
@@ -88,9 +89,9 @@ func (r clusterResults) onlyMoves() bool {
 // resultsByCluster returns the requests and the unproxied connections that a backend has
 // served or failed.
 func (d *diagnosis) resultsByCluster() map[string]clusterResults {
-	blamed := []flow.Failure{
-		"", flow.FailureHTTP, flow.FailureGRPC, flow.FailureAbandoned, flow.FailureTruncated, flow.FailureRefused,
-		flow.FailureReset,
+	blamed := []outcome.Failure{
+		"", outcome.FailureHTTP, outcome.FailureGRPC, outcome.FailureAbandoned, outcome.FailureTruncated, outcome.FailureRefused,
+		outcome.FailureReset,
 	}
 	proxied := slices.ContainsFunc(d.attempts, func(a *attempt) bool { return a.record.Request != nil })
 

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/agent/api"
-	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // backendOf replaces a probe's alias IP with the real one, as flows have it.
@@ -105,7 +105,7 @@ type clusterPort struct {
 func (d *diagnosis) findListeners() map[clusterPort]time.Time {
 	listened, refused := map[clusterPort]time.Time{}, map[backend]bool{}
 	for _, a := range d.attempts {
-		if b, _ := a.backend(); a.failure == flow.FailureRefused {
+		if b, _ := a.backend(); a.failure == outcome.FailureRefused {
 			refused[b] = true
 		}
 	}
@@ -120,7 +120,7 @@ func (d *diagnosis) findListeners() map[clusterPort]time.Time {
 	}
 	for _, a := range d.attempts {
 		q := a.record.Request
-		if b, ok := a.backend(); ok && ((a.connection != nil && a.failure != flow.FailureDropped && accepted(a.connection)) ||
+		if b, ok := a.backend(); ok && ((a.connection != nil && a.failure != outcome.FailureDropped && accepted(a.connection)) ||
 			(q != nil && q.Path != "" && q.Local == "" && q.Status > 0)) {
 			note(b, a.at)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // tableFullWindow is how long a node's drop explains refusals. Nodes report only some drops.
@@ -20,7 +21,7 @@ func (d *diagnosis) tableFullDrop(a *attempt) *attempt {
 	if a.reason() == flow.ReasonTableFull {
 		return a
 	}
-	if a.failure != flow.FailureRefused && a.reason() != "connect failed" {
+	if a.failure != outcome.FailureRefused && a.reason() != "connect failed" {
 		return nil
 	}
 

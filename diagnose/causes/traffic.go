@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // checkTraffic assigns each recorded failure to a finding.
@@ -58,9 +59,9 @@ func (d *diagnosis) classify(a *attempt) finding {
 		return rejectedByFilter(a)
 	case a.failure != "" && a.to.Hint != "":
 		return dialedRealIP(a) // Also if a policy denies it as an external host.
-	case a.failure == flow.FailureDenied:
+	case a.failure == outcome.FailureDenied:
 		return denial(a)
-	case a.failure == flow.FailureUnresolved, q != nil && d.Service == nil && lacksExport(q):
+	case a.failure == outcome.FailureUnresolved, q != nil && d.Service == nil && lacksExport(q):
 		return unresolved(a)
 	case q != nil && (a.failure != "" || q.RCode == "SERVFAIL" || (q.RCode == "NXDOMAIN" && d.Service != nil)):
 		return like(DNSFailed, independent, q.RCode, func(f *finding) (string, string) {
@@ -329,9 +330,9 @@ func (d *diagnosis) byConnection(a *attempt) finding {
 	case d.forwardProblem(a) != "":
 		return d.forwardDropped(a)
 	case !chosen:
-	case a.failure == flow.FailureRefused:
+	case a.failure == outcome.FailureRefused:
 		return d.refusal(b, a.at)
-	case a.failure == flow.FailureReset:
+	case a.failure == outcome.FailureReset:
 		return d.reset()
 	case c.State == flow.StateNeverArrived, c.State == flow.StateReplyLost:
 		from, to := c.Egress.Node, a.to.Cluster+"/"+a.to.Node
@@ -361,11 +362,11 @@ func (d *diagnosis) byResponse(a *attempt) finding {
 		return unexplained(a, "they are "+string(a.failure))
 	}
 	status := "HTTP " + strconv.Itoa(q.Status)
-	if a.failure == flow.FailureGRPC {
+	if a.failure == outcome.FailureGRPC {
 		status = "gRPC status " + strconv.Itoa(*q.GRPC)
 	}
 	// A peer that does not share requests omits the path, and its proxy's reason.
-	mayBeProxy := q.Status == 0 || (q.Status >= 502 && q.Status <= 504) || a.failure == flow.FailureGRPC
+	mayBeProxy := q.Status == 0 || (q.Status >= 502 && q.Status <= 504) || a.failure == outcome.FailureGRPC
 	if (q.Path == "" && mayBeProxy) || q.Status == 0 {
 		cluster, _, _ := strings.Cut(a.record.Node, "/")
 		return unexplained(a, fmt.Sprintf("the records from %s do not show whether the backend or the proxy ended them", cluster))

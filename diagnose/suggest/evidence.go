@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // evidence is what records say about an edge, as a set of bits. The records of
@@ -47,16 +48,16 @@ const dnsPort = 53
 // whose requests fail, has still needed a rule, so only some failures count.
 func evidenceOf(r *flow.Record) evidence {
 	switch failure := r.Failure(); {
-	case r.Kind == flow.KindDrop && failure != "", failure == flow.FailureNoBackend:
+	case r.Kind == flow.KindDrop && failure != "", failure == outcome.FailureNoBackend:
 		return dropped
-	case failure == flow.FailureDenied && r.Request != nil && r.Verdict != flow.Dropped &&
+	case failure == outcome.FailureDenied && r.Request != nil && r.Verdict != flow.Dropped &&
 		r.Request.Local != "denied by policy" && r.Request.Local != "source not allowed":
 		return requestEvidence(r) // A route's filter, such as a rate limit, is no network policy.
-	case failure == flow.FailureDenied && (r.Request != nil || r.DNS != nil):
+	case failure == outcome.FailureDenied && (r.Request != nil || r.DNS != nil):
 		return denied | deniedAtL7 | proxied
-	case failure == flow.FailureDenied:
+	case failure == outcome.FailureDenied:
 		return denied
-	case failure == flow.FailureRefused:
+	case failure == outcome.FailureRefused:
 		return refused | opened
 	case r.Request != nil:
 		return requestEvidence(r)

@@ -17,6 +17,7 @@ import (
 	"causeway/flow/flowfile"
 	"causeway/flow/hubble"
 	"causeway/identity"
+	"causeway/internal/validate"
 	"causeway/lb"
 	"causeway/policy"
 	"causeway/policy/manifest"
@@ -65,10 +66,10 @@ func service(namespace, name string) flow.End {
 	return flow.End{IP: netip.MustParseAddr("172.16.0.1"), Who: who}
 }
 
-type outcome int
+type fate int
 
 const (
-	works outcome = iota
+	works fate = iota
 	oneWay
 	isRefused
 	timesOut
@@ -80,7 +81,7 @@ const (
 type call struct {
 	from, to flow.End
 	port     string // such as 80/TCP or 8/ICMPv4
-	outcome  outcome
+	outcome  fate
 	via      string // NAMESPACE/NAME of a Service
 }
 
@@ -205,7 +206,7 @@ func suggestFor(t *testing.T, o Options, records ...*flow.Record) suggested {
 		}
 		p, err := manifest.Parse(&d)
 		repeated := slices.ContainsFunc(s.policies, func(other *policy.Policy) bool { return other.Ref == p.Ref })
-		if err != nil || len(p.Warnings) > 0 || repeated || lb.CheckName("name", p.Ref.Name) != nil {
+		if err != nil || len(p.Warnings) > 0 || repeated || validate.Name("name", p.Ref.Name) != nil {
 			t.Fatalf("error %v, warnings %q, name repeated: %v, in\n%s", err, p.Warnings, repeated, document)
 		}
 		s.policies = append(s.policies, p.Resolve("east", findServices))

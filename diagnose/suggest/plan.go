@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"causeway/identity"
+	"causeway/internal/validate"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -218,7 +219,7 @@ func (p *plan) inexpressible(l link) string {
 }
 
 func validService(name lb.Name) bool {
-	return lb.CheckName("namespace", name.Namespace) == nil && lb.CheckName("service", name.Name) == nil
+	return validate.Name("namespace", name.Namespace) == nil && validate.Name("service", name.Name) == nil
 }
 
 func (s *subject) usesNames() bool {

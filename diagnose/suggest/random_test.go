@@ -29,7 +29,7 @@ func randomPod(random *rand.Rand, cluster, namespace string) flow.End {
 
 // randomCall has a pod of east/shop at one end or both. Its outcome depends only on
 // the workloads and the port, as it would under policies.
-func randomCall(random *rand.Rand, kind string, outcomes map[string]outcome) call {
+func randomCall(random *rand.Rand, kind string, outcomes map[string]fate) call {
 	own := randomPod(random, "east", "shop")
 	other := randomPod(random, pick(random, "east", "east", "west"), pick(random, "shop", "shop", "bank"))
 	host := 1 + random.IntN(3)
@@ -55,7 +55,7 @@ func randomCall(random *rand.Rand, kind string, outcomes map[string]outcome) cal
 	}
 	key := describe(c.from) + " " + describe(c.to) + c.port
 	if _, known := outcomes[key]; !known {
-		possible := []outcome{works, works, works}
+		possible := []fate{works, works, works}
 		if isPod(c.from.Who) {
 			possible = append(possible, deniedAtSource)
 		}
@@ -89,7 +89,7 @@ func TestRandomTraffic(t *testing.T) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			random, o := rand.New(rand.NewPCG(seed, 0)), Options{Kind: bothKinds[seed%2]}
 			var calls []call
-			for n, outcomes := 1+random.IntN(60), map[string]outcome{}; len(calls) < n; {
+			for n, outcomes := 1+random.IntN(60), map[string]fate{}; len(calls) < n; {
 				calls = append(calls, randomCall(random, o.Kind, outcomes))
 			}
 			records := recordsOf(calls...)

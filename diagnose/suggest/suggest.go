@@ -21,6 +21,7 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/internal/validate"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -87,7 +88,7 @@ func (o Options) Check() error {
 	if o.Kind != policy.KindCilium && o.Kind != policy.KindNetworkPolicy {
 		return fmt.Errorf("kind %q: want %s or %s", o.Kind, policy.KindCilium, policy.KindNetworkPolicy)
 	}
-	return lb.CheckName("namespace", o.Namespace)
+	return validate.Name("namespace", o.Namespace)
 }
 
 // New returns an empty Collector. The options must have passed [Options.Check].

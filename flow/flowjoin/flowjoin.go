@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // Query selects connections, requests and DNS queries. Last counts those, not
@@ -83,7 +84,7 @@ func (c *Connection) Latest() time.Time {
 // That of a failed one may come over a minute later, when the node forgets it.
 func (c *Connection) Decided() time.Time {
 	switch failure := c.Failure(); {
-	case (failure == flow.FailureUnanswered || failure == flow.FailureRefused) && c.Latest().Sub(c.Time) > overdueWithin:
+	case (failure == outcome.FailureUnanswered || failure == outcome.FailureRefused) && c.Latest().Sub(c.Time) > overdueWithin:
 		return c.Time.Add(overdueWithin)
 	case failure != "" && c.State == flow.StateDropped:
 		return c.Drop.Time
@@ -95,7 +96,7 @@ func (c *Connection) Decided() time.Time {
 // after an agent's restart. It failed at an unknown, earlier time.
 func (c *Connection) Remnant() bool {
 	r := c.Outcome()
-	return c.Failure() == flow.FailureUnanswered && r.Event == flow.Closed && r.Time.Sub(c.Time) < settleTime &&
+	return c.Failure() == outcome.FailureUnanswered && r.Event == flow.Closed && r.Time.Sub(c.Time) < settleTime &&
 		!slices.ContainsFunc([]*flow.Record{c.Egress, c.Ingress}, func(r *flow.Record) bool {
 			return r != nil && !r.Overdue
 		})

@@ -11,6 +11,7 @@ import (
 
 	"causeway/flow"
 	"causeway/lb"
+	"causeway/lb/outcome"
 	"causeway/testbed/bubble"
 )
 
@@ -292,12 +293,12 @@ func TestFailureFilterAppliesToTheWholeConnection(t *testing.T) {
 			m.add(flow.Egress, port, overdue)
 		}
 		time.Sleep(2 * time.Second)
-		of := func(kind flow.Failure) []flow.Filter {
-			return []flow.Filter{{Services: []string{"shop"}, Failures: []flow.Failure{kind}}}
+		of := func(kind outcome.Failure) []flow.Filter {
+			return []flow.Filter{{Services: []string{"shop"}, Failures: []outcome.Failure{kind}}}
 		}
-		m.want(t, Query{Include: of(flow.AnyFailure)}, "2:dropped 3:never-arrived")
-		m.want(t, Query{Include: of(flow.FailureDenied)}, "2:dropped")
-		m.want(t, Query{Include: of(flow.FailureUnanswered)}, "3:never-arrived")
-		m.want(t, Query{Exclude: of(flow.FailureUnanswered)}, "1:answered 2:dropped")
+		m.want(t, Query{Include: of(outcome.AnyFailure)}, "2:dropped 3:never-arrived")
+		m.want(t, Query{Include: of(outcome.FailureDenied)}, "2:dropped")
+		m.want(t, Query{Include: of(outcome.FailureUnanswered)}, "3:never-arrived")
+		m.want(t, Query{Exclude: of(outcome.FailureUnanswered)}, "1:answered 2:dropped")
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // selection applies a query's filters to connections.
@@ -99,7 +100,7 @@ func (s *selection) selected(g *group) (found []*Connection) {
 	for _, c := range g.connections {
 		// A SYN without a reply is no failure of its own if the destination denied
 		// it, or replied later.
-		explained := c.Failure() != flow.FailureUnanswered
+		explained := c.Failure() != outcome.FailureUnanswered
 		includes := func(r *flow.Record) bool {
 			if !c.spans(r.Time) {
 				return false

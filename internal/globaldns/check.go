@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 const (
@@ -35,7 +35,7 @@ func CheckDomain(name string) error {
 		return fmt.Errorf("the name %.60q... has %d characters; want at most %d", name, len(name), maxName)
 	}
 	for label := range strings.SplitSeq(name, ".") {
-		if lb.CheckName("label", label) != nil {
+		if validate.Name("label", label) != nil {
 			return fmt.Errorf("%q is not a domain name; want lower-case labels of a-z, 0-9 and \"-\", "+
 				"separated by dots, without a final dot", name)
 		}
@@ -103,7 +103,7 @@ func (id ID) check() error {
 			return fmt.Errorf("%.60q is not an object's kind or name", part)
 		}
 	}
-	return lb.CheckName("namespace", id.Namespace)
+	return validate.Name("namespace", id.Namespace)
 }
 
 func (e Endpoint) check() error {
@@ -111,7 +111,7 @@ func (e Endpoint) check() error {
 		return fmt.Errorf("%d addresses; want at most %d", len(e.Addresses), MaxAddresses)
 	}
 	for _, a := range e.Addresses {
-		if err := lb.CheckAddress(a); err != nil {
+		if err := validate.Address(a); err != nil {
 			return err
 		}
 	}
@@ -126,7 +126,7 @@ func (s Split) check() error {
 		return errors.New("it has both weights and a failover order")
 	}
 	for _, w := range s.Weights {
-		if err := lb.CheckName("cluster", w.Cluster); err != nil {
+		if err := validate.Name("cluster", w.Cluster); err != nil {
 			return err
 		}
 		if w.Weight < 0 || w.Weight > maxWeight {
@@ -134,7 +134,7 @@ func (s Split) check() error {
 		}
 	}
 	for _, cluster := range s.Failover {
-		if err := lb.CheckName("cluster", cluster); err != nil {
+		if err := validate.Name("cluster", cluster); err != nil {
 			return err
 		}
 	}

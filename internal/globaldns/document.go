@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/lb"
 )
@@ -124,7 +125,7 @@ func (d *Document) Names() []string {
 // DecodeDocument decodes and validates an entry of a cluster's etcd.
 func DecodeDocument(cluster, key string, value []byte) (*Document, error) {
 	d := &Document{}
-	err := lb.Unmarshal(value, d)
+	err := codec.Unmarshal(value, d)
 	if err == nil && (d.Cluster != cluster || d.Key() != key) {
 		err = fmt.Errorf("the value is for %.400q", d.Key())
 	}

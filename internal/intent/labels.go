@@ -1,16 +1,16 @@
 package intent
 
-import "causeway/lb"
+import "causeway/internal/clusterlabels"
 
 // Labels are assigned to a peer. They admit it to Services' boundaries, so they
 // end with the connection: the next cluster of that name may be elsewhere.
 type Labels struct {
-	Connection string           `json:"connection"`
-	Labels     lb.ClusterLabels `json:"labels,omitempty"`
+	Connection string                      `json:"connection"`
+	Labels     clusterlabels.ClusterLabels `json:"labels,omitempty"`
 }
 
 // Of returns the labels of a connection.
-func (l Labels) Of(connection string) lb.ClusterLabels {
+func (l Labels) Of(connection string) clusterlabels.ClusterLabels {
 	if l.Connection != connection {
 		return ""
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // PodGuard closes the pods behind an authenticated Service port to the clients that have not passed
@@ -16,7 +16,7 @@ type PodGuard struct {
 	ServicePort
 	// Selector is the Service's. If it is empty, no pod can be guarded.
 	Selector map[string]string `json:"selector,omitempty"`
-	Protocol lb.Protocol       `json:"protocol"`
+	Protocol l4.Protocol       `json:"protocol"`
 	// Target is the pods' port, unless that has the name TargetName.
 	Target     uint16 `json:"target,omitempty"`
 	TargetName string `json:"targetName,omitempty"`

@@ -3,6 +3,7 @@ package routing
 import (
 	"time"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -71,7 +72,7 @@ type ServicePort struct {
 }
 
 // Key returns the port's key for one protocol and family.
-func (p ServicePort) Key(protocol lb.Protocol, family lb.Family) lb.PortKey {
+func (p ServicePort) Key(protocol l4.Protocol, family lb.Family) lb.PortKey {
 	return lb.PortKey{Service: p.Service, Port: p.Port, Protocol: protocol, Family: family}
 }
 
@@ -224,9 +225,9 @@ type Canary struct {
 }
 
 // Protocol returns the transport protocol of the route's backends.
-func (r *Route) Protocol() lb.Protocol {
+func (r *Route) Protocol() l4.Protocol {
 	if r.ID.Kind == KindUDPRoute {
-		return lb.UDP
+		return l4.UDP
 	}
-	return lb.TCP
+	return l4.TCP
 }

@@ -9,6 +9,7 @@ package routing
 import (
 	"net/netip"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -88,7 +89,7 @@ type HealthCheck struct {
 
 // Port is a port that a Gateway has listeners on.
 type Port struct {
-	Protocol lb.Protocol `json:"protocol"`
+	Protocol l4.Protocol `json:"protocol"`
 	Number   uint16      `json:"number"`
 	// NodePort is another number for it on the nodes' addresses, or 0.
 	NodePort uint16 `json:"nodePort,omitempty"`

@@ -3,11 +3,11 @@ package routing
 import (
 	"slices"
 
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 // Serves reports whether the Gateway has a port of the protocol.
-func (g *Gateway) Serves(protocol lb.Protocol) bool {
+func (g *Gateway) Serves(protocol l4.Protocol) bool {
 	return slices.ContainsFunc(g.Ports, func(p Port) bool { return p.Protocol == protocol })
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -26,7 +27,7 @@ func accessWith(t *testing.T, fields string) lb.Access {
 func published(access lb.Access) lb.Service {
 	s := lb.Service{
 		Cluster: "west", Name: shopHTTP.Service, Global: true, Shared: true,
-		Ports: []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80}},
+		Ports: []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80}},
 	}
 	return s.WithControls(func(lb.Name) lb.Access { return access })
 }

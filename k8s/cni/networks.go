@@ -12,7 +12,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/atomicfile"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // The directories in which Podman and containerd look by default.
@@ -39,7 +39,7 @@ func (n Network) Check() error {
 	}
 	labels := identity.Labels{identity.NamespaceLabel: "default"}
 	maps.Copy(labels, n.Labels)
-	return errors.Join(lb.CheckName("network", n.Name), lb.CheckName("namespace", n.Namespace), identity.CheckLabels(labels))
+	return errors.Join(validate.Name("network", n.Name), validate.Name("namespace", n.Namespace), identity.CheckLabels(labels))
 }
 
 // Install links the plugin to program unless it exists, and writes or replaces the

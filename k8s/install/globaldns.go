@@ -20,8 +20,8 @@ import (
 	"causeway/internal/globaldns"
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
+	"causeway/internal/validate"
 	"causeway/k8s"
-	"causeway/lb"
 )
 
 // Values of [GlobalDNS.Mode].
@@ -107,7 +107,7 @@ func (g GlobalDNS) checkNames() error {
 		}
 	}
 	for _, peer := range g.NameServerPeers {
-		if err := lb.CheckName("--global-dns-peers: cluster", peer); err != nil {
+		if err := validate.Name("--global-dns-peers: cluster", peer); err != nil {
 			return err
 		}
 	}
@@ -126,7 +126,7 @@ func (g GlobalDNS) checkNames() error {
 
 func (g GlobalDNS) checkAddresses() error {
 	for i, text := range g.Addresses {
-		if a, err := netip.ParseAddr(text); err != nil || lb.CheckAddress(a) != nil || i >= globaldns.MaxAddresses {
+		if a, err := netip.ParseAddr(text); err != nil || validate.Address(a) != nil || i >= globaldns.MaxAddresses {
 			return fmt.Errorf("--global-dns-address %q: want up to %d unicast IPs", text, globaldns.MaxAddresses)
 		}
 	}

@@ -21,8 +21,10 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/clusterlabels"
 	"causeway/internal/installopt"
 	"causeway/internal/upgrade"
+	"causeway/internal/validate"
 	"causeway/k8s/install/internal/naming"
 	"causeway/lb"
 )
@@ -245,10 +247,10 @@ func (o *Options) Check() error {
 	if err := identity.CheckCluster(info); err != nil {
 		return fmt.Errorf("%w: see --cluster-name, --cluster-id, --pod-cidr and --service-cidr", err)
 	}
-	if _, err := lb.NewClusterLabels(o.ClusterLabels); err != nil {
+	if _, err := clusterlabels.NewClusterLabels(o.ClusterLabels); err != nil {
 		return fmt.Errorf("--cluster-labels: %w", err)
 	}
-	if err := lb.CheckName("--namespace", o.Namespace); err != nil {
+	if err := validate.Name("--namespace", o.Namespace); err != nil {
 		return err
 	}
 	if !matches(installopt.ImagePattern, o.Image) {
@@ -346,7 +348,7 @@ func (o *Options) Check() error {
 		return fmt.Errorf("--etcd-storage-size %q is not a size, such as %s", o.StorageSize, installopt.DefaultStorage)
 	}
 	if o.StorageClass != "" {
-		if err := lb.CheckName("--etcd-storage-class", strings.ReplaceAll(o.StorageClass, ".", "-")); err != nil {
+		if err := validate.Name("--etcd-storage-class", strings.ReplaceAll(o.StorageClass, ".", "-")); err != nil {
 			return err
 		}
 	}

@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/internal/precheck"
+	"causeway/internal/validate"
 	"causeway/k8s/migrate/internal/placeholder"
 	"causeway/k8s/migrate/internal/settings"
 	"causeway/lb"
@@ -123,7 +124,7 @@ func (c *check) addPeer(of subject, name, hosts, port string) {
 	if name == c.cilium.Get("cluster-name") {
 		return
 	}
-	if err := lb.CheckName("the peer", name); err != nil && !placeholder.In(name) {
+	if err := validate.Name("the peer", name); err != nil && !placeholder.In(name) {
 		c.fail(subject{source: of.source}, err.Error())
 		return
 	}

@@ -19,6 +19,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/clustermesh/peering"
+	"causeway/internal/clusterlabels"
 	"causeway/internal/unknownfields"
 	"causeway/lb"
 )
@@ -81,7 +82,7 @@ func (s Spec) acceptedBy(introducer *Peering) Spec {
 
 // selects reports whether a new cluster is wanted.
 func (a *Acceptance) selects(d peering.Declaration) bool {
-	labels, _ := lb.NewClusterLabels(d.Labels) // From has validated them.
+	labels, _ := clusterlabels.NewClusterLabels(d.Labels) // From has validated them.
 	return lb.Fleet{d.Peer: labels}.Boundary("", a.Clusters).Admits(d.Peer)
 }
 

@@ -6,17 +6,16 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/lb"
 )
 
 var (
 	newAliases = Loss{
-		Feature: "aliases in " + lb.AliasCIDR.String(),
+		Feature: "aliases in " + identity.AliasCIDR.String(),
 		Effect:  "these addresses would count as reserved, and EndpointSlices that name them would be ignored",
 		Fix:     "disconnect the peers, and connect them again after the rollback",
 	}
 	newPool = Loss{
-		Feature: "an alias pool in " + lb.AliasCIDR.String(), Fatal: true, Effect: "agents would not start",
+		Feature: "an alias pool in " + identity.AliasCIDR.String(), Fatal: true, Effect: "agents would not start",
 		Fix: "pass another pool, or none, to clustermesh upgrade --aliases",
 	}
 )
@@ -25,7 +24,7 @@ var (
 func (all *Losses) CheckPeers(peers []api.Peer) {
 	for _, p := range peers {
 		if slices.ContainsFunc(slices.Concat(p.Aliases, p.SpareAliases), func(a identity.Alias) bool {
-			return a.Local.Overlaps(lb.AliasCIDR)
+			return a.Local.Overlaps(identity.AliasCIDR)
 		}) {
 			all.Add(newAliases, "peer "+p.Name)
 		}
@@ -34,7 +33,7 @@ func (all *Losses) CheckPeers(peers []api.Peer) {
 
 // CheckAliasPool adds a configured pool that the previous version rejects.
 func (all *Losses) CheckAliasPool(pool []netip.Prefix) {
-	if slices.ContainsFunc(pool, lb.AliasCIDR.Overlaps) {
+	if slices.ContainsFunc(pool, identity.AliasCIDR.Overlaps) {
 		all.Add(newPool, "--aliases")
 	}
 }

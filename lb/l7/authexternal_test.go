@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
@@ -260,7 +261,7 @@ func TestExternalAuthSkipsAFailingEndpoint(t *testing.T) {
 	}()
 	at := addr(t, failing.Addr().String())
 	s.feed.apply([]state.Update{{Target: &lb.Target{
-		Port: backend.Key(lb.TCP, lb.IPv4), Address: at.Addr(),
+		Port: backend.Key(l4.TCP, lb.IPv4), Address: at.Addr(),
 		Number: at.Port(), Cluster: "west",
 	}}})
 	s.protect(externalAuth(routing.ExternalAuth{Backend: backend, GRPC: true}))

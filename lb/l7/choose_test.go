@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -144,7 +145,7 @@ func serviceOf(t *testing.T, name string, app lb.AppProtocol) []state.Update {
 	server.Config.Protocols = onlyProtocol(app == lb.AppHTTP2)
 	server.Start()
 	t.Cleanup(server.Close)
-	key := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: name}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+	key := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: name}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 	at := netip.MustParseAddrPort(server.Listener.Addr().String())
 	return []state.Update{
 		{Route: &lb.Route{Port: key, App: app, Options: lb.DefaultL7Options()}},

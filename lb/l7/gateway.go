@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
 	"causeway/internal/routing/proxyrecord"
@@ -22,7 +23,7 @@ import (
 )
 
 // unrouted is the port under which a gateway counts requests without a backend.
-var unrouted = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "gateway"}, Protocol: lb.TCP}
+var unrouted = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "gateway"}, Protocol: l4.TCP}
 
 // serveGateway serves a new connection to a Gateway. The PROXY header, the TLS
 // handshake and the first bytes of HTTP share one deadline.

@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
@@ -51,7 +52,7 @@ func newEdge(t *testing.T, change func(*Config), listeners ...routing.Listener) 
 	e := &edge{running: startWith(t, defaultEngines, cfg), t: t, address: l.Addr().String()}
 	<-e.acceptor.started
 	e.row = routing.Gateway{
-		ID: edgeID, Ports: []routing.Port{{Protocol: lb.TCP, Number: 8443, NodePort: addr(t, e.address).Port()}},
+		ID: edgeID, Ports: []routing.Port{{Protocol: l4.TCP, Number: 8443, NodePort: addr(t, e.address).Port()}},
 	}
 	e.configure(func(*routing.Gateway) {})
 	e.listen(listeners...)
@@ -84,7 +85,7 @@ func (e *edge) route(kind, listener string, rules ...routing.Rule) {
 // service declares a Service with one endpoint.
 func (r *running) service(name string, at netip.AddrPort) routing.Backend {
 	port := routing.ServicePort{Service: lb.Name{Namespace: "shop", Name: name}, Port: "80"}
-	key := port.Key(lb.TCP, lb.IPv4)
+	key := port.Key(l4.TCP, lb.IPv4)
 	r.feed.apply([]state.Update{
 		{Route: &lb.Route{Port: key, Options: lb.DefaultL7Options()}},
 		{Target: &lb.Target{

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
@@ -325,11 +326,11 @@ func inOneWrite(t *testing.T, address string, request *http.Request) (*http.Resp
 func TestServiceHashesTheForwardedHeader(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	web := e.httpService(t, "web", nil, nil)
-	key, options := web.Key(lb.TCP, lb.IPv4), lb.DefaultL7Options()
+	key, options := web.Key(l4.TCP, lb.IPv4), lb.DefaultL7Options()
 	options.Algorithm, options.HashHeader = lb.Hashed, "x-forwarded-for"
 	updates := []state.Update{{Route: &lb.Route{Port: key, Options: options}}}
 	for _, name := range []string{"b", "c", "d"} {
-		other, _ := e.table.Port(e.httpService(t, name, nil, nil).Key(lb.TCP, lb.IPv4))
+		other, _ := e.table.Port(e.httpService(t, name, nil, nil).Key(l4.TCP, lb.IPv4))
 		at := other.Endpoints()[0].Address()
 		target := lb.TargetKey{Port: key, Address: at.Addr(), Number: at.Port()}
 		updates = append(updates, state.Update{Target: &lb.Target{TargetKey: target, Cluster: "west"}})

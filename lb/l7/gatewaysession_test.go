@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
@@ -61,7 +62,7 @@ func (f *fleet) service(name string, pods int) routing.Backend {
 }
 
 func (f *fleet) options(service string, o lb.L7Options) {
-	f.apply(state.Update{Route: &lb.Route{Port: fleetPort(service).Key(lb.TCP, lb.IPv4), Options: o}})
+	f.apply(state.Update{Route: &lb.Route{Port: fleetPort(service).Key(l4.TCP, lb.IPv4), Options: o}})
 }
 
 func (f *fleet) addPod(service, name, cluster string) {
@@ -78,7 +79,7 @@ func (f *fleet) addPod(service, name, cluster string) {
 	f.t.Cleanup(p.server.Close)
 	at := addr(f.t, p.server.Listener.Addr().String())
 	p.target = lb.Target{
-		Port: fleetPort(service).Key(lb.TCP, lb.IPv4), Address: at.Addr(), Number: at.Port(),
+		Port: fleetPort(service).Key(l4.TCP, lb.IPv4), Address: at.Addr(), Number: at.Port(),
 		Cluster: cluster, Node: "node-of-" + name,
 	}
 	f.pods[name] = p
@@ -317,7 +318,7 @@ func TestOpaqueCookieSelectsByItsHash(t *testing.T) {
 	// The hash selects the Service and then the endpoint.
 	byHash := func(cookie string) string {
 		hash := balance.Hash([]byte(cookie))
-		port, _ := f.nodes[0].table.Port([]routing.Backend{a, b}[hash>>63].Key(lb.TCP, lb.IPv4))
+		port, _ := f.nodes[0].table.Port([]routing.Backend{a, b}[hash>>63].Key(l4.TCP, lb.IPv4))
 		e, _ := port.Pick(&balance.Query{Hash: hash, Hashed: true, Sticky: true})
 		return strings.TrimPrefix(e.Target().Node, "node-of-")
 	}

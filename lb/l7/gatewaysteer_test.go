@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
@@ -199,7 +200,7 @@ func TestRouteCircuitBreakers(t *testing.T) {
 			<-arrived
 		}
 		inFlight := func(n int) {
-			port, _ := e.table.Port(web.Key(lb.TCP, lb.IPv4))
+			port, _ := e.table.Port(web.Key(l4.TCP, lb.IPv4))
 			testenv.Eventually(t, "attempts have ended", func() bool { return port.Endpoints()[0].InFlight() == n })
 		}
 		hold("/limited/flaky-slow")

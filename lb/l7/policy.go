@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
@@ -19,7 +20,7 @@ import (
 
 // redirectPort is the port under which connections redirected by a policy are
 // counted and logged.
-var redirectPort = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "policy"}, Protocol: lb.TCP}
+var redirectPort = lb.PortKey{Service: lb.Name{Namespace: "causeway", Name: "policy"}, Protocol: l4.TCP}
 
 // applyPolicies applies updates before the proxy reports that it has synced,
 // because the previous proxy then stops serving DNS.

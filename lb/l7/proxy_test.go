@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/common/model"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/http2"
@@ -28,7 +29,7 @@ import (
 	"causeway/testbed/port"
 )
 
-var webKey = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+var webKey = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 
 func addr(t *testing.T, s string) netip.AddrPort {
 	t.Helper()
@@ -41,7 +42,7 @@ func updates(frontend netip.AddrPort, app lb.AppProtocol, backends ...netip.Addr
 		{Reset: true}, {Self: &state.Self{Cluster: "east", Node: "n1"}},
 		{Route: &lb.Route{Port: webKey, Number: frontend.Port(), App: app, Options: lb.DefaultL7Options()}},
 		{Frontend: &lb.Frontend{
-			Address: frontend.Addr(), Port: frontend.Port(), Protocol: lb.TCP,
+			Address: frontend.Addr(), Port: frontend.Port(), Protocol: l4.TCP,
 			ServicePort: webKey, L7: true,
 		}},
 	}

@@ -15,7 +15,7 @@ import (
 
 	"causeway/internal/annotations"
 	"causeway/internal/kinds"
-	"causeway/lb"
+	"causeway/internal/validate"
 	"causeway/policy"
 )
 
@@ -126,7 +126,7 @@ func ParseIn(cluster string, d *policy.Document) (*policy.Policy, error) {
 		cilium.mistypedAudit = true
 	}
 	for name := range strings.SplitSeq(strings.ReplaceAll(d.Share, " ", ""), ",") {
-		if d.Share != "" && name != "*" && lb.CheckName("cluster", name) != nil {
+		if d.Share != "" && name != "*" && validate.Name("cluster", name) != nil {
 			r.reject("annotation "+policy.ShareAnnotation, `%.80q is not a cluster name: want comma-separated names, or "*"`, name)
 		}
 	}

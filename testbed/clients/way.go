@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7"
 	"causeway/lb/l7/exchange"
@@ -58,11 +59,11 @@ func (w way) open(s *stage, r *row, backends []string) (address string, err erro
 // updates are the state of a node with one service.
 func updates(frontend netip.AddrPort, r *row, backends []string) []state.Update {
 	o := lb.DefaultL7Options()
-	key := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "http", Protocol: lb.TCP, Family: lb.IPv4}
+	key := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "http", Protocol: l4.TCP, Family: lb.IPv4}
 	list := []state.Update{
 		{Reset: true}, {Self: &state.Self{Cluster: "east", Node: "node1"}},
 		{Route: &lb.Route{Port: key, Number: frontend.Port(), App: r.app, Options: o}},
-		{Frontend: &lb.Frontend{Address: frontend.Addr(), Port: frontend.Port(), Protocol: lb.TCP, ServicePort: key, L7: true}},
+		{Frontend: &lb.Frontend{Address: frontend.Addr(), Port: frontend.Port(), Protocol: l4.TCP, ServicePort: key, L7: true}},
 	}
 	for _, b := range backends {
 		a := netip.MustParseAddrPort(b)

@@ -11,6 +11,7 @@ import (
 	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/testbed"
@@ -167,7 +168,7 @@ func (b policyBed) captureVM(client *testbed.PodStatus) {
 	}
 	service := lb.Service{
 		Cluster: "west", ClusterID: uint8(node.ClusterID), Name: lb.Name{Namespace: "default", Name: "intruder"}, Global: true, Shared: true, Affinity: lb.AffinityNone,
-		ClusterIPs: []netip.Addr{vm}, Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: testbed.VMPort, TargetPort: 8080}}, Selector: map[string]string{"app": "shop"},
+		ClusterIPs: []netip.Addr{vm}, Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: testbed.VMPort, TargetPort: 8080}}, Selector: map[string]string{"app": "shop"},
 	}
 	entries := map[string][]byte{
 		identity.NodeKey("west", node.Name):      identity.EncodeNode(node),

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/tunnels"
 	"causeway/datapath"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/ports"
@@ -69,7 +68,7 @@ func TestPeerCannotNameAServerAsItsNode(t *testing.T) {
 
 	// A reboot empties the BPF maps, so only the state directory has the proof.
 	m.eventually("the proof is saved", func() string {
-		if data, err := os.ReadFile(m.stateFile("east", "node1", tunnels.ProofsFile)); !strings.Contains(string(data), claimed.String()) {
+		if data, err := os.ReadFile(m.stateFile("east", "node1", "proven-nodes.json")); !strings.Contains(string(data), claimed.String()) {
 			return fmt.Sprintf("%s, %v", data, err)
 		}
 		return ""

@@ -14,7 +14,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/lb"
+	"causeway/internal/l4"
 	"causeway/testbed"
 )
 
@@ -112,7 +112,7 @@ func TestObserveThreeClusters(t *testing.T) {
 		}
 	})
 	b.part("never arrived", func(b policyBed) {
-		b.must(b.bed.Partition(b.Context(), testbed.Partition{A: "east/node1", B: "west/node2", Port: testbed.Port{Number: 4789, Protocol: lb.UDP}, OneWay: true, Loss: 100}))
+		b.must(b.bed.Partition(b.Context(), testbed.Partition{A: "east/node1", B: "west/node2", Port: testbed.Port{Number: 4789, Protocol: l4.UDP}, OneWay: true, Loss: 100}))
 		b.happen(attempt{client, server, "7002", false})
 		b.must(b.bed.HealAll(b.Context()))
 		const lost = "sent by east/node1, never arrived at west/node2"

@@ -19,8 +19,8 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/kvstore"
-	"causeway/lb"
 	"causeway/testbed"
 	"causeway/testbed/internal/plan"
 )
@@ -237,7 +237,7 @@ func TestStatusNeverLies(t *testing.T) {
 	drop := func(oneWay bool) func() error {
 		return func() (err error) {
 			for _, port := range []uint16{51871, 51872} {
-				err = errors.Join(err, m.bed.Partition(ctx, testbed.Partition{A: "east", B: "west", Loss: 100, OneWay: oneWay, Port: testbed.Port{Protocol: lb.UDP, Number: port}}))
+				err = errors.Join(err, m.bed.Partition(ctx, testbed.Partition{A: "east", B: "west", Loss: 100, OneWay: oneWay, Port: testbed.Port{Protocol: l4.UDP, Number: port}}))
 			}
 			return err
 		}

@@ -62,8 +62,8 @@ type reader struct {
 	preamble string // shell state from earlier commands
 }
 
-// outcome is a command's expected result.
-type outcome struct {
+// trialOutcome is a command's expected result.
+type trialOutcome struct {
 	command string // its end
 	prints  string // a regular expression
 	mayFail bool
@@ -96,16 +96,16 @@ func newReader(t *testing.T) *reader {
 
 // follow enters commands. One without an outcome has to succeed at once. One
 // with an outcome is repeated until that is seen: nobody types as fast as a test.
-func (r *reader) follow(commands []string, outcomes []outcome) {
+func (r *reader) follow(commands []string, outcomes []trialOutcome) {
 	r.Helper()
 	unseen := slices.Clone(outcomes)
 	for _, command := range commands {
 		began := time.Now()
 		if strings.HasPrefix(command, "export ") {
 			r.preamble += r.places.Replace(command) + "\n"
-		} else if i := slices.IndexFunc(outcomes, func(o outcome) bool { return strings.HasSuffix(command, o.command) }); i >= 0 {
+		} else if i := slices.IndexFunc(outcomes, func(o trialOutcome) bool { return strings.HasSuffix(command, o.command) }); i >= 0 {
 			r.see(command, outcomes[i])
-			unseen = slices.DeleteFunc(unseen, func(o outcome) bool { return o == outcomes[i] })
+			unseen = slices.DeleteFunc(unseen, func(o trialOutcome) bool { return o == outcomes[i] })
 		} else if out, err := r.enter(command, nil); err != nil {
 			r.Fatalf("%s: %v\n%s", command, err, out)
 		}
@@ -119,7 +119,7 @@ func (r *reader) follow(commands []string, outcomes []outcome) {
 // endless matches the commands that go on until they are interrupted.
 var endless = regexp.MustCompile(`tcpdump|--watch`)
 
-func (r *reader) see(command string, o outcome) {
+func (r *reader) see(command string, o trialOutcome) {
 	r.Helper()
 	ctx, cancel := context.WithTimeout(r.Context(), kubernetesWait)
 	defer cancel()

@@ -14,8 +14,10 @@ import (
 	"testing"
 
 	"causeway/datapath"
+	"causeway/internal/codec"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/testbed"
 )
@@ -110,7 +112,7 @@ func (b scopeBed) awaitBackends(cluster, service string, want ...string) {
 		var got []string
 		for _, s := range services {
 			for _, backend := range s.Backends {
-				if backend.Port.Service.String() == service && backend.Port.Protocol == lb.TCP {
+				if backend.Port.Service.String() == service && backend.Port.Protocol == l4.TCP {
 					got = append(got, backend.Cluster)
 				}
 			}
@@ -151,7 +153,7 @@ func (b scopeBed) wantNothingLeaked() {
 		b.Errorf("west cannot read the exported Service among %d entries", len(entries))
 	}
 	for _, e := range entries {
-		value, err := lb.Expand(e.Value)
+		value, err := codec.Expand(e.Value)
 		b.must(err)
 		check("east's etcd, read as west", append([]byte(e.Key+" "), value...))
 	}

@@ -8,7 +8,7 @@ import (
 	"causeway/internal/dev/testenv"
 )
 
-var testbedPageOutcomes = []outcome{
+var testbedPageOutcomes = []trialOutcome{
 	{command: "peers --node east/node1", prints: `west +2 +connected`},
 	{command: "--wait 30s", prints: `west/node1: ok`},
 	{command: "east/node1 -f shop.yaml", prints: ` at 100\.64\.72\.74\n`},
@@ -34,7 +34,7 @@ var testbedPageOutcomes = []outcome{
 	{command: "testbed down", prints: `nothing is left`},
 }
 
-var kubernetesTestbedPageOutcomes = []outcome{
+var kubernetesTestbedPageOutcomes = []trialOutcome{
 	{command: "http://shop/hostname", prints: `shop-\w+-\w+`},
 	{command: "get pods -o wide --watch", prints: `shop-\S+ +1/1 +Running`},
 	{command: "clusterset.local/hostname", prints: `books-\w+-\w+`},

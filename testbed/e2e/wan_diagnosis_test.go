@@ -9,7 +9,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
-	"causeway/lb"
+	"causeway/internal/l4"
 	"causeway/testbed"
 )
 
@@ -62,7 +62,7 @@ func (b diagnosisBed) cut(from, to string, ports ...uint16) {
 	partitions := []testbed.Partition{{A: from, B: to, Loss: 100}}
 	for i, port := range ports {
 		partitions = append(partitions[:i], testbed.Partition{
-			A: from, B: to, Loss: 100, Port: testbed.Port{Protocol: lb.UDP, Number: port},
+			A: from, B: to, Loss: 100, Port: testbed.Port{Protocol: l4.UDP, Number: port},
 		})
 	}
 	for _, p := range partitions {

@@ -15,8 +15,8 @@ import (
 
 	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
-	"causeway/lb"
 	"causeway/testbed"
 )
 
@@ -267,7 +267,7 @@ func (b *outageBed) heal(x, y string) {
 
 func udpBlocked(a, b string, ports ...uint16) (all []testbed.Partition) {
 	for _, port := range ports {
-		all = append(all, testbed.Partition{A: a, B: b, Port: testbed.Port{Protocol: lb.UDP, Number: port}})
+		all = append(all, testbed.Partition{A: a, B: b, Port: testbed.Port{Protocol: l4.UDP, Number: port}})
 	}
 	return all
 }

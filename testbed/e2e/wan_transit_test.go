@@ -17,8 +17,8 @@ import (
 
 	"causeway/agent"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
-	"causeway/lb"
 	"causeway/testbed"
 	"causeway/tunnel/transit"
 )
@@ -109,7 +109,7 @@ func TestTransitAvoidsLossyUDP(t *testing.T) {
 	r.wantTransport(transit.UDP, 12*time.Second)
 	r.waitPrinted("west/node3", "UDP loss", "peers", "east")
 
-	r.setDistance(testbed.Distance{Loss: 20, Protocol: lb.UDP})
+	r.setDistance(testbed.Distance{Loss: 20, Protocol: l4.UDP})
 	promiseWithin(t, "the move to TCP", r.waitTransport(transit.TCP, transit.ReasonUDPLoss), 10*time.Second)
 	r.waitPrinted("east/node3", "at a rate that TCP carried", "status")
 

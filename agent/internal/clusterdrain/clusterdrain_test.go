@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -204,7 +205,7 @@ func TestResultNamesWhatDoesNotMove(t *testing.T) {
 		service := tabletest.Shop("east", 1, "100.64.64.1", func(s *lb.Service) {
 			s.Name.Name, s.Global = name, name != "private"
 		})
-		port := lb.PortKey{Service: service.Name, Port: "80", Protocol: lb.TCP}
+		port := lb.PortKey{Service: service.Name, Port: "80", Protocol: l4.TCP}
 		remote.TargetKey = lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.2.1.5"), Number: 80}
 		tabletest.Put(t, d.Tables, d.Tables.Services, service)
 		tabletest.Put(t, d.Tables, d.Tables.Targets,

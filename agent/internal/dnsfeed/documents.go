@@ -8,6 +8,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/codec"
 	"causeway/internal/globaldns"
 	"causeway/internal/routing"
 	"causeway/lb"
@@ -180,7 +181,7 @@ func documentOf(
 
 // encodeDocument omits the lists of nodes if the document is too large with them.
 func encodeDocument(d *globaldns.Document) []byte {
-	if value := d.Encode(); len(value) <= lb.MaxValue {
+	if value := d.Encode(); len(value) <= codec.MaxValue {
 		return value
 	}
 	d.NodeAt = nil

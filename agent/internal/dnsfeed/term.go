@@ -15,6 +15,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/codec"
 	"causeway/internal/globaldns"
 	"causeway/internal/kv"
 	"causeway/internal/routing"
@@ -230,9 +231,9 @@ func (t *term) changes() (ops []kv.Op) {
 			continue
 		}
 		value := encodeDocument(d)
-		if len(value) > lb.MaxValue {
+		if len(value) > codec.MaxValue {
 			t.setProblem(path, fmt.Errorf("the host names of %s need %d bytes, and at most %d can be published; "+
-				"divide them among several objects", d.ID, len(value), lb.MaxValue))
+				"divide them among several objects", d.ID, len(value), codec.MaxValue))
 			continue
 		}
 		t.setProblem(path, nil)

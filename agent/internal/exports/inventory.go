@@ -12,6 +12,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/lb"
 )
@@ -37,7 +38,7 @@ type Inventory struct {
 // HostPort is a port of the node that leads to a pod.
 type HostPort struct {
 	Namespace string
-	Protocol  lb.Protocol
+	Protocol  l4.Protocol
 	Port      uint16
 	// Address is as [lb.ServicePort.NodeAddress].
 	Address netip.Addr

@@ -15,6 +15,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/lb"
 )
@@ -76,8 +77,8 @@ func New(cfg Config) *Keeper {
 // withAgentPorts adds those to exports.
 func (k *Keeper) withAgentPorts(exports datapath.Exports) datapath.Exports {
 	for _, port := range k.cfg.AgentPorts {
-		exports[datapath.ExportPort(lb.TCP, port)] = struct{}{}
-		exports[datapath.ExportPort(lb.UDP, port)] = struct{}{}
+		exports[datapath.ExportPort(l4.TCP, port)] = struct{}{}
+		exports[datapath.ExportPort(l4.UDP, port)] = struct{}{}
 	}
 	return exports
 }

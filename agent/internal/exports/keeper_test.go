@@ -11,6 +11,7 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/lb"
 )
@@ -123,14 +124,14 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 	service := func(namespace string, nodePort uint16) lb.Service {
 		return lb.Service{
 			Cluster: "east", Name: lb.Name{Namespace: namespace, Name: "web"}, Global: true, Shared: true,
-			Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, NodePort: nodePort}},
+			Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80, NodePort: nodePort}},
 		}
 	}
 	put(t, tables, tables.Services, service("shop", 30000), service("vault", 30001))
 	backend := func(ip string, port uint16) lb.Backend {
 		return lb.Backend{
 			Cluster: "east", Service: lb.Name{Namespace: "shop", Name: "web"}, Address: netip.MustParseAddr(ip),
-			Slice: "a", Endpoint: "shop/dns", Ports: []lb.BackendPort{{Protocol: lb.UDP, Port: port}},
+			Slice: "a", Endpoint: "shop/dns", Ports: []lb.BackendPort{{Protocol: l4.UDP, Port: port}},
 		}
 	}
 	manual := backend("172.29.1.11", 22)
@@ -143,7 +144,7 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 		t.Fatalf("Guard = %v, and must limit the peer before Run does", err)
 	}
 	tabletest.Run(t, keeper.Run)
-	want := set(datapath.ExportPods(shop), datapath.ExportPort(lb.TCP, 30000), datapath.ExportPort(lb.UDP, 53))
+	want := set(datapath.ExportPods(shop), datapath.ExportPort(l4.TCP, 30000), datapath.ExportPort(l4.UDP, 53))
 	await("shop is exported", want)
 
 	added := identity.Compose(1, 302)
@@ -154,7 +155,7 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 	put(t, tables, tables.Peers, table.Peer{Name: "west", ID: 2})
 	await("the scope is lifted", nil)
 	put(t, tables, tables.Peers, exporting(t, "vault"))
-	await("only vault is exported", set(datapath.ExportPods(vault), datapath.ExportPort(lb.TCP, 30001)))
+	await("only vault is exported", set(datapath.ExportPods(vault), datapath.ExportPort(l4.TCP, 30001)))
 	put(t, tables, tables.Endpoints, identity.Endpoint{Namespace: "vault", Name: "open", Identity: vault})
 	testenv.Eventually(t, "only the pod in shop avoids the peer's backends", func() bool { return kernel.hidesOnly("new") })
 }
@@ -167,20 +168,20 @@ func TestKeeperOpensOnlyWhatTheMeshServes(t *testing.T) {
 		Gone: func(identity.ClusterID) bool { return false },
 		HostPorts: func(attached []identity.Endpoint) []HostPort {
 			ports := []HostPort{
-				{Namespace: "shop", Protocol: lb.UDP, Port: 53},
-				{Namespace: "shop", Protocol: lb.TCP, Port: 10250, Address: netip.MustParseAddr("127.0.0.1")},
+				{Namespace: "shop", Protocol: l4.UDP, Port: 53},
+				{Namespace: "shop", Protocol: l4.TCP, Port: 10250, Address: netip.MustParseAddr("127.0.0.1")},
 			}
 			for _, ep := range attached {
-				ports = append(ports, HostPort{Namespace: ep.Namespace, Protocol: lb.TCP, Port: 443})
+				ports = append(ports, HostPort{Namespace: ep.Namespace, Protocol: l4.TCP, Port: 443})
 			}
 			return ports
 		},
 	})
 	await := func(what string, ports ...uint16) {
 		t.Helper()
-		want := set(datapath.ExportPort(lb.UDP, 53), datapath.ExportPort(lb.UDP, 7956), datapath.ExportPort(lb.TCP, 7956))
+		want := set(datapath.ExportPort(l4.UDP, 53), datapath.ExportPort(l4.UDP, 7956), datapath.ExportPort(l4.TCP, 7956))
 		for _, port := range ports {
-			want[datapath.ExportPort(lb.TCP, port)] = struct{}{}
+			want[datapath.ExportPort(l4.TCP, port)] = struct{}{}
 		}
 		testenv.Eventually(t, what, func() bool { return kernel.opens(want) })
 	}
@@ -188,15 +189,15 @@ func TestKeeperOpensOnlyWhatTheMeshServes(t *testing.T) {
 	name := lb.Name{Namespace: "shop", Name: "exporter"}
 	service := lb.Service{
 		Cluster: "east", Name: name, ExternalIPs: []netip.Addr{node.Address},
-		Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 80, NodePort: 30000}},
+		Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80, NodePort: 30000}},
 	}
 	backend := lb.Backend{
 		Cluster: "east", Service: name, Address: node.Address, Slice: "a", Endpoint: "shop/exporter",
-		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 9100}},
+		Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 9100}},
 	}
 	withoutSandbox := lb.Service{
 		Cluster: "east", Name: lb.Name{Namespace: "shop", Name: "host-ports.pending"}, ExternalLocal: true,
-		Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: 22, NodePort: 22}},
+		Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 22, NodePort: 22}},
 	}
 	put(t, tables, tables.Services, service, withoutSandbox)
 	put(t, tables, tables.Backends, backend)

@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -162,7 +163,8 @@ func (f forwarder) good() bool { return f.live && f.works && f.covers }
 func (d *Directory) forwarders(read statedb.ReadTxn, name lb.Name, ip netip.Addr, ports []lb.BackendPort) (all []forwarder) {
 	for _, a := range table.Forwarders(d.Tables, read, d.Cluster.Name, name) {
 		if a.Prefix.Addr().Is4() == ip.Is4() {
-			all = append(all, forwarder{a, d.isLive(read, a.Node), a.Forwarding.Reaches, a.Forwarding.Covers(ports)})
+			lacksPort := slices.ContainsFunc(ports, func(p lb.BackendPort) bool { return !a.Forwarding.Covers(p.Port, p.Protocol) })
+			all = append(all, forwarder{a, d.isLive(read, a.Node), a.Forwarding.Reaches, !lacksPort})
 		}
 	}
 	if isSilent(all, ports) {
@@ -180,7 +182,7 @@ func (d *Directory) forwarders(read statedb.ReadTxn, name lb.Name, ip netip.Addr
 
 // isSilent reports whether a backend may work although it responds to no node's probes.
 func isSilent(all []forwarder, ports []lb.BackendPort) bool {
-	return slices.ContainsFunc(ports, func(p lb.BackendPort) bool { return p.Protocol == lb.UDP }) &&
+	return slices.ContainsFunc(ports, func(p lb.BackendPort) bool { return p.Protocol == l4.UDP }) &&
 		!slices.ContainsFunc(all, func(f forwarder) bool { return f.live && f.Forwarding.Reaches })
 }
 

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/testbed/bubble"
 )
@@ -23,7 +24,7 @@ import (
 var (
 	ip       = netip.MustParseAddr
 	db       = lb.Name{Namespace: "shop", Name: "db"}
-	postgres = []lb.BackendPort{{Protocol: lb.TCP, Port: 5432}}
+	postgres = []lb.BackendPort{{Protocol: l4.TCP, Port: 5432}}
 )
 
 func cidrs(list string) (all []netip.Prefix) {
@@ -184,7 +185,7 @@ func (n *fakeNode) Forwarders() (all []identity.Endpoint) {
 func TestRejectedBackendsGetNoForwarder(t *testing.T) {
 	onNode := func(node, pod string, port uint16) lb.Backend {
 		b := backend("10.0.0.2")
-		b.Node, b.Endpoint, b.Ports = node, pod, []lb.BackendPort{{Protocol: lb.TCP, Port: port}}
+		b.Node, b.Endpoint, b.Ports = node, pod, []lb.BackendPort{{Protocol: l4.TCP, Port: port}}
 		return b
 	}
 	for reason, backends := range map[string][]lb.Backend{

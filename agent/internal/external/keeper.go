@@ -107,7 +107,7 @@ func (k *Keeper) Run(ctx context.Context) error {
 		table.Each(t.Services, k.listed.onService), table.Each(t.Backends, k.listed.onBackend),
 		table.While(t.Liveness, enabled, func(l identity.Liveness) { moved = moved || l.Cluster == self }, missed),
 		table.While(t.Addresses, enabled, func(a identity.Address) {
-			moved = moved || (a.Cluster == self && (lb.IsForwarderName(a.Endpoint) || contains(lb.ForwarderCIDRs, a.Prefix.Addr())))
+			moved = moved || (a.Cluster == self && (identity.IsForwarderName(a.Endpoint) || contains(identity.ForwarderCIDRs, a.Prefix.Addr())))
 		}, missed),
 	).Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
 		if moved {

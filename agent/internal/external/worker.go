@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
-	"causeway/lb"
 )
 
 const (
@@ -109,7 +109,7 @@ func (w *worker) put(ctx context.Context, want identity.Endpoint) (identity.Endp
 func (w *worker) probe(ctx context.Context, ep identity.Endpoint) bool {
 	ctx, cancel := context.WithTimeout(ctx, probeInterval)
 	defer cancel()
-	ports := slices.DeleteFunc(slices.Clone(ep.Forwards), func(f identity.Forward) bool { return f.Protocol == lb.UDP })
+	ports := slices.DeleteFunc(slices.Clone(ep.Forwards), func(f identity.Forward) bool { return f.Protocol == l4.UDP })
 	if len(ports) == 0 {
 		ports = ep.Forwards
 	}
@@ -117,7 +117,7 @@ func (w *worker) probe(ctx context.Context, ep identity.Endpoint) bool {
 	var reached atomic.Bool
 	for _, f := range ports[:min(len(ports), maxProbedPorts)] {
 		probes.Go(func() {
-			if err := w.cfg.Probe(ctx, ep, f.To); err == nil || (f.Protocol == lb.UDP && errors.Is(err, syscall.ECONNREFUSED)) {
+			if err := w.cfg.Probe(ctx, ep, f.To); err == nil || (f.Protocol == l4.UDP && errors.Is(err, syscall.ECONNREFUSED)) {
 				reached.Store(true)
 				cancel()
 			}

@@ -10,6 +10,7 @@ import (
 	"causeway/flow"
 	"causeway/flow/hubble"
 	"causeway/identity"
+	"causeway/lb/outcome"
 )
 
 // An update adds one record to a table.
@@ -56,10 +57,10 @@ func (u *update) result(result string) {
 	if r.Service != nil && u.countsForService() {
 		u.addResult(r.Service, result)
 		if r.Kind == flow.KindConnection && !endsAtProxy(r) {
-			switch flow.Failure(result) {
-			case flow.FailureRefused:
+			switch outcome.Failure(result) {
+			case outcome.FailureRefused:
 				u.service(serviceFailures, 1, "CONNECTION_REFUSED")
-			case flow.FailureUnanswered:
+			case outcome.FailureUnanswered:
 				u.service(serviceFailures, 1, "NO_RESPONSE")
 			}
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"causeway/flow"
+	"causeway/lb/outcome"
 )
 
 // succeeded is the result of a connection or request that has not failed.
@@ -14,7 +15,7 @@ const succeeded = "ok"
 
 var (
 	// failureKinds are those of connections and requests.
-	failureKinds   = slices.DeleteFunc(flow.FailureKinds(), func(f flow.Failure) bool { return f == flow.FailureUnresolved })
+	failureKinds   = slices.DeleteFunc(flow.FailureKinds(), func(f outcome.Failure) bool { return f == outcome.FailureUnresolved })
 	serviceResults = ownMetric("service_results_total",
 		"Connections and requests to a Service, by result: `ok` or the kind of failure.", "service", "result")
 )
@@ -71,7 +72,7 @@ func (t *table) addResult(s *flow.Service, result string) {
 	if result == succeeded {
 		counts.ok++
 	} else {
-		counts.failures.Add(flow.Failure(result), 1)
+		counts.failures.Add(outcome.Failure(result), 1)
 	}
 }
 

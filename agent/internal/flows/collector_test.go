@@ -14,6 +14,7 @@ import (
 	"causeway/datapath"
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 	"causeway/testbed/bubble"
@@ -120,7 +121,7 @@ func pod(ip string, n identity.Number, name, workload string) identity.Address {
 func frontendAt(address string, outside bool) lb.Frontend {
 	a := netip.MustParseAddrPort(address)
 	return lb.Frontend{
-		Address: a.Addr(), Port: a.Port(), Protocol: lb.TCP, Outside: outside,
+		Address: a.Addr(), Port: a.Port(), Protocol: l4.TCP, Outside: outside,
 		ServicePort: lb.PortKey{Service: lb.Name{Namespace: "default", Name: "shop"}},
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/flow"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -65,7 +66,7 @@ func (ns *names) serviceAt(address netip.AddrPort, protocol policy.Protocol) *di
 	}
 	for _, outside := range [...]bool{false, true} {
 		like := lb.Frontend{
-			Address: address.Addr(), Port: address.Port(), Protocol: lb.Protocol(protocolName(protocol)),
+			Address: address.Addr(), Port: address.Port(), Protocol: l4.Protocol(protocolName(protocol)),
 			Outside: outside}
 		if row := get(ns.directory, ns.tables.Frontends, like); row != nil {
 			f.dialedService = ns.service(row.ServicePort.Service, address)

@@ -7,6 +7,7 @@ import (
 	"causeway/datapath"
 	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
@@ -30,7 +31,7 @@ func TestProxyConnectionHasTheService(t *testing.T) {
 			}
 		}
 		serve := func(name string, l7 bool) {
-			port := lb.PortKey{Service: lb.Name{Namespace: "default", Name: name}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+			port := lb.PortKey{Service: lb.Name{Namespace: "default", Name: name}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 			put(n, n.cfg.Tables.Targets, lb.Target{
 				Port: port, Address: address(shopAt).Addr(), Number: 8080, Cluster: "west", Node: "n2",
 			})
@@ -61,7 +62,7 @@ func TestLateDatagramIsAReply(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		frontend := frontendAt(serviceAt, false)
-		frontend.Protocol = lb.UDP
+		frontend.Protocol = l4.UDP
 		put(n, n.cfg.Tables.Frontends, frontend)
 		n.record(func(e *datapath.FlowEvent) { e.Protocol, e.Kind = 17, datapath.FlowClosed })
 		reply := func(e *datapath.FlowEvent) {

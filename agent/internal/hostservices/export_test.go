@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -35,7 +36,7 @@ func exposeIn(t *testing.T, d declarations, fields string) (declarations, *spec)
 func TestHostJoinsAPeersExport(t *testing.T) {
 	east := lb.Export{
 		Since: 500, Headless: true, Families: []string{"IPv4"}, Labels: map[string]string{"team": "a"},
-		Ports:       []lb.ExportPort{{Name: "client", Protocol: lb.TCP, Port: 4222}},
+		Ports:       []lb.ExportPort{{Name: "client", Protocol: l4.TCP, Port: 4222}},
 		Annotations: map[string]string{lb.AnnotationOnlyClusters: "region=eu"},
 	}
 	d, s := exposeIn(t, declarations{exports: map[string]lb.Export{"east": east}}, "ports: [{port: 4222}, {name: admin, port: 8222}]")
@@ -55,7 +56,7 @@ func TestHostJoinsAPeersExport(t *testing.T) {
 	}
 
 	// Another host of the group may not know the peer's export, which has gained a port.
-	east.Ports = append(east.Ports, lb.ExportPort{Name: "cluster", Protocol: lb.TCP, Port: 1222})
+	east.Ports = append(east.Ports, lb.ExportPort{Name: "cluster", Protocol: l4.TCP, Port: 1222})
 	d.exports["east"] = east
 	d.derived = d.derive(s, false, time.Now())
 	d.exports, d.partial = nil, true

@@ -12,7 +12,7 @@ import (
 	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/lb"
+	"causeway/internal/l4"
 	"causeway/tunnel"
 )
 
@@ -48,10 +48,10 @@ func check(ctx context.Context, s *spec, ep identity.Endpoint, forwards []identi
 	if s.Health.HTTP == "" {
 		return nil
 	}
-	i := slices.IndexFunc(forwards, func(f identity.Forward) bool { return f.Protocol == lb.TCP && f.Port == s.Health.Port })
+	i := slices.IndexFunc(forwards, func(f identity.Forward) bool { return f.Protocol == l4.TCP && f.Port == s.Health.Port })
 	ip := forwards[max(i, 0)].To.Addr()
 	if i < 0 { // An admin port is often on 127.0.0.1 only.
-		if bound, _ := datapath.Listeners(lb.TCP, s.Health.Port); !accepts(bound, ip) && accepts(bound, loopback) {
+		if bound, _ := datapath.Listeners(l4.TCP, s.Health.Port); !accepts(bound, ip) && accepts(bound, loopback) {
 			ip = loopback
 		}
 	}
@@ -61,7 +61,7 @@ func check(ctx context.Context, s *spec, ep identity.Endpoint, forwards []identi
 // checkPort probes TCP along the clients' path. UDP has no probe that every server
 // responds to, so an open socket must do.
 func checkPort(ctx context.Context, ep identity.Endpoint, f identity.Forward) (failed error) {
-	if f.Protocol == lb.TCP {
+	if f.Protocol == l4.TCP {
 		failed = tunnel.ProbeAsForwarder(ctx, ep, f.To)
 		if failed == nil {
 			return nil

@@ -20,6 +20,7 @@ import (
 	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/lb"
 )
@@ -137,7 +138,7 @@ func (m *Manager) Run(ctx context.Context) error {
 
 // endpointName is SERVICE-NODE, with a dot instead if that is too long for a DNS label.
 func (m *Manager) endpointName(service lb.Name) string {
-	if name := service.Name + "-" + m.cfg.Node.Name; lb.CheckName("name", name) == nil {
+	if name := service.Name + "-" + m.cfg.Node.Name; validate.Name("name", name) == nil {
 		return name
 	}
 	return service.Name + "." + m.cfg.Node.Name

@@ -10,6 +10,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -73,7 +74,7 @@ func (d declarations) hasFamily(family identity.Family) bool {
 	return false
 }
 
-func indexOf(ports []lb.ServicePort, protocol lb.Protocol, number uint16) int {
+func indexOf(ports []lb.ServicePort, protocol l4.Protocol, number uint16) int {
 	return slices.IndexFunc(ports, func(p lb.ServicePort) bool { return p.Protocol == protocol && p.Port == number })
 }
 
@@ -81,7 +82,7 @@ func indexOf(ports []lb.ServicePort, protocol lb.Protocol, number uint16) int {
 // The host's port is always the user's choice, never a peer's.
 func (d declarations) resolvePort(p api.HostServicePort) (api.HostServicePort, error) {
 	mapped := p.HostPort != 0
-	p.Protocol, p.HostPort = cmp.Or(p.Protocol, lb.TCP), cmp.Or(p.HostPort, p.Port)
+	p.Protocol, p.HostPort = cmp.Or(p.Protocol, l4.TCP), cmp.Or(p.HostPort, p.Port)
 	declared := d.ports()
 	if err := lb.CheckPorts([]lb.ServicePort{{Name: p.Name, Protocol: p.Protocol, Port: p.Port}}); err != nil || len(declared) == 0 {
 		return p, err
@@ -107,7 +108,7 @@ func (d declarations) resolvePort(p api.HostServicePort) (api.HostServicePort, e
 		fix = "give a new port a name and number of its own"
 	}
 	example := fmt.Sprintf("%d:%d", declared[0].Port, p.HostPort)
-	if declared[0].Protocol == lb.UDP {
+	if declared[0].Protocol == l4.UDP {
 		example += "/udp"
 	}
 	return p, fmt.Errorf("port %s is not one of the Service's (%s): map one of those to it, as in --port %s, or %s",

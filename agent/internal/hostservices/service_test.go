@@ -11,13 +11,14 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
 var web = lb.Name{Namespace: "shop", Name: "web"}
 
 func tcp(name string, port, target uint16) lb.ServicePort {
-	return lb.ServicePort{Name: name, Protocol: lb.TCP, Port: port, TargetPort: target}
+	return lb.ServicePort{Name: name, Protocol: l4.TCP, Port: port, TargetPort: target}
 }
 
 func inPeer(ports ...lb.ServicePort) declarations {
@@ -114,7 +115,7 @@ func TestAppliedServiceNeverBecomesGlobal(t *testing.T) {
 }
 
 func TestExplain(t *testing.T) {
-	f := identity.Forward{Protocol: lb.TCP, Port: 80, To: netip.MustParseAddrPort("192.0.2.1:80")}
+	f := identity.Forward{Protocol: l4.TCP, Port: 80, To: netip.MustParseAddrPort("192.0.2.1:80")}
 	for listener, want := range map[string]string{
 		"0.0.0.0": "firewall", "192.0.2.1": "firewall", "192.0.2.9": "--address 192.0.2.9", "::1": "all IPv4 addresses",
 	} {

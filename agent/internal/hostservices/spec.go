@@ -13,6 +13,8 @@ import (
 
 	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/l4"
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -42,7 +44,7 @@ func (s *spec) loopbackAt(socket string) (is, decided bool) {
 	return is, decided
 }
 
-func socketName(protocol lb.Protocol, port uint16) string {
+func socketName(protocol l4.Protocol, port uint16) string {
 	return fmt.Sprintf("%d/%s", port, protocol)
 }
 
@@ -54,7 +56,7 @@ func resolve(want api.HostService, d declarations, own []netip.Addr) (*spec, err
 	if !ok {
 		return nil, fmt.Errorf("want NAMESPACE/NAME, such as default/%s", cmp.Or(want.Service, "db"))
 	}
-	if err := cmp.Or(lb.CheckName("namespace", namespace), lb.CheckName("name", name)); err != nil {
+	if err := cmp.Or(validate.Name("namespace", namespace), validate.Name("name", name)); err != nil {
 		return nil, err
 	}
 	s := &spec{HostService: want, Applied: d.applied(), Loopback: map[string]bool{}}
@@ -107,8 +109,8 @@ func checkAddresses(addresses, own []netip.Addr) error {
 			return fmt.Errorf("address %s cannot be forwarded to: use 127.0.0.1, or another IP of this host", a)
 		case a.IsUnspecified():
 			return fmt.Errorf("address %s: omit it for a server that listens on all IPs", a)
-		case lb.CheckAddress(a) != nil:
-			return lb.CheckAddress(a)
+		case validate.Address(a) != nil:
+			return validate.Address(a)
 		case !slices.Contains(own, a):
 			return fmt.Errorf("address %s is not this host's: add another machine as an external backend instead", a)
 		}
@@ -131,7 +133,7 @@ func (s *spec) resolveHealth() error {
 		return fmt.Errorf("health check path %q: want one such as /healthz", h.HTTP)
 	}
 	for _, p := range s.Ports {
-		if p.Protocol == lb.TCP {
+		if p.Protocol == l4.TCP {
 			h.Port = cmp.Or(h.Port, p.HostPort)
 		}
 	}

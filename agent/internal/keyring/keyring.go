@@ -15,9 +15,9 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/internal/codec"
 	"causeway/internal/kv"
 	"causeway/internal/wait"
-	"causeway/lb"
 )
 
 // ringInterval is the time between attempts to store a keyring that etcd lacks.
@@ -85,7 +85,7 @@ func (s *Syncer) learn(ev kv.Event) (stored peering.StoredRing) {
 	if ev.Kind == kv.EventDelete {
 		return stored
 	}
-	err := lb.Unmarshal(ev.Value, &stored)
+	err := codec.Unmarshal(ev.Value, &stored)
 	if err == nil {
 		err = s.Member.LearnRing(gossip.Ring(stored))
 	}
@@ -122,7 +122,7 @@ func (s *Syncer) tryWrite(ctx context.Context) error {
 		return err
 	}
 	var stored peering.StoredRing
-	_ = lb.Unmarshal(entry.Value, &stored) // damaged keys count as the oldest
+	_ = codec.Unmarshal(entry.Value, &stored) // damaged keys count as the oldest
 	ring, due := ringToStore(s.Member.Ring(), stored)
 	value, err := json.Marshal(ring)
 	switch {

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"causeway/agent/api"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -89,7 +90,7 @@ func portsOf(s *lb.Service) (all []port) {
 
 func keyOf(p lb.ServicePort) string { return cmp.Or(p.Name, strconv.Itoa(int(p.Port))) }
 
-func (p port) is(key string, protocol lb.Protocol) bool {
+func (p port) is(key string, protocol l4.Protocol) bool {
 	return key == keyOf(p.ServicePort) && protocol == p.Protocol
 }
 

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"causeway/agent/api"
+	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/lb"
 )
@@ -14,7 +15,7 @@ func declared(cluster string) lb.Service {
 	return lb.Service{
 		Cluster: cluster, Name: lb.Name{Namespace: "shop", Name: "cart"}, Global: true, Shared: true,
 		ClusterIPs: []netip.Addr{netip.MustParseAddr("10.96.0.1")},
-		Ports:      []lb.ServicePort{{Name: "http", Protocol: lb.TCP, Port: 80}},
+		Ports:      []lb.ServicePort{{Name: "http", Protocol: l4.TCP, Port: 80}},
 	}
 }
 
@@ -46,9 +47,9 @@ func TestFind(t *testing.T) {
 			s.Declared = append(s.Declared, declared("north"))
 			s.Declared[1].Shared = false
 		}, api.MismatchNotShared, true},
-		"protocol": {func(s *Service) { s.Declared[1].Ports[0].Protocol = lb.UDP; ready(s) }, api.MismatchPorts, true},
+		"protocol": {func(s *Service) { s.Declared[1].Ports[0].Protocol = l4.UDP; ready(s) }, api.MismatchPorts, true},
 		"one of two ports": {func(s *Service) {
-			s.Declared[0].Ports = append(s.Declared[0].Ports, lb.ServicePort{Name: "admin", Protocol: lb.TCP, Port: 81})
+			s.Declared[0].Ports = append(s.Declared[0].Ports, lb.ServicePort{Name: "admin", Protocol: l4.TCP, Port: 81})
 			ready(s)
 		}, api.MismatchPorts, false},
 		"family without targets": {

@@ -10,6 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 )
@@ -109,7 +110,7 @@ func (f *Failbacks) frontendChanged(_ statedb.ReadTxn, row lb.Frontend, gone boo
 	}
 
 	// A restricted frontend has connections only through the proxy.
-	if gone || row.Split == nil || !row.Split.Strict || row.Protocol != lb.TCP || row.Restricted {
+	if gone || row.Split == nil || !row.Split.Strict || row.Protocol != l4.TCP || row.Restricted {
 		return nil
 	}
 	p := f.touch(row.ServicePort)

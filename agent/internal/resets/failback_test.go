@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 	"causeway/testbed/bubble"
@@ -23,8 +24,8 @@ import (
 
 var (
 	clusterIDs = map[string]uint8{"east": 1, "west": 2, "north": 3}
-	dbPort     = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "db"}, Port: "sql", Protocol: lb.TCP}
-	dbAddress  = lb.FrontendKey{Address: netip.MustParseAddr("100.64.0.1"), Port: 5432, Protocol: lb.TCP}
+	dbPort     = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "db"}, Port: "sql", Protocol: l4.TCP}
+	dbAddress  = lb.FrontendKey{Address: netip.MustParseAddr("100.64.0.1"), Port: 5432, Protocol: l4.TCP}
 )
 
 func dbIn(cluster string) netip.AddrPort {

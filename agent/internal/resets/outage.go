@@ -9,6 +9,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -70,7 +71,7 @@ func (o *outage) collect(read statedb.ReadTxn, t *table.Tables, views *viewCache
 	longest, headless := map[netip.AddrPort]time.Duration{}, map[netip.AddrPort]bool{}
 	for _, row := range t.TargetsAt(read, o.Node) {
 		target := row.Object
-		if target.Port.Protocol != lb.TCP {
+		if target.Port.Protocol != l4.TCP {
 			continue
 		}
 		add(netip.PrefixFrom(target.Address, target.Address.BitLen()))

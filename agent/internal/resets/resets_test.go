@@ -20,6 +20,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 	"causeway/testbed/bubble"
@@ -131,7 +132,7 @@ func (b *fixture) service(name, timeout string, at netip.AddrPort) {
 	if timeout != "" {
 		s.Annotations = map[string]string{lb.AnnotationDeadTimeout: timeout}
 	}
-	port := lb.PortKey{Service: s.Name, Port: "db", Protocol: lb.TCP}
+	port := lb.PortKey{Service: s.Name, Port: "db", Protocol: l4.TCP}
 	tabletest.Put(b.T, b.tables, b.tables.Services, s)
 	tabletest.Put(b.T, b.tables, b.tables.Targets, lb.Target{
 		Port: port, Address: at.Addr(), Number: at.Port(), Cluster: victim.Cluster,
@@ -141,7 +142,7 @@ func (b *fixture) service(name, timeout string, at netip.AddrPort) {
 	if !s.Headless {
 		c.service = lb.FrontendKey{
 			Address: netip.MustParseAddr("100.64.0.1"),
-			Port:    uint16(1 + b.tables.Frontends.NumObjects(b.tables.DB.ReadTxn())), Protocol: lb.TCP,
+			Port:    uint16(1 + b.tables.Frontends.NumObjects(b.tables.DB.ReadTxn())), Protocol: l4.TCP,
 		}
 		tabletest.Put(b.T, b.tables, b.tables.Frontends, lb.Frontend{FrontendKey: c.service, ServicePort: port})
 	}

@@ -12,6 +12,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/testbed/bubble"
 )
@@ -20,7 +21,7 @@ func TestWhichBackendsAreWithdrawn(t *testing.T) {
 	ip := netip.MustParseAddr("10.1.1.5")
 	slice := lb.Slice{
 		Cluster: "vms", ClusterID: 1, Service: lb.Name{Namespace: "shop", Name: "db"}, Slice: "vm1", Node: "vm1",
-		Incarnation: 1, Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 80}}, Backends: []lb.SliceBackend{{Address: ip}},
+		Incarnation: 1, Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 80}}, Backends: []lb.SliceBackend{{Address: ip}},
 	}
 	pod := identity.Address{
 		Cluster: "vms", ClusterID: 1, Prefix: netip.PrefixFrom(ip, 32), Identity: identity.Compose(1, 300), Node: "vm1",

@@ -4,7 +4,7 @@ import (
 	"net/netip"
 
 	"causeway/identity"
-
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -14,7 +14,7 @@ func Shop(cluster string, id uint8, ip string, change ...func(*lb.Service)) lb.S
 		Cluster: cluster, ClusterID: id, Name: lb.Name{Namespace: "default", Name: "shop"}, Global: true, Shared: true,
 		Affinity:   lb.AffinityNone,
 		ClusterIPs: []netip.Addr{netip.MustParseAddr(ip)},
-		Ports:      []lb.ServicePort{{Protocol: lb.TCP, Port: 80, TargetPort: 8080}},
+		Ports:      []lb.ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 8080}},
 		Selector:   map[string]string{"app": "shop"},
 	}
 	for _, c := range change {
@@ -28,7 +28,7 @@ func Backend(cluster string, id uint8, ip string) lb.Backend {
 	return lb.Backend{
 		Cluster: cluster, ClusterID: id, Service: lb.Name{Namespace: "default", Name: "shop"},
 		Address: netip.MustParseAddr(ip), Node: "node1", Slice: "node1",
-		Ports: []lb.BackendPort{{Protocol: lb.TCP, Port: 8080}},
+		Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
 	}
 }
 

@@ -24,6 +24,7 @@ import (
 
 	"causeway/gateway"
 	"causeway/internal/envoyconfig"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7"
@@ -214,12 +215,12 @@ func serveObjects(t *testing.T, http2 bool, services []service, o gateway.Object
 // start runs the endpoints, and returns what an agent would tell the proxy. They
 // are in another cluster, as a global Service's may be.
 func (s service) start(t *testing.T, frontend netip.AddrPort) []state.Update {
-	key := lb.PortKey{Service: lb.Name{Namespace: "default", Name: s.name}, Port: "http", Protocol: lb.TCP,
+	key := lb.PortKey{Service: lb.Name{Namespace: "default", Name: s.name}, Port: "http", Protocol: l4.TCP,
 		Family: lb.IPv4}
 	updates := []state.Update{
 		{Route: &lb.Route{Port: key, Number: 80, Options: lb.DefaultL7Options()}},
 		{Frontend: &lb.Frontend{
-			Address: frontend.Addr(), Port: frontend.Port(), Protocol: lb.TCP,
+			Address: frontend.Addr(), Port: frontend.Port(), Protocol: l4.TCP,
 			ServicePort: key, L7: true,
 		}},
 	}

@@ -14,6 +14,7 @@ import (
 
 	"causeway/internal/globaldns"
 	"causeway/internal/routing"
+	"causeway/internal/validate"
 	"causeway/lb"
 )
 
@@ -108,7 +109,7 @@ func parseTarget(list string) (globaldns.Endpoint, error) {
 		// A mistyped IPv4 address is a valid domain name.
 		named := strings.Contains(item, ".") && strings.Trim(item, "0123456789.") != ""
 		switch {
-		case err == nil && lb.CheckAddress(a) == nil:
+		case err == nil && validate.Address(a) == nil:
 			e.Addresses = append(e.Addresses, a)
 		case err != nil && len(all) == 1 && named && globaldns.CheckDomain(item) == nil:
 			e.Hostname = item
@@ -124,7 +125,7 @@ func parseTarget(list string) (globaldns.Endpoint, error) {
 func Endpoint(addresses []netip.Addr, hostnames []string, tcpPort uint16) globaldns.Endpoint {
 	e := globaldns.Endpoint{Port: tcpPort}
 	for _, a := range addresses {
-		if lb.CheckAddress(a) == nil && !slices.Contains(e.Addresses, a) && len(e.Addresses) < globaldns.MaxAddresses {
+		if validate.Address(a) == nil && !slices.Contains(e.Addresses, a) && len(e.Addresses) < globaldns.MaxAddresses {
 			e.Addresses = append(e.Addresses, a)
 		}
 	}

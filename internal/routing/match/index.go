@@ -13,8 +13,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 // Index holds Gateways, listeners and routes. Rows may arrive in any order. It
@@ -100,7 +100,7 @@ func (x *Index) setGateway(id routing.ID, g *routing.Gateway) {
 func frontendsOf(g *routing.Gateway) map[netip.AddrPort]Frontend {
 	all := map[netip.AddrPort]Frontend{}
 	for _, p := range g.Ports {
-		if p.Protocol != lb.TCP {
+		if p.Protocol != l4.TCP {
 			continue
 		}
 		f := Frontend{Gateway: g, Port: Port{g.ID, p.Number}}

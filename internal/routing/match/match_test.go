@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 var (
@@ -20,7 +20,7 @@ var (
 
 func newEdge(routes ...*routing.Route) *Index {
 	x := NewIndex()
-	x.Apply(routing.Change{Gateway: &routing.Gateway{ID: edge, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}}}})
+	x.Apply(routing.Change{Gateway: &routing.Gateway{ID: edge, Addresses: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, Ports: []routing.Port{{Protocol: l4.TCP, Number: 80, NodePort: 30080}}}})
 	x.Apply(routing.Change{Listeners: &routing.Listeners{ID: edge, Gateway: edge, Listeners: []routing.Listener{
 		{Name: "web", Protocol: routing.HTTP, Port: 80},
 		{Name: "isolated", Protocol: routing.HTTP, Port: 80, Hostname: "*.isolated.test"},

@@ -13,11 +13,12 @@ import (
 
 	"pgregory.net/rapid"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/state"
 )
 
-var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "http", Protocol: lb.TCP, Family: lb.IPv4}
+var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "http", Protocol: l4.TCP, Family: lb.IPv4}
 
 // bench is a table with one port and a clock. It makes the same choices in every run.
 type bench struct {
@@ -434,7 +435,7 @@ func TestWholeStatesReplace(t *testing.T) {
 	gone := b.port().Endpoints()[3]
 	front := netip.MustParseAddrPort("100.64.0.1:80")
 	frontend := &lb.Frontend{
-		Address: front.Addr(), Port: 80, Protocol: lb.TCP, ServicePort: web, L7: true,
+		Address: front.Addr(), Port: 80, Protocol: l4.TCP, ServicePort: web, L7: true,
 	}
 	b.Apply([]state.Update{{Frontend: frontend}})
 	b.Apply([]state.Update{

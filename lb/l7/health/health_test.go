@@ -19,13 +19,14 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/state"
 	"causeway/testbed/port"
 )
 
-var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "http", Protocol: lb.TCP, Family: lb.IPv4}
+var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "http", Protocol: l4.TCP, Family: lb.IPv4}
 
 func route(check lb.HealthCheck) state.Update {
 	options := lb.DefaultL7Options()

@@ -24,6 +24,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -31,7 +32,7 @@ import (
 	"causeway/testbed/port"
 )
 
-var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "grpc", Protocol: lb.TCP, Family: lb.IPv4}
+var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "grpc", Protocol: l4.TCP, Family: lb.IPv4}
 
 func TestBehaviour(t *testing.T) {
 	for _, b := range behaviours {

@@ -15,13 +15,14 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
 )
 
-var key = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "grpc", Protocol: lb.TCP, Family: lb.IPv4}
+var key = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "grpc", Protocol: l4.TCP, Family: lb.IPv4}
 
 // recorder collects the records of requests.
 type recorder struct {

@@ -8,10 +8,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/flow"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
+	"causeway/lb/outcome"
 )
 
 const (
@@ -98,7 +98,7 @@ func (p *portCounters) clusterOf(e *balance.Endpoint, b *backendCounters) *clust
 	return c
 }
 
-func (p *portCounters) count(r *exchange.Record, failure flow.Failure) {
+func (p *portCounters) count(r *exchange.Record, failure outcome.Failure) {
 	if failure != "" {
 		p.failures.Add(1)
 	}
@@ -106,7 +106,7 @@ func (p *portCounters) count(r *exchange.Record, failure flow.Failure) {
 	if r.Endpoint != nil {
 		b := backend(r.Endpoint)
 		b.requests.Add(1)
-		if failure != "" && failure != flow.FailureDenied {
+		if failure != "" && failure != outcome.FailureDenied {
 			b.failures.Add(1)
 		}
 		c = p.clusterOf(r.Endpoint, b)
@@ -128,11 +128,11 @@ func (p *portCounters) count(r *exchange.Record, failure flow.Failure) {
 }
 
 // failureOf classifies a request. TCP connections are not requests, and never fail.
-func failureOf(r *exchange.Record) flow.Failure {
+func failureOf(r *exchange.Record) outcome.Failure {
 	if r.Protocol == exchange.TCP {
 		return ""
 	}
-	return flow.RequestFailure(r.Status, r.GRPC, r.Local)
+	return outcome.RequestFailure(r.Status, r.GRPC, r.Local)
 }
 
 // hasLatency is false for TCP connections and WebSockets, which have a lifetime.
@@ -160,13 +160,13 @@ func (c *clusterCounters) ofProtocol(protocol exchange.Protocol) *codes {
 	return at.Load()
 }
 
-func (c *codes) count(r *exchange.Record, failure flow.Failure) {
+func (c *codes) count(r *exchange.Record, failure outcome.Failure) {
 	if r.Protocol == exchange.GRPC && r.GRPC >= 0 {
 		c.grpc[min(r.GRPC, grpcCodes)].Add(1)
 		return
 	}
 	status := r.Status
-	if failure == flow.FailureTruncated {
+	if failure == outcome.FailureTruncated {
 		status = 0
 	}
 	if status < 0 || status >= maxStatus {

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/flow"
 	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/outcome"
 )
 
 // routeBounds are the upper ends of a rule's latency buckets. There are few,
@@ -152,9 +152,9 @@ func routeOf(r *exchange.Record) (*Route, netip.Addr) {
 	return nil, netip.Addr{}
 }
 
-func codeOf(r *exchange.Record, failure flow.Failure) code {
+func codeOf(r *exchange.Record, failure outcome.Failure) code {
 	switch {
-	case failure == flow.FailureTruncated:
+	case failure == outcome.FailureTruncated:
 		return 0
 	case r.Protocol == exchange.TCP && r.Local == "":
 		return tcpCode
@@ -164,7 +164,7 @@ func codeOf(r *exchange.Record, failure flow.Failure) code {
 	return code(min(max(r.Status, 0), maxStatus))
 }
 
-func (c *Route) count(r *exchange.Record, failure flow.Failure) {
+func (c *Route) count(r *exchange.Record, failure outcome.Failure) {
 	one := result{code: codeOf(r, failure)}
 	if r.Endpoint != nil {
 		one.cluster = r.Endpoint.Target().Cluster

@@ -20,10 +20,10 @@ import (
 	"go.opentelemetry.io/otel/trace"
 	"google.golang.org/grpc/credentials"
 
-	"causeway/flow"
 	"causeway/internal/publicca"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/outcome"
 )
 
 // tracing creates spans for finished requests and exports them in batches. It
@@ -86,7 +86,7 @@ func (t *tracing) close() {
 
 // span records a request as a child of the client's span. If the client sent
 // none and the request is sampled, it returns the new trace as a traceparent.
-func (t *tracing) span(r *exchange.Record, failure flow.Failure) (started []byte) {
+func (t *tracing) span(r *exchange.Record, failure outcome.Failure) (started []byte) {
 	if r.Protocol == exchange.TCP {
 		return nil
 	}

@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	core "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 	discovery "github.com/envoyproxy/go-control-plane/envoy/service/discovery/v3"
 	"github.com/envoyproxy/go-control-plane/pkg/resource/v3"
 	"google.golang.org/grpc"
@@ -24,9 +25,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/xds"
 
-	core "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
-
 	"causeway/identity/pki"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/testbed/port"
 )
@@ -34,7 +34,7 @@ import (
 const testTimeout = 20 * time.Second
 
 var shopPort = lb.PortKey{
-	Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "grpc", Protocol: lb.TCP, Family: lb.IPv4,
+	Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "grpc", Protocol: l4.TCP, Family: lb.IPv4,
 }
 
 // backend is a real gRPC server that counts its calls.

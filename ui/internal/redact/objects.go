@@ -7,7 +7,7 @@ import (
 	"sync"
 
 	"causeway/agent/api"
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // adminOnly replaces an agent's message, which may name any namespace.
@@ -137,7 +137,7 @@ func (v View) mayExplain(end string) bool {
 	if len(parts) != 3 || slices.Contains([]string{"node", "ingress", "pod"}, parts[0]) {
 		return false
 	}
-	return v.Has(parts[1]) && lb.CheckName("cluster", parts[0]) == nil
+	return v.Has(parts[1]) && validate.Name("cluster", parts[0]) == nil
 }
 
 // Answers keeps the verdicts, and the deciding policies if they are the user's.

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/kv"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/kvstore"
 	"causeway/lb"
@@ -315,7 +316,7 @@ func TestSessionsInTheOlderForm(t *testing.T) {
 
 func TestServicesAreMergedAsForPods(t *testing.T) {
 	declare := func(cluster string, global bool, port uint16) lb.Service {
-		return lb.Service{Cluster: cluster, Global: global, Ports: []lb.ServicePort{{Protocol: lb.TCP, Port: port}}}
+		return lb.Service{Cluster: cluster, Global: global, Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: port}}}
 	}
 	for want, declared := range map[string][]lb.Service{
 		"[]":    {declare("west", false, 2)},

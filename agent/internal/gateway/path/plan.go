@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"causeway/datapath"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 // maxBusyPorts keeps the node's readiness small enough for a gossip packet.
@@ -68,7 +68,7 @@ func (p *plan) add(g *routing.Gateway, n node) {
 		own = append(own, netip.Addr{})
 	}
 	for _, port := range g.Ports {
-		if port.Protocol != lb.TCP {
+		if port.Protocol != l4.TCP {
 			continue
 		}
 		for _, a := range virtual {

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 func addrs(text string) (all []netip.Addr) {
@@ -28,7 +28,7 @@ func TestPlan(t *testing.T) {
 		isNode: func(a netip.Addr) bool { return a == other },
 		reject: func(a netip.Addr) string { return map[netip.Addr]string{etcd: "it is etcd's"}[a] },
 	}
-	http, ssh := routing.Port{Protocol: lb.TCP, Number: 80}, routing.Port{Protocol: lb.TCP, Number: 22}
+	http, ssh := routing.Port{Protocol: l4.TCP, Number: 80}, routing.Port{Protocol: l4.TCP, Number: 22}
 	for name, c := range map[string]struct {
 		gateway                 routing.Gateway
 		virtual, ports, problem string
@@ -36,24 +36,24 @@ func TestPlan(t *testing.T) {
 		"virtual IPs": {
 			gateway: routing.Gateway{
 				Addresses: addrs("192.0.2.9 2001:db8::9"), Ports: []routing.Port{
-					ssh, {Protocol: lb.UDP, Number: 53, NodePort: 30053},
+					ssh, {Protocol: l4.UDP, Number: 53, NodePort: 30053},
 				},
 			},
 			virtual: "192.0.2.9 2001:db8::9", ports: "192.0.2.9:22 [2001:db8::9]:22",
 		},
 		"host port": {
-			gateway: routing.Gateway{OnNodes: true, Ports: []routing.Port{{Protocol: lb.TCP, Number: 443}}},
+			gateway: routing.Gateway{OnNodes: true, Ports: []routing.Port{{Protocol: l4.TCP, Number: 443}}},
 			ports:   "*:443", problem: "a pod has it as a host port",
 		},
 		"reserved port": {
 			gateway: routing.Gateway{
 				OnNodes: true, Addresses: addrs("192.0.2.9"), Ports: []routing.Port{
-					{Protocol: lb.TCP, Number: 7967, NodePort: 7967},
+					{Protocol: l4.TCP, Number: 7967, NodePort: 7967},
 				},
 			},
 			virtual: "192.0.2.9", ports: "192.0.2.9:7967", problem: "the agent reserves it",
 		},
-		"node port":         {gateway: routing.Gateway{Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}}}, ports: "*:30080 127.0.0.1:30080"},
+		"node port":         {gateway: routing.Gateway{Ports: []routing.Port{{Protocol: l4.TCP, Number: 80, NodePort: 30080}}}, ports: "*:30080 127.0.0.1:30080"},
 		"on nodes":          {gateway: routing.Gateway{OnNodes: true, Ports: []routing.Port{http, ssh}}, ports: "*:80", problem: "port 22"},
 		"this node's IP":    {gateway: routing.Gateway{Addresses: own, NodeIPs: own, Ports: []routing.Port{http, ssh}}, ports: "192.0.2.1:80", problem: "port 22"},
 		"another node's IP": {gateway: routing.Gateway{Addresses: []netip.Addr{other}, Ports: []routing.Port{http}}},

@@ -45,7 +45,7 @@ type Config struct {
 	// Cilium is set if Cilium may serve node ports.
 	Cilium bool
 	// Publish tells the controller of the ways that stay open on this node.
-	Publish func(context.Context, []lb.Bypass)
+	Publish func(context.Context, []identity.Bypass)
 	Log     *slog.Logger
 }
 
@@ -60,7 +60,7 @@ type Keeper struct {
 	sweepAt    time.Time
 	// sidecars holds the IDs of the pods that have one.
 	sidecars  map[string]struct{}
-	published []lb.Bypass
+	published []identity.Bypass
 
 	mu                 sync.Mutex // Run reads without it.
 	frontends          map[lb.FrontendKey]lb.Frontend
@@ -148,13 +148,13 @@ func (k *Keeper) onEndpoint(_ statedb.ReadTxn, e identity.Endpoint, gone bool) e
 }
 
 func (k *Keeper) publishBypasses(ctx context.Context) {
-	var open []lb.Bypass
+	var open []identity.Bypass
 	if len(k.frontends) > 0 {
 		if len(k.sidecars) > 0 {
-			open = append(open, lb.BypassSidecars)
+			open = append(open, identity.BypassSidecars)
 		}
 		if k.rulesErr != nil || k.resetErr != nil {
-			open = append(open, lb.BypassFailure)
+			open = append(open, identity.BypassFailure)
 		}
 	}
 	if !slices.Equal(open, k.published) {

@@ -16,6 +16,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/testbed/bubble"
@@ -24,7 +25,7 @@ import (
 
 var (
 	clusterIP = netip.MustParseAddrPort("100.64.64.9:80")
-	nodePort  = lb.FrontendKey{Address: netip.MustParseAddr("192.0.2.1"), Port: 30080, Protocol: lb.TCP, Outside: true}
+	nodePort  = lb.FrontendKey{Address: netip.MustParseAddr("192.0.2.1"), Port: 30080, Protocol: l4.TCP, Outside: true}
 	pod       = netip.MustParseAddrPort("10.1.1.5:8080")
 )
 
@@ -38,7 +39,7 @@ type node struct {
 	err    error
 	outage string
 	resets []string
-	open   []lb.Bypass
+	open   []identity.Bypass
 }
 
 func (n *node) with(f func()) {
@@ -52,7 +53,7 @@ func start(t *testing.T, cilium bool, rulesErr error) *node {
 	n.Keeper = New(Config{
 		Tables: n.tables, Cluster: "east", Cilium: cilium, Log: slog.New(slog.DiscardHandler),
 		Complete:    func() bool { return true },
-		Publish:     func(_ context.Context, open []lb.Bypass) { n.with(func() { n.open = open }) },
+		Publish:     func(_ context.Context, open []identity.Bypass) { n.with(func() { n.open = open }) },
 		ProxyOutage: func() string { return n.outage },
 		SetRules: func(to tunnel.Restrictions, _ bool) (_ bool, err error) {
 			n.with(func() { n.rules, err = to, n.err })
@@ -64,12 +65,12 @@ func start(t *testing.T, cilium bool, rulesErr error) *node {
 		},
 	})
 	shop := tabletest.Shop("east", 1, clusterIP.Addr().String(), func(s *lb.Service) { s.Ports[0].NodePort = 30080 })
-	port := lb.PortKey{Service: shop.Name, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+	port := lb.PortKey{Service: shop.Name, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 	tabletest.Put(t, n.tables, n.tables.Services, shop)
 	tabletest.Put(t, n.tables, n.tables.Frontends,
 		lb.Frontend{FrontendKey: nodePort, ServicePort: port, Cluster: "east", L7Target: clusterIP, Restricted: true},
 		lb.Frontend{
-			Address: clusterIP.Addr(), Port: 80, Protocol: lb.TCP,
+			Address: clusterIP.Addr(), Port: 80, Protocol: l4.TCP,
 			ServicePort: port, Cluster: "east", L7: true, Restricted: true,
 		})
 	tabletest.Run(t, n.Run)
@@ -159,8 +160,8 @@ func TestSidecarsArePublished(t *testing.T) {
 func TestExcludedAddressesAreKeptFromKubeProxy(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := start(t, false, nil)
-		port := lb.FrontendKey{Port: 30081, Protocol: lb.TCP}
-		ip := lb.FrontendKey{Address: netip.MustParseAddr("192.0.2.9"), Port: 80, Protocol: lb.TCP}
+		port := lb.FrontendKey{Port: 30081, Protocol: l4.TCP}
+		ip := lb.FrontendKey{Address: netip.MustParseAddr("192.0.2.9"), Port: 80, Protocol: l4.TCP}
 
 		for _, unexposed := range [][]lb.FrontendKey{{port, ip}, nil} {
 			tabletest.Put(t, n.tables, n.tables.Services,

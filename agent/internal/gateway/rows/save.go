@@ -11,8 +11,8 @@ import (
 
 	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 )
 
 // saveInterval is the minimum interval between two writes of the file.
@@ -22,8 +22,8 @@ const saveInterval = time.Second
 // the mesh, and everything about UDP. Without these, an agent that restarts
 // while etcd is down would undo them. The gateway proxy retains the other rows.
 func mustSave(c routing.Change) bool {
-	return (c.Gateway != nil && c.Gateway.Serves(lb.UDP)) || (c.Listeners != nil && c.Listeners.Serves(routing.UDP)) ||
-		(c.Route != nil && (c.Route.InMesh() || len(c.Route.Guards) > 0 || c.Route.Protocol() == lb.UDP))
+	return (c.Gateway != nil && c.Gateway.Serves(l4.UDP)) || (c.Listeners != nil && c.Listeners.Serves(routing.UDP)) ||
+		(c.Route != nil && (c.Route.InMesh() || len(c.Route.Guards) > 0 || c.Route.Protocol() == l4.UDP))
 }
 
 // savedRow is an element of Config.File. One has only a version.

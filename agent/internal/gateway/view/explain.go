@@ -16,9 +16,9 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"causeway/agent/api"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
-	"causeway/lb"
 )
 
 func parseQuestion(q api.GatewayQuestion) (*url.URL, http.Header, error) {
@@ -232,7 +232,7 @@ func (v View) backend(read statedb.ReadTxn, x *match.Index, b routing.Backend) a
 	out.Withheld = v.withheld(read, b)
 	clusters := map[string]api.GatewayEndpoints{}
 	for t := range v.Tables.EachTargetOf(read, b.Service) {
-		if t.Port != b.Key(lb.TCP, t.Port.Family) {
+		if t.Port != b.Key(l4.TCP, t.Port.Family) {
 			continue
 		}
 		key := t.Cluster + " " + t.Port.Family.String()

@@ -10,6 +10,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -75,7 +76,7 @@ func (v View) countReady(read statedb.ReadTxn, service lb.Name, ready map[lb.Por
 	}
 }
 
-func routeBackend(b routing.Backend, protocol lb.Protocol, ready map[lb.PortKey]int) api.RouteBackend {
+func routeBackend(b routing.Backend, protocol l4.Protocol, ready map[lb.PortKey]int) api.RouteBackend {
 	// The port of a missing Service has no name.
 	out := api.RouteBackend{Service: strings.TrimSuffix(b.ServicePort.String(), ":"), Invalid: b.Invalid, External: b.External}
 	if b.Invalid == "" { // A dual-stack pod is a target in both families.

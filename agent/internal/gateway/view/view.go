@@ -19,8 +19,8 @@ import (
 	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
-	"causeway/lb"
 	"causeway/policy"
 )
 
@@ -153,7 +153,7 @@ func listenerOf(g *routing.Gateway, from routing.ID, l routing.Listener) api.Gat
 		out.From = api.ObjectRef(from)
 	}
 	for _, p := range g.Ports {
-		if p.Number == l.Port && (p.Protocol == lb.UDP) == (l.Protocol == routing.UDP) {
+		if p.Number == l.Port && (p.Protocol == l4.UDP) == (l.Protocol == routing.UDP) {
 			out.NodePort = p.NodePort
 		}
 	}

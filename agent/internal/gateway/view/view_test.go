@@ -12,6 +12,7 @@ import (
 
 	"causeway/agent/api"
 	"causeway/clustermesh/table/tabletest"
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 )
@@ -22,7 +23,7 @@ func testView(t *testing.T) View {
 	public, internal := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.96.0.1")
 	tabletest.Put(t, tables, tables.Gateways, &routing.Gateway{
 		ID: id, Addresses: []netip.Addr{public, internal}, ClusterIPs: []netip.Addr{internal},
-		Ports: []routing.Port{{Protocol: lb.TCP, Number: 80, NodePort: 30080}, {Protocol: lb.TCP, Number: 443}},
+		Ports: []routing.Port{{Protocol: l4.TCP, Number: 80, NodePort: 30080}, {Protocol: l4.TCP, Number: 443}},
 	})
 	tabletest.Put(t, tables, tables.GatewayListeners,
 		&routing.Listeners{ID: id, Gateway: id, Listeners: []routing.Listener{
@@ -59,7 +60,7 @@ func testView(t *testing.T) View {
 	))
 	target := func(cluster, address string, quarantined bool) lb.Target {
 		return lb.Target{
-			Port: backend("a", 0).Key(lb.TCP, lb.IPv4), Address: netip.MustParseAddr(address), Number: 8080, Cluster: cluster, Quarantined: quarantined,
+			Port: backend("a", 0).Key(l4.TCP, lb.IPv4), Address: netip.MustParseAddr(address), Number: 8080, Cluster: cluster, Quarantined: quarantined,
 		}
 	}
 	tabletest.Put(t, tables, tables.Targets, target("east", "10.1.0.1", true), target("west", "10.2.0.1", false))

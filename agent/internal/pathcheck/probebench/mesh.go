@@ -15,6 +15,7 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/tunnel"
 )
@@ -151,7 +152,7 @@ func newTables(s scenario) (*table.Tables, error) {
 }
 
 func target(i int) lb.Target {
-	n, port := remoteNode(i), lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "cart"}, Protocol: lb.TCP}
+	n, port := remoteNode(i), lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "cart"}, Protocol: l4.TCP}
 	return lb.Target{
 		Port: port, Address: backendAddress(i), Number: backendPort,
 		Cluster: n.Cluster, Node: n.Name,

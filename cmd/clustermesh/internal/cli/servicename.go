@@ -6,10 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
-	"causeway/lb"
-
 	"github.com/spf13/cobra"
+
+	"causeway/agent/api"
+	"causeway/internal/validate"
+	"causeway/lb"
 )
 
 // serviceKinds are kubectl's names for the kind.
@@ -65,7 +66,7 @@ func splitService(text string) lb.Name {
 
 	plain, imported := strings.CutSuffix(text, lb.ImportSuffix)
 	short, namespace, _ := strings.Cut(plain, ".")
-	if short == "" || lb.CheckName("", namespace) != nil {
+	if short == "" || validate.Name("", namespace) != nil {
 		return name
 	}
 	if imported {

@@ -7,6 +7,7 @@ import (
 	"causeway/agent/api"
 	"causeway/agent/overview"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/lb"
 )
 
@@ -18,7 +19,7 @@ func TopViews() (views []overview.View) {
 	for i := range 50 {
 		s := api.Service{Name: lb.Name{Namespace: "shop", Name: fmt.Sprintf("service-with-a-long-name-%02d", i)}}
 		for n, c := range names {
-			port := lb.ServicePort{Name: "http", Protocol: lb.TCP, Port: 80}
+			port := lb.ServicePort{Name: "http", Protocol: l4.TCP, Port: 80}
 			if i == 40 && c == "west" {
 				port.Name = ""
 			}

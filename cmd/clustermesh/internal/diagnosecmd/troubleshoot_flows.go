@@ -10,14 +10,15 @@ import (
 	"sync"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/flowcmd"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/diagnose/causes"
 	"causeway/flow"
 	"causeway/flow/flowjoin"
 	"causeway/identity"
-
-	"github.com/spf13/cobra"
+	"causeway/lb/outcome"
 )
 
 const (
@@ -56,11 +57,11 @@ type flowFailure struct {
 	// Port is such as "8080/TCP".
 	Port string `json:"port"`
 	// State is empty for requests and DNS queries.
-	State   flow.State   `json:"state"`
-	Failure flow.Failure `json:"failure"`
-	Detail  string       `json:"detail"`
-	Count   int          `json:"count"`
-	Last    time.Time    `json:"last"`
+	State   flow.State      `json:"state"`
+	Failure outcome.Failure `json:"failure"`
+	Detail  string          `json:"detail"`
+	Count   int             `json:"count"`
+	Last    time.Time       `json:"last"`
 
 	shownTo flow.Vertex
 }
@@ -170,7 +171,7 @@ func readFlows(ctx context.Context, o flow.Observer, s flowSelection, since time
 		filters = slices.Clone(filters)
 		if len(filters) > 0 {
 			for i := range filters {
-				filters[i].Failures = []flow.Failure{flow.AnyFailure}
+				filters[i].Failures = []outcome.Failure{outcome.AnyFailure}
 			}
 			reads = append(reads, &flowRead{query: flow.Query{Include: filters}})
 		}
@@ -260,7 +261,7 @@ func (r *recentFlows) summarize(items []flowjoin.Item) {
 				drop.Detail, once.Drop = "", &drop // It may differ each time.
 			}
 			key.State, key.Failure, key.Detail = c.State, c.Failure(), flowcmd.OutcomeText(&once)
-			if key.Failure == flow.FailureReset {
+			if key.Failure == outcome.FailureReset {
 				key.Detail += ", then reset by the destination"
 			}
 		} else {
@@ -291,9 +292,9 @@ func failedRequestText(r *flow.Record) string {
 	switch q := r.Request; {
 	case r.DNS != nil:
 		text = "DNS query " + text
-	case r.Failure() == flow.FailureHTTP:
+	case r.Failure() == outcome.FailureHTTP:
 		text = fmt.Sprintf("HTTP %d", q.Status)
-	case r.Failure() == flow.FailureGRPC:
+	case r.Failure() == outcome.FailureGRPC:
 		text = fmt.Sprintf("gRPC status %d", *q.GRPC)
 	default:
 		text = "request " + text

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/spf13/cobra"
+
 	"causeway/agent/api"
 	"causeway/agent/overview"
 	"causeway/cmd/clustermesh/internal/render"
@@ -19,8 +21,7 @@ import (
 	"causeway/flow/flowjoin"
 	"causeway/k8s"
 	"causeway/lb"
-
-	"github.com/spf13/cobra"
+	"causeway/lb/outcome"
 )
 
 // servicePrefix distinguishes a Service from a peer.
@@ -211,7 +212,7 @@ func failedBackends(e *causes.Evidence) map[string][]netip.Addr {
 		if item.Connection != nil {
 			failure = item.Connection.Failure()
 		}
-		if failure == "" || failure == flow.FailureDenied {
+		if failure == "" || failure == outcome.FailureDenied {
 			continue
 		}
 		b, node := backendAt(e.Service, r.Destination), e.Status.Node

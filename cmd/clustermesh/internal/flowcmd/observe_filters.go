@@ -10,12 +10,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/flow"
-
-	"github.com/spf13/cobra"
-
-	"github.com/spf13/pflag"
+	"causeway/lb/outcome"
 )
 
 // filterFlag is a filter of "observe". Its name is the hubble CLI's.
@@ -62,7 +62,7 @@ var recordFlags = []filterFlag{
 
 var (
 	flowVerdicts = []flow.Verdict{flow.Forwarded, flow.Dropped, flow.Audited, flow.Redirected}
-	flowFailures = append([]flow.Failure{flow.AnyFailure}, flow.FailureKinds()...)
+	flowFailures = append([]outcome.Failure{outcome.AnyFailure}, flow.FailureKinds()...)
 	// flowTypes includes the hubble CLI's names.
 	flowTypes = map[string][]flow.Kind{
 		"connection": {flow.KindConnection}, "drop": {flow.KindDrop}, "policy": {flow.KindPolicy}, "dns": {flow.KindDNS}, "request": {flow.KindRequest},

@@ -13,6 +13,7 @@ import (
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/flow"
 	"causeway/flow/flowjoin"
+	"causeway/lb/outcome"
 )
 
 // flowView prints the items of "observe".
@@ -213,7 +214,7 @@ func endingText(c *flowjoin.Connection) string {
 	switch {
 	case c.Refused() || !c.Ended():
 		return ""
-	case c.Failure() == flow.FailureReset:
+	case c.Failure() == outcome.FailureReset:
 		return "; reset by the destination"
 	case c.Outcome().Event == flow.Reset:
 		return "; reset"
@@ -269,7 +270,7 @@ func (v *flowView) recordLine(r *flow.Record) string {
 		}
 	case r.Kind == flow.KindConnection:
 		what = string(r.Event)
-		if f := r.Failure(); f == flow.FailureRefused || f == flow.FailureUnanswered {
+		if f := r.Failure(); f == outcome.FailureRefused || f == outcome.FailureUnanswered {
 			what += ", " + string(f)
 		}
 		what += countsText(r.Total)
@@ -292,7 +293,7 @@ func requestText(q *flow.Request) string {
 	if q.Status == 0 {
 		status = "no response"
 	}
-	if q.Failure() == flow.FailureTruncated {
+	if q.Failure() == outcome.FailureTruncated {
 		status += ", truncated"
 	}
 	if q.GRPC != nil {

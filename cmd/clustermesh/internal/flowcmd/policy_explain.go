@@ -8,12 +8,12 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/lb"
-
-	"github.com/spf13/cobra"
+	"causeway/internal/validate"
 )
 
 func newPolicyExplainCommand(e *cli.Env) *cobra.Command {
@@ -114,7 +114,7 @@ func parseEnds(q *api.PolicyQuestion, args []string) error {
 // qualifyEnds applies -n, and spells a Service as the agents expect it.
 func qualifyEnds(q *api.PolicyQuestion, namespace string) error {
 	for _, end := range []*string{&q.From, &q.To} {
-		if namespace != "" && lb.CheckName("", *end) == nil {
+		if namespace != "" && validate.Name("", *end) == nil {
 			*end = namespace + "/" + *end
 		}
 	}

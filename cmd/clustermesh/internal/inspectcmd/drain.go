@@ -5,12 +5,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/lb"
-
-	"github.com/spf13/cobra"
+	"causeway/internal/validate"
 )
 
 func NewDrainCommand(e *cli.Env) *cobra.Command {
@@ -41,7 +41,7 @@ Upgrading an agent does not require a drain.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			// An empty name, as from an unset variable, must not drain a node.
 			whole := cmd.Flags().Changed("cluster")
-			if err := lb.CheckName("cluster", cluster); whole && err != nil {
+			if err := validate.Name("cluster", cluster); whole && err != nil {
 				return cli.UsageError("--cluster: %v", err)
 			}
 			c, err := e.Client(cmd)

@@ -9,14 +9,14 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/installopt"
+	"causeway/internal/validate"
 	"causeway/internal/version"
 	"causeway/k8s/install"
-	"causeway/lb"
-
-	"github.com/spf13/cobra"
 )
 
 // installFlags are an installation's options on the command line.
@@ -291,7 +291,7 @@ func (i *installFlags) options(
 	if o.ClusterName == "" {
 		return nil, cli.UsageError("the cluster has no name yet: set --cluster-name, which identifies it to other clusters")
 	}
-	if isNew && !cmd.Flags().Changed("cluster-name") && lb.CheckName("", o.ClusterName) != nil {
+	if isNew && !cmd.Flags().Changed("cluster-name") && validate.Name("", o.ClusterName) != nil {
 		return nil, fmt.Errorf("the context %q is not a valid cluster name: "+
 			"add --cluster-name with a DNS label that is unique in the mesh, such as east", o.ClusterName)
 	}

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"os"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/validate"
 	"causeway/k8s/install"
-	"causeway/lb"
-
-	"github.com/spf13/cobra"
 )
 
 // NewPrepareClusterCommand returns the command of the Helm chart's setup hook.
@@ -31,7 +31,7 @@ clustermesh install and upgrade. It exits with 2, before it changes anything, if
 		Example: "  clustermesh prepare-cluster --context east --cluster-name east --authority",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := lb.CheckName("--cluster-name", p.ClusterName); p.Authority && err != nil {
+			if err := validate.Name("--cluster-name", p.ClusterName); p.Authority && err != nil {
 				return cli.UsageError("%v", err)
 			}
 			if (values == "") != (p.Release == "") {

@@ -3,12 +3,12 @@ package installcmd
 import (
 	"fmt"
 
+	"github.com/spf13/cobra"
+
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/validate"
 	"causeway/k8s/install"
-	"causeway/lb"
-
-	"github.com/spf13/cobra"
 )
 
 func NewValuesCommand(e *cli.Env) *cobra.Command {
@@ -61,7 +61,7 @@ clustermesh upgrade --force-conflicts.`,
   clustermesh handover --context east --field-manager helm-controller`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := lb.CheckName("--release", h.Release); err != nil {
+			if err := validate.Name("--release", h.Release); err != nil {
 				return cli.UsageError("%v", err)
 			} else if h.FieldManager == "" {
 				return cli.UsageError("--field-manager is empty: want a name such as helm")

@@ -10,13 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/internal/validate"
 	"causeway/k8s/remote"
-	"causeway/lb"
-
-	"github.com/spf13/cobra"
 )
 
 // maxTokenBytes limits the bytes read from stdin or a file for a token.
@@ -40,7 +40,7 @@ func connectByToken(
 	if err != nil {
 		return err
 	}
-	if k.Context != "" && len(args) == 1 && lb.CheckName("", req.Token) == nil {
+	if k.Context != "" && len(args) == 1 && validate.Name("", req.Token) == nil {
 		return cli.UsageError("%s is neither a token nor a file: for a context, use --to %[1]s", req.Token)
 	}
 

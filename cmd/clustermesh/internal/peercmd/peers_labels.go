@@ -5,13 +5,13 @@ import (
 	"maps"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
-	"causeway/lb"
-
-	"github.com/spf13/cobra"
+	"causeway/internal/clusterlabels"
 )
 
 func newSetLabelsCommand(e *cli.Env) *cobra.Command {
@@ -33,7 +33,7 @@ Exit codes:
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: e.CompletePeers(),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			peer, labels := args[0], lb.ClusterLabels(args[1]).Map()
+			peer, labels := args[0], clusterlabels.ClusterLabels(args[1]).Map()
 			if args[1] == "none" {
 				labels = nil
 			} else if len(labels) != 1+strings.Count(args[1], ",") {

@@ -13,15 +13,16 @@ import (
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+	"sigs.k8s.io/yaml"
+
 	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
+	"causeway/internal/l4"
 	"causeway/internal/wait"
 	"causeway/lb"
-
-	"github.com/spf13/cobra"
-	"sigs.k8s.io/yaml"
 )
 
 // defaultGrace is a pod's default terminationGracePeriodSeconds.
@@ -163,7 +164,7 @@ func parseHostPort(text string) (p api.HostServicePort, ok bool) {
 	port, err := strconv.ParseUint(m[2], 10, 16)
 	hostPort, hostErr := strconv.ParseUint("0"+m[3], 10, 16)
 	return api.HostServicePort{
-		Name: m[1], Port: uint16(port), HostPort: uint16(hostPort), Protocol: lb.Protocol(strings.ToUpper(m[4])),
+		Name: m[1], Port: uint16(port), HostPort: uint16(hostPort), Protocol: l4.Protocol(strings.ToUpper(m[4])),
 	}, err == nil && hostErr == nil
 }
 
@@ -187,7 +188,7 @@ func parseHostServices(data []byte) (all []api.HostService, err error) {
 
 	for _, s := range all {
 		for i, p := range s.Ports {
-			s.Ports[i].Protocol = lb.Protocol(strings.ToUpper(string(p.Protocol)))
+			s.Ports[i].Protocol = l4.Protocol(strings.ToUpper(string(p.Protocol)))
 		}
 	}
 	return all, nil

@@ -4,11 +4,11 @@ import (
 	"testing"
 
 	"causeway/agent/api"
-	"causeway/lb"
+	"causeway/internal/l4"
 )
 
 func TestParseHostPort(t *testing.T) {
-	want := api.HostServicePort{Name: "dns", Protocol: lb.UDP, Port: 53, HostPort: 5353}
+	want := api.HostServicePort{Name: "dns", Protocol: l4.UDP, Port: 53, HostPort: 5353}
 	if got, ok := parseHostPort("dns=53:5353/udp"); !ok || got != want {
 		t.Errorf("got %#v", got)
 	}

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/lb"
-	"causeway/testbed"
-
 	"github.com/spf13/cobra"
+
+	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/internal/l4"
+	"causeway/testbed"
 )
 
 func newTestbedDelayCommand() *cobra.Command {
@@ -48,7 +48,7 @@ From the first delay on, new TCP connections in the test-bed use CUBIC or Reno.`
 			if d.RTT, err = time.ParseDuration(args[2]); err != nil {
 				return cli.UsageError("invalid RTT %q: use a duration such as 80ms, or 0 to remove the delay", args[2])
 			}
-			d.Protocol = lb.Protocol(strings.ToUpper(protocol))
+			d.Protocol = l4.Protocol(strings.ToUpper(protocol))
 			if err := d.Validate(); err != nil {
 				return cli.UsageError("%w", err)
 			}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/lb"
+	"causeway/internal/validate"
 )
 
 // Of returns the default cluster name for a kubeconfig context. For
@@ -18,7 +18,7 @@ func Of(context string, all []string) (name string, managed bool) {
 	own, managed := parseContext(context)
 	if !managed {
 		// AKS uses the cluster's name, which may have capitals and underscores.
-		if name := strings.ReplaceAll(strings.ToLower(context), "_", "-"); lb.CheckName("", name) == nil {
+		if name := strings.ReplaceAll(strings.ToLower(context), "_", "-"); validate.Name("", name) == nil {
 			return name, false
 		}
 		return context, false

@@ -16,6 +16,7 @@ import (
 	"causeway/internal/trust/svid"
 	"causeway/internal/trust/upstream"
 	"causeway/internal/upgrade"
+	"causeway/lb/outcome"
 )
 
 type jsonSchema = installopt.Schema
@@ -82,8 +83,8 @@ func (g Generator) typeSchema(t reflect.Type) jsonSchema {
 		return installopt.OneOf(flow.KindConnection, flow.KindDrop, flow.KindPolicy, flow.KindDNS, flow.KindRequest)
 	case reflect.TypeFor[flow.Verdict]():
 		return installopt.OneOf(flow.Forwarded, flow.Dropped, flow.Audited, flow.Redirected)
-	case reflect.TypeFor[flow.Failure]():
-		return jsonSchema{"enum": append(flow.FailureKinds(), flow.AnyFailure)}
+	case reflect.TypeFor[outcome.Failure]():
+		return jsonSchema{"enum": append(flow.FailureKinds(), outcome.AnyFailure)}
 	case reflect.TypeFor[flow.Direction]():
 		return installopt.OneOf(flow.Egress, flow.Ingress)
 	case reflect.TypeFor[flow.Filter]():

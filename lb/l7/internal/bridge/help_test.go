@@ -18,6 +18,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -28,7 +29,7 @@ import (
 // testTimeout limits the wait for an expected event.
 const testTimeout = 20 * time.Second
 
-var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 
 // proxy is the engine at an address.
 type proxy struct {

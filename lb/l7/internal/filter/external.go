@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
@@ -105,7 +106,7 @@ func newExternalName(b *routing.Backend, table *balance.Table) *externalName {
 	if err != nil || host == "" {
 		return nil
 	}
-	return &externalName{host: host, number: uint16(number), port: table.External(b.Key(lb.TCP, lb.IPv4))}
+	return &externalName{host: host, number: uint16(number), port: table.External(b.Key(l4.TCP, lb.IPv4))}
 }
 
 // current returns the port once its addresses are recent enough, or ctx has ended.

@@ -16,9 +16,9 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
-	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/observe"
 	"causeway/lb/l7/state"
@@ -151,7 +151,7 @@ func (f *Filters) newParents(r *routing.Route) (ports []routing.ServicePort) {
 // Their connections have no router, and a gRPC channel would never get one.
 func (f *Filters) reconnect(p routing.ServicePort) {
 	for _, port := range f.cfg.Table.Ports() {
-		if key := port.Key(); key.Service == p.Service && key.Port == p.Port && key.Protocol == lb.TCP {
+		if key := port.Key(); key.Service == p.Service && key.Port == p.Port && key.Protocol == l4.TCP {
 			f.cfg.Table.Apply([]state.Update{{RouteGone: &key}, {Route: port.Route()}})
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"regexp"
 	"sync/atomic"
 
+	"causeway/internal/l4"
 	"causeway/internal/routing"
 	"causeway/internal/routing/match"
 	"causeway/lb"
@@ -122,7 +123,7 @@ func (b *backend) port(table *balance.Table, prefer lb.Family) (found *balance.P
 		}
 		p := b.ports[i].Load()
 		if p == nil || isGone(p) {
-			p, _ = table.Port(b.Key(lb.TCP, families[i]))
+			p, _ = table.Port(b.Key(l4.TCP, families[i]))
 			b.ports[i].Store(p)
 		}
 		if p != nil && len(p.Endpoints()) > 0 {

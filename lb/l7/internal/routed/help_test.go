@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
@@ -98,7 +99,7 @@ func forPairs(t *testing.T, only func(pair) bool, test func(*rig)) {
 	all.Wait()
 }
 
-var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: lb.TCP, Family: lb.IPv4}
+var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}
 
 // rig is a client, the engines and backends. Set its fields before the first
 // request, and guard and env under mu.

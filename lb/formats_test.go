@@ -1,4 +1,4 @@
-package identity
+package lb_test
 
 import (
 	"bytes"
@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 
+	"causeway/identity"
+	"causeway/internal/codec"
 	"causeway/lb"
 )
 
@@ -17,7 +19,11 @@ var example = regexp.MustCompile("(?s)Key `([^`]+)`[^\n]*\n?[^\n]*:\n\n```json\n
 // TestDocumentedFormats checks the examples in docs/develop/formats.md against
 // the decoders and encoders.
 func TestDocumentedFormats(t *testing.T) {
-	page := must[[]byte](t)(os.ReadFile("../docs/develop/formats.md"))
+	page, err := os.ReadFile("../docs/develop/formats.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+
 	examples := example.FindAllStringSubmatch(string(page), -1)
 	if blocks := strings.Count(string(page), "```json"); len(examples) != blocks || blocks != 8 {
 		t.Errorf("%d examples in %d blocks of JSON, want 8", len(examples), blocks)
@@ -33,7 +39,7 @@ func TestDocumentedFormats(t *testing.T) {
 			t.Errorf("%s: the page says\n%s, the encoder writes\n%s", key, value, encoded)
 		}
 	}
-	if labels := LabelsKey("east", app("shop")); !strings.Contains(string(page),
+	if labels := identity.LabelsKey("east", identity.Labels{"app": "shop", identity.NamespaceLabel: "web"}); !strings.Contains(string(page),
 		strings.TrimPrefix(labels, "causeway/v1/")) {
 		t.Errorf("the page hasn't %s", labels)
 	}
@@ -44,20 +50,20 @@ func recode(key string, value []byte) ([]byte, error) {
 	kind, _, _ := strings.Cut(strings.TrimPrefix(key, "causeway/v1/"), "/")
 	switch kind {
 	case "cluster":
-		c, err := DecodeCluster(key, value)
-		return EncodeCluster(c), err
+		c, err := identity.DecodeCluster(key, value)
+		return identity.EncodeCluster(c), err
 	case "heartbeat":
-		h, err := DecodeHeartbeat(key, value)
-		return EncodeHeartbeat(h), err
+		h, err := identity.DecodeHeartbeat(key, value)
+		return identity.EncodeHeartbeat(h), err
 	case "nodes":
-		n, err := DecodeNode(key, value)
-		return EncodeNode(n), err
+		n, err := identity.DecodeNode(key, value)
+		return identity.EncodeNode(n), err
 	case "addresses":
-		a, err := DecodeAddress(key, value)
-		return EncodeAddress(a), err
+		a, err := identity.DecodeAddress(key, value)
+		return identity.EncodeAddress(a), err
 	case "identities":
-		i, err := DecodeIdentity(key, value)
-		return EncodeIdentity(i), err
+		i, err := identity.DecodeIdentity(key, value)
+		return identity.EncodeIdentity(i), err
 	case "services":
 		s, err := lb.DecodeService(key, value)
 		return lb.EncodeService(s), err
@@ -66,7 +72,7 @@ func recode(key string, value []byte) ([]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		return lb.Expand(lb.EncodeSlice(s))
+		return codec.Expand(lb.EncodeSlice(s))
 	}
 }
 
@@ -79,7 +85,11 @@ func sameJSON(t *testing.T, a, b []byte) bool {
 		if err := d.Decode(&v); err != nil {
 			t.Fatal(err)
 		}
-		return string(must[[]byte](t)(json.Marshal(v)))
+		text, err := json.Marshal(v)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return string(text)
 	}
 	return normal(a) == normal(b)
 }

@@ -1,4 +1,4 @@
-package lb
+package codec
 
 import (
 	"bytes"
@@ -31,19 +31,19 @@ func newCompressor() *zstd.Encoder {
 // options are constants.
 func must[T any](v T, err error) T {
 	if err != nil {
-		panic("lb: " + err.Error())
+		panic("codec: " + err.Error())
 	}
 	return v
 }
 
-func compress(value []byte) []byte { return compressor.EncodeAll(value, nil) }
+func Compress(value []byte) []byte { return compressor.EncodeAll(value, nil) }
 
 // Expand returns a stored value as JSON, decompressing it if necessary.
 // Decompressed output is limited to [MaxValue] bytes.
-func Expand(value []byte) ([]byte, error) { return expandInto(nil, value) }
+func Expand(value []byte) ([]byte, error) { return ExpandInto(nil, value) }
 
-// expandInto is Expand with an empty buffer for the result.
-func expandInto(buffer, value []byte) ([]byte, error) {
+// ExpandInto is Expand with an empty buffer for the result.
+func ExpandInto(buffer, value []byte) ([]byte, error) {
 	if !bytes.HasPrefix(value, zstdMagic) {
 		return value, nil
 	}

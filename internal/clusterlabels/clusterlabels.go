@@ -1,10 +1,13 @@
-package lb
+// Package clusterlabels has the labels by which Services select clusters.
+package clusterlabels
 
 import (
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+
+	"causeway/internal/validate"
 )
 
 // Labels that clusters have without configuration.
@@ -15,8 +18,8 @@ const (
 	LabelRegion = "region"
 )
 
-// maxClusterLabels keeps node entries small, because each repeats the labels.
-const maxClusterLabels = 16
+// MaxClusterLabels keeps node entries small, because each repeats the labels.
+const MaxClusterLabels = 16
 
 // ClusterLabels holds a cluster's labels as "a=1,b=2", sorted by key. As a
 // string, it keeps rows comparable and immutable.
@@ -24,16 +27,16 @@ type ClusterLabels string
 
 // NewClusterLabels validates labels.
 func NewClusterLabels(labels map[string]string) (ClusterLabels, error) {
-	if len(labels) > maxClusterLabels {
-		return "", fmt.Errorf("%d labels; want at most %d", len(labels), maxClusterLabels)
+	if len(labels) > MaxClusterLabels {
+		return "", fmt.Errorf("%d labels; want at most %d", len(labels), MaxClusterLabels)
 	}
 	for _, key := range slices.Sorted(maps.Keys(labels)) {
 		switch {
 		case key == LabelCluster:
 			return "", fmt.Errorf("the label %s is always the cluster's name: remove it", key)
-		case !isMetadataKey(key) || !labelName().MatchString(labels[key]):
+		case !validate.IsMetadataKey(key) || !validate.LabelName().MatchString(labels[key]):
 			return "", fmt.Errorf("%s is not a Kubernetes label with a value, such as area=eu",
-				quote(key+"="+labels[key]))
+				validate.Quote(key+"="+labels[key]))
 		}
 	}
 	return joinLabels(labels), nil
@@ -72,20 +75,4 @@ func (l ClusterLabels) Or(defaults ClusterLabels) ClusterLabels {
 		return l + defaults
 	}
 	return joinLabels((defaults + "," + l).Map())
-}
-
-// Fleet holds the labels of the local cluster and of each peer, by name.
-type Fleet map[string]ClusterLabels
-
-// label returns "" if the cluster lacks the label.
-func (f Fleet) label(cluster, key string) string {
-	if key == LabelCluster {
-		return cluster
-	}
-	for pair := range strings.SplitSeq(string(f[cluster]), ",") {
-		if k, value, _ := strings.Cut(pair, "="); k == key {
-			return value
-		}
-	}
-	return ""
 }
