@@ -27,7 +27,7 @@ tasks:
       Needs only Go. Tests that need root or a missing tool are skipped and listed, with the apt
       command that enables them. With CI=true they fail instead. A run that fails keeps its logs.
 
-      Other packages, or arguments for go test:  go tool task test -- -run TestStore ./kvstore
+      Other packages, or arguments for go test:  go tool task test -- -run TestStore ./kvstore/etcd
       Keep the output of go test -json in any case:  KEEP=DIRECTORY go tool task test
       Also rerun the unchanged packages:  NOCACHE=1 go tool task test
     cmd: go tool task test -- {{.CLI_ARGS}}
@@ -99,7 +99,7 @@ tasks:
         go tool task test:kernels KERNELS=linux-image-amd64 PACKAGES=./tunnel RUN=TestPeers
     vars:
       KERNELS: '{{.KERNELS | default "linux-image-cloud-amd64 linux-image-6.12-cloud-amd64"}}'
-      PACKAGES: '{{.PACKAGES | default "./datapath ./tunnel ./tunnel/transit/relay ./companion ./testbed/e2e"}}'
+      PACKAGES: '{{.PACKAGES | default "./datapath ./tunnel ./tunnel/transit/relay ./internal/companion ./testbed/e2e"}}'
       RUN: '{{.RUN | default "."}}'
     env:
       WORK:
@@ -325,27 +325,27 @@ tasks:
       - go vet -tags machine,promises,disable_pgv ./...
       - go vet -tags image,disable_pgv ./cmd/clustermesh ./cmd/clustermesh/internal/testbedcmd
       - go run honnef.co/go/tools/cmd/staticcheck -tags machine,promises,disable_pgv ./...
-      - go test -vet=off -count=1 .
+      - go test -vet=off -count=1 ./internal/dev/rules
       - |
         if grep -rn --include='*_test.go' 'synctest\.Test(' .; then
-          echo "call bubble.Test instead: testbed/bubble says why"
+          echo "call bubble.Test instead: internal/dev/testenv/bubble says why"
           exit 1
         fi
-      - cd testbed/kubernetes && go vet ./...
+      - cd testbed/thirdparty/kubernetes && go vet ./...
       - cd deploy/package && go vet .
-      - cd testbed/gatewaysuite && go vet ./...
+      - cd testbed/thirdparty/gatewaysuite && go vet ./...
       - task: lint:ui
 
   lint:ui:
     desc: Type-check, lint and check the formatting of the web UI's JavaScript and CSS
     summary: |
-      Runs TypeScript (checkJs, strict) and Biome at the versions in ui/package-lock.json.
+      Runs TypeScript (checkJs, strict) and Biome at the versions in observe/ui/package-lock.json.
 
-      Apply Biome's formatting:  npm --prefix ui run format
-    dir: ui
+      Apply Biome's formatting:  npm --prefix observe/ui run format
+    dir: observe/ui
     preconditions:
       - sh: command -v npm
-        msg: "npm is missing: install the version of Node.js that ui/package.json names, or a newer one"
+        msg: "npm is missing: install the version of Node.js that observe/ui/package.json names, or a newer one"
     cmds:
       - "[ node_modules/.package-lock.json -nt package-lock.json ] || npm ci"
       - npm run --silent lint
@@ -474,15 +474,15 @@ tasks:
         fi
       - go mod tidy -diff
       - cd internal/dev/tools && go mod tidy -diff
-      - cd testbed/kubernetes && go mod tidy -diff
+      - cd testbed/thirdparty/kubernetes && go mod tidy -diff
       - cd deploy/package && go mod tidy -diff
-      - cd testbed/gatewaysuite && go mod tidy -diff
-      - cd testbed/awscni && go mod tidy -diff
-      - cd testbed/hubblecli && go mod tidy -diff
-      - cd testbed/oauth2proxy && go mod tidy -diff
-      - cd testbed/cilium && go mod tidy -diff
-      - cd testbed/metallb && go mod tidy -diff
-      - cd testbed/flannel && go mod tidy -diff
+      - cd testbed/thirdparty/gatewaysuite && go mod tidy -diff
+      - cd testbed/thirdparty/awscni && go mod tidy -diff
+      - cd testbed/thirdparty/hubblecli && go mod tidy -diff
+      - cd testbed/thirdparty/oauth2proxy && go mod tidy -diff
+      - cd testbed/thirdparty/cilium && go mod tidy -diff
+      - cd testbed/thirdparty/metallb && go mod tidy -diff
+      - cd testbed/thirdparty/flannel && go mod tidy -diff
       - |
         tar --exclude=./.git --exclude=./.task --exclude=node_modules -cf - . | tar -xf - -C "$COPY"
         (cd "$COPY" && go generate ./...)
@@ -538,7 +538,7 @@ tasks:
       Keep the test-beds for the next run, which restarts only Causeway's, and remove them:
         go tool task bench:cilium -- -keep -binary ./clustermesh
         go tool task bench:cilium -- -down
-    cmd: go run ./internal/dev/cmd/ciliumbench {{.CLI_ARGS}}
+    cmd: go run ./testbed/bench/ciliumbench {{.CLI_ARGS}}
 
   bench:clustermesh:
     desc: "Rates, propagation, failover and idle cost across clusters, compared with Cilium's ClusterMesh (root, clang-19, iptables, nft)"
@@ -551,7 +551,7 @@ tasks:
       Some of idle, propagation, rates, rollout and deaths:
         go tool task bench:clustermesh -- -cells 'propagation|rates'
       -keep, -binary and -down work as in bench:cilium. Test-beds are not reused after deaths.
-    cmd: go run ./internal/dev/cmd/ciliumbench -mesh -rounds 36 -time 200ms {{.CLI_ARGS}}
+    cmd: go run ./testbed/bench/ciliumbench -mesh -rounds 36 -time 200ms {{.CLI_ARGS}}
 
   bench:ranges:
     desc: "Throughput between clusters with overlapping CIDRs, compared with distinct CIDRs (root)"
@@ -604,12 +604,12 @@ tasks:
     cmd: |
       failed=0
       CAUSEWAY_PROMISES=1 go test -vet=off -count=1 -v -run '^TestFlowsCost$' ./testbed/e2e || failed=1
-      go run ./internal/dev/cmd/bench -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "2s"}} flows flows-packets flows-connections || failed=1
+      go run ./testbed/bench/compare -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "2s"}} flows flows-packets flows-connections || failed=1
       exit $failed
 
   throughput:
     internal: true
-    cmd: go run ./internal/dev/cmd/bench -rounds {{.ROUNDS | default 9}} -time {{.TIME | default "4s"}} {{.COMPARISON}}
+    cmd: go run ./testbed/bench/compare -rounds {{.ROUNDS | default 9}} -time {{.TIME | default "4s"}} {{.COMPARISON}}
 
   bench:wireguard:
     desc: "Encrypted pod throughput and latency, compared with a bare WireGuard tunnel (root)"
@@ -670,7 +670,7 @@ tasks:
 
       More or longer rounds:  go tool task bench:bigtcp ROUNDS=21 TIME=5s
     cmd: >-
-      go run ./internal/dev/cmd/bench -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "3s"}}
+      go run ./testbed/bench/compare -rounds {{.ROUNDS | default 7}} -time {{.TIME | default "3s"}}
       bigtcp-node bigtcp-nodes bigtcp-nodes-ipv6 bigtcp-encrypted bigtcp-narrow bigtcp-forced
 
   bench:peers:
@@ -737,8 +737,8 @@ tasks:
 
       Another size:  go tool task bench:fanin -- -clusters 3 -nodes 200
     cmds:
-      - go run ./internal/dev/cmd/fanin -direct {{.CLI_ARGS}}
-      - go run ./internal/dev/cmd/fanin {{.CLI_ARGS}}
+      - go run ./testbed/bench/fanin -direct {{.CLI_ARGS}}
+      - go run ./testbed/bench/fanin {{.CLI_ARGS}}
 
   bench:l7:
     desc: "The L7 proxy compared with haproxy and nginx, and its cost to L4 Services (root, two CPUs)"
@@ -761,7 +761,7 @@ tasks:
 
       More or longer rounds, or fewer idle connections (0 for none):
         go tool task bench:l7 ROUNDS=21 TIME=5s IDLE=1000
-      An additional HTTP/1.1 proxy, which must listen on 127.0.0.1:18085 (see testbed/l7bench):
+      An additional HTTP/1.1 proxy, which must listen on 127.0.0.1:18085 (see testbed/bench/l7bench):
         go tool task bench:l7 PROXY='COMMAND'
     vars:
       ROUNDS: '{{.ROUNDS | default 15}}'
@@ -777,8 +777,8 @@ tasks:
     cmds:
       - defer: rm -rf "$WORK"
       - go build -o "$WORK/clustermesh" ./cmd/clustermesh
-      - go build -o "$WORK/l7bench" ./testbed/l7bench
-      - go run ./internal/dev/cmd/bench -rounds {{.ROUNDS}} -time 200ms connect
+      - go build -o "$WORK/l7bench" ./testbed/bench/l7bench
+      - go run ./testbed/bench/compare -rounds {{.ROUNDS}} -time 200ms connect
       - "\"$WORK/l7bench\" -clustermesh \"$WORK/clustermesh\" -rounds {{.ROUNDS}} -time {{.TIME}} -idle {{.IDLE}} -proxy '{{.PROXY}}'"
 
   bench:balance:
@@ -828,7 +828,7 @@ tasks:
     cmds:
       - defer: rm -rf "$WORK"
       - go build -o "$WORK/clustermesh" ./cmd/clustermesh
-      - go build -o "$WORK/l7bench" ./testbed/l7bench
+      - go build -o "$WORK/l7bench" ./testbed/bench/l7bench
       - "\"$WORK/l7bench\" -clustermesh \"$WORK/clustermesh\" -rounds {{.ROUNDS}} -time {{.TIME}} -routes {{.ROUTES}}"
       - "[ '{{.PROPAGATION}}' = 0 ] || CAUSEWAY_PROMISES=1 go test -count=1 -timeout 20m -v -run '^TestGatewayPropagation$' ./testbed/e2e"
 
@@ -847,14 +847,14 @@ tasks:
       - sh: command -v haproxy
         msg: "haproxy is missing: apt-get install --no-install-recommends haproxy"
     cmds:
-      - go run ./testbed/l7bench -inspect -rounds {{.ROUNDS}} -time {{.TIME}}
+      - go run ./testbed/bench/l7bench -inspect -rounds {{.ROUNDS}} -time {{.TIME}}
 
   fuzz:
     desc: "Run each fuzz target for 30 s"
     summary: |
       Continues after a failure. The failing input is saved in the package's testdata/fuzz.
 
-      Some targets, for longer:  go tool task fuzz TARGETS=lb/l7/http1 FUZZ=10m
+      Some targets, for longer:  go tool task fuzz TARGETS=lb/l7/internal/http1 FUZZ=10m
     cmd: go run ./internal/dev/cmd/runtests fuzz -time {{.FUZZ | default "30s" | q}} -run {{.TARGETS | default "" | q}}
 
   soak:mesh:
@@ -888,5 +888,5 @@ tasks:
       - CAUSEWAY_SOAK=1 go test -count 1 -v -run '^TestScenarios$' -timeout 24h ./testbed/e2e
       - task: fuzz
         vars: {FUZZ: '{{.FUZZ}}'}
-      - go test -count {{.ROUNDS}} -timeout 24h ./clustermesh/gossip ./lb/l7/balance
-      - go test -count {{.ROUNDS}} -timeout 24h -p 1 ./testbed ./testbed/e2e ./cmd/... ./kvstore
+      - go test -count {{.ROUNDS}} -timeout 24h ./clustermesh/gossip ./lb/l7/internal/balance
+      - go test -count {{.ROUNDS}} -timeout 24h -p 1 ./testbed ./testbed/e2e ./cmd/... ./kvstore/etcd

@@ -20,7 +20,7 @@ import (
 
 	"causeway/agent/internal/logtail"
 	"causeway/agent/internal/wallclock"
-	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/table"
 	"causeway/tunnel"
 )

@@ -10,8 +10,8 @@ import (
 
 	"go.uber.org/goleak"
 
-	"causeway/agent/services"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/services"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"

@@ -4,11 +4,11 @@ import (
 	"net/netip"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/handover"
-	"causeway/agent/peers"
+	"causeway/agent/internal/peers"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

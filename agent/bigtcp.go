@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/datapath/bigtcp"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -12,14 +12,14 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/gate"
-	"causeway/agent/server"
+	"causeway/agent/internal/server"
 	"causeway/datapath"
 	"causeway/internal/exitmarks"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/k8s"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -5,10 +5,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 // boundariesPart keeps causeway.io/only-clusters enforced across a restart, and

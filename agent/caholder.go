@@ -6,7 +6,7 @@ import (
 	"os"
 	"time"
 
-	"causeway/clustermesh/caholder"
+	"causeway/clustermesh/ca/caholder"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/identity/pki"

@@ -6,8 +6,8 @@ import (
 
 	gatewayobjects "causeway/agent/internal/gateway/objects"
 	"causeway/agent/internal/inspectkeys"
-	"causeway/agent/policies"
-	"causeway/clustermesh/caholder"
+	"causeway/agent/internal/policies"
+	"causeway/clustermesh/ca/caholder"
 )
 
 // Package caholder cannot import these constants.

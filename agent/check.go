@@ -11,14 +11,14 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/health"
-	"causeway/agent/proxy"
+	"causeway/agent/internal/health"
+	"causeway/agent/internal/proxy"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
 	"causeway/internal/validate"
 	"causeway/lb"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
 	"causeway/lb"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -6,11 +6,11 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/clusterdrain"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 // clusterDrainPart keeps the drain state of the whole cluster.

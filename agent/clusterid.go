@@ -13,10 +13,10 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/statefile"
-	"causeway/clustermesh/caholder"
+	"causeway/agent/internal/statefile"
+	"causeway/clustermesh/ca/caholder"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // ErrRenumbered means that the cluster was assigned a new ID, or the node needs
@@ -109,7 +109,7 @@ func (p *clusterIDPart) use(text string) error {
 func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error) {
 	store := p.store.etcd
 	entry, err := store.Get(ctx, caholder.ClusterIDKey)
-	if err == nil || !errors.Is(err, kv.ErrNotFound) {
+	if err == nil || !errors.Is(err, kvstore.ErrNotFound) {
 		return string(entry.Value), err
 	}
 	chosen := strconv.Itoa(1 + rand.IntN(255))
@@ -122,12 +122,12 @@ func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error
 			return "", err
 		}
 		chosen = strconv.Itoa(int(info.ID))
-	} else if !errors.Is(err, kv.ErrNotFound) {
+	} else if !errors.Is(err, kvstore.ErrNotFound) {
 		return "", err
 	}
 	if err := store.Create(ctx, caholder.ClusterIDKey, []byte(chosen)); err == nil {
 		return chosen, nil
-	} else if !errors.Is(err, kv.ErrConflict) {
+	} else if !errors.Is(err, kvstore.ErrConflict) {
 		return "", err
 	}
 	entry, err = store.Get(ctx, caholder.ClusterIDKey)
@@ -138,7 +138,7 @@ func (p *clusterIDPart) stored(ctx context.Context, saved string) (string, error
 func (p *clusterIDPart) watch(ctx context.Context) error {
 	for batch := range p.store.etcd.Watch(ctx, caholder.ClusterIDKey) {
 		for _, ev := range batch.Events {
-			if ev.Kind == kv.EventDelete { // lost with etcd's data, and backups need it
+			if ev.Kind == kvstore.EventDelete { // lost with etcd's data, and backups need it
 				if _, err := p.stored(ctx, strconv.Itoa(int(p.cfg.Cluster.ID))); err != nil {
 					p.log.Warn("failed to store the cluster ID again; the next agent to start will", "error", err)
 				}

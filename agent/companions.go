@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/cgroups"
-	"causeway/companion"
+	"causeway/internal/companion"
+	"causeway/observe/api"
 )
 
 // companionCgroupEnv names the default parent of the companions' cgroups. The

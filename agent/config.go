@@ -3,9 +3,9 @@ package agent
 import (
 	"net/netip"
 
-	"causeway/agent/api"
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 	"causeway/policy"
 )
 

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net/netip"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

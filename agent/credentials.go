@@ -10,10 +10,10 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/wallclock"
-	"causeway/clustermesh/nodecreds"
-	"causeway/internal/trust/nodeapi"
+	"causeway/clustermesh/ca/nodecreds"
+	"causeway/identity/nodeapi"
+	"causeway/observe/api"
 )
 
 // credentialsPart obtains this node's etcd credential, and connects to the node

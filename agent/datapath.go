@@ -7,11 +7,11 @@ import (
 	"os"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/memlimit"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

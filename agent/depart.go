@@ -6,7 +6,7 @@ import (
 	"io/fs"
 	"time"
 
-	"causeway/agent/proxy"
+	"causeway/agent/internal/proxy"
 	"causeway/datapath"
 	"causeway/internal/wait"
 )

@@ -6,12 +6,12 @@ import (
 	"log/slog"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh"
-	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 // departedInterval is how often unresponsive nodes are checked.

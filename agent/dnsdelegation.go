@@ -5,7 +5,7 @@ import (
 
 	"causeway/agent/internal/delegation"
 	"causeway/clustermesh/table"
-	"causeway/internal/globaldns"
+	"causeway/lb/globaldns"
 )
 
 // dnsDelegationPart checks that the global DNS zones are delegated to the clusters.

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/tunnels"
+	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"
 )

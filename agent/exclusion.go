@@ -4,7 +4,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 )
 
 // These files in the state directory exist while the Node is excluded from external

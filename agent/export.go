@@ -7,14 +7,14 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/agent/api"
-	"causeway/agent/services"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/trust/nodeapi"
+	"causeway/identity/nodeapi"
 	"causeway/internal/wait"
 	"causeway/k8s"
+	"causeway/observe/api"
 )
 
 // exportPart publishes global Kubernetes Services to peers, and does the other

@@ -4,8 +4,8 @@ import (
 	"errors"
 	"fmt"
 
-	"causeway/internal/trust/svid"
-	"causeway/internal/trust/svid/federation"
+	"causeway/identity/spiffe/federation"
+	"causeway/identity/spiffe/svid"
 )
 
 func (w WorkloadIdentityConfig) federationFiles() federation.Files {

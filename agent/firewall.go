@@ -8,10 +8,10 @@ import (
 	"net/netip"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/nodenet"
-	"causeway/agent/pods"
-	"causeway/agent/services"
+	"causeway/agent/internal/pods"
+	"causeway/agent/internal/services"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

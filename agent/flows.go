@@ -12,10 +12,10 @@ import (
 	"causeway/agent/internal/history"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/scope"
 	"causeway/internal/version"
+	"causeway/observe/flow"
 )
 
 // Limits of flows.buffer, in records.

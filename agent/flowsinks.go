@@ -7,11 +7,11 @@ import (
 	"log/slog"
 	"sync"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/flowexport"
 	"causeway/agent/internal/flowmetrics"
-	"causeway/flow"
 	"causeway/internal/version"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 )
 
 // flowSinksPart turns flow records into metrics, and exports them. The sinks outlive

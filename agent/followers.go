@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/wallclock"
-	"causeway/agent/peers"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // followersPart creates the followers that apply etcds to the tables, and runs the
@@ -75,7 +75,7 @@ func (p *followersPart) newFollower(ctx context.Context, c *peers.Channel) *clus
 			listed()
 			p.prune.storeRestored(ctx, c)
 		}
-		cfg.Applied = func(batch kv.Batch) {
+		cfg.Applied = func(batch kvstore.Batch) {
 			p.identities.allocator.Observe(batch)
 			listed()
 		}

@@ -6,12 +6,12 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
 	gatewayobjects "causeway/agent/internal/gateway/objects"
 	gatewayview "causeway/agent/internal/gateway/view"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // peerSyncWait is how long a new agent waits for its peers' Services before it

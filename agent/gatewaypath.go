@@ -6,15 +6,15 @@ import (
 	"path/filepath"
 	"sync/atomic"
 
-	"causeway/agent/api"
 	gatewaypath "causeway/agent/internal/gateway/path"
-	"causeway/agent/pods"
-	"causeway/agent/services"
+	"causeway/agent/internal/pods"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
-	"causeway/internal/routing/served"
 	"causeway/k8s"
+	"causeway/lb/routing/served"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

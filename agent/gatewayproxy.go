@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/proxy"
+	"causeway/agent/internal/proxy"
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
+	"causeway/observe/api"
 )
 
 // gatewayProxyPart supervises and configures the gateway proxy.

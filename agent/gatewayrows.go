@@ -5,10 +5,10 @@ import (
 	"log/slog"
 	"path/filepath"
 
-	"causeway/agent/api"
 	gatewayrows "causeway/agent/internal/gateway/rows"
 	"causeway/clustermesh/table"
-	"causeway/internal/routing/notices"
+	"causeway/lb/routing/notices"
+	"causeway/observe/api"
 )
 
 // gatewayRowsPart is the source of the gateway tables. Whenever rows.Complete

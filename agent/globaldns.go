@@ -9,12 +9,12 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/dnsfeed"
 	"causeway/clustermesh/table"
-	"causeway/internal/globaldns"
 	"causeway/internal/validate"
+	"causeway/lb/globaldns"
 	"causeway/lb/l7"
+	"causeway/observe/api"
 )
 
 // globalDNSPart publishes the cluster's host names, and supervises and feeds the

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/globaldns"
 	"causeway/internal/validate"
+	"causeway/lb/globaldns"
 )
 
 // GlobalDNSConfig configures the authoritative DNS server for host names that

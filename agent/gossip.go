@@ -12,20 +12,20 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/keyring"
 	"causeway/agent/internal/liveness"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
 	"causeway/identity"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // gossipPart connects gossip to the tables. It is a channel for entries, like
@@ -69,7 +69,7 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 		Echo: p.probes.echo.Send, LinkDown: p.probes.linkDown,
 		Deliver: p.deliver, Settled: p.settled, Known: p.known, Changed: p.liveness.SetGossip,
 		OwnView: p.liveness.Row, Shows: p.shows,
-		RingChanged: func(gossip.Ring) { wakeUp(p.ringChanged) }, Dialer: kvstore.NewDialer(),
+		RingChanged: func(gossip.Ring) { wakeUp(p.ringChanged) }, Dialer: etcd.NewDialer(),
 		Refused: p.refusals.AddMessage, Log: p.log.With("from", "gossip"),
 	})
 	if err != nil {
@@ -147,7 +147,7 @@ func (p *gossipPart) publish(pub table.Publication, gone bool) {
 
 // shows reports whether a peer gets an entry from etcd unchanged.
 func (p *gossipPart) shows(export scope.Namespaces, e gossip.Entry) bool {
-	read, key := p.tables.DB.ReadTxn(), kv.Prefix+e.Key
+	read, key := p.tables.DB.ReadTxn(), kvstore.Prefix+e.Key
 	return visibility.ShowsWhole(export, key, e.Value, func(namespace string) bool {
 		local, known := p.tables.LocalNamespace(read, p.self.Cluster, namespace)
 		// A starting agent has its pods before it has listed their Namespaces.
@@ -159,7 +159,7 @@ func (p *gossipPart) shows(export scope.Namespaces, e gossip.Entry) bool {
 // cluster-owned slice.
 func (p *gossipPart) publishNews(n clustermesh.News) {
 	p.member.Publish(gossip.Entry{
-		Node: p.self, Key: strings.TrimPrefix(n.Key, kv.Prefix), Version: n.Version, Withdrawn: n.Withdrawn,
+		Node: p.self, Key: strings.TrimPrefix(n.Key, kvstore.Prefix), Version: n.Version, Withdrawn: n.Withdrawn,
 		Value: n.Value,
 	})
 }
@@ -167,7 +167,7 @@ func (p *gossipPart) publishNews(n clustermesh.News) {
 // entryOf converts a publication to a gossip entry. Only addresses, claims and
 // slices are gossiped.
 func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
-	key := strings.TrimPrefix(p.Key, kv.Prefix)
+	key := strings.TrimPrefix(p.Key, kvstore.Prefix)
 	if kind, _, _ := strings.Cut(key, "/"); (kind != "addresses" && kind != "claims" && kind != "slices") ||
 		p.Value == "" {
 		return e, false
@@ -180,40 +180,40 @@ func entryOf(p table.Publication) (e gossip.Entry, ok bool) {
 func (p *gossipPart) deliver(e gossip.Entry) {
 	if f := p.follower(e.Node.Cluster); f != nil {
 		f.Offer(clustermesh.News{
-			Node: e.Node.Node, Key: kv.Prefix + e.Key, Version: e.Version, Withdrawn: e.Withdrawn, Value: e.Value,
+			Node: e.Node.Node, Key: kvstore.Prefix + e.Key, Version: e.Version, Withdrawn: e.Withdrawn, Value: e.Value,
 		})
 	}
 }
 
 func (p *gossipPart) settled(e gossip.Entry) bool {
-	if key := kv.Prefix + e.Key; e.Node == p.self && lb.OfClusterKey(key) {
+	if key := kvstore.Prefix + e.Key; e.Node == p.self && lb.OfClusterKey(key) {
 		return p.export.exporter == nil || p.export.exporter.Settled(key)
 	}
 	if e.Node == p.self {
 		row, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(),
-			p.tables.Publications.ByKey(kv.Prefix+e.Key))
+			p.tables.Publications.ByKey(kvstore.Prefix+e.Key))
 		if !ok { // Until etcd is back, only gossip has the withdrawal.
 			return p.store.etcd.Status().Connected
 		}
 		return row.Status().Kind == table.Done
 	}
 	f := p.follower(e.Node.Cluster)
-	return f == nil || f.Settled(kv.Prefix+e.Key)
+	return f == nil || f.Settled(kvstore.Prefix+e.Key)
 }
 
 func (p *gossipPart) known(e gossip.Entry) (known, gone bool) {
-	if e.Node == p.self && lb.OfClusterKey(kv.Prefix+e.Key) {
+	if e.Node == p.self && lb.OfClusterKey(kvstore.Prefix+e.Key) {
 		return true, false // only the current exporter may withdraw it
 	}
 	if e.Node == p.self {
-		_, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(), p.tables.Publications.ByKey(kv.Prefix+e.Key))
+		_, _, ok := p.tables.Publications.Get(p.tables.DB.ReadTxn(), p.tables.Publications.ByKey(kvstore.Prefix+e.Key))
 		return ok, !ok
 	}
 	f := p.follower(e.Node.Cluster)
 	if f == nil {
 		return true, false // the cluster is not watched
 	}
-	return f.Known(kv.Prefix+e.Key, e.Version, e.Withdrawn)
+	return f.Known(kvstore.Prefix+e.Key, e.Version, e.Withdrawn)
 }
 
 // sealSecretFile lets an agent that starts without etcd open sealed entries.

@@ -11,12 +11,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/handover"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/internal/cilium"
 	"causeway/k8s"
+	"causeway/observe/api"
 )
 
 // handoverPart applies what "clustermesh migrate mesh" has taken over from Cilium's

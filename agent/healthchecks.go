@@ -4,9 +4,9 @@ import (
 	"context"
 	"log/slog"
 
-	"causeway/agent/api"
-	"causeway/agent/health"
+	"causeway/agent/internal/health"
 	"causeway/clustermesh/table"
+	"causeway/observe/api"
 )
 
 // healthChecksPart responds to load balancers' health checks, as kube-proxy does.

@@ -7,15 +7,15 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/history"
+	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/wallclock"
-	"causeway/agent/proxy"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/k8s"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // historyPart records what changes in the mesh, and tells Kubernetes about failovers.

@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/hostdns"
+	"causeway/agent/host/hostdns"
 	"causeway/clustermesh/table"
 	"causeway/lb/l7"
+	"causeway/observe/api"
 )
 
 // hostDNSName names the server's companion group, cgroup and state directory.

@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"slices"
 
-	"causeway/agent/api"
-	"causeway/agent/hostdns"
+	"causeway/agent/host/hostdns"
 	"causeway/datapath"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

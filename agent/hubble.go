@@ -8,15 +8,15 @@ import (
 	"path/filepath"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/listener"
+	"causeway/agent/internal/proxy"
+	"causeway/agent/internal/server"
 	"causeway/agent/internal/wallclock"
-	"causeway/agent/proxy"
-	"causeway/agent/server"
 	"causeway/clustermesh/peering"
-	"causeway/flow/hubble"
 	"causeway/identity/pki"
 	"causeway/internal/version"
+	"causeway/observe/api"
+	"causeway/observe/hubble"
 )
 
 // noHubbleSocket is the value of hubble.socket that disables the socket.

@@ -6,10 +6,10 @@ import (
 	"log/slog"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // identityInterval is how often this node reconciles its identities with etcd.

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 
 	"causeway/agent/internal/inspectkeys"
-	"causeway/internal/trust/inspection"
-	"causeway/internal/trust/inspection/keyservice"
+	"causeway/policy/inspection"
+	"causeway/policy/inspection/keyservice"
 )
 
 // inspectionPart gets the keys for TLS inspection.

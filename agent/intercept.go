@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/intercept"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

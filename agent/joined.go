@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/observe/api"
 )
 
 // joinedPart tells the administrator of a joined host when to repeat the join.

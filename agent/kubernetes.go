@@ -5,10 +5,10 @@ import (
 	"log/slog"
 	"net/netip"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/internal/version"
 	"causeway/k8s"
+	"causeway/observe/api"
 )
 
 // kubernetesPart is the source of this cluster's Services, if they come from

@@ -13,14 +13,14 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/peers"
-	"causeway/agent/tunnels"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/tunnels"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/k8s"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/tunnel/transit"
 )
 
@@ -83,7 +83,7 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 		Kubernetes: KubernetesConfig{Kubeconfig: file},
 	}
 	log, r := slog.New(slog.DiscardHandler), new(runner)
-	etcd := kvstore.NewMemory()
+	etcd := etcd.NewMemory()
 	store := &storePart{etcd: etcd, channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: etcd})}
 	node := &nodePart{info: identity.Node{
 		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),

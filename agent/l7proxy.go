@@ -14,13 +14,13 @@ import (
 
 	dto "github.com/prometheus/client_model/go"
 
-	"causeway/agent/api"
-	"causeway/agent/proxy"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/proxy"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/lb"
 	"causeway/lb/l7"
+	"causeway/observe/api"
 )
 
 // l7ProxyPart supervises and configures the pods' L7 proxy.

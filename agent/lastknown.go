@@ -6,8 +6,8 @@ import (
 	"log/slog"
 	"path/filepath"
 
-	"causeway/agent/peers"
-	"causeway/internal/journal"
+	"causeway/agent/internal/peers"
+	"causeway/kvstore/journal"
 )
 
 // clusterJournalPrefix and a cluster's name are the name of its journal.

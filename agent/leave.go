@@ -11,14 +11,14 @@ import (
 	"syscall"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/cgroups"
 	"causeway/agent/internal/dnsfeed"
+	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/workloads"
-	"causeway/agent/proxy"
 	"causeway/datapath"
 	"causeway/datapath/bigtcp"
 	"causeway/k8s/cni"
+	"causeway/observe/api"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"
 )

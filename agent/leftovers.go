@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/agent/peers"
+	"causeway/agent/internal/peers"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 )

@@ -4,10 +4,10 @@ import (
 	"context"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/limitations"
 	"causeway/clustermesh/table"
 	"causeway/k8s"
+	"causeway/observe/api"
 )
 
 // limitationsPart reports the limitations of chained mode that apply to this node.

@@ -10,14 +10,14 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"causeway/agent/api"
-	"causeway/agent/health"
+	"causeway/agent/internal/health"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/helmvalues"
 	"causeway/internal/ifaddr"
 	"causeway/internal/ports"
 	"causeway/internal/upgrade"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

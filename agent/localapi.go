@@ -10,8 +10,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"causeway/agent/internal/logtail"
+	"causeway/agent/internal/server"
 	"causeway/agent/internal/wallclock"
-	"causeway/agent/server"
 	"causeway/clustermesh/table"
 	"causeway/internal/version"
 )

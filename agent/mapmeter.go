@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // meterInterval is how soon the heaviest pod is known after a loss. The meter

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/datapath"
+	"causeway/observe/api"
 )
 
 // Limits of the map sizes, in entries.

@@ -4,9 +4,9 @@ import (
 	"context"
 	"net/netip"
 
-	"causeway/agent/api"
-	"causeway/agent/server"
+	"causeway/agent/internal/server"
 	"causeway/clustermesh/table"
+	"causeway/observe/api"
 )
 
 // metricsPart serves the Prometheus endpoint.

@@ -9,12 +9,12 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/native"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 // checkRouting rejects the settings with which no packet could be routed natively.

@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"causeway/agent/internal/external"
-	"causeway/agent/peers"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"

@@ -3,7 +3,7 @@ package agent
 import (
 	"errors"
 
-	"causeway/internal/trust/nodeapi"
+	"causeway/identity/nodeapi"
 	"causeway/internal/validate"
 	"causeway/k8s"
 )

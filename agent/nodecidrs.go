@@ -5,10 +5,10 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/nodecidrs"
+	"causeway/observe/api"
 )
 
 // nodeCIDRsPart reports the nodes to which the controller cannot give a pod CIDR.

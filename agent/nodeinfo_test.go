@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 )
 
 // kubeconfigOf writes a kubeconfig for an API server.

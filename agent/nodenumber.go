@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
 	"causeway/identity"
 )

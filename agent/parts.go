@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/agent/internal/resources"
-	"causeway/agent/reconcile"
-	"causeway/agent/server"
-	"causeway/companion"
+	"causeway/agent/internal/server"
+	"causeway/clustermesh/reconcile"
+	"causeway/internal/companion"
 )
 
 // A part is one feature of the agent. It owns its state, and its dependencies

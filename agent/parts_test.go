@@ -9,7 +9,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 // events records the calls of fake parts.

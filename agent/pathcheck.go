@@ -6,11 +6,11 @@ import (
 	"net/netip"
 	"path/filepath"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/pathcheck"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // pathCheckPart probes the nodes that this node uses, and lets the results

@@ -10,14 +10,14 @@ import (
 	"strconv"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/strays"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/observe/api"
 )
 
 // maxTokenEndpoints is the number of nodes listed in a token, so that it stays
@@ -158,7 +158,7 @@ func (p *peeringPart) administer(ctx context.Context, authority *pki.Authority) 
 		return nil, err
 	}
 	root.Log, root.Dial = p.log, p.store.dialer()
-	access, err := kvstore.OpenAccess(ctx, root)
+	access, err := etcd.OpenAccess(ctx, root)
 	if err != nil {
 		return nil, fmt.Errorf("users of the local etcd: %w", err)
 	}

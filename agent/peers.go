@@ -5,10 +5,10 @@ import (
 	"log/slog"
 	"net/netip"
 
-	"causeway/agent/api"
+	"causeway/agent/internal/peers"
 	"causeway/agent/internal/wallclock"
-	"causeway/agent/peers"
 	"causeway/clustermesh/table"
+	"causeway/observe/api"
 	"causeway/tunnel/transit"
 )
 

@@ -5,13 +5,13 @@ import (
 	"log/slog"
 	"path/filepath"
 
-	"causeway/agent/api"
-	"causeway/agent/hostdns"
-	"causeway/agent/pods"
+	"causeway/agent/host/hostdns"
+	"causeway/agent/internal/pods"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // podsPart is the source of this node's pods.

@@ -11,15 +11,15 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/agent/api"
+	"causeway/agent/internal/policies"
+	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/wallclock"
-	"causeway/agent/policies"
-	"causeway/agent/proxy"
 	"causeway/clustermesh/peering"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/identity/nodeapi"
 	"causeway/internal/ports"
-	"causeway/internal/trust/nodeapi"
+	"causeway/observe/api"
 )
 
 // policiesPart enforces network policies.

@@ -8,12 +8,12 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/links"
-	"causeway/agent/peers"
+	"causeway/agent/internal/links"
+	"causeway/agent/internal/peers"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -3,7 +3,7 @@ package agent
 import (
 	"context"
 
-	"causeway/agent/peers"
+	"causeway/agent/internal/peers"
 )
 
 // prunePart determines when a cluster's state from the previous run is stale, and

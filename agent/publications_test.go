@@ -9,14 +9,14 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/reconcile"
 	"causeway/clustermesh"
+	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore"
-	"causeway/testbed/bubble"
+	"causeway/kvstore/etcd"
 )
 
 func TestABacklogOfPublicationsIsWrittenSoonAfterAnOutage(t *testing.T) {
@@ -25,14 +25,14 @@ func TestABacklogOfPublicationsIsWrittenSoonAfterAnOutage(t *testing.T) {
 
 func testBacklog(t *testing.T) {
 	const backlog = 500
-	tables, store := tabletest.New(t), kvstore.NewMemory()
+	tables, store := tabletest.New(t), etcd.NewMemory()
 	node := identity.Node{
 		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
 		Instance: "instance-0123456789", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")},
 		Incarnation: 1,
 	}
 	store.Disconnect()
-	publisher := &clustermesh.Publisher{Store: kvstore.Waiting{Memory: store}, Node: node}
+	publisher := &clustermesh.Publisher{Store: etcd.Waiting{Memory: store}, Node: node}
 	r := reconcile.New("publications", tables, tables.Publications, publisher,
 		func(identity.ClusterID) bool { return true }, slog.New(slog.DiscardHandler))
 	publications := []table.Publication{
@@ -40,7 +40,7 @@ func testBacklog(t *testing.T) {
 		{Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(node)), Leased: true},
 	}
 	for i := range backlog {
-		key := fmt.Sprintf("%saddresses/east/10.1.%d.%d", kv.Prefix, i/250, i%250)
+		key := fmt.Sprintf("%saddresses/east/10.1.%d.%d", kvstore.Prefix, i/250, i%250)
 		publications = append(publications, table.Publication{Key: key, Value: "x", Leased: true})
 	}
 	tabletest.Put(t, tables, tables.Publications, publications...)

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/peering"
 	"causeway/datapath/ciliummaps"
 	"causeway/identity"

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"net/netip"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/realips"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -9,15 +9,15 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
+	"causeway/agent/internal/services"
+	"causeway/agent/internal/tunnels"
 	"causeway/agent/internal/vacate"
-	"causeway/agent/reconcile"
-	"causeway/agent/services"
-	"causeway/agent/tunnels"
 	"causeway/clustermesh"
+	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // reconcilersPart applies the tables to the kernel and to etcd.

@@ -6,10 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity/pki"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 // renewalPart renews this node's etcd credential, and migrates the node away from

@@ -7,10 +7,10 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/resets"
 	"causeway/clustermesh/table"
 	"causeway/lb/l7/state"
+	"causeway/observe/api"
 )
 
 // resetsPart resets the connections to dead nodes' backends, and to the standbys of

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/observe/api"
 )
 
 // resourceInterval is how often resources are read while nobody asks for them.

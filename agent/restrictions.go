@@ -4,9 +4,9 @@ import (
 	"context"
 	"log/slog"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/gateway/restricted"
 	"causeway/clustermesh/table"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -3,7 +3,7 @@ package agent
 import (
 	"context"
 
-	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity"
 )
 

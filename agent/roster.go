@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh"
 )
 

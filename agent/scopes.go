@@ -4,13 +4,13 @@ import (
 	"context"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/exports"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/visibility"
 	"causeway/identity"
 	"causeway/k8s"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // visibleTimeout limits the listing of what a peer can see.

@@ -7,8 +7,8 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/agent/internal/services"
 	"causeway/agent/internal/vacate"
-	"causeway/agent/services"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/cilium"

@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -9,27 +9,27 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/pods"
+	"causeway/agent/internal/server"
+	"causeway/agent/internal/services"
+	"causeway/agent/internal/tunnels"
 	"causeway/agent/internal/wallclock"
-	"causeway/agent/peers"
-	"causeway/agent/pods"
-	"causeway/agent/reconcile"
-	"causeway/agent/server"
-	"causeway/agent/services"
-	"causeway/agent/tunnels"
 	"causeway/clustermesh"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
+	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/dev/history"
-	"causeway/internal/kv"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/testbed/sim/history"
 	"causeway/tunnel/transit"
 )
 
@@ -46,7 +46,7 @@ type simAgent struct {
 	started     chan struct{}
 	ended       chan error
 	podsChanged chan struct{}
-	etcd        *kvstore.Memory
+	etcd        *etcd.Memory
 	client      *api.Client
 	// listed has the backends that were last copied from the API server.
 	listed map[string]lb.Backend
@@ -260,7 +260,7 @@ func (a *simAgent) startPeering(_ context.Context, r *runner) error {
 	cfg.Forgotten = func(context.Context, string) error { return nil }
 	cfg.Administer = func(context.Context, *pki.Authority) (peering.Administrator, error) {
 		if !a.etcd.Status().Connected {
-			return nil, kv.ErrUnavailable
+			return nil, kvstore.ErrUnavailable
 		}
 		return etcd, nil
 	}
@@ -309,7 +309,7 @@ func (a *simAgent) startPeers(ctx context.Context, r *runner) error {
 	cfg.Interfaces = nil
 	cfg.Guard = nil
 	cfg.SetScopes = nil
-	cfg.OpenStore = func(c *peers.Channel) kv.Store {
+	cfg.OpenStore = func(c *peers.Channel) kvstore.Store {
 		etcd := a.machine.world.etcds[c.Cluster]
 		return &simPeerStore{Memory: etcd.client(a.machine), etcd: etcd, user: func() string { return new(c.Peer()).OwnUser() }}
 	}

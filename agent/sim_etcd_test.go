@@ -15,9 +15,9 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // simEtcd is a cluster's etcd with its users. It implements peering.Administrator.
@@ -27,19 +27,19 @@ type simEtcd struct {
 	address netip.AddrPort
 	ca      *pki.Authority
 	// root is never disconnected.
-	root     *kvstore.Memory
+	root     *etcd.Memory
 	listener net.Listener
 
 	mu   sync.Mutex
 	down bool
 	// clients has the machine of each client, which is nil for the controller.
-	clients map[*kvstore.Memory]*simMachine
+	clients map[*etcd.Memory]*simMachine
 	users   map[string]string
 	// readers are woken when the users change.
 	readers map[chan struct{}]bool
 	ring    gossip.Ring
 
-	snapshot      *kvstore.MemorySnapshot
+	snapshot      *etcd.MemorySnapshot
 	snapshotUsers map[string]string
 }
 
@@ -47,8 +47,8 @@ func newSimEtcd(w *simWorld, cluster string, ip netip.Addr) *simEtcd {
 	ca, err := pki.NewAuthority(cluster, time.Now())
 	w.must(err)
 	e := &simEtcd{
-		world: w, cluster: cluster, address: netip.AddrPortFrom(ip, 2379), ca: ca, root: kvstore.NewMemory(),
-		clients: map[*kvstore.Memory]*simMachine{}, users: map[string]string{}, readers: map[chan struct{}]bool{},
+		world: w, cluster: cluster, address: netip.AddrPortFrom(ip, 2379), ca: ca, root: etcd.NewMemory(),
+		clients: map[*etcd.Memory]*simMachine{}, users: map[string]string{}, readers: map[chan struct{}]bool{},
 		ring: gossip.Ring{At: 1, Keys: [][]byte{bytes.Repeat([]byte{1}, 32)}},
 	}
 	w.must(peering.StoreAuthority(w.ctx, e.root, ca))
@@ -84,7 +84,7 @@ func (e *simEtcd) close() {
 	}
 }
 
-func (e *simEtcd) client(m *simMachine) *kvstore.Memory {
+func (e *simEtcd) client(m *simMachine) *etcd.Memory {
 	client := e.root.Client()
 	e.mu.Lock()
 	e.clients[client] = m
@@ -99,7 +99,7 @@ func (e *simEtcd) updateClients() {
 	defer e.mu.Unlock()
 	for client, m := range e.clients {
 		switch {
-		case client.Status().LastError == kv.ErrClosed.Error():
+		case client.Status().LastError == kvstore.ErrClosed.Error():
 			delete(e.clients, client)
 		case e.down || (m != nil && m.cut.Load()):
 			client.Disconnect()
@@ -183,7 +183,7 @@ func (e *simEtcd) adoptRing(_ context.Context, keys [][]byte) error {
 }
 
 // selection returns what a peer's user may read. ok is false if that is nothing.
-func (e *simEtcd) selection(user string) (s kvstore.Selection, ok bool) {
+func (e *simEtcd) selection(user string) (s etcd.Selection, ok bool) {
 	e.mu.Lock()
 	prefix, known := e.users[user]
 	e.mu.Unlock()
@@ -195,18 +195,18 @@ func (e *simEtcd) selection(user string) (s kvstore.Selection, ok bool) {
 		inputs = append(inputs, entry.Value)
 	}
 	s = filter.Compile(user, inputs)
-	return s, known && (prefix == kv.Prefix || !s.Provisional)
+	return s, known && (prefix == kvstore.Prefix || !s.Provisional)
 }
 
 // simPeerStore is a peer's client, which needs a user and is subject to the read filter.
 type simPeerStore struct {
-	*kvstore.Memory
+	*etcd.Memory
 	etcd *simEtcd
 	user func() string
 }
 
-func (s *simPeerStore) Watch(ctx context.Context, prefix string) <-chan kv.Batch {
-	out := make(chan kv.Batch)
+func (s *simPeerStore) Watch(ctx context.Context, prefix string) <-chan kvstore.Batch {
+	out := make(chan kvstore.Batch)
 	go func() {
 		defer close(out)
 		s.filter(ctx, prefix, out)
@@ -214,7 +214,7 @@ func (s *simPeerStore) Watch(ctx context.Context, prefix string) <-chan kv.Batch
 	return out
 }
 
-func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kv.Batch) {
+func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kvstore.Batch) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	users := make(chan struct{}, 1)
@@ -222,10 +222,10 @@ func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kv.
 	defer s.etcd.changeUsers(func() { delete(s.etcd.readers, users) })
 
 	data, records := s.Memory.Watch(ctx, prefix), s.Memory.Watch(ctx, peering.PeersPrefix)
-	view := simView{stored: map[string]kv.Entry{}, shown: map[string][]byte{}}
-	var selection kvstore.Selection
+	view := simView{stored: map[string]kvstore.Entry{}, shown: map[string][]byte{}}
+	var selection etcd.Selection
 	for allowed := false; ; {
-		var batch kv.Batch
+		var batch kvstore.Batch
 		open := true
 		select {
 		case batch, open = <-data:
@@ -243,7 +243,7 @@ func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kv.
 			view.relist = view.relist || !allowed || selection.ID != before
 		}
 		if !allowed {
-			s.Fail(kv.ErrDenied)
+			s.Fail(kvstore.ErrDenied)
 			continue
 		}
 		s.Fail(nil)
@@ -262,24 +262,24 @@ func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kv.
 
 // simView turns etcd's entries into those that a peer's watch delivers.
 type simView struct {
-	stored   map[string]kv.Entry
+	stored   map[string]kvstore.Entry
 	shown    map[string][]byte
 	revision int64
 	relist   bool
 }
 
-func (v *simView) store(batch kv.Batch) {
+func (v *simView) store(batch kvstore.Batch) {
 	v.revision = batch.Revision
 	v.relist = v.relist || batch.Listed
 	for _, e := range batch.Events {
 		delete(v.stored, e.Key)
-		if e.Kind == kv.EventPut {
+		if e.Kind == kvstore.EventPut {
 			v.stored[e.Key] = e.Entry
 		}
 	}
 }
 
-func (v *simView) show(events []kv.Event, s kvstore.Selection) kv.Batch {
+func (v *simView) show(events []kvstore.Event, s etcd.Selection) kvstore.Batch {
 	keys := map[string]bool{}
 	for _, e := range events {
 		keys[e.Key] = true
@@ -290,7 +290,7 @@ func (v *simView) show(events []kv.Event, s kvstore.Selection) kv.Batch {
 		}
 	}
 
-	var deleted, put []kv.Event
+	var deleted, put []kvstore.Event
 	for _, key := range slices.Sorted(maps.Keys(keys)) {
 		entry, visible := v.stored[key]
 		if visible && s.Admit != nil {
@@ -300,14 +300,14 @@ func (v *simView) show(events []kv.Event, s kvstore.Selection) kv.Batch {
 		switch before, had := v.shown[key]; {
 		case visible && (!had || !bytes.Equal(before, entry.Value)):
 			v.shown[key] = entry.Value
-			put = append(put, kv.Event{Kind: kv.EventPut, Entry: entry})
+			put = append(put, kvstore.Event{Kind: kvstore.EventPut, Entry: entry})
 		case !visible && had:
 			delete(v.shown, key)
-			deleted = append(deleted, kv.Event{Kind: kv.EventDelete, Key: key, Revision: v.revision})
+			deleted = append(deleted, kvstore.Event{Kind: kvstore.EventDelete, Key: key, Revision: v.revision})
 		}
 	}
 
-	batch := kv.Batch{Events: append(deleted, put...), Listed: v.relist, Revision: v.revision}
+	batch := kvstore.Batch{Events: append(deleted, put...), Listed: v.relist, Revision: v.revision}
 	v.relist = false
 	return batch
 }

@@ -10,9 +10,9 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/dev/history"
 	"causeway/lb"
 	"causeway/policy"
+	"causeway/testbed/sim/history"
 )
 
 // simKernel stands in for the BPF maps. Like them, it outlives an agent but not a reboot.

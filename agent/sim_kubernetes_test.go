@@ -15,20 +15,20 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/agent/api"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
-	"causeway/gateway"
 	"causeway/identity"
-	"causeway/internal/dev/history"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
-	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
 	"causeway/k8s"
 	kubeobjects "causeway/k8s/objects"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
+	"causeway/lb/routing/publish"
+	"causeway/observe/api"
+	"causeway/testbed/sim/history"
 )
 
 // simAPIServer stands in for Kubernetes. It never fails, and takes its objects through
@@ -188,7 +188,7 @@ func (s *simAPIServer) applyObjects(file io.Reader) error {
 }
 
 // runController publishes the gateway rows.
-func (s *simAPIServer) runController(ctx context.Context, etcd kv.Store, log *slog.Logger) {
+func (s *simAPIServer) runController(ctx context.Context, etcd kvstore.Store, log *slog.Logger) {
 	_ = publish.Lead(ctx, etcd, publish.Config{Holder: "controller", Log: log}, func(ctx context.Context, term *publish.Term) error {
 		translator := gateway.New(gateway.Config{Namespace: "causeway-system"})
 		var known map[routing.ID]gateway.Object

@@ -11,8 +11,8 @@ import (
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/dev/history"
 	"causeway/policy"
+	"causeway/testbed/sim/history"
 )
 
 // simMachine is what a node has besides its agent: a disk, a kernel and a container runtime.

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/agent/reconcile"
+	"causeway/clustermesh/reconcile"
 	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/lb"

@@ -12,8 +12,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/dev/history"
 	"causeway/internal/wait"
+	"causeway/testbed/sim/history"
 )
 
 // simRuntime is a node's container runtime, with the worst IPAM that another plugin may

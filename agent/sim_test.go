@@ -12,9 +12,9 @@ import (
 
 	"pgregory.net/rapid"
 
-	"causeway/internal/dev/history"
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/testbed/sim/history"
 )
 
 // The simulation runs the agent's control plane in fake time: three clusters of one or two nodes,

@@ -7,8 +7,8 @@ import (
 	"sync"
 
 	"causeway/identity"
-	"causeway/internal/dev/history"
 	"causeway/lb"
+	"causeway/testbed/sim/history"
 )
 
 // simTraffic follows connections through the maps of all nodes, as the BPF programs do.

@@ -14,12 +14,12 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/agent/api"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/identity"
-	"causeway/internal/dev/history"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
+	"causeway/observe/api"
+	"causeway/testbed/sim/history"
 )
 
 // simDisks has each node's state directory, a small tmpfs that can really fill up.

@@ -10,9 +10,9 @@ import (
 	"syscall"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 // stateDirInterval is how often the state directory is tested, and stateDirRetry

@@ -9,12 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/agent/peers"
-	"causeway/agent/proxy"
+	"causeway/agent/internal/peers"
+	"causeway/agent/internal/proxy"
 	"causeway/clustermesh"
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // storePart is the client of the local etcd, which need not be reachable yet. It
@@ -24,7 +24,7 @@ type storePart struct {
 	log    *slog.Logger
 	roster *clustermesh.Roster
 
-	etcd     kv.Store
+	etcd     kvstore.Store
 	channels *peers.Channels
 	// listed is closed when the tables have the local etcd's first listing, or its
 	// last known entries.
@@ -43,7 +43,7 @@ func (p *storePart) Start(ctx context.Context, r *runner) error {
 	if err := p.setupResolver(); err != nil {
 		return err
 	}
-	etcd, err := kvstore.Dial(ctx, kvstore.Config{
+	etcd, err := etcd.Dial(ctx, etcd.Config{
 		Endpoints: k.Endpoints, Spare: p.slots, CAFile: k.CAFile, CertFile: k.CertFile, KeyFile: k.KeyFile,
 		Log: p.log.With("store", name), Dial: p.dialer(),
 		Inspect: true, Nodes: p.roster.Nodes,
@@ -57,7 +57,7 @@ func (p *storePart) Start(ctx context.Context, r *runner) error {
 }
 
 // watch makes etcd the local cluster's channel.
-func (p *storePart) watch(etcd kv.Store, r *runner) {
+func (p *storePart) watch(etcd kvstore.Store, r *runner) {
 	p.etcd = etcd
 	p.channels = peers.NewChannels(&peers.Channel{Cluster: p.cfg.Cluster.Name, ID: p.cfg.Cluster.ID, Local: true, Store: etcd})
 	p.listed = make(chan struct{})

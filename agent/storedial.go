@@ -15,10 +15,10 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // podName parses the DNS name of a headless Service's pod,
@@ -122,7 +122,7 @@ func (p *storePart) tryCert(ctx context.Context, pair pki.Pair) error {
 	}
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(ca)
-	store, err := kvstore.Dial(ctx, kvstore.Config{
+	store, err := etcd.Dial(ctx, etcd.Config{
 		Endpoints: slices.Clone(p.cfg.KVStore.Endpoints), Spare: p.slots, Dial: p.dialer(),
 		TLS: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12},
 	})
@@ -131,7 +131,7 @@ func (p *storePart) tryCert(ctx context.Context, pair pki.Pair) error {
 	}
 	defer store.Close()
 	_, err = store.Get(ctx, identity.ClusterKey)
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return nil
 	}
 	return err

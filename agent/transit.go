@@ -10,8 +10,8 @@ import (
 	"slices"
 	"time"
 
-	"causeway/companion"
 	"causeway/identity"
+	"causeway/internal/companion"
 	"causeway/lb/l7"
 	"causeway/tunnel/transit"
 )

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/services"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/identity"

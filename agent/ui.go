@@ -7,12 +7,12 @@ import (
 	"net"
 	"net/netip"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/listener"
 	"causeway/agent/internal/wallclock"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
 	"causeway/internal/connlimit"
+	"causeway/observe/api"
 )
 
 // maxUIConnections leaves room for the 256 flow queries that a node admits.

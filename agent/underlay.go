@@ -9,7 +9,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/tunnels"
+	"causeway/agent/internal/tunnels"
 	"causeway/datapath"
 	"causeway/tunnel"
 	"causeway/tunnel/transit"

@@ -5,8 +5,8 @@ import (
 	"log/slog"
 	"net/http"
 
-	"causeway/agent/api"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 // uninstallPart tells the peers that this node is about to lose its tunnel. They cannot tell that

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"log/slog"
 
-	"causeway/agent/api"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

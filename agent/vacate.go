@@ -5,13 +5,13 @@ import (
 	"log/slog"
 	"slices"
 
-	"causeway/agent/api"
+	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/vacate"
-	"causeway/agent/proxy"
-	"causeway/agent/reconcile"
+	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // vacatePart keeps an IP from passing to another pod while this node may still balance

@@ -12,13 +12,13 @@ import (
 	"path/filepath"
 	"strings"
 
-	"causeway/agent/api"
+	"causeway/agent/internal/statefile"
 	"causeway/agent/internal/workloads"
-	"causeway/agent/statefile"
 	"causeway/clustermesh/table"
-	"causeway/internal/kv"
-	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/svid"
+	"causeway/identity/nodeapi"
+	"causeway/identity/spiffe/svid"
+	"causeway/kvstore"
+	"causeway/observe/api"
 )
 
 // svidDirSuffix names the directory of saved SVIDs after the agent's socket. That
@@ -111,8 +111,8 @@ func (p *workloadIdentityPart) setupIssuer(cfg *workloads.Config, r *runner) err
 	return p.startFederation(issuer, r)
 }
 
-func (p *workloadIdentityPart) peerStores() map[string]kv.Store {
-	stores := map[string]kv.Store{}
+func (p *workloadIdentityPart) peerStores() map[string]kvstore.Store {
+	stores := map[string]kvstore.Store{}
 	for _, c := range p.store.channels.OfPeers() {
 		stores[c.Cluster] = c.Store
 	}

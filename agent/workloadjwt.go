@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 )
 
 // jwtConfig returns the settings of this agent's own issuer, without a store.

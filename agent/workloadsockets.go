@@ -12,7 +12,7 @@ import (
 	"sync"
 
 	"causeway/agent/internal/workloads"
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 )
 
 // volumesDirSuffix names the directory that lists volumes, like svidDirSuffix.

@@ -4,8 +4,8 @@ import (
 	"context"
 	"net"
 
+	"causeway/agent/internal/proxy"
 	"causeway/agent/internal/wallclock"
-	"causeway/agent/proxy"
 	"causeway/clustermesh/table"
 )
 

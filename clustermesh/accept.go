@@ -15,9 +15,9 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/globaldns"
 	"causeway/policy"
 )
 
@@ -59,7 +59,7 @@ func (f *Follower) put(txn statedb.WriteTxn, key string, value []byte) {
 
 // accept writes an entry's rows if the channel may publish it.
 func (f *Follower) accept(txn statedb.WriteTxn, key string, value []byte) error {
-	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
+	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kvstore.Prefix), "/")
 	switch kind {
 	case "cluster":
 		return f.acceptCluster(txn, key, value)
@@ -120,7 +120,7 @@ func (f *Follower) acceptMarker(txn statedb.WriteTxn, key string, value []byte) 
 // isReservation reports whether a key only reserves a node's number or a cluster
 // IP. It has no rows, and its owner may reserve another one after etcd has lost it.
 func isReservation(key string) bool {
-	return strings.HasPrefix(key, kv.Prefix+"numbers/") || strings.HasPrefix(key, kv.Prefix+"clusterips/")
+	return strings.HasPrefix(key, kvstore.Prefix+"numbers/") || strings.HasPrefix(key, kvstore.Prefix+"clusterips/")
 }
 
 func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte) error {

@@ -7,8 +7,8 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 // No exporter can be elected without etcd. If the elected one is gone too, the
@@ -24,7 +24,7 @@ const (
 )
 
 // storeIsDown is false for a node that etcd rejects, since others can still use it.
-func storeIsDown(store kv.Store) bool {
+func storeIsDown(store kvstore.Store) bool {
 	s := store.Status()
 	return !s.Connected && !s.Denied
 }

@@ -8,15 +8,15 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/journal"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore"
+	"causeway/kvstore/journal"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 // candidate starts an agent with two slices. Gossip reports *started as the other
 // agents' incarnation.
-func candidate(t *testing.T, node string, store kv.Store, started *atomic.Uint64) *kube {
+func candidate(t *testing.T, node string, store kvstore.Store, started *atomic.Uint64) *kube {
 	k := newKube(t, node, store)
 	k.exporter.Incarnation = func(string) uint64 { return started.Load() }
 	k.apply(shop(true, true), shopPod(1, 5, "shop-a"), shopPod(1, 6, "shop-b"))

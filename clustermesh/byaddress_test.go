@@ -11,7 +11,7 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
 )
 
@@ -24,7 +24,7 @@ func inVPC(name string, id identity.ClusterID, pods ...string) identity.ClusterI
 	})
 }
 
-func wroteInfo(info identity.ClusterInfo) kv.Event {
+func wroteInfo(info identity.ClusterInfo) kvstore.Event {
 	return putEvent(identity.ClusterKey, identity.EncodeCluster(info))
 }
 
@@ -43,7 +43,7 @@ func claimOf(ip, owner string, claimed uint64) identity.Address {
 
 func keyOf(a identity.Address) string { return identity.ClaimKey("west", a.Node, a.Prefix.Addr()) }
 
-func wroteClaim(a identity.Address) kv.Event {
+func wroteClaim(a identity.Address) kvstore.Event {
 	return putEvent(keyOf(a), identity.EncodeAddress(a))
 }
 
@@ -83,7 +83,7 @@ func (m *mesh) ownerOf(ip string) string {
 func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 	for seed := range uint64(300) {
 		random, m := rand.New(rand.NewPCG(seed, 1)), sharedVPC(t)
-		var stored []kv.Event
+		var stored []kvstore.Event
 		var gossiped []News
 		held := map[string]identity.Address{}
 		for step := uint64(1); step <= 12; step++ {
@@ -172,20 +172,20 @@ func TestPeerCannotCaptureAVPCAddress(t *testing.T) {
 	atDatabase := numbered(2)
 	atDatabase.Address = netip.MustParseAddr(database)
 	service := tabletest.Shop("west", 2, database)
-	rest := []kv.Event{
+	rest := []kvstore.Event{
 		putEvent(lb.ServiceKey("west", service.Name), lb.EncodeService(service)),
 		sliceEvent(westSlice(1, "10.0.0.98@node1")),
 	}
-	byAddress := append([]kv.Event{
+	byAddress := append([]kvstore.Event{
 		nodeEvent(numbered(1)), nodeEvent(atDatabase), wroteClaim(claimOf(database, "node1", 1)),
 	}, rest...)
-	withCIDRs := append([]kv.Event{
+	withCIDRs := append([]kvstore.Event{
 		nodeEvent(node("node1", "10.9.0.99", "10.0.0.0/24")),
 		addressEvent(address(database, "node1", identity.Compose(2, 300))),
 	}, rest...)
 	for name, c := range map[string]struct {
 		self, peer identity.ClusterInfo
-		entries    []kv.Event
+		entries    []kvstore.Event
 	}{
 		"both routed by address": {inVPC("east", 1, "10.0.0.0/16"), inVPC("west", 2, "10.0.0.0/16"), byAddress},
 		"only the peer":          {east, inVPC("west", 2, "10.0.0.0/16"), byAddress},
@@ -259,7 +259,7 @@ func TestAddressMovesBetweenAPodAndANode(t *testing.T) {
 	})
 	claim := claimOf("10.0.0.12", "node1", 1)
 	for _, step := range []struct {
-		event kv.Event
+		event kvstore.Event
 		want  string
 	}{
 		{wroteInfo(west), ""},

@@ -5,12 +5,12 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // change is a batch's net effect on one key.
 type change struct {
-	kv.Event
+	kvstore.Event
 	// renewed is true if a node's entry was deleted and then written again.
 	renewed bool
 	// skipped is the last value that the batch wrote to such an entry, if it then
@@ -21,7 +21,7 @@ type change struct {
 }
 
 // changesOf yields a batch's changes in dependency order.
-func changesOf(batch kv.Batch) iter.Seq[change] {
+func changesOf(batch kvstore.Batch) iter.Seq[change] {
 	if batch.Listed {
 		return listedChanges(batch.Events)
 	}
@@ -30,13 +30,13 @@ func changesOf(batch kv.Batch) iter.Seq[change] {
 
 // coalesce returns the last event of each key, in dependency order: the cluster,
 // its nodes, then the rest.
-func coalesce(events []kv.Event) []change {
+func coalesce(events []kvstore.Event) []change {
 	last := make(map[string]int, len(events))
 	deleted, written := map[string]bool{}, map[string][]byte{}
 	for i, ev := range events {
-		if ev.Kind == kv.EventDelete {
+		if ev.Kind == kvstore.EventDelete {
 			deleted[ev.Key] = true
-			if before, ok := last[ev.Key]; ok && isVersioned(ev.Key) && events[before].Kind == kv.EventPut {
+			if before, ok := last[ev.Key]; ok && isVersioned(ev.Key) && events[before].Kind == kvstore.EventPut {
 				written[ev.Key] = events[before].Value
 			}
 		} else {
@@ -58,14 +58,14 @@ func coalesce(events []kv.Event) []change {
 
 // isVersioned reports whether key is of a kind that has versioned entries.
 func isVersioned(key string) bool {
-	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
+	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kvstore.Prefix), "/")
 	return kind == "nodes" || kind == "addresses" || kind == "claims" || kind == "slices"
 }
 
 // rank orders puts before deletions. Puts are in dependency order, and
 // deletions in reverse.
-func rank(ev kv.Event) int {
-	if ev.Kind == kv.EventDelete {
+func rank(ev kvstore.Event) int {
+	if ev.Kind == kvstore.EventDelete {
 		return 20 - rankKey(ev.Key)
 	}
 	return rankKey(ev.Key)
@@ -78,7 +78,7 @@ var kindRanks = map[string]int{
 
 // rankKey ranks a key after the keys that it depends on.
 func rankKey(key string) int {
-	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/")
+	kind, _, _ := strings.Cut(strings.TrimPrefix(key, kvstore.Prefix), "/")
 	r, ok := kindRanks[kind]
 	if !ok {
 		return 8

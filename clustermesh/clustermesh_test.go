@@ -16,11 +16,11 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 // waitTimeout is the timeout of every wait. Reaching it fails the test.
@@ -29,7 +29,7 @@ const waitTimeout = 10 * time.Second
 // mesh is an agent's view of a peer cluster "west" (ID 2), seen from "east" (ID 1).
 type mesh struct {
 	t        *testing.T
-	west     *kvstore.Memory
+	west     *etcd.Memory
 	tables   *table.Tables
 	refusals *table.Refusals
 	follower *Follower
@@ -37,7 +37,7 @@ type mesh struct {
 
 func newMesh(t *testing.T, change ...func(*FollowerConfig)) *mesh {
 	t.Helper()
-	m := &mesh{t: t, west: kvstore.NewMemory(), refusals: table.NewRefusals()}
+	m := &mesh{t: t, west: etcd.NewMemory(), refusals: table.NewRefusals()}
 	var err error
 	if m.tables, err = table.NewTables(); err != nil {
 		t.Fatal(err)
@@ -234,13 +234,13 @@ func TestRefusals(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			m := newMesh(t)
 			good(m)
-			m.put(kv.Prefix+test.key, test.value)
+			m.put(kvstore.Prefix+test.key, test.value)
 			m.refused(test.key, test.reason)
 			m.putAddress(address("10.2.1.77", "node1", identity.Compose(2, 301)))
 			m.until("nothing else is disturbed", func(txn statedb.ReadTxn) bool {
 				return m.hasAddress(txn, "10.2.1.77")
 			})
-			if err := m.west.Delete(context.Background(), kv.Prefix+test.key); err != nil {
+			if err := m.west.Delete(context.Background(), kvstore.Prefix+test.key); err != nil {
 				t.Fatal(err)
 			}
 			m.until("what is gone is no longer shown as refused", func(statedb.ReadTxn) bool {

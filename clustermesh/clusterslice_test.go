@@ -12,10 +12,10 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
+	"causeway/kvstore"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 // westSlice returns a slice owned by cluster west. Backends are given as
@@ -34,9 +34,9 @@ func westSlice(sequence uint64, backends ...string) lb.Slice {
 }
 
 // shopA is the key of that slice.
-const shopA = kv.Prefix + "slices/west/web/shop/_shop-a"
+const shopA = kvstore.Prefix + "slices/west/web/shop/_shop-a"
 
-func sliceEvent(s lb.Slice) kv.Event { return putEvent(s.Key(), lb.EncodeSlice(s)) }
+func sliceEvent(s lb.Slice) kvstore.Event { return putEvent(s.Key(), lb.EncodeSlice(s)) }
 
 // backends returns the shop's backends as ADDRESS@NODE.
 func (m *mesh) backends() []string {
@@ -200,7 +200,7 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	m.follower = NewFollower(FollowerConfig{
 		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "west", Node: "node1"}, Tables: m.tables,
 		Refusals: m.refusals, Claims: m.follower.Claims, Log: slog.New(slog.DiscardHandler),
-		Exported: func(b kv.Batch) {
+		Exported: func(b kvstore.Batch) {
 			for _, ev := range b.Events {
 				told = append(told, ev.Key)
 			}

@@ -11,12 +11,12 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // Election keys, which only the cluster's own agents can read.
 const (
-	electionPrefix = kv.PrivatePrefix + "exporter/"
+	electionPrefix = kvstore.PrivatePrefix + "exporter/"
 	// leaderKey names the agent that publishes the cluster's services. It
 	// exists as long as that agent keeps its lease.
 	leaderKey = electionPrefix + "leader"
@@ -40,7 +40,7 @@ const (
 )
 
 // errElectionEnded means that the store was closed.
-var errElectionEnded = fmt.Errorf("watch the exporter election: %w", kv.ErrClosed)
+var errElectionEnded = fmt.Errorf("watch the exporter election: %w", kvstore.ErrClosed)
 
 // leadership is the value of leaderKey, and of termKey.
 type leadership struct {
@@ -66,7 +66,7 @@ func (l leadership) encode() []byte {
 
 // decodeLeadership decodes a leadership. An undecodable value yields one
 // without a node, so that no agent waits for it.
-func decodeLeadership(e kv.Entry) leadership {
+func decodeLeadership(e kvstore.Entry) leadership {
 	l := leadership{}
 	if err := codec.Unmarshal(e.Value, &l); err != nil {
 		l = leadership{}
@@ -84,11 +84,11 @@ type election struct {
 }
 
 // apply applies watch events for the election keys.
-func (e *election) apply(batch kv.Batch) {
+func (e *election) apply(batch kvstore.Batch) {
 	e.known = e.known || batch.Listed
 	for _, ev := range batch.Events {
 		l := leadership{}
-		if ev.Kind == kv.EventPut {
+		if ev.Kind == kvstore.EventPut {
 			l = decodeLeadership(ev.Entry)
 			e.term = max(e.term, l.Term)
 		}
@@ -209,7 +209,7 @@ func (e *Exporter) updateLeaderState() {
 
 // campaign tries to become the leader, with a term higher than all earlier
 // ones.
-func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, err error) {
+func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint64, err error) {
 	if err := available(e.Store); err != nil {
 		return nil, 0, err
 	}
@@ -217,15 +217,15 @@ func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, er
 		return nil, 0, err
 	}
 	if old := e.election.leader; old.revision != 0 {
-		err := e.Store.Txn(ctx, []kv.Condition{{Key: leaderKey, Revision: old.revision}},
-			[]kv.Op{{Kind: kv.OpDelete, Key: leaderKey}})
+		err := e.Store.Txn(ctx, []kvstore.Condition{{Key: leaderKey, Revision: old.revision}},
+			[]kvstore.Op{{Kind: kvstore.OpDelete, Key: leaderKey}})
 		if err != nil {
 			return nil, 0, err
 		}
 		e.Log.Info("the previous service exporter is unavailable", "node", old.Node)
 	}
 	last, err := e.Store.Get(ctx, termKey)
-	if err != nil && !errors.Is(err, kv.ErrNotFound) {
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return nil, 0, err
 	}
 	now := time.Now()
@@ -237,10 +237,10 @@ func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, er
 		return nil, 0, err
 	}
 	l.revision = held.Revision
-	err = e.Store.Txn(ctx, []kv.Condition{
+	err = e.Store.Txn(ctx, []kvstore.Condition{
 		{Key: leaderKey, Revision: held.Revision}, {Key: termKey, Revision: last.Revision},
 	},
-		[]kv.Op{{Kind: kv.OpPut, Key: termKey, Value: l.encode()}})
+		[]kvstore.Op{{Kind: kvstore.OpPut, Key: termKey, Value: l.encode()}})
 	if err != nil {
 		return nil, 0, errors.Join(err, held.Release(ctx))
 	}
@@ -249,7 +249,7 @@ func (e *Exporter) campaign(ctx context.Context) (held *kv.Held, term uint64, er
 }
 
 // serve publishes while this agent is the leader, and then resigns.
-func (e *Exporter) serve(ctx context.Context, held *kv.Held, term uint64, elections <-chan kv.Batch) error {
+func (e *Exporter) serve(ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch) error {
 	e.setState(ExporterState{Leader: e.Node, Self: true, Since: e.election.leader.Since})
 	e.Log.Info("this agent is now the service exporter", "term", term)
 	leading, end := context.WithCancel(ctx)

@@ -21,9 +21,9 @@ import (
 
 	"go.uber.org/goleak"
 
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
-	"causeway/testbed/port"
+	"causeway/kvstore/etcd"
 )
 
 // serverEnv makes the test binary run an etcd server in a directory instead of
@@ -41,7 +41,7 @@ func serverMain(dir string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
 	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
-	err := kvstore.Serve(ctx, kvstore.ServerConfig{
+	err := etcd.Serve(ctx, etcd.ServerConfig{
 		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true,
 		LogLevel: "error",
 		CAFile:   cert, CertFile: cert, KeyFile: key, Ready: func(net.Addr) { fmt.Println("ready") },
@@ -53,15 +53,15 @@ func serverMain(dir string) int {
 	return 0
 }
 
-// etcd is a server in a separate process.
-type etcd struct {
+// etcdServer is a server in a separate process.
+type etcdServer struct {
 	dir, address string
 	cmd          *exec.Cmd
 }
 
-func startEtcd(t testing.TB) *etcd {
+func startEtcd(t testing.TB) *etcdServer {
 	t.Helper()
-	e := &etcd{dir: t.TempDir(), address: port.Reserve(t)}
+	e := &etcdServer{dir: t.TempDir(), address: port.Reserve(t)}
 	writeSelfSigned(t, e.dir)
 	e.start(t)
 	t.Cleanup(e.kill)
@@ -69,7 +69,7 @@ func startEtcd(t testing.TB) *etcd {
 }
 
 // start returns once the server is ready.
-func (e *etcd) start(t testing.TB) {
+func (e *etcdServer) start(t testing.TB) {
 	t.Helper()
 	e.cmd = exec.Command(os.Args[0])
 	e.cmd.Env = append(os.Environ(), serverEnv+"="+e.dir, serverEnv+"_LISTEN="+e.address)
@@ -87,13 +87,13 @@ func (e *etcd) start(t testing.TB) {
 	}
 }
 
-func (e *etcd) kill() {
+func (e *etcdServer) kill() {
 	_ = e.cmd.Process.Kill()
 	_ = e.cmd.Wait()
 }
 
 // wipe deletes the data of a killed server.
-func (e *etcd) wipe(t testing.TB) {
+func (e *etcdServer) wipe(t testing.TB) {
 	t.Helper()
 	if err := os.RemoveAll(filepath.Join(e.dir, "data")); err != nil {
 		t.Fatal(err)
@@ -101,10 +101,10 @@ func (e *etcd) wipe(t testing.TB) {
 }
 
 // open returns a client, optionally with a custom dialer.
-func (e *etcd) open(t testing.TB, dial func(context.Context, string) (net.Conn, error)) kv.Store {
+func (e *etcdServer) open(t testing.TB, dial func(context.Context, string) (net.Conn, error)) kvstore.Store {
 	t.Helper()
 	cert, key := filepath.Join(e.dir, "cert.pem"), filepath.Join(e.dir, "key.pem")
-	s, err := kvstore.Dial(context.Background(), kvstore.Config{
+	s, err := etcd.Dial(context.Background(), etcd.Config{
 		Endpoints: []string{e.address}, CAFile: cert, CertFile: cert, KeyFile: key, Dial: dial,
 	})
 	if err != nil {

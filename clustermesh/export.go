@@ -17,10 +17,10 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
-	"causeway/internal/routing"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 const (
@@ -96,7 +96,7 @@ func hashValue(there bool, value []byte) uint64 {
 // goroutine.
 type export struct {
 	*Exporter
-	fence    kv.Condition
+	fence    kvstore.Condition
 	term     uint64
 	sequence uint64
 	services statedb.ChangeIterator[*table.Row[lb.Service]]
@@ -141,7 +141,7 @@ const maxWritten = 16
 
 func newExport(e *Exporter, revision int64, term uint64) (*export, error) {
 	x := &export{
-		Exporter: e, fence: kv.Condition{Key: leaderKey, Revision: revision}, term: term,
+		Exporter: e, fence: kvstore.Condition{Key: leaderKey, Revision: revision}, term: term,
 		limit: rate.NewLimiter(exportRate, exportBurst), access: routing.AccessRows{},
 		shared: map[lb.Name]map[string]struct{}{}, dirty: map[item]struct{}{}, stored: map[item]uint64{},
 		written: map[item][]uint64{}, gossiped: map[item]uint64{}, problems: map[item]error{},
@@ -203,8 +203,8 @@ func (x *export) step(ctx context.Context) (more tableWatches, err error) {
 		return more, nil
 	}
 	beat := encodeServicesMarker(x.Node, x.term, time.Now())
-	err = x.write(ctx, []kv.Op{{
-		Kind: kv.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark), Value: beat,
+	err = x.write(ctx, []kvstore.Op{{
+		Kind: kvstore.OpPut, Key: identity.SyncedKey(x.Cluster.Name, identity.ServicesMark), Value: beat,
 	}})
 	x.marked = err == nil
 	return more, err
@@ -325,7 +325,7 @@ func (x *export) compare(ctx context.Context) error {
 }
 
 // contentOf returns the content hash of a stored entry.
-func contentOf(e kv.Entry) uint64 {
+func contentOf(e kvstore.Entry) uint64 {
 	if !lb.OfClusterKey(e.Key) {
 		return hashValue(true, e.Value)
 	}
@@ -438,7 +438,7 @@ func (x *export) wanted(read statedb.ReadTxn, it item) bool {
 
 // exportBatch accumulates one transaction.
 type exportBatch struct {
-	ops      []kv.Op
+	ops      []kvstore.Op
 	items    []item
 	contents []uint64
 	bytes    int
@@ -461,9 +461,9 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 		delete(x.dirty, it)
 		return
 	}
-	op := kv.Op{Kind: kv.OpDelete, Key: it.key(x.Cluster.Name)}
+	op := kvstore.Op{Kind: kvstore.OpDelete, Key: it.key(x.Cluster.Name)}
 	if value != nil {
-		op.Kind, op.Value = kv.OpPut, value
+		op.Kind, op.Value = kvstore.OpPut, value
 	}
 	batch.ops = append(batch.ops, op)
 	batch.items = append(batch.items, it)
@@ -541,7 +541,7 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 		return err
 	}
 	for i, it := range batch.items {
-		sights := append(x.written[it], hashValue(batch.ops[i].Kind == kv.OpPut, batch.ops[i].Value))
+		sights := append(x.written[it], hashValue(batch.ops[i].Kind == kvstore.OpPut, batch.ops[i].Value))
 		x.written[it] = sights[max(0, len(sights)-maxWritten):]
 	}
 	err := x.writeOrGossip(ctx, batch)
@@ -549,7 +549,7 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 		switch {
 		case err != nil:
 			x.stored[it] = hashUnknown // it may have been written
-		case batch.ops[i].Kind == kv.OpPut:
+		case batch.ops[i].Kind == kvstore.OpPut:
 			x.stored[it] = batch.contents[i]
 		default:
 			delete(x.stored, it)
@@ -565,9 +565,9 @@ func (x *export) writeBatch(ctx context.Context, batch *exportBatch) error {
 }
 
 // write commits one transaction, provided that this agent is still the leader.
-func (x *export) write(ctx context.Context, ops []kv.Op) error {
-	err := x.Store.Txn(ctx, []kv.Condition{x.fence}, ops)
-	if errors.Is(err, kv.ErrConflict) {
+func (x *export) write(ctx context.Context, ops []kvstore.Op) error {
+	err := x.Store.Txn(ctx, []kvstore.Condition{x.fence}, ops)
+	if errors.Is(err, kvstore.ErrConflict) {
 		return errDeposed
 	}
 	return err

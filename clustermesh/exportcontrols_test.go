@@ -5,9 +5,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/internal/routing"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/lb/routing"
 )
 
 func TestExporterPublishesAccessControls(t *testing.T) {

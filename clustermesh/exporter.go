@@ -13,8 +13,8 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 // ExporterConfig configures an Exporter.
@@ -24,7 +24,7 @@ type ExporterConfig struct {
 	Cluster identity.ClusterInfo
 	Node    string
 	// Store is the cluster's etcd.
-	Store  kv.Store
+	Store  kvstore.Store
 	Tables *table.Tables
 	// Synced is closed once the tables hold all the cluster's services, backends
 	// and access controls. Until then, nothing is written to etcd.
@@ -109,7 +109,7 @@ func (e *Exporter) State() ExporterState {
 // Observe passes watch events for exported keys to the exporter, so that it can
 // revert changes by other writers. It never blocks. See
 // FollowerConfig.Exported.
-func (e *Exporter) Observe(batch kv.Batch) {
+func (e *Exporter) Observe(batch kvstore.Batch) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.trackGossiped(batch)
@@ -119,7 +119,7 @@ func (e *Exporter) Observe(batch kv.Batch) {
 	e.relisted = e.relisted || batch.Listed
 	for _, ev := range batch.Events {
 		if it, ok := itemOf(e.Cluster.Name, ev.Key); ok {
-			e.observations = append(e.observations, observation{it, hashValue(ev.Kind == kv.EventPut, ev.Value)})
+			e.observations = append(e.observations, observation{it, hashValue(ev.Kind == kvstore.EventPut, ev.Value)})
 		}
 	}
 	wait.Notify(e.wake)
@@ -151,7 +151,7 @@ const maxAheadOfStore = 8192
 // trackGossiped records the slices that gossip has but etcd lacks, and clears those
 // that etcd has received. Only batches from etcd have a revision. The caller
 // must hold mu.
-func (e *Exporter) trackGossiped(batch kv.Batch) {
+func (e *Exporter) trackGossiped(batch kvstore.Batch) {
 	for _, ev := range batch.Events {
 		it, ok := itemOf(e.Cluster.Name, ev.Key)
 		if !ok || it.slice == "" {
@@ -159,7 +159,7 @@ func (e *Exporter) trackGossiped(batch kv.Batch) {
 		}
 		if batch.Revision != 0 {
 			e.storedSlices[it] = struct{}{}
-			if ev.Kind == kv.EventDelete {
+			if ev.Kind == kvstore.EventDelete {
 				delete(e.storedSlices, it)
 			}
 			if _, pending := e.aheadOfStore[it]; !pending {
@@ -173,7 +173,7 @@ func (e *Exporter) trackGossiped(batch kv.Batch) {
 		switch {
 		case batch.Revision == 0 && len(e.aheadOfStore) < maxAheadOfStore:
 			e.aheadOfStore[it] = v
-		case batch.Revision != 0 && (ev.Kind == kv.EventDelete || !e.aheadOfStore[it].Newer(v)):
+		case batch.Revision != 0 && (ev.Kind == kvstore.EventDelete || !e.aheadOfStore[it].Newer(v)):
 			delete(e.aheadOfStore, it)
 		}
 	}
@@ -229,7 +229,7 @@ const (
 )
 
 // lead publishes until another agent takes over or ctx is done.
-func (e *Exporter) lead(ctx context.Context, held *kv.Held, term uint64, elections <-chan kv.Batch) error {
+func (e *Exporter) lead(ctx context.Context, held *kvstore.Held, term uint64, elections <-chan kvstore.Batch) error {
 	x, err := newExport(e, held.Revision, term)
 	if err != nil {
 		return err

@@ -18,12 +18,12 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/journal"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/journal"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 // kube is the exporting part of an agent in the Kubernetes cluster "east".
@@ -31,7 +31,7 @@ type kube struct {
 	journal  *journal.Journal
 	t        testing.TB
 	tables   *table.Tables
-	store    kv.Store
+	store    kvstore.Store
 	exporter *Exporter
 	follower *Follower
 	synced   chan struct{}
@@ -45,7 +45,7 @@ var eastInfo = identity.ClusterInfo{
 }
 
 // newKube returns an unstarted agent with two nodes in its tables.
-func newKube(t testing.TB, node string, store kv.Store) *kube {
+func newKube(t testing.TB, node string, store kvstore.Store) *kube {
 	t.Helper()
 	k := &kube{t: t, store: store, synced: make(chan struct{}), told: make(chan News, 1000)}
 	var err error
@@ -142,13 +142,13 @@ func (k *kube) apply(rows ...any) {
 type without[T any] struct{ row T }
 
 const (
-	shopKey  = kv.Prefix + "services/east/web/shop"
-	sliceOne = kv.Prefix + "slices/east/web/shop/_shop-a"
-	sliceTwo = kv.Prefix + "slices/east/web/shop/_shop-b"
+	shopKey  = kvstore.Prefix + "services/east/web/shop"
+	sliceOne = kvstore.Prefix + "slices/east/web/shop/_shop-a"
+	sliceTwo = kvstore.Prefix + "slices/east/web/shop/_shop-b"
 )
 
 // exportedIn returns a store's exported entries, as KEY: ADDRESS@NODE….
-func exportedIn(t testing.TB, s kv.Store) map[string]string {
+func exportedIn(t testing.TB, s kvstore.Store) map[string]string {
 	t.Helper()
 	out := map[string]string{}
 	for _, prefix := range []string{lb.ServicesPrefix("east"), lb.SlicesPrefix("east")} {
@@ -163,7 +163,7 @@ func exportedIn(t testing.TB, s kv.Store) map[string]string {
 	return out
 }
 
-func describeEntry(t testing.TB, e kv.Entry) string {
+func describeEntry(t testing.TB, e kvstore.Entry) string {
 	t.Helper()
 	if !lb.OfClusterKey(e.Key) {
 		if _, err := lb.DecodeService(e.Key, e.Value); err != nil {
@@ -182,7 +182,7 @@ func describeEntry(t testing.TB, e kv.Entry) string {
 	return strings.Join(backends, " ")
 }
 
-func wantPublished(t testing.TB, s kv.Store, when string, want map[string]string) {
+func wantPublished(t testing.TB, s kvstore.Store, when string, want map[string]string) {
 	t.Helper()
 	if got := exportedIn(t, s); !maps.Equal(got, want) {
 		t.Errorf("%s: the store has\n%v\nwant\n%v", when, got, want)
@@ -190,15 +190,15 @@ func wantPublished(t testing.TB, s kv.Store, when string, want map[string]string
 }
 
 // newEast returns a store that belongs to east.
-func newEast(t testing.TB) *kvstore.Memory {
+func newEast(t testing.TB) *etcd.Memory {
 	t.Helper()
-	s := kvstore.NewMemory()
+	s := etcd.NewMemory()
 	t.Cleanup(func() { s.Close() })
 	putEast(t, s)
 	return s
 }
 
-func putEast(t testing.TB, s kv.Store) {
+func putEast(t testing.TB, s kvstore.Store) {
 	t.Helper()
 	if err := s.Put(context.Background(), identity.ClusterKey, identity.EncodeCluster(eastInfo)); err != nil {
 		t.Fatal(err)
@@ -354,7 +354,7 @@ func TestNothingIsTakenForGoneBeforeKubernetesHasSaidAll(t *testing.T) {
 // An agent configured with another cluster's etcd does not modify it.
 func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		store := kvstore.NewMemory()
+		store := etcd.NewMemory()
 		defer store.Close()
 		west := eastInfo
 		west.Name = "west"
@@ -375,16 +375,16 @@ func TestAForeignStoreIsNotWrittenTo(t *testing.T) {
 // Another writer's changes are reverted immediately, and no other key is written.
 func TestWhatSomebodyElseHasChangedIsPutRight(t *testing.T) {
 	want := map[string]string{shopKey: "service", sliceOne: "10.1.1.5@node1"}
-	for name, change := range map[string]func(ctx context.Context, s kv.Store) error{
-		"a slice was deleted":     func(ctx context.Context, s kv.Store) error { return s.Delete(ctx, sliceOne) },
-		"a slice was overwritten": func(ctx context.Context, s kv.Store) error { return s.Put(ctx, sliceOne, []byte("x")) },
-		"a service was deleted":   func(ctx context.Context, s kv.Store) error { return s.Delete(ctx, shopKey) },
-		"a service was written":   func(ctx context.Context, s kv.Store) error { return s.Put(ctx, shopKey, []byte("{}")) },
-		"a service was declared": func(ctx context.Context, s kv.Store) error {
+	for name, change := range map[string]func(ctx context.Context, s kvstore.Store) error{
+		"a slice was deleted":     func(ctx context.Context, s kvstore.Store) error { return s.Delete(ctx, sliceOne) },
+		"a slice was overwritten": func(ctx context.Context, s kvstore.Store) error { return s.Put(ctx, sliceOne, []byte("x")) },
+		"a service was deleted":   func(ctx context.Context, s kvstore.Store) error { return s.Delete(ctx, shopKey) },
+		"a service was written":   func(ctx context.Context, s kvstore.Store) error { return s.Put(ctx, shopKey, []byte("{}")) },
+		"a service was declared": func(ctx context.Context, s kvstore.Store) error {
 			return s.Put(ctx, lb.ServicesPrefix("east")+"web/cart", []byte("{}"))
 		},
-		"a slice was added": func(ctx context.Context, s kv.Store) error { return s.Put(ctx, sliceTwo, []byte("{}")) },
-		"an older slice came back": func(ctx context.Context, s kv.Store) error {
+		"a slice was added": func(ctx context.Context, s kvstore.Store) error { return s.Put(ctx, sliceTwo, []byte("{}")) },
+		"an older slice came back": func(ctx context.Context, s kvstore.Store) error {
 			return s.Put(ctx, sliceOne, inTermOne(1, shopPod(1, 9, "shop-a")))
 		},
 	} {
@@ -461,7 +461,7 @@ func TestAWipedOrRestoredStoreIsWrittenAnew(t *testing.T) {
 	})
 }
 
-func sliceIn(t testing.TB, s kv.Store, key string) lb.Slice {
+func sliceIn(t testing.TB, s kvstore.Store, key string) lb.Slice {
 	t.Helper()
 	e, err := s.Get(context.Background(), key)
 	if err != nil {
@@ -641,7 +641,7 @@ func TestNobodyCanBlockTheElectionWithNonsense(t *testing.T) {
 // pausableStore is a store whose transactions can be delayed, as if the process had
 // been suspended just before it sent them.
 type pausableStore struct {
-	kv.Store
+	kvstore.Store
 	mu   sync.Mutex
 	gate chan struct{} // nil if not paused
 	at   chan struct{} // signaled for each blocked transaction
@@ -660,7 +660,7 @@ func (p *pausableStore) pause() (waiting <-chan struct{}, resume func()) {
 	}
 }
 
-func (p *pausableStore) Txn(ctx context.Context, conds []kv.Condition, ops []kv.Op) error {
+func (p *pausableStore) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
 	p.mu.Lock()
 	gate, at := p.gate, p.at
 	p.mu.Unlock()
@@ -672,7 +672,7 @@ func (p *pausableStore) Txn(ctx context.Context, conds []kv.Condition, ops []kv.
 }
 
 // eventually waits for a condition, and reevaluates it whenever the store changes.
-func eventually(t testing.TB, s kv.Store, what string, condition func() bool) {
+func eventually(t testing.TB, s kvstore.Store, what string, condition func() bool) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(context.Background(), 3*waitTimeout)
 	defer cancel()
@@ -689,7 +689,7 @@ func eventually(t testing.TB, s kv.Store, what string, condition func() bool) {
 	}
 }
 
-func publishedIs(t testing.TB, s kv.Store, want map[string]string) func() bool {
+func publishedIs(t testing.TB, s kvstore.Store, want map[string]string) func() bool {
 	return func() bool { return maps.Equal(exportedIn(t, s), want) }
 }
 
@@ -834,7 +834,7 @@ func TestTheCostOfOneEndpointsChange(t *testing.T) {
 	putEast(t, look)
 	var sent atomic.Int64
 	store := server.open(t, func(ctx context.Context, address string) (net.Conn, error) {
-		c, err := kvstore.NewDialer().DialContext(ctx, "tcp", address)
+		c, err := etcd.NewDialer().DialContext(ctx, "tcp", address)
 		return countingConn{c, &sent}, err
 	})
 	k := newKube(t, "node1", store).start()
@@ -879,7 +879,7 @@ func BenchmarkOneEndpointsChange(b *testing.B) {
 		b.Fatal(err)
 	}
 	defer x.close()
-	x.fence = kv.Condition{Key: leaderKey}
+	x.fence = kvstore.Condition{Key: leaderKey}
 	x.limit.SetLimit(1e9)
 	if _, err := x.step(b.Context()); err != nil {
 		b.Fatal(err)

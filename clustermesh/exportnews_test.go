@@ -10,13 +10,13 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 // publishing returns an agent that publishes one service with two slices.
-func publishing(t *testing.T, store kv.Store) *kube {
+func publishing(t *testing.T, store kvstore.Store) *kube {
 	t.Helper()
 	k := newKube(t, "node1", store).start()
 	k.apply(shop(true, true), shopPod(1, 5, "shop-a"), shopPod(1, 6, "shop-b"))
@@ -35,7 +35,7 @@ func (k *kube) takeGossiped() (updates []string, last identity.Version) {
 				if err := n.check(); err != nil || n.Node != k.exporter.Node {
 					k.t.Errorf("news %+v: %v", n, err)
 				}
-				what = describeEntry(k.t, kv.Entry{Key: n.Key, Value: n.Value})
+				what = describeEntry(k.t, kvstore.Entry{Key: n.Key, Value: n.Value})
 			}
 			if !n.Newer(last) {
 				k.t.Errorf("%s is told with version %v after %v", n.Key, n.Version, last)
@@ -101,13 +101,13 @@ func TestGossipIsToldWhileTheStoreIsAway(t *testing.T) {
 // leaseLosingStore is a store that can lose its held keys, as after an outage longer
 // than their leases.
 type leaseLosingStore struct {
-	kv.Store
+	kvstore.Store
 	lost chan struct{}
 }
 
 func (u *leaseLosingStore) Hold(
 	ctx context.Context, key string, value []byte, ttl time.Duration,
-) (*kv.Held, error) {
+) (*kvstore.Held, error) {
 	held, err := u.Store.Hold(ctx, key, value, ttl)
 	if err == nil {
 		u.lost = make(chan struct{})
@@ -224,11 +224,11 @@ func TestServicesAreNotTold(t *testing.T) {
 
 // txnDelayingStore delays transactions while it appears to be connected.
 type txnDelayingStore struct {
-	kv.Store
+	kvstore.Store
 	delay atomic.Int64
 }
 
-func (s *txnDelayingStore) Txn(ctx context.Context, conditions []kv.Condition, ops []kv.Op) error {
+func (s *txnDelayingStore) Txn(ctx context.Context, conditions []kvstore.Condition, ops []kvstore.Op) error {
 	time.Sleep(time.Duration(s.delay.Load()))
 	return s.Store.Txn(ctx, conditions, ops)
 }

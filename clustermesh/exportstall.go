@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // stalledAfter is how long changed slices wait for a write before they are gossiped.
@@ -30,7 +30,7 @@ func (x *export) writeOrGossip(ctx context.Context, batch *exportBatch) error {
 			continue
 		}
 		op := batch.ops[i]
-		n := News{Node: x.Node, Key: op.Key, Withdrawn: op.Kind == kv.OpDelete, Value: op.Value}
+		n := News{Node: x.Node, Key: op.Key, Withdrawn: op.Kind == kvstore.OpDelete, Value: op.Value}
 		n.Version, _ = identity.VersionOf(op.Value)
 		if n.Withdrawn {
 			x.sequence++

@@ -20,11 +20,11 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/journal"
-	"causeway/internal/kv"
-	"causeway/internal/kv/standing"
 	"causeway/internal/scope"
 	"causeway/internal/wait"
+	"causeway/kvstore"
+	"causeway/kvstore/journal"
+	"causeway/kvstore/standing"
 	"causeway/lb"
 )
 
@@ -43,7 +43,7 @@ type FollowerConfig struct {
 	// Self is the local node. It is the source of truth for its own entries, so
 	// their copies in the local etcd are not applied, only collected for Own.
 	Self   identity.NodeName
-	Store  kv.Store
+	Store  kvstore.Store
 	Tables *table.Tables
 	// Refusals collects rejected entries from all channels.
 	Refusals *table.Refusals
@@ -73,10 +73,10 @@ type FollowerConfig struct {
 	// so the follower tracks only their versions. It passes their etcd events
 	// and gossip updates to Exported, along with every batch that completes a
 	// listing.
-	Exported func(kv.Batch)
+	Exported func(kvstore.Batch)
 	// Applied, if set, is called with each batch once it is in the tables.
 	// The events of a listing are zero by then; see changesOf.
-	Applied func(kv.Batch)
+	Applied func(kvstore.Batch)
 	// Changed is called when the cluster's announced CIDRs may have changed.
 	Changed func()
 	// Claims is shared by all channels to prevent two clusters from claiming
@@ -240,7 +240,7 @@ func (f *Follower) State() State {
 func (f *Follower) Run(ctx context.Context) error {
 	defer f.Journal.Close()
 	defer f.imports.stopListing()
-	watch := f.Store.Watch(ctx, kv.Prefix)
+	watch := f.Store.Watch(ctx, kvstore.Prefix)
 	tick := time.NewTimer(waitGrace / 2)
 	defer tick.Stop()
 	started := time.Now()
@@ -253,7 +253,7 @@ func (f *Follower) Run(ctx context.Context) error {
 		case batch, ok := <-watch:
 			if !ok {
 				if ctx.Err() == nil {
-					return fmt.Errorf("watch the etcd of cluster %s: %w", f.Cluster, kv.ErrClosed)
+					return fmt.Errorf("watch the etcd of cluster %s: %w", f.Cluster, kvstore.ErrClosed)
 				}
 				return nil
 			}
@@ -296,7 +296,7 @@ func (f *Follower) Run(ctx context.Context) error {
 
 // apply applies a batch to the tables. Only a peer's listing may take more than
 // one transaction; see listing.go.
-func (f *Follower) apply(batch kv.Batch) {
+func (f *Follower) apply(batch kvstore.Batch) {
 	if batch.Listed && !f.listed {
 		batch = f.firstListing(batch, time.Now())
 	}
@@ -313,9 +313,9 @@ func (f *Follower) apply(batch kv.Batch) {
 			f.versions.observeSkipped(c.Key, c.skipped, time.Now())
 		}
 		switch {
-		case c.Kind == kv.EventPut && !f.versions.observePut(c.Key, c.Value):
+		case c.Kind == kvstore.EventPut && !f.versions.observePut(c.Key, c.Value):
 			// Gossip has already withdrawn the entry, and etcd will follow.
-		case c.Kind == kv.EventPut:
+		case c.Kind == kvstore.EventPut:
 			if c.renewed && !lost && f.scope.info != nil {
 				f.delete(txn, c.Key) // the deleted entry no longer counts, whatever its version
 			}
@@ -336,11 +336,11 @@ func (f *Follower) apply(batch kv.Batch) {
 }
 
 // reportExported passes the events for exported keys to Exported.
-func (f *Follower) reportExported(batch kv.Batch) {
+func (f *Follower) reportExported(batch kvstore.Batch) {
 	if f.Exported == nil {
 		return
 	}
-	batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(ev kv.Event) bool {
+	batch.Events = slices.DeleteFunc(slices.Clone(batch.Events), func(ev kvstore.Event) bool {
 		return !exported(f.Cluster, ev.Key)
 	})
 	if batch.Listed || len(batch.Events) > 0 {
@@ -371,7 +371,7 @@ func (f *Follower) reportSynced() {
 
 // report updates the state after a batch, and runs the callbacks with no locks
 // held.
-func (f *Follower) report(batch kv.Batch) {
+func (f *Follower) report(batch kvstore.Batch) {
 	f.mu.Lock()
 	announced := f.cluster != f.scope.info
 	// An empty etcd does not count as synced until the cluster entry appears.

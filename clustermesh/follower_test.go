@@ -17,11 +17,11 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 // stopped returns a mesh whose follower is not running, so that the test can
@@ -44,32 +44,32 @@ func stopped(t *testing.T) *mesh {
 	return m
 }
 
-func putEvent(key string, value []byte) kv.Event {
-	return kv.Event{Kind: kv.EventPut, Key: key, Value: value}
+func putEvent(key string, value []byte) kvstore.Event {
+	return kvstore.Event{Kind: kvstore.EventPut, Key: key, Value: value}
 }
 
-func deleteEvent(key string) kv.Event {
-	return kv.Event{Kind: kv.EventDelete, Key: key}
+func deleteEvent(key string) kvstore.Event {
+	return kvstore.Event{Kind: kvstore.EventDelete, Key: key}
 }
 
-func clusterEvent() kv.Event {
+func clusterEvent() kvstore.Event {
 	return putEvent(identity.ClusterKey, identity.EncodeCluster(identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
 	}))
 }
 
-func nodeEvent(n identity.Node) kv.Event {
+func nodeEvent(n identity.Node) kvstore.Event {
 	return putEvent(identity.NodeKey(n.Cluster, n.Name), identity.EncodeNode(n))
 }
 
-func addressEvent(a identity.Address) kv.Event {
+func addressEvent(a identity.Address) kvstore.Event {
 	return putEvent(identity.AddressKey(a.Cluster, a.Prefix.Addr()), identity.EncodeAddress(a))
 }
 
-func (m *mesh) apply(revision int64, listed bool, events ...kv.Event) {
+func (m *mesh) apply(revision int64, listed bool, events ...kvstore.Event) {
 	// The follower clears a listing, whose events a test may use again.
-	m.follower.apply(kv.Batch{Events: slices.Clone(events), Listed: listed, Revision: revision})
+	m.follower.apply(kvstore.Batch{Events: slices.Clone(events), Listed: listed, Revision: revision})
 }
 
 func TestANodeAtAnAddressOfAnotherClustersRangeIsRefused(t *testing.T) {
@@ -192,7 +192,7 @@ func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 }
 
 func TestLostReservationsAreNotHeld(t *testing.T) {
-	m, key := stopped(t), kv.Prefix+"clusterips/west/100.64.64.9"
+	m, key := stopped(t), kvstore.Prefix+"clusterips/west/100.64.64.9"
 	m.apply(100, true, clusterEvent(), putEvent(key, []byte("default/shop")))
 	m.apply(4, true, deleteEvent(key))
 	if held := m.follower.State().Held; held != 0 {
@@ -202,7 +202,7 @@ func TestLostReservationsAreNotHeld(t *testing.T) {
 
 func TestAnOlderSliceDoesNotOverwriteANewerOne(t *testing.T) {
 	m := stopped(t)
-	slice := func(sequence uint64, ip string) kv.Event {
+	slice := func(sequence uint64, ip string) kvstore.Event {
 		s := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"},
 			Slice: "node1", Node: "node1",
 			Incarnation: 1, Sequence: sequence, Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 8080}},
@@ -245,7 +245,7 @@ func TestNothingIsPrunedForAStoreThatHasJustBegun(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := stopped(t)
 		var synced atomic.Bool
-		m.west = kvstore.NewMemory()
+		m.west = etcd.NewMemory()
 		m.follower.Store, m.follower.Synced = m.west.Client(), func() { synced.Store(true) }
 		tabletest.Run(t, m.follower.Run)
 		synctest.Wait()
@@ -265,7 +265,7 @@ func TestNothingIsPrunedForAStoreThatHasJustBegun(t *testing.T) {
 
 func TestRefusalsAreBoundedInSize(t *testing.T) {
 	r := table.NewRefusals()
-	key := kv.Prefix + strings.Repeat("k", 1<<20)
+	key := kvstore.Prefix + strings.Repeat("k", 1<<20)
 	r.Add("west", key, errors.New(strings.Repeat("x", 1<<20)))
 	list := r.List()
 	if len(list) != 1 || len(list[0].Key) > 1000 || len(list[0].Reason) > 2000 {
@@ -279,7 +279,7 @@ func TestRefusalsAreBoundedInSize(t *testing.T) {
 
 func TestWhatOthersDidToTheNodesOwnEntriesIsUndone(t *testing.T) {
 	l, tables := startLocal(t)
-	store := kvstore.NewMemory()
+	store := etcd.NewMemory()
 	f := NewFollower(FollowerConfig{
 		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: store.Client(),
 		Tables: tables, Refusals: table.NewRefusals(),
@@ -368,13 +368,13 @@ func TestThePublisherDoesNotWaitForAStoreThatIsAway(t *testing.T) {
 }
 
 func testPublisherDoesNotWait(t *testing.T) {
-	store := kvstore.NewMemory()
+	store := etcd.NewMemory()
 	p := publisher(&blockingStore{store}, "instance-one-0123456789")
 	store.Disconnect()
 	start := time.Now()
 	for range 100 {
 		if err := p.Update(context.Background(),
-			table.Publication{Key: identity.ClusterKey, Value: "x"}); !errors.Is(err, kv.ErrUnavailable) {
+			table.Publication{Key: identity.ClusterKey, Value: "x"}); !errors.Is(err, kvstore.ErrUnavailable) {
 			t.Fatalf("the error is %v", err)
 		}
 	}
@@ -385,18 +385,18 @@ func testPublisherDoesNotWait(t *testing.T) {
 
 // blockingStore is a store that blocks requests during an outage, as etcd's
 // client does.
-type blockingStore struct{ *kvstore.Memory }
+type blockingStore struct{ *etcd.Memory }
 
-func (s *blockingStore) Create(ctx context.Context, key string, value []byte, opts ...kv.PutOption) error {
+func (s *blockingStore) Create(ctx context.Context, key string, value []byte, opts ...kvstore.PutOption) error {
 	err := s.Memory.Create(ctx, key, value, opts...)
-	if errors.Is(err, kv.ErrUnavailable) {
+	if errors.Is(err, kvstore.ErrUnavailable) {
 		time.Sleep(50 * time.Millisecond)
 	}
 	return err
 }
 
 func TestANameTakenDuringAnOutageIsLeftToItsNewOwner(t *testing.T) {
-	ctx, store := context.Background(), kvstore.NewMemory()
+	ctx, store := context.Background(), etcd.NewMemory()
 	first, second := publisher(store, "instance-one-0123456789"), publisher(store.Client(), "instance-two-0123456789")
 	info := table.Publication{Key: identity.ClusterKey, Value: string(identity.EncodeCluster(identity.ClusterInfo{
 		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
@@ -412,7 +412,7 @@ func TestANameTakenDuringAnOutageIsLeftToItsNewOwner(t *testing.T) {
 		}
 	}
 	store.Disconnect()
-	second.Store.(*kvstore.Memory).ExpireLeases()
+	second.Store.(*etcd.Memory).ExpireLeases()
 	for _, pub := range []table.Publication{info, nodeOf(second)} {
 		if err := second.Update(ctx, pub); err != nil {
 			t.Fatal(err)

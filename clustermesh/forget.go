@@ -5,8 +5,8 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/globaldns"
 	"causeway/lb"
+	"causeway/lb/globaldns"
 	"causeway/policy"
 )
 

@@ -4,7 +4,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/globaldns"
+	"causeway/lb/globaldns"
 )
 
 // acceptDNSDocument stores a cluster's host names for global DNS. Whether they are

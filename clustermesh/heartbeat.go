@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 const (
@@ -21,7 +21,7 @@ const (
 // it, but writes only if no other node has done so recently. The age function
 // returns the age of the latest heartbeat seen, and now returns the current
 // time.
-func Beat(ctx context.Context, store kv.Store, node string, now func() time.Time, age func() time.Duration) error {
+func Beat(ctx context.Context, store kvstore.Store, node string, now func() time.Time, age func() time.Duration) error {
 	return BeatInTurn(ctx, store, node, now, age, func() int { return 0 })
 }
 
@@ -29,7 +29,7 @@ func Beat(ctx context.Context, store kv.Store, node string, now func() time.Time
 // longer, so that one writes each heartbeat, and not all whose timers fire before
 // they see it. Every write goes to every node of the mesh.
 func BeatInTurn(
-	ctx context.Context, store kv.Store, node string, now func() time.Time, age func() time.Duration, rank func() int,
+	ctx context.Context, store kvstore.Store, node string, now func() time.Time, age func() time.Duration, rank func() int,
 ) error {
 	tick := time.NewTicker(heartbeatTick)
 	defer tick.Stop()

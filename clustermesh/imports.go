@@ -6,9 +6,9 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -31,14 +31,14 @@ type importState struct {
 // secondListing reads entries again that the main watch has already delivered.
 type secondListing struct {
 	// listing is the second watch, or nil. stop ends it.
-	listing <-chan kv.Batch
+	listing <-chan kvstore.Batch
 	stop    context.CancelFunc
 }
 
-func (s *secondListing) startListing(ctx context.Context, store kv.Store) {
+func (s *secondListing) startListing(ctx context.Context, store kvstore.Store) {
 	s.stopListing()
 	ctx, s.stop = context.WithCancel(ctx)
-	s.listing = store.Watch(ctx, kv.Prefix)
+	s.listing = store.Watch(ctx, kvstore.Prefix)
 }
 
 func (s *secondListing) stopListing() {
@@ -109,7 +109,7 @@ func (f *Follower) applyImport(ctx context.Context) {
 		}
 	}
 	f.commit(txn)
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 }
 
 // importableKeys returns the keys of the cluster's Services, slices and documents
@@ -132,17 +132,17 @@ func (f *Follower) importableKeys(txn statedb.ReadTxn) map[string]struct{} {
 
 // applyIgnored applies the entries of the second listing that are still ignored.
 // Any that the main watch has changed or deleted since then no longer are.
-func (f *Follower) applyIgnored(batch kv.Batch, open bool) {
+func (f *Follower) applyIgnored(batch kvstore.Batch, open bool) {
 	if !open || batch.Listed {
 		f.imports.stopListing()
 	}
 	w := f.newBatchWriter()
 	defer w.abort()
 	for c := range changesOf(batch) {
-		if c.Kind == kv.EventPut && f.imports.ignored.has(c.Key) && f.isImported(c.Key) {
+		if c.Kind == kvstore.EventPut && f.imports.ignored.has(c.Key) && f.isImported(c.Key) {
 			f.put(w.txnFor(c), c.Key, c.Value)
 		}
 	}
 	f.commit(w.txn)
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 }

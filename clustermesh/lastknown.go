@@ -11,7 +11,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // A Follower saves each entry that it has rows for in FollowerConfig.Journal. If
@@ -70,15 +70,15 @@ func (f *Follower) HasNoSource() bool {
 // restore applies the journal's entries, with the same validation as etcd's.
 func (f *Follower) restore(now time.Time) {
 	events, revision, ok := f.Journal.Load()
-	if !ok || !slices.ContainsFunc(events, func(ev kv.Event) bool { return ev.Key == completeKey }) {
+	if !ok || !slices.ContainsFunc(events, func(ev kvstore.Event) bool { return ev.Key == completeKey }) {
 		f.journalUnusable.Store(true)
 		return
 	}
 	w := f.newBatchWriter()
 	defer w.abort()
 	f.revision, f.restoring = max(revision, -revision), true
-	f.reportExported(kv.Batch{Events: events, Revision: max(f.revision, 1)})
-	for c := range changesOf(kv.Batch{Events: events, Listed: true}) {
+	f.reportExported(kvstore.Batch{Events: events, Revision: max(f.revision, 1)})
+	for c := range changesOf(kvstore.Batch{Events: events, Listed: true}) {
 		txn := w.txnFor(c)
 		if key, ok := strings.CutPrefix(c.Key, pendingPrefix); ok {
 			f.versions.restorePending(key, c.Value, now)
@@ -96,7 +96,7 @@ func (f *Follower) restore(now time.Time) {
 	f.mu.Lock()
 	f.restored = true
 	f.mu.Unlock()
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 	f.Log.Warn("etcd is unavailable or has lost data; using the previous agent's last known state",
 		"cluster", f.Cluster, "entries", len(f.accepted))
 	if f.Restored != nil && f.scope.info != nil {
@@ -106,7 +106,7 @@ func (f *Follower) restore(now time.Time) {
 
 // firstListing prepares for the first listing. It replaces the journal or, if that
 // was restored, adds the deletions that have happened since to the batch.
-func (f *Follower) firstListing(batch kv.Batch, now time.Time) kv.Batch {
+func (f *Follower) firstListing(batch kvstore.Batch, now time.Time) kvstore.Batch {
 	if saved := f.Journal.Revision(); !f.restored && (saved < 0 || batch.Revision < saved) {
 		f.restore(now)
 	}
@@ -122,7 +122,7 @@ func (f *Follower) firstListing(batch kv.Batch, now time.Time) kv.Batch {
 	}
 	for key := range f.restoredKeys.all() {
 		if !listed.has(key) {
-			batch.Events = append(batch.Events, kv.Event{Kind: kv.EventDelete, Key: key})
+			batch.Events = append(batch.Events, kvstore.Event{Kind: kvstore.EventDelete, Key: key})
 		}
 	}
 	f.restoredKeys, f.confirmBy = nil, now.Add(orphanGrace)
@@ -149,7 +149,7 @@ func (f *Follower) dropUnconfirmed(now time.Time) {
 		f.delete(txn, key)
 	}
 	f.commit(txn)
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 }
 
 // keyList is a list of keys without a pointer and an allocation for each.

@@ -16,11 +16,11 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/journal"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/journal"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 // restarts is an agent of east that watches west, and that can be restarted.
@@ -31,13 +31,13 @@ type restarts struct {
 	claims *Claims
 	stop   func()
 	// client is the current run's connection to west.
-	client           *kvstore.Memory
+	client           *etcd.Memory
 	synced, restored atomic.Bool
 }
 
 // newRestarts starts an agent that reads two nodes, each with a pod.
 func newRestarts(t *testing.T) *restarts {
-	r := &restarts{mesh: &mesh{t: t, west: kvstore.NewMemory()}, dir: t.TempDir(), stop: func() {}}
+	r := &restarts{mesh: &mesh{t: t, west: etcd.NewMemory()}, dir: t.TempDir(), stop: func() {}}
 	t.Cleanup(func() { r.stop() })
 	r.putCluster()
 	r.putNode(node("node1", "172.29.2.11", "10.2.1.0/24"))

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 // These keep termKey below lb.MaxValue, even if JSON escapes every byte.
@@ -50,8 +50,8 @@ func (e *Exporter) shareProblems(ctx context.Context, stored leadership) {
 		if slices.Equal(l.Problems, stored.Problems) || available(e.Store) != nil {
 			continue
 		}
-		if e.Store.Txn(ctx, []kv.Condition{{Key: leaderKey, Revision: l.revision}},
-			[]kv.Op{{Kind: kv.OpPut, Key: termKey, Value: l.encode()}}) == nil {
+		if e.Store.Txn(ctx, []kvstore.Condition{{Key: leaderKey, Revision: l.revision}},
+			[]kvstore.Op{{Kind: kvstore.OpPut, Key: termKey, Value: l.encode()}}) == nil {
 			stored = l
 		}
 	}

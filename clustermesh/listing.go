@@ -9,7 +9,7 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // A peer's listing may have a million entries, and new pods need the same table
@@ -29,9 +29,9 @@ const maxTxnBytes = 512 << 10
 
 // weightedSize estimates an entry's cost, in bytes of address entries. Slices are
 // compressed, and a node has several rows and indexes.
-func weightedSize(ev *kv.Event) int {
+func weightedSize(ev *kvstore.Event) int {
 	size := len(ev.Key) + len(ev.Value)
-	if strings.HasPrefix(ev.Key, kv.Prefix+"slices/") || strings.HasPrefix(ev.Key, kv.Prefix+"nodes/") {
+	if strings.HasPrefix(ev.Key, kvstore.Prefix+"slices/") || strings.HasPrefix(ev.Key, kvstore.Prefix+"nodes/") {
 		return 8 * size
 	}
 	return size
@@ -81,11 +81,11 @@ const (
 
 // stageOf returns an event's stage. Adjacent events of a stage that have the same
 // unit, other than "", belong together.
-func stageOf(ev *kv.Event) (_ stage, unit string) {
-	kind, rest, _ := strings.Cut(strings.TrimPrefix(ev.Key, kv.Prefix), "/")
+func stageOf(ev *kvstore.Event) (_ stage, unit string) {
+	kind, rest, _ := strings.Cut(strings.TrimPrefix(ev.Key, kvstore.Prefix), "/")
 	_, rest, _ = strings.Cut(rest, "/") // the cluster
 	switch {
-	case ev.Kind == kv.EventDelete:
+	case ev.Kind == kvstore.EventDelete:
 		return stageDeletions, "all"
 	case ev.Key == identity.ClusterKey:
 		return stageCluster, ""
@@ -113,7 +113,7 @@ func stageOf(ev *kv.Event) (_ stage, unit string) {
 // listedChanges yields a listing's events by stage. A listing has each key once, so
 // it is sorted without copying the events. Each event is cleared after use, so that
 // its memory can be freed while the tables grow.
-func listedChanges(events []kv.Event) iter.Seq[change] {
+func listedChanges(events []kvstore.Event) iter.Seq[change] {
 	return func(yield func(change) bool) {
 		for s, indexes := range byStage(events) {
 			previous := ""
@@ -123,14 +123,14 @@ func listedChanges(events []kv.Event) iter.Seq[change] {
 				if !yield(change{Event: events[i], startsUnit: starts}) {
 					return
 				}
-				events[i], previous = kv.Event{}, unit
+				events[i], previous = kvstore.Event{}, unit
 			}
 		}
 	}
 }
 
 // byStage returns the indexes of each stage's events, with units adjacent.
-func byStage(events []kv.Event) (indexes [stages][]int32) {
+func byStage(events []kvstore.Event) (indexes [stages][]int32) {
 	for i := range events {
 		s, _ := stageOf(&events[i])
 		indexes[s] = append(indexes[s], int32(i))

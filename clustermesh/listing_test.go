@@ -8,16 +8,16 @@ import (
 	"testing"
 
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/policy"
 )
 
 // largeListing returns a listing of several transactions, in key order. Each
 // Service has two slices with a backend each.
-func largeListing(services int) []kv.Event {
-	events := []kv.Event{clusterEvent(), nodeEvent(node("node2", "172.29.2.11", "10.2.1.0/24"))}
+func largeListing(services int) []kvstore.Event {
+	events := []kvstore.Event{clusterEvent(), nodeEvent(node("node2", "172.29.2.11", "10.2.1.0/24"))}
 	for i := range services {
 		name := lb.Name{Namespace: "shop", Name: fmt.Sprint("app-", i)}
 		events = append(events, putEvent(lb.ServiceKey("west", name), lb.EncodeService(lb.Service{
@@ -34,7 +34,7 @@ func largeListing(services int) []kv.Event {
 			events = append(events, putEvent(s.Key(), lb.EncodeSlice(s)))
 		}
 	}
-	slices.SortFunc(events, func(a, b kv.Event) int { return strings.Compare(a.Key, b.Key) })
+	slices.SortFunc(events, func(a, b kvstore.Event) int { return strings.Compare(a.Key, b.Key) })
 	return events
 }
 
@@ -67,7 +67,7 @@ func TestListingCommitsWholeServices(t *testing.T) {
 
 func TestListingUnits(t *testing.T) {
 	a, b := netip.MustParseAddr("10.2.1.5"), netip.MustParseAddr("10.2.1.6")
-	want := [][]kv.Event{
+	want := [][]kvstore.Event{
 		{putEvent(identity.ClusterKey, nil), putEvent(policy.ExportPrefix("west")+"Namespace//shop", nil)},
 		{putEvent(identity.NodeKey("west", "n1"), nil)},
 		{putEvent(identity.IdentityKey("west", 2<<16+300), nil)},
@@ -76,8 +76,8 @@ func TestListingUnits(t *testing.T) {
 		{deleteEvent(identity.AddressKey("west", a)), deleteEvent(identity.NodeKey("west", "n3"))},
 	}
 	events := slices.Concat(want...)
-	slices.SortFunc(events, func(a, b kv.Event) int { return strings.Compare(a.Key, b.Key) })
-	got := [][]kv.Event{nil}
+	slices.SortFunc(events, func(a, b kvstore.Event) int { return strings.Compare(a.Key, b.Key) })
+	got := [][]kvstore.Event{nil}
 	for c := range listedChanges(events) {
 		if c.startsUnit {
 			got = append(got, nil)

@@ -10,9 +10,9 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/globaldns"
 )
 
 // When etcd loses its data, the missing entries stay in the tables as orphans,
@@ -71,12 +71,12 @@ func (l *dataLoss) savedRevision() int64 {
 // detect reports whether etcd was wiped or restored: its revision went back, or the
 // cluster entry was deleted. It runs before the batch is applied, because the result
 // determines how deletions are handled.
-func (l *dataLoss) detect(batch kv.Batch) bool {
+func (l *dataLoss) detect(batch kvstore.Batch) bool {
 	f := l.f
 	lost := batch.Listed && batch.Revision < f.revision
 	f.revision = batch.Revision
 	for _, ev := range batch.Events {
-		if ev.Key == identity.ClusterKey && ev.Kind == kv.EventDelete && f.scope.info != nil {
+		if ev.Key == identity.ClusterKey && ev.Kind == kvstore.EventDelete && f.scope.info != nil {
 			lost, f.scope.info = true, nil
 		}
 	}
@@ -144,7 +144,7 @@ func (l *dataLoss) clusterBackends(txn statedb.ReadTxn, key string) []lb.Backend
 // name after it became free. Its entry may become valid only later, as with a new cluster ID.
 func (l *dataLoss) noteSuccessor(txn statedb.ReadTxn, key string, value []byte) {
 	f := l.f
-	if !f.listing || !strings.HasPrefix(key, kv.Prefix+"nodes/") || !f.hasRows(key) {
+	if !f.listing || !strings.HasPrefix(key, kvstore.Prefix+"nodes/") || !f.hasRows(key) {
 		return
 	}
 	node, err := identity.DecodeNode(key, value)
@@ -280,7 +280,7 @@ func (l *dataLoss) expire(now time.Time, connected bool) {
 		l.sweptAt = now
 	}
 	f.commit(txn)
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 }
 
 // dropUnusedIdentities removes the lost identities that no address has. Nodes write

@@ -8,17 +8,17 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/globaldns"
 )
 
 var lostService = lb.Name{Namespace: "default", Name: "shop"}
 
 // beforeLoss returns a follower of two nodes with a backend each, and the deletions
 // that an empty etcd's listing has.
-func beforeLoss(t *testing.T) (m *mesh, deletions []kv.Event) {
+func beforeLoss(t *testing.T) (m *mesh, deletions []kvstore.Event) {
 	m = stopped(t)
 	slice := lb.Slice{
 		Cluster: "west", ClusterID: 2, Service: lostService, Slice: lb.ClusterSliceName("a"), Incarnation: 1, Sequence: 1,
@@ -26,7 +26,7 @@ func beforeLoss(t *testing.T) (m *mesh, deletions []kv.Event) {
 	}
 	id := identity.Identity{Number: identity.Compose(2, 300), Labels: identity.Labels{"app": "shop"}}
 	name := globaldns.Document{Cluster: "west", Namespace: "default", Kind: "Service", Name: "shop"}
-	events := []kv.Event{
+	events := []kvstore.Event{
 		clusterEvent(), putEvent(name.Key(), name.Encode()), putEvent(identity.RefKey("west", id.Number, "node1"), nil),
 		putEvent(identity.IdentityKey("west", id.Number), identity.EncodeIdentity(id)),
 	}
@@ -84,7 +84,7 @@ func TestNewMachinesReplaceLostOnes(t *testing.T) {
 		m.apply(3, false, clusterEvent(), put)
 		m.wantRows("by watch", want)
 
-		rest := slices.DeleteFunc(deletions[1:], func(e kv.Event) bool { return e.Key == put.Key })
+		rest := slices.DeleteFunc(deletions[1:], func(e kvstore.Event) bool { return e.Key == put.Key })
 		m, _ = beforeLoss(t)
 		m.apply(3, true, append(rest, clusterEvent(), put)...)
 		m.wantRows("in a listing", want)
@@ -98,11 +98,11 @@ func TestNewMachinesReplaceLostOnes(t *testing.T) {
 
 func TestOrphansWithoutOwnersExpire(t *testing.T) {
 	for _, c := range []struct {
-		nodes []kv.Event
+		nodes []kvstore.Event
 		after time.Duration
 	}{
-		{[]kv.Event{nodeEvent(machineAt("node1", 1, 9)), nodeEvent(machineAt("node2", 2, 3))}, orphanGrace},
-		{[]kv.Event{nodeEvent(machineAt("node1", 1, 9))}, orphanLease},
+		{[]kvstore.Event{nodeEvent(machineAt("node1", 1, 9)), nodeEvent(machineAt("node2", 2, 3))}, orphanGrace},
+		{[]kvstore.Event{nodeEvent(machineAt("node1", 1, 9))}, orphanLease},
 	} {
 		m, deletions := beforeLoss(t)
 		m.apply(2, true, deletions...)

@@ -10,8 +10,8 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/lb"
 )
 
@@ -70,7 +70,7 @@ func (f *Follower) applyGossip(now time.Time) {
 	}
 	f.retryWaiting(txn)
 	f.commit(txn)
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 }
 
 func (f *Follower) applyUpdate(txn statedb.WriteTxn, n News, now time.Time) error {
@@ -96,16 +96,16 @@ func (f *Follower) applyUpdate(txn statedb.WriteTxn, n News, now time.Time) erro
 		}
 		f.put(txn, n.Key, n.Value)
 	}
-	f.reportExported(kv.Batch{Events: []kv.Event{n.event()}})
+	f.reportExported(kvstore.Batch{Events: []kvstore.Event{n.event()}})
 	f.versions.addPending(n, now)
 	return nil
 }
 
 // event returns the equivalent etcd event.
-func (n News) event() kv.Event {
-	ev := kv.Event{Kind: kv.EventPut, Key: n.Key, Value: n.Value}
+func (n News) event() kvstore.Event {
+	ev := kvstore.Event{Kind: kvstore.EventPut, Key: n.Key, Value: n.Value}
 	if n.Withdrawn {
-		ev.Kind = kv.EventDelete
+		ev.Kind = kvstore.EventDelete
 	}
 	return ev
 }
@@ -119,7 +119,7 @@ func (n News) check() error {
 	if claim {
 		decode = identity.DecodeClaim
 	}
-	if claim || strings.HasPrefix(n.Key, kv.Prefix+"addresses/") {
+	if claim || strings.HasPrefix(n.Key, kvstore.Prefix+"addresses/") {
 		a, err := decode(n.Key, n.Value)
 		if err != nil {
 			return err

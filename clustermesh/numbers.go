@@ -8,7 +8,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // ErrNumberTaken means that another node has reserved this node's number.
@@ -17,7 +17,7 @@ var ErrNumberTaken = errors.New("node number is taken")
 // FreeNumber returns a node number that is not among the given reservations. It
 // is random, so that nodes that start together rarely collide, and a departed
 // node's number is rarely reused. The Publisher reserves it.
-func FreeNumber(cluster string, reserved []kv.Entry) (uint16, error) {
+func FreeNumber(cluster string, reserved []kvstore.Entry) (uint16, error) {
 	taken := make(map[string]bool, len(reserved))
 	for _, e := range reserved {
 		taken[e.Key] = true
@@ -38,8 +38,8 @@ func FreeNumber(cluster string, reserved []kv.Entry) (uint16, error) {
 func (p *Publisher) reserve(ctx context.Context, pub table.Publication) error {
 	held, err := p.Store.Get(ctx, pub.Key)
 	switch {
-	case errors.Is(err, kv.ErrNotFound):
-		err = p.Store.Create(ctx, pub.Key, []byte(pub.Value), kv.Leased)
+	case errors.Is(err, kvstore.ErrNotFound):
+		err = p.Store.Create(ctx, pub.Key, []byte(pub.Value), kvstore.Leased)
 	case err != nil:
 		return err
 	case string(held.Value) != pub.Value:
@@ -49,7 +49,7 @@ func (p *Publisher) reserve(ctx context.Context, pub table.Publication) error {
 		}
 		return fmt.Errorf("%w: another node has reserved %d", ErrNumberTaken, p.Node.Number)
 	default:
-		err = p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value), kv.Leased)
+		err = p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value), kvstore.Leased)
 	}
 	if err == nil {
 		p.reserved = true

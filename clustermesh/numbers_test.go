@@ -12,11 +12,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/agent/reconcile"
+	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // vpcAgent is the control plane of one of west's nodes, wired as in the agent.
@@ -26,7 +26,7 @@ type vpcAgent struct {
 	stop  func()
 }
 
-func startVPCAgent(t *testing.T, server *etcd, node identity.Node, pods ...identity.Endpoint) *vpcAgent {
+func startVPCAgent(t *testing.T, server *etcdServer, node identity.Node, pods ...identity.Endpoint) *vpcAgent {
 	a := &vpcAgent{
 		mesh: &mesh{t: t, tables: tabletest.New(t), refusals: table.NewRefusals()}, taken: make(chan struct{}, 1),
 	}
@@ -81,7 +81,7 @@ func (a *vpcAgent) routes(ip, node string) {
 func TestClaimsAndRangesInEtcd(t *testing.T) {
 	server := startEtcd(t)
 	store := server.open(t, nil)
-	stored := func(key string) (e kv.Entry) {
+	stored := func(key string) (e kvstore.Entry) {
 		e, _ = store.Get(t.Context(), key)
 		return e
 	}
@@ -150,9 +150,9 @@ func TestClaimsAndRangesInEtcd(t *testing.T) {
 }
 
 func TestFreeNumber(t *testing.T) {
-	var reserved []kv.Entry
+	var reserved []kvstore.Entry
 	for n := uint16(1); n <= identity.MaxNodeNumber; n++ {
-		reserved = append(reserved, kv.Entry{Key: identity.NumberKey("west", n)})
+		reserved = append(reserved, kvstore.Entry{Key: identity.NumberKey("west", n)})
 	}
 	if n, err := FreeNumber("west", reserved); err == nil {
 		t.Errorf("got %d although all are reserved", n)

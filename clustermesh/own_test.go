@@ -13,9 +13,9 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
 )
 
@@ -268,14 +268,14 @@ func TestWhatIsWrittenAgainBeginsWithTheClusterAndEndsWithTheMark(t *testing.T) 
 	}
 }
 
-func publisher(store kv.Store, instance string) *Publisher {
+func publisher(store kvstore.Store, instance string) *Publisher {
 	return &Publisher{Store: store, Node: identity.Node{Cluster: "east", ClusterID: 1, Name: "node1",
 		Address:  netip.MustParseAddr("172.29.1.11"),
 		PodCIDRs: prefixes("10.1.1.0/24"), Instance: instance, Version: identity.Version{Incarnation: 1, Sequence: 1}}}
 }
 
 func TestAMachineCannotTakeAnothersName(t *testing.T) {
-	ctx, store := context.Background(), kvstore.NewMemory()
+	ctx, store := context.Background(), etcd.NewMemory()
 	nodeOf := func(p *Publisher) table.Publication {
 		return table.Publication{
 			Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node)), Leased: true,
@@ -311,7 +311,7 @@ func TestAMachineCannotTakeAnothersName(t *testing.T) {
 }
 
 func TestANodeDoesNotWriteIntoAnotherClustersStore(t *testing.T) {
-	ctx, store := context.Background(), kvstore.NewMemory()
+	ctx, store := context.Background(), etcd.NewMemory()
 	west := identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",

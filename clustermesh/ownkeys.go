@@ -6,7 +6,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // ownKeyTracker tracks this node's keys in the local etcd, for the Own and Disputed
@@ -32,7 +32,7 @@ func (o *ownKeyTracker) checkDispute(c change) {
 	if !ok || row.Status().Kind != table.Done {
 		return
 	}
-	if c.Kind == kv.EventDelete || (row.Object.Value != string(c.Value) && o.scope.isOwn(c.Key, c.Value)) {
+	if c.Kind == kvstore.EventDelete || (row.Object.Value != string(c.Value) && o.scope.isOwn(c.Key, c.Value)) {
 		o.disputed = append(o.disputed, c.Key)
 	}
 }

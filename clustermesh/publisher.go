@@ -9,7 +9,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // ErrNameTaken means that another machine is using this node's name.
@@ -22,7 +22,7 @@ var errUnclaimed = errors.New("waiting for this node to claim its name in etcd")
 // Publisher is the reconciler target that writes the publications table to the
 // cluster's etcd.
 type Publisher struct {
-	Store kv.Store
+	Store kvstore.Store
 	// Node is the local node.
 	Node identity.Node
 	// Assigned is true if the cluster ID was assigned automatically and can
@@ -53,7 +53,7 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 	case pub.Key == identity.ClusterKey:
 		err := p.updateCluster(ctx, pub)
 		// Losing a race to add a range does not make the etcd another cluster's.
-		p.verified, p.ranges = err == nil || (p.verified && errors.Is(err, kv.ErrConflict)), nil
+		p.verified, p.ranges = err == nil || (p.verified && errors.Is(err, kvstore.ErrConflict)), nil
 		return err
 	case !p.verified:
 		return errUnclaimed
@@ -72,7 +72,7 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 		}
 	}
 	if pub.Leased {
-		return p.Store.Put(ctx, pub.Key, []byte(pub.Value), kv.Leased)
+		return p.Store.Put(ctx, pub.Key, []byte(pub.Value), kvstore.Leased)
 	}
 	return p.Store.Put(ctx, pub.Key, []byte(pub.Value))
 }
@@ -80,9 +80,9 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 // available returns an error at once if etcd is disconnected. Otherwise the
 // hundreds of requests that a long outage accumulates would each time out in
 // turn.
-func available(store kv.Store) error {
+func available(store kvstore.Store) error {
 	if s := store.Status(); !s.Connected {
-		return fmt.Errorf("%w: %s", kv.ErrUnavailable, s.LastError)
+		return fmt.Errorf("%w: %s", kvstore.ErrUnavailable, s.LastError)
 	}
 	return nil
 }
@@ -93,8 +93,8 @@ func available(store kv.Store) error {
 func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 	held, err := p.Store.Get(ctx, pub.Key)
 	switch {
-	case errors.Is(err, kv.ErrNotFound):
-		err = p.Store.Create(ctx, pub.Key, []byte(pub.Value), kv.Leased)
+	case errors.Is(err, kvstore.ErrNotFound):
+		err = p.Store.Create(ctx, pub.Key, []byte(pub.Value), kvstore.Leased)
 	case err != nil:
 		return err
 	default:
@@ -106,7 +106,7 @@ func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 				"the name is released when its lease expires)",
 				ErrNameTaken, p.Node.Cluster, p.Node.Name, other.Address)
 		}
-		err = p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value), kv.Leased)
+		err = p.Store.CompareAndSwap(ctx, pub.Key, held.Revision, []byte(pub.Value), kvstore.Leased)
 	}
 	if err == nil {
 		p.claimed = true
@@ -118,7 +118,7 @@ func (p *Publisher) claim(ctx context.Context, pub table.Publication) error {
 // cluster.
 func (p *Publisher) updateCluster(ctx context.Context, pub table.Publication) error {
 	err := p.Store.Create(ctx, pub.Key, []byte(pub.Value))
-	if !errors.Is(err, kv.ErrConflict) {
+	if !errors.Is(err, kvstore.ErrConflict) {
 		return err
 	}
 	held, err := p.Store.Get(ctx, pub.Key)

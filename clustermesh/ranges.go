@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // The pod ranges of a cluster that is routed by address are in its cluster
@@ -52,7 +52,7 @@ func (p *Publisher) ensureRange(ctx context.Context, ip netip.Addr) error {
 		}
 		if err == nil {
 			p.ranges = grown.PodCIDRs
-		} else if !errors.Is(err, kv.ErrConflict) {
+		} else if !errors.Is(err, kvstore.ErrConflict) {
 			return fmt.Errorf("announce a pod CIDR for %s: %w", ip, err)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
 )
 
@@ -260,5 +260,5 @@ func (f *Follower) followRealIPs() {
 	}
 	f.retryWaiting(txn)
 	f.commit(txn)
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 }

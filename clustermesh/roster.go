@@ -12,7 +12,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 const (
@@ -101,7 +101,7 @@ func (r *Roster) Rank() int {
 // Proxies returns the nodes that forward a peer's etcd, in order of preference,
 // or none if the cluster is too small. Rendezvous hashing spreads the peers over
 // the nodes, and moves as few as possible when a node comes or goes.
-func (r *Roster) Proxies(peer string) []kv.Proxy {
+func (r *Roster) Proxies(peer string) []kvstore.Proxy {
 	type ranked struct {
 		rosterNode
 		score uint64
@@ -114,9 +114,9 @@ func (r *Roster) Proxies(peer string) []kv.Proxy {
 		return nil
 	}
 	slices.SortStableFunc(all, func(a, b ranked) int { return cmp.Compare(b.score, a.score) })
-	var proxies []kv.Proxy
-	for _, n := range all[:min(len(all), kv.MaxProxies)] {
-		proxies = append(proxies, kv.Proxy{Node: n.name, Address: n.proxy.String(), Self: n.name == r.self.Node})
+	var proxies []kvstore.Proxy
+	for _, n := range all[:min(len(all), kvstore.MaxProxies)] {
+		proxies = append(proxies, kvstore.Proxy{Node: n.name, Address: n.proxy.String(), Self: n.name == r.self.Node})
 	}
 	return proxies
 }

@@ -12,8 +12,8 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/kv"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore"
 )
 
 func TestRosterChoosesLiveNodes(t *testing.T) {
@@ -43,7 +43,7 @@ func TestRosterChoosesLiveNodes(t *testing.T) {
 		t.Errorf("the first proxies of 50 peers: %v", first)
 	}
 	before := r.Proxies("east")
-	i := slices.IndexFunc(before, func(p kv.Proxy) bool { return !p.Self })
+	i := slices.IndexFunc(before, func(p kvstore.Proxy) bool { return !p.Self })
 	if at := netip.MustParseAddrPort(before[i].Address); at.Port() != 7958 {
 		t.Errorf("a proxy's address is %s", at)
 	}
@@ -56,18 +56,18 @@ func TestRosterChoosesLiveNodes(t *testing.T) {
 
 // slowHeartbeats takes 100 ms to show a write to the nodes, or rejects it.
 type slowHeartbeats struct {
-	kv.Store
+	kvstore.Store
 	full   atomic.Bool
 	writes atomic.Int64
 	seen   atomic.Int64 // Unix nanoseconds
 }
 
-func (s *slowHeartbeats) Status() kv.Status { return kv.Status{Connected: true} }
+func (s *slowHeartbeats) Status() kvstore.Status { return kvstore.Status{Connected: true} }
 
-func (s *slowHeartbeats) Put(context.Context, string, []byte, ...kv.PutOption) error {
+func (s *slowHeartbeats) Put(context.Context, string, []byte, ...kvstore.PutOption) error {
 	s.writes.Add(1)
 	if s.full.Load() {
-		return kv.ErrUnavailable
+		return kvstore.ErrUnavailable
 	}
 	time.Sleep(100 * time.Millisecond)
 	s.seen.Store(time.Now().UnixNano())

@@ -9,9 +9,9 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/globaldns"
 	"causeway/policy"
 )
 
@@ -161,7 +161,7 @@ func (sc *clusterScope) isOwn(key string, value []byte) bool {
 // slice or sync marker. An address key does not contain the node, so it is
 // looked up in the table.
 func (sc *clusterScope) ownerNode(key string) (string, bool) {
-	parts := strings.Split(strings.TrimPrefix(key, kv.Prefix), "/")
+	parts := strings.Split(strings.TrimPrefix(key, kvstore.Prefix), "/")
 	switch {
 	case (parts[0] == "nodes" || parts[0] == "synced") && len(parts) == 3 && parts[1] == sc.cfg.Cluster:
 		return parts[2], true

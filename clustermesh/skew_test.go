@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 func TestLateHeartbeatsAreNoClockSkew(t *testing.T) {

@@ -8,7 +8,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
 )
 
@@ -67,13 +67,13 @@ func (t *versionTracker) rereadSuperseded(ctx context.Context) {
 }
 
 // replaceSuperseded applies that listing, unless it is behind the main watch's marker.
-func (f *Follower) replaceSuperseded(batch kv.Batch, open bool) {
+func (f *Follower) replaceSuperseded(batch kvstore.Batch, open bool) {
 	if open && !batch.Listed {
 		return
 	}
 	f.versions.reread.stopListing()
 	marker := identity.SyncedKey(f.Cluster, identity.ServicesMark)
-	if !slices.ContainsFunc(batch.Events, func(ev kv.Event) bool {
+	if !slices.ContainsFunc(batch.Events, func(ev kvstore.Event) bool {
 		return ev.Key == marker && markerTerm(ev.Value) >= f.versions.exportTerm
 	}) {
 		return
@@ -86,10 +86,10 @@ func (f *Follower) replaceSuperseded(batch kv.Batch, open bool) {
 		f.delete(txn, key)
 	}
 	for _, ev := range batch.Events {
-		if keys[ev.Key] && ev.Kind == kv.EventPut {
+		if keys[ev.Key] && ev.Kind == kvstore.EventPut {
 			f.put(txn, ev.Key, ev.Value)
 		}
 	}
 	f.commit(txn)
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 }

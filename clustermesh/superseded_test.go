@@ -10,8 +10,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 // The exporter restarts during an etcd outage, and the backends then change back

@@ -7,7 +7,7 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // maxWaiting limits the bytes of unaccepted entries kept per channel, so that a
@@ -73,9 +73,9 @@ func (l *waitList) remove(key string) {
 
 // changes returns the waiting entries as puts, in dependency order.
 func (l *waitList) changes() []change {
-	events := make([]kv.Event, 0, len(l.entries))
+	events := make([]kvstore.Event, 0, len(l.entries))
 	for key, w := range l.entries {
-		events = append(events, kv.Event{Kind: kv.EventPut, Key: key, Value: w.value})
+		events = append(events, kvstore.Event{Kind: kvstore.EventPut, Key: key, Value: w.value})
 	}
 	return coalesce(events)
 }
@@ -108,7 +108,7 @@ func (f *Follower) retryConflicts() {
 	defer txn.Abort()
 	f.retryWaiting(txn)
 	f.commit(txn)
-	f.report(kv.Batch{})
+	f.report(kvstore.Batch{})
 }
 
 // sharedVersion is the version of the state that all clusters' channels share.

@@ -10,9 +10,9 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/globaldns"
 	"causeway/policy"
 )
 
@@ -29,7 +29,7 @@ func (f *Follower) delete(txn statedb.WriteTxn, key string) {
 	if !held {
 		return
 	}
-	parts := strings.Split(strings.TrimPrefix(key, kv.Prefix), "/")
+	parts := strings.Split(strings.TrimPrefix(key, kvstore.Prefix), "/")
 	var err error
 	switch {
 	case strings.HasPrefix(key, policy.ExportPrefix(f.Cluster)):

@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/neighbours"
+	"causeway/internal/dev/testenv/neighbours"
 )
 
 // Without tcx, Cilium's filter, whose verdict is final, can preempt or remove

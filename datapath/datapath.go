@@ -14,7 +14,7 @@ import (
 	"github.com/cilium/ebpf"
 
 	"causeway/identity"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // layoutVersion must be incremented when a map's format changes but its sizes

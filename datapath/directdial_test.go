@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/directdial"
+	"causeway/k8s/directdial"
 	"causeway/lb"
 )
 

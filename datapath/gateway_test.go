@@ -17,8 +17,8 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
 	"causeway/policy"
 	"causeway/tunnel"
 )

@@ -10,7 +10,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // SetHandover selects the connections to pod IPs that are taken over from Cilium's

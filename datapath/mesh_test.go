@@ -20,7 +20,7 @@ import (
 	"causeway/datapath/bigtcp"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/settle"
+	"causeway/internal/dev/testenv/settle"
 	"causeway/tunnel"
 
 	"github.com/vishvananda/netlink"

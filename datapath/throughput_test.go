@@ -11,7 +11,7 @@ import (
 	"github.com/vishvananda/netlink"
 
 	"causeway/datapath"
-	"causeway/testbed/neighbours"
+	"causeway/internal/dev/testenv/neighbours"
 	"causeway/tunnel"
 )
 

@@ -16,10 +16,10 @@ import (
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/dev/testenv/neighbours"
 	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/policy"
-	"causeway/testbed/neighbours"
 )
 
 // asPod returns a machine's own network as a backend.

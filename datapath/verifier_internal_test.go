@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 
 	"github.com/cilium/ebpf"
 )

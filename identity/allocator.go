@@ -11,7 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // Allocator assigns identities to label sets through the cluster's etcd, so
@@ -52,7 +52,7 @@ type use struct {
 }
 
 // NewAllocator returns an Allocator for a node. It does not contact etcd.
-func NewAllocator(store kv.Store, cluster string, id ClusterID, node string, log *slog.Logger) *Allocator {
+func NewAllocator(store kvstore.Store, cluster string, id ClusterID, node string, log *slog.Logger) *Allocator {
 	return &Allocator{
 		registry: registry{store: store, cluster: cluster, id: id, node: node},
 		log:      log,
@@ -63,7 +63,7 @@ func NewAllocator(store kv.Store, cluster string, id ClusterID, node string, log
 
 // Allocate returns the identity for labels and increments its local reference
 // count. It contacts etcd only if the node is not already using the labels. It
-// returns kv.ErrUnavailable if etcd does not respond, and ErrExhausted if
+// returns kvstore.ErrUnavailable if etcd does not respond, and ErrExhausted if
 // the cluster has no free identity.
 func (a *Allocator) Allocate(ctx context.Context, labels Labels) (Number, error) {
 	u, err := a.lock(ctx, labels)
@@ -155,7 +155,7 @@ type Renumbered struct {
 
 // Observe takes every batch of a watch that covers the cluster's identities.
 // Reconcile then reads only the identities whose keys have changed.
-func (a *Allocator) Observe(batch kv.Batch) {
+func (a *Allocator) Observe(batch kvstore.Batch) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// A listing does not report a key that was lost before the watch had seen it.
@@ -166,7 +166,7 @@ func (a *Allocator) Observe(batch kv.Batch) {
 	identities, refs, own := IdentitiesPrefix(a.registry.cluster), refsPrefix(a.registry.cluster), "/"+a.registry.node
 	for _, ev := range batch.Events {
 		isRef := strings.HasPrefix(ev.Key, refs)
-		if (isRef && ev.Kind == kv.EventDelete && strings.HasSuffix(ev.Key, own)) ||
+		if (isRef && ev.Kind == kvstore.EventDelete && strings.HasSuffix(ev.Key, own)) ||
 			(!isRef && strings.HasPrefix(ev.Key, identities)) {
 			a.touched[ev.Key] = true
 		}

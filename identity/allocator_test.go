@@ -11,17 +11,17 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // opener opens clients of one store, one per simulated agent.
-type opener func() kv.Store
+type opener func() kvstore.Store
 
-func memory(t *testing.T) (*kvstore.Memory, opener) {
-	m := kvstore.NewMemory()
+func memory(t *testing.T) (*etcd.Memory, opener) {
+	m := etcd.NewMemory()
 	t.Cleanup(func() { m.Close() })
-	return m, func() kv.Store {
+	return m, func() kvstore.Store {
 		c := m.Client()
 		t.Cleanup(func() { c.Close() })
 		return c
@@ -36,11 +36,11 @@ func onEachStore(t *testing.T, test func(t *testing.T, open opener)) {
 	})
 	t.Run("etcd", func(t *testing.T) {
 		testenv.Default(t)
-		test(t, etcd(t))
+		test(t, realEtcd(t))
 	})
 }
 
-func allocator(store kv.Store, node string) *Allocator {
+func allocator(store kvstore.Store, node string) *Allocator {
 	return NewAllocator(store, "east", 1, node, slog.New(slog.DiscardHandler))
 }
 
@@ -57,10 +57,10 @@ func must[T any](t *testing.T) func(T, error) T {
 }
 
 // keys returns east's identity keys in the store, abbreviated.
-func keys(t *testing.T, store kv.Store) []string {
+func keys(t *testing.T, store kvstore.Store) []string {
 	t.Helper()
 	var found []string
-	for _, e := range must[[]kv.Entry](t)(store.List(t.Context(), IdentitiesPrefix("east"))) {
+	for _, e := range must[[]kvstore.Entry](t)(store.List(t.Context(), IdentitiesPrefix("east"))) {
 		found = append(found, strings.TrimPrefix(e.Key, IdentitiesPrefix("east")))
 	}
 	return found
@@ -79,7 +79,7 @@ func TestAllocateStoresAnIdentity(t *testing.T) {
 			"/node1"}; !slices.Equal(got, want) {
 			t.Errorf("stored %v, want %v", got, want)
 		}
-		entry := must[kv.Entry](t)(store.Get(t.Context(), IdentityKey("east", n)))
+		entry := must[kvstore.Entry](t)(store.Get(t.Context(), IdentityKey("east", n)))
 		if i := must[Identity](t)(DecodeIdentity(entry.Key, entry.Value)); i.Number != n ||
 			i.Labels.String() != app("shop").String() {
 			t.Errorf("stored %+v", i)
@@ -201,7 +201,7 @@ func TestLabelsGetTheirNumberBack(t *testing.T) {
 }
 
 // put stores an identity as another node would have.
-func put(t *testing.T, store kv.Store, n Number, labels Labels) {
+func put(t *testing.T, store kvstore.Store, n Number, labels Labels) {
 	t.Helper()
 	if err := allocator(store, "other").registry.create(t.Context(), labels, n, false); err != nil {
 		t.Fatal(err)
@@ -209,9 +209,9 @@ func put(t *testing.T, store kv.Store, n Number, labels Labels) {
 }
 
 // unlistable fails a listing, whose cost grows with the cluster.
-type unlistable struct{ kv.Store }
+type unlistable struct{ kvstore.Store }
 
-func (unlistable) List(context.Context, string) ([]kv.Entry, error) {
+func (unlistable) List(context.Context, string) ([]kvstore.Entry, error) {
 	return nil, errors.New("listed all identities")
 }
 
@@ -254,7 +254,7 @@ func TestLabelsHaveOneNumber(t *testing.T) {
 		store := open()
 		put(t, store, Compose(1, 300), app("shop"))
 		err := allocator(store, "node1").registry.create(t.Context(), app("shop"), Compose(1, 400), false)
-		if !errors.Is(err, kv.ErrConflict) {
+		if !errors.Is(err, kvstore.ErrConflict) {
 			t.Errorf("got %v", err)
 		}
 	})
@@ -329,12 +329,12 @@ func TestWaitingForTheTurnEndsWithTheContext(t *testing.T) {
 
 // hookedStore is a store that runs a hook right after the first read.
 type hookedStore struct {
-	kv.Store
+	kvstore.Store
 	once sync.Once
 	by   func()
 }
 
-func (s *hookedStore) Get(ctx context.Context, key string) (kv.Entry, error) {
+func (s *hookedStore) Get(ctx context.Context, key string) (kvstore.Entry, error) {
 	defer s.once.Do(s.by)
 	return s.Store.Get(ctx, key)
 }

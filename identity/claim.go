@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // In a cluster that is routed by address, an address moves between nodes, and
@@ -20,7 +20,7 @@ import (
 // the key, which would make a stale claim the latest.
 
 // ClaimsPrefix returns the key prefix for a cluster's address claims.
-func ClaimsPrefix(cluster string) string { return kv.Prefix + "claims/" + cluster + "/" }
+func ClaimsPrefix(cluster string) string { return kvstore.Prefix + "claims/" + cluster + "/" }
 
 // ClaimKey returns the key under which a node claims an IP for one of its pods.
 func ClaimKey(cluster, node string, ip netip.Addr) string {
@@ -29,10 +29,10 @@ func ClaimKey(cluster, node string, ip netip.Addr) string {
 
 // ParseClaimKey is the inverse of ClaimKey. It reports false for other keys.
 func ParseClaimKey(key string) (node NodeName, ip netip.Addr, ok bool) {
-	if !strings.HasPrefix(key, kv.Prefix+"claims/") {
+	if !strings.HasPrefix(key, kvstore.Prefix+"claims/") {
 		return node, ip, false
 	}
-	parts, err := splitKey(key, kv.Prefix+"claims/", 3)
+	parts, err := splitKey(key, kvstore.Prefix+"claims/", 3)
 	if err != nil {
 		return node, ip, false
 	}

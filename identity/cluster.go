@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/validate"
+	"causeway/kvstore"
 )
 
 // ClusterInfo describes a cluster. Each cluster publishes it in its own etcd
@@ -153,7 +153,7 @@ func DecodeSynced(key string, value []byte) (Heartbeat, error) {
 }
 
 func decodeSynced(key string, value []byte) (Heartbeat, error) {
-	parts, err := splitKey(key, kv.Prefix+"synced/", 2)
+	parts, err := splitKey(key, kvstore.Prefix+"synced/", 2)
 	if err != nil {
 		return Heartbeat{}, err
 	}

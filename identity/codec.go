@@ -11,8 +11,8 @@ import (
 
 	"causeway/internal/clusterlabels"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/validate"
+	"causeway/kvstore"
 )
 
 // The stored forms are separate JSON types, so that a table row can gain fields
@@ -112,7 +112,7 @@ func DecodeNode(key string, value []byte) (Node, error) {
 }
 
 func decodeNode(key string, value []byte) (Node, error) {
-	parts, err := splitKey(key, kv.Prefix+"nodes/", 2)
+	parts, err := splitKey(key, kvstore.Prefix+"nodes/", 2)
 	if err != nil {
 		return Node{}, err
 	}
@@ -286,7 +286,7 @@ func DecodeAddress(key string, value []byte) (Address, error) {
 }
 
 func decodeAddress(key string, value []byte) (Address, error) {
-	parts, err := splitKey(key, kv.Prefix+"addresses/", 2)
+	parts, err := splitKey(key, kvstore.Prefix+"addresses/", 2)
 	if err != nil {
 		return Address{}, err
 	}
@@ -377,7 +377,7 @@ func decodeLabels(key string, value []byte) (Identity, error) {
 }
 
 func decodeIdentity(key string, value []byte) (Identity, error) {
-	parts, err := splitKey(key, kv.Prefix+"identities/", 3)
+	parts, err := splitKey(key, kvstore.Prefix+"identities/", 3)
 	if err != nil {
 		return Identity{}, err
 	}
@@ -400,7 +400,7 @@ func decodeIdentity(key string, value []byte) (Identity, error) {
 // entryName returns the part of a key that identifies the entry within its
 // kind, for error messages.
 func entryName(key, kind string) string {
-	rest, found := strings.CutPrefix(key, kv.Prefix+kind)
+	rest, found := strings.CutPrefix(key, kvstore.Prefix+kind)
 	if !found || len(rest) > 200 {
 		return quote(key)
 	}

@@ -14,20 +14,20 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
-	"causeway/testbed/port"
+	"causeway/kvstore/etcd"
 )
 
-// etcd starts a real etcd server and returns an opener for it.
-func etcd(t *testing.T) opener {
+// realEtcd starts a real etcd server and returns an opener for it.
+func realEtcd(t *testing.T) opener {
 	t.Helper()
 	cert, key := selfSigned(t)
 	ready := make(chan net.Addr, 1)
 	done := make(chan error, 1)
 	ctx, stop := context.WithCancel(context.Background())
 	go func() {
-		done <- kvstore.Serve(ctx, kvstore.ServerConfig{
+		done <- etcd.Serve(ctx, etcd.ServerConfig{
 			DataDir: filepath.Join(t.TempDir(), "etcd"), ListenClient: port.Reserve(t), UnsafeNoFsync: true,
 			LogLevel: "error",
 			CAFile:   cert, CertFile: cert, KeyFile: key, Ready: func(a net.Addr) { ready <- a },
@@ -41,8 +41,8 @@ func etcd(t *testing.T) opener {
 	})
 	select {
 	case address := <-ready:
-		return func() kv.Store {
-			s, err := kvstore.Dial(t.Context(), kvstore.Config{
+		return func() kvstore.Store {
+			s, err := etcd.Dial(t.Context(), etcd.Config{
 				Endpoints: []string{address.String()}, CAFile: cert, CertFile: cert, KeyFile: key,
 			})
 			if err != nil {

@@ -8,26 +8,26 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // Keys of cluster-wide entries.
 const (
 	// ClusterKey holds the ClusterInfo.
-	ClusterKey = kv.Prefix + "cluster"
+	ClusterKey = kvstore.Prefix + "cluster"
 	// HeartbeatKey holds a Heartbeat that any node may renew. It shows readers
 	// that etcd is accepting writes.
-	HeartbeatKey = kv.Prefix + "heartbeat"
+	HeartbeatKey = kvstore.Prefix + "heartbeat"
 )
 
 // NodesPrefix returns the key prefix for a cluster's nodes.
-func NodesPrefix(cluster string) string { return kv.Prefix + "nodes/" + cluster + "/" }
+func NodesPrefix(cluster string) string { return kvstore.Prefix + "nodes/" + cluster + "/" }
 
 // NodeKey returns the key of a node's entry.
 func NodeKey(cluster, node string) string { return NodesPrefix(cluster) + node }
 
 // AddressesPrefix returns the key prefix for a cluster's addresses.
-func AddressesPrefix(cluster string) string { return kv.Prefix + "addresses/" + cluster + "/" }
+func AddressesPrefix(cluster string) string { return kvstore.Prefix + "addresses/" + cluster + "/" }
 
 // AddressKey returns the key under which the owning node publishes an IP's
 // identity.
@@ -35,7 +35,7 @@ func AddressKey(cluster string, ip netip.Addr) string { return AddressesPrefix(c
 
 // IdentitiesPrefix returns the prefix of all of a cluster's identity keys:
 // numbers, labels and references.
-func IdentitiesPrefix(cluster string) string { return kv.Prefix + "identities/" + cluster + "/" }
+func IdentitiesPrefix(cluster string) string { return kvstore.Prefix + "identities/" + cluster + "/" }
 
 // IDsPrefix returns the key prefix for a cluster's identities indexed by
 // number. Agents that watch the cluster read these keys.
@@ -64,7 +64,7 @@ func refsPrefix(cluster string) string { return IdentitiesPrefix(cluster) + "ref
 func RefKey(cluster string, n Number, node string) string { return RefsPrefix(cluster, n) + node }
 
 // SyncedPrefix returns the key prefix for a cluster's sync markers.
-func SyncedPrefix(cluster string) string { return kv.Prefix + "synced/" + cluster + "/" }
+func SyncedPrefix(cluster string) string { return kvstore.Prefix + "synced/" + cluster + "/" }
 
 // SyncedKey returns the key of the marker that a node writes once it has
 // published all its entries. The publisher of the cluster's services passes

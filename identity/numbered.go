@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strconv"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // MaxNodeNumber is the highest node number. In a cluster that is routed by
@@ -97,7 +97,7 @@ type NumberOwner struct {
 }
 
 // NumbersPrefix returns the key prefix for a cluster's node numbers.
-func NumbersPrefix(cluster string) string { return kv.Prefix + "numbers/" + cluster + "/" }
+func NumbersPrefix(cluster string) string { return kvstore.Prefix + "numbers/" + cluster + "/" }
 
 // NumberKey returns the key that reserves a node number.
 func NumberKey(cluster string, number uint16) string {

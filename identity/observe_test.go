@@ -5,15 +5,15 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 type countedReads struct {
-	kv.Store
+	kvstore.Store
 	reads int
 }
 
-func (c *countedReads) Get(ctx context.Context, key string) (kv.Entry, error) {
+func (c *countedReads) Get(ctx context.Context, key string) (kvstore.Entry, error) {
 	c.reads++
 	return c.Store.Get(ctx, key)
 }
@@ -21,7 +21,7 @@ func (c *countedReads) Get(ctx context.Context, key string) (kv.Entry, error) {
 func TestReconcileReadsOnlyWhatTheWatchSawChange(t *testing.T) {
 	server, open := memory(t)
 	ctx, store := t.Context(), &countedReads{Store: open()}
-	a, watch := allocator(store, "node1"), open().Watch(ctx, kv.Prefix)
+	a, watch := allocator(store, "node1"), open().Watch(ctx, kvstore.Prefix)
 	n := must[Number](t)(a.Allocate(ctx, app("shop")))
 	must[Number](t)(a.Allocate(ctx, app("cart")))
 	want := keys(t, server)
@@ -29,7 +29,7 @@ func TestReconcileReadsOnlyWhatTheWatchSawChange(t *testing.T) {
 		if err := server.Put(ctx, HeartbeatKey, nil); err != nil {
 			t.Fatal(err)
 		}
-		revision := must[kv.Entry](t)(server.Get(ctx, HeartbeatKey)).Revision
+		revision := must[kvstore.Entry](t)(server.Get(ctx, HeartbeatKey)).Revision
 		for batch := range watch {
 			a.Observe(batch)
 			if batch.Revision >= revision {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 func reconciled(t *testing.T, a *Allocator, want ...Renumbered) {
@@ -23,10 +23,10 @@ func reconciled(t *testing.T, a *Allocator, want ...Renumbered) {
 	}
 }
 
-func stored(t *testing.T, store kv.Store, key string, want bool) {
+func stored(t *testing.T, store kvstore.Store, key string, want bool) {
 	t.Helper()
 	_, err := store.Get(t.Context(), key)
-	if err != nil && !errors.Is(err, kv.ErrNotFound) {
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		t.Fatal(err)
 	}
 	if (err == nil) != want {
@@ -35,7 +35,7 @@ func stored(t *testing.T, store kv.Store, key string, want bool) {
 }
 
 func TestAdoptWorksWithoutTheStore(t *testing.T) {
-	onEach := func(name string, prepare func(*testing.T, kv.Store, Number)) {
+	onEach := func(name string, prepare func(*testing.T, kvstore.Store, Number)) {
 		t.Run(name, func(t *testing.T) {
 			m, open := memory(t)
 			client := m.Client()
@@ -52,10 +52,10 @@ func TestAdoptWorksWithoutTheStore(t *testing.T) {
 			if got := must[Number](t)(a.Allocate(t.Context(), app("shop"))); got != n {
 				t.Errorf("a new endpoint with the same labels gets %d", got)
 			}
-			if _, err := a.Allocate(t.Context(), app("unheard-of")); !errors.Is(err, kv.ErrUnavailable) {
+			if _, err := a.Allocate(t.Context(), app("unheard-of")); !errors.Is(err, kvstore.ErrUnavailable) {
 				t.Errorf("new labels: %v", err)
 			}
-			if _, err := a.Reconcile(t.Context()); !errors.Is(err, kv.ErrUnavailable) {
+			if _, err := a.Reconcile(t.Context()); !errors.Is(err, kvstore.ErrUnavailable) {
 				t.Errorf("reconciling without the store: %v", err)
 			}
 			client.Reconnect()
@@ -70,9 +70,9 @@ func TestAdoptWorksWithoutTheStore(t *testing.T) {
 			stored(t, m, RefKey("east", n, "node1"), false)
 		})
 	}
-	onEach("the store has it", func(t *testing.T, s kv.Store, n Number) { put(t, s, n, app("shop")) })
-	onEach("the store has lost it", func(*testing.T, kv.Store, Number) {})
-	onEach("the store has lost all but another node's reference", func(t *testing.T, s kv.Store, n Number) {
+	onEach("the store has it", func(t *testing.T, s kvstore.Store, n Number) { put(t, s, n, app("shop")) })
+	onEach("the store has lost it", func(*testing.T, kvstore.Store, Number) {})
+	onEach("the store has lost all but another node's reference", func(t *testing.T, s kvstore.Store, n Number) {
 		if err := s.Put(t.Context(), RefKey("east", n, "node2"), nil); err != nil {
 			t.Fatal(err)
 		}
@@ -162,7 +162,7 @@ func TestReleaseWithoutTheStoreIsMadeUpFor(t *testing.T) {
 	a := allocator(client, "node1")
 	must[Number](t)(a.Allocate(t.Context(), app("shop")))
 	client.Disconnect()
-	if err := a.Release(t.Context(), app("shop")); !errors.Is(err, kv.ErrUnavailable) {
+	if err := a.Release(t.Context(), app("shop")); !errors.Is(err, kvstore.ErrUnavailable) {
 		t.Errorf("got %v", err)
 	}
 	client.Reconnect()
@@ -195,10 +195,10 @@ func TestReleasedAndTakenUpAgainWithoutTheStore(t *testing.T) {
 
 // lostReplyStore commits a transaction and then reports that the store is
 // unavailable.
-type lostReplyStore struct{ kv.Store }
+type lostReplyStore struct{ kvstore.Store }
 
-func (f lostReplyStore) Txn(ctx context.Context, conds []kv.Condition, ops []kv.Op) error {
-	return errors.Join(f.Store.Txn(ctx, conds, ops), kv.ErrUnavailable)
+func (f lostReplyStore) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
+	return errors.Join(f.Store.Txn(ctx, conds, ops), kvstore.ErrUnavailable)
 }
 
 func TestAnAllocationWithoutAnswerIsGivenBack(t *testing.T) {
@@ -209,7 +209,7 @@ func TestAnAllocationWithoutAnswerIsGivenBack(t *testing.T) {
 			put(t, store, Compose(1, 300), app("shop"))
 		}
 		a := allocator(lostReplyStore{store}, "node1")
-		if _, err := a.Allocate(t.Context(), app("shop")); !errors.Is(err, kv.ErrUnavailable) {
+		if _, err := a.Allocate(t.Context(), app("shop")); !errors.Is(err, kvstore.ErrUnavailable) {
 			t.Fatal(err)
 		}
 		a.registry.store = store

@@ -11,7 +11,7 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // ErrExhausted means that all of a cluster's identities are in use.
@@ -37,7 +37,7 @@ const numLocal = uint32(MaxLocal - MinLocal + 1)
 //	labels/HASH       → number, for lookups by labels
 //	refs/NUMBER/NODE  a node's reference; leased
 type registry struct {
-	store   kv.Store
+	store   kvstore.Store
 	cluster string
 	id      ClusterID
 	node    string
@@ -51,10 +51,10 @@ func (r registry) allocate(ctx context.Context, labels Labels, preferred Number)
 	var probes uint32
 	for range maxAttempts {
 		n, err := r.joinExisting(ctx, labels)
-		if errors.Is(err, kv.ErrConflict) {
+		if errors.Is(err, kvstore.ErrConflict) {
 			continue
 		}
-		if !errors.Is(err, kv.ErrNotFound) {
+		if !errors.Is(err, kvstore.ErrNotFound) {
 			return n, err
 		}
 		candidate, held := preferred, preferred != 0
@@ -65,7 +65,7 @@ func (r registry) allocate(ctx context.Context, labels Labels, preferred Number)
 			probes++
 		}
 		err = r.create(ctx, labels, candidate, held)
-		if !errors.Is(err, kv.ErrConflict) {
+		if !errors.Is(err, kvstore.ErrConflict) {
 			return candidate, err
 		}
 		preferred = 0 // taken, or the labels were allocated meanwhile and the next joinExisting succeeds
@@ -82,13 +82,13 @@ func (r registry) joinExisting(ctx context.Context, labels Labels) (Number, erro
 		return 0, err
 	}
 	err = r.store.Txn(ctx,
-		[]kv.Condition{{Key: entry.Key, Revision: entry.Revision}},
-		[]kv.Op{r.ref(found.Number)})
+		[]kvstore.Condition{{Key: entry.Key, Revision: entry.Revision}},
+		[]kvstore.Op{r.ref(found.Number)})
 	return found.Number, err
 }
 
 // lookup reads the identity for labels.
-func (r registry) lookup(ctx context.Context, labels Labels) (kv.Entry, Identity, error) {
+func (r registry) lookup(ctx context.Context, labels Labels) (kvstore.Entry, Identity, error) {
 	entry, err := r.store.Get(ctx, LabelsKey(r.cluster, labels))
 	if err != nil {
 		return entry, Identity{}, err
@@ -113,25 +113,25 @@ func (r registry) lookup(ctx context.Context, labels Labels) (kv.Entry, Identity
 // taken then, unless this node holds it.
 func (r registry) create(ctx context.Context, labels Labels, n Number, held bool) error {
 	value := EncodeIdentity(Identity{Number: n, Labels: labels})
-	conditions := []kv.Condition{
+	conditions := []kvstore.Condition{
 		{Key: LabelsKey(r.cluster, labels)},
 		{Key: IdentityKey(r.cluster, n)},
 	}
 	if !held {
-		conditions = append(conditions, kv.Condition{Key: RefsPrefix(r.cluster, n), Prefix: true})
+		conditions = append(conditions, kvstore.Condition{Key: RefsPrefix(r.cluster, n), Prefix: true})
 	}
-	return r.store.Txn(ctx, conditions, []kv.Op{
-		{Kind: kv.OpPut, Key: LabelsKey(r.cluster, labels), Value: value},
-		{Kind: kv.OpPut, Key: IdentityKey(r.cluster, n), Value: value},
+	return r.store.Txn(ctx, conditions, []kvstore.Op{
+		{Kind: kvstore.OpPut, Key: LabelsKey(r.cluster, labels), Value: value},
+		{Kind: kvstore.OpPut, Key: IdentityKey(r.cluster, n), Value: value},
 		r.ref(n),
 	})
 }
 
-func (r registry) ref(n Number) kv.Op {
+func (r registry) ref(n Number) kvstore.Op {
 	value := encode(struct {
 		Node string `json:"node"`
 	}{r.node})
-	return kv.Op{Kind: kv.OpPut, Key: RefKey(r.cluster, n, r.node), Value: value, Leased: true}
+	return kvstore.Op{Kind: kvstore.OpPut, Key: RefKey(r.cluster, n, r.node), Value: value, Leased: true}
 }
 
 // firstCandidate returns the first candidate identity for labels. It depends
@@ -195,7 +195,7 @@ func (r registry) isStored(ctx context.Context, labels Labels, n Number) (bool, 
 	if err == nil && found.Number == n {
 		_, err = r.store.Get(ctx, RefKey(r.cluster, n, r.node))
 	}
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return false, nil
 	}
 	return found.Number == n, err
@@ -209,26 +209,26 @@ func (r registry) unref(ctx context.Context, n Number) error {
 // collect removes labels and their number n if no node refers to it.
 func (r registry) collect(ctx context.Context, labels Labels, n Number) error {
 	entry, found, err := r.lookup(ctx, labels)
-	if errors.Is(err, kv.ErrNotFound) || (err == nil && found.Number != n) {
+	if errors.Is(err, kvstore.ErrNotFound) || (err == nil && found.Number != n) {
 		return nil
 	}
 	if err != nil {
 		return err
 	}
 	err = r.store.Txn(ctx,
-		[]kv.Condition{r.unreferenced(n), {Key: entry.Key, Revision: entry.Revision}},
-		[]kv.Op{
-			{Kind: kv.OpDelete, Key: entry.Key},
-			{Kind: kv.OpDelete, Key: IdentityKey(r.cluster, n)},
+		[]kvstore.Condition{r.unreferenced(n), {Key: entry.Key, Revision: entry.Revision}},
+		[]kvstore.Op{
+			{Kind: kvstore.OpDelete, Key: entry.Key},
+			{Kind: kvstore.OpDelete, Key: IdentityKey(r.cluster, n)},
 		})
-	if errors.Is(err, kv.ErrConflict) {
+	if errors.Is(err, kvstore.ErrConflict) {
 		return nil // still in use
 	}
 	return err
 }
 
-func (r registry) unreferenced(n Number) kv.Condition {
-	return kv.Condition{Key: RefsPrefix(r.cluster, n), Prefix: true}
+func (r registry) unreferenced(n Number) kvstore.Condition {
+	return kvstore.Condition{Key: RefsPrefix(r.cluster, n), Prefix: true}
 }
 
 // orphan is an identity without references.
@@ -245,7 +245,7 @@ func (r registry) orphans(ctx context.Context) ([]orphan, error) {
 		return nil, err
 	}
 	referred := map[Number]bool{}
-	byKey := make(map[string]kv.Entry, len(entries))
+	byKey := make(map[string]kvstore.Entry, len(entries))
 	for _, e := range entries {
 		byKey[e.Key] = e
 		if n, ok := r.numberOf(e.Key); ok && strings.HasPrefix(e.Key, refsPrefix(r.cluster)) {
@@ -273,17 +273,17 @@ func (r registry) orphans(ctx context.Context) ([]orphan, error) {
 // remove deletes an orphan. It returns false if the identity has since been
 // referenced or changed.
 func (r registry) remove(ctx context.Context, o orphan) (bool, error) {
-	conditions := []kv.Condition{
+	conditions := []kvstore.Condition{
 		r.unreferenced(o.Number), {Key: IdentityKey(r.cluster, o.Number), Revision: o.revision},
 	}
-	ops := []kv.Op{{Kind: kv.OpDelete, Key: IdentityKey(r.cluster, o.Number)}}
+	ops := []kvstore.Op{{Kind: kvstore.OpDelete, Key: IdentityKey(r.cluster, o.Number)}}
 	if o.labelsRevision != 0 {
 		key := LabelsKey(r.cluster, o.Labels)
-		conditions = append(conditions, kv.Condition{Key: key, Revision: o.labelsRevision})
-		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
+		conditions = append(conditions, kvstore.Condition{Key: key, Revision: o.labelsRevision})
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
 	}
 	err := r.store.Txn(ctx, conditions, ops)
-	if errors.Is(err, kv.ErrConflict) {
+	if errors.Is(err, kvstore.ErrConflict) {
 		return false, nil
 	}
 	return err == nil, err

@@ -7,7 +7,7 @@ import (
 
 	"k8s.io/client-go/rest"
 
-	"causeway/internal/directdial"
+	"causeway/k8s/directdial"
 )
 
 // AgentRESTConfig is [RESTConfig] for an agent. In a pod, its connections do not depend on

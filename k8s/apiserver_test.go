@@ -19,8 +19,8 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore"
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
+	"causeway/kvstore/etcd"
 
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -95,7 +95,7 @@ func (s *apiServer) startEtcd(t testing.TB) {
 	ctx, stop := context.WithCancel(context.Background())
 	ready, done := make(chan net.Addr, 1), make(chan error, 1)
 	go func() {
-		done <- kvstore.Serve(ctx, kvstore.ServerConfig{
+		done <- etcd.Serve(ctx, etcd.ServerConfig{
 			DataDir: s.file("etcd"), ListenClient: "127.0.0.1:0",
 			CAFile: s.file("ca.crt"), CertFile: s.file("server.crt"), KeyFile: s.file("server.key"), UnsafeNoFsync: true, LogLevel: "error",
 			Ready: func(a net.Addr) { ready <- a },

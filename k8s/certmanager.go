@@ -14,7 +14,7 @@ import (
 	"k8s.io/client-go/dynamic"
 	"k8s.io/client-go/rest"
 
-	"causeway/internal/trust/upstream"
+	"causeway/identity/spiffe/upstream"
 	"causeway/internal/wait"
 )
 

@@ -16,8 +16,8 @@ import (
 	"k8s.io/client-go/dynamic"
 	"sigs.k8s.io/yaml"
 
-	"causeway/internal/trust/upstream"
-	"causeway/testbed/bubble"
+	"causeway/identity/spiffe/upstream"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 func TestCertificateRequestProgress(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"causeway/internal/envoyconfig"
 	"causeway/lb"
+	"causeway/lb/gateway/envoyconfig"
 )
 
 // This file finds the Service ports that Cilium redirects to its Envoy, as Cilium's

@@ -11,9 +11,9 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"causeway/internal/globaldns/declare"
 	"causeway/internal/l4"
 	"causeway/lb"
+	"causeway/lb/globaldns/declare"
 )
 
 // defaultNamespace applies to objects without a namespace, as in kubectl.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 func TestWatchEndsWithItsLastUser(t *testing.T) {

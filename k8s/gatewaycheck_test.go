@@ -14,8 +14,8 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/yaml"
 
-	"causeway/gateway/gatewaycheck"
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/gatewaycheck"
 	"causeway/k8s/objects"
 )
 

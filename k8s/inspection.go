@@ -20,9 +20,9 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/klog/v2"
 
-	"causeway/internal/trust/inspection"
-	"causeway/internal/trust/upstream"
+	"causeway/identity/spiffe/upstream"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 // InspectionConfig configures the controller's part of TLS inspection.

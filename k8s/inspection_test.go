@@ -19,7 +19,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/trust/inspection"
+	"causeway/policy/inspection"
 )
 
 // keyCluster is an API server with one key provider.

@@ -14,8 +14,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 
 	"causeway/identity"
-	"causeway/internal/trust/inspection"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 const (

@@ -6,8 +6,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 
-	"causeway/internal/trust/inspection"
-	"causeway/internal/trust/upstream"
+	"causeway/identity/spiffe/upstream"
+	"causeway/policy/inspection"
 )
 
 // secretRoot returns the inspection CA that a user's Secret supplies.

@@ -15,11 +15,11 @@ import (
 	"k8s.io/apimachinery/pkg/runtime/schema"
 	"k8s.io/client-go/rest"
 
-	"causeway/gateway/gatewaycheck"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/precheck"
+	"causeway/k8s/gatewaycheck"
 	"causeway/k8s/migrate"
 	"causeway/k8s/objects"
+	"causeway/k8s/precheck"
 )
 
 // createAll creates the manifests in a text or in files, and rejects unknown fields.

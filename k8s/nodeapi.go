@@ -15,7 +15,7 @@ import (
 	"k8s.io/client-go/rest"
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/internal/trust/nodeapi"
+	"causeway/identity/nodeapi"
 )
 
 // Keys of a bound token's review.

@@ -20,10 +20,10 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
+	"causeway/identity/nodeapi"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/svid"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // nodeAPIBed is a real API server with the node API's objects in "default".
@@ -76,7 +76,7 @@ func (b nodeAPIBed) authenticate(ctx context.Context, token string) (string, err
 
 // serve runs a controller's node API, and returns its signer for the token's node.
 func (b nodeAPIBed) serve(token string) svid.Authority {
-	log, etcd := slog.New(slog.DiscardHandler), kvstore.NewMemory()
+	log, etcd := slog.New(slog.DiscardHandler), etcd.NewMemory()
 	b.Cleanup(func() { etcd.Close() })
 	issuer, err := svid.NewIssuer(svid.Config{
 		TrustDomain: "east.mesh", TTL: time.Hour, Store: &svid.EtcdStore{Etcd: etcd, Cluster: "east"}, Etcd: etcd,

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"causeway/internal/trust/nodeapi"
+	"causeway/identity/nodeapi"
 )
 
 // ServiceAccountOf returns the ServiceAccount of a pod that is scheduled on node

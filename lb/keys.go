@@ -7,7 +7,7 @@ import (
 	"causeway/internal/validate"
 )
 
-// keyPrefix starts every key; it is kv.Prefix, which this package may not import.
+// keyPrefix starts every key; it is kvstore.Prefix, which this package may not import.
 const keyPrefix = "causeway/v1/"
 
 // ServicesPrefix returns the etcd key prefix of a cluster's services.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 	"causeway/testbed/internal/conngen"
 
 	"golang.org/x/sync/errgroup"

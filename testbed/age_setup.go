@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/wait"
 	"causeway/lb"
+	"causeway/observe/api"
 	"causeway/testbed/internal/conngen"
 	"causeway/testbed/internal/host"
 

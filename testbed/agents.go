@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // Options configures a test-bed. Only Clusters and Nodes are required.
@@ -124,7 +124,7 @@ type Options struct {
 	// NodeDomain is appended to the names of the Node objects, which then have
 	// dots, as on EKS. It requires Bare.
 	NodeDomain string
-	// KubernetesProgram is the binary built from testbed/kubernetes. If empty, it
+	// KubernetesProgram is the binary built from testbed/thirdparty/kubernetes. If empty, it
 	// is built once from the checkout that contains the working directory.
 	KubernetesProgram string
 	// Localities has the nodes' zones and regions, by "CLUSTER/NODE" or "CLUSTER".

@@ -8,8 +8,8 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // A cluster's certificates, which "clustermesh kvstore --pki" creates in its pki
@@ -47,7 +47,7 @@ func (b *Bed) Expire(ctx context.Context, cluster, peer string) error {
 	})
 }
 
-func (b *Bed) expire(ctx context.Context, store kv.Store, cluster, peer string) error {
+func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer string) error {
 	key := peering.PeerKey(peer)
 	entry, err := store.Get(ctx, key)
 	if err != nil {
@@ -77,10 +77,10 @@ func (b *Bed) expire(ctx context.Context, store kv.Store, cluster, peer string) 
 }
 
 // storeOf opens a cluster's etcd as root.
-func (kr *kvstoreRunner) storeOf(ctx context.Context, c *ClusterState) (kv.Store, error) {
+func (kr *kvstoreRunner) storeOf(ctx context.Context, c *ClusterState) (kvstore.Store, error) {
 	root, err := kr.rootConfig(c)
 	if err != nil {
 		return nil, err
 	}
-	return kvstore.Dial(ctx, root)
+	return etcd.Dial(ctx, root)
 }

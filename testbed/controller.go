@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"causeway/controller"
 	"causeway/identity/pki"
 	"causeway/internal/kinds"
+	"causeway/k8s/controller"
 	"causeway/k8s/install"
 	"causeway/testbed/internal/plan"
 )

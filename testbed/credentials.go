@@ -11,10 +11,10 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/identity/pki"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/observe/api"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
 )
@@ -78,14 +78,14 @@ func (ar *agentRunner) giveJoinToken(ctx context.Context, cluster string, r api.
 }
 
 // rootConfig is how to reach a cluster's etcd as root, from within its namespace.
-func (kr *kvstoreRunner) rootConfig(c *ClusterState) (kvstore.Config, error) {
+func (kr *kvstoreRunner) rootConfig(c *ClusterState) (etcd.Config, error) {
 	ca := filepath.Join(kr.pki(c.Name), caFile)
 	// pki.ReadAuthority would finish the rename of an etcd that is still starting.
 	cert, certErr := os.ReadFile(ca + ".crt")
 	key, keyErr := os.ReadFile(ca + ".key")
 	authority, err := pki.ParseAuthority(cert, key)
 	if err := cmp.Or(certErr, keyErr, err); err != nil {
-		return kvstore.Config{}, err
+		return etcd.Config{}, err
 	}
 	root := nodecreds.RootConfig([]string{plan.KVStoreEndpoint(c.KVStore.Address)}, authority)
 	root.Dial = func(ctx context.Context, address string) (net.Conn, error) {

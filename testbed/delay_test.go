@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
-	"causeway/testbed/bubble"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/traffic"
 )

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 
 	"golang.org/x/sync/errgroup"
 )

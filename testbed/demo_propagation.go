@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/traffic"
 )

@@ -8,7 +8,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 
 	"golang.org/x/sync/errgroup"
 )

@@ -7,7 +7,7 @@ import (
 	"os"
 	"slices"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // connectAll connects the clusters as a user would: each redeems a token from the

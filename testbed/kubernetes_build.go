@@ -25,7 +25,7 @@ import (
 )
 
 // The test-bed's Kubernetes is built on first use from the module in
-// testbed/kubernetes, and cached by a hash of its sources. The main module does
+// testbed/thirdparty/kubernetes, and cached by a hash of its sources. The main module does
 // not depend on it.
 
 const (
@@ -44,7 +44,7 @@ const (
 	// Ginkgo binary.
 	conformanceSuite = "sigs.k8s.io/mcs-api/conformance"
 	// kubernetesModule is the source directory, relative to this module's root.
-	kubernetesModule = "testbed/kubernetes"
+	kubernetesModule = "testbed/thirdparty/kubernetes"
 	// keepBuilds is the number of cached builds. Other checkouts share the cache.
 	keepBuilds = 4
 )

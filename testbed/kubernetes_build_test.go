@@ -139,9 +139,9 @@ func TestOldBuildsAreRemoved(t *testing.T) {
 func TestKubernetesSourceIsFoundFromWithinACheckout(t *testing.T) {
 	root := t.TempDir()
 	bedtest.WriteFile(t, filepath.Join(root, "go.mod"), "module causeway\n\ngo 1.26\n")
-	bedtest.WriteFile(t, filepath.Join(root, "testbed", "kubernetes", "go.mod"), "module causeway/testbed/kubernetes\n")
-	for _, from := range []string{root, filepath.Join(root, "testbed"), filepath.Join(root, "testbed", "kubernetes")} {
-		if got, err := findKubernetesSource(from); err != nil || got != filepath.Join(root, "testbed", "kubernetes") {
+	bedtest.WriteFile(t, filepath.Join(root, "testbed", "thirdparty", "kubernetes", "go.mod"), "module causeway/testbed/thirdparty/kubernetes\n")
+	for _, from := range []string{root, filepath.Join(root, "testbed"), filepath.Join(root, "testbed", "thirdparty", "kubernetes")} {
+		if got, err := findKubernetesSource(from); err != nil || got != filepath.Join(root, "testbed", "thirdparty", "kubernetes") {
 			t.Errorf("from %s: %s, %v", from, got, err)
 		}
 	}

@@ -17,10 +17,10 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/agent/api"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/observe/api"
 	"causeway/testbed/internal/bedtest"
 
 	"go.uber.org/goleak"
@@ -81,7 +81,7 @@ func runTestKVStore(f map[string]string) error {
 		return err
 	}
 	file := func(name string) string { return filepath.Join(f["pki"], name) }
-	return kvstore.Serve(context.Background(), kvstore.ServerConfig{
+	return etcd.Serve(context.Background(), etcd.ServerConfig{
 		DataDir: f["data-dir"], ListenClient: f["listen-client"], CAFile: file("ca.crt"), CertFile: file("server.crt"), KeyFile: file("server.key"), UnsafeNoFsync: true,
 	})
 }

@@ -18,10 +18,10 @@ import (
 )
 
 // The aws network runs Amazon's own CNI plugins and host setup, from the module
-// in testbed/awscni. Only ipamd, which talks to EC2, is replaced.
+// in testbed/thirdparty/awscni. Only ipamd, which talks to EC2, is replaced.
 
 const (
-	awsModule = "testbed/awscni"
+	awsModule = "testbed/thirdparty/awscni"
 	// awsHelper is the module's program that stands in for ipamd.
 	awsHelper = "fake-ipamd"
 	// secondaryENI is the node's name for its second interface in the VPC.

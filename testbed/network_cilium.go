@@ -31,7 +31,7 @@ const (
 )
 
 const (
-	ciliumModule = "testbed/cilium"
+	ciliumModule = "testbed/thirdparty/cilium"
 	// ciliumRunDir is shared by Cilium's agent and CNI plugin.
 	ciliumRunDir = "/var/run/cilium"
 	// ciliumClang compiles Cilium's BPF programs at run time. It needs 18 or later.
@@ -97,7 +97,7 @@ func ciliumSource() (string, error) {
 	if err != nil {
 		return "", err
 	}
-	k.source = filepath.Join(k.source, "..", "..", ciliumModule)
+	k.source = filepath.Join(k.source, "..", "..", "..", ciliumModule)
 	const module = "github.com/cilium/cilium"
 	if _, err := k.goOutput(context.Background(), "mod", "download", module); err != nil {
 		return "", err

@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"causeway/agent"
-	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/svid"
+	"causeway/identity/nodeapi"
+	"causeway/identity/spiffe/svid"
 	"causeway/k8s/install"
 )
 

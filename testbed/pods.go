@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
 

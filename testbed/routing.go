@@ -7,8 +7,8 @@ import (
 	"os/exec"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 func (o *Options) validateRouting() error {

@@ -16,9 +16,9 @@ import (
 
 	"causeway/agent"
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/internal/host"
 )
@@ -235,9 +235,9 @@ func (p *directPeer) fill(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	ops := []kv.Op{
-		{Kind: kv.OpPut, Key: entry.Key, Value: identity.EncodeCluster(info)},
-		{Kind: kv.OpPut, Key: node.Key, Value: node.Value}, // without the lease, which its agent cannot renew
+	ops := []kvstore.Op{
+		{Kind: kvstore.OpPut, Key: entry.Key, Value: identity.EncodeCluster(info)},
+		{Kind: kvstore.OpPut, Key: node.Key, Value: node.Value}, // without the lease, which its agent cannot renew
 	}
 	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(2)
@@ -250,7 +250,7 @@ func (p *directPeer) fill(ctx context.Context) error {
 		if len(ops) == perTxn {
 			flush()
 		}
-		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
 	})
 	flush()
 	return g.Wait()

@@ -10,9 +10,9 @@ import (
 	"sync"
 
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
 	"causeway/internal/version"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed/internal/plan"
 )
@@ -36,7 +36,7 @@ type directPeer struct {
 	sizes                     []int
 	first                     int
 	endpoints, nodes, entries int
-	store                     kv.Store
+	store                     kvstore.Store
 
 	mu sync.Mutex
 	// unready has the endpoints that setReady has removed.

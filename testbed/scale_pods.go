@@ -8,8 +8,8 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed/internal/host"
 )
 

@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 
 	"golang.org/x/sync/errgroup"
 )

@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/testbed/internal/plan"
 )
 

@@ -11,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/wait"
-	"causeway/testbed/bubble"
+	"causeway/observe/api"
 	"causeway/testbed/internal/plan"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // sources is the set of data sources that a condition reads.

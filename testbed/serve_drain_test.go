@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
 )
 
 // On a busy machine a request may come, or be read, long after its connection.

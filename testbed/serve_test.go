@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
 )
 
 // serving starts a server. It returns the address, and a function that stops it

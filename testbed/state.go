@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/testbed/internal/plan"
 
 	"golang.org/x/sys/unix"

@@ -19,7 +19,7 @@ func buildTools(ctx context.Context, module string, tell func(string, ...any), p
 		return "", err
 	}
 	name := filepath.Base(module)
-	k.source = filepath.Join(k.source, "..", "..", module)
+	k.source = filepath.Join(k.source, "..", "..", "..", module)
 	k.cache = filepath.Join(k.cache, "..", name)
 	key, err := k.key(ctx)
 	if err != nil {

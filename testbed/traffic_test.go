@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
 )
 
 // serve runs Serve on a free port until the test ends, and returns its address.

@@ -13,8 +13,8 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/testbed/internal/plan"
 
 	"golang.org/x/sys/unix"

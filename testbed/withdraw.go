@@ -7,8 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed/internal/host"
 )
 

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed/internal/host"
 )
 

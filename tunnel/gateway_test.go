@@ -18,8 +18,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/identity"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 var gatewayIPs = []netip.Addr{netip.MustParseAddr("100.64.64.7"), netip.MustParseAddr("fd00:64::7")}

@@ -12,7 +12,7 @@ import (
 	"github.com/google/nftables/expr"
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // gatewayTable exists only while there are Gateways. It is separate from

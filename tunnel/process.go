@@ -14,7 +14,7 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"causeway/companion"
+	"causeway/internal/companion"
 )
 
 // socketDir holds the control sockets of userspace WireGuard. wgctrl looks

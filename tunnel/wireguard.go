@@ -14,8 +14,8 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"causeway/companion"
 	"causeway/identity"
+	"causeway/internal/companion"
 	"causeway/internal/ports"
 	"causeway/tunnel/internal/napi"
 )

@@ -20,8 +20,8 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/port"
-	"causeway/testbed/settle"
+	"causeway/internal/dev/testenv/port"
+	"causeway/internal/dev/testenv/settle"
 
 	"github.com/vishvananda/netlink"
 	"github.com/vishvananda/netns"

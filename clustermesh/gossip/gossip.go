@@ -89,7 +89,7 @@ type Config struct {
 // Entry is a delta without its signature.
 type Entry struct {
 	Node identity.NodeName
-	// Key is the etcd key without kv.Prefix.
+	// Key is the etcd key without kvstore.Prefix.
 	Key string
 	identity.Version
 	Withdrawn bool

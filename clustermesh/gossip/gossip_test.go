@@ -20,7 +20,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 // waitTimeout is the timeout of every wait, in fake time. Reaching it fails the

@@ -11,7 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 
 	"pgregory.net/rapid"
 )

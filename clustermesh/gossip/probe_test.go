@@ -11,7 +11,7 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"causeway/identity"
-	testport "causeway/testbed/port"
+	testport "causeway/internal/dev/testenv/port"
 )
 
 // Known nodes get equally sized responses on both ports, up to 100 per second.

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	testport "causeway/testbed/port"
+	testport "causeway/internal/dev/testenv/port"
 )
 
 func openSocket(t *testing.T, at string) *socket {

@@ -15,7 +15,7 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -45,7 +45,7 @@ type agentDirectory struct {
 	attached map[string][]netip.Prefix
 }
 
-func (a *agentDirectory) watch(ctx context.Context, store kv.Store) error {
+func (a *agentDirectory) watch(ctx context.Context, store kvstore.Store) error {
 	for batch := range store.Watch(ctx, identity.NodesPrefix(a.cluster)) {
 		a.mu.Lock()
 		if a.nodes == nil {
@@ -53,13 +53,13 @@ func (a *agentDirectory) watch(ctx context.Context, store kv.Store) error {
 		}
 		for _, e := range batch.Events {
 			delete(a.nodes, e.Key)
-			if e.Kind == kv.EventDelete {
+			if e.Kind == kvstore.EventDelete {
 				delete(a.calls, e.Key)
 				delete(a.attached, e.Key)
 			} else if a.calls[e.Key] == nil {
 				a.calls[e.Key] = rate.NewLimiter(nodeCallRate, nodeCallBurst)
 			}
-			if n, err := identity.DecodeNode(e.Key, e.Value); e.Kind == kv.EventPut && err == nil {
+			if n, err := identity.DecodeNode(e.Key, e.Value); e.Kind == kvstore.EventPut && err == nil {
 				a.nodes[e.Key] = n
 			}
 		}

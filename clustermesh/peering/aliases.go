@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // This file stores aliases in peer records. The allocation rules are in
@@ -23,7 +23,7 @@ import (
 // stores an allocation deletes it, on the condition that it is unchanged since
 // before the records were read. Of two concurrent allocations one is therefore
 // retried, and no node ever waits for one that has died.
-const allocationKey = kv.PrivatePrefix + "naming"
+const allocationKey = kvstore.PrivatePrefix + "naming"
 
 // setAliases sets the record's aliases and their checksum.
 func (p *Peer) setAliases(aliases identity.Aliases) {
@@ -178,7 +178,7 @@ func (l *localCluster) tryAliases(
 // writeWithAliases updates a record with the CIDRs in now and their aliases, and
 // writes it together with ops if the conditions hold.
 func (l *localCluster) writeWithAliases(
-	ctx context.Context, p *Peer, now side, conds []kv.Condition, ops ...kv.Op,
+	ctx context.Context, p *Peer, now side, conds []kvstore.Condition, ops ...kvstore.Op,
 ) error {
 	before := *p
 	p.Cluster.PodCIDRs, p.Cluster.ServiceCIDRs = now.info.PodCIDRs, now.info.ServiceCIDRs
@@ -199,14 +199,14 @@ func (l *localCluster) writeWithAliases(
 			p.setAliases(a.aliases)
 			p.RealIPs = a.real
 			err = l.Store.Txn(ctx, append(slices.Clip(conds), mark), append(slices.Clip(ops),
-				kv.Op{Kind: kv.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kv.Op{
-					Kind: kv.OpDelete, Key: allocationKey,
+				kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(p.Name()), Value: EncodePeer(*p)}, kvstore.Op{
+					Kind: kvstore.OpDelete, Key: allocationKey,
 				}))
 		}
 		if err == nil {
 			return nil
 		}
-		if overtaken := l.abortAllocation(ctx, mark); !overtaken || !errors.Is(err, kv.ErrConflict) {
+		if overtaken := l.abortAllocation(ctx, mark); !overtaken || !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 	}
@@ -214,24 +214,24 @@ func (l *localCluster) writeWithAliases(
 
 // beginAllocation returns a condition that holds until another allocation is
 // stored.
-func (l *localCluster) beginAllocation(ctx context.Context) (kv.Condition, error) {
+func (l *localCluster) beginAllocation(ctx context.Context) (kvstore.Condition, error) {
 	for {
-		if err := l.Store.Create(ctx, allocationKey, []byte("{}")); err != nil && !errors.Is(err, kv.ErrConflict) {
-			return kv.Condition{}, err
+		if err := l.Store.Create(ctx, allocationKey, []byte("{}")); err != nil && !errors.Is(err, kvstore.ErrConflict) {
+			return kvstore.Condition{}, err
 		}
-		if mark, err := l.Store.Get(ctx, allocationKey); !errors.Is(err, kv.ErrNotFound) {
-			return kv.Condition{Key: allocationKey, Revision: mark.Revision}, err
+		if mark, err := l.Store.Get(ctx, allocationKey); !errors.Is(err, kvstore.ErrNotFound) {
+			return kvstore.Condition{Key: allocationKey, Revision: mark.Revision}, err
 		}
 	}
 }
 
 // abortAllocation abandons an allocation, and reports whether another one was stored
 // first. If etcd is unavailable, the next allocation deletes the key.
-func (l *localCluster) abortAllocation(ctx context.Context, mark kv.Condition) (overtaken bool) {
+func (l *localCluster) abortAllocation(ctx context.Context, mark kvstore.Condition) (overtaken bool) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
-	err := l.Store.Txn(ctx, []kv.Condition{mark}, []kv.Op{{Kind: kv.OpDelete, Key: allocationKey}})
-	return errors.Is(err, kv.ErrConflict)
+	err := l.Store.Txn(ctx, []kvstore.Condition{mark}, []kvstore.Op{{Kind: kvstore.OpDelete, Key: allocationKey}})
+	return errors.Is(err, kvstore.ErrConflict)
 }
 
 func (m *recordMaintainer) settle(ctx context.Context, known Peer, now identity.ClusterInfo) error {
@@ -252,10 +252,10 @@ func (m *recordMaintainer) settle(ctx context.Context, known Peer, now identity.
 	if err != nil || (slices.Equal(a.aliases, p.Aliases) && a.real.Equal(p.RealIPs) && p.Settled(now, local.Cluster())) {
 		return err
 	}
-	err = local.writeWithAliases(ctx, &p.Peer, peer, []kv.Condition{{
+	err = local.writeWithAliases(ctx, &p.Peer, peer, []kvstore.Condition{{
 		Key: PeerKey(p.Name()), Revision: p.revision,
 	}})
-	if errors.Is(err, kv.ErrConflict) {
+	if errors.Is(err, kvstore.ErrConflict) {
 		return nil // the change to the record triggers another call
 	}
 	return err

@@ -11,8 +11,8 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // rootValidity is the lifetime of a root certificate, which is issued on demand
@@ -54,13 +54,13 @@ var ErrOtherAuthority = errors.New("etcd holds a different CA")
 // StoreAuthority writes the cluster's CA to its etcd, so that agents can issue
 // certificates. It does nothing if the CA is already stored, and returns
 // ErrOtherAuthority if a different one is.
-func StoreAuthority(ctx context.Context, store kv.Store, a *pki.Authority) error {
+func StoreAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) error {
 	stored, err := checkAuthority(ctx, store, a)
 	if err != nil || stored {
 		return err
 	}
 	err = store.Create(ctx, AuthorityKey, EncodeAuthority(a))
-	if errors.Is(err, kv.ErrConflict) { // created concurrently
+	if errors.Is(err, kvstore.ErrConflict) { // created concurrently
 		_, err = checkAuthority(ctx, store, a)
 	}
 	return err
@@ -68,10 +68,10 @@ func StoreAuthority(ctx context.Context, store kv.Store, a *pki.Authority) error
 
 // checkAuthority reports whether etcd holds the CA. It returns
 // ErrOtherAuthority if etcd holds a different one.
-func checkAuthority(ctx context.Context, store kv.Store, a *pki.Authority) (stored bool, err error) {
+func checkAuthority(ctx context.Context, store kvstore.Store, a *pki.Authority) (stored bool, err error) {
 	entry, err := store.Get(ctx, AuthorityKey)
 	switch {
-	case errors.Is(err, kv.ErrNotFound):
+	case errors.Is(err, kvstore.ErrNotFound):
 		return false, nil
 	case err != nil:
 		return false, err
@@ -91,18 +91,18 @@ func checkAuthority(ctx context.Context, store kv.Store, a *pki.Authority) (stor
 
 // RootConfig returns the configuration for connecting to a cluster's etcd as
 // root, with a short-lived certificate issued by the cluster's CA.
-func RootConfig(endpoints []string, a *pki.Authority, now time.Time) (kvstore.Config, error) {
+func RootConfig(endpoints []string, a *pki.Authority, now time.Time) (etcd.Config, error) {
 	pair, err := a.Issue(pki.Request{User: pki.UserRoot, Validity: rootValidity}, now)
 	if err != nil {
-		return kvstore.Config{}, err
+		return etcd.Config{}, err
 	}
 	cert, err := pair.TLS()
 	if err != nil {
-		return kvstore.Config{}, err
+		return etcd.Config{}, err
 	}
 	roots := x509.NewCertPool()
 	roots.AddCert(a.Cert)
-	return kvstore.Config{
+	return etcd.Config{
 		Endpoints: endpoints,
 		TLS:       &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS12},
 	}, nil
@@ -111,18 +111,18 @@ func RootConfig(endpoints []string, a *pki.Authority, now time.Time) (kvstore.Co
 // PrepareStore initializes a cluster's etcd as root. It enables authentication,
 // creates the agent user and stores the CA. It is idempotent, and does not
 // modify an etcd that holds a different CA.
-func PrepareStore(ctx context.Context, root kvstore.Config, a *pki.Authority) (err error) {
+func PrepareStore(ctx context.Context, root etcd.Config, a *pki.Authority) (err error) {
 	if err := a.Try(nodelink.ServerName("cluster"), time.Now()); err != nil {
 		return err
 	}
 	// This comes first because it fails at once, with the reason, if etcd is
 	// unreachable.
-	access, err := kvstore.OpenAccess(ctx, root)
+	access, err := etcd.OpenAccess(ctx, root)
 	if err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, access.Close()) }()
-	store, err := kvstore.Dial(ctx, root)
+	store, err := etcd.Dial(ctx, root)
 	if err != nil {
 		return err
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 func newTestAuthority(t *testing.T) *pki.Authority {
@@ -21,7 +21,7 @@ func newTestAuthority(t *testing.T) *pki.Authority {
 
 func TestStoreAuthority(t *testing.T) {
 	ctx := t.Context()
-	store := kvstore.NewMemory()
+	store := etcd.NewMemory()
 	defer store.Close()
 	a, other := newTestAuthority(t), newTestAuthority(t)
 	for range 2 {

@@ -11,7 +11,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // servingValidity is the lifetime of the API's server certificate. Each agent
@@ -38,7 +38,7 @@ func (k *caKey) authority(ctx context.Context) (*pki.Authority, error) {
 		return authority, nil
 	}
 	entry, err := k.Store.Get(ctx, AuthorityKey)
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return nil, errors.New(
 			"the local etcd has no CA: it is stored when etcd is initialized, see clustermesh kvstore --help")
 	}
@@ -52,7 +52,7 @@ func (k *caKey) authority(ctx context.Context) (*pki.Authority, error) {
 func (k *caKey) watch(ctx context.Context) error {
 	for batch := range k.Store.Watch(ctx, AuthorityKey) {
 		for _, e := range batch.Events {
-			if e.Key != AuthorityKey || e.Kind == kv.EventDelete {
+			if e.Key != AuthorityKey || e.Kind == kvstore.EventDelete {
 				continue // keep the last CA until a replacement is stored
 			}
 			authority, err := DecodeAuthority(e.Value)

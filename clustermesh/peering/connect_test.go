@@ -8,13 +8,13 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 func TestConnect(t *testing.T) {
 	west, east := newEtcdCluster(t, "west", 2), newEtcdCluster(t, "east", 1)
-	must(t, west.Store.Put(t.Context(), kv.Prefix+"cluster", []byte("exported")))
+	must(t, west.Store.Put(t.Context(), kvstore.Prefix+"cluster", []byte("exported")))
 	text := west.token(TokenOptions{})
 	e, err := east.connect(text, ConnectOptions{})
 	if err != nil {
@@ -65,19 +65,19 @@ func TestConnect(t *testing.T) {
 		}
 	}
 	store := west.dialAs(east.peer("west"))
-	if got, err := store.Get(t.Context(), kv.Prefix+"cluster"); err != nil || string(got.Value) != "exported" {
+	if got, err := store.Get(t.Context(), kvstore.Prefix+"cluster"); err != nil || string(got.Value) != "exported" {
 		t.Errorf("east reads %q, %v", got.Value, err)
 	}
 	for name, err := range map[string]error{
-		"writing":                    store.Put(t.Context(), kv.Prefix+"cluster", nil),
-		"deleting":                   store.Delete(t.Context(), kv.Prefix+"cluster"),
+		"writing":                    store.Put(t.Context(), kvstore.Prefix+"cluster", nil),
+		"deleting":                   store.Delete(t.Context(), kvstore.Prefix+"cluster"),
 		"reading the authority":      second(store.Get(t.Context(), AuthorityKey)),
-		"reading what is private":    second(store.List(t.Context(), kv.PrivatePrefix)),
+		"reading what is private":    second(store.List(t.Context(), kvstore.PrivatePrefix)),
 		"reading everything":         second(store.List(t.Context(), "")),
 		"reading what is not ours":   second(store.Get(t.Context(), "other")),
 		"writing outside the prefix": store.Put(t.Context(), "other", nil),
 	} {
-		if !errors.Is(err, kv.ErrDenied) {
+		if !errors.Is(err, kvstore.ErrDenied) {
 			t.Errorf("%s: %v, want denied", name, err)
 		}
 	}
@@ -90,10 +90,10 @@ func TestConnect(t *testing.T) {
 func second[T any](_ T, err error) error { return err }
 
 // dialAs connects to a cluster's etcd with the credentials in a peer's record.
-func (c *cluster) dialAs(record Peer) kv.Store {
+func (c *cluster) dialAs(record Peer) kvstore.Store {
 	authority, err := pki.ParseCert([]byte(record.Authority))
 	must(c.t, err)
-	store, err := kvstore.Dial(context.Background(), c.storeConfig(authority, pki.Pair{
+	store, err := etcd.Dial(context.Background(), c.storeConfig(authority, pki.Pair{
 		Cert: []byte(record.Cert), Key: []byte(record.Key),
 	}))
 	must(c.t, err)
@@ -103,7 +103,7 @@ func (c *cluster) dialAs(record Peer) kv.Store {
 
 func TestDisconnect(t *testing.T) {
 	west, east := newEtcdCluster(t, "west", 2), newEtcdCluster(t, "east", 1)
-	must(t, west.Store.Put(t.Context(), kv.Prefix+"cluster", []byte("exported")))
+	must(t, west.Store.Put(t.Context(), kvstore.Prefix+"cluster", []byte("exported")))
 	east.mustConnect(west)
 	first := east.peer("west")
 
@@ -131,7 +131,7 @@ func TestDisconnect(t *testing.T) {
 	if again.User == first.User {
 		t.Error("the user is the same")
 	}
-	if _, err := west.dialAs(first).Get(t.Context(), kv.Prefix+"cluster"); err == nil {
+	if _, err := west.dialAs(first).Get(t.Context(), kvstore.Prefix+"cluster"); err == nil {
 		t.Error("the first certificate is good again")
 	}
 	if _, err := east.Ask(t.Context(), first); !errors.Is(err, ErrLeft) {
@@ -140,7 +140,7 @@ func TestDisconnect(t *testing.T) {
 	if east.state("west") != Connected {
 		t.Error("an answer to the first certificate ended the second connection")
 	}
-	_, err = west.dialAs(again).Get(t.Context(), kv.Prefix+"cluster")
+	_, err = west.dialAs(again).Get(t.Context(), kvstore.Prefix+"cluster")
 	must(t, err)
 
 	// The peer is down. It has no access, and learns of the disconnect on its next
@@ -156,7 +156,7 @@ func TestDisconnect(t *testing.T) {
 	if record.State != Connected {
 		t.Fatalf("west's record is %s already", record.State)
 	}
-	if _, err := east.dialAs(record).Get(t.Context(), kv.Prefix+"cluster"); err == nil {
+	if _, err := east.dialAs(record).Get(t.Context(), kvstore.Prefix+"cluster"); err == nil {
 		t.Error("west still reads east's store")
 	}
 	west.restart()
@@ -211,10 +211,10 @@ func TestDisconnectSaysWhatIsMissing(t *testing.T) {
 		t.Error("the record is gone though the user is not")
 	}
 	east.noAdmin = nil
-	east.Store.(*kvstore.Memory).Disconnect()
+	east.Store.(*etcd.Memory).Disconnect()
 	_, err = east.Disconnect(t.Context(), "west", true)
 	wantError(t, err, "the local etcd is required, so nothing was changed")
-	east.Store.(*kvstore.Memory).Reconnect()
+	east.Store.(*etcd.Memory).Reconnect()
 	done, err := east.Disconnect(t.Context(), "west", true)
 	if err != nil || done.Told || west.state("east") != Connected {
 		t.Errorf("forced: %+v, %v; west says %s", done, err, west.state("east"))
@@ -229,7 +229,7 @@ func (c *cluster) wantEmpty() {
 	if len(entries) != 0 || len(c.readers()) != 0 {
 		c.t.Errorf("left in %s: %d records, users %q", c.Self.Cluster, len(entries), c.readers())
 	}
-	if _, err := c.Store.Get(c.t.Context(), connectingKey); !errors.Is(err, kv.ErrNotFound) {
+	if _, err := c.Store.Get(c.t.Context(), connectingKey); !errors.Is(err, kvstore.ErrNotFound) {
 		c.t.Errorf("%s is still connecting: %v", c.Self.Cluster, err)
 	}
 }

@@ -8,13 +8,13 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 const (
 	// upkeepKey is held while a CA holder changes credentials at peers.
-	upkeepKey = kv.PrivatePrefix + "peering-upkeep"
+	upkeepKey = kvstore.PrivatePrefix + "peering-upkeep"
 	// Unfinished work is retried after minUpkeepRetry, doubling up to maxUpkeepRetry.
 	minUpkeepRetry = time.Second
 	maxUpkeepRetry = 30 * time.Second
@@ -73,7 +73,7 @@ func (h *Holder) locked(ctx context.Context, do func() error) error {
 			defer release(ctx, held)
 			return do()
 		}
-		if !errors.Is(err, kv.ErrConflict) {
+		if !errors.Is(err, kvstore.ErrConflict) {
 			return fmt.Errorf("lock the peer records: %w", err)
 		}
 		if !wait.Sleep(ctx, 100*time.Millisecond) {

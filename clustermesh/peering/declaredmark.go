@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // Marks let a Reconciler act on deletions that it did not see, because no
@@ -17,7 +17,7 @@ import (
 const (
 	// declaredPrefix has a mark for each peer that has had a declaration. The mark
 	// outlives the declaration, which therefore needs no finalizer.
-	declaredPrefix = kv.PrivatePrefix + "declared/"
+	declaredPrefix = kvstore.PrivatePrefix + "declared/"
 	// restoreGrace is how long after the start of a new epoch a missing declaration
 	// may still be restored.
 	restoreGrace = 10 * time.Minute
@@ -82,7 +82,7 @@ func decodeMark(value []byte) (m declaredMark) {
 
 func (h *Holder) readMark(ctx context.Context, peer string) (declaredMark, error) {
 	entry, err := h.Store.Get(ctx, declaredPrefix+peer)
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		err = nil
 	}
 	return decodeMark(entry.Value), err
@@ -186,7 +186,7 @@ func (r *Reconciler) drop(ctx context.Context, peer string, force bool) error {
 	if _, err := r.h.disconnector.disconnect(ctx, peer, force); err != nil {
 		return err
 	}
-	return r.h.Store.Txn(ctx, nil, []kv.Op{{Kind: kv.OpDelete, Key: successorPrefix + peer}})
+	return r.h.Store.Txn(ctx, nil, []kvstore.Op{{Kind: kvstore.OpDelete, Key: successorPrefix + peer}})
 }
 
 // syncRecords keeps [Peer.Declared] current, and returns the names of the peers
@@ -205,7 +205,7 @@ func (r *Reconciler) syncRecords(ctx context.Context, declared func(peer string)
 			// A record comes back from a node or a backup without its mark. Its Peering
 			// may have been deleted meanwhile.
 			err := r.h.Store.Create(ctx, declaredPrefix+p.Name(), encode(declaredMark{Epoch: lostEpoch}))
-			if err != nil && !errors.Is(err, kv.ErrConflict) {
+			if err != nil && !errors.Is(err, kvstore.ErrConflict) {
 				return nil, err
 			}
 		}

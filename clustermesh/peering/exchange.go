@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 )
 
 // This file has the joiner's part of the certificate exchange, and its
@@ -192,10 +192,10 @@ func (c *connect) write(ctx context.Context, old storedPeer, replaces bool) erro
 	if err != nil {
 		return err
 	}
-	err = c.local.writeWithAliases(ctx, &c.peer, c.issuer, []kv.Condition{
+	err = c.local.writeWithAliases(ctx, &c.peer, c.issuer, []kvstore.Condition{
 		{Key: key, Revision: old.revision}, unlocked,
 	})
-	if errors.Is(err, kv.ErrConflict) {
+	if errors.Is(err, kvstore.ErrConflict) {
 		return fmt.Errorf("another command is connecting or disconnecting peer %s; try again with a new token",
 			c.peer.Name())
 	}

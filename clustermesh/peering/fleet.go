@@ -11,8 +11,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"causeway/internal/kv"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 )
 
 // An introducer tells its declared peers about each other, with a secret for each
@@ -117,7 +117,7 @@ func (in Introductions) CheckNew(ctx context.Context, peer string) error {
 	// The mark comes first, because it is deleted only after the disconnect.
 	if _, err := h.Store.Get(ctx, declaredPrefix+peer); err == nil {
 		return fmt.Errorf("the Peering %s was deleted", peer)
-	} else if !errors.Is(err, kv.ErrNotFound) {
+	} else if !errors.Is(err, kvstore.ErrNotFound) {
 		return err
 	}
 	earlier, err := h.records.current(ctx, peer)

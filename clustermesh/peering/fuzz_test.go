@@ -26,9 +26,9 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv/fuzzdoc"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // handlers feeds encoded requests to the API. Its dialer is disabled.
@@ -44,7 +44,7 @@ const tokenID = "aaaaaaaaaaaaa"
 func newHandlers(f *testing.F) *handlers {
 	c := bareCluster(f, "west", 2)
 	c.authority = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now()))
-	store := kvstore.NewMemory()
+	store := etcd.NewMemory()
 	f.Cleanup(func() { store.Close() })
 	c.Store, c.endpoint = store, "192.0.2.1:7958"
 	c.StoreEndpoints = []string{"https://192.0.2.1:2379"}
@@ -76,7 +76,7 @@ func (h *handlers) reset() {
 	record := TokenRecord{ID: tokenID, Expires: time.Now().Add(time.Hour), Secret: sum[:]}
 	must(h.t, h.Store.Put(ctx, tokenKey(tokenID), encodeTokenRecord(record)))
 	must(h.t, h.Store.Put(ctx, PeerKey("north"), EncodePeer(h.peer)))
-	h.users = map[string]string{h.peer.User: kv.Prefix}
+	h.users = map[string]string{h.peer.User: kvstore.Prefix}
 	h.tokens.failures = failureLimiter{}
 }
 

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // Before two clusters share a link key, one of them enters the other's transit
@@ -50,9 +50,9 @@ func guestKey(secret []byte) []byte {
 	return mac.Sum(nil)
 }
 
-func putGuest(id string, secret []byte, hub string, expires time.Time) kv.Op {
-	return kv.Op{
-		Kind: kv.OpPut, Key: guestsPrefix + id, Value: encode(Guest{id, guestKey(secret), expires.UTC(), hub}),
+func putGuest(id string, secret []byte, hub string, expires time.Time) kvstore.Op {
+	return kvstore.Op{
+		Kind: kvstore.OpPut, Key: guestsPrefix + id, Value: encode(Guest{id, guestKey(secret), expires.UTC(), hub}),
 	}
 }
 
@@ -74,7 +74,7 @@ func (h *holderDirectory) ownTransit(configured []string) []string {
 }
 
 // applyTransit handles an event if it is about transit. h.mu must be held.
-func (h *holderDirectory) applyTransit(e kv.Event) (handled bool) {
+func (h *holderDirectory) applyTransit(e kvstore.Event) (handled bool) {
 	switch {
 	case e.Key == transitEndpointsKey:
 		h.transit = nil
@@ -84,7 +84,7 @@ func (h *holderDirectory) applyTransit(e kv.Event) (handled bool) {
 	case strings.HasPrefix(e.Key, guestsPrefix):
 		delete(h.guests, e.Key)
 		var g Guest
-		if e.Kind == kv.EventPut && json.Unmarshal(e.Value, &g) == nil && len(g.Key) == sha256.Size {
+		if e.Kind == kvstore.EventPut && json.Unmarshal(e.Value, &g) == nil && len(g.Key) == sha256.Size {
 			if h.guests == nil {
 				h.guests = map[string]Guest{}
 			}
@@ -98,20 +98,20 @@ func (h *holderDirectory) applyTransit(e kv.Event) (handled bool) {
 
 // PublishTransit sets the transit addresses that the cluster advertises unless its
 // agents have peering.transitEndpoints. Without endpoints, it withdraws them.
-func PublishTransit(ctx context.Context, store kv.Store, endpoints []string) error {
+func PublishTransit(ctx context.Context, store kvstore.Store, endpoints []string) error {
 	endpoints = endpoints[:min(len(endpoints), maxEndpoints)]
 	if err := checkOptionalEndpoints(endpoints); err != nil {
 		return err
 	}
 	if len(endpoints) == 0 {
-		return store.Txn(ctx, nil, []kv.Op{{Kind: kv.OpDelete, Key: transitEndpointsKey}})
+		return store.Txn(ctx, nil, []kvstore.Op{{Kind: kvstore.OpDelete, Key: transitEndpointsKey}})
 	}
 	return putIfChanged(ctx, store, transitEndpointsKey, encode(endpoints))
 }
 
-func putIfChanged(ctx context.Context, store kv.Store, key string, value []byte) error {
+func putIfChanged(ctx context.Context, store kvstore.Store, key string, value []byte) error {
 	old, err := store.Get(ctx, key)
-	if (err != nil && !errors.Is(err, kv.ErrNotFound)) || string(old.Value) == string(value) {
+	if (err != nil && !errors.Is(err, kvstore.ErrNotFound)) || string(old.Value) == string(value) {
 		return err
 	}
 	return store.Put(ctx, key, value)

@@ -28,9 +28,9 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
-	"causeway/testbed/port"
+	"causeway/kvstore/etcd"
 )
 
 // serverEnv makes the test binary run an etcd server, with the certificates of a directory, instead of the tests.
@@ -46,7 +46,7 @@ func TestMain(m *testing.M) {
 func serverMain(dir string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	cfg := kvstore.ServerConfig{
+	cfg := etcd.ServerConfig{
 		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true,
 		LogLevel: "error",
 		CAFile:   filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "server.crt"),
@@ -54,7 +54,7 @@ func serverMain(dir string) int {
 		Ready:   func(net.Addr) { fmt.Println("ready") },
 		Filter:  ReadFilter{}, Limited: func(user string) bool { _, peer := pki.ClusterOf(user); return peer },
 	}
-	if err := kvstore.Serve(ctx, cfg); err != nil {
+	if err := etcd.Serve(ctx, cfg); err != nil {
 		fmt.Println(err)
 		return 1
 	}
@@ -129,7 +129,7 @@ type cluster struct {
 func newCluster(t testing.TB, name string, id identity.ClusterID, change ...func(*cluster)) *cluster {
 	c := bareCluster(t, name, id)
 	c.authority = mustGet[*pki.Authority](t)(pki.NewAuthority(name, time.Now()))
-	memory := kvstore.NewMemory()
+	memory := etcd.NewMemory()
 	t.Cleanup(func() { memory.Close() })
 	c.Store = memory
 	c.Administer = func(context.Context, *pki.Authority) (Administrator, error) {
@@ -156,7 +156,7 @@ func newEtcdCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 	c.Administer = func(ctx context.Context, authority *pki.Authority) (Administrator, error) {
 		return c.root(ctx, authority)
 	}
-	access := mustGet[*kvstore.Access](t)(c.root(t.Context(), c.authority))
+	access := mustGet[*etcd.Access](t)(c.root(t.Context(), c.authority))
 	must(t, access.Prepare(t.Context(), pki.UserAgent))
 	must(t, access.Close())
 	c.Store = c.dial(c.authority, mustGet[pki.Pair](t)(c.authority.Issue(pki.Request{User: pki.UserAgent}, time.Now())))
@@ -164,26 +164,26 @@ func newEtcdCluster(t testing.TB, name string, id identity.ClusterID) *cluster {
 	return c
 }
 
-func (c *cluster) root(ctx context.Context, authority *pki.Authority) (*kvstore.Access, error) {
+func (c *cluster) root(ctx context.Context, authority *pki.Authority) (*etcd.Access, error) {
 	pair, err := authority.Issue(pki.Request{User: pki.UserRoot, Validity: time.Hour}, time.Now())
 	if err != nil {
 		return nil, err
 	}
-	return kvstore.OpenAccess(ctx, c.storeConfig(authority.Cert, pair))
+	return etcd.OpenAccess(ctx, c.storeConfig(authority.Cert, pair))
 }
 
-func (c *cluster) storeConfig(authority *x509.Certificate, pair pki.Pair) kvstore.Config {
+func (c *cluster) storeConfig(authority *x509.Certificate, pair pki.Pair) etcd.Config {
 	roots := x509.NewCertPool()
 	roots.AddCert(authority)
 	cert := mustGet[tls.Certificate](c.t)(pair.TLS())
-	return kvstore.Config{
+	return etcd.Config{
 		Endpoints: c.StoreEndpoints,
 		TLS:       &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{cert}, MinVersion: tls.VersionTLS13},
 	}
 }
 
-func (c *cluster) dial(authority *pki.Authority, pair pki.Pair) kv.Store {
-	store := mustGet[kv.Store](c.t)(kvstore.Dial(context.Background(), c.storeConfig(authority.Cert, pair)))
+func (c *cluster) dial(authority *pki.Authority, pair pki.Pair) kvstore.Store {
+	store := mustGet[kvstore.Store](c.t)(etcd.Dial(context.Background(), c.storeConfig(authority.Cert, pair)))
 	c.t.Cleanup(func() { store.Close() })
 	return store
 }
@@ -322,12 +322,12 @@ func (c *cluster) state(name string) State {
 // readers lists the peers' etcd users.
 func (c *cluster) readers() []string {
 	c.t.Helper()
-	if _, memory := c.Store.(*kvstore.Memory); memory {
+	if _, memory := c.Store.(*etcd.Memory); memory {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return slices.Sorted(maps.Keys(c.users))
 	}
-	access := mustGet[*kvstore.Access](c.t)(c.root(c.t.Context(), c.authority))
+	access := mustGet[*etcd.Access](c.t)(c.root(c.t.Context(), c.authority))
 	defer access.Close()
 	return mustGet[[]string](c.t)(access.Readers(c.t.Context()))
 }

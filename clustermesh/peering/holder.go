@@ -18,9 +18,9 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/ports"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 // DefaultHolderPort is the TCP port on which a CA holder serves its
@@ -33,7 +33,7 @@ type HolderConfig struct {
 	Self      identity.NodeName
 	Authority *pki.Authority
 	// Store must be able to write all of Causeway's keys.
-	Store kv.Store
+	Store kvstore.Store
 	// Etcd lists the local etcd's endpoints. Dial, if not nil, connects to them.
 	Etcd []string
 	Dial func(ctx context.Context, address string) (net.Conn, error)
@@ -160,7 +160,7 @@ func (h *Holder) announce(ctx context.Context, address string) error {
 
 // release releases a held key even if ctx is done. If that fails, its lease
 // expires.
-func release(ctx context.Context, held *kv.Held) {
+func release(ctx context.Context, held *kvstore.Held) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
 	defer cancel()
 	_ = held.Release(ctx)

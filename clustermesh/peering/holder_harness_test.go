@@ -12,8 +12,8 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/internal/version"
+	"causeway/kvstore"
 )
 
 // holderCluster is a cluster with node credentials. Its Service is the CA holder's.
@@ -136,7 +136,7 @@ func (g *holderCluster) addNode(name, address string) *Service {
 }
 
 // appliedAtOnce is the Config.Applied of a node that never lags behind etcd.
-func appliedAtOnce(store kv.Store, cluster string) Applied {
+func appliedAtOnce(store kvstore.Store, cluster string) Applied {
 	entry, _ := store.Get(context.Background(), PeerKey(cluster))
 	p, err := DecodePeer(entry.Key, entry.Value)
 	if err != nil {

@@ -16,15 +16,15 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // This file has the agent's side of the CA holders: discovery and calls.
 
 // HoldersPrefix contains the data that CA holders publish for agents. Nodes may
 // only read it.
-const HoldersPrefix = kv.PrivatePrefix + "holders/"
+const HoldersPrefix = kvstore.PrivatePrefix + "holders/"
 
 const (
 	// replicasPrefix has a leased key for each running holder, with its host:port.
@@ -57,7 +57,7 @@ func (h *holderDirectory) watch(ctx context.Context) error {
 		}
 		changed := false
 		for _, e := range batch.Events {
-			switch gone := e.Kind == kv.EventDelete; {
+			switch gone := e.Kind == kvstore.EventDelete; {
 			case h.merges.apply(e), h.expiry.apply(e):
 			case h.applyTransit(e):
 				changed = true
@@ -132,7 +132,7 @@ func newHolderClient(cfg *Config, n *network, auth *nodelink.Authenticator, hold
 // dialFromNode connects from the node's address, which is the only one that a CA
 // holder puts into the node's certificates.
 func (c *holderClient) dialFromNode(ctx context.Context, address string) (net.Conn, error) {
-	d := kvstore.NewDialer()
+	d := etcd.NewDialer()
 	if from := c.Address.Addr(); from.IsValid() {
 		d.LocalAddr = &net.TCPAddr{IP: from.AsSlice()}
 	}

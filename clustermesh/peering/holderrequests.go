@@ -18,9 +18,9 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // This file handles agents' requests to a CA holder. A node may be compromised,
@@ -134,7 +134,7 @@ func (c *peerClient) readCluster(ctx context.Context, p Peer) (info identity.Clu
 		config.InsecureSkipVerify = true
 		config.VerifyConnection = func(state tls.ConnectionState) error { return p.VerifyStore(state, c.Now()) }
 	}
-	store, err := kvstore.Dial(ctx, kvstore.Config{
+	store, err := etcd.Dial(ctx, etcd.Config{
 		Endpoints: p.StoreEndpoints, TLS: config, Dial: c.dialerOf(p, ServiceStore), Remote: true,
 	})
 	if err != nil {
@@ -198,7 +198,7 @@ func (h *Holder) restoreCopy(ctx context.Context, p Peer) error {
 	}
 	_, err := h.Store.Get(ctx, newStoreKey)
 	switch {
-	case errors.Is(err, kv.ErrNotFound):
+	case errors.Is(err, kvstore.ErrNotFound):
 		err = errors.New("etcd is not new")
 	case err != nil:
 		return err

@@ -13,8 +13,8 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -91,7 +91,7 @@ func hubObstacle(joiner, issuer side, choice PathChoice) string {
 // that a Peering expects through a hub is reserved likewise.
 func (l *localCluster) checkTakeover(ctx context.Context, own side, name string, authority pki.Fingerprint) error {
 	entry, err := l.Store.Get(ctx, guestsPrefix+peeringGuest+name)
-	if err != nil && !errors.Is(err, kv.ErrNotFound) {
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return fmt.Errorf("cluster %s cannot read its etcd: %w", own.info.Name, err)
 	}
 	if g := new(Guest); json.Unmarshal(entry.Value, g) == nil && g.Hub != "" {

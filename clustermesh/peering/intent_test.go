@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/kvstore"
 )
 
 // importing limits imports, which needs no etcd with a filter.
@@ -42,9 +42,9 @@ func (c *cluster) losePeer(peer string) {
 	ctx := c.t.Context()
 	from := mustGet[snapshot](c.t)(c.records.read(ctx, peer))
 	must(c.t, c.records.revoke(ctx, grantOf(from.record).user))
-	must(c.t, c.Store.Txn(ctx, nil, []kv.Op{
-		{Kind: kv.OpDelete, Key: PeerKey(peer)}, {Kind: kv.OpDelete, Key: intentPrefix + peer},
-		{Kind: kv.OpPut, Key: newStoreKey, Value: []byte("{}")},
+	must(c.t, c.Store.Txn(ctx, nil, []kvstore.Op{
+		{Kind: kvstore.OpDelete, Key: PeerKey(peer)}, {Kind: kvstore.OpDelete, Key: intentPrefix + peer},
+		{Kind: kvstore.OpPut, Key: newStoreKey, Value: []byte("{}")},
 	}))
 }
 

@@ -12,12 +12,12 @@ import (
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/intent"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // cutOff disconnects the nodes that are added from now on from etcd.
 func (g *holderCluster) cutOff() {
-	store := g.Store.(*kvstore.Memory).Client()
+	store := g.Store.(*etcd.Memory).Client()
 	store.Disconnect()
 	g.t.Cleanup(func() { store.Close() })
 	g.prepare = append(g.prepare, func(s *Service) { s.Store = store })
@@ -80,7 +80,7 @@ func TestUnregisteredNodeLags(t *testing.T) {
 func TestConnectAvoidsANodeWithoutEtcd(t *testing.T) {
 	t.Parallel()
 	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
-	store := east.Store.(*kvstore.Memory).Client()
+	store := east.Store.(*etcd.Memory).Client()
 	t.Cleanup(func() { store.Close() })
 	node2 := newCluster(t, "east", 1, func(c *cluster) { c.Store, c.authority = store, east.authority })
 	store.Disconnect()

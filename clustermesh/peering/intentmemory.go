@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"causeway/internal/intent"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // memory is one process's copy of the intents and records. Unlike etcd, it never
@@ -140,7 +140,7 @@ func (m *memory) known(peer string) intent.Intent {
 	return i
 }
 
-func (m *memory) setIntents(events []kv.Event) {
+func (m *memory) setIntents(events []kvstore.Event) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.stored == nil {

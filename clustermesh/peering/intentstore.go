@@ -12,8 +12,8 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/codec"
 	"causeway/internal/intent"
-	"causeway/internal/kv"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // intentPrefix has a key for each current or former peer. It is under
@@ -58,7 +58,7 @@ type snapshot struct {
 func (r *recordStore) read(ctx context.Context, peer string) (s snapshot, err error) {
 	for first := true; ; first = false {
 		entry, err := r.Store.Get(ctx, intentPrefix+peer)
-		if err != nil && !errors.Is(err, kv.ErrNotFound) {
+		if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 			return s, fmt.Errorf("read the record of peer %s: %w", peer, err)
 		}
 		if !first && entry.Revision == s.intentRevision {
@@ -89,35 +89,35 @@ func sameRecord(a, b *Peer) bool {
 }
 
 // writes returns the operations that replace one state with another.
-func (r *recordStore) writes(ca *pki.Authority, from, to peerState) (ops []kv.Op) {
+func (r *recordStore) writes(ca *pki.Authority, from, to peerState) (ops []kvstore.Op) {
 	if to.Seal != "" || to.Lost || !intentAt(to.Peer, nil).Covers(to.Intent) {
 		to.Seal = intentSeal(ca, to.Intent)
 	}
 	if to.expired(r.Now()) && from.expired(r.Now()) {
-		return []kv.Op{{Kind: kv.OpDelete, Key: intentPrefix + to.Peer}}
+		return []kvstore.Op{{Kind: kvstore.OpDelete, Key: intentPrefix + to.Peer}}
 	}
 	if value := encode(to.storedIntent); !bytes.Equal(value, encode(from.storedIntent)) {
-		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: intentPrefix + to.Peer, Value: value})
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: intentPrefix + to.Peer, Value: value})
 	}
 	connected := (from.Link.Value.State == intent.Active && to.Link.Value.State != intent.Active) || // with a lost record
 		(from.record != nil && from.record.State == Connected)
 	if connected && (to.record == nil || to.record.State == Left) {
-		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: keyExpiryKey, Value: exposedKeys(r.Now())})
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: keyExpiryKey, Value: exposedKeys(r.Now())})
 	}
 	switch {
 	case sameRecord(from.record, to.record):
 	case to.record == nil:
-		ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: PeerKey(to.Peer)})
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: PeerKey(to.Peer)})
 	default:
 		p := *to.record
 		r.keys.seal(&p)
-		ops = append(ops, kv.Op{Kind: kv.OpPut, Key: PeerKey(to.Peer), Value: EncodePeer(p)})
+		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(to.Peer), Value: EncodePeer(p)})
 	}
 	return ops
 }
 
-// commit replaces a snapshot, or returns [kv.ErrConflict] if that is outdated.
-func (r *recordStore) commit(ctx context.Context, from snapshot, to peerState, more ...kv.Op) error {
+// commit replaces a snapshot, or returns [kvstore.ErrConflict] if that is outdated.
+func (r *recordStore) commit(ctx context.Context, from snapshot, to peerState, more ...kvstore.Op) error {
 	ca, err := r.keys.authority(ctx)
 	if err != nil {
 		return err
@@ -126,7 +126,7 @@ func (r *recordStore) commit(ctx context.Context, from snapshot, to peerState, m
 	if len(ops) == 0 {
 		return nil
 	}
-	err = r.Store.Txn(ctx, []kv.Condition{
+	err = r.Store.Txn(ctx, []kvstore.Condition{
 		{Key: intentPrefix + to.Peer, Revision: from.intentRevision},
 		{Key: PeerKey(to.Peer), Revision: from.recordRevision},
 	}, append(ops, more...))
@@ -139,7 +139,7 @@ func (r *recordStore) commit(ctx context.Context, from snapshot, to peerState, m
 // decide changes a peer's state, and makes its record and its etcd user follow the
 // intent. change may be nil, and is repeated after a concurrent write.
 func (r *recordStore) decide(
-	ctx context.Context, peer string, change func(*peerState) error, more ...kv.Op,
+	ctx context.Context, peer string, change func(*peerState) error, more ...kvstore.Op,
 ) error {
 	for {
 		from, err := r.read(ctx, peer)
@@ -159,7 +159,7 @@ func (r *recordStore) decide(
 		if err == nil {
 			err = r.withUser(ctx, from.peerState, to, func() error { return r.commit(ctx, from, to, more...) })
 		}
-		if !errors.Is(err, kv.ErrConflict) {
+		if !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 	}
@@ -187,14 +187,14 @@ func (r *recordStore) withUser(ctx context.Context, from, to peerState, write fu
 		case old.user == "":
 		case old.user != next.user:
 			err = access.Revoke(ctx, old.user)
-		case next.prefix == kvstore.FilteredPrefix: // an etcd without the filter must deny the peer
+		case next.prefix == etcd.FilteredPrefix: // an etcd without the filter must deny the peer
 			err = access.GrantRead(ctx, next.user, next.prefix)
 		}
 		if err != nil {
 			return fmt.Errorf("restrict user %s in the local etcd: %w", old.user, err)
 		}
 		err = write()
-		if err != nil && !errors.Is(err, kv.ErrConflict) {
+		if err != nil && !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 		return errors.Join(err, r.syncUser(ctx, access, to.Peer, old.user))

@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 const (
@@ -83,7 +83,7 @@ type accessWatch struct {
 
 func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 	records, intents := WatchPeers(ctx, w.Store), w.Store.Watch(ctx, intentPrefix)
-	var events []kv.Event
+	var events []kvstore.Event
 	var latest Peers
 	var out chan<- Peers // nil until there is something new to deliver
 	var patience <-chan time.Time

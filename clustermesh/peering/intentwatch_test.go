@@ -5,13 +5,13 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // lateRecords lists no peer records, and never delivers one.
-type lateRecords struct{ kv.Store }
+type lateRecords struct{ kvstore.Store }
 
-func (s lateRecords) Watch(ctx context.Context, prefix string) <-chan kv.Batch {
+func (s lateRecords) Watch(ctx context.Context, prefix string) <-chan kvstore.Batch {
 	if prefix == PeersPrefix {
 		prefix += "none/"
 	}

@@ -13,9 +13,9 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // This file has the issuer's part of a connect: Look and Join.
@@ -281,7 +281,7 @@ var errBadRequest = errors.New("the CSR was rejected")
 // only if there is a record. It rolls back on failure.
 func (v *server) admit(
 	ctx context.Context, local *localCluster, access Administrator, t presentedToken, joiner side, p Peer,
-	request []byte, unlocked kv.Condition,
+	request []byte, unlocked kvstore.Condition,
 ) (cert []byte, err error) {
 	authority, err := v.keys.authority(ctx)
 	if err != nil {
@@ -304,7 +304,7 @@ func (v *server) admit(
 		return nil, fmt.Errorf("create user %s in the local etcd: %w", p.User, err)
 	}
 	used, use := t.usedBy(p.Name(), v.Now())
-	err = local.writeWithAliases(ctx, &p, joiner, []kv.Condition{
+	err = local.writeWithAliases(ctx, &p, joiner, []kvstore.Condition{
 		used, unlocked, {Key: PeerKey(p.Name()), Revision: old.revision},
 	}, use)
 	after, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
@@ -335,12 +335,12 @@ func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster strin
 	if conflict, ok := errors.AsType[aliasError](err); ok {
 		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", sanitize(conflict.Error()))
 	}
-	if errors.Is(err, kvstore.ErrUnsafe) {
+	if errors.Is(err, etcd.ErrUnsafe) {
 		v.Log.Error("cannot admit another cluster", "cluster", cluster, "error", err)
 		return reject(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"it cannot accept peers until its etcd is upgraded: %s", sanitize(err.Error()))
 	}
-	if !errors.Is(err, kv.ErrConflict) {
+	if !errors.Is(err, kvstore.ErrConflict) {
 		return v.localFailure(err)
 	}
 	if _, err := v.authenticateToken(ctx, req.GetToken(), cluster); err != nil {

@@ -13,8 +13,8 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 )
 
 // A revoked node or a former peer can decrypt gossip, so keys never travel by it. They
@@ -47,7 +47,7 @@ type StoredRing struct {
 // rotateIfDue returns no result if no rotation is due.
 func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 	entry, err := h.Store.Get(ctx, rotationKey)
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return nil
 	}
 	var r rotation
@@ -56,8 +56,8 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 		err = h.rotator.rotate(ctx, r.Problem != "")
 	}
 	if err == nil {
-		err = h.Store.Txn(ctx, []kv.Condition{{Key: rotationKey, Revision: entry.Revision}}, []kv.Op{{
-			Kind: kv.OpDelete, Key: rotationKey,
+		err = h.Store.Txn(ctx, []kvstore.Condition{{Key: rotationKey, Revision: entry.Revision}}, []kvstore.Op{{
+			Kind: kvstore.OpDelete, Key: rotationKey,
 		}})
 	}
 	if err == nil {
@@ -172,15 +172,15 @@ func (u *ringUpdater) applyRing(ctx context.Context, ring StoredRing) error {
 		case old.At >= ring.At:
 			err = fmt.Errorf("the gossip keys of cluster %s were changed at the same time", u.Self.Cluster)
 		default:
-			ops := []kv.Op{{Kind: kv.OpPut, Key: RingKey, Value: encode(ring)}}
+			ops := []kvstore.Op{{Kind: kvstore.OpPut, Key: RingKey, Value: encode(ring)}}
 			// Not before the last step: a node that is away from etcd holds up the others.
 			if len(keysExcept(old.Keys, ring.Keys)) > 0 && len(ring.Keys) == 1 {
-				ops = append(ops, kv.Op{Kind: kv.OpPut, Key: sealSecretKey, Value: newSealSecret()})
+				ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: sealSecretKey, Value: newSealSecret()})
 			}
-			err = u.Store.Txn(ctx, []kv.Condition{{Key: RingKey, Revision: revision}}, ops)
+			err = u.Store.Txn(ctx, []kvstore.Condition{{Key: RingKey, Revision: revision}}, ops)
 		}
 		switch {
-		case errors.Is(err, kv.ErrConflict):
+		case errors.Is(err, kvstore.ErrConflict):
 		case err != nil:
 			return err
 		default:

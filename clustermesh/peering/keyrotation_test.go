@@ -10,8 +10,8 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/kvstore"
 )
 
 // chain returns the mesh a–b–c, in which b's scope hides c from a.
@@ -113,7 +113,7 @@ func TestKeysRotateAfterADisconnectOnceAllPeersRespond(t *testing.T) {
 func TestKeysRotateOnASchedule(t *testing.T) {
 	w, a, b, c := chain(t)
 	old := a.gossipKeys()
-	var secret kv.Entry
+	var secret kvstore.Entry
 	testenv.Succeeds(t, "c has a seal secret", func() (err error) {
 		secret, err = c.store.Get(t.Context(), sealSecretKey)
 		return err

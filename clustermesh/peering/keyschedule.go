@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 const (
@@ -62,12 +62,12 @@ func (e keyExpiry) needsWork(now time.Time) bool {
 type watchedExpiry struct{ atomic.Pointer[keyExpiry] }
 
 // apply reports whether the event is about the record.
-func (w *watchedExpiry) apply(event kv.Event) bool {
+func (w *watchedExpiry) apply(event kvstore.Event) bool {
 	if event.Key != keyExpiryKey {
 		return false
 	}
 	e := new(keyExpiry)
-	if event.Kind == kv.EventDelete || codec.Unmarshal(event.Value, e) != nil {
+	if event.Kind == kvstore.EventDelete || codec.Unmarshal(event.Value, e) != nil {
 		e = nil
 	}
 	w.Store(e)
@@ -104,7 +104,7 @@ func (k *keyRotator) run(ctx context.Context, watched *holderDirectory) error {
 // expire takes the next step for the stored record.
 func (k *keyRotator) expire(ctx context.Context) error {
 	entry, err := k.Store.Get(ctx, keyExpiryKey)
-	if err != nil && !errors.Is(err, kv.ErrNotFound) {
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return err
 	}
 	now := k.Now().UTC()
@@ -159,6 +159,6 @@ func (k *keyRotator) attempt(ctx context.Context, e keyExpiry, revision int64) e
 }
 
 func (k *keyRotator) writeExpiry(ctx context.Context, e keyExpiry, revision int64) error {
-	return k.Store.Txn(ctx, []kv.Condition{{Key: keyExpiryKey, Revision: revision}},
-		[]kv.Op{{Kind: kv.OpPut, Key: keyExpiryKey, Value: encode(e)}})
+	return k.Store.Txn(ctx, []kvstore.Condition{{Key: keyExpiryKey, Revision: revision}},
+		[]kvstore.Op{{Kind: kvstore.OpPut, Key: keyExpiryKey, Value: encode(e)}})
 }

@@ -23,7 +23,7 @@ import (
 // The methods of the service Local. A request is one JSON value, and a response
 // is any number of them.
 //
-// Calls that are not about peers use the node API (internal/trust/nodeapi).
+// Calls that are not about peers use the node API (identity/nodeapi).
 const (
 	// A CA holder calls these on an agent.
 	methodDescribe    = "describe"     // null → Description

@@ -10,9 +10,9 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"causeway/internal/kv"
 	"causeway/internal/wait/hedge"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 )
 
 // A cluster outlives its nodes: one node pool upgrade replaces every address
@@ -125,7 +125,7 @@ func (r *locator) relocate(ctx context.Context, name string, own *LocateRequest,
 	if string(EncodePeer(p.Peer)) == before {
 		return nil
 	}
-	if err := r.records.swap(ctx, p); errors.Is(err, kv.ErrConflict) {
+	if err := r.records.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
 		return nil
 	} else if err != nil {
 		return err

@@ -7,12 +7,12 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // connectingKey exists while a connect runs on any node of this cluster, so
 // that only one runs at a time.
-const connectingKey = kv.PrivatePrefix + "connecting"
+const connectingKey = kvstore.PrivatePrefix + "connecting"
 
 // lockOwner is the value at connectingKey.
 type lockOwner struct {
@@ -34,7 +34,7 @@ func lockConnecting(ctx context.Context, cfg *Config) (*connectLock, error) {
 		if json.Unmarshal(entry.Value, &other) == nil && cfg.Now().Sub(other.At).Abs() < joiningTTL {
 			return nil, lockHeldError(other, cfg.Now())
 		}
-	} else if !errors.Is(err, kv.ErrNotFound) {
+	} else if !errors.Is(err, kvstore.ErrNotFound) {
 		return nil, fmt.Errorf("cannot read the local etcd: %w", err)
 	}
 	l := &connectLock{cfg, entry.Revision}
@@ -49,10 +49,10 @@ func lockHeldError(other lockOwner, now time.Time) error {
 // refresh acquires or renews the lock.
 func (l *connectLock) refresh(ctx context.Context) error {
 	value := encode(lockOwner{l.Self.Node, l.Now().UTC()})
-	err := l.Store.Txn(ctx, []kv.Condition{{Key: connectingKey, Revision: l.revision}}, []kv.Op{{
-		Kind: kv.OpPut, Key: connectingKey, Value: value,
+	err := l.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
+		Kind: kvstore.OpPut, Key: connectingKey, Value: value,
 	}})
-	if errors.Is(err, kv.ErrConflict) {
+	if errors.Is(err, kvstore.ErrConflict) {
 		return errors.New("another connect started at the same time: wait for it to finish")
 	}
 	if err != nil {
@@ -72,10 +72,10 @@ func (l *connectLock) refresh(ctx context.Context) error {
 func (l *connectLock) release(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
 	defer cancel()
-	err := l.Store.Txn(ctx, []kv.Condition{{Key: connectingKey, Revision: l.revision}}, []kv.Op{{
-		Kind: kv.OpDelete, Key: connectingKey,
+	err := l.Store.Txn(ctx, []kvstore.Condition{{Key: connectingKey, Revision: l.revision}}, []kvstore.Op{{
+		Kind: kvstore.OpDelete, Key: connectingKey,
 	}})
-	if err != nil && !errors.Is(err, kv.ErrConflict) {
+	if err != nil && !errors.Is(err, kvstore.ErrConflict) {
 		l.Log.Warn("failed to release the connect lock; other connects must wait for it to expire",
 			"for", joiningTTL, "error", err)
 	}

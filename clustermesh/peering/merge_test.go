@@ -17,8 +17,8 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/kvstore"
 )
 
 // meshWorld has clusters that can merge. It fails the test if a change of the gossip
@@ -32,7 +32,7 @@ type meshWorld struct {
 type meshCluster struct {
 	*declaring
 	base  *cluster
-	store kv.Store
+	store kvstore.Store
 	info  identity.ClusterInfo
 	// install, if not nil, can keep the nodes from installing keys. meshWorld.mu guards it.
 	install func(now, next [][]byte) error

@@ -8,14 +8,14 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 const (
 	// mergeLockKey has the ID of the merge or rotation that may change the gossip keys.
 	// Meanwhile no other connect writes a record: its peer would miss the change.
-	mergeLockKey = kv.PrivatePrefix + "merging"
+	mergeLockKey = kvstore.PrivatePrefix + "merging"
 	maxMergeID   = 64
 	// mergeLockWait is how long a Join waits for that lock. It is below joinTimeout.
 	mergeLockWait = 5 * time.Second
@@ -30,25 +30,25 @@ func errMerging(cluster string) error {
 // the given ID. The condition holds until that changes.
 func awaitUnlocked(
 	ctx context.Context, cfg *Config, mergeID string, patience time.Duration,
-) (kv.Condition, error) {
+) (kvstore.Condition, error) {
 	for began := time.Now(); ; {
 		entry, err := cfg.Store.Get(ctx, mergeLockKey)
 		switch {
-		case errors.Is(err, kv.ErrNotFound):
-			return kv.Condition{Key: mergeLockKey}, nil
+		case errors.Is(err, kvstore.ErrNotFound):
+			return kvstore.Condition{Key: mergeLockKey}, nil
 		case err != nil:
-			return kv.Condition{}, fmt.Errorf("cannot read the local etcd: %w", err)
+			return kvstore.Condition{}, fmt.Errorf("cannot read the local etcd: %w", err)
 		case string(entry.Value) == mergeID:
-			return kv.Condition{Key: mergeLockKey, Revision: entry.Revision}, nil
+			return kvstore.Condition{Key: mergeLockKey, Revision: entry.Revision}, nil
 		case time.Since(began) > patience || !wait.Sleep(ctx, 50*time.Millisecond):
-			return kv.Condition{}, busyError{errMerging(cfg.Self.Cluster)}
+			return kvstore.Condition{}, busyError{errMerging(cfg.Self.Cluster)}
 		}
 	}
 }
 
 // awaitOtherMerge is the issuer's awaitUnlocked. Join calls it before it reads the
 // gossip keys, which the merge may change.
-func (v *server) awaitOtherMerge(ctx context.Context, req *JoinRequest) (unlocked kv.Condition, err error) {
+func (v *server) awaitOtherMerge(ctx context.Context, req *JoinRequest) (unlocked kvstore.Condition, err error) {
 	joiner := req.GetJoiner()
 	if joiner.GetProtocol() != Protocol {
 		return unlocked, nil // Join rejects it

@@ -12,8 +12,8 @@ import (
 	"time"
 
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 // The records of unfinished merges. Any process with the CA key retries them, and
@@ -58,7 +58,7 @@ type pendingMerges struct {
 }
 
 // apply reports whether the event is about a record.
-func (p *pendingMerges) apply(e kv.Event) bool {
+func (p *pendingMerges) apply(e kvstore.Event) bool {
 	if !strings.HasPrefix(e.Key, mergesPrefix) {
 		return false
 	}
@@ -68,7 +68,7 @@ func (p *pendingMerges) apply(e kv.Event) bool {
 		p.records = map[string]mergeRecord{}
 	}
 	var r mergeRecord
-	if e.Kind == kv.EventDelete || codec.Unmarshal(e.Value, &r) != nil {
+	if e.Kind == kvstore.EventDelete || codec.Unmarshal(e.Value, &r) != nil {
 		delete(p.records, e.Key)
 	} else {
 		p.records[e.Key] = r
@@ -117,7 +117,7 @@ func (m *merger) save(ctx context.Context, key string, r mergeRecord) error {
 
 func (m *merger) load(ctx context.Context, key string) (r mergeRecord, revision int64, found bool, err error) {
 	entry, err := m.Store.Get(ctx, key)
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return r, 0, false, nil
 	}
 	if err == nil {
@@ -137,7 +137,7 @@ func (m *merger) update(ctx context.Context, key string, change func(*mergeRecor
 			return err
 		}
 		change(&r)
-		if err := m.Store.CompareAndSwap(ctx, key, revision, encode(r)); !errors.Is(err, kv.ErrConflict) {
+		if err := m.Store.CompareAndSwap(ctx, key, revision, encode(r)); !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 	}

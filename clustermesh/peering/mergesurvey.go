@@ -13,10 +13,10 @@ import (
 
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 )
 
 // A survey finds the clusters that share gossip keys: a cluster's peers, their
@@ -451,7 +451,7 @@ func (m *merger) lock(h *surveyHold, id string) (first bool, err error) {
 		return true, nil
 	}
 	held, err := m.Store.Hold(h.ctx, mergeLockKey, []byte(id), replicaTTL)
-	if errors.Is(err, kv.ErrConflict) {
+	if errors.Is(err, kvstore.ErrConflict) {
 		if entry, err := m.Store.Get(h.ctx, mergeLockKey); err == nil && string(entry.Value) == id {
 			return false, nil
 		}

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/wait"
-	"causeway/testbed/bubble"
 	"causeway/tunnel/transit"
 )
 

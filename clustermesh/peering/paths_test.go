@@ -18,7 +18,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -46,7 +46,7 @@ type site struct {
 	encryption identity.Encryption
 	release    string
 	// memory is the store without injected faults.
-	memory kv.Store
+	memory kvstore.Store
 }
 
 func newInternet(t *testing.T) *internet { return &internet{t: t, sites: map[string]*site{}} }

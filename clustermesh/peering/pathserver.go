@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 )
 
 // pathsServer serves the service Paths. Its other methods are in meet.go and rekey.go.
@@ -62,7 +62,7 @@ func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*Reroute
 // writePath changes a record's path, and its aliases to match.
 func (l *localCluster) writePath(ctx context.Context, p *storedPeer, path PathChoice, to side, key LinkKey) error {
 	p.setPath(path, to, key)
-	return l.writeWithAliases(ctx, &p.Peer, to, []kv.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
+	return l.writeWithAliases(ctx, &p.Peer, to, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
 }
 
 // Depart is Leave for a caller on the transit path.

@@ -23,9 +23,9 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/clusterlabels"
 	"causeway/internal/intent"
-	"causeway/internal/kv"
 	"causeway/internal/ports"
 	"causeway/internal/scope"
+	"causeway/kvstore"
 	"causeway/tunnel/transit"
 )
 
@@ -263,7 +263,7 @@ type Report struct {
 }
 
 // Administrator creates and removes users in the local etcd. It is implemented
-// by kvstore.Access.
+// by etcd.Access.
 type Administrator interface {
 	GrantRead(ctx context.Context, user, prefix string) error
 	Revoke(ctx context.Context, user string) error
@@ -288,7 +288,7 @@ type Config struct {
 	Reached func(within []netip.Prefix) []Network
 	// Requires lists the capabilities that a peer must have.
 	Requires []string
-	Store    kv.Store
+	Store    kvstore.Store
 	// StoreEndpoints lists the local etcd endpoints advertised to peers.
 	// Address is this node's peering API address. Endpoints lists the API
 	// addresses of the cluster's live nodes, this node first.
@@ -304,7 +304,7 @@ type Config struct {
 	// set by [PublishTransit].
 	Exposure         func(ctx context.Context) Exposure
 	TransitEndpoints []string
-	// Dial opens direct connections to nodes and peers. The default is kvstore.NewDialer's.
+	// Dial opens direct connections to nodes and peers. The default is etcd.NewDialer's.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// DialTransit opens a stream to ServiceStore or ServiceAPI of a transit peer,
 	// preferably to the server at address.

@@ -12,7 +12,7 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/intent"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // peerListInterval is how soon a list that someone has deleted is saved again.
@@ -24,7 +24,7 @@ const peerListInterval = 10 * time.Minute
 //
 // The list grants nothing. It only marks connections as lost, which status reports.
 type PeerList struct {
-	Store     kv.Store
+	Store     kvstore.Store
 	Authority *pki.Authority
 	// Load returns the data of the last Save, or nil.
 	Load func(context.Context) ([]byte, error)
@@ -146,9 +146,9 @@ func (r *recordStore) markLost(ctx context.Context, ca *pki.Authority, peer stri
 
 	lost := from.peerState
 	lost.Lost = true
-	unchanged := []kv.Condition{{Key: intentPrefix + peer}, {Key: PeerKey(peer)}}
+	unchanged := []kvstore.Condition{{Key: intentPrefix + peer}, {Key: PeerKey(peer)}}
 	err = r.Store.Txn(ctx, unchanged, r.writes(ca, from.peerState, lost))
-	if err != nil && !errors.Is(err, kv.ErrConflict) {
+	if err != nil && !errors.Is(err, kvstore.ErrConflict) {
 		return fmt.Errorf("mark the connection with cluster %s as lost: %w", peer, err)
 	}
 	return nil

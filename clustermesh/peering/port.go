@@ -8,7 +8,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // This file connects the gRPC services to the servers of the peering port.
@@ -27,7 +27,7 @@ func newPort(s *Service, api, node services) *nodelink.Server {
 		// Store.Status takes seconds to notice a partition.
 		Ready: func(ctx context.Context) bool {
 			_, err := s.Store.Get(ctx, identity.HeartbeatKey)
-			return err == nil || errors.Is(err, kv.ErrNotFound)
+			return err == nil || errors.Is(err, kvstore.ErrNotFound)
 		},
 		RegisterFront: func(g grpc.ServiceRegistrar) {
 			RegisterFlowsServer(g, flowRejecter{flows: flows})

@@ -6,12 +6,12 @@ import (
 	"causeway/clustermesh/visibility"
 	"causeway/identity/pki"
 	"causeway/internal/scope"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/policy"
 )
 
 // ReadFilter makes the embedded etcd enforce the scopes in the peer records, and show
-// a shared policy only to its clusters. It implements [kvstore.Filter].
+// a shared policy only to its clusters. It implements [etcd.Filter].
 type ReadFilter struct {
 	// Cluster is the local cluster's name. If it is empty, local namespaces are
 	// not hidden.
@@ -26,7 +26,7 @@ func (f ReadFilter) Inputs(user string) []string {
 
 // Compile returns the user's view of the keys. It reads only the fields that it
 // needs, so that other damage to a record does not affect the peer's watches.
-func (f ReadFilter) Compile(user string, inputs [][]byte) (s kvstore.Selection) {
+func (f ReadFilter) Compile(user string, inputs [][]byte) (s etcd.Selection) {
 	var record struct {
 		User  string      `json:"user"`
 		Scope scope.Scope `json:"scope"`

@@ -10,7 +10,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // A connected peer that stops responding may have been rebuilt with a new CA, or may
@@ -23,7 +23,7 @@ import (
 const (
 	// successorPrefix has a key for each connected peer in whose name a cluster with
 	// another CA has called. Any replica may take the call, but only the leader acts.
-	successorPrefix = kv.PrivatePrefix + "successor/"
+	successorPrefix = kvstore.PrivatePrefix + "successor/"
 	// A successor's key is refreshed at most every successorRefresh, and is ignored
 	// after successorTTL.
 	successorRefresh, successorTTL = 15 * time.Second, time.Minute

@@ -21,7 +21,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
 )
 
 const testSecret = "7Qm2xV9kLp4sWd8fHj3nRb6tYc1gZa5e"

@@ -14,16 +14,16 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/kvstore"
 )
 
 // Record keys. Only the cluster's own agents can read them.
 const (
-	AuthorityKey = kv.PrivatePrefix + "ca"
-	RingKey      = kv.PrivatePrefix + "gossip"
-	tokensPrefix = kv.PrivatePrefix + "tokens/"
-	PeersPrefix  = kv.PrivatePrefix + "peers/"
+	AuthorityKey = kvstore.PrivatePrefix + "ca"
+	RingKey      = kvstore.PrivatePrefix + "gossip"
+	tokensPrefix = kvstore.PrivatePrefix + "tokens/"
+	PeersPrefix  = kvstore.PrivatePrefix + "peers/"
 )
 
 // PeerKey returns the etcd key of a peer's record.
@@ -189,7 +189,7 @@ type Peers struct {
 // WatchPeers delivers all peer records, initially and after every change, until
 // ctx is done. A slow reader receives only the latest list. The receiver owns
 // each list.
-func WatchPeers(ctx context.Context, store kv.Store) <-chan Peers {
+func WatchPeers(ctx context.Context, store kvstore.Store) <-chan Peers {
 	lists := make(chan Peers)
 	go func() {
 		defer close(lists)
@@ -233,14 +233,14 @@ func (w *peersWatch) all() Peers {
 	return Peers{List: list, Lost: w.lost, Damaged: maps.Clone(w.damaged)}
 }
 
-func (w *peersWatch) apply(batch kv.Batch) {
+func (w *peersWatch) apply(batch kvstore.Batch) {
 	// The revision decreases only if etcd was replaced or restored.
 	lost := batch.Listed && batch.Revision < w.revision
 	w.revision = batch.Revision
 	w.lost = w.lost || lost
 	for _, e := range batch.Events {
 		delete(w.damaged, e.Key)
-		if e.Kind == kv.EventDelete {
+		if e.Kind == kvstore.EventDelete {
 			if !lost {
 				delete(w.peers, e.Key)
 			}

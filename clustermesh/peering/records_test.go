@@ -11,9 +11,9 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/kvstore"
-	"causeway/testbed/bubble"
+	"causeway/kvstore/etcd"
 )
 
 // samplePeer is west, as it is in east's store.
@@ -73,7 +73,7 @@ func TestPeerIsRefused(t *testing.T) {
 func TestWatchPeers(t *testing.T) { bubble.Test(t, testWatchPeers) }
 
 func testWatchPeers(t *testing.T) {
-	store := kvstore.NewMemory()
+	store := etcd.NewMemory()
 	defer store.Close()
 	ctx, cancel := context.WithCancel(t.Context())
 	lists := WatchPeers(ctx, store)
@@ -147,14 +147,14 @@ func TestWatchPeersOutlivesItsStore(t *testing.T) {
 		}
 	}()
 	key := PeerKey(west.Name())
-	put := kv.Event{Kind: kv.EventPut, Key: key, Value: EncodePeer(west), Revision: 40}
-	gone := kv.Event{Kind: kv.EventDelete, Key: key}
-	w.apply(kv.Batch{Events: []kv.Event{put}, Listed: true, Revision: 50})
-	w.apply(kv.Batch{Events: []kv.Event{gone}, Listed: true, Revision: 3})
+	put := kvstore.Event{Kind: kvstore.EventPut, Key: key, Value: EncodePeer(west), Revision: 40}
+	gone := kvstore.Event{Kind: kvstore.EventDelete, Key: key}
+	w.apply(kvstore.Batch{Events: []kvstore.Event{put}, Listed: true, Revision: 50})
+	w.apply(kvstore.Batch{Events: []kvstore.Event{gone}, Listed: true, Revision: 3})
 	if all := w.all(); len(all.List) != 1 || !all.Lost {
 		t.Errorf("the store was emptied, and the peers are %+v", all)
 	}
-	w.apply(kv.Batch{Events: []kv.Event{gone}, Revision: 4})
+	w.apply(kvstore.Batch{Events: []kvstore.Event{gone}, Revision: 4})
 	if all := w.all(); len(all.List) != 0 {
 		t.Errorf("the peer was disconnected, and the peers are %+v", all)
 	}

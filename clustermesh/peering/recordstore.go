@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"causeway/internal/intent"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // recordStore reads and writes the peer records in the local etcd, and the etcd
@@ -25,7 +25,7 @@ type storedPeer struct {
 // get reads a peer's record. found is false if there is none.
 func (r *recordStore) get(ctx context.Context, cluster string) (p storedPeer, found bool, err error) {
 	entry, err := r.Store.Get(ctx, PeerKey(cluster))
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return p, false, nil
 	}
 	if err != nil {
@@ -43,7 +43,7 @@ func (r *recordStore) swap(ctx context.Context, p storedPeer) error {
 		return err
 	}
 	if from.recordRevision != p.revision {
-		return fmt.Errorf("write the record of peer %s: %w", p.Name(), kv.ErrConflict)
+		return fmt.Errorf("write the record of peer %s: %w", p.Name(), kvstore.ErrConflict)
 	}
 
 	to := from.peerState
@@ -67,7 +67,7 @@ func (r *recordStore) update(ctx context.Context, of Peer, change func(*Peer)) e
 			return err
 		}
 		change(&p.Peer)
-		if err := r.swap(ctx, p); !errors.Is(err, kv.ErrConflict) {
+		if err := r.swap(ctx, p); !errors.Is(err, kvstore.ErrConflict) {
 			return err
 		}
 	}

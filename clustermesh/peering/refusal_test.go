@@ -21,8 +21,8 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore"
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
+	"causeway/kvstore/etcd"
 )
 
 // TestConnectRefused checks the errors for invalid tokens, and that nothing is
@@ -405,14 +405,14 @@ func TestStoreMustBeReachable(t *testing.T) {
 func TestOwnStoreAway(t *testing.T) {
 	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
 	text := west.token(TokenOptions{})
-	west.Store.(*kvstore.Memory).Disconnect()
+	west.Store.(*etcd.Memory).Disconnect()
 	_, err := east.connect(text, ConnectOptions{})
 	wantError(t, err, "cluster west is not responding: its etcd is unavailable; try again")
-	west.Store.(*kvstore.Memory).Reconnect()
-	east.Store.(*kvstore.Memory).Disconnect()
+	west.Store.(*etcd.Memory).Reconnect()
+	east.Store.(*etcd.Memory).Disconnect()
 	_, err = east.connect(text, ConnectOptions{})
 	wantError(t, err, "local etcd")
-	east.Store.(*kvstore.Memory).Reconnect()
+	east.Store.(*etcd.Memory).Reconnect()
 	if _, err := east.connect(text, ConnectOptions{}); err != nil {
 		t.Fatal(err)
 	}
@@ -469,7 +469,7 @@ func TestNamesAreResolved(t *testing.T) {
 
 // The joiner gets the reason, whichever side has the unsafe etcd.
 func TestUnsafeStoreLetsNobodyIn(t *testing.T) {
-	unsafe := func(c *cluster) { c.noAdmin = fmt.Errorf("https://store: %w: update it", kvstore.ErrUnsafe) }
+	unsafe := func(c *cluster) { c.noAdmin = fmt.Errorf("https://store: %w: update it", etcd.ErrUnsafe) }
 	west, east := newCluster(t, "west", 2, unsafe), newCluster(t, "east", 1)
 	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "until its etcd is upgraded", "https://store", "update it")

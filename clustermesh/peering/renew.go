@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 )
 
 const (
@@ -211,7 +211,7 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 	}
 	p.keepPrevious(m.Now())
 	p.Cert, p.Key = string(pair.Cert), string(pair.Key)
-	if err := m.records.swap(ctx, p); errors.Is(err, kv.ErrConflict) {
+	if err := m.records.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
 		return m.renewedByOther(ctx, p)
 	} else if err != nil {
 		return err

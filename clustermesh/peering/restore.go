@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/internal/intent"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // restore implements [Service.Restore].
@@ -54,26 +54,26 @@ const (
 	// Meanwhile a peer with a valid certificate and no record may have been lost with
 	// the previous store. It must not be told that it was disconnected, because it
 	// would drop its side of the connection.
-	newStoreKey = kv.PrivatePrefix + "new-store"
+	newStoreKey = kvstore.PrivatePrefix + "new-store"
 	// restoredKey replaces it after a restore, which may lack the newer peers.
-	restoredKey = kv.PrivatePrefix + "restored"
+	restoredKey = kvstore.PrivatePrefix + "restored"
 )
 
-var endOfNewStore = []kv.Op{{Kind: kv.OpDelete, Key: newStoreKey}, {Kind: kv.OpDelete, Key: restoredKey}}
+var endOfNewStore = []kvstore.Op{{Kind: kvstore.OpDelete, Key: newStoreKey}, {Kind: kvstore.OpDelete, Key: restoredKey}}
 
 // finishRestore implements [Service.FinishRestore].
 func (r *recordStore) finishRestore(ctx context.Context) error {
 	if isNew, err := r.exists(ctx, newStoreKey); !isNew {
 		return err
 	}
-	return r.Store.Txn(ctx, nil, []kv.Op{
-		{Kind: kv.OpDelete, Key: newStoreKey}, {Kind: kv.OpPut, Key: restoredKey, Value: []byte("{}")},
+	return r.Store.Txn(ctx, nil, []kvstore.Op{
+		{Kind: kvstore.OpDelete, Key: newStoreKey}, {Kind: kvstore.OpPut, Key: restoredKey, Value: []byte("{}")},
 	})
 }
 
 func (r *recordStore) exists(ctx context.Context, key string) (bool, error) {
 	_, err := r.Store.Get(ctx, key)
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return false, nil
 	}
 	return err == nil, err

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // scopedState precedes the stored state of a peer that has a scope. A record that
@@ -47,9 +47,9 @@ func checkScope(s scope.Scope) error {
 // granted.
 func readPrefix(s scope.Scope) string {
 	if s.Export.All() {
-		return kv.Prefix
+		return kvstore.Prefix
 	}
-	return kvstore.FilteredPrefix
+	return etcd.FilteredPrefix
 }
 
 // introduces reports whether the peer takes part in introductions. A scope rules

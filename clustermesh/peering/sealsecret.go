@@ -5,7 +5,7 @@ import (
 
 	"causeway/clustermesh/gossip"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // sealSecretKey has the argument of [gossip.Gossip.SetSealSecret]. It never leaves the
@@ -15,7 +15,7 @@ const sealSecretKey = HoldersPrefix + "seal-secret"
 func newSealSecret() []byte { return encode(gossip.NewKey()) }
 
 // applySealSecret passes the seal secret to the agent, and tracks whether etcd has one.
-func (h *holderDirectory) applySealSecret(batch kv.Batch) {
+func (h *holderDirectory) applySealSecret(batch kvstore.Batch) {
 	if batch.Listed {
 		h.hasSealSecret.CompareAndSwap(nil, new(false))
 	}
@@ -23,9 +23,9 @@ func (h *holderDirectory) applySealSecret(batch kv.Batch) {
 		if e.Key != sealSecretKey {
 			continue
 		}
-		h.hasSealSecret.Store(new(e.Kind != kv.EventDelete))
+		h.hasSealSecret.Store(new(e.Kind != kvstore.EventDelete))
 		var secret []byte
-		if e.Kind != kv.EventDelete && codec.Unmarshal(e.Value, &secret) == nil &&
+		if e.Kind != kvstore.EventDelete && codec.Unmarshal(e.Value, &secret) == nil &&
 			h.Node != nil && h.Node.SealSecret != nil {
 			h.Node.SealSecret(secret)
 		}

@@ -13,8 +13,8 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/internal/version"
+	"causeway/kvstore"
 )
 
 // maxVerifying limits concurrent Verify calls from peers.
@@ -54,7 +54,7 @@ func (v *server) localFailure(err error) error {
 	if errors.Is(err, errNoAgent) {
 		return reject(codes.Unavailable, Refusal_UNKNOWN, "%s; try again", errNoAgent)
 	}
-	if errors.Is(err, kv.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
+	if errors.Is(err, kvstore.ErrUnavailable) || errors.Is(err, context.DeadlineExceeded) {
 		return reject(codes.Unavailable, Refusal_UNKNOWN, "its etcd is unavailable; try again")
 	}
 	return reject(codes.Internal, Refusal_UNKNOWN, "internal error; see %s", v.node.logLocation())

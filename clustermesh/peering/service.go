@@ -14,7 +14,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // Service serves the peering API on a node and runs locally requested peering
@@ -66,7 +66,7 @@ func newService(cfg Config, r role) *Service {
 		cfg.Log = slog.New(slog.DiscardHandler)
 	}
 	if cfg.Dial == nil {
-		cfg.Dial = kvstore.NewDialer().DialContext
+		cfg.Dial = etcd.NewDialer().DialContext
 	}
 
 	s := &Service{Config: cfg, role: r}

@@ -11,7 +11,7 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 )
 
 // encrypting is a site option.
@@ -174,7 +174,7 @@ func TestResponderGuardsItsRecords(t *testing.T) {
 
 // failingStore fails from its nth write of a peer record until it is repaired.
 type failingStore struct {
-	kv.Store
+	kvstore.Store
 	// left counts down to the failure. applied lets the failing write take effect.
 	left    atomic.Int64
 	applied atomic.Bool
@@ -182,18 +182,18 @@ type failingStore struct {
 
 func (s *failingStore) down() bool { return s.left.Load() == 0 }
 
-func (s *failingStore) Get(ctx context.Context, key string) (kv.Entry, error) {
+func (s *failingStore) Get(ctx context.Context, key string) (kvstore.Entry, error) {
 	if s.down() {
-		return kv.Entry{}, kv.ErrUnavailable
+		return kvstore.Entry{}, kvstore.ErrUnavailable
 	}
 	return s.Store.Get(ctx, key)
 }
 
 func (s *failingStore) CompareAndSwap(
-	ctx context.Context, key string, revision int64, value []byte, _ ...kv.PutOption,
+	ctx context.Context, key string, revision int64, value []byte, _ ...kvstore.PutOption,
 ) error {
 	if s.down() {
-		return kv.ErrUnavailable
+		return kvstore.ErrUnavailable
 	}
 	if s.left.Add(-1) != 0 {
 		return s.Store.CompareAndSwap(ctx, key, revision, value)
@@ -201,7 +201,7 @@ func (s *failingStore) CompareAndSwap(
 	if s.applied.Load() {
 		_ = s.Store.CompareAndSwap(ctx, key, revision, value)
 	}
-	return kv.ErrUnavailable
+	return kvstore.ErrUnavailable
 }
 
 // Either cluster loses its etcd at each write of a change, with or without that write.
@@ -223,7 +223,7 @@ func TestInterruptedPathChangeSettles(t *testing.T) {
 	})
 	// applied returns the path on which a cluster's agents are.
 	applied := func(s, of *site) PathChoice {
-		entry := mustGet[kv.Entry](t)(s.memory.Get(t.Context(), PeerKey(of.Self.Cluster)))
+		entry := mustGet[kvstore.Entry](t)(s.memory.Get(t.Context(), PeerKey(of.Self.Cluster)))
 		p := mustGet[Peer](t)(DecodePeer(entry.Key, entry.Value)).At(s.Now())
 		return p.Choice()
 	}

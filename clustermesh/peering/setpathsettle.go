@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/internal/nodelink"
-	"causeway/internal/kv"
 	"causeway/internal/wait/hedge"
 	"causeway/internal/wait/rtt"
+	"causeway/kvstore"
 )
 
 // Writing a path change to a record, and settling one that was interrupted. One rule
@@ -44,7 +44,7 @@ func (r *recordStore) modify(ctx context.Context, of Peer, change func(Peer) (Pe
 		if err != nil {
 			return Peer{}, err
 		}
-		if err := r.swap(ctx, p); !errors.Is(err, kv.ErrConflict) {
+		if err := r.swap(ctx, p); !errors.Is(err, kvstore.ErrConflict) {
 			return p.Peer, err
 		}
 	}

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 // A switch between aliases and real IPs has three steps: both addresses work, the new
@@ -85,7 +85,7 @@ type podIPSwitch struct {
 // run stores the result of the first steps, and waits for the nodes.
 func (s *podIPSwitch) run(ctx context.Context, steps int) error {
 	p, changed, err := s.store(ctx, steps)
-	for errors.Is(err, kv.ErrConflict) && ctx.Err() == nil {
+	for errors.Is(err, kvstore.ErrConflict) && ctx.Err() == nil {
 		p, changed, err = s.store(ctx, steps)
 	}
 	if err != nil || s.DryRun {
@@ -127,8 +127,8 @@ func (s *podIPSwitch) store(ctx context.Context, steps int) (_ Peer, changed boo
 	}
 	s.Log.Info("switching a peer's pod IPs", "cluster", s.peer, "to", s.Mode, "step", steps)
 	key := PeerKey(s.peer)
-	return p, true, s.local.Store.Txn(ctx, []kv.Condition{mark, {Key: key, Revision: old.revision}}, []kv.Op{
-		{Kind: kv.OpPut, Key: key, Value: EncodePeer(p)}, {Kind: kv.OpDelete, Key: allocationKey},
+	return p, true, s.local.Store.Txn(ctx, []kvstore.Condition{mark, {Key: key, Revision: old.revision}}, []kvstore.Op{
+		{Kind: kvstore.OpPut, Key: key, Value: EncodePeer(p)}, {Kind: kvstore.OpDelete, Key: allocationKey},
 	})
 }
 

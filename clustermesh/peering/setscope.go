@@ -7,7 +7,7 @@ import (
 
 	"causeway/internal/intent"
 	"causeway/internal/scope"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // ErrScopeUnsupported means that this cluster cannot enforce a scope.
@@ -65,11 +65,11 @@ func (r *recordStore) checkEnforceable(ctx context.Context, s scope.Scope) error
 		return err
 	}
 	return r.administer(ctx, func(access Administrator) error {
-		err := kvstore.ErrNoFilter
+		err := etcd.ErrNoFilter
 		if checker, ok := access.(filterChecker); ok {
 			err = checker.CheckFilter(ctx)
 		}
-		if errors.Is(err, kvstore.ErrNoFilter) {
+		if errors.Is(err, etcd.ErrNoFilter) {
 			return fmt.Errorf("%w: %w: limiting exports needs clustermesh kvstore, "+
 				"and does not work with an external etcd", ErrScopeUnsupported, err)
 		}

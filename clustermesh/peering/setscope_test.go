@@ -8,8 +8,8 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/kvstore"
 	"causeway/policy"
 )
 
@@ -23,7 +23,7 @@ func (c *cluster) visibleAt(peer *cluster) func() string {
 	record := c.peer(peer.Self.Cluster)
 	store := peer.dial(peer.authority, pki.Pair{Cert: []byte(record.Cert), Key: []byte(record.Key)})
 	return func() string {
-		entries, err := store.List(c.t.Context(), kv.Prefix+"services/")
+		entries, err := store.List(c.t.Context(), kvstore.Prefix+"services/")
 		if err != nil {
 			return err.Error()
 		}
@@ -40,7 +40,7 @@ func TestScopesLimitWhatPeersRead(t *testing.T) {
 	east, west := newEtcdCluster(t, "east", 1), newEtcdCluster(t, "west", 2)
 	for _, c := range []*cluster{east, west} {
 		for _, namespace := range []string{"db", "web"} {
-			key := kv.Prefix + "services/" + c.Self.Cluster + "/" + namespace + "/shop"
+			key := kvstore.Prefix + "services/" + c.Self.Cluster + "/" + namespace + "/shop"
 			must(t, c.Store.Put(t.Context(), key, []byte("{}")))
 		}
 	}
@@ -96,7 +96,7 @@ func TestScopedRecordsHaveTheirOwnStoredForm(t *testing.T) {
 		t.Fatalf("the record has state %s and scope %v", p.State, p.Scope)
 	}
 	for _, prefix := range []string{PeersPrefix, tokensPrefix} {
-		entries := mustGet[[]kv.Entry](t)(east.Store.List(t.Context(), prefix))
+		entries := mustGet[[]kvstore.Entry](t)(east.Store.List(t.Context(), prefix))
 		var stored struct {
 			State  State
 			Secret []byte
@@ -126,7 +126,7 @@ func TestRecordOfAnotherConnectionGrantsNothing(t *testing.T) {
 func TestUserOfAnEarlierConnectionGetsTheScope(t *testing.T) {
 	record := []byte(`{"user":"peer-west-aaaaaaaa","scope":{"export":["web"]}}`)
 	s := ReadFilter{Cluster: "east"}.Compile("peer-west-bbbbbbbb", [][]byte{record, nil})
-	if _, visible := s.Admit(kv.Prefix+"services/east/vault/db", []byte("{}")); visible || s.Within != "" {
+	if _, visible := s.Admit(kvstore.Prefix+"services/east/vault/db", []byte("{}")); visible || s.Within != "" {
 		t.Error("it reads everything")
 	}
 }

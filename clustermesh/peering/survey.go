@@ -10,7 +10,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/version"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/tunnel/transit"
 )
 
@@ -34,7 +34,7 @@ func SurveyIssuer(ctx context.Context, t Token, cluster string, proxy *transit.P
 	}
 	local := &localCluster{Config: cfg}
 	n := &network{
-		Config: cfg, dial: kvstore.NewDialer().DialContext,
+		Config: cfg, dial: etcd.NewDialer().DialContext,
 		describe: func(context.Context) (*localCluster, error) { return local, nil },
 	}
 	n.dialGuest = n.openGuest

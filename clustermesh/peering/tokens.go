@@ -14,9 +14,9 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/connlimit"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/internal/validate"
+	"causeway/kvstore"
 )
 
 const (
@@ -94,11 +94,11 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 	if o.authority != "" {
 		record.ForAuthority = []byte(o.authority)
 	}
-	writes := []kv.Op{{Kind: kv.OpPut, Key: tokenKey(t.ID), Value: encodeTokenRecord(record)}}
+	writes := []kvstore.Op{{Kind: kvstore.OpPut, Key: tokenKey(t.ID), Value: encodeTokenRecord(record)}}
 	if len(t.Transit) > 0 || t.Hub != "" {
 		writes = append(writes, putGuest(t.ID, t.Secret, t.Hub, t.Expires))
 	}
-	if err := s.Store.Txn(ctx, []kv.Condition{{Key: tokenKey(t.ID)}}, writes); err != nil {
+	if err := s.Store.Txn(ctx, []kvstore.Condition{{Key: tokenKey(t.ID)}}, writes); err != nil {
 		return Token{}, fmt.Errorf("write the token's record: %w", err)
 	}
 	s.Log.Info("created a token", "token", t, "expires", t.Expires, "for", only)
@@ -163,15 +163,15 @@ func (s *tokenStore) giveBack(ctx context.Context, cluster string) error {
 		}
 
 		r.UsedBy, r.UsedAt = "", time.Time{}
-		writes := []kv.Op{{Kind: kv.OpPut, Key: e.Key, Value: encodeTokenRecord(r)}}
+		writes := []kvstore.Op{{Kind: kvstore.OpPut, Key: e.Key, Value: encodeTokenRecord(r)}}
 		var guest Guest
 		if stored, err := s.Store.Get(ctx, guestsPrefix+r.ID); err == nil && json.Unmarshal(stored.Value, &guest) == nil {
 			guest.Expires = r.Expires
-			writes = append(writes, kv.Op{Kind: kv.OpPut, Key: stored.Key, Value: encode(guest)})
+			writes = append(writes, kvstore.Op{Kind: kvstore.OpPut, Key: stored.Key, Value: encode(guest)})
 		}
 
 		s.Log.Warn("a connect was rolled back, so its token is valid again", "cluster", cluster, "token", r.ID)
-		return s.Store.Txn(ctx, []kv.Condition{{Key: e.Key, Revision: e.Revision}}, writes)
+		return s.Store.Txn(ctx, []kvstore.Condition{{Key: e.Key, Revision: e.Revision}}, writes)
 	}
 	return nil
 }
@@ -213,12 +213,12 @@ func (s *tokenStore) delete(ctx context.Context, id string) error {
 		return err
 	}
 	_, err := s.Store.Get(ctx, tokenKey(id))
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return fmt.Errorf("%w %s: see clustermesh token list", ErrNoToken, id)
 	}
 	if err == nil {
-		err = s.Store.Txn(ctx, nil, []kv.Op{
-			{Kind: kv.OpDelete, Key: tokenKey(id)}, {Kind: kv.OpDelete, Key: guestsPrefix + id},
+		err = s.Store.Txn(ctx, nil, []kvstore.Op{
+			{Kind: kvstore.OpDelete, Key: tokenKey(id)}, {Kind: kvstore.OpDelete, Key: guestsPrefix + id},
 		})
 	}
 	if err != nil {
@@ -265,7 +265,7 @@ func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presentedT
 		return p, unknown, nil
 	}
 	entry, err := s.Store.Get(ctx, tokenKey(c.GetId()))
-	if errors.Is(err, kv.ErrNotFound) {
+	if errors.Is(err, kvstore.ErrNotFound) {
 		return p, unknown, nil
 	}
 	if err != nil {
@@ -291,11 +291,11 @@ func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presentedT
 }
 
 // usedBy returns the conditional write that marks a token as used.
-func (p presentedToken) usedBy(cluster string, now time.Time) (kv.Condition, kv.Op) {
+func (p presentedToken) usedBy(cluster string, now time.Time) (kvstore.Condition, kvstore.Op) {
 	p.UsedBy, p.UsedAt = cluster, now
 	key := tokenKey(p.ID)
-	return kv.Condition{Key: key, Revision: p.revision}, kv.Op{
-		Kind: kv.OpPut, Key: key, Value: encodeTokenRecord(p.TokenRecord),
+	return kvstore.Condition{Key: key, Revision: p.revision}, kvstore.Op{
+		Kind: kvstore.OpPut, Key: key, Value: encodeTokenRecord(p.TokenRecord),
 	}
 }
 

@@ -5,8 +5,8 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 // AccessOf returns this cluster's access controls for a service.

@@ -12,8 +12,8 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 func newTestTables(t *testing.T) *Tables {

@@ -9,8 +9,8 @@ import (
 
 	"github.com/cilium/statedb"
 
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 func TestWhile(t *testing.T) {

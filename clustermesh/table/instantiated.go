@@ -4,9 +4,9 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/identity"
-	"causeway/internal/globaldns"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/globaldns"
+	"causeway/lb/routing"
 	"causeway/policy"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 // A pod's gossip may overtake the node entry with its new CIDR. Status must not

@@ -15,10 +15,10 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
-	"causeway/internal/globaldns"
-	"causeway/internal/routing"
 	"causeway/internal/scope"
 	"causeway/lb"
+	"causeway/lb/globaldns"
+	"causeway/lb/routing"
 	"causeway/policy"
 )
 

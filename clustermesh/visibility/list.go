@@ -7,9 +7,9 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/kvstore"
+	"causeway/lb/globaldns"
 	"causeway/policy"
 )
 
@@ -28,12 +28,12 @@ type Listing struct {
 }
 
 // List reads a cluster's own etcd, and returns the entries that a peer sees.
-func List(ctx context.Context, store kv.Store, cluster, peer string, export scope.Namespaces) (Listing, error) {
+func List(ctx context.Context, store kvstore.Store, cluster, peer string, export scope.Namespaces) (Listing, error) {
 	local, err := store.Get(ctx, policy.LocalNamespacesKey(cluster))
-	if err != nil && !errors.Is(err, kv.ErrNotFound) {
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
 		return Listing{}, fmt.Errorf("read the local namespaces: %w", err)
 	}
-	entries, err := store.List(ctx, kv.Prefix)
+	entries, err := store.List(ctx, kvstore.Prefix)
 	if err != nil {
 		return Listing{}, fmt.Errorf("list what cluster %s can see: %w", peer, err)
 	}

@@ -10,8 +10,8 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -82,7 +82,7 @@ func ShowsWhole(export scope.Namespaces, key string, value []byte, isLocal func(
 
 // splitKey returns KIND and PATH of causeway/v1/KIND/CLUSTER/PATH.
 func splitKey(key string) (kind, path string) {
-	rest, ok := strings.CutPrefix(key, kv.Prefix)
+	rest, ok := strings.CutPrefix(key, kvstore.Prefix)
 	if !ok {
 		return "", ""
 	}

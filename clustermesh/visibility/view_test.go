@@ -7,10 +7,10 @@ import (
 	"testing"
 
 	"causeway/identity"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
 	"causeway/policy"
 )
@@ -46,13 +46,13 @@ func entriesOf(namespace string) map[string]string {
 	n := len(namespace) // differs between the namespaces of these tests
 	all := map[string]string{}
 	add := func(key, value string) { all[key] = value }
-	add(fmt.Sprint(kv.Prefix, "addresses/east/10.1.1.", n), pod)
-	add(fmt.Sprint(kv.Prefix, "claims/east/node1/10.1.1.", n), pod)
-	add(fmt.Sprint(kv.Prefix, "identities/east/ids/", n), labels)
-	add(fmt.Sprint(kv.Prefix, "identities/east/labels/", n), labels)
-	add(fmt.Sprint(kv.Prefix, "clusterips/east/100.64.0.", n), namespace+"/shop")
-	add(kv.Prefix+"services/east/"+namespace+"/shop", "{}")
-	add(kv.Prefix+"identities/east/dns/"+namespace+"/Service/shop", "{}")
+	add(fmt.Sprint(kvstore.Prefix, "addresses/east/10.1.1.", n), pod)
+	add(fmt.Sprint(kvstore.Prefix, "claims/east/node1/10.1.1.", n), pod)
+	add(fmt.Sprint(kvstore.Prefix, "identities/east/ids/", n), labels)
+	add(fmt.Sprint(kvstore.Prefix, "identities/east/labels/", n), labels)
+	add(fmt.Sprint(kvstore.Prefix, "clusterips/east/100.64.0.", n), namespace+"/shop")
+	add(kvstore.Prefix+"services/east/"+namespace+"/shop", "{}")
+	add(kvstore.Prefix+"identities/east/dns/"+namespace+"/Service/shop", "{}")
 	add(slice(namespace, namespace+"/pod-1"))
 	add(document(policy.KindNamespace, "", namespace, ""))
 	add(document(policy.KindNetworkPolicy, namespace, "allow", "*"))
@@ -93,13 +93,13 @@ func TestEntriesWithoutNamespace(t *testing.T) {
 		"cluster", "heartbeat", "nodes/east/node1", "numbers/east/1", "synced/east/_services",
 		"identities/east/drain", "identities/east/trust-bundle", "identities/east/dns/_/NameServer/default",
 	} {
-		check(true, true)(kv.Prefix+key, "{}")
+		check(true, true)(kvstore.Prefix+key, "{}")
 	}
 	for _, key := range []string{
 		"future/east/web/x", "identities/east/future", "identities/east/refs/300/node1", "addresses/east/10.1.1.5",
 		"identities/east/ids/300",
 	} {
-		check(false, true)(kv.Prefix+key, "{}")
+		check(false, true)(kvstore.Prefix+key, "{}")
 	}
 	check(true, true)(document(policy.KindCiliumClusterwide, "", "all", "north, west"))
 	check(false, true)(document(policy.KindCiliumClusterwide, "", "all", "*"))
@@ -139,7 +139,7 @@ func TestBackendsOfHiddenNamespacesAreRemoved(t *testing.T) {
 }
 
 func TestList(t *testing.T) {
-	store := kvstore.NewMemory()
+	store := etcd.NewMemory()
 	defer store.Close()
 	put := func(key, value string) { must(0, store.Put(t.Context(), key, []byte(value))) }
 	for _, namespace := range []string{"web", "secret", "local"} {
@@ -147,7 +147,7 @@ func TestList(t *testing.T) {
 			put(key, value)
 		}
 	}
-	put(kv.Prefix+"nodes/east/node1", "{}")
+	put(kvstore.Prefix+"nodes/east/node1", "{}")
 	put(policy.LocalNamespacesKey("east"), string(policy.LocalNamespaces("east", []string{"local"}).Encode()))
 	got := fmt.Sprint(must(List(t.Context(), store, "east", "west", must(scope.Only("web", "local")))))
 	if want := "{web [local] [web] [web/shop] [web/pod-1] [NetworkPolicy web/allow] [] 1 1}"; got != want {

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/k8s/cni"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 	"go.uber.org/goleak"

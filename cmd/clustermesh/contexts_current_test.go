@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

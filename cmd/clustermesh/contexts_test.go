@@ -14,10 +14,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 	"mvdan.cc/sh/v3/expand"

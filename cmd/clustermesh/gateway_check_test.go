@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/gateway/gatewaycheck"
+	"causeway/k8s/gatewaycheck"
 )
 
 func TestGatewayCheckCommand(t *testing.T) {

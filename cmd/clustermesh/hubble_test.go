@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
-	"causeway/flow"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 )
 
 func TestHubbleFailsBeforeItServes(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 
 	"causeway/agent"
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {

@@ -18,9 +18,9 @@ import (
 	"strings"
 	"time"
 
-	_ "causeway/cmd/clustermesh/heap" // defers GC during startup
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/daemoncmd"
+	_ "causeway/cmd/clustermesh/internal/heap" // defers GC during startup
 	"causeway/cmd/clustermesh/internal/inspectcmd"
 	"causeway/internal/helmvalues"
 	"causeway/k8s"

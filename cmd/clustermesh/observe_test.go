@@ -14,13 +14,13 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/flow"
-	"causeway/flow/flowjoin"
 	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/observe/flow"
+	"causeway/observe/flow/flowjoin"
 )
 
 // sampleMesh serves fixed records, as if the cluster north were down.

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 const peersResponse = `[

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/observe/api"
 )
 
 func suggestAgent(t *testing.T) string {

@@ -2,4 +2,4 @@
 
 package main
 
-import _ "causeway/internal/kubeprobe"
+import _ "causeway/cmd/clustermesh/internal/kubeprobe"

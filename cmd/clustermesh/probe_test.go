@@ -15,9 +15,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/k8s/install"
+	"causeway/observe/api"
 )
 
 // runProbe runs this test binary as the kubelet runs the real one.

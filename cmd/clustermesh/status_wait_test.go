@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/cmd/clustermesh/internal/inspectcmd"
+	"causeway/observe/api"
 )
 
 func TestStatusShowsPeers(t *testing.T) {

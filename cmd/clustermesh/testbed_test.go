@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/internal/dev/testenv/port"
 	"causeway/testbed"
-	"causeway/testbed/port"
 )
 
 func TestTestbedRejectsBadUsage(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/observe/api"
 )
 
 func TestTokenCreatePrintsOnlyTheToken(t *testing.T) {

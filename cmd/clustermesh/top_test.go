@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/overview"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/observe/overview"
 )
 
 func TestTopOnce(t *testing.T) {

@@ -400,7 +400,7 @@ static __always_inline bool needs_own_port(struct bpf_sock_addr *ctx)
 	       bpf_get_netns_cookie(ctx) != node_namespace && bpf_sk_storage_get(&tcp_peers, ctx->sk, NULL, 0);
 }
 
-/* The socket priority with which the agent asks for no translation; see internal/directdial. */
+/* The socket priority with which the agent asks for no translation; see k8s/directdial. */
 #define DIRECT_TAG 0xca000007
 #define SO_PRIORITY 12
 

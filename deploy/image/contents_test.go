@@ -106,7 +106,7 @@ func TestImageRejectsTestCommands(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for receiver, want := range map[string]bool{"kvstore.(*etcd).": true, "kvstore.(*Memory).": false} {
+	for receiver, want := range map[string]bool{"kvstore/etcd.(*etcd).": true, "kvstore/etcd.(*Memory).": false} {
 		if got := bytes.Contains(code, []byte(receiver)); got != want {
 			t.Errorf("the binary has methods of %s: %t, want %t", receiver, got, want)
 		}

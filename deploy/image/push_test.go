@@ -20,8 +20,8 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/dev/testenv/port"
 	"causeway/internal/wait"
-	"causeway/testbed/port"
 )
 
 // TestPushOfTheREADME compiles Causeway for two architectures.

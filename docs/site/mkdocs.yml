@@ -11,8 +11,8 @@ theme:
   name: material
   custom_dir: theme
   font: false # The site loads nothing from other hosts.
-  logo: ui/static/logo.svg
-  favicon: ui/static/logo.svg
+  logo: observe/ui/static/logo.svg
+  favicon: observe/ui/static/logo.svg
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default

@@ -11,9 +11,9 @@ var bulky = []string{
 	"k8s.io/...", "sigs.k8s.io/...", "go.etcd.io/...", "github.com/envoyproxy/...",
 	"github.com/google/gnostic-models/...", "github.com/cilium/cilium/...", "github.com/chromedp/...", "helm.sh/...",
 
-	"causeway/agent/...", "causeway/clustermesh/peering/...", "causeway/cmd/...", "causeway/controller/...",
-	"causeway/datapath/...", "causeway/diagnose/...", "causeway/gateway/...", "causeway/k8s/...", "causeway/testbed/...",
-	"causeway/ui/...",
+	"causeway/agent/...", "causeway/clustermesh/peering/...", "causeway/cmd/...",
+	"causeway/datapath/...", "causeway/observe/diagnose/...", "causeway/lb/gateway/...", "causeway/k8s/...", "causeway/testbed/...",
+	"causeway/observe/ui/...",
 }
 
 // perFlow is within bulky, but runs for each flow record. Without inlining, it would allocate.

@@ -7,14 +7,14 @@ import (
 	"time"
 
 	"causeway/internal/intent"
-	"causeway/internal/kv"
 	"causeway/internal/scope"
 	"causeway/internal/upgrade"
+	"causeway/kvstore"
 )
 
 const (
-	peersPrefix   = kv.PrivatePrefix + "peers/"
-	intentsPrefix = kv.PrivatePrefix + "holders/intent/"
+	peersPrefix   = kvstore.PrivatePrefix + "peers/"
+	intentsPrefix = kvstore.PrivatePrefix + "holders/intent/"
 )
 
 func upgradedIntent(t *testing.T, stored intent.Intent, record []byte, now time.Time) intent.Intent {

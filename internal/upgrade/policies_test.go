@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/internal/kv/durable"
 	"causeway/internal/upgrade"
+	"causeway/kvstore/durable"
 )
 
 func TestPoliciesFile(t *testing.T) {

@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/kv"
-	"causeway/internal/kv/durable"
 	"causeway/internal/upgrade"
+	"causeway/kvstore"
+	"causeway/kvstore/durable"
 )
 
 const (
-	policiesPrefix = kv.PrivatePrefix + "policy/declared/"
-	gatewaysPrefix = kv.PrivatePrefix + "gateway/objects/"
+	policiesPrefix = kvstore.PrivatePrefix + "policy/declared/"
+	gatewaysPrefix = kvstore.PrivatePrefix + "gateway/objects/"
 )
 
 // valuesOf returns the keys of a set without its metadata.
@@ -24,9 +24,9 @@ func valuesOf(keys map[string][]byte) map[string][]byte {
 }
 
 func parseSet(keys map[string][]byte) durable.Copy {
-	var entries []kv.Entry
+	var entries []kvstore.Entry
 	for key, value := range keys {
-		entries = append(entries, kv.Entry{Key: key, Value: value})
+		entries = append(entries, kvstore.Entry{Key: key, Value: value})
 	}
 	return durable.Layout{}.Parse(entries)
 }

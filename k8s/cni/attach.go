@@ -11,7 +11,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // add handles ADD. Unless it is chained, the plugin must be first, because it

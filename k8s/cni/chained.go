@@ -9,7 +9,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // addChained asks the agent to adopt the interface that earlier plugins

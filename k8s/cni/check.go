@@ -11,7 +11,7 @@ import (
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 	"github.com/containernetworking/cni/pkg/version"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // recreateAdvice is the advice for a damaged pod network, which is not repaired

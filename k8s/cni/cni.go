@@ -22,7 +22,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	"github.com/containernetworking/cni/pkg/version"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // Name is the plugin's binary name and its type in a network configuration.

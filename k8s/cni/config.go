@@ -13,7 +13,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // Config is the plugin's entry in a network configuration. Standard CNI keys

@@ -14,7 +14,7 @@ import (
 	"github.com/containernetworking/cni/pkg/skel"
 	"github.com/containernetworking/cni/pkg/types"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 func TestConfigHasDefaults(t *testing.T) {

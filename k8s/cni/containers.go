@@ -11,7 +11,7 @@ import (
 	"github.com/containernetworking/cni/pkg/types"
 	types100 "github.com/containernetworking/cni/pkg/types/100"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // The CNI_ARGS that override a network's settings for one container.

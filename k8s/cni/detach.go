@@ -6,7 +6,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/types"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // del handles DEL. It succeeds if the pod is already gone.

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // optionalWait is how long ADD waits for an optional agent that is not running.

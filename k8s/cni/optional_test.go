@@ -13,7 +13,7 @@ import (
 
 	"github.com/containernetworking/cni/pkg/skel"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 func TestWithoutAgent(t *testing.T) {

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"time"
 
-	"causeway/gateway"
-	"causeway/internal/routing"
 	"causeway/k8s/objects"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
 )
 
 var (

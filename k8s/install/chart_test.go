@@ -18,8 +18,8 @@ import (
 	"helm.sh/helm/v3/pkg/engine"
 	"sigs.k8s.io/yaml"
 
-	"causeway/agent/api"
 	"causeway/k8s/install/internal/kube"
+	"causeway/observe/api"
 )
 
 // TestChartIsCurrent compares the committed chart with a generated one.

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/dashboards"
 	"causeway/internal/installopt"
+	"causeway/observe/dashboards"
 )
 
 func flowReplacements() []replacement {

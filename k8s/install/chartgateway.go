@@ -5,7 +5,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/internal/trust/upstream"
+	"causeway/identity/spiffe/upstream"
 )
 
 // A chartPart is a set of objects, and the template condition that includes them.

@@ -9,9 +9,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/cilium"
-	"causeway/internal/envoyconfig"
 	"causeway/internal/installopt"
 	"causeway/k8s/etcdkeeper"
+	"causeway/lb/gateway/envoyconfig"
 )
 
 // The setup Job reads the release's values from a ConfigMap. They name Secrets,

@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
-	"causeway/gateway"
+	"causeway/lb/gateway"
 )
 
 // The uninstall hook runs "clustermesh clean-nodes". It runs after the deletion,

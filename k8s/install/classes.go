@@ -3,8 +3,8 @@ package install
 import (
 	utilruntime "k8s.io/apimachinery/pkg/util/runtime"
 
-	"causeway/gateway"
 	"causeway/k8s/install/internal/kube"
+	"causeway/lb/gateway"
 )
 
 // GatewayClasses returns the GatewayClass and the IngressClass as YAML documents.

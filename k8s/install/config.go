@@ -10,8 +10,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/agent/api"
 	"causeway/internal/installopt"
+	"causeway/observe/api"
 )
 
 // annotationConfig holds a hash of the configuration on agent pods. Agents read

@@ -9,8 +9,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"causeway/identity/spiffe/upstream"
 	"causeway/internal/installopt"
-	"causeway/internal/trust/upstream"
 	"causeway/k8s/install/internal/naming"
 )
 

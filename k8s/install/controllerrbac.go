@@ -8,7 +8,7 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/kinds"
-	"causeway/k8s/peerings"
+	"causeway/k8s/internal/peerings"
 )
 
 // ControllerRules returns the controller's cluster-wide RBAC rules. Only the

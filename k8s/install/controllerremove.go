@@ -17,9 +17,9 @@ import (
 	"k8s.io/client-go/rest"
 	"k8s.io/client-go/util/retry"
 
-	"causeway/controller/pool"
-	"causeway/gateway"
+	"causeway/k8s/controller/pool"
 	"causeway/k8s/install/internal/kube"
+	"causeway/lb/gateway"
 )
 
 // Agents keep serving routes while the controller is down. To uninstall it, a Job

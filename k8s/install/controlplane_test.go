@@ -22,8 +22,8 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/kvstore"
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
+	"causeway/kvstore/etcd"
 
 	"k8s.io/client-go/kubernetes"
 	"k8s.io/client-go/rest"
@@ -97,7 +97,7 @@ func startControlPlane(t *testing.T) *controlPlane {
 	ctx, stop := context.WithCancel(context.Background())
 	ready, ended := make(chan net.Addr, 1), make(chan error, 1)
 	go func() {
-		ended <- kvstore.Serve(ctx, kvstore.ServerConfig{
+		ended <- etcd.Serve(ctx, etcd.ServerConfig{
 			DataDir: file("etcd"), ListenClient: storeAddress, CAFile: file("pki/ca.crt"), CertFile: file("pki/server.crt"), KeyFile: file("pki/server.key"),
 			UnsafeNoFsync: true, LogLevel: "error", Ready: func(a net.Addr) { ready <- a },
 		})

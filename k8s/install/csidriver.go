@@ -14,8 +14,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/installopt"
-	"causeway/internal/trust/svid"
 	"causeway/k8s/install/internal/kube"
 )
 

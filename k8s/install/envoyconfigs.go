@@ -7,7 +7,7 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/runtime/schema"
 
-	"causeway/internal/envoyconfig"
+	"causeway/lb/gateway/envoyconfig"
 )
 
 var envoyResources = []string{envoyconfig.Resource, envoyconfig.ClusterwideResource}

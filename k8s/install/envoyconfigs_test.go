@@ -13,9 +13,9 @@ import (
 	"k8s.io/client-go/dynamic"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/envoyconfig"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/lb/gateway/envoyconfig"
 )
 
 func TestEnvoyWarnings(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 	"causeway/k8s"
 )
 

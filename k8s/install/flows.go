@@ -9,8 +9,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/flow"
 	"causeway/internal/installopt"
+	"causeway/observe/flow"
 )
 
 // Flows is "flows" in the chart's values. It equals that section of the agent

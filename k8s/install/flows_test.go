@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/flow"
-	"causeway/internal/dashboards"
+	"causeway/observe/dashboards"
+	"causeway/observe/flow"
 )
 
 func withExport(o *Options) {

@@ -11,9 +11,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"causeway/gateway"
 	"causeway/k8s/install/internal/crds"
 	"causeway/k8s/install/internal/kube"
+	"causeway/lb/gateway"
 )
 
 const gatewayGroup = "gateway.networking.k8s.io"

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"causeway/controller/pool"
-	"causeway/gateway"
+	"causeway/k8s/controller/pool"
+	"causeway/lb/gateway"
 )
 
 // Values of [Gateway.IngressMode].

@@ -17,11 +17,11 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	"k8s.io/apimachinery/pkg/util/validation/field"
 
-	"causeway/internal/globaldns"
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
 	"causeway/internal/validate"
 	"causeway/k8s"
+	"causeway/lb/globaldns"
 )
 
 // Values of [GlobalDNS.Mode].

@@ -11,10 +11,10 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/agent/api"
 	"causeway/internal/version"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/kube"
+	"causeway/observe/api"
 )
 
 // This file rejects changes to an installation of an unsupported version. Only the

@@ -13,8 +13,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/client-go/rest"
 
-	"causeway/agent/api"
 	"causeway/internal/version"
+	"causeway/observe/api"
 )
 
 const unsupportedVersion = "0.0.9"

@@ -11,9 +11,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/validation"
 
-	"causeway/internal/trust/inspection"
-	"causeway/internal/trust/svid"
-	"causeway/internal/trust/upstream"
+	"causeway/identity/spiffe/svid"
+	"causeway/identity/spiffe/upstream"
+	"causeway/policy/inspection"
 )
 
 const (

@@ -16,11 +16,11 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	"sigs.k8s.io/yaml"
 
-	"causeway/gateway"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/objects"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
 )
 
 // newerListenerFields are a filter like that of Gateway API 1.7, and a field that the API

@@ -8,7 +8,7 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/internal/trust/nodeapi"
+	"causeway/identity/nodeapi"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
 )

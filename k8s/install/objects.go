@@ -18,9 +18,9 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
+	"causeway/identity/spiffe/svid"
+	"causeway/identity/spiffe/upstream"
 	"causeway/internal/ports"
-	"causeway/internal/trust/svid"
-	"causeway/internal/trust/upstream"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/install/internal/naming"

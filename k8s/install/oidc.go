@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 )
 
 // oidcName names the Service at which the controller serves OIDC discovery.

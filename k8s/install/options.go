@@ -19,7 +19,6 @@ import (
 
 	"k8s.io/apimachinery/pkg/api/resource"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
 	"causeway/internal/installopt"
@@ -27,6 +26,7 @@ import (
 	"causeway/internal/validate"
 	"causeway/k8s/install/internal/naming"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // Networking modes.

@@ -21,7 +21,7 @@ import (
 	peerscope "causeway/internal/scope"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
-	"causeway/k8s/peerings"
+	"causeway/k8s/internal/peerings"
 )
 
 func peeringCRD() kube.Entry { return ownedCRD(kinds.Named(peerings.Kind)) }

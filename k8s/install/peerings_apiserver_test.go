@@ -10,7 +10,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install/internal/kube"
-	"causeway/k8s/peerings"
+	"causeway/k8s/internal/peerings"
 )
 
 // The controller can tell a recreated Peering from a restored one, and an uninstall

@@ -12,8 +12,8 @@ import (
 	"sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
 	"causeway/internal/kinds"
-	"causeway/internal/trust/inspection"
 	"causeway/k8s/install/internal/kube"
+	"causeway/policy/inspection"
 )
 
 const (

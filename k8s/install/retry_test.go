@@ -12,8 +12,8 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/client-go/rest"
 
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/k8s/install/internal/kube"
-	"causeway/testbed/bubble"
 )
 
 func TestServerErrorsAreRetried(t *testing.T) {

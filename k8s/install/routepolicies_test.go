@@ -15,13 +15,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"sigs.k8s.io/yaml"
 
-	"causeway/gateway"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/kinds"
-	"causeway/internal/routepolicy"
-	"causeway/internal/routing"
 	"causeway/k8s/install/internal/kube"
 	"causeway/k8s/objects"
+	"causeway/lb/gateway"
+	"causeway/lb/gateway/routepolicy"
+	"causeway/lb/routing"
 )
 
 // The API server accepts the CRD, the manual's policies and the controller's

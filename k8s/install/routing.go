@@ -3,8 +3,8 @@ package install
 import (
 	"fmt"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // validateRouting rejects hybrid routing where it would have no effect. It never

@@ -9,11 +9,11 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 
-	"causeway/agent/api"
 	"causeway/internal/kinds"
 	"causeway/internal/ports"
 	"causeway/k8s/internal/crdwatch"
 	"causeway/k8s/rollback"
+	"causeway/observe/api"
 	"causeway/policy"
 	policykinds "causeway/policy/manifest"
 )

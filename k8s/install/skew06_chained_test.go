@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 func TestUpgradeNamesPoliciesThatLeaveThePlugin(t *testing.T) {

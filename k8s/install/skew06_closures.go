@@ -10,12 +10,12 @@ import (
 
 	appsv1 "k8s.io/api/apps/v1"
 
-	"causeway/agent/api"
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/k8s/install/internal/kube"
-	"causeway/k8s/peerings"
+	"causeway/k8s/internal/peerings"
 	"causeway/k8s/rollback"
+	"causeway/observe/api"
 )
 
 // This file finds what works with 0.6.0's defaults, and is closed by this version's.

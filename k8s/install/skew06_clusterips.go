@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // clusterIPClosures names the peers' cluster IPs that services.Guard will reject.

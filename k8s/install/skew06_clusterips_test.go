@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 func TestUpgradeNamesThePeersClusterIPsThatItRejects(t *testing.T) {

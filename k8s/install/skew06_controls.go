@@ -13,13 +13,13 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	"k8s.io/utils/ptr"
 
-	"causeway/gateway"
 	"causeway/internal/kinds"
-	"causeway/internal/routepolicy"
-	"causeway/internal/routing"
 	"causeway/k8s"
 	"causeway/k8s/rollback"
 	"causeway/lb"
+	"causeway/lb/gateway"
+	"causeway/lb/gateway/routepolicy"
+	"causeway/lb/routing"
 )
 
 // This file finds the settings that 0.6.0 accepts without enforcing them.

@@ -8,7 +8,7 @@ import (
 
 	"causeway/internal/kinds"
 	"causeway/internal/version"
-	"causeway/k8s/peerings"
+	"causeway/k8s/internal/peerings"
 	policykinds "causeway/policy/manifest"
 )
 

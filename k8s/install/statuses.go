@@ -12,11 +12,11 @@ import (
 	"k8s.io/apimachinery/pkg/apis/meta/v1/unstructured"
 	"k8s.io/client-go/dynamic"
 
-	"causeway/gateway"
 	"causeway/internal/kinds"
 	"causeway/k8s"
 	"causeway/k8s/install/internal/kube"
-	"causeway/k8s/peerings"
+	"causeway/k8s/internal/peerings"
+	"causeway/lb/gateway"
 )
 
 // statusKinds are the users' kinds whose status Causeway writes. Services and

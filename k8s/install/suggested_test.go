@@ -34,7 +34,7 @@ func TestSuggestedPoliciesPassTheSchemas(t *testing.T) {
 			metav1.CreateOptions{DryRun: []string{metav1.DryRunAll}, FieldValidation: metav1.FieldValidationStrict})
 		return err
 	}
-	const testdata = "../../diagnose/suggest/testdata/"
+	const testdata = "../../observe/diagnose/suggest/testdata/"
 	policies := append(read(testdata+"ciliumnetworkpolicy.yaml"), read(testdata+"networkpolicy.yaml")...)
 	createAll := func(schemas string) {
 		for _, e := range policies {

@@ -8,8 +8,8 @@ import (
 	rbacv1 "k8s.io/api/rbac/v1"
 	"k8s.io/apimachinery/pkg/runtime"
 
-	"causeway/internal/trust/inspection"
 	"causeway/k8s/install/internal/kube"
+	"causeway/policy/inspection"
 )
 
 // inspectionRoleName names the roles and bindings that TLS inspection adds.

@@ -12,9 +12,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/version"
 
-	"causeway/internal/precheck"
-	"causeway/internal/routing"
 	"causeway/k8s/migrate/internal/settings"
+	"causeway/k8s/precheck"
+	"causeway/lb/routing"
 )
 
 const (

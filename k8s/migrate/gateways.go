@@ -10,8 +10,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"causeway/gateway/gatewaycheck"
-	"causeway/internal/routing"
+	"causeway/k8s/gatewaycheck"
+	"causeway/lb/routing"
 )
 
 func (o *object) fields() (t tree) {

@@ -7,9 +7,9 @@ import (
 	"strings"
 
 	"causeway/internal/installopt"
-	"causeway/internal/routing"
 	"causeway/k8s/migrate/internal/settings"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 // checkHandover finds what "migrate mesh" would change, or must wait for.

@@ -13,10 +13,10 @@ import (
 
 	"causeway/internal/cilium"
 	"causeway/internal/kinds"
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate/internal/gitops"
 	"causeway/k8s/migrate/internal/metallb"
 	"causeway/k8s/objects"
+	"causeway/k8s/precheck"
 )
 
 const (

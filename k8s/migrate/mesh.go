@@ -13,10 +13,10 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/cilium"
-	"causeway/internal/precheck"
 	"causeway/internal/validate"
 	"causeway/k8s/migrate/internal/placeholder"
 	"causeway/k8s/migrate/internal/settings"
+	"causeway/k8s/precheck"
 	"causeway/lb"
 )
 

@@ -8,7 +8,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/util/version"
 
-	"causeway/internal/precheck"
+	"causeway/k8s/precheck"
 )
 
 func checkNodes(c *check) {

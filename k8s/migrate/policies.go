@@ -5,8 +5,8 @@ import (
 	"strings"
 
 	"causeway/internal/cilium"
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate/internal/placeholder"
+	"causeway/k8s/precheck"
 	"causeway/policy"
 	"causeway/policy/manifest"
 )

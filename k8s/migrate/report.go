@@ -12,7 +12,7 @@ package migrate
 import (
 	"slices"
 
-	"causeway/internal/precheck"
+	"causeway/k8s/precheck"
 )
 
 // Report is the result of a check.

@@ -9,8 +9,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"causeway/internal/annotations"
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate/internal/metallb"
+	"causeway/k8s/precheck"
 	"causeway/lb"
 )
 

@@ -11,9 +11,9 @@ import (
 	"causeway/internal/cilium"
 	"causeway/internal/installopt"
 	"causeway/internal/ports"
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate/internal/lazy"
 	"causeway/k8s/migrate/internal/placeholder"
+	"causeway/k8s/precheck"
 )
 
 // values builds Helm values for Causeway's chart.

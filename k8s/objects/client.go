@@ -26,9 +26,9 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
 	"causeway/internal/kinds"
-	"causeway/internal/routing"
 	"causeway/k8s/internal/crdwatch"
 	"causeway/k8s/internal/watch"
+	"causeway/lb/routing"
 )
 
 // Config configures a Client.

@@ -6,8 +6,8 @@ import (
 
 	"k8s.io/client-go/tools/cache"
 
-	"causeway/internal/routing"
 	"causeway/internal/wait"
+	"causeway/lb/routing"
 )
 
 // Feed reports the objects that have changed. It holds only the latest version

@@ -3,7 +3,7 @@ package objects
 import (
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // keepPasswordHashes restores the entries of a stripped Secret that are password

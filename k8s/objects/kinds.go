@@ -13,10 +13,10 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/internal/envoyconfig"
 	"causeway/internal/kinds"
-	"causeway/internal/routepolicy"
-	"causeway/internal/routing"
+	"causeway/lb/gateway/envoyconfig"
+	"causeway/lb/gateway/routepolicy"
+	"causeway/lb/routing"
 )
 
 // Object is a pointer to an API type.

@@ -5,8 +5,8 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/internal/routepolicy"
-	"causeway/internal/routing"
+	"causeway/lb/gateway/routepolicy"
+	"causeway/lb/routing"
 )
 
 // policyEntries returns a function that puts back the entries of a Secret or

@@ -8,7 +8,7 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func TestCacheKeepsWhatPoliciesRead(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/time/rate"
 	"k8s.io/client-go/util/workqueue"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // Bounds of the backoff for a write that fails.

@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"causeway/internal/routing"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/lb/routing"
 )
 
 // recorder is a running queue of one write per second.

@@ -14,8 +14,8 @@ import (
 	"k8s.io/client-go/rest"
 
 	"causeway/internal/kinds"
-	"causeway/internal/routing"
 	"causeway/k8s/internal/watch"
+	"causeway/lb/routing"
 )
 
 // ErrForbidden is returned by a [Reader] for objects that RBAC hides.

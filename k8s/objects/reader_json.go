@@ -12,7 +12,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 
 	"causeway/internal/kinds"
-	"causeway/internal/precheck"
+	"causeway/k8s/precheck"
 )
 
 // Query selects objects of any kind. Empty fields select all.

@@ -13,8 +13,8 @@ import (
 	"k8s.io/apimachinery/pkg/types"
 	"k8s.io/client-go/rest"
 
-	"causeway/internal/routepolicy"
-	"causeway/internal/routing"
+	"causeway/lb/gateway/routepolicy"
+	"causeway/lb/routing"
 )
 
 // FieldManager owns the fields that the controller writes.

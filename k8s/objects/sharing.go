@@ -15,7 +15,7 @@ import (
 	"k8s.io/apimachinery/pkg/runtime"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // Kinds that only these features cache.

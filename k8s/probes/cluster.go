@@ -19,12 +19,12 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	"k8s.io/client-go/rest"
 
-	"causeway/diagnose/connectivity"
-	"causeway/diagnose/connectivity/probe"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/k8s/relay"
 	"causeway/k8s/remote"
+	"causeway/observe/diagnose/connectivity"
+	"causeway/observe/diagnose/connectivity/probe"
 )
 
 // Options adjust the probe pods.

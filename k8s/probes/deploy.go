@@ -13,8 +13,8 @@ import (
 	apierrors "k8s.io/apimachinery/pkg/api/errors"
 	mcs "sigs.k8s.io/mcs-api/pkg/apis/v1beta1"
 
-	"causeway/diagnose/connectivity"
 	"causeway/k8s/install"
+	"causeway/observe/diagnose/connectivity"
 )
 
 // Deploy implements [connectivity.Probes].

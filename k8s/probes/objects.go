@@ -7,10 +7,10 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	"k8s.io/apimachinery/pkg/util/intstr"
 
-	"causeway/diagnose/connectivity"
-	"causeway/diagnose/connectivity/probe"
 	"causeway/k8s/install"
 	"causeway/lb"
+	"causeway/observe/diagnose/connectivity"
+	"causeway/observe/diagnose/connectivity/probe"
 )
 
 const (

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 func keyPair(t *testing.T) (client, agent *keys) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 func TestDeadNodeDoesNotBlockTheDial(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 var (

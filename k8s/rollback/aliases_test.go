@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 func TestAliasesInTheReservedPool(t *testing.T) {

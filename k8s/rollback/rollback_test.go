@@ -9,11 +9,11 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"causeway/agent/api"
 	"causeway/internal/annotations"
 	"causeway/internal/kinds"
 	"causeway/internal/version"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 func parse[T any](t *testing.T, text string) (v T) {

@@ -6,9 +6,9 @@ import (
 	"maps"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/internal/annotations"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // peerAnnotations is not fatal, because its cause is in another cluster.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func TestAccessLogOfAGateway(t *testing.T) {

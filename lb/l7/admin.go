@@ -14,12 +14,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
-	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/filter"
-	"causeway/lb/l7/observe"
+	"causeway/lb/l7/internal/observe"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing/proxyrecord"
 )
 
 // adminAPI implements the calls of the admin socket, which state/report.go lists.

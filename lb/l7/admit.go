@@ -4,10 +4,10 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/internal/routing/proxyrecord"
 	"causeway/internal/share"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing/proxyrecord"
 )
 
 // overShare is the drop reason for a connection that gets no socket.

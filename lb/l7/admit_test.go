@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 func with200Sockets(c *Config) { c.Limits.Connections = 100 }

@@ -9,8 +9,8 @@ import (
 	"net/http"
 	"testing"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 func basicHeader(pair string) string {

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 // site is a backend behind a real proxy, and a client of it.

@@ -20,11 +20,11 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
+	"causeway/internal/dev/testenv/port"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
-	"causeway/testbed/port"
+	"causeway/lb/routing"
 )
 
 func exactly(names ...string) (all []routing.NameMatch) {

@@ -18,7 +18,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 const testIssuer = "https://login.test"

@@ -14,8 +14,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routepolicy"
-	"causeway/internal/routing"
+	"causeway/lb/gateway/routepolicy"
+	"causeway/lb/routing"
 )
 
 // policySite is a gateway with an Ingress to the Service web, under a RoutePolicy.

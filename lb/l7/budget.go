@@ -5,7 +5,7 @@ import (
 	"runtime/debug"
 	"syscall"
 
-	"causeway/lb/l7/dns"
+	"causeway/lb/l7/internal/dns"
 )
 
 const (

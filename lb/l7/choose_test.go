@@ -17,11 +17,11 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/http1"
-	"causeway/lb/l7/http2"
-	"causeway/lb/l7/observe"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/l7/internal/http1"
+	"causeway/lb/l7/internal/http2"
+	"causeway/lb/l7/internal/observe"
 	"causeway/lb/l7/state"
 )
 

@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/routing"
 	"causeway/internal/unroot"
+	"causeway/lb/routing"
 )
 
 // versionEnv passes on Config.Version, because only root may be able to read the

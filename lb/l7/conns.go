@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"causeway/internal/share"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 )
 
 // connection is a client's connection from accept to close. It is kept small,

@@ -14,7 +14,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 )
 
 // departure is a response that its client leaves.

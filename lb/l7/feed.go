@@ -18,7 +18,7 @@ import (
 	"time"
 
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/state"
 )
 

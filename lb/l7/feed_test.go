@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/state"
 )
 

@@ -10,16 +10,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/l4"
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
-	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/filter"
 	"causeway/lb/l7/internal/routed"
 	"causeway/lb/l7/internal/transport"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
+	"causeway/lb/routing/proxyrecord"
 )
 
 // unrouted is the port under which a gateway counts requests without a backend.

@@ -5,8 +5,8 @@ import (
 	"net/netip"
 	"testing"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // bareRequest is "GET http://a.test/" without headers.

@@ -22,10 +22,10 @@ import (
 	"time"
 
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 var edgeID = routing.ID{Kind: routing.KindGateway, Namespace: "infra", Name: "edge"}

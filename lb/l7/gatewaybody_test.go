@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // bodyBed is a gateway with one route, and a client that leaves bodies as they are.

@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // issued is a certificate with its key and the intermediates above it.

@@ -18,7 +18,7 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 var compressing = routing.Filter{Compression: &routing.Compression{Encodings: []string{"zstd", "gzip"}, MinSize: 100}}

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 var plain = routing.Listener{Name: "web", Protocol: routing.HTTP}

@@ -15,9 +15,9 @@ import (
 	"testing"
 
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 // ifHeader returns a rule for the requests whose header matches an expression.

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"testing"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func TestIngressGeneratesRequestIDs(t *testing.T) {

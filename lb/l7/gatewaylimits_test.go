@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 func TestGatewayClosesClientsThatAreSilentAfterTheHandshake(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 	networkingv1 "k8s.io/api/networking/v1"
 	"sigs.k8s.io/yaml"
 
-	"causeway/gateway"
-	"causeway/internal/routing"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
 )
 
 // nginxIngress returns an Ingress from a path of a.test to the Service web. In the

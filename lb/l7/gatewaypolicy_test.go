@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"testing"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 	"causeway/policy"
 )
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func TestRateLimitsCountByHeaderOrTogether(t *testing.T) {

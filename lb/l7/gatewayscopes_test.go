@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 var (

@@ -10,12 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv/port"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/state"
-	"causeway/testbed/port"
+	"causeway/lb/routing"
 )
 
 // fleet is two gateway nodes with the same rows and pods.

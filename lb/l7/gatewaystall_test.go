@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // stallBed returns a client of a gateway that tolerates only short stalls.

@@ -17,9 +17,9 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 func TestGatewayForwardsRepeatedSlashes(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func https(name, host string, pair keyPair) routing.Listener {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func countBody(w http.ResponseWriter, r *http.Request) {

@@ -8,9 +8,9 @@ import (
 	"net"
 	"time"
 
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/inspect"
 	"causeway/lb/l7/internal/transport"
 	"causeway/policy"

@@ -10,9 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/internal/trust/inspection"
 	"causeway/lb/l7/state"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 const (

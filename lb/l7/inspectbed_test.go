@@ -25,11 +25,11 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"causeway/internal/trust/inspection"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
 	"causeway/lb/l7/state"
 	"causeway/policy"
+	"causeway/policy/inspection"
 	"causeway/policy/manifest"
 )
 

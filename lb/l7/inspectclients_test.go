@@ -15,8 +15,8 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/trust/inspection"
 	"causeway/policy"
+	"causeway/policy/inspection"
 	"causeway/policy/manifest"
 )
 

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing/proxyrecord"
+	"causeway/lb/routing/proxyrecord"
 )
 
 // detailSink passes on the reason, name and detail of each record that has a detail.

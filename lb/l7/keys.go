@@ -6,11 +6,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"causeway/internal/trust/inspection"
 	"causeway/internal/unroot"
 	"causeway/lb/l7/gate"
 	"causeway/lb/l7/internal/inspect"
 	"causeway/lb/l7/state"
+	"causeway/policy/inspection"
 )
 
 // keyLoader passes the agent's keys for TLS inspection to the proxy. Only the

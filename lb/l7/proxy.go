@@ -8,19 +8,19 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/routing/proxyrecord"
-	"causeway/lb/l7/balance"
-	"causeway/lb/l7/dns"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
-	"causeway/lb/l7/health"
-	"causeway/lb/l7/http1"
-	"causeway/lb/l7/http2"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/l7/internal/dns"
 	"causeway/lb/l7/internal/filter"
+	"causeway/lb/l7/internal/health"
+	"causeway/lb/l7/internal/http1"
+	"causeway/lb/l7/internal/http2"
 	"causeway/lb/l7/internal/inspect"
+	"causeway/lb/l7/internal/observe"
 	"causeway/lb/l7/internal/silence"
-	"causeway/lb/l7/observe"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing/proxyrecord"
 )
 
 // engine serves a client's connection to its end, and closes it. It returns

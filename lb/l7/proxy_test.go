@@ -21,12 +21,12 @@ import (
 	"github.com/prometheus/common/model"
 	"golang.org/x/sys/unix"
 
+	"causeway/internal/dev/testenv/port"
 	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/http2"
+	"causeway/lb/l7/internal/http2"
 	"causeway/lb/l7/state"
-	"causeway/testbed/port"
 )
 
 var webKey = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "80", Protocol: l4.TCP, Family: lb.IPv4}

@@ -9,8 +9,8 @@ import (
 
 	"github.com/pires/go-proxyproto"
 
-	"causeway/internal/routing/match"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing/match"
 )
 
 // maxProxyHeader limits a PROXY protocol header with its TLVs, in bytes.

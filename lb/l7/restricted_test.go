@@ -13,10 +13,10 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 // denyLoopback restricts webKey so that the tests' requests get 403.

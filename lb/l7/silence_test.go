@@ -17,12 +17,12 @@ import (
 
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/blackhole"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 // twoClusters is a proxy with one backend in east, and some nodes in west that can die.

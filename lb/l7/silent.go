@@ -5,8 +5,8 @@ import (
 	"os"
 	"time"
 
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 )
 
 // serveSilent serves a client that has sent nothing, by connecting to a backend

@@ -13,7 +13,7 @@ import (
 
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/state"
 )
 

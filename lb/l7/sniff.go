@@ -12,7 +12,7 @@ import (
 
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/http2"
+	"causeway/lb/l7/internal/http2"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"net"
 	"time"
 
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/transport"
 )
 

@@ -11,7 +11,7 @@ import (
 
 	"causeway/internal/tcpreset"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/transport"
 	"causeway/lb/l7/state"
 )

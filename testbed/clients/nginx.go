@@ -12,7 +12,7 @@ import (
 	"strings"
 	"syscall"
 
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
 )
 
 // nginxConf is the configuration template, in which DIR is nginx's directory. A

@@ -13,7 +13,7 @@ import (
 	"syscall"
 	"time"
 
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
 
 	"golang.org/x/net/websocket"
 	"golang.org/x/sys/unix"

@@ -15,12 +15,12 @@ import (
 	"syscall"
 	"time"
 
+	"causeway/internal/dev/testenv/port"
 	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
-	"causeway/testbed/port"
 )
 
 // way is a direct or proxied path to the servers: a column of the table.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/miekg/dns"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )

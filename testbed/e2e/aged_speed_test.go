@@ -13,9 +13,9 @@ import (
 	"golang.org/x/perf/benchmath"
 
 	"causeway/identity"
-	"causeway/internal/dev/benchgate"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
+	"causeway/testbed/internal/benchgate"
 	"causeway/testbed/internal/conngen"
 )
 

@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/dev/testenv/port"
 	"causeway/k8s/install"
 	"causeway/testbed"
-	"causeway/testbed/port"
 )
 
 // prometheus scrapes a test-bed's agents and evaluates the chart's alerting rules.

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

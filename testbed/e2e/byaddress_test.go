@@ -8,12 +8,12 @@ import (
 	"testing"
 
 	"causeway/agent"
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )

@@ -9,7 +9,7 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/testbed"
 )
 
@@ -26,7 +26,7 @@ func TestCertificates(t *testing.T) {
 	}
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Binary: program})}
 	own := m.store("east")
-	for _, key := range []string{kv.Prefix + "x", kv.PrivatePrefix + "x"} {
+	for _, key := range []string{kvstore.Prefix + "x", kvstore.PrivatePrefix + "x"} {
 		if err := own.Put(ctx, key, []byte("1")); err != nil {
 			t.Errorf("an own agent: %v", err)
 		}
@@ -45,7 +45,7 @@ func TestCertificates(t *testing.T) {
 		os.WriteFile(filepath.Join(theirs, "ca.crt"), authority.CertPEM(), 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := m.storeWith("east", theirs, "s.crt", "s.key", "ca.crt").Get(ctx, kv.Prefix+"x"); !errors.Is(err, kv.ErrDenied) {
+	if _, err := m.storeWith("east", theirs, "s.crt", "s.key", "ca.crt").Get(ctx, kvstore.Prefix+"x"); !errors.Is(err, kvstore.ErrDenied) {
 		t.Errorf("who has no user reads: %v", err)
 	}
 	keys, _ := filepath.Glob(m.bed.Internals().Path("east", "*", "pki", "*.key"))

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/controller"
 	"causeway/internal/dev/testenv"
+	"causeway/k8s/controller"
 	"causeway/k8s/install"
 	"causeway/testbed"
 	"causeway/testbed/internal/plan"

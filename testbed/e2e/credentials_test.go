@@ -18,15 +18,15 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/peering"
 	"causeway/identity"
+	"causeway/identity/nodeapi"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
-	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/svid"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/observe/api"
 	"causeway/testbed"
 
 	"google.golang.org/grpc"
@@ -47,9 +47,9 @@ func (n asNode) dial(ctx context.Context, address string) (net.Conn, error) {
 }
 
 // store keeps using the node's present certificate.
-func (n asNode) store(endpoint string) kv.Store {
+func (n asNode) store(endpoint string) kvstore.Store {
 	n.Helper()
-	store, err := kvstore.Dial(context.Background(), kvstore.Config{Endpoints: []string{endpoint}, TLS: n.tls(), Dial: n.dial, RequestTimeout: mayTake})
+	store, err := etcd.Dial(context.Background(), etcd.Config{Endpoints: []string{endpoint}, TLS: n.tls(), Dial: n.dial, RequestTimeout: mayTake})
 	if err != nil {
 		n.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func (n asNode) svid(server netip.Addr, token string, pod svid.Pod) error {
 }
 
 // wantConfined attempts forbidden operations on node1 and on the cluster.
-func (n asNode) wantConfined(store kv.Store) {
+func (n asNode) wantConfined(store kvstore.Store) {
 	n.Helper()
 	ctx := n.Context()
 	entry, err := store.Get(ctx, identity.NodeKey("east", "node1"))
@@ -103,18 +103,18 @@ func (n asNode) wantConfined(store kv.Store) {
 	address := identity.AddressKey("east", node1.PodSide().Next().Next().Next())
 	_, readCA := store.Get(ctx, peering.AuthorityKey)
 	for what, err := range map[string]error{
-		"overwrite node1's entry":         store.Put(ctx, entry.Key, entry.Value, kv.Leased),
+		"overwrite node1's entry":         store.Put(ctx, entry.Key, entry.Value, kvstore.Leased),
 		"delete node1's entry":            store.Delete(ctx, entry.Key),
-		"claim node1's address and CIDRs": store.Put(ctx, identity.NodeKey("east", n.name), identity.EncodeNode(impostor), kv.Leased),
-		"write a pod address of node1":    store.Put(ctx, address, fmt.Appendf(nil, `{"node":%q}`, n.name), kv.Leased),
-		"write node1's backends":          store.Put(ctx, kv.Prefix+"slices/east/default/shop/node1", []byte("{}"), kv.Leased),
+		"claim node1's address and CIDRs": store.Put(ctx, identity.NodeKey("east", n.name), identity.EncodeNode(impostor), kvstore.Leased),
+		"write a pod address of node1":    store.Put(ctx, address, fmt.Appendf(nil, `{"node":%q}`, n.name), kvstore.Leased),
+		"write node1's backends":          store.Put(ctx, kvstore.Prefix+"slices/east/default/shop/node1", []byte("{}"), kvstore.Leased),
 		"replace the trust bundle":        store.Put(ctx, svid.BundleKey("east"), []byte("{}")),
 		"read the CA key":                 readCA,
 		"write a peer record":             store.Put(ctx, peering.PeerKey("north"), []byte("{}")),
-		"write a peering token":           store.Put(ctx, kv.PrivatePrefix+"tokens/aaaaaaaaaaaaa", []byte("{}")),
+		"write a peering token":           store.Put(ctx, kvstore.PrivatePrefix+"tokens/aaaaaaaaaaaaa", []byte("{}")),
 		"undo a revocation":               store.Delete(ctx, nodecreds.RevokedPrefix+"node1"),
 	} {
-		if !errors.Is(err, kv.ErrDenied) {
+		if !errors.Is(err, kvstore.ErrDenied) {
 			n.Errorf("%s: got %v, want a denial", what, err)
 		} else {
 			n.Logf("%s: denied", what)
@@ -158,8 +158,8 @@ func reaches(t *testing.T, bed *testbed.Bed, ns string, to netip.AddrPort, wait 
 	return err == nil
 }
 
-func wantDenied(store kv.Store) string {
-	if _, err := store.Get(context.Background(), identity.ClusterKey); !errors.Is(err, kv.ErrDenied) {
+func wantDenied(store kvstore.Store) string {
+	if _, err := store.Get(context.Background(), identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) {
 		return fmt.Sprintf("a read gets %v", err)
 	}
 	return ""
@@ -244,7 +244,7 @@ func TestNodeIsConfinedAndRevoked(t *testing.T) {
 
 // peerStoreOf opens west's etcd with a copy of the certificate that a node of east
 // has for it.
-func (m *mesh) peerStoreOf(node string) kv.Store {
+func (m *mesh) peerStoreOf(node string) kvstore.Store {
 	m.Helper()
 	dir := filepath.Join(m.TempDir(), "west")
 	if err := os.CopyFS(dir, os.DirFS(m.bed.Internals().Path("east", node, "state", "peers", "west"))); err != nil {

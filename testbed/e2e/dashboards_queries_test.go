@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // scrapedBy starts a Prometheus with features, which gives targets the labels of

@@ -18,11 +18,11 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/agent"
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

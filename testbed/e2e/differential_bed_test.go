@@ -15,7 +15,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // Kinds of cases, by the way that a connection takes.

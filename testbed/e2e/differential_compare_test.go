@@ -10,8 +10,8 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 // diffTarget is a client's destination.

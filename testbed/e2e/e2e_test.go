@@ -23,8 +23,8 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"
@@ -654,7 +654,7 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 		"nonsense":                  {[]byte("x"), "unknown entry kind"},
 	}
 	for key, entry := range bad {
-		if err := store.Put(t.Context(), kv.Prefix+key, entry.value); err != nil {
+		if err := store.Put(t.Context(), kvstore.Prefix+key, entry.value); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -667,7 +667,7 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 		}
 		shown := map[string]string{}
 		for _, r := range status.Refusals {
-			shown[strings.TrimPrefix(r.Key, kv.Prefix)] = r.Reason
+			shown[strings.TrimPrefix(r.Key, kvstore.Prefix)] = r.Reason
 		}
 		return shown
 	}
@@ -686,7 +686,7 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 	r, err := m.load(t.Context(), "east", 200, time.Second)
 	m.wantAll(r, err, "east", "west")
 	for key := range bad {
-		if err := store.Delete(t.Context(), kv.Prefix+key); err != nil {
+		if err := store.Delete(t.Context(), kvstore.Prefix+key); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -720,7 +720,7 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 }
 
 // store connects to a cluster's etcd with its agents' certificate.
-func (m *mesh) store(cluster string) kv.Store {
+func (m *mesh) store(cluster string) kvstore.Store {
 	m.Helper()
 	return m.storeWith(cluster, m.bed.Internals().PKI(cluster), "agent.crt", "agent.key", "ca.crt")
 }

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )

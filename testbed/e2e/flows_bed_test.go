@@ -21,7 +21,7 @@ import (
 	"github.com/vishvananda/netlink"
 	"golang.org/x/sys/unix"
 
-	"causeway/flow"
+	"causeway/observe/flow"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )

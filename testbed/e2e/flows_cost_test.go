@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/flow"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"causeway/agent"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/flow"
 	"causeway/testbed"
 )
 

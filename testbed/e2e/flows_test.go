@@ -9,8 +9,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/flow"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/flow"
 	"causeway/testbed"
 )
 

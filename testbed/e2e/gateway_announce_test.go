@@ -15,9 +15,9 @@ import (
 
 	"github.com/vishvananda/netlink"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"

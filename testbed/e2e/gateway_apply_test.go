@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/bedtest"
 )

@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/dev/benchgate"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
+	"causeway/testbed/internal/benchgate"
 	"causeway/testbed/internal/kubeapi"
 
 	"golang.org/x/sync/errgroup"

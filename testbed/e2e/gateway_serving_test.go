@@ -18,9 +18,9 @@ import (
 
 	"golang.org/x/net/websocket"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -176,12 +176,12 @@ func newSignInBed(t *testing.T) *signInBed {
 	return b
 }
 
-// buildSignInTool builds a program of testbed/oauth2proxy. "go run" caches the
+// buildSignInTool builds a program of testbed/thirdparty/oauth2proxy. "go run" caches the
 // linked program, unlike "go build".
 func buildSignInTool(t *testing.T, name, pkg string) string {
 	program := filepath.Join(t.TempDir(), name)
 	cmd := exec.CommandContext(t.Context(), "go", "run", "-exec", "cp", pkg, program)
-	cmd.Dir = "../oauth2proxy"
+	cmd.Dir = "../thirdparty/oauth2proxy"
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building %s: %v\n%s", name, err, out)
 	}

@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )

@@ -17,9 +17,9 @@ import (
 	"github.com/miekg/dns"
 
 	"causeway/agent"
-	"causeway/companion"
+	"causeway/internal/companion"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/globaldns"
+	"causeway/lb/globaldns"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/plan"

@@ -9,8 +9,8 @@ import (
 	"sync"
 	"testing"
 
-	"causeway/internal/kv"
 	"causeway/internal/scope"
+	"causeway/kvstore"
 	"causeway/testbed"
 )
 
@@ -23,7 +23,7 @@ type historyBed struct {
 	scopeBed
 	pods map[[2]string]*party // east's, by node and namespace
 	// reader has the certificate of west's latest connection.
-	reader kv.Store
+	reader kvstore.Store
 	// bystander is a pod of north, which always has full access. It may be nil.
 	bystander *party
 
@@ -178,13 +178,13 @@ func (b *historyBed) importProblem(node string) string {
 func (b *historyBed) readProblem() string {
 	ctx, cancel := context.WithTimeout(b.Context(), mayTake)
 	defer cancel()
-	entries, err := b.reader.List(ctx, kv.Prefix+"services/east/")
+	entries, err := b.reader.List(ctx, kvstore.Prefix+"services/east/")
 	var got []string
 	for _, e := range entries {
 		got = append(got, strings.Split(e.Key, "/")[4])
 	}
 	if (b.connected && err == nil && slices.Equal(got, b.allowed(b.granted.Export))) ||
-		(!b.connected && errors.Is(err, kv.ErrDenied)) {
+		(!b.connected && errors.Is(err, kvstore.ErrDenied)) {
 		return ""
 	}
 	return fmt.Sprintf("west reads the Services of %v in east's etcd (error: %v)", got, err)

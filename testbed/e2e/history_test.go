@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/scope"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -3,8 +3,8 @@ package e2e
 import (
 	"fmt"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

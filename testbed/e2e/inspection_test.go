@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/flow"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 	"causeway/testbed"
 )
 

@@ -295,7 +295,7 @@ func (b issuerBed) startCertManager() {
 	inModule := func(args ...string) string {
 		cmd := exec.CommandContext(b.Context(), "go", args...)
 		var problems strings.Builder
-		cmd.Dir, cmd.Stderr = "../certmanager", &problems
+		cmd.Dir, cmd.Stderr = "../thirdparty/certmanager", &problems
 		out, err := cmd.Output()
 		if err != nil {
 			b.Fatalf("go %s: %v\n%s", args, err, &problems)

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/internal/dev/benchgate"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
+	"causeway/testbed/internal/benchgate"
 	"causeway/testbed/internal/host"
 )
 

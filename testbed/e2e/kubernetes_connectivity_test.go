@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/diagnose/connectivity"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/diagnose/connectivity"
 	"causeway/testbed"
 
 	"golang.org/x/sync/errgroup"

@@ -12,13 +12,13 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/ca/nodecreds"
+	"causeway/identity/nodeapi"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/ports"
-	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/svid"
 	"causeway/k8s/install"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/releases"
 

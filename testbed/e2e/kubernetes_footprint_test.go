@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/dev/benchgate"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
+	"causeway/testbed/internal/benchgate"
 
 	"golang.org/x/sys/unix"
 )

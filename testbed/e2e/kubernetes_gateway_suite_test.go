@@ -125,7 +125,7 @@ func (k *kube) runGatewaySuite(selection string, flags ...string) string {
 	return summary
 }
 
-const gatewayStandIns = `stand-in: testbed/gatewaysuite/echo-advanced replaces Istio's echo server and client in the mesh tests
+const gatewayStandIns = `stand-in: testbed/thirdparty/gatewaysuite/echo-advanced replaces Istio's echo server and client in the mesh tests
 echo-basic is built from the source of the suite's image, and CoreDNS is the test-bed's`
 
 var (
@@ -172,7 +172,7 @@ func (k *kube) buildGatewaySuite() string {
 		{"build", "-o", dir + "/", "./echo-advanced", "sigs.k8s.io/gateway-api-conformance-images/echo-basic"},
 	} {
 		cmd := exec.CommandContext(k.Context(), "go", args...)
-		cmd.Dir = "../gatewaysuite"
+		cmd.Dir = "../thirdparty/gatewaysuite"
 		if out, err := cmd.CombinedOutput(); err != nil {
 			k.Fatalf("%v: %v\n%s", cmd.Args, err, out)
 		}

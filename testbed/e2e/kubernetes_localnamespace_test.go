@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/testbed"
 )
 
@@ -16,7 +16,7 @@ func TestKubernetesLocalNamespace(t *testing.T) {
 	gossip := b.captureGossip("west")
 	m := (&kube{T: t, bed: b.bed}).mesh(hiddenName, 1, 0)
 	both := append(m.pods("east"), m.pods("west")...)
-	readAsWest := func() string { return b.etcdctl("west", "get", "--prefix", kv.Prefix) }
+	readAsWest := func() string { return b.etcdctl("west", "get", "--prefix", kvstore.Prefix) }
 	m.waitAnswers("west", both...)
 	b.wantPrinted(readAsWest(), hiddenName)
 	gossip.await(hiddenName + "/" + m.pods("east")[0])

@@ -79,10 +79,10 @@ spec:
 `
 
 // buildMetalLB returns the directories of the programs and of the source that
-// testbed/metallb pins. The first build takes minutes.
+// testbed/thirdparty/metallb pins. The first build takes minutes.
 func buildMetalLB(t *testing.T) (programs, source string) {
 	goCommand := func(args ...string) string {
-		cmd := exec.CommandContext(t.Context(), "go", append([]string{"-C", "../metallb"}, args...)...)
+		cmd := exec.CommandContext(t.Context(), "go", append([]string{"-C", "../thirdparty/metallb"}, args...)...)
 		var problems strings.Builder
 		cmd.Stderr = &problems
 		out, err := cmd.Output()

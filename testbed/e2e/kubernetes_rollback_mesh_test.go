@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/releases"
 )

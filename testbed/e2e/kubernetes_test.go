@@ -173,7 +173,7 @@ func TestKubernetesNodes(t *testing.T) {
 	if err := json.Unmarshal([]byte(k.kubectl("version", "-o", "json")), &version); err != nil {
 		t.Fatal(err)
 	}
-	mod, err := os.ReadFile("../kubernetes/go.mod")
+	mod, err := os.ReadFile("../thirdparty/kubernetes/go.mod")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,8 +8,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

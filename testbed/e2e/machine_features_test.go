@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -14,7 +14,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -18,8 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/kubeadm"

@@ -9,9 +9,9 @@ import (
 	"net/netip"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // setScope changes what east exports to west and imports from it.

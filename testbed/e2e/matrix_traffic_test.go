@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/flow"
+	"causeway/observe/flow"
 	"causeway/testbed"
 )
 

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 )
 
 // Agents detect and respect a smaller path MTU. The clusters stay connected,

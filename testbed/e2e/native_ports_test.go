@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 const (

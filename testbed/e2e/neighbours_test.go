@@ -15,9 +15,9 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
+	"causeway/internal/dev/testenv/neighbours"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
-	"causeway/testbed/neighbours"
 )
 
 // The coexistence tests share a test-bed and undo their changes. The test with

@@ -13,10 +13,10 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"causeway/agent/api"
-	"causeway/diagnose/causes"
 	"causeway/internal/dev/testenv"
 	"causeway/k8s/install"
+	"causeway/observe/api"
+	"causeway/observe/diagnose/causes"
 	"causeway/testbed"
 )
 

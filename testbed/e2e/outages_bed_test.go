@@ -17,8 +17,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/diagnose/causes"
 	"causeway/internal/wait"
+	"causeway/observe/diagnose/causes"
 	"causeway/testbed/internal/host"
 )
 

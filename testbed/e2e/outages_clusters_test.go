@@ -13,8 +13,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"causeway/diagnose/causes"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/diagnose/causes"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )

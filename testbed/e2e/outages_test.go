@@ -14,8 +14,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/diagnose/causes"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/diagnose/causes"
 	"causeway/testbed"
 )
 

@@ -9,16 +9,16 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
+	"causeway/kvstore"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 	"causeway/testbed"
 )
 
 // copyOfPeer connects to a cluster's etcd with a copy of a peer's present certificate.
-func (m *mesh) copyOfPeer(cluster, peer string) kv.Store {
+func (m *mesh) copyOfPeer(cluster, peer string) kvstore.Store {
 	m.Helper()
 	dir := m.TempDir()
 	if err := os.CopyFS(dir, os.DirFS(m.bed.Internals().Path(peer, "node1", "state", "peers", cluster))); err != nil {
@@ -90,11 +90,11 @@ func TestPeeringWithNodeCredentials(t *testing.T) {
 	m.command("east/node1", "clustermesh", "kvstore", "backup", backup)
 	m.command("east/node1", "clustermesh", "kvstore", "restore", backup)
 
-	stolen, keys := []kv.Store{m.copyOfPeer("west", "east"), m.copyOfPeer("north", "east")}, m.gossipKeys("east")
+	stolen, keys := []kvstore.Store{m.copyOfPeer("west", "east"), m.copyOfPeer("north", "east")}, m.gossipKeys("east")
 	r := m.during("east", 100, func() { t.Log(m.command("east/node1", "clustermesh", "node", "revoke", "node2")) })
 	m.wantAll(r, nil, "east", "west", "north")
 	for _, store := range stolen {
-		if _, err := store.Get(t.Context(), identity.ClusterKey); !errors.Is(err, kv.ErrDenied) {
+		if _, err := store.Get(t.Context(), identity.ClusterKey); !errors.Is(err, kvstore.ErrDenied) {
 			t.Errorf("the revoked node's certificate at a peer: %v", err)
 		}
 	}

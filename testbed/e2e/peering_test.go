@@ -15,12 +15,12 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/plan"
 )
@@ -150,13 +150,13 @@ func (m *mesh) serviceIP(cluster string) string {
 }
 
 // asPeer connects to a cluster's etcd with a peer's certificate.
-func (m *mesh) asPeer(cluster, peer string) kv.Store {
+func (m *mesh) asPeer(cluster, peer string) kvstore.Store {
 	m.Helper()
 	dir := filepath.Join(m.bed.Internals().Path(peer, "node1", "state", "peers", cluster))
 	return m.storeWith(cluster, dir, "client.crt", "client.key", "ca.crt")
 }
 
-func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kv.Store {
+func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kvstore.Store {
 	m.Helper()
 	state, err := m.bed.State()
 	if err != nil {
@@ -166,7 +166,7 @@ func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kv.Stor
 	if err != nil {
 		m.Fatal(err)
 	}
-	store, err := kvstore.Dial(context.Background(), kvstore.Config{
+	store, err := etcd.Dial(context.Background(), etcd.Config{
 		Endpoints: []string{plan.KVStoreEndpoint(c.KVStore.Address)},
 		CAFile:    filepath.Join(dir, caFile), CertFile: filepath.Join(dir, certFile), KeyFile: filepath.Join(dir, keyFile),
 		Dial: func(ctx context.Context, address string) (net.Conn, error) {
@@ -185,18 +185,18 @@ func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kv.Stor
 func (m *mesh) wantReadOnly(cluster, peer string) {
 	m.Helper()
 	store, ctx := m.asPeer(cluster, peer), m.Context()
-	entries, err := store.List(ctx, kv.Prefix)
+	entries, err := store.List(ctx, kvstore.Prefix)
 	if err != nil || len(entries) == 0 {
 		m.Errorf("as %s in %s: %d entries, %v", peer, cluster, len(entries), err)
 	}
 	_, err1 := store.List(ctx, "causeway/")
-	_, err2 := store.List(ctx, kv.PrivatePrefix)
+	_, err2 := store.List(ctx, kvstore.PrivatePrefix)
 	_, err3 := store.Get(ctx, "other")
 	for what, err := range map[string]error{
-		"a listing of all": err1, "of what is private": err2, "another key": err3, "a write": store.Put(ctx, kv.Prefix+"nodes/"+cluster+"/x", []byte("x")),
-		"a deletion": store.Delete(ctx, kv.Prefix+"cluster"), "a leased write": store.Put(ctx, kv.Prefix+"x", []byte("x"), kv.Leased),
+		"a listing of all": err1, "of what is private": err2, "another key": err3, "a write": store.Put(ctx, kvstore.Prefix+"nodes/"+cluster+"/x", []byte("x")),
+		"a deletion": store.Delete(ctx, kvstore.Prefix+"cluster"), "a leased write": store.Put(ctx, kvstore.Prefix+"x", []byte("x"), kvstore.Leased),
 	} {
-		if !errors.Is(err, kv.ErrDenied) {
+		if !errors.Is(err, kvstore.ErrDenied) {
 			m.Errorf("as %s in %s, %s: %v, want it denied", peer, cluster, what, err)
 		}
 	}
@@ -360,7 +360,7 @@ func TestPeerGoneForGood(t *testing.T) {
 	if files, _ := os.ReadDir(m.bed.Internals().Path("east", "node1", "state", "peers", "west")); len(files) > 0 {
 		t.Errorf("files are left: %v", files)
 	}
-	if _, err := asWest.List(ctx, kv.Prefix); !errors.Is(err, kv.ErrDenied) {
+	if _, err := asWest.List(ctx, kvstore.Prefix); !errors.Is(err, kvstore.ErrDenied) {
 		t.Errorf("its certificate still reads: %v", err)
 	}
 	m.disconnect("east", "west") // again: nothing to do

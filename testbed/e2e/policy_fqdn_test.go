@@ -14,8 +14,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 )

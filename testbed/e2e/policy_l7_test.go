@@ -16,10 +16,10 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/dev/benchgate"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
 	"causeway/testbed"
+	"causeway/testbed/internal/benchgate"
 
 	"github.com/miekg/dns"
 )

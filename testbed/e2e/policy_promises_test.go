@@ -16,9 +16,9 @@ import (
 	"time"
 
 	"causeway/datapath"
-	"causeway/internal/dev/benchgate"
 	"causeway/policy"
 	"causeway/testbed"
+	"causeway/testbed/internal/benchgate"
 )
 
 // From the request that kubectl sends until the kernels of three clusters have a shared policy.

@@ -11,8 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/flow"
 	"causeway/internal/dev/testenv"
+	"causeway/lb/outcome"
+	"causeway/observe/flow"
 	"causeway/testbed"
 )
 
@@ -49,7 +50,7 @@ func (b policyBed) awaitShopTraffic(since time.Time) (servers map[string]netip.A
 	note := func(r *flow.Record) {
 		server := r.Destination.Cluster + "/" + r.Destination.Workload
 		switch pair := r.Source.Cluster + "/" + r.Source.Workload + " > " + server; {
-		case r.Failure() == trialOutcome.FailureDenied && !slices.Contains(denied, pair):
+		case r.Failure() == outcome.FailureDenied && !slices.Contains(denied, pair):
 			denied = append(denied, pair)
 		case r.Destination.WorkloadKind == flow.ServiceKind: // It ends at the proxy, and has no pod's IP.
 		case slices.Contains(missing, pair) && ((r.Request != nil && r.Request.Status == 200) || r.Added.ReplyBytes > 100):

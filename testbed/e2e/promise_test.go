@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/dev/benchgate"
 	"causeway/internal/dev/testenv"
+	"causeway/testbed/internal/benchgate"
 )
 
 // A busy machine misses latency targets, so most runs allow slack times as long.

@@ -11,9 +11,9 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/dev/benchgate"
 	"causeway/internal/dev/testenv"
 	"causeway/testbed"
+	"causeway/testbed/internal/benchgate"
 	"causeway/tunnel/transit"
 )
 

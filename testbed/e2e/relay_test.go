@@ -13,10 +13,10 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/companion"
+	"causeway/internal/companion"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/tunnel/transit"

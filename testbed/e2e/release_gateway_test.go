@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed/internal/bedtest"
 )
 

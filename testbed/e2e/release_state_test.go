@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/version"
+	"causeway/observe/api"
 	"causeway/testbed/internal/bedtest"
 )
 

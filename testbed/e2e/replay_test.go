@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	recorded "causeway/internal/dev/history"
 	"causeway/internal/dev/testenv"
+	recorded "causeway/testbed/sim/history"
 )
 
 // The simulation's histories give the same outcome with real processes, etcd and packets.

@@ -10,13 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
-	recorded "causeway/internal/dev/history"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed"
 	"causeway/testbed/internal/host"
 	"causeway/testbed/internal/releases"
+	recorded "causeway/testbed/sim/history"
 )
 
 // bedWorld is a test-bed as a history.World. The steps must be in east.

@@ -11,11 +11,11 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
+	"causeway/kvstore"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 
@@ -91,7 +91,7 @@ func TestRestoreRejectsAnotherCA(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	first := kv.Prefix + "clusterips/east/first"
+	first := kvstore.Prefix + "clusterips/east/first"
 	text, err := json.Marshal(api.Backup{Version: api.BackupVersion, Cluster: "east", Entries: []api.BackupEntry{
 		{Key: first}, {Key: peering.AuthorityKey, Value: peering.EncodeAuthority(ca)},
 	}})
@@ -105,7 +105,7 @@ func TestRestoreRejectsAnotherCA(t *testing.T) {
 			t.Errorf("%s: %v", flag, err)
 		}
 	}
-	if _, err := m.store("east").Get(t.Context(), first); !errors.Is(err, kv.ErrNotFound) {
+	if _, err := m.store("east").Get(t.Context(), first); !errors.Is(err, kvstore.ErrNotFound) {
 		t.Errorf("part of the rejected backup was written: %v", err)
 	}
 	store := testbed.Victim{Kind: "kvstore", Cluster: "east"}

@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
 	"causeway/lb"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

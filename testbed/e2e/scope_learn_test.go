@@ -12,7 +12,7 @@ import (
 	"testing"
 
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/testbed"
 	"causeway/testbed/internal/plan"
 )
@@ -81,7 +81,7 @@ func (b learnBed) watchAsWest() (output func() string) {
 	b.must(err)
 	ctx, cancel := context.WithCancel(b.Context())
 	var watching sync.WaitGroup
-	args := b.etcdctlArgs("west", "watch", "--prefix", kv.Prefix, "--prev-kv")
+	args := b.etcdctlArgs("west", "watch", "--prefix", kvstore.Prefix, "--prev-kv")
 	watching.Go(func() {
 		_, _ = b.bed.Exec(ctx, testbed.Target{Cluster: "west", Node: "node1"}, args, testbed.Stdio{Out: file, Err: file})
 	})
@@ -153,7 +153,7 @@ func (b learnBed) revision() (revision, count int64) {
 		Header struct{ Revision int64 }
 		Count  int64
 	}
-	out := b.etcdctl("west", "get", "--prefix", kv.Prefix, "--limit", "1", "-w", "json")
+	out := b.etcdctl("west", "get", "--prefix", kvstore.Prefix, "--limit", "1", "-w", "json")
 	if err := json.NewDecoder(bytes.NewBufferString(out)).Decode(&resp); err != nil {
 		b.Fatalf("%v: %s", err, out)
 	}
@@ -162,24 +162,24 @@ func (b learnBed) revision() (revision, count int64) {
 
 func (b learnBed) wantEtcdToHide(names ...string) {
 	b.Helper()
-	all := b.etcdctl("west", "get", "--prefix", kv.Prefix)
+	all := b.etcdctl("west", "get", "--prefix", kvstore.Prefix)
 	b.wantPrinted(all, "services/east/shop/cart", "shop/web")
 	b.wantWithout("etcdctl get", all, names...)
-	b.wantPrinted(b.etcdctl("north", "get", "--prefix", kv.Prefix), names...)
+	b.wantPrinted(b.etcdctl("north", "get", "--prefix", kvstore.Prefix), names...)
 
-	keys := b.etcdctl("west", "get", "--prefix", kv.Prefix, "--keys-only", "--sort-by", "VALUE", "--order", "DESCEND")
+	keys := b.etcdctl("west", "get", "--prefix", kvstore.Prefix, "--keys-only", "--sort-by", "VALUE", "--order", "DESCEND")
 	if _, count := b.revision(); count != int64(len(strings.Fields(keys))) {
 		b.Errorf("etcd counts %d keys, and lists:\n%s", count, keys)
 	}
 	b.wantWithout("etcdctl get --keys-only", keys, names...)
 	for _, name := range names {
-		if out := b.etcdctl("west", "get", "--prefix", kv.Prefix+"services/east/"+name); out != "" {
+		if out := b.etcdctl("west", "get", "--prefix", kvstore.Prefix+"services/east/"+name); out != "" {
 			b.Errorf("etcdctl get of %s prints %s", name, out)
 		}
 	}
 	for _, args := range [][]string{
-		{"get", "--prefix", ""}, {"get", "--from-key", kv.Prefix}, {"get", "--prefix", kv.PrivatePrefix},
-		{"lease", "list"}, {"member", "list"}, {"put", kv.Prefix + "x", "y"},
+		{"get", "--prefix", ""}, {"get", "--from-key", kvstore.Prefix}, {"get", "--prefix", kvstore.PrivatePrefix},
+		{"lease", "list"}, {"member", "list"}, {"put", kvstore.Prefix + "x", "y"},
 	} {
 		if out := b.etcdctl("west", args...); !strings.Contains(out, "permission denied") {
 			b.Errorf("etcdctl %q prints %s", args, out)
@@ -229,7 +229,7 @@ func (b learnBed) wantNarrowingToHide() {
 	b.awaitText("north's addresses", b.addresses("north"), laterName)
 	b.wantEtcdToHide(hiddenName, narrowedName, laterName)
 	for _, command := range []string{"get", "watch"} {
-		out := b.etcdctl("west", command, "--prefix", kv.Prefix, "--rev", fmt.Sprint(before))
+		out := b.etcdctl("west", command, "--prefix", kvstore.Prefix, "--rev", fmt.Sprint(before))
 		b.wantPrinted(out, "compacted")
 		b.wantWithout("etcdctl "+command+" --rev", out, hiddenName, narrowedName)
 	}
@@ -262,7 +262,7 @@ func (b learnBed) wantAnnotationToHide() {
 	b.replica("east", hiddenName, hiddenName, "public")
 	b.awaitText("north's addresses", b.addresses("north"), hiddenName+"/public")
 	b.wantWithout("north's addresses", b.addresses("north")(), narrowedName)
-	b.wantWithout("etcdctl as north", b.etcdctl("north", "get", "--prefix", kv.Prefix), narrowedName)
+	b.wantWithout("etcdctl as north", b.etcdctl("north", "get", "--prefix", kvstore.Prefix), narrowedName)
 	plain, _, _ := capture.decrypt()
 	b.wantWithout("north's gossip", plain, narrowedName)
 
@@ -296,7 +296,7 @@ func TestScopedPeerLearnsNoHiddenName(t *testing.T) {
 	b.wantGossipToHide(hiddenName, narrowedName)
 
 	b.start(store)
-	b.awaitText("east's etcd", func() string { return b.etcdctl("north", "get", "--prefix", kv.Prefix) }, hiddenName+"-4")
+	b.awaitText("east's etcd", func() string { return b.etcdctl("north", "get", "--prefix", kvstore.Prefix) }, hiddenName+"-4")
 	b.wantEtcdToHide(hiddenName, narrowedName)
 	for _, cluster := range []string{"east", "west", "north"} {
 		b.command(cluster+"/node1", "clustermesh", "status", "--wait", "1m")

@@ -16,8 +16,8 @@ import (
 	"causeway/datapath"
 	"causeway/internal/codec"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
 	"causeway/internal/l4"
+	"causeway/kvstore"
 	"causeway/lb"
 	"causeway/testbed"
 )
@@ -147,9 +147,9 @@ func (b scopeBed) wantNothingLeaked() {
 			b.Errorf("%s has a hidden name: %q", where, data[max(0, i-100):min(len(data), i+100)])
 		}
 	}
-	entries, err := b.asPeer("east", "west").List(b.Context(), kv.Prefix)
+	entries, err := b.asPeer("east", "west").List(b.Context(), kvstore.Prefix)
 	b.must(err)
-	if !slices.ContainsFunc(entries, func(e kv.Entry) bool { return strings.Contains(e.Key, "shop/cart") }) {
+	if !slices.ContainsFunc(entries, func(e kvstore.Entry) bool { return strings.Contains(e.Key, "shop/cart") }) {
 		b.Errorf("west cannot read the exported Service among %d entries", len(entries))
 	}
 	for _, e := range entries {

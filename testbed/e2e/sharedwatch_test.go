@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

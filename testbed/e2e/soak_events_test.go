@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

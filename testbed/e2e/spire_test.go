@@ -73,7 +73,7 @@ func buildSPIRE(t *testing.T) string {
 	program := filepath.Join(t.TempDir(), "spire-server")
 	cmd := exec.CommandContext(t.Context(),
 		"go", "run", "-exec", "cp", "github.com/spiffe/spire/cmd/spire-server", program)
-	cmd.Dir, cmd.Env = "../spire", append(os.Environ(), "CGO_ENABLED=1")
+	cmd.Dir, cmd.Env = "../thirdparty/spire", append(os.Environ(), "CGO_ENABLED=1")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building SPIRE: %v\n%s", err, out)
 	}

@@ -12,8 +12,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -9,12 +9,12 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/internal/dev/benchgate"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/version"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed"
+	"causeway/testbed/internal/benchgate"
 	"causeway/testbed/internal/releases"
 )
 

@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

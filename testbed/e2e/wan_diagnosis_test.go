@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

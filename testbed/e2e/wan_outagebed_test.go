@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -9,9 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/api"
 	"causeway/testbed"
 )
 

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/testbed/connload"
+	"causeway/testbed/internal/connload"
 	"causeway/testbed/internal/kubeadm"
 )
 

@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"slices"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // dataProblems are the problems that unusable data would cause. The absent peers and

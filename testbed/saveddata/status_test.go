@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // fieldTypes returns the type of each field of a JSON value, by its path.

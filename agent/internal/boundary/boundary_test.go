@@ -10,9 +10,9 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/routing"
 	"causeway/internal/version"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 func service(cluster, name string, only lb.ClusterSelector) lb.Service {

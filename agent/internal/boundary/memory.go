@@ -12,7 +12,7 @@ import (
 	"strings"
 	"sync"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/lb"
 )
 

@@ -11,11 +11,11 @@ import (
 	"net/http"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
-	"causeway/internal/kv/durable"
+	"causeway/kvstore"
+	"causeway/kvstore/durable"
+	"causeway/observe/api"
 )
 
 // applyWait bounds the wait for this node's tables to show a change.
@@ -26,7 +26,7 @@ type Drainer struct {
 	Cluster string
 	Tables  *table.Tables
 	// Store is the cluster's own etcd.
-	Store kv.Store
+	Store kvstore.Store
 	// File holds the newest entry, also of a drain that was undone.
 	File string
 	// Peers lists the peers.

@@ -12,16 +12,16 @@ import (
 	"testing/synctest"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/observe/api"
 )
 
 var (
@@ -41,7 +41,7 @@ func must(t *testing.T, err error) {
 }
 
 // newDrainer returns an agent of east that has restored its state from file.
-func newDrainer(t *testing.T, store kv.Store, file string) *Drainer {
+func newDrainer(t *testing.T, store kvstore.Store, file string) *Drainer {
 	d := &Drainer{
 		Cluster: "east", Tables: tabletest.New(t), Store: store, File: file, Log: discard,
 		Peers: func() []api.Peer { return nil },
@@ -51,7 +51,7 @@ func newDrainer(t *testing.T, store kv.Store, file string) *Drainer {
 }
 
 // follow copies east's etcd to the tables of an agent in a cluster.
-func follow(t *testing.T, tables *table.Tables, store kv.Store, self identity.ClusterInfo) {
+func follow(t *testing.T, tables *table.Tables, store kvstore.Store, self identity.ClusterInfo) {
 	tabletest.Run(t, clustermesh.NewFollower(clustermesh.FollowerConfig{
 		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: self.Name, Node: "node1"},
 		Store: store, Tables: tables,
@@ -66,7 +66,7 @@ func drained(tables *table.Tables) bool {
 
 func TestDrainLastsUntilItIsUndone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		store, file := kvstore.NewMemory(), filepath.Join(t.TempDir(), "drain")
+		store, file := etcd.NewMemory(), filepath.Join(t.TempDir(), "drain")
 		announce := func() { must(t, store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(east))) }
 		announce()
 		d, peer := newDrainer(t, store, file), tabletest.New(t)
@@ -121,20 +121,20 @@ type node struct {
 	stop func()
 }
 
-func startNode(t *testing.T, store *kvstore.Memory, file string) node {
+func startNode(t *testing.T, store *etcd.Memory, file string) node {
 	client := store.Client()
 	d := newDrainer(t, client, file)
 	follow(t, d.Tables, client, east)
 	tabletest.Run(t, d.Run)
 	synctest.Wait()
-	return node{d, func() { synctest.Wait(); d.Store.(*kvstore.Memory).Disconnect() }}
+	return node{d, func() { synctest.Wait(); d.Store.(*etcd.Memory).Disconnect() }}
 }
 
 func TestUndoneDrainSurvivesALossOfEtcd(t *testing.T) {
 	for name, head := range map[string]time.Duration{"together": 0, "the stale node first": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				store, dir := kvstore.NewMemory(), t.TempDir()
+				store, dir := etcd.NewMemory(), t.TempDir()
 				announce := func() { must(t, store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(east))) }
 				announce()
 				current, stale := startNode(t, store, dir+"/current"), startNode(t, store, dir+"/stale")
@@ -170,19 +170,19 @@ func TestUndoneDrainSurvivesALossOfEtcd(t *testing.T) {
 }
 
 func TestRejectedDrainChangesNothing(t *testing.T) {
-	store := kvstore.NewMemory()
+	store := etcd.NewMemory()
 	d := newDrainer(t, store, filepath.Join(t.TempDir(), "drain"))
 	if _, err := d.Set(t.Context(), "west", true); err == nil ||
 		!strings.Contains(err.Error(), "this agent is in cluster east") {
 		t.Errorf("draining another cluster: %v", err)
 	}
-	store.Fail(kv.ErrUnavailable)
+	store.Fail(kvstore.ErrUnavailable)
 	if _, err := d.Set(t.Context(), "east", true); err == nil ||
 		!strings.Contains(err.Error(), "etcd of cluster east") {
 		t.Errorf("without etcd: %v", err)
 	}
 	store.Fail(nil)
-	if _, err := store.Get(t.Context(), d.key()); !errors.Is(err, kv.ErrNotFound) {
+	if _, err := store.Get(t.Context(), d.key()); !errors.Is(err, kvstore.ErrNotFound) {
 		t.Errorf("the entry exists: %v", err)
 	}
 	if _, err := identity.DecodeDrain(d.key(), identity.EncodeDrain(identity.Drain{
@@ -193,7 +193,7 @@ func TestRejectedDrainChangesNothing(t *testing.T) {
 }
 
 func TestResultNamesWhatDoesNotMove(t *testing.T) {
-	d := newDrainer(t, kvstore.NewMemory(), filepath.Join(t.TempDir(), "drain"))
+	d := newDrainer(t, etcd.NewMemory(), filepath.Join(t.TempDir(), "drain"))
 	d.Peers = func() []api.Peer {
 		return []api.Peer{
 			{Name: "near", State: "connected"}, {Name: "far", State: "not connected"},

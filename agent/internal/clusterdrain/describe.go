@@ -3,8 +3,8 @@ package clusterdrain
 import (
 	"iter"
 
-	"causeway/agent/api"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // describe returns which services and peers a drain affects.

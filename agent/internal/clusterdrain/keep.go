@@ -4,11 +4,11 @@ import (
 	"context"
 	"time"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv/durable"
-	"causeway/internal/kv/standing"
+	"causeway/kvstore/durable"
+	"causeway/kvstore/standing"
 )
 
 // The drain is a durable set with one entry, whose version is its Since. Peers read

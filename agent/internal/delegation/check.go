@@ -14,8 +14,8 @@ import (
 
 	"github.com/miekg/dns"
 
-	"causeway/agent/api"
-	"causeway/internal/globaldns"
+	"causeway/lb/globaldns"
+	"causeway/observe/api"
 )
 
 // Limits on the queries that a parent's response can cause.

@@ -10,7 +10,7 @@ import (
 
 	"github.com/miekg/dns"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 const (

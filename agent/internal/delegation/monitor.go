@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/internal/globaldns"
 	"causeway/internal/wait"
+	"causeway/lb/globaldns"
+	"causeway/observe/api"
 )
 
 const (

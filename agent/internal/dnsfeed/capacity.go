@@ -7,8 +7,8 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/globaldns"
 	"causeway/lb"
+	"causeway/lb/globaldns"
 )
 
 // capacity counts the local backends of a Service that has a threshold, so that a

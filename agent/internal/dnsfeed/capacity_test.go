@@ -7,10 +7,10 @@ import (
 
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
-	"causeway/internal/globaldns"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/scope"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/lb/globaldns"
 )
 
 func TestAnswersSpillOver(t *testing.T) {

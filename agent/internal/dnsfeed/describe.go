@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
-	"causeway/internal/globaldns"
+	"causeway/lb/globaldns"
+	"causeway/observe/api"
 )
 
 // maxReported is the number of names that status reports problems of.

@@ -20,12 +20,12 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/globaldns"
-	"causeway/internal/globaldns/server"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/scope"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/lb/globaldns"
+	"causeway/lb/globaldns/server"
 )
 
 const (
@@ -279,11 +279,11 @@ func TestUpdatesHaveOnlyChangedNames(t *testing.T) {
 type publishing struct {
 	*testing.T
 	cfg   Config
-	store *kvstore.Memory
+	store *etcd.Memory
 }
 
 func newPublishing(t *testing.T) publishing {
-	p := publishing{T: t, cfg: testConfig(t), store: kvstore.NewMemory()}
+	p := publishing{T: t, cfg: testConfig(t), store: etcd.NewMemory()}
 	t.Cleanup(func() { _ = p.store.Close() })
 	p.cfg.Store, p.cfg.OnNodes = p.store, true
 	tables := p.cfg.Tables

@@ -9,9 +9,9 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/codec"
-	"causeway/internal/globaldns"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/globaldns"
+	"causeway/lb/routing"
 )
 
 // defaultServers is the number of nodes whose addresses a name server has by default.

@@ -18,20 +18,20 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
-	"causeway/companion"
 	"causeway/identity"
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
+	"causeway/internal/companion"
 	"causeway/internal/scope"
+	"causeway/kvstore"
+	"causeway/lb/globaldns"
 )
 
 // Config configures a [Feed] and a [Publisher].
 type Config struct {
 	Cluster, Node string
 	Tables        *table.Tables
-	Store         kv.Store
+	Store         kvstore.Store
 	// Synced reports whether the tables have the local cluster's rows, from etcd or
 	// from the last run. PeersSynced does the same for all peers.
 	Synced, PeersSynced func() bool

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"causeway/companion"
-	"causeway/internal/globaldns"
+	"causeway/internal/companion"
+	"causeway/lb/globaldns"
 )
 
 // subcommand runs the server.

@@ -14,9 +14,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
+	"causeway/lb/globaldns"
 )
 
 const (
@@ -79,7 +79,7 @@ func (p *Publisher) Run(ctx context.Context) {
 		p.mu.Lock()
 		clear(p.problems)
 		p.mu.Unlock()
-		if !errors.Is(err, kv.ErrConflict) && !errors.Is(err, errDeposed) {
+		if !errors.Is(err, kvstore.ErrConflict) && !errors.Is(err, errDeposed) {
 			p.cfg.Log.Warn("failed to publish the host names; will retry", "error", err)
 			p.setProblem("", fmt.Errorf("global DNS does not follow changes of names and backends: %w", err))
 		}
@@ -102,7 +102,7 @@ func (p *Publisher) awaitVacancy(ctx context.Context) bool {
 				return false
 			}
 			for _, e := range batch.Events {
-				held = e.Kind == kv.EventPut
+				held = e.Kind == kvstore.EventPut
 			}
 			listed = listed || batch.Listed
 			turn = nil
@@ -129,7 +129,7 @@ func (p *Publisher) campaign(ctx context.Context) error {
 	}()
 	p.cfg.Log.Info("this agent now publishes the host names")
 	p.setProblem("", nil)
-	t := newTerm(p, kv.Condition{Key: globaldns.PublisherKey, Revision: held.Revision})
+	t := newTerm(p, kvstore.Condition{Key: globaldns.PublisherKey, Revision: held.Revision})
 	tasks, ctx := errgroup.WithContext(ctx)
 	tasks.Go(func() error { return p.awaitLoss(ctx, held, value) })
 	tasks.Go(func() error { return t.declarations.watch(ctx, p.cfg.Store, t.follow.Again) })
@@ -139,7 +139,7 @@ func (p *Publisher) campaign(ctx context.Context) error {
 }
 
 // awaitLoss returns when the key no longer has this term's value.
-func (p *Publisher) awaitLoss(ctx context.Context, held *kv.Held, value string) error {
+func (p *Publisher) awaitLoss(ctx context.Context, held *kvstore.Held, value string) error {
 	batches := p.cfg.Store.Watch(ctx, globaldns.PublisherKey)
 	for listed, ours := false, false; !listed || ours; {
 		select {
@@ -147,7 +147,7 @@ func (p *Publisher) awaitLoss(ctx context.Context, held *kv.Held, value string) 
 			return errDeposed
 		case batch, ok := <-batches:
 			if !ok {
-				return kv.ErrClosed
+				return kvstore.ErrClosed
 			}
 			for _, e := range batch.Events {
 				ours = string(e.Value) == value
@@ -171,14 +171,14 @@ func Retire(ctx context.Context, cfg Config) {
 			continue
 		}
 		stored, err := cfg.Store.List(ctx, globaldns.DocumentsPrefix(cfg.Cluster))
-		var ops []kv.Op
+		var ops []kvstore.Op
 		for _, e := range stored {
-			ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: e.Key})
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: e.Key})
 		}
 		if err == nil {
-			err = commit(ctx, cfg.Store, kv.Condition{Key: globaldns.PublisherKey}, ops)
+			err = commit(ctx, cfg.Store, kvstore.Condition{Key: globaldns.PublisherKey}, ops)
 		}
-		if err == nil || errors.Is(err, kv.ErrConflict) {
+		if err == nil || errors.Is(err, kvstore.ErrConflict) {
 			if err = os.RemoveAll(cfg.Dir); err == nil {
 				return
 			}
@@ -188,9 +188,9 @@ func Retire(ctx context.Context, cfg Config) {
 }
 
 // commit applies ops in as many transactions as they need, while fence holds.
-func commit(ctx context.Context, store kv.Store, fence kv.Condition, ops []kv.Op) error {
+func commit(ctx context.Context, store kvstore.Store, fence kvstore.Condition, ops []kvstore.Op) error {
 	for some := range slices.Chunk(ops, maxOps) {
-		if err := store.Txn(ctx, []kv.Condition{fence}, some); err != nil {
+		if err := store.Txn(ctx, []kvstore.Condition{fence}, some); err != nil {
 			return err
 		}
 	}

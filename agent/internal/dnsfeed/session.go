@@ -13,8 +13,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/internal/globaldns"
 	"causeway/internal/wait"
+	"causeway/lb/globaldns"
 )
 
 const (

@@ -16,10 +16,10 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/codec"
-	"causeway/internal/globaldns"
-	"causeway/internal/kv"
-	"causeway/internal/routing"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/globaldns"
+	"causeway/lb/routing"
 )
 
 // busyInterval is the time between calls of Config.BusyPorts.
@@ -30,7 +30,7 @@ const busyInterval = time.Second
 // changes a name's readiness or nodes.
 type term struct {
 	*Publisher
-	fence                   kv.Condition
+	fence                   kvstore.Condition
 	follow                  *table.Follow
 	declarations, documents *inbox
 
@@ -57,7 +57,7 @@ type service struct {
 	capacity *capacity // nil without a threshold
 }
 
-func newTerm(p *Publisher, fence kv.Condition) *term {
+func newTerm(p *Publisher, fence kvstore.Condition) *term {
 	t := &term{
 		Publisher: p, fence: fence, staleNodes: true,
 		declarations: &inbox{prefix: globaldns.DeclarationsPrefix},
@@ -111,7 +111,7 @@ func (t *term) run(ctx context.Context) error {
 		documents, allStored := t.documents.take()
 		for path, e := range documents {
 			t.stored[path], t.stale[path] = e.Value, struct{}{}
-			if e.Kind == kv.EventDelete {
+			if e.Kind == kvstore.EventDelete {
 				delete(t.stored, path)
 			}
 		}
@@ -124,10 +124,10 @@ func (t *term) run(ctx context.Context) error {
 }
 
 // declare applies a change of a declaration.
-func (t *term) declare(path string, e kv.Event) {
+func (t *term) declare(path string, e kvstore.Event) {
 	var d *globaldns.Declaration
 	var err error
-	if e.Kind == kv.EventPut {
+	if e.Kind == kvstore.EventPut {
 		d, err = globaldns.DecodeDeclaration(e.Key, e.Value)
 	}
 	t.setProblem(path, err)
@@ -215,7 +215,7 @@ func (t *term) readTables(read statedb.ReadTxn) (again time.Time) {
 
 // changes returns the writes for the stale documents. A failed write ends the
 // term, so they count as stored.
-func (t *term) changes() (ops []kv.Op) {
+func (t *term) changes() (ops []kvstore.Op) {
 	for path := range t.stale {
 		if t.invalid[path] {
 			continue
@@ -225,7 +225,7 @@ func (t *term) changes() (ops []kv.Op) {
 		d := t.document(path)
 		if d == nil {
 			if exists {
-				ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
+				ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
 				delete(t.stored, path)
 			}
 			continue
@@ -238,7 +238,7 @@ func (t *term) changes() (ops []kv.Op) {
 		}
 		t.setProblem(path, nil)
 		if !bytes.Equal(stored, value) {
-			ops, t.stored[path] = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value}), value
+			ops, t.stored[path] = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value}), value
 		}
 	}
 	t.stale = map[string]struct{}{}
@@ -262,16 +262,16 @@ type inbox struct {
 	prefix string
 
 	mu     sync.Mutex
-	events map[string]kv.Event
+	events map[string]kvstore.Event
 	listed bool
 }
 
 // watch fills the inbox until ctx is done.
-func (in *inbox) watch(ctx context.Context, store kv.Store, changed func()) error {
+func (in *inbox) watch(ctx context.Context, store kvstore.Store, changed func()) error {
 	for batch := range store.Watch(ctx, in.prefix) {
 		in.mu.Lock()
 		if in.events == nil {
-			in.events = map[string]kv.Event{}
+			in.events = map[string]kvstore.Event{}
 		}
 		for _, e := range batch.Events {
 			in.events[strings.TrimPrefix(e.Key, in.prefix)] = e
@@ -280,12 +280,12 @@ func (in *inbox) watch(ctx context.Context, store kv.Store, changed func()) erro
 		in.mu.Unlock()
 		changed()
 	}
-	return kv.ErrClosed
+	return kvstore.ErrClosed
 }
 
 // take empties the inbox. The events are by the rest of their keys, and listed is
 // true if every key has been taken at least once.
-func (in *inbox) take() (events map[string]kv.Event, listed bool) {
+func (in *inbox) take() (events map[string]kvstore.Event, listed bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
 	events, in.events = in.events, nil

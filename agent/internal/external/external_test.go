@@ -16,9 +16,9 @@ import (
 	"causeway/clustermesh"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 var (

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 // Answer handles a request of a peer, or of this cluster's agent if peer is

@@ -20,10 +20,10 @@ import (
 
 	"causeway/agent/internal/history"
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/scope"
 	"causeway/internal/wait/rtt"
+	"causeway/observe/flow"
 )
 
 // Config holds a Mesh's dependencies. Its functions are called concurrently.

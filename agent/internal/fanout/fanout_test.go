@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 func TestScopes(t *testing.T) {

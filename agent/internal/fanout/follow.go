@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"causeway/flow"
 	"causeway/internal/wait"
+	"causeway/observe/flow"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/dev/testenv/fuzzdoc"
+	"causeway/observe/flow"
 )
 
 func FuzzPeerResponse(f *testing.F) {

@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/observe/flow"
 )
 
 func must(t testing.TB, err error) {
@@ -31,7 +31,7 @@ type cluster struct {
 	t         *testing.T
 	info      identity.ClusterInfo
 	authority *pki.Authority
-	etcd      kv.Store
+	etcd      kvstore.Store
 
 	mu    sync.Mutex
 	nodes []*node
@@ -52,7 +52,7 @@ func newCluster(t *testing.T, name string, id identity.ClusterID, pods string) *
 	authority, err := pki.NewAuthority(name, time.Now())
 	must(t, err)
 	c := &cluster{
-		t: t, authority: authority, etcd: kvstore.NewMemory(), peers: map[string]peering.Peer{},
+		t: t, authority: authority, etcd: etcd.NewMemory(), peers: map[string]peering.Peer{},
 		info: identity.ClusterInfo{Name: name, ID: id, PodCIDRs: []netip.Prefix{netip.MustParsePrefix(pods)}},
 	}
 	t.Cleanup(func() { c.etcd.Close() })

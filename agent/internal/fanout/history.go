@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/history"
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/internal/wait/rtt"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 )
 
 const (

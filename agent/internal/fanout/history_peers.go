@@ -4,10 +4,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 )
 
 // otherCluster stands for the clusters whose names a peer may not learn.

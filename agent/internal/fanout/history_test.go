@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/history"
 	"causeway/clustermesh/peering"
 	"causeway/internal/scope"
+	"causeway/observe/api"
 )
 
 func remembering(events ...api.Event) func(*Config, *peering.Config) {

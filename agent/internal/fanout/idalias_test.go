@@ -4,8 +4,8 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 func TestFlowsHaveTheReadersClusterIDs(t *testing.T) {

@@ -13,8 +13,8 @@ import (
 	"strconv"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
+	"causeway/observe/api"
 )
 
 // Without an API server, the CLI reaches the other nodes through its own agent. The

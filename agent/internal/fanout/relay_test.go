@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
+	"causeway/observe/api"
 )
 
 func TestAPIIsRelayedOnlyWithinTheCluster(t *testing.T) {

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/flow"
 	"causeway/internal/scope"
+	"causeway/observe/flow"
 )
 
 // exposure is the part of this cluster's namespaces that a peer may see. It is

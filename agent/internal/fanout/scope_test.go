@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/internal/scope"
+	"causeway/observe/flow"
 )
 
 func TestScopeHidesNamespacesFromFlowQueries(t *testing.T) {

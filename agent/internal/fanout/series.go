@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 const (

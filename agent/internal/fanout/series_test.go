@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/internal/scope"
 	"causeway/lb"
+	"causeway/observe/flow"
 )
 
 func dialed(from, to flow.End, service string) *flow.Record {

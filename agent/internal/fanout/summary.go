@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 // Graph implements [flow.Observer].

@@ -10,8 +10,8 @@ import (
 	"time"
 	"unicode"
 
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 // Limits on the data accepted from a peer.

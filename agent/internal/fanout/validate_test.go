@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/flow"
 )
 
 // scripted returns a node of east whose peer, west, responds with the items.

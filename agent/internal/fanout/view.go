@@ -5,8 +5,8 @@ import (
 	"hash/maphash"
 	"slices"
 
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 // view restricts this node's data to the part that a peer may see: traffic

@@ -8,9 +8,9 @@ import (
 	"testing"
 
 	"causeway/clustermesh/peering"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/observe/flow"
 )
 
 func encoded(t *testing.T, v any) string {

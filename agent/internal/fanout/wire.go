@@ -7,9 +7,9 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 )
 
 // operation is the method of [flow.Observer] that a request calls.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 // Config configures an [Exporter]. A destination with a zero value is disabled.

@@ -19,8 +19,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/flow"
 	"causeway/internal/dev/testenv"
+	"causeway/observe/flow"
 )
 
 const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"

@@ -14,8 +14,8 @@ import (
 
 	"gopkg.in/natefinch/lumberjack.v2"
 
-	"causeway/flow"
-	"causeway/flow/hubble"
+	"causeway/observe/flow"
+	"causeway/observe/hubble"
 )
 
 // Formats of an export file.

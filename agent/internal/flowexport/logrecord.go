@@ -11,7 +11,7 @@ import (
 	commonpb "go.opentelemetry.io/proto/otlp/common/v1"
 	logspb "go.opentelemetry.io/proto/otlp/logs/v1"
 
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 // attributes omits zero values. Names follow OpenTelemetry's semantic

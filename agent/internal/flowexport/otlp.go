@@ -26,8 +26,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"causeway/flow"
 	"causeway/internal/publicca"
+	"causeway/observe/flow"
 )
 
 // OTLP is agent.FlowOTLPConfig.

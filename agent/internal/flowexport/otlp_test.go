@@ -23,7 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/durationpb"
 
 	"causeway/identity/pki"
-	"causeway/testbed/port"
+	"causeway/internal/dev/testenv/port"
 )
 
 // receiver is an OTLP logs server.

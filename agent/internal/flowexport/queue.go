@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/flow"
 	"causeway/internal/wait"
+	"causeway/observe/flow"
 )
 
 const (

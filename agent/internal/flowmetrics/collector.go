@@ -10,7 +10,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 // Limits of the number of series per metric.

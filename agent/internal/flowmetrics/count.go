@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"time"
 
-	"causeway/flow"
-	"causeway/flow/hubble"
 	"causeway/identity"
 	"causeway/lb/outcome"
+	"causeway/observe/flow"
+	"causeway/observe/hubble"
 )
 
 // An update adds one record to a table.

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"sync"
 
-	"causeway/flow/hubble"
+	"causeway/observe/hubble"
 )
 
 func methodLabel(method string) string {

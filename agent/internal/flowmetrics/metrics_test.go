@@ -14,10 +14,10 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 
-	"causeway/flow"
-	"causeway/flow/hubble"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/observe/flow"
+	"causeway/observe/hubble"
 )
 
 const traceID = "4bf92f3577b34da6a3ce929d0e0e4736"

@@ -6,8 +6,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"causeway/flow"
 	"causeway/lb/outcome"
+	"causeway/observe/flow"
 )
 
 // succeeded is the result of a connection or request that has not failed.

@@ -3,7 +3,7 @@ package flowmetrics
 import (
 	"unicode/utf8"
 
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 // other replaces label values that exceed a limit.

@@ -3,8 +3,8 @@ package flowmetrics
 import (
 	"cmp"
 
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 // zones counts a connection between nodes by what it crosses. Only the client's

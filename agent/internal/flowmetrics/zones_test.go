@@ -3,8 +3,8 @@ package flowmetrics
 import (
 	"testing"
 
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 func TestZonesCountEachByteOnce(t *testing.T) {

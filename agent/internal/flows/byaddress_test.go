@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"causeway/datapath"
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 func numbered(cluster identity.ClusterID) identity.Node {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/flow"
 	"causeway/lb"
+	"causeway/observe/flow"
 )
 
 // clusterIPsLifetime limits how often the index is rebuilt while Services change.

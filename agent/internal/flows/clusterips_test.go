@@ -7,8 +7,8 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 func TestClusterIPsOfKubeProxyAreNamed(t *testing.T) {

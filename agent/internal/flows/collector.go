@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"causeway/clustermesh/table"
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/observe/flow"
 )
 
 // Config holds a Collector's dependencies.

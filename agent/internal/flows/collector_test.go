@@ -12,12 +12,12 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/datapath"
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/lb"
+	"causeway/observe/flow"
 	"causeway/policy"
-	"causeway/testbed/bubble"
 )
 
 // Identities, and addresses as east/n1 knows them. West's pod CIDR is the same as

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"causeway/datapath"
-	"causeway/flow"
-	"causeway/internal/routing/proxyrecord"
+	"causeway/lb/routing/proxyrecord"
+	"causeway/observe/flow"
 )
 
 const (

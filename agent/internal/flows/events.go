@@ -4,8 +4,8 @@ import (
 	"slices"
 
 	"causeway/datapath"
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 	"causeway/policy"
 )
 

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing/proxyrecord"
+	"causeway/lb/routing/proxyrecord"
 )
 
 func TestFailedInspectionHasItsErrorAndServerName(t *testing.T) {

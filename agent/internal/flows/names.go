@@ -9,8 +9,8 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 // names resolves IPs and identities to the values that records share.

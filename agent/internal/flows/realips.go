@@ -4,8 +4,8 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 // realIPs recognizes destinations that are the real IPs of aliased peers' pods.

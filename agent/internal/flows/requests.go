@@ -11,11 +11,11 @@ import (
 	"github.com/miekg/dns"
 
 	"causeway/datapath"
-	"causeway/flow"
 	"causeway/identity"
-	"causeway/internal/routing"
-	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
+	"causeway/lb/routing"
+	"causeway/lb/routing/proxyrecord"
+	"causeway/observe/flow"
 	"causeway/policy"
 )
 

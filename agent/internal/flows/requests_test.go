@@ -10,12 +10,12 @@ import (
 	"github.com/miekg/dns"
 
 	"causeway/datapath"
-	"causeway/flow"
 	"causeway/identity"
-	"causeway/internal/routing"
-	"causeway/internal/routing/proxyrecord"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/lb/routing"
+	"causeway/lb/routing/proxyrecord"
+	"causeway/observe/flow"
 )
 
 func get200() proxyrecord.Record {

@@ -6,9 +6,9 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/flow"
 	"causeway/internal/l4"
 	"causeway/lb"
+	"causeway/observe/flow"
 	"causeway/policy"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/flow"
 	"causeway/lb"
+	"causeway/observe/flow"
 )
 
 const (

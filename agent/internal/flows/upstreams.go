@@ -7,9 +7,9 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/flow"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/observe/flow"
 )
 
 // backendLifetime limits how often a backend is looked up while targets change.

@@ -5,13 +5,13 @@ import (
 	"time"
 
 	"causeway/datapath"
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
-	"causeway/internal/routing/proxyrecord"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/lb/routing"
+	"causeway/lb/routing/proxyrecord"
+	"causeway/observe/flow"
 )
 
 func TestProxyConnectionHasTheService(t *testing.T) {

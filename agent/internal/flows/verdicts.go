@@ -4,8 +4,8 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 	"causeway/policy"
 )
 

@@ -12,8 +12,8 @@ import (
 	"sync"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/k8s"
+	"causeway/observe/api"
 	"causeway/policy"
 )
 

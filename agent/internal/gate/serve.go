@@ -13,8 +13,8 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 const (

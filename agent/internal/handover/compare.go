@@ -9,14 +9,14 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/datapath"
 	"causeway/datapath/ciliummaps"
 	"causeway/identity"
 	"causeway/internal/cilium"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 )
 
 const maxExamples = 20

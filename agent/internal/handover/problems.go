@@ -8,7 +8,7 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/datapath/ciliummaps"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // UnreachablePeers describes the peers whose pod IPs are left to a Cilium that does not

@@ -6,8 +6,8 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // announce passes on a Service's event, if that falls to this node. A node that has announced

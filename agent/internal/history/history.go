@@ -18,10 +18,10 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 const (

@@ -13,15 +13,15 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/services"
+	"causeway/agent/internal/services"
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
 	"causeway/internal/dev/testenv"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/version"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/observe/api"
 )
 
 var clusterIDs = map[string]uint8{"east": 1, "west": 2, "north": 3}

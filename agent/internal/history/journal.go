@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // A journal has separate limits, so that the Services that a lost cluster takes with it do

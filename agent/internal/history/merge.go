@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // sameWithin is how far apart two nodes may date one change. It covers their clocks.

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 func TestMerge(t *testing.T) {

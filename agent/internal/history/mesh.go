@@ -9,8 +9,8 @@ import (
 	"github.com/cilium/statedb"
 	"golang.org/x/mod/semver"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // maxVerdictDelay is the longest time between a peer's first lost probes and the verdict of

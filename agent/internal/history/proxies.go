@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // A proxy's report covers all of its ports, so it is read often only during a failure.

@@ -5,9 +5,9 @@ import (
 	"encoding/json"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 // saveInterval is the shortest time between two writes. A power failure loses that much.

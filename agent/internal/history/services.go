@@ -9,9 +9,9 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // forgetAfter is how long a cluster counts as lost to a Service once it has no pods for it,

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 const (

@@ -9,11 +9,11 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/datapath"
 	"causeway/internal/wait"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 const (

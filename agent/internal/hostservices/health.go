@@ -9,10 +9,10 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/identity"
 	"causeway/internal/l4"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -14,15 +14,15 @@ import (
 	"slices"
 	"sync"
 
-	"causeway/agent/api"
-	"causeway/agent/pods"
-	"causeway/agent/services"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/pods"
+	"causeway/agent/internal/services"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // Config holds the dependencies of a Manager.

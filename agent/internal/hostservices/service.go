@@ -8,10 +8,10 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // declarations are the clusters' Services of one name.

@@ -9,10 +9,10 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 var web = lb.Name{Namespace: "shop", Name: "web"}

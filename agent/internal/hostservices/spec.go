@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/internal/validate"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // spec is a host service with its defaults, as it is saved. It is immutable.

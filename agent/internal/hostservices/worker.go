@@ -10,10 +10,10 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -17,9 +17,9 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/trust/inspection"
 	"causeway/internal/wait"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 const (

@@ -13,10 +13,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"causeway/internal/trust/inspection"
-	"causeway/kvstore"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore/etcd"
 	"causeway/policy"
-	"causeway/testbed/bubble"
+	"causeway/policy/inspection"
 )
 
 var (
@@ -74,7 +74,7 @@ func advance(d time.Duration) {
 
 func TestKeeper(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		etcd := kvstore.NewMemory().Client()
+		etcd := etcd.NewMemory().Client()
 		defer etcd.Close()
 		source := &outage{Store: &Store{Etcd: etcd, Rules: func() []*policy.Inspection { return needs[shop] }}}
 		k := start(t, source)

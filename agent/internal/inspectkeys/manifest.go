@@ -10,9 +10,9 @@ import (
 	"slices"
 	"sync"
 
-	"causeway/internal/trust/inspection"
 	"causeway/k8s"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 const (

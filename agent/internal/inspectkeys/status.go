@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/trust/inspection"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 func sortedRefs(needs map[policy.Ref][]*policy.Inspection) []policy.Ref {

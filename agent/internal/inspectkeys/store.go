@@ -9,19 +9,19 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/internal/kv"
-	"causeway/internal/trust/inspection"
+	"causeway/kvstore"
+	"causeway/observe/api"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 // Prefix is the etcd key prefix of Secrets and ReferenceGrants in a cluster
 // without Kubernetes. Peers cannot read it.
-const Prefix = kv.PrivatePrefix + "policy/keys/"
+const Prefix = kvstore.PrivatePrefix + "policy/keys/"
 
 // Store is the source of keys in a cluster without Kubernetes.
 type Store struct {
-	Etcd          kv.Store
+	Etcd          kvstore.Store
 	Cluster, Node string
 	// Rules returns the rules that apply to this node's pods.
 	Rules func() []*policy.Inspection
@@ -53,7 +53,7 @@ func (s *Store) Secret(ctx context.Context, namespace, name string) (map[string]
 
 func (s *Store) items(ctx context.Context, ref policy.Ref) (items map[string][]byte, err error) {
 	switch entry, err := s.Etcd.Get(ctx, Prefix+ref.Path()); {
-	case errors.Is(err, kv.ErrNotFound):
+	case errors.Is(err, kvstore.ErrNotFound):
 		return nil, inspection.ErrNotFound
 	case err != nil:
 		return nil, err
@@ -99,8 +99,8 @@ func (s *Store) createRoot(ctx context.Context) error {
 		return err
 	}
 	name := Prefix + root.Path()
-	err = s.Etcd.Txn(ctx, []kv.Condition{{Key: name}}, []kv.Op{{Kind: kv.OpPut, Key: name, Value: value}})
-	if errors.Is(err, kv.ErrConflict) {
+	err = s.Etcd.Txn(ctx, []kvstore.Condition{{Key: name}}, []kvstore.Op{{Kind: kvstore.OpPut, Key: name, Value: value}})
+	if errors.Is(err, kvstore.ErrConflict) {
 		return nil // Another node was first.
 	}
 	return err
@@ -111,7 +111,7 @@ func (s *Store) Apply(ctx context.Context, objects []Object) (results []api.Poli
 	for _, o := range objects {
 		action := "configured"
 		switch entry, err := s.Etcd.Get(ctx, Prefix+o.Path()); {
-		case errors.Is(err, kv.ErrNotFound):
+		case errors.Is(err, kvstore.ErrNotFound):
 			action = "created"
 		case err != nil:
 			return nil, err
@@ -132,7 +132,7 @@ func (s *Store) Apply(ctx context.Context, objects []Object) (results []api.Poli
 // Find fails unless all objects exist.
 func (s *Store) Find(ctx context.Context, objects []Object) error {
 	for _, o := range objects {
-		if _, err := s.Etcd.Get(ctx, Prefix+o.Path()); errors.Is(err, kv.ErrNotFound) {
+		if _, err := s.Etcd.Get(ctx, Prefix+o.Path()); errors.Is(err, kvstore.ErrNotFound) {
 			return api.Missing("%s not found", o.Ref)
 		} else if err != nil {
 			return err

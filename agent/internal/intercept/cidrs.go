@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"causeway/identity"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // CheckCIDRs rejects the pod CIDRs of a cluster that is routed by address, unless they

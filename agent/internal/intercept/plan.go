@@ -8,7 +8,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // cluster is what a node knows about its own cluster.

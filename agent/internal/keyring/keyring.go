@@ -16,8 +16,8 @@ import (
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/peering"
 	"causeway/internal/codec"
-	"causeway/internal/kv"
 	"causeway/internal/wait"
+	"causeway/kvstore"
 )
 
 // ringInterval is the time between attempts to store a keyring that etcd lacks.
@@ -25,7 +25,7 @@ const ringInterval = 30 * time.Second
 
 // Syncer syncs this node's keyring and the one in etcd. The newer one wins.
 type Syncer struct {
-	Store  kv.Store
+	Store  kvstore.Store
 	Member *gossip.Gossip
 	// Changed is signaled when the keys are changed on this node.
 	Changed <-chan struct{}
@@ -81,8 +81,8 @@ func (s *Syncer) Problems() []string {
 }
 
 // learn installs the keyring in etcd if it is newer, and returns it.
-func (s *Syncer) learn(ev kv.Event) (stored peering.StoredRing) {
-	if ev.Kind == kv.EventDelete {
+func (s *Syncer) learn(ev kvstore.Event) (stored peering.StoredRing) {
+	if ev.Kind == kvstore.EventDelete {
 		return stored
 	}
 	err := codec.Unmarshal(ev.Value, &stored)
@@ -106,7 +106,7 @@ func (s *Syncer) write(ctx context.Context) {
 	var err error
 	for range ringAttempts {
 		err = s.tryWrite(ctx)
-		if !errors.Is(err, kv.ErrConflict) {
+		if !errors.Is(err, kvstore.ErrConflict) {
 			break
 		}
 	}
@@ -117,7 +117,7 @@ func (s *Syncer) write(ctx context.Context) {
 
 func (s *Syncer) tryWrite(ctx context.Context) error {
 	entry, err := s.Store.Get(ctx, peering.RingKey)
-	missing := errors.Is(err, kv.ErrNotFound)
+	missing := errors.Is(err, kvstore.ErrNotFound)
 	if err != nil && !missing {
 		return err
 	}

@@ -3,8 +3,8 @@ package limitations
 import (
 	"fmt"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
+	"causeway/observe/api"
 )
 
 // ClientIPPreserved reports the Services whose load balancers send clients' packets

@@ -5,9 +5,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // want checks that there is one problem with text in it, or none if text is empty.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 func TestHubbleListenerReportsAPortInUseAndRetries(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/internal/l4"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // Service is one cluster's knowledge of a Service.

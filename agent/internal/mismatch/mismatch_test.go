@@ -5,10 +5,10 @@ import (
 	"slices"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/internal/l4"
 	"causeway/internal/scope"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 func declared(cluster string) lb.Service {

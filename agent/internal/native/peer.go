@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/datapath"
+	"causeway/observe/api"
 )
 
 var familyNames = [2]string{"IPv4", "IPv6"}

@@ -16,9 +16,9 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/datapath"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 const (

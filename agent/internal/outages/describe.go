@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/gossip"
+	"causeway/observe/api"
 )
 
 // maxMessages limits the messages that name pairs. One more counts the rest.

@@ -16,11 +16,11 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/gossip"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 const (

@@ -10,9 +10,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"causeway/agent/api"
 	"causeway/identity"
 	"causeway/internal/wait"
+	"causeway/observe/api"
 )
 
 const (

@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/identity"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/observe/api"
 )
 
 // fakeTunnel loses each node's first probes, and all probes to the nodes in cut.

@@ -5,7 +5,7 @@ import (
 	"log/slog"
 	"time"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/identity"
 )
 

@@ -5,7 +5,7 @@ package portconflict
 import (
 	"encoding/json"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 )
 
 // conflict is a device of the primary CNI plugin that needs the agent's

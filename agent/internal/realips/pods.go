@@ -11,9 +11,9 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/routing"
 	"causeway/internal/wait"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 // A removed pod's IP stays in the mesh for a while, so that its clients' packets are

@@ -16,10 +16,10 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/lb"
 	"causeway/lb/l7/state"
-	"causeway/testbed/bubble"
 )
 
 var (

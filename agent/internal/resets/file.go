@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/identity"
 )
 

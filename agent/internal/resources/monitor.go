@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 const (

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 func TestProblems(t *testing.T) {

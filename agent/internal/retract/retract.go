@@ -18,10 +18,10 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/kvstore"
 	"causeway/lb"
 )
 
@@ -167,7 +167,7 @@ func addressesIn(key string, value []byte) (addresses []netip.Addr) {
 	if a := addressIn(key, value); a.Prefix.IsValid() {
 		return []netip.Addr{a.Prefix.Addr()}
 	}
-	if strings.HasPrefix(key, kv.Prefix+"slices/") {
+	if strings.HasPrefix(key, kvstore.Prefix+"slices/") {
 		slice, _ := lb.DecodeSlice(key, value) // nobody uses an invalid entry
 		for _, b := range slice.Backends {
 			addresses = append(addresses, b.Address)
@@ -178,7 +178,7 @@ func addressesIn(key string, value []byte) (addresses []netip.Addr) {
 
 // addressIn decodes an address entry or claim. It returns the zero value for other keys.
 func addressIn(key string, value []byte) (a identity.Address) {
-	switch kind, _, _ := strings.Cut(strings.TrimPrefix(key, kv.Prefix), "/"); kind {
+	switch kind, _, _ := strings.Cut(strings.TrimPrefix(key, kvstore.Prefix), "/"); kind {
 	case "addresses":
 		a, _ = identity.DecodeAddress(key, value)
 	case "claims":

@@ -12,9 +12,9 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 func TestWhichBackendsAreWithdrawn(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/agent/reconcile"
+	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"

@@ -25,7 +25,7 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/reconcile"
+	"causeway/clustermesh/reconcile"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/wait"

@@ -15,8 +15,8 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/lb"
-	"causeway/testbed/bubble"
 )
 
 const oldPod, newPod = identity.Number(1<<16 | 300), identity.Number(1<<16 | 301)

@@ -6,10 +6,10 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/internal/kv"
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/wait"
+	"causeway/kvstore"
+	"causeway/observe/api"
 )
 
 // peersInterval is how soon a connect or disconnect is noticed.
@@ -112,7 +112,7 @@ func (s *trustStore) setBundle(cluster string, b svid.Bundle) {
 // watchPeers watches each peer's bundle for as long as the peer is connected.
 func (s *trustStore) watchPeers(ctx context.Context) {
 	type watch struct {
-		etcd   kv.Store
+		etcd   kvstore.Store
 		cancel context.CancelFunc
 	}
 	watches := map[string]watch{}
@@ -139,7 +139,7 @@ func (s *trustStore) watchPeers(ctx context.Context) {
 	}
 }
 
-func (s *trustStore) pruneBundles(peers map[string]kv.Store) {
+func (s *trustStore) pruneBundles(peers map[string]kvstore.Store) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for cluster := range s.bundles {
@@ -154,9 +154,9 @@ func (s *trustStore) pruneBundles(peers map[string]kv.Store) {
 // watchPeer keeps the last valid bundle if the key is deleted or invalid, so that
 // a peer's wiped etcd does not break mTLS. It applies at most one change per
 // peersInterval, because each is written to disk and sent to every pod.
-func (s *trustStore) watchPeer(ctx context.Context, cluster string, etcd kv.Store) {
+func (s *trustStore) watchPeer(ctx context.Context, cluster string, etcd kvstore.Store) {
 	key := svid.BundleKey(cluster)
-	var latest *kv.Event
+	var latest *kvstore.Event
 	var pause <-chan time.Time
 	for batches := etcd.Watch(ctx, key); ; {
 		select {
@@ -179,8 +179,8 @@ func (s *trustStore) watchPeer(ctx context.Context, cluster string, etcd kv.Stor
 	}
 }
 
-func (s *trustStore) acceptPeerBundle(ctx context.Context, cluster string, event kv.Event) {
-	if event.Kind == kv.EventDelete {
+func (s *trustStore) acceptPeerBundle(ctx context.Context, cluster string, event kvstore.Event) {
+	if event.Kind == kvstore.EventDelete {
 		s.forgetPublished(cluster)
 		return
 	}

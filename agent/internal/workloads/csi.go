@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/wait"
 )
 

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
+	"causeway/observe/api"
 )
 
 // A trust domain has one source. This cluster's comes from its authority. A peer's

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/kv"
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
+	"causeway/kvstore"
 )
 
 // ownBundle returns the node's roots as the bundle of another trust domain.
@@ -75,7 +75,7 @@ func TestPeerNeedsADeclarationForACustomTrustDomain(t *testing.T) {
 		east.check(west.etcd.Put(t.Context(), svid.BundleKey("west"), west.ownBundle(domain)))
 	}
 	publish("prod.example")
-	east.setPeers(map[string]kv.Store{"west": west.etcd})
+	east.setPeers(map[string]kvstore.Store{"west": west.etcd})
 	east.wantProblem(`set "west: prod.example" under "peers"`)
 	east.wantDomains("east.mesh")
 

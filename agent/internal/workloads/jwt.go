@@ -18,7 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/structpb"
 
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 )
 
 // A pod's validations use the agent's CPU, so they are limited.

@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"causeway/internal/kv"
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
+	"causeway/kvstore"
 )
 
 func (n *node) SignJWT(ctx context.Context, pod svid.Pod, audiences []string) (string, error) {
@@ -207,7 +207,7 @@ func TestPeersJWTSVIDsAreValidUntilDisconnect(t *testing.T) {
 		return nil
 	}
 	east.eventually(rejected)
-	east.setPeers(map[string]kv.Store{"west": west.etcd})
+	east.setPeers(map[string]kvstore.Store{"west": west.etcd})
 	east.eventually(func() error { return errors.Join(east.verifyJWT(token, "a")) })
 	east.setPeers(nil)
 	east.eventually(rejected)
@@ -217,7 +217,7 @@ func TestReplacedJWTKeyEmptiesTheCache(t *testing.T) {
 	t.Parallel()
 	n := newJWTNode(t, "east")
 	old := n.mustFetchJWT("127.0.0.2", "a").Marshal()
-	n.check(n.etcd.Delete(t.Context(), kv.PrivatePrefix+"jwt-signing-keys"))
+	n.check(n.etcd.Delete(t.Context(), kvstore.PrivatePrefix+"jwt-signing-keys"))
 	n.check(n.Sync(t.Context()))
 	n.eventually(func() error {
 		if _, err := n.verifyJWT(old, "a"); status.Code(err) != codes.InvalidArgument {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 	"causeway/policy"
 )
 

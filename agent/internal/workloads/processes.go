@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/svid"
+	"causeway/identity/nodeapi"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/wait"
 )
 

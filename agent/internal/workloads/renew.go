@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/wait"
 )
 

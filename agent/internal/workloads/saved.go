@@ -10,8 +10,8 @@ import (
 	"path/filepath"
 	"strings"
 
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/atomicfile"
-	"causeway/internal/trust/svid"
 )
 
 // Saving is best effort: it matters only if the agent restarts during an outage.

@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/wait"
 )
 

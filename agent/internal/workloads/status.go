@@ -12,8 +12,8 @@ import (
 	"strings"
 	"sync"
 
-	"causeway/agent/api"
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
+	"causeway/observe/api"
 )
 
 // problemSet holds one problem per source. It is safe for concurrent use.

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/singleflight"
 	"golang.org/x/time/rate"
 
-	"causeway/internal/trust/svid"
+	"causeway/identity/spiffe/svid"
 )
 
 const (

@@ -15,8 +15,8 @@ import (
 
 	"google.golang.org/grpc/status"
 
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/atomicfile"
-	"causeway/internal/trust/svid"
 	"causeway/internal/wait"
 )
 

@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	registration "k8s.io/kubelet/pkg/apis/pluginregistration/v1"
 
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/trust/svid"
 )
 
 // byName stands in for the controller, which looks up a pod's ServiceAccount.

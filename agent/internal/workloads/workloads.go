@@ -20,9 +20,9 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/identity"
-	"causeway/internal/kv"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/ports"
-	"causeway/internal/trust/svid"
+	"causeway/kvstore"
 )
 
 // DefaultPort is the Workload API's TCP port.
@@ -41,7 +41,7 @@ type Config struct {
 	Tables        Tables
 	Authority     svid.Authority
 	// Peers returns the etcd of each connected cluster, by name.
-	Peers func() map[string]kv.Store
+	Peers func() map[string]kvstore.Store
 	// Rotate starts a CA rotation. It is nil if agents may not do that.
 	Rotate func(context.Context) error
 	// Listen holds the node's addresses with the port.

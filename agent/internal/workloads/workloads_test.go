@@ -34,12 +34,12 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/dev/testenv"
-	"causeway/internal/kv"
-	"causeway/internal/trust/svid"
+	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 	"causeway/policy"
-	"causeway/testbed/port"
 )
 
 // node is a one-node cluster. Its pods are loopback addresses.
@@ -48,14 +48,14 @@ type node struct {
 	*svid.Issuer
 	cfg    Config
 	tables *table.Tables
-	etcd   *kvstore.Memory
+	etcd   *etcd.Memory
 	server *Server
 	stop   func()
 	// failure makes the authority fail.
 	failure atomic.Pointer[error]
 
 	mu    sync.Mutex
-	peers map[string]kv.Store
+	peers map[string]kvstore.Store
 }
 
 func (n *node) Sign(ctx context.Context, pod svid.Pod, csr []byte) ([]*x509.Certificate, error) {
@@ -76,7 +76,7 @@ func (n *node) Trust(ctx context.Context) (svid.Trust, error) {
 }
 
 func newNode(t *testing.T, cluster string, ttl time.Duration) *node {
-	n, log := &node{T: t, etcd: kvstore.NewMemory()}, slog.New(slog.DiscardHandler)
+	n, log := &node{T: t, etcd: etcd.NewMemory()}, slog.New(slog.DiscardHandler)
 	t.Cleanup(func() { n.etcd.Close() })
 	var err error
 	n.Issuer, err = svid.NewIssuer(svid.Config{
@@ -92,7 +92,7 @@ func newNode(t *testing.T, cluster string, ttl time.Duration) *node {
 		Tables: Tables{DB: n.tables.DB, Endpoints: n.tables.Endpoints},
 		Listen: []netip.AddrPort{netip.MustParseAddrPort(port.Reserve(t))},
 		KeyDir: filepath.Join(dir, "keys"), BundleFile: filepath.Join(dir, "bundles.json"),
-		Peers: func() map[string]kv.Store {
+		Peers: func() map[string]kvstore.Store {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			return maps.Clone(n.peers)
@@ -126,7 +126,7 @@ func (n *node) start() {
 	})
 }
 
-func (n *node) setPeers(peers map[string]kv.Store) {
+func (n *node) setPeers(peers map[string]kvstore.Store) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.peers = peers
@@ -352,7 +352,7 @@ func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 	}
 	link := west.etcd.Client()
 	defer link.Close()
-	east.setPeers(map[string]kv.Store{"west": link})
+	east.setPeers(map[string]kvstore.Store{"west": link})
 	east.eventually(trusted)
 
 	// West publishes its root as east's.
@@ -388,7 +388,7 @@ func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 func TestPeerBundleUpdatesAreRateLimited(t *testing.T) {
 	t.Parallel()
 	east, west := newNode(t, "east", time.Hour), newNode(t, "west", time.Hour)
-	east.setPeers(map[string]kv.Store{"west": west.etcd})
+	east.setPeers(map[string]kvstore.Store{"west": west.etcd})
 	trust, _ := west.Issuer.Trust(t.Context())
 	bundle, start := trust.Bundle, time.Now()
 	const updates = 3
@@ -411,7 +411,7 @@ func TestReplacedCAIsAdoptedAtOnce(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "east", time.Hour)
 	old, source := n.mustFetch("127.0.0.2"), n.source("127.0.0.2")
-	n.check(n.etcd.Delete(t.Context(), kv.PrivatePrefix+"workload-ca"))
+	n.check(n.etcd.Delete(t.Context(), kvstore.PrivatePrefix+"workload-ca"))
 	n.check(n.Sync(t.Context()))
 	n.eventually(func() error {
 		if _, _, err := x509svid.Verify(old.Certificates, source); err == nil {

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 
 	"go.uber.org/goleak"
 )

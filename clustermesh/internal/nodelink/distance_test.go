@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 func TestFirstRequestTimeoutGrowsWithTheRTT(t *testing.T) {

@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// HubbleCLI returns the path of the hubble CLI that testbed/hubblecli pins. The
+// HubbleCLI returns the path of the hubble CLI that testbed/thirdparty/hubblecli pins. The
 // first build takes minutes, so callers belong in the release tier.
 func HubbleCLI(t testing.TB) string {
 	t.Helper()

@@ -27,5 +27,5 @@ func testbedModule(t testing.TB, name string) string {
 	if err != nil {
 		t.Fatalf("finding the module: %v", err)
 	}
-	return filepath.Join(filepath.Dir(strings.TrimSpace(string(gomod))), "testbed", name)
+	return filepath.Join(filepath.Dir(strings.TrimSpace(string(gomod))), "testbed", "thirdparty", name)
 }

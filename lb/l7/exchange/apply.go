@@ -9,9 +9,9 @@ import (
 	"time"
 	"unsafe"
 
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing"
 )
 
 // This file holds the engines' shared code for carrying out a plan. Where noted,

@@ -9,7 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/transport"
 	"causeway/lb/l7/state"
 )

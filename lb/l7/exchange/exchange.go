@@ -10,7 +10,7 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/silence"
 	"causeway/lb/l7/state"
 	"causeway/policy"

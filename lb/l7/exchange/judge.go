@@ -4,7 +4,7 @@ import (
 	"errors"
 	"net/http"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 )
 
 // Ending is how an attempt has ended, as an engine has observed it.

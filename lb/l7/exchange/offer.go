@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/transport"
 )
 

@@ -4,7 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 )
 
 // BindsConnection reports whether an Authorization or Proxy-Authorization value

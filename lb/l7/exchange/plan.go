@@ -6,10 +6,10 @@ import (
 	"iter"
 	"time"
 
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/compress"
+	"causeway/lb/routing"
 )
 
 // Router is the filter step that all engines share. It decides what happens to

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"unsafe"
 
-	"causeway/internal/routing"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/compress"
+	"causeway/lb/routing"
 )
 
 // Response describes the final or 101 response of a backend.

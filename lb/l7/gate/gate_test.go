@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/lb/l7/state"
 	"causeway/policy"
-	"causeway/testbed/bubble"
 )
 
 var (

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"causeway/identity"
-	"causeway/internal/routing"
-	"causeway/internal/trust/inspection"
 	"causeway/lb"
+	"causeway/lb/routing"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 // Knows is the query parameter set by a proxy that has synced before.

@@ -26,9 +26,9 @@ import (
 	"google.golang.org/grpc/xds"
 
 	"causeway/identity/pki"
+	"causeway/internal/dev/testenv/port"
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/testbed/port"
 )
 
 const testTimeout = 20 * time.Second

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	testport "causeway/testbed/port"
+	testport "causeway/internal/dev/testenv/port"
 )
 
 // balancer is a load balancer with SNAT that picks a random backend for each

@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/yamux"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 // slowPipe is a connection whose first end sends 8 KB/s, as TCP does at 800 ms

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/tunnel/transit/internal/wire"
 )
 

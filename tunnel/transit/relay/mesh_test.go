@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"causeway/internal/dev/testenv"
-	testport "causeway/testbed/port"
+	testport "causeway/internal/dev/testenv/port"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/relay"
 )

@@ -22,8 +22,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"causeway/internal/dev/testenv"
+	testport "causeway/internal/dev/testenv/port"
 	"causeway/internal/unroot"
-	testport "causeway/testbed/port"
 	"causeway/tunnel/transit"
 	"causeway/tunnel/transit/relay"
 )

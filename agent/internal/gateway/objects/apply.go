@@ -12,10 +12,10 @@ import (
 
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/agent/api"
-	"causeway/gateway"
-	"causeway/internal/kv/standing"
-	"causeway/internal/routing"
+	"causeway/kvstore/standing"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 )
 
 // maxObject is the size limit of a stored object, in bytes.

@@ -11,10 +11,10 @@ import (
 	"k8s.io/apimachinery/pkg/util/intstr"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"causeway/gateway"
 	"causeway/identity"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
 )
 
 const kindNamespace = "Namespace"

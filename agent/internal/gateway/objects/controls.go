@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 
-	"causeway/internal/kv"
-	"causeway/internal/routing"
+	"causeway/kvstore"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 func (l *leader) noteAccess(r *routing.Route, gone bool) {
@@ -29,7 +29,7 @@ func (l *leader) publishControls(ctx context.Context) error {
 		}
 		// Whoever has changed or deleted the entry meanwhile causes another step.
 		err := l.rewriteService(ctx, lb.ServiceKey(l.cfg.Cluster, name))
-		if err != nil && !errors.Is(err, kv.ErrConflict) && !errors.Is(err, kv.ErrNotFound) {
+		if err != nil && !errors.Is(err, kvstore.ErrConflict) && !errors.Is(err, kvstore.ErrNotFound) {
 			return fmt.Errorf("publishing the access controls of service %s: %w", name, err)
 		}
 	}

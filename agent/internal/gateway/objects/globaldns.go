@@ -4,8 +4,8 @@ import (
 	"context"
 	"fmt"
 
-	"causeway/internal/globaldns"
-	"causeway/internal/globaldns/declare"
+	"causeway/lb/globaldns"
+	"causeway/lb/globaldns/declare"
 )
 
 // loadNames returns the registry of global DNS names, or nil if none is declared

@@ -7,12 +7,12 @@ import (
 	"testing/synctest"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/internal/globaldns"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/lb/globaldns"
 )
 
 func TestAppliedGatewaysDeclareNames(t *testing.T) {
-	withStore(t, func(t *testing.T, store *kvstore.Memory) {
+	withStore(t, func(t *testing.T, store *etcd.Memory) {
 		a := &testAgent{T: t, Objects: New(Config{
 			Tables: tabletest.New(t), Store: store, Cluster: "east", Ready: always, DNSZones: []string{"g.test"},
 			Log: slog.New(slog.DiscardHandler),

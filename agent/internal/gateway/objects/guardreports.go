@@ -4,9 +4,9 @@ import (
 	"context"
 	"sync"
 
-	"causeway/gateway"
-	"causeway/internal/kv"
-	"causeway/internal/routing"
+	"causeway/kvstore"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
 )
 
 // guardReports passes the nodes' reports on pod guards from etcd to the leader's loop.
@@ -17,7 +17,7 @@ type guardReports struct {
 
 // watch returns once etcd has been listed, so that the first statuses are right. It calls wake
 // after each later change, until ctx is done.
-func (g *guardReports) watch(ctx context.Context, store kv.Store, wake func()) {
+func (g *guardReports) watch(ctx context.Context, store kvstore.Store, wake func()) {
 	batches := store.Watch(ctx, routing.ReportsPrefix)
 	for batch := range batches {
 		g.add(batch)
@@ -34,7 +34,7 @@ func (g *guardReports) watch(ctx context.Context, store kv.Store, wake func()) {
 	}()
 }
 
-func (g *guardReports) add(batch kv.Batch) {
+func (g *guardReports) add(batch kvstore.Batch) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 
@@ -42,7 +42,7 @@ func (g *guardReports) add(batch kv.Batch) {
 		g.pending = map[string]*routing.GuardReport{}
 	}
 	for _, e := range batch.Events {
-		node, report := routing.DecodeGuardReport(e.Key, e.Value, e.Kind == kv.EventDelete)
+		node, report := routing.DecodeGuardReport(e.Key, e.Value, e.Kind == kvstore.EventDelete)
 		g.pending[node] = report
 	}
 }

@@ -10,14 +10,14 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
-	"causeway/gateway"
 	"causeway/identity"
-	"causeway/internal/globaldns/declare"
-	"causeway/internal/kv"
-	"causeway/internal/kv/batch"
-	"causeway/internal/routing"
-	"causeway/internal/routing/publish"
+	"causeway/kvstore"
+	"causeway/kvstore/batch"
 	"causeway/lb"
+	"causeway/lb/gateway"
+	"causeway/lb/globaldns/declare"
+	"causeway/lb/routing"
+	"causeway/lb/routing/publish"
 )
 
 // leader is the state of one leadership term.
@@ -199,7 +199,7 @@ func (l *leader) needNamespace(name string) {
 
 func (l *leader) writeStatuses(ctx context.Context) error {
 	warnings, wanted := l.translator.Warnings(), make(map[string][]byte, len(l.applied))
-	var ops []kv.Op
+	var ops []kvstore.Op
 	for id, a := range l.applied {
 		problems := slices.Concat(a.problems, warnings[id])
 		isEnvoy := id.Kind == routing.KindEnvoyConfig || id.Kind == routing.KindClusterwideEnvoyConfig
@@ -216,12 +216,12 @@ func (l *leader) writeStatuses(ctx context.Context) error {
 		key, value := keyOf(statusPrefix, id), encodeStatus(a.digest, problems)
 		wanted[key] = value
 		if !bytes.Equal(value, l.written[key]) {
-			ops = append(ops, kv.Op{Kind: kv.OpPut, Key: key, Value: value})
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
 		}
 	}
 	for key := range l.written {
 		if wanted[key] == nil {
-			ops = append(ops, kv.Op{Kind: kv.OpDelete, Key: key})
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
 		}
 	}
 	l.written = wanted // a failure ends the term

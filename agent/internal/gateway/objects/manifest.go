@@ -17,14 +17,14 @@ import (
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 	strictjson "sigs.k8s.io/json"
 
-	"causeway/gateway"
 	"causeway/internal/kinds"
-	"causeway/internal/routepolicy"
-	"causeway/internal/routing"
 	"causeway/internal/unknownfields"
 	"causeway/internal/upgrade"
 	"causeway/k8s"
 	kubeobjects "causeway/k8s/objects"
+	"causeway/lb/gateway"
+	"causeway/lb/gateway/routepolicy"
+	"causeway/lb/routing"
 )
 
 // supported has the kinds that can be applied, by name.

@@ -16,24 +16,24 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/kv"
-	"causeway/internal/kv/durable"
-	"causeway/internal/kv/standing"
-	"causeway/internal/routing"
-	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
+	"causeway/kvstore"
+	"causeway/kvstore/durable"
+	"causeway/kvstore/standing"
+	"causeway/lb/routing"
+	"causeway/lb/routing/publish"
 )
 
 const (
 	// Prefix is the etcd prefix of the applied objects, which backups include.
-	Prefix       = kv.PrivatePrefix + "gateway/objects/"
-	statusPrefix = kv.PrivatePrefix + "gateway/statuses/"
+	Prefix       = kvstore.PrivatePrefix + "gateway/objects/"
+	statusPrefix = kvstore.PrivatePrefix + "gateway/statuses/"
 )
 
 // Config configures [Objects].
 type Config struct {
 	Tables        *table.Tables
-	Store         kv.Store
+	Store         kvstore.Store
 	Cluster, Node string
 	Chained       bool
 	// File holds the objects, without the contents of secret ones.

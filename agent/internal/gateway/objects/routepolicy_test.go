@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/internal/routing"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/lb/routing"
 )
 
 const (
@@ -22,7 +22,7 @@ spec:
 )
 
 func TestApplyRoutePolicy(t *testing.T) {
-	withStore(t, func(t *testing.T, store *kvstore.Memory) {
+	withStore(t, func(t *testing.T, store *etcd.Memory) {
 		a := startAgent(t, store, always, tabletest.Shop("west", 2, "10.96.0.1"))
 		rule := func() routing.Rule {
 			t.Helper()

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/agent/api"
-	"causeway/agent/statefile"
-	"causeway/internal/envoyconfig"
-	"causeway/internal/kv"
-	"causeway/internal/kv/durable"
-	"causeway/internal/routing"
+	"causeway/agent/internal/statefile"
+	"causeway/kvstore"
+	"causeway/kvstore/durable"
+	"causeway/lb/gateway/envoyconfig"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 )
 
 // Nodes save the objects, but not the contents of secret ones. If etcd and all agents lose
@@ -133,7 +133,7 @@ func (o *Objects) AwaitTranslated(ctx context.Context) bool {
 			listed = listed || b.Listed
 			for _, e := range b.Events {
 				statuses[e.Key] = e.Value
-				if e.Kind == kv.EventDelete {
+				if e.Kind == kvstore.EventDelete {
 					delete(statuses, e.Key)
 				}
 			}

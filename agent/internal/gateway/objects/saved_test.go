@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/internal/kv/durable"
-	"causeway/internal/routing"
-	"causeway/kvstore"
+	"causeway/kvstore/durable"
+	"causeway/kvstore/etcd"
+	"causeway/lb/routing"
 )
 
 func TestApplyAfterATotalLossRemovesNothingUnasked(t *testing.T) {
-	withStore(t, func(t *testing.T, store *kvstore.Memory) {
+	withStore(t, func(t *testing.T, store *etcd.Memory) {
 		shop := tabletest.Shop("east", 1, "10.96.0.1")
 		other := strings.Replace(routeYAML, "{name: shop}", "{name: other}", 1)
 		a := startAgent(t, store, always, shop)
@@ -51,7 +51,7 @@ func TestLostSecretsMustBeAppliedOrDeleted(t *testing.T) {
 		first    = "{apiVersion: v1, kind: Secret, metadata: {name: first}, data: {key: " + password + "}}"
 		second   = "{apiVersion: v1, kind: Secret, metadata: {name: second}, data: {key: " + password + "}}"
 	)
-	withStore(t, func(t *testing.T, store *kvstore.Memory) {
+	withStore(t, func(t *testing.T, store *etcd.Memory) {
 		a := startAgent(t, store, always)
 		a.expect("POST", "", first+"\n---\n"+second, "created")
 		a.stop()

@@ -13,9 +13,9 @@ import (
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 	gatewayv1 "sigs.k8s.io/gateway-api/apis/v1"
 
-	"causeway/agent/api"
-	"causeway/gateway"
-	"causeway/internal/routepolicy"
+	"causeway/lb/gateway"
+	"causeway/lb/gateway/routepolicy"
+	"causeway/observe/api"
 )
 
 // These limits keep a status far below etcd's maximum value size.

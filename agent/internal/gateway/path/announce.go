@@ -11,14 +11,14 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/gossip"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/routing"
-	"causeway/internal/routing/served"
 	"causeway/internal/wait"
 	"causeway/lb"
+	"causeway/lb/routing"
+	"causeway/lb/routing/served"
+	"causeway/observe/api"
 	"causeway/tunnel"
 )
 

@@ -7,7 +7,7 @@ import (
 
 	"causeway/datapath"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // maxBusyPorts keeps the node's readiness small enough for a gossip packet.

@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"causeway/internal/l4"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func addrs(text string) (all []netip.Addr) {

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/gossip"
 	"causeway/datapath"
 	"causeway/identity"

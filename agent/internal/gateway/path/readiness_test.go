@@ -11,7 +11,7 @@ import (
 	"causeway/clustermesh/table/tabletest"
 	"causeway/datapath"
 	"causeway/identity"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 	"causeway/tunnel"
 )
 

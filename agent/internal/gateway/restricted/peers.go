@@ -8,8 +8,8 @@ import (
 	"strings"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 // This file is about access controls that one cluster has and another lacks.

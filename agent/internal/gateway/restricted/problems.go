@@ -6,8 +6,8 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 // maxNamed is the number of ports that status names for one cause.

@@ -16,10 +16,10 @@ import (
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/identity"
+	"causeway/internal/dev/testenv/bubble"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/lb/routing"
 	"causeway/tunnel"
 )
 

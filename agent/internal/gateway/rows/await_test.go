@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/kvstore"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore/etcd"
 )
 
 func TestOnlyANodeThatHasReadTheRowsStartsWithoutEtcd(t *testing.T) {
@@ -16,7 +16,7 @@ func TestOnlyANodeThatHasReadTheRowsStartsWithoutEtcd(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		// starts reports whether Await returns within a minute of an etcd outage.
 		starts := func() bool {
-			store := kvstore.NewMemory()
+			store := etcd.NewMemory()
 			store.Disconnect()
 			n, done := start(t, store, file), make(chan bool, 1)
 			ctx, stop := context.WithCancel(t.Context())

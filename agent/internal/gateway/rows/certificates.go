@@ -5,8 +5,8 @@ import (
 	"encoding/pem"
 	"sync"
 
-	"causeway/internal/routing"
 	"causeway/internal/wait"
+	"causeway/lb/routing"
 )
 
 // Certificates holds the secret rows: key pairs and password hashes. Only the

@@ -1,10 +1,10 @@
 package rows
 
 import (
-	"causeway/internal/kv"
-	"causeway/internal/routing"
-	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
+	"causeway/kvstore"
+	"causeway/lb/routing"
+	"causeway/lb/routing/publish"
 )
 
 // RestoreLastKnown puts the previous agent's rows into the tables, unless etcd has
@@ -23,7 +23,7 @@ func (r *Rows) RestoreLastKnown() error {
 
 	// A power loss can leave the journal behind. Its access controls must then not count, not
 	// even after the next reboot.
-	mark := markIn(kv.Batch{Events: entries})
+	mark := markIn(kvstore.Batch{Events: entries})
 	behind := r.cfg.Journal.Torn() || (mark != nil && isOlder(publish.VersionOf(mark.Value), r.version))
 	complete := mark != nil && !behind
 	if complete {

@@ -8,15 +8,15 @@ import (
 	"testing"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/internal/journal"
-	"causeway/internal/routing"
-	"causeway/kvstore"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/journal"
+	"causeway/lb/routing"
 )
 
 func TestLastKnownRowsAreRestoredWithoutCertificates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		path, etcd, log := t.TempDir(), kvstore.NewMemory(), slog.New(slog.DiscardHandler)
+		path, etcd, log := t.TempDir(), etcd.NewMemory(), slog.New(slog.DiscardHandler)
 		// Each run ends with its connection to etcd, like a killed agent.
 		run := func(incarnation uint64, reachable bool) *node {
 			dir, err := journal.OpenDir(path, journal.Run{Incarnation: incarnation}, incarnation-1, log)

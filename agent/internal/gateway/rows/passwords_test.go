@@ -8,10 +8,10 @@ import (
 	"testing"
 
 	"causeway/clustermesh/table/tabletest"
-	"causeway/internal/journal"
-	"causeway/internal/routing"
-	"causeway/kvstore"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore/etcd"
+	"causeway/kvstore/journal"
+	"causeway/lb/routing"
 )
 
 func TestPasswordHashesStayInMemory(t *testing.T) {
@@ -21,7 +21,7 @@ func TestPasswordHashesStayInMemory(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n := &node{t: t, tables: tabletest.New(t), store: kvstore.NewMemory().Client()}
+		n := &node{t: t, tables: tabletest.New(t), store: etcd.NewMemory().Client()}
 		n.Rows = New(Config{Tables: n.tables, Store: n.store, Journal: dir.Open("gateway", ""), Log: log})
 		tabletest.Run(t, n.Run)
 		users := routing.Change{Users: &routing.Users{

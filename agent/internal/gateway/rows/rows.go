@@ -18,11 +18,11 @@ import (
 	"github.com/cilium/statedb"
 
 	"causeway/clustermesh/table"
-	"causeway/internal/journal"
-	"causeway/internal/kv"
-	"causeway/internal/kv/standing"
-	"causeway/internal/routing"
-	"causeway/internal/routing/publish"
+	"causeway/kvstore"
+	"causeway/kvstore/journal"
+	"causeway/kvstore/standing"
+	"causeway/lb/routing"
+	"causeway/lb/routing/publish"
 )
 
 // maxReported is the number of rejected rows that status names.
@@ -31,7 +31,7 @@ const maxReported = 5
 // Config configures [Rows].
 type Config struct {
 	Tables *table.Tables
-	Store  kv.Store
+	Store  kvstore.Store
 	// File is where Keep saves rows for Restore.
 	File string
 	// Journal, if set, keeps all but the secret rows for RestoreLastKnown. Run
@@ -114,7 +114,7 @@ func (r *Rows) Whole() bool {
 
 // apply writes a batch in one transaction, and reports whether Listed or
 // Complete has changed.
-func (r *Rows) apply(batch kv.Batch) (changed bool, err error) {
+func (r *Rows) apply(batch kvstore.Batch) (changed bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	t := r.cfg.Tables
@@ -127,7 +127,7 @@ func (r *Rows) apply(batch kv.Batch) (changed bool, err error) {
 	marked := r.marked && !batch.Listed
 	for _, e := range batch.Events {
 		if e.Key == routing.SyncedKey {
-			marked = e.Kind == kv.EventPut
+			marked = e.Kind == kvstore.EventPut
 			r.noteVersion(e)
 		} else if err := r.event(txn, e); err != nil {
 			return false, err
@@ -174,17 +174,17 @@ func (r *Rows) beginListing() {
 	clear(r.rejected)
 }
 
-func (r *Rows) noteVersion(e kv.Event) {
-	if e.Kind == kv.EventPut {
+func (r *Rows) noteVersion(e kvstore.Event) {
+	if e.Kind == kvstore.EventPut {
 		r.version = publish.VersionOf(e.Value)
 		r.cfg.Journal.Put(e.Key, e.Value)
 	}
 }
 
-func (r *Rows) event(txn statedb.WriteTxn, e kv.Event) error {
+func (r *Rows) event(txn statedb.WriteTxn, e kvstore.Event) error {
 	delete(r.rejected, e.Key)
 	key, keyErr := routing.ParseKey(e.Key)
-	if e.Kind == kv.EventDelete {
+	if e.Kind == kvstore.EventDelete {
 		if keyErr == nil {
 			r.missing[key] = struct{}{}
 		}

@@ -15,10 +15,10 @@ import (
 
 	"causeway/clustermesh/table"
 	"causeway/clustermesh/table/tabletest"
-	"causeway/internal/routing"
-	"causeway/kvstore"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore/etcd"
 	"causeway/lb"
-	"causeway/testbed/bubble"
+	"causeway/lb/routing"
 )
 
 const privateKey = "PRIVATE KEY"
@@ -44,11 +44,11 @@ type node struct {
 	*Rows
 	t      *testing.T
 	tables *table.Tables
-	store  *kvstore.Memory
+	store  *etcd.Memory
 	log    strings.Builder
 }
 
-func start(t *testing.T, store *kvstore.Memory, file string) *node {
+func start(t *testing.T, store *etcd.Memory, file string) *node {
 	n := &node{t: t, tables: tabletest.New(t), store: store}
 	n.Rows = New(Config{Tables: n.tables, Store: store, File: file, Log: slog.New(slog.NewTextHandler(&n.log, nil))})
 	if err := n.Restore(); err != nil {
@@ -92,7 +92,7 @@ func (n *node) expect(when string, complete bool, routes, problem string) {
 
 func TestLostDataDeletesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := start(t, kvstore.NewMemory(), "")
+		n := start(t, etcd.NewMemory(), "")
 		a, b := route("a", routing.Parent{}), route("b", routing.Parent{})
 		n.write(a, b, certificate)
 		n.expect("during the first sync", false, "a b", "")
@@ -121,7 +121,7 @@ func TestLostDataDeletesNothing(t *testing.T) {
 
 func TestInvalidRowAffectsOnlyItself(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		n := start(t, kvstore.NewMemory(), "")
+		n := start(t, etcd.NewMemory(), "")
 		a := route("a", routing.Parent{})
 		n.write(a)
 		n.expect("at first", false, "a", "")
@@ -140,7 +140,7 @@ func TestInvalidRowAffectsOnlyItself(t *testing.T) {
 func TestMeshRoutesSurviveARestartWithoutEtcd(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "rows.json")
 	bubble.Test(t, func(t *testing.T) {
-		n := start(t, kvstore.NewMemory(), file)
+		n := start(t, etcd.NewMemory(), file)
 		n.write(route("mesh", routing.Parent{
 			Service: routing.ServicePort{Service: lb.Name{Namespace: "web", Name: "shop"}, Port: "80"},
 		}), route("edge", routing.Parent{}), certificate)
@@ -154,7 +154,7 @@ func TestMeshRoutesSurviveARestartWithoutEtcd(t *testing.T) {
 			t.Fatalf("the file has %s, %v", data, err)
 		}
 
-		store := kvstore.NewMemory()
+		store := etcd.NewMemory()
 		store.Disconnect()
 		n = start(t, store, file)
 		n.expect("without etcd", false, "mesh", "")

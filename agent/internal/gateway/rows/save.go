@@ -9,10 +9,10 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/statefile"
+	"causeway/agent/internal/statefile"
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // saveInterval is the minimum interval between two writes of the file.

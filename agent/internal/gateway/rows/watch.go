@@ -6,10 +6,10 @@ import (
 	"slices"
 	"time"
 
-	"causeway/internal/kv"
-	"causeway/internal/routing"
-	"causeway/internal/routing/publish"
 	"causeway/internal/wait"
+	"causeway/kvstore"
+	"causeway/lb/routing"
+	"causeway/lb/routing/publish"
 )
 
 // An etcd that was restored, or refilled by a stale node, has rows that look complete but
@@ -72,7 +72,7 @@ func (r *Rows) watch(ctx context.Context) (again bool, err error) {
 	defer cancel()
 	batches := r.cfg.Store.Watch(ctx, routing.RowsPrefix)
 
-	var listing kv.Batch
+	var listing kvstore.Batch
 	for !listing.Listed {
 		batch, open := <-batches
 		if !open {
@@ -103,7 +103,7 @@ func (r *Rows) watch(ctx context.Context) (again bool, err error) {
 	return false, nil
 }
 
-func (r *Rows) adopt(batch kv.Batch) error {
+func (r *Rows) adopt(batch kvstore.Batch) error {
 	changed, err := r.apply(batch)
 	if err != nil {
 		return fmt.Errorf("writing gateway rows: %w", err)
@@ -118,8 +118,8 @@ func (r *Rows) adopt(batch kv.Batch) error {
 	return nil
 }
 
-func markIn(batch kv.Batch) *kv.Event {
-	i := slices.IndexFunc(batch.Events, func(e kv.Event) bool { return e.Key == routing.SyncedKey && e.Kind == kv.EventPut })
+func markIn(batch kvstore.Batch) *kvstore.Event {
+	i := slices.IndexFunc(batch.Events, func(e kvstore.Event) bool { return e.Key == routing.SyncedKey && e.Kind == kvstore.EventPut })
 	if i < 0 {
 		return nil
 	}
@@ -127,7 +127,7 @@ func markIn(batch kv.Batch) *kv.Event {
 }
 
 // isOutdated reports whether this node has had newer rows than a mark's.
-func (r *Rows) isOutdated(mark *kv.Event) bool {
+func (r *Rows) isOutdated(mark *kvstore.Event) bool {
 	version := publish.VersionOf(mark.Value)
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -136,7 +136,7 @@ func (r *Rows) isOutdated(mark *kv.Event) bool {
 
 // awaitMark returns true when a leader has written the mark or etcd must be listed again,
 // and false when the watch ends.
-func (r *Rows) awaitMark(batches <-chan kv.Batch) bool {
+func (r *Rows) awaitMark(batches <-chan kvstore.Batch) bool {
 	for batch := range batches {
 		if batch.Listed {
 			return true

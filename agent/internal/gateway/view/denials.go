@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
+	"causeway/observe/api"
 	"causeway/policy"
 )
 

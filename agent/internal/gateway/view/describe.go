@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // phrases collects the parts of a description.

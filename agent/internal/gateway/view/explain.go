@@ -15,10 +15,10 @@ import (
 	"github.com/cilium/statedb"
 	"golang.org/x/net/http/httpguts"
 
-	"causeway/agent/api"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
+	"causeway/observe/api"
 )
 
 func parseQuestion(q api.GatewayQuestion) (*url.URL, http.Header, error) {

@@ -6,7 +6,7 @@ import (
 	"net/netip"
 	"strings"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // describeFilters omits the values of headers, bodies and keys.

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
-	"causeway/gateway"
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
+	"causeway/lb/gateway"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
+	"causeway/observe/api"
 )
 
 // outcome is the predicted result of a request.

@@ -7,12 +7,12 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/agent/internal/boundary"
 	"causeway/clustermesh/table"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 )
 
 // served returns a route as this node's proxies get it.

@@ -5,10 +5,10 @@ import (
 	"reflect"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table/tabletest"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 )
 
 // withScopes adds filters to the HTTP listener and to the Service shop/a.

@@ -3,8 +3,8 @@ package view
 import (
 	"slices"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // The proxy runs a rate limit by a header after the authentication that sets the

@@ -16,11 +16,11 @@ import (
 
 	"github.com/cilium/statedb"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table"
 	"causeway/identity"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 	"causeway/policy"
 )
 

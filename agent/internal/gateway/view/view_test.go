@@ -10,11 +10,11 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/table/tabletest"
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
+	"causeway/observe/api"
 )
 
 func testView(t *testing.T) View {

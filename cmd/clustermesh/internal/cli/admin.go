@@ -5,7 +5,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

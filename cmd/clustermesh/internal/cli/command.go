@@ -1,7 +1,7 @@
 package cli
 
 import (
-	"causeway/agent/api"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

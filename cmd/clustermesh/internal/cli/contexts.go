@@ -10,10 +10,10 @@ import (
 	"net"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"

@@ -5,8 +5,8 @@ import (
 	"os"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"sync"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

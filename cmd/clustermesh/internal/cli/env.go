@@ -3,7 +3,7 @@ package cli
 import (
 	"context"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -7,8 +7,8 @@ import (
 	"regexp"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 // Exit codes; docs/use/cli.md lists them.

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
 )
 
 func TestFollowReportsIdleStream(t *testing.T) {

@@ -5,11 +5,11 @@ import (
 	"context"
 	"fmt"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

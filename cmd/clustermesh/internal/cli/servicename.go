@@ -8,9 +8,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"causeway/agent/api"
 	"causeway/internal/validate"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // serviceKinds are kubectl's names for the kind.

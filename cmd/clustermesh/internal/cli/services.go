@@ -3,8 +3,8 @@ package cli
 import (
 	"context"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

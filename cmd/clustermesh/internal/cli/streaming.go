@@ -1,11 +1,11 @@
 package cli
 
 import (
-	"causeway/agent/api"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
-	"causeway/ui/uiaccess"
+	"causeway/k8s/uiaccess"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

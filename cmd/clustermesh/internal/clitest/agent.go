@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // FakeAgent serves canned responses, keyed by "METHOD path", on a Unix socket.

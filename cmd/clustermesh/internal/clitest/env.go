@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/observe/api"
 )
 
 // NewEnv returns an Env with a fixed clock, and vars as its environment variables.

@@ -6,8 +6,8 @@ import (
 	"net/netip"
 	"time"
 
-	"causeway/flow"
 	"causeway/identity"
+	"causeway/observe/flow"
 )
 
 // HostileName contains control characters that must not reach a terminal.

@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"net/netip"
 
-	"causeway/agent/api"
-	"causeway/agent/overview"
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/observe/overview"
 )
 
 // TopViews returns each cluster's view of a mesh with three clusters of three

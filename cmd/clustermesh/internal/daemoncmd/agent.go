@@ -13,9 +13,9 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/agent/hostgroup"
-	"causeway/cmd/clustermesh/heap"
+	"causeway/agent/host/hostgroup"
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/heap"
 	"causeway/internal/ifaddr"
 	"causeway/internal/wait"
 	"causeway/k8s/install"

@@ -11,16 +11,16 @@ import (
 
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/controller"
-	"causeway/controller/pool"
-	"causeway/gateway"
-	"causeway/internal/globaldns"
+	"causeway/identity/nodeapi"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/installopt"
-	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/svid"
+	"causeway/k8s/controller"
+	"causeway/k8s/controller/pool"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/install"
 	"causeway/lb"
+	"causeway/lb/gateway"
+	"causeway/lb/globaldns"
 
 	"github.com/spf13/cobra"
 )

@@ -4,9 +4,9 @@ package daemoncmd
 
 import (
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/controller"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/installopt"
-	"causeway/internal/trust/svid"
+	"causeway/k8s/controller"
 
 	"github.com/spf13/pflag"
 )

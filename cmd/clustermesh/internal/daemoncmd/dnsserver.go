@@ -5,9 +5,9 @@ package daemoncmd
 import (
 	"log/slog"
 
-	"causeway/agent/hostdns"
+	"causeway/agent/host/hostdns"
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/internal/globaldns/server"
+	"causeway/lb/globaldns/server"
 
 	"github.com/spf13/cobra"
 )

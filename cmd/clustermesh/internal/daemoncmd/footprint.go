@@ -3,7 +3,7 @@
 package daemoncmd
 
 import (
-	"causeway/cmd/clustermesh/heap"
+	"causeway/cmd/clustermesh/internal/heap"
 
 	"github.com/spf13/cobra"
 )

@@ -2,8 +2,8 @@ package daemoncmd
 
 import (
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/installopt"
-	"causeway/internal/trust/svid"
 
 	"github.com/spf13/pflag"
 )

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"causeway/agent/hostgroup"
-	"causeway/clustermesh/nodecreds"
+	"causeway/agent/host/hostgroup"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
@@ -23,14 +23,14 @@ import (
 	"causeway/k8s"
 	"causeway/k8s/etcdkeeper"
 	"causeway/k8s/etcdkeeper/plan"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 
 	"github.com/spf13/cobra"
 )
 
 // NewKVStoreCommand returns "clustermesh kvstore", which runs a cluster's etcd.
 func NewKVStoreCommand(e *cli.Env) *cobra.Command {
-	var cfg kvstore.ServerConfig
+	var cfg etcd.ServerConfig
 	var certs etcdCerts
 	var members, podsOf, link string
 	cmd := &cobra.Command{
@@ -106,7 +106,7 @@ etcd is down, agents use their last known state.`,
 			}
 			if members != "" {
 				var err error
-				if cfg.Members.Initial, err = kvstore.ParseMembers(members); err != nil {
+				if cfg.Members.Initial, err = etcd.ParseMembers(members); err != nil {
 					return cli.UsageError("--initial-cluster: %v", err)
 				}
 			}
@@ -124,7 +124,7 @@ etcd is down, agents use their last known state.`,
 			}
 			if certs.dir == "" {
 				cfg.Ready = ready
-				return ifaddr.Changed(ctx, kvstore.Serve(ctx, cfg))
+				return ifaddr.Changed(ctx, etcd.Serve(ctx, cfg))
 			}
 			certs.now, certs.log = time.Now, cmd.ErrOrStderr()
 			return ifaddr.Changed(ctx, certs.serve(ctx, cfg, ready))
@@ -163,7 +163,7 @@ etcd is down, agents use their last known state.`,
 
 // listenOnInterface applies --interface. The context ends when the address changes.
 func listenOnInterface(
-	ctx context.Context, name string, cfg *kvstore.ServerConfig,
+	ctx context.Context, name string, cfg *etcd.ServerConfig,
 ) (context.Context, context.CancelFunc, error) {
 	if name == "" {
 		return ctx, func() {}, nil
@@ -193,7 +193,7 @@ func withBrackets(address string) string {
 
 // resolvePodsOf makes the whole process resolve the pods of a headless Service, because
 // etcd takes no resolver. It returns the roster if a controller manages the members.
-func resolvePodsOf(of string) (roster func(context.Context) (kvstore.Roster, error), err error) {
+func resolvePodsOf(of string) (roster func(context.Context) (etcd.Roster, error), err error) {
 	service, namespace, ok := strings.Cut(of, ".")
 	if !ok {
 		return nil, cli.UsageError("--resolve-pods-of %q: want SERVICE.NAMESPACE", of)
@@ -211,7 +211,7 @@ func resolvePodsOf(of string) (roster func(context.Context) (kvstore.Roster, err
 		return nil, nil
 	}
 	client, err := etcdkeeper.NewClient(rest, namespace)
-	return func(ctx context.Context) (r kvstore.Roster, err error) {
+	return func(ctx context.Context) (r etcd.Roster, err error) {
 		stored, err := client.Record(ctx)
 		if stored == nil {
 			return r, cmp.Or(err, fmt.Errorf("the ConfigMap %s does not exist", etcdkeeper.StateName))
@@ -220,7 +220,7 @@ func resolvePodsOf(of string) (roster func(context.Context) (kvstore.Roster, err
 		if stored.State.Survivor {
 			r.Survivor = plan.PodName(stored.State.Slots[0].Index)
 		}
-		r.Members, err = kvstore.ParseMembers(stored.Members)
+		r.Members, err = etcd.ParseMembers(stored.Members)
 		return r, err
 	}, err
 }

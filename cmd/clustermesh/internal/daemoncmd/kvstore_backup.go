@@ -8,10 +8,10 @@ import (
 	"os"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/atomicfile"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -14,7 +14,7 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 
 	"golang.org/x/sync/errgroup"
 )
@@ -34,7 +34,7 @@ type etcdCerts struct {
 
 // serve runs etcd and certificate renewal until ctx ends or either fails. It
 // calls ready once etcd has its users and the CA.
-func (c *etcdCerts) serve(ctx context.Context, cfg kvstore.ServerConfig, ready func(net.Addr)) error {
+func (c *etcdCerts) serve(ctx context.Context, cfg etcd.ServerConfig, ready func(net.Addr)) error {
 	hosts := slices.Clone(c.hosts)
 	for _, address := range []string{cfg.ListenClient, cfg.AdvertiseClient, cfg.Members.Initial[cfg.Name]} {
 		if host, _, err := net.SplitHostPort(address); err == nil {
@@ -53,7 +53,7 @@ func (c *etcdCerts) serve(ctx context.Context, cfg kvstore.ServerConfig, ready f
 	cfg.CAFile = filepath.Join(c.dir, pki.FileAuthority+".crt")
 	cfg.CertFile, cfg.KeyFile = filepath.Join(c.dir, pki.FileServer+".crt"), filepath.Join(c.dir, pki.FileServer+".key")
 	if ca != nil {
-		cfg.Root = func(members []string) (kvstore.Config, error) { return peering.RootConfig(members, ca, c.now()) }
+		cfg.Root = func(members []string) (etcd.Config, error) { return peering.RootConfig(members, ca, c.now()) }
 	}
 	addresses := make(chan net.Addr, 1)
 	cfg.Ready = func(addr net.Addr) { addresses <- addr }
@@ -62,7 +62,7 @@ func (c *etcdCerts) serve(ctx context.Context, cfg kvstore.ServerConfig, ready f
 	ctx, stop := context.WithCancel(ctx)
 	g.Go(func() error {
 		defer stop()
-		return kvstore.Serve(ctx, cfg)
+		return etcd.Serve(ctx, cfg)
 	})
 	g.Go(func() error {
 		select {

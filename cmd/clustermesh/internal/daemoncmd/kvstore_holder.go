@@ -14,19 +14,19 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"causeway/agent/api"
-	"causeway/agent/hostgroup"
-	"causeway/clustermesh/caholder"
-	"causeway/clustermesh/nodecreds"
+	"causeway/agent/host/hostgroup"
+	"causeway/clustermesh/ca/caholder"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/identity/nodeapi"
 	"causeway/identity/pki"
+	"causeway/identity/spiffe/federation"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/installopt"
-	"causeway/internal/kv"
-	"causeway/internal/trust/nodeapi"
-	"causeway/internal/trust/svid"
-	"causeway/internal/trust/svid/federation"
 	"causeway/kvstore"
+	"causeway/kvstore/etcd"
+	"causeway/observe/api"
 
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
@@ -77,7 +77,7 @@ func (h *holderFlags) add(flags *pflag.FlagSet) {
 		"`URL` of the CA that signs a short-lived workload CA: vault://HOST:PORT/MOUNT?OPTIONS")
 }
 
-func (c *etcdCerts) checkHolder(cfg kvstore.ServerConfig) error {
+func (c *etcdCerts) checkHolder(cfg etcd.ServerConfig) error {
 	c.holder.advertise, _, _ = net.SplitHostPort(cfg.AdvertiseClient)
 	host, _, _ := net.SplitHostPort(cmp.Or(withBrackets(c.holder.listen), cfg.ListenClient))
 	everywhere := host == "" || net.ParseIP(host).IsUnspecified()
@@ -128,7 +128,7 @@ func (h holderFlags) checkSPIFFE() error {
 
 // federationConfig declares no domains if there is no file, so that removing the
 // flag removes the trust.
-func (h holderFlags) federationConfig(store kv.Store) *federation.Config {
+func (h holderFlags) federationConfig(store kvstore.Store) *federation.Config {
 	cfg, _ := h.federation.Config(store) // checkHolder has checked it.
 	if cfg.Declaration == nil {
 		cfg.Declaration = func(context.Context) ([]byte, error) { return nil, nil }
@@ -139,14 +139,14 @@ func (h holderFlags) federationConfig(store kv.Store) *federation.Config {
 // prepareShared writes the shared user and the CA key to etcd. It does not undo
 // per-node credentials unless mayRevert is set: a forgotten flag would give the
 // key to every old certificate.
-func prepareShared(ctx context.Context, root kvstore.Config, ca *pki.Authority, mayRevert bool) error {
+func prepareShared(ctx context.Context, root etcd.Config, ca *pki.Authority, mayRevert bool) error {
 	// Unlike a request, this fails at once, and with the reason, if etcd is unreachable.
-	access, err := kvstore.OpenAccess(ctx, root)
+	access, err := etcd.OpenAccess(ctx, root)
 	if err != nil {
 		return err
 	}
 	defer access.Close()
-	store, err := kvstore.Dial(ctx, root)
+	store, err := etcd.Dial(ctx, root)
 	if err != nil {
 		return err
 	}
@@ -173,7 +173,7 @@ func (c *etcdCerts) serveHolder(ctx context.Context, addr net.Addr, ca *pki.Auth
 		return err
 	}
 	root := nodecreds.RootConfig([]string{endpoint}, ca)
-	store, err := kvstore.Dial(ctx, root)
+	store, err := etcd.Dial(ctx, root)
 	if err != nil {
 		return err
 	}
@@ -233,7 +233,7 @@ func (c *etcdCerts) serveHolder(ctx context.Context, addr net.Addr, ca *pki.Auth
 
 // newHolder returns a CA holder that listens on the node API's IP.
 func (c *etcdCerts) newHolder(
-	nodeAPI net.Addr, etcd []string, ca *pki.Authority, store kv.Store, log *slog.Logger,
+	nodeAPI net.Addr, etcd []string, ca *pki.Authority, store kvstore.Store, log *slog.Logger,
 ) *caholder.Holder {
 	ip, port := nodeAPI.(*net.TCPAddr).IP, strconv.Itoa(int(c.holder.port))
 	name, _ := os.Hostname() // It only labels tokens and messages.

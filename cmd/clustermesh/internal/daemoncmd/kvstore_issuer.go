@@ -6,13 +6,13 @@ import (
 	"errors"
 	"log/slog"
 
-	"causeway/internal/kv"
-	"causeway/internal/trust/svid"
-	"causeway/internal/trust/upstream"
+	"causeway/identity/spiffe/svid"
+	"causeway/identity/spiffe/upstream"
+	"causeway/kvstore"
 )
 
 // newRenewer returns nil without --workload-ca-issuer. It does no I/O.
-func (h *holderFlags) newRenewer(store kv.Store, log *slog.Logger) (*upstream.Renewer, error) {
+func (h *holderFlags) newRenewer(store kvstore.Store, log *slog.Logger) (*upstream.Renewer, error) {
 	if h.caIssuer == "" {
 		return nil, nil
 	}

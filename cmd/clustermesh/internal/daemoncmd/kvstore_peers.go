@@ -10,11 +10,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"causeway/clustermesh/nodecreds"
+	"causeway/clustermesh/ca/nodecreds"
 	"causeway/clustermesh/peering"
 	"causeway/identity/pki"
 	"causeway/internal/atomicfile"
-	"causeway/kvstore"
+	"causeway/kvstore/etcd"
 )
 
 // peerListFile, in the --pki directory, has the names of the cluster's peers.
@@ -34,7 +34,7 @@ func (c *etcdCerts) keepPeerList(ctx context.Context, addr net.Addr, ca *pki.Aut
 	if err != nil {
 		return err
 	}
-	store, err := kvstore.Dial(ctx, nodecreds.RootConfig([]string{endpoint}, ca))
+	store, err := etcd.Dial(ctx, nodecreds.RootConfig([]string{endpoint}, ca))
 	if err != nil {
 		return err
 	}

@@ -8,12 +8,12 @@ import (
 	"path/filepath"
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity/pki"
 	"causeway/internal/atomicfile"
+	"causeway/observe/api"
 )
 
 // skipPeers removes the records of the named peers from a backup.

@@ -16,9 +16,9 @@ import (
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
-	"causeway/internal/kv"
+	"causeway/internal/dev/testenv/port"
 	"causeway/kvstore"
-	"causeway/testbed/port"
+	"causeway/kvstore/etcd"
 )
 
 // testEtcd is an in-process etcd, run by etcdCerts.
@@ -36,7 +36,7 @@ func (s *testEtcd) run(during func()) error {
 	ready, ended := make(chan net.Addr, 1), make(chan error, 1)
 	certs := &etcdCerts{dir: filepath.Join(s.dir, "pki"), cluster: "east", now: time.Now, log: &s.log}
 	go func() {
-		ended <- certs.serve(ctx, kvstore.ServerConfig{
+		ended <- certs.serve(ctx, etcd.ServerConfig{
 			DataDir: filepath.Join(s.dir, "data"), ListenClient: s.address, UnsafeNoFsync: true, LogLevel: "error",
 		}, func(addr net.Addr) { ready <- addr })
 	}()
@@ -52,9 +52,9 @@ func (s *testEtcd) run(during func()) error {
 
 func (s *testEtcd) file(name string) string { return filepath.Join(s.dir, "pki", name) }
 
-func (s *testEtcd) dial(cert string) kv.Store {
+func (s *testEtcd) dial(cert string) kvstore.Store {
 	s.Helper()
-	store, err := kvstore.Dial(context.Background(), kvstore.Config{
+	store, err := etcd.Dial(context.Background(), etcd.Config{
 		Endpoints: []string{s.address}, CAFile: s.file("ca.crt"), CertFile: s.file(cert + ".crt"), KeyFile: s.file(cert + ".key"),
 	})
 	if err != nil {
@@ -89,7 +89,7 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 			t.Errorf("etcd's CA differs from the file's, %v", err)
 		}
 		// A certificate without an etcd user has no access.
-		if _, err := server.Get(ctx, kv.Prefix+"x"); !errors.Is(err, kv.ErrDenied) {
+		if _, err := server.Get(ctx, kvstore.Prefix+"x"); !errors.Is(err, kvstore.ErrDenied) {
 			t.Errorf("the server's own certificate: %v", err)
 		}
 	}
@@ -135,7 +135,7 @@ func TestKVStoreInit(t *testing.T) {
 	serving, cancel := context.WithCancel(ctx)
 	ready, ended := make(chan net.Addr, 1), make(chan error, 1)
 	go func() {
-		ended <- kvstore.Serve(serving, kvstore.ServerConfig{
+		ended <- etcd.Serve(serving, etcd.ServerConfig{
 			DataDir: filepath.Join(s.dir, "data"), ListenClient: s.address, UnsafeNoFsync: true, LogLevel: "error",
 			CAFile: s.file("ca.crt"), CertFile: s.file("server.crt"), KeyFile: s.file("server.key"),
 			Ready: func(addr net.Addr) { ready <- addr },
@@ -171,7 +171,7 @@ func TestKVStoreInit(t *testing.T) {
 	server, agent := s.dial(pki.FileServer), s.dial(pki.FileAgent)
 	defer server.Close()
 	defer agent.Close()
-	if _, err := server.Get(ctx, kv.Prefix+"x"); !errors.Is(err, kv.ErrDenied) {
+	if _, err := server.Get(ctx, kvstore.Prefix+"x"); !errors.Is(err, kvstore.ErrDenied) {
 		t.Errorf("a certificate without a user: %v", err)
 	}
 	if _, err := agent.Get(ctx, peering.AuthorityKey); err != nil {

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/datapath"
 	"causeway/internal/wait"
 	"causeway/k8s/cni"
 	"causeway/k8s/install"
+	"causeway/observe/api"
 	"causeway/tunnel"
 
 	"github.com/spf13/cobra"

@@ -8,8 +8,8 @@ import (
 	"net"
 	"os"
 
-	"causeway/cmd/clustermesh/heap"
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/cmd/clustermesh/internal/heap"
 	"causeway/datapath"
 	"causeway/internal/unroot"
 	"causeway/internal/version"

@@ -9,15 +9,15 @@ import (
 	"net"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/identity/pki"
 	"causeway/internal/ports"
 	"causeway/k8s"
 	"causeway/k8s/install"
-	"causeway/ui"
-	"causeway/ui/uiaccess"
+	"causeway/k8s/uiaccess"
+	"causeway/observe/api"
+	"causeway/observe/ui"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/sync/errgroup"

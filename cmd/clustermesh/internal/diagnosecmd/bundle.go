@@ -13,10 +13,10 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/atomicfile"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -10,14 +10,14 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/diagnose/connectivity"
-	"causeway/diagnose/connectivity/probe"
 	"causeway/k8s"
 	"causeway/k8s/probes"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
+	"causeway/observe/diagnose/connectivity"
+	"causeway/observe/diagnose/connectivity/probe"
 
 	"github.com/spf13/cobra"
 )

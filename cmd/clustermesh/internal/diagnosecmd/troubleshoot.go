@@ -11,10 +11,10 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/diagnose/causes"
+	"causeway/observe/api"
+	"causeway/observe/diagnose/causes"
 
 	"github.com/spf13/cobra"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 // printFailure prints a peer's verdict and its failed checks, short enough that the verdict

@@ -6,14 +6,14 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/diagnose/causes"
-	"causeway/flow"
-	"causeway/flow/flowjoin"
 	"causeway/identity"
 	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/observe/diagnose/causes"
+	"causeway/observe/flow"
+	"causeway/observe/flow/flowjoin"
 
 	"github.com/spf13/cobra"
 )

@@ -14,11 +14,11 @@ import (
 
 	"causeway/cmd/clustermesh/internal/flowcmd"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/diagnose/causes"
-	"causeway/flow"
-	"causeway/flow/flowjoin"
 	"causeway/identity"
 	"causeway/lb/outcome"
+	"causeway/observe/diagnose/causes"
+	"causeway/observe/flow"
+	"causeway/observe/flow/flowjoin"
 )
 
 const (

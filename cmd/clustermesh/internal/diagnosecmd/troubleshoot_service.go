@@ -13,15 +13,15 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"causeway/agent/api"
-	"causeway/agent/overview"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/diagnose/causes"
-	"causeway/flow"
-	"causeway/flow/flowjoin"
 	"causeway/k8s"
 	"causeway/lb"
 	"causeway/lb/outcome"
+	"causeway/observe/api"
+	"causeway/observe/diagnose/causes"
+	"causeway/observe/flow"
+	"causeway/observe/flow/flowjoin"
+	"causeway/observe/overview"
 )
 
 // servicePrefix distinguishes a Service from a peer.

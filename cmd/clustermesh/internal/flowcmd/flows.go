@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
+	"causeway/observe/api"
 	"causeway/policy"
 
 	"github.com/spf13/cobra"

@@ -6,9 +6,9 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/flow"
-	"causeway/flow/hubble"
 	"causeway/internal/version"
+	"causeway/observe/flow"
+	"causeway/observe/hubble"
 
 	"github.com/spf13/cobra"
 )

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/flow"
-	"causeway/flow/flowjoin"
+	"causeway/observe/flow"
+	"causeway/observe/flow/flowjoin"
 
 	"github.com/spf13/cobra"
 )

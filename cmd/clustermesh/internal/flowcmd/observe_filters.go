@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/flow"
 	"causeway/lb/outcome"
+	"causeway/observe/flow"
 )
 
 // filterFlag is a filter of "observe". Its name is the hubble CLI's.

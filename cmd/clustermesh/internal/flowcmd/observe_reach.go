@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/flow"
+	"causeway/observe/flow"
 )
 
 // history tracks how far back the nodes' records reach for a query.

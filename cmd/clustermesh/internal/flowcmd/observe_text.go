@@ -11,9 +11,9 @@ import (
 	"unicode/utf16"
 
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/flow"
-	"causeway/flow/flowjoin"
 	"causeway/lb/outcome"
+	"causeway/observe/flow"
+	"causeway/observe/flow/flowjoin"
 )
 
 // flowView prints the items of "observe".

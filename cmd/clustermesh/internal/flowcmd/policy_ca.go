@@ -3,8 +3,8 @@ package flowcmd
 import (
 	"fmt"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

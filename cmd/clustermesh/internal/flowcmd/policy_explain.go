@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/validate"
+	"causeway/observe/api"
 )
 
 func newPolicyExplainCommand(e *cli.Env) *cobra.Command {

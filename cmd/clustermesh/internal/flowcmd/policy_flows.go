@@ -8,9 +8,9 @@ import (
 	"strings"
 	"sync"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

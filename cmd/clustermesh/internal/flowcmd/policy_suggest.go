@@ -11,13 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/diagnose/suggest"
-	"causeway/flow"
-	"causeway/flow/flowfile"
 	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/observe/diagnose/suggest"
+	"causeway/observe/flow"
+	"causeway/observe/flow/flowfile"
 	"causeway/policy"
 
 	"github.com/spf13/cobra"

@@ -7,10 +7,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/validate"
+	"causeway/observe/api"
 )
 
 func NewDrainCommand(e *cli.Env) *cobra.Command {

@@ -3,8 +3,8 @@ package inspectcmd
 import (
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 func TestStatusShowsEncryption(t *testing.T) {

@@ -7,12 +7,12 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/flow"
 	"causeway/internal/wait"
 	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 
 	"github.com/spf13/cobra"
 )

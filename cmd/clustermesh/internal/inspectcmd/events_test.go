@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/clitest"
+	"causeway/observe/api"
 )
 
 func TestWatchPrintsEachEventOnce(t *testing.T) {

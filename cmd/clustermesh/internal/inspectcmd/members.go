@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/peercmd"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/cmd/clustermesh/internal/servicecmd"
 	"causeway/internal/cilium"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 // bigTCPText describes the state in a line.

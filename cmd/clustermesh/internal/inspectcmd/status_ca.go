@@ -6,9 +6,9 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/k8s/install"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

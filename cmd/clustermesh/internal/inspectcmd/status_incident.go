@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
-	"causeway/agent/overview/incident"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
+	"causeway/observe/overview/incident"
 
 	"github.com/spf13/cobra"
 )

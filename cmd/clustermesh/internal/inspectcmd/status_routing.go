@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 // routingLines returns a summary, and a line for each reason for which nodes are tunneled.

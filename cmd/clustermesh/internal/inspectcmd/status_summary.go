@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/peercmd"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/cmd/clustermesh/internal/servicecmd"
 	"causeway/internal/cilium"
+	"causeway/observe/api"
 )
 
 // printStatusSummary prints one line per component.

@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 func TestStatusShowsExporter(t *testing.T) {

@@ -9,10 +9,10 @@ import (
 	"syscall"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
+	"causeway/observe/api"
 )
 
 // statusPollInterval is the polling interval of status --wait.

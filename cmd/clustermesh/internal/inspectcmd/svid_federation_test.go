@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 func TestBundleTextSelectsDomainAndFormat(t *testing.T) {

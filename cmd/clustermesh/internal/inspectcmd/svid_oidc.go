@@ -7,11 +7,11 @@ import (
 	"os"
 	"path/filepath"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/identity/spiffe/svid"
 	"causeway/internal/atomicfile"
-	"causeway/internal/trust/svid"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 func TestOIDCDocumentsForStaticHosting(t *testing.T) {

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"time"
 
-	"causeway/agent/api"
-	"causeway/agent/overview"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
+	"causeway/observe/overview"
 
 	"github.com/spf13/cobra"
 	"golang.org/x/term"

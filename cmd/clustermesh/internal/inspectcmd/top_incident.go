@@ -4,10 +4,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
-	"causeway/agent/overview"
-	"causeway/agent/overview/incident"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
+	"causeway/observe/overview"
+	"causeway/observe/overview/incident"
 )
 
 // meshIncident is what the queried agents report together.

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"unicode/utf8"
 
-	"causeway/agent/api"
-	"causeway/agent/overview"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/cmd/clustermesh/internal/servicecmd"
+	"causeway/observe/api"
+	"causeway/observe/overview"
 )
 
 // topScreen is the view state that the keyboard controls.

@@ -9,10 +9,10 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"causeway/agent/api"
-	"causeway/agent/overview"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
+	"causeway/observe/overview"
 )
 
 func drawTop(s *topScreen, views []overview.View, width, height int) string {

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"sync"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s/remote"
-	"causeway/ui"
+	"causeway/observe/api"
+	"causeway/observe/ui"
 
 	"github.com/spf13/cobra"
 )

@@ -9,7 +9,7 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/internal/dashboards"
+	"causeway/observe/dashboards"
 
 	"github.com/spf13/cobra"
 )

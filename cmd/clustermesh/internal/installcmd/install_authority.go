@@ -8,13 +8,13 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity/pki"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"

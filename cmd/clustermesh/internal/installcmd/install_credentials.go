@@ -7,10 +7,10 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 )
 
 // awaitMigration returns once the shared credentials no longer work.

@@ -14,9 +14,9 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"causeway/cmd/clustermesh/internal/cli"
-	"causeway/flow"
 	"causeway/internal/installopt"
 	"causeway/k8s/install"
+	"causeway/observe/flow"
 )
 
 // optionFlags holds a pointer to the value of each flag in installopt.All, by name.

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
 	"causeway/k8s/install"
 	"causeway/k8s/rollback"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

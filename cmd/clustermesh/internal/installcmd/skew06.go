@@ -4,10 +4,10 @@ import (
 	"context"
 	"fmt"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/observe/api"
 )
 
 // reportClosures names what an upgrade from the previous version will close. It rejects one

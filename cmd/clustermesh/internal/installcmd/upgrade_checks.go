@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/version"
 	"causeway/k8s/install"
+	"causeway/observe/api"
 )
 
 // imagePatience bounds the delay of an upgrade in a cluster that cannot run the image check.

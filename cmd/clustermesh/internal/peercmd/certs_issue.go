@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"path/filepath"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity/pki"
 	"causeway/internal/atomicfile"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

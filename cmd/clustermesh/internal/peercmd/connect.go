@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

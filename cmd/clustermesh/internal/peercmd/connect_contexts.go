@@ -7,12 +7,12 @@ import (
 	"slices"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/scope"
 	"causeway/k8s/install"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -9,11 +9,11 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/scope"
+	"causeway/observe/api"
 )
 
 // One cluster issues the token and the other uses it. It is never printed, and is

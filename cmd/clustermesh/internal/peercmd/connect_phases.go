@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 // phaseView shows a connect on a terminal, one line per phase and peer. Failed

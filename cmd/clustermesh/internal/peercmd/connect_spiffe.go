@@ -7,11 +7,11 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/wait"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 )
 
 // warnOfTrustDomain reports that c's cluster rejects a new peer's bundle. The

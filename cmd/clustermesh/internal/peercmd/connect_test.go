@@ -6,9 +6,9 @@ import (
 	"testing"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/clitest"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 func TestConnectShowsPendingStepOnTerminal(t *testing.T) {

@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/validate"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 )
 
 // maxTokenBytes limits the bytes read from stdin or a file for a token.

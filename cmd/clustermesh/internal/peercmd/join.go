@@ -13,12 +13,12 @@ import (
 	"time"
 
 	"causeway/agent"
-	"causeway/agent/api"
-	"causeway/agent/hostgroup"
+	"causeway/agent/host/hostgroup"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/upgrade"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"

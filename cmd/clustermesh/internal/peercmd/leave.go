@@ -3,7 +3,7 @@
 package peercmd
 
 import (
-	"causeway/agent/hostgroup"
+	"causeway/agent/host/hostgroup"
 	"causeway/cmd/clustermesh/internal/cli"
 
 	"github.com/spf13/cobra"

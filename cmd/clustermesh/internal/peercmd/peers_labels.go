@@ -7,11 +7,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
+	"causeway/observe/api"
 )
 
 func newSetLabelsCommand(e *cli.Env) *cobra.Command {

@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/scope"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

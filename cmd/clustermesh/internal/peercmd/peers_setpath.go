@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"iter"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

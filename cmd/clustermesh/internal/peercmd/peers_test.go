@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 func TestMTUOfBothDirections(t *testing.T) {

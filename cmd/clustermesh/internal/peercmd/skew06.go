@@ -3,8 +3,8 @@ package peercmd
 import (
 	"context"
 
-	"causeway/agent/api"
 	"causeway/internal/scope"
+	"causeway/observe/api"
 )
 
 // limitImportAt06 completes a change of the export alone, after which an agent of 0.6.0

@@ -4,10 +4,10 @@ import (
 	"fmt"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/scope"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

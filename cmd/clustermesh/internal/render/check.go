@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // CheckWidth is the width of the column with a check's outcome or a connect's stage.

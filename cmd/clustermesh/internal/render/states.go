@@ -3,7 +3,7 @@ package render
 import (
 	"strings"
 
-	"causeway/agent/api"
+	"causeway/observe/api"
 )
 
 // States of a certificate.

@@ -16,13 +16,13 @@ import (
 	"github.com/spf13/cobra"
 	"sigs.k8s.io/yaml"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
 	"causeway/internal/l4"
 	"causeway/internal/wait"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // defaultGrace is a pod's default terminationGracePeriodSeconds.

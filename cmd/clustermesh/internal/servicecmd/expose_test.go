@@ -3,8 +3,8 @@ package servicecmd
 import (
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/internal/l4"
+	"causeway/observe/api"
 )
 
 func TestParseHostPort(t *testing.T) {

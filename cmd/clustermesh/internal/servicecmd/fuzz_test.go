@@ -4,8 +4,8 @@ import (
 	"encoding/json"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/internal/dev/testenv/fuzzdoc"
+	"causeway/observe/api"
 )
 
 func FuzzHostServices(f *testing.F) {

@@ -9,10 +9,10 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/gateway/gatewaycheck"
-	"causeway/internal/precheck"
 	"causeway/k8s"
+	"causeway/k8s/gatewaycheck"
 	"causeway/k8s/objects"
+	"causeway/k8s/precheck"
 
 	"github.com/spf13/cobra"
 )

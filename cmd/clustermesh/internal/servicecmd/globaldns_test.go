@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
+	"causeway/observe/api"
 )
 
 func TestDelegationRecordsAreInZoneFileSyntax(t *testing.T) {

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/lb"
 	"causeway/lb/l7/state"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

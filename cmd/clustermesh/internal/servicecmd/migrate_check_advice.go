@@ -12,8 +12,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate"
+	"causeway/k8s/precheck"
 )
 
 // A migrationAdvisor adds the recommendation and the next command to a report.

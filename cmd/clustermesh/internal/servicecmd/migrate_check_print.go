@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate"
+	"causeway/k8s/precheck"
 )
 
 var migrationVerdicts = []struct {

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"time"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/cilium"
 	"causeway/internal/wait"
 	"causeway/k8s/install"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

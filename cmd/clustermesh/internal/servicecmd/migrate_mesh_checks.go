@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/clustermesh/peering"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/identity"
+	"causeway/observe/api"
 )
 
 // changes is false where a resumed step has already been stored.

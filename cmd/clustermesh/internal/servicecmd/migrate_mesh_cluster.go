@@ -7,12 +7,12 @@ import (
 	"strings"
 	"sync"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/k8s"
 	"causeway/k8s/install"
 	"causeway/k8s/migrate"
 	"causeway/k8s/remote"
+	"causeway/observe/api"
 )
 
 // meshCluster is one cluster of a meshMigration.

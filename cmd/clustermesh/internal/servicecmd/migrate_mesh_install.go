@@ -10,8 +10,8 @@ import (
 	"strings"
 
 	"causeway/cmd/clustermesh/internal/render"
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate"
+	"causeway/k8s/precheck"
 )
 
 // installAndConnect skips what an earlier run, or Helm, has done.

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/internal/cilium"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // combineHandovers merges the reports of a cluster's nodes. A difference on any counts.

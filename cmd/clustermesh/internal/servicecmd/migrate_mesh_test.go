@@ -6,11 +6,11 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/internal/cilium"
-	"causeway/internal/precheck"
 	"causeway/k8s/install"
 	"causeway/k8s/migrate"
+	"causeway/k8s/precheck"
+	"causeway/observe/api"
 )
 
 func TestMeshMigrationChecks(t *testing.T) {

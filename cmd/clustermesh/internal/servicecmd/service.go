@@ -6,11 +6,11 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/k8s"
 	"causeway/lb"
+	"causeway/observe/api"
 
 	"github.com/spf13/cobra"
 )

@@ -3,9 +3,9 @@ package servicecmd
 import (
 	"slices"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 // printBriefServices prints the table for a reader at a terminal. Scripts get every

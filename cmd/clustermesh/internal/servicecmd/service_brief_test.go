@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/cmd/clustermesh/internal/render"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 func TestListOnATerminalIsBriefAndSaysWhatIsDown(t *testing.T) {

@@ -3,8 +3,8 @@ package servicecmd
 import (
 	"testing"
 
-	"causeway/agent/api"
 	"causeway/lb"
+	"causeway/observe/api"
 )
 
 func TestWorstStatusOfAFrontend(t *testing.T) {

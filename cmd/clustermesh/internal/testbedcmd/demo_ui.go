@@ -8,8 +8,8 @@ import (
 
 	"causeway/cmd/clustermesh/internal/cli"
 	"causeway/cmd/clustermesh/internal/inspectcmd"
+	"causeway/observe/ui"
 	"causeway/testbed"
-	"causeway/ui"
 
 	"github.com/spf13/cobra"
 )

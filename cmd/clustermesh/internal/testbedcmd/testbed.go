@@ -186,7 +186,7 @@ needs --kubernetes, and none, cilium and cilium-kpr need --kubernetes and --bare
 	cmd.Flags().StringArrayVar(&o.CiliumConfig, "cilium-config", nil, "with --network cilium or cilium-kpr, set `KEY=VALUE` in Cilium's ConfigMap (repeatable)")
 	cmd.Flags().BoolVar(&o.CiliumNative, "cilium-native", false, "with --network cilium or cilium-kpr, use Cilium's native routing in place of VXLAN")
 	cmd.Flags().BoolVar(&o.CiliumMesh, "cilium-mesh", false, "with --network cilium or cilium-kpr, connect the clusters with Cilium's ClusterMesh")
-	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/kubernetes binary `FILE`")
+	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/thirdparty/kubernetes binary `FILE`")
 	cmd.Flags().DurationVar(&o.Timeout, "timeout", 0, "startup timeout, excluding the build (default: 2m, plus 1s per node, plus 90s with Kubernetes; doubled by --cilium-mesh)")
 	cmd.Flags().StringVar(&o.LogLevel, "log-level", "", "agent log `LEVEL`: debug, info, warn or error")
 	return cmd

@@ -54,7 +54,7 @@ meanwhile, and the longest wait is reported.`,
 	cmd.Flags().IntVar(&o.Nodes, "nodes", 0, "with --peers, the minimum `NUMBER` of nodes in all peers together")
 	cmd.Flags().StringVar(&o.Bundle, "bundle", "", "save the last agent's bundle, with profiles of a burst, to `FILE`")
 	cmd.Flags().StringVar(&o.Binary, "binary", "", "measure this clustermesh binary `FILE` instead of the running one")
-	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/kubernetes binary `FILE`")
+	cmd.Flags().StringVar(&o.KubernetesProgram, "kubernetes-program", "", "use this prebuilt testbed/thirdparty/kubernetes binary `FILE`")
 	return cmd
 }
 

@@ -12,9 +12,9 @@ const smoke = "testbed/smoke"
 // run their default tier. A first run must stay short, so TestCoreCompilesLittle keeps out
 // packages whose tests need large modules that the binary does not.
 var core = []string{
-	"lb", "lb/l7/balance", "lb/l7/exchange", "identity/...", "policy/...", "flow", "internal/routing/...",
+	"lb", "lb/l7/internal/balance", "lb/l7/exchange", "identity/...", "policy/...", "observe/flow", "lb/routing/...",
 	"internal/share", "internal/scope", "internal/packed", "clustermesh", "clustermesh/visibility",
-	"agent/reconcile", "agent/services", "datapath", smoke,
+	"clustermesh/reconcile", "agent/internal/services", "datapath", smoke,
 }
 
 func (t test) core() bool { return t.basic() && matches(core, t.dir) }

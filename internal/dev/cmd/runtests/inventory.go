@@ -30,7 +30,7 @@ type test struct {
 }
 
 // gatewaySuite's test is a program that tests in testbed/e2e run.
-const gatewaySuite = "testbed/gatewaysuite"
+const gatewaySuite = "testbed/thirdparty/gatewaysuite"
 
 // inventory finds the tests of all modules, whatever their build tags.
 func inventory(root fs.FS) (tests []test, err error) {

@@ -46,7 +46,7 @@ func (t test) kubernetesBed() bool {
 
 // waiting are the packages whose tests take longest. They start first, so that
 // no CPU is idle at the end.
-var waiting = []string{"./datapath", "./lb/l7", "./kvstore", "./tunnel", "./clustermesh/peering", "./clustermesh/gossip"}
+var waiting = []string{"./datapath", "./lb/l7", "./kvstore/etcd", "./tunnel", "./clustermesh/peering", "./clustermesh/gossip"}
 
 // coreSteps are the README's tests.
 func coreSteps(all []test) []step {
@@ -123,7 +123,7 @@ func areaSteps(all []test, area string) []step {
 		return []step{client, {name: name + ": macOS and Windows", task: "build:clients"}}
 	case "modules":
 		// With the flags that Kubernetes is built with, little is compiled again.
-		kubernetes := moduleStep(name, "testbed/kubernetes", all)
+		kubernetes := moduleStep(name, "testbed/thirdparty/kubernetes", all)
 		kubernetes.env = []string{"CGO_ENABLED=0", "GOFLAGS=" + buildflags.Development()}
 		return []step{kubernetes, moduleStep(name, "deploy/package", all)}
 	case "clients", "kernels", "arm64":

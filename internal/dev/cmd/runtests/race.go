@@ -10,9 +10,9 @@ import (
 // A single test declares its exemption with testenv.WithoutRace.
 var (
 	dirsWithoutRace = map[string]string{
-		".":   "it only reads the source",
-		e2e:   "the product runs in other processes",
-		smoke: "the product runs in other processes",
+		"internal/dev/rules": "it only reads the source",
+		e2e:                  "the product runs in other processes",
+		smoke:                "the product runs in other processes",
 	}
 	areasWithoutRace = map[testenv.Area]string{
 		testenv.Large:   "big inputs take ten times as long, and sync.Pool drops objects",
@@ -31,9 +31,9 @@ func (t test) racy() bool {
 // Keep out importers of client-go, which would be compiled a second time, and
 // simulations such as gossip's, which take ten times as long.
 var concurrent = []string{
-	"agent/internal/flows", "agent/internal/resets", "agent/internal/sds", "agent/links", "agent/reconcile",
-	"clustermesh", "flow", "internal/wait/hedge", "internal/routing/proxyrecord",
-	"kvstore", "lb/l7/...", "tunnel/transit/...",
+	"agent/internal/flows", "agent/internal/resets", "agent/internal/sds", "agent/internal/links", "clustermesh/reconcile",
+	"clustermesh", "observe/flow", "internal/wait/hedge", "lb/routing/proxyrecord",
+	"kvstore/etcd", "lb/l7/...", "tunnel/transit/...",
 }
 
 // slowWithRace are the tests of those packages that the race detector slows down most.

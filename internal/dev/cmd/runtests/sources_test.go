@@ -14,7 +14,7 @@ func sampleTree(t *testing.T, changed string) (*sources, []test) {
 		"identity/a.go":     `package a`,
 		"ui/a.go":           `package a`,
 		"internal/kv/a.go":  `package a; import "causeway/identity"`,
-		"kvstore/a.go":      `package a; import "causeway/internal/kv"`,
+		"kvstore/a.go":      `package a; import "causeway/kvstore"`,
 		"kvstore/a_test.go": `package a; func TestStore(t *T) { testenv.Release(t, testenv.Store) }`,
 		e2e + "/a_test.go":  `package a; func TestBed(t *T) { testenv.Release(t, testenv.L7); run("go", "build") }`,
 		e2e + "/b_test.go":  `package a; func TestPage(t *T) { read(page) }; const page = "../../docs/a.md"`,

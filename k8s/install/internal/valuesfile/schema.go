@@ -9,14 +9,14 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"causeway/agent/api"
-	"causeway/flow"
-	"causeway/internal/globaldns"
+	"causeway/identity/spiffe/svid"
+	"causeway/identity/spiffe/upstream"
 	"causeway/internal/installopt"
-	"causeway/internal/trust/svid"
-	"causeway/internal/trust/upstream"
 	"causeway/internal/upgrade"
+	"causeway/lb/globaldns"
 	"causeway/lb/outcome"
+	"causeway/observe/api"
+	"causeway/observe/flow"
 )
 
 type jsonSchema = installopt.Schema

@@ -11,10 +11,10 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate/internal/lazy"
 	"causeway/k8s/migrate/internal/placeholder"
 	"causeway/k8s/migrate/internal/settings"
+	"causeway/k8s/precheck"
 )
 
 // relevant matches the text of the documents that could change a verdict. A directory

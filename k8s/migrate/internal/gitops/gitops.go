@@ -28,8 +28,8 @@ import (
 	"helm.sh/helm/v3/pkg/strvals"
 
 	"causeway/internal/cilium"
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate/internal/placeholder"
+	"causeway/k8s/precheck"
 )
 
 // Options has what the user adds to the files.

@@ -14,9 +14,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate/internal/placeholder"
 	"causeway/k8s/migrate/internal/settings"
+	"causeway/k8s/precheck"
 )
 
 type tree = map[string]any

@@ -12,9 +12,9 @@ import (
 
 	"sigs.k8s.io/yaml"
 
-	"causeway/internal/precheck"
 	"causeway/k8s/migrate/internal/lazy"
 	"causeway/k8s/migrate/internal/placeholder"
+	"causeway/k8s/precheck"
 )
 
 // A scope resolves references and variables among the objects of one cluster.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strconv"
 
-	"causeway/internal/precheck"
+	"causeway/k8s/precheck"
 )
 
 const loadBalancerIP = "LoadBalancerIP"

@@ -11,8 +11,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/precheck"
-	"causeway/internal/routing"
+	"causeway/k8s/precheck"
+	"causeway/lb/routing"
 )
 
 // session is a BGP peer of some nodes, with all references resolved.

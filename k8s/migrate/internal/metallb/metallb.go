@@ -15,8 +15,8 @@ import (
 	"k8s.io/apimachinery/pkg/labels"
 	strictjson "sigs.k8s.io/json"
 
-	"causeway/internal/precheck"
-	"causeway/internal/routing"
+	"causeway/k8s/precheck"
+	"causeway/lb/routing"
 )
 
 // Namespace is MetalLB's default.

@@ -10,7 +10,7 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
 
-	"causeway/internal/precheck"
+	"causeway/k8s/precheck"
 )
 
 type block struct {

@@ -12,8 +12,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 	"k8s.io/apimachinery/pkg/labels"
 
-	"causeway/internal/precheck"
-	"causeway/internal/routing"
+	"causeway/k8s/precheck"
+	"causeway/lb/routing"
 )
 
 // Cilium's selectors see these labels on every Service.

@@ -2,7 +2,7 @@ package settings
 
 import (
 	"causeway/internal/cilium"
-	"causeway/internal/precheck"
+	"causeway/k8s/precheck"
 )
 
 // A Rule describes a setting that can change a verdict or the translation.

@@ -23,8 +23,8 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 )
 
 var (

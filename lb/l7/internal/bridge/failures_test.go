@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv/port"
 	"causeway/lb"
 	"causeway/lb/l7/exchange"
-	"causeway/testbed/port"
 )
 
 // A client's disconnect reaches its backend.

@@ -20,8 +20,8 @@ import (
 
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/routed"
 	"causeway/lb/l7/state"
 )

@@ -11,8 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/silence"
 	"causeway/lb/l7/state"
 )

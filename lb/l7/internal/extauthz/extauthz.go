@@ -18,8 +18,8 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // partialBody tells the server whether it has only the start of the body.

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func FuzzDecision(f *testing.F) {

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"causeway/internal/publicca"
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // authTimeout limits a request to a nearby or external authorization server.

@@ -8,7 +8,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 func TestExternalAuthServerIsVerified(t *testing.T) {

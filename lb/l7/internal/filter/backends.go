@@ -8,9 +8,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing"
 )
 
 // backendStates holds what a route keeps for its backends with Balancing or

@@ -14,8 +14,8 @@ import (
 	"weak"
 
 	"causeway/internal/publicca"
-	"causeway/internal/routing"
 	"causeway/lb"
+	"causeway/lb/routing"
 )
 
 // backendConfigs gives equal settings the same *tls.Config for as long as

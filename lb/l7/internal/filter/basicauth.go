@@ -5,9 +5,9 @@ import (
 	"net/http"
 	"strings"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/credentials"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
+	"causeway/lb/routing/credentials"
 )
 
 // maxBasicCredentials limits the encoded user name and password, in bytes.

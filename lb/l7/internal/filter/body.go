@@ -5,9 +5,9 @@ import (
 	"cmp"
 	"time"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/internal/compress"
+	"causeway/lb/routing"
 )
 
 // defaultGrace covers a few retransmissions at the start of a body.

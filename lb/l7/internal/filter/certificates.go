@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sync"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // certificates holds key pairs. Handshakes look them up by ID, so a renewal

@@ -7,11 +7,11 @@ import (
 	"net/http"
 	"strconv"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // chooseBackend returns a backend of a rule or of its canary, which may be nil. It

@@ -12,7 +12,7 @@ import (
 	"github.com/go-jose/go-jose/v4/jwt"
 	"golang.org/x/net/http/httpguts"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // claims is a token's payload.

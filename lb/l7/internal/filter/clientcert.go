@@ -15,9 +15,9 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // The handshake only asks for a certificate and checks that the client holds its

@@ -7,11 +7,11 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // Conn is the [exchange.Router] of one client connection.

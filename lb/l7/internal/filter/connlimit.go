@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"sync"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // maxOpenCounters limits the clients that have something counted at one time.

@@ -6,8 +6,8 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // cors implements the server's side of the Fetch standard's CORS protocol.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 var hashSeed = maphash.MakeSeed()

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"causeway/internal/l4"
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing"
 )
 
 const (

@@ -13,9 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"causeway/internal/routing"
-	"causeway/lb/l7/balance"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing"
 )
 
 func parseAddresses(list string) (all []netip.Addr) {

@@ -10,9 +10,9 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/internal/extauthz"
+	"causeway/lb/routing"
 )
 
 // externalAuth is a prepared [routing.ExternalAuth].

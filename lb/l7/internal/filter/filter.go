@@ -17,11 +17,11 @@ import (
 	"golang.org/x/time/rate"
 
 	"causeway/internal/l4"
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
-	"causeway/lb/l7/balance"
-	"causeway/lb/l7/observe"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/l7/internal/observe"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // Config holds the dependencies of [Filters].

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"strconv"
 
-	"causeway/internal/routing/match"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing/match"
 )
 
 const (

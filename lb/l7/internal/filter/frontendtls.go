@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // session holds the result of a connection's TLS handshake.

@@ -22,8 +22,8 @@ import (
 	"golang.org/x/net/http/httpguts"
 
 	"causeway/internal/dev/testenv/fuzzdoc"
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // FuzzJWT signs its header and claims, to get past the signature check.

@@ -12,10 +12,10 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/credentials"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
+	"causeway/lb/routing/credentials"
 )
 
 const (

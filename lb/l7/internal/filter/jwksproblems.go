@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // keyUse is a policy's reference to a JWKS URL.

@@ -12,9 +12,9 @@ import (
 	"github.com/go-jose/go-jose/v4"
 	"github.com/go-jose/go-jose/v4/jwt"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/credentials"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
+	"causeway/lb/routing/credentials"
 )
 
 const (

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/credentials"
+	"causeway/lb/routing"
+	"causeway/lb/routing/credentials"
 )
 
 const (

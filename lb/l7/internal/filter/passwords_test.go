@@ -6,8 +6,8 @@ import (
 	"testing"
 	"time"
 
-	"causeway/internal/routing"
-	"causeway/testbed/bubble"
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/lb/routing"
 )
 
 // passWord is a hash of "pass word".

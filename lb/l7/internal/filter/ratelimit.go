@@ -9,8 +9,8 @@ import (
 	"sync"
 	"time"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // maxLimited is how many clients a generation of the limiter remembers.

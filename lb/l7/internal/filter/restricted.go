@@ -3,8 +3,8 @@ package filter
 import (
 	"sync"
 
-	"causeway/internal/routing"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing"
 )
 
 // restrictions tracks the Service ports whose rows have an access control.

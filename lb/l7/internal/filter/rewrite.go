@@ -6,8 +6,8 @@ import (
 	"net/http"
 	"strconv"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // setPath makes the backend see path, with the request's query.

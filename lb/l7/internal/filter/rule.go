@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 
 	"causeway/internal/l4"
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/observe"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/l7/internal/observe"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // rule is a compiled routing rule. It is built on first use, so routes without

@@ -4,8 +4,8 @@ import (
 	"bytes"
 	"net/http"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // pipeline runs the filter lists of a request's scopes. Any may be nil.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // applySecrets stores a secret row, or notes which of them a route uses. It

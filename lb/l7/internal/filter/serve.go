@@ -3,12 +3,12 @@ package filter
 import (
 	"net/http"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
-	"causeway/lb/l7/observe"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/l7/internal/observe"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // serve completes the plan according to a rule.

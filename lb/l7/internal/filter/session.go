@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/routing"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing"
 )
 
 // visit is one request of a persistent session.

@@ -6,8 +6,8 @@ import (
 	"encoding/hex"
 	"math/rand/v2"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // settings holds a request's most specific settings.

@@ -12,11 +12,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/internal/routing"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/state"
+	"causeway/lb/routing"
 )
 
 const (

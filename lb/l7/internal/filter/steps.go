@@ -5,9 +5,9 @@ import (
 	"slices"
 	"strings"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/internal/extauthz"
+	"causeway/lb/routing"
 )
 
 // steps is the prepared filter list of one scope: a listener, a Service port, a

@@ -4,11 +4,11 @@ import (
 	"crypto/tls"
 	"sync"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
-	"causeway/lb/l7/observe"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/l7/internal/observe"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // Stream is the destination of a connection to a TCP or TLS listener.

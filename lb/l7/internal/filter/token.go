@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 )
 
 // token is the value of a session's cookie or header: "1.BASE64.SALT". It is not

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"causeway/internal/routing"
+	"causeway/lb/routing"
 )
 
 // trust is a prepared ClientCertificate filter.

@@ -6,9 +6,9 @@ import (
 	"strconv"
 	"strings"
 
-	"causeway/internal/routing"
-	"causeway/internal/routing/match"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
+	"causeway/lb/routing/match"
 )
 
 // expand replaces the [routing.Variables] in text.

@@ -3,8 +3,8 @@ package filter
 import (
 	"strings"
 
-	"causeway/internal/routing"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/routing"
 )
 
 // vouch edits request headers that the backend will trust. Whichever it sets or

@@ -7,8 +7,8 @@ import (
 	"slices"
 
 	"causeway/internal/publicca"
-	"causeway/internal/trust/inspection"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 // Handshake supplies the two TLS configurations of a terminated connection.

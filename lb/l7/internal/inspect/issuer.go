@@ -17,7 +17,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"causeway/internal/trust/inspection"
+	"causeway/policy/inspection"
 )
 
 const (

@@ -12,7 +12,7 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"causeway/internal/trust/inspection"
+	"causeway/policy/inspection"
 )
 
 func testIssuer(t *testing.T, lifetime time.Duration, limit *rate.Limiter) *issuer {

@@ -17,8 +17,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"causeway/internal/trust/inspection"
 	"causeway/policy"
+	"causeway/policy/inspection"
 )
 
 // keyWait is how long traffic waits for a key, which arrives after its rule.

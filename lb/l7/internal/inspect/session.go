@@ -14,9 +14,9 @@ import (
 	"time"
 
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
 	"causeway/lb/l7/gate"
+	"causeway/lb/l7/internal/balance"
 	"causeway/policy"
 )
 

@@ -25,8 +25,8 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
 	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/transport"
 	"causeway/lb/l7/state"
 )

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"causeway/internal/dev/testenv/port"
 	"causeway/lb/l7/exchange"
-	"causeway/testbed/port"
 )
 
 // failing is echo, except that it fails the first n requests for each path. With

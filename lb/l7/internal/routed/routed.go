@@ -9,8 +9,8 @@ import (
 	"context"
 
 	"causeway/lb/l7/exchange"
-	h1 "causeway/lb/l7/http1"
-	h2 "causeway/lb/l7/http2"
+	h1 "causeway/lb/l7/internal/http1"
+	h2 "causeway/lb/l7/internal/http2"
 )
 
 // Serve proxies a client's requests until the connection or ctx ends, and then

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 )
 
 const (

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"causeway/internal/dev/testenv"
 	"causeway/internal/l4"
 	"causeway/lb"
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 	"causeway/lb/l7/internal/blackhole"
 	"causeway/lb/l7/state"
 )

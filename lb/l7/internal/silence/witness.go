@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"causeway/lb/l7/balance"
+	"causeway/lb/l7/internal/balance"
 )
 
 const (

@@ -38,10 +38,10 @@ func InstallFlannel(t testing.TB, b *kubeadm.Bed, clusters ...string) {
 	}
 }
 
-// omittedBackends matches the imports that testbed/flannel does without.
+// omittedBackends matches the imports that testbed/thirdparty/flannel does without.
 var omittedBackends = regexp.MustCompile(`(?m)^.*/pkg/backend/(udp|tencentvpc)"$`)
 
-// buildFlannel compiles Flannel's main.go in place of that in testbed/flannel.
+// buildFlannel compiles Flannel's main.go in place of that in testbed/thirdparty/flannel.
 func buildFlannel(t testing.TB) string {
 	t.Helper()
 	goIn := func(dir string, args ...string) string {
@@ -52,7 +52,7 @@ func buildFlannel(t testing.TB) string {
 		check(t, err)
 		return out
 	}
-	module := filepath.Join(goIn("", "list", "-m", "-f", "{{.Dir}}"), "testbed", "flannel")
+	module := filepath.Join(goIn("", "list", "-m", "-f", "{{.Dir}}"), "testbed", "thirdparty", "flannel")
 	upstream := goIn(module, "list", "-f", "{{.Module.Dir}}", "github.com/flannel-io/flannel/pkg/version")
 
 	dir := t.TempDir()

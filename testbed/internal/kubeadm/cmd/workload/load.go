@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"causeway/testbed/connload"
+	"causeway/testbed/internal/connload"
 )
 
 // load prints a line of JSON for each attempt. It ends with its standard input,

@@ -10,7 +10,7 @@ import (
 	"net/http"
 	"os"
 
-	"causeway/testbed/connload"
+	"causeway/testbed/internal/connload"
 )
 
 func porter() error {

@@ -1,0 +1,272 @@
+package server
+
+import (
+	"context"
+	"iter"
+	"net/http"
+	"time"
+
+	"github.com/cilium/statedb"
+	dto "github.com/prometheus/client_model/go"
+
+	"causeway/agent/internal/peers"
+	"causeway/clustermesh/ca/caholder"
+	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/peering"
+	"causeway/clustermesh/table"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/identity/pki"
+	"causeway/internal/scope"
+	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/observe/flow"
+	"causeway/policy"
+	"causeway/tunnel"
+	"causeway/tunnel/transit"
+)
+
+// Rooms holds the agent components that the local API exposes.
+type Rooms struct {
+	// Device is the VXLAN device's name.
+	Device string
+
+	Node    identity.Node // the local node
+	Version string        // of this binary
+	Config  any           // effective configuration; has key paths but no keys
+	Now     func() time.Time
+
+	Tables   *table.Tables
+	Refusals *table.Refusals
+	Channels *peers.Channels
+	// ProblemsByID yields the ID and message of each problem that no row status
+	// reflects. It may be nil.
+	ProblemsByID iter.Seq2[string, string]
+	// Impairments return the ID and messages of problems that only degrade the node.
+	Impairments []func() (id string, messages []string)
+
+	Datapath   Datapath
+	Encryption Encryption
+	Gossip     Gossip
+	Peers      Peers
+	Certs      Certs
+	Peering    Peering
+	Services   Services
+	L7         L7
+	// Observer reads flow records. It may be nil.
+	Observer flow.Observer
+	// History knows this node's events, and QueryHistory reads those of the mesh. Either may be nil.
+	History interface {
+		Services() []api.Event
+		Failovers() uint64
+		PeerReturned(peer string) time.Time
+	}
+	QueryHistory func(context.Context, api.HistoryQuery) (*api.History, error)
+	// Unresolved describes the Services' names that pods fail to resolve, and
+	// Unexportable is clustermesh.Exporter.Unexportable. Either may be nil.
+	Unresolved   func() []string
+	Unexportable func(statedb.ReadTxn, lb.Name) error
+	// MistakeFinder returns a function that checks a Service's annotations. It may be nil.
+	MistakeFinder func(statedb.ReadTxn) func([]lb.Service) []lb.Mistake
+	// CodedProblems return the problems that have a code.
+	CodedProblems []func() []api.Problem
+	// Limitations returns the api.Limitations that apply, and may be nil. Acknowledged has
+	// the IDs of those that do not degrade the node.
+	Limitations  func() []api.Problem
+	Acknowledged []string
+	// NotForwarded describes the external backends that peers cannot use. It may be nil.
+	NotForwarded func() []string
+	// ImportProblems returns the messages of api.ProblemImport. It may be nil.
+	ImportProblems func() []string
+	// FormerPeers returns api.Status.FormerPeers.
+	FormerPeers func() []string
+	// Pods registers its own handlers for this node's pods.
+	Pods interface{ Handle(*http.ServeMux) }
+	// Handover serves api.PathHandover. It is nil without cluster.standby.
+	Handover interface {
+		http.Handler
+		Stage() string
+	}
+	// ClusterDrain registers the handlers of "clustermesh drain --cluster". It
+	// may be nil.
+	ClusterDrain interface{ Handle(*http.ServeMux) }
+	// Shutdown serves api.PathShutdown. It may be nil.
+	Shutdown http.Handler
+	// Uninstall serves api.PathUninstall. It may be nil.
+	Uninstall http.Handler
+	// NodeRelay serves api.PathAtNode. It may be nil.
+	NodeRelay interface{ Handle(*http.ServeMux) }
+	// HostServices serves "clustermesh service expose". It may be nil.
+	HostServices interface {
+		Handle(*http.ServeMux)
+		Problems() []string
+	}
+	// GlobalDNS returns what "global-dns list" shows. It may be nil.
+	GlobalDNS func() api.GlobalDNS
+	// Gateways register the handlers of "clustermesh gateway".
+	Gateways []interface{ Handle(*http.ServeMux) }
+	// ListGateways returns what "gateway list" shows. It may be nil.
+	ListGateways func(context.Context) api.GatewayList
+	// Workloads registers the handlers of "clustermesh svid", and WorkloadIdentity
+	// returns nil while that feature is disabled. Either may be nil.
+	Workloads        interface{ Handle(*http.ServeMux) }
+	WorkloadIdentity func() *api.WorkloadIdentity
+	// Policies may be nil.
+	Policies interface {
+		Handle(*http.ServeMux)
+		Drops() ([]api.PolicyFlow, error)
+	}
+
+	// PolicyRules lists the node's policies for a bundle. It may be nil.
+	PolicyRules func() []api.PolicyRules
+	// PolicyMode may be nil.
+	PolicyMode func() policy.Mode
+
+	// Drain drains or undrains this node's backends across the mesh and returns
+	// the number of nodes notified.
+	Drain func(on bool) (told int, err error)
+	// Forget removes a decommissioned node of this cluster from the mesh.
+	Forget func(ctx context.Context, node string) error
+	Store  Store
+	// ChangeKeys is peering.GossipKeys.Change. If it is nil, Gossip changes the keys.
+	ChangeKeys func(ctx context.Context, change gossip.KeyChange) error
+	// SetRelay is peering.Service.SetRelay. It may be nil.
+	SetRelay func(ctx context.Context, name string, allow bool) error
+	// SetPath is peering.Service.SetPath. It may be nil.
+	SetPath func(ctx context.Context, name string, o peering.PathOptions, report func(peering.Event)) error
+	// EditScope is peering.Service.EditScope. It and PeerVisible may be nil.
+	EditScope func(ctx context.Context, peer string, edit func(*scope.Scope)) (scope.Scope, error)
+	// Access is peering.Service.Decisions. It may be nil.
+	Access caholder.Access
+	// PeerVisible lists what a peer can read from the local etcd.
+	PeerVisible func(ctx context.Context, peer string) (api.PeerVisible, error)
+	// CAHolder is set if the node has no CA key. It explains where to run the
+	// commands that need the key, and Peering and Store are not used.
+	CAHolder string
+	// Credentials describes this node's etcd client certificate.
+	Credentials func() api.OwnCredentials
+	// MapUsage, if set, returns Status.Maps.
+	MapUsage func() []api.MapUsage
+	// LacksMaglev returns api.Frontend.MaglevFull, and may be nil.
+	LacksMaglev func(lb.PortKey) bool
+	// Resources, if set, returns Status.Resources and their problems.
+	Resources func() ([]api.ResourceUsage, []string)
+	// Companions, if set, returns Status.Companions.
+	Companions func() []api.Companion
+	// RecentLog returns the tail of the agent's log.
+	RecentLog func() []byte
+	// Kubernetes and Exporter return nil if services are declared through the
+	// local API.
+	Kubernetes func() *api.Kubernetes
+	Exporter   func() *api.Exporter
+	// Transit may be nil.
+	Transit func() transit.Status
+	// Unreachable returns Status.Unreachable, given the other nodes' reports. It and
+	// PathCheck may be nil.
+	Unreachable func(map[identity.NodeName][]gossip.UnreachableNodes) []api.Unreachable
+	PathCheck   func() api.PathCheck
+	// DiagnoseTimeout returns why a backend on a node did not respond, as the Code and
+	// Cause of an api.Try. It may be nil.
+	DiagnoseTimeout func(context.Context, identity.NodeName) (code, cause string)
+	// MeasureMTU returns the MTU and PathMTU of an api.Try. It may be nil.
+	MeasureMTU func(context.Context, identity.NodeName) (mtu, path int)
+	// DNSDelegation checks the delegation of the global DNS zones. It is nil
+	// without any.
+	DNSDelegation interface {
+		Check(context.Context) []api.DNSDelegation
+		// AddTo adds the last results, with their problems.
+		AddTo(*api.Status)
+	}
+	// Routing may be nil. Its channel is closed when a node's entry changes.
+	Routing func() (*api.Routing, <-chan struct{})
+	// BigTCP may be nil.
+	BigTCP func() api.BigTCP
+	// EtcdMembers returns the controller's report on the local etcd: problems, and the
+	// members that are pending, moving or joining. It may be nil.
+	EtcdMembers func() (problems, changes []string)
+	// Announcements may be nil.
+	Announcements func() []api.Announcement
+	// Repairs counts objects restored after external removal.
+	Repairs        func() map[string]uint64
+	ConntrackDrops func() (tunnel.ConntrackDrops, error)
+	// Resets counts the connections to dead backends and to standbys that were reset, by path. It
+	// may be nil.
+	Resets func() (dead, failback map[string]uint64)
+	// ConnectMoves counts the SYNs that have moved to another backend. It may be nil.
+	ConnectMoves func() (map[lb.Name]datapath.ConnectMoves, error)
+	// ProxyMetrics returns the L7 proxies' metrics.
+	ProxyMetrics func() []*dto.MetricFamily
+	// FlowMetrics returns the metrics of flow records. It may be nil.
+	FlowMetrics func() []*dto.MetricFamily
+	// ProxyLogs maps names in a bundle to log files, which need not exist.
+	ProxyLogs map[string]string
+	// DescribeNetwork, if set, calls add with each file about the node's network.
+	DescribeNetwork func(ctx context.Context, add func(name string, data []byte, err error))
+}
+
+// Datapath reads datapath state from the kernel.
+type Datapath interface {
+	Attach() string
+	Drops() ([]datapath.Drop, error)
+	Flows() ([]datapath.Flow, error)
+	ListAddresses() ([]datapath.AddressEntry, error)
+	ListFrontends() ([]datapath.FrontendEntry, error)
+}
+
+// Encryption manages node-to-node encryption.
+type Encryption interface {
+	State(txn statedb.ReadTxn) api.Encryption
+	Rotate(ctx context.Context) (key identity.TunnelKey, joined bool, err error)
+}
+
+// Gossip provides liveness information and the mesh's gossip keyring.
+type Gossip interface {
+	Overview() gossip.Overview
+	AddKey(key []byte) error
+	UseKey(fingerprint string) error
+	RemoveKey(fingerprint string) error
+}
+
+// Peers reports on the connections to other clusters.
+type Peers interface {
+	List() []api.Peer
+	Troubleshoot(ctx context.Context, c *peers.Channel, report func(peering.Check)) (verdict string)
+}
+
+// Certs manages the certificates that this node uses.
+type Certs interface {
+	List() []api.Cert
+	Rotate(ctx context.Context, name string) error
+}
+
+// Peering joins and leaves clusters.
+type Peering interface {
+	CreateToken(ctx context.Context, o peering.TokenOptions) (peering.Token, error)
+	Tokens(ctx context.Context) ([]peering.TokenRecord, error)
+	DeleteToken(ctx context.Context, id string) error
+	Connect(ctx context.Context, token string, o peering.ConnectOptions, report func(peering.Event)) error
+	Disconnect(ctx context.Context, name string, force bool) (peering.Disconnected, error)
+	Authority(ctx context.Context) (*pki.Authority, error)
+}
+
+// Store operates on the local cluster's etcd as a whole.
+type Store interface {
+	Backup(ctx context.Context) (api.Backup, error)
+	Restore(ctx context.Context, from api.Backup, overwrite bool) (api.Restored, error)
+}
+
+// Services declares services.
+type Services interface {
+	Apply(ctx context.Context, manifests []byte) ([]api.ServiceResult, error)
+	Delete(ctx context.Context, name lb.Name) error
+}
+
+// L7 reports on L7 load balancing and registers its own handlers.
+type L7 interface {
+	Summary() (api.L7Summary, []string)
+	// Shares reports how the pods' proxy, or the gateway's, divides requests.
+	Shares(gateway bool) map[lb.PortKey]*api.Serving
+	// Failovers describes the Services whose requests a cluster fails.
+	Failovers() []string
+	Handle(mux *http.ServeMux)
+}

@@ -1,0 +1,178 @@
+package server
+
+import (
+	"archive/tar"
+	"compress/gzip"
+	"context"
+	"encoding/json"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"net/netip"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/cilium/statedb"
+	dto "github.com/prometheus/client_model/go"
+
+	"causeway/agent/internal/peers"
+	"causeway/clustermesh"
+	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/table"
+	"causeway/clustermesh/table/tabletest"
+	"causeway/datapath"
+	"causeway/identity"
+	"causeway/kvstore/etcd"
+	"causeway/lb"
+	"causeway/observe/api"
+	"causeway/tunnel"
+)
+
+// fakeComponents implements the server's dependencies for an idle node.
+type fakeComponents struct{ Gossip }
+
+func (fakeComponents) Attach() string                                   { return "tcx" }
+func (fakeComponents) Drops() ([]datapath.Drop, error)                  { return nil, nil }
+func (fakeComponents) Flows() ([]datapath.Flow, error)                  { return nil, nil }
+func (fakeComponents) ListAddresses() ([]datapath.AddressEntry, error)  { return nil, nil }
+func (fakeComponents) ListFrontends() ([]datapath.FrontendEntry, error) { return nil, nil }
+func (fakeComponents) State(statedb.ReadTxn) api.Encryption             { return api.Encryption{} }
+func (fakeComponents) Overview() gossip.Overview                        { return gossip.Overview{} }
+func (fakeComponents) Shares(bool) map[lb.PortKey]*api.Serving          { return nil }
+func (fakeComponents) Summary() (api.L7Summary, []string)               { return api.L7Summary{}, nil }
+func (fakeComponents) Failovers() []string                              { return nil }
+func (fakeComponents) Handle(*http.ServeMux)                            {}
+func (fakeComponents) Delete(context.Context, lb.Name) error {
+	return api.Missing("there is no such service")
+}
+func (fakeComponents) Apply(context.Context, []byte) ([]api.ServiceResult, error) { return nil, nil }
+func (fakeComponents) Rotate(context.Context) (identity.TunnelKey, bool, error) {
+	return identity.TunnelKey{}, false, nil
+}
+
+// noPeers and noCerts return empty lists.
+type noPeers struct{ Peers }
+
+func (noPeers) List() []api.Peer { return []api.Peer{} }
+
+type noCerts struct{ Certs }
+
+func (noCerts) List() []api.Cert { return []api.Cert{} }
+
+// newIdleServer returns the server of a node that has just started.
+func newIdleServer(t *testing.T) *Server {
+	tables, refusals, store := tabletest.New(t), table.NewRefusals(), etcd.NewMemory()
+	node := identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
+	own := &peers.Channel{Cluster: "east", ID: 1, Local: true, Store: store,
+		Follower: clustermesh.NewFollower(clustermesh.FollowerConfig{
+			Cluster: "east", ID: 1, Self: node.NodeName(), Store: store, Tables: tables, Refusals: refusals,
+			Log: slog.New(slog.DiscardHandler),
+		})}
+	return New(Rooms{
+		Node: node, Version: "1", Config: map[string]string{"socket": "here"}, Now: time.Now,
+		Tables: tables, Refusals: refusals, Channels: peers.NewChannels(own),
+		ProblemsByID: maps.All(map[string]string{api.ProblemListen: "the port is taken", "": "the roof leaks"}),
+		Datapath:     fakeComponents{}, Encryption: fakeComponents{}, Gossip: fakeComponents{}, Peers: noPeers{},
+		Certs: noCerts{}, Pods: fakeComponents{}, Services: fakeComponents{}, L7: fakeComponents{},
+		Kubernetes: func() *api.Kubernetes { return nil }, Exporter: func() *api.Exporter { return nil },
+		Repairs:        func() map[string]uint64 { return nil },
+		ConntrackDrops: func() (tunnel.ConntrackDrops, error) { return tunnel.ConntrackDrops{Full: 3}, nil },
+		ProxyMetrics:   func() []*dto.MetricFamily { return nil },
+		RecentLog:      func() []byte { return []byte("a line\n") },
+	})
+}
+
+func get(t *testing.T, h http.Handler, method, path string) (int, []byte) {
+	t.Helper()
+	w := httptest.NewRecorder()
+	h.ServeHTTP(w, httptest.NewRequest(method, path, nil))
+	return w.Code, w.Body.Bytes()
+}
+
+func TestStatusSaysWhatEachRoomSays(t *testing.T) {
+	h := newHandler(newIdleServer(t))
+	_, body := get(t, h, "GET", api.PathStatus)
+	var status api.Status
+	if err := json.Unmarshal(body, &status); err != nil {
+		t.Fatalf("%v: %s", err, body)
+	}
+	if status.OK || status.Cluster != "east" || status.Datapath.Attach != "tcx" ||
+		!slices.Contains(status.Problems, "the roof leaks") ||
+		!strings.Contains(strings.Join(status.Problems, "\n"), "etcd of cluster east: connected, but not synced yet") {
+		t.Errorf("the status is %s", body)
+	}
+	ids := map[string]string{}
+	for i, p := range status.ProblemDetails {
+		ids[p.Message] = p.ID
+		if p.Message != status.Problems[i] {
+			t.Errorf("problem %d is %q, but its details are %+v", i, status.Problems[i], p)
+		}
+	}
+	if len(ids) != len(status.Problems) || ids[status.Problems[0]] != api.ProblemEtcd ||
+		ids["the port is taken"] != api.ProblemListen ||
+		ids["the roof leaks"] != api.ProblemOther {
+		t.Errorf("the IDs are %q", ids)
+	}
+	// Empty lists are encoded as [], not null, so that clients can iterate over
+	// them.
+	for _, path := range []string{
+		api.PathNodes, api.PathEndpoints, api.PathIdentities, api.PathAddresses, api.PathServices, api.PathBPFLB,
+		api.PathBPFAddr, api.PathPeers, api.PathCerts,
+	} {
+		if code, body := get(t, h, "GET", path); code != http.StatusOK || strings.TrimSpace(string(body)) != "[]" {
+			t.Errorf("%s: %d %s", path, code, body)
+		}
+	}
+	if _, body := get(t, h, "GET", api.PathBPFDrops); !strings.Contains(string(body), "conntrack is full") {
+		t.Errorf("drops are %s", body)
+	}
+	if code, body := get(t, h, "DELETE", api.PathServices+"/default/shop"); code != http.StatusNotFound ||
+		!strings.Contains(string(body), "no such service") {
+		t.Errorf("a service that is not there: %d %s", code, body)
+	}
+	if code, body := get(t, h, "GET", "/v9/moon"); code != http.StatusNotFound ||
+		!strings.Contains(string(body), "check that the CLI and agent versions match") {
+		t.Errorf("a call that does not exist: %d %s", code, body)
+	}
+}
+
+func TestABundleHasItAll(t *testing.T) {
+	w := httptest.NewRecorder()
+	newHandler(newIdleServer(t)).ServeHTTP(w, httptest.NewRequest("GET", api.PathBundle+"?cpuProfile=10ms", nil))
+	packed, err := gzip.NewReader(w.Body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	files := map[string]string{}
+	for r := tar.NewReader(packed); ; {
+		header, err := r.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		text, err := io.ReadAll(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		_, name, _ := strings.Cut(header.Name, "/")
+		files[name] = string(text)
+	}
+	for name, want := range map[string]string{
+		"README": "no private keys", "config.json": `"socket": "here"`, "status.json": "the roof leaks",
+		"peers.json": "[]", "certs.json": "[]", "members.json": "{",
+		"encryption.json": "{", "tables/services.json": "[]", "tables/publications.json": "{}", "maps/lb.json": "[]",
+		"maps/drops.json":   "conntrack",
+		"maps/summary.json": "tcx", "metrics.json": "goroutines", "goroutines.txt": "goroutine profile", "log.txt": "",
+		"heap.pprof": "\x1f\x8b", "cpu.pprof": "\x1f\x8b", // gzip
+	} {
+		if text, ok := files[name]; !ok || !strings.Contains(text, want) {
+			t.Errorf("%s: %q, want %q", name, text, want)
+		}
+	}
+}

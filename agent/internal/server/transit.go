@@ -1,0 +1,159 @@
+package server
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+
+	"causeway/clustermesh/peering"
+	"causeway/identity"
+	"causeway/observe/api"
+	"causeway/tunnel/transit"
+)
+
+var (
+	metricPath = describe("peer_path", "1 for the path to a peer: direct, public or transit.",
+		"cluster", "path")
+	metricTransitUp = describe("transit_up",
+		"1 if pod traffic to a transit peer uses this transport. Both are 0 while no link works.",
+		"cluster", "transport")
+	metricTransitReason = describe("transit_transport_reason",
+		"1 for why a peer has its transport: preferred, forced, udp-down, udp-loss, udp-policed, tcp-down or hub.",
+		"cluster", "reason")
+	metricTransitLoss = describe("transit_udp_loss_ratio",
+		"Fraction of packets lost over UDP to or from a transit peer. While UDP is avoided, that of its last test.",
+		"cluster")
+	metricTransitNodes = describe("transit_nodes", "The cluster's transit nodes, by whether this node reaches them.",
+		"state")
+	metricTransitLinks = describe("transit_links",
+		"Working links for pod traffic between this transit node and a peer.", "cluster", "transport")
+	metricTransitBytes = describe("transit_bytes_total", "Bytes of pod traffic that this transit node relayed.",
+		"cluster", "direction")
+	metricTransitDenied = describe("transit_dropped_total",
+		"Datagrams dropped and connections rejected by the transit process.", "reason")
+)
+
+// transit returns nil if the node does not use transit.
+func (s *Server) transit() *transit.Status {
+	if s.Transit == nil {
+		return nil
+	}
+	if status := s.Transit(); status.Running || status.Error != "" {
+		return &status
+	}
+	return nil
+}
+
+func (s *Server) peers() []api.Peer { return s.withStateAges(withTransit(s.Peers.List(), s.transit())) }
+
+// withTransit adds the state of their links to the transit peers.
+func withTransit(peers []api.Peer, status *transit.Status) []api.Peer {
+	for i := range peers {
+		p := &peers[i]
+		if p.Path != identity.PathTransit || p.State == string(peering.Left) {
+			continue
+		}
+		p.Transit = new(cmp.Or(status, &transit.Status{}).Peer(p.Name))
+		if p.Transit.Up {
+			continue
+		}
+		// Everything else that fails is a consequence.
+		p.Why = []string{fmt.Sprintf("the transit link is down, so the state of its nodes is unknown: %s",
+			cmp.Or(p.Transit.Error, "no link responds"))}
+		if p.State == string(peering.Connected) {
+			p.State = "not connected"
+		}
+	}
+	return peers
+}
+
+// addTransitProblems reports transit problems other than lost links, which are
+// reported for their peers.
+func addTransitProblems(s *api.Status) {
+	if s.Transit == nil {
+		return
+	}
+	if s.Transit.Error != "" {
+		s.AddProblems(api.ProblemTransit, "transit: "+s.Transit.Error)
+		return
+	}
+	var silent []string
+	for _, r := range s.Transit.Relays {
+		if !r.Up {
+			silent = append(silent, fmt.Sprintf("%s (%s)", r.Name, r.Address))
+		}
+	}
+	if len(silent) > 0 && len(s.Transit.Peers) > 0 {
+		s.AddDegraded(api.ProblemTransitDegraded, fmt.Sprintf("%d of %d transit nodes do not respond: %s",
+			len(silent), len(s.Transit.Relays), strings.Join(silent, ", ")))
+	}
+	for _, p := range s.Transit.Peers {
+		switch {
+		case p.AvoidsUDP():
+			s.AddDegraded(api.ProblemTransitDegraded,
+				fmt.Sprintf("traffic to cluster %s uses TCP: %s", p.Cluster, p.Error))
+		case p.Reason == transit.ReasonTCPDown:
+			s.AddDegraded(api.ProblemTransitDegraded, fmt.Sprintf(
+				"traffic to cluster %s uses UDP, which lost %.0f%% of packets, because no TCP link works",
+				p.Cluster, 100*p.UDPLoss))
+		case p.Up && p.Transport == transit.TCP && p.Error != "":
+			s.AddDegraded(api.ProblemTransitDegraded,
+				fmt.Sprintf("traffic to cluster %s uses TCP, which is slower than UDP: %s", p.Cluster, p.Error))
+		}
+	}
+}
+
+func (e emitter) transit(s *api.Status) {
+	transports := []string{transit.UDP, transit.TCP}
+	for _, p := range s.Peers {
+		if p.Path != "" {
+			e.gauge(metricPath, 1, p.Name, string(p.Path))
+		}
+		if p.Transit == nil {
+			continue
+		}
+		for _, transport := range transports {
+			e.flag(metricTransitUp, p.Transit.Up && p.Transit.Transport == transport, p.Name, transport)
+		}
+		if p.Transit.Reason != "" {
+			e.gauge(metricTransitReason, 1, p.Name, p.Transit.Reason)
+		}
+		if p.Transit.Reason != "" && p.Transit.Hub == "" {
+			e.gauge(metricTransitLoss, p.Transit.UDPLoss, p.Name)
+		}
+	}
+	if s.Transit == nil {
+		return
+	}
+	e.hubs(s.Transit)
+	up := 0
+	for _, r := range s.Transit.Relays {
+		if r.Up {
+			up++
+		}
+	}
+	e.gauge(metricTransitNodes, float64(up), "up")
+	e.gauge(metricTransitNodes, float64(len(s.Transit.Relays)-up), "down")
+	for reason, n := range s.Transit.Drops {
+		e.counter(metricTransitDenied, n, reason)
+	}
+	if !s.Transit.Relay {
+		return
+	}
+	for _, p := range s.Transit.Peers {
+		e.counter(metricTransitBytes, p.SentBytes, p.Cluster, "out")
+		e.counter(metricTransitBytes, p.ReceivedBytes, p.Cluster, "in")
+		if p.Hub != "" {
+			continue // The links are the hub's.
+		}
+		links := map[string]int{}
+		for _, l := range p.Links {
+			if l.Up && !l.Control {
+				links[l.Transport]++
+			}
+		}
+		for _, transport := range transports {
+			e.gauge(metricTransitLinks, float64(links[transport]), p.Cluster, transport)
+		}
+	}
+}

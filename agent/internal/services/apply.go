@@ -1,0 +1,226 @@
+package services
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"causeway/clustermesh/table"
+	"causeway/k8s"
+	"causeway/kvstore"
+	"causeway/lb"
+	"causeway/observe/api"
+)
+
+// plan is the transaction for an apply: the services, their address
+// reservations, and the conditions.
+type plan struct {
+	*Declarer
+	conds   []kvstore.Condition
+	ops     []kvstore.Op
+	results []api.ServiceResult
+	// unchanged holds the conditions on services that need no write.
+	unchanged []kvstore.Condition
+	// used holds the addresses in use. It is nil until an address is needed.
+	used map[netip.Addr]reservation
+}
+
+// reservation records which service has an address.
+type reservation struct {
+	owner string // "namespace/name"
+	// revision is that of the reservation's key, or 0 if etcd has none.
+	revision int64
+	// tablesOnly is true if only the tables show a service with the address. Either
+	// etcd lost the reservation or the service was just deleted, so the address
+	// is given out only on explicit request.
+	tablesOnly bool
+}
+
+// add adds one service to the plan.
+func (p *plan) add(ctx context.Context, wanted k8s.Declaration) error {
+	service := wanted.Service
+	key := lb.ServiceKey(service.Cluster, service.Name)
+	entry, err := p.Store.Get(ctx, key)
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+		return err
+	}
+	old, oldErr := lb.DecodeService(key, entry.Value)
+	exists := err == nil && oldErr == nil // an unreadable entry is overwritten
+	if service.ClusterIPs, err = p.addresses(ctx, wanted, old.ClusterIPs); err != nil {
+		return err
+	}
+
+	result := api.ServiceResult{Service: service.Name, Action: "created"}
+	for _, ip := range service.ClusterIPs {
+		result.ClusterIPs = append(result.ClusterIPs, ip.String())
+	}
+	value := lb.EncodeService(p.withControls(service, old))
+	switch {
+	case exists && string(value) == string(entry.Value):
+		result.Action = "unchanged"
+	case exists:
+		result.Action = "configured"
+	}
+	p.results = append(p.results, result)
+	if cond := (kvstore.Condition{Key: key, Revision: entry.Revision}); result.Action == "unchanged" {
+		p.unchanged = append(p.unchanged, cond)
+	} else {
+		p.conds = append(p.conds, cond)
+		p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+	}
+	return nil
+}
+
+// withControls adds the access controls that peers must have. This node's rows may
+// be behind, so only the agent that writes the rows removes or changes any.
+func (p *plan) withControls(service, old lb.Service) lb.Service {
+	service = service.WithControls(func(name lb.Name) lb.Access {
+		return table.AccessOf(p.Tables, p.Tables.DB.ReadTxn(), name)
+	})
+	for i := range service.Ports {
+		for _, was := range old.Ports {
+			if port := &service.Ports[i]; port.Name == was.Name {
+				port.Controls = port.Controls.With(was.Controls)
+				port.ControlSettings = cmp.Or(was.ControlSettings, port.ControlSettings)
+			}
+		}
+	}
+	return service
+}
+
+// addresses returns the service's cluster IPs, one for each requested family:
+// the requested address, else its previous one, else a free one from the
+// cluster's CIDR. It plans their reservations, and the release of the service's
+// other addresses.
+func (p *plan) addresses(ctx context.Context, wanted k8s.Declaration, previous []netip.Addr) ([]netip.Addr, error) {
+	if wanted.Headless { // Only the derived Service of a host's export is.
+		err := p.loadReservations(ctx)
+		p.release(wanted.Name, nil)
+		return nil, err
+	}
+
+	request := wanted.Families
+	if len(request.Families) == 0 && len(previous) > 0 {
+		// Keep the primary family even if the cluster's CIDRs change.
+		request.Families = []lb.Family{lb.FamilyOf(previous[0])}
+		if _, err := request.Resolve(p.Cluster.ServiceCIDRs); err != nil {
+			request.Families = nil
+		}
+	}
+	families, err := request.Resolve(p.Cluster.ServiceCIDRs)
+	if err != nil {
+		return nil, api.Invalid("service %s: %w", wanted.Name, err)
+	}
+	ips := make([]netip.Addr, len(families))
+	for i, family := range families {
+		of := func(ip netip.Addr) bool { return lb.FamilyOf(ip) == family }
+		if j := slices.IndexFunc(wanted.ClusterIPs, of); j >= 0 {
+			ips[i] = wanted.ClusterIPs[j]
+		} else if j := slices.IndexFunc(previous, of); j >= 0 {
+			ips[i] = previous[j]
+		}
+	}
+	if slices.Equal(ips, previous) {
+		return ips, nil
+	}
+	if err := p.loadReservations(ctx); err != nil {
+		return nil, err
+	}
+	for i, ip := range ips {
+		if ip.IsValid() && slices.Contains(previous, ip) {
+			continue
+		}
+		if ips[i], err = p.reserve(wanted.Service, families[i], ip); err != nil {
+			return nil, err
+		}
+	}
+	p.release(wanted.Name, ips)
+	return ips, nil
+}
+
+// reserve plans the reservation of ip or, if ip is invalid, of a free address
+// in the cluster's CIDR for the family.
+func (p *plan) reserve(service lb.Service, family lb.Family, ip netip.Addr) (netip.Addr, error) {
+	var err error
+	if ip.IsValid() {
+		err = p.checkIP(service, ip)
+	} else {
+		ip, err = p.allocate(service, family)
+	}
+	if err != nil {
+		return ip, err
+	}
+	key := reservationKey(service.Cluster, ip)
+	p.conds = append(p.conds, kvstore.Condition{Key: key, Revision: p.used[ip].revision})
+	p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: []byte(service.Name.String())})
+	p.used[ip] = reservation{owner: service.Name.String()}
+	return ip, nil
+}
+
+// allocate returns a free address from the cluster's CIDR for a family, which
+// must exist.
+func (p *plan) allocate(service lb.Service, family lb.Family) (netip.Addr, error) {
+	i := slices.IndexFunc(p.Cluster.ServiceCIDRs, func(r netip.Prefix) bool { return lb.FamilyOf(r.Addr()) == family })
+	ip, err := lb.AllocateClusterIP(p.Cluster.ServiceCIDRs[i], service.Name, func(ip netip.Addr) bool {
+		_, taken := p.used[ip]
+		return taken || p.Guard(p.Cluster.Name, ip) != ""
+	})
+	if err != nil {
+		return ip, api.Conflict("service %s: %w; delete services, or set a larger CIDR in cluster.serviceCIDRs",
+			service.Name, err)
+	}
+	return ip, nil
+}
+
+// checkIP returns an error if a service cannot have the address that it
+// requests.
+func (p *plan) checkIP(service lb.Service, ip netip.Addr) error {
+	if reason := p.Guard(service.Cluster, ip); reason != "" {
+		return api.Conflict("service %s: clusterIP %s: %s; choose another, or omit it to get a free one",
+			service.Name, ip, reason)
+	}
+	if r, taken := p.used[ip]; taken && !r.tablesOnly && r.owner != service.Name.String() {
+		return api.Conflict(
+			"service %s: clusterIP %s is used by service %s; choose another, or omit it to get a free one",
+			service.Name, ip, r.owner)
+	}
+	return nil
+}
+
+// release plans the release of a service's reserved addresses, except those in
+// keep. They are not reused within the same plan.
+func (p *plan) release(name lb.Name, keep []netip.Addr) {
+	for ip, r := range p.used {
+		if r.owner == name.String() && r.revision != 0 && !slices.Contains(keep, ip) {
+			p.ops = append(p.ops, kvstore.Op{Kind: kvstore.OpDelete, Key: reservationKey(p.Cluster.Name, ip)})
+		}
+	}
+}
+
+// loadReservations loads the addresses in use: those reserved in etcd, and those of the
+// services in the tables.
+func (p *plan) loadReservations(ctx context.Context) error {
+	if p.used != nil {
+		return nil
+	}
+	prefix := reservationPrefix(p.Cluster.Name)
+	entries, err := p.Store.List(ctx, prefix)
+	if err != nil {
+		return err
+	}
+	p.used = map[netip.Addr]reservation{}
+	for row := range p.Tables.Services.Prefix(p.Tables.DB.ReadTxn(), p.Tables.Services.ByKey(p.Cluster.Name+"/")) {
+		for _, ip := range row.Object.ClusterIPs {
+			p.used[ip] = reservation{owner: row.Object.Name.String(), tablesOnly: true}
+		}
+	}
+	for _, entry := range entries {
+		if ip, err := netip.ParseAddr(strings.TrimPrefix(entry.Key, prefix)); err == nil {
+			p.used[ip] = reservation{owner: string(entry.Value), revision: entry.Revision}
+		}
+	}
+	return nil
+}

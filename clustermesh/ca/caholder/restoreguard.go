@@ -1,0 +1,82 @@
+package caholder
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"causeway/internal/scope"
+	"causeway/kvstore"
+	"causeway/observe/api"
+	"causeway/policy"
+)
+
+// restoreGuard keeps a backup's entries from giving access that was withdrawn after the backup.
+type restoreGuard struct {
+	Backups
+	overwrite, widen bool
+	ids              clusterIDs
+	// declared has the paths of the backup's policy documents.
+	declared map[string]bool
+	// global has the namespaces that are not hidden from all peers.
+	global scope.Namespaces
+}
+
+func (b Backups) newRestoreGuard(ctx context.Context, from api.Backup, overwrite bool) (*restoreGuard, error) {
+	hidden, err := b.Store.Get(ctx, policy.LocalNamespacesKey(b.Cluster))
+	if err != nil && !errors.Is(err, kvstore.ErrNotFound) {
+		return nil, err
+	}
+
+	g := &restoreGuard{
+		Backups: b, overwrite: overwrite, widen: from.Options.Widen, declared: map[string]bool{},
+		global: policy.GlobalNamespaces(hidden.Value),
+	}
+	for _, e := range from.Entries {
+		if path, ok := strings.CutPrefix(e.Key, policiesPrefix); ok {
+			g.declared[path] = true
+		}
+	}
+	return g, nil
+}
+
+// restore restores one entry, or says in done why not. It leaves those of the durable sets
+// to restoreSets.
+func (g *restoreGuard) restore(ctx context.Context, e api.BackupEntry, done *api.Restored) error {
+	if name := g.revealedBy(e); name != "" {
+		note := fmt.Sprintf("namespace %s stays hidden from peers: to undo that, remove its annotation %s",
+			name, policy.GlobalNamespaceAnnotation)
+		if !slices.Contains(done.Notes, note) {
+			done.Notes = append(done.Notes, note)
+		}
+		return nil
+	}
+	if g.inSet(e.Key) {
+		return nil
+	}
+
+	if e.Key == policy.LocalNamespacesKey(g.Cluster) {
+		hidden, _ := g.global.Intersect(policy.GlobalNamespaces(e.Value)).Names()
+		e.Value = policy.LocalNamespaces(g.Cluster, hidden).Encode()
+	}
+	return g.restoreWithID(ctx, e, g.ids, g.overwrite, done)
+}
+
+// inSet reports whether a key is in a durable set, or is the peers' copy of one that is.
+func (g *restoreGuard) inSet(key string) bool {
+	path, exported := strings.CutPrefix(key, policy.ExportPrefix(g.Cluster))
+	return (exported && g.declared[path]) || strings.HasPrefix(key, policiesPrefix) || strings.HasPrefix(key, gatewaysPrefix)
+}
+
+// revealedBy returns the hidden namespace that an entry declares global, or "".
+func (g *restoreGuard) revealedBy(e api.BackupEntry) string {
+	path := strings.TrimPrefix(strings.TrimPrefix(e.Key, policiesPrefix), policy.ExportPrefix(g.Cluster))
+	if name, ok := strings.CutPrefix(path, policy.KindNamespace+"//"); ok && !g.global.Has(name) {
+		if d, err := policy.DecodeDocument(g.Cluster, path, e.Value); err != nil || !d.Local {
+			return name
+		}
+	}
+	return ""
+}

@@ -1,0 +1,121 @@
+package nodecreds
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/wrapperspb"
+
+	"causeway/identity/nodeapi"
+	"causeway/internal/validate"
+)
+
+// The service on the node API. Its messages are JSON in a BytesValue.
+const (
+	serviceName = "causeway.credentials.v1.Nodes"
+	issuePath   = "/" + serviceName + "/Issue"
+	forgetPath  = "/" + serviceName + "/Forget"
+	abandonPath = "/" + serviceName + "/Abandon"
+)
+
+// Register adds the service to a nodeapi.Server.
+func (s *Service) Register(server grpc.ServiceRegistrar) {
+	server.RegisterService(&grpc.ServiceDesc{ServiceName: serviceName, HandlerType: (*any)(nil), Methods: []grpc.MethodDesc{
+		method(issuePath, func(ctx context.Context, r Request) (any, error) {
+			response, err := s.issue(ctx, nodeapi.Node(ctx), nodeapi.Presented(ctx), r)
+			if errors.Is(err, nodeapi.ErrDenied) {
+				s.Log.Warn("denied a node's certificate", "node", nodeapi.Node(ctx), "reason", err)
+			}
+			return response, err
+		}),
+		method(forgetPath, func(ctx context.Context, node string) (any, error) {
+			if err := validate.Name("node", node); err != nil {
+				return nil, denied("%v", err)
+			}
+			if s.Nodes == nil && node == nodeapi.Node(ctx) {
+				return nil, s.removeCaller(ctx, node)
+			}
+			return nil, s.forgetDeleted(ctx, node)
+		}),
+		method(abandonPath, func(ctx context.Context, _ any) (any, error) {
+			if s.Nodes != nil {
+				return nil, denied("a Kubernetes node has no join token")
+			}
+			return nil, s.abandon(ctx, nodeapi.Node(ctx))
+		}),
+	}}, s)
+}
+
+func method[T any](path string, handle func(context.Context, T) (any, error)) grpc.MethodDesc {
+	call := func(ctx context.Context, message any) (any, error) {
+		var request T
+		if json.Unmarshal(message.(*wrapperspb.BytesValue).GetValue(), &request) != nil {
+			return nil, status.Error(codes.InvalidArgument, "the request is not valid JSON")
+		}
+		switch response, err := handle(ctx, request); {
+		case errors.Is(err, ErrRemoved):
+			return nil, status.Error(codes.NotFound, strings.TrimPrefix(err.Error(), ErrRemoved.Error()))
+		case errors.Is(err, ErrReplaced):
+			return nil, status.Error(codes.AlreadyExists, strings.TrimPrefix(err.Error(), ErrReplaced.Error()))
+		case errors.Is(err, nodeapi.ErrDenied):
+			return nil, status.Error(codes.PermissionDenied, err.Error())
+		case err != nil:
+			return nil, status.Error(codes.Unavailable, err.Error())
+		default:
+			return wrapperspb.Bytes(encode(response)), nil
+		}
+	}
+	return grpc.MethodDesc{
+		MethodName: path[strings.LastIndexByte(path, '/')+1:],
+		Handler: func(server any, ctx context.Context, decode func(any) error, intercept grpc.UnaryServerInterceptor) (any, error) {
+			in := new(wrapperspb.BytesValue)
+			if err := decode(in); err != nil {
+				return nil, err
+			}
+			return intercept(ctx, in, &grpc.UnaryServerInfo{Server: server, FullMethod: path}, call)
+		},
+	}
+}
+
+// Client calls the service.
+type Client struct{ API *nodeapi.Client }
+
+// Issue requests a certificate. A rejection wraps [nodeapi.ErrDenied].
+func (c Client) Issue(ctx context.Context, r Request) (response Response, err error) {
+	err = c.call(ctx, issuePath, r, &response)
+	return response, err
+}
+
+// Forget asks for the removal of a node whose Node object was deleted or, without
+// Kubernetes, of the caller.
+func (c Client) Forget(ctx context.Context, node string) error {
+	return c.call(ctx, forgetPath, node, new(any))
+}
+
+// Abandon is Forget for a caller whose join has failed. Its token becomes valid again.
+func (c Client) Abandon(ctx context.Context) error { return c.call(ctx, abandonPath, nil, new(any)) }
+
+func (c Client) call(ctx context.Context, path string, request, response any) error {
+	out := new(wrapperspb.BytesValue)
+	err := c.API.Invoke(ctx, path, wrapperspb.Bytes(encode(request)), out)
+	switch s := status.Convert(err); s.Code() {
+	case codes.OK:
+		return json.Unmarshal(out.GetValue(), response)
+	case codes.PermissionDenied, codes.Unauthenticated:
+		return fmt.Errorf("%w: %s", nodeapi.ErrDenied, strings.TrimPrefix(s.Message(), "denied: "))
+	case codes.NotFound:
+		return fmt.Errorf("%w%s", ErrRemoved, s.Message())
+	case codes.AlreadyExists:
+		return fmt.Errorf("%w%s", ErrReplaced, s.Message())
+	case codes.Unimplemented:
+		return errors.New("the controller does not run with --node-credentials")
+	default:
+		return errors.New(s.Message())
+	}
+}

@@ -1,0 +1,37 @@
+package rules_test
+
+import (
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestExamplesAreTestedAndDocumented(t *testing.T) {
+	users := map[string][]string{"page": slices.Collect(maps.Values(pages(t))), "test in testbed/e2e": nil}
+	tests, _ := filepath.Glob("testbed/e2e/*_test.go") // The pattern is valid.
+	for _, file := range tests {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		users["test in testbed/e2e"] = append(users["test in testbed/e2e"], string(source))
+	}
+	err := filepath.WalkDir("examples", func(file string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		for kind, texts := range users {
+			if !slices.ContainsFunc(texts, func(text string) bool { return strings.Contains(text, filepath.ToSlash(file)) }) {
+				t.Errorf("no %s uses %s", kind, file)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+}

@@ -1,7 +1,0 @@
-package kvstore
-
-import "golang.org/x/sys/unix"
-
-func clampSegments(fd uintptr) {
-	_ = unix.SetsockoptInt(int(fd), unix.IPPROTO_TCP, unix.TCP_MAXSEG, segmentSize)
-}

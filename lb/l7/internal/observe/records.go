@@ -1,0 +1,98 @@
+package observe
+
+import (
+	"crypto/tls"
+	"net/netip"
+
+	"causeway/lb"
+	"causeway/lb/l7/exchange"
+	"causeway/lb/l7/internal/balance"
+	"causeway/lb/routing/proxyrecord"
+	"causeway/policy"
+)
+
+// deniedByPolicy is the reason with which every engine rejects a denied request.
+var deniedByPolicy = balance.ErrForbidden.Error()
+
+var handshakeFailed = exchange.ErrHandshake.Error()
+
+// outcomes is a guard that remembers its decisions, as gate.Pass does.
+type outcomes interface {
+	Outcome(method, path []byte) (denied netip.AddrPort, audited bool)
+}
+
+// addRecord buffers a request for the agent's flow records. Forwarded TCP
+// connections are left to the datapath, which sees both of their legs.
+func (o *Observer) addRecord(r *exchange.Record) {
+	c := r.Client
+	var denied netip.AddrPort
+	var audited bool
+	if pass, ok := c.Guard.(outcomes); ok {
+		denied, audited = pass.Outcome(r.Method, r.Path)
+	}
+	if (r.Protocol == exchange.TCP && r.Local == "" && !audited) || !o.cfg.Records.Admit() {
+		return
+	}
+	out := proxyrecord.Record{
+		Protocol: proxyrecord.Protocol(r.Protocol), Denied: r.Local == deniedByPolicy, Audited: audited,
+		End: r.Began.Add(r.Took), Took: r.Took, Client: c.Address, Frontend: c.Frontend, Service: o.serviceOf(r),
+		Method: r.Method, Host: proxyrecord.CleanHost(r.Host), Path: proxyrecord.CleanPath(r.Path),
+		Status: r.Status, GRPC: r.GRPC, Retries: r.Retries, In: r.In, Out: r.Out, Local: r.Local,
+	}
+	out.TLS = terminatesTLS(c)
+	out.TraceID, out.Sampled = traceID(r.TraceParent)
+	if out.Denied {
+		out.Backend = denied
+	} else if r.Endpoint != nil {
+		out.Backend = r.Endpoint.Address()
+	}
+	if route, client := routeOf(r); route != nil {
+		out.Parent, out.Route = route.parent, route.route
+		if client.IsValid() {
+			out.Client = netip.AddrPortFrom(client, 0)
+		}
+	}
+	out.Detail = detailOf(r)
+	if c.Original != nil {
+		setOriginal(&out, c.Original)
+	}
+	o.cfg.Records.Add(&out)
+}
+
+// detailOf returns the error behind a record's constant reason, if it is known.
+func detailOf(r *exchange.Record) string {
+	if (r.Local == handshakeFailed || r.Local == exchange.RenegotiationFailed) && r.Endpoint != nil {
+		return r.Endpoint.TLSError(r.Began)
+	}
+	detail, _ := r.Route.(exchange.Detail)
+	return string(detail)
+}
+
+func terminatesTLS(c *exchange.Client) bool {
+	_, ok := c.Conn.(interface{ ConnectionState() tls.ConnectionState })
+	return ok
+}
+
+// serviceOf returns the Service that the client dialed or, for a gateway, the
+// one that the route selected.
+func (o *Observer) serviceOf(r *exchange.Record) lb.Name {
+	switch c := r.Client; {
+	case !o.cfg.Gateway && c.Port != nil:
+		return c.Port.Key().Service
+	case r.Port != nil && r.Port != c.Port, r.Port != nil && r.Endpoint != nil:
+		return r.Port.Key().Service
+	}
+	return lb.Name{}
+}
+
+// setOriginal replaces the addresses of a policy's redirect with the real ones.
+func setOriginal(out *proxyrecord.Record, s *policy.Sighting) {
+	out.Redirected, out.Ingress = true, s.Direction == policy.Ingress
+	out.Service, out.Frontend = lb.Name{}, netip.AddrPort{}
+	client, server, identity := s.Pod, s.Peer, s.PodIdentity
+	if out.Ingress {
+		client, server, identity = s.Peer, s.Pod, s.PeerIdentity
+	}
+	out.Client, out.Backend, out.ClientIdentity = netip.AddrPortFrom(client, 0), netip.AddrPortFrom(server,
+		s.Port), uint32(identity)
+}

@@ -1,0 +1,38 @@
+package notices
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"causeway/internal/dev/testenv/bubble"
+	"causeway/kvstore/etcd"
+)
+
+func TestAgentsGetTheLeadersMessages(t *testing.T) {
+	bubble.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		etcd := etcd.NewMemory()
+		var reader Reader
+		go reader.Run(ctx, etcd)
+
+		// Each leader is new, and does not know what its predecessor wrote.
+		for _, test := range []struct{ set, want []string }{
+			{[]string{"a"}, []string{"a"}},
+			{strings.Fields("a b c d e f g"), []string{"a", "b", "c", "d", "e", "2 more gateway objects are affected"}},
+			{nil, nil},
+		} {
+			writer := NewWriter()
+			go writer.Run(ctx, etcd, slog.New(slog.DiscardHandler))
+			writer.Set(test.set)
+			synctest.Wait()
+			if got := reader.Messages(); !slices.Equal(got, test.want) {
+				t.Errorf("got %q, want %q", got, test.want)
+			}
+		}
+	})
+}

@@ -1,0 +1,332 @@
+package incident
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"causeway/identity"
+	"causeway/observe/api"
+)
+
+// sameFaultWithin is how far apart the detections of one fault may be.
+const sameFaultWithin = 30 * time.Second
+
+// triage takes causes from a status, from the widest to the narrowest. Each takes the
+// problems that it explains out of rest.
+type triage struct {
+	status *api.Status
+	rest   []api.Problem
+	causes []Cause
+	// lost has the clusters of which a cause says that this node reaches none of the nodes.
+	lost []string
+}
+
+// take removes and returns the problems that match.
+func (t *triage) take(match func(api.Problem) bool) (taken []api.Problem) {
+	t.rest = slices.DeleteFunc(t.rest, func(p api.Problem) bool {
+		if match(p) {
+			taken = append(taken, p)
+			return true
+		}
+		return false
+	})
+	return taken
+}
+
+func about(cluster string, ids ...string) func(api.Problem) bool {
+	return func(p api.Problem) bool { return p.Cluster == cluster && slices.Contains(ids, p.ID) }
+}
+
+// ownPath returns this node's own finding on the nodes of a cluster.
+func (t *triage) ownPath(cluster string) api.Unreachable {
+	for _, u := range t.status.Unreachable {
+		if u.Cluster == cluster && u.From == t.status.Cluster+"/"+t.status.Node {
+			return u
+		}
+	}
+	return api.Unreachable{}
+}
+
+func (t *triage) reach(cluster string) identity.Reach {
+	for _, r := range t.status.Gossip.Clusters {
+		if r.Cluster == cluster {
+			return r
+		}
+	}
+	return identity.Reach{}
+}
+
+func isDown(n api.NodeLiveness) bool {
+	return n.State == identity.NodeSuspect || n.State == identity.NodeDead
+}
+
+// cutOff blames this node if it has lost its own cluster and a peer at once. From here, that
+// looks like the death of everything else.
+func (t *triage) cutOff() {
+	s := t.status
+	lost, since := map[string]bool{}, time.Time{}
+	for _, n := range s.Gossip.Nodes {
+		if n.Here || n.State == identity.NodeLeft {
+			continue
+		}
+		if !isDown(n) && n.Probe != identity.ProbeUnreachable && t.reach(n.Cluster).State != identity.Unreachable {
+			return
+		}
+
+		lost[n.Cluster] = true
+		if isDown(n) && n.Since.After(since) {
+			since = n.Since
+		}
+	}
+
+	// An etcd that responds shows that the network works, and the fault is in the tunnel.
+	connected := func(store api.Store) bool { return store.Connected && !store.Local }
+	if !lost[s.Cluster] || len(lost) < 2 || slices.ContainsFunc(s.Stores, connected) {
+		return
+	}
+
+	// A node that has long been dead is no sign that the loss of a peer is this node's fault.
+	together := func(r identity.Reach) bool {
+		return r.State == identity.Unreachable && r.Since.Sub(since).Abs() < sameFaultWithin
+	}
+	if !slices.ContainsFunc(s.Gossip.Clusters, together) {
+		return
+	}
+
+	t.causes = append(t.causes, Cause{
+		ID: api.ProblemUnreachable, Title: s.Cluster + "/" + s.Node + " reaches no other node", Since: since,
+		Detail: "neither its own cluster nor a peer responds: check its network interface, routes and firewall",
+		Next:   []string{"members"},
+		Consequences: t.take(func(p api.Problem) bool {
+			return p.Cluster != "" || p.ID == api.ProblemKubernetes || p.ID == api.ProblemGossip
+		}),
+	})
+	for cluster := range lost {
+		t.lost = append(t.lost, cluster)
+	}
+}
+
+// lostPeer finds a peer that responds to nothing, or only outside the tunnel.
+func (t *triage) lostPeer(p *api.Peer) {
+	path, reach := t.ownPath(p.Name), t.reach(p.Name)
+	allLost := path.Count > 0 && path.Count == path.Total
+	if slices.Contains(t.lost, p.Name) || !(allLost || (reach.State == identity.Unreachable && !p.Gossip.OK)) {
+		return
+	}
+
+	consequences := t.take(about(p.Name, api.ProblemPeer, api.ProblemUnreachable, api.ProblemGossip, api.ProblemFailOpen))
+	if len(consequences) == 0 {
+		return
+	}
+
+	cause := Cause{
+		ID: api.ProblemPeer, Title: p.Name + " is unreachable", Since: cmp.Or(p.StateSince, path.Since, reach.Since),
+		Detail: path.Cause, Consequences: consequences, Next: []string{"troubleshoot", p.Name},
+	}
+	switch {
+	case reach.State != identity.Unreachable:
+		cause.Title += " from this node"
+	case reach.LinkDown:
+		cause.Detail = "the transit link to it is down: check its transit nodes, and the network between the clusters"
+	case slices.ContainsFunc(t.status.Stores, func(s api.Store) bool { return s.Cluster == p.Name && !s.Connected }):
+		cause.Detail = "neither its nodes nor its etcd respond: check that it is up, and the network between the clusters"
+	}
+	cause.Detail = cmp.Or(cause.Detail, "its nodes do not respond through the tunnel")
+
+	t.causes, t.lost = append(t.causes, cause), append(t.lost, p.Name)
+}
+
+// brokenPaths finds the live nodes that this node cannot reach.
+func (t *triage) brokenPaths() {
+	for _, u := range t.status.Unreachable {
+		if slices.Contains(t.lost, u.Cluster) || u.From != t.status.Cluster+"/"+t.status.Node {
+			continue
+		}
+		consequences := t.take(about(u.Cluster, api.ProblemUnreachable, api.ProblemFailOpen))
+		if len(consequences) == 0 {
+			continue
+		}
+
+		cause := Cause{
+			ID: api.ProblemUnreachable, Title: u.From + " cannot reach " + nameNodes(u.Cluster, u.Nodes, u.Count),
+			Detail: u.Cause, Since: u.Since, Consequences: consequences, Next: []string{"members"},
+		}
+		if u.Cluster != t.status.Cluster {
+			cause.Next = []string{"troubleshoot", u.Cluster}
+		}
+		t.causes = append(t.causes, cause)
+	}
+}
+
+// nameNodes names one or two of a cluster's nodes, and counts the others.
+func nameNodes(cluster string, names []string, count int) string {
+	switch {
+	case len(names) == 0:
+		return fmt.Sprintf("%d nodes of %s", count, cluster)
+	case count == 1:
+		return cluster + "/" + names[0]
+	case count == 2 && len(names) == 2:
+		return cluster + "/" + names[0] + " and " + cluster + "/" + names[1]
+	}
+	return fmt.Sprintf("%s/%s and %d more nodes", cluster, names[0], count-1)
+}
+
+// deadNodes makes one cause of each cluster's dead nodes.
+func (t *triage) deadNodes() {
+	names, since := map[string][]string{}, map[string]time.Time{}
+	var clusters []string
+	for _, n := range t.status.Gossip.Nodes {
+		if !isDown(n) || slices.Contains(t.lost, n.Cluster) {
+			continue
+		}
+		if names[n.Cluster] == nil {
+			clusters = append(clusters, n.Cluster)
+		}
+
+		// The latest death comes first. An older one has not caused what is new.
+		if died := deathOf(n); died.After(since[n.Cluster]) {
+			names[n.Cluster], since[n.Cluster] = slices.Insert(names[n.Cluster], 0, n.Node), died
+		} else {
+			names[n.Cluster] = append(names[n.Cluster], n.Node)
+		}
+	}
+
+	for _, cluster := range clusters {
+		consequences := t.take(func(p api.Problem) bool { return p.Cluster == cluster && p.Code == api.CodeNodeDown })
+		if len(consequences) == 0 {
+			continue
+		}
+		consequences = append(consequences, t.take(about(cluster, api.ProblemFailOpen))...)
+
+		verb := " is down"
+		if len(names[cluster]) > 1 {
+			verb = " are down"
+		}
+		t.causes = append(t.causes, Cause{
+			ID: api.ProblemGossip, Title: nameNodes(cluster, names[cluster], len(names[cluster])) + verb, Since: since[cluster],
+			Consequences: consequences, Next: []string{"members"},
+		})
+	}
+}
+
+// deathOf returns when a node stopped responding. Its probes fail, and Services move, some
+// seconds before gossip declares it dead.
+func deathOf(n api.NodeLiveness) time.Time {
+	if n.ProbeFailed.Before(n.Since) && n.Since.Sub(n.ProbeFailed) < sameFaultWithin {
+		return n.ProbeFailed
+	}
+	return n.Since
+}
+
+// localEtcd finds that this cluster's etcd does not respond.
+func (t *triage) localEtcd() {
+	s := t.status
+	i := slices.IndexFunc(s.Stores, func(store api.Store) bool { return store.Local && !store.Connected })
+	if i < 0 {
+		return
+	}
+	consequences := t.take(about(s.Cluster, api.ProblemEtcd))
+	if len(consequences) == 0 {
+		return
+	}
+
+	// The last one is about the connection, and the others are earlier findings.
+	last := consequences[len(consequences)-1]
+	detail := strings.TrimPrefix(last.Message, "etcd of cluster "+s.Cluster+": ")
+
+	// The controller knows why there is no quorum, which says more than a failed dial.
+	reported := t.take(isQuorumReport)
+	if len(reported) > 0 {
+		detail = reported[0].Message
+	}
+	consequences = slices.Concat(consequences, reported, t.take(t.followsFromLocalEtcd))
+
+	t.causes = append(t.causes, Cause{
+		ID: api.ProblemEtcd, Title: "the etcd of " + s.Cluster + " is unreachable", Since: s.Stores[i].LastContact,
+		Detail: detail, Consequences: consequences, Next: []string{"troubleshoot"},
+	})
+}
+
+// isQuorumReport matches the controller's explanation of an outage of etcd.
+func isQuorumReport(p api.Problem) bool {
+	return p.ID == api.ProblemEtcd && (strings.HasPrefix(p.Message, "etcd has no quorum") || strings.HasPrefix(p.Message, "etcd is stopped"))
+}
+
+// followsFromLocalEtcd matches what cannot work without this cluster's etcd: its members, its
+// exports, and the peers that read it.
+func (t *triage) followsFromLocalEtcd(p api.Problem) bool {
+	switch p.ID {
+	case api.ProblemEtcdMember:
+		return true
+	case api.ProblemExport:
+		return strings.Contains(p.Message, "etcd unavailable")
+	case api.ProblemPeer:
+		return strings.Contains(p.Message, ": etcd of cluster "+t.status.Cluster+": ")
+	}
+	return false
+}
+
+// troubledPeer finds a peer that is not connected although some of its nodes respond.
+func (t *triage) troubledPeer(p *api.Peer) {
+	consequences := t.take(about(p.Name, api.ProblemPeer))
+	if len(consequences) == 0 || len(p.Why) == 0 {
+		t.rest = append(t.rest, consequences...)
+		return
+	}
+
+	// A peer lists its root cause first.
+	cause := Cause{
+		ID: api.ProblemPeer, Title: p.Name + " is " + p.State, Detail: p.Why[0], Since: p.StateSince,
+		Consequences: consequences, Next: []string{"troubleshoot", p.Name},
+	}
+	if reach := t.reach(p.Name); reach.State == identity.ReachControlPlaneDown {
+		cause.Consequences = append(cause.Consequences, t.take(func(problem api.Problem) bool {
+			return problem.Cluster == p.Name && problem.Code == api.CodeAgentDown
+		})...)
+		cause.Title = "no agent of " + p.Name + " responds"
+		cause.Detail = "its nodes still carry traffic, but changes to its pods do not arrive: check its agents"
+	}
+	t.causes = append(t.causes, cause)
+}
+
+// others makes each remaining problem its own cause.
+func (t *triage) others() {
+	for _, p := range t.rest {
+		t.causes = append(t.causes, Cause{
+			ID: p.ID, Title: p.Message, Since: p.Since, Degraded: p.Degraded, Next: strings.Fields(firstSteps[p.ID]),
+		})
+	}
+}
+
+// firstSteps has the command that tells more about a kind of problem, if there is one.
+var firstSteps = map[string]string{
+	api.ProblemAliasConflict:    "peers",
+	api.ProblemBlocked:          "members",
+	api.ProblemBoundary:         "peers",
+	api.ProblemCertificate:      "certs",
+	api.ProblemClusterFailing:   "service list",
+	api.ProblemDNSDelegation:    "global-dns check",
+	api.ProblemDrained:          "members",
+	api.ProblemEncryption:       "encryption status",
+	api.ProblemFailOpen:         "members",
+	api.ProblemGateway:          "gateway list",
+	api.ProblemGlobalDNS:        "global-dns list",
+	api.ProblemGossip:           "members",
+	api.ProblemHostService:      "service exposed",
+	api.ProblemIPFamily:         "service list",
+	api.ProblemL7Proxy:          "l7 stats",
+	api.ProblemMismatch:         "service list",
+	api.ProblemPacketLoss:       "peers",
+	api.ProblemPathMTU:          "peers",
+	api.ProblemPeer:             "troubleshoot",
+	api.ProblemPodNetwork:       "endpoint list",
+	api.ProblemPolicy:           "policy status",
+	api.ProblemTransitDegraded:  "peers",
+	api.ProblemUnreachable:      "troubleshoot",
+	api.ProblemUnresolved:       "observe --failure unresolved",
+	api.ProblemWithheld:         "service list",
+	api.ProblemWorkloadIdentity: "svid list",
+}

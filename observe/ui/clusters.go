@@ -1,0 +1,273 @@
+package ui
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"causeway/identity"
+	"causeway/observe/api"
+	"causeway/observe/flow"
+	"causeway/observe/overview"
+)
+
+type clusterCard struct {
+	clusterTag
+	State        string
+	Tone         tone
+	Nodes, Alive int
+	Version      string
+	// Etcd counts the responding members, if the cluster's own agent is queried.
+	Etcd string
+}
+
+func (m *mesh) clusterCards() (cards []clusterCard) {
+	for _, c := range m.clusters {
+		card := clusterCard{clusterTag: m.tag(c.Name), Nodes: c.Nodes, Alive: c.Alive, Version: c.Version}
+		card.State, card.Tone = m.stateOf(c)
+		if c.Members > 0 {
+			card.Etcd = fmt.Sprintf("%d/%d", c.Answering, c.Members)
+		}
+		cards = append(cards, card)
+	}
+	return cards
+}
+
+// lostClusters returns the clusters that the queried ones cannot reach.
+func (m *mesh) lostClusters() map[string]bool {
+	lost := map[string]bool{}
+	for _, c := range m.clusters {
+		if state, _ := m.stateOf(c); state == "unreachable" || state == "link down" {
+			lost[c.Name] = true
+		}
+	}
+	return lost
+}
+
+// unqueried lists the clusters that are known only through their peers.
+func (m *mesh) unqueried() (names []string) {
+	for _, c := range m.clusters {
+		if m.viewOf(c.Name) == nil {
+			names = append(names, c.Name)
+		}
+	}
+	return names
+}
+
+// stateOf trusts a cluster's own agent first. If that responds, a failure to
+// reach the cluster is the link's.
+func (m *mesh) stateOf(c overview.Cluster) (string, tone) {
+	if m.viewOf(c.Name) == nil {
+		var reach []identity.ReachState
+		var peers []string
+		linkDown := false
+		for _, v := range m.views {
+			for _, r := range v.status.Gossip.Clusters {
+				if r.Cluster == c.Name {
+					reach, linkDown = append(reach, r.State), linkDown || r.LinkDown
+				}
+			}
+			for _, p := range v.status.Peers {
+				if p.Name == c.Name {
+					peers = append(peers, p.State)
+				}
+			}
+		}
+		switch {
+		case linkDown:
+			return "link down", bad
+		case slices.Contains(reach, identity.Unreachable) && m.reaches(c.Name):
+			return "partly unreachable", bad
+		case slices.Contains(reach, identity.Unreachable):
+			return "unreachable", bad
+		case slices.Contains(reach, identity.ReachControlPlaneDown):
+			return "without agents", bad
+		case slices.Contains(peers, "joining"):
+			return "joining", warn
+		case slices.Contains(peers, "left"):
+			return "disconnected", warn
+		case len(peers) > 0 && !slices.Contains(peers, "connected"):
+			return "not connected", bad
+		}
+	}
+	if c.Alive < c.Nodes || c.BrokenPairs > 0 {
+		return "degraded", warn
+	}
+	return "up", good
+}
+
+// reaches reports whether a queried node still reaches a cluster that its speakers
+// have lost.
+func (m *mesh) reaches(cluster string) bool {
+	return slices.ContainsFunc(m.views, func(v view) bool {
+		return slices.ContainsFunc(v.status.Gossip.Nodes, func(n api.NodeLiveness) bool {
+			return n.Cluster == cluster && n.Probe == identity.ProbeReachable
+		})
+	})
+}
+
+// linkRow is both directions between two clusters.
+type linkRow struct {
+	A, B                       clusterTag
+	State                      string
+	Tone                       tone
+	RTT, Loss, MTU, Encryption string
+	Path                       string
+	// Out is the traffic from A to B, and In the reverse.
+	Out, In string
+	// Scopes describes the scope that each queried end has for the other.
+	Scopes []string
+}
+
+// lossThreshold is the percentage at which agents report packet-loss.
+const lossThreshold = 2
+
+// linkRows returns the measured links, the worst first.
+func (m *mesh) linkRows(g flow.Graph) (rows []linkRow) {
+	bytes := map[[2]string]uint64{}
+	for _, e := range g.Edges {
+		bytes[[2]string{e.From.Cluster, e.To.Cluster}] += e.Bytes
+		bytes[[2]string{e.To.Cluster, e.From.Cluster}] += e.ReplyBytes
+	}
+	for i, a := range m.clusters {
+		for _, b := range m.clusters[i+1:] {
+			var directions []overview.Link
+			for _, ends := range [][2]overview.Cluster{{a, b}, {b, a}} {
+				if l, ok := ends[0].Links[ends[1].Name]; ok {
+					directions = append(directions, l)
+				}
+			}
+			if len(directions) == 0 {
+				continue
+			}
+			row := linkOf(directions)
+			row.A, row.B, row.Encryption = m.tag(a.Name), m.tag(b.Name), m.encryptionBetween(a, b)
+			row.Path = string(identity.PathDirect)
+			if directions[0].Path != "" {
+				row.Path, row.Encryption = directions[0].Path, "WireGuard" // whatever the modes
+			}
+			row.Scopes = slices.Concat(m.scopeOf(a.Name, b.Name), m.scopeOf(b.Name, a.Name))
+			if seconds := g.Window.Seconds(); seconds > 0 {
+				row.Out = size(float64(bytes[[2]string{a.Name, b.Name}])/seconds) + "/s"
+				row.In = size(float64(bytes[[2]string{b.Name, a.Name}])/seconds) + "/s"
+			}
+			rows = append(rows, row)
+		}
+	}
+	rank := map[tone]int{bad: 0, warn: 1, good: 2}
+	slices.SortStableFunc(rows, func(a, b linkRow) int { return cmp.Compare(rank[a.Tone], rank[b.Tone]) })
+	return rows
+}
+
+// scopeOf describes a cluster's scope for a peer, if it has one and is queried.
+func (m *mesh) scopeOf(cluster, peer string) (lines []string) {
+	if v := m.viewOf(cluster); v != nil {
+		for _, p := range v.status.Peers {
+			if p.Name == peer && p.Scope.Limited() {
+				lines = append(lines, fmt.Sprintf("%s: %s", cluster, p.Scope))
+			}
+		}
+	}
+	return lines
+}
+
+// linkOf reports the worse direction. A link that is down has no current RTT.
+func linkOf(directions []overview.Link) linkRow {
+	worst := directions[0]
+	for _, l := range directions[1:] {
+		worst = overview.Link{OK: worst.OK && l.OK, RTT: max(worst.RTT, l.RTT), Loss: max(worst.Loss, l.Loss), MTU: min(cmp.Or(worst.MTU, l.MTU), cmp.Or(l.MTU, worst.MTU))}
+	}
+	if !worst.OK {
+		return linkRow{State: "down", Tone: bad}
+	}
+	row := linkRow{State: "up", Tone: good, RTT: latency(time.Duration(worst.RTT * float64(time.Millisecond))), Loss: number(worst.Loss) + "%"}
+	if worst.MTU > 0 {
+		row.MTU = strconv.Itoa(worst.MTU)
+	}
+	if worst.Loss >= lossThreshold {
+		row.State, row.Tone = "lossy", warn
+	}
+	// Both directions usually report the same pairs.
+	pairs := 0
+	for _, l := range directions {
+		pairs = max(pairs, l.BrokenPairs)
+	}
+	if pairs > 0 {
+		row.State, row.Tone = plural(pairs, "node pair")+" down", bad
+	}
+	return row
+}
+
+// encryptionBetween returns "" if it depends on a peer's mode that is not known.
+// A link is encrypted if either side requires it.
+func (m *mesh) encryptionBetween(a, b overview.Cluster) string {
+	for _, c := range []overview.Cluster{a, b} {
+		if c.Encrypted != "" && c.Encrypted.Covers(false) {
+			return "WireGuard"
+		}
+	}
+	for _, c := range []overview.Cluster{a, b} {
+		if v := m.viewOf(c.Name); v != nil && v.status.Encryption.Nodes[identity.TunnelWireGuard] == 0 {
+			return "none"
+		}
+	}
+	if a.Encrypted != "" && b.Encrypted != "" {
+		return "none"
+	}
+	return ""
+}
+
+// topology draws the clusters on an ellipse, in a box of 400 by 260.
+type topology struct {
+	Clusters []topologyCluster
+	Links    []topologyLink
+}
+
+type topologyCluster struct {
+	clusterCard
+	X, Y, LabelY int
+	// Up is the percentage of nodes that are up.
+	Up int
+}
+
+type topologyLink struct {
+	linkRow
+	X1, Y1, X2, Y2, X, Y int
+	Label                string
+}
+
+// topologyOf returns nil if a drawing would say less than the tables.
+func topologyOf(clusters []clusterCard, links []linkRow) *topology {
+	n := len(clusters)
+	if n < 2 || n > 8 {
+		return nil
+	}
+	t, byName := &topology{}, map[string]topologyCluster{}
+	for i, c := range clusters {
+		angle := 2*math.Pi*float64(i)/float64(n) - math.Pi/2
+		at := topologyCluster{clusterCard: c, X: 200 + int(140*math.Cos(angle)), Y: 130 + int(80*math.Sin(angle)), Up: 100 * c.Alive / max(c.Nodes, 1)}
+		switch n {
+		case 2:
+			at.X, at.Y = 80+240*i, 125
+		case 3:
+			at.Y = []int{58, 196, 196}[i]
+		}
+		at.LabelY = at.Y + 44
+		if at.Y < 110 {
+			at.LabelY = at.Y - 35
+		}
+		t.Clusters, byName[c.Name] = append(t.Clusters, at), at
+	}
+	for _, l := range links {
+		a, b := byName[l.A.Name], byName[l.B.Name]
+		line := topologyLink{linkRow: l, X1: a.X, Y1: a.Y, X2: b.X, Y2: b.Y, X: (a.X + b.X) / 2, Y: (a.Y + b.Y) / 2}
+		if n <= 3 { // With more, the labels would overlap.
+			line.Label = cmp.Or(l.RTT, l.State)
+		}
+		t.Links = append(t.Links, line)
+	}
+	return t
+}

@@ -1,0 +1,160 @@
+package redact
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"causeway/internal/validate"
+	"causeway/observe/api"
+)
+
+// adminOnly replaces an agent's message, which may name any namespace.
+const adminOnly = "The details require permission to list pods in all namespaces."
+
+// meshProblems concern nodes and clusters. Any other may be a namespace's.
+var meshProblems = []string{
+	api.ProblemAliasConflict, api.ProblemCertificate, api.ProblemDatapath, api.ProblemEncryption, api.ProblemEtcd,
+	api.ProblemFlowExport, api.ProblemGossip, api.ProblemKubernetes, api.ProblemL7Proxy, api.ProblemListen,
+	api.ProblemMapFull, api.ProblemBlocked, api.ProblemNodeClosed, api.ProblemPeer, api.ProblemTransit,
+	api.ProblemUnreachable, api.ProblemEtcdMember, api.ProblemDrained, api.ProblemPacketLoss, api.ProblemPathMTU,
+	api.ProblemTransitDegraded, api.ProblemClusterDrained, api.ProblemMerge,
+	api.ProblemWireGuardUnsafe, api.ProblemNotFIPS,
+	api.ProblemResourceExhausted, api.ProblemStateDir, api.ProblemCompanion, api.ProblemUnsupported,
+}
+
+// Status keeps the state of nodes and links, the user's troubled Services, and the IDs
+// of the problems that concern the mesh or name one of the user's objects.
+func (v View) Status(from *api.Status) *api.Status {
+	s := listed(from)
+	if s == nil {
+		return nil
+	}
+	s.Services = v.events(s.Services)
+
+	for _, p := range from.ProblemDetails {
+		if !slices.Contains(meshProblems, p.ID) && !v.isNamedIn(p.Message) {
+			continue
+		}
+
+		// Their number could count another namespace's objects, so only one of a kind stays.
+		shown := api.Problem{ID: p.ID, Message: adminOnly, Degraded: p.Degraded, Cluster: p.Cluster, Since: p.Since}
+		known := func(o api.Problem) bool { return o.ID == p.ID && o.Degraded == p.Degraded && o.Cluster == p.Cluster }
+		if !slices.ContainsFunc(s.ProblemDetails, known) {
+			s.AddCoded(shown)
+		}
+	}
+	s.OK = len(s.Problems) == 0
+	return s
+}
+
+func (v View) isNamedIn(message string) bool {
+	return slices.ContainsFunc(strings.Fields(message), func(word string) bool {
+		word = strings.TrimLeft(word, `("`)
+		return v.owns(word) || v.ownsID(word)
+	})
+}
+
+// notApplied precedes a row's error, which may name a conflicting Service.
+const notApplied = "could not be applied: "
+
+// Services keeps the user's Services.
+func (v View) Services(from *api.ServiceSummary) *api.ServiceSummary {
+	s := listed(from)
+	if s == nil {
+		return nil
+	}
+	s.Global = keep(s.Global, func(g api.GlobalService) bool { return v.owns(g.Name) })
+	for i, g := range s.Global {
+		if hideNamesake(g.Mismatch) {
+			s.Global[i].Problem = g.Mismatch.Message
+		}
+		if start, _, found := strings.Cut(g.Problem, notApplied); found {
+			s.Global[i].Problem = start + notApplied + adminOnly
+		}
+	}
+	if s.Detail == nil || !v.Has(s.Detail.Name.Namespace) {
+		s.Detail = nil
+		return s
+	}
+	hideNamesake(s.Detail.Mismatch)
+	for i := range s.Detail.Frontends {
+		replace(&s.Detail.Frontends[i].Status.Error)
+	}
+	for i := range s.Detail.Backends {
+		replace(&s.Detail.Backends[i].Status.Error)
+	}
+	return s
+}
+
+// hideNamesake removes a mismatch's reference to a Service in another namespace,
+// and reports whether it had one.
+func hideNamesake(m *api.Mismatch) bool {
+	if m == nil || m.ID != api.MismatchNamespace {
+		return false
+	}
+	m.ID, m.Message = api.MismatchNotGlobal, "no backend is ready, and no peer declares it as global in this namespace"
+	return true
+}
+
+// replace replaces a message, if there is one.
+func replace(message *string) {
+	if *message != "" {
+		*message = adminOnly
+	}
+}
+
+// rolloutMessage matches the messages about policies that name only a node.
+var rolloutMessage = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^node \S+ has (different policies$|the policy mode [a-z ]+$|no policies: )`)
+})
+
+// Policies keeps the user's policies. Cluster-wide ones are hidden.
+func (v View) Policies(from api.PolicyStatus) api.PolicyStatus {
+	s := listed(from)
+	s.Policies = keep(s.Policies, func(p api.Policy) bool { return v.Has(p.Namespace) })
+	s.Waiting = keep(s.Waiting, rolloutMessage().MatchString)
+	s.Problems = nil
+	for _, p := range s.Policies {
+		if p.Refused != "" {
+			s.Problems = append(s.Problems, p.Ref.String()+": "+p.Refused)
+		} else if slices.ContainsFunc(from.Problems, func(m string) bool { return mentions(m, p.Ref.String()) }) {
+			s.Problems = append(s.Problems, p.Ref.String()+" has a problem. "+adminOnly)
+		}
+	}
+	return s
+}
+
+func mentions(message, name string) bool {
+	return strings.Contains(message, name+":") || strings.Contains(message+" ", name+" ")
+}
+
+// mayExplain reports whether an end of a question is a pod or Service of the user's.
+// The verdict for an IP would say whose it is.
+func (v View) mayExplain(end string) bool {
+	parts := strings.Split(end, "/") // CLUSTER/NAMESPACE/POD or service/NAMESPACE/NAME
+	if len(parts) != 3 || slices.Contains([]string{"node", "ingress", "pod"}, parts[0]) {
+		return false
+	}
+	return v.Has(parts[1]) && validate.Name("cluster", parts[0]) == nil
+}
+
+// Answers keeps the verdicts, and the deciding policies if they are the user's.
+func (v View) Answers(from []api.PolicyAnswer) []api.PolicyAnswer {
+	answers := listed(from)
+	for i := range answers {
+		for _, side := range []*api.PolicySide{&answers[i].Egress, &answers[i].Ingress} {
+			side.Node, _, _ = strings.Cut(side.Node, "/")
+			_, name, _ := strings.Cut(side.Policy, " ")
+			if !v.owns(name) {
+				side.Policy, side.Rule = "", ""
+			}
+			side.Why = strings.TrimSpace(side.Policy + " " + side.Rule)
+			if side.Why == "" {
+				side.Why = adminOnly
+			}
+		}
+	}
+	return answers
+}

@@ -1,0 +1,143 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"causeway/testbed/internal/connload"
+)
+
+// rollouts is how often a rolling update replaces each pod.
+const rollouts = 3
+
+// An outage is an event under a load from east to the Service web.
+type outage struct {
+	name    string
+	serving []string // the nodes whose backends must be in use beforehand
+	cause   func(context.Context, *bed) error
+}
+
+// measureRollout replaces web's pods in both clusters. They have no preStop hook, and
+// stop listening on SIGTERM.
+func measureRollout(ctx context.Context, o options, beds [sides]*bed) ([]figure, error) {
+	return outage{"rolling update", meshNodes, rollOut}.measure(ctx, o, beds)
+}
+
+func rollOut(ctx context.Context, b *bed) error {
+	for range rollouts {
+		err := sequence(
+			b.kubectl(ctx, meshScope(east), "rollout", "restart", "deployments"),
+			b.kubectl(ctx, meshScope(west), "rollout", "restart", "deployments"),
+			b.awaitRollout(ctx, east),
+			b.awaitRollout(ctx, west))
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// measureDeaths cuts the power of a node in west, and then of the rest of west.
+func measureDeaths(ctx context.Context, o options, beds [sides]*bed) ([]figure, error) {
+	for _, b := range beds { // No later run may reuse them.
+		if err := os.Remove(b.fingerprintFile()); err != nil {
+			return nil, err
+		}
+	}
+
+	ofNode, nodeErr := death("node", workerNode, meshNodes).measure(ctx, o, beds)
+	if ofNode == nil {
+		return nil, nodeErr
+	}
+	ofCluster, clusterErr := death("cluster", west, meshNodes[:2]).measure(ctx, o, beds)
+	return append(ofNode, ofCluster...), errors.Join(nodeErr, clusterErr)
+}
+
+func death(kind, victim string, serving []string) outage {
+	kill := func(ctx context.Context, b *bed) error { return sequence(b.testbed(ctx, "kill", kind, victim)) }
+	return outage{kind + " death", serving, kill}
+}
+
+// measure returns the figures together with an error if a connect() failed with Causeway.
+func (e outage) measure(ctx context.Context, o options, beds [sides]*bed) ([]figure, error) {
+	// Timers decide the result and the load is light, so the sides can overlap.
+	var results [sides]loadResult
+	err := concurrently(beds, func(b *bed) (err error) {
+		results[b.side], err = e.observe(ctx, b, o.window)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return e.figures(results, o.window), e.regression(results)
+}
+
+func (e outage) observe(ctx context.Context, b *bed, window time.Duration) (loadResult, error) {
+	web, err := b.serviceClient(ctx, "web")
+	if err != nil {
+		return loadResult{}, err
+	}
+	if err := web.await(e.serving...); err != nil {
+		return loadResult{}, err
+	}
+
+	load := request{Op: opLoad, Address: web.address, Length: 2 * time.Second}
+	err = eventually(ctx, func() error {
+		resp, err := web.call(load)
+		if resp.Load.Failed() > 0 {
+			return fmt.Errorf("before the %s: %v", e.name, resp.Load)
+		}
+		return err
+	})
+	if err != nil {
+		return loadResult{}, err
+	}
+
+	load.Length = window
+	began := time.Now()
+	if err := web.send(load); err != nil {
+		return loadResult{}, err
+	}
+	if err := e.cause(ctx, b); err != nil {
+		return loadResult{}, err
+	}
+	if took := time.Since(began); took > window {
+		return loadResult{}, fmt.Errorf("the %s took %v, and outlasted the load: raise -window", e.name, took.Round(time.Second))
+	}
+
+	resp, err := web.receive(load)
+	return resp.Load, err
+}
+
+func (e outage) figures(results [sides]loadResult, window time.Duration) []figure {
+	row := func(name string, of func(connload.Summary) float64) figure {
+		return newFigure(e.name+", "+name, func(s side) float64 { return of(results[s].Summary) })
+	}
+	connects := row("failed connect()", func(s connload.Summary) float64 { return float64(s.FailedConnects) })
+	requests := row("failed after connect()", func(s connload.Summary) float64 { return float64(s.FailedRequests) })
+	slowest := row("slowest successful connect(), ms", func(s connload.Summary) float64 { return 1000 * s.Slowest.Seconds() })
+	length := row("first to last failure, s", func(s connload.Summary) float64 { return s.Outage().Seconds() })
+
+	for s, result := range results {
+		if result.StillFailing {
+			length.note += fmt.Sprintf("; %s still failed after %v", meshSides[s], window)
+		}
+	}
+	return []figure{connects, requests, slowest, length}
+}
+
+// regression compares with zero, which a ratio to ClusterMesh cannot do.
+func (e outage) regression(results [sides]loadResult) error {
+	var errs []error
+	for _, s := range []side{causeway, encrypted} {
+		if results[s].FailedConnects > 0 {
+			errs = append(errs, fmt.Errorf("%s, %s: %v", e.name, meshSides[s], results[s]))
+		}
+	}
+	return errors.Join(errs...)
+}
