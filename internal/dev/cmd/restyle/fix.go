@@ -8,7 +8,6 @@ import (
 	"go/format"
 	"go/token"
 	"slices"
-	"strings"
 )
 
 // An edit replaces a range of the source. Editing text keeps comments and line breaks,
@@ -54,7 +53,7 @@ func (f file) parenthesize(e ast.Expr) []edit {
 func (f file) hoist(statement, header ast.Stmt, keyword string) edit {
 	rest := f.source[f.offset(header.End()):]
 	separator := len(rest) - len(bytes.TrimLeft(rest, "; \t\n"))
-	return edit{f.offset(statement.Pos()), f.offset(header.End()) + separator, f.steps(header) + "\n" + keyword}
+	return edit{f.offset(statement.Pos()), f.offset(header.End()) + separator, f.text(header) + "\n" + keyword}
 }
 
 func (f file) hoistFromIf(n *ast.IfStmt, parents []ast.Node) []edit {
@@ -101,40 +100,4 @@ func leaves(block *ast.BlockStmt) bool {
 		return true
 	}
 	return false
-}
-
-// steps returns a statement's text. "a, b = x, y" becomes two, if their order cannot matter.
-func (f file) steps(statement ast.Stmt) string {
-	assignment, ok := statement.(*ast.AssignStmt)
-	if !ok || len(assignment.Rhs) < 2 {
-		return f.text(statement)
-	}
-
-	var lines []string
-	for i, target := range assignment.Lhs {
-		value := assignment.Rhs[i]
-		step := f.text(target) + " = " + f.text(value)
-
-		for _, before := range assignment.Lhs[:i] {
-			if !isAtom(value) || !isField(target) || strings.Contains(step, f.text(before)) {
-				return f.text(statement)
-			}
-		}
-		lines = append(lines, step)
-	}
-	return strings.Join(lines, "\n")
-}
-
-// isAtom reports whether evaluating an expression calls nothing and follows no pointer.
-func isAtom(e ast.Expr) bool {
-	_, literal := e.(*ast.BasicLit)
-	return literal || nameOf(e) != ""
-}
-
-// isField reports whether an expression is a variable or a field of one.
-func isField(e ast.Expr) bool {
-	if selector, ok := e.(*ast.SelectorExpr); ok {
-		e = selector.X
-	}
-	return nameOf(e) != ""
 }

@@ -1,5 +1,6 @@
-// Command restyle checks two rules of CONTRIBUTING.md that gofmt and staticcheck do not:
-// no side effect hides in the header of an if or a switch, and && within || has parentheses.
+// Command restyle checks three rules of CONTRIBUTING.md that gofmt and staticcheck do not:
+// no side effect hides in the header of an if or a switch, && within || has parentheses,
+// and independent assignments have their own lines.
 //
 //	restyle [-w] DIRECTORY
 //

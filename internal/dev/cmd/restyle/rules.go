@@ -20,15 +20,18 @@ type finding struct {
 type file struct {
 	set    *token.FileSet
 	source []byte
+	syntax *ast.File
 }
 
 // check returns a file's findings. Generated code has none.
 func check(name string, source []byte) ([]finding, error) {
-	f := file{token.NewFileSet(), source}
-	syntax, err := parser.ParseFile(f.set, name, source, parser.ParseComments|parser.SkipObjectResolution)
+	set := token.NewFileSet()
+	syntax, err := parser.ParseFile(set, name, source, parser.ParseComments)
 	if err != nil || ast.IsGenerated(syntax) {
 		return nil, err
 	}
+
+	f := file{set, source, syntax}
 
 	var findings []finding
 	add := func(at ast.Node, advice string, edits []edit) {
@@ -47,6 +50,10 @@ func check(name string, source []byte) ([]finding, error) {
 			_, labeled := parents[len(parents)-1].(*ast.LabeledStmt)
 			if hasSideEffect(n.Init) && !labeled {
 				add(n.Init, ownLine+"switch", []edit{f.hoist(n, n.Init, "switch ")})
+			}
+		case *ast.AssignStmt:
+			if standsAlone(n, parents[len(parents)-1]) && f.isSplittable(n) {
+				add(n, "give each assignment its own line", f.split(n))
 			}
 		case *ast.BinaryExpr:
 			for _, operand := range []ast.Expr{n.X, n.Y} {
