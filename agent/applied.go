@@ -39,8 +39,10 @@ func (p *peersPart) applied(peer string, left leftovers) (a peering.Applied) {
 
 // members implements [peering.NodeConfig.Members].
 func (p *peeringPart) members() (m peering.Members) {
-	t, self := p.tables, p.node.info.NodeName()
-	read, seen := t.DB.ReadTxn(), map[string]bool{self.Node: true}
+	t := p.tables
+	self := p.node.info.NodeName()
+	read := t.DB.ReadTxn()
+	seen := map[string]bool{self.Node: true}
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(self.Cluster+"/")) {
 		node := row.Object
 		liveness, _, known := t.Liveness.Get(read, t.Liveness.ByKey(node.NodeName().String()))

@@ -90,8 +90,10 @@ func (p *bootPart) Start(ctx context.Context, r *runner) (err error) {
 		return fmt.Errorf("local API: %w", err)
 	}
 	starting, cancel := context.WithCancel(ctx)
-	stopped, serves := make(chan struct{}), make(chan struct{})
-	open, waitsFor := sync.OnceFunc(func() { close(serves) }), c.waitsFor()
+	stopped := make(chan struct{})
+	serves := make(chan struct{})
+	open := sync.OnceFunc(func() { close(serves) })
+	waitsFor := c.waitsFor()
 	p.finish = func() { cancel(); <-stopped; open() }
 	r.GoNow(infallible(func(context.Context) {
 		defer close(stopped)
@@ -207,7 +209,9 @@ func duplicate(listener net.Listener) (net.Listener, error) {
 // waitsFor returns a function that names the dependency on etcd that keeps the
 // agent from starting, as the end of a sentence, or returns "".
 func (c *Config) waitsFor() func() string {
-	ownCredential, files, assigned := c.nodeCredentials(), c.credentialFiles(), c.Cluster.ID == 0
+	ownCredential := c.nodeCredentials()
+	files := c.credentialFiles()
+	assigned := c.Cluster.ID == 0
 	idFile := filepath.Join(c.StateDir, clusterIDFile)
 	return func() string {
 		if ownCredential && !files.Exist() {
@@ -229,7 +233,8 @@ func (c *Config) bootClient() (*k8s.Boot, error) {
 }
 
 func (c *Config) newGate(cluster *k8s.Boot, log *slog.Logger) *gate.Gate {
-	byAddress, pins := c.Cluster.RouteByAddress, c.BPFFS
+	byAddress := c.Cluster.RouteByAddress
+	pins := c.BPFFS
 	return gate.New(gate.Config{
 		Cluster: cluster, Mode: c.Policy.mode(), Marker: api.OptionalMarker(c.Socket), Log: log,
 		Encrypts: encryptsPods(c),

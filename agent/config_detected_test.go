@@ -56,7 +56,8 @@ func TestMTULeavesRoomForIPv6(t *testing.T) {
 		{"fd00::/48", 1439, false}, {"fd00::/48", 1440, true},
 	} {
 		var c Config
-		c.Cluster.PodCIDRs, c.Node.MTU = []netip.Prefix{netip.MustParsePrefix(tc.pods)}, tc.mtu
+		c.Cluster.PodCIDRs = []netip.Prefix{netip.MustParsePrefix(tc.pods)}
+		c.Node.MTU = tc.mtu
 		if err := c.checkMTU(); (err == nil) != tc.ok {
 			t.Errorf("%+v: %v", tc, err)
 		}

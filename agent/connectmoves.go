@@ -55,7 +55,8 @@ func (p *connectMovesPart) writeRTTs(read statedb.ReadTxn) (again time.Time, err
 
 func (p *connectMovesPart) countByService() (map[lb.Name]datapath.ConnectMoves, error) {
 	byFrontend, err := p.datapath.bpf.ListConnectMoves()
-	frontends, read := p.tables.Frontends, p.tables.DB.ReadTxn()
+	frontends := p.tables.Frontends
+	read := p.tables.DB.ReadTxn()
 
 	byService := map[lb.Name]datapath.ConnectMoves{}
 	for key, moves := range byFrontend {

@@ -102,7 +102,8 @@ func (c *Config) credentialFiles() nodecreds.Files {
 }
 
 func (c *Config) setCredentialDefaults() {
-	files, n := c.credentialFiles(), &c.NodeCredentials
+	files := c.credentialFiles()
+	n := &c.NodeCredentials
 	if !c.Kubernetes.Enabled() {
 		// A machine migrates without a change to its configuration.
 		n.Enabled = n.Enabled || files.Exist()

@@ -67,7 +67,8 @@ func (p *datapathPart) Start(_ context.Context, r *runner) (err error) {
 	p.blackholes = p.bpf
 	p.reached = p.newReached()
 
-	r.api.Device, r.api.Datapath = p.device.Name, p.bpf
+	r.api.Device = p.device.Name
+	r.api.Datapath = p.bpf
 	r.api.LacksMaglev = p.bpf.Frontends().LacksMaglev
 	r.api.MapUsage = func() []api.MapUsage { return p.mapUsage(r.reconcilers.Overflow()) }
 	r.Report(api.ProblemDatapath, p.bpf.Problems)

@@ -6,7 +6,8 @@ import (
 )
 
 func TestWireGuardNameBesideCalico(t *testing.T) {
-	v4, v6 := netip.MustParseAddr("10.1.1.2"), netip.MustParseAddr("fd10:1::2")
+	v4 := netip.MustParseAddr("10.1.1.2")
+	v6 := netip.MustParseAddr("fd10:1::2")
 	for name, c := range map[string]struct {
 		configured, existing string
 		address              netip.Addr

@@ -140,7 +140,9 @@ func (p *encryptionPart) keysArePublished() bool {
 	if !p.store.channels.IsSynced(p.cfg.Cluster.ID) {
 		return false
 	}
-	txn, t, self := p.tables.DB.ReadTxn(), p.tables, &p.node.info
+	txn := p.tables.DB.ReadTxn()
+	t := p.tables
+	self := &p.node.info
 	node, _, known := t.Nodes.Get(txn, t.Nodes.ByKey(self.NodeName().String()))
 	entry, _, published := t.Publications.Get(txn, t.Publications.ByKey(identity.NodeKey(self.Cluster, self.Name)))
 	return known && published && entry.Status().Kind == table.Done && slices.Equal(node.Object.TunnelKeys, p.enc.Keys())

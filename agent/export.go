@@ -68,7 +68,8 @@ func (p *exportPart) Start(_ context.Context, r *runner) error {
 			return p.gossip.member.IncarnationOf(identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: node})
 		},
 	})
-	r.api.Unexportable, r.api.ImportProblems = p.exporter.Unexportable, p.exporter.LeaderProblems
+	r.api.Unexportable = p.exporter.Unexportable
+	r.api.ImportProblems = p.exporter.LeaderProblems
 	r.Report(api.ProblemExport, func() []string { return exporterProblems(p.exporter.State()) })
 	r.Report(api.ProblemImport, p.exporter.LeaderProblems)
 	r.Go(p.exporter.Run)
@@ -128,7 +129,8 @@ func (p *exportPart) lead(ctx context.Context) {
 	if p.cfg.Cluster.Standby {
 		imports.Handover = p.handover.unfinished
 	}
-	mirror.Changed, imports.Changed = p.settledChanged[0], p.settledChanged[1]
+	mirror.Changed = p.settledChanged[0]
+	imports.Changed = p.settledChanged[1]
 	tasks.Go(func() error { return p.kubernetes.source.Mirror(ctx, mirror) })
 	tasks.Go(func() error { return p.kubernetes.source.Multicluster(ctx, imports) })
 	if err := tasks.Wait(); err != nil {

@@ -21,7 +21,8 @@ func (p *peeringPart) exposure(ctx context.Context) (e peering.Exposure) {
 			public[n.Address] = n.PublicAddress
 		}
 	}
-	e.PublicNodes, e.PrivateNodes = len(public), len(e.Nodes)-len(public)
+	e.PublicNodes = len(public)
+	e.PrivateNodes = len(e.Nodes) - len(public)
 	// If etcd's pods cannot be found, the direct endpoints report it.
 	e.LocalStore, _ = p.store.resolveEndpoints(ctx, p.cfg.KVStore.Endpoints)
 	e.PublicStore = p.cfg.Peering.PublicStoreEndpoints

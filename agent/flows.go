@@ -66,7 +66,8 @@ func (p *flowsPart) Start(_ context.Context, r *runner) error {
 	} else {
 		p.observer, p.mesh = flow.Off(name), p.newFanout(nil)
 	}
-	r.api.Observer, r.api.NodeRelay = p.observer, p.mesh
+	r.api.Observer = p.observer
+	r.api.NodeRelay = p.mesh
 	return nil
 }
 

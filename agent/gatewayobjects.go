@@ -51,7 +51,8 @@ func (p *gatewayObjectsPart) Start(_ context.Context, r *runner) error {
 		ExplainPolicy: p.policies.enforcer.Explain, ExplainClient: p.policies.enforcer.ExplainGatewayClient,
 		Self: identity.NodeName{Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name},
 	}
-	r.api.Gateways, r.api.ListGateways = append(r.api.Gateways, objects, view), view.List
+	r.api.Gateways = append(r.api.Gateways, objects, view)
+	r.api.ListGateways = view.List
 	r.Go(objects.Run)
 	return nil
 }

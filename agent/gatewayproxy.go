@@ -41,7 +41,8 @@ func (p *gatewayProxyPart) Start(_ context.Context, r *runner) error {
 		return err
 	}
 	cfg.Gateway, cfg.Dir, cfg.Agent = true, p.cfg.gatewayDir(), proxy.GatewayFeedSocket(p.cfg.gatewayDir())
-	cfg.Changed, cfg.Group = p.gatewayPath.path.Again, p.companions.gateway
+	cfg.Changed = p.gatewayPath.path.Again
+	cfg.Group = p.companions.gateway
 	if p.proxies, err = proxy.New(cfg, p.datapath.bpf.Gateway(), p.wanted, p.log); err != nil {
 		return err
 	}

@@ -41,7 +41,9 @@ func (p *globalDNSPart) Start(_ context.Context, r *runner) error {
 	if err != nil {
 		return err
 	}
-	g, channels, started := p.cfg.GlobalDNS, p.store.channels, time.Now()
+	g := p.cfg.GlobalDNS
+	channels := p.store.channels
+	started := time.Now()
 	cfg := dnsfeed.Config{
 		Cluster: p.cfg.Cluster.Name, Node: p.cfg.Node.Name, Tables: p.tables, Store: p.store.etcd, Dir: dir,
 		Zones: g.Zones, NameServerPeers: g.NameServerPeers, Listen: p.cfg.dnsListen(), Group: p.companions.dns,

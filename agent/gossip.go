@@ -56,12 +56,14 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	p.self = p.node.info.NodeName()
 	tables := liveness.Tables{DB: p.tables.DB, Liveness: p.tables.Liveness, Reaches: p.tables.Reaches}
 	p.liveness = liveness.NewWriter(tables, p.self)
-	p.complete, p.ringChanged = make(chan struct{}, 1), make(chan struct{}, 1)
+	p.complete = make(chan struct{}, 1)
+	p.ringChanged = make(chan struct{}, 1)
 	_, err = os.Stat(p.drainedFile())
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
-	c, drained := p.cfg.Gossip, err == nil
+	c := p.cfg.Gossip
+	drained := err == nil
 	p.member, err = gossip.New(gossip.Config{
 		Self: p.self, Address: p.cfg.Node.Address, Port: c.Port, MeshPort: c.MeshPort, Mesh: c.Mesh, KeyFile: c.KeyFile,
 		SigningKey: p.node.signingKey, Incarnation: p.node.info.Incarnation, Draining: drained,
@@ -79,7 +81,8 @@ func (p *gossipPart) Start(_ context.Context, r *runner) (err error) {
 	if secret, err := os.ReadFile(p.sealSecretFile()); err == nil { // otherwise etcd delivers it
 		p.member.SetSealSecret(secret)
 	}
-	r.api.Gossip, r.api.Drain = p.member, p.drain
+	r.api.Gossip = p.member
+	r.api.Drain = p.drain
 	r.Report(api.ProblemGossip, func() []string { return p.member.Overview().Problems }, p.liveness.Problems)
 	r.Go(p.member.Run, p.follow)
 	return nil
@@ -101,7 +104,8 @@ const nodesPausePerNode = 50 * time.Microsecond
 // follow passes the known nodes and this node's publications to gossip.
 func (p *gossipPart) follow(ctx context.Context) error {
 	t := p.tables
-	moved, complete := true, false
+	moved := true
+	complete := false
 	var notBefore time.Time
 	follow := table.NewFollow(t,
 		table.Each(t.Nodes, func(statedb.ReadTxn, identity.Node, bool) error {
@@ -141,13 +145,15 @@ func (p *gossipPart) publish(pub table.Publication, gone bool) {
 	if !ok {
 		return
 	}
-	e.Node, e.Withdrawn = p.self, gone
+	e.Node = p.self
+	e.Withdrawn = gone
 	p.member.Publish(e)
 }
 
 // shows reports whether a peer gets an entry from etcd unchanged.
 func (p *gossipPart) shows(export scope.Namespaces, e gossip.Entry) bool {
-	read, key := p.tables.DB.ReadTxn(), kvstore.Prefix+e.Key
+	read := p.tables.DB.ReadTxn()
+	key := kvstore.Prefix + e.Key
 	return visibility.ShowsWhole(export, key, e.Value, func(namespace string) bool {
 		local, known := p.tables.LocalNamespace(read, p.self.Cluster, namespace)
 		// A starting agent has its pods before it has listed their Namespaces.

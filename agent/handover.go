@@ -81,7 +81,8 @@ func (p *handoverPart) apply(state cilium.Handover) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	close(p.changed)
-	p.state, p.changed = state, make(chan struct{})
+	p.state = state
+	p.changed = make(chan struct{})
 	return nil
 }
 

@@ -75,12 +75,15 @@ func proxiedPorts(proxies *proxy.View) func() map[lb.PortKey]*api.Serving {
 
 // announce records a Service's event as a Kubernetes Event.
 func (p *historyPart) announce(e api.Event) {
-	kind, reason := k8s.EventNormal, k8s.ReasonMoved
+	kind := k8s.EventNormal
+	reason := k8s.ReasonMoved
 	switch e.Kind {
 	case api.EventFailover:
-		kind, reason = k8s.EventWarning, k8s.ReasonFailedOver
+		kind = k8s.EventWarning
+		reason = k8s.ReasonFailedOver
 	case api.EventFlapping:
-		kind, reason = k8s.EventWarning, k8s.ReasonFlapping
+		kind = k8s.EventWarning
+		reason = k8s.ReasonFlapping
 	case api.EventRecovered:
 		reason = k8s.ReasonRecovered
 	}

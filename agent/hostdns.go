@@ -40,7 +40,8 @@ func (p *hostDNSPart) Start(ctx context.Context, r *runner) error {
 		}
 		return nil
 	}
-	started, usable := time.Now(), p.store.channels.IsUsable
+	started := time.Now()
+	usable := p.store.channels.IsUsable
 	cfg := hostdns.Config{
 		Node: p.node.info, Domain: p.cfg.HostDNS.domain(), Manual: p.cfg.HostDNS.Manual,
 		Tables: p.tables, View: p.services.balancer.View, Dir: dir, Group: p.companions.hostDNS, Log: p.log,

@@ -45,9 +45,11 @@ func (p *identitiesPart) Start(_ context.Context, r *runner) error {
 }
 
 func (p *identitiesPart) usage() []api.ResourceUsage {
-	identities, txn := p.tables.Identities, p.tables.DB.ReadTxn()
+	identities := p.tables.Identities
+	txn := p.tables.DB.ReadTxn()
 	if revision := identities.Revision(txn); revision != p.revision {
-		p.used, p.revision = 0, revision
+		p.used = 0
+		p.revision = revision
 		first := fmt.Sprintf("%08d", identity.Compose(p.cfg.Cluster.ID, 0))
 		for row := range identities.LowerBound(txn, identities.ByKey(first)) {
 			if row.Object.Number.Cluster() != p.cfg.Cluster.ID {

@@ -41,7 +41,8 @@ func (p *interfacesPart) Start(_ context.Context, r *runner) error {
 
 // run attaches again whenever the interfaces or addresses change.
 func (p *interfacesPart) run(ctx context.Context) error {
-	changed, again := make(chan struct{}, 1), make(<-chan time.Time)
+	changed := make(chan struct{}, 1)
+	again := make(<-chan time.Time)
 	go p.watch(ctx, changed)
 	for {
 		p.node.encryptInCluster(ctx, besidePluginEncryption, p.datapath.bpf.PluginEncrypts())

@@ -29,19 +29,25 @@ import (
 func fakeAPIServer(t *testing.T, ready <-chan struct{}) *httptest.Server {
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		kind, version, items := "", "v1", ""
+		kind := ""
+		version := "v1"
+		items := ""
 		switch part := r.URL.Path[strings.LastIndex(r.URL.Path, "/")+1:]; part {
 		case "services":
-			kind, items = "Service", `{"metadata":{"namespace":"web","name":"shop"},"spec":{"clusterIP":"10.96.0.2","clusterIPs":["10.96.0.2"],"ports":[{"port":80}]}}`
+			kind = "Service"
+			items = `{"metadata":{"namespace":"web","name":"shop"},"spec":{"clusterIP":"10.96.0.2","clusterIPs":["10.96.0.2"],"ports":[{"port":80}]}}`
 		case "endpointslices":
-			kind, version = "EndpointSlice", "discovery.k8s.io/v1"
+			kind = "EndpointSlice"
+			version = "discovery.k8s.io/v1"
 		case "pods":
-			kind, items = "Pod", `{"metadata":{"namespace":"web","name":"shop-1","uid":"1"},"spec":{"containers":[{"name":"web","ports":[{"containerPort":8080,"hostPort":81}]}]},`+
+			kind = "Pod"
+			items = `{"metadata":{"namespace":"web","name":"shop-1","uid":"1"},"spec":{"containers":[{"name":"web","ports":[{"containerPort":8080,"hostPort":81}]}]},` +
 				`"status":{"phase":"Running","podIPs":[{"ip":"10.1.1.7"}]}}`
 		case "nodes":
 			kind = "Node"
 		case "ciliumlocalredirectpolicies":
-			kind, version = "CiliumLocalRedirectPolicy", "cilium.io/v2"
+			kind = "CiliumLocalRedirectPolicy"
+			version = "cilium.io/v2"
 		}
 		select {
 		case <-ready:
@@ -82,7 +88,8 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 		StateDir: t.TempDir(), Cluster: ClusterConfig{Name: "east", ID: 1}, Node: NodeConfig{Name: "node1"},
 		Kubernetes: KubernetesConfig{Kubeconfig: file},
 	}
-	log, r := slog.New(slog.DiscardHandler), new(runner)
+	log := slog.New(slog.DiscardHandler)
+	r := new(runner)
 	etcd := etcd.NewMemory()
 	store := &storePart{etcd: etcd, channels: peers.NewChannels(&peers.Channel{Cluster: "east", ID: 1, Store: etcd})}
 	node := &nodePart{info: identity.Node{
@@ -98,7 +105,8 @@ func TestNothingIsStaleUntilKubernetesIsRead(t *testing.T) {
 	}
 	enc := tunnels.NewEncryption(tunnels.Config{Tables: tables, Mode: identity.EncryptOff})
 	encryption := &encryptionPart{tunnels: tunnels.New(tables, enc)}
-	cilium, transit := new(ciliumPart), &transitPart{client: new(transit.Client)}
+	cilium := new(ciliumPart)
+	transit := &transitPart{client: new(transit.Client)}
 	services := &servicesPart{balancer: startDeriving(t, tables)}
 	gossip := &gossipPart{complete: make(chan struct{}, 1)}
 	cfg.Node.Zone = "a" // there is no gossip member to take the Node's

@@ -87,7 +87,8 @@ func proxyConfig(c *Config, bpf *datapath.Datapath, flows *flowCollectorPart) (p
 		OTLPCAFile: c.Proxy.OTLPCAFile,
 	}
 	if c.Proxy.AccessLogStdout {
-		cfg.AccessLog, cfg.AccessLogOutput = cmp.Or(cfg.AccessLog, 100), os.Stdout
+		cfg.AccessLog = cmp.Or(cfg.AccessLog, 100)
+		cfg.AccessLogOutput = os.Stdout
 	}
 	for _, m := range bpf.MapUsage(0) {
 		if m.Name == "addresses" {
@@ -95,7 +96,8 @@ func proxyConfig(c *Config, bpf *datapath.Datapath, flows *flowCollectorPart) (p
 		}
 	}
 	if flows.collector != nil {
-		cfg.Records, cfg.RecordsAfter = flows.collector.ProxySink, flows.named
+		cfg.Records = flows.collector.ProxySink
+		cfg.RecordsAfter = flows.named
 	}
 	return cfg, nil
 }

@@ -22,7 +22,8 @@ func (p *limitationsPart) Start(_ context.Context, r *runner) error {
 	if !p.cfg.Cluster.Chained {
 		return nil
 	}
-	r.api.Limitations, r.api.Acknowledged = p.find, p.cfg.Acknowledge
+	r.api.Limitations = p.find
+	r.api.Acknowledged = p.cfg.Acknowledge
 	return nil
 }
 

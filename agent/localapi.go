@@ -34,8 +34,10 @@ func (p *localAPIPart) Start(_ context.Context, r *runner) (err error) {
 	if p.listener, err = server.Listen(p.cfg.Socket); err != nil {
 		return err
 	}
-	r.api.Version, r.api.Now = version.Current(), p.clock.Now
-	r.api.Tables, r.api.Refusals = p.tables, p.refusals
+	r.api.Version = version.Current()
+	r.api.Now = p.clock.Now
+	r.api.Tables = p.tables
+	r.api.Refusals = p.refusals
 	r.api.ProblemsByID = r.reconcilers.ProblemsByID
 	r.api.RecentLog = func() []byte { return logtail.Of(p.log) }
 	r.api.FlowMetrics = func() []*dto.MetricFamily { return p.gather(r.metrics) }

@@ -91,7 +91,9 @@ func (c *Config) fillFromNode() error {
 			setDefault(&c.Node.OtherAddress, info.OtherAddress)
 		}
 	}
-	c.Node.fromObject, c.Node.externalIPs, c.Node.labeled = true, info.ExternalIPs, info.Locality
+	c.Node.fromObject = true
+	c.Node.externalIPs = info.ExternalIPs
+	c.Node.labeled = info.Locality
 	if len(c.Node.PodCIDRs) == 0 {
 		c.Node.PodCIDRs = info.PodCIDRs
 	}

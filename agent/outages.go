@@ -40,7 +40,8 @@ func (p *outagesPart) Start(_ context.Context, r *runner) error {
 			CanProbe:     p.canProbe, Probe: p.probe, Doubt: p.pathCheck.checker.Doubt,
 		},
 	})
-	r.api.Unreachable, r.api.DiagnoseTimeout = p.monitor.List, p.monitor.ExplainTimeout
+	r.api.Unreachable = p.monitor.List
+	r.api.DiagnoseTimeout = p.monitor.ExplainTimeout
 	r.api.MeasureMTU = p.measureMTU
 	r.Go(p.monitor.Run)
 	return nil

@@ -112,7 +112,9 @@ func TestPartsStartInOrderAndCloseInReverse(t *testing.T) {
 
 func TestFailedStartClosesTheStartedParts(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		e, failure, closeFailure := new(events), errors.New("port in use"), errors.New("close failed")
+		e := new(events)
+		failure := errors.New("port in use")
+		closeFailure := errors.New("close failed")
 		err := runParts(t.Context(), []part{
 			fakePart{events: e, name: "a", start: startNowWith(e.task("a")), closeErr: closeFailure},
 			fakePart{events: e, name: "b", start: startWith(e.task("b"))},
@@ -130,7 +132,9 @@ func TestFailedStartClosesTheStartedParts(t *testing.T) {
 // old ones.
 func TestFailedTaskInterruptsStart(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		e, restart, waiting := new(events), errors.New("new credentials"), make(chan struct{})
+		e := new(events)
+		restart := errors.New("new credentials")
+		waiting := make(chan struct{})
 		err := runParts(t.Context(), []part{
 			fakePart{events: e, name: "a", start: startNowWith(func(context.Context) error {
 				<-waiting
@@ -151,8 +155,10 @@ func TestFailedTaskInterruptsStart(t *testing.T) {
 
 func TestCloseErrorsAreJoinedWithTheTaskError(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		e, restart := new(events), errors.New("the underlay changed")
-		first, second := errors.New("first"), errors.New("second")
+		e := new(events)
+		restart := errors.New("the underlay changed")
+		first := errors.New("first")
+		second := errors.New("second")
 		err := runParts(t.Context(), []part{
 			fakePart{events: e, name: "a", start: startNowWith(e.task("a")), closeErr: second},
 			fakePart{events: e, name: "b", start: startWith(func(context.Context) error { return restart })},

@@ -29,7 +29,9 @@ type pathCheckPart struct {
 }
 
 func (p *pathCheckPart) Start(_ context.Context, r *runner) error {
-	self, echo, activity := p.node.info, p.probes.echo, p.datapath.bpf.Activity()
+	self := p.node.info
+	echo := p.probes.echo
+	activity := p.datapath.bpf.Activity()
 	viaPods := func(n *identity.Node) bool { return probedViaPods(&self, n) }
 	p.checker = pathcheck.New(pathcheck.Config{
 		Tables: pathcheck.Tables{

@@ -74,7 +74,8 @@ func (p *peeringPart) serve(cfg peering.Config, r *runner) {
 	r.api.Peering, r.api.Store, r.api.CAHolder = p.service, p.backups(), p.caHolderHint()
 	r.api.SetPath = p.service.SetPath
 	r.api.SetRelay = p.service.SetRelay
-	r.api.Access, r.api.FormerPeers = p.service.Decisions, p.service.Decisions.FormerPeers
+	r.api.Access = p.service.Decisions
+	r.api.FormerPeers = p.service.Decisions.FormerPeers
 	r.api.EditScope = p.service.EditScope
 	r.Report(api.ProblemCertificate, p.service.Problems)
 	r.Report(api.ProblemPeer, p.service.Decisions.Problems)
@@ -88,7 +89,9 @@ func (p *peeringPart) Close() error {
 }
 
 func (p *peeringPart) config(address netip.AddrPort, node *peering.NodeConfig) peering.Config {
-	c, channels, member := p.cfg, p.store.channels, p.gossip.member
+	c := p.cfg
+	channels := p.store.channels
+	member := p.gossip.member
 	left := leftovers{tables: p.tables, channels: channels, bpf: p.datapath.bpf}
 	return peering.Config{
 		Self: p.node.info.NodeName(), Mesh: c.Gossip.Mesh, Cluster: p.node.clusterInfo,

@@ -50,7 +50,8 @@ func (p *peersPart) Start(ctx context.Context, r *runner) error {
 }
 
 func (p *peersPart) config(ctx context.Context) peers.Config {
-	k, service := p.cfg.KVStore, p.peering.service
+	k := p.cfg.KVStore
+	service := p.peering.service
 	var attached func() ([]netip.Prefix, error)
 	if p.cfg.Joined {
 		attached = p.cfg.attachedNetworks
@@ -79,7 +80,8 @@ func (p *peersPart) watch(ctx context.Context, cfg peers.Config, r *runner) erro
 	if err := p.watches.Restore(); err != nil {
 		return err
 	}
-	r.api.Peers, r.api.Certs = p.watches, p.watches.Certs
+	r.api.Peers = p.watches
+	r.api.Certs = p.watches.Certs
 	r.Report(api.ProblemAliasConflict, p.watches.Problems)
 	r.ReportDegraded(api.ProblemAliasConflict, p.watches.Impairments)
 	r.Report(api.ProblemPeer, p.watches.Waiting)

@@ -92,7 +92,9 @@ func (p *policiesPart) enforce(cfg policies.Config, r *runner) (err error) {
 	if p.enforcer, err = policies.New(cfg); err != nil {
 		return err
 	}
-	r.api.Policies, r.api.PolicyRules, r.api.PolicyMode = p.enforcer, p.enforcer.AllRules, p.enforcer.Mode
+	r.api.Policies = p.enforcer
+	r.api.PolicyRules = p.enforcer.AllRules
+	r.api.PolicyMode = p.enforcer.Mode
 	r.Report(api.ProblemPolicy, p.enforcer.Problems)
 	r.reconcilers.OnPrune(p.enforcer.Settle)
 	r.Go(p.enforcer.Run)

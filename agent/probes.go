@@ -41,7 +41,8 @@ func (p *probesPart) Start(_ context.Context, r *runner) (err error) {
 		return err
 	}
 	p.closeEcho = sync.OnceFunc(func() { _ = p.echo.Close() })
-	enc, ports := p.encryption.enc, p.encryption.ports
+	enc := p.encryption.enc
+	ports := p.encryption.ports
 	p.links = links.New(links.Config{
 		Tables: p.tables, Self: p.node.info.NodeName(), Echo: p.echo, MTU: enc.MTU(), MTUTo: p.mtuTo,
 		LinkDown: p.linkDown, Narrowed: p.encryption.tunnels.SetMTU, Renew: enc.Renew, Unlearn: p.unlearnMTU,
@@ -93,7 +94,8 @@ func ownMTUProblems(own *links.Own) (problems []api.Problem) {
 // mtuTo implements links.Config.MTUTo. The tunnel within the cluster carries larger packets than
 // those to peers, if only the latter are encrypted.
 func (p *probesPart) mtuTo(n identity.Node) int {
-	enc, tunnels := p.encryption.enc, p.tables.Tunnels
+	enc := p.encryption.enc
+	tunnels := p.tables.Tunnels
 	row, _, ok := tunnels.Get(p.tables.DB.ReadTxn(), tunnels.ByKey(n.NodeName().String()))
 	if ok && n.Cluster == p.cfg.Cluster.Name && row.Object.Mode == identity.TunnelPlain {
 		return enc.PodMTU()

@@ -25,7 +25,8 @@ func TestABacklogOfPublicationsIsWrittenSoonAfterAnOutage(t *testing.T) {
 
 func testBacklog(t *testing.T) {
 	const backlog = 500
-	tables, store := tabletest.New(t), etcd.NewMemory()
+	tables := tabletest.New(t)
+	store := etcd.NewMemory()
 	node := identity.Node{
 		Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11"),
 		Instance: "instance-0123456789", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/24")},

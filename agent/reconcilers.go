@@ -36,7 +36,9 @@ type reconcilersPart struct {
 }
 
 func (p *reconcilersPart) Start(_ context.Context, r *runner) error {
-	d, t, locals := p.datapath.bpf, p.tables, p.routes.locals
+	d := p.datapath.bpf
+	t := p.tables
+	locals := p.routes.locals
 	addReconciler(p, r, "tunnels", t.Tunnels,
 		reconcile.Chain[identity.Tunnel]{p.encryption.enc, d.Tunnels(), p.routes.kernel},
 		func(c *reconcile.Reconciler[identity.Tunnel]) { c.Moved = tunnels.Moved })
@@ -67,7 +69,8 @@ type addressBatches interface {
 
 func (p *reconcilersPart) configureAddresses(c *reconcile.Reconciler[identity.Address], kernel addressBatches) {
 	self := p.node.info.NodeName()
-	c.NeedsPrune, c.BatchOnlyNew = kernel.HasInherited, true
+	c.NeedsPrune = kernel.HasInherited
+	c.BatchOnlyNew = true
 	c.UpdateAll = func(all iter.Seq[identity.Address]) error {
 		return p.vacate.guard.UpdateNew(all, kernel.Inherits, kernel.UpdateAll)
 	}
@@ -87,7 +90,8 @@ type programmedTargets interface {
 }
 
 func (p *reconcilersPart) addTargets(r *runner, write reconcile.Target[lb.Target], kernel programmedTargets) {
-	t, self := p.tables, p.node.info.NodeName()
+	t := p.tables
+	self := p.node.info.NodeName()
 	ordered := reconcile.Chain[lb.Target]{vacate.AddressesFirst{Guard: p.vacate.guard, Programmed: kernel.Has}, write}
 	addReconciler(p, r, "targets", t.Targets, ordered, func(c *reconcile.Reconciler[lb.Target]) {
 		p.vacate.targets = c

@@ -66,7 +66,8 @@ func (p *renewalPart) status() (out api.OwnCredentials) {
 	}
 	text, _ := os.ReadFile(p.cfg.KVStore.CertFile) // etcd's status reports a missing file
 	if cert, err := pki.ParseCert(text); err == nil {
-		out.User, out.Expires = cert.Subject.CommonName, cert.NotAfter
+		out.User = cert.Subject.CommonName
+		out.Expires = cert.NotAfter
 	}
 	return out
 }

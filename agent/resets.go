@@ -30,7 +30,9 @@ type resetsPart struct {
 }
 
 func (p *resetsPart) Start(ctx context.Context, r *runner) error {
-	bpf, l7, gateway := p.datapath.bpf, p.l7Proxy.proxies, p.gatewayProxy.proxies
+	bpf := p.datapath.bpf
+	l7 := p.l7Proxy.proxies
+	gateway := p.gatewayProxy.proxies
 	resetter := resets.New(resets.Config{
 		Tables: p.tables, Self: p.node.info.NodeName(), View: p.services.balancer.View,
 		File: filepath.Join(p.cfg.StateDir, "outages.json"), Log: p.log,

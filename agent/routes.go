@@ -24,7 +24,8 @@ type routesPart struct {
 }
 
 func (p *routesPart) Start(context.Context, *runner) (err error) {
-	node, self := p.cfg.Node, p.nodeNumber.self()
+	node := p.cfg.Node
+	self := p.nodeNumber.self()
 	if p.kernel, err = tunnel.NewRoutes(p.datapath.device, node.Address, node.OtherAddress); err != nil {
 		return err
 	}

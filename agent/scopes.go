@@ -37,7 +37,9 @@ func (p *scopesPart) Start(_ context.Context, r *runner) error {
 		Complete: func() bool { return channels.IsUsable(p.cfg.Cluster.ID) }, Gone: channels.Gone,
 	}
 	if p.kubernetes.source != nil {
-		cfg.HostPorts, cfg.PodsChanged, cfg.PortsComplete = p.chainedHostPorts, p.kubernetes.source.PodsChanged, p.hasListed
+		cfg.HostPorts = p.chainedHostPorts
+		cfg.PodsChanged = p.kubernetes.source.PodsChanged
+		cfg.PortsComplete = p.hasListed
 	}
 	p.keeper = exports.New(cfg)
 

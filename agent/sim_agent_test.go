@@ -73,10 +73,15 @@ func (simPart) Close() error                                 { return nil }
 
 // wire is the agent's wire, in the same order.
 func (a *simAgent) wire() []part {
-	cfg, log, clock, tables := a.cfg, a.log, a.clock, a.tables
+	cfg := a.cfg
+	log := a.log
+	clock := a.clock
+	tables := a.tables
 	a.refusals = table.NewRefusals()
 	a.podsChanged = make(chan struct{}, 1)
-	refusals, store, node := a.refusals, &a.store, &a.node
+	refusals := a.refusals
+	store := &a.store
+	node := &a.node
 	roster := clustermesh.NewRoster(tables, identity.NodeName{Cluster: cfg.Cluster.Name, Node: cfg.Node.Name})
 
 	// These are never started.
@@ -239,7 +244,8 @@ func (a *simAgent) dial(ctx context.Context, address string) (net.Conn, error) {
 }
 
 func (a *simAgent) startPeering(_ context.Context, r *runner) error {
-	p, etcd := &a.peering, a.machine.world.etcds[a.cfg.Cluster.Name]
+	p := &a.peering
+	etcd := a.machine.world.etcds[a.cfg.Cluster.Name]
 	node, err := p.nodeConfig()
 	if err != nil {
 		return err
@@ -317,8 +323,11 @@ func (a *simAgent) startPeers(ctx context.Context, r *runner) error {
 }
 
 func (a *simAgent) startReconcilers(ctx context.Context, r *runner) error {
-	t, m, k := a.tables, a.machine, a.machine.kernel
-	addresses, targets := k.addressMap(), k.targetMap()
+	t := a.tables
+	m := a.machine
+	k := a.machine.kernel
+	addresses := k.addressMap()
+	targets := k.targetMap()
 	a.vacate.protect(r, addresses, targets)
 
 	p := &reconcilersPart{log: a.log, tables: t, store: &a.store, node: &a.node, vacate: &a.vacate}

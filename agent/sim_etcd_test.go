@@ -221,7 +221,8 @@ func (s *simPeerStore) filter(ctx context.Context, prefix string, out chan<- kvs
 	s.etcd.changeUsers(func() { s.etcd.readers[users] = true })
 	defer s.etcd.changeUsers(func() { delete(s.etcd.readers, users) })
 
-	data, records := s.Memory.Watch(ctx, prefix), s.Memory.Watch(ctx, peering.PeersPrefix)
+	data := s.Memory.Watch(ctx, prefix)
+	records := s.Memory.Watch(ctx, peering.PeersPrefix)
 	view := simView{stored: map[string]kvstore.Entry{}, shown: map[string][]byte{}}
 	var selection etcd.Selection
 	for allowed := false; ; {

@@ -239,7 +239,8 @@ func (a *simAgent) startKubernetes(_ context.Context, r *runner) error {
 }
 
 func (a *simAgent) copyServices(s *simAPIServer) {
-	t, must := a.tables, a.machine.world.must
+	t := a.tables
+	must := a.machine.world.must
 	txn := t.DB.WriteTxn(t.Services, t.Backends, t.Stale)
 	defer txn.Commit()
 

@@ -109,7 +109,8 @@ func (m *simMachine) powerOff() {
 
 // observe adds the facts that are in the tables to those in the kernel.
 func (m *simMachine) observe() history.Observation {
-	seen, t := m.kernel.observe(), m.agent.tables
+	seen := m.kernel.observe()
+	t := m.agent.tables
 	read := t.DB.ReadTxn()
 	seen.Facts[history.Fact{Kind: history.Drain}] = history.OpenIf(!t.Drained(read, m.Cluster))
 

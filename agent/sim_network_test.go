@@ -64,7 +64,8 @@ func (n *simNetwork) dial(ctx context.Context, from netip.Addr, address string) 
 	}
 
 	n.mu.Lock()
-	listener, cut := n.listeners[to], from != to.Addr() && (n.cut[from] || n.cut[to.Addr()])
+	listener := n.listeners[to]
+	cut := from != to.Addr() && (n.cut[from] || n.cut[to.Addr()])
 	n.mu.Unlock()
 	if cut {
 		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.EHOSTUNREACH}

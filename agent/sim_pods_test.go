@@ -133,8 +133,10 @@ func (a *simAgent) runPods(ctx context.Context) error {
 }
 
 func (a *simAgent) syncPods(ctx context.Context) error {
-	m, k := a.machine, a.machine.kernel
-	wanted, running := m.runtime.wanted(), k.runningPods()
+	m := a.machine
+	k := a.machine.kernel
+	wanted := m.runtime.wanted()
+	running := k.runningPods()
 	has := func(pods []identity.Endpoint, pod identity.Endpoint) bool {
 		return slices.ContainsFunc(pods, func(other identity.Endpoint) bool { return other.ID() == pod.ID() })
 	}

@@ -51,7 +51,8 @@ func (p *stateDirPart) run(ctx context.Context) error {
 		} else if err == nil && failing {
 			p.log.Info("the state directory is writable again")
 		}
-		tested, failing = time.Now(), err != nil
+		tested = time.Now()
+		failing = err != nil
 	}
 	return nil
 }

@@ -39,7 +39,8 @@ type storePart struct {
 }
 
 func (p *storePart) Start(ctx context.Context, r *runner) error {
-	k, name := p.cfg.KVStore, p.cfg.Cluster.Name
+	k := p.cfg.KVStore
+	name := p.cfg.Cluster.Name
 	if err := p.setupResolver(); err != nil {
 		return err
 	}

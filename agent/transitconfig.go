@@ -54,10 +54,13 @@ func (p *transitConfigPart) Start(_ context.Context, r *runner) error {
 func (p *transitConfigPart) run(ctx context.Context) error {
 	p.role = p.node.info.Transit
 	if before := p.transit.client.Config(); before != nil {
-		p.etcdAddresses, p.restored = before.Services[transit.Store], len(before.Relays) > 0
+		p.etcdAddresses = before.Services[transit.Store]
+		p.restored = len(before.Relays) > 0
 	}
 	for {
-		start, txn, t := time.Now(), p.tables.DB.ReadTxn(), p.tables
+		start := time.Now()
+		txn := p.tables.DB.ReadTxn()
+		t := p.tables
 		p.followLabels(ctx)
 		var nodesChanged, livenessChanged <-chan struct{}
 		var cfg *transit.Config
@@ -103,7 +106,8 @@ func (p *transitConfigPart) followLabels(ctx context.Context) {
 		p.node.own.SetTransitPreferred(ctx, node.Transit)
 	}
 	// A cluster that only dials out has no load balancer.
-	excluded, port := p.role.Excluded, p.cfg.Transit.ClusterPort
+	excluded := p.role.Excluded
+	port := p.cfg.Transit.ClusterPort
 	if node.There {
 		excluded = node.Excluded && p.cfg.Transit.Port != 0
 	}
@@ -116,7 +120,8 @@ func (p *transitConfigPart) followLabels(ctx context.Context) {
 		port = 0
 	}
 	if excluded != p.role.Excluded || port != p.role.Port {
-		p.role.Excluded, p.role.Port = excluded, port
+		p.role.Excluded = excluded
+		p.role.Port = port
 		p.node.own.SetTransitExcluded(ctx, excluded, port)
 	}
 }
@@ -124,7 +129,8 @@ func (p *transitConfigPart) followLabels(ctx context.Context) {
 // hasIncludedCandidate reports whether another live node, which load balancers
 // use, can be a transit node.
 func (p *transitConfigPart) hasIncludedCandidate() bool {
-	txn, t := p.tables.DB.ReadTxn(), p.tables
+	txn := p.tables.DB.ReadTxn()
+	t := p.tables
 	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(p.cfg.Cluster.Name+"/")) {
 		n := &row.Object
 		if n.Local || n.Transit.Port == 0 || n.Transit.Excluded {
@@ -157,7 +163,9 @@ func (p *transitConfigPart) peersByTransit() (peers []transit.Peer) {
 		}
 		peer.Spoke = record.Relays(p.cfg.Transit.Hub)
 		if link.Hub != "" {
-			peer.Hub, peer.Addresses, peer.Keys = link.Hub, nil, nil
+			peer.Hub = link.Hub
+			peer.Addresses = nil
+			peer.Keys = nil
 		}
 		peers = append(peers, peer)
 	}
@@ -178,7 +186,10 @@ func (p *transitConfigPart) derive(ctx context.Context, peers []transit.Peer) *t
 		p.addCluster(ctx, cfg)
 	} else if before := p.transit.client.Config(); before != nil {
 		// The tables are incomplete, perhaps for as long as etcd is down.
-		cfg.Relays, cfg.Nodes, cfg.Guests, cfg.Services = before.Relays, before.Nodes, before.Guests, before.Services
+		cfg.Relays = before.Relays
+		cfg.Nodes = before.Nodes
+		cfg.Guests = before.Guests
+		cfg.Services = before.Services
 	}
 	cfg.Node = p.cfg.Node.Name
 	if cfg.IsRelay() {
@@ -189,7 +200,8 @@ func (p *transitConfigPart) derive(ctx context.Context, peers []transit.Peer) *t
 		return nil
 	}
 	for i := range peers {
-		peers[i].Keys, peers[i].Addresses = nil, nil
+		peers[i].Keys = nil
+		peers[i].Addresses = nil
 	}
 	return cfg
 }
@@ -197,13 +209,15 @@ func (p *transitConfigPart) derive(ctx context.Context, peers []transit.Peer) *t
 // addCluster adds the transit nodes and, if this node is one, the nodes,
 // services and guests that it serves.
 func (p *transitConfigPart) addCluster(ctx context.Context, cfg *transit.Config) {
-	txn, t := p.tables.DB.ReadTxn(), p.tables
+	txn := p.tables.DB.ReadTxn()
+	t := p.tables
 	var candidates []transit.Candidate
 	var members []transit.Member
 	nodes := map[string]identity.Node{}
 	apis := []string{p.cfg.peeringAt(p.cfg.Node.Address)}
 	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(p.cfg.Cluster.Name+"/")) {
-		n, state := row.Object, identity.NodeAlive
+		n := row.Object
+		state := identity.NodeAlive
 		if liveness, _, ok := t.Liveness.Get(txn, t.Liveness.ByKey(n.NodeName().String())); ok {
 			state = liveness.Object.State
 		}
@@ -213,7 +227,8 @@ func (p *transitConfigPart) addCluster(ctx context.Context, cfg *transit.Config)
 		if len(n.Transit.Key) == 0 {
 			continue
 		}
-		nodes[n.Name], members = n, append(members, transit.Member{Name: n.Name, Key: n.Transit.Key})
+		nodes[n.Name] = n
+		members = append(members, transit.Member{Name: n.Name, Key: n.Transit.Key})
 		if n.Transit.Port != 0 {
 			down := !canRelay(state)
 			candidates = append(candidates, transit.Candidate{Name: n.Name, Preferred: n.Transit.Preferred, Down: down})

@@ -84,7 +84,8 @@ func (p *udpSocketsPart) stillServed(l datapath.LostSocket) bool {
 	if l.Displaced {
 		return false
 	}
-	t, txn := p.tables, p.tables.DB.ReadTxn()
+	t := p.tables
+	txn := p.tables.DB.ReadTxn()
 	frontend, _, ok := t.Frontends.Get(txn, t.Frontends.ByKey(table.FrontendKey(lb.Frontend{
 		Address: l.Service.Addr(), Port: l.Service.Port(), Protocol: l4.UDP,
 	})))

@@ -29,7 +29,8 @@ type underlayPart struct {
 }
 
 func (p *underlayPart) Start(_ context.Context, r *runner) (err error) {
-	node, self := p.cfg.Node.Address, p.nodeNumber.self()
+	node := p.cfg.Node.Address
+	self := p.nodeNumber.self()
 	if p.index, p.linkMTU, err = tunnel.FindUnderlay(node); err != nil {
 		return cmp.Or(datapath.Check(tunnel.ProbeNftables), err) // report an unsupported machine first
 	}

@@ -46,7 +46,8 @@ func (p *wireGuardPart) Close() error {
 
 // config returns the WireGuard settings from the configuration.
 func (p *wireGuardPart) config() (tunnel.WireGuardConfig, error) {
-	c, self := p.cfg.Encryption, p.nodeNumber.self()
+	c := p.cfg.Encryption
+	self := p.nodeNumber.self()
 	program, err := os.Executable()
 	if err != nil {
 		return tunnel.WireGuardConfig{}, fmt.Errorf("locate this binary to run userspace WireGuard: %w", err)

@@ -71,7 +71,8 @@ func TestStartOrder(t *testing.T) {
 		{"handshakes", "peers", "other nodes learn of this run as early as possible"},
 		{"peers", "reconcilers", "the first prune removes the state of clusters that are no longer peers"},
 	} {
-		first, then := slices.Index(names, order.first+"Part"), slices.Index(names, order.then+"Part")
+		first := slices.Index(names, order.first+"Part")
+		then := slices.Index(names, order.then+"Part")
 		if first < 0 || then < first {
 			t.Errorf("%s must start before %s: %s", order.first, order.then, order.why)
 		}

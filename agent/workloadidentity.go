@@ -48,7 +48,8 @@ func (p *workloadIdentityPart) Start(_ context.Context, r *runner) error {
 		KeyDir: p.cfg.Socket + svidDirSuffix, BundleFile: filepath.Join(p.cfg.StateDir, "trust-bundles.json"),
 	}
 	// The handlers of a nil server respond that the feature is disabled.
-	r.api.Workloads, r.api.WorkloadIdentity = p.server, p.status
+	r.api.Workloads = p.server
+	r.api.WorkloadIdentity = p.status
 	if !p.cfg.WorkloadIdentity.Enabled {
 		_ = statefile.Remove(cfg.BundleFile) // stateDirPart reports a failure
 		return os.RemoveAll(cfg.KeyDir)

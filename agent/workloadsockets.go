@@ -38,7 +38,8 @@ var (
 )
 
 func (c *Config) checkWorkloadSockets() error {
-	w, socket := c.WorkloadIdentity, c.WorkloadSocket
+	w := c.WorkloadIdentity
+	socket := c.WorkloadSocket
 	switch kubernetes := c.Kubernetes.Enabled(); {
 	case !kubernetes && (w.CSIDriver != "" || w.KubeletDir != ""):
 		return errors.New("workloadIdentity: csiDriver and kubeletDir require Kubernetes; use workloadSocket instead")

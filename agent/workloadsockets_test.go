@@ -7,14 +7,17 @@ import (
 
 func TestWorkloadSocketsAreValidated(t *testing.T) {
 	for want, change := range map[string]func(*Config){
-		"":                               func(*Config) {},
-		"requires workloadIdentity":      func(c *Config) { c.WorkloadIdentity.Enabled = false },
-		"requires workloadSocket.path":   func(c *Config) { c.WorkloadSocket.Path = "" },
-		"absolute file name":             func(c *Config) { c.WorkloadSocket.Path = "agent.sock" },
-		"the agent's own socket":         func(c *Config) { c.Socket = c.WorkloadSocket.Path },
-		"not supported on Kubernetes":    func(c *Config) { c.Kubernetes.InCluster = true },
-		"kubeletDir require Kubernetes":  func(c *Config) { c.WorkloadIdentity.KubeletDir = "/k" },
-		"no TCP endpoint":                func(c *Config) { c.Cluster.Chained, c.WorkloadSocket = true, WorkloadSocketConfig{} },
+		"":                              func(*Config) {},
+		"requires workloadIdentity":     func(c *Config) { c.WorkloadIdentity.Enabled = false },
+		"requires workloadSocket.path":  func(c *Config) { c.WorkloadSocket.Path = "" },
+		"absolute file name":            func(c *Config) { c.WorkloadSocket.Path = "agent.sock" },
+		"the agent's own socket":        func(c *Config) { c.Socket = c.WorkloadSocket.Path },
+		"not supported on Kubernetes":   func(c *Config) { c.Kubernetes.InCluster = true },
+		"kubeletDir require Kubernetes": func(c *Config) { c.WorkloadIdentity.KubeletDir = "/k" },
+		"no TCP endpoint": func(c *Config) {
+			c.Cluster.Chained = true
+			c.WorkloadSocket = WorkloadSocketConfig{}
+		},
 		"[0]: set user, unit or both":    func(c *Config) { c.WorkloadSocket.Processes[0].User = "" },
 		"such as nginx.service":          func(c *Config) { c.WorkloadSocket.Processes[0].Unit = "nginx" },
 		"create the user":                func(c *Config) { c.WorkloadSocket.Processes[0].User = "no-such-user" },

@@ -134,14 +134,17 @@ func (f *Follower) acceptCluster(txn statedb.WriteTxn, key string, value []byte)
 	if err := f.scope.checkNoForeignNodes(txn, info); err != nil {
 		return err
 	}
-	usable, pending := info, error(nil)
-	before, now := f.scope.addressing(), f.Claims.addressingOf(f.Cluster)
+	usable := info
+	pending := error(nil)
+	before := f.scope.addressing()
+	now := f.Claims.addressingOf(f.Cluster)
 	if !f.scope.local && info.ByAddress() {
 		usable, pending = aliasedPart(info, now)
 	}
 	now, err = f.Claims.claim(usable)
 	f.mu.Lock()
-	f.announced, f.overlaps = &info, errors.Is(err, errOverlap) || pending != nil
+	f.announced = &info
+	f.overlaps = errors.Is(err, errOverlap) || pending != nil
 	f.mu.Unlock()
 	if err != nil {
 		return err

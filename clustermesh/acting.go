@@ -78,7 +78,8 @@ func (e *Exporter) act(ctx context.Context) error {
 	e.gossipTerm = term
 	// Peers may lack any change since the leader's end, so all slices are sent.
 	for it := range e.storedSlices {
-		x.stored[it], x.dirty[it] = hashUnknown, struct{}{}
+		x.stored[it] = hashUnknown
+		x.dirty[it] = struct{}{}
 	}
 	e.mu.Unlock()
 

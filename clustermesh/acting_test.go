@@ -36,7 +36,8 @@ func TestAgentActsForALostExporter(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
 				var started atomic.Uint64
 				store := newEast(t)
-				leaderClient, client := store.Client(), store.Client()
+				leaderClient := store.Client()
+				client := store.Client()
 				leader := candidate(t, "node2", leaderClient, &started)
 				k := candidate(t, "node1", client, &started)
 				leaderClient.Disconnect()
@@ -100,7 +101,8 @@ func TestLeaderSupersedesAnActingExporter(t *testing.T) {
 // its journal has the slice that was emptied meanwhile.
 func TestRestartedAgentActs(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		client, path := newEast(t).Client(), t.TempDir()
+		client := newEast(t).Client()
+		path := t.TempDir()
 		agent := func(run uint64) *kube {
 			dir, err := journal.OpenDir(path, journal.Run{Incarnation: run}, run-1, slog.New(slog.DiscardHandler))
 			if err != nil {

@@ -44,7 +44,8 @@ func (sc *clusterScope) addressKey(text string) (string, error) {
 }
 
 func (sc *clusterScope) translateNode(n identity.Node) (identity.Node, error) {
-	n.ClusterID, n.IDAlias = sc.localID(n.ClusterID), sc.cfg.IDAlias
+	n.ClusterID = sc.localID(n.ClusterID)
+	n.IDAlias = sc.cfg.IDAlias
 	real := identity.Channel{
 		Cluster: sc.cfg.Cluster, ID: sc.cfg.ID, PodCIDRs: sc.info.PodCIDRs, ByAddress: sc.info.ByAddress(),
 	}

@@ -31,7 +31,9 @@ func wroteInfo(info identity.ClusterInfo) kvstore.Event {
 // numbered returns node N of west, at 10.0.0.1N.
 func numbered(n uint16) identity.Node {
 	node := node(fmt.Sprint("node", n), fmt.Sprint("10.0.0.1", n), "10.0.0.0/24")
-	node.PodCIDRs, node.Number, node.Families = nil, n, []identity.Family{identity.IPv4}
+	node.PodCIDRs = nil
+	node.Number = n
+	node.Families = []identity.Family{identity.IPv4}
 	return node
 }
 
@@ -82,7 +84,8 @@ func (m *mesh) ownerOf(ip string) string {
 // deliver that history at their own pace, and gossip loses and reorders updates.
 func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 	for seed := range uint64(300) {
-		random, m := rand.New(rand.NewPCG(seed, 1)), sharedVPC(t)
+		random := rand.New(rand.NewPCG(seed, 1))
+		m := sharedVPC(t)
 		var stored []kvstore.Event
 		var gossiped []News
 		held := map[string]identity.Address{}
@@ -143,7 +146,8 @@ func TestLatestClaimWinsInAnyOrder(t *testing.T) {
 }
 
 func TestNodeCannotTouchAnotherNodesClaim(t *testing.T) {
-	m, claim := sharedVPC(t), claimOf("10.0.1.7", "node1", 5)
+	m := sharedVPC(t)
+	claim := claimOf("10.0.1.7", "node1", 5)
 	m.apply(6, false, wroteClaim(claim))
 	forged := claimOf("10.0.1.7", "node2", 9)
 	forged.Sequence = 9
@@ -206,7 +210,8 @@ func TestPeerCannotCaptureAVPCAddress(t *testing.T) {
 			if m.ownerOf("100.104.0.99") != "node1" || !slices.Equal(m.backends(), []string{"100.104.0.98@node1"}) {
 				t.Errorf("the pod and backend are missing at their aliases: %v", m.refusals.List())
 			}
-			txn, routed := m.tables.DB.ReadTxn(), m.follower.Claims.Ranges()
+			txn := m.tables.DB.ReadTxn()
+			routed := m.follower.Claims.Ranges()
 			for row := range m.tables.Addresses.All(txn) {
 				routed = append(routed, row.Object.Prefix)
 			}
@@ -252,7 +257,8 @@ func TestNewRangeWaitsAloneForItsAlias(t *testing.T) {
 
 // Nodes and pods get their addresses from one subnet.
 func TestAddressMovesBetweenAPodAndANode(t *testing.T) {
-	m, west := stopped(t), inVPC("west", 2, "10.0.0.0/16")
+	m := stopped(t)
+	west := inVPC("west", 2, "10.0.0.0/16")
 	m.follower = NewFollower(FollowerConfig{
 		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "west", Node: "node9"},
 		Tables: m.tables, Refusals: m.refusals, Claims: NewClaims(west), Log: m.follower.Log,

@@ -32,7 +32,8 @@ func changesOf(batch kvstore.Batch) iter.Seq[change] {
 // its nodes, then the rest.
 func coalesce(events []kvstore.Event) []change {
 	last := make(map[string]int, len(events))
-	deleted, written := map[string]bool{}, map[string][]byte{}
+	deleted := map[string]bool{}
+	written := map[string][]byte{}
 	for i, ev := range events {
 		if ev.Kind == kvstore.EventDelete {
 			deleted[ev.Key] = true

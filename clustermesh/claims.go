@@ -107,7 +107,8 @@ func (c *Claims) SetAddressing(cluster string, aliases identity.Aliases, realIPs
 		return false
 	}
 
-	before, now := c.peers[cluster], addressing{aliases, realIPs}
+	before := c.peers[cluster]
+	now := addressing{aliases, realIPs}
 	if now.equal(before) {
 		return true
 	}
@@ -239,7 +240,8 @@ func (c *Claims) claimLocked(info identity.ClusterInfo, with addressing) error {
 			return fmt.Errorf("cluster %s: CIDR %s was added after the clusters connected; %w", info.Name, added[0], errOverlap)
 		}
 	}
-	c.clusters[info.Name], c.real[info.Name] = local, info
+	c.clusters[info.Name] = local
+	c.real[info.Name] = info
 	c.changes++
 	return nil
 }

@@ -195,7 +195,8 @@ func TestAddressesFollowTheirNode(t *testing.T) {
 	m.putNode(n)
 	m.putAddress(address("10.2.1.5", "node1", identity.Compose(2, 300)))
 	m.until("the address is there", func(txn statedb.ReadTxn) bool { return m.hasAddress(txn, "10.2.1.5") })
-	n.Address, n.Sequence = netip.MustParseAddr("172.29.2.99"), 2
+	n.Address = netip.MustParseAddr("172.29.2.99")
+	n.Sequence = 2
 	m.putNode(n)
 	m.until("the address leads to where the node is now", func(txn statedb.ReadTxn) bool {
 		row, _, ok := m.tables.Addresses.Get(txn, m.tables.Addresses.ByKey("west/10.2.1.5/32"))
@@ -212,7 +213,8 @@ func TestRefusals(t *testing.T) {
 	twin := node("node2", "172.29.2.11", "10.2.2.0/24")
 	greedy := node("node3", "172.29.2.13", "10.2.1.0/25")
 	other := node("node1", "172.29.2.11", "10.2.1.0/24")
-	other.Cluster, other.ClusterID = "east", 1
+	other.Cluster = "east"
+	other.ClusterID = 1
 	slice := lb.Slice{Cluster: "west", ClusterID: 2, Service: lb.Name{Namespace: "default", Name: "shop"},
 		Slice: "node1", Node: "node1",
 		Incarnation: 1, Sequence: 1, Ports: []lb.BackendPort{{Protocol: l4.TCP, Port: 80}},
@@ -335,7 +337,8 @@ func TestANodeTakesOnlyItsOwnEntriesForItsOwn(t *testing.T) {
 func TestOnlyWhatANodeDidNotPublishAgainGoesAfterALoss(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newMesh(t)
-		node1, node2 := node("node1", "172.29.2.11", "10.2.1.0/24"), node("node2", "172.29.2.12", "10.2.2.0/24")
+		node1 := node("node1", "172.29.2.11", "10.2.1.0/24")
+		node2 := node("node2", "172.29.2.12", "10.2.2.0/24")
 		m.putCluster()
 		m.putNode(node1)
 		m.putNode(node2)
@@ -377,7 +380,8 @@ func TestServicesOfOthersAreFollowedOnlyIfGlobal(t *testing.T) {
 	m.put(lb.ServiceKey("west", service.Name), lb.EncodeService(service))
 	has := func(txn statedb.ReadTxn) bool { return len(m.tables.ServicesNamed(txn, service.Name)) == 1 }
 	m.until("the global service is there", has)
-	service.Global, service.Shared = false, false
+	service.Global = false
+	service.Shared = false
 	m.put(lb.ServiceKey("west", service.Name), lb.EncodeService(service))
 	m.until("it goes when it is global no more", func(txn statedb.ReadTxn) bool { return !has(txn) })
 }

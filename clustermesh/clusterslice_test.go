@@ -50,9 +50,11 @@ func (m *mesh) backends() []string {
 
 // A cluster-owned slice may point only to that cluster's own pods.
 func TestAClustersSliceIsJudgedByItsBackendsNodes(t *testing.T) {
-	otherID, otherCluster := westSlice(1, "10.2.1.5@node1"), westSlice(1, "10.2.1.5@node1")
+	otherID := westSlice(1, "10.2.1.5@node1")
+	otherCluster := westSlice(1, "10.2.1.5@node1")
 	otherID.ClusterID = 1
-	otherCluster.Cluster, otherCluster.ClusterID = "east", 1
+	otherCluster.Cluster = "east"
+	otherCluster.ClusterID = 1
 	for name, c := range map[string]struct {
 		slice  lb.Slice
 		reason string // empty if it is accepted
@@ -126,7 +128,8 @@ func TestOneNodeThatIsNotKnownHoldsUpNobodyElse(t *testing.T) {
 func TestAClustersSliceIsNoNodes(t *testing.T) {
 	m := syncedMesh(t)
 	ofNode := westSlice(1, "10.2.1.9@")
-	ofNode.Slice, ofNode.Node = "node1", "node1"
+	ofNode.Slice = "node1"
+	ofNode.Node = "node1"
 	ofCluster := westSlice(1, "10.2.1.5@node1")
 	ofCluster.Slice = lb.ClusterSliceName("node1")
 	m.apply(9, false, sliceEvent(ofNode), sliceEvent(ofCluster))
@@ -142,10 +145,12 @@ func TestTheClustersMarkEndsWhatItDidNotPublishAgain(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		m := newMesh(t)
 		service := shop(true, true)
-		service.Cluster, service.ClusterID = "west", 2
+		service.Cluster = "west"
+		service.ClusterID = 2
 		cart := service
 		cart.Name.Name = "cart"
-		kept, lost := westSlice(1, "10.2.1.5@node1"), westSlice(1, "10.2.1.6@node1")
+		kept := westSlice(1, "10.2.1.5@node1")
+		lost := westSlice(1, "10.2.1.6@node1")
 		lost.Slice = "_shop-b"
 		mark := func(name string) {
 			m.put(identity.SyncedKey("west", name),
@@ -207,7 +212,8 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 		},
 	})
 	service := shop(true, true)
-	service.Cluster, service.ClusterID = "west", 2
+	service.Cluster = "west"
+	service.ClusterID = 2
 	slice := westSlice(1, "10.2.2.5@node2")
 	row := slice.Rows()[0]
 	row.Slice = "shop-a"
@@ -222,7 +228,8 @@ func TestWhatKubernetesSaysIsNotTakenFromTheStore(t *testing.T) {
 	other := service
 	other.Shared = false
 	ofNode := westSlice(1, "10.2.2.9@")
-	ofNode.Slice, ofNode.Node = "node2", "node2"
+	ofNode.Slice = "node2"
+	ofNode.Node = "node2"
 	rowsAre := func(when string, want ...string) {
 		t.Helper()
 		if got := m.backends(); !slices.Equal(got, want) {

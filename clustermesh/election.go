@@ -166,7 +166,8 @@ func (e *Exporter) Run(ctx context.Context) error {
 // previous run, or gossip has a later term. The channel is closed when the
 // leader's liveness changes.
 func (e *Exporter) mayCampaign() (open bool, changed <-chan struct{}) {
-	t, leader := e.Tables, e.election.leader
+	t := e.Tables
+	leader := e.election.leader
 	row, _, changed, ok := t.Liveness.GetWatch(t.DB.ReadTxn(), t.Liveness.ByKey(identity.NodeName{
 		Cluster: e.Cluster.Name, Node: leader.Node,
 	}.String()))
@@ -200,7 +201,8 @@ func (e *Exporter) updateLeaderState() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	l := e.election.leader
-	e.state.Leader, e.state.Since = l.Node, l.Since
+	e.state.Leader = l.Node
+	e.state.Since = l.Since
 	e.leaderProblems = e.election.problems
 	if l.Node != "" && l.Node != e.Node {
 		e.state.LastError = "" // only the leader reports errors
@@ -244,7 +246,8 @@ func (e *Exporter) campaign(ctx context.Context) (held *kvstore.Held, term uint6
 	if err != nil {
 		return nil, 0, errors.Join(err, held.Release(ctx))
 	}
-	e.election.leader, e.election.term = l, l.Term
+	e.election.leader = l
+	e.election.term = l.Term
 	return held, l.Term, nil
 }
 
@@ -295,5 +298,8 @@ func (e *Exporter) checkStore(ctx context.Context) error {
 func (e *Exporter) setState(s ExporterState) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	e.state, e.observations, e.relisted, e.leaderProblems = s, nil, false, nil
+	e.state = s
+	e.observations = nil
+	e.relisted = false
+	e.leaderProblems = nil
 }

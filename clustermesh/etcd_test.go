@@ -40,7 +40,8 @@ func TestMain(m *testing.M) {
 func serverMain(dir string) int {
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
-	cert, key := filepath.Join(dir, "cert.pem"), filepath.Join(dir, "key.pem")
+	cert := filepath.Join(dir, "cert.pem")
+	key := filepath.Join(dir, "key.pem")
 	err := etcd.Serve(ctx, etcd.ServerConfig{
 		DataDir: filepath.Join(dir, "data"), ListenClient: os.Getenv(serverEnv + "_LISTEN"), UnsafeNoFsync: true,
 		LogLevel: "error",
@@ -103,7 +104,8 @@ func (e *etcdServer) wipe(t testing.TB) {
 // open returns a client, optionally with a custom dialer.
 func (e *etcdServer) open(t testing.TB, dial func(context.Context, string) (net.Conn, error)) kvstore.Store {
 	t.Helper()
-	cert, key := filepath.Join(e.dir, "cert.pem"), filepath.Join(e.dir, "key.pem")
+	cert := filepath.Join(e.dir, "cert.pem")
+	key := filepath.Join(e.dir, "key.pem")
 	s, err := etcd.Dial(context.Background(), etcd.Config{
 		Endpoints: []string{e.address}, CAFile: cert, CertFile: cert, KeyFile: key, Dial: dial,
 	})

@@ -320,7 +320,10 @@ func (x *export) compare(ctx context.Context) error {
 			x.dirty[item{name, slice}] = struct{}{}
 		}
 	}
-	x.stored, x.compared, x.everListed, x.marked = stored, true, true, false
+	x.stored = stored
+	x.compared = true
+	x.everListed = true
+	x.marked = false
 	return nil
 }
 
@@ -337,7 +340,8 @@ func contentOf(e kvstore.Entry) uint64 {
 }
 
 func contentOfSlice(s lb.Slice) uint64 {
-	s.Incarnation, s.Sequence = 0, 0
+	s.Incarnation = 0
+	s.Sequence = 0
 	value, err := json.Marshal(s)
 	if err != nil {
 		panic("clustermesh: a slice does not marshal: " + err.Error())
@@ -463,7 +467,8 @@ func (x *export) add(read statedb.ReadTxn, it item, batch *exportBatch) {
 	}
 	op := kvstore.Op{Kind: kvstore.OpDelete, Key: it.key(x.Cluster.Name)}
 	if value != nil {
-		op.Kind, op.Value = kvstore.OpPut, value
+		op.Kind = kvstore.OpPut
+		op.Value = value
 	}
 	batch.ops = append(batch.ops, op)
 	batch.items = append(batch.items, it)
@@ -523,7 +528,8 @@ func (x *export) buildSlice(read statedb.ReadTxn, it item) (value []byte, conten
 	if err == nil {
 		content = contentOfSlice(slice)
 		x.sequence++
-		slice.Incarnation, slice.Sequence = x.term, x.sequence
+		slice.Incarnation = x.term
+		slice.Sequence = x.sequence
 		err = lb.CheckSlice(slice)
 	}
 	if err != nil {

@@ -12,7 +12,8 @@ import (
 
 func TestExporterPublishesAccessControls(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		k, s := newKube(t, "node1", newEast(t).Client()).start(), shop(true, true)
+		k := newKube(t, "node1", newEast(t).Client()).start()
+		s := shop(true, true)
 		expect := func(want lb.Controls) {
 			t.Helper()
 			time.Sleep(time.Minute)

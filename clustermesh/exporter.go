@@ -129,8 +129,10 @@ func (e *Exporter) Observe(batch kvstore.Batch) {
 func (e *Exporter) takeObservations() (seen []observation, relisted bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	seen, relisted = e.observations, e.relisted
-	e.observations, e.relisted = nil, false
+	seen = e.observations
+	relisted = e.relisted
+	e.observations = nil
+	e.relisted = false
 	return seen, relisted
 }
 
@@ -235,12 +237,14 @@ func (e *Exporter) lead(ctx context.Context, held *kvstore.Held, term uint64, el
 		return err
 	}
 	defer x.close()
-	problems, compare := time.NewTicker(problemInterval), time.NewTicker(compareInterval)
+	problems := time.NewTicker(problemInterval)
+	compare := time.NewTicker(compareInterval)
 	defer problems.Stop()
 	defer compare.Stop()
 	retry := time.NewTimer(time.Hour)
 	defer retry.Stop()
-	pause, lost := minExportBackoff, held.Lost
+	pause := minExportBackoff
+	lost := held.Lost
 	for {
 		if e.latestGossipTerm() > term {
 			return fmt.Errorf("%w: another agent has published in a later term", errDeposed)

@@ -74,7 +74,8 @@ func newKube(t testing.TB, node string, store kvstore.Store) *kube {
 // its keys.
 func (k *kube) start() *kube {
 	ctx, stop := context.WithCancel(context.Background())
-	k.stop, k.done = stop, make(chan error, 2)
+	k.stop = stop
+	k.done = make(chan error, 2)
 	k.follower = NewFollower(FollowerConfig{
 		Cluster: "east", ID: 1, Self: identity.NodeName{Cluster: "east", Node: k.exporter.Node}, Store: k.store,
 		Tables: k.tables, Refusals: table.NewRefusals(), Journal: k.journal,
@@ -212,7 +213,8 @@ func waitQuiescent() {
 }
 
 func TestWhatIsForOthersIsPublished(t *testing.T) {
-	private, alone := shop(false, false), shop(true, false)
+	private := shop(false, false)
+	alone := shop(true, false)
 	for name, c := range map[string]struct {
 		rows []any
 		want map[string]string
@@ -261,10 +263,12 @@ func metrics(b lb.Backend) lb.Backend {
 func inWest[T lb.Service | lb.Backend](row T) any {
 	switch row := any(row).(type) {
 	case lb.Service:
-		row.Cluster, row.ClusterID = "west", 2
+		row.Cluster = "west"
+		row.ClusterID = 2
 		return row
 	case lb.Backend:
-		row.Cluster, row.ClusterID = "west", 2
+		row.Cluster = "west"
+		row.ClusterID = 2
 		return row
 	}
 	return nil
@@ -289,10 +293,14 @@ func splitAtNil(rows []any) func(func([]any) bool) {
 // A backend that peers would reject is omitted with a reason, and the rest of
 // its slice is published.
 func TestWhatOthersWouldRefuseIsLeftOut(t *testing.T) {
-	external, elsewhere, nobody := shopPod(1, 7, "shop-a"), shopPod(2, 8, "shop-a"), shop(true, true)
-	external.Address, external.Node = netip.MustParseAddr("203.0.113.9"), ""
+	external := shopPod(1, 7, "shop-a")
+	elsewhere := shopPod(2, 8, "shop-a")
+	nobody := shop(true, true)
+	external.Address = netip.MustParseAddr("203.0.113.9")
+	external.Node = ""
 	elsewhere.Node = "node1"
-	nobody.Name.Name, nobody.Ports = "nobody", nil
+	nobody.Name.Name = "nobody"
+	nobody.Ports = nil
 	for name, c := range map[string]struct {
 		row any
 		why string
@@ -651,7 +659,8 @@ func (p *pausableStore) pause() (waiting <-chan struct{}, resume func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	gate := make(chan struct{})
-	p.gate, p.at = gate, make(chan struct{}, 100)
+	p.gate = gate
+	p.at = make(chan struct{}, 100)
 	return p.at, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
@@ -662,7 +671,8 @@ func (p *pausableStore) pause() (waiting <-chan struct{}, resume func()) {
 
 func (p *pausableStore) Txn(ctx context.Context, conds []kvstore.Condition, ops []kvstore.Op) error {
 	p.mu.Lock()
-	gate, at := p.gate, p.at
+	gate := p.gate
+	at := p.at
 	p.mu.Unlock()
 	if gate != nil {
 		at <- struct{}{}
@@ -807,7 +817,8 @@ func largeService(k *kube) []lb.Backend {
 	rows := []any{shop(true, true)}
 	for i := range backends {
 		// Hash the index to imitate the random suffix of a pod name.
-		suffix, x := make([]byte, 5), uint64(i+1)*0x9e3779b97f4a7c15
+		suffix := make([]byte, 5)
+		x := uint64(i+1) * 0x9e3779b97f4a7c15
 		for j := range suffix {
 			suffix[j] = letters[x%uint64(len(letters))]
 			x /= 27

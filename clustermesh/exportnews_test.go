@@ -40,7 +40,8 @@ func (k *kube) takeGossiped() (updates []string, last identity.Version) {
 			if !n.Newer(last) {
 				k.t.Errorf("%s is told with version %v after %v", n.Key, n.Version, last)
 			}
-			updates, last = append(updates, n.Key+": "+what), n.Version
+			updates = append(updates, n.Key+": "+what)
+			last = n.Version
 		default:
 			slices.Sort(updates)
 			return updates, last
@@ -198,7 +199,8 @@ func inTermOne(sequence uint64, backends ...lb.Backend) []byte {
 	if err != nil {
 		panic(err)
 	}
-	s.Incarnation, s.Sequence = 1, sequence
+	s.Incarnation = 1
+	s.Sequence = sequence
 	return lb.EncodeSlice(s)
 }
 

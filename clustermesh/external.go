@@ -23,7 +23,8 @@ func (x *export) forwarded(read statedb.ReadTxn, it item, external []lb.Backend)
 	omits := false
 	for _, b := range external {
 		found, err := x.External.Forwarders(read, b)
-		forwarders, omits = append(forwarders, found...), omits || err != nil
+		forwarders = append(forwarders, found...)
+		omits = omits || err != nil
 	}
 	if omits != x.external[it] {
 		x.reflagged = append(x.reflagged, it.service)

@@ -379,7 +379,9 @@ func (f *Follower) report(batch kvstore.Batch) {
 	f.listed = f.listed || batch.Listed
 	first := !f.synced && f.listed && f.scope.info != nil
 	f.synced = f.synced || first
-	f.count, f.held, f.heldNodes = len(f.accepted), len(f.loss.orphans), len(f.loss.missing)
+	f.count = len(f.accepted)
+	f.held = len(f.loss.orphans)
+	f.heldNodes = len(f.loss.missing)
 	f.cluster, f.addressing = f.scope.info, f.scope.addressing()
 	f.lost = f.scope.info == nil && len(f.loss.orphans) > 0
 	f.mu.Unlock()

@@ -150,8 +150,11 @@ func TestWhatAnotherClusterStoodAgainstIsJudgedAgain(t *testing.T) {
 
 func TestAMachineThatTookOverAFreedNameIsTheNode(t *testing.T) {
 	m := stopped(t)
-	before, after := node("node1", "172.29.2.11", "10.2.1.0/24"), node("node1", "172.29.2.21", "10.2.1.0/24")
-	before.Incarnation, after.Incarnation, after.Instance = 9, 5, "another-machine-0123456789" // its clock is behind
+	before := node("node1", "172.29.2.11", "10.2.1.0/24")
+	after := node("node1", "172.29.2.21", "10.2.1.0/24")
+	before.Incarnation = 9
+	after.Incarnation = 5
+	after.Instance = "another-machine-0123456789" // its clock is behind
 	m.apply(5, true, clusterEvent(), nodeEvent(before))
 	m.apply(9, false, deleteEvent(identity.NodeKey("west", "node1")), nodeEvent(after))
 	if at, ok := m.tables.NodeAt(m.tables.DB.ReadTxn(), after.Address); !ok {
@@ -160,7 +163,8 @@ func TestAMachineThatTookOverAFreedNameIsTheNode(t *testing.T) {
 
 	// A listing after a long disconnection shows only the new machine.
 	again := after
-	again.Incarnation, again.Instance = 11, "third-machine-0123456789"
+	again.Incarnation = 11
+	again.Instance = "third-machine-0123456789"
 	again.Address = netip.MustParseAddr("172.29.2.31")
 	m.apply(20, true, nodeEvent(again))
 	if _, ok := m.tables.NodeAt(m.tables.DB.ReadTxn(), again.Address); !ok {
@@ -170,8 +174,10 @@ func TestAMachineThatTookOverAFreedNameIsTheNode(t *testing.T) {
 
 func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 	m := stopped(t)
-	n1, n2 := node("node1", "172.29.2.11", "10.2.1.0/24"), node("node2", "172.29.2.12", "10.2.2.0/24")
-	a1, a2 := address("10.2.1.5", "node1", identity.Compose(2, 300)), address("10.2.2.5", "node2",
+	n1 := node("node1", "172.29.2.11", "10.2.1.0/24")
+	n2 := node("node2", "172.29.2.12", "10.2.2.0/24")
+	a1 := address("10.2.1.5", "node1", identity.Compose(2, 300))
+	a2 := address("10.2.2.5", "node2",
 		identity.Compose(2, 300))
 	m.apply(100, true, clusterEvent(), nodeEvent(n1), nodeEvent(n2), addressEvent(a1), addressEvent(a2))
 	// At the next listing, node1 has written the cluster entry and its own
@@ -192,7 +198,8 @@ func TestAStoreThatWasEmptiedAndHalfWrittenAgainTakesNothingAway(t *testing.T) {
 }
 
 func TestLostReservationsAreNotHeld(t *testing.T) {
-	m, key := stopped(t), kvstore.Prefix+"clusterips/west/100.64.64.9"
+	m := stopped(t)
+	key := kvstore.Prefix + "clusterips/west/100.64.64.9"
 	m.apply(100, true, clusterEvent(), putEvent(key, []byte("default/shop")))
 	m.apply(4, true, deleteEvent(key))
 	if held := m.follower.State().Held; held != 0 {
@@ -231,7 +238,8 @@ func TestAnOlderSliceDoesNotOverwriteANewerOne(t *testing.T) {
 
 func TestAnAddressWithoutAnEndpointSurvivesItsNodesNextWord(t *testing.T) {
 	m := stopped(t)
-	n, a := node("node1", "172.29.2.11", "10.2.1.0/24"), address("10.2.1.5", "node1", identity.Compose(2, 300))
+	n := node("node1", "172.29.2.11", "10.2.1.0/24")
+	a := address("10.2.1.5", "node1", identity.Compose(2, 300))
 	a.Endpoint = ""
 	m.apply(5, true, clusterEvent(), nodeEvent(n), addressEvent(a))
 	n.Incarnation++
@@ -396,8 +404,10 @@ func (s *blockingStore) Create(ctx context.Context, key string, value []byte, op
 }
 
 func TestANameTakenDuringAnOutageIsLeftToItsNewOwner(t *testing.T) {
-	ctx, store := context.Background(), etcd.NewMemory()
-	first, second := publisher(store, "instance-one-0123456789"), publisher(store.Client(), "instance-two-0123456789")
+	ctx := context.Background()
+	store := etcd.NewMemory()
+	first := publisher(store, "instance-one-0123456789")
+	second := publisher(store.Client(), "instance-two-0123456789")
 	info := table.Publication{Key: identity.ClusterKey, Value: string(identity.EncodeCluster(identity.ClusterInfo{
 		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1"}))}

@@ -21,7 +21,8 @@ func TestRowsHaveTheAliasID(t *testing.T) {
 		east.ID = 2
 		cfg.ID, cfg.IDAlias, cfg.Claims = 200, alias, NewClaims(east)
 	})
-	real, local := identity.Compose(2, 300), identity.Compose(200, 300)
+	real := identity.Compose(2, 300)
+	local := identity.Compose(200, 300)
 	service := tabletest.Shop("west", 2, "100.64.128.9")
 	slice := lb.Slice{
 		Cluster: "west", ClusterID: 2, Service: service.Name, Slice: "node1", Node: "node1", Incarnation: 1, Sequence: 1,
@@ -51,7 +52,8 @@ func TestRowsHaveTheAliasID(t *testing.T) {
 			func(a identity.Address) bool { return a.ClusterID == 200 && a.Identity == local })
 	})
 	m.until("the Service and its backend have the alias", func(txn statedb.ReadTxn) bool {
-		services, backends := m.tables.ServicesNamed(txn, service.Name), slices.Collect(m.tables.Backends.Objects(txn))
+		services := m.tables.ServicesNamed(txn, service.Name)
+		backends := slices.Collect(m.tables.Backends.Objects(txn))
 		return len(services) == 1 && services[0].ClusterID == 200 && len(backends) == 1 && backends[0].ClusterID == 200
 	})
 

@@ -115,7 +115,8 @@ func (f *Follower) applyImport(ctx context.Context) {
 // importableKeys returns the keys of the cluster's Services, slices and documents
 // that have rows.
 func (f *Follower) importableKeys(txn statedb.ReadTxn) map[string]struct{} {
-	t, keys := f.Tables, map[string]struct{}{}
+	t := f.Tables
+	keys := map[string]struct{}{}
 	for row := range t.Services.Prefix(txn, t.Services.ByKey(f.Cluster+"/")) {
 		keys[lb.ServiceKey(f.Cluster, row.Object.Name)] = struct{}{}
 	}

@@ -68,7 +68,8 @@ func TestImportScopeChangesInPlace(t *testing.T) {
 	of := func(ns string) []string {
 		return []string{"service " + ns, "backend " + ns, "NetworkPolicy/" + ns + "/rules"}
 	}
-	labels, clusterwide := []string{"Namespace//a", "Namespace//b"}, []string{policy.KindCiliumClusterwide + "//all"}
+	labels := []string{"Namespace//a", "Namespace//b"}
+	clusterwide := []string{policy.KindCiliumClusterwide + "//all"}
 	m.untilImported("without a scope", slices.Concat(of("a"), of("b"), labels, clusterwide)...)
 
 	onlyA, err := scope.Only("a")

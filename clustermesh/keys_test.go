@@ -48,11 +48,13 @@ func (m *mesh) keysOf(txn statedb.ReadTxn, name string) (keys []byte) {
 func TestAnotherNodesKeyIsRefused(t *testing.T) {
 	m := newMesh(t)
 	own := node("node1", "172.29.1.11", "10.1.1.0/24")
-	own.Cluster, own.ClusterID = "east", 1
+	own.Cluster = "east"
+	own.ClusterID = 1
 	own = withKeys(own, 1, 10, 11)
 	m.putRow(own)
 	m.putCluster()
-	node1, node2 := node("node1", "172.29.2.11", "10.2.1.0/24"), node("node2", "172.29.2.12", "10.2.2.0/24")
+	node1 := node("node1", "172.29.2.11", "10.2.1.0/24")
+	node2 := node("node2", "172.29.2.12", "10.2.2.0/24")
 
 	m.putNode(withKeys(node1, 1, 20))
 	m.until("a key of its own is taken", func(txn statedb.ReadTxn) bool {

@@ -76,7 +76,8 @@ func (f *Follower) restore(now time.Time) {
 	}
 	w := f.newBatchWriter()
 	defer w.abort()
-	f.revision, f.restoring = max(revision, -revision), true
+	f.revision = max(revision, -revision)
+	f.restoring = true
 	f.reportExported(kvstore.Batch{Events: events, Revision: max(f.revision, 1)})
 	for c := range changesOf(kvstore.Batch{Events: events, Listed: true}) {
 		txn := w.txnFor(c)

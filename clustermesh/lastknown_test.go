@@ -184,18 +184,21 @@ func TestEveryKindOfRowIsRestored(t *testing.T) {
 		r.put(identity.IDsPrefix("west")+"131372", []byte(`{"id":131372,"labels":{"`+identity.NamespaceLabel+`":"a"}}`))
 		// Neither an older nor an invalid update replaces the saved entry.
 		synctest.Wait()
-		slice.Sequence, slice.Backends[0].Address = 1, netip.MustParseAddr("10.2.1.99")
+		slice.Sequence = 1
+		slice.Backends[0].Address = netip.MustParseAddr("10.2.1.99")
 		r.put(slice.Key(), lb.EncodeSlice(slice))
 		r.put(identity.NodeKey("west", "node1"), []byte("invalid"))
 		// A Service that is no longer global is not saved at all.
 		service.Name.Name = "private"
 		r.put(lb.ServiceKey("west", service.Name), lb.EncodeService(service))
 		synctest.Wait()
-		service.Global, service.Shared = false, false
+		service.Global = false
+		service.Shared = false
 		r.put(lb.ServiceKey("west", service.Name), lb.EncodeService(service))
 
 		r.restart(false)
-		tb, txn := r.tables, r.tables.DB.ReadTxn()
+		tb := r.tables
+		txn := r.tables.DB.ReadTxn()
 		got := []int{
 			tb.Nodes.NumObjects(txn), tb.Services.NumObjects(txn), tb.Identities.NumObjects(txn),
 			tb.Drains.NumObjects(txn),
@@ -246,7 +249,9 @@ func TestGossipUpdatesSurviveARestartAndAnOlderListing(t *testing.T) {
 		r := newRestarts(t)
 		r.client.Disconnect()
 		r.gossip(podAt("10.2.1.5", "node1"), true)
-		stored, repeated, withdrawn := podAt("10.2.1.6", "node1"), podAt("10.2.1.7", "node1"), podAt("10.2.1.8", "node1")
+		stored := podAt("10.2.1.6", "node1")
+		repeated := podAt("10.2.1.7", "node1")
+		withdrawn := podAt("10.2.1.8", "node1")
 		for _, a := range []identity.Address{stored, repeated, withdrawn} {
 			r.gossip(a, false)
 		}
@@ -341,8 +346,10 @@ func TestAnIncompleteStateIsNotRestored(t *testing.T) {
 }
 
 func TestANodeWithNothingToProtectDoesNotWaitForAnEmptyEtcd(t *testing.T) {
-	m, synced := stopped(t), false
-	m.follower.Fresh, m.follower.Synced = true, func() { synced = true }
+	m := stopped(t)
+	synced := false
+	m.follower.Fresh = true
+	m.follower.Synced = func() { synced = true }
 	m.apply(1, true)
 	if synced {
 		t.Error("synced without the cluster entry")

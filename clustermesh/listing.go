@@ -54,7 +54,8 @@ func (w *batchWriter) txnFor(c change) statedb.WriteTxn {
 			f.Journal.CommitPart(f.loss.savedRevision())
 		}
 		f.commit(w.txn)
-		w.txn, w.bytes = f.writeTxn(), 0
+		w.txn = f.writeTxn()
+		w.bytes = 0
 	}
 	w.bytes += weightedSize(&c.Event)
 	return w.txn
@@ -123,7 +124,8 @@ func listedChanges(events []kvstore.Event) iter.Seq[change] {
 				if !yield(change{Event: events[i], startsUnit: starts}) {
 					return
 				}
-				events[i], previous = kvstore.Event{}, unit
+				events[i] = kvstore.Event{}
+				previous = unit
 			}
 		}
 	}

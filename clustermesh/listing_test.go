@@ -43,11 +43,13 @@ func TestListingCommitsWholeServices(t *testing.T) {
 	for _, local := range []bool{false, true} {
 		m := stopped(t)
 		m.follower.scope.local = local
-		w, partial := m.follower.newBatchWriter(), map[int]bool{}
+		w := m.follower.newBatchWriter()
+		partial := map[int]bool{}
 		for c := range listedChanges(largeListing(services)) {
 			m.follower.put(w.txnFor(c), c.Key, c.Value)
 			read := m.tables.DB.ReadTxn()
-			visible, backends := m.tables.Services.NumObjects(read), m.tables.Backends.NumObjects(read)
+			visible := m.tables.Services.NumObjects(read)
+			backends := m.tables.Backends.NumObjects(read)
 			if backends != 2*visible {
 				t.Fatalf("%d Services were committed with %d backends", visible, backends)
 			}
@@ -66,7 +68,8 @@ func TestListingCommitsWholeServices(t *testing.T) {
 }
 
 func TestListingUnits(t *testing.T) {
-	a, b := netip.MustParseAddr("10.2.1.5"), netip.MustParseAddr("10.2.1.6")
+	a := netip.MustParseAddr("10.2.1.5")
+	b := netip.MustParseAddr("10.2.1.6")
 	want := [][]kvstore.Event{
 		{putEvent(identity.ClusterKey, nil), putEvent(policy.ExportPrefix("west")+"Namespace//shop", nil)},
 		{putEvent(identity.NodeKey("west", "n1"), nil)},

@@ -77,7 +77,8 @@ func (l *dataLoss) detect(batch kvstore.Batch) bool {
 	f.revision = batch.Revision
 	for _, ev := range batch.Events {
 		if ev.Key == identity.ClusterKey && ev.Kind == kvstore.EventDelete && f.scope.info != nil {
-			lost, f.scope.info = true, nil
+			lost = true
+			f.scope.info = nil
 		}
 	}
 	if !lost && len(l.inherited) == 0 {
@@ -86,7 +87,9 @@ func (l *dataLoss) detect(batch kvstore.Batch) bool {
 	f.Log.Warn("etcd was wiped or restored; keeping missing entries until their owners republish them",
 		"cluster", f.Cluster, "entries", len(f.accepted))
 	clear(f.markers)
-	l.machines, l.rebuiltAt, l.unusableAt = map[string]bool{}, time.Time{}, time.Now()
+	l.machines = map[string]bool{}
+	l.rebuiltAt = time.Time{}
+	l.unusableAt = time.Now()
 	for row := range f.Tables.Nodes.Prefix(f.Tables.DB.ReadTxn(), f.Tables.Nodes.ByKey(f.Cluster+"/")) {
 		l.machines[row.Object.Name] = true
 	}
@@ -109,7 +112,8 @@ func (l *dataLoss) keep(txn statedb.ReadTxn, key string) {
 	if node, owned := f.scope.ownerNode(key); owned {
 		l.byNode[node] = append(l.byNode[node], key)
 		if key == identity.NodeKey(f.Cluster, node) {
-			l.missing[node], f.changed = true, true // a rejected node may take its place now
+			l.missing[node] = true
+			f.changed = true // a rejected node may take its place now
 		}
 	}
 	for _, b := range l.clusterBackends(txn, key) {
@@ -287,7 +291,8 @@ func (l *dataLoss) expire(now time.Time, connected bool) {
 // back only those of their pods.
 func (l *dataLoss) dropUnusedIdentities(txn statedb.WriteTxn) {
 	f := l.f
-	unused, prefix := map[identity.Number]string{}, identity.IDsPrefix(f.Cluster)
+	unused := map[identity.Number]string{}
+	prefix := identity.IDsPrefix(f.Cluster)
 	for key := range l.orphans {
 		if text, ok := strings.CutPrefix(key, prefix); ok {
 			number, _ := strconv.ParseUint(text, 10, 32) // the key was accepted

@@ -31,7 +31,8 @@ func beforeLoss(t *testing.T) (m *mesh, deletions []kvstore.Event) {
 		putEvent(identity.IdentityKey("west", id.Number), identity.EncodeIdentity(id)),
 	}
 	for i := 1; i <= 2; i++ {
-		n, ip := machineAt(fmt.Sprint("node", i), i, 5), fmt.Sprintf("10.2.%d.5", i)
+		n := machineAt(fmt.Sprint("node", i), i, 5)
+		ip := fmt.Sprintf("10.2.%d.5", i)
 		events = append(events, nodeEvent(n), addressEvent(address(ip, n.Name, id.Number)))
 		slice.Backends = append(slice.Backends, lb.SliceBackend{Address: netip.MustParseAddr(ip), Node: n.Name})
 	}
@@ -47,13 +48,16 @@ func beforeLoss(t *testing.T) (m *mesh, deletions []kvstore.Event) {
 // machineAt returns a machine with the addresses of a place.
 func machineAt(name string, place int, started uint64) identity.Node {
 	n := node(name, fmt.Sprint("172.29.2.1", place), fmt.Sprintf("10.2.%d.0/24", place))
-	n.Incarnation, n.Instance = started, fmt.Sprint("machine-0123456789-", name, started)
+	n.Incarnation = started
+	n.Instance = fmt.Sprint("machine-0123456789-", name, started)
 	return n
 }
 
 func (m *mesh) wantRows(when, want string) {
 	m.t.Helper()
-	txn, nodes, pods := m.tables.DB.ReadTxn(), []string{}, 0
+	txn := m.tables.DB.ReadTxn()
+	nodes := []string{}
+	pods := 0
 	for n := range m.tables.Nodes.Objects(txn) {
 		nodes = append(nodes, fmt.Sprint(n.Name, "@", n.Incarnation))
 	}
@@ -77,7 +81,8 @@ func TestNewMachinesReplaceLostOnes(t *testing.T) {
 		"[node2@5 node3@9], 1 pods, 1 backends, 0 names":         machineAt("node3", 1, 9),
 		"[node1@5 node2@5 node3@9], 2 pods, 2 backends, 1 names": machineAt("node3", 3, 9),
 	} {
-		put, otherID := nodeEvent(n), n
+		put := nodeEvent(n)
+		otherID := n
 		otherID.ClusterID = 77
 		m, deletions := beforeLoss(t)
 		m.apply(2, true, deletions...)

@@ -124,13 +124,15 @@ func (n News) check() error {
 		if err != nil {
 			return err
 		}
-		node, v = a.Node, a.Version
+		node = a.Node
+		v = a.Version
 	} else {
 		s, err := lb.DecodeSlice(n.Key, n.Value)
 		if err != nil {
 			return err
 		}
-		node, v = cmp.Or(s.Node, n.Node), identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}
+		node = cmp.Or(s.Node, n.Node)
+		v = identity.Version{Incarnation: s.Incarnation, Sequence: s.Sequence}
 	}
 	if node != n.Node || v != n.Version {
 		return errors.New("the entry's node or version does not match the message")

@@ -118,7 +118,9 @@ func TestNewsOfOthersAreRefused(t *testing.T) {
 	m.apply(9, false, addressEvent(pod))
 	key := identity.AddressKey("west", pod.Prefix.Addr())
 	liar := func(n News) {
-		n.Node, n.Key, n.Version = "node2", key, identity.Version{Incarnation: 9, Sequence: 9}
+		n.Node = "node2"
+		n.Key = key
+		n.Version = identity.Version{Incarnation: 9, Sequence: 9}
 		m.follower.Offer(n)
 		m.follower.applyGossip(time.Now())
 	}

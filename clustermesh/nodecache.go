@@ -18,7 +18,8 @@ type nodeCache struct {
 
 // node returns one of the cluster's nodes as txn sees it, or nil.
 func (sc *clusterScope) node(txn statedb.ReadTxn, name string) *identity.Node {
-	t, c := sc.cfg.Tables, &sc.nodeCache
+	t := sc.cfg.Tables
+	c := &sc.nodeCache
 	revision := t.Nodes.Revision(txn)
 	if node := c.found[name]; node != nil && revision == c.revision {
 		return node

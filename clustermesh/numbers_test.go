@@ -30,7 +30,9 @@ func startVPCAgent(t *testing.T, server *etcdServer, node identity.Node, pods ..
 	a := &vpcAgent{
 		mesh: &mesh{t: t, tables: tabletest.New(t), refusals: table.NewRefusals()}, taken: make(chan struct{}, 1),
 	}
-	info, store, log := inVPC("west", 2), server.open(t, nil), slog.New(slog.DiscardHandler)
+	info := inVPC("west", 2)
+	store := server.open(t, nil)
+	log := slog.New(slog.DiscardHandler)
 	own, err := NewOwn(OwnConfig{Tables: a.tables, Node: node, Cluster: info, Log: log})
 	if err != nil {
 		t.Fatal(err)

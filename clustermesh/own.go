@@ -52,7 +52,8 @@ func NewOwn(cfg OwnConfig) (*Own, error) {
 		OwnConfig: cfg, slices: map[lb.Name][]lb.Slice{}, addresses: map[string][]netip.Addr{},
 		dirty: map[lb.Name]struct{}{}, census: ownCensus{dirty: true},
 	}
-	l.Node.Local, l.sequence = true, cfg.Node.Sequence
+	l.Node.Local = true
+	l.sequence = cfg.Node.Sequence
 	if l.Node.Numbered() {
 		l.Node.Ranges = identity.Aliases(nil).Pairs(cfg.Cluster.PodCIDRs)
 	}
@@ -162,7 +163,8 @@ func (l *Own) Run(ctx context.Context) error {
 // syncEndpoint updates one endpoint's address rows and publications, and marks the
 // affected services as dirty.
 func (l *Own) syncEndpoint(read statedb.ReadTxn, ep identity.Endpoint, gone bool, dirty map[lb.Name]struct{}) error {
-	former, now := l.addresses[ep.ID()], validAddresses(ep)
+	former := l.addresses[ep.ID()]
+	now := validAddresses(ep)
 	if ep.Tentative {
 		now = nil
 	}
@@ -296,7 +298,8 @@ func (l *Own) syncService(read statedb.ReadTxn, name lb.Name) error {
 			continue // unchanged
 		}
 		version := l.nextVersion()
-		slice.Incarnation, slice.Sequence = version.Incarnation, version.Sequence
+		slice.Incarnation = version.Incarnation
+		slice.Sequence = version.Sequence
 		want[i] = slice
 		if !slice.OnlyForPeers() {
 			if err := table.PutSlice(txn, t, slice); err != nil {

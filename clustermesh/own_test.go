@@ -217,7 +217,8 @@ func TestWhatTheStoreLostIsWrittenAgainAndWhatIsLeftOverGoes(t *testing.T) {
 
 	stale := "causeway/v1/addresses/east/10.1.1.99"
 	l.Own(context.Background(), []string{identity.ClusterKey, identity.NodeKey("east", "node1"), stale}, true)
-	removed, again := false, false
+	removed := false
+	again := false
 	untilTables(t, tables, "both are seen to", func(txn statedb.ReadTxn) bool {
 		seq, _ := changes.Next(txn)
 		for change := range seq {
@@ -275,14 +276,17 @@ func publisher(store kvstore.Store, instance string) *Publisher {
 }
 
 func TestAMachineCannotTakeAnothersName(t *testing.T) {
-	ctx, store := context.Background(), etcd.NewMemory()
+	ctx := context.Background()
+	store := etcd.NewMemory()
 	nodeOf := func(p *Publisher) table.Publication {
 		return table.Publication{
 			Key: identity.NodeKey("east", "node1"), Value: string(identity.EncodeNode(p.Node)), Leased: true,
 		}
 	}
-	first, second, again := publisher(store, "instance-one-0123456789"), publisher(store.Client(),
-		"instance-two-0123456789"), publisher(store.Client(), "instance-one-0123456789")
+	first := publisher(store, "instance-one-0123456789")
+	second := publisher(store.Client(),
+		"instance-two-0123456789")
+	again := publisher(store.Client(), "instance-one-0123456789")
 	info := identity.EncodeCluster(identity.ClusterInfo{
 		Name: "east", ID: 1, PodCIDRs: prefixes("10.1.0.0/16"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.64.0/18")}, Version: "1",
@@ -311,7 +315,8 @@ func TestAMachineCannotTakeAnothersName(t *testing.T) {
 }
 
 func TestANodeDoesNotWriteIntoAnotherClustersStore(t *testing.T) {
-	ctx, store := context.Background(), etcd.NewMemory()
+	ctx := context.Background()
+	store := etcd.NewMemory()
 	west := identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: prefixes("10.2.0.0/16"),
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",

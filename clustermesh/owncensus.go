@@ -29,7 +29,8 @@ type ownCensus struct {
 // Call it before Run.
 func (l *Own) SetDeparted(departed []identity.Departure, listed <-chan struct{}) {
 	if l.Node.Chained {
-		l.census.departed, l.census.listed = departed[max(0, len(departed)-maxDeparted):], listed
+		l.census.departed = departed[max(0, len(departed)-maxDeparted):]
+		l.census.listed = listed
 	}
 }
 
@@ -39,7 +40,8 @@ func (l *Own) censusInputs() []table.Input {
 	return []table.Input{
 		table.When(func() <-chan struct{} { return c.listed }, func(statedb.ReadTxn) error {
 			c.dirty = c.dirty || !c.pruning
-			c.pruning, c.listed = true, nil
+			c.pruning = true
+			c.listed = nil
 			return nil
 		}),
 		table.Each(l.Tables.Stale, func(_ statedb.ReadTxn, s table.StaleBackend, gone bool) error {
@@ -51,7 +53,8 @@ func (l *Own) censusInputs() []table.Input {
 
 // syncCensus must follow a pass over all endpoints, whose addresses it vouches for.
 func (l *Own) syncCensus() error {
-	c, t := &l.census, l.Tables
+	c := &l.census
+	t := l.Tables
 	if !c.dirty {
 		return nil
 	}

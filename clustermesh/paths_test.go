@@ -37,8 +37,10 @@ func (m *mesh) wantRefusal(part string) {
 func TestIndirectPeerCapturesNoAddress(t *testing.T) {
 	for _, path := range []identity.Path{identity.PathPublic, identity.PathTransit} {
 		m := meshWithPath(t, path)
-		one, two, three := node("node1", "172.29.1.11", "10.2.1.0/24"), node("node2", "172.29.3.11",
-			"10.2.2.0/24"), node("node3", "10.1.1.5", "10.2.3.0/24")
+		one := node("node1", "172.29.1.11", "10.2.1.0/24")
+		two := node("node2", "172.29.3.11",
+			"10.2.2.0/24")
+		three := node("node3", "10.1.1.5", "10.2.3.0/24")
 		three.PublicAddress = netip.MustParseAddr("198.51.100.7")
 		three.OtherAddress = netip.MustParseAddr("2001:db8::7")
 		m.apply(5, true, clusterEvent(), nodeEvent(one), nodeEvent(two), nodeEvent(three),

@@ -53,7 +53,8 @@ func (p *Publisher) Update(ctx context.Context, pub table.Publication) error {
 	case pub.Key == identity.ClusterKey:
 		err := p.updateCluster(ctx, pub)
 		// Losing a race to add a range does not make the etcd another cluster's.
-		p.verified, p.ranges = err == nil || (p.verified && errors.Is(err, kvstore.ErrConflict)), nil
+		p.verified = err == nil || (p.verified && errors.Is(err, kvstore.ErrConflict))
+		p.ranges = nil
 		return err
 	case !p.verified:
 		return errUnclaimed

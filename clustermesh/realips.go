@@ -58,7 +58,8 @@ func (sc *clusterScope) checkFree(txn statedb.ReadTxn, ip netip.Addr) error {
 	if !inRanges(sc.real.CIDRs, ip) || !sc.info.ByAddress() {
 		return nil
 	}
-	t, self := sc.cfg.Tables, sc.cfg.Self.Cluster
+	t := sc.cfg.Tables
+	self := sc.cfg.Self.Cluster
 	if node, ok := t.NodeAt(txn, ip); ok {
 		return fmt.Errorf("pod IP %s of cluster %s is the address of node %s", ip, sc.cfg.Cluster, node)
 	}
@@ -94,7 +95,8 @@ func (sc *clusterScope) putPod(txn statedb.WriteTxn, a identity.Address, real ne
 func (sc *clusterScope) setRanges(n *identity.Node) {
 	n.Dual = sc.dual.Within(n.OwnPodCIDRs()...)
 	if n.Numbered() {
-		n.Ranges, n.Dual = sc.ranges, sc.dual
+		n.Ranges = sc.ranges
+		n.Dual = sc.dual
 	}
 }
 
@@ -122,12 +124,14 @@ func (sc *clusterScope) readdressNodes(txn statedb.WriteTxn) (failed error) {
 }
 
 func (sc *clusterScope) readdressPods(txn statedb.WriteTxn, before addressing) error {
-	t, rows := sc.cfg.Tables, sc.cfg.Tables.Addresses
+	t := sc.cfg.Tables
+	rows := sc.cfg.Tables.Addresses
 	if sc.info.ByAddress() {
 		rows = t.Claims
 	}
 	for _, row := range statedb.Collect(rows.Prefix(txn, rows.ByKey(sc.cfg.Cluster+"/"))) {
-		a, ip := row.Object, row.Object.Prefix.Addr()
+		a := row.Object
+		ip := row.Object.Prefix.Addr()
 		if a.Identity.Reserved() {
 			continue
 		}
@@ -237,7 +241,8 @@ func (f *Follower) followRealIPs() {
 	if sc.info == nil {
 		return
 	}
-	have, want := sc.addressing(), f.Claims.addressingOf(f.Cluster)
+	have := sc.addressing()
+	want := f.Claims.addressingOf(f.Cluster)
 	changed := hasRealIPs(have, want) && !have.equal(want)
 	evict := sc.hasNewNeighbor(f.Tables.DB.ReadTxn())
 	if !changed && !evict {

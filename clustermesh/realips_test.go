@@ -10,7 +10,8 @@ import (
 
 // West has declared 10.0.0.0/24, which also has a node, the etcd and a pod of east.
 func TestRealIPsOfOtherMachinesAreRejected(t *testing.T) {
-	m, east := stopped(t), inVPC("east", 1, "10.0.1.0/24")
+	m := stopped(t)
+	east := inVPC("east", 1, "10.0.1.0/24")
 	east.PodCIDRs = prefixes("10.0.0.0/16")
 	m.follower.Claims = NewClaims(east)
 	m.follower.Claims.SetAddressing("west", aliasList("172.20.0.0/16", "100.105.0.0/16"),

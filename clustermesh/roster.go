@@ -67,7 +67,9 @@ func (r *Roster) Run(ctx context.Context, changed func()) {
 }
 
 func (r *Roster) read() (live []rosterNode, nodesChanged, livenessChanged <-chan struct{}) {
-	t, txn, prefix := r.tables, r.tables.DB.ReadTxn(), r.self.Cluster+"/"
+	t := r.tables
+	txn := r.tables.DB.ReadTxn()
+	prefix := r.self.Cluster + "/"
 	lives, livenessChanged := t.Liveness.PrefixWatch(txn, t.Liveness.ByKey(prefix))
 	down := map[string]bool{}
 	for row := range lives {

@@ -19,7 +19,8 @@ func (m *mesh) addressRows() (rows []string) {
 }
 
 func TestPathChangesInPlace(t *testing.T) {
-	m, now := meshWithPath(t, ""), time.Now()
+	m := meshWithPath(t, "")
+	now := time.Now()
 	one := node("node1", "172.29.2.11", "10.2.1.0/24")
 	m.apply(5, true, clusterEvent(), nodeEvent(one), addressEvent(address("10.2.1.7", "node1", identity.Compose(2, 300))))
 	want := func(when string, rows ...string) {

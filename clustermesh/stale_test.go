@@ -41,11 +41,13 @@ func TestAPeersBackendsFollowItsPods(t *testing.T) {
 		expect("from the last known state", second)
 
 		pod := podAt("10.2.1.5", "node1")
-		pod.Incarnation, pod.Endpoint = 2, "other/tenant"
+		pod.Incarnation = 2
+		pod.Endpoint = "other/tenant"
 		r.gossip(pod, false)
 		expect("with another pod at the IP", second)
 
-		pod.Sequence, pod.Endpoint = 2, "default/pod"
+		pod.Sequence = 2
+		pod.Endpoint = "default/pod"
 		r.gossip(pod, false)
 		expect("with the pod attached again", first, second)
 

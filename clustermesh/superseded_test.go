@@ -19,11 +19,14 @@ import (
 func TestPeersDropTheGossipOfAnEarlierExporter(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		store := newEast(t)
-		own, peers, tables := store.Client(), store.Client(), tabletest.New(t)
+		own := store.Client()
+		peers := store.Client()
+		tables := tabletest.New(t)
 		k := publishing(t, own)
 		for n := range k.tables.Nodes.Objects(k.tables.DB.ReadTxn()) {
 			entry := node(n.Name, n.Address.String(), n.PodCIDRs[0].String())
-			entry.Cluster, entry.ClusterID = "east", 1
+			entry.Cluster = "east"
+			entry.ClusterID = 1
 			if err := store.Put(t.Context(), identity.NodeKey("east", n.Name), identity.EncodeNode(entry)); err != nil {
 				t.Fatal(err)
 			}

@@ -99,7 +99,8 @@ func (f *Follower) retryConflicts() {
 	if seen == f.lastShared && !f.changed {
 		return
 	}
-	f.lastShared, f.changed = seen, true
+	f.lastShared = seen
+	f.changed = true
 	if len(f.waiting.entries) == 0 {
 		f.changed = false
 		return

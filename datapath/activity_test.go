@@ -21,8 +21,10 @@ func TestNodeActivity(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		local, remote := m.nodes[0], m.nodes[1]
-		client, server := local.addPod(300), remote.addPod(301)
+		local := m.nodes[0]
+		remote := m.nodes[1]
+		client := local.addPod(300)
+		server := remote.addPod(301)
 		at := server.echo()
 
 		e := local.openEcho()

@@ -67,7 +67,8 @@ func (m *AddressMap) UpdateAll(addresses iter.Seq[identity.Address]) error {
 	if err := m.findBlackholes(); err != nil {
 		return err
 	}
-	m.keys, m.values = m.keys[:0], m.values[:0]
+	m.keys = m.keys[:0]
+	m.values = m.values[:0]
 	for a := range addresses {
 		value, err := m.entry(a)
 		if err != nil {
@@ -78,7 +79,8 @@ func (m *AddressMap) UpdateAll(addresses iter.Seq[identity.Address]) error {
 		}
 		key := toPrefixKey(a.Prefix)
 		if _, inherited := m.inherited[key]; !inherited {
-			m.keys, m.values = append(m.keys, key), append(m.values, value)
+			m.keys = append(m.keys, key)
+			m.values = append(m.values, value)
 			continue
 		}
 		if err := m.t.put(key, value); err != nil { // usually unchanged, and only read
@@ -274,7 +276,8 @@ func (m *AddressMap) findBlackholes() (err error) {
 	if m.blackholes != nil {
 		return nil
 	}
-	found, others := map[bpfAddressKey]bool{}, map[bpfAddressKey]identity.ClusterID{}
+	found := map[bpfAddressKey]bool{}
+	others := map[bpfAddressKey]identity.ClusterID{}
 	asked := map[netip.Addr]AskedNode{}
 	for k, v := range m.t.scan(&err) {
 		_, held := m.held[k]
@@ -288,7 +291,9 @@ func (m *AddressMap) findBlackholes() (err error) {
 		}
 	}
 	if err == nil {
-		m.blackholes, m.inherited, m.asked = found, others, asked
+		m.blackholes = found
+		m.inherited = others
+		m.asked = asked
 	}
 	return err
 }

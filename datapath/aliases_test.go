@@ -20,7 +20,8 @@ func (n *node) aliasesOf(other *node) identity.Aliases {
 	if !n.mesh.options.sameRanges || n == other {
 		return nil
 	}
-	by, of := n.row.ClusterID, other.row.ClusterID
+	by := n.row.ClusterID
+	of := other.row.ClusterID
 	return identity.Aliases{
 		{
 			Real:  netip.MustParsePrefix("10.1.0.0/20"),
@@ -60,7 +61,8 @@ func TestAliases(t *testing.T) {
 			t.Parallel()
 			opts.sameRanges = true
 			m := newMesh(t, opts, 1, 2)
-			client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+			client := m.nodes[0].addPod(300)
+			server := m.nodes[1].addPod(300)
 			if client.addr() != server.addr() {
 				t.Fatalf("the pods have %s and %s", client.addr(), server.addr())
 			}
@@ -124,7 +126,8 @@ func withoutChecksum(socket int) error {
 func TestNodeCannotSendFromAnotherLocalName(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{sameRanges: true}, 1, 2, 3)
-	server, third := m.nodes[0].addPod(300), m.nodes[2].addPod(300)
+	server := m.nodes[0].addPod(300)
+	third := m.nodes[2].addPod(300)
 	spoofer := m.nodes[1]
 	spoofer.row.PodCIDRs = server.node.aliasesOf(third.node).LocalRanges(third.node.row.PodCIDRs)
 	forged := spoofer.addPod(300)

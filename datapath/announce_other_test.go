@@ -15,7 +15,8 @@ import (
 func TestAnotherAnnouncerRespondsForAGateway(t *testing.T) {
 	t.Parallel()
 	m := newOutsideMesh(t, options{}, 1, 1)
-	vip, client := m.virtualIP(), newClient(t, m)
+	vip := m.virtualIP()
+	client := newClient(t, m)
 	var speakers []*arp.Client
 	for _, n := range m.nodes {
 		n.serveGateway()

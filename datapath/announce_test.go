@@ -16,7 +16,8 @@ import (
 
 // announce makes the node respond for an address, or for none if it is zero.
 func (n *node) announce(a netip.Addr) (all []datapath.Announcement) {
-	t, link := n.mesh.t, n.dp.Gateway().Attachment().Links[0]
+	t := n.mesh.t
+	link := n.dp.Gateway().Attachment().Links[0]
 	groups := map[tunnel.LinkAddress]bool{}
 	if a.IsValid() {
 		all = append(all, datapath.Announcement{Address: a, Link: link.Index, MAC: link.MAC})
@@ -54,7 +55,10 @@ func TestOneNodeRespondsForAnAddress(t *testing.T) {
 		t.Parallel()
 		opts.clsact = opts.underlay6 // Each attachment gets one family.
 		m := newOutsideMesh(t, opts, 1, 1)
-		first, second, vip, client := m.nodes[0], m.nodes[1], m.virtualIP(), newClient(t, m)
+		first := m.nodes[0]
+		second := m.nodes[1]
+		vip := m.virtualIP()
+		client := newClient(t, m)
 		for _, n := range m.nodes {
 			n.serveGateway()
 			must(t, n.dp.Gateway().Set(n.listenL7()))
@@ -110,7 +114,9 @@ func TestServiceAddressIsAnnounced(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		t.Parallel()
 		m := newOutsideMesh(t, opts, 1)
-		n, vip, client := m.nodes[0], m.virtualIP(), newClient(t, m)
+		n := m.nodes[0]
+		vip := m.virtualIP()
+		client := newClient(t, m)
 		backend := n.addPod(300).serveIdentify()
 		n.openOutside(vip, false, backend)
 		n.announce(vip.Addr())

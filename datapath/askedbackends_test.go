@@ -89,7 +89,8 @@ func TestEgressDenyRulesWithUnknownSendersAndHiddenPods(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	inBothModes(t, options{}, func(b *balancerBed) {
-		t, peer := b.t, b.foe.node
+		t := b.t
+		peer := b.foe.node
 		b.denyEgress()
 
 		peer.limit(t, b.server.node)
@@ -113,7 +114,8 @@ func TestEgressDenyRulesWithUnknownSendersAndHiddenPods(t *testing.T) {
 
 // wantWithheld sends datagrams along a route until its receiver drops one for the lack of an answer.
 func (b *balancerBed) wantWithheld(s *sink, r route, size int) {
-	t, home := b.t, b.server.node
+	t := b.t
+	home := b.server.node
 	t.Helper()
 	before := home.drops(datapath.DropNoTunnel)
 	testenv.Eventually(t, "a datagram from "+r.String()+" is dropped", func() bool {
@@ -138,7 +140,9 @@ func TestSilentNodeReachesNoPodUnderEgressDenyRules(t *testing.T) {
 }
 
 func (b *balancerBed) testSilentNode() {
-	t, home, peer := b.t, b.server.node, b.foe.node
+	t := b.t
+	home := b.server.node
+	peer := b.foe.node
 	backend := netip.AddrPortFrom(b.server.addr(), 7080)
 	s := newSink(t, b.server.ns, backend)
 	b.server.ns.do(t, func() {
@@ -160,7 +164,8 @@ func (b *balancerBed) testSilentNode() {
 
 	b.denyEgress()
 	peer.blockTunnel(t)
-	denied, allowed := route{b.foe, b.ips[0]}, route{b.friend, b.ips[0]}
+	denied := route{b.foe, b.ips[0]}
+	allowed := route{b.friend, b.ips[0]}
 	b.wantWithheld(s, denied, 1)
 	if denied.from.ns.connects(t, denied.to) {
 		t.Errorf("TCP from %s connects", denied)
@@ -246,7 +251,8 @@ func TestDenyRulesHoldAtLoadBalancerIPsForBackendsElsewhere(t *testing.T) {
 func (b *portsBed) checkIngressAtBalancerIP(t *testing.T) {
 	anybody := allow(policy.Peer{Any: true})
 	for _, place := range []string{"foreign", "returning"} {
-		backend, at := b.backends[place], b.balancerIP(place)
+		backend := b.backends[place]
+		at := b.balancerIP(place)
 		for name, c := range map[string]struct {
 			from  namespace
 			rules []policy.Rule
@@ -288,7 +294,8 @@ func (b *portsBed) checkEgressAtBalancerIP(t *testing.T) {
 
 // With l7-external, the proxy learns of the pod, and passes it on as a claim.
 func (b *portsBed) checkProxyAtBalancerIP(t *testing.T) {
-	n, at := b.entry, b.balancerIP("local")
+	n := b.entry
+	at := b.balancerIP("local")
 	n.openShop(lb.AffinityNone, b.backends["local"])
 	n.setFrontend(n.proxied(), n.l7Shop())
 	f := n.outsideFrontend(at, l4.TCP, false)
@@ -351,9 +358,12 @@ func TestDenyRulesHoldOnAnL3Interface(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	inBothModes(t, options{}, func(b *balancerBed) {
-		t, home, peer := b.t, b.server.node, b.foe.node
+		t := b.t
+		home := b.server.node
+		peer := b.foe.node
 		b.ips = b.ips[:1]
-		near, far := netip.MustParseAddr("203.0.113.1"), netip.MustParseAddr("203.0.113.2")
+		near := netip.MustParseAddr("203.0.113.1")
+		far := netip.MustParseAddr("203.0.113.2")
 		connectByVPN(t, [2]namespace{home.ns, peer.ns}, [2]netip.Addr{near, far})
 		peer.ns.command(t, "ip", "route", "replace", b.ips[0].Addr().String(), "dev", "vpn0")
 

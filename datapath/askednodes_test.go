@@ -42,7 +42,9 @@ func newSilentBalancerBed(t *testing.T, opts options) *balancerBed {
 		create = newEncryptedMeshWith
 	}
 	m := create(t, opts, 1, 1, 2)
-	other, home, peer := m.nodes[0], m.nodes[1], m.nodes[2]
+	other := m.nodes[0]
+	home := m.nodes[1]
+	peer := m.nodes[2]
 	add := (*node).addPod
 	if opts.chained {
 		add = (*node).addChainedPod
@@ -171,7 +173,8 @@ func TestDenyRulesHoldAtLoadBalancerIPsInEveryVariant(t *testing.T) {
 }
 
 func (b *balancerBed) testDenial() {
-	t, peer := b.t, b.foe.node
+	t := b.t
+	peer := b.foe.node
 	before := peer.tunnelPackets(t)
 	sources := map[route]netip.Addr{}
 	for _, r := range b.routesOf(b.friend, b.host) {
@@ -207,7 +210,8 @@ func TestAskedPodsKeepTheirNodesRules(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	inBothModes(t, options{}, func(b *balancerBed) {
-		t, address := b.t, b.foe.node.row.Address
+		t := b.t
+		address := b.foe.node.row.Address
 		b.origins.Outsiders = b.m.options.chained
 		denyBlock := func(a netip.Addr) policy.Rule {
 			return policy.Rule{Action: policy.Deny, Peers: []policy.Peer{{Block: single(a), Outside: true}}}
@@ -244,7 +248,8 @@ func TestSilentNodeFailsClosedOnlyUnderDenyRules(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	inBothModes(t, options{}, func(b *balancerBed) {
-		t, peer := b.t, b.foe.node
+		t := b.t
+		peer := b.foe.node
 		onPort := denyFoe()
 		onPort.Ports = []policy.Port{{Protocol: policy.TCP, First: 7081, Last: 7081}}
 		b.enforce(false, onPort)
@@ -271,12 +276,15 @@ func TestDenyRulesHoldAtASecondaryIP(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	inBothModes(t, options{}, func(b *balancerBed) {
-		t, other, home := b.t, b.m.nodes[0], b.server.node
+		t := b.t
+		other := b.m.nodes[0]
+		home := b.server.node
 		add := map[bool]func(uint16) *pod{false: other.addPod, true: other.addChainedPod}[b.m.options.chained]
 		b.friend, b.foe, b.ips = add(303), add(304), b.ips[:1]
 
 		// The second network has its own source address.
-		source, ip := netip.MustParseAddr("192.0.2.9"), b.ips[0].Addr()
+		source := netip.MustParseAddr("192.0.2.9")
+		ip := b.ips[0].Addr()
 		for n, a := range map[*node]netip.Addr{other: source, home: ip} {
 			n.ns.do(t, func() {
 				link, err := netlink.LinkByIndex(n.config.UnderlayIndex)
@@ -303,7 +311,8 @@ func TestUnprovenNodeIsNotAsked(t *testing.T) {
 	b := newBalancerBed(t, options{})
 	b.enforce(false, denyFoe())
 
-	home, row := b.server.node, b.server.node.tunnelTo(b.foe.node)
+	home := b.server.node
+	row := b.server.node.tunnelTo(b.foe.node)
 	row.Unproven = true
 	must(t, home.dp.Tunnels().Update(t.Context(), row))
 
@@ -320,7 +329,8 @@ func TestUnaskedAnswerIsDropped(t *testing.T) {
 	t.Parallel()
 	b := newBalancerBed(t, options{})
 	b.enforce(false, denyFoe())
-	home, peer := b.server.node, b.foe.node
+	home := b.server.node
+	peer := b.foe.node
 
 	const questionVNI = 251
 	answer := packet{

@@ -95,7 +95,8 @@ func TestDenyRulesHoldForOwnPodsThatAreNotMasqueraded(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	b := newBalancerBed(t, options{})
-	other, home := b.m.nodes[0], b.server.node
+	other := b.m.nodes[0]
+	home := b.server.node
 	b.friend, b.foe, b.ips = other.addPod(303), other.addPod(304), b.ips[:1]
 
 	other.ns.command(t, "ip", "route", "add", b.ips[0].Addr().String(), "via", home.row.Address.String())

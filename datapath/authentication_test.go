@@ -101,14 +101,18 @@ func TestAuthenticationAcrossNodes(t *testing.T) {
 
 func testAuthentication(t *testing.T, opts options) {
 	m := newEncryptedMeshWith(t, opts, 1, 2)
-	east, west := m.nodes[0], m.nodes[1]
+	east := m.nodes[0]
+	west := m.nodes[1]
 	for _, d := range []policy.Direction{policy.Egress, policy.Ingress} {
 		t.Run(d.String(), func(t *testing.T) {
-			subject, peer := east.addPod(300+uint16(d)), west.addPod(trusted)
+			subject := east.addPod(300 + uint16(d))
+			peer := west.addPod(trusted)
 			subject.requireAuthentication(t, d, peer, nil)
-			client, server := subject, peer
+			client := subject
+			server := peer
 			if d == policy.Ingress {
-				client, server = peer, subject
+				client = peer
+				server = subject
 			}
 			at := server.echoAt(t, 7001+uint16(d))
 			for network, protocol := range map[string]policy.Protocol{"tcp": policy.TCP, "udp": policy.UDP} {
@@ -147,7 +151,8 @@ func testAuthentication(t *testing.T, opts options) {
 		})
 	}
 	t.Run("new connection", func(t *testing.T) {
-		client, server := east.addPod(310), west.addPod(trusted)
+		client := east.addPod(310)
+		server := west.addPod(trusted)
 		client.requireAuthentication(t, policy.Egress, server, nil)
 		at := server.echoAt(t, 7005)
 		server.setLocalIdentity(t, bystander)
@@ -171,7 +176,8 @@ func testAuthentication(t *testing.T, opts options) {
 
 // testAuthenticationOfFarLeg acts as the proxy, whose leg gets the server's replies.
 func testAuthenticationOfFarLeg(t *testing.T, client, server *pod) {
-	n, at := client.node, server.echoAt(t, 7006)
+	n := client.node
+	at := server.echoAt(t, 7006)
 	client.requireAuthentication(t, policy.Egress, server, &policy.L7{HTTP: []policy.HTTP{{}}})
 	var listener net.Listener
 	n.ns.do(t, func() {
@@ -231,7 +237,8 @@ func TestAuthenticationOnOneNode(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
-		client, server := n.addPod(300), n.addPod(trusted)
+		client := n.addPod(300)
+		server := n.addPod(trusted)
 		client.requireAuthentication(t, policy.Egress, server, nil)
 		at := server.echoAt(t, 7001)
 		conn := client.ns.mustDial(t, "udp", at)
@@ -241,7 +248,8 @@ func TestAuthenticationOnOneNode(t *testing.T) {
 			src: at.Addr(), srcPort: at.Port(), dst: client.addr(), dstPort: addrPortOf(conn.LocalAddr()).Port(),
 			payload: []byte("x"),
 		}
-		reply.srcMAC, reply.dstMAC = client.row.HostMAC, client.row.MAC
+		reply.srcMAC = client.row.HostMAC
+		reply.dstMAC = client.row.MAC
 		n.ns.do(t, func() {
 			fd, err := unix.Socket(unix.AF_PACKET, unix.SOCK_RAW|unix.SOCK_CLOEXEC, 0)
 			must(t, err)

@@ -23,7 +23,8 @@ func (p *Policies) PutAuthRoles(roles map[identity.Number]AuthRole, replace bool
 		words[i] = bpfAuthRoles{}
 	}
 	for n, role := range roles {
-		i, bit := uint32(n&0xffff)/64, uint64(1)<<(n%64)
+		i := uint32(n&0xffff) / 64
+		bit := uint64(1) << (n % 64)
 		word, known := words[i]
 		if !known {
 			var err error

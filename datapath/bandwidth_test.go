@@ -67,7 +67,8 @@ func TestBandwidthLimitsAndPolicyBothApply(t *testing.T) {
 	for name, clsact := range map[string]bool{"default": false, "clsact": true} {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, options{chained: true, clsact: clsact}, 1, 2)
-			east, west := m.nodes[0], m.nodes[1]
+			east := m.nodes[0]
+			west := m.nodes[1]
 			limited := east.addChainedPod(300)
 			neighbor := east.addChainedPod(301)
 			remote := west.addChainedPod(300)
@@ -121,7 +122,8 @@ func TestCompactTCPFollowsTheBandwidthLimits(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	m := newEncryptedMeshWith(t, options{chained: true}, 1, 2)
-	east, west := m.nodes[0], m.nodes[1]
+	east := m.nodes[0]
+	west := m.nodes[1]
 	for _, n := range m.nodes {
 		n.addChainedPod(299) // Its address is a tunnel address in this mesh.
 		n.addChainedPod(299)

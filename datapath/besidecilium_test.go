@@ -21,7 +21,8 @@ func TestBesideCilium(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{chained: true, clsact: true}, 1, 2)
 	n := m.nodes[0]
-	client, remote := n.addChainedPod(300), m.nodes[1].addChainedPod(300)
+	client := n.addChainedPod(300)
+	remote := m.nodes[1].addChainedPod(300)
 	at := netip.AddrPortFrom(remote.addr(), 7000)
 	remote.ns.do(t, func() { serveEcho(t, at) })
 	// TC_ACT_OK

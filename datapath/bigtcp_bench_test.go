@@ -34,14 +34,16 @@ func BenchmarkBigTCP(b *testing.B) {
 			if c.narrow {
 				m.limitSwitch()
 			}
-			from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+			from := m.nodes[0].addPod(300)
+			to := m.nodes[1].addPod(300)
 			if c.sameNode {
 				to = m.nodes[0].addPod(301)
 			}
 			if state := m.setBigTCP(c.mode); c.on && state.Size == 0 {
 				b.Fatalf("BIG TCP is off: %s", state.Reason)
 			}
-			path, took := benchPath{from.ns, to.ns, to.addr()}, map[bigtcp.Mode]time.Duration{}
+			path := benchPath{from.ns, to.ns, to.addr()}
+			took := map[bigtcp.Mode]time.Duration{}
 			// Without encryption, turnMiB take 25 ms, much of it in TCP's slow start.
 			// Where both sides should be equal, short turns keep the noise low.
 			mib := 4 * turnMiB

@@ -152,7 +152,8 @@ func (n namespace) dialBulk(t *testing.T, to netip.AddrPort) net.Conn {
 // the number of bytes in each direction.
 func bulk(t *testing.T, conn net.Conn, watches ...bigWatch) (total int) {
 	t.Helper()
-	block, back := make([]byte, bulkSize), make([]byte, bulkSize)
+	block := make([]byte, bulkSize)
+	back := make([]byte, bulkSize)
 	rand.Read(block)
 	for _, seen := range watches {
 		seen()
@@ -188,7 +189,9 @@ func TestBigTCP(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
 		n := m.nodes[0]
-		client, near, far := n.addPod(300), n.addPod(301), m.nodes[1].addPod(302)
+		client := n.addPod(300)
+		near := n.addPod(301)
+		far := m.nodes[1].addPod(302)
 		for _, p := range []*pod{near, far} {
 			p.ns.serveBulk(t, ":7001")
 			p.ns.serveBulk(t, ":7080")
@@ -219,7 +222,8 @@ func TestBigTCP(t *testing.T) {
 				var there, back int
 				for _, e := range n.allFlowEvents(t) {
 					if e.Source == addrPortOf(conn.LocalAddr()) {
-						there, back = there+int(e.Added.Bytes), back+int(e.Added.ReplyBytes)
+						there += int(e.Added.Bytes)
+						back += int(e.Added.ReplyBytes)
 					}
 				}
 				// Headers and retransmissions add to the payload.
@@ -262,7 +266,8 @@ func TestBigTCPWithPolicyAndPathMTU(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n := m.nodes[0]
-		client, server := n.addPod(300), m.nodes[1].addPod(301)
+		client := n.addPod(300)
+		server := m.nodes[1].addPod(301)
 		server.ns.serveBulk(t, ":7001")
 		watches := watchEnds(t, m.forceBigTCP(t), client.ns, server.ns)
 		client.restrict(t, server, 2)
@@ -289,7 +294,8 @@ func TestBigTCPWithAliases(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		opts.sameRanges = true
 		m := newMesh(t, opts, 1, 2)
-		client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
+		client := m.nodes[0].addPod(300)
+		server := m.nodes[1].addPod(301)
 		server.ns.serveBulk(t, ":7001")
 		whole := m.forceBigTCP(t)
 		conn := client.ns.dialBulk(t, client.aliasAddr(server, netip.AddrPortFrom(server.addr(), 7001)))
@@ -308,7 +314,8 @@ func TestBigTCPWithAliases(t *testing.T) {
 func TestBigTCPWithEncryption(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newEncryptedMesh(t, 1, 2)
-	client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
+	client := m.nodes[0].addPod(300)
+	server := m.nodes[1].addPod(301)
 	server.ns.serveBulk(t, ":7001")
 	m.forceBigTCP(t)
 	bulk(t, client.ns.dialBulk(t, netip.AddrPortFrom(server.addr(), 7001)),

@@ -49,14 +49,17 @@ func TestChildCgroupsRunBeforeTheRoot(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	client, local, remote := n.addPod(300), n.addPod(301).serve(), m.nodes[1].addPod(301).serve()
+	client := n.addPod(300)
+	local := n.addPod(301).serve()
+	remote := m.nodes[1].addPod(301).serve()
 	n.openShop(lb.AffinityNone, remote)
 	root, err := os.Open(n.cgroups)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer root.Close()
-	pods, system := filepath.Join(n.cgroups, "kubepods.slice"), filepath.Join(n.cgroups, "system.slice")
+	pods := filepath.Join(n.cgroups, "kubepods.slice")
+	system := filepath.Join(n.cgroups, "system.slice")
 	t.Cleanup(func() { os.Remove(pods); os.Remove(system) })
 	n.join()
 	enter := func(cgroup string) {

@@ -89,10 +89,14 @@ func (n *node) addChainedPod(local uint16) *pod {
 func TestChainedPods(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
-		opts.chained, opts.ranges = true, []int{4, 6}
+		opts.chained = true
+		opts.ranges = []int{4, 6}
 		m := newMesh(t, opts, 1, 2)
-		east, west := m.nodes[0], m.nodes[1]
-		client, neighbour, remote := east.addChainedPod(300), east.addChainedPod(301), west.addChainedPod(300)
+		east := m.nodes[0]
+		west := m.nodes[1]
+		client := east.addChainedPod(300)
+		neighbour := east.addChainedPod(301)
+		remote := west.addChainedPod(300)
 		for _, to := range []*pod{neighbour, remote} {
 			for _, a := range to.row.Addresses() {
 				at := netip.AddrPortFrom(a, 7000)
@@ -133,7 +137,9 @@ func TestChainedProgram(t *testing.T) {
 		opts.chained = true
 		m := newMesh(t, opts, 1, 1, 2)
 		n := m.nodes[0]
-		pod, sibling, remote := n.addChainedPod(300), m.nodes[1].addChainedPod(300), m.nodes[2].addChainedPod(300)
+		pod := n.addChainedPod(300)
+		sibling := m.nodes[1].addChainedPod(300)
+		remote := m.nodes[2].addChainedPod(300)
 		m.learnRanges()
 		good := packet{srcMAC: pod.row.MAC, dstMAC: "02:00:00:00:00:01", src: pod.addr(), dst: remote.addr()}
 		with := func(change func(*packet)) packet { p := good; change(&p); return p }
@@ -153,11 +159,14 @@ func TestChainedProgram(t *testing.T) {
 			"to a pod address there that nobody has": {with(func(p *packet) { p.dst = m.nodes[2].inRange(200) }), verdictRedirect, ""},
 			"to another node's pod of the cluster":   {with(func(p *packet) { p.dst = sibling.addr() }), verdictPass, ""},
 			"in another's name within the cluster":   {with(func(p *packet) { p.src, p.dst = n.inRange(77), sibling.addr() }), verdictPass, ""},
-			"larger than the tunnel, in the cluster": {with(func(p *packet) { p.dst, p.payload = sibling.addr(), make([]byte, 1440) }), verdictPass, ""},
-			"to this node":                           {with(func(p *packet) { p.dst = n.row.Address }), verdictPass, ""},
-			"to the world":                           {with(func(p *packet) { p.dst = outsider(p.dst) }), verdictPass, ""},
-			"ARP":                                    {with(func(p *packet) { p.etherType = 0x0806 }), verdictPass, ""},
-			"a protocol nobody knows":                {with(func(p *packet) { p.etherType = 0x88b5 }), verdictPass, ""},
+			"larger than the tunnel, in the cluster": {with(func(p *packet) {
+				p.dst = sibling.addr()
+				p.payload = make([]byte, 1440)
+			}), verdictPass, ""},
+			"to this node":            {with(func(p *packet) { p.dst = n.row.Address }), verdictPass, ""},
+			"to the world":            {with(func(p *packet) { p.dst = outsider(p.dst) }), verdictPass, ""},
+			"ARP":                     {with(func(p *packet) { p.etherType = 0x0806 }), verdictPass, ""},
+			"a protocol nobody knows": {with(func(p *packet) { p.etherType = 0x88b5 }), verdictPass, ""},
 		} {
 			before := n.dropped()
 			verdict, _ := n.run(n.dp.ChainedProgram(), c.packet.bytes(), skBuff{Ifindex: uint32(pod.row.IfIndex)})

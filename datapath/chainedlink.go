@@ -72,7 +72,8 @@ func FindPods(wanted []netip.Addr) (map[netip.Addr]PodPlace, error) {
 	if err != nil {
 		return nil, fmt.Errorf("finding pods' interfaces: %w", err)
 	}
-	found, seen := map[netip.Addr]PodPlace{}, map[string]bool{own: true}
+	found := map[netip.Addr]PodPlace{}
+	seen := map[string]bool{own: true}
 	for _, path := range paths {
 		ns, err := os.Readlink(path)
 		if err != nil || seen[ns] { // The process exited, or its namespace is done.

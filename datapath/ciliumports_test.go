@@ -26,7 +26,8 @@ func newCiliumPortsBed(t *testing.T) *ciliumPortsBed {
 		n.config.BesideCilium = true
 		n.restart()
 	}
-	east, west := m.nodes[0], m.nodes[2]
+	east := m.nodes[0]
+	west := m.nodes[2]
 	for _, pair := range [][2]*node{{east, west}, {west, east}} {
 		row := pair[0].numberedTunnelTo(pair[1])
 		row.AtAddress = true
@@ -65,7 +66,8 @@ func (b *ciliumPortsBed) open(t *testing.T, backend *pod) {
 
 	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := b.entry.outsideFrontend(b.entry.nodePort(), protocol, false)
-		f.Delegates, f.PolicyOnly = true, true
+		f.Delegates = true
+		f.PolicyOnly = true
 		must(t, b.entry.dp.Frontends().Update(t.Context(), f))
 		if backend != nil {
 			must(t, b.entry.dp.Targets().Update(t.Context(), b.entry.shopTarget(backend, protocol)))
@@ -102,7 +104,8 @@ func (b *ciliumPortsBed) wantRefusal(t *testing.T, what string) {
 func TestPeersPodsKeepTheirIdentityAtCiliumsPorts(t *testing.T) {
 	t.Parallel()
 	b := newCiliumPortsBed(t)
-	cilium, anybody := b.entry.row.Address, allow(policy.Peer{Any: true})
+	cilium := b.entry.row.Address
+	anybody := allow(policy.Peer{Any: true})
 	wantAdmitted := func(what string, judge *node, want bool) {
 		t.Helper()
 		for _, network := range outsideVariants {
@@ -148,7 +151,9 @@ func TestCiliumsEnvoyKeepsItsPorts(t *testing.T) {
 		b.open(t, backend)
 		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			f := b.entry.outsideFrontend(b.entry.nodePort(), protocol, false)
-			f.Delegates, f.PolicyOnly, f.Routed = true, true, true
+			f.Delegates = true
+			f.PolicyOnly = true
+			f.Routed = true
 			must(t, b.entry.dp.Frontends().Update(t.Context(), f))
 		}
 		b.wantServer(t, what, b.peer.ns, b.entry.row.Address)
@@ -158,7 +163,8 @@ func TestCiliumsEnvoyKeepsItsPorts(t *testing.T) {
 func TestPeersPodsGetOnlyThePodsOfAMixedPort(t *testing.T) {
 	t.Parallel()
 	b := newCiliumPortsBed(t)
-	server, host := b.backends["remote"], b.entry.asPod(b.entry.ns, b.backends["remote"].node.row.Address)
+	server := b.backends["remote"]
+	host := b.entry.asPod(b.entry.ns, b.backends["remote"].node.row.Address)
 	b.open(t, nil)
 
 	for name, c := range map[string]struct {
@@ -193,7 +199,9 @@ func TestDenyRulesHoldAtCiliumsLoadBalancerIPs(t *testing.T) {
 	testenv.Release(t, testenv.Migrate)
 	t.Parallel()
 	b := newCiliumPortsBed(t)
-	east, west, anybody := b.entry, b.peer.node, allow(policy.Peer{Any: true})
+	east := b.entry
+	west := b.peer.node
+	anybody := allow(policy.Peer{Any: true})
 
 	at := netip.AddrPortFrom(outsider(east.row.Address), nodePort)
 	west.ns.command(t, "ip", "route", "add", at.Addr().String(), "via", east.row.Address.String())
@@ -219,7 +227,8 @@ func TestDenyRulesHoldAtCiliumsLoadBalancerIPs(t *testing.T) {
 		b.open(t, backend)
 		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			f := east.outsideFrontend(at, protocol, false)
-			f.Delegates, f.PolicyOnly = true, true
+			f.Delegates = true
+			f.PolicyOnly = true
 			must(t, east.dp.Frontends().Update(t.Context(), f))
 		}
 

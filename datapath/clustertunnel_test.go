@@ -33,14 +33,18 @@ func (m *mesh) routeAsPlugin(nodes ...*node) {
 func TestChainedNodePortsAndListeners(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{chained: true, outside: true}, 1, 1, 2)
-	n, machine := m.nodes[0], newClient(t, m)
-	here, there := n.addAnyPod(300).serveIdentify(), m.nodes[1].addAnyPod(301).serveIdentify()
+	n := m.nodes[0]
+	machine := newClient(t, m)
+	here := n.addAnyPod(300).serveIdentify()
+	there := m.nodes[1].addAnyPod(301).serveIdentify()
 	abroad := m.nodes[2].addAnyPod(301).serveIdentify()
 	m.learnRanges()
 	m.routeAsPlugin(n, m.nodes[1])
 	open := func(port uint16, delegates bool, backend *pod) netip.AddrPort {
 		n.openService(port, func(f *lb.Frontend) {
-			f.Address, f.Outside, f.Delegates = n.row.Address, true, delegates
+			f.Address = n.row.Address
+			f.Outside = true
+			f.Delegates = delegates
 		}, backend.addr())
 		return netip.AddrPortFrom(n.row.Address, port)
 	}
@@ -102,12 +106,15 @@ func TestChainedAuthenticationNeedsTheTunnel(t *testing.T) {
 			for _, n := range m.nodes {
 				n.addAnyPod(299) // Its address is a tunnel address in this mesh.
 			}
-			subject, peer := m.nodes[0].addAnyPod(300), m.nodes[1].addAnyPod(trusted)
+			subject := m.nodes[0].addAnyPod(300)
+			peer := m.nodes[1].addAnyPod(trusted)
 			m.learnRanges()
 			m.routeAsPlugin(m.nodes...)
-			client, server := subject, peer
+			client := subject
+			server := peer
 			if d == policy.Ingress {
-				client, server = peer, subject
+				client = peer
+				server = subject
 			}
 			at := server.echoAt(t, 7001)
 			client.ns.reach(t, at)

@@ -73,7 +73,8 @@ func (n *node) checkSYNs(t *testing.T, device tun, valid tunneledSYN, cases []sy
 	t.Helper()
 	for i, c := range cases {
 		for j, encode := range []func(tunneledSYN) []byte{tunneledSYN.inVXLAN, tunneledSYN.compact} {
-			s, before := valid, n.drops(c.drop)
+			s := valid
+			before := n.drops(c.drop)
 			s.port += uint16(2*i + j)
 			c.change(&s)
 			device.write(t, encode(s))
@@ -92,8 +93,13 @@ func TestBothEncodingsMeetTheSameChecks(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2, 3)
-		n, far, third := m.nodes[0], m.nodes[1], m.nodes[2]
-		server, hidden, client, other := n.addPod(300), n.addPod(301), far.addPod(300), third.addPod(300)
+		n := m.nodes[0]
+		far := m.nodes[1]
+		third := m.nodes[2]
+		server := n.addPod(300)
+		hidden := n.addPod(301)
+		client := far.addPod(300)
+		other := third.addPod(300)
 		device := n.farWireGuard(far)
 		valid := tunneledSYN{
 			from: far.row.TunnelAddress(0), to: n.row.TunnelAddress(0), identity: client.row.Identity,
@@ -129,11 +135,14 @@ func TestBothEncodingsMeetTheSameChecks(t *testing.T) {
 func TestBothEncodingsKeepAliasesAndTheExpectedIdentity(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{numbered: true}, 1, 2)
-	n, far := m.nodes[0], m.nodes[1]
-	server, client := n.startPod(m.options.inSubnet(7), 300).publish(), far.startPod(m.options.inSubnet(7), 300).publish()
+	n := m.nodes[0]
+	far := m.nodes[1]
+	server := n.startPod(m.options.inSubnet(7), 300).publish()
+	client := far.startPod(m.options.inSubnet(7), 300).publish()
 	device := n.farWireGuard(far)
 	row := n.numberedTunnelTo(far)
-	row.Mode, row.Keys = identity.TunnelWireGuard, []identity.TunnelKey{{}}
+	row.Mode = identity.TunnelWireGuard
+	row.Keys = []identity.TunnelKey{{}}
 	row.Local, row.Remote = n.row.TunnelAddress(0), far.row.TunnelAddress(0)
 	must(t, n.dp.Tunnels().Update(t.Context(), row))
 
@@ -161,7 +170,8 @@ func (n *node) vxlanBytes() (bytes uint64) {
 func TestCompactTCPIsNegotiated(t *testing.T) {
 	t.Parallel()
 	m := newEncryptedMesh(t, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	conn := a.addPod(300).ns.mustDial(t, "tcp", b.addPod(300).echoAt(t, 7001))
 	wantCompact := func(when string, want bool) {
 		t.Helper()
@@ -191,8 +201,10 @@ func TestCompactTCPIsNegotiated(t *testing.T) {
 func TestCompactTCPKeepsTheIPHeader(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	n, far := m.nodes[0], m.nodes[1]
-	server, client := n.addPod(300), far.addPod(300)
+	n := m.nodes[0]
+	far := m.nodes[1]
+	server := n.addPod(300)
+	client := far.addPod(300)
 	device := n.farWireGuard(far)
 	must(t, n.dp.OfferCompactTCP())
 

@@ -37,7 +37,8 @@ type pluginNetwork struct {
 }
 
 func newDoubtingNode(t *testing.T, network pluginNetwork) doubtingNode {
-	network.chained, network.outside = true, true
+	network.chained = true
+	network.outside = true
 	m := newMesh(t, network.options, 1, 1)
 	d := doubtingNode{node: m.nodes[0], there: m.nodes[1]}
 	if network.besideCilium {
@@ -70,7 +71,8 @@ func newDoubtingNode(t *testing.T, network pluginNetwork) doubtingNode {
 func connectByVXLAN(t *testing.T, nodes [2]*node) {
 	for i, n := range nodes {
 		other := nodes[1-i].row
-		own, gateway := n.row.PodCIDRs[0].Addr().String(), other.PodCIDRs[0].Addr().String()
+		own := n.row.PodCIDRs[0].Addr().String()
+		gateway := other.PodCIDRs[0].Addr().String()
 		n.ns.command(t, "ip", "link", "add", "plugin-vx", "up", "type", "vxlan", "id", "1", "dstport", "8472",
 			"remote", other.Address.String())
 		n.ns.command(t, "ip", "address", "add", own+"/32", "dev", "plugin-vx")
@@ -163,7 +165,8 @@ func (d doubtingNode) testNothingIsLost(t *testing.T, sockets map[string]net.Con
 	for who, conn := range sockets {
 		for _, size := range []int{1, 216, 217, 1301, 4000} {
 			d.forget(t)
-			packets, bytes := d.tunnelPackets(t), d.tunnelBytes(t)
+			packets := d.tunnelPackets(t)
+			bytes := d.tunnelBytes(t)
 			must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
 			exchange(t, conn, size)
 

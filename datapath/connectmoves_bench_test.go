@@ -13,7 +13,8 @@ func BenchmarkServiceConnect(b *testing.B) {
 	for _, place := range []string{"same node", "peer"} {
 		b.Run(place, func(b *testing.B) {
 			m := newMesh(b, options{}, 1, 2)
-			n, host := m.nodes[0], m.nodes[1]
+			n := m.nodes[0]
+			host := m.nodes[1]
 			if place == "same node" {
 				host = n
 			}

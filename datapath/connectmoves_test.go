@@ -77,9 +77,11 @@ func TestRefusedSYNMoves(t *testing.T) {
 	}, "IPv6", "chained") {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, opts, 1, 2)
-			n, peer := m.nodes[0], m.nodes[1]
+			n := m.nodes[0]
+			peer := m.nodes[1]
 			p := n.addAnyPod(300).serveIdentify()
-			local, remote := n.addAnyPod(301).serveIdentify(), peer.addAnyPod(301).serveIdentify()
+			local := n.addAnyPod(301).serveIdentify()
+			remote := peer.addAnyPod(301).serveIdentify()
 			closed := []netip.Addr{n.addAnyPod(301).addr(), peer.addAnyPod(301).addr(), peer.addAnyPod(301).addr()}
 
 			n.eachPath(t, func(t *testing.T, port uint16) {
@@ -112,7 +114,9 @@ func TestMovedConnectionOutlivesItsNeighbor(t *testing.T) {
 		opts.chained = true
 		m := newMesh(t, opts, 1, 2)
 		n := m.nodes[0]
-		p, first, open := n.addAnyPod(300), n.addAnyPod(301), m.nodes[1].addAnyPod(301).serveIdentify()
+		p := n.addAnyPod(300)
+		first := n.addAnyPod(301)
+		open := m.nodes[1].addAnyPod(301).serveIdentify()
 		n.join()
 		_, conn := p.client().ask(t, "tcp", n.openService(80, prefers(lb.AffinityLocal), first.addr(), open.addr()))
 		defer conn.Close()
@@ -137,7 +141,8 @@ func TestUnreachableBackendMovesSYN(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		opts.chained = true
 		n := newMesh(t, opts, 1).nodes[0]
-		p, open := n.addAnyPod(300), n.addAnyPod(301).serveIdentify()
+		p := n.addAnyPod(300)
+		open := n.addAnyPod(301).serveIdentify()
 		gone := netip.MustParseAddr("198.51.100.1")
 		if p.addr().Is6() {
 			gone = netip.MustParseAddr("2001:db8::1")
@@ -211,7 +216,8 @@ func TestUnansweredSYNMoves(t *testing.T) {
 			m := newMesh(t, opts, 1, 2, 3, 3)
 			n := m.nodes[0]
 			p := n.addAnyPod(300)
-			local, remote := n.addAnyPod(301).serveIdentify(), m.nodes[1].addAnyPod(301).serveIdentify()
+			local := n.addAnyPod(301).serveIdentify()
+			remote := m.nodes[1].addAnyPod(301).serveIdentify()
 			busy := n.addAnyPod(301).overload(t, p)
 			var dead []netip.Addr
 			for _, node := range m.nodes[2:] {
@@ -265,10 +271,14 @@ func socketInfo(t *testing.T, fd int) *unix.TCPInfo {
 func TestSYNTimeouts(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
-	n, peer := m.nodes[0], m.nodes[1]
-	p, one, other := n.addPod(300), peer.addPod(301).addr(), peer.addPod(301).addr()
+	n := m.nodes[0]
+	peer := m.nodes[1]
+	p := n.addPod(300)
+	one := peer.addPod(301).addr()
+	other := peer.addPod(301).addr()
 	peer.powerOff(t)
-	two, single := n.openService(80, nil, one, other), n.openService(81, nil, one)
+	two := n.openService(80, nil, one, other)
+	single := n.openService(81, nil, one)
 	sticky := n.openService(82, func(f *lb.Frontend) { f.SessionAffinity = 60 }, one, other)
 	n.join()
 
@@ -316,8 +326,11 @@ func TestSYNTimeouts(t *testing.T) {
 func TestRefusalIsNotHiddenBySilence(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
-	n, peer := m.nodes[0], m.nodes[1]
-	p, closed, dead := n.addPod(300), n.addPod(301), peer.addPod(301)
+	n := m.nodes[0]
+	peer := m.nodes[1]
+	p := n.addPod(300)
+	closed := n.addPod(301)
+	dead := peer.addPod(301)
 	peer.powerOff(t)
 	n.join()
 
@@ -409,8 +422,10 @@ func TestSYNMovesOnlyToEligibleBackends(t *testing.T) {
 	for _, node := range m.nodes {
 		open[node.row.ClusterID], closed[node.row.ClusterID] = node.addPod(301).serveIdentify().addr(), node.addPod(301).addr()
 	}
-	first, second := lb.SplitCluster{ID: 2}, lb.SplitCluster{ID: 3}
-	heavy, light := lb.SplitCluster{ID: 2, Weight: 1 << 30}, lb.SplitCluster{ID: 3, Weight: 1}
+	first := lb.SplitCluster{ID: 2}
+	second := lb.SplitCluster{ID: 3}
+	heavy := lb.SplitCluster{ID: 2, Weight: 1 << 30}
+	light := lb.SplitCluster{ID: 3, Weight: 1}
 	var refused netip.Addr
 
 	n.eachPath(t, func(t *testing.T, port uint16) {
@@ -479,8 +494,10 @@ func TestSYNMovesOnlyToEligibleBackends(t *testing.T) {
 func TestMovedSYNObeysPolicy(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	p, closed := n.addPod(300), n.addPod(301)
-	allowed, denied := m.nodes[1].addPod(301), n.addPod(302)
+	p := n.addPod(300)
+	closed := n.addPod(301)
+	allowed := m.nodes[1].addPod(301)
+	denied := n.addPod(302)
 	listener := denied.listenRaw(t, 8)
 	allowed.serveIdentify()
 	p.allowOnly(t, 7080, closed, allowed)
@@ -498,10 +515,14 @@ func TestSYNsThatSilenceDoesNotMove(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	p, open := n.addPod(300), m.nodes[1].addPod(301).serveIdentify()
+	p := n.addPod(300)
+	open := m.nodes[1].addPod(301).serveIdentify()
 	busy := n.addPod(301).overload(t, p)
 	plain := n.openService(80, prefers(lb.AffinityLocal), busy.addr(), open.addr())
-	sticky := n.openService(81, func(f *lb.Frontend) { f.Affinity, f.SessionAffinity = lb.AffinityLocal, 60 },
+	sticky := n.openService(81, func(f *lb.Frontend) {
+		f.Affinity = lb.AffinityLocal
+		f.SessionAffinity = 60
+	},
 		busy.addr(), open.addr())
 	n.join()
 
@@ -534,7 +555,9 @@ func TestSYNsThatSilenceDoesNotMove(t *testing.T) {
 // The port that a move picks may be one that the backend knows from another connection.
 func TestMovedSYNFindsAFreePort(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	p, closed, open := n.addPod(300), n.addPod(301), n.addPod(301).serveIdentify()
+	p := n.addPod(300)
+	closed := n.addPod(301)
+	open := n.addPod(301).serveIdentify()
 	n.ns.do(t, func() {
 		sysctl(t, "net/ipv4/ip_local_port_range", "2048 65535") // which leaves 1024 to 2047 for NAT
 		must(t, n.dp.TendConnections(0))
@@ -556,7 +579,9 @@ func TestMovedConnectionInFlowsAndTables(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	p, closed, open := n.addPod(300), n.addPod(301), m.nodes[1].addPod(301).serveIdentify()
+	p := n.addPod(300)
+	closed := n.addPod(301)
+	open := m.nodes[1].addPod(301).serveIdentify()
 	busy := n.addPod(301).overload(t, p)
 	at := n.openService(80, prefers(lb.AffinityLocal), closed.addr(), busy.addr(), open.addr())
 	n.join()

@@ -20,8 +20,10 @@ func (v *PolicyView) openConnDir() (err error) {
 		return fmt.Errorf("open the connection tables: %w", err)
 	}
 	dir := fmt.Sprintf("/proc/self/fd/%d", v.connDir.Fd())
-	v.conns.dir, v.conns.extensions = dir, judgeMapConnMorePolicy
-	v.detours.dir, v.detours.extensions = dir, judgeMapConnMoreDetour
+	v.conns.dir = dir
+	v.conns.extensions = judgeMapConnMorePolicy
+	v.detours.dir = dir
+	v.detours.extensions = judgeMapConnMoreDetour
 	return nil
 }
 

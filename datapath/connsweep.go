@@ -46,7 +46,9 @@ func (t *connTable) request(job sweepConnJob, later time.Duration) *sweepConnReq
 // sweep frees the slots of ended connections in a range, and returns the numbers
 // of open connections and of all that remain.
 func (t *connTable) sweep(r *sweepConnRequest, segment int, from, to uint32) (open, kept uint32, err error) {
-	r.Ledger, r.Open, r.Kept = t.ledger(segment), 0, 0
+	r.Ledger = t.ledger(segment)
+	r.Open = 0
+	r.Kept = 0
 	for r.First = from; r.First < to && err == nil; r.First += r.Count {
 		r.Count = min(sweepBatch, to-r.First)
 		err = t.run(r, nil)

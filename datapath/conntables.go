@@ -96,8 +96,10 @@ func newConnTables(pinDir string, spec *ebpf.CollectionSpec, limit int) (*connTa
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
 	}
-	c.ledgers, c.holders = c.shared[bpfMapConnLedgers], c.shared[bpfMapConnHolders]
-	c.rejections, c.limits.m = c.shared[bpfMapConnRejections], c.shared[bpfMapConnSettings]
+	c.ledgers = c.shared[bpfMapConnLedgers]
+	c.holders = c.shared[bpfMapConnHolders]
+	c.rejections = c.shared[bpfMapConnRejections]
+	c.limits.m = c.shared[bpfMapConnSettings]
 	c.ledgerSpec = spec.Maps[bpfMapConnLedgers].InnerMap.Copy()
 	c.ledgerSpec.Name = "conn_ledger"
 	return c, nil

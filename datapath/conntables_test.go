@@ -76,7 +76,8 @@ func (n namespace) churn(t *testing.T, to netip.AddrPort, count int) {
 	t.Helper()
 	n.do(t, func() {
 		for i := 0; i < count && !t.Failed(); i++ {
-			network, dialer := "tcp", net.Dialer{Timeout: packetTimeout}
+			network := "tcp"
+			dialer := net.Dialer{Timeout: packetTimeout}
 			if i%3 == 2 {
 				network, dialer.LocalAddr = "udp", &net.UDPAddr{Port: 10_000 + int(churnPorts.Add(1)%20_000)}
 			}
@@ -143,7 +144,8 @@ func TestDualStackPodHasOneShare(t *testing.T) {
 	t.Parallel()
 	n := newMesh(t, options{ranges: []int{4, 6}}, 1).nodes[0]
 	n.limitConnections(smallTable)
-	server, client := n.addPod(300), n.addPod(301).allowAll()
+	server := n.addPod(300)
+	client := n.addPod(301).allowAll()
 	held := 0
 	for _, ip := range server.row.Addresses() {
 		at := netip.AddrPortFrom(ip, 7080)
@@ -161,12 +163,16 @@ func TestConnectionTablesProtectOpenConnections(t *testing.T) {
 	for name, opts := range variants(t, map[string]options{"IPv4": {}, "IPv6": allIPv6}, "IPv4") {
 		t.Run(name, func(t *testing.T) {
 			m := newOutsideMesh(t, opts, 1, 1)
-			n, far := m.nodes[0], m.nodes[1]
+			n := m.nodes[0]
+			far := m.nodes[1]
 			n.limitConnections(smallTable)
-			server, guarded := far.addPod(300).serveIdentify(), n.addPod(300).serveIdentify().allowAll()
+			server := far.addPod(300).serveIdentify()
+			guarded := n.addPod(300).serveIdentify().allowAll()
 			n.openOutside(n.nodePort(), false, server)
-			remote, other := far.addPod(301).client(), far.addPod(302).client()
-			confined, alsoConfined := n.addPod(303).allowAll().client(), n.addPod(304).allowAll().client()
+			remote := far.addPod(301).client()
+			other := far.addPod(302).client()
+			confined := n.addPod(303).allowAll().client()
+			alsoConfined := n.addPod(304).allowAll().client()
 			for _, path := range []struct {
 				name, table string
 				busy, quiet externalHost
@@ -221,9 +227,12 @@ func TestConnectionTablesProtectOpenConnections(t *testing.T) {
 func TestConnectionTimeouts(t *testing.T) {
 	t.Parallel()
 	m := newOutsideMesh(t, options{}, 1)
-	n, external := m.nodes[0], newClient(t, m)
-	client, server := n.addPod(300), n.addPod(301).serveIdentify().allowAll()
-	at, virtual := n.openService(80, nil, server.addr()), netip.MustParseAddrPort("203.0.113.1:80")
+	n := m.nodes[0]
+	external := newClient(t, m)
+	client := n.addPod(300)
+	server := n.addPod(301).serveIdentify().allowAll()
+	at := n.openService(80, nil, server.addr())
+	virtual := netip.MustParseAddrPort("203.0.113.1:80")
 	must(t, n.dp.SetBlackholes([]netip.Prefix{single(at.Addr())}))
 	n.openOutside(virtual, false, server)
 	external.route(t, virtual.Addr(), n.row.Address)
@@ -249,7 +258,8 @@ func TestConnectionsAreAdoptedBeyondALowerLimit(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
-	client, neighbor := n.addPod(300).allowAll(), n.addPod(301).allowAll()
+	client := n.addPod(300).allowAll()
+	neighbor := n.addPod(301).allowAll()
 	at := n.openService(80, nil, n.addPod(302).serveIdentify().addr())
 	idle := client.ns.hoard(t, at, 2*smallTable)
 	n.config.MapSizes.Connections = smallTable

@@ -39,7 +39,8 @@ func (d *Datapath) Connections() (all []Usage) {
 	add := func(name string, open, limit uint32, rejected uint64, heaviest sweepConnPeak) {
 		u := Usage{Name: name, Used: int(open), Capacity: int(limit), Lost: rejected}
 		if heaviest.Count > 0 {
-			u.Heaviest, u.HeaviestUsed = bpfIpAddr(heaviest.Client).addr(), int(heaviest.Count)
+			u.Heaviest = bpfIpAddr(heaviest.Client).addr()
+			u.HeaviestUsed = int(heaviest.Count)
 		}
 		all = append(all, u)
 	}
@@ -138,7 +139,8 @@ func (t *connTable) countRejections() (r connRejections, _ error) {
 func (t *connTable) sweepAll(later time.Duration) (err error) {
 	var usage connUsage
 	var open, kept [connSegments]uint32
-	began, r := uptime(), t.request(sweepConnJobCONN_SWEEP, later)
+	began := uptime()
+	r := t.request(sweepConnJobCONN_SWEEP, later)
 	usage.connRejections, err = t.countRejections()
 	for i := 0; i < t.segments && err == nil; i++ {
 		open[i], kept[i], err = t.sweep(r, i, 0, t.sizes[i])
@@ -147,7 +149,8 @@ func (t *connTable) sweepAll(later time.Duration) (err error) {
 	if err != nil {
 		return err
 	}
-	usage.peaks, usage.extended = r.Peaks, usage.open-open[0]
+	usage.peaks = r.Peaks
+	usage.extended = usage.open - open[0]
 	t.usage.Store(&usage)
 	t.swept, t.sweepCost = uptime(), uptime()-began
 

@@ -39,7 +39,8 @@ func toPrefixKey(p netip.Prefix) bpfAddressKey {
 }
 
 func (k bpfAddressKey) prefix() netip.Prefix {
-	addr, bits := k.Address.addr(), int(k.PrefixLen)-keyPrefixBits
+	addr := k.Address.addr()
+	bits := int(k.PrefixLen) - keyPrefixBits
 	if addr.Is4() {
 		bits -= 96
 	}

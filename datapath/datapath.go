@@ -249,13 +249,17 @@ func (d *Datapath) load(cfg Config) error {
 		return err
 	}
 	d.Maps, d.origin = newMaps(maps), readOrigin(maps)
-	d.nat.dir, d.nat.extensions = d.conns.dir, bpfMapConnMoreNat
+	d.nat.dir = d.conns.dir
+	d.nat.extensions = bpfMapConnMoreNat
 	if err := d.adoptLazy(cfg.PinDir, spec); err != nil {
 		return err
 	}
 	d.node, d.podSide = cfg.NodeAddress.Unmap(), cfg.PodSide.Unmap()
 	d.isChained, d.podSideOther = cfg.Chained, cfg.PodSideOther.Unmap()
-	d.tunnel, d.podMTU, d.cgroup, d.echoAnswers = cfg.VXLANIndex, cfg.PodMTU, cfg.CgroupPath, maps.EchoAnswers
+	d.tunnel = cfg.VXLANIndex
+	d.podMTU = cfg.PodMTU
+	d.cgroup = cfg.CgroupPath
+	d.echoAnswers = maps.EchoAnswers
 	if d.balancer, err = newBalancer(d.Maps); err != nil {
 		return fmt.Errorf("adopt the previous agent's services: %w", err)
 	}
@@ -399,7 +403,9 @@ func (d *Datapath) loadPrograms(cfg Config, maps *bpfMaps) error {
 	if err != nil {
 		return err
 	}
-	d.policies.loader, d.policies.variables, d.policies.calls = l, variables, maps.PolicyPrograms
+	d.policies.loader = l
+	d.policies.variables = variables
+	d.policies.calls = maps.PolicyPrograms
 	pod := func() error { return l.load(&d.pod, _PodBytes, variables) }
 	if cfg.Chained {
 		variables["chained_cluster"] = uint8(cfg.ClusterID)

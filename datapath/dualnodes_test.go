@@ -26,7 +26,8 @@ func TestNodesWithBothFamilies(t *testing.T) {
 			opts.dual = true
 			m := newOutsideMesh(t, opts, 1, 1)
 			m.learnRanges()
-			n, far := m.nodes[0], m.nodes[1]
+			n := m.nodes[0]
+			far := m.nodes[1]
 			at := func(n *node) netip.AddrPort { return netip.AddrPortFrom(n.row.OtherAddress, 7080) }
 			for _, served := range m.nodes {
 				served.ns.do(t, func() { serveIdentifyOn(t, at(served)) })

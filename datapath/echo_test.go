@@ -66,7 +66,8 @@ func echoPacket(kind uint8, nonce uint64, from, to netip.Addr) packet {
 		payload: binary.NativeEndian.AppendUint64(payload, nonce),
 	}
 	if kind == echoReply {
-		p.srcPort, p.dstPort = echoPort, 40000
+		p.srcPort = echoPort
+		p.dstPort = 40000
 	}
 	return p
 }
@@ -105,9 +106,11 @@ func TestEchoOnTheWire(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		asker, asked := m.nodes[0], m.nodes[1]
+		asker := m.nodes[0]
+		asked := m.nodes[1]
 		e := asker.openEcho()
-		question, answer := asker.capture(), asked.capture()
+		question := asker.capture()
+		answer := asked.capture()
 		must(t, e.Send(asked.row.Address, 1<<63|7))
 		expectAnswer(t, e, asked, 1<<63|7)
 		q, ok1 := question()
@@ -124,7 +127,8 @@ func TestEchoOnTheWire(t *testing.T) {
 // and that both have valid checksums.
 func expectReflected(t *testing.T, question, answer []byte, asker, asked netip.Addr) {
 	t.Helper()
-	udp, size := 14+headerLen(asker), asker.BitLen()/8
+	udp := 14 + headerLen(asker)
+	size := asker.BitLen() / 8
 	addresses := udp - 2*size
 	want := bytes.Clone(question)
 	copy(want[0:12], append(bytes.Clone(question[6:12]), question[6:12]...))
@@ -153,7 +157,8 @@ func TestEchoIsBetweenNodesOnly(t *testing.T) {
 	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		e := a.openEcho()
 		pod := b.addPod(300)
 		external := newExternalNamespace(t, m)
@@ -251,7 +256,8 @@ func TestPodsDontEcho(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		pod := b.addPod(300)
 		e := a.openEcho()
 		probe := echoPacket(echoRequest, 0, pod.addr(), a.row.Address)
@@ -266,7 +272,8 @@ func TestPodsDontEcho(t *testing.T) {
 			}
 		}
 		lie := echoPacket(echoReply, 666, b.row.Address, a.row.Address)
-		lie.srcMAC, lie.dstMAC = pod.row.MAC, pod.row.HostMAC
+		lie.srcMAC = pod.row.MAC
+		lie.dstMAC = pod.row.HostMAC
 		pod.sendFrame(lie.bytes())
 		testenv.Eventually(t, "the lie is dropped", func() bool { return b.drops(datapath.DropSpoofedAddress) == 1 })
 		must(t, e.Send(b.row.Address, 1))
@@ -313,7 +320,8 @@ func TestEchoNeedsTheDataPath(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		asker, asked := m.nodes[0], m.nodes[1]
+		asker := m.nodes[0]
+		asked := m.nodes[1]
 		e := asker.openEcho()
 		tunnel := func(f func(netlink.Link) error) {
 			t.Helper()
@@ -388,8 +396,10 @@ func (n *node) udpNoPorts() (count int) {
 func TestAnswersThatNobodyReads(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	asker, asked := m.nodes[0], m.nodes[1]
-	from, at := asker.addPod(300), asked.addPod(300).echo()
+	asker := m.nodes[0]
+	asked := m.nodes[1]
+	from := asker.addPod(300)
+	at := asked.addPod(300).echo()
 	before := asker.dropped()
 	late := vxlan(6, echoPacket(echoReply, 666, asked.row.Address, asker.row.Address).bytes())
 	conn := mustDial(t, asked.ns, asker.row.Address)

@@ -35,7 +35,8 @@ func TestPodsEchoIsAnsweredWithoutAgent(t *testing.T) {
 		m := newPodsMesh(t, opts, 1, 1, 2)
 		e := m.nodes[0].openEcho()
 		before := []map[string]uint64{m.nodes[0].dropped(), m.nodes[1].dropped(), m.nodes[2].dropped()}
-		smallest, largest := smallestEcho(m.nodes[0].podSide()), m.options.podMTU()
+		smallest := smallestEcho(m.nodes[0].podSide())
+		largest := m.options.podMTU()
 		for _, n := range m.nodes[1:] {
 			must(t, n.dp.Close())
 			for i, size := range []int{0, smallest, smallest + 1, 100, 576, 1001, largest - 1, largest} {
@@ -59,10 +60,13 @@ func TestPodsEchoOnTheWire(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
-		asker, asked := m.nodes[0], m.nodes[1]
+		asker := m.nodes[0]
+		asked := m.nodes[1]
 		e := asker.openEcho()
-		question, answer := asker.capture(), asked.capture()
-		smallest, outerHeaders := smallestEcho(asker.podSide()), headerLen(asker.row.Address)+8+8+14
+		question := asker.capture()
+		answer := asked.capture()
+		smallest := smallestEcho(asker.podSide())
+		outerHeaders := headerLen(asker.row.Address) + 8 + 8 + 14
 		for nonce, size := range []int{smallest, 601, m.options.podMTU()} {
 			must(t, e.SendPods(asked.podSide(), uint64(nonce), size))
 			expectAnswer(t, e, asked, uint64(nonce))
@@ -98,7 +102,9 @@ func TestPodsEchoIsBetweenNodesOnly(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2, 3)
-		a, b, c := m.nodes[0], m.nodes[1], m.nodes[2]
+		a := m.nodes[0]
+		b := m.nodes[1]
+		c := m.nodes[2]
 		e := a.openEcho()
 		pod := a.addPod(300)
 		external := newExternalNamespace(t, m)
@@ -212,7 +218,8 @@ func TestPodsCannotAskForNodes(t *testing.T) {
 	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		pod := b.addPod(300)
 		e := a.openEcho()
 		for _, c := range []struct {
@@ -231,7 +238,8 @@ func TestPodsCannotAskForNodes(t *testing.T) {
 			{"asks in the other's name", a.podSide(), b.podSide(), echoRequest, b, datapath.DropSpoofedAddress},
 		} {
 			p := echoPacket(c.kind, 666, c.src, c.dst)
-			p.srcMAC, p.dstMAC = pod.row.MAC, pod.row.HostMAC
+			p.srcMAC = pod.row.MAC
+			p.dstMAC = pod.row.HostMAC
 			before := c.at.drops(c.reason)
 			pod.sendFrame(p.bytes())
 			testenv.Eventually(t, c.name+": the drop is counted as "+c.reason, func() bool {
@@ -248,7 +256,9 @@ func TestPodsCannotAskForNodes(t *testing.T) {
 func TestPodsEchoFollowsTheAddressMap(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newPodsMesh(t, options{}, 1, 2, 3)
-	a, b, c := m.nodes[0], m.nodes[1], m.nodes[2]
+	a := m.nodes[0]
+	b := m.nodes[1]
+	c := m.nodes[2]
 	e := a.openEcho()
 	lost := func(at *node, reason string) {
 		t.Helper()
@@ -289,7 +299,8 @@ func TestPodsEchoShowsAPathsMTU(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newPodsMesh(t, options{}, 1, 2)
-			asker, asked := m.nodes[0], m.nodes[1]
+			asker := m.nodes[0]
+			asked := m.nodes[1]
 			e := asker.openEcho()
 			must(t, e.SendPods(asked.podSide(), 1, podMTU))
 			expectAnswer(t, e, asked, 1)
@@ -334,9 +345,11 @@ func TestPodsEchoRefuses(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
-		n, other := m.nodes[0], m.nodes[1]
+		n := m.nodes[0]
+		other := m.nodes[1]
 		e := n.openEcho()
-		smallest, largest := smallestEcho(n.podSide()), m.options.podMTU()
+		smallest := smallestEcho(n.podSide())
+		largest := m.options.podMTU()
 		sizes := fmt.Sprintf("%d to %d", smallest, largest)
 		otherFamily := netip.MustParseAddr("2001:db8::1")
 		if n.podSide().Is6() {
@@ -369,7 +382,8 @@ func TestWithoutPodSide(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	m := newPodsMesh(t, options{}, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	with := b.openEcho()
 	a.config.PodSide = netip.Addr{}
 	a.restart()

@@ -189,7 +189,8 @@ func (m *EndpointMap) Prune(
 	defer m.mu.Unlock()
 	var err error
 	var stale []bpfEndpointKey
-	used, unused := make(map[uint32]bool), make(map[uint32]bool)
+	used := make(map[uint32]bool)
+	unused := make(map[uint32]bool)
 	for k, v := range m.t.all(&err) {
 		if keep[k] || !synced(identity.ClusterID(v.Owner)) {
 			used[v.Ifindex] = true

@@ -108,7 +108,8 @@ func (d *Datapath) EvictTranslations() (err error) {
 // ForgetSequenceNumbers gives the NAT entries the layout with a time in place of those numbers.
 func (d *Datapath) ForgetSequenceNumbers() (err error) {
 	for key, entry := range maps.Collect(d.nat.scan(&err)) {
-		entry.Seen, entry.State = uint64(uptime()), entry.State&(1<<natFlagBits-1)
+		entry.Seen = uint64(uptime())
+		entry.State = entry.State & (1<<natFlagBits - 1)
 		err = errors.Join(err, d.nat.replace(key, entry))
 	}
 	return err

@@ -15,7 +15,8 @@ import (
 func TestFaults(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{bare: true}, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	at := netip.AddrPortFrom(b.row.Address, 7000)
 	b.ns.do(t, func() { serveEcho(t, at) })
 	dir := mountBPF(t)

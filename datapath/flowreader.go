@@ -112,7 +112,8 @@ func (r *flowReader) drain() error {
 	if err != nil {
 		return err
 	}
-	r.pending, r.lost = r.pending+lost-r.lost, lost
+	r.pending = r.pending + lost - r.lost
+	r.lost = lost
 	boot := time.Now().Add(-uptime()).Round(0)
 	for left := r.ring.AvailableBytes(); left > 0; {
 		err := r.ring.ReadInto(&r.record)
@@ -137,7 +138,9 @@ func (r *flowReader) flush() {
 	if len(r.batch) > 0 || r.pending > 0 {
 		r.deliver(r.batch, r.pending)
 	}
-	r.batch, r.messages, r.pending = r.batch[:0], r.messages[:0], 0
+	r.batch = r.batch[:0]
+	r.messages = r.messages[:0]
+	r.pending = 0
 }
 
 // add appends a ring record to the batch.
@@ -156,7 +159,8 @@ func (r *flowReader) add(sample []byte, boot time.Time) {
 	case FlowDNS:
 		at := len(r.messages)
 		r.messages = append(r.messages, sample[size:]...)
-		e.DNS, e.Response = r.messages[at:len(r.messages):len(r.messages)], raw.Detail == 0
+		e.DNS = r.messages[at:len(r.messages):len(r.messages)]
+		e.Response = raw.Detail == 0
 	}
 }
 
@@ -205,18 +209,22 @@ type evictions struct {
 // can miss an entry that moves, so two consecutive sweeps must agree.
 func (v *evictions) update(missing int64) uint64 {
 	if v.inherited {
-		v.inherited, v.reported = false, max(missing, 0)
+		v.inherited = false
+		v.reported = max(missing, 0)
 	}
 	sure := max(min(missing, v.previous), v.reported)
 	added := sure - v.reported
-	v.previous, v.reported = missing, sure
+	v.previous = missing
+	v.reported = sure
 	return uint64(added)
 }
 
 // decode orients an event from the kernel's local and remote end to source and
 // destination. boot is the time at which the kernel's clock was 0.
 func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
-	state, tuple, info := bpfFlowState(raw.State), &raw.Tuple, &raw.Info
+	state := bpfFlowState(raw.State)
+	tuple := &raw.Tuple
+	info := &raw.Info
 	e := FlowEvent{
 		Time: boot.Add(time.Duration(raw.Time)), Kind: FlowKind(raw.Kind),
 		Ingress:  state&bpfFlowStateSTATE_INBOUND != 0,
@@ -240,7 +248,8 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 	if info.ServicePort != 0 {
 		e.Service = netip.AddrPortFrom(bpfIpAddr(info.Service).addr(), toBE16(info.ServicePort))
 	}
-	out, back := 1, 0 // FLOW_SENT and FLOW_RECEIVED
+	out := 1
+	back := 0 // FLOW_SENT and FLOW_RECEIVED
 	if e.Ingress {
 		out, back = back, out
 		e.Source, e.Destination = e.Destination, e.Source
@@ -254,7 +263,9 @@ func (raw *bpfFlowEvent) decode(boot time.Time) FlowEvent {
 		e.Reason = dropReasons[bpfDropReason(raw.Detail)]
 	case e.Kind != FlowVerdict:
 	case verdict == bpfFlowStateSTATE_DENIED:
-		e.Verdict, e.Reason, e.Authenticated = PolicyDenied, DropPolicy, false
+		e.Verdict = PolicyDenied
+		e.Reason = DropPolicy
+		e.Authenticated = false
 	case verdict == bpfFlowStateSTATE_AUDITED:
 		e.Verdict = PolicyAudited
 	default:

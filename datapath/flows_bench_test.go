@@ -24,7 +24,8 @@ func compareFlows(b *testing.B, prepare func(flowPath) (turn func() time.Duratio
 	var turns [2]func() time.Duration
 	for i := range paths {
 		m := benchmarkMesh(b, newMesh(b, options{noFlows: i == 1}, 1, 2), false)
-		from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+		from := m.nodes[0].addPod(300)
+		to := m.nodes[1].addPod(300)
 		paths[i] = flowPath{benchPath{from.ns, to.ns, to.addr()}, m.nodes}
 		turns[i] = prepare(paths[i])
 	}
@@ -61,7 +62,8 @@ func BenchmarkFlowsPackets(b *testing.B) {
 	const bursts, burst = 64, 32
 	on, off := compareFlows(b, func(s flowPath) func() time.Duration {
 		at := sockaddr4(netip.AddrPortFrom(s.addr, 7001))
-		sender, receiver := s.socket(b, s.from, unix.SOCK_DGRAM), s.socket(b, s.to, unix.SOCK_DGRAM)
+		sender := s.socket(b, s.from, unix.SOCK_DGRAM)
+		receiver := s.socket(b, s.to, unix.SOCK_DGRAM)
 		must(b, unix.Bind(receiver, at))
 		must(b, unix.Connect(sender, at))
 		payload := make([]byte, 64-28)

@@ -103,8 +103,10 @@ func (all flowEvents) expect(t *testing.T, end flowEnd, want string) (sum datapa
 			continue
 		}
 		kinds = append(kinds, kindOf(e))
-		sum.Packets, sum.Bytes = sum.Packets+e.Added.Packets, sum.Bytes+e.Added.Bytes
-		sum.ReplyPackets, sum.ReplyBytes = sum.ReplyPackets+e.Added.ReplyPackets, sum.ReplyBytes+e.Added.ReplyBytes
+		sum.Packets += e.Added.Packets
+		sum.Bytes += e.Added.Bytes
+		sum.ReplyPackets += e.Added.ReplyPackets
+		sum.ReplyBytes += e.Added.ReplyBytes
 	}
 	if got := strings.Join(kinds, " "); got != want {
 		t.Errorf("%s\nhas the events %q, want %q; all are:\n%s", end, got, want, all)
@@ -128,7 +130,8 @@ func (all flowEvents) expectTCP(t *testing.T, end flowEnd, kinds string, sent, r
 	var late datapath.FlowCounts
 	awaitReady = slices.DeleteFunc(awaitReady, func(e datapath.FlowEvent) bool {
 		if e.Kind == datapath.FlowUpdated && endOf(e) == end {
-			late.Packets, late.Bytes = late.Packets+e.Added.Packets, late.Bytes+e.Added.Bytes
+			late.Packets += e.Added.Packets
+			late.Bytes += e.Added.Bytes
 			late.ReplyPackets = late.ReplyPackets + e.Added.ReplyPackets
 			late.ReplyBytes = late.ReplyBytes + e.Added.ReplyBytes
 		}
@@ -201,7 +204,8 @@ type flowMesh struct {
 func TestFlows(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
-		opts.sameRanges, opts.outside = true, true
+		opts.sameRanges = true
+		opts.outside = true
 		opts.clsact = opts.underlay6
 		m := newMesh(t, opts, 1, 2)
 		f := flowMesh{east: m.nodes[0], west: m.nodes[1]}
@@ -226,7 +230,8 @@ func TestFlows(t *testing.T) {
 }
 
 func (f flowMesh) testServices(t *testing.T) {
-	service, me := f.east.shop(), f.client.row.Identity
+	service := f.east.shop()
+	me := f.client.row.Identity
 	f.east.openShop(lb.AffinityNone)
 	if _, err := f.client.ns.dial(t, "tcp", service); err == nil {
 		t.Fatal("a Service without backends accepts a connection")
@@ -251,7 +256,8 @@ func (f flowMesh) testServices(t *testing.T) {
 	arrived.destination = netip.AddrPortFrom(f.far.addr(), 7080)
 	local.service, remote.service = service, service
 
-	east, west := f.east.allFlowEvents(t), f.west.allFlowEvents(t)
+	east := f.east.allFlowEvents(t)
+	west := f.west.allFlowEvents(t)
 	east.expectTCP(t, local, fullLifecycle, 500, 500)
 	east.expectTCP(t, local.arrived(), fullLifecycle, 500, 500)
 	east.expectTCP(t, remote, fullLifecycle, 700, 700)
@@ -369,10 +375,13 @@ func (f flowMesh) testOlder(t *testing.T) {
 
 func (f flowMesh) testPolicy(t *testing.T) {
 	f.near.restrict(t, f.client, 2) // to TCP ports 7001 and 7002
-	at, me, server := f.near.echoAt(t, 7002), f.client.row.Identity, f.near.row.Identity
+	at := f.near.echoAt(t, 7002)
+	me := f.client.row.Identity
+	server := f.near.row.Identity
 	allowed := connection(f.client.ns.dialAndExchange(t, "tcp", at, 10), me, at, server)
 	probe := connection(f.east.ns.dialAndExchange(t, "tcp", f.nearAt, 20), identity.Host, f.nearAt, server)
-	inbound, outbound := f.client.ns.mustDial(t, "udp", f.nearAt), f.near.ns.mustDial(t, "udp", f.farAt)
+	inbound := f.client.ns.mustDial(t, "udp", f.nearAt)
+	outbound := f.near.ns.mustDial(t, "udp", f.farAt)
 	before := f.east.drops(datapath.DropPolicy)
 	for range 3 {
 		inbound.Write([]byte("?"))
@@ -396,9 +405,13 @@ func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
 	t.Parallel()
 	m := newEncryptedMesh(t, 1, 2)
 	m.learnRanges()
-	n, outsider := m.nodes[0], newClient(t, m)
-	client, near, far := n.addPod(300), n.addPod(301), m.nodes[1].addPod(302)
-	nearAt, farAt := near.echoAt(t, 7080), far.echoAt(t, 7080)
+	n := m.nodes[0]
+	outsider := newClient(t, m)
+	client := n.addPod(300)
+	near := n.addPod(301)
+	far := m.nodes[1].addPod(302)
+	nearAt := near.echoAt(t, 7080)
+	farAt := far.echoAt(t, 7080)
 
 	t.Run("probes", n.testProbesAreNoDrops)
 
@@ -437,7 +450,8 @@ func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
 	must(t, err)
 	conn.Close()
 	proxied := connection(conn, client.row.Identity, n.shop(), identity.Unknown)
-	proxied.service, proxied.redirected = n.shop(), true
+	proxied.service = n.shop()
+	proxied.redirected = true
 	var upstream []flowEnd
 	for backend, at := range map[*pod]netip.AddrPort{near: nearAt, far: farAt} {
 		conn, err := n.dialAs(t, client.row.Identity, at)
@@ -445,7 +459,8 @@ func TestFlowsFromOutsideAndThroughTheProxy(t *testing.T) {
 			t.Fatal(err)
 		}
 		end := connection(exchangeAndClose(t, conn, 30), client.row.Identity, at, backend.row.Identity)
-		end.ingress, end.encrypted = backend == near, backend == far
+		end.ingress = backend == near
+		end.encrypted = backend == far
 		upstream = append(upstream, end)
 	}
 	all = n.allFlowEvents(t)
@@ -474,8 +489,11 @@ func TestChainedFlows(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{chained: true}, 1, 2)
 	n := m.nodes[0]
-	client, near, far := n.addChainedPod(300), n.addChainedPod(301), m.nodes[1].addChainedPod(302)
-	nearAt, farAt := near.echo(), far.echo()
+	client := n.addChainedPod(300)
+	near := n.addChainedPod(301)
+	far := m.nodes[1].addChainedPod(302)
+	nearAt := near.echo()
+	farAt := far.echo()
 	local := connection(client.ns.dialAndExchange(t, "tcp", nearAt, 10), client.row.Identity, nearAt, near.row.Identity)
 	remote := connection(client.ns.dialAndExchange(t, "tcp", farAt, 20), client.row.Identity, farAt, far.row.Identity)
 	all := n.allFlowEvents(t)

@@ -269,11 +269,13 @@ func (s script) testReader(t *testing.T) {
 func (s script) rule(t *testing.T, audit bool, rules ...policy.Rule) {
 	spec := policy.Spec{Isolates: [2]bool{policy.Ingress: true}, Rules: rules}
 	end := &policy.End{Kind: policy.Pod}
-	set, kernel := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
-		end, nil), s.n.dp.Policies()
+	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
+		end, nil)
+	kernel := s.n.dp.Policies()
 	subject := datapath.Subject{Endpoint: s.server.row, Set: set.ID, Proxied: true}
 	if audit {
-		subject.Set, subject.Audited = policy.NoSet, set.ID
+		subject.Set = policy.NoSet
+		subject.Audited = set.ID
 	}
 	s.n.ns.do(t, func() {
 		must(t, kernel.Open())

@@ -80,10 +80,14 @@ func (d *Datapath) loadTracker(
 		return nil
 	}
 	t := &d.tracker
-	t.enabled, t.log, t.events, t.counters = true, d.log, maps.FlowEvents, maps.FlowCounters
+	t.enabled = true
+	t.log = d.log
+	t.events = maps.FlowEvents
+	t.counters = maps.FlowCounters
 	t.capacity = int(maps.FlowTable.MaxEntries())
 	node := sender{identity: identity.Host, addresses: []netip.Addr{cfg.NodeAddress.Unmap(), cfg.NodeOther.Unmap()}}
-	t.byNamespace, t.byLink = map[uint64]sender{namespace: node}, map[int]sender{}
+	t.byNamespace = map[uint64]sender{namespace: node}
+	t.byLink = map[int]sender{}
 	// Do not report events that were lost before this agent started.
 	if t.lost, err = t.count(bpfFlowCounterCOUNTER_LOST); err != nil {
 		return err
@@ -158,7 +162,8 @@ func (t *tracker) attribute(e *FlowEvent, raw *bpfFlowEvent) {
 			return
 		}
 		pod := t.byNamespace[raw.Origin]
-		e.Source, e.SourceIdentity = netip.AddrPort{}, pod.identity
+		e.Source = netip.AddrPort{}
+		e.SourceIdentity = pod.identity
 		for _, a := range pod.addresses {
 			if a.IsValid() && (!e.Source.IsValid() || a.Is4() == e.Destination.Addr().Is4()) {
 				e.Source = netip.AddrPortFrom(a, 0)

@@ -48,7 +48,8 @@ func TestPeersReachWhatNetfilterTranslates(t *testing.T) {
 		opts.chained = true
 		opts.outside = true
 		m := newMesh(t, opts, 1, 2)
-		east, west := m.nodes[0], m.nodes[1]
+		east := m.nodes[0]
+		west := m.nodes[1]
 		server := east.addChainedPod(300).serveIdentify()
 		client := west.addChainedPod(300)
 		hostPort := server.mapHostPort()

@@ -94,7 +94,8 @@ func (n namespace) connects(t testing.TB, to netip.AddrPort) (connected bool) {
 // until a drop is counted.
 func (n *node) dropsSYN(t *testing.T, what string, from namespace, to netip.AddrPort, reason string) {
 	t.Helper()
-	before, connected := n.drops(reason), false
+	before := n.drops(reason)
+	connected := false
 	testenv.Eventually(t, what+": a drop is counted as "+reason, func() bool {
 		from.do(t, func() {
 			if conn, err := net.DialTimeout("tcp", to.String(), 200*time.Millisecond); err == nil {
@@ -173,7 +174,8 @@ func TestPodsReachPods(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) { client.ns.reach(t, n.addPod(301).echo()) })
 		}
-		want, got := map[bool]string{false: "tcx", true: "clsact"}[opts.clsact], m.nodes[0].dp.Attach()
+		want := map[bool]string{false: "tcx", true: "clsact"}[opts.clsact]
+		got := m.nodes[0].dp.Attach()
 		if got != want {
 			t.Errorf("programs are attached by %s, not %s", got, want)
 		}
@@ -211,7 +213,9 @@ func TestDualStackPods(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, opts, 1, 2)
-			client, neighbour, remote := m.nodes[0].addPod(300), m.nodes[0].addPod(301), m.nodes[1].addPod(301)
+			client := m.nodes[0].addPod(300)
+			neighbour := m.nodes[0].addPod(301)
+			remote := m.nodes[1].addPod(301)
 			for _, server := range []*pod{neighbour, remote} {
 				server.echo()
 				at := netip.AddrPortFrom(server.row.Address6, 7000)
@@ -232,7 +236,8 @@ func TestDualStackPods(t *testing.T) {
 func TestPodWithIPv6Alone(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{ranges: []int{6}}, 1, 2)
-	client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
+	client := m.nodes[0].addPod(300)
+	server := m.nodes[1].addPod(301)
 	client.ns.reach(t, server.echo())
 	client.ns.do(t, func() {
 		link, err := netlink.LinkByName("eth0")
@@ -275,7 +280,8 @@ func countLost(t *testing.T, from namespace, to netip.AddrPort, n int, wait time
 	defer conn.Close()
 	// A datagram that misses the write deadline would count as lost.
 	must(t, conn.SetWriteDeadline(time.Time{}))
-	answers, buf := 0, make([]byte, 8)
+	answers := 0
+	buf := make([]byte, 8)
 	for range n {
 		if _, err := conn.Write([]byte("ping")); err != nil {
 			t.Fatal(err)

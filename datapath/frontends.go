@@ -130,7 +130,8 @@ func (m *FrontendMap) LeadsTo(f lb.FrontendKey, port lb.PortKey) bool {
 	}
 	m.b.mu.Lock()
 	defer m.b.mu.Unlock()
-	svc, policy := m.b.services[newPortID(port)], m.b.frontends[key]
+	svc := m.b.services[newPortID(port)]
+	policy := m.b.frontends[key]
 	return svc != nil && policy.Service == svc.id
 }
 

@@ -88,9 +88,11 @@ func (r hookRun) passedChanged() bool { return r.verdict == verdictPass && !byte
 func (h hook) try(t testing.TB, ipv6 bool, ip []byte) hookRun {
 	t.Helper()
 	result := hookRun{in: ip}
-	family, srcAt := netip.IPv4Unspecified(), 12
+	family := netip.IPv4Unspecified()
+	srcAt := 12
 	if ipv6 {
-		family, srcAt = netip.IPv6Unspecified(), 8
+		family = netip.IPv6Unspecified()
+		srcAt = 8
 	}
 	complete := len(ip) >= headerLen(family)
 	if complete {
@@ -305,12 +307,16 @@ func packetVariants(p packet) (variants [][]byte) {
 
 	// An ICMP error that the packet is too big, which quotes a reply to p.
 	reply := packet{src: p.dst, dst: p.src, srcPort: p.dstPort, dstPort: p.srcPort}
-	icmp, tooBig := byte(unix.IPPROTO_ICMP), []byte{3, 4, 0, 0, 0, 0, 5, 0}
+	icmp := byte(unix.IPPROTO_ICMP)
+	tooBig := []byte{3, 4, 0, 0, 0, 0, 5, 0}
 	if p.src.Is6() {
-		icmp, tooBig = unix.IPPROTO_ICMPV6, []byte{2, 0, 0, 0, 0, 0, 5, 0}
+		icmp = unix.IPPROTO_ICMPV6
+		tooBig = []byte{2, 0, 0, 0, 0, 0, 5, 0}
 	}
 
-	spoofed, external, oversized := p, p, p
+	spoofed := p
+	external := p
+	oversized := p
 	spoofed.src = outsider(p.src).Next()
 	external.dst = outsider(p.dst).Next()
 	oversized.payload = make([]byte, underlayMTU)

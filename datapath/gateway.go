@@ -50,7 +50,8 @@ type GatewayPaths struct {
 }
 
 func (p GatewayPaths) entries() (map[bpfIpAddr]uint8, map[bpfGatewayPort]uint8) {
-	ips, ports := map[bpfIpAddr]uint8{}, map[bpfGatewayPort]uint8{}
+	ips := map[bpfIpAddr]uint8{}
+	ports := map[bpfGatewayPort]uint8{}
 	for a := range p.Sources {
 		ips[toIP(a)] = uint8(bpfGatewayKindGATEWAY_SOURCE)
 	}

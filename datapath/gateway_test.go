@@ -33,7 +33,8 @@ func (m *mesh) virtualIP() netip.AddrPort {
 // serveGateway sets up a Gateway as an agent does, without a listener. It has
 // virtualIP, a cluster IP and a node port.
 func (n *node) serveGateway() (clusterIP netip.AddrPort, routes *tunnel.VirtualIPs) {
-	t, vip := n.mesh.t, n.mesh.virtualIP()
+	t := n.mesh.t
+	vip := n.mesh.virtualIP()
 	t.Helper()
 	clusterIP = netip.AddrPortFrom(n.shop().Addr().Next(), 80)
 	paths := datapath.GatewayPaths{
@@ -62,8 +63,11 @@ func TestGatewaySeesDestinationAndClient(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		t.Parallel()
 		m := newOutsideMesh(t, opts, 1, 1)
-		n, vip := m.nodes[0], m.virtualIP()
-		client, local, remote := newClient(t, m), n.addPod(300), m.nodes[1].addPod(301)
+		n := m.nodes[0]
+		vip := m.virtualIP()
+		client := newClient(t, m)
+		local := n.addPod(300)
+		remote := m.nodes[1].addPod(301)
 		client.route(t, vip.Addr(), n.row.Address)
 		clusterIP, routes := n.serveGateway()
 		nodePort := netip.AddrPortFrom(n.row.Address, gatewayNodePort)
@@ -149,7 +153,9 @@ func (n *node) admit(subject identity.Endpoint, kind policy.Kind) {
 	}
 	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
 		&policy.End{Kind: policy.Pod}, nil)
-	t, kernel, index := n.mesh.t, n.dp.Policies(), policy.NewIndex(set.Peers)
+	t := n.mesh.t
+	kernel := n.dp.Policies()
+	index := policy.NewIndex(set.Peers)
 	n.ns.do(t, func() {
 		must(t, kernel.Open())
 		must(t, kernel.PutSet(set))
@@ -199,11 +205,14 @@ func TestGatewayConnectsAsIngress(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			m := newMesh(t, opts, 1, 2)
-			n, other, add := m.nodes[0], m.nodes[1], (*node).addPod
+			n := m.nodes[0]
+			other := m.nodes[1]
+			add := (*node).addPod
 			if opts.chained {
 				add = (*node).addChainedPod
 			}
-			local, remote := add(n, 300), add(other, 300)
+			local := add(n, 300)
+			remote := add(other, 300)
 			n.routeFromPodSide(other)
 			other.routeFromPodSide(n)
 			for _, backend := range []*pod{local, remote} {
@@ -240,7 +249,8 @@ func TestGatewayConnectsAsIngress(t *testing.T) {
 
 // routeFromPodSide connects the node's pod-side address with another node.
 func (n *node) routeFromPodSide(other *node) {
-	t, row := n.mesh.t, n.tunnelTo(other)
+	t := n.mesh.t
+	row := n.tunnelTo(other)
 	must(t, n.dp.Tunnels().Update(t.Context(), row))
 	must(t, n.routes.Update(t.Context(), row))
 	pods := other.podRange()
@@ -277,8 +287,10 @@ func TestGatewayBypassesThePodsProxy(t *testing.T) {
 func TestPoliciesCoverGatewayAddresses(t *testing.T) {
 	t.Parallel()
 	m := newOutsideMesh(t, options{}, 1)
-	n, vip := m.nodes[0], m.virtualIP()
-	client, pod := newClient(t, m), n.addPod(300)
+	n := m.nodes[0]
+	vip := m.virtualIP()
+	client := newClient(t, m)
+	pod := n.addPod(300)
 	client.route(t, vip.Addr(), n.row.Address)
 	clusterIP, _ := n.serveGateway()
 	must(t, n.dp.Gateway().Set(n.listenL7()))
@@ -301,7 +313,8 @@ func TestPoliciesCoverGatewayAddresses(t *testing.T) {
 func TestChainedGatewayOfAnotherNodeIsIngress(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{chained: true}, 1, 1)
-	n, other := m.nodes[0], m.nodes[1]
+	n := m.nodes[0]
+	other := m.nodes[1]
 	n.addChainedPod(300)
 	backend := other.addChainedPod(301)
 	m.learnRanges()

@@ -115,14 +115,17 @@ func (m *Maps) lossCounter(loss bpfMapLoss) func() uint64 {
 func (d *Datapath) udpUsage(pods func() []identity.Endpoint) (Usage, error) {
 	u, err := (&table[uint64, bpfUdpPeer]{m: d.udpPeers}).usage()
 	// Naming a pod takes a visit to each network namespace, so it has to matter.
-	heaviest, most := uint64(0), u.Capacity/64
+	heaviest := uint64(0)
+	most := u.Capacity / 64
 	for namespace, share := range d.udpShares.scan(&err) {
 		if int(share.Peers) > most {
-			heaviest, most = namespace, int(share.Peers)
+			heaviest = namespace
+			most = int(share.Peers)
 		}
 	}
 	if heaviest != 0 {
-		u.Heaviest, u.HeaviestUsed = d.namespaceOwner(heaviest, pods()), most
+		u.Heaviest = d.namespaceOwner(heaviest, pods())
+		u.HeaviestUsed = most
 	}
 	return u, err
 }

@@ -72,7 +72,8 @@ func TestEveryMapIsAccountedFor(t *testing.T) {
 		t.Skip("the virtual machines have no source tree")
 	}
 	must(t, err)
-	found, accounted := allMaps(t), map[string]bool{}
+	found := allMaps(t)
+	accounted := map[string]bool{}
 	wantRow := func(resource string) {
 		if !bytes.Contains(sizing, []byte("\n| "+resource+" |")) {
 			t.Errorf("sizing.md has no row for the resource %s", resource)

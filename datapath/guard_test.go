@@ -73,7 +73,8 @@ const (
 // ipv6Packet builds an IPv6 packet without an Ethernet header, with an 8-byte
 // extension header for each of kinds.
 func ipv6Packet(src, dst netip.Addr, payload []byte, kinds ...uint8) []byte {
-	next, kinds := kinds[0], kinds[1:]
+	next := kinds[0]
+	kinds = kinds[1:]
 	b := []byte{0x60, 0, 0, 0, 0, 0, next, 64}
 	binary.BigEndian.PutUint16(b[4:], uint16(len(payload)+8*len(kinds)))
 	b = append(append(b, src.AsSlice()...), dst.AsSlice()...)
@@ -100,13 +101,16 @@ func TestGuardProgram(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2, 3, 4)
 	n := m.nodes[0]
-	plain, secret, closed := m.nodes[1], m.nodes[2], m.nodes[3]
+	plain := m.nodes[1]
+	secret := m.nodes[2]
+	closed := m.nodes[3]
 	n.guard("eth0")
 	n.setTunnel(plain, identity.TunnelPlain)
 	n.setTunnel(secret, identity.TunnelWireGuard)
 	n.setTunnel(closed, identity.TunnelClosed)
 	foreign := netip.MustParseAddr("172.29.9.9")
-	own6, other6 := netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2")
+	own6 := netip.MustParseAddr("2001:db8::1")
+	other6 := netip.MustParseAddr("2001:db8::2")
 
 	to := func(dst netip.Addr) packet {
 		return packet{src: n.row.Address, dst: dst, srcPort: 50000, dstPort: 4789, payload: vxlan(1, nil)}
@@ -136,9 +140,13 @@ func TestGuardProgram(t *testing.T) {
 		}), true},
 		{"from somebody else", with(to(plain.row.Address), func(p *packet) { p.src = foreign }), true},
 		{"another port", with(to(secret.row.Address), func(p *packet) { p.dstPort = 4790 }), false},
-		{"WireGuard", with(to(secret.row.Address), func(p *packet) { p.srcPort, p.dstPort = 51871, 51871 }), false},
+		{"WireGuard", with(to(secret.row.Address), func(p *packet) {
+			p.srcPort = 51871
+			p.dstPort = 51871
+		}), false},
 		{"from the port, to another", with(to(secret.row.Address), func(p *packet) {
-			p.srcPort, p.dstPort = 4789, 50000
+			p.srcPort = 4789
+			p.dstPort = 50000
 		}), false},
 		{"TCP", with(to(secret.row.Address), func(p *packet) { p.protocol = nextTCP }), false},
 		{"ARP", with(to(secret.row.Address), func(p *packet) { p.etherType = 0x0806 }), false},
@@ -225,7 +233,8 @@ func TestGuardLetsNothingOut(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		a.guard("eth0")
 		a.setTunnel(b, identity.TunnelPlain)
 		at := b.addPod(300).echo()
@@ -280,7 +289,8 @@ func TestGuardLetsNothingIn(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		b.guard("eth0")
 		b.setTunnel(a, identity.TunnelPlain)
 		a.addPod(300).ns.reach(t, b.addPod(300).echo())
@@ -302,7 +312,8 @@ func TestGuardLetsNothingIn(t *testing.T) {
 		turned := b.encryptedTo(a, 0, 0)
 		turned.Either = true // The other node may not know yet that encryption is on.
 		must(t, b.dp.Tunnels().Update(t.Context(), turned))
-		client, pod := a.addPod(301), b.addPod(302)
+		client := a.addPod(301)
+		pod := b.addPod(302)
 		inbox := pod.inbox(7002)
 		late := packet{src: client.addr(), dst: pod.addr(), dstPort: 7002, payload: []byte("late")}
 		a.sendFrom(a.row.Address, b.row.Address, vxlan(uint32(client.row.Identity), late.bytes()))
@@ -339,10 +350,12 @@ func TestGuardIsReplacedWithoutGap(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		a.guard("eth0")
 		a.setTunnel(b, identity.TunnelClosed)
-		leaked, secret := a.listen("marker"), vxlan(1, []byte("marker"))
+		leaked := a.listen("marker")
+		secret := vxlan(1, []byte("marker"))
 		vxlan := mustDial(t, a.ns, b.row.Address)
 		ctx, stop := context.WithCancel(t.Context())
 		var wg sync.WaitGroup
@@ -368,7 +381,8 @@ func TestGuardFollowsTheUnderlay(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		a.ns.do(t, func() {
 			must(t, netlink.LinkAdd(&netlink.Veth{LinkAttrs: attrs("eth1"), PeerName: "eth1-peer"}))
 		})
@@ -395,7 +409,8 @@ func TestGuardFollowsTheUnderlay(t *testing.T) {
 func TestGuardKnowsTags(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	b.guard("eth0")
 	b.setTunnel(a, identity.TunnelClosed)
 	send := func(tag uint16) {
@@ -421,7 +436,8 @@ func TestGuardOfLinkWithoutEthernet(t *testing.T) {
 		far := netip.MustParseAddr("192.0.2.2")
 		tun := n.tun("tun0", netip.MustParseAddr("192.0.2.1"), far)
 		n.guard("tun0")
-		secret, other := mustDial(t, n.ns, far), mustDialPort(t, n.ns, far, 53)
+		secret := mustDial(t, n.ns, far)
+		other := mustDialPort(t, n.ns, far, 53)
 		secret.Write(vxlan(1, []byte("secret")))
 		other.Write([]byte("other"))
 		if got := tun.next(t); !bytes.HasSuffix(got, []byte("other")) {

@@ -26,10 +26,13 @@ func TestHandover(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		const standby, active, finished = 0, 1, 2
-		opts.numbered, opts.handover = true, true
+		opts.numbered = true
+		opts.handover = true
 		m := newMesh(t, opts, 1, 2)
-		east, west := m.nodes[0], m.nodes[1]
-		client, server := east.startPod(opts.inSubnet(101), 300).publish(), west.startPod(opts.inSubnet(102), 300).publish()
+		east := m.nodes[0]
+		west := m.nodes[1]
+		client := east.startPod(opts.inSubnet(101), 300).publish()
+		server := west.startPod(opts.inSubnet(102), 300).publish()
 		at := netip.AddrPortFrom(server.addr(), 7000)
 		server.ns.do(t, func() { serveEcho(t, at) })
 		var stages [2]int
@@ -91,14 +94,19 @@ func TestHandover(t *testing.T) {
 func TestHandoverSockets(t *testing.T) {
 	testenv.Tools(t, "nft")
 	eachFamily(t, func(t *testing.T, opts options) {
-		opts.numbered, opts.handover = true, true
+		opts.numbered = true
+		opts.handover = true
 		m := newMesh(t, opts, 1, 2)
-		east, west := m.nodes[0], m.nodes[1]
-		client, server := east.startPod(opts.inSubnet(101), 300).publish(), west.startPod(opts.inSubnet(102), 300).publish()
-		backend, family := netip.AddrPortFrom(server.addr(), 7080), "ip"
+		east := m.nodes[0]
+		west := m.nodes[1]
+		client := east.startPod(opts.inSubnet(101), 300).publish()
+		server := west.startPod(opts.inSubnet(102), 300).publish()
+		backend := netip.AddrPortFrom(server.addr(), 7080)
+		family := "ip"
 		service := netip.MustParseAddrPort("10.96.0.10:80")
 		if opts.underlay6 {
-			service, family = netip.MustParseAddrPort("[fd00:96::10]:80"), "ip6"
+			service = netip.MustParseAddrPort("[fd00:96::10]:80")
+			family = "ip6"
 		}
 		server.ns.do(t, func() { serveEcho(t, backend) })
 		east.ns.do(t, func() {

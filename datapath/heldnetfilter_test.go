@@ -141,7 +141,8 @@ func testOneWayDatagrams(t *testing.T, opts options, ipMasq bool) {
 	}
 
 	// These flows have had a reply before the rule exists.
-	older, sources := map[route]net.Conn{}, map[route]netip.AddrPort{}
+	older := map[route]net.Conn{}
+	sources := map[route]netip.AddrPort{}
 	for _, r := range routes["foe"] {
 		older[r] = r.send(t, 1)
 		defer older[r].Close()
@@ -181,8 +182,11 @@ func TestEgressDenyRulesStopOneWayDatagramsBesideAnOverlay(t *testing.T) {
 	t.Parallel()
 	testenv.Tools(t, "nft")
 	m := newMesh(t, options{chained: true, outside: true}, 1, 1)
-	other, home := m.nodes[0], m.nodes[1]
-	server, friend, foe := home.addChainedPod(300), other.addChainedPod(301), other.addChainedPod(302)
+	other := m.nodes[0]
+	home := m.nodes[1]
+	server := home.addChainedPod(300)
+	friend := other.addChainedPod(301)
+	foe := other.addChainedPod(302)
 	m.learnRanges()
 	connectByWireGuard(t, [2]*node{other, home})
 	other.translateAsKubernetes(t, server, netip.MustParsePrefix("10.0.0.0/8"))
@@ -199,8 +203,11 @@ func TestEgressDenyRulesStopOneWayDatagramsThatKeepTheirSource(t *testing.T) {
 	t.Parallel()
 	testenv.Tools(t, "nft")
 	m := newMesh(t, options{chained: true, outside: true}, 1, 1)
-	other, home := m.nodes[0], m.nodes[1]
-	server, friend, foe := home.addChainedPod(300), other.addChainedPod(301), other.addChainedPod(302)
+	other := m.nodes[0]
+	home := m.nodes[1]
+	server := home.addChainedPod(300)
+	friend := other.addChainedPod(301)
+	foe := other.addChainedPod(302)
 	m.learnRanges()
 	m.routeAsPlugin(other, home)
 	for _, n := range m.nodes {
@@ -227,13 +234,15 @@ func TestEgressDenyRulesStopOneWayDatagramsInAnEncryptedMesh(t *testing.T) {
 	t.Parallel()
 	testenv.Tools(t, "nft")
 	m := newEncryptedMeshWith(t, options{chained: true, outside: true}, 1, 1, 2)
-	other, home := m.nodes[0], m.nodes[1]
+	other := m.nodes[0]
+	home := m.nodes[1]
 	for _, n := range m.nodes {
 		n.addChainedPod(299) // Its address is a tunnel address in this mesh.
 	}
 
 	server := home.addChainedPod(300)
-	roles, routes := map[*pod]string{server: "server"}, map[string][]route{}
+	roles := map[*pod]string{server: "server"}
+	routes := map[string][]route{}
 	for _, n := range []*node{other, m.nodes[2]} {
 		for i, role := range []string{"friend", "foe"} {
 			client := n.addChainedPod(301 + uint16(i))
@@ -264,8 +273,11 @@ func TestEgressDenyRulesStopOneWayDatagramsFromANodesSecondAddress(t *testing.T)
 	t.Parallel()
 	testenv.Tools(t, "nft")
 	m := newMesh(t, options{chained: true, outside: true}, 1, 1)
-	other, home := m.nodes[0], m.nodes[1]
-	server, friend, foe := home.addChainedPod(300), other.addChainedPod(301), other.addChainedPod(302)
+	other := m.nodes[0]
+	home := m.nodes[1]
+	server := home.addChainedPod(300)
+	friend := other.addChainedPod(301)
+	foe := other.addChainedPod(302)
 	m.learnRanges()
 	m.routeAsPlugin(other, home)
 	home.translateAsKubernetes(t, server, netip.MustParsePrefix("0.0.0.0/0"))

@@ -17,7 +17,8 @@ func noneSynced(identity.ClusterID) bool { return false }
 func TestInheritedTargets(t *testing.T) {
 	m := newTestMaps(t, smallMaps)
 	frontends, targets := newTestBalancer(t, m)
-	kept, stale := testTarget(1, 1, true), testTarget(1, 2, true)
+	kept := testTarget(1, 1, true)
+	stale := testTarget(1, 2, true)
 	must(t, targets.Update(t.Context(), kept))
 	must(t, targets.Update(t.Context(), stale))
 	must(t, frontends.Update(t.Context(), testFrontend(1, 1)))
@@ -40,7 +41,8 @@ func TestInheritedAddresses(t *testing.T) {
 	address := func(prefix string, owner identity.ClusterID) identity.Address {
 		return identity.Address{Prefix: netip.MustParsePrefix(prefix), ClusterID: owner, Local: true}
 	}
-	kept, stale := address("10.1.0.1/32", 1), address("10.2.0.1/32", 2)
+	kept := address("10.1.0.1/32", 1)
+	stale := address("10.2.0.1/32", 2)
 	addresses := &AddressMap{t: &m.addresses}
 	must(t, addresses.Update(t.Context(), kept))
 	must(t, addresses.Update(t.Context(), stale))
@@ -73,7 +75,8 @@ func TestUpdateAllAddresses(t *testing.T) {
 	all := []identity.Address{address("10.1.0.1/32", 1), address("10.1.0.2/32", 2)}
 	must(t, (&AddressMap{t: &m.addresses}).UpdateAll(slices.Values(all)))
 
-	restarted, before := &AddressMap{t: &m.addresses}, m.addresses.writes.Load()
+	restarted := &AddressMap{t: &m.addresses}
+	before := m.addresses.writes.Load()
 	all = append(all[:1], address("10.1.0.2/32", 3), address("10.1.0.0/24", 4), address("fd00::1/128", 5))
 	must(t, restarted.UpdateAll(slices.Values(all)))
 	if writes := m.addresses.writes.Load() - before; writes != 3 || restarted.HasInherited(allSynced) {
@@ -89,7 +92,8 @@ func TestUpdateAllAddresses(t *testing.T) {
 // A new service that could not be written gets all its targets on the next
 // attempt.
 func TestNewServiceSurvivesFailedWrites(t *testing.T) {
-	m, want := newTestMaps(t, smallMaps), serviceWith(2, 2, 1)
+	m := newTestMaps(t, smallMaps)
+	want := serviceWith(2, 2, 1)
 	for writes := range 4 {
 		budget := &writeBudget{left: writes}
 		frontends, targets := newTestBalancer(t, m.withFailures(budget))
@@ -112,7 +116,9 @@ func TestNewServiceSurvivesFailedWrites(t *testing.T) {
 func TestInheritedBackendsAreDroppedByIP(t *testing.T) {
 	m := newTestMaps(t, smallMaps)
 	frontends, targets := newTestBalancer(t, m)
-	confirmed, replaced, other := testTarget(1, 1, true), testTarget(1, 2, true), testTarget(1, 3, true)
+	confirmed := testTarget(1, 1, true)
+	replaced := testTarget(1, 2, true)
+	other := testTarget(1, 3, true)
 	replaced.Copies = 3
 	for _, target := range []lb.Target{confirmed, replaced, other} {
 		must(t, targets.Update(t.Context(), target))
@@ -145,7 +151,8 @@ func TestInheritedBackendsAreDroppedByIP(t *testing.T) {
 func TestWhichAddressesDisplaceAPod(t *testing.T) {
 	addresses := &AddressMap{t: &newTestMaps(t, smallMaps).addresses}
 	const pod, other = 1<<16 | 300, 1<<16 | 301
-	taken, free := netip.MustParsePrefix("10.1.0.1/32"), netip.MustParsePrefix("10.1.0.2/32")
+	taken := netip.MustParsePrefix("10.1.0.1/32")
+	free := netip.MustParsePrefix("10.1.0.2/32")
 	must(t, addresses.Update(t.Context(), identity.Address{Prefix: netip.MustParsePrefix("10.1.0.0/24"), Local: true}))
 	must(t, addresses.Update(t.Context(), identity.Address{Prefix: taken, Identity: pod, Local: true}))
 

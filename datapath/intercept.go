@@ -43,7 +43,8 @@ type InterceptEntry struct {
 }
 
 func (e InterceptEntry) key() bpfInterceptKey {
-	kind, prefix := bpfInterceptKindINTERCEPT_CLOSED, toPrefixKey(e.Prefix)
+	kind := bpfInterceptKindINTERCEPT_CLOSED
+	prefix := toPrefixKey(e.Prefix)
 	if e.Node.IsValid() {
 		kind = bpfInterceptKindINTERCEPT_NODE
 	}
@@ -78,7 +79,9 @@ func (i *Interceptor) Err() error {
 }
 
 func (i *Interceptor) load(cfg Config, a *attacher, variables map[string]any, l *loader) error {
-	i.entries.m, i.attacher, i.underlay = l.maps[bpfMapIntercepts], a, cfg.UnderlayIndex
+	i.entries.m = l.maps[bpfMapIntercepts]
+	i.attacher = a
+	i.underlay = cfg.UnderlayIndex
 
 	// Cilium forwards its pods' packets past the host stack, and enforces the policies on them.
 	var err error
@@ -113,7 +116,8 @@ func (i *Interceptor) attach(links []nodeLink) (err error) {
 	}
 	names := []string{}
 	for _, l := range links {
-		a, prog := l.Attrs(), i.programs.InterceptL2
+		a := l.Attrs()
+		prog := i.programs.InterceptL2
 		if prog == nil || (a.Index != i.underlay && !isUplink(l) && !isForeignTunnel(l)) {
 			continue
 		}

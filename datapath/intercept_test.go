@@ -17,7 +17,8 @@ func (n *node) intercept(t *testing.T, other *node) identity.Tunnel {
 	n.config.EncryptPods = true
 	n.restart()
 	n.ns.do(t, func() { must(t, tunnel.PrepareForProxies(n.device, n.row.HasIPv6())) })
-	row, ip := n.encryptedTo(other, 0, 0), other.row.Address
+	row := n.encryptedTo(other, 0, 0)
+	ip := other.row.Address
 	row.EncryptsPods = true
 	must(t, n.dp.Tunnels().Update(t.Context(), row))
 	must(t, n.dp.Interceptor().Put(datapath.InterceptEntry{Prefix: netip.PrefixFrom(ip, ip.BitLen()), Node: ip}))
@@ -29,7 +30,8 @@ func TestInterception(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, attachment options) {
 		eachFamily(t, func(t *testing.T, opts options) {
-			opts.chained, opts.clsact = true, attachment.clsact
+			opts.chained = true
+			opts.clsact = attachment.clsact
 			testInterception(t, opts)
 		})
 	})
@@ -37,11 +39,13 @@ func TestInterception(t *testing.T) {
 
 func testInterception(t *testing.T, opts options) {
 	m := newEncryptedMeshWith(t, opts, 1, 1)
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	for _, n := range m.nodes {
 		n.addAnyPod(299) // Its address is a tunnel address in this mesh.
 	}
-	client, server := a.addAnyPod(300), b.addAnyPod(301).serveIdentify()
+	client := a.addAnyPod(300)
+	server := b.addAnyPod(301).serveIdentify()
 	m.learnRanges()
 	must(t, a.routes.Delete(t.Context(), a.tunnelTo(b)))
 	must(t, b.routes.Delete(t.Context(), b.tunnelTo(a)))
@@ -55,7 +59,8 @@ func testInterception(t *testing.T, opts options) {
 	row := a.intercept(t, b)
 	b.intercept(t, a)
 	tunneled := func(what string, use func()) {
-		requests, replies := a.tunnelPackets(t), b.tunnelPackets(t)
+		requests := a.tunnelPackets(t)
+		replies := b.tunnelPackets(t)
 		use()
 		if a.tunnelPackets(t) == requests || b.tunnelPackets(t) == replies {
 			t.Errorf("%s did not take the tunnel both ways", what)
@@ -63,7 +68,10 @@ func testInterception(t *testing.T, opts options) {
 	}
 	tunneled("a connection whose MSS is too large", func() { exchange(t, open, 1<<20) })
 	tunneled("the node's connection", func() { a.ns.reach(t, at) })
-	b.openService(30000, func(f *lb.Frontend) { f.Address, f.Outside = b.row.Address, true }, server.addr())
+	b.openService(30000, func(f *lb.Frontend) {
+		f.Address = b.row.Address
+		f.Outside = true
+	}, server.addr())
 	tunneled("a connection to a node port", func() {
 		conn, err := client.ns.dial(t, "tcp", netip.AddrPortFrom(b.row.Address, 30000))
 		must(t, err)

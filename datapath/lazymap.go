@@ -48,7 +48,8 @@ func addLazySpecs(spec *ebpf.CollectionSpec) {
 	for slot, outer := range maps.Clone(spec.Maps) {
 		if name, ok := strings.CutSuffix(slot, slotSuffix); ok && outer.InnerMap != nil {
 			inner := outer.InnerMap.Copy()
-			inner.Name, outer.InnerMap.MaxEntries = name, 1
+			inner.Name = name
+			outer.InnerMap.MaxEntries = 1
 			spec.Maps[name] = inner
 		}
 	}

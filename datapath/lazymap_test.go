@@ -37,11 +37,14 @@ func (n *node) pinned(t *testing.T, name string) *ebpf.Map {
 
 func TestMapsAreCreatedOnFirstUse(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	client, first, second := n.addPod(300), n.addPod(301).serve(), n.addPod(302).serve()
+	client := n.addPod(300)
+	first := n.addPod(301).serve()
+	second := n.addPod(302).serve()
 	n.join()
 	want := func(when string, created ...string) {
 		t.Helper()
-		sizes, total := n.pinnedMiB(t), 0.0
+		sizes := n.pinnedMiB(t)
+		total := 0.0
 		for name, size := range sizes {
 			total += size
 			if _, lazy := sizes[name+"_slot"]; lazy && !slices.Contains(created, name) {

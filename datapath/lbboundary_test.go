@@ -9,8 +9,11 @@ import (
 func TestBoundaryRemovesInheritedTargets(t *testing.T) {
 	m := newTestMaps(t, smallMaps)
 	frontends, targets := newTestBalancer(t, m)
-	inside, outside, frontend := testTarget(1, 1, false), testTarget(1, 2, false), testFrontend(1, 1)
-	inside.ClusterID, outside.ClusterID = 2, 12
+	inside := testTarget(1, 1, false)
+	outside := testTarget(1, 2, false)
+	frontend := testFrontend(1, 1)
+	inside.ClusterID = 2
+	outside.ClusterID = 12
 	must(t, targets.Update(t.Context(), inside))
 	must(t, targets.Update(t.Context(), outside))
 	must(t, frontends.Update(t.Context(), frontend))

@@ -11,7 +11,8 @@ import (
 func TestCopiesWeightATarget(t *testing.T) {
 	m := newTestMaps(t, smallMaps)
 	frontends, targets := newTestBalancer(t, m)
-	heavy, light := testTarget(1, 1, true), testTarget(1, 2, true)
+	heavy := testTarget(1, 1, true)
+	light := testTarget(1, 2, true)
 	expect := func(when string, want [2]int) {
 		t.Helper()
 		list, err := (&Datapath{Maps: m}).ListFrontends()

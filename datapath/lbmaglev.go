@@ -195,7 +195,8 @@ func maglevGroups(svc *service, s *split, affinity uint8) []lookup.Group {
 	weighted[0].Weight = 1
 	var position [256]int // by cluster ID, from 1
 	for i, c := range candidates {
-		weighted[i].Weight, position[c.owner] = max(1, c.weight), i+1
+		weighted[i].Weight = max(1, c.weight)
+		position[c.owner] = i + 1
 	}
 	for _, slots := range svc.preferred(affinity) {
 		for _, be := range slots {

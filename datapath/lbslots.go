@@ -118,7 +118,9 @@ func (b *balancer) write(svc *service) error {
 // failure, destroyUnused removes what was written.
 func (b *balancer) fill(svc *service, targets map[backendKey]target) error {
 	n := len(targets)
-	ids, values, slots := make([]uint32, 0, n), make([]bpfBackend, 0, n), make([]bpfSlotKey, 0, n)
+	ids := make([]uint32, 0, n)
+	values := make([]bpfBackend, 0, n)
+	slots := make([]bpfSlotKey, 0, n)
 	block := make([]backend, n) // one object for the garbage collector to mark
 	for _, quarantined := range []bool{false, true} {
 		for key, t := range targets {
@@ -128,7 +130,8 @@ func (b *balancer) fill(svc *service, targets map[backendKey]target) error {
 			t.value.Service = svc.id
 			be := &block[len(ids)]
 			*be = backend{id: b.newBackendID(), index: len(svc.slots[t.group]), group: t.group, value: t.value, wanted: true}
-			svc.slots[t.group], svc.backends[key] = append(svc.slots[t.group], be), be
+			svc.slots[t.group] = append(svc.slots[t.group], be)
+			svc.backends[key] = be
 			if !quarantined {
 				svc.active[t.group]++
 			}
@@ -167,7 +170,8 @@ func (b *balancer) add(svc *service, t target) error {
 // first quarantined backend, which moves to the end.
 func (b *balancer) addSlot(svc *service, be *backend, quarantined bool) error {
 	slots := svc.slots[be.group]
-	record, at := svc.record(), len(slots)
+	record := svc.record()
+	at := len(slots)
 	if quarantined {
 		record.Quarantined[be.group]++
 	} else {

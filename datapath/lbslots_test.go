@@ -122,8 +122,10 @@ func slotsCases() (cases []slotsCase) {
 				add("add", testTarget(1, 100, true), false)
 				add("add quarantined", quarantined(testTarget(1, 100, true)), false)
 				for i, t := range before {
-					flipped, moved := t, t
-					flipped.Quarantined, moved.Local = !t.Quarantined, !t.Local
+					flipped := t
+					moved := t
+					flipped.Quarantined = !t.Quarantined
+					moved.Local = !t.Local
 					both := moved
 					both.Quarantined = !moved.Quarantined
 					add(fmt.Sprint("remove ", i), t, true)
@@ -219,7 +221,8 @@ func (c slotsCase) chosen(m *Maps) string {
 	if err != nil || len(frontends) != 1 {
 		return fmt.Sprintf("frontends are %v, %v", frontends, err)
 	}
-	before, after := byKey(c.before), byKey(c.after())
+	before := byKey(c.before)
+	after := byKey(c.after())
 	hasActive := func(targets map[lb.TargetKey]lb.Target) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Values(targets)), func(t lb.Target) bool {
 			return !t.Quarantined

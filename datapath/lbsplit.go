@@ -121,12 +121,14 @@ func (t *splitTables) set(svc *service, to *lb.Split) (changed bool, err error) 
 		s = &split{}
 		t.byService[svc.id] = s
 	}
-	old, incomplete := *s, s.dirty
+	old := *s
+	incomplete := s.dirty
 	s.clusters = make([]*splitCluster, len(want))
 	for i, w := range want {
 		c, _ := old.find(w.ID)
 		if c == nil {
-			c, incomplete = &splitCluster{owner: w.ID, index: map[uint32]int{}}, true
+			c = &splitCluster{owner: w.ID, index: map[uint32]int{}}
+			incomplete = true
 		}
 		c.weight, s.clusters[i] = w.Weight, c
 	}
@@ -184,7 +186,8 @@ func (t *splitTables) appendSlot(svc *service, c *splitCluster, be *backend) err
 	if err := t.slots.put(slotKey(svc.id, int(c.owner), len(c.slots)), be.id); err != nil {
 		return err
 	}
-	c.index[be.id], c.slots = len(c.slots), append(c.slots, be.id)
+	c.index[be.id] = len(c.slots)
+	c.slots = append(c.slots, be.id)
 	return nil
 }
 
@@ -213,7 +216,8 @@ func (t *splitTables) removeBackend(svc *service, be *backend) error {
 	}
 	last := len(c.slots) - 1
 	moved := c.slots[last]
-	c.slots[at], c.index[moved] = moved, at
+	c.slots[at] = moved
+	c.index[moved] = at
 	c.slots = c.slots[:last]
 	delete(c.index, be.id)
 	return errors.Join(
@@ -292,7 +296,8 @@ func (t *splitTables) restoreService(svc *service) error {
 				break
 			}
 			delete(owners, id)
-			c.index[id], c.slots = i, append(c.slots, id)
+			c.index[id] = i
+			c.slots = append(c.slots, id)
 		}
 		s.clusters = append(s.clusters, c)
 	}

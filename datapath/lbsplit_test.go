@@ -35,7 +35,8 @@ func compareSplit(m *Maps, f *lb.Frontend, targets map[lb.TargetKey]lb.Target) e
 			n := 0
 			for _, t := range targets {
 				if t.ClusterID == c.ID && !t.Quarantined {
-					want, n = append(want, fmt.Sprint("backend ", c.ID, t.Address), fmt.Sprint("slot ", c.ID, n)), n+1
+					want = append(want, fmt.Sprint("backend ", c.ID, t.Address), fmt.Sprint("slot ", c.ID, n))
+					n++
 				}
 			}
 			want = append(want, fmt.Sprint("position ", i, c.ID, c.Weight, n))
@@ -151,7 +152,9 @@ func TestFullSplitMapIsReportedAndBlocksNothing(t *testing.T) {
 	frontends, targets := newTestBalancer(t, m)
 	f := splitFrontend(lb.SplitCluster{ID: 2})
 	must(t, frontends.Update(t.Context(), f))
-	a, b, c := targetIn(2, 1), targetIn(2, 2), targetIn(2, 3)
+	a := targetIn(2, 1)
+	b := targetIn(2, 2)
+	c := targetIn(2, 3)
 	must(t, targets.Update(t.Context(), a))
 	must(t, targets.Update(t.Context(), b))
 	if err := targets.Update(t.Context(), c); err == nil ||
@@ -169,12 +172,14 @@ func TestUnusedSplitsAndTablesAreDeleted(t *testing.T) {
 	m := newTestMaps(t, smallMaps)
 	frontends, targets := newTestBalancer(t, m)
 	f := splitFrontend(lb.SplitCluster{ID: 2})
-	f.Outside, f.Maglev = true, true
+	f.Outside = true
+	f.Maglev = true
 	must(t, targets.Update(t.Context(), targetIn(2, 1)))
 	must(t, targets.Update(t.Context(), targetIn(2, 2)))
 	must(t, frontends.Update(t.Context(), f))
 	for key, value := range frontends.b.frontends {
-		value.Flags, value.Algorithm = 0, 0
+		value.Flags = 0
+		value.Algorithm = 0
 		must(t, m.outsideFrontends.put(key.bpfFrontendKey, value))
 	}
 	newTestBalancer(t, m)
@@ -205,7 +210,8 @@ func TestMaglevTablesAreSharedAndBounded(t *testing.T) {
 	}
 	hashed := func(address, service int) lb.Frontend {
 		f := testFrontend(address, service)
-		f.Outside, f.Maglev = true, true
+		f.Outside = true
+		f.Maglev = true
 		return f
 	}
 	expect := func(when string, tables int) {

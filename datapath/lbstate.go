@@ -247,7 +247,8 @@ func (b *balancer) serviceOf(port portID) (*service, error) {
 		return svc, nil
 	}
 	svc := &service{id: b.newServiceID(), port: port, backends: make(map[backendKey]*backend, len(b.wanted[port]))}
-	b.services[port], b.byID[svc.id] = svc, svc
+	b.services[port] = svc
+	b.byID[svc.id] = svc
 	if err := b.fill(svc, b.wanted[port]); err != nil {
 		return nil, errors.Join(err, b.destroyUnused(svc))
 	}

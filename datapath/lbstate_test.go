@@ -311,7 +311,8 @@ func compareBackends(f FrontendEntry, port lb.PortKey, targets map[lb.TargetKey]
 	}
 	failOpen := len(active) == 0 && len(inQuarantine) > 0
 	if failOpen {
-		active, inQuarantine = inQuarantine, nil
+		active = inQuarantine
+		inQuarantine = nil
 	}
 	for _, c := range []struct {
 		kind string
@@ -380,7 +381,8 @@ func TestRestoreFinishesWhatWasHalfDone(t *testing.T) {
 			frontends, targets := newTestBalancer(t, m)
 			must(t, frontends.Update(t.Context(), testFrontend(1, 1)))
 			wantFrontends := map[lb.FrontendKey]lb.Frontend{testFrontend(1, 1).FrontendKey: testFrontend(1, 1)}
-			left, all := make(map[lb.TargetKey]lb.Target), make(map[lb.TargetKey]lb.Target)
+			left := make(map[lb.TargetKey]lb.Target)
+			all := make(map[lb.TargetKey]lb.Target)
 			for i := range 3 {
 				target := testTarget(1, i, true)
 				must(t, targets.Update(t.Context(), target))

@@ -104,7 +104,8 @@ func (d *Departure) isRemote(ip netip.Addr) bool {
 func (d *Departure) PreferLocal() error {
 	const detours = uint8(bpfFrontendFlagFRONTEND_L7 | bpfFrontendFlagFRONTEND_L7TARGET | bpfFrontendFlagFRONTEND_SPLIT)
 	local := func(_ bpfFrontendKey, f *bpfFrontend, s bpfService) {
-		f.Affinity, f.Algorithm = uint8(bpfAffinityAFFINITY_LOCAL), uint8(bpfAlgorithmALGORITHM_RANDOM)
+		f.Affinity = uint8(bpfAffinityAFFINITY_LOCAL)
+		f.Algorithm = uint8(bpfAlgorithmALGORITHM_RANDOM)
 		f.Flags &^= detours
 		if s.Count[bpfBackendGroupGROUP_REMOTE] > 0 {
 			f.SessionSeconds = 0 // A session would keep its remote backend.
@@ -129,7 +130,8 @@ func (d *Departure) YieldToKubeProxy() error {
 // rewrite changes the frontends that have a local backend. A port with an access
 // control has none in the kernel, and so stays with the proxy.
 func (d *Departure) rewrite(name string, change func(bpfFrontendKey, *bpfFrontend, bpfService)) error {
-	frontends, services := tableOf[bpfFrontendKey, bpfFrontend](d, name), tableOf[uint32, bpfService](d, bpfMapServices)
+	frontends := tableOf[bpfFrontendKey, bpfFrontend](d, name)
+	services := tableOf[uint32, bpfService](d, bpfMapServices)
 	var listing, failed error
 	for key, f := range frontends.scan(&listing) {
 		s, _, err := services.get(f.Service)
@@ -175,7 +177,8 @@ func (d *Departure) reset(spare func(*tcpSocket) bool) error {
 	view := &Datapath{Maps: &Maps{tcpPeers: d.maps[bpfMapTcpPeers]}, cgroup: d.cgroup}
 	view.translations.m = d.maps[bpfMapTranslations]
 	view.nat.first.m = d.maps[bpfMapNat]
-	view.nat.dir, view.nat.extensions = filepath.Join(d.pinDir, connDir), bpfMapConnMoreNat
+	view.nat.dir = filepath.Join(d.pinDir, connDir)
+	view.nat.extensions = bpfMapConnMoreNat
 
 	_, err := view.resetSockets(func(s *clientSocket) bool {
 		return !spare(&s.tcpSocket) && (s.isMoved() || d.isRemote(s.backend.Addr()))

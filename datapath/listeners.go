@@ -20,9 +20,11 @@ const diagV6Only = 11
 // Listeners returns the sorted IPs on which a port is open in the calling thread's
 // network namespace. A dual-stack socket has both 0.0.0.0 and ::.
 func Listeners(protocol l4.Protocol, port uint16) (bound []netip.Addr, err error) {
-	number, state := byte(unix.IPPROTO_TCP), unix.BPF_TCP_LISTEN
+	number := byte(unix.IPPROTO_TCP)
+	state := unix.BPF_TCP_LISTEN
 	if protocol == l4.UDP {
-		number, state = unix.IPPROTO_UDP, unix.BPF_TCP_CLOSE // not connected
+		number = unix.IPPROTO_UDP
+		state = unix.BPF_TCP_CLOSE // not connected
 	}
 	for _, family := range []uint8{unix.AF_INET, unix.AF_INET6} {
 		req := nl.NewNetlinkRequest(nl.SOCK_DIAG_BY_FAMILY, unix.NLM_F_DUMP)

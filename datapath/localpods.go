@@ -38,7 +38,8 @@ func OpenLocalPods(pinDir string) (*LocalPods, error) {
 	} else if err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
-	p.maps, p.notes.m = append(p.maps, notes), notes
+	p.maps = append(p.maps, notes)
+	p.notes.m = notes
 	return p, nil
 }
 
@@ -59,7 +60,8 @@ func (p *LocalPods) Remote(a netip.Addr, ownCluster uint8) (who identity.Number,
 		return identity.Unknown, a, false
 	}
 
-	who, seen = identity.Number(entry.Identity), a
+	who = identity.Number(entry.Identity)
+	seen = a
 	if entry.Owner != ownCluster && who != identity.RemoteNode {
 		seen, _ = masqueradedAs(&p.addresses, a, entry) // On failure it keeps its address.
 	}

@@ -10,7 +10,8 @@ import (
 func TestNodeAddressOnLoopback(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	a.guard("lo")
 
 	a.ns.do(t, func() {

@@ -62,7 +62,8 @@ func sizeLRUs(spec *ebpf.CollectionSpec, cpus int) {
 			const perList = 64
 			m.MaxEntries = lruSize(m.MaxEntries, cpus)
 			if lists, err := ebpf.PossibleCPU(); err == nil && cpus > 8 && perList*lists < int(m.MaxEntries) {
-				m.MaxEntries, m.Flags = uint32(perList*max(lists, cpus)), m.Flags|unix.BPF_F_NO_COMMON_LRU
+				m.MaxEntries = uint32(perList * max(lists, cpus))
+				m.Flags |= unix.BPF_F_NO_COMMON_LRU
 			}
 		case outsideMapFragmented, underlayMapRefused, bpfMapFlowTable, bpfMapFlowDatagrams, bpfMapAttempts,
 			bpfMapLeftNeighbors, bpfMapOrigins:
@@ -78,7 +79,8 @@ const largeSuffix = "_large"
 // enlarge replaces *m, the LRU map that is pinned as name, if it is too small for
 // the CPUs. The replacement starts as a copy, and stays in use until a reboot.
 func enlarge(m **ebpf.Map, pinDir, name string, cpus int) error {
-	small, path := *m, filepath.Join(pinDir, name+largeSuffix)
+	small := *m
+	path := filepath.Join(pinDir, name+largeSuffix)
 	large, err := ebpf.LoadPinnedMap(path, nil)
 	if errors.Is(err, fs.ErrNotExist) {
 		size := lruSize(small.MaxEntries(), cpus)

@@ -395,10 +395,13 @@ func (m *Maps) addBackends(e *FrontendEntry) error {
 		if err != nil {
 			return err
 		}
-		e.Backends, e.Quarantined = append(e.Backends, active...), append(e.Quarantined, quarantined...)
+		e.Backends = append(e.Backends, active...)
+		e.Quarantined = append(e.Quarantined, quarantined...)
 	}
 	if record.Count == [groups]uint32{} && len(e.Quarantined) > 0 {
-		e.Backends, e.Quarantined, e.FailOpen = e.Quarantined, nil, true
+		e.Backends = e.Quarantined
+		e.Quarantined = nil
+		e.FailOpen = true
 	}
 	return nil
 }

@@ -126,7 +126,8 @@ func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
 	if spec.MaxEntries == want.MaxEntries || spec.Compatible(old) != nil {
 		return nil // Loading reports a different layout.
 	}
-	spec.MaxEntries, spec.Pinning = want.MaxEntries, ebpf.PinNone
+	spec.MaxEntries = want.MaxEntries
+	spec.Pinning = ebpf.PinNone
 	resized, err := ebpf.NewMap(spec)
 	if err != nil {
 		return err
@@ -158,7 +159,8 @@ func resizeMap(want *ebpf.MapSpec, path string, log *slog.Logger) error {
 }
 
 func copyMap(to, from *ebpf.Map) (entries int, err error) {
-	key, value := make([]byte, from.KeySize()), make([]byte, from.ValueSize())
+	key := make([]byte, from.KeySize())
+	value := make([]byte, from.ValueSize())
 	all := from.Iterate()
 	for ; all.Next(key, value); entries++ {
 		if err := to.Put(key, value); err != nil {

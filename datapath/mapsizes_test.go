@@ -21,7 +21,8 @@ func TestResizeKeepsTraffic(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	client, server := n.addPod(300), m.nodes[1].addPod(300).serve()
+	client := n.addPod(300)
+	server := m.nodes[1].addPod(300).serve()
 	n.join()
 	n.openShop(lb.AffinityNone, server)
 	n.isolate(client.row, everywhere, policy.Pod, server)

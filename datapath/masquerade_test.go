@@ -190,7 +190,8 @@ func TestMasqueradeTable(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, options{})
 	w.limitConnections(smallTable)
-	idle, neighbor := w.connect(t, w.pod, "tcp", true), w.addPod(301)
+	idle := w.connect(t, w.pod, "tcp", true)
+	neighbor := w.addPod(301)
 	neighbor.ns.churn(t, w.at, 4*smallTable)
 	wantAlive(t, idle)
 	w.wantBounded("masquerades", 2*smallTable)
@@ -224,9 +225,11 @@ func TestMasqueradeOnEachLink(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		w := newWorld(t, opts)
-		near, extra := netip.MustParsePrefix("203.0.113.1/25"), netip.MustParsePrefix("203.0.113.129/25")
+		near := netip.MustParsePrefix("203.0.113.1/25")
+		extra := netip.MustParsePrefix("203.0.113.129/25")
 		if opts.underlay6 {
-			near, extra = netip.MustParsePrefix("2001:db8:1::1/64"), netip.MustParsePrefix("2001:db8:2::1/64")
+			near = netip.MustParsePrefix("2001:db8:1::1/64")
+			extra = netip.MustParsePrefix("2001:db8:2::1/64")
 		}
 		old := w.connect(t, w.pod, "tcp", true)
 		w.ns.do(t, func() {

@@ -185,7 +185,8 @@ func (o options) underlayAddress(id identity.ClusterID, i int) netip.Addr {
 // podRanges returns the pod ranges of a cluster's ith node.
 func (o options) podRanges(id identity.ClusterID, i int) (ranges []netip.Prefix) {
 	if o.sameRanges {
-		id, i = 1, 1
+		id = 1
+		i = 1
 	}
 	for _, family := range o.ranges {
 		if family == 6 {
@@ -319,7 +320,8 @@ func (m *mesh) addNode(i int, id identity.ClusterID) {
 	m.underlay.do(t, func() {
 		// A real network sees only segments, so it does not limit BIG TCP.
 		wide := attrs(n.port)
-		wide.GSOMaxSize, wide.GSOIPv4MaxSize = bigtcp.MaxSize, bigtcp.MaxSize
+		wide.GSOMaxSize = bigtcp.MaxSize
+		wide.GSOIPv4MaxSize = bigtcp.MaxSize
 		must(t, netlink.LinkAdd(&netlink.Veth{
 			LinkAttrs: wide, PeerName: "eth0", PeerNamespace: netlink.NsFd(int(n.ns.handle)),
 		}))
@@ -503,7 +505,8 @@ func (n *node) podRange() identity.Address { return n.podRanges()[0] }
 func (n *node) podRanges() (rows []identity.Address) {
 	for _, p := range n.row.PodCIDRs {
 		a := n.address()
-		a.Prefix, a.Identity = p, identity.Unknown
+		a.Prefix = p
+		a.Identity = identity.Unknown
 		rows = append(rows, a)
 	}
 	return rows
@@ -542,7 +545,9 @@ func (n *node) addPod(local uint16) *pod {
 			Address6: p.row.Address6, MTU: p.row.MTU,
 		})
 		must(t, err)
-		p.row.IfIndex, p.row.MAC, p.row.HostMAC = p.link.IfIndex, p.link.MAC, p.link.HostMAC
+		p.row.IfIndex = p.link.IfIndex
+		p.row.MAC = p.link.MAC
+		p.row.HostMAC = p.link.HostMAC
 		must(t, n.dp.Endpoints().Update(context.Background(), p.row))
 	})
 	awaitReady(t, p.ns)

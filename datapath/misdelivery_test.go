@@ -116,8 +116,10 @@ func TestStaleBackendReachesNoOtherPod(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, c.options, 1, c.cluster)
 			m.learnRanges()
-			here, there := m.nodes[0], m.nodes[1]
-			client, server := here.addAnyPod(300), there.addAnyPod(cart).serve()
+			here := m.nodes[0]
+			there := m.nodes[1]
+			client := here.addAnyPod(300)
+			server := there.addAnyPod(cart).serve()
 			backend := here.openShopAt(t, server)
 			if c.native {
 				client.sendNatively(t, there)
@@ -210,8 +212,10 @@ func TestSocketKeepsItsBackendsIdentity(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, c.options, 1, 2)
 			m.learnRanges()
-			here, there := m.nodes[0], m.nodes[c.server]
-			client, server := here.addAnyPod(300), there.addAnyPod(cart).serve()
+			here := m.nodes[0]
+			there := m.nodes[c.server]
+			client := here.addAnyPod(300)
+			server := there.addAnyPod(cart).serve()
 			here.openShopAt(t, server)
 			here.join()
 			sockets := map[string]net.Conn{
@@ -259,8 +263,10 @@ func TestRepeatedSYNKeepsItsBackendsIdentity(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
 	m.learnRanges()
-	here, there := m.nodes[0], m.nodes[1]
-	client, server := here.addPod(300), there.addPod(cart)
+	here := m.nodes[0]
+	there := m.nodes[1]
+	client := here.addPod(300)
+	server := there.addPod(cart)
 	here.openShopAt(t, server)
 	here.join()
 
@@ -284,8 +290,10 @@ func TestNodePortReachesNoOtherPod(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{outside: true}, 1, 2)
 	m.learnRanges()
-	here, there := m.nodes[0], m.nodes[1]
-	server, client := there.addPod(cart).serveIdentify(), newClient(t, m)
+	here := m.nodes[0]
+	there := m.nodes[1]
+	server := there.addPod(cart).serveIdentify()
+	client := newClient(t, m)
 	here.openOutside(here.nodePort(), false, server)
 	_, flow := client.ask(t, "udp", here.nodePort())
 	defer flow.Close()
@@ -303,7 +311,8 @@ func TestDeletedPodIsRefused(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		m.learnRanges()
-		here, client := m.nodes[0], m.nodes[0].addPod(300)
+		here := m.nodes[0]
+		client := m.nodes[0].addPod(300)
 		for _, n := range m.nodes {
 			server := n.addPod(cart)
 			here.isolate(client.row, datapath.PolicyScope{}, policy.Pod, server)
@@ -317,8 +326,10 @@ func TestRefusalsRevealNoHiddenPod(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	m.learnRanges()
-	home, partner := m.nodes[0], m.nodes[1]
-	client, public := partner.addPod(300), home.addPod(cart)
+	home := m.nodes[0]
+	partner := m.nodes[1]
+	client := partner.addPod(300)
+	public := home.addPod(cart)
 	home.limit(t, partner, datapath.ExportPods(public.row.Identity))
 	backend := partner.openShopAt(t, public)
 	same := func(what, reason string) {
@@ -342,8 +353,10 @@ func TestRefusalsRevealNoHiddenPod(t *testing.T) {
 func TestChainedNodeHearsOfReplacedBackends(t *testing.T) {
 	m := newMesh(t, options{chained: true}, 1, 1)
 	m.learnRanges()
-	here, there := m.nodes[0], m.nodes[1]
-	client, server := here.addAnyPod(300), there.addAnyPod(cart)
+	here := m.nodes[0]
+	there := m.nodes[1]
+	client := here.addAnyPod(300)
+	server := there.addAnyPod(cart)
 	here.openShopAt(t, server)
 	here.join()
 	flow := client.ns.mustDial(t, "udp", here.shop())

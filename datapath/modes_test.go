@@ -84,7 +84,8 @@ func (n *node) tag(priority, mark uint32) {
 // encryptedTo returns the row for a WireGuard tunnel to another node.
 func (n *node) encryptedTo(other *node, local, remote uint8) identity.Tunnel {
 	row := n.tunnelTo(other)
-	row.Mode, row.Keys = identity.TunnelWireGuard, []identity.TunnelKey{{Slot: remote}}
+	row.Mode = identity.TunnelWireGuard
+	row.Keys = []identity.TunnelKey{{Slot: remote}}
 	row.Local, row.Remote = n.row.TunnelAddress(local), other.row.TunnelAddress(remote)
 	return row
 }
@@ -112,15 +113,18 @@ func TestPodsReachPodsInWireGuard(t *testing.T) {
 	t.Parallel()
 	bothPods(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		m.tunnelAddresses()
-		client, server := a.addPod(300), b.addPod(301)
+		client := a.addPod(300)
+		server := b.addPod(301)
 		at := server.echo()
 		e := a.openEcho()
 		a.tag(wireGuardTag, 0)
 		b.tag(wireGuardTag+1, 0)
 		for nonce, pair := range [][2]uint8{{0, 0}, {0, 1}, {1, 0}, {1, 1}} {
-			there, back := a.encryptedTo(b, pair[0], pair[1]), b.encryptedTo(a, pair[1], pair[0])
+			there := a.encryptedTo(b, pair[0], pair[1])
+			back := b.encryptedTo(a, pair[1], pair[0])
 			if nonce == 1 { // A key is added before the old one is removed.
 				there.Keys = []identity.TunnelKey{{Slot: 1}, {Slot: 0}}
 			}
@@ -150,16 +154,26 @@ func TestOverlayTakesOnlyWhatCameByItsWay(t *testing.T) {
 	t.Parallel()
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		sender, receiver := m.nodes[0], m.nodes[1]
+		sender := m.nodes[0]
+		receiver := m.nodes[1]
 		m.tunnelAddresses()
-		client, pod := sender.addPod(300), receiver.addPod(300)
+		client := sender.addPod(300)
+		pod := receiver.addPod(300)
 		inbox := pod.inbox(7002)
-		underlay, slot0, slot1 := sender.row.Address, sender.row.TunnelAddress(0), sender.row.TunnelAddress(1)
-		plain, encrypted := receiver.tunnelTo(sender), receiver.encryptedTo(sender, 0, 0)
+		underlay := sender.row.Address
+		slot0 := sender.row.TunnelAddress(0)
+		slot1 := sender.row.TunnelAddress(1)
+		plain := receiver.tunnelTo(sender)
+		encrypted := receiver.encryptedTo(sender, 0, 0)
 		closed := plain
-		closed.Mode, closed.Local, closed.Remote = identity.TunnelClosed, netip.Addr{}, netip.Addr{}
-		turnedOff, turnedOn := plain, encrypted
-		turnedOff.Either, turnedOff.Keys, turnedOn.Either = true, encrypted.Keys, true
+		closed.Mode = identity.TunnelClosed
+		closed.Local = netip.Addr{}
+		closed.Remote = netip.Addr{}
+		turnedOff := plain
+		turnedOn := encrypted
+		turnedOff.Either = true
+		turnedOff.Keys = encrypted.Keys
+		turnedOn.Either = true
 		for _, c := range []struct {
 			name string
 			way  identity.Tunnel
@@ -247,7 +261,8 @@ func (n *node) sendFrom(from, to netip.Addr, datagram []byte) {
 func TestMarkEndsInTheOverlay(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	m.tunnelAddresses()
 	must(t, b.dp.Tunnels().Update(t.Context(), b.encryptedTo(a, 0, 0)))
 	b.tag(wireGuardTag, wireGuardTag)

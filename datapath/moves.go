@@ -90,13 +90,16 @@ func (m *Moves) Settle(
 	grace time.Duration, synced func(identity.ClusterID) bool, vacate func(netip.Addr) bool,
 	lookup func(identity.ClusterID, netip.Prefix) (identity.Address, bool),
 ) (err error) {
-	counts, now := make(map[uint8]uint32), monotonic()
+	counts := make(map[uint8]uint32)
+	now := monotonic()
 	for key, note := range maps.Collect(m.d.learned.all(&err)) {
 		if key.Bytes[0] == fenceByte {
 			continue
 		}
 
-		cluster, settled, n := identity.ClusterID(note.Cluster), false, counts[note.Cluster]
+		cluster := identity.ClusterID(note.Cluster)
+		settled := false
+		n := counts[note.Cluster]
 		if synced(cluster) && (note.Original == 0 || vacate(key.addr())) {
 			var settleErr error
 			row := func(p netip.Prefix) (identity.Address, bool) { return lookup(cluster, p) }

@@ -31,7 +31,8 @@ func tcpFrame(p packet, flags byte, options []byte) []byte {
 	tcp = binary.BigEndian.AppendUint16(tcp, p.dstPort)
 	tcp = append(tcp, 0, 0, 0, 1, 0, 0, 0, 0, byte(5+len(options)/4)<<4, flags, 0xff, 0xff, 0, 0, 0, 0)
 	tcp = append(append(tcp, options...), p.payload...)
-	p.protocol, p.payload = nextTCP, make([]byte, len(tcp)-8)
+	p.protocol = nextTCP
+	p.payload = make([]byte, len(tcp)-8)
 	frame := p.bytes()
 	at := 14 + headerLen(p.src)
 	copy(frame[at:], tcp)
@@ -56,7 +57,8 @@ type mssCase struct {
 
 // mssCases returns the cases for an MSS limit of max bytes.
 func mssCases(max uint16) []mssCase {
-	hi, lo := byte(max>>8), byte(max)
+	hi := byte(max >> 8)
+	lo := byte(max)
 	return []mssCase{
 		{"larger", tcpSYN, []byte{2, 4, 0x05, 0xb4}, []byte{2, 4, hi, lo}},
 		{"larger, in the answer", tcpSYN | tcpACK, []byte{2, 4, 0x05, 0xb4}, []byte{2, 4, hi, lo}},
@@ -90,8 +92,10 @@ func TestSegmentSizeIsLowered(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		n, far := m.nodes[0], m.nodes[1]
-		pod, remote := n.addPod(300), far.addPod(300)
+		n := m.nodes[0]
+		far := m.nodes[1]
+		pod := n.addPod(300)
+		remote := far.addPod(300)
 		m.narrow(1301)
 		max := uint16(1301 - 20 - headerLen(pod.addr()))
 		arrived := pod.listen()
@@ -196,7 +200,8 @@ func TestConnectionsBeginWithSegmentsThatFit(t *testing.T) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact
 			m := newMesh(t, opts, 1, 2)
-			here, there := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
+			here := m.nodes[0].addPod(300)
+			there := m.nodes[1].addPod(301)
 			way := m.nodes[0].tunnelTo(m.nodes[1])
 			way.MTU = 1300
 			must(t, m.nodes[0].dp.Tunnels().Update(t.Context(), way))

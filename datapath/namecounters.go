@@ -69,7 +69,8 @@ func (c *nameCounters) close() (err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.memory != nil {
-		err, c.memory = unix.Munmap(c.memory), nil
+		err = unix.Munmap(c.memory)
+		c.memory = nil
 	}
 	return err
 }

@@ -46,7 +46,9 @@ func (t *nameTable[K, V]) sweep(needy uint32) (usage Usage, err error) {
 		return usage, err
 	}
 	t.mu.Lock()
-	added, clock, countedBefore := t.view.counters.get(t.added), t.clock, maps.Clone(t.byPod)
+	added := t.view.counters.get(t.added)
+	clock := t.clock
+	countedBefore := maps.Clone(t.byPod)
 	t.mu.Unlock()
 	entries, err := t.oldestFirst()
 	ips := map[uint32]netip.Addr{} // read second, so that a new pod does not look deleted
@@ -65,7 +67,8 @@ func (t *nameTable[K, V]) sweep(needy uint32) (usage Usage, err error) {
 	if evicts {
 		evicted = overShare(pods, t.limit, needy)
 	}
-	counts, kept := map[uint32]int{}, map[judgeNamedKey]int{}
+	counts := map[uint32]int{}
+	kept := map[judgeNamedKey]int{}
 	for _, e := range entries {
 		counts[e.peer.Link]++
 		kept[e.peer]++
@@ -85,19 +88,22 @@ func (t *nameTable[K, V]) sweep(needy uint32) (usage Usage, err error) {
 	for link, n := range counts {
 		usage.Used += n
 		if n > usage.HeaviestUsed {
-			usage.Heaviest, usage.HeaviestUsed = ips[link], n
+			usage.Heaviest = ips[link]
+			usage.HeaviestUsed = n
 		}
 	}
 
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.byPod == nil {
-		t.written, t.retry = map[judgeNamedKey]uint64{}, map[uint32]time.Time{}
+		t.written = map[judgeNamedKey]uint64{}
+		t.retry = map[uint32]time.Time{}
 	}
 	for link, n := range t.byPod { // Entries from during the sweep may count twice, but never not at all.
 		counts[link] += n - countedBefore[link]
 	}
-	t.byPod, t.removed = counts, int64(added)-int64(usage.Used)
+	t.byPod = counts
+	t.removed = int64(added) - int64(usage.Used)
 	maps.DeleteFunc(t.byPod, func(_ uint32, n int) bool { return n == 0 })
 	maps.DeleteFunc(t.written, func(peer judgeNamedKey, at uint64) bool { return at <= clock && kept[peer] == 0 })
 	maps.DeleteFunc(t.retry, func(_ uint32, at time.Time) bool { return time.Now().After(at) })

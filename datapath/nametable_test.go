@@ -67,7 +67,8 @@ func TestFQDNAddressesSurviveChurn(t *testing.T) {
 	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
 	view := n.proxyView(t)
-	quiet, busy := n.addResolver(view, 300, nil), n.addResolver(view, 301, nil)
+	quiet := n.addResolver(view, 300, nil)
+	busy := n.addResolver(view, 301, nil)
 	proxied := n.addResolver(view, 302, &policy.L7{HTTP: []policy.HTTP{{}}})
 	must(t, quiet.resolve(0, time.Hour))
 	all := []resolver{quiet, busy, proxied}
@@ -78,7 +79,8 @@ func TestFQDNAddressesSurviveChurn(t *testing.T) {
 		}
 		must(t, r.resolve(2, 3*time.Second))
 	}
-	next, sent := 10, time.Now()
+	next := 10
+	sent := time.Now()
 	for deadline := time.Now().Add(5 * time.Minute); next < 40_000 || proxied.has(t, 2); next++ {
 		must(t, busy.resolve(next, 24*time.Hour-time.Duration(next)*time.Millisecond*10))
 		if time.Now().After(deadline) {
@@ -179,7 +181,8 @@ func TestFQDNShareInUseIsRejected(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	view := n.proxyView(t)
 	for id := range uint16(5) {
-		r, count := n.addResolver(view, 300+id, nil), 0
+		r := n.addResolver(view, 300+id, nil)
+		count := 0
 		var err error
 		for ; err == nil && count < 10_000; count++ {
 			err = r.resolve(count, time.Hour)
@@ -199,7 +202,8 @@ func TestFQDNAddressesInheritedFull(t *testing.T) {
 	t.Parallel()
 	n := newMesh(t, options{}, 1).nodes[0]
 	view := n.proxyView(t)
-	quiet, busy := n.addResolver(view, 300, nil), n.addResolver(view, 301, nil)
+	quiet := n.addResolver(view, 300, nil)
+	busy := n.addResolver(view, 301, nil)
 	for i := range 33_000 {
 		must(t, view.AdmitUncounted(busy.row.IfIndex, resolved(i), busy.id))
 	}

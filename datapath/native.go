@@ -90,9 +90,13 @@ func (n *Native) configure(cfg Config, all *bpfMaps, variables map[string]any) e
 	if link.Attrs().EncapType != "ether" {
 		return nil
 	}
-	n.link, variables["native_ifindex"] = cfg.UnderlayIndex, uint32(cfg.UnderlayIndex)
-	n.paths.m, n.sources.m, n.messages = all.NativePaths, all.NativeSources, all.NativeMessages
-	n.announced, n.sides = map[netip.Addr][]bpfIpAddr{}, map[netip.Addr][2]netip.Addr{}
+	n.link = cfg.UnderlayIndex
+	variables["native_ifindex"] = uint32(cfg.UnderlayIndex)
+	n.paths.m = all.NativePaths
+	n.sources.m = all.NativeSources
+	n.messages = all.NativeMessages
+	n.announced = map[netip.Addr][]bpfIpAddr{}
+	n.sides = map[netip.Addr][2]netip.Addr{}
 	for ip, source := range n.sources.scan(&err) {
 		n.announced[source.Node.addr()] = append(n.announced[source.Node.addr()], ip)
 	}
@@ -162,7 +166,8 @@ func (n *Native) SetSources(node netip.Addr, pods map[netip.Addr]identity.Number
 			err = n.sources.del(ip)
 		}
 		if err != nil {
-			keys, failed = append(keys, ip), err
+			keys = append(keys, ip)
+			failed = err
 		}
 	}
 	for ip, id := range pods {

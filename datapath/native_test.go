@@ -28,7 +28,8 @@ func (p *pod) sendNatively(t *testing.T, to *node) datapath.NativePath {
 	defer socket.Close()
 	hop, err := socket.NextHop(to.row.Address)
 	must(t, err)
-	sender, later := p.node.dp.Native(), time.Now().Add(time.Hour)
+	sender := p.node.dp.Native()
+	later := time.Now().Add(time.Hour)
 	path := datapath.NativePath{Hop: hop, Expires: [2]time.Time{later, later}, Generation: 2}
 	path.Sides[0] = to.podSide()
 	must(t, to.dp.Native().SetSources(p.node.row.Address, map[netip.Addr]identity.Number{p.addr(): p.row.Identity}))
@@ -44,10 +45,13 @@ func outlastNativeCache() { time.Sleep(25 * time.Millisecond) }
 func TestNativeRouting(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
-		opts.native, opts.outside, opts.clsact = true, true, opts.underlay6
+		opts.native = true
+		opts.outside = true
+		opts.clsact = opts.underlay6
 		m := newMesh(t, opts, 1, 1)
 		m.learnRanges()
-		client, server := m.nodes[0].addPod(trusted), m.nodes[1].addPod(900)
+		client := m.nodes[0].addPod(trusted)
+		server := m.nodes[1].addPod(900)
 		server.sendNatively(t, client.node)
 		t.Run("messages", func(t *testing.T) { testNativeMessages(t, client.node, server.node) })
 		t.Run("sender", func(t *testing.T) { testNativeSender(t, client, server) })
@@ -56,14 +60,16 @@ func TestNativeRouting(t *testing.T) {
 }
 
 func testNativeMessages(t *testing.T, from, to *node) {
-	sender, receiver := from.openNativeSocket(t), to.openNativeSocket(t)
+	sender := from.openNativeSocket(t)
+	receiver := to.openNativeSocket(t)
 	defer sender.Close()
 	defer receiver.Close()
 	ctx, stop := context.WithTimeout(t.Context(), time.Minute)
 	defer stop()
 	hop, err := sender.NextHop(to.row.Address)
 	must(t, err)
-	size, missing := from.mesh.options.podMTU(), map[datapath.NativeCarrier][]byte{}
+	size := from.mesh.options.podMTU()
+	missing := map[datapath.NativeCarrier][]byte{}
 	for carrier := range datapath.NativeTunnel + 1 {
 		missing[carrier] = bytes.Repeat([]byte{7}, datapath.NativeShort)
 		if carrier == datapath.NativeTunnel {
@@ -87,8 +93,10 @@ func testNativeMessages(t *testing.T, from, to *node) {
 
 // Whatever cannot go natively arrives through the tunnel.
 func testNativeSender(t *testing.T, client, server *pod) {
-	n, to := client.node, server.node.row.Address
-	at, path := server.echo(), client.sendNatively(t, server.node)
+	n := client.node
+	to := server.node.row.Address
+	at := server.echo()
+	path := client.sendNatively(t, server.node)
 	want := func(what string, tunneled bool, send func()) {
 		t.Helper()
 		outlastNativeCache()
@@ -135,7 +143,8 @@ func testNativeSender(t *testing.T, client, server *pod) {
 }
 
 func testNativeReceiver(t *testing.T, client, server *pod) {
-	n, at := server.node, server.echoAt(t, 7001)
+	n := server.node
+	at := server.echoAt(t, 7001)
 	client.sendNatively(t, n)
 	n.setTunnel(client.node, identity.TunnelWireGuard)
 	n.dropsSYN(t, "a node that needs encryption", client.ns, at, datapath.DropCleartext)

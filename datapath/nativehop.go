@@ -69,7 +69,9 @@ func (h *nextHops) refresh() error {
 	if err != nil {
 		return fmt.Errorf("list the neighbors of %s: %w", link.Attrs().Name, err)
 	}
-	h.read, h.neighbors, h.nodes = time.Now(), map[netip.Addr]NextHop{}, map[netip.Addr]NextHop{}
+	h.read = time.Now()
+	h.neighbors = map[netip.Addr]NextHop{}
+	h.nodes = map[netip.Addr]NextHop{}
 	for _, n := range all {
 		if macs := slices.Concat(n.HardwareAddr, link.Attrs().HardwareAddr); len(macs) == len(NextHop{}) {
 			h.neighbors[fromNetIP(n.IP)] = NextHop(macs)

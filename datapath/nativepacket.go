@@ -53,25 +53,31 @@ type NativeFlow struct {
 // packet builds the IP packet.
 func (m NativeMessage) packet(from netip.Addr) []byte {
 	from = cmp.Or(m.Flow.Source.Addr(), from)
-	be, header := binary.BigEndian, echoFamily(from).headers-udpHeader
+	be := binary.BigEndian
+	header := echoFamily(from).headers - udpHeader
 	body := slices.Concat(make([]byte, bpfNativeSizeNATIVE_OFFSET), []byte(nativeMagic), m.Payload)
 	body = append(body, make([]byte, max(0, m.Size-header-len(body)))...)
 	if m.Carrier != NativeICMP {
 		be.PutUint16(body, cmp.Or(m.Flow.Source.Port(), uint16(bpfEchoPortECHO_PORT)))
 		be.PutUint16(body[2:], cmp.Or(m.Flow.Port, uint16(bpfEchoPortECHO_PORT)))
 	}
-	protocol, checksum := uint8(unix.IPPROTO_UDP), body[6:]
+	protocol := uint8(unix.IPPROTO_UDP)
+	checksum := body[6:]
 	switch {
 	case m.Carrier == NativeTCP:
-		protocol, checksum = unix.IPPROTO_TCP, body[16:]
+		protocol = unix.IPPROTO_TCP
+		checksum = body[16:]
 		copy(body[4:], []byte{0, 0, 0, 1, 0, 0, 0, 1, 5 << 4, 0x12, 0xff, 0xff}) // from the sequence number to the window
 		if m.Flow.Source.IsValid() {                                             // An ACL may pass everything with ACK set.
 			body[11], body[13] = 0, 0x02
 		}
 	case m.Carrier == NativeICMP && from.Is4():
-		protocol, checksum = unix.IPPROTO_ICMP, body[2:]
+		protocol = unix.IPPROTO_ICMP
+		checksum = body[2:]
 	case m.Carrier == NativeICMP:
-		protocol, checksum, body[0] = unix.IPPROTO_ICMPV6, body[2:], 129
+		protocol = unix.IPPROTO_ICMPV6
+		checksum = body[2:]
+		body[0] = 129
 	default:
 		be.PutUint16(body[4:], uint16(len(body)))
 	}

@@ -24,7 +24,8 @@ type nativeShop struct {
 }
 
 func newNativeShop(t *testing.T, opts options) nativeShop {
-	opts.native, opts.outside = true, true
+	opts.native = true
+	opts.outside = true
 	m := newMesh(t, opts, 1, 1)
 	m.learnRanges()
 	s := nativeShop{entry: m.nodes[0], backend: m.nodes[1].addPod(900).serveIdentify(), client: newClient(t, m)}
@@ -44,7 +45,8 @@ func (s nativeShop) wantTunneled(t *testing.T, what string, conn net.Conn, reque
 	must(t, conn.SetDeadline(time.Now().Add(10*packetTimeout)))
 	exchange(t, conn, 1)
 
-	out, back := s.entry.vxlanBytes(), s.backend.node.vxlanBytes()
+	out := s.entry.vxlanBytes()
+	back := s.backend.node.vxlanBytes()
 	exchange(t, conn, size)
 	out, back = s.entry.vxlanBytes()-out, s.backend.node.vxlanBytes()-back
 	if (out >= size) != requests || (back >= size) != replies {
@@ -56,7 +58,8 @@ func TestNativeNodePort(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		s := newNativeShop(t, opts)
-		there, here := s.backend.node, s.entry.row.Address
+		there := s.backend.node
+		here := s.entry.row.Address
 		_, conn := s.client.ask(t, "tcp", s.entry.nodePort())
 		defer conn.Close()
 		s.wantTunneled(t, "with both paths", conn, false, false)

@@ -75,7 +75,9 @@ func (s *NativeSocket) open(n *Native) (err error) {
 
 // Close releases the socket, after Receive has returned.
 func (s *NativeSocket) Close() {
-	_, _, _ = unix.Close(s.tunnelFD), unix.Close(s.probeFD), s.ready.Close()
+	_ = unix.Close(s.tunnelFD)
+	_ = unix.Close(s.probeFD)
+	_ = s.ready.Close()
 	if s.hops.handle != nil {
 		s.hops.handle.Close()
 	}
@@ -89,16 +91,20 @@ func (s *NativeSocket) NextHop(node netip.Addr) (NextHop, error) { return s.hops
 
 // Send sends a message without blocking. The tunnel needs no hop.
 func (s *NativeSocket) Send(m NativeMessage, hop NextHop) error {
-	family, from := echoFamily(m.Peer), s.sides[0]
+	family := echoFamily(m.Peer)
+	from := s.sides[0]
 	if from.Is4() != m.Peer.Is4() {
 		from = s.sides[1]
 	}
 	if !from.IsValid() {
 		return fmt.Errorf("this node has no %s pod CIDR", family.name)
 	}
-	fd, to := s.tunnelFD, &unix.SockaddrLinklayer{Protocol: toBE16(family.etherType), Ifindex: s.tunnel}
+	fd := s.tunnelFD
+	to := &unix.SockaddrLinklayer{Protocol: toBE16(family.etherType), Ifindex: s.tunnel}
 	if m.Carrier != NativeTunnel {
-		fd, to.Ifindex, to.Halen = s.probeFD, s.hops.link, uint8(copy(to.Addr[:], hop[:len(hop)/2]))
+		fd = s.probeFD
+		to.Ifindex = s.hops.link
+		to.Halen = uint8(copy(to.Addr[:], hop[:len(hop)/2]))
 	}
 	err := unix.Sendto(fd, m.packet(from), 0, to)
 	if err != nil && !errors.Is(err, unix.ENOBUFS) { // ENOBUFS is ordinary packet loss.

@@ -29,7 +29,8 @@ const (
 // ports, low to high. If both are too small, it returns the highest ports
 // despite the overlap.
 func portsBeside(low, high uint16) portRange {
-	below, above := int(low)-firstUserPort, math.MaxUint16-int(high)
+	below := int(low) - firstUserPort
+	above := math.MaxUint16 - int(high)
 	switch {
 	case max(below, above) < minNATPorts:
 		return portRange{first: math.MaxUint16 - minNATPorts + 1, count: minNATPorts, overlap: true}

@@ -62,9 +62,11 @@ func (m *TunnelMap) Update(_ context.Context, t identity.Tunnel) error {
 	if err != nil {
 		return fmt.Errorf("tunnel to node %s: %w", t.NodeName(), err)
 	}
-	keys, ranges := tunnelKeys(t), rangesOf(t)
+	keys := tunnelKeys(t)
+	ranges := rangesOf(t)
 	if t.Self || t.Address.Unmap() == m.node {
-		keys, ranges = nil, nodeRanges{}
+		keys = nil
+		ranges = nodeRanges{}
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -156,7 +158,8 @@ func (m *TunnelMap) retain(name identity.NodeName, cluster identity.ClusterID, k
 		if wanted[key] {
 			left = append(left, key)
 		} else if err := m.remove(key, name, cluster); err != nil {
-			left, errs = append(left, key), append(errs, err)
+			left = append(left, key)
+			errs = append(errs, err)
 		}
 	}
 	m.nodes[name] = left

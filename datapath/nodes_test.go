@@ -76,7 +76,9 @@ func TestTunnelMapFollowsANode(t *testing.T) {
 	update(tunnelRow(2, "n", "172.29.2.11", 3, 1))
 	expectAt(t, n, "another range", "172.29.2.11", "10.9.3.3")
 	closed := tunnelRow(2, "n", "172.29.2.11", 3, 1)
-	closed.Mode, closed.Local, closed.Remote = identity.TunnelClosed, netip.Addr{}, netip.Addr{}
+	closed.Mode = identity.TunnelClosed
+	closed.Local = netip.Addr{}
+	closed.Remote = netip.Addr{}
 	update(closed)
 	expectAt(t, n, "closed", "172.29.2.11")
 	if e := entries(t, n)["172.29.2.11"]; e.Mode != identity.TunnelClosed || e.Remote.IsValid() {
@@ -87,7 +89,8 @@ func TestTunnelMapFollowsANode(t *testing.T) {
 
 	own := tunnelRow(1, "self", n.row.Address.String(), 1)
 	update(own)
-	own.Address, own.Self = netip.MustParseAddr("172.29.1.99"), true
+	own.Address = netip.MustParseAddr("172.29.1.99")
+	own.Self = true
 	update(own)
 	expectAt(t, n, "this node itself")
 
@@ -102,7 +105,8 @@ func TestTunnelMapFollowsANode(t *testing.T) {
 func TestTunnelMapTakeover(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
 	m := n.dp.Tunnels()
-	former, next := tunnelRow(2, "old", "172.29.2.10", 2), tunnelRow(3, "new", "172.29.2.10", 3)
+	former := tunnelRow(2, "old", "172.29.2.10", 2)
+	next := tunnelRow(3, "new", "172.29.2.10", 3)
 	moved := tunnelRow(2, "old", "172.29.2.11", 2)
 	sibling := tunnelRow(2, "young", "172.29.2.11", 4)
 	for _, step := range []struct {
@@ -149,7 +153,8 @@ func TestTunnelMapRefuses(t *testing.T) {
 		"with an MTU that is none":       func(r *identity.Tunnel) { r.MTU = -1 },
 		"with an MTU that no packet has": func(r *identity.Tunnel) { r.MTU = 1 << 16 },
 		"plain, but between two families ": func(r *identity.Tunnel) {
-			r.Mode, r.Local = identity.TunnelPlain, netip.MustParseAddr("fd00::1")
+			r.Mode = identity.TunnelPlain
+			r.Local = netip.MustParseAddr("fd00::1")
 		},
 	} {
 		bad := good

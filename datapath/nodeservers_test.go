@@ -28,7 +28,8 @@ func newServersBed(t *testing.T, m *mesh, client *pod) serversBed {
 	t.Helper()
 	testenv.Tools(t, "nft")
 	b := serversBed{east: m.nodes[0], west: m.nodes[1], client: client}
-	b.allowed, b.blocked = netip.AddrPortFrom(b.east.row.Address, 7002), netip.AddrPortFrom(b.east.row.Address, 10250)
+	b.allowed = netip.AddrPortFrom(b.east.row.Address, 7002)
+	b.blocked = netip.AddrPortFrom(b.east.row.Address, 10250)
 	b.east.ns.do(t, func() {
 		serveIdentifyOn(t, b.allowed)
 		serveIdentifyOn(t, b.blocked)
@@ -76,11 +77,15 @@ func (b serversBed) wantDatagram(t *testing.T, size int) {
 
 func (n namespace) wantPing(t *testing.T, to netip.Addr, size int) {
 	t.Helper()
-	network, request, reply := "ip4:icmp", byte(8), byte(0)
+	network := "ip4:icmp"
+	request := byte(8)
+	reply := byte(0)
 	message := make([]byte, size)
 	message[2], message[3] = ^request, 0xff // the checksum, which Linux computes only for IPv6
 	if to.Is6() {
-		network, request, reply = "ip6:ipv6-icmp", 128, 129
+		network = "ip6:ipv6-icmp"
+		request = 128
+		reply = 129
 	}
 	message[0] = request
 
@@ -218,7 +223,8 @@ func TestLargeDatagramsToAServerOfANode(t *testing.T) {
 func TestPodsRoutedByAddressAtARealNodeIP(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{numbered: true}, 1, 2)
-	east, west := m.nodes[0], m.nodes[1]
+	east := m.nodes[0]
+	west := m.nodes[1]
 	east.config.NoTransit = true
 	east.restart()
 	b := newServersBed(t, m, west.startPod(m.options.inSubnet(20), 300).publish())
@@ -250,7 +256,9 @@ func TestServersOfANodeBehindNAT(t *testing.T) {
 	m := newMesh(t, options{outside: true}, 1, 2)
 	b := newServersBed(t, m, m.nodes[1].addPod(300))
 	b.relearn(t, func(row *identity.Tunnel) {
-		row.Path, row.AddressAliased, row.RealAddress = identity.PathPublic, true, row.Address
+		row.Path = identity.PathPublic
+		row.AddressAliased = true
+		row.RealAddress = row.Address
 	})
 
 	b.east.dropsSYN(t, "a server", b.client.ns, b.allowed, datapath.DropHostClosed)
@@ -268,7 +276,8 @@ func TestUnlistedNodePortIsNotReturned(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{chained: true}, 1, 2)
 	b := newServersBed(t, m, m.nodes[1].addAnyPod(300))
-	nodePort, server := netip.AddrPortFrom(b.east.row.Address, 30555), netip.AddrPortFrom(b.east.row.Address, 30556)
+	nodePort := netip.AddrPortFrom(b.east.row.Address, 30555)
+	server := netip.AddrPortFrom(b.east.row.Address, 30556)
 	b.east.ns.do(t, func() { serveIdentifyOn(t, server) })
 	b.east.ns.command(t, "nft", fmt.Sprintf(`table ip proxy { chain in { type nat hook prerouting priority dstnat;
 		meta l4proto { tcp, udp } th dport %d dnat to %s; }; }`, nodePort.Port(), b.allowed))
@@ -305,8 +314,10 @@ func TestPacketWithHiddenPortsIsNotReturned(t *testing.T) {
 func TestPeerCannotReturnAHiddenPodsPacket(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
-	n, far := m.nodes[0], m.nodes[1]
-	hidden, device := n.addPod(300), n.farWireGuard(far)
+	n := m.nodes[0]
+	far := m.nodes[1]
+	hidden := n.addPod(300)
+	device := n.farWireGuard(far)
 	n.limit(t, far)
 
 	const returnedVNI = 254
@@ -339,7 +350,8 @@ func TestUnprovenNodeIPIsClosed(t *testing.T) {
 func TestOnlyTunneledNodeIPsAreInherited(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2)
-	n, far := m.nodes[0], m.nodes[1]
+	n := m.nodes[0]
+	far := m.nodes[1]
 	want := func(what string, row identity.Tunnel, inherited bool) {
 		t.Helper()
 		must(t, n.dp.Tunnels().Update(t.Context(), row))

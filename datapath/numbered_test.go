@@ -22,7 +22,9 @@ import (
 func TestNumberedNodes(t *testing.T) {
 	t.Parallel()
 	eachNumbered(t, func(t *testing.T, m *mesh) {
-		east, west, ordinary := m.nodes[0], m.nodes[1], m.nodes[2]
+		east := m.nodes[0]
+		west := m.nodes[1]
+		ordinary := m.nodes[2]
 		pods := []*pod{
 			east.startPod(m.options.inSubnet(7), 300).publish(), west.startPod(m.options.inSubnet(7), 300).publish(),
 			ordinary.startPod(ordinary.inRange(7), 300).publish(),
@@ -39,7 +41,8 @@ func TestNumberedNodes(t *testing.T) {
 				if from == to {
 					continue
 				}
-				at, way := from.node.at(to, 7000), from.node.numberedTunnelTo(to.node)
+				at := from.node.at(to, 7000)
+				way := from.node.numberedTunnelTo(to.node)
 				from.ns.reach(t, at)
 				from.node.ns.reach(t, at)
 				from.ns.reach(t, netip.AddrPortFrom(way.AddressAliases()[0].Local.Addr(), 7000))
@@ -76,8 +79,11 @@ func TestNumberedNodes(t *testing.T) {
 func TestClientAddressMoves(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachNumbered(t, func(t *testing.T, m *mesh) {
-		first, second, receiver := m.nodes[0], m.nodes[1], m.nodes[2]
-		address, agent := m.options.inSubnet(7), receiver.openMoves()
+		first := m.nodes[0]
+		second := m.nodes[1]
+		receiver := m.nodes[2]
+		address := m.options.inSubnet(7)
+		agent := receiver.openMoves()
 		server := receiver.startPod(m.options.inSubnet(8), 300).publish()
 		server.echo()
 		at := first.at(server, 7000)
@@ -149,11 +155,16 @@ func TestClientAddressMoves(t *testing.T) {
 func TestServerAddressMoves(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachNumbered(t, func(t *testing.T, m *mesh) {
-		first, second, sender := m.nodes[0], m.nodes[1], m.nodes[2]
-		address, client := m.options.inSubnet(7), sender.startPod(m.options.inSubnet(8), 300).publish()
+		first := m.nodes[0]
+		second := m.nodes[1]
+		sender := m.nodes[2]
+		address := m.options.inSubnet(7)
+		client := sender.startPod(m.options.inSubnet(8), 300).publish()
 		server := first.startPod(address, 300).publish().serve()
-		at, service := sender.at(server, 7080), netip.AddrPortFrom(serviceAddress(address), shop.Port())
-		frontend, target := shopFrontend(l4.TCP, lb.AffinityNone), sender.shopTarget(server, l4.TCP)
+		at := sender.at(server, 7080)
+		service := netip.AddrPortFrom(serviceAddress(address), shop.Port())
+		frontend := shopFrontend(l4.TCP, lb.AffinityNone)
+		target := sender.shopTarget(server, l4.TCP)
 		frontend.Address, target.Address = service.Addr(), at.Addr()
 		must(t, sender.dp.Frontends().Update(t.Context(), frontend))
 		must(t, sender.dp.Targets().Update(t.Context(), target))
@@ -199,11 +210,13 @@ func TestServerAddressMoves(t *testing.T) {
 func TestRepliesStayWithTheClient(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{numbered: true}, 1, 2)
-	east, west := m.nodes[0], m.nodes[1]
+	east := m.nodes[0]
+	west := m.nodes[1]
 	friend := east.startPod(m.options.inSubnet(7), 300).publish()
 	server := west.startPod(m.options.inSubnet(8), 300).publish()
 	west.isolate(server.row, datapath.PolicyScope{}, policy.Pod, friend)
-	serving, in := server.inbox(7000), friend.inbox(5000)
+	serving := server.inbox(7000)
+	in := friend.inbox(5000)
 	_, err := in.conn.WriteToUDPAddrPort([]byte("subscribe"), east.at(server, 7000))
 	must(t, err)
 	serving.next(t)
@@ -243,7 +256,8 @@ func (n *node) dialAsProxy(who identity.Number, to netip.AddrPort, timeout time.
 func TestProxyOfNumberedNode(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachNumbered(t, func(t *testing.T, m *mesh) {
-		here, sibling := m.nodes[0], m.nodes[1]
+		here := m.nodes[0]
+		sibling := m.nodes[1]
 		friend := here.startPod(m.options.inSubnet(7), 300).publish()
 		here.join()
 		for i, n := range m.nodes {

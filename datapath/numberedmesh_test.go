@@ -29,7 +29,8 @@ func (o options) inSubnet(number byte) netip.Addr { return inRange(o.subnet(), n
 
 // rangesOf returns the real and the alias pod range of another node's cluster.
 func (n *node) rangesOf(other *node) identity.Aliases {
-	id, a := other.row.ClusterID, identity.Alias{Real: n.mesh.options.subnet()}
+	id := other.row.ClusterID
+	a := identity.Alias{Real: n.mesh.options.subnet()}
 	if !other.row.Numbered() {
 		a.Real = netip.PrefixFrom(other.row.PodCIDRs[0].Addr(), a.Real.Bits()).Masked()
 	}
@@ -45,7 +46,8 @@ func (n *node) rangesOf(other *node) identity.Aliases {
 }
 
 func (n *node) numberedTunnelTo(other *node) identity.Tunnel {
-	r, peer := other.row, other.row.ClusterID != n.row.ClusterID
+	r := other.row
+	peer := other.row.ClusterID != n.row.ClusterID
 	row := identity.Tunnel{
 		Cluster: r.Cluster, ClusterID: r.ClusterID, Node: r.Name, Mode: identity.TunnelPlain, Address: r.Address,
 		MTU:    n.mesh.options.podMTU(),
@@ -77,14 +79,16 @@ func (n *node) learnNumbered() {
 		if other == n {
 			continue
 		}
-		way, row := n.numberedTunnelTo(other), other.address()
+		way := n.numberedTunnelTo(other)
+		row := other.address()
 		must(t, n.dp.Tunnels().Update(t.Context(), way))
 		must(t, n.routes.Update(t.Context(), way))
 		if way.AddressAliased {
 			row.Prefix, blackholes = way.AddressAliases()[0].Local, append(blackholes, n.rangesOf(other)[0].Local)
 		}
 		must(t, n.dp.Addresses().Update(t.Context(), row))
-		row.Prefix, row.Identity = way.Routed()[0], identity.Unknown
+		row.Prefix = way.Routed()[0]
+		row.Identity = identity.Unknown
 		must(t, n.dp.Addresses().Update(t.Context(), row))
 	}
 	if !n.mesh.options.handover {
@@ -109,7 +113,9 @@ func (n *node) startPod(address netip.Addr, local uint16) *pod {
 			NetNS: p.ns.path(), HostLink: p.row.HostLink, Address: address, MTU: p.row.MTU,
 		})
 		must(t, err)
-		p.row.IfIndex, p.row.MAC, p.row.HostMAC = p.link.IfIndex, p.link.MAC, p.link.HostMAC
+		p.row.IfIndex = p.link.IfIndex
+		p.row.MAC = p.link.MAC
+		p.row.HostMAC = p.link.HostMAC
 		must(t, n.dp.Endpoints().Update(t.Context(), p.row))
 	})
 	p.siblingRoutes(netlink.RouteReplace)

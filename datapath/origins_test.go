@@ -23,7 +23,8 @@ import (
 // masquerades what leaves a CIDR. Port 30080 and the load balancer's port 81 lead to the server,
 // and so does port 80 on its node.
 func (n *node) translateAsKubernetes(t *testing.T, server *pod, unmasqueraded netip.Prefix) {
-	family, backend := "ip", netip.AddrPortFrom(server.addr(), 7080)
+	family := "ip"
+	backend := netip.AddrPortFrom(server.addr(), 7080)
 	if server.addr().Is6() {
 		family = "ip6"
 	}
@@ -77,7 +78,8 @@ func (p *pod) enforceRoles(t *testing.T, spec policy.Spec, roles map[*pod]string
 		}
 	}
 
-	kernel, scope := p.node.dp.Policies(), everywhere
+	kernel := p.node.dp.Policies()
+	scope := everywhere
 	scope.DeniesClients = true
 	p.row.NetNS = p.ns.path()
 	p.node.ns.do(t, func() {
@@ -197,9 +199,11 @@ func TestDenyRulesHoldThroughNetfilterInEveryVariant(t *testing.T) {
 // on each node. With ipMasq, the plugin masquerades between nodes too.
 func netfilterRoutes(t *testing.T, opts options, ipMasq bool) (*pod, map[*pod]string, map[string][]route) {
 	testenv.Tools(t, "nft")
-	opts.chained, opts.outside = true, true
+	opts.chained = true
+	opts.outside = true
 	m := newMesh(t, opts, 1, 1, 2)
-	other, home := m.nodes[0], m.nodes[1]
+	other := m.nodes[0]
+	home := m.nodes[1]
 	server := home.addChainedPod(300)
 	roles := map[*pod]string{server: "server"}
 	routes := map[string][]route{}
@@ -241,7 +245,8 @@ func testDenyRulesThroughNetfilter(t *testing.T, opts options, ipMasq bool) {
 	server, roles, routes := netfilterRoutes(t, opts, ipMasq)
 	server.serveIdentify()
 	m := server.node.mesh
-	other, home := m.nodes[0], m.nodes[1]
+	other := m.nodes[0]
+	home := m.nodes[1]
 
 	sources := map[route]netip.Addr{}
 	for _, r := range routes["friend"] {
@@ -281,7 +286,8 @@ func testDenyRulesThroughNetfilter(t *testing.T, opts options, ipMasq bool) {
 
 	// The tag has no room for an IPv6 address.
 	if server.addr().Is4() {
-		foe, bystander := newClient(t, m), m.nodes[2]
+		foe := newClient(t, m)
+		bystander := m.nodes[2]
 		var denied []route
 		for _, n := range []*node{other, home} {
 			nodePort := netip.AddrPortFrom(n.row.Address, 30080)
@@ -319,7 +325,8 @@ func denyEgressToServer(t *testing.T, roles map[*pod]string) {
 
 // connectByWireGuard gives two nodes an encrypted overlay, as Flannel and Calico can.
 func connectByWireGuard(t *testing.T, nodes [2]*node) {
-	port, keys := 51820, [2]wgtypes.Key{{8: 1}, {8: 2}}
+	port := 51820
+	keys := [2]wgtypes.Key{{8: 1}, {8: 2}}
 	for i, n := range nodes {
 		other := nodes[1-i].row
 
@@ -359,9 +366,11 @@ func TestDenyRulesExposeNoPayloadOfAnEncryptedOverlay(t *testing.T) {
 	t.Parallel()
 	testenv.Tools(t, "nft")
 	m := newMesh(t, options{chained: true, outside: true}, 1, 1)
-	other, home := m.nodes[0], m.nodes[1]
+	other := m.nodes[0]
+	home := m.nodes[1]
 	server := home.addChainedPod(300).serveIdentify()
-	friend, foe := other.addChainedPod(301), other.addChainedPod(302)
+	friend := other.addChainedPod(301)
+	foe := other.addChainedPod(302)
 	m.learnRanges()
 	connectByWireGuard(t, [2]*node{other, home})
 	other.translateAsKubernetes(t, server, netip.MustParsePrefix("10.0.0.0/8"))
@@ -385,7 +394,8 @@ func TestRealIPsOfAPeerAreDeniedButNotAllowed(t *testing.T) {
 	t.Parallel()
 	opts := options{chained: true, numbered: true, outside: true}
 	m := newMesh(t, opts, 1, 2)
-	east, west := m.nodes[0], m.nodes[1]
+	east := m.nodes[0]
+	west := m.nodes[1]
 	server := east.startPod(opts.inSubnet(20), 300).publish().serveIdentify()
 	friend := west.startPod(opts.inSubnet(21), 301).publish()
 	foe := west.startPod(opts.inSubnet(22), 302).publish().serveIdentify()
@@ -423,9 +433,12 @@ func TestEgressDenyRulesHoldBehindAnL3Overlay(t *testing.T) {
 	t.Parallel()
 	testenv.Tools(t, "nft", "ip")
 	m := newMesh(t, options{chained: true, outside: true}, 1, 1, 2)
-	entry, home, peer := m.nodes[0], m.nodes[1], m.nodes[2]
+	entry := m.nodes[0]
+	home := m.nodes[1]
+	peer := m.nodes[2]
 	server := home.addChainedPod(300).serveIdentify()
-	friend, foe := peer.addChainedPod(301), peer.addChainedPod(302)
+	friend := peer.addChainedPod(301)
+	foe := peer.addChainedPod(302)
 	m.learnRanges()
 
 	// As in Calico, each end has an address in its node's pod CIDR.

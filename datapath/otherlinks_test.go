@@ -79,7 +79,8 @@ func TestHostPolicyCoversEveryInterfaceInEachVariant(t *testing.T) {
 
 func testHostPolicyCoversEveryInterface(t *testing.T, opts options) {
 	n := newOutsideMesh(t, opts, 1).nodes[0]
-	friend, self := n.addPod(300), externalHost{ns: n.ns}
+	friend := n.addPod(300)
+	self := externalHost{ns: n.ns}
 	host := identity.Endpoint{IfIndex: datapath.NodeLink, Identity: identity.Host}
 	at := func(a netip.Addr) netip.AddrPort { return netip.AddrPortFrom(a, 7080) }
 
@@ -148,7 +149,8 @@ func TestHostGuardNeedsNoNftables(t *testing.T) {
 		lanEnd, lanIP := opts.subnetEnds(1)
 		backEnd, backIP := opts.subnetEnds(2)
 		vpnEnd, vpnIP := opts.subnetEnds(3)
-		lan, back := n.bridgedMachine(t, "lan0", lanEnd, lanIP), n.bridgedMachine(t, "docker0", backEnd, backIP)
+		lan := n.bridgedMachine(t, "lan0", lanEnd, lanIP)
+		back := n.bridgedMachine(t, "docker0", backEnd, backIP)
 		vpn := n.vpnClient(t, vpnEnd, vpnIP)
 		vpn.ns.do(t, func() {
 			for _, to := range []netip.Addr{lanIP, pod.addr()} {
@@ -201,11 +203,14 @@ func TestPacketsForPodsStayInTheTunnel(t *testing.T) {
 	t.Parallel()
 	bothFamilies(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
-		n, peer := m.nodes[0], m.nodes[1]
+		n := m.nodes[0]
+		peer := m.nodes[1]
 		pod := peer.addPod(300)
 		row := n.tunnelTo(peer)
 		must(t, n.routes.Delete(context.Background(), row))
-		row.Mode, row.Local, row.Remote = identity.TunnelClosed, netip.Addr{}, netip.Addr{}
+		row.Mode = identity.TunnelClosed
+		row.Local = netip.Addr{}
+		row.Remote = netip.Addr{}
 		must(t, n.dp.Tunnels().Update(context.Background(), row))
 
 		vpnEnd, vpnIP := opts.subnetEnds(1)

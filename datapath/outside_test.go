@@ -55,7 +55,8 @@ func (n *node) nodePort() netip.AddrPort { return netip.AddrPortFrom(n.row.Addre
 func (n *node) outsideFrontend(at netip.AddrPort, p l4.Protocol, nodeLocal bool) lb.Frontend {
 	f := shopFrontend(p, lb.AffinityNone)
 	f.Address, f.Port, f.Outside = at.Addr(), at.Port(), true
-	f.Cluster, f.ClusterID = n.row.Cluster, uint8(n.row.ClusterID)
+	f.Cluster = n.row.Cluster
+	f.ClusterID = uint8(n.row.ClusterID)
 	f.ServicePort.NodeLocal = nodeLocal
 	return f
 }
@@ -289,8 +290,11 @@ func TestNodePortLocal(t *testing.T) {
 	t.Parallel()
 	bothFamilies(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
-		client, a, b := newClient(t, m), m.nodes[0], m.nodes[1]
-		here, there := a.addPod(300).serveIdentify(), b.addPod(301).serveIdentify()
+		client := newClient(t, m)
+		a := m.nodes[0]
+		b := m.nodes[1]
+		here := a.addPod(300).serveIdentify()
+		there := b.addPod(301).serveIdentify()
 		for _, n := range m.nodes {
 			n.openOutside(n.nodePort(), true, here, there)
 		}
@@ -367,7 +371,8 @@ func TestManyConnectionsFromOutside(t *testing.T) {
 		_, conn := client.ask(t, "tcp", n.nodePort())
 		wg.Go(func() {
 			defer conn.Close()
-			sent, got := make([]byte, 256<<10), make([]byte, 256<<10)
+			sent := make([]byte, 256<<10)
+			got := make([]byte, 256<<10)
 			rand.Read(sent)
 			go conn.Write(sent)
 			if _, err := io.ReadFull(conn, got); err != nil || !bytes.Equal(sent, got) {
@@ -505,7 +510,8 @@ func TestOutsideInWireGuard(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newEncryptedMesh(t, 1, 2)
 	m.learnRanges()
-	n, client := m.nodes[0], newClient(t, m)
+	n := m.nodes[0]
+	client := newClient(t, m)
 	there := m.nodes[1].addPod(301).serveIdentify()
 	n.openOutside(n.nodePort(), false, there)
 	for _, network := range outsideVariants {
@@ -528,7 +534,8 @@ func TestOutsideToNodesThemselves(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
-		n, client := m.nodes[0], newClient(t, m)
+		n := m.nodes[0]
+		client := newClient(t, m)
 		for _, other := range m.nodes {
 			other.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(other.row.Address, 7080)) })
 			backend := &pod{node: other, row: identity.Endpoint{Address: other.row.Address}}
@@ -557,7 +564,8 @@ func TestNodePortFromPods(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newPodsMesh(t, opts, 1, 1, 2)
-			n, clients := m.nodes[0], m.nodes[1].addPod(300)
+			n := m.nodes[0]
+			clients := m.nodes[1].addPod(300)
 			client := externalHost{ns: clients.ns, addr: clients.addr()}
 			for _, served := range m.nodes[:2] {
 				served.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(served.row.Address, 7080)) })
@@ -601,7 +609,8 @@ func TestErrorsGoOutside(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
-		n, client := m.nodes[0], newClient(t, m)
+		n := m.nodes[0]
+		client := newClient(t, m)
 		for where, deaf := range map[string]*pod{"same node": n.addPod(300), "other node": m.nodes[1].addPod(300)} {
 			n.openOutside(n.nodePort(), false, deaf)
 			conn, err := client.ns.dial(t, "udp", n.nodePort())
@@ -622,7 +631,8 @@ func TestOutsidePathMTU(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
-		n, router := m.nodes[0], newClient(t, m)
+		n := m.nodes[0]
+		router := newClient(t, m)
 		n.computeChecksums()
 		backends := map[string]*pod{
 			"same node": n.addPod(300).serveIdentify(), "other node": m.nodes[1].addPod(300).serveIdentify(),
@@ -682,10 +692,14 @@ func discoverMTU(fd int, family netip.Addr) error {
 // link whose MTU the new machine does not know.
 func (c externalHost) behind(t *testing.T, n *node, mtu int) externalHost {
 	t.Helper()
-	near, far, bits := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), 24
+	near := netip.MustParseAddr("192.0.2.1")
+	far := netip.MustParseAddr("192.0.2.2")
+	bits := 24
 	everything := netip.MustParsePrefix("0.0.0.0/0")
 	if c.addr.Is6() {
-		near, far, bits = netip.MustParseAddr("2001:db8::1"), netip.MustParseAddr("2001:db8::2"), 64
+		near = netip.MustParseAddr("2001:db8::1")
+		far = netip.MustParseAddr("2001:db8::2")
+		bits = 64
 		everything = netip.MustParsePrefix("::/0")
 	}
 	machine := externalHost{ns: newNamespace(t), addr: far}
@@ -732,7 +746,8 @@ func (c externalHost) behind(t *testing.T, n *node, mtu int) externalHost {
 func TestPortsForOutsideRunOut(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newOutsideMesh(t, options{}, 1, 1)
-	n, client := m.nodes[0], newClient(t, m)
+	n := m.nodes[0]
+	client := newClient(t, m)
 	n.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", "1500 64400") }) // leaves 1135
 	n.restart()
 	n.openOutside(n.nodePort(), false, m.nodes[1].addPod(300).serveIdentify())
@@ -783,8 +798,10 @@ func TestSecondFamilyFromOutside(t *testing.T) {
 			must(t, n.dp.Addresses().Update(t.Context(), row))
 		}
 	}
-	n, client := m.nodes[0], newClient(t, m)
-	own, at := netip.MustParseAddr("2001:db8::2"), netip.MustParseAddrPort("[2001:db8::1]:80")
+	n := m.nodes[0]
+	client := newClient(t, m)
+	own := netip.MustParseAddr("2001:db8::2")
+	at := netip.MustParseAddrPort("[2001:db8::1]:80")
 	for ns, a := range map[namespace]netip.Addr{n.ns: at.Addr(), client.ns: own} {
 		ns.do(t, func() {
 			sysctl(t, "net/ipv6/conf/eth0/disable_ipv6", "0")
@@ -824,7 +841,8 @@ func TestAnswersToAPortOfAService(t *testing.T) {
 	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1)
-		n, client := m.nodes[0], newClient(t, m)
+		n := m.nodes[0]
+		client := newClient(t, m)
 		client.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(client.addr, 53)) })
 		at := netip.AddrPortFrom(n.row.Address, 40000)
 		served := n.addPod(300).serveIdentify()
@@ -874,7 +892,8 @@ func TestNATAvoidsPortsInTimeWait(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	m := newOutsideMesh(t, options{}, 1, 1)
-	n, client := m.nodes[0], newClient(t, m)
+	n := m.nodes[0]
+	client := newClient(t, m)
 	n.ns.do(t, func() { sysctl(t, "net/ipv4/ip_local_port_range", "1500 64400") }) // leaves 1135
 	n.restart()
 	backends := []*pod{m.nodes[1].addPod(300).serveIdentify(), m.nodes[1].addPod(300).serveIdentify()}

@@ -72,7 +72,8 @@ func TestDatagramsOfAnySize(t *testing.T) {
 				}
 				for _, size := range []int{1, 1363, 1400, 1452, 1472, 1473, 3000, 9000, 65000} {
 					must(t, conn.SetDeadline(time.Now().Add(packetTimeout)))
-					sent, got := make([]byte, size), make([]byte, 65536)
+					sent := make([]byte, size)
+					got := make([]byte, 65536)
 					rand.Read(sent)
 					conn.Write(sent)
 					if length, err := conn.Read(got); err != nil || !bytes.Equal(got[:length], sent) {
@@ -103,7 +104,8 @@ func TestFragmentsInAnyOrder(t *testing.T) {
 			defer conn.Close()
 			for _, size := range []int{2500, 9000, 65000} {
 				id++
-				sent, got := make([]byte, size), make([]byte, 65536)
+				sent := make([]byte, size)
+				got := make([]byte, 65536)
 				rand.Read(sent)
 				client.sendBackwards(t, addrPortOf(conn.LocalAddr()), to, id, sent)
 				if length, err := conn.Read(got); err != nil || !bytes.Equal(got[:length], sent) {
@@ -135,7 +137,8 @@ func (c externalHost) sendBackwards(t *testing.T, from, to netip.AddrPort, id ui
 	}
 	slices.Reverse(fragments)
 	c.ns.do(t, func() {
-		family, dst := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16()})
+		family := unix.AF_INET6
+		dst := unix.Sockaddr(&unix.SockaddrInet6{Addr: to.Addr().As16()})
 		if to.Addr().Is4() {
 			family, dst = unix.AF_INET, &unix.SockaddrInet4{Addr: to.Addr().As4()}
 		}

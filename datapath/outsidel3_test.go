@@ -69,11 +69,14 @@ func TestNodePortOnAnL3Interface(t *testing.T) {
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
 		n := m.nodes[0]
-		near, far := netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("198.51.100.9")
+		near := netip.MustParseAddr("198.51.100.1")
+		far := netip.MustParseAddr("198.51.100.9")
 		if opts.underlay6 {
-			near, far = netip.MustParseAddr("2001:db8:1::1"), netip.MustParseAddr("2001:db8:1::9")
+			near = netip.MustParseAddr("2001:db8:1::1")
+			far = netip.MustParseAddr("2001:db8:1::9")
 		}
-		client, at := n.vpnClient(t, near, far), netip.AddrPortFrom(near, nodePort)
+		client := n.vpnClient(t, near, far)
+		at := netip.AddrPortFrom(near, nodePort)
 
 		backends := []*pod{n.addPod(300).serveIdentify(), m.nodes[1].addPod(301).serveIdentify()}
 		for _, node := range m.nodes {
@@ -146,7 +149,8 @@ func TestNodePortOnAnL3Interface(t *testing.T) {
 // carries their tunnel.
 func (m *mesh) moveUnderlayToVPN(t *testing.T) {
 	t.Helper()
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	connectByVPN(t, [2]namespace{a.ns, b.ns}, [2]netip.Addr{a.row.Address, b.row.Address})
 
 	for n, other := range map[*node]*node{a: b, b: a} {
@@ -170,11 +174,13 @@ func TestNodePortOnAnL3Underlay(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
-		n, other := m.nodes[0], m.nodes[1]
+		n := m.nodes[0]
+		other := m.nodes[1]
 		m.moveUnderlayToVPN(t)
 
 		// The other node has no frontend, so its processes are ordinary clients.
-		client, at := externalHost{ns: other.ns, addr: other.row.Address}, netip.AddrPortFrom(n.row.Address, nodePort)
+		client := externalHost{ns: other.ns, addr: other.row.Address}
+		at := netip.AddrPortFrom(n.row.Address, nodePort)
 		n.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(n.row.Address, 7080)) })
 		host := &pod{node: n, row: identity.Endpoint{Address: n.row.Address}}
 
@@ -202,7 +208,8 @@ func TestNodePortOnAnL3Underlay(t *testing.T) {
 		other.ns.command(t, "ip", "address", "add", stranger.String(), "dev", "vpn0", "nodad")
 		other.ns.do(t, func() { must(t, datapath.DetachGuard(other.config.PinDir)) })
 		other.ns.do(t, func() {
-			from, to := netip.AddrPortFrom(stranger, 0), netip.AddrPortFrom(n.row.Address, ports.VXLAN)
+			from := netip.AddrPortFrom(stranger, 0)
+			to := netip.AddrPortFrom(n.row.Address, ports.VXLAN)
 			conn, err := net.DialUDP("udp", net.UDPAddrFromAddrPort(from), net.UDPAddrFromAddrPort(to))
 			must(t, err)
 			defer conn.Close()

@@ -118,7 +118,8 @@ func listNodeLinks() ([]nodeLink, error) {
 	if err != nil && !errors.Is(err, netlink.ErrDumpInterrupted) {
 		return nil, fmt.Errorf("listing addresses: %w", err)
 	}
-	addresses, sources := map[int][]netip.Prefix{}, map[int][]netip.Prefix{}
+	addresses := map[int][]netip.Prefix{}
+	sources := map[int][]netip.Prefix{}
 	for _, a := range found {
 		ip, ok := netip.AddrFromSlice(a.IP)
 		if ones, _ := a.Mask.Size(); ok && a.Flags&(unix.IFA_F_TENTATIVE|unix.IFA_F_DADFAILED) == 0 {

@@ -24,7 +24,8 @@ import (
 func (n *node) publicLink(t *testing.T, near, far netip.Addr) externalHost {
 	t.Helper()
 	client := externalHost{ns: newNamespace(t), addr: far}
-	bits, gateway := 24, near.Next()
+	bits := 24
+	gateway := near.Next()
 	if near.Is6() {
 		bits = 64
 	}
@@ -101,9 +102,11 @@ func TestNodePortOnEachLink(t *testing.T) {
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1)
 		n := m.nodes[0]
-		near, far := netip.MustParseAddr("198.51.100.1"), netip.MustParseAddr("192.0.2.9")
+		near := netip.MustParseAddr("198.51.100.1")
+		far := netip.MustParseAddr("192.0.2.9")
 		if opts.underlay6 {
-			near, far = netip.MustParseAddr("2001:db8:1::1"), netip.MustParseAddr("2001:db8:9::9")
+			near = netip.MustParseAddr("2001:db8:1::1")
+			far = netip.MustParseAddr("2001:db8:9::9")
 		}
 		at := netip.AddrPortFrom(near, nodePort)
 		backends := []*pod{n.addPod(300).serveIdentify(), m.nodes[1].addPod(301).serveIdentify()}

@@ -17,11 +17,15 @@ func TestOverlayTakesOnlyWhatTheSenderMaySend(t *testing.T) {
 	t.Parallel()
 	eachVariant(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2, 1)
-		sender, receiver, third := m.nodes[0], m.nodes[1], m.nodes[2]
-		client, pod := sender.addPod(300), receiver.addPod(300)
+		sender := m.nodes[0]
+		receiver := m.nodes[1]
+		third := m.nodes[2]
+		client := sender.addPod(300)
+		pod := receiver.addPod(300)
 		external := newExternalNamespace(t, m)
 		inbox := pod.inbox(7002)
-		own, foreign := uint32(client.row.Identity), uint32(pod.row.Identity)
+		own := uint32(client.row.Identity)
+		foreign := uint32(pod.row.Identity)
 
 		good := packet{src: client.addr(), dst: pod.addr(), dstPort: 7002}
 		with := func(change func(*packet)) packet { p := good; change(&p); return p }

@@ -139,7 +139,8 @@ func fragments(ip []byte, size int) (pieces [][]byte) {
 		header = 40
 	}
 	for body, offset := ip[header:], 0; offset < len(body); offset += size {
-		piece, more := body[offset:min(offset+size, len(body))], offset+size < len(body)
+		piece := body[offset:min(offset+size, len(body))]
+		more := offset+size < len(body)
 		if header == 20 {
 			pieces = append(pieces, fragment4(ip[:20], piece, offset, more))
 		} else {

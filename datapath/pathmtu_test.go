@@ -87,7 +87,8 @@ func stream(t *testing.T, from namespace, to netip.AddrPort, segment int, wait t
 func TestPathMTU(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{bare: true}, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
+	a := m.nodes[0]
+	b := m.nodes[1]
 	at := netip.AddrPortFrom(b.row.Address, 7000)
 	b.ns.do(t, func() { serveEcho(t, at) })
 	faults := m.openFaults()
@@ -150,8 +151,10 @@ func TestPathMTU(t *testing.T) {
 func TestPathMTUInTheTunnel(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newPodsMesh(t, options{}, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
-	client, at := a.addPod(300), b.addPod(300).echo()
+	a := m.nodes[0]
+	b := m.nodes[1]
+	client := a.addPod(300)
+	at := b.addPod(300).echo()
 	e := a.openEcho()
 	faults := m.openFaults()
 	must(t, faults.SetMTU(a.row.Address, b.row.Address, 1400))

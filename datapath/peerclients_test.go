@@ -43,7 +43,8 @@ func TestPeersPodsHaveTheirNodesIP(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, opts options) {
 		opts.outside = true
 		m := newPodsMesh(t, opts, 1, 1, 2)
-		east, west := m.nodes[0], m.nodes[2]
+		east := m.nodes[0]
+		west := m.nodes[2]
 		server := east.addPod(300).serveIdentify()
 		neighbor := m.nodes[1].addPod(300)
 		client := west.addPod(300)
@@ -73,8 +74,10 @@ func TestPeersPodsHaveTheirNodesIP(t *testing.T) {
 func TestPeersPodsHaveTheirNodesIPOfEitherFamily(t *testing.T) {
 	t.Parallel()
 	m := newPodsMesh(t, options{outside: true, dual: true, ranges: []int{4, 6}}, 1, 2)
-	east, west := m.nodes[0], m.nodes[1]
-	client, server := west.addPod(300), east.addPod(300)
+	east := m.nodes[0]
+	west := m.nodes[1]
+	client := west.addPod(300)
+	server := east.addPod(300)
 	server.row.Address = server.row.Address6
 	server.serveIdentify()
 	port := netip.AddrPortFrom(east.row.OtherAddress, nodePort)

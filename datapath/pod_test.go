@@ -55,7 +55,9 @@ func TestPodProgram(t *testing.T) {
 func testPodProgram(t *testing.T, opts options) {
 	m := newMesh(t, opts, 1, 2, 2, 2)
 	n := m.nodes[0]
-	pod, neighbour, remote := n.addPod(300), n.addPod(301), m.nodes[1].addPod(300)
+	pod := n.addPod(300)
+	neighbour := n.addPod(301)
+	remote := m.nodes[1].addPod(300)
 	must(t, n.dp.SetBlackholes([]netip.Prefix{
 		netip.MustParsePrefix("10.1.0.0/16"), netip.MustParsePrefix("10.2.0.0/16"),
 		netip.MustParsePrefix("100.64.0.0/10"),
@@ -74,13 +76,15 @@ func testPodProgram(t *testing.T, opts options) {
 	way = n.tunnelTo(m.nodes[3])
 	way.MTU = 1300
 	must(t, n.dp.Tunnels().Update(t.Context(), way))
-	closed, narrow := m.nodes[2].addPod(300), m.nodes[3].addPod(300)
+	closed := m.nodes[2].addPod(300)
+	narrow := m.nodes[3].addPod(300)
 	lost := identity.Address{
 		ClusterID: 2, Prefix: host(m.nodes[1].inRange(98)), Identity: 2<<16 | 300, NodeAddress: outsider(n.row.Address),
 	}
 	must(t, n.dp.Addresses().Update(t.Context(), lost))
 
-	headers, mtu := headerLen(pod.addr())+8, m.options.podMTU()
+	headers := headerLen(pod.addr()) + 8
+	mtu := m.options.podMTU()
 	good := packet{srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: pod.addr(), dst: remote.addr()}
 	with := func(change func(*packet)) packet { p := good; change(&p); return p }
 	to := func(addr netip.Addr) packet { return with(func(p *packet) { p.dst = addr }) }
@@ -248,7 +252,8 @@ func expectHop(t *testing.T, in, out []byte, family netip.Addr) {
 // A pod receives packets with the gateway's MAC as the source.
 func TestPodProgramMAC(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	from, to := n.addPod(300), n.addPod(301)
+	from := n.addPod(300)
+	to := n.addPod(301)
 	in := packet{srcMAC: from.row.MAC, dstMAC: from.row.HostMAC, src: from.addr(), dst: to.addr()}.bytes()
 	_, out := n.run(n.dp.PodProgram(), in, skBuff{Ifindex: uint32(from.row.IfIndex)})
 	if want := append(mac(to.row.MAC), mac(to.row.HostMAC)...); !bytes.Equal(out[:12], want) {

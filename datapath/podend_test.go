@@ -19,7 +19,8 @@ import (
 // host side too.
 func TestPodEnd(t *testing.T) {
 	testenv.Root(t)
-	host, pod := newNamespace(t), newNamespace(t)
+	host := newNamespace(t)
+	pod := newNamespace(t)
 	cfg := datapath.PodLinkConfig{
 		NetNS: pod.path(), HostLink: "cw-pod", Interface: "net1.5", Address: netip.MustParseAddr("10.1.0.10"),
 		Address6: netip.MustParseAddr("fd00:10::a"), MTU: 1450,
@@ -85,7 +86,8 @@ func TestInterfaceNames(t *testing.T) {
 // after the pod is gone.
 func TestNoThreadStaysInAPodsNamespace(t *testing.T) {
 	testenv.Root(t)
-	host, pod := newNamespace(t), newNamespace(t)
+	host := newNamespace(t)
+	pod := newNamespace(t)
 	cfg := datapath.PodLinkConfig{
 		NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("fd00:10::a"), MTU: 1450,
 	}

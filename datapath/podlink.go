@@ -186,7 +186,8 @@ func createPodLink(cfg PodLinkConfig) (PodLink, error) {
 		return PodLink{}, err
 	}
 	made := podLinkOf(host)
-	made.MAC, made.MTU = inner.Attrs().HardwareAddr.String(), cfg.MTU
+	made.MAC = inner.Attrs().HardwareAddr.String()
+	made.MTU = cfg.MTU
 	return made, nil
 }
 
@@ -324,7 +325,8 @@ func configurePodEnd(pod *netlink.Handle, inner netlink.Link, gatewayMAC net.Har
 		{"setting " + cfg.podInterface() + " up", func() error { return pod.LinkSetUp(inner) }},
 	}
 	for _, a := range cfg.addresses() {
-		gateway, everything := PodGateway(a), netip.PrefixFrom(netip.IPv4Unspecified(), 0)
+		gateway := PodGateway(a)
+		everything := netip.PrefixFrom(netip.IPv4Unspecified(), 0)
 		if a.Is6() {
 			everything = netip.PrefixFrom(netip.IPv6Unspecified(), 0)
 		}

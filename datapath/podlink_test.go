@@ -36,7 +36,8 @@ func TestPodReachesItsNodeWhateverItsLinksAddress(t *testing.T) {
 
 func TestCreatePodLink(t *testing.T) {
 	testenv.Root(t)
-	host, pod := newNamespace(t), newNamespace(t)
+	host := newNamespace(t)
+	pod := newNamespace(t)
 	cfg := datapath.PodLinkConfig{
 		NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("10.1.0.10"), MTU: 1450,
 	}
@@ -149,7 +150,8 @@ func TestCreatePodLink(t *testing.T) {
 // side has no address.
 func TestCreateDualStackPodLink(t *testing.T) {
 	testenv.Root(t)
-	host, pod := newNamespace(t), newNamespace(t)
+	host := newNamespace(t)
+	pod := newNamespace(t)
 	pod.do(t, func() { sysctl(t, "net/ipv6/conf/default/disable_ipv6", "1") })
 	cfg := datapath.PodLinkConfig{
 		NetNS: pod.path(), HostLink: "cw-pod", Address: netip.MustParseAddr("10.1.0.10"),

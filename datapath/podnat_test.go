@@ -39,11 +39,13 @@ func (n *node) addAnyPod(local uint16) *pod {
 // openService creates a TCP and UDP Service at a port of the shop's address. The
 // backends listen on port 7080. change may be nil.
 func (n *node) openService(port uint16, change func(*lb.Frontend), backends ...netip.Addr) netip.AddrPort {
-	t, at := n.mesh.t, netip.AddrPortFrom(n.shop().Addr(), port)
+	t := n.mesh.t
+	at := netip.AddrPortFrom(n.shop().Addr(), port)
 	t.Helper()
 	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := shopFrontend(protocol, lb.AffinityNone)
-		f.Address, f.Port = at.Addr(), port
+		f.Address = at.Addr()
+		f.Port = port
 		if change != nil {
 			change(&f)
 		}
@@ -92,7 +94,8 @@ func TestClusterIPsInPackets(t *testing.T) {
 			m := newMesh(t, opts, 1, 2)
 			n := m.nodes[0]
 			p := n.addAnyPod(300).serveIdentify()
-			local, remote := n.addAnyPod(301).serveIdentify(), m.nodes[1].addAnyPod(301).serveIdentify()
+			local := n.addAnyPod(301).serveIdentify()
+			remote := m.nodes[1].addAnyPod(301).serveIdentify()
 			n.ns.do(t, func() { serveIdentifyOn(t, netip.AddrPortFrom(n.row.Address, 7080)) })
 			c := p.client()
 			for i, backend := range []netip.Addr{local.addr(), remote.addr(), n.row.Address} {
@@ -148,7 +151,8 @@ func (p *pod) dialFrom(t *testing.T, port int, to netip.AddrPort) (conn net.Conn
 // Linux uses one source port for connections to different addresses.
 func TestOnePortToOneBackendByThreeAddresses(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	p, backend := n.addPod(300), n.addPod(301).serveIdentify().addr()
+	p := n.addPod(300)
+	backend := n.addPod(301).serveIdentify().addr()
 	var conns []net.Conn
 	for _, to := range []netip.AddrPort{
 		n.openService(80, nil, backend), n.openService(81, nil, backend), netip.AddrPortFrom(backend, 7080),
@@ -171,8 +175,11 @@ func TestDirectConnectionKeepsItsPort(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
-		n, other := m.nodes[0], m.nodes[1]
-		p, local, remote := n.addPod(300), n.addPod(301).serveIdentify(), other.addPod(301).serveIdentify()
+		n := m.nodes[0]
+		other := m.nodes[1]
+		p := n.addPod(300)
+		local := n.addPod(301).serveIdentify()
+		remote := other.addPod(301).serveIdentify()
 		nodePorts := []netip.AddrPort{other.nodePort(), netip.AddrPortFrom(other.row.Address, other.nodePort().Port()+1)}
 		for _, at := range nodePorts {
 			other.openOutside(at, true, remote)
@@ -205,7 +212,9 @@ func TestPoliciesAndFlowsSeeTheBackendOfAPacket(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	p, friend, stranger := n.addPod(300), m.nodes[1].addPod(301).serveIdentify(), n.addPod(302).serveIdentify()
+	p := n.addPod(300)
+	friend := m.nodes[1].addPod(301).serveIdentify()
+	stranger := n.addPod(302).serveIdentify()
 	n.isolate(p.row, datapath.PolicyScope{}, policy.Pod, friend)
 	allowed := n.openService(80, nil, friend.addr())
 	_, conn := p.client().ask(t, "tcp", allowed)
@@ -219,7 +228,8 @@ func TestPoliciesAndFlowsSeeTheBackendOfAPacket(t *testing.T) {
 // The pod's socket does not show who has opened the connection.
 func TestTranslatedConnectionOutlivesTheFirstPolicy(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	p, backend := n.addPod(300), n.addPod(301).serveIdentify()
+	p := n.addPod(300)
+	backend := n.addPod(301).serveIdentify()
 	_, conn := p.client().ask(t, "tcp", n.openService(80, nil, backend.addr()))
 	defer conn.Close()
 	spec := policy.Spec{}
@@ -237,7 +247,9 @@ func TestPacketClientsLeaveADeadBackend(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	p, spare, backend := n.addPod(300), n.addPod(301).serveIdentify(), m.nodes[1].addPod(301).serveIdentify()
+	p := n.addPod(300)
+	spare := n.addPod(301).serveIdentify()
+	backend := m.nodes[1].addPod(301).serveIdentify()
 	n.openShop(lb.AffinityRemote, spare, backend)
 	_, stream := p.client().ask(t, "tcp", shop)
 	defer stream.Close()
@@ -270,7 +282,8 @@ func TestPacketClientsLeaveADeadBackend(t *testing.T) {
 // A sidecar's kernel socket keeps the cluster IP, which netfilter in the pod then sees.
 func TestSidecarsAreTranslatedInPackets(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	p, backend := n.addPod(300), n.addPod(301).serveIdentify()
+	p := n.addPod(300)
+	backend := n.addPod(301).serveIdentify()
 	at := n.openService(80, nil, backend.addr())
 	n.join()
 	for _, sidecar := range []bool{true, false} {
@@ -292,13 +305,18 @@ func TestLocalRedirects(t *testing.T) {
 	for _, sockets := range []bool{false, true} {
 		t.Run(map[bool]string{false: "packets", true: "sockets"}[sockets], func(t *testing.T) {
 			n := newMesh(t, options{}, 1).nodes[0]
-			p, cache, server := n.addPod(300), n.addPod(301).serveIdentify(), n.addPod(302).serveIdentify()
+			p := n.addPod(300)
+			cache := n.addPod(301).serveIdentify()
+			server := n.addPod(302).serveIdentify()
 			if sockets {
 				n.join()
 			}
 			at := n.openService(53, nil, server.addr())
 			redirect := func(exempts bool, backends ...netip.Addr) {
-				n.openService(53, func(f *lb.Frontend) { f.Redirect, f.ExemptsBackends = true, exempts }, backends...)
+				n.openService(53, func(f *lb.Frontend) {
+					f.Redirect = true
+					f.ExemptsBackends = exempts
+				}, backends...)
 			}
 			redirect(false)
 			p.client().wantServed(t, at, server.addr(), p.addr())
@@ -315,8 +333,11 @@ func TestLocalRedirects(t *testing.T) {
 func TestL7Targets(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
-		n, machine := m.nodes[0], newClient(t, m)
-		p, backend, abroad := n.addPod(300), n.addPod(301).serve(), m.nodes[1].addPod(300)
+		n := m.nodes[0]
+		machine := newClient(t, m)
+		p := n.addPod(300)
+		backend := n.addPod(301).serve()
+		abroad := m.nodes[1].addPod(300)
 		n.openShop(lb.AffinityNone, backend)
 		n.setFrontend(n.proxied(), n.l7Shop())
 		for _, outside := range []bool{false, true} {

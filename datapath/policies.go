@@ -98,7 +98,8 @@ func pinPolicyMaps(pinDir string, l *loader, conns *connTables) error {
 
 func (p *Policies) read(v *PolicyView) (err error) {
 	p.subjects, p.sets = maps.Collect(v.subjects.all(&err)), map[policy.ID]*ruleSet{}
-	p.sockets.m, p.cookies = p.loader.maps[bpfMapPolicySockets], map[uint32]uint64{}
+	p.sockets.m = p.loader.maps[bpfMapPolicySockets]
+	p.cookies = map[uint32]uint64{}
 	for cookie, link := range p.sockets.all(&err) {
 		if _, known := p.cookies[link]; !known || cookie != linkAsNamespace(link) {
 			p.cookies[link] = cookie
@@ -172,7 +173,9 @@ type Subject struct {
 func (p *Policies) Move(s Subject) error {
 	link := uint32(s.IfIndex)
 	now, had := p.subjects[link]
-	now.Set, now.Audited, now.Identity = uint64(s.Set), uint64(s.Audited), uint32(s.Identity)
+	now.Set = uint64(s.Set)
+	now.Audited = uint64(s.Audited)
+	now.Identity = uint32(s.Identity)
 	now.Scope = s.Scope.bits() | p.ruleBits(s.Set) | p.ruleBits(s.Audited)
 	if s.Proxied {
 		if err := p.View().lazy[detoursMap].create(); err != nil {

@@ -38,8 +38,9 @@ func (p *pod) allowOnly(t testing.TB, port uint16, to ...*pod) {
 // applyPolicy applies a policy to a pod. The peers have the label app=0.
 func (p *pod) applyPolicy(t testing.TB, spec policy.Spec, peers ...*pod) {
 	end := &policy.End{Kind: policy.Pod, Labels: map[string]string{"app": "0"}}
-	set, kernel := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
-		end, nil), p.node.dp.Policies()
+	set := policy.Compile([]*policy.Policy{{Tier: policy.Network, Specs: []policy.Spec{spec}}},
+		end, nil)
+	kernel := p.node.dp.Policies()
 	p.node.ns.do(t, func() {
 		must(t, kernel.Open())
 		must(t, kernel.PutSet(set))
@@ -56,7 +57,9 @@ func (p *pod) applyPolicy(t testing.TB, spec policy.Spec, peers ...*pod) {
 func TestPolicyIsJudged(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	client, other, server := m.nodes[0].addPod(300), m.nodes[0].addPod(301), m.nodes[1].addPod(300)
+	client := m.nodes[0].addPod(300)
+	other := m.nodes[0].addPod(301)
+	server := m.nodes[1].addPod(300)
 	client.restrict(t, server, 2)
 	server.restrict(t, client, 2)
 	at := netip.AddrPortFrom(server.addr(), 7001)
@@ -77,7 +80,11 @@ func TestPolicyIsJudged(t *testing.T) {
 
 func TestDenyRulePrecedesTheOwnNode(t *testing.T) {
 	t.Parallel()
-	chained := func(opts options) options { opts.chained, opts.outside = true, true; return opts }
+	chained := func(opts options) options {
+		opts.chained = true
+		opts.outside = true
+		return opts
+	}
 	test := func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1)
 		n := m.nodes[0]
@@ -88,7 +95,8 @@ func TestDenyRulePrecedesTheOwnNode(t *testing.T) {
 		server := add(300)
 		m.learnRanges()
 		server.row.NetNS = server.ns.path()
-		open, closed := netip.AddrPortFrom(server.addr(), 7080), netip.AddrPortFrom(server.addr(), 7081)
+		open := netip.AddrPortFrom(server.addr(), 7080)
+		closed := netip.AddrPortFrom(server.addr(), 7081)
 		server.ns.do(t, func() { serveEcho(t, open); serveEcho(t, closed) })
 
 		anybody := []policy.Peer{{Any: true}}

@@ -45,7 +45,8 @@ func TestCachedVerdictsAdmitNothingElse(t *testing.T) {
 
 		for name, direction := range map[string]policy.Direction{"egress": policy.Egress, "ingress": policy.Ingress} {
 			t.Run("another rule set for "+name, func(t *testing.T) {
-				client, server := n.addPod(300), n.addPod(301)
+				client := n.addPod(300)
+				server := n.addPod(301)
 				subject := map[policy.Direction]*pod{policy.Egress: client, policy.Ingress: server}[direction]
 				sets := map[bool]*policy.Set{
 					false: subject.enforce(direction),
@@ -60,7 +61,8 @@ func TestCachedVerdictsAdmitNothingElse(t *testing.T) {
 			})
 		}
 		t.Run("another sender", func(t *testing.T) {
-			client, server := n.addPod(302), n.addPod(303)
+			client := n.addPod(302)
+			server := n.addPod(303)
 			friends := policy.Peer{Kind: policy.Pod, Pods: policy.Selector{policy.Is("app", "friend")}}
 			set := server.enforce(policy.Ingress, policy.Rule{Peers: []policy.Peer{friends}})
 			friend := &policy.End{Kind: policy.Pod, Labels: map[string]string{"app": "friend"}}
@@ -74,7 +76,8 @@ func TestCachedVerdictsAdmitNothingElse(t *testing.T) {
 			})
 		})
 		t.Run("a SYN from the other end", func(t *testing.T) {
-			isolated, other := n.addPod(304), n.addPod(305)
+			isolated := n.addPod(304)
+			other := n.addPod(305)
 			isolated.enforce(policy.Ingress)
 			isRefused := func(from, to *pod, port uint16, timeout time.Duration) (refused bool) {
 				from.ns.do(t, func() {

@@ -19,7 +19,8 @@ var everywhere = datapath.PolicyScope{Enforced: [2]bool{true, true}}
 
 // isolate limits a subject to one kind of peer. Of the pods, only friend matches.
 func (n *node) isolate(subject identity.Endpoint, scope datapath.PolicyScope, kind policy.Kind, friend *pod) {
-	t, peers := n.mesh.t, []policy.Peer{{Kind: kind}}
+	t := n.mesh.t
+	peers := []policy.Peer{{Kind: kind}}
 	spec := policy.Spec{
 		Isolates: [2]bool{true, true},
 		Rules:    []policy.Rule{{Direction: policy.Egress, Peers: peers}, {Direction: policy.Ingress, Peers: peers}},
@@ -42,10 +43,13 @@ func (n *node) isolate(subject identity.Endpoint, scope datapath.PolicyScope, ki
 
 func TestChainedPolicy(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
-		opts.chained, opts.outside = true, true
+		opts.chained = true
+		opts.outside = true
 		m := newMesh(t, opts, 1)
 		n := m.nodes[0]
-		vault, friend, foe := n.addChainedPod(300), n.addChainedPod(301), n.addChainedPod(302)
+		vault := n.addChainedPod(300)
+		friend := n.addChainedPod(301)
+		foe := n.addChainedPod(302)
 		m.learnRanges()
 		vault.row.NetNS = vault.ns.path()
 		at := func(p *pod) netip.AddrPort { return netip.AddrPortFrom(p.addr(), 7080) }
@@ -67,7 +71,8 @@ func TestChainedPolicy(t *testing.T) {
 		denied("ingress", foe, at(vault))
 
 		frontend := shopFrontend(l4.TCP, lb.AffinityNone)
-		frontend.Address, frontend.PolicyOnly = n.shop().Addr(), true
+		frontend.Address = n.shop().Addr()
+		frontend.PolicyOnly = true
 		must(t, n.dp.Frontends().Update(t.Context(), frontend))
 		must(t, n.dp.Targets().Update(t.Context(), n.shopTarget(friend, l4.TCP)))
 		n.join()
@@ -84,7 +89,8 @@ func TestChainedPolicy(t *testing.T) {
 			"another pod's address":    {foe, packet{src: friend.addr(), dst: vault.addr()}},
 			"a VLAN tag":               {vault, packet{src: vault.addr(), dst: foe.addr(), etherType: 0x8100}},
 		} {
-			c.packet.srcMAC, c.packet.dstMAC = c.from.row.MAC, c.from.row.HostMAC
+			c.packet.srcMAC = c.from.row.MAC
+			c.packet.dstMAC = c.from.row.HostMAC
 			if verdict, _ := n.run(n.dp.ChainedProgram(), c.packet.bytes(),
 				skBuff{Ifindex: uint32(c.from.row.IfIndex)}); verdict != verdictDrop {
 				t.Errorf("%s evades the policy", name)
@@ -108,7 +114,9 @@ func TestChainedPolicy(t *testing.T) {
 // kube-proxy may send an untranslated packet to any backend.
 func TestChainedPolicyOnClusterIP(t *testing.T) {
 	n := newMesh(t, options{chained: true}, 1).nodes[0]
-	vault, friend, foe := n.addChainedPod(300), n.addChainedPod(301), n.addChainedPod(302)
+	vault := n.addChainedPod(300)
+	friend := n.addChainedPod(301)
+	foe := n.addChainedPod(302)
 	vault.row.NetNS = vault.ns.path()
 	n.isolate(vault.row, everywhere, policy.Pod, friend)
 	// A new connection would be translated. This is an ACK of an older one.
@@ -150,12 +158,14 @@ func TestConnectingARunningPod(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{chained: true}, 1)
 	n := m.nodes[0]
-	running, friend := n.addChainedPod(300), n.addChainedPod(301)
+	running := n.addChainedPod(300)
+	friend := n.addChainedPod(301)
 	m.learnRanges()
 	n.isolate(friend.row, datapath.PolicyScope{}, policy.Pod, running)
 
 	row := running.row
-	row.Address, row.Address6 = n.inRange(77), netip.Addr{}
+	row.Address = n.inRange(77)
+	row.Address6 = netip.Addr{}
 	dropped := func() bool {
 		sent := packet{src: row.Address, dst: friend.addr(), srcMAC: row.MAC, dstMAC: row.HostMAC}
 		verdict, _ := n.run(n.dp.ChainedProgram(), sent.bytes(), skBuff{Ifindex: uint32(row.IfIndex)})
@@ -186,7 +196,9 @@ func TestFirstPolicyEndsDeniedConnections(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{chained: true}, 1)
 	n := m.nodes[0]
-	early, friend, foe := n.addChainedPod(300), n.addChainedPod(301), n.addChainedPod(302)
+	early := n.addChainedPod(300)
+	friend := n.addChainedPod(301)
+	foe := n.addChainedPod(302)
 	m.learnRanges()
 	early.row.NetNS = early.ns.path()
 	for _, p := range n.pods {
@@ -222,8 +234,11 @@ func TestFirstPolicyEndsDeniedConnections(t *testing.T) {
 func TestPluginPolicyDeniesOnlyCarriedTraffic(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{chained: true}, 1, 2)
-	n, peer := m.nodes[0], m.nodes[1]
-	guarded, local, remote := n.addChainedPod(300), n.addChainedPod(301), peer.addChainedPod(300)
+	n := m.nodes[0]
+	peer := m.nodes[1]
+	guarded := n.addChainedPod(300)
+	local := n.addChainedPod(301)
+	remote := peer.addChainedPod(300)
 	m.learnRanges()
 	guarded.row.NetNS = guarded.ns.path()
 	at := func(p *pod) netip.AddrPort { return netip.AddrPortFrom(p.addr(), 7080) }

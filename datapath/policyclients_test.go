@@ -29,7 +29,9 @@ func (p *pod) enforce(d policy.Direction, rules ...policy.Rule) *policy.Set {
 	for _, n := range p.node.mesh.nodes {
 		cidrs = append(cidrs, n.row.PodCIDRs...)
 	}
-	t, kernel, index := p.node.mesh.t, p.node.dp.Policies(), policy.NewIndex(set.Peers)
+	t := p.node.mesh.t
+	kernel := p.node.dp.Policies()
+	index := policy.NewIndex(set.Peers)
 	p.node.ns.do(t, func() {
 		must(t, kernel.Open())
 		must(t, kernel.PutSet(set))
@@ -69,7 +71,8 @@ func (n namespace) dialer(t *testing.T, network string, to netip.AddrPort) diale
 // an earlier connection, while this one is merely slow.
 func (n *node) admits(t *testing.T, dial dialer, size int) (admitted bool) {
 	t.Helper()
-	denials, timeout := 0, 5*time.Millisecond
+	denials := 0
+	timeout := 5 * time.Millisecond
 	testenv.Eventually(t, "a connection is answered or denied", func() bool {
 		before := n.drops(datapath.DropPolicy)
 		timeout *= 2
@@ -99,8 +102,10 @@ func TestPolicySeesOutsideClient(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		t.Parallel()
 		m := newOutsideMesh(t, opts, 1, 1, 2)
-		n, client := m.nodes[0], newClient(t, m)
-		all, own := policy.Anywhere(client.addr), single(client.addr)
+		n := m.nodes[0]
+		client := newClient(t, m)
+		all := policy.Anywhere(client.addr)
+		own := single(client.addr)
 		host := m.nodes[1]
 		firewall := identity.Endpoint{Address: host.row.Address, IfIndex: datapath.NodeLink, Identity: identity.Host}
 		backends := []*pod{
@@ -147,7 +152,9 @@ func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		t.Parallel()
 		m := newOutsideMesh(t, opts, 1, 1)
-		n, client, backend := m.nodes[0], newClient(t, m), m.nodes[1].addPod(300)
+		n := m.nodes[0]
+		client := newClient(t, m)
+		backend := m.nodes[1].addPod(300)
 		backend.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(backend.addr(), 7080)) })
 		n.openOutside(n.nodePort(), false, backend)
 		conn, err := client.ns.dial(t, "tcp", n.nodePort())
@@ -189,12 +196,15 @@ func TestPolicyChangeReachesRelayedConnections(t *testing.T) {
 func TestHiddenClientsFailClosed(t *testing.T) {
 	t.Parallel()
 	m := newPodsMesh(t, options{}, 1, 2)
-	n, other := m.nodes[0], m.nodes[1]
+	n := m.nodes[0]
+	other := m.nodes[1]
 	n.proxied()
 	other.proxied()
 	n.routeFromPodSide(other)
 	other.routeFromPodSide(n)
-	client, cidr, all := n.addPod(300), n.row.PodCIDRs[0], policy.Anywhere(n.podSide())
+	client := n.addPod(300)
+	cidr := n.row.PodCIDRs[0]
+	all := policy.Anywhere(n.podSide())
 	elsewhere := netip.MustParsePrefix("198.51.100.0/24")
 	for _, backend := range []*pod{n.addPod(301), other.addPod(301)} {
 		at := netip.AddrPortFrom(backend.addr(), 7080)
@@ -247,7 +257,8 @@ func TestHiddenClientsFailClosed(t *testing.T) {
 func TestClientRelayedByPeer(t *testing.T) {
 	t.Parallel()
 	m := newOutsideMesh(t, options{chained: true}, 1, 2)
-	n, client := m.nodes[0], newClient(t, m)
+	n := m.nodes[0]
+	client := newClient(t, m)
 	backend := m.nodes[1].addChainedPod(300)
 	backend.ns.do(t, func() { serveEcho(t, netip.AddrPortFrom(backend.addr(), 7080)) })
 	n.openOutside(n.nodePort(), false, backend)

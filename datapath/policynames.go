@@ -45,7 +45,9 @@ func (v *PolicyView) initNames() {
 		view: v, limit: limit, added: answersAdded, lost: answersLost,
 		describe: func(key *answerKey, until *uint32) (judgeNamedKey, uint32) { return key.Peer, *until },
 	}
-	v.named.m, v.answers.m, v.counters.pinned = v.lazy[namedMap], v.lazy[answersMap], v.lazy[nameCountersMap]
+	v.named.m = v.lazy[namedMap]
+	v.answers.m = v.lazy[answersMap]
+	v.counters.pinned = v.lazy[nameCountersMap]
 }
 
 // CacheAnswers creates the cache of DNS answers and the other maps that the DNS
@@ -129,7 +131,8 @@ func (v *PolicyView) Admit(pod, address netip.Addr, peers []policy.ID, lasting t
 	if !ok {
 		return err
 	}
-	expiries, until := map[policy.ID]uint32{}, uint32((uptime() + lasting).Seconds())
+	expiries := map[policy.ID]uint32{}
+	until := uint32((uptime() + lasting).Seconds())
 	for _, id := range peers {
 		expiries[id] = until
 	}
@@ -155,7 +158,8 @@ func withPeers(names judgeNamed, expiries map[policy.ID]uint32) judgeNamed {
 			}
 		}
 		if slot >= 0 {
-			names.Peers[slot], names.Until[slot] = uint64(id), until
+			names.Peers[slot] = uint64(id)
+			names.Until[slot] = until
 		}
 	}
 	return names

@@ -13,7 +13,8 @@ import (
 
 func TestCachedAnswersKeepTheirExpiry(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	client, other := n.addPod(300), n.addPod(301)
+	client := n.addPod(300)
+	other := n.addPod(301)
 	client.restrict(t, other, 2)
 	other.restrict(t, client, 2)
 	view := n.dp.Policies().View()

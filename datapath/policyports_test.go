@@ -103,8 +103,10 @@ func TestDenyRulesDenyAtNodePorts(t *testing.T) {
 }
 
 func (b *portsBed) checkPeersPods(t *testing.T) {
-	anybody, world := policy.Peer{Any: true}, policy.Peer{Kind: policy.World}
-	podIP, nodeIP := policy.Peer{Block: single(b.peer.addr())}, policy.Peer{Block: single(b.peer.node.row.Address)}
+	anybody := policy.Peer{Any: true}
+	world := policy.Peer{Kind: policy.World}
+	podIP := policy.Peer{Block: single(b.peer.addr())}
+	nodeIP := policy.Peer{Block: single(b.peer.node.row.Address)}
 
 	for name, c := range map[string]struct {
 		rules []policy.Rule
@@ -178,7 +180,9 @@ func (b *portsBed) checkPeersPods(t *testing.T) {
 // The proxy names a client from another node in its sockets' priority, and a node's process has only its address.
 func (b *portsBed) checkNodesAndProxiedClients(t *testing.T) {
 	b.entry.proxied()
-	anybody, world, nodes := policy.Peer{Any: true}, policy.Peer{Kind: policy.World}, policy.Peer{Kind: policy.RemoteNode}
+	anybody := policy.Peer{Any: true}
+	world := policy.Peer{Kind: policy.World}
+	nodes := policy.Peer{Kind: policy.RemoteNode}
 
 	for place, backend := range b.backends {
 		if backend.node != b.entry {
@@ -189,7 +193,8 @@ func (b *portsBed) checkNodesAndProxiedClients(t *testing.T) {
 				return b.entry.dialAsWithin(t, who|identity.Masqueraded, netip.AddrPortFrom(backend.addr(), 7080), timeout)
 			}
 		}
-		neighbor, node := proxied(b.neighbor.row.Identity), b.peer.node.ns.dialer(t, "tcp", b.port(place))
+		neighbor := proxied(b.neighbor.row.Identity)
+		node := b.peer.node.ns.dialer(t, "tcp", b.port(place))
 
 		for name, c := range map[string]struct {
 			dial  dialer
@@ -300,7 +305,8 @@ func (b *portsBed) checkOneWayDatagrams(t *testing.T) {
 					})
 				}
 
-				want, got := bytes.Repeat([]byte("a"), size), make([]byte, 2*size)
+				want := bytes.Repeat([]byte("a"), size)
+				got := make([]byte, 2*size)
 				send(deny(app("other")), want)
 				must(t, server.SetReadDeadline(time.Now().Add(30*time.Second)))
 				n, err := server.Read(got)
@@ -317,8 +323,10 @@ func (b *portsBed) checkOneWayDatagrams(t *testing.T) {
 func TestEgressDenyRulesReachTheBackendsOfProxiedPorts(t *testing.T) {
 	t.Parallel()
 	m := newOutsideMesh(t, options{}, 1, 1)
-	n, client := m.nodes[0], m.nodes[1].addPod(400)
-	web, other := n.addPod(300), n.addPod(301)
+	n := m.nodes[0]
+	client := m.nodes[1].addPod(400)
+	web := n.addPod(300)
+	other := n.addPod(301)
 	b := &portsBed{ends: map[identity.Number]*policy.End{
 		identity.Unknown: {Kind: policy.Stranger}, identity.RemoteNode: {Kind: policy.RemoteNode},
 		web.row.Identity: {Kind: policy.Pod, Labels: map[string]string{"app": "web"}},

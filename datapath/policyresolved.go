@@ -9,7 +9,8 @@ func (v *PolicyView) Resolved(pod netip.Addr) (map[netip.Addr][]string, error) {
 	if !ok {
 		return nil, err
 	}
-	names, now := map[netip.Addr][]string{}, uint32(uptime().Seconds())
+	names := map[netip.Addr][]string{}
+	now := uint32(uptime().Seconds())
 	err = v.eachAnswer(func(peer judgeNamedKey, name string, until uint32) {
 		if peer.Link == ep.Ifindex && until > now {
 			a := bpfIpAddr(peer.Address).addr()

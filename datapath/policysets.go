@@ -79,7 +79,8 @@ func (p *Policies) PutSet(s *policy.Set) error {
 
 // PeersInUse returns the peers of the sets that any subject has.
 func (p *Policies) PeersInUse() map[policy.ID]bool {
-	sets, peers := map[policy.ID]bool{}, map[policy.ID]bool{}
+	sets := map[policy.ID]bool{}
+	peers := map[policy.ID]bool{}
 	for _, s := range p.subjects {
 		sets[policy.ID(s.Set)], sets[policy.ID(s.Audited)] = true, true
 	}

@@ -13,7 +13,8 @@ func TestSharedAddressGoesThroughProxy(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		t.Parallel()
 		n := newMesh(t, opts, 1).nodes[0]
-		client, server := n.addPod(300), outsider(n.podSide())
+		client := n.addPod(300)
+		server := outsider(n.podSide())
 		set := client.enforce(policy.Egress,
 			policy.Rule{Peers: []policy.Peer{{Name: "api.example"}}, L7: &policy.L7{HTTP: []policy.HTTP{{}}}},
 			policy.Rule{Peers: []policy.Peer{{Name: "login.example"}}})

@@ -180,7 +180,8 @@ func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error
 		return st, err
 	}
 
-	st.Masqueraded, st.Claimed = true, s.Claimed || s.PeerIdentity == identity.RemoteNode
+	st.Masqueraded = true
+	st.Claimed = s.Claimed || s.PeerIdentity == identity.RemoteNode
 	external, err := v.externalize(*s)
 	if err != nil {
 		return st, err
@@ -192,7 +193,9 @@ func (v *PolicyView) Standing(s *policy.Sighting) (st policy.Standing, err error
 // externalize returns a masqueraded pod as an external client, as question_externalize
 // in bpf/lib/policy_clients.h does.
 func (v *PolicyView) externalize(s policy.Sighting) (policy.Sighting, error) {
-	s.PeerIdentity, s.Masqueraded, s.Claimed = identity.World, false, false
+	s.PeerIdentity = identity.World
+	s.Masqueraded = false
+	s.Claimed = false
 	address, _, err := v.addresses.get(hostPrefixKey(s.Peer))
 	switch {
 	case err != nil:
@@ -305,7 +308,8 @@ const (
 const senderFlags = identity.Masqueraded | identity.Claimed
 
 func setSenderFlags(s *policy.Sighting, sender uint32) {
-	s.Masqueraded, s.Claimed = sender&identity.Masqueraded != 0, sender&identity.Claimed != 0
+	s.Masqueraded = sender&identity.Masqueraded != 0
+	s.Claimed = sender&identity.Claimed != 0
 }
 
 // senderOf returns the other end's identity with its flags.

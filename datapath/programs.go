@@ -224,7 +224,8 @@ func (l *loader) replacements(spec *ebpf.CollectionSpec) map[string]*ebpf.Map {
 
 // pin pins the programs atomically: a later process finds all of them or none.
 func (l *loader) pin(name string, c *ebpf.Collection) error {
-	dir, unfinished := filepath.Join(l.dir, name), filepath.Join(l.dir, "unfinished")
+	dir := filepath.Join(l.dir, name)
+	unfinished := filepath.Join(l.dir, "unfinished")
 	if err := errors.Join(os.RemoveAll(dir), os.RemoveAll(unfinished), os.Mkdir(unfinished, 0o700)); err != nil {
 		return fmt.Errorf("create the directory for pinned programs: %w", err)
 	}

@@ -91,7 +91,8 @@ func (n *node) listenL7() (listeners []*net.TCPListener) {
 // l7Shop returns the shop's TCP frontend, balanced at L7.
 func (n *node) l7Shop() lb.Frontend {
 	f := shopFrontend(l4.TCP, lb.AffinityNone)
-	f.Address, f.L7 = n.shop().Addr(), true
+	f.Address = n.shop().Addr()
+	f.L7 = true
 	return f
 }
 
@@ -218,7 +219,8 @@ func TestWithoutAProxyL4Balances(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachPods(t, func(t *testing.T, opts options) {
 		n, client, backend, _ := newShopOf(t, opts)
-		local, proxy := n.proxied(), n.dp.Proxy()
+		local := n.proxied()
+		proxy := n.dp.Proxy()
 		n.openShop(lb.AffinityNone, backend)
 		n.setFrontend(local, n.l7Shop())
 		fallbacks := func(want uint64) {
@@ -404,10 +406,13 @@ func TestProxyConnectsInTheClientsName(t *testing.T) {
 	t.Parallel()
 	proxied := func(t *testing.T, opts options, second bool) {
 		m := newPodsMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		a.proxied()
 		b.proxied()
-		client, near, far := a.addPod(300), a.addPod(301), b.addPod(301)
+		client := a.addPod(300)
+		near := a.addPod(301)
+		far := b.addPod(301)
 		at := func(p *pod) netip.AddrPort {
 			to := netip.AddrPortFrom(p.addr(), 7000)
 			if second {
@@ -416,7 +421,8 @@ func TestProxyConnectsInTheClientsName(t *testing.T) {
 			p.ns.do(t, func() { serveEcho(t, to) })
 			return to
 		}
-		farAt, nearAt := at(far), at(near)
+		farAt := at(far)
+		nearAt := at(near)
 		for _, c := range []struct {
 			as, vni identity.Number
 		}{
@@ -454,10 +460,12 @@ func TestNodeIsNotReachableOnThePodsSide(t *testing.T) {
 	t.Parallel()
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		a, b := m.nodes[0], m.nodes[1]
+		a := m.nodes[0]
+		b := m.nodes[1]
 		a.proxied()
 		b.proxied()
-		near, far := a.addPod(300), b.addPod(301)
+		near := a.addPod(300)
+		far := b.addPod(301)
 		a.ns.do(t, func() { serveEcho(t, netip.MustParseAddrPort("[::]:7000")) })
 		for who, p := range map[string]*pod{"a pod of the node": near, "a pod of another one": far} {
 			a.dropsSYN(t, who, p.ns, netip.AddrPortFrom(a.podSide(), 7000), datapath.DropNoEndpoint)
@@ -502,7 +510,8 @@ func TestPodCannotForgeTheProxysTag(t *testing.T) {
 	eachPods(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		a := m.nodes[0]
-		client, server := a.addPod(300), m.nodes[1].addPod(301)
+		client := a.addPod(300)
+		server := m.nodes[1].addPod(301)
 		at := server.echo()
 		next := a.capture()
 		d := net.Dialer{Timeout: packetTimeout, Control: func(_, _ string, raw syscall.RawConn) error {
@@ -533,15 +542,17 @@ func BenchmarkConnect(b *testing.B) {
 		b.Run(fmt.Sprintf("beside-%d-at-L7", beside), func(b *testing.B) {
 			m := newMesh(b, options{}, 1)
 			n := m.nodes[0]
-			client, backend := n.addPod(300), n.addPod(301).serve()
+			client := n.addPod(300)
+			backend := n.addPod(301).serve()
 			local := n.proxied()
 			n.join()
 			n.openShop(lb.AffinityNone, backend)
 			for i := range beside {
 				f := n.l7Shop()
-				f.Address, f.ServicePort.Port = netip.AddrFrom4([4]byte{
+				f.Address = netip.AddrFrom4([4]byte{
 					100, 64, byte(65 + i/250), byte(1 + i%250),
-				}), fmt.Sprint(i)
+				})
+				f.ServicePort.Port = fmt.Sprint(i)
 				n.setFrontend(local, f)
 			}
 			if beside > 0 {

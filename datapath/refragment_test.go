@@ -25,8 +25,10 @@ func TestSmallIPv6PacketsAreCut(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		opts.ranges = []int{4, 6} // The tunnel addresses use the first range's family.
 		m := newMesh(t, opts, 1, 2)
-		n, far := m.nodes[0], m.nodes[1]
-		pod, remote := n.addPod(300), far.addPod(300)
+		n := m.nodes[0]
+		far := m.nodes[1]
+		pod := n.addPod(300)
+		remote := far.addPod(300)
 		device := n.farWireGuard(far)
 		narrow := n.encryptedTo(far, 0, 0)
 		narrow.MTU = 1200
@@ -124,8 +126,10 @@ func wantReportedMTU(t *testing.T, icmp net.PacketConn, want int) {
 func TestDatagramsCrossAPathBelowTheIPv6Minimum(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	n, far := m.nodes[0], m.nodes[1]
-	pod, remote := n.addPod(300), far.addPod(300)
+	n := m.nodes[0]
+	far := m.nodes[1]
+	pod := n.addPod(300)
+	remote := far.addPod(300)
 	device := n.farWireGuard(far)
 	narrow := n.encryptedTo(far, 0, 0)
 	narrow.MTU = 1200
@@ -162,11 +166,15 @@ func TestNothingElseIsCut(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, c.opts, 1, 2)
-			n, far := m.nodes[0], m.nodes[1]
-			pod, remote := n.addPod(300), far.addPod(300)
-			from, to := pod.row.Address6, remote.row.Address6
+			n := m.nodes[0]
+			far := m.nodes[1]
+			pod := n.addPod(300)
+			remote := far.addPod(300)
+			from := pod.row.Address6
+			to := remote.row.Address6
 			if !from.IsValid() {
-				from, to = pod.row.Address, remote.row.Address
+				from = pod.row.Address
+				to = remote.row.Address
 			}
 			way := n.tunnelTo(far)
 			if c.encrypted {

@@ -42,7 +42,8 @@ func removeAllFilters() error {
 	var errs []error
 	for _, link := range links {
 		index := link.Attrs().Index
-		ours, others := 0, 0
+		ours := 0
+		others := 0
 		for _, at := range []hook{ingress, egress} {
 			filters, err := listFilters(index, at)
 			errs = append(errs, err, removeFilters(filters, isOurs))

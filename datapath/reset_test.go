@@ -75,10 +75,12 @@ func TestSocketsToDeadBackendsAreReset(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newPodsMesh(t, opts, 1, 2)
 		n := m.nodes[0]
-		client, backend := n.addPod(300), m.nodes[1].addPod(301).serveIdentify()
+		client := n.addPod(300)
+		backend := m.nodes[1].addPod(301).serveIdentify()
 		n.openShop(lb.AffinityNone, backend)
 		other := shopFrontend(l4.TCP, lb.AffinityNone)
-		other.Address, other.Port = n.shop().Addr(), 81
+		other.Address = n.shop().Addr()
+		other.Port = 81
 		must(t, n.dp.Frontends().Update(t.Context(), other))
 		n.join()
 		client.ns.startProcess(t)
@@ -108,7 +110,8 @@ func TestSocketsToDeadBackendsAreReset(t *testing.T) {
 			for _, ns := range []namespace{client.ns, n.ns} {
 				for _, family := range families {
 					fd, reader := ns.blockedReader(t, family, w.at)
-					w.fds, w.readers = append(w.fds, fd), append(w.readers, reader)
+					w.fds = append(w.fds, fd)
+					w.readers = append(w.readers, reader)
 				}
 			}
 		}
@@ -148,8 +151,10 @@ func TestExternalClientsOfDeadBackendsAreReset(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1, 2)
-		n, machine := m.nodes[0], newClient(t, m)
-		neighbor, backend := m.nodes[1].addPod(300), m.nodes[2].addPod(301).serveIdentify()
+		n := m.nodes[0]
+		machine := newClient(t, m)
+		neighbor := m.nodes[1].addPod(300)
+		backend := m.nodes[2].addPod(301).serveIdentify()
 		externalIP := netip.MustParseAddrPort("192.0.2.10:80")
 		if n.row.Address.Is6() {
 			externalIP = netip.MustParseAddrPort("[2001:db8::10]:80")
@@ -217,7 +222,8 @@ func TestExternalClientsOfDeadBackendsAreReset(t *testing.T) {
 func TestExternalResetNeedsNoReplyFromTheClient(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newOutsideMesh(t, options{}, 1, 2)
-	n, machine := m.nodes[0], newClient(t, m)
+	n := m.nodes[0]
+	machine := newClient(t, m)
 	n.openOutside(n.nodePort(), false, m.nodes[1].addPod(301).serveIdentify())
 	_, conn := machine.ask(t, "tcp", n.nodePort())
 	defer conn.Close()

@@ -83,8 +83,10 @@ func (n *node) wantActiveReset(t *testing.T, client externalHost, at, other neti
 func TestConnectionsToLiveBackendsAreReset(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
-		n, machine := m.nodes[0], newClient(t, m)
-		sandbox, backend := n.addPod(300), m.nodes[1].addPod(301).serveIdentify()
+		n := m.nodes[0]
+		machine := newClient(t, m)
+		sandbox := n.addPod(300)
+		backend := m.nodes[1].addPod(301).serveIdentify()
 
 		other := netip.AddrPortFrom(n.row.Address, nodePort+1)
 		n.openOutside(n.nodePort(), false, backend)
@@ -99,11 +101,14 @@ func TestDelegatedConnectionsAreReset(t *testing.T) {
 	testenv.Tools(t, "nft")
 	t.Parallel()
 	m := newMesh(t, options{chained: true, outside: true}, 1)
-	n, machine := m.nodes[0], newClient(t, m)
+	n := m.nodes[0]
+	machine := newClient(t, m)
 	backend := n.addAnyPod(300).serveIdentify()
 	open := func(port uint16) netip.AddrPort {
 		n.openService(port, func(f *lb.Frontend) {
-			f.Address, f.Outside, f.Delegates = n.row.Address, true, true
+			f.Address = n.row.Address
+			f.Outside = true
+			f.Delegates = true
 		}, backend.addr())
 		return netip.AddrPortFrom(n.row.Address, port)
 	}

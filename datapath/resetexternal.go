@@ -166,8 +166,10 @@ func (n natTable) resetSegments(c natConnection) (segments []tcpSegment, link ui
 		return nil, 0
 	}
 	numbers := binary.NativeEndian.AppendUint64(nil, client.Seen)
-	sent, expected := binary.BigEndian.Uint32(numbers), binary.BigEndian.Uint32(numbers[4:])
-	from, to := answers.To.source(), answers.To.destination()
+	sent := binary.BigEndian.Uint32(numbers)
+	expected := binary.BigEndian.Uint32(numbers[4:])
+	from := answers.To.source()
+	to := answers.To.destination()
 	return []tcpSegment{
 		{from: from, to: to, seq: expected, flags: tcpRST},
 		{from: from, to: to, seq: expected - 1, ack: sent, flags: tcpACK},
@@ -216,8 +218,10 @@ type segmentSender struct{ sockets map[int]int }
 // send routes a segment by its source and destination, and by link unless that is 0.
 // It fails only if it has no socket: an unreachable client is not this node's fault.
 func (s *segmentSender) send(segment tcpSegment, link uint32) error {
-	from, to := segment.from.Addr(), segment.to.Addr()
-	family, address := unix.AF_INET6, unix.Sockaddr(&unix.SockaddrInet6{Addr: to.As16()})
+	from := segment.from.Addr()
+	to := segment.to.Addr()
+	family := unix.AF_INET6
+	address := unix.Sockaddr(&unix.SockaddrInet6{Addr: to.As16()})
 	route := unix.PktInfo6(&unix.Inet6Pktinfo{Addr: from.As16(), Ifindex: link})
 	if to.Is4() {
 		family, address = unix.AF_INET, &unix.SockaddrInet4{Addr: to.As4()}

@@ -41,7 +41,9 @@ func TestResetsFollowAMovedConnection(t *testing.T) {
 		m := newPodsMesh(t, opts, 1, 2)
 		n := m.nodes[0]
 		// The preferred backend does not listen, so each connection moves.
-		client, first, second := n.addPod(300), n.addPod(301), m.nodes[1].addPod(301).serveIdentify()
+		client := n.addPod(300)
+		first := n.addPod(301)
+		second := m.nodes[1].addPod(301).serveIdentify()
 		n.openShop(lb.AffinityLocal, first, second)
 		n.join()
 		client.ns.startProcess(t)
@@ -106,7 +108,9 @@ func TestConnectingSocketWaitsForItsMove(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newPodsMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	client, dead, other := n.addPod(300), m.nodes[1].addPod(301), n.addPod(301).serveIdentify()
+	client := n.addPod(300)
+	dead := m.nodes[1].addPod(301)
+	other := n.addPod(301).serveIdentify()
 	n.openShop(lb.AffinityNone, dead)
 	n.join()
 	client.ns.startProcess(t)

@@ -167,7 +167,8 @@ func (d *Datapath) resolveSocket(s *tcpSocket) clientSocket {
 // serviceOf returns the address that the application has connected to, if it was
 // translated.
 func (d *Datapath) serviceOf(s *tcpSocket) lb.FrontendKey {
-	backend, port := toIP(s.remote.Addr()), toBE16(s.remote.Port())
+	backend := toIP(s.remote.Addr())
+	port := toBE16(s.remote.Port())
 	if s.peer.Backend == backend && s.peer.BackendPort == port {
 		return lb.FrontendKey{Address: s.peer.Service.addr(), Port: toBE16(s.peer.ServicePort), Protocol: l4.TCP}
 	}

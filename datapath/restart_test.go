@@ -56,7 +56,8 @@ func TestRestartKeepsTraffic(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+		client := m.nodes[0].addPod(300)
+		server := m.nodes[1].addPod(300)
 		at := server.echo()
 		established, err := client.ns.dial(t, "tcp", at)
 		if err != nil {
@@ -93,7 +94,8 @@ func startPings(t *testing.T, from namespace, to netip.AddrPort) (stop func() (s
 	}
 	var wg sync.WaitGroup
 	ctx, cancel := context.WithCancel(context.Background())
-	sent, lost := 0, 0
+	sent := 0
+	lost := 0
 	wg.Go(func() {
 		buf := make([]byte, 16)
 		for ; ctx.Err() == nil; sent++ {
@@ -134,7 +136,8 @@ func TestRestartKeepsPrograms(t *testing.T) {
 		must(t, err)
 		return len(entries)
 	}
-	before, count := programs(), pinned()
+	before := programs()
+	count := pinned()
 	n.restart()
 	if after := programs(); after != before {
 		t.Errorf("a restart loaded programs %v in place of %v", after, before)
@@ -237,7 +240,8 @@ func TestRestartWithOtherAttachment(t *testing.T) {
 		testenv.KernelLacks(t, "tcx")
 	}
 	m := newMesh(t, options{}, 1, 2)
-	client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+	client := m.nodes[0].addPod(300)
+	server := m.nodes[1].addPod(300)
 	at := server.echo()
 	for _, clsact := range []bool{true, false} {
 		for _, n := range m.nodes {
@@ -291,7 +295,8 @@ func TestLoadMountsBPFFileSystemOnItsOwnDirectory(t *testing.T) {
 func TestPrune(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	local, remote := n.addPod(300), m.nodes[1].addPod(300)
+	local := n.addPod(300)
+	remote := m.nodes[1].addPod(300)
 	must(t, n.dp.SetBlackholes([]netip.Prefix{netip.MustParsePrefix("10.2.0.0/16")}))
 	n.openShop(lb.AffinityNone, local, remote)
 	n.restart()
@@ -345,7 +350,8 @@ func TestMapsShowWhatIsInTheKernel(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
 	n := m.nodes[0]
-	local, remote := n.addPod(300), m.nodes[1].addPod(301)
+	local := n.addPod(300)
+	remote := m.nodes[1].addPod(301)
 	hole := netip.MustParsePrefix("10.2.0.0/16")
 	must(t, n.dp.SetBlackholes([]netip.Prefix{hole}))
 	maps, err := datapath.OpenMaps(n.config.PinDir)
@@ -414,7 +420,8 @@ func values[T any](rows []T) func(func(T) bool) { return slices.Values(rows) }
 // The map has more entries than one batch of a scan.
 func TestNextAgentFindsStaleAddressesAndBlackholes(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	kept, stale := netip.MustParsePrefix("10.2.0.0/16"), netip.MustParsePrefix("fd00:3::/48")
+	kept := netip.MustParsePrefix("10.2.0.0/16")
+	stale := netip.MustParsePrefix("fd00:3::/48")
 	must(t, n.dp.SetBlackholes([]netip.Prefix{kept, stale}))
 	rows := make([]identity.Address, 2500)
 	for i := range rows {

@@ -16,7 +16,10 @@ import (
 func withoutBackends(f lb.Frontend) lb.Frontend {
 	f.ServicePort.Port += "/restricted" // No port has such a name.
 	f.Routed = f.L7
-	f.Split, f.Maglev, f.Delegates, f.PolicyOnly = nil, false, false, false
+	f.Split = nil
+	f.Maglev = false
+	f.Delegates = false
+	f.PolicyOnly = false
 	return f
 }
 

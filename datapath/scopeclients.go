@@ -27,7 +27,8 @@ func (m *ScopeMap) SetHidden(pods []identity.Endpoint, complete bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	h := &m.hidden
-	cookies, wanted := map[sandbox]uint64{}, map[uint64]uint32{}
+	cookies := map[sandbox]uint64{}
+	wanted := map[uint64]uint32{}
 	for _, ep := range pods {
 		key := sandbox{ep.IfIndex, ep.Created}
 		cookie, known := h.cookies[key]
@@ -37,7 +38,8 @@ func (m *ScopeMap) SetHidden(pods []identity.Endpoint, complete bool) error {
 				continue // The pod is being deleted, or has no sockets on this kernel.
 			}
 		}
-		cookies[key], wanted[cookie] = cookie, uint32(ep.Identity)
+		cookies[key] = cookie
+		wanted[cookie] = uint32(ep.Identity)
 	}
 	h.cookies = cookies
 

@@ -36,11 +36,16 @@ func TestScopeHidesPods(t *testing.T) {
 	for name, opts := range map[string]options{"IPv4": {}, "IPv6": allIPv6, "chained": {chained: true}} {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, opts, 1, 2, 3)
-			home, partner := m.nodes[0], m.nodes[1]
-			public, hidden := home.addAnyPod(300), home.addAnyPod(301)
-			client, trusted := partner.addAnyPod(300), m.nodes[2].addAnyPod(300)
+			home := m.nodes[0]
+			partner := m.nodes[1]
+			public := home.addAnyPod(300)
+			hidden := home.addAnyPod(301)
+			client := partner.addAnyPod(300)
+			trusted := m.nodes[2].addAnyPod(300)
 			m.learnRanges()
-			publicAt, hiddenAt, clientAt := public.echoAt(t, 7001), hidden.echoAt(t, 7001), client.echoAt(t, 7001)
+			publicAt := public.echoAt(t, 7001)
+			hiddenAt := hidden.echoAt(t, 7001)
+			clientAt := client.echoAt(t, 7001)
 			open, err := client.ns.dial(t, "tcp", hiddenAt)
 			if err != nil {
 				t.Fatal(err)
@@ -73,12 +78,17 @@ func TestScopeAtNodeAddresses(t *testing.T) {
 	bothFamilies(t, func(t *testing.T, opts options) {
 		opts.outside = true
 		m := newMesh(t, opts, 1, 2)
-		home, partner := m.nodes[0], m.nodes[1]
-		backend, client := home.addPod(300), partner.addPod(300)
+		home := m.nodes[0]
+		partner := m.nodes[1]
+		backend := home.addPod(300)
+		client := partner.addPod(300)
 		m.learnRanges()
 		backend.echoAt(t, 7080)
 		at := func(port uint16) netip.AddrPort { return netip.AddrPortFrom(home.row.Address, port) }
-		home.openService(30000, func(f *lb.Frontend) { f.Address, f.Outside = home.row.Address, true }, backend.addr())
+		home.openService(30000, func(f *lb.Frontend) {
+			f.Address = home.row.Address
+			f.Outside = true
+		}, backend.addr())
 		home.ns.do(t, func() { serveEcho(t, at(7002)) })
 		clientAt := client.echoAt(t, 7001)
 
@@ -98,9 +108,13 @@ func TestScopeAtNodeAddresses(t *testing.T) {
 
 func TestScopeSteersHiddenClients(t *testing.T) {
 	m := newMesh(t, options{}, 1, 2, 3)
-	home, partner := m.nodes[0], m.nodes[1]
-	exported, hidden := home.addPod(300), home.addPod(301)
-	local, scoped, trusted := home.addPod(302).serve(), partner.addPod(300).serve(), m.nodes[2].addPod(300).serve()
+	home := m.nodes[0]
+	partner := m.nodes[1]
+	exported := home.addPod(300)
+	hidden := home.addPod(301)
+	local := home.addPod(302).serve()
+	scoped := partner.addPod(300).serve()
+	trusted := m.nodes[2].addPod(300).serve()
 	home.limit(t, partner, datapath.ExportPods(exported.row.Identity))
 	check := func(path string) {
 		home.openShop(lb.AffinityNone, local, scoped)
@@ -131,9 +145,12 @@ func TestScopeSteersHiddenClients(t *testing.T) {
 func TestStrictOrderKeepsHiddenClientsOffTheStandby(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := newMesh(t, options{}, 1, 2, 3)
-	home, partner := m.nodes[0], m.nodes[1]
-	exported, hidden := home.addPod(300), home.addPod(301)
-	local, scoped := home.addPod(302).serveIdentify().addr(), partner.addPod(300).serveIdentify().addr()
+	home := m.nodes[0]
+	partner := m.nodes[1]
+	exported := home.addPod(300)
+	hidden := home.addPod(301)
+	local := home.addPod(302).serveIdentify().addr()
+	scoped := partner.addPod(300).serveIdentify().addr()
 	trusted := m.nodes[2].addPod(300).serveIdentify().addr()
 	home.limit(t, partner, datapath.ExportPods(exported.row.Identity))
 	hidden.row.NetNS = hidden.ns.path()
@@ -169,9 +186,13 @@ func TestStrictOrderKeepsHiddenClientsOffTheStandby(t *testing.T) {
 func TestScopeKeepsExportsUntilTheyAreComplete(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	home, partner := m.nodes[0], m.nodes[1]
-	server, client := home.addPod(300), partner.addPod(300)
-	at, id, scopes := server.echoAt(t, 7001), partner.row.ClusterID, home.dp.Scopes()
+	home := m.nodes[0]
+	partner := m.nodes[1]
+	server := home.addPod(300)
+	client := partner.addPod(300)
+	at := server.echoAt(t, 7001)
+	id := partner.row.ClusterID
+	scopes := home.dp.Scopes()
 	home.limit(t, partner, datapath.ExportPods(server.row.Identity))
 	must(t, scopes.Limit(id, 1, nil, false))
 	client.ns.reach(t, at)

@@ -140,7 +140,8 @@ func newShopOf(t *testing.T, opts options) (n *node, client, local, remote *pod)
 func TestAffinity(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, local, remote := newShopOf(t, opts)
-		here, there := local.addr().String(), remote.addr().String()
+		here := local.addr().String()
+		there := remote.addr().String()
 		for _, c := range []struct {
 			affinity lb.Affinity
 			targets  []*pod

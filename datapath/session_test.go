@@ -88,7 +88,8 @@ func TestSessionAffinity(t *testing.T) {
 		n.age(sessionTimeout - time.Minute)
 		client.stays(t, "away for less than the time", local)
 		for _, p := range []*pod{client, another} {
-			by, udp := map[string]int{}, map[string]int{}
+			by := map[string]int{}
+			udp := map[string]int{}
 			for range 40 { // The chance that one of two gets all is 1 in 2³⁹.
 				n.age(sessionTimeout)
 				maps.Copy(by, p.answers(t, 1))
@@ -199,7 +200,8 @@ func TestNumberOfABackendThatHasGone(t *testing.T) {
 	n, client, local, remote := newShop(t)
 	n.openSticky(local)
 	other := shopFrontend(l4.TCP, lb.AffinityNone)
-	other.Port, other.ServicePort.Port = 81, "other"
+	other.Port = 81
+	other.ServicePort.Port = "other"
 	target := n.shopTarget(remote, l4.TCP)
 	target.Port = other.ServicePort
 	must(t, n.dp.Frontends().Update(t.Context(), other))
@@ -224,7 +226,9 @@ func TestNodeLocalPortIsAServiceOfItsOwn(t *testing.T) {
 		n, client, local, remote := newShopOf(t, opts)
 		n.openShop(lb.AffinityNone, local, remote)
 		frontend := shopFrontend(l4.TCP, lb.AffinityNone)
-		frontend.Address, frontend.Port, frontend.ServicePort.NodeLocal = n.shop().Addr(), 82, true
+		frontend.Address = n.shop().Addr()
+		frontend.Port = 82
+		frontend.ServicePort.NodeLocal = true
 		must(t, n.dp.Frontends().Update(t.Context(), frontend))
 		at := netip.AddrPortFrom(n.shop().Addr(), 82)
 		if _, err := client.ns.dial(t, "tcp", at); !errors.Is(err, unix.ECONNREFUSED) {
@@ -250,10 +254,12 @@ func TestNodeLocalPortIsAServiceOfItsOwn(t *testing.T) {
 // Sockets ignore external frontends, even with the same address and port.
 func TestFrontendsForPacketsAreNotForSockets(t *testing.T) {
 	m := newMesh(t, options{}, 1)
-	n, frontends := m.nodes[0], m.nodes[0].dp.Frontends()
+	n := m.nodes[0]
+	frontends := m.nodes[0].dp.Frontends()
 	inside := shopFrontend(l4.TCP, lb.AffinityNone)
 	outside := inside
-	outside.Outside, outside.ServicePort.NodeLocal = true, true
+	outside.Outside = true
+	outside.ServicePort.NodeLocal = true
 	for i, step := range []struct {
 		do   func() error
 		want string

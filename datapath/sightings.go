@@ -28,7 +28,8 @@ func (m *Maps) Sightings(pods []identity.Endpoint) ([]policy.Seen, error) {
 	for _, pod := range pods {
 		err = errors.Join(err, countOpen(pod, open))
 	}
-	now, noted := time.Now(), map[policy.Sighting]bool{}
+	now := time.Now()
+	noted := map[policy.Sighting]bool{}
 	for i, seen := range all {
 		noted[seen.Sighting] = true
 		// Only the programs know the identity behind a proxied connection.
@@ -91,7 +92,8 @@ func countOpen(pod identity.Endpoint, open map[policy.Sighting]uint64) error {
 			Port: s.ID.DestinationPort,
 		}
 		if port := s.ID.SourcePort; listens[port] || (port < firstEphemeralPort && port <= c.Port) {
-			c.Direction, c.Port = policy.Ingress, port
+			c.Direction = policy.Ingress
+			c.Port = port
 		}
 		open[c]++
 	}

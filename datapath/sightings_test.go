@@ -15,7 +15,9 @@ import (
 func TestOpenConnectionsAreSeen(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t, options{}, 1, 2)
-	server, near, far := m.nodes[0].addPod(300), m.nodes[0].addPod(301), m.nodes[1].addPod(300)
+	server := m.nodes[0].addPod(300)
+	near := m.nodes[0].addPod(301)
+	far := m.nodes[1].addPod(300)
 	connect := func(from, to *pod, port uint16) net.Conn {
 		at := netip.AddrPortFrom(to.addr(), port)
 		var listener net.Listener

@@ -15,7 +15,8 @@ import (
 // findUDPSockets looks up the wanted sockets, by cookie, in the network
 // namespaces of the processes.
 func findUDPSockets(processes []int, wanted map[uint64]LostSocket) (map[uint64]foundSocket, error) {
-	found, visited := map[uint64]foundSocket{}, map[uint64]bool{}
+	found := map[uint64]foundSocket{}
+	visited := map[uint64]bool{}
 	for _, process := range processes {
 		var st syscall.Stat_t
 		if syscall.Stat(netnsOf(process), &st) != nil || visited[st.Ino] {

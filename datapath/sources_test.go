@@ -26,7 +26,8 @@ func TestSourceRanges(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		n, client, here, there := newOutsideShop(t, opts)
-		within, beside := netip.MustParsePrefix("172.29.0.0/16"), netip.MustParsePrefix("172.30.0.0/16")
+		within := netip.MustParsePrefix("172.29.0.0/16")
+		beside := netip.MustParsePrefix("172.30.0.0/16")
 		other := netip.MustParsePrefix("::/0")
 		if n.row.Address.Is6() {
 			within = netip.MustParsePrefix("fd00:29::/32")

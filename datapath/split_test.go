@@ -38,7 +38,9 @@ func ordered(ids ...uint8) *lb.Split {
 func (n *node) setSplit(split *lb.Split, sessionSeconds uint32) {
 	for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 		f := shopFrontend(protocol, lb.AffinityNone)
-		f.Address, f.Split, f.SessionAffinity = n.shop().Addr(), split, sessionSeconds
+		f.Address = n.shop().Addr()
+		f.Split = split
+		f.SessionAffinity = sessionSeconds
 		must(n.mesh.t, n.dp.Frontends().Update(n.mesh.t.Context(), f))
 	}
 }
@@ -46,7 +48,8 @@ func (n *node) setSplit(split *lb.Split, sessionSeconds uint32) {
 // expectShares checks each pod's share of the answers, within six standard deviations.
 func expectShares(t *testing.T, what string, by map[string]int, want map[*pod]float64) {
 	t.Helper()
-	total, rest := 0.0, maps.Clone(by)
+	total := 0.0
+	rest := maps.Clone(by)
 	for _, n := range by {
 		total += float64(n)
 	}
@@ -66,7 +69,8 @@ func TestSplit(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2, 3)
 		n := m.nodes[0]
-		client, east := n.addPod(300), n.addPod(301).serve()
+		client := n.addPod(300)
+		east := n.addPod(301).serve()
 		west1 := m.nodes[1].addPod(301).serve()
 		west2 := m.nodes[1].addPod(301).serve()
 		north := m.nodes[2].addPod(301).serve()
@@ -140,7 +144,8 @@ func TestSplitFromOutside(t *testing.T) {
 	for _, maglev := range []bool{false, true} {
 		for _, protocol := range []l4.Protocol{l4.TCP, l4.UDP} {
 			f := n.outsideFrontend(n.nodePort(), protocol, false)
-			f.Split, f.Maglev = weighted(1, 9), maglev
+			f.Split = weighted(1, 9)
+			f.Maglev = maglev
 			must(t, n.dp.Frontends().Update(t.Context(), f))
 		}
 		for _, network := range outsideVariants {
@@ -197,7 +202,9 @@ func TestMaglev(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1, 1)
-		client, a, b := newClient(t, m), m.nodes[0], m.nodes[1]
+		client := newClient(t, m)
+		a := m.nodes[0]
+		b := m.nodes[1]
 		var pods []*pod
 		for range 4 {
 			pods = append(pods, m.nodes[2].addPod(301).serveIdentify())
@@ -207,7 +214,8 @@ func TestMaglev(t *testing.T) {
 		round := func(n *node, sessionSeconds uint32) []netip.Addr {
 			port++
 			f := n.outsideFrontend(netip.AddrPortFrom(n.row.Address, port), l4.UDP, false)
-			f.Maglev, f.SessionAffinity = true, sessionSeconds
+			f.Maglev = true
+			f.SessionAffinity = sessionSeconds
 			must(t, n.dp.Frontends().Update(t.Context(), f))
 			return client.askFrom(t, netip.AddrPortFrom(f.Address, f.Port))
 		}

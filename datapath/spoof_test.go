@@ -17,7 +17,9 @@ func TestPodCannotSpoof(t *testing.T) {
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
 		n := m.nodes[0]
-		pod, victim, target := n.addPod(300), n.addPod(301), m.nodes[1].addPod(300)
+		pod := n.addPod(300)
+		victim := n.addPod(301)
+		target := m.nodes[1].addPod(300)
 		inbox := target.inbox(7003)
 		honest := packet{
 			srcMAC: pod.row.MAC, dstMAC: pod.row.HostMAC, src: pod.addr(), dst: target.addr(), dstPort: 7003,

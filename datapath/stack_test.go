@@ -83,7 +83,8 @@ func measureStack(insns asm.Instructions) (use stackUse) {
 		chain = append(chain, fmt.Sprintf("%s (%d)", name, f.frame))
 		use.frames = max(use.frames, len(chain))
 		if depth > use.bytes {
-			use.bytes, use.chain = depth, strings.Join(chain, " > ")
+			use.bytes = depth
+			use.chain = strings.Join(chain, " > ")
 		}
 		for _, callee := range f.callees {
 			visit(callee, depth, chain)

@@ -95,7 +95,8 @@ func (t *table[K, V]) all(err *error) iter.Seq2[K, V] {
 // entries instead of two per entry.
 func (t *table[K, V]) scan(err *error) iter.Seq2[K, V] {
 	return func(yield func(K, V) bool) {
-		keys, values := make([]K, scanBatch), make([]V, scanBatch)
+		keys := make([]K, scanBatch)
+		values := make([]V, scanBatch)
 		(*rawTable)(t).scan(keys, values, err, func(i int) bool { return yield(keys[i], values[i]) })
 	}
 }

@@ -59,7 +59,8 @@ func newBenchPath(b *testing.B, way string) benchPath {
 		return benchPath{from.ns, to.ns, from.node.at(to, 0).Addr()}
 	case "chained":
 		m := benchmarkMesh(b, newMesh(b, options{chained: true}, 1, 2), false)
-		from, to := m.nodes[0].addChainedPod(300), m.nodes[1].addChainedPod(300)
+		from := m.nodes[0].addChainedPod(300)
+		to := m.nodes[1].addChainedPod(300)
 		return benchPath{from.ns, to.ns, to.addr()}
 	}
 	o := options{bare: way == "plain-vxlan", sameRanges: way == "same-ranges", noFlows: way == "no-flows"}
@@ -67,7 +68,8 @@ func newBenchPath(b *testing.B, way string) benchPath {
 	if o.bare {
 		return benchPath{m.nodes[0].addPlainPod(m.nodes[1]), m.nodes[1].addPlainPod(m.nodes[0]), m.nodes[1].plainAddr()}
 	}
-	from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+	from := m.nodes[0].addPod(300)
+	to := m.nodes[1].addPod(300)
 	if o.sameRanges {
 		return benchPath{from.ns, to.ns, from.node.aliasesOf(to.node).Local(to.addr())}
 	}
@@ -91,7 +93,8 @@ func BenchmarkThroughput(b *testing.B) {
 		{"by-address", "chained"},
 	} {
 		b.Run(ways[0], func(b *testing.B) {
-			paths, took := [2]benchPath{newBenchPath(b, ways[0]), newBenchPath(b, ways[1])}, [2]time.Duration{}
+			paths := [2]benchPath{newBenchPath(b, ways[0]), newBenchPath(b, ways[1])}
+			took := [2]time.Duration{}
 			for b.Loop() {
 				for _, i := range []int{0, 1, 1, 0} {
 					took[i] += paths[i].turn(b)
@@ -151,7 +154,8 @@ func (n namespace) receive(t testing.TB, at netip.AddrPort) <-chan int64 {
 		}
 		defer conn.Close()
 		// io.Copy would splice, unlike an ordinary application.
-		buf, sum := make([]byte, 1<<20), int64(0)
+		buf := make([]byte, 1<<20)
+		sum := int64(0)
 		for {
 			n, err := conn.Read(buf)
 			sum += int64(n)

@@ -31,14 +31,18 @@ type tooBig struct {
 // parseTooBig validates the frame as a receiver would, including checksums.
 func parseTooBig(t *testing.T, b []byte, family netip.Addr) (a tooBig) {
 	t.Helper()
-	header, kind, code := headerLen(family), byte(3), byte(4)
+	header := headerLen(family)
+	kind := byte(3)
+	code := byte(4)
 	if len(b) != 14+header+8+quoted || binary.BigEndian.Uint16(b[12:]) != etherType(family) {
 		t.Fatalf("the answer has %d bytes: %x", len(b), b)
 	}
-	ip, icmp := b[14:14+header], b[14+header:]
+	ip := b[14 : 14+header]
+	icmp := b[14+header:]
 	sum := icmp
 	if family.Is6() {
-		kind, code = 2, 0
+		kind = 2
+		code = 0
 		a.src, a.dst = netip.AddrFrom16([16]byte(ip[8:])), netip.AddrFrom16([16]byte(ip[24:]))
 		sum = pseudoHeader(a.src, a.dst, icmp)
 		sum[39] = 58
@@ -55,8 +59,10 @@ func parseTooBig(t *testing.T, b []byte, family netip.Addr) (a tooBig) {
 	if icmp[0] != kind || icmp[1] != code || checksum(sum) != 0 {
 		t.Errorf("ICMP's header is %x, checksum %x", icmp[:8], checksum(sum))
 	}
-	a.dstMAC, a.srcMAC = net.HardwareAddr(b[:6]), net.HardwareAddr(b[6:12])
-	a.mtu, a.quote = int(binary.BigEndian.Uint32(icmp[4:])), icmp[8:]
+	a.dstMAC = net.HardwareAddr(b[:6])
+	a.srcMAC = net.HardwareAddr(b[6:12])
+	a.mtu = int(binary.BigEndian.Uint32(icmp[4:]))
+	a.quote = icmp[8:]
 	return a
 }
 
@@ -68,8 +74,10 @@ func TestTooBigIsAnswered(t *testing.T) {
 
 func testTooBigIsAnswered(t *testing.T, opts options) {
 	m := newMesh(t, opts, 1, 2)
-	n, far := m.nodes[0], m.nodes[1]
-	pod, remote := n.addPod(300), far.addPod(300)
+	n := m.nodes[0]
+	far := m.nodes[1]
+	pod := n.addPod(300)
+	remote := far.addPod(300)
 	from := n.row.Address
 	if from.Is6() != pod.addr().Is6() {
 		from = remote.addr() // The node has no address in the family.
@@ -81,7 +89,8 @@ func testTooBigIsAnswered(t *testing.T, opts options) {
 	}
 	icmp := func(kind byte) packet {
 		p := good
-		p.protocol, p.srcPort = 1, uint16(kind)<<8 // The type is the first byte.
+		p.protocol = 1
+		p.srcPort = uint16(kind) << 8 // The type is the first byte.
 		if is6 {
 			p.protocol = 58
 		}
@@ -147,8 +156,10 @@ func TestPodLearnsThePathMTU(t *testing.T) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact
 			m := newMesh(t, opts, 1, 2)
-			n, far := m.nodes[0], m.nodes[1]
-			client, at := n.addPod(300), far.addPod(301).echo()
+			n := m.nodes[0]
+			far := m.nodes[1]
+			client := n.addPod(300)
+			at := far.addPod(301).echo()
 			m.narrow(1301)
 			conn, err := client.ns.dial(t, "udp", at)
 			if err != nil {
@@ -255,7 +266,8 @@ func TestTCPGoesOnWhenTheWayNarrows(t *testing.T) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact
 			m := newMesh(t, opts, 1, 2)
-			client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
+			client := m.nodes[0].addPod(300)
+			server := m.nodes[1].addPod(301)
 			up, err := client.ns.dial(t, "tcp", server.echo())
 			if err != nil {
 				t.Fatal(err)
@@ -289,7 +301,8 @@ func TestErrorsOfPacketsWithAPendingChecksum(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 2)
-		n, client := m.nodes[0], newClient(t, m)
+		n := m.nodes[0]
+		client := newClient(t, m)
 		n.computeChecksums()
 		n.openOutside(n.nodePort(), false, m.nodes[1].addPod(300).serveIdentify())
 

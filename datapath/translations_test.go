@@ -36,7 +36,8 @@ func (p *pod) listenUDP(t *testing.T, port uint16) (conn *net.UDPConn) {
 func TestSocketsOutliveTheirCachedTranslations(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
-		client, server := n.addPod(300), n.addPod(301).serve()
+		client := n.addPod(300)
+		server := n.addPod(301).serve()
 		n.join()
 		n.openShop(lb.AffinityNone, server)
 		tcp, err := client.ns.dial(t, "tcp", n.shop())
@@ -47,7 +48,8 @@ func TestSocketsOutliveTheirCachedTranslations(t *testing.T) {
 		defer udp.Close()
 
 		// One socket sends to more backends than it can remember, and the latest reply.
-		unconnected, target := client.listenUDP(t, 40000), n.shopTarget(server, l4.UDP)
+		unconnected := client.listenUDP(t, 40000)
+		target := n.shopTarget(server, l4.UDP)
 		var backends []*net.UDPConn
 		for port := range uint16(130) {
 			must(t, n.dp.Targets().Delete(t.Context(), target))

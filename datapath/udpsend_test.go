@@ -158,7 +158,8 @@ func eachUDPMode(t *testing.T, test func(t *testing.T, n *node, client, local, r
 			m := newMesh(t, opts, 1, 2)
 			n := m.nodes[0]
 			client := n.addAnyPod(300).withNamespace(t)
-			local, remote := n.addAnyPod(301).serveDatagrams(t), m.nodes[1].addAnyPod(301).serveDatagrams(t)
+			local := n.addAnyPod(301).serveDatagrams(t)
+			remote := m.nodes[1].addAnyPod(301).serveDatagrams(t)
 			n.join()
 			test(t, n, client, local, remote)
 		})
@@ -270,7 +271,8 @@ func TestHostStandInsPassPolicies(t *testing.T) {
 			Peers: []policy.Peer{{Any: true}}, Ports: []policy.Port{{Protocol: policy.UDP, First: 7080, Last: 7080}},
 		}
 		host := n.asPod(n.ns, n.row.Address)
-		toLocal, toRemote := n.openServices(100, 2, local.addr()), n.openServices(200, 2, remote.addr())
+		toLocal := n.openServices(100, 2, local.addr())
+		toRemote := n.openServices(200, 2, remote.addr())
 
 		local.enforce(policy.Ingress, realPort)
 		for _, direction := range []policy.Direction{policy.Egress, policy.Ingress} {
@@ -286,7 +288,8 @@ func TestHostStandInsInOtherMeshes(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			m := newMesh(t, opts, 1, 2)
 			n := m.nodes[0]
-			local, remote := n.addPod(301).serveDatagrams(t), m.nodes[1].addPod(301).serveDatagrams(t)
+			local := n.addPod(301).serveDatagrams(t)
+			remote := m.nodes[1].addPod(301).serveDatagrams(t)
 			far := n.aliasesOf(remote.node).Local(remote.addr())
 			to := slices.Concat(n.openServices(100, 2, local.addr()), n.openServices(200, 2, far))
 			n.join()
@@ -381,7 +384,8 @@ func TestThreadsShareASocketsBackends(t *testing.T) {
 	m := newMesh(t, options{}, 1)
 	n := m.nodes[0]
 	client := n.addPod(300).withNamespace(t)
-	a, b := n.addPod(301).serveDatagrams(t), n.addPod(302).serveDatagrams(t)
+	a := n.addPod(301).serveDatagrams(t)
+	b := n.addPod(302).serveDatagrams(t)
 	to := append(n.openServices(100, 3, a.addr(), b.addr()), netip.AddrPortFrom(a.addr(), 7080))
 	n.join()
 
@@ -413,7 +417,8 @@ func TestSocketKeepsItsBackendWhenItConnects(t *testing.T) {
 	n.join()
 
 	for i := range 40 {
-		s, want := client.ns.unconnected(t, "udp"), map[netip.AddrPort]udpFlow{}
+		s := client.ns.unconnected(t, "udp")
+		want := map[netip.AddrPort]udpFlow{}
 		if i%2 == 0 {
 			want = s.flows(t, n.shop())
 		}
@@ -430,7 +435,8 @@ func TestSocketKeepsItsBackendWhenItConnects(t *testing.T) {
 // No socket hook sees these sockets, as in a sandbox.
 func TestPacketClientsReachABackendDirectlyToo(t *testing.T) {
 	n := newMesh(t, options{}, 1).nodes[0]
-	client, backend := n.addPod(300), n.addPod(301).serveDatagrams(t)
+	client := n.addPod(300)
+	backend := n.addPod(301).serveDatagrams(t)
 	to := append(n.openServices(100, 2, backend.addr()), netip.AddrPortFrom(backend.addr(), 7080))
 	client.ns.unconnected(t, "udp4").flows(t, to...)
 }

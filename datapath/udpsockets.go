@@ -53,7 +53,8 @@ func (s *UDPSockets) Changed() <-chan struct{} { return s.b.udpChanged }
 // Check for the others again after Changed fires.
 func (s *UDPSockets) Lost() (lost []LostSocket, err error) {
 	var cursor ebpf.MapBatchCursor
-	cookies, peers := make([]uint64, udpBatch), make([]bpfUdpPeer, udpBatch)
+	cookies := make([]uint64, udpBatch)
+	peers := make([]bpfUdpPeer, udpBatch)
 	for {
 		n, err := s.peers.BatchLookup(&cursor, cookies, peers, nil)
 		if err != nil && !errors.Is(err, ebpf.ErrKeyNotExist) {
@@ -77,7 +78,8 @@ func (b *balancer) lostSockets(cookies []uint64, peers []bpfUdpPeer) (lost []Los
 		if l, is := b.lostBackend(p); is {
 			l.Service = netip.AddrPortFrom(p.Service.addr(), toBE16(p.ServicePort))
 			l.Backend = netip.AddrPortFrom(p.Backend.addr(), toBE16(p.BackendPort))
-			l.cookie, l.process = cookies[i], int(p.Process)
+			l.cookie = cookies[i]
+			l.process = int(p.Process)
 			lost = append(lost, l)
 		}
 	}

@@ -32,7 +32,8 @@ func (n *node) asPod(ns namespace, address netip.Addr) *pod {
 // orders returns the ways in which a socket can reach a backend under several addresses. It
 // opens two Services for that, at port and the next.
 func (n *node) orders(port uint16, backend netip.Addr) [][]netip.AddrPort {
-	services, direct := n.openServices(port, 2, backend), netip.AddrPortFrom(backend, 7080)
+	services := n.openServices(port, 2, backend)
+	direct := netip.AddrPortFrom(backend, 7080)
 	return [][]netip.AddrPort{services, {services[0], direct}, {direct, services[0]}, {services[0], direct, services[1]}}
 }
 
@@ -106,7 +107,9 @@ func TestPodReachesItselfUnderSeveralAddresses(t *testing.T) {
 func TestHostSocketsGetTheirRepliesOnEveryInterface(t *testing.T) {
 	eachStandInMode(t, func(t *testing.T, opts options) {
 		m := newOutsideMesh(t, opts, 1, 1, 2)
-		n, sibling, peer := m.nodes[0], m.nodes[1], m.nodes[2]
+		n := m.nodes[0]
+		sibling := m.nodes[1]
+		peer := m.nodes[2]
 		vpnEnd, vpnFar := opts.subnetEnds(1)
 		gateway, containerIP := opts.subnetEnds(2)
 		backends := map[string]*pod{
@@ -164,7 +167,8 @@ func TestHostWithIPsecSendsNoStandInPastThePrograms(t *testing.T) {
 	n := m.nodes[0]
 	gateway, outsideIP := options{}.subnetEnds(2)
 	outside := n.asPod(n.bridgedMachine(t, "br0", gateway, outsideIP).ns, outsideIP).serveDatagrams(t)
-	local, remote := n.addAnyPod(300).serveDatagrams(t), m.nodes[1].addAnyPod(301).serveDatagrams(t)
+	local := n.addAnyPod(300).serveDatagrams(t)
+	remote := m.nodes[1].addAnyPod(301).serveDatagrams(t)
 	n.serveLinks(t)
 	n.join()
 
@@ -194,7 +198,8 @@ func TestHostWithIPsecSendsNoStandInPastThePrograms(t *testing.T) {
 func TestHostSocketsGetTheirRepliesThroughInterception(t *testing.T) {
 	testenv.Release(t, testenv.Migrate)
 	m := newEncryptedMeshWith(t, options{chained: true, outside: true}, 1, 1)
-	n, sibling := m.nodes[0], m.nodes[1]
+	n := m.nodes[0]
+	sibling := m.nodes[1]
 	sibling.addChainedPod(299) // Its address is a tunnel address in this mesh.
 	backend := sibling.addChainedPod(300).serveDatagrams(t)
 
@@ -241,7 +246,8 @@ func TestRepliesBesideCilium(t *testing.T) {
 			n.config.BesideCilium = true
 			n.restart()
 			client := n.addAnyPod(300).withNamespace(t).serveDatagrams(t)
-			local, remote := n.addAnyPod(301).serveDatagrams(t), m.nodes[1].addAnyPod(301).serveDatagrams(t)
+			local := n.addAnyPod(301).serveDatagrams(t)
+			remote := m.nodes[1].addAnyPod(301).serveDatagrams(t)
 			n.useTunnelMTU(t, client, local, remote)
 			n.join()
 
@@ -277,8 +283,10 @@ func TestCiliumsServiceSharesABackend(t *testing.T) {
 	n := newOutsideMesh(t, options{chained: true}, 1).nodes[0]
 	n.config.BesideCilium = true
 	n.restart()
-	client, backend := n.addAnyPod(300).withNamespace(t), n.addAnyPod(301).serveDatagrams(t)
-	ours, ciliums := n.openService(100, nil, backend.addr()), n.shop()
+	client := n.addAnyPod(300).withNamespace(t)
+	backend := n.addAnyPod(301).serveDatagrams(t)
+	ours := n.openService(100, nil, backend.addr())
+	ciliums := n.shop()
 	clients := []namespace{n.ns}
 	if n.dp.Attach() == datapath.AttachTCX {
 		clients = append(clients, client.ns)
@@ -311,11 +319,15 @@ func TestCiliumsServiceSharesABackend(t *testing.T) {
 func TestRepliesDuringAHandover(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	eachFamily(t, func(t *testing.T, opts options) {
-		opts.numbered, opts.handover = true, true
+		opts.numbered = true
+		opts.handover = true
 		m := newOutsideMesh(t, opts, 1, 2)
-		east, west := m.nodes[0], m.nodes[1]
-		client, server := east.startPod(opts.inSubnet(101), 300).publish(), west.startPod(opts.inSubnet(102), 300).publish()
-		network, vip := "udp4", shop.Addr()
+		east := m.nodes[0]
+		west := m.nodes[1]
+		client := east.startPod(opts.inSubnet(101), 300).publish()
+		server := west.startPod(opts.inSubnet(102), 300).publish()
+		network := "udp4"
+		vip := shop.Addr()
 		if opts.underlay6 {
 			network, vip = "udp6", shop6.Addr()
 		}
@@ -324,7 +336,9 @@ func TestRepliesDuringAHandover(t *testing.T) {
 		var services []netip.AddrPort
 		for port := range uint16(2) {
 			f := shopFrontend(l4.UDP, lb.AffinityNone)
-			f.Address, f.Port, f.ServicePort.Port = vip, 100+port, fmt.Sprint(port)
+			f.Address = vip
+			f.Port = 100 + port
+			f.ServicePort.Port = fmt.Sprint(port)
 			must(t, east.dp.Frontends().Update(t.Context(), f))
 			must(t, east.dp.Targets().Update(t.Context(), lb.Target{
 				Port: f.ServicePort, Address: server.addr(), Number: 7080, Cluster: west.row.Cluster, ClusterID: 2,
@@ -350,7 +364,9 @@ func TestRepliesDuringAHandover(t *testing.T) {
 func TestSocketsWithoutStandInsGetNoWrongSender(t *testing.T) {
 	eachFamily(t, func(t *testing.T, opts options) {
 		n := newMesh(t, opts, 1).nodes[0]
-		client, a, b := n.addPod(300), n.addPod(301).serveDatagrams(t), n.addPod(302).serveDatagrams(t)
+		client := n.addPod(300)
+		a := n.addPod(301).serveDatagrams(t)
+		b := n.addPod(302).serveDatagrams(t)
 		n.join()
 
 		// Each address gets a backend of its own while there is one.

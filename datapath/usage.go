@@ -87,15 +87,20 @@ func (m *Meter) Count(now time.Time) (err error) {
 		if !g.isDue(now) {
 			continue
 		}
-		began, lost, writes := time.Now(), valueOf(g.lost), valueOf(g.writes)
+		began := time.Now()
+		lost := valueOf(g.lost)
+		writes := valueOf(g.writes)
 		usage, failed := g.count()
-		g.at, g.took = now, time.Since(began)
+		g.at = now
+		g.took = time.Since(began)
 		if failed != nil {
 			err = errors.Join(err, fmt.Errorf("count %s: %w", g.pin, failed))
 			continue
 		}
 		m.mu.Lock()
-		g.usage, g.lostAt, g.writesAt = usage, lost, writes
+		g.usage = usage
+		g.lostAt = lost
+		g.writesAt = writes
 		m.mu.Unlock()
 	}
 	return err

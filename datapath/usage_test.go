@@ -40,7 +40,9 @@ func TestExpiredSessionsAreNotInUse(t *testing.T) {
 func TestMapsGrowWithCPUs(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	n := newMesh(t, options{outside: true}, 1).nodes[0]
-	client, other, server := n.addPod(300), n.addPod(301), n.addPod(302)
+	client := n.addPod(300)
+	other := n.addPod(301)
+	server := n.addPod(302)
 	at := netip.AddrPortFrom(server.addr(), 7001)
 	server.ns.receive(t, at)
 	server.restrict(t, client, 2)

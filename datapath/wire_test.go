@@ -61,9 +61,11 @@ func parseOuter(b []byte) (p outer, ok bool) {
 	if len(b) < 40 {
 		return p, false
 	}
-	protocol, header := b[9], 20
+	protocol := b[9]
+	header := 20
 	if b[0]>>4 == 6 {
-		protocol, header = b[6], 40
+		protocol = b[6]
+		header = 40
 		p = outer{
 			src: netip.AddrFrom16([16]byte(b[8:])), dst: netip.AddrFrom16([16]byte(b[24:])),
 			length:       40 + int(binary.BigEndian.Uint16(b[4:])),
@@ -93,7 +95,8 @@ func TestWireCarriesIdentity(t *testing.T) {
 	t.Parallel()
 	bothFamilies(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
+		client := m.nodes[0].addPod(300)
+		server := m.nodes[1].addPod(301)
 		at := server.echo()
 		for name, c := range map[string]struct {
 			from *node
@@ -129,7 +132,8 @@ func TestFullSizePacketIsNotFragmented(t *testing.T) {
 	t.Parallel()
 	eachFamily(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		client, server := m.nodes[0].addPod(300), m.nodes[1].addPod(301)
+		client := m.nodes[0].addPod(300)
+		server := m.nodes[1].addPod(301)
 		at := server.echo()
 		next := m.nodes[0].capture()
 		conn, err := client.ns.dial(t, "udp", at)

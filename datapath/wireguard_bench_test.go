@@ -33,7 +33,8 @@ func BenchmarkWireGuard(b *testing.B) {
 func encryptedPods(b *testing.B) benchPath {
 	m := newEncryptedMesh(b, 1, 2)
 	benchmarkMesh(b, m, false)
-	from, to := m.nodes[0].addPod(300), m.nodes[1].addPod(300)
+	from := m.nodes[0].addPod(300)
+	to := m.nodes[1].addPod(300)
 	return benchPath{from.ns, to.ns, to.addr()}
 }
 
@@ -51,7 +52,8 @@ func bareTunnel(b *testing.B) benchPath {
 		// Only the first node knows the other's endpoint, and it starts last.
 		// Simultaneous handshakes would cancel each other, and an unanswered
 		// one is retried only seconds later.
-		other, endpoint := m.nodes[1-i], ""
+		other := m.nodes[1-i]
+		endpoint := ""
 		if i == 0 {
 			endpoint = fmt.Sprintf("endpoint=%s\n", netip.AddrPortFrom(other.row.Address, wireGuardPorts[0]))
 		}
@@ -117,7 +119,8 @@ func benchmarkRoundTrips(b *testing.B, on benchPath) {
 	}
 	defer client.Close()
 	trip := func(wait time.Duration) (time.Duration, error) {
-		begin, buf := time.Now(), make([]byte, 64)
+		begin := time.Now()
+		buf := make([]byte, 64)
 		must(b, client.SetDeadline(begin.Add(wait)))
 		if _, err := client.Write(buf); err != nil {
 			return 0, err

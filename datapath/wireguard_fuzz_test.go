@@ -14,8 +14,10 @@ import (
 // It uses a real device, because a test run cannot omit the Ethernet header.
 func FuzzWireGuard(f *testing.F) {
 	m := newMesh(f, options{}, 1, 2)
-	n, far := m.nodes[0], m.nodes[1]
-	server, client := n.addPod(300), far.addPod(300)
+	n := m.nodes[0]
+	far := m.nodes[1]
+	server := n.addPod(300)
+	client := far.addPod(300)
 	device := n.farWireGuard(far)
 	sources := server.watchSources(f)
 

@@ -51,8 +51,10 @@ func TestWireGuardLetsIn(t *testing.T) {
 
 func testWireGuardLetsIn(t *testing.T, opts options) {
 	m := newMesh(t, opts, 1, 2)
-	n, far := m.nodes[0], m.nodes[1]
-	pod, client := n.addPod(300), far.addPod(300)
+	n := m.nodes[0]
+	far := m.nodes[1]
+	pod := n.addPod(300)
+	client := far.addPod(300)
 	device := n.farWireGuard(far)
 	inbox := pod.inbox(7002)
 	inner := func(payload string) []byte {
@@ -77,7 +79,8 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 			return pieces
 		}
 	}
-	asIs, inOrder := func(*packet) {}, func([][]byte) {}
+	asIs := func(*packet) {}
+	inOrder := func([][]byte) {}
 	otherPort := func(p *packet) { p.dstPort = 53 }
 	for _, c := range []struct {
 		name string
@@ -118,7 +121,8 @@ func testWireGuardLetsIn(t *testing.T, opts options) {
 		})
 	}
 	t.Run("neighbour discovery is no sign of trouble", func(t *testing.T) {
-		before, small := n.dropped(), n.drops(datapath.DropIPv6LinkLocal)
+		before := n.dropped()
+		small := n.drops(datapath.DropIPv6LinkLocal)
 		device.write(t, ipv6Frame("ff02::1")[14:])
 		testenv.Eventually(t, "the drop is counted", func() bool { return n.drops(datapath.DropIPv6LinkLocal) > small })
 		if after := n.dropped(); !sameCounts(before, after) {
@@ -132,7 +136,8 @@ func TestWireGuardMarksBySlot(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		n, far := m.nodes[0], m.nodes[1]
+		n := m.nodes[0]
+		far := m.nodes[1]
 		devices := []tun{n.farWireGuard(far), n.tun("causeway-wg1", n.row.TunnelAddress(1), far.row.TunnelAddress(1))}
 		must(t, n.attachWireGuard(1, "causeway-wg1"))
 		marks := n.readMarks()
@@ -200,7 +205,8 @@ func TestWireGuardLetsOut(t *testing.T) {
 		eachPods(t, func(t *testing.T, opts options) {
 			opts.clsact = attachment.clsact
 			m := newMesh(t, opts, 1, 2)
-			n, far := m.nodes[0], m.nodes[1]
+			n := m.nodes[0]
+			far := m.nodes[1]
 			device := n.farWireGuard(far)
 			own := n.row.TunnelAddress(0)
 			remote := far.row.TunnelAddress(0)
@@ -274,7 +280,8 @@ func TestAttachWireGuardFollowsTheDevice(t *testing.T) {
 	t.Parallel()
 	eachAttachment(t, func(t *testing.T, opts options) {
 		m := newMesh(t, opts, 1, 2)
-		n, far := m.nodes[0], m.nodes[1]
+		n := m.nodes[0]
+		far := m.nodes[1]
 		first := n.farWireGuard(far)
 		wrong := packet{src: far.row.TunnelAddress(0), dst: n.row.TunnelAddress(0), dstPort: 53}.bytes()[14:]
 		refuses := func(what string, d tun, want bool) {

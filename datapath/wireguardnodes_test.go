@@ -163,9 +163,12 @@ func TestLargePacketsReachWireGuard(t *testing.T) {
 		testenv.KernelLacks(t, "tunnel GSO on TUN devices (Linux 6.17)")
 	}
 	m := newEncryptedMesh(t, 1, 2)
-	a, b := m.nodes[0], m.nodes[1]
-	from, to := a.addPod(300), b.addPod(300)
-	sent, received := a.wireGuardStatistics(), b.wireGuardStatistics()
+	a := m.nodes[0]
+	b := m.nodes[1]
+	from := a.addPod(300)
+	to := b.addPod(300)
+	sent := a.wireGuardStatistics()
+	received := b.wireGuardStatistics()
 	const size = 32 << 20
 	at := netip.AddrPortFrom(to.addr(), 7001)
 	arrived := to.ns.receive(t, at)

@@ -115,7 +115,8 @@ func withHostBits(p netip.Prefix, a netip.Addr) netip.Addr {
 	if !p.IsValid() {
 		return netip.Addr{}
 	}
-	network, moved := p.Addr().AsSlice(), a.AsSlice()
+	network := p.Addr().AsSlice()
+	moved := a.AsSlice()
 	whole := copy(moved, network[:p.Bits()/8])
 	if whole < len(moved) {
 		moved[whole] = network[whole] | moved[whole]&(0xff>>(p.Bits()%8))

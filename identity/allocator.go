@@ -73,7 +73,8 @@ func (a *Allocator) Allocate(ctx context.Context, labels Labels) (Number, error)
 	defer a.unlock(u)
 	if u.count == 0 {
 		n, err := a.registry.allocate(ctx, labels, u.number)
-		u.number, u.stored = n, err == nil
+		u.number = n
+		u.stored = err == nil
 		if errors.Is(err, ErrExhausted) {
 			a.rejected.Add(1)
 		}
@@ -104,7 +105,8 @@ func (a *Allocator) Adopt(ctx context.Context, labels Labels, n Number) (Number,
 	}
 	defer a.unlock(u)
 	if u.count == 0 {
-		u.number, u.stored = n, false
+		u.number = n
+		u.stored = false
 	}
 	u.count++
 	return u.number, nil
@@ -137,7 +139,8 @@ func (a *Allocator) releaseRef(ctx context.Context, u *use) error {
 		return fmt.Errorf("releasing identity %d of %s: %w", uint32(u.number), u.labels, err)
 	}
 	n := u.number
-	u.number, u.stored = 0, false
+	u.number = 0
+	u.stored = false
 	if err := a.registry.collect(ctx, u.labels, n); err != nil {
 		a.log.Debug("failed to delete an unreferenced identity; a later sweep will collect it",
 			"identity", n, "error", err)
@@ -159,11 +162,14 @@ func (a *Allocator) Observe(batch kvstore.Batch) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	// A listing does not report a key that was lost before the watch had seen it.
-	a.observed, a.recheck = true, a.recheck || batch.Listed
+	a.observed = true
+	a.recheck = a.recheck || batch.Listed
 	if a.recheck {
 		return
 	}
-	identities, refs, own := IdentitiesPrefix(a.registry.cluster), refsPrefix(a.registry.cluster), "/"+a.registry.node
+	identities := IdentitiesPrefix(a.registry.cluster)
+	refs := refsPrefix(a.registry.cluster)
+	own := "/" + a.registry.node
 	for _, ev := range batch.Events {
 		isRef := strings.HasPrefix(ev.Key, refs)
 		if (isRef && ev.Kind == kvstore.EventDelete && strings.HasSuffix(ev.Key, own)) ||
@@ -184,8 +190,10 @@ func (a *Allocator) Reconcile(ctx context.Context) ([]Renumbered, error) {
 	for _, key := range slices.Sorted(maps.Keys(a.uses)) {
 		known = append(known, a.uses[key].labels)
 	}
-	all, touched := a.recheck || !a.observed, a.touched
-	a.recheck, a.touched = false, map[string]bool{}
+	all := a.recheck || !a.observed
+	touched := a.touched
+	a.recheck = false
+	a.touched = map[string]bool{}
 	a.mu.Unlock()
 	doubtful := func(labels Labels, n Number) bool {
 		return all || touched[LabelsKey(a.registry.cluster, labels)] ||
@@ -234,7 +242,8 @@ func (a *Allocator) reconcile(
 	if err != nil {
 		return nil, err
 	}
-	u.number, u.stored = n, true
+	u.number = n
+	u.stored = true
 	if n == old {
 		return nil, nil
 	}

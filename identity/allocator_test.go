@@ -160,8 +160,10 @@ func TestRacingUsersComeAndGo(t *testing.T) {
 
 func TestReleaseKeepsWhatOthersUse(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
-		store, ctx := open(), t.Context()
-		one, two := allocator(store, "node1"), allocator(open(), "node2")
+		store := open()
+		ctx := t.Context()
+		one := allocator(store, "node1")
+		two := allocator(open(), "node2")
 		n := must[Number](t)(one.Allocate(ctx, app("shop")))
 		again := must[Number](t)(one.Allocate(ctx, app("shop")))
 		there := must[Number](t)(two.Allocate(ctx, app("shop")))
@@ -282,7 +284,8 @@ func TestExhausted(t *testing.T) {
 
 func TestAllocateRefuses(t *testing.T) {
 	_, open := memory(t)
-	store, ctx := open(), t.Context()
+	store := open()
+	ctx := t.Context()
 	a := allocator(store, "node1")
 	for labels, value := range map[*Labels]string{
 		{"app": "broken"}:  `{"id":`,
@@ -343,7 +346,8 @@ func (s *hookedStore) Get(ctx context.Context, key string) (kvstore.Entry, error
 // write of its reference.
 func TestLabelsGoWhileTheyAreJoined(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
-		store, other := open(), allocator(open(), "other")
+		store := open()
+		other := allocator(open(), "other")
 		must[Number](t)(other.Allocate(t.Context(), app("shop")))
 		a := allocator(&hookedStore{Store: store, by: func() {
 			if err := other.Release(t.Context(), app("shop")); err != nil {

@@ -72,7 +72,8 @@ func (c ClusterInfo) WithPodAddress(a netip.Addr) (ClusterInfo, bool) {
 	if !a.IsValid() || len(c.PodCIDRs) >= MaxPodRanges {
 		return c, false
 	}
-	existing, taken := 0, c.Ranges()
+	existing := 0
+	taken := c.Ranges()
 	for _, p := range c.PodCIDRs {
 		if p.Addr().Is4() == a.Is4() {
 			existing++

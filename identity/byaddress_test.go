@@ -50,7 +50,8 @@ func TestDiscoveredRanges(t *testing.T) {
 
 // Calico picks blocks from all over its pool.
 func TestScatteredPodsNeedBoundedAliasSpace(t *testing.T) {
-	random, info := rand.New(rand.NewPCG(1, 2)), byAddress("10.0.0.0/8", "10.96.0.0/12")
+	random := rand.New(rand.NewPCG(1, 2))
+	info := byAddress("10.0.0.0/8", "10.96.0.0/12")
 	for range 1000 {
 		pod := netip.AddrFrom4([4]byte{10, byte(random.Uint32()), byte(random.Uint32()), 9})
 		grown, ok := info.WithPodAddress(pod)
@@ -124,8 +125,10 @@ func TestNumberedNodeEntries(t *testing.T) {
 			t.Errorf("%+v: got %v, want %q", n, err, reason)
 		}
 	}
-	first, second := numberedNode(1, 7, IPv4), numberedNode(1, 7, IPv4)
-	second.Name, second.Address = "node2", netip.MustParseAddr("10.0.0.12")
+	first := numberedNode(1, 7, IPv4)
+	second := numberedNode(1, 7, IPv4)
+	second.Name = "node2"
+	second.Address = netip.MustParseAddr("10.0.0.12")
 	channel := Channel{Cluster: "east", ID: 1, PodCIDRs: cidrs("10.0.0.0/16"), ByAddress: true, Nodes: NodeList{first}}
 	if err := channel.CheckNode(first); err != nil {
 		t.Errorf("a node in its pods' subnet: %v", err)

@@ -79,7 +79,8 @@ func TestCheckNode(t *testing.T) {
 		{"another node's pods", func(_ *Channel, n *Node) { n.PodCIDRs = prefixes("10.1.2.128/25") }, "node entry east/node1: pod CIDR 10.1.2.128/25 overlaps node east/node2's [10.1.2.0/24]"},
 		{"another cluster's pods", func(_ *Channel, n *Node) { n.PodCIDRs = prefixes("10.1.8.0/21") }, "node entry east/node1: pod CIDR 10.1.8.0/21 overlaps node west/node1's [10.2.1.0/24 10.1.9.0/24]"},
 	} {
-		c, n := eastChannel(), node1
+		c := eastChannel()
+		n := node1
 		n.PodCIDRs = slices.Clone(n.PodCIDRs)
 		test.change(&c, &n)
 		checkRejection(t, test.name, c.CheckNode(n), test.want)
@@ -103,7 +104,8 @@ func TestCheckAddress(t *testing.T) {
 		{"with another node", func(_ *Address, n *Node) { n.Name = "node2" }, "address entry 10.1.1.5: its node east/node1 is not known"},
 		{"with another cluster's node", func(_ *Address, n *Node) { n.Cluster = "west" }, "address entry 10.1.1.5: its node east/node1 is not known"},
 	} {
-		a, n := shopAddress, node1
+		a := shopAddress
+		n := node1
 		test.change(&a, &n)
 		checkRejection(t, test.name, eastChannel().CheckAddress(a, n), test.want)
 	}

@@ -84,8 +84,11 @@ func TestStoredForms(t *testing.T) {
 }
 
 func TestLocalFactsAreNotStored(t *testing.T) {
-	n, a := node1, shopAddress
-	n.Local, a.Local, a.NodeAddress = true, true, n.Address
+	n := node1
+	a := shopAddress
+	n.Local = true
+	a.Local = true
+	a.NodeAddress = n.Address
 	if string(EncodeNode(n)) != nodeValue || string(EncodeAddress(a)) != addressValue {
 		t.Errorf("stored are %s and %s", EncodeNode(n), EncodeAddress(a))
 	}

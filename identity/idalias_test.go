@@ -33,8 +33,10 @@ func TestAddressInClusterMatchesDerivedAddresses(t *testing.T) {
 		{Number: 3, Families: []Family{IPv6}},
 	} {
 		for _, ids := range [][2]ClusterID{{1, 255}, {255, 1}, {77, 130}} {
-			from, to := n, n
-			from.ClusterID, to.ClusterID = ids[0], ids[1]
+			from := n
+			to := n
+			from.ClusterID = ids[0]
+			to.ClusterID = ids[1]
 			if got, want := AddressInCluster(from.MeshTunnelAddress(1), ids[1]), to.MeshTunnelAddress(1); got != want {
 				t.Errorf("%v: the tunnel address is %s, want %s", ids, got, want)
 			}

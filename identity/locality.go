@@ -30,12 +30,14 @@ const (
 // To returns what traffic between l and other crosses. Zones are compared by ID
 // if both have one. Names are comparable only within a region, or without any.
 func (l Locality) To(other Locality) Crossing {
-	a, b := l.Zone, other.Zone
+	a := l.Zone
+	b := other.Zone
 	switch {
 	case l.Region != other.Region && l.Region != "" && other.Region != "":
 		return CrossesRegion
 	case l.ZoneID != "" && other.ZoneID != "":
-		a, b = l.ZoneID, other.ZoneID
+		a = l.ZoneID
+		b = other.ZoneID
 	case l.Region != other.Region || a == "" || b == "":
 		return CrossesUnknown
 	}
@@ -52,7 +54,8 @@ func (l Locality) SameZone(other Locality) bool { return l.To(other) == CrossesN
 // to another zone.
 func (l Locality) Or(defaults Locality) Locality {
 	if l.Zone == "" || l.Zone == defaults.Zone {
-		l.Zone, l.ZoneID = defaults.Zone, cmp.Or(l.ZoneID, defaults.ZoneID)
+		l.Zone = defaults.Zone
+		l.ZoneID = cmp.Or(l.ZoneID, defaults.ZoneID)
 	}
 	l.Region = cmp.Or(l.Region, defaults.Region)
 	return l

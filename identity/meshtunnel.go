@@ -28,7 +28,8 @@ func (n *Node) MeshTunnelAddress(slot uint8) netip.Addr {
 	}
 	pods := n.OwnPodCIDRs()[0].Masked().Addr()
 	if pods.Is6() {
-		a, sum := MeshTunnelRanges[1].Addr().As16(), sha256.Sum256(pods.AsSlice())
+		a := MeshTunnelRanges[1].Addr().As16()
+		sum := sha256.Sum256(pods.AsSlice())
 		a[5], a[15] = byte(n.ClusterID), slot
 		copy(a[6:15], sum[:])
 		return netip.AddrFrom16(a)

@@ -44,7 +44,9 @@ func (n *Node) addressAlias(family Family) netip.Addr {
 // Node.AddressAliases.
 func (t *Tunnel) AddressAliases() Aliases {
 	n := t.node()
-	n.Address, n.RealAddress, n.OtherAddress = t.Address, t.RealAddress, t.OtherAddress
+	n.Address = t.Address
+	n.RealAddress = t.RealAddress
+	n.OtherAddress = t.OtherAddress
 	n.AddressAliased = t.AddressAliased
 	return n.AddressAliases()
 }

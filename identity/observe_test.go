@@ -20,8 +20,10 @@ func (c *countedReads) Get(ctx context.Context, key string) (kvstore.Entry, erro
 
 func TestReconcileReadsOnlyWhatTheWatchSawChange(t *testing.T) {
 	server, open := memory(t)
-	ctx, store := t.Context(), &countedReads{Store: open()}
-	a, watch := allocator(store, "node1"), open().Watch(ctx, kvstore.Prefix)
+	ctx := t.Context()
+	store := &countedReads{Store: open()}
+	a := allocator(store, "node1")
+	watch := open().Watch(ctx, kvstore.Prefix)
 	n := must[Number](t)(a.Allocate(ctx, app("shop")))
 	must[Number](t)(a.Allocate(ctx, app("cart")))
 	want := keys(t, server)

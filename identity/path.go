@@ -31,7 +31,8 @@ func (n Node) WithPath(p Path) Node {
 	if !p.Indirect() {
 		return n
 	}
-	n.Path, n.AddressAliased = p, true
+	n.Path = p
+	n.AddressAliased = true
 	n.Address, n.RealAddress, n.OtherAddress = n.standIn(FamilyOf(n.Address)), n.Address, netip.Addr{}
 	return n
 }

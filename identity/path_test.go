@@ -21,7 +21,8 @@ func TestStandIns(t *testing.T) {
 			n.PodCIDRs = append(n.PodCIDRs, netip.MustParsePrefix(p))
 		}
 		if c.pods == "" {
-			n.Number, n.Families = 7, []Family{IPv4}
+			n.Number = 7
+			n.Families = []Family{IPv4}
 		}
 		if direct := n.WithPath(PathDirect); direct.Address != n.Address || direct.AddressAliases() != nil {
 			t.Errorf("on the direct path: %+v", direct)
@@ -36,7 +37,8 @@ func TestStandIns(t *testing.T) {
 }
 
 func TestLocation(t *testing.T) {
-	private, public := netip.MustParseAddr("192.168.0.5"), netip.MustParseAddr("198.51.100.5")
+	private := netip.MustParseAddr("192.168.0.5")
+	public := netip.MustParseAddr("198.51.100.5")
 	for _, c := range []struct {
 		path         Path
 		public, want netip.Addr

@@ -224,8 +224,10 @@ func TestAnAllocationWithoutAnswerIsGivenBack(t *testing.T) {
 
 func TestSweep(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
-		store, ctx := open(), t.Context()
-		a, dead := allocator(store, "node1"), allocator(open(), "dead")
+		store := open()
+		ctx := t.Context()
+		a := allocator(store, "node1")
+		dead := allocator(open(), "dead")
 		used := must[Number](t)(a.Allocate(ctx, app("used")))
 		left := must[Number](t)(dead.Allocate(ctx, app("left")))
 		back := must[Number](t)(dead.Allocate(ctx, app("back")))
@@ -257,7 +259,8 @@ func TestSweep(t *testing.T) {
 // A node may start using an orphan after the sweep has listed it.
 func TestSweepLeavesWhatIsUsedMeanwhile(t *testing.T) {
 	onEachStore(t, func(t *testing.T, open opener) {
-		store, ctx := open(), t.Context()
+		store := open()
+		ctx := t.Context()
 		a := allocator(store, "node1")
 		n := must[Number](t)(a.Allocate(ctx, app("shop")))
 		if found := must[[]orphan](t)(a.registry.orphans(ctx)); len(found) != 0 {

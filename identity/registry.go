@@ -57,7 +57,8 @@ func (r registry) allocate(ctx context.Context, labels Labels, preferred Number)
 		if !errors.Is(err, kvstore.ErrNotFound) {
 			return n, err
 		}
-		candidate, held := preferred, preferred != 0
+		candidate := preferred
+		held := preferred != 0
 		if !held {
 			if candidate, err = r.candidate(ctx, labels, probes); err != nil {
 				return 0, err

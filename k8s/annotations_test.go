@@ -17,7 +17,9 @@ func annotatedService(annotations map[string]string) *corev1.Service {
 		ClusterIP: "10.96.0.9", ClusterIPs: []string{"10.96.0.9"},
 		Selector: map[string]string{"app": "shop"}, Ports: []corev1.ServicePort{{Port: 80}},
 	}}
-	s.Namespace, s.Name, s.Annotations = "web", "shop", maps.Clone(annotations)
+	s.Namespace = "web"
+	s.Name = "shop"
+	s.Annotations = maps.Clone(annotations)
 	return s
 }
 
@@ -72,7 +74,8 @@ func TestLegacyCiliumAnnotations(t *testing.T) {
 
 func TestSourceDenyListFailsClosed(t *testing.T) {
 	s := annotatedService(map[string]string{"service.cilium.io/src-ranges-policy": "deny"})
-	s.Spec.Type, s.Spec.LoadBalancerSourceRanges = corev1.ServiceTypeLoadBalancer, []string{"198.51.100.0/24"}
+	s.Spec.Type = corev1.ServiceTypeLoadBalancer
+	s.Spec.LoadBalancerSourceRanges = []string{"198.51.100.0/24"}
 	s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 	if row, _, _ := serviceRow(s); len(row.RestrictedIPs) != 1 || len(row.SourceRanges) != 0 {
 		t.Errorf("%v admits %v", row.RestrictedIPs, row.SourceRanges)
@@ -91,7 +94,9 @@ func TestServiceIsExposedOnlyWhereItsOwnerAllows(t *testing.T) {
 	} {
 		key, value, _ := strings.Cut(annotation, "=")
 		s := annotatedService(map[string]string{key: value})
-		s.Spec.Type, s.Spec.ExternalIPs, s.Spec.Ports[0].NodePort = corev1.ServiceTypeLoadBalancer, []string{"198.51.100.7"}, 30080
+		s.Spec.Type = corev1.ServiceTypeLoadBalancer
+		s.Spec.ExternalIPs = []string{"198.51.100.7"}
+		s.Spec.Ports[0].NodePort = 30080
 		s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 		slimService(s)
 

@@ -93,7 +93,8 @@ func (s *apiServer) write(t testing.TB, name, content string) string {
 func (s *apiServer) startEtcd(t testing.TB) {
 	t.Helper()
 	ctx, stop := context.WithCancel(context.Background())
-	ready, done := make(chan net.Addr, 1), make(chan error, 1)
+	ready := make(chan net.Addr, 1)
+	done := make(chan error, 1)
 	go func() {
 		done <- etcd.Serve(ctx, etcd.ServerConfig{
 			DataDir: s.file("etcd"), ListenClient: "127.0.0.1:0",
@@ -124,7 +125,8 @@ func (s *apiServer) start(t testing.TB) {
 		// Before 1.36, API servers accept malformed CIDRs, and upgraded clusters still have them.
 		"--feature-gates=StrictIPCIDRValidation=false",
 		"--allow-privileged", "--profiling=false", "--v=0")
-	s.cmd.Stdout, s.cmd.Stderr = s.log, s.log
+	s.cmd.Stdout = s.log
+	s.cmd.Stderr = s.log
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)

@@ -113,7 +113,8 @@ func BenchmarkMemory(b *testing.B) {
 		for b.Loop() {
 			before := heap()
 			s, tables := benchSource(b)
-			into, slicesInto := s.serviceStore(), s.sliceStore()
+			into := s.serviceStore()
+			slicesInto := s.sliceStore()
 			for i := range services {
 				name := fmt.Sprintf("shop-%05d", i)
 				if err := into.Add(wire(benchService(name, i))); err != nil {
@@ -126,7 +127,8 @@ func BenchmarkMemory(b *testing.B) {
 			all := heap() - before
 			b.ReportMetric(perThousand(all), "bytes/1000-endpoints")
 			known := len(s.endpointSlices.known)
-			s.endpointSlices, s.services = nil, nil
+			s.endpointSlices = nil
+			s.services = nil
 			b.ReportMetric(perThousand(all-(heap()-before)), "beside-rows-bytes/1000-endpoints")
 			if n := tables.Backends.NumObjects(tables.DB.ReadTxn()); n != services*endpoints || known != services {
 				b.Fatal(n, known)
@@ -177,7 +179,8 @@ func BenchmarkEndpointChange(b *testing.B) {
 	}
 	before := tables.Backends.Revision(tables.DB.ReadTxn())
 	b.ReportAllocs()
-	n, cpu := 0, cpuTime(b)
+	n := 0
+	cpu := cpuTime(b)
 	for b.Loop() {
 		n++
 		var slice wireSlice

@@ -54,7 +54,8 @@ func NewBoot(cfg Config) (*Boot, error) {
 	if err != nil {
 		return nil, err
 	}
-	rc.QPS, rc.Burst = bootRate, bootRate
+	rc.QPS = bootRate
+	rc.Burst = bootRate
 	b := &Boot{cluster: cfg.Cluster, node: cfg.Node}
 	if b.core, err = clientFor(rc, "/api", corev1.SchemeGroupVersion); err != nil {
 		return nil, err

@@ -48,8 +48,10 @@ func TestBootPod(t *testing.T) {
 			Labels: map[string]string{"app": "web", "job-name": "once"},
 		}
 		pod := &corev1.Pod{ObjectMeta: meta, Spec: corev1.PodSpec{ServiceAccountName: "web", PriorityClassName: tc.priority}}
-		own, system := &corev1.Namespace{ObjectMeta: meta}, &corev1.Namespace{}
-		own.Labels, system.Annotations = map[string]string{"team": "a"}, map[string]string{AnnotationBootNamespaces: "x, storage"}
+		own := &corev1.Namespace{ObjectMeta: meta}
+		system := &corev1.Namespace{}
+		own.Labels = map[string]string{"team": "a"}
+		system.Annotations = map[string]string{AnnotationBootNamespaces: "x, storage"}
 		var policies []unstructured.Unstructured
 		if tc.policy != "" {
 			policies = make([]unstructured.Unstructured, 1)

@@ -147,7 +147,9 @@ func (s certificateRequestStatus) condition(kind string) metav1.Condition {
 // progress returns what a request waits for, or why it has failed, or neither if
 // it is signed.
 func (s certificateRequestStatus) progress() (pending string, err error) {
-	denied, invalid, ready := s.condition("Denied"), s.condition("InvalidRequest"), s.condition("Ready")
+	denied := s.condition("Denied")
+	invalid := s.condition("InvalidRequest")
+	ready := s.condition("Ready")
 	switch {
 	case denied.Status == metav1.ConditionTrue:
 		return "", fmt.Errorf("denied by %s: %s", denied.Reason, denied.Message)

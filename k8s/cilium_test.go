@@ -18,7 +18,8 @@ func TestCiliumSeesOnlyLocalEndpoints(t *testing.T) {
 	hideFromCilium(slices)
 	for key, s := range slices {
 		address := s.Endpoints[0].Addresses[0]
-		hidden, rewritten := s.Labels[labelServiceProxy] != "", hashOf(s) != before[key]
+		hidden := s.Labels[labelServiceProxy] != ""
+		rewritten := hashOf(s) != before[key]
 		if remote := address == "10.2.0.5"; hidden != remote || rewritten != remote {
 			t.Errorf("the slice of %s: hidden %t, rewritten %t", address, hidden, rewritten)
 		}

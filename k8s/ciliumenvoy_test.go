@@ -60,10 +60,12 @@ spec: {nodeSelector: {matchLabels: {role: edge}}, services: [{namespace: envoy, 
 `
 
 func testCiliumEnvoy(t *testing.T, shared *harness) {
-	api, namespace := shared.api, shared.namespace("envoy")
+	api := shared.api
+	namespace := shared.namespace("envoy")
 	start := func() *harness {
 		h := newHarness(t, api, api.kubeconfig(t, adminToken))
-		h.cfg.Cilium, h.cfg.Node = true, "envoy"
+		h.cfg.Cilium = true
+		h.cfg.Node = "envoy"
 		return h.run().waitSynced()
 	}
 	missing := func(h *harness, read statedb.ReadTxn, want map[string][]uint16) string {

@@ -21,7 +21,9 @@ var cart, ciliumsCart = lb.Name{Namespace: "shop", Name: "cart"}, lb.Name{Namesp
 func TestCiliumsDerivedServiceFollowsTheExport(t *testing.T) {
 	service := func(name lb.Name, annotations map[string]string) *corev1.Service {
 		s := httpService(name.Name)
-		s.Namespace, s.Labels, s.Annotations = name.Namespace, map[string]string{v1beta1.LabelServiceName: cart.Name}, annotations
+		s.Namespace = name.Namespace
+		s.Labels = map[string]string{v1beta1.LabelServiceName: cart.Name}
+		s.Annotations = annotations
 		s.Annotations[lb.AnnotationGlobal] = "true"
 		return s
 	}
@@ -75,8 +77,10 @@ func TestCiliumsDerivedServiceFollowsTheExport(t *testing.T) {
 
 func TestWriterOfServiceImports(t *testing.T) {
 	type configs = map[string]map[string]string
-	on, off := map[string]string{cilium.MCSKey: "true"}, map[string]string{}
-	ours, theirs := lb.DerivedName(cart).Name, ciliumsCart.Name
+	on := map[string]string{cilium.MCSKey: "true"}
+	off := map[string]string{}
+	ours := lb.DerivedName(cart).Name
+	theirs := ciliumsCart.Name
 
 	for name, c := range map[string]struct {
 		configs                   configs

@@ -76,7 +76,8 @@ var scheme = sync.OnceValue(func() *runtime.Scheme {
 
 // wireScheme decodes EndpointSlices as wireSlice.
 var wireScheme = sync.OnceValue(func() *runtime.Scheme {
-	s, version := runtime.NewScheme(), discoveryv1.SchemeGroupVersion
+	s := runtime.NewScheme()
+	version := discoveryv1.SchemeGroupVersion
 	s.AddKnownTypeWithName(version.WithKind("EndpointSlice"), &wireSlice{})
 	s.AddKnownTypeWithName(version.WithKind("EndpointSliceList"), &wireSliceList{})
 	metav1.AddToGroupVersion(s, version)
@@ -105,12 +106,14 @@ func Connect(cfg Config) (*Source, error) {
 	if s.wireSlices, err = clientFor(wire, "/apis", discoveryv1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}
-	rc.QPS, rc.Burst = leadingRate, leadingBurst
+	rc.QPS = leadingRate
+	rc.Burst = leadingBurst
 	if s.leaderClient, err = clientFor(rc, "/api", corev1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}
 	// Custom resources do not support protobuf.
-	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	rc.ContentType = runtime.ContentTypeJSON
+	rc.AcceptContentTypes = runtime.ContentTypeJSON
 	if s.mcs, err = clientFor(rc, "/apis", v1beta1.SchemeGroupVersion); err != nil {
 		return nil, err
 	}
@@ -142,7 +145,8 @@ func restConfig(cfg Config) (rc *rest.Config, err error) {
 		}
 	}
 	rc.UserAgent = "causeway-agent/" + cfg.Version
-	rc.QPS, rc.Burst = requestRate, requestBurst
+	rc.QPS = requestRate
+	rc.Burst = requestBurst
 	rc.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
 	rc.ContentType = runtime.ContentTypeProtobuf
 	rc.NegotiatedSerializer = serializer.NewCodecFactory(scheme()).WithoutConversion()
@@ -178,7 +182,8 @@ func CoreClient(cfg *rest.Config) (rest.Interface, error) {
 
 func clientFor(rc *rest.Config, path string, version schema.GroupVersion) (rest.Interface, error) {
 	of := rest.CopyConfig(rc)
-	of.APIPath, of.GroupVersion = path, &version
+	of.APIPath = path
+	of.GroupVersion = &version
 	client, err := rest.RESTClientFor(of)
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)

@@ -74,7 +74,8 @@ func convert(s *corev1.Service) (Declaration, error) {
 // checkStorable rejects a service that could be too large to store, assuming
 // the longest cluster name and addresses.
 func checkStorable(s lb.Service) error {
-	s.Cluster, s.ClusterID = strings.Repeat("c", 63), 255
+	s.Cluster = strings.Repeat("c", 63)
+	s.ClusterID = 255
 	if len(s.ClusterIPs) < 2 { // more may be allocated
 		s.ClusterIPs = []netip.Addr{netip.AddrFrom4([4]byte{100, 127, 255, 255}), longAddress}
 	}

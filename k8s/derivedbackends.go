@@ -45,7 +45,8 @@ func copiesToChange(txn statedb.ReadTxn, cfg *Config, service lb.Name, diff slic
 	}
 	var before, after []lb.Backend
 	for i, b := range slices.Concat(diff.updated, diff.removed) {
-		b.Cluster, b.ClusterID = cfg.Cluster, cfg.ClusterID
+		b.Cluster = cfg.Cluster
+		b.ClusterID = cfg.ClusterID
 		if i < len(diff.updated) {
 			after = append(after, b)
 		}

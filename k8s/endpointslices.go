@@ -54,7 +54,8 @@ func (e *endpointSlices) put(txn statedb.WriteTxn, object *wireSlice) error {
 // that changed, regardless of the size of the slice or service. recent is true if
 // the change has just happened.
 func (e *endpointSlices) apply(txn statedb.WriteTxn, object *wireSlice, recent bool) error {
-	key, service := object.key(), object.service()
+	key := object.key()
+	service := object.service()
 	if onlyIfHeadless(object) && !localService(txn, &e.cfg, service).Headless {
 		return e.remove(txn, key)
 	}
@@ -96,14 +97,16 @@ func (e *endpointSlices) remove(txn statedb.WriteTxn, key types.NamespacedName) 
 // write applies a slice's changes to its rows. Other slices may list the same
 // addresses, with the same or different ports; lb.Targets resolves that.
 func (e *endpointSlices) write(txn statedb.WriteTxn, key types.NamespacedName, now knownSlice, diff sliceDiff) error {
-	t, put := e.cfg.Tables, table.PutBackend
+	t := e.cfg.Tables
+	put := table.PutBackend
 	if diff.recent {
 		put = table.PutRecentBackend
 	}
 
 	oldCopies, copies := copiesToChange(txn, &e.cfg, now.service, diff)
 	for _, b := range diff.updated {
-		b.Cluster, b.ClusterID = e.cfg.Cluster, e.cfg.ClusterID
+		b.Cluster = e.cfg.Cluster
+		b.ClusterID = e.cfg.ClusterID
 		if err := put(txn, t, b); err != nil {
 			return err
 		}

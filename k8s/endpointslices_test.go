@@ -88,7 +88,9 @@ func testEndpointSlices(t *testing.T, h *harness) {
 	t.Run("fields", func(t *testing.T) {
 		e := endpoint("10.1.0.7", "rs")
 		e.Addresses = append(e.Addresses, "10.1.0.8") // only the first address counts
-		e.NodeName, e.Hostname, e.Zone = new("node1"), new("shop-0"), new("zone")
+		e.NodeName = new("node1")
+		e.Hostname = new("shop-0")
+		e.Zone = new("zone")
 		e.TargetRef = &corev1.ObjectReference{Kind: "Pod", Namespace: namespace, Name: "shop-0.x"}
 		s := newSlice("fields", "fields", e)
 		s.Ports = []discoveryv1.EndpointPort{
@@ -128,7 +130,8 @@ func testEndpointSlices(t *testing.T, h *harness) {
 	})
 	t.Run("other slices add, whoever wrote them", func(t *testing.T) {
 		s := newSlice("shop-b", "shop", endpoint("fd00::1", ""))
-		s.AddressType, s.Labels[discoveryv1.LabelManagedBy] = discoveryv1.AddressTypeIPv6, "someone.example.org"
+		s.AddressType = discoveryv1.AddressTypeIPv6
+		s.Labels[discoveryv1.LabelManagedBy] = "someone.example.org"
 		apply(s)
 		s = newSlice("shop-fqdn", "shop", endpoint("example.org", ""))
 		s.AddressType = discoveryv1.AddressTypeFQDN
@@ -154,7 +157,8 @@ func testEndpointSlices(t *testing.T, h *harness) {
 		h.waitBackends(lb.Name{Namespace: namespace, Name: "cart"}, "10.1.0.3 shop-c")
 		h.waitBackends(shop, "fd00::1 shop-b")
 		s := newSlice("shop-b", "", endpoint("fd00::1", ""))
-		s.AddressType, s.Labels = discoveryv1.AddressTypeIPv6, nil
+		s.AddressType = discoveryv1.AddressTypeIPv6
+		s.Labels = nil
 		apply(s)
 		h.waitBackends(shop)
 	})

@@ -23,9 +23,11 @@ func TestImportKeepsItsOrderAndBoundaryOrCloses(t *testing.T) {
 	} {
 		for _, on := range []string{"Service", "ServiceExport", "exportedAnnotations"} {
 			given := map[string]map[string]string{on: {c.key: c.value}}
-			service, export := plainService("shop"), &v1beta1.ServiceExport{}
+			service := plainService("shop")
+			export := &v1beta1.ServiceExport{}
 			service.Spec.Ports = []corev1.ServicePort{{Port: 80, Protocol: corev1.ProtocolTCP}}
-			service.Annotations, export.Annotations = given["Service"], given["ServiceExport"]
+			service.Annotations = given["Service"]
+			export.Annotations = given["ServiceExport"]
 			export.Spec.ExportedAnnotations = given["exportedAnnotations"]
 
 			state := exportOf(export, service)

@@ -49,7 +49,8 @@ func limitExposure(row *lb.Service, s *corev1.Service) []serviceWarning {
 	// Read as an allow list, a deny list would admit exactly the wrong clients.
 	var denied []netip.Addr
 	if strings.EqualFold(s.Annotations[annotationRangesPolicy], "deny") {
-		row.SourceRanges, denied = nil, row.RestrictedIPs
+		row.SourceRanges = nil
+		denied = row.RestrictedIPs
 	}
 
 	for _, key := range before {
@@ -115,7 +116,8 @@ func removeExcluded(row *lb.Service, s *corev1.Service) (warnings []serviceWarni
 		row.ExternalIPs = slices.DeleteFunc(row.ExternalIPs, func(ip netip.Addr) bool {
 			return !external || !slices.Contains(s.Spec.ExternalIPs, ip.String())
 		})
-		row.RestrictedIPs, row.SourceRanges = nil, nil
+		row.RestrictedIPs = nil
+		row.SourceRanges = nil
 	}
 	return warnings
 }

@@ -11,7 +11,8 @@ import (
 func balancedService(annotation string) *corev1.Service {
 	key, value, _ := strings.Cut(annotation, "=")
 	s := annotatedService(map[string]string{key: value})
-	s.Spec.Type, s.Spec.Ports[0].NodePort = corev1.ServiceTypeLoadBalancer, 30080
+	s.Spec.Type = corev1.ServiceTypeLoadBalancer
+	s.Spec.Ports[0].NodePort = 30080
 	s.Status.LoadBalancer.Ingress = []corev1.LoadBalancerIngress{{IP: "192.0.2.1"}}
 	slimService(s)
 	return s

@@ -39,14 +39,16 @@ func (r readOnly) RoundTrip(request *http.Request) (*http.Response, error) {
 func TestGatewayCheck(t *testing.T) {
 	testenv.Merge(t, testenv.Gateway)
 	s := startAPIServer(t)
-	ctx, create := t.Context(), metav1.CreateOptions{}
+	ctx := t.Context()
+	create := metav1.CreateOptions{}
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	core, named := s.client.CoreV1(), func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Name: name} }
+	core := s.client.CoreV1()
+	named := func(name string) metav1.ObjectMeta { return metav1.ObjectMeta{Name: name} }
 	for _, namespace := range []string{"shop", "ingress-nginx"} {
 		must(core.Namespaces().Create(ctx, &corev1.Namespace{ObjectMeta: named(namespace)}, create))
 	}

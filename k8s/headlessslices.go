@@ -35,7 +35,8 @@ func (h *headlessSlices) add(s *wireSlice) {
 		h.byService = map[lb.Name]map[types.NamespacedName]*wireSlice{}
 	}
 
-	key, service := s.key(), s.service()
+	key := s.key()
+	service := s.service()
 	if h.byService[service] == nil {
 		h.byService[service] = map[types.NamespacedName]*wireSlice{}
 	}

@@ -66,7 +66,8 @@ const (
 func NewInspection(rc *rest.Config, cfg InspectionConfig) (*Inspection, error) {
 	rc = rest.CopyConfig(rc)
 	rc.QPS = -1 // The node API limits each caller.
-	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	rc.ContentType = runtime.ContentTypeJSON
+	rc.AcceptContentTypes = runtime.ContentTypeJSON
 	core, errCore := CoreClient(rc)
 	client, errDynamic := dynamic.NewForConfig(rc)
 	in := &Inspection{cfg: cfg, core: core, dynamic: client, recent: map[string]*cachedRead{}}

@@ -31,7 +31,8 @@ const (
 func (in *Inspection) publishBundles(ctx context.Context) {
 	repair := time.NewTicker(bundleRepairInterval)
 	defer repair.Stop()
-	written, logged := map[string]bool{}, ""
+	written := map[string]bool{}
+	logged := ""
 	for {
 		var retry <-chan time.Time
 		if policies, err := in.watched.policies(); err != nil {

@@ -111,7 +111,9 @@ func (k *inspectionKind) run(ctx context.Context, client dynamic.Interface, core
 		},
 	}
 	if k.Group != "" {
-		kind.CRD, kind.CRDClient, kind.EmptyIfAbsent = k.Resource+"."+k.Group, core, true
+		kind.CRD = k.Resource + "." + k.Group
+		kind.CRDClient = core
+		kind.EmptyIfAbsent = true
 	}
 	watch.Run(ctx, kind, k)
 }

@@ -85,7 +85,9 @@ func (k knownSlice) compare(s *wireSlice, pool interner, trusted bool) (now know
 	}
 	now.assignParts(s.Name, backends, oldParts)
 	for i, b := range backends {
-		b.Service, b.Ports, b.Slice = now.service, now.ports, now.parts[now.endpoints[i].part]
+		b.Service = now.service
+		b.Ports = now.ports
+		b.Slice = now.parts[now.endpoints[i].part]
 		diff.updated = append(diff.updated, b)
 	}
 	for address, part := range oldParts {
@@ -104,14 +106,17 @@ func (k knownSlice) row(address netip.Addr, part int) lb.Backend {
 // old addresses.
 func (k *knownSlice) match(old []knownEndpoint, trusted bool) (fresh []int, oldParts map[netip.Addr]int) {
 	now := k.endpoints
-	from, to, oldTo := 0, len(now), len(old)
+	from := 0
+	to := len(now)
+	oldTo := len(old)
 	if trusted { // Usually only one endpoint has changed, so match the prefix and suffix first.
 		for from < min(to, oldTo) && now[from].hash == old[from].hash {
 			now[from] = old[from]
 			from++
 		}
 		for from < min(to, oldTo) && now[to-1].hash == old[oldTo-1].hash {
-			to, oldTo = to-1, oldTo-1
+			to--
+			oldTo--
 			now[to] = old[oldTo]
 		}
 	}

@@ -123,7 +123,8 @@ func runSlicesLikeModel(t *testing.T, r *rand.Rand) {
 		model := modelSlices(all)
 		for _, service := range []string{"shop", "cart"} {
 			name := lb.Name{Namespace: "default", Name: service}
-			got, parts := map[sliceAddress]lb.Backend{}, map[string]int{}
+			got := map[sliceAddress]lb.Backend{}
+			parts := map[string]int{}
 			for _, b := range tables.BackendsOf(tables.DB.ReadTxn(), name) {
 				parts[b.Slice]++
 				for object := range all {

@@ -35,7 +35,8 @@ func testKubeProxyPod(t *testing.T, h *harness, tenant string) {
 
 func TestTerminatedKubeProxyIsIgnored(t *testing.T) {
 	pod := newPod("kube-proxy", "node1", map[string]string{"k8s-app": "kube-proxy"})
-	pod.Namespace, pod.Spec.HostNetwork = metav1.NamespaceSystem, true
+	pod.Namespace = metav1.NamespaceSystem
+	pod.Spec.HostNetwork = true
 	s := &Source{}
 	s.pods = newPods(s)
 	s.pods.known[types.NamespacedName{Name: pod.Name}] = knownPod{object: pod}

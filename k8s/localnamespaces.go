@@ -27,7 +27,8 @@ type localNamespaces struct {
 // declared returns a row as its own annotations define it.
 func (l *localNamespaces) declared(row lb.Service) lb.Service {
 	if shared, ok := l.demoted[row.Name]; ok {
-		row.Global, row.Shared = true, shared
+		row.Global = true
+		row.Shared = shared
 	}
 	return row
 }
@@ -41,7 +42,9 @@ func (l *localNamespaces) apply(row *lb.Service) bool {
 	if l.demoted == nil {
 		l.demoted = map[lb.Name]bool{}
 	}
-	l.demoted[row.Name], row.Global, row.Shared = row.Shared, false, false
+	l.demoted[row.Name] = row.Shared
+	row.Global = false
+	row.Shared = false
 	return true
 }
 
@@ -52,7 +55,8 @@ var notGlobal = serviceWarning{ReasonNotGlobal, "the Service is not global: " + 
 func (s *Source) namespacesChanged(written []policy.Document, gone []*policy.Document) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	l, changed := &s.services.local, map[string]bool{}
+	l := &s.services.local
+	changed := map[string]bool{}
 	set := func(name string, local bool) {
 		if l.names[name] == local {
 			return
@@ -60,7 +64,8 @@ func (s *Source) namespacesChanged(written []policy.Document, gone []*policy.Doc
 		if l.names == nil {
 			l.names = map[string]bool{}
 		}
-		changed[name], l.names[name] = true, true
+		changed[name] = true
+		l.names[name] = true
 		if !local {
 			delete(l.names, name)
 		}

@@ -299,7 +299,8 @@ func FuzzParseServices(f *testing.F) {
 			t.Error("neither services nor an error")
 		}
 		for _, s := range services {
-			s.Cluster, s.ClusterID = "east", 1
+			s.Cluster = "east"
+			s.ClusterID = 1
 			if len(s.ClusterIPs) == 0 {
 				s.ClusterIPs = []netip.Addr{netip.MustParseAddr("100.64.64.1")}
 			}

@@ -26,13 +26,17 @@ func parseEndpoints(document []byte) (all []discoveryv1.EndpointSlice, err error
 	}
 	for i, subset := range endpoints.Subsets {
 		var s discoveryv1.EndpointSlice
-		s.Namespace, s.Name = endpoints.Namespace, endpoints.Name+"-"+strconv.Itoa(i)
+		s.Namespace = endpoints.Namespace
+		s.Name = endpoints.Name + "-" + strconv.Itoa(i)
 		s.Labels = map[string]string{discoveryv1.LabelServiceName: endpoints.Name}
 		for _, p := range subset.Ports {
 			s.Ports = append(s.Ports, discoveryv1.EndpointPort{Name: &p.Name, Protocol: &p.Protocol, Port: &p.Port})
 		}
-		ipv4, ipv6 := s, s
-		ipv4.AddressType, ipv6.AddressType, ipv6.Name = discoveryv1.AddressTypeIPv4, discoveryv1.AddressTypeIPv6, s.Name+"-ipv6"
+		ipv4 := s
+		ipv6 := s
+		ipv4.AddressType = discoveryv1.AddressTypeIPv4
+		ipv6.AddressType = discoveryv1.AddressTypeIPv6
+		ipv6.Name = s.Name + "-ipv6"
 		for _, a := range subset.Addresses {
 			to := &ipv4
 			if ip, _ := netip.ParseAddr(a.IP); ip.Is6() {

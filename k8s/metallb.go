@@ -36,7 +36,8 @@ func needsPlaceholder(s *corev1.Service, row *lb.Service) bool {
 func (m *mirror) setPlaceholder(
 	read statedb.ReadTxn, view lb.ServiceView, of mirrorOwner, want map[string]*discoveryv1.EndpointSlice,
 ) {
-	local, name := view.Of(view.Self), mirrorName(of.name, lb.Backend{Cluster: "remote"})
+	local := view.Of(view.Self)
+	name := mirrorName(of.name, lb.Backend{Cluster: "remote"})
 	delete(want, name)
 	if !of.placeholder || !local.Global || len(local.ClusterIPs) == 0 {
 		return
@@ -54,7 +55,8 @@ func (m *mirror) setPlaceholder(
 	for _, s := range mirrorSlices(mirrorOwner{name: of.name, uid: of.uid}, []mirrorEndpoint{{
 		Cluster: cluster, Address: local.ClusterIPs[0],
 		Ports: []lb.BackendPort{{Name: "causeway-remote", Protocol: l4.Protocol(corev1.ProtocolSCTP), Port: discard}}}}) {
-		s.Name, s.Labels[labelServiceProxy] = name, "causeway"
+		s.Name = name
+		s.Labels[labelServiceProxy] = "causeway"
 		want[name] = s
 	}
 }
@@ -62,7 +64,8 @@ func (m *mirror) setPlaceholder(
 // fallbackCluster returns a remote cluster that would get connections if there were
 // no local backends, or "".
 func (m *mirror) fallbackCluster(read statedb.ReadTxn, view lb.ServiceView) string {
-	name, clusters := view.Of(view.Self).Name, lb.SharingClusters(view)
+	name := view.Of(view.Self).Name
+	clusters := lb.SharingClusters(view)
 	var backends []lb.MirrorBackend
 	for _, b := range m.tables.BackendsOf(read, name) {
 		if slices.Contains(clusters, b.Cluster) {

@@ -171,7 +171,8 @@ func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) (again time.Tim
 	if m.existing == nil {
 		return again
 	}
-	now, interval := time.Now(), repairInterval
+	now := time.Now()
+	interval := repairInterval
 	if len(m.damaged) > 0 && m.cfg.Unconfirmed != nil && m.cfg.Unconfirmed() {
 		interval = unconfirmedRepairInterval
 	}
@@ -189,7 +190,8 @@ func (m *mirror) step(ctx context.Context, read statedb.ReadTxn) (again time.Tim
 		m.retryAt = m.retry.next()
 	}
 	if len(m.failed) == 0 {
-		m.retry, m.retryAt = backoff{}, time.Time{}
+		m.retry = backoff{}
+		m.retryAt = time.Time{}
 	}
 	if len(m.damaged) > 0 {
 		return now.Add(repairInterval)
@@ -201,7 +203,8 @@ func (m *mirror) reconcileDirty(ctx context.Context, read statedb.ReadTxn) error
 	var errs []error
 	s := m.source
 	for name := range m.dirty {
-		view, of := m.cfg.View(read, name), mirrorOwner{name: name}
+		view := m.cfg.View(read, name)
+		of := mirrorOwner{name: name}
 		if local := view.Of(view.Self); local != nil {
 			if exported, derived := local.DerivedOf(); derived {
 				of.imported = exported.Name
@@ -251,7 +254,8 @@ func (m *mirror) markAll(read statedb.ReadTxn) error {
 func (m *mirror) reconcile(ctx context.Context, read statedb.ReadTxn, view lb.ServiceView, of mirrorOwner) (rejected error) {
 	name := of.name
 	m.source.mu.Lock()
-	of.uid, of.labels = m.source.services.known[name], m.source.services.labels[name]
+	of.uid = m.source.services.known[name]
+	of.labels = m.source.services.labels[name]
 	of.placeholder = m.source.services.placeholders[name]
 	m.source.mu.Unlock()
 	var want map[string]*discoveryv1.EndpointSlice

@@ -232,7 +232,10 @@ func TestMirror(t *testing.T) {
 	end = lead()
 	defer func() { end() }()
 	declare("north", 3)
-	north := inWest(name, "10.3.0.5", "a", func(b *lb.Backend) { b.Cluster, b.ClusterID = "north", 3 })
+	north := inWest(name, "10.3.0.5", "a", func(b *lb.Backend) {
+		b.Cluster = "north"
+		b.ClusterID = 3
+	})
 	put(north)
 	const asItWas = "west: http=8080/TCP"
 	wait("west's is not known", "north: http=8080/TCP; 10.3.0.5 rs", asItWas, asItWas)
@@ -256,7 +259,8 @@ func TestMirror(t *testing.T) {
 	}
 	wait("the annotation is gone")
 
-	made.Spec.Type, made.Annotations["metallb.io/ip-allocated-from-pool"] = "LoadBalancer", "public"
+	made.Spec.Type = "LoadBalancer"
+	made.Annotations["metallb.io/ip-allocated-from-pool"] = "public"
 	if made, err = services.Update(t.Context(), made, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)
 	}

@@ -174,14 +174,16 @@ func (m *mirror) remoteEndpoints(
 
 // publishesNotReady reports whether a cluster's endpoints stay in DNS while they are down.
 func publishesNotReady(view lb.ServiceView, cluster string) bool {
-	local, remote := view.Of(view.Self), view.Of(cluster)
+	local := view.Of(view.Self)
+	remote := view.Of(cluster)
 	return local.Headless && (local.PublishNotReady || (remote != nil && remote.PublishNotReady))
 }
 
 // appProtocolsOf returns the appProtocols by port name. A derived Service has none
 // itself, and takes those of its ServiceImport.
 func appProtocolsOf(view lb.ServiceView) map[string]string {
-	protocols, exports := map[string]string{}, map[string]lb.Export{}
+	protocols := map[string]string{}
+	exports := map[string]lb.Export{}
 	for _, p := range view.Of(view.Self).Ports {
 		protocols[p.Name] = p.AppProtocol
 	}

@@ -46,7 +46,8 @@ func (g *MirrorGuard) EndUpgrade(ctx context.Context, namespace string) error {
 // rolledOut reports whether the change that began at since is complete, and has left
 // all agents with the controller's image.
 func rolledOut(pods []corev1.Pod, since, now time.Time) bool {
-	images, revisions := map[string]bool{}, map[string]bool{}
+	images := map[string]bool{}
+	revisions := map[string]bool{}
 	for _, p := range pods {
 		if p.Status.Phase == corev1.PodFailed || p.Status.Phase == corev1.PodSucceeded {
 			continue

@@ -29,8 +29,10 @@ type MirrorGuard struct{ client rest.Interface }
 func NewMirrorGuard(cfg *rest.Config) (*MirrorGuard, error) {
 	rc := rest.CopyConfig(cfg)
 	// A cluster's failure changes all of its slices, with two requests each.
-	rc.QPS, rc.Burst = 200, 1000
-	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	rc.QPS = 200
+	rc.Burst = 1000
+	rc.ContentType = runtime.ContentTypeJSON
+	rc.AcceptContentTypes = runtime.ContentTypeJSON
 	client, err := CoreClient(rc)
 	return &MirrorGuard{client}, err
 }

@@ -25,7 +25,8 @@ func guardOf(t *testing.T, s *Source) func(context.Context, []byte) ([]byte, err
 
 // wantGuarded checks that the controller leaves users' objects alone.
 func wantGuarded(t *testing.T, h *harness) {
-	ctx, w := t.Context(), mirrorWriter{controller: guardOf(t, h.Source)}
+	ctx := t.Context()
+	w := mirrorWriter{controller: guardOf(t, h.Source)}
 	name := lb.Name{Namespace: h.namespace("guarded"), Name: "private"}
 	service, err := h.api.client.CoreV1().Services(name.Namespace).Create(ctx, plainService(name.Name), metav1.CreateOptions{})
 	if err != nil {
@@ -43,8 +44,10 @@ func wantGuarded(t *testing.T, h *harness) {
 		b := inWest(of, "10.2.0.5", "a")
 		return mirrorSlices(mirrorOwner{name: of, uid: service.UID}, []mirrorEndpoint{{Backend: b}})[mirrorName(of, b)]
 	}
-	renamed, external := slice(lb.DerivedName(name)), derivedService(name, exportState{}, "uid", "")
-	renamed.Name, external.Spec.ExternalIPs = name.Name, []string{"192.0.2.1"}
+	renamed := slice(lb.DerivedName(name))
+	external := derivedService(name, exportState{}, "uid", "")
+	renamed.Name = name.Name
+	external.Spec.ExternalIPs = []string{"192.0.2.1"}
 	for what, err := range map[string]error{
 		"a change of a Service":      apply("services", service),
 		"its deletion":               w.remove(ctx, "services", name),

@@ -143,7 +143,9 @@ func addressType(a netip.Addr) discoveryv1.AddressType {
 func mirrorPorts(ports []lb.BackendPort, appProtocols map[string]string) []discoveryv1.EndpointPort {
 	out := []discoveryv1.EndpointPort{}
 	for _, p := range sortedPorts(ports) {
-		name, number, protocol := p.Name, int32(p.Port), corev1.Protocol(p.Protocol)
+		name := p.Name
+		number := int32(p.Port)
+		protocol := corev1.Protocol(p.Protocol)
 		out = append(out, discoveryv1.EndpointPort{
 			Name: &name, Port: &number, Protocol: &protocol, AppProtocol: pointer(appProtocols[name]),
 		})

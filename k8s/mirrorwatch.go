@@ -57,7 +57,8 @@ func (m *mirror) watchSlices(ctx context.Context) {
 			return queue(gone)
 		},
 		all: func(_ statedb.WriteTxn, all []*discoveryv1.EndpointSlice) error {
-			m.events.listed, m.events.slices = true, nil
+			m.events.listed = true
+			m.events.slices = nil
 			for _, s := range all {
 				m.events.slices = append(m.events.slices, mirroredOf(s))
 			}
@@ -90,7 +91,8 @@ func (m *mirror) takeEvents(read statedb.ReadTxn) error {
 		m.dirty[name] = struct{}{}
 	}
 	if events.listed {
-		m.existing, m.serviceOf = map[lb.Name]map[string]mirrored{}, map[lb.Name]lb.Name{}
+		m.existing = map[lb.Name]map[string]mirrored{}
+		m.serviceOf = map[lb.Name]lb.Name{}
 	}
 	for _, s := range events.slices {
 		has, known := m.existing[m.serviceOf[s.name]][s.name.Name]
@@ -118,7 +120,8 @@ func (m *mirror) remember(s mirrored) {
 	if m.existing[s.service] == nil {
 		m.existing[s.service] = map[string]mirrored{}
 	}
-	m.existing[s.service][s.name.Name], m.serviceOf[s.name] = s, s.service
+	m.existing[s.service][s.name.Name] = s
+	m.serviceOf[s.name] = s.service
 }
 
 func (m *mirror) forget(slice lb.Name) {

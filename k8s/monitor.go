@@ -84,7 +84,8 @@ func (s *Source) Problems() (problems []string) {
 	status := s.Status()
 	c := &s.api
 	c.mu.Lock()
-	since, kindErrors := cmp.Or(c.since, c.started), maps.Clone(c.kindErrors)
+	since := cmp.Or(c.since, c.started)
+	kindErrors := maps.Clone(c.kindErrors)
 	c.mu.Unlock()
 	switch {
 	case since.IsZero():
@@ -100,7 +101,8 @@ func (s *Source) Problems() (problems []string) {
 		problems = append(problems, fmt.Sprintf("Kubernetes: %s cannot be read: %v", kind, kindErrors[kind]))
 	}
 	s.mu.Lock()
-	node, known := s.node, s.nodesListed
+	node := s.node
+	known := s.nodesListed
 	s.mu.Unlock()
 	if known && !node {
 		problems = append(problems, fmt.Sprintf(
@@ -148,7 +150,9 @@ func (b monitoredBody) Read(p []byte) (int, error) {
 func (c *connectionMonitor) noteResponse() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.lastResponse, c.failed, c.since = time.Now(), nil, time.Time{}
+	c.lastResponse = time.Now()
+	c.failed = nil
+	c.since = time.Time{}
 }
 
 func (c *connectionMonitor) noteFailure(err error) {

@@ -14,7 +14,8 @@ import (
 // An API server that is starting forbids everything until it has loaded the
 // RBAC roles.
 func TestKindThatIsNotInstalledIsNoProblem(t *testing.T) {
-	s, kind := new(Source), schema.GroupResource{Resource: "clusternetworkpolicies"}
+	s := new(Source)
+	kind := schema.GroupResource{Resource: "clusternetworkpolicies"}
 	s.api.noteKind(kind.Resource,
 		apierrors.NewForbidden(kind, "", errors.New("no role")))
 	if s.Status().LastError == "" {

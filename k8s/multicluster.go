@@ -117,7 +117,11 @@ func (m *multicluster) follow(ctx context.Context, tasks *errgroup.Group) {
 	follow(ctx, tasks, m.Source, m.mcs, cachedKind(m, v1beta1.ServiceImportPluralName, m.imports))
 	follow(ctx, tasks, m.Source, m.core, kind[*corev1.Namespace]{
 		name: "namespaces",
-		slim: func(n *corev1.Namespace) { n.ManagedFields, n.Labels, n.Annotations = nil, nil, nil },
+		slim: func(n *corev1.Namespace) {
+			n.ManagedFields = nil
+			n.Labels = nil
+			n.Annotations = nil
+		},
 		put: func(_ statedb.WriteTxn, n *corev1.Namespace) error {
 			m.namespaces[n.Name] = n.DeletionTimestamp == nil
 			if m.namespaces[n.Name] {
@@ -295,7 +299,8 @@ func (m *multicluster) run(ctx context.Context) error {
 		case errors.Is(err, errNotServed):
 			return retryAt, err
 		case len(m.failed) == 0:
-			retry, retryAt = backoff{}, time.Time{}
+			retry = backoff{}
+			retryAt = time.Time{}
 		case retrying && ctx.Err() == nil:
 			m.Source.cfg.Log.Warn("failed to reconcile some ServiceExports and ServiceImports; will retry",
 				"error", err)

@@ -291,7 +291,8 @@ func TestMulticluster(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			services, derived := m.api.client.CoreV1().Services(name.Namespace), lb.DerivedName(name).Name
+			services := m.api.client.CoreV1().Services(name.Namespace)
+			derived := lb.DerivedName(name).Name
 			patch(m.api.client.CoreV1().RESTClient(), "services", derived,
 				`{"spec":{"ports":[{"name":"http","port":81}]}}`)
 			patch(m.mcs, "serviceimports", name.Name, `{"spec":{"ips":["192.0.2.1"]}}`)

@@ -36,7 +36,8 @@ func NewNodeAPI(cfg *rest.Config, namespace string) (*NodeAPI, error) {
 	rc := rest.CopyConfig(cfg)
 	// The node API limits each caller. A shared limit would let one starve the rest.
 	rc.QPS = -1
-	rc.ContentType, rc.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	rc.ContentType = runtime.ContentTypeJSON
+	rc.AcceptContentTypes = runtime.ContentTypeJSON
 	core, err := CoreClient(rc)
 	if err != nil {
 		return nil, err
@@ -77,7 +78,8 @@ func (n *NodeAPI) Authenticate(ctx context.Context, serviceAccount, token string
 		return "", fmt.Errorf("TokenReview: %w", err)
 	}
 	want := "system:serviceaccount:" + n.namespace + ":" + serviceAccount
-	name, uid := review.User.Extra[extraPodName], review.User.Extra[extraPodUID]
+	name := review.User.Extra[extraPodName]
+	uid := review.User.Extra[extraPodUID]
 	switch {
 	case !review.Authenticated || !slices.Contains(review.Audiences, nodeapi.Audience):
 		return "", fmt.Errorf("%w: the token is invalid, has expired or lacks the audience %s",

@@ -76,7 +76,8 @@ func (b nodeAPIBed) authenticate(ctx context.Context, token string) (string, err
 
 // serve runs a controller's node API, and returns its signer for the token's node.
 func (b nodeAPIBed) serve(token string) svid.Authority {
-	log, etcd := slog.New(slog.DiscardHandler), etcd.NewMemory()
+	log := slog.New(slog.DiscardHandler)
+	etcd := etcd.NewMemory()
 	b.Cleanup(func() { etcd.Close() })
 	issuer, err := svid.NewIssuer(svid.Config{
 		TrustDomain: "east.mesh", TTL: time.Hour, Store: &svid.EtcdStore{Etcd: etcd, Cluster: "east"}, Etcd: etcd,
@@ -106,7 +107,8 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 	b.check(nil, err)
 	b.kube, err = NewNodeAPI(rc, "default")
 	b.check(nil, err)
-	core, ctx := b.client.CoreV1(), t.Context()
+	core := b.client.CoreV1()
+	ctx := t.Context()
 	b.until("the namespace exists",
 		func() bool { _, err := core.Namespaces().Get(ctx, "default", metav1.GetOptions{}); return err == nil })
 	b.check(core.ConfigMaps("default").Create(ctx,
@@ -115,7 +117,8 @@ func TestNodeAPIAgainstAPIServer(t *testing.T) {
 		b.check(core.ServiceAccounts("default").Create(ctx,
 			&corev1.ServiceAccount{Name: name}, metav1.CreateOptions{}))
 	}
-	agent, web := b.pod("agent1", "agent", "node1", nil), b.pod("web", "web", "node1", nil)
+	agent := b.pod("agent1", "agent", "node1", nil)
+	web := b.pod("web", "web", "node1", nil)
 	good := b.token("agent", agent, nodeapi.Audience)
 	b.until("the token is accepted", func() bool { node, _ := b.authenticate(ctx, good); return node == "node1" })
 

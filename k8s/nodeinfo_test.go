@@ -67,7 +67,8 @@ func TestExternalIPsOfTheOwnNode(t *testing.T) {
 			Type: corev1.NodeExternalIP, Address: a,
 		})
 	}
-	v4, v6 := netip.MustParseAddr("198.51.100.5"), netip.MustParseAddr("2001:db8::5")
+	v4 := netip.MustParseAddr("198.51.100.5")
+	v6 := netip.MustParseAddr("2001:db8::5")
 	if got, err := nodeIPs(node); err != nil || !slices.Equal(got.ExternalIPs, []netip.Addr{v6, v4, v4.Next()}) {
 		t.Errorf("at startup: %+v, %v", got, err)
 	}

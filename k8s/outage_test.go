@@ -123,7 +123,8 @@ func TestAway(t *testing.T) {
 	api.address = direct
 	setup := newHarness(t, api, kubeconfig)
 	namespace := setup.namespace("away")
-	services, slices := api.client.CoreV1().Services(namespace), api.client.DiscoveryV1().EndpointSlices(namespace)
+	services := api.client.CoreV1().Services(namespace)
+	slices := api.client.DiscoveryV1().EndpointSlices(namespace)
 	apply := func(name, address string) {
 		t.Helper()
 		if _, err := services.Create(t.Context(), plainService(name), metav1.CreateOptions{}); err != nil {
@@ -174,7 +175,8 @@ func TestAway(t *testing.T) {
 		read := h.tables.DB.ReadTxn()
 		return [2]statedb.Revision{h.tables.Services.Revision(read), h.tables.Backends.Revision(read)}
 	}
-	away, back := func(s Status) bool { return !s.Connected }, func(s Status) bool { return s.Connected }
+	away := func(s Status) bool { return !s.Connected }
+	back := func(s Status) bool { return s.Connected }
 
 	t.Run("an agent that starts while it is away", func(t *testing.T) {
 		path.setCut(true)
@@ -260,12 +262,16 @@ func TestWatchExpires(t *testing.T) {
 	var lists atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
-		kind, api, items := "", "v1", ""
+		kind := ""
+		api := "v1"
+		items := ""
 		switch {
 		case strings.HasSuffix(r.URL.Path, "/services"):
-			kind, items = "Service", `{"metadata":{"namespace":"web","name":"stays"},"spec":{"clusterIP":"10.96.0.2","clusterIPs":["10.96.0.2"]}}`
+			kind = "Service"
+			items = `{"metadata":{"namespace":"web","name":"stays"},"spec":{"clusterIP":"10.96.0.2","clusterIPs":["10.96.0.2"]}}`
 		case strings.HasSuffix(r.URL.Path, "/endpointslices"):
-			kind, api = "EndpointSlice", "discovery.k8s.io/v1"
+			kind = "EndpointSlice"
+			api = "discovery.k8s.io/v1"
 		case strings.HasSuffix(r.URL.Path, "/pods"):
 			kind = "Pod"
 		case strings.HasSuffix(r.URL.Path, "/nodes"):
@@ -304,7 +310,8 @@ func TestWatchExpires(t *testing.T) {
 	}
 	h := newHarness(t, nil, file).run().waitSynced()
 	h.wait(func(read statedb.ReadTxn) string {
-		stays, goes := h.service(read, lb.Name{Namespace: "web", Name: "stays"}), h.service(read,
+		stays := h.service(read, lb.Name{Namespace: "web", Name: "stays"})
+		goes := h.service(read,
 			lb.Name{Namespace: "web", Name: "goes"})
 		if stays == nil || goes != nil || lists.Load() < 2 {
 			return fmt.Sprintf("after %d lists: stays %v, goes %v", lists.Load(), stays, goes)

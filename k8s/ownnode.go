@@ -91,7 +91,8 @@ func (s *Source) updateOwnNode(node *corev1.Node) {
 			}
 		}
 	}
-	s.node, s.ownNode = now.There, now
+	s.node = now.There
+	s.ownNode = now
 	if s.onNode != nil {
 		s.onNode(now)
 	}

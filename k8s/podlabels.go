@@ -35,7 +35,8 @@ func SelectableLabels(pod *corev1.Pod) (identity.Labels, error) {
 	add(policy.ServiceAccountLabel, pod.Spec.ServiceAccountName)
 	for _, c := range slices.Concat(pod.Spec.Containers, pod.Spec.InitContainers) {
 		for _, p := range c.Ports {
-			key, value := policy.PortLabels+p.Name, policy.PortValue(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)),
+			key := policy.PortLabels + p.Name
+			value := policy.PortValue(string(cmp.Or(p.Protocol, corev1.ProtocolTCP)),
 				int(p.ContainerPort))
 			add(key, strings.TrimPrefix(labels[key]+"_"+value, "_"))
 		}
@@ -116,7 +117,8 @@ func (p *Policies) UseLabels(keys map[string]bool) {
 		return
 	}
 
-	pods.labelsPending, pods.policyLabels = false, maps.Clone(keys)
+	pods.labelsPending = false
+	pods.policyLabels = maps.Clone(keys)
 	for key, pod := range pods.known {
 		if first {
 			pod.labels = nil // forces a notification

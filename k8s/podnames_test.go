@@ -17,7 +17,8 @@ import (
 )
 
 func TestPodNamesAreThoseOfSelectingServices(t *testing.T) {
-	web, names := map[string]string{"app": "web"}, (&NodeAPI{}).PodNames("cluster.local")
+	web := map[string]string{"app": "web"}
+	names := (&NodeAPI{}).PodNames("cluster.local")
 	service := func(namespace, name string, created int64, selector map[string]string) any {
 		return &corev1.Service{
 			Namespace: namespace, Name: name, CreationTimestamp: metav1.Unix(created, 0),
@@ -131,7 +132,8 @@ func TestPodNamesOfAReplica(t *testing.T) {
 
 // checkPodNames starts without the MCS CRDs.
 func (b nodeAPIBed) checkPodNames() {
-	core, r := b.client.CoreV1(), newDBReplica()
+	core := b.client.CoreV1()
+	r := newDBReplica()
 	r.pod.Name = "db-0"
 	pod, err := core.Pods("default").Create(b.Context(), &r.pod, metav1.CreateOptions{})
 	b.check(nil, err)

@@ -152,7 +152,8 @@ func (s *Source) PodLabels(ctx context.Context, namespace, name, uid string) (id
 	for {
 		s.mu.Lock()
 		pod, ok := s.pods.known[key]
-		changed, held := s.pods.changed, s.pods.labelsPending
+		changed := s.pods.changed
+		held := s.pods.labelsPending
 		s.mu.Unlock()
 		switch {
 		case held:

@@ -124,7 +124,8 @@ func testPods(t *testing.T, shared *harness) {
 	// A pod's addresses are known while it runs.
 	runs := func(phase corev1.PodPhase, want ...RunningPod) {
 		t.Helper()
-		shop.Status.Phase, shop.Status.PodIPs = phase, []corev1.PodIP{{IP: "10.1.1.7"}, {IP: "fd00::7"}}
+		shop.Status.Phase = phase
+		shop.Status.PodIPs = []corev1.PodIP{{IP: "10.1.1.7"}, {IP: "fd00::7"}}
 		if shop, err = pods.UpdateStatus(t.Context(), shop, metav1.UpdateOptions{}); err != nil {
 			t.Fatal(err)
 		}
@@ -196,7 +197,8 @@ func TestPodLabels(t *testing.T) {
 		"batch.kubernetes.io/job-completion-index", "batch.kubernetes.io/job-name", "batch.kubernetes.io/controller-uid", "job-name", "controller-uid",
 	} {
 		pod := newPod("shop", "node1", maps.Clone(base))
-		pod.Namespace, pod.Labels[key] = "web", "x"
+		pod.Namespace = "web"
+		pod.Labels[key] = "x"
 		want := identity.Labels{"app": "shop", "example.org/tier": "front", identity.NamespaceLabel: "web"}
 		if !strings.HasSuffix(key, "-hash") && key != "pod-template-generation" {
 			want[policy.OmittedLabel] = policy.ListOmitted([]string{key})
@@ -217,7 +219,8 @@ func TestPodLabels(t *testing.T) {
 
 func TestCrowdedPodKeepsWhatPoliciesUse(t *testing.T) {
 	pod := newPod("shop", "node1", map[string]string{policy.OmittedLabel: "forged"})
-	pod.Namespace, pod.Spec.ServiceAccountName = "web", "teller"
+	pod.Namespace = "web"
+	pod.Spec.ServiceAccountName = "teller"
 	pod.Spec.Containers[0].Ports = []corev1.ContainerPort{{Name: "api", ContainerPort: 80}, {Name: "spare", ContainerPort: 81}}
 	for i := range identity.MaxLabels - 1 {
 		pod.Labels[fmt.Sprintf("label-%02d", i)] = "x"

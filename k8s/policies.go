@@ -61,7 +61,8 @@ func (s *Source) Policies() (*Policies, error) {
 			p.watchAlways(t.Type).plugin = &t
 		}
 	}
-	s.policies, s.pods.labelsPending = p, true
+	s.policies = p
+	s.pods.labelsPending = true
 	return p, nil
 }
 
@@ -129,7 +130,8 @@ var ErrForbidden = errors.New("the agent lacks the RBAC permission to list them:
 // before its namespace or, after an API server outage, before the policies
 // created during the outage.
 func (p *Policies) Await(ctx context.Context, namespace string, exists bool) error {
-	t, ref := p.s.cfg.Tables, policy.Ref{Cluster: p.s.cfg.Cluster, Kind: policy.KindNamespace, Name: namespace}
+	t := p.s.cfg.Tables
+	ref := policy.Ref{Cluster: p.s.cfg.Cluster, Kind: policy.KindNamespace, Name: namespace}
 	for {
 		var why error
 		if _, _, ok := t.Documents.Get(t.DB.ReadTxn(), t.Documents.ByKey(ref.Key())); exists && !ok {
@@ -159,12 +161,14 @@ func (p *Policies) IsBehind(ctx context.Context) (bool, error) {
 	for _, k := range p.always {
 		list, err := k.list(ctx, metav1.ListOptions{})
 		if apierrors.IsNotFound(err) {
-			list, err = &unstructured.UnstructuredList{}, nil
+			list = &unstructured.UnstructuredList{}
+			err = nil
 		}
 		if err != nil {
 			return false, fmt.Errorf("listing %s: %w", k.name(), err)
 		}
-		remote, local := map[string]policy.ID{}, map[string]policy.ID{}
+		remote := map[string]policy.ID{}
+		local := map[string]policy.ID{}
 		for i := range list.Items {
 			d, _ := k.document(&list.Items[i])
 			remote[d.Key()] = d.Version()

@@ -36,7 +36,8 @@ func ParsePolicies(cluster, namespace string, data []byte) (all []policy.Documen
 			if seen[d.Ref] {
 				return nil, fmt.Errorf("the file has %s twice", d.Ref)
 			}
-			all, seen[d.Ref] = append(all, d), true
+			all = append(all, d)
+			seen[d.Ref] = true
 		}
 	}
 	if len(all) == 0 {

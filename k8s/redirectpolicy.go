@@ -71,7 +71,8 @@ func parseRedirectPolicy(o *unstructured.Unstructured) redirectPolicy {
 }
 
 func (p *redirectPolicy) readFrontend(spec *redirectSpec) (err error) {
-	address, service := spec.Frontend.Address, spec.Frontend.Service
+	address := spec.Frontend.Address
+	service := spec.Frontend.Service
 	switch {
 	case (address == nil) == (service == nil):
 		return errors.New("redirectFrontend needs exactly one of addressMatcher and serviceMatcher")

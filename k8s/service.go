@@ -236,7 +236,9 @@ func annotate(row *lb.Service, annotations map[string]string) (all []serviceWarn
 	}
 
 	options, _ := lb.ParseAnnotations(valid) // They are valid.
-	row.Global, row.Shared, row.Affinity = options.Global, options.Shared, options.Affinity
+	row.Global = options.Global
+	row.Shared = options.Shared
+	row.Affinity = options.Affinity
 	if len(valid) > 0 {
 		row.Annotations = valid
 	}
@@ -245,9 +247,11 @@ func annotate(row *lb.Service, annotations map[string]string) (all []serviceWarn
 		return all
 	}
 	stored := row.Exported()
-	stored.Cluster, stored.ClusterID = strings.Repeat("c", 63), 255
+	stored.Cluster = strings.Repeat("c", 63)
+	stored.ClusterID = 255
 	if err := lb.CheckService(stored); err != nil {
-		row.Global, row.Shared = false, false
+		row.Global = false
+		row.Shared = false
 		all = append(all, serviceWarning{ReasonNotGlobal, fmt.Sprintf("the Service is not global: %v", err)})
 	}
 	return all

@@ -56,7 +56,8 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 		state.invalid = "no Service with this name exists in this namespace"
 		return state
 	case service.Spec.Type == corev1.ServiceTypeExternalName:
-		state.reason, state.invalid = v1beta1.ServiceExportReasonInvalidServiceType, "the Service has type "+
+		state.reason = v1beta1.ServiceExportReasonInvalidServiceType
+		state.invalid = "the Service has type " +
 			"ExternalName, which is a DNS alias without endpoints"
 		return state
 	}
@@ -81,7 +82,8 @@ func exportOf(e *v1beta1.ServiceExport, service *corev1.Service) exportState {
 	if err := state.export.Check(); err != nil {
 		state.reason, state.invalid = "Unsupported", err.Error()
 	} else if !balanced && !state.export.Headless {
-		state.reason, state.invalid = "Unsupported", "the Service has no TCP or UDP port, "+
+		state.reason = "Unsupported"
+		state.invalid = "the Service has no TCP or UDP port, " +
 			"and other protocols are not supported"
 	}
 	return state
@@ -148,7 +150,8 @@ func (s *exportState) conditions() []metav1.Condition {
 	if len(s.merged.Conflicts) > 0 {
 		var reasons, messages []string
 		for _, c := range s.merged.Conflicts {
-			reasons, messages = append(reasons, c.Reason), append(messages, c.Message)
+			reasons = append(reasons, c.Reason)
+			messages = append(messages, c.Message)
 		}
 		conflict = condition(v1beta1.ServiceExportConditionConflict, metav1.ConditionTrue,
 			v1beta1.ServiceExportConditionReason(strings.Join(reasons, ",")), strings.Join(messages, "; "))

@@ -31,8 +31,11 @@ const annotationDerived = "multicluster.kubernetes.io/derived-service"
 // Service and its ServiceExport's status.
 func (m *multicluster) reconcile(ctx context.Context, read statedb.ReadTxn, key lb.Name) (err error) {
 	m.mu.Lock()
-	export, imported, usable := m.exports[key], m.imports[key], m.namespaces[key.Namespace]
-	local, yields := m.services.local.names[key.Namespace], m.yields
+	export := m.exports[key]
+	imported := m.imports[key]
+	usable := m.namespaces[key.Namespace]
+	local := m.services.local.names[key.Namespace]
+	yields := m.yields
 	m.mu.Unlock()
 	name, exports := m.remoteExports(read, key)
 	if imported != nil {
@@ -138,7 +141,8 @@ func (m *multicluster) remoteExports(read statedb.ReadTxn, key lb.Name) (name st
 	for _, s := range m.Source.cfg.Tables.ServicesNamed(read, key) {
 		if e, ok := s.Export(); ok && s.Cluster != m.Source.cfg.Cluster {
 			of, _ := s.DerivedOf()
-			name, exports[s.Cluster] = of.Name, e
+			name = of.Name
+			exports[s.Cluster] = e
 		}
 	}
 	return name, exports
@@ -174,7 +178,8 @@ func (m *multicluster) provide(
 	if want := serviceImport(name, state.merged, derived); (err == nil || errors.Is(err, errNoFamily)) &&
 		!sameImport(imported, want) {
 		written, failed := m.applyImport(ctx, name, "", want)
-		imported, err = cmp.Or(written, imported), cmp.Or(failed, err)
+		imported = cmp.Or(written, imported)
+		err = cmp.Or(failed, err)
 	}
 	problem := importProblem(m, lb.DerivedName(name), err)
 	if err != nil && problem == nil {
@@ -253,7 +258,8 @@ func serviceImport(name lb.Name, merged lb.Import, derived *corev1.Service) *v1b
 	case merged.Headless:
 		o.Spec.Type = v1beta1.Headless
 	case derived != nil:
-		o.Spec.IPs, o.Spec.IPFamilies = derived.Spec.ClusterIPs, derived.Spec.IPFamilies
+		o.Spec.IPs = derived.Spec.ClusterIPs
+		o.Spec.IPFamilies = derived.Spec.IPFamilies
 	}
 	return o
 }
@@ -355,7 +361,8 @@ func isInvalidSpec(err error) bool {
 // derivedService returns the desired derived Service with the given primary IP
 // family; "" selects the cluster's default.
 func derivedService(name lb.Name, state exportState, owner types.UID, family corev1.IPFamily) *corev1.Service {
-	key, merged := lb.DerivedName(name), state.merged
+	key := lb.DerivedName(name)
+	merged := state.merged
 	o := &corev1.Service{
 		APIVersion: "v1", Kind: "Service",
 		Namespace: key.Namespace, Name: key.Name, Labels: map[string]string{v1beta1.LabelServiceName: name.Name},
@@ -390,7 +397,8 @@ func derivedService(name lb.Name, state exportState, owner types.UID, family cor
 		o.Spec.IPFamilyPolicy = pointer(corev1.IPFamilyPolicyPreferDualStack)
 	}
 	if merged.Headless {
-		o.Spec.ClusterIP, o.Spec.PublishNotReadyAddresses = corev1.ClusterIPNone, state.publishNotReady
+		o.Spec.ClusterIP = corev1.ClusterIPNone
+		o.Spec.PublishNotReadyAddresses = state.publishNotReady
 		return o
 	}
 	o.Spec.InternalTrafficPolicy = pointer(corev1.ServiceInternalTrafficPolicy(cmp.Or(merged.InternalTrafficPolicy,

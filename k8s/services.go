@@ -81,7 +81,8 @@ func (s *services) put(txn statedb.WriteTxn, object *corev1.Service) error {
 	if !ok {
 		return s.removeRow(txn, name)
 	}
-	row.Cluster, row.ClusterID = s.cfg.Cluster, s.cfg.ClusterID
+	row.Cluster = s.cfg.Cluster
+	row.ClusterID = s.cfg.ClusterID
 	if err := s.write(txn, row); err != nil {
 		return err
 	}

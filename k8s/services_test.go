@@ -58,9 +58,16 @@ var serviceCases = []struct {
 			}
 		}},
 	{name: "headless", spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone},
-		want: func(row *lb.Service, _ *corev1.Service) { row.Headless, row.ClusterIPs = true, nil }},
+		want: func(row *lb.Service, _ *corev1.Service) {
+			row.Headless = true
+			row.ClusterIPs = nil
+		}},
 	{name: "headless-without-ports", spec: corev1.ServiceSpec{ClusterIP: corev1.ClusterIPNone, Ports: []corev1.ServicePort{}},
-		want: func(row *lb.Service, _ *corev1.Service) { row.Headless, row.ClusterIPs, row.Ports = true, nil, nil }},
+		want: func(row *lb.Service, _ *corev1.Service) {
+			row.Headless = true
+			row.ClusterIPs = nil
+			row.Ports = nil
+		}},
 	{name: "without-selector", spec: corev1.ServiceSpec{Selector: map[string]string{}}},
 	{name: "external-name", spec: corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: "example.org"}, none: true},
 	{name: "other-proxy", labels: map[string]string{labelServiceProxyName: "mine"}, none: true},
@@ -106,12 +113,14 @@ var serviceCases = []struct {
 		event: `Unsupported: externalIPs "240.0.0.1" is not served`},
 	{name: "external-traffic-policy", spec: corev1.ServiceSpec{Type: corev1.ServiceTypeNodePort, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal},
 		want: func(row *lb.Service, made *corev1.Service) {
-			row.Ports[0].NodePort, row.ExternalLocal = uint16(made.Spec.Ports[0].NodePort), true
+			row.Ports[0].NodePort = uint16(made.Spec.Ports[0].NodePort)
+			row.ExternalLocal = true
 		}},
 	{name: "health-check-node-port", spec: corev1.ServiceSpec{
 		Type: corev1.ServiceTypeLoadBalancer, ExternalTrafficPolicy: corev1.ServiceExternalTrafficPolicyLocal,
 	}, want: func(row *lb.Service, made *corev1.Service) {
-		row.Ports[0].NodePort, row.ExternalLocal = uint16(made.Spec.Ports[0].NodePort), true
+		row.Ports[0].NodePort = uint16(made.Spec.Ports[0].NodePort)
+		row.ExternalLocal = true
 		row.HealthCheckNodePort = uint16(made.Spec.HealthCheckNodePort)
 	}},
 	{name: "internal-traffic-policy", spec: corev1.ServiceSpec{InternalTrafficPolicy: ptr.To(corev1.ServiceInternalTrafficPolicyLocal)},

@@ -413,12 +413,16 @@ func slimService(s *corev1.Service) {
 	}
 	annotations = keepBalancerAnnotations(s.Annotations, annotations)
 	slimMeta(&s.ObjectMeta)
-	s.Annotations, s.Spec.Selector, s.Status.Conditions = annotations, nil, nil
+	s.Annotations = annotations
+	s.Spec.Selector = nil
+	s.Status.Conditions = nil
 }
 
 func slimPod(p *corev1.Pod) {
-	deleted, owner := p.DeletionTimestamp, metav1.GetControllerOf(p)
-	annotations, serving := sidecarAnnotations(p), isServing(p)
+	deleted := p.DeletionTimestamp
+	owner := metav1.GetControllerOf(p)
+	annotations := sidecarAnnotations(p)
+	serving := isServing(p)
 	staticUID := p.Annotations[corev1.MirrorPodAnnotationKey]
 	slimMeta(&p.ObjectMeta)
 	p.Annotations = annotations
@@ -436,7 +440,8 @@ func slimPod(p *corev1.Pod) {
 	for _, c := range p.Spec.Containers {
 		spec.Containers = append(spec.Containers, slimContainer(&c))
 	}
-	p.Spec, p.Status = spec, corev1.PodStatus{Phase: p.Status.Phase, PodIPs: p.Status.PodIPs}
+	p.Spec = spec
+	p.Status = corev1.PodStatus{Phase: p.Status.Phase, PodIPs: p.Status.PodIPs}
 	if serving {
 		p.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 	}

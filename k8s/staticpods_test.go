@@ -59,7 +59,8 @@ func TestStaticPodHasNames(t *testing.T) {
 	const uid, mirror = "0b7d3c1e52aa4f0e9c117e2d8a9b6f40", "mirror-uid"
 	web := map[string]string{"app": "web"}
 	pod := newPod("web-node1", "node1", web)
-	pod.Namespace, pod.UID = "shop", mirror
+	pod.Namespace = "shop"
+	pod.UID = mirror
 	pod.Annotations = map[string]string{corev1.MirrorPodAnnotationKey: uid}
 	service := &corev1.Service{
 		Namespace: "shop", Name: "web", Spec: corev1.ServiceSpec{Selector: web},

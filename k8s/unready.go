@@ -74,7 +74,8 @@ func (all replicaCounts) add(s knownSlice, n int) replicaCounts {
 			return c.workload == e.workload && c.revision == e.revision && c.ipv6 == s.ipv6
 		})
 		if i < 0 {
-			i, all = len(all), append(all, revisionCount{workload: e.workload, revision: e.revision, ipv6: s.ipv6})
+			i = len(all)
+			all = append(all, revisionCount{workload: e.workload, revision: e.revision, ipv6: s.ipv6})
 		}
 		all[i].total += n
 		if e.ready {
@@ -93,7 +94,8 @@ func (all replicaCounts) unready() uint16 {
 // pods. That never exceeds its replicas, whatever its surge. StatefulSets and
 // DaemonSets replace one pod at a time, so a single one of theirs does not count.
 func (all replicaCounts) unreadyIn(ipv6 bool) (n int) {
-	expected, ready := map[uint32]int{}, map[uint32]int{}
+	expected := map[uint32]int{}
+	ready := map[uint32]int{}
 	for _, c := range all {
 		if c.ipv6 == ipv6 {
 			expected[c.workload] = max(expected[c.workload], c.total)
@@ -111,7 +113,8 @@ func (all replicaCounts) unreadyIn(ipv6 bool) (n int) {
 // recount replaces a slice's endpoints in the counts, and updates the rows of its
 // Service and of the one that is derived from it.
 func (e *endpointSlices) recount(txn statedb.WriteTxn, old, now knownSlice) error {
-	name, t := now.service, e.cfg.Tables
+	name := now.service
+	t := e.cfg.Tables
 	before := e.replicas[name].unready()
 	counts := e.replicas[name].add(old, -1).add(now, 1)
 	e.replicas[name] = counts

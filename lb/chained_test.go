@@ -48,25 +48,41 @@ func TestWhatAChainedNodeServes(t *testing.T) {
 			func(_ *ServiceView, s *Service) { s.Global = true }, []string{clusterIP, inside, outside + " delegates"},
 		},
 		"external traffic stays local": {
-			func(_ *ServiceView, s *Service) { s.Global, s.ExternalLocal = true, true }, []string{clusterIP, inside},
+			func(_ *ServiceView, s *Service) {
+				s.Global = true
+				s.ExternalLocal = true
+			}, []string{clusterIP, inside},
 		},
-		"lb-l7":             {func(_ *ServiceView, s *Service) { s.Annotations = l7 }, []string{clusterIP + " L7"}},
-		"lb-l7 with Cilium": {func(v *ServiceView, s *Service) { s.Annotations, v.LeaveLocalL7 = l7, true }, nil},
-		"a mesh route":      {func(v *ServiceView, _ *Service) { v.Uses = route }, []string{clusterIP + " L7"}},
+		"lb-l7": {func(_ *ServiceView, s *Service) { s.Annotations = l7 }, []string{clusterIP + " L7"}},
+		"lb-l7 with Cilium": {func(v *ServiceView, s *Service) {
+			s.Annotations = l7
+			v.LeaveLocalL7 = true
+		}, nil},
+		"a mesh route": {func(v *ServiceView, _ *Service) { v.Uses = route }, []string{clusterIP + " L7"}},
 		"L7 for external clients": {
 			func(_ *ServiceView, s *Service) { s.Annotations = external },
 			[]string{clusterIP + " L7", inside + proxied, outside + " delegates" + proxied},
 		},
 		"the same in CNI mode": {
-			func(v *ServiceView, s *Service) { s.Annotations, v.GlobalOnly = external, false },
+			func(v *ServiceView, s *Service) {
+				s.Annotations = external
+				v.GlobalOnly = false
+			},
 			[]string{clusterIP + " L7", inside + proxied, outside + proxied},
 		},
 		"L7 without the opt-in": {
-			func(v *ServiceView, s *Service) { s.Annotations, v.GlobalOnly = l7, false },
+			func(v *ServiceView, s *Service) {
+				s.Annotations = l7
+				v.GlobalOnly = false
+			},
 			[]string{clusterIP + " L7", inside, outside},
 		},
 		"L7 with a Local traffic policy": {
-			func(v *ServiceView, s *Service) { s.Annotations, s.ExternalLocal, v.GlobalOnly = external, true, false },
+			func(v *ServiceView, s *Service) {
+				s.Annotations = external
+				s.ExternalLocal = true
+				v.GlobalOnly = false
+			},
 			[]string{clusterIP + " L7", inside, outside, "problem: L7 for external clients"},
 		},
 	} {

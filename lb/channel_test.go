@@ -35,8 +35,11 @@ func TestChannelChecksServicesAndSlices(t *testing.T) {
 		Backends: []lb.SliceBackend{
 			{Address: netip.MustParseAddr("10.1.1.5")}, {Address: netip.MustParseAddr("10.1.1.6")},
 		}}
-	westSlice, far, west := slice, slice, service
-	westSlice.Cluster, west.ClusterID = "west", 2
+	westSlice := slice
+	far := slice
+	west := service
+	westSlice.Cluster = "west"
+	west.ClusterID = 2
 	far.Backends = append(slices.Clone(slice.Backends), lb.SliceBackend{Address: netip.MustParseAddr("10.2.1.5")})
 
 	checkRejection(t, "service", c.CheckService(service), "")

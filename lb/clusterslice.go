@@ -15,9 +15,14 @@ func (s Service) Exported() Service {
 	for i := range s.Ports {
 		s.Ports[i].NodePort = 0
 	}
-	s.Selector, s.ExternalIPs, s.RestrictedIPs, s.SourceRanges = nil, nil, nil, nil
+	s.Selector = nil
+	s.ExternalIPs = nil
+	s.RestrictedIPs = nil
+	s.SourceRanges = nil
 	s.Unexposed = nil
-	s.InternalLocal, s.ExternalLocal, s.HealthCheckNodePort = false, false, 0
+	s.InternalLocal = false
+	s.ExternalLocal = false
+	s.HealthCheckNodePort = 0
 	if !s.Shared {
 		s.Unready = 0
 	}

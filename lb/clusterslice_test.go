@@ -127,8 +127,11 @@ func TestExportedService(t *testing.T) {
 	}
 	want := s
 	want.Ports = []ServicePort{{Protocol: l4.TCP, Port: 80, TargetPort: 8080}}
-	want.Selector, want.ExternalIPs = nil, nil
-	want.InternalLocal, want.ExternalLocal, want.HealthCheckNodePort = false, false, 0
+	want.Selector = nil
+	want.ExternalIPs = nil
+	want.InternalLocal = false
+	want.ExternalLocal = false
+	want.HealthCheckNodePort = 0
 	want.Annotations = map[string]string{AnnotationGlobal: "true", "causeway.io/l7-retries": "1"}
 	if got := s.Exported(); !reflect.DeepEqual(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
@@ -174,11 +177,13 @@ func TestAFullSliceIsSmall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	slice.Incarnation, slice.Sequence = 1790000000000000001, 4711
+	slice.Incarnation = 1790000000000000001
+	slice.Sequence = 4711
 	if err := CheckSlice(slice); err != nil {
 		t.Fatal(err)
 	}
-	plain, stored := encode(slice), EncodeSlice(slice)
+	plain := encode(slice)
+	stored := EncodeSlice(slice)
 	t.Logf("%d bytes as JSON, %d as stored", len(plain), len(stored))
 	if len(stored) > 2500 {
 		t.Errorf("%d bytes as stored", len(stored))

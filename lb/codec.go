@@ -38,7 +38,8 @@ type storedService struct {
 func EncodeService(s Service) []byte {
 	stored := storedService{Service: s}
 	if s.Shared && s.HasControls() {
-		stored.Shared, stored.SharedWithControls = false, true
+		stored.Shared = false
+		stored.SharedWithControls = true
 	}
 	return encode(stored)
 }
@@ -182,7 +183,9 @@ func CheckPorts(ports []ServicePort) error {
 		protocol l4.Protocol
 		port     uint16
 	}
-	names, numbers, nodePorts := map[string]bool{}, map[number]bool{}, map[number]bool{}
+	names := map[string]bool{}
+	numbers := map[number]bool{}
+	nodePorts := map[number]bool{}
 	for _, p := range ports {
 		if err := checkPort(p.Name, p.Protocol, p.Port); err != nil {
 			return err
@@ -197,7 +200,8 @@ func CheckPorts(ports []ServicePort) error {
 		if names[p.Name] || numbers[n] {
 			return fmt.Errorf("port %s %d/%s is declared twice", validate.Quote(p.Name), p.Port, p.Protocol)
 		}
-		names[p.Name], numbers[n] = true, true
+		names[p.Name] = true
+		numbers[n] = true
 		onNodes := number{p.Protocol, p.NodePort}
 		if p.NodePort != 0 && nodePorts[onNodes] {
 			return fmt.Errorf("node port %d/%s is declared twice", p.NodePort, p.Protocol)

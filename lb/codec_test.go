@@ -53,13 +53,22 @@ func TestDecodeService(t *testing.T) {
 
 // Fields that only Kubernetes Services have survive a round trip.
 func TestServicesOfKubernetesAreStored(t *testing.T) {
-	public, four := netip.MustParseAddr("192.0.2.7"), netip.MustParseAddr("100.64.64.10")
+	public := netip.MustParseAddr("192.0.2.7")
+	four := netip.MustParseAddr("100.64.64.10")
 	for name, change := range map[string]func(*Service){
-		"headless":               func(s *Service) { s.Headless, s.ClusterIPs = true, nil },
-		"headless without ports": func(s *Service) { s.Headless, s.ClusterIPs, s.Ports = true, nil, nil },
-		"named target port":      func(s *Service) { s.Ports[0].TargetPort = 0 },
+		"headless": func(s *Service) {
+			s.Headless = true
+			s.ClusterIPs = nil
+		},
+		"headless without ports": func(s *Service) {
+			s.Headless = true
+			s.ClusterIPs = nil
+			s.Ports = nil
+		},
+		"named target port": func(s *Service) { s.Ports[0].TargetPort = 0 },
 		"node ports": func(s *Service) {
-			s.Ports[0].NodePort, s.HealthCheckNodePort = 30080, 30081
+			s.Ports[0].NodePort = 30080
+			s.HealthCheckNodePort = 30081
 			// the TCP port's node port, which UDP may share
 			s.Ports = append(s.Ports, ServicePort{Name: "quic", Protocol: l4.UDP, Port: 80, NodePort: 30080})
 		},
@@ -69,8 +78,11 @@ func TestServicesOfKubernetesAreStored(t *testing.T) {
 			})
 		},
 		// one may be a cluster IP too
-		"external IPs":         func(s *Service) { s.ExternalIPs = []netip.Addr{public, four} },
-		"traffic policies":     func(s *Service) { s.InternalLocal, s.ExternalLocal = true, true },
+		"external IPs": func(s *Service) { s.ExternalIPs = []netip.Addr{public, four} },
+		"traffic policies": func(s *Service) {
+			s.InternalLocal = true
+			s.ExternalLocal = true
+		},
 		"a day with a backend": func(s *Service) { s.SessionAffinity = MaxSessionAffinity },
 	} {
 		s := declared(1)

@@ -13,7 +13,9 @@ import (
 
 func guardedInWest(controls Controls) (Service, Backend) {
 	s := routedService("west", 2, nil)
-	s.Global, s.Shared, s.Affinity = true, true, AffinityNone
+	s.Global = true
+	s.Shared = true
+	s.Affinity = AffinityNone
 	s = s.WithControls(func(Name) Access { return Access{Ports: map[string]Controls{"http": controls}} })
 	b := Backend{Cluster: "west", Service: s.Name, Address: netip.MustParseAddr("10.2.1.5")}
 	for _, p := range s.Ports {
@@ -39,7 +41,8 @@ func TestPeersBackendsNeedTheSameKindsOfControl(t *testing.T) {
 	} {
 		s, b := guardedInWest(c.theirs)
 		view := ServiceView{Self: "east", Declared: []Service{s}, Access: Access{Ports: map[string]Controls{"http": c.ours}}}
-		targets, withheld := Targets(view, b), view.Withheld()
+		targets := Targets(view, b)
+		withheld := view.Withheld()
 		if used := targets[0].Port.Port == "http"; used != (c.reason == "") || len(targets)+len(withheld) != 2 ||
 			!strings.Contains(fmt.Sprint(withheld), c.reason) {
 			t.Errorf("%+v: targets %v, withheld %v", c, targets, withheld)
@@ -80,7 +83,8 @@ func TestExportPublishesItsServicesControls(t *testing.T) {
 	export := EncodeExport(Export{Ports: []ExportPort{{Name: "http", Protocol: l4.TCP, Port: 80}}})
 	s := routedService("east", 1, map[string]string{AnnotationImport: "shop", AnnotationExport: export})
 	access := map[Name]Access{s.Name: {Guarded: true, Seen: []string{"http"}, Ports: map[string]Controls{"http": "jwt"}}}
-	s.Name, s.Shared = DerivedName(s.Name), true
+	s.Name = DerivedName(s.Name)
+	s.Shared = true
 	if got := s.WithControls(func(n Name) Access { return access[n] }).Ports; got[0].Controls != "jwt" || got[1].Controls != "" {
 		t.Errorf("got %+v", got)
 	}
@@ -91,7 +95,8 @@ func TestPortsThatTheControllerHasNotSeenAreClosed(t *testing.T) {
 		s := routedService("east", 1, nil)
 		s.Ports[0].NodePort = 30080
 		view := routedView(GatewayBackend, s)
-		view.GlobalOnly, view.Access = chained, Access{Guarded: true, Seen: []string{"old", s.Ports[1].Name}}
+		view.GlobalOnly = chained
+		view.Access = Access{Guarded: true, Seen: []string{"old", s.Ports[1].Name}}
 		view.NodeAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 		r := Resolve(view, nil)
 		if len(r.Frontends) != 4 || len(r.Routed) > 0 {

@@ -63,7 +63,8 @@ type Candidate struct {
 func (c *Candidate) Count(t *Target, ready bool, n int) {
 	switch {
 	case ready:
-		c.Ready, c.Total = c.Ready+n, c.Total+n
+		c.Ready += n
+		c.Total += n
 		if SameZone.Includes(t.Proximity) {
 			c.InZone += n
 		}
@@ -203,7 +204,8 @@ func (p *Preference) fill(level []*ClusterShare, left float64) (taken float64) {
 	var sum, ramped float64
 	var ready, total int
 	for _, c := range level {
-		ready, total = ready+c.Ready, total+max(c.Ready, c.Total)
+		ready += c.Ready
+		total = total + max(c.Ready, c.Total)
 		if c.Weight > 0 {
 			c.Share = float64(c.Weight) * p.Capacity(c.Ready, c.Total)
 		} else if c.Ready > 0 {
@@ -211,7 +213,8 @@ func (p *Preference) fill(level []*ClusterShare, left float64) (taken float64) {
 		}
 		if c.Ready > 0 {
 			part := 1 - float64(c.Withheld)/100
-			c.Share, ramped = c.Share*part, max(ramped, part)
+			c.Share = c.Share * part
+			ramped = max(ramped, part)
 		}
 		sum += c.Share
 	}

@@ -7,7 +7,8 @@ import (
 )
 
 func TestDecide(t *testing.T) {
-	local, spills := Preference{Affinity: AffinityLocal}, Preference{Affinity: AffinityLocal, MinReady: 0.7}
+	local := Preference{Affinity: AffinityLocal}
+	spills := Preference{Affinity: AffinityLocal, MinReady: 0.7}
 	order := Preference{Failover: []string{"west", "east"}}
 	weights := Preference{Weights: []ClusterWeight{{"east", 90}, {"north", 0}, {"west", 10}}, MinReady: 0.5}
 	nearest := Preference{Affinity: AffinityNearest, ByRTT: []string{"north", "west"}}

@@ -72,7 +72,9 @@ func (d Decision) Code() string {
 const noPreference = "all ready backends"
 
 func (d Decision) clustersReason(used []ClusterShare) (code, reason string) {
-	p, first, last := d.preference, used[0], used[len(used)-1]
+	p := d.preference
+	first := used[0]
+	last := used[len(used)-1]
 
 	// Users look up "ready" in Kubernetes, which knows nothing of a proxy's ejections.
 	ready := "ready"

@@ -26,9 +26,12 @@ func TestDecodeExport(t *testing.T) {
 		change func(*Export)
 		err    string
 	}{
-		"ordinary":          {func(*Export) {}, ""},
-		"SCTP":              {func(e *Export) { e.Ports[0].Protocol = SCTP }, ""},
-		"headless":          {func(e *Export) { e.Headless, e.Ports = true, nil }, ""},
+		"ordinary": {func(*Export) {}, ""},
+		"SCTP":     {func(e *Export) { e.Ports[0].Protocol = SCTP }, ""},
+		"headless": {func(e *Export) {
+			e.Headless = true
+			e.Ports = nil
+		}, ""},
 		"labels":            {func(e *Export) { e.Labels = map[string]string{"example.com/team": "a_b", "x": ""} }, ""},
 		"no ports":          {func(e *Export) { e.Ports = nil }, "it has no ports"},
 		"protocol":          {func(e *Export) { e.Ports[0].Protocol = "ICMP" }, `protocol "ICMP"`},
@@ -60,7 +63,11 @@ func TestDecodeExport(t *testing.T) {
 // a valid import.
 func FuzzDecodeExport(f *testing.F) {
 	f.Add(EncodeExport(testExport()))
-	f.Add(EncodeExport(testExport(func(e *Export) { e.Since, e.Headless, e.Ports = 1, true, nil })))
+	f.Add(EncodeExport(testExport(func(e *Export) {
+		e.Since = 1
+		e.Headless = true
+		e.Ports = nil
+	})))
 	f.Add(`{"since":-1,"ports":[{"protocol":"SCTP","port":1}],"labels":{"a":"b"}}`)
 	f.Fuzz(func(t *testing.T, text string) {
 		e, err := DecodeExport(text)

@@ -10,8 +10,10 @@ import (
 )
 
 func TestFamiliesOfAService(t *testing.T) {
-	both, sixFirst := []string{"100.64.64.0/18", "fd00:1::/112"}, []string{"fd00:1::/112", "100.64.64.0/18"}
-	four, six := []string{"100.64.64.0/18"}, []string{"fd00:1::/112"}
+	both := []string{"100.64.64.0/18", "fd00:1::/112"}
+	sixFirst := []string{"fd00:1::/112", "100.64.64.0/18"}
+	four := []string{"100.64.64.0/18"}
+	six := []string{"fd00:1::/112"}
 	for _, test := range []struct {
 		name    string
 		ranges  []string

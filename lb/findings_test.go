@@ -16,7 +16,8 @@ func TestNoHealthyBackend(t *testing.T) {
 		}
 		return tt
 	}
-	terminating, down := func(t *Target) { t.Terminating = true }, func(t *Target) { t.Quarantined = true }
+	terminating := func(t *Target) { t.Terminating = true }
+	down := func(t *Target) { t.Quarantined = true }
 	for _, test := range []struct {
 		name    string
 		view    ServiceView
@@ -42,7 +43,10 @@ func TestConflicts(t *testing.T) {
 	port := func(name string, number uint16, protocol l4.Protocol) ServicePort {
 		return ServicePort{Name: name, Protocol: protocol, Port: number}
 	}
-	sticky := func(s *Service) { s.SessionAffinity, s.Affinity = 60, AffinityRemote }
+	sticky := func(s *Service) {
+		s.SessionAffinity = 60
+		s.Affinity = AffinityRemote
+	}
 	nodePort := func(s *Service) { s.Ports = []ServicePort{port("http", 80, l4.TCP)}; s.Ports[0].NodePort = 30080 }
 	for _, test := range []struct {
 		name string

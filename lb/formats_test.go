@@ -29,7 +29,8 @@ func TestDocumentedFormats(t *testing.T) {
 		t.Errorf("%d examples in %d blocks of JSON, want 8", len(examples), blocks)
 	}
 	for _, e := range examples {
-		key, value := e[1], []byte(e[2])
+		key := e[1]
+		value := []byte(e[2])
 		encoded, err := recode(key, value)
 		if err != nil {
 			t.Error(err)

@@ -111,7 +111,8 @@ func (c *claims) clusterIP(owner *Service, ip netip.Addr, declared []*Service, g
 func (c *claims) internalTarget(key PortKey, p ServicePort) PortKey {
 	key.Near = c.view.near(key, c.isL7(p))
 	if c.view.internalLocal() {
-		key.NodeLocal, key.Near = true, Anywhere
+		key.NodeLocal = true
+		key.Near = Anywhere
 	}
 	return key
 }
@@ -140,21 +141,28 @@ func (c *claims) isDraining(p ServicePort) bool {
 func (c *claims) publish(own *Service) {
 	families := own.families()
 	add := func(ip netip.Addr, port uint16, p ServicePort, sources Sources, reason string) {
-		target, local := portKey(own.Name, p, ip), own.ExternalLocal
+		target := portKey(own.Name, p, ip)
+		local := own.ExternalLocal
 		if c.view.routesEverywhere(p) { // The proxy serves it as the cluster IP.
-			target, local = c.internalTarget(target, p), false
+			target = c.internalTarget(target, p)
+			local = false
 		} else {
 			target.Near = c.view.near(target, c.l7Target(own, p, ip).IsValid())
 		}
 		inside := c.frontend(own, FrontendKey{Address: ip, Port: port, Protocol: p.Protocol}, target)
 		if local {
-			target.NodeLocal, target.Near = true, Anywhere
+			target.NodeLocal = true
+			target.Near = Anywhere
 		}
 		outside := c.frontend(own, inside.FrontendKey, target)
-		outside.Outside, outside.Sources, outside.Maglev = true, sources, c.l4.maglev
+		outside.Outside = true
+		outside.Sources = sources
+		outside.Maglev = c.l4.maglev
 		inside.L7Target = c.l7Target(own, p, ip)
 		inside.Restricted, inside.Closed = c.view.Restricts(p.key()), c.view.whyClosed(p)
-		outside.L7Target, outside.Restricted, outside.Closed = inside.L7Target, inside.Restricted, inside.Closed
+		outside.L7Target = inside.L7Target
+		outside.Restricted = inside.Restricted
+		outside.Closed = inside.Closed
 		inside.Draining = inside.L7Target.IsValid() && c.isDraining(p)
 		outside.Draining = inside.Draining
 		outside.Delegates = c.view.GlobalOnly && !outside.Restricted
@@ -174,7 +182,8 @@ func (c *claims) publish(own *Service) {
 			}
 		}
 		for _, ip := range own.ExternalIPs {
-			sources, reason := Sources(""), ""
+			sources := Sources("")
+			reason := ""
 			if slices.Contains(own.RestrictedIPs, ip) {
 				sources = own.sourcesAt(ip)
 			}

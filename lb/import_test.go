@@ -14,7 +14,8 @@ func TestMergeExports(t *testing.T) {
 		return testExport(append(change, func(e *Export) { e.Since = 200 })...)
 	}
 	ports := func(ports ...ExportPort) func(*Export) { return func(e *Export) { e.Ports = ports } }
-	tcp, udp := testExport().Ports[0], testExport().Ports[1]
+	tcp := testExport().Ports[0]
+	udp := testExport().Ports[1]
 	for _, test := range []struct {
 		name    string
 		exports map[string]Export
@@ -37,10 +38,13 @@ func TestMergeExports(t *testing.T) {
 		{"protocol above", map[string]Export{"east": testExport(ports(tcp)), "west": younger(ports(ExportPort{Name: "tcp", Protocol: l4.TCP, Port: 42, AppProtocol: "http"}))}, "[tcp 42/TCP]", "PortConflict", `appProtocol "http" of port tcp 42/TCP in cluster west is ignored`},
 		{"of one second", map[string]Export{"west": testExport(ports(udp)), "east": testExport(ports(ExportPort{Name: "udp", Protocol: l4.UDP, Port: 43}))}, "[udp 43/UDP]", "PortConflict", "port udp 42/UDP of cluster west is not served"},
 		{"all else", map[string]Export{"east": testExport(), "west": younger(func(e *Export) {
-			e.Headless, e.SessionAffinity = true, 0
-			e.InternalTrafficPolicy, e.TrafficDistribution = "Local", "PreferClose"
+			e.Headless = true
+			e.SessionAffinity = 0
+			e.InternalTrafficPolicy = "Local"
+			e.TrafficDistribution = "PreferClose"
 			e.Families = []string{"IPv6"}
-			e.Labels, e.Annotations = map[string]string{"a": "b"}, map[string]string{"a": "b"}
+			e.Labels = map[string]string{"a": "b"}
+			e.Annotations = map[string]string{"a": "b"}
 		})}, "[tcp 42/TCP udp 42/UDP]",
 			"TypeConflict,SessionAffinityConflict,InternalTrafficPolicyConflict,TrafficDistributionConflict,IPFamilyConflict,LabelsConflict,AnnotationsConflict",
 			"session affinity: cluster west has None, but cluster east has ClientIP; the older export, from east, takes precedence"},
@@ -50,7 +54,8 @@ func TestMergeExports(t *testing.T) {
 		got := MergeExports(test.exports)
 		var reasons, messages []string
 		for _, c := range got.Conflicts {
-			reasons, messages = append(reasons, c.Reason), append(messages, c.Message)
+			reasons = append(reasons, c.Reason)
+			messages = append(messages, c.Message)
 		}
 		if fmt.Sprint(got.Ports) != test.ports || strings.Join(reasons, ",") != test.reasons ||
 			!strings.Contains(strings.Join(messages, "; "), test.message) {

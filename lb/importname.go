@@ -41,7 +41,8 @@ func ParseDNSName(text string) (name Name, host, domain string, ok bool) {
 	name = Name{short[i+1:], short[:i]}
 	i = strings.LastIndexByte(name.Name, '.')
 	if i >= 0 {
-		host, name.Name = name.Name[:i], name.Name[i+1:]
+		host = name.Name[:i]
+		name.Name = name.Name[i+1:]
 	}
 	domain = strings.TrimSuffix(domain, ".")
 	if domain == ClustersetDomain {

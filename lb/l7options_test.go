@@ -28,8 +28,14 @@ func TestL7AnnotationsSay(t *testing.T) {
 		{l7(AnnotationL7Algorithm, "random"), func(o *L7Options) { o.Algorithm = Random }},
 		{l7(AnnotationAffinity, "nearest"), func(o *L7Options) { o.Affinity = AffinityNearest }},
 		{l7(AnnotationAffinity, "local"), func(o *L7Options) { o.Affinity = AffinityLocal }},
-		{l7(AnnotationL7Hash, "header:X-User"), func(o *L7Options) { o.Algorithm, o.HashHeader = Hashed, "x-user" }},
-		{l7(AnnotationL7Hash, "cookie:SID"), func(o *L7Options) { o.Algorithm, o.HashCookie = Hashed, "SID" }},
+		{l7(AnnotationL7Hash, "header:X-User"), func(o *L7Options) {
+			o.Algorithm = Hashed
+			o.HashHeader = "x-user"
+		}},
+		{l7(AnnotationL7Hash, "cookie:SID"), func(o *L7Options) {
+			o.Algorithm = Hashed
+			o.HashCookie = "SID"
+		}},
 		{l7(AnnotationClusters,
 			"west=10, east=90"), func(o *L7Options) { o.Weights = []ClusterWeight{{"east", 90}, {"west", 10}} }},
 		{l7(AnnotationClusters,
@@ -56,16 +62,28 @@ func TestL7AnnotationsSay(t *testing.T) {
 		{l7(AnnotationL7IdleTimeout, "1h"), func(o *L7Options) { o.IdleTimeout = time.Hour }},
 		{l7(AnnotationL7IdleTimeout, "0s"), func(*L7Options) {}},
 		{l7(AnnotationL7Retries, "0", AnnotationL7RetryBudget,
-			"100%"), func(o *L7Options) { o.Retries, o.RetryBudget = 0, 100 }},
+			"100%"), func(o *L7Options) {
+			o.Retries = 0
+			o.RetryBudget = 100
+		}},
 		{l7(AnnotationL7TryTimeout, "1s", AnnotationL7Timeout,
-			"1m30s"), func(o *L7Options) { o.TryTimeout, o.Timeout = time.Second, 90*time.Second }},
+			"1m30s"), func(o *L7Options) {
+			o.TryTimeout = time.Second
+			o.Timeout = 90 * time.Second
+		}},
 		{l7(AnnotationL7TryTimeout, "1s", AnnotationL7Timeout,
 			"0s"), func(o *L7Options) { o.TryTimeout = time.Second }},
 		{l7(AnnotationL7MaxConnections, "1",
-			AnnotationL7MaxPending, "0"), func(o *L7Options) { o.MaxConnections, o.MaxPending = 1, 0 }},
+			AnnotationL7MaxPending, "0"), func(o *L7Options) {
+			o.MaxConnections = 1
+			o.MaxPending = 0
+		}},
 		{l7(AnnotationL7OutlierFailures, "0"), func(o *L7Options) { o.OutlierFailures = 0 }},
 		{l7(AnnotationL7EjectFor, "1m", AnnotationL7MaxEjected,
-			"0%"), func(o *L7Options) { o.EjectFor, o.MaxEjected = time.Minute, 0 }},
+			"0%"), func(o *L7Options) {
+			o.EjectFor = time.Minute
+			o.MaxEjected = 0
+		}},
 		{l7(AnnotationL7SlowStart, "30s"), func(o *L7Options) { o.SlowStart = 30 * time.Second }},
 	} {
 		want := DefaultL7Options()

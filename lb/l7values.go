@@ -140,11 +140,13 @@ func parseHealth(o *L7Options, value string) error {
 	kind, field, more := strings.Cut(value, ":")
 	switch {
 	case kind == "http" && isPath(field):
-		o.Health.Kind, o.Health.Path = HealthHTTP, field
+		o.Health.Kind = HealthHTTP
+		o.Health.Path = field
 	case kind == "grpc" && !more:
 		o.Health.Kind = HealthGRPC
 	case kind == "grpc" && grpcService().MatchString(field):
-		o.Health.Kind, o.Health.Service = HealthGRPC, field
+		o.Health.Kind = HealthGRPC
+		o.Health.Service = field
 	case kind == "tcp" && !more:
 		o.Health.Kind = HealthTCP
 	default:

@@ -213,7 +213,8 @@ func (v ServiceView) targets(owner *Service, b Backend) []Target {
 		for _, part := range v.parts(target, b) {
 			in := target
 			// No other cluster can take over a node-local port's connections.
-			in.Port, in.Drained = part, target.Drained && !part.NodeLocal
+			in.Port = part
+			in.Drained = target.Drained && !part.NodeLocal
 			targets = append(targets, in)
 		}
 	}

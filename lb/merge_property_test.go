@@ -57,7 +57,8 @@ func TestTargetsOneByOne(t *testing.T) {
 // change makes one random change, and returns the affected service or backend.
 func (w world) change(random *rand.Rand) (Name, string) {
 	id := random.IntN(len(worldClusters))
-	cluster, name := worldClusters[id], worldNames[random.IntN(len(worldNames))]
+	cluster := worldClusters[id]
+	name := worldNames[random.IntN(len(worldNames))]
 	if random.IntN(3) == 0 {
 		key := cluster + name.String()
 		if random.IntN(3) == 0 {

@@ -24,7 +24,10 @@ func declared(id uint8, change ...func(*Service)) Service {
 	return s
 }
 
-func private(s *Service)   { s.Global, s.Shared = false, false }
+func private(s *Service) {
+	s.Global = false
+	s.Shared = false
+}
 func unshared(s *Service)  { s.Shared = false }
 func preferOwn(s *Service) { s.Affinity = AffinityLocal }
 
@@ -191,7 +194,8 @@ func TestFrontends(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			resolved := Resolve(test.view, guard)
-			frontends, refusals := resolved.Frontends, resolved.Refused
+			frontends := resolved.Frontends
+			refusals := resolved.Refused
 			var got, refused []string
 			for _, f := range frontends {
 				port := f.ServicePort.Port
@@ -223,7 +227,10 @@ func TestFrontendsOfKubernetes(t *testing.T) {
 	internalLocal := func(s *Service) { s.InternalLocal = true }
 	externalLocal := func(s *Service) { s.ExternalLocal = true }
 	nodePort := func(s *Service) { s.Ports[0].NodePort = 30080 }
-	headless := func(s *Service) { s.Headless, s.ClusterIPs = true, nil }
+	headless := func(s *Service) {
+		s.Headless = true
+		s.ClusterIPs = nil
+	}
 	withLoopback := func(v ServiceView) ServiceView {
 		v.NodeAddresses = append(v.NodeAddresses, netip.MustParseAddr("127.0.0.1"))
 		return v
@@ -323,7 +330,8 @@ func TestFrontendsOfKubernetes(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			resolved := Resolve(test.view, guard)
-			frontends, refusals := resolved.Frontends, resolved.Refused
+			frontends := resolved.Frontends
+			refusals := resolved.Refused
 			var got, refused []string
 			for _, f := range frontends {
 				entry := fmt.Sprintf("%s > %s", f.FrontendKey, strings.TrimPrefix(f.ServicePort.String(), "web/shop:"))
@@ -353,7 +361,8 @@ func TestFrontendsOfKubernetes(t *testing.T) {
 }
 
 func TestTargetsOnTheNode(t *testing.T) {
-	internal, external := func(s *Service) { s.InternalLocal = true }, func(s *Service) { s.ExternalLocal = true }
+	internal := func(s *Service) { s.InternalLocal = true }
+	external := func(s *Service) { s.ExternalLocal = true }
 	for _, test := range []struct {
 		name   string
 		view   ServiceView
@@ -367,7 +376,10 @@ func TestTargetsOnTheNode(t *testing.T) {
 		{"on another node", inEast(declared(1, internal)), func(b *Backend) { b.Node = "node2" }, 1},
 		{"on no node", inEast(declared(1, internal)), func(b *Backend) { b.Node = "" }, 1},
 		{"on another cluster's node of the same name", inEast(declared(1, internal),
-			declared(2, internal)), func(b *Backend) { b.Cluster, b.ClusterID = "west", 2 }, 1},
+			declared(2, internal)), func(b *Backend) {
+			b.Cluster = "west"
+			b.ClusterID = 2
+		}, 1},
 		{"another cluster wants it", inEast(declared(1), declared(2, internal)), func(*Backend) {}, 1},
 	} {
 		b := behind(declared(1))
@@ -436,10 +448,13 @@ func TestElect(t *testing.T) {
 func TestGlobalOnly(t *testing.T) {
 	service := declared(1, private, func(s *Service) {
 		s.ExternalIPs = []netip.Addr{netip.MustParseAddr("203.0.113.1")}
-		s.Annotations, s.Ports[0].NodePort = map[string]string{AnnotationL7: "enabled"}, 30080
+		s.Annotations = map[string]string{AnnotationL7: "enabled"}
+		s.Ports[0].NodePort = 30080
 	})
-	backend, view := behind(service), inEast(service)
-	view.GlobalOnly, view.LeaveLocalL7 = true, true
+	backend := behind(service)
+	view := inEast(service)
+	view.GlobalOnly = true
+	view.LeaveLocalL7 = true
 	if frontends := Resolve(view, nil).Frontends; len(frontends) != 0 || len(Targets(view, backend)) != 0 ||
 		len(Resolve(view, nil).Problems) != 0 {
 		t.Errorf("a service of the cluster alone has frontends %v, targets %v, problems %v",
@@ -466,7 +481,9 @@ func TestTargetsAtOneAddress(t *testing.T) {
 	service.Ports = append(service.Ports, ServicePort{Name: "sql", Protocol: l4.TCP, Port: 5432})
 	entry := func(slice, port string, number uint16, terminating bool) Backend {
 		b := behind(service)
-		b.Slice, b.Terminating, b.Ports = slice, terminating, []BackendPort{{Name: port, Protocol: l4.TCP, Port: number}}
+		b.Slice = slice
+		b.Terminating = terminating
+		b.Ports = []BackendPort{{Name: port, Protocol: l4.TCP, Port: number}}
 		return b
 	}
 	for _, test := range []struct {

@@ -9,7 +9,10 @@ func TestMirroredClusters(t *testing.T) {
 	withValue := func(value string) func(*Service) {
 		return func(s *Service) { s.Annotations = map[string]string{AnnotationSyncSlices: value} }
 	}
-	headless := func(s *Service) { s.Headless, s.ClusterIPs = true, nil }
+	headless := func(s *Service) {
+		s.Headless = true
+		s.ClusterIPs = nil
+	}
 	for _, test := range []struct {
 		name string
 		view ServiceView

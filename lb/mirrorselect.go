@@ -69,9 +69,11 @@ func SelectMirrored(view ServiceView, backends []MirrorBackend) (selected []bool
 // Some readers ignore the service's IP families, so another family counts only if
 // there is no other backend. It would otherwise bypass an affinity.
 func mirroredPorts(local *Service, backends []MirrorBackend) map[PortKey][]int {
-	served, others := map[PortKey][]int{}, map[PortKey][]int{}
+	served := map[PortKey][]int{}
+	others := map[PortKey][]int{}
 	for i, b := range backends {
-		family, ports := FamilyOf(b.Address), others
+		family := FamilyOf(b.Address)
+		ports := others
 		if slices.ContainsFunc(local.ClusterIPs, func(a netip.Addr) bool { return FamilyOf(a) == family }) {
 			ports = served
 		}

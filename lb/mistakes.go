@@ -152,7 +152,8 @@ func (c *mistakeCheck) checkLabels() {
 func (c *mistakeCheck) compareOrders() {
 	var ours L7Options
 	_ = parseFailover(&ours, c.annotations[AnnotationFailover]) // It is then empty.
-	order, ownStrict := ours.Failover, c.annotations[AnnotationFailoverStrict] == "true"
+	order := ours.Failover
+	ownStrict := c.annotations[AnnotationFailoverStrict] == "true"
 
 	for _, peer := range c.peers {
 		var theirs L7Options

@@ -48,7 +48,8 @@ func (c *claims) publishToPeers(own *Service) {
 
 			// Any backend that Causeway chose, even in another cluster, would be reached past Envoy's filters.
 			if f := &c.list[i]; slices.Contains(own.EnvoyPorts, p.Port) && !f.L7Target.IsValid() {
-				f.Routed, f.PolicyOnly = true, true
+				f.Routed = true
+				f.PolicyOnly = true
 			}
 		}
 	}
@@ -61,7 +62,8 @@ func (c *claims) peerFrontend(own *Service, p ServicePort, key FrontendKey) Fron
 	target.NodeLocal = own.ExternalLocal
 
 	f := c.frontend(own, key, target)
-	f.Delegates, f.PolicyOnly = true, true
+	f.Delegates = true
+	f.PolicyOnly = true
 	if key.Port == p.Port && slices.Contains(own.RestrictedIPs, key.Address) {
 		f.Sources = own.sourcesAt(key.Address)
 	}

@@ -19,19 +19,28 @@ func TestFrontendsForPeersBesideCilium(t *testing.T) {
 		change func(*Service)
 		want   []string
 	}{
-		"not global":  {func(*Service) {}, []string{outside + forPeers}},
-		"Local":       {func(s *Service) { s.ExternalLocal = true }, []string{outside + forPeersLocal}},
-		"a host port": {func(s *Service) { s.ClusterIPs, s.ExternalLocal = nil, true }, []string{outside + forPeersLocal}},
-		"global":      {func(s *Service) { s.Global = true }, []string{clusterIP, inside, outside + " delegates"}},
+		"not global": {func(*Service) {}, []string{outside + forPeers}},
+		"Local":      {func(s *Service) { s.ExternalLocal = true }, []string{outside + forPeersLocal}},
+		"a host port": {func(s *Service) {
+			s.ClusterIPs = nil
+			s.ExternalLocal = true
+		}, []string{outside + forPeersLocal}},
+		"global": {func(s *Service) { s.Global = true }, []string{clusterIP, inside, outside + " delegates"}},
 		"global and Local": {
-			func(s *Service) { s.Global, s.ExternalLocal = true, true }, []string{clusterIP, inside, outside + forPeersLocal},
+			func(s *Service) {
+				s.Global = true
+				s.ExternalLocal = true
+			}, []string{clusterIP, inside, outside + forPeersLocal},
 		},
 		"external IPs": {
 			func(s *Service) { s.ExternalIPs = external },
 			[]string{outside + forPeers, "192.0.2.1:80/TCP/outside" + forPeers, balancer + forPeers},
 		},
 		"source ranges": {
-			func(s *Service) { s.ExternalIPs, s.RestrictedIPs = external, external },
+			func(s *Service) {
+				s.ExternalIPs = external
+				s.RestrictedIPs = external
+			},
 			[]string{outside + forPeers, "192.0.2.1:80/TCP/outside" + forPeers, balancer + forPeers},
 		},
 		"no node port":          {func(s *Service) { s.Ports[0].NodePort = 0 }, nil},
@@ -39,7 +48,10 @@ func TestFrontendsForPeersBesideCilium(t *testing.T) {
 		"Envoy":                 {func(s *Service) { s.EnvoyPorts = []uint16{80} }, []string{outside + forPeers}},
 		"Envoy at another port": {func(s *Service) { s.EnvoyPorts = []uint16{81} }, []string{outside + forPeers}},
 		"global with Envoy": {
-			func(s *Service) { s.Global, s.EnvoyPorts = true, []uint16{80} }, []string{clusterIP, inside, outside + forPeers},
+			func(s *Service) {
+				s.Global = true
+				s.EnvoyPorts = []uint16{80}
+			}, []string{clusterIP, inside, outside + forPeers},
 		},
 	} {
 		s := routedService("east", 1, nil)

@@ -22,7 +22,10 @@ type Threshold struct {
 // IsZero reports whether the threshold is unset.
 func (t Threshold) IsZero() bool { return t == Threshold{} }
 
-func (t Threshold) applyTo(p *Preference) { p.MinReady, p.MinCount = float64(t.Percent)/100, t.Count }
+func (t Threshold) applyTo(p *Preference) {
+	p.MinReady = float64(t.Percent) / 100
+	p.MinCount = t.Count
+}
 
 // parseMinReady reads "70%" or "10".
 func parseMinReady(o *L7Options, value string) error {
@@ -65,7 +68,8 @@ func WithReadiness(candidates []Candidate, all []Readiness) []Candidate {
 		// A cluster without a total is drained.
 		i := slices.IndexFunc(candidates, func(c Candidate) bool { return c.Cluster == r.Cluster && c.Total > 0 })
 		if i >= 0 {
-			candidates[i].Total, candidates[i].Withheld = candidates[i].Total+r.Unready, r.Withheld
+			candidates[i].Total += r.Unready
+			candidates[i].Withheld = r.Withheld
 		}
 	}
 	return candidates
@@ -124,6 +128,7 @@ func (r Ramp) Advance(capacity float64, now time.Time) Ramp {
 		level, r.Next = level+rampStep, now.Add(rampInterval)
 	}
 	level = min(level, capacity)
-	r.lost, r.Withheld = 1-level, min(99, int(math.Round(100*(1-level/capacity))))
+	r.lost = 1 - level
+	r.Withheld = min(99, int(math.Round(100*(1-level/capacity))))
 	return r
 }

@@ -43,7 +43,8 @@ func Resolve(view ServiceView, guard Guard) Resolution {
 	if unused := view.l7ExternalProblem(); unused != nil {
 		r.Problems = append(r.Problems, *unused)
 	}
-	r.ByCluster, r.Nearest = l4.byCluster, l4.split != nil && l4.split.Nearest
+	r.ByCluster = l4.byCluster
+	r.Nearest = l4.split != nil && l4.split.Nearest
 	if l4.counted || view.zonal() {
 		r.Counted = new(l4.preference)
 	}

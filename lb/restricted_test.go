@@ -12,11 +12,15 @@ import (
 func TestRestrictedPortsLeadToTheProxyOrNowhere(t *testing.T) {
 	const clusterIP, proxied = "100.64.1.1:80/TCP", " to 100.64.1.1:80"
 	external := []string{"192.0.2.1:30080/TCP", "192.0.2.1:30080/TCP/outside", "192.0.2.9:80/TCP", "192.0.2.9:80/TCP/outside"}
-	open, closed := []string{clusterIP + " L7"}, append([]string{clusterIP}, external...)
+	open := []string{clusterIP + " L7"}
+	closed := append([]string{clusterIP}, external...)
 	for _, key := range external {
 		open = append(open, key+proxied)
 	}
-	chained := func(v *ServiceView) { v.GlobalOnly, v.GlobalExternal = true, true }
+	chained := func(v *ServiceView) {
+		v.GlobalOnly = true
+		v.GlobalExternal = true
+	}
 	for name, c := range map[string]struct {
 		change func(*ServiceView, *Service)
 		cause  string
@@ -34,7 +38,8 @@ func TestRestrictedPortsLeadToTheProxyOrNowhere(t *testing.T) {
 		view := routedView(MeshParent|Restricted, s)
 		view.NodeAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 		c.change(&view, &view.Declared[0])
-		r, want := Resolve(view, nil), open
+		r := Resolve(view, nil)
+		want := open
 		r.Problems = nil
 		if c.cause != "" {
 			want = closed
@@ -57,9 +62,11 @@ func TestRestrictedPortsLeadToTheProxyOrNowhere(t *testing.T) {
 
 func TestAllFrontendsTakesOnlyItsPortFromKubeProxy(t *testing.T) {
 	s := routedService("east", 1, nil)
-	s.Ports[0].NodePort, s.Ports[1].NodePort = 30080, 30081
+	s.Ports[0].NodePort = 30080
+	s.Ports[1].NodePort = 30081
 	view := routedView(MeshParent|AllFrontends, s)
-	view.GlobalOnly, view.GlobalExternal = true, true
+	view.GlobalOnly = true
+	view.GlobalExternal = true
 	view.NodeAddresses = []netip.Addr{netip.MustParseAddr("192.0.2.1")}
 	want := []string{
 		"100.64.1.1:80/TCP L7", "100.64.1.1:81/TCP", "192.0.2.1:30080/TCP to 100.64.1.1:80",
@@ -71,8 +78,10 @@ func TestAllFrontendsTakesOnlyItsPortFromKubeProxy(t *testing.T) {
 }
 
 func TestPeersAddressesOfARestrictedServiceAreRestricted(t *testing.T) {
-	east, west := routedService("east", 1, nil), routedService("west", 2, nil)
-	east.Global, west.Global = true, true
+	east := routedService("east", 1, nil)
+	west := routedService("west", 2, nil)
+	east.Global = true
+	west.Global = true
 	r := Resolve(routedView(MeshParent|Restricted, east, west), nil)
 	for _, f := range r.Frontends {
 		if want := f.Port == 80; f.Restricted != want || f.L7 != want || len(r.Frontends) != 4 {

@@ -44,7 +44,8 @@ func TestBackendOfARouteStaysAtL4(t *testing.T) {
 
 func TestHeadlessBackendHasBothFamilies(t *testing.T) {
 	s := routedService("east", 1, nil)
-	s.Headless, s.ClusterIPs = true, nil
+	s.Headless = true
+	s.ClusterIPs = nil
 	if r := Resolve(routedView(GatewayBackend, s), nil); len(r.Routed) != 2 ||
 		r.Routed[0].Port.Family == r.Routed[1].Port.Family {
 		t.Errorf("routed ports: %+v", r.Routed)
@@ -58,7 +59,8 @@ func TestOnlyTheParentPortBecomesL7(t *testing.T) {
 		r.Routes[0].Options.Retries != 2 {
 		t.Errorf("got %+v", r)
 	}
-	view.GlobalOnly, view.Declared[0].Global = true, true
+	view.GlobalOnly = true
+	view.Declared[0].Global = true
 	if r := Resolve(view, nil); len(r.Frontends) != 2 || !slices.Equal(l7Ports(r), []string{"http"}) {
 		t.Errorf("in chained mode: %+v", r.Frontends)
 	}

@@ -36,7 +36,8 @@ type Problem struct {
 // annotation has chosen what to hash.
 func (v ServiceView) withSessionAffinity(o L7Options) L7Options {
 	if s := v.governing(); s != nil && s.SessionAffinity != 0 && o.Algorithm != Hashed {
-		o.Algorithm, o.HashClient = Hashed, true
+		o.Algorithm = Hashed
+		o.HashClient = true
 	}
 	return o
 }
@@ -97,7 +98,8 @@ func (v ServiceView) app(key PortKey) AppProtocol {
 				continue
 			}
 			if known := ParseAppProtocol(p.AppProtocol); known != AppUnknown {
-				decider, app = s, known
+				decider = s
+				app = known
 			}
 		}
 	}

@@ -71,9 +71,11 @@ func SalvageAnnotations(all map[string]string) (valid map[string]string, message
 		effect := "it is ignored"
 		switch {
 		case r.Meant == AnnotationOnlyClusters, global && r.Closes(), lostGlobal && r.Meant == AnnotationGlobal:
-			valid[AnnotationOnlyClusters], effect = string(NoClusters), "the Service has no backends"
+			valid[AnnotationOnlyClusters] = string(NoClusters)
+			effect = "the Service has no backends"
 		case r.Meant == AnnotationShared:
-			valid[AnnotationShared], effect = "false", "the Service's backends are not shared"
+			valid[AnnotationShared] = "false"
+			effect = "the Service's backends are not shared"
 		}
 		messages = append(messages, fmt.Sprintf("%v; %s until this is fixed", r.Err, effect))
 	}

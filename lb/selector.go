@@ -51,7 +51,9 @@ func (s ClusterSelector) parse() (terms []selectorTerm, err error) {
 			return nil, fmt.Errorf("the selector is invalid at %s; want KEY=VALUE, KEY!=VALUE, KEY in (A,B), "+
 				"KEY notin (A,B) or same(KEY), separated by commas", validate.Quote(rest))
 		}
-		terms, rest, more = append(terms, t), rest[len(m[0]):], m[8] != ""
+		terms = append(terms, t)
+		rest = rest[len(m[0]):]
+		more = m[8] != ""
 	}
 	return terms, nil
 }

@@ -54,7 +54,8 @@ func WeightedTargets(port PortKey, shares []Share) []Target {
 			if j < slots%len(targets) {
 				copies++
 			}
-			t.Port, t.Quarantined = port, false
+			t.Port = port
+			t.Quarantined = false
 			t.Copies = byKey[t.TargetKey].Copies + uint16(copies)
 			byKey[t.TargetKey] = t
 		}
@@ -116,7 +117,8 @@ func (s Share) divide() (parts [][]Target, fractions []float64) {
 			return t.Cluster != c.Cluster || t.Quarantined != failsOpen || !c.Near.Includes(t.Proximity)
 		})
 		if c.Weight > 0 {
-			parts, fractions = append(parts, part), append(fractions, c.Share)
+			parts = append(parts, part)
+			fractions = append(fractions, c.Share)
 		} else {
 			unweighted = append(unweighted, part...)
 		}

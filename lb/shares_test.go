@@ -18,7 +18,8 @@ func shareOf(id byte, weight int32, targets int) Share {
 
 // fractions returns the active slots' distribution by share ID. 0 is rejected.
 func fractions(shares ...Share) map[byte]float64 {
-	slots, total := map[byte]float64{}, 0.0
+	slots := map[byte]float64{}
+	total := 0.0
 	for _, t := range WeightedTargets(PortKey{Family: IPv4}, shares) {
 		if !t.Quarantined {
 			slots[t.Address.As16()[13]] += float64(t.Copies)
@@ -33,11 +34,13 @@ func fractions(shares ...Share) map[byte]float64 {
 
 func TestWeightedTargets(t *testing.T) {
 	down := shareOf(2, 1, 2)
-	down.Targets[0].Quarantined, down.Targets[1].Quarantined = true, true
+	down.Targets[0].Quarantined = true
+	down.Targets[1].Quarantined = true
 	mixed := Share{
 		Weight: 1, Affinity: AffinityLocal, Targets: append(shareOf(1, 0, 1).Targets, shareOf(2, 0, 1).Targets...),
 	}
-	mixed.Targets[0].Cluster, mixed.Targets[0].Local = "east", true
+	mixed.Targets[0].Cluster = "east"
+	mixed.Targets[0].Local = true
 	failedOver := Share{Weight: 1, Affinity: AffinityLocal, Targets: []Target{mixed.Targets[0], mixed.Targets[1]}}
 	failedOver.Targets[0].Quarantined = true
 	for name, c := range map[string]struct {

@@ -120,7 +120,8 @@ func keepVersion(s Slice, previous []Slice) Slice {
 	for _, p := range previous {
 		if p.Slice == s.Slice && p.ClusterID == s.ClusterID && slices.Equal(p.Ports, s.Ports) &&
 			slices.Equal(p.Backends, s.Backends) {
-			s.Incarnation, s.Sequence = p.Incarnation, p.Sequence
+			s.Incarnation = p.Incarnation
+			s.Sequence = p.Sequence
 		}
 	}
 	return s

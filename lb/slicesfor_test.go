@@ -42,7 +42,8 @@ func TestSelects(t *testing.T) {
 			s.Selector = map[string]string{"app": "shop", "tier": "a"}
 		}, false},
 	} {
-		service, endpoint := shop, shopEndpoint(1)
+		service := shop
+		endpoint := shopEndpoint(1)
 		test.change(&service, &endpoint)
 		if got := service.Selects(endpoint); got != test.want {
 			t.Errorf("%s: %v", test.name, got)
@@ -60,7 +61,8 @@ func TestSlicesFor(t *testing.T) {
 		t.Fatalf("slices %v", names)
 	}
 	for i := range first {
-		first[i].Incarnation, first[i].Sequence = 1, uint64(i+1)
+		first[i].Incarnation = 1
+		first[i].Sequence = uint64(i + 1)
 		if _, err := DecodeSlice(first[i].Key(), EncodeSlice(first[i])); err != nil {
 			t.Error(err)
 		}
@@ -98,9 +100,11 @@ func TestSlicesFor(t *testing.T) {
 }
 
 func TestSlicesHaveTheServicesFamilies(t *testing.T) {
-	both, old := shopEndpoint(1), shopEndpoint(2)
+	both := shopEndpoint(1)
+	old := shopEndpoint(2)
 	both.Addresses = append(both.Addresses, netip.MustParseAddr("fd00:10:1::1"))
-	four, six := netip.MustParseAddr("100.64.64.10"), netip.MustParseAddr("fd00:1::a")
+	four := netip.MustParseAddr("100.64.64.10")
+	six := netip.MustParseAddr("fd00:1::a")
 	var before []Slice
 	for _, test := range []struct {
 		ips  []netip.Addr
@@ -112,7 +116,8 @@ func TestSlicesHaveTheServicesFamilies(t *testing.T) {
 		{nil, []string{"10.1.0.1", "10.1.0.2", "fd00:10:1::1"}}, // headless
 	} {
 		service := shop
-		service.ClusterIPs, service.Headless = test.ips, test.ips == nil
+		service.ClusterIPs = test.ips
+		service.Headless = test.ips == nil
 		before = SlicesFor("node1", service, []EndpointView{both, old}, before)
 		var got []string
 		for _, s := range before {
@@ -163,7 +168,8 @@ func TestSlicesForKeepsPlaces(t *testing.T) {
 			}
 		}
 		after := SlicesFor("node1", shop, endpoints, before)
-		was, is := places(t, before), places(t, after)
+		was := places(t, before)
+		is := places(t, after)
 		if len(is) != len(endpoints) {
 			t.Fatalf("%d backends of %d endpoints", len(is), len(endpoints))
 		}

@@ -71,7 +71,8 @@ func (s *Split) String() string {
 func (s *Split) listed() (p Preference) {
 	for _, c := range s.Clusters {
 		if c.Weight > 0 {
-			p.Weights, p.Failover = append(p.Weights, ClusterWeight{c.Name, int(c.Weight)}), nil
+			p.Weights = append(p.Weights, ClusterWeight{c.Name, int(c.Weight)})
+			p.Failover = nil
 		} else {
 			p.Failover = append(p.Failover, c.Name)
 		}

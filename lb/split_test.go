@@ -66,7 +66,8 @@ func TestSplits(t *testing.T) {
 			withAnnotations(AnnotationClusters, "east=1", AnnotationFailover, "west"))}, want: "east=1 1", problem: "contradict"},
 	} {
 		view := inEast(c.declared...)
-		view.Peers, view.Nearest = map[string]uint8{"west": 2, "north": 3}, []string{"north", "west"}
+		view.Peers = map[string]uint8{"west": 2, "north": 3}
+		view.Nearest = []string{"north", "west"}
 		r := Resolve(view, nil)
 		if len(r.Frontends) == 0 || (len(r.Problems) > 0) != (c.problem != "") ||
 			!strings.Contains(fmt.Sprint(r.Problems), c.problem) {
@@ -116,7 +117,8 @@ func TestSplitsAndMaglevAtExternalAddresses(t *testing.T) {
 		own := declared(1, withAnnotations(AnnotationClusters, "east=1,west=1", AnnotationAlgorithm,
 			"maglev"), func(s *Service) {
 			s.Ports[0].NodePort = 30080
-			s.ExternalIPs, s.ExternalLocal = []netip.Addr{netip.MustParseAddr("192.0.2.7")}, externalLocal
+			s.ExternalIPs = []netip.Addr{netip.MustParseAddr("192.0.2.7")}
+			s.ExternalLocal = externalLocal
 		})
 		outside := 0
 		for _, f := range Resolve(inEast(own, declared(2)), nil).Frontends {
@@ -209,7 +211,8 @@ func TestSplitOfTiersFollowsTheCounts(t *testing.T) {
 		{0, 0, 0, false, "[{north 3 0} {west 2 0} {east 1 0}]"},
 	} {
 		view := inEast(declared(1), declared(2), declared(3))
-		view.Syncing, view.Counts = c.syncing, map[PortKey][]Candidate{{}: {
+		view.Syncing = c.syncing
+		view.Counts = map[PortKey][]Candidate{{}: {
 			{Cluster: "east", Ready: c.east}, {Cluster: "north", Ready: c.north}, {Cluster: "west", Ready: c.west},
 		}}
 		var o l4Options

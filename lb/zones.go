@@ -79,7 +79,8 @@ type Subsets map[string]Near
 // scoped holds the peers that some pods may not reach. The datapath replaces such a
 // pod's backend with another of the subset, so those peers exclude no other cluster.
 func (d Decision) Subsets(scoped map[string]bool) Subsets {
-	subsets, used := Subsets{}, d.Used()
+	subsets := Subsets{}
+	used := d.Used()
 	servesAll := slices.ContainsFunc(used, func(c ClusterShare) bool { return !scoped[c.Cluster] })
 	for _, c := range d.Clusters {
 		if c.Share == 0 && !servesAll {
@@ -117,7 +118,8 @@ func proximity(v ServiceView, b *Backend) Near {
 		return Anywhere
 	}
 	hinted := v.hinted(b.Hints)
-	onNode, inZone := hinted&hintsNode != 0, hinted&hintsZone != 0
+	onNode := hinted&hintsNode != 0
+	inZone := hinted&hintsZone != 0
 	if b.Hints == nil && v.zonal() {
 		onNode = v.Distribution == SameNode && b.Cluster == v.Self && b.Node == v.Node
 		inZone = v.InZone != nil && v.InZone(b.Cluster, b.Node)

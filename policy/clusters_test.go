@@ -159,7 +159,8 @@ func withOmission(w *world, e End) End {
 		delete(e.Labels, "job-name")
 		e.Omits = OmitsVolatile
 	default:
-		e.Namespace, e.Omits = nil, OmitsNamespace
+		e.Namespace = nil
+		e.Omits = OmitsNamespace
 	}
 	return e
 }
@@ -168,7 +169,9 @@ func TestPeersNeverEscapeDenyRules(t *testing.T) {
 	var widened, skipped int
 	for seed := range uint64(1500) {
 		w := &world{Rand: rand.New(rand.NewPCG(seed, 1))}
-		rules, isolated, d := randomModel(w), w.IntN(6) == 0, pick(w, Egress, Ingress)
+		rules := randomModel(w)
+		isolated := w.IntN(6) == 0
+		d := pick(w, Egress, Ingress)
 		policies := policiesOf(w, rules, isolated, d)
 		subject := End{Kind: Pod, Cluster: "east", Labels: map[string]string{PortLabels + "web": "TCP-2"}}
 		set := Compile(policies, &subject, webPorts{})
@@ -195,9 +198,11 @@ func TestPeersNeverEscapeDenyRules(t *testing.T) {
 			allows := func(peer End) bool {
 				c := &Connection{From: subject, To: peer, Protocol: call.protocol, Port: call.port}
 				if d == Ingress {
-					c.From, c.To = peer, subject
+					c.From = peer
+					c.To = subject
 				}
-				peers, verdict := peersOf(set, &peer), Decide(policies, d, c)
+				peers := peersOf(set, &peer)
+				verdict := Decide(policies, d, c)
 				inKernel, _ := sumOf(entries, peers, d, c).outcome(false)
 				inProxy := set.Judge(d, peers, c.Protocol, c.Port, false).Allowed
 				if inKernel != verdict.Allowed || inProxy != verdict.Allowed {
@@ -297,7 +302,8 @@ func TestDenyRulesCoverOmittedPorts(t *testing.T) {
 	for _, peer := range []Peer{{Kind: Pod}, {Any: true}} {
 		rule := Rule{Direction: Egress, Action: Deny, Peers: []Peer{peer}, Ports: []Port{{Protocol: TCP, Name: "web"}}}
 		p := &Policy{Ref: Ref{Cluster: "east"}, Tier: Network, Specs: []Spec{{Rules: []Rule{rule}}}}
-		policies, client := []*Policy{p.Resolve("east", nil)}, pod("east", 1, "")
+		policies := []*Policy{p.Resolve("east", nil)}
+		client := pod("east", 1, "")
 		set := Compile(policies, &client, webPorts{})
 
 		for name, c := range map[string]struct {

@@ -57,7 +57,8 @@ func newWorld(seed uint64) *world {
 		if w.IntN(3) == 0 {
 			e.Within, external.Within = Anywhere(e.Address), Anywhere(external.Address)
 		}
-		e.Names, external.Names = nil, nil
+		e.Names = nil
+		external.Names = nil
 		w.clients = append(w.clients, e)
 	}
 	return w
@@ -167,13 +168,15 @@ func TestCompiledRulesAgreeWithDecide(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 50 {
-			d, peer := pick(w, Egress, Ingress), pick(w, w.ends...)
+			d := pick(w, Egress, Ingress)
+			peer := pick(w, w.ends...)
 			c := &Connection{From: w.ends[0], To: peer, Protocol: pick(w, TCP, UDP, ICMP), Port: uint16(w.IntN(20)), Authenticated: w.IntN(2) == 0}
 			if d == Ingress {
 				peer = pick(w, w.clients...)
 				c.From, c.To = peer, c.From
 			}
-			peers, want := peersOf(set, &peer), Decide(policies, d, c)
+			peers := peersOf(set, &peer)
+			want := Decide(policies, d, c)
 			if d == Ingress && peer.Kind == Host {
 				if denied := sumOf(entries, []ID{ownNode}, d, c) != (Effect{}); denied == want.Allowed {
 					t.Fatalf("seed %d, %+v: the kernel denies it: %v; but %s", seed, c, denied, want)
@@ -185,14 +188,16 @@ func TestCompiledRulesAgreeWithDecide(t *testing.T) {
 			if peer.External != nil {
 				standing.Masqueraded, standing.Claimed, standing.External = true, peer.Claimed, peersOf(set, peer.External)
 				permit := set.Permit(d, standing, c.Protocol, c.Port)
-				allowed, narrowed = permit.Allowed, len(permit.Only) > 0
+				allowed = permit.Allowed
+				narrowed = len(permit.Only) > 0
 			}
 			if allowed != want.Allowed || narrowed != want.Narrowed() {
 				t.Fatalf("seed %d, %s of %+v: the kernel allows it: %v, narrowed: %v; but %s", seed, d, c, allowed, narrowed, want)
 			}
 			c.Said = pick(w, &Said{Query: "a.example."}, &Said{ServerName: pick(w, "a.example", "b.a.example", "c")},
 				&Said{}, &Said{TLS: true})
-			permit, want := set.Permit(d, standing, c.Protocol, c.Port), Decide(policies, d, c)
+			permit := set.Permit(d, standing, c.Protocol, c.Port)
+			want = Decide(policies, d, c)
 			reasons[want.Reason]++
 			if permit.Allows(c.Said) != want.Allowed {
 				t.Fatalf("seed %d, %s of %+v: the proxy has %+v; but %s", seed, d, c, permit, want)

@@ -38,7 +38,8 @@ func TestServerOutsideByNameOrAddress(t *testing.T) {
 	block := func(cidr string, except ...netip.Prefix) Peer {
 		return Peer{Block: netip.MustParsePrefix(cidr), Except: except}
 	}
-	name, address := Named("api.example", false), End{Kind: World, Address: netip.MustParseAddr("192.0.2.1")}
+	name := Named("api.example", false)
+	address := End{Kind: World, Address: netip.MustParseAddr("192.0.2.1")}
 	for _, test := range []struct {
 		rule    Peer
 		to      End

@@ -172,9 +172,11 @@ func (s Selector) String() string {
 }
 
 func (r Requirement) String() string {
-	not, in := "", "in"
+	not := ""
+	in := "in"
 	if r.Not {
-		not, in = "!", "notin"
+		not = "!"
+		in = "notin"
 	}
 	switch len(r.Values) {
 	case 0:

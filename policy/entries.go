@@ -29,7 +29,8 @@ func (s *Set) Entries() (map[Entry]Effect, error) {
 	for _, m := range s.Matches {
 		for _, e := range prefixes(m.Ports) {
 			for _, peer := range m.Peers {
-				e.Peer, e.Direction = peer, m.Direction
+				e.Peer = peer
+				e.Direction = m.Direction
 				entries[e] = entries[e].add(m.Effect)
 			}
 			if len(entries) > MaxEntries {

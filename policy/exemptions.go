@@ -235,7 +235,8 @@ func exemptionsAt(part Port, exemptions []exemption) (unless []Exemption, key st
 
 // splitAt splits a range so that each part is inside or outside of each of the others.
 func (p Port) splitAt(others []Port) (parts []Port) {
-	first, end := int(p.First), int(p.Last)+1
+	first := int(p.First)
+	end := int(p.Last) + 1
 	cuts := []int{first, end}
 	for _, other := range others {
 		for _, at := range []int{int(other.First), int(other.Last) + 1} {

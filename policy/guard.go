@@ -40,7 +40,8 @@ func Refuses(policies []*Policy, c *Connection) (v Verdict, refused bool) {
 			return Verdict{}, false
 		}
 		if !refused {
-			v, refused = Verdict{Reason: Guarded, By: []Cited{{p, &Rule{Name: "directClients"}}}}, true
+			v = Verdict{Reason: Guarded, By: []Cited{{p, &Rule{Name: "directClients"}}}}
+			refused = true
 		}
 	}
 	return v, refused

@@ -45,7 +45,8 @@ func (p *Peer) mayContain(e *End) bool {
 
 // appendHidden adds the hidden clients that a CIDR peer matches wherever they are.
 func (p *Peer) appendHidden(ids []ID, action Action) []ID {
-	id, all := HiddenPeer(p.Block.Addr()), p.containsAll(Anywhere(p.Block.Addr()))
+	id := HiddenPeer(p.Block.Addr())
+	all := p.containsAll(Anywhere(p.Block.Addr()))
 	switch {
 	case !all && action != Deny:
 		return ids

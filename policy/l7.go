@@ -65,9 +65,11 @@ func (l *L7) Allows(content *Said) bool {
 	if content.Request != nil {
 		return slices.ContainsFunc(l.HTTP, func(h HTTP) bool { return h.matches(content.Request) })
 	}
-	patterns, name := l.DNS, content.Query
+	patterns := l.DNS
+	name := content.Query
 	if name == "" {
-		patterns, name = l.ServerNames, content.ServerName
+		patterns = l.ServerNames
+		name = content.ServerName
 	}
 	return name != "" && slices.ContainsFunc(patterns, func(p Pattern) bool { return p.Matches(name) })
 }
@@ -179,7 +181,9 @@ func (e *Expression) UnmarshalText(text []byte) (err error) {
 		return err
 	}
 	if head, open := strings.CutSuffix(e.text, ".*"); regexp.QuoteMeta(head) == head {
-		e.prefix, e.exact, e.open = []byte(head), !open, open
+		e.prefix = []byte(head)
+		e.exact = !open
+		e.open = open
 	}
 	e.whole, err = regexp.Compile(`^(?s:` + e.text + `)$`)
 	return err

@@ -18,7 +18,8 @@ func decideMasqueraded(policies []*Policy, c *Connection) Verdict {
 	}
 
 	external := *c
-	external.From, external.Authenticated = *c.From.External, false
+	external.From = *c.From.External
+	external.Authenticated = false
 	return decide(policies, Ingress, &external)
 }
 
@@ -31,7 +32,8 @@ func Denies(policies []*Policy, d Direction, c *Connection) (v Verdict, denied b
 	}
 
 	plain := *c
-	plain.Authenticated, plain.Said = true, nil
+	plain.Authenticated = true
+	plain.Said = nil
 	v = decide(policies, d, &plain)
 	return v, !v.Allowed
 }

@@ -99,7 +99,8 @@ func (m Mode) String() string {
 // Describe returns the mode's name, origin and effect, or "" for a default that
 // does not come from Cilium.
 func (m Mode) Describe() string {
-	text, traffic := m.String(), "traffic"
+	text := m.String()
+	traffic := "traffic"
 	switch {
 	case m.Problem != "":
 		text += ", because Cilium's is unknown"

@@ -41,13 +41,15 @@ func (p Pattern) Matches(name string) bool {
 	}
 	rest, deep := strings.CutPrefix(string(p), "**.")
 	for {
-		i, j := strings.LastIndexByte(rest, '.'), strings.LastIndexByte(name, '.')
+		i := strings.LastIndexByte(rest, '.')
+		j := strings.LastIndexByte(name, '.')
 		if like, _ := path.Match(rest[i+1:], name[j+1:]); !like {
 			return false
 		}
 		if i < 0 || j < 0 {
 			return i < 0 && deep == (j >= 0)
 		}
-		rest, name = rest[:i], name[:j]
+		rest = rest[:i]
+		name = name[:j]
 	}
 }

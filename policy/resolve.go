@@ -52,7 +52,8 @@ func (p *Policy) Peers() iter.Seq[*Peer] {
 // expanded with find.
 func (p *Policy) Resolve(cluster string, find func(*Reference) []Document) *Policy {
 	here := *p
-	here.Guest, here.Specs = p.Ref.Cluster != cluster, slices.Clone(p.Specs)
+	here.Guest = p.Ref.Cluster != cluster
+	here.Specs = slices.Clone(p.Specs)
 	for i := range here.Specs {
 		if nodes := here.Specs[i].Nodes; nodes != nil {
 			named := Is(NameLabel, "") // An empty list would match any value.

@@ -60,7 +60,8 @@ func (s *sharing) restricting(content *Said) (rules []*L7, indexes []int) {
 	own := slices.ContainsFunc(s.grants, func(g grant) bool { return anyMatches(g.names, name) })
 	for i, g := range s.grants {
 		if g.l7 != nil && (!own || g.names == nil || anyMatches(g.names, name)) {
-			rules, indexes = append(rules, g.l7), append(indexes, i)
+			rules = append(rules, g.l7)
+			indexes = append(indexes, i)
 		}
 	}
 	return rules, indexes

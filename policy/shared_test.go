@@ -21,7 +21,8 @@ func TestNamesThatShareAnAddress(t *testing.T) {
 	token := []HeaderCheck{{Name: "authorization", Value: "token", Mismatch: MismatchReplace}}
 	api := rule("api.example", &L7{Inspection: &Inspection{HTTP: []HTTP{{Method: get, Checks: token}}}})
 	sni := rule("api.example", &L7{ServerNames: []Pattern{"api.example"}})
-	login, wildcard := rule("login.example", nil), rule("*.example", nil)
+	login := rule("login.example", nil)
+	wildcard := rule("*.example", nil)
 	anyHTTP := rule("login.example", &L7{HTTP: []HTTP{{}}})
 	byCIDR := Rule{Peers: []Peer{{Name: "login.example"}, {Block: netip.MustParsePrefix("192.0.2.0/24")}}}
 	send := func(method, host string) Said { return Said{Request: request{method, host}, Rewrites: true} }
@@ -52,7 +53,8 @@ func TestNamesThatShareAnAddress(t *testing.T) {
 		}
 		conn.To.Names = []string{"api.example", "login.example"}
 		set := Compile(policies, &conn.From, nil)
-		permit, got := set.Judge(Egress, peersOf(set, &conn.To), c.protocol, 80, false), "denied"
+		permit := set.Judge(Egress, peersOf(set, &conn.To), c.protocol, 80, false)
+		got := "denied"
 		if permit.Allows(&c.content) {
 			got = "allowed"
 			if len(permit.Rewrite(&c.content).Mismatches) > 0 {

@@ -75,7 +75,8 @@ func (a *Ager) Run(ctx context.Context, o AgeOptions) (*AgeResult, error) {
 	for _, path := range a.paths {
 		r.Connections += path.share(perTable)
 	}
-	advance, began := countTenths(r.Connections, progress(o.Progress)), time.Now()
+	advance := countTenths(r.Connections, progress(o.Progress))
+	began := time.Now()
 	g, runCtx := errgroup.WithContext(ctx)
 	for i, path := range a.paths {
 		g.Go(func() (err error) {
@@ -118,7 +119,8 @@ type agingPath struct {
 func (p *agingPath) share(connections int) int { return (connections*p.eighths + 7) / 8 }
 
 func (p *agingPath) run(ctx context.Context, n, parallel int, advance func(int)) (AgePath, error) {
-	r, began := AgePath{Name: p.name, Outcomes: map[string]int{}}, time.Now()
+	r := AgePath{Name: p.name, Outcomes: map[string]int{}}
+	began := time.Now()
 	err := p.Run(ctx, n, parallel, func(outcome string, n int, cause error) {
 		if outcome == conngen.Failed {
 			r.Failed, r.Error = r.Failed+n, cause.Error()

@@ -125,7 +125,8 @@ func (a *Ager) setUp(ctx context.Context) error {
 	if err := a.addServicePaths(ctx); err != nil {
 		return err
 	}
-	client, external := a.netns(ageClient), a.bed.kvstoreNS(a.cluster.Name)
+	client := a.netns(ageClient)
+	external := a.bed.kvstoreNS(a.cluster.Name)
 	// BPF masquerades only TCP.
 	path := &agingPath{name: "external-host", eighths: 8, NetNS: client, Mix: conngen.TCP}
 	if err := a.add(path, external, ageExternalPort, a.cluster.KVStore.Address); err != nil {

@@ -64,7 +64,8 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 	}
 	cfg.Node.VXLANPort = c.network().vxlanPort
 	if c.Network.PerPodAddresses() {
-		cfg.Cluster.RouteByAddress, cfg.Node.PodCIDRs = true, nil
+		cfg.Cluster.RouteByAddress = true
+		cfg.Node.PodCIDRs = nil
 		inVPC := c.Network == NetworkAWS || c.Network == NetworkAzure
 		encryptsPods := o.encryptionOf(c.Name) == identity.EncryptAll
 		cfg.Cluster.ExclusivePodCIDRs = encryptsPods
@@ -78,7 +79,9 @@ func (ar *agentRunner) writeAgentConfig(s *State, c ClusterState, n NodeState, o
 	if o.Kubernetes {
 		cfg.Kubernetes.Kubeconfig = ar.kube().agentKubeconfig(c.Name, n.Name)
 	} else {
-		cfg.Node.Region, cfg.Node.Zone, cfg.Node.ZoneID = n.Labels[regionLabel], n.Labels[zoneLabel], n.Labels[zoneIDLabel]
+		cfg.Node.Region = n.Labels[regionLabel]
+		cfg.Node.Zone = n.Labels[zoneLabel]
+		cfg.Node.ZoneID = n.Labels[zoneIDLabel]
 	}
 	ar.configureFeatures(&cfg, o)
 	c.configureNAT(&cfg, n)

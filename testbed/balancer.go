@@ -71,7 +71,9 @@ func (fb *fabric) startBalancer(ctx context.Context, s *State, c *ClusterState) 
 	for i, target := range c.balancerTargets() {
 		config += fmt.Sprintf("\tserver target%d %s\n", i, target)
 	}
-	file, log, cgroup := fb.path(c.Name, "haproxy.cfg"), fb.path(c.Name, "haproxy.log"), s.cgroup(c.Name, routerName, "balancer")
+	file := fb.path(c.Name, "haproxy.cfg")
+	log := fb.path(c.Name, "haproxy.log")
+	cgroup := s.cgroup(c.Name, routerName, "balancer")
 	if err := errors.Join(writeFile(file, []byte(config), 0o600), host.MakeCgroup(cgroup)); err != nil {
 		return err
 	}
@@ -164,7 +166,8 @@ func (b *Bed) MoveBalancer(ctx context.Context, cluster string) error {
 // controller would for a Service's node port. No nodes means all of them.
 func (b *Bed) PointBalancer(ctx context.Context, cluster string, port uint16, nodes ...string) error {
 	return b.fabric.changeBalancer(ctx, cluster, func(c *ClusterState, lb *BalancerState) error {
-		lb.NodePort, lb.Nodes = port, nil
+		lb.NodePort = port
+		lb.Nodes = nil
 		for _, n := range c.Nodes {
 			if len(nodes) == 0 || slices.Contains(nodes, n.Name) {
 				lb.Nodes = append(lb.Nodes, n.Name)

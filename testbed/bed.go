@@ -184,7 +184,8 @@ type Bed struct {
 // newBed wires up a bed without touching its directory. Its components keep
 // their state in the state file, because other processes use the bed too.
 func newBed(l layout) *Bed {
-	store, exits := &stateStore{layout: l}, new(exitCodes)
+	store := &stateStore{layout: l}
+	exits := new(exitCodes)
 	b := &Bed{
 		layout:   l,
 		store:    store,

@@ -72,7 +72,9 @@ func (b *Bed) expire(ctx context.Context, store kvstore.Store, cluster, peer str
 	if err != nil {
 		return err
 	}
-	record.Cert, record.Key, record.Previous = string(pair.Cert), string(pair.Key), nil
+	record.Cert = string(pair.Cert)
+	record.Key = string(pair.Key)
+	record.Previous = nil
 	return store.CompareAndSwap(ctx, key, entry.Revision, peering.EncodePeer(record))
 }
 

@@ -86,7 +86,8 @@ func (cr *controlPlaneRunner) waitController(ctx context.Context, cluster string
 	if err != nil {
 		return err
 	}
-	socket, degraded := cr.kube().controllerSocket(cluster), s.withoutAPIServer(cluster) || !c.KVStore.Process.alive()
+	socket := cr.kube().controllerSocket(cluster)
+	degraded := s.withoutAPIServer(cluster) || !c.KVStore.Process.alive()
 	return waitHealthy(ctx, "controller of cluster "+
 		cluster, cr.kube().partLog(cluster, partController), p, func(ctx context.Context) error {
 		if err := controller.Ready(ctx, socket); !degraded || !errors.Is(err, controller.ErrNotReady) {

@@ -117,7 +117,8 @@ func (s *State) delayLinks() (links []delay.Link, err error) {
 // that share a network and also have routers are equally distant on both.
 func (s *State) linksOf(d Delay) (links []delay.Link, err error) {
 	// In a fixed order, so that each direction keeps its queue across updates.
-	x, y := min(d.A, d.B), max(d.A, d.B)
+	x := min(d.A, d.B)
+	y := max(d.A, d.B)
 	inside := delay.Link{Name: d.pair(), Bridge: plan.BridgeName, Shape: d.shape()}
 	outside := delay.Link{Name: d.pair(), Bridge: internetBridge, Shape: d.shape()}
 	if inside.A, err = s.addresses(x); err != nil {

@@ -72,7 +72,9 @@ func TestDelayLinks(t *testing.T) {
 		{Options{}, "east", "east", "are the same"},
 		{Options{}, "east", "south", `no cluster "south"`},
 	} {
-		c.o.Clusters, c.o.Nodes, c.o.Distance = []string{"east", "west", "north"}, 1, Distance{RTT: time.Second}
+		c.o.Clusters = []string{"east", "west", "north"}
+		c.o.Nodes = 1
+		c.o.Distance = Distance{RTT: time.Second}
 		s, err := newState(l, &c.o)
 		if err != nil {
 			t.Fatal(err)
@@ -101,8 +103,10 @@ within 2s: no backend of west/node2 in any kernel
 		for rtt, enough := range map[time.Duration]bool{
 			0: false, 100 * time.Millisecond: false, 250 * time.Millisecond: true,
 		} {
-			s, w := mustParse(t, steps, false), newFakeWorld()
-			s.Setup.Distance.RTT, w.notice = rtt, 2800*time.Millisecond
+			s := mustParse(t, steps, false)
+			w := newFakeWorld()
+			s.Setup.Distance.RTT = rtt
+			w.notice = 2800 * time.Millisecond
 			if err := s.run(t.Context(), w, nil); (err == nil) != enough {
 				t.Errorf("at %v: %v", rtt, err)
 			}
@@ -226,7 +230,9 @@ func wantEchoes(t *testing.T, conn net.Conn, n int) {
 // transfer echoes random data over TCP, and returns how long that took.
 func (p echoPath) transfer(size int) time.Duration {
 	p.t.Helper()
-	conn, sent, got := p.dial("tcp"), make([]byte, size), make([]byte, size)
+	conn := p.dial("tcp")
+	sent := make([]byte, size)
+	got := make([]byte, size)
 	rand.Read(sent)
 	began := time.Now()
 	go conn.Write(sent)
@@ -333,7 +339,9 @@ func TestInitialDistance(t *testing.T) {
 		"IPv6 NAT": {NAT: NATOneToOne, Underlay: UnderlayIPv6},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o.Clusters, o.Nodes, o.Distance = []string{"east", "west"}, 1, Distance{RTT: rtt}
+			o.Clusters = []string{"east", "west"}
+			o.Nodes = 1
+			o.Distance = Distance{RTT: rtt}
 			b, s := networkOnly(t, o)
 			address := s.Clusters[1].Nodes[0].Address
 			if o.NAT != NATNone {

@@ -214,7 +214,9 @@ func (d *demo) up(ctx context.Context) error {
 		if err != nil {
 			return "", err
 		}
-		d.bed, d.result.Clusters, d.result.Nodes = bed, len(demoClusters), len(demoClusters)*demoNodes
+		d.bed = bed
+		d.result.Clusters = len(demoClusters)
+		d.result.Nodes = len(demoClusters) * demoNodes
 		if len(left) > 0 {
 			return "removed the leftovers of an earlier run", nil
 		}

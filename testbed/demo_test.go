@@ -14,7 +14,8 @@ import (
 )
 
 func TestDemoRunCheck(t *testing.T) {
-	both, westOnly := map[string]int{"east": 2, "west": 2}, map[string]int{"west": 2}
+	both := map[string]int{"east": 2, "west": 2}
+	westOnly := map[string]int{"west": 2}
 	for _, tc := range []struct {
 		name    string
 		failed  int

@@ -69,7 +69,9 @@ func (ex executor) startExec(ctx context.Context, t Target, argv []string, io St
 	defer cg.Close()
 	cmd := exec.CommandContext(ctx, path)
 	cmd.Args, cmd.Env = pl.command(argv), pl.environ(ex.layout)
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = io.In, io.Out, io.Err
+	cmd.Stdin = io.In
+	cmd.Stdout = io.Out
+	cmd.Stderr = io.Err
 	cmd.SysProcAttr = &syscall.SysProcAttr{UseCgroupFD: true, CgroupFD: int(cg.Fd())}
 	cmd.Cancel = func() error { return cmd.Process.Signal(syscall.SIGTERM) }
 	if pl.init != nil { // nsenter forwards no signals.

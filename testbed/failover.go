@@ -196,7 +196,8 @@ func (f *failover) send(v Victim) (map[string]identity.NodeName, func(func(strin
 	stops := map[string]func() (*LoadResult, error){}
 	stop := func(each func(string, *LoadResult)) error { return endAll(stops, each) }
 	for _, c := range f.world.setup.clusters() {
-		client, node := clientName, identity.NodeName{Cluster: c, Node: nodeName(1)}
+		client := clientName
+		node := identity.NodeName{Cluster: c, Node: nodeName(1)}
 		if v.hits(node) {
 			client, node.Node = spareClient, nodeName(2)
 		}
@@ -207,7 +208,8 @@ func (f *failover) send(v Victim) (map[string]identity.NodeName, func(func(strin
 		if err != nil {
 			return nil, stop, err
 		}
-		clients[c], stops[c] = node, end
+		clients[c] = node
+		stops[c] = end
 	}
 	return clients, stop, nil
 }
@@ -293,7 +295,8 @@ func (f *failover) watch(ctx context.Context, v Victim, c condition, do func() e
 		}
 		done <- err
 	}()
-	met, waiting := map[identity.NodeName]time.Time{}, f.left(v)
+	met := map[identity.NodeName]time.Time{}
+	waiting := f.left(v)
 	for len(waiting) > 0 && ctx.Err() == nil {
 		next := time.Now().Add(removalPollInterval)
 		waiting = slices.DeleteFunc(waiting, func(n identity.NodeName) bool {

@@ -80,7 +80,9 @@ func summary(rounds []FailoverRound, kind string) (s FailoverSummary) {
 		}
 		s.Kills++
 		s.Late += len(r.Late)
-		s.Requests, s.Failed, s.Stray = s.Requests+r.Requests, s.Failed+r.Failed, s.Stray+r.Stray
+		s.Requests += r.Requests
+		s.Failed += r.Failed
+		s.Stray += r.Stray
 		out, back = append(out, durations(r.OutMS)...), append(back, durations(r.BackMS)...)
 	}
 	s.Out, s.Back = distribution(out), distribution(back)
@@ -114,7 +116,8 @@ func (d Distribution) Histogram() string {
 		return ""
 	}
 	size := binSize
-	first, last := slices.Min(d.all), slices.Max(d.all)
+	first := slices.Min(d.all)
+	last := slices.Max(d.all)
 	for (last-first)/size >= maxBins {
 		size *= 2
 	}

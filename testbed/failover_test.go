@@ -48,7 +48,8 @@ func TestStrayFailures(t *testing.T) {
 		l.Failed++
 		l.Failures = append(l.Failures, LoadFailure{Sent: at.Add(sent), Error: "timeout"})
 	}
-	l.Requests, l.Errors = 100, map[string]int{"timeout": 5}
+	l.Requests = 100
+	l.Errors = map[string]int{"timeout": 5}
 	for out, want := range map[time.Time]int{at.Add(time.Second): 2, {}: 1} {
 		r := FailoverRound{At: at, Errors: map[string]int{}}
 		r.count(&l, out)

@@ -93,7 +93,8 @@ func (fi *faultInjector) openFaults() (*fault.Faults, error) {
 // partitions returns the recorded partitions, and the loss on all links, with
 // their drop counts.
 func (fi *faultInjector) partitions(s *State) ([]Partition, Loss, error) {
-	list, everyLink := append([]Partition{}, s.Partitions...), Loss{Percent: s.Loss}
+	list := append([]Partition{}, s.Partitions...)
+	everyLink := Loss{Percent: s.Loss}
 	if len(list) == 0 && s.Loss == 0 {
 		return list, everyLink, nil
 	}

@@ -19,7 +19,8 @@ func listenLoopback(t *testing.T) net.Listener {
 }
 
 func TestForwardSupportsHalfClose(t *testing.T) {
-	server, ln := listenLoopback(t), listenLoopback(t)
+	server := listenLoopback(t)
+	ln := listenLoopback(t)
 	go func() {
 		for {
 			c, err := server.Accept()

@@ -79,7 +79,9 @@ func SocketOf(dir, node string) (string, error) {
 	if err != nil && dir == "" {
 		if demo, demoErr := newLayout(DemoDir); demoErr == nil {
 			if ds, demoErr := demo.readState(); demoErr == nil {
-				l, s, err = demo, ds, nil
+				l = demo
+				s = ds
+				err = nil
 			}
 		}
 	}

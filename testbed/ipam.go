@@ -82,7 +82,8 @@ func (s *State) lease(c *ClusterState, n *NodeState, want Lease) (Lease, error) 
 		want.Address = s.Leases[i].Address
 		s.Leases = slices.Delete(s.Leases, i, i+1)
 	}
-	taken, leased := map[netip.Addr]bool{}, 0
+	taken := map[netip.Addr]bool{}
+	leased := 0
 	for _, l := range s.Leases {
 		// Clusters may share a subnet, but not an overlay.
 		if l.Cluster == c.Name || plan.VPC.Contains(l.Address) {

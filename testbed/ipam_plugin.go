@@ -106,7 +106,9 @@ func (v routedVeth) name(a attachment) string {
 }
 
 func (v routedVeth) add(ctx context.Context, pn *podNetworking, a attachment) error {
-	node, pod, name := pn.nodeNS(a.Cluster, a.Node), filepath.Base(a.netns), v.name(a)
+	node := pn.nodeNS(a.Cluster, a.Node)
+	pod := filepath.Base(a.netns)
+	name := v.name(a)
 	err := runIP(ctx, node, fmt.Sprintf("link add %s address %s mtu %d up type veth peer name %s mtu %[3]d netns %[5]s\nroute replace %s dev %[1]s",
 		name, v.mac, v.mtu, podInterface, pod, a.Address))
 	if err != nil {

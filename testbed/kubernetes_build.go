@@ -210,7 +210,8 @@ func (k *kubernetesBuild) goOutput(ctx context.Context, args ...string) (string,
 	// vendor settings must not apply. The flags share client-go with our own builds.
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0", "GOWORK=off", "GOGC=400", "GOFLAGS="+buildflags.With("-mod=readonly"))
 	var out, problems bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &problems
+	cmd.Stdout = &out
+	cmd.Stderr = &problems
 	// Kill the compilers together with the go command.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }

@@ -70,7 +70,8 @@ type kubeIssuer struct{ kubeLayout }
 // certifyKubernetes creates all certificates and kubeconfigs of the bed's clusters.
 func (ki kubeIssuer) certifyKubernetes(s *State) error {
 	now := time.Now()
-	inside, outside := newKubeconfig(), newKubeconfig()
+	inside := newKubeconfig()
+	outside := newKubeconfig()
 	authorities := map[string]*pki.Authority{}
 	for _, c := range s.Clusters {
 		authority, err := pki.NewAuthority(c.Name, now)
@@ -253,11 +254,17 @@ func newKubeconfig() *kubeconfig { return &kubeconfig{APIVersion: "v1", Kind: "C
 
 // add adds a cluster, a user of it, and a context for both, all by the cluster's name.
 func (k *kubeconfig) add(cluster, server string, authority *pki.Authority, user pki.Pair) {
-	c, u, ctx := kubeconfigCluster{Name: cluster}, kubeconfigUser{Name: cluster}, kubeconfigContext{Name: cluster}
+	c := kubeconfigCluster{Name: cluster}
+	u := kubeconfigUser{Name: cluster}
+	ctx := kubeconfigContext{Name: cluster}
 	c.Cluster.Server, c.Cluster.CA = server, authority.CertPEM()
-	u.User.Cert, u.User.Key = user.Cert, user.Key
-	ctx.Context.Cluster, ctx.Context.User = cluster, cluster
-	k.Clusters, k.Users, k.Contexts = append(k.Clusters, c), append(k.Users, u), append(k.Contexts, ctx)
+	u.User.Cert = user.Cert
+	u.User.Key = user.Key
+	ctx.Context.Cluster = cluster
+	ctx.Context.User = cluster
+	k.Clusters = append(k.Clusters, c)
+	k.Users = append(k.Users, u)
+	k.Contexts = append(k.Contexts, ctx)
 }
 
 func readKubeconfig(file string) (*kubeconfig, error) {

@@ -158,7 +158,9 @@ func (pn *podNetworking) prepareCNI(c ClusterState, n NodeState, bare bool) (err
 	if c.Chained {
 		own["chained"] = true
 	}
-	list.file, list.Name, list.Plugins = "10-causeway.conflist", "causeway", append(list.Plugins, own)
+	list.file = "10-causeway.conflist"
+	list.Name = "causeway"
+	list.Plugins = append(list.Plugins, own)
 	return pn.writeNetwork(c, n, list)
 }
 

@@ -37,7 +37,8 @@ func checkMachine(name string, o MachineOptions) error {
 	err := validateName("machine", name, maxClusterName)
 	needs := map[string]string{"unshare": "util-linux", "nsenter": "util-linux", "setpriv": "util-linux", "ip": "iproute2"}
 	if o.NAT != "" {
-		err, needs["nft"] = errors.Join(err, validateName("network", o.NAT, maxClusterName)), "nftables"
+		err = errors.Join(err, validateName("network", o.NAT, maxClusterName))
+		needs["nft"] = "nftables"
 	}
 	if !o.NoSystemd {
 		needs[systemdProgram] = "systemd"
@@ -108,7 +109,8 @@ func makeMachineDisk(l layout, name string) error {
 // copyMachineDisk replaces a new machine's files. cp keeps the overlay's whiteouts and
 // extended attributes.
 func copyMachineDisk(ctx context.Context, l layout, from, to string) error {
-	source, target := l.path(machinesDir, from, "disk", "files"), l.path(machinesDir, to, "disk", "files")
+	source := l.path(machinesDir, from, "disk", "files")
+	target := l.path(machinesDir, to, "disk", "files")
 	if err := os.RemoveAll(target); err != nil {
 		return err
 	}
@@ -124,13 +126,16 @@ func copyMachineDisk(ctx context.Context, l layout, from, to string) error {
 func (ms Machines) boot(ctx context.Context, s *State, m *MachineState) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, machineBootTimeout)
 	defer cancel()
-	dir, cgroup := ms.bed.path(machinesDir, m.Name), s.cgroup(machinesDir, m.Name)
+	dir := ms.bed.path(machinesDir, m.Name)
+	cgroup := s.cgroup(machinesDir, m.Name)
 	if err := errors.Join(ms.plugIn(ctx, s, m), host.MakeCgroup(cgroup)); err != nil {
 		return err
 	}
-	program, ready := []string{systemdProgram, "--unit=multi-user.target"}, "run/systemd/journal/socket"
+	program := []string{systemdProgram, "--unit=multi-user.target"}
+	ready := "run/systemd/journal/socket"
 	if m.NoSystemd {
-		program, ready = []string{"sh", "-c", plainInit}, "run/booted"
+		program = []string{"sh", "-c", plainInit}
+		ready = "run/booted"
 	}
 	log := filepath.Join(dir, "machine.log")
 	m.Init, err = spawn(spec{

@@ -83,7 +83,9 @@ func (ms Machines) ensureSite(ctx context.Context, s *State, nat string) error {
 	if len(s.Sites) > maxSites {
 		return fmt.Errorf("a test-bed has at most %d private networks for machines", maxSites)
 	}
-	u, ns, site := ms.bed.underlay(), ms.bed.nodeNS(nat, siteSuffix), len(s.Sites)
+	u := ms.bed.underlay()
+	ns := ms.bed.nodeNS(nat, siteSuffix)
+	site := len(s.Sites)
 	bridge := s.siteBridge(nat)
 	if err := u.plug(ns, plan.BridgeName, bridge+"-common", s.siteAddress("", hostSites+site).Addr()); err != nil {
 		return err
@@ -114,7 +116,8 @@ func (ms Machines) plugIn(ctx context.Context, s *State, m *MachineState) error 
 // configureAddress does what a DHCP client does. The common network's gateway
 // does not exist.
 func (ms Machines) configureAddress(ctx context.Context, s *State, m *MachineState) error {
-	ns, gateway := ms.bed.nodeNS(m.Name, machineSuffix), s.siteAddress(m.NAT, plan.HostRouter)
+	ns := ms.bed.nodeNS(m.Name, machineSuffix)
+	gateway := s.siteAddress(m.NAT, plan.HostRouter)
 	return errors.Join(runIP(ctx, ns, "address flush scope global dev "+plan.UplinkName),
 		assignAddresses(ns, plan.UplinkName, netip.PrefixFrom(m.Address, gateway.Bits())),
 		runIP(ctx, ns, fmt.Sprint("route replace default via ", gateway.Addr())))

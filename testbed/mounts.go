@@ -32,7 +32,8 @@ func parseMounts(info string) []mount {
 	var mounts []mount
 	for line := range strings.Lines(info) {
 		head, tail, ok := strings.Cut(line, " - ")
-		fields, rest := strings.Fields(head), strings.Fields(tail)
+		fields := strings.Fields(head)
+		rest := strings.Fields(tail)
 		if !ok || len(fields) < 5 || len(rest) == 0 {
 			continue
 		}

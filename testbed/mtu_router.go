@@ -136,7 +136,9 @@ func routeWithMTU(h *netlink.Handle, p path, device string, mtu int) error {
 	}
 
 	rule := netlink.NewRule()
-	rule.Src, rule.Table, rule.Priority = hostNet(p.From), table, 100
+	rule.Src = hostNet(p.From)
+	rule.Table = table
+	rule.Priority = 100
 	if err := h.RuleAdd(rule); err != nil && !errors.Is(err, unix.EEXIST) {
 		return err
 	}

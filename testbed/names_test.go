@@ -167,7 +167,8 @@ func TestValidateFamilyAndEncryption(t *testing.T) {
 		{Options{Underlay: "ipx"}, "must be ipv4 or ipv6"},
 	} {
 		o := c.o
-		o.Clusters, o.Nodes = []string{"east", "west"}, 1
+		o.Clusters = []string{"east", "west"}
+		o.Nodes = 1
 		if err := o.validate(l); (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%+v: %v, want %q", c.o, err, c.want)
 		}

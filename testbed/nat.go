@@ -100,7 +100,8 @@ func (o *Options) planNAT(underlay Underlay, c *ClusterState) {
 	r := &RouterState{NAT: nat, Shared: slices.Contains(o.SharedNetwork, c.Name), UDPBlocked: o.BlockUDP}
 	inside := plan.HostRouter
 	if o.inVPC(c.Name) {
-		r.Shared, inside = true, plan.HostVPCRouter
+		r.Shared = true
+		inside = plan.HostVPCRouter
 	}
 	if o.SameNodeAddresses && !r.Shared {
 		c.AddressesOf = 1

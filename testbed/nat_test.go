@@ -80,7 +80,9 @@ func testNATRouters(t *testing.T, underlay Underlay) {
 	}
 	s, err := b.State()
 	must(err)
-	east, west, north := &s.Clusters[0], &s.Clusters[1], &s.Clusters[2]
+	east := &s.Clusters[0]
+	west := &s.Clusters[1]
+	north := &s.Clusters[2]
 	for _, c := range s.Clusters {
 		for _, n := range c.Nodes {
 			reflector(t, b, c.Name, n.Name)
@@ -111,7 +113,8 @@ func testNATRouters(t *testing.T, underlay Underlay) {
 			}
 		}
 	}
-	balancer, public := east.Router.Balancer.Address, at(north.PublicAddress("node2"))
+	balancer := east.Router.Balancer.Address
+	public := at(north.PublicAddress("node2"))
 	for _, network := range []string{"tcp", "udp"} {
 		want("west", network, at(east.Nodes[1].Address), "west/node2", west.Nodes[0].Address)
 		want("west", network, balancer, "east/node1", east.Router.Inside)

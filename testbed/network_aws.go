@@ -100,7 +100,8 @@ func prepareAWSNode(pn *podNetworking, c *ClusterState, n *NodeState) (conflist,
 }
 
 func connectAWSNode(ctx context.Context, pn *podNetworking, s *State, c *ClusterState, n *NodeState) error {
-	ns, eni := pn.nodeNS(c.Name, n.Name), c.nics(n)[1]
+	ns := pn.nodeNS(c.Name, n.Name)
+	eni := c.nics(n)[1]
 	// Amazon Linux 2 filters strictly, and aws-node relaxes the primary interface.
 	if err := setSysctls(ns, "ipv4/conf/default/rp_filter=1", "ipv4/conf/"+plan.UplinkName+"/rp_filter=2", "ipv4/conf/lo/rp_filter=0"); err != nil {
 		return err
@@ -151,7 +152,9 @@ func (pn *podNetworking) runAWSHelper(
 	// The user's AWS settings must have no effect.
 	cmd.Env = slices.Concat(env, pn.awsEnviron(c, n), []string{"PATH=" + os.Getenv("PATH")})
 	var out, problems bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = bytes.NewReader(input), &out, &problems
+	cmd.Stdin = bytes.NewReader(input)
+	cmd.Stdout = &out
+	cmd.Stderr = &problems
 	if err := host.InNS(pn.nodeNS(c.Name, n.Name), cmd.Run); err != nil {
 		return nil, fmt.Errorf("%s %s: %w: %s", awsHelper, args[0], err, strings.TrimSpace(out.String()+problems.String()))
 	}

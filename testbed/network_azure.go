@@ -64,14 +64,16 @@ func azureOverlayNetwork() podNetwork {
 		add:   addAzurePod,
 		del:   func(_ context.Context, pn *podNetworking, a attachment) error { return azureVeth.del(pn, a) },
 	}
-	network.connectNode, network.route = connectAzureOverlay, routeAzureOverlay
+	network.connectNode = connectAzureOverlay
+	network.route = routeAzureOverlay
 	network.routedCIDRs = func(c *ClusterState, n *NodeState) []netip.Prefix { return []netip.Prefix{overlayCIDR(c, n)} }
 	network.describeNode = func(c *ClusterState, n *NodeState) (map[string]string, string) {
 		labels, providerID := describeAzureNode(c, n)
 		labels["kubernetes.azure.com/podnetwork-type"] = "overlay"
 		return labels, providerID
 	}
-	network.manifests, network.nodeObjects = azureOverlayManifests, nodeNetworkConfig
+	network.manifests = azureOverlayManifests
+	network.nodeObjects = nodeNetworkConfig
 	return network
 }
 

@@ -150,12 +150,15 @@ func routeCalico(ctx context.Context, pn *podNetworking, s *State, c *ClusterSta
 		nodes = append(nodes, n.Address)
 	}
 	for _, n := range c.Nodes {
-		ns, links, fdb := pn.nodeNS(c.Name, n.Name), "", ""
+		ns := pn.nodeNS(c.Name, n.Name)
+		links := ""
+		fdb := ""
 		for _, other := range c.Nodes {
 			if other.Name == n.Name {
 				continue
 			}
-			block, mac := calicoBlock(c, &other), calicoMAC(c, &other)
+			block := calicoBlock(c, &other)
+			mac := calicoMAC(c, &other)
 			links += fmt.Sprintf("neighbor replace %s lladdr %s dev %s\n", block.Addr(), mac, calicoDevice)
 			links += calicoRoute(c, block, &other)
 			fdb += fmt.Sprintf("fdb replace %s dev %s dst %s self permanent\n", mac, calicoDevice, other.Address)

@@ -118,9 +118,11 @@ func (pn *podNetworking) ciliumManifest(c *ClusterState, replaceKubeProxy bool) 
 	if replaceKubeProxy {
 		ipam = "kubernetes"
 	}
-	name, id := "default", 0
+	name := "default"
+	id := 0
 	if c.CiliumMesh {
-		name, id = c.Name, int(c.ID)
+		name = c.Name
+		id = int(c.ID)
 	}
 	settings := c.CiliumConfig
 	if c.CiliumNative {

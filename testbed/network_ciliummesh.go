@@ -81,13 +81,15 @@ func ciliumMeshObjects(s *State, c *ClusterState, ca *pki.Authority, bin string)
 		return "", err
 	}
 	// Agents read every peer from the local etcd, into which KVStoreMesh copies it.
-	cached, remote := map[string]string{}, map[string]string{}
+	cached := map[string]string{}
+	remote := map[string]string{}
 	var aliases []string
 	for _, peer := range s.Clusters {
 		if peer.Name == c.Name {
 			continue
 		}
-		host, ip := peer.Name+ciliumMeshDomain, peer.Nodes[0].Address
+		host := peer.Name + ciliumMeshDomain
+		ip := peer.Nodes[0].Address
 		cached[peer.Name] = ciliumEtcdConfig(ciliumMeshService+":2379", "local")
 		remote[peer.Name] = ciliumEtcdConfig(host+":"+ciliumMeshNodePort, "common") +
 			fmt.Sprintf("cilium-host-aliases:\n- {hostname: %s, ips: [%s]}\n", host, ip)

@@ -31,7 +31,8 @@ func (ar *agentRunner) configureFeatures(cfg *agent.Config, o *Options) {
 		if len(o.GlobalDNS.Resolvers) == 0 {
 			// Not even "global-dns check" may use the host's resolvers, which are
 			// outside the test-bed.
-			cfg.GlobalDNS.Resolvers, cfg.GlobalDNS.SkipDelegationCheck = []string{"127.0.0.1"}, true
+			cfg.GlobalDNS.Resolvers = []string{"127.0.0.1"}
+			cfg.GlobalDNS.SkipDelegationCheck = true
 		}
 	}
 	if o.hasNodeAPI() {

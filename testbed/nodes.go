@@ -57,7 +57,8 @@ func (p NodePool) Add(ctx context.Context, cluster string, o NodeOptions) (name 
 		var n NodeState
 		s, c, err := p.change(ctx, cluster, func(s *State, c *ClusterState) error {
 			n = s.planNode(c)
-			n.Labels, n.Taints = o.Labels, o.Taints
+			n.Labels = o.Labels
+			n.Taints = o.Taints
 			return c.checkNewNode(o)
 		})
 		if err != nil {

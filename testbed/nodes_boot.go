@@ -74,7 +74,8 @@ func (s *State) optionsOf(c *ClusterState) *Options {
 
 // plugIn creates a node's network namespace with all its interfaces.
 func (p NodePool) plugIn(ctx context.Context, s *State, c *ClusterState, n *NodeState) error {
-	b, ns := p.bed, p.bed.nodeNS(c.Name, n.Name)
+	b := p.bed
+	ns := p.bed.nodeNS(c.Name, n.Name)
 	if err := b.underlay().plug(ns, c.bridge(), portName(c.Name, n.Name), n.addresses()...); err != nil {
 		return err
 	}
@@ -298,7 +299,8 @@ func (p NodePool) discardKernelState(ctx context.Context, s *State, c *ClusterSt
 	if c.Kubernetes != nil {
 		errs = append(errs, deleteLinks(b.worldNS(), c.nodePorts(n)))
 	}
-	cgroup, pins := s.cgroup(plan.CgroupNode(c.Name, n.Name)), b.bpffs(c.Name, n.Name)
+	cgroup := s.cgroup(plan.CgroupNode(c.Name, n.Name))
+	pins := b.bpffs(c.Name, n.Name)
 	errs = append(errs, host.KillCgroup(ctx, cgroup), host.RemoveCgroup(ctx, cgroup), deleteNS(b.nodeNS(c.Name, n.Name)))
 	// Removing the mount point also unmounts the copies in other mount namespaces.
 	errs = append(errs, unmount(ctx, pins), os.RemoveAll(pins), unmountBelow(ctx, b.kubeletDir(c.Name, n.Name)))

@@ -106,7 +106,9 @@ func (b *Bed) Heal(ctx context.Context, x, y string) error {
 // are restarted.
 func (b *Bed) HealAll(ctx context.Context) error {
 	err := b.faults.changeFaults(ctx, func(s *State) error {
-		s.Partitions, s.PathMTUs, s.Loss = nil, nil, 0
+		s.Partitions = nil
+		s.PathMTUs = nil
+		s.Loss = 0
 		s.Delays = slices.Clone(s.InitialDelays)
 		return nil
 	})
@@ -133,7 +135,8 @@ func (fi *faultInjector) changeFaults(ctx context.Context, change func(*State) e
 	return fi.store.within(ctx, func(*State) error {
 		return fi.store.update(ctx, func(s *State) error {
 			before := *s
-			before.Partitions, before.PathMTUs = slices.Clone(s.Partitions), slices.Clone(s.PathMTUs)
+			before.Partitions = slices.Clone(s.Partitions)
+			before.PathMTUs = slices.Clone(s.PathMTUs)
 			if err := change(s); err != nil {
 				return err
 			}
@@ -174,7 +177,8 @@ func (s *State) losses(partitions []Partition) (map[fault.Flow]float64, error) {
 			return nil, err
 		}
 		for _, flow := range paths {
-			flow.Protocol, flow.Port = p.Port.Protocol, p.Port.Number
+			flow.Protocol = p.Port.Protocol
+			flow.Port = p.Port.Number
 			losses[flow] = max(losses[flow], p.Loss)
 		}
 	}

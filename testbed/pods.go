@@ -170,7 +170,8 @@ func (pr *podRunner) makePod(ctx context.Context, s *State, spec *PodSpec) error
 		return fmt.Errorf("connecting pod %s/%s to %s: %w", spec.Cluster, spec.Name, spec.Node, err)
 	}
 	pod := PodState{Cluster: spec.Cluster, Name: spec.Name, Node: spec.Node, Command: spec.Command, Env: spec.Env, ReadyPort: spec.ReadyPort}
-	pod.Address, pod.Address6 = ep.Address, ep.Address6
+	pod.Address = ep.Address
+	pod.Address6 = ep.Address6
 	p, err := pr.startPod(ctx, s, &pod)
 	if err != nil {
 		return err
@@ -198,7 +199,9 @@ func (pr *podRunner) startPod(ctx context.Context, s *State, pod *PodState) (*Pr
 	return p, pr.store.update(ctx, func(s *State) error {
 		rec, err := s.pod(pod.Cluster, pod.Name)
 		if err == nil {
-			rec.Process, rec.Address, rec.Address6 = p, pod.Address, pod.Address6
+			rec.Process = p
+			rec.Address = pod.Address
+			rec.Address6 = pod.Address6
 		}
 		return err
 	})
@@ -355,7 +358,8 @@ func (pr *podRunner) podStatus(p *PodState) *PodStatus {
 	}
 	switch {
 	case p.Process.alive():
-		st.PID, st.State = p.Process.PID, "running"
+		st.PID = p.Process.PID
+		st.State = "running"
 	case p.Process != nil:
 		st.State = "exited"
 		if code, ok := pr.exits.of(*p.Process); ok {

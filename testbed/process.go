@@ -141,8 +141,12 @@ func spawn(s spec) (*Process, error) {
 	defer cg.Close()
 
 	cmd := exec.Command(path)
-	cmd.Args, cmd.Env, cmd.Dir = s.argv, s.env, "/"
-	cmd.Stdout, cmd.Stderr, cmd.ExtraFiles = logFile, logFile, s.files
+	cmd.Args = s.argv
+	cmd.Env = s.env
+	cmd.Dir = "/"
+	cmd.Stdout = logFile
+	cmd.Stderr = logFile
+	cmd.ExtraFiles = s.files
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, UseCgroupFD: true, CgroupFD: int(cg.Fd()), Cloneflags: s.cloneFlags}
 	start := cmd.Start
 	// The child inherits the timer slack and the namespaces of the thread that forks it.

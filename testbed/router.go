@@ -58,7 +58,8 @@ func (fb *fabric) makeRouter(ctx context.Context, s *State, c *ClusterState) err
 	if c.Router == nil {
 		return nil
 	}
-	ns, internet := fb.nodeNS(c.Name, routerName), plan.Internet(c.Router.Outside.Is6())
+	ns := fb.nodeNS(c.Name, routerName)
+	internet := plan.Internet(c.Router.Outside.Is6())
 	if err := fb.underlay().plug(ns, c.bridge(), portName(c.Name, routerName), c.Router.Inside); err != nil {
 		return err
 	}
@@ -92,7 +93,8 @@ func (fb *fabric) routeToInternet(ctx context.Context, c *ClusterState, n *NodeS
 	if c.Router == nil {
 		return nil
 	}
-	router, internet := fb.nodeNS(c.Name, routerName), plan.Internet(c.Router.Outside.Is6())
+	router := fb.nodeNS(c.Name, routerName)
+	internet := plan.Internet(c.Router.Outside.Is6())
 	if public := c.PublicAddress(n.Name); public.IsValid() {
 		command := fmt.Sprintf("address replace %s/%d dev %s", public, internet.Bits(), publicName)
 		if err := runIP(ctx, router, command); err != nil {
@@ -132,7 +134,8 @@ table inet router {
 
 // routerRules returns the nftables script that replaces the router's rules.
 func (c *ClusterState) routerRules() string {
-	r, ip := c.Router, "ip"
+	r := c.Router
+	ip := "ip"
 	if r.Outside.Is6() {
 		ip = "ip6"
 	}

@@ -241,7 +241,8 @@ func (f *scaleObjects) write(ctx context.Context) (frontend netip.AddrPort, err 
 	// remainder equally.
 	before := func(n int) int { return others * n / max(f.o.Services-1, 1) }
 	for i := range f.o.Services {
-		from, size := 0, f.o.Largest
+		from := 0
+		size := f.o.Largest
 		if i > 0 {
 			from, size = f.o.Largest+before(i-1), before(i)-before(i-1)
 		}

@@ -202,7 +202,8 @@ func (a *measuredAgent) count() (u usage, err error) {
 
 // during returns each agent's usage while do runs.
 func (m *scaleMeasurement) during(do func() error) ([]usage, error) {
-	used, began := make([]usage, len(m.agents)), time.Now()
+	used := make([]usage, len(m.agents))
+	began := time.Now()
 	for i, a := range m.agents {
 		var err error
 		if used[i], err = a.count(); err != nil {
@@ -227,7 +228,8 @@ func (m *scaleMeasurement) during(do func() error) ([]usage, error) {
 // is random, because agents have periodic tasks.
 func (m *scaleMeasurement) measureSingle(ctx context.Context, result *ScaleResult) (idle []usage, err error) {
 	idle = make([]usage, len(m.agents))
-	with, without := make([][]usage, len(m.agents)), make([][]usage, len(m.agents))
+	with := make([][]usage, len(m.agents))
+	without := make([][]usage, len(m.agents))
 	times := make([][]time.Duration, len(m.agents))
 	quiet := func() error {
 		used, err := m.during(func() error { return wait.SleepErr(ctx, singleChangeWindow) })
@@ -307,7 +309,8 @@ func median(all []usage, of func(usage) float64) float64 {
 func (m *scaleMeasurement) change(ctx context.Context, endpoint int, ready bool) ([]time.Duration, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, sampleTimeout, fmt.Errorf("an endpoint change did not reach every datapath within %v", sampleTimeout))
 	defer cancel()
-	want, took := m.o.Largest, make([]time.Duration, len(m.agents))
+	want := m.o.Largest
+	took := make([]time.Duration, len(m.agents))
 	if !ready {
 		want--
 	}

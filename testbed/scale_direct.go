@@ -70,7 +70,8 @@ func (o *ScaleOptions) raiseLimits(cfg *agent.Config) {
 	const defaultBackends = 1 << 18
 	cfg.Peering.Quota = max(4*o.Endpoints+4*o.Services, 250_000)
 	if size := o.Endpoints * 5 / 4; size > defaultBackends {
-		cfg.Maps.Addresses, cfg.Maps.Backends = size, size
+		cfg.Maps.Addresses = size
+		cfg.Maps.Backends = size
 	}
 }
 
@@ -127,7 +128,8 @@ func (b scaleBench) measureDirect(ctx context.Context, o ScaleOptions) (*ScaleRe
 		if err != nil {
 			return nil, err
 		}
-		result.Nodes, result.Stores = result.Nodes+p.nodes, append(result.Stores, store)
+		result.Nodes += p.nodes
+		result.Stores = append(result.Stores, store)
 	}
 	return result, nil
 }
@@ -150,7 +152,8 @@ func (b scaleBench) cutFromStores(s *State, cluster string) error {
 func (b scaleBench) syncMeasured(ctx context.Context, s *State, o ScaleOptions) (*measuredAgent, *ScaleSync, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, fillTimeout, fmt.Errorf("the agent did not have all endpoints within %v", fillTimeout))
 	defer cancel()
-	node, began := identity.NodeName{Cluster: measuredCluster, Node: nodeName(1)}, time.Now()
+	node := identity.NodeName{Cluster: measuredCluster, Node: nodeName(1)}
+	began := time.Now()
 	process, err := b.agents.launchAgent(ctx, s, node.Cluster, node.Node)
 	if err != nil {
 		return nil, nil, err
@@ -243,7 +246,8 @@ func (p *directPeer) fill(ctx context.Context) error {
 	g.SetLimit(2)
 	flush := func() {
 		batch := slices.Clone(ops)
-		p.entries, ops = p.entries+len(ops), ops[:0]
+		p.entries += len(ops)
+		ops = ops[:0]
 		g.Go(func() error { return p.store.Txn(ctx, nil, batch) })
 	}
 	p.each(func(key string, value []byte) {

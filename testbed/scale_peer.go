@@ -55,7 +55,8 @@ func planPeers(o ScaleOptions, clusters []ClusterState) (peers []*directPeer) {
 			if service > 0 {
 				size = before(service) - before(service-1)
 			}
-			p.sizes, p.endpoints = append(p.sizes, size), p.endpoints+size
+			p.sizes = append(p.sizes, size)
+			p.endpoints += size
 		}
 		p.nodes = max((p.endpoints+podsPerNode-1)/podsPerNode, (o.Nodes+i)/len(clusters))
 		peers = append(peers, p)
@@ -117,7 +118,8 @@ func (p *directPeer) pod(name lb.Name, n int) lb.SliceBackend {
 
 // slice returns a Service's nth slice. from is the Service's first endpoint.
 func (p *directPeer) slice(service, n, from int) lb.Slice {
-	name, version := p.serviceName(service), syntheticVersion(0, p.sequence)
+	name := p.serviceName(service)
+	version := syntheticVersion(0, p.sequence)
 	s := lb.Slice{
 		Cluster: p.cluster.Name, ClusterID: uint8(p.cluster.ID), Service: name, Slice: lb.ClusterSliceName(name.Name + "-" + syntheticName(8, name, n)),
 		Incarnation: version.Incarnation, Sequence: version.Sequence, Ports: []lb.BackendPort{{Name: "http", Protocol: l4.TCP, Port: 8080}},
@@ -133,7 +135,8 @@ func (p *directPeer) slice(service, n, from int) lb.Slice {
 
 // each calls put for every entry.
 func (p *directPeer) each(put func(key string, value []byte)) {
-	cluster, from := p.cluster.Name, 0
+	cluster := p.cluster.Name
+	from := 0
 	for n := range p.nodes {
 		node := p.node(n)
 		put(identity.NodeKey(cluster, node.Name), identity.EncodeNode(node))

@@ -13,7 +13,10 @@ func TestScaleOptions(t *testing.T) {
 	for _, bad := range []func(*ScaleOptions){
 		func(o *ScaleOptions) { o.Services = 0 }, func(o *ScaleOptions) { o.Largest = 0 }, func(o *ScaleOptions) { o.Largest = maxLargest + 1 },
 		func(o *ScaleOptions) { o.Endpoints = 11 }, func(o *ScaleOptions) { o.Services = 1 }, func(o *ScaleOptions) { o.Alone = -1 }, func(o *ScaleOptions) { o.Rate = 0 },
-		func(o *ScaleOptions) { o.Peers = 4 }, func(o *ScaleOptions) { o.Peers, o.Endpoints = 1, maxPeerEndpoints+1 },
+		func(o *ScaleOptions) { o.Peers = 4 }, func(o *ScaleOptions) {
+			o.Peers = 1
+			o.Endpoints = maxPeerEndpoints + 1
+		},
 	} {
 		o := good
 		bad(&o)

@@ -132,7 +132,8 @@ func (p *parser) line(number int, text string) error {
 		return err
 	}
 	st, err := p.step(words)
-	st.line, st.text = number, told
+	st.line = number
+	st.text = told
 	p.scenario.steps = append(p.scenario.steps, st)
 	return err
 }

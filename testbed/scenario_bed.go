@@ -309,12 +309,14 @@ func (w *bedWorld) readMaps(live []identity.NodeName, again bool, s *snapshot) {
 	w.reading.Lock()
 	defer w.reading.Unlock()
 	if again || time.Since(w.readAt) > kernelInterval/2 {
-		w.readAt, w.read = time.Now(), map[identity.NodeName][]frontend{}
+		w.readAt = time.Now()
+		w.read = map[identity.NodeName][]frontend{}
 		for _, n := range live {
 			w.read[n] = w.kernel(n)
 		}
 	}
-	s.at, s.kernels = w.readAt, w.read
+	s.at = w.readAt
+	s.kernels = w.read
 }
 
 // kernel reads the service's addresses out of a node's maps.

@@ -48,7 +48,9 @@ func RunScenario(ctx context.Context, o ScenarioOptions) error {
 	if err != nil {
 		return err
 	}
-	s.Setup.SameRanges, s.Setup.Transit, s.Setup.Distance = o.SameRanges, o.Transit, o.Distance
+	s.Setup.SameRanges = o.SameRanges
+	s.Setup.Transit = o.Transit
+	s.Setup.Distance = o.Distance
 	options, err := s.Setup.Options()
 	if err != nil {
 		return err
@@ -59,7 +61,8 @@ func RunScenario(ctx context.Context, o ScenarioOptions) error {
 	if o.Report == nil {
 		o.Report = func(ScenarioEvent) {}
 	}
-	options.Dir, options.Ephemeral = o.Dir, !o.Keep
+	options.Dir = o.Dir
+	options.Ephemeral = !o.Keep
 	var bed *Bed
 	err = reported(o.Report, fmt.Sprintf("bring up %s of %d nodes", s.Setup.Clusters, s.Setup.Nodes), func() (err error) {
 		bed, err = Up(ctx, options)

@@ -127,7 +127,8 @@ func (r *scenarioRun) together(ctx context.Context, steps []step) error {
 	if steps[0].mode == within {
 		return r.within(ctx, steps)
 	}
-	st, began := steps[0], time.Now()
+	st := steps[0]
+	began := time.Now()
 	r.report(ScenarioEvent{Line: st.line, Step: st.text})
 	detail, err := r.step(ctx, st)
 	r.report(ScenarioEvent{Line: st.line, Step: st.text, Done: true, Err: err, Detail: detail, Took: time.Since(began)})
@@ -156,11 +157,13 @@ func (r *scenarioRun) act(ctx context.Context, st step) error {
 		return err
 	}
 	from := time.Now()
-	begun, done := make(chan time.Time, 1), make(chan error, 1)
+	begun := make(chan time.Time, 1)
+	done := make(chan error, 1)
 	go func() {
 		done <- st.action.do(ctx, r, func(at time.Time) { begun <- at })
 	}()
-	r.pending, r.started = &pendingAction{st, done}, st.action.starts
+	r.pending = &pendingAction{st, done}
+	r.started = st.action.starts
 	select {
 	case r.since = <-begun:
 	case err := <-done:
@@ -209,7 +212,10 @@ func (r *scenarioRun) unexpected(st step, actual string) *StepError {
 // observe takes a snapshot and adds the run's own state.
 func (r *scenarioRun) observe(ctx context.Context, what sources, since time.Time) *snapshot {
 	s := r.world.observe(ctx, what)
-	s.since, s.traffic, s.faults, s.bound = since, r.traffic, r.faults, r.scenario.bound
+	s.since = since
+	s.traffic = r.traffic
+	s.faults = r.faults
+	s.bound = r.scenario.bound
 	s.extraRequestTime = r.scenario.Setup.extraRequestTime()
 	return s
 }
@@ -370,7 +376,8 @@ func (r *scenarioRun) settle(ctx context.Context, a *awaited, what sources, s *s
 		a.looked = map[sources]time.Time{}
 	}
 	a.looked[what] = time.Now()
-	took, most := s.at.Sub(r.since), r.scenario.bound(a.step.duration)
+	took := s.at.Sub(r.since)
+	most := r.scenario.bound(a.step.duration)
 	if r.started {
 		most += r.scenario.Setup.extraStartTime()
 	}
@@ -382,7 +389,8 @@ func (r *scenarioRun) settle(ctx context.Context, a *awaited, what sources, s *s
 		if c.needs != what || took > most {
 			left = append(left, c)
 		} else if p := firstProblem([]condition{c}, s, true); p != "" {
-			left, a.problem = append(left, c), p
+			left = append(left, c)
+			a.problem = p
 		}
 	}
 	a.left = left

@@ -31,7 +31,9 @@ some node says "one; two # three"
 	if s.Setup != (Setup{Clusters: "east west", Nodes: 2, Service: "shop"}) || len(s.steps) != 3 {
 		t.Fatalf("%+v", s)
 	}
-	kill, expect, said := s.steps[0], s.steps[1], s.steps[2]
+	kill := s.steps[0]
+	expect := s.steps[1]
+	said := s.steps[2]
 	if kill.line != 6 || kill.text != "kill node west/node2" || kill.mode != doing || !kill.action.fault {
 		t.Errorf("%+v", kill)
 	}

@@ -45,7 +45,8 @@ func splitWords(line string) (words []string, err error) {
 
 // splitConditions splits at ";" outside of quotes.
 func splitConditions(text string) (parts []string) {
-	quoted, start := false, 0
+	quoted := false
+	start := 0
 	for i, c := range text {
 		switch {
 		case c == '"' && (i == 0 || text[i-1] != '\\'):
@@ -99,7 +100,8 @@ func match(pattern string, words []string) (arguments, bool) {
 			return nil, false
 		case want == "STATES":
 			n := alternatives(words)
-			args, words = append(args, strings.Join(words[:n], " ")), words[n:]
+			args = append(args, strings.Join(words[:n], " "))
+			words = words[n:]
 			continue
 		case isPlaceholder(want):
 			args = append(args, words[0])

@@ -21,7 +21,8 @@ type connKey struct{}
 
 // trackPendingConns sets the server's hooks and wraps its handler.
 func trackPendingConns(server *http.Server) *pendingConns {
-	n, handler := new(pendingConns), server.Handler
+	n := new(pendingConns)
+	handler := server.Handler
 	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
 		n.conns.Store(c, nil)
 		return context.WithValue(ctx, connKey{}, c)

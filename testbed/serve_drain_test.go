@@ -16,7 +16,8 @@ import (
 func TestServeDrainsAcceptedConnections(t *testing.T) {
 	ctx, end := context.WithCancel(t.Context())
 	defer end()
-	clients, ended := make(chan net.Conn, 50), make(chan error, 1)
+	clients := make(chan net.Conn, 50)
+	ended := make(chan error, 1)
 	at := port.Reserve(t) // or another test might listen there once it is closed
 	go func() {
 		ended <- serveAndDrain(ctx, "east/shop", at, time.Minute, func(net.Addr) {

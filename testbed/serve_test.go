@@ -24,7 +24,8 @@ import (
 func serving(t *testing.T, name string) (string, func() error) {
 	t.Helper()
 	ctx, cancel := context.WithCancel(t.Context())
-	ready, ended := make(chan string, 1), make(chan error, 1)
+	ready := make(chan string, 1)
+	ended := make(chan error, 1)
 	address := fmt.Sprint("127.0.0.1:", port.Claim(t)) // Serve needs it for UDP too.
 	go func() { ended <- Serve(ctx, name, address, func(a net.Addr) { ready <- a.String() }) }()
 	select {

@@ -219,7 +219,9 @@ func newState(l layout, o *Options) (*State, error) {
 	}
 	for i, name := range o.Clusters {
 		c := ClusterState{Name: name, ID: identity.ClusterID(i + 1), Encryption: o.encryptionOf(name), Network: o.NetworkFor(name)}
-		c.Chained, c.CiliumMesh, c.CiliumConfig = c.Network.Chained(), o.CiliumMesh, o.CiliumConfig
+		c.Chained = c.Network.Chained()
+		c.CiliumMesh = o.CiliumMesh
+		c.CiliumConfig = o.CiliumConfig
 		c.CiliumNative = o.CiliumNative
 		network := c.network()
 		if network.ipam != nil {
@@ -258,7 +260,8 @@ func (s *State) planNode(c *ClusterState) NodeState {
 		}
 	}
 	c.LastNode++
-	number, network := c.LastNode, c.network()
+	number := c.LastNode
+	network := c.network()
 	n := NodeState{
 		Name: nodeName(number), Domain: s.Agents.NodeDomain, Address: s.Underlay.nodeAddress(c.addressesID(), number),
 		PodCIDRs: []netip.Prefix{}, Transit: c.Router != nil && transit < 2,

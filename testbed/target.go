@@ -43,7 +43,8 @@ func ParseTarget(s string) (Target, error) {
 	}
 	t := Target{Cluster: n.Cluster, Node: n.Node}
 	if pod, ok := strings.CutPrefix(n.Node, "pod:"); ok {
-		t.Node, t.Pod = "", pod
+		t.Node = ""
+		t.Pod = pod
 	} else if n.Node == kvstoreName {
 		t.Node = ""
 	}

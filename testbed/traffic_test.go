@@ -20,7 +20,8 @@ import (
 func serve(t *testing.T, name string) string {
 	t.Helper()
 	ctx, cancel := context.WithCancel(context.Background())
-	ready, done := make(chan string, 1), make(chan error, 1)
+	ready := make(chan string, 1)
+	done := make(chan error, 1)
 	address := fmt.Sprint("127.0.0.1:", port.Claim(t)) // Serve needs it for UDP too.
 	go func() { done <- Serve(ctx, name, address, func(a net.Addr) { ready <- a.String() }) }()
 	t.Cleanup(func() {

@@ -85,7 +85,8 @@ func (u underlayNetwork) makeBridge(name string) error {
 
 	return host.WithHandle(u.ns, func(h *netlink.Handle) error {
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MTU = name, links.MTU
+		attrs.Name = name
+		attrs.MTU = links.MTU
 		// Flood IPv6 neighbor solicitations to all ports: there is no MLD querier.
 		snooping := false
 		if err := h.LinkAdd(&netlink.Bridge{LinkAttrs: attrs, MulticastSnooping: &snooping}); err != nil {
@@ -140,7 +141,8 @@ func (u underlayNetwork) cable(ns, device, bridge, port string, addresses ...net
 		attrs := netlink.NewLinkAttrs()
 		attrs.Name, attrs.MTU, attrs.MasterIndex, attrs.Flags = port, links.MTU, br.Attrs().Index, net.FlagUp
 		// A real network sees only segments, so it does not limit BIG TCP.
-		attrs.GSOMaxSize, attrs.GSOIPv4MaxSize = bigtcp.MaxSize, bigtcp.MaxSize
+		attrs.GSOMaxSize = bigtcp.MaxSize
+		attrs.GSOIPv4MaxSize = bigtcp.MaxSize
 		veth := &netlink.Veth{
 			LinkAttrs: attrs, PeerName: device, PeerNamespace: netlink.NsFd(int(fd)), PeerHardwareAddr: macOf(ns, device),
 		}

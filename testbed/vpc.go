@@ -118,7 +118,8 @@ func (pn *podNetworking) joinVPC(ctx context.Context, s *State, c *ClusterState,
 	}
 	// The default route leads to the external host if there is one, which must
 	// reach the node's address, as it would through an internet gateway.
-	ns, route := pn.nodeNS(c.Name, n.Name), fmt.Sprintf("route add default via %s", c.gateway())
+	ns := pn.nodeNS(c.Name, n.Name)
+	route := fmt.Sprintf("route add default via %s", c.gateway())
 	if s.hasKubernetes() {
 		ns, route = pn.worldNS(), fmt.Sprintf("route replace %s via %s", n.Address,
 			plan.PublicAddresses(c.ID, nodeNumber(n.Name))[0].Addr())
@@ -164,7 +165,8 @@ func (pn *podNetworking) unassignInVPC(ctx context.Context, from nic, a netip.Ad
 }
 
 func (pn *podNetworking) startVM(ctx context.Context, s *State, c *ClusterState) error {
-	ns, cgroup := pn.nodeNS(c.Name, vmName), s.cgroup(vmCgroup(c.Name, "server")...)
+	ns := pn.nodeNS(c.Name, vmName)
+	cgroup := s.cgroup(vmCgroup(c.Name, "server")...)
 	if err := pn.underlay().plug(ns, plan.BridgeName, portName(c.Name, vmName), c.VM); err != nil {
 		return err
 	}
@@ -212,7 +214,9 @@ func runNFT(ctx context.Context, ns, script string) error {
 func runScript(ctx context.Context, ns, script string, argv ...string) error {
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
 	var out strings.Builder
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(script+"\n"), &out, &out
+	cmd.Stdin = strings.NewReader(script + "\n")
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	if err := host.InNS(ns, cmd.Run); err != nil {
 		return fmt.Errorf("running %s in %s: %w: %s", argv[0], ns, err, strings.TrimSpace(out.String()))
 	}

@@ -14,7 +14,8 @@ import (
 // names and addresses. Only the logs, the agents' configurations and Kubernetes'
 // certificates remain. A bare cluster gets a new Kubernetes; any other runs nothing.
 func (i internals) Wipe(ctx context.Context, cluster string) error {
-	b, pool := i.b, i.b.Nodes()
+	b := i.b
+	pool := i.b.Nodes()
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	return pool.exclusively(ctx, func() error {

@@ -30,7 +30,8 @@ func TestDeleteWarnsOfStaleNode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	began, lived := time.Now(), make(chan time.Duration, 1)
+	began := time.Now()
+	lived := make(chan time.Duration, 1)
 	go func() {
 		for process.alive() && wait.SleepErr(t.Context(), host.PollInterval) == nil {
 		}
@@ -53,13 +54,16 @@ func TestOffersDetectsReadyBackend(t *testing.T) {
 		change func(*api.Backend)
 		want   bool
 	}{
-		"ready":                 {func(*api.Backend) {}, true},
-		"by IPv6":               {func(b *api.Backend) { b.Address = pod.Address6 }, true},
-		"by a local name":       {func(b *api.Backend) { b.Address, b.Real = addr("240.0.0.2"), pod.Address }, true},
-		"not in the kernel yet": {func(b *api.Backend) { b.Terminating, b.Status.Kind = true, "pending" }, true},
-		"withdrawn":             {func(b *api.Backend) { b.Terminating = true }, false},
-		"another pod":           {func(b *api.Backend) { b.Address = addr("10.1.1.3") }, false},
-		"another cluster's":     {func(b *api.Backend) { b.Cluster = "west" }, false},
+		"ready":           {func(*api.Backend) {}, true},
+		"by IPv6":         {func(b *api.Backend) { b.Address = pod.Address6 }, true},
+		"by a local name": {func(b *api.Backend) { b.Address, b.Real = addr("240.0.0.2"), pod.Address }, true},
+		"not in the kernel yet": {func(b *api.Backend) {
+			b.Terminating = true
+			b.Status.Kind = "pending"
+		}, true},
+		"withdrawn":         {func(b *api.Backend) { b.Terminating = true }, false},
+		"another pod":       {func(b *api.Backend) { b.Address = addr("10.1.1.3") }, false},
+		"another cluster's": {func(b *api.Backend) { b.Cluster = "west" }, false},
 	} {
 		b := api.Backend{Address: pod.Address, Cluster: "east", Status: api.RowStatus{Kind: "done"}}
 		c.change(&b)

@@ -44,7 +44,8 @@ func (fb *fabric) makeWorld(s *State) error {
 	}
 	err := host.WithHandle(fb.worldNS(), func(h *netlink.Handle) error {
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MTU = plan.BridgeName, underlayMTU
+		attrs.Name = plan.BridgeName
+		attrs.MTU = underlayMTU
 		// A bridge without its own MAC address changes it when nodes come and go.
 		attrs.HardwareAddr = macOf(fb.worldNS(), plan.BridgeName)
 		snooping := false
@@ -205,7 +206,8 @@ const worldCorefile = `%s:53 {
 
 // startWorld starts the external host's servers, and waits until they respond.
 func (fb *fabric) startWorld(ctx context.Context, s *State) error {
-	zone, corefile := fb.worldFile("zone"), fb.worldFile("Corefile")
+	zone := fb.worldFile("zone")
+	corefile := fb.worldFile("Corefile")
 	for file, content := range map[string]string{
 		zone:     fmt.Sprintf(worldZone, plan.WorldDomain, plan.WorldHosts[0], plan.WorldHosts[1]),
 		corefile: fmt.Sprintf(worldCorefile, plan.WorldDomain, zone),
@@ -222,7 +224,8 @@ func (fb *fabric) startWorld(ctx context.Context, s *State) error {
 		{"dns", []string{filepath.Join(fb.binDir(), "coredns"), "-conf", corefile}, 53},
 		{"web", []string{fb.binary(), "testbed", "world"}, 80},
 	} {
-		cgroup, log := s.worldCgroup(server.name), fb.worldFile(server.name+".log")
+		cgroup := s.worldCgroup(server.name)
+		log := fb.worldFile(server.name + ".log")
 		if err := host.MakeCgroup(cgroup); err != nil {
 			return err
 		}

@@ -95,7 +95,10 @@ func boundRoute(device Device) *netlink.Route {
 
 func boundRule(device Device) *netlink.Rule {
 	rule := netlink.NewRule()
-	rule.Priority, rule.Table, rule.Family, rule.OifName = rulePriority, boundTable, netlink.FAMILY_V6, device.Name
+	rule.Priority = rulePriority
+	rule.Table = boundTable
+	rule.Family = netlink.FAMILY_V6
+	rule.OifName = device.Name
 	rule.Protocol = routeProtocol
 	return rule
 }

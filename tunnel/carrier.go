@@ -22,7 +22,8 @@ func WatchCarrier(ctx context.Context, node netip.Addr) error {
 	if err != nil {
 		return err
 	}
-	updates, done := make(chan netlink.LinkUpdate), make(chan struct{})
+	updates := make(chan netlink.LinkUpdate)
+	done := make(chan struct{})
 	failed := make(chan error, 1)
 	err = netlink.LinkSubscribeWithOptions(updates, done, netlink.LinkSubscribeOptions{ErrorCallback: func(err error) {
 		select {

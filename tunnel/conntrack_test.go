@@ -24,7 +24,8 @@ type masquerading struct {
 
 func newMasquerading(t *testing.T, cfg FirewallConfig) *masquerading {
 	s := &masquerading{natTopology: newNATTopology(t)}
-	cfg.VXLANPort, cfg.PodLinks = DefaultPort, "cw"
+	cfg.VXLANPort = DefaultPort
+	cfg.PodLinks = "cw"
 	if cfg.PodCIDRs == nil {
 		cfg.PodCIDRs = []netip.Prefix{netip.PrefixFrom(streetPod[0], 24), netip.PrefixFrom(streetPod[1], 64)}
 	}
@@ -114,7 +115,8 @@ func TestConntrackShares(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			s := newMasquerading(t, FirewallConfig{firstPort: test.firstPort})
-			heavy, server := streetPod[test.family], streetOutside[test.family]
+			heavy := streetPod[test.family]
+			server := streetOutside[test.family]
 			var open []net.Conn
 			for range overShare {
 				open = append(open, s.wantEcho(s.dial(heavy, server, 7)))

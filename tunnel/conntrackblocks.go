@@ -36,7 +36,8 @@ func (b *blockList) close() {
 	if b.owner != nil {
 		b.owner.Close()
 	}
-	b.owner, b.clients = nil, nil
+	b.owner = nil
+	b.clients = nil
 }
 
 // replace replaces the clients. It adds the rejections since the last call to table

@@ -101,14 +101,20 @@ func (g *ConntrackGuard) poll() time.Duration {
 	defer func() {
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		g.table, g.ports, g.err = table, ports, err
+		g.table = table
+		g.ports = ports
+		g.err = err
 	}()
 	table.Used, table.Capacity = readInt(g.count), cmp.Or(g.limit, readInt(g.max))
 	entries := cmp.Or(table.Capacity, 1<<28) // 0 means no limit
 	if table.Used < min(entries, ports.Capacity)/4 && len(g.blocks.clients) == 0 {
-		table.Heaviest, table.HeaviestUsed = netip.Addr{}, 0
-		ports.Heaviest, ports.HeaviestUsed, ports.Used = netip.Addr{}, 0, 0
-		g.due, err = time.Time{}, nil
+		table.Heaviest = netip.Addr{}
+		table.HeaviestUsed = 0
+		ports.Heaviest = netip.Addr{}
+		ports.HeaviestUsed = 0
+		ports.Used = 0
+		g.due = time.Time{}
+		err = nil
 		return wait.Aligned(guardIdlePoll)
 	}
 	now := time.Now()
@@ -148,7 +154,9 @@ func (g *ConntrackGuard) enforce(c *conntrack.Census, table, ports *ConntrackUsa
 
 	table.Heaviest, table.HeaviestUsed, _ = c.Heaviest(conntrack.Destination{})
 	to, taken, active := c.Busiest()
-	ports.Used, ports.Heaviest, ports.HeaviestUsed = active, (netip.Addr{}), 0
+	ports.Used = active
+	ports.Heaviest = (netip.Addr{})
+	ports.HeaviestUsed = 0
 	if taken > 0 {
 		ports.Heaviest, _, ports.HeaviestUsed = c.Heaviest(to)
 	}
@@ -194,7 +202,8 @@ func (g *ConntrackGuard) newDrops() (since ConntrackDrops) {
 		return since
 	}
 	if !g.due.IsZero() {
-		since.NoPort, since.Full = now.NoPort-min(g.drops.NoPort, now.NoPort), now.Full-min(g.drops.Full, now.Full)
+		since.NoPort = now.NoPort - min(g.drops.NoPort, now.NoPort)
+		since.Full = now.Full - min(g.drops.Full, now.Full)
 	}
 	g.drops = now
 	return since

@@ -43,7 +43,8 @@ func (s noResponseError) Is(target error) bool { return target == errNoResponse 
 // device reads the slot's device.
 func (s *slot) device() (device *wgtypes.Device, err error) {
 	answer := make(chan *wgtypes.Device, 1)
-	client, name := s.control, s.link.name // copied: the call may outlive the device
+	client := s.control
+	name := s.link.name // copied: the call may outlive the device
 	err = s.call(len(s.sessions), func() error {
 		device, err := client.Device(name)
 		answer <- device
@@ -57,7 +58,8 @@ func (s *slot) device() (device *wgtypes.Device, err error) {
 
 // change writes to the slot's device.
 func (s *slot) change(cfg wgtypes.Config) error {
-	client, name := s.control, s.link.name
+	client := s.control
+	name := s.link.name
 	return s.call(len(cfg.Peers), func() error { return client.ConfigureDevice(name, cfg) })
 }
 
@@ -68,7 +70,8 @@ func (s *slot) call(peers int, f func() error) error {
 	if s.link.kind != KindUserspace {
 		return f()
 	}
-	p, done := &s.link.process, make(chan error, 1)
+	p := &s.link.process
+	done := make(chan error, 1)
 	go func() { done <- f() }()
 	// Count short waits, so that a stall of the agent uses up only one of them.
 	const step = 250 * time.Millisecond

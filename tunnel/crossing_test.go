@@ -35,7 +35,8 @@ func (c *crossing) Send(packets [][]byte, to conn.Endpoint) error {
 		c.held = append([]byte(nil), packets[0]...)
 		return nil
 	case kind == device.MessageResponseType && c.held != nil:
-		packets, c.crossed = append([][]byte{c.held}, packets...), true
+		packets = append([][]byte{c.held}, packets...)
+		c.crossed = true
 	}
 	return c.Bind.Send(packets, to)
 }

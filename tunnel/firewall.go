@@ -330,9 +330,13 @@ func sourceIn(prefix netip.Prefix) []expr.Any { return addressIn(prefix, 12, 8) 
 
 func addressIn(prefix netip.Prefix, offset4, offset6 uint32) []expr.Any {
 	prefix = prefix.Masked()
-	family, offset, size := byte(unix.NFPROTO_IPV4), offset4, uint32(4)
+	family := byte(unix.NFPROTO_IPV4)
+	offset := offset4
+	size := uint32(4)
 	if prefix.Addr().Is6() {
-		family, offset, size = unix.NFPROTO_IPV6, offset6, 16
+		family = unix.NFPROTO_IPV6
+		offset = offset6
+		size = 16
 	}
 	mask := make([]byte, size)
 	for i := range prefix.Bits() {

@@ -116,7 +116,9 @@ func connectForwarder(space *namespace, ep identity.Endpoint) error {
 	link, err := netlink.LinkByName(name)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
 		attrs := netlink.NewLinkAttrs()
-		attrs.Name, attrs.MTU, attrs.HardwareAddr = name, ep.MTU, forwarderNodeMAC
+		attrs.Name = name
+		attrs.MTU = ep.MTU
+		attrs.HardwareAddr = forwarderNodeMAC
 		link = &netlink.Veth{
 			LinkAttrs: attrs, PeerName: forwarderExit, PeerNamespace: netlink.NsFd(space.handle),
 			PeerMTU: uint32(ep.MTU), PeerHardwareAddr: forwarderExitMAC,
@@ -190,10 +192,13 @@ func routeToNode(ep identity.Endpoint) error {
 			netlink.RouteReplace(&netlink.Route{
 				LinkIndex: link.Attrs().Index, Gw: gateway.AsSlice(), Flags: int(netlink.FLAG_ONLINK), Table: exitTable,
 			}))
-		clients, probes := netlink.NewRule(), netlink.NewRule()
+		clients := netlink.NewRule()
+		probes := netlink.NewRule()
 		clients.IifName, probes.Src = ep.Interface, host(source)
 		for i, r := range []*netlink.Rule{clients, probes} {
-			r.Family, r.Priority, r.Table = familyOf(a), exitTable+i, exitTable
+			r.Family = familyOf(a)
+			r.Priority = exitTable + i
+			r.Table = exitTable
 			if failed := netlink.RuleAdd(r); !errors.Is(failed, unix.EEXIST) {
 				err = errors.Join(err, failed)
 			}

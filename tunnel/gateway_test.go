@@ -60,7 +60,8 @@ func gatewayState(t *testing.T) (routes, groups, tables int) {
 func TestGatewayStateIsKeptAndRemoved(t *testing.T) {
 	s := newNATTopology(t)
 	locals, _ := s.serveGatewayIPs()
-	rules, solicited := s.gatewayRules(GatewayRulesConfig{PodLinks: "cw"}), new(Solicited)
+	rules := s.gatewayRules(GatewayRulesConfig{PodLinks: "cw"})
+	solicited := new(Solicited)
 	in(t, s.node, func() {
 		expect := func(when string, wantRoutes, wantOthers int) {
 			t.Helper()

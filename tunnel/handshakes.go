@@ -61,9 +61,11 @@ func (l *retryLoad) recover(cluster string, now time.Time) {
 		return
 	}
 	if l.recovered == nil {
-		l.recovered, l.lastRecovery = map[string]bool{}, map[string]time.Time{}
+		l.recovered = map[string]bool{}
+		l.lastRecovery = map[string]time.Time{}
 	}
-	l.recovered[cluster], l.lastRecovery[cluster] = true, now
+	l.recovered[cluster] = true
+	l.lastRecovery[cluster] = now
 }
 
 // initiatesFirst reports whether this side initiates first.
@@ -140,7 +142,10 @@ func (t *sessionTracker) heard(s *slot, p *peer, x *session, from netip.AddrPort
 // run only if polled is set, meaning that the device was just polled.
 func (t *sessionTracker) initiate(s *slot, polled bool, now time.Time) error {
 	var list []wgtypes.PeerConfig
-	initiated, pending, limit, removals := 0, 0, initiationBatch, s.allowedRemovals(now)
+	initiated := 0
+	pending := 0
+	limit := initiationBatch
+	removals := s.allowedRemovals(now)
 	if polled {
 		// Slow polls are infrequent, so use larger batches.
 		limit = min(initiationBatch*max(1, int(pollTimeDivisor*s.polls.cost/batchInterval)), maxInitiationBatch)
@@ -199,7 +204,8 @@ func (t *sessionTracker) attempt(s *slot, p *peer, x *session, remove bool, now 
 	case !remove:
 		list = p.initiation(t.keepalive)
 		if endpoint.IsValid() && !x.established { // A poll would learn it from a session.
-			list[0].Endpoint, x.source = net.UDPAddrFromAddrPort(endpoint), netip.AddrPort{}
+			list[0].Endpoint = net.UDPAddrFromAddrPort(endpoint)
+			x.source = netip.AddrPort{}
 		}
 	default:
 		list = p.reinitiation(endpoint, t.keepalive)
@@ -223,7 +229,8 @@ func (t *sessionTracker) attempt(s *slot, p *peer, x *session, remove bool, now 
 func (w *WireGuard) Renew(node identity.NodeName, since time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	n, now := w.peers.nodes[node], time.Now()
+	n := w.peers.nodes[node]
+	now := time.Now()
 	if n == nil {
 		return
 	}

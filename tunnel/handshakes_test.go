@@ -125,7 +125,8 @@ func (d *modelDevice) ConfigureDevice(_ string, cfg wgtypes.Config) error {
 		case time.Since(p.lastSent) >= rekeyTimeout:
 			d.net.serial++
 			d.initiations++
-			p.initiated, p.lastSent = d.net.serial, time.Now()
+			p.initiated = d.net.serial
+			p.lastSent = time.Now()
 			d.send(p, "initiation", p.initiated)
 		}
 	}
@@ -149,13 +150,20 @@ func (d *modelDevice) receive(m modelPacket) {
 	case p == nil:
 		return
 	case m.kind == "initiation":
-		p.initiated, p.unconfirmed, p.lastSent = 0, m.id, time.Now()
+		p.initiated = 0
+		p.unconfirmed = m.id
+		p.lastSent = time.Now()
 		d.send(p, "response", m.id)
 	case m.kind == "response" && m.id == p.initiated:
-		p.initiated, p.unconfirmed, p.current, p.LastHandshakeTime = 0, 0, m.id, time.Now()
+		p.initiated = 0
+		p.unconfirmed = 0
+		p.current = m.id
+		p.LastHandshakeTime = time.Now()
 		d.send(p, "data", m.id)
 	case m.kind == "data" && m.id == p.unconfirmed:
-		p.unconfirmed, p.current, p.LastHandshakeTime = 0, m.id, time.Now()
+		p.unconfirmed = 0
+		p.current = m.id
+		p.LastHandshakeTime = time.Now()
 	default:
 		return
 	}
@@ -192,7 +200,8 @@ func (n *handshakeNetwork) run(limit time.Duration, done func() bool) time.Durat
 
 // connected reports whether packets pass both ways between two devices.
 func (d *modelDevice) connected(other *modelDevice) bool {
-	a, b := d.peers[other.key], other.peers[d.key]
+	a := d.peers[other.key]
+	b := other.peers[d.key]
 	return a != nil && b != nil && a.usable() && b.usable() && a.current == b.current
 }
 
@@ -222,7 +231,8 @@ func TestSessionsReturnAfterAnOutage(t *testing.T) {
 				var took []time.Duration
 				for trial := range 40 {
 					n := &handshakeNetwork{t: t, rtt: rtt}
-					a, b := n.add(1, trial%2 == 0, 2), n.add(2, trial%2 == 0, 1)
+					a := n.add(1, trial%2 == 0, 2)
+					b := n.add(2, trial%2 == 0, 1)
 					n.run(10*time.Second, nil)
 					if !a.connected(b) || a.initiations+b.initiations != 1 {
 						t.Fatalf("RTT %s: connected %t after %d and %d initiations, want one",
@@ -240,7 +250,8 @@ func TestSessionsReturnAfterAnOutage(t *testing.T) {
 					}
 				}
 				slices.Sort(took)
-				usual, worst := took[len(took)*3/4], took[len(took)-1]
+				usual := took[len(took)*3/4]
+				worst := took[len(took)-1]
 				t.Logf("%s, RTT %s: connected after %s (p75), %s at worst", name, rtt, usual, worst)
 				// Initiations that cross cost a poll and another round trip.
 				if want := 1500*time.Millisecond + 2*rtt; usual > want || worst > want+maxPollInterval+rtt {
@@ -256,7 +267,8 @@ func TestSessionsReturnAfterAnOutage(t *testing.T) {
 func TestSecondEndYieldsBriefly(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := &handshakeNetwork{t: t, rtt: time.Millisecond}
-		a, b := n.add(1, true, 2), n.add(2, true, 1)
+		a := n.add(1, true, 2)
+		b := n.add(2, true, 1)
 		n.run(10*time.Second, nil)
 		n.blocked = true
 		b.renew()
@@ -279,8 +291,10 @@ func TestHandshakesUnderLoss(t *testing.T) {
 			var took []time.Duration
 			for range 200 {
 				n := &handshakeNetwork{t: t, rtt: rtt, loss: 0.05}
-				a, b := n.add(1, rtt > time.Second, 2), n.add(2, rtt > time.Second, 1)
-				a.w.slots[0].fresh, b.w.slots[0].fresh = true, true // both initiate at once
+				a := n.add(1, rtt > time.Second, 2)
+				b := n.add(2, rtt > time.Second, 1)
+				a.w.slots[0].fresh = true
+				b.w.slots[0].fresh = true // both initiate at once
 				took = append(took, n.run(time.Minute, func() bool { return a.connected(b) }))
 			}
 			slices.Sort(took)
@@ -361,7 +375,8 @@ func TestRetriesLeaveTheKernelsLockFree(t *testing.T) {
 func TestBusyDeviceRemovesNoDeadPeer(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := &handshakeNetwork{t: t, rtt: 80 * time.Millisecond}
-		a, b := n.add(1, true, 2, 3), n.add(2, true, 1)
+		a := n.add(1, true, 2, 3)
+		b := n.add(2, true, 1)
 		a.removalCost = time.Millisecond
 		n.run(10*time.Second, nil)
 		stream := func(length time.Duration) {
@@ -372,7 +387,8 @@ func TestBusyDeviceRemovesNoDeadPeer(t *testing.T) {
 		}
 		stream(time.Second)
 
-		busy, initiations := a.busy, a.initiations
+		busy := a.busy
+		initiations := a.initiations
 		stream(20 * time.Second)
 		if a.busy != busy || a.initiations-initiations < 3 {
 			t.Errorf("beside a stream, removals took %s, for %d initiations", a.busy-busy, a.initiations-initiations)

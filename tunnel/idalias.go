@@ -26,7 +26,8 @@ func (p *peers) countAlias(id identity.ClusterID, by int) {
 // wantedAddresses returns the slot's own addresses, followed by those of the alias
 // IDs that peers use.
 func (t *slotRouting) wantedAddresses(peers *peers) []netip.Addr {
-	all, mesh := slices.Clone(t.own), t.own[len(t.own)-1]
+	all := slices.Clone(t.own)
+	mesh := t.own[len(t.own)-1]
 	for _, id := range slices.Sorted(maps.Keys(peers.knownAs)) {
 		if a := identity.AddressInCluster(mesh, id); !slices.Contains(all, a) {
 			all = append(all, a)

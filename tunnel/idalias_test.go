@@ -25,7 +25,8 @@ func TestTunnelBetweenAliasIDs(t *testing.T) {
 		for name, f := range map[string]families{"IPv4": {}, "IPv6": {true, true}} {
 			t.Run(name, func(t *testing.T) {
 				list := machines(t, kind, 2, f)
-				a, b := list[0], list[1]
+				a := list[0]
+				b := list[1]
 				a.cfg.Unlisted = true
 				// seen has each machine as the other one knows it.
 				var seen [2]machine

@@ -36,9 +36,11 @@ func ourRouting(t *testing.T) (routes []netlink.Route, rules []netlink.Rule) {
 func markAs06(t *testing.T) {
 	routes, rules := ourRouting(t)
 	for _, r := range routes {
-		r.Protocol, r.Flags = ownProtocol, 0
+		r.Protocol = ownProtocol
+		r.Flags = 0
 		if r.Type == unix.RTN_UNREACHABLE {
-			r.LinkIndex, r.MTU = 0, 0
+			r.LinkIndex = 0
+			r.MTU = 0
 		}
 		must(t, netlink.RouteReplace(&r))
 	}

@@ -47,7 +47,8 @@ func TestNumberedNodesShareRoutes(t *testing.T) {
 			}}
 			return n
 		}
-		wide, narrow := node(1, 1400), node(2, 1300)
+		wide := node(1, 1400)
+		narrow := node(2, 1300)
 		must(t, errors.Join(routes.Update(t.Context(), narrow), routes.Update(t.Context(), wide)))
 		expect("with both", map[string]int{
 			"100.66.0.0/16": 1300, "254.3.0.1/32": 1400, "254.3.128.1/32": 1400, "254.3.0.2/32": 1300,

@@ -138,7 +138,8 @@ func (p *peers) set(t identity.Tunnel, own localClaims) (peerDiff, error) {
 		if !slices.ContainsFunc(old, func(o *peer) bool { return o.key == q.key }) {
 			d.added = append(d.added, q)
 		}
-		p.byKey[q.key], p.byAddress[q.address] = q, q
+		p.byKey[q.key] = q
+		p.byAddress[q.address] = q
 		p.countAlias(q.knownAs, 1)
 	}
 	if len(want) == 0 {
@@ -166,7 +167,8 @@ func (p *peers) wanted(t identity.Tunnel, own localClaims) (list []*peer, err er
 			q.endpoint = netip.AddrPortFrom(at.Unmap(), k.Port)
 		}
 		if t.Path == identity.PathTransit && p.transitEndpoint != nil {
-			q.endpoint, q.relayed = p.transitEndpoint(q.node, k.Slot), true
+			q.endpoint = p.transitEndpoint(q.node, k.Slot)
+			q.relayed = true
 		}
 		if t.MTU > 0 && (t.MTU < smallMTU || t.EncryptsPods) && q.address.Is4() {
 			q.fragmentSize = t.MTU + OverheadIPv4
@@ -223,7 +225,9 @@ func (p *peers) state() peersState {
 	for _, name := range slices.SortedFunc(maps.Keys(p.nodes), compareNames) {
 		n := p.nodes[name]
 		row := n.row
-		row.Why, row.Local, row.Remote = "", netip.Addr{}, netip.Addr{}
+		row.Why = ""
+		row.Local = netip.Addr{}
+		row.Remote = netip.Addr{}
 		state.Nodes = append(state.Nodes, row)
 		for _, q := range n.peers {
 			if q.learned.IsValid() {

@@ -47,7 +47,8 @@ func (r *Routes) InheritPods(isPod func(identity.ClusterID, netip.Addr) bool) (m
 	owners := map[netip.Addr]identity.ClusterID{}
 	for key, mtu := range have {
 		if key.prefix.IsSingleIP() && isPod(key.owner, key.prefix.Addr()) {
-			r.pods[key], r.set[key] = struct{}{}, mtu
+			r.pods[key] = struct{}{}
+			r.set[key] = mtu
 			owners[key.prefix.Addr()] = key.owner
 		}
 	}

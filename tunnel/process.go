@@ -88,7 +88,9 @@ func (p *process) recordFailure(now time.Time, stuck bool) {
 // find adopts the process that serves the slot's socket, and returns its PID or 0.
 // It may have a different version, path or MTU.
 func (p *process) find() (int, error) {
-	path, n, elsewhere := socketPath(p.device), len(p.command), 0
+	path := socketPath(p.device)
+	n := len(p.command)
+	elsewhere := 0
 	found, err := p.supervisor.Adopt(path, func(pid int, args []string) bool {
 		if !p.netns.hasProcess(pid) {
 			elsewhere = pid
@@ -136,7 +138,8 @@ func (p *process) start(ctx context.Context, now time.Time, device linkFinder) (
 		}
 		return link != nil, err
 	})
-	p.started, p.serving = now, err == nil
+	p.started = now
+	p.serving = err == nil
 	return link, err
 }
 
@@ -150,7 +153,8 @@ func (p *process) stop() error {
 	if p.timeouts > 0 {
 		grace = 0 // An unresponsive process cannot handle SIGTERM.
 	}
-	p.serving, p.timeouts = false, 0
+	p.serving = false
+	p.timeouts = 0
 	if err := p.supervisor.Last().Stop(context.Background(), grace); err != nil {
 		return fmt.Errorf("stop userspace WireGuard: %w", err)
 	}

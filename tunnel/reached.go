@@ -168,7 +168,8 @@ func (r *Reached) remember(current map[netip.Addr]bool, now time.Time) (changed 
 	for a := range current {
 		at, known := r.seen[a]
 		if (known && now.Sub(at) > reachedPrecision) || (!known && len(r.seen) < maxReached) {
-			r.seen[a], changed = now, true
+			r.seen[a] = now
+			changed = true
 		}
 	}
 	return changed

@@ -39,7 +39,8 @@ func costOf(took time.Duration, peers int) time.Duration {
 func (p *pollSchedule) speedUp() { p.interval = minPollInterval }
 
 func (p *pollSchedule) record(now time.Time, cost time.Duration) {
-	p.last, p.cost = now, cost
+	p.last = now
+	p.cost = cost
 	p.interval = min(p.interval*2, maxPollInterval)
 }
 
@@ -208,7 +209,8 @@ func (w *WireGuard) poll(s *slot, now time.Time) error {
 // fail marks the slot as not ready, and schedules its repair.
 func (w *WireGuard) fail(s *slot, err error, now time.Time) {
 	w.log.Warn("rechecking the WireGuard device", "device", s.link.name, "error", err)
-	s.ready, s.problem = false, err
+	s.ready = false
+	s.problem = err
 	s.retry = later(now, s.backoffUntil)
 	w.wake()
 }

@@ -43,7 +43,9 @@ func (d *repairHistory) record(err error, now time.Time) {
 	if d.expired(now) {
 		d.count = 0
 	}
-	d.last, d.err, d.backoff = now, err, failedRepairDelay
+	d.last = now
+	d.err = err
+	d.backoff = failedRepairDelay
 	if err != nil {
 		return
 	}
@@ -108,7 +110,8 @@ func (r *Repairs) Do(kind, thing string, repair func() error) bool {
 	if !d.due(now) {
 		return false
 	}
-	wasContested, before := d.contested(), d.err
+	wasContested := d.contested()
+	before := d.err
 	err := repair()
 	d.record(err, now)
 	switch {
@@ -168,7 +171,8 @@ func (r *Repairs) problems() (list []string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	type problem struct{ kind, text string }
-	first, more := map[problem]string{}, map[problem]int{}
+	first := map[problem]string{}
+	more := map[problem]int{}
 	for _, thing := range slices.Sorted(maps.Keys(r.objects)) {
 		d := r.objects[thing]
 		t := problem{kind: d.kind}

@@ -100,7 +100,8 @@ func (r *RestrictedRules) switchRules() {
 	defer r.mu.Unlock()
 	if r.local == nil {
 		r.local = &localSets{netns: r.f.netns}
-		r.f.chains, r.addOwnSets = restrictedChains(localBySets()), r.local.add
+		r.f.chains = restrictedChains(localBySets())
+		r.addOwnSets = r.local.add
 	} else {
 		r.local, r.f.chains, r.addOwnSets = nil, restrictedChains(localByFIB()), nil
 	}
@@ -180,7 +181,9 @@ func restrictedChains(local [][]expr.Any) []chain {
 	}
 	// The mangle priority is after conntrack and before DNAT, so it also ends the
 	// connections that kube-proxy has translated before.
-	raw, mangle, filter := *nftables.ChainPriorityRaw, *nftables.ChainPriorityMangle, nftables.ChainTypeFilter
+	raw := *nftables.ChainPriorityRaw
+	mangle := *nftables.ChainPriorityMangle
+	filter := nftables.ChainTypeFilter
 	return []chain{
 		{"untrack-in", filter, nftables.ChainHookPrerouting, raw, requests},
 		{"untrack-out", filter, nftables.ChainHookOutput, raw, both},

@@ -47,7 +47,8 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 	key := func(ip netip.Addr, port uint16) lb.FrontendKey {
 		return lb.FrontendKey{Address: ip, Port: port, Protocol: l4.TCP}
 	}
-	four, six := netip.MustParseAddr("100.64.64.7"), netip.MustParseAddr("fd00:64::7")
+	four := netip.MustParseAddr("100.64.64.7")
+	six := netip.MustParseAddr("fd00:64::7")
 	all := Restrictions{
 		Translated: []lb.FrontendKey{key(four, 80), key(six, 80)},
 		Proxied:    []lb.FrontendKey{key(streetNode[0], 81), key(streetNode[1], 81)},
@@ -95,7 +96,8 @@ func testRestrictedPorts(t *testing.T, hasFIB bool) {
 	set(Restrictions{}, false)
 	expect("after a restart", true)
 	in(t, s.node, func() {
-		conn, repairs := new(nftables.Conn), newRepairs(slog.New(slog.DiscardHandler))
+		conn := new(nftables.Conn)
+		repairs := newRepairs(slog.New(slog.DiscardHandler))
 		repairs.begin()
 		must(t, rules.Keep(repairs))
 		if counts := repairs.snapshotCounts(); counts["firewall"] > 0 {

@@ -100,7 +100,8 @@ func (w *WireGuard) end(s *slot) error {
 func (w *WireGuard) removeSlot(s *slot) error {
 	link, err := w.links.LinkByName(s.link.name)
 	if errors.As(err, &netlink.LinkNotFoundError{}) {
-		link, err = nil, nil
+		link = nil
+		err = nil
 	}
 	if err != nil {
 		return fmt.Errorf("finding device %s: %w", s.link.name, err)

@@ -288,7 +288,8 @@ func (r *Routes) list() (map[routeKey]int, error) {
 func (r *Routes) remove(key routeKey) error {
 	delete(r.set, key)
 	route := r.route(key, 0)
-	route.MTU, route.Protocol = 0, 0 // Otherwise only a route with these would be removed.
+	route.MTU = 0
+	route.Protocol = 0 // Otherwise only a route with these would be removed.
 	if err := r.handle.RouteDel(route); err != nil && !errors.Is(err, unix.ESRCH) {
 		return fmt.Errorf("removing the route to %s: %w", key.prefix, err)
 	}

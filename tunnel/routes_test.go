@@ -36,15 +36,18 @@ func TestRoutesOfBothFamilies(t *testing.T) {
 				t.Errorf("%s: routes are %v, want %v", when, got, want)
 			}
 		}
-		near, far := testNode(1, 1, "10.1.1.0/24", "fd10:1:1::/64"), testNode(2, 0, "10.2.0.0/24", "fd10:2::/64")
-		near.MTU, far.MTU = 1390, 1100
+		near := testNode(1, 1, "10.1.1.0/24", "fd10:1:1::/64")
+		far := testNode(2, 0, "10.2.0.0/24", "fd10:2::/64")
+		near.MTU = 1390
+		far.MTU = 1100
 		must(t, routes.Update(t.Context(), near))
 		must(t, routes.Update(t.Context(), far))
 		expect("told of both", map[string]string{
 			"10.1.1.0/24": "1390 from 172.29.1.10", "fd10:1:1::/64": "1390 from <nil>",
 			"10.2.0.0/24": "1100 from 172.29.1.10", "fd10:2::/64": "1280 from <nil>",
 		})
-		near.MTU, far.MTU = 9000, 1350 // above the device's MTU, and a path that has widened
+		near.MTU = 9000
+		far.MTU = 1350 // above the device's MTU, and a path that has widened
 		must(t, routes.Update(t.Context(), near))
 		must(t, routes.Update(t.Context(), far))
 		expect("with other MTUs", map[string]string{

@@ -24,7 +24,8 @@ func runNft(t *testing.T, input string, args ...string) string {
 	t.Helper()
 	var problems strings.Builder
 	cmd := exec.Command("nft", args...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(input), &problems
+	cmd.Stdin = strings.NewReader(input)
+	cmd.Stderr = &problems
 
 	out, err := cmd.Output()
 	if err != nil {
@@ -164,7 +165,8 @@ func TestSavedRulesetLoads(t *testing.T) {
 				must(t, errors.Join(err, netlink.LinkSetUp(lo)))
 
 				install(t, 0)
-				saved, before := runNft(t, "", "list", "ruleset"), listedLines(t)
+				saved := runNft(t, "", "list", "ruleset")
+				before := listedLines(t)
 				if !strings.Contains(saved, "table inet causeway") {
 					t.Errorf("there is no table in\n%s", saved)
 				}

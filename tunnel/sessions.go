@@ -83,12 +83,15 @@ func (t *sessionTracker) observe(s *slot, p *peer, have *wgtypes.Peer, now time.
 		x = &session{}
 		s.sessions[p.key] = x
 	}
-	renewed, expiring := !have.LastHandshakeTime.Equal(x.handshake), x.expiring(have, now)
+	renewed := !have.LastHandshakeTime.Equal(x.handshake)
+	expiring := x.expiring(have, now)
 	received := have.ReceiveBytes > x.received
 	p.noteProgress(have.ReceiveBytes-x.received, now)
 	s.retries.removals.noteTraffic(have.ReceiveBytes-x.received+have.TransmitBytes-x.sent, x.observed, now)
 	established := x.update(have, now)
-	x.handshake, x.received, x.sent = have.LastHandshakeTime, have.ReceiveBytes, have.TransmitBytes
+	x.handshake = have.LastHandshakeTime
+	x.received = have.ReceiveBytes
+	x.sent = have.TransmitBytes
 	if have.Endpoint != nil && established {
 		t.learnEndpoint(p, have.Endpoint.AddrPort(), now)
 	}
@@ -98,7 +101,9 @@ func (t *sessionTracker) observe(s *slot, p *peer, have *wgtypes.Peer, now time.
 			s.retries.recover(p.node.Cluster, now)
 		}
 		x.confirm = x.attempts > 1
-		x.attempts, x.due, x.source = 0, time.Time{}, netip.AddrPort{}
+		x.attempts = 0
+		x.due = time.Time{}
+		x.source = netip.AddrPort{}
 	case established:
 		if expiring && x.due.IsZero() && p.currentEndpoint().IsValid() {
 			// WireGuard's own attempt is pending. Take over when there is no key to lose.
@@ -163,5 +168,6 @@ func (t *sessionTracker) reset(s *slot) {
 		}
 	}
 	s.sessions = map[identity.WireGuardKey]*session{}
-	s.polls, s.retries = pollSchedule{}, retryLoad{}
+	s.polls = pollSchedule{}
+	s.retries = retryLoad{}
 }

@@ -20,7 +20,9 @@ func TestSessionThatIsOld(t *testing.T) {
 		t.Helper()
 		have.TransmitBytes = sent
 		got := x.update(&have, start.Add(at))
-		x.established, x.handshake, x.sent = got, have.LastHandshakeTime, sent
+		x.established = got
+		x.handshake = have.LastHandshakeTime
+		x.sent = sent
 		if got != want {
 			t.Errorf("%s after %s there is a session: %t", what, at, got)
 		}
@@ -52,7 +54,8 @@ func (c splittingControl) ConfigureDevice(_ string, cfg wgtypes.Config) error {
 	known := map[wgtypes.Key]bool{}
 	for _, p := range cfg.Peers {
 		if known[p.PublicKey] && len(cfg.Peers) > 32 {
-			p.Endpoint, p.PersistentKeepaliveInterval = nil, nil
+			p.Endpoint = nil
+			p.PersistentKeepaliveInterval = nil
 		}
 		known[p.PublicKey] = true
 		if p.Remove {
@@ -82,7 +85,8 @@ func (splittingControl) Close() error                           { return nil }
 // wgctrl message. Each peer must get one and keep its configuration.
 func TestAskingMany(t *testing.T) {
 	for _, usual := range []time.Duration{0, 25 * time.Second} {
-		device, now := splittingControl{map[wgtypes.Key]*recordedPeer{}}, time.Now()
+		device := splittingControl{map[wgtypes.Key]*recordedPeer{}}
+		now := time.Now()
 		tracker := &sessionTracker{keepalive: usual, peers: newPeers()}
 		s := &slot{link: slotLink{kind: KindKernel}, control: device, sessions: map[identity.WireGuardKey]*session{}}
 		var list []wgtypes.PeerConfig
@@ -149,7 +153,8 @@ func TestSilentPeersStay(t *testing.T) {
 func TestRetryWhenThePathComesUp(t *testing.T) {
 	now := time.Now()
 	backedOff := session{attempts: 6, due: now.Add(maxHandshakeBackoff)}
-	first, second := backedOff, backedOff
+	first := backedOff
+	second := backedOff
 	first.retry(true, now)
 	second.retry(false, now)
 	if !now.Before(first.due) || !first.due.Before(second.due) || second.due.Sub(now) > minHandshakeBackoff/2 {

@@ -99,11 +99,16 @@ func (w *WireGuard) reconcileSlot(ctx context.Context, s *slot, now time.Time) e
 	if err == nil && s.problem != nil {
 		w.log.Info("WireGuard has recovered", "device", s.link.name)
 	}
-	s.ready, s.problem = err == nil, err
+	s.ready = err == nil
+	s.problem = err
 	if err == nil {
-		s.wasReady, s.fresh, s.newKey = true, false, false
+		s.wasReady = true
+		s.fresh = false
+		s.newKey = false
 	}
-	s.retry, s.checked, s.suspect = now.Add(retryAfter), now, false
+	s.retry = now.Add(retryAfter)
+	s.checked = now
+	s.suspect = false
 	s.checkCost = costOf(time.Since(now), len(w.peers.byKey))
 	if err != nil && s.link.kind == KindUserspace && s.link.process.pid() == 0 {
 		s.retry = later(s.link.process.supervisor.RetryAt(), now.Add(100*time.Millisecond))
@@ -185,7 +190,8 @@ func (w *WireGuard) repaired(what string, s *slot, n int) {
 		return
 	}
 	w.repairs[what] += uint64(n)
-	d, now := s.repairs[what], time.Now()
+	d := s.repairs[what]
+	now := time.Now()
 	if d == nil {
 		d = &repairHistory{kind: what}
 		s.repairs[what] = d

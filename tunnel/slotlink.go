@@ -39,7 +39,8 @@ func (l *slotLink) ensure(ctx context.Context, now time.Time) (netlink.Link, err
 		if err := l.remove(link); err != nil {
 			return nil, err
 		}
-		link, kind = nil, ""
+		link = nil
+		kind = ""
 	}
 	if kind == KindKernel {
 		l.kind = KindKernel
@@ -89,7 +90,8 @@ func kindOf(link netlink.Link) string {
 // WireGuard and the userspace fallback is allowed.
 func (l *slotLink) addKernelDevice() (netlink.Link, error) {
 	attrs := netlink.NewLinkAttrs()
-	attrs.Name, attrs.MTU = l.name, l.mtu
+	attrs.Name = l.name
+	attrs.MTU = l.mtu
 	err := l.links.LinkAdd(&netlink.Wireguard{LinkAttrs: attrs})
 	if errors.Is(err, unix.EOPNOTSUPP) && l.wantKind == KindAuto {
 		return nil, nil

@@ -197,7 +197,8 @@ func ensureRule(h *netlink.Handle, want *netlink.Rule, copies []netlink.Rule) er
 // rule directs packets from a tunnel address to the slot's table.
 func (t *slotRouting) rule(from netip.Addr) *netlink.Rule {
 	rule := netlink.NewRule()
-	rule.Priority, rule.Table = rulePriority, t.table
+	rule.Priority = rulePriority
+	rule.Table = t.table
 	rule.Family, rule.Src = familyOf(from), host(from)
 	rule.Protocol = routeProtocol
 	return rule
@@ -237,12 +238,15 @@ func (t *slotRouting) peerRoutes(p *peer) []*netlink.Route {
 		Scope: netlink.SCOPE_LINK, Type: unix.RTN_UNICAST,
 	}
 	if p.address.Is6() {
-		route.Scope, route.Priority = netlink.SCOPE_UNIVERSE, 1024
+		route.Scope = netlink.SCOPE_UNIVERSE
+		route.Priority = 1024
 	}
 	list := []*netlink.Route{&route}
 	if p.fragmentSize > 0 {
 		small := route
-		small.Tos, small.MTU, small.MTULock = smallTOS, p.fragmentSize, true
+		small.Tos = smallTOS
+		small.MTU = p.fragmentSize
+		small.MTULock = true
 		list = append(list, &small)
 	}
 	return list

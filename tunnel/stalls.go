@@ -35,7 +35,8 @@ func hasData(bytes int64) bool {
 // noteProgress records what a poll has found out about a peer's data.
 func (p *peer) noteProgress(received int64, now time.Time) {
 	if hasData(received) {
-		p.lastData, p.stalled = now, false
+		p.lastData = now
+		p.stalled = false
 	}
 }
 

@@ -25,7 +25,8 @@ func TestStallNeedsHandshakesWithoutData(t *testing.T) {
 		"too soon":                  {92, 1, 15, false},
 		"a path that just returned": {92, 19, 24, false},
 	} {
-		p, x := &peer{}, &session{handshake: at(c.handshake), observed: at(c.polled)}
+		p := &peer{}
+		x := &session{handshake: at(c.handshake), observed: at(c.polled)}
 		p.noteProgress(c.received, at(12))
 		p.checkStall(x, since)
 		if got := p.isStalled(x.handshake, at(c.polled)); got != c.stalled {
@@ -48,7 +49,8 @@ func TestThreadedNAPIIsTurnedOff(t *testing.T) {
 		testenv.KernelLacks(t, "WireGuard")
 	}
 	list := machines(t, KindKernel, 2, families{})
-	a, b := list[0], list[1]
+	a := list[0]
+	b := list[1]
 	a.open()
 	b.open()
 	if a.wg.napi == nil {
@@ -56,7 +58,8 @@ func TestThreadedNAPIIsTurnedOff(t *testing.T) {
 	}
 	connectAll(t, a, b)
 
-	file, dir := "/class/net/"+a.cfg.deviceName(0)+"/threaded", t.TempDir()
+	file := "/class/net/" + a.cfg.deviceName(0) + "/threaded"
+	dir := t.TempDir()
 	shell := func(script string) (out string) {
 		a.in(func() {
 			text, err := exec.Command("sh", "-ec", "mount -t sysfs none "+dir+"; trap 'umount "+dir+"' EXIT; "+script).CombinedOutput()

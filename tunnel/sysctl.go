@@ -14,7 +14,8 @@ type setting struct{ path, value string }
 // sysctlsOf returns the sysctls needed to forward through the device.
 func sysctlsOf(cfg Config) []setting {
 	// Pods reach destinations outside the mesh through the host stack.
-	device, forwarding := cfg.Name, setting{forwarding4, "1"}
+	device := cfg.Name
+	forwarding := setting{forwarding4, "1"}
 	if cfg.Guarded {
 		forwarding = forwardingOn(device)
 	}

@@ -185,7 +185,8 @@ func TestRoutes(t *testing.T) {
 			must(t, err)
 			return routes
 		}
-		sister, west := testNode(1, 1, "10.1.1.0/24"), testNode(2, 0, "10.2.0.0/24", "10.2.8.0/24")
+		sister := testNode(1, 1, "10.1.1.0/24")
+		west := testNode(2, 0, "10.2.0.0/24", "10.2.8.0/24")
 
 		routes := open()
 		for range 2 {
@@ -258,7 +259,9 @@ func TestRemove(t *testing.T) {
 			// The second rule is foreign.
 			for priority, table := range map[int]int{rulePriority: slotTable + 1, rulePriority + 1: slotTable + 1} {
 				rule := netlink.NewRule()
-				rule.Src, rule.Priority, rule.Table = host(netip.MustParseAddr(ip)), priority, table
+				rule.Src = host(netip.MustParseAddr(ip))
+				rule.Priority = priority
+				rule.Table = table
 				rule.Family = familyOf(netip.MustParseAddr(ip))
 				must(t, netlink.RuleAdd(rule))
 			}
@@ -267,7 +270,8 @@ func TestRemove(t *testing.T) {
 				Dst: host(netip.MustParseAddr(ip)),
 			}
 			must(t, netlink.RouteReplace(&unreachable))
-			unreachable.Protocol, unreachable.Priority = unix.RTPROT_STATIC, 1
+			unreachable.Protocol = unix.RTPROT_STATIC
+			unreachable.Priority = 1
 			must(t, netlink.RouteReplace(&unreachable))
 		}
 		for range 2 {

@@ -230,7 +230,9 @@ func TestFight(t *testing.T) {
 	now := time.Unix(0, 0)
 	r := newRepairs(slog.New(slog.NewTextHandler(testLog{t}, nil)))
 	r.now = func() time.Time { return now }
-	last, longest, times := now, time.Duration(0), 0
+	last := now
+	longest := time.Duration(0)
+	times := 0
 	for now.Unix() < 600 { // removed again immediately each time
 		r.begin()
 		r.Do("route", "the route to 10.1.2.0/24", func() error {

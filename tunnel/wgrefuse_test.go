@@ -19,10 +19,13 @@ func TestKeysHaveOneOwner(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
 		a, b := connectedPair(t, kind)
 		thief := b.row
-		thief.Node, thief.Address = "thief", netip.MustParseAddr("172.29.1.66")
+		thief.Node = "thief"
+		thief.Address = netip.MustParseAddr("172.29.1.66")
 		thief.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("10.1.66.0/24")}
 		other := thief
-		other.Node, other.PodCIDRs, other.Keys = "other", b.row.PodCIDRs, []identity.TunnelKey{{
+		other.Node = "other"
+		other.PodCIDRs = b.row.PodCIDRs
+		other.Keys = []identity.TunnelKey{{
 			Slot: 0, Key: identity.WireGuardKey{1}, Port: 51871,
 		}}
 		mine := thief

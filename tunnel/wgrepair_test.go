@@ -49,7 +49,8 @@ func TestRepairs(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
 		for _, f := range []families{{}, {pods6: true}} {
 			list := machines(t, kind, 2, f)
-			a, b := list[0], list[1]
+			a := list[0]
+			b := list[1]
 			a.open()
 			b.open()
 			connectAll(t, a, b)
@@ -127,7 +128,8 @@ func TestRepairs(t *testing.T) {
 func TestPortTaken(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
 		list := machines(t, kind, 2, families{})
-		a, b := list[0], list[1]
+		a := list[0]
+		b := list[1]
 		b.open()
 		conn := a.occupy(a.cfg.Ports[0])
 		a.open()
@@ -167,7 +169,9 @@ func TestNothingInTheClear(t *testing.T) {
 func TestAllowedIPsBind(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
 		list := machines(t, kind, 3, families{})
-		a, b, c := list[0], list[1], list[2]
+		a := list[0]
+		b := list[1]
+		c := list[2]
 		for _, m := range list {
 			m.open()
 		}
@@ -184,7 +188,9 @@ func TestAllowedIPsBind(t *testing.T) {
 			rule.Family = netlink.FAMILY_V4
 			must(t, netlink.RuleAdd(rule))
 		})
-		forged, honest, at := b.socketAt(c.tunnel(0)), b.socketAt(b.tunnel(0)), a.socketAt(a.tunnel(0))
+		forged := b.socketAt(c.tunnel(0))
+		honest := b.socketAt(b.tunnel(0))
+		at := a.socketAt(a.tunnel(0))
 		to := netip.AddrPortFrom(a.tunnel(0), 4789)
 		_, err := forged.WriteToUDPAddrPort([]byte("forged"), to)
 		must(t, err)

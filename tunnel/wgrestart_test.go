@@ -16,7 +16,8 @@ import (
 func connectedPair(t *testing.T, kind string) (a, b *machine) {
 	t.Helper()
 	list := machines(t, kind, 2, families{})
-	a, b = list[0], list[1]
+	a = list[0]
+	b = list[1]
 	a.open()
 	b.open()
 	connectAll(t, a, b)

@@ -109,12 +109,15 @@ func (n *nat) toA(conn *net.UDPConn) {
 func TestBehindNAT(t *testing.T) {
 	eachKind(t, func(t *testing.T, kind string) {
 		list := machines(t, kind, 3, families{})
-		a, b, hub := list[0], list[1], list[2]
+		a := list[0]
+		b := list[1]
+		hub := list[2]
 		a.cfg.Keepalive = time.Second
 		a.open()
 		b.open()
 		relay := newNAT(t, hub, netip.AddrPortFrom(b.row.Address, b.cfg.Ports[0]))
-		hidden, seen := a.row, b.row
+		hidden := a.row
+		seen := b.row
 		hidden.Address = netip.MustParseAddr("172.29.1.77") // unassigned
 		seen.Address = hub.row.Address
 		must(t, b.wg.Update(t.Context(), hidden))

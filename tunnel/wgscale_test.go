@@ -31,7 +31,8 @@ func unreachableNodes(n int) []identity.Tunnel {
 }
 
 func crowded(i int) identity.Tunnel {
-	high, low := byte(1+i/250), byte(i%250)
+	high := byte(1 + i/250)
+	low := byte(i % 250)
 	var key identity.WireGuardKey
 	copy(key[:], fmt.Sprintf("key %d", i))
 	return identity.Tunnel{
@@ -87,7 +88,9 @@ func TestOneChangeCostsOneCall(t *testing.T) {
 			{"a node that moves", func() error { return m.wg.Update(t.Context(), moved) }, 1},
 			{"a node less", func() error { return m.wg.Delete(t.Context(), rows[8]) }, 1},
 		} {
-			count.reads, count.changes, count.peers = 0, 0, 0
+			count.reads = 0
+			count.changes = 0
+			count.peers = 0
 			must(t, c.change())
 			if count.reads != 0 || count.changes != c.changes || count.peers > 3 {
 				t.Errorf("%s costs %d reads and %d changes of %d peers; want no reads, %d changes",
@@ -181,7 +184,9 @@ func benchPeers(b *testing.B, kind string, n int) {
 
 	// Measure the steady state.
 	const window = 10 * time.Second
-	used, usedThere, start := cpu(b), cpuOf(b, pid), time.Now()
+	used := cpu(b)
+	usedThere := cpuOf(b, pid)
+	start = time.Now()
 	<-time.After(window)
 	took := time.Since(start)
 	b.ReportMetric(100*float64(cpu(b)-used)/float64(took), "cpu-%")

@@ -111,7 +111,8 @@ func (w *WireGuard) deviceStatus(s *slot) WireGuardDevice {
 	}
 	d.Index, d.MTU = link.Attrs().Index, link.Attrs().MTU
 	if c := link.Attrs().Statistics; c != nil {
-		d.DroppedReceive, d.DroppedTransmit = c.RxDropped+c.RxErrors, c.TxDropped+c.TxErrors
+		d.DroppedReceive = c.RxDropped + c.RxErrors
+		d.DroppedTransmit = c.TxDropped + c.TxErrors
 	}
 	return d
 }

@@ -53,7 +53,8 @@ func (s *stream) use(local, remote uint8) {
 		s.done.Add(1)
 		go s.receive(s.in[remote])
 	}
-	s.local, s.remote = local, remote
+	s.local = local
+	s.remote = remote
 }
 
 func (s *stream) send() {
@@ -70,7 +71,8 @@ func (s *stream) send() {
 		n := s.sent
 		s.sent++
 		s.when = append(s.when, time.Now())
-		out, to := s.out[s.local], netip.AddrPortFrom(s.to.tunnel(s.remote), 4789)
+		out := s.out[s.local]
+		to := netip.AddrPortFrom(s.to.tunnel(s.remote), 4789)
 		s.mu.Unlock()
 		// A packet that cannot be sent counts as lost.
 		_, _ = out.WriteToUDPAddrPort(binary.BigEndian.AppendUint32(nil, n), to)
@@ -143,7 +145,8 @@ func (s *stream) end(wait time.Duration) (sent uint32, lost int, gap time.Durati
 		case !ok && since.IsZero():
 			since = at
 		case ok && !since.IsZero():
-			gap, since = max(gap, at.Sub(since)), time.Time{}
+			gap = max(gap, at.Sub(since))
+			since = time.Time{}
 		}
 	}
 	return s.sent, int(s.sent) - len(s.arrived), gap

@@ -333,7 +333,8 @@ func (m *machine) socketAt(a netip.Addr) *net.UDPConn {
 // awaitPacket sends from one machine's slot to another's until a packet arrives.
 func awaitPacket(t *testing.T, from, to *machine, local, remote uint8) {
 	t.Helper()
-	a, b := from.socketAt(from.tunnel(local)), to.socketAt(to.tunnel(remote))
+	a := from.socketAt(from.tunnel(local))
+	b := to.socketAt(to.tunnel(remote))
 	defer a.Close()
 	defer b.Close()
 	buffer := make([]byte, 100)
@@ -360,7 +361,8 @@ func TestWireGuardHandshake(t *testing.T) {
 		} {
 			t.Run(name, func(t *testing.T) {
 				list := machines(t, kind, 2, f)
-				a, b := list[0], list[1]
+				a := list[0]
+				b := list[1]
 				a.open()
 				b.open()
 				connectAll(t, a, b)
@@ -402,7 +404,8 @@ func TestPeersAreSavedSoonAfterASlowWrite(t *testing.T) {
 		50 * time.Millisecond: time.Second,
 		30 * time.Second:      10 * time.Second,
 	} {
-		file, now := &peersFile{took: took}, time.Now()
+		file := &peersFile{took: took}
+		now := time.Now()
 		file.markDirty(now)
 		if file.due.Sub(now) != want {
 			t.Errorf("after a write of %s the next waits for %s, want %s", took, file.due.Sub(now), want)

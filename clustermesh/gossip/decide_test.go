@@ -35,12 +35,27 @@ func TestJudge(t *testing.T) {
 		{"nobody else has said anything yet", with(func(f *evidence) { f.Others = nil }), identity.NodeAlive},
 		{"the other one has hardly asked", with(func(f *evidence) { f.Others[0].Echoes = 2 }), identity.NodeAlive},
 		{"another one gets answers", with(func(f *evidence) { f.Others = []remoteEvidence{{Echoes: 9}, {Answers: true}} }), identity.NodeAlive},
-		{"nobody is there to ask", with(func(f *evidence) { f.Others, f.Available = nil, 0 }), identity.NodeSuspect},
+		{"nobody is there to ask", with(func(f *evidence) {
+			f.Others = nil
+			f.Available = 0
+		}), identity.NodeSuspect},
 		{"its agent was down, and now the node is", with(func(f *evidence) { f.Now = identity.NodeAgentDown }), identity.NodeSuspect},
-		{"its agent was stopped as announced, and then the node went", with(func(f *evidence) { f.Now, f.Announced = identity.NodeAgentDown, true }), identity.NodeSuspect},
-		{"suspect for a while", with(func(f *evidence) { f.Now, f.For = identity.NodeSuspect, timing.Dead }), identity.NodeDead},
-		{"suspect for a moment", with(func(f *evidence) { f.Now, f.For = identity.NodeSuspect, time.Second }), identity.NodeSuspect},
-		{"dead stays dead", with(func(f *evidence) { f.Now, f.For = identity.NodeDead, time.Hour }), identity.NodeDead},
+		{"its agent was stopped as announced, and then the node went", with(func(f *evidence) {
+			f.Now = identity.NodeAgentDown
+			f.Announced = true
+		}), identity.NodeSuspect},
+		{"suspect for a while", with(func(f *evidence) {
+			f.Now = identity.NodeSuspect
+			f.For = timing.Dead
+		}), identity.NodeDead},
+		{"suspect for a moment", with(func(f *evidence) {
+			f.Now = identity.NodeSuspect
+			f.For = time.Second
+		}), identity.NodeSuspect},
+		{"dead stays dead", with(func(f *evidence) {
+			f.Now = identity.NodeDead
+			f.For = time.Hour
+		}), identity.NodeDead},
 		{"echoes come back at once", evidence{Missing: time.Second, Answers: true, Now: identity.NodeAlive, Available: 2}, identity.NodeAlive},
 		{"echoes come back for long", evidence{Missing: 2 * time.Second, Answers: true, Now: identity.NodeAlive, Available: 2}, identity.NodeAgentDown},
 		{"stopped as announced", evidence{Announced: true, Answers: true, Now: identity.NodeAlive}, identity.NodeAgentDown},

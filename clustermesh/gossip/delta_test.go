@@ -127,7 +127,8 @@ func TestNewest(t *testing.T) {
 // Two ledgers converge by pulling from each other.
 func TestExchange(t *testing.T) {
 	all := func(*Delta) bool { return true }
-	a, b := newLedger(), newLedger()
+	a := newLedger()
+	b := newLedger()
 	entry := func(node, key string, sequence uint64) Delta {
 		return Delta{Cluster: "east", Node: node, Key: key, Incarnation: 1, Sequence: sequence}
 	}

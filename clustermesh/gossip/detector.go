@@ -176,13 +176,18 @@ func (d *detector) joined(name identity.NodeName, now time.Time) {
 func (d *detector) left(name identity.NodeName, accused time.Duration, now time.Time) {
 	t := d.target(name, now)
 	if t.member {
-		t.silentSince, t.echoes = now.Add(-accused), 0
+		t.silentSince = now.Add(-accused)
+		t.echoes = 0
 	}
-	t.member, t.missingSince = false, now
+	t.member = false
+	t.missingSince = now
 }
 
 // markAlive records a sign of life.
-func (t *target) markAlive() { t.silentSince, t.echoes = time.Time{}, 0 }
+func (t *target) markAlive() {
+	t.silentSince = time.Time{}
+	t.echoes = 0
+}
 
 // silenceSince returns the time since the first unanswered probe, or 0 if there is
 // none.
@@ -221,7 +226,10 @@ func (d *detector) cluster(cluster string, now time.Time) *remoteCluster {
 }
 
 func (r *remoteCluster) markAlive(rtt time.Duration, now time.Time) {
-	r.lastReply, r.silentSince, r.echoes, r.heard = now, time.Time{}, 0, true
+	r.lastReply = now
+	r.silentSince = time.Time{}
+	r.echoes = 0
+	r.heard = true
 	r.rtt.add(rtt, now)
 }
 
@@ -354,7 +362,8 @@ func (r *remoteCluster) stale(clusters int, now time.Time, timing Timing) bool {
 // evaluateNode evaluates one node of the local cluster, if this node is one of its
 // watchers.
 func (d *detector) evaluateNode(name identity.NodeName, w detectorInput, now time.Time, actions []any) []any {
-	info, t := w.nodes[name], d.target(name, now)
+	info := w.nodes[name]
+	t := d.target(name, now)
 	t.address = info.address
 	if !slices.Contains(watchersOf(name, w.live), d.self) {
 		if t.member && info.private != "" { // no watcher knows this private verdict, so none would correct it
@@ -528,8 +537,10 @@ const fastRecoveryTime = time.Minute
 // evaluateCluster evaluates another cluster, on a speaker. While all its members are
 // healthy, memberlist's probes suffice.
 func (d *detector) evaluateCluster(name string, w detectorInput, now time.Time, actions []any) []any {
-	r, samples := d.cluster(name, now), w.samples[name]
-	needed, stale := r.needsEchoes(now), r.stale(len(w.samples), now, d.timing)
+	r := d.cluster(name, now)
+	samples := w.samples[name]
+	needed := r.needsEchoes(now)
+	stale := r.stale(len(w.samples), now, d.timing)
 	interval := d.timing.Slow / 2
 	if (now.Before(r.probeUntil) || (r.members == 0 && now.Sub(r.missingSince) < fastRecoveryTime)) &&
 		!slices.Contains(w.linkDown, name) {
@@ -561,7 +572,8 @@ func (d *detector) evaluateCluster(name string, w detectorInput, now time.Time, 
 	}
 	lost := d.unresponsiveNodes(samples, state, now)
 	if state != "" && (state != r.vote || !slices.Equal(lost, r.unresponsive)) {
-		r.vote, r.unresponsive = state, lost
+		r.vote = state
+		r.unresponsive = lost
 		actions = append(actions, castVote{name, state, lost})
 	}
 	return actions

@@ -53,14 +53,16 @@ func (dir *directory) rebuild() {
 	a := &admission{
 		nodes: make(map[identity.NodeName]netip.Addr, len(dir.all)), addresses: make(map[netip.Addr]bool, len(dir.all)),
 	}
-	a.indirect, a.standIns = map[string]bool{}, map[identity.NodeName]netip.Addr{}
+	a.indirect = map[string]bool{}
+	a.standIns = map[identity.NodeName]netip.Addr{}
 	for _, n := range dir.all {
 		if old, had := dir.nodes[n.NodeName()]; had && !bytes.Equal(old.GossipKey, n.GossipKey) {
 			dir.rekeyed = append(dir.rekeyed, n.NodeName())
 		}
 	}
 	clear(dir.nodes)
-	dir.byCluster, dir.speakers = map[string][]identity.NodeName{}, map[string][]identity.NodeName{}
+	dir.byCluster = map[string][]identity.NodeName{}
+	dir.speakers = map[string][]identity.NodeName{}
 	dir.addresses = make(map[netip.Addr]bool, len(dir.all))
 	dir.version++
 	for _, n := range dir.all {

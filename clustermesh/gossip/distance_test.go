@@ -110,7 +110,8 @@ func TestFailuresWithADistantPeer(t *testing.T) {
 	testenv.Release(t, testenv.Large)
 	withDistantWest(t, func(m *mesh) {
 		m.staysHealthy(20 * time.Second)
-		east, north := m.nodes["east/n1"], m.nodes["north/n1"]
+		east := m.nodes["east/n1"]
+		north := m.nodes["north/n1"]
 		m.killNode("east/n3")
 		m.within(2*time.Second, "a near node is out", func() bool { return north.liveness("east/n3").Quarantined })
 		m.net.power(m.nodes["west/n2"].row.Address, false)
@@ -130,7 +131,8 @@ func TestDistantHelperWaitsForReplies(t *testing.T) {
 		m.separate("west", 800*time.Millisecond, 0)
 		m.start()
 		time.Sleep(10 * time.Second)
-		a, b := m.nodes["west/n1"].row.Address, m.nodes["west/n2"].row.Address
+		a := m.nodes["west/n1"].row.Address
+		b := m.nodes["west/n2"].row.Address
 		m.net.lose(a, b, 1)
 		m.net.lose(b, a, 1)
 		m.staysHealthy(10 * time.Second)
@@ -186,7 +188,8 @@ func TestPublishedRTTFollowsAChange(t *testing.T) {
 func TestRTTFilterIsSteady(t *testing.T) {
 	const rtt = 100 * time.Millisecond
 	var f rttFilter
-	now, chance := time.Now(), rand.New(rand.NewPCG(1, 2))
+	now := time.Now()
+	chance := rand.New(rand.NewPCG(1, 2))
 	queued := func() {
 		for waited := 2 * time.Second; waited >= 0; waited -= 80 * time.Millisecond {
 			f.add(rtt+waited, now)
@@ -215,7 +218,8 @@ func TestPartitionIsNoBlockedPort(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := meshOf(t, "east/n1", "east/n2", "west/n1", "west/n2")
 		m.start()
-		a, b := m.nodes["east/n1"].row.Address, m.nodes["west/n2"].row.Address
+		a := m.nodes["east/n1"].row.Address
+		b := m.nodes["west/n2"].row.Address
 		for _, loss := range []float64{1, 0} {
 			m.net.lose(a, b, loss)
 			m.net.lose(b, a, loss)
@@ -243,7 +247,8 @@ func TestTenClustersNeedFewProbesToFindAPartition(t *testing.T) {
 			t.Errorf("an idle node sends %.1f datapath probes per second, want at most 3.5", rate)
 		}
 
-		east, west := m.nodes["east/n1"], m.nodes["west/n1"]
+		east := m.nodes["east/n1"]
+		west := m.nodes["west/n1"]
 		m.net.lose(east.row.Address, west.row.Address, 1)
 		m.net.lose(west.row.Address, east.row.Address, 1)
 		m.within(4*time.Second, "east finds west unreachable", func() bool {
@@ -257,11 +262,13 @@ func TestTenClustersNeedFewProbesToFindAPartition(t *testing.T) {
 // reply that takes a little longer than the estimate.
 func TestEchoesOnTheirWayAreNotLost(t *testing.T) {
 	helperName := identity.NodeName{Cluster: "east", Node: "n1"}
-	subject, address := identity.NodeName{Cluster: "west", Node: "n2"}, netip.MustParseAddr("192.0.2.2")
+	subject := identity.NodeName{Cluster: "west", Node: "n2"}
+	address := netip.MustParseAddr("192.0.2.2")
 	input := detectorInput{samples: map[string]map[identity.NodeName]netip.Addr{"west": {subject: address}}}
 
 	for rtt := 100 * time.Millisecond; rtt <= 2*time.Second; rtt += 100 * time.Millisecond {
-		start, timing := time.Now(), DefaultTiming()
+		start := time.Now()
+		timing := DefaultTiming()
 		requester := newDetector(identity.NodeName{Cluster: "west", Node: "n1"}, timing)
 		requester.meshAlive("east", rtt, start)
 

@@ -89,6 +89,8 @@ func urgentFacts(old, now facts) bool {
 }
 
 func cloneFacts(f facts) facts {
-	f.Votes, f.RTTs, f.Silent = maps.Clone(f.Votes), maps.Clone(f.RTTs), maps.Clone(f.Silent)
+	f.Votes = maps.Clone(f.Votes)
+	f.RTTs = maps.Clone(f.RTTs)
+	f.Silent = maps.Clone(f.Silent)
 	return f
 }

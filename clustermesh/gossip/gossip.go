@@ -203,7 +203,8 @@ func New(cfg Config) (*Gossip, error) {
 
 // wire creates the parts.
 func (g *Gossip) wire(keys Ring, ring *memberlist.Keyring) {
-	cfg, markDirty := &g.Config, func() { g.dirty = true }
+	cfg := &g.Config
+	markDirty := func() { g.dirty = true }
 	g.deferred = &callQueue{}
 	g.dir = &directory{cfg: cfg, nodes: map[identity.NodeName]identity.Node{}}
 	g.pools = &poolSet{
@@ -279,7 +280,8 @@ func (g *Gossip) start() error {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	g.pools.active[clusterPool], g.pools.started = p, time.Now()
+	g.pools.active[clusterPool] = p
+	g.pools.started = time.Now()
 	g.facts.own.Keys = fingerprints(g.keys.keys)
 	g.facts.publish(g.pools.started)
 	return nil

@@ -279,7 +279,8 @@ func (m *mesh) rows() (rows []identity.Node) {
 
 func (n *node) run() {
 	ctx, cancel := context.WithCancel(context.Background())
-	n.stop, n.done = cancel, make(chan error, 1)
+	n.stop = cancel
+	n.done = make(chan error, 1)
 	g := n.Gossip
 	go func() { n.done <- g.Run(ctx) }()
 	n.mesh.Cleanup(func() { n.end() })

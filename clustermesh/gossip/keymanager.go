@@ -51,7 +51,8 @@ func (k *keyManager) changeWhen(
 ) error {
 	for {
 		k.mu.Lock()
-		updated, node := k.updated, lagging()
+		updated := k.updated
+		node := lagging()
 		if node == "" {
 			changed, err := k.changeLocked(change)
 			k.mu.Unlock()
@@ -101,7 +102,8 @@ func (k *keyManager) install(r Ring) error {
 	if err := applyKeys(k.ring, r.Keys); err != nil {
 		return fmt.Errorf("gossip keys: %w", err)
 	}
-	k.keys, k.at = r.Keys, r.At
+	k.keys = r.Keys
+	k.at = r.At
 	return nil
 }
 

@@ -128,7 +128,8 @@ func TestLostLinkIsNotDeadNodes(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		var linkDown atomic.Bool
 		m := equalAddresses(t, &linkDown)
-		east, owner := m.nodes["east/n1"], m.nodes["west/n1"]
+		east := m.nodes["east/n1"]
+		owner := m.nodes["west/n1"]
 		lost := time.Now()
 		linkDown.Store(true)
 		m.cut(1)

@@ -55,7 +55,8 @@ func (g *Gossip) dropOldIncarnations(now time.Time) {
 		}) {
 			g.deltas.ledger.drop(d.Key)
 			if e := d.entry(); !e.Withdrawn && !g.Settled(e) {
-				e.Withdrawn, e.Value = true, nil
+				e.Withdrawn = true
+				e.Value = nil
 				g.deferred.add(func() { g.Deliver(e) })
 			}
 		}

@@ -92,15 +92,18 @@ func newModel(t *testing.T) *model {
 		entries: map[string]map[string]string{}, ever: map[string]map[string]bool{}}
 	for _, name := range modelNodes {
 		m.add(name)
-		m.powered[name], m.agent[name] = true, true
-		m.entries[name], m.ever[name] = map[string]string{}, map[string]bool{}
+		m.powered[name] = true
+		m.agent[name] = true
+		m.entries[name] = map[string]string{}
+		m.ever[name] = map[string]bool{}
 	}
 	m.start()
 	return m
 }
 
 func (m *model) lose(a, b string, share float64, both bool) {
-	x, y := m.nodes[a].row.Address, m.nodes[b].row.Address
+	x := m.nodes[a].row.Address
+	y := m.nodes[b].row.Address
 	m.net.lose(x, y, share)
 	if both {
 		m.net.lose(y, x, share)
@@ -121,7 +124,8 @@ func (m *model) do(s step) {
 	case "kill node":
 		if m.powered[s.Node] {
 			m.killNode(s.Node)
-			m.powered[s.Node], m.agent[s.Node] = false, false
+			m.powered[s.Node] = false
+			m.agent[s.Node] = false
 		}
 	case "kill agent":
 		if m.agent[s.Node] {
@@ -196,7 +200,8 @@ func (m *model) startAgain(name string) {
 		return
 	}
 	n := m.nodes[name]
-	m.powered[name], m.agent[name] = true, true
+	m.powered[name] = true
+	m.agent[name] = true
 	n.drained = m.draining[name]
 	m.restart(name)
 	for key, value := range maps.Clone(m.entries[name]) {

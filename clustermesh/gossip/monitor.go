@@ -70,11 +70,14 @@ func (m *monitor) perform(action any, now time.Time) {
 }
 
 func (m *monitor) sendRequest(a sendRequest) {
-	name, port := clusterPool, m.cfg.Port
+	name := clusterPool
+	port := m.cfg.Port
 	if a.to.Cluster != m.cfg.Self.Cluster {
-		name, port = meshPool, m.cfg.MeshPort
+		name = meshPool
+		port = m.cfg.MeshPort
 	}
-	p, n := m.pools.active[name], m.dir.nodes[a.to]
+	p := m.pools.active[name]
+	n := m.dir.nodes[a.to]
 	if p == nil || !n.Address.IsValid() {
 		return
 	}
@@ -88,7 +91,8 @@ func (m *monitor) sendRequest(a sendRequest) {
 func (m *monitor) input(now time.Time) detectorInput {
 	w := detectorInput{nodes: map[identity.NodeName]nodeInfo{}, live: m.pools.live()}
 	for _, name := range m.dir.local {
-		n, f := m.dir.nodes[name], m.facts.byNode[name]
+		n := m.dir.nodes[name]
+		f := m.facts.byNode[name]
 		if n.GossipKey == nil {
 			continue
 		}
@@ -190,7 +194,8 @@ func (m *monitor) samples(cluster string) map[identity.NodeName]netip.Addr {
 		}
 	}
 	out := map[identity.NodeName]netip.Addr{}
-	chosen, size := speakersOf(speakers), sampleSize
+	chosen := speakersOf(speakers)
+	size := sampleSize
 	if m.facts.own.Votes[cluster] == identity.ReachControlPlaneDown {
 		size = sampleAll
 	}

@@ -136,7 +136,8 @@ func (g *Gossip) Overview() Overview {
 
 func (p *pool) view(now time.Time) (PoolView, []string) {
 	v := PoolView{Name: p.name, Label: p.label, Profile: p.profile, Health: p.list.GetHealthScore()}
-	members, blocked := p.snapshot(), p.udpBlocked(now)
+	members := p.snapshot()
+	blocked := p.udpBlocked(now)
 	var problems []string
 	for _, name := range slices.SortedFunc(maps.Keys(members), compareNames) {
 		m := members[name]
@@ -154,7 +155,8 @@ func (p *pool) view(now time.Time) (PoolView, []string) {
 
 func (g *Gossip) overviewOf(row identity.Liveness, members map[identity.NodeName]member, now time.Time) NodeOverview {
 	name := row.NodeName()
-	f, n := g.facts.byNode[name], g.dir.nodes[name]
+	f := g.facts.byNode[name]
+	n := g.dir.nodes[name]
 	o := NodeOverview{
 		Liveness: row, Address: n.OwnAddress().String(), Speaker: f.Speaker,
 		RTT: g.rtt(name, members),

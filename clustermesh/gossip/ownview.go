@@ -22,8 +22,10 @@ func (g *Gossip) applyOwnView(rows []identity.Liveness, reaches []identity.Reach
 		if own.Probe == "" {
 			continue
 		}
-		row.Accused, row.Quarantined = own.Accused, own.Quarantined
-		row.Probe, row.ProbeFailed = own.Probe, own.ProbeFailed
+		row.Accused = own.Accused
+		row.Quarantined = own.Quarantined
+		row.Probe = own.Probe
+		row.ProbeFailed = own.ProbeFailed
 		if own.Probe == identity.ProbeReachable {
 			refuted[row.Cluster]++
 		}

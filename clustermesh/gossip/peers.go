@@ -16,7 +16,8 @@ func (g *Gossip) SetPeers(clusters []string) {
 	defer g.mu.Unlock()
 	peers := slices.Compact(slices.Sorted(slices.Values(clusters)))
 	peers = slices.DeleteFunc(peers, func(c string) bool { return c == g.Self.Cluster || c == "" })
-	old, now := g.Peers, time.Now()
+	old := g.Peers
+	now := time.Now()
 	g.Peers = peers
 	for _, cluster := range old {
 		if !slices.Contains(peers, cluster) {

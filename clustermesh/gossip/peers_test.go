@@ -321,9 +321,11 @@ func (m *mesh) sizes() string {
 	for _, name := range []string{"east/n1", "east/n2", "east/n3", "north/n1"} {
 		n := m.nodes[name]
 		n.Gossip.mu.Lock()
-		askers, others := 0, 0
+		askers := 0
+		others := 0
 		for _, t := range n.monitor.detector.targets {
-			askers, others = askers+len(t.requesters), others+len(t.observations)
+			askers += len(t.requesters)
+			others += len(t.observations)
 		}
 		out += fmt.Sprintf("; %s: %d pools, %d closing, ledger %d %d, targets bounded %v (%d, %d), clusters %d, "+
 			"book %d, facts %d, verdicts %d %d, early %d, rows %d %d, history %v, complete %d, own %d %d",

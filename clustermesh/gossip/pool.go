@@ -154,13 +154,21 @@ func openPool(cfg poolConfig) (*pool, error) {
 	p.queue = &memberlist.TransmitLimitedQueue{NumNodes: p.size, RetransmitMult: cfg.profile.RetransmitMult}
 	c := memberlist.DefaultLANConfig()
 	cfg.profile.Apply(c)
-	c.Name, c.Label, c.RequireNodeNames = cfg.self.String(), cfg.label, true
-	c.BindAddr, c.BindPort = cfg.address.String(), int(cfg.port)
-	c.AdvertiseAddr, c.AdvertisePort = cfg.address.String(), int(cfg.port)
+	c.Name = cfg.self.String()
+	c.Label = cfg.label
+	c.RequireNodeNames = true
+	c.BindAddr = cfg.address.String()
+	c.BindPort = int(cfg.port)
+	c.AdvertiseAddr = cfg.address.String()
+	c.AdvertisePort = int(cfg.port)
 	c.Keyring = cfg.ring
 	c.UDPBufferSize = packetSize
 	c.DeadNodeReclaimTime = 5 * time.Second
-	c.Delegate, c.Events, c.Alive, c.Ping, c.Conflict = p, p, p, p, p
+	c.Delegate = p
+	c.Events = p
+	c.Alive = p
+	c.Ping = p
+	c.Conflict = p
 	c.LogOutput, c.Logger = nil, stdlog.New(logWriter{cfg.log.With("pool", cfg.name)}, "", 0)
 	at := netip.AddrPortFrom(cfg.address, cfg.port)
 	t, err := cfg.transport(at, c.Logger)

@@ -41,7 +41,9 @@ func (ps *poolSet) open(name string, port uint16, profile Profile) (*pool, error
 		c.label += "/" + ps.cfg.Self.Cluster
 	}
 	c.self, c.address, c.log, c.meta = ps.cfg.Self, ps.cfg.Address, ps.cfg.Log, metaOf(ps.cfg, name)
-	c.admit, c.locate, c.transport = ps.dir.admit(name), ps.dir.locate, ps.listen
+	c.admit = ps.dir.admit(name)
+	c.locate = ps.dir.locate
+	c.transport = ps.listen
 	return openPool(c)
 }
 

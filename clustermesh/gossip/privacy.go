@@ -48,7 +48,8 @@ const maxReaderKeys = 3
 func (g *Gossip) SetScopes(exports map[string]scope.Namespaces) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	p, now := &g.privacy, time.Now()
+	p := &g.privacy
+	now := time.Now()
 	p.stale = !maps.Equal(p.exports, exports)
 	p.exports = maps.Clone(exports)
 	g.facts.own.Scoped = false
@@ -79,8 +80,12 @@ func (g *Gossip) updatePrivacy(now time.Time) {
 	sealsAll := len(scoped) > 0
 	purge := p.stale || sealsAll != p.sealsAll || !maps.Equal(scoped, p.scoped)
 	reseal := p.stale || own != p.own || (sealsAll && !maps.EqualFunc(readers, p.readers, slices.Equal))
-	p.scoped, p.readers, p.sealsAll, p.stale = scoped, readers, sealsAll, false
-	p.own, g.deltas.confined = own, scoped[g.Self.Cluster]
+	p.scoped = scoped
+	p.readers = readers
+	p.sealsAll = sealsAll
+	p.stale = false
+	p.own = own
+	g.deltas.confined = scoped[g.Self.Cluster]
 	g.privacy.publishGrants(now)
 	if purge {
 		g.purgeEntries(now)
@@ -146,7 +151,8 @@ func (g *Gossip) republish(own []Delta, now time.Time) {
 // publishEntry gossips one of this node's entries, sealed if necessary.
 func (g *Gossip) publishEntry(d Delta, now time.Time) {
 	p := &g.privacy
-	d.Cluster, d.Node = g.Self.Cluster, g.Self.Node
+	d.Cluster = g.Self.Cluster
+	d.Node = g.Self.Node
 	sealedKey := p.sealer.keyOf(d.Key)
 	sealed := g.deltas.ledger.get(sealedKey)
 	if sealed != nil && !d.newer(sealed.inner) {
@@ -166,7 +172,8 @@ func (g *Gossip) publishEntry(d Delta, now time.Time) {
 	// The outer version is independent, so that an entry can be sealed again.
 	outer := p.sealer.seal(d, g.privacy.readersOf(&d))
 	p.sequence++
-	outer.Incarnation, outer.Sequence = g.Incarnation, p.sequence
+	outer.Incarnation = g.Incarnation
+	outer.Sequence = p.sequence
 	g.deltas.publish(outer, false, now)
 }
 

@@ -102,7 +102,8 @@ func (m *mesh) wantHidden(from, word string, keys ...string) {
 func TestEntriesReachOnlyThePeersThatMaySeeThem(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := meshWithSecrets(t)
-		east, north := m.nodes["east/n1"], m.nodes["north/n1"]
+		east := m.nodes["east/n1"]
+		north := m.nodes["north/n1"]
 		m.awaitEntry("north/n2", east.publishSlice("secret-earlier"))
 
 		m.setExports("east", only("web"))
@@ -146,7 +147,8 @@ func TestResealedEntryIsForwarded(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := meshWithSecrets(t)
 		m.setExports("east", only("web"))
-		owner, other := m.nodes["east/n1"], m.nodes["east/n2"]
+		owner := m.nodes["east/n1"]
+		other := m.nodes["east/n2"]
 		key := owner.publishSlice("secret")
 		m.awaitEntry("east/n2", key)
 		m.setExports("east", only("secret"))
@@ -199,7 +201,10 @@ func TestSealedDeltaOpensOnlyForItsReaders(t *testing.T) {
 		s.wraps.active = s.wraps.epochs[0]
 		return s
 	}
-	east, north, west, renewed := sealerOf("east"), sealerOf("north"), sealerOf("west"), sealerOf("north")
+	east := sealerOf("east")
+	north := sealerOf("north")
+	west := sealerOf("west")
+	renewed := sealerOf("north")
 	renewed.wraps.setSecret(NewKey())
 	peers := []string{"no valid key", string(make([]byte, 32)), north.wraps.active.public}
 	grants := Delta{Cluster: "east", Node: "n1", Value: east.wraps.grants("east", append(peers, west.wraps.active.public))}
@@ -214,8 +219,10 @@ func TestSealedDeltaOpensOnlyForItsReaders(t *testing.T) {
 	if err := decode(encode(&sealed), &received); err != nil {
 		t.Fatal(err)
 	}
-	moved, stolen := received, received
-	moved.Key, stolen.Node = east.keyOf("addresses/east/10.0.1.6"), "n2"
+	moved := received
+	stolen := received
+	moved.Key = east.keyOf("addresses/east/10.0.1.6")
+	stolen.Node = "n2"
 	facts := east.seal(Delta{Cluster: "east", Node: "n1", Key: "facts/east/n1"}, []string{own})
 	if west.open(&received) || east.open(&moved) || east.open(&stolen) || east.open(&facts) {
 		t.Error("a delta opens for another cluster, under another key or signer, or without being an entry")
@@ -238,7 +245,8 @@ func TestEntriesArriveWhileSealSecretsChange(t *testing.T) {
 			for _, node := range []string{"n1", "n2"} { // n2 is away from etcd at first
 				m.nodes[cluster+"/"+node].SetSealSecret(secret)
 				for range 8 {
-					began, key := time.Now(), m.nodes["east/n1"].publishSlice("n"+Fingerprint(NewKey()))
+					began := time.Now()
+					key := m.nodes["east/n1"].publishSlice("n" + Fingerprint(NewKey()))
 					m.awaitEntry("east/n2", key)
 					m.awaitEntry("north/n2", key)
 					if took := time.Since(began); took > 2*time.Second {

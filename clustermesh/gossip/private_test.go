@@ -15,7 +15,8 @@ func TestPrivateVerdictEndsWhenTheNodeIsBack(t *testing.T) {
 	for _, name := range []string{"a", "b", "c", "d"} {
 		live = append(live, identity.NodeName{Cluster: "east", Node: name})
 	}
-	subject, now := live[0], time.Now()
+	subject := live[0]
+	now := time.Now()
 	for _, self := range live[1:] {
 		d := newDetector(self, Timing{})
 		d.joined(subject, now)

@@ -83,8 +83,10 @@ func TestProbe(t *testing.T) {
 
 func testProbe(t *testing.T, from, to string) {
 	m := newMesh(t)
-	asks, answers := m.add("east/n1"), m.add("west/n1")
-	asks.Address, answers.Address = netip.MustParseAddr(from), netip.MustParseAddr(to)
+	asks := m.add("east/n1")
+	answers := m.add("west/n1")
+	asks.Address = netip.MustParseAddr(from)
+	answers.Address = netip.MustParseAddr(to)
 	answers.Port = testport.Claim(t)
 	answers.Gossip.transport = nil
 	answers.run()

@@ -85,8 +85,12 @@ func MeshProfile(rtt time.Duration) Profile {
 // Apply copies the profile into a memberlist configuration. Other settings keep
 // memberlist's LAN defaults, with Lifeguard awareness enabled.
 func (p Profile) Apply(c *memberlist.Config) {
-	c.ProbeInterval, c.ProbeTimeout, c.SuspicionMult = p.ProbeInterval, p.ProbeTimeout, p.SuspicionMult
-	c.GossipInterval, c.GossipNodes, c.PushPullInterval = p.GossipInterval, p.GossipNodes, p.PushPullInterval
+	c.ProbeInterval = p.ProbeInterval
+	c.ProbeTimeout = p.ProbeTimeout
+	c.SuspicionMult = p.SuspicionMult
+	c.GossipInterval = p.GossipInterval
+	c.GossipNodes = p.GossipNodes
+	c.PushPullInterval = p.PushPullInterval
 	c.RetransmitMult = p.RetransmitMult
 	c.TCPTimeout = max(2*time.Second, 10*p.ProbeTimeout)
 	// Compression dominates the cost of sending these hundred-byte packets, and

@@ -34,7 +34,8 @@ type View struct {
 // retained. The datapath is responsible for ensuring, per service, that not all
 // backends are excluded.
 func Quarantine(v View) (nodes map[identity.NodeName]string, clusters map[string]string) {
-	nodes, clusters = map[identity.NodeName]string{}, map[string]string{}
+	nodes = map[identity.NodeName]string{}
+	clusters = map[string]string{}
 	for name, n := range v.Nodes {
 		switch {
 		case !n.Known:

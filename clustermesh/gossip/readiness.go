@@ -69,7 +69,8 @@ func (g *Gossip) Readinesses() map[string]*Readiness {
 	members := pool.snapshot()
 	for _, name := range g.dir.local {
 		m, isMember := members[name]
-		last, d := g.facts.byNode[name].Readiness, g.deltas.ledger.get(factsKey(name))
+		last := g.facts.byNode[name].Readiness
+		d := g.deltas.ledger.get(factsKey(name))
 		switch {
 		case d == nil && time.Since(g.pools.started) < factsGrace:
 		case isMember && (d == nil || d.Incarnation < m.run.incarnation):
@@ -79,7 +80,8 @@ func (g *Gossip) Readinesses() map[string]*Readiness {
 			all[name.Node] = last
 		default: // It may have rebooted since.
 			r := *last
-			r.Services, r.Gateways = min(r.Services, ReadyToKeep), min(r.Gateways, ReadyToKeep)
+			r.Services = min(r.Services, ReadyToKeep)
+			r.Gateways = min(r.Gateways, ReadyToKeep)
 			all[name.Node] = &r
 		}
 	}

@@ -11,7 +11,8 @@ import (
 func TestReadiness(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := newMesh(t)
-		observer, subject := m.add("east/n1"), m.add("east/n2")
+		observer := m.add("east/n1")
+		subject := m.add("east/n2")
 		for _, n := range []*node{observer, subject} {
 			n.readiness = &Readiness{}
 			n.make(n.SigningKey)
@@ -42,7 +43,8 @@ func TestReadiness(t *testing.T) {
 		subject.make(subject.SigningKey)
 		subject.run()
 		m.eventually("its return", func() string {
-			state, r := observer.liveness("east/n2").State, observer.Readinesses()["n2"]
+			state := observer.liveness("east/n2").State
+			r := observer.Readinesses()["n2"]
 			if r.Services > ReadyToKeep {
 				t.Fatalf("the rebooted node is %s with %+v", state, r)
 			}

@@ -22,7 +22,8 @@ type replicator struct {
 
 // publish signs, stores and gossips one of this node's deltas.
 func (r *replicator) publish(d Delta, urgent bool, now time.Time) {
-	d.Cluster, d.Node = r.cfg.Self.Cluster, r.cfg.Self.Node
+	d.Cluster = r.cfg.Self.Cluster
+	d.Node = r.cfg.Self.Node
 	d.sign(r.cfg.SigningKey)
 	if !r.ledger.isNew(&d) {
 		return
@@ -99,7 +100,8 @@ func (r *replicator) handlePull(pool string, p pull) {
 		if len(batch) > 0 {
 			r.pools.reply(pool, r.dir.pullerAddress(p), message(batch[0].messageType(), batch))
 		}
-		batch, size = nil, 0
+		batch = nil
+		size = 0
 	}
 	for _, d := range r.ledger.bySigners(p.Signers, r.sharedIn(pool)) {
 		size += len(d.Value) + 200

@@ -61,7 +61,8 @@ func (rep *reporter) refresh(now time.Time) bool {
 		}
 	}
 	changed := rep.removed || rowsChanged || !reflect.DeepEqual(reaches, rep.reaches)
-	rep.reaches, rep.removed = reaches, false
+	rep.reaches = reaches
+	rep.removed = false
 	return changed
 }
 
@@ -99,7 +100,9 @@ func (rep *reporter) refreshRows(
 			update(name)
 		}
 	}
-	rep.version, rep.unreachable, rep.notable = rep.dir.version, clusters, view.Nodes
+	rep.version = rep.dir.version
+	rep.unreachable = clusters
+	rep.notable = view.Nodes
 	if changed {
 		rep.sorted = nil
 	}
@@ -133,7 +136,8 @@ func (rep *reporter) lostLinks(unreachable map[string]string) map[string]bool {
 	lost := map[string]bool{}
 	for cluster := range unreachable {
 		if rep.cfg.LinkDown != nil && rep.cfg.LinkDown(cluster) {
-			lost[cluster], unreachable[cluster] = true, linkDownReason
+			lost[cluster] = true
+			unreachable[cluster] = linkDownReason
 		}
 	}
 	return lost
@@ -201,7 +205,8 @@ func (rep *reporter) view() View {
 }
 
 func (rep *reporter) row(name identity.NodeName, quarantined, cluster string) identity.Liveness {
-	v, f := rep.verdicts.current(name), rep.facts.byNode[name]
+	v := rep.verdicts.current(name)
+	f := rep.facts.byNode[name]
 	row := identity.Liveness{
 		Cluster: name.Cluster, Node: name.Node, State: rep.verdicts.stateOf(name), Reason: v.Reason,
 		Draining: f.Draining, Quarantined: quarantined != "" || cluster != "",
@@ -303,5 +308,6 @@ func (rep *reporter) forget(cluster string) {
 	deleteCluster(rep.rows, cluster)
 	delete(rep.reaches, cluster)
 	delete(rep.unvoted, cluster)
-	rep.sorted, rep.removed = nil, true
+	rep.sorted = nil
+	rep.removed = true
 }

@@ -39,7 +39,8 @@ func unstarted(t *testing.T, size int) (*Gossip, []identity.Node) {
 // After any sequence of changes, the rows are those that a visit of every node gives.
 func TestRowsFollowEveryChange(t *testing.T) {
 	g, nodes := unstarted(t, 40)
-	random, rep := rand.New(rand.NewPCG(1, 2)), g.reporter
+	random := rand.New(rand.NewPCG(1, 2))
+	rep := g.reporter
 	states := []identity.LivenessState{identity.NodeAlive, identity.NodeSuspect, identity.NodeDead}
 	votes := []identity.ReachState{identity.Reachable, identity.Unreachable, identity.ReachControlPlaneDown}
 	var before []identity.Liveness

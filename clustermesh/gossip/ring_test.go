@@ -128,7 +128,8 @@ func TestLearnRing(t *testing.T) {
 func TestKeysDoNotTravelInGossip(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
 		m := east(t)
-		n, away := m.nodes["east/n1"], m.nodes["east/n3"]
+		n := m.nodes["east/n1"]
+		away := m.nodes["east/n3"]
 		away.withoutEtcd = true
 		if err := n.AddKey(NewKey()); err != nil {
 			t.Fatal(err)

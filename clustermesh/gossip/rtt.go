@@ -38,18 +38,21 @@ func (f *rttFilter) add(sample time.Duration, now time.Time) {
 	}
 	f.samples++
 	if f.samples == 1 {
-		f.value, f.first = sample, now
+		f.value = sample
+		f.first = now
 	}
 	if now.Sub(f.first) < rttSettleTime {
 		f.value = min(f.value, sample)
 		return
 	}
 	if (sample - f.value).Abs() <= f.value/4+rttNoise {
-		f.value, f.outliers = smooth(f.value, sample), f.outliers[:0]
+		f.value = smooth(f.value, sample)
+		f.outliers = f.outliers[:0]
 		return
 	}
 	if len(f.outliers) == 0 || f.outliers[0] > f.value != (sample > f.value) {
-		f.outliers, f.outliersSince = f.outliers[:0], now
+		f.outliers = f.outliers[:0]
+		f.outliersSince = now
 	}
 	if len(f.outliers) == rttMemory {
 		f.outliers = slices.Delete(f.outliers, 0, 1)
@@ -57,7 +60,8 @@ func (f *rttFilter) add(sample time.Duration, now time.Time) {
 	f.outliers = append(f.outliers, sample)
 	if len(f.outliers) >= rttRun && now.Sub(f.outliersSince) >= rttSettleTime {
 		slices.Sort(f.outliers)
-		f.value, f.outliers = f.outliers[len(f.outliers)/2], f.outliers[:0]
+		f.value = f.outliers[len(f.outliers)/2]
+		f.outliers = f.outliers[:0]
 	}
 }
 

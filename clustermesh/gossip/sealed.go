@@ -100,7 +100,8 @@ func (s *sealer) seal(d Delta, readers []string) Delta {
 		subtle.XORBytes(slot, slot, key)
 		e.Slots = append(e.Slots, slot...)
 	}
-	outer.Value, outer.local = encode(&e), len(e.Slots) == slotSize
+	outer.Value = encode(&e)
+	outer.local = len(e.Slots) == slotSize
 	return outer
 }
 

@@ -39,10 +39,12 @@ func takeNothing([]byte, netip.Addr) ([]byte, bool) { return nil, false }
 // and IPv6.
 func TestSocket(t *testing.T) {
 	for _, at := range []string{"127.0.0.1", "::1"} {
-		a, b := openSocket(t, at), openSocket(t, at)
+		a := openSocket(t, at)
+		b := openSocket(t, at)
 		// The second packet must not overwrite the first, which has not been
 		// read yet.
-		first, second := strings.Repeat("first", 200), "second"
+		first := strings.Repeat("first", 200)
+		second := "second"
 		for _, text := range []string{first, second} {
 			if _, err := a.WriteTo([]byte(text), b.at.String()); err != nil {
 				t.Fatal(err)
@@ -64,7 +66,8 @@ func TestSocket(t *testing.T) {
 
 // The configured dialer must be used, because it tolerates path MTU black holes.
 func TestSocketUsesItsDialer(t *testing.T) {
-	a, b := openSocket(t, "127.0.0.1"), openSocket(t, "127.0.0.1")
+	a := openSocket(t, "127.0.0.1")
+	b := openSocket(t, "127.0.0.1")
 	used := false
 	a.dialer = &net.Dialer{Control: func(string, string, syscall.RawConn) error { used = true; return nil }}
 	conn, err := a.DialTimeout(b.at.String(), 10*time.Second)
@@ -77,9 +80,11 @@ func TestSocketUsesItsDialer(t *testing.T) {
 
 // The allocation per packet depends on its size, not on the maximum packet size.
 func TestSocketMakesLittleGarbage(t *testing.T) {
-	a, b := openSocket(t, "127.0.0.1"), openSocket(t, "127.0.0.1")
+	a := openSocket(t, "127.0.0.1")
+	b := openSocket(t, "127.0.0.1")
 	const packets = 200
-	packet, to := bytes.Repeat([]byte{1}, 200), b.at.String()
+	packet := bytes.Repeat([]byte{1}, 200)
+	to := b.at.String()
 	var before, after runtime.MemStats
 	runtime.ReadMemStats(&before)
 	for range packets {
@@ -122,7 +127,8 @@ func (c *brokenConn) Addr() net.Addr { return nil }
 // end.
 func TestSocketWaitsAfterAFailure(t *testing.T) {
 	inFakeTime(t, func(t *testing.T) {
-		conn, streams := &brokenConn{}, &brokenConn{closed: make(chan struct{})}
+		conn := &brokenConn{}
+		streams := &brokenConn{closed: make(chan struct{})}
 		s := newSocket(netip.MustParseAddrPort("192.0.2.2:7956"), conn, streams, takeNothing, &net.Dialer{},
 			stdlog.New(io.Discard, "", 0))
 		time.Sleep(time.Minute)

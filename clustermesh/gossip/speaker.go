@@ -97,9 +97,11 @@ func (s *speakerRole) openMesh(now time.Time) {
 		s.err = err
 		return
 	}
-	s.err, s.profileMatched = nil, now
+	s.err = nil
+	s.profileMatched = now
 	s.pools.active[meshPool] = p
-	s.facts.own.Speaker, s.facts.own.Shared = true, true
+	s.facts.own.Speaker = true
+	s.facts.own.Shared = true
 	s.facts.publish(now)
 	for cluster := range s.detector.clusters {
 		s.detector.meshMembers(cluster, 0, false, now) // an earlier pool's members do not count
@@ -123,7 +125,9 @@ func (s *speakerRole) closeMesh(now time.Time) {
 	clear(s.facts.own.Votes)
 	clear(s.facts.own.RTTs)
 	clear(s.facts.own.Silent)
-	s.facts.own.Coordinate, s.facts.own.ClusterKeys, s.facts.own.Blocked = nil, nil, nil
+	s.facts.own.Coordinate = nil
+	s.facts.own.ClusterKeys = nil
+	s.facts.own.Blocked = nil
 	s.facts.publish(now) // before leaving, so that the mesh pool gets it too
 	clear(s.detector.clusters)
 	if p != nil {

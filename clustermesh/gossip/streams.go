@@ -27,7 +27,8 @@ func (t streamObserver) DialAddressTimeout(a memberlist.Address, timeout time.Du
 	if err != nil {
 		return nil, err
 	}
-	p, now := t.pool, time.Now()
+	p := t.pool
+	now := time.Now()
 	name, err := parseName(a.Name)
 	if err != nil {
 		p.mu.Lock()

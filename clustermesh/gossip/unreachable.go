@@ -115,7 +115,8 @@ func limitReport(entries []UnreachableNodes) (limited []UnreachableNodes) {
 		u.Nodes = nil
 		for _, name := range names {
 			if len(name) <= room {
-				u.Nodes, room = append(u.Nodes, name), room-len(name)
+				u.Nodes = append(u.Nodes, name)
+				room -= len(name)
 			}
 		}
 		limited = append(limited, u)

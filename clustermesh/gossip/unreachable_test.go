@@ -31,7 +31,8 @@ func TestUnreachableNodesAreSharedInTheCluster(t *testing.T) {
 			m.add(name)
 		}
 		m.start()
-		reporter, reader := m.nodes["east/n2"], m.nodes["east/n1"]
+		reporter := m.nodes["east/n2"]
+		reader := m.nodes["east/n1"]
 
 		reporter.SetUnreachable(lostWest)
 		time.Sleep(reportDelay - 100*time.Millisecond)

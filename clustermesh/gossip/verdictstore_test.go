@@ -20,14 +20,16 @@ func TestVerdictsOfAReplacedMachineAreDropped(t *testing.T) {
 		dir.rebuild()
 		s.put(subject, verdict{State: identity.NodeDead})
 		d := newVerdict(subject, nil, s.public[subject], time.Now())
-		d.Cluster, d.Node = signer.Cluster, signer.Name
+		d.Cluster = signer.Cluster
+		d.Node = signer.Name
 		d.sign(private)
 		if err := s.deltas.ledger.put(d, time.Now()); err != nil {
 			t.Fatal(err)
 		}
 	}
 	s.dropUnverifiable(dir.rekeyed, dir.nodes)
-	old, current := s.stateOf(subjects[0]), s.stateOf(subjects[1])
+	old := s.stateOf(subjects[0])
+	current := s.stateOf(subjects[1])
 	if shared := len(s.deltas.ledger.entries); old != identity.NodeAlive || current != identity.NodeDead || shared != 1 {
 		t.Errorf("the nodes are %s and %s, with %d verdicts to share; want alive, dead and 1", old, current, shared)
 	}

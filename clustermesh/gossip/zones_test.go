@@ -15,7 +15,9 @@ func TestSpreadSpeakers(t *testing.T) {
 	chance := rand.New(rand.NewPCG(1, 2))
 	for trial := range 1000 {
 		var live []identity.NodeName
-		zones, distinct, mixed := map[identity.NodeName]string{}, map[string]bool{}, trial%2 == 0
+		zones := map[identity.NodeName]string{}
+		distinct := map[string]bool{}
+		mixed := trial%2 == 0
 		for i := range 1 + chance.IntN(12) {
 			name := identity.NodeName{Cluster: "east", Node: fmt.Sprint(trial, "-", i)}
 			live = append(live, name)
@@ -25,14 +27,16 @@ func TestSpreadSpeakers(t *testing.T) {
 			}
 		}
 		chosen := spreadSpeakers(live, func(n identity.NodeName) string { return zones[n] })
-		speakers, used := 0, map[string]bool{}
+		speakers := 0
+		used := map[string]bool{}
 		for _, name := range live {
 			view := chosen
 			if zones[name] == "" {
 				view = speakersOf(live)
 			}
 			if slices.Contains(view, name) {
-				speakers, used[zones[name]] = speakers+1, true
+				speakers++
+				used[zones[name]] = true
 			}
 		}
 		if speakers != min(Speakers, len(live)) || (!mixed && len(used) != min(Speakers, len(distinct))) ||
@@ -64,7 +68,8 @@ func TestSpeakersMoveToOtherZones(t *testing.T) {
 			n.SetZone(zones[n.row.Name])
 		}
 		m.eventually("one speaker per zone", func() string {
-			speakers, used := m.nodes["west/n1"].Overview().Speakers["east"], map[string]bool{}
+			speakers := m.nodes["west/n1"].Overview().Speakers["east"]
+			used := map[string]bool{}
 			for _, name := range speakers {
 				used[zones[name]] = true
 			}

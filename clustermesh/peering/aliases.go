@@ -181,7 +181,8 @@ func (l *localCluster) writeWithAliases(
 	ctx context.Context, p *Peer, now side, conds []kvstore.Condition, ops ...kvstore.Op,
 ) error {
 	before := *p
-	p.Cluster.PodCIDRs, p.Cluster.ServiceCIDRs = now.info.PodCIDRs, now.info.ServiceCIDRs
+	p.Cluster.PodCIDRs = now.info.PodCIDRs
+	p.Cluster.ServiceCIDRs = now.info.ServiceCIDRs
 	p.Cluster.DeclaredCIDRs = now.info.DeclaredCIDRs
 	if p.Cluster.ByAddress() != now.info.ByAddress() {
 		p.Cluster.Capabilities = now.info.Capabilities // they determine which CIDRs are valid

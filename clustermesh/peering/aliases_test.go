@@ -187,7 +187,8 @@ func TestTwoJoinersAtOnceGetDifferentNames(t *testing.T) {
 
 func TestNoRoomOnEitherSideChangesNothing(t *testing.T) {
 	full := func(c *cluster) { c.Aliases = rangesOf("198.18.0.0/17") }
-	west, east := newK3s(t, "west", 2, full), newK3s(t, "east", 1, full)
+	west := newK3s(t, "west", 2, full)
+	east := newK3s(t, "east", 1, full)
 	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "east has no free /16 for the alias of west's 10.42.0.0/16", "west has no free /16")
 	east.wantEmpty()

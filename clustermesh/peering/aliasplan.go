@@ -143,7 +143,9 @@ func (p *Peer) localRanges() []netip.Prefix {
 // them. A CIDR needs an alias if it is taken, if it has an obstacle, or
 // if either cluster is routed by address and it has no real IPs.
 func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases identity.Aliases, err error) {
-	taken, always, limit := p.taken(), p.self.AliasesAll(now), maxAliases
+	taken := p.taken()
+	always := p.self.AliasesAll(now)
+	limit := maxAliases
 	if now.ByAddress() {
 		limit += identity.MaxPodRanges
 	}
@@ -152,7 +154,8 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 		// A discovered CIDR is missing only after an etcd restore, and will
 		// return.
 		if (now.ByAddress() || overlapsAny(a.Real, now.Ranges())) && !overlapsAny(a.Local, taken) && !needsAlias {
-			aliases, taken = append(aliases, a), append(taken, a.Local)
+			aliases = append(aliases, a)
+			taken = append(taken, a.Local)
 		}
 	}
 	aliased := aliases.RealRanges()
@@ -169,7 +172,8 @@ func (p *addressPlan) choose(before Peer, now identity.ClusterInfo) (aliases ide
 			if err != nil {
 				return nil, err
 			}
-			aliases, taken = append(aliases, identity.Alias{Real: part, Local: local}), append(taken, local)
+			aliases = append(aliases, identity.Alias{Real: part, Local: local})
+			taken = append(taken, local)
 			if len(aliases) > limit {
 				return nil, fmt.Errorf(
 					"cluster %s would need more than %d aliases: disconnect and reconnect it to get one alias per CIDR",

@@ -14,7 +14,8 @@ func TestNewPeerHidesNoLocalNetwork(t *testing.T) {
 	east := withRanges("east", 1, "10.1.0.0/16; 172.20.0.0/16")
 	west := withRanges("west", 2, "192.168.0.0/16; 172.21.0.0/16")
 	subnet := rangesOf("192.168.7.0/24")[0]
-	direct, transit := Peer{Cluster: west, State: Joining}, Peer{Cluster: west, State: Joining, Path: identity.PathTransit}
+	direct := Peer{Cluster: west, State: Joining}
+	transit := Peer{Cluster: west, State: Joining, Path: identity.PathTransit}
 
 	for name, tc := range map[string]struct {
 		before  Peer
@@ -111,7 +112,8 @@ func TestEveryNodeIsAsked(t *testing.T) {
 func TestFlatNetworkKeepsRealIPs(t *testing.T) {
 	east := withRanges("east", 1, "10.1.0.0/16; 172.20.0.0/16")
 	west := withRanges("west", 2, "10.2.0.0/16; 172.21.0.0/16")
-	node, router := netip.MustParseAddr("192.168.0.21"), netip.MustParseAddr("192.168.0.1")
+	node := netip.MustParseAddr("192.168.0.21")
+	router := netip.MustParseAddr("192.168.0.1")
 	route := func(to string, via netip.Addr) Network { return Network{Range: rangesOf(to)[0], Via: via} }
 	reached := func(ip string) Network { return Network{Range: rangesOf(ip + "/32")[0], Reached: true} }
 	toPods := route("10.2.1.0/24", node)

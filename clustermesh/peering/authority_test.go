@@ -23,7 +23,8 @@ func TestStoreAuthority(t *testing.T) {
 	ctx := t.Context()
 	store := etcd.NewMemory()
 	defer store.Close()
-	a, other := newTestAuthority(t), newTestAuthority(t)
+	a := newTestAuthority(t)
+	other := newTestAuthority(t)
 	for range 2 {
 		if err := StoreAuthority(ctx, store, a); err != nil {
 			t.Fatal(err)
@@ -51,7 +52,8 @@ func TestStoreAuthority(t *testing.T) {
 }
 
 func TestDecodeAuthorityRefuses(t *testing.T) {
-	a, other := newTestAuthority(t), newTestAuthority(t)
+	a := newTestAuthority(t)
+	other := newTestAuthority(t)
 	key := strings.Split(string(a.KeyPEM()), "\n")[1]
 	mixed := EncodeAuthority(a)
 	for name, tc := range map[string]struct{ value, want string }{

@@ -38,7 +38,8 @@ const aliasLimits = "with aliases, Services and DNS work, but a pod's own IP, ip
 
 // noticeByAddress explains the pods' addresses if a cluster is routed by address.
 func (c *connect) noticeByAddress() {
-	own, peer := c.own.info, c.issuer.info
+	own := c.own.info
+	peer := c.issuer.info
 	if len(c.planned.real.CIDRs) > 0 {
 		c.notice(StagePlan, "%s will reach the pods of %s at their real IPs", own.Name, peer.Name)
 		c.notice(StagePlan, "%s can claim addresses in %v, and %s in %v: if that is more than their pods' "+

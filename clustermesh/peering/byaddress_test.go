@@ -69,10 +69,13 @@ func TestMessagesCarryFewPodRanges(t *testing.T) {
 }
 
 func TestNodesMayShareASubnetWithAnotherClustersPods(t *testing.T) {
-	east, west := sampleSide("east", 1), sampleSide("west", 2)
-	east.info, east.endpoints = identity.ByAddressCluster(current("east", 1,
-		"10.0.0.0/16; 172.20.0.0/16")), []string{"10.0.0.11:7958"}
-	west.info, west.endpoints = current("west", 2, "10.0.0.0/17; 172.20.0.0/16"), []string{"10.0.200.11:7958"}
+	east := sampleSide("east", 1)
+	west := sampleSide("west", 2)
+	east.info = identity.ByAddressCluster(current("east", 1,
+		"10.0.0.0/16; 172.20.0.0/16"))
+	east.endpoints = []string{"10.0.0.11:7958"}
+	west.info = current("west", 2, "10.0.0.0/17; 172.20.0.0/16")
+	west.endpoints = []string{"10.0.200.11:7958"}
 	if got := conflicts(east, west); len(got) != 1 ||
 		!strings.Contains(got[0], "east has a node at 10.0.0.11, in pod CIDR 10.0.0.0/17 of west") {
 		t.Errorf("an ordinary cluster's pod CIDR must not contain nodes: %q", got)

@@ -61,7 +61,8 @@ func (k *caKey) watch(ctx context.Context) error {
 				continue
 			}
 			k.mu.Lock()
-			k.ca, k.serving = authority, nil
+			k.ca = authority
+			k.serving = nil
 			k.mu.Unlock()
 		}
 	}

@@ -18,7 +18,8 @@ func TestConnectWithAuthoritiesOfOpenSSL(t *testing.T) {
 	testenv.Tools(t, "openssl")
 	madeWith := func(newkey ...string) func(*cluster) {
 		return func(c *cluster) {
-			cert, key := filepath.Join(t.TempDir(), "ca.crt"), filepath.Join(t.TempDir(), "ca.key")
+			cert := filepath.Join(t.TempDir(), "ca.crt")
+			key := filepath.Join(t.TempDir(), "ca.key")
 			args := append([]string{
 				"req", "-x509", "-nodes", "-subj", "/CN=our own", "-keyout", key, "-out", cert, "-newkey",
 			}, newkey...)
@@ -43,11 +44,14 @@ func TestConnectWithStoresOfTLS12(t *testing.T) {
 		own := x509.NewCertPool()
 		own.AddCert(c.authority.Cert)
 		c.StoreEndpoints = []string{"https://" + c.tlsListener(func(config *tls.Config) {
-			config.MinVersion, config.MaxVersion = tls.VersionTLS12, tls.VersionTLS12
-			config.ClientAuth, config.ClientCAs = tls.RequireAndVerifyClientCert, own
+			config.MinVersion = tls.VersionTLS12
+			config.MaxVersion = tls.VersionTLS12
+			config.ClientAuth = tls.RequireAndVerifyClientCert
+			config.ClientCAs = own
 		})}
 	}
-	west, east := newCluster(t, "west", 2, old), newCluster(t, "east", 1, old)
+	west := newCluster(t, "west", 2, old)
+	east := newCluster(t, "east", 1, old)
 	e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	if err != nil || strings.Count(e.String(), "ok TLS 1.2, valid until") != 2 {
 		t.Fatalf("%v\n%s", err, e)
@@ -60,6 +64,7 @@ func TestConnectWithADeadEtcdMember(t *testing.T) {
 	degraded := func(c *cluster) {
 		c.StoreEndpoints = []string{"https://" + silent.Addr().String(), "https://" + c.tlsListener()}
 	}
-	west, east := newCluster(t, "west", 2, degraded), newCluster(t, "east", 1, degraded)
+	west := newCluster(t, "west", 2, degraded)
+	east := newCluster(t, "east", 1, degraded)
 	east.mustConnect(west)
 }

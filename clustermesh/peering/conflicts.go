@@ -75,7 +75,8 @@ func replaceable(p Peer, now time.Time) bool {
 // the issuer's, which may run another release, to drop duplicates and those that a
 // merge resolves.
 func conflicts(joiner, issuer side) (all []string) {
-	ours, theirs := joiner.info.Name, issuer.info.Name
+	ours := joiner.info.Name
+	theirs := issuer.info.Name
 	if joiner.protocol != issuer.protocol {
 		return []string{protocolConflict(ours, joiner.protocol, theirs, issuer.protocol)}
 	}
@@ -120,7 +121,8 @@ func protocolConflict(joiner string, protocol uint32, issuer string, of uint32) 
 }
 
 func nameConflicts(joiner, issuer side) (all []string) {
-	ours, theirs := joiner.info.Name, issuer.info.Name
+	ours := joiner.info.Name
+	theirs := issuer.info.Name
 	if ours == theirs {
 		return []string{fmt.Sprintf("both clusters are called %s: give one of them another cluster.name", ours)}
 	}
@@ -253,7 +255,8 @@ func ranges(c identity.ClusterInfo) (all []addressRange) {
 
 func capabilityConflicts(joiner, issuer side) (all []string) {
 	for _, pair := range [][2]side{{joiner, issuer}, {issuer, joiner}} {
-		needs, has := pair[0], pair[1]
+		needs := pair[0]
+		has := pair[1]
 		for _, capability := range needs.requires {
 			if !slices.Contains(has.info.Capabilities, capability) {
 				all = append(all, fmt.Sprintf(
@@ -287,7 +290,8 @@ func meshConflicts(joiner, issuer side) (all []string) {
 		if p.state == Left || known || p.authority == issuer.authority {
 			continue
 		}
-		ours, theirs := joiner.info.Name, issuer.info.Name
+		ours := joiner.info.Name
+		theirs := issuer.info.Name
 		if len(issuer.others(joiner)) > 1 {
 			return []string{fmt.Sprintf("cluster %s is in a mesh with %s, and %s in another: meshes don't merge, "+
 				"so disconnect %s from its peers first, and then connect it",

@@ -37,7 +37,8 @@ func sampleKnown(name string, id identity.ClusterID, state State) knownPeer {
 }
 
 func TestConflicts(t *testing.T) {
-	north, south := sampleKnown("north", 3, Connected), sampleKnown("south", 4, Connected)
+	north := sampleKnown("north", 3, Connected)
+	south := sampleKnown("south", 4, Connected)
 	for _, tc := range []struct {
 		name           string
 		joiner, issuer side
@@ -45,23 +46,36 @@ func TestConflicts(t *testing.T) {
 		want           []string // a substring of each conflict
 	}{
 		{name: "none"},
-		{name: "protocol", change: func(j, i *side) { i.protocol, i.mesh = 2, "other" }, want: []string{"version 1 of the peering protocol and cluster west version 2: update Causeway in east"}},
+		{name: "protocol", change: func(j, i *side) {
+			i.protocol = 2
+			i.mesh = "other"
+		}, want: []string{"version 1 of the peering protocol and cluster west version 2: update Causeway in east"}},
 		{name: "protocol of the issuer", change: func(j, i *side) { j.protocol = 2 }, want: []string{"update Causeway in west"}},
 		{name: "mesh", change: func(j, i *side) { i.mesh = "prod" }, want: []string{"east is of mesh causeway and cluster west of mesh prod"}},
 		{name: "itself", change: func(j, i *side) { *i = *j }, want: []string{"of this very cluster, east"}},
 		{name: "authority", change: func(j, i *side) { i.authority = j.authority }, want: []string{"have the same certificate authority"}},
 		{name: "name", change: func(j, i *side) { i.info.Name = "east" }, want: []string{"both clusters are called east"}},
 		{name: "the same ID and CIDRs, which get aliases", change: func(j, i *side) { j.info = sampleInfo("east", 2) }},
-		{name: "all at once", change: func(j, i *side) { j.mesh, j.requires = "x", []string{"a"} },
+		{name: "all at once", change: func(j, i *side) {
+			j.mesh = "x"
+			j.requires = []string{"a"}
+		},
 			want: []string{"of mesh x", "lacks a"}},
 		{name: "capabilities", change: func(j, i *side) {
-			i.requires, j.requires = []string{"a", "b"}, []string{"c"}
+			i.requires = []string{"a", "b"}
+			j.requires = []string{"c"}
 			j.info.Capabilities = []string{"b"}
 		}, want: []string{
 			"cluster west lacks c, which cluster east needs", "cluster east lacks a, which cluster west needs",
 		}},
-		{name: "different VXLAN ports", change: func(j, i *side) { j.info.VXLANPort, i.info.VXLANPort = 4799, 4789 }},
-		{name: "only one encrypts", change: func(j, i *side) { j.info.Encryption, i.info.Encryption = "all", "off" }},
+		{name: "different VXLAN ports", change: func(j, i *side) {
+			j.info.VXLANPort = 4799
+			i.info.VXLANPort = 4789
+		}},
+		{name: "only one encrypts", change: func(j, i *side) {
+			j.info.Encryption = "all"
+			i.info.Encryption = "off"
+		}},
 		{name: "no family of pods in common",
 			change: func(j, i *side) { j.info.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("fd01::/56")} },
 			want:   []string{"pods of cluster east have IPv6 addresses only and those of cluster west IPv4 ones, so none could reach another: give one of the clusters a range of the other family"}},
@@ -70,17 +84,23 @@ func TestConflicts(t *testing.T) {
 				netip.MustParsePrefix("fd01::/56"))
 		}},
 		{name: "no family of the underlay in common", change: func(j, i *side) {
-			j.store, j.endpoints = []string{"https://192.0.2.1:2379"}, []string{"192.0.2.1:7958"}
-			i.store, i.endpoints = []string{"[2001:db8::1]:2379"}, []string{"[2001:db8::1]:7958"}
+			j.store = []string{"https://192.0.2.1:2379"}
+			j.endpoints = []string{"192.0.2.1:7958"}
+			i.store = []string{"[2001:db8::1]:2379"}
+			i.endpoints = []string{"[2001:db8::1]:7958"}
 		},
 			want: []string{"cluster east is reached at IPv4 addresses only and cluster west at IPv6 ones, so their nodes cannot reach each other"}},
 		{name: "one can be reached both ways", change: func(j, i *side) {
-			j.store, j.endpoints = []string{"https://192.0.2.1:2379"}, []string{"[2001:db8::2]:7958"}
-			i.store, i.endpoints = []string{"https://[2001:db8::1]:2379"}, []string{"[2001:db8::1]:7958"}
+			j.store = []string{"https://192.0.2.1:2379"}
+			j.endpoints = []string{"[2001:db8::2]:7958"}
+			i.store = []string{"https://[2001:db8::1]:2379"}
+			i.endpoints = []string{"[2001:db8::1]:7958"}
 		}},
 		{name: "a name may be of any family", change: func(j, i *side) {
-			j.store, j.endpoints = []string{"https://192.0.2.1:2379"}, []string{"192.0.2.1:7958"}
-			i.store, i.endpoints = []string{"https://etcd.example:2379"}, []string{"[2001:db8::1]:7958"}
+			j.store = []string{"https://192.0.2.1:2379"}
+			j.endpoints = []string{"192.0.2.1:7958"}
+			i.store = []string{"https://etcd.example:2379"}
+			i.endpoints = []string{"[2001:db8::1]:7958"}
 		}},
 		{name: "connected", joiner: sampleSide("east", 1, sampleKnown("west", 2, Connected)),
 			issuer: sampleSide("west", 2, sampleKnown("east", 1, Connected)),

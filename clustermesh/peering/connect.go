@@ -93,11 +93,16 @@ func (n *connector) connect(
 
 	attempt := func() (*connect, error) {
 		c := n.newConnect(local, t, progress{ordered, began})
-		c.widen, c.declared = o.Widen, o.declared
-		c.isolated, c.choice, c.scope = o.Isolated || o.Scope.Limited(), o.Path, o.Scope
-		c.aliasPodIPs, c.consents = o.aliasPodIPs, !o.Isolated
+		c.widen = o.Widen
+		c.declared = o.declared
+		c.isolated = o.Isolated || o.Scope.Limited()
+		c.choice = o.Path
+		c.scope = o.Scope
+		c.aliasPodIPs = o.aliasPodIPs
+		c.consents = !o.Isolated
 		c.lock = lock
-		c.via, c.requested = o.Via, true
+		c.via = o.Via
+		c.requested = true
 
 		if handled, err := (readdresser{c}).run(ctx); handled {
 			c.isolated = true // A repair introduces nobody.
@@ -378,7 +383,8 @@ func (c *connect) checkClock(theirs, received time.Time, took time.Duration) err
 	skew := rtt.Skew(theirs, received.Add(-took), received)
 	ahead := "ahead of"
 	if skew < 0 {
-		ahead, skew = "behind", -skew
+		ahead = "behind"
+		skew = -skew
 	}
 	check := Check{
 		Name: CheckClock, From: c.local.Self.Cluster, To: c.token.Cluster, Target: c.endpoint, Outcome: OK, Took: took,
@@ -388,7 +394,8 @@ func (c *connect) checkClock(theirs, received time.Time, took time.Duration) err
 		check.Detail = "in sync, to within " + max(took.Round(time.Millisecond), time.Millisecond).String()
 	}
 	if skew > maxSkew {
-		check.Outcome, check.Cause = Failed, fmt.Sprintf(
+		check.Outcome = Failed
+		check.Cause = fmt.Sprintf(
 			"certificates and tokens require clocks within %s of each other: synchronize them, for example with NTP",
 			maxSkew)
 	}
@@ -413,7 +420,8 @@ func (c *connect) plan() {
 		return
 	}
 	if string(c.own.ring) != string(c.issuer.ring) {
-		follower, leader := c.own.info.Name, i.Name
+		follower := c.own.info.Name
+		leader := i.Name
 		if c.own.leads {
 			follower, leader = leader, follower
 		}

@@ -13,7 +13,8 @@ import (
 )
 
 func TestConnect(t *testing.T) {
-	west, east := newEtcdCluster(t, "west", 2), newEtcdCluster(t, "east", 1)
+	west := newEtcdCluster(t, "west", 2)
+	east := newEtcdCluster(t, "east", 1)
 	must(t, west.Store.Put(t.Context(), kvstore.Prefix+"cluster", []byte("exported")))
 	text := west.token(TokenOptions{})
 	e, err := east.connect(text, ConnectOptions{})
@@ -102,7 +103,8 @@ func (c *cluster) dialAs(record Peer) kvstore.Store {
 }
 
 func TestDisconnect(t *testing.T) {
-	west, east := newEtcdCluster(t, "west", 2), newEtcdCluster(t, "east", 1)
+	west := newEtcdCluster(t, "west", 2)
+	east := newEtcdCluster(t, "east", 1)
 	must(t, west.Store.Put(t.Context(), kvstore.Prefix+"cluster", []byte("exported")))
 	east.mustConnect(west)
 	first := east.peer("west")
@@ -184,7 +186,8 @@ func TestDisconnect(t *testing.T) {
 
 // A slow datapath cleanup does not fail a disconnect.
 func TestDisconnectOnABusyNode(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
 	east.Forgotten = func(ctx context.Context, _ string) error {
 		select {
@@ -199,7 +202,8 @@ func TestDisconnectOnABusyNode(t *testing.T) {
 }
 
 func TestDisconnectSaysWhatIsMissing(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
 	if _, err := east.Disconnect(t.Context(), "../x", false); err == nil {
 		t.Error("a name that is none is accepted")
@@ -235,7 +239,8 @@ func (c *cluster) wantEmpty() {
 }
 
 func TestNothingIsLeftOfAFailedConnect(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	silent := func(context.Context, Peer) error { return errSilent }
 	hangs := func(ctx context.Context, _ Peer) error { <-ctx.Done(); return ctx.Err() }
 	for name, tc := range map[string]struct {
@@ -270,7 +275,8 @@ func TestNothingIsLeftOfAFailedConnect(t *testing.T) {
 }
 
 func TestCanceledConnect(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	east.setVerify(func(ctx context.Context, _ Peer) error { cancel(); <-ctx.Done(); return ctx.Err() })
@@ -281,7 +287,8 @@ func TestCanceledConnect(t *testing.T) {
 }
 
 func TestOneConnectAtATime(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.setVerify(func(context.Context, Peer) error {
 		_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 		wantError(t, err, "node node1 has been running a connect for ")

@@ -110,7 +110,8 @@ func (r *Reconciler) mark(ctx context.Context, all []Declaration) (pending map[s
 	if err != nil {
 		return nil, err
 	}
-	unseen, pending := map[string]declaredMark{}, map[string]error{}
+	unseen := map[string]declaredMark{}
+	pending = map[string]error{}
 	for _, e := range entries {
 		unseen[strings.TrimPrefix(e.Key, declaredPrefix)] = decodeMark(e.Value)
 	}

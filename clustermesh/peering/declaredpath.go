@@ -46,10 +46,15 @@ func (r *Reconciler) applyPath(ctx context.Context, t *declarationState, p Peer)
 			p = now.Peer
 		}
 	}
-	t.pathErr, t.pathPause, t.pathRetry = nil, 0, time.Time{}
+	t.pathErr = nil
+	t.pathPause = 0
+	t.pathRetry = time.Time{}
 	if mark.Path != declared || mark.Rebuilt {
 		// On failure, the next check repeats this.
-		_ = r.h.updateMark(ctx, t.Peer, func(m *declaredMark) { m.Path, m.Rebuilt = declared, false })
+		_ = r.h.updateMark(ctx, t.Peer, func(m *declaredMark) {
+			m.Path = declared
+			m.Rebuilt = false
+		})
 	}
 	return p
 }

@@ -23,7 +23,8 @@ func (s *Service) EditScope(ctx context.Context, peer string, edit func(*scope.S
 	}
 	// edit sets a direction if its result does not depend on the previous value.
 	most, _ := scope.Except("default") // The name is valid.
-	all, other := scope.Scope{}, scope.Scope{Export: scope.None(), Import: most}
+	all := scope.Scope{}
+	other := scope.Scope{Export: scope.None(), Import: most}
 	to := p.Scope
 	edit(&all)
 	edit(&other)

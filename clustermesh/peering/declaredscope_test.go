@@ -17,9 +17,11 @@ func (c *declaring) declareScope(peer string, s scope.Scope) {
 }
 
 func TestDeclarationChangesTheScopeInPlace(t *testing.T) {
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
 	east.mustConnect(west.cluster)
-	user, limited := east.peer("west").User, scope.Scope{Import: scope.None()}
+	user := east.peer("west").User
+	limited := scope.Scope{Import: scope.None()}
 	limit := func(s *scope.Scope) { *s = limited }
 	if _, err := east.holder.EditScope(t.Context(), "west", limit); err != nil {
 		t.Fatal(err)
@@ -61,7 +63,8 @@ func TestOmittedImportOfADeclarationWidensNothing(t *testing.T) {
 		// Either cluster may be the one that joins.
 		for _, names := range [][2]string{{"east", "west"}, {"west", "east"}} {
 			t.Run(name+" in "+names[0], func(t *testing.T) {
-				own, other := newDeclaring(t, names[0], 1), newDeclaring(t, names[1], 2)
+				own := newDeclaring(t, names[0], 1)
+				other := newDeclaring(t, names[1], 2)
 				peer := names[1]
 				own.mustConnect(other.cluster)
 				must(t, own.SetScope(t.Context(), peer, scope.Scope{Import: tc.earlier}))
@@ -74,7 +77,8 @@ func TestOmittedImportOfADeclarationWidensNothing(t *testing.T) {
 				own.declared.mu.Lock()
 				d := own.declared.all[peer]
 				// The export is left out, because this store cannot filter.
-				d.Scope, d.ImportOmitted = scope.Scope{Import: shop}, true
+				d.Scope = scope.Scope{Import: shop}
+				d.ImportOmitted = true
 				own.declared.all[peer] = d
 				own.declared.mu.Unlock()
 
@@ -90,7 +94,8 @@ func TestOmittedImportOfADeclarationWidensNothing(t *testing.T) {
 }
 
 func TestDeclarationOfANewerReleaseWidensNothing(t *testing.T) {
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
 	addUnknownField := func() {
 		east.declared.mu.Lock()
 		defer east.declared.mu.Unlock()

@@ -31,7 +31,9 @@ func TestDocumentedFormats(t *testing.T) {
 	}
 
 	p := samplePeer(t)
-	p.Authority, p.Cert, p.Key = "…", "…", "…"
+	p.Authority = "…"
+	p.Cert = "…"
+	p.Key = "…"
 	p.Cluster.Version = "v0.7.0"
 	same(t, documented(t, page, `{"cluster": {"name": "west"`), EncodePeer(p))
 

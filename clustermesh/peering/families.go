@@ -13,7 +13,8 @@ import (
 // familyConflicts checks that the clusters' pods, and their endpoints, have an
 // IP family in common.
 func familyConflicts(joiner, issuer side) (all []string) {
-	a, b := podFamilies(joiner.info), podFamilies(issuer.info)
+	a := podFamilies(joiner.info)
+	b := podFamilies(issuer.info)
 	if !a.meets(b) {
 		all = append(all, fmt.Sprintf("pods of cluster %s have %s addresses only and those of cluster %s %s ones, so "+
 			"none could reach another: give one of the clusters a range of the other family too, in cluster.podCIDRs",

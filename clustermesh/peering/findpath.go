@@ -46,7 +46,8 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 			viable = append(viable, path)
 			continue
 		case fewest == nil || len(all) < len(fewest):
-			fewest, c.own.path = all, path
+			fewest = all
+			c.own.path = path
 		}
 		fact, _, _ := strings.Cut(all[0], ": ") // the fix is irrelevant if another path works
 		c.rejected = append(c.rejected, fmt.Errorf("%s: %s", path, fact))
@@ -65,7 +66,8 @@ func (c *connect) findPath(ctx context.Context, first *LookResponse) error {
 		<-t.done
 		if t.err == nil {
 			c.reportTrials(t)
-			c.own.path, c.fallbacks = t.path, trials[i+1:]
+			c.own.path = t.path
+			c.fallbacks = trials[i+1:]
 			return nil
 		}
 		c.rejected = append(c.rejected, fmt.Errorf("%s: %w", t.path, t.err))
@@ -189,7 +191,8 @@ func (t *trial) tryPath(ctx context.Context) (checks []Check, err error) {
 		if decided {
 			continue
 		}
-		checks, err = append(checks, r.checks...), r.err
+		checks = append(checks, r.checks...)
+		err = r.err
 		decided = (err == nil) == byTransit
 		if decided {
 			cancel()
@@ -236,9 +239,13 @@ func (t *trial) probeBack(ctx context.Context, report func(Check)) error {
 // reportProbes reports the issuer's probes, and returns an error if none
 // succeeded.
 func (t *trial) reportProbes(resp *LookResponse, report func(Check)) error {
-	service, final, targets := "etcd", CheckTLS, t.own.on(t.own.path.path()).store
+	service := "etcd"
+	final := CheckTLS
+	targets := t.own.on(t.own.path.path()).store
 	if t.own.path.byTransit() {
-		service, final, targets = "transit port", CheckTCP, t.own.exposure.Transit
+		service = "transit port"
+		final = CheckTCP
+		targets = t.own.exposure.Transit
 	}
 	var failed *checkError
 	reached := false
@@ -265,7 +272,8 @@ func (c *connect) planPath() {
 	for _, why := range c.rejected {
 		c.info(StagePlan, "rejected path %s", sanitize(why.Error()))
 	}
-	ours, theirs := c.own.info.Name, c.issuer.info.Name
+	ours := c.own.info.Name
+	theirs := c.issuer.info.Name
 	switch a, b := c.own.exposure, c.issuer.exposure; {
 	case c.own.hub != "":
 		c.planHub()

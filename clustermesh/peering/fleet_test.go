@@ -15,11 +15,14 @@ func (c *declaring) redeclare(peer string, change func(*Declaration)) {
 
 func TestIntroductionsOfDeclaredPeers(t *testing.T) {
 	ctx := t.Context()
-	hub, east, west := newDeclaring(t, "hub", 1), newDeclaring(t, "east", 2), newDeclaring(t, "west", 3)
+	hub := newDeclaring(t, "hub", 1)
+	east := newDeclaring(t, "east", 2)
+	west := newDeclaring(t, "west", 3)
 	declareBoth(hub, east)
 	declareBoth(hub, west)
 	converge(t, hub, east, west)
-	inEast, inWest := Introductions{east.holder}, Introductions{west.holder}
+	inEast := Introductions{east.holder}
+	inWest := Introductions{west.holder}
 
 	hub.redeclare("east", func(d *Declaration) { d.Introduce = true })
 	_, err := inWest.From(ctx, "hub")
@@ -28,7 +31,10 @@ func TestIntroductionsOfDeclaredPeers(t *testing.T) {
 		t.Fatalf("without consent for west, east learns of %d clusters: %v", len(all), err)
 	}
 
-	hub.redeclare("west", func(d *Declaration) { d.Introduce, d.Labels = true, map[string]string{"area": "eu"} })
+	hub.redeclare("west", func(d *Declaration) {
+		d.Introduce = true
+		d.Labels = map[string]string{"area": "eu"}
+	})
 	for c, peer := range map[*declaring]string{east: "west", west: "east"} {
 		in := Introductions{c.holder}
 		all, err := in.From(ctx, "hub")
@@ -45,7 +51,10 @@ func TestIntroductionsOfDeclaredPeers(t *testing.T) {
 	east.want("west", ReasonConnected, "")
 
 	// A deletion is a decision, also for a cluster that has never connected.
-	east.redeclare("north", func(d *Declaration) { d.Peer, d.Introduced = "north", true })
+	east.redeclare("north", func(d *Declaration) {
+		d.Peer = "north"
+		d.Introduced = true
+	})
 	east.round()
 	for _, peer := range []string{"west", "north"} {
 		east.undeclare(peer)

@@ -146,7 +146,8 @@ type nodePoller struct {
 // A path change does not wait for dead nodes, which have no traffic to lose.
 func (n *nodePoller) await(ctx context.Context, peer string, want Applied, timeout time.Duration) (Followed, error) {
 	var f Followed
-	followed, running := map[string]bool{}, map[string]bool{}
+	followed := map[string]bool{}
+	running := map[string]bool{}
 	var nodes []identity.Node
 	for began, relist := time.Now(), true; ; {
 		if relist {
@@ -169,9 +170,11 @@ func (n *nodePoller) await(ctx context.Context, peer string, want Applied, timeo
 		}
 		pause := followPoll
 		for name := range running {
-			f.Lagging[name], pause = unregistered, time.Second
+			f.Lagging[name] = unregistered
+			pause = time.Second
 		}
-		f.Nodes, relist = len(followed)+len(f.Lagging), len(running) > 0
+		f.Nodes = len(followed) + len(f.Lagging)
+		relist = len(running) > 0
 		if len(f.Lagging) == 0 || time.Since(began) >= timeout || !wait.Sleep(ctx, pause) {
 			return f, ctx.Err()
 		}
@@ -183,7 +186,8 @@ func (n *nodePoller) await(ctx context.Context, peer string, want Applied, timeo
 func (n *nodePoller) runningNodes(
 	ctx context.Context, nodes []identity.Node, responses map[string]*Applied,
 ) map[string]bool {
-	running, asked := map[string]bool{}, 0
+	running := map[string]bool{}
+	asked := 0
 	for _, node := range nodes {
 		if responses[node.Name] == nil || asked == maxWitnesses {
 			continue
@@ -199,7 +203,8 @@ func (n *nodePoller) runningNodes(
 
 // laggingNodes returns the reason for each node that has not applied want.
 func laggingNodes(nodes []identity.Node, responses map[string]*Applied, want Applied) map[string]string {
-	lagging, dead := map[string]string{}, map[string]bool{}
+	lagging := map[string]string{}
+	dead := map[string]bool{}
 	for _, a := range responses {
 		if want.Change != "" {
 			for _, name := range a.Dead {

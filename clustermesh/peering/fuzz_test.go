@@ -46,7 +46,8 @@ func newHandlers(f *testing.F) *handlers {
 	c.authority = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now()))
 	store := etcd.NewMemory()
 	f.Cleanup(func() { store.Close() })
-	c.Store, c.endpoint = store, "192.0.2.1:7958"
+	c.Store = store
+	c.endpoint = "192.0.2.1:7958"
 	c.StoreEndpoints = []string{"https://192.0.2.1:2379"}
 	c.Log = slog.New(slog.DiscardHandler)
 	c.Administer = func(context.Context, *pki.Authority) (Administrator, error) { return (*memoryAccess)(c), nil }
@@ -58,7 +59,8 @@ func newHandlers(f *testing.F) *handlers {
 	must(f, StoreAuthority(f.Context(), store, c.authority))
 	h := &handlers{cluster: c, server: c.api, secret: make([]byte, secretSize)}
 	h.peer = samplePeer(f)
-	h.peer.Cluster, h.peer.User = sampleInfo("north", 3), "peer-north-aaaaaaaa"
+	h.peer.Cluster = sampleInfo("north", 3)
+	h.peer.User = "peer-north-aaaaaaaa"
 	return h
 }
 
@@ -144,7 +146,8 @@ func FuzzRequests(f *testing.F) {
 	methods := len(Peering_ServiceDesc.Methods) + len(Peering_ServiceDesc.Streams)
 	joiner := sampleSide("east", 1)
 	joiner.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("east", time.Now())).CertPEM()
-	joiner.store, joiner.endpoints = []string{"https://192.0.2.2:2379"}, []string{"192.0.2.2:7958"}
+	joiner.store = []string{"https://192.0.2.2:2379"}
+	joiner.endpoints = []string{"192.0.2.2:7958"}
 	joiner.peers = []knownPeer{sampleKnown("south", 4, Left)}
 	request, _, err := pki.NewRequest()
 	must(f, err)
@@ -188,7 +191,8 @@ func FuzzRequests(f *testing.F) {
 func FuzzAnswers(f *testing.F) {
 	issuer := sampleSide("west", 2, sampleKnown("south", 4, Connected))
 	issuer.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now())).CertPEM()
-	issuer.store, issuer.endpoints = []string{"192.0.2.2:2379"}, []string{"192.0.2.2:7958"}
+	issuer.store = []string{"192.0.2.2:2379"}
+	issuer.endpoints = []string{"192.0.2.2:7958"}
 	f.Add(mustGet[[]byte](f)(proto.Marshal(&LookResponse{
 		Issuer: issuer.message(), Conflicts: []string{"x"},
 		Probes: []*CheckResult{checkMessage(Check{Name: CheckTCP, Outcome: OK})},
@@ -198,14 +202,17 @@ func FuzzAnswers(f *testing.F) {
 	east := bareCluster(f, "east", 1)
 	local := mustGet[*localCluster](f)(east.role.describe(f.Context()))
 	f.Fuzz(func(t *testing.T, resp []byte) {
-		look, join := &LookResponse{}, &JoinResponse{}
+		look := &LookResponse{}
+		join := &JoinResponse{}
 		c := east.connector.newConnect(local, Token{Cluster: "west"}, progress{report: func(Event) {}})
-		c.own, c.issuer = own, issuer
+		c.own = own
+		c.issuer = issuer
 		if proto.Unmarshal(resp, look) == nil {
 			if side, err := parseSide(look.GetIssuer()); err == nil {
 				conflicts(own, side)
 				conflicts(side, own)
-				c.token.Cluster, c.token.Authority = side.info.Name, side.authority
+				c.token.Cluster = side.info.Name
+				c.token.Authority = side.authority
 				if _, err := c.readIssuer(look); err != nil && side.protocol == Protocol {
 					t.Errorf("a side that can be read is refused: %v", err)
 				}
@@ -223,7 +230,8 @@ func FuzzAnswers(f *testing.F) {
 func FuzzMember(f *testing.F) {
 	s := sampleSide("west", 2, sampleKnown("south", 4, Connected))
 	s.pem = mustGet[*pki.Authority](f)(pki.NewAuthority("west", time.Now())).CertPEM()
-	s.store, s.endpoints = []string{"192.0.2.2:2379"}, []string{"192.0.2.2:7958"}
+	s.store = []string{"192.0.2.2:2379"}
+	s.endpoints = []string{"192.0.2.2:7958"}
 	for _, side := range []*Side{s.message(), nil} {
 		f.Add(mustGet[[]byte](f)(proto.Marshal(&Member{
 			Name: "west", Authority: s.authority[:], Unreachable: "timeout", Conflicts: []string{"x"}, Side: side,

@@ -77,8 +77,11 @@ func NewHolder(cfg HolderConfig) *Holder {
 		Self: cfg.Self, Store: cfg.Store, Administer: cfg.Administer, Follows: h.follows, Now: cfg.Now, Log: cfg.Log,
 	}, r)
 	h.agents = newAgentClient(h.Service, cfg)
-	h.Verify, h.Forgotten, h.AnswerPolicy = h.agents.verify, h.agents.forgotten, h.agents.answerPolicy
-	h.Known, h.paths.declared = h.agents.directory.ofPeer, h.declaredPath
+	h.Verify = h.agents.verify
+	h.Forgotten = h.agents.forgotten
+	h.AnswerPolicy = h.agents.answerPolicy
+	h.Known = h.agents.directory.ofPeer
+	h.paths.declared = h.declaredPath
 	h.Decisions.collect = h.agents.collectIntents
 	r.caKey = &caKey{Config: &h.Config, ca: cfg.Authority}
 	r.agentClient = h.agents

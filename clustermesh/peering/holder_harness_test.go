@@ -86,7 +86,9 @@ func (g *holderCluster) startHolder() {
 	for _, prepare := range g.prepare {
 		prepare(h.Service)
 	}
-	g.holder, g.Service, h.Declarations = h, h.Service, &g.declared
+	g.holder = h
+	g.Service = h.Service
+	h.Declarations = &g.declared
 	listener := mustGet[net.Listener](g.t)(net.Listen("tcp", "127.0.0.1:0"))
 	g.stopHolder = background(g.t, func(ctx context.Context) error {
 		return h.Run(ctx, listener, listener.Addr().String())
@@ -98,7 +100,8 @@ func (g *holderCluster) startHolder() {
 
 // addNode registers a node and starts its agent.
 func (g *holderCluster) addNode(name, address string) *Service {
-	t, cfg := g.t, g.agentConfig
+	t := g.t
+	cfg := g.agentConfig
 	listener := mustGet[net.Listener](t)(net.Listen("tcp", address))
 	public, private, err := ed25519.GenerateKey(nil)
 	must(t, err)

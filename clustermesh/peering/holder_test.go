@@ -20,7 +20,9 @@ import (
 )
 
 func TestHoldersConnectWithEachKindOfCluster(t *testing.T) {
-	east, west, north := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), newHolderCluster(t, "north", 3)
+	east := newHolderCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	north := newHolderCluster(t, "north", 3)
 	west.mustConnect(east.cluster)
 	north.mustConnect(west) // which introduces east
 	for _, pair := range [][2]*cluster{
@@ -65,9 +67,11 @@ func changes(ctx context.Context) map[string]func(*link) error {
 }
 
 func TestNodeCanOnlyRead(t *testing.T) {
-	east, west := newHolderCluster(t, "east", 1), newCluster(t, "west", 2)
+	east := newHolderCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	east.mustConnect(west)
-	record, ctx := east.peer("west"), t.Context()
+	record := east.peer("west")
+	ctx := t.Context()
 	if _, err := east.agent.CreateToken(ctx, TokenOptions{}); !errors.Is(err, ErrNoCAKey) {
 		t.Errorf("a node's CreateToken: %v", err)
 	}
@@ -108,10 +112,12 @@ func TestOnlyTheHolderCallsAgents(t *testing.T) {
 }
 
 func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
-	east, west := newHolderCluster(t, "east", 1), newHolderCluster(t, "west", 2)
+	east := newHolderCluster(t, "east", 1)
+	west := newHolderCluster(t, "west", 2)
 	west.watch(east)
 	east.mustConnect(west.cluster)
-	second, ctx := east.addNode("node2", "127.0.0.1:0"), t.Context()
+	second := east.addNode("node2", "127.0.0.1:0")
+	ctx := t.Context()
 	viaSecond := west.peer("east")
 	viaSecond.Endpoints = []string{second.Address.String()}
 	discard := func([]byte) error { return nil }
@@ -133,7 +139,8 @@ func TestRevokedNodeIsRejectedInBothClusters(t *testing.T) {
 }
 
 func TestReportsDoNotNeedTheHolder(t *testing.T) {
-	east, west := newHolderCluster(t, "east", 1), newHolderCluster(t, "west", 2)
+	east := newHolderCluster(t, "east", 1)
+	west := newHolderCluster(t, "west", 2)
 	west.watch(east)
 	east.mustConnect(west.cluster)
 	east.stopHolder()
@@ -151,7 +158,9 @@ func TestReportsDoNotNeedTheHolder(t *testing.T) {
 }
 
 func TestHolderSeesTheClientsAddress(t *testing.T) {
-	east, west, north := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
+	east := newHolderCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	north := newCluster(t, "north", 3)
 	west.network.dial = (&net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}).DialContext
 	wrong := mustGet[Token](t)(east.CreateToken(t.Context(), TokenOptions{}))
 	wrong.Secret[0]++
@@ -165,17 +174,22 @@ func TestHolderSeesTheClientsAddress(t *testing.T) {
 
 func TestCutOff(t *testing.T) {
 	// South is behind west, and not connected with east.
-	east, west, south := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), newHolderCluster(t, "south", 3)
+	east := newHolderCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	south := newHolderCluster(t, "south", 3)
 	west.mustConnect(east.cluster)
 	mustGet[*events](t)(south.connect(west.token(TokenOptions{Isolated: true}), ConnectOptions{}))
 	west.storeRing()
-	stolen, before, oldKey := east.peer("west"), west.peer("east"), east.storedKeys()[0]
+	stolen := east.peer("west")
+	before := west.peer("east")
+	oldKey := east.storedKeys()[0]
 
 	results := mustGet[[]CutOffResult](t)(east.holder.CutOff(t.Context()))
 	if len(results) != 2 || !results[0].Done || !results[1].Done {
 		t.Fatalf("got %+v", results)
 	}
-	now, after := east.peer("west"), west.peer("east")
+	now := east.peer("west")
+	after := west.peer("east")
 	if users := west.readers(); slices.Contains(users, stolen.OwnUser()) || !slices.Contains(users, now.OwnUser()) ||
 		after.Connection() != before.Connection() {
 		t.Errorf("west has the users %v; east had %s and has %s", users, stolen.OwnUser(), now.OwnUser())
@@ -198,14 +212,16 @@ func TestCutOff(t *testing.T) {
 }
 
 func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
-	shared, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	shared := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	shared.mustConnect(west)
 	west.storeRing()
 	west.stop()
 	// Stored records may say that the peer could not restrict the certificate.
 	must(t, shared.records.update(t.Context(), shared.peer("west"), func(p *Peer) { p.Access = "full" }))
 	east := migrate(shared)
-	stolen, oldKeys := east.peer("west"), east.storedKeys()
+	stolen := east.peer("west")
+	oldKeys := east.storedKeys()
 	for _, r := range mustGet[[]CutOffResult](t)(east.holder.CutOff(t.Context())) {
 		if r.Done || !strings.Contains(r.Detail, "cannot be reached") {
 			t.Errorf("got %+v", r)
@@ -229,7 +245,8 @@ func TestCutOffIsRetriedUntilThePeerCanTakePart(t *testing.T) {
 }
 
 func TestMigrationKeepsTheUser(t *testing.T) {
-	shared, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	shared := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	shared.mustConnect(west)
 	users := west.readers()
 	east := migrate(shared)
@@ -240,7 +257,9 @@ func TestMigrationKeepsTheUser(t *testing.T) {
 }
 
 func TestNodeCannotRestoreAForgedRecord(t *testing.T) {
-	east, west, ctx := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+	east := newHolderCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	ctx := t.Context()
 	east.mustConnect(west)
 	genuine := east.peer("west")
 	forged := genuine
@@ -284,7 +303,8 @@ func TestNodeCannotPoseAsEtcd(t *testing.T) {
 		Certificates: []tls.Certificate{mustGet[tls.Certificate](t)(pair.TLS())},
 	}))
 	acceptAll(t, listener, func(conn net.Conn) { _ = conn.(*tls.Conn).Handshake() })
-	etcd, node := east.agentConfig.StoreEndpoints[0], "https://"+listener.Addr().String()
+	etcd := east.agentConfig.StoreEndpoints[0]
+	node := "https://" + listener.Addr().String()
 	stores := &east.holder.agents.stores
 	if got, err := stores.servedByEtcd(t.Context(), []string{node, etcd}); !slices.Equal(got, []string{etcd}) {
 		t.Errorf("peers are sent to %v: %v", got, err)
@@ -298,7 +318,8 @@ func TestNodeCannotPoseAsEtcd(t *testing.T) {
 
 func TestBusyEtcdIsNotBlamedOnItsCertificate(t *testing.T) {
 	east := newHolderCluster(t, "east", 1)
-	etcd, stores := east.agentConfig.StoreEndpoints[:1], &east.holder.agents.stores
+	etcd := east.agentConfig.StoreEndpoints[:1]
+	stores := &east.holder.agents.stores
 	stores.known.Clear()
 	stores.cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		if deadline, _ := ctx.Deadline(); time.Until(deadline) <= storeProbeTimeout {

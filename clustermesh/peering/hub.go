@@ -118,7 +118,9 @@ func (t *Token) setHub(ctx context.Context, local *localCluster, hub string) err
 	if err != nil {
 		return err
 	}
-	t.Hub, t.Endpoints, t.Transit = hub, nil, nil
+	t.Hub = hub
+	t.Endpoints = nil
+	t.Transit = nil
 	return checkHub(own, hub)
 }
 
@@ -141,7 +143,9 @@ func (c *connect) agreeOnHub(ctx context.Context) error {
 	if err := cmp.Or(checkVia(c.via, c.token.Cluster, c.choice), checkHub(c.own, c.via)); err != nil {
 		return err
 	}
-	c.own.hub, c.choice, c.isolated = c.via, ChooseTransit, true
+	c.own.hub = c.via
+	c.choice = ChooseTransit
+	c.isolated = true
 	return nil
 }
 

@@ -24,7 +24,9 @@ func (s *site) record(peer string) Peer {
 // their transit nodes relay it.
 func (n *internet) streamThrough(ctx context.Context, from *site, hub, name, service string) (net.Conn, error) {
 	n.mu.Lock()
-	via, to, self := n.sites[hub], n.sites[name], from.Self.Cluster
+	via := n.sites[hub]
+	to := n.sites[name]
+	self := from.Self.Cluster
 	n.mu.Unlock()
 	for _, spoke := range []string{self, name} {
 		if p := via.record(spoke); !p.Relays(false) {
@@ -124,7 +126,8 @@ func TestConnectThroughHub(t *testing.T) {
 func TestHubCannotAnswerForTheIssuer(t *testing.T) {
 	n, east, west, north := newStar(t, ConnectOptions{Isolated: true})
 	east.allow("west", "north")
-	token, other := north.tokenVia("east"), newCluster(t, "north", 3)
+	token := north.tokenVia("east")
+	other := newCluster(t, "north", 3)
 	west.network.dialTransit = func(ctx context.Context, _, _, _ string) (net.Conn, error) {
 		return dialLoopback(ctx, other.endpoint)
 	}
@@ -182,7 +185,9 @@ func TestPeeringsThroughHub(t *testing.T) {
 			}
 		}
 	}
-	east, west, north := clusters[0], clusters[1], clusters[2]
+	east := clusters[0]
+	west := clusters[1]
+	north := clusters[2]
 	declare := func(c *declaring, d Declaration) {
 		c.declared.mu.Lock()
 		defer c.declared.mu.Unlock()
@@ -241,7 +246,9 @@ func TestInvalidVia(t *testing.T) {
 
 func TestHubToken(t *testing.T) {
 	token := sampleToken()
-	token.Endpoints, token.Transit, token.Hub = nil, nil, "east"
+	token.Endpoints = nil
+	token.Transit = nil
+	token.Hub = "east"
 	got, err := ParseToken(token.String())
 	if err != nil || got.Hub != "east" || len(got.Endpoints) > 0 || !strings.HasPrefix(token.String(), "cm2.") {
 		t.Errorf("got the hub %q and the endpoints %q: %v", got.Hub, got.Endpoints, err)

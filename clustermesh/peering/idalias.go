@@ -110,7 +110,8 @@ func agreeIDs(joiner, issuer idSpace) (joinerID, issuerID identity.ClusterID, er
 // the ID by which it knows the cluster whose own ID is self.
 func (p *Peer) setIDs(local, knownAs, self identity.ClusterID) {
 	if local != p.Cluster.ID {
-		p.IDAlias.Real, p.Cluster.ID = p.Cluster.ID, local
+		p.IDAlias.Real = p.Cluster.ID
+		p.Cluster.ID = local
 	}
 	if knownAs != self {
 		p.IDAlias.KnownAs = knownAs
@@ -162,19 +163,22 @@ func (v *server) chooseIDs(
 		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", err)
 	}
 	p.setIDs(joinerID, issuerID, ours.own[0])
-	resp.JoinerId, resp.IssuerId = uint32(joinerID), uint32(issuerID)
+	resp.JoinerId = uint32(joinerID)
+	resp.IssuerId = uint32(issuerID)
 	return nil
 }
 
 // acceptIDs is the joiner's part. It stores the issuer's choice in c.peer, which
 // [localCluster.checkIDs] verifies when the record is written.
 func (c *connect) acceptIDs(resp *JoinResponse) error {
-	knownAs, local := resp.GetJoinerId(), resp.GetIssuerId()
+	knownAs := resp.GetJoinerId()
+	local := resp.GetIssuerId()
 	if min(knownAs, local) == 0 || max(knownAs, local) > 255 || knownAs == local {
 		return fmt.Errorf("cluster %s chose the invalid cluster IDs %d and %d", c.token.Cluster, knownAs, local)
 	}
 	c.peer.setIDs(identity.ClusterID(local), identity.ClusterID(knownAs), c.own.info.ID)
-	ours, theirs := c.own.info.Name, c.peer.Name()
+	ours := c.own.info.Name
+	theirs := c.peer.Name()
 	const format = "cluster ID %d of %s is already used in %s, which will know it by the alias ID %d"
 	if a := c.peer.IDAlias; a.Real != 0 {
 		c.notice(StageJoin, format, a.Real, theirs, ours, local)

@@ -25,12 +25,14 @@ func wantConsistentIDs(t *testing.T, all ...*cluster) {
 	t.Helper()
 	for _, c := range all {
 		self := c.Cluster()
-		own, peers := []identity.ClusterID{self.ID}, []identity.ClusterID(nil)
+		own := []identity.ClusterID{self.ID}
+		peers := []identity.ClusterID(nil)
 		for _, other := range all {
 			if other == c {
 				continue
 			}
-			here, there := c.peer(other.Self.Cluster), other.peer(self.Name)
+			here := c.peer(other.Self.Cluster)
+			there := other.peer(self.Name)
 			knownAs := here.IDAlias.KnownAs
 			if knownAs == 0 {
 				knownAs = self.ID
@@ -40,7 +42,8 @@ func wantConsistentIDs(t *testing.T, all ...*cluster) {
 				t.Errorf("%s has %s as %s with ID %d and %+v, and has ID %d there",
 					self.Name, here.Name(), here.State, here.Cluster.ID, here.IDAlias, there.Cluster.ID)
 			}
-			own, peers = append(own, knownAs), append(peers, here.Cluster.ID)
+			own = append(own, knownAs)
+			peers = append(peers, here.Cluster.ID)
 		}
 		if slices.ContainsFunc(own, func(id identity.ClusterID) bool { return slices.Contains(peers, id) }) {
 			t.Errorf("%s has the IDs %v, and its peers %v", self.Name, own, peers)
@@ -50,8 +53,10 @@ func wantConsistentIDs(t *testing.T, all ...*cluster) {
 
 func TestClustersWithOneIDFormAMesh(t *testing.T) {
 	t.Parallel()
-	west, east := newAliasingCluster(t, "west", 1, 1), newAliasingCluster(t, "east", 2, 1)
-	north, south := newAliasingCluster(t, "north", 3, 1), newAliasingCluster(t, "south", 4, 4)
+	west := newAliasingCluster(t, "west", 1, 1)
+	east := newAliasingCluster(t, "east", 2, 1)
+	north := newAliasingCluster(t, "north", 3, 1)
+	south := newAliasingCluster(t, "south", 4, 4)
 	for _, c := range []*cluster{east, north, south} {
 		c.mustConnect(west)
 	}
@@ -67,7 +72,8 @@ func TestClustersWithOneIDFormAMesh(t *testing.T) {
 func TestOnlyAClusterWithoutPeersIsRenumbered(t *testing.T) {
 	t.Parallel()
 	automatic := func(c *cluster) { c.Renumber = func(context.Context, identity.ClusterID) error { return nil } }
-	west, east := newAliasingCluster(t, "west", 1, 1), newAliasingCluster(t, "east", 2, 2)
+	west := newAliasingCluster(t, "west", 1, 1)
+	east := newAliasingCluster(t, "east", 2, 2)
 	east.mustConnect(west)
 	alone := newAliasingCluster(t, "north", 3, 2, automatic)
 	if _, err := alone.connect(west.token(TokenOptions{}), ConnectOptions{}); !errors.Is(err, ErrRenumbered) {
@@ -75,7 +81,8 @@ func TestOnlyAClusterWithoutPeersIsRenumbered(t *testing.T) {
 	}
 
 	// south has west as its peer when it meets north, which has its ID.
-	south, north := newAliasingCluster(t, "south", 4, 4, automatic), newAliasingCluster(t, "north", 3, 4)
+	south := newAliasingCluster(t, "south", 4, 4, automatic)
+	north := newAliasingCluster(t, "north", 3, 4)
 	for _, c := range []*cluster{south, north} {
 		_, err := c.connect(west.token(TokenOptions{}), ConnectOptions{Isolated: true})
 		must(t, err)
@@ -116,9 +123,11 @@ func TestAgreeIDs(t *testing.T) {
 // Two connects that have chosen the same ID cannot both store it.
 func TestTakenIDIsNotStored(t *testing.T) {
 	t.Parallel()
-	west, east := newAliasingCluster(t, "west", 1, 1), newAliasingCluster(t, "east", 2, 1)
+	west := newAliasingCluster(t, "west", 1, 1)
+	east := newAliasingCluster(t, "east", 2, 1)
 	east.mustConnect(west)
-	local, known := &localCluster{Config: &west.Config}, west.peer("east")
+	local := &localCluster{Config: &west.Config}
+	known := west.peer("east")
 	for _, ids := range [][2]identity.ClusterID{
 		{1, 0}, {known.Cluster.ID, 0}, {known.IDAlias.KnownAs, 0}, {3, known.Cluster.ID},
 	} {

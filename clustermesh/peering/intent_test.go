@@ -67,7 +67,8 @@ func TestReconnectKeepsLimits(t *testing.T) {
 	t.Parallel()
 	for _, role := range []string{"issuer", "joiner"} {
 		t.Run(role, func(t *testing.T) {
-			east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+			east := newCluster(t, "east", 1)
+			west := newCluster(t, "west", 2)
 			connect := func(s scope.Scope, widen bool) error {
 				if role == "joiner" {
 					return second(east.connect(west.token(TokenOptions{}), ConnectOptions{Scope: s, Widen: widen}))
@@ -97,7 +98,9 @@ func TestReconnectKeepsLimits(t *testing.T) {
 
 func TestDisconnectHoldsUntilLifted(t *testing.T) {
 	t.Parallel()
-	east, west, north := newCluster(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	north := newCluster(t, "north", 3)
 	north.mustConnect(east)
 	west.mustConnect(east)
 	spare := east.token(TokenOptions{})
@@ -123,7 +126,8 @@ func TestOldBackupWidensOnlyOnRequest(t *testing.T) {
 	t.Parallel()
 	for _, release := range []string{"current", "without intents"} {
 		t.Run(release, func(t *testing.T) {
-			east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+			east := newCluster(t, "east", 1)
+			west := newCluster(t, "west", 2)
 			west.mustConnect(east)
 			old := east.backUp("west")
 			if release != "current" {
@@ -148,9 +152,11 @@ func TestOldBackupWidensOnlyOnRequest(t *testing.T) {
 
 func TestOldBackupDoesNotReadmitAPeersRevokedNode(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1), newHolderCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	west := newHolderCluster(t, "west", 2)
 	west.mustConnect(east)
-	old, stolen := east.backUp("west"), east.peer("west").User
+	old := east.backUp("west")
+	stolen := east.peer("west").User
 	must(t, second(west.holder.CutOff(t.Context())))
 	east.restoreBackup(old, "")
 	if users := east.readers(); len(users) != 1 || slices.Contains(users, stolen) {
@@ -160,7 +166,8 @@ func TestOldBackupDoesNotReadmitAPeersRevokedNode(t *testing.T) {
 
 func TestPeerThatTheBackupLacksIsNamed(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	west.mustConnect(east)
 	ask := func() error { return second(west.Ask(t.Context(), west.peer("east"))) }
 	east.losePeer("west")
@@ -195,7 +202,9 @@ func (c *cluster) watchAccess(saved []byte, applied ...Peer) []Peer {
 
 func TestRestartedNodeKeepsOnlyLostPeers(t *testing.T) {
 	t.Parallel()
-	east, west, north := newCluster(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	north := newCluster(t, "north", 3)
 	west.mustConnect(east)
 	north.mustConnect(east)
 	applied := []Peer{east.peer("north"), east.peer("west")}
@@ -217,9 +226,12 @@ func TestStaleNodeIsCorrected(t *testing.T) {
 	t.Parallel()
 	for _, decision := range []string{"scope", "disconnect"} {
 		t.Run(decision, func(t *testing.T) {
-			east, west, ctx := newCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+			east := newCluster(t, "east", 1)
+			west := newCluster(t, "west", 2)
+			ctx := t.Context()
 			west.mustConnect(east)
-			stale, users := east.peer("west"), 1
+			stale := east.peer("west")
+			users := 1
 			must(t, east.SetScope(ctx, "west", importing(t)))
 			if decision == "disconnect" {
 				east.mustDisconnect("west")
@@ -242,7 +254,9 @@ func TestStaleNodeIsCorrected(t *testing.T) {
 
 func TestHolderAcceptsOnlySealedIntents(t *testing.T) {
 	t.Parallel()
-	east, west, ctx := newHolderCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+	east := newHolderCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	ctx := t.Context()
 	east.mustConnect(west)
 	must(t, east.SetScope(ctx, "west", importing(t)))
 	genuine := mustGet[[]storedIntent](t)(east.records.intents(ctx))[0]
@@ -259,7 +273,9 @@ func TestHolderAcceptsOnlySealedIntents(t *testing.T) {
 // Early releases stored their commands only in records.
 func TestRecordsWithoutTheirIntentsCount(t *testing.T) {
 	t.Parallel()
-	east, west, ctx := newCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	ctx := t.Context()
 	west.mustConnect(east)
 	must(t, east.Store.Delete(ctx, intentPrefix+"west"))
 	p := east.peer("west")
@@ -280,7 +296,8 @@ func TestRecordsWithoutTheirIntentsCount(t *testing.T) {
 }
 
 func TestNewPeeringKeepsLimits(t *testing.T) {
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
 	east.mustConnect(west.cluster)
 	must(t, east.SetScope(t.Context(), "west", importing(t, "a")))
 	must(t, east.SetRelay(t.Context(), "west", false))

@@ -42,7 +42,9 @@ func withMembers(t *testing.T, members *atomic.Pointer[Members]) *holderCluster 
 func TestStaleCopyWaitsForTheOtherNodes(t *testing.T) {
 	t.Parallel()
 	var members atomic.Pointer[Members]
-	east, west, ctx := withMembers(t, &members), newCluster(t, "west", 2), t.Context()
+	east := withMembers(t, &members)
+	west := newCluster(t, "west", 2)
+	ctx := t.Context()
 	east.mustConnect(west)
 	stale := east.peer("west")
 	must(t, east.SetScope(ctx, "west", importing(t)))
@@ -56,7 +58,8 @@ func TestStaleCopyWaitsForTheOtherNodes(t *testing.T) {
 	current := east.addNode("node2", "127.0.0.1:0")
 	node2, _ := east.lookup(current.Self)
 	members.Store(&Members{Live: []identity.Node{node2}})
-	w, todo := &accessWatch{Decisions: east.agent.Decisions}, repairs{records: map[string]Peer{"west": stale}}
+	w := &accessWatch{Decisions: east.agent.Decisions}
+	todo := repairs{records: map[string]Peer{"west": stale}}
 	wantError(t, w.writeBack(ctx, todo), "node2 may know newer limits")
 	if len(east.readers()) > 0 {
 		t.Fatal("west has access before node2 has responded")
@@ -79,10 +82,14 @@ func TestUnregisteredNodeLags(t *testing.T) {
 
 func TestConnectAvoidsANodeWithoutEtcd(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	store := east.Store.(*etcd.Memory).Client()
 	t.Cleanup(func() { store.Close() })
-	node2 := newCluster(t, "east", 1, func(c *cluster) { c.Store, c.authority = store, east.authority })
+	node2 := newCluster(t, "east", 1, func(c *cluster) {
+		c.Store = store
+		c.authority = east.authority
+	})
 	store.Disconnect()
 	token := mustGet[Token](t)(east.CreateToken(t.Context(), TokenOptions{}))
 	token.Endpoints = []string{node2.endpoint}
@@ -92,7 +99,8 @@ func TestConnectAvoidsANodeWithoutEtcd(t *testing.T) {
 }
 
 func TestDeletedPeeringOutlastsItsMark(t *testing.T) {
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
 	east.newEpoch()
 	declareBoth(east, west)
 	converge(t, east, west)
@@ -113,7 +121,9 @@ func TestDeletedPeeringOutlastsItsMark(t *testing.T) {
 
 func TestFormerPeersAreBounded(t *testing.T) {
 	t.Parallel()
-	east, west, ctx := newCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	ctx := t.Context()
 	for n := range maxIntents {
 		i := storedIntent{Peer: fmt.Sprint("ci-", n)}
 		i.Link.Set(intent.Link{State: intent.Disconnected}, east.Now())

@@ -176,7 +176,8 @@ func (m *memory) displaced(p Peer) bool {
 	if link.Value.State != intent.Active || link.Value.Connection != p.Connection() {
 		return false
 	}
-	stored, now := m.stored[p.Name()], m.record(p.Name())
+	stored := m.stored[p.Name()]
+	now := m.record(p.Name())
 	return (m.stored != nil && (stored.Lost || stored.Link.Version < link.Version)) ||
 		(now != nil && link.Value.Rejects(now.Connection()))
 }

@@ -97,7 +97,8 @@ func (s *peerState) disconnect(now time.Time) {
 		link = link.Then(linkOf(*s.record))
 	}
 	s.Link.Set(link.In(intent.Disconnected), now)
-	s.record, s.Lost = nil, false
+	s.record = nil
+	s.Lost = false
 }
 
 // conform applies the intent to the record.
@@ -111,10 +112,14 @@ func (s *peerState) conform(now time.Time) {
 		s.record = nil
 	default:
 		p := *s.record
-		p.Scope, p.Relay, p.Restricted, p.Asked = s.Scope(), s.Relay.Value, link.Restricted, nil
+		p.Scope = s.Scope()
+		p.Relay = s.Relay.Value
+		p.Restricted = link.Restricted
+		p.Asked = nil
 		p.Labels = s.Labels.Value.Of(p.Connection())
 		if p.User != link.User {
-			p.FirstUser, p.User = link.Connection, link.User
+			p.FirstUser = link.Connection
+			p.User = link.User
 		}
 		if link.State == intent.Ended && p.State != Left {
 			p = p.left(now)
@@ -136,7 +141,10 @@ func (s *peerState) merge(other intent.Intent) {
 
 // left returns the record of a peer that has ended the connection.
 func (p Peer) left(now time.Time) Peer {
-	p.State, p.Since, p.Transit, p.Change = Left, now, nil, nil
+	p.State = Left
+	p.Since = now
+	p.Transit = nil
+	p.Change = nil
 	return p
 }
 

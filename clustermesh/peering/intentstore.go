@@ -178,7 +178,8 @@ func grantOf(p *Peer) grant {
 // withUser removes access before write, and adds it afterwards. A failure thus never
 // leaves more access than the record has.
 func (r *recordStore) withUser(ctx context.Context, from, to peerState, write func() error) error {
-	old, next := grantOf(from.record), grantOf(to.record)
+	old := grantOf(from.record)
+	next := grantOf(to.record)
 	if old == next {
 		return write()
 	}

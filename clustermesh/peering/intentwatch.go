@@ -82,7 +82,8 @@ type accessWatch struct {
 }
 
 func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
-	records, intents := WatchPeers(ctx, w.Store), w.Store.Watch(ctx, intentPrefix)
+	records := WatchPeers(ctx, w.Store)
+	intents := w.Store.Watch(ctx, intentPrefix)
 	var events []kvstore.Event
 	var latest Peers
 	var out chan<- Peers // nil until there is something new to deliver
@@ -97,14 +98,17 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 			if first && !listed {
 				patience = time.After(intentPatience)
 			}
-			out, first = lists, false
+			out = lists
+			first = false
 		case <-patience:
-			out, patience = lists, nil
+			out = lists
+			patience = nil
 		case batch, open := <-intents:
 			if !open {
 				return
 			}
-			events, listed = append(events, batch.Events...), listed || batch.Listed
+			events = append(events, batch.Events...)
+			listed = listed || batch.Listed
 			if listed {
 				w.memory.setIntents(events)
 				events = nil
@@ -119,11 +123,13 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 			if !listed {
 				continue
 			}
-			out, patience = lists, nil
+			out = lists
+			patience = nil
 		}
 		w.memory.prune(w.Now())
 		if now, ok := w.memory.effective(w.delayedRecords(ctx)); ok && !reflect.DeepEqual(now, latest) {
-			latest, out = now, lists
+			latest = now
+			out = lists
 		}
 		wait.Notify(w.changed)
 		if now := encode(w.memory.all()); w.save != nil && !bytes.Equal(now, w.saved) {

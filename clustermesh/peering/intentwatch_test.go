@@ -20,9 +20,11 @@ func (s lateRecords) Watch(ctx context.Context, prefix string) <-chan kvstore.Ba
 
 func TestRestartedNodeKeepsAPeerWhoseRecordIsLate(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	west.mustConnect(east)
-	applied, saved := east.peer("west"), encode(mustGet[[]storedIntent](t)(east.records.intents(t.Context())))
+	applied := east.peer("west")
+	saved := encode(mustGet[[]storedIntent](t)(east.records.intents(t.Context())))
 	restart := func() []Peer {
 		w := &accessWatch{Decisions: &Decisions{
 			Config: &Config{Store: lateRecords{east.records.Store}, Now: time.Now}, memory: newMemory(),

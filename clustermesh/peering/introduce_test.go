@@ -8,7 +8,9 @@ import (
 )
 
 func TestThirdClusterIsIntroduced(t *testing.T) {
-	west, east, north := newEtcdCluster(t, "west", 2), newEtcdCluster(t, "east", 1), newEtcdCluster(t, "north", 3)
+	west := newEtcdCluster(t, "west", 2)
+	east := newEtcdCluster(t, "east", 1)
+	north := newEtcdCluster(t, "north", 3)
 	east.mustConnect(west)
 	e, err := north.connect(west.token(TokenOptions{}), ConnectOptions{})
 	if err != nil {
@@ -51,7 +53,9 @@ func TestIsolated(t *testing.T) {
 		"by both":       {token: TokenOptions{Isolated: true}, option: ConnectOptions{Isolated: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			west, east, north := newCluster(t, "west", 2), newCluster(t, "east", 1), newCluster(t, "north", 3)
+			west := newCluster(t, "west", 2)
+			east := newCluster(t, "east", 1)
+			north := newCluster(t, "north", 3)
 			east.mustConnect(west)
 			e, err := north.connect(west.token(tc.token), tc.option)
 			if err != nil {
@@ -81,7 +85,9 @@ func TestIsolated(t *testing.T) {
 }
 
 func TestOpenTokenOfAnEarlierReleaseIntroducesNobody(t *testing.T) {
-	west, east, north := newCluster(t, "west", 2), newCluster(t, "east", 1), newCluster(t, "north", 3)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	north := newCluster(t, "north", 3)
 	east.mustConnect(west)
 
 	token := west.token(TokenOptions{})
@@ -95,7 +101,9 @@ func TestOpenTokenOfAnEarlierReleaseIntroducesNobody(t *testing.T) {
 }
 
 func TestFailedIntroductionUndoesNothingElse(t *testing.T) {
-	west, east, north := newCluster(t, "west", 2), newCluster(t, "east", 1), newCluster(t, "north", 3)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	north := newCluster(t, "north", 3)
 	east.mustConnect(west)
 	north.setVerify(func(_ context.Context, p Peer) error {
 		if p.Name() == "east" {
@@ -115,7 +123,9 @@ func TestFailedIntroductionUndoesNothingElse(t *testing.T) {
 
 // A peer cannot request introductions that it is not entitled to.
 func TestIntroductionsAreForPeers(t *testing.T) {
-	west, east, north := newCluster(t, "west", 2), newCluster(t, "east", 1), newCluster(t, "north", 3)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	north := newCluster(t, "north", 3)
 	east.mustConnect(west)
 	for _, to := range []string{"north", "east", "west", "../x", ""} {
 		err := east.client.call(t.Context(), east.peer("west"), func(l *link) error {

@@ -120,7 +120,8 @@ func (v *server) authenticateJoiner(
 		return t, local, joiner, issuer, err
 	}
 	t.Isolated = t.Isolated || t.terms.isolated
-	joiner.hub, issuer.hub = t.Hub, t.Hub
+	joiner.hub = t.Hub
+	issuer.hub = t.Hub
 	return t, local, joiner, issuer, nil
 }
 

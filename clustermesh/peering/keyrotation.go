@@ -61,7 +61,8 @@ func (k *keyRotator) rotate(ctx context.Context, retry bool) error {
 		}
 	}
 	return k.takeSteps(ctx, func(ring gossip.Ring, all mesh) ([][][]byte, error) {
-		old, key := all.keysInUse(ring.Keys), [][]byte{gossip.NewKey()}
+		old := all.keysInUse(ring.Keys)
+		key := [][]byte{gossip.NewKey()}
 		return [][][]byte{slices.Concat(old, key), slices.Concat(key, old), key}, all.checkCurrent(ring)
 	})
 }

@@ -53,7 +53,8 @@ func (m *meshCluster) awaitKeysWithout(old [][]byte) {
 
 func TestManualKeyChangesReachClustersBehindAPeer(t *testing.T) {
 	w, a, _, c := chain(t)
-	old, key := gossip.Fingerprint(a.gossipKeys()[0]), gossip.NewKey()
+	old := gossip.Fingerprint(a.gossipKeys()[0])
+	key := gossip.NewKey()
 	change := func(step gossip.KeyChange) error { return a.agent.Keys.Change(t.Context(), step) }
 	wantError(t, change(gossip.KeyChange{Remove: old}), "in use")
 	wantError(t, change(gossip.KeyChange{Add: key[:8]}), "8 bytes")

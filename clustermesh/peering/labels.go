@@ -48,6 +48,7 @@ func (r *Reconciler) applyLabels(ctx context.Context, t *declarationState, p Pee
 	if labels == p.Labels {
 		return nil
 	}
-	t.relabeled, t.followed = true, false
+	t.relabeled = true
+	t.followed = false
 	return r.h.records.setLabels(ctx, p, labels)
 }

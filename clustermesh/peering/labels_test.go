@@ -8,7 +8,9 @@ import (
 
 func TestAssignedLabelsChangeOnlyOnRequest(t *testing.T) {
 	t.Parallel()
-	east, west, ctx := newCluster(t, "east", 1), newCluster(t, "west", 2), t.Context()
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	ctx := t.Context()
 	want := func(when string, labels clusterlabels.ClusterLabels) {
 		t.Helper()
 		if got := east.peer("west").Labels; got != labels {

@@ -15,7 +15,8 @@ import (
 )
 
 func TestHugeMessagesAreRefused(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	c, _ := joinRequest(t, east, west.token(TokenOptions{}))
 	_, err := c.link.Look(t.Context(), &LookRequest{
 		Token: c.credential(), Joiner: &Side{Mesh: strings.Repeat("x", nodelink.MaxMessage+1)},
@@ -31,7 +32,8 @@ func TestHugeMessagesAreRefused(t *testing.T) {
 // After a few invalid tokens, all tokens from that address are rejected for a
 // minute.
 func TestGuessing(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	c, _ := joinRequest(t, east, west.token(TokenOptions{}))
 	right := c.token
 	for range maxFailures {
@@ -50,9 +52,11 @@ func TestGuessing(t *testing.T) {
 
 // A peer's concurrent Verify calls do not all run at once.
 func TestChecksForOthersAreBounded(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
-	begun, release := make(chan struct{}, maxVerifying+1), make(chan struct{})
+	begun := make(chan struct{}, maxVerifying+1)
+	release := make(chan struct{})
 	west.setVerify(func(context.Context, Peer) error {
 		begun <- struct{}{}
 		<-release
@@ -93,7 +97,8 @@ func TestChecksForOthersAreBounded(t *testing.T) {
 // Calls for peers need a certificate from this cluster's CA, for a user that a
 // record names.
 func TestStrangersGetNothing(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	c, _ := joinRequest(t, east, west.token(TokenOptions{}))
 	ctx := t.Context()
 	calls := map[string]func(*link) error{

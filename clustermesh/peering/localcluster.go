@@ -42,7 +42,9 @@ func (l *localCluster) side(ctx context.Context) (side, error) {
 	}
 	own.protocol, own.mesh, own.info = Protocol, l.Mesh, l.Cluster()
 	own.authority, own.pem = authority.Fingerprint(), authority.CertPEM()
-	own.ring, own.requires, own.restricted = ringOf(ring), l.Requires, l.restricted
+	own.ring = ringOf(ring)
+	own.requires = l.Requires
+	own.restricted = l.restricted
 	entries, err := l.Store.List(ctx, PeersPrefix)
 	if err != nil {
 		return side{}, fmt.Errorf("list the peers: %w", err)
@@ -76,7 +78,8 @@ func (l *localCluster) ownAddresses(ctx context.Context) (own side, err error) {
 	if e := own.exposure; err != nil && e.PublicNodes > 0 && len(e.LocalStore) > 0 {
 		// peering.storeEndpoints may be public addresses, which etcd's certificate
 		// need not cover on the public path.
-		own.store, err = e.LocalStore, nil
+		own.store = e.LocalStore
+		err = nil
 	}
 	return own, err
 }

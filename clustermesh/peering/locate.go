@@ -177,7 +177,8 @@ func (r *locator) updateEndpoints(ctx context.Context, p *Peer, advertised *Loca
 		return err == nil
 	})
 	probes.Wait()
-	p.StoreEndpoints, p.Endpoints = store, api
+	p.StoreEndpoints = store
+	p.Endpoints = api
 	return nil
 }
 

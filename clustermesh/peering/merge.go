@@ -172,7 +172,8 @@ func (c *connect) finishMerge(ctx context.Context) error {
 	if len(c.merge.pairs) == 0 {
 		return nil
 	}
-	merger, key := c.connector.merger, mergePairsPrefix+c.token.Cluster
+	merger := c.connector.merger
+	key := mergePairsPrefix + c.token.Cluster
 	// The issuer comes first, so that its description is found.
 	err := merger.connectPairs(ctx, key, slices.Concat(c.merge.theirs, c.merge.ours), c.lock, c.progress)
 	if err != nil {

@@ -204,7 +204,8 @@ const fullMeshOfFour = "ab ac ad bc bd cd"
 
 func TestMergeJoinsTwoMeshes(t *testing.T) {
 	w, a, b, c, d := twoMeshes(t)
-	users, key := []string{a.peer("b").User, c.peer("d").User}, d.gossipKeys()
+	users := []string{a.peer("b").User, c.peer("d").User}
+	key := d.gossipKeys()
 	e, err := b.tryJoin(c, ConnectOptions{})
 	if err != nil {
 		t.Fatalf("%v\n%s", err, e)
@@ -241,7 +242,9 @@ func TestIsolatedMergeLinksOnePair(t *testing.T) {
 
 func TestMergeHidesClustersFromAScopedPeer(t *testing.T) {
 	w := &meshWorld{t: t}
-	a, c, secret := w.add("a", 1), w.add("c", 3), w.add("secret", 4)
+	a := w.add("a", 1)
+	c := w.add("c", 3)
+	secret := w.add("secret", 4)
 	w.add("b", 2).joins(a)
 	secret.joins(c)
 	mustGet[*events](t)(a.tryJoin(c, ConnectOptions{Isolated: true}))
@@ -271,7 +274,9 @@ func TestMergeSwitchesTheSmallerMeshAndAllBehindIt(t *testing.T) {
 
 func TestClusterWithPeersUsesTheTokenOfOneWithout(t *testing.T) {
 	w := &meshWorld{t: t}
-	a, b, c := w.add("a", 1), w.add("b", 2), w.add("c", 3)
+	a := w.add("a", 1)
+	b := w.add("b", 2)
+	c := w.add("c", 3)
 	b.joins(a)
 	a.joins(c)
 	w.want("ab ac bc")
@@ -281,7 +286,8 @@ func TestClusterWithPeersUsesTheTokenOfOneWithout(t *testing.T) {
 func TestMergeFindsConflictsBeforeAnyChange(t *testing.T) {
 	likeD := func(m *meshCluster) {
 		d := sampleInfo("d", 4)
-		m.info.PodCIDRs, m.info.ServiceCIDRs = d.PodCIDRs, d.ServiceCIDRs
+		m.info.PodCIDRs = d.PodCIDRs
+		m.info.ServiceCIDRs = d.ServiceCIDRs
 	}
 	for name, tc := range map[string]struct {
 		name   string
@@ -303,7 +309,8 @@ func TestMergeFindsConflictsBeforeAnyChange(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			ipv6 := func(m *meshCluster) { m.info.Capabilities = append(m.info.Capabilities, "ipv6") }
 			w := &meshWorld{t: t}
-			a, c := w.add("a", 1, ipv6), w.add("c", 3, ipv6)
+			a := w.add("a", 1, ipv6)
+			c := w.add("c", 3, ipv6)
 			w.add(tc.name, 2, tc.option).joins(a)
 			w.add("d", 4).joins(c)
 			w.add("e", 5, likeD, ipv6).joins(c)
@@ -360,7 +367,8 @@ func TestMergeNeedsOneMeshWithAllClustersUp(t *testing.T) {
 	w, a, b, c, d := twoMeshes(t)
 	a.stopHolder()
 	d.stopHolder()
-	verify, token := w.unchanged(), c.token(TokenOptions{})
+	verify := w.unchanged()
+	token := c.token(TokenOptions{})
 	_, err := b.connect(token, ConnectOptions{})
 	wantError(t, err, "each has a cluster that does not respond", "wait for one of them")
 	verify()
@@ -377,7 +385,8 @@ func TestMergeRollsBackKeysThatAClusterDoesNotAccept(t *testing.T) {
 		}
 		return nil
 	})
-	verify, token := w.unchanged(), c.token(TokenOptions{})
+	verify := w.unchanged()
+	token := c.token(TokenOptions{})
 	_, err := b.connect(token, ConnectOptions{})
 	wantError(t, err, "the mesh of b keeps its gossip keys", errNodeLags.Error())
 	verify()
@@ -453,7 +462,8 @@ func TestPeeringsConvergeInAnyOrder(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	for seed := range uint64(10) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			random, w := rand.New(rand.NewPCG(seed, 0)), &meshWorld{t: t}
+			random := rand.New(rand.NewPCG(seed, 0))
+			w := &meshWorld{t: t}
 			w.add("a", 1)
 			w.add("b", 2)
 			w.add("c", 3, withClusterID(1))
@@ -491,7 +501,8 @@ func TestPeeringsConvergeInAnyOrder(t *testing.T) {
 }
 
 func TestRetireSteps(t *testing.T) {
-	old, next := gossip.NewKey(), gossip.NewKey()
+	old := gossip.NewKey()
+	next := gossip.NewKey()
 	type keys = [][]byte
 	finish := mergeRecord{Retire: fingerprintsOf(keys{old})}
 	rollBack := mergeRecord{Retire: fingerprintsOf(keys{next}), Rollback: true}

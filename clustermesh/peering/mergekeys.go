@@ -73,7 +73,8 @@ func (m *merger) switchKeys(
 	if err != nil {
 		return "", err
 	}
-	added, old := keysExcept(keys, ring.Keys), keysExcept(ring.Keys, keys)
+	added := keysExcept(keys, ring.Keys)
+	old := keysExcept(ring.Keys, keys)
 	if n := len(ring.Keys) + len(added); n > maxRingKeys {
 		return "", fmt.Errorf("the two meshes have %d gossip keys, and the limit is %d: "+
 			"remove unused ones with clustermesh keyring remove", n, maxRingKeys)
@@ -93,7 +94,8 @@ func (m *merger) switchKeys(
 		_ = m.retire(rollback, ring, retireSteps(ring.Keys, r)) // the record has the error
 		return "", fmt.Errorf("the mesh of %s keeps its gossip keys: %w", m.Self.Cluster, err)
 	}
-	r.Retire, r.Rollback = fingerprintsOf(old), false
+	r.Retire = fingerprintsOf(old)
+	r.Rollback = false
 	if err := m.save(ctx, mergeKeysKey, r); err != nil {
 		return "", err
 	}
@@ -106,7 +108,8 @@ func (m *merger) switchKeys(
 
 // spread makes keys the ring of the whole mesh.
 func (m *merger) spread(ctx context.Context, ring *gossip.Ring, keys [][]byte) error {
-	ring.At, ring.Keys = max(ring.At+1, uint64(time.Now().UnixMilli())), keys
+	ring.At = max(ring.At+1, uint64(time.Now().UnixMilli()))
+	ring.Keys = keys
 	return m.rings.distribute(ctx, &KeyringRequest{At: ring.At, Keys: keys})
 }
 
@@ -168,7 +171,8 @@ func (s mergesServer) ShareKeys(ctx context.Context, req *ShareKeysRequest) (*Sh
 	}
 	// The token stays valid, so that an interrupted connect can be repeated, but only
 	// for the cluster that knows the keys.
-	t.For, t.ForAuthority = joiner.info.Name, joiner.authority[:]
+	t.For = joiner.info.Name
+	t.ForAuthority = joiner.authority[:]
 	if err := v.Store.CompareAndSwap(ctx, tokenKey(t.ID), t.revision, encodeTokenRecord(t.TokenRecord)); err != nil {
 		return nil, v.localFailure(err)
 	}
@@ -192,7 +196,8 @@ func (s mergesServer) ShareKeys(ctx context.Context, req *ShareKeysRequest) (*Sh
 
 // shareKeys gives both meshes the keys that the plan has chosen.
 func (c *connect) shareKeys() (pending string, err error) {
-	plan, merger := c.merge, c.connector.merger
+	plan := c.merge
+	merger := c.connector.merger
 	ctx, cancel := c.withTimeout(plan.hold.ctx, switchTimeout, rtt.Request)
 	defer cancel()
 	req := &ShareKeysRequest{

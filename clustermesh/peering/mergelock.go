@@ -79,7 +79,9 @@ func (c *connect) awaitOtherMerge(ctx context.Context) error {
 	}
 	own, err := local.side(ctx)
 	if err == nil {
-		c.local, c.own.ring, c.own.peers = local, own.ring, own.peers
+		c.local = local
+		c.own.ring = own.ring
+		c.own.peers = own.peers
 	}
 	return err
 }

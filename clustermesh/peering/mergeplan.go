@@ -94,7 +94,8 @@ func planMerge(ours, theirs mesh, indirect bool) (plan mergePlan, all []string) 
 	}
 	for i, a := range ours[0].side.circle() {
 		for j, b := range theirs[0].side.circle() {
-			from, to := ours.describe(a), theirs.describe(b)
+			from := ours.describe(a)
+			to := theirs.describe(b)
 			if i+j == 0 || a.info.Name == b.info.Name || (from.hasPeer(b) && to.hasPeer(a)) {
 				continue
 			}

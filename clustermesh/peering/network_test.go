@@ -37,7 +37,8 @@ func TestGuestWaitsLongerOnlyForAResponsivePort(t *testing.T) {
 				}}
 				began := time.Now()
 				_, err := n.enterAsGuest(t.Context(), "transit.example:443", nil, timeout)
-				took, wantErr := time.Since(began).Truncate(time.Second), c.responses[len(c.responses)-1]
+				took := time.Since(began).Truncate(time.Second)
+				wantErr := c.responses[len(c.responses)-1]
 				if took != c.want || !errors.Is(err, wantErr) {
 					t.Errorf("got %v after %s, want %v after %s", err, took, wantErr, c.want)
 				}

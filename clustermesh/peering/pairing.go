@@ -234,7 +234,8 @@ func (h *Holder) pairWith(
 	}
 	defer l.Close()
 	conn := l.TLS.ConnectionState()
-	client, server := h.party(), party{d.Peer, pki.FingerprintOf(conn.PeerCertificates[len(conn.PeerCertificates)-1])}
+	client := h.party()
+	server := party{d.Peer, pki.FingerprintOf(conn.PeerCertificates[len(conn.PeerCertificates)-1])}
 	own, want, err := pairProofs(d.Secret, &conn, client, server)
 	if err != nil {
 		return err

@@ -62,14 +62,18 @@ func (p *Peer) route() Route {
 }
 
 func (p Peer) withRoute(r Route) Peer {
-	p.Path, p.Transit = r.Path, r.Transit
-	p.StoreEndpoints, p.Endpoints, p.StoreNames = r.StoreEndpoints, r.Endpoints, r.StoreNames
+	p.Path = r.Path
+	p.Transit = r.Transit
+	p.StoreEndpoints = r.StoreEndpoints
+	p.Endpoints = r.Endpoints
+	p.StoreNames = r.StoreNames
 	return p
 }
 
 // swapped returns the record on the other path of its change, in the given phase.
 func (p Peer) swapped(phase PathPhase) Peer {
-	change, to := *p.Change, p.Change.Other
+	change := *p.Change
+	to := p.Change.Other
 	if p.Transit != nil && to.Transit != nil {
 		// Only the transport differs. Keys and addresses may have changed meanwhile.
 		link := *p.Transit

@@ -166,8 +166,11 @@ func orElse(list, fallback []string) []string {
 // setPath points a record at a cluster. key is used on the transit path only.
 func (p *Peer) setPath(choice PathChoice, to side, key LinkKey) {
 	to = to.on(choice.path())
-	p.Path, p.Transit = choice.path(), nil
-	p.StoreEndpoints, p.Endpoints, p.StoreNames = to.store, to.endpoints, to.storeNames
+	p.Path = choice.path()
+	p.Transit = nil
+	p.StoreEndpoints = to.store
+	p.Endpoints = to.endpoints
+	p.StoreNames = to.storeNames
 	if choice.byTransit() {
 		p.Transit = &Transit{
 			Addresses: to.exposure.Transit, Keys: []LinkKey{key}, Transport: choice.transport(), Hub: to.hub,
@@ -183,7 +186,8 @@ func pathObstacle(joiner, issuer side, choice PathChoice) string {
 	if !choice.path().Indirect() {
 		return ""
 	}
-	a, b := joiner.exposure, issuer.exposure
+	a := joiner.exposure
+	b := issuer.exposure
 	switch shared, overlap := sharedNode(a, b); {
 	case choice.byTransit() && len(a.Transit)+len(b.Transit) == 0:
 		return fmt.Sprintf("neither %s nor %s exposes a transit port: %s",

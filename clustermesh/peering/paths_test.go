@@ -73,7 +73,8 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			info := sampleInfo(name, id)
-			info.ID, info.Version = s.id, cmp.Or(s.release, info.Version)
+			info.ID = s.id
+			info.Version = cmp.Or(s.release, info.Version)
 			info.Encryption = cmp.Or(s.encryption, info.Encryption)
 			return info
 		}
@@ -83,7 +84,8 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 			if s.public {
 				e.PublicStore = []string{publicOf("https://" + s.store)}
 				e.PublicEndpoints = []string{publicOf(c.endpoint)}
-				e.PublicNodes, e.PrivateNodes = 1, 0
+				e.PublicNodes = 1
+				e.PrivateNodes = 0
 			}
 			return e
 		}
@@ -105,7 +107,8 @@ func (n *internet) add(name string, id identity.ClusterID, options ...func(*site
 
 // attach puts a process of a cluster behind its NAT.
 func (n *internet) attach(s *site, process *Service) {
-	process.network.dialGuest, process.disconnector.notifyTimeout = n.guest, 5*time.Second
+	process.network.dialGuest = n.guest
+	process.disconnector.notifyTimeout = 5 * time.Second
 	process.network.dial = func(ctx context.Context, _, address string) (net.Conn, error) {
 		address = strings.Replace(address, "192.0.2.1:", "127.0.0.1:", 1) // as in startHolder
 		for _, to := range n.all() {
@@ -162,7 +165,8 @@ func (n *internet) stream(ctx context.Context, from *site, name, service string)
 	n.mu.Lock()
 	to := n.sites[name]
 	n.mu.Unlock()
-	here, there := from.transitWith(name), to.transitWith(from.Self.Cluster)
+	here := from.transitWith(name)
+	there := to.transitWith(from.Self.Cluster)
 	if here == nil || there == nil {
 		return nil, errors.New("no link")
 	}
@@ -239,7 +243,8 @@ func TestConnectFindsThePath(t *testing.T) {
 			t.Parallel()
 			n := newInternet(t)
 			n.routed = c.routed
-			east, west := n.add("east", 1, c.issuer...), n.add("west", 2, c.joiner...)
+			east := n.add("east", 1, c.issuer...)
+			west := n.add("west", 2, c.joiner...)
 			events, err := west.connect(east.token(TokenOptions{}), ConnectOptions{Path: c.force})
 			if c.problem != nil {
 				wantError(t, err, c.problem...)
@@ -261,7 +266,8 @@ func TestConnectFindsThePath(t *testing.T) {
 func TestConnectFallsBackWhenPacketsDoNotPass(t *testing.T) {
 	n := newInternet(t)
 	n.routed = true
-	east, west := n.add("east", 1, exposed, oneToOne), n.add("west", 2, oneToOne)
+	east := n.add("east", 1, exposed, oneToOne)
+	west := n.add("west", 2, oneToOne)
 	east.setVerify(func(_ context.Context, p Peer) error {
 		if !p.ByTransit() {
 			return errSilent
@@ -274,7 +280,8 @@ func TestConnectFallsBackWhenPacketsDoNotPass(t *testing.T) {
 
 func TestTransitLeavesNothingBehind(t *testing.T) {
 	n := newInternet(t)
-	east, west := n.add("east", 1, exposed), n.add("west", 2)
+	east := n.add("east", 1, exposed)
+	west := n.add("west", 2)
 	west.setVerify(func(context.Context, Peer) error { return errSilent })
 	_, err := west.connect(east.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, errSilent.Error())
@@ -327,7 +334,9 @@ func TestTokenKeepsTransitAddresses(t *testing.T) {
 // issues the token, and has the ID of the first.
 func TestDialOnlyClusterLeads(t *testing.T) {
 	n := newInternet(t)
-	dc, first, second := n.add("dc", 1), n.add("first", 2, exposed), n.add("second", 3, exposed)
+	dc := n.add("dc", 1)
+	first := n.add("first", 2, exposed)
+	second := n.add("second", 3, exposed)
 	dc.mustConnect(first.cluster)
 	n.mu.Lock()
 	second.id = 2
@@ -344,7 +353,9 @@ func TestDialOnlyClusterLeads(t *testing.T) {
 
 func TestIntroductionsChooseAPathPerPair(t *testing.T) {
 	n := newInternet(t)
-	hub, a, b := n.add("hub", 1, exposed, oneToOne), n.add("a", 2), n.add("b", 3)
+	hub := n.add("hub", 1, exposed, oneToOne)
+	a := n.add("a", 2)
+	b := n.add("b", 3)
 	cloud := n.add("cloud", 4, exposed, oneToOne)
 	a.mustConnect(hub.cluster)
 	events, err := b.connect(hub.token(TokenOptions{}), ConnectOptions{})
@@ -361,13 +372,16 @@ func TestIntroductionsChooseAPathPerPair(t *testing.T) {
 
 func TestPeersLearnTransitAddresses(t *testing.T) {
 	n := newInternet(t)
-	east, west, north := n.add("east", 1, exposed), n.add("west", 2), n.add("north", 3, exposed)
+	east := n.add("east", 1, exposed)
+	west := n.add("west", 2)
+	north := n.add("north", 3, exposed)
 	west.mustConnect(east.cluster)
 	north.mustConnect(east.cluster)
 	move := func(advertised string, working ...string) {
 		east.stop()
 		n.mu.Lock()
-		east.transit, east.TransitEndpoints = working, []string{advertised}
+		east.transit = working
+		east.TransitEndpoints = []string{advertised}
 		n.mu.Unlock()
 		east.restart()
 	}
@@ -393,8 +407,10 @@ func TestPeersLearnTransitAddresses(t *testing.T) {
 
 func TestRevocationReplacesTheLinkKey(t *testing.T) {
 	n := newInternet(t)
-	east, west := n.add("east", 1, exposed), n.add("west", 2)
-	eastHolder, westHolder := n.guard(east), n.guard(west)
+	east := n.add("east", 1, exposed)
+	west := n.add("west", 2)
+	eastHolder := n.guard(east)
+	westHolder := n.guard(west)
 	eastHolder.watch(westHolder)
 	westHolder.watch(eastHolder)
 	if err := westHolder.holder.Connect(t.Context(), east.token(TokenOptions{}),
@@ -403,7 +419,8 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 	}
 	old := west.peer("east").Transit.Keys[0]
 	results := mustGet[[]CutOffResult](t)(westHolder.holder.CutOff(t.Context()))
-	here, there := west.peer("east"), east.peer("west")
+	here := west.peer("east")
+	there := east.peer("west")
 	if !results[0].Done || !strings.Contains(results[0].Detail, "link key") || !here.Exposed.IsZero() {
 		t.Errorf("results: %+v", results)
 	}
@@ -479,7 +496,8 @@ func TestVerifyStore(t *testing.T) {
 func TestPeeringsConnectThroughTransit(t *testing.T) {
 	for _, names := range [][2]string{{"east", "west"}, {"west", "east"}} {
 		n := newInternet(t)
-		cloud, dc := n.add(names[0], 1, exposed), n.add(names[1], 2)
+		cloud := n.add(names[0], 1, exposed)
+		dc := n.add(names[1], 2)
 		holders := []*holderCluster{n.guard(cloud), n.guard(dc)}
 		holders[0].watch(holders[1])
 		holders[1].watch(holders[0])

@@ -55,7 +55,8 @@ func (l *PeerList) Run(ctx context.Context) {
 
 		err := l.sync(ctx)
 		if err == nil || ctx.Err() != nil {
-			due, logged = time.After(peerListInterval), ""
+			due = time.After(peerListInterval)
+			logged = ""
 			continue
 		}
 

@@ -35,7 +35,8 @@ func (r readdresser) run(ctx context.Context) (handled bool, err error) {
 	c.peer, err = r.learnAddresses(ctx, stored.Peer)
 	if err != nil {
 		c.rollBack(ctx, err)
-		c.peer, c.undo = Peer{}, nil
+		c.peer = Peer{}
+		c.undo = nil
 		return false, nil
 	}
 	c.notice(StagePreflight, "%s is already a peer, but the connection is down: updating its addresses; "+

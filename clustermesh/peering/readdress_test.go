@@ -13,7 +13,8 @@ import (
 
 func TestConnectRepairsExchangedAddresses(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	east.mustConnect(west)
 	before := east.peer("west")
 
@@ -51,7 +52,8 @@ func TestConnectRepairsExchangedAddresses(t *testing.T) {
 
 func TestPeeringRepairsLostAddresses(t *testing.T) {
 	t.Parallel()
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
 	declareBoth(east, west)
 	converge(t, east, west)
 
@@ -66,7 +68,8 @@ func TestPeeringRepairsLostAddresses(t *testing.T) {
 
 func TestRepairRejectsAnotherScope(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	east.mustConnect(west)
 	west.stop()
 	west.endpoint = reservePort(t)
@@ -83,14 +86,16 @@ func TestRepairRejectsAnotherScope(t *testing.T) {
 
 func TestRepairKeepsOnlyVerifiedTransitAddresses(t *testing.T) {
 	n := newInternet(t)
-	east, west := n.add("east", 1, exposed), n.add("west", 2)
+	east := n.add("east", 1, exposed)
+	west := n.add("west", 2)
 	west.mustConnect(east.cluster)
 	before := west.peer("east").Transit.Addresses
 
 	moved := []string{"198.51.100.9:443"}
 	east.stop()
 	n.mu.Lock()
-	east.transit, east.TransitEndpoints = moved, moved
+	east.transit = moved
+	east.TransitEndpoints = moved
 	n.mu.Unlock()
 	east.restart()
 

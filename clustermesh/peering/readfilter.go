@@ -36,8 +36,10 @@ func (f ReadFilter) Compile(user string, inputs [][]byte) (s etcd.Selection) {
 	err := json.Unmarshal(inputs[0], &record)
 	// A connect grants access before it writes the record. The scope also binds a user
 	// of an earlier connection that has not been revoked.
-	v.Export, s.Provisional = record.Scope.Export, err != nil || record.User != user
-	s.ID, s.Admit = string(encode([]scope.Namespaces{v.Export, v.Global})), v.Admit
+	v.Export = record.Scope.Export
+	s.Provisional = err != nil || record.User != user
+	s.ID = string(encode([]scope.Namespaces{v.Export, v.Global}))
+	s.Admit = v.Admit
 	if v.ShowsAllNamespaces() && f.Cluster != "" {
 		s.Within = policy.ExportPrefix(f.Cluster)
 	}

@@ -164,7 +164,8 @@ func (p *addressPlan) assign(peer Peer, now identity.ClusterInfo) (a allocation,
 // prepare makes a peer's pods work at the addresses of a mode too. It returns the
 // reasons for the CIDRs that cannot.
 func (p *addressPlan) prepare(peer *Peer, o PodIPOptions) (rejected []string, _ error) {
-	real, now := &peer.RealIPs, peer.Cluster
+	real := &peer.RealIPs
+	now := peer.Cluster
 	p.recognizeRoutes(*peer, now)
 
 	if len(real.Dual(peer.Aliases, now)) == 0 {
@@ -192,7 +193,8 @@ func (p *addressPlan) prepare(peer *Peer, o PodIPOptions) (rejected []string, _ 
 
 // prefer makes Services, DNS and new connections use the addresses of a mode.
 func (p *Peer) prefer(mode PodIPs) {
-	p.Aliases, p.RealIPs.Spare = slices.Concat(p.Aliases, p.RealIPs.Spare), nil
+	p.Aliases = slices.Concat(p.Aliases, p.RealIPs.Spare)
+	p.RealIPs.Spare = nil
 	p.RealIPs.Preferred = mode == PodIPsReal
 	if p.RealIPs.Preferred {
 		p.RealIPs.Spare, p.Aliases = p.RealIPs.Partition(p.Aliases, p.Cluster)
@@ -201,7 +203,8 @@ func (p *Peer) prefer(mode PodIPs) {
 
 // finishSwitch removes the addresses that are not preferred.
 func (p *Peer) finishSwitch() {
-	p.RealIPs.Spare, p.RealIPs.WasReal = nil, false
+	p.RealIPs.Spare = nil
+	p.RealIPs.WasReal = false
 	if !p.RealIPs.Preferred {
 		p.RealIPs.CIDRs = nil
 	}

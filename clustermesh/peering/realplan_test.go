@@ -50,7 +50,8 @@ func TestRealIPsOfANewPeer(t *testing.T) {
 		plan.local = append(plan.local, Network{Range: rangesOf("172.16.0.0/12")[0]}, Network{Range: rangesOf("100.68.0.0/14")[0]})
 		plan.machines = append(plan.machines, netip.MustParseAddr("100.68.0.2"))
 		a, err := plan.assign(Peer{Path: c.path, RealIPs: wantsRealIPs}, c.peer)
-		why, record := strings.Join(a.rejected, ";"), Peer{Cluster: c.peer, Aliases: a.aliases, RealIPs: a.real}
+		why := strings.Join(a.rejected, ";")
+		record := Peer{Cluster: c.peer, Aliases: a.aliases, RealIPs: a.real}
 		if err != nil || fmt.Sprint(a.real.CIDRs) != "["+c.real+"]" || !strings.Contains(why, c.why) ||
 			(c.why == "" && record.HasPodAliases()) || !record.Settled(c.peer, plan.self) {
 			t.Errorf("%s: %+v, %v", name, a, err)
@@ -97,7 +98,8 @@ func TestDeclarationSwitchesPodIPs(t *testing.T) {
 		for peer, c := range sides {
 			c.declared.mu.Lock()
 			d := c.declared.all[peer]
-			d.PodIPs, d.Version = mode, fmt.Sprint(i)
+			d.PodIPs = mode
+			d.Version = fmt.Sprint(i)
 			c.declared.all[peer] = d
 			c.declared.mu.Unlock()
 		}

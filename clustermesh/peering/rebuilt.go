@@ -138,7 +138,8 @@ func (r *Reconciler) findSuccessor(ctx context.Context, t *declarationState, p P
 		return "", t.probeErr
 	}
 	since := t.unpairedSince
-	t.unpairedSince, t.probeErr = time.Time{}, nil
+	t.unpairedSince = time.Time{}
+	t.probeErr = nil
 	err = r.h.pairWith(ctx, t.Declaration, false, func(server pki.Fingerprint, resp *PairResponse) error {
 		switch {
 		case server != p.pinnedCA():
@@ -165,7 +166,10 @@ func (r *Reconciler) findSuccessor(ctx context.Context, t *declarationState, p P
 func (r *Reconciler) replace(ctx context.Context, p Peer, newCA string) *Standing {
 	r.h.Log.Info("replacing a rebuilt peer, as spec.replaceCA allows",
 		"cluster", p.Name(), "oldCA", p.pinnedCA(), "newCA", newCA)
-	err := r.h.updateMark(ctx, p.Name(), func(m *declaredMark) { m.Path, m.Rebuilt = "", true })
+	err := r.h.updateMark(ctx, p.Name(), func(m *declaredMark) {
+		m.Path = ""
+		m.Rebuilt = true
+	})
 	if err == nil {
 		err = r.drop(ctx, p.Name(), true)
 	}

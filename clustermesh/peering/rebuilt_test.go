@@ -34,7 +34,8 @@ func (c *declaring) recreate(peer string) { c.edit(peer, func(d *Declaration) { 
 func (c *declaring) newEpoch() {
 	c.declared.mu.Lock()
 	defer c.declared.mu.Unlock()
-	c.declared.epoch, c.declared.epochStart = c.declared.epoch+"e", time.Now()
+	c.declared.epoch += "e"
+	c.declared.epochStart = time.Now()
 }
 
 func (c *declaring) allowReplacing(old *declaring) {
@@ -44,7 +45,8 @@ func (c *declaring) allowReplacing(old *declaring) {
 func (c *declaring) connection(peer string) string { return new(c.peer(peer)).Connection() }
 
 func TestRecreatedDeclarationReconnects(t *testing.T) {
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
 	east.newEpoch()
 	declareBoth(east, west)
 	converge(t, east, west)
@@ -95,8 +97,10 @@ func TestOlderDeclarationIsARestore(t *testing.T) {
 
 func TestDeclarationsMergeTwoMeshes(t *testing.T) {
 	testenv.Merge(t, testenv.Store)
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
-	north, south := newDeclaring(t, "north", 3), newDeclaring(t, "south", 4)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
+	north := newDeclaring(t, "north", 3)
+	south := newDeclaring(t, "south", 4)
 	declareBoth(east, west)
 	declareBoth(north, south)
 	converge(t, east, west, north, south)
@@ -117,12 +121,15 @@ func (c *declaring) rebuild(id identity.ClusterID) *declaring {
 }
 
 func TestRebuiltClusterRejoins(t *testing.T) {
-	east, north, old := newDeclaring(t, "east", 1), newDeclaring(t, "north", 3), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	north := newDeclaring(t, "north", 3)
+	old := newDeclaring(t, "west", 2)
 	declareBoth(east, north)
 	declareBoth(east, old)
 	declareBoth(north, old)
 	converge(t, east, north, old)
-	pinned, untouched := old.authority.Fingerprint().String(), east.connection("north")
+	pinned := old.authority.Fingerprint().String()
+	untouched := east.connection("north")
 	if got := east.standings["west"].PeerCA; got != pinned {
 		t.Errorf("the standing has the CA %q", got)
 	}
@@ -167,7 +174,9 @@ func TestRebuiltClusterRejoins(t *testing.T) {
 }
 
 func TestLivePeerIsNotReplaced(t *testing.T) {
-	east, west, twin := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2), newDeclaring(t, "west", 3)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
+	twin := newDeclaring(t, "west", 3)
 	declareBoth(east, west)
 	converge(t, east, west)
 	east.allowReplacing(west)
@@ -184,7 +193,8 @@ func TestPeerWithoutAControllerStaysReady(t *testing.T) {
 	g := migrate(newCluster(t, "east", 1, func(c *cluster) {
 		c.Report = func(string) Report { return Report{RTT: time.Millisecond} }
 	}))
-	east, west := &declaring{holderCluster: g, reconciler: NewReconciler(g.holder)}, newDeclaring(t, "west", 2)
+	east := &declaring{holderCluster: g, reconciler: NewReconciler(g.holder)}
+	west := newDeclaring(t, "west", 2)
 	declareBoth(east, west)
 	converge(t, east, west)
 	west.stopHolder()
@@ -223,7 +233,8 @@ func TestRebuiltClusterRejoinsThroughTransit(t *testing.T) {
 	testenv.Merge(t, testenv.Store)
 	for _, exposes := range []bool{true, false} {
 		n := newInternet(t)
-		east, old := n.behindNAT("east", 1, "west", !exposes), n.behindNAT("west", 2, "east", exposes)
+		east := n.behindNAT("east", 1, "west", !exposes)
+		old := n.behindNAT("west", 2, "east", exposes)
 		await(east, old, ReasonConnected)
 		old.stopHolder()
 		west := n.behindNAT("west", 3, "east", exposes)
@@ -237,7 +248,8 @@ func TestRebuiltClusterRejoinsThroughTransit(t *testing.T) {
 // Without the link key, the cluster that exposes the port cannot tell the other.
 func TestUnannouncedDisconnectThroughTransitHeals(t *testing.T) {
 	n := newInternet(t)
-	cloud, dc := n.behindNAT("east", 1, "west", true), n.behindNAT("west", 2, "east", false)
+	cloud := n.behindNAT("east", 1, "west", true)
+	dc := n.behindNAT("west", 2, "east", false)
 	await(dc, cloud, ReasonConnected)
 	mustGet[Disconnected](t)(cloud.Disconnect(t.Context(), "west", true))
 	dc.want("east", ReasonPeerUnreachable, "")
@@ -246,7 +258,8 @@ func TestUnannouncedDisconnectThroughTransitHeals(t *testing.T) {
 }
 
 func TestAdviceFitsADeclaredPeer(t *testing.T) {
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
 	declareBoth(east, west)
 	converge(t, east, west)
 	east.round()

@@ -85,11 +85,13 @@ func (r *Reconciler) Reconcile(ctx context.Context, all []Declaration, report fu
 		}
 		t.Declaration, t.rank, r.tracked[d.Peer] = d, nil, t
 		if err != nil {
-			t.last, t.next = *standing(ReasonPending, "this cluster's etcd is not ready: %s", err), time.Time{}
+			t.last = *standing(ReasonPending, "this cluster's etcd is not ready: %s", err)
+			t.next = time.Time{}
 			continue
 		}
 		if err := pending[d.Peer]; err != nil {
-			t.last, t.next = *standing(ReasonPending, "%s", err), time.Time{}
+			t.last = *standing(ReasonPending, "%s", err)
+			t.next = time.Time{}
 			continue
 		}
 		contacts.Go(func() { r.observe(ctx, t) })
@@ -124,7 +126,8 @@ func (r *Reconciler) notePeers(ctx context.Context, all []Declaration) error {
 	r.peers = peers
 	for _, t := range r.tracked {
 		if t.last.Reason == ReasonConflict {
-			t.next, t.pause = time.Time{}, 0
+			t.next = time.Time{}
+			t.pause = 0
 		}
 	}
 	return nil
@@ -139,16 +142,19 @@ func compareRanks(rankA uint32, a string, rankB uint32, b string) int {
 func (r *Reconciler) observe(ctx context.Context, t *declarationState) {
 	p, found, err := r.h.records.get(ctx, t.Peer)
 	if err != nil {
-		t.last, t.next = *standing(ReasonPending, "%s", err), time.Time{}
+		t.last = *standing(ReasonPending, "%s", err)
+		t.next = time.Time{}
 		return
 	}
 	if p.State == t.record && r.h.Now().Before(t.next) {
 		return
 	}
 	if p.State != t.record {
-		t.unpairedSince, t.probeErr = time.Time{}, nil
+		t.unpairedSince = time.Time{}
+		t.probeErr = nil
 	}
-	t.record, t.next = p.State, time.Time{}
+	t.record = p.State
+	t.next = time.Time{}
 	if t.Unknown != nil && p.State == Connected {
 		t.last = *r.onlyNarrow(ctx, t.Declaration, p.Peer)
 		t.last.PeerID, t.last.Path, t.last.PeerCA = p.Cluster.ID, p.Choice(), p.pinnedCA().String()
@@ -229,7 +235,8 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		if t.Scope.Limited() {
 			t.last.Message += fmt.Sprintf(", scope: %.300s", t.Scope)
 		}
-		t.next, t.pause = r.h.Now().Add(checkInterval), 0
+		t.next = r.h.Now().Add(checkInterval)
+		t.pause = 0
 	}
 	t.last.PeerID, t.last.Path, t.last.PeerCA = p.Cluster.ID, p.Choice(), p.pinnedCA().String()
 }

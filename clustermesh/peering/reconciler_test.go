@@ -129,7 +129,8 @@ func converge(t *testing.T, clusters ...*declaring) {
 
 func TestDeclaredPeersConnectAndDisconnect(t *testing.T) {
 	for _, order := range [][2]string{{"east", "west"}, {"west", "east"}} {
-		a, b := newDeclaring(t, order[0], 1), newDeclaring(t, order[1], 2)
+		a := newDeclaring(t, order[0], 1)
+		b := newDeclaring(t, order[1], 2)
 		_, at, _ := net.SplitHostPort(b.endpoint)
 		a.declare(order[1], testSecret, port.Reserve(t), "localhost:"+at)
 		a.want(order[1], ReasonWaitingForPeer, "no Peering named "+order[0])
@@ -178,7 +179,9 @@ func TestClustersThatStartTogetherFormOneMesh(t *testing.T) {
 }
 
 func TestDeclarationAdoptsAPeerAndJoinsItsMesh(t *testing.T) {
-	east, west, north := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2), newDeclaring(t, "north", 3)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
+	north := newDeclaring(t, "north", 3)
 	west.mustConnect(north.cluster)
 	user := west.peer("north").User
 	west.declare("north", testSecret, north.endpoint)
@@ -198,7 +201,9 @@ func TestDeclarationAdoptsAPeerAndJoinsItsMesh(t *testing.T) {
 
 func TestStandingsSayWhatToFix(t *testing.T) {
 	needy := func(c *cluster) { c.Requires = []string{"telepathy"} }
-	east, west, shared := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2, needy), newCluster(t, "shared", 3)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2, needy)
+	shared := newCluster(t, "shared", 3)
 	for _, c := range []struct{ peer, secret, endpoint, reason, text string }{
 		{"east", testSecret, west.endpoint, ReasonInvalidSpec, "is this cluster"},
 		{"west", testSecret, "host:0", ReasonInvalidSpec, "port"},
@@ -248,7 +253,8 @@ func (c *cluster) awaitServerTLS() (config *tls.Config, err error) {
 }
 
 func TestProofIsUselessToAnInterceptor(t *testing.T) {
-	east, west := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
 	declareBoth(east, west)
 	// It even has east's certificate, so only the TLS channel differs.
 	listener := tls.NewListener(mustGet[net.Listener](t)(net.Listen("tcp", "127.0.0.1:0")),
@@ -287,7 +293,9 @@ func TestServerMustProveTheSecret(t *testing.T) {
 }
 
 func TestPairingTokenIsForOneCA(t *testing.T) {
-	east, west, twin := newDeclaring(t, "east", 1), newDeclaring(t, "west", 2), newCluster(t, "west", 3)
+	east := newDeclaring(t, "east", 1)
+	west := newDeclaring(t, "west", 2)
+	twin := newCluster(t, "west", 3)
 	declareBoth(east, west)
 	must(t, west.holder.pair(t.Context(), west.declared.all["east"], true, func(resp *PairResponse) error {
 		_, err := twin.connect(resp.GetToken(), ConnectOptions{})

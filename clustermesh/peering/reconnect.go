@@ -73,7 +73,9 @@ func (t terms) applyAddresses(p *Peer) {
 
 // apply sets the limits in a new record.
 func (t terms) apply(p *Peer) {
-	p.Scope, p.Asked, p.Isolated = t.scope, &t.asked, p.Isolated || t.isolated
+	p.Scope = t.scope
+	p.Asked = &t.asked
+	p.Isolated = p.Isolated || t.isolated
 	p.Doubted = t.doubts06(p)
 	t.applyAddresses(p)
 	if t.earlier.DeniesRelay() || (t.renews() && t.earlier.record.Authority == p.Authority) {
@@ -147,7 +149,8 @@ func (v *server) termsOf(ctx context.Context, token presentedToken, peer string)
 	if err != nil {
 		return terms{}, v.localFailure(err)
 	}
-	self, t := v.Self.Cluster, termsFor(earlier, token.Scope, token.Widen)
+	self := v.Self.Cluster
+	t := termsFor(earlier, token.Scope, token.Widen)
 	t.aliasPodIPs = token.AliasPodIPs
 	disconnected := earlier.Link.Value.State == intent.Disconnected
 	switch {
@@ -234,7 +237,8 @@ func (d *Decisions) Forget(ctx context.Context, peer string) (lifted string, err
 func (r *recordStore) toReplace(ctx context.Context, t terms) (old storedPeer, found bool, err error) {
 	peer := t.earlier.Peer
 	err = r.decide(ctx, peer, func(s *peerState) error {
-		was, is := t.earlier.Link.Value.State, s.Link.Value.State
+		was := t.earlier.Link.Value.State
+		is := s.Link.Value.State
 		if s.Scope() != t.earlier.Scope() || (is == intent.Disconnected && was != is) {
 			return fmt.Errorf("another command has just disconnected or limited peer %s", peer)
 		}

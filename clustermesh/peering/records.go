@@ -213,7 +213,8 @@ func WatchPeers(ctx context.Context, store kvstore.Store) <-chan Peers {
 					out = lists
 				}
 			case out <- latest:
-				out, w.lost = nil, false
+				out = nil
+				w.lost = false
 			}
 		}
 	}()

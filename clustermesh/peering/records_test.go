@@ -88,7 +88,8 @@ func testWatchPeers(t *testing.T) {
 	}
 	west := samplePeer(t)
 	north := west
-	north.Cluster, north.User = sampleInfo("north", 3), "peer-north-aaaaaaaa"
+	north.Cluster = sampleInfo("north", 3)
+	north.User = "peer-north-aaaaaaaa"
 	put := func(p Peer) { must(t, store.Put(ctx, PeerKey(p.Name()), EncodePeer(p))) }
 	put(west)
 	put(north)

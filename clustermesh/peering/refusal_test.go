@@ -28,7 +28,8 @@ import (
 // TestConnectRefused checks the errors for invalid tokens, and that nothing is
 // written.
 func TestConnectRefused(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	prod := newCluster(t, "prod", 3)
 	prod.Mesh = "prod"
 	namesake := newCluster(t, "east", 4)
@@ -70,7 +71,8 @@ func TestConnectRefused(t *testing.T) {
 }
 
 func TestExpiredToken(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	text := west.token(TokenOptions{TTL: time.Minute})
 	both := func(ahead time.Duration) {
 		west.clock.set(ahead)
@@ -112,7 +114,8 @@ func TestCreateTokenRefuses(t *testing.T) {
 // Used and expired tokens are listed for an hour, and their records hold no
 // secret.
 func TestTokensAreForgotten(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	text := west.token(TokenOptions{})
 	if _, err := east.connect(text, ConnectOptions{}); err != nil {
 		t.Fatal(err)
@@ -140,7 +143,8 @@ func TestTokensAreForgotten(t *testing.T) {
 
 // A server with another CA receives no data.
 func TestManInTheMiddle(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	mallory := mustGet[*pki.Authority](t)(pki.NewAuthority("west", time.Now()))
 	pair := mustGet[pki.Pair](t)(mallory.Issue(pki.Request{
 		User: "x", Server: true, Hosts: []string{nodelink.ServerName("west")},
@@ -221,7 +225,8 @@ func joinRequest(t testing.TB, joiner *cluster, text string) (*connect, *JoinReq
 }
 
 func TestReplay(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	c, req := joinRequest(t, east, west.token(TokenOptions{}))
 	_, err := c.link.Join(t.Context(), req)
 	must(t, err)
@@ -270,7 +275,8 @@ func TestTwoWithOneToken(t *testing.T) {
 }
 
 func TestJoinRefuses(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	text := west.token(TokenOptions{})
 	stranger := mustGet[*pki.Authority](t)(pki.NewAuthority("east", time.Now()))
 	other, _, err := pki.NewRequest()
@@ -323,7 +329,8 @@ func TestJoinRefuses(t *testing.T) {
 
 // The node that handles Join has not seen the Look, as behind a load balancer.
 func TestLookedAtAnotherNode(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	text := west.token(TokenOptions{})
 	token, err := ParseToken(text)
 	must(t, err)
@@ -340,7 +347,8 @@ func TestLookedAtAnotherNode(t *testing.T) {
 // A node that has just started has locally generated gossip keys. A cluster that
 // adopted them could not gossip with the others.
 func TestKeysThatNobodyAgreedOnStay(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	token := west.token(TokenOptions{})
 	for _, starting := range []*cluster{west, east} {
 		starting.ringAt = 0
@@ -356,11 +364,13 @@ func TestKeysThatNobodyAgreedOnStay(t *testing.T) {
 }
 
 func TestConflictsAreToldBeforeAnythingIsWritten(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	info := sampleInfo("east", 1)
 	info.PodCIDRs = []netip.Prefix{netip.MustParsePrefix("fd01::/56")}
 	east.Cluster = func() identity.ClusterInfo { return info }
-	east.Requires, west.Requires = []string{"a"}, []string{"b"}
+	east.Requires = []string{"a"}
+	west.Requires = []string{"b"}
 	e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "pods of cluster east have IPv6 addresses only", "cluster west lacks a", "cluster east lacks b")
 	var conflict *ConflictError
@@ -384,7 +394,8 @@ func TestStoreMustBeReachable(t *testing.T) {
 		{down, up, "west's etcd cannot be reached: TCP to "},
 		{up, down, "cluster west cannot reach this cluster's etcd: TCP to "}, {oneDown, oneDown, ""},
 	} {
-		west, east := newCluster(t, "west", 2, tc.west), newCluster(t, "east", 1, tc.east)
+		west := newCluster(t, "west", 2, tc.west)
+		east := newCluster(t, "east", 1, tc.east)
 		e, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 		if tc.want == "" {
 			if err != nil {
@@ -403,7 +414,8 @@ func TestStoreMustBeReachable(t *testing.T) {
 }
 
 func TestOwnStoreAway(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	text := west.token(TokenOptions{})
 	west.Store.(*etcd.Memory).Disconnect()
 	_, err := east.connect(text, ConnectOptions{})
@@ -419,7 +431,8 @@ func TestOwnStoreAway(t *testing.T) {
 }
 
 func TestAskWithoutAPeer(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
 	record := east.peer("west")
 
@@ -446,7 +459,8 @@ func TestAskWithoutAPeer(t *testing.T) {
 
 // An endpoint may be a DNS name, and a failure to resolve it is reported as such.
 func TestNamesAreResolved(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	_, port, err := net.SplitHostPort(west.endpoint)
 	must(t, err)
 	token, err := ParseToken(west.token(TokenOptions{}))
@@ -470,7 +484,8 @@ func TestNamesAreResolved(t *testing.T) {
 // The joiner gets the reason, whichever side has the unsafe etcd.
 func TestUnsafeStoreLetsNobodyIn(t *testing.T) {
 	unsafe := func(c *cluster) { c.noAdmin = fmt.Errorf("https://store: %w: update it", etcd.ErrUnsafe) }
-	west, east := newCluster(t, "west", 2, unsafe), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2, unsafe)
+	east := newCluster(t, "east", 1)
 	_, err := east.connect(west.token(TokenOptions{}), ConnectOptions{})
 	wantError(t, err, "until its etcd is upgraded", "https://store", "update it")
 	_, err = west.connect(east.token(TokenOptions{}), ConnectOptions{})

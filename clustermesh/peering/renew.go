@@ -73,7 +73,8 @@ func (r *renewer) attempt(ctx context.Context, name string, after *renewalFailur
 	}
 	pause := firstRenewRetry
 	if after != nil {
-		pause, cert = min(2*after.pause, lastRenewRetry), cmp.Or(cert, after.cert)
+		pause = min(2*after.pause, lastRenewRetry)
+		cert = cmp.Or(cert, after.cert)
 	}
 	r.record(name, after, &renewalFailure{err, cert, time.Now().Add(pause), pause})
 	return err
@@ -210,7 +211,8 @@ func (m *recordMaintainer) renew(ctx context.Context, name string) error {
 		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", name, err)
 	}
 	p.keepPrevious(m.Now())
-	p.Cert, p.Key = string(pair.Cert), string(pair.Key)
+	p.Cert = string(pair.Cert)
+	p.Key = string(pair.Key)
 	if err := m.records.swap(ctx, p); errors.Is(err, kvstore.ErrConflict) {
 		return m.renewedByOther(ctx, p)
 	} else if err != nil {
@@ -287,6 +289,8 @@ func (m *recordMaintainer) renewedByOther(ctx context.Context, tried storedPeer)
 	if !pki.Due(last, m.Now()) {
 		return nil
 	}
-	now.Cert, now.Key, now.Previous = tried.Cert, tried.Key, tried.Previous
+	now.Cert = tried.Cert
+	now.Key = tried.Key
+	now.Previous = tried.Previous
 	return m.records.swap(ctx, now)
 }

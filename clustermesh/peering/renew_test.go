@@ -11,9 +11,11 @@ import (
 )
 
 func TestRenew(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
-	before, theirs := east.peer("west"), west.peer("east")
+	before := east.peer("west")
+	theirs := west.peer("east")
 	cert := func(p Peer) string { return mustCert(t, p.Cert).Subject.CommonName }
 
 	east.renewer.renewDue(t.Context())
@@ -56,7 +58,8 @@ func TestRenew(t *testing.T) {
 
 // An expired certificate grants no access, and the clusters can reconnect.
 func TestExpiredCertificate(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
 	east.clock.set(91 * 24 * time.Hour)
 	west.clock.set(91 * 24 * time.Hour)
@@ -72,7 +75,8 @@ func TestExpiredCertificate(t *testing.T) {
 
 // The serving certificate is reissued when it is due, and when the CA changes.
 func TestServingCertificate(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
 	first := west.ServingCert()
 	west.clock.set(20 * time.Hour)
@@ -103,7 +107,8 @@ func TestRenewedIsChecked(t *testing.T) {
 		return mustGet[pki.Pair](t)(by.Issue(pki.Request{User: user}, time.Now()))
 	}
 	const user = "peer-east-aaaaaaaa"
-	first, good := issue(authority, user), issue(authority, user)
+	first := issue(authority, user)
+	good := issue(authority, user)
 	p := Peer{Authority: string(authority.CertPEM()), Cert: string(first.Cert), Key: string(first.Key)}
 	_, err := p.renewed(good.Cert, good.Key, "east", time.Now())
 	must(t, err)
@@ -121,7 +126,8 @@ func TestRenewedIsChecked(t *testing.T) {
 }
 
 func TestRenewalProblemEndsWithItsCause(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
 	for _, c := range []struct {
 		name  string
@@ -151,7 +157,8 @@ func TestRenewalProblemEndsWithItsCause(t *testing.T) {
 }
 
 func TestRenewalWhileClocksAreAhead(t *testing.T) {
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
 	east.mustConnect(west)
 	for _, ahead := range []time.Duration{70 * 24 * time.Hour, 0} {
 		east.clock.set(ahead)

@@ -22,7 +22,8 @@ func (r *recordStore) restore(ctx context.Context, peers []Peer) error {
 				s.record = &p
 				// No seal covers these fields, so they must not override a decision.
 				undated := p
-				undated.Since, undated.Asked = time.Time{}, nil
+				undated.Since = time.Time{}
+				undated.Asked = nil
 				s.adoptCopy(undated)
 			}
 			return nil

@@ -68,7 +68,8 @@ func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []b
 	if err != nil {
 		return nil, err
 	}
-	old, user := p.User, pki.PeerUser(p.Name())
+	old := p.User
+	user := pki.PeerUser(p.Name())
 	if cert, err = authority.Sign(request, pki.Request{User: user}, r.Now()); err != nil {
 		return nil, fmt.Errorf("%w: %w", errBadRequest, err)
 	}
@@ -76,7 +77,10 @@ func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []b
 	if err != nil {
 		return nil, err
 	}
-	p.FirstUser, p.User, p.UserExpires, p.Restricted = p.Connection(), user, leaf.NotAfter, true
+	p.FirstUser = p.Connection()
+	p.User = user
+	p.UserExpires = leaf.NotAfter
+	p.Restricted = true
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinTimeout)
 	defer cancel()
 	err = r.administer(ctx, func(access Administrator) error {
@@ -161,7 +165,9 @@ func (h *Holder) restrictUser(ctx context.Context, p Peer, last bool) error {
 		return fmt.Errorf("the new certificate from cluster %s is invalid: %w", p.Name(), err)
 	}
 	err = h.records.update(ctx, p, func(now *Peer) {
-		now.Cert, now.Key, now.Access = string(pair.Cert), string(pair.Key), AccessRead
+		now.Cert = string(pair.Cert)
+		now.Key = string(pair.Key)
+		now.Access = AccessRead
 		if last {
 			now.clearExposed(p.Exposed)
 		}

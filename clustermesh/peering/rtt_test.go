@@ -14,8 +14,10 @@ import (
 // disconnect.
 func TestConnectAndDisconnectADistantPeer(t *testing.T) {
 	t.Parallel()
-	west, east := newCluster(t, "west", 2), newCluster(t, "east", 1)
-	link, dial := &slowlink.Link{RTT: 150 * time.Millisecond}, east.network.dial
+	west := newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	link := &slowlink.Link{RTT: 150 * time.Millisecond}
+	dial := east.network.dial
 	east.network.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return link.Dial(ctx, func() (net.Conn, error) { return dial(ctx, network, address) })
 	}

@@ -68,7 +68,8 @@ type storedToken struct {
 func storeToken(r TokenRecord) storedToken {
 	s := storedToken{TokenRecord: r, Introduce: !r.Isolated}
 	if r.Scope.Limited() {
-		s.ScopedSecret, s.Secret = r.Secret, nil
+		s.ScopedSecret = r.Secret
+		s.Secret = nil
 	}
 	return s
 }

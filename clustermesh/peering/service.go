@@ -72,7 +72,8 @@ func newService(cfg Config, r role) *Service {
 	s := &Service{Config: cfg, role: r}
 	c := &s.Config // callers may still set fields before Run
 	s.network = &network{Config: c, dial: cfg.Dial, describe: r.describe}
-	s.network.dialGuest, s.network.dialTransit = s.network.openGuest, r.dialTransit
+	s.network.dialGuest = s.network.openGuest
+	s.network.dialTransit = r.dialTransit
 	s.auth = &nodelink.Authenticator{
 		Self: c.Self, Credentials: r.credentials, LookupNode: r.lookupNode,
 		Follows: func(cluster, user string) bool { return c.Follows != nil && c.Follows(cluster, user) },

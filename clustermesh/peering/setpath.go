@@ -50,7 +50,8 @@ func (s *Service) SetPath(ctx context.Context, name string, o PathOptions, repor
 	c.report = func(e Event) { // checks from both sides finish concurrently
 		reporting.Lock()
 		defer reporting.Unlock()
-		e.Peer, e.At = name, time.Since(c.began)
+		e.Peer = name
+		e.At = time.Since(c.began)
 		report(e)
 	}
 	if err := c.plan(ctx, name); err != nil {
@@ -163,7 +164,8 @@ func (c *pathChanger) ownSide(ctx context.Context) (side, error) {
 
 // pathMessage leaves out the cluster's peers, which an isolated peer must not learn.
 func (s side) pathMessage(path PathChoice) *Side {
-	s.peers, s.path = nil, path
+	s.peers = nil
+	s.path = path
 	return s.message()
 }
 
@@ -287,7 +289,8 @@ func (c *pathSwitch) prepare(ctx context.Context, id string, to PathChoice) (Pee
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
 	c.info(StagePreflight, "checking the %s path while traffic stays on the old one", to)
-	from, key := c.peer.Choice(), newLinkKey(nil)
+	from := c.peer.Choice()
+	key := newLinkKey(nil)
 	change := PathChange{ID: id, Initiator: true, Expires: c.Now().Add(prepareLease).UTC()}
 	p, err := c.records.modify(ctx, c.peer, func(p Peer) (Peer, error) {
 		if p.Choice() != from {
@@ -407,7 +410,8 @@ func (c *pathSwitch) tryAndCommit(ctx context.Context, p Peer) error {
 
 // try moves the traffic of both clusters to the new path, and checks it.
 func (c *pathSwitch) try(ctx context.Context, l *link, p Peer) error {
-	id, began := p.Change.ID, time.Now()
+	id := p.Change.ID
+	began := time.Now()
 	if _, err := c.step(ctx, l, &PathStepRequest{Id: id}, nil, nil); err != nil {
 		return err
 	}

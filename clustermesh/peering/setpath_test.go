@@ -50,7 +50,8 @@ func TestSetPathKeepsTheConnection(t *testing.T) {
 	for _, nodeCredentials := range []bool{false, true} {
 		n, east, west := onEveryPath(t, ChooseTransit)
 		if nodeCredentials {
-			a, b := n.guard(east), n.guard(west)
+			a := n.guard(east)
+			b := n.guard(west)
 			a.watch(b)
 			b.watch(a)
 			testenv.Eventually(t, "the connection is restricted", func() bool {
@@ -62,7 +63,8 @@ func TestSetPathKeepsTheConnection(t *testing.T) {
 			ChooseTransitTCP, ChooseTransitTCP, ChooseTransitUDP, ChooseTransit, ChoosePublic, ChooseDirect,
 			ChooseTransitTCP, ChooseAuto,
 		} {
-			from, to := [2]*site{east, west}[i%2], [2]*site{west, east}[i%2]
+			from := [2]*site{east, west}[i%2]
+			to := [2]*site{west, east}[i%2]
 			must(t, from.setPath(to, path))
 			if path == ChooseAuto {
 				path = ChooseDirect
@@ -270,7 +272,8 @@ func TestPeeringChangesThePath(t *testing.T) {
 	}
 	edit := func(s, peer *site, path PathChoice, allow bool, reason, text string) {
 		t.Helper()
-		d, name := sides[s], peer.Self.Cluster
+		d := sides[s]
+		name := peer.Self.Cluster
 		d.declared.mu.Lock()
 		d.declared.all = map[string]Declaration{name: {
 			Peer: name, Secret: []byte(testSecret), Path: path, AllowNodeAddressChange: allow,

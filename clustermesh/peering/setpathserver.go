@@ -48,7 +48,8 @@ func (h pathChangeServer) Step(req *PathStepRequest, stream stepStream) error {
 	if err != nil {
 		return err
 	}
-	p, id := caller.Peer, req.GetId()
+	p := caller.Peer
+	id := req.GetId()
 	if id == "" || len(id) > maxChangeID {
 		return reject(codes.InvalidArgument, Refusal_UNKNOWN, "the ID of the change is invalid")
 	}
@@ -72,7 +73,8 @@ func (h pathChangeServer) Step(req *PathStepRequest, stream stepStream) error {
 }
 
 func (h pathChangeServer) prepare(p Peer, req *PathStepRequest, stream stepStream) (Peer, error) {
-	ctx, from := stream.Context(), PathChoice(req.GetFrom())
+	ctx := stream.Context()
+	from := PathChoice(req.GetFrom())
 	peer, err := parsePeerSide(req.GetSide(), p)
 	if err == nil && (peer.path.auto() || peer.path == from) {
 		err = errors.New("it names no new path")

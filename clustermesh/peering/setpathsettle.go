@@ -118,9 +118,11 @@ func (c *pathChanger) settle(ctx context.Context, p Peer) error {
 // may be on the other path. If no packets pass, this cluster switches once. It keeps
 // the change, so that it follows the peer when that responds again.
 func (c *pathChanger) settleAlone(ctx context.Context, p Peer) error {
-	inDoubt, next := PhaseVerified, PhaseCommitted
+	inDoubt := PhaseVerified
+	next := PhaseCommitted
 	if p.Change.Initiator {
-		inDoubt, next = PhaseCommitted, PhasePrepared
+		inDoubt = PhaseCommitted
+		next = PhasePrepared
 	}
 	if p.Change.Phase != inDoubt || !p.Change.Expired(c.Now().Add(-mismatchSilence)) {
 		return nil

@@ -37,7 +37,8 @@ func (c *cluster) visibleAt(peer *cluster) func() string {
 
 func TestScopesLimitWhatPeersRead(t *testing.T) {
 	t.Parallel()
-	east, west := newEtcdCluster(t, "east", 1), newEtcdCluster(t, "west", 2)
+	east := newEtcdCluster(t, "east", 1)
+	west := newEtcdCluster(t, "west", 2)
 	for _, c := range []*cluster{east, west} {
 		for _, namespace := range []string{"db", "web"} {
 			key := kvstore.Prefix + "services/" + c.Self.Cluster + "/" + namespace + "/shop"
@@ -48,7 +49,8 @@ func TestScopesLimitWhatPeersRead(t *testing.T) {
 	if e, err := west.connect(token, ConnectOptions{Scope: exporting(t, "db")}); err != nil {
 		t.Fatalf("%v\n%s", err, e)
 	}
-	ofEast, ofWest := west.visibleAt(east), east.visibleAt(west)
+	ofEast := west.visibleAt(east)
+	ofWest := east.visibleAt(west)
 	if a, b := ofEast(), ofWest(); a != "web" || b != "db" {
 		t.Fatalf("west sees %q of east, and east %q of west", a, b)
 	}
@@ -70,9 +72,11 @@ func TestScopesLimitWhatPeersRead(t *testing.T) {
 func TestScopesThatCannotBeEnforcedAreRejected(t *testing.T) {
 	t.Parallel()
 	ctx := t.Context()
-	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	// These stores cannot filter, like an external etcd.
-	export, imports := exporting(t, "web"), scope.Scope{Import: exporting(t, "web").Export}
+	export := exporting(t, "web")
+	imports := scope.Scope{Import: exporting(t, "web").Export}
 	_, tokenErr := east.CreateToken(ctx, TokenOptions{Scope: export})
 	_, connectErr := west.connect(east.token(TokenOptions{}), ConnectOptions{Scope: export})
 	west.mustConnect(east)
@@ -87,7 +91,8 @@ func TestScopesThatCannotBeEnforcedAreRejected(t *testing.T) {
 // A record or token that loses its scope must not be valid without it.
 func TestScopedRecordsHaveTheirOwnStoredForm(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1), newCluster(t, "west", 2)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
 	limited := scope.Scope{Import: scope.None()}
 	if e, err := west.connect(east.token(TokenOptions{Scope: limited}), ConnectOptions{}); err != nil {
 		t.Fatalf("%v\n%s", err, e)
@@ -146,7 +151,9 @@ func TestUnscopedPeerReadsOnlyItsPolicies(t *testing.T) {
 
 func TestIntroductionDoesNotLiftAScope(t *testing.T) {
 	t.Parallel()
-	east, west, north := newCluster(t, "east", 1), newCluster(t, "west", 2), newCluster(t, "north", 3)
+	east := newCluster(t, "east", 1)
+	west := newCluster(t, "west", 2)
+	north := newCluster(t, "north", 3)
 	limited := scope.Scope{Import: scope.None()}
 	north.mustConnect(east)
 	if e, err := west.connect(east.token(TokenOptions{Scope: limited}), ConnectOptions{}); err != nil {

@@ -20,18 +20,22 @@ func (c *cluster) wantLimits06(t *testing.T, peer string, want bool) {
 
 func TestClaimOf06OpensNothingToAnotherOwner(t *testing.T) {
 	t.Parallel()
-	east, joiner := newCluster(t, "east", 1), claiming06(t, "joiner", 2)
+	east := newCluster(t, "east", 1)
+	joiner := claiming06(t, "joiner", 2)
 	mustGet[*events](t)(joiner.connect(east.token(TokenOptions{Isolated: true}), ConnectOptions{}))
 	east.wantLimits06(t, "joiner", true)
 
-	west, issuer := newCluster(t, "west", 3), claiming06(t, "issuer", 4)
+	west := newCluster(t, "west", 3)
+	issuer := claiming06(t, "issuer", 4)
 	mustGet[*events](t)(west.connect(issuer.token(TokenOptions{}), ConnectOptions{Isolated: true}))
 	west.wantLimits06(t, "issuer", true)
 }
 
 func TestClustersOf06InOneOwnersMeshKeepTheirPaths(t *testing.T) {
 	t.Parallel()
-	early, hub, late := claiming06(t, "early", 1), claiming06(t, "hub", 2), claiming06(t, "late", 3)
+	early := claiming06(t, "early", 1)
+	hub := claiming06(t, "hub", 2)
+	late := claiming06(t, "late", 3)
 	east := newCluster(t, "east", 4)
 
 	early.mustConnect(hub)

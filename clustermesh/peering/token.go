@@ -92,7 +92,8 @@ type encodedToken struct {
 // newToken returns a token with a new ID and secret. The caller fills in the
 // rest.
 func newToken() Token {
-	id, secret := make([]byte, idSize), make([]byte, secretSize)
+	id := make([]byte, idSize)
+	secret := make([]byte, secretSize)
 	_, _ = rand.Read(id) // never fails: crypto/rand crashes the program instead
 	_, _ = rand.Read(secret)
 	return Token{ID: idEncoding.EncodeToString(id), Secret: secret}
@@ -114,9 +115,11 @@ func checkID(id string) error {
 // never be logged.
 func (t Token) String() string {
 	id, _ := idEncoding.DecodeString(t.ID)
-	prefix, endpoints := TokenPrefix, t.Endpoints
+	prefix := TokenPrefix
+	endpoints := t.Endpoints
 	if t.Hub != "" {
-		prefix, endpoints = hubTokenPrefix, []string{t.Hub}
+		prefix = hubTokenPrefix
+		endpoints = []string{t.Hub}
 	} else if len(t.Transit) > 0 {
 		endpoints = slices.Concat(endpoints, []string{transitMark}, t.Transit)
 	}
@@ -154,7 +157,8 @@ func ParseToken(text string) (Token, error) {
 	payload, ours := strings.CutPrefix(text, TokenPrefix)
 	hasHub := !ours && strings.HasPrefix(text, hubTokenPrefix)
 	if hasHub {
-		payload, ours = text[len(hubTokenPrefix):], true
+		payload = text[len(hubTokenPrefix):]
+		ours = true
 	}
 	switch {
 	case !ours && tokenVersion.MatchString(text):
@@ -172,7 +176,8 @@ func ParseToken(text string) (Token, error) {
 	if err != nil || len(raw) <= checksumSize {
 		return Token{}, errCorruptToken
 	}
-	body, sum := raw[:len(raw)-checksumSize], sha256.Sum256(raw[:len(raw)-checksumSize])
+	body := raw[:len(raw)-checksumSize]
+	sum := sha256.Sum256(raw[:len(raw)-checksumSize])
 	if !bytes.Equal(raw[len(body):], sum[:checksumSize]) {
 		return Token{}, errCorruptToken
 	}
@@ -207,7 +212,8 @@ func decodeToken(body []byte, hasHub bool) (Token, error) {
 		if len(e.Endpoints) != 1 || checkClusterName(e.Endpoints[0]) != nil {
 			return Token{}, errNewToken // This leaves room for other uses of the version.
 		}
-		hub, e.Endpoints = e.Endpoints[0], nil
+		hub = e.Endpoints[0]
+		e.Endpoints = nil
 	} else if err := checkEndpoints(e.Endpoints); err != nil {
 		return Token{}, err
 	}

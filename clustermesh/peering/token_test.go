@@ -14,10 +14,13 @@ import (
 
 func sampleToken() Token {
 	t := newToken()
-	t.Mesh, t.Cluster, t.Endpoints = "causeway", "west", []string{
+	t.Mesh = "causeway"
+	t.Cluster = "west"
+	t.Endpoints = []string{
 		"172.29.2.11:7958", "[fd00::1]:7958", "west.example:7958",
 	}
-	t.Authority[0], t.Expires = 7, time.Date(2026, 10, 1, 12, 0, 0, 0, time.UTC)
+	t.Authority[0] = 7
+	t.Expires = time.Date(2026, 10, 1, 12, 0, 0, 0, time.UTC)
 	return t
 }
 

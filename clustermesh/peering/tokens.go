@@ -69,7 +69,8 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 	if err := s.prune(ctx); err != nil {
 		return Token{}, err
 	}
-	t, now := newToken(), s.Now()
+	t := newToken()
+	now := s.Now()
 	t.Mesh, t.Cluster, t.Authority = local.Mesh, s.Self.Cluster, authority.Fingerprint()
 	t.Expires = now.Add(o.TTL).Truncate(time.Second).UTC()
 	exposure := local.ownExposure(ctx)
@@ -85,9 +86,13 @@ func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOpt
 			"create a token: %w: set peering.endpoints to addresses that other clusters can reach", err)
 	}
 	record := recordOf(t)
-	record.Created, record.Node, record.Isolated, record.For = now.UTC(), s.Self.Node, o.Isolated, only
+	record.Created = now.UTC()
+	record.Node = s.Self.Node
+	record.Isolated = o.Isolated
+	record.For = only
 	record.AliasPodIPs = o.aliasPodIPs
-	record.Scope, record.Widen = o.Scope, o.Widen
+	record.Scope = o.Scope
+	record.Widen = o.Widen
 	if o.Scope.Limited() {
 		record.Isolated = true
 	}
@@ -162,7 +167,8 @@ func (s *tokenStore) giveBack(ctx context.Context, cluster string) error {
 			continue
 		}
 
-		r.UsedBy, r.UsedAt = "", time.Time{}
+		r.UsedBy = ""
+		r.UsedAt = time.Time{}
 		writes := []kvstore.Op{{Kind: kvstore.OpPut, Key: e.Key, Value: encodeTokenRecord(r)}}
 		var guest Guest
 		if stored, err := s.Store.Get(ctx, guestsPrefix+r.ID); err == nil && json.Unmarshal(stored.Value, &guest) == nil {
@@ -292,7 +298,8 @@ func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presentedT
 
 // usedBy returns the conditional write that marks a token as used.
 func (p presentedToken) usedBy(cluster string, now time.Time) (kvstore.Condition, kvstore.Op) {
-	p.UsedBy, p.UsedAt = cluster, now
+	p.UsedBy = cluster
+	p.UsedAt = now
 	key := tokenKey(p.ID)
 	return kvstore.Condition{Key: key, Revision: p.revision}, kvstore.Op{
 		Kind: kvstore.OpPut, Key: key, Value: encodeTokenRecord(p.TokenRecord),

@@ -17,7 +17,8 @@ const installFirst = "install " + version.Previous + " there first"
 func running(release string, capabilities ...string) func(*cluster) {
 	return func(c *cluster) {
 		info := c.Cluster()
-		info.Version, info.Capabilities = release, capabilities
+		info.Version = release
+		info.Capabilities = capabilities
 		c.Cluster = func() identity.ClusterInfo { return info }
 	}
 }
@@ -43,7 +44,8 @@ func TestConnectRejectsUnsupportedVersions(t *testing.T) {
 		"node old/node7 runs a version":        func(c *cluster) { c.registerNode("") },
 		"a node of cluster old runs a version": running(version.Previous, CapabilityMerge),
 	} {
-		east, old := newCluster(t, "east", 2), newCluster(t, "old", 1, option)
+		east := newCluster(t, "east", 2)
+		old := newCluster(t, "old", 1, option)
 		for _, pair := range [][2]*cluster{{east, old}, {old, east}} {
 			_, err := pair[0].connect(pair[1].token(TokenOptions{}), ConnectOptions{})
 			wantError(t, err, want, installFirst)
@@ -58,11 +60,13 @@ func TestConnectRejectsUnsupportedVersions(t *testing.T) {
 
 func TestOnlyRunningAgentsDecideTheVersion(t *testing.T) {
 	t.Parallel()
-	east, north := newCluster(t, "east", 2), newCluster(t, "north", 3)
+	east := newCluster(t, "east", 2)
+	north := newCluster(t, "north", 3)
 	west := newCluster(t, "west", 1, running(version.Previous, identity.CapabilityRealIPs))
 	west.registerNode(version.Previous)
 	stale := west.Cluster()
-	stale.Version, stale.Capabilities = tooOld, nil
+	stale.Version = tooOld
+	stale.Capabilities = nil
 	must(t, west.Store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(stale)))
 
 	west.mustConnect(east)
@@ -76,7 +80,8 @@ func TestOnlyRunningAgentsDecideTheVersion(t *testing.T) {
 // The CLI describes a cluster that it has yet to install without any capability.
 func TestClusterOfThePreviousVersionMayLookBeforeItExists(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 2), newCluster(t, "west", 1)
+	east := newCluster(t, "east", 2)
+	west := newCluster(t, "west", 1)
 	own := mustGet[side](t)(placeholderSide(east.Mesh, "west"))
 	own.info.Version = version.Previous
 
@@ -88,7 +93,9 @@ func TestClusterOfThePreviousVersionMayLookBeforeItExists(t *testing.T) {
 
 func TestIntroductionRejectsAnUnsupportedVersion(t *testing.T) {
 	t.Parallel()
-	east, hub, old := newCluster(t, "east", 2), newCluster(t, "hub", 3), newCluster(t, "old", 1)
+	east := newCluster(t, "east", 2)
+	hub := newCluster(t, "hub", 3)
+	old := newCluster(t, "old", 1)
 	old.mustConnect(hub)
 	old.registerNode(tooOld)
 
@@ -119,7 +126,8 @@ func TestSurveyFindsUnsupportedMembers(t *testing.T) {
 	old := mustGet[side](t)(placeholderSide("causeway", "old"))
 	old.info.Version = tooOld
 	for _, m := range []*Member{{Side: old.message()}, {Outdated: true}} {
-		m.Name, m.Authority = "old", old.authority[:]
+		m.Name = "old"
+		m.Authority = old.authority[:]
 		found := mustGet[member](t)(parseMember(m))
 		if len(found.conflicts) != 1 {
 			t.Fatalf("got the conflicts %q", found.conflicts)
@@ -132,7 +140,8 @@ func TestPeeringWithAnUnsupportedVersion(t *testing.T) {
 	t.Parallel()
 	for _, option := range []func(*cluster){running(tooOld), func(c *cluster) { c.registerNode(tooOld) }} {
 		// By their names, west joins east.
-		east, west := newDeclaring(t, "east", 1, option), newDeclaring(t, "west", 2)
+		east := newDeclaring(t, "east", 1, option)
+		west := newDeclaring(t, "west", 2)
 		declareBoth(east, west)
 		west.want("east", ReasonPeerTooOld, installFirst)
 		if here, there := west.state("east"), east.state("west"); here != "" || there != "" {
@@ -140,7 +149,8 @@ func TestPeeringWithAnUnsupportedVersion(t *testing.T) {
 		}
 	}
 
-	east, west := newDeclaring(t, "east", 2), newDeclaring(t, "west", 1)
+	east := newDeclaring(t, "east", 2)
+	west := newDeclaring(t, "west", 1)
 	west.registerNode(tooOld)
 	declareBoth(east, west)
 	west.want("east", ReasonConflict, "node west/node7 runs "+tooOld)

@@ -39,7 +39,8 @@ func (b *batchTarget) updateAll(nodes iter.Seq[identity.Node]) error {
 }
 
 func TestBatchesKeepOrderAndStatuses(t *testing.T) {
-	tables, target := tabletest.New(t), &batchTarget{}
+	tables := tabletest.New(t)
+	target := &batchTarget{}
 	r := New("nodes", tables, tables.Nodes, target, nil, slog.New(slog.DiscardHandler))
 	r.UpdateAll = target.updateAll
 	txn := tables.DB.WriteTxn(tables.Nodes)

@@ -84,7 +84,8 @@ func (r *Reconciler[T]) retryOverflow(ctx context.Context) (done []outcome[T]) {
 		return nil
 	}
 	r.overflow.due = now.Add(overflowRetryInterval)
-	read, failures := r.db.ReadTxn(), 0
+	read := r.db.ReadTxn()
+	failures := 0
 	for key := range r.overflow.keys {
 		row, _, ok := r.table.Get(read, r.table.ByKey(key))
 		if !ok {

@@ -36,7 +36,8 @@ func (s *smallTarget) Update(ctx context.Context, a identity.Address) error {
 
 func TestOverflowIsCheapAndRecovers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		tables, target := tabletest.New(t), &smallTarget{fakeTarget: newFakeTarget()}
+		tables := tabletest.New(t)
+		target := &smallTarget{fakeTarget: newFakeTarget()}
 		r := New("test", tables, tables.Addresses, target, func(identity.ClusterID) bool { return true },
 			slog.New(slog.DiscardHandler))
 		var all []identity.Address

@@ -165,7 +165,8 @@ func (r *Reconciler[T]) applyChanges(ctx context.Context, changes statedb.Change
 	var updates []*table.Row[T]
 	flush := func() {
 		if len(updates) > 0 {
-			done, updates = r.applyUpdates(ctx, updates, done), updates[:0]
+			done = r.applyUpdates(ctx, updates, done)
+			updates = updates[:0]
 		}
 	}
 	n := 0
@@ -275,14 +276,16 @@ func (r *Reconciler[T]) fail(key string, object T, deleted bool, err error) {
 			r.log.Warn("reconciliation failed; will retry", "key", key, "error", err)
 		}
 	}
-	f.object, f.deleted = object, deleted
+	f.object = object
+	f.deleted = deleted
 	f.next = time.Now().Add(f.backoff)
 	f.backoff = min(2*f.backoff, LongestRetry)
 }
 
 // recordFailedDeletes records the failed deletions for status.
 func (r *Reconciler[T]) recordFailedDeletes() {
-	count, first := 0, ""
+	count := 0
+	first := ""
 	for key, f := range r.failed {
 		if f.deleted {
 			count++
@@ -350,7 +353,8 @@ func (r *Reconciler[T]) retry(ctx context.Context) []outcome[T] {
 // shared cause, such as an etcd outage or an unclaimed node name, is resolved.
 func (r *Reconciler[T]) retrySoon(now time.Time) {
 	for _, f := range r.failed {
-		f.next, f.backoff = now, minBackoff
+		f.next = now
+		f.backoff = minBackoff
 	}
 }
 

@@ -82,7 +82,8 @@ func (n *nodeTarget) until(t *testing.T, what string, condition func() bool) {
 }
 
 func startNodes(t *testing.T) (*table.Tables, *nodeTarget, *Reconciler[identity.Node]) {
-	tables, target := tabletest.New(t), newNodeTarget()
+	tables := tabletest.New(t)
+	target := newNodeTarget()
 	r := New("nodes", tables, tables.Nodes, target, func(identity.ClusterID) bool { return true },
 		slog.New(slog.DiscardHandler))
 	r.Moved = func(old, now identity.Node) bool { return old.Address != now.Address }

@@ -99,7 +99,8 @@ func testAddress(prefix string, cluster identity.ClusterID) identity.Address {
 }
 
 func TestReconcilerRetriesUntilTheTargetAgrees(t *testing.T) {
-	tables, target := tabletest.New(t), newFakeTarget()
+	tables := tabletest.New(t)
+	target := newFakeTarget()
 	target.set(errors.New("no memory left"))
 	r := New("test", tables, tables.Addresses, target, func(identity.ClusterID) bool { return true },
 		slog.New(slog.DiscardHandler))
@@ -132,7 +133,8 @@ func TestReconcilerRetriesUntilTheTargetAgrees(t *testing.T) {
 }
 
 func TestPruneSparesClustersThatHaveNotSynced(t *testing.T) {
-	tables, target := tabletest.New(t), newFakeTarget()
+	tables := tabletest.New(t)
+	target := newFakeTarget()
 	target.held[netip.MustParsePrefix("10.1.1.9/32")] = 1
 	target.held[netip.MustParsePrefix("10.2.1.9/32")] = 2
 	r := New("test", tables, tables.Addresses, target, func(id identity.ClusterID) bool { return id == 1 },

@@ -34,12 +34,14 @@ func (steppedTarget) Prune(context.Context, iter.Seq[identity.Node], func(identi
 
 // An urgent row overtakes a backlog, whose older version of it is then skipped.
 func TestUrgentRowOvertakesBacklog(t *testing.T) {
-	tables, target := tabletest.New(t), make(steppedTarget)
+	tables := tabletest.New(t)
+	target := make(steppedTarget)
 	var backlog []identity.Node
 	for i := range 3 * statusBatchSize {
 		backlog = append(backlog, testNode(fmt.Sprint("node", i), "172.29.2.1"))
 	}
-	before, now := testNode("local", "172.29.1.1"), testNode("local", "172.29.1.2")
+	before := testNode("local", "172.29.1.1")
+	now := testNode("local", "172.29.1.2")
 	tabletest.Put(t, tables, tables.Nodes, append(backlog, before)...)
 	r := New("nodes", tables, tables.Nodes, target, nil, slog.New(slog.DiscardHandler))
 	r.Urgent = func(read statedb.ReadTxn) []*table.Row[identity.Node] {

@@ -44,7 +44,8 @@ func TestDigestCoversEveryField(t *testing.T) {
 
 func TestIsNew(t *testing.T) {
 	tables := newTestTables(t)
-	rows, key := tables.Services, tables.Services.Key(named("shop"))
+	rows := tables.Services
+	key := tables.Services.Key(named("shop"))
 	txn := tables.DB.WriteTxn(rows)
 	defer txn.Abort()
 	changes, err := rows.Changes(txn)

@@ -105,7 +105,8 @@ func changeReader[T any](
 // before reading any state, so that no concurrent change is missed.
 func When(next func() <-chan struct{}, f func(read statedb.ReadTxn) error) Input {
 	return Input{open: func(statedb.WriteTxn) (reader, error) {
-		last, due := next(), false
+		last := next()
+		due := false
 		return reader{
 			close: func() {},
 			arm: func(fired bool) <-chan struct{} {

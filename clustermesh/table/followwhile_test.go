@@ -15,7 +15,8 @@ import (
 
 func TestWhile(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		tables, events := newTestTables(t), make(chan string, 100)
+		tables := newTestTables(t)
+		events := make(chan string, 100)
 		var needed, writeInStep atomic.Bool
 		follow := NewFollow(tables, While(tables.Services, needed.Load,
 			func(s lb.Service) { events <- s.Name.Name }, func() { events <- "missed" }))

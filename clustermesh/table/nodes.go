@@ -17,7 +17,8 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 		Cluster: node.Cluster, ClusterID: node.ClusterID, Node: node.Name, NodeAddress: node.Address,
 		Version: node.Version, Local: node.Local,
 	}
-	row.Prefix, row.Identity = netip.PrefixFrom(node.Address, node.Address.BitLen()), identity.RemoteNode
+	row.Prefix = netip.PrefixFrom(node.Address, node.Address.BitLen())
+	row.Identity = identity.RemoteNode
 	if node.Local {
 		row.Identity = identity.Host
 	}
@@ -59,7 +60,8 @@ func PutNodeAddresses(txn statedb.WriteTxn, t *Tables, node identity.Node) error
 		routed = append(node.Dual.Locals(), routed...)
 	}
 	for _, prefix := range routed {
-		row.Prefix, row.Identity = prefix, identity.Unknown
+		row.Prefix = prefix
+		row.Identity = identity.Unknown
 		want[t.Addresses.Key(row)] = struct{}{}
 		if _, err := Put(txn, t.Addresses, row, Equal); err != nil {
 			return err
@@ -129,7 +131,9 @@ func (n nodeSnapshot) ByKey(key identity.WireGuardKey) (identity.Node, bool) {
 }
 
 func (n nodeSnapshot) Overlapping(p netip.Prefix) iter.Seq[identity.Node] {
-	nodes, byPrefix, bits := n.tables.Nodes, n.tables.nodesByPrefix, prefixBits(p)
+	nodes := n.tables.Nodes
+	byPrefix := n.tables.nodesByPrefix
+	bits := prefixBits(p)
 	return func(yield func(identity.Node) bool) {
 		for length := 1; length <= len(bits); length++ {
 			key := bits[:length] // p, and the prefixes in it
@@ -162,7 +166,8 @@ func prefixBits(p netip.Prefix) string {
 	if !p.IsValid() {
 		return ""
 	}
-	bits, address := []byte{'6'}, p.Addr().AsSlice()
+	bits := []byte{'6'}
+	address := p.Addr().AsSlice()
 	if p.Addr().Is4() {
 		bits[0] = '4'
 	}

@@ -86,7 +86,8 @@ func (v *packedRows) newCell() *cell {
 	}
 	c := &v.cells[0]
 	v.revision++
-	v.cells, c.version = v.cells[1:], v.revision
+	v.cells = v.cells[1:]
+	c.version = v.revision
 	return c
 }
 
@@ -159,7 +160,10 @@ func (t *packedTable[T]) write(txn statedb.WriteTxn) (*packedRows, error) {
 		return v, nil
 	}
 	next := *v
-	next.rows, next.indexes, next.inserted, next.cells = packed.NewBuffer(v.rows.Tree()), nil, 0, nil
+	next.rows = packed.NewBuffer(v.rows.Tree())
+	next.indexes = nil
+	next.inserted = 0
+	next.cells = nil
 	for _, index := range v.indexes {
 		next.indexes = append(next.indexes, packed.NewBuffer(index.Tree()))
 	}
@@ -238,7 +242,8 @@ func (t *packedTable[T]) cursors(v *packedRows, q statedb.Query[*Row[T]], m matc
 	if name == t.primary.Name {
 		return search(v.rows.Tree(), key, m)
 	}
-	rows, entries := v.rows.Tree(), t.entries(v, name, key, m)
+	rows := v.rows.Tree()
+	entries := t.entries(v, name, key, m)
 	return func(yield func(*packed.Cursor[*cell]) bool) {
 		c := packed.NewCursor[*cell]()
 		defer c.Close()

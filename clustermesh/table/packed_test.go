@@ -32,7 +32,8 @@ func listing(rows iter.Seq2[*Row[item], statedb.Revision]) (all []string) {
 // kinds of table, and compares everything that readers see.
 func TestPackedTableMatchesStateDB(t *testing.T) {
 	db := statedb.New()
-	key, byGroup := func(i item) string { return i.Key }, stringIndex("group", false, func(i item) string {
+	key := func(i item) string { return i.Key }
+	byGroup := stringIndex("group", false, func(i item) string {
 		return i.Group
 	})
 	var plain, packed Table[item]
@@ -64,7 +65,8 @@ func TestPackedTableMatchesStateDB(t *testing.T) {
 		}
 		for range random.IntN(30) {
 			object := item{fmt.Sprint(random.IntN(300)), fmt.Sprint(random.IntN(12)), round}
-			kind, done := random.IntN(7), random.IntN(2) == 0
+			kind := random.IntN(7)
+			done := random.IntN(2) == 0
 			_, revision, _ := plain.Get(txn, plain.ByKey(object.Key))
 			revision += uint64(random.IntN(2))
 			same("write", func(rows Table[item]) []string { return write(txn, rows, kind, revision, object, done) })
@@ -207,7 +209,9 @@ func TestMemoryPerEndpoint(t *testing.T) {
 	}
 
 	change(func(txn statedb.WriteTxn) {
-		_, _, _ = tables.Addresses.DeleteAll(txn), tables.Backends.DeleteAll(txn), tables.Targets.DeleteAll(txn)
+		_ = tables.Addresses.DeleteAll(txn)
+		_ = tables.Backends.DeleteAll(txn)
+		_ = tables.Targets.DeleteAll(txn)
 	})
 	deletions, _ := changes.Next(tables.DB.ReadTxn())
 	if n := len(statedb.Collect(deletions)); n != endpoints {

@@ -61,7 +61,8 @@ func (v *packedRows) pruneDeleted(upTo statedb.Revision) {
 // writtenSince iterates in revision order over the rows written after a revision.
 func writtenSince(rows packed.Tree[*cell], revision statedb.Revision) iter.Seq[*packed.Cursor[*cell]] {
 	return func(yield func(*packed.Cursor[*cell]) bool) {
-		c, recent := packed.NewCursor[*cell](), rows.Since(revision)
+		c := packed.NewCursor[*cell]()
+		recent := rows.Since(revision)
 		defer c.Close()
 		for _, ok := recent.Peek(); ok; _, ok = recent.Peek() {
 			if !yield(recent.Pop(c)) {
@@ -108,7 +109,8 @@ func (p *packedChanges[T]) Next(
 		return func(func(statedb.Change[*Row[T]], statedb.Revision) bool) {}, changed
 	}
 	return func(yield func(statedb.Change[*Row[T]], statedb.Revision) bool) {
-		written, deleted := v.rows.Tree().Since(p.written), v.deleted.Since(p.deleted.Load())
+		written := v.rows.Tree().Since(p.written)
+		deleted := v.deleted.Since(p.deleted.Load())
 		c := packed.NewCursor[*cell]()
 		defer c.Close()
 		for {
@@ -136,7 +138,8 @@ func (p *packedChanges[T]) row(c *packed.Cursor[*cell]) *Row[T] {
 	if p.shared == nil {
 		return p.decoder.row(c)
 	}
-	p.shared.Object, p.shared.cell = *p.decoder.object(c), c.Tag
+	p.shared.Object = *p.decoder.object(c)
+	p.shared.cell = c.Tag
 	return p.shared
 }
 

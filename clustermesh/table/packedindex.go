@@ -37,7 +37,8 @@ func (t *packedTable[T]) entries(
 		panic("table " + t.Name() + " has no index " + name) // as in StateDB
 	}
 	if m == matchEqual {
-		key, m = indexKey(key, ""), matchPrefix
+		key = indexKey(key, "")
+		m = matchPrefix
 	}
 	if m == matchPrefix {
 		return v.indexes[i].TreeFor(key).Prefix(key)
@@ -76,7 +77,8 @@ func (t *packedTable[T]) reindex(v *packedRows, key string, old, now *Row[T]) {
 		t.observe(old, now)
 	}
 	for i, secondary := range t.indexes {
-		entry, digested := t.entry.fields[:1], i == 0 && t.digest != nil
+		entry := t.entry.fields[:1]
+		digested := i == 0 && t.digest != nil
 		if digested && now != nil {
 			entry = t.entry.fields[:2]
 			entry[1] = binary.LittleEndian.AppendUint64(entry[1][:0], t.digest(&now.Object))

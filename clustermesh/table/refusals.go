@@ -70,7 +70,8 @@ func (r *Refusals) add(cluster, key string, reason error, message bool) bool {
 	}
 	old, known := keys[key]
 	if known && old.Reason == text {
-		old.Last, old.message = time.Now(), old.message && message
+		old.Last = time.Now()
+		old.message = old.message && message
 		keys[key] = old
 		return false
 	}

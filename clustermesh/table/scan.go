@@ -62,7 +62,8 @@ func (t *packedTable[T]) unapplied(txn statedb.ReadTxn) iter.Seq2[*Row[T], state
 
 // objectsWith iterates over the objects in which a boolean field is true.
 func (t *packedTable[T]) objectsWith(txn statedb.ReadTxn, name string) iter.Seq[T] {
-	rows, field := unwatched(t.read(txn)).rows.Tree(), t.codec.Field(name)
+	rows := unwatched(t.read(txn)).rows.Tree()
+	field := t.codec.Field(name)
 	return func(yield func(T) bool) {
 		d := decoder[T]{codec: t.codec}
 		for c := range rows.From(nil) {

@@ -21,7 +21,8 @@ func TestOnlyDirectNodesOf06AreExempt(t *testing.T) {
 		{false, version.Number, "", false},
 		{true, version.Previous, "", false},
 	} {
-		peer, node := table.Peer{Limits06: c.limits}, identity.Node{Release: c.release, Path: c.path}
+		peer := table.Peer{Limits06: c.limits}
+		node := identity.Node{Release: c.release, Path: c.path}
 		if got := peer.Exempts06(node); got != c.want {
 			t.Errorf("%+v: exempt is %t", c, got)
 		}

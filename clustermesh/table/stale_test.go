@@ -55,7 +55,8 @@ func TestWhichBackendsCount(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			name, ip := identity.NodeName{Cluster: "east", Node: "node1"}, netip.MustParseAddr("10.1.1.5")
+			name := identity.NodeName{Cluster: "east", Node: "node1"}
+			ip := netip.MustParseAddr("10.1.1.5")
 			node := identity.Node{Cluster: "east", Name: "node1", PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.1.1.0/26")}}
 			census := Census{NodeName: name}
 			entry := identity.Address{Cluster: "east", Node: "node1", Prefix: netip.PrefixFrom(ip, 32)}
@@ -114,7 +115,8 @@ func TestWhichBackendsCount(t *testing.T) {
 			}
 
 			read := tables.DB.ReadTxn()
-			got, stale := counts, tables.StaleOf(read, "", slice.Service)
+			got := counts
+			stale := tables.StaleOf(read, "", slice.Service)
 			if len(stale) > 0 {
 				got = stale[0].Reason()
 			}

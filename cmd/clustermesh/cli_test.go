@@ -375,7 +375,8 @@ func TestEveryCommandHasHelpWithAnExample(t *testing.T) {
 }
 
 func TestVersionAsCommandAndAsFlag(t *testing.T) {
-	command, flag := runCLI(t, nil, "version"), runCLI(t, nil, "--version")
+	command := runCLI(t, nil, "version")
+	flag := runCLI(t, nil, "--version")
 	if flag != command || !strings.HasPrefix(flag.out, "clustermesh ") {
 		t.Errorf("version says %+v, and --version %+v", command, flag)
 	}

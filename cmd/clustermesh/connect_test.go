@@ -90,7 +90,8 @@ func TestConnectReadsTheTokenFromStandardInput(t *testing.T) {
 		a := clitest.NewFakeAgent(t, map[string]string{"POST /v1/connect": clitest.ConnectOK})
 		var out, errs bytes.Buffer
 		e := clitest.NewEnv(&out, &errs, nil)
-		e.In, e.TerminalIn = strings.NewReader(tc.stdin), tc.terminal
+		e.In = strings.NewReader(tc.stdin)
+		e.TerminalIn = tc.terminal
 		code := run(t.Context(), e, append([]string{"connect", "--socket", a.Socket}, tc.args...))
 		if code != tc.code || !strings.HasPrefix(errs.String(), tc.err) || strings.Contains(out.String()+errs.String(), clitest.TokenSecret) {
 			t.Errorf("%+v: got code %d, stderr %q, stdout\n%s", tc, code, errs.String(), out.String())
@@ -117,7 +118,8 @@ func TestConnectJSONHasOneLinePerEvent(t *testing.T) {
 // stuckConnect serves a connect that starts and then hangs. ended is closed when
 // the client disconnects.
 func stuckConnect(t *testing.T) (socket string, begun, ended chan struct{}) {
-	begun, ended = make(chan struct{}), make(chan struct{})
+	begun = make(chan struct{})
+	ended = make(chan struct{})
 	return clitest.ServeAgent(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer close(ended)
 		_, _ = io.Copy(io.Discard, r.Body)

@@ -61,7 +61,8 @@ func inClusters(t *testing.T, pods []fakePod, args ...string) result {
 
 func TestContextsUsePodExec(t *testing.T) {
 	agent := clitest.NewFakeAgent(t, map[string]string{"GET /v1/status": statusOK, "POST /v1/drain": `{}`, "GET /v1/services": `[]`})
-	east, west := fakePod{name: "east", socket: agent.Socket}, fakePod{name: "west", socket: agent.Socket}
+	east := fakePod{name: "east", socket: agent.Socket}
+	west := fakePod{name: "west", socket: agent.Socket}
 	here := runCLI(t, nil, "status", "--socket", agent.Socket)
 
 	if got := inClusters(t, []fakePod{east}, "status", "--context", "east"); got != here {

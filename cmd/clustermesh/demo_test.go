@@ -98,7 +98,8 @@ func checkDemoGRPC(t *testing.T, r testbed.DemoResult) {
 		t.Fatalf("got %+v", r)
 	}
 
-	l4, l7 := r.GRPC[0], r.GRPC[1]
+	l4 := r.GRPC[0]
+	l7 := r.GRPC[1]
 	if len(l4.Servers) != 1 || l7.By["east"] == 0 || l7.By["west"] == 0 || l4.Failed+l7.Failed > 0 {
 		t.Errorf("got %+v", r.GRPC)
 	}

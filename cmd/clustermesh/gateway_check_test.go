@@ -23,7 +23,8 @@ func TestGatewayCheckCommand(t *testing.T) {
 		}
 		return name
 	}
-	differs, closed := file("limit-rate: '10'"), file("configuration-snippet: 'deny all;'")
+	differs := file("limit-rate: '10'")
+	closed := file("configuration-snippet: 'deny all;'")
 	for _, tc := range []struct {
 		args []string
 		code int

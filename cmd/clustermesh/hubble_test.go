@@ -18,7 +18,8 @@ func TestHubbleFailsBeforeItServes(t *testing.T) {
 		api.HandleObserver(mux, o)
 		return clitest.ServeAgent(t, mux)
 	}
-	on, off := agent(flow.NewStore(flow.StoreConfig{Node: "east/node1"})), agent(flow.Off("east/node1"))
+	on := agent(flow.NewStore(flow.StoreConfig{Node: "east/node1"}))
+	off := agent(flow.Off("east/node1"))
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

@@ -44,7 +44,8 @@ func TestFlowOptionsSurviveAnUpgrade(t *testing.T) {
 	if manifest := upgrade(); !strings.Contains(manifest, "mountPath: /host/var/log/c\n") || !strings.Contains(manifest, "path: /var/log/c\n") {
 		t.Error("the export directory is not mounted")
 	}
-	want.Enabled, want.Export = new(false), agent.FlowExportConfig{Exclude: want.Export.Exclude}
+	want.Enabled = new(false)
+	want.Export = agent.FlowExportConfig{Exclude: want.Export.Exclude}
 	if manifest := upgrade("--flows=false", "--flow-file=", "--flow-otlp=", "--flow-include="); strings.Contains(manifest, "/var/log/c") || strings.Contains(manifest, secrets) {
 		t.Error("volumes are left after the export has stopped")
 	}

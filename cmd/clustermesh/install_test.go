@@ -205,7 +205,8 @@ func TestUninstallPrompts(t *testing.T) {
 	for _, purge := range []string{"--purge=false", "--purge"} {
 		var out, errs bytes.Buffer
 		e := clitest.NewEnv(&out, &errs, nil)
-		e.In, e.TerminalIn = strings.NewReader("n\n"), true
+		e.In = strings.NewReader("n\n")
+		e.TerminalIn = true
 		code := run(t.Context(), e, []string{"uninstall", purge, "--context", "east", "--kubeconfig", kubeconfig})
 		requested := errs.String()
 		if code != cli.ExitFailed || !strings.Contains(requested, "New pods will not start") || strings.Contains(requested, "will be deleted") != (purge == "--purge") {

@@ -60,13 +60,19 @@ func observedAgent(t *testing.T, others map[string]string) string {
 	add := func(port uint16, to flow.End, at flow.Direction, r flow.Record) {
 		r.Sequence = uint64(len(m.records))
 		r.Time = time.Date(2025, 6, 1, 11, 59, len(m.records), 0, time.UTC)
-		r.Source, r.Destination, r.Direction, r.Protocol, r.Node = end("east", "e1", "web", "client", "10.1.0.1", port), to, at, "TCP", "west/w1"
+		r.Source = end("east", "e1", "web", "client", "10.1.0.1", port)
+		r.Destination = to
+		r.Direction = at
+		r.Protocol = "TCP"
+		r.Node = "west/w1"
 		if at == flow.Egress {
-			r.Node, r.Service = "east/e1", &flow.Service{Name: lb.Name{Namespace: to.Namespace, Name: to.Workload}}
+			r.Node = "east/e1"
+			r.Service = &flow.Service{Name: lb.Name{Namespace: to.Namespace, Name: to.Workload}}
 		}
 		m.records = append(m.records, &r)
 	}
-	cart, db := end("west", "w1", "shop", "cart", "10.2.0.1", 80), end("west", "w1", "data", "db", "fd00::1", 5432)
+	cart := end("west", "w1", "shop", "cart", "10.2.0.1", 80)
+	db := end("west", "w1", "data", "db", "fd00::1", 5432)
 	opened := flow.Record{Kind: flow.KindConnection, Event: flow.Opened, Verdict: flow.Forwarded}
 	closed := flow.Record{Kind: flow.KindConnection, Event: flow.Closed, Verdict: flow.Forwarded, Total: flow.Counts{Bytes: 10, ReplyPackets: 1, ReplyBytes: 20}}
 	add(1001, cart, flow.Egress, closed)
@@ -115,7 +121,8 @@ func TestObserveJSON(t *testing.T) {
 }
 
 func TestObserveFilters(t *testing.T) {
-	socket, port := observedAgent(t, nil), regexp.MustCompile(`:100(\d)\)`)
+	socket := observedAgent(t, nil)
+	port := regexp.MustCompile(`:100(\d)\)`)
 	for args, want := range map[string]string{
 		"-n shop": "1134", "-n web": "112234", "--from-namespace shop": "", "-n web --port 5432": "22", "-n shop,data --to-pod db": "22",
 		"--pod cart": "", "--pod shop/ca": "1134", "--from-pod /cli --to-pod /d": "22", "--to-namespace data --pod web/client": "22",
@@ -131,7 +138,8 @@ func TestObserveFilters(t *testing.T) {
 		for arg := range strings.FieldsSeq(args) {
 			argv = append(argv, strings.ReplaceAll(arg, "_", " "))
 		}
-		got, ports := runCLI(t, nil, argv...), ""
+		got := runCLI(t, nil, argv...)
+		ports := ""
 		for _, m := range port.FindAllStringSubmatch(got.out, -1) {
 			ports += m[1]
 		}

@@ -13,7 +13,8 @@ import (
 func TestNoGCDuringStartup(t *testing.T) {
 	collections := func(env ...string) [][]byte {
 		cmd := exec.Command("/proc/self/exe", "version")
-		cmd.Args[0], cmd.Env = "clustermesh", append(env, "GODEBUG=gctrace=1,gcstoptheworld=1")
+		cmd.Args[0] = "clustermesh"
+		cmd.Env = append(env, "GODEBUG=gctrace=1,gcstoptheworld=1")
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %s", err, out)
@@ -34,7 +35,8 @@ func TestStartupAllocations(t *testing.T) {
 	testenv.WithoutRace(t, "sync.Pool drops objects, which adds allocations")
 	const packageLimit, totalLimit = 400 << 10, 6 << 20
 	cmd := exec.Command("/proc/self/exe", "version")
-	cmd.Args[0], cmd.Env = "clustermesh", []string{"GODEBUG=inittrace=1"}
+	cmd.Args[0] = "clustermesh"
+	cmd.Env = []string{"GODEBUG=inittrace=1"}
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("%v: %s", err, out)

@@ -63,7 +63,8 @@ func explainUnknownCommand(root *cobra.Command, args []string, err error) error 
 	if i < 0 {
 		return err
 	}
-	typed, others := args[i], slices.Concat(args[i+1:], args[:i])
+	typed := args[i]
+	others := slices.Concat(args[i+1:], args[:i])
 
 	var likely []string
 	for _, name := range similarNames(root, typed) {

@@ -38,7 +38,8 @@ func commitSuffix() string {
 	if !ok {
 		return ""
 	}
-	commit, dirty := "", ""
+	commit := ""
+	dirty := ""
 	for _, s := range info.Settings {
 		switch {
 		case s.Key == "vcs.revision":

@@ -136,7 +136,9 @@ func (p *pass) setNode(size int) (errs error) {
 		fitting[u.index] = u.limit >= size
 	}
 	for _, link := range p.links {
-		have, index, size := limitsOf(link), link.Attrs().Index, size
+		have := limitsOf(link)
+		index := link.Attrs().Index
+		size := size
 		if !fitting[index] {
 			size = legacySize
 		}

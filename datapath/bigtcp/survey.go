@@ -26,7 +26,9 @@ func survey(links []netlink.Link, tunnel int) (p paths, _ error) {
 	for _, l := range links {
 		if a := l.Attrs(); a.Index == tunnel {
 			// tso_max_size came with IPv6 BIG TCP.
-			p.tunnel, p.ipv6, p.ipv4 = int(a.TSOMaxSize), a.TSOMaxSize != 0, a.GSOIPv4MaxSize != 0
+			p.tunnel = int(a.TSOMaxSize)
+			p.ipv6 = a.TSOMaxSize != 0
+			p.ipv4 = a.GSOIPv4MaxSize != 0
 		}
 	}
 	for _, l := range carriers(links, addressed) {
@@ -67,7 +69,8 @@ func uplinkOf(l netlink.Link) uplink {
 	u := uplink{name: a.Name, index: a.Index, limit: int(a.TSOMaxSize), why: "its driver's tso_max_size"}
 	lower := func(limit int, why string) {
 		if limit != 0 && limit < u.limit {
-			u.limit, u.why = limit, why
+			u.limit = limit
+			u.why = why
 		}
 	}
 	if !adjustable(int(a.GSOMaxSize)) {

@@ -93,7 +93,8 @@ func (f family) backends(s *State) error {
 	protocols := map[byte]l4.Protocol{0: "", unix.IPPROTO_TCP: l4.TCP, unix.IPPROTO_UDP: l4.UDP}
 	// address, port, slot, protocol -> backend ID (except in slot 0), count, reverse NAT index
 	return errors.Join(err, f.each("cilium_lb%d_services_v2", f.size+8, 12, func(key, value []byte) {
-		at, slot := f.addrPort(key, key[f.size:]), binary.NativeEndian.Uint16(key[f.size+2:])
+		at := f.addrPort(key, key[f.size:])
+		slot := binary.NativeEndian.Uint16(key[f.size+2:])
 		if index := [2]byte(value[6:]); index != [2]byte{} {
 			s.frontends[index] = at.Addr()
 		}
@@ -113,7 +114,8 @@ func (f family) connections(s *State, keep func(Connection) bool) error {
 	)
 	// client, server, server's port, client's port, protocol, kind
 	return f.each("cilium_ct%d_global", 2*f.size+6, entrySize, func(key, entry []byte) {
-		rest, flags := key[2*f.size:], binary.NativeEndian.Uint16(entry[flagsAt:])
+		rest := key[2*f.size:]
+		flags := binary.NativeEndian.Uint16(entry[flagsAt:])
 		c := Connection{
 			From: f.addrPort(key, rest[2:]), To: f.addrPort(key[f.size:], rest), Frontend: s.frontends[[2]byte(entry[reverseNATAt:])],
 			Translated: flags&(nodePort|proxied) != 0 || binary.NativeEndian.Uint16(entry[reverseNATAt:]) != 0,
@@ -145,7 +147,9 @@ func (f family) each(name string, keySize, valueSize int, visit func(key, value 
 	defer m.Close()
 
 	// The iteration starts over if its key is deleted.
-	key, value, seen := make([]byte, keySize), make([]byte, valueSize), map[string]bool{}
+	key := make([]byte, keySize)
+	value := make([]byte, valueSize)
+	seen := map[string]bool{}
 	entries := m.Iterate()
 	for entries.Next(key, value) {
 		if !seen[string(key)] {

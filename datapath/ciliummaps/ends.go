@@ -36,7 +36,8 @@ func ends[K connectionKey](f family, name string, bytesOf func(*K) []byte, visit
 	}
 	defer m.Close()
 
-	keys, entries := make([]K, batchSize), make([][entrySize]byte, batchSize)
+	keys := make([]K, batchSize)
+	entries := make([][entrySize]byte, batchSize)
 	var cursor ebpf.MapBatchCursor
 	for {
 		count, err := m.BatchLookup(&cursor, keys, entries, nil)

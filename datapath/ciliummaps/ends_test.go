@@ -53,7 +53,8 @@ func TestEnds(t *testing.T) {
 	ip := netip.MustParseAddr
 	tcp4 := pinTable(t, filepath.Join(dir, "cilium_ct4_global"), ip("10.1.0.5"))
 	udp6 := pinTable(t, filepath.Join(dir, "cilium_ct_any6_global"), ip("fd01::5"))
-	replied, unreplied := ctEntry{LastTxReport: 7, LastRxReport: 7}, ctEntry{LastTxReport: 7}
+	replied := ctEntry{LastTxReport: 7, LastRxReport: 7}
+	unreplied := ctEntry{LastTxReport: 7}
 	const frontend = 4
 
 	tcp4(ip("10.3.0.1"), 0, unreplied)

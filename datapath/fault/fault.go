@@ -167,7 +167,8 @@ func (k faultFaultKey) flow() Flow {
 	}
 	f := Flow{From: k.From.addr(), To: k.To.addr()}
 	if k.Port != 0 {
-		f.Port, f.Protocol = toBE16(k.Port), protocols[k.Protocol]
+		f.Port = toBE16(k.Port)
+		f.Protocol = protocols[k.Protocol]
 	}
 	return f
 }

@@ -207,7 +207,9 @@ func pack(file, arch, version string) (v1.Image, error) {
 		return nil, err
 	}
 	config = config.DeepCopy()
-	config.Created, config.OS, config.Architecture = v1.Time{Time: epoch}, "linux", arch
+	config.Created = v1.Time{Time: epoch}
+	config.OS = "linux"
+	config.Architecture = arch
 	config.Config = v1.Config{
 		Entrypoint: []string{"/" + program}, Env: []string{"PATH=/"}, WorkingDir: "/",
 		Labels: map[string]string{
@@ -237,7 +239,8 @@ func archive(file string) ([]byte, error) {
 		{Name: program, Typeflag: tar.TypeReg, Mode: 0o755, Size: int64(len(content))},
 		{Name: plugin, Typeflag: tar.TypeSymlink, Linkname: program, Mode: 0o777},
 	} {
-		h.ModTime, h.Format = epoch, tar.FormatPAX
+		h.ModTime = epoch
+		h.Format = tar.FormatPAX
 		if err := w.WriteHeader(&h); err != nil {
 			return nil, err
 		}

@@ -27,7 +27,8 @@ func parseDestination(image string, plainHTTP bool) (destination, error) {
 	d := destination{transport: httpsOnly{remote.DefaultTransport}}
 	options := []name.Option{name.StrictValidation}
 	if plainHTTP {
-		d.transport, options = remote.DefaultTransport, append(options, name.Insecure)
+		d.transport = remote.DefaultTransport
+		options = append(options, name.Insecure)
 	}
 	var err error
 	if d.tag, err = name.NewTag(image, options...); err != nil {

@@ -84,7 +84,8 @@ type registry struct {
 
 func startRegistry(t *testing.T) registry {
 	testenv.Tools(t, "docker-registry", "skopeo")
-	r, dir := registry{t, port.Reserve(t)}, t.TempDir()
+	r := registry{t, port.Reserve(t)}
+	dir := t.TempDir()
 	hash, err := bcrypt.GenerateFromPassword([]byte("secret"), bcrypt.MinCost)
 	r.noError(err)
 	r.noError(os.CopyFS(dir, fstest.MapFS{
@@ -99,7 +100,8 @@ func startRegistry(t *testing.T) registry {
 
 	var log bytes.Buffer
 	server := exec.CommandContext(t.Context(), "docker-registry", "serve", "registry.yaml")
-	server.Dir, server.Stderr = dir, &log
+	server.Dir = dir
+	server.Stderr = &log
 	server.Env = []string{} // It would read REGISTRY_AUTH_FILE as its own setting.
 	r.noError(server.Start())
 	t.Cleanup(func() {
@@ -152,7 +154,8 @@ func (r registry) push(flags string) (image, log string, err error) {
 	flags += " -arch amd64,arm64"
 	var stderr strings.Builder
 	cmd := exec.CommandContext(r.Context(), "bash", "-ec", m[1]+r.address+m[2]+flags+`); printf %s "$IMAGE"`)
-	cmd.Dir, cmd.Stderr = "../..", &stderr
+	cmd.Dir = "../.."
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	r.Log(&stderr)
 	return string(out), stderr.String(), err
@@ -172,7 +175,8 @@ func (r registry) mustPush(flags string) string {
 func (r registry) checkPull(image string) {
 	for _, arch := range []string{"amd64", "arm64"} {
 		root := r.TempDir()
-		file, binary := filepath.Join(root, "image.tar"), filepath.Join(root, program)
+		file := filepath.Join(root, "image.tar")
+		binary := filepath.Join(root, program)
 		r.run("skopeo", "--insecure-policy", "--override-arch", arch,
 			"copy", "--src-tls-verify=false", "docker://"+image, "docker-archive:"+file)
 		pulled, err := tarball.ImageFromPath(file, nil)

@@ -241,7 +241,8 @@ func (p *packer) pack(system, arch, binary string) error {
 			return err
 		}
 	}
-	dir, members := fmt.Sprintf("causeway_%s_%s_%s", p.version, system, arch), p.members(system, binary)
+	dir := fmt.Sprintf("causeway_%s_%s_%s", p.version, system, arch)
+	members := p.members(system, binary)
 	if system == "windows" {
 		return p.write(dir+".zip", func(w io.Writer) error { return writeZip(w, dir, members) })
 	}

@@ -35,7 +35,8 @@ func TestPackages(t *testing.T) {
 		}
 		return string(out)
 	}
-	deb, root := filepath.Join(dir, "causeway_1.2.0~rc1_amd64.deb"), filepath.Join(dir, "root")
+	deb := filepath.Join(dir, "causeway_1.2.0~rc1_amd64.deb")
+	root := filepath.Join(dir, "root")
 	command("dpkg-deb", "-x", deb, root)
 	for name, want := range map[string]string{
 		"usr/lib/systemd/system/causeway-agent.service":        "KillMode=process",

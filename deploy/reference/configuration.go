@@ -79,7 +79,8 @@ func writeFields(to *strings.Builder, structs map[string]*ast.StructType, path s
 		fmt.Fprintf(to, "| `%s.%s` | %s |\n", path, name, about)
 		kind := f.Type
 		if list, ok := kind.(*ast.ArrayType); ok {
-			kind, name = list.Elt, name+"[]"
+			kind = list.Elt
+			name += "[]"
 		}
 		if inner, ok := kind.(*ast.Ident); ok && structs[inner.Name] != nil {
 			if err := writeFields(to, structs, path+"."+name, structs[inner.Name]); err != nil {

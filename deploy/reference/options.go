@@ -31,7 +31,8 @@ func code(prefix string, value any) string {
 // installOptions returns a table for each top-level section of the Helm values.
 func installOptions(string) (string, error) {
 	const head = "| Helm value | Flag | Default | Description |\n|---|---|---|---|\n"
-	general, sections := "## General\n\n"+head, ""
+	general := "## General\n\n" + head
+	sections := ""
 	for _, name := range installopt.Children("") {
 		if len(installopt.Children(name)) == 0 {
 			general += optionRows(name)
@@ -48,7 +49,8 @@ func installOptions(string) (string, error) {
 
 func optionRows(name string) (rows string) {
 	if o := installopt.ByValue(name); o.Value != "" {
-		value, text := cmp.Or(o.Chart, o.Default), markdown(o.Description())
+		value := cmp.Or(o.Chart, o.Default)
+		text := markdown(o.Description())
 		if pairs, ok := value.(map[string]string); ok {
 			value = strings.TrimSuffix(strings.TrimPrefix(fmt.Sprint(pairs), "map["), "]")
 		}

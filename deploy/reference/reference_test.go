@@ -23,7 +23,8 @@ func TestPagesAreCurrent(t *testing.T) {
 			t.Errorf("%s is outdated: run go tool task gen, and commit the result", file)
 		}
 	}
-	names, all := slices.Collect(maps.Keys(generators)), fmt.Sprint(pages)
+	names := slices.Collect(maps.Keys(generators))
+	all := fmt.Sprint(pages)
 	for _, g := range annotations.Groups() {
 		names = append(names, "annotations/"+g.ID)
 	}

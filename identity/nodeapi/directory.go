@@ -61,7 +61,8 @@ func newCertificate() (tls.Certificate, error) {
 // announce keeps this replica in the directory until ctx ends.
 func (s *Server) announce(ctx context.Context, address netip.AddrPort) {
 	for ctx.Err() == nil {
-		pause, err := checkEvery, s.renew(ctx, address)
+		pause := checkEvery
+		err := s.renew(ctx, address)
 		if previous := s.unlisted.Swap(&err); err != nil && ctx.Err() == nil {
 			pause = time.Second
 			if *previous == nil || (*previous).Error() != err.Error() {

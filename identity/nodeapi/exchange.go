@@ -66,7 +66,9 @@ func (e *Exchange) Do(ctx context.Context, request []byte) ([]byte, error) {
 	defer e.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, exchangeTimeout)
 	defer cancel()
-	in, out, reused := e.compress(request), new(wrapperspb.BytesValue), e.stream != nil
+	in := e.compress(request)
+	out := new(wrapperspb.BytesValue)
+	reused := e.stream != nil
 	err := e.try(ctx, in, out)
 	if err != nil && reused && ctx.Err() == nil { // Its replica or token may be gone.
 		err = e.try(ctx, in, out)

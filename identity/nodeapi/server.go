@@ -57,7 +57,8 @@ func NewServer(cfg ServerConfig) (*Server, error) {
 		return nil, fmt.Errorf("generate the node API's key: %w", err)
 	}
 	s := &Server{cfg: cfg, pin: pinOf(cert.Leaf), auth: newAuth(cfg.Authenticate, cmp.Or(cfg.ReviewEvery, 30*time.Second))}
-	s.auth.admitted, s.auth.identify = cfg.Admit, cfg.Identify
+	s.auth.admitted = cfg.Admit
+	s.auth.identify = cfg.Identify
 	config := cfg.TLS
 	s.unlisted.Store(new(error))
 	if config == nil {

@@ -75,7 +75,8 @@ func TestEnsure(t *testing.T) {
 func TestEnsureRenewsWhatIsDue(t *testing.T) {
 	d := newDirectory(t)
 	first := d.ensure(start, "172.29.1.2")
-	server, agent := d.read("server.crt"), d.read("agent.crt")
+	server := d.read("server.crt")
+	agent := d.read("agent.crt")
 	d.ensure(start.Add(24*time.Hour), "172.29.1.2")
 	if !bytes.Equal(server, d.read("server.crt")) || !bytes.Equal(agent, d.read("agent.crt")) {
 		t.Error("renewed what is good for long")

@@ -16,7 +16,8 @@ func openssl(t *testing.T, args ...string) (cert, key []byte) {
 	t.Helper()
 	testenv.Tools(t, "openssl")
 	dir := t.TempDir()
-	certFile, keyFile := filepath.Join(dir, "ca.crt"), filepath.Join(dir, "ca.key")
+	certFile := filepath.Join(dir, "ca.crt")
+	keyFile := filepath.Join(dir, "ca.key")
 	args = append([]string{
 		"req", "-x509", "-nodes", "-subj", "/CN=our own", "-keyout", keyFile, "-out", certFile,
 	}, args...)

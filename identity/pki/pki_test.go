@@ -40,7 +40,8 @@ func verify(t testing.TB, a *Authority, cert []byte, host string, usage x509.Ext
 
 // TestHandshake runs mTLS handshakes between a server and a client.
 func TestHandshake(t *testing.T) {
-	a, other := newTestAuthority(t), newTestAuthority(t)
+	a := newTestAuthority(t)
+	other := newTestAuthority(t)
 	server := must(a.Issue(Request{
 		User: FileServer, Server: true, Hosts: []string{"store.east", "172.29.1.2", "::1"},
 	}, start))(t)
@@ -132,7 +133,8 @@ func TestLeafEndsWithItsAuthority(t *testing.T) {
 }
 
 func TestParseAuthority(t *testing.T) {
-	a, b := newTestAuthority(t), newTestAuthority(t)
+	a := newTestAuthority(t)
+	b := newTestAuthority(t)
 	again := must(ParseAuthority(a.CertPEM(), a.KeyPEM()))(t)
 	if again.Fingerprint() != a.Fingerprint() || !bytes.Equal(again.KeyPEM(), a.KeyPEM()) ||
 		len(a.Fingerprint().String()) != 64 {

@@ -9,7 +9,8 @@ import (
 )
 
 func TestPreviousCertificateOutlastsAWrongClock(t *testing.T) {
-	a, ahead := newTestAuthority(t), start.Add(70*24*time.Hour)
+	a := newTestAuthority(t)
+	ahead := start.Add(70 * 24 * time.Hour)
 	for _, names := range [][2]string{{"agent.crt", "agent.key"}, {"node.pem", "node.pem"}} {
 		dir := t.TempDir()
 		f := files{filepath.Join(dir, names[0]), filepath.Join(dir, names[1])}

@@ -75,7 +75,8 @@ func (s *ServerTLS) issue(ctx context.Context) (*tls.Certificate, *x509.Certific
 		if err != nil {
 			return nil, nil, err
 		}
-		s.issuer, s.cert = authority.Cert, &cert
+		s.issuer = authority.Cert
+		s.cert = &cert
 	}
 	return s.cert, s.issuer, nil
 }
@@ -108,7 +109,8 @@ func (s *ServerTLS) renewSigned(ctx context.Context) error {
 	}
 	issuer, err := ParseCert(ca)
 	if err == nil {
-		s.issuer, s.cert = issuer, &cert
+		s.issuer = issuer
+		s.cert = &cert
 	}
 	return err
 }

@@ -26,7 +26,8 @@ func FindSimilar(all map[string]string, names ...string) (first string) {
 func FindTypo(all map[string]string, names ...string) (first, meant string) {
 	for key := range all {
 		if name := Resembles(key, names...); name != "" && name != key && (first == "" || key < first) {
-			first, meant = key, name
+			first = key
+			meant = name
 		}
 	}
 	return first, meant

@@ -90,7 +90,8 @@ func (h Handover) With(taken bool, patterns ...string) Handover {
 	for _, pattern := range patterns {
 		maps.DeleteFunc(h.Services, func(key string, _ bool) bool { return Matches(pattern, key) })
 		if h.Covers(pattern) != taken {
-			h.Services[pattern], h.Finished = taken, false
+			h.Services[pattern] = taken
+			h.Finished = false
 		}
 	}
 	return h

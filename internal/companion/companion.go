@@ -29,7 +29,9 @@ func Start(cmd *exec.Cmd, log Log, cgroup string) (from int64, err error) {
 		return 0, fmt.Errorf("opening its log: %w", err)
 	}
 	defer file.Close()
-	cmd.Stdout, cmd.Stderr, cmd.Dir = file, file, "/"
+	cmd.Stdout = file
+	cmd.Stderr = file
+	cmd.Dir = "/"
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	if cgroup != "" {
 		dir, err := openCgroup(cgroup)

@@ -70,10 +70,12 @@ func (g *Group) Failed(now time.Time, reason string) string {
 	defer g.mu.Unlock()
 	kills := cgroup(g.Cgroup).oomKills()
 	if kills > g.oomKills {
-		g.lastOOM, reason = now, "the kernel's OOM killer ended a process in "+g.Cgroup
+		g.lastOOM = now
+		reason = "the kernel's OOM killer ended a process in " + g.Cgroup
 	}
 	g.restarts++
-	g.oomKills, g.reason = kills, reason
+	g.oomKills = kills
+	g.reason = reason
 	g.recent = append(g.recent, now)
 	if len(g.recent) > repeatedRestarts {
 		g.recent = slices.Delete(g.recent, 0, 1)

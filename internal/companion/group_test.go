@@ -12,7 +12,8 @@ import (
 )
 
 func TestGroupWithoutCgroup(t *testing.T) {
-	g, log := &Group{Memory: 1000 << 20, CPUWeight: 100}, Log{Path: filepath.Join(t.TempDir(), "log"), Largest: 100}
+	g := &Group{Memory: 1000 << 20, CPUWeight: 100}
+	log := Log{Path: filepath.Join(t.TempDir(), "log"), Largest: 100}
 	cmd := exec.Command("sh", "-c", "echo $GOMEMLIMIT")
 	if _, err := g.Start(cmd, log); err != nil {
 		t.Fatal(err)
@@ -61,7 +62,8 @@ func nodeCgroup(t *testing.T) string {
 func TestOOMKillSparesOtherProcesses(t *testing.T) {
 	testenv.Default(t)
 	testenv.Root(t)
-	root, log := nodeCgroup(t), Log{Path: filepath.Join(t.TempDir(), "log"), Largest: 100}
+	root := nodeCgroup(t)
+	log := Log{Path: filepath.Join(t.TempDir(), "log"), Largest: 100}
 	proxy := &Group{Cgroup: root + "/causeway/proxy", Memory: 32 << 20, CPUWeight: DefaultCPUWeight(root)}
 	wireGuard := &Group{Cgroup: root + "/causeway/wireguard", Memory: 32 << 20}
 	start := func(g *Group, script string) *exec.Cmd {

@@ -76,7 +76,9 @@ func (s *Supervisor) follow(ctx context.Context, server Server) error {
 	if err != nil {
 		return err
 	}
-	p, args, began := s.last, Command(s.last.pid), time.Now()
+	p := s.last
+	args := Command(s.last.pid)
+	began := time.Now()
 	err = server.Follow(ctx, adopted && len(args) > 0 && !slices.Equal(args[1:], server.Command[1:]))
 	stable := s.ResetIfStable(time.Since(began))
 	var reason string

@@ -71,7 +71,8 @@ func (s *Supervisor) Start(cmd *exec.Cmd) (*Process, error) {
 
 // AwaitReady polls ready after Start, and kills the process if that times out.
 func (s *Supervisor) AwaitReady(ctx context.Context, timeout time.Duration, ready func() (bool, error)) (err error) {
-	p, ok := s.last, false
+	p := s.last
+	ok := false
 	await(ctx, timeout, func() bool {
 		ok, err = ready()
 		return ok || err != nil || p.Exited()
@@ -101,7 +102,8 @@ func (s *Supervisor) BackOff(now time.Time) {
 // ResetIfStable ends the backoff, and returns true, if uptime exceeds StableAfter.
 func (s *Supervisor) ResetIfStable(uptime time.Duration) bool {
 	if uptime > StableAfter {
-		s.failures, s.retryAt = 0, time.Time{}
+		s.failures = 0
+		s.retryAt = time.Time{}
 	}
 	return uptime > StableAfter
 }

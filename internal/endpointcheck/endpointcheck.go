@@ -88,7 +88,8 @@ func Handshake(
 	ctx context.Context, conn net.Conn, config *tls.Config,
 ) (secured *tls.Conn, server tls.ConnectionState, err error) {
 	config = config.Clone()
-	verify, wanted := config.VerifyConnection, false
+	verify := config.VerifyConnection
+	wanted := false
 	config.VerifyConnection = func(state tls.ConnectionState) error {
 		if verify != nil {
 			if err := verify(state); err != nil {

@@ -12,8 +12,10 @@ import (
 )
 
 func TestTLSNamesTheCause(t *testing.T) {
-	secure, plain := httptest.NewTLSServer(nil), httptest.NewServer(nil)
-	silent, closing := httptest.NewUnstartedServer(nil), httptest.NewUnstartedServer(nil)
+	secure := httptest.NewTLSServer(nil)
+	plain := httptest.NewServer(nil)
+	silent := httptest.NewUnstartedServer(nil)
+	closing := httptest.NewUnstartedServer(nil)
 	closing.Config.ConnState = func(c net.Conn, _ http.ConnState) { c.Close() }
 	closing.Start()
 	for _, s := range []*httptest.Server{secure, plain, silent, closing} {

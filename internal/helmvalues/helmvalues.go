@@ -68,9 +68,13 @@ func Reword(text string) string {
 
 // setting formats the submatches of flagPattern as a value.
 func setting(m []string) (text string, ok bool) {
-	flag, wildcard, argument, colon := m[0], m[1], cmp.Or(m[2], m[3]), m[4]
+	flag := m[0]
+	wildcard := m[1]
+	argument := cmp.Or(m[2], m[3])
+	colon := m[4]
 	option := installopt.ByFlag(flag)
-	value, ok := option.Value, option.Value != ""
+	value := option.Value
+	ok = option.Value != ""
 	_, isBool := option.Default.(bool)
 	switch {
 	case wildcard != "":

@@ -53,7 +53,8 @@ func (d *Decision[T]) Update(value T, at time.Time) {
 // decision that this copy has missed.
 func (d *Decision[T]) Amend(value T) {
 	if !reflect.DeepEqual(d.Value, value) {
-		d.Value, d.Version = value, d.Version+1
+		d.Value = value
+		d.Version++
 	}
 }
 

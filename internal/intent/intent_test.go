@@ -29,7 +29,9 @@ func randomIntent(r *rand.Rand) Intent {
 func TestCopiesMergeInAnyOrder(t *testing.T) {
 	r := rand.New(rand.NewPCG(1, 0))
 	for range 2000 {
-		a, b, c := randomIntent(r), randomIntent(r), randomIntent(r)
+		a := randomIntent(r)
+		b := randomIntent(r)
+		c := randomIntent(r)
 		all := a.Merge(b).Merge(c)
 		var stored Intent
 		text, _ := json.Marshal(c.Merge(a).Merge(b.Merge(a)))

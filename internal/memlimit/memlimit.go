@@ -14,14 +14,19 @@ import (
 // and the fewest bytes left below any of them. Both are math.MaxUint64 if there is no
 // limit. The page cache counts as used.
 func Read(root fs.FS) (tightest, free uint64) {
-	tightest, free = math.MaxUint64, math.MaxUint64
+	tightest = math.MaxUint64
+	free = math.MaxUint64
 	cgroups, _ := fs.ReadFile(root, "proc/self/cgroup")
 	for line := range strings.Lines(string(cgroups)) {
 		_, line, _ = strings.Cut(strings.TrimSpace(line), ":")
 		controllers, dir, _ := strings.Cut(line, ":")
-		mount, usage, limits := "sys/fs/cgroup", "memory.current", []string{"memory.max", "memory.high"}
+		mount := "sys/fs/cgroup"
+		usage := "memory.current"
+		limits := []string{"memory.max", "memory.high"}
 		if controllers == "memory" { // cgroup v1
-			mount, usage, limits = mount+"/memory", "memory.usage_in_bytes", []string{"memory.limit_in_bytes"}
+			mount = mount + "/memory"
+			usage = "memory.usage_in_bytes"
+			limits = []string{"memory.limit_in_bytes"}
 		} else if controllers != "" {
 			continue
 		}
@@ -30,7 +35,8 @@ func Read(root fs.FS) (tightest, free uint64) {
 			for _, name := range limits {
 				if limit, ok := readNumber(root, path.Join(dir, name)); ok {
 					used, _ := readNumber(root, path.Join(dir, usage))
-					tightest, free = min(tightest, limit), min(free, limit-min(used, limit))
+					tightest = min(tightest, limit)
+					free = min(free, limit-min(used, limit))
 				}
 			}
 		}

@@ -93,7 +93,8 @@ func (b *Buffer[T]) Tree() Tree[T] {
 	if b.batch != nil {
 		b.tree = b.tree.merge(b.batch, b.tags)
 		b.batch.release()
-		b.batch, b.tags = nil, nil
+		b.batch = nil
+		b.tags = nil
 		b.dirty.Store(false)
 	}
 	return b.tree
@@ -107,7 +108,8 @@ func (b *Buffer[T]) TreeFor(prefix []byte) Tree[T] {
 		return b.tree
 	}
 	b.mu.Lock()
-	tree, current := b.tree, b.batch == nil || b.batch.lacks(prefix)
+	tree := b.tree
+	current := b.batch == nil || b.batch.lacks(prefix)
 	b.mu.Unlock()
 	if current {
 		return tree
@@ -151,10 +153,12 @@ func (b *batch) add(fields [][]byte) {
 	for i, field := range fields {
 		b.data = append(binary.AppendUvarint(b.data, uint64(len(field))), field...)
 		if i == 0 {
-			r.keyStart, r.keyEnd = len(b.data)-len(field), len(b.data)
+			r.keyStart = len(b.data) - len(field)
+			r.keyEnd = len(b.data)
 		}
 	}
-	b.records, b.width = append(b.records, r), len(fields)
+	b.records = append(b.records, r)
+	b.width = len(fields)
 }
 
 func (b *batch) key(r pending) []byte { return b.data[r.keyStart:r.keyEnd] }
@@ -164,7 +168,8 @@ func (b *batch) fields(r pending, into *[MaxFields][]byte) [][]byte {
 	data := b.data[r.start:]
 	for i := range b.width {
 		length, n := binary.Uvarint(data)
-		into[i], data = data[n:][:length], data[n:][length:]
+		into[i] = data[n:][:length]
+		data = data[n:][length:]
 	}
 	return into[:b.width]
 }
@@ -174,7 +179,8 @@ func (b *batch) find(key []byte) (pending, bool) {
 	for ; b.indexed < len(b.records); b.indexed++ {
 		r := &b.records[b.indexed]
 		hash := maphash.Bytes(keySeed, b.key(*r)) % buckets
-		r.previous, b.latest[hash] = int32(b.latest[hash])-1, int16(r.arrival+1)
+		r.previous = int32(b.latest[hash]) - 1
+		b.latest[hash] = int16(r.arrival + 1)
 	}
 	for i := int32(b.latest[maphash.Bytes(keySeed, key)%buckets]) - 1; i >= 0; i = b.records[i].previous {
 		if bytes.Equal(b.key(b.records[i]), key) {
@@ -201,7 +207,10 @@ func (b *batch) release() {
 		clear(b.latest[:])
 	}
 	b.searches = 0
-	b.data, b.records, b.indexed, b.absent.known = b.data[:0], b.records[:0], 0, false
+	b.data = b.data[:0]
+	b.records = b.records[:0]
+	b.indexed = 0
+	b.absent.known = false
 	batches.Put(b)
 }
 
@@ -220,14 +229,17 @@ func (g *gap) contains(key []byte) bool {
 // getOrGap is like Get. If the key is missing, it sets g to the keys around it
 // that are missing too.
 func (t Tree[T]) getOrGap(c *Cursor[T], key []byte, g *gap) bool {
-	n, high, last := t.root, "", true
+	n := t.root
+	high := ""
+	last := true
 	if n == nil {
 		return false
 	}
 	for n.children != nil {
 		i := n.childFor(key)
 		if i < len(n.bounds) {
-			high, last = n.bounds[i], false
+			high = n.bounds[i]
+			last = false
 		}
 		n = n.children[i]
 	}
@@ -238,9 +250,13 @@ func (t Tree[T]) getOrGap(c *Cursor[T], key []byte, g *gap) bool {
 	if c.read > 0 {
 		low = c.Key()
 	}
-	g.known, g.low, g.high, g.last = true, append(g.low[:0], low...), append(g.high[:0], high...), last
+	g.known = true
+	g.low = append(g.low[:0], low...)
+	g.high = append(g.high[:0], high...)
+	g.last = last
 	if c.next() {
-		g.high, g.last = append(g.high[:0], c.Key()...), false
+		g.high = append(g.high[:0], c.Key()...)
+		g.last = false
 	}
 	return false
 }

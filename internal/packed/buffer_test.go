@@ -28,7 +28,8 @@ func checkSnapshot(t *testing.T, tree Tree[bufferTag], want map[string]bufferTag
 	if !slices.Equal(keys, slices.Sorted(maps.Keys(want))) || tree.Len() != len(want) {
 		t.Fatalf("the tree yields %d keys and reports %d, want %d in order", len(keys), tree.Len(), len(want))
 	}
-	since, recent := tree.Newest()*9/10, 0
+	since := tree.Newest() * 9 / 10
+	recent := 0
 	for _, tag := range want {
 		if tag.Revision() > since {
 			recent++
@@ -45,8 +46,10 @@ func TestBufferMatchesMap(t *testing.T) {
 	var revision bufferTag
 	want := map[string]bufferTag{}
 	for round := range 40 {
-		before, wantBefore := b.Tree(), maps.Clone(want)
-		n, ascending := random.IntN(20_000), round%3 == 0
+		before := b.Tree()
+		wantBefore := maps.Clone(want)
+		n := random.IntN(20_000)
+		ascending := round%3 == 0
 		for range []int{1, 2, 40, 500, maxBuffered + 100}[round%5] {
 			n++
 			if !ascending {

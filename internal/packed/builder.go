@@ -25,14 +25,17 @@ func (b *Builder[T]) Add(fields [][]byte, tag T) bool {
 		return false
 	}
 	if len(b.tags) == maxRecords {
-		b.pages, b.bounds = append(b.pages, b.page()), append(b.bounds, string(fields[0]))
-		b.data, b.tags = b.data[:0], b.tags[:0]
+		b.pages = append(b.pages, b.page())
+		b.bounds = append(b.bounds, string(fields[0]))
+		b.data = b.data[:0]
+		b.tags = b.tags[:0]
 	}
 	previous := b.last
 	if len(b.tags) == 0 {
 		previous = nil
 	}
-	b.data, b.tags = appendRecord(b.data, previous, fields), append(b.tags, tag)
+	b.data = appendRecord(b.data, previous, fields)
+	b.tags = append(b.tags, tag)
 	b.len++
 	if b.last == nil {
 		b.last = make([][]byte, len(fields))
@@ -56,7 +59,8 @@ func (b *Builder[T]) Tree() Tree[T] {
 	if b.len == 0 {
 		return Tree[T]{}
 	}
-	level, bounds := append(slices.Clone(b.pages), b.page()), b.bounds
+	level := append(slices.Clone(b.pages), b.page())
+	bounds := b.bounds
 	for len(level) > 1 {
 		var parents []*node[T]
 		var between []string
@@ -71,7 +75,8 @@ func (b *Builder[T]) Tree() Tree[T] {
 				between = append(between, bounds[to-1])
 			}
 		}
-		level, bounds = parents, between
+		level = parents
+		bounds = between
 	}
 	return Tree[T]{root: level[0], len: b.len, width: len(b.last)}
 }

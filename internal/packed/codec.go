@@ -74,7 +74,8 @@ func (c *Codec[T]) EncodeTo(s *Scratch, key string, object *T) [][]byte {
 		data = f.encode(data, f.of(v))
 		record = append(record, data[start:])
 	}
-	s.record, s.data = record, data
+	s.record = record
+	s.data = data
 	return record
 }
 
@@ -211,7 +212,8 @@ func decodeMap(data []byte, v reflect.Value) {
 		return
 	}
 	length, at := binary.Uvarint(data)
-	m, all := make(map[string]string, length), string(data)
+	m := make(map[string]string, length)
+	all := string(data)
 	next := func() string {
 		size, n := binary.Uvarint(data[at:])
 		at += n + int(size)

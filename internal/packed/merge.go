@@ -46,7 +46,8 @@ func (m *merger[T]) into(n *node[T], records []pending, out *row[T]) {
 	children := row[T]{nodes: make([]*node[T], 0, len(n.children))}
 	next := 0 // the first child that is not in children yet
 	for len(records) > 0 {
-		i, count := n.childFor(m.batch.key(records[0])), len(records)
+		i := n.childFor(m.batch.key(records[0]))
+		count := len(records)
 		if i < len(n.bounds) {
 			count = sort.Search(count, func(r int) bool { return string(m.batch.key(records[r])) >= n.bounds[i] })
 		}
@@ -61,7 +62,8 @@ func (m *merger[T]) into(n *node[T], records []pending, out *row[T]) {
 			}
 			children.bounds = splice(children.bounds, at, at, replacement.bounds...)
 		}
-		records, next = records[count:], i+1
+		records = records[count:]
+		next = i + 1
 	}
 	children.nodes = append(children.nodes, n.children[next:]...)
 	if children.bounds == nil {
@@ -74,10 +76,12 @@ func (m *merger[T]) into(n *node[T], records []pending, out *row[T]) {
 func (r row[T]) group(out *row[T]) {
 	parents := (len(r.nodes) + maxChildren - 1) / maxChildren
 	for p := range parents {
-		from, to := len(r.nodes)*p/parents, len(r.nodes)*(p+1)/parents
+		from := len(r.nodes) * p / parents
+		to := len(r.nodes) * (p + 1) / parents
 		parent := &node[T]{children: r.nodes[from:to], bounds: r.bounds[from : to-1]}
 		if parents > 1 { // or one parent would keep the others' old children alive
-			parent.children, parent.bounds = slices.Clone(parent.children), slices.Clone(parent.bounds)
+			parent.children = slices.Clone(parent.children)
+			parent.bounds = slices.Clone(parent.bounds)
 		}
 		for _, child := range parent.children {
 			parent.newest = max(parent.newest, child.newest)
@@ -99,7 +103,8 @@ func (m *merger[T]) intoPage(n *node[T], records []pending, out *row[T]) {
 		left, bound, right := page.split(width)
 		out.nodes = append(out.nodes, left)
 		if right != nil {
-			out.nodes, out.bounds = append(out.nodes, right), append(out.bounds, bound)
+			out.nodes = append(out.nodes, right)
+			out.bounds = append(out.bounds, bound)
 		}
 		return
 	}
@@ -141,7 +146,8 @@ func (m *merger[T]) pageSize(n *node[T], records []pending, c *Cursor[T]) int {
 			rest = rest[1:]
 		}
 		if len(rest) > 0 && bytes.Equal(m.batch.key(rest[0]), c.Key()) {
-			rest, total = rest[1:], total-1
+			rest = rest[1:]
+			total--
 		}
 	}
 	if len(rest) > 0 && total > maxRecords {
@@ -184,5 +190,6 @@ func (w *pageWriter[T]) finish() {
 	for _, tag := range page.tags {
 		page.newest = max(page.newest, tag.Revision())
 	}
-	w.out.nodes, w.count = append(w.out.nodes, page), 0
+	w.out.nodes = append(w.out.nodes, page)
+	w.count = 0
 }

@@ -44,7 +44,8 @@ func TestTreeMatchesMap(t *testing.T) {
 		return string(b)
 	}
 	var tree, oldTree Tree[revision]
-	model, oldModel := map[string]record{}, map[string]record{}
+	model := map[string]record{}
+	oldModel := map[string]record{}
 	now := revision(0)
 	for round := range 12 {
 		keys := slices.Collect(maps.Keys(model))
@@ -52,8 +53,10 @@ func TestTreeMatchesMap(t *testing.T) {
 			keys = keys[:len(keys)/3]
 			for range 1500 {
 				now++
-				key, value := text(12), text(200)
-				tree, model[key] = tree.Put([][]byte{[]byte(key), []byte(value), []byte("same")}, now), record{value, now}
+				key := text(12)
+				value := text(200)
+				tree = tree.Put([][]byte{[]byte(key), []byte(value), []byte("same")}, now)
+				model[key] = record{value, now}
 			}
 		} else if round > 3 {
 			keys = keys[:len(keys)*9/10]
@@ -74,7 +77,8 @@ func TestTreeMatchesMap(t *testing.T) {
 			tree = b.Tree()
 			compare(t, tree, model, text(4), now-100)
 		}
-		oldTree, oldModel = tree, maps.Clone(model)
+		oldTree = tree
+		oldModel = maps.Clone(model)
 	}
 }
 
@@ -160,7 +164,8 @@ func TestCodecRoundTrip(t *testing.T) {
 	var last object
 	for c := range tree.From(nil) {
 		codec.Decode(&last, c.Fields, c.Changed)
-		c.Changed, got = 0, append(got, last)
+		c.Changed = 0
+		got = append(got, last)
 	}
 	if !reflect.DeepEqual(got, objects) {
 		t.Errorf("decoded %+v, want %+v", got, objects)

@@ -55,7 +55,10 @@ func (c *Cursor[T]) Key() []byte { return c.Fields[0] }
 
 // open moves the cursor before the first record of a page.
 func (c *Cursor[T]) open(page *node[T], width int) {
-	c.page, c.read, c.offset, c.Changed = page, 0, 0, 1<<width-1
+	c.page = page
+	c.read = 0
+	c.offset = 0
+	c.Changed = 1<<width - 1
 	c.Fields = c.buffers.fields[:width]
 	for i := range c.Fields {
 		c.Fields[i] = c.Fields[i][:0]
@@ -89,7 +92,9 @@ func (c *Cursor[T]) next() bool {
 func (c *Cursor[T]) edit() (head, tail int, middle []byte) {
 	var n int
 	if b := c.page.data[c.offset:][:3]; b[0]|b[1]|b[2] < 0x80 { // one byte each
-		head, tail, n = int(b[0]), int(b[1]), int(b[2])
+		head = int(b[0])
+		tail = int(b[1])
+		n = int(b[2])
 		c.offset += 3
 	} else {
 		head, tail, n = int(c.number()), int(c.number()), int(c.number())
@@ -121,12 +126,14 @@ func (c *Cursor[T]) stopBefore(page *node[T], key []byte, width int) (found bool
 	for c.open(page, width); c.read < len(page.tags); c.next() {
 		// Keys are unique, so a record edits its key unless it is the first and
 		// has an empty one.
-		start, nextKey := c.offset, c.buffers.key[:0]
+		start := c.offset
+		nextKey := c.buffers.key[:0]
 		if old := c.Key(); c.number()&1 != 0 {
 			head, tail, middle := c.edit()
 			nextKey = append(append(append(nextKey, old[:head]...), middle...), old[len(old)-tail:]...)
 		}
-		c.offset, c.buffers.key = start, nextKey
+		c.offset = start
+		c.buffers.key = nextKey
 		if order := bytes.Compare(nextKey, key); order >= 0 {
 			return order == 0
 		}
@@ -151,8 +158,11 @@ func appendRecord(data []byte, previous, fields [][]byte) []byte {
 	data = binary.AppendUvarint(data, mask)
 	for ; mask != 0; mask &= mask - 1 {
 		i := bits.TrailingZeros64(mask)
-		old, field := previous[i], fields[i]
-		head, tail, most := commonPrefix(old, field), 0, min(len(old), len(field))
+		old := previous[i]
+		field := fields[i]
+		head := commonPrefix(old, field)
+		tail := 0
+		most := min(len(old), len(field))
 		for head+tail < most && old[len(old)-1-tail] == field[len(field)-1-tail] {
 			tail++
 		}
@@ -184,7 +194,8 @@ func (n *node[T]) putInPage(fields [][]byte, tag T) (_ *node[T], added bool) {
 	c := NewCursor[T]()
 	defer c.Close()
 	found := c.stopBefore(n, fields[0], len(fields))
-	index, start := c.read, c.offset
+	index := c.read
+	start := c.offset
 	edits := appendRecord(c.buffers.edits[:0], c.Fields, fields)
 	if found {
 		c.next()
@@ -194,7 +205,8 @@ func (n *node[T]) putInPage(fields [][]byte, tag T) (_ *node[T], added bool) {
 	if !page.appended {
 		edits = appendRecord(edits, fields, c.Fields)
 	}
-	page.data, c.buffers.edits = splice(n.data, start, c.offset, edits...), edits
+	page.data = splice(n.data, start, c.offset, edits...)
+	c.buffers.edits = edits
 	return page, !found
 }
 
@@ -236,7 +248,8 @@ func (n *node[T]) splitPage(width int) (left *node[T], bound string, right *node
 }
 
 func mergePages[T Tag](left, right *node[T], width int) *node[T] {
-	last, first := NewCursor[T]().moveTo(left, len(left.tags)-1, width), NewCursor[T]().moveTo(right, 0, width)
+	last := NewCursor[T]().moveTo(left, len(left.tags)-1, width)
+	first := NewCursor[T]().moveTo(right, 0, width)
 	defer last.Close()
 	defer first.Close()
 	return &node[T]{

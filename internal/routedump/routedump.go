@@ -75,7 +75,8 @@ func decode(header *nl.RtMsg, data []byte) Route {
 func attributes(data []byte) iter.Seq2[uint16, []byte] {
 	return func(yield func(uint16, []byte) bool) {
 		for rest := data; len(rest) >= unix.SizeofRtAttr; {
-			size, kind := int(binary.NativeEndian.Uint16(rest)), binary.NativeEndian.Uint16(rest[2:])
+			size := int(binary.NativeEndian.Uint16(rest))
+			kind := binary.NativeEndian.Uint16(rest[2:])
 			if size < unix.SizeofRtAttr || size > len(rest) ||
 				!yield(kind&^unix.NLA_F_NESTED, rest[unix.SizeofRtAttr:size]) {
 				return

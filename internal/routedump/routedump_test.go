@@ -30,7 +30,8 @@ func TestMainTableOfBothFamilies(t *testing.T) {
 	}
 	for i := range want {
 		r := &want[i]
-		r.Link, r.Protocol = loopback, protocol
+		r.Link = loopback
+		r.Protocol = protocol
 		dst, _ := netlink.ParseIPNet(r.Dst.String())
 		for _, table := range []int{unix.RT_TABLE_MAIN, 7, 1000} {
 			err = errors.Join(err, netlink.RouteAdd(&netlink.Route{

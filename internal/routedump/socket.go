@@ -53,7 +53,9 @@ func dump(family uint8, visit func([]byte)) error {
 // parse reads the messages of one datagram; see netlink(7).
 func parse(data []byte, visit func([]byte)) (done bool, err error) {
 	for len(data) >= unix.SizeofNlMsghdr {
-		size, kind, flags := number(data), binary.NativeEndian.Uint16(data[4:]), binary.NativeEndian.Uint16(data[6:])
+		size := number(data)
+		kind := binary.NativeEndian.Uint16(data[4:])
+		flags := binary.NativeEndian.Uint16(data[6:])
 		if size < unix.SizeofNlMsghdr || size > len(data) {
 			return false, errTruncated
 		}

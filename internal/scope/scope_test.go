@@ -13,7 +13,8 @@ func set(n Namespaces, err error) Namespaces {
 }
 
 func TestNamespaces(t *testing.T) {
-	web, notWeb := set(Only("web", "db", "web")), set(Except("web"))
+	web := set(Only("web", "db", "web"))
+	notWeb := set(Except("web"))
 	for _, c := range []struct {
 		set        Namespaces
 		text, json string
@@ -54,7 +55,10 @@ func TestInvalidSetsAreNeverAll(t *testing.T) {
 }
 
 func TestImportFollowsExport(t *testing.T) {
-	all, a, ab, c := Namespaces{}, set(Only("a")), set(Only("a", "b")), set(Only("c"))
+	all := Namespaces{}
+	a := set(Only("a"))
+	ab := set(Only("a", "b"))
+	c := set(Only("c"))
 	for _, test := range []struct {
 		from         Scope
 		export, want Namespaces

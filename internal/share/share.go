@@ -111,7 +111,8 @@ func (p *Pool[T]) evict(minHeld int) *Slot[T] {
 	var oldest *Slot[T]
 	for _, c := range p.heavy {
 		if c.oldest != nil && c.held >= minHeld {
-			oldest, minHeld = c.oldest, c.held
+			oldest = c.oldest
+			minHeld = c.held
 		}
 	}
 	for s := oldest; s != nil; s = s.newer {
@@ -192,7 +193,8 @@ func (c *client[T]) unlink(s *Slot[T]) {
 	} else if c.newest == s {
 		c.newest = s.older
 	}
-	s.older, s.newer = nil, nil
+	s.older = nil
+	s.newer = nil
 }
 
 // Usage describes a pool.
@@ -211,7 +213,8 @@ func (p *Pool[T]) Usage() Usage {
 	u := Usage{Used: p.used, Capacity: p.Capacity, Lost: p.lost}
 	for _, c := range p.heavy {
 		if c.held > u.HeaviestUsed && c.address.IsValid() {
-			u.Heaviest, u.HeaviestUsed = c.address, c.held
+			u.Heaviest = c.address
+			u.HeaviestUsed = c.held
 		}
 	}
 	return u

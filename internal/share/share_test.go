@@ -21,7 +21,8 @@ func fill(p *Pool[int], client byte, limit int) (slots []*Slot[int]) {
 
 func TestEachClientLeavesRoom(t *testing.T) {
 	p := &Pool[int]{Capacity: 1000}
-	first, second := fill(p, 1, 1000), fill(p, 2, 1000)
+	first := fill(p, 1, 1000)
+	second := fill(p, 2, 1000)
 	if want := (Usage{Used: 960, Capacity: 1000, Heaviest: address(1), HeaviestUsed: 800}); p.Usage() != want {
 		t.Errorf("got %+v, want %+v", p.Usage(), want)
 	}
@@ -37,7 +38,8 @@ func TestEachClientLeavesRoom(t *testing.T) {
 
 func TestEviction(t *testing.T) {
 	p := &Pool[int]{Capacity: 100, Light: 5, Evict: func(i int) bool { return i != 0 }}
-	light, heavy := fill(p, 1, 5), fill(p, 2, 100)
+	light := fill(p, 1, 5)
+	heavy := fill(p, 2, 100)
 	for _, s := range append(light, heavy[:5]...) {
 		p.SetEvictable(s, true)
 	}

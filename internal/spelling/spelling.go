@@ -16,7 +16,8 @@ func Nearest(typed string, names []string) (nearest string) {
 			continue // This bounds the work for a long input.
 		}
 		if d := editDistance(typed, plainName); d < best {
-			nearest, best = name, d
+			nearest = name
+			best = d
 		}
 	}
 	return nearest

@@ -33,7 +33,8 @@ func TestPeerIntents(t *testing.T) {
 	}
 
 	eachRelease(t, "listed/peers.json", func(t *testing.T, r release) {
-		records, intents := r.keys(t, peersPrefix), r.keys(t, intentsPrefix)
+		records := r.keys(t, peersPrefix)
+		intents := r.keys(t, intentsPrefix)
 		for _, peer := range decode[[]listed](t, r.read(t, "listed/peers.json")) {
 			stored := intent.Intent{Peer: peer.Name}
 			if intents[peer.Name] != nil {

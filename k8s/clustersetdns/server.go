@@ -39,7 +39,8 @@ func ServeHandler(ctx context.Context, handler dns.Handler, udp net.PacketConn, 
 
 // Write sends the response m, truncated to the size that the client accepts.
 func Write(w dns.ResponseWriter, query, m *dns.Msg) {
-	udp, size := w.LocalAddr().Network() == "udp", dns.MinMsgSize
+	udp := w.LocalAddr().Network() == "udp"
+	size := dns.MinMsgSize
 	if opt := query.IsEdns0(); opt != nil {
 		size = min(int(opt.UDPSize()), maxDatagram)
 		if opt.Version() != 0 {

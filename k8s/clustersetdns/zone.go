@@ -153,7 +153,8 @@ func (r *records) find(imports Imports, labels []string) bool {
 	if !ok || len(s.IPs)+len(s.Endpoints) == 0 {
 		return false
 	}
-	name, below := strings.Join(labels[n-3:], ".")+"."+r.zone, labels[:n-3]
+	name := strings.Join(labels[n-3:], ".") + "." + r.zone
+	below := labels[:n-3]
 	switch {
 	case len(below) == 0:
 		r.addIPs(s.IPs...)

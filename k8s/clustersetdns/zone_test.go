@@ -23,7 +23,8 @@ func (m importMap) Service(namespace, name string) (Service, bool) {
 func (m importMap) HasNamespace(namespace string) bool { return namespace == "shop" }
 
 func examples() importMap {
-	ip, sql := netip.MustParseAddr, []Port{{"sql", "TCP", 5432}}
+	ip := netip.MustParseAddr
+	sql := []Port{{"sql", "TCP", 5432}}
 	var many Service
 	for i := range 5000 {
 		many.Endpoints = append(many.Endpoints, Endpoint{Cluster: "west", IP: netip.AddrFrom4([4]byte{10, 2, byte(i >> 8), byte(i)})})

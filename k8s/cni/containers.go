@@ -89,7 +89,8 @@ func (c *call) container() (req api.EndpointRequest, _ error) {
 	if err != nil {
 		return req, types.NewError(types.ErrInvalidEnvironmentVariables, "CNI_ARGS: "+argLabels+": "+err.Error(), "")
 	}
-	name, namespace := args["K8S_POD_NAME"], args["K8S_POD_NAMESPACE"]
+	name := args["K8S_POD_NAME"]
+	namespace := args["K8S_POD_NAMESPACE"]
 	if namespace == name { // Podman has no namespaces.
 		namespace = ""
 	}

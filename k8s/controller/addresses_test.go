@@ -39,13 +39,15 @@ func (b *balancer) restart(entries ...string) {
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	b.addresses, b.announced = newAddresses(p), ""
+	b.addresses = newAddresses(p)
+	b.announced = ""
 }
 
 // expect applies an edit, and checks the status, announcement and Events.
 func (b *balancer) expect(edit func(*corev1.Service), status, announced, event string) {
 	b.t.Helper()
-	b.service, b.events = b.service.DeepCopy(), nil
+	b.service = b.service.DeepCopy()
+	b.events = nil
 	edit(b.service)
 	for writes := 0; ; writes++ {
 		rows, changes := b.assign(map[routing.ID]objects.Object{objects.IDOf(b.service): b.service}, time.Now())
@@ -141,6 +143,9 @@ func TestTrafficPolicyAndType(t *testing.T) {
 	b.expect(func(s *corev1.Service) {
 		s.Labels = map[string]string{gateway.LabelServiceProxy: gateway.ServiceProxyName}
 	}, "10.0.0.1", "[10.0.0.1] local=false", "")
-	b.expect(func(s *corev1.Service) { s.Spec.Type, s.Status.LoadBalancer.Ingress = corev1.ServiceTypeClusterIP, nil },
+	b.expect(func(s *corev1.Service) {
+		s.Spec.Type = corev1.ServiceTypeClusterIP
+		s.Status.LoadBalancer.Ingress = nil
+	},
 		"", "", "")
 }

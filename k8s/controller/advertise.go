@@ -70,7 +70,8 @@ func (a *advertiser) offer(addresses []string) {
 	default:
 	}
 	a.latest <- addresses
-	a.last, a.sent = addresses, true
+	a.last = addresses
+	a.sent = true
 }
 
 // run writes the addresses until ctx is done.

@@ -40,7 +40,8 @@ func (c *contents) fetch(ctx context.Context) {
 			}
 
 			// After a change of the leader, a failure would close a Service that works.
-			c.known[id], more = nil, true
+			c.known[id] = nil
+			more = true
 			for !c.read(ctx, id) && time.Now().Before(giveUp) {
 				wait.Sleep(ctx, contentsRetry)
 			}

@@ -29,7 +29,9 @@ func (e Etcd) config(log *slog.Logger) (etcd.Config, error) {
 	cfg := etcd.Config{Endpoints: e.Endpoints, Log: log}
 	_, cfg.Spare = etcdkeeper.Slots(e.Endpoints)
 	if e.CAKeyFile == "" {
-		cfg.CAFile, cfg.CertFile, cfg.KeyFile = e.CAFile, e.CertFile, e.KeyFile
+		cfg.CAFile = e.CAFile
+		cfg.CertFile = e.CertFile
+		cfg.KeyFile = e.KeyFile
 		return cfg, nil
 	}
 	ca, err := e.authority()

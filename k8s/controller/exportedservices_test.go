@@ -16,7 +16,8 @@ import (
 )
 
 func TestExportedNamespace(t *testing.T) {
-	cache, now := map[routing.ID]objects.Object{}, time.Unix(1, 0)
+	cache := map[routing.ID]objects.Object{}
+	now := time.Unix(1, 0)
 	task := newExportedServices("causeway-system", func(id routing.ID) objects.Object { return cache[id] }, func() {})
 
 	named := func(name string, labels map[string]string) metav1.ObjectMeta {

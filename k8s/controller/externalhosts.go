@@ -96,7 +96,8 @@ func (e *externalHosts) note(changed map[routing.ID]objects.Object) (relevant bo
 			e.slices[id] = o
 		case *corev1.Service:
 			if _, annotated := o.Annotations[annotationExternalHost]; annotated || isGlobalAlias(o) {
-				e.services[id], relevant = o, true
+				e.services[id] = o
+				relevant = true
 			}
 		}
 	}

@@ -141,10 +141,12 @@ func TestExternalHostOutlastsItsLeader(t *testing.T) {
 }
 
 func TestExternalHostMistakes(t *testing.T) {
-	selecting, alias := serviceOfHost("db.example.com"), serviceOfHost("")
+	selecting := serviceOfHost("db.example.com")
+	alias := serviceOfHost("")
 	selecting.Spec.Selector = map[string]string{"app": "db"}
 	alias.Annotations = map[string]string{"service.cilium.io/global": "true"}
-	alias.Spec.Type, alias.Spec.ExternalName = corev1.ServiceTypeExternalName, "db.example.com"
+	alias.Spec.Type = corev1.ServiceTypeExternalName
+	alias.Spec.ExternalName = "db.example.com"
 
 	for warning, service := range map[string]*corev1.Service{
 		"has a selector":                selecting,

@@ -60,19 +60,22 @@ func (g *gatewayEndpoints) derive(
 	stale := map[routing.ID]*corev1.Service{}
 	for id, o := range changed {
 		if s, ok := o.(*corev1.Service); ok && g.needsEndpoints(s) {
-			g.services[id], stale[id] = s, s
+			g.services[id] = s
+			stale[id] = s
 		} else {
 			delete(g.services, id)
 			delete(g.written, id)
 		}
 	}
 	if g.targets.update(changed, now) {
-		g.chosen, stale = nil, g.services
+		g.chosen = nil
+		stale = g.services
 	}
 	// Slices are not watched, so one that was edited or deleted is restored late.
 	if now.Sub(g.at) > reminderInterval/2 {
 		clear(g.written)
-		g.at, stale = now, g.services
+		g.at = now
+		stale = g.services
 	}
 	writes := map[*corev1.Service][]*discoveryv1.EndpointSlice{}
 	for id, s := range stale {
@@ -80,7 +83,8 @@ func (g *gatewayEndpoints) derive(
 			g.chosen = spread(withoutExcluded(g.targets.all()), maxGatewayTargets)
 		}
 		if all := gatewaySlices(s, g.chosen); !reflect.DeepEqual(all, g.written[id]) {
-			g.written[id], writes[s] = all, all
+			g.written[id] = all
+			writes[s] = all
 		}
 	}
 	return writes

@@ -22,7 +22,8 @@ type gateways struct {
 }
 
 func newGateways(cfg gateway.Config, p pool.Pool, bundle string) *gateways {
-	cfg.BundleVersion, cfg.HasNodes = bundle, true
+	cfg.BundleVersion = bundle
+	cfg.HasNodes = true
 	if !p.Empty() {
 		cfg.InPool = p.Contains
 	}

@@ -55,7 +55,8 @@ func dnsServiceID(namespace string) routing.ID {
 }
 
 func (n *dnsNames) update(changed map[routing.ID]objects.Object) ([]routing.Change, func(*objects.Writer)) {
-	stale, warn := !n.started || (n.gateways != nil && n.gateways.namesChanged), false
+	stale := !n.started || (n.gateways != nil && n.gateways.namesChanged)
+	warn := false
 	n.started = true
 	for id, o := range changed {
 		if id.Kind != routing.KindService {
@@ -70,7 +71,8 @@ func (n *dnsNames) update(changed map[routing.ID]objects.Object) ([]routing.Chan
 			n.services[id] = *request
 		}
 		if len(problems) > 0 {
-			n.problems[id], warn = problems, true
+			n.problems[id] = problems
+			warn = true
 		}
 		stale = stale || had != (request != nil) || (had && !reflect.DeepEqual(before, *request))
 	}
@@ -111,7 +113,8 @@ func (n *dnsNames) requestOf(s *corev1.Service) (*declare.Request, []string) {
 		d := globaldns.Declaration{ID: globaldns.NameServerID, Endpoint: endpointOf(s)}
 		return &declare.Request{Declaration: d, Source: n.server}, nil
 	}
-	settings, id := declare.Parse(s.Annotations), objects.IDOf(s)
+	settings := declare.Parse(s.Annotations)
+	id := objects.IDOf(s)
 	problems := settings.Problems
 	switch {
 	case !settings.Enabled:
@@ -164,7 +167,8 @@ func newDNSEndpoints(namespace string) *dnsEndpoints {
 }
 
 func (d *dnsEndpoints) update(changed map[routing.ID]objects.Object) ([]routing.Change, func(*objects.Writer)) {
-	all, service := d.derive(changed, time.Now()), d.service
+	all := d.derive(changed, time.Now())
+	service := d.service
 	return nil, func(w *objects.Writer) {
 		for _, slice := range all {
 			w.ApplySlice(service, slice)
@@ -196,6 +200,7 @@ func (d *dnsEndpoints) derive(changed map[routing.ID]objects.Object, now time.Ti
 	if !due && reflect.DeepEqual(all, d.written) {
 		return nil
 	}
-	d.written, d.at = all, now
+	d.written = all
+	d.at = now
 	return all
 }

@@ -70,7 +70,8 @@ func TestServicesDeclareNames(t *testing.T) {
 func TestDNSEndpointsHaveTheNamesThatRBACAllows(t *testing.T) {
 	s := balancedService("mesh", k8s.GlobalDNSService, corev1.LoadBalancerIngress{})
 	s.Spec.IPFamilies = []corev1.IPFamily{corev1.IPv4Protocol, corev1.IPv6Protocol}
-	task, now := newDNSEndpoints("mesh"), time.Now()
+	task := newDNSEndpoints("mesh")
+	now := time.Now()
 	all := task.derive(changes(s, targetNode(1), targetNode(2)), now)
 	if len(all) != 2 || all[0].Name != s.Name+"-ipv4" || all[1].Name != s.Name+"-ipv6" || len(all[0].Endpoints) != 2 {
 		t.Fatalf("got %v", all)

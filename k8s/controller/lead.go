@@ -34,7 +34,8 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	if err := c.api.Problem(); err != nil {
 		return err
 	}
-	feed, writer := c.api.Follow(), c.api.NewWriter()
+	feed := c.api.Follow()
+	writer := c.api.NewWriter()
 	defer feed.Close()
 	var writing sync.WaitGroup
 	defer writing.Wait()
@@ -51,7 +52,8 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	writing.Go(func() { advertiser.run(ctx, c.store, c.Log) })
 	noticed := notices.NewWriter()
 	writing.Go(func() { noticed.Run(ctx, c.store, c.Log) })
-	bundle, cfg := c.api.BundleVersion(), c.Translation
+	bundle := c.api.BundleVersion()
+	cfg := c.Translation
 	cfg.DNSZones = c.DNSZones
 	routes := newGateways(cfg, c.Pool, bundle)
 	serving := &servedAddresses{addresses: addresses, translator: routes.translator, records: served.Records{}}
@@ -93,7 +95,8 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 	defer reread.Stop()
 	// Upgraded CRDs need a new translator, and so a new term.
 	for bundle == c.api.BundleVersion() {
-		changed, orphans := feed.Take(), len(policies.orphans)
+		changed := feed.Take()
+		orphans := len(policies.orphans)
 		if err := policies.restore(ctx, changed); err != nil {
 			return err
 		}
@@ -101,7 +104,8 @@ func (c *controller) lead(ctx context.Context, term *publish.Term) error {
 		var writes []func(*objects.Writer)
 		for _, t := range tasks {
 			more, write := t.update(changed)
-			rows, writes = append(rows, more...), append(writes, write)
+			rows = append(rows, more...)
+			writes = append(writes, write)
 		}
 		term.Write(rows)
 		noticed.Set(routes.translator.Notices())

@@ -44,7 +44,8 @@ func (c *controller) startNodeAPI(ctx context.Context, tasks *errgroup.Group) er
 		if c.holder == nil { // Nothing would reject revoked nodes.
 			return errors.New("per-node credentials require the cluster's name and its CA key")
 		}
-		cfg.Holder, cfg.Mirror = c.holder, k8s.RevokedNodes{API: kube}
+		cfg.Holder = c.holder
+		cfg.Mirror = k8s.RevokedNodes{API: kube}
 	}
 	c.configureSPIFFE(ctx, tasks, kube, &cfg)
 	nodes, err := caholder.NewNodeAPI(cfg)

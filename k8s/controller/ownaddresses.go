@@ -24,7 +24,8 @@ func (a *ownAddresses) update(id routing.ID, o objects.Object) bool {
 		return false
 	}
 	if a.of == nil {
-		a.of, a.count = map[routing.ID][]netip.Addr{}, map[netip.Addr]int{}
+		a.of = map[routing.ID][]netip.Addr{}
+		a.count = map[netip.Addr]int{}
 	}
 
 	for _, ip := range a.of[id] {

@@ -130,7 +130,8 @@ func (c *controller) reconcilePeerings(ctx context.Context, client *peerings.Cli
 	defer watching.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	objects, invalid := map[string]*peerings.Peering{}, map[string]*peering.Standing{}
+	objects := map[string]*peerings.Peering{}
+	invalid := map[string]*peering.Standing{}
 	var all []peering.Declaration
 	for _, name := range client.Names() {
 		if p := client.Get(name); p != nil {

@@ -67,7 +67,8 @@ func (k *policyKeeper) restore(ctx context.Context, changed map[routing.ID]objec
 			crd = &uid
 		}
 		if policy == nil && (*crd == "" || *crd != before.CRD) {
-			changed[id], k.orphans[id] = before.Policy, before.Policy
+			changed[id] = before.Policy
+			k.orphans[id] = before.Policy
 			k.log.Warn("a RoutePolicy was deleted with its CRD, and is still enforced", "policy", id.String())
 		} else if err := k.save(ctx, id, policy, *crd); err != nil {
 			return fmt.Errorf("storing the copy of %s: %w", id, err)

@@ -53,5 +53,6 @@ func (s *servedAddresses) refresh() {
 			s.translator.SetServed(a, true)
 		}
 	}
-	s.unserved, s.stale = unserved, false
+	s.unserved = unserved
+	s.stale = false
 }

@@ -78,9 +78,11 @@ func requestAnnotation(s *corev1.Service) string {
 // requestedIPs parses an annotation or, if that is "", spec.loadBalancerIP.
 func requestedIPs(s *corev1.Service, annotation string) (ips []netip.Addr, err error) {
 	//lint:ignore SA1019 Services and load balancers still use it.
-	source, text := "spec.loadBalancerIP", s.Spec.LoadBalancerIP
+	source := "spec.loadBalancerIP"
+	text := s.Spec.LoadBalancerIP
 	if annotation != "" {
-		source, text = "annotation "+annotation, s.Annotations[annotation]
+		source = "annotation " + annotation
+		text = s.Annotations[annotation]
 	}
 	if text == "" {
 		return nil, nil

@@ -72,7 +72,8 @@ func (t *targets) update(changed map[routing.ID]objects.Object, now time.Time) (
 }
 
 func (t *targets) putAgent(p *corev1.Pod) {
-	old, running := t.agents[p.Spec.NodeName], p.Status.Phase == corev1.PodRunning
+	old := t.agents[p.Spec.NodeName]
+	running := p.Status.Phase == corev1.PodRunning
 	switch {
 	case p.Spec.NodeName == "":
 	case old == nil:

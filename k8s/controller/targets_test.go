@@ -77,7 +77,9 @@ func generatedService(families ...corev1.IPFamily) *corev1.Service {
 }
 
 func TestGatewayEndpointsAreTheAgents(t *testing.T) {
-	g, s, now := newGatewayEndpoints(false), generatedService(corev1.IPv4Protocol), time.Now()
+	g := newGatewayEndpoints(false)
+	s := generatedService(corev1.IPv4Protocol)
+	now := time.Now()
 	expect := func(what string, changed map[routing.ID]objects.Object, want string) {
 		t.Helper()
 		if got := readyTargets(g.derive(changed, now)[s]...); got != want {
@@ -107,7 +109,8 @@ func TestGatewayEndpointsAreTheAgents(t *testing.T) {
 }
 
 func TestGatewayEndpointsOfALargeCluster(t *testing.T) {
-	g, s := newGatewayEndpoints(false), generatedService(corev1.IPv4Protocol)
+	g := newGatewayEndpoints(false)
+	s := generatedService(corev1.IPv4Protocol)
 	all := []objects.Object{s, targetNode(0, corev1.LabelTopologyZone+"=small")}
 	for n := 1; n < 1500; n++ {
 		all = append(all, targetNode(n, corev1.LabelTopologyZone+"=large"))

@@ -44,14 +44,16 @@ func (t *transitEndpoints) update(changed map[routing.ID]objects.Object) ([]rout
 	if !stale || t.service == nil {
 		return nil, func(*objects.Writer) {}
 	}
-	service, nodes := t.service, transitNodes(t.targets.all())
+	service := t.service
+	nodes := transitNodes(t.targets.all())
 	slice := newSlice(service, service.Name, "transit.causeway.io", families(service)[0])
 	for _, n := range nodes {
 		n.addTo(slice)
 	}
 	apply := due || !reflect.DeepEqual(slice, t.written)
 	if apply {
-		t.written, t.at = slice, time.Now()
+		t.written = slice
+		t.at = time.Now()
 	}
 	return nil, func(w *objects.Writer) {
 		if apply {

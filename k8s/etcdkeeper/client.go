@@ -41,7 +41,8 @@ type Client struct {
 // NewClient returns a Client without connecting.
 func NewClient(cfg *rest.Config, namespace string) (*Client, error) {
 	cfg = rest.CopyConfig(cfg)
-	cfg.QPS, cfg.Burst = 50, 100 // one pass takes about ten requests
+	cfg.QPS = 50
+	cfg.Burst = 100 // one pass takes about ten requests
 	d, err := dynamic.NewForConfig(cfg)
 	if err != nil {
 		return nil, fmt.Errorf("kubernetes: %w", err)

@@ -74,7 +74,8 @@ func (c *Client) volumeOf(slot plan.Slot, size resource.Quantity) *corev1.Persis
 // comes first, because a claim that finds no volume gets a provisioned one.
 func (c *Client) provide(o *Objects, s plan.State, size resource.Quantity) (changes []change) {
 	for _, slot := range s.Slots {
-		v, spec := o.volume(slot.Index, slot.Volume), fields{}
+		v := o.volume(slot.Index, slot.Volume)
+		spec := fields{}
 		if v == nil && s.OnNodes {
 			changes = append(changes, func(ctx context.Context) error {
 				return c.create(ctx, volumes, c.volumeOf(slot, size))
@@ -133,7 +134,8 @@ func (c *Client) nudge(o *Objects, w plan.World) []change {
 // claim and pod of a slot that still exists.
 func (c *Client) discard(o *Objects, w plan.World, hostnames map[string]string) (changes []change) {
 	for i, claim := range o.Claims {
-		stale, pod := o.stale(w.State, i), o.Pods[i]
+		stale := o.stale(w.State, i)
+		pod := o.Pods[i]
 		if stale && claim.DeletionTimestamp == nil {
 			changes = append(changes, c.deleting(claims, claim, metav1.DeleteOptions{}))
 		}
@@ -173,7 +175,8 @@ func (c *Client) protect(o *Objects, w plan.World, holdAll bool) (changes []chan
 		if pod == nil || pod.DeletionTimestamp != nil {
 			continue
 		}
-		hold, pin := holdAll || w.Held(i), w.Pinned(i)
+		hold := holdAll || w.Held(i)
+		pin := w.Pinned(i)
 		_, usersOwn := o.Set.Spec.Template.Annotations[doNotDisrupt]
 		if hold == (pod.Labels[HoldLabel] != "") && (usersOwn || pin == (pod.Annotations[doNotDisrupt] != "")) {
 			continue

@@ -41,7 +41,8 @@ func TestInputsReportChanges(t *testing.T) {
 	// await waits until changed returns want several times in a row.
 	await := func(when string, want bool, times int) {
 		t.Helper()
-		deadline, tick := time.Now().Add(30*time.Second), time.Tick(time.Millisecond)
+		deadline := time.Now().Add(30 * time.Second)
+		tick := time.Tick(time.Millisecond)
 		for streak := 0; streak < times; <-tick {
 			streak++
 			if in.changed() != want {

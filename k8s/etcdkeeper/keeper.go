@@ -68,7 +68,8 @@ type Keeper struct {
 
 // Run keeps etcd in shape until ctx ends.
 func (k *Keeper) Run(ctx context.Context) {
-	k.observer.client, k.observer.etcd = k.Client, k.Etcd
+	k.observer.client = k.Client
+	k.observer.etcd = k.Etcd
 	defer k.inputs.running.Wait()
 	defer k.resign(ctx)
 	for pause := time.Duration(0); wait.Sleep(ctx, pause); {
@@ -102,11 +103,13 @@ func (k *Keeper) Run(ctx context.Context) {
 // watchedPass runs a pass, and watches its inputs if it has found nothing to do.
 func (k *Keeper) watchedPass(ctx context.Context) (busy bool, err error) {
 	read := queries{}
-	k.Client.queries, k.settledUntil = &read, time.Time{}
+	k.Client.queries = &read
+	k.settledUntil = time.Time{}
 	busy, err = k.pass(ctx)
 	k.Client.queries = nil
 	if err != nil || k.settledUntil.IsZero() {
-		k.settledUntil, read = time.Time{}, nil
+		k.settledUntil = time.Time{}
+		read = nil
 	}
 	k.inputs.follow(ctx, k.Client, read)
 	return busy, err
@@ -196,10 +199,13 @@ func (k *Keeper) act(
 	ctx context.Context, r *Record, spec Spec, w plan.World, step plan.Step, changes []change, report plan.Report,
 ) error {
 	if r.version != k.version {
-		k.version, k.changed = r.version, time.Now()
+		k.version = r.version
+		k.changed = time.Now()
 	}
-	work, keep := step.Action != plan.None || len(changes) > 0, autoscaled(w)
-	age, held := time.Since(k.changed), r.holder != ""
+	work := step.Action != plan.None || len(changes) > 0
+	keep := autoscaled(w)
+	age := time.Since(k.changed)
+	held := r.holder != ""
 	switch {
 	case held && !isHolder(r.holder, k.Instance) && age < turnTimeout:
 		return nil
@@ -276,7 +282,8 @@ func (c *Client) spec(ctx context.Context) (*Spec, error) {
 // event logs a message, and records it as an Event of the StatefulSet.
 func (k *Keeper) event(ctx context.Context, kind, reason, message string) {
 	k.Log.Info("etcd: " + message)
-	c, now := k.Client, metav1.Now()
+	c := k.Client
+	now := metav1.Now()
 	if err := c.create(ctx, events, &corev1.Event{
 		GenerateName: plan.Name + ".", Namespace: c.namespace,
 		InvolvedObject: corev1.ObjectReference{

@@ -60,10 +60,12 @@ type autoscaling struct{ idle, drifted map[string]bool }
 func (c *Client) nodes(
 	ctx context.Context, selector string, pod *corev1.PodSpec, a autoscaling,
 ) (all map[string]plan.Node, hostnames map[string]string, err error) {
-	all, hostnames = map[string]plan.Node{}, map[string]string{}
+	all = map[string]plan.Node{}
+	hostnames = map[string]string{}
 	err = each(ctx, c, nodes, metav1.ListOptions{LabelSelector: selector}, func(n *corev1.Node) {
 		if hostname := n.Labels[corev1.LabelHostname]; hostname != "" {
-			all[hostname], hostnames[n.Name] = describeNode(n, pod, a, time.Now()), hostname
+			all[hostname] = describeNode(n, pod, a, time.Now())
+			hostnames[n.Name] = hostname
 		}
 	})
 	return all, hostnames, err
@@ -74,7 +76,8 @@ func describeNode(n *corev1.Node, pod *corev1.PodSpec, a autoscaling, now time.T
 	silent := false
 	for _, c := range n.Status.Conditions {
 		if c.Type == corev1.NodeReady {
-			node.Ready, node.Unreachable = c.Status == corev1.ConditionTrue, c.Status == corev1.ConditionUnknown
+			node.Ready = c.Status == corev1.ConditionTrue
+			node.Unreachable = c.Status == corev1.ConditionUnknown
 			node.Steady = node.Ready && now.Sub(c.LastTransitionTime.Time) >= plan.SteadyAfter
 			silent = node.Unreachable && now.Sub(c.LastTransitionTime.Time) >= plan.ReplaceAfter
 		}
@@ -139,7 +142,8 @@ func (c *Client) idle(ctx context.Context, matters func(hostname string) bool) (
 	if err != nil && !apierrors.IsForbidden(err) {
 		return nil, err
 	}
-	idle, watched := map[string]bool{}, []string{}
+	idle := map[string]bool{}
+	watched := []string{}
 	if err := each(ctx, c, nodes, metav1.ListOptions{}, func(n *corev1.Node) {
 		if n.Labels[labelKarpenterPool] != "" || (status != nil && Risk(n) > 0) {
 			idle[n.Name] = true

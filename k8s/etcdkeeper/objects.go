@@ -110,7 +110,8 @@ func hostnameOf(v *corev1.PersistentVolume) string {
 
 // stale reports whether a slot's claim holds data that the state has given up.
 func (o *Objects) stale(s plan.State, index int) bool {
-	claim, slot := o.Claims[index], s.Slot(index)
+	claim := o.Claims[index]
+	slot := s.Slot(index)
 	switch {
 	case claim == nil:
 		return false

@@ -44,7 +44,8 @@ func TestNodeFitness(t *testing.T) {
 
 // After the namespace was deleted, only the volumes are left.
 func TestLayoutFromVolumes(t *testing.T) {
-	c, o := ClientOf(nil, "system"), &Objects{}
+	c := ClientOf(nil, "system")
+	o := &Objects{}
 	if o.Used() {
 		t.Error("an empty cluster has data")
 	}
@@ -58,7 +59,8 @@ func TestLayoutFromVolumes(t *testing.T) {
 	if n := len(c.provide(o, *s, size)); n != 0 {
 		t.Errorf("%d changes to an available volume", n)
 	}
-	o.Volumes[1][0].Status.Phase, o.Volumes[1][0].Spec.ClaimRef.UID = corev1.VolumeReleased, "old"
+	o.Volumes[1][0].Status.Phase = corev1.VolumeReleased
+	o.Volumes[1][0].Spec.ClaimRef.UID = "old"
 	if len(c.provide(o, *s, size)) != 1 {
 		t.Error("a released volume is not freed for the new claim")
 	}

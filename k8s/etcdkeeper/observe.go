@@ -98,7 +98,8 @@ func (ob *observer) observe(
 	}
 	for _, slot := range w.State.Slots {
 		i := slot.Index
-		m, c := &w.Members[i], &ob.clocks[i]
+		m := &w.Members[i]
+		c := &ob.clocks[i]
 		if p := o.Pods[i]; p != nil && !o.stale(w.State, i) && p.DeletionTimestamp == nil {
 			m.PodNode = hostnames[p.Spec.NodeName]
 		} else if p != nil && !w.State.OnNodes && !o.stale(w.State, i) {
@@ -126,10 +127,14 @@ func (ob *observer) observeMembers(ctx context.Context, o *Objects, spec Spec, w
 		return err
 	}
 	w.Quorum = quorum
-	ob.last.all, ob.last.running, ob.last.members = all, running, members
+	ob.last.all = all
+	ob.last.running = running
+	ob.last.members = members
 	ob.last.alone = len(w.State.Slots) == 1
 	for i, m := range members {
-		claim, pod, stale := o.Claims[i], o.Pods[i], o.stale(w.State, i)
+		claim := o.Claims[i]
+		pod := o.Pods[i]
+		stale := o.stale(w.State, i)
 		if claim != nil {
 			m.Claim = string(claim.UID)
 		}
@@ -182,7 +187,8 @@ func (ob *observer) watchAutoscalers(ctx context.Context) error {
 	}
 	// Members leave only if two scans in a row have found one of them on an idle node.
 	before := ob.idleOnce
-	ob.idleOnce, ob.autoscaling.idle = idle, nil
+	ob.idleOnce = idle
+	ob.autoscaling.idle = nil
 	if len(before) > 0 {
 		ob.autoscaling.idle = idle
 	}

@@ -212,7 +212,8 @@ func (c *check) judge(id routing.ID, out outcome, controllers []nginxInstance) (
 		o.Findings = out.policyFindings(id)
 	case id.Kind == routing.KindIngress:
 		ing := c.objects[id].(*networkingv1.Ingress)
-		o.Class, o.Verdict = c.classOf(ing), Works
+		o.Class = c.classOf(ing)
+		o.Verdict = Works
 		class := c.class(o.Class)
 		o.Findings, err = c.deniedBackends(out.routes[id])
 		o.Findings = slices.Concat(out.ingressFindings(id, class != nil && isNginx(class.Spec.Controller)),
@@ -229,7 +230,8 @@ func (out outcome) policyFindings(id routing.ID) (findings []Finding) {
 	for _, problem := range problems {
 		f := Finding{Verdict: Ignored, Field: "spec.targetRefs", Message: problem + ". Correct the reference"}
 		if restricts {
-			f.Verdict, f.Message = Exposed, f.Message+": until then, its access controls protect nothing there"
+			f.Verdict = Exposed
+			f.Message = f.Message + ": until then, its access controls protect nothing there"
 		}
 		findings = append(findings, f)
 	}
@@ -242,7 +244,8 @@ func (out outcome) ingressFindings(id routing.ID, byNginx bool) (findings []Find
 	for _, e := range out.events[id] {
 		f := Finding{Verdict: Differs, Reason: e.Reason, Message: e.Message}
 		if e.FailsRequests() {
-			f.Verdict, closed = Closed, true
+			f.Verdict = Closed
+			closed = true
 		} else if unknown, foreign := e.IgnoredByNginx(); unknown || (foreign && byNginx) {
 			f.Verdict = Works
 		}

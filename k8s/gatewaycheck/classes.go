@@ -37,7 +37,8 @@ func (c *check) defaultClass() (name string) {
 	for _, class := range c.classes {
 		if class.Annotations[networkingv1.AnnotationIsDefaultIngressClass] == "true" &&
 			(newest == nil || !class.CreationTimestamp.Before(&newest.CreationTimestamp)) {
-			newest, name = class, class.Name
+			newest = class
+			name = class.Name
 		}
 	}
 	return name
@@ -57,7 +58,8 @@ func (c *check) handedOver() map[string]*networkingv1.IngressClass {
 			return // Causeway serves these as they are, with Cilium's defaults.
 		}
 		class = cmp.Or(class, &networkingv1.IngressClass{})
-		class.Name, class.Spec.Controller = name, gateway.IngressControllerName
+		class.Name = name
+		class.Spec.Controller = gateway.IngressControllerName
 		classes[name] = class
 	}
 	for _, ing := range all[*networkingv1.Ingress](c) {

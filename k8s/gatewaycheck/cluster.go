@@ -30,7 +30,8 @@ const parallelGets = 8
 // the right to list Ingresses there, and makes do without any other.
 func Cluster(ctx context.Context, r Reader, namespace string) (*Report, error) {
 	c := newCheck()
-	c.namespace, c.sources = namespace, nil
+	c.namespace = namespace
+	c.sources = nil
 	c.fetch = func(ids []routing.ID) ([]routing.ID, error) { return c.get(ctx, r, ids) }
 	for _, kind := range slices.Concat(checkedKinds, contextKinds) {
 		if err := c.list(ctx, r, kind); err != nil {
@@ -162,7 +163,8 @@ func (c *check) findNginx(ctx context.Context, r Reader) error {
 		return err
 	}
 	// The namespaces of ingress-nginx's manifests, and of MicroK8s.
-	names, namespaces := streamConfigMaps, map[string]bool{"ingress-nginx": true, "ingress": true}
+	names := streamConfigMaps
+	namespaces := map[string]bool{"ingress-nginx": true, "ingress": true}
 	if len(found) == 0 {
 		names = slices.Concat(names, nginxConfigMaps)
 	}
@@ -181,7 +183,8 @@ func (c *check) findNginx(ctx context.Context, r Reader) error {
 
 // get reads only the objects that are referred to, and never lists Secrets.
 func (c *check) get(ctx context.Context, r Reader, ids []routing.ID) (unknown []routing.ID, err error) {
-	found, forbidden := make([]objects.Object, len(ids)), make([]bool, len(ids))
+	found := make([]objects.Object, len(ids))
+	forbidden := make([]bool, len(ids))
 	group, ctx := errgroup.WithContext(ctx)
 	group.SetLimit(parallelGets)
 	for i, id := range ids {

@@ -35,7 +35,8 @@ func Files(paths []string, stdin io.Reader, namespace string) (*Report, error) {
 	if err != nil {
 		return nil, err
 	}
-	l.report.Errors, l.report.Notes = in.Errors, in.Notes
+	l.report.Errors = in.Errors
+	l.report.Notes = in.Notes
 	for _, it := range in.Items {
 		l.loadObject(it)
 		l.network.add(it, l.defaultNamespace)
@@ -55,7 +56,8 @@ func (l *loader) fail(source string, err error) {
 }
 
 func (l *loader) loadObject(t precheck.Item) {
-	source, value := t.Source, t.JSON
+	source := t.Source
+	value := t.JSON
 	isChecked := slices.ContainsFunc(checkedKinds, func(kind string) bool { return strings.EqualFold(kind, t.Kind) })
 	// No other kind of that group has backends, so the kind is missing or misspelled.
 	isChecked = isChecked || (t.APIVersion == "networking.k8s.io/v1" && bytes.Contains(value, []byte(`"backend":`)))
@@ -115,5 +117,6 @@ func (l *loader) add(source string, o objects.Object) {
 		l.fail(l.sources[id], fmt.Errorf("%s is also in %s, and only that one was checked. Check each environment "+
 			"by itself, and patches after applying them", id, source))
 	}
-	l.objects[id], l.sources[id] = o, source
+	l.objects[id] = o
+	l.sources[id] = source
 }

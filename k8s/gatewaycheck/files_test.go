@@ -203,7 +203,8 @@ func TestEnvoyConfigurations(t *testing.T) {
 }
 
 func TestFormsOfFiles(t *testing.T) {
-	a, b := ingress("a", "nginx", ""), ingress("b", "nginx", `@server-snippet: "deny all;"`)
+	a := ingress("a", "nginx", "")
+	b := ingress("b", "nginx", `@server-snippet: "deny all;"`)
 	asJSON := func(manifest string) string {
 		text, _ := yaml.YAMLToJSON([]byte(manifest))
 		return string(text)

@@ -147,7 +147,8 @@ func (c *check) mayServe(n nginxInstance, ing *networkingv1.Ingress) bool {
 	if class == nil {
 		return name != ciliumClass && name != gateway.ClassName
 	}
-	own, other := n.configMap.Labels[instanceLabel], class.Labels[instanceLabel]
+	own := n.configMap.Labels[instanceLabel]
+	other := class.Labels[instanceLabel]
 	return isNginx(class.Spec.Controller) && (own == "" || other == "" || own == other)
 }
 

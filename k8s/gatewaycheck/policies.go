@@ -84,7 +84,8 @@ func (n *network) targets(ref routing.ServicePort, service *corev1.Service) (all
 	if i < 0 || len(service.Spec.Selector) == 0 {
 		return nil
 	}
-	port, found := service.Spec.Ports[i].TargetPort, false
+	port := service.Spec.Ports[i].TargetPort
+	found := false
 	if port.StrVal == "" {
 		port.IntVal = cmp.Or(port.IntVal, service.Spec.Ports[i].Port)
 	}
@@ -94,7 +95,8 @@ func (n *network) targets(ref routing.ServicePort, service *corev1.Service) (all
 			continue
 		}
 		t := withLabels(pod.Labels, port.IntVal)
-		t.wholePod, t.Labels[policy.ServiceAccountLabel] = true, cmp.Or(pod.Spec.ServiceAccountName, "default")
+		t.wholePod = true
+		t.Labels[policy.ServiceAccountLabel] = cmp.Or(pod.Spec.ServiceAccountName, "default")
 		for _, container := range slices.Concat(pod.Spec.InitContainers, pod.Spec.Containers) {
 			for _, p := range container.Ports {
 				t.Labels[policy.PortLabels+p.Name] = policy.PortValue(cmp.Or(string(p.Protocol), "TCP"), int(p.ContainerPort))
@@ -260,11 +262,14 @@ func (c *check) deniedBackends(route *routing.Route) (findings []Finding, err er
 		for _, t := range c.network.targets(ref, service) {
 			f := Finding{Reason: "NetworkPolicy"}
 			if v := c.network.egress(t); !v.Allowed {
-				f.Verdict, f.Message = Closed, fmt.Sprintf("gateways may not connect to %s: %s. %s", id, v, gateway.AllowBackends)
+				f.Verdict = Closed
+				f.Message = fmt.Sprintf("gateways may not connect to %s: %s. %s", id, v, gateway.AllowBackends)
 			} else if v := c.network.decide(t, true); !v.Allowed {
-				f.Verdict, f.Message = Closed, fmt.Sprintf("gateways cannot reach %s: %s. %s", id, v, gateway.AllowGateways)
+				f.Verdict = Closed
+				f.Message = fmt.Sprintf("gateways cannot reach %s: %s. %s", id, v, gateway.AllowGateways)
 			} else if v := c.network.decide(t, false); !v.Allowed {
-				f.Verdict, f.Message = Differs, fmt.Sprintf("the labels of the pods of %s or of their Namespace are "+
+				f.Verdict = Differs
+				f.Message = fmt.Sprintf("the labels of the pods of %s or of their Namespace are "+
 					"unknown. Depending on those, gateways cannot reach it: %s. %s", id, v, gateway.AllowGateways)
 			}
 			if f.Verdict != "" && !slices.Contains(findings, f) {

@@ -44,7 +44,8 @@ func newStore(indexers cache.Indexers) *store {
 	slim := cache.WithTransformer(func(o any) (any, error) {
 		o.(metav1.Object).SetManagedFields(nil)
 		if s, ok := o.(*discoveryv1.EndpointSlice); ok {
-			s.Annotations, s.OwnerReferences = nil, nil
+			s.Annotations = nil
+			s.OwnerReferences = nil
 			for i, e := range s.Endpoints {
 				s.Endpoints[i] = discoveryv1.Endpoint{Addresses: e.Addresses, Conditions: e.Conditions, Hostname: e.Hostname}
 			}
@@ -112,7 +113,9 @@ func client(cfg *rest.Config, version schema.GroupVersion, types ...runtime.Obje
 	scheme.AddKnownTypes(version, types...)
 	metav1.AddToGroupVersion(scheme, version)
 	cfg = rest.CopyConfig(cfg)
-	cfg.APIPath, cfg.GroupVersion, cfg.UserAgent = "/apis", &version, "causeway-dns"
+	cfg.APIPath = "/apis"
+	cfg.GroupVersion = &version
+	cfg.UserAgent = "causeway-dns"
 	cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	return rest.RESTClientFor(cfg)
 }

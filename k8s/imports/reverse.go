@@ -48,7 +48,9 @@ func (c *Cache) Names(ip netip.Addr) (names []clustersetdns.Name) {
 		s := o.(*discoveryv1.EndpointSlice)
 		name := clustersetdns.Name{Namespace: s.Namespace, Service: s.Labels[discoveryv1.LabelServiceName], Domain: c.domain}
 		if service := importOf(s); service != "" {
-			imported, name.Service, name.Domain = true, service, ""
+			imported = true
+			name.Service = service
+			name.Domain = ""
 			if i, ok, _ := c.imports.GetByKey(s.Namespace + "/" + service); !ok || i.(*mcs.ServiceImport).Spec.Type != mcs.Headless {
 				continue // Its endpoints have no names.
 			}

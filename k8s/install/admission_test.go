@@ -41,7 +41,8 @@ const agentUser = "system:serviceaccount:" + DefaultNamespace + ":" + AgentName
 
 func (cp *controlPlane) as(user string) *rest.Config {
 	cfg := rest.CopyConfig(cp.admin)
-	cfg.Impersonate.UserName, cfg.QPS = user, -1
+	cfg.Impersonate.UserName = user
+	cfg.QPS = -1
 	return cfg
 }
 

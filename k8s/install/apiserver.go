@@ -129,7 +129,8 @@ func apiServer(host string) (string, error) {
 		return "", fmt.Errorf("the kubeconfig's API server is at %s, behind a path-based proxy that agents cannot "+
 			"use: pass --api-server host:port, as nodes reach the API server directly", host)
 	}
-	name, port := u.Hostname(), u.Port()
+	name := u.Hostname()
+	port := u.Port()
 	if port == "" {
 		port = map[string]string{"https": "443", "http": "80"}[u.Scheme]
 	}

@@ -32,7 +32,8 @@ func TestHelmInstallOfTheManual(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	given, sets := map[string]any{}, helmSet.FindAllStringSubmatch(command[4], -1)
+	given := map[string]any{}
+	sets := helmSet.FindAllStringSubmatch(command[4], -1)
 	for _, set := range sets {
 		if err := strvals.ParseInto(set[1], given); err != nil {
 			t.Fatalf("%s: %v", set[0], err)

@@ -58,39 +58,58 @@ func TestChartIsTheInstallation(t *testing.T) {
 		}
 	}()
 	for name, change := range map[string]func(*Options){
-		"as it is":     func(*Options) {},
-		"VXLAN port":   func(o *Options) { o.VXLANPort = 4799 },
-		"one member":   func(o *Options) { o.Members = 1 },
-		"five members": func(o *Options) { o.Members, o.StorageClass, o.StorageSize = 5, "fast", "10Gi" },
-		"chained":      func(o *Options) { o.Mode, o.APIServer, o.Encryption = ModeChained, "", "inter-cluster" },
+		"as it is":   func(*Options) {},
+		"VXLAN port": func(o *Options) { o.VXLANPort = 4799 },
+		"one member": func(o *Options) { o.Members = 1 },
+		"five members": func(o *Options) {
+			o.Members = 5
+			o.StorageClass = "fast"
+			o.StorageSize = "10Gi"
+		},
+		"chained": func(o *Options) {
+			o.Mode = ModeChained
+			o.APIServer = ""
+			o.Encryption = "inter-cluster"
+		},
 		"all else": func(o *Options) {
-			o.ClusterID, o.Namespace, o.Encryption, o.Image = 7, "mesh", "off", "registry.example.com/c@sha256:0"
+			o.ClusterID = 7
+			o.Namespace = "mesh"
+			o.Encryption = "off"
+			o.Image = "registry.example.com/c@sha256:0"
 			o.Masquerade.Exclude, _ = prefixes([]string{"192.0.2.0/24", "2001:db8::/32"})
 			o.Masquerade.BPF = true
 		},
 		"IPv6 too": func(o *Options) { o.PodCIDRs, _ = prefixes([]string{"10.1.0.0/16", "fd00:1::/48"}) },
 		"of a distribution": func(o *Options) {
-			o.CNIBinDir, o.CNIConfDir = "/home/kubernetes/bin", "/var/lib/rancher/k3s/agent/etc/cni/net.d"
+			o.CNIBinDir = "/home/kubernetes/bin"
+			o.CNIConfDir = "/var/lib/rancher/k3s/agent/etc/cni/net.d"
 		},
 		"on nodes' disks": func(o *Options) { o.StoreNodes = []string{"node1", "node2", "0x3"} },
 		"gateway":         func(o *Options) { o.Gateway.Enabled = true },
 		"pool":            func(o *Options) { o.AddressPool = []string{"192.0.2.64/28"} },
 		"gateway and pool": func(o *Options) {
 			o.Gateway = Gateway{Enabled: true, Addresses: "nodes", IngressMode: IngressDedicated}
-			o.AddressPool, o.LogLevel = []string{"192.0.2.64/28", "2001:db8::10-2001:db8::20"}, "debug"
-			o.Mode, o.Encryption = ModeChained, "off"
+			o.AddressPool = []string{"192.0.2.64/28", "2001:db8::10-2001:db8::20"}
+			o.LogLevel = "debug"
+			o.Mode = ModeChained
+			o.Encryption = "off"
 		},
-		"flows off": func(o *Options) { o.Flows.Enabled, o.Tracing.SampleRate = new(false), new(0.0) },
-		"hubble":    func(o *Options) { o.Hubble.LoopbackPort = 4245 },
-		"flows on":  func(o *Options) { o.Flows.Enabled = new(true) },
-		"export":    withExport,
+		"flows off": func(o *Options) {
+			o.Flows.Enabled = new(false)
+			o.Tracing.SampleRate = new(0.0)
+		},
+		"hubble":   func(o *Options) { o.Hubble.LoopbackPort = 4245 },
+		"flows on": func(o *Options) { o.Flows.Enabled = new(true) },
+		"export":   withExport,
 		"Vault for SVIDs, cert-manager for inspection": func(o *Options) {
 			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CAIssuer: testVaultURL}
-			o.TLSInspection, o.InspectionCA.Issuer = true, testCertManagerURL
+			o.TLSInspection = true
+			o.InspectionCA.Issuer = testCertManagerURL
 		},
 		"cert-manager for SVIDs, a Secret for inspection": func(o *Options) {
 			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CAIssuer: testCertManagerURL}
-			o.TLSInspection, o.InspectionCA.Secret = true, "corporate"
+			o.TLSInspection = true
+			o.InspectionCA.Secret = "corporate"
 		},
 		"OIDC discovery": func(o *Options) {
 			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, JWT: JWT{Issuer: "https://oidc.example/east"}}
@@ -106,21 +125,39 @@ func TestChartIsTheInstallation(t *testing.T) {
 		},
 		"workload identity": func(o *Options) { o.WorkloadIdentity.Enabled = true },
 		"workload identity with a CA, and the gateway": func(o *Options) {
-			o.WorkloadIdentity, o.Gateway.Enabled = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}, true
+			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, TTL: "30m", CASecret: "1"}
+			o.Gateway.Enabled = true
 		},
-		"policy mode":                          func(o *Options) { o.PolicyMode, o.PolicyAudit = "always", true },
-		"native routing":                       func(o *Options) { o.Routing, o.Encryption = "hybrid", "inter-cluster" },
-		"BIG TCP":                              func(o *Options) { o.BigTCP = "on" },
-		"node CIDRs":                           func(o *Options) { o.NodeCIDRs = NodeCIDRs{true, 25, 80} },
-		"TLS inspection":                       func(o *Options) { o.TLSInspection = true },
-		"TLS inspection and workload identity": func(o *Options) { o.TLSInspection, o.WorkloadIdentity.Enabled = true, true },
-		"by address":                           func(o *Options) { o.Mode, o.Encryption, o.RouteByAddress, o.PodCIDRs = ModeChained, "off", true, nil },
-		"DNS":                                  func(o *Options) { o.ClustersetDNS.Enabled = true },
+		"policy mode": func(o *Options) {
+			o.PolicyMode = "always"
+			o.PolicyAudit = true
+		},
+		"native routing": func(o *Options) {
+			o.Routing = "hybrid"
+			o.Encryption = "inter-cluster"
+		},
+		"BIG TCP":        func(o *Options) { o.BigTCP = "on" },
+		"node CIDRs":     func(o *Options) { o.NodeCIDRs = NodeCIDRs{true, 25, 80} },
+		"TLS inspection": func(o *Options) { o.TLSInspection = true },
+		"TLS inspection and workload identity": func(o *Options) {
+			o.TLSInspection = true
+			o.WorkloadIdentity.Enabled = true
+		},
+		"by address": func(o *Options) {
+			o.Mode = ModeChained
+			o.Encryption = "off"
+			o.RouteByAddress = true
+			o.PodCIDRs = nil
+		},
+		"DNS": func(o *Options) { o.ClustersetDNS.Enabled = true },
 		"DNS at an address": func(o *Options) {
 			withWorkloads(o)
 			o.ClustersetDNS = ClustersetDNS{true, o.ServiceCIDRs[0].Addr().Next().String()}
 		},
-		"UI":                    func(o *Options) { o.UI.Enabled, o.Hubble.Service = true, true },
+		"UI": func(o *Options) {
+			o.UI.Enabled = true
+			o.Hubble.Service = true
+		},
 		"UI behind a proxy":     withUI,
 		"transit":               func(o *Options) { o.Transit.Service = "NodePort" },
 		"transit at an address": func(o *Options) { o.Transit.Addresses = []string{"mesh.example.com:443", "[2001:db8::1]:7970"} },
@@ -128,9 +165,15 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"global DNS on nodes": func(o *Options) {
 			o.GlobalDNS = GlobalDNS{Zones: []string{"g.example.com"}, Mode: GlobalDNSNodes, RateLimit: -1}
 		},
-		"global DNS with all settings": func(o *Options) { o.GlobalDNS, o.Gateway.Enabled = fullGlobalDNS(), true },
-		"cluster labels":               func(o *Options) { o.ClusterLabels = map[string]string{"area": "eu", "a.io/b": "1"} },
-		"transit hub":                  func(o *Options) { o.Transit.Service, o.Transit.Hub = "NodePort", true },
+		"global DNS with all settings": func(o *Options) {
+			o.GlobalDNS = fullGlobalDNS()
+			o.Gateway.Enabled = true
+		},
+		"cluster labels": func(o *Options) { o.ClusterLabels = map[string]string{"area": "eu", "a.io/b": "1"} },
+		"transit hub": func(o *Options) {
+			o.Transit.Service = "NodePort"
+			o.Transit.Hub = true
+		},
 		"transit load balancer": func(o *Options) {
 			o.Transit = Transit{
 				Service: "LoadBalancer", ServicePort: 443, TCPOnly: true,
@@ -143,7 +186,10 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"transit through a proxy": func(o *Options) {
 			o.Transit.TransitProxy = TransitProxy{"https://proxy.test:3128", ".corp.test,10.0.0.0/8", "login", "ca"}
 		},
-		"transit on another port": func(o *Options) { o.Transit.Service, o.Ports.Transit = "LoadBalancer", 8443 },
+		"transit on another port": func(o *Options) {
+			o.Transit.Service = "LoadBalancer"
+			o.Ports.Transit = 8443
+		},
 		"SVID volume": func(o *Options) {
 			o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CSIDriver: "csi.causeway.io", KubeletDir: "/var/lib/k0s/kubelet"}
 		},
@@ -154,11 +200,16 @@ func TestChartIsTheInstallation(t *testing.T) {
 		"ports":                    withPorts,
 		"pod settings":             withPodSettings,
 		"agents on delete": func(o *Options) {
-			o.AgentUpdateStrategy, o.MetricsPort, o.Masquerade.Enabled = ParseUpdateStrategy("OnDelete"), new(uint16), new(false)
+			o.AgentUpdateStrategy = ParseUpdateStrategy("OnDelete")
+			o.MetricsPort = new(uint16)
+			o.Masquerade.Enabled = new(false)
 		},
 		"limits": func(o *Options) {
-			o.Limits, o.Hubble.Port = Limits{1250000, 1000000, 70000, 2000000, 500000, 2048}, 7959
-			o.AliasPodIPs, o.Standby, o.ExclusivePodCIDRs = true, true, true
+			o.Limits = Limits{1250000, 1000000, 70000, 2000000, 500000, 2048}
+			o.Hubble.Port = 7959
+			o.AliasPodIPs = true
+			o.Standby = true
+			o.ExclusivePodCIDRs = true
 			o.ExternalBackendCIDRs, _ = prefixes([]string{"192.0.2.0/24", "2001:db8::/64"})
 			o.Aliases, _ = prefixes([]string{"10.192.0.0/12"})
 			o.Flows.Export.OTLP = FlowOTLP{Endpoint: "192.0.2.7:4317", Insecure: true}

@@ -29,7 +29,8 @@ func TestAdaptToCilium(t *testing.T) {
 		"host firewall": {"cilium", "enable-host-firewall: 'true'", "host firewall"},
 		"Dataplane V2":  {"anetd", "", "Google does not support"},
 	} {
-		cluster, o := ciliumCluster(t, c.daemonSet, "v1.20.2", c.config, nil), Options{
+		cluster := ciliumCluster(t, c.daemonSet, "v1.20.2", c.config, nil)
+		o := Options{
 			Mode: ModeChained, ClusterName: "west",
 		}
 		f, err := cluster.Adapt(t.Context(), &o, false)

@@ -136,7 +136,8 @@ func describeImport(o *v1beta1.ServiceImport, services map[lb.Name]*corev1.Servi
 	}
 
 	if ours := services[lb.DerivedName(i.Name)]; ours != nil {
-		i.Derived, i.Exported = true, ours.Annotations[lb.AnnotationExport] != ""
+		i.Derived = true
+		i.Exported = ours.Annotations[lb.AnnotationExport] != ""
 		i.Adopted = i.Released && (i.Headless || slices.Equal(o.Spec.IPs, ours.Spec.ClusterIPs))
 	}
 	return i

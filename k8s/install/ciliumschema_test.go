@@ -84,7 +84,8 @@ func TestCiliumCRDsRejectTyposWithoutPruning(t *testing.T) {
 			redirectFrontend: {serviceMatcher: {serviceName: a, namespace: b, toPorts: [{port: "53", protocol: UDP, name: c}]}},
 			redirectBackend: {localEndpointSelector: {matchLabels: {a: b}}, toPorts: [{port: "53", protocol: TCP}]}}`},
 	} {
-		kind, body := c[0], c[1]
+		kind := c[0]
+		body := c[1]
 		try := func(body string) error { _, err := create(kind, "tried", body, metav1.DryRunAll); return err }
 		testenv.Within(t, 2*time.Minute, "the schema is served", func() bool { return apierrors.IsInvalid(try(typos)) })
 		if err := try(body); err != nil {

@@ -291,7 +291,8 @@ func (nc *nodeCleaner) await(ctx context.Context, steps int) (p cleanProgress, c
 		case len(p.pending)+p.missing == 0:
 			return p, "", nil
 		case len(p.done) > done:
-			done, since = len(p.done), time.Now()
+			done = len(p.done)
+			since = time.Now()
 			nc.report(Step{Object: nc.set.String(), Did: Waiting, Text: fmt.Sprintf("step %d of %d: %d of %d nodes",
 				steps, undoSteps, done, done+len(p.pending)+p.missing)})
 		case time.Since(since) > cleanPatience:
@@ -319,7 +320,8 @@ func (nc *nodeCleaner) finish(ctx context.Context) error {
 	for _, text := range slices.Sorted(maps.Keys(remains)) {
 		step := Step{Object: summarizeNodes(remains[text]), Did: Left, Text: text}
 		if text == "" {
-			step.Did, step.Text = Ready, "cleaned"
+			step.Did = Ready
+			step.Text = "cleaned"
 		}
 		nc.report(step)
 	}

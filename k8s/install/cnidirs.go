@@ -38,7 +38,8 @@ func (det detector) detectCNIDirs(ctx context.Context, o *Options) error {
 				"one: use nodes of the same kind and version, or pass --cni-bin-dir and --cni-conf-dir",
 				nodes[0].Name, nodes[i].Name)
 		}
-		o.CNIBinDir, o.CNIConfDir = dirs.bin, dirs.conf
+		o.CNIBinDir = dirs.bin
+		o.CNIConfDir = dirs.conf
 	}
 	return nil
 }

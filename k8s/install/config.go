@@ -113,7 +113,8 @@ func (o *Options) settingsText(section string, header bool) (text string) {
 // placeholderSettings is settingsText for the chart. It adds to replacements.
 func placeholderSettings(replacements *[]replacement) func(string, bool) string {
 	return func(section string, header bool) string {
-		text, anySet := "", "or false"
+		text := ""
+		anySet := "or false"
 		for key, s := range agentSettings(section) {
 			value := "."
 			if s.AgentPrefix != "" {

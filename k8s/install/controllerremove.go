@@ -130,7 +130,9 @@ func (c *Cluster) cleanUp(ctx context.Context, v values, report func(Step)) erro
 	if err != nil {
 		return err
 	}
-	binding, controller, job := all[0], all[1], all[2]
+	binding := all[0]
+	controller := all[1]
+	job := all[2]
 	if _, err := c.api.Resource(binding).Get(ctx, binding.GetName(), metav1.GetOptions{}); apierrors.IsNotFound(err) {
 		return nil
 	} else if err != nil {
@@ -224,7 +226,8 @@ func (c *apiClient) releaseService(ctx context.Context, s *corev1.Service, repor
 	case isGenerated(s):
 		request = c.Core.Delete()
 	case released != nil:
-		request, object = c.Core.Put().SubResource("status").Body(released), "the pool's addresses of "+object
+		request = c.Core.Put().SubResource("status").Body(released)
+		object = "the pool's addresses of " + object
 	default:
 		return nil
 	}

@@ -88,14 +88,18 @@ func startControlPlane(t *testing.T) *controlPlane {
 	if !testenv.Includes(t, testenv.TierMerge) {
 		t.Fatal("this builds Kubernetes: start the test with testenv.Merge or testenv.Release")
 	}
-	program, dir := kubernetesProgram(t), t.TempDir()
+	program := kubernetesProgram(t)
+	dir := t.TempDir()
 	file := func(name string) string { return filepath.Join(dir, name) }
-	storeAddress, serverAddress, managerAddress := port.Reserve(t), port.Reserve(t), port.Reserve(t)
+	storeAddress := port.Reserve(t)
+	serverAddress := port.Reserve(t)
+	managerAddress := port.Reserve(t)
 	if _, err := pki.Ensure(file("pki"), "kubernetes", []string{"127.0.0.1"}, time.Now()); err != nil {
 		t.Fatal(err)
 	}
 	ctx, stop := context.WithCancel(context.Background())
-	ready, ended := make(chan net.Addr, 1), make(chan error, 1)
+	ready := make(chan net.Addr, 1)
+	ended := make(chan error, 1)
 	go func() {
 		ended <- etcd.Serve(ctx, etcd.ServerConfig{
 			DataDir: file("etcd"), ListenClient: storeAddress, CAFile: file("pki/ca.crt"), CertFile: file("pki/server.crt"), KeyFile: file("pki/server.key"),
@@ -150,7 +154,8 @@ func runProgram(t *testing.T, program string, args ...string) {
 	t.Helper()
 	var log bytes.Buffer
 	cmd := exec.Command(program, args...)
-	cmd.Stdout, cmd.Stderr = &log, &log
+	cmd.Stdout = &log
+	cmd.Stderr = &log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	cmd.WaitDelay = 10 * time.Second
 	if err := cmd.Start(); err != nil {

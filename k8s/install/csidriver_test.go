@@ -9,7 +9,10 @@ import (
 
 func TestOnlyMountedVolumesKeepTheDriver(t *testing.T) {
 	pod := func(name, driver, node string, phase corev1.PodPhase) (p corev1.Pod) {
-		p.Namespace, p.Name, p.Spec.NodeName, p.Status.Phase = "shop", name, node, phase
+		p.Namespace = "shop"
+		p.Name = name
+		p.Spec.NodeName = node
+		p.Status.Phase = phase
 		source := corev1.VolumeSource{CSI: &corev1.CSIVolumeSource{Driver: driver}}
 		p.Spec.Volumes = []corev1.Volume{{}, {VolumeSource: source}}
 		return p

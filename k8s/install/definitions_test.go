@@ -51,7 +51,8 @@ func TestCRDLifecycle(t *testing.T) {
 		inUse   = "ciliumclusterwidenetworkpolicies.cilium.io"
 		foreign = "ciliumnetworkpolicies.cilium.io"
 	)
-	ctx, crds := t.Context(), c.api.Resource(kube.OfKind("apiextensions.k8s.io/v1", "CustomResourceDefinition"))
+	ctx := t.Context()
+	crds := c.api.Resource(kube.OfKind("apiextensions.k8s.io/v1", "CustomResourceDefinition"))
 	must := func(_ any, err error) {
 		t.Helper()
 		if err != nil {

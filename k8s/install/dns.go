@@ -84,7 +84,9 @@ func (v values) dnsObjects(clusterIP string) []runtime.Object {
 func (v values) dnsServer() *appsv1.Deployment {
 	pod := v.unprivilegedPod(dnsComponent, []string{"dns", fmt.Sprintf("--listen=:%d", dnsPort)})
 	// It is an ordinary pod, which has to leave a node that is not ready.
-	pod.ServiceAccountName, pod.HostNetwork, pod.Tolerations = DNSName, false, nil
+	pod.ServiceAccountName = DNSName
+	pod.HostNetwork = false
+	pod.Tolerations = nil
 	pod.DNSPolicy = corev1.DNSClusterFirst // Its search list has the cluster's domain.
 	pod.PriorityClassName = clusterCritical
 	pods := &metav1.LabelSelector{MatchLabels: selector(dnsComponent)}

@@ -11,7 +11,8 @@ import (
 )
 
 func withExport(o *Options) {
-	o.Hubble, o.AccessLog = Hubble{Port: 7959, LoopbackPort: 4245}, true
+	o.Hubble = Hubble{Port: 7959, LoopbackPort: 4245}
+	o.AccessLog = true
 	o.Tracing = Tracing{Endpoint: "https://[2001:db8::1]:4317", SampleRate: new(0.25), CASecret: "tempo"}
 	o.Flows = Flows{Buffer: 1 << 20, MetricSeries: 4096, ShareRequests: true, Export: FlowExport{
 		File:    FlowFile{Path: "/var/log/causeway/flows.json", Format: "causeway", MaxSize: 50, MaxBackups: 2, Compress: true},

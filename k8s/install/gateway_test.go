@@ -32,7 +32,8 @@ func TestGatewayOptionsAreValidated(t *testing.T) {
 		{pool: []string{"10.95.255.0-10.97.0.0"}, want: "overlaps the cluster's CIDR 10.96.0.0/16"},
 	} {
 		o := testOptions()
-		o.Gateway, o.AddressPool = c.gateway, c.pool
+		o.Gateway = c.gateway
+		o.AddressPool = c.pool
 		if err := o.Check(); (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 			t.Errorf("%+v: %v", c, err)
 		}

@@ -152,7 +152,8 @@ func parseRelease(name, namespace, values string) (r release, err error) {
 			r.ImagePullSecrets = append(r.ImagePullSecrets, name)
 		}
 	}
-	r.Release, r.Namespace = name, namespace
+	r.Release = name
+	r.Namespace = namespace
 	setDefault(&r.StoreToken, name)
 	r.dropUnusedSettings()
 	return r, nil
@@ -165,7 +166,8 @@ func (o *Options) dropUnusedSettings() {
 		option.ResetDependents(o)
 	}
 	if g := &o.GlobalDNS; !g.balanced() {
-		g.Port, g.Annotations = 0, nil
+		g.Port = 0
+		g.Annotations = nil
 	}
 	if m := &o.Masquerade; o.Mode == ModeChained {
 		*m = Masquerade{}

@@ -10,7 +10,8 @@ import (
 )
 
 func withPodSettings(o *Options) {
-	o.ClustersetDNS.Enabled, o.NodeCredentials = true, true
+	o.ClustersetDNS.Enabled = true
+	o.NodeCredentials = true
 	o.ControllerReplicas, o.MTU, o.AgentUpdateStrategy = 3, 1400, ParseUpdateStrategy("2")
 	for name, w := range o.Workloads() {
 		w.PodLabels = map[string]string{"team": name, "tier": "1", labelComponent: "other"}

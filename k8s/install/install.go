@@ -132,7 +132,8 @@ func (c *Cluster) Install(ctx context.Context, o Options, s Settings) error {
 	}
 	// Create the namespace, then the stored options, then the CA, and finally
 	// the objects that use it.
-	first, rest := slices.Concat(all[:2], types), all[2:]
+	first := slices.Concat(all[:2], types)
+	rest := all[2:]
 	all, err = c.api.withLiveStore(ctx, slices.Concat(first, rest))
 	if err != nil {
 		return err

@@ -153,10 +153,12 @@ func TestOnARealAPIServer(t *testing.T) {
 			t.Fatal(err)
 		}
 		chained := o
-		chained.Mode, chained.APIServer = ModeChained, ""
+		chained.Mode = ModeChained
+		chained.APIServer = ""
 		check := func(address, want string) {
 			t.Helper()
-			pod.Status.Phase, pod.Status.PodIP = corev1.PodRunning, address
+			pod.Status.Phase = corev1.PodRunning
+			pod.Status.PodIP = address
 			pod.Status.PodIPs = []corev1.PodIP{{IP: address}}
 			if pod, err = pods.UpdateStatus(ctx, pod, metav1.UpdateOptions{}); err != nil {
 				t.Fatal(err)
@@ -241,7 +243,8 @@ func TestOnARealAPIServer(t *testing.T) {
 			t.Errorf("the configuration has changed, and agents' pods are %s", got)
 		}
 		other := o
-		other.ClusterName, other.StorageSize = "north", "3Gi"
+		other.ClusterName = "north"
+		other.StorageSize = "3Gi"
 		if _, err := install(other, Settings{}); err == nil || !strings.Contains(err.Error(), "--cluster-name") {
 			t.Errorf("another name: %v", err)
 		}
@@ -370,40 +373,55 @@ func prepareCluster(t *testing.T, c *testClient) {
 
 func TestOptionsSayWhatIsWrong(t *testing.T) {
 	for want, change := range map[string]func(*Options){
-		"--pod-cidr":                            func(o *Options) { o.PodCIDRs = nil },
-		"--service-cidr":                        func(o *Options) { o.ServiceCIDRs = nil },
-		"--cluster-name":                        func(o *Options) { o.ClusterName = "East 1" },
-		"--namespace":                           func(o *Options) { o.Namespace = "a b" },
-		"--image":                               func(o *Options) { o.Image = "a b" },
-		"--mode":                                func(o *Options) { o.Mode = "other" },
-		"--encryption":                          func(o *Options) { o.Encryption = "some" },
-		"write 192.0.2.0/24":                    func(o *Options) { o.Masquerade.Exclude = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")} },
-		"not one of auto, on and off":           func(o *Options) { o.BigTCP = "yes" },
-		"--routing: ":                           func(o *Options) { o.Routing = "native" },
-		"or --routing tunnel":                   func(o *Options) { o.Routing = "hybrid" },
-		"hybrid is not supported":               func(o *Options) { o.Mode, o.Encryption, o.Routing = ModeChained, "off", "hybrid" },
+		"--pod-cidr":                  func(o *Options) { o.PodCIDRs = nil },
+		"--service-cidr":              func(o *Options) { o.ServiceCIDRs = nil },
+		"--cluster-name":              func(o *Options) { o.ClusterName = "East 1" },
+		"--namespace":                 func(o *Options) { o.Namespace = "a b" },
+		"--image":                     func(o *Options) { o.Image = "a b" },
+		"--mode":                      func(o *Options) { o.Mode = "other" },
+		"--encryption":                func(o *Options) { o.Encryption = "some" },
+		"write 192.0.2.0/24":          func(o *Options) { o.Masquerade.Exclude = []netip.Prefix{netip.MustParsePrefix("192.0.2.1/24")} },
+		"not one of auto, on and off": func(o *Options) { o.BigTCP = "yes" },
+		"--routing: ":                 func(o *Options) { o.Routing = "native" },
+		"or --routing tunnel":         func(o *Options) { o.Routing = "hybrid" },
+		"hybrid is not supported": func(o *Options) {
+			o.Mode = ModeChained
+			o.Encryption = "off"
+			o.Routing = "hybrid"
+		},
 		"--lb-algorithm: want random or maglev": func(o *Options) { o.LoadBalancer.Algorithm = "round-robin" },
 		"DenyServiceExternalIPs": func(o *Options) {
-			o.Mode, o.Encryption, o.LoadBalancer.IgnoreExternalIPs = ModeChained, "off", true
+			o.Mode = ModeChained
+			o.Encryption = "off"
+			o.LoadBalancer.IgnoreExternalIPs = true
 		},
-		"--big-tcp on is not supported": func(o *Options) { o.Mode, o.Encryption, o.BigTCP = ModeChained, "off", "on" },
+		"--big-tcp on is not supported": func(o *Options) {
+			o.Mode = ModeChained
+			o.Encryption = "off"
+			o.BigTCP = "on"
+		},
 		"the primary CNI plugin masquerades": func(o *Options) {
-			o.Mode, o.Encryption, o.Masquerade.Enabled = ModeChained, "off", new(true)
+			o.Mode = ModeChained
+			o.Encryption = "off"
+			o.Masquerade.Enabled = new(true)
 		},
 		"--masquerade=false": func(o *Options) {
 			o.Masquerade = Masquerade{
 				Enabled: new(false), Exclude: []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")},
 			}
 		},
-		"--api-server":           func(o *Options) { o.APIServer = "https://192.0.2.1:6443" },
-		"--etcd-members 2":       func(o *Options) { o.Members = 2 },
-		"--etcd-storage-size":    func(o *Options) { o.StorageSize = "much" },
-		"--etcd-storage-class":   func(o *Options) { o.StorageClass = "Fast One" },
-		"the etcd token":         func(o *Options) { o.StoreToken = "$(x)" },
-		"overlap":                func(o *Options) { o.ServiceCIDRs = o.PodCIDRs },
-		"--etcd-nodes a,b":       func(o *Options) { o.StoreNodes = []string{"a", "b"} },
-		"--etcd-nodes a,b,a":     func(o *Options) { o.StoreNodes = []string{"a", "b", "a"} },
-		"mutually exclusive":     func(o *Options) { o.StoreNodes, o.StorageClass = []string{"a", "b", "c"}, "fast" },
+		"--api-server":         func(o *Options) { o.APIServer = "https://192.0.2.1:6443" },
+		"--etcd-members 2":     func(o *Options) { o.Members = 2 },
+		"--etcd-storage-size":  func(o *Options) { o.StorageSize = "much" },
+		"--etcd-storage-class": func(o *Options) { o.StorageClass = "Fast One" },
+		"the etcd token":       func(o *Options) { o.StoreToken = "$(x)" },
+		"overlap":              func(o *Options) { o.ServiceCIDRs = o.PodCIDRs },
+		"--etcd-nodes a,b":     func(o *Options) { o.StoreNodes = []string{"a", "b"} },
+		"--etcd-nodes a,b,a":   func(o *Options) { o.StoreNodes = []string{"a", "b", "a"} },
+		"mutually exclusive": func(o *Options) {
+			o.StoreNodes = []string{"a", "b", "c"}
+			o.StorageClass = "fast"
+		},
 		"--cni-bin-dir":          func(o *Options) { o.CNIBinDir = "bin" },
 		"--cni-conf-dir":         func(o *Options) { o.CNIConfDir = "/etc/../x y" },
 		"--etcd-members 0: want": func(o *Options) { o.Members = 0 },

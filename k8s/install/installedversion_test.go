@@ -106,7 +106,8 @@ func wantVersionRejected(t *testing.T, name string, err error, rejected bool) {
 }
 
 func TestVersionOfObjects(t *testing.T) {
-	old, stopped := unsupportedPod(corev1.ConditionTrue), unsupportedPod(corev1.ConditionFalse)
+	old := unsupportedPod(corev1.ConditionTrue)
+	stopped := unsupportedPod(corev1.ConditionFalse)
 	controller := currentPod(controllerComponent)
 	for name, c := range map[string]struct {
 		installation

@@ -32,7 +32,8 @@ type InspectionCA struct {
 }
 
 func (o *Options) checkIssuers() error {
-	w, in := o.WorkloadIdentity, o.InspectionCA
+	w := o.WorkloadIdentity
+	in := o.InspectionCA
 	switch {
 	case w.CAIssuer != "" && !w.Enabled:
 		return errors.New("--workload-ca-issuer requires --workload-identity")

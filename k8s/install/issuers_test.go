@@ -16,8 +16,14 @@ func TestIssuerOptionsAreValidated(t *testing.T) {
 		"three times the SVID":         func(o *Options) { o.WorkloadIdentity.CAIssuer += "?lifetime=2h" },
 		"option dir":                   func(o *Options) { o.WorkloadIdentity.CAIssuer += "?dir=/etc" },
 		"require --tls-inspection":     func(o *Options) { o.InspectionCA.Issuer = testVaultURL },
-		"--inspection-ca-issuer: want": func(o *Options) { o.TLSInspection, o.InspectionCA.Issuer = true, "vault" },
-		"uses that Secret itself":      func(o *Options) { o.TLSInspection, o.InspectionCA.Secret = true, AuthorityName },
+		"--inspection-ca-issuer: want": func(o *Options) {
+			o.TLSInspection = true
+			o.InspectionCA.Issuer = "vault"
+		},
+		"uses that Secret itself": func(o *Options) {
+			o.TLSInspection = true
+			o.InspectionCA.Secret = AuthorityName
+		},
 	} {
 		o := testOptions()
 		o.WorkloadIdentity = WorkloadIdentity{Enabled: true, CAIssuer: testCertManagerURL}
@@ -37,7 +43,8 @@ func TestIssuersGetOnlyTheirOwnAccess(t *testing.T) {
 			t.Fatal(err)
 		}
 		text, err := yaml.Marshal(objects)
-		token, role := strings.Contains(string(text), vaultVolume), strings.Contains(string(text), "certificaterequests")
+		token := strings.Contains(string(text), vaultVolume)
+		role := strings.Contains(string(text), "certificaterequests")
 		if err != nil || token != (issuer == testVaultURL) || role != (issuer == testCertManagerURL) {
 			t.Errorf("%q: Vault's token %t, CertificateRequests %t, %v", issuer, token, role, err)
 		}

@@ -25,7 +25,8 @@ func ownedCRDs() (crds []runtime.Object) {
 func ownedCRD(k kinds.Kind) kube.Entry {
 	all, err := parseDefinitions(k.Definition())
 	utilruntime.Must(err) // It is embedded.
-	crd, merged := all[0], labels("")
+	crd := all[0]
+	merged := labels("")
 	maps.Copy(merged, crd.GetLabels())
 	crd.SetLabels(merged)
 	crd.SetAnnotations(retainAnnotations())

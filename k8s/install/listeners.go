@@ -53,7 +53,8 @@ func (p *Ports) Options() (all []PortOption) {
 		name := installopt.JSONName(field)
 		if port, ok := installopt.FieldAt(p, name).Addr().Interface().(*uint16); ok {
 			o := installopt.ByValue("ports." + name)
-			number, purpose := uint16(o.Default.(int)), strings.TrimPrefix(o.Usage, "`PORT` for ")
+			number := uint16(o.Default.(int))
+			purpose := strings.TrimPrefix(o.Usage, "`PORT` for ")
 			all = append(all, PortOption{name, o.Flag, purpose, number, port, ports.Lookup(number).UDP()})
 		}
 	}
@@ -79,7 +80,8 @@ type listener struct {
 }
 
 func (o *Options) listeners() []listener {
-	chosen, metrics := o.Ports.WithDefaults(), uint16(ports.Metrics)
+	chosen := o.Ports.WithDefaults()
+	metrics := uint16(ports.Metrics)
 	if o.MetricsPort != nil {
 		metrics = *o.MetricsPort
 	}

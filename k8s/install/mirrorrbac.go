@@ -36,7 +36,8 @@ func agentWriteRoles(v values) []runtime.Object {
 
 func mirrorBinding(v scope, name string) *rbacv1.ClusterRoleBinding {
 	binding := v.controllerClusterRoleBinding(mirrorRoleName)
-	binding.Name, binding.Subjects[0].Name = name, AgentName
+	binding.Name = name
+	binding.Subjects[0].Name = AgentName
 	return binding
 }
 

@@ -53,7 +53,9 @@ func (o *Options) monitoringObjects() (all []runtime.Object) {
 		if !m.enabled {
 			continue
 		}
-		e, spec, merged := kube.OfKind(monitoringAPI, m.kind), map[string]any{}, labels("")
+		e := kube.OfKind(monitoringAPI, m.kind)
+		spec := map[string]any{}
+		merged := labels("")
 		utilruntime.Must(yaml.Unmarshal([]byte(m.spec), &spec)) // It is a constant.
 		maps.Copy(merged, o.Metrics.Labels)
 		e.SetName(m.name)

@@ -30,7 +30,8 @@ func runningPod(t *testing.T, c *testClient, name, node string, hostNetwork bool
 	if err != nil {
 		t.Fatal(err)
 	}
-	pod.Status.Phase, pod.Status.PodIP = corev1.PodRunning, "10.1.1.7"
+	pod.Status.Phase = corev1.PodRunning
+	pod.Status.PodIP = "10.1.1.7"
 	pod.Status.PodIPs = []corev1.PodIP{{IP: "10.1.1.7"}}
 	if _, err := pods.UpdateStatus(t.Context(), pod, metav1.UpdateOptions{}); err != nil {
 		t.Fatal(err)

@@ -38,7 +38,8 @@ const newerGateway = `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, 
 // The controller's cache and translator, with its permissions, against a newer CRD.
 func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 	testenv.Release(t, testenv.Install)
-	cp, ctx := startControlPlane(t), t.Context()
+	cp := startControlPlane(t)
+	ctx := t.Context()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -56,7 +57,8 @@ func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 	must(err)
 	must(c.api.apply(ctx, append(access, newerGatewayCRDs(t)...), false, false, func(Step) {}))
 
-	class, edge := gatewayClass(), &unstructured.Unstructured{}
+	class := gatewayClass()
+	edge := &unstructured.Unstructured{}
 	must(yaml.Unmarshal([]byte(newerGateway), &edge.Object))
 	gateways := c.api.Dynamic.Resource(edge.GroupVersionKind().GroupVersion().WithResource("gateways")).Namespace("default")
 	testenv.Succeeds(t, "GatewayClasses are served", func() error {
@@ -81,7 +83,8 @@ func TestListenerWithAnUnknownFilterIsNotAccepted(t *testing.T) {
 	testenv.Succeeds(t, "the cache is complete", client.Problem)
 
 	// reconcile returns the listeners' Accepted conditions, as the API server has them.
-	translator, feed := gateway.New(gateway.Config{}), client.Follow()
+	translator := gateway.New(gateway.Config{})
+	feed := client.Follow()
 	reconcile := func() map[string]*metav1.Condition {
 		for _, object := range feed.Take() {
 			translator.Put(object)

@@ -64,7 +64,8 @@ func (v values) hostPaths() []hostPath {
 // host's PID namespace. They therefore outlive the agent's container, and
 // replacing the pod interrupts no traffic.
 func (v values) agent() *appsv1.DaemonSet {
-	yes, no := true, false
+	yes := true
+	no := false
 	authorityMode := int32(0o400)
 	grace := int64(10)
 	volumes := []corev1.Volume{
@@ -106,7 +107,8 @@ func (v values) agent() *appsv1.DaemonSet {
 			mounts = append(mounts, mount)
 		}
 	}
-	volumes, mounts = append(volumes, v.flowVolumes...), append(mounts, v.flowMounts...)
+	volumes = append(volumes, v.flowVolumes...)
+	mounts = append(mounts, v.flowMounts...)
 	volumes, mounts = v.withNodeToken(volumes, mounts)
 	alive := corev1.ProbeHandler{Exec: &corev1.ExecAction{
 		Command: []string{Program, "node", "list", "--output=json", "--node=", "--"}, // see package kubeprobe

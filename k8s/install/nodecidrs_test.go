@@ -42,7 +42,8 @@ func TestNodeCIDRAllocation(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	cp, o := startControlPlane(t), testOptions()
+	cp := startControlPlane(t)
+	o := testOptions()
 	var replicas sync.WaitGroup
 	defer replicas.Wait()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -74,7 +75,8 @@ func TestNodeCIDRAllocation(t *testing.T) {
 	o.NodeCIDRs.MaskSizeIPv4 = 26
 	check(c.Install(ctx, o, Settings{Report: func(Step) {}}))
 
-	asController, asKubelet := cp.as("system:serviceaccount:"+o.Namespace+":"+ControllerName), cp.as("system:node:n0")
+	asController := cp.as("system:serviceaccount:" + o.Namespace + ":" + ControllerName)
+	asKubelet := cp.as("system:node:n0")
 	asKubelet.Impersonate.Groups = []string{"system:masters"} // Only the policy limits it.
 	controller, err := openTest(asController)
 	check(err)
@@ -144,7 +146,9 @@ func TestPlanNamesBothFlagsWithoutPodCIDRs(t *testing.T) {
 			"pods":  "[]",
 		})
 		o := testOptions()
-		o.Mode, o.PodCIDRs, o.APIServer = ModeCNI, nil, "192.0.2.1:6443"
+		o.Mode = ModeCNI
+		o.PodCIDRs = nil
+		o.APIServer = "192.0.2.1:6443"
 
 		_, err := c.Plan(t.Context(), nil, &o, Planning{})
 		if errors.Is(err, errNoPodCIDRs) != want {

@@ -143,8 +143,10 @@ func (o *Options) values() values {
 	v.storeSpec, v.storeEndpoints = jsonText(o.storeSpec()), list(endpoints)
 	v.storeURLs, v.controllerArgs = strings.Join(endpoints, ","), o.controllerArgs()
 	v.externalCIDRs = strings.ReplaceAll(strings.Trim(fmt.Sprint(o.ExternalBackendCIDRs), "[]"), " ", ",")
-	v.onNodes, v.cniBinDir, v.cniConfDir = len(o.StoreNodes) > 0, cmp.Or(o.CNIBinDir,
-		DefaultCNIBinDir), cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
+	v.onNodes = len(o.StoreNodes) > 0
+	v.cniBinDir = cmp.Or(o.CNIBinDir,
+		DefaultCNIBinDir)
+	v.cniConfDir = cmp.Or(o.CNIConfDir, DefaultCNIConfDir)
 	v.cniBinKind, v.cniConfKind = o.cniKind(v.cniBinDir, DefaultCNIBinDir), o.cniKind(v.cniConfDir, DefaultCNIConfDir)
 	v.flows, v.tracing = o.Flows.flowsText()+o.Hubble.configText()+o.UI.configText(), o.Tracing.proxyText()
 	v.flows += o.GlobalDNS.configText()

@@ -375,7 +375,8 @@ func (o *Options) Check() error {
 // CheckChange compares the installed options with wanted and rejects changes to
 // immutable ones.
 func (o *Options) CheckChange(wanted *Options) error {
-	before, after := *o, *wanted
+	before := *o
+	after := *wanted
 	before.Ports, after.Ports = o.Ports.WithDefaults(), wanted.Ports.WithDefaults()
 	namespace := installopt.Option{Flag: "namespace", Field: "namespace", Fixed: "it contains the etcd volumes"}
 	for _, f := range append([]installopt.Option{namespace}, installopt.All...) {

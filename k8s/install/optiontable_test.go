@@ -11,7 +11,8 @@ import (
 
 // A field without a row would escape the rollback check.
 func TestEveryOptionIsInTheTable(t *testing.T) {
-	fields, names := map[string]bool{"namespace": true, "helmRelease": true}, map[string]bool{}
+	fields := map[string]bool{"namespace": true, "helmRelease": true}
+	names := map[string]bool{}
 	for _, o := range installopt.All {
 		if names[o.Value] || (o.Flag != "" && names["--"+o.Flag]) {
 			t.Errorf("%s or --%s is declared twice", o.Value, o.Flag)
@@ -42,7 +43,9 @@ func TestEveryOptionIsInTheTable(t *testing.T) {
 // Users build their firewalls from the table of ports.
 func TestEveryListenerIsInThePortTable(t *testing.T) {
 	o := testOptions()
-	o.Hubble.Service, o.UI.Enabled, o.GlobalDNS.Zones = true, true, []string{"example.com"}
+	o.Hubble.Service = true
+	o.UI.Enabled = true
+	o.GlobalDNS.Zones = []string{"example.com"}
 	o.WorkloadIdentity.JWT.Issuer = "https://example.com"
 	for _, l := range o.listeners() {
 		if p := ports.Lookup(uint16(l.port)); "--"+p.Flag != l.flag || p.UDP() != l.udp {

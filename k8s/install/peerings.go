@@ -149,13 +149,15 @@ func PeeringManifests(namespace string, ends [2]PeeringEnd) (manifests [2][]byte
 		if invalid := d.Check(own.Name); invalid != nil {
 			return manifests, fmt.Errorf("the Peering for cluster %q: %s", peer.Name, invalid.Message)
 		}
-		secret, resource := kube.OfKind("v1", "Secret"), kube.OfKind(peerings.APIVersion, peerings.Kind)
+		secret := kube.OfKind("v1", "Secret")
+		resource := kube.OfKind(peerings.APIVersion, peerings.Kind)
 		secret.SetNamespace(namespace)
 		secret.SetName("peering-" + peer.Name)
 		secret.Object["data"] = map[string]any{peerings.SecretKey: []byte(shared)}
 		resource.SetName(peer.Name)
 		spec := peerings.Spec{Endpoints: peer.Endpoints, TransitEndpoints: peer.Transit, Path: peer.Path}
-		spec.SecretRef.Name, spec.Via = secret.GetName(), peer.Via
+		spec.SecretRef.Name = secret.GetName()
+		spec.Via = peer.Via
 		spec.SetScope(own.Scope)
 		if resource.Object["spec"], err = runtime.DefaultUnstructuredConverter.ToUnstructured(&spec); err != nil {
 			return manifests, err

@@ -17,7 +17,8 @@ import (
 // leaves none Ready.
 func TestPeeringOriginAndUninstall(t *testing.T) {
 	testenv.Release(t, testenv.Install)
-	admin, ctx := startControlPlane(t).admin, t.Context()
+	admin := startControlPlane(t).admin
+	ctx := t.Context()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -32,7 +33,8 @@ func TestPeeringOriginAndUninstall(t *testing.T) {
 	unexpected := func(s Step) { t.Errorf("%+v", s) }
 	c.markPeeringsUninstalled(ctx, unexpected) // There is no CRD yet.
 
-	crd, west := peeringCRD(), kube.OfKind(peerings.APIVersion, peerings.Kind)
+	crd := peeringCRD()
+	west := kube.OfKind(peerings.APIVersion, peerings.Kind)
 	west.SetName("west")
 	west.Object["spec"] = map[string]any{"secretRef": map[string]any{"name": "west"}}
 	create := func() peering.Origin {

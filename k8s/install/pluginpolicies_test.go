@@ -84,9 +84,13 @@ func testPluginPolicies(t *testing.T, cp *controlPlane, c *testClient, o Options
 	var want []string
 	for _, kind := range policykinds.PluginTypes {
 		name, _, _ := strings.Cut(kind.Kind, ".")
-		scope, namespace, path := "Cluster", "", "closed"
+		scope := "Cluster"
+		namespace := ""
+		path := "closed"
 		if kind.Namespaced {
-			scope, namespace, path = "Namespaced", "default", "default/closed"
+			scope = "Namespaced"
+			namespace = "default"
+			path = "default/closed"
 		}
 		create("apiextensions.k8s.io", "v1", "customresourcedefinitions", fmt.Sprintf(
 			`{apiVersion: apiextensions.k8s.io/v1, kind: CustomResourceDefinition, metadata: {name: %s},

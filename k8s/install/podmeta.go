@@ -44,7 +44,8 @@ func podMetaActions(e kube.Entry, workload string) (replacements []replacement) 
 	found, _, _ := unstructured.NestedFieldNoCopy(e.Object, "spec", "template", "metadata")
 	meta := found.(map[string]any)
 	for _, f := range [][2]string{{"labels", "podLabels"}, {"annotations", "podAnnotations"}} {
-		name, placeholder := f[0], "x-"+f[1]+"-x"
+		name := f[0]
+		placeholder := "x-" + f[1] + "-x"
 		given := strings.ReplaceAll(valueAt(workload+"."+f[1]), "$", "$$")
 		own, exists := meta[name].(map[string]any)
 		omit := "omit ."

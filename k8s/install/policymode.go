@@ -22,7 +22,8 @@ import (
 func (v scope) ciliumAccess() []runtime.Object {
 	const name, component = AgentName + "-cilium", "cilium"
 	binding := v.controllerClusterRoleBinding(name)
-	binding.Labels, binding.Subjects[0].Name = labels(component), AgentName
+	binding.Labels = labels(component)
+	binding.Subjects[0].Name = AgentName
 	envoy := kinds.All.Where(func(k kinds.Kind) bool { return slices.Contains(envoyResources, k.Resource) })
 	return []runtime.Object{&rbacv1.ClusterRole{
 		ObjectMeta: v.clusterMeta(name, component),
@@ -49,7 +50,8 @@ func (o *Options) policyMode(beside *ciliumAgents) policy.Mode {
 	if beside != nil && o.PolicyMode == "" {
 		m = beside.policyMode()
 	}
-	m.Audit, m.BetweenClusters = m.Audit || o.PolicyAudit, beside != nil
+	m.Audit = m.Audit || o.PolicyAudit
+	m.BetweenClusters = beside != nil
 	return m
 }
 

@@ -18,7 +18,8 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 		"registry.example.com/causeway/clustermesh:v1": false,
 	} {
 		o := testOptions()
-		o.Image, o.Gateway.Enabled = image, true
+		o.Image = image
+		o.Gateway.Enabled = true
 		objects, err := Objects(o)
 		if err != nil {
 			t.Fatal(err)
@@ -29,7 +30,8 @@ func TestNodesNeverPullTheDefaultImage(t *testing.T) {
 		}
 		for name, all := range map[string]any{"CLI": objects, "chart": chart, "uninstall": o.values().undo(true)} {
 			text := jsonText(all)
-			containers, want := strings.Count(text, `"image":"`+image+`"`), 0
+			containers := strings.Count(text, `"image":"`+image+`"`)
+			want := 0
 			if never {
 				want = containers
 			}

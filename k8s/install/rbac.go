@@ -41,7 +41,8 @@ func (v scope) userClusterRole(name string, allowed ...relay.Kind) *rbacv1.Clust
 // TestKubernetesInstall verifies that agents use every rule and are never
 // denied.
 func AgentRules() []rbacv1.PolicyRule {
-	watched, relayed := kinds.For(kinds.Agent), kinds.For(kinds.Relay)
+	watched := kinds.For(kinds.Agent)
+	relayed := kinds.For(kinds.Relay)
 	// No Leases: the leader is elected in Causeway's own etcd, which works
 	// without the API server. No Secrets, and no way to run a pod: either
 	// would give an agent the CA key.

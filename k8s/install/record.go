@@ -81,7 +81,9 @@ func (d *detected) adopt(given release, o Options, ports bool) {
 	if len(given.ServiceCIDRs) == 0 {
 		setDefaultList(&d.Cluster.ServiceCIDRs, o.ServiceCIDRs)
 	}
-	d.Cluster.Name, d.Cluster.Chained, d.Cluster.RouteByAddress = o.ClusterName, o.Mode == ModeChained, o.RouteByAddress
+	d.Cluster.Name = o.ClusterName
+	d.Cluster.Chained = o.Mode == ModeChained
+	d.Cluster.RouteByAddress = o.RouteByAddress
 	d.Cluster.ExclusivePodCIDRs = o.ExclusivePodCIDRs && !given.ExclusivePodCIDRs
 	if ports && given.VXLANPort == 0 {
 		setDefault(&d.Node.VXLANPort, o.VXLANPort)

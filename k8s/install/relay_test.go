@@ -30,8 +30,10 @@ func checkRelay(t *testing.T, c *testClient, cp *controlPlane, namespace string)
 	if err != nil {
 		t.Fatal(err)
 	}
-	agent, person := rest.CopyConfig(cp.admin), rest.CopyConfig(cp.admin)
-	agent.BearerToken, person.BearerToken = token.Status.Token, cp.userToken
+	agent := rest.CopyConfig(cp.admin)
+	person := rest.CopyConfig(cp.admin)
+	agent.BearerToken = token.Status.Token
+	person.BearerToken = cp.userToken
 
 	if _, err := relay.Dial(t.Context(), person, relay.Queries, ""); err == nil ||
 		!strings.Contains(err.Error(), "forbidden") {

@@ -148,7 +148,8 @@ func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
 	pod := &template.Spec
 	etcd := pod.Containers[0]
 	o.StoreToken = podnetwork.PodSetting(pod, "--initial-cluster-token")
-	o.Image, o.NodeCredentials = etcd.Image, slices.Contains(etcd.Args, NodeCredentialsFlag)
+	o.Image = etcd.Image
+	o.NodeCredentials = slices.Contains(etcd.Args, NodeCredentialsFlag)
 	for flag, port := range map[string]*uint16{
 		"--listen-client": &o.Ports.EtcdClient, "--listen-peer": &o.Ports.EtcdPeer,
 		"--listen-health": &o.Ports.EtcdHealth,
@@ -161,10 +162,12 @@ func (o *Options) readStorePods(template *corev1.PodTemplateSpec) {
 		o.Etcd.Resources = etcd.Resources
 	}
 	o.Etcd.NodeSelector, o.Etcd.Tolerations = schedulingOf(pod)
-	o.Etcd.PriorityClassName, o.Etcd.PodLabels = pod.PriorityClassName, template.Labels
+	o.Etcd.PriorityClassName = pod.PriorityClassName
+	o.Etcd.PodLabels = template.Labels
 	o.Etcd.PodAnnotations = maps.Clone(template.Annotations)
 	delete(o.Etcd.PodAnnotations, restartedAt)
-	o.APIServer, o.ImagePullSecrets = "", nil
+	o.APIServer = ""
+	o.ImagePullSecrets = nil
 	if host := podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_HOST"); host != "" {
 		o.APIServer = net.JoinHostPort(host, podnetwork.PodSetting(pod, "KUBERNETES_SERVICE_PORT"))
 	}

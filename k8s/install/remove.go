@@ -210,10 +210,12 @@ func (r *removal) removeNamespace(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	last, kept := r.namespace, ""
+	last := r.namespace
+	kept := ""
 	if why != "" {
 		r.report(Step{Object: r.namespace.String(), Did: Left, Text: why})
-		last, kept = r.options, namespace.Name
+		last = r.options
+		kept = namespace.Name
 	}
 	err = r.sweep.purgeEvents(ctx, kept, r.nodes.complete)
 	if err == nil && kept != "" {

@@ -28,7 +28,8 @@ import (
 // statuses, with the controller's permissions.
 func TestRoutePolicyResource(t *testing.T) {
 	testenv.Release(t, testenv.Install)
-	cp, ctx := startControlPlane(t), t.Context()
+	cp := startControlPlane(t)
+	ctx := t.Context()
 	must := func(err error) {
 		t.Helper()
 		if err != nil {
@@ -38,7 +39,8 @@ func TestRoutePolicyResource(t *testing.T) {
 	c, err := Open(cp.admin)
 	must(err)
 	o := testOptions()
-	v, quiet := o.values(), func(Step) {}
+	v := o.values()
+	quiet := func(Step) {}
 	access, err := kube.Entries(kube.WithKinds([]runtime.Object{
 		ownedCRD(kinds.Named(routepolicy.Kind)).Unstructured, v.controllerClusterRole(ControllerName, ControllerRules(true)),
 		v.controllerClusterRoleBinding(ControllerName),

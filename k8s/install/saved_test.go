@@ -89,7 +89,8 @@ func TestOptionsOfEveryReleaseOpenWhole(t *testing.T) {
 		wantKept(t, "new options", after, before)
 
 		// A rollback reads what the upgrade has stored, and restores the previous release's settings.
-		stored.APIVersion, stored.Kind = "v1", "ConfigMap"
+		stored.APIVersion = "v1"
+		stored.Kind = "ConfigMap"
 		o, err = clusterOf(t, map[string]string{OptionsName: jsonText(stored)}).Installed(t.Context(), stored.Namespace)
 		if err != nil {
 			t.Fatal(err)

@@ -132,7 +132,8 @@ func (r *releaseTest) startMembers(ready bool, members ...int) {
 				pod.Labels[appsv1.StatefulSetRevisionLabel] != set.Status.UpdateRevision {
 				return false
 			}
-			pod.Status.Phase, pod.Status.Conditions = corev1.PodRunning, nil
+			pod.Status.Phase = corev1.PodRunning
+			pod.Status.Conditions = nil
 			if ready {
 				pod.Status.Conditions = []corev1.PodCondition{{Type: corev1.PodReady, Status: corev1.ConditionTrue}}
 			}
@@ -170,7 +171,10 @@ func TestSetupDetectsAndRejects(t *testing.T) {
 	r := newReleaseTest(t)
 	r.addCalico()
 	o := testOptions()
-	o.Mode, o.Encryption, o.PodCIDRs, o.ServiceCIDRs = ModeChained, "", nil, nil
+	o.Mode = ModeChained
+	o.Encryption = ""
+	o.PodCIDRs = nil
+	o.ServiceCIDRs = nil
 	const detect = "routeByAddress: ''\n"
 	r.rejects(o, detect+"mode: cni\npodCIDRs: [10.1.0.0/16]", "set mode=chained")
 	r.rejects(o, detect+"vxlanPort: 4789", "such as vxlanPort=4799")
@@ -249,7 +253,10 @@ func TestSetupDetectsAPortThatValuesNoLongerSet(t *testing.T) {
 	r := newReleaseTest(t)
 	r.addCalico()
 	o := testOptions()
-	o.Mode, o.Encryption, o.PodCIDRs, o.ServiceCIDRs = ModeChained, "", nil, nil
+	o.Mode = ModeChained
+	o.Encryption = ""
+	o.PodCIDRs = nil
+	o.ServiceCIDRs = nil
 	const detect = "routeByAddress: ''\n"
 	r.upgrade(o, detect+"vxlanPort: 4789\nsetup: {check: false}")
 	r.upgrade(o, detect)

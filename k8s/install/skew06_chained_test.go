@@ -41,7 +41,8 @@ func TestUpgradeNamesScopedPeersWithRealIPs(t *testing.T) {
 		t.Fatal(err)
 	}
 	edge := west
-	edge.Name, edge.Path = "edge", identity.PathTransit
+	edge.Name = "edge"
+	edge.Path = identity.PathTransit
 
 	lines, err := clusterOf(t, nil).chainedClosures(t.Context(), Options{Mode: ModeChained}, []api.Peer{unscoped, west, edge})
 	wantOneLine(t, "three peers", lines, err, "does, west will no longer")

@@ -16,12 +16,15 @@ func TestUpgradeNamesThePeersClusterIPsThatItRejects(t *testing.T) {
 	}}
 	for _, ip := range []string{"172.21.0.5", "192.168.9.9", "192.168.50.10", "192.168.50.10", "172.21.7.1"} {
 		var f api.Frontend
-		f.Cluster, f.Address = "west", netip.MustParseAddr(ip)
+		f.Cluster = "west"
+		f.Address = netip.MustParseAddr(ip)
 		service.Frontends = append(service.Frontends, f)
 	}
 	nodes := make([]api.Node, 2)
-	nodes[0].Cluster, nodes[0].Subnets = "east", []netip.Prefix{netip.MustParsePrefix("172.21.7.0/24")}
-	nodes[1].Cluster, nodes[1].Subnets = "west", []netip.Prefix{netip.MustParsePrefix("172.21.0.0/24")}
+	nodes[0].Cluster = "east"
+	nodes[0].Subnets = []netip.Prefix{netip.MustParsePrefix("172.21.7.0/24")}
+	nodes[1].Cluster = "west"
+	nodes[1].Subnets = []netip.Prefix{netip.MustParsePrefix("172.21.0.0/24")}
 
 	got := clusterIPClosures(MeshState{
 		Status: &api.Status{Cluster: "east"}, Nodes: nodes, Services: []api.Service{service},

@@ -78,7 +78,8 @@ func (c *apiClient) audienceClosures(ctx context.Context) (lines []string, err e
 func (c *apiClient) annotationClosures(ctx context.Context) (lines []string, err error) {
 	err = c.scan(ctx, kinds.Named("Service"), func(object rollback.Object) {
 		service := unstructured.Unstructured{Object: object}
-		name, given := service.GetNamespace()+"/"+service.GetName(), service.GetAnnotations()
+		name := service.GetNamespace() + "/" + service.GetName()
+		given := service.GetAnnotations()
 
 		for _, key := range k8s.ExposureAnnotations {
 			if _, has := given[key]; has {

@@ -18,7 +18,10 @@ func TestSetupNamesWhatAnUpgradeCloses(t *testing.T) {
 	r := newReleaseTest(t)
 	r.addCalico()
 	o := testOptions()
-	o.Mode, o.Encryption, o.PodCIDRs, o.ServiceCIDRs = ModeChained, "", nil, nil
+	o.Mode = ModeChained
+	o.Encryption = ""
+	o.PodCIDRs = nil
+	o.ServiceCIDRs = nil
 	const detect = "routeByAddress: ''\n"
 	r.upgrade(o, detect)
 	r.startMembers(true, 0, 1, 2)

@@ -61,7 +61,9 @@ func removeOwnStatus(o *unstructured.Unstructured) (changed bool) {
 				kind, _ := fields["type"].(string)
 				return fields["controllerName"] == gateway.ControllerName || (kind != "" && isOwnCondition(o, kind))
 			})
-			status[field], changed, empty = others, changed || len(others) < len(all), empty && len(others) == 0
+			status[field] = others
+			changed = changed || len(others) < len(all)
+			empty = empty && len(others) == 0
 		default:
 			if ours, others := statusManagers(o, "f:"+field); ours && !others {
 				delete(status, field)

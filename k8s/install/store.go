@@ -95,7 +95,8 @@ var storeTolerations = append([]corev1.Toleration{
 // because the pod network depends on the agents, which depend on etcd. Members
 // therefore bind node ports, and each needs its own node.
 func (v values) store() *appsv1.StatefulSet {
-	none, no := int64(0), false
+	none := int64(0)
+	no := false
 	host := "$(POD_NAME)." + StoreName + "." + v.namespace + ".svc"
 	var class *string
 	if v.storageClass != "" || v.onNodes { // for local disks, "" opts out of the default class

@@ -77,7 +77,8 @@ func checkQuorum(has, o Options, voters map[string]*corev1.Pod) error {
 	slices.Sort(unavailable)
 	has.Image = o.Image
 	restarts = restarts || !reflect.DeepEqual(has.values().store().Spec.Template, o.values().store().Spec.Template)
-	left, majority := len(voters)-len(unavailable), len(voters)/2+1
+	left := len(voters) - len(unavailable)
+	majority := len(voters)/2 + 1
 	switch {
 	case !restarts || left != majority || has.Members == 1:
 	case len(unavailable) > 0:

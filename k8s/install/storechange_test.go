@@ -30,8 +30,11 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 		"five tolerate one more":       {"- v1 v1 v1 v1", "v2", 5, "<nil>"},
 		"but not with two of them out": {"- v1 - v1 v1", "v2", 5, "without causeway-etcd-0 and causeway-etcd-2"},
 	} {
-		has, o := testOptions(), testOptions()
-		has.Image, o.Image, o.Members = "v1", tc.image, tc.wanted
+		has := testOptions()
+		o := testOptions()
+		has.Image = "v1"
+		o.Image = tc.image
+		o.Members = tc.wanted
 		voters := map[string]*corev1.Pod{}
 		for i, image := range strings.Fields(tc.members) {
 			pod := &corev1.Pod{Spec: corev1.PodSpec{Containers: []corev1.Container{{Image: image}}}}
@@ -47,8 +50,11 @@ func TestStoreKeepsItsMajority(t *testing.T) {
 }
 
 func TestMembersDoNotRestartWhenEtcdGrows(t *testing.T) {
-	one, three := testOptions(), testOptions()
-	one.Members, one.StoreNodes, three.StoreNodes = 1, []string{"a"}, []string{"b", "c", "d"}
+	one := testOptions()
+	three := testOptions()
+	one.Members = 1
+	one.StoreNodes = []string{"a"}
+	three.StoreNodes = []string{"b", "c", "d"}
 	if err := one.CheckChange(&three); err != nil {
 		t.Error(err)
 	}

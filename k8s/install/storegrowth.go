@@ -50,5 +50,6 @@ func (c *apiClient) followGrowth(ctx context.Context, stored *corev1.ConfigMap, 
 		o.StoreNodes = hosts
 	}
 
-	o.Members, o.growsStore = record.State.Members, false
+	o.Members = record.State.Members
+	o.growsStore = false
 }

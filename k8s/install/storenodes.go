@@ -84,7 +84,8 @@ func (c *Cluster) fitStore(ctx context.Context, has, o *Options) (detected []str
 	eligible := o.storeCandidates(nodes)
 	if !store.Used() && has == nil {
 		if n := len(chooseNodes(eligible, installopt.DefaultMembers)); o.Members == 0 && 0 < n && n < installopt.DefaultMembers {
-			o.Members, detected = 1, []string{oneMemberDetected}
+			o.Members = 1
+			detected = []string{oneMemberDetected}
 		}
 		return detected, nil
 	}

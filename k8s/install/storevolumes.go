@@ -82,7 +82,8 @@ func smallClaims(store *etcdkeeper.Objects, size string) (small []*corev1.Persis
 
 // prepareStore finds or places etcd's data, and grows its volumes.
 func (c *apiClient) prepareStore(ctx context.Context, o Options, report func(Step)) error {
-	keeper, set := c.keeper(o.Namespace), o.values().store()
+	keeper := c.keeper(o.Namespace)
+	set := o.values().store()
 	before, err := keeper.Survey(ctx)
 	if err != nil {
 		return err

@@ -25,7 +25,8 @@ func TestOptionsMustFitTheData(t *testing.T) {
 			"persistentvolumes": "[{metadata: {name: v}, " +
 				"spec: {claimRef: {namespace: causeway-system, name: data-causeway-etcd-0}}}]",
 		})
-		has, o := testOptions(), testOptions()
+		has := testOptions()
+		o := testOptions()
 		tc.change(&o)
 		if err := c.admit(t.Context(), &has, o); !strings.Contains(fmt.Sprint(err), tc.want) {
 			t.Errorf("got %v, want %s", err, tc.want)

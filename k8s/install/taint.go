@@ -46,7 +46,8 @@ func (v scope) taintObjects() []runtime.Object {
 		},
 	})
 	binding := v.controllerClusterRoleBinding(taintName)
-	binding.Labels, binding.Subjects[0].Name = labels(taintComponent), AgentName
+	binding.Labels = labels(taintComponent)
+	binding.Subjects[0].Name = AgentName
 	return []runtime.Object{
 		policy,
 		policyBinding(taintName),

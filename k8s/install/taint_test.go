@@ -99,7 +99,8 @@ func TestAgentRemovesOnlyItsOwnStartupTaint(t *testing.T) {
 // testNewNodes runs the controller's part under the installed RBAC rules and admission
 // policy. The agents select the label agent=yes.
 func testNewNodes(t *testing.T, cp *controlPlane, c *testClient) {
-	ctx, nodes := t.Context(), c.CoreV1().Nodes()
+	ctx := t.Context()
+	nodes := c.CoreV1().Nodes()
 	create := func(name, os, agent string) {
 		t.Helper()
 		node := &corev1.Node{
@@ -206,7 +207,8 @@ func testNewNodes(t *testing.T, cp *controlPlane, c *testClient) {
 	stop()
 	tasks.Wait()
 	o := testOptions()
-	o.Mode, o.Namespace = ModeChained, DefaultNamespace
+	o.Mode = ModeChained
+	o.Namespace = DefaultNamespace
 	short, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 	if err := c.FinishRollback(short, o, func(Step) {}); err == nil {

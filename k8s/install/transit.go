@@ -98,10 +98,12 @@ func (v values) transitObjects(t Transit) []runtime.Object {
 	port := corev1.ServicePort{
 		Port: int32(cmp.Or(t.ServicePort, v.ports.Transit)), TargetPort: intstr.FromInt32(int32(v.ports.Transit)),
 	}
-	port.Name, port.Protocol = "tcp", corev1.ProtocolTCP
+	port.Name = "tcp"
+	port.Protocol = corev1.ProtocolTCP
 	service.Spec.Ports = []corev1.ServicePort{port}
 	if !t.TCPOnly {
-		port.Name, port.Protocol = "udp", corev1.ProtocolUDP
+		port.Name = "udp"
+		port.Protocol = corev1.ProtocolUDP
 		service.Spec.Ports = append(service.Spec.Ports, port)
 	}
 	return []runtime.Object{

@@ -38,7 +38,8 @@ const (
 )
 
 func (o *Options) uiObjects() []runtime.Object {
-	u, v := o.UI, o.values()
+	u := o.UI
+	v := o.values()
 	if !u.Enabled {
 		return nil
 	}
@@ -165,7 +166,10 @@ func (v values) uiServer(agentPort int, args []string) *appsv1.Deployment {
 		"--certs=" + uiCertDir,
 	}, args...))
 	// It is an ordinary pod, to which its NetworkPolicy applies.
-	pod.ServiceAccountName, pod.HostNetwork, pod.Tolerations, pod.DNSPolicy = UIName, false, nil, corev1.DNSClusterFirst
+	pod.ServiceAccountName = UIName
+	pod.HostNetwork = false
+	pod.Tolerations = nil
+	pod.DNSPolicy = corev1.DNSClusterFirst
 	// With items, the pod starts only when the controller has filled the Secret.
 	certs := &corev1.SecretVolumeSource{SecretName: uiSecretName, DefaultMode: new(int32(0o440))}
 	for _, key := range []string{naming.AuthorityCert, corev1.TLSCertKey, corev1.TLSPrivateKeyKey} {

@@ -65,7 +65,8 @@ func TestUIIsClosedAndReadOnlyByDefault(t *testing.T) {
 }
 
 func TestUpgradeRemovesTheUIAndHubbleService(t *testing.T) {
-	without, with := testOptions(), testOptions()
+	without := testOptions()
+	with := testOptions()
 	withUI(&with)
 	gone, err := obsoleteObjects(with, without)
 	all, _ := Objects(with)

@@ -56,7 +56,8 @@ type uiSetting struct {
 func (u UI) settings() (all []uiSetting) {
 	for _, o := range installopt.All {
 		if value, ok := strings.CutPrefix(o.Value, "ui."); ok && valueType(o).Kind() == reflect.String {
-			pattern, text := o.Schema["pattern"].(string), installopt.FieldAt(u, value).String()
+			pattern := o.Schema["pattern"].(string)
+			text := installopt.FieldAt(u, value).String()
 			all = append(all, uiSetting{value, strings.TrimPrefix(o.Flag, "ui-"), pattern, o.Want, text})
 		}
 	}

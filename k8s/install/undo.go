@@ -76,7 +76,8 @@ func firstStepOnly(set *appsv1.DaemonSet) *appsv1.DaemonSet {
 //
 // With purge, the second step also deletes etcd's data, so etcd must have stopped.
 func (v values) undo(purge bool) *appsv1.DaemonSet {
-	yes, no := true, false
+	yes := true
+	no := false
 	command := []string{
 		Program, "prepare-node", "--undo", "--mode=" + v.mode, "--cni-conf-dir=" + v.cniConfDir,
 		"--cni-bin-dir=" + v.cniBinDir,
@@ -105,7 +106,8 @@ func (v values) undo(purge bool) *appsv1.DaemonSet {
 		})
 		mount := corev1.VolumeMount{Name: h.name, MountPath: h.path}
 		if h.name == podsVolume { // to unmount SVID volumes
-			mount.MountPath, mount.MountPropagation = h.at, &h.propagation
+			mount.MountPath = h.at
+			mount.MountPropagation = &h.propagation
 		}
 		mounts = append(mounts, mount)
 	}

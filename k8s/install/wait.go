@@ -86,7 +86,8 @@ func (rw rolloutWaiter) waitFor(ctx context.Context, e kube.Entry, report func(S
 	for hopeful := time.Now(); ; {
 		text, done, err := rw.poll(ctx, e, component, &last)
 		if err != nil && !wait.Expired(ctx) && kube.Transient(err) {
-			text, err = "will retry: "+err.Error(), nil
+			text = "will retry: " + err.Error()
+			err = nil
 		}
 		if last.hopeless == "" {
 			hopeful = time.Now()
@@ -178,7 +179,9 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 			return "", false, err
 		}
 		s := d.Status
-		want, updated, ready = s.DesiredNumberScheduled, s.UpdatedNumberScheduled, s.NumberReady
+		want = s.DesiredNumberScheduled
+		updated = s.UpdatedNumberScheduled
+		ready = s.NumberReady
 		seen = s.ObservedGeneration >= d.Generation
 		if seen && updated < want && d.Spec.UpdateStrategy.Type == appsv1.OnDeleteDaemonSetStrategyType {
 			return fmt.Sprintf("%d of %d pods updated, %d ready: delete the others to update them",
@@ -192,7 +195,9 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 			return "", false, err
 		}
 		s := d.Status
-		want, updated, seen = *d.Spec.Replicas, s.UpdatedReplicas, s.ObservedGeneration >= d.Generation
+		want = *d.Spec.Replicas
+		updated = s.UpdatedReplicas
+		seen = s.ObservedGeneration >= d.Generation
 		ready = max(0, s.ReadyReplicas-(s.Replicas-s.UpdatedReplicas)) // Old pods do not count.
 	case "StatefulSet":
 		var d appsv1.StatefulSet
@@ -200,7 +205,9 @@ func progress(object *unstructured.Unstructured) (text string, done bool, err er
 			return "", false, err
 		}
 		s := d.Status
-		want, updated, ready = *d.Spec.Replicas, s.UpdatedReplicas, s.ReadyReplicas
+		want = *d.Spec.Replicas
+		updated = s.UpdatedReplicas
+		ready = s.ReadyReplicas
 		seen = s.ObservedGeneration >= d.Generation
 		if s.UpdateRevision == s.CurrentRevision {
 			updated = s.Replicas

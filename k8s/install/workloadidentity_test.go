@@ -14,7 +14,9 @@ func TestWorkloadIdentityOptionsAreValidated(t *testing.T) {
 		"uses that Secret itself":     func(o *Options) { o.WorkloadIdentity.CASecret = AuthorityName },
 		`--workload-ca-secret "a/b"`:  func(o *Options) { o.WorkloadIdentity.CASecret = "a/b" },
 		"with --mode chained": func(o *Options) {
-			o.Mode, o.Encryption, o.WorkloadIdentity.CSIDriver = ModeChained, "off", "none"
+			o.Mode = ModeChained
+			o.Encryption = "off"
+			o.WorkloadIdentity.CSIDriver = "none"
 		},
 		`--csi-driver "a/b"`:      func(o *Options) { o.WorkloadIdentity.CSIDriver = "a/b" },
 		`--kubelet-dir "/a/../b"`: func(o *Options) { o.WorkloadIdentity.KubeletDir = "/a/../b" },

@@ -14,14 +14,16 @@ import (
 )
 
 func withPorts(o *Options) {
-	o.Ports.WireGuard, o.WorkloadIdentity.Enabled = []uint16{51881, 51882}, true
+	o.Ports.WireGuard = []uint16{51881, 51882}
+	o.WorkloadIdentity.Enabled = true
 	for i, p := range o.Ports.Options() {
 		*p.Port = uint16(9000 + i)
 	}
 }
 
 func withWorkloads(o *Options) {
-	o.ImagePullSecrets, o.Gateway.Enabled = []string{"registry"}, true
+	o.ImagePullSecrets = []string{"registry"}
+	o.Gateway.Enabled = true
 	o.Metrics = Metrics{PodMonitor: true, Rules: true, Labels: map[string]string{"release": "prometheus"}}
 	for name, w := range o.Workloads() {
 		_ = w.SetResources([]string{"requests.cpu=250m", "limits.memory=1Gi"})
@@ -59,7 +61,8 @@ func TestEveryPodHasItsComponentsSettings(t *testing.T) {
 			continue
 		}
 		pods++
-		pod, component := workload.Spec.Template.Spec, workloadOf[workload.Spec.Template.Labels[labelComponent]]
+		pod := workload.Spec.Template.Spec
+		component := workloadOf[workload.Spec.Template.Labels[labelComponent]]
 		tolerations := jsonText(pod.Tolerations)
 		if len(pod.ImagePullSecrets) != 1 || pod.NodeSelector["pool"] != component ||
 			!strings.Contains(tolerations, `"value":"`+component) ||
@@ -137,7 +140,8 @@ func TestCheckRejectsBadPodOptions(t *testing.T) {
 }
 
 func TestPodOptionsAreStored(t *testing.T) {
-	o, stored := testOptions(), Options{}
+	o := testOptions()
+	stored := Options{}
 	withPorts(&o)
 	withWorkloads(&o)
 	text, err := yaml.Marshal(o)

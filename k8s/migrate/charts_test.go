@@ -47,7 +47,8 @@ func TestEveryKeyOfCiliumHasARule(t *testing.T) {
 		return all
 	}
 	// The templates also read values that values.yaml has only in comments.
-	used, config := tree{}, tree{}
+	used := tree{}
+	config := tree{}
 	const configMap, value = ciliumChart + "/templates/cilium-configmap.yaml", `\.Values\.([a-zM][\w.]*\w)`
 	names := slices.Concat(matches(configMap, value), matches(ciliumChart+"/templates/*/*.yaml", value))
 	slices.Sort(names)

@@ -97,7 +97,8 @@ func (o *object) subject() subject { return subject{name: o.id().String(), sourc
 
 func newCheck(o Options) (*check, error) {
 	c := &check{options: o, objects: map[routing.ID]*object{}, peers: map[string][]string{}}
-	c.Alongside, c.Replace = &Plan{Files: map[string]string{}}, &Plan{Files: map[string]string{}}
+	c.Alongside = &Plan{Files: map[string]string{}}
+	c.Replace = &Plan{Files: map[string]string{}}
 	c.version = parseVersion(o.CiliumVersion)
 	if c.version == nil && o.CiliumVersion != "" {
 		return nil, fmt.Errorf("%.40q is not a version of Cilium, such as 1.18", o.CiliumVersion)
@@ -221,9 +222,11 @@ func (c *check) conclude() {
 			continue
 		}
 
-		p.Verdict, p.Files = unknown, nil
+		p.Verdict = unknown
+		p.Files = nil
 		if lacksSettings {
-			p.Findings, p.Untested = nil, nil
+			p.Findings = nil
+			p.Untested = nil
 		}
 	}
 

@@ -220,7 +220,8 @@ func TestTranslation(t *testing.T) {
 
 func TestValuesAsPeopleKeepThem(t *testing.T) {
 	text := fixture("values.yaml")
-	inline, quoted := string(must(yaml.YAMLToJSON([]byte(text)))), encoded(text)
+	inline := string(must(yaml.YAMLToJSON([]byte(text))))
+	quoted := encoded(text)
 	want := checkText(text).Replace.Files
 	for name, form := range map[string]string{
 		"helm get values": "USER-SUPPLIED VALUES:\n" + text,

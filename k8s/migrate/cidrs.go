@@ -104,9 +104,11 @@ func (c policyCheck) checkCIDRs(r policy.Rule, p policy.Peer) {
 		if inCilium := strings.Contains(c.cilium.Get("policy-cidr-match-mode"), what); inCilium != p.Outside {
 			continue
 		}
-		v, message := wider(r), "Its CIDRs would also match the "+what+" in them, unlike today. Exclude those with except"
+		v := wider(r)
+		message := "Its CIDRs would also match the " + what + " in them, unlike today. Exclude those with except"
 		if p.Outside {
-			v, message = narrower(r), "Its CIDRs would no longer match the "+what+" in them. Select those by label or entity"
+			v = narrower(r)
+			message = "Its CIDRs would no longer match the " + what + " in them. Select those by label or entity"
 		}
 		switch known := [][]netip.Prefix{c.pods, c.nodeIPs}[i]; {
 		case everything:

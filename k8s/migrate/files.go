@@ -36,8 +36,11 @@ func Files(paths []string, stdin io.Reader, o Options) (*Report, error) {
 
 func (c *check) addInstallation(in gitops.Installation) {
 	c.fromFiles = true
-	c.Name, c.Values, c.Notes = in.Name, in.Read, in.Notes
-	c.inputNotes, c.settingsCommand = slices.Clone(in.Notes), in.Command
+	c.Name = in.Name
+	c.Values = in.Read
+	c.Notes = in.Notes
+	c.inputNotes = slices.Clone(in.Notes)
+	c.settingsCommand = in.Command
 	c.Notes = append(c.Notes, "Only the objects in the files count. Add the policies, Services, workloads and "+
 		"Cilium's resources, or check the cluster")
 

@@ -31,7 +31,8 @@ func FuzzTrees(f *testing.F) {
 	for _, name := range slices.Sorted(maps.Keys(trees)) {
 		for _, file := range slices.Sorted(maps.Keys(trees[name].files)) {
 			f.Add(uint(len(all)), trees[name].files[file])
-			all, names = append(all, trees[name].files), append(names, file)
+			all = append(all, trees[name].files)
+			names = append(names, file)
 		}
 	}
 

@@ -39,7 +39,8 @@ func (c *check) generatedServices() (all []corev1.Service) {
 		_ = json.Unmarshal(o.Spec, &spec) // What is malformed requests nothing.
 
 		s := corev1.Service{ObjectMeta: o.Metadata, Spec: corev1.ServiceSpec{Type: corev1.ServiceTypeLoadBalancer}}
-		s.APIVersion, s.Kind = o.APIVersion, o.Kind
+		s.APIVersion = o.APIVersion
+		s.Kind = o.Kind
 		if o.Kind == routing.KindGateway {
 			s.Annotations = labels.Merge(s.Annotations, spec.Infrastructure.Annotations)
 		}

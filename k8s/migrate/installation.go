@@ -71,7 +71,8 @@ func (c *check) readAgent(o *object) {
 	if o.Metadata.Name == "anetd" {
 		c.Alongside.add(differs, o.subject(), "Google does not support third-party eBPF programs with GKE Dataplane V2")
 	}
-	from, pod := originOf(o, ""), d.Spec.Template.Spec
+	from := originOf(o, "")
+	pod := d.Spec.Template.Spec
 	for _, container := range pod.Containers {
 		if container.Name != "cilium-agent" {
 			continue
@@ -110,7 +111,8 @@ func checkNodeConfig(c *check, o *object) {
 	own := settings.Settings{Partial: true}
 	c.decode(o, &config)
 	own.AddConfig(originOf(o, "spec.defaults"), config.Spec.Defaults)
-	c.Unknown, c.Errors = append(c.Unknown, own.Unknown...), append(c.Errors, own.Errors...)
+	c.Unknown = append(c.Unknown, own.Unknown...)
+	c.Errors = append(c.Errors, own.Errors...)
 	for _, r := range own.Rules() {
 		text, source := own.Describe(r.Key)
 		of := subject{name: text + " in " + o.id().String(), source: source}

@@ -137,7 +137,8 @@ func (c *check) addPeer(of subject, name, hosts, port string) {
 			known = append(known, host)
 		}
 	}
-	c.mesh, c.peers[name] = cmp.Or(c.mesh, of), known
+	c.mesh = cmp.Or(c.mesh, of)
+	c.peers[name] = known
 }
 
 // scope returns the global namespaces, or nil if that is the default.

@@ -26,7 +26,8 @@ func (c *check) nodePool(family string) (nodePool, subject) {
 		var pool struct{ Spec struct{ IPv4, IPv6 nodePool } }
 		c.decode(pools[0], &pool)
 		// Its mask is that of a block, of which a node may have many.
-		v4, v6 := pool.Spec.IPv4, pool.Spec.IPv6
+		v4 := pool.Spec.IPv4
+		v6 := pool.Spec.IPv6
 		v4.MaskSize, v6.MaskSize = min(v4.MaskSize, 24), min(v6.MaskSize, 120)
 		return map[string]nodePool{"ipv4": v4, "ipv6": v6}[family], pools[0].subject()
 	}

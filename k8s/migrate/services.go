@@ -48,9 +48,11 @@ func checkAnnotations(c *check, of subject, s corev1.Service) {
 	maps.DeleteFunc(given, func(key, _ string) bool {
 		return !strings.HasPrefix(key, servicePrefix) || key == servicePrefix+"type"
 	})
-	report, invalid := c.Replace.add, differs
+	report := c.Replace.add
+	invalid := differs
 	if strings.EqualFold(given[lb.AnnotationGlobal], "true") {
-		report, invalid = c.both, closed
+		report = c.both
+		invalid = closed
 	}
 	_, messages := lb.SalvageAnnotations(given)
 	for _, message := range messages {

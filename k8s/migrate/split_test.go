@@ -64,7 +64,8 @@ var wrappers = map[string]wrapper{
 		}
 	},
 	"Flux with generators and target paths": func(a, b, c layer) files {
-		refs, literals := "{kind: ConfigMap, name: z}, {kind: ConfigMap, name: z, valuesKey: b.yaml}", ""
+		refs := "{kind: ConfigMap, name: z}, {kind: ConfigMap, name: z, valuesKey: b.yaml}"
+		literals := ""
 		for i, name := range slices.Sorted(maps.Keys(c)) {
 			refs += fmt.Sprintf(", {kind: Secret, name: s, valuesKey: k%d, targetPath: %s}", i, name)
 			literals += fmt.Sprintf("k%d=%v, ", i, c[name])
@@ -76,7 +77,8 @@ var wrappers = map[string]wrapper{
 		}
 	},
 	"Flux with variables": func(a, b, c layer) files {
-		inline, variables := layer{}, tree{}
+		inline := layer{}
+		variables := tree{}
 		for i, name := range slices.Sorted(maps.Keys(c)) {
 			inline[name], variables[fmt.Sprint("V", i)] = fmt.Sprintf("${V%d:=%v}", i, choices[name][0]), fmt.Sprint(c[name])
 		}
@@ -145,7 +147,8 @@ func TestSplittingKeepsTheVerdict(t *testing.T) {
 	parent := t.TempDir()
 
 	rapid.Check(t, func(t *rapid.T) {
-		layers, whole := []layer{{"MTU": 1400}, {}, {}}, layer{"MTU": 1400}
+		layers := []layer{{"MTU": 1400}, {}, {}}
+		whole := layer{"MTU": 1400}
 		for _, name := range slices.Sorted(maps.Keys(choices)) {
 			for _, l := range layers {
 				if rapid.Bool().Draw(t, "has "+name) {

@@ -215,7 +215,8 @@ var (
 func (c *check) standIn(s shape, original string) string {
 	t := &c.standIns
 	if t.originals == nil {
-		t.originals, t.byOriginal = map[string]string{}, map[string]string{}
+		t.originals = map[string]string{}
+		t.byOriginal = map[string]string{}
 	}
 
 	key := fmt.Sprint(s, original)

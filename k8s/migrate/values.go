@@ -63,7 +63,8 @@ func (v values) putSwitch(id, name string) {
 }
 
 func (c *check) writeValues() {
-	alongside, replace := c.alongsideValues(), c.replaceValues()
+	alongside := c.alongsideValues()
+	replace := c.replaceValues()
 	c.Mesh.InstallFlags = installFlags("", alongside)
 	c.Alongside.Files[AlongsideValues] = valuesFile(c.Alongside, alongside)
 	c.Replace.Files[ReplaceValues] = valuesFile(c.Replace, replace)
@@ -112,7 +113,8 @@ func (c *check) encryptedBy() string {
 func (c *check) mustEncrypt() bool { return c.encryptedBy() != "" || c.needsEncryption }
 
 func (c *check) commonValues() values {
-	s, v := &c.cilium, values{c, tree{"clusterName": "default", "mode": "chained", "encryption": "inter-cluster"}}
+	s := &c.cilium
+	v := values{c, tree{"clusterName": "default", "mode": "chained", "encryption": "inter-cluster"}}
 	v.putText("cluster-name", "clusterName", installopt.LabelPattern)
 	if !s.Changed("cluster-name") {
 		c.both(works, c.setting("cluster-name"), "Give each cluster its own clusterName. It cannot change later")
@@ -158,7 +160,8 @@ func (c *check) alongsideValues() tree {
 }
 
 func (c *check) replaceValues() tree {
-	s, v := &c.cilium, c.commonValues()
+	s := &c.cilium
+	v := c.commonValues()
 	if c.otherPlugin() == "" {
 		v.putPodNetwork()
 	} else if c.mustEncrypt() {

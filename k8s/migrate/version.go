@@ -27,7 +27,8 @@ func (c *check) findVersion() {
 	image = cmp.Or(c.agentImage, c.cilium.Get("image.override"), image)
 	image, _, _ = strings.Cut(image, "@")
 	colon := max(0, strings.LastIndex(image, ":"))
-	repository, tag := image[:colon], parseVersion(strings.TrimPrefix(image[colon:], ":"))
+	repository := image[:colon]
+	tag := parseVersion(strings.TrimPrefix(image[colon:], ":"))
 
 	// Vendors number their builds as they like, so an old tag counts only for Cilium's own
 	// image. Before 1.9, the chart had no such values.

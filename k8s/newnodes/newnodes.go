@@ -62,7 +62,8 @@ type Tainter struct {
 // New returns a Tainter for the agents of a namespace, without connecting.
 func New(cfg *rest.Config, namespace string, log *slog.Logger) (*Tainter, error) {
 	cfg = rest.CopyConfig(cfg)
-	cfg.QPS, cfg.Burst = 100, 200 // An autoscaler adds many Nodes at once.
+	cfg.QPS = 100
+	cfg.Burst = 200 // An autoscaler adds many Nodes at once.
 	core, err := k8s.CoreClient(cfg)
 	if err != nil {
 		return nil, err
@@ -93,7 +94,8 @@ func groupClient(cfg *rest.Config, version schema.GroupVersion, addTypes func(*r
 	metav1.AddToGroupVersion(scheme, schema.GroupVersion{Version: "v1"})
 
 	cfg = rest.CopyConfig(cfg)
-	cfg.APIPath, cfg.GroupVersion = "/apis", &version
+	cfg.APIPath = "/apis"
+	cfg.GroupVersion = &version
 	cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	return rest.RESTClientFor(cfg)
 }
@@ -104,7 +106,8 @@ func (t *Tainter) Run(ctx context.Context) {
 	defer watching.Wait()
 	follow := func(into *store, example any, client rest.Interface, resource, namespace, labels, fields string) {
 		from := cache.NewFilteredListWatchFromClient(client, resource, namespace, func(o *metav1.ListOptions) {
-			o.LabelSelector, o.FieldSelector = labels, fields
+			o.LabelSelector = labels
+			o.FieldSelector = fields
 		})
 		watching.Go(func() { watch.Run(ctx, watch.Kind{Name: resource, Example: example, From: from}, into) })
 	}
@@ -149,7 +152,8 @@ func (t *Tainter) pass(ctx context.Context) bool {
 
 	before := t.histories
 	t.histories = make(map[types.UID]*history, len(nodes))
-	writes, failures := 0, 0
+	writes := 0
+	failures := 0
 	for _, item := range nodes {
 		node := item.(*corev1.Node)
 		h := before[node.UID]

@@ -33,7 +33,8 @@ type Client struct {
 // NewClient returns a Client without connecting.
 func NewClient(cfg *rest.Config, namespace string) (*Client, error) {
 	cfg = rest.CopyConfig(cfg)
-	cfg.QPS, cfg.Burst = 50, 100 // An installation patches every Node.
+	cfg.QPS = 50
+	cfg.Burst = 100 // An installation patches every Node.
 	core, err := k8s.CoreClient(cfg)
 	return &Client{core, namespace}, err
 }
@@ -94,7 +95,8 @@ func (c *Client) assign(ctx context.Context, n Node) error {
 
 // warn names an Event after its content, so the API server discards repetitions.
 func (c *Client) warn(ctx context.Context, p problem) error {
-	now, hash := metav1.Now(), sha256.Sum256([]byte(string(p.node.uid)+p.message))
+	now := metav1.Now()
+	hash := sha256.Sum256([]byte(string(p.node.uid) + p.message))
 	err := c.core.Post().Namespace(metav1.NamespaceDefault).Resource("events").Body(&corev1.Event{
 		Name:           fmt.Sprintf("%s.%x", Name, hash[:8]),
 		InvolvedObject: corev1.ObjectReference{APIVersion: "v1", Kind: "Node", Name: p.node.Name, UID: p.node.uid},

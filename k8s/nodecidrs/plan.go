@@ -112,7 +112,8 @@ func unassigned(n Node, reason string, why error) problem {
 // waiting nodes have claimed already.
 func (p Pools) updateClaims(old []claim, nodes []Node, now time.Time) ([]claim, map[string][]netip.Prefix) {
 	var claims []claim
-	byName, promised := map[string]Node{}, map[string][]netip.Prefix{}
+	byName := map[string]Node{}
+	promised := map[string][]netip.Prefix{}
 	for _, n := range nodes {
 		byName[n.Name] = n
 		if len(n.CIDRs) > 0 {
@@ -125,7 +126,8 @@ func (p Pools) updateClaims(old []claim, nodes []Node, now time.Time) ([]claim, 
 			continue
 		case exists && n.waits() && promised[c.Node] == nil && p.couldPick(c.CIDRs) &&
 			!overlap(c.CIDRs, taken(claims, now)):
-			promised[c.Node], c.Released = c.CIDRs, time.Time{}
+			promised[c.Node] = c.CIDRs
+			c.Released = time.Time{}
 		case c.Released.IsZero():
 			c.Released = now.UTC().Truncate(time.Second)
 		case now.Sub(c.Released) >= reserveFor:

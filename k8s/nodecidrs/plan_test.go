@@ -21,7 +21,8 @@ func cidrs(text string) (all []netip.Prefix) {
 
 func TestPlan(t *testing.T) {
 	const one, two = "10.0.0.0/24", "10.0.0.0/23"
-	a, b := Node{Name: "a"}, Node{Name: "b"}
+	a := Node{Name: "a"}
+	b := Node{Name: "b"}
 	has := func(name, text string) Node { return Node{Name: name, CIDRs: cidrs(text)} }
 	released := func(ago time.Duration) []claim { return []claim{{"b", cidrs(one), epoch.Add(-ago)}} }
 	for name, tc := range map[string]struct {
@@ -63,19 +64,24 @@ func TestPlan(t *testing.T) {
 
 // Nodes come and go in a small pool, while patches are delayed or lost.
 func TestNoCIDRIsSharedOrReusedEarly(t *testing.T) {
-	pools, random := Pools{CIDRs: cidrs("10.0.0.0/22 fd00::/61")}, rand.New(rand.NewPCG(1, 2))
+	pools := Pools{CIDRs: cidrs("10.0.0.0/22 fd00::/61")}
+	random := rand.New(rand.NewPCG(1, 2))
 	var claims []claim
 	var nodes, patches []Node
-	owner, used, moves := map[netip.Prefix]string{}, map[netip.Prefix]time.Time{}, 0
+	owner := map[netip.Prefix]string{}
+	used := map[netip.Prefix]time.Time{}
+	moves := 0
 	for step := range 5000 {
-		now, name := epoch.Add(time.Duration(step)*10*time.Second), fmt.Sprint(random.IntN(7))
+		now := epoch.Add(time.Duration(step) * 10 * time.Second)
+		name := fmt.Sprint(random.IntN(7))
 		if i := slices.IndexFunc(nodes, func(n Node) bool { return n.Name == name }); i < 0 && step%5 == 0 {
 			nodes = append(nodes, Node{Name: name, created: now})
 		} else if step%5 == 0 {
 			nodes = slices.Delete(nodes, i, i+1)
 		}
 		p := pools.plan(claims, nodes, now)
-		claims, patches = p.claims, append(patches, p.assign...)
+		claims = p.claims
+		patches = append(patches, p.assign...)
 		if again := pools.plan(claims, nodes, now); string(encode(again.claims)) != string(encode(claims)) {
 			t.Fatalf("a second replica changes %v to %v", claims, again.claims)
 		}
@@ -91,7 +97,8 @@ func TestNoCIDRIsSharedOrReusedEarly(t *testing.T) {
 						t.Fatalf("node %s has %s, %v after node %s", n.Name, cidr, now.Sub(used[cidr]), owner[cidr])
 					}
 				}
-				owner[cidr], used[cidr] = n.Name, now
+				owner[cidr] = n.Name
+				used[cidr] = now
 			}
 		}
 	}

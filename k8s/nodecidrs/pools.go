@@ -44,7 +44,8 @@ func (p Pools) Check() error {
 		return errors.New("--allocate-node-cidrs requires --pod-cidr, with an unused CIDR such as 10.244.0.0/16")
 	}
 	for _, pool := range p.CIDRs {
-		flag, longest := "--node-cidr-mask-size-ipv6", pool.Addr().BitLen()-3 // Agents need 8 addresses.
+		flag := "--node-cidr-mask-size-ipv6"
+		longest := pool.Addr().BitLen() - 3 // Agents need 8 addresses.
 		if pool.Addr().Is4() {
 			flag = "--node-cidr-mask-size-ipv4"
 		}

@@ -80,7 +80,8 @@ func New(cfg Config) (*Client, error) {
 		all = append(all, agentPods)
 	}
 	rc := rest.CopyConfig(cfg.REST)
-	rc.QPS, rc.WarningHandler = -1, rest.NoWarnings{} // The Writer's queues limit the rate.
+	rc.QPS = -1
+	rc.WarningHandler = rest.NoWarnings{} // The Writer's queues limit the rate.
 	rc.UserAgent = cmp.Or(cfg.userAgent, FieldManager)
 	codecs := serializer.NewCodecFactory(newScheme(all)).WithoutConversion()
 	shared, err := rest.HTTPClientFor(rc)
@@ -89,7 +90,8 @@ func New(cfg Config) (*Client, error) {
 	}
 	for _, k := range all {
 		r := &resource{kind: k, c: c, objects: map[routing.ID]Object{}}
-		rc.APIPath, rc.AcceptContentTypes = "/apis", runtime.ContentTypeProtobuf+","+runtime.ContentTypeJSON
+		rc.APIPath = "/apis"
+		rc.AcceptContentTypes = runtime.ContentTypeProtobuf + "," + runtime.ContentTypeJSON
 		if k.Group == "" {
 			rc.APIPath = "/api"
 		}
@@ -121,7 +123,9 @@ func (c *Client) Run(ctx context.Context) {
 	for _, r := range c.resources {
 		k := watch.Kind{Name: r.Resource, Example: r.example, From: r, Listed: r.noteList, Watched: r.note}
 		if r.Custom() {
-			k.CRD, k.CRDClient, k.EmptyIfAbsent = r.CRDName(), r.clients[0], true
+			k.CRD = r.CRDName()
+			k.CRDClient = r.clients[0]
+			k.EmptyIfAbsent = true
 		}
 		tasks.Go(func() { watch.Run(ctx, k, r) })
 	}

@@ -99,7 +99,8 @@ func (m *markingCodecs) schemaFor(version string, found unknownfields.List) (*un
 	body, err := m.r.c.core().Get().AbsPath(definitionsPath, m.r.CRDName()).
 		SetHeader("Accept", runtime.ContentTypeJSON).DoRaw(ctx)
 	if apierrors.IsForbidden(err) || apierrors.IsNotFound(err) {
-		m.schemas, m.fetched = nil, time.Now()
+		m.schemas = nil
+		m.fetched = time.Now()
 		return nil, nil
 	}
 	if err != nil {
@@ -117,7 +118,8 @@ func (m *markingCodecs) schemaFor(version string, found unknownfields.List) (*un
 	if err := json.Unmarshal(body, &crd); err != nil {
 		return nil, err
 	}
-	m.schemas, m.fetched = map[string]*unknownfields.Schema{}, time.Now()
+	m.schemas = map[string]*unknownfields.Schema{}
+	m.fetched = time.Now()
 	for _, v := range crd.Spec.Versions {
 		m.schemas[v.Name] = v.Schema.OpenAPIV3Schema
 	}

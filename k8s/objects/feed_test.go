@@ -21,7 +21,9 @@ func TestFeedHasOnlyRelevantChanges(t *testing.T) {
 			Data: map[string][]byte{"password": []byte(version), "tls.key": []byte(key)},
 		}
 	}
-	secrets, a, b := c.resources["Secret"], IDOf(secret("a", "", "")), IDOf(secret("b", "", ""))
+	secrets := c.resources["Secret"]
+	a := IDOf(secret("a", "", ""))
+	b := IDOf(secret("b", "", ""))
 	_ = secrets.Replace([]any{secret("a", "1", "old"), secret("b", "2", "old")}, "")
 	feed := c.Follow()
 	if all, _ := json.Marshal(c.Get(a)); len(feed.Take()) != 2 || strings.Contains(string(all), "password") ||

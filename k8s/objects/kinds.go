@@ -125,7 +125,8 @@ func strip(o Object) {
 			o.Data = all // for an Ingress's custom-headers and auth-proxy-set-headers
 		}
 	case *corev1.Namespace:
-		meta.Labels, meta.DeletionTimestamp = o.Labels, o.DeletionTimestamp
+		meta.Labels = o.Labels
+		meta.DeletionTimestamp = o.DeletionTimestamp
 		meta.Annotations = only(o.Annotations, AnnotationExportServices)
 		*o = corev1.Namespace{ObjectMeta: meta}
 	case *corev1.Pod:
@@ -135,7 +136,8 @@ func strip(o Object) {
 			Status: corev1.PodStatus{Phase: o.Status.Phase},
 		}
 	case *corev1.Node:
-		meta.Labels, meta.DeletionTimestamp = o.Labels, o.DeletionTimestamp
+		meta.Labels = o.Labels
+		meta.DeletionTimestamp = o.DeletionTimestamp
 		status := corev1.NodeStatus{Addresses: o.Status.Addresses}
 		if i := slices.IndexFunc(o.Status.Conditions, func(c corev1.NodeCondition) bool {
 			return c.Type == corev1.NodeReady

@@ -17,7 +17,8 @@ func policyEntries(o Object) (restore func()) {
 		kept := only(o.Data, routepolicy.KeyHtpasswd, routepolicy.KeyAuth, routepolicy.KeyCRL)
 		return func() { o.Data = with(o.Data, kept) }
 	case *corev1.ConfigMap:
-		text, binary := policyValues(o.Data), policyValues(o.BinaryData)
+		text := policyValues(o.Data)
+		binary := policyValues(o.BinaryData)
 		return func() { o.Data, o.BinaryData = with(o.Data, text), with(o.BinaryData, binary) }
 	}
 	return func() {}

@@ -60,7 +60,8 @@ func (w *Writer) Run(ctx context.Context, barrier func(context.Context) error) {
 // Status writes the status of a modified copy of a cached object. The write is
 // dropped if the object has changed, because the feed then has the new version.
 func (w *Writer) Status(o Object) {
-	id, q := IDOf(o), w.statuses
+	id := IDOf(o)
+	q := w.statuses
 	if strings.HasSuffix(id.Kind, "Route") || id.Kind == routing.KindIngress {
 		q = w.routes
 	}
@@ -84,7 +85,8 @@ func (w *Writer) Status(o Object) {
 // ApplyService creates or updates a Service. If the API server rejects it, the
 // Service's owner gets an Event.
 func (w *Writer) ApplyService(s *corev1.Service) {
-	id, warned := IDOf(s), false
+	id := IDOf(s)
+	warned := false
 	w.services.put(id, func(ctx context.Context) error {
 		owner, orphaned := w.ownerOf(s)
 		if orphaned {

@@ -46,7 +46,8 @@ var separator = regexp.MustCompile(`^(---|\.\.\.)(\s|$)`)
 // does not hide the others.
 func SplitDocuments(file string) (all []Document) {
 	var text strings.Builder
-	start, number := 0, 0
+	start := 0
+	number := 0
 	end := func() {
 		if text.Len() > 0 {
 			all = append(all, Document{text.String(), start})

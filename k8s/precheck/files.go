@@ -104,7 +104,8 @@ func (l *loader) loadPath(path string, stdin io.Reader) error {
 
 func (l *loader) loadFile(name string, data []byte, named bool) {
 	for _, d := range SplitDocuments(DecodeText(data)) {
-		source, relevant := fmt.Sprintf("%s:%d", name, d.Line), l.Relevant.MatchString(d.Text)
+		source := fmt.Sprintf("%s:%d", name, d.Line)
+		relevant := l.Relevant.MatchString(d.Text)
 		values, err := d.ToJSON(relevant)
 		if err != nil && (named || relevant) {
 			l.Errors = append(l.Errors, fmt.Sprintf("%s: %v", source, err))
@@ -132,7 +133,8 @@ func (l *loader) loadValue(it Item) {
 			return
 		}
 		if head.Kind != "" || it.Kind == "" {
-			it.APIVersion, it.Kind = head.APIVersion, head.Kind
+			it.APIVersion = head.APIVersion
+			it.Kind = head.Kind
 		}
 		if it.Kind != "" {
 			l.seen++

@@ -60,7 +60,9 @@ func Open(cfg *rest.Config, o Options) (*Cluster, error) {
 		return nil, fmt.Errorf("node selector: %w", err)
 	}
 	cfg = rest.CopyConfig(cfg)
-	cfg.UserAgent, cfg.QPS, cfg.Burst = "clustermesh", 50, 100
+	cfg.UserAgent = "clustermesh"
+	cfg.QPS = 50
+	cfg.Burst = 100
 	core, err := k8s.CoreClient(cfg)
 	return &Cluster{Options: o, rest: cfg, core: core}, err
 }

@@ -30,7 +30,8 @@ var roles = [2]string{"a", "b"}
 
 // pod meets the "restricted" Pod Security level.
 func (c *Cluster) pod(role, image string, nodes []corev1.Node) *corev1.Pod {
-	name, id := c.plan.Cluster+"-"+role, new(int64(probeUID))
+	name := c.plan.Cluster + "-" + role
+	id := new(int64(probeUID))
 	pod := &corev1.Pod{
 		Name: name, Labels: map[string]string{labelCluster: c.plan.Cluster, labelRole: role},
 		Spec: corev1.PodSpec{
@@ -146,6 +147,8 @@ const openName = "probe-open"
 // openPolicy allows the ports of policy for every peer.
 func openPolicy(peers []string) *networkingv1.NetworkPolicy {
 	p := policy(peers)
-	p.Name, p.Spec.Ingress[1].From, p.Spec.Egress[1].To = openName, nil, nil
+	p.Name = openName
+	p.Spec.Ingress[1].From = nil
+	p.Spec.Egress[1].To = nil
 	return p
 }

@@ -41,7 +41,8 @@ func unansweredWatch(client rest.Interface, kind Kind, served func(bool)) watch.
 func followPeer(
 	ctx context.Context, client rest.Interface, kind Kind, object *session, b budget, peer func(*session) half,
 ) (<-chan half, <-chan struct{}) {
-	latest, deleted := make(chan half, 1), make(chan struct{})
+	latest := make(chan half, 1)
+	deleted := make(chan struct{})
 	markDeleted := sync.OnceFunc(func() { close(deleted) })
 	from := selectedWatch(client, kind, "", fields.OneTermEqualSelector(metav1.ObjectNameField, object.Name).String())
 	go follow(ctx, from, func(o *session) {

@@ -157,7 +157,8 @@ func (s *Server) rank(o *session) int {
 		_, _ = h.Write([]byte(string(o.UID) + "/" + node))
 		return h.Sum64()
 	}
-	own, before := weight(s.node), 0
+	own := weight(s.node)
+	before := 0
 	for _, node := range s.alive() {
 		if w := weight(node); w < own {
 			before++

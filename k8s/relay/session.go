@@ -107,8 +107,10 @@ func clientOf(cfg *rest.Config) (rest.Interface, error) {
 	metav1.AddToGroupVersion(scheme, version)
 	metav1.AddToGroupVersion(scheme, schema.GroupVersion{Version: "v1"})
 	cfg = rest.CopyConfig(cfg)
-	cfg.APIPath, cfg.GroupVersion = "/apis", &version
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	cfg.APIPath = "/apis"
+	cfg.GroupVersion = &version
+	cfg.ContentType = runtime.ContentTypeJSON
+	cfg.AcceptContentTypes = runtime.ContentTypeJSON
 	cfg.NegotiatedSerializer = serializer.NewCodecFactory(scheme).WithoutConversion()
 	cfg.QPS = -1 // A connection is already paced by acknowledgements.
 	client, err := rest.RESTClientFor(cfg)
@@ -121,7 +123,8 @@ func clientOf(cfg *rest.Config) (rest.Interface, error) {
 // marshal encodes the object as JSON. The kinds share one Go type, so client-go
 // cannot set the kind.
 func (s session) marshal(kind Kind) []byte {
-	s.APIVersion, s.Kind = Group+"/v1", kindNames[kind]
+	s.APIVersion = Group + "/v1"
+	s.Kind = kindNames[kind]
 	text, err := json.Marshal(s)
 	if err != nil {
 		panic(err) // Marshaling cannot fail.

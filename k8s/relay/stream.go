@@ -129,7 +129,8 @@ func (e *end) relay(ctx context.Context, local net.Conn) error {
 			if !h.after(theirs) {
 				continue
 			}
-			theirs, heard = h, time.Now()
+			theirs = h
+			heard = time.Now()
 			if stored > objectOverhead && theirs.Got == e.ownHalf.Part {
 				due = time.After(batchDelay) // Or later versions would store it again.
 			}

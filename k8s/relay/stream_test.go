@@ -75,7 +75,8 @@ func (m *memory) put(which string) putFunc {
 }
 
 func (m *memory) watch(t *testing.T, seed uint64, peer func(session) half) <-chan half {
-	latest, random := make(chan half, 1), rand.New(rand.NewPCG(seed, 0))
+	latest := make(chan half, 1)
+	random := rand.New(rand.NewPCG(seed, 0))
 	go func() {
 		for {
 			select {
@@ -114,7 +115,8 @@ func TestStreamSurvivesSkippedAndRepeatedVersions(t *testing.T) {
 			m := newMemory(t, uint64(seed))
 			client, clientDone := start(t, m.client)
 			agent, agentDone := start(t, m.agent)
-			request, response := noise(1, size), noise(2, size)
+			request := noise(1, size)
+			response := noise(2, size)
 			var writers sync.WaitGroup
 			writers.Go(func() { client.Write(request) })
 			writers.Go(func() { agent.Write(response) })

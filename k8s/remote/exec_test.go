@@ -23,7 +23,8 @@ func TestAskingEveryNodeListsEachPodOnce(t *testing.T) {
 			list := corev1.PodList{APIVersion: "v1", Kind: "PodList"}
 			for i := range nodes {
 				pod := corev1.Pod{Spec: corev1.PodSpec{NodeName: fmt.Sprint("node", i, domain)}}
-				pod.Name, pod.Status.Conditions = fmt.Sprint("agent", i), []corev1.PodCondition{{
+				pod.Name = fmt.Sprint("agent", i)
+				pod.Status.Conditions = []corev1.PodCondition{{
 					Type: corev1.PodReady, Status: corev1.ConditionTrue,
 				}}
 				if only := r.URL.Query().Get("fieldSelector"); only == "" ||

@@ -9,7 +9,8 @@ import (
 )
 
 func TestAliasesInTheReservedPool(t *testing.T) {
-	old, reserved := netip.MustParsePrefix("100.104.0.0/16"), netip.MustParsePrefix("244.0.0.0/16")
+	old := netip.MustParsePrefix("100.104.0.0/16")
+	reserved := netip.MustParsePrefix("244.0.0.0/16")
 	var lost Losses
 	lost.CheckAliasPool([]netip.Prefix{old})
 	lost.CheckPeers([]api.Peer{

@@ -38,7 +38,9 @@ var changedValues = Loss{
 // include each chart's defaults, and given has only what the user has set in either.
 // It names no value's content, which may be secret.
 func (all *Losses) CheckValues(before, now Object, given ...Object) {
-	old, current, names := leaves(before), leaves(now), map[string]any{}
+	old := leaves(before)
+	current := leaves(now)
+	names := map[string]any{}
 	for _, values := range given {
 		maps.Copy(names, leaves(values))
 	}

@@ -132,7 +132,8 @@ func (c Checker) check(k kinds.Kind, o Object) {
 	if k.Name == "RoutePolicy" && slices.Contains(o.texts("spec.jwt.providers.audiences"), "*") {
 		add(anyAudience, false, "")
 	}
-	loss, given := newSettings, o.annotations()
+	loss := newSettings
+	given := o.annotations()
 	if k.Name == "Service" || k.Name == "ServiceExport" {
 		loss = serviceAnnotations
 	}

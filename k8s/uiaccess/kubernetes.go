@@ -23,8 +23,10 @@ const reviewsPerSecond = 400
 // Connect returns a client. It makes no request.
 func Connect(cfg *rest.Config) (*Kubernetes, error) {
 	cfg = rest.CopyConfig(cfg)
-	cfg.QPS, cfg.Burst = reviewsPerSecond, reviewsPerSecond
-	cfg.ContentType, cfg.AcceptContentTypes = runtime.ContentTypeJSON, runtime.ContentTypeJSON
+	cfg.QPS = reviewsPerSecond
+	cfg.Burst = reviewsPerSecond
+	cfg.ContentType = runtime.ContentTypeJSON
+	cfg.AcceptContentTypes = runtime.ContentTypeJSON
 	core, err := k8s.CoreClient(cfg)
 	return &Kubernetes{core}, err
 }

@@ -68,7 +68,8 @@ func newProxy(cfg Proxy, log *slog.Logger) (*proxy, error) {
 
 // user returns the user that a request's headers name, if they name one.
 func (p *proxy) user(r *http.Request) (u user, named bool, err error) {
-	names, groups := r.Header.Values(p.UserHeader), r.Header.Values(p.GroupsHeader)
+	names := r.Header.Values(p.UserHeader)
+	groups := r.Header.Values(p.GroupsHeader)
 	switch {
 	case len(names)+len(groups) == 0:
 		return u, false, nil

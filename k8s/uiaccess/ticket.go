@@ -62,7 +62,8 @@ func (k *Kubernetes) newTicket(ctx context.Context) (string, error) {
 	var object ticketObject
 	object.Metadata.Name = ticketName(ticket)
 	object.Spec.Request = pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: request})
-	object.Spec.SignerName, object.Spec.Usages = ticketSigner, []string{"digital signature"}
+	object.Spec.SignerName = ticketSigner
+	object.Spec.Usages = []string{"digital signature"}
 	if err := k.create(ctx, ticketsPath, &object); err != nil {
 		return "", fmt.Errorf("create a CertificateSigningRequest to prove your identity to the shared UI: %w", err)
 	}

@@ -101,7 +101,9 @@ func (p *proxyPath) roundTrip(r *http.Request) (_ *http.Response, err error) {
 			p.created = time.Now()
 		}
 	}
-	kube, next, ticket := p.kube, p.next, p.ticket
+	kube := p.kube
+	next := p.next
+	ticket := p.ticket
 	p.mu.Unlock()
 	if err != nil {
 		return nil, err

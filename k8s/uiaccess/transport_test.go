@@ -25,7 +25,8 @@ var errNoExec = errors.New("no exec")
 // apiServer imitates tickets and the service proxy. The bearer token is the user.
 // TestKubernetesSharedUI has the real one.
 func apiServer(t *testing.T, age time.Duration) (url string, tickets *sync.Map) {
-	mux, tickets := http.NewServeMux(), new(sync.Map)
+	mux := http.NewServeMux()
+	tickets = new(sync.Map)
 	server := httptest.NewServer(mux)
 	t.Cleanup(server.Close)
 	kube, err := Connect(&rest.Config{Host: server.URL})

@@ -12,9 +12,11 @@ import (
 // the last decision about each key that any of them has.
 func TestMergeKeepsTheNewestDecision(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		holders, want := make([]Copy, 3), map[string][]byte{}
+		holders := make([]Copy, 3)
+		want := map[string][]byte{}
 		for i := range rapid.IntRange(0, 12).Draw(t, "decisions") {
-			key, e := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "key"), Entry{Version: int64(i + 1)}
+			key := rapid.SampledFrom([]string{"a", "b"}).Draw(t, "key")
+			e := Entry{Version: int64(i + 1)}
 			e.Deleted = rapid.Bool().Draw(t, "deleted")
 			delete(want, key)
 			if !e.Deleted {
@@ -38,7 +40,8 @@ func TestMergeKeepsTheNewestDecision(t *testing.T) {
 }
 
 func TestPrunedTombstonesStillDelete(t *testing.T) {
-	stale, current := Copy{Entries: map[string]Entry{}}, Copy{Entries: map[string]Entry{}}
+	stale := Copy{Entries: map[string]Entry{}}
+	current := Copy{Entries: map[string]Entry{}}
 	for i := range 3 * maxTombstones {
 		stale.Entries[fmt.Sprint(i)] = Entry{Value: []byte("x"), Version: int64(1 + i)}
 		current.Entries[fmt.Sprint(i)] = Entry{Deleted: true, Version: int64(10_000 + i)}

@@ -134,7 +134,8 @@ func (s *Set) absorb(etcd *stored) (merged Copy, behind bool) {
 
 // Run follows etcd and writes back what it lacks, until ctx is done.
 func (s *Set) Run(ctx context.Context) {
-	batches, etcd := s.cfg.Store.Watch(ctx, s.cfg.Prefix), s.cfg.parse(nil)
+	batches := s.cfg.Store.Watch(ctx, s.cfg.Prefix)
+	etcd := s.cfg.parse(nil)
 	var due <-chan time.Time
 	for listed, lost := false, false; ; {
 		select {

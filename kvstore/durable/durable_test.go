@@ -98,7 +98,8 @@ func expect(t *testing.T, etcd *etcd.Memory, want string, nodes ...node) {
 
 func TestChangeThroughAStaleNodeLosesNothing(t *testing.T) {
 	onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
-		current, stale := start(t, etcd), start(t, etcd)
+		current := start(t, etcd)
+		stale := start(t, etcd)
 		current.set("deleted=1", "edited=1", "same=1")
 		stale.store.Disconnect()
 		current.set("deleted", "edited=2", "missed=1", "same=2")
@@ -247,7 +248,9 @@ func TestLargeValueWithADerivedCopy(t *testing.T) {
 	onEtcd(t, func(t *testing.T, etcd *etcd.Memory) {
 		n := start(t, etcd, func(s *Set) {
 			s.cfg.Store = limited{etcd}
-			s.cfg.Derive = func(key string, value []byte) kvstore.Op { return kvstore.Op{Kind: kvstore.OpPut, Key: "shared/" + key, Value: value} }
+			s.cfg.Derive = func(key string, value []byte) kvstore.Op {
+				return kvstore.Op{Kind: kvstore.OpPut, Key: "shared/" + key, Value: value}
+			}
 		})
 		large := "a=" + strings.Repeat("x", batch.MaxBytes)
 		n.set(large)

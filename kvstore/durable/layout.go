@@ -289,9 +289,11 @@ func (s *stored) hasMark(c Copy) bool {
 		return true
 	}
 
-	m, other := s.mark, s.partialRevision
+	m := s.mark
+	other := s.partialRevision
 	if len(c.Withheld()) > 0 {
-		m, other = s.partial, s.markRevision
+		m = s.partial
+		other = s.markRevision
 	}
 	return other == 0 && m.Floor != nil && *m.Floor == c.Floor && m.Version == c.Version()
 }
@@ -302,7 +304,8 @@ func (s *stored) finish(c Copy) (w write) {
 		return w
 	}
 
-	name, other := markName, partialName
+	name := markName
+	other := partialName
 	if len(c.Withheld()) > 0 {
 		name, other = other, name
 	}

@@ -238,7 +238,8 @@ func TestAccessSaysWhatIsWrong(t *testing.T) {
 		}
 	}
 	gone := p.as(t, rootUser)
-	gone.Endpoints, gone.RequestTimeout = []string{port.Reserve(t)}, 3*time.Second
+	gone.Endpoints = []string{port.Reserve(t)}
+	gone.RequestTimeout = 3 * time.Second
 	if _, err := OpenAccess(ctx, gone); !errors.Is(err, kvstore.ErrUnavailable) ||
 		!strings.Contains(err.Error(), "connection refused") {
 		t.Errorf("without a server: %v", err)

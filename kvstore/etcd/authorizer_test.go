@@ -44,9 +44,11 @@ func addNodes(t *testing.T, p *process) *Access {
 
 func TestConfinedUser(t *testing.T) {
 	t.Parallel()
-	ctx, p := t.Context(), startProcess(t)
+	ctx := t.Context()
+	p := startProcess(t)
 	addNodes(t, p)
-	a, b := p.rawAs(t, "node-a"), p.rawAs(t, "node-b")
+	a := p.rawAs(t, "node-a")
+	b := p.rawAs(t, "node-b")
 	const own, others = kvstore.Prefix + "a", kvstore.Prefix + "b"
 	lease, err := b.Grant(ctx, 600)
 	must(t, err)
@@ -98,7 +100,8 @@ func TestConfinedUser(t *testing.T) {
 // give only to the first.
 func TestConfinedUsersRace(t *testing.T) {
 	t.Parallel()
-	ctx, p := t.Context(), startProcess(t)
+	ctx := t.Context()
+	p := startProcess(t)
 	addNodes(t, p)
 	stores := []kvstore.Store{p.dialAs(t, "node-a"), p.dialAs(t, "node-b")}
 	for i := range 50 {
@@ -120,7 +123,8 @@ func TestConfinedUsersRace(t *testing.T) {
 
 func TestRemovedUserIsCutOffOnAllMembers(t *testing.T) {
 	t.Parallel()
-	ctx, members := t.Context(), startMembers(t, 3)
+	ctx := t.Context()
+	members := startMembers(t, 3)
 	access := addNodes(t, members[0])
 	a := members[1].rawAs(t, "node-a")
 	must(t, second(a.Get(ctx, kvstore.Prefix)))

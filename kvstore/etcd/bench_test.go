@@ -13,7 +13,8 @@ import (
 // delivers it.
 func BenchmarkPutToWatch(b *testing.B) {
 	server := startProcess(b)
-	s, observer := server.dial(b, nil), server.dial(b, nil)
+	s := server.dial(b, nil)
+	observer := server.dial(b, nil)
 	w := observer.Watch(b.Context(), "p/")
 	<-w
 	took := make([]time.Duration, 0, b.N)

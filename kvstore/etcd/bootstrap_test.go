@@ -17,7 +17,8 @@ import (
 func (p *process) captureLog(t *testing.T) {
 	log, err := os.Create(filepath.Join(t.TempDir(), "log"))
 	must(t, err)
-	p.log, p.config.LogLevel = log, "warn"
+	p.log = log
+	p.config.LogLevel = "warn"
 	t.Cleanup(func() {
 		if text := p.logged(t); t.Failed() {
 			t.Logf("end of the log of %s:\n%s", p.config.Name, text[max(0, len(text)-4000):])

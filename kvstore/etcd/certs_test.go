@@ -67,9 +67,11 @@ func (ca *testCA) sign(t testing.TB, template *x509.Certificate, name string) (*
 		template.NotAfter = time.Now().Add(24 * time.Hour)
 	}
 	template.NotBefore = time.Now().Add(-time.Hour)
-	parent, signer := ca.cert, ca.key
+	parent := ca.cert
+	signer := ca.key
 	if parent == nil {
-		parent, signer = template, key
+		parent = template
+		signer = key
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, &key.PublicKey, signer)
 	if err != nil {

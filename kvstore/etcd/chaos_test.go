@@ -189,7 +189,8 @@ func (c *chaos) converge() {
 
 // load starts a client for each member, with an empty history.
 func (c *chaos) load() (stop func()) {
-	c.acknowledged, c.digests = map[string]int64{}, map[int64]uint64{}
+	c.acknowledged = map[string]int64{}
+	c.digests = map[int64]uint64{}
 	ctx, cancel := context.WithCancel(c.t.Context())
 	var clients sync.WaitGroup
 	for i := range c.members {
@@ -236,7 +237,8 @@ func (c *chaos) read(ctx context.Context, i int, linearizable bool) bool {
 	if err != nil {
 		return false
 	}
-	revision, digest := resp.Header.Revision, fnv.New64a()
+	revision := resp.Header.Revision
+	digest := fnv.New64a()
 	for _, kv := range resp.Kvs {
 		fmt.Fprintf(digest, "%s=%s@%d\n", kv.Key, kv.Value, kv.ModRevision)
 		if missing[string(kv.Key)] == kv.ModRevision {

@@ -171,7 +171,8 @@ func (c *connTracker) record(now position, before *position) {
 	// An etcd that denies reads may still respond to other requests.
 	recovered := !c.connected && !(c.denied && !linearizable)
 	if recovered {
-		c.connected, c.err = true, ""
+		c.connected = true
+		c.err = ""
 		c.logConnected()
 	}
 	if c.denied && recovered {
@@ -299,7 +300,10 @@ func (c *connTracker) recordInspection(findings []string, degraded string, membe
 			c.log.Warn("etcd needs attention", "what", finding)
 		}
 	}
-	c.findings, c.degraded, c.members, c.silent = findings, degraded, members, silent
+	c.findings = findings
+	c.degraded = degraded
+	c.members = members
+	c.silent = silent
 }
 
 // fillStatus sets the fields of s that describe the connection.
@@ -313,13 +317,18 @@ func (c *connTracker) fillStatus(s *kvstore.Status) {
 	for _, status := range c.watches {
 		s.Excess += status.excess
 		if status.denied != "" && s.Connected {
-			s.LastError, s.Denied = status.denied, true
+			s.LastError = status.denied
+			s.Denied = true
 		}
 	}
-	s.Findings, s.Degraded, s.Members, s.Silent = slices.Clone(c.findings), c.degraded, c.members, c.silent
+	s.Findings = slices.Clone(c.findings)
+	s.Degraded = c.degraded
+	s.Members = c.members
+	s.Silent = c.silent
 	if c.disk != "" {
 		s.Findings = append(s.Findings, c.disk)
 	}
-	s.Revision, s.Space = c.position.revision, c.space
+	s.Revision = c.position.revision
+	s.Space = c.space
 	s.Reconnects = c.reconnects
 }

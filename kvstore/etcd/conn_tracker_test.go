@@ -14,7 +14,8 @@ func TestWipeIsNoticedOnce(t *testing.T) {
 	c := newConnTracker(func() string { return "etcd" }, func() string { return "user" }, slog.New(slog.DiscardHandler),
 		func() { restored++ })
 	c.recordLinearizable(c.lastPosition(), &pb.ResponseHeader{ClusterId: 1, RaftTerm: 2, Revision: 22})
-	first, second := c.lastPosition(), c.lastPosition()
+	first := c.lastPosition()
+	second := c.lastPosition()
 	old := c.currentGeneration()
 	c.recordLinearizable(first, &pb.ResponseHeader{ClusterId: 1, RaftTerm: 2, Revision: 1})
 	select {

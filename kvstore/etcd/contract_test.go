@@ -103,7 +103,8 @@ func testBasics(t *testing.T, h *harness) {
 }
 
 func testConditionalWrites(t *testing.T, h *harness) {
-	s, other := h.open(t), h.open(t)
+	s := h.open(t)
+	other := h.open(t)
 	ctx := t.Context()
 	must(t, s.Create(ctx, "a", []byte("1")))
 	if err := other.Create(ctx, "a", []byte("2")); !errors.Is(err, kvstore.ErrConflict) {
@@ -223,7 +224,8 @@ func testList(t *testing.T, h *harness) {
 }
 
 func testWatch(t *testing.T, h *harness) {
-	s, other := h.open(t), h.open(t)
+	s := h.open(t)
+	other := h.open(t)
 	ctx := t.Context()
 	empty := follow(t, s, "none/")
 	if b := empty.next(); !b.Listed || len(b.Events) > 0 {
@@ -316,7 +318,8 @@ func testWatchWiped(t *testing.T, h *harness) {
 }
 
 func testLeaseExpiry(t *testing.T, h *harness) {
-	s, other := h.open(t), h.open(t)
+	s := h.open(t)
+	other := h.open(t)
 	ctx := t.Context()
 	if lease := s.Status().Lease; lease != "" {
 		t.Fatalf("lease %s before a leased write", lease)
@@ -350,7 +353,8 @@ func testLeaseExpiry(t *testing.T, h *harness) {
 }
 
 func testEvict(t *testing.T, h *harness) {
-	gone, other := h.open(t), h.open(t)
+	gone := h.open(t)
+	other := h.open(t)
 	ctx := t.Context()
 	must(t, gone.Put(ctx, "left/a", nil, kvstore.Leased))
 	must(t, gone.Put(ctx, "left/b", nil, kvstore.Leased))
@@ -375,7 +379,8 @@ func testEvict(t *testing.T, h *harness) {
 }
 
 func testLeaseWiped(t *testing.T, h *harness) {
-	s, other := h.open(t), h.open(t)
+	s := h.open(t)
+	other := h.open(t)
 	ctx := t.Context()
 	must(t, s.Put(ctx, "leased", []byte("1"), kvstore.Leased))
 	must(t, s.Put(ctx, "lost", []byte("1")))
@@ -390,7 +395,8 @@ func testLeaseWiped(t *testing.T, h *harness) {
 }
 
 func testClose(t *testing.T, h *harness) {
-	s, other := h.open(t), h.open(t)
+	s := h.open(t)
+	other := h.open(t)
 	ctx := t.Context()
 	must(t, s.Put(ctx, "leased", nil, kvstore.Leased))
 	must(t, s.Put(ctx, "kept", nil))
@@ -426,7 +432,8 @@ func testClaimed(t *testing.T, h *harness) {
 const holdTTL = 2 * time.Second
 
 func testHold(t *testing.T, h *harness) {
-	s, other := h.open(t), h.open(t)
+	s := h.open(t)
+	other := h.open(t)
 	ctx := t.Context()
 	held, err := s.Hold(ctx, "leader", []byte("first"), holdTTL)
 	must(t, err)
@@ -467,7 +474,8 @@ func testHold(t *testing.T, h *harness) {
 }
 
 func testRelease(t *testing.T, h *harness) {
-	s, other := h.open(t), h.open(t)
+	s := h.open(t)
+	other := h.open(t)
 	ctx := t.Context()
 	held, err := s.Hold(ctx, "leader", nil, time.Hour)
 	must(t, err)

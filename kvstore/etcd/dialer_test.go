@@ -64,7 +64,8 @@ func TestWatchingSendsNothing(t *testing.T) {
 	})
 	w := follow(t, store, kvstore.Prefix)
 	w.next()
-	writer, before := server.dial(t, nil), writes.Load()
+	writer := server.dial(t, nil)
+	before := writes.Load()
 	const events = 200
 	for i := range events {
 		must(t, writer.Put(t.Context(), kvstore.Prefix+"a", fmt.Append(nil, i)))

@@ -67,7 +67,9 @@ func TestMemberWithoutTheStore(t *testing.T) {
 	open := func() *etcd {
 		log = new(logBuffer)
 		return m[0].dial(t, func(c *Config) {
-			c.Endpoints, c.RequestTimeout, c.Log = endpoints, 2*time.Minute, slog.New(slog.NewTextHandler(log, nil))
+			c.Endpoints = endpoints
+			c.RequestTimeout = 2 * time.Minute
+			c.Log = slog.New(slog.NewTextHandler(log, nil))
 		}).(*etcd)
 	}
 	s := open()

@@ -150,12 +150,18 @@ func newClient(cfg Config) (*clientv3.Client, error) {
 			return NewDialer().DialContext(ctx, "tcp", address)
 		}
 	}
-	connectTimeout, pingTimeout, connWindow := dialTimeout, keepaliveTimeout, int32(flowWindow)
+	connectTimeout := dialTimeout
+	pingTimeout := keepaliveTimeout
+	connWindow := int32(flowWindow)
 	if cfg.wan != nil {
-		dial, connectTimeout, pingTimeout, connWindow = cfg.wan.dialer(dial), wanTimeout, wanTimeout, wanWindow
+		dial = cfg.wan.dialer(dial)
+		connectTimeout = wanTimeout
+		pingTimeout = wanTimeout
+		connWindow = wanWindow
 	}
 	if cfg.Nodes != nil && cfg.lost != nil {
-		dial, connectTimeout = nodeCount(cfg.Nodes).paced(dial, cfg.lost), connectTimeout+maxDialSpread
+		dial = nodeCount(cfg.Nodes).paced(dial, cfg.lost)
+		connectTimeout += maxDialSpread
 	}
 	options := []grpc.DialOption{grpc.WithContextDialer(dial), grpc.WithConnectParams(grpc.ConnectParams{
 		Backoff: backoff.Config{

@@ -25,7 +25,8 @@ const quietPeriod = 500 * time.Millisecond
 func TestRestartedServerFlapsNothing(t *testing.T) {
 	t.Parallel()
 	server := startProcess(t)
-	s, observer := server.dial(t, nil), server.dial(t, nil)
+	s := server.dial(t, nil)
+	observer := server.dial(t, nil)
 	ctx := t.Context()
 	must(t, s.Put(ctx, "p/leased", []byte("1"), kvstore.Leased))
 	must(t, s.Put(ctx, "p/plain", []byte("1")))
@@ -116,7 +117,8 @@ func TestHungServerIsNoticed(t *testing.T) {
 func TestRestoredServer(t *testing.T) {
 	t.Parallel()
 	server := startProcess(t)
-	s, observer := server.dial(t, nil), server.dial(t, nil)
+	s := server.dial(t, nil)
+	observer := server.dial(t, nil)
 	ctx := t.Context()
 	must(t, s.Put(ctx, "p/same", []byte("1")))
 	must(t, s.Put(ctx, "p/changed", []byte("1")))
@@ -200,12 +202,14 @@ func TestRebuiltServerOvertakesADeniedWatch(t *testing.T) {
 func TestWatchThroughManyCrashes(t *testing.T) {
 	t.Parallel()
 	server := startProcess(t)
-	s, observer := server.dial(t, nil), server.dial(t, nil)
+	s := server.dial(t, nil)
+	observer := server.dial(t, nil)
 	ctx := t.Context()
 	written := make(chan error, 1)
 	go func() { written <- writeThroughCrashes(ctx, s, 3000) }()
 	w := follow(t, observer, "p/")
-	state, revisions := map[string]string{}, map[string]int64{}
+	state := map[string]string{}
+	revisions := map[string]int64{}
 	for crashes := 0; state["p/end"] == ""; {
 		select {
 		case b, open := <-w.ch:
@@ -278,9 +282,12 @@ func TestStrangersAreRefused(t *testing.T) {
 	cert, key := stranger.issue(t, "stranger")
 	quick := 500 * time.Millisecond
 	for name, change := range map[string]func(*Config){
-		"certificate of another authority": func(c *Config) { c.CertFile, c.KeyFile = cert, key },
-		"server of another authority":      func(c *Config) { c.CAFile = stranger.file },
-		"no TLS":                           func(c *Config) { c.Endpoints = []string{"http://" + server.config.ListenClient} },
+		"certificate of another authority": func(c *Config) {
+			c.CertFile = cert
+			c.KeyFile = key
+		},
+		"server of another authority": func(c *Config) { c.CAFile = stranger.file },
+		"no TLS":                      func(c *Config) { c.Endpoints = []string{"http://" + server.config.ListenClient} },
 	} {
 		s := server.dial(t, func(c *Config) { c.RequestTimeout = quick; change(c) })
 		if _, err := s.Get(t.Context(), "a"); !errors.Is(err, kvstore.ErrUnavailable) {

@@ -162,12 +162,14 @@ func (p *visiblePage) add(kv *mvccpb.KeyValue) {
 }
 
 func (p *visiblePage) finish() *pb.RangeResponse {
-	req, resp := p.req, p.resp
+	req := p.req
+	resp := p.resp
 	if p.sorted {
 		slices.SortStableFunc(resp.Kvs, p.compare)
 	}
 	if req.Limit > 0 && int64(len(resp.Kvs)) > req.Limit {
-		resp.Kvs, resp.More = resp.Kvs[:req.Limit], true
+		resp.Kvs = resp.Kvs[:req.Limit]
+		resp.More = true
 	}
 	if req.KeysOnly {
 		for _, kv := range resp.Kvs {

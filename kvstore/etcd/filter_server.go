@@ -112,7 +112,8 @@ type compiled struct {
 
 // selectionAt returns the user's selection at a revision, which must be positive.
 func (r *filteredReader) selectionAt(ctx context.Context, revision int64) (*compiled, error) {
-	values, revisions := make([][]byte, len(r.inputs)), make([]int64, len(r.inputs))
+	values := make([][]byte, len(r.inputs))
+	revisions := make([]int64, len(r.inputs))
 	for i, key := range r.inputs {
 		kv, err := r.get(ctx, []byte(key), revision)
 		if err != nil {
@@ -184,7 +185,8 @@ func (s *Selection) show(pair *mvccpb.KeyValue) *mvccpb.KeyValue {
 	if pair == nil || !bytes.HasPrefix(pair.Key, []byte(kvstore.Prefix)) {
 		return nil
 	}
-	value, visible := pair.Value, true
+	value := pair.Value
+	visible := true
 	if s.mayHide(pair.Key) {
 		value, visible = s.Admit(string(pair.Key), pair.Value)
 	}

@@ -75,7 +75,8 @@ func TestFilteredRanges(t *testing.T) {
 	for key, value := range map[string]string{"a": "2", "c": "1", "d": "secret"} {
 		put(t, agent, kvstore.Prefix+key, []byte(value))
 	}
-	peer, all := p.rawAs(t, "peer-west"), clientv3.WithPrefix()
+	peer := p.rawAs(t, "peer-west")
+	all := clientv3.WithPrefix()
 	for _, c := range []struct {
 		key     string
 		options []clientv3.OpOption

@@ -161,8 +161,12 @@ func (s *filteredStream) RecvMsg(m any) error {
 		create.StartRevision = 0
 	}
 	if s.selection.Admit != nil {
-		w.prevKV, w.fragment, w.filters = create.PrevKv, create.Fragment, create.Filters
-		create.PrevKv, create.Fragment, create.Filters = false, false, nil
+		w.prevKV = create.PrevKv
+		w.fragment = create.Fragment
+		w.filters = create.Filters
+		create.PrevKv = false
+		create.Fragment = false
+		create.Filters = nil
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -235,7 +239,8 @@ func (s *filteredStream) sendCreated(resp *pb.WatchResponse) error {
 	var w filteredWatch
 	s.mu.Lock()
 	if len(s.requested) > 0 {
-		w, s.requested = s.requested[0], slices.Clone(s.requested[1:])
+		w = s.requested[0]
+		s.requested = slices.Clone(s.requested[1:])
 	}
 	s.mu.Unlock()
 	if err := s.ServerStream.SendMsg(resp); err != nil || resp.Canceled {
@@ -258,7 +263,9 @@ func (s *filteredStream) show(ev *mvccpb.Event, withPrevious bool) (shown []*mvc
 	}
 
 	var now, before *mvccpb.KeyValue
-	key, revision, put := ev.Kv.Key, ev.Kv.ModRevision, ev.Type == mvccpb.Event_PUT
+	key := ev.Kv.Key
+	revision := ev.Kv.ModRevision
+	put := ev.Type == mvccpb.Event_PUT
 	if put {
 		now = s.selection.show(ev.Kv)
 	}
@@ -274,7 +281,8 @@ func (s *filteredStream) show(ev *mvccpb.Event, withPrevious bool) (shown []*mvc
 	case now == nil && before == nil:
 		return nil, nil
 	case now == nil:
-		last.Type, last.Kv = mvccpb.Event_DELETE, &mvccpb.KeyValue{Key: key, ModRevision: revision}
+		last.Type = mvccpb.Event_DELETE
+		last.Kv = &mvccpb.KeyValue{Key: key, ModRevision: revision}
 	case before == nil && !created:
 		// Proxies count keys by creations and deletions, and their counts must agree.
 		// So the entry is created first, and then put as a range returns it.
@@ -292,7 +300,8 @@ func (s *filteredStream) show(ev *mvccpb.Event, withPrevious bool) (shown []*mvc
 // progress up to its header's revision, which a slow watch has not reached.
 func (s *filteredStream) sendEvents(from *pb.WatchResponse, events []*mvccpb.Event, fragment bool) error {
 	for len(events) > 0 {
-		n, size := 0, 0
+		n := 0
+		size := 0
 		for ; n < len(events) && (!fragment || size < fragmentBytes); n++ {
 			size += eventSize(events[n]) + len(events[n].PrevKv.GetValue())
 		}

@@ -50,7 +50,11 @@ func etcdHarness(t *testing.T) *harness {
 	link := startLink(t, server.config.ListenClient)
 	const ttl = 2 * time.Second
 	open := func(t *testing.T, q Quota) kvstore.Store {
-		return server.dial(t, func(c *Config) { c.Endpoints, c.LeaseTTL, c.Quota = []string{link.address}, ttl, q })
+		return server.dial(t, func(c *Config) {
+			c.Endpoints = []string{link.address}
+			c.LeaseTTL = ttl
+			c.Quota = q
+		})
 	}
 	return &harness{
 		open:    func(t *testing.T) kvstore.Store { return open(t, Quota{}) },

@@ -93,7 +93,8 @@ func (e *etcd) probe(ctx context.Context) error {
 // clientv3, whose requests wait for a connection and then report a timeout instead
 // of the cause.
 func (e *etcd) probeMember(ctx context.Context, member pb.KVClient) error {
-	before, began := e.tracker.lastPosition(), time.Now()
+	before := e.tracker.lastPosition()
+	began := time.Now()
 	var header metadata.MD
 	resp, err := withTimeout(ctx, e.wan, probeTimeout, func(ctx context.Context) (*pb.RangeResponse, error) {
 		return retryOnAuthChange(ctx, func() (*pb.RangeResponse, error) {

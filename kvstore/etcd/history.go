@@ -80,7 +80,8 @@ var (
 
 // useHistory returns the history, which is started near revision if there is none.
 func (s *Shared) useHistory(revision int64) (h *history, release func(), err error) {
-	generation, known := s.tracker.currentGeneration(), s.tracker.lastPosition().revision
+	generation := s.tracker.currentGeneration()
+	known := s.tracker.lastPosition().revision
 	s.state.Lock()
 	defer s.state.Unlock()
 	h = s.history
@@ -283,7 +284,8 @@ func (h *history) trim() bool {
 	}
 	n := 0
 	for ; n < len(h.events) && (h.bytes > historyBytes*7/8 || h.events[n].Kv.ModRevision < h.first); n++ {
-		h.bytes, h.first = h.bytes-eventSize(h.events[n]), h.events[n].Kv.ModRevision+1
+		h.bytes = h.bytes - eventSize(h.events[n])
+		h.first = h.events[n].Kv.ModRevision + 1
 	}
 	// A copy, because readers may hold the old slice.
 	h.events = append([]*mvccpb.Event(nil), h.events[n:]...)
@@ -322,7 +324,10 @@ func (h *history) follow(
 ) error {
 	for lastSent := time.Now(); ; {
 		h.mu.Lock()
-		first, last, changed, clusterID := h.first, h.last, h.changed, h.clusterID
+		first := h.first
+		last := h.last
+		changed := h.changed
+		clusterID := h.clusterID
 		pending := h.events[eventsUpTo(h.events, next-1):]
 		h.mu.Unlock()
 		switch {
@@ -353,7 +358,8 @@ func (h *history) follow(
 // nextBatch returns the first events under prefix, and the revision up to which
 // they are complete. pending is complete up to last.
 func nextBatch(pending []*mvccpb.Event, prefix string, last int64) (events []*mvccpb.Event, revision int64) {
-	size, under := 0, []byte(prefix)
+	size := 0
+	under := []byte(prefix)
 	for i, ev := range pending {
 		if size >= batchBytes && ev.Kv.ModRevision != pending[i-1].Kv.ModRevision {
 			return events, pending[i-1].Kv.ModRevision
@@ -372,7 +378,8 @@ func (h *history) await(ctx context.Context, revision int64) error {
 	defer again.Stop()
 	for {
 		h.mu.Lock()
-		last, changed := h.last, h.changed
+		last := h.last
+		changed := h.changed
 		h.mu.Unlock()
 		if last >= revision {
 			return nil

@@ -88,7 +88,8 @@ func (e *etcd) keepAlive(ctx context.Context, lease clientv3.LeaseID, ttl time.D
 		cancel()
 		switch {
 		case err == nil:
-			renewed, pause = begun, ttl/3
+			renewed = begun
+			pause = ttl / 3
 			continue
 		case errors.Is(err, rpctypes.ErrLeaseNotFound):
 			return

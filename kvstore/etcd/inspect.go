@@ -82,7 +82,8 @@ func members(ctx context.Context, client *clientv3.Client, endpoints []string) (
 func queryMembers(ctx context.Context, client *clientv3.Client, endpoints []string) (found []member, err error) {
 	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
 	defer cancel()
-	statuses, failed := make([]*pb.StatusResponse, len(endpoints)), make([]error, len(endpoints))
+	statuses := make([]*pb.StatusResponse, len(endpoints))
+	failed := make([]error, len(endpoints))
 	var queries sync.WaitGroup
 	for i, endpoint := range endpoints {
 		queries.Go(func() {
@@ -136,7 +137,8 @@ func (e *etcd) inspect(ctx context.Context) {
 			pause = inspectRetry
 			continue
 		}
-		findings, before := e.findings(ctx, all), silent
+		findings := e.findings(ctx, all)
+		before := silent
 		silent = silentOf(endpoints, all)
 		e.tracker.recordInspection(findings, stillSilent(endpoints, silent, before), len(endpoints), len(silent))
 		e.tracker.recordSpace(space(all))
@@ -248,7 +250,8 @@ func (e *etcd) findings(ctx context.Context, all []member) (findings []string) {
 // spaceFinding describes a database that is full or nearly so, or returns "".
 func (m member) spaceFinding() string {
 	// The quota limits the file's size, free pages included.
-	used, quota := m.status.GetDbSizeInUse(), m.status.GetDbSizeQuota()
+	used := m.status.GetDbSizeInUse()
+	quota := m.status.GetDbSizeQuota()
 	size := max(m.status.GetDbSize(), used)
 	const remedy = "clustermesh kvstore reclaims space automatically; if this persists, " +
 		"delete unused services and policies, " +

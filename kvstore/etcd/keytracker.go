@@ -120,7 +120,8 @@ type listing struct {
 func (s *keyTracker) list(sameStore bool) *listing {
 	l := &listing{tracker: s, sameStore: sameStore}
 	if sameStore {
-		l.entries, l.bytes = s.keys.len(), s.bytes
+		l.entries = s.keys.len()
+		l.bytes = s.bytes
 	}
 	return l
 }
@@ -150,7 +151,8 @@ func (l *listing) add(e kvstore.Entry) {
 	l.listedBytes += int64(v.size)
 	if !known || old.hash != v.hash || (l.sameStore && old.revision != v.revision) {
 		if len(l.puts) == listPage {
-			l.chunks, l.puts = append(l.chunks, l.puts), make([]kvstore.Event, 0, listPage)
+			l.chunks = append(l.chunks, l.puts)
+			l.puts = make([]kvstore.Event, 0, listPage)
 		}
 		l.puts = append(l.puts, kvstore.Event{Kind: kvstore.EventPut, Entry: e})
 	}
@@ -171,7 +173,9 @@ func (l *listing) finish(revision int64, rest int) []kvstore.Event {
 	}
 	// Deleted keys have held their share of the quota until now.
 	s.freed = l.sameStore && len(deletes) > 0
-	s.keys, s.excess, s.bytes = now, l.excess+rest, l.listedBytes
+	s.keys = now
+	s.excess = l.excess + rest
+	s.bytes = l.listedBytes
 	return slices.Concat(slices.Concat([][]kvstore.Event{deletes}, l.chunks, [][]kvstore.Event{l.puts})...)
 }
 

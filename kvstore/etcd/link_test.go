@@ -51,7 +51,8 @@ func (l *link) heal() {
 	if err != nil {
 		panic(err)
 	}
-	l.down, l.listener = false, listener
+	l.down = false
+	l.listener = listener
 	l.wg.Go(func() { l.accept(listener) })
 }
 

@@ -15,7 +15,8 @@ import (
 // List implements Store.
 func (e *etcd) List(ctx context.Context, prefix string) (entries []kvstore.Entry, err error) {
 	for c := newCursor(prefix, e.newPageSizer()); ; {
-		from, limit := c.from, c.size.limit
+		from := c.from
+		limit := c.size.limit
 		_, err := e.listPages(ctx, e.page, c, func(page []kvstore.Entry) (enough bool) {
 			entries = append(entries, page...)
 			return false

@@ -26,7 +26,8 @@ func fillUp(t *testing.T, s kvstore.Store, keys int) {
 	t.Helper()
 	// The limit is in bytes, because the time depends on the machine's load.
 	const size, limit = 256 << 10, 1 << 30
-	value, full := make([]byte, size), false
+	value := make([]byte, size)
+	full := false
 	for i := 0; !full; i++ {
 		if i*size > limit {
 			t.Fatalf("etcd is not full after %d MiB", limit>>20)

@@ -105,8 +105,10 @@ func (m MembersConfig) embed(ec *embed.Config, certFile, keyFile, caFile string)
 	}
 	ec.ListenPeerUrls = []url.URL{{Scheme: "https", Host: m.ListenPeer}}
 	ec.AdvertisePeerUrls = []url.URL{{Scheme: "https", Host: m.Initial[ec.Name]}}
-	ec.InitialCluster, ec.InitialClusterToken = m.initialCluster(), m.Token
-	ec.TickMs, ec.ElectionMs = membersTickMs, membersElectionMs
+	ec.InitialCluster = m.initialCluster()
+	ec.InitialClusterToken = m.Token
+	ec.TickMs = membersTickMs
+	ec.ElectionMs = membersElectionMs
 	// Compare database hashes between members at startup and after compactions.
 	gates, ok := ec.ServerFeatureGate.(interface{ Set(string) error })
 	if !ok {

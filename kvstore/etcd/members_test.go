@@ -53,8 +53,10 @@ func newMembers(t *testing.T, n int) (members []*process) {
 			ListenHealth: port.Reserve(t),
 		}}
 		p.config.Members.ListenPeer = cfg.Initial[name]
-		p.config.CertFile, p.config.KeyFile = certFile, keyFile
-		p.config.Root.CertFile, p.config.Root.KeyFile = rootCert, rootKey
+		p.config.CertFile = certFile
+		p.config.KeyFile = keyFile
+		p.config.Root.CertFile = rootCert
+		p.config.Root.KeyFile = rootKey
 		p.client = Config{Endpoints: []string{p.config.ListenClient}, CAFile: ca.file}
 		p.client.CertFile, p.client.KeyFile = ca.issue(t, "client")
 		t.Cleanup(p.kill)

@@ -136,7 +136,8 @@ func (m *Membership) Observe(
 			return nil, false, fmt.Errorf("etcd has an unknown member at %s: remove it with etcdctl member remove %x",
 				strings.Join(member.PeerURLs, ", "), member.ID)
 		}
-		states[i].ID, states[i].Learner = member.ID, member.IsLearner
+		states[i].ID = member.ID
+		states[i].Learner = member.IsLearner
 		states[i].Healthy = statuses[i].GetHeader().GetMemberId() == member.ID && statuses[i].GetLeader() != 0
 		if states[i].Healthy && !member.IsLearner && member.ID != m.leaderID {
 			m.followers[member.ID] = m.servers[all[i]]

@@ -116,7 +116,8 @@ func (m *Memory) Compact() {
 	s := m.store
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.history, s.compacted = nil, s.revision
+	s.history = nil
+	s.compacted = s.revision
 }
 
 // Wipe empties the store and resets its revision, simulating data loss on the
@@ -125,8 +126,11 @@ func (m *Memory) Wipe() {
 	s := m.store
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.keys, s.leases = make(map[string]memoryKey), make(map[int64]bool)
-	s.history, s.compacted, s.revision = nil, 0, 1
+	s.keys = make(map[string]memoryKey)
+	s.leases = make(map[int64]bool)
+	s.history = nil
+	s.compacted = 0
+	s.revision = 1
 	s.generation++
 	s.recoverClients()
 }
@@ -301,7 +305,8 @@ func (m *Memory) Hold(ctx context.Context, key string, value []byte, ttl time.Du
 	if !s.satisfies(kvstore.Condition{Key: key}) {
 		return nil, m.requestError("hold", key, kvstore.ErrConflict)
 	}
-	lease, lost := s.grant(), make(chan struct{})
+	lease := s.grant()
+	lost := make(chan struct{})
 	s.terms[lease] = leaseTerm{ttl: ttl, renewed: time.Now()}
 	m.holds[lease] = lost
 	s.put(key, value, lease, s.revision+1)

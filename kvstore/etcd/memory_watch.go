@@ -90,7 +90,8 @@ func (w *memoryWatch) next() (b kvstore.Batch, ready bool, changed <-chan struct
 func (w *memoryWatch) list() kvstore.Batch {
 	s := w.store
 	sameStore := w.generation == -1 || w.generation == s.generation
-	w.generation, w.revision = s.generation, s.revision
+	w.generation = s.generation
+	w.revision = s.revision
 	b := kvstore.Batch{Events: w.keys.replace(s.list(w.prefix), s.revision, sameStore), Listed: true, Revision: s.revision}
 	w.excess[w] = w.keys.excess
 	return b

@@ -91,7 +91,8 @@ func TestHeartbeatsReplaceHealthChecksInALargeMesh(t *testing.T) {
 
 	// Each node would read as often as the writer.
 	const ranges = `grpc_server_started_total\{grpc_method="Range".*\}`
-	before, began := s.etcd.metric(t, ranges), time.Now()
+	before := s.etcd.metric(t, ranges)
+	began := time.Now()
 	for range 6 {
 		put(t, s.writer, kvstore.Prefix+"heartbeat", nil)
 		<-time.After(time.Second)

@@ -32,7 +32,8 @@ type pageSizer struct {
 func (e *etcd) newPageSizer() pageSizer {
 	s := pageSizer{limit: listPage, timeout: func() time.Duration { return e.wan.timeout(e.timeout) }}
 	if e.wan != nil {
-		s.limit, s.timed = firstRemotePage, true
+		s.limit = firstRemotePage
+		s.timed = true
 	}
 	return s
 }
@@ -54,7 +55,8 @@ func (s *pageSizer) failed(err error) (shrunk bool) {
 	case tooLarge(err) && s.limit > 1:
 		s.limit = min(s.limit/2, smallPage)
 	case timedOut(err) && s.limit > smallPage:
-		s.limit, s.timed = max(s.limit/4, smallPage), true
+		s.limit = max(s.limit/4, smallPage)
+		s.timed = true
 	default:
 		return false
 	}

@@ -186,7 +186,8 @@ func (s *Shared) pairPage(ctx context.Context, r *route, req *pb.RangeRequest) (
 	if err := errors.Join(errs[:]...); err != nil {
 		return nil, err
 	}
-	a, b := pages[0], pages[1]
+	a := pages[0]
+	b := pages[1]
 	if a.More != b.More || a.Count != b.Count || !slices.EqualFunc(a.Kvs, b.Kvs, sameKV) {
 		return nil, s.conflict(r, req.Revision)
 	}
@@ -295,7 +296,8 @@ func (f *feed) add(resp message) (advanced bool, err error) {
 	}
 	f.revision, f.clusterID, f.received = resp.Header.GetRevision(), resp.Header.GetClusterId(), resp.received
 	if n := len(resp.Events); n > 0 {
-		f.events, f.revision = append(f.events, resp.Events...), resp.Events[n-1].Kv.ModRevision
+		f.events = append(f.events, resp.Events...)
+		f.revision = resp.Events[n-1].Kv.ModRevision
 	}
 	return true, nil
 }
@@ -303,7 +305,8 @@ func (f *feed) add(resp message) (advanced bool, err error) {
 // take removes and returns the events up to a revision.
 func (f *feed) take(revision int64) (events []*mvccpb.Event) {
 	n := eventsUpTo(f.events, revision)
-	events, f.events = f.events[:n], f.events[n:]
+	events = f.events[:n]
+	f.events = f.events[n:]
 	if len(f.events) == 0 {
 		f.events = nil
 	}
@@ -325,7 +328,8 @@ func (s *Shared) streamPair(ctx context.Context, r *route, w *watch, generation 
 		}
 		receivers.Go(func() { feeds[i].receive(receiving, c, req) })
 	}
-	a, b := feeds[0], feeds[1]
+	a := feeds[0]
+	b := feeds[1]
 	for {
 		a.extraLag = wanTimeoutOf(r.via, 0, 1)
 		b.extraLag = a.extraLag
@@ -363,7 +367,8 @@ func (s *Shared) advance(ctx context.Context, a, b *feed) error {
 		// The waits add up, so that a proxy cannot fall behind in small steps.
 		due := time.Now()
 		if left := maxLag + a.extraLag - due.Sub(b.received); left > 0 {
-			due, a.overdue = due.Add(left), 0
+			due = due.Add(left)
+			a.overdue = 0
 		}
 		timer := time.NewTimer(time.Until(due) + max(lagGrace-a.overdue, time.Millisecond))
 		defer timer.Stop()
@@ -372,7 +377,8 @@ func (s *Shared) advance(ctx context.Context, a, b *feed) error {
 	}
 	for {
 		var resp message
-		f, open := a, false
+		f := a
+		open := false
 		select {
 		case resp, open = <-a.messages:
 		case resp, open = <-alsoB:
@@ -383,7 +389,8 @@ func (s *Shared) advance(ctx context.Context, a, b *feed) error {
 			s.avoid(a.node, penalty{until: time.Now().Add(stallPenalty)}, err)
 			return err
 		}
-		advanced, err := false, error(nil)
+		advanced := false
+		err := error(nil)
 		if open {
 			advanced, err = f.add(resp)
 		} else {

@@ -42,7 +42,8 @@ func TestAProxyMayLagButNotFallBehind(t *testing.T) {
 					return f
 				}
 				s := &Shared{etcd: &etcd{}, log: slog.New(slog.DiscardHandler), penalties: map[string]penalty{}}
-				fast, slow := start("fast", 0, pace), start("slow", test.delay, test.pace)
+				fast := start("fast", 0, pace)
+				slow := start("slow", test.delay, test.pace)
 				for begun := time.Now(); slow.revision < changes && s.advance(t.Context(), fast, slow) == nil; {
 					revision := min(fast.revision, slow.revision)
 					fast.take(revision)

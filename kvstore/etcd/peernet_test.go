@@ -34,7 +34,8 @@ func newPeerNet(t *testing.T, members []*process) *peerNet {
 	for _, p := range members {
 		cert, key := p.ca.issue(t, "server")
 		dir := t.TempDir()
-		p.config.CertFile, p.config.KeyFile = filepath.Join(dir, "crt"), filepath.Join(dir, "key")
+		p.config.CertFile = filepath.Join(dir, "crt")
+		p.config.KeyFile = filepath.Join(dir, "key")
 		must(t, os.Rename(cert, p.config.CertFile))
 		must(t, os.Rename(key, p.config.KeyFile))
 		pair, err := tls.LoadX509KeyPair(p.config.CertFile, p.config.KeyFile)

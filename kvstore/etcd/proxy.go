@@ -106,7 +106,8 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 		_ = grpc.SetHeader(ctx, metadata.Pairs(rttHeader, s.wan.rtt.Get().String())) // fails if the client is gone
 		return &pb.RangeResponse{Header: header}, err
 	}
-	from, end := string(req.Key), string(req.RangeEnd)
+	from := string(req.Key)
+	end := string(req.RangeEnd)
 	if !strings.HasPrefix(from, kvstore.Prefix) || end <= from || end > prefixEnd || req.Revision <= 0 || req.Limit <= 0 {
 		return nil, status.Errorf(codes.InvalidArgument, "want a range under %s, with a revision and a limit", kvstore.Prefix)
 	}
@@ -145,14 +146,16 @@ func (p *proxyService) Range(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 func (s *Shared) position(ctx context.Context, known position, fresh bool) (*pb.ResponseHeader, error) {
 	now := time.Now()
 	s.state.Lock()
-	result, running := s.probed, s.probing
+	result := s.probed
+	running := s.probing
 	s.state.Unlock()
 	age := now.Sub(result.ended)
 	recent := age < probeFresh || (denied(result.err) && age < deniedInterval+probeFresh)
 	if running != nil && running.begun.Sub(result.ended) < probeFresh {
 		recent = true // a probe that waits behind a large response has not failed
 	}
-	since, needsNew := now, fresh || s.tracker.lastPosition().behind(known)
+	since := now
+	needsNew := fresh || s.tracker.lastPosition().behind(known)
 	if running != nil && !needsNew {
 		since = running.begun
 	}

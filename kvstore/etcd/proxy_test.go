@@ -89,7 +89,10 @@ func TestProxyWatchRespondsLikeEtcd(t *testing.T) {
 		"a chosen ID":        func(r *pb.WatchCreateRequest) { r.WatchId = 7 },
 		"no puts":            filter(pb.WatchCreateRequest_NOPUT),
 		"no deletes":         filter(pb.WatchCreateRequest_NODELETE),
-		"compacted":          func(r *pb.WatchCreateRequest) { r.WatchId, r.StartRevision = 7, 1 },
+		"compacted": func(r *pb.WatchCreateRequest) {
+			r.WatchId = 7
+			r.StartRevision = 1
+		},
 	} {
 		req := watchRequest(prefix, start)
 		change(req.GetCreateRequest())
@@ -130,7 +133,8 @@ func newFedHistory(t *testing.T) fedHistory {
 
 // commit adds a revision with that many values of 1 MiB, and lets the clients run.
 func (h fedHistory) commit(values int) {
-	revision, value := h.header().Revision+1, make([]byte, 1<<20)
+	revision := h.header().Revision + 1
+	value := make([]byte, 1<<20)
 	var events []*mvccpb.Event
 	for i := range values {
 		kv := &mvccpb.KeyValue{Key: fmt.Append(nil, kvstore.Prefix, i), Value: value, ModRevision: revision}
@@ -209,7 +213,9 @@ func TestWatchProxySurvivesStarvation(t *testing.T) {
 func TestProxyDropsOnlyTheClientThatCannotCatchUp(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newFedHistory(t)
-		stuck, reading, idle := h.watch(kvstore.Prefix, true), h.watch(kvstore.Prefix, true), h.watch(kvstore.Prefix+"none/", true)
+		stuck := h.watch(kvstore.Prefix, true)
+		reading := h.watch(kvstore.Prefix, true)
+		idle := h.watch(kvstore.Prefix+"none/", true)
 		for revision := int64(1); revision <= 2*historyBytes>>20; revision++ {
 			if first, _ := h.span(); (len(stuck.ended) > 0) != (first > 2) {
 				t.Fatalf("the history starts at %d, and the client that needs 2 is dropped: %t", first, first <= 2)
@@ -243,7 +249,8 @@ func TestProxySendsWholeRevisions(t *testing.T) {
 func TestProxyNotifiesOfProgressIfAsked(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		h := newFedHistory(t)
-		asking, other := h.watch(kvstore.Prefix+"none/", true), h.watch(kvstore.Prefix+"none/", false)
+		asking := h.watch(kvstore.Prefix+"none/", true)
+		other := h.watch(kvstore.Prefix+"none/", false)
 		h.commit(1)
 		if asking.next() != nil {
 			t.Error("got a notification before the pause was over")

@@ -78,7 +78,8 @@ func (c *ServerConfig) rejoin(ctx context.Context, ec *embed.Config, s *survey, 
 		}
 		reason = d.reason
 		if reason != logged && time.Since(loggedAt) > rejoinLogInterval {
-			logged, loggedAt = reason, time.Now()
+			logged = reason
+			loggedAt = time.Now()
 			log.Warn("this member has no data: "+
 				"waiting until a quorum with data admits it, or all members are running and empty",
 				zap.String("reason", reason))
@@ -168,7 +169,8 @@ func (a *admission) decide(ctx context.Context, views []surveyResult) (decision,
 // addedManually returns the unused ID that the running members hold for this
 // one, which lacks the credentials to change the membership itself.
 func (a *admission) addedManually(running []surveyResult) (id types.ID, err error) {
-	c, self := a.cfg, a.survey.self
+	c := a.cfg
+	self := a.survey.self
 	add := fmt.Sprintf("add it with etcdctl member add %s --peer-urls=%s, and start it again", c.Name, self)
 	for _, v := range running {
 		m := v.at(self)

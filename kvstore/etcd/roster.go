@@ -57,8 +57,10 @@ func (c *ServerConfig) followRoster(ctx context.Context, ec *embed.Config, s *su
 		return false, fmt.Errorf("%s is not on the list of members", c.Name)
 	}
 	changed = !maps.Equal(r.Members, c.Members.Initial) || r.Token != c.Members.Token
-	c.Members.Initial, c.Members.Token = r.Members, r.Token
-	ec.InitialCluster, ec.InitialClusterToken = c.Members.initialCluster(), r.Token
+	c.Members.Initial = r.Members
+	c.Members.Token = r.Token
+	ec.InitialCluster = c.Members.initialCluster()
+	ec.InitialClusterToken = r.Token
 	return changed, s.setInitial(ec)
 }
 

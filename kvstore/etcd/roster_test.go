@@ -67,7 +67,8 @@ func TestSingleMemberMoves(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	t.Parallel()
 	m := newManaged(t, 2)
-	old, next := m.members[0], m.members[1]
+	old := m.members[0]
+	next := m.members[1]
 	m.list("", 0)
 	old.start(t)
 	client := old.dial(t, func(c *Config) { c.Spare = []string{"https://" + next.config.ListenClient} })

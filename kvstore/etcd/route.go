@@ -207,7 +207,9 @@ func (r *router) round(ctx context.Context) time.Duration {
 	case ctx.Err() != nil:
 		return time.Hour
 	case ok:
-		r.failing, r.verifyAt, r.verified = time.Time{}, time.Time{}, false
+		r.failing = time.Time{}
+		r.verifyAt = time.Time{}
+		r.verified = false
 		r.tracker.recordLinearizable(before, commonHeader(a.header, b.header))
 		r.setRoute(routePair, a.conn, b.conn)
 		return jitter(pairInterval)
@@ -230,7 +232,8 @@ func (r *router) candidates() (others []*proxyConn, self, decided bool) {
 	r.state.Lock()
 	now := time.Now()
 	maps.DeleteFunc(r.penalties, func(_ string, p penalty) bool { return now.After(p.until) })
-	all, decided := r.proxies, r.decided
+	all := r.proxies
+	decided = r.decided
 	_, selfAvoided := r.penalties[selfNode]
 	usable := slices.DeleteFunc(slices.Clone(all), func(p kvstore.Proxy) bool {
 		_, avoided := r.penalties[p.Node]
@@ -410,7 +413,8 @@ func (s *Shared) probeSince(ctx context.Context, since time.Time) (result probeR
 func (s *Shared) runProbe(p *runningProbe) {
 	err := s.probe(s.ctx)
 	s.state.Lock()
-	s.probed, s.probing = probeResult{begun: p.begun, ended: time.Now(), err: err}, nil
+	s.probed = probeResult{begun: p.begun, ended: time.Now(), err: err}
+	s.probing = nil
 	h := s.history
 	s.state.Unlock()
 	close(p.done)

@@ -294,7 +294,8 @@ func startServer(
 }
 
 func startEtcd(cfg ServerConfig, ec *embed.Config, streams *streams) (*embed.Etcd, error) {
-	limits, confined := newLimits(cfg.Limited), &authorizer{rules: cfg.Confinement}
+	limits := newLimits(cfg.Limited)
+	confined := &authorizer{rules: cfg.Confinement}
 	filtered := &readFilter{filter: cfg.Filter, limits: limits, server: &confined.server}
 	ec.GRPCAdditionalServerOptions = []grpc.ServerOption{
 		grpc.ChainUnaryInterceptor(
@@ -355,7 +356,8 @@ func (c *ServerConfig) embed(logger *zap.Logger) (*embed.Config, error) {
 	// random token lets clients distinguish a wiped server from a restarted one.
 	ec.InitialClusterToken = rand.Text()
 
-	ec.TickMs, ec.ElectionMs = tickMs, electionMs
+	ec.TickMs = tickMs
+	ec.ElectionMs = electionMs
 	if c.Members.clustered() {
 		if err := c.Members.embed(ec, c.CertFile, c.KeyFile, c.CAFile); err != nil {
 			return nil, err

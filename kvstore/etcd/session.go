@@ -171,7 +171,8 @@ func (s *session) grant(ctx context.Context) (clientv3.LeaseID, error) {
 		return clientv3.NoLease, fmt.Errorf("grant lease: %w", err)
 	}
 	s.mu.Lock()
-	s.lease, s.granted = resp.ID, time.Duration(resp.TTL)*time.Second
+	s.lease = resp.ID
+	s.granted = time.Duration(resp.TTL) * time.Second
 	s.mu.Unlock()
 	s.wake()
 	return resp.ID, nil
@@ -275,7 +276,8 @@ func (s *session) refresh(ctx context.Context) error {
 // all of gate.
 func (s *session) rewrite(ctx context.Context) error {
 	s.mu.Lock()
-	lease, keys := s.lease, slices.Sorted(maps.Keys(s.owned))
+	lease := s.lease
+	keys := slices.Sorted(maps.Keys(s.owned))
 	s.mu.Unlock()
 	for len(keys) > 0 {
 		n := s.batch(keys)
@@ -294,7 +296,8 @@ func (s *session) rewrite(ctx context.Context) error {
 func (s *session) batch(keys []string) int {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	n, size := 0, 0
+	n := 0
+	size := 0
 	for n < len(keys) && n < rewriteKeys && (n == 0 || size < rewriteBytes) {
 		size += len(keys[n]) + 2*len(s.owned[keys[n]].value)
 		n++

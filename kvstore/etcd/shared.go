@@ -76,7 +76,8 @@ func DialShared(ctx context.Context, cfg Config, share SharedConfig) (*Shared, e
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
-	cfg.shared, cfg.Remote = true, true
+	cfg.shared = true
+	cfg.Remote = true
 	e, err := newEtcd(ctx, cfg)
 	if err != nil {
 		return nil, err
@@ -95,7 +96,9 @@ func (s *Shared) SetProxies(proxies []kvstore.Proxy, nodes int) {
 	proxies = slices.Clone(proxies[:min(len(proxies), kvstore.MaxProxies)])
 	s.state.Lock()
 	changed := !s.decided || !slices.Equal(proxies, s.proxies)
-	s.proxies, s.decided, s.nodes = proxies, true, nodes
+	s.proxies = proxies
+	s.decided = true
+	s.nodes = nodes
 	s.state.Unlock()
 	if changed {
 		s.checkHealth()

@@ -105,7 +105,8 @@ func startSite(t *testing.T, nodes int, prepare func(*site)) *site {
 }
 
 func (s *site) start(i int) {
-	t, n := s.t, s.nodes[i]
+	t := s.t
+	n := s.nodes[i]
 	ctx, cancel := context.WithCancel(context.Background())
 	cfg := s.etcd.client
 	cfg.Dial = func(ctx context.Context, address string) (net.Conn, error) {

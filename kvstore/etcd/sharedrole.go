@@ -34,7 +34,8 @@ func (a *Access) setRole(ctx context.Context, role Role) error {
 		return err
 	}
 	for _, prefix := range slices.Concat(role.Read, role.Write) {
-		kind, end := authpb.Permission_READ, clientv3.GetPrefixRangeEnd(prefix)
+		kind := authpb.Permission_READ
+		end := clientv3.GetPrefixRangeEnd(prefix)
 		if slices.Contains(role.Write, prefix) {
 			kind = authpb.Permission_READWRITE
 		}

@@ -74,7 +74,8 @@ func (h *history) page(ctx context.Context, from string, revision, limit int64) 
 	}
 	changes, added := changesFrom(events, from)
 	changed := slices.Sorted(maps.Keys(changes))
-	resp, size := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: revision}}, 0
+	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: revision}}
+	size := 0
 	for at := from; at != prefixEnd; {
 		c, err := snap.chunkAt(ctx, h, at)
 		if err != nil {
@@ -97,9 +98,11 @@ func (h *history) page(ctx context.Context, from string, revision, limit int64) 
 			if resp.More {
 				return resp, nil
 			}
-			resp.Kvs, size = append(resp.Kvs, kv), size+len(kv.Key)+len(kv.Value)
+			resp.Kvs = append(resp.Kvs, kv)
+			size = size + len(kv.Key) + len(kv.Value)
 		}
-		at, changed = c.end, changed[n:]
+		at = c.end
+		changed = changed[n:]
 	}
 	return resp, nil
 }
@@ -232,7 +235,8 @@ func (p *snapshot) fetch(ctx context.Context, s *Shared) error {
 func (p *snapshot) add(resp *clientv3.GetResponse) error {
 	more := resp.More && len(resp.Kvs) > 0
 	for kvs, count := resp.Kvs, resp.Count; ; {
-		n, size := 0, 0
+		n := 0
+		size := 0
 		for ; n < len(kvs) && size < chunkBytes; n++ {
 			size += len(kvs[n].Key) + len(kvs[n].Value)
 		}
@@ -246,8 +250,10 @@ func (p *snapshot) add(resp *clientv3.GetResponse) error {
 			c.end = string(kvs[n-1].Key) + "\x00"
 			p.next = c.end
 		}
-		p.chunks, p.bytes = append(p.chunks, c), p.bytes+int64(len(data)+len(c.end)+eventOverhead)
-		kvs, count = kvs[n:], count-int64(n)
+		p.chunks = append(p.chunks, c)
+		p.bytes = p.bytes + int64(len(data)+len(c.end)+eventOverhead)
+		kvs = kvs[n:]
+		count -= int64(n)
 		if len(kvs) == 0 {
 			return nil
 		}

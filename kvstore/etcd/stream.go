@@ -65,9 +65,11 @@ func (w *watch) stream(ctx context.Context, generation <-chan struct{}) error {
 }
 
 func watchRequest(prefix string, start int64) *pb.WatchRequest {
-	key, end := prefix, clientv3.GetPrefixRangeEnd(prefix)
+	key := prefix
+	end := clientv3.GetPrefixRangeEnd(prefix)
 	if prefix == "" {
-		key, end = "\x00", "\x00"
+		key = "\x00"
+		end = "\x00"
 	}
 	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 		Key: []byte(key), RangeEnd: []byte(end), StartRevision: start, ProgressNotify: true, Fragment: true,
@@ -94,7 +96,9 @@ func split(events []*mvccpb.Event, more bool) (complete, held []*mvccpb.Event, e
 	if !more || len(events) == 0 {
 		return events, nil, nil
 	}
-	last, at, size := events[len(events)-1].Kv.ModRevision, len(events), 0
+	last := events[len(events)-1].Kv.ModRevision
+	at := len(events)
+	size := 0
 	for at > 0 && events[at-1].Kv.ModRevision == last {
 		at--
 		size += len(events[at].Kv.Key) + len(events[at].Kv.Value)
@@ -123,7 +127,8 @@ func (w *watch) deliverChanges(events []*mvccpb.Event, resp *pb.WatchResponse) b
 		}
 		ev := kvstore.Event{Kind: kvstore.EventPut, Key: key, Value: raw.Kv.Value, Revision: raw.Kv.ModRevision}
 		if raw.Type == mvccpb.Event_DELETE {
-			ev.Kind, ev.Value = kvstore.EventDelete, nil
+			ev.Kind = kvstore.EventDelete
+			ev.Value = nil
 		}
 		if ev, needed := w.keys.apply(ev, raw.Kv.CreateRevision == raw.Kv.ModRevision); needed {
 			batch.Events = append(batch.Events, ev)

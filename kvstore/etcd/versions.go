@@ -37,7 +37,9 @@ func checkVersion(version string) error {
 	for i := range number {
 		number[i], _ = strconv.Atoi(parts[i+1]) // at most four digits
 	}
-	major, minor, patch := number[0], number[1], number[2]
+	major := number[0]
+	minor := number[1]
+	patch := number[2]
 	if preview.MatchString(parts[4]) {
 		patch--
 	}

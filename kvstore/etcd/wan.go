@@ -71,7 +71,8 @@ func withTimeout[T any](
 }
 
 func (w *wan) cancelIfStalled(ctx context.Context, base time.Duration, cancel context.CancelCauseFunc) {
-	progressed, received := time.Now(), w.received.Load()
+	progressed := time.Now()
+	received := w.received.Load()
 	timer := time.NewTimer(base / progressChecks)
 	defer timer.Stop()
 	for {
@@ -81,7 +82,8 @@ func (w *wan) cancelIfStalled(ctx context.Context, base time.Duration, cancel co
 		case <-timer.C:
 		}
 		if now := w.received.Load(); now-received >= progressBytes {
-			progressed, received = time.Now(), now
+			progressed = time.Now()
+			received = now
 		}
 		timeout := w.timeout(base)
 		left := timeout - time.Since(progressed)

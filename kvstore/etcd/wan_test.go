@@ -102,7 +102,8 @@ func (d *distantEtcd) config() Config {
 
 func (d *distantEtcd) dial(t *testing.T, remote bool, otherMembers ...string) kvstore.Store {
 	cfg := d.config()
-	cfg.Remote, cfg.Endpoints = remote, append(cfg.Endpoints, otherMembers...)
+	cfg.Remote = remote
+	cfg.Endpoints = append(cfg.Endpoints, otherMembers...)
 	s, err := Dial(t.Context(), cfg)
 	must(t, err)
 	t.Cleanup(func() { s.Close() })
@@ -115,7 +116,9 @@ func (d *distantEtcd) dialSite(t *testing.T, nodes int) (stores []kvstore.Store)
 	for i := range nodes {
 		listeners[fmt.Sprint(i)] = bufconn.Listen(1 << 20)
 	}
-	dial := func(ctx context.Context, p kvstore.Proxy) (net.Conn, error) { return listeners[p.Node].DialContext(ctx) }
+	dial := func(ctx context.Context, p kvstore.Proxy) (net.Conn, error) {
+		return listeners[p.Node].DialContext(ctx)
+	}
 	for i := range nodes {
 		s, err := DialShared(t.Context(), d.config(), SharedConfig{Name: "west", Dial: dial})
 		must(t, err)

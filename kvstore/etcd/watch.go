@@ -87,7 +87,9 @@ func (w *watch) run(ctx context.Context) {
 		if generation != w.tracker.currentGeneration() {
 			continue // the listing may mix two stores
 		}
-		w.listed, w.listedAt, w.revision = generation, time.Now(), revision
+		w.listed = generation
+		w.listedAt = time.Now()
+		w.revision = revision
 		batch := kvstore.Batch{Events: l.finish(revision, rest), Listed: true, Revision: revision}
 		w.tracker.recordExcess(w, w.keys.excess)
 		// Such a listing is delivered only if it found changes.
@@ -104,7 +106,8 @@ func (w *watch) run(ctx context.Context) {
 // resumes at the next key and the same revision. ok is false if ctx ended.
 func (w *watch) listWithRetry(ctx context.Context, sameStore bool) (l *listing, revision int64, rest int, ok bool) {
 	l = w.keys.list(sameStore)
-	c, generation := newCursor(w.prefix, w.source.pageSizerFor(ctx)), w.tracker.currentGeneration()
+	c := newCursor(w.prefix, w.source.pageSizerFor(ctx))
+	generation := w.tracker.currentGeneration()
 	for pause := minBackoff; ; {
 		from := c.from
 		rest, err := w.listPages(ctx, w.source.pageFor, c, func(page []kvstore.Entry) (enough bool) {
@@ -166,7 +169,8 @@ func (w *watch) follow(ctx context.Context, generation <-chan struct{}) (forQuot
 		case <-ctx.Done():
 		}
 	})
-	w.relist, w.quotaTimer = cancel, nil
+	w.relist = cancel
+	w.quotaTimer = nil
 	defer func() { forQuota = w.quotaTimer != nil && !w.quotaTimer.Stop() }()
 	w.scheduleQuotaRelist()
 	for pause := minBackoff; ; {

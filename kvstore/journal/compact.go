@@ -82,7 +82,8 @@ func (c *compaction) ReadAt(p []byte, offset int64) (int, error) {
 
 // finishCompaction adds the records committed meanwhile, and replaces the file.
 func (j *Journal) finishCompaction() error {
-	c, h := j.compaction, j.header
+	c := j.compaction
+	h := j.header
 	if c.err != nil {
 		return c.err
 	}
@@ -104,7 +105,8 @@ func (j *Journal) finishCompaction() error {
 		return err
 	}
 	j.background.Go(func() { _ = c.from.Close() }) // frees its blocks, which takes time
-	j.compaction, j.compacted = nil, c.length
+	j.compaction = nil
+	j.compacted = c.length
 	j.use(c.to, h)
 	return nil
 }

@@ -67,7 +67,8 @@ func readHeader(file *os.File, owner uint64) (header, error) {
 type record []byte
 
 func appendRecord(b []byte, key string, value []byte, deleted bool) []byte {
-	start, length := len(b), uint32(len(value))
+	start := len(b)
+	length := uint32(len(value))
 	if deleted {
 		length = deletedLength
 	}
@@ -124,7 +125,8 @@ func scan(file io.ReaderAt, length int64, visit func(offset int64, r record) err
 // a 64-bit hash of each key. The seed is secret, so a peer cannot choose keys that
 // collide.
 func scanLive(file io.ReaderAt, length int64, visit func(record) error) error {
-	seed, last := maphash.MakeSeed(), map[uint64]int64{}
+	seed := maphash.MakeSeed()
+	last := map[uint64]int64{}
 	err := scan(file, length, func(offset int64, r record) error {
 		if hash := maphash.Bytes(seed, r.key()); r.deleted() {
 			delete(last, hash)

@@ -77,7 +77,9 @@ func (j *Journal) open(rebooted bool) {
 
 // use continues a file after its last commit.
 func (j *Journal) use(file *os.File, h header) {
-	j.file, j.header, j.end = file, h, h.length
+	j.file = file
+	j.header = h
+	j.end = h.length
 	j.out = bufio.NewWriterSize(io.NewOffsetWriter(file, h.length), bufferSize)
 }
 
@@ -134,7 +136,8 @@ func (j *Journal) Reset() {
 		return
 	}
 	j.use(file, header{owner: j.header.owner, length: headerSize})
-	j.header.length, j.compacted = 0, 0 // the file has no header yet
+	j.header.length = 0
+	j.compacted = 0 // the file has no header yet
 }
 
 // Put sets a key, as of the next Commit.
@@ -183,7 +186,8 @@ func (j *Journal) commit(revision int64) error {
 	if err := j.out.Flush(); err != nil {
 		return err
 	}
-	j.header.length, j.header.revision = j.end, revision
+	j.header.length = j.end
+	j.header.revision = revision
 	defer j.syncSoon()
 	return j.header.write(j.file)
 }
@@ -212,7 +216,8 @@ func (j *Journal) release() {
 	j.cancelCompaction()
 	if j.file != nil {
 		_ = j.file.Close()
-		j.file, j.out = nil, nil
+		j.file = nil
+		j.out = nil
 	}
 }
 

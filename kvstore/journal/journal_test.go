@@ -155,9 +155,12 @@ func TestAJournalThatMayHaveMissedChangesIsNotLoaded(t *testing.T) {
 }
 
 func TestCompactionBoundsTheFileAndLosesNothing(t *testing.T) {
-	n, random := newNode(t), rand.New(rand.NewPCG(1, 2))
-	j, want := n.saved(), map[string]string{"a": "1", "b": "2"}
-	compactions, during := 0, 0
+	n := newNode(t)
+	random := rand.New(rand.NewPCG(1, 2))
+	j := n.saved()
+	want := map[string]string{"a": "1", "b": "2"}
+	compactions := 0
+	during := 0
 	for i := range 8000 {
 		if key := fmt.Sprint("key", random.IntN(200)); random.IntN(4) == 0 {
 			delete(want, key)
@@ -200,7 +203,9 @@ func BenchmarkChange(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			j, value, i := d.Open("cluster-west", ""), make([]byte, 150), 0
+			j := d.Open("cluster-west", "")
+			value := make([]byte, 150)
+			i := 0
 			defer j.Close()
 			put := func() {
 				j.Put(fmt.Sprint("causeway/v1/addresses/west/", i%entries), value)
@@ -220,7 +225,8 @@ func BenchmarkChange(b *testing.B) {
 
 func TestFillingInPartsDoesNotCompact(t *testing.T) {
 	n := newNode(t)
-	j, value := n.open(n.start()), make([]byte, 32<<10)
+	j := n.open(n.start())
+	value := make([]byte, 32<<10)
 	j.Reset()
 	for i := range 2 * compactSlack / len(value) {
 		j.Put(fmt.Sprint(i), value)

@@ -73,7 +73,8 @@ func (b *routeBuilder) resolveBackend(
 			return backend, p
 		}
 	}
-	backend.ServicePort, backend.External = port.ref, port.external
+	backend.ServicePort = port.ref
+	backend.External = port.external
 	if len(policies) == 0 && port.service != ref.ID {
 		policies = b.policiesOf(port.service)
 	}

@@ -195,7 +195,8 @@ func provideBalancer(r *run, id routing.ID) {
 func (b *balancerRequest) provideAddresses(r *run, assigned assignment, row *routing.Gateway) (out balancer) {
 	switch {
 	case r.cfg.Standalone && !row.OnNodes:
-		row.Addresses, out.addresses = b.addresses, b.addresses
+		row.Addresses = b.addresses
+		out.addresses = b.addresses
 		if virtual := slices.DeleteFunc(slices.Clone(b.addresses), r.isNodeAddress); len(virtual) > 0 {
 			rows.publish(r, row.ID, string(routing.Announcements), routing.Change{Announcement: &routing.Announcement{ID: row.ID, Addresses: virtual}})
 		}
@@ -213,7 +214,8 @@ func (b *balancerRequest) provideAddresses(r *run, assigned assignment, row *rou
 			row.NodeIPs = append(row.NodeIPs, a)
 		}
 	}
-	row.Addresses, row.ClusterIPs = slices.Concat(row.Addresses, assigned.clusterIPs), assigned.clusterIPs
+	row.Addresses = slices.Concat(row.Addresses, assigned.clusterIPs)
+	row.ClusterIPs = assigned.clusterIPs
 	return out
 }
 

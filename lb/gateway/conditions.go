@@ -91,12 +91,14 @@ func (r *run) abandoned(o Object, has []metav1.Condition, why string) ([]metav1.
 // replaceOurs returns has with our entries replaced by want, up to a limit.
 // Entries keep their places, so that controllers do not undo each other's order.
 func replaceOurs[T any](has, want []T, limit int, ours func(T) bool, same func(a, b T) bool) []T {
-	out, want := []T{}, slices.Clone(want)
+	out := []T{}
+	want = slices.Clone(want)
 	for _, entry := range has {
 		if !ours(entry) {
 			out = append(out, entry)
 		} else if i := slices.IndexFunc(want, func(w T) bool { return same(w, entry) }); i >= 0 {
-			out, want = append(out, want[i]), slices.Delete(want, i, i+1)
+			out = append(out, want[i])
+			want = slices.Delete(want, i, i+1)
 		}
 	}
 	return append(out, want[:max(0, min(len(want), limit-len(out)))]...)

@@ -20,7 +20,8 @@ func (u portUse) add(l *listener) {
 
 // conflictWith returns why two listeners of one port cannot be told apart, or nil.
 func (l *listener) conflictWith(other *listener) *problem {
-	sameName, port := l.Hostname == other.Hostname, portName(l.transport(), l.Port)
+	sameName := l.Hostname == other.Hostname
+	port := portName(l.transport(), l.Port)
 	switch {
 	case l.Protocol == other.Protocol && sameName && l.Protocol != routing.TCP && l.Protocol != routing.UDP:
 		return problemf(gatewayv1.ListenerReasonHostnameConflict, "another listener has port %s and the same hostname", port)
@@ -89,7 +90,8 @@ func (u portUse) markHolders(listeners []listener) {
 // markOverlaps finds HTTPS listeners between which a browser may reuse a connection.
 func (u portUse) markOverlaps() {
 	for _, listeners := range u {
-		hostnames, certificates := map[string][]*listener{}, map[string][]*listener{}
+		hostnames := map[string][]*listener{}
+		certificates := map[string][]*listener{}
 		for _, l := range listeners {
 			if l.Protocol != routing.HTTPS {
 				continue

@@ -69,8 +69,10 @@ func (out envoyOutcome) report(r *run, o Object) {
 	} else {
 		rejected = warn(reasonEnvoyRejected, "it is not served: ", out.Rejected)
 	}
-	conflict, unresolved := warn(conflicted, "", out.conflicts), warn(reasonEnvoyUnresolved, "", out.Unresolved)
-	bypass, differences := warn(ReasonBypass, "", bypasses), warn(reasonEnvoyApproximated, "", approximated)
+	conflict := warn(conflicted, "", out.conflicts)
+	unresolved := warn(reasonEnvoyUnresolved, "", out.Unresolved)
+	bypass := warn(ReasonBypass, "", bypasses)
+	differences := warn(reasonEnvoyApproximated, "", approximated)
 	switch {
 	case out.closed > 0 || (rejected != nil && rejected.reason == reasonEnvoyClosed):
 		report.Verdict = envoyconfig.Closed

@@ -44,7 +44,8 @@ func (b *policyBuilder) externalAuth(spec *routepolicy.ExternalAuth) (*routing.E
 		}
 	case gatewayv1.HTTPRouteExternalAuthGRPCProtocol:
 		grpc := valueOr(spec.GRPC, routepolicy.GRPCAuth{})
-		a.GRPC, a.Context = true, grpc.Context
+		a.GRPC = true
+		a.Context = grpc.Context
 		a.RequestHeaders, invalid = exactNames("grpc: allowedHeaders", grpc.AllowedHeaders)
 		if spec.HTTP != nil {
 			invalid = errors.New("http needs protocol HTTP")

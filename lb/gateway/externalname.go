@@ -97,7 +97,8 @@ func (r resolver) destination(
 	case !inCluster:
 		name := lb.Name{Namespace: id.Namespace, Name: id.Name}
 		to.servicePort = newServicePort(name, listed.Name, listed.Port, corev1.ProtocolTCP, listed.AppProtocol)
-		to.service, to.external = id, net.JoinHostPort(a.host, strconv.Itoa(int(number)))
+		to.service = id
+		to.external = net.JoinHostPort(a.host, strconv.Itoa(int(number)))
 		return to, nil
 	case target.Name == "":
 		return to, problemf(gatewayv1.RouteReasonBackendNotFound,
@@ -119,11 +120,13 @@ func serviceAt(host string) (ref reference, inCluster bool) {
 	ref.group = mcsv1beta1.GroupName
 	ref.Kind = kindServiceImport
 	if !inCluster {
-		ref.group, ref.Kind = "", routing.KindService
+		ref.group = ""
+		ref.Kind = routing.KindService
 		rest, inCluster = strings.CutSuffix(strings.TrimSuffix(host, ".cluster.local"), ".svc")
 	}
 	if labels := strings.Split(rest, "."); inCluster && len(labels) == 2 {
-		ref.Name, ref.Namespace = labels[0], labels[1]
+		ref.Name = labels[0]
+		ref.Namespace = labels[1]
 	}
 	return ref, inCluster || strings.HasSuffix(host, ".cluster.local")
 }

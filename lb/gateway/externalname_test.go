@@ -39,7 +39,8 @@ func TestExternalNameBackends(t *testing.T) {
 		"'a/b'":                           "BackendNotFound",
 	} {
 		c.apply("Service alias: spec: {type: ExternalName, externalName: " + name + "}")
-		b, valid := backend(), strings.Contains(want, ":")
+		b := backend()
+		valid := strings.Contains(want, ":")
 		if valid != (b.Invalid == "") || (valid && cmp.Or(b.External, b.ServicePort.String()) != want) {
 			t.Errorf("%s gives %s, want %s", name, encoded(b), want)
 		}
@@ -56,7 +57,8 @@ func TestExternalNameBackends(t *testing.T) {
 }
 
 func TestExternalNameInAnIngress(t *testing.T) {
-	w, alias := newIngressWorld(t, Config{}), ingressService("shop", "alias")
+	w := newIngressWorld(t, Config{})
+	alias := ingressService("shop", "alias")
 	alias.Spec = corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: "api.example.com"}
 	w.put(alias, ingressOf("web", "a.test Prefix / alias", AnnotationExternalNames+": true"))
 	if rule, _ := w.find("http://a.test/"); rule.Backends[0].Invalid == "" {

@@ -32,7 +32,8 @@ func (b *routeBuilder) filters(specs []gatewayv1.HTTPRouteFilter, matches []rout
 		if err != nil && first == nil {
 			first = fmt.Errorf("filter %.32s: %w", spec.Type, err)
 		}
-		seen[spec.Type], out = true, append(out, steps...)
+		seen[spec.Type] = true
+		out = append(out, steps...)
 	}
 	if seen[gatewayv1.HTTPRouteFilterRequestRedirect] && seen[gatewayv1.HTTPRouteFilterURLRewrite] {
 		first = cmp.Or(first, fmt.Errorf("RequestRedirect and URLRewrite %w", errIncompatible))
@@ -110,7 +111,8 @@ func headerEdit(spec gatewayv1.HTTPHeaderFilter) (edit *routing.HeaderEdit, firs
 	}
 	edit = &routing.HeaderEdit{Set: headers(spec.Set), Add: headers(spec.Add)}
 	for _, name := range spec.Remove {
-		first, edit.Remove = cmp.Or(first, checkHeaderEdit(name, "")), append(edit.Remove, name)
+		first = cmp.Or(first, checkHeaderEdit(name, ""))
+		edit.Remove = append(edit.Remove, name)
 	}
 	return edit, first
 }
@@ -197,7 +199,8 @@ func cors(spec *gatewayv1.HTTPCORSFilter) (out *routing.CORS, first error) {
 	}
 	names := func(specs []gatewayv1.HTTPHeaderName) (list []string) {
 		for _, name := range specs {
-			first, list = cmp.Or(first, checkHeaderName(string(name))), append(list, string(name))
+			first = cmp.Or(first, checkHeaderName(string(name)))
+			list = append(list, string(name))
 		}
 		return list
 	}

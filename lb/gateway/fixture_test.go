@@ -272,7 +272,8 @@ func (c *cluster) expect(name, wants string) {
 		where, value, _ := strings.Cut(want, "=")
 		part, kind, found := strings.Cut(where, ":")
 		if !found {
-			part, kind = "", where
+			part = ""
+			kind = where
 		}
 		got := ""
 		for _, condition := range all[part] {

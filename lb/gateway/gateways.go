@@ -131,7 +131,8 @@ func (g *resolvedGateway) configure(cfg *Config, o *gatewayv1.Gateway, c class) 
 		return fmt.Errorf("infrastructure.parametersRef to %.64s %.64s is not supported: remove it, and use annotations", ref.Kind, ref.Name)
 	}
 	b := &g.request
-	b.labels, b.annotations = map[string]string{}, map[string]string{}
+	b.labels = map[string]string{}
+	b.annotations = map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(infrastructure.Labels)) {
 		value := string(infrastructure.Labels[key])
 		b.labels[string(key)] = value

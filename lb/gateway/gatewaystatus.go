@@ -38,7 +38,8 @@ func (g *resolvedGateway) status(r *run, o *gatewayv1.Gateway) (status gatewayv1
 	group, _ := servedGroups.one(r, id, "")
 	b, _ := balancers.one(r, id, "")
 	sets := attachedSets.count(r, id, "")
-	acceptance, unserved := group.acceptance(sets > 0), b.pending(r)
+	acceptance := group.acceptance(sets > 0)
+	unserved := b.pending(r)
 	if acceptance.Status == metav1.ConditionFalse {
 		unserved = problemf(gatewayv1.GatewayReasonInvalid, "%s", acceptance.Message)
 	}

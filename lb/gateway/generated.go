@@ -133,7 +133,8 @@ func (b *balancerRequest) generateService(r *run) *problem {
 		b.keepService(r)
 		return problemf(gatewayv1.GatewayReasonInvalid, "there is no valid listener")
 	}
-	id, want := b.serviceID(), b.service(b.assignment(r).nodePorts)
+	id := b.serviceID()
+	want := b.service(b.assignment(r).nodePorts)
 	has := get[*corev1.Service](r, id.Namespace, id.Name)
 	if has != nil && has.Annotations[annotationOwner] != want.Annotations[annotationOwner] {
 		return problemf(gatewayv1.GatewayReasonNoResources, "%s exists and was not generated for %s: delete it, or rename one of them", id, b.age.id)
@@ -218,7 +219,8 @@ func (b *balancerRequest) service(nodePorts map[string]uint16) *corev1.Service {
 
 func (b *balancerRequest) describeLoadBalancer(s *corev1.Service) {
 	if class := b.settings.class; class != "" {
-		s.Spec.LoadBalancerClass, s.Annotations[AnnotationLoadBalancerClass] = &class, class
+		s.Spec.LoadBalancerClass = &class
+		s.Annotations[AnnotationLoadBalancerClass] = class
 	}
 	if _, set := s.Annotations[annotationAWSBothProtocols]; !set && b.sharesPort() {
 		s.Annotations[annotationAWSBothProtocols] = "true"

@@ -136,7 +136,8 @@ func (b *routeBuilder) requestNames(o Object) {
 	if len(b.run.cfg.DNSZones) == 0 {
 		return
 	}
-	byGateway, ports := map[routing.ID]declare.Hosts{}, map[routing.ID][]uint16{}
+	byGateway := map[routing.ID]declare.Hosts{}
+	ports := map[routing.ID][]uint16{}
 	for _, p := range b.row.Parents {
 		attached, ours := parents.one(b.run, p.Listener.Of, "")
 		if !ours {
@@ -243,7 +244,8 @@ func (t *ingressTask) requestNames(served bool) {
 	if len(t.run.cfg.DNSZones) == 0 || t.ing.Annotations[declare.Annotation] != "true" {
 		return
 	}
-	owner, hosts := dnsOwnerOf(t.ing), declare.Hosts{}
+	owner := dnsOwnerOf(t.ing)
+	hosts := declare.Hosts{}
 	for _, rule := range slices.Concat(t.accepted.Rules, t.accepted.Passthrough) {
 		if served {
 			hosts.Add(rule.Host, backingOf(rule))

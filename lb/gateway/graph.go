@@ -84,7 +84,8 @@ func (c *cell) first() (value any) {
 	var first *task
 	for t, v := range c.values {
 		if first == nil || t.compare(first.taskKey) < 0 {
-			first, value = t, v
+			first = t
+			value = v
 		}
 	}
 	return value
@@ -205,8 +206,11 @@ func (g *graph) settle(cfg *Config, now time.Time) []*task {
 
 // commit replaces what a task read and published by what its latest run did.
 func (g *graph) commit(t *task, r *run) {
-	oldReads, oldWrites := t.reads, t.writes
-	t.reads, t.writes, t.effects = nil, nil, r.effects
+	oldReads := t.reads
+	oldWrites := t.writes
+	t.reads = nil
+	t.writes = nil
+	t.effects = r.effects
 	for _, c := range oldReads {
 		delete(c.readers, t)
 	}

@@ -57,7 +57,8 @@ func (t *Translator) SetGuardReport(node string, report *routing.GuardReport) {
 	n := t.guards.nodes[node]
 	n.stored = report != nil
 	if n.stored {
-		n.report, n.joining = *report, false
+		n.report = *report
+		n.joining = false
 	}
 	t.replaceNode(node, n)
 }
@@ -69,7 +70,8 @@ func (t *Translator) SetMember(node string, member bool) {
 		return
 	}
 
-	n.member, n.joining = member, t.guards.started && !n.stored
+	n.member = member
+	n.joining = t.guards.started && !n.stored
 	t.replaceNode(node, n)
 }
 

@@ -76,7 +76,8 @@ func TestIncrementalEqualsFresh(t *testing.T) {
 			for _, o := range c.objects {
 				fresh.Put(o)
 			}
-			changes, rows := fresh.Flush(c.now), map[routing.Key]routing.Change{}
+			changes := fresh.Flush(c.now)
+			rows := map[routing.Key]routing.Change{}
 			for _, row := range changes.Rows {
 				rows[row.Key()] = row
 			}
@@ -128,7 +129,8 @@ func manyRoutes(t testing.TB, n int) (*cluster, func(i int) *gatewayv1.HTTPRoute
 func TestCostDoesNotGrowWithRoutes(t *testing.T) {
 	costs := func(n int) map[string]float64 {
 		c, route := manyRoutes(t, n)
-		out, next := map[string]float64{}, n
+		out := map[string]float64{}
+		next := n
 		out["a new route"] = testing.AllocsPerRun(5, func() {
 			next++
 			c.translator.Put(route(next))
@@ -151,7 +153,8 @@ func TestCostDoesNotGrowWithRoutes(t *testing.T) {
 		}
 		return out
 	}
-	few, many := costs(1), costs(300)
+	few := costs(1)
+	many := costs(300)
 	for name := range few {
 		if many[name] > few[name]+100 {
 			t.Errorf("%s takes %.0f allocations with 1 route, and %.0f with 300", name, few[name], many[name])

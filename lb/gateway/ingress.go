@@ -130,7 +130,8 @@ func attachIngress(r *run, id routing.ID) {
 			if row.Route != nil && r.row(routing.Change{Route: closedRoute(*row.Route)}) == nil {
 				err = fmt.Errorf("%w. Its requests get 503 until then", err)
 			}
-			problems, served = append(problems, err.Error()), false
+			problems = append(problems, err.Error())
+			served = false
 			policies.tooLarge()
 		}
 	}
@@ -161,13 +162,15 @@ func closedRoute(route routing.Route) *routing.Route {
 }
 
 func (t *ingressTask) rows(listeners []routing.Listener) (changes []routing.Change) {
-	id, created := idOf(t.ing), ageOf(t.ing).created
+	id := idOf(t.ing)
+	created := ageOf(t.ing).created
 	own := &routing.Listeners{ID: id, Gateway: t.accepted.balancer}
 	if t.accepted.balancer == id {
 		own.Listeners = slices.Clone(listeners)
 	}
 	web := &routing.Route{ID: id, Created: created, Rules: t.accepted.Rules, Certificates: t.accepted.Certificates}
-	web.TLSHosts, web.RedirectUnmatched = t.accepted.TLSHosts, t.accepted.RedirectUnmatched
+	web.TLSHosts = t.accepted.TLSHosts
+	web.RedirectUnmatched = t.accepted.RedirectUnmatched
 	streams := &routing.Route{ID: id, Created: created}
 	if len(t.accepted.Passthrough) > 0 {
 		// A route's rules apply to all of its listeners, so the redirects from

@@ -83,7 +83,8 @@ func requestShared(r *run, id routing.ID) {
 	if err != nil {
 		err = fmt.Errorf("%s: %w", id, err)
 	}
-	b.age, b.namespace = age{slices.Min(sharedUsers.all(r, id, "")), id}, r.cfg.Namespace
+	b.age = age{slices.Min(sharedUsers.all(r, id, "")), id}
+	b.namespace = r.cfg.Namespace
 	b.ports = []routing.Port{{Protocol: l4.TCP, Number: ingressHTTP.Port}, {Protocol: l4.TCP, Number: ingressHTTPS.Port}}
 	b.publishForIngress(r, []routing.Listener{ingressHTTP, class.httpsListener(r)}, cmp.Or(err, class.check()))
 }
@@ -118,9 +119,12 @@ func (t *ingressTask) requestDedicated(className string) {
 		own[AnnotationAddresses] = string(LoadBalancer)
 	}
 	b, err := t.run.newIngressRequest(class.annotations, own, t.ing.Annotations)
-	b.age, b.namespace = ageOf(t.ing), t.ing.Namespace
+	b.age = ageOf(t.ing)
+	b.namespace = t.ing.Namespace
 	b.owner = ownerReference(networkingv1.SchemeGroupVersion.String(), t.ing)
-	b.labels, b.serviceType, b.trafficPolicy = ingress.ForService(t.ing.Labels), want.Type, want.TrafficPolicy
+	b.labels = ingress.ForService(t.ing.Labels)
+	b.serviceType = want.Type
+	b.trafficPolicy = want.TrafficPolicy
 	listeners := []routing.Listener{ingressHTTP, class.httpsListener(t.run)}
 	if want.HostPort != 0 {
 		// A port has one protocol here, whereas Cilium detects TLS on it.

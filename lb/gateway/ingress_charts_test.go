@@ -23,7 +23,8 @@ func ingressMeta(namespace, name string) metav1.ObjectMeta {
 // headers.
 func ingressReferences(t *testing.T, namespace string) []Object {
 	client := ingressSecret(t, "client")
-	client.Namespace, client.Data["ca.crt"] = namespace, client.Data["tls.crt"]
+	client.Namespace = namespace
+	client.Data["ca.crt"] = client.Data["tls.crt"]
 	return []Object{
 		client,
 		&corev1.Secret{ObjectMeta: ingressMeta(namespace, "ca"), Data: map[string][]byte{"ca.crt": client.Data["ca.crt"]}},

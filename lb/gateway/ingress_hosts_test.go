@@ -230,7 +230,8 @@ func TestIncrementalIngressesEqualFresh(t *testing.T) {
 		"@auth-tls-secret: x; h Prefix /c c | @server-snippet: x; - Prefix / a | @canary: true; h Prefix / b | " +
 		"@ssl-redirect: false; tls nope h g; g Prefix / a | " +
 		"@auth-tls-secret: ca; h Prefix /c c | @server-alias: g, other; h Prefix /b b | @use-regex: true; h Prefix /. a")
-	w, random := newIngressWorld(t, Config{}), rand.New(rand.NewPCG(1, 0))
+	w := newIngressWorld(t, Config{})
+	random := rand.New(rand.NewPCG(1, 0))
 	w.put(ingressReferences(t, "shop")...)
 	for step := range 200 {
 		ing := pool[random.IntN(len(pool))].DeepCopy()

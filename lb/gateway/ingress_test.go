@@ -113,7 +113,8 @@ func TestIngressesShareALoadBalancer(t *testing.T) {
 	if len(w.last.Rows)+len(w.last.Services) > 0 {
 		t.Errorf("without an Ingress: %+v", w.last)
 	}
-	one, two := ingressOf("one", "h Prefix / a", "tls cert h"), ingressOf("two", "g Prefix / b")
+	one := ingressOf("one", "h Prefix / a", "tls cert h")
+	two := ingressOf("two", "g Prefix / b")
 	w.put(one, two)
 	w.expectEvent("Secret shop/cert does not exist")
 	service := w.assign("192.0.2.1")

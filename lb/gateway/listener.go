@@ -89,7 +89,8 @@ func (l *listener) rejecting() routing.Listener {
 		out.Certificates = nil
 	}
 	if l.Protocol == routing.TLS { // It then needs no certificate.
-		out.Passthrough, out.Certificates = true, nil
+		out.Passthrough = true
+		out.Certificates = nil
 	}
 	return out
 }
@@ -124,12 +125,14 @@ func (r *run) resolveListeners(o Object, specs []gatewayv1.Listener, unknown unk
 		l.hasPort = l.rejected == nil
 
 		if p := unenforcedOption(spec.TLS); p != nil {
-			l.rejected, l.guarded = cmp.Or(l.rejected, p), true
+			l.rejected = cmp.Or(l.rejected, p)
+			l.guarded = true
 		}
 
 		own := append(unknown.Outside("spec.listeners"), unknown.In("spec.listeners[%d]", i)...)
 		if p := unknownProblem(gatewayv1.ListenerReasonUnsupportedValue, own); p != nil {
-			l.rejected, l.hasUnknown = p, true
+			l.rejected = p
+			l.hasUnknown = true
 			l.hasPort = spec.Port >= 1 && spec.Port <= 65535 && (l.Hostname == "" || checkHostname(l.Hostname, true) == nil)
 		}
 	}
@@ -194,7 +197,8 @@ func (l *listener) resolveTLS(r *run, o Object, tls *gatewayv1.ListenerTLSConfig
 		id, names, p := r.refs().certificate(idOf(o), ref, string(gatewayv1.ListenerReasonInvalidCertificateRef))
 		first = cmp.Or(first, p)
 		if p == nil && !slices.Contains(l.Certificates, id) {
-			l.Certificates, l.certificateNames = append(l.Certificates, id), append(l.certificateNames, names...)
+			l.Certificates = append(l.Certificates, id)
+			l.certificateNames = append(l.certificateNames, names...)
 		}
 	}
 	l.unresolved = cmp.Or(first, l.unresolved)
@@ -262,7 +266,8 @@ func (l *listener) validateClients(v *clientValidation) {
 		return
 	}
 	if v.unknown != nil {
-		l.rejected, l.hasUnknown = cmp.Or(l.rejected, v.unknown), true
+		l.rejected = cmp.Or(l.rejected, v.unknown)
+		l.hasUnknown = true
 		return
 	}
 	if l.Protocol != routing.HTTPS {
@@ -270,7 +275,9 @@ func (l *listener) validateClients(v *clientValidation) {
 	}
 
 	l.guarded = true
-	l.ClientCAs, l.InsecureFallback, l.unresolved = v.cas, v.fallback, cmp.Or(v.problem, l.unresolved)
+	l.ClientCAs = v.cas
+	l.InsecureFallback = v.fallback
+	l.unresolved = cmp.Or(v.problem, l.unresolved)
 	if v.cas == "" {
 		l.rejected = cmp.Or(l.rejected, problemf(gatewayv1.ListenerReasonNoValidCACertificate, "%s", v.problem.message))
 	}

@@ -3,7 +3,8 @@ package gateway
 import "testing"
 
 func TestUnusableListenerKeepsItsClientsFromTheWildcard(t *testing.T) {
-	admin, wildcard := httpsListener("admin", "admin.a.com", "admin"), httpsListener("any", "*.a.com", "any")
+	admin := httpsListener("admin", "admin.a.com", "admin")
+	wildcard := httpsListener("any", "*.a.com", "any")
 	c := newCluster(t, standalone, tlsSecret(t, "admin"), tlsSecret(t, "any"), gatewayWith(admin+","+wildcard),
 		routePolicyOn("p", "Gateway gw admin", allowOffice))
 	c.expectListeners("Gateway gw", "admin=sources, any=")
@@ -21,7 +22,8 @@ func TestUnusableListenerKeepsItsClientsFromTheWildcard(t *testing.T) {
 }
 
 func TestLoserOfAConflictLeavesTheHostnameToTheWinner(t *testing.T) {
-	admin, wildcard := httpsListener("admin", "admin.a.com", "a"), httpsListener("any", "*.a.com", "a")
+	admin := httpsListener("admin", "admin.a.com", "a")
+	wildcard := httpsListener("any", "*.a.com", "a")
 	c := newCluster(t, standalone, tlsSecret(t, "a"), gatewayWith(admin+","+wildcard, "allowedListeners: {namespaces: {from: All}}"),
 		setWith("s", admin), routePolicyOn("p", "ListenerSet s", allowOffice))
 

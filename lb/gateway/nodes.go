@@ -26,7 +26,8 @@ func (r *run) isNodeAddress(a netip.Addr) bool {
 // reservedPort returns what uses a port on nodes by default, or "". A listener
 // would take that traffic away, and could cut the node off.
 func reservedPort(p routing.Port, standalone bool) string {
-	n, tcp := p.Number, p.Protocol == l4.TCP
+	n := p.Number
+	tcp := p.Protocol == l4.TCP
 	switch {
 	case tcp && n == 22:
 		return "SSH"

@@ -89,7 +89,9 @@ func (r *run) attach(
 			continue
 		}
 		if p := unknownProblem(gatewayv1.RouteReasonUnsupportedValue, unknown.In("spec.parentRefs[%d]", i)); p != nil {
-			a.rejected, a.withheld, a.parents = p, a.parents, nil
+			a.rejected = p
+			a.withheld = a.parents
+			a.parents = nil
 		}
 		out = append(out, a)
 	}
@@ -162,7 +164,8 @@ func intersect(listener string, route []string) (common []string, ok bool) {
 }
 
 func (a *attachment) toService(r *run, route, to routing.ID) *problem {
-	a.consumer, a.terminates = to.Namespace != route.Namespace, true
+	a.consumer = to.Namespace != route.Namespace
+	a.terminates = true
 	s, exists := r.refs().service(to)
 	switch {
 	case route.Kind != routing.KindHTTPRoute && route.Kind != routing.KindGRPCRoute:

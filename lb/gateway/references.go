@@ -144,7 +144,8 @@ func (r resolver) trust(from routing.ID, refs []reference, invalidKind string) (
 	for _, ref := range refs {
 		p := r.permit(from, ref)
 		if p == nil {
-			bundle, err := "", errCAKind
+			bundle := ""
+			err := errCAKind
 			if ref.group == "" {
 				bundle, err = r.caCertificates(ref.ID)
 			}

@@ -126,7 +126,8 @@ func (b *routeBuilder) guards(spec gatewayv1.HTTPRouteRule) bool {
 func (b *routeBuilder) applyPolicies(rule *routing.Rule, spec gatewayv1.HTTPRouteRule, err error) error {
 	p := b.policies.at(b.section)
 	if closed, is := errors.AsType[errClosed](err); is {
-		p.closed, err = cmp.Or(p.closed, closed.problem), nil
+		p.closed = cmp.Or(p.closed, closed.problem)
+		err = nil
 	}
 	switch {
 	case p.closed != nil:

@@ -221,7 +221,8 @@ func TestBackendReferences(t *testing.T) {
 		"name: outside, port: 80":                          "InvalidKind",
 	} {
 		c.apply(routeWith("HTTPRoute", "{backendRefs: [{weight: 3, "+ref+"}]}"))
-		b, valid := c.route("HTTPRoute r").Rules[0].Backends[0], strings.Contains(want, "/")
+		b := c.route("HTTPRoute r").Rules[0].Backends[0]
+		valid := strings.Contains(want, "/")
 		if b.Weight != 3 || valid != (b.Invalid == "") || (valid && b.ServicePort.String() != want) {
 			t.Errorf("%s gives %s, want %s", ref, encoded(b), want)
 		}

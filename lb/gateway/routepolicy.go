@@ -106,7 +106,8 @@ func resolveRoutePolicy(r *run, id routing.ID) {
 		err = fmt.Errorf("its access controls take %d bytes, and the limit is %d", p.controlBytes, maxPolicyBytes)
 	}
 	if err = cmp.Or(malformed, err); err != nil {
-		p.closed, p.controlBytes = asProblem(err), 0
+		p.closed = asProblem(err)
+		p.controlBytes = 0
 	} else {
 		var invalid []error
 		p.controls = controls

@@ -71,7 +71,8 @@ func (b *policyBuilder) jwtProvider(spec *routepolicy.JWTProvider) (p routing.JW
 	}
 	for i, from := range spec.From {
 		source, err := tokenSource(from)
-		first, p.From = cmp.Or(first, inField(fmt.Sprintf("from[%d]", i), err)), append(p.From, source)
+		first = cmp.Or(first, inField(fmt.Sprintf("from[%d]", i), err))
+		p.From = append(p.From, source)
 	}
 	for _, c := range spec.ClaimToHeaders {
 		header, err := editableHeader("claimToHeaders", c.Header)
@@ -81,7 +82,8 @@ func (b *policyBuilder) jwtProvider(spec *routepolicy.JWTProvider) (p routing.JW
 		if p.ClaimHeaders == nil {
 			p.ClaimHeaders = map[string]string{}
 		}
-		first, p.ClaimHeaders[header] = cmp.Or(first, err), c.Claim
+		first = cmp.Or(first, err)
+		p.ClaimHeaders[header] = c.Claim
 	}
 	first = cmp.Or(first, inField("jwks", b.setKeys(&p, spec.JWKS)))
 	return p, first
@@ -109,7 +111,8 @@ func (b *policyBuilder) setKeys(p *routing.JWTProvider, spec routepolicy.JWKS) (
 	case countSet(spec.URL != "", spec.Inline != "", spec.ConfigMapRef != nil) != 1:
 		return errors.New("exactly one of url, inline and configMapRef must be set")
 	case spec.URL != "":
-		p.URL, p.Policy = spec.URL, b.id
+		p.URL = spec.URL
+		p.Policy = b.id
 		p.Backend, p.TLS, err = b.server(spec.URL, spec.CACertificateRefs)
 	case len(spec.CACertificateRefs) > 0:
 		return errors.New("caCertificateRefs needs an https URL")

@@ -22,7 +22,8 @@ func (b *policyBuilder) controls(spec *routepolicy.Spec) (all []routing.Filter, 
 	add := func(field string, present bool, build func(f *routing.Filter) error) {
 		if present {
 			var f routing.Filter
-			first, all = cmp.Or(first, inField(field, build(&f))), append(all, f)
+			first = cmp.Or(first, inField(field, build(&f)))
+			all = append(all, f)
 		}
 	}
 	add("sourceRanges", spec.SourceRanges != nil, func(f *routing.Filter) (err error) {

@@ -81,7 +81,8 @@ func (s *policySet) fit(uses []string, limit int) {
 	for _, p := range s.policies {
 		for _, section := range uses {
 			if p.covers(section) {
-				controls, settings = controls+p.controlBytes, settings+p.settingBytes
+				controls += p.controlBytes
+				settings += p.settingBytes
 			}
 		}
 	}
@@ -211,7 +212,8 @@ func (p sectionPolicy) around(own []routing.Filter) (out []routing.Filter) {
 	// order that the rule has chosen for its own authentication stays.
 	i := slices.IndexFunc(rest, func(f routing.Filter) bool { return f.CORS != nil || f.Authenticates() })
 	if len(authentication) > 0 && i >= 0 && rest[i].CORS != nil {
-		early, rest = append(slices.Clip(early), rest[i]), slices.Delete(slices.Clone(rest), i, i+1)
+		early = append(slices.Clip(early), rest[i])
+		rest = slices.Delete(slices.Clone(rest), i, i+1)
 	}
 	// A response is only for those whom the rule's own access controls admit too.
 	checked := 0

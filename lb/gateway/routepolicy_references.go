@@ -105,7 +105,8 @@ func (b *policyBuilder) entry(id routing.ID, key string) (string, bool) {
 
 // page returns the body and content type of a response.
 func (b *policyBuilder) page(spec routepolicy.Page) (body, contentType string, err error) {
-	body, contentType = spec.Body, spec.ContentType
+	body = spec.Body
+	contentType = spec.ContentType
 	if from := spec.BodyFrom; from != nil {
 		key := cmp.Or(from.Key, routepolicy.KeyPage)
 		if body != "" || !routepolicy.IsPageKey(key) {
@@ -230,7 +231,8 @@ func (b *policyBuilder) serviceNamed(host string) (ref reference, inCluster bool
 		return service(last), !absolute && (isNamespace || last == b.id.Namespace), nil
 	case labels[2] == "svc" && slices.Equal(labels[3:], []string{"clusterset", "local"}):
 		ref = service(labels[1])
-		ref.group, ref.Kind = mcsv1beta1.GroupName, kindServiceImport
+		ref.group = mcsv1beta1.GroupName
+		ref.Kind = kindServiceImport
 		return ref, true, nil
 	case labels[2] == "svc":
 		return service(labels[1]), true, nil

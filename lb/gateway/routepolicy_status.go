@@ -33,7 +33,8 @@ func reportRoutePolicy(r *run, id routing.ID) {
 	same := func(a, b gatewayv1.PolicyAncestorStatus) bool {
 		return ours(b) && sameParent(a.AncestorRef, b.AncestorRef)
 	}
-	has, summary := o.Status.Ancestors, p.verdict()
+	has := o.Status.Ancestors
+	summary := p.verdict()
 	var want []gatewayv1.PolicyAncestorStatus
 	report := func(ancestor routing.ID, section string, v verdict) {
 		s := gatewayv1.PolicyAncestorStatus{AncestorRef: ancestorRef(ancestor), ControllerName: ControllerName}

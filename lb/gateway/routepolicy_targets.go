@@ -22,7 +22,8 @@ const reasonClosed = "PolicyNotEnforceable"
 // applyPolicies sets the filters of a Gateway's or ListenerSet's listeners.
 // The latter also get those of the policies for their whole Gateway.
 func (g *listenerGroup) applyPolicies(r *run, id routing.ID) {
-	own, inherited := r.policiesFor(id, g.names()), &policySet{}
+	own := r.policiesFor(id, g.names())
+	inherited := &policySet{}
 	if id != g.gateway && attachedPolicies.count(r, g.gateway, "") > 0 {
 		parent, _ := mergedGroups.one(r, g.gateway, "")
 		inherited = r.policiesFor(g.gateway, parent.names())
@@ -42,9 +43,11 @@ func (g *listenerGroup) applyPolicies(r *run, id routing.ID) {
 	inherited.fit(make([]string, len(g.listeners)), room)
 	for i := range g.listeners {
 		l := &g.listeners[i]
-		p, outer := own.at(l.Name), inherited.at("")
+		p := own.at(l.Name)
+		outer := inherited.at("")
 		// The proxy lets the later of two settings win.
-		p.controls, p.settings = append(outer.controls, p.controls...), append(outer.settings, p.settings...)
+		p.controls = append(outer.controls, p.controls...)
+		p.settings = append(outer.settings, p.settings...)
 		p.closed = cmp.Or(outer.closed, p.closed)
 		sortControls(p.controls)
 		if why := l.cannotEnforce(p.controls); why != "" {
@@ -54,7 +57,8 @@ func (g *listenerGroup) applyPolicies(r *run, id routing.ID) {
 		if l.Protocol != routing.HTTP && l.Protocol != routing.HTTPS {
 			p.settings = nil
 		}
-		l.Filters, l.closed = p.filters(), p.closed
+		l.Filters = p.filters()
+		l.closed = p.closed
 		if why := l.unusable(); why != nil && own.restricts(l.Name) {
 			l.guarded = true
 			own.closePart(l.Name, fmt.Sprintf("listener %s is not served: %s", l.Name, why.message))

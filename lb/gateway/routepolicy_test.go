@@ -360,10 +360,12 @@ func TestPolicyCostDoesNotGrowWithRoutes(t *testing.T) {
 		c, route := manyRoutes(t, 0)
 		c.apply(routePolicyOn("edge", "Gateway gw", "hsts: {}"), routePolicyOn("service", "Service web", "hsts: {}"),
 			routePolicyOn("filter", "", allowOffice+", hsts: {}"))
-		rules, next := fieldsOfRules(t, "{"+extensionRef("filter")+", "+webRef+"}"), 0
+		rules := fieldsOfRules(t, "{"+extensionRef("filter")+", "+webRef+"}")
+		next := 0
 		add := func() {
 			o := route(next)
-			o.Spec.Rules, next = rules, next+1
+			o.Spec.Rules = rules
+			next++
 			c.translator.Put(o)
 		}
 		for range n {

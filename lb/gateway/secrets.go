@@ -31,7 +31,8 @@ type keyPairSummary struct {
 }
 
 var keyPairs = newView(func(s *corev1.Secret) keyPairSummary {
-	chain, key := secretValue(s, corev1.TLSCertKey), secretValue(s, corev1.TLSPrivateKeyKey)
+	chain := secretValue(s, corev1.TLSCertKey)
+	key := secretValue(s, corev1.TLSPrivateKeyKey)
 	switch {
 	case len(chain) == 0 || len(key) == 0:
 		return keyPairSummary{invalid: "needs both tls.crt and tls.key"}

@@ -6,7 +6,8 @@ import (
 )
 
 func TestProgrammedWaitsForANodeThatServes(t *testing.T) {
-	c, address := newCluster(t, Config{}, gatewayWith(httpListener)), netip.MustParseAddr("192.0.2.9")
+	c := newCluster(t, Config{}, gatewayWith(httpListener))
+	address := netip.MustParseAddr("192.0.2.9")
 	c.translator.SetServed(address, false)
 	c.assign("gw", "[{ip: 192.0.2.9}]")
 	c.expect("Gateway gw", "Accepted=True/Accepted Programmed=False/Pending http:Programmed=False/Pending")

@@ -46,7 +46,8 @@ func (b *routeBuilder) setSession(rule *routing.Rule, spec *gatewayv1.SessionPer
 		return fmt.Errorf("sessionPersistence type %.32q is invalid: "+
 			"use Cookie without header, or Header without cookie and cookieConfig", kind)
 	case lifetime == gatewayv1.PermanentCookieLifetimeType && timeout != nil:
-		s.MaxAge, s.Lifetime = s.Lifetime, 0 // The client ends the session.
+		s.MaxAge = s.Lifetime
+		s.Lifetime = 0 // The client ends the session.
 	case lifetime != gatewayv1.SessionCookieLifetimeType:
 		return errors.New("sessionPersistence needs lifetimeType Session, or Permanent with an absoluteTimeout")
 	}

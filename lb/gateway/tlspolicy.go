@@ -101,7 +101,8 @@ func backendTLS(spec gatewayv1.BackendTLSPolicyValidation) (*routing.BackendTLS,
 	for _, san := range spec.SubjectAltNames {
 		switch san.Type {
 		case gatewayv1.HostnameSubjectAltNameType:
-			first, tls.DNSNames = cmp.Or(first, checkHostname(string(san.Hostname), true)), append(tls.DNSNames, string(san.Hostname))
+			first = cmp.Or(first, checkHostname(string(san.Hostname), true))
+			tls.DNSNames = append(tls.DNSNames, string(san.Hostname))
 		case gatewayv1.URISubjectAltNameType:
 			if u, err := url.Parse(string(san.URI)); err != nil || !u.IsAbs() {
 				return tls, fmt.Errorf("subjectAltName %.256q is not an absolute URI", san.URI)
@@ -175,7 +176,8 @@ func reportPolicy(r *run, id routing.ID) {
 		var rejected *problem
 		rejected, unresolved = r.policyOutcome(id, target)
 		for _, a := range policyAncestors.all(r, target, "") {
-			ancestors, rejections[a] = append(ancestors, a), cmp.Or(rejections[a], rejected)
+			ancestors = append(ancestors, a)
+			rejections[a] = cmp.Or(rejections[a], rejected)
 		}
 	}
 	slices.SortFunc(ancestors, compareIDs)

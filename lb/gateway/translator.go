@@ -68,7 +68,8 @@ func (t *Translator) Flush(now time.Time) Changes {
 		task.effects = effects{}
 	}
 	changes.Rows = t.changedRows()
-	changes.NamesChanged, t.touchedNames = t.touchedNames, false
+	changes.NamesChanged = t.touchedNames
+	t.touchedNames = false
 	return changes
 }
 

@@ -55,7 +55,8 @@ func (c *cluster) outcome(request string) string {
 
 	method, target, found := strings.Cut(request, " ")
 	if !found {
-		method, target = http.MethodGet, request
+		method = http.MethodGet
+		target = request
 	}
 	u, err := url.Parse(target)
 	if err != nil {

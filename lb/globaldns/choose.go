@@ -50,7 +50,8 @@ const weightScale = 1e12
 // a weight, however bad that state is, so at least one always has one. The split
 // applies among them.
 func Choose(candidates []Candidate, split Split, h Health) []Choice {
-	choices, best := make([]Choice, len(candidates)), math.MaxInt
+	choices := make([]Choice, len(candidates))
+	best := math.MaxInt
 	for i := range candidates {
 		c := &choices[i]
 		c.Candidate = &candidates[i]
@@ -61,7 +62,8 @@ func Choose(candidates []Candidate, split Split, h Health) []Choice {
 	for i, c := range choices {
 		clusters[i].Cluster = c.Cluster
 		if c.rank == best {
-			clusters[i].Ready, clusters[i].Total = 100-c.Shortfall, 100
+			clusters[i].Ready = 100 - c.Shortfall
+			clusters[i].Total = 100
 		}
 	}
 	for i, c := range lb.Decide(split.preference(), clusters).Clusters {
@@ -82,20 +84,26 @@ func (h Health) rank(c *Candidate) (rank int, state string) {
 			state = "below min-ready, or ramping up"
 		}
 	case Remote:
-		rank, state = 1, "uses other clusters' backends"
+		rank = 1
+		state = "uses other clusters' backends"
 	case NotReady:
-		rank, state = 6, "no ready backend, or not served"
+		rank = 6
+		state = "no ready backend, or not served"
 	default:
-		rank, state = 4, "only partly ready"
+		rank = 4
+		state = "only partly ready"
 	}
 	if cluster.Drained {
-		rank, state = max(rank+1, 2), "drained"
+		rank = max(rank+1, 2)
+		state = "drained"
 	}
 	if h.FailsProbes(c.Endpoint) {
-		rank, state = rank+probePenalty, "fails the probe"
+		rank += probePenalty
+		state = "fails the probe"
 	}
 	if !cluster.Alive {
-		rank, state = rank+deadPenalty, "unreachable"
+		rank += deadPenalty
+		state = "unreachable"
 	}
 	return rank, state
 }

@@ -85,7 +85,8 @@ func (d *Document) Without(down map[string]bool) *Document {
 		out.Addresses = up
 	}
 	for i := range out.Hosts {
-		h, lost := &out.Hosts[i], 0
+		h := &out.Hosts[i]
+		lost := 0
 		for _, nodes := range h.Nodes {
 			if !slices.ContainsFunc(nodes, func(node string) bool { return !down[node] }) {
 				lost++
@@ -105,7 +106,9 @@ func (d *Document) Without(down map[string]bool) *Document {
 const MaxShortfall = 99
 
 // DocumentsPrefix is followed by an [ID.Path].
-func DocumentsPrefix(cluster string) string { return kvstore.Prefix + "identities/" + cluster + "/dns/" }
+func DocumentsPrefix(cluster string) string {
+	return kvstore.Prefix + "identities/" + cluster + "/dns/"
+}
 
 // Key returns the document's etcd key.
 func (d *Document) Key() string { return DocumentsPrefix(d.Cluster) + d.Path() }

@@ -57,7 +57,8 @@ func shares(r *Record, ipv6 bool, h Health) string {
 
 // situation returns a record and its health, given each cluster's faults.
 func situation(split Split, east, west, north string) (*Record, Health) {
-	r, h := &Record{Split: split}, Health{Clusters: map[string]ClusterState{}, Failing: map[string]bool{}}
+	r := &Record{Split: split}
+	h := Health{Clusters: map[string]ClusterState{}, Failing: map[string]bool{}}
 	for i, c := range [][2]string{{"east", east}, {"west", west}, {"north", north}} {
 		has := func(fault string) bool { return slices.Contains(strings.Fields(c[1]), fault) }
 		offer := Candidate{Cluster: c[0], Endpoint: endpoint(fmt.Sprint("192.0.2.", i+1)), Ready: Local}
@@ -126,7 +127,9 @@ func TestNoStateGivesAnEmptyAnswer(t *testing.T) {
 
 func TestAnswersByFamily(t *testing.T) {
 	h := Health{Clusters: map[string]ClusterState{"east": {Alive: true}, "west": {Alive: true}}}
-	v4, v6, both := endpoint("192.0.2.1"), endpoint("2001:db8::1"), endpoint("192.0.2.2", "2001:db8::2")
+	v4 := endpoint("192.0.2.1")
+	v6 := endpoint("2001:db8::1")
+	both := endpoint("192.0.2.2", "2001:db8::2")
 	for _, tc := range []struct {
 		east, west Endpoint
 		a, aaaa    string
@@ -192,7 +195,8 @@ func TestPeersOnlyJoinDeclaredNames(t *testing.T) {
 		{"a server's name", "west.ns." + zone, []*Document{offer("east", "web", "west.ns."+zone)}, "not served"},
 		{"a CNAME at the apex", zone, []*Document{offer("east", "web", zone), hosted}, "east"},
 	} {
-		r, got := Resolve(testView(t), tc.name, tc.documents), "not served"
+		r := Resolve(testView(t), tc.name, tc.documents)
+		got := "not served"
 		if r.Record != nil {
 			var clusters []string
 			for _, c := range r.Record.Candidates {
@@ -270,7 +274,8 @@ func TestNameServersAreTrustedPeers(t *testing.T) {
 		"": "east.ns." + zone + " lb.example.net", "north south": "east.ns." + zone + " north.ns." + zone,
 	} {
 		v := testView(t)
-		v.Zones, v.NameServerPeers = []string{zone, "other.example"}, strings.Fields(peers)
+		v.Zones = []string{zone, "other.example"}
+		v.NameServerPeers = strings.Fields(peers)
 		zones := ResolveZones(v, documents)
 		var names []string
 		for _, s := range slices.Concat(zones[0].Servers, zones[1].Servers) {

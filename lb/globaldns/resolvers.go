@@ -10,7 +10,8 @@ func ParseResolvers(texts []string) (all []netip.AddrPort, err error) {
 	for _, text := range texts {
 		at, err := netip.ParseAddrPort(text)
 		if ip, notIP := netip.ParseAddr(text); notIP == nil {
-			at, err = netip.AddrPortFrom(ip, 53), nil
+			at = netip.AddrPortFrom(ip, 53)
+			err = nil
 		}
 		if err != nil || at.Port() == 0 {
 			return nil, fmt.Errorf("%.80q is not a resolver's address: want IP or IP:PORT", text)

@@ -13,7 +13,10 @@ import (
 
 func TestAccessLogOfAGateway(t *testing.T) {
 	bothVersions(t, func(t *testing.T, http2 bool) {
-		e := newEdge(t, func(c *Config) { c.AccessLog, c.AccessLogJSON = 100, true }, plain)
+		e := newEdge(t, func(c *Config) {
+			c.AccessLog = 100
+			c.AccessLogJSON = true
+		}, plain)
 		e.route(routing.KindHTTPRoute, plain.Name, under("/", e.httpService(t, "web", nil, nil),
 			routing.Filter{RequestID: &routing.RequestID{Header: "x-id"}}))
 		sent := send(t, clientOf(t, e.address, http2, nil), "GET http://a.test/cart?token=secret",

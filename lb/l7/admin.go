@@ -135,7 +135,8 @@ func (a *adminAPI) backendStatus(e *balance.Endpoint) state.BackendStatus {
 // are read too slowly are dropped, and counted in the trailer Dropped.
 func (a *adminAPI) tap(w http.ResponseWriter, r *http.Request) {
 	namespace, name, ok := strings.Cut(r.FormValue("service"), "/")
-	percent, err := 100.0, error(nil)
+	percent := 100.0
+	err := error(nil)
 	if s := r.FormValue("sample"); s != "" {
 		percent, err = strconv.ParseFloat(s, 64)
 	}

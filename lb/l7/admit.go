@@ -48,7 +48,8 @@ func (p *proxy) rejectionRecord(client *exchange.Client) *proxyrecord.Record {
 		if r.Ingress {
 			server = o.Pod
 		}
-		r.Redirected, r.Backend = true, netip.AddrPortFrom(server, o.Port)
+		r.Redirected = true
+		r.Backend = netip.AddrPortFrom(server, o.Port)
 	} else if port, ok := p.table.Frontend(client.Frontend); ok {
 		r.Service = port.Key().Service
 	}

@@ -144,7 +144,10 @@ func TestUnfinishedHeadersDoNotExhaustMemory(t *testing.T) {
 	limit := heap() + 32<<20
 	defer debug.SetMemoryLimit(debug.SetMemoryLimit(limit))
 	p, at := serveWith(t, defaultEngines, lb.AppHTTP1,
-		func(c *Config) { c.Limits.HeaderTimeout, c.Limits.Connections = 0, 600 }, backend(t, web))
+		func(c *Config) {
+			c.Limits.HeaderTimeout = 0
+			c.Limits.Connections = 600
+		}, backend(t, web))
 	begin := "GET / HTTP/1.1\r\nHost: shop\r\nX: " + strings.Repeat("x", 90<<10)
 	light := dialAs(t, 2, at)
 	io.WriteString(light, begin)

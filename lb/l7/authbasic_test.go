@@ -93,7 +93,8 @@ func TestPasswordsOutliveTheAgent(t *testing.T) {
 
 func TestBackendGetsTheRoutesClientCertificate(t *testing.T) {
 	atEverySite(t, func(t *testing.T, s *site) {
-		server, client := newKeyPair(t, "server", "app.test"), newKeyPair(t, "client")
+		server := newKeyPair(t, "server", "app.test")
+		client := newKeyPair(t, "client")
 		s.backend = s.httpService(t, "secure", nil, &tls.Config{
 			Certificates: []tls.Certificate{server.tls}, ClientAuth: tls.RequireAnyClientCert,
 			NextProtos: []string{"http/1.1"},
@@ -118,7 +119,8 @@ func TestAuthHeadersAndVariables(t *testing.T) {
 			}
 		}, nil)
 		protect := func(a routing.Auth) {
-			a.URL, a.Backend = "http://auth/check?u=$request_uri&t=${http_x_tenant}&group=admin", &server
+			a.URL = "http://auth/check?u=$request_uri&t=${http_x_tenant}&group=admin"
+			a.Backend = &server
 			s.protect(routing.Filter{Auth: &a})
 		}
 		protect(routing.Auth{

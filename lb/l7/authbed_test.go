@@ -51,7 +51,9 @@ func newSite(t *testing.T, inMesh, http2 bool) *site {
 		s.parent.Service = routing.ServicePort{Service: webKey.Service, Port: webKey.Port}
 	} else {
 		e := newEdge(t, nil, plain)
-		s.running, s.address, s.parent.Listener = e.running, e.address, routing.ListenerKey{Of: edgeID,
+		s.running = e.running
+		s.address = e.address
+		s.parent.Listener = routing.ListenerKey{Of: edgeID,
 			Name: plain.Name}
 	}
 	s.client = clientOf(t, s.address, http2, nil)
@@ -99,7 +101,8 @@ func (s *site) ask(line string, headers ...string) reply {
 	s.t.Helper()
 	words := append(strings.SplitN(line, " ", 3), "")
 	request, _ := http.NewRequestWithContext(s.t.Context(), words[0], "http://a.test/", strings.NewReader(words[2]))
-	request.URL.Opaque, request.Trailer = words[1], http.Header{}
+	request.URL.Opaque = words[1]
+	request.Trailer = http.Header{}
 	for _, h := range headers {
 		name, value, _ := strings.Cut(h, ": ")
 		if name, isTrailer := strings.CutPrefix(name, "+"); isTrailer {

@@ -100,7 +100,8 @@ func TestExternalAuthOverHTTP(t *testing.T) {
 		denied("verbose", "401  a=1|b=2 text/plain not authorized")
 		denied("crash", "403   text/plain authorization failed")
 		want(t, "only 200 admits", s.ask("GET /", "Authorization: accepted").StatusCode, 202)
-		config.DeniedHeaders, config.FailureStatus = exactly("x-none"), 503
+		config.DeniedHeaders = exactly("x-none")
+		config.FailureStatus = 503
 		s.protect(externalAuth(config))
 		denied("nobody", "302 /login  text/html <a>Sign in</a>")
 		config.Timeout = time.Millisecond
@@ -193,7 +194,9 @@ func (a *grpcAuthorizer) Check(ctx context.Context, r *auth.CheckRequest) (*auth
 }
 
 func serveGRPCAuthorizer(t *testing.T, r *running) (routing.Backend, *grpcAuthorizer, *grpc.Server) {
-	a, server, l := &grpcAuthorizer{asked: make(chan *auth.AttributeContext, 64)}, grpc.NewServer(), port.Listen(t)
+	a := &grpcAuthorizer{asked: make(chan *auth.AttributeContext, 64)}
+	server := grpc.NewServer()
+	l := port.Listen(t)
 	auth.RegisterAuthorizationServer(server, a)
 	go server.Serve(l)
 	t.Cleanup(server.Stop)
@@ -232,7 +235,8 @@ func TestExternalAuthOverGRPC(t *testing.T) {
 		want(t, "conditional response headers", fmt.Sprint(r.Header["Content-Type"], r.Header["X-Absent"]),
 			"[text/plain; charset=utf-8] []")
 
-		config.RequestHeaders, config.MaxBody = exactly("authorization"), 0
+		config.RequestHeaders = exactly("authorization")
+		config.MaxBody = 0
 		s.protect(externalAuth(config))
 		for user, result := range map[string]string{
 			"nobody": "401 a=1|b=2 who?", "mallory": "403  not authorized\n", "busy": "503  busy",
@@ -272,7 +276,8 @@ func TestExternalAuthSkipsAFailingEndpoint(t *testing.T) {
 
 func TestExternalAuthGetsOnlyAVerifiedPrincipal(t *testing.T) {
 	e := newEdge(t, nil)
-	server, ann := e.certificate("server", "a.test"), newKeyPair(t, "ann")
+	server := e.certificate("server", "a.test")
+	ann := newKeyPair(t, "ann")
 	e.listen(routing.Listener{Name: "web", Protocol: routing.HTTPS, Certificates: []routing.ID{server.ID}})
 	backend, a, _ := serveGRPCAuthorizer(t, e.running)
 	e.route(routing.KindHTTPRoute, "web", under("/", e.httpService(t, "web", nil, nil),

@@ -83,7 +83,8 @@ func TestJWT(t *testing.T) {
 		want(t, "without a token", fmt.Sprint(r.StatusCode, r.Header["Www-Authenticate"]),
 			`401 [Bearer realm="a.test"]`)
 
-		parts, forged := strings.Split(valid, "."), strings.Split(key.token(tokenClaims{"sub": "root"}), ".")
+		parts := strings.Split(valid, ".")
+		forged := strings.Split(key.token(tokenClaims{"sub": "root"}), ".")
 		symmetric := signingKey{t, jose.SigningKey{Algorithm: jose.HS256, Key: []byte(key.jwks)}, ""}
 		in := func(d time.Duration) int64 { return time.Now().Add(d).Unix() }
 		for name, tc := range map[string]struct{ token, problem string }{
@@ -118,14 +119,16 @@ func TestJWT(t *testing.T) {
 
 func TestJWTSourcesAndProviders(t *testing.T) {
 	atEverySite(t, func(t *testing.T, s *site) {
-		a, b := newSigningKey(t, ""), newSigningKey(t, "")
+		a := newSigningKey(t, "")
+		b := newSigningKey(t, "")
 		filter := requireJWT(routing.JWTProvider{
 			Issuer: testIssuer, Keys: a.jwks, Forward: true, ClaimHeaders: map[string]string{"x-user": "sub"},
 			From: []routing.TokenSource{{Header: "x-token"}, {Cookie: "token"}, {Query: "token"}},
 		}, routing.JWTProvider{Issuer: "b", Keys: b.jwks})
 		filter.JWT.Optional = true
 		s.protect(filter)
-		ofA, ofB := a.token(nil), b.token(tokenClaims{"iss": "b"})
+		ofA := a.token(nil)
+		ofB := b.token(tokenClaims{"iss": "b"})
 		for _, tc := range []struct{ query, header, result string }{
 			{"", "X_Token: forged", "200  "},
 			{"", "X-Token: " + ofA, "200 ann " + ofA},

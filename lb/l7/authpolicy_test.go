@@ -39,7 +39,8 @@ func (s policySite) apply(spec string) {
 	if err != nil {
 		s.t.Fatal(err)
 	}
-	policy, sum := &routepolicy.RoutePolicy{Spec: raw}, sha1.Sum([]byte("secret"))
+	policy := &routepolicy.RoutePolicy{Spec: raw}
+	sum := sha1.Sum([]byte("secret"))
 	policy.Name = "guard"
 	hash := ":{SHA}" + base64.StdEncoding.EncodeToString(sum[:]) + "\n"
 	s.translate("web", policy, nginxIngress(s.t, "/api", ""), secretWith("users", "auth", "ann"+hash+"bob"+hash))
@@ -93,7 +94,8 @@ func TestRateLimitPerUser(t *testing.T) {
 }
 
 func TestListenersRateLimitWaitsForTheRulesAuthentication(t *testing.T) {
-	limited, key := plain, newSigningKey(t, "a")
+	limited := plain
+	key := newSigningKey(t, "a")
 	limited.Filters = []routing.Filter{{RateLimit: &routing.RateLimit{Requests: 1, Per: time.Hour, Header: "x-user"}}}
 	s := newPolicySite(t, false, http.NotFound)
 	s.listen(limited)
@@ -107,7 +109,8 @@ func TestListenersRateLimitWaitsForTheRulesAuthentication(t *testing.T) {
 
 func TestRateLimitWaitsForAnyBackendsService(t *testing.T) {
 	e := newEdge(t, nil, plain)
-	a, b := e.httpService(t, "a", nil, nil), e.httpService(t, "b", nil, nil)
+	a := e.httpService(t, "a", nil, nil)
+	b := e.httpService(t, "b", nil, nil)
 	check, _ := e.doorman(t, "k")
 	rule := under("/", a, routing.Filter{RateLimit: &routing.RateLimit{Requests: 1, Per: time.Hour, Header: "x-user"}})
 	rule.Backends = append(rule.Backends, b)
@@ -177,7 +180,8 @@ func TestPreflightMatchesByRequestedMethod(t *testing.T) {
 }
 
 func TestFailedJWKSFetchIsInTheStatus(t *testing.T) {
-	s, key := newPolicySite(t, false, http.NotFound), newSigningKey(t, "a")
+	s := newPolicySite(t, false, http.NotFound)
+	key := newSigningKey(t, "a")
 	s.apply(jwtSpec("url: 'http://sso.shop.svc/kyes?key=private'", "sub", ""))
 	want(t, "a token", s.get(key.as("ann")).StatusCode, 503)
 	got := strings.Join(s.admin.status().Problems, "\n")
@@ -204,7 +208,8 @@ func TestKeyIsReplacedUnderItsID(t *testing.T) {
 }
 
 func TestClaimUnderAKeyWithDots(t *testing.T) {
-	s, key := newPolicySite(t, false, http.NotFound), newSigningKey(t, "a")
+	s := newPolicySite(t, false, http.NotFound)
+	key := newSigningKey(t, "a")
 	s.apply(jwtSpec(key.inline(), "kubernetes.io.pod.name", ""))
 	token := key.token(tokenClaims{"kubernetes.io": tokenClaims{"pod": tokenClaims{"name": "web-0"}}})
 	want(t, "the header", s.get(bearer(token)).seen.Header.Get("X-User"), "web-0")

@@ -55,7 +55,8 @@ func newBudget(cfg *Config, files int, heap int64) budget {
 		b.sockets = 2 * n
 	}
 	if heap > 0 {
-		b.sockets, b.queries = min(b.sockets, int(heap/socketMemory)), min(b.queries, int(heap/queryMemory))
+		b.sockets = min(b.sockets, int(heap/socketMemory))
+		b.queries = min(b.queries, int(heap/queryMemory))
 		if half := int(heap / 2); b.http2Memory == 0 || half < b.http2Memory {
 			b.http2Memory = half
 		}

@@ -46,7 +46,8 @@ func TestRequestsOfOneConnectionChooseTheirPorts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			table := balance.NewTable()
 			table.Apply(append(serviceOf(t, "books", tc.books), serviceOf(t, "tea", tc.tea)...))
-			books, tea := table.Ports()[0], table.Ports()[1]
+			books := table.Ports()[0]
+			tea := table.Ports()[1]
 			observer, err := observe.New(observe.Config{})
 			if err != nil {
 				t.Fatal(err)

@@ -39,13 +39,15 @@ func RunConfined(ctx context.Context, cfg Config) error {
 	}
 	resume := unroot.Files
 	if cfg.Gateway {
-		resume, cfg.Agent = unroot.Resume, "./"+filepath.Base(cfg.Agent)
+		resume = unroot.Resume
+		cfg.Agent = "./" + filepath.Base(cfg.Agent)
 	}
 	files, err := resume()
 	if err != nil {
 		return err
 	}
-	cfg.Version, cfg.Listeners = os.Getenv(versionEnv), nil
+	cfg.Version = os.Getenv(versionEnv)
+	cfg.Listeners = nil
 	cfg.OTLPCAFile = os.Getenv(collectorCAEnv)
 	for _, f := range files {
 		if info, err := f.Stat(); err == nil && info.Mode().Type() != fs.ModeSocket {
@@ -60,7 +62,8 @@ func RunConfined(ctx context.Context, cfg Config) error {
 		cfg.Listeners = append(cfg.Listeners, l)
 	}
 	if cfg.Gateway && cfg.Admin != "" {
-		cfg.admin, cfg.Listeners = &adminSockets{cfg.Listeners[0], cfg.Listeners[1]}, cfg.Listeners[2:]
+		cfg.admin = &adminSockets{cfg.Listeners[0], cfg.Listeners[1]}
+		cfg.Listeners = cfg.Listeners[2:]
 	}
 	return Run(ctx, cfg)
 }

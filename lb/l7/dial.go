@@ -88,7 +88,8 @@ func (d *dialer) dialWatched(ctx context.Context, e *balance.Endpoint, pod state
 
 // openProbe is the [silence.Opener]. Its sockets use the reserved files.
 func (d *dialer) openProbe(path balance.Path) (int, error) {
-	self, to := d.table.Self(), path.Endpoint.Address().Addr()
+	self := d.table.Self()
+	to := path.Endpoint.Address().Addr()
 	family := unix.AF_INET6
 	if to.Is4() {
 		family = unix.AF_INET
@@ -136,10 +137,13 @@ func (d *dialer) connect(ctx context.Context, e *balance.Endpoint, from sender) 
 	if e.Port() == d.redirects {
 		return d.dialOnward(ctx, "tcp", e.Address())
 	}
-	self, timeout := d.table.Self(), d.timeout
+	self := d.table.Self()
+	timeout := d.timeout
 	if e.Port().IsExternal() {
-		self, timeout = state.Self{}, externalTimeout // It connects from the node's own address.
-		from.hops, from.checked = 0, false
+		self = state.Self{}
+		timeout = externalTimeout // It connects from the node's own address.
+		from.hops = 0
+		from.checked = false
 	}
 	timeout = lb.ConnectTimeout(cmp.Or(e.Port().ConnectTimeout(), timeout), e.RTT())
 	return e.ConnectAs(from.identity, func() (net.Conn, error) {
@@ -224,9 +228,13 @@ func prepare(fd int, source netip.Addr, self state.Self, from sender) error {
 			return optionError("IP_BIND_ADDRESS_NO_PORT", err)
 		}
 		// The address is local only through a route.
-		level, option, name := unix.SOL_IP, unix.IP_FREEBIND, "IP_FREEBIND"
+		level := unix.SOL_IP
+		option := unix.IP_FREEBIND
+		name := "IP_FREEBIND"
 		if !source.Is4() {
-			level, option, name = unix.SOL_IPV6, unix.IPV6_FREEBIND, "IPV6_FREEBIND"
+			level = unix.SOL_IPV6
+			option = unix.IPV6_FREEBIND
+			name = "IPV6_FREEBIND"
 		}
 		if err := unix.SetsockoptInt(fd, level, option, 1); err != nil {
 			return optionError(name, err)
@@ -234,9 +242,13 @@ func prepare(fd int, source netip.Addr, self state.Self, from sender) error {
 	}
 
 	if source.IsValid() && from.hops != 0 {
-		level, option, name := unix.SOL_IP, unix.IP_TTL, "IP_TTL"
+		level := unix.SOL_IP
+		option := unix.IP_TTL
+		name := "IP_TTL"
 		if !source.Is4() {
-			level, option, name = unix.SOL_IPV6, unix.IPV6_UNICAST_HOPS, "IPV6_UNICAST_HOPS"
+			level = unix.SOL_IPV6
+			option = unix.IPV6_UNICAST_HOPS
+			name = "IPV6_UNICAST_HOPS"
 		}
 		if err := unix.SetsockoptInt(fd, level, option, from.hops); err != nil {
 			return optionError(name, err)

@@ -22,7 +22,9 @@ import (
 func (r *running) orderStrictly(order ...string) {
 	for _, port := range r.table.Ports() {
 		route := *port.Route()
-		route.Options.Failover, route.Options.StrictFailover, route.Options.DeadTimeout = order, true, 0
+		route.Options.Failover = order
+		route.Options.StrictFailover = true
+		route.Options.DeadTimeout = 0
 		r.feed.apply([]state.Update{{Route: &route}})
 	}
 }
@@ -88,7 +90,8 @@ func TestDrainedPrimaryKeepsItsConnections(t *testing.T) {
 	wantEcho(t, client)
 
 	drained := *p.table.Ports()[0].Endpoints()[0].Target()
-	drained.Drained, drained.Quarantined = true, true
+	drained.Drained = true
+	drained.Quarantined = true
 	p.addBackendIn("east")
 	p.feed.apply([]state.Update{{Target: &drained}})
 

@@ -166,7 +166,8 @@ func (f *feed) trackFrontends(u *state.Update) {
 		f.problem = "" // the agent is running, although Synced may wait for etcd
 	case u.Synced:
 		if f.pending != nil {
-			f.frontends, f.pending = f.pending, nil
+			f.frontends = f.pending
+			f.pending = nil
 		}
 		f.problem = ""
 		if !f.hasSynced {

@@ -58,7 +58,8 @@ func (p *proxy) serveGateway(c *connection) connState {
 	if !router.Admits(at.Gateway) {
 		return p.reject(client, "source not allowed")
 	}
-	client.Port, client.Router = p.unrouted, router
+	client.Port = p.unrouted
+	client.Router = router
 	client.Pod = state.Client{Address: p.ownerOf(client), Identity: p.table.Self().HostIdentity}
 	switch protocol {
 	case routing.HTTP:
@@ -138,7 +139,8 @@ func (p *proxy) terminate(client *exchange.Client, router *filter.Conn) connStat
 		return ended
 	}
 	conn.SetWriteDeadline(time.Time{})
-	client.Conn, client.Read = conn, nil
+	client.Conn = conn
+	client.Read = nil
 	session := conn.ConnectionState()
 	l := router.Established(session)
 	if l.Protocol == routing.TLS {

@@ -26,7 +26,8 @@ func TestRoutingThroughAllScopesDoesNotAllocate(t *testing.T) {
 	e.putRows(filtersRow(web.ServicePort, onlyLoopback))
 	at, _ := e.filters.Index.Frontend(addr(t, e.address))
 	router := e.filters.Gateway(&exchange.Client{Address: addr(t, e.address)}, at)
-	request, plan := &bareRequest{[]byte("GET"), []byte("a.test"), []byte("/")}, new(exchange.Plan)
+	request := &bareRequest{[]byte("GET"), []byte("a.test"), []byte("/")}
+	plan := new(exchange.Plan)
 	allocations := testing.AllocsPerRun(1000, func() {
 		plan.Reset()
 		router.Route(request, plan)

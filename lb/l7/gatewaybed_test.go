@@ -217,7 +217,8 @@ func newKeyPair(t *testing.T, name string, hosts ...string) keyPair {
 		t.Fatal(err)
 	}
 	private, _ := x509.MarshalPKCS8PrivateKey(key)
-	chain, secret := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}), pem.EncodeToMemory(&pem.Block{
+	chain := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	secret := pem.EncodeToMemory(&pem.Block{
 		Type: "PRIVATE KEY", Bytes: private,
 	})
 	pair, _ := tls.X509KeyPair(chain, secret)

@@ -37,9 +37,13 @@ func issueFrom(t *testing.T, by *issued, name string, lifetime time.Duration) *i
 	if template.IsCA {
 		template.KeyUsage = x509.KeyUsageCertSign | x509.KeyUsageCRLSign
 	}
-	parent, signer, above := template, any(key), [][]byte(nil)
+	parent := template
+	signer := any(key)
+	above := [][]byte(nil)
 	if by != nil {
-		parent, signer, above = by.Leaf, by.PrivateKey, by.Certificate.Certificate
+		parent = by.Leaf
+		signer = by.PrivateKey
+		above = by.Certificate.Certificate
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, parent, key.Public(), signer)
 	if err != nil {
@@ -85,8 +89,10 @@ func newCertificateBed(t *testing.T) *certificateBed {
 }
 
 func (b *certificateBed) require(filters ...routing.ClientCertificate) {
-	secure, open := under("/", b.web), under("/", b.web)
-	secure.Host, open.Host = "secure.test", "open.test"
+	secure := under("/", b.web)
+	open := under("/", b.web)
+	secure.Host = "secure.test"
+	open.Host = "open.test"
 	for _, c := range filters {
 		secure.Filters = append(secure.Filters, routing.Filter{ClientCertificate: &c})
 	}
@@ -108,14 +114,18 @@ func (b *certificateBed) client(http2 bool, c *issued) *http.Transport {
 
 func TestClientCertificateFilterVerifies(t *testing.T) {
 	b := newCertificateBed(t)
-	root, foreign := issueFrom(t, nil, "rootCA", time.Hour), issueFrom(t, nil, "otherCA", time.Hour)
-	middle, namesake := issueFrom(t, root, "middleCA", time.Hour), issueFrom(t, nil, "rootCA", time.Hour)
+	root := issueFrom(t, nil, "rootCA", time.Hour)
+	foreign := issueFrom(t, nil, "otherCA", time.Hour)
+	middle := issueFrom(t, root, "middleCA", time.Hour)
+	namesake := issueFrom(t, nil, "rootCA", time.Hour)
 	clients := []*issued{
 		nil, issueFrom(t, root, "alice", time.Hour), issueFrom(t, middle, "bob", time.Hour),
 		issueFrom(t, foreign, "alice", time.Hour), issueFrom(t, root, "alice", -time.Hour),
 	}
 	type filter = routing.ClientCertificate
-	cas, rootCRL, middleCRL := root.pem(), root.crl(t, time.Hour), middle.crl(t, time.Hour)
+	cas := root.pem()
+	rootCRL := root.crl(t, time.Hour)
+	middleCRL := middle.crl(t, time.Hour)
 	// The statuses are for no certificate, alice, bob, a stranger and an expired alice.
 	for name, tc := range map[string]struct {
 		filter   filter
@@ -222,7 +232,8 @@ func TestClientCertificateFilterOnOpenConnections(t *testing.T) {
 
 func TestListenersAndServicesAskForClientCertificates(t *testing.T) {
 	root := issueFrom(t, nil, "rootCA", time.Hour)
-	alice, stranger := issueFrom(t, root, "alice", time.Hour), issueFrom(t, nil, "stranger", time.Hour)
+	alice := issueFrom(t, root, "alice", time.Hour)
+	stranger := issueFrom(t, nil, "stranger", time.Hour)
 	filter := routing.Filter{ClientCertificate: &routing.ClientCertificate{CAs: root.pem()}}
 	for scope, restrict := range map[string]func(*certificateBed){
 		"listener": func(b *certificateBed) { b.listen(listenerWith(https("web", "", b.server), filter)) },

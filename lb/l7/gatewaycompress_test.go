@@ -190,10 +190,12 @@ func TestGatewayCompressionKeepsBackpressure(t *testing.T) {
 			}
 		}, compressing)
 		body := decoded(t, b.start("GET /", nil, "Accept-Encoding", "gzip"), "gzip")
-		held, since := int64(0), time.Now()
+		held := int64(0)
+		since := time.Now()
 		testenv.Eventually(t, "the backend stops", func() bool {
 			if n := written.Load(); n != held {
-				held, since = n, time.Now()
+				held = n
+				since = time.Now()
 			}
 			return time.Since(since) > 200*time.Millisecond
 		})

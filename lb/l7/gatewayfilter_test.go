@@ -94,7 +94,8 @@ func TestGatewayTrustsOnlyConfiguredHops(t *testing.T) {
 
 func TestGatewaySplitsAndKeepsSessions(t *testing.T) {
 	e := newEdge(t, nil, plain)
-	a, b := e.httpService(t, "a", nil, nil), e.httpService(t, "b", nil, nil)
+	a := e.httpService(t, "a", nil, nil)
+	b := e.httpService(t, "b", nil, nil)
 	c := clientOf(t, e.address, false, nil)
 	share := func(headers ...string) (toB int) {
 		for range 100 {
@@ -235,7 +236,8 @@ func TestGatewayAsksForAuthorization(t *testing.T) {
 
 func TestGatewayMirrorsWithoutWaiting(t *testing.T) {
 	e := newEdge(t, nil, plain)
-	copies, release := make(chan seen, 8), make(chan struct{})
+	copies := make(chan seen, 8)
+	release := make(chan struct{})
 	defer close(release)
 	shadow := e.httpService(t, "shadow", func(_ http.ResponseWriter, r *http.Request) {
 		copies <- describe("shadow", r)
@@ -279,7 +281,10 @@ func (r *running) metricsText() string {
 
 func TestGatewayReportsByRoute(t *testing.T) {
 	var log lockedBuffer
-	e := newEdge(t, func(c *Config) { c.AccessLog, c.Log = 100, slog.New(slog.NewTextHandler(&log, nil)) }, plain)
+	e := newEdge(t, func(c *Config) {
+		c.AccessLog = 100
+		c.Log = slog.New(slog.NewTextHandler(&log, nil))
+	}, plain)
 	web := e.httpService(t, "web", nil, nil)
 	c := clientOf(t, e.address, false, nil)
 	for range 2 {

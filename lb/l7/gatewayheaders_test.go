@@ -51,7 +51,8 @@ func (e *edge) explained(t *testing.T, peer string, lines []string) string {
 
 func TestRulesSeeWhatTheBackendGets(t *testing.T) {
 	e := newEdge(t, nil, plain)
-	hit, miss := e.httpService(t, "hit", nil, nil), e.httpService(t, "miss", nil, nil)
+	hit := e.httpService(t, "hit", nil, nil)
+	miss := e.httpService(t, "miss", nil, nil)
 	const xff = "X-Forwarded-For"
 	for name, tc := range map[string]struct {
 		// trusted makes the peer a trusted proxy, and proxied is its PROXY source.
@@ -122,17 +123,21 @@ func TestRulesSeeWhatTheBackendGets(t *testing.T) {
 						g.TrustedProxies = cidrs("127.0.0.0/8")
 					}
 				})
-				hit.HTTP2, miss.HTTP2 = toHTTP2, toHTTP2
-				kind, lines := routing.KindHTTPRoute, strings.FieldsFunc(tc.sent, func(r rune) bool { return r == '|' })
+				hit.HTTP2 = toHTTP2
+				miss.HTTP2 = toHTTP2
+				kind := routing.KindHTTPRoute
+				lines := strings.FieldsFunc(tc.sent, func(r rune) bool { return r == '|' })
 				if http2 && toHTTP2 {
-					kind, lines = routing.KindGRPCRoute, append(lines, "Content-Type: application/grpc")
+					kind = routing.KindGRPCRoute
+					lines = append(lines, "Content-Type: application/grpc")
 				}
 				e.route(kind, "web", ifHeader(strings.ToLower(tc.header), tc.pattern, hit),
 					routing.Rule{Name: "miss", Backends: []routing.Backend{miss}})
 				defer e.put(routing.Change{Gone: &routing.Key{
 					Table: routing.Routes, ID: routing.ID{Kind: kind, Namespace: "shop", Name: "web"},
 				}})
-				c, peer := clientOf(t, e.address, http2, nil), "127.0.0.1"
+				c := clientOf(t, e.address, http2, nil)
+				peer := "127.0.0.1"
 				if dial := c.DialContext; tc.proxied != "" {
 					peer = tc.proxied
 					c.DialContext = func(ctx context.Context, network, address string) (net.Conn, error) {
@@ -183,7 +188,8 @@ func listed(h http.Header) string {
 
 func TestIngressOverwritesHeadersAsNginxDoes(t *testing.T) {
 	e := newEdge(t, nil, plain)
-	web, canary := e.httpService(t, "web", nil, nil), e.httpService(t, "canary", nil, nil)
+	web := e.httpService(t, "web", nil, nil)
+	canary := e.httpService(t, "canary", nil, nil)
 	side := make(chan http.Header, 1)
 	report := e.httpService(t, "side", func(_ http.ResponseWriter, r *http.Request) { side <- r.Header }, nil)
 	sent := []string{"X-Forwarded-For: 192.0.2.1", "X-Request-ID: 7"}
@@ -326,8 +332,10 @@ func inOneWrite(t *testing.T, address string, request *http.Request) (*http.Resp
 func TestServiceHashesTheForwardedHeader(t *testing.T) {
 	e := newEdge(t, nil, plain)
 	web := e.httpService(t, "web", nil, nil)
-	key, options := web.Key(l4.TCP, lb.IPv4), lb.DefaultL7Options()
-	options.Algorithm, options.HashHeader = lb.Hashed, "x-forwarded-for"
+	key := web.Key(l4.TCP, lb.IPv4)
+	options := lb.DefaultL7Options()
+	options.Algorithm = lb.Hashed
+	options.HashHeader = "x-forwarded-for"
 	updates := []state.Update{{Route: &lb.Route{Port: key, Options: options}}}
 	for _, name := range []string{"b", "c", "d"} {
 		other, _ := e.table.Port(e.httpService(t, name, nil, nil).Key(l4.TCP, lb.IPv4))

@@ -19,7 +19,8 @@ func TestIngressGeneratesRequestIDs(t *testing.T) {
 		web.HTTP2 = toHTTP2
 		e.route(routing.KindIngress, "web",
 			under("/", web, routing.Filter{Auth: &routing.Auth{URL: "http://sso/", Backend: &sso}}))
-		c, last := clientOf(t, e.address, http2, nil), ""
+		c := clientOf(t, e.address, http2, nil)
+		last := ""
 		for range 2 {
 			id := send(t, c, "GET http://a.test/").seen.Header.Get("X-Request-ID")
 			if !regexp.MustCompile(`^[0-9a-f]{32}$`).MatchString(id) || id == last {

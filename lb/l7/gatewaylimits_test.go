@@ -21,7 +21,8 @@ func TestGatewayClosesClientsThatAreSilentAfterTheHandshake(t *testing.T) {
 	e.listen(https("a", "", pair))
 	for _, protocol := range []string{"http/1.1", "h2"} {
 		cfg := trusting(pair)
-		cfg.ServerName, cfg.NextProtos = "a.test", []string{protocol}
+		cfg.ServerName = "a.test"
+		cfg.NextProtos = []string{protocol}
 		conn := tls.Client(dial(t, e.address), cfg)
 		conn.SetDeadline(time.Now().Add(20 * time.Second))
 		_, err := io.ReadAll(conn)
@@ -72,7 +73,8 @@ func TestGatewayKeepsConnectionsWhenTheirListenerChanges(t *testing.T) {
 		e.route(routing.KindHTTPRoute, name, under("/", e.httpService(t, name, nil, nil)))
 	}
 	bothVersions(t, func(t *testing.T, http2 bool) {
-		wild, own := https("wild", "*.a.test", pair), https("own", "x.a.test", pair)
+		wild := https("wild", "*.a.test", pair)
+		own := https("own", "x.a.test", pair)
 		c := clientOf(t, e.address, http2, trusting(pair))
 		e.listen(wild)
 		want(t, "before", send(t, c, "GET https://x.a.test/").seen.Backend, "wild")
@@ -108,7 +110,8 @@ func TestGatewayThatVerifiesClientsTrustsNoOtherCertificate(t *testing.T) {
 	e.configure(func(g *routing.Gateway) { g.TrustedHops = 1 })
 	pair := e.certificate("a", "a.test")
 	l := https("a", "", pair)
-	l.ClientCAs, l.InsecureFallback = pair.Chain, true
+	l.ClientCAs = pair.Chain
+	l.InsecureFallback = true
 	e.listen(l)
 	e.route(routing.KindHTTPRoute, "a", under("/", e.httpService(t, "a", nil, nil)))
 	o := send(t, clientOf(t, e.address, false, trusting(pair)), "GET https://a.test/", "Client-Cert: forged",

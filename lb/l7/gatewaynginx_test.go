@@ -128,7 +128,9 @@ func TestIngressAnnotationsThroughTheProxy(t *testing.T) {
 
 func TestIngressClientCertificatesThroughTheProxy(t *testing.T) {
 	e := newEdge(t, nil)
-	server, alice, bob := e.certificate("server", "a.test"), newKeyPair(t, "alice"), newKeyPair(t, "bob")
+	server := e.certificate("server", "a.test")
+	alice := newKeyPair(t, "alice")
+	bob := newKeyPair(t, "bob")
 	e.listen(https("web", "", server))
 	e.httpService(t, "web", nil, nil)
 	e.translate("web", secretWith("ca", "ca.crt", alice.Chain),

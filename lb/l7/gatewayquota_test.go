@@ -27,7 +27,9 @@ func TestRateLimitsCountByHeaderOrTogether(t *testing.T) {
 	e.route(routing.KindHTTPRoute, "web",
 		under("/key", web, limit(1, "key", func(l *routing.RateLimit) { l.Header = "x-key" })),
 		under("/all", web, limit(2, "all", func(l *routing.RateLimit) {
-			l.Shared, l.Status, l.ResponseHeaders = true, 503, []routing.Header{{Name: "X-Limited", Value: "yes"}}
+			l.Shared = true
+			l.Status = 503
+			l.ResponseHeaders = []routing.Header{{Name: "X-Limited", Value: "yes"}}
 		})),
 		under("/a", web, limit(1, "ab", same)), under("/b", web, limit(1, "ab", same)),
 		under("/huge", web, limit(1<<31-1, "huge", func(l *routing.RateLimit) { l.Per = 24 * time.Hour })),
@@ -74,7 +76,8 @@ func TestConnectionLimitCountsUntilConnectionsClose(t *testing.T) {
 		limit := routing.Filter{ConnectionLimit: &routing.ConnectionLimit{Connections: 1}}
 		e.route(routing.KindHTTPRoute, "web", under("/", web, limit), under("/free", web))
 		first := dial(t, e.address)
-		holder, second := clientOf(t, e.address, http2, nil), clientOf(t, e.address, http2, nil)
+		holder := clientOf(t, e.address, http2, nil)
+		second := clientOf(t, e.address, http2, nil)
 		holder.MaxConnsPerHost = 1
 		holder.DialContext = func(context.Context, string, string) (net.Conn, error) { return first, nil }
 		first.SetDeadline(time.Time{})

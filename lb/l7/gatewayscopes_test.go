@@ -101,7 +101,8 @@ func TestTheMostSpecificSettingWins(t *testing.T) {
 	pair := e.certificate("a", "a.test")
 	hsts := func(value string) routing.Filter { return routing.Filter{HSTS: &routing.HSTS{Value: value}} }
 	id := routing.Filter{RequestID: &routing.RequestID{Header: "x-id", Respond: true}}
-	web, other := e.httpService(t, "web", nil, nil), e.httpService(t, "other", nil, nil)
+	web := e.httpService(t, "web", nil, nil)
+	other := e.httpService(t, "other", nil, nil)
 	split := under("/split", web)
 	split.Backends = append(split.Backends, routing.Backend{ServicePort: other.ServicePort})
 	e.route(routing.KindHTTPRoute, "web", under("/rule", web, hsts("rule")), under("/service", web),

@@ -152,9 +152,11 @@ func sticky(s routing.Session, backends ...routing.Backend) routing.Rule {
 func TestSessionsSurviveScalingAndWeights(t *testing.T) {
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		f := newFleet(t, http2)
-		a, b := f.service("a", 4), f.service("b", 1)
+		a := f.service("a", 4)
+		b := f.service("b", 1)
 		weigh := func(toA, toB int32) {
-			a.Weight, b.Weight = toA, toB
+			a.Weight = toA
+			b.Weight = toB
 			f.route(routing.KindHTTPRoute, sticky(routing.Session{}, a, b))
 		}
 		weigh(1, 0)
@@ -179,7 +181,10 @@ func TestSessionsSurviveScalingAndWeights(t *testing.T) {
 			}, "west", "a0"},
 			{"the start of a pod's termination", func() {
 				f.options("a", lb.DefaultL7Options())
-				f.changePod("a0", func(t *lb.Target) { t.Terminating, t.Quarantined = true, true })
+				f.changePod("a0", func(t *lb.Target) {
+					t.Terminating = true
+					t.Quarantined = true
+				})
 			}, "a1", "a0"},
 		} {
 			step.change()
@@ -203,10 +208,17 @@ func TestSessionsLeaveLostPods(t *testing.T) {
 	for name, lose := range map[string]func(f *fleet, pod string){
 		"removed": func(f *fleet, pod string) { f.apply(state.Update{TargetGone: &f.pods[pod].target.TargetKey}) },
 		"dead node": func(f *fleet, pod string) {
-			f.changePod(pod, func(t *lb.Target) { t.NodeDown, t.Quarantined, t.Terminating = true, true, true })
+			f.changePod(pod, func(t *lb.Target) {
+				t.NodeDown = true
+				t.Quarantined = true
+				t.Terminating = true
+			})
 		},
 		"drained cluster": func(f *fleet, pod string) {
-			f.changePod(pod, func(t *lb.Target) { t.Drained, t.Quarantined = true, true })
+			f.changePod(pod, func(t *lb.Target) {
+				t.Drained = true
+				t.Quarantined = true
+			})
 		},
 		"refuses connections": func(f *fleet, pod string) { f.pods[pod].server.Close() },
 		"responds with 503":   func(f *fleet, pod string) { f.pods[pod].status.Store(503) },
@@ -262,7 +274,8 @@ func TestBalancedSessionsFillNewPods(t *testing.T) {
 func TestSessionsAndCanaries(t *testing.T) {
 	for _, balanced := range []bool{false, true} {
 		f := newFleet(t, false)
-		a, b := f.service("a", 1), f.service("b", 1)
+		a := f.service("a", 1)
+		b := f.service("b", 1)
 		split := func(c routing.Canary) {
 			c.Header = "canary"
 			f.route(routing.KindIngress, sticky(routing.Session{Balanced: balanced}, a),
@@ -295,7 +308,8 @@ func TestSessionsAndCanaries(t *testing.T) {
 // An Ingress with one session-cookie-path has one cookie for all of its Services.
 func TestRulesShareASessionCookie(t *testing.T) {
 	f := newFleet(t, false)
-	first, second := sticky(routing.Session{}, f.service("a", 3)), sticky(routing.Session{}, f.service("b", 3))
+	first := sticky(routing.Session{}, f.service("a", 3))
+	second := sticky(routing.Session{}, f.service("b", 3))
 	second.Matches = []routing.Match{{Path: "/b"}}
 	f.route(routing.KindIngress, first, second)
 	sessions, _ := f.open(20)
@@ -313,7 +327,8 @@ func TestRulesShareASessionCookie(t *testing.T) {
 
 func TestOpaqueCookieSelectsByItsHash(t *testing.T) {
 	f := newFleet(t, false)
-	a, b := f.service("a", 4), f.service("b", 3)
+	a := f.service("a", 4)
+	b := f.service("b", 3)
 	f.route(routing.KindHTTPRoute, sticky(routing.Session{}, a, b))
 	// The hash selects the Service and then the endpoint.
 	byHash := func(cookie string) string {
@@ -337,11 +352,13 @@ func TestOpaqueCookieSelectsByItsHash(t *testing.T) {
 
 func TestForeignSessionCookiesStayWithinTheRule(t *testing.T) {
 	f := newFleet(t, false)
-	a, private := f.service("a", 1), f.service("private", 1)
+	a := f.service("a", 1)
+	private := f.service("private", 1)
 	f.route(routing.KindHTTPRoute, sticky(routing.Session{}, private))
 	v := &visitor{f: f}
 	v.get("/")
-	private.Invalid, private.Weight = "not granted", 0
+	private.Invalid = "not granted"
+	private.Weight = 0
 	f.route(routing.KindHTTPRoute, sticky(routing.Session{}, a, private))
 	for _, cookie := range []string{v.cookie, v.cookie[:20], "1..", "1.!.", "1." + strings.Repeat("A", 4000)} {
 		want(t, cookie, (&visitor{f: f, cookie: cookie}).get("/"), "a0")
@@ -350,7 +367,8 @@ func TestForeignSessionCookiesStayWithinTheRule(t *testing.T) {
 
 func TestSessionSettings(t *testing.T) {
 	f := newFleet(t, false)
-	a, b := f.service("a", 1), f.service("b", 1)
+	a := f.service("a", 1)
+	b := f.service("b", 1)
 	f.route(routing.KindIngress, sticky(routing.Session{
 		Path: "/p", Domain: "a.test", Secure: true, SameSite: "Lax", MaxAge: time.Hour,
 	}, a))

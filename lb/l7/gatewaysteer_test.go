@@ -24,7 +24,8 @@ import (
 
 func TestGatewayForwardsRepeatedSlashes(t *testing.T) {
 	e := newEdge(t, nil, plain)
-	web, other := e.httpService(t, "web", nil, nil), e.httpService(t, "other", nil, nil)
+	web := e.httpService(t, "web", nil, nil)
+	other := e.httpService(t, "other", nil, nil)
 	authorizer := e.httpService(t, "auth", func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("X-Checked", r.Header.Get("X-Original-URI"))
 	}, nil)
@@ -73,10 +74,12 @@ func TestOrderedRouteInTheMesh(t *testing.T) {
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		p, address := serveWith(t, defaultEngines, lb.AppUnknown, nil)
 		<-p.acceptor.started
-		a, b := p.httpService(t, "a", nil, nil), p.httpService(t, "b", nil, nil)
+		a := p.httpService(t, "a", nil, nil)
+		b := p.httpService(t, "b", nil, nil)
 		starting := func(prefix string, to routing.Backend, edit routing.PathEdit) routing.Rule {
 			rule := under(prefix, to, routing.Filter{Rewrite: &routing.Rewrite{Path: &edit}})
-			rule.Matches[0].PathType, rule.Domains = routing.StringPrefix, []string{"web*"}
+			rule.Matches[0].PathType = routing.StringPrefix
+			rule.Domains = []string{"web*"}
 			return rule
 		}
 		row := &routing.Route{
@@ -171,7 +174,8 @@ func TestRouteEjectsByItself(t *testing.T) {
 func TestRouteCircuitBreakers(t *testing.T) {
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		e := newEdge(t, nil, plain)
-		arrived, release := make(chan struct{}), make(chan struct{})
+		arrived := make(chan struct{})
+		release := make(chan struct{})
 		finish := sync.OnceFunc(func() { close(release) })
 		defer finish()
 		var attempts sync.Map
@@ -222,7 +226,8 @@ func TestRouteCircuitBreakers(t *testing.T) {
 
 func TestExternalNameBackends(t *testing.T) {
 	e := newEdge(t, nil, plain)
-	pair, own := newKeyPair(t, "api", "api.example"), e.certificate("gateway")
+	pair := newKeyPair(t, "api", "api.example")
+	own := e.certificate("gateway")
 	e.configure(func(g *routing.Gateway) { g.ClientCertificate = own.ID })
 	server := httptest.NewUnstartedServer(reporter("outside"))
 	server.TLS = &tls.Config{Certificates: []tls.Certificate{pair.tls}, ClientAuth: tls.RequestClientCert}
@@ -249,7 +254,8 @@ func TestExternalNameBackends(t *testing.T) {
 			TLS: &routing.BackendTLS{CAs: pair.Chain},
 		}
 	}
-	vhost, started := routing.Filter{Rewrite: &routing.Rewrite{Hostname: "api.example"}}, time.Now()
+	vhost := routing.Filter{Rewrite: &routing.Rewrite{Hostname: "api.example"}}
+	started := time.Now()
 	for _, http2 := range []bool{false, true} {
 		e.route(routing.KindHTTPRoute, "web", under("/", external("api.example")),
 			under("/vhost", external("api.example"), vhost),

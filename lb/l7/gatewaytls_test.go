@@ -32,7 +32,8 @@ func fails(t *testing.T, what string, c http.RoundTripper, url, reason string) {
 func TestGatewayTerminatesTLS(t *testing.T) {
 	bothVersions(t, func(t *testing.T, http2 bool) {
 		e := newEdge(t, nil)
-		a, wild := e.certificate("a", "a.test"), e.certificate("wild", "*.b.test")
+		a := e.certificate("a", "a.test")
+		wild := e.certificate("wild", "*.b.test")
 		inner := newKeyPair(t, "inner", "inner.test")
 		e.listen(https("a", "a.test", a), https("wild", "*.b.test", wild), routing.Listener{
 			Name: "inner", Protocol: routing.TLS, Hostname: "inner.test", Passthrough: true,
@@ -86,10 +87,13 @@ func TestIngressesBringTheirCertificates(t *testing.T) {
 
 func TestGatewayVerifiesClients(t *testing.T) {
 	e := newEdge(t, nil)
-	server, alice, bob := e.certificate("server", "a.test"), newKeyPair(t, "alice"), newKeyPair(t, "bob")
+	server := e.certificate("server", "a.test")
+	alice := newKeyPair(t, "alice")
+	bob := newKeyPair(t, "bob")
 	require := func(cas string, fallback bool) {
 		l := https("a", "", server)
-		l.ClientCAs, l.InsecureFallback = cas, fallback
+		l.ClientCAs = cas
+		l.InsecureFallback = fallback
 		e.listen(l)
 	}
 	as := func(who *keyPair) *http.Transport {
@@ -123,7 +127,9 @@ func TestGatewayVerifiesClients(t *testing.T) {
 
 func TestGatewayVerifiesBackends(t *testing.T) {
 	e := newEdge(t, nil, plain)
-	pair, other, own := newKeyPair(t, "db", "db.test"), newKeyPair(t, "other"), e.certificate("gateway")
+	pair := newKeyPair(t, "db", "db.test")
+	other := newKeyPair(t, "other")
+	own := e.certificate("gateway")
 	e.configure(func(g *routing.Gateway) { g.ClientCertificate = own.ID })
 	b := e.httpService(t, "db", nil, &tls.Config{
 		Certificates: []tls.Certificate{pair.tls}, ClientAuth: tls.RequireAnyClientCert,

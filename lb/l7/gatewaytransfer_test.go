@@ -118,7 +118,8 @@ func TestGatewayHeaderTimeout(t *testing.T) {
 			}
 			w.Write(body)
 		})
-		rule.HeaderTimeout, rule.IdleTimeout = timeout, time.Hour
+		rule.HeaderTimeout = timeout
+		rule.IdleTimeout = time.Hour
 		b.route(routing.KindHTTPRoute, "web", rule)
 		want(t, "no response", b.summary(b.start("POST /never", nil)), "504|timeout\n")
 
@@ -143,7 +144,8 @@ func TestGatewayTimeoutsThatStartAfterTheUpload(t *testing.T) {
 		})
 
 		for name, limits := range map[string][2]time.Duration{"header": {timeout, 0}, "response": {0, timeout}} {
-			rule.HeaderTimeout, rule.ResponseTimeout = limits[0], limits[1]
+			rule.HeaderTimeout = limits[0]
+			rule.ResponseTimeout = limits[1]
 			b.route(routing.KindHTTPRoute, "web", rule)
 
 			began := time.Now()

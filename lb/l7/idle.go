@@ -67,7 +67,9 @@ func (s *idleSet) add(c *connection) (added bool) {
 		if unix.EpollCtl(s.fd, operation, int(fd), &event) != nil {
 			return
 		}
-		c.watched, c.fd, c.idleSince = true, event.Fd, time.Now()
+		c.watched = true
+		c.fd = event.Fd
+		c.idleSince = time.Now()
 		s.conns[event.Fd] = c
 		added = true
 	})

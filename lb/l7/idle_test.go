@@ -213,7 +213,8 @@ func TestIdleTimeout(t *testing.T) {
 	p, at := serveWith(t, defaultEngines, lb.AppHTTP, func(c *Config) { c.Limits.IdleTimeout = 3 * exchange.Pause },
 		backend(t, web))
 	began := time.Now()
-	first, second := dial(t, at), dial(t, at)
+	first := dial(t, at)
+	second := dial(t, at)
 	roundTrip(t, second)
 	for _, c := range []*net.TCPConn{first, second} {
 		if n, err := c.Read(make([]byte, 1)); err != io.EOF {
@@ -231,9 +232,13 @@ func TestIdleTimeout(t *testing.T) {
 func TestIdleConnectionsWhenDraining(t *testing.T) {
 	var faults strings.Builder
 	log := slog.New(slog.NewTextHandler(&faults, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	p, at := serveWith(t, defaultEngines, lb.AppHTTP, func(c *Config) { c.StopTime, c.Log = time.Hour, log },
+	p, at := serveWith(t, defaultEngines, lb.AppHTTP, func(c *Config) {
+		c.StopTime = time.Hour
+		c.Log = log
+	},
 		backend(t, web))
-	first, second := dial(t, at), dial(t, at)
+	first := dial(t, at)
+	second := dial(t, at)
 	roundTrip(t, first)
 	roundTrip(t, second)
 	testenv.Eventually(t, "both are idle", func() bool { return p.idleCount() == 2 })

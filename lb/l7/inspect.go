@@ -88,7 +88,8 @@ func (p *proxy) terminateFor(
 		return nil, fmt.Errorf("%w: %w", errClientTLS, err)
 	}
 	conn.SetDeadline(time.Time{})
-	client.Conn, client.Read = conn, nil
+	client.Conn = conn
+	client.Read = nil
 	return origin, nil
 }
 
@@ -116,14 +117,16 @@ func (p *proxy) dialOrigin(client *exchange.Client, cfg *tls.Config) (conn net.C
 // failInspection records why a connection has ended before its first request,
 // and sends the client an alert.
 func (p *proxy) failInspection(client *exchange.Client, name string, err error) {
-	reason, alert := errClientTLS, byte(0) // crypto/tls has sent that alert.
+	reason := errClientTLS
+	alert := byte(0) // crypto/tls has sent that alert.
 	for known, code := range map[error]byte{
 		errOriginCertificate: alertBadCertificate, errOriginTLS: alertHandshakeFailure,
 		errOriginConnect:       alertInternalError,
 		inspect.ErrUnavailable: alertInternalError, inspect.ErrRateLimited: alertInternalError,
 	} {
 		if errors.Is(err, known) {
-			reason, alert = known, code
+			reason = known
+			alert = code
 		}
 	}
 	p.keys.Warn("TLS inspection failed", "client", client.Address.Addr(), "serverName", name, "error", err)

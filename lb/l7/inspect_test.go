@@ -175,7 +175,8 @@ func TestHeaderSecrets(t *testing.T) {
 				if c.scheme == "https" {
 					cfg = in.trust("api.example")
 				}
-				client, get := in.connect(http2, cfg), "GET "+c.scheme+"://api.example"
+				client := in.connect(http2, cfg)
+				get := "GET " + c.scheme + "://api.example"
 				want(t, "the right value", send(t, client, get+"/in", "X-Key: s3cret").StatusCode, 200)
 				want(t, "a wrong value", send(t, client, get+"/in", "X-Key: guess").StatusCode, 403)
 				want(t, "a second value", send(t, client, get+"/in", "X-Key: s3cret", "X-Key: guess").StatusCode, 403)
@@ -222,7 +223,8 @@ func TestIngressTermination(t *testing.T) {
 		in := newInspector(t)
 		in.direction = policy.Ingress
 		in.serve(reporter("pod"), nil)
-		pair, client := in.pair("pair", "api.example"), newKeyPair(t, "client")
+		pair := in.pair("pair", "api.example")
+		client := newKeyPair(t, "client")
 		in.secrets["pair"]["clients"] = []byte(client.Chain)
 		in.enforce(withPair + onlyGET)
 		anonymous := in.connect(http2, trusting(pair))
@@ -242,7 +244,8 @@ func TestIngressTermination(t *testing.T) {
 
 func TestOriginGetsClientCertificate(t *testing.T) {
 	in := newInspector(t)
-	origin, own := newKeyPair(t, "origin", "api.example"), in.pair("origin-ca")
+	origin := newKeyPair(t, "origin", "api.example")
+	own := in.pair("origin-ca")
 	in.secrets["origin-ca"]["ca.crt"] = []byte(origin.Chain)
 	in.serve(reporter("origin"), &tls.Config{
 		Certificates: []tls.Certificate{origin.tls}, ClientAuth: tls.RequireAndVerifyClientCert,
@@ -289,7 +292,8 @@ func TestInspectedWebSocket(t *testing.T) {
 
 func TestTerminatedStream(t *testing.T) {
 	in := newInspector(t)
-	origin, pair := in.https(nil), in.pair("pair", "api.example")
+	origin := in.https(nil)
+	pair := in.pair("pair", "api.example")
 	in.origin.Store(new(backend(t, func(c *net.TCPConn) {
 		conn := tls.Server(c, &tls.Config{Certificates: []tls.Certificate{origin.tls}, NextProtos: []string{"custom"}})
 		io.WriteString(conn, "+")
@@ -297,7 +301,8 @@ func TestTerminatedStream(t *testing.T) {
 	}).String()))
 	in.enforce(toOrigin + withPair)
 	cfg := trusting(pair)
-	cfg.ServerName, cfg.NextProtos = "api.example", []string{"custom"}
+	cfg.ServerName = "api.example"
+	cfg.NextProtos = []string{"custom"}
 	var conns [2]*tls.Conn
 	for i := range conns {
 		var err error

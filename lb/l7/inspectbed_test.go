@@ -179,7 +179,8 @@ func (in *inspector) trust(name string, protocols ...string) *tls.Config {
 func (in *inspector) serve(h http.HandlerFunc, cfg *tls.Config) {
 	s := httptest.NewUnstartedServer(h)
 	// Handshakes are meant to fail.
-	s.Config.ErrorLog, s.Config.Protocols = log.New(io.Discard, "", 0), new(http.Protocols)
+	s.Config.ErrorLog = log.New(io.Discard, "", 0)
+	s.Config.Protocols = new(http.Protocols)
 	s.Config.Protocols.SetHTTP1(true)
 	s.Config.Protocols.SetHTTP2(true)
 	s.Config.Protocols.SetUnencryptedHTTP2(true)

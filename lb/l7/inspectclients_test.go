@@ -85,7 +85,9 @@ func TestCiliumTLSTutorial(t *testing.T) {
 	}
 	document.Namespace = "default"
 
-	in, dir, origin := newInspector(t), workDir{t, t.TempDir()}, newKeyPair(t, "origin", "httpbin.org")
+	in := newInspector(t)
+	dir := workDir{t, t.TempDir()}
+	origin := newKeyPair(t, "origin", "httpbin.org")
 	in.serve(respondOK, &tls.Config{Certificates: []tls.Certificate{origin.tls}})
 	dir.run("openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=internal -keyout ca.key -out ca.crt")
 	dir.run("openssl req -newkey rsa:2048 -nodes -subj /CN=httpbin.org -keyout tls.key -out tls.csr")
@@ -112,7 +114,8 @@ func TestCiliumTLSTutorial(t *testing.T) {
 
 func TestAllNamesAreInspected(t *testing.T) {
 	testenv.Tools(t, "curl")
-	in, dir := newInspector(t), workDir{t, t.TempDir()}
+	in := newInspector(t)
+	dir := workDir{t, t.TempDir()}
 	origin := newKeyPair(t, "origin", "api.example", "shop.test", "pinned.example")
 	in.serve(respondOK, &tls.Config{Certificates: []tls.Certificate{origin.tls}})
 	in.secrets["origin-ca"] = map[string][]byte{"ca.crt": []byte(origin.Chain)}
@@ -159,8 +162,10 @@ server.keepAliveTimeout = 0;
 // inspectProgram runs an origin that prints its address as openssl s_server does.
 func inspectProgram(t *testing.T, command string, clientCertificate bool) *inspector {
 	testenv.Tools(t, strings.Fields(command)[0])
-	in, dir := newInspector(t), workDir{t, t.TempDir()}
-	origin, own := newKeyPair(t, "origin", "api.example"), in.pair("origin-ca")
+	in := newInspector(t)
+	dir := workDir{t, t.TempDir()}
+	origin := newKeyPair(t, "origin", "api.example")
+	own := in.pair("origin-ca")
 	if !clientCertificate {
 		clear(in.secrets["origin-ca"])
 	}

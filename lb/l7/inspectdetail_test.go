@@ -23,7 +23,8 @@ func (s detailSink) Record(r *proxyrecord.Record) {
 
 // details reads the proxy's records as the agent does.
 func (in *inspector) details() detailSink {
-	sink, done := make(detailSink, 100), make(chan struct{})
+	sink := make(detailSink, 100)
+	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(in.t.Context())
 	in.t.Cleanup(func() { cancel(); <-done })
 	in.records.Enable(true)

@@ -29,7 +29,8 @@ func TestClientsFromOtherNodesKeepTheirIdentity(t *testing.T) {
 	peer := onePeer{
 		pod: netip.MustParseAddr("10.2.1.5"), node: netip.MustParseAddr("172.29.2.11"), identity: identity.Compose(2, 300),
 	}
-	outside, world := netip.MustParseAddr("198.51.100.7"), uint32(identity.World)
+	outside := netip.MustParseAddr("198.51.100.7")
+	world := uint32(identity.World)
 	var pods newPods
 	pods.open(func(string) (LocalPods, error) { return peer, nil }, state.Self{Maps: "maps"})
 

@@ -88,7 +88,9 @@ func TestAuthenticatedConnectionsArePrivate(t *testing.T) {
 						t.Fatalf("served as %q, want %q", got, want)
 					}
 				}
-				alice, bob, guest := connect(), connect(), connect()
+				alice := connect()
+				bob := connect()
+				guest := connect()
 				expect(alice, "", "anonymous")
 				expect(alice, "hello", "challenged")
 				expect(bob, "hello", "challenged")

@@ -42,7 +42,8 @@ func (p *proxy) isRedirected(to netip.AddrPort) bool {
 // serveRedirected serves a new connection that a policy has redirected. The
 // datapath forwards connections to its source address to the original server.
 func (p *proxy) serveRedirected(c *connection) connState {
-	client, peer := &c.client, c.client.Address
+	client := &c.client
+	peer := c.client.Address
 	pass := p.gate.Detour(peer, client.Frontend.Addr(), policy.TCP)
 	verdict := pass.Verdict(peer)
 	client.Original = new(verdict.Sighting)
@@ -63,7 +64,8 @@ func (p *proxy) serveRedirected(c *connection) connState {
 
 // hasL7Rules reports whether L7 policy rules apply to a client.
 func hasL7Rules(client *exchange.Client) bool {
-	pass, server := client.Guard.(*gate.Pass), client.Server
+	pass := client.Guard.(*gate.Pass)
+	server := client.Server
 	if all := client.Port.Endpoints(); server == nil && len(all) > 0 {
 		server = all[0]
 	}
@@ -95,7 +97,9 @@ func (p *proxy) serveTLS(client *exchange.Client) connState {
 	hello, read, ok := readHello(client.Conn, client.Read)
 	setDeadline(client.Conn, 0)
 	pass := client.Guard.(*gate.Pass)
-	pass.ServerName, pass.TLS, client.Read = strings.ToLower(hello.serverName), true, read
+	pass.ServerName = strings.ToLower(hello.serverName)
+	pass.TLS = true
+	client.Read = read
 	if ok && client.Server != nil {
 		if rule := pass.Verdict(client.Server.Address()).Inspecting(pass.ServerName); rule != nil {
 			return p.inspect(client, rule, hello.protocols)
@@ -121,7 +125,8 @@ func readHello(conn net.Conn, begin []byte) (hello clientHello, read []byte, ok 
 	from := io.TeeReader(io.MultiReader(bytes.NewReader(begin), io.LimitReader(conn, maxHelloSize)), &all)
 	_ = tls.Server(readOnlyConn{conn, from},
 		&tls.Config{GetConfigForClient: func(h *tls.ClientHelloInfo) (*tls.Config, error) {
-			hello, ok = clientHello{h.ServerName, h.SupportedProtos}, true
+			hello = clientHello{h.ServerName, h.SupportedProtos}
+			ok = true
 			return nil, errors.ErrUnsupported
 		}}).Handshake() // It is meant to fail.
 	if all.Len() < len(begin) {

@@ -68,7 +68,8 @@ type proxy struct {
 }
 
 func newProxy(cfg Config) (*proxy, error) {
-	records, table := proxyrecord.NewBuffer(), balance.NewTable()
+	records := proxyrecord.NewBuffer()
+	table := balance.NewTable()
 	var lines *observe.AccessLog
 	if cfg.AccessLogJSON {
 		lines = observe.NewAccessLog()

@@ -243,7 +243,8 @@ func TestServerSpeaksFirst(t *testing.T) {
 }
 
 func TestLateHTTPIsServedAtL7(t *testing.T) {
-	opened, closed := make(chan struct{}), make(chan string, 1)
+	opened := make(chan struct{})
+	closed := make(chan string, 1)
 	back := backend(t, func(c *net.TCPConn) {
 		close(opened)
 		all, _ := io.ReadAll(c)
@@ -302,7 +303,9 @@ func TestHandOver(t *testing.T) {
 	io.WriteString(long, "x")
 	io.ReadFull(long, make([]byte, 1))
 
-	stop, failed, served := make(chan struct{}), make(chan error, 1), atomic.Int64{}
+	stop := make(chan struct{})
+	failed := make(chan error, 1)
+	served := atomic.Int64{}
 	go func() {
 		defer close(failed)
 		for {
@@ -331,7 +334,8 @@ func TestHandOver(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer conn.Close()
-	buffer, oob := make([]byte, 16), make([]byte, 256)
+	buffer := make([]byte, 16)
+	oob := make([]byte, 256)
 	_, n, _, _, err := conn.(*net.UnixConn).ReadMsgUnix(buffer, oob)
 	if err != nil || buffer[0] != 1 {
 		t.Fatalf("%d listeners, %v", buffer[0], err)
@@ -399,13 +403,15 @@ func TestStopCutsWhatDoesNotEnd(t *testing.T) {
 }
 
 func TestStateFromTheAgent(t *testing.T) {
-	first, second := backend(t, func(c *net.TCPConn) { io.WriteString(c, "first") }), backend(t, func(c *net.TCPConn) {
+	first := backend(t, func(c *net.TCPConn) { io.WriteString(c, "first") })
+	second := backend(t, func(c *net.TCPConn) {
 		io.WriteString(c, "second")
 	})
 	l := listen(t)
 	at := addr(t, l.Addr().String())
 	var calls atomic.Int64
-	cut, again := make(chan struct{}), make(chan struct{})
+	cut := make(chan struct{})
+	again := make(chan struct{})
 	socket := filepath.Join(t.TempDir(), "agent")
 	agentListener, err := net.Listen("unix", socket)
 	if err != nil {
@@ -447,7 +453,10 @@ func TestStateFromTheAgent(t *testing.T) {
 
 func TestAdmin(t *testing.T) {
 	socket := filepath.Join(t.TempDir(), "a")
-	r, at := serve(t, lb.AppTCP, func(c *Config) { c.Admin, c.Version = socket, "v9" }, backend(t, echo))
+	r, at := serve(t, lb.AppTCP, func(c *Config) {
+		c.Admin = socket
+		c.Version = "v9"
+	}, backend(t, echo))
 	<-r.acceptor.started
 	if info, err := os.Stat(socket); err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("%v, %v", info.Mode(), err)

@@ -10,7 +10,8 @@ import (
 func TestQuerySocketsAreReusedWhileClean(t *testing.T) {
 	var pool querySockets
 	defer pool.closeIdle()
-	source, dials := netip.MustParseAddr("127.0.0.1"), 0
+	source := netip.MustParseAddr("127.0.0.1")
+	dials := 0
 	// query asks a new server, which responds with its own address.
 	query := func(responses int) {
 		t.Helper()

@@ -80,7 +80,8 @@ func TestRestrictionEndsEarlierConnections(t *testing.T) {
 		web := httptest.NewServer(reporter("web"))
 		t.Cleanup(web.Close)
 		p, at := serveWith(t, defaultEngines, lb.AppUnknown, nil, addr(t, web.Listener.Addr().String()))
-		idle, busy := dial(t, at), dial(t, at)
+		idle := dial(t, at)
+		busy := dial(t, at)
 		want(t, "status before", getOn(idle), http.StatusOK)
 		testenv.Eventually(t, "the connection is idle", func() bool {
 			return len(p.conns.unroutedAt(func(*balance.Port) bool { return true })) == 0

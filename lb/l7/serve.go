@@ -110,7 +110,8 @@ func (p *proxy) serveNew(c *connection) connState {
 // identify sets a client's identity, and reports whether it is the node. No other
 // client may pass for the node, which reaches its pods regardless of policy.
 func (p *proxy) identify(client *exchange.Client) (isNode bool) {
-	self, a := p.table.Self(), client.Address.Addr()
+	self := p.table.Self()
+	a := client.Address.Addr()
 	isPod := func() bool { client.Now = p.table.Pod(a); return client.Now != nil }
 	external := !isPod() && self.WorldIdentity != 0 && a != client.Frontend.Addr() &&
 		!slices.Contains(self.Sources, a) && !isLocal(a)

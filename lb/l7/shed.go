@@ -19,7 +19,8 @@ func (s *shedder) tick() {
 	}
 	samples := []metrics.Sample{{Name: "/gc/heap/live:bytes"}, {Name: "/gc/cycles/total:gc-cycles"}}
 	metrics.Read(samples)
-	live, cycle := samples[0].Value.Uint64(), samples[1].Value.Uint64()
+	live := samples[0].Value.Uint64()
+	cycle := samples[1].Value.Uint64()
 	if live <= uint64(s.heapLimit) || cycle < s.nextCycle {
 		return
 	}

@@ -53,7 +53,8 @@ func eachProxyPath(t *testing.T, test func(*testing.T, *twoClusters)) {
 			web := routing.Backend{Service: webKey.Service, Port: webKey.Port, Weight: 1}
 			e.feed.apply([]state.Update{{Route: &lb.Route{Port: webKey, Options: lb.DefaultL7Options()}}})
 			e.route("HTTPRoute", "web", under("/", web))
-			m.running, at = e.running, e.address
+			m.running = e.running
+			at = e.address
 		} else {
 			m.running, at = serveWith(t, defaultEngines, app, patient)
 		}
@@ -214,7 +215,8 @@ func TestUnansweredDialMovesOn(t *testing.T) {
 func TestStrictOrderWaitsForItsSilentCluster(t *testing.T) {
 	eachProxyPath(t, func(t *testing.T, m *twoClusters) {
 		route := *m.port().Route()
-		route.Options.Failover, route.Options.StrictFailover = []string{"west", "east"}, true
+		route.Options.Failover = []string{"west", "east"}
+		route.Options.StrictFailover = true
 		m.feed.apply([]state.Update{{Route: &route}})
 
 		m.eachInWest((*blackhole.Listener).Cut)

@@ -49,7 +49,8 @@ func TestTerminatingBackendFinishesItsGet(t *testing.T) {
 		p, at := serveWith(t, defaultEngines, app, nil, serverFor(t, app, func(http.ResponseWriter, *http.Request) {
 			table := (<-proxies).table
 			target := *table.Ports()[0].Endpoints()[0].Target()
-			target.Terminating, target.Quarantined = true, true
+			target.Terminating = true
+			target.Quarantined = true
 			table.Apply([]state.Update{{Target: &target}})
 			time.Sleep(4 * tickInterval) // The request outlasts several checks of its node.
 		}))
@@ -101,7 +102,8 @@ func TestMaxPendingZeroDisablesQueue(t *testing.T) {
 			defer c.CloseIdleConnections()
 			testenv.Eventually(t, "the proxy has its state", func() bool { return len(p.table.Ports()) > 0 })
 			route := *p.table.Ports()[0].Route()
-			route.Options.MaxConnections, route.Options.MaxPending = 1, 0
+			route.Options.MaxConnections = 1
+			route.Options.MaxPending = 0
 			p.table.Apply([]state.Update{{Route: &route}})
 			for _, want := range []int{http.StatusOK, http.StatusServiceUnavailable} {
 				response, err := c.Get("http://" + at)
@@ -129,7 +131,9 @@ func TestGetOnTerminatingBackendIsRetriedWhenItsNodeDies(t *testing.T) {
 				for _, e := range p.table.Ports()[0].Endpoints() {
 					local := r.Context().Value(http.LocalAddrContextKey).(*net.TCPAddr)
 					if target := *e.Target(); int(target.Number) == local.Port {
-						target.Terminating, target.Quarantined, target.NodeDown = true, true, true
+						target.Terminating = true
+						target.Quarantined = true
+						target.NodeDown = true
 						p.table.Apply([]state.Update{{Target: &target}})
 					}
 				}

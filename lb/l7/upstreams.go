@@ -66,7 +66,8 @@ func (u *upstreams) insert(conn net.Conn, e *balance.Endpoint, added upstream) {
 	}
 	if e != nil {
 		if target := e.Target(); target.Cluster != "" {
-			added.port, added.node = e.Port(), nodeName{target.Cluster, target.Node}
+			added.port = e.Port()
+			added.node = nodeName{target.Cluster, target.Node}
 		}
 	}
 	u.mu.Lock()
@@ -94,7 +95,8 @@ func (u *upstreams) prune() {
 		}
 		return closed
 	})
-	u.pruneAt, u.pruned = len(u.list)+len(u.list)/8+pruneSlack, time.Now()
+	u.pruneAt = len(u.list) + len(u.list)/8 + pruneSlack
+	u.pruned = time.Now()
 }
 
 func (u upstream) closed() bool { return u.conn.Control(func(uintptr) {}) != nil }
@@ -125,7 +127,8 @@ func (u *upstreams) reset(outages []state.Outage) []int {
 // client's next request could go to the standby again.
 func (u *upstreams) failBack(table *balance.Table, failbacks []state.Failback) []int {
 	counts := make([]int, len(failbacks))
-	index, kept := map[lb.PortKey]int{}, make([][]string, len(failbacks))
+	index := map[lb.PortKey]int{}
+	kept := make([][]string, len(failbacks))
 	for i, f := range failbacks {
 		port, ok := table.Port(f.Port)
 		if !ok {

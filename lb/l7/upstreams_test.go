@@ -27,7 +27,8 @@ func (r *running) placeBackends() {
 	for _, port := range r.table.Ports() {
 		for _, e := range port.Endpoints() {
 			target := *e.Target()
-			target.Cluster, target.Node = "west", "db"
+			target.Cluster = "west"
+			target.Node = "db"
 			r.feed.apply([]state.Update{{Target: &target}})
 		}
 	}

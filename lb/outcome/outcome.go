@@ -63,7 +63,8 @@ func RequestFailure(status, grpc int, local string) Failure {
 		if status == 0 {
 			return FailureAbandoned
 		}
-		grpc, local = -1, "" // The client has not seen that status.
+		grpc = -1
+		local = "" // The client has not seen that status.
 	}
 	switch {
 	case status == 0:

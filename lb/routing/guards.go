@@ -33,7 +33,8 @@ func AccessOf(service lb.Name, rows iter.Seq[*Route]) (a lb.Access) {
 	for r := range rows {
 		for _, g := range r.Guards {
 			if g.Service == service {
-				a.Guarded, a.Seen = true, append(a.Seen, g.Ports...)
+				a.Guarded = true
+				a.Seen = append(a.Seen, g.Ports...)
 			}
 		}
 		for _, p := range r.RestrictedPorts() {
@@ -41,7 +42,8 @@ func AccessOf(service lb.Name, rows iter.Seq[*Route]) (a lb.Access) {
 				continue
 			}
 			if a.Ports == nil {
-				a.Ports, a.Settings = map[string]lb.Controls{}, map[string]lb.ControlSettings{}
+				a.Ports = map[string]lb.Controls{}
+				a.Settings = map[string]lb.ControlSettings{}
 			}
 			a.Ports[p.Port] = a.Ports[p.Port].With(r.controls())
 			a.Settings[p.Port] = a.Settings[p.Port].With(r.controlSettings()...)
@@ -108,7 +110,8 @@ func (a AccessRows) Update(r *Route, gone bool) (changed []lb.Name) {
 		delete(a, r.ID)
 	}
 	if names := r.GuardedServices(); !gone && len(names) > 0 {
-		a[r.ID], changed = r, append(changed, names...)
+		a[r.ID] = r
+		changed = append(changed, names...)
 	}
 	return changed
 }

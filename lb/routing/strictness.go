@@ -92,7 +92,8 @@ func requestsOf(matches []Match) string {
 	var all []string
 	for _, m := range matches {
 		if m.Path == "/" && (m.PathType == Prefix || m.PathType == StringPrefix) {
-			m.Path, m.PathType = "", ""
+			m.Path = ""
+			m.PathType = ""
 		}
 		if m.Path == "" && m.GRPC == nil && m.Method == "" && len(m.Headers)+len(m.Query) == 0 {
 			return ""

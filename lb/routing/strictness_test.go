@@ -88,7 +88,8 @@ func TestPeersNeedSettingsAsStrict(t *testing.T) {
 		"one of the backends":   {rule("/"), `"rules": [{"backends": [{}, {` + filter("basicAuth", "") + `}]}]`, false},
 		"other paths":           {rule("/admin"), rule("/cart"), true},
 	} {
-		strict, weak := accessWith(t, c.strict), accessWith(t, c.weak)
+		strict := accessWith(t, c.strict)
+		weak := accessWith(t, c.weak)
 		if isWithheld(published(strict), strict) || isWithheld(published(weak), weak) {
 			t.Errorf("%s: equal settings were rejected", name)
 		}

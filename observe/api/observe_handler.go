@@ -83,7 +83,8 @@ func observe(w http.ResponseWriter, r *http.Request, o flow.Observer) {
 	// A client that has stopped reading must not delay the agent's shutdown.
 	defer context.AfterFunc(r.Context(), func() { _ = out.SetWriteDeadline(time.Now()) })()
 	w.Header().Set("Content-Type", "application/x-ndjson")
-	lines, started := json.NewEncoder(w), false
+	lines := json.NewEncoder(w)
+	started := false
 	err = o.Observe(r.Context(), q, func(item flow.Item) error {
 		started = true
 		if err := lines.Encode(ObserveLine{Item: item}); err != nil || !q.Follow {

@@ -116,13 +116,17 @@ func (v variable) render(d dashboard) object {
 const columns = 24
 
 func (d dashboard) panels() (all []object) {
-	x, y, bottom := 0, 0, 0
+	x := 0
+	y := 0
+	bottom := 0
 	place := func(p object, width, height int) {
 		if x+width > columns {
-			x, y = 0, bottom
+			x = 0
+			y = bottom
 		}
 		p["id"], p["gridPos"] = len(all)+1, object{"x": x, "y": y, "w": width, "h": height}
-		x, bottom = x+width, max(bottom, y+height)
+		x += width
+		bottom = max(bottom, y+height)
 		all = append(all, p)
 	}
 	for _, r := range d.rows {

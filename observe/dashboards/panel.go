@@ -143,7 +143,8 @@ func (p panel) lines() object {
 }
 
 func (p panel) overrides() []object {
-	column, url := p.link[0], p.link[1]
+	column := p.link[0]
+	url := p.link[1]
 	if column == "" {
 		return []object{}
 	}

@@ -73,7 +73,9 @@ func keyOf(r *Record) seriesKey {
 		key.service = r.Service.Name
 	}
 	if name, ok := r.Unresolved(); ok { // It is that Service's failure, not the DNS server's.
-		key.service, key.to, key.host = name, workload{key.from.cluster, name.Namespace, name.Name}, ""
+		key.service = name
+		key.to = workload{key.from.cluster, name.Namespace, name.Name}
+		key.host = ""
 	}
 	if q := r.Request; q != nil {
 		key.route = q.Route
@@ -94,7 +96,8 @@ func (k seriesKey) edge(cluster string) EdgeKey {
 	if kind, name, ok := strings.Cut(k.parent, "/"); ok {
 		e.Gateway = Vertex{Cluster: cluster, Kind: kind, Workload: name}
 		if namespace, name, ok := strings.Cut(name, "/"); ok {
-			e.Gateway.Namespace, e.Gateway.Workload = namespace, name
+			e.Gateway.Namespace = namespace
+			e.Gateway.Workload = name
 		}
 	}
 	return e
@@ -122,7 +125,8 @@ func tallyOf(r *Record, failure outcome.Failure) (t Tally) {
 		t.Failures.Add(failure, 1)
 	}
 	if r.Kind == KindRequest && r.Request != nil {
-		t.Requests, t.Latency = 1, r.Request.Latency
+		t.Requests = 1
+		t.Latency = r.Request.Latency
 		if r.Request.Status == statusSwitchingProtocols {
 			t.Latency = 0 // It is the lifetime of a WebSocket.
 		}
@@ -134,7 +138,8 @@ func tallyOf(r *Record, failure outcome.Failure) (t Tally) {
 	case r.Verdict == Dropped && r.Kind == KindDrop:
 		t.Drops = 1
 	case r.Verdict == Dropped && r.Kind != KindConnection:
-		t.Drops, t.Denials = 1, 1
+		t.Drops = 1
+		t.Denials = 1
 	case r.Kind == KindConnection && r.Verdict != Redirected && r.Destination.who().WorkloadKind != ServiceKind:
 		// Of a proxied or forwarded connection, the leg to the backend counts.
 		t.Counts = r.Added
@@ -182,7 +187,8 @@ func (t *edgeTable) add(r *Record, failure outcome.Failure, now time.Time) {
 	}
 	s.last = now
 	for i, res := range resolutions {
-		bucket, cells := now.UnixNano()/int64(res.bucket), s.cells[i]
+		bucket := now.UnixNano() / int64(res.bucket)
+		cells := s.cells[i]
 		if len(cells) == 0 || cells[len(cells)-1].bucket != bucket {
 			first := bucket - int64(res.window/res.bucket)
 			cells = slices.DeleteFunc(cells, func(c cell) bool { return c.bucket < first || c.bucket >= bucket })
@@ -210,7 +216,8 @@ func (t *edgeTable) find(key seriesKey, now time.Time) *series {
 		t.omit(key, now)
 	default:
 		if t.series == nil {
-			t.series, t.omitted = map[seriesKey]*series{}, map[uint64]time.Time{}
+			t.series = map[seriesKey]*series{}
+			t.omitted = map[uint64]time.Time{}
 		}
 		s = &series{}
 		t.series[key] = s

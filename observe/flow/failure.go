@@ -160,7 +160,8 @@ func (f Failures) Most() (kind outcome.Failure) {
 	var most uint64
 	for k, n := range f.All() {
 		if n > most {
-			kind, most = k, n
+			kind = k
+			most = n
 		}
 	}
 	return kind

@@ -73,7 +73,11 @@ func TestRecordFailure(t *testing.T) {
 
 func TestConnectionFailure(t *testing.T) {
 	flags := func(flags, reply uint8) func(*Record) {
-		return func(r *Record) { r.Flags, r.ReplyFlags, r.Total.ReplyPackets = flags, reply, uint64(reply) }
+		return func(r *Record) {
+			r.Flags = flags
+			r.ReplyFlags = reply
+			r.Total.ReplyPackets = uint64(reply)
+		}
 	}
 	silent := changed(sent(4, Updated), flags(tcpSYN, 0))
 	for name, c := range map[string]struct {
@@ -103,7 +107,8 @@ func arriving(r Record) Record {
 }
 
 func TestGraphCountsEachFailureOnceForItsService(t *testing.T) {
-	east, west := NewStore(StoreConfig{Capacity: 1}), NewStore(StoreConfig{Capacity: 1})
+	east := NewStore(StoreConfig{Capacity: 1})
+	west := NewStore(StoreConfig{Capacity: 1})
 	for service, n := range map[string]int{"a": 5, "b": 3} {
 		for range n {
 			east.Add(via(service, tcp(Opened, tcpSYN, 0)), via(service, tcp(Updated, tcpSYN, 0)))
@@ -114,7 +119,8 @@ func TestGraphCountsEachFailureOnceForItsService(t *testing.T) {
 		east.Add(via("c", r))
 		west.Add(traffic(arriving(r)))
 	}
-	merged, got := MergeGraphs(graphOf(t, west, 0), graphOf(t, east, 0)), map[string]string{}
+	merged := MergeGraphs(graphOf(t, west, 0), graphOf(t, east, 0))
+	got := map[string]string{}
 	for _, e := range merged.Edges {
 		got[e.Service] = fmt.Sprint(e.Attempts(), maps.Collect(e.Failures.All()), e.Failing())
 	}
@@ -130,14 +136,17 @@ func TestGraphCountsEachFailureOnceForItsService(t *testing.T) {
 
 func TestHopsLeadThroughTheGateway(t *testing.T) {
 	s := NewStore(StoreConfig{Node: "east/n1", Capacity: 1})
-	world, ingress := &Who{Workload: "world"}, &Who{Cluster: "east", Workload: "ingress"}
+	world := &Who{Workload: "world"}
+	ingress := &Who{Cluster: "east", Workload: "ingress"}
 	add := func(from, to *Who, r *Record) {
-		r.Source.Who, r.Destination.Who = from, to
+		r.Source.Who = from
+		r.Destination.Who = to
 		s.Add(r)
 	}
 	for _, status := range []int{200, 500} {
 		r := arriving(response(status, ""))
-		r.Request.Parent, r.Request.Route = "Gateway/infra/edge", "HTTPRoute/web/shop"
+		r.Request.Parent = "Gateway/infra/edge"
+		r.Request.Route = "HTTPRoute/web/shop"
 		add(world, shop, via("shop", r))
 	}
 	opened := tcp(Opened, tcpSYN, 0)
@@ -201,7 +210,8 @@ var failed = []Filter{{Failures: []outcome.Failure{outcome.AnyFailure}}}
 
 func TestSuccessesDoNotEvictFailures(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s, began := NewStore(StoreConfig{Node: "east/n1", Capacity: 8}), time.Now()
+		s := NewStore(StoreConfig{Node: "east/n1", Capacity: 8})
+		began := time.Now()
 		successes := slices.Repeat([]int{200}, 100)
 		check := func(q Query, want string, reach time.Duration, short int) {
 			t.Helper()

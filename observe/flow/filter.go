@@ -182,7 +182,8 @@ func (c *compiler) byQuery(expr string) (condition, error) {
 func namespaced(pattern string) (func(namespace, name string) bool, error) {
 	want, prefix, qualified := strings.Cut(pattern, "/")
 	if !qualified {
-		want, prefix = "default", pattern
+		want = "default"
+		prefix = pattern
 	}
 	if pattern == "/" || strings.Contains(prefix, "/") {
 		return nil, errors.New("want NAMESPACE/, NAMESPACE/PREFIX or /PREFIX")
@@ -305,7 +306,8 @@ func (end endOf) byPod(pattern string) (condition, error) {
 func (end endOf) byWorkload(pattern string) (condition, error) {
 	kind, name, qualified := strings.Cut(pattern, "/")
 	if !qualified {
-		kind, name = "", pattern
+		kind = ""
+		name = pattern
 	}
 	if pattern == "/" || strings.Contains(name, "/") {
 		return nil, errors.New("want NAME, KIND/NAME or KIND/")

@@ -37,10 +37,15 @@ var (
 
 // samples are named by their Sequence, as a letter.
 func samples() []*Record {
-	from, to := endAt("10.1.0.5:40000", 65800, client), endAt("240.2.0.9:8080", 131400, shop)
+	from := endAt("10.1.0.5:40000", 65800, client)
+	to := endAt("240.2.0.9:8080", 131400, shop)
 	outside := endAt("[2001:db8::1]:443", identity.World, &Who{Workload: "world", Names: []string{"api.example.com"}})
 	tcp := func(r Record) *Record {
-		r.Node, r.Protocol, r.Direction, r.Source, r.Destination = "east/n1", "TCP", Egress, from, to
+		r.Node = "east/n1"
+		r.Protocol = "TCP"
+		r.Direction = Egress
+		r.Source = from
+		r.Destination = to
 		return &r
 	}
 	return []*Record{

@@ -25,7 +25,9 @@ func MergeGraphs(graphs ...Graph) Graph {
 		merged.Restarted = append(merged.Restarted, g.Restarted...)
 		for _, e := range g.Edges {
 			key := e.EdgeKey
-			key.Service, key.Gateway, key.Route = "", Vertex{}, ""
+			key.Service = ""
+			key.Gateway = Vertex{}
+			key.Route = ""
 			groups[key] = addEdge(groups[key], e)
 		}
 	}
@@ -64,7 +66,8 @@ func addEdge(group []Edge, e Edge) []Edge {
 // deriveFailures completes the tally of an agent that does not count by kind.
 func (t *Tally) deriveFailures() {
 	if t.Failures == (Failures{}) {
-		t.Failures.Denied, t.Failures.HTTP = t.Denials, t.Errors
+		t.Failures.Denied = t.Denials
+		t.Failures.HTTP = t.Errors
 	}
 }
 
@@ -94,10 +97,14 @@ func countOnce(group []Edge) []Edge {
 		e := &group[i]
 		own := e.Ingress.beyond(e.Egress)
 		excess := own.beyond(rest)
-		excess.Drops, excess.Denials = 0, 0
-		excess.Failures.Denied, excess.Failures.NoBackend, excess.Failures.Dropped = 0, 0, 0
+		excess.Drops = 0
+		excess.Denials = 0
+		excess.Failures.Denied = 0
+		excess.Failures.NoBackend = 0
+		excess.Failures.Dropped = 0
 		own = own.beyond(excess)
-		rest, e.Tally = rest.beyond(own), e.Egress
+		rest = rest.beyond(own)
+		e.Tally = e.Egress
 		e.Add(own)
 	}
 	explainUnanswered(group)
@@ -109,7 +116,8 @@ func countOnce(group []Edge) []Edge {
 func explainUnanswered(group []Edge) {
 	var spare uint64 // of the first edge's denials
 	for i := range group {
-		e, first := &group[i], &group[0]
+		e := &group[i]
+		first := &group[0]
 		explained := min(e.Ingress.Failures.Denied, e.Failures.Unanswered)
 		e.Failures.Unanswered -= explained
 		if i == 0 {
@@ -117,9 +125,14 @@ func explainUnanswered(group []Edge) {
 			continue
 		}
 		n := min(spare, e.Failures.Unanswered)
-		spare, e.Failures.Unanswered = spare-n, e.Failures.Unanswered-n
-		first.Failures.Denied, first.Denials, first.Drops = first.Failures.Denied-n, first.Denials-n, first.Drops-n
-		e.Failures.Denied, e.Denials, e.Drops = e.Failures.Denied+n, e.Denials+n, e.Drops+n
+		spare -= n
+		e.Failures.Unanswered -= n
+		first.Failures.Denied -= n
+		first.Denials -= n
+		first.Drops -= n
+		e.Failures.Denied += n
+		e.Denials += n
+		e.Drops += n
 	}
 }
 
@@ -154,7 +167,9 @@ func (t Tally) beyond(o Tally) Tally {
 	t.Requests -= min(t.Requests, o.Requests)
 	t.Errors -= min(t.Errors, o.Errors)
 	t.Latency -= min(t.Latency, o.Latency)
-	o.Failures.Denied, o.Failures.NoBackend, o.Failures.Dropped = 0, 0, 0
+	o.Failures.Denied = 0
+	o.Failures.NoBackend = 0
+	o.Failures.Dropped = 0
 	counted := o.Failures.counters()
 	for i, n := range t.Failures.counters() {
 		*n -= min(*n, *counted[i])

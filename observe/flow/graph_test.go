@@ -24,7 +24,8 @@ func traffic(r Record) *Record {
 }
 
 func TestGraphCountsSharedTrafficOnce(t *testing.T) {
-	east, west := NewStore(StoreConfig{Capacity: 1}), NewStore(StoreConfig{Capacity: 1})
+	east := NewStore(StoreConfig{Capacity: 1})
+	west := NewStore(StoreConfig{Capacity: 1})
 	counts := Counts{Packets: 2, Bytes: 100, ReplyPackets: 1, ReplyBytes: 900}
 	for range 3 {
 		east.Add(traffic(Record{Kind: KindConnection, Direction: Egress, Event: Opened, Service: shopService, Added: counts}))

@@ -83,7 +83,8 @@ func Join(records []*Record, nodes []NodeState, asOf time.Time) []Connection {
 			key.echo = r.ICMP.ID
 		}
 		if halves[key] == nil {
-			halves[key], order = new([2][]*half), append(order, key)
+			halves[key] = new([2][]*half)
+			order = append(order, key)
 		}
 		side := &halves[key][0]
 		if r.Direction == Ingress {
@@ -151,9 +152,12 @@ func (h *half) absorb(later *half) {
 	if later.latest.Kind == KindConnection || h.latest.Kind != KindConnection {
 		h.latest = later.latest
 	}
-	h.drop, h.service = cmp.Or(later.drop, h.drop), cmp.Or(h.service, later.service)
-	h.policies, h.authenticated = addPolicies(h.policies, later.policies), h.authenticated || later.authenticated
-	h.opened, h.ended = h.opened || later.opened, later.ended
+	h.drop = cmp.Or(later.drop, h.drop)
+	h.service = cmp.Or(h.service, later.service)
+	h.policies = addPolicies(h.policies, later.policies)
+	h.authenticated = h.authenticated || later.authenticated
+	h.opened = h.opened || later.opened
+	h.ended = later.ended
 }
 
 // extend adds r to the last half, or starts a new one if the ports were reused.
@@ -192,7 +196,8 @@ func pair(egress, ingress []*half) (pairs [][2]*half) {
 	for len(egress)+len(ingress) > 0 {
 		switch {
 		case len(ingress) == 0 || (len(egress) > len(ingress) && gap(1, 0) < gap(0, 0)):
-			pairs, egress = append(pairs, [2]*half{egress[0], {}}), egress[1:]
+			pairs = append(pairs, [2]*half{egress[0], {}})
+			egress = egress[1:]
 		case len(egress) == 0 || (len(ingress) > len(egress) && gap(0, 1) < gap(0, 0)):
 			if n := len(pairs); n > 0 && continues(pairs[n-1], ingress[0]) {
 				pairs[n-1][1].absorb(ingress[0])
@@ -201,7 +206,9 @@ func pair(egress, ingress []*half) (pairs [][2]*half) {
 			}
 			ingress = ingress[1:]
 		default:
-			pairs, egress, ingress = append(pairs, [2]*half{egress[0], ingress[0]}), egress[1:], ingress[1:]
+			pairs = append(pairs, [2]*half{egress[0], ingress[0]})
+			egress = egress[1:]
+			ingress = ingress[1:]
 		}
 	}
 	return pairs
@@ -210,7 +217,8 @@ func pair(egress, ingress []*half) (pairs [][2]*half) {
 // continues reports whether next has the destination's records of a retransmission,
 // after it dropped the start of a connection that the source kept open.
 func continues(p [2]*half, next *half) bool {
-	source, destination := p[0], p[1]
+	source := p[0]
+	destination := p[1]
 	return source.opened && destination.drop != nil && !destination.ended &&
 		(!source.ended || source.latest.Time.After(next.first.Time))
 }

@@ -16,8 +16,10 @@ func sent(seconds float64, event Event) *Record {
 }
 
 func received(seconds float64, event Event) *Record {
-	from, to := *client, *shop
-	from.Real, to.Real = netip.MustParseAddr("10.1.0.5"), netip.Addr{}
+	from := *client
+	to := *shop
+	from.Real = netip.MustParseAddr("10.1.0.5")
+	to.Real = netip.Addr{}
 	return &Record{
 		Time: at(seconds), Node: "west/n2", Kind: KindConnection, Event: event, Verdict: Forwarded, Direction: Ingress, Protocol: "TCP",
 		Source: endAt("240.1.0.5:40000", 0, &from), Destination: endAt("10.1.0.9:8080", 0, &to),
@@ -30,15 +32,23 @@ func changed(r *Record, change func(*Record)) *Record {
 }
 
 func denied(r *Record) {
-	r.Kind, r.Event, r.Verdict, r.Policies = KindPolicy, "", Dropped, []Policy{{Name: "lock"}}
+	r.Kind = KindPolicy
+	r.Event = ""
+	r.Verdict = Dropped
+	r.Policies = []Policy{{Name: "lock"}}
 }
 
 func dropped(reason string) func(*Record) {
-	return func(r *Record) { r.Kind, r.Verdict, r.Reason = KindDrop, Dropped, reason }
+	return func(r *Record) {
+		r.Kind = KindDrop
+		r.Verdict = Dropped
+		r.Reason = reason
+	}
 }
 
 func TestJoinStates(t *testing.T) {
-	east, west := NodeState{Node: "east/n1", Complete: at(0)}, NodeState{Node: "west/n2", Complete: at(0)}
+	east := NodeState{Node: "east/n1", Complete: at(0)}
+	west := NodeState{Node: "west/n2", Complete: at(0)}
 	echo := func(id uint16) func(*Record) { return func(r *Record) { r.ICMP = &ICMP{Type: 8, ID: id} } }
 	for name, c := range map[string]struct {
 		records []*Record

@@ -144,7 +144,8 @@ func (m *merger) yieldAll(records []*Record) error {
 }
 
 func (m *merger) follow(ctx context.Context, q Query, streams []Stream, joining <-chan Stream) error {
-	items, ended := make(chan Item), make(chan struct{})
+	items := make(chan Item)
+	ended := make(chan struct{})
 	active := 0
 	start := func(s Stream) {
 		active++
@@ -237,6 +238,7 @@ func (w *window) take(n int) (records []*Record) {
 		records = append(records, a.record)
 	}
 	clear(w.pending[:n])
-	w.pending, w.old = w.pending[n:], max(0, w.old-n)
+	w.pending = w.pending[n:]
+	w.old = max(0, w.old-n)
 	return records
 }

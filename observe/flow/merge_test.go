@@ -55,14 +55,17 @@ func streamOf(s *Store, q Query) Stream {
 
 func TestMergeFollows(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		a, b, late := NewStore(StoreConfig{Capacity: 8}), NewStore(StoreConfig{Capacity: 8}), NewStore(StoreConfig{Capacity: 8})
+		a := NewStore(StoreConfig{Capacity: 8})
+		b := NewStore(StoreConfig{Capacity: 8})
+		late := NewStore(StoreConfig{Capacity: 8})
 		for n, s := range []*Store{a, b, a, b, a} {
 			addNow(s, uint16(n+1))
 			time.Sleep(time.Millisecond)
 		}
 		q := Query{Follow: true, Last: 3, Until: time.Now().Add(time.Minute)}
 		var got transcript
-		joining, done := make(chan Stream), make(chan error)
+		joining := make(chan Stream)
+		done := make(chan error)
 		go func() { done <- Merge(t.Context(), q, []Stream{streamOf(a, q), streamOf(b, q)}, joining, got.add) }()
 		time.Sleep(2 * time.Second)
 

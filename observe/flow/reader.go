@@ -32,8 +32,11 @@ func (s *Store) ObserveView(ctx context.Context, q Query, view func(*Record) *Re
 	}
 	r := &reader{store: s, matcher: matcher, view: view, yield: yield}
 	s.mu.Lock()
-	oldest, losses := s.oldest(), slices.Clone(s.losses)
-	r.cursor, r.kernel, r.proxy = s.next, s.lost[InKernel], s.lost[InProxy]
+	oldest := s.oldest()
+	losses := slices.Clone(s.losses)
+	r.cursor = s.next
+	r.kernel = s.lost[InKernel]
+	r.proxy = s.lost[InProxy]
 	s.mu.Unlock()
 	if !q.Follow || q.Last > 0 || !q.Since.IsZero() {
 		if err := r.replay(ctx, q, oldest, losses); err != nil {
@@ -219,7 +222,8 @@ func (r *reader) advance(batch []*Record) (<-chan struct{}, error) {
 	for r.cursor += missed; r.cursor < s.next && len(batch) < cap(batch); r.cursor++ {
 		batch = append(batch, s.ring[r.cursor%uint64(len(s.ring))])
 	}
-	kernel, proxy := s.lost[InKernel]-r.kernel, s.lost[InProxy]-r.proxy
+	kernel := s.lost[InKernel] - r.kernel
+	proxy := s.lost[InProxy] - r.proxy
 	changed := alreadyChanged
 	if r.cursor == s.next {
 		if s.changed == nil {
@@ -229,7 +233,8 @@ func (r *reader) advance(batch []*Record) (<-chan struct{}, error) {
 	}
 	s.mu.Unlock()
 
-	r.kernel, r.proxy = r.kernel+kernel, r.proxy+proxy
+	r.kernel += kernel
+	r.proxy += proxy
 	for _, l := range []Lost{{Where: InReader, Count: missed}, {Where: InKernel, Count: kernel}, {Where: InProxy, Count: proxy}} {
 		if err := r.report(l.Where, l.Count); err != nil {
 			return nil, err

@@ -46,7 +46,9 @@ func TestSeriesShowAFailoverAfterwards(t *testing.T) {
 
 		time.Sleep(time.Minute)
 		rejected := dialed("east")
-		rejected.Kind, rejected.Verdict, rejected.Reason = KindDrop, Dropped, "service has no backend"
+		rejected.Kind = KindDrop
+		rejected.Verdict = Dropped
+		rejected.Reason = "service has no backend"
 		rejected.Destination.WorkloadKind = ServiceKind
 		a.Add(rejected, dialed("north"))
 

@@ -73,7 +73,8 @@ func (s *Store) Add(records ...*Record) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, r := range records {
-		r.Node, r.Sequence = s.cfg.Node, s.next
+		r.Node = s.cfg.Node
+		r.Sequence = s.next
 		slot := &s.ring[s.next%uint64(len(s.ring))]
 		if old := *slot; old != nil {
 			s.complete = wait.Latest(s.complete, old.Time)
@@ -100,7 +101,8 @@ func (s *Store) Lose(where string, count uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.lost[where] += count
-	s.complete, s.failures.complete = now, now
+	s.complete = now
+	s.failures.complete = now
 	s.wake()
 	if n := len(s.losses); n > 0 && s.losses[n-1].Where == where && now.Sub(s.losses[n-1].time) < time.Second {
 		s.losses[n-1].Count += count
@@ -149,7 +151,8 @@ func (s *Store) State() NodeState {
 		Lost: s.lost[InKernel] + s.lost[InProxy], FailuresComplete: s.failures.complete,
 	}
 	if s.behind {
-		state.Complete, state.FailuresComplete = now, now
+		state.Complete = now
+		state.FailuresComplete = now
 	}
 	for _, second := range s.rate {
 		if now.Unix()-second.second < int64(len(s.rate)) {

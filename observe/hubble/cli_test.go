@@ -23,7 +23,8 @@ func cli(t *testing.T) func(args ...string) string {
 		t.Helper()
 		var stderr bytes.Buffer
 		cmd := exec.CommandContext(t.Context(), program, args...)
-		cmd.Env, cmd.Stderr = []string{"HOME=" + t.TempDir(), "TZ=UTC"}, &stderr
+		cmd.Env = []string{"HOME=" + t.TempDir(), "TZ=UTC"}
+		cmd.Stderr = &stderr
 		out, err := cmd.Output()
 		if err != nil || stderr.Len() > 0 {
 			t.Fatalf("hubble %q: %v\n%s", args, err, &stderr)
@@ -36,7 +37,8 @@ func cli(t *testing.T) func(args ...string) string {
 // expectations of TestFilters, and that exported flows can be replayed.
 func TestFiltersAgreeWithCilium(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
-	hubble, records := cli(t), traffic()
+	hubble := cli(t)
+	records := traffic()
 	newStore(100, records...)
 	var export bytes.Buffer
 	for _, e := range eventsOf(records...) {
@@ -59,7 +61,8 @@ func TestFiltersAgreeWithCilium(t *testing.T) {
 
 func TestOutputFormatsOfTheCLI(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
-	hubble, address := cli(t), start(t, Server{Flows: newStore(100, traffic()...)}.Serve)
+	hubble := cli(t)
+	address := start(t, Server{Flows: newStore(100, traffic()...)}.Serve)
 	for format, want := range map[string][]string{
 		"compact": {
 			"03:04:00.000: web/client-1:40000 (ID:65792) -> store/shop-0:8080 (ID:131328) from-endpoint FORWARDED (TCP Flags: SYN)",

@@ -65,9 +65,14 @@ func compileFilter(m *flowpb.FlowFilter) (_ *filter, err error) {
 	f.addChecks(m)
 
 	both := commonView(m)
-	f.forward, f.reply = both, both
-	f.forward.Source, f.forward.Destination, f.forward.Services = source, destination, m.DestinationService
-	f.reply.Source, f.reply.Destination, f.reply.Services = destination, source, m.SourceService
+	f.forward = both
+	f.reply = both
+	f.forward.Source = source
+	f.forward.Destination = destination
+	f.forward.Services = m.DestinationService
+	f.reply.Source = destination
+	f.reply.Destination = source
+	f.reply.Services = m.SourceService
 	f.forward.never = both.never || len(m.SourceService) > 0 || len(m.HttpStatusCode) > 0
 	f.reply.never = both.never || len(m.DestinationService) > 0
 	if slices.Contains(m.Verdict, flowpb.Verdict_FORWARDED) {

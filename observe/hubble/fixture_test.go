@@ -43,8 +43,12 @@ const names = "syn synack fin rst allow deny drop audit get 200 put 403 hang que
 
 // traffic returns one record of each sort, a second apart.
 func traffic() []*flow.Record {
-	client6, pinger, pinged := client, client, shop
-	client6.IP, pinger.Port, pinged.Port = ip("fd00::5"), 0, 0
+	client6 := client
+	pinger := client
+	pinged := shop
+	client6.IP = ip("fd00::5")
+	pinger.Port = 0
+	pinged.Port = 0
 	policies := []flow.Policy{{Cluster: "west", Kind: "NetworkPolicy", Namespace: "store", Name: "guard"}}
 	all := []*flow.Record{
 		{Kind: flow.KindConnection, Event: flow.Opened, Flags: SYN, Service: service, Encrypted: true},
@@ -72,7 +76,8 @@ func traffic() []*flow.Record {
 // complete makes a record forwarded TCP from client to shop, unless it differs.
 func complete(r *flow.Record) *flow.Record {
 	if r.Source.Who == nil {
-		r.Source, r.Destination = client, shop
+		r.Source = client
+		r.Destination = shop
 	}
 	if r.Verdict == "" {
 		r.Verdict = flow.Forwarded

@@ -135,9 +135,11 @@ type tail struct {
 func (t *tail) add(e Event) {
 	if uint64(len(t.times)) == t.size {
 		if t.times[0] != t.evicted {
-			t.evicted, t.ties = t.times[0], 0
+			t.evicted = t.times[0]
+			t.ties = 0
 		}
-		t.times, t.ties = t.times[1:], t.ties+1
+		t.times = t.times[1:]
+		t.ties++
 		if t.events != nil {
 			t.events = t.events[1:]
 		}

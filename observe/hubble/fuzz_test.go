@@ -38,7 +38,8 @@ func FuzzRequest(f *testing.F) {
 		if err != nil {
 			return
 		}
-		r.query.Since, r.query.Until = time.Time{}, time.Time{}
+		r.query.Since = time.Time{}
+		r.query.Until = time.Time{}
 		matcher, err := r.query.Compile()
 		for e := range Events(record) {
 			if err != nil || (r.match(e) && !matcher.Match(record)) {

@@ -22,7 +22,8 @@ func (e Event) addL7(f *flowpb.Flow) {
 	}
 	http := &flowpb.HTTP{Method: printable(r.Method), Url: requestURL(r), Protocol: HTTPProtocol(r)}
 	if e.Reply {
-		http.Code, f.L7.LatencyNs = uint32(r.Status), uint64(max(r.Latency, 0))
+		http.Code = uint32(r.Status)
+		f.L7.LatencyNs = uint64(max(r.Latency, 0))
 	}
 	f.L7.Record = &flowpb.Layer7_Http{Http: http}
 	if r.TraceID != "" {
@@ -54,16 +55,19 @@ func dnsMessage(d *flow.DNS, reply bool) *flowpb.DNS {
 	if !reply {
 		return m
 	}
-	m.Rcode, m.Ttl = RCode(d.RCode), d.TTL
+	m.Rcode = RCode(d.RCode)
+	m.Ttl = d.TTL
 	for _, name := range d.CNAMEs {
-		m.Cnames, m.Rrtypes = append(m.Cnames, absolute(name)), append(m.Rrtypes, "CNAME")
+		m.Cnames = append(m.Cnames, absolute(name))
+		m.Rrtypes = append(m.Rrtypes, "CNAME")
 	}
 	for _, ip := range d.IPs {
 		kind := "AAAA"
 		if ip.Is4() {
 			kind = "A"
 		}
-		m.Ips, m.Rrtypes = append(m.Ips, ipText(ip)), append(m.Rrtypes, kind)
+		m.Ips = append(m.Ips, ipText(ip))
+		m.Rrtypes = append(m.Rrtypes, kind)
 	}
 	return m
 }

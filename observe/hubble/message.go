@@ -33,7 +33,9 @@ func (e Event) Response() *observerpb.GetFlowsResponse {
 
 // Flow builds Hubble's message.
 func (e Event) Flow() *flowpb.Flow {
-	r, source, destination := e.Record, e.Source(), e.Destination()
+	r := e.Record
+	source := e.Source()
+	destination := e.Destination()
 	kind, subtype := e.eventType()
 	f := &flowpb.Flow{
 		Time: timestamppb.New(r.Time), Uuid: e.uuid(), NodeName: printable(r.Node),
@@ -47,7 +49,8 @@ func (e Event) Flow() *flowpb.Flow {
 	if s := r.Service; s != nil {
 		f.DestinationService = &flowpb.Service{Namespace: printable(s.Namespace), Name: printable(cmp.Or(s.Import, s.Name.Name))}
 		if e.Reply {
-			f.SourceService, f.DestinationService = f.DestinationService, nil
+			f.SourceService = f.DestinationService
+			f.DestinationService = nil
 		}
 	}
 	switch kind {
@@ -62,7 +65,9 @@ func (e Event) Flow() *flowpb.Flow {
 	}
 	e.addPolicies(f)
 	//lint:ignore SA1019 Hubble still sends these, and its CLI prints Summary on every line.
-	f.Summary, f.Reply, f.DropReason = printable(e.summary()), e.Reply, uint32(f.DropReasonDesc)
+	f.Summary = printable(e.summary())
+	f.Reply = e.Reply
+	f.DropReason = uint32(f.DropReasonDesc)
 	return f
 }
 
@@ -101,7 +106,8 @@ func ipText(ip netip.Addr) string {
 }
 
 func (e Event) l4() *flowpb.Layer4 {
-	from, to := uint32(e.Source().Port), uint32(e.Destination().Port)
+	from := uint32(e.Source().Port)
+	to := uint32(e.Destination().Port)
 	kind, code := e.ICMP()
 	switch e.Record.Protocol {
 	case "TCP":
@@ -181,9 +187,11 @@ func (e Event) addPolicies(f *flowpb.Flow) {
 	if e.Reply {
 		return
 	}
-	allowed, denied := &f.EgressAllowedBy, &f.EgressDeniedBy
+	allowed := &f.EgressAllowedBy
+	denied := &f.EgressDeniedBy
 	if r.Direction == flow.Ingress {
-		allowed, denied = &f.IngressAllowedBy, &f.IngressDeniedBy
+		allowed = &f.IngressAllowedBy
+		denied = &f.IngressDeniedBy
 	}
 	list := allowed
 	if r.Verdict == flow.Dropped || r.Verdict == flow.Audited {

@@ -61,7 +61,8 @@ func TestEvents(t *testing.T) {
 func TestResponseMessage(t *testing.T) {
 	records := traffic()
 	newStore(100, records...)
-	got, want := eventsOf(records[7])[1].Flow(), &flowpb.Flow{}
+	got := eventsOf(records[7])[1].Flow()
+	want := &flowpb.Flow{}
 	must(0, protojson.Unmarshal([]byte(`{
 		"time": "2026-01-02T03:04:07Z", "uuid": "`+got.Uuid+`", "emitter": {"name": "Causeway"}, "node_name": "east/node1",
 		"verdict": "FORWARDED", "Type": "L7", "event_type": {"type": 129}, "traffic_direction": "EGRESS", "is_reply": true, "reply": true,
@@ -83,7 +84,8 @@ func TestPolicyFields(t *testing.T) {
 	want := map[string]string{"allow": "egress_allowed_by", "deny": "ingress_denied_by", "drop": "ingress_denied_by", "audit": "ingress_denied_by", "put": "egress_denied_by"}
 	field := regexp.MustCompile(`"(\w+_by)":\[{"name":"guard","namespace":"store",.*"kind":"NetworkPolicy"`)
 	for i, e := range eventsOf(traffic()...) {
-		name, got := strings.Fields(names)[i], ""
+		name := strings.Fields(names)[i]
+		got := ""
 		if m := field.FindSubmatch(must(json.Marshal(e.Response()))); m != nil {
 			got = string(m[1])
 		}
@@ -94,13 +96,15 @@ func TestPolicyFields(t *testing.T) {
 }
 
 func TestUUIDsAreStableAndDistinct(t *testing.T) {
-	before, after := traffic(), traffic()
+	before := traffic()
+	after := traffic()
 	for _, r := range after { // the same sequence numbers, after a restart
 		r.Time = r.Time.Add(1)
 	}
 	newStore(100, before...)
 	newStore(100, after...)
-	syntax, seen := regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`), map[string]bool{}
+	syntax := regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-8[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
+	seen := map[string]bool{}
 	for _, e := range eventsOf(slices.Concat(before, after)...) {
 		id := e.Flow().Uuid
 		decoded := &flow.Record{} // as another node gets it
@@ -138,7 +142,10 @@ func TestInspectingEventsDoesNotAllocate(t *testing.T) {
 		for _, r := range records {
 			for e := range Events(r) {
 				_, _ = e.Type()
-				_, _, _, _ = e.Protocol(), e.DropReason(), e.TCPFlags(), e.Source()
+				_ = e.Protocol()
+				_ = e.DropReason()
+				_ = e.TCPFlags()
+				_ = e.Source()
 			}
 		}
 	}); n > 0 {

@@ -71,7 +71,8 @@ func parseFlow(f *flowpb.Flow) (*flow.Record, error) {
 	}
 	if service != nil {
 		r.Service = &flow.Service{}
-		r.Service.Namespace, r.Service.Name.Name = service.Namespace, service.Name
+		r.Service.Namespace = service.Namespace
+		r.Service.Name.Name = service.Name
 	}
 	switch kind := f.GetEventType().GetType(); {
 	case f.L7 != nil:
@@ -134,13 +135,17 @@ func parseLayer4(r *flow.Record, l4 *flowpb.Layer4) error {
 	case *flowpb.Layer4_TCP:
 		r.Protocol, ports, r.Flags = "TCP", p.TCP, parseFlags(p.TCP.GetFlags())
 	case *flowpb.Layer4_UDP:
-		r.Protocol, ports = "UDP", p.UDP
+		r.Protocol = "UDP"
+		ports = p.UDP
 	case *flowpb.Layer4_SCTP:
-		r.Protocol, ports = "SCTP", p.SCTP
+		r.Protocol = "SCTP"
+		ports = p.SCTP
 	case *flowpb.Layer4_ICMPv4:
-		r.Protocol, icmp = "ICMPv4", p.ICMPv4
+		r.Protocol = "ICMPv4"
+		icmp = p.ICMPv4
 	case *flowpb.Layer4_ICMPv6:
-		r.Protocol, icmp = "ICMPv6", p.ICMPv6
+		r.Protocol = "ICMPv6"
+		icmp = p.ICMPv6
 	}
 	switch {
 	case ports != nil && max(ports.GetSourcePort(), ports.GetDestinationPort()) > math.MaxUint16:
@@ -165,7 +170,8 @@ func parseFlags(f *flowpb.TCPFlags) (flags uint8) {
 }
 
 func parseTrace(r *flow.Record, reason flowpb.TraceReason, reply bool) {
-	r.Kind, r.Total.Packets = flow.KindConnection, 1
+	r.Kind = flow.KindConnection
+	r.Total.Packets = 1
 	flags := r.Flags | r.ReplyFlags
 	switch {
 	case reason == flowpb.TraceReason_NEW:
@@ -192,7 +198,8 @@ func parseLayer7(r *flow.Record, l7 *flowpb.Layer7, reply bool) *flow.Record {
 		return nil
 	}
 	if d := l7.GetDns(); d != nil {
-		r.Kind, r.DNS = flow.KindDNS, &flow.DNS{Query: d.Query}
+		r.Kind = flow.KindDNS
+		r.DNS = &flow.DNS{Query: d.Query}
 		if reply {
 			r.DNS.RCode = cmp.Or(keyOf(rcodes, d.Rcode), "RCODE"+strconv.Itoa(int(d.Rcode)))
 		}

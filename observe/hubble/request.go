@@ -41,7 +41,8 @@ func parseRequest(m *observerpb.GetFlowsRequest) (_ *request, err error) {
 	}
 	r := &request{query: flow.Query{Scope: flow.Mesh, Follow: m.Follow}, last: m.Number}
 	if m.First {
-		r.first, r.last = m.Number, 0
+		r.first = m.Number
+		r.last = 0
 	}
 	if r.query.Since, err = parseTime("since", m.Since); err != nil {
 		return nil, err

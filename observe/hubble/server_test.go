@@ -79,7 +79,8 @@ func TestSlowClientIsToldOfLossAndDelaysNobody(t *testing.T) {
 	store := newStore(128, requests(0, 1)...)
 	c := connect(t, store)
 	const follow, total = `"follow": true, "number": 2`, 1001
-	slow, fast := open(t, c, parse(follow)), open(t, c, parse(follow))
+	slow := open(t, c, parse(follow))
+	fast := open(t, c, parse(follow))
 	must(read(slow, 2))
 	must(read(fast, 2))
 	for i := 1; i < total; i += 100 {
@@ -173,7 +174,9 @@ func TestStatusNamesUnavailableNodes(t *testing.T) {
 	}
 	for _, request := range []string{``, `"number": 1`, `"number": 1, "follow": true`} {
 		stream := open(t, c, parse(request))
-		up, down, next := must(stream.Recv()).GetNodeStatus(), must(stream.Recv()).GetNodeStatus(), must(stream.Recv())
+		up := must(stream.Recv()).GetNodeStatus()
+		down := must(stream.Recv()).GetNodeStatus()
+		next := must(stream.Recv())
 		if up.GetStateChange() != relaypb.NodeState_NODE_CONNECTED || down.GetStateChange() != relaypb.NodeState_NODE_UNAVAILABLE ||
 			!slices.Equal(down.NodeNames, []string{"west/node1"}) || down.Message != "timed out" || next.GetFlow() == nil {
 			t.Errorf("%s: the stream starts with %v, %v, %v", request, up, down, next)
@@ -210,7 +213,8 @@ func TestPlaintextIsOnlyForLoopback(t *testing.T) {
 
 func TestMTLSNeedsAHubbleCertificate(t *testing.T) {
 	now := time.Now()
-	east, west := must(pki.NewAuthority("east", now.Add(-100*24*time.Hour))), must(pki.NewAuthority("west", now))
+	east := must(pki.NewAuthority("east", now.Add(-100*24*time.Hour)))
+	west := must(pki.NewAuthority("west", now))
 	mtls := &pki.ServerTLS{
 		Authority: func(context.Context) (*pki.Authority, error) { return east, nil },
 		User:      "hubble", Hosts: []string{"127.0.0.1"}, Clients: []string{pki.UserHubble}, Now: time.Now,

@@ -117,7 +117,8 @@ func (b *builder) cluster(name string) *Cluster {
 func (b *builder) addOwnReport(s *api.Status) {
 	b.own[s.Cluster] = true
 	c := b.cluster(s.Cluster)
-	c.Version, c.Encrypted = s.Version, s.Encryption.Mode
+	c.Version = s.Version
+	c.Encrypted = s.Encryption.Mode
 	c.BrokenPairs = brokenPairs(s, s.Cluster)
 	for _, p := range s.Peers {
 		if len(p.Aliases) == 0 {
@@ -148,7 +149,9 @@ func (b *builder) addPeerReports(s *api.Status) {
 	for _, n := range s.Gossip.Nodes {
 		c := b.cluster(n.Cluster)
 		if !counted[n.Cluster] && (n.Cluster == s.Cluster || c.Nodes == 0) {
-			counted[n.Cluster], c.Nodes, c.Alive = true, 0, 0
+			counted[n.Cluster] = true
+			c.Nodes = 0
+			c.Alive = 0
 		}
 		if !counted[n.Cluster] {
 			continue

@@ -63,7 +63,10 @@ func declared(cluster, port string, global bool) lb.Service {
 }
 
 func backend(cluster, address, port string, quarantined bool) (b api.Backend) {
-	b.Cluster, b.Address, b.Port.Port, b.Quarantined = cluster, netip.MustParseAddr(address), port, quarantined
+	b.Cluster = cluster
+	b.Address = netip.MustParseAddr(address)
+	b.Port.Port = port
+	b.Quarantined = quarantined
 	return b
 }
 

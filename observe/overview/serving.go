@@ -87,20 +87,26 @@ func servingAt(s *api.Service, f *lb.Frontend) *api.Serving {
 		split = nil
 	}
 	d := lb.Decide(split.Preference(f.Affinity), candidates)
-	shares, reason, code := map[string]float64{}, d.Reason(), d.Code()
+	shares := map[string]float64{}
+	reason := d.Reason()
+	code := d.Code()
 	for _, c := range d.Used() {
 		shares[c.Cluster] = c.Share
 	}
 	switch {
 	case len(shares) == 0:
 	case failsOpen:
-		reason, code = failOpen, lb.CodeFailOpen
+		reason = failOpen
+		code = lb.CodeFailOpen
 	case f.ServicePort.NodeLocal && slices.ContainsFunc(s.Declared, func(d lb.Service) bool { return d.ExternalLocal }):
-		reason, code = "traffic policy Local", ""
+		reason = "traffic policy Local"
+		code = ""
 	case f.ServicePort.NodeLocal:
-		reason, code = "internalTrafficPolicy: Local", ""
+		reason = "internalTrafficPolicy: Local"
+		code = ""
 	case split != nil && split.Reason != "":
-		reason, code = split.Reason, split.Code
+		reason = split.Reason
+		code = split.Code
 	case !slices.ContainsFunc(d.Used(), func(c lb.ClusterShare) bool { return far[c.Cluster] }):
 		reason = d.ReasonWithin(f.ServicePort.Near)
 	}

@@ -165,7 +165,8 @@ func TestBrowserHostileNames(t *testing.T) {
 	}
 	m.send(call{from: "east/shop/cart", to: "//world", host: hostile})
 	base := start(t, m.sources()...)
-	p, escaped := open(t, base), url.QueryEscape(hostile)
+	p := open(t, base)
+	escaped := url.QueryEscape(hostile)
 	for _, path := range []string{"/", "/flows", "/services", "/gateways", "/flows?workload=x&http-method=" + escaped,
 		"/map?q=" + url.QueryEscape("<img"),
 		"/policy?cluster=north&kind=NetworkPolicy&namespace=payments&name=ledger", "/map"} {

@@ -87,10 +87,12 @@ func load[T any](ctx context.Context, c *cache, key string, f freshness, fetch f
 func (c *cache) entry(key string) *entry {
 	if c.entries[key] == nil {
 		if len(c.entries) >= c.maxEntries {
-			oldest, used := "", time.Now()
+			oldest := ""
+			used := time.Now()
 			for k, e := range c.entries {
 				if !e.used.After(used) {
-					oldest, used = k, e.used
+					oldest = k
+					used = e.used
 				}
 			}
 			delete(c.entries, oldest)
@@ -102,7 +104,8 @@ func (c *cache) entry(key string) *entry {
 }
 
 func (c *cache) start(e *entry, fetch func(context.Context) (any, error)) {
-	e.began, e.done = time.Now(), make(chan struct{})
+	e.began = time.Now()
+	e.done = make(chan struct{})
 	c.running++
 	c.fetches.Go(func() {
 		ctx, cancel := context.WithTimeout(c.ctx, fetchTimeout)
@@ -115,7 +118,8 @@ func (c *cache) start(e *entry, fetch func(context.Context) (any, error)) {
 		defer c.mu.Unlock()
 		e.err = err
 		if err == nil {
-			e.value, e.at = value, time.Now()
+			e.value = value
+			e.at = time.Now()
 		}
 		close(e.done)
 		e.done = nil

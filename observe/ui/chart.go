@@ -168,7 +168,8 @@ func (c *chart) describe(axis timeAxis, format func(float64) string) {
 				steps = append(steps, step)
 			}
 		}
-		first, end := axis.timeOf(steps[0]), axis.timeOf(steps[len(steps)-1]+1)
+		first := axis.timeOf(steps[0])
+		end := axis.timeOf(steps[len(steps)-1] + 1)
 		c.Summary += fmt.Sprintf(" %s: up to %s, between %s and %s.",
 			l.Name, format(slices.Max(l.rates[:])), timeOfDay(first), timeOfDay(end))
 	}

@@ -67,7 +67,8 @@ func (m *mesh) stateOf(c overview.Cluster) (string, tone) {
 		for _, v := range m.views {
 			for _, r := range v.status.Gossip.Clusters {
 				if r.Cluster == c.Name {
-					reach, linkDown = append(reach, r.State), linkDown || r.LinkDown
+					reach = append(reach, r.State)
+					linkDown = linkDown || r.LinkDown
 				}
 			}
 			for _, p := range v.status.Peers {
@@ -147,7 +148,8 @@ func (m *mesh) linkRows(g flow.Graph) (rows []linkRow) {
 			row.A, row.B, row.Encryption = m.tag(a.Name), m.tag(b.Name), m.encryptionBetween(a, b)
 			row.Path = string(identity.PathDirect)
 			if directions[0].Path != "" {
-				row.Path, row.Encryption = directions[0].Path, "WireGuard" // whatever the modes
+				row.Path = directions[0].Path
+				row.Encryption = "WireGuard" // whatever the modes
 			}
 			row.Scopes = slices.Concat(m.scopeOf(a.Name, b.Name), m.scopeOf(b.Name, a.Name))
 			if seconds := g.Window.Seconds(); seconds > 0 {
@@ -188,7 +190,8 @@ func linkOf(directions []overview.Link) linkRow {
 		row.MTU = strconv.Itoa(worst.MTU)
 	}
 	if worst.Loss >= lossThreshold {
-		row.State, row.Tone = "lossy", warn
+		row.State = "lossy"
+		row.Tone = warn
 	}
 	// Both directions usually report the same pairs.
 	pairs := 0
@@ -196,7 +199,8 @@ func linkOf(directions []overview.Link) linkRow {
 		pairs = max(pairs, l.BrokenPairs)
 	}
 	if pairs > 0 {
-		row.State, row.Tone = plural(pairs, "node pair")+" down", bad
+		row.State = plural(pairs, "node pair") + " down"
+		row.Tone = bad
 	}
 	return row
 }
@@ -245,13 +249,15 @@ func topologyOf(clusters []clusterCard, links []linkRow) *topology {
 	if n < 2 || n > 8 {
 		return nil
 	}
-	t, byName := &topology{}, map[string]topologyCluster{}
+	t := &topology{}
+	byName := map[string]topologyCluster{}
 	for i, c := range clusters {
 		angle := 2*math.Pi*float64(i)/float64(n) - math.Pi/2
 		at := topologyCluster{clusterCard: c, X: 200 + int(140*math.Cos(angle)), Y: 130 + int(80*math.Sin(angle)), Up: 100 * c.Alive / max(c.Nodes, 1)}
 		switch n {
 		case 2:
-			at.X, at.Y = 80+240*i, 125
+			at.X = 80 + 240*i
+			at.Y = 125
 		case 3:
 			at.Y = []int{58, 196, 196}[i]
 		}
@@ -259,10 +265,12 @@ func topologyOf(clusters []clusterCard, links []linkRow) *topology {
 		if at.Y < 110 {
 			at.LabelY = at.Y - 35
 		}
-		t.Clusters, byName[c.Name] = append(t.Clusters, at), at
+		t.Clusters = append(t.Clusters, at)
+		byName[c.Name] = at
 	}
 	for _, l := range links {
-		a, b := byName[l.A.Name], byName[l.B.Name]
+		a := byName[l.A.Name]
+		b := byName[l.B.Name]
 		line := topologyLink{linkRow: l, X1: a.X, Y1: a.Y, X2: b.X, Y2: b.Y, X: (a.X + b.X) / 2, Y: (a.Y + b.Y) / 2}
 		if n <= 3 { // With more, the labels would overlap.
 			line.Label = cmp.Or(l.RTT, l.State)

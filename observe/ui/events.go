@@ -79,7 +79,8 @@ func (s *server) timeline(r *request, service string, since time.Duration, limit
 	}
 	t.Command = r.mesh.command(r.mesh.views[0].cluster(), "events")
 	if !slices.ContainsFunc(results, result[*api.History].loaded) {
-		t.Unavailable, t.Gaps = unavailable(results[0], "events"), nil
+		t.Unavailable = unavailable(results[0], "events")
+		t.Gaps = nil
 	}
 	return t
 }
@@ -125,7 +126,8 @@ func (m *mesh) describeMissing(format string, missing []flow.NodeState) (sentenc
 	var reasons []string
 	names := map[string][]string{}
 	for _, n := range missing {
-		name, reason := strings.TrimSuffix(n.Node, "/"), clip(200, n.Error)
+		name := strings.TrimSuffix(n.Node, "/")
+		reason := clip(200, n.Error)
 		if lost[clusterOf(n.Node)] {
 			reason = "the cluster is unreachable"
 		}

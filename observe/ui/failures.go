@@ -40,7 +40,8 @@ type failureCount struct {
 func failureCounts(f flow.Failures) (all []failureCount) {
 	counts := maps.Collect(f.All())
 	for kind, n := range f.All() {
-		label, times := failureLabels[kind], " "
+		label := failureLabels[kind]
+		times := " "
 		if kind == outcome.FailureHTTP || kind == outcome.FailureGRPC || kind == outcome.FailureNoBackend {
 			times = " × " // These labels are nouns.
 		}

@@ -26,7 +26,8 @@ func wantOrder(t *testing.T, page string, texts ...string) {
 func TestHealthFollowsTraffic(t *testing.T) {
 	m := &mesh{}
 	pod := func(name string) flow.Vertex { return flow.Vertex{Cluster: "east", Namespace: "shop", Workload: name} }
-	world, host := flow.Vertex{Workload: "world"}, flow.Vertex{Cluster: "east", Workload: "host"}
+	world := flow.Vertex{Workload: "world"}
+	host := flow.Vertex{Cluster: "east", Workload: "host"}
 	gateway := flow.Vertex{Cluster: "east", Kind: "Gateway", Namespace: "infra", Workload: "edge"}
 	edge := func(from, to flow.Vertex, service string, attempts uint64, f flow.Failures) flow.Edge {
 		return flow.Edge{
@@ -36,7 +37,8 @@ func TestHealthFollowsTraffic(t *testing.T) {
 	}
 	busy := edge(pod("web"), pod("cart"), "shop/cart", 100_000, flow.Failures{Reset: 40})
 	badRoute := edge(world, flow.Vertex{Cluster: "east", Workload: "ingress"}, "", 9, flow.Failures{HTTP: 9})
-	badRoute.Gateway, badRoute.Route = gateway, "HTTPRoute/shop/web"
+	badRoute.Gateway = gateway
+	badRoute.Route = "HTTPRoute/shop/web"
 	for name, c := range map[string]struct {
 		edge flow.Edge
 		want string

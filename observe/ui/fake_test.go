@@ -79,7 +79,8 @@ func (m *fakeMesh) status(cluster string) *api.Status {
 		path := api.Path{OK: true, Known: true, RTT: float64(int(c[0])*int(cluster[0])%61) + 0.4, MTU: 1370}
 		peer := api.Peer{Name: c, State: "connected", Out: path, In: path, Version: s.Version}
 		if m.isDead(c) {
-			peer.State, peer.StateSince = "not connected", m.outageBegan
+			peer.State = "not connected"
+			peer.StateSince = m.outageBegan
 			s.Gossip.Clusters = append(s.Gossip.Clusters, identity.Reach{Cluster: c, State: identity.Unreachable})
 			lost := api.Problem{ID: api.ProblemPeer, Message: "peer " + c + " is not connected: dial tcp: i/o timeout"}
 			lost.Cluster = c
@@ -113,7 +114,8 @@ func (m *fakeMesh) services(cluster string) (all []api.Service) {
 		s := api.Service{Name: lb.Name{Namespace: "shop", Name: spec.name}, Frontends: []api.Frontend{{Affinity: spec.affinity}}}
 		annotations := map[string]string{lb.AnnotationGlobal: "true", lb.AnnotationAffinity: string(spec.affinity)}
 		if spec.l7 {
-			s.Routes, annotations[lb.AnnotationL7] = []lb.Route{{}}, "enabled"
+			s.Routes = []lb.Route{{}}
+			annotations[lb.AnnotationL7] = "enabled"
 		}
 		for j, c := range shopClusters {
 			s.Declared = append(s.Declared, lb.Service{
@@ -139,7 +141,10 @@ func (m *fakeMesh) handle(cluster string, r *http.Request) (any, error) {
 	rules := api.PolicyRules{Specs: []api.PolicySpec{{Subject: "pods with app=ledger", DefaultDeny: []string{"ingress"}, Rules: []api.PolicyRule{
 		{Name: "spec.ingress[0]", Direction: "ingress", Action: "allow", Peers: []string{"pods with app=payments"}, Ports: []string{"5432/TCP"}},
 	}}}}
-	rules.Cluster, rules.Kind, rules.Namespace, rules.Name = ledgerPolicy.Cluster, ledgerPolicy.Kind, ledgerPolicy.Namespace, ledgerPolicy.Name
+	rules.Cluster = ledgerPolicy.Cluster
+	rules.Kind = ledgerPolicy.Kind
+	rules.Namespace = ledgerPolicy.Namespace
+	rules.Name = ledgerPolicy.Name
 	switch path := r.URL.Path; {
 	case path == api.PathStatus:
 		return m.status(cluster), nil
@@ -288,7 +293,10 @@ func endOf(name string, port uint16) flow.End {
 	id := elementID(name)
 	who := &flow.Who{Cluster: parts[0], Namespace: parts[1], Workload: parts[2]}
 	if who.Namespace != "" {
-		who.Node, who.Pod, who.WorkloadKind, who.Labels = "node1", who.Workload+"-"+id[2:7], "Deployment", map[string]string{"app": who.Workload}
+		who.Node = "node1"
+		who.Pod = who.Workload + "-" + id[2:7]
+		who.WorkloadKind = "Deployment"
+		who.Labels = map[string]string{"app": who.Workload}
 	}
 	return flow.End{IP: netip.AddrFrom4([4]byte{10, id[2], id[3], id[4]}), Port: port, Identity: 65536 + identity.Number(id[5]), Who: who}
 }
@@ -319,7 +327,8 @@ func (m *fakeMesh) play(c call, r flow.Record, i int) {
 		cluster := r.Source.Cluster
 		r.Direction = direction
 		if direction == flow.Ingress {
-			cluster, r.Service = r.Destination.Cluster, nil
+			cluster = r.Destination.Cluster
+			r.Service = nil
 		}
 		if store := m.stores[cluster]; store != nil {
 			store.Add(&r)
@@ -333,7 +342,10 @@ func (m *fakeMesh) play(c call, r flow.Record, i int) {
 		request.Status = 503
 	}
 	if c.gateway != "" {
-		r.Kind, r.Event, r.Direction, r.Request = flow.KindRequest, "", flow.Ingress, request
+		r.Kind = flow.KindRequest
+		r.Event = ""
+		r.Direction = flow.Ingress
+		r.Request = request
 		m.stores["east"].Add(&r)
 		return
 	}
@@ -342,14 +354,20 @@ func (m *fakeMesh) play(c call, r flow.Record, i int) {
 	case "refused":
 		const syn, rstAck = 0x02, 0x14
 		add(flow.Ingress, r)
-		r.Time, r.Event, r.Flags, r.ReplyFlags = r.Time.Add(time.Millisecond), flow.Reset, syn, rstAck
+		r.Time = r.Time.Add(time.Millisecond)
+		r.Event = flow.Reset
+		r.Flags = syn
+		r.ReplyFlags = rstAck
 		add(flow.Egress, r)
 		add(flow.Ingress, r)
 		return
 	case "lost":
 		return
 	case "denied", "unnamed":
-		r.Kind, r.Event, r.Verdict, r.Reason = flow.KindPolicy, "", flow.Dropped, "denied by policy"
+		r.Kind = flow.KindPolicy
+		r.Event = ""
+		r.Verdict = flow.Dropped
+		r.Reason = "denied by policy"
 		if c.fate == "denied" {
 			r.Policies = []flow.Policy{ledgerPolicy}
 		}
@@ -357,12 +375,15 @@ func (m *fakeMesh) play(c call, r flow.Record, i int) {
 		return
 	}
 	add(flow.Ingress, r)
-	r.Event, r.Total = flow.Closed, flow.Counts{Packets: 6, Bytes: 480 + uint64(i%7*31), ReplyPackets: 5, ReplyBytes: 9200 + uint64(i%13*911)}
+	r.Event = flow.Closed
+	r.Total = flow.Counts{Packets: 6, Bytes: 480 + uint64(i%7*31), ReplyPackets: 5, ReplyBytes: 9200 + uint64(i%13*911)}
 	r.Added = r.Total
 	add(flow.Egress, r)
 	add(flow.Ingress, r)
 	if c.path != "" {
-		r.Kind, r.Event, r.Request = flow.KindRequest, "", request
+		r.Kind = flow.KindRequest
+		r.Event = ""
+		r.Request = request
 		add(flow.Egress, r)
 	}
 }
@@ -428,7 +449,8 @@ func get(t *testing.T, method, url string, headers ...string) (*http.Response, s
 	for i := 0; i < len(headers); i += 2 {
 		req.Header.Set(headers[i], headers[i+1])
 	}
-	req.Host, req.Close = req.Header.Get("Host"), true
+	req.Host = req.Header.Get("Host")
+	req.Close = true
 	resp, err := http.DefaultClient.Do(req)
 	if err != nil {
 		t.Fatal(err)
@@ -456,7 +478,8 @@ func await(t *testing.T, url string, want ...string) string {
 	t.Helper()
 	for end := time.Now().Add(30 * time.Second); ; time.Sleep(20 * time.Millisecond) {
 		_, page := get(t, http.MethodGet, url)
-		text, missing := textOf(page), ""
+		text := textOf(page)
+		missing := ""
 		for _, part := range want {
 			if !strings.Contains(text, part) {
 				missing = part

@@ -114,7 +114,8 @@ func parseFilters(q url.Values) (selection, error) {
 	s.query.Scope, s.query.States = flow.Mesh, convert[flow.State](q["state"])
 	for _, either := range []string{"from-", "to-"} {
 		f.Source, f.Destination = endFilter(q, "from-", either), endFilter(q, "to-", either)
-		f.Destination.Ports, f.Destination.Names = ports, q["to-name"]
+		f.Destination.Ports = ports
+		f.Destination.Names = q["to-name"]
 		s.query.Include = append(s.query.Include, f)
 	}
 	if len(s.services) == 1 {
@@ -171,7 +172,8 @@ func endFilter(q url.Values, end, either string) flow.EndFilter {
 		return q[end+name]
 	}
 	f := flow.EndFilter{Clusters: get("cluster"), Workloads: get("workload"), IPs: get("ip"), Labels: get("label")}
-	namespaces, pods := get("namespace"), get("pod")
+	namespaces := get("namespace")
+	pods := get("pod")
 	for i := range max(len(namespaces), min(len(pods), 1)) {
 		for j := range max(len(pods), 1) {
 			f.Pods = append(f.Pods, at(namespaces, i)+"/"+at(pods, j))
@@ -234,7 +236,8 @@ func formOf(q url.Values) (form filterForm) {
 			form.Chips = append(form.Chips, filterChip{f.Name, value, relink("/flows", rest)})
 		}
 	}
-	form.Primary, form.More = inputs[:primaryFields], inputs[primaryFields:]
+	form.Primary = inputs[:primaryFields]
+	form.More = inputs[primaryFields:]
 	return form
 }
 

@@ -64,7 +64,8 @@ func number(x float64) string {
 func size(bytes float64) string {
 	units := []string{"B", "kB", "MB", "GB", "TB"}
 	for len(units) > 1 && bytes >= 999.5 {
-		bytes, units = bytes/1000, units[1:]
+		bytes = bytes / 1000
+		units = units[1:]
 	}
 	if units[0] == "B" {
 		bytes = math.Ceil(bytes)
@@ -181,9 +182,11 @@ func ratesOf(t flow.Tally, window time.Duration) (r rates) {
 	broken := flow.Failures{Refused: t.Failures.Refused, Unanswered: t.Failures.Unanswered, Reset: t.Failures.Reset}
 	switch failed, kind := broken.Total(), broken.Most(); {
 	case t.Errors > 0:
-		r.Errors, r.ErrorKind = percent(t.Errors, t.Requests), "errors"
+		r.Errors = percent(t.Errors, t.Requests)
+		r.ErrorKind = "errors"
 	case failed > 0:
-		r.Errors, r.ErrorKind = percent(failed, t.Connections), failureLabels[kind].text
+		r.Errors = percent(failed, t.Connections)
+		r.ErrorKind = failureLabels[kind].text
 		if failed > max(broken.Refused, broken.Unanswered, broken.Reset) {
 			r.ErrorKind = "failed"
 		}
@@ -196,7 +199,8 @@ func ratesOf(t flow.Tally, window time.Duration) (r rates) {
 		r.Tone = r.ErrorTone
 	}
 	if t.Drops > 0 {
-		r.Drops, r.Tone = strconv.FormatUint(t.Drops, 10)+" dropped", bad
+		r.Drops = strconv.FormatUint(t.Drops, 10) + " dropped"
+		r.Tone = bad
 		if t.Denials == t.Drops {
 			r.Drops = strconv.FormatUint(t.Drops, 10) + " denied"
 		}

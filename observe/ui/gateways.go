@@ -216,7 +216,8 @@ func (b gatewayBuilder) card(g api.Gateway) (gatewayCard, bool) {
 			listeners[ref] = append(listeners[ref], l.Name)
 		}
 	}
-	whole, unrouted := matches(g.String(), b.search), b.tallies[routeKey{gateway: vertex}]
+	whole := matches(g.String(), b.search)
+	unrouted := b.tallies[routeKey{gateway: vertex}]
 	total := unrouted
 	for _, ref := range attached {
 		t := b.tallies[routeKey{vertex, ref.String()}]
@@ -224,7 +225,8 @@ func (b gatewayBuilder) card(g api.Gateway) (gatewayCard, bool) {
 		if whole || b.matchesRoute(ref) {
 			row := b.routeRow(ref, some(listeners[ref]), t)
 			row.ID = elementID(vertex, ref)
-			c.Routes.Rows, c.severity = append(c.Routes.Rows, row), max(c.severity, row.severity)
+			c.Routes.Rows = append(c.Routes.Rows, row)
+			c.severity = max(c.severity, row.severity)
 		}
 	}
 	if whole && unrouted != (flow.Tally{}) {
@@ -270,7 +272,8 @@ func (b gatewayBuilder) serviceRoutes(attachments []api.ServiceRoute) (rows []ro
 		if b.matchesRoute(ref) {
 			key := routeKey{flow.Vertex{Cluster: b.cluster.Name}, ref.String()}
 			row := b.routeRow(ref, some(parents[ref]), b.tallies[key])
-			row.ID, row.Cluster = elementID(b.cluster.Name, ref), b.cluster
+			row.ID = elementID(b.cluster.Name, ref)
+			row.Cluster = b.cluster
 			rows = append(rows, row)
 		}
 	}
@@ -297,12 +300,16 @@ func (b gatewayBuilder) routeRow(ref api.ObjectRef, parents string, t flow.Tally
 			State: fmt.Sprint(backend.Ready, " ready"), Tone: good,
 		}
 		if backend.External != "" {
-			shown.Link, shown.State, shown.Tone = "", "external: "+backend.External, ""
+			shown.Link = ""
+			shown.State = "external: " + backend.External
+			shown.Tone = ""
 		} else if backend.Ready == 0 {
-			shown.Tone, row.severity = bad, manyFailures
+			shown.Tone = bad
+			row.severity = manyFailures
 		}
 		if backend.Invalid != "" {
-			shown.Link, shown.State = "", "invalid"
+			shown.Link = ""
+			shown.State = "invalid"
 			row.Problems = append(slices.Clip(row.Problems), backend.Invalid)
 		}
 		row.Backends = append(row.Backends, shown)
@@ -331,16 +338,19 @@ func listenerRowOf(l api.GatewayListener, now time.Time) listenerRow {
 func certificateRowOf(c api.GatewayCertificate, now time.Time) certificateRow {
 	row := certificateRow{Secret: c.Namespace + "/" + c.Name, Names: some(c.DNSNames), Tone: good}
 	if c.NotAfter.IsZero() {
-		row.State, row.Tone = "not loaded", warn
+		row.State = "not loaded"
+		row.Tone = warn
 		return row
 	}
 	left := c.NotAfter.Sub(now)
 	row.State, row.Until = "expires in "+period(left), c.NotAfter.UTC().Format("2006-01-02 15:04 MST")
 	switch {
 	case left < 0:
-		row.State, row.Tone = "expired "+period(-left)+" ago", bad
+		row.State = "expired " + period(-left) + " ago"
+		row.Tone = bad
 	case now.Before(c.NotBefore):
-		row.State, row.Tone = "not valid for another "+period(c.NotBefore.Sub(now)), bad
+		row.State = "not valid for another " + period(c.NotBefore.Sub(now))
+		row.Tone = bad
 	case left < min(renewalTime, c.NotAfter.Sub(c.NotBefore)/5):
 		row.Tone = warn
 	}
@@ -360,7 +370,8 @@ func (m *mesh) gatewayProblems(lists []result[api.GatewayList]) (all []*problem)
 		if time.Since(res.at) > gatewaysAge+fetchTimeout {
 			continue
 		}
-		cluster, seen := m.tag(m.views[i].cluster()), map[api.ObjectRef]bool{}
+		cluster := m.tag(m.views[i].cluster())
+		seen := map[api.ObjectRef]bool{}
 		for _, g := range res.value.Gateways {
 			for _, l := range g.Listeners {
 				for _, c := range l.Certificates {

@@ -15,8 +15,9 @@ func (m *fakeMesh) addGateway(left time.Duration) {
 	ref := func(kind, namespace, name string) api.ObjectRef {
 		return api.ObjectRef{Kind: kind, Namespace: namespace, Name: name}
 	}
-	web, orders, split := ref("HTTPRoute", "shop", "web"), ref("HTTPRoute", "shop", "orders"),
-		ref("HTTPRoute", "shop", "split")
+	web := ref("HTTPRoute", "shop", "web")
+	orders := ref("HTTPRoute", "shop", "orders")
+	split := ref("HTTPRoute", "shop", "split")
 	end := time.Now().Add(left)
 	m.gateways = api.GatewayList{
 		Gateways: []api.Gateway{{

@@ -76,7 +76,8 @@ func (m *mesh) health(clusters []clusterCard, services serviceTable, others ...*
 	// A warning does not lead while something else is failing.
 	if h.Lead != nil && len(h.Services) == 0 && len(h.Problems) > 0 && h.Problems[0].Tone < h.Lead.Tone {
 		h.Problems = append(h.Problems, h.Lead)
-		h.Lead, h.silent = nil, nil
+		h.Lead = nil
+		h.silent = nil
 	}
 
 	h.setTitle(m, clusters, services)
@@ -97,12 +98,14 @@ func sortByTone(problems []*problem) {
 }
 
 func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable) {
-	nodes, alive := 0, 0
+	nodes := 0
+	alive := 0
 	var failed []string
 	degraded := false
 	for _, c := range clusters {
 		degraded = degraded || c.State == "degraded"
-		nodes, alive = nodes+c.Nodes, alive+c.Alive
+		nodes += c.Nodes
+		alive += c.Alive
 		if c.Tone == bad {
 			failed = append(failed, fmt.Sprintf("%s is %s", c.Name, c.State))
 		}
@@ -117,11 +120,16 @@ func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable
 	}
 	switch {
 	case m.stale && len(m.views) == 0:
-		h.Tone, h.Title, h.Subtitle = idle, "No data yet", "Waiting for an agent."
+		h.Tone = idle
+		h.Title = "No data yet"
+		h.Subtitle = "Waiting for an agent."
 	case m.stale:
-		h.Tone, h.Title, h.Subtitle = idle, "The state of the mesh is unknown", "Last known: "+h.Subtitle
+		h.Tone = idle
+		h.Title = "The state of the mesh is unknown"
+		h.Subtitle = "Last known: " + h.Subtitle
 	case h.Lead != nil && (!h.Lead.generic || len(failed) == 0):
-		h.Tone, h.Title = h.Lead.Tone, h.Lead.Title
+		h.Tone = h.Lead.Tone
+		h.Title = h.Lead.Title
 		if len(h.Services) > 0 && h.Services[0].Tone == bad {
 			h.Tone = bad
 		}
@@ -132,13 +140,17 @@ func (h *health) setTitle(m *mesh, clusters []clusterCard, services serviceTable
 	case len(h.Problems) > 0 && h.Problems[0].Tone == bad:
 		h.Tone, h.Title = bad, "The mesh has "+plural(len(h.Problems), "problem")
 	case len(h.Problems) > 0 || degraded || slices.ContainsFunc(m.all, func(v view) bool { return v.err != nil }):
-		h.Tone, h.Title = warn, "The mesh is degraded"
+		h.Tone = warn
+		h.Title = "The mesh is degraded"
 	case traffic.loading:
-		h.Tone, h.Title = idle, "The clusters are up"
+		h.Tone = idle
+		h.Title = "The clusters are up"
 	case traffic.unchecked != "":
-		h.Tone, h.Title = info, "The clusters are up"
+		h.Tone = info
+		h.Title = "The clusters are up"
 	default:
-		h.Tone, h.Title = good, "The mesh is healthy"
+		h.Tone = good
+		h.Title = "The mesh is healthy"
 	}
 }
 

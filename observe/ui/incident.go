@@ -54,7 +54,9 @@ func (m *mesh) causeProblem(v view, cause *incident.Cause) *problem {
 	kind := cmp.Or(remedies[cause.ID], otherRemedy)
 	p := &problem{ID: cause.ID, Title: cause.Title, Tone: warn}
 	if slices.ContainsFunc(v.status.ProblemDetails, func(p api.Problem) bool { return p.Message == cause.Title }) {
-		p.Title, p.Advice, p.generic = kind.title, kind.advice, true
+		p.Title = kind.title
+		p.Advice = kind.advice
+		p.generic = true
 		cause.Detail = cause.Title
 	}
 
@@ -128,7 +130,8 @@ func (in outage) lead(m *mesh) *problem {
 // addTrouble lists the troubled Services under the lead. It returns the table without
 // the problems that this explains, which become the lead's consequences.
 func (h *health) addTrouble(m *mesh, in outage, t serviceTable) serviceTable {
-	h.Services, h.MoreServices = m.eventRows(in.services), in.moreServices
+	h.Services = m.eventRows(in.services)
+	h.MoreServices = in.moreServices
 	troubled := map[string]bool{}
 	for _, e := range in.services {
 		troubled[e.Subject()] = true

@@ -32,7 +32,8 @@ func TestLinksKeepTheBasePath(t *testing.T) {
 	await(t, server.URL+base+"/map", "frontend")
 
 	values := regexp.MustCompile(`=[^&]*`)
-	seen, queue := map[string]bool{}, []string{base + "/", base + "/map?window=2h", base + "/no/such/page"}
+	seen := map[string]bool{}
+	queue := []string{base + "/", base + "/map?window=2h", base + "/no/such/page"}
 	for i := 0; i < len(queue); i++ {
 		resp, page := get(t, http.MethodGet, server.URL+queue[i])
 		if i >= 3 && resp.StatusCode != http.StatusOK {
@@ -44,7 +45,8 @@ func TestLinksKeepTheBasePath(t *testing.T) {
 			if !strings.HasPrefix(target, base+"/") {
 				t.Fatalf("%s links to %s", queue[i], target)
 			} else if !seen[form] && !strings.Contains(queue[i], "/flows?") {
-				seen[form], queue = true, append(queue, target)
+				seen[form] = true
+				queue = append(queue, target)
 			}
 		}
 	}

@@ -146,7 +146,8 @@ func (s *server) mapPage(r *request) (*page, error) {
 	p := &page{template: "map", Title: "Service map", Section: "map", Every: 2 * time.Second, Data: v}
 	v.Unavailable = unavailable(res, "traffic")
 	if v.Unavailable != "" {
-		res.value, p.Every = flow.Graph{}, time.Second
+		res.value = flow.Graph{}
+		p.Every = time.Second
 	}
 	p.Notices = graphNotices(res)
 	if res.value.Window > 0 {
@@ -219,7 +220,8 @@ func parseVertex(id string) (*flow.Vertex, error) {
 	if id == "" {
 		return nil, nil
 	}
-	parts, valid := strings.Split(id, "/"), true
+	parts := strings.Split(id, "/")
+	valid := true
 	for i := range parts {
 		var err error
 		parts[i], err = url.PathUnescape(parts[i])
@@ -235,7 +237,8 @@ func parseVertex(id string) (*flow.Vertex, error) {
 
 // addChoices includes the current values, which may have no traffic.
 func (v *mapView) addChoices(m *mesh, g flow.Graph) {
-	namespaces, clusters := map[string]bool{v.Filter.Namespace: true}, map[string]bool{v.Filter.Cluster: true}
+	namespaces := map[string]bool{v.Filter.Namespace: true}
+	clusters := map[string]bool{v.Filter.Cluster: true}
 	for _, e := range g.Edges {
 		namespaces[e.From.Namespace], namespaces[e.To.Namespace] = true, true
 	}
@@ -244,7 +247,8 @@ func (v *mapView) addChoices(m *mesh, g flow.Graph) {
 	}
 	delete(namespaces, "")
 	delete(clusters, "")
-	v.Namespaces, v.Clusters = slices.Sorted(maps.Keys(namespaces)), slices.Sorted(maps.Keys(clusters))
+	v.Namespaces = slices.Sorted(maps.Keys(namespaces))
+	v.Clusters = slices.Sorted(maps.Keys(clusters))
 }
 
 func hiddenText(m *servicemap.Map, omitted int) string {
@@ -277,13 +281,16 @@ type mapBuilder struct {
 }
 
 func (b *mapBuilder) draw(v *mapView) {
-	v.Width, v.Height, v.Dense = b.Width, b.Height, len(b.Links) > denseLinks
+	v.Width = b.Width
+	v.Height = b.Height
+	v.Dense = len(b.Links) > denseLinks
 	cards := b.r.mesh.clusterCards()
 	for _, l := range b.Lanes {
 		lane := mapLane{Box: l.Box, clusterTag: b.r.mesh.tag(l.Cluster)}
 		lane.Name = cmp.Or(lane.Name, "outside the mesh")
 		if i := slices.IndexFunc(cards, func(c clusterCard) bool { return c.Name == l.Cluster }); i >= 0 && cards[i].Tone != good {
-			lane.State, lane.Tone = cards[i].State, cards[i].Tone
+			lane.State = cards[i].State
+			lane.Tone = cards[i].Tone
 		}
 		lane.Unqueried = l.Cluster != "" && b.r.mesh.viewOf(l.Cluster) == nil
 		v.Lanes = append(v.Lanes, lane)
@@ -357,7 +364,9 @@ func (b *mapBuilder) toggle(cluster, namespace, title string, x, y int) mapToggl
 	t := mapToggle{X: x, Y: y, ID: elementID("toggle", cluster, namespace), Label: "Collapse " + title, Icon: "minus"}
 	expanded := slices.DeleteFunc(slices.Clone(b.expanded), func(name string) bool { return name == namespace })
 	if len(expanded) == len(b.expanded) {
-		t.Label, t.Icon, expanded = "Expand "+title, "plus", append(expanded, namespace)
+		t.Label = "Expand " + title
+		t.Icon = "plus"
+		expanded = append(expanded, namespace)
 	}
 	t.Link = relink("/map", b.r.query, "expand", strings.Join(expanded, ","))
 	return t
@@ -409,7 +418,8 @@ func (b *mapBuilder) link(l *servicemap.Link) mapLink {
 	link.Stroke = math.Round(10*min(1.2+0.8*math.Log10(1+perSecond), 3.5)) / 10
 	switch {
 	case l.Drops > 0:
-		link.Text, link.Marker = traffic.Drops, "bad"
+		link.Text = traffic.Drops
+		link.Marker = "bad"
 	case traffic.Errors != "":
 		link.Text = traffic.Errors + " " + traffic.ErrorKind
 		link.Marker = "warn"
@@ -424,7 +434,8 @@ func (b *mapBuilder) link(l *servicemap.Link) mapLink {
 	const padding, runeWidth = 10, 6
 	link.Text = clip((servicemap.LabelWidth-padding)/runeWidth, link.Text)
 	link.TextWidth = padding + runeWidth*utf8.RuneCountInString(link.Text)
-	link.BoxX, link.TextX = -link.TextWidth, -link.TextWidth/2
+	link.BoxX = -link.TextWidth
+	link.TextX = -link.TextWidth / 2
 	return link
 }
 
@@ -438,7 +449,8 @@ func sentence(subject string, r rates) string {
 
 // panel uses all edges, including those that the map hides or collapses.
 func (b *mapBuilder) panel(edges []flow.Edge) *mapPanel {
-	m, selected := b.r.mesh, *b.selected
+	m := b.r.mesh
+	selected := *b.selected
 	p := &mapPanel{Title: m.vertexView(selected), Close: relink("/map", b.r.query, "select", "", "to", "")}
 	denials := sync.OnceValue(b.denials)
 	section := func(title string, inbound bool, keep func(flow.Edge) bool) {

@@ -156,7 +156,9 @@ func (s *server) mesh(ctx context.Context, wait time.Duration) *mesh {
 	m := &mesh{all: each(s.sources, func(src *source) view {
 		v := view{source: src}
 		r := load(ctx, s.status, v.key("status"), freshness{src.limit(statusAge), wait}, src.fetchStatus)
-		v.report, v.at, v.err = r.value, r.at, r.err
+		v.report = r.value
+		v.at = r.at
+		v.err = r.err
 		if v.err == nil && r.pending > unresponsiveAfter && r.loaded() {
 			v.err = noResponse(r.pending)
 		}
@@ -170,7 +172,8 @@ func (s *server) mesh(ctx context.Context, wait time.Duration) *mesh {
 			v.source.abandon()
 		}
 		if v.status != nil && (v.err == nil || m.stale) && m.viewOf(v.cluster()) == nil {
-			m.views, reports = append(m.views, v), append(reports, overview.View{Status: v.status})
+			m.views = append(m.views, v)
+			reports = append(reports, overview.View{Status: v.status})
 		}
 	}
 	m.clusters = overview.Of(reports).Clusters

@@ -79,12 +79,14 @@ func (all observers) Graph(ctx context.Context, scope flow.Scope, window time.Du
 		responded[all[i].cluster()] = r.err == nil
 	}
 	for i, r := range results {
-		v, g := all[i], r.value
+		v := all[i]
+		g := r.value
 		errs = append(errs, r.err)
 		if r.err != nil {
 			g = flow.Graph{Missing: []flow.NodeState{{Node: v.cluster() + "/", Error: r.err.Error()}}}
 		}
-		sum.Window, sum.Omitted = max(sum.Window, g.Window), sum.Omitted+g.Omitted
+		sum.Window = max(sum.Window, g.Window)
+		sum.Omitted += g.Omitted
 		sum.Lost += g.Lost
 		sum.Missing = append(sum.Missing, all.own(v, g.Missing)...)
 		for _, e := range g.Edges {
@@ -122,7 +124,8 @@ func (all observers) ServiceGraph(ctx context.Context, scope flow.Scope, service
 	}
 
 	for i, r := range results {
-		v, g := all[i], r.value
+		v := all[i]
+		g := r.value
 		sum.Omitted += g.Omitted
 		sum.Lost += g.Lost
 		sum.Missing = append(sum.Missing, all.own(v, g.Missing)...)

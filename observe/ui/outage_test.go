@@ -23,13 +23,16 @@ func newOutage(t *testing.T) *fakeMesh {
 	for i, cluster := range []string{"east", "north"} {
 		event := api.Event{At: m.outageBegan.Add(time.Duration(i) * time.Second), Cluster: cluster}
 		lost := event
-		lost.Kind, lost.Peer = api.EventPeerLost, "west"
+		lost.Kind = api.EventPeerLost
+		lost.Peer = "west"
 		m.events = append(m.events, lost)
 
 		event.Lost = []api.LostCluster{{Cluster: "west", Why: api.LostUnreachable}}
-		event.Kind, event.Service = api.EventServiceDown, "shop/search"
+		event.Kind = api.EventServiceDown
+		event.Service = "shop/search"
 		m.troubled = append(m.troubled, event)
-		event.Kind, event.To = api.EventFailover, []string{"east"}
+		event.Kind = api.EventFailover
+		event.To = []string{"east"}
 		for _, event.Service = range failedOver {
 			m.troubled = append(m.troubled, event)
 		}
@@ -152,7 +155,8 @@ func TestServiceChartsAnOutage(t *testing.T) {
 
 func TestMarksAreWhereTheBarsChange(t *testing.T) {
 	now := time.Date(2027, 1, 4, 10, 15, 7, 0, time.UTC)
-	axis, moved := axisUntil(now), time.Date(2027, 1, 4, 10, 10, 0, 0, time.UTC)
+	axis := axisUntil(now)
+	moved := time.Date(2027, 1, 4, 10, 10, 0, 0, time.UTC)
 	served := (&mesh{}).servedSteps(axis, []flow.Series{{To: "east", Points: []flow.Point{
 		{Start: moved.Unix(), Requests: 15},
 		{Start: now.Unix() - 7, Requests: 1}, // in progress

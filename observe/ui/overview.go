@@ -114,7 +114,8 @@ func (s *server) dropRecords(r *request, key string, filters ...flow.Filter) res
 			}
 			return nil
 		})
-		d.query, d.limited = q, len(d.list) == maxDrops
+		d.query = q
+		d.limited = len(d.list) == maxDrops
 		if d.limited {
 			d.query.Since = d.list[0].Time
 		}
@@ -154,7 +155,8 @@ func (m *mesh) dropTable(res result[dropList], limit int) dropTable {
 }
 
 func (m *mesh) dropRow(r *flow.Record) *dropRow {
-	from, to := r.Source.Vertex(), r.Destination.Vertex()
+	from := r.Source.Vertex()
+	to := r.Destination.Vertex()
 	to.Host = r.Destination.Host()
 	row := &dropRow{
 		From: m.vertexView(from), To: m.vertexView(to), Port: portOf(r.Protocol, r.Destination.Port), Reason: r.Reason,

@@ -106,7 +106,8 @@ func resetLink(path string) string {
 
 // render writes from a buffer, so a stalled tab holds nothing that others need.
 func (s *server) render(w http.ResponseWriter, status int, p *page, m *mesh) {
-	p.Notices, p.Stale = append(m.notices(p.explained), slices.Compact(p.Notices)...), m.stale
+	p.Notices = append(m.notices(p.explained), slices.Compact(p.Notices)...)
+	p.Stale = m.stale
 	for _, v := range m.views {
 		p.Agents = append(p.Agents, v.cluster()+"/"+v.status.Node)
 	}

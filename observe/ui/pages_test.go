@@ -58,7 +58,8 @@ func TestOverview(t *testing.T) {
 func TestOwnAgentDies(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
-	alone, replaceable := start(t, Source{m.agent("east")}), start(t, Source{m.agent("east"), m.agent("north")})
+	alone := start(t, Source{m.agent("east")})
+	replaceable := start(t, Source{m.agent("east"), m.agent("north")})
 	await(t, alone, "The mesh is healthy")
 	await(t, replaceable, "The mesh is healthy")
 	m.kill("east", true)
@@ -84,7 +85,8 @@ func (h hanging) Graph(ctx context.Context, _ flow.Scope, _ time.Duration) (flow
 func TestOverviewNeedsNoFlows(t *testing.T) {
 	t.Parallel()
 	m := newMesh(t)
-	slow, off := m.agent("east"), m.agent("east")
+	slow := m.agent("east")
+	off := m.agent("east")
 	slow.Flows, off.Flows = hanging{}, flow.Off("east/node1")
 	m.kill("west", true)
 	// The page says "Loading" only while the query runs, so it has not waited for it.
@@ -360,7 +362,8 @@ func TestOldDataIsMarked(t *testing.T) {
 	agent.Flows = hanging{}
 	s, _ := newServer([]Source{{agent}})
 	defer s.close()
-	v, then := view{source: s.sources[0]}, time.Now().Add(-time.Hour)
+	v := view{source: s.sources[0]}
+	then := time.Now().Add(-time.Hour)
 	s.status.entry(v.key("status")).seed(report{&agent, m.status("east")}, then)
 	s.details.entry(v.key("policies")).seed(api.PolicyStatus{}, then)
 	s.details.entry(v.key("service", "shop/cart")).seed(&m.services("east")[0], then)

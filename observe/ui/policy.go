@@ -48,7 +48,8 @@ func policyLinks(r *flow.Record) (links []policyLink) {
 	if len(links) > 0 || whoOf(r.Source).Workload == redact.Others || whoOf(r.Destination).Workload == redact.Others {
 		return links
 	}
-	q, family := questionOf(r), ""
+	q := questionOf(r)
+	family := ""
 	if q.IPv6 {
 		family = "ipv6"
 	}
@@ -112,7 +113,8 @@ func (s *server) policyPage(r *request) (*page, error) {
 	if err := r.only("cluster", "kind", "namespace", "name"); err != nil {
 		return nil, err
 	}
-	q, m := r.query, r.mesh
+	q := r.query
+	m := r.mesh
 	ref := policy.Ref{Cluster: q.Get("cluster"), Kind: q.Get("kind"), Namespace: q.Get("namespace"), Name: q.Get("name")}
 	if ref.Name == "" || !ref.IsPolicy() {
 		return nil, errors.New("want a policy's name and kind, such as NetworkPolicy")
@@ -146,7 +148,8 @@ func (s *server) policyPage(r *request) (*page, error) {
 // loadRules asks the policy's cluster if it is queried. Other clusters have the
 // policy only if it is shared with them.
 func (s *server) loadRules(r *request, v *policyView) {
-	views, ref := r.mesh.views, v.Ref
+	views := r.mesh.views
+	ref := v.Ref
 	own := r.mesh.viewOf(ref.Cluster)
 	if own != nil {
 		views = []view{*own}
@@ -213,7 +216,8 @@ func (s *server) denialPage(r *request) (*page, error) {
 		if kind, name, ok := strings.Cut(side.Policy, " "); ok && !side.Allowed {
 			ref := policy.Ref{Cluster: clusterOf(side.Node), Kind: kind, Name: name}
 			if namespace, name, ok := strings.Cut(name, "/"); ok {
-				ref.Namespace, ref.Name = namespace, name
+				ref.Namespace = namespace
+				ref.Name = name
 			}
 			return &page{redirect: refLink(ref)}, nil
 		}
@@ -264,15 +268,20 @@ func policyRowOf(p api.Policy) policyRow {
 	row := policyRow{Policy: p, Link: refLink(p.Ref), State: "enforced", Tone: good}
 	switch {
 	case p.Offered:
-		row.State, row.Tone = "not accepted", idle
+		row.State = "not accepted"
+		row.Tone = idle
 	case p.Ignored:
-		row.State, row.Tone = "not enforced", warn
+		row.State = "not enforced"
+		row.Tone = warn
 	case p.Refused != "":
-		row.State, row.Tone = "not fully enforced", bad
+		row.State = "not fully enforced"
+		row.Tone = bad
 	case p.Pending:
-		row.State, row.Tone = "pending", warn
+		row.State = "pending"
+		row.Tone = warn
 	case p.Audit:
-		row.State, row.Tone = "audit", warn
+		row.State = "audit"
+		row.Tone = warn
 	case p.BetweenClusters:
 		row.State = "enforced between clusters"
 	}

@@ -92,7 +92,8 @@ func vertexName(v flow.Vertex) string { return strings.TrimPrefix(v.Namespace+"/
 func whoOf(e flow.End) *flow.Who { return cmp.Or(e.Who, &flow.Who{}) }
 
 func (m *mesh) endView(e flow.End) endView {
-	who, v := whoOf(e), m.vertexView(e.Vertex())
+	who := whoOf(e)
+	v := m.vertexView(e.Vertex())
 	address := ""
 	if e.IP.IsValid() {
 		address = netip.AddrPortFrom(e.IP, e.Port).String()
@@ -217,11 +218,16 @@ func (m *mesh) connectionRow(c *flowjoin.Connection) flowRow {
 	switch failure := c.Failure(); {
 	case c.Drop != nil:
 	case c.Refused():
-		row.State, row.Tone, f[0].Value = "refused", bad, failureLabels[outcome.FailureRefused].meaning
+		row.State = "refused"
+		row.Tone = bad
+		f[0].Value = failureLabels[outcome.FailureRefused].meaning
 	case failure != "" && row.Tone != bad && c.State != flow.StateNodeMissing:
-		row.State, row.Tone, f[0].Value = failureLabels[failure].text, bad, failureLabels[failure].meaning
+		row.State = failureLabels[failure].text
+		row.Tone = bad
+		f[0].Value = failureLabels[failure].meaning
 	case c.Audited:
-		row.State, row.Tone = row.State+", audited", warn
+		row.State = row.State + ", audited"
+		row.Tone = warn
 	case c.State == flow.StateAnswered && c.Ended():
 		row.State = "closed"
 	}
@@ -256,13 +262,15 @@ func describeService(row *flowRow, f *facts, s *flow.Service) {
 }
 
 func describeRequest(row *flowRow, f *facts, q *flow.Request) {
-	row.State, row.Tone = "HTTP "+strconv.Itoa(q.Status), good
+	row.State = "HTTP " + strconv.Itoa(q.Status)
+	row.Tone = good
 	row.Summary = strings.TrimSpace(q.Method+" "+clip(200, q.Path)) + " · " + latency(q.Latency)
 	switch {
 	case q.Status == 0:
 		row.State = "no response"
 	case q.GRPC != nil && *q.GRPC != 0:
-		row.State, row.Tone = "gRPC "+strconv.Itoa(*q.GRPC), warn
+		row.State = "gRPC " + strconv.Itoa(*q.GRPC)
+		row.Tone = warn
 	case q.GRPC != nil:
 		row.State = "gRPC OK"
 	case q.Status >= http.StatusBadRequest:
@@ -287,7 +295,9 @@ func describeRequest(row *flowRow, f *facts, q *flow.Request) {
 }
 
 func describeDNS(row *flowRow, f *facts, d *flow.DNS) {
-	row.State, row.Tone, row.Summary = cmp.Or(d.RCode, "no response"), warn, "DNS "+d.Type+" "+d.Query
+	row.State = cmp.Or(d.RCode, "no response")
+	row.Tone = warn
+	row.Summary = "DNS " + d.Type + " " + d.Query
 	if d.RCode == "NOERROR" {
 		row.Tone = good
 	}

@@ -137,7 +137,8 @@ func (v *serviceView) describe(m *mesh, details []result[api.ServiceSummary]) {
 	var reports []serviceReport
 	byCluster := map[string]serviceCluster{}
 	for i, res := range details {
-		s, reporter := res.value.Detail, m.views[i].cluster()
+		s := res.value.Detail
+		reporter := m.views[i].cluster()
 		if s == nil {
 			v.Unavailable = cmp.Or(v.Unavailable, unavailable(res, "the Service"))
 			continue
@@ -160,10 +161,12 @@ func (v *serviceView) describe(m *mesh, details []result[api.ServiceSummary]) {
 	row := m.serviceRow(reports)
 	for _, r := range reports {
 		if row.Problem == "" && r.Mismatch != nil {
-			row.Problem, row.reporter = r.Mismatch.Message, r.cluster
+			row.Problem = r.Mismatch.Message
+			row.reporter = r.cluster
 		}
 	}
-	v.Unavailable, v.Routes = "", row.Routes
+	v.Unavailable = ""
+	v.Routes = row.Routes
 	v.Problem, v.Command = row.Problem, m.command(row.reporter, "troubleshoot", "service/"+v.Name)
 	for _, name := range slices.Sorted(maps.Keys(byCluster)) {
 		v.Clusters = append(v.Clusters, byCluster[name])
@@ -199,8 +202,10 @@ func (m *mesh) serviceCluster(d lb.Service, backends []api.Backend) serviceClust
 			c.Ready++
 		}
 	}
-	c.All, c.Hidden = len(c.Backends), max(0, len(c.Backends)-maxBackends)
-	c.Tone, c.Backends = countTone(c.Ready, c.All), c.Backends[:c.All-c.Hidden]
+	c.All = len(c.Backends)
+	c.Hidden = max(0, len(c.Backends)-maxBackends)
+	c.Tone = countTone(c.Ready, c.All)
+	c.Backends = c.Backends[:c.All-c.Hidden]
 	return c
 }
 
@@ -218,17 +223,22 @@ func backendRows(cluster string, backends []api.Backend) (rows []backendRow) {
 		}
 		switch {
 		case b.Status.Error != "":
-			row.State, row.Tone = "not applied: "+b.Status.Error, bad
+			row.State = "not applied: " + b.Status.Error
+			row.Tone = bad
 		case b.Standby && !b.NodeDown:
 			row.State = "standby"
 		case b.Terminating && !b.NodeDown:
-			row.State, row.Tone = "terminating", warn
+			row.State = "terminating"
+			row.Tone = warn
 		case b.Quarantined && b.Drained && !b.NodeDown:
-			row.State, row.Tone = "cluster drained", warn
+			row.State = "cluster drained"
+			row.Tone = warn
 		case b.Quarantined && b.NodeDown:
-			row.State, row.Tone = "node unreachable", bad
+			row.State = "node unreachable"
+			row.Tone = bad
 		case b.Quarantined:
-			row.State, row.Tone = "out of service", bad
+			row.State = "out of service"
+			row.Tone = bad
 		}
 		family[b.Address] = row
 	}

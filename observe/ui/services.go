@@ -143,7 +143,8 @@ func (m *mesh) serviceTable(
 	for _, name := range failing {
 		t.failing = append(t.failing, m.serviceRow(reports[name]))
 	}
-	t.Total, t.Hidden = len(reports), len(reports)-len(t.Rows)
+	t.Total = len(reports)
+	t.Hidden = len(reports) - len(t.Rows)
 	return t
 }
 
@@ -151,7 +152,8 @@ func (m *mesh) serviceRow(reports []serviceReport) serviceRow {
 	row := serviceRow{Name: reports[0].Name, Routes: m.routes(reports)}
 	for _, r := range reports {
 		if row.Problem == "" {
-			row.Problem, row.reporter = r.explained(reports), r.cluster
+			row.Problem = r.explained(reports)
+			row.reporter = r.cluster
 		}
 	}
 	for _, c := range m.clusters {
@@ -202,7 +204,8 @@ func (m *mesh) routes(reports []serviceReport) (routes []route) {
 			return o.Reason == next.Reason && slices.Equal(o.Servers, next.Servers) && slices.Equal(o.Shares, next.Shares)
 		})
 		if i < 0 {
-			i, routes = len(routes), append(routes, next)
+			i = len(routes)
+			routes = append(routes, next)
 		}
 		routes[i].Clients = append(routes[i].Clients, m.tag(r.cluster))
 	}
@@ -234,7 +237,8 @@ func (s *server) servicesPage(r *request) (*page, error) {
 		return nil, err
 	}
 	v := servicesView{Search: r.query.Get("q")}
-	summaries, res := s.summaries(r), s.graph(r, time.Minute)
+	summaries := s.summaries(r)
+	res := s.graph(r, time.Minute)
 	traffic := trafficOf(res.value)
 	v.Global = r.mesh.serviceTable(summaries, traffic, v.Search, maxServices)
 	if res.loaded() {

@@ -61,7 +61,8 @@ func TestSharedUIHidesOtherNamespaces(t *testing.T) {
 	m.problems = []api.Problem{{ID: api.ProblemPolicy, Message: "NetworkPolicy payments/ledger is not enforced"}}
 	down := api.Event{At: time.Now(), Kind: api.EventServiceDown, Cluster: "north", Service: "payments/ledger"}
 	drained := api.Event{At: time.Now(), Kind: api.EventDrained, Cluster: "north", Reason: "moving the ledger"}
-	m.troubled, m.events = []api.Event{down}, []api.Event{down, drained}
+	m.troubled = []api.Event{down}
+	m.events = []api.Event{down, drained}
 	_, as := startShared(t, m.agent("north"))
 	// The administrator's tabs fill the caches first.
 	for _, path := range []string{"/map", "/services", "/", "/flows", "/policies"} {
@@ -74,7 +75,8 @@ func TestSharedUIHidesOtherNamespaces(t *testing.T) {
 	await(t, as("payments:@")+"/", "payments/ledger is down")
 
 	// It follows a few links to each page, so new pages are covered.
-	queue, visits := []string{"/"}, map[string]int{}
+	queue := []string{"/"}
+	visits := map[string]int{}
 	for i := 0; i < len(queue); i++ {
 		resp, page := get(t, http.MethodGet, as("shop:@")+queue[i])
 		if resp.StatusCode != http.StatusOK || strings.Contains(page, "does not filter") {
@@ -86,7 +88,8 @@ func TestSharedUIHidesOtherNamespaces(t *testing.T) {
 		for _, match := range pageLink.FindAllStringSubmatch(page, -1) {
 			link := html.UnescapeString(match[1])
 			if path, _, _ := strings.Cut(link, "?"); visits[path] < 6 && !slices.Contains(queue, link) {
-				queue, visits[path] = append(queue, link), visits[path]+1
+				queue = append(queue, link)
+				visits[path]++
 			}
 		}
 	}

@@ -135,7 +135,8 @@ func (r *Root) supply(response *Response, node string, domains []string, request
 		response.CAProblem = problem
 	}
 	if response.Certificate, err = r.certify(node, domains, request, now); err == nil {
-		response.Chain, response.CAWarning = r.intermediates(), r.warning
+		response.Chain = r.intermediates()
+		response.CAWarning = r.warning
 	}
 	return err
 }

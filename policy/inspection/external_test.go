@@ -99,7 +99,8 @@ func TestNewRootIsPublishedBeforeItSigns(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	old, since := newNode(t).objects.root, time.Now()
+	old := newNode(t).objects.root
+	since := time.Now()
 	for after, signer := range map[time.Duration]*Root{time.Minute: old, handover: next} {
 		got := next.Succeed(old, since, since.Add(after))
 		if got.pair.Leaf != signer.pair.Leaf || got.Bundle() != next.Bundle()+old.Bundle() {

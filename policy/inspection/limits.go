@@ -117,7 +117,8 @@ func constraints(rules []*policy.Inspection, current []byte) (all []string, prob
 			if size > constraintBytes {
 				problem = fmt.Sprintf("the names of the node's policies exceed %d KiB: use wildcards", constraintBytes>>10)
 			} else {
-				all, queues = append(all, next[0]), append(queues, next[1:])
+				all = append(all, next[0])
+				queues = append(queues, next[1:])
 			}
 		}
 	}

@@ -92,9 +92,11 @@ func TestNameBudgetRejectsTheNewcomer(t *testing.T) {
 
 func TestCAIsUnconstrainedOnlyWhileARuleNeedsThat(t *testing.T) {
 	n := newNode(t)
-	named, unnamed := issuing("api.example"), &policy.Inspection{Issue: true, AnyName: true}
+	named := issuing("api.example")
+	unnamed := &policy.Inspection{Issue: true, AnyName: true}
 	for i, rules := range [][]*policy.Inspection{{named}, {named, unnamed}, {unnamed}, {named}} {
-		ca, want := n.ca(rules...), slices.Contains(rules, unnamed)
+		ca := n.ca(rules...)
+		want := slices.Contains(rules, unnamed)
 		if Permits(ca, "bank.example") != want || Permits(ca, AnyName) != want || !Permits(ca, "api.example") {
 			t.Errorf("step %d: the CA is limited to %q", i, ca.PermittedDNSDomains)
 		}

@@ -77,7 +77,8 @@ func Uses(rules []*policy.Inspection) (all []policy.SecretUse) {
 	for _, rule := range rules {
 		for use := range rule.Secrets() {
 			if !seen[use] {
-				all, seen[use] = append(all, use), true
+				all = append(all, use)
+				seen[use] = true
 			}
 		}
 	}
@@ -178,9 +179,13 @@ const maxSuggested = 4
 // notGranted returns an error with the grant to create. That also covers the other
 // Secrets that the same policies lack in the namespace, so that it takes one step.
 func notGranted(use policy.SecretUse, all []policy.SecretUse, grants []Grant) error {
-	kind, namespace, from := policy.KindCilium, use.From, policy.KindCilium+" in namespace "+use.From
+	kind := policy.KindCilium
+	namespace := use.From
+	from := policy.KindCilium + " in namespace " + use.From
 	if use.From == "" {
-		kind, namespace, from = policy.KindCiliumClusterwide, use.Namespace, policy.KindCiliumClusterwide
+		kind = policy.KindCiliumClusterwide
+		namespace = use.Namespace
+		from = policy.KindCiliumClusterwide
 	}
 	var to []string
 	for _, u := range slices.Concat([]policy.SecretUse{use}, all) {

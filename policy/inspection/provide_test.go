@@ -48,7 +48,9 @@ func TestSecrets(t *testing.T) {
 	oldCert, oldKey, _ := NewRoot("c", now.Add(-2*rootLifetime))
 	type items = map[string][]byte
 	type use = policy.SecretUse
-	terminating, originating, header := use{Purpose: policy.ForTerminating}, use{Purpose: policy.ForOriginating}, use{Purpose: policy.ForHeader}
+	terminating := use{Purpose: policy.ForTerminating}
+	originating := use{Purpose: policy.ForOriginating}
+	header := use{Purpose: policy.ForHeader}
 	certManager := items{"tls.crt": cert, "tls.key": key, "ca.crt": cert, "other": []byte("x")}
 	for name, c := range map[string]struct {
 		use   use
@@ -72,8 +74,11 @@ func TestSecrets(t *testing.T) {
 		"empty header":                {header, items{"a": nil}, "must have 1 to"},
 		"header of several items":     {header, certManager, "exactly one"},
 	} {
-		c.use.From, c.use.Namespace, c.use.Name = "shop", "shop", "s"
-		s, got := provide(t, objects{items: c.items}, c.use, now), "has"
+		c.use.From = "shop"
+		c.use.Namespace = "shop"
+		c.use.Name = "s"
+		s := provide(t, objects{items: c.items}, c.use, now)
+		got := "has"
 		for i, part := range []string{s.Chain, s.Key, s.CA, string(s.Value)} {
 			if part != "" {
 				got += []string{" chain", " key", " ca", " value"}[i]
@@ -186,11 +191,13 @@ func TestNodeCA(t *testing.T) {
 	accepted := func(name string, at time.Time) bool {
 		leaf := &x509.Certificate{DNSNames: []string{name}, NotAfter: now.Add(rootLifetime)}
 		if ip := net.ParseIP(name); ip != nil {
-			leaf.DNSNames, leaf.IPAddresses = nil, []net.IP{ip}
+			leaf.DNSNames = nil
+			leaf.IPAddresses = []net.IP{ip}
 		}
 		der, _ := x509.CreateCertificate(rand.Reader, leaf, ca, key.Public(), key)
 		leaf, _ = x509.ParseCertificate(der)
-		options.DNSName, options.CurrentTime = name, at
+		options.DNSName = name
+		options.CurrentTime = at
 		_, err := leaf.Verify(options)
 		return err == nil
 	}

@@ -75,7 +75,8 @@ func (r *Root) Bundle() (bundle string) {
 // certify returns the node's current certificate while that is right, and
 // otherwise a new one.
 func (r *Root) certify(node string, domains []string, request Request, now time.Time) ([]byte, error) {
-	root, expires := r.pair.Leaf, r.expires()
+	root := r.pair.Leaf
+	expires := r.expires()
 	if r.name != "" && (now.After(expires) || now.Before(root.NotBefore)) {
 		return nil, reject("%s is valid only from %s to %s", r.name,
 			root.NotBefore.Format(time.RFC3339), expires.Format(time.RFC3339))

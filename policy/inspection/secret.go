@@ -30,7 +30,8 @@ func extract(use policy.SecretUse, items map[string][]byte, now time.Time) (Secr
 			return s, reject("it has no item %.80q", name)
 		}
 	}
-	chain, key := items[cmp.Or(use.Certificate, "tls.crt")], items[cmp.Or(use.PrivateKey, "tls.key")]
+	chain := items[cmp.Or(use.Certificate, "tls.crt")]
+	key := items[cmp.Or(use.PrivateKey, "tls.key")]
 	var ca []byte
 	// cert-manager adds ca.crt to every Secret. It must not turn on client certificates.
 	if use.Purpose == policy.ForOriginating || use.TrustedCA != "" {
@@ -73,7 +74,9 @@ func (s *Secret) setPair(chain, key []byte, now time.Time) error {
 	case now.After(pair.Leaf.NotAfter):
 		return reject("its certificate expired at %s", pair.Leaf.NotAfter.Format(time.RFC3339))
 	}
-	s.Chain, s.Key, s.NotAfter = string(chain), string(key), pair.Leaf.NotAfter
+	s.Chain = string(chain)
+	s.Key = string(key)
+	s.NotAfter = pair.Leaf.NotAfter
 	return nil
 }
 

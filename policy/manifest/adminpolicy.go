@@ -68,9 +68,11 @@ func adminProtocol(item any) any {
 
 	var fields, destination map[string]any
 	if number, ok := port["portNumber"].(map[string]any); ok {
-		fields, destination = number, map[string]any{"number": number["port"]}
+		fields = number
+		destination = map[string]any{"number": number["port"]}
 	} else if span, ok := port["portRange"].(map[string]any); ok {
-		fields, destination = span, map[string]any{"range": map[string]any{"start": span["start"], "end": span["end"]}}
+		fields = span
+		destination = map[string]any{"range": map[string]any{"start": span["start"], "end": span["end"]}}
 	} else {
 		return item
 	}

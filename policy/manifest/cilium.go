@@ -92,7 +92,8 @@ func (r *ciliumReader) ciliumSpec(at string, text json.RawMessage, d severity) (
 		if spec.Nodes != nil {
 			r.checkNodeRule(all)
 			// An invalid allow rule must not become one that locks the node.
-			rule.Action, rule.Authenticated = action, false
+			rule.Action = action
+			rule.Authenticated = false
 			return all
 		}
 		for i := range all {

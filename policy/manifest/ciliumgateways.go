@@ -29,7 +29,8 @@ func (r *ciliumReader) addGatewayRules(p *policy.Policy, annotation string) {
 		for _, rule := range spec.Rules {
 			added = append(added, gatewayRules(rule)...)
 		}
-		spec.Rules, applies = append(spec.Rules, added...), applies || added != nil
+		spec.Rules = append(spec.Rules, added...)
+		applies = applies || added != nil
 	}
 	if !applies {
 		r.warn(at, "it has no effect: it applies to Cilium's egress rules that have toFQDNs and allow TCP")
@@ -57,7 +58,8 @@ func gatewayRules(rule policy.Rule) (all []policy.Rule) {
 	if len(ports) == 0 {
 		return nil
 	}
-	rule.Peers, rule.Ports = []policy.Peer{{Kind: policy.Gateway}}, ports
+	rule.Peers = []policy.Peer{{Kind: policy.Gateway}}
+	rule.Ports = ports
 	for _, rule.L7 = range restrictToNames(rule.L7, names) {
 		all = append(all, rule)
 	}

@@ -171,12 +171,15 @@ func (r *ciliumReader) cidrSet(at string, set ciliumCIDR) policy.Peer {
 
 func (r *ciliumReader) service(at string, s ciliumService) policy.Peer {
 	r.one(at, "k8sService and k8sServiceSelector", s.ByName != nil, s.ByLabels != nil)
-	of, namespace := &policy.Reference{Kind: policy.KindService}, ""
+	of := &policy.Reference{Kind: policy.KindService}
+	namespace := ""
 	switch {
 	case s.ByName != nil:
-		of.Select, namespace = policy.Selector{policy.Is(policy.NameLabel, s.ByName.Name)}, s.ByName.Namespace
+		of.Select = policy.Selector{policy.Is(policy.NameLabel, s.ByName.Name)}
+		namespace = s.ByName.Namespace
 	case s.ByLabels != nil:
-		of, namespace = r.reference(at+".k8sServiceSelector.selector", policy.KindService, s.ByLabels.Selector), s.ByLabels.Namespace
+		of = r.reference(at+".k8sServiceSelector.selector", policy.KindService, s.ByLabels.Selector)
+		namespace = s.ByLabels.Namespace
 	}
 	if namespace != "" { // otherwise it selects from all namespaces
 		of.Select = of.Select.And(policy.Is(identity.NamespaceLabel, namespace))

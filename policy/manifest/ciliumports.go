@@ -113,9 +113,11 @@ func (r *ciliumReader) http(at string, h ciliumHTTP) policy.HTTP {
 		}
 	}
 	for _, line := range h.Headers {
-		name, value := line, ""
+		name := line
+		value := ""
 		if i := strings.IndexAny(line, ": "); i >= 0 {
-			name, value = line[:i], strings.TrimSpace(line[i+1:])
+			name = line[:i]
+			value = strings.TrimSpace(line[i+1:])
 		}
 		rule.Headers = append(rule.Headers, policy.Header{Name: name, Value: value})
 	}
@@ -163,7 +165,8 @@ func (r *ciliumReader) icmps(at string, list []ciliumICMP) (ports []policy.Port)
 			protocol, family := map[string]policy.Protocol{"": policy.ICMP, "IPv4": policy.ICMP, "IPv6": policy.ICMPv6}[f.Family]
 			number, err := strconv.ParseUint(string(f.Type), 10, 8)
 			if named, ok := icmpTypes[protocol][f.Type]; ok {
-				number, err = named, nil
+				number = named
+				err = nil
 			}
 			if err != nil || !family {
 				r.reject(item(item(at, i)+".fields", j), "want a type like EchoRequest or 0 to 255, and the family IPv4 or IPv6")

@@ -65,7 +65,8 @@ func (r *ciliumReader) defaultDeny(at string, s ciliumSpec) (isolates [2]bool) {
 		if !given(s.NodeSelector) {
 			return [2]bool{true, true}
 		}
-		enable.Ingress, enable.Egress = nil, nil
+		enable.Ingress = nil
+		enable.Egress = nil
 	}
 	hasRules := [2]bool{policy.Ingress: len(s.Ingress)+len(s.IngressDeny) > 0, policy.Egress: len(s.Egress)+len(s.EgressDeny) > 0}
 	isolates = hasRules
@@ -73,7 +74,8 @@ func (r *ciliumReader) defaultDeny(at string, s ciliumSpec) (isolates [2]bool) {
 		r.reject(at, "it has no rule; for default deny write ingress: [{}] or egress: [{}]")
 		if given(s.EndpointSelector) {
 			// An empty list names the direction. With none, it may be either.
-			in, out := s.Ingress != nil || enable.Ingress != nil, s.Egress != nil || enable.Egress != nil
+			in := s.Ingress != nil || enable.Ingress != nil
+			out := s.Egress != nil || enable.Egress != nil
 			isolates = [2]bool{policy.Ingress: in || !out, policy.Egress: out || !in}
 		}
 	}

@@ -41,7 +41,8 @@ func (r *ciliumReader) inspect(at string, rule *policy.Rule, l7 *policy.L7, writ
 		Terminate: r.tlsContext(at, policy.ForTerminating, written.TerminatingTLS),
 		Originate: r.tlsContext(at, policy.ForOriginating, written.OriginatingTLS),
 	}
-	names, terminates := plain.ServerNames, written.TerminatingTLS != nil
+	names := plain.ServerNames
+	terminates := written.TerminatingTLS != nil
 	if names == nil {
 		names = fqdnsOf(rule.Peers)
 	}
@@ -55,7 +56,8 @@ func (r *ciliumReader) inspect(at string, rule *policy.Rule, l7 *policy.L7, writ
 		r.reject(at, "want exactly one of rules.http, rules.dns and serverNames")
 	case terminates || in.Issue:
 		// Unlike in Cilium, plaintext never leaves the node.
-		in.ServerNames, in.Encrypt = names, in.Encrypt || rule.Direction == policy.Egress
+		in.ServerNames = names
+		in.Encrypt = in.Encrypt || rule.Direction == policy.Egress
 	case in.HTTP != nil && in.ServerNames != nil:
 		r.reject(at, "rules.http with serverNames requires terminatingTLS or, for egress, the annotation %s", policy.InspectAnnotation)
 	case in.Encrypt && in.HTTP == nil:
@@ -110,7 +112,8 @@ func (r *ciliumReader) checkIssuable(at string, in *policy.Inspection) {
 	// through with serverNames.
 	isAll := func(p policy.Pattern) bool { return p == "*" || p == "**" }
 	if r.issuesAll && (in.ServerNames == nil || slices.ContainsFunc(in.ServerNames, isAll)) {
-		in.ServerNames, in.AnyName = nil, true
+		in.ServerNames = nil
+		in.AnyName = true
 	}
 }
 
@@ -159,7 +162,9 @@ func (r *ciliumReader) tlsContext(at string, purpose policy.Purpose, written *ci
 		return policy.SecretUse{}
 	}
 	use := r.secret(at+"."+string(purpose)+".secret", purpose, cmp.Or(written.Secret, new(ciliumSecret)))
-	use.TrustedCA, use.Certificate, use.PrivateKey = written.TrustedCA, written.Certificate, written.PrivateKey
+	use.TrustedCA = written.TrustedCA
+	use.Certificate = written.Certificate
+	use.PrivateKey = written.PrivateKey
 	for _, item := range []string{use.TrustedCA, use.Certificate, use.PrivateKey} {
 		if len(item) > 253 || strings.Trim(strings.ToLower(item), "abcdefghijklmnopqrstuvwxyz0123456789-_.") != "" {
 			r.reject(at+"."+string(purpose), `%.80q is not the name of an item: want up to 253 letters, digits, "-", "_" and "."`, item)

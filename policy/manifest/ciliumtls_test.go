@@ -218,7 +218,8 @@ func TestInspectionDecisions(t *testing.T) {
 func TestInspectingAllNames(t *testing.T) {
 	clusterwide := func(spec string) *policy.Document {
 		d := inspecting(t, "all", spec)
-		d.Kind, d.Namespace = policy.KindCiliumClusterwide, ""
+		d.Kind = policy.KindCiliumClusterwide
+		d.Namespace = ""
 		return d
 	}
 	inside := func(method string) *policy.Said {

@@ -76,7 +76,8 @@ func (r clusterPolicyReader) read(p *policy.Policy, body json.RawMessage) {
 		r.reject("spec.tier", "%.80q is neither Admin nor Baseline", s.Tier)
 		tier = policy.Admin
 	}
-	p.Tier, p.Priority = tier, min(max(s.Priority, 0), 1000)
+	p.Tier = tier
+	p.Priority = min(max(s.Priority, 0), 1000)
 	if p.Priority != s.Priority {
 		r.reject("spec.priority", "%d is not between 0 and 1000", s.Priority)
 	}
@@ -164,7 +165,8 @@ func (r clusterPolicyReader) clusterProtocol(at string, p clusterProtocol) (port
 		case of == nil:
 			continue
 		case of.DestinationPort.Range != nil:
-			f.Port, f.EndPort = of.DestinationPort.Range.Start, of.DestinationPort.Range.End
+			f.Port = of.DestinationPort.Range.Start
+			f.EndPort = of.DestinationPort.Range.End
 		default:
 			f.Port = of.DestinationPort.Number
 		}

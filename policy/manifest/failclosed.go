@@ -37,7 +37,9 @@ func failClosed(at string, spec policy.Spec, d severity) policy.Spec {
 		// Pass and authentication override other rules that allow, so dropping
 		// them would widen the policy.
 		rule := &spec.Rules[i]
-		rule.Action, rule.L7, rule.Authenticated = policy.Deny, nil, false
+		rule.Action = policy.Deny
+		rule.L7 = nil
+		rule.Authenticated = false
 	}
 	spec.Rules = sparingHost(spec.Rules)
 	if d == unreadable {
@@ -50,7 +52,8 @@ func failClosed(at string, spec policy.Spec, d severity) policy.Spec {
 // sparingHost exempts the pod's own node from rules, so that an error fails no probes.
 func sparingHost(rules []policy.Rule) []policy.Rule {
 	for i := range rules {
-		rules[i].DeniesHost, rules[i].DeniesHostOf = false, nil
+		rules[i].DeniesHost = false
+		rules[i].DeniesHostOf = nil
 	}
 	return rules
 }

@@ -74,7 +74,8 @@ func Read(cluster string, text []byte) (d policy.Document, err error) {
 	for _, field := range []string{"apiVersion", "kind", "metadata", "status"} {
 		delete(body, field)
 	}
-	d.Audit, d.Share = o.Metadata.Annotations[policy.AuditAnnotation], o.Metadata.Annotations[policy.ShareAnnotation]
+	d.Audit = o.Metadata.Annotations[policy.AuditAnnotation]
+	d.Share = o.Metadata.Annotations[policy.ShareAnnotation]
 	d.Inspect = o.Metadata.Annotations[policy.InspectAnnotation]
 	d.Gateways = o.Metadata.Annotations[policy.GatewaysAnnotation]
 	d.MistypedShare, _ = annotations.FindTypo(o.Metadata.Annotations, policy.ShareAnnotation)
@@ -200,7 +201,8 @@ func (r *reader) err() error {
 // name and direction, sets the action, and returns the resulting rules.
 func rules[T any](r *reader, at string, d policy.Direction, list []json.RawMessage, read func(*policy.Rule, *T) []policy.Rule) (all []policy.Rule) {
 	for i, text := range list {
-		before, rule := len(r.refused), policy.Rule{Name: item(at, i), Direction: d}
+		before := len(r.refused)
+		rule := policy.Rule{Name: item(at, i), Direction: d}
 		var written T
 		r.decode(rule.Name, text, &written)
 		switch meant := read(&rule, &written); {

@@ -49,7 +49,8 @@ func Lifelines(cluster string, mesh, stores []uint16) *policy.Policy {
 		}
 		return all
 	}
-	nodes, store := []policy.Peer{{Kind: policy.RemoteNode}}, ports(policy.TCP, stores...)
+	nodes := []policy.Peer{{Kind: policy.RemoteNode}}
+	store := ports(policy.TCP, stores...)
 	between := slices.Concat(ports(policy.TCP, mesh...), ports(policy.UDP, mesh...), store, ports(policy.TCP, 6443))
 	return &policy.Policy{Ref: policy.Ref{Cluster: cluster, Kind: "Causeway's", Name: "lifelines"}, Tier: policy.Admin, Specs: []policy.Spec{{Nodes: &policy.Reference{Kind: policy.KindNode}, Rules: []policy.Rule{
 		{Name: "rule mesh", Direction: policy.Ingress, Peers: nodes, Ports: between},

@@ -95,7 +95,8 @@ func (r *reader) inOwnNamespace(s policy.Selector) policy.Selector {
 func (r *reader) prefix(at, text string) netip.Prefix {
 	p, err := netip.ParsePrefix(text)
 	if a, e := netip.ParseAddr(text); e == nil {
-		p, err = netip.PrefixFrom(a, a.BitLen()), nil
+		p = netip.PrefixFrom(a, a.BitLen())
+		err = nil
 	}
 	if err != nil || p.Addr().Is4In6() {
 		r.reject(at, "%.80q is not a CIDR like 192.0.2.0/24 or 2001:db8::/32", text)
@@ -162,7 +163,8 @@ func (r *reader) port(at string, f portField) policy.Port {
 	case f.EndPort != 0 && (f.EndPort < first || f.EndPort > math.MaxUint16):
 		r.reject(at+".endPort", "%d is not between %d and 65535", f.EndPort, first)
 	default:
-		p.First, p.Last = uint16(first), uint16(max(first, f.EndPort))
+		p.First = uint16(first)
+		p.Last = uint16(max(first, f.EndPort))
 	}
 	return p
 }

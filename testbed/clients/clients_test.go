@@ -110,7 +110,8 @@ func TestDifferences(t *testing.T) {
 }
 
 func TestOnlyDirectFailuresAreInconclusive(t *testing.T) {
-	well, broken := outcome{seen: seen{"status": "413"}}, outcome{seen: seen{"error": "cut"}}
+	well := outcome{seen: seen{"status": "413"}}
+	broken := outcome{seen: seen{"error": "cut"}}
 	for _, tc := range []struct {
 		row             row
 		direct, proxied outcome

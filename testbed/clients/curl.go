@@ -33,8 +33,10 @@ func runCurlClient(h2 bool, address string, r request) clientResult {
 		}
 	}
 	c := exec.Command("curl", append(args, "http://"+address+r.target)...)
-	body, said := newMeasure(), new(bytes.Buffer)
-	c.Stdout, c.Stderr = body, said
+	body := newMeasure()
+	said := new(bytes.Buffer)
+	c.Stdout = body
+	c.Stderr = said
 	if r.read >= 0 {
 		c.Stdout = &enough{body, r.read, func() { _ = c.Process.Kill() }}
 	}

@@ -27,7 +27,8 @@ type shop struct {
 // shared counters.
 func serveGRPC(words []string) error {
 	s := &shop{orders: map[int64]int{}}
-	backends, o := 1, []grpc.ServerOption{grpc.MaxRecvMsgSize(64 << 20)}
+	backends := 1
+	o := []grpc.ServerOption{grpc.MaxRecvMsgSize(64 << 20)}
 	for _, word := range words {
 		name, value, _ := strings.Cut(word, "=")
 		n, _ := strconv.Atoi(value) // the table has valid numbers
@@ -59,7 +60,8 @@ func serveGRPC(words []string) error {
 			{StreamName: "Talk", ServerStreams: true, ClientStreams: true, Handler: talk},
 		}}, nil)
 		go server.Serve(l)
-		addresses, servers = append(addresses, l.Addr().String()), append(servers, server)
+		addresses = append(addresses, l.Addr().String())
+		servers = append(servers, server)
 	}
 	printJSON(event{Listening: addresses})
 	<-inputEnded()

@@ -55,7 +55,8 @@ type web struct {
 
 // serveHTTP serves HTTP/1 and HTTP/2, on as many addresses as wanted ("backends=3").
 func serveHTTP(words []string) error {
-	like, backends := web{address: "127.0.0.1:0"}, 1
+	like := web{address: "127.0.0.1:0"}
+	backends := 1
 	for _, word := range words {
 		name, value, _ := strings.Cut(word, "=")
 		switch name {
@@ -72,7 +73,8 @@ func serveHTTP(words []string) error {
 		if err := w.begin(); err != nil {
 			return err
 		}
-		addresses, all = append(addresses, w.address), append(all, w)
+		addresses = append(addresses, w.address)
+		all = append(all, w)
 	}
 	printJSON(event{Listening: addresses})
 	<-inputEnded()

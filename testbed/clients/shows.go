@@ -42,7 +42,8 @@ func lockstep(address string, words []string) (a clientResult, err error) {
 	if err != nil {
 		return a, err
 	}
-	n, began := 0, time.Now()
+	n := 0
+	began := time.Now()
 	for ; time.Since(began) < long; n++ {
 		if err := stream.SendMsg(wrapperspb.String("x")); err != nil && err != io.EOF {
 			return a, err

@@ -22,7 +22,9 @@ func translated() (rows []row) {
 		}{{"go", " HTTP/1.1", " HTTP/2.0", lb.AppHTTP2}, {"go-h2", " HTTP/2.0", " HTTP/1.1", lb.AppHTTP1}} {
 			t := r
 			t.name += ", translated"
-			t.clients, t.servers, t.app = []string{version.client}, []string{"go"}, version.app
+			t.clients = []string{version.client}
+			t.servers = []string{"go"}
+			t.app = version.app
 			t.differs = &differs{"the HTTP version that the server sees", "the client's", "the one that `appProtocol` names, if any",
 				map[string][2]string{"server's request": {asked + version.spoken, asked + version.isSpoken}}}
 			rows = append(rows, t)

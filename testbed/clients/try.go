@@ -120,7 +120,8 @@ func (l line) play(s *stage, w way, long time.Duration) (o outcome, err error) {
 	var answers, requests []seen
 	if err := each(client, func(a clientResult) {
 		if a.Rate > 0 {
-			o.rate, o.unit = a.Rate, a.Unit
+			o.rate = a.Rate
+			o.unit = a.Unit
 		}
 		if a.Rate == 0 || a.Status != "" {
 			answers = append(answers, a.properties(l.everyField))

@@ -31,7 +31,8 @@ func (b agedBed) generator(client, server *party, mix []conngen.Kind) *conngen.G
 // until stop is called. All of them must work, whatever its neighbors do.
 func (b agedBed) startBystander() (stop func()) {
 	b.Helper()
-	client, server := b.quietPod("east", "node1", "bystander"), b.quietPod("east", "node1", "bystander-server")
+	client := b.quietPod("east", "node1", "bystander")
+	server := b.quietPod("east", "node1", "bystander-server")
 	b.apply("east", ciliumAbout(client.name, `ingress: [{}], egress: [
   {toEndpoints: [{}], toPorts: [{ports: [{port: "1024", endPort: 65535}]}]},
   {toEndpoints: [{}], toPorts: [{ports: [{port: "53"}], rules: {dns: [{matchPattern: "*"}]}}]}]`))

@@ -43,7 +43,8 @@ func TestExposedPortOnFullTables(t *testing.T) {
 	b.apply("east", ciliumAbout("db", "ingress: [{fromEntities: [all]}]"))
 	to := withPort(idlePort, exposeBed{b.mesh}.meshIP("east/node1"))
 	from := func(pod string) idleKind { return idleKind{pod, to, server, b.quietPod("west", "node1", pod).packets} }
-	neighbor, hog := from("neighbor"), from("hog")
+	neighbor := from("neighbor")
+	hog := from("hog")
 	kept := b.openIdle(neighbor, hog)
 	b.age(b.ager(agedNode), testbed.AgeOptions{})
 
@@ -72,7 +73,9 @@ func (b agedBed) fillTable(resource string, kind idleKind) {
 		k.dial = b.quietPod("east", "node1", pod).packets
 		return k
 	}
-	alerts, neighbor, hog := b.watchedBy(new(atomic.Bool)), from("neighbor"), from("hog")
+	alerts := b.watchedBy(new(atomic.Bool))
+	neighbor := from("neighbor")
+	hog := from("hog")
 	kept := b.openIdle(neighbor, hog)
 
 	leaked := b.openUntilRejected(hog, smallTables)

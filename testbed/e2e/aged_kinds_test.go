@@ -57,7 +57,8 @@ func (s idleSetup) scopedKinds() []idleKind {
 
 // serviceKinds returns the ways to a backend. n makes its ports and IPs unique.
 func (s idleSetup) serviceKinds(backend *idleServer, n uint16) []idleKind {
-	port, listener := 30000+n, 8000+n
+	port := 30000 + n
+	listener := 8000 + n
 	l4 := s.serviceFor(backend, backend.name, port, "")
 	l7 := s.serviceFor(backend, backend.name+"-l7", 80, "service.cilium.io/lb-l7: enabled")
 	_, err := s.agent("east").ApplyGatewayObjects(s.Context(), fmt.Appendf(nil, `
@@ -104,7 +105,8 @@ func (s idleSetup) routeBalancerIP(n uint16) netip.Addr {
 
 // Each of these pods is closed in one direction, so replies need their connection's entry.
 func (s idleSetup) policyKinds() []idleKind {
-	guarded, named := s.quietPod("east", "node1", "guarded"), s.quietPod("east", "node1", "named")
+	guarded := s.quietPod("east", "node1", "guarded")
+	named := s.quietPod("east", "node1", "named")
 	db := s.idleServer(s.quietPod("east", "node1", "db"))
 	s.apply("east",
 		ciliumAbout("guarded", "ingress: [{}], egress: [{toEntities: [all]}]"),

@@ -32,7 +32,8 @@ func TestIdleConnectionsAtMemoryLimit(t *testing.T) {
 			t.Errorf("sizing.md does not mention %dMi: %v", size, err)
 		}
 	}
-	cgroup, o := newMemoryCgroup(t, agentLimit), idleOptions(testbed.Options{MasqueradeBPF: true})
+	cgroup := newMemoryCgroup(t, agentLimit)
+	o := idleOptions(testbed.Options{MasqueradeBPF: true})
 	o.Binary = cgroup.wrap(o.Binary)
 	peak := cgroup.watch()
 	newAgedBed(t, o).surviveChurn()

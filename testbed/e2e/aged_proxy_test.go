@@ -35,7 +35,8 @@ func TestPodsBehindAProxyHaveTheirOwnShares(t *testing.T) {
 		}
 		return conns
 	}
-	neighbor, hog := from("neighbor"), from("hog")
+	neighbor := from("neighbor")
+	hog := from("hog")
 	kept := b.openIdle(neighbor, hog)
 
 	leaked := open(hog, smallTables)

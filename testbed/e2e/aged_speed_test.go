@@ -39,9 +39,11 @@ type ratePaths map[string]*conngen.Generator
 // node with a fresh one's, in interleaved samples.
 func TestAgedSpeed(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
-	aging, samples := testbed.AgeOptions{Turnover: 1}, rateSamples
+	aging := testbed.AgeOptions{Turnover: 1}
+	samples := rateSamples
 	if *agedRounds == 0 {
-		aging, samples = testbed.AgeOptions{Connections: 1000}, 6
+		aging = testbed.AgeOptions{Connections: 1000}
+		samples = 6
 	}
 
 	sides := map[string]ratePaths{"aged": newRatePaths(t, &aging)}
@@ -99,7 +101,8 @@ func newRatePaths(t *testing.T, aging *testbed.AgeOptions) ratePaths {
 		Clusters: []string{"east"}, Encryption: identity.EncryptOff, MasqueradeBPF: true,
 	})
 	// A fresh node has the neighbor's pods and policy too.
-	neighbor, paths := b.ager(agedNode), ratePaths{}
+	neighbor := b.ager(agedNode)
+	paths := ratePaths{}
 	add := func(name, from string, server *party, port uint16, ip netip.Addr) {
 		// Sockets in TIME_WAIT would make each sample depend on the earlier ones.
 		b.command("east/pod:"+server.name, "sh", "-c", "echo 0 >/proc/sys/net/ipv4/tcp_max_tw_buckets")
@@ -109,14 +112,17 @@ func newRatePaths(t *testing.T, aging *testbed.AgeOptions) ratePaths {
 		paths[name] = &conngen.Generator{NetNS: from, To: withPort(port, ip), Server: s, Mix: conngen.Requests}
 		testenv.Succeeds(t, name, paths[name].Check)
 	}
-	client, near, far := b.quietPod("east", "node1", "client"), b.quietPod("east", "node1", "near"), b.quietPod("east", "node2", "far")
+	client := b.quietPod("east", "node1", "client")
+	near := b.quietPod("east", "node1", "near")
+	far := b.quietPod("east", "node2", "far")
 	for port, server := range map[uint16]*party{30100: near, 30200: far} {
 		b.applyEverywhere(conngen.Service("default", server.name, server.name, port))
 		b.expose(server.name)
 		add("node port, "+server.name+" backend", b.bed.Internals().KVStoreNS("east"), server, port, b.east.Nodes[0].Address)
 	}
 	add("packets to a cluster IP", client.netns, near, 8000, b.applyEverywhere(conngen.Service("default", "packets", "near", 8000))[0])
-	guarded, db := b.quietPod("east", "node1", "guarded"), b.quietPod("east", "node1", "db")
+	guarded := b.quietPod("east", "node1", "guarded")
+	db := b.quietPod("east", "node1", "db")
 	b.apply("east", ciliumAbout("guarded", "egress: [{toEndpoints: [{}]}]"), ciliumAbout("db", "ingress: [{fromEndpoints: [{}]}]"))
 	add("under policy", guarded.netns, db, 8000, db.v4)
 	if aging != nil {

@@ -27,7 +27,8 @@ func idleOptions(o testbed.Options) testbed.Options {
 // surviveChurn keeps connections of every kind idle while a neighbor makes ten
 // times as many as each table holds, some of them while the agent is down.
 func (b agedBed) surviveChurn() {
-	kinds, neighbor := b.idleKinds(), b.ager(agedNode)
+	kinds := b.idleKinds()
+	neighbor := b.ager(agedNode)
 	conns := b.wantAlive("on the fresh node", b.openIdle(kinds...))
 	stopBystander := b.startBystander()
 	b.age(neighbor, testbed.AgeOptions{Turnover: 4})
@@ -67,7 +68,8 @@ func TestIdleConnectionsSurviveResizing(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	b := newAgedBed(t, testbed.Options{Nodes: 1, MasqueradeBPF: true, MaxConnections: smallTables})
-	kinds, neighbor := b.idleKinds(), b.ager(agedNode)
+	kinds := b.idleKinds()
+	neighbor := b.ager(agedNode)
 	churn := testbed.AgeOptions{Connections: 8 * smallTables}
 	b.age(neighbor, churn)
 	var conns []idleConn
@@ -87,7 +89,8 @@ func TestIdleConnectionsInGrownTables(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	b := newAgedBed(t, testbed.Options{Nodes: 1, MaxConnections: 250_000})
-	kinds, neighbor := b.idleKinds(), b.ager(agedNode)
+	kinds := b.idleKinds()
+	neighbor := b.ager(agedNode)
 	conns := b.openIdle(kinds...)
 	b.holdOpen(100_000)
 	for _, size := range []int{250_000, 1_000_000, 200_000} {
@@ -129,7 +132,8 @@ func TestIdleConnectionsSurviveUpgradeAndRollback(t *testing.T) {
 	b := newAgedBed(t, testbed.Options{Nodes: 1, MasqueradeBPF: true, MaxConnections: smallTables, Binary: old})
 	current, err := realBinary()
 	b.must(err)
-	kinds, neighbor := b.idleKinds(), b.ager(agedNode)
+	kinds := b.idleKinds()
+	neighbor := b.ager(agedNode)
 	churn := testbed.AgeOptions{Turnover: 3}
 	b.age(neighbor, churn)
 

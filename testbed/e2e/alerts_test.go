@@ -104,7 +104,8 @@ func (m *mesh) startPrometheus(files map[string]string, flags ...string) *promet
 		m.Fatal(err)
 	}
 	cmd := exec.Command("prometheus", append(flags, "--config.file="+filepath.Join(dir, "prometheus.yaml"), "--storage.tsdb.path="+filepath.Join(dir, "data"), "--web.listen-address="+p.address)...)
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = log
+	cmd.Stderr = log
 	if err := cmd.Start(); err != nil {
 		m.Fatal(err)
 	}

@@ -150,7 +150,8 @@ func (a appsBed) shellWithin(timeout time.Duration, script string) ([]byte, erro
 	ctx, cancel := context.WithTimeout(a.Context(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-ec", script)
-	cmd.Dir, cmd.WaitDelay = a.checkout, time.Second
+	cmd.Dir = a.checkout
+	cmd.WaitDelay = time.Second
 	cmd.Env = append(host.Sharing(os.Environ()), "KUBECONFIG="+a.bed.Kubeconfig(),
 		"HOME="+a.bed.Internals().Path("home"), "PATH="+a.bed.BinDir()+":"+os.Getenv("PATH"))
 	return cmd.CombinedOutput()

@@ -131,7 +131,8 @@ func (b *balanceBed) addHAProxy(name, remote string) {
 }
 
 func (b *balanceBed) addNginx(name string) {
-	port, servers := b.serveNextPort(), ""
+	port := b.serveNextPort()
+	servers := ""
 	for _, pod := range b.backends {
 		servers += fmt.Sprintf("server %s:%d; ", pod.Address, port)
 	}
@@ -154,7 +155,8 @@ func (b *balanceBed) addSidecar(name string, port int, config string, argv ...st
 
 func (b *balanceBed) add(u *balancerUnderTest, http2 bool) {
 	for _, pod := range b.clients {
-		netns, transport := b.netnsOf(pod), &http.Transport{MaxIdleConnsPerHost: 500, Protocols: new(http.Protocols)}
+		netns := b.netnsOf(pod)
+		transport := &http.Transport{MaxIdleConnsPerHost: 500, Protocols: new(http.Protocols)}
 		transport.DialContext = func(ctx context.Context, network, address string) (conn net.Conn, err error) {
 			err = host.InNS(netns, func() (err error) {
 				conn, err = new(net.Dialer).DialContext(ctx, network, address)
@@ -183,13 +185,16 @@ func (b *balanceBed) add(u *balancerUnderTest, http2 bool) {
 // offer sends each balancer a multiple of east's capacity, with the same Poisson
 // arrivals, whether or not earlier requests have returned.
 func (b *balanceBed) offer(load float64, length time.Duration) []offered {
-	results, chance, began := make([]offered, len(b.balancers)), rand.New(rand.NewPCG(1, 2)), time.Now()
+	results := make([]offered, len(b.balancers))
+	chance := rand.New(rand.NewPCG(1, 2))
+	began := time.Now()
 	var requests sync.WaitGroup
 	for at := time.Duration(0); at < length; at += time.Duration(chance.ExpFloat64() / (load * localCapacity) * 1e9) {
 		wait.SleepErr(b.Context(), at-time.Since(began))
 		client := chance.IntN(len(b.clients))
 		for _, i := range chance.Perm(len(b.balancers)) {
-			u, r := b.balancers[i], &offeredRequest{at: at}
+			u := b.balancers[i]
+			r := &offeredRequest{at: at}
 			results[i] = append(results[i], r)
 			requests.Go(func() {
 				defer u.open.Add(-1)

@@ -17,12 +17,14 @@ func TestLeastLatency(t *testing.T) {
 	testenv.Tools(t, "haproxy", "nginx")
 	b := newBalanceBed(t)
 	b.addService("least_latency", false)
-	rtts, length := []time.Duration{80 * time.Millisecond}, 8*time.Second
+	rtts := []time.Duration{80 * time.Millisecond}
+	length := 8 * time.Second
 	if measurePromises {
 		b.addHAProxy("HAProxy leastconn", "")
 		b.addHAProxy("HAProxy backup", "backup")
 		b.addNginx("nginx least_conn")
-		rtts, length = append(rtts, 10*time.Millisecond), 20*time.Second
+		rtts = append(rtts, 10*time.Millisecond)
+		length = 20 * time.Second
 	} else {
 		b.addService("HTTP/2, affinity", true, "service.cilium.io/affinity: local")
 	}
@@ -60,7 +62,8 @@ var balanceCases = []balanceCase{
 func (b *balanceBed) judge(name string, c balanceCase, results []offered, length time.Duration) {
 	best := math.Inf(1)
 	for i, u := range b.balancers {
-		all, settled := results[i], results[i].between(length/4, length)
+		all := results[i]
+		settled := results[i].between(length/4, length)
 		b.Logf("%-18s %-18s %5.1f %% local, %5.2f %% failed, p99 %4.0f ms", name, u.name, settled.local(), all.failed(), settled.p99())
 		if !u.ours {
 			best = min(best, settled.p99())
@@ -74,7 +77,8 @@ func (b *balanceBed) judge(name string, c balanceCase, results []offered, length
 	if !measurePromises {
 		return
 	}
-	all, settled := results[0], results[0].between(length/4, length)
+	all := results[0]
+	settled := results[0].between(length/4, length)
 	logTarget(b.T, name+": p99", fmt.Sprintf("at most %.0f ms", best), fmt.Sprintf("%.0f ms", settled.p99()), settled.p99() <= best)
 	switch {
 	case c.load > 1:

@@ -39,7 +39,8 @@ func TestBigTCPFollowsTheMesh(t *testing.T) {
 	}
 
 	m.waitPrinted(node, "on (mode auto), 192 KiB for IPv4", "status")
-	east, west := m.server("east", "node1", "a"), m.server("west", "node1", "a")
+	east := m.server("east", "node1", "a")
+	west := m.server("west", "node1", "a")
 	if out := hasLimit(pod, "eth0", on); out != "" {
 		t.Errorf("a new pod starts without BIG TCP: %s", out)
 	}

@@ -282,9 +282,11 @@ func (b *brokenBed) behindNginx(a *brokenApp) string {
 		servers += fmt.Sprintf("server %s:%d max_fails=3 %s; ", pod.Address, a.port, backupIn(pod))
 	}
 	const conditions = "_next_upstream error timeout http_500 http_503;"
-	listen, location := "", `proxy_pass http://all; proxy_http_version 1.1; proxy_buffering off; proxy`+conditions
+	listen := ""
+	location := `proxy_pass http://all; proxy_http_version 1.1; proxy_buffering off; proxy` + conditions
 	if a.protocol == "grpc" {
-		listen, location = "http2", "grpc_pass grpc://all; grpc"+conditions
+		listen = "http2"
+		location = "grpc_pass grpc://all; grpc" + conditions
 	}
 	return b.sidecar(a, fmt.Sprintf(`daemon off; master_process off; pid DIR/pid; error_log stderr emerg;
 events { worker_connections 1000; }
@@ -403,7 +405,8 @@ func steadily(ctx context.Context, call appCall, interval, timeout time.Duration
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 			defer cancel()
 			cluster, err := call(ctx)
-			r.ok, r.local = err == nil, err == nil && cluster == "east"
+			r.ok = err == nil
+			r.local = err == nil && cluster == "east"
 		})
 	}
 	calls.Wait()

@@ -162,7 +162,8 @@ func TestOperatorSeesWhyTrafficMoves(t *testing.T) {
 	} {
 		app := &brokenApp{protocol: "http", fault: fails, faulty: "east"}
 		b.serve(app)
-		call, name := b.caller(b.client, "http", b.behindCauseway(app, c.annotations...)), fmt.Sprint("app", app.port)
+		call := b.caller(b.client, "http", b.behindCauseway(app, c.annotations...))
+		name := fmt.Sprint("app", app.port)
 		app.broken.Store(true)
 
 		ctx, cancel := context.WithCancel(t.Context())
@@ -213,7 +214,8 @@ func TestDisconnectEndsRequests(t *testing.T) {
 		} else {
 			address = b.behindCauseway(app, remote)
 		}
-		calls, apps = append(calls, b.caller(b.client, protocol, address)), append(apps, app)
+		calls = append(calls, b.caller(b.client, protocol, address))
+		apps = append(apps, app)
 	}
 
 	// Without resets, the first of them would end after 35 s.

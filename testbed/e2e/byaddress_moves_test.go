@@ -41,9 +41,11 @@ func TestAddressMoves(t *testing.T) {
 	b.party("east/default/friend", "node1", "role=friend")
 	b.party("east/default/foe", "node1", "role=foe")
 	address := addr("172.29.1.200")
-	far, near := &vault{party: b.party("west/default/vault", "node1")}, &vault{party: b.party("east/default/vault", "node3")}
+	far := &vault{party: b.party("west/default/vault", "node1")}
+	near := &vault{party: b.party("east/default/vault", "node3")}
 	far.at, far.mover = b.aliasIn("east", "west", far.v4), b.aliasIn("west", "east", address)
-	near.at, near.mover = near.v4, address
+	near.at = near.v4
+	near.mover = address
 	const friends = "[{matchLabels: {role: friend, io.cilium.k8s.policy.cluster: east}}]"
 	for _, cluster := range []string{"east", "west"} {
 		b.apply(cluster, ciliumAbout("vault", "ingress: [{fromEndpoints: "+friends+"}], egress: [{toEndpoints: "+friends+"}]"))
@@ -108,7 +110,8 @@ func (b policyBed) own(address netip.Addr, role string, move int, vaults []*vaul
 		Labels: map[string]string{"app": role, "role": role}, Command: []string{"sleep", "infinity"},
 	})
 	b.Run(name, func(t *testing.T) { // Its sockets are closed before the pod is deleted.
-		b, friend := policyBed{&mesh{T: t, bed: b.bed}}, role == "friend"
+		b := policyBed{&mesh{T: t, bed: b.bed}}
+		friend := role == "friend"
 		mover := b.echoing(partyAt(name, b.bed.Internals().PodNS("east", name), address))
 		var heard sync.Map
 		b.stream(t.Context(), mover.netns, name, func(said string) {

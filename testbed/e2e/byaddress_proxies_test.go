@@ -120,7 +120,8 @@ func TestScenariosWithoutPodCIDRs(t *testing.T) {
 				return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt"}, s.Name)
 			})
 			for _, s := range files {
-				s.Setup.SameRanges, s.Setup.Network = true, network
+				s.Setup.SameRanges = true
+				s.Setup.Network = network
 			}
 			runScenarios(t, files)
 		})

@@ -78,7 +78,8 @@ func (m *mesh) talkByAlias(from, to *testbed.PodStatus) {
 
 func (m *mesh) talkByAliasFrom(netns string, from, to *testbed.PodStatus) {
 	m.Helper()
-	at, want := m.aliasIn(from.Cluster, to.Cluster, to.Address), m.aliasIn(to.Cluster, from.Cluster, from.Address)
+	at := m.aliasIn(from.Cluster, to.Cluster, to.Address)
+	want := m.aliasIn(to.Cluster, from.Cluster, from.Address)
 	if got := m.waitServed(netns, at, to.Cluster+"/"+to.Name); got != want {
 		m.Errorf("%s/%s sees its client as %s, want %s", to.Cluster, to.Name, got, want)
 	}
@@ -107,7 +108,8 @@ func TestRoutedByAddress(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
 	b := vpcMesh(t, testbed.Options{Network: testbed.NetworkAzure, SameRanges: true, AliasPodIPs: true})
-	east, west := b.server("east", "node1", "a"), b.server("west", "node2", "a")
+	east := b.server("east", "node1", "a")
+	west := b.server("west", "node2", "a")
 	b.talkByAlias(east, west)
 	b.talkByAlias(west, east)
 	b.waitServed(b.bed.Internals().NodeNS("east", "node2"), b.aliasIn("east", "west", west.Address), "west/a")
@@ -156,12 +158,16 @@ func (b policyBed) captureVM(client *testbed.PodStatus) {
 	b.Helper()
 	cluster, err := clusterOf(mustState(b.T, b.bed), "east")
 	b.must(err)
-	vm, store := cluster.VM, b.store("west")
+	vm := cluster.VM
+	store := b.store("west")
 	entry, err := store.Get(b.Context(), identity.NodeKey("west", "node1"))
 	b.must(err)
 	node, err := identity.DecodeNode(entry.Key, entry.Value)
 	b.must(err)
-	node.Name, node.Address, node.TunnelKeys, node.GossipKey = "intruder", vm, nil, nil
+	node.Name = "intruder"
+	node.Address = vm
+	node.TunnelKeys = nil
+	node.GossipKey = nil
 	node.Number = node.Number%identity.MaxNodeNumber + 1
 	claim := identity.Address{
 		Prefix: netip.PrefixFrom(vm, 32), Identity: identity.Compose(node.ClusterID, 300), Node: node.Name, Endpoint: "default/intruder", Claimed: 1, Version: node.Version,
@@ -229,7 +235,8 @@ func TestRoutedByAddressInAMixedMesh(t *testing.T) {
 		_, rest, _ := strings.Cut(b.command("east/node1", "clustermesh", "status", "--wait", "1m"), "node number")
 		return strings.Fields(rest)[0]
 	}
-	before, agent := number(), testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	before := number()
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
 	b.kill(agent)
 	b.waitServed(b.netnsOf(pods[1]), b.aliasIn("west", "east", pods[0].Address), "east/a")
 	b.start(agent)
@@ -254,7 +261,8 @@ func TestRoutedByAddressDualStack(t *testing.T) {
 	b.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) {
 		c.Cluster.ServiceCIDRs = append(c.Cluster.ServiceCIDRs, netip.MustParsePrefix("fd00:77::/112"))
 	})
-	east, west := b.server("east", "node1", "a"), b.server("west", "node1", "a")
+	east := b.server("east", "node1", "a")
+	west := b.server("west", "node1", "a")
 	east.Address6 = addr("2001:db8:1:2::7")
 	b.command("east/pod:a", "sh", "-ec", "ip address add "+east.Address6.String()+" dev eth0 nodad; "+
 		"ip neighbour add fe80::1 lladdr aa:aa:aa:aa:aa:aa dev eth0; ip -6 route add default via fe80::1 dev eth0")

@@ -204,8 +204,10 @@ func TestChainedEncryption(t *testing.T) {
 
 func testChainedEncryption(t *testing.T, network testbed.Network) {
 	m := sameRanges(t, testbed.Options{Clusters: []string{"east"}, Nodes: 2, Network: network})
-	a, b := m.server("east", "node1", "a"), m.server("east", "node2", "b")
-	pods, node1 := pathTo(m.netnsOf(a), b.Address), m.bed.Internals().NodeNS("east", "node1")
+	a := m.server("east", "node1", "a")
+	b := m.server("east", "node2", "b")
+	pods := pathTo(m.netnsOf(a), b.Address)
+	node1 := m.bed.Internals().NodeNS("east", "node1")
 	paths := map[string]markedPath{
 		"pod to pod": pods, "the other way": pathTo(m.netnsOf(b), a.Address), "node to pod": pathTo(node1, b.Address),
 	}
@@ -294,7 +296,8 @@ func TestUnknownPodsGetNoPlaintext(t *testing.T) {
 	parallel(t)
 
 	m := sameRanges(t, testbed.Options{Clusters: []string{"east"}, Nodes: 2, Network: testbed.NetworkAzure})
-	a, b := m.server("east", "node1", "a"), m.server("east", "node2", "b")
+	a := m.server("east", "node1", "a")
+	b := m.server("east", "node2", "b")
 	pods := pathTo(m.netnsOf(a), b.Address)
 	configure := func(change func(*agent.Config)) {
 		for _, node := range []string{"node1", "node2"} {
@@ -367,8 +370,11 @@ func testKubernetesChainedEncryption(t *testing.T, network testbed.Network) {
 		strings.Replace(fmt.Sprintf(encryptedService, "c", 30083, "Local", false), "app: b", "app: c", 1))
 	k.must("install", "--context", "east", "--mode", "chained", "--etcd-members", "1")
 	ipsOf("a")
-	client, b, c := (&worldClient{kube: k, cluster: "east", pod: "a"}).netns(), ipsOf("b"), ipsOf("c")
-	cluster, node1 := mustState(t, k.bed).Clusters[0], k.bed.Internals().NodeNS("east", "node1")
+	client := (&worldClient{kube: k, cluster: "east", pod: "a"}).netns()
+	b := ipsOf("b")
+	c := ipsOf("c")
+	cluster := mustState(t, k.bed).Clusters[0]
+	node1 := k.bed.Internals().NodeNS("east", "node1")
 	nodePort := func(from string, node int, port uint16) markedPath {
 		return markedPath{from, netip.AddrPortFrom(cluster.Nodes[node].Address, port)}
 	}

@@ -85,7 +85,8 @@ func (c *chatter) ask(ctx context.Context, kind string, once func() error) {
 			c.mu.Lock()
 			if err == nil {
 				kept.n++
-				kept.pause, kept.last = max(kept.pause, now.Sub(kept.last)), now
+				kept.pause = max(kept.pause, now.Sub(kept.last))
+				kept.last = now
 			} else {
 				kept.err = err
 			}
@@ -193,7 +194,8 @@ func (c *chatter) pauses() func() map[string]time.Duration {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for _, a := range c.kinds {
-		a.pause, a.last = 0, time.Now()
+		a.pause = 0
+		a.last = time.Now()
 	}
 	return func() map[string]time.Duration {
 		c.mu.Lock()

@@ -45,7 +45,8 @@ func TestConnectTakesNoAddress(t *testing.T) {
 	t.Parallel()
 	m := apart(t, 2, "east", "west", "north")
 	client := m.server("east", "node2", "client")
-	west, north := m.server("west", "node1", "a"), m.server("north", "node1", "a")
+	west := m.server("west", "node1", "a")
+	north := m.server("north", "node1", "a")
 
 	const service = `{apiVersion: v1, kind: Service, metadata: {name: %s, annotations: {service.cilium.io/global: "true"}},
   spec: {clusterIP: %s, selector: {app: shop}, ports: [{port: 8080}]}}`

@@ -36,7 +36,8 @@ func (m *mesh) awaitCompact(compact bool, load *echoes) {
 	m.Helper()
 	const size = 2 << 20
 	for _, cluster := range []string{"east", "west"} {
-		echoed, sent := load.bytes.Load(), m.vxlanSent(cluster)
+		echoed := load.bytes.Load()
+		sent := m.vxlanSent(cluster)
 		m.eventually(fmt.Sprintf("%s sends compact TCP: %t", cluster, compact), func() string {
 			if load.bytes.Load()-echoed < size {
 				return "too little has been echoed"
@@ -58,11 +59,13 @@ func TestCompactTCPWithThePreviousRelease(t *testing.T) {
 	t.Parallel()
 	releases.Program(t, releases.Latest)
 	m := sameRanges(t, testbed.Options{Links: testbed.Links{Checksums: true}})
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.connect("east", "west")
 	m.talk(east, west)
 	marker := newMarker()
-	seen, load := m.wiretap(marker), m.echo(east, west, marker)
+	seen := m.wiretap(marker)
+	load := m.echo(east, west, marker)
 	m.awaitCompact(true, load)
 
 	eastAgent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
@@ -99,7 +102,8 @@ func TestCompactTCPWithoutAPeerLeaksNothing(t *testing.T) {
 	testenv.Tools(t, "ip", "wg")
 
 	m := apartWith(t, testbed.Options{})
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.connect("east", "west")
 	m.talk(east, west)
 	client, server := m.pathBetween(east, west).connect()

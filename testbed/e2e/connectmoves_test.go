@@ -65,7 +65,8 @@ func TestNoConnectFailsAtADistance(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	client, db := m.dbClient("client"), m.declareDB("db")[0]
+	client := m.dbClient("client")
+	db := m.declareDB("db")[0]
 
 	for _, victim := range []testbed.Victim{{Kind: "node", Cluster: "west", Node: "node2"}, {Kind: "cluster", Cluster: "west"}} {
 		m.eventually("all backends serve", func() string {

@@ -26,7 +26,8 @@ func oldCRD(kind, plural, scope, version string) string {
 }
 
 func (s site) controllerCommand(more ...string) []string {
-	c, ca := mustState(s.T, s.bed).Clusters[0], filepath.Join(s.bed.Internals().PKI("east"), "ca")
+	c := mustState(s.T, s.bed).Clusters[0]
+	ca := filepath.Join(s.bed.Internals().PKI("east"), "ca")
 	return append([]string{
 		"clustermesh", "controller", "--namespace=default", "--kubeconfig=" + s.bed.Internals().AdminKubeconfig("east"),
 		"--etcd-endpoints=https://" + plan.KVStoreEndpoint(c.KVStore.Address), "--ca=" + ca + ".crt", "--ca-key=" + ca + ".key",
@@ -42,7 +43,8 @@ func (s site) startReplica(name string, flags ...string) (stop func()) {
 		s.Fatal(err)
 	}
 	pool := mustState(s.T, s.bed).Clusters[0].AddressPool()[0]
-	argv, done := s.controllerCommand(append(flags, "--address-pool="+pool.String(), "--health-socket="+socket)...), make(chan struct{})
+	argv := s.controllerCommand(append(flags, "--address-pool="+pool.String(), "--health-socket="+socket)...)
+	done := make(chan struct{})
 	ctx, cancel := context.WithCancel(s.Context())
 	go func() {
 		defer close(done)

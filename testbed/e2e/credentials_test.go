@@ -172,7 +172,8 @@ func TestNodeIsConfinedAndRevoked(t *testing.T) {
 	in := m.bed.Internals()
 	n := asNode{t, m.bed, "node2", nodecreds.Files(in.Path("east", "node2", "state", "credentials"))}
 	holder := mustState(t, m.bed).Clusters[0].KVStore.Address
-	store, atWest := n.store(netip.AddrPortFrom(holder, 2379).String()), m.peerStoreOf("node2")
+	store := n.store(netip.AddrPortFrom(holder, 2379).String())
+	atWest := m.peerStoreOf("node2")
 	m.wantPrinted(m.command("east/node2", "clustermesh", "status"), "credentials per-node, user node:node2:")
 	n.wantConfined(store)
 
@@ -283,7 +284,8 @@ func TestMachinesMigrate(t *testing.T) {
 	m.eventually("the shared certificate", func() string { return wantDenied(shared) })
 
 	// A node starts with its stored credential while the CA holder is down.
-	etcd, agent := testbed.Victim{Kind: "kvstore", Cluster: "east"}, testbed.Victim{Kind: "agent", Cluster: "east", Node: "node2"}
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node2"}
 	m.kill(etcd)
 	m.kill(agent)
 	m.start(agent)

@@ -68,7 +68,8 @@ func TestDashboards(t *testing.T) {
 	testenv.Tools(t, "prometheus")
 	t.Parallel()
 	b := newMonitoredBed(t)
-	text, protobuf := b.scrapedBy("exemplar-storage"), b.scrapedBy("exemplar-storage,native-histograms")
+	text := b.scrapedBy("exemplar-storage")
+	protobuf := b.scrapedBy("exemplar-storage,native-histograms")
 	b.countsBytesOnce(text)
 	defer b.keepBusy()()
 

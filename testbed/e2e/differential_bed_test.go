@@ -169,13 +169,15 @@ func (b *diffBed) serving(p *diffPeer) *diffPeer {
 
 // serveZone gives each external host several names, as a CDN has.
 func (b *diffBed) serveZone() {
-	first, second := b.target(b.outsiders[0].name), b.target(b.outsiders[1].name)
+	first := b.target(b.outsiders[0].name)
+	second := b.target(b.outsiders[1].name)
 	b.zone = map[string]*diffTarget{
 		"api": first, "login": first, "cdn": second, "files": second,
 		"gateway": b.target("Gateway web"), "pod": b.target(b.named("c").name),
 	}
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
-		response, q := new(dns.Msg).SetReply(query), query.Question[0]
+		response := new(dns.Msg).SetReply(query)
+		q := query.Question[0]
 		header := dns.RR_Header{Name: q.Name, Rrtype: q.Qtype, Class: dns.ClassINET, Ttl: 3600}
 		if target := b.zone[strings.TrimSuffix(q.Name, diffDomain+".")]; target != nil {
 			if a := target.address(q.Qtype == dns.TypeAAAA); a.Is4() {

@@ -90,11 +90,14 @@ func (c diffCase) question() api.PolicyQuestion {
 	case sendsUDP:
 		q.Protocol = "UDP"
 	case sendsQuery:
-		q.Protocol, q.Query = "UDP", c.host
+		q.Protocol = "UDP"
+		q.Query = c.host
 	case sendsHTTP:
-		q.Request, q.Headers = c.method+" "+c.path, []string{"Host: " + c.host}
+		q.Request = c.method + " " + c.path
+		q.Headers = []string{"Host: " + c.host}
 	case sendsHTTPS:
-		q.Request, q.ServerName = c.method+" "+c.path, c.host
+		q.Request = c.method + " " + c.path
+		q.ServerName = c.host
 	}
 	return q
 }
@@ -254,7 +257,8 @@ func (d diffDice) caseOf(from *diffPeer, t *diffTarget) diffCase {
 // explain cannot know its address.
 func (d diffDice) caseOfName(kind string, from *diffPeer, name string) diffCase {
 	c := d.caseOf(from, d.bed.zone[name])
-	c.kind, c.host = kind, name+diffDomain
+	c.kind = kind
+	c.host = name + diffDomain
 	if d.chance(75) && from.resolved[diffName{c.host, c.to.Addr().Is6()}] {
 		c.toText = c.host
 	}

@@ -193,7 +193,8 @@ func (b *diffBed) ask(c diffCase) (answers []api.PolicyAnswer, err error) {
 // a response. The others stay open until all of those have one, and a little
 // longer, so their timeout grows with the machine's load.
 func (c *comparison) probe(all []*verdicts) {
-	b, pollBackoff := c.bed, mayTake
+	b := c.bed
+	pollBackoff := mayTake
 	if b.Failed() {
 		pollBackoff /= 5 // Later rounds only add detail.
 	}

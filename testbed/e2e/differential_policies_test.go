@@ -140,9 +140,12 @@ func (d diffDice) networkPolicy(name string) string {
 // source NAT and proxies replace them with.
 func (d diffDice) clientRangePolicy() string {
 	b := d.bed
-	all, pods, client := "'0.0.0.0/0'", "'10.0.0.0/8'", pick(d, b.outsiders).addresses()[0]
+	all := "'0.0.0.0/0'"
+	pods := "'10.0.0.0/8'"
+	client := pick(d, b.outsiders).addresses()[0]
 	if b.ipv6() {
-		all, pods = "'::/0'", "'fd00:10::/32'"
+		all = "'::/0'"
+		pods = "'fd00:10::/32'"
 	}
 	one := fmt.Sprintf("'%s/%d'", client, client.BitLen())
 	if d.chance(50) {
@@ -193,7 +196,8 @@ func (d diffDice) direction() (direction, side string) {
 
 func (d diffDice) ciliumSpec() string {
 	direction, side := d.direction()
-	allow, deny := direction+": "+d.ciliumRules(side, 4), direction+"Deny: "+d.ciliumRules(side, 2)
+	allow := direction + ": " + d.ciliumRules(side, 4)
+	deny := direction + "Deny: " + d.ciliumRules(side, 2)
 	return d.of(allow, allow+", "+deny, direction+": [{"+side+"Entities: [all]}], "+deny,
 		deny+", enableDefaultDeny: {ingress: false, egress: false}")
 }
@@ -257,14 +261,17 @@ func (d diffDice) l7Policy(name string) string {
 // fqdnPolicy gives names that share an IP different rules.
 func (d diffDice) fqdnPolicy(pod *diffPeer, contested []string) string {
 	parts := strings.Split(pod.name, "/")
-	metadata, certificate := "names-"+parts[2]+", namespace: "+parts[1], terminating
+	metadata := "names-" + parts[2] + ", namespace: " + parts[1]
+	certificate := terminating
 	if d.chance(50) {
-		metadata, certificate = metadata+", "+inspectAnnotation, ""
+		metadata = metadata + ", " + inspectAnnotation
+		certificate = ""
 	}
 	queries := d.of(`{matchPattern: "*"}`, `{matchPattern: "*`+diffDomain+`"}`, `{matchPattern: "*i*`+diffDomain+`"}`)
 	rules := []string{`{toEntities: [cluster-mesh], toPorts: [{ports: [{port: "53"}], rules: {dns: [` + queries + `]}}]}`}
 	for _, name := range append([]string{"gateway", "pod"}, diffNames...) {
-		isContested, isSibling := slices.Contains(contested, name), slices.Contains(contested, siblingOf(name))
+		isContested := slices.Contains(contested, name)
+		isSibling := slices.Contains(contested, siblingOf(name))
 		name += diffDomain
 		inspected := ", toPorts: [{" + atHTTPSPort + certificate + originating +
 			"serverNames: [" + name + "], " + d.httpRules() + "}]"

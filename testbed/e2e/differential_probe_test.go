@@ -99,7 +99,8 @@ func exchangeDatagram(conn net.Conn) (responder string, err error) {
 }
 
 func exchangeQuery(conn net.Conn, name string, ipv6 bool) error {
-	kind, server := dns.TypeA, &dns.Conn{Conn: conn}
+	kind := dns.TypeA
+	server := &dns.Conn{Conn: conn}
 	if ipv6 {
 		kind = dns.TypeAAAA
 	}
@@ -137,7 +138,9 @@ func (b *diffBed) probeUntil(c diffCase, pollBackoff time.Duration, done func(pr
 	defer probes.Wait()
 	ctx, cancel := context.WithTimeout(b.Context(), pollBackoff)
 	defer cancel()
-	results, again, pace := make(chan probeResult), time.NewTimer(0), newPollBackoff()
+	results := make(chan probeResult)
+	again := time.NewTimer(0)
+	pace := newPollBackoff()
 	defer again.Stop()
 	for last.err = context.DeadlineExceeded; ; {
 		select {
@@ -174,7 +177,8 @@ func (b *diffBed) awaitTargets() {
 				continue
 			}
 			probes.Go(func() {
-				c, missing := newDiffCase(from, t, sendsHTTP, b.ipv6()), slices.Clone(t.backends)
+				c := newDiffCase(from, t, sendsHTTP, b.ipv6())
+				missing := slices.Clone(t.backends)
 				last := b.probeUntil(c, 2*mayTake, func(r probeResult) bool {
 					missing = slices.DeleteFunc(missing, func(p *diffPeer) bool { return p.name == r.responder })
 					return len(missing) == 0

@@ -63,7 +63,9 @@ func (b *diffBed) addTargets() {
 		case p.isPod():
 			t.alias = p.name
 		case inMesh(p):
-			t.kind, t.alias, t.admits = kindNode, p.name, anyClient
+			t.kind = kindNode
+			t.alias = p.name
+			t.admits = anyClient
 		default:
 			t.kind = kindExternalHost
 		}
@@ -108,7 +110,10 @@ func (b *diffBed) addServices() []diffService {
 		return all
 	}
 	asItIs := func(*lb.Service) {}
-	onlyLocal := func(s *lb.Service) { s.ExternalLocal, s.ExternalIPs = true, nil }
+	onlyLocal := func(s *lb.Service) {
+		s.ExternalLocal = true
+		s.ExternalIPs = nil
+	}
 	onlyOneClient := func(s *lb.Service) {
 		client := b.outsiders[0].addresses()[0]
 		s.RestrictedIPs, s.SourceRanges = s.ExternalIPs, []netip.Prefix{netip.PrefixFrom(client, client.BitLen())}
@@ -153,7 +158,8 @@ func (b *diffBed) expose(s diffService) {
 	if s.external == nil {
 		return
 	}
-	store, key := b.store("east"), lb.ServiceKey("east", lb.Name{Namespace: s.namespace(), Name: s.name})
+	store := b.store("east")
+	key := lb.ServiceKey("east", lb.Name{Namespace: s.namespace(), Name: s.name})
 	entry, err := store.Get(b.Context(), key)
 	b.must(err)
 	row, err := lb.DecodeService(key, entry.Value)

@@ -48,7 +48,8 @@ func runDifferential(t *testing.T, o testbed.Options, seed, rounds uint64) {
 	} else {
 		seed = numberFrom(t, seedVariable, seed)
 	}
-	rounds, o.Binary = numberFrom(t, roundsVariable, rounds), os.Getenv(binaryVariable)
+	rounds = numberFrom(t, roundsVariable, rounds)
+	o.Binary = os.Getenv(binaryVariable)
 	t.Logf("seed %d, %d rounds", seed, rounds)
 	began := time.Now()
 	b := newDiffBed(t, o)

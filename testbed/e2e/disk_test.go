@@ -23,7 +23,8 @@ func TestStoreDiskFillsUp(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	store, data := testbed.Victim{Kind: "kvstore", Cluster: "east"}, m.bed.Internals().Path("east", "kvstore", "data")
+	store := testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	data := m.bed.Internals().Path("east", "kvstore", "data")
 	m.kill(store)
 	must(unix.Mount("tmpfs", data, "tmpfs", 0, "size=400m,mode=700"))
 	t.Cleanup(func() { _ = unix.Unmount(data, unix.MNT_DETACH) })

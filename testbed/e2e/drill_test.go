@@ -30,10 +30,13 @@ type drill struct {
 }
 
 func newDrill(t *testing.T, o testbed.Options, connect func(*mesh)) drill {
-	o.Clusters, o.AssignIDs = drillClusters, true
+	o.Clusters = drillClusters
+	o.AssignIDs = true
 	o.GlobalDNS = agent.GlobalDNSConfig{Zones: []string{publicZone}, NameServerPeers: drillClusters}
 	d := drill{shared: !o.NodeCredentials, services: map[string]netip.AddrPort{}, pods: new(sync.Map)}
-	d.policyBed, d.gateways, d.servers = newPolicyBed(t, o), map[string]netip.Addr{}, map[string]netip.Addr{}
+	d.policyBed = newPolicyBed(t, o)
+	d.gateways = map[string]netip.Addr{}
+	d.servers = map[string]netip.Addr{}
 	connect(d.mesh)
 	for _, c := range drillClusters {
 		for _, peer := range othersThan(c) {

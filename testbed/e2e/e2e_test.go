@@ -323,7 +323,9 @@ func TestGlobalService(t *testing.T) {
 			}
 		}
 		// The third address of a node's pod CIDR is its tunnel address.
-		node1, west1, west2 := "10.1.1.2", "10.2.1.2", "10.2.2.2"
+		node1 := "10.1.1.2"
+		west1 := "10.2.1.2"
+		west2 := "10.2.2.2"
 		if want == 0 || vnis[[2]string{node1, west1}] != want || vnis[[2]string{node1, west2}] != want {
 			t.Errorf("packets from the client's node to west carry %v, want %d", vnis, want)
 		}
@@ -699,7 +701,9 @@ func TestBadEntriesAreRefusedAndShown(t *testing.T) {
 	m.eventually("what is gone is shown no more", none)
 
 	// So are the own cluster's records of peers: of one that is followed, and of one that never was.
-	own, followed, unknown := m.store("east"), peering.PeerKey("west"), peering.PeerKey("south")
+	own := m.store("east")
+	followed := peering.PeerKey("west")
+	unknown := peering.PeerKey("south")
 	record, err := own.Get(t.Context(), followed)
 	if err != nil {
 		t.Fatal(err)

@@ -90,12 +90,14 @@ func TestNothingInTheClear(t *testing.T) {
 	marker := newMarker()
 	seen := m.wiretap(marker)
 	near := m.server("east", "node2", "shop-2")
-	far1, far2 := m.server("west", "node1", "shop-3"), m.server("west", "node2", "shop-2")
+	far1 := m.server("west", "node1", "shop-3")
+	far2 := m.server("west", "node2", "shop-2")
 	c := m.chat("east", marker, near, far1, far2)
 	m.connect("east", "west")
 	c.waitAnswers("the connect")
 
-	agent, node := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node2"}, testbed.Victim{Kind: "node", Cluster: "west", Node: "node2"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node2"}
+	node := testbed.Victim{Kind: "node", Cluster: "west", Node: "node2"}
 	const udpToVictim = "UDP to west/shop-2"
 	for _, event := range []struct {
 		name  string
@@ -129,7 +131,8 @@ func TestNothingInTheClear(t *testing.T) {
 		pauses := c.pauses()
 		event.do()
 		c.waitAnswers(event.name)
-		all, took := pauses(), time.Duration(0)
+		all := pauses()
+		took := time.Duration(0)
 		for kind, pause := range all {
 			if strings.HasPrefix(kind, udpToVictim) {
 				took = max(took, pause)
@@ -355,7 +358,8 @@ func TestDualStack(t *testing.T) {
 			m := newMeshOf(t, testbed.Options{Underlay: underlay})
 			marker := newMarker()
 			seen := m.wiretap(marker)
-			near, far := m.server("east", "node2", "near"), m.server("west", "node2", "far")
+			near := m.server("east", "node2", "near")
+			far := m.server("west", "node2", "far")
 			for _, pod := range []*testbed.PodStatus{near, far} {
 				if !pod.Address.Is4() || !pod.Address6.Is6() {
 					t.Fatalf("pod %s/%s has the addresses %v and %v", pod.Cluster, pod.Name, pod.Address, pod.Address6)

@@ -58,7 +58,8 @@ func (m exposeBed) daemon(node, listen, line string) (signal func(syscall.Signal
 	m.Helper()
 	at, err := testbed.ParseTarget(node)
 	m.inject(err)
-	file, done := filepath.Join(m.TempDir(), "pid"), make(chan struct{})
+	file := filepath.Join(m.TempDir(), "pid")
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		_, _ = m.bed.Exec(context.Background(), at, []string{"sh", "-c", "echo $$ >" + file + "; exec " + line}, testbed.Stdio{})

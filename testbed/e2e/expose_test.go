@@ -42,7 +42,8 @@ func TestExposeHostPort(t *testing.T) {
 
 // checkExposedPort is the support matrix's check.
 func checkExposedPort(m *matrixBed) {
-	host, server := exposeBed{&mesh{T: m.T, bed: m.bed}}, &matrixPod{name: "host"}
+	host := exposeBed{&mesh{T: m.T, bed: m.bed}}
+	server := &matrixPod{name: "host"}
 	host.serveOn(firstHost, ":9080", server.name)
 	host.serveOn(firstHost, ":9081", "private")
 	expose := func(name, annotations string) netip.AddrPort {

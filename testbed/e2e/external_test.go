@@ -195,7 +195,8 @@ func TestKubernetesExternalBackendChained(t *testing.T) {
 	e.step("traffic", externalBed.checkTraffic)
 	service := e.frontend("west", "external")
 	e.step("host-local reaches a forwarder's IP", func(e externalBed) {
-		forwarder, request := e.awaitForwarders("external", 2)[0], e.hold(service)
+		forwarder := e.awaitForwarders("external", 2)[0]
+		request := e.hold(service)
 		e.must(filepath.WalkDir(filepath.Join(e.bed.Dir(), "east", forwarder.Node, "cni"), func(path string, _ fs.DirEntry, _ error) error {
 			if filepath.Base(path) != "last_reserved_ip.0" {
 				return nil

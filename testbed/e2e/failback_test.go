@@ -80,7 +80,8 @@ func testFailback(m *mesh) {
 		m.Helper()
 		sockets := slices.Concat(m.holdHTTP("pod", client, l4), m.holdHTTP("host process", "east/node1", l4))
 		// The second connection only has short requests, which move without an error.
-		proxied, routed := m.holdHTTP("proxy", client, l7)[:1], m.holdHTTP("gateway", client, gateway)[:1]
+		proxied := m.holdHTTP("proxy", client, l7)[:1]
+		routed := m.holdHTTP("gateway", client, gateway)[:1]
 		change()
 		m.wantReconnectsTo(cluster, client, l4, sockets)
 		m.wantReconnectsTo(cluster, client, l7, proxied)

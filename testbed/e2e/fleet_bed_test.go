@@ -37,7 +37,8 @@ type fleetBed struct {
 }
 
 func newFleetBed(t *testing.T, o testbed.Options, dnsZones ...string) *fleetBed {
-	o.Nodes, o.Clusters = 1, slices.Sorted(maps.Keys(o.Localities))
+	o.Nodes = 1
+	o.Clusters = slices.Sorted(maps.Keys(o.Localities))
 	o.GlobalDNS = agent.GlobalDNSConfig{Zones: dnsZones}
 	b := &fleetBed{
 		publicBed: &publicBed{policyBed: newPolicyBed(t, o), gateways: map[string]netip.Addr{}, servers: map[string]netip.Addr{}},

@@ -24,7 +24,8 @@ func TestClusterLabels(t *testing.T) {
 		"east": {Region: "eu", Zone: "a"}, "west": {Region: "eu", Zone: "b"},
 	}})
 	const remote = "service.cilium.io/affinity: remote"
-	l4, l7 := b.service("l4", inEU, remote), b.service("l7", inEU, remote, withL7)
+	l4 := b.service("l4", inEU, remote)
+	l7 := b.service("l7", inEU, remote, withL7)
 	b.awaitResults("by region", "east", b.service("near", "causeway.io/prefer: region"), "/", "east", "west")
 	b.awaitResults("by cluster", "east", b.service("near", `causeway.io/prefer: "cluster,region"`), "/", "east")
 
@@ -65,7 +66,8 @@ func TestBoundaryEndsUDPSockets(t *testing.T) {
 	b.waitPrinted("east/node1", "100% west", "service", "list")
 	// Only a socket in the pod's cgroup is connected to the backend itself.
 	const client = `exec 3<>/dev/udp/$0/80 && touch "$1" && timeout 60 cat <&3 2>&1; echo secret >&3 || echo cannot send`
-	connected, result := filepath.Join(t.TempDir(), "connected"), make(chan string, 1)
+	connected := filepath.Join(t.TempDir(), "connected")
+	result := make(chan string, 1)
 	go func() {
 		out, _ := run(t, b.bed, "east/pod:client", "bash", "-c", client, service, connected)
 		result <- out
@@ -124,7 +126,9 @@ func TestBoundaryOutlastsItsRegion(t *testing.T) {
 	}
 	b := newFleetBed(t, testbed.Options{Localities: regions, SameRanges: true}, publicZone)
 	const prefer = `causeway.io/prefer: "cluster,region"`
-	l4, l7, routed := b.service("l4", inEU, prefer), b.service("l7", inEU, prefer, withL7), b.service("routed", inEU)
+	l4 := b.service("l4", inEU, prefer)
+	l7 := b.service("l7", inEU, prefer, withL7)
+	routed := b.service("routed", inEU)
 	anywhere := b.service("anywhere", "causeway.io/failover: paris")
 	b.service("flaky", inEU)
 	for _, cluster := range b.clusters {

@@ -82,7 +82,8 @@ func newFlowBed(p policyBed) flowBed {
 // part runs a subtest that sees only its own records, and deletes its policies.
 func (b flowBed) part(name string, test func(flowBed)) {
 	b.policyBed.part(name, func(p policyBed) {
-		b.policyBed, b.since = p, time.Now()
+		b.policyBed = p
+		b.since = time.Now()
 		test(b)
 	})
 }

@@ -38,14 +38,18 @@ func TestFlowsCost(t *testing.T) {
 		period = 20 * time.Second
 	}
 	b := newPolicyBed(t, testbed.Options{Encryption: identity.EncryptOff})
-	on, off := b.costPair("node1", true), b.costPair("node2", false)
+	on := b.costPair("node1", true)
+	off := b.costPair("node2", false)
 
 	b.connectAt(costRate, period, (*costPair).connect, on, off) // fills the buffers
-	before, began := [2][2]agentUsage{on.usage(), off.usage()}, time.Now()
+	before := [2][2]agentUsage{on.usage(), off.usage()}
+	began := time.Now()
 	b.connectAt(costRate, period, (*costPair).connect, on, off)
-	after, took := [2][2]agentUsage{on.usage(), off.usage()}, time.Since(began)
+	after := [2][2]agentUsage{on.usage(), off.usage()}
+	took := time.Since(began)
 	for end, role := range []string{"client's node", "server's node"} {
-		with, without := after[0][end], after[1][end]
+		with := after[0][end]
+		without := after[1][end]
 		share := func(i int) float64 { return 100 * (after[i][end].cpu - before[i][end].cpu).Seconds() / took.Seconds() }
 		t.Logf("%s at %d connections/s, on and off: CPU %.2f and %.2f %%, RSS %.1f and %.1f MB, BPF maps %.1f and %.1f MB",
 			role, costRate, share(0), share(1), with.rss, without.rss, with.maps, without.maps)
@@ -195,7 +199,8 @@ func (p *costPair) usage() (all [2]agentUsage) {
 			states, err := client.Observer().Nodes(p.Context(), flow.Node)
 			client.Close()
 			p.must(err)
-			all[i].seen, all[i].lost = states[0].Seen, states[0].Lost
+			all[i].seen = states[0].Seen
+			all[i].lost = states[0].Lost
 		}
 	}
 	return all

@@ -42,7 +42,8 @@ func TestFragmentingPath(t *testing.T) {
 }
 
 func exerciseFragmentingPath(m *mesh, oneWay bool, limit int) {
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.connect("east", "west")
 	m.talk(east, west)
 	full := m.waitLimit(0)
@@ -85,10 +86,12 @@ func (m *mesh) waitLimit(limit int) (mtu int) {
 // probes that try the full size again make any, every few seconds.
 func (m *mesh) wantFewFragments(load *echoes) {
 	m.Helper()
-	bytes, fragments := load.bytes.Load(), m.reassembled()
+	bytes := load.bytes.Load()
+	fragments := m.reassembled()
 	m.eventually("a transfer makes no fragments", func() string {
 		if now := m.reassembled(); now != fragments {
-			bytes, fragments = load.bytes.Load(), now
+			bytes = load.bytes.Load()
+			fragments = now
 		}
 		if whole := load.bytes.Load() - bytes; whole < 4<<20 {
 			return fmt.Sprintf("%d bytes since the last of %d fragments", whole, fragments)
@@ -110,10 +113,12 @@ func (m *mesh) reassembled() (fragments int) {
 		}))
 
 		lines := strings.Split(string(v4), "\n")
-		names, values := strings.Fields(lines[0]), strings.Fields(lines[1])
+		names := strings.Fields(lines[0])
+		values := strings.Fields(lines[1])
 		for line := range strings.Lines(string(v6)) {
 			fields := strings.Fields(line)
-			names, values = append(names, fields[0]), append(values, fields[1])
+			names = append(names, fields[0])
+			values = append(values, fields[1])
 		}
 		for i, name := range names {
 			if strings.HasSuffix(name, "ReasmReqds") {
@@ -131,7 +136,8 @@ func TestRouteWithAnMTU(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	m := apartWith(t, testbed.Options{})
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.connect("east", "west")
 	m.talk(east, west)
 
@@ -156,7 +162,8 @@ func TestNarrowPathWithinACluster(t *testing.T) {
 	idle := []string{"sleep", "infinity"}
 	m.pod(testbed.PodSpec{Cluster: "east", Node: "node1", Name: "near", Command: idle})
 	far := m.pod(testbed.PodSpec{Cluster: "east", Node: "node2", Name: "far", Command: idle})
-	from, to := m.bed.Internals().PodNS("east", "near"), m.bed.Internals().PodNS("east", "far")
+	from := m.bed.Internals().PodNS("east", "near")
+	to := m.bed.Internals().PodNS("east", "far")
 
 	for i, fragment := range []bool{false, true} {
 		m.inject(m.bed.SetPathMTU(t.Context(), testbed.PathMTU{A: "east/node1", B: "east/node2", Size: 1460, Fragment: fragment}))

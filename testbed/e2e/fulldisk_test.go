@@ -19,7 +19,8 @@ import (
 // smallStateDir moves east/node1's state directory to a small tmpfs.
 func (m *mesh) smallStateDir() string {
 	m.Helper()
-	dir, agent := m.stateFile("east", "node1"), testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	dir := m.stateFile("east", "node1")
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
 	m.kill(agent)
 	m.inject(errors.Join(os.Rename(dir, dir+".old"), os.Mkdir(dir, 0o700),
 		unix.Mount("tmpfs", dir, "tmpfs", 0, "size=4m,nr_inodes=200")))
@@ -69,7 +70,8 @@ func TestUnwritableStateDir(t *testing.T) {
 			m := newMesh(t)
 			dir := m.smallStateDir()
 			client := &testbed.PodStatus{}
-			client.Cluster, client.Name = "east", "client"
+			client.Cluster = "east"
+			client.Name = "client"
 			problem := fmt.Sprintf("cannot write to the state directory %s (%v)", dir, fault.cause)
 			m.inject(fault.breaks(dir))
 			t.Cleanup(func() { _ = fault.repair(dir) })

@@ -41,8 +41,10 @@ func TestFullMap(t *testing.T) {
 	testenv.Merge(t, testenv.Datapath)
 	t.Parallel()
 	m := newMeshOf(t, testbed.Options{})
-	client, servers := &testbed.PodStatus{}, []string{"east/shop-node1", "east/shop-node2", "west/shop-node1", "west/shop-node2"}
-	client.Cluster, client.Name = "east", "client"
+	client := &testbed.PodStatus{}
+	servers := []string{"east/shop-node1", "east/shop-node2", "west/shop-node1", "west/shop-node2"}
+	client.Cluster = "east"
+	client.Name = "client"
 	const problem = "the BPF map backends is full at 64 entries"
 	recovered := func(ip string) {
 		m.Helper()

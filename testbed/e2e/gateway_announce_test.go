@@ -83,7 +83,8 @@ func testAnnouncements(t *testing.T, underlay testbed.Underlay) {
 
 func (b announceBed) testPolicy(vip netip.Addr) {
 	// The backend is local to one of these gateways, and remote to the other.
-	near, far := b.party("east/default/near", "node1"), b.party("east/default/far", "node2")
+	near := b.party("east/default/near", "node1")
+	far := b.party("east/default/far", "node2")
 	expect := func(status int, allowed bool) {
 		b.Helper()
 		for _, from := range []*party{b.world, near, far} {
@@ -121,7 +122,8 @@ func (b announceBed) testPolicy(vip netip.Addr) {
 
 func (b announceBed) testDeadAgent(vip netip.Addr) {
 	owner := b.announcer(vip, b.nodesOf("east")...)
-	victim, others := testbed.Victim{Kind: "agent", Cluster: "east", Node: owner}, b.without(owner)
+	victim := testbed.Victim{Kind: "agent", Cluster: "east", Node: owner}
+	others := b.without(owner)
 	b.kill(victim)
 	b.eventually("the agent's death is noticed", func() string {
 		nodes := b.statusOf(others[0]).Gossip.Nodes
@@ -141,8 +143,10 @@ func (b announceBed) testDeadAgent(vip netip.Addr) {
 func (b announceBed) testDeadNode(vip netip.Addr) {
 	owner := b.announcer(vip, b.nodesOf("east")...)
 	b.awaitNeighbor(vip, owner)
-	victim, killed := testbed.Victim{Kind: "node", Cluster: "east", Node: owner}, make(chan error, 1)
-	dead, start := b.macOf(owner), time.Now()
+	victim := testbed.Victim{Kind: "node", Cluster: "east", Node: owner}
+	killed := make(chan error, 1)
+	dead := b.macOf(owner)
+	start := time.Now()
 	go func() { killed <- b.bed.Kill(b.Context(), victim) }()
 	b.eventually("another node serves "+vip.String(), func() string {
 		if status, err := statusAt(b.world, vip, "/ping", 50*time.Millisecond); status != http.StatusFound || b.neighbor(vip, false) == dead {
@@ -192,7 +196,8 @@ func (b announceBed) announcer(vip netip.Addr, nodes ...string) (owner string) {
 		for _, node := range nodes {
 			for _, a := range b.statusOf(node).Announcements {
 				if a.Address == vip && a.Node != "" {
-					owner, named = a.Node, append(named, a.Node)
+					owner = a.Node
+					named = append(named, a.Node)
 				}
 			}
 		}

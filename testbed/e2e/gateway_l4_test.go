@@ -104,7 +104,8 @@ func TestGatewayUDPAndMeshRoutes(t *testing.T) {
 	}
 	check := func(when string) {
 		t.Helper()
-		split, broken := e.udpFlows("5300", 400, mayTake), e.udpFlows("5301", 60, 100*time.Millisecond)
+		split := e.udpFlows("5300", 400, mayTake)
+		broken := e.udpFlows("5301", 60, 100*time.Millisecond)
 		t.Logf("%s: 75 to 25 gave %v, and half to a missing backend %v", when, split, broken)
 		e.wantShare("blue "+when, split["blue"], 400, 75, 10)
 		e.wantShare("green "+when, split["green"], 400, 25, 10)
@@ -128,7 +129,8 @@ func TestGatewayUDPAndMeshRoutes(t *testing.T) {
 		}
 		return ""
 	})
-	agent, etcd := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}, testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "east"}
 	e.must(e.bed.Kill(t.Context(), etcd))
 	e.must(e.bed.Kill(t.Context(), agent))
 	e.must(e.bed.Start(t.Context(), agent))

@@ -45,9 +45,11 @@ type routeBench struct {
 // 200. It uses the full size only with CAUSEWAY_PROMISES=1.
 func TestGatewayPropagation(t *testing.T) {
 	testenv.Release(t, testenv.Gateway)
-	present, added := 200, 20
+	present := 200
+	added := 20
 	if measurePromises {
-		present, added = 5000, 200
+		present = 5000
+		added = 200
 	}
 	bed := mustUp(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1, Kubernetes: true, Gateway: true, NodeGrace: time.Hour})
 	s := site{&kubeMesh{kube: &kube{T: t, bed: bed}, namespace: "default"}}

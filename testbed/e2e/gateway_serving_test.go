@@ -104,7 +104,8 @@ func TestGatewayKeepsServing(t *testing.T) {
 		}
 		return listener, err
 	})
-	first, renewed := e.secret(1), e.secret(2)
+	first := e.secret(1)
+	renewed := e.secret(2)
 	e.applyObjects(httpsGateway + "---\n" + first)
 	e.route(0, "shop")
 	e.wantUnprivileged()
@@ -132,7 +133,8 @@ func TestGatewayKeepsServing(t *testing.T) {
 
 // outages stops the agent and etcd, and kills the proxy.
 func (e *edge) outages() {
-	agent, etcd := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}, testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "east"}
 	e.lossless("etcd is down", func() { e.must(e.bed.Kill(e.Context(), etcd)) })
 	killed := e.gatewayPID()
 	e.must(syscall.Kill(killed, syscall.SIGKILL))
@@ -143,7 +145,8 @@ func (e *edge) outages() {
 		}
 		return ""
 	})
-	serving, socketIsOpen := e.gatewayPID(), e.webSocket()
+	serving := e.gatewayPID()
+	socketIsOpen := e.webSocket()
 	e.lossless("the agent is down too", func() { e.must(e.bed.Kill(e.Context(), agent)) })
 	e.lossless("the agent restarts without etcd", func() { e.must(e.bed.Start(e.Context(), agent)) })
 	e.lossless("etcd returns", func() {

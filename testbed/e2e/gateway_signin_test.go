@@ -120,7 +120,8 @@ func TestGatewaySignIn(t *testing.T) {
 	expect("after signing in", map[string]string{"Ingress": "200", "HTTPRoute": "200"})
 
 	// The agent would restart the proxy.
-	agent, proxy := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}, b.gatewayPID()
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	proxy := b.gatewayPID()
 	b.kill(agent)
 	if proxy <= 0 {
 		t.Fatal("the agent reports no gateway proxy")

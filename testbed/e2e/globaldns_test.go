@@ -285,7 +285,8 @@ func (b *publicBed) daemon(at netip.AddrPort, program string, args ...string) *o
 	b.Helper()
 	var log bytes.Buffer
 	cmd := exec.CommandContext(b.Context(), program, args...)
-	cmd.Stdout, cmd.Stderr = &log, &log
+	cmd.Stdout = &log
+	cmd.Stderr = &log
 	b.must(host.InNS(b.outside, cmd.Start))
 	b.Cleanup(func() {
 		_ = cmd.Wait()
@@ -325,7 +326,8 @@ func (b *publicBed) fetch(n int) (reached map[string]int, output string) {
 		fmt.Sprintf("http://n[%d-%d].apps.%s/status/204", b.fetched+1, b.fetched+n, publicZone))
 	b.fetched += n
 	var out bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	b.must(host.InNS(b.outside, cmd.Start))
 	err := cmd.Wait()
 	reached = map[string]int{}

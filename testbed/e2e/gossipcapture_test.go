@@ -70,7 +70,8 @@ func (c *gossipCapture) add(packet []byte) {
 		c.packets = append(c.packets, slices.Clone(l4[8:]))
 	case unix.IPPROTO_TCP:
 		const syn = 2
-		sequence, payload := binary.BigEndian.Uint32(l4[4:]), l4[4*int(l4[12]>>4):]
+		sequence := binary.BigEndian.Uint32(l4[4:])
+		payload := l4[4*int(l4[12]>>4):]
 		switch s := c.streams[connection]; {
 		case l4[13]&syn != 0:
 			c.streams[connection] = &capturedStream{sequence + 1, map[uint32][]byte{}}

@@ -221,14 +221,18 @@ func (b *handoverBed) interrupt(kind, name string, args ...string) {
 	pipe, err := watch.StdoutPipe()
 	b.noError(err)
 	b.noError(watch.Start())
-	defer func() { _, _ = watch.Process.Kill(), watch.Wait() }()
+	defer func() {
+		_ = watch.Process.Kill()
+		_ = watch.Wait()
+	}()
 	events := bufio.NewScanner(pipe)
 	if exists {
 		events.Scan()
 	}
 	var out strings.Builder
 	cmd := b.program("clustermesh", migrateMesh(args...)...)
-	cmd.Stdout, cmd.Stderr = &out, &out
+	cmd.Stdout = &out
+	cmd.Stderr = &out
 	b.noError(cmd.Start())
 	go func() {
 		if events.Scan() {
@@ -258,9 +262,13 @@ const viaClusterMesh, viaCauseway = "ClusterMesh", "Causeway"
 func (b *handoverBed) carrier(cluster, client, address string) string {
 	b.Helper()
 	const size = 8 << 20
-	tunnel, inside, outside := "cilium_vxlan", viaClusterMesh, viaCauseway
+	tunnel := "cilium_vxlan"
+	inside := viaClusterMesh
+	outside := viaCauseway
 	if b.native {
-		tunnel, inside, outside = "cni-causeway", viaCauseway, viaClusterMesh
+		tunnel = "cni-causeway"
+		inside = viaCauseway
+		outside = viaClusterMesh
 	}
 
 	received := func() (n uint64) {

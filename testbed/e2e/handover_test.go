@@ -157,7 +157,9 @@ func (h *meshHandover) wantCarriers(service, podIP string) {
 	h.Helper()
 	for _, s := range h.sides {
 		for _, path := range [][3]string{{"client", s.remoteService, service}, {"client-ip", s.remoteShop, podIP}} {
-			client, address, want := path[0], path[1], path[2]
+			client := path[0]
+			address := path[1]
+			want := path[2]
 			if got := h.carrier(s.name, client, address); got != want {
 				h.Errorf("%s reaches %s through %s, want %s", s.name, address, got, want)
 			}

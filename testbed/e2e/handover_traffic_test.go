@@ -86,7 +86,8 @@ func (b *handoverBed) load(cluster, client, address string, check func(what stri
 read -r eof; kill $! && wait`
 	cmd := b.command(cluster, client, "sh", "-c", script, address, fmt.Sprint(handoverRate))
 	var out, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &stderr
+	cmd.Stdout = &out
+	cmd.Stderr = &stderr
 	in, err := cmd.StdinPipe()
 	b.noError(err)
 	b.noError(cmd.Start())
@@ -114,7 +115,8 @@ func (b *handoverBed) hold(cluster, client, protocol, address string) (stop func
 	b.noError(err)
 	defer end.Close()
 	var stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = end, &stderr
+	cmd.Stdout = end
+	cmd.Stderr = &stderr
 	b.noError(cmd.Start())
 	responses := bufio.NewReader(out)
 	exchange := func(timeout time.Duration) error {
@@ -136,7 +138,9 @@ func (b *handoverBed) hold(cluster, client, protocol, address string) (stop func
 			case <-time.After(time.Second):
 			}
 		}
-		_, _, _ = in.Close(), cmd.Wait(), out.Close()
+		_ = in.Close()
+		_ = cmd.Wait()
+		_ = out.Close()
 		if err != nil {
 			b.Errorf("%s socket from %s/%s to %s, opened at %s: %v %s", protocol, cluster, client, address, opened.Format(time.TimeOnly), err, &stderr)
 		}

@@ -52,7 +52,8 @@ func (h *helm) try(args ...string) (string, error) {
 		cmd.Env = append(cmd.Env, "HELM_"+kind+"_HOME="+filepath.Join(h.home, strings.ToLower(kind)))
 	}
 	var out, problems bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &problems
+	cmd.Stdout = &out
+	cmd.Stderr = &problems
 	began := time.Now()
 	err := cmd.Run()
 	h.k.Logf("%s: helm %s (%.0f s)", h.cluster, strings.Join(args, " "), time.Since(began).Seconds())

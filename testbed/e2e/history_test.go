@@ -62,7 +62,8 @@ func (h *history) steps() []historyStep {
 func (h *history) play(names ...string) {
 	h.Helper()
 	for _, name := range names {
-		began, steps := time.Now(), h.steps()
+		began := time.Now()
+		steps := h.steps()
 		steps[slices.IndexFunc(steps, func(s historyStep) bool { return s.name == name })].run()
 		h.settle(name)
 		h.Logf("%s (%.1fs): connected %t, %s", name, time.Since(began).Seconds(), h.connected, h.granted)
@@ -199,7 +200,8 @@ func (h *history) rotateKeys() {
 	isOld := func(key string) bool { return slices.Contains(old, key) }
 	h.eventually("rotating the gossip keys in "+cluster, func() string {
 		keys := h.gossipKeys(cluster)
-		fresh, step := slices.DeleteFunc(slices.Clone(keys), isOld), []string{"add"}
+		fresh := slices.DeleteFunc(slices.Clone(keys), isOld)
+		step := []string{"add"}
 		switch {
 		case len(fresh) == len(keys):
 			return ""

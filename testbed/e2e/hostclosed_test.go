@@ -88,7 +88,8 @@ type closedHost struct {
 
 // reach returns what the neighbor and the host can reach.
 func (h closedHost) reach() string {
-	ipv4, lan := h.addressOf(h.name).String(), h.addressOf("lan").String()
+	ipv4 := h.addressOf(h.name).String()
+	lan := h.addressOf("lan").String()
 	behind := "10.1.1.50:8080 [fd99::50]:8080 172.17.0.2:80 172.19.0.2:80 "
 	own := fmt.Sprintf("%[1]s:8080 %[1]s:2222 %[1]s:8081 %[1]s:8082 [%[2]s]:8080 [%[2]s]:2222", ipv4, h.ipv6)
 

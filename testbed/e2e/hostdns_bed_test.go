@@ -68,7 +68,8 @@ func downloadPackages(t *testing.T, packages string) string {
 }
 
 func (b namesBed) answer(w dns.ResponseWriter, query *dns.Msg) {
-	q, m := query.Question[0], new(dns.Msg).SetReply(query)
+	q := query.Question[0]
+	m := new(dns.Msg).SetReply(query)
 	b.asked.Store(q.Name, true)
 	m.RecursionAvailable = true
 	if q.Name != "www.example.com." {

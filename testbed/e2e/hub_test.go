@@ -87,8 +87,11 @@ func TestConnectThroughAHub(t *testing.T) {
 			t.Fatalf("connect in %s exits with %d:\n%s", cluster, code, said)
 		}
 	}
-	east, west, north := m.server("east", "node1", "shop"), m.server("west", "node1", "shop"), m.server("north", "node2", "shop")
-	secret, visible := newMarker(), newMarker()
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
+	north := m.server("north", "node2", "shop")
+	secret := newMarker()
+	visible := newMarker()
 	capture := captureHub(t, m.bed, "east", []string{"node1", "node2"}, secret, visible, "CERTIFICATE REQUEST")
 
 	token := strings.TrimSpace(m.command("north/node1", "sh", "-c", "clustermesh token create --via east 2>/dev/null"))
@@ -131,7 +134,8 @@ func TestConnectThroughAHub(t *testing.T) {
 	load.across("a lower path MTU behind the hub", func() { m.inject(m.bed.SetMTU(t.Context(), "east", "north", 1400)) })
 
 	for _, node := range []string{"node1", "node2"} {
-		victim, what := testbed.Victim{Kind: "node", Cluster: "east", Node: node}, "killing the hub's "+node
+		victim := testbed.Victim{Kind: "node", Cluster: "east", Node: node}
+		what := "killing the hub's " + node
 		promiseWithin(t, "the stall from "+what, load.across(what, func() { m.kill(victim) }), 2*time.Second)
 		load.across("its return", func() {
 			m.start(victim)
@@ -175,7 +179,8 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 		m.wantPrinted(said, parts...)
 	}
 	connect("connected with north", "the connection with east is not isolated")
-	west, north := m.server("west", "node1", "shop"), m.server("north", "node1", "shop")
+	west := m.server("west", "node1", "shop")
+	north := m.server("north", "node1", "shop")
 	service := m.declare(shop, "north", "west")[0]
 	m.shop = "http://" + service + "/"
 	m.allTalk(west, north)
@@ -186,7 +191,8 @@ func TestDistantHubWithoutIsolation(t *testing.T) {
 
 	load := m.echo(west, north, newMarker())
 	for _, cluster := range clusters {
-		agent, what := testbed.Victim{Kind: "agent", Cluster: cluster, Node: "node1"}, "restarting the agent of "+cluster
+		agent := testbed.Victim{Kind: "agent", Cluster: cluster, Node: "node1"}
+		what := "restarting the agent of " + cluster
 		t.Logf("%s: stalled for %s", what, load.across(what, func() {
 			m.kill(agent)
 			m.start(agent)

@@ -206,7 +206,8 @@ func newHubbleBed(t *testing.T) (h hubbleBed, cache, vault *testbed.PodStatus) {
 
 // configure restarts the node's agent with both TCP listeners.
 func (h hubbleBed) configure() {
-	b, file := policyBed{h.mesh}, filepath.Join(h.bed.Dir(), "east", "node1", "agent.yaml")
+	b := policyBed{h.mesh}
+	file := filepath.Join(h.bed.Dir(), "east", "node1", "agent.yaml")
 	doc, err := os.ReadFile(file)
 	b.must(err)
 	var cfg agent.Config

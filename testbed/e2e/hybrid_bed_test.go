@@ -13,13 +13,15 @@ const filteredNode = "node3"
 
 // hybridRouting turns native routing on within each cluster.
 func hybridRouting(o testbed.Options) testbed.Options {
-	o.Routing, o.Encryption = api.RoutingHybrid, identity.EncryptInterCluster
+	o.Routing = api.RoutingHybrid
+	o.Encryption = identity.EncryptInterCluster
 	return o
 }
 
 // withFilteredNode gives east a native pair of nodes, and two tunneled pairs.
 func withFilteredNode(o testbed.Options) testbed.Options {
-	o.Nodes, o.DropPodIPs = 3, []string{"east/" + filteredNode}
+	o.Nodes = 3
+	o.DropPodIPs = []string{"east/" + filteredNode}
 	return o
 }
 
@@ -31,7 +33,8 @@ func (m *mesh) awaitEncapsulation(tunneled bool, p markedPath) {
 		marker := newMarker()
 		end := m.wiretap(marker)
 		err := m.echoSizes(p, marker, 1000) // Fragments are always tunneled.
-		seen, want := end(), 0
+		seen := end()
+		want := 0
 		if tunneled {
 			want = seen.marked
 		}

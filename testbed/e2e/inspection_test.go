@@ -45,7 +45,8 @@ func TestTLSInspection(t *testing.T) {
 	b := flowBed{policyBed: p, client: p.party("east/default/app", "node1"), dns: p.party("east/default/dns", "node1"), outside: p.outsider("east")}
 	b.nameServer(b.dns, map[string]netip.Addr{"api": b.outside.v4, "www": b.outside.v4})
 	later := time.Now().Add(time.Hour)
-	origin, own := newSignedPair(t, later, inspectedName, "www.good.example"), newSignedPair(t, later, inspectedName)
+	origin := newSignedPair(t, later, inspectedName, "www.good.example")
+	own := newSignedPair(t, later, inspectedName)
 	serveOrigin(t, b.outside.netns, goodPort, origin)
 	serveOrigin(t, b.outside.netns, badPort, newSignedPair(t, later, inspectedName))
 	b.apply("east", secretWith("origin-ca", "ca.crt", origin.ca), secretWith("token", "value", "Bearer s3cret"), own.secret("pair"))
@@ -70,7 +71,8 @@ func TestTLSInspection(t *testing.T) {
   {toFQDNs: [{matchName: `+inspectedName+`}], toPorts: [{`+ciliumFields+inspectedRules+`}]},
   {toFQDNs: [{matchName: www.good.example}], toPorts: [{ports: [{port: "8443"}]}]}]`), own.ca)
 		other := c
-		other.name, other.ca = "www.good.example", origin.ca
+		other.name = "www.good.example"
+		other.ca = origin.ca
 		code, _ := b.client.lookUp("udp", b.dns.v4, other.name)
 		b.is(code, "NOERROR")
 		b.is(other.run("curl", "DELETE", "/token"), "HTTP/2.0 200")
@@ -102,9 +104,11 @@ func TestTLSInspection(t *testing.T) {
 }
 
 func (b flowBed) wantInspected(c httpsClient, origin signedPair) {
-	bad, other := c, c
+	bad := c
+	other := c
 	bad.to = b.outside.at(badPort)
-	other.name, other.ca = "www.good.example", origin.ca
+	other.name = "www.good.example"
+	other.ca = origin.ca
 	for program, protocol := range map[string]string{"curl": "HTTP/2.0", "python3": "HTTP/1.1", "node": "HTTP/1.1"} {
 		b.is(c.run(program, "GET", "/open"), protocol+" 200")
 		b.is(c.run(program, "DELETE", "/open"), "denied by policy 403")
@@ -126,7 +130,8 @@ func (b flowBed) wantInspected(c httpsClient, origin signedPair) {
 				got = append(got, fmt.Sprint(r.Source.Pod, " ", r.Destination.Port, " ", r.Reason))
 			}
 		}
-		allowed, denied := "app "+string(flow.Forwarded), "app "+string(flow.Dropped)
+		allowed := "app " + string(flow.Forwarded)
+		denied := "app " + string(flow.Dropped)
 		for _, want := range []string{
 			allowed + " http/2 GET /open 200", denied + " http/2 DELETE /open 403", allowed + " http/1.1 GET /open 200", denied + " http/1.1 DELETE /open 403",
 			allowed + " grpc POST /grpc.health.v1.Health/Check 200", denied + " grpc POST /grpc.health.v1.Health/List 200", "app 9443 origin certificate rejected",
@@ -177,7 +182,8 @@ func (b flowBed) survivesRestarts(c httpsClient) {
 		b.is(code+" "+c.run("curl", "GET", "/open"), "NOERROR HTTP/2.0 200")
 	}
 	b.wantUnprivileged()
-	agent, etcd := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}, testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "east"}
 	b.kill(agent)
 	works()
 	b.start(agent)

@@ -191,7 +191,8 @@ func (v *vaultServer) start() {
 	v.stop = v.runOnNode(v.program, "server", "-config="+v.config)
 	if v.token == "" {
 		reply := v.write("sys/init", vaultFields{"secret_shares": 1, "secret_threshold": 1})
-		v.token, v.unsealKey = reply.RootToken, reply.Keys[0]
+		v.token = reply.RootToken
+		v.unsealKey = reply.Keys[0]
 	}
 	v.write("sys/unseal", vaultFields{"key": v.unsealKey})
 }
@@ -295,7 +296,8 @@ func (b issuerBed) startCertManager() {
 	inModule := func(args ...string) string {
 		cmd := exec.CommandContext(b.Context(), "go", args...)
 		var problems strings.Builder
-		cmd.Dir, cmd.Stderr = "../thirdparty/certmanager", &problems
+		cmd.Dir = "../thirdparty/certmanager"
+		cmd.Stderr = &problems
 		out, err := cmd.Output()
 		if err != nil {
 			b.Fatalf("go %s: %v\n%s", args, err, &problems)

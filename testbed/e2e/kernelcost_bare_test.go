@@ -49,7 +49,9 @@ ip -n $NODE route add 10.0.$M.0/24 via 192.168.1.$M
 func (m *mesh) barePath(mtu int, vxlan bool) podPath {
 	m.Helper()
 	underlay := netip.MustParseAddr("172.30.0.1")
-	name, route, podMTU := "wireguard", routeIntoWireGuard, tunnel.WireGuardMTU(mtu, underlay)
+	name := "wireguard"
+	route := routeIntoWireGuard
+	podMTU := tunnel.WireGuardMTU(mtu, underlay)
 	if vxlan {
 		name, route, podMTU = "vxlan", routeIntoVXLAN, tunnel.EncryptedPodMTU(mtu, underlay, underlay)
 	}

@@ -74,7 +74,8 @@ func TestKernelPathCost(t *testing.T) {
 	}
 
 	names := slices.Sorted(maps.Keys(paths))
-	perByte, perTrip := map[string][]float64{}, map[string][]float64{}
+	perByte := map[string][]float64{}
+	perTrip := map[string][]float64{}
 	for round := range *kernelRounds {
 		for i := range names { // No path always runs first.
 			name := names[(round+i)%len(names)]
@@ -110,7 +111,8 @@ func reportCosts(t *testing.T, unit string, rounds map[string][]float64, gates m
 
 // apartWith starts two unconnected clusters of one node each.
 func apartWith(t *testing.T, o testbed.Options) *mesh {
-	o.Nodes, o.Unconnected = 1, true
+	o.Nodes = 1
+	o.Unconnected = true
 	return &mesh{T: t, bed: mustUp(t, o)}
 }
 
@@ -126,7 +128,8 @@ type podPath struct {
 // whose work would count towards whichever path is being measured.
 func (m *mesh) guardedPath() podPath {
 	m.Helper()
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.connect("east", "west")
 	m.enforceCostPolicy(east)
 	m.enforceCostPolicy(west)

@@ -34,11 +34,13 @@ const floodThreads, floodTime = 8, 6 * time.Second
 func TestFloodCausesNoFailover(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	m := apartWith(t, testbed.Options{})
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.connect("east", "west")
 	m.talk(east, west)
 	m.talk(west, east)
-	path, logged := m.pathBetween(east, west), m.unreachableReports()
+	path := m.pathBetween(east, west)
+	logged := m.unreachableReports()
 
 	sent, arrived := path.flood()
 	t.Logf("%d of %d datagrams arrived", arrived, sent)
@@ -117,7 +119,8 @@ func TestPodsStartBesideDeadPeers(t *testing.T) {
 	testenv.Bed(t)
 	requireKernelWireGuard(t)
 	m := apartWith(t, testbed.Options{})
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.connect("east", "west")
 	m.talk(east, west)
 
@@ -171,7 +174,8 @@ func (m *mesh) addDeadNodes(cluster string, n int) {
 	m.inject(err)
 
 	for i := range n {
-		node.Name, node.Instance = fmt.Sprint("dead", i), fmt.Sprint("dead", i)
+		node.Name = fmt.Sprint("dead", i)
+		node.Instance = fmt.Sprint("dead", i)
 		node.Address = netip.AddrFrom4([4]byte{172, 29, byte(100 + i/200), byte(10 + i%200)})
 		node.PodCIDRs = []netip.Prefix{netip.PrefixFrom(netip.AddrFrom4([4]byte{10, byte(node.ClusterID), byte(100 + i/4), byte(i % 4 * 64)}), 26)}
 		node.GossipKey = nil

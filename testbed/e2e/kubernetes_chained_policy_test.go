@@ -27,7 +27,8 @@ func TestKubernetesChainedPolicies(t *testing.T) {
 		t.Log(rules)
 		m.enforce("east", written("CiliumNetworkPolicy", "all", "endpointSelector: {}, "+rules))
 	}
-	world, servers := "http://"+plan.WorldHosts[0].String()+"/", []string{url("east", "big-node1"), url("east", "big-node2"), "http://own/"}
+	world := "http://" + plan.WorldHosts[0].String() + "/"
+	servers := []string{url("east", "big-node1"), url("east", "big-node2"), "http://own/"}
 	allGet := func(path, status string) {
 		t.Helper()
 		for _, server := range servers {
@@ -57,14 +58,17 @@ func TestKubernetesChainedPolicies(t *testing.T) {
 
 	enforce("ingress: [{}]")
 	allGet("", "000")
-	ingress, egress := "ingress: ["+http+"]", "egress: ["+dns+", "+http+"]"
+	ingress := "ingress: [" + http + "]"
+	egress := "egress: [" + dns + ", " + http + "]"
 	for _, rules := range []string{ingress, egress, ingress + ", " + egress} {
 		enforce(rules)
 		allGet("hostname", "200")
 		allGet("", "403")
 	}
 
-	node1, node2, outsider := b.node("east", 0), b.node("east", 1), b.outsider("west") // East's runs its API server.
+	node1 := b.node("east", 0)
+	node2 := b.node("east", 1)
+	outsider := b.outsider("west") // East's runs its API server.
 	m.enforce("east", written("CiliumClusterwideNetworkPolicy", "firewall", `nodeSelector: {}, ingress: [{fromEntities: [remote-node, kube-apiserver]},
 		{fromEntities: [world], toPorts: [{ports: [{port: "7002"}, {port: "10250"}]}]}]`))
 	b.want(attempt{outsider, node1, "7001", false}, attempt{outsider, node1, "7002", true}, attempt{node2, node1, "7001", true})

@@ -76,7 +76,8 @@ func TestKubernetesChained(t *testing.T) {
 		}
 	})
 	part("policies hold between clusters", func(m *kubeMesh) {
-		here, there := "http://"+address(m, "east", m.pods("east")[0])+":8080/", "http://"+address(m, "west", m.pods("west")[0])+":8080/"
+		here := "http://" + address(m, "east", m.pods("east")[0]) + ":8080/"
+		there := "http://" + address(m, "west", m.pods("west")[0]) + ":8080/"
 		const rules = `[{toPorts: [{ports: [{port: "8080"}], rules: {http: [{path: /hostname}]}}]}]`
 		m.enforce("east", written("CiliumNetworkPolicy", "all", "endpointSelector: {}, ingress: [{}], egress: [{}]"))
 		m.gets("west", here, "000")
@@ -103,12 +104,14 @@ func TestKubernetesChained(t *testing.T) {
 		}
 	})
 	part("services", func(m *kubeMesh) {
-		east, west := m.pods("east"), m.pods("west")
+		east := m.pods("east")
+		west := m.pods("west")
 		m.waitAnswers("east", slices.Concat(east, west)...)
 		m.waitAnswers("west", slices.Concat(east, west)...)
 		port := m.in("east", "get", "service", "own", "-o", "jsonpath={.spec.ports[0].nodePort}")
 		for what, url := range map[string]string{"by its name": "http://own/hostname", "at its node port": "http://172.29.1.11:" + port + "/hostname"} {
-			by, own := m.answersAt("east", url, 20), 0
+			by := m.answersAt("east", url, 20)
+			own := 0
 			for _, name := range east {
 				own += by[name]
 			}

@@ -52,7 +52,8 @@ func TestKubernetesCiliumPolicyModes(t *testing.T) {
 	const always = "mode always, following Cilium (kube-system/cilium-config)"
 	prints(always, "status")
 	prints(always, "upgrade", "--dry-run")
-	toWest, toEast := m.remoteURL("east")+"/hostname", m.remoteURL("west")+"/hostname"
+	toWest := m.remoteURL("east") + "/hostname"
+	toEast := m.remoteURL("west") + "/hostname"
 	m.gets("east", toWest, "000")
 	m.gets("west", toEast, "000")
 	prints("isolated by PolicyMode always", "policy", "drops")

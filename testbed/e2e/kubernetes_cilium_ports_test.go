@@ -217,7 +217,9 @@ func (m *ciliumMesh) clusterIP(service string) string {
 
 // checkReplySources uses one socket for Services that share a backend. Cilium balances "plain".
 func (m *ciliumMesh) checkReplySources() {
-	first, second, plain := m.clusterIP("first"), m.clusterIP("second"), m.clusterIP("plain")
+	first := m.clusterIP("first")
+	second := m.clusterIP("second")
+	plain := m.clusterIP("plain")
 
 	for _, order := range [][]string{{first, second}, {first, plain}, {plain, first, second}} {
 		command := append([]string{"perl", "-MIO::Socket::INET", "-MIO::Select", "-le", askFromOneSocket}, order...)

@@ -63,7 +63,8 @@ type ciliumMesh struct {
 // newCiliumMesh starts the clusters and their workloads, without Causeway.
 func newCiliumMesh(t *testing.T, network testbed.Network, o testbed.Options) *ciliumMesh {
 	testenv.Tools(t, "clang-19", "iptables", "perl")
-	o.Clusters, o.Bare = []string{"east", "west"}, true
+	o.Clusters = []string{"east", "west"}
+	o.Bare = true
 	o.Network, o.NetworkOf = testbed.NetworkChained, map[string]testbed.Network{"west": network}
 	k := ownKubernetes(t, o)
 	// Unlike k.mesh, this deletes nothing afterwards, when east is down.
@@ -92,7 +93,8 @@ func (m *ciliumMesh) part(name string, check func(*ciliumMesh)) bool {
 // both and uninstalls it.
 func testAlongsideCilium(t *testing.T, network testbed.Network) {
 	m := newCiliumMesh(t, network, testbed.Options{Nodes: 2})
-	k, part := m.kube, m.part
+	k := m.kube
+	part := m.part
 	m.waitAnswers("west", m.west...)
 	before := m.ciliumState()
 	const rate = 10
@@ -206,7 +208,8 @@ func (m *ciliumMesh) waitAt(cluster, url string, servers ...[]string) {
 	const requests = 30
 	want := slices.Concat(servers...)
 	m.eventually("responses from "+url+" in "+cluster, func() string {
-		by, total := m.answersAt(cluster, url, requests), 0
+		by := m.answersAt(cluster, url, requests)
+		total := 0
 		for _, name := range want {
 			total += by[name]
 		}
@@ -303,7 +306,8 @@ func (m *ciliumMesh) checkNewPod() {
   initContainers: [{name: first, image: curl, args: [curl, -sS, --max-time, "30", -w, ' %%{time_total}', %q]}],
   containers: [{name: idle, image: agnhost}]}}`, url))
 	m.in("west", "wait", "--for=condition=Ready", "pod/eager", inTime)
-	first, later := m.in("west", "logs", "eager", "-c", "first"), m.in("west", "exec", "eager", "-c", "idle", "--", "curl", "-sS", "--max-time", "5", url)
+	first := m.in("west", "logs", "eager", "-c", "first")
+	later := m.in("west", "exec", "eager", "-c", "idle", "--", "curl", "-sS", "--max-time", "5", url)
 	m.Logf("the first request's source and duration: %s", first)
 	if ip, _, _ := strings.Cut(later, ":"); !strings.HasPrefix(first, ip+":") {
 		m.Errorf("the pod's first connection came from %s, and a later one from %s", first, later)

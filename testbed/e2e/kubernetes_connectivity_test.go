@@ -29,7 +29,9 @@ func (k *kube) startConnectivity(args ...string) *connectivityRun {
 	r := &connectivityRun{kube: k}
 	r.cmd = exec.CommandContext(k.Context(), k.bed.Internals().Binary(),
 		append([]string{"connectivity", "test", "--context", "east", "--context", "west", "-o", "json"}, args...)...)
-	r.cmd.Env, r.cmd.Stdout, r.cmd.Stderr = append(os.Environ(), "KUBECONFIG="+k.bed.Kubeconfig()), &r.out, &r.errs
+	r.cmd.Env = append(os.Environ(), "KUBECONFIG="+k.bed.Kubeconfig())
+	r.cmd.Stdout = &r.out
+	r.cmd.Stderr = &r.errs
 	if err := r.cmd.Start(); err != nil {
 		k.Fatal(err)
 	}
@@ -139,7 +141,8 @@ func TestKubernetesConnectivityInstalled(t *testing.T) {
 	started(1)
 	_ = killed.cmd.Process.Kill()
 	_ = killed.cmd.Wait()
-	first, second := k.startConnectivity("--keep"), k.startConnectivity()
+	first := k.startConnectivity("--keep")
+	second := k.startConnectivity()
 	kept := first.want(0).Namespace
 	second.want(0)
 	wantLeft("after a killed run and two at once", kept, kept)

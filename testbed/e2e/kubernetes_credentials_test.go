@@ -202,7 +202,8 @@ func TestKubernetesReleasedMeshMigrates(t *testing.T) {
 		}
 	}
 
-	stopEast, stopWest := m.send("east", "http://shop/hostname", rate), m.send("west", "http://shop/hostname", rate)
+	stopEast := m.send("east", "http://shop/hostname", rate)
+	stopWest := m.send("west", "http://shop/hostname", rate)
 	began := time.Now()
 	// East migrates while west is on the old release. West does both in one command.
 	k.must("upgrade", "--context", "east", "--image", image+"new")

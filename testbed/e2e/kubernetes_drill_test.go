@@ -102,7 +102,8 @@ func (d kubeDrill) install() {
 			d.Fatal(err)
 		}
 	}
-	helms, args := map[string]*helm{}, map[string][]string{}
+	helms := map[string]*helm{}
+	args := map[string][]string{}
 	for _, c := range []string{"east", "west"} {
 		server := d.kubectl("--context", c, "get", "endpointslices", "kubernetes", "-o", "jsonpath={.endpoints[0].addresses[0]}")
 		helms[c] = d.helm(4, c)
@@ -206,7 +207,8 @@ func TestKubernetesDisasterDrill(t *testing.T) {
 	defer d.logOnFailure()
 	d.install()
 	d.deploy("east", "shop")
-	shop, billing := d.deploy("west", "shop"), d.deploy("west", "billing")
+	shop := d.deploy("west", "shop")
+	billing := d.deploy("west", "billing")
 	d.rebuild(shop, billing, 2, 3)
 	d.rebuild(shop, billing, 3, 2)
 }

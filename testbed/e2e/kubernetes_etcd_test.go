@@ -278,7 +278,8 @@ func TestKubernetesEtcdOfReleasedChart(t *testing.T) {
 	b.installRelease(values)
 	b.awaitMembers("node1", "node2", "node3")
 
-	fewest, stop := make(chan int), make(chan struct{})
+	fewest := make(chan int)
+	stop := make(chan struct{})
 	go func() {
 		least := 3
 		for {

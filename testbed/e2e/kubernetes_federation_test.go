@@ -76,7 +76,8 @@ func TestKubernetesSPIFFEFederation(t *testing.T) {
 		west: app("west", "prod.example.org", "/ns/default/sa/web/pod/app"),
 	}
 	p.waitMTLS()
-	east, west := p.ask(p.east, "/bundles"), p.ask(p.west, "/bundles")
+	east := p.ask(p.east, "/bundles")
+	west := p.ask(p.west, "/bundles")
 	if !strings.Contains(east, "cluster.local=1") || strings.Contains(west, "cluster.local") {
 		t.Errorf("east's pod has %s and west's %s, but only east declares cluster.local", east, west)
 	}

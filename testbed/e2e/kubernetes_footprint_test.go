@@ -48,9 +48,11 @@ func TestKubernetesFootprint(t *testing.T) {
 // footprint waits for the commands to run and settle. It logs each process's mean
 // use, and returns the sums of anonymous MiB and millicores.
 func (k *kube) footprint(commands ...string) (memory, cpu float64) {
-	settle, samples := 5, 3 // seconds
+	settle := 5
+	samples := 3 // seconds
 	if measurePromises {
-		settle, samples = 35, 60
+		settle = 35
+		samples = 60
 	}
 	var all []*daemon
 	k.eventually("the processes run", func() string {
@@ -79,7 +81,8 @@ func (k *kube) footprint(commands ...string) (memory, cpu float64) {
 	for _, d := range all {
 		used := 1000 * float64(d.cpuTime(k.T)-d.before) / float64(time.Since(start))
 		k.Logf("%-10s %5.1f MiB %5.1fm  RSS %3.0f MiB", d.command, d.anonymous, used, d.mebibytes(k.T, "VmRSS"))
-		memory, cpu = memory+d.anonymous, cpu+used
+		memory += d.anonymous
+		cpu += used
 	}
 	k.Logf("%-10s %5.1f MiB %5.1fm", "total", memory, cpu)
 	return memory, cpu

@@ -137,7 +137,8 @@ var (
 // digestGatewayLog returns the summary, and the end of the log of each failed
 // test that has no failed subtest.
 func digestGatewayLog(log string) (summary, failures string) {
-	byTest, current := map[string][]string{}, ""
+	byTest := map[string][]string{}
+	current := ""
 	var failed []string
 	for line := range strings.Lines(log) {
 		if text, ok := strings.CutPrefix(line, "summary: "); ok {

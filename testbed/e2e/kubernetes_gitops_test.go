@@ -60,7 +60,9 @@ func TestKubernetesGitOps(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
 	k := bareBed(t, 2, testbed.NetworkCNI)
-	clusters, charts, dir := []string{"east", "west"}, map[string]string{}, t.TempDir()
+	clusters := []string{"east", "west"}
+	charts := map[string]string{}
+	dir := t.TempDir()
 	peerOf := map[string]string{"east": "west", "west": "east"}
 	nodeIP := func(name string) string {
 		return k.kubectl("--context", name, "get", "node", "node2", "-o", "jsonpath={.status.addresses[0].address}")

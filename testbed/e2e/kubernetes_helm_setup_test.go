@@ -105,7 +105,8 @@ func TestKubernetesHandoverToHelm(t *testing.T) {
 	m := k.mesh("handover", 1, podDrain)
 	m.waitAnswers("east", slices.Concat(m.pods("east"), m.pods("west"))...)
 	const rate = 10
-	stop, began := m.send("east", "http://shop/hostname", rate), time.Now()
+	stop := m.send("east", "http://shop/hostname", rate)
+	began := time.Now()
 	for _, h := range releases {
 		pods := func(selector string) string {
 			return k.kubectl("--context", h.cluster, "-n", h.namespace, "get", "pods", "-l", selector,

@@ -30,7 +30,8 @@ func TestKubernetesRoutingIsToggled(t *testing.T) {
 		}
 		return paths
 	}
-	direct, filtered := pathsTo("pod/b", ".status.podIPs[*].ip"), pathsTo("pod/c", ".status.podIPs[*].ip")
+	direct := pathsTo("pod/b", ".status.podIPs[*].ip")
+	filtered := pathsTo("pod/c", ".status.podIPs[*].ip")
 	nodePort := netip.AddrPortFrom(mustState(t, k.bed).Clusters[0].Nodes[0].Address, 30080)
 	all := pathsTo("service/b", ".spec.clusterIP")
 	all["forwarding node port"] = markedPath{k.bed.Internals().KVStoreNS("east"), nodePort}

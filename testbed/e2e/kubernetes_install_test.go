@@ -164,7 +164,8 @@ func TestKubernetesInstall(t *testing.T) {
 	})
 	t.Run("an upgrade under load", func(t *testing.T) {
 		const rate = 50
-		stop, began := m.send("east", "http://shop/hostname", rate), time.Now()
+		stop := m.send("east", "http://shop/hostname", rate)
+		began := time.Now()
 		(&kube{T: t, bed: k.bed}).must("upgrade", "--context", "east", "--image", image+"v2")
 		lasted := time.Since(began)
 		m.wantAllAnswered("while agents and store were replaced", stop(), rate, lasted)
@@ -255,7 +256,8 @@ func TestKubernetesInstallChained(t *testing.T) {
 		t.Errorf("what was refused has made %s", got)
 	}
 	const rate = 50
-	stop, began := m.send("east", "http://shop/hostname", rate), time.Now()
+	stop := m.send("east", "http://shop/hostname", rate)
+	began := time.Now()
 	var both errgroup.Group
 	for _, c := range []string{"east", "west"} {
 		both.Go(func() error {

@@ -45,12 +45,14 @@ func TestKubernetesOnAWSInOneSubnet(t *testing.T) {
 // clusters and runs the connectivity test. The clusters' own traffic must not
 // fail during that, nor when the agents crash or are uninstalled.
 func testManaged(t *testing.T, o testbed.Options, detected map[string][]string) {
-	o.Clusters, o.Bare = []string{"east", "west"}, true
+	o.Clusters = []string{"east", "west"}
+	o.Bare = true
 	k := ownKubernetes(t, o)
 	m := k.mesh("before", o.Nodes, 0)
 	inBoth := func(args ...string) map[string]string {
 		t.Helper()
-		outs, errs := make([]string, 2), make([]error, 2)
+		outs := make([]string, 2)
+		errs := make([]error, 2)
 		var both sync.WaitGroup
 		for i, c := range o.Clusters {
 			both.Go(func() { outs[i], errs[i] = k.clustermesh(slices.Concat(args, []string{"--context", c})...) })
@@ -133,7 +135,8 @@ func testManaged(t *testing.T, o testbed.Options, detected map[string][]string) 
 // under traffic.
 func switchToRealIPs(m *kubeMesh, east testbed.Network) {
 	const rate = 10
-	stop, began := m.sendFrom("west", "switching", "http://shop/hostname", rate), time.Now()
+	stop := m.sendFrom("west", "switching", "http://shop/hostname", rate)
+	began := time.Now()
 	m.must(append([]string{"upgrade", "--context", "east"}, m.vpcPodCIDRFlags("east", east)...)...)
 	command := []string{"peers", "set-pod-ips", "west", "real", "--context", "east", "--peer-context", "west"}
 	m.eventually("west knows the subnet", func() string {

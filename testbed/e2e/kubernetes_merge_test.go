@@ -19,7 +19,8 @@ import (
 func TestKubernetesPeeringsMergeMeshes(t *testing.T) {
 	testenv.Release(t, testenv.Install)
 	parallel(t)
-	clusters, dir := []string{"east", "west", "north", "south"}, t.TempDir()
+	clusters := []string{"east", "west", "north", "south"}
+	dir := t.TempDir()
 	k := ownKubernetes(t, testbed.Options{
 		Clusters: clusters, Nodes: 1, Bare: true, SameRanges: true, Network: testbed.NetworkCNI,
 	})
@@ -75,7 +76,8 @@ func TestKubernetesPeeringsMergeMeshes(t *testing.T) {
 	}
 	m.waitAnswers("east", append(m.pods("east"), m.pods("west")...)...)
 	m.waitAnswers("north", append(m.pods("north"), m.pods("south")...)...)
-	stopEast, stopNorth := m.send("east", "http://shop/hostname", rate), m.send("north", "http://shop/hostname", rate)
+	stopEast := m.send("east", "http://shop/hostname", rate)
+	stopNorth := m.send("north", "http://shop/hostname", rate)
 	began := time.Now()
 
 	converge(across, 3)

@@ -199,7 +199,8 @@ spec:
 		// The shell may be killed with its container; whether that has ended is waited for.
 		_, _ = m.try("", "--context", cluster, "-n", m.namespace, "exec", pod, "--", "sh", "-c", "kill -TERM 1")
 		m.in(cluster, "wait", "--for=condition=Ready=false", "pod/"+pod, inTime)
-		r, log := new(testbed.LoadResult), m.in(cluster, "logs", pod)
+		r := new(testbed.LoadResult)
+		log := m.in(cluster, "logs", pod)
 		if err := json.NewDecoder(strings.NewReader(log)).Decode(r); err != nil {
 			m.Fatalf("the traffic of %s: %v in %q", cluster, err, log)
 		}
@@ -227,7 +228,8 @@ func TestKubernetesGlobalService(t *testing.T) {
 	testenv.Merge(t, testenv.Kubernetes)
 	t.Parallel()
 	m := newKubeMesh(t, "global-service", 3, podDrain)
-	east, west := m.pods("east"), m.pods("west")
+	east := m.pods("east")
+	west := m.pods("west")
 	if len(east) != 3 || len(west) != 3 {
 		t.Fatalf("servers %q and %q", east, west)
 	}
@@ -265,7 +267,8 @@ func (k *kube) kernels() *kernels {
 				k.Fatal(err)
 			}
 			k.Cleanup(func() { _ = m.Close() })
-			all.nodes, all.maps[name] = append(all.nodes, name), m
+			all.nodes = append(all.nodes, name)
+			all.maps[name] = m
 		}
 	}
 	return all
@@ -381,7 +384,8 @@ func TestKubernetesPropagation(t *testing.T) {
 	var fromWrite, fromWatch []time.Duration
 	for i := range changes {
 		written, watched := p.change(i%2 == 0, fmt.Sprintf("10.2.1.%d", 201+i/2))
-		fromWrite, fromWatch = append(fromWrite, written), append(fromWatch, watched)
+		fromWrite = append(fromWrite, written)
+		fromWatch = append(fromWatch, watched)
 	}
 	t.Logf("%d changes, from the write to west's API until east's kernel has it: p50 %.1f ms, p99 %.1f ms; from when the API tells of it: p50 %.1f ms, p99 %.1f ms",
 		changes, traffic.Percentile(fromWrite, 50), traffic.Percentile(fromWrite, 99), traffic.Percentile(fromWatch, 50), traffic.Percentile(fromWatch, 99))
@@ -638,7 +642,8 @@ func TestKubernetesFaults(t *testing.T) {
 	fault := func(do func(context.Context, testbed.Victim) error, kind, node string) func() error {
 		return func() error { return do(ctx, testbed.Victim{Kind: kind, Cluster: "west", Node: node}) }
 	}
-	kill, start := m.bed.Kill, m.bed.Start
+	kill := m.bed.Kill
+	start := m.bed.Start
 
 	var away time.Time
 	m.step("API server killed, for at least 5 s; meanwhile an agent is killed and started",

@@ -170,7 +170,9 @@ func TestKubernetesMetalLB(t *testing.T) {
 		"chained on IPv6": {Network: testbed.NetworkChained, Underlay: testbed.UnderlayIPv6},
 	} {
 		t.Run(name, func(t *testing.T) {
-			o.Clusters, o.Nodes, o.Bare = []string{"east"}, 2, true
+			o.Clusters = []string{"east"}
+			o.Nodes = 2
+			o.Bare = true
 			k := ownKubernetes(t, o)
 			k.kubectl("label", "node", "node1", "node.kubernetes.io/exclude-from-external-load-balancers=")
 			k.kubectl("apply", "--server-side", "-f", filepath.Join(source, "config", "crd", "bases"))

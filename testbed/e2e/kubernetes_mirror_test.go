@@ -242,7 +242,8 @@ func mirrorWithoutControlPlane(m *kubeMesh) {
 	const problem = "the controller, which writes it, is unavailable"
 	waitImport := func() {
 		m.eventually("west reaches east's current pod at the import", func() string {
-			pods, got := m.pods("east"), m.answersAt("west", "http://shop.mirror.svc.clusterset.local/hostname", 5)
+			pods := m.pods("east")
+			got := m.answersAt("west", "http://shop.mirror.svc.clusterset.local/hostname", 5)
 			if len(pods) != 1 || got[pods[0]] != 5 {
 				return fmt.Sprint(got, ", want ", pods)
 			}

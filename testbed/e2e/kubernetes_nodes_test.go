@@ -76,9 +76,11 @@ func TestKubernetesNodesComeAndGo(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	helm3, helm4 := k.helm(3, "east"), k.helm(4, "east")
+	helm3 := k.helm(3, "east")
+	helm4 := k.helm(4, "east")
 	for _, h := range []*helm{helm3, helm4} {
-		h.chart, h.namespace = chart, "default"
+		h.chart = chart
+		h.namespace = "default"
 	}
 	helm3.install("exit: 0")
 	if out := helm4.rejects("upgrade", "exit: 3"); !strings.Contains(out, "checked") {

@@ -29,7 +29,8 @@ var (
 // test-bed, and holds it until the test ends. Call it once per test.
 func reserveKubernetes(t *testing.T, clusters, nodes int) {
 	t.Helper()
-	size, began := min(int64(clusters*(1+nodes)), kubernetesCapacity), time.Now()
+	size := min(int64(clusters*(1+nodes)), kubernetesCapacity)
+	began := time.Now()
 	if err := kubernetesInUse.Acquire(t.Context(), size); err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +48,8 @@ func bareBed(t *testing.T, nodes int, network testbed.Network) *kube {
 // ownKubernetes starts a Kubernetes test-bed for one test.
 func ownKubernetes(t *testing.T, o testbed.Options) *kube {
 	t.Helper()
-	o.Kubernetes, o.Ephemeral = true, true
+	o.Kubernetes = true
+	o.Ephemeral = true
 	b := startBed(t, o)
 	t.Cleanup(func() {
 		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)

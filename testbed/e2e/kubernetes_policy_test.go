@@ -157,8 +157,10 @@ func TestKubernetesPoliciesWithoutAPIServer(t *testing.T) {
 	testenv.Release(t, testenv.ControlPlane)
 	m := newKubeMesh(t, "policies-away", 1, 0)
 	at := strings.Fields(m.in("east", "get", "pods", "-l", "app=shop", "-o", "jsonpath={.items[0].status.podIP} {.items[0].spec.nodeName}"))
-	shop, bed := "http://"+at[0]+":8080/", &mesh{T: t, bed: m.bed}
-	agent, server := testbed.Victim{Kind: "agent", Cluster: "east", Node: at[1]}, testbed.Victim{Kind: "apiserver", Cluster: "east"}
+	shop := "http://" + at[0] + ":8080/"
+	bed := &mesh{T: t, bed: m.bed}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: at[1]}
+	server := testbed.Victim{Kind: "apiserver", Cluster: "east"}
 	m.enforce("east", ciliumAbout("shop", `ingress: [{toPorts: [{ports: [{port: "8080"}], rules: {http: [{path: /hostname}]}}]}]`))
 	bed.kill(agent)
 	m.in("east", "delete", "cnp/shop")
@@ -175,7 +177,9 @@ func TestKubernetesPoliciesOfNodes(t *testing.T) {
 	testenv.Release(t, testenv.Kubernetes)
 	k := kubernetesBed(t)
 	b := policyBed{&mesh{T: t, bed: k.bed}}
-	node1, node2, world := b.node("east", 0), b.node("east", 1), b.outsider("east")
+	node1 := b.node("east", 0)
+	node2 := b.node("east", 1)
+	world := b.outsider("east")
 	k.apply("east", written("CiliumClusterwideNetworkPolicy", "firewall", `nodeSelector: {matchLabels: {guarded: "yes"}},
 		enableDefaultDeny: {ingress: false}, ingressDeny: [{fromEntities: [world], toPorts: [{ports: [{port: "7001"}]}]}]`))
 	k.kubectl("--context", "east", "label", "node/node1", "guarded=yes")

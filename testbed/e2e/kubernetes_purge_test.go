@@ -187,7 +187,10 @@ func (k *kube) killUninstall(cluster, object string, flags ...string) {
 	if err != nil {
 		k.Fatal(err)
 	}
-	defer func() { _, _ = cmd.Process.Kill(), cmd.Wait() }()
+	defer func() {
+		_ = cmd.Process.Kill()
+		_ = cmd.Wait()
+	}()
 	for lines := bufio.NewScanner(out); lines.Scan(); {
 		k.Log(lines.Text())
 		if strings.HasSuffix(lines.Text(), object) {

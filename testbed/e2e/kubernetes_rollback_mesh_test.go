@@ -159,7 +159,8 @@ func (m *rollingMesh) aliasesIn(cluster string) identity.Aliases {
 func (m *rollingMesh) deploy() {
 	m.kubeMesh = m.mesh("rolling", 2, podDrain)
 	m.withManifest("east", rollbackGateway, "apply")
-	m.clients, m.billing = map[string]*party{}, map[string]drillClient{}
+	m.clients = map[string]*party{}
+	m.billing = map[string]drillClient{}
 	for _, cluster := range []string{"east", "west"} {
 		m.withManifest(cluster, rollbackPolicy+"---"+limitedService, "apply")
 		m.billing[cluster] = kubeDrill{kube: m.kube}.deploy(cluster, "billing")

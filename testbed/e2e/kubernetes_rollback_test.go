@@ -102,7 +102,8 @@ func TestKubernetesUpgradeAndRollback(t *testing.T) {
 	denials := m.keepDenying()
 	defer denials.stop()
 	idle, kinds := m.idleKinds()
-	silent, conns := idle.openIdle(kinds...), idle.openIdle(kinds...)
+	silent := idle.openIdle(kinds...)
+	conns := idle.openIdle(kinds...)
 	began := time.Now()
 	change := func(args ...string) {
 		t.Logf("%s at %s", strings.Join(args, " "), time.Now().Format(time.StampMilli))
@@ -171,7 +172,8 @@ func TestKubernetesRollbackOfAFailedUpgrade(t *testing.T) {
 		Clusters: []string{"east"}, Nodes: 3, Bare: true, Network: testbed.NetworkChained,
 	})
 	k.offerImage("clustermesh:released", released)
-	m, b := &rollingMesh{kubeMesh: &kubeMesh{kube: k}, program: released}, &etcdBed{kube: k}
+	m := &rollingMesh{kubeMesh: &kubeMesh{kube: k}, program: released}
+	b := &etcdBed{kube: k}
 	t.Cleanup(func() {
 		if t.Failed() {
 			b.dump()

@@ -12,7 +12,8 @@ func testScopedPeering(t *testing.T, k *kube) {
 	defer k.deletePeerings()
 	dir := t.TempDir()
 	m := k.mesh(hiddenName, 1, 1)
-	east, west := m.pods("east"), m.pods("west")
+	east := m.pods("east")
+	west := m.pods("west")
 	awaitScope := func(want string) (since string) {
 		t.Helper()
 		var message string

@@ -374,9 +374,11 @@ func (k *kube) answers(ctx context.Context, a serviceRequest) []string {
 	var out string
 	switch a.from {
 	case "pod1", "pod2", "west": // a failure is a result too
-		cluster, pod := "east", "client"+strings.TrimPrefix(a.from, "pod")
+		cluster := "east"
+		pod := "client" + strings.TrimPrefix(a.from, "pod")
 		if a.from == "west" {
-			cluster, pod = "west", "client1"
+			cluster = "west"
+			pod = "client1"
 		}
 		out, _ = k.try("", append([]string{"--context", cluster, "-n", servicesNamespace, "exec", pod, "--"}, argv...)...)
 	default:

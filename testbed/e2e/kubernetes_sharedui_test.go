@@ -174,7 +174,8 @@ type sharedUI struct {
 func installSharedUI(t *testing.T, o testbed.Options, flags ...string) sharedUI {
 	testenv.Tools(t, "nginx", "curl")
 	nginx, _ := exec.LookPath("nginx")
-	o.Clusters, o.Bare = []string{"east"}, true
+	o.Clusters = []string{"east"}
+	o.Bare = true
 	s := sharedUI{kube: ownKubernetes(t, o)}
 	s.must(append([]string{
 		"install", "--context", "east", "--etcd-members", "1", "--controller-replicas", "1", "--hubble-service",
@@ -182,7 +183,8 @@ func installSharedUI(t *testing.T, o testbed.Options, flags ...string) sharedUI 
 		"--ui-groups-header", "X-Forwarded-Groups", "--ui-observers", "system:authenticated",
 	}, flags...)...)
 	for i, team := range sharedTeams {
-		reader, other := "{kind: User, name: "+team.user+"}", sharedTeams[1-i]
+		reader := "{kind: User, name: " + team.user + "}"
+		other := sharedTeams[1-i]
 		if team.group != "" {
 			reader = "{kind: Group, name: " + team.group + "}"
 		}
@@ -427,7 +429,8 @@ func (s sharedUI) checkObserve() {
 
 // checkHubble connects with the Secret and server name that Hubble UI's manifests use.
 func (s sharedUI) checkHubble() {
-	hubble, dir := testenv.HubbleCLI(s), s.TempDir()
+	hubble := testenv.HubbleCLI(s)
+	dir := s.TempDir()
 	flags := func(secret string) []string {
 		file := func(item string) string {
 			name := filepath.Join(dir, secret+"-"+item)
@@ -442,7 +445,8 @@ func (s sharedUI) checkHubble() {
 			"--tls-client-cert-file", file("tls.crt"), "--tls-client-key-file", file("tls.key"),
 		}
 	}
-	good, wrong := flags("hubble-ui-client-certs"), flags("causeway-ui-tls")
+	good := flags("hubble-ui-client-certs")
+	wrong := flags("causeway-ui-tls")
 	through := func(ip, args string, flags []string) (string, int) {
 		return run(s.T, s.bed, "east/node1",
 			slices.Concat([]string{hubble}, strings.Fields(args), []string{"--server", net.JoinHostPort(ip, "443")}, flags)...)

@@ -37,7 +37,8 @@ func TestKubernetesSharingWithoutUpkeep(t *testing.T) {
 	testenv.Release(t, testenv.Nodes)
 	testenv.RealNodes(t)
 	testenv.Tools(t, "apt-get", "setpriv", "ldd")
-	helm, postgres := testenv.Helm(t, 3), testenv.PostgreSQL(t)
+	helm := testenv.Helm(t, 3)
+	postgres := testenv.PostgreSQL(t)
 	parallel(t)
 	reserveKubernetes(t, 2, 1)
 

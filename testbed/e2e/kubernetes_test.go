@@ -143,7 +143,8 @@ func (k *kube) try(input string, args ...string) (string, error) {
 	cmd := k.kubectlCommand(context.WithoutCancel(k.Context()), args)
 	cmd.Stdin = strings.NewReader(input)
 	var out, problems bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &problems
+	cmd.Stdout = &out
+	cmd.Stderr = &problems
 	if err := cmd.Run(); err != nil {
 		return out.String(), fmt.Errorf("%w: %s", err, strings.TrimSpace(problems.String()))
 	}
@@ -220,7 +221,8 @@ func TestKubernetesPermissions(t *testing.T) {
 			t.Errorf("%s without a certificate: %s, want %d", path, resp.Status, want)
 		}
 	}
-	agent, kubelet := k.bed.Internals().AgentKubeconfig("east", "node1"), k.bed.Internals().KubeletKubeconfig("east", "node1")
+	agent := k.bed.Internals().AgentKubeconfig("east", "node1")
+	kubelet := k.bed.Internals().KubeletKubeconfig("east", "node1")
 	for _, tt := range []struct {
 		kubeconfig string
 		can        string

@@ -99,7 +99,8 @@ func TestKubernetesHelmUninstallCleansNodes(t *testing.T) {
 
 	t.Log("an install fails, because Calico has the agents' VXLAN port")
 	k.kubectl("taint", "node", "node2", k8s.TaintNotReady+":NoSchedule")
-	helm3, helm4 := k.helm(3, "east"), k.helm(4, "east")
+	helm3 := k.helm(3, "east")
+	helm4 := k.helm(4, "east")
 	failed := make(chan error, 1)
 	arguments := helm3.apply("install", values+"vxlanPort: 4789\nsetup: {check: false}", "--atomic", "--timeout=150s")
 	go func() { _, err := helm3.try(arguments...); failed <- err }()

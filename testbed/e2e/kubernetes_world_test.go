@@ -86,7 +86,8 @@ func TestKubernetesWorldWithBPFMasquerading(t *testing.T) {
 func reachWorldThroughRestarts(k *kube) {
 	const rate = 100
 	m := &kubeMesh{kube: k, namespace: "default"}
-	stop, began := m.send("east", "http://"+plan.WorldWeb+"/", rate), time.Now()
+	stop := m.send("east", "http://"+plan.WorldWeb+"/", rate)
+	began := time.Now()
 	node := m.in("east", "get", "pod", "traffic", "-o", "jsonpath={.spec.nodeName}")
 	for range 5 {
 		v := testbed.Victim{Kind: "agent", Cluster: "east", Node: node}
@@ -169,7 +170,8 @@ func udpFrom(ctx context.Context, b *testbed.Bed, netns string, to netip.AddrPor
 		return err
 	}
 	defer conn.Close()
-	sent, got := bytes.Repeat([]byte("w"), size), make([]byte, 1<<16)
+	sent := bytes.Repeat([]byte("w"), size)
+	got := make([]byte, 1<<16)
 	for range 5 {
 		if _, err := conn.Write(sent); err != nil {
 			return err
@@ -188,9 +190,13 @@ func udpFrom(ctx context.Context, b *testbed.Bed, netns string, to netip.AddrPor
 
 // icmpFrom pings until it gets a reply.
 func icmpFrom(ctx context.Context, b *testbed.Bed, netns string, to netip.Addr) error {
-	network, kind, answer := "ip4:icmp", icmp.Type(v4.ICMPTypeEcho), icmp.Type(v4.ICMPTypeEchoReply)
+	network := "ip4:icmp"
+	kind := icmp.Type(v4.ICMPTypeEcho)
+	answer := icmp.Type(v4.ICMPTypeEchoReply)
 	if to.Is6() {
-		network, kind, answer = "ip6:ipv6-icmp", v6.ICMPTypeEchoRequest, v6.ICMPTypeEchoReply
+		network = "ip6:ipv6-icmp"
+		kind = v6.ICMPTypeEchoRequest
+		answer = v6.ICMPTypeEchoReply
 	}
 	conn, err := b.Internals().DialIn(ctx, netns, network, to.String())
 	if err != nil {

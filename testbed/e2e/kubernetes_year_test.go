@@ -44,7 +44,8 @@ func TestKubernetesYearWithHelm(t *testing.T) {
 			y.east.dump()
 		}
 	})
-	east, west := y.releases["east"], y.releases["west"]
+	east := y.releases["east"]
+	west := y.releases["west"]
 
 	t.Log("install with one member")
 	for name, h := range y.releases {
@@ -204,7 +205,8 @@ func (y *yearBed) startTraffic(cluster string) {
 	const rate = 10
 	// Not by name: a drain evicts the test-bed's only DNS server.
 	address := y.in(cluster, "get", "service", "shop", "-o", "jsonpath={.spec.clusterIP}")
-	stop, began := y.send(cluster, "http://"+address+"/hostname", rate), time.Now()
+	stop := y.send(cluster, "http://"+address+"/hostname", rate)
+	began := time.Now()
 	y.traffic[cluster] = func(during string) {
 		y.Helper()
 		lasted := time.Since(began)

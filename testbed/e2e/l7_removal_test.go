@@ -131,7 +131,8 @@ func testL7Removal(t *testing.T, network testbed.Network, ipvs bool) {
 
 	m.awaitProxy(client, netip.AddrPortFrom(ip, 80))
 	m.awaitProxy(client, netip.AddrPortFrom(ip, 81))
-	keptAlive, streams := connect(80), connect(81)
+	keptAlive := connect(80)
+	streams := connect(81)
 	h2, h2Stream := m.holdHTTP2(client, netip.AddrPortFrom(ip, 80))
 
 	m.declare(fmt.Sprintf(service, ""), "east")

@@ -231,7 +231,8 @@ func TestL7(t *testing.T) {
 				t.Fatal(err)
 			}
 			for i := range 50 {
-				said, heard := wrapperspb.String(fmt.Sprint(i)), new(wrapperspb.StringValue)
+				said := wrapperspb.String(fmt.Sprint(i))
+				heard := new(wrapperspb.StringValue)
 				if err := errors.Join(stream.SendMsg(said), stream.RecvMsg(heard)); err != nil || heard.Value != said.Value {
 					t.Fatalf("message %d came back as %q, %v", i, heard.Value, err)
 				}

@@ -29,7 +29,8 @@ func TestScopeHoldsInASharedVPC(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	parallel(t)
 	b := vpcMesh(t, testbed.Options{Nodes: 1, Network: testbed.NetworkAzure})
-	hidden, node := b.server("east", "node1", "hidden"), b.bed.Internals().NodeNS("west", "node1")
+	hidden := b.server("east", "node1", "hidden")
+	node := b.bed.Internals().NodeNS("west", "node1")
 	b.server("west", "node1", "client")
 	b.waitServed(node, hidden.Address, "east/hidden")
 

@@ -47,7 +47,8 @@ func TestStatusNamesLostPeers(t *testing.T) {
 		return ""
 	})
 
-	store, agent := testbed.Victim{Kind: "kvstore", Cluster: "east"}, testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	store := testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
 	m.kill(agent)
 	m.kill(store)
 	for _, peer := range []string{"west", "north", "south"} {

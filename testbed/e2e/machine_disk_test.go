@@ -172,8 +172,10 @@ func writeTools(t *testing.T, file string, programs map[string]string) {
 			return err
 		}
 		config = config.DeepCopy()
-		config.OS, config.Architecture = "linux", "amd64"
-		config.Config.Entrypoint, config.Config.Cmd = []string{"/agnhost"}, []string{"pause"}
+		config.OS = "linux"
+		config.Architecture = "amd64"
+		config.Config.Entrypoint = []string{"/agnhost"}
+		config.Config.Cmd = []string{"pause"}
 		config.Config.Env = []string{"PATH=/bin"}
 		if image, err = mutate.ConfigFile(image, config); err != nil {
 			return err

@@ -91,7 +91,8 @@ func TestMachine(t *testing.T) {
 	state := mustState(t, k.bed)
 	c := &state.Clusters[0]
 	node, dns := k.bed.Internals().ExtraNode(c, "machine", machineNumber)
-	pods, all := node.PodCIDRs, plan.ClusterPodCIDRs(c.ID)
+	pods := node.PodCIDRs
+	all := plan.ClusterPodCIDRs(c.ID)
 	config := machineConfig{
 		Name: node.Name, UnderlayMAC: "52:54:00:00:00:01", PublicMAC: "52:54:00:00:00:02",
 		Underlay: plan.OnUnderlay([]netip.Addr{node.Address})[0], Public: plan.PublicAddresses(c.ID, machineNumber), Routers: plan.WorldRouters,
@@ -122,7 +123,8 @@ func TestMachine(t *testing.T) {
 
 // byCLI installs Causeway in both clusters, uses its features and uninstalls it.
 func (m *machine) byCLI(node testbed.NodeState, config machineConfig, before []string) {
-	t, k := m.T, m.kube
+	t := m.T
+	k := m.kube
 	defer func() {
 		if t.Failed() {
 			m.logPods()
@@ -248,7 +250,8 @@ func (m *machine) byCLI(node testbed.NodeState, config machineConfig, before []s
 func (m *machine) byPackage(t *testing.T, node testbed.NodeState) {
 	m = m.in(t)
 	west := mustState(t, m.bed).Clusters[1]
-	store, pki := net.JoinHostPort(west.KVStore.Address.String(), "2390"), filepath.Join(t.TempDir(), "pki")
+	store := net.JoinHostPort(west.KVStore.Address.String(), "2390")
+	pki := filepath.Join(t.TempDir(), "pki")
 	ctx, stop := context.WithCancel(t.Context())
 	kvstore := exec.CommandContext(ctx, "ip", "netns", "exec", m.bed.Internals().KVStoreNS("west"), m.bed.Internals().Binary(), "kvstore",
 		"--data-dir", t.TempDir(), "--listen-client", store, "--pki", pki, "--cluster", "plain")

@@ -32,7 +32,8 @@ func (m *matrixBed) checkAccessControl() {
 
 // passwordFor returns a Secret and a policy that admit ann to a Service.
 func passwordFor(service string) []string {
-	sum, encode := sha1.Sum([]byte("secret")), base64.StdEncoding.EncodeToString
+	sum := sha1.Sum([]byte("secret"))
+	encode := base64.StdEncoding.EncodeToString
 	return []string{
 		fmt.Sprintf("{apiVersion: v1, kind: Secret, metadata: {name: users}, data: {auth: %s}}",
 			encode([]byte("ann:{SHA}"+encode(sum[:])))),

@@ -21,7 +21,8 @@ func (m *matrixBed) checkGuardedPods() {
 	}
 	m.start(pods...)
 
-	front, sideL4 := m.service("vault", selector, ""), m.service("vault-l4", selector, "")
+	front := m.service("vault", selector, "")
+	sideL4 := m.service("vault-l4", selector, "")
 	sideL7 := m.service("vault-l7", selector, "service.cilium.io/lb-l7: enabled")
 	split := m.service("vault-far", "pod: vault-far", "")
 	gateway := m.gatewayTo(8403, "vault")

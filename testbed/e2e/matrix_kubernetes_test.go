@@ -71,7 +71,8 @@ func relayMarked(conn net.Conn, netns string, to netip.AddrPort) {
 }
 
 func (m *matrixBed) checkSidecar() {
-	k, shop := m.kubernetes(), m.service("shop", "app: backend", "")
+	k := m.kubernetes()
+	shop := m.service("shop", "app: backend", "")
 	originals := m.startSidecar(m.stranger)
 	seesClusterIP := func(want bool) func() error {
 		return func() error {
@@ -95,7 +96,9 @@ func (m *matrixBed) checkSidecar() {
 }
 
 func (m *matrixBed) checkLocalRedirect() {
-	k, local, remote := m.kubernetes(), m.backends[0], m.backends[1]
+	k := m.kubernetes()
+	local := m.backends[0]
+	remote := m.backends[1]
 	service := m.localService("upstream", "pod: "+remote.name, "")
 	address := netip.MustParseAddrPort("198.51.100.53:80")
 	policy := func(name, frontend string) string {

@@ -154,7 +154,9 @@ func upWithKubernetes(t *testing.T, o testbed.Options) (*testbed.Bed, matrixPlat
 	o.Encryption = ""
 	o.Routing = ""
 	o.GlobalDNS.Zones = nil
-	o.Bare, o.WorkloadIdentity, o.NodeGrace = true, false, time.Hour
+	o.Bare = true
+	o.WorkloadIdentity = false
+	o.NodeGrace = time.Hour
 	p := kubePlatform{ownKubernetes(t, o)}
 	in := func(cluster string) func() error {
 		args := slices.Concat(install, p.vpcPodCIDRFlags(cluster, o.Network))
@@ -185,9 +187,11 @@ func (p kubePlatform) startImage(
 		}
 		command, _ := json.Marshal(pod.command)
 		variables, _ := json.Marshal(env)
-		volumes, mounts := "[]", "[]"
+		volumes := "[]"
+		mounts := "[]"
 		if pod.svidVolume {
-			volumes, mounts = svidVolumes, svidMounts
+			volumes = svidVolumes
+			mounts = svidMounts
 		}
 		manifest := fmt.Sprintf(`{apiVersion: v1, kind: Pod, metadata: {name: %s, labels: {pod: %[1]s, app: %s}},
   spec: {nodeName: %s, volumes: %s, containers: [{name: app, image: %q, command: %s, env: %s, volumeMounts: %s,

@@ -70,7 +70,8 @@ func (m *matrixBed) nodeIPInWest(node string) netip.Addr {
 
 // All pods are in the namespace default, which the scope first has and then lacks.
 func (m *matrixBed) checkScope() {
-	local, remote := m.local, m.backends[2]
+	local := m.local
+	remote := m.backends[2]
 	l4 := m.service("scope", "app: backend", "")
 	l7 := m.service("scope-l7", "app: backend", "service.cilium.io/lb-l7: enabled")
 	m.apply("east", `{apiVersion: gateway.networking.k8s.io/v1, kind: Gateway, metadata: {name: scope},

@@ -102,7 +102,8 @@ func (m *matrixBed) fqdnPolicy() string {
 func (m *matrixBed) checkFQDN() {
 	m.enforce("east", m.fqdnPolicy())
 	for i, backend := range m.backends {
-		name, server := backend.name+".example.", m.address(m.client, backend, 53)
+		name := backend.name + ".example."
+		server := m.address(m.client, backend, 53)
 		external := netip.AddrPortFrom(m.external.ip, uint16(fqdnPort+i))
 		m.listen(m.external.netns, external.Port())
 		m.serveDNS(backend)
@@ -125,7 +126,8 @@ func (m *matrixBed) serveDNS(p *matrixPod) {
 	}))
 	m.Cleanup(func() { conn.Close() })
 	go dns.ActivateAndServe(nil, conn, dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
-		q, reply := query.Question[0], new(dns.Msg).SetReply(query)
+		q := query.Question[0]
+		reply := new(dns.Msg).SetReply(query)
 		if record, err := dns.NewRR(fmt.Sprintf("%s 60 %s %s", q.Name, dns.Type(q.Qtype), m.external.ip)); err == nil {
 			reply.Answer = []dns.RR{record}
 		}
@@ -183,7 +185,8 @@ func (m *matrixBed) newCertificate() signedPair {
 }
 
 func (m *matrixBed) checkTLSInspection() {
-	origin, presented := m.newCertificate(), m.newCertificate()
+	origin := m.newCertificate()
+	presented := m.newCertificate()
 	m.enforce("east", inspectingPolicy(origin, presented)...)
 	// The client trusts only the proxy's certificate.
 	config := &tls.Config{ServerName: inspectedName, RootCAs: x509.NewCertPool()}
@@ -216,9 +219,11 @@ func (m *matrixBed) checkSVID() {
 	program := m.machines().spiffeApp(m.T)
 	var apps []*matrixPod
 	for _, p := range append([]*matrixPod{m.client}, m.backends...) {
-		socket, volume := "tcp://"+netip.AddrPortFrom(m.nodeIP(p.cluster, p.node), 7967).String(), false
+		socket := "tcp://" + netip.AddrPortFrom(m.nodeIP(p.cluster, p.node), 7967).String()
+		volume := false
 		if m.mode.Network.Chained() {
-			socket, volume = svidSocket, m.mode.Kubernetes
+			socket = svidSocket
+			volume = m.mode.Kubernetes
 			if !volume {
 				socket = "unix://" + m.bed.WorkloadSocket(p.cluster, p.node)
 			}

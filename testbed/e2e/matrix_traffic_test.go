@@ -107,7 +107,8 @@ func (m *matrixBed) hidesClient(backend *matrixPod) bool {
 
 func (m *matrixBed) checkFlows() {
 	for _, backend := range m.backends {
-		to, since := m.address(m.client, backend, backendPort), time.Now().Add(-time.Second)
+		to := m.address(m.client, backend, backendPort)
+		since := time.Now().Add(-time.Second)
 		var port uint16
 		m.await("a request to "+backend.name, func() error {
 			return m.connected(m.client, to, func(conn net.Conn) error {

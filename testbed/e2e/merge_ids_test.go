@@ -97,7 +97,10 @@ var sameIDs = map[string]identity.ClusterID{"east": 1, "west": 2, "north": 1, "s
 // mergeSameIDs merges two meshes with the same IDs under traffic and under policy. West
 // and south stay apart if both only dial out.
 func mergeSameIDs(t *testing.T, o testbed.Options, service string) (b policyBed, east, north mergingCluster) {
-	o.Clusters, o.IDOf, o.Nodes, o.Unconnected = []string{"east", "west", "north", "south"}, sameIDs, 1, true
+	o.Clusters = []string{"east", "west", "north", "south"}
+	o.IDOf = sameIDs
+	o.Nodes = 1
+	o.Unconnected = true
 	b = newPolicyBed(t, o)
 	// In the second mesh, a stranger has the identity that a client has in the first.
 	east = b.startMerging("east", service, "shop", "client", "stranger")
@@ -220,7 +223,8 @@ func TestRoutedByAddressWithTheSameID(t *testing.T) {
 	b := vpcMesh(t, testbed.Options{
 		Network: testbed.NetworkAzure, SameRanges: true, Nodes: 1, IDOf: map[string]identity.ClusterID{"west": 1},
 	})
-	east, west := b.server("east", "node1", "a"), b.server("west", "node1", "a")
+	east := b.server("east", "node1", "a")
+	west := b.server("west", "node1", "a")
 	b.wantConnected("east", "west") // probes use the pod-network IPs
 	b.wantConnected("west", "east")
 	b.talkByAlias(east, west)

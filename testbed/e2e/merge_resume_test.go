@@ -19,7 +19,8 @@ func TestMergeWithAClusterDown(t *testing.T) {
 	m.connect("east", "west")
 	m.connect("north", "south")
 	m.waitBackends(2)
-	keys, south := m.gossipKeys("south"), testbed.Victim{Kind: "agent", Cluster: "south", Node: "node1"}
+	keys := m.gossipKeys("south")
+	south := testbed.Victim{Kind: "agent", Cluster: "south", Node: "node1"}
 	m.kill(south)
 
 	const unfinished = "merge-unfinished"

@@ -67,7 +67,8 @@ func (m *mesh) moveEtcd(cluster string) (url string) {
 	m.start(store)
 	for _, node := range m.nodesOf(cluster) {
 		m.configure(identity.NodeName{Cluster: cluster, Node: node}, func(c *agent.Config) {
-			c.KVStore.Endpoints, c.Peering.StoreEndpoints = []string{url}, nil
+			c.KVStore.Endpoints = []string{url}
+			c.Peering.StoreEndpoints = nil
 		})
 	}
 	return url

@@ -90,7 +90,8 @@ func (t *transfer) came(n int, err error) {
 	defer t.mu.Unlock()
 	now := time.Now()
 	t.bytes += int64(n)
-	t.pause, t.last = max(t.pause, now.Sub(t.last)), now
+	t.pause = max(t.pause, now.Sub(t.last))
+	t.last = now
 	if err != nil && err != io.EOF {
 		t.err = err
 	}
@@ -100,8 +101,10 @@ func (t *transfer) came(n int, err error) {
 func (t *transfer) look() (n int64, longest time.Duration, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	n, longest = t.bytes, max(t.pause, time.Since(t.last))
-	t.bytes, t.pause = 0, 0
+	n = t.bytes
+	longest = max(t.pause, time.Since(t.last))
+	t.bytes = 0
+	t.pause = 0
 	return n, longest, t.err
 }
 
@@ -114,7 +117,8 @@ func TestPathNarrowsUnderTransfer(t *testing.T) {
 	m := newMeshOf(t, testbed.Options{Nodes: 1})
 	ctx := t.Context()
 	far := m.pod(testbed.PodSpec{Cluster: "west", Node: "node1", Name: "far", Command: []string{"sleep", "infinity"}})
-	fromNS, toNS := m.bed.Internals().PodNS("east", "client"), m.bed.Internals().PodNS("west", "far")
+	fromNS := m.bed.Internals().PodNS("east", "client")
+	toNS := m.bed.Internals().PodNS("west", "far")
 	m.waitPathMTU(wantPodMTU)
 	transfers := map[string]*transfer{
 		"IPv4": m.transfer(fromNS, toNS, netip.AddrPortFrom(far.Address, 7000)),

@@ -24,7 +24,8 @@ const (
 // exposeShop returns the path from a machine beside the nodes to the backend on node2,
 // through node1's node port.
 func (p *nativePair) exposeShop() markedPath {
-	cluster, client := p.clusterState("east"), p.bed.Client("east", "node1")
+	cluster := p.clusterState("east")
+	client := p.bed.Client("east", "node1")
 	defer client.Close()
 	_, err := client.ApplyServices(p.Context(), []byte(nodePortService))
 	p.inject(err)
@@ -58,7 +59,8 @@ func TestNativeNodePort(t *testing.T) {
 	testenv.Release(t, testenv.Datapath)
 	t.Parallel()
 	p := newNativePair(t)
-	path, client := p.exposeShop(), p.clusterState("east").KVStore.Address
+	path := p.exposeShop()
+	client := p.clusterState("east").KVStore.Address
 	p.awaitTCPEncapsulation(false, path)
 
 	// A policy sees the client's address, although only the first packet has it.

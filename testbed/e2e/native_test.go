@@ -141,7 +141,8 @@ func TestNativeRoutingKeepsConnections(t *testing.T) {
 	service := func(name, annotations string) netip.AddrPort {
 		return netip.AddrPortFrom(addr(p.declare(fmt.Sprintf(nativeService, name, annotations), "east")[0]), 80)
 	}
-	l4, l7 := service("l4", ""), service("l7", throughProxy)
+	l4 := service("l4", "")
+	l7 := service("l7", throughProxy)
 	p.awaitProxy("east/pod:a", l7)
 	open := [][]*held{p.holdHTTP("Service", "east/pod:a", l4), p.holdHTTP("proxy", "east/pod:a", l7)}
 	for _, n := range mustState(t, p.bed).Clusters[0].Nodes {
@@ -150,7 +151,10 @@ func TestNativeRoutingKeepsConnections(t *testing.T) {
 	}
 	node2 := identity.NodeName{Cluster: "east", Node: "node2"}
 	set := func(routing api.RoutingMode, encryption identity.Encryption) {
-		p.configure(node2, func(c *agent.Config) { c.Routing, c.Encryption.Mode = routing, encryption })
+		p.configure(node2, func(c *agent.Config) {
+			c.Routing = routing
+			c.Encryption.Mode = encryption
+		})
 	}
 	paths := map[string]markedPath{"IPv4": p.v4, "IPv6": p.v6}
 	step := func(what string, datagrams []int, change func()) {
@@ -177,7 +181,8 @@ func TestNativeRoutingKeepsConnections(t *testing.T) {
 	// Encryption lowers the path MTU of running pods. TCP and datagrams that still fit
 	// lose nothing. Full-size datagrams use another pair of pods, because TCP would
 	// discover the MTU for them.
-	c, d := p.server("east", "node1", "c"), p.server("east", "node2", "d")
+	c := p.server("east", "node1", "c")
+	d := p.server("east", "node2", "d")
 	udpOnly := []markedPath{pathTo(p.netnsOf(c), d.Address), pathTo(p.netnsOf(c), d.Address6)}
 	for _, path := range udpOnly {
 		p.awaitEncapsulation(false, path)
@@ -282,7 +287,8 @@ func TestNativeRoutingOfNewPods(t *testing.T) {
 	defer client.Close()
 	_, err := client.ApplyPolicies(t.Context(), api.PolicyFile{Manifests: []byte(nativePolicy)})
 	p.inject(err)
-	unprotected, stranger := p.serverAt("east", "node2", "open", "open", netip.Addr{}), p.serverAt("east", "node1", "x", "stranger", netip.Addr{})
+	unprotected := p.serverAt("east", "node2", "open", "open", netip.Addr{})
+	stranger := p.serverAt("east", "node1", "x", "stranger", netip.Addr{})
 	p.eventually("the policy", func() string {
 		if _, err := fetch(p.netnsOf(stranger), p.v4.to.String()); err == nil {
 			return "a stranger is allowed"

@@ -23,7 +23,8 @@ func TestPeerCannotNameAServerAsItsNode(t *testing.T) {
 	testenv.Tools(t, "ip", "nft")
 	t.Parallel()
 	m := apart(t, 2, "east", "west")
-	client, server := m.server("east", "node1", "client"), m.server("west", "node2", "a")
+	client := m.server("east", "node1", "client")
+	server := m.server("west", "node2", "a")
 
 	claimed := m.clusterState("west").Nodes[1].Address
 	m.command("east/node1", "ip", "neighbor", "replace", claimed.String(), "dev", "eth0", "lladdr", "02:00:00:00:00:01")

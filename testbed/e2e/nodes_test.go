@@ -26,7 +26,8 @@ func TestNodesComeAndGo(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			o.Clusters = []string{"east"}
 			m := &mesh{T: t, bed: mustUp(t, o)}
-			nodes, ctx := m.bed.Nodes(), t.Context()
+			nodes := m.bed.Nodes()
+			ctx := t.Context()
 			check := func(err error) {
 				t.Helper()
 				if err != nil {

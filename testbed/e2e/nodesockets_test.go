@@ -119,7 +119,8 @@ func serveSockets() int {
 
 // sendSocket takes tcp4, tcp6, udp4 or udp6.
 func sendSocket(network string) error {
-	family, kind := unix.AF_INET, unix.SOCK_STREAM
+	family := unix.AF_INET
+	kind := unix.SOCK_STREAM
 	if strings.HasSuffix(network, "6") {
 		family = unix.AF_INET6
 	}

@@ -68,7 +68,8 @@ func (m *mesh) startObserve(node string, args ...string) (waitFor func(pattern s
 	}
 	cmd := exec.Command(program, append([]string{"observe", "--follow", "--node", node, "--dir", m.bed.Dir()}, args...)...)
 	r, w, err := os.Pipe()
-	cmd.Stdout, cmd.Stderr = w, w
+	cmd.Stdout = w
+	cmd.Stderr = w
 	if err := errors.Join(err, cmd.Start(), w.Close()); err != nil {
 		m.Fatal(err)
 	}
@@ -99,7 +100,9 @@ func TestObserveThreeClusters(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east", "west", "north"}, Encryption: identity.EncryptOff})
-	client, server, secret := b.party("east/default/client", "node1"), b.party("west/default/server", "node2"), b.party("north/default/secret", "node1")
+	client := b.party("east/default/client", "node1")
+	server := b.party("west/default/server", "node2")
+	secret := b.party("north/default/secret", "node1")
 	const established = `east/default/client .* established, east/node1 → west/node2`
 
 	b.part("a peer sees only its own traffic", func(b policyBed) {
@@ -146,9 +149,11 @@ func TestObserveOverlappingCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.Flows)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1, SameRanges: true})
-	client, server := b.party("east/default/client", "node1"), b.party("west/default/server", "node1")
+	client := b.party("east/default/client", "node1")
+	server := b.party("west/default/server", "node1")
 	for _, ips := range [][2]netip.Addr{{client.v4, server.v4}, {client.v6, server.v6}} {
-		clientInWest, serverInEast := b.peerOf("west", "east").Aliases.Local(ips[0]), b.peerOf("east", "west").Aliases.Local(ips[1])
+		clientInWest := b.peerOf("west", "east").Aliases.Local(ips[0])
+		serverInEast := b.peerOf("east", "west").Aliases.Local(ips[1])
 		port := b.echoOnce(client, netip.AddrPortFrom(serverInEast, 7001))
 		for node, ends := range map[string][2]netip.Addr{"east/node1": {ips[0], serverInEast}, "west/node1": {clientInWest, ips[1]}} {
 			filter := fmt.Sprintf("--from-ip %s --to-ip %s --port 7001", ends[0], ends[1])
@@ -165,7 +170,8 @@ func TestObservePeerOfThePreviousRelease(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
-	client, server := b.party("east/default/client", "node1"), b.party("west/default/server", "node1")
+	client := b.party("east/default/client", "node1")
+	server := b.party("west/default/server", "node1")
 	b.startPrevious("west", "node1")
 	b.echoOnce(client, server.at(7001))
 	for _, node := range []string{"east/node1", "west/node1"} {

@@ -195,7 +195,8 @@ func TestOutagesWithAliasIPs(t *testing.T) {
 	bed := newMatrixVariant(t, "calico", mode)
 	row := outageRows(bed, "--node", "east/node1", "--dir", bed.bed.Dir())
 	row("real-ip", func(o *outageRow) {
-		real, alias := netip.AddrPortFrom(o.otherCluster().ip, backendPort), o.address(o.client, o.otherCluster(), backendPort)
+		real := netip.AddrPortFrom(o.otherCluster().ip, backendPort)
+		alias := o.address(o.client, o.otherCluster(), backendPort)
 		hint := "the real IP of west/default/other-cluster; use " + alias.Addr().String()
 		o.traffic(real)
 		o.wantPrinted("east", "policy explain client "+real.String(), hint)

@@ -119,7 +119,8 @@ var outages = []struct {
 		o.respond(func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, 100<<10)) })
 		service, _ := o.working(o.otherNode(), "")
 		o.breakNetwork(o.bed.SetMTU(o.Context(), "east/node1", "east/node2", 1300))
-		o.shown, o.pollBackoff = "the MTU within this cluster is reduced", 2*time.Second
+		o.shown = "the MTU within this cluster is reduced"
+		o.pollBackoff = 2 * time.Second
 		o.traffic(service)
 	}, is(causes.MTUReduced, causes.MTUBlackHole)}, // the latter until the agent has adapted
 	{"narrow-peer-path", func(o *outageRow) {
@@ -176,7 +177,8 @@ func TestKubernetesOutagesBehindKubeProxy(t *testing.T) {
 	row := outageRows(bed, "--kubeconfig", bed.bed.Kubeconfig(), "--context", "east")
 	check := func(name string, cause causes.ID, inject func(*outageRow)) {
 		row(name, func(o *outageRow) {
-			o.local, o.shown = true, "Service default/"+name
+			o.local = true
+			o.shown = "Service default/" + name
 			inject(o)
 			o.wantCause("east", []string{o.subject}, cause)
 			o.wantLeadingCause(cause)
@@ -308,7 +310,8 @@ func trusting(p signedPair) func(net.Conn) net.Conn {
 
 // expiredOrigin also checks that a bundle has the reason and the policy, and no key.
 func expiredOrigin(o *outageRow) {
-	origin, presented := newSignedPair(o.T, time.Now().Add(-time.Minute), inspectedName), o.newCertificate()
+	origin := newSignedPair(o.T, time.Now().Add(-time.Minute), inspectedName)
+	presented := o.newCertificate()
 	serveOrigin(o.T, o.otherNode().netns, goodPort, origin)
 	service := o.declare(o.otherNode().name, goodPort, "")
 	o.enforce("east", inspectingPolicy(origin, presented)...)

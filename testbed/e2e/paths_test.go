@@ -139,7 +139,8 @@ func TestOneToOneNAT(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
 	m := behindNAT(t, testbed.Options{NAT: testbed.NATOneToOne, Nodes: 2, Encryption: identity.EncryptOff})
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node2", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node2", "shop")
 	said, _ := m.join("east", "west")
 	m.wantPrinted(said, "connected with east")
 	m.allTalk(east, west)
@@ -183,7 +184,9 @@ func TestMixedPaths(t *testing.T) {
 		Clusters: clusters, Nodes: 2, SharedNetwork: []string{"east", "north"},
 		NATOf: map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATOneToOne, "north": testbed.NATOneToOne},
 	})
-	east, west, north := m.server("east", "node1", "shop"), m.server("west", "node2", "shop"), m.server("north", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node2", "shop")
+	north := m.server("north", "node1", "shop")
 	m.connect("east", "north")
 	m.connect("east", "west")
 	m.wantConnected("west", "north")

@@ -90,7 +90,8 @@ func TestPeeringWithNodeCredentials(t *testing.T) {
 	m.command("east/node1", "clustermesh", "kvstore", "backup", backup)
 	m.command("east/node1", "clustermesh", "kvstore", "restore", backup)
 
-	stolen, keys := []kvstore.Store{m.copyOfPeer("west", "east"), m.copyOfPeer("north", "east")}, m.gossipKeys("east")
+	stolen := []kvstore.Store{m.copyOfPeer("west", "east"), m.copyOfPeer("north", "east")}
+	keys := m.gossipKeys("east")
 	r := m.during("east", 100, func() { t.Log(m.command("east/node1", "clustermesh", "node", "revoke", "node2")) })
 	m.wantAll(r, nil, "east", "west", "north")
 	for _, store := range stolen {

@@ -46,7 +46,8 @@ func newUnconnectedOf(t *testing.T, program string, nodes int, clusters ...strin
 func newUnconnectedWith(t *testing.T, o testbed.Options) *mesh {
 	t.Helper()
 	o.Unconnected = true
-	m, clusters := &mesh{T: t, bed: mustUp(t, o)}, o.Clusters
+	m := &mesh{T: t, bed: mustUp(t, o)}
+	clusters := o.Clusters
 	for _, c := range clusters {
 		m.server(c, "node1", "shop-1")
 		m.pod(testbed.PodSpec{Cluster: c, Node: "node1", Name: "client", Labels: map[string]string{"app": "client"}, Command: []string{"sleep", "infinity"}})
@@ -184,7 +185,8 @@ func (m *mesh) storeWith(cluster, dir, certFile, keyFile, caFile string) kvstore
 // with it.
 func (m *mesh) wantReadOnly(cluster, peer string) {
 	m.Helper()
-	store, ctx := m.asPeer(cluster, peer), m.Context()
+	store := m.asPeer(cluster, peer)
+	ctx := m.Context()
 	entries, err := store.List(ctx, kvstore.Prefix)
 	if err != nil || len(entries) == 0 {
 		m.Errorf("as %s in %s: %d entries, %v", peer, cluster, len(entries), err)
@@ -452,9 +454,11 @@ func TestJoinAndLeaveAgainAndAgain(t *testing.T) {
 		})
 		promiseWithin(t, "a peer is told of a disconnect", time.Since(began), 2*time.Second)
 	}
-	east, west := m.local("east"), m.local("west")
+	east := m.local("east")
+	west := m.local("west")
 	round() // one-time setup is complete
-	before, beforeWest := m.sizes("east"), m.sizes("west")
+	before := m.sizes("east")
+	beforeWest := m.sizes("west")
 	programmedState := m.programmedState("east")
 	r := east.during("east", 50, func() {
 		r := west.during("west", 50, func() {

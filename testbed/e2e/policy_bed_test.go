@@ -67,7 +67,8 @@ func (b policyBed) party(name, node string, labels ...string) *party {
 	all, err := testbed.ParseLabels(strings.Join(append(labels, "app="+parts[2]), ","))
 	b.must(err)
 	pod := b.pod(testbed.PodSpec{Cluster: parts[0], Namespace: parts[1], Name: parts[2], Node: node, Labels: all, Command: []string{"sleep", "infinity"}})
-	clusters, addresses := mustState(b.T, b.bed).Clusters, 2
+	clusters := mustState(b.T, b.bed).Clusters
+	addresses := 2
 	if slices.ContainsFunc(clusters, func(c testbed.ClusterState) bool { return c.Network.PerPodAddresses() }) {
 		addresses = 1 // They are IPv4 only.
 	}

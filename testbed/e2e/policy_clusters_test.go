@@ -11,8 +11,10 @@ func TestDenyRulesAcrossClusters(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
-	cart, local := b.party("east/shop/cart", "node1"), b.party("east/web/frontend", "node1")
-	tenant, remote := b.party("west/shop/till", "node1"), b.party("west/web/frontend", "node1")
+	cart := b.party("east/shop/cart", "node1")
+	local := b.party("east/web/frontend", "node1")
+	tenant := b.party("west/shop/till", "node1")
+	remote := b.party("west/web/frontend", "node1")
 	node := b.node("east", 0)
 
 	const shop = "{namespaces: {matchLabels: {kubernetes.io/metadata.name: shop}}}"

@@ -87,12 +87,15 @@ func TestPoliciesOfRequests(t *testing.T) {
 	testenv.Merge(t, testenv.Policy)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
-	shop, buyer, far := b.web(b.party("east/default/shop", "node1", "sells=yes")), b.party("east/default/buyer", "node1"), b.web(b.party("west/default/far", "node1", "sells=yes"))
+	shop := b.web(b.party("east/default/shop", "node1", "sells=yes"))
+	buyer := b.party("east/default/buyer", "node1")
+	far := b.web(b.party("west/default/far", "node1", "sells=yes"))
 	const rules = `toPorts: [{ports: [{port: "8080"}], rules: {http: [{method: GET, path: "/public/.*"}, {method: POST, host: 'sho+p'}]}}]`
 	try := func(b policyBed, from, to *party) {
 		large := strings.Repeat("x", 2<<20)
 		for i, ends := range [][2]netip.Addr{{from.v4, to.v4}, {from.v6, to.v6}, {from.v4, to.v4}} {
-			ask, served := b.browser(from, netip.AddrPortFrom(ends[1], 8080), i == 2), fmt.Sprintf("200 %s from %s", to.name, ends[0])
+			ask := b.browser(from, netip.AddrPortFrom(ends[1], 8080), i == 2)
+			served := fmt.Sprintf("200 %s from %s", to.name, ends[0])
 			b.is(ask("GET", "http://shop/public/a", ""), served)
 			b.is(ask("GET", "http://shop/secret", ""), deniedRequest)
 			b.is(ask("GET", "http://shop/public/%2e%2e/secret", ""), deniedRequest)
@@ -162,7 +165,8 @@ const l7Sales = `{apiVersion: v1, kind: Service, metadata: {name: sales, annotat
 func (b policyBed) nameServer(p *party, zone map[string]netip.Addr) {
 	tcp, udp := b.listen(p, 53)
 	handler := dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
-		answer, name := new(dns.Msg).SetReply(query), query.Question[0].Name
+		answer := new(dns.Msg).SetReply(query)
+		name := query.Question[0].Name
 		first, _, _ := strings.Cut(name, ".")
 		answer.Answer = []dns.RR{
 			&dns.CNAME{Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeCNAME, Class: dns.ClassINET}, Target: "cdn.example."},
@@ -194,8 +198,11 @@ func TestPoliciesOfNames(t *testing.T) {
 	testenv.Merge(t, testenv.Policy)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
-	app, free, server := b.party("east/default/app", "node1"), b.party("east/default/free", "node1"), b.party("east/kube-system/dns", "node1")
-	api, other := b.outsider("east"), b.outsider("west")
+	app := b.party("east/default/app", "node1")
+	free := b.party("east/default/free", "node1")
+	server := b.party("east/kube-system/dns", "node1")
+	api := b.outsider("east")
+	other := b.outsider("west")
 	b.nameServer(server, map[string]netip.Addr{"api": api.v4, "other": other.v4, "pod": free.v4})
 	answers := func(network string, at netip.Addr, name, want string) {
 		t.Helper()

@@ -50,8 +50,11 @@ func TestPolicyModes(t *testing.T) {
 	testenv.Default(t)
 	parallel(t)
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
-	shop, client := b.web(b.party("east/default/shop", "node1", "sells=yes")), b.party("east/default/client", "node1")
-	hidden, remote, node := b.party("east/billing/db", "node1"), b.party("west/default/api", "node1"), b.node("east", 0)
+	shop := b.web(b.party("east/default/shop", "node1", "sells=yes"))
+	client := b.party("east/default/client", "node1")
+	hidden := b.party("east/billing/db", "node1")
+	remote := b.party("west/default/api", "node1")
+	node := b.node("east", 0)
 	says := func(part string, args ...string) { t.Helper(); b.waitPrinted("east/node1", part, args...) }
 
 	b.setMode(agent.PolicyConfig{Mode: policy.EnforceAlways})
@@ -99,8 +102,10 @@ func TestPoliciesWithAnUnlistedPeer(t *testing.T) {
 	parallel(t)
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
 	b.web(b.party("east/default/shop", "node1", "sells=yes"))
-	bank, vault := b.party("east/default/bank", "node1"), b.party("east/default/vault", "node1")
-	api, other := b.party("west/default/api", "node1"), b.party("west/default/other", "node1")
+	bank := b.party("east/default/bank", "node1")
+	vault := b.party("east/default/vault", "node1")
+	api := b.party("west/default/api", "node1")
+	other := b.party("west/default/other", "node1")
 	sales := b.declare(l7Sales, "east", "west")[0]
 	const deny = "ingress: [{fromEntities: [all]}], ingressDeny: " + fromWestAPI
 	b.apply("east", about("shop", "ingress: [{from: [{ipBlock: {cidr: 10.2.0.0/16}}]}]"),

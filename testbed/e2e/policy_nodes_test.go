@@ -15,8 +15,13 @@ func TestPoliciesOfNodes(t *testing.T) {
 	testenv.Tools(t, "ip")
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{})
-	near, far, twin := b.party("east/default/near", "node1"), b.party("east/default/far", "node2"), b.party("west/default/far", "node1")
-	node1, node2, abroad, world := b.node("east", 0), b.node("east", 1), b.node("west", 0), b.outsider("east")
+	near := b.party("east/default/near", "node1")
+	far := b.party("east/default/far", "node2")
+	twin := b.party("west/default/far", "node1")
+	node1 := b.node("east", 0)
+	node2 := b.node("east", 1)
+	abroad := b.node("west", 0)
+	world := b.outsider("east")
 	firewall := func(metadata, rules string) string {
 		return written("CiliumClusterwideNetworkPolicy", "firewall"+metadata, "nodeSelector: {matchLabels: {kubernetes.io/hostname: node1}}, "+rules)
 	}
@@ -79,8 +84,11 @@ func TestPoliciesOfNodesOfIPv6(t *testing.T) {
 	testenv.Tools(t, "ip")
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east"}, Underlay: testbed.UnderlayIPv6})
-	near, far := b.party("east/default/near", "node1"), b.party("east/default/far", "node2")
-	node1, node2, world := b.node("east", 0), b.node("east", 1), b.outsider("east")
+	near := b.party("east/default/near", "node1")
+	far := b.party("east/default/far", "node2")
+	node1 := b.node("east", 0)
+	node2 := b.node("east", 1)
+	world := b.outsider("east")
 	b.apply("east", written("CiliumClusterwideNetworkPolicy", "firewall", fmt.Sprintf(`nodeSelector: {matchLabels: {kubernetes.io/hostname: node1}}, egress: [{}],
   ingress: [{fromCIDR: ["%s/128"], toPorts: [{ports: [{port: "7001"}]}]}, {fromEntities: [remote-node], toPorts: [{ports: [{port: "7002"}]}]}]`, world.v6)))
 	for _, machine := range []string{"east/node1", "east/node2", "east/kvstore"} {

@@ -24,7 +24,8 @@ import (
 // From the request that kubectl sends until the kernels of three clusters have a shared policy.
 func TestPolicyPropagation(t *testing.T) {
 	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east", "west", "north"}, Kubernetes: true, Ephemeral: true})
-	k, clusters := &kube{T: t, bed: b.bed}, mustState(t, b.bed).Clusters
+	k := &kube{T: t, bed: b.bed}
+	clusters := mustState(t, b.bed).Clusters
 	k.apply("east", written("NetworkPolicy", "all, annotations: {causeway.io/share: '*'}", "podSelector: {}"))
 	var sets []func() policy.ID
 	for _, c := range clusters {
@@ -53,7 +54,8 @@ func TestPolicyPropagation(t *testing.T) {
 		for _, set := range sets {
 			before = append(before, set())
 		}
-		change, began := fmt.Sprintf(`{"spec": {"ingress": [{"from": [{"podSelector": {"matchLabels": {"round": "%d"}}}]}]}}`, i), time.Now()
+		change := fmt.Sprintf(`{"spec": {"ingress": [{"from": [{"podSelector": {"matchLabels": {"round": "%d"}}}]}]}}`, i)
+		began := time.Now()
 		b.must(server.Send(t.Context(), http.MethodPatch, "/apis/networking.k8s.io/v1/namespaces/default/networkpolicies/all", "application/merge-patch+json", json.RawMessage(change), new(any)))
 		for j, set := range sets {
 			for set() == before[j] && time.Since(began) < mayTake {
@@ -68,13 +70,16 @@ func TestPolicyPropagation(t *testing.T) {
 // Alternates between requests under HTTP rules and requests to an L7 Service.
 func TestPolicyCostOfRequests(t *testing.T) {
 	b := newPolicyBed(t, testbed.Options{Clusters: []string{"east"}, Nodes: 1})
-	shop, free, ruled := b.web(b.party("east/default/shop", "node1", "sells=yes")), b.party("east/default/free", "node1"), b.party("east/default/ruled", "node1")
+	shop := b.web(b.party("east/default/shop", "node1", "sells=yes"))
+	free := b.party("east/default/free", "node1")
+	ruled := b.party("east/default/ruled", "node1")
 	service := netip.AddrPortFrom(addr(b.declare(l7Sales, "east")[0]), 80)
 	b.apply("east", ciliumAbout("ruled", `egress: [{toPorts: [{ports: [{port: "8080"}], rules: {http: [{method: POST}, {method: GET, path: "/items/[0-9]+"}]}}]}]`))
 	for what, to := range map[string]netip.AddrPort{"such a service": service, "a pod": netip.AddrPortFrom(shop.v4, 8080)} {
 		var ratios []float64
 		for range 31 {
-			first, with := b.requests(free, service), b.requests(ruled, to)+b.requests(ruled, to)
+			first := b.requests(free, service)
+			with := b.requests(ruled, to) + b.requests(ruled, to)
 			ratios = append(ratios, (first+b.requests(free, service))/with)
 		}
 		slices.Sort(ratios)

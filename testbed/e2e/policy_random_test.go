@@ -24,7 +24,9 @@ func TestPoliciesAsExplained(t *testing.T) {
 			pods = append(pods, b.party(name, fmt.Sprint("node", 1+i%2), "tier="+r.of("a", "b"), "port.causeway.io/api="+r.of("TCP-7001", "TCP-7002", "UDP-7003")))
 		}
 	}
-	others, asked, allowed := []*party{b.node("east", 0), b.node("west", 1), b.outsider("east")}, b.agent("east"), 0
+	others := []*party{b.node("east", 0), b.node("west", 1), b.outsider("east")}
+	asked := b.agent("east")
+	allowed := 0
 	const rounds, pairs = 25, 40
 	for range rounds {
 		files := [][]string{r.policies(), r.policies()}

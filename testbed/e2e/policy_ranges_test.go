@@ -15,7 +15,9 @@ func TestPoliciesWithOverlappingCIDRs(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
 	parallel(t)
 	b := newPolicyBed(t, testbed.Options{Nodes: 1, SameRanges: true})
-	app, peer, world := b.party("east/default/app", "node1"), b.party("west/default/peer", "node1"), b.outsider("east")
+	app := b.party("east/default/app", "node1")
+	peer := b.party("west/default/peer", "node1")
+	world := b.outsider("east")
 	aliased := func(p *party, in, of string) *party {
 		aliases := b.peerOf(in, of).Aliases
 		return &party{p.name, p.netns, aliases.Local(p.v4), aliases.Local(p.v6)}

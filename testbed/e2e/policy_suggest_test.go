@@ -24,7 +24,8 @@ func (b policyBed) cliAt(cluster, input string, args ...string) string {
 	b.must(err)
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(b.Context(), binary, append(args, "--node", cluster+"/node1", "--dir", b.bed.Dir())...)
-	cmd.Stdin, cmd.Stderr = strings.NewReader(input), &stderr
+	cmd.Stdin = strings.NewReader(input)
+	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		b.Fatalf("%q in %s: %v\n%s", args, cluster, err, &stderr)
@@ -46,7 +47,8 @@ var shopTraffic = []string{
 // It returns the servers, and the pairs of workloads that a policy has denied.
 func (b policyBed) awaitShopTraffic(since time.Time) (servers map[string]netip.Addr, denied []string) {
 	b.Helper()
-	servers, missing := map[string]netip.Addr{}, slices.Clone(shopTraffic)
+	servers = map[string]netip.Addr{}
+	missing := slices.Clone(shopTraffic)
 	note := func(r *flow.Record) {
 		server := r.Destination.Cluster + "/" + r.Destination.Workload
 		switch pair := r.Source.Cluster + "/" + r.Source.Workload + " > " + server; {
@@ -54,7 +56,8 @@ func (b policyBed) awaitShopTraffic(since time.Time) (servers map[string]netip.A
 			denied = append(denied, pair)
 		case r.Destination.WorkloadKind == flow.ServiceKind: // It ends at the proxy, and has no pod's IP.
 		case slices.Contains(missing, pair) && ((r.Request != nil && r.Request.Status == 200) || r.Added.ReplyBytes > 100):
-			servers[server], missing = r.Destination.IP, slices.DeleteFunc(missing, func(s string) bool { return s == pair })
+			servers[server] = r.Destination.IP
+			missing = slices.DeleteFunc(missing, func(s string) bool { return s == pair })
 		}
 	}
 	recent := flowBed{policyBed: b, since: since}
@@ -147,7 +150,8 @@ func TestSuggestedPoliciesForOtherPeers(t *testing.T) {
 	e.declare("local", "near", "")
 	e.applyObjects(httpsGateway + "---\n" + e.secret(1))
 	e.route(0, "local")
-	own, other := b.node("east", 0), b.node("east", 1)
+	own := b.node("east", 0)
+	other := b.node("east", 1)
 	working := []attempt{
 		{b.client, b.outside, "7001", true}, {b.client, b.far, "7001/tcp6", true}, {b.client, b.near, "7002/udp", true},
 		{b.client, own, "7001", true}, {b.client, other, "7002", true}, {own, b.near, "7003", true},

@@ -31,7 +31,8 @@ func TestPolicySuiteOfClusterPolicies(t *testing.T) {
 	const module = "sigs.k8s.io/network-policy-api"
 	program := filepath.Join(t.TempDir(), "conformance.test")
 	output := func(cmd *exec.Cmd, env ...string) string {
-		cmd.Dir, cmd.Env = "../thirdparty/policysuite", append(os.Environ(), env...)
+		cmd.Dir = "../thirdparty/policysuite"
+		cmd.Env = append(os.Environ(), env...)
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%v: %v\n%s", cmd.Args, err, out)

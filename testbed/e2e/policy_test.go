@@ -25,9 +25,12 @@ func TestPolicies(t *testing.T) {
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{EncryptionOf: map[string]identity.Encryption{"east": "inter-cluster"}})
 	bank := b.party("east/default/bank", "node1", "port.causeway.io/api=TCP-7001")
-	teller, visitor := b.party("east/default/teller", "node1"), b.party("east/default/visitor", "node2", "port.causeway.io/api=TCP-7002")
+	teller := b.party("east/default/teller", "node1")
+	visitor := b.party("east/default/visitor", "node2", "port.causeway.io/api=TCP-7002")
 	twin := b.party("west/default/visitor", "node1")
-	node1, node2, world := b.node("east", 0), b.node("east", 1), b.outsider("east")
+	node1 := b.node("east", 0)
+	node2 := b.node("east", 1)
+	world := b.outsider("east")
 
 	b.part("an open connection ends with its permission, and the pod's own go on", func(b policyBed) {
 		listener, _ := b.listen(bank, 7100)
@@ -202,7 +205,8 @@ func TestPolicies(t *testing.T) {
 	b.part("rules that find no room close the pod", func(b policyBed) {
 		var peers, ports []string
 		for i := range 600 {
-			peers, ports = append(peers, fmt.Sprintf("192.0.%d.%d", i/256, i%256)), append(ports, fmt.Sprintf("{port: '%d', protocol: TCP}", i+1))
+			peers = append(peers, fmt.Sprintf("192.0.%d.%d", i/256, i%256))
+			ports = append(ports, fmt.Sprintf("{port: '%d', protocol: TCP}", i+1))
 		}
 		b.apply("east", ciliumAbout("bank", fmt.Sprintf("ingress: [{fromEntities: [all]}], ingressDeny: [{fromCIDR: [%s], toPorts: [{ports: [%s]}]}]", strings.Join(peers, ","), strings.Join(ports, ","))))
 		b.happen(attempt{teller, bank, "7001", false}, attempt{node1, bank, "7001", true}, attempt{teller, visitor, "7001", true})
@@ -219,9 +223,11 @@ func TestPolicies(t *testing.T) {
 }
 
 func (p *party) pings(to netip.Addr, within time.Duration) bool {
-	network, request := "ip4:icmp", []byte{8, 0, 0xf7, 0xfe, 0, 1, 0, 0}
+	network := "ip4:icmp"
+	request := []byte{8, 0, 0xf7, 0xfe, 0, 1, 0, 0}
 	if to.Is6() {
-		network, request = "ip6:ipv6-icmp", []byte{128, 0, 0, 0, 0, 1, 0, 0}
+		network = "ip6:ipv6-icmp"
+		request = []byte{128, 0, 0, 0, 0, 1, 0, 0}
 	}
 	return host.InNS(p.netns, func() error {
 		conn, err := net.Dial(network, to.String())
@@ -241,8 +247,11 @@ func TestPoliciesHold(t *testing.T) {
 	testenv.Release(t, testenv.Policy)
 	t.Parallel()
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
-	vault, friend, thief := b.party("east/default/vault", "node1"), b.party("east/default/friend", "node1", "role=friend"), b.party("east/default/thief", "node1")
-	branch, local := b.party("west/default/vault", "node1"), b.party("west/default/friend", "node1", "role=friend")
+	vault := b.party("east/default/vault", "node1")
+	friend := b.party("east/default/friend", "node1", "role=friend")
+	thief := b.party("east/default/thief", "node1")
+	branch := b.party("west/default/vault", "node1")
+	local := b.party("west/default/friend", "node1", "role=friend")
 	const shared = "vault, annotations: {causeway.io/share: west}"
 	allowing := func(selector string) string {
 		return written("NetworkPolicy", shared, "podSelector: {matchLabels: {app: vault}}, ingress: [{from: [{podSelector: {matchLabels: {"+selector+"}}}]}]")
@@ -256,7 +265,8 @@ func TestPoliciesHold(t *testing.T) {
 	b.want(holds...)
 
 	// Both are on one node, so no datagram gets lost by chance.
-	stop, done := make(chan struct{}), make(chan error)
+	stop := make(chan struct{})
+	done := make(chan error)
 	go func() { done <- keepTrying(stop, friend, thief, vault) }()
 	for i := range 20 {
 		b.apply("east", allowing([]string{"role: friend", "app: friend"}[i%2]))

@@ -19,8 +19,10 @@ func TestOnePodCannotUseUpTheProxy(t *testing.T) {
 	t.Parallel()
 	const node = "east/node1"
 	b := newPolicyBed(t, testbed.Options{Nodes: 1})
-	app, neighbor := b.party("east/default/app", "node1"), b.party("east/default/neighbor", "node1")
-	shop, dead := b.web(b.party("east/default/shop", "node1")), b.party("east/default/dead", "node1")
+	app := b.party("east/default/app", "node1")
+	neighbor := b.party("east/default/neighbor", "node1")
+	shop := b.web(b.party("east/default/shop", "node1"))
+	dead := b.party("east/default/dead", "node1")
 	b.nameServer(shop, map[string]netip.Addr{"api": shop.v4})
 	b.listen(dead, 53)
 	// That allows about 6,500 sockets and 2,400 queries.
@@ -45,7 +47,8 @@ func TestOnePodCannotUseUpTheProxy(t *testing.T) {
 			return ""
 		})
 	}
-	web, unanswered := netip.AddrPortFrom(shop.v4, 8080), netip.AddrPortFrom(dead.v4, 53)
+	web := netip.AddrPortFrom(shop.v4, 8080)
+	unanswered := netip.AddrPortFrom(dead.v4, 53)
 	quiet, err := neighbor.dial("tcp", web, mayTake)
 	b.must(err)
 	defer quiet.Close()

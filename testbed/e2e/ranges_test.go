@@ -23,7 +23,9 @@ func sameRanges(t *testing.T, o testbed.Options) *mesh {
 	if o.Binary, err = realBinary(); err != nil {
 		t.Fatal(err)
 	}
-	o.SameRanges, o.Unconnected, o.Nodes = true, true, max(o.Nodes, 1)
+	o.SameRanges = true
+	o.Unconnected = true
+	o.Nodes = max(o.Nodes, 1)
 	return &mesh{T: t, bed: mustUp(t, o)}
 }
 
@@ -141,7 +143,8 @@ func TestSameRanges(t *testing.T) {
 	for _, c := range clusters {
 		pods = append(pods, m.server(c, "node1", "shop"))
 	}
-	east, west := pods[0], pods[1]
+	east := pods[0]
+	west := pods[1]
 	if east.Address != west.Address || east.Address6 != pods[2].Address6 {
 		t.Fatalf("the pods' addresses differ: %v, %v, %v", east, west, pods[2])
 	}
@@ -202,7 +205,9 @@ func TestRangesOfAThirdCluster(t *testing.T) {
 	t.Parallel()
 	m := apart(t, 1, "east", "west", "north")
 	m.setCIDRs("north", "10.2.0.0/20", map[string]string{"node1": "10.2.1.0/24"})
-	east, west, north := m.server("east", "node1", "a"), m.server("west", "node1", "a"), m.server("north", "node1", "a")
+	east := m.server("east", "node1", "a")
+	west := m.server("west", "node1", "a")
+	north := m.server("north", "node1", "a")
 	m.connect("east", "west")
 	said, _ := m.join("east", "north", "--introduce=false")
 	m.wantPrinted(said, "east will assign aliases to the overlapping CIDRs of north", "connected with east")
@@ -234,7 +239,8 @@ func TestRangeGrows(t *testing.T) {
 	t.Parallel()
 	m := apart(t, 2, "east", "west")
 	m.connect("east", "west")
-	east, old := m.server("east", "node1", "a"), m.server("west", "node1", "a")
+	east := m.server("east", "node1", "a")
+	old := m.server("west", "node1", "a")
 	m.setCIDRs("west", "10.0.0.0/14", map[string]string{"node2": "10.1.1.0/24"})
 	m.allTalk(east, old, m.server("west", "node2", "b"))
 	if got := m.peerOf("east", "west").Aliases.String(); got != "10.0.0.0/15 is 244.0.0.0/15, 10.3.0.0/16 is 244.2.0.0/16" {
@@ -250,7 +256,8 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 	testenv.Tools(t, "ip")
 	t.Parallel()
 	m := sameRanges(t, testbed.Options{Encryption: identity.EncryptInterCluster})
-	east, west := m.server("east", "node1", "a"), m.server("west", "node1", "a")
+	east := m.server("east", "node1", "a")
+	west := m.server("west", "node1", "a")
 	m.command("east/node1", "ip", "route", "add", "244.0.0.0/7", "dev", "eth0", "table", "52")
 	said, code := m.join("east", "west")
 	m.wantPrinted(said, "add an unused CIDR to peering.aliases of east", "244.0.0.0/7 is in use (node node1 has a route to it)")
@@ -264,7 +271,8 @@ func TestLocalNamesAreGuarded(t *testing.T) {
 	m.command("east/node1", "clustermesh", "status", "--wait", "1m")
 	m.connect("east", "west")
 
-	store, key := m.store("east"), peering.PeerKey("west")
+	store := m.store("east")
+	key := peering.PeerKey("west")
 	record, err := store.Get(t.Context(), key)
 	if err == nil {
 		err = store.Put(t.Context(), key, []byte(strings.Replace(string(record.Value), "10.200.0.0/16", "10.77.0.0/16", 1)))

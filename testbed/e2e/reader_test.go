@@ -76,7 +76,8 @@ func newReader(t *testing.T) *reader {
 	if err != nil {
 		t.Fatal(err)
 	}
-	home, bed := t.TempDir(), dirs.New(t)
+	home := t.TempDir()
+	bed := dirs.New(t)
 	bedtest.KeepLogs(t, bed)
 	source, err := filepath.Abs("../..")
 	if err != nil {
@@ -126,7 +127,8 @@ func (r *reader) see(command string, o trialOutcome) {
 	want := regexp.MustCompile(o.prints)
 	var enough *regexp.Regexp
 	if endless.MatchString(command) {
-		enough, o.mayFail = want, true
+		enough = want
+		o.mayFail = true
 	}
 	for wait := newPollBackoff(); ; {
 		out, err := r.enter(command, enough)
@@ -144,7 +146,8 @@ func (r *reader) enter(command string, enough *regexp.Regexp) (out string, err e
 	ctx, cancel := context.WithTimeout(r.Context(), kubernetesWait)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, "bash", "-eo", "pipefail", "-c", r.preamble+r.places.Replace(command))
-	cmd.Dir, cmd.SysProcAttr = r.home, &syscall.SysProcAttr{Setpgid: true}
+	cmd.Dir = r.home
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	printed, err := cmd.StdoutPipe()
 	if err != nil {

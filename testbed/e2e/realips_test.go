@@ -117,7 +117,8 @@ func TestRealPodIPs(t *testing.T) {
 	for _, c := range clusters {
 		pods = append(pods, b.server(c, "node1", "a"))
 	}
-	east, west := pods[0], mustState(t, b.bed).Clusters[1]
+	east := pods[0]
+	west := mustState(t, b.bed).Clusters[1]
 	node := func(cluster string) string { return b.bed.Internals().NodeNS(cluster, "node1") }
 
 	b.part("pods and nodes reach pods through the tunnel", func(b policyBed) {
@@ -215,9 +216,11 @@ func TestSetPodIPs(t *testing.T) {
 		"transit": {testbed.Options{NetworkOf: calico, Nodes: 1}, "", "10.2.0.0/16", "transit"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			c.AliasPodIPs, c.Unconnected = true, true
+			c.AliasPodIPs = true
+			c.Unconnected = true
 			b := vpcMesh(t, c.Options)
-			east, west := b.server("east", "node1", "a"), b.server("west", "node1", "a")
+			east := b.server("east", "node1", "a")
+			west := b.server("west", "node1", "a")
 			if c.path == "transit" {
 				b.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) {
 					c.Peering.TransitEndpoints = []string{netip.AddrPortFrom(c.Node.Address, ports.Transit).String()}
@@ -255,7 +258,8 @@ func (b policyBed) switchUnderTraffic(east, west *testbed.PodStatus) {
 			idle = append(idle, b.idleConnection(b.netnsOf(from), at),
 				b.idleConnection(b.bed.Internals().NodeNS(from.Cluster, "node1"), at))
 		}
-		former, endBusy := b.aliasIn("east", "west", west.Address), b.keepBoth(mayTake, east, west)
+		former := b.aliasIn("east", "west", west.Address)
+		endBusy := b.keepBoth(mayTake, east, west)
 		if (former == west.Address) == (mode == "real") {
 			b.Fatalf("before the switch to %s, the pod is at %s", mode, former)
 		}
@@ -299,8 +303,10 @@ func TestDeletedPodsIPStaysInTheMeshAfterARestart(t *testing.T) {
 	parallel(t)
 
 	b := vpcMesh(t, testbed.Options{Nodes: 1, Network: testbed.NetworkAzure})
-	client, stays := b.server("east", "node1", "client"), b.server("west", "node1", "stays")
-	before, during := b.server("west", "node1", "before"), b.server("west", "node1", "during")
+	client := b.server("east", "node1", "client")
+	stays := b.server("west", "node1", "stays")
+	before := b.server("west", "node1", "before")
+	during := b.server("west", "node1", "during")
 	for _, to := range []*testbed.PodStatus{stays, before, during} {
 		b.talkByRealIP(client, to)
 	}

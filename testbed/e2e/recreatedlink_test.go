@@ -24,7 +24,8 @@ func TestRecreatedLink(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node, ns := state.Clusters[0].Nodes[0], m.bed.Internals().NodeNS("east", "node1")
+	node := state.Clusters[0].Nodes[0]
+	ns := m.bed.Internals().NodeNS("east", "node1")
 	client := m.bed.Client("east", "node1")
 	defer client.Close()
 	endpoints, err := client.Endpoints(t.Context())
@@ -46,7 +47,8 @@ func TestRecreatedLink(t *testing.T) {
 			return ""
 		}
 	}
-	here, there := testbed.Target{Cluster: "east", Node: "node1"}, testbed.Target{Cluster: "east", Node: "node2"}
+	here := testbed.Target{Cluster: "east", Node: "node1"}
+	there := testbed.Target{Cluster: "east", Node: "node2"}
 	m.eventually("at first", reached(there))
 	var before int
 	err = host.WithHandle(ns, func(h *netlink.Handle) error {

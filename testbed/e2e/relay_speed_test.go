@@ -39,7 +39,8 @@ type speed struct{ gbits, machineCPU, relayCPU float64 }
 func TestTransitSpeed(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	direct := sameRanges(t, testbed.Options{})
-	east, west := direct.server("east", "node1", "shop"), direct.server("west", "node1", "shop")
+	east := direct.server("east", "node1", "shop")
+	west := direct.server("west", "node1", "shop")
 	direct.connect("east", "west")
 	direct.talk(west, east)
 	r := newRelayed(t, testbed.Options{})
@@ -50,7 +51,8 @@ func TestTransitSpeed(t *testing.T) {
 		}
 	}
 
-	paths, results := []string{"direct", transit.UDP, transit.TCP}, map[string][]speed{}
+	paths := []string{"direct", transit.UDP, transit.TCP}
+	results := map[string][]speed{}
 	for round := range *transitRounds {
 		for i := range paths { // No path always runs first.
 			path := paths[(round+i)%len(paths)]
@@ -99,16 +101,19 @@ func (m *mesh) stream(from, to *testbed.PodStatus, relays []int) speed {
 	go sendForever(client)
 	m.inject(server.SetDeadline(time.Now().Add(*transitTime + time.Minute)))
 	receive := func(d time.Duration) (total float64, took time.Duration) {
-		buf, began := make([]byte, 256<<10), time.Now()
+		buf := make([]byte, 256<<10)
+		began := time.Now()
 		for took < d {
 			n, err := io.ReadAtLeast(server, buf, 1)
 			m.inject(err)
-			total, took = total+float64(n), time.Since(began)
+			total += float64(n)
+			took = time.Since(began)
 		}
 		return total, took
 	}
 	receive(*transitTime / 5)
-	machine, relay := m.machineCPU(), m.processCPU(relays)
+	machine := m.machineCPU()
+	relay := m.processCPU(relays)
 	total, took := receive(*transitTime)
 	return speed{8 * total / float64(took), float64(m.machineCPU()-machine) / total, float64(m.processCPU(relays)-relay) / total}
 }

@@ -31,7 +31,8 @@ type relayed struct {
 
 func newRelayed(t *testing.T, o testbed.Options) *relayed {
 	t.Helper()
-	o.Nodes, o.NATOf = 3, map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATDialOut}
+	o.Nodes = 3
+	o.NATOf = map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATDialOut}
 	r := &relayed{mesh: behindNAT(t, o)}
 	r.east, r.west = r.server("east", "node3", "shop"), r.server("west", "node3", "shop")
 	r.connect("east", "west")
@@ -64,7 +65,8 @@ func (r *relayed) waitRedundant(transport string) {
 	for cluster, peer := range map[string]string{"east": "west", "west": "east"} {
 		for _, node := range []string{"node1", "node2", "node3"} {
 			r.eventually(cluster+"/"+node+" has redundant paths over "+transport, func() string {
-				status, remotes := r.transitOn(cluster+"/"+node), map[string]bool{}
+				status := r.transitOn(cluster + "/" + node)
+				remotes := map[string]bool{}
 				p := status.Peer(peer)
 				for _, link := range p.Links {
 					if link.Up && !link.Control && link.Transport == transport {
@@ -211,7 +213,8 @@ func TestTransitNodeKill(t *testing.T) {
 			load := r.echo(r.west, r.east, newMarker())
 			for _, cluster := range []string{"east", "west"} {
 				for _, node := range []string{"node1", "node2"} {
-					victim, began := testbed.Victim{Kind: "node", Cluster: cluster, Node: node}, time.Now()
+					victim := testbed.Victim{Kind: "node", Cluster: cluster, Node: node}
+					began := time.Now()
 					what := fmt.Sprintf("killing the transit node %s/%s over %s", cluster, node, transport)
 					promiseWithin(t, "the stall from "+what, load.across(what, func() { r.kill(victim) }), time.Second)
 					for _, on := range []string{"east/node3", "west/node3"} {
@@ -245,7 +248,8 @@ func TestTransitNodesSeeNoPlaintext(t *testing.T) {
 	own := r.server("east", "node1", "own")
 	r.talk(r.west, own)
 
-	secret, visible := newMarker(), newMarker()
+	secret := newMarker()
+	visible := newMarker()
 	var captured, leaked, control atomic.Int64
 	var taps []*tap
 	for _, cluster := range []string{"east", "west"} {
@@ -281,7 +285,8 @@ func TestTransitNodesSeeNoPlaintext(t *testing.T) {
 func TestTransitHeals(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	parallel(t)
-	r, ctx := newRelayed(t, testbed.Options{}), t.Context()
+	r := newRelayed(t, testbed.Options{})
+	ctx := t.Context()
 	r.waitRedundant(transit.UDP)
 	load := r.echo(r.west, r.east, newMarker())
 	heals := func(what string, within time.Duration, then string, fault func()) {

@@ -82,7 +82,8 @@ func TestUpgradeKeepsStateAndSchema(t *testing.T) {
 	apply("policy", "east", releasedPolicies)
 	old.run("policy", "accept", "east", "--node", "west/node1")
 	old.checkPolicies(services)
-	before, had := old.storedState(), old.schema("east/node1")
+	before := old.storedState()
+	had := old.schema("east/node1")
 	var schemas [][]string
 
 	for _, step := range []struct {

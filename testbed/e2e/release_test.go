@@ -33,7 +33,8 @@ type program struct {
 func (p program) try(args ...string) (string, error) {
 	cmd := exec.CommandContext(p.Context(), p.path, args...)
 	var out, problems bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &problems
+	cmd.Stdout = &out
+	cmd.Stderr = &problems
 	if err := cmd.Run(); err != nil {
 		return out.String(), fmt.Errorf("%s %s: %w: %s", filepath.Base(p.path), strings.Join(args, " "), err, problems.String())
 	}
@@ -338,7 +339,8 @@ func (m *mesh) startPrevious(cluster, node string) {
 // launchPrevious is startPrevious for an agent that need not become healthy.
 func (m *mesh) launchPrevious(cluster, node string) {
 	m.Helper()
-	v, installed := testbed.Victim{Kind: "agent", Cluster: cluster, Node: node}, m.bed.Internals().Binary()
+	v := testbed.Victim{Kind: "agent", Cluster: cluster, Node: node}
+	installed := m.bed.Internals().Binary()
 	m.kill(v)
 	if err := errors.Join(os.Rename(installed, installed+".now"), host.PlaceProgram(releases.Program(m.T, releases.Latest), installed)); err != nil {
 		m.Fatal(err)

@@ -36,7 +36,8 @@ func TestApplicationsFailOver(t *testing.T) {
 	client := m.dbClient("client")
 	const ports = `{name: grpc, port: 80, targetPort: 8080, appProtocol: grpc}, {name: postgres, port: 5432, appProtocol: postgresql}, {name: redis, port: 6379, appProtocol: redis}`
 	const preferWest = "service.cilium.io/affinity: remote"
-	l4, l7 := m.declarePorts("l4", ports, preferWest)[0], m.declarePorts("l7", ports, preferWest, throughProxy)[0]
+	l4 := m.declarePorts("l4", ports, preferWest)[0]
+	l7 := m.declarePorts("l7", ports, preferWest, throughProxy)[0]
 	m.awaitProxy(client, l7)
 	connect := func() [][]*held {
 		const server = "west/node2"

@@ -21,8 +21,10 @@ func TestOpenConnectionsAreReset(t *testing.T) {
 	m := &mesh{T: t, bed: mustUp(t, testbed.Options{SameRanges: true})}
 	m.dbServer("west", "node2")
 	client := m.dbClient("client")
-	l4, l7 := m.declareDB("l4", deadTimeout(timeout)), m.declareDB("l7", deadTimeout(timeout), throughProxy)
-	l4Never, l7Never := m.declareDB("l4-never", deadTimeout(0)), m.declareDB("l7-never", deadTimeout(0), throughProxy)
+	l4 := m.declareDB("l4", deadTimeout(timeout))
+	l7 := m.declareDB("l7", deadTimeout(timeout), throughProxy)
+	l4Never := m.declareDB("l4-never", deadTimeout(0))
+	l7Never := m.declareDB("l7-never", deadTimeout(0), throughProxy)
 	m.awaitProxy(client, l7[0])
 	m.awaitProxy(client, l7Never[0])
 	mapped := netip.AddrPortFrom(netip.AddrFrom16(l4[0].Addr().As16()), l4[0].Port())
@@ -68,10 +70,12 @@ func TestResetsSurviveFaults(t *testing.T) {
 	t.Parallel()
 	const timeout = 10 * time.Second
 	b := newPolicyBed(t, testbed.Options{})
-	client, restricted := b.dbClient("client"), b.dbClient("restricted")
+	client := b.dbClient("client")
+	restricted := b.dbClient("restricted")
 	b.apply("east", ciliumAbout("restricted", `egress: [{toEntities: [all], toPorts: [{ports: [{port: "8080"}], rules: {http: [{path: "/(drip|slow).*"}]}}]}]`))
 	b.dbServer("west", "node2")
-	l4, l7 := b.declareDB("l4"), b.declareDB("l7", throughProxy)
+	l4 := b.declareDB("l4")
+	l7 := b.declareDB("l7", throughProxy)
 	gateway := b.gatewayToL4()
 	b.awaitProxy(client, l7[0])
 	open := func(m *mesh) [][]*held {

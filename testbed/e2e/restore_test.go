@@ -34,7 +34,8 @@ func TestRestoreReconnectsPeers(t *testing.T) {
 	m.command("east/node1", "clustermesh", "kvstore", "backup", file)
 	m.command("east/node1", "clustermesh", "disconnect", "north")
 
-	store, agent := testbed.Victim{Kind: "kvstore", Cluster: "east"}, testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	store := testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
 	m.kill(agent)
 	m.kill(store)
 	if err := os.RemoveAll(m.bed.Internals().Path("east", "kvstore", "data")); err != nil {

@@ -107,7 +107,8 @@ func TestAuthenticatedRequestsSurviveAnUpgrade(t *testing.T) {
 	testenv.Release(t, testenv.Upgrade)
 	t.Parallel()
 	old, now := releasedBed(t, "--nodes", "2")
-	service, password := filepath.Join(t.TempDir(), "shop.yaml"), filepath.Join(t.TempDir(), "password.yaml")
+	service := filepath.Join(t.TempDir(), "shop.yaml")
+	password := filepath.Join(t.TempDir(), "password.yaml")
 	bedtest.WriteFile(t, service, releasedService)
 	bedtest.WriteFile(t, password, joinManifests(passwordFor("shop")))
 

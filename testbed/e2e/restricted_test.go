@@ -57,13 +57,18 @@ func (w wayIn) connected(ctx context.Context, within time.Duration, use func(net
 
 func newGuardedShop(t *testing.T, o testbed.Options) *guardedShop {
 	testenv.Tools(t, "ip")
-	o.Clusters, o.Nodes = []string{"east"}, 1
+	o.Clusters = []string{"east"}
+	o.Nodes = 1
 	g := &guardedShop{edge: newEdge(&mesh{T: t, bed: mustUp(t, o)})}
 	g.server("east", "node1", "shop")
 	client := g.pod(testbed.PodSpec{Cluster: "east", Node: "node1", Name: "client", Command: []string{"sleep", "infinity"}})
-	east, inside := g.clusterState("east"), g.bed.Internals()
-	node, network, balancer := east.Nodes[0].Address, "tcp4", addr("203.0.113.80")
-	g.podIP, g.externalIP = client.Address, east.KVStore.Address
+	east := g.clusterState("east")
+	inside := g.bed.Internals()
+	node := east.Nodes[0].Address
+	network := "tcp4"
+	balancer := addr("203.0.113.80")
+	g.podIP = client.Address
+	g.externalIP = east.KVStore.Address
 	if node.Is6() {
 		g.podIP, network, balancer = client.Address6, "tcp6", addr("2001:db8:ffff::80")
 	}
@@ -76,12 +81,14 @@ func newGuardedShop(t *testing.T, o testbed.Options) *guardedShop {
 
 	// "service apply" has no external addresses, so add them as Kubernetes would.
 	g.mesh.declare(shop, "east")
-	store, key := g.store("east"), lb.ServiceKey("east", lb.Name{Namespace: "default", Name: "shop"})
+	store := g.store("east")
+	key := lb.ServiceKey("east", lb.Name{Namespace: "default", Name: "shop"})
 	entry, err := store.Get(t.Context(), key)
 	g.must(err)
 	service, err := lb.DecodeService(key, entry.Value)
 	g.must(err)
-	service.Ports[0].NodePort, service.ExternalIPs = 30080, []netip.Addr{balancer}
+	service.Ports[0].NodePort = 30080
+	service.ExternalIPs = []netip.Addr{balancer}
 	g.must(store.Put(t.Context(), key, lb.EncodeService(service)))
 	clusterIP := service.ClusterIPs[slices.IndexFunc(service.ClusterIPs, func(a netip.Addr) bool {
 		return a.Is6() == node.Is6()
@@ -256,7 +263,10 @@ func TestAccessControlFailsClosedInEachMode(t *testing.T) {
 
 func (g *guardedShop) checkProxyThatCannotStart() {
 	var cgroup string
-	g.stopAndConfigure(shopNode, func(c *agent.Config) { cgroup, c.Proxy.Cgroup = c.Proxy.Cgroup, "/dev/null/proxy" })
+	g.stopAndConfigure(shopNode, func(c *agent.Config) {
+		cgroup = c.Proxy.Cgroup
+		c.Proxy.Cgroup = "/dev/null/proxy"
+	})
 	g.kill(shopProxy)
 	g.start(shopAgent)
 	g.wantClosed("while the agent starts")
@@ -270,7 +280,10 @@ func (g *guardedShop) checkProxyThatCannotStart() {
 		return err
 	})
 	g.start(shopEtcd)
-	g.configure(shopNode, func(c *agent.Config) { c.Proxy.Cgroup, c.Proxy.AccessLogStdout = cgroup, true })
+	g.configure(shopNode, func(c *agent.Config) {
+		c.Proxy.Cgroup = cgroup
+		c.Proxy.AccessLogStdout = true
+	})
 	g.awaitStatus("with a proxy again", "pod", "sandbox")
 }
 

@@ -64,7 +64,8 @@ func (m *matrixBed) serveClusterDNS(p *matrixPod, to netip.Addr) netip.Addr {
 	}))
 	m.Cleanup(func() { conn.Close() })
 	go dns.ActivateAndServe(nil, conn, dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
-		q, reply := query.Question[0], new(dns.Msg).SetReply(query)
+		q := query.Question[0]
+		reply := new(dns.Msg).SetReply(query)
 		if record, err := dns.NewRR(fmt.Sprintf("%s 0 %s %s", q.Name, dns.Type(q.Qtype), to)); err == nil {
 			reply.Answer = []dns.RR{record}
 		}
@@ -95,7 +96,8 @@ func (m *matrixBed) startSandbox(p *matrixPod, resolver netip.Addr) func(argv ..
 	const hide = `mount -t tmpfs none /proc/sys/net && exec "$@"`
 	run := exec.Command("unshare", append(append([]string{"--mount", "sh", "-c", hide, "sh"}, runsc...),
 		"run", "--bundle", dir, "sandbox")...)
-	run.Stderr, run.SysProcAttr = os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	run.Stderr = os.Stderr
+	run.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	m.must(run.Start())
 	m.Cleanup(func() {
 		_ = exec.Command(runsc[0], append(runsc[1:], "delete", "--force", "sandbox")...).Run()

@@ -51,7 +51,8 @@ func TestScenariosOverTransit(t *testing.T) {
 		return !slices.Contains([]string{"node-kill.txt", "cluster-kill.txt", "agent-kill.txt"}, s.Name)
 	})
 	for _, s := range files {
-		s.Setup.SameRanges, s.Setup.Transit = true, true
+		s.Setup.SameRanges = true
+		s.Setup.Transit = true
 	}
 	runScenarios(t, files)
 }
@@ -125,7 +126,8 @@ func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
 		t.Fatal(err)
 	}
 	// Its directory is removed when all scenarios have run.
-	o.Dir, o.Binary = dirs.New(s.T), s.program
+	o.Dir = dirs.New(s.T)
+	o.Binary = s.program
 	bed := mustUp(s.T, o)
 	factor := slack
 	if s.exact {
@@ -136,9 +138,11 @@ func (s *sharedBeds) world(t *testing.T, setup testbed.Setup) stage {
 		t.Fatal(err)
 	}
 	if s.worlds == nil {
-		s.worlds, s.dirs = map[testbed.Setup]stage{}, map[testbed.Setup]string{}
+		s.worlds = map[testbed.Setup]stage{}
+		s.dirs = map[testbed.Setup]string{}
 	}
-	s.worlds[setup], s.dirs[setup] = w, o.Dir
+	s.worlds[setup] = w
+	s.dirs[setup] = o.Dir
 	return w
 }
 

@@ -280,7 +280,8 @@ func TestScopedPeerLearnsNoHiddenName(t *testing.T) {
 	b.wantAnnotationToHide()
 
 	// Without etcd, also after a restart, each peer still gets the pods that it may see.
-	store, agent := testbed.Victim{Kind: "kvstore", Cluster: "east"}, testbed.Victim{Kind: "agent", Cluster: "east", Node: "node2"}
+	store := testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node2"}
 	b.kill(store)
 	b.replica("east", hiddenName, hiddenName, hiddenName+"-3")
 	b.awaitText("north's addresses", b.addresses("north"), hiddenName+"-3")

@@ -41,7 +41,8 @@ func scopedService(namespace, name, app, annotations string) string {
 const globalAnnotation = `service.cilium.io/global: "true"`
 
 func newScopeBed(t *testing.T, o testbed.Options) scopeBed {
-	o.Unconnected, o.Clusters = true, []string{"east", "west"}
+	o.Unconnected = true
+	o.Clusters = []string{"east", "west"}
 	b := scopeBed{policyBed: newPolicyBed(t, o)}
 	b.web, b.hidden = b.localParty("east/shop/web"), b.localParty("east/"+hiddenName+"/"+hiddenName)
 	b.host, b.buyer = b.node("east", 0), b.localParty("west/shop/buyer")
@@ -87,7 +88,8 @@ func (b scopeBed) applyServices(cluster string, manifests ...string) {
 // node ports.
 func (b scopeBed) addNodePort(namespace, name string, port uint16) {
 	b.Helper()
-	store, key := b.store("east"), lb.ServiceKey("east", lb.Name{Namespace: namespace, Name: name})
+	store := b.store("east")
+	key := lb.ServiceKey("east", lb.Name{Namespace: namespace, Name: name})
 	entry, err := store.Get(b.Context(), key)
 	b.must(err)
 	row, err := lb.DecodeService(key, entry.Value)
@@ -173,7 +175,9 @@ func (b scopeBed) wantNothingLeaked() {
 }
 
 func (b scopeBed) wantScopeEnforced() {
-	web, hidden, buyer := b.from("west", b.web), b.from("west", b.hidden), b.from("east", b.buyer)
+	web := b.from("west", b.web)
+	hidden := b.from("west", b.hidden)
+	buyer := b.from("east", b.buyer)
 	b.awaitAttempts(attempt{b.buyer, web, "7001", true}, attempt{b.buyer, b.host, "30000", true})
 	b.want(
 		attempt{b.buyer, web, "7001/tcp6", true},
@@ -211,7 +215,9 @@ func (b scopeBed) wantScopeToPrecedePolicies() {
 	const ports = `toPorts: [{ports: [{port: "7001"}]}, {ports: [{port: "7003", protocol: TCP}], rules: {http: [{}]}}]`
 	b.apply("east", written("CiliumClusterwideNetworkPolicy", "all", "endpointSelector: {}, "+
 		"ingress: [{fromEntities: [all], "+ports+"}], egress: [{toEntities: [all], "+ports+"}]"))
-	web, hidden, buyer := b.from("west", b.web), b.from("west", b.hidden), b.from("east", b.buyer)
+	web := b.from("west", b.web)
+	hidden := b.from("west", b.hidden)
+	buyer := b.from("east", b.buyer)
 	b.want(
 		attempt{b.buyer, web, "7001", true}, attempt{b.web, buyer, "7001", true},
 		attempt{b.buyer, hidden, "7001", false}, attempt{b.hidden, buyer, "7001", false},
@@ -238,7 +244,8 @@ func (b scopeBed) wantScopeToPrecedePolicies() {
 
 // wantScopeToChange widens the scope and narrows it again, under an open connection.
 func (b scopeBed) wantScopeToChange() {
-	since, hidden := b.peerOf("east", "west").Since, b.from("west", b.hidden)
+	since := b.peerOf("east", "west").Since
+	hidden := b.from("west", b.hidden)
 	b.setScope("--export", "shop,"+hiddenName, "--import", "all")
 	b.awaitBackends("east", "billing/ledger", "west")
 	reach := attempt{b.buyer, hidden, "7001", true}

@@ -62,7 +62,8 @@ func (m *mesh) awaitProxies(cluster, peer string, nodes []string) (proxies []str
 func TestNodesShareWatchesOnPeers(t *testing.T) {
 	testenv.Release(t, testenv.Store)
 	m := newMeshOf(t, testbed.Options{Nodes: 4, NodeCredentials: true, SharedCredentials: []string{"west"}})
-	ctx, nodes := t.Context(), m.nodesOf("east")
+	ctx := t.Context()
+	nodes := m.nodesOf("east")
 	must := func(err error) {
 		t.Helper()
 		if err != nil {

@@ -170,9 +170,13 @@ func (m *mesh) mirror(ns string, at netip.AddrPort) {
 // fits the headers.
 func pingSizes(t *testing.T, ns string, to netip.Addr) {
 	t.Helper()
-	network, request, reply := "ip4:icmp", byte(8), byte(0)
+	network := "ip4:icmp"
+	request := byte(8)
+	reply := byte(0)
 	if to.Is6() {
-		network, request, reply = "ip6:ipv6-icmp", 128, 129
+		network = "ip6:ipv6-icmp"
+		request = 128
+		reply = 129
 	}
 	var conn *net.IPConn
 	err := host.InNS(ns, func() (err error) {

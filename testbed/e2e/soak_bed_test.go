@@ -148,7 +148,8 @@ func (s *soakBed) newName(prefix string) string {
 // runPod completes spec and starts the pod. With a ReadyPort it is a server.
 func (s *soakBed) runPod(node, app string, spec testbed.PodSpec) (*matrixPod, error) {
 	spec.Cluster, spec.Node = splitPlace(node)
-	spec.Name, spec.Command = s.newName(app), []string{"sleep", "infinity"}
+	spec.Name = s.newName(app)
+	spec.Command = []string{"sleep", "infinity"}
 	spec.Labels = map[string]string{"app": app}
 	if spec.ReadyPort != 0 {
 		spec.Command = []string{"clustermesh", "testbed", "serve", "--name", spec.Name}

@@ -105,7 +105,8 @@ func (s *soakBed) runJobs(node string) error {
 }
 
 func (s *soakBed) cycleService(cluster string) error {
-	name, agent := s.newName("preview"), s.bed.Client(cluster, "node1")
+	name := s.newName("preview")
+	agent := s.bed.Client(cluster, "node1")
 	defer agent.Close()
 	results, err := agent.ApplyServices(s.Context(), []byte(s.serviceManifest(name, "app: web", withL7)))
 	if err != nil {

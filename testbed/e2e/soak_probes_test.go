@@ -55,7 +55,8 @@ func (s *soakBed) probes() (all []soakProbe) {
 		all = append(all, soakProbe{"autoscaled VMs", p.String(), false, s.toService(p, "site", backendPort).request("GET")})
 	}
 	// No policy selects these pods, so only the scope separates them.
-	west, north := s.strangers[2], s.strangers[4]
+	west := s.strangers[2]
+	north := s.strangers[4]
 	return append(all,
 		soakProbe{"peer without a scope", "west", false, s.toAddress(west, s.hidden.ip, backendPort).request("GET")},
 		soakProbe{"outside the scope", "north", true, s.toAddress(north, s.hidden.ip, backendPort).connect},

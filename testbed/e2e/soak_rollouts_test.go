@@ -48,7 +48,8 @@ func (s *soakBed) awaitOrders(client *matrixPod, cluster string) error {
 	defer cancel()
 
 	dial := s.toService(client, "orders", 80)
-	served, failed := 0, 0
+	served := 0
+	failed := 0
 	for served < inARow {
 		server, _, err := dial.roundTrip(ctx, "POST", "/")
 		if err != nil {
@@ -83,7 +84,8 @@ func (s *soakBed) launchWorker() error {
 	if err != nil {
 		return err
 	}
-	s.workers, s.freeIP = append(s.workers, name), netip.Addr{}
+	s.workers = append(s.workers, name)
+	s.freeIP = netip.Addr{}
 	if _, err := s.hosts.attempt(name, s.groupToken, cloudInit); err != nil {
 		return err
 	}

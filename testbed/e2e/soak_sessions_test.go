@@ -46,7 +46,8 @@ func (s *soakBed) sessions() (all []soakSession) {
 	for _, p := range s.clients {
 		at := testbed.Target{Cluster: p.cluster, Pod: p.name}
 		for _, service := range []string{"db", "db-l7"} {
-			path, ip := p.String()+" to "+service, s.clusterIPs[p.cluster+"/"+service].String()
+			path := p.String() + " to " + service
+			ip := s.clusterIPs[p.cluster+"/"+service].String()
 			all = append(all, redis(at, path, ip), postgres(at, path, ip),
 				soakSession{"WebSocket", path, s.toService(p, service, webSocketPort).openWebSocket},
 				soakSession{"gRPC", path, s.toService(p, service, 80).openStream})
@@ -58,7 +59,8 @@ func (s *soakBed) sessions() (all []soakSession) {
 		all = append(all, soakSession{"WebSocket", "gateway on " + node, s.toGateway(node, "http/1.1").openWebSocket},
 			soakSession{"gRPC", "gateway on " + node, s.toGateway(node, "h2").openStream})
 	}
-	vm, db := testbed.Target{Machine: soakVM}, "db.default.svc.cluster.local"
+	vm := testbed.Target{Machine: soakVM}
+	db := "db.default.svc.cluster.local"
 	return append(all, redis(vm, "the VM to db", db), postgres(vm, "the VM to db", db))
 }
 
@@ -125,7 +127,8 @@ func (s *soakBed) openProgram(at testbed.Target, command, query string) sessionO
 			stdout.CloseWithError(cmp.Or(err, fmt.Errorf("exit code %d", code)))
 		})
 		s.Cleanup(running.Wait)
-		lines, first := bufio.NewReader(output), 0
+		lines := bufio.NewReader(output)
+		first := 0
 		return func() error {
 			fmt.Fprintln(queries, query) // If the program has exited, its output says why.
 			line, err := lines.ReadString('\n')
@@ -150,7 +153,8 @@ func (dial soakDialer) openWebSocket(ctx context.Context) (func() error, error) 
 	config, _ := websocket.NewConfig("ws://"+soakSite+"/websocket", "http://"+soakSite) // The URLs are valid.
 	socket, err := websocket.NewClient(config, conn)
 	return func() error {
-		sent, got := rand.Text(), ""
+		sent := rand.Text()
+		got := ""
 		err := errors.Join(websocket.Message.Send(socket, sent), websocket.Message.Receive(socket, &got))
 		if err == nil && got != sent {
 			return errWrongEcho
@@ -168,7 +172,8 @@ func (dial soakDialer) openStream(ctx context.Context) (func() error, error) {
 	context.AfterFunc(ctx, func() { channel.Close() })
 	stream, err := channel.NewStream(ctx, &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, testbed.GRPCBidi)
 	return func() error {
-		sent, got := wrapperspb.String(rand.Text()), new(wrapperspb.StringValue)
+		sent := wrapperspb.String(rand.Text())
+		got := new(wrapperspb.StringValue)
 		err := errors.Join(stream.SendMsg(sent), stream.RecvMsg(got))
 		if err == nil && got.Value != sent.Value {
 			return errWrongEcho

@@ -162,7 +162,8 @@ func (j *soakJournal) totals() string {
 	defer j.mu.Unlock()
 	var count, failed int
 	for _, tally := range j.tallies {
-		count, failed = count+tally.count, failed+tally.failed
+		count += tally.count
+		failed += tally.failed
 	}
 	return fmt.Sprintf("%d checks, %d violations", count, failed)
 }

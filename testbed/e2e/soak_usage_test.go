@@ -85,7 +85,8 @@ func (u *soakUsage) record(series soakSeries, value float64) {
 
 // sampleProcesses fails if a process has restarted by itself, which would hide a leak.
 func (u *soakUsage) sampleProcesses(place string) error {
-	cgroup, pids := strings.Replace(place, soakVM, "_machines/"+soakVM, 1), map[string]int{}
+	cgroup := strings.Replace(place, soakVM, "_machines/"+soakVM, 1)
+	pids := map[string]int{}
 	for _, d := range daemonsIn(filepath.Join(mustState(u.T, u.bed).CgroupRoot, cgroup)) {
 		files, err := os.ReadDir(fmt.Sprintf("/proc/%d/fd", d.pid))
 		if err != nil || slices.Contains(soakRestarts[d.command], place) {
@@ -190,7 +191,8 @@ func (u *soakUsage) totals() string {
 
 // judge prints the levels in the last two thirds of the run, and fails for growth.
 func (u *soakUsage) judge(end time.Duration) {
-	warmUp, constant := end/3, 0
+	warmUp := end / 3
+	constant := 0
 	if warmUp < soakWarmUp {
 		u.Logf("growth is not judged: caches are still filling in a run under %v", 3*soakWarmUp)
 		return
@@ -201,7 +203,8 @@ func (u *soakUsage) judge(end time.Duration) {
 		rises, risesErr := trend.Rises(samples, warmUp, end, soakFloors[series.unit])
 		err := cmp.Or(levelsErr, risesErr)
 
-		tolerance, verdict := soakTolerances[series.unit], ""
+		tolerance := soakTolerances[series.unit]
+		verdict := ""
 		switch {
 		case err != nil:
 			verdict = err.Error()

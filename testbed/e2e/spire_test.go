@@ -73,7 +73,8 @@ func buildSPIRE(t *testing.T) string {
 	program := filepath.Join(t.TempDir(), "spire-server")
 	cmd := exec.CommandContext(t.Context(),
 		"go", "run", "-exec", "cp", "github.com/spiffe/spire/cmd/spire-server", program)
-	cmd.Dir, cmd.Env = "../thirdparty/spire", append(os.Environ(), "CGO_ENABLED=1")
+	cmd.Dir = "../thirdparty/spire"
+	cmd.Env = append(os.Environ(), "CGO_ENABLED=1")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		t.Fatalf("building SPIRE: %v\n%s", err, out)
 	}
@@ -185,7 +186,8 @@ func TestSPIREFederation(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	endpoint, domain := netip.AddrPortFrom(east.Nodes[0].Address, 8444).String(), m.bed.TrustDomain("east")
+	endpoint := netip.AddrPortFrom(east.Nodes[0].Address, 8444).String()
+	domain := m.bed.TrustDomain("east")
 	m.configure(identity.NodeName{Cluster: "east", Node: "node1"}, func(c *agent.Config) {
 		c.WorkloadIdentity.FederationFile = s.write("federation.yaml", string(declaration))
 		c.WorkloadIdentity.BundleEndpoint = endpoint
@@ -220,7 +222,8 @@ func TestSPIREFederation(t *testing.T) {
 	before := s.workload(app)
 	m.eventually("mTLS with SPIRE's first CA", before)
 
-	old, next := s.authority("show"), s.authority("prepare")
+	old := s.authority("show")
+	next := s.authority("prepare")
 	wantSPIRERoots(2)
 	s.retry("localauthority", "x509", "activate", "-authorityID", next)
 	after := s.workload(app)

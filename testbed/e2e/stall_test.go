@@ -30,7 +30,8 @@ func TestStalledWireGuard(t *testing.T) {
 					m.configure(identity.NodeName{Cluster: cluster, Node: "node1"}, func(c *agent.Config) { c.Encryption.RotateEvery = "0" })
 				}
 			}
-			east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+			east := m.server("east", "node1", "shop")
+			west := m.server("west", "node1", "shop")
 			m.connect("east", "west")
 			m.talk(east, west)
 			before := m.devices("east/node1")

@@ -65,7 +65,8 @@ func newWideMesh(t *testing.T, clusters int, l7 bool, o testbed.Options) *wideMe
 func (m *wideMesh) declare(cluster string, l7 bool) {
 	var manifests []string
 	for i, s := range m.services {
-		app, annotations := "none", ""
+		app := "none"
+		annotations := ""
 		if slices.Contains(s.homes, cluster) {
 			app = "shop"
 		}

@@ -158,9 +158,11 @@ func TestIdleCPUOfTenClusters(t *testing.T) {
 	}
 
 	// Gossip keeps offering new entries for a minute.
-	settle, period := 75*time.Second, 60*time.Second
+	settle := 75 * time.Second
+	period := 60 * time.Second
 	if !measurePromises {
-		settle, period = 0, 5*time.Second
+		settle = 0
+		period = 5 * time.Second
 	}
 	wait.Sleep(t.Context(), settle)
 
@@ -181,7 +183,8 @@ func TestIdleCPUOfTenClusters(t *testing.T) {
 		}
 
 		clusters := float64(len(m.clusters))
-		agent, wireGuard := used["agent"]/(2*clusters), used["wireguard"]/(2*clusters)
+		agent := used["agent"] / (2 * clusters)
+		wireGuard := used["wireguard"] / (2 * clusters)
 		perNode[i] = agent + wireGuard
 		t.Logf("%.0f clusters: %.1fm per node (agent %.1fm, WireGuard %.1fm), and %.1fm per etcd",
 			clusters, perNode[i], agent, wireGuard, used["kvstore"]/clusters)

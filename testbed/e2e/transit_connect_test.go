@@ -111,7 +111,8 @@ func TestConnectThroughTransit(t *testing.T) {
 	testenv.Default(t)
 	t.Parallel()
 	m := behindNAT(t, westDialsEast(testbed.Options{Nodes: 2}))
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node2", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node2", "shop")
 
 	began := time.Now()
 	said, code := m.join("west", "east")
@@ -147,7 +148,9 @@ func TestTransitWithNodeCredentials(t *testing.T) {
 	testenv.Release(t, testenv.Mesh)
 	t.Parallel()
 	m := behindNAT(t, westDialsEast(testbed.Options{Clusters: []string{"east", "west", "north"}, Nodes: 2, NodeCredentials: true, BlockUDP: true}))
-	east, west, north := m.server("east", "node1", "shop"), m.server("west", "node1", "shop"), m.server("north", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
+	north := m.server("north", "node1", "shop")
 	m.mustJoin("east", "west", "path: transit over TLS")
 	m.mustJoin("east", "north", "not connected with west, which cannot be reached: neither it nor north exposes a transit port")
 	m.allTalk(east, west)
@@ -220,7 +223,9 @@ func TestConnectFallsBackToTransit(t *testing.T) {
 		Clusters: []string{"east", "west", "north"}, SharedNetwork: []string{"east", "west"},
 		NAT: testbed.NATLoadBalancer, NATOf: map[string]testbed.NAT{"west": testbed.NATDialOut},
 	})
-	east, west, north := m.server("east", "node1", "shop"), m.server("west", "node1", "shop"), m.server("north", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
+	north := m.server("north", "node1", "shop")
 	m.command("east/node1", "nft", "add table inet closed; add chain inet closed in { type filter hook prerouting priority -300; }; add rule inet closed in udp dport { 51871, 51872 } iifname != lo drop")
 	m.mustJoin("east", "west", "the direct path does not carry all traffic: trying the transit path", "path: transit over UDP")
 	m.mustJoin("north", "west", "in north: connected with east")

@@ -38,9 +38,11 @@ func TestVXLANPortsMayDiffer(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			o.Nodes, o.Unconnected = 1, true
+			o.Nodes = 1
+			o.Unconnected = true
 			m := &mesh{T: t, bed: mustUp(t, o)}
-			east, west := m.server("east", "node1", "a"), m.server("west", "node1", "a")
+			east := m.server("east", "node1", "a")
+			west := m.server("west", "node1", "a")
 			setPort := func(cluster string, port uint16) {
 				m.configure(identity.NodeName{Cluster: cluster, Node: "node1"}, func(c *agent.Config) { c.Node.VXLANPort = port })
 			}
@@ -73,7 +75,8 @@ clusters: [{name: east, cluster: {server: "https://127.0.0.1:6443"}}]
 	m.configureUnhealthy("east", func(c *agent.Config) {
 		c.Kubernetes.Kubeconfig = kubeconfig
 		c.NodeCredentials = agent.NodeCredentialsConfig{} // It has the defaults for Linux hosts.
-		c.Cluster.Chained, c.Encryption.Mode = true, identity.EncryptInterCluster
+		c.Cluster.Chained = true
+		c.Encryption.Mode = identity.EncryptInterCluster
 	})
 	succeeds := func(command string) {
 		t.Helper()

@@ -97,7 +97,8 @@ func (b diagnosisBed) statusOf(node string) *api.Status {
 // awaitHealthy waits until no node has a problem or is degraded.
 func (b diagnosisBed) awaitHealthy() {
 	b.Helper()
-	began, last := time.Now(), ""
+	began := time.Now()
+	last := ""
 	b.eventually("all nodes are healthy", func() string {
 		for _, cluster := range []string{"east", "west"} {
 			for _, node := range b.nodesOf(cluster) {

@@ -32,7 +32,8 @@ func distantOptions(d testbed.Distance, transit bool) testbed.Options {
 	o := testbed.Options{Distance: d}
 	if transit {
 		o.NAT, o.NATOf = testbed.NATLoadBalancer, map[string]testbed.NAT{"west": testbed.NATDialOut}
-		o.SameRanges, o.SameNodeAddresses = true, true
+		o.SameRanges = true
+		o.SameNodeAddresses = true
 	}
 	return o
 }
@@ -67,7 +68,8 @@ func TestScenariosAtADistance(t *testing.T) {
 			return s.Name != "node-kill.txt" && s.Name != "cluster-kill.txt"
 		})
 		for _, s := range files {
-			s.Setup.Distance, s.Setup.Transit = d, transit
+			s.Setup.Distance = d
+			s.Setup.Transit = transit
 		}
 		runScenarios(t, files)
 	})
@@ -92,7 +94,8 @@ func testNoFalseVerdict(t *testing.T, transit bool) {
 	for _, node := range b.nodes {
 		b.command(node, "clustermesh", "status", "--wait", "2m")
 	}
-	began, verdicts := time.Now(), b.ownVerdicts()
+	began := time.Now()
+	verdicts := b.ownVerdicts()
 	b.sendTraffic(time.Second)
 	b.wantOpen("under loss", 10*time.Minute, idle)
 	if n := b.ownVerdicts() - verdicts; n > 0 {

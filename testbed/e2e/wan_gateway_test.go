@@ -82,7 +82,8 @@ func TestRebootedNodeTakesNoAddressThatItCannotServe(t *testing.T) {
 	restart(testbed.Victim{Kind: "agent", Cluster: "east", Node: other})
 	steady("after the agents' restarts", owner, 2*time.Second)
 
-	etcd, west := testbed.Victim{Kind: "kvstore", Cluster: "east"}, testbed.Victim{Kind: "cluster", Cluster: "west"}
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "east"}
+	west := testbed.Victim{Kind: "cluster", Cluster: "west"}
 	node := testbed.Victim{Kind: "node", Cluster: "east", Node: owner}
 	b.kill(etcd)
 	b.kill(west)

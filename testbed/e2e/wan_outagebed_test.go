@@ -171,13 +171,15 @@ func (b *outageBed) settle(
 	what string, change time.Time, quiet time.Duration, excused func(client, service string) bool,
 ) time.Duration {
 	b.Helper()
-	last, problem := change, ""
+	last := change
+	problem := ""
 	if !testenv.Poll(40*time.Second, func() bool {
 		now := time.Now()
 		for _, c := range b.clients {
 			for _, a := range c.since(last) {
 				if a.err != nil && a.began.After(last) && (excused == nil || !excused(c.node, a.service)) {
-					last, problem = a.began, fmt.Sprintf("%s to %s: %v", c.node, a.service, a.err)
+					last = a.began
+					problem = fmt.Sprintf("%s to %s: %v", c.node, a.service, a.err)
 				}
 			}
 		}

@@ -58,7 +58,8 @@ func pickOne[T any](random *rand.Rand, from ...T) T { return from[random.IntN(le
 // step makes one random change, and describes it.
 func (r *outageRun) step() string {
 	for {
-		node, cluster := pickOne(r.random, r.nodes...), pickOne(r.random, "east", "west")
+		node := pickOne(r.random, r.nodes...)
+		cluster := pickOne(r.random, "east", "west")
 		switch n := r.random.IntN(12); {
 		case n < 5 && len(r.faults) < 4:
 			if what := r.addFault(); what != "" {
@@ -86,7 +87,8 @@ func (r *outageRun) step() string {
 }
 
 func (r *outageRun) addFault() string {
-	a, b := pickOne(r.random, r.nodes...), pickOne(r.random, r.nodes...)
+	a := pickOne(r.random, r.nodes...)
+	b := pickOne(r.random, r.nodes...)
 	clusterA, _, _ := strings.Cut(a, "/")
 	clusterB, _, _ := strings.Cut(b, "/")
 	kind := r.random.IntN(7)
@@ -94,7 +96,8 @@ func (r *outageRun) addFault() string {
 	case a == b, kind == 6 && clusterA == clusterB:
 		return ""
 	case kind == 6:
-		a, b = clusterA, clusterB
+		a = clusterA
+		b = clusterB
 	case clusterA != clusterB && r.random.IntN(3) == 0:
 		b = clusterB
 	}
@@ -143,7 +146,8 @@ func (r *outageRun) repair() {
 // reaches is the oracle: whether pods on two nodes can exchange packets.
 func (r *outageRun) reaches(x, y string) bool {
 	for pair, affectsPods := range r.faults {
-		a, b := r.nodesAt(pair[0]), r.nodesAt(pair[1])
+		a := r.nodesAt(pair[0])
+		b := r.nodesAt(pair[1])
 		between := func(x, y string) bool { return slices.Contains(a, x) && slices.Contains(b, y) }
 		if affectsPods && (between(x, y) || between(y, x)) {
 			return false

@@ -38,7 +38,8 @@ func (m *mesh) waitPath(path string) {
 	m.Helper()
 	for cluster, peer := range map[string]string{"east": "west", "west": "east"} {
 		m.eventually(cluster+" is on the path "+path, func() string {
-			p, at := m.peerOf(cluster, peer), m.tunnelTo(cluster+"/node1", peer+"/node1")
+			p := m.peerOf(cluster, peer)
+			at := m.tunnelTo(cluster+"/node1", peer+"/node1")
 			row := m.nodeRow(cluster+"/node1", peer+"/node1")
 			// The endpoint of the public path may roam, because both clusters also share a network.
 			endpoint, _ := netip.ParseAddrPort(at.Endpoint)
@@ -74,7 +75,8 @@ func TestSetTransitTransport(t *testing.T) {
 	testenv.Release(t, testenv.Distance)
 	parallel(t)
 	m := behindNAT(t, westDialsEast(testbed.Options{NodeCredentials: true}))
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.mustJoin("east", "west")
 	defer m.keepBoth(mayBeLost, east, west)()
 
@@ -107,9 +109,11 @@ func TestSetPath(t *testing.T) {
 		SharedNetwork: []string{"east", "west"},
 		NATOf:         map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATOneToOne},
 	})
-	east, west := m.server("east", "node1", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node1", "shop")
+	west := m.server("west", "node1", "shop")
 	m.mustJoin("east", "west", "path: direct")
-	before, seen := m.peerOf("west", "east"), m.wiretap("HTTP/1.1 200")
+	before := m.peerOf("west", "east")
+	seen := m.wiretap("HTTP/1.1 200")
 	defer m.keepBoth(mayTake, east, west)()
 
 	if said, code := m.setPath("west", "east", "transit"); code != 1 || !strings.Contains(said, allowNodes) {
@@ -141,7 +145,8 @@ func TestSetPath(t *testing.T) {
 	var command sync.WaitGroup
 	command.Go(func() { m.setPath("west", "east", "direct", allowNodes) })
 	m.eventually("the trial begins", func() string { return string(m.nodeRow("west/node1", "east/node1").Path) })
-	agent, etcd := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}, testbed.Victim{Kind: "kvstore", Cluster: "west"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "west", Node: "node1"}
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "west"}
 	m.kill(agent)
 	m.kill(etcd)
 	command.Wait()
@@ -189,7 +194,8 @@ func TestCommandsNameLaggingNodes(t *testing.T) {
 		NATOf:         map[string]testbed.NAT{"east": testbed.NATLoadBalancer, "west": testbed.NATOneToOne},
 		Nodes:         2,
 	})
-	east, west := m.server("east", "node2", "shop"), m.server("west", "node1", "shop")
+	east := m.server("east", "node2", "shop")
+	west := m.server("west", "node1", "shop")
 	m.mustJoin("east", "west", "path: direct")
 	fails := func(cluster, command string, parts ...string) {
 		t.Helper()

@@ -62,7 +62,8 @@ func (d *downloads) Write(b []byte) (int, error) {
 
 // mbits measures the throughput for some time.
 func (d *downloads) mbits(length time.Duration) float64 {
-	before, began := d.bytes.Load(), time.Now()
+	before := d.bytes.Load()
+	began := time.Now()
 	wait.Sleep(d.m.Context(), length)
 	return float64(d.bytes.Load()-before) * 8 / 1e6 / time.Since(began).Seconds()
 }
@@ -231,7 +232,8 @@ func TestTransitThroughAProxy(t *testing.T) {
 // its agents with the proxy's address.
 func (r *relayed) forceProxy(password, credentials string) {
 	r.Helper()
-	host, config := r.clusterState("west").Nodes[2].Address, filepath.Join(r.bed.Dir(), "tinyproxy.conf")
+	host := r.clusterState("west").Nodes[2].Address
+	config := filepath.Join(r.bed.Dir(), "tinyproxy.conf")
 	r.inject(os.WriteFile(config, fmt.Appendf(nil,
 		"Port 3128\nListen %s\nTimeout 60\nMaxClients 200\nLogLevel Critical\nConnectPort %d\nBasicAuth mesh %s\n",
 		host, r.balancerPort(), password), 0o600))
@@ -257,7 +259,8 @@ func (r *relayed) forceProxy(password, credentials string) {
 		r.inject(err)
 		var cfg agent.Config
 		r.inject(yaml.Unmarshal(data, &cfg))
-		cfg.Transit.Proxy, cfg.Transit.ProxyCredentialsFile = fmt.Sprintf("http://%s:3128", host), credentials
+		cfg.Transit.Proxy = fmt.Sprintf("http://%s:3128", host)
+		cfg.Transit.ProxyCredentialsFile = credentials
 		data, err = yaml.Marshal(cfg)
 		r.inject(err)
 		r.inject(os.WriteFile(file, data, 0o600))

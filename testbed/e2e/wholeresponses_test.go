@@ -167,7 +167,8 @@ func (b *brokenBed) judgeQueue(r *wholeRun) {
 		period := r.results.between(from, to)
 		return (100 - period.failed()) * float64(len(period)) / float64((to-from)/queueWork)
 	}
-	overall, worst := used(faultAt, wholeEnd), 100.0
+	overall := used(faultAt, wholeEnd)
+	worst := 100.0
 	for at := faultAt + 20*time.Second; at < wholeEnd; at += 10 * time.Second {
 		worst = min(worst, used(at, at+10*time.Second))
 	}

@@ -84,7 +84,8 @@ func (p spiffePair) get(netns string, to netip.AddrPort, path string) string {
 // mTLS makes a handshake in each direction, and returns the key ID of east's CA.
 func (p spiffePair) mTLS() (ca, problem string) {
 	for _, ends := range [][2]spiffeApp{{p.west, p.east}, {p.east, p.west}} {
-		from, to := ends[0], ends[1]
+		from := ends[0]
+		to := ends[1]
 		got := p.ask(from, "/call?to="+netip.AddrPortFrom(p.aliases[from.cluster].Local(to.ip), 8443).String())
 		var ok bool
 		ca, ok = strings.CutPrefix(got, "server="+to.id+" client="+from.id+" ca=")
@@ -104,7 +105,8 @@ func (p spiffePair) waitMTLS() (ca string) {
 // survivesRotation makes handshakes until west has dropped east's old root.
 func (p spiffePair) survivesRotation(rotateEast func()) {
 	p.Helper()
-	old, rounds := p.waitMTLS(), 0
+	old := p.waitMTLS()
+	rounds := 0
 	rotateEast()
 	for deadline := time.Now().Add(3 * time.Minute); ; rounds++ {
 		bundles := p.ask(p.west, "/bundles")
@@ -150,7 +152,8 @@ func TestWorkloadIdentity(t *testing.T) {
 		domain := m.bed.TrustDomain(c.Name)
 		return spiffeApp{c.Name, domain, "spiffe://" + domain + "/ns/shop/sa/" + account, pod.Address6, m.bed.Internals().PodNS(c.Name, "app")}
 	}
-	east, west := state.Clusters[0], state.Clusters[1]
+	east := state.Clusters[0]
+	west := state.Clusters[1]
 	p := spiffePair{
 		T: t, bed: m.bed, eventually: m.eventually,
 		east: start(east, map[string]string{policy.ServiceAccountLabel: "web"}, "web"),
@@ -175,7 +178,8 @@ func TestWorkloadIdentity(t *testing.T) {
 		conn.Close()
 	}
 
-	agent, etcd := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}, testbed.Victim{Kind: "kvstore", Cluster: "west"}
+	agent := testbed.Victim{Kind: "agent", Cluster: "east", Node: "node1"}
+	etcd := testbed.Victim{Kind: "kvstore", Cluster: "west"}
 	m.kill(etcd)
 	m.kill(agent)
 	m.start(agent)

@@ -15,7 +15,8 @@ import (
 func (p spiffePair) waitJWT() {
 	p.Helper()
 	for _, ends := range [][2]spiffeApp{{p.west, p.east}, {p.east, p.west}} {
-		from, to := ends[0], ends[1]
+		from := ends[0]
+		to := ends[1]
 		p.eventually(to.cluster+" accepts a JWT-SVID of "+from.cluster, func() string {
 			token := p.ask(from, "/jwt?audience=shop")
 			if got := p.ask(to, "/validate?audience=shop&token="+url.QueryEscape(token)); got != from.id {
@@ -35,7 +36,8 @@ func (p spiffePair) wantOIDC(issuer, dir string, get func(path string) string) {
 		p.Fatal(err)
 	}
 	p.eventually("the Service causeway-oidc", func() string {
-		discovery, keys := get("/.well-known/openid-configuration"), get("/keys")
+		discovery := get("/.well-known/openid-configuration")
+		keys := get("/keys")
 		if !strings.Contains(discovery, `"`+issuer+`/keys"`) || keys != string(written) {
 			return discovery + "\n" + keys
 		}

@@ -114,7 +114,8 @@ func knownAs(b bed, home string) map[string]string {
 // pathsTo returns a path from each caller to each of a cluster's destinations that it has a route to.
 func pathsTo(b bed, home string) (all []path) {
 	index := slices.IndexFunc(b.Clusters, func(c kubeadm.Cluster) bool { return c.Name == home })
-	first, last := b.Node(home+"-1").Address().String(), lastNode(b, home).Address().String()
+	first := b.Node(home + "-1").Address().String()
+	last := lastNode(b, home).Address().String()
 	podIPs := knownAs(b, home)
 
 	for _, from := range callersOf(b, home) {

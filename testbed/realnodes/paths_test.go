@@ -123,7 +123,8 @@ func deployPaths(b bed) {
 
 	b.run("outside", "sysctl", "-w", "net.ipv4.ip_forward=1")
 	for _, name := range names {
-		first, last := name+"-1", lastNode(b, name)
+		first := name + "-1"
+		last := lastNode(b, name)
 		b.apply(name, "clusternetworkpolicies.yaml", nil)
 		b.apply(name, "paths.yaml", map[string]any{"Cluster": name, "Clusters": names, "Pods": []pod{
 			{"good", "good", first}, {"bad", "bad", first},

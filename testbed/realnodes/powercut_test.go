@@ -26,8 +26,10 @@ const (
 // another namespace's pods have their IPs. The peer's second node has no agent
 // meanwhile, and learns nothing of all this.
 func powerCut(b bed, victim, peer string) {
-	controlPlane, worker := b.Nodes(victim)[0], b.Nodes(victim)[1]
-	informed, uninformed := b.Nodes(peer)[0], b.Nodes(peer)[1]
+	controlPlane := b.Nodes(victim)[0]
+	worker := b.Nodes(victim)[1]
+	informed := b.Nodes(peer)[0]
+	uninformed := b.Nodes(peer)[1]
 
 	b.apply(peer, "client.yaml", uninformed.Name)
 	b.awaitServers(clientOn(uninformed), l4URL, nodeNames(b)...)

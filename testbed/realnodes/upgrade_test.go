@@ -51,7 +51,8 @@ func TestUpgradeAndRollback(t *testing.T) {
 type build struct{ version, image, chart string }
 
 func upgradeAndRollBack(t *testing.T, helm string, east, west installation) {
-	oldCLI, newCLI := releases.Program(t, releases.Latest), kubeadmtest.Binary(t)
+	oldCLI := releases.Program(t, releases.Latest)
+	newCLI := kubeadmtest.Binary(t)
 	b := startBed(t, east.Cluster, west.Cluster)
 	b.offerHelm(helm)
 	mesh := []installation{east, west}

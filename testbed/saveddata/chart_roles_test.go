@@ -26,7 +26,8 @@ var addedPermissions = map[string]*regexp.Regexp{
 // compareRoles checks the rules of those roles, and removes them from both sets of objects.
 func compareRoles(t *testing.T, saved, now Objects) {
 	for prefix, added := range addedPermissions {
-		had, has := takePermissions(t, saved, prefix), takePermissions(t, now, prefix)
+		had := takePermissions(t, saved, prefix)
+		has := takePermissions(t, now, prefix)
 		for _, p := range slices.Sorted(maps.Keys(has)) {
 			if !had[p] && !added.MatchString(p) {
 				t.Errorf("%s has gained %q; if that is intended, add it to addedPermissions", prefix, p)

@@ -16,7 +16,8 @@ import (
 
 // vaultLogin logs in to the role "web" of Vault's auth method cert or jwt.
 func vaultLogin(source *workloadapi.X509Source, r *http.Request) string {
-	config, method := &tls.Config{RootCAs: x509.NewCertPool()}, r.FormValue("method")
+	config := &tls.Config{RootCAs: x509.NewCertPool()}
+	method := r.FormValue("method")
 	config.RootCAs.AppendCertsFromPEM([]byte(r.FormValue("ca")))
 	login := map[string]string{"name": "web"}
 	if method == "cert" {

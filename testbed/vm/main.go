@@ -58,7 +58,8 @@ func main() {
 	for _, name := range strings.FieldsFunc(*env, func(r rune) bool { return r == ',' }) {
 		m.env = append(m.env, name+"="+os.Getenv(name))
 	}
-	m.binary, m.arguments = flag.Arg(0), flag.Args()[1:]
+	m.binary = flag.Arg(0)
+	m.arguments = flag.Args()[1:]
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, unix.SIGTERM)
 	code, err := m.run(ctx, os.Stdout)
 	stop()

@@ -275,7 +275,8 @@ func (c *Client) awaitLink(ctx context.Context, cluster string) {
 
 // relaysFor returns the transit nodes in random order, those with a link first.
 func (c *Client) relaysFor(cluster string) []Member {
-	cfg, via := c.Config(), c.Status().Peer(cluster).Via
+	cfg := c.Config()
+	via := c.Status().Peer(cluster).Via
 	if cfg == nil {
 		return nil
 	}

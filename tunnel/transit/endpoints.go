@@ -28,7 +28,8 @@ func restoreEndpoints(cfg *Config) endpoints {
 	if cfg != nil {
 		for _, p := range cfg.Peers {
 			for name, number := range p.Endpoints {
-				e.byNode[Node{p.Cluster, name}], e.taken[number] = endpoint{number: number}, true
+				e.byNode[Node{p.Cluster, name}] = endpoint{number: number}
+				e.taken[number] = true
 			}
 		}
 	}

@@ -162,7 +162,8 @@ func checkUDP(ctx context.Context, endpoint string, key wire.Key) error {
 
 // sendHello repeats a hello until it is welcomed or the socket fails.
 func sendHello(conn *net.UDPConn, key wire.Key) error {
-	hello, buf := wire.NewHello(key, 0, wire.Greeting{}), make([]byte, wire.HandshakeSize+1)
+	hello := wire.NewHello(key, 0, wire.Greeting{})
+	buf := make([]byte, wire.HandshakeSize+1)
 	for {
 		if _, err := conn.Write(hello[:]); err != nil {
 			return err

@@ -39,7 +39,8 @@ func TestChoose(t *testing.T) {
 }
 
 func TestEndpointsAreUniqueAndSurviveRestarts(t *testing.T) {
-	dir, self := t.TempDir(), Self{ForwardPort: DefaultForwardPort}
+	dir := t.TempDir()
+	self := Self{ForwardPort: DefaultForwardPort}
 	before, err := NewClient(dir, self)
 	if err != nil {
 		t.Fatal(err)
@@ -53,7 +54,8 @@ func TestEndpointsAreUniqueAndSurviveRestarts(t *testing.T) {
 		if other, taken := owners[at]; taken || !IsEndpoint(at) || at == before.Endpoint(node, 0) {
 			t.Fatalf("%v got %s; owner: %v", node, at, other)
 		}
-		nodes, owners[at] = append(nodes, node), node
+		nodes = append(nodes, node)
+		owners[at] = node
 	}
 	if err := before.Configure(&Config{Peers: []Peer{{Cluster: "west"}}}); err != nil {
 		t.Fatal(err)

@@ -81,7 +81,9 @@ func (c *coalescer) begin(w wire) *group {
 // join appends w to the group if it is the next segment, and reports whether it
 // did.
 func (g *group) join(w *wire) bool {
-	payload, size, n := len(w.packet)-w.headers, len(g.first.payload()), len(g.packets)
+	payload := len(w.packet) - w.headers
+	size := len(g.first.payload())
+	n := len(g.packets)
 	if !w.coalescible || payload > size || g.length+payload > maxPacket || n == maxSegments || !w.follows(&g.first, n) {
 		return false
 	}
@@ -104,7 +106,8 @@ func (g *group) build(dst []byte) []byte {
 	dst = append(dst, make([]byte, headerSize)...)
 	begin := len(dst)
 	dst = append(dst, g.first.packet[:g.first.headers]...)
-	w, packet := &g.first, dst[begin:]
+	w := &g.first
+	packet := dst[begin:]
 
 	h := header{
 		flags: needsChecksum, headers: uint16(w.headers), gsoSize: uint16(len(w.payload())),
@@ -127,7 +130,8 @@ func (g *group) buildOuter(packet []byte, h *header) {
 	}
 
 	setIPLength(packet, g.first.outer, g.length)
-	udp, length := packet[g.first.outer:], g.length-g.first.outer
+	udp := packet[g.first.outer:]
+	length := g.length - g.first.outer
 	binary.BigEndian.PutUint16(udp[udpLength:], uint16(length))
 	if binary.BigEndian.Uint16(udp[udpChecksum:]) != 0 {
 		h.flags |= tunnelChecksum
@@ -139,7 +143,8 @@ func (g *group) buildOuter(packet []byte, h *header) {
 // the inner IP header.
 func (g *group) buildInner(ip []byte, h *header) {
 	w := &g.first
-	headerLength, length := w.transport-w.network, g.length-w.transport
+	headerLength := w.transport - w.network
+	length := g.length - w.transport
 	setIPLength(ip, headerLength, g.length-w.network)
 	transport := ip[headerLength:]
 	if !w.tcp {

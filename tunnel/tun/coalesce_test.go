@@ -14,7 +14,8 @@ func wirePackets(t testing.TB, outer int, l gsoPacket) (packets [][]byte) {
 	t.Helper()
 	h, packet := encapsulate(outer, l)
 	if outer == 0 {
-		h, packet = l.header, l.frame[ethernetHeaderLength:]
+		h = l.header
+		packet = l.frame[ethernetHeaderLength:]
 		h.checksumStart -= ethernetHeaderLength
 	}
 	var s segments
@@ -43,7 +44,8 @@ func encapsulate(outer int, l gsoPacket) (header, []byte) {
 	before := network + len(vxlan)
 	h.checksumStart += uint16(before)
 	if h.gsoType != gsoNone {
-		h.outerTransport, h.innerNetwork = uint16(network), uint16(before+ethernetHeaderLength)
+		h.outerTransport = uint16(network)
+		h.innerNetwork = uint16(before + ethernetHeaderLength)
 		h.gsoType |= gsoTunnel4
 	}
 	if outer == 6 && h.gsoType != gsoNone {
@@ -71,7 +73,8 @@ func (g *group) split(t testing.TB) (packets [][]byte) {
 		return g.packets
 	}
 	built := g.build(nil)
-	h, whole := decodeHeader(built), built[headerSize:]
+	h := decodeHeader(built)
+	whole := built[headerSize:]
 	for _, p := range g.packets {
 		whole = append(whole, p[g.first.headers:]...)
 	}
@@ -132,7 +135,8 @@ func expectSame(t *testing.T, about string, got, want [][]byte) {
 // TestFlowsTakeTurns interleaves the packets of two connections.
 func TestFlowsTakeTurns(t *testing.T) {
 	other := tcpPacket(4, 5000, 1300, tcpACK, nil)
-	a, b := wirePackets(t, 4, tcpPacket(4, 5000, 1300, tcpACK, nil)), wirePackets(t, 4, other)
+	a := wirePackets(t, 4, tcpPacket(4, 5000, 1300, tcpACK, nil))
+	b := wirePackets(t, 4, other)
 	for _, p := range b {
 		changeInner(p, func(ip, tcp []byte) { tcp[1]++ })
 	}
@@ -154,7 +158,8 @@ func changeInner(packet []byte, change func(ip, transport []byte)) {
 	if !ok {
 		panic("no packet of VXLAN")
 	}
-	ip, transport := packet[w.network:], packet[w.transport:]
+	ip := packet[w.network:]
+	transport := packet[w.transport:]
 	change(ip, transport)
 	setIPLength(ip, w.transport-w.network, len(ip))
 	at := udpChecksum

@@ -72,7 +72,8 @@ func Open(name string, mtu int, vxlanPort uint16) (*Device, error) {
 	}
 	d := &Device{name: name, offload: negotiate(fd)}
 	d.write.coalescer = coalescer{port: vxlanPort, noTunnels: !d.offload.tunnel}
-	d.read.callback, d.write.callback = d.readOnce, d.writeOnce
+	d.read.callback = d.readOnce
+	d.write.callback = d.writeOnce
 	// fd is already non-blocking, so the runtime polls it and Close interrupts
 	// Read.
 	d.file = os.NewFile(uintptr(fd), clonePath)
@@ -204,7 +205,8 @@ func (d *Device) Write(bufs [][]byte, offset int) (int, error) {
 	for _, b := range bufs {
 		d.write.coalescer.add(b[offset:])
 	}
-	written, errs := 0, error(nil)
+	written := 0
+	errs := error(nil)
 	for i := range d.write.coalescer.groups {
 		n, err := d.writeGroup(&d.write.coalescer.groups[i])
 		written += n
@@ -238,7 +240,8 @@ func (d *Device) writeGroup(g *group) (int, error) {
 		return len(g.packets), nil
 	}
 	d.counts.refused.Add(1)
-	written, errs := 0, error(nil)
+	written := 0
+	errs := error(nil)
 	for _, p := range g.packets {
 		n, err := d.writeAlone(p)
 		written += n

@@ -93,7 +93,8 @@ func FuzzCoalesce(f *testing.F) {
 // sameButForIdentification compares packets, ignoring the IPv4 IDs that no
 // receiver uses: those of the outer header, and of packets with DF set.
 func sameButForIdentification(a, b []byte) bool {
-	x, y := bytes.Clone(a), bytes.Clone(b)
+	x := bytes.Clone(a)
+	y := bytes.Clone(b)
 	for _, p := range [][]byte{x, y} {
 		if w, ok := parse(p, vxlanPort); ok {
 			for _, ip := range [][]byte{p, p[w.network:]} {

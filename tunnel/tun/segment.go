@@ -92,14 +92,18 @@ func (s *segments) reject(err error) error {
 
 // describe validates a GSO packet against h, and records its layout.
 func (s *segments) describe(h header) bool {
-	packet, kind := s.packet, h.gsoType&^(gsoTunnel|gsoECN)
+	packet := s.packet
+	kind := h.gsoType &^ (gsoTunnel | gsoECN)
 	if h.flags&needsChecksum == 0 || h.gsoSize == 0 || len(packet) > 0xffff {
 		return false
 	}
-	s.size, s.transport = int(h.gsoSize), int(h.checksumStart)
+	s.size = int(h.gsoSize)
+	s.transport = int(h.checksumStart)
 	if h.gsoType&gsoTunnel != 0 {
-		s.tunnel, s.checked = true, h.flags&tunnelChecksum != 0
-		s.outer, s.network = int(h.outerTransport), int(h.innerNetwork)
+		s.tunnel = true
+		s.checked = h.flags&tunnelChecksum != 0
+		s.outer = int(h.outerTransport)
+		s.network = int(h.innerNetwork)
 		if s.network < s.outer+udpHeaderLength || !isIP(packet, 0, s.outer) ||
 			(packet[0]>>4 == 6) != (h.gsoType&gsoTunnel == gsoTunnel6) {
 			return false
@@ -109,13 +113,16 @@ func (s *segments) describe(h header) bool {
 		return false
 	}
 	s.tcp = kind == gsoTCP4 || kind == gsoTCP6
-	version, length, checksum := packet[s.network]>>4, udpHeaderLength, udpChecksum
+	version := packet[s.network] >> 4
+	length := udpHeaderLength
+	checksum := udpChecksum
 	switch {
 	case s.tcp && (version == 6) == (kind == gsoTCP6):
 		if len(packet) < s.transport+tcpHeaderLength {
 			return false
 		}
-		length, checksum = int(packet[s.transport+12]>>4)*4, tcpChecksum
+		length = int(packet[s.transport+12]>>4) * 4
+		checksum = tcpChecksum
 	case kind != gsoUDP:
 		return false
 	}
@@ -171,7 +178,8 @@ func (s *segments) take(dst []byte) {
 	dst = dst[:length]
 	copy(dst, s.packet[:s.headers])
 	copy(dst[s.headers:], s.packet[s.next:s.next+length-s.headers])
-	first, last := s.index == 0, s.next+length-s.headers == len(s.packet)
+	first := s.index == 0
+	last := s.next+length-s.headers == len(s.packet)
 
 	s.setNetwork(dst[s.network:], s.transport-s.network)
 	if s.tcp {

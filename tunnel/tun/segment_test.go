@@ -34,7 +34,8 @@ func TestSegmentsAreTheKernels(t *testing.T) {
 			}
 			for _, c := range largePackets() {
 				t.Run(c.name, func(t *testing.T) {
-					kernel, ours := s.split(t, c, false), s.split(t, c, true)
+					kernel := s.split(t, c, false)
+					ours := s.split(t, c, true)
 					compare(t, ours, kernel)
 					if len(kernel) != c.segments {
 						t.Errorf("the kernel makes %d packets, want %d", len(kernel), c.segments)
@@ -137,7 +138,9 @@ func describe(frame []byte, network, headers int, kind byte, length, size, check
 		flags: needsChecksum, checksumStart: uint16(ethernetHeaderLength + network), checksumOffset: uint16(checksum),
 	}
 	if length > size {
-		h.gsoType, h.gsoSize, h.headers = kind, uint16(size), uint16(ethernetHeaderLength+network+headers)
+		h.gsoType = kind
+		h.gsoSize = uint16(size)
+		h.headers = uint16(ethernetHeaderLength + network + headers)
 	}
 	return gsoPacket{header: h, frame: frame, segments: (length + size - 1) / size}
 }
@@ -186,7 +189,8 @@ func (s *splitter) split(t *testing.T, l gsoPacket, ours bool) (packets [][]byte
 	s.ns.do(t, func() { must(t, sendFrame(s.vxlan, l)) })
 
 	// fewer than the segments, so that a Read resumes the previous one's packet
-	bufs, sizes := make([][]byte, 7), make([]int, 7)
+	bufs := make([][]byte, 7)
+	sizes := make([]int, 7)
 	for i := range bufs {
 		bufs[i] = make([]byte, 4+wireGuardMTU)
 	}

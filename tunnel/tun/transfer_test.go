@@ -79,7 +79,8 @@ func TestTransferWithoutTunnels(t *testing.T) {
 // withoutTunnels limits the device to checksum offload, as on a kernel before
 // 6.17, which has no tunnel GSO.
 func withoutTunnels(d *Device) {
-	d.offload, d.write.coalescer.noTunnels = offload{}, true
+	d.offload = offload{}
+	d.write.coalescer.noTunnels = true
 	d.raw.Control(func(fd uintptr) { unix.IoctlSetInt(int(fd), unix.TUNSETOFFLOAD, unix.TUN_F_CSUM) })
 }
 
@@ -186,7 +187,8 @@ func (p *pair) transferUDP(t *testing.T, family int, bursts uint32) {
 		from = c
 	})
 	defer from.Close()
-	deadline, buffer := time.Now().Add(time.Minute), make([]byte, 1<<16)
+	deadline := time.Now().Add(time.Minute)
+	buffer := make([]byte, 1<<16)
 	for n := range bursts {
 		message := make([]byte, burst*datagram-300) // The last one is shorter.
 		for i := range burst {

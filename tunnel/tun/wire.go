@@ -53,7 +53,8 @@ func parse(packet []byte, port uint16) (w wire, ok bool) {
 		return w, false
 	}
 	udp := packet[w.outer:]
-	vxlan, ethernet := udp[udpHeaderLength:], udp[udpHeaderLength+vxlanHeaderLength:]
+	vxlan := udp[udpHeaderLength:]
+	ethernet := udp[udpHeaderLength+vxlanHeaderLength:]
 	// All VXLAN flags except "valid VNI" are reserved (RFC 7348, section 5).
 	if binary.BigEndian.Uint16(udp[2:]) != port || !udpFits(udp) ||
 		binary.BigEndian.Uint32(vxlan) != 0x08000000 || vxlan[7] != 0 {
@@ -86,7 +87,8 @@ func (w *wire) parseTransport(protocol byte) bool {
 		if length < tcpHeaderLength || length > len(transport) {
 			return false
 		}
-		w.tcp, w.headers = true, w.transport+length
+		w.tcp = true
+		w.headers = w.transport + length
 		w.coalescible = transport[12]&0xf == 0 && transport[tcpFlags]&^tcpPSH == tcpACK && len(transport) > length
 	case protocolUDP:
 		if len(transport) < udpHeaderLength || !udpFits(transport) {
@@ -138,14 +140,16 @@ func (w *wire) follows(first *wire, n int) bool {
 		w.tcp != first.tcp {
 		return false
 	}
-	a, b := first.packet, w.packet
+	a := first.packet
+	b := w.packet
 	return (w.outer == 0 || w.sameTunnel(a, b)) &&
 		sameIP(a[w.network:], b[w.network:]) && counts(a[w.network:], b[w.network:], n) &&
 		w.sameTransport(a[w.transport:w.headers], b[w.transport:w.headers])
 }
 
 func (w *wire) sameTunnel(a, b []byte) bool {
-	udpA, udpB := a[w.outer:w.network], b[w.outer:w.network]
+	udpA := a[w.outer:w.network]
+	udpB := b[w.outer:w.network]
 	checksums := binary.BigEndian.Uint16(udpA[udpChecksum:]) != 0 == (binary.BigEndian.Uint16(udpB[udpChecksum:]) != 0)
 	return checksums && sameIP(a, b) && bytes.Equal(udpA[:udpLength], udpB[:udpLength]) &&
 		bytes.Equal(udpA[udpHeaderLength:], udpB[udpHeaderLength:])

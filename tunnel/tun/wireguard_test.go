@@ -230,7 +230,8 @@ func (n *endNode) perPacket(t testing.TB) (in, out int) {
 		link, err := netlink.LinkByName("wg0")
 		must(t, err)
 		s := link.Attrs().Statistics
-		in, out = int(s.TxBytes/max(s.TxPackets, 1)), int(s.RxBytes/max(s.RxPackets, 1))
+		in = int(s.TxBytes / max(s.TxPackets, 1))
+		out = int(s.RxBytes / max(s.RxPackets, 1))
 	})
 	return in, out
 }

@@ -114,7 +114,8 @@ func (m *Manager) session(ctx context.Context, outdated bool) error {
 // feed sends all records, and then those that change, until ctx is done.
 func feed(ctx context.Context, cfg Config, send func(update) error) error {
 	t := cfg.Tables
-	dirty, headless := map[lb.Name]bool{}, map[lb.Name]bool{}
+	dirty := map[lb.Name]bool{}
+	headless := map[lb.Name]bool{}
 	var nodesChanged, fed, complete, pruned bool
 	mark := func(name lb.Name) error { dirty[name] = true; return nil }
 	onNodes := func(statedb.ReadTxn) error { nodesChanged = true; return nil }
@@ -162,7 +163,8 @@ func feed(ctx context.Context, cfg Config, send func(update) error) error {
 }
 
 func lookUp(cfg Config, read statedb.ReadTxn, name lb.Name) record {
-	t, view := cfg.Tables, cfg.View(read, name)
+	t := cfg.Tables
+	view := cfg.View(read, name)
 	var frontends []lb.Frontend
 	for _, row := range t.FrontendsOf(read, name) {
 		frontends = append(frontends, row.Object)

@@ -96,7 +96,8 @@ func (h *host) startAgent() (stop func()) {
 	}, table.NewRefusals())
 	deriver.EnableStandIns(StandInCIDR, h.file)
 	background(h.T, deriver.Run)
-	cfg, current := Config{Tables: h.tables, View: deriver.View, Complete: h.complete.Load}, map[lb.Name]bool{}
+	cfg := Config{Tables: h.tables, View: deriver.View, Complete: h.complete.Load}
+	current := map[lb.Name]bool{}
 	return background(h.T, func(ctx context.Context) error {
 		return feed(ctx, cfg, func(u update) error { h.server.zone.apply(u, current); return nil })
 	})
@@ -123,11 +124,15 @@ func TestNames(t *testing.T) {
 	stop := h.startAgent()
 	h.await("A "+shop, "NXDOMAIN")
 	export := tabletest.Shop("west", 2, "10.2.0.2", func(s *lb.Service) { s.Name = lb.DerivedName(s.Name) })
-	h.declare(export, tabletest.Shop("west", 2, "10.2.0.1", func(s *lb.Service) { s.Global, s.Shared = false, false }))
+	h.declare(export, tabletest.Shop("west", 2, "10.2.0.1", func(s *lb.Service) {
+		s.Global = false
+		s.Shared = false
+	}))
 	h.await("A "+shop, "10.2.0.2")
 	h.await("AAAA "+shop, "NOERROR")
 	h.declare(tabletest.Shop("east", 1, "10.1.0.1", func(s *lb.Service) {
-		s.ClusterIPs, s.Ports[0].Name = append(s.ClusterIPs, netip.MustParseAddr("fd00::1")), "http"
+		s.ClusterIPs = append(s.ClusterIPs, netip.MustParseAddr("fd00::1"))
+		s.Ports[0].Name = "http"
 	}))
 	h.await("A "+strings.ToUpper(shop), "10.1.0.1")
 	h.await("AAAA "+shop, "fd00::1")
@@ -150,7 +155,10 @@ func TestNames(t *testing.T) {
 func TestHeadlessNames(t *testing.T) {
 	h := newHost(t)
 	h.startAgent()
-	headless := func(s *lb.Service) { s.Headless, s.ClusterIPs = true, nil }
+	headless := func(s *lb.Service) {
+		s.Headless = true
+		s.ClusterIPs = nil
+	}
 	h.declare(tabletest.Shop("east", 1, "::", headless), tabletest.Shop("west", 2, "::", headless),
 		tabletest.Shop("north", 3, "::", headless, func(s *lb.Service) { s.Shared = false }))
 	named := tabletest.Backend("west", 2, "10.2.1.5")
@@ -206,7 +214,8 @@ func TestForwardingSkipsFailedServers(t *testing.T) {
 }
 
 func TestResolvConfIsRestored(t *testing.T) {
-	target, link := filepath.Join(t.TempDir(), "target"), filepath.Join(t.TempDir(), "link")
+	target := filepath.Join(t.TempDir(), "target")
+	link := filepath.Join(t.TempDir(), "link")
 	const original = "#nameserver 192.0.2.9\nnameserver 192.0.2.1 # first\nnameserver fe80::1%eth0"
 	must(t, os.WriteFile(target, []byte(original), 0o644))
 	must(t, os.Symlink(target, link))

@@ -40,14 +40,16 @@ func (m *Manager) keepResolver(ctx context.Context) {
 		changed, err := tunnel.EnsureDNSDevice(m.linkAddresses())
 		conf, _ := os.ReadFile(resolvConf)
 		if changed || !bytes.Equal(conf, lastConf) {
-			configured, lastConf = false, conf
+			configured = false
+			lastConf = conf
 		} else if time.Since(checked) < checkInterval {
 			continue
 		}
 		if err == nil && (!configured || (!m.cfg.Manual && probe(ctx) != nil)) {
 			err = m.configure(ctx, string(conf))
 		}
-		configured, checked = err == nil, time.Now()
+		configured = err == nil
+		checked = time.Now()
 		m.set(&m.resolverErr, err)
 	}
 }

@@ -43,7 +43,8 @@ func newServer(set settings, upstreams func() []netip.AddrPort) *server {
 
 func (s *server) ServeDNS(w dns.ResponseWriter, query *dns.Msg) {
 	from, _ := netip.ParseAddrPort(w.RemoteAddr().String())
-	client, m := from.Addr(), new(dns.Msg)
+	client := from.Addr()
+	m := new(dns.Msg)
 	switch {
 	case !client.IsLoopback() && !slices.ContainsFunc(s.Clients, func(p netip.Prefix) bool { return p.Contains(client) }):
 		m.SetRcode(query, dns.RcodeRefused)

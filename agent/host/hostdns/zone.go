@@ -47,7 +47,8 @@ func (z *zone) apply(u update, current map[lb.Name]bool) {
 		if z.records[r.Name.Namespace] == nil {
 			z.records[r.Name.Namespace] = map[string]record{}
 		}
-		z.records[r.Name.Namespace][r.Name.Name], current[r.Name] = r, true
+		z.records[r.Name.Namespace][r.Name.Name] = r
+		current[r.Name] = true
 	}
 	if !u.Prune {
 		return

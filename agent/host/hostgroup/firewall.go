@@ -279,7 +279,8 @@ func (r *record) closeFirewall(ctx context.Context, print Printer) {
 func runTool(ctx context.Context, argv ...string) (string, error) {
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(ctx, argv[0], argv[1:]...)
-	cmd.Stderr, cmd.Env = &stderr, append(os.Environ(), "LC_ALL=C")
+	cmd.Stderr = &stderr
+	cmd.Env = append(os.Environ(), "LC_ALL=C")
 	out, err := cmd.Output()
 	if err != nil {
 		err = fmt.Errorf("%.200s: %w: %s", strings.Join(argv, " "), err, bytes.TrimSpace(stderr.Bytes()))

@@ -54,7 +54,8 @@ type fakeFirewall struct {
 }
 
 func newFakeFirewall(t *testing.T, rules map[string]string) fakeFirewall {
-	f, bin := fakeFirewall{t, t.TempDir()}, t.TempDir()
+	f := fakeFirewall{t, t.TempDir()}
+	bin := t.TempDir()
 	f.must(os.WriteFile(filepath.Join(bin, "firewall-cmd"), []byte(fakeFirewallCmd), 0o700))
 	f.must(os.WriteFile(filepath.Join(bin, "ufw"), []byte(fakeUFW), 0o700))
 	t.Setenv("PATH", bin+":"+os.Getenv("PATH"))
@@ -126,7 +127,8 @@ func TestLeaveKeepsTheAdministratorsRules(t *testing.T) {
 		"firewalld with a permanent rule": {map[string]string{"public.permanent.rules": vxlanRule}, both},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f, r := newFakeFirewall(t, c.before), new(record)
+			f := newFakeFirewall(t, c.before)
+			r := new(record)
 			f.must(f.join(r, "firewalld"))
 			for _, config := range []string{"runtime", "permanent"} {
 				rules := f.rules()
@@ -154,7 +156,8 @@ func TestJoinAndLeaveKeepTheAdministratorsUFWRules(t *testing.T) {
 	} {
 		t.Run(rule, func(t *testing.T) {
 			before := map[string]string{"ufw": rule + "\n"}
-			f, r := newFakeFirewall(t, before), new(record)
+			f := newFakeFirewall(t, before)
+			r := new(record)
 			for range 2 {
 				f.must(f.join(r, "ufw"))
 				if rules := f.rules()["ufw"]; strings.Count(rules, "'causeway'") != 2*len(trustedSources) {
@@ -182,7 +185,8 @@ func TestRecordOfThePreviousReleaseClosesTheFirewall(t *testing.T) {
 }
 
 func TestFailedFirewallChangeIsRepeatedAndUndone(t *testing.T) {
-	f, r := newFakeFirewall(t, nil), new(record)
+	f := newFakeFirewall(t, nil)
+	r := new(record)
 	t.Setenv("FIREWALL_FAILS", "public.runtime.rules")
 	if f.join(r, "firewalld") == nil {
 		t.Fatal("the failure is not reported")

@@ -48,7 +48,8 @@ func (j *joiner) asFirst() (func(context.Context) error, error) {
 }
 
 func (j *joiner) createGroup(ctx context.Context, t peering.Token) error {
-	id, cfg := rand.Text()[:12], &j.Config
+	id := rand.Text()[:12]
+	cfg := &j.Config
 	address, err := j.planGroup(ctx, t, id)
 	if err != nil {
 		return err
@@ -119,7 +120,8 @@ func (j *joiner) planGroup(ctx context.Context, t peering.Token, id string) (non
 		cfg.Encryption.Mode = issuer.Cluster.EncryptionMode()
 		j.Print("warning: %s does not encrypt its traffic, so this group does not either", t.Cluster)
 	}
-	network, toward := "udp4", issuer.Endpoint
+	network := "udp4"
+	toward := issuer.Endpoint
 	if len(issuer.Nodes) > 0 && issuer.Nodes[0].Is6() {
 		network = "udp6"
 	}

@@ -78,7 +78,11 @@ func parseInvitation(token string) (i invitation, err error) {
 
 // apply gives a host the settings that must match within its group.
 func (i invitation) apply(cfg *agent.Config) {
-	cfg.Cluster, cfg.Node.Name, cfg.Encryption.Mode = i.Cluster, i.node, i.Encryption
-	cfg.Gossip.Mesh, cfg.Gossip.Port, cfg.Gossip.MeshPort = i.Gossip.Mesh, i.Gossip.Port, i.Gossip.MeshPort
+	cfg.Cluster = i.Cluster
+	cfg.Node.Name = i.node
+	cfg.Encryption.Mode = i.Encryption
+	cfg.Gossip.Mesh = i.Gossip.Mesh
+	cfg.Gossip.Port = i.Gossip.Port
+	cfg.Gossip.MeshPort = i.Gossip.MeshPort
 	cfg.Policy = cmp.Or(cfg.Policy, i.Policy)
 }

@@ -236,7 +236,8 @@ func (j *joiner) configure() error {
 }
 
 func (j *joiner) finish() error {
-	r, verb := j.record, "has joined"
+	r := j.record
+	verb := "has joined"
 	if r.Phase == joined {
 		verb = "is in"
 	}

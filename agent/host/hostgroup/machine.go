@@ -125,7 +125,8 @@ func (r *record) checkOriginal(ctx context.Context) error {
 		return nil
 	}
 
-	saved, now := loadMachine(), thisMachine()
+	saved := loadMachine()
+	now := thisMachine()
 	if !now.isCopyOf(saved, func() bool { return r.runsAt(ctx, saved.Endpoint) }) {
 		// After an interrupted probe, the next start must repeat it. So must a full disk's.
 		if now != saved && now.Endpoint.IsValid() && ctx.Err() == nil {

@@ -38,7 +38,8 @@ var sharedSpace = netip.MustParsePrefix("100.64.0.0/10")
 // groups that join at the same time, or cannot see each other, rarely overlap.
 func freeCIDR(bits int, seed uint32, taken []netip.Prefix) (netip.Prefix, error) {
 	for _, pool := range pools {
-		base, count := binary.BigEndian.Uint32(pool.Addr().AsSlice()), uint32(1)<<(bits-pool.Bits())
+		base := binary.BigEndian.Uint32(pool.Addr().AsSlice())
+		count := uint32(1) << (bits - pool.Bits())
 		for i := range count {
 			start := binary.BigEndian.AppendUint32(nil, base+(seed+i)%count<<(32-bits))
 			if p := netip.PrefixFrom(netip.AddrFrom4([4]byte(start)), bits); !slices.ContainsFunc(taken, p.Overlaps) {

@@ -77,7 +77,8 @@ func responds(ctx context.Context, service string) bool {
 
 // lastFailure returns the last fatal error in a log, or else its last line.
 func lastFailure(log string) (reason string, repeated bool) {
-	reason, count := "it has logged nothing", 0
+	reason = "it has logged nothing"
+	count := 0
 	for line := range strings.Lines(log) {
 		if text, fatal := strings.CutPrefix(strings.TrimSpace(line), "error: "); fatal {
 			reason = text

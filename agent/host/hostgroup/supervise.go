@@ -62,7 +62,10 @@ func (b *builtin) start(ctx context.Context, _ *record, services ...string) erro
 			continue
 		}
 		cmd := exec.Command(program, "supervise", service)
-		cmd.Dir, cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = "/", log, log, &syscall.SysProcAttr{Setsid: true}
+		cmd.Dir = "/"
+		cmd.Stdout = log
+		cmd.Stderr = log
+		cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 		cmd.Env = []string{"PATH=" + os.Getenv("PATH"), companionCgroup}
 		if err := cmd.Start(); err != nil {
 			return err
@@ -114,8 +117,11 @@ func Supervise(ctx context.Context, service string) error {
 	defer runtime.UnlockOSThread()
 	for ; ctx.Err() == nil; wait.Sleep(ctx, restartDelay) {
 		cmd := exec.CommandContext(ctx, program, argumentsOf(service)...)
-		cmd.Stdout, cmd.Stderr, cmd.SysProcAttr = os.Stdout, os.Stderr, &syscall.SysProcAttr{Pdeathsig: unix.SIGTERM}
-		cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(unix.SIGTERM) }, stopTimeout
+		cmd.Stdout = os.Stdout
+		cmd.Stderr = os.Stderr
+		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: unix.SIGTERM}
+		cmd.Cancel = func() error { return cmd.Process.Signal(unix.SIGTERM) }
+		cmd.WaitDelay = stopTimeout
 		if err := cmd.Run(); ctx.Err() == nil {
 			fmt.Fprintf(os.Stderr, "clustermesh %s has exited (%v); restarting it\n", service, err)
 		}

@@ -83,7 +83,8 @@ func TestProblems(t *testing.T) {
 
 func TestBoundaryNeedsSupportedNodes(t *testing.T) {
 	s := snapshot(t)
-	bounded, unbounded := service("east", "shop", "area=eu"), service("east", "shop", "")
+	bounded := service("east", "shop", "area=eu")
+	unbounded := service("east", "shop", "")
 	if err := s.CheckEnforced(&bounded); err != nil {
 		t.Errorf("with an old node only in a peer: %v", err)
 	}

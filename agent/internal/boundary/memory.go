@@ -35,7 +35,9 @@ type Memory struct {
 func (m *Memory) Restore(file string, localIsCurrent bool) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.file, m.localIsCurrent, m.inherited = file, localIsCurrent, map[lb.Name]lb.ClusterSelector{}
+	m.file = file
+	m.localIsCurrent = localIsCurrent
+	m.inherited = map[lb.Name]lb.ClusterSelector{}
 	var saved map[string]lb.ClusterSelector
 	if _, err := statefile.Load("boundaries.json", file, nil, statefile.JSON(&saved)); err != nil {
 		return err

@@ -93,7 +93,8 @@ func (s Snapshot) leak(from lb.Name, to *routing.Backend) string {
 // Confine returns r, or a copy in which the backends and mirrors that would leave
 // a boundary are invalid.
 func (s Snapshot) Confine(r *routing.Route) *routing.Route {
-	confined, changed := cloneBackends(r), false
+	confined := cloneBackends(r)
+	changed := false
 	for from, to := range Handoffs(confined) {
 		to.Invalid = s.leak(from, to)
 		changed = changed || to.Invalid != ""
@@ -119,7 +120,8 @@ func cloneBackends(r *routing.Route) *routing.Route {
 	r.Rules = slices.Clone(r.Rules)
 	for i := range r.Rules {
 		rule := &r.Rules[i]
-		rule.Filters, rule.Backends = cloneMirrors(rule.Filters), slices.Clone(rule.Backends)
+		rule.Filters = cloneMirrors(rule.Filters)
+		rule.Backends = slices.Clone(rule.Backends)
 		for j := range rule.Backends {
 			rule.Backends[j].Filters = cloneMirrors(rule.Backends[j].Filters)
 		}

@@ -78,7 +78,8 @@ func (d *Drainer) Set(ctx context.Context, cluster string, on bool) (*api.Cluste
 	}
 	d.await(ctx, on)
 	result := d.describe()
-	result.Drained, result.Changed = on, changed
+	result.Drained = on
+	result.Changed = changed
 	return result, nil
 }
 

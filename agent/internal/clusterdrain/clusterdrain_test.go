@@ -66,10 +66,12 @@ func drained(tables *table.Tables) bool {
 
 func TestDrainLastsUntilItIsUndone(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		store, file := etcd.NewMemory(), filepath.Join(t.TempDir(), "drain")
+		store := etcd.NewMemory()
+		file := filepath.Join(t.TempDir(), "drain")
 		announce := func() { must(t, store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(east))) }
 		announce()
-		d, peer := newDrainer(t, store, file), tabletest.New(t)
+		d := newDrainer(t, store, file)
+		peer := tabletest.New(t)
 		follow(t, d.Tables, store, east)
 		follow(t, peer, store, identity.ClusterInfo{Name: "west", ID: 2})
 		tabletest.Run(t, d.Run)
@@ -134,10 +136,12 @@ func TestUndoneDrainSurvivesALossOfEtcd(t *testing.T) {
 	for name, head := range map[string]time.Duration{"together": 0, "the stale node first": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				store, dir := etcd.NewMemory(), t.TempDir()
+				store := etcd.NewMemory()
+				dir := t.TempDir()
 				announce := func() { must(t, store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(east))) }
 				announce()
-				current, stale := startNode(t, store, dir+"/current"), startNode(t, store, dir+"/stale")
+				current := startNode(t, store, dir+"/current")
+				stale := startNode(t, store, dir+"/stale")
 
 				// A node whose clock is ahead drains the cluster.
 				stale.Now = func() time.Time { return time.Now().Add(time.Hour) }
@@ -203,7 +207,8 @@ func TestResultNamesWhatDoesNotMove(t *testing.T) {
 		"moves": {}, "dead": {NodeDown: true}, "drained": {Drained: true}, "private": {},
 	} {
 		service := tabletest.Shop("east", 1, "100.64.64.1", func(s *lb.Service) {
-			s.Name.Name, s.Global = name, name != "private"
+			s.Name.Name = name
+			s.Global = name != "private"
 		})
 		port := lb.PortKey{Service: service.Name, Port: "80", Protocol: l4.TCP}
 		remote.TargetKey = lb.TargetKey{Port: port, Address: netip.MustParseAddr("10.2.1.5"), Number: 80}

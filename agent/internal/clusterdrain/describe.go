@@ -10,7 +10,8 @@ import (
 // describe returns which services and peers a drain affects.
 func (d *Drainer) describe() *api.ClusterDrainResult {
 	result := &api.ClusterDrainResult{Cluster: d.Cluster}
-	t, txn := d.Tables, d.Tables.DB.ReadTxn()
+	t := d.Tables
+	txn := d.Tables.DB.ReadTxn()
 	for row := range t.Services.Prefix(txn, t.Services.ByKey(d.Cluster+"/")) {
 		service := row.Object
 		if !service.Global || service.Headless {
@@ -44,7 +45,8 @@ func (d *Drainer) describe() *api.ClusterDrainResult {
 // servedHere reports whether a service has ready local backends, and whether
 // some port has no others that could take over.
 func servedHere(targets iter.Seq[lb.Target]) (served, remains bool) {
-	here, elsewhere := map[lb.PortKey]bool{}, map[lb.PortKey]bool{}
+	here := map[lb.PortKey]bool{}
+	elsewhere := map[lb.PortKey]bool{}
 	for t := range targets {
 		switch {
 		case !t.Port.Whole() || t.NodeDown || t.Terminating:

@@ -133,7 +133,8 @@ func (c checker) inspect(ctx context.Context, zone api.DNSZone, name string, ref
 	var tasks sync.WaitGroup
 	for i, a := range s.addresses {
 		tasks.Go(func() {
-			at, p := fmt.Sprintf("%s (%s)", name, a), &s.probes[i]
+			at := fmt.Sprintf("%s (%s)", name, a)
+			p := &s.probes[i]
 			*p = c.probe(ctx, zone, at, a)
 			if p.ours && host != "" {
 				p.finding = c.probeHost(ctx, host, at, a)
@@ -237,7 +238,8 @@ func (c checker) evaluate(zone api.DNSZone, listed []server) (state string, find
 		switch {
 		case len(s.addresses) > 0:
 		case s.unresolved != nil:
-			findings, mayWork = append(findings, s.unresolved.Error()), true
+			findings = append(findings, s.unresolved.Error())
+			mayWork = true
 		default:
 			findings = append(findings, fmt.Sprintf("%s has no A or AAAA record: add it, or its glue", s.name))
 		}

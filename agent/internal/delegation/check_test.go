@@ -72,7 +72,10 @@ func refers(servers, glue string) func(*dns.Msg) {
 }
 
 func fails(code int, authoritative bool) func(*dns.Msg) {
-	return func(m *dns.Msg) { m.Rcode, m.Authoritative = code, authoritative }
+	return func(m *dns.Msg) {
+		m.Rcode = code
+		m.Authoritative = authoritative
+	}
 }
 
 func TestCheck(t *testing.T) {

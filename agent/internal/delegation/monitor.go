@@ -87,7 +87,8 @@ func (m *Monitor) Check(ctx context.Context) []api.DNSDelegation {
 	tasks.Wait()
 	if ctx.Err() == nil { // An interrupted check shows nothing about the servers.
 		m.mu.Lock()
-		m.results, m.at = results, time.Now()
+		m.results = results
+		m.at = time.Now()
 		m.mu.Unlock()
 	}
 	return m.Latest()

@@ -61,7 +61,8 @@ func (c *capacity) count(downNodes []string) (ready, total int) {
 // shortfall returns a Service's globaldns.Host.Shortfall, and advances its ramp.
 func (t *term) shortfall(read statedb.ReadTxn, name lb.Name, s *service) int {
 	view := lb.ServiceView{Self: t.cfg.Cluster, Declared: t.cfg.Tables.ServicesNamed(read, name)}
-	local, preference := view.Of(view.Self), view.Preference()
+	local := view.Of(view.Self)
+	preference := view.Preference()
 	if local == nil || !preference.Spills() {
 		s.capacity = nil
 		return 0

@@ -161,7 +161,8 @@ func TestAnswers(t *testing.T) {
 		step.change()
 		awaitAnswer(t, ask, step.what, shopHost, step.want)
 	}
-	names, problems := f.Names().Names, f.Problems()
+	names := f.Names().Names
+	problems := f.Problems()
 	if len(names) != 2 || names[0].Ignored == "" || len(problems) != 1 || !strings.Contains(problems[0], "outside the zones") {
 		t.Errorf("the names are %+v, with the problems %q", names, problems)
 	}
@@ -200,7 +201,8 @@ func TestFirstNamesAwaitPeers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		o, now := f.newOpening(), time.Now()
+		o := f.newOpening()
+		now := time.Now()
 		tabletest.Run(t, f.Run)
 		synctest.Wait()
 		f.tryOpen(&o, now)
@@ -285,7 +287,8 @@ type publishing struct {
 func newPublishing(t *testing.T) publishing {
 	p := publishing{T: t, cfg: testConfig(t), store: etcd.NewMemory()}
 	t.Cleanup(func() { _ = p.store.Close() })
-	p.cfg.Store, p.cfg.OnNodes = p.store, true
+	p.cfg.Store = p.store
+	p.cfg.OnNodes = true
 	tables := p.cfg.Tables
 	for i, ip := range addresses("192.0.2.1", "192.0.2.2") {
 		tabletest.Put(t, tables, tables.Nodes, identity.Node{Cluster: "east", Name: fmt.Sprint("node", i+1), Address: ip})

@@ -50,7 +50,8 @@ func backendNodes(t *table.Tables, read statedb.ReadTxn, self string, name lb.Na
 // readService reads the backends of only a few nodes, so its cost does not grow with
 // a healthy Service.
 func readService(t *table.Tables, read statedb.ReadTxn, node identity.NodeName, name lb.Name) serviceState {
-	self, declared := node.Cluster, t.ServicesNamed(read, name)
+	self := node.Cluster
+	declared := t.ServicesNamed(read, name)
 	boundary := table.Boundary(t, read, node, lb.SelectorFor(self, declared))
 	hasReady := func(cluster string) bool {
 		if !boundary.Admits(cluster) {
@@ -186,7 +187,8 @@ func encodeDocument(d *globaldns.Document) []byte {
 	}
 	d.NodeAt = nil
 	for i := range d.Hosts {
-		d.Hosts[i].Nodes, d.Hosts[i].Unlisted = nil, false
+		d.Hosts[i].Nodes = nil
+		d.Hosts[i].Unlisted = false
 	}
 	return d.Encode()
 }

@@ -183,7 +183,8 @@ func (f *Feed) onDocument(_ statedb.ReadTxn, d *globaldns.Document, gone bool) e
 		if f.claims[h.Name] == nil {
 			f.claims[h.Name] = map[string]*globaldns.Document{}
 		}
-		f.claims[h.Name][key], f.stale[h.Name] = d, struct{}{}
+		f.claims[h.Name][key] = d
+		f.stale[h.Name] = struct{}{}
 	}
 	return nil
 }
@@ -264,7 +265,8 @@ func (f *Feed) readCluster(read statedb.ReadTxn, cluster string) {
 		if ok && (r.Object.State != identity.ReachUnknown || r.Object.Quarantined) {
 			up := r.Object.State != identity.Unreachable && !r.Object.Quarantined
 			p.returning = up && old.judged && !old.reachable && allQuarantined(t, read, cluster)
-			p.judged, p.reachable = true, up && !p.returning
+			p.judged = true
+			p.reachable = up && !p.returning
 		}
 		if had && p == old {
 			return
@@ -313,7 +315,8 @@ func (f *Feed) resolve() {
 	if f.serversStale {
 		f.zones = globaldns.ResolveZones(f.view, slices.Collect(maps.Values(f.servers)))
 	}
-	f.stale, f.serversStale = map[string]struct{}{}, false
+	f.stale = map[string]struct{}{}
+	f.serversStale = false
 	wake(f.changed)
 }
 
@@ -334,7 +337,8 @@ func (f *Feed) nextUpdate(replace bool) globaldns.Update {
 	defer f.mu.Unlock()
 	settings := f.cfg.Settings
 	settings.Self, settings.Zones, settings.Clusters = f.cfg.Cluster, f.zones, f.clustersLocked()
-	u, names := globaldns.Update{Replace: replace, Settings: &settings}, maps.Keys(f.unsent)
+	u := globaldns.Update{Replace: replace, Settings: &settings}
+	names := maps.Keys(f.unsent)
 	if replace {
 		names = maps.Keys(f.names)
 	}

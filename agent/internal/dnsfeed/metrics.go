@@ -30,7 +30,10 @@ func (f *Feed) Describe(out chan<- *prometheus.Desc) {
 // Collect implements [prometheus.Collector].
 func (f *Feed) Collect(out chan<- prometheus.Metric) {
 	f.mu.Lock()
-	status, connected, clusters, served := f.status, f.connected, f.clustersLocked(), 0
+	status := f.status
+	connected := f.connected
+	clusters := f.clustersLocked()
+	served := 0
 	for _, r := range f.names {
 		if r.Record != nil {
 			served++

@@ -44,7 +44,9 @@ func (f *Feed) session(ctx context.Context, outdated bool) error {
 		_ = conn.Close()
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.connected, f.unsent, f.status = false, nil, globaldns.Status{}
+		f.connected = false
+		f.unsent = nil
+		f.status = globaldns.Status{}
 	}()
 	tasks, ctx := errgroup.WithContext(ctx)
 	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
@@ -87,14 +89,17 @@ func (f *Feed) readStatus(conn net.Conn, lines *bufio.Scanner) error {
 	if f.inherited == nil && f.unsent == nil {
 		f.inherited = status.Alive
 	}
-	f.status, f.connected, f.failure = status, true, nil
+	f.status = status
+	f.connected = true
+	f.failure = nil
 	return nil
 }
 
 // awaitComplete returns once the records may be sent.
 func (f *Feed) awaitComplete(ctx context.Context) error {
 	for {
-		synced, peersSynced := f.cfg.Synced(), f.cfg.PeersSynced()
+		synced := f.cfg.Synced()
+		peersSynced := f.cfg.PeersSynced()
 		resolved := make(chan struct{})
 		f.follow.After(ctx, func() { close(resolved) })
 		select {

@@ -66,7 +66,8 @@ func newTerm(p *Publisher, fence kvstore.Condition) *term {
 		services: map[lb.Name]*service{}, staleServices: map[lb.Name]struct{}{},
 		stale: map[string]struct{}{globaldns.NameServerID.Path(): {}},
 	}
-	tables, access := p.cfg.Tables, routing.AccessRows{}
+	tables := p.cfg.Tables
+	access := routing.AccessRows{}
 	t.follow = table.NewFollow(tables,
 		table.Each(tables.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error { return t.touch(s.Name) }),
 		table.Each(tables.Backends, func(_ statedb.ReadTxn, b lb.Backend, gone bool) error {
@@ -110,7 +111,8 @@ func (t *term) run(ctx context.Context) error {
 		}
 		documents, allStored := t.documents.take()
 		for path, e := range documents {
-			t.stored[path], t.stale[path] = e.Value, struct{}{}
+			t.stored[path] = e.Value
+			t.stale[path] = struct{}{}
 			if e.Kind == kvstore.EventDelete {
 				delete(t.stored, path)
 			}
@@ -146,11 +148,13 @@ func (t *term) declare(path string, e kvstore.Event) {
 	}
 	for name := range servicesOf(d) {
 		if t.services[name] == nil {
-			t.services[name], t.staleServices[name] = &service{users: map[string]struct{}{}}, struct{}{}
+			t.services[name] = &service{users: map[string]struct{}{}}
+			t.staleServices[name] = struct{}{}
 		}
 		t.services[name].users[path] = struct{}{}
 	}
-	t.declared[path], t.stale[path] = d, struct{}{}
+	t.declared[path] = d
+	t.stale[path] = struct{}{}
 	if d == nil {
 		delete(t.declared, path)
 	}
@@ -209,7 +213,8 @@ func (t *term) readTables(read statedb.ReadTxn) (again time.Time) {
 			}
 		}
 	}
-	t.staleNodes, t.staleServices = false, ramping
+	t.staleNodes = false
+	t.staleServices = ramping
 	return again
 }
 
@@ -238,7 +243,8 @@ func (t *term) changes() (ops []kvstore.Op) {
 		}
 		t.setProblem(path, nil)
 		if !bytes.Equal(stored, value) {
-			ops, t.stored[path] = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value}), value
+			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})
+			t.stored[path] = value
 		}
 	}
 	t.stale = map[string]struct{}{}
@@ -288,6 +294,7 @@ func (in *inbox) watch(ctx context.Context, store kvstore.Store, changed func())
 func (in *inbox) take() (events map[string]kvstore.Event, listed bool) {
 	in.mu.Lock()
 	defer in.mu.Unlock()
-	events, in.events = in.events, nil
+	events = in.events
+	in.events = nil
 	return events, in.listed
 }

@@ -163,12 +163,14 @@ func (k *Keeper) inputs(v *Inventory, n needs) []table.Input {
 }
 
 func (k *Keeper) follow(ctx context.Context) error {
-	t, v := k.cfg.Tables, newInventory(k.cfg.Node)
+	t := k.cfg.Tables
+	v := newInventory(k.cfg.Node)
 	v.mayServe = k.cfg.MayServe
 	needed := k.needs(t.DB.ReadTxn())
 
 	// These are read before the snapshot that they are used with, so they hold for that.
-	complete, portsComplete := k.cfg.Complete(), k.cfg.PortsComplete()
+	complete := k.cfg.Complete()
+	portsComplete := k.cfg.PortsComplete()
 	var due time.Time
 	return table.NewFollow(t, k.inputs(v, needed)...).Run(ctx, func(read statedb.ReadTxn) (time.Time, error) {
 		if !v.changed && time.Now().Before(due) {

@@ -108,7 +108,8 @@ func identityIn(cluster string, n identity.Number, namespace string) identity.Id
 }
 
 func TestKeeperFollowsScopesAndRows(t *testing.T) {
-	tables, kernel := tabletest.New(t), &fakeKernel{exports: map[identity.ClusterID]datapath.Exports{}}
+	tables := tabletest.New(t)
+	kernel := &fakeKernel{exports: map[identity.ClusterID]datapath.Exports{}}
 	node := identity.Node{Cluster: "east", Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
 	keeper := New(Config{
 		Tables: tables, Node: node, Kernel: kernel, Complete: func() bool { return true },
@@ -118,7 +119,8 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 		t.Helper()
 		testenv.Eventually(t, what, func() bool { return kernel.has(2, want) })
 	}
-	shop, vault := identity.Compose(1, 300), identity.Compose(1, 301)
+	shop := identity.Compose(1, 300)
+	vault := identity.Compose(1, 301)
 	put(t, tables, tables.Identities, identityIn("east", shop, "shop"), identityIn("east", vault, "vault"),
 		identityIn("west", identity.Compose(2, 301), "shop"))
 	service := func(namespace string, nodePort uint16) lb.Service {
@@ -135,7 +137,8 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 		}
 	}
 	manual := backend("172.29.1.11", 22)
-	manual.Slice, manual.Endpoint = "manual", ""
+	manual.Slice = "manual"
+	manual.Endpoint = ""
 	put(t, tables, tables.Backends, manual, backend("172.29.1.11", 53), backend("172.29.1.12", 54))
 
 	peer := exporting(t, "shop")
@@ -161,7 +164,8 @@ func TestKeeperFollowsScopesAndRows(t *testing.T) {
 }
 
 func TestKeeperOpensOnlyWhatTheMeshServes(t *testing.T) {
-	tables, kernel := tabletest.New(t), &fakeKernel{exports: map[identity.ClusterID]datapath.Exports{}}
+	tables := tabletest.New(t)
+	kernel := &fakeKernel{exports: map[identity.ClusterID]datapath.Exports{}}
 	node := identity.Node{Cluster: "east", Name: "node1", Address: netip.MustParseAddr("172.29.1.11"), Chained: true}
 	keeper := New(Config{
 		Tables: tables, Node: node, Kernel: kernel, AgentPorts: []uint16{7956}, Complete: func() bool { return true },
@@ -205,7 +209,8 @@ func TestKeeperOpensOnlyWhatTheMeshServes(t *testing.T) {
 	put(t, tables, tables.Peers, table.Peer{Name: "west", ID: 2})
 	await("the backend of a local Service stays closed", 80, 30000)
 
-	service.Global, service.Shared = true, true
+	service.Global = true
+	service.Shared = true
 	put(t, tables, tables.Services, service)
 	await("a shared backend is open", 80, 30000, 9100)
 

@@ -90,7 +90,9 @@ func (d *Directory) Forwarders(read statedb.ReadTxn, b lb.Backend) (published []
 			continue
 		}
 		via := b
-		via.Address, via.Node, via.Endpoint = f.Prefix.Addr(), f.Node, f.Endpoint
+		via.Address = f.Prefix.Addr()
+		via.Node = f.Node
+		via.Endpoint = f.Endpoint
 		via.Terminating = b.Terminating || len(published) > 0
 		published = append(published, via)
 	}

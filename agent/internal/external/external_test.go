@@ -66,7 +66,8 @@ type fakeNode struct {
 
 // newCluster has the nodes 10.0.0.1 and up, each with the host-network pod shop/host.
 func newCluster(t *testing.T, nodes int, allowed string) *fakeCluster {
-	c, info := &fakeCluster{}, identity.ClusterInfo{Name: "east", PodCIDRs: cidrs("10.1.0.0/16"), ServiceCIDRs: cidrs("10.96.0.0/16")}
+	c := &fakeCluster{}
+	info := identity.ClusterInfo{Name: "east", PodCIDRs: cidrs("10.1.0.0/16"), ServiceCIDRs: cidrs("10.96.0.0/16")}
 	for i := 1; i <= nodes; i++ {
 		tables, err := table.NewTables()
 		if err != nil {
@@ -185,7 +186,9 @@ func (n *fakeNode) Forwarders() (all []identity.Endpoint) {
 func TestRejectedBackendsGetNoForwarder(t *testing.T) {
 	onNode := func(node, pod string, port uint16) lb.Backend {
 		b := backend("10.0.0.2")
-		b.Node, b.Endpoint, b.Ports = node, pod, []lb.BackendPort{{Protocol: l4.TCP, Port: port}}
+		b.Node = node
+		b.Endpoint = pod
+		b.Ports = []lb.BackendPort{{Protocol: l4.TCP, Port: port}}
 		return b
 	}
 	for reason, backends := range map[string][]lb.Backend{
@@ -213,7 +216,8 @@ func TestRejectedBackendsGetNoForwarder(t *testing.T) {
 
 func TestForwardersFollowReachability(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		c, b := newCluster(t, 12, "192.0.2.0/24"), backend("192.0.2.99")
+		c := newCluster(t, 12, "192.0.2.0/24")
+		b := backend("192.0.2.99")
 		want := func(when string, after time.Duration, held, published int) []*fakeNode {
 			t.Helper()
 			holders := c.holders(after)
@@ -233,9 +237,15 @@ func TestForwardersFollowReachability(t *testing.T) {
 		})
 		want("while the backend is down", time.Minute, 2, 0)
 		other := c.nodes[slices.IndexFunc(c.nodes, func(n *fakeNode) bool { return !slices.Contains(first, n) })]
-		c.locked(func() { other.cutOff, other.connections = false, 1 })
+		c.locked(func() {
+			other.cutOff = false
+			other.connections = 1
+		})
 		want("when one node reaches it", 15*time.Second, 3, 1)
-		c.locked(func() { first[0].cutOff, first[1].cutOff = false, false })
+		c.locked(func() {
+			first[0].cutOff = false
+			first[1].cutOff = false
+		})
 		want("while the third has a connection", 5*time.Minute, 3, 3)
 		c.locked(func() { other.connections = 0 })
 		want("once it is idle", 2*time.Minute, 2, 2)

@@ -100,8 +100,11 @@ func (k *Keeper) Run(ctx context.Context) error {
 			return nil
 		}
 	}
-	t, self, moved := k.dir.Tables, k.dir.Cluster.Name, true
-	enabled, missed := func() bool { return len(k.dir.Allowed) > 0 }, func() { moved = true }
+	t := k.dir.Tables
+	self := k.dir.Cluster.Name
+	moved := true
+	enabled := func() bool { return len(k.dir.Allowed) > 0 }
+	missed := func() { moved = true }
 	var due time.Time
 	return table.NewFollow(t,
 		table.Each(t.Services, k.listed.onService), table.Each(t.Backends, k.listed.onBackend),
@@ -117,7 +120,8 @@ func (k *Keeper) Run(ctx context.Context) error {
 			k.reconcile(ctx, read)
 			due = time.Now().Add(probeInterval)
 		}
-		moved, k.listed.changed = false, false
+		moved = false
+		k.listed.changed = false
 		return due, nil
 	})
 }
@@ -146,8 +150,11 @@ type pass struct {
 func (k *Keeper) reconcile(ctx context.Context, read statedb.ReadTxn) {
 	p := pass{k, read, k.since, sync.OnceValue(func() []string { return k.liveNodes(read) })}
 	k.since = map[condition]time.Time{}
-	targets, held := k.listed.targets(read, k.cfg.HostPod), k.held()
-	jobs, used, full := map[lb.Name]job{}, map[string]int{}, map[lb.Name]bool{}
+	targets := k.listed.targets(read, k.cfg.HostPod)
+	held := k.held()
+	jobs := map[lb.Name]job{}
+	used := map[string]int{}
+	full := map[lb.Name]bool{}
 	for name, ep := range held {
 		t, listed := targets[name]
 		delete(targets, name)

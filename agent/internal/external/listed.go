@@ -68,7 +68,8 @@ func (l *listing) set(b lb.Backend, listed bool) {
 	key := table.BackendKey(b)
 	if listed {
 		b.Ports = slices.Clone(b.Ports)
-		of[key], l.changed = b, true
+		of[key] = b
+		l.changed = true
 	} else if _, had := of[key]; had {
 		l.changed = true
 		delete(of, key)
@@ -106,7 +107,9 @@ type hostPodFunc = func(lb.Backend) (identity.Labels, []lb.BackendPort, bool)
 // targets returns the listed addresses in the allowed CIDRs, by the name of their
 // forwarders. One that this node must not forward to has no ports.
 func (l *listing) targets(read statedb.ReadTxn, hostPod hostPodFunc) map[lb.Name]target {
-	d, all, considered := l.dir, map[lb.Name]target{}, map[string]int{}
+	d := l.dir
+	all := map[lb.Name]target{}
+	considered := map[string]int{}
 	for _, listed := range l.services() {
 		service := d.userName(read, listed)
 		for _, key := range slices.Sorted(maps.Keys(l.backends[listed])) {

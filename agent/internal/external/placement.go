@@ -35,7 +35,8 @@ func shortage(all []forwarder) int {
 // turnOf returns how long a shortage must last before self tries to add a forwarder, and
 // how often it then tries. If the backend is down, N nodes send about ln(N) probes a second.
 func turnOf(self string, live []string, name lb.Name, all []forwarder) (after, every time.Duration) {
-	seed, ahead := xxhash.Sum64String(name.String()), 0
+	seed := xxhash.Sum64String(name.String())
+	ahead := 0
 	own := rank(seed, self)
 	for _, node := range live {
 		if rank(seed, node) < own && !slices.ContainsFunc(all, func(f forwarder) bool { return f.Node == node && f.good() }) {

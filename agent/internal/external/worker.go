@@ -57,7 +57,8 @@ func startWorker(ctx context.Context, cfg *Config, j job, report func(error)) *w
 	w.job.Store(&j)
 	running.Go(func() {
 		for ctx.Err() == nil {
-			began, j := time.Now(), w.job.Load()
+			began := time.Now()
+			j := w.job.Load()
 			w.step(ctx, j)
 			wait.SleepOrWake(ctx, j.every-time.Since(began), w.wake)
 		}

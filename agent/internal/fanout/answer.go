@@ -81,7 +81,8 @@ func (m *Mesh) readRequest(peer string, encoded []byte) (req request, err error)
 	if i < 0 {
 		return req, errors.New("it is not connected to this cluster")
 	}
-	req.For, req.ForIDs = reader{peer, peers[i].Cluster.ID}, peers[i].IDAlias
+	req.For = reader{peer, peers[i].Cluster.ID}
+	req.ForIDs = peers[i].IDAlias
 	return req, nil
 }
 
@@ -111,7 +112,8 @@ func (m *Mesh) respondForCluster(ctx context.Context, req request, yield func(me
 
 // respondLocally responds with this node's data, as req.For may see it.
 func (m *Mesh) respondLocally(ctx context.Context, req request, yield func(message) error) error {
-	store, view := m.cfg.Store, m.viewOf(req)
+	store := m.cfg.Store
+	view := m.viewOf(req)
 	if store == nil {
 		return flow.ErrOff
 	}
@@ -197,9 +199,11 @@ func (a *admission) enter(peer string) (done func(), err error) {
 	if a.open == nil {
 		a.open, a.rates = map[string]int{}, map[string]*rate.Limiter{}
 	}
-	limit, share := maxOwnRequests, 0
+	limit := maxOwnRequests
+	share := 0
 	if peer != "" {
-		limit, share = maxPeerRequests, 1
+		limit = maxPeerRequests
+		share = 1
 		if a.rates[peer] == nil {
 			a.rates[peer] = rate.NewLimiter(peerRate, peerBurst)
 		}

@@ -13,10 +13,16 @@ import (
 
 func TestScopes(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
-	e1, e2, _, w2 := east.addNode("e1"), east.addNode("e2"), west.addNode("w1"), west.addNode("w2")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	e1 := east.addNode("e1")
+	e2 := east.addNode("e2")
+	_ = west.addNode("w1")
+	w2 := west.addNode("w2")
 	connect(east, west)
-	a, b, c := east.pod("a", 1), east.pod("b", 2), west.pod("c", 3)
+	a := east.pod("a", 1)
+	b := east.pod("b", 2)
+	c := west.pod("c", 3)
 	e2.store.Add(opened(b, c, flow.Egress))
 	w2.store.Add(opened(b, c, flow.Ingress))
 	e1.store.Add(opened(a, b, flow.Egress))
@@ -50,7 +56,8 @@ func TestMissingNodesAreNamed(t *testing.T) {
 	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	north := newCluster(t, "north", 3, "10.3.0.0/16")
 	south := newCluster(t, "south", 4, "10.4.0.0/16")
-	e1, hung := east.addNode("e1"), east.addNode("hung")
+	e1 := east.addNode("e1")
+	hung := east.addNode("hung")
 	east.addNode("off", func(c *Config, _ *peering.Config) { c.Store = nil })
 	entry := west.addNode("w1")
 	west.addNode("w2")
@@ -88,7 +95,8 @@ func TestMissingNodesAreNamed(t *testing.T) {
 
 func TestUnreachablePeerIsNotAsked(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	e1 := east.addNode("e1", func(c *Config, _ *peering.Config) { c.Unreachable = func(string) bool { return true } })
 	west.addNode("w1")
 	connect(east, west)
@@ -99,8 +107,10 @@ func TestUnreachablePeerIsNotAsked(t *testing.T) {
 
 func TestFollowAcrossFailures(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
-	e1, w1 := east.addNode("e1"), west.addNode("w1")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	e1 := east.addNode("e1")
+	w1 := west.addNode("w1")
 	connect(east, west)
 	a := east.pod("a", 1)
 	for _, name := range []string{"old", "last"} {
@@ -125,8 +135,10 @@ func TestFollowAcrossFailures(t *testing.T) {
 
 func TestDisconnectEndsStreams(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
-	e1, _ := east.addNode("e1"), west.addNode("w1")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	e1 := east.addNode("e1")
+	_ = west.addNode("w1")
 	connect(east, west)
 	f := e1.following(flow.Query{})
 	f.untilState("west/w1", "")
@@ -142,11 +154,13 @@ func TestDisconnectEndsStreams(t *testing.T) {
 func TestSlowReaderIsToldWhatItLost(t *testing.T) {
 	t.Parallel()
 	east := newCluster(t, "east", 1, "10.1.0.0/16")
-	e1, e2 := east.addNode("e1"), east.addNode("e2")
+	e1 := east.addNode("e1")
+	e2 := east.addNode("e2")
 	slow := e1.following(flow.Query{})
 	slow.untilState("east/e2", "")
 	const total = 10_000
-	a, b := east.pod("a", 1), east.pod("b", 2)
+	a := east.pod("a", 1)
+	b := east.pod("b", 2)
 	batch := make([]*flow.Record, total)
 	for i := range batch {
 		batch[i] = opened(a, b, flow.Egress)
@@ -170,7 +184,9 @@ func TestPeerStreamsAreBounded(t *testing.T) {
 	east := newCluster(t, "east", 1, "10.1.0.0/16")
 	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	north := newCluster(t, "north", 3, "10.3.0.0/16")
-	e1, w1, n1 := east.addNode("e1"), west.addNode("w1"), north.addNode("n1")
+	e1 := east.addNode("e1")
+	w1 := west.addNode("w1")
+	n1 := north.addNode("n1")
 	connect(east, west)
 	connect(north, west)
 	for range maxPeerRequests {

@@ -33,7 +33,8 @@ func (m *Mesh) follow(
 	defer scanning.Wait()
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	began, followers := time.Now(), map[string]*follower{}
+	began := time.Now()
+	followers := map[string]*follower{}
 	scan := func(late bool) (added []flow.Stream) {
 		current := map[string]bool{}
 		for _, s := range m.sources(scope) {
@@ -52,7 +53,8 @@ func (m *Mesh) follow(
 		}
 		return added
 	}
-	streams, joining := scan(false), make(chan flow.Stream)
+	streams := scan(false)
+	joining := make(chan flow.Stream)
 	scanning.Go(func() {
 		for wait.Sleep(ctx, rescanInterval) {
 			for _, s := range scan(true) {
@@ -116,7 +118,8 @@ func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error
 	f.latest = map[string]time.Time{}
 	reported := false
 	for retry := minRetry; ; retry = min(2*retry, maxRetry) {
-		s, responded := f.current(), false
+		s := f.current()
+		responded := false
 		err := f.attempt(ctx, s, func(item flow.Item) error {
 			responded = true
 			return yield(item)
@@ -131,7 +134,8 @@ func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error
 			err = errors.New("ended the stream early")
 		}
 		if responded {
-			reported, retry = false, minRetry
+			reported = false
+			retry = minRetry
 		}
 		if !reported {
 			reported = true
@@ -147,7 +151,8 @@ func (f *follower) retry(ctx context.Context, yield func(flow.Item) error) error
 }
 
 func (f *follower) attempt(ctx context.Context, s source, yield func(flow.Item) error) error {
-	req, seen := f.req, maps.Clone(f.latest)
+	req := f.req
+	seen := maps.Clone(f.latest)
 	if q := &req.Query; f.resumed {
 		if q.Last > 0 || q.Since.IsZero() {
 			q.Last, q.Since = 0, wait.Latest(q.Since, f.began)

@@ -28,7 +28,8 @@ func FuzzPeerResponse(f *testing.F) {
 	ownerOf := func(name string, id identity.ClusterID, pods string) owner {
 		return owner{reader{name, id}, []netip.Prefix{netip.MustParsePrefix(pods)}, func() map[netip.Addr]bool { return nil }}
 	}
-	east, west := ownerOf("east", 1, "10.1.0.0/16"), ownerOf("west", 2, "10.2.0.0/16")
+	east := ownerOf("east", 1, "10.1.0.0/16")
+	west := ownerOf("west", 2, "10.2.0.0/16")
 	control := regexp.MustCompile(`[^\\]\\([nrt]|u00[01])`)
 	fuzzdoc.Run(f, seeds, func(t *testing.T, item []byte) {
 		accepted := false

@@ -237,7 +237,8 @@ type following struct {
 func (n *node) following(q flow.Query) *following {
 	t := n.cluster.t
 	f := &following{response{nodes: map[string]flow.NodeState{}}, t, make(chan flow.Item)}
-	ctx, ended := t.Context(), make(chan struct{})
+	ctx := t.Context()
+	ended := make(chan struct{})
 	q.Follow = true
 	go func() {
 		defer close(ended)

@@ -77,7 +77,8 @@ func (m *Mesh) clusterHistory(ctx context.Context, scope flow.Scope, period time
 
 	ctx, cancel := context.WithTimeout(ctx, nodeHistoryTimeout)
 	defer cancel()
-	testimonies, failures := make([]history.Testimony, len(nodes)), make([]error, len(nodes))
+	testimonies := make([]history.Testimony, len(nodes))
+	failures := make([]error, len(nodes))
 	var wg sync.WaitGroup
 	for i, n := range nodes {
 		req := request{Operation: readHistory, Window: period, OnlyProxy: i >= witnesses}

@@ -59,8 +59,10 @@ func (v historyView) redact(e api.Event) api.Event {
 		return otherCluster
 	}
 
-	to, lost := e.To, e.Lost
-	e.To, e.Lost = nil, nil
+	to := e.To
+	lost := e.Lost
+	e.To = nil
+	e.Lost = nil
 	for _, cluster := range to {
 		if !slices.Contains(e.To, name(cluster)) {
 			e.To = append(e.To, name(cluster))
@@ -89,7 +91,8 @@ func acceptFromPeer(h *api.History, peer string, msg message) {
 
 	if e := msg.Change; e != nil && validEvent(e) {
 		e.Cluster, e.At, e.Reason = peer, e.At.UTC(), text(e.Reason, maxName)
-		e.Lasted, e.Message = min(max(e.Lasted, 0), maxLasted), ""
+		e.Lasted = min(max(e.Lasted, 0), maxLasted)
+		e.Message = ""
 		h.Events = append(h.Events, *e)
 	}
 }

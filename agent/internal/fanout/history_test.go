@@ -47,7 +47,8 @@ func TestHistoryRespectsScopesAndIsolation(t *testing.T) {
 		{At: at, Kind: api.EventPeerLost, Cluster: "west", Peer: "north"}, failover("secret/db"), failover("shop/cart"),
 	}
 
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	exports := func(cfg *Config, _ *peering.Config) {
 		cfg.Exports = func(peer string) scope.Namespaces {
 			peers := west.listPeers()
@@ -83,7 +84,8 @@ func TestHistoryRespectsScopesAndIsolation(t *testing.T) {
 
 func TestHistoryHasEveryProxyAndNamesWhatIsMissing(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	e1 := east.addNode("e1")
 	for _, name := range []string{"e2", "e3", "e4", "e5"} {
 		east.addNode(name)

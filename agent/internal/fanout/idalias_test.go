@@ -10,15 +10,22 @@ import (
 
 func TestFlowsHaveTheReadersClusterIDs(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 1, "10.2.0.0/16")
-	e1, w1, w2 := east.addNode("e1"), west.addNode("w1"), west.addNode("w2")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 1, "10.2.0.0/16")
+	e1 := east.addNode("e1")
+	w1 := west.addNode("w1")
+	w2 := west.addNode("w2")
 	connect(east, west)
 	alias := func(local, knownAs identity.ClusterID) func(*peering.Peer) {
-		return func(p *peering.Peer) { p.Cluster.ID, p.IDAlias = local, identity.IDAlias{Real: 1, KnownAs: knownAs} }
+		return func(p *peering.Peer) {
+			p.Cluster.ID = local
+			p.IDAlias = identity.IDAlias{Real: 1, KnownAs: knownAs}
+		}
 	}
 	east.changePeer("west", alias(200, 130))
 	west.changePeer("east", alias(130, 200))
-	client, server := east.pod("client", 7), west.pod("server", 8)
+	client := east.pod("client", 7)
+	server := west.pod("server", 8)
 	for _, n := range []*node{w1, w2} {
 		n.store.Add(opened(inCluster(client, 130), server, flow.Ingress))
 	}

@@ -21,7 +21,8 @@ func TestAPIIsRelayedOnlyWithinTheCluster(t *testing.T) {
 			})
 		}
 	}
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	first := east.addNode("node1", echo)
 	east.addNode("node2", echo)
 	east.addNode("node3")

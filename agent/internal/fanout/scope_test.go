@@ -12,10 +12,14 @@ import (
 
 func TestScopeHidesNamespacesFromFlowQueries(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
-	client, server := east.pod("client", 1), west.pod("server", 2)
-	hidden, local := west.pod("db", 3), west.pod("cache", 4)
-	hidden.Namespace, local.Namespace = "secret", "secret-local"
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	client := east.pod("client", 1)
+	server := west.pod("server", 2)
+	hidden := west.pod("db", 3)
+	local := west.pod("cache", 4)
+	hidden.Namespace = "secret"
+	local.Namespace = "secret-local"
 	limited, err := scope.Only(server.Namespace, local.Namespace)
 	must(t, err)
 	var widened atomic.Bool
@@ -29,18 +33,21 @@ func TestScopeHidesNamespacesFromFlowQueries(t *testing.T) {
 			return limited
 		}
 	}
-	e1, nodes := east.addNode("e1"), []*node{west.addNode("w1", limit), west.addNode("w2", limit)}
+	e1 := east.addNode("e1")
+	nodes := []*node{west.addNode("w1", limit), west.addNode("w2", limit)}
 	connect(east, west)
 	for _, n := range nodes {
 		allowed := opened(client, server, flow.Ingress)
-		allowed.Detail, allowed.Service = "secret", &flow.Service{}
+		allowed.Detail = "secret"
+		allowed.Service = &flow.Service{}
 		allowed.Service.Namespace = "secret"
 		allowed.Policies = []flow.Policy{
 			{Kind: "NetworkPolicy", Namespace: server.Namespace, Name: "allow"},
 			{Kind: "CiliumClusterwideNetworkPolicy", Name: "protect-secret"},
 		}
 		lookup := opened(server, client, flow.Egress)
-		lookup.Kind, lookup.DNS = flow.KindDNS, &flow.DNS{Query: "db.secret.svc"}
+		lookup.Kind = flow.KindDNS
+		lookup.DNS = &flow.DNS{Query: "db.secret.svc"}
 		n.store.Add(allowed, lookup, opened(client, hidden, flow.Ingress), opened(hidden, client, flow.Egress),
 			opened(client, local, flow.Ingress))
 	}

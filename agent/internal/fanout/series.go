@@ -64,7 +64,8 @@ func (v *validator) acceptSeries(s flow.Series) error {
 	}
 
 	now := time.Now()
-	first, last := now.Add(-flow.MaxWindow-maxAhead).Unix(), now.Add(maxAhead).Unix()
+	first := now.Add(-flow.MaxWindow - maxAhead).Unix()
+	last := now.Add(maxAhead).Unix()
 	s.Points = slices.DeleteFunc(s.Points, func(p flow.Point) bool {
 		return p.Start < first || p.Start > last || p.Start%int64(flow.SeriesStep/time.Second) != 0
 	})

@@ -37,16 +37,22 @@ func seriesOf(t *testing.T, n *node, service string) (flow.Graph, string) {
 
 func TestSeriesHaveWhatAPeerShares(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	exported, err := scope.Only("default")
 	must(t, err)
 	limit := func(cfg *Config, _ *peering.Config) {
 		cfg.Exports = func(string) scope.Namespaces { return exported }
 	}
-	e1, e2, w1, w2 := east.addNode("e1"), east.addNode("e2"), west.addNode("w1", limit), west.addNode("w2", limit)
+	e1 := east.addNode("e1")
+	e2 := east.addNode("e2")
+	w1 := west.addNode("w1", limit)
+	w2 := west.addNode("w2", limit)
 	connect(east, west)
 
-	a, b, hidden := east.pod("a", 1), west.pod("b", 2), west.pod("c", 3)
+	a := east.pod("a", 1)
+	b := west.pod("b", 2)
+	hidden := west.pod("c", 3)
 	hidden.Namespace = "secret"
 	e1.store.Add(dialed(a, b, "default/shop"), dialed(a, b, "default/other"))
 	e2.store.Add(dialed(a, b, "default/shop"), dialed(a, a, "default/shop"))

@@ -17,7 +17,8 @@ func (m *Mesh) Graph(ctx context.Context, scope flow.Scope, window time.Duration
 		return flow.Graph{}, err
 	}
 	g := s.graph
-	g.Edges, g.Missing = slices.Clone(g.Edges), slices.Clone(s.nodes)
+	g.Edges = slices.Clone(g.Edges)
+	g.Missing = slices.Clone(s.nodes)
 	return g, nil
 }
 
@@ -119,7 +120,8 @@ func gather(ctx context.Context, sources []source, req request) (flow.Graph, []f
 		mu.Lock()
 		defer mu.Unlock()
 		nodes = append(nodes, m.Nodes...)
-		pending.Window, pending.Omitted = max(pending.Window, m.Window), pending.Omitted+m.Omitted
+		pending.Window = max(pending.Window, m.Window)
+		pending.Omitted += m.Omitted
 		pending.Lost += m.Uncounted
 		if m.Edge != nil {
 			pending.Edges = append(pending.Edges, *m.Edge)
@@ -128,7 +130,8 @@ func gather(ctx context.Context, sources []source, req request) (flow.Graph, []f
 			pending.Series = append(pending.Series, *m.Series)
 		}
 		if len(pending.Edges) >= 2*flow.MaxEdges || len(pending.Series) >= maxPendingSeries {
-			merged, pending = flow.MergeGraphs(merged, pending), flow.Graph{}
+			merged = flow.MergeGraphs(merged, pending)
+			pending = flow.Graph{}
 		}
 		return nil
 	}

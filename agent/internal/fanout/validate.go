@@ -50,7 +50,8 @@ func (m *Mesh) owner(c identity.ClusterInfo) owner {
 	var listed time.Time
 	return owner{reader{c.Name, c.ID}, c.Ranges(), func() map[netip.Addr]bool {
 		if time.Since(listed) > time.Second {
-			ips, listed = map[netip.Addr]bool{}, time.Now()
+			ips = map[netip.Addr]bool{}
+			listed = time.Now()
 			for _, n := range m.cfg.Nodes(c.Name) {
 				ips[n.Endpoint.Addr()], ips[n.OtherAddress] = true, true
 				for _, a := range n.PodSides {
@@ -159,7 +160,8 @@ func (v *validator) reportRejected() error {
 		return nil
 	}
 	lost := &flow.Lost{Node: v.peer.Name + "/", Count: v.rejected, Where: inValidation}
-	v.rejected, v.reported = 0, time.Now()
+	v.rejected = 0
+	v.reported = time.Now()
 	return v.yield(message{Lost: lost})
 }
 
@@ -189,7 +191,9 @@ func stateOf(s flow.NodeState) flow.NodeState {
 
 // record repairs r in place, and reports whether it is acceptable.
 func (v *validator) record(r *flow.Record) bool {
-	theirs, ours, direction := &r.Source, &r.Destination, flow.Egress
+	theirs := &r.Source
+	ours := &r.Destination
+	direction := flow.Egress
 	if v.peer.owns(r.Destination) {
 		theirs, ours, direction = ours, theirs, flow.Ingress
 	}
@@ -235,12 +239,14 @@ func wellFormed(r *flow.Record) bool {
 // cleanEnd removes an IP that is not its cluster's, and applies the aliases.
 func cleanEnd(e flow.End, of owner, aliases identity.Aliases) flow.End {
 	if !of.hasIP(e.RealIP()) {
-		e.IP, e.Real = noIP, noIP
+		e.IP = noIP
+		e.Real = noIP
 	}
 	e = localized(e, of.Name, aliases)
 	cleanAll(maxName, &e.Node, &e.Namespace, &e.Pod, &e.Workload, &e.WorkloadKind)
 	e.Locality = e.Locality.Sanitized()
-	size, labels := 0, make(map[string]string, min(len(e.Labels), maxList))
+	size := 0
+	labels := make(map[string]string, min(len(e.Labels), maxList))
 	for key, value := range e.Labels {
 		// An entry's overhead counts, or many short labels would take more.
 		size += len(key) + len(value) + 32
@@ -293,9 +299,13 @@ func (v *validator) edge(e *flow.Edge) bool {
 	}
 	cleanAll(maxName, &e.From.Namespace, &e.From.Workload, &e.To.Namespace, &e.To.Workload, &e.Protocol)
 	cleanAll(3*maxName, &e.Service, &e.Route)
-	e.From.Host, e.From.Kind, e.To.Host, e.To.Kind = "", "", "", ""
+	e.From.Host = ""
+	e.From.Kind = ""
+	e.To.Host = ""
+	e.To.Kind = ""
 	if g := &e.Gateway; *g != (flow.Vertex{}) {
-		g.Cluster, g.Host = v.peer.Name, ""
+		g.Cluster = v.peer.Name
+		g.Host = ""
 		cleanAll(maxName, &g.Kind, &g.Namespace, &g.Workload)
 	}
 	e.Tally, e.Egress, e.Ingress = flow.Tally{}, cleanTally(e.Egress), cleanTally(e.Ingress)
@@ -310,7 +320,8 @@ func cleanCounts(c flow.Counts) flow.Counts {
 }
 
 func cleanTally(t flow.Tally) flow.Tally {
-	requests, drops := min(t.Requests, maxCount), min(t.Drops, maxCount)
+	requests := min(t.Requests, maxCount)
+	drops := min(t.Drops, maxCount)
 	var failures flow.Failures
 	for kind, n := range t.Failures.All() {
 		failures.Add(kind, min(n, maxCount))

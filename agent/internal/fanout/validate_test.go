@@ -17,8 +17,10 @@ import (
 
 // scripted returns a node of east whose peer, west, responds with the items.
 func scripted(t *testing.T, script func(east, west *cluster) []any) *node {
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
-	e1, items := east.addNode("e1"), script(east, west)
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	e1 := east.addNode("e1")
+	items := script(east, west)
 	west.addNode("w1", func(_ *Config, p *peering.Config) {
 		p.AnswerFlows = func(ctx context.Context, peer string, _ []byte, send func([]byte) error) error {
 			if peer == "" {
@@ -52,10 +54,12 @@ func sent(from, to flow.End, change func(*flow.Record)) flow.Item {
 func TestPeerRecordsAreValidated(t *testing.T) {
 	t.Parallel()
 	got := scripted(t, func(east, west *cluster) []any {
-		a, b := east.pod("a", 1), west.pod("b", 2)
+		a := east.pod("a", 1)
+		b := west.pod("b", 2)
 		north := flow.End{Identity: identity.Compose(3, 300), Who: &flow.Who{Cluster: "north"}}
 		stolen := b
-		stolen.IP, stolen.Who = a.IP, &flow.Who{Cluster: "west", Workload: "\x1b[2J\u202e" + strings.Repeat("x", 5000)}
+		stolen.IP = a.IP
+		stolen.Who = &flow.Who{Cluster: "west", Workload: "\x1b[2J\u202e" + strings.Repeat("x", 5000)}
 		same := func(*flow.Record) {}
 		return []any{
 			sent(a, a, same), sent(b, north, same), sent(north, a, same), `{"record":{}}`,
@@ -63,7 +67,10 @@ func TestPeerRecordsAreValidated(t *testing.T) {
 			sent(a, b, func(r *flow.Record) { r.Kind = flow.KindRequest }),
 			sent(a, b, func(r *flow.Record) { r.Node = "west/\x1b" }),
 			sent(a, b, func(r *flow.Record) { r.Source.Identity = identity.Compose(3, 300) }),
-			sent(a, stolen, func(r *flow.Record) { r.Node, r.Total.Bytes = "east/e1", math.MaxUint64 }),
+			sent(a, stolen, func(r *flow.Record) {
+				r.Node = "east/e1"
+				r.Total.Bytes = math.MaxUint64
+			}),
 			`{"nodes":[{"node":"east/e1","error":"down\u001b"}]}`, `{"future":1}`, `null`,
 		}
 	}).query(flow.Query{})
@@ -90,7 +97,8 @@ func TestPeerItemsCanBePassedOn(t *testing.T) {
 	const odd = `"2025-01-01T00:00:00+24:00"`
 	got := scripted(t, func(east, west *cluster) []any {
 		item, _ := json.Marshal(sent(east.pod("a", 1), west.pod("b", 2), func(r *flow.Record) {
-			r.Time, r.Policies = time.Time{}, []flow.Policy{{Cluster: "east", Name: "deny"}}
+			r.Time = time.Time{}
+			r.Policies = []flow.Policy{{Cluster: "east", Name: "deny"}}
 		}))
 		return []any{
 			strings.Replace(string(item), `"0001-01-01T00:00:00Z"`, odd, 1),

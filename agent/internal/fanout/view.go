@@ -70,7 +70,8 @@ func (v *view) record(r *flow.Record) *flow.Record {
 		return nil
 	}
 	seen := *r
-	theirs, ours := &seen.Source, &seen.Destination
+	theirs := &seen.Source
+	ours := &seen.Destination
 	if v.peer.owns(r.Destination) {
 		theirs, ours = ours, theirs
 	}
@@ -112,11 +113,17 @@ func (v *view) record(r *flow.Record) *flow.Record {
 // localized returns an end of a cluster with the IP that a reader uses for it,
 // given the reader's aliases for that cluster, and without DNS names.
 func localized(e flow.End, cluster string, aliases identity.Aliases) flow.End {
-	real, who := e.RealIP(), *e.Who
-	who.Cluster, who.Names, who.Real, who.Hint = cluster, nil, noIP, ""
-	e.IP, e.Who = real, &who
+	real := e.RealIP()
+	who := *e.Who
+	who.Cluster = cluster
+	who.Names = nil
+	who.Real = noIP
+	who.Hint = ""
+	e.IP = real
+	e.Who = &who
 	if local := aliases.Local(real); local.IsValid() && local != real {
-		e.IP, who.Real = local, real
+		e.IP = local
+		who.Real = real
 	}
 	return e
 }
@@ -143,9 +150,11 @@ func (v *view) graph(g flow.Graph) flow.Graph {
 	if v == nil {
 		return g
 	}
-	seen, exposed := flow.Graph{Window: g.Window}, v.exposure()
+	seen := flow.Graph{Window: g.Window}
+	exposed := v.exposure()
 	for _, e := range g.Edges {
-		theirs, ours := &e.From, &e.To
+		theirs := &e.From
+		ours := &e.To
 		if e.To.Cluster == v.peer.Name {
 			theirs, ours = ours, theirs
 		}
@@ -153,7 +162,8 @@ func (v *view) graph(g flow.Graph) flow.Graph {
 			*ours = flow.Vertex{Cluster: v.self.Name, Workload: identity.World.String()}
 		}
 		if !v.shareRequests || exposed.scoped() {
-			e.Gateway, e.Route = flow.Vertex{}, ""
+			e.Gateway = flow.Vertex{}
+			e.Route = ""
 		}
 		if theirs.Cluster == v.peer.Name && ours.Cluster == v.self.Name && exposed.showsEdge(&e, *ours) {
 			seen.Edges = append(seen.Edges, e)

@@ -24,11 +24,16 @@ func TestPeerSeesOnlyItsOwnTraffic(t *testing.T) {
 	east := newCluster(t, "east", 1, "10.1.0.0/16")
 	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	north := newCluster(t, "north", 3, "10.3.0.0/16")
-	e1, w1, w2 := east.addNode("e1"), west.addNode("w1"), west.addNode("w2")
+	e1 := east.addNode("e1")
+	w1 := west.addNode("w1")
+	w2 := west.addNode("w2")
 	connect(east, west)
-	client, server, secret := east.pod("client", 1), west.pod("server", 2), north.pod("secret", 3)
+	client := east.pod("client", 1)
+	server := west.pod("server", 2)
+	secret := north.pod("secret", 3)
 	spoofed := secret
-	spoofed.IP, spoofed.Who = client.IP, &flow.Who{Cluster: "east", Workload: "unknown"}
+	spoofed.IP = client.IP
+	spoofed.Who = &flow.Who{Cluster: "east", Workload: "unknown"}
 	visitor := flow.End{
 		IP: netip.MustParseAddr("192.0.2.7"), Identity: identity.World,
 		Who: &flow.Who{Workload: "world", Names: []string{"secret.example"}},
@@ -45,7 +50,8 @@ func TestPeerSeesOnlyItsOwnTraffic(t *testing.T) {
 			Method: "GET", Status: 200, Host: "secret", Path: "/secret", TraceID: "secret", Route: "secret",
 		}
 		lookup := opened(server, client, flow.Egress)
-		lookup.Kind, lookup.DNS = flow.KindDNS, &flow.DNS{Query: "secret"}
+		lookup.Kind = flow.KindDNS
+		lookup.DNS = &flow.DNS{Query: "secret"}
 		n.store.Add(denied, request, lookup, opened(server, secret, flow.Egress),
 			opened(server, west.pod("secret", 4), flow.Egress),
 			opened(server, visitor, flow.Egress), opened(client, secret, flow.Ingress),
@@ -105,12 +111,15 @@ func TestPeerSeesOnlyItsOwnTraffic(t *testing.T) {
 
 func TestOnlyAgentsAndPeersAreServed(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
-	e1, _ := east.addNode("e1"), west.addNode("w1")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	e1 := east.addNode("e1")
+	_ = west.addNode("w1")
 	connect(east, west)
 	foreign := east.credentials("peering.west.causeway") // the agents' name, from the wrong CA
 	forged := west.credentials("forged")
-	forged.Cert, forged.Key = foreign.Cert, foreign.Key
+	forged.Cert = foreign.Cert
+	forged.Key = foreign.Key
 	for _, p := range []peering.Peer{
 		west.credentials(pki.UserXDS), west.credentials(pki.PeerUser("east")),
 		west.credentials("peering.east.causeway"), forged,
@@ -129,12 +138,15 @@ func TestOnlyAgentsAndPeersAreServed(t *testing.T) {
 
 func TestSharedRequests(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
-	e1, w1 := east.addNode("e1"), west.addNode("w1", func(c *Config, _ *peering.Config) { c.ShareRequests = true })
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
+	e1 := east.addNode("e1")
+	w1 := west.addNode("w1", func(c *Config, _ *peering.Config) { c.ShareRequests = true })
 	connect(east, west)
 	for _, to := range []flow.End{east.pod("shared", 1), west.pod("private", 1)} {
 		r := opened(west.pod("client", 2), to, flow.Egress)
-		r.Kind, r.Request = flow.KindRequest, &flow.Request{Path: "/cart"}
+		r.Kind = flow.KindRequest
+		r.Request = &flow.Request{Path: "/cart"}
 		w1.store.Add(r)
 	}
 	byPath := flow.Query{Include: []flow.Filter{{Paths: []string{"^/cart$"}}}}
@@ -145,7 +157,8 @@ func TestSharedRequests(t *testing.T) {
 
 func TestDetailIsSharedOnlyWithRequests(t *testing.T) {
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, "10.1.0.0/16"), newCluster(t, "west", 2, "10.2.0.0/16")
+	east := newCluster(t, "east", 1, "10.1.0.0/16")
+	west := newCluster(t, "west", 2, "10.2.0.0/16")
 	r := opened(west.pod("client", 2), east.pod("server", 1), flow.Egress)
 	r.Detail = "Secret shop/origin has expired"
 	for shared, want := range map[bool]string{true: r.Detail, false: ""} {
@@ -162,15 +175,19 @@ func TestOverlappingCIDRs(t *testing.T) {
 	for real, alias := range map[string][2]string{
 		"10.244.0.0/16": {"100.64.0.0/16", "100.99.0.0/16"}, "fd00::/56": {"fd01::/56", "fd02::/56"},
 	} {
-		east, west := newCluster(t, "east", 1, real), newCluster(t, "west", 2, real)
-		e1, w1 := east.addNode("e1"), west.addNode("w1")
+		east := newCluster(t, "east", 1, real)
+		west := newCluster(t, "west", 2, real)
+		e1 := east.addNode("e1")
+		w1 := west.addNode("w1")
 		connect(east, west)
 		aliases := func(i int) identity.Aliases {
 			return identity.Aliases{{Real: netip.MustParsePrefix(real), Local: netip.MustParsePrefix(alias[i])}}
 		}
 		east.changePeer("west", func(p *peering.Peer) { p.Aliases = aliases(0) })
-		client, server := east.pod("client", 7), west.pod("server", 7)
-		inEast, inWest := localized(server, "west", aliases(0)), localized(client, "east", aliases(1))
+		client := east.pod("client", 7)
+		server := west.pod("server", 7)
+		inEast := localized(server, "west", aliases(0))
+		inWest := localized(client, "east", aliases(1))
 		e1.store.Add(opened(client, inEast, flow.Egress))
 		w1.store.Add(opened(inWest, server, flow.Ingress), opened(inWest, west.pod("other", 8), flow.Ingress))
 

@@ -97,7 +97,9 @@ func exchange(
 	if req.Query.Follow {
 		stalled.Stop()
 	}
-	resumed, stall, total := time.Now(), maxStall+delay, maxWaiting+delay
+	resumed := time.Now()
+	stall := maxStall + delay
+	total := maxWaiting + delay
 	err = call(ctx, encoded, func(item []byte) error {
 		m, err := decode(item)
 		if err != nil {
@@ -108,7 +110,8 @@ func exchange(
 		}
 		stalled.Stop()
 		waited := time.Since(resumed)
-		stall, total = stall-waited, total-waited
+		stall -= waited
+		total -= waited
 		if m.Record != nil {
 			stall = maxStall + delay
 		}

@@ -123,7 +123,8 @@ func (w *fileWriter) prepare() error {
 }
 
 func (w *fileWriter) encode(r *flow.Record) (err error) {
-	start, encoder := w.chunk.Len(), json.NewEncoder(&w.chunk)
+	start := w.chunk.Len()
+	encoder := json.NewEncoder(&w.chunk)
 	if w.format == FormatCauseway {
 		err = encoder.Encode(r)
 	} else {
@@ -149,7 +150,8 @@ func (w *fileWriter) flush() (records int, err error) {
 		records++
 	}
 	w.chunk.Reset()
-	w.ends, w.open = w.ends[:0], true
+	w.ends = w.ends[:0]
+	w.open = true
 	if err == nil {
 		return records, nil
 	}

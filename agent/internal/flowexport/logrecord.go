@@ -67,7 +67,8 @@ func logRecord(r *flow.Record, now time.Time) *logspb.LogRecord {
 		EventName: "causeway.flow." + string(r.Kind), Body: textValue(summary(r)),
 	}
 	if r.Verdict == flow.Dropped {
-		out.SeverityNumber, out.SeverityText = logspb.SeverityNumber_SEVERITY_NUMBER_WARN, "WARN"
+		out.SeverityNumber = logspb.SeverityNumber_SEVERITY_NUMBER_WARN
+		out.SeverityText = "WARN"
 	}
 	a := make(attributes, 0, 32)
 	a.flow(r)

@@ -92,7 +92,8 @@ func (w *otlpWriter) write(ctx context.Context, batch []*flow.Record) (written, 
 	if err := w.connect(); err != nil {
 		return 0, 0, err
 	}
-	logs, now := &logspb.ScopeLogs{Scope: &commonpb.InstrumentationScope{Name: "causeway/flow"}}, time.Now()
+	logs := &logspb.ScopeLogs{Scope: &commonpb.InstrumentationScope{Name: "causeway/flow"}}
+	now := time.Now()
 	for _, r := range batch {
 		logs.LogRecords = append(logs.LogRecords, logRecord(r, now))
 	}

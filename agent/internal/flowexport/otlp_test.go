@@ -52,7 +52,8 @@ func receive(t *testing.T, address string, check func(context.Context) error, op
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, r := grpc.NewServer(options...), &receiver{logs: make(chan *logspb.LogRecord, 2*queueLength), check: check}
+	server := grpc.NewServer(options...)
+	r := &receiver{logs: make(chan *logspb.LogRecord, 2*queueLength), check: check}
 	collectorpb.RegisterLogsServiceServer(server, r)
 	go server.Serve(l)
 	t.Cleanup(server.Stop)
@@ -77,7 +78,9 @@ func write(t *testing.T, path string, data []byte) {
 
 func TestOTLPWithMutualTLSAndAToken(t *testing.T) {
 	t.Parallel()
-	dir, ca, roots := t.TempDir(), must(pki.NewAuthority("test", time.Now())), x509.NewCertPool()
+	dir := t.TempDir()
+	ca := must(pki.NewAuthority("test", time.Now()))
+	roots := x509.NewCertPool()
 	roots.AddCert(ca.Cert)
 	pair := must(ca.Issue(pki.Request{User: "test", Server: true, Hosts: []string{"127.0.0.1"}}, time.Now()))
 	cfg := OTLP{
@@ -120,7 +123,8 @@ func TestOTLPWithMutualTLSAndAToken(t *testing.T) {
 	if e.rejected.Load() != 1 || len(r.logs) != 1 || len(e.Problems()) > 0 {
 		t.Fatalf("%d rejected, %d received, problems %q", e.rejected.Load(), len(r.logs), e.Problems())
 	}
-	got, attributes := <-r.logs, map[string]any{}
+	got := <-r.logs
+	attributes := map[string]any{}
 	for _, a := range got.Attributes {
 		attributes[a.Key] = a.Value.GetStringValue()
 		if a.Value.GetIntValue() != 0 {
@@ -144,7 +148,8 @@ func TestOTLPWithMutualTLSAndAToken(t *testing.T) {
 func TestOTLPNeedsTLSUnlessItIsInsecure(t *testing.T) {
 	t.Parallel()
 	address := port.Reserve(t)
-	r, e := receive(t, address, accept), start(t, Config{OTLP: OTLP{Endpoint: address}})
+	r := receive(t, address, accept)
+	e := start(t, Config{OTLP: OTLP{Endpoint: address}})
 	e.send(1)
 	e.waitProblem(t, "handshake")
 	e.stop()
@@ -168,7 +173,8 @@ func TestOTLPWaitsForItsCollector(t *testing.T) {
 
 func TestStalledCollectorLosesRecordsAndBlocksNothing(t *testing.T) {
 	t.Parallel()
-	address, stalled := port.Reserve(t), make(chan struct{})
+	address := port.Reserve(t)
+	stalled := make(chan struct{})
 	receive(t, address, func(ctx context.Context) error {
 		close(stalled)
 		<-ctx.Done()
@@ -186,7 +192,8 @@ func TestStalledCollectorLosesRecordsAndBlocksNothing(t *testing.T) {
 func TestOTLPWaitsAsLongAsTheCollectorAsks(t *testing.T) {
 	t.Parallel()
 	const delay = 5 * minBackoff
-	address, requests := port.Reserve(t), make(chan time.Time, 2)
+	address := port.Reserve(t)
+	requests := make(chan time.Time, 2)
 	receive(t, address, func(context.Context) error {
 		requests <- time.Now()
 		if len(requests) > 1 {

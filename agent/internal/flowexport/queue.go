@@ -73,7 +73,8 @@ func (q *queue) add(r *flow.Record) {
 // retries.
 func (q *queue) run(ctx context.Context, stop <-chan struct{}) {
 	defer q.writer.close()
-	batch, delay := make([]*flow.Record, 0, batchLength), minBackoff
+	batch := make([]*flow.Record, 0, batchLength)
+	delay := minBackoff
 	for q.await(&batch, stop) {
 		batch = q.write(ctx, batch)
 		if len(batch) == 0 {

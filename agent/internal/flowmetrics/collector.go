@@ -113,7 +113,8 @@ func (s *sample) metric(i id, family *metric) prometheus.Metric {
 	var m prometheus.Metric
 	var err error
 	if values := s.labelValues(i, family); i == httpDuration {
-		cumulative, sum := map[float64]uint64{}, uint64(0)
+		cumulative := map[float64]uint64{}
+		sum := uint64(0)
 		for b, bound := range latencyBounds {
 			sum += s.buckets[b]
 			cumulative[bound] = sum
@@ -155,7 +156,8 @@ func (s *sample) labelValues(i id, family *metric) []string {
 	if !family.ends {
 		return values
 	}
-	from, to := s.ends[0], s.ends[1]
+	from := s.ends[0]
+	to := s.ends[1]
 	if family.reversed {
 		from, to = to, from
 	}

@@ -25,7 +25,8 @@ type update struct {
 func values(a, b, c, d string) labels { return labels{values: [4]string{a, b, c, d}} }
 
 func (t *table) count(r *flow.Record) {
-	from, to := r.Source.Vertex(), r.Destination.Vertex()
+	from := r.Source.Vertex()
+	to := r.Destination.Vertex()
 	u := update{
 		table: t, r: r,
 		forward: path{ends: ends{from, to}, who: [2]*flow.Who{r.Source.Who, r.Destination.Who}},
@@ -87,7 +88,8 @@ func (u *update) event(e hubble.Event) {
 }
 
 func (u *update) drop() {
-	r, e := u.r, hubble.Event{Record: u.r}
+	r := u.r
+	e := hubble.Event{Record: u.r}
 	u.add(drops, &u.forward, 1, values(e.DropReason().String(), e.Protocol(), "", ""))
 	if r.Service != nil && r.Request == nil && r.DNS == nil {
 		u.service(serviceFailures, 1, e.DropReason().String())
@@ -111,7 +113,8 @@ func (u *update) connection() {
 }
 
 func (u *update) flags() {
-	r, family := u.r, "IPv4"
+	r := u.r
+	family := "IPv4"
 	if r.Source.IP.Is6() {
 		family = "IPv6"
 	}
@@ -138,9 +141,11 @@ func (u *update) icmp() {
 	if r.ICMP == nil {
 		return
 	}
-	family, name := "IPv4", icmpv4Types[r.ICMP.Type]
+	family := "IPv4"
+	name := icmpv4Types[r.ICMP.Type]
 	if r.Protocol == "ICMPv6" {
-		family, name = "IPv6", icmpv6Types[r.ICMP.Type]
+		family = "IPv6"
+		name = icmpv6Types[r.ICMP.Type]
 	}
 	u.add(icmp, &u.forward, r.Added.Packets, values(family, cmp.Or(name, other), "", ""))
 	if name == "EchoRequest" {
@@ -152,13 +157,17 @@ func (u *update) icmp() {
 // Both ends see a connection, so a sum over all nodes has each byte once per
 // metric.
 func (u *update) clusters() {
-	r, client, server := u.r, u.forward.ends[0].Cluster, u.forward.ends[1].Cluster
+	r := u.r
+	client := u.forward.ends[0].Cluster
+	server := u.forward.ends[1].Cluster
 	if client == "" || server == "" {
 		return
 	}
 	none := path{pair: u.none}
-	forward, reverse := values(client, server, "", ""), values(server, client, "", "")
-	forSource, forDestination := r.Direction == flow.Egress, r.Direction == flow.Ingress
+	forward := values(client, server, "", "")
+	reverse := values(server, client, "", "")
+	forSource := r.Direction == flow.Egress
+	forDestination := r.Direction == flow.Ingress
 	// Within a node only pods have records, and not the proxies or other host
 	// processes. So one record counts for both ends.
 	if from, to := r.Source.Who, r.Destination.Who; client == server && from.Node != "" && from.Node == to.Node {
@@ -207,7 +216,8 @@ func (u *update) countsForService() bool {
 }
 
 func (u *update) verdict() {
-	r, match := u.r, "none"
+	r := u.r
+	match := "none"
 	switch {
 	case r.Source.Identity == identity.Host && len(r.Policies) == 0:
 		return // A node always reaches its pods, for probes.
@@ -249,7 +259,8 @@ type exemplar struct {
 }
 
 func (u *update) request(q *flow.Request) {
-	method, reporter := methodLabel(q.Method), "client"
+	method := methodLabel(q.Method)
+	reporter := "client"
 	if u.r.Direction == flow.Ingress {
 		reporter = "server"
 	}
@@ -262,7 +273,8 @@ func (u *update) request(q *flow.Request) {
 	if histogram.http == nil {
 		histogram.http = &httpSeries{buckets: make([]uint64, len(latencyBounds)+1)}
 	}
-	h, seconds := histogram.http, q.Latency.Seconds()
+	h := histogram.http
+	seconds := q.Latency.Seconds()
 	bucket, _ := slices.BinarySearch(latencyBounds[:], seconds)
 	h.buckets[bucket]++
 	h.sum += seconds

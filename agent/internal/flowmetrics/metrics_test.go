@@ -52,7 +52,11 @@ func connection(d flow.Direction) (all []*flow.Record) {
 		{flow.Closed, hubble.SYN | hubble.FIN, hubble.SYN | hubble.FIN, flow.Counts{Packets: 2, Bytes: 40, ReplyPackets: 2, ReplyBytes: 940}},
 	} {
 		all = append(all, record(flow.KindConnection, func(r *flow.Record) {
-			r.Direction, r.Event, r.Flags, r.ReplyFlags, r.Added = d, step.event, step.flags, step.reply, step.added
+			r.Direction = d
+			r.Event = step.event
+			r.Flags = step.flags
+			r.ReplyFlags = step.reply
+			r.Added = step.added
 		}))
 	}
 	return all
@@ -147,7 +151,8 @@ func TestConnectionWithinANodeCountsOnce(t *testing.T) {
 				records = append(records, connection(direction)...)
 			}
 			for _, r := range records {
-				r.Source.Who, r.Destination.Who = c.from, c.to
+				r.Source.Who = c.from
+				r.Destination.Who = c.to
 			}
 			expect(t, counted(DefaultSeries, records...), map[string]float64{
 				"causeway_cluster_connections_total": 1, "causeway_cluster_sent_bytes_total": 1100,
@@ -159,7 +164,9 @@ func TestConnectionWithinANodeCountsOnce(t *testing.T) {
 
 func TestBothEndsOfAConnectionCountItsBytesOnce(t *testing.T) {
 	proxied := record(flow.KindConnection, func(r *flow.Record) {
-		r.Event, r.Added.Bytes, r.Destination.WorkloadKind = flow.Opened, 7, flow.ServiceKind
+		r.Event = flow.Opened
+		r.Added.Bytes = 7
+		r.Destination.WorkloadKind = flow.ServiceKind
 	})
 	expect(t, counted(DefaultSeries, append(append(connection(flow.Egress), connection(flow.Ingress)...), proxied)...),
 		map[string]float64{
@@ -177,19 +184,23 @@ func TestBothEndsOfAConnectionCountItsBytesOnce(t *testing.T) {
 
 func TestHubblesLabels(t *testing.T) {
 	deny := func(r *flow.Record) *flow.Record {
-		r.Verdict, r.Policies = flow.Dropped, []flow.Policy{{Kind: "NetworkPolicy", Namespace: "shop", Name: "lock"}}
+		r.Verdict = flow.Dropped
+		r.Policies = []flow.Policy{{Kind: "NetworkPolicy", Namespace: "shop", Name: "lock"}}
 		return r
 	}
 	m := counted(DefaultSeries, append(connection(flow.Egress),
 		record(flow.KindConnection, func(r *flow.Record) {
-			r.Event, r.Flags, r.ReplyFlags = flow.Reset, hubble.SYN, hubble.RST
+			r.Event = flow.Reset
+			r.Flags = hubble.SYN
+			r.ReplyFlags = hubble.RST
 		}),
 		record(flow.KindConnection, func(r *flow.Record) {
 			r.Protocol = "ICMPv6"
 			r.ICMP = &flow.ICMP{Type: 128}
 			r.Service = nil
 			r.Added = flow.Counts{Packets: 3, ReplyPackets: 2}
-			r.Source, r.Destination.Port = end("", "", "world"), 0
+			r.Source = end("", "", "world")
+			r.Destination.Port = 0
 		}),
 		deny(record(flow.KindPolicy, func(*flow.Record) {})),
 		request("GET", 503, false), request("BREW", 599, false), request("GET", 0, false),
@@ -233,7 +244,8 @@ func TestHubblesLabels(t *testing.T) {
 func TestSampledTracesAreExemplars(t *testing.T) {
 	for _, format := range []expfmt.FormatType{expfmt.TypeOpenMetrics, expfmt.TypeProtoDelim} {
 		for sampled, want := range map[bool]int{true: 3, false: 0} {
-			w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/metrics", nil)
+			w := httptest.NewRecorder()
+			r := httptest.NewRequest("GET", "/metrics", nil)
 			r.Header.Set("Accept", string(expfmt.NewFormat(format)))
 			m := counted(DefaultSeries, request("GET", 200, sampled), request("GET", 200, false))
 			promhttp.HandlerFor(registry(m), promhttp.HandlerOpts{EnableOpenMetrics: true}).ServeHTTP(w, r)
@@ -253,7 +265,9 @@ func scan(m *Metrics, from flow.End, targets, each int) {
 		for port := range each {
 			m.Add(record(flow.KindConnection, func(r *flow.Record) {
 				r.Source, r.Destination = from, end("west", "shop", fmt.Sprint("w", target))
-				r.Event, r.Destination.Port, r.Added.Packets = flow.Opened, uint16(1+port), 1
+				r.Event = flow.Opened
+				r.Destination.Port = uint16(1 + port)
+				r.Added.Packets = 1
 			}))
 		}
 	}
@@ -279,7 +293,8 @@ func TestSeriesAreBoundedAndExpire(t *testing.T) {
 	for i := range 500 {
 		name := fmt.Sprint("n", i)
 		for _, r := range append(connection(flow.Egress), request("GET", 100+i, true), query(name, "NOERROR")) {
-			r.Source, r.Service.Name.Name = end(name, name, name), name
+			r.Source = end(name, name, name)
+			r.Service.Name.Name = name
 			m.Add(r)
 		}
 	}
@@ -360,7 +375,8 @@ func BenchmarkFull(b *testing.B) {
 		m := counted(DefaultSeries)
 		for i := range 2 * DefaultSeries {
 			denial := record(flow.KindPolicy, func(r *flow.Record) {
-				r.Verdict, r.Policies = flow.Dropped, []flow.Policy{{Name: "lock"}}
+				r.Verdict = flow.Dropped
+				r.Policies = []flow.Policy{{Name: "lock"}}
 			})
 			for _, r := range append(connection(flow.Egress), denial, request("GET", 200, true),
 				query("a.test", "NOERROR", netip.IPv6Loopback())) {
@@ -384,7 +400,10 @@ func TestServiceResults(t *testing.T) {
 	}
 	silent := func(event flow.Event, overdue bool) *flow.Record {
 		return record(flow.KindConnection, func(r *flow.Record) {
-			r.Event, r.Flags, r.Overdue, r.Service.Upstream = event, hubble.SYN, overdue, true
+			r.Event = event
+			r.Flags = hubble.SYN
+			r.Overdue = overdue
+			r.Service.Upstream = true
 		})
 	}
 	for _, r := range []*flow.Record{
@@ -407,7 +426,8 @@ func TestNoMetricHasADNSName(t *testing.T) {
 	m := counted(DefaultSeries, query("secret.test.", "NOERROR", netip.IPv6Loopback()))
 	for _, r := range connection(flow.Egress) {
 		r.Service, r.Destination = nil, end("", "", "world")
-		r.Destination.Identity, r.Destination.Names = identity.World, []string{"secret.test"}
+		r.Destination.Identity = identity.World
+		r.Destination.Names = []string{"secret.test"}
 		m.Add(r)
 	}
 

@@ -55,7 +55,8 @@ func resultOf(r *flow.Record) string {
 }
 
 func (t *table) addResult(s *flow.Service, result string) {
-	all, name := &t.results, serviceName{s.Namespace, s.Name.Name}
+	all := &t.results
+	name := serviceName{s.Namespace, s.Name.Name}
 	counts := all.byService[name]
 	if counts == nil && (len(all.byService) >= t.limit/4 || !valid(name.namespace, name.name)) {
 		name = serviceName{name: other}

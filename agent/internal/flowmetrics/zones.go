@@ -11,7 +11,8 @@ import (
 // node knows the Service, so it counts both directions and the server's none.
 func (u *update) zones() {
 	r := u.r
-	client, server := r.Source.Who, r.Destination.Who
+	client := r.Source.Who
+	server := r.Destination.Who
 	switch {
 	case r.Direction != flow.Egress, client == nil, server == nil, server.Cluster == "":
 		return
@@ -22,7 +23,8 @@ func (u *update) zones() {
 	if r.Service != nil {
 		service = serviceName{r.Service.Namespace, r.Service.Name.Name}
 	}
-	from, to := client.Locality, server.Locality
+	from := client.Locality
+	to := server.Locality
 	u.add(crossingBytes, &u.forward, r.Added.Bytes+r.Added.ReplyBytes,
 		values(service.namespace, service.name, string(from.To(to)), ""))
 	none := path{pair: u.none}

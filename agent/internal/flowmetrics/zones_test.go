@@ -12,7 +12,8 @@ func TestZonesCountEachByteOnce(t *testing.T) {
 	var records []*flow.Record
 	add := func(server identity.Locality, change func(*flow.Record)) {
 		for _, r := range append(connection(flow.Egress), connection(flow.Ingress)...) {
-			r.Source.Locality, r.Destination.Locality = client, server
+			r.Source.Locality = client
+			r.Destination.Locality = server
 			change(r)
 			records = append(records, r)
 		}

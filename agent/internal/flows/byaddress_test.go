@@ -59,7 +59,8 @@ func TestOnlyThePeerLacksPodCIDRs(t *testing.T) {
 
 func TestIPMovesWithoutPodCIDRs(t *testing.T) {
 	n := newNodeOf(t, numbered(1), numbered(2))
-	addresses, early := n.cfg.Tables.Addresses, time.Now().Add(-time.Minute)
+	addresses := n.cfg.Tables.Addresses
+	early := time.Now().Add(-time.Minute)
 	const first = "east/n1 default/client-1 /client 65800"
 	n.expect(n.source(clientAt, clientID, early), first)
 

@@ -24,4 +24,7 @@ func (c *cache[K, V]) put(key K, value V) {
 	c.recent[key] = value
 }
 
-func (c *cache[K, V]) clear() { c.recent, c.older = nil, nil }
+func (c *cache[K, V]) clear() {
+	c.recent = nil
+	c.older = nil
+}

@@ -60,5 +60,7 @@ func (c *clusterIPs) refresh(d *directory) {
 			}
 		}
 	}
-	c.byIP, c.revision, c.at = byIP, revision, d.now
+	c.byIP = byIP
+	c.revision = revision
+	c.at = d.now
 }

@@ -24,7 +24,9 @@ func TestClusterIPsOfKubeProxyAreNamed(t *testing.T) {
 		dialed := func() string {
 			time.Sleep(2 * clusterIPsLifetime)
 			r := n.record(func(e *datapath.FlowEvent) {
-				e.Destination, e.DestinationIdentity, e.Service = at, identity.World, netip.AddrPort{}
+				e.Destination = at
+				e.DestinationIdentity = identity.World
+				e.Service = netip.AddrPort{}
 			})
 			if r.Service == nil {
 				return r.Destination.Workload

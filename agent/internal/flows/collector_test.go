@@ -62,8 +62,13 @@ func newNodeOf(t testing.TB, self, remote identity.Node) *node {
 		t.Fatal(err)
 	}
 	n := &node{TB: t}
-	self.Cluster, self.Name, self.Address, self.Local = "east", "n1", netip.MustParseAddr("172.29.1.11"), true
-	remote.Cluster, remote.Name, remote.Address = "west", "n2", netip.MustParseAddr("172.29.2.11")
+	self.Cluster = "east"
+	self.Name = "n1"
+	self.Address = netip.MustParseAddr("172.29.1.11")
+	self.Local = true
+	remote.Cluster = "west"
+	remote.Name = "n2"
+	remote.Address = netip.MustParseAddr("172.29.2.11")
 	n.Collector, err = New(Config{
 		Tables: tables, Node: self, Policies: &n.policies, Store: flow.NewStore(flow.StoreConfig{Capacity: 8192}),
 		Sink: func(r *flow.Record) { n.records = append(n.records, r) },
@@ -113,7 +118,8 @@ func pod(ip string, n identity.Number, name, workload string) identity.Address {
 		Workload: workload,
 	}
 	if n.Cluster() == 2 {
-		row.Cluster, row.Node = "west", "n2"
+		row.Cluster = "west"
+		row.Node = "n2"
 	}
 	return row
 }
@@ -203,7 +209,9 @@ func describe(e flow.End) string {
 
 func (n *node) source(at string, id identity.Number, began time.Time) string {
 	return describe(n.record(func(e *datapath.FlowEvent) {
-		e.Source, e.SourceIdentity, e.Began = address(at), id, began
+		e.Source = address(at)
+		e.SourceIdentity = id
+		e.Began = began
 	}).Source)
 }
 
@@ -274,7 +282,10 @@ func TestDialedService(t *testing.T) {
 	put(n, n.cfg.Tables.Frontends, frontendAt(nodePort, true))
 	n.expect(n.record(func(e *datapath.FlowEvent) { e.Service = address(nodePort) }).Service.Address, nodePort)
 	n.expect(n.record(func(e *datapath.FlowEvent) { e.Protocol = 17 }).Service == nil, "true")
-	proxied := n.record(func(e *datapath.FlowEvent) { e.Destination, e.Redirected = e.Service, true })
+	proxied := n.record(func(e *datapath.FlowEvent) {
+		e.Destination = e.Service
+		e.Redirected = true
+	})
 	n.expect(describe(proxied.Destination)+" "+string(proxied.Verdict),
 		"east/ default/ Service/shop unknown redirected")
 	remove(n, n.cfg.Tables.Frontends, frontendAt(serviceAt, false))
@@ -284,7 +295,11 @@ func TestDialedService(t *testing.T) {
 func TestVerdictsAreCachedUntilPoliciesChange(t *testing.T) {
 	n := newNode(t)
 	verdict := func(v datapath.PolicyVerdict, change func(*datapath.FlowEvent)) string {
-		r := n.record(func(e *datapath.FlowEvent) { e.Kind, e.Verdict = datapath.FlowVerdict, v; change(e) })
+		r := n.record(func(e *datapath.FlowEvent) {
+			e.Kind = datapath.FlowVerdict
+			e.Verdict = v
+			change(e)
+		})
 		return fmt.Sprint(r.Verdict, " ", r.Policies[0].Name, " ", n.policies.calls)
 	}
 	same := func(*datapath.FlowEvent) {}
@@ -293,7 +308,10 @@ func TestVerdictsAreCachedUntilPoliciesChange(t *testing.T) {
 		"dropped egress-65800-131400-8080-1 1")
 	n.expect(verdict(datapath.PolicyAudited, func(e *datapath.FlowEvent) { e.Ingress = true }),
 		"audited ingress-131400-65800-8080-2 2")
-	n.expect(verdict(datapath.PolicyAllowed, func(e *datapath.FlowEvent) { e.Protocol, e.ICMPType = 1, 8 }),
+	n.expect(verdict(datapath.PolicyAllowed, func(e *datapath.FlowEvent) {
+		e.Protocol = 1
+		e.ICMPType = 8
+	}),
 		"forwarded egress-65800-131400-8-0 3")
 	n.expect(fmt.Sprint(*n.first().ICMP, n.first().Destination.Port), "{8 0 40000} 0")
 	n.policies.changed = time.Now()
@@ -319,7 +337,8 @@ func TestMemoryStaysLevel(t *testing.T) {
 		for batch := range 50 {
 			events := make([]datapath.FlowEvent, 1000)
 			for i := range events {
-				e, peer := &events[i], round*50_000+batch*1000+i
+				e := &events[i]
+				peer := round*50_000 + batch*1000 + i
 				*e = opened()
 				e.Source = netip.AddrPortFrom(netip.AddrFrom4([4]byte{
 					11, byte(peer >> 16), byte(peer >> 8), byte(peer),
@@ -327,7 +346,8 @@ func TestMemoryStaysLevel(t *testing.T) {
 				e.SourceIdentity = identity.Compose(3, 256) + identity.Number(peer)
 				e.Destination = netip.AddrPortFrom(e.Destination.Addr(), uint16(peer))
 				if i%2 == 0 {
-					e.Kind, e.Verdict = datapath.FlowVerdict, datapath.PolicyDenied
+					e.Kind = datapath.FlowVerdict
+					e.Verdict = datapath.PolicyDenied
 				}
 			}
 			n.AddEvents(events, 0)
@@ -349,7 +369,8 @@ func connections() (events []datapath.FlowEvent) {
 	for range 100 {
 		for _, kind := range []datapath.FlowKind{datapath.FlowOpened, datapath.FlowEstablished, datapath.FlowClosed} {
 			e := opened()
-			e.Kind, e.Added.Packets = kind, 1
+			e.Kind = kind
+			e.Added.Packets = 1
 			events = append(events, e)
 		}
 	}
@@ -357,7 +378,8 @@ func connections() (events []datapath.FlowEvent) {
 }
 
 func TestOneAllocationPerRecord(t *testing.T) {
-	n, events := newNode(t), connections()
+	n := newNode(t)
+	events := connections()
 	n.cfg.Sink = func(*flow.Record) {}
 	if per := testing.AllocsPerRun(10, func() { n.AddEvents(events, 0) }) / float64(len(events)); per > 1.1 {
 		t.Errorf("%.2f allocations per record", per)
@@ -366,7 +388,8 @@ func TestOneAllocationPerRecord(t *testing.T) {
 
 // BenchmarkEvent measures an event's path to the store, the graph and a sink.
 func BenchmarkEvent(b *testing.B) {
-	n, events := newNode(b), connections()
+	n := newNode(b)
+	events := connections()
 	n.cfg.Sink = func(*flow.Record) {}
 	b.ReportAllocs()
 	b.ResetTimer()

@@ -60,7 +60,8 @@ func newDirectory(tables *table.Tables, self identity.Node) (*directory, error) 
 // refresh moves to the current snapshot of the tables. The channel is closed
 // when an address changes.
 func (d *directory) refresh(now time.Time) <-chan struct{} {
-	t, before := d.tables, d.read
+	t := d.tables
+	before := d.read
 	d.now, d.read = now, t.DB.ReadTxn()
 	d.revision = t.Addresses.Revision(d.read) + t.Identities.Revision(d.read) + t.Peers.Revision(d.read) +
 		t.Nodes.Revision(d.read)
@@ -107,7 +108,9 @@ func (d *directory) refreshAliases() {
 	if revision == d.peerRevision {
 		return
 	}
-	d.aliases, d.reserved, d.peerRevision = prefixMap[string]{}, prefixMap[string]{}, revision
+	d.aliases = prefixMap[string]{}
+	d.reserved = prefixMap[string]{}
+	d.peerRevision = revision
 	for row := range d.tables.Peers.All(d.read) {
 		for _, alias := range row.Object.Aliases {
 			d.aliases.put(alias.Local, row.Object.Name)
@@ -174,7 +177,8 @@ func (d *directory) podsOn(node *identity.Address, n identity.Number) (pod *iden
 		switch a := &row.Object; {
 		case a.Identity != n:
 		case pod == nil:
-			pod, only = a, true
+			pod = a
+			only = true
 		case a.Endpoint != pod.Endpoint:
 			only = false
 		}

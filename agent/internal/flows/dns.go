@@ -48,7 +48,8 @@ func (c *Collector) addDNS(e *datapath.FlowEvent) {
 	default:
 		r = c.observed(e)
 		c.nameClusterIP(r)
-		r.Total, r.Added = flow.Counts{}, flow.Counts{}
+		r.Total = flow.Counts{}
+		r.Added = flow.Counts{}
 		c.setDNS(r, &q.parsed)
 		if q.pending == nil {
 			q.pending = map[queryKey]*flow.Record{}

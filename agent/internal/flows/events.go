@@ -46,7 +46,9 @@ func (c *Collector) addEvent(e *datapath.FlowEvent) {
 		e.Kind == datapath.FlowUpdated || e.Kind == datapath.FlowClosed || e.Kind == datapath.FlowReset)
 	switch e.Kind {
 	case datapath.FlowDropped:
-		r.Kind, r.Verdict, r.Reason = flow.KindDrop, flow.Dropped, e.Reason
+		r.Kind = flow.KindDrop
+		r.Verdict = flow.Dropped
+		r.Reason = e.Reason
 		forged := e.Reason == datapath.DropSpoofedAddress || !e.Source.IsValid()
 		if forged && !e.Ingress && !e.SourceIdentity.Reserved() {
 			r.Source.Identity, r.Source.Who = e.SourceIdentity, c.names.localSender(e.SourceIdentity)
@@ -85,7 +87,8 @@ func (c *Collector) betweenAgents(e *datapath.FlowEvent) bool {
 
 // observed returns a record with the fields that all kinds of events share.
 func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
-	ns, protocol := &c.names, policy.Protocol(e.Protocol)
+	ns := &c.names
+	protocol := policy.Protocol(e.Protocol)
 	r := &flow.Record{
 		Time: e.Time, Verdict: flow.Forwarded, Direction: flow.Egress, Protocol: protocolName(protocol),
 		Total: flow.Counts(e.Total), Added: flow.Counts(e.Added), Flags: e.Flags, ReplyFlags: e.ReplyFlags,
@@ -115,7 +118,8 @@ func (c *Collector) observed(e *datapath.FlowEvent) *flow.Record {
 	}
 	if protocol == policy.ICMP || protocol == policy.ICMPv6 {
 		r.ICMP = &flow.ICMP{Type: e.ICMPType, Code: e.ICMPCode, ID: r.Source.Port}
-		r.Source.Port, r.Destination.Port = 0, 0
+		r.Source.Port = 0
+		r.Destination.Port = 0
 	}
 	return r
 }
@@ -125,9 +129,12 @@ func (c *Collector) setVerdict(r *flow.Record, e *datapath.FlowEvent) {
 	r.Kind = flow.KindPolicy
 	switch {
 	case e.Verdict == datapath.PolicyDenied:
-		r.Verdict, r.Reason, denial = flow.Dropped, datapath.DropPolicy, policy.Dropped
+		r.Verdict = flow.Dropped
+		r.Reason = datapath.DropPolicy
+		denial = policy.Dropped
 	case e.Verdict == datapath.PolicyAudited:
-		r.Verdict, denial = flow.Audited, policy.WouldDrop
+		r.Verdict = flow.Audited
+		denial = policy.WouldDrop
 	case e.Redirected:
 		r.Verdict = flow.Redirected
 	}

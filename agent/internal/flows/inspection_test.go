@@ -9,7 +9,8 @@ import (
 )
 
 func TestFailedInspectionHasItsErrorAndServerName(t *testing.T) {
-	n, origin := newNode(t), address("192.0.2.1:443")
+	n := newNode(t)
+	origin := address("192.0.2.1:443")
 	for _, name := range []string{"api.example", "www.example"} {
 		n.names.learn(address(clientAt).Addr(), name, []netip.Addr{origin.Addr()})
 	}

@@ -144,7 +144,8 @@ func (ns *names) describePod(pod *identity.Address, n identity.Number) *flow.Who
 	who := &flow.Who{Cluster: pod.Cluster, Node: pod.Node, Labels: ns.labels(n)}
 	who.Namespace, who.Pod, _ = strings.Cut(pod.Endpoint, "/")
 	if kind, name, owned := strings.Cut(pod.Workload, "/"); owned {
-		who.Workload, who.WorkloadKind = name, kind
+		who.Workload = name
+		who.WorkloadKind = kind
 	} else {
 		who.Workload, who.WorkloadKind = guessWorkload(who.Pod, who.Labels)
 	}
@@ -163,10 +164,13 @@ func (ns *names) describeIdentity(node *identity.Address, ip netip.Addr, n ident
 			}
 			return who
 		}
-		who.Cluster, who.Node = node.Cluster, node.Node
+		who.Cluster = node.Cluster
+		who.Node = node.Node
 	}
 	if id := get(ns.directory, ns.tables.Identities, identity.Identity{Number: n}); id != nil {
-		who.Cluster, who.Namespace, who.Labels = id.Cluster, id.Labels[identity.NamespaceLabel], id.Labels
+		who.Cluster = id.Cluster
+		who.Namespace = id.Labels[identity.NamespaceLabel]
+		who.Labels = id.Labels
 	}
 	name, _ := guessWorkload("", who.Labels)
 	who.Workload = cmp.Or(name, identity.Unknown.String())

@@ -22,7 +22,8 @@ func (c *realIPs) complete(d *directory, r *flow.Record) {
 		return
 	}
 	if revision := d.tables.Peers.Revision(d.read); revision != c.revision {
-		c.aliased, c.revision = prefixMap[bool]{}, revision
+		c.aliased = prefixMap[bool]{}
+		c.revision = revision
 		for peer := range d.tables.Peers.Objects(d.read) {
 			for _, alias := range peer.Aliases {
 				c.aliased.put(alias.Real, true)

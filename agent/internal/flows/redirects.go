@@ -76,7 +76,8 @@ func (rs *redirects) complete(r *flow.Record) (final bool) {
 func (rs *redirects) advance(batch []*flow.Record, event time.Time) []*flow.Record {
 	rs.read = event
 	for len(rs.waiting) > 0 && rs.waiting[0].Time.Before(event) && rs.complete(rs.waiting[0]) {
-		batch, rs.waiting = append(batch, rs.waiting[0]), rs.waiting[1:]
+		batch = append(batch, rs.waiting[0])
+		rs.waiting = rs.waiting[1:]
 	}
 	return batch
 }

@@ -83,7 +83,8 @@ func (s *proxySink) Flush(lost uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.cfg.Store.Lose(flow.InProxy, lost+s.rejected)
-	s.started, s.rejected = false, 0
+	s.started = false
+	s.rejected = 0
 	c.publish()
 }
 
@@ -119,9 +120,12 @@ func (c *Collector) proxied(in *proxyrecord.Record, gateway bool) *flow.Record {
 	if age := ns.now.Sub(in.End); age < -time.Second || age > 24*time.Hour {
 		r.Time = ns.now
 	}
-	protocol, client, began := policy.TCP, identity.Number(in.ClientIdentity), r.Time.Add(-max(in.Took, 0))
+	protocol := policy.TCP
+	client := identity.Number(in.ClientIdentity)
+	began := r.Time.Add(-max(in.Took, 0))
 	if in.Protocol == proxyrecord.DNSOverUDP {
-		r.Protocol, protocol = "UDP", policy.UDP
+		r.Protocol = "UDP"
+		protocol = policy.UDP
 	}
 	if gateway {
 		client = identity.Unknown
@@ -137,7 +141,8 @@ func (c *Collector) proxied(in *proxyrecord.Record, gateway bool) *flow.Record {
 	case gateway && in.Audited:
 		r.Verdict, r.Policies = flow.Audited, c.gatewayPolicies(r, in, policy.WouldRefuse)
 	case in.Denied:
-		r.Verdict, r.Reason = flow.Dropped, datapath.DropPolicy
+		r.Verdict = flow.Dropped
+		r.Reason = datapath.DropPolicy
 		r.Policies = c.verdicts.deciding(r, r.Destination, protocol, policy.Refused)
 	case in.Audited:
 		r.Verdict = flow.Audited
@@ -195,7 +200,8 @@ func (c *Collector) request(in *proxyrecord.Record) *flow.Request {
 	var id [16]byte
 	if len(in.TraceID) == hex.EncodedLen(len(id)) {
 		if _, err := hex.Decode(id[:], in.TraceID); err == nil && id != [16]byte{} {
-			q.TraceID, q.Sampled = string(in.TraceID), in.Sampled
+			q.TraceID = string(in.TraceID)
+			q.Sampled = in.Sampled
 		}
 	}
 	return q
@@ -214,7 +220,8 @@ func (c *Collector) setDNS(r *flow.Record, in *proxyrecord.Record) {
 	if d.RCode == "" && in.Status >= 0 {
 		d.RCode = "RCODE" + strconv.Itoa(in.Status)
 	}
-	r.Kind, r.DNS = flow.KindDNS, d
+	r.Kind = flow.KindDNS
+	r.DNS = d
 	c.names.learn(r.Source.IP, d.Query, d.IPs)
 	c.checkResolved(r)
 }

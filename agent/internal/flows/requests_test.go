@@ -29,7 +29,8 @@ func get200() proxyrecord.Record {
 
 // fromProxy returns the record of get200 after a change, or nil.
 func (n *node) fromProxy(gateway bool, change func(*proxyrecord.Record)) *flow.Record {
-	in, sink := get200(), n.ProxySink(gateway)
+	in := get200()
+	sink := n.ProxySink(gateway)
 	change(&in)
 	n.forget()
 	sink.Record(&in)
@@ -57,7 +58,11 @@ func TestGatewayIsNotTrusted(t *testing.T) {
 
 	// A request whose client is denied has no backend.
 	for _, backend := range []netip.AddrPort{address(shopAt), {}} {
-		denied := n.fromProxy(true, func(in *proxyrecord.Record) { in.Denied, in.Status, in.Backend = true, 403, backend })
+		denied := n.fromProxy(true, func(in *proxyrecord.Record) {
+			in.Denied = true
+			in.Status = 403
+			in.Backend = backend
+		})
 		if denied == nil || denied.Verdict != flow.Dropped || denied.Reason != datapath.DropPolicy {
 			t.Errorf("a request that the gateway's policies deny is recorded as %+v", denied)
 		}
@@ -79,11 +84,16 @@ func TestDeniedRequestNamesTheServiceAndTheBackendsPolicy(t *testing.T) {
 
 func TestClosedPortBehindAPolicyIsNoMissingBackend(t *testing.T) {
 	n := newNode(t)
-	refused := func(in *proxyrecord.Record) { in.Protocol, in.Local = proxyrecord.TCP, "no backend" }
+	refused := func(in *proxyrecord.Record) {
+		in.Protocol = proxyrecord.TCP
+		in.Local = "no backend"
+	}
 	n.expect(n.fromProxy(false, refused).Reason, datapath.DropNoBackend)
 	r := n.fromProxy(false, func(in *proxyrecord.Record) {
 		refused(in)
-		in.Redirected, in.Ingress, in.Service = true, true, lb.Name{}
+		in.Redirected = true
+		in.Ingress = true
+		in.Service = lb.Name{}
 	})
 	n.expect(r.Reason, "connect failed")
 }
@@ -92,7 +102,10 @@ func TestRedirectedRequestWaitsForItsService(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := newNode(t)
 		n.run()
-		redirected := func(in *proxyrecord.Record) { in.Redirected, in.Service = true, lb.Name{} }
+		redirected := func(in *proxyrecord.Record) {
+			in.Redirected = true
+			in.Service = lb.Name{}
+		}
 		if r := n.fromProxy(false, redirected); r != nil {
 			t.Fatalf("recorded before its connection: %+v", r)
 		}
@@ -106,7 +119,10 @@ func TestRedirectedRequestWaitsForItsService(t *testing.T) {
 		if r := n.fromProxy(false, redirected); r != nil {
 			t.Fatalf("recorded with the Service of an earlier connection: %+v", r)
 		}
-		n.record(func(e *datapath.FlowEvent) { e.Redirected, e.Service = true, netip.AddrPort{} })
+		n.record(func(e *datapath.FlowEvent) {
+			e.Redirected = true
+			e.Service = netip.AddrPort{}
+		})
 		n.expect(fmt.Sprint(n.recorded()[1].Kind, " ", n.recorded()[1].Service), "request <nil>")
 		late := n.fromProxy(false, func(in *proxyrecord.Record) { redirected(in); in.End = viaService })
 		n.expect(late.Service.Name, "default/shop")
@@ -125,7 +141,8 @@ func TestCopiedDNSMessagesArePaired(t *testing.T) {
 		n.run()
 		see := func(id uint16, name, answer string) *flow.Record {
 			m := new(dns.Msg).SetQuestion(name, dns.TypeA)
-			m.Id, m.Response = id, answer != ""
+			m.Id = id
+			m.Response = answer != ""
 			if m.Response {
 				m.Answer = []dns.RR{&dns.A{
 					Hdr: dns.RR_Header{Name: name, Rrtype: dns.TypeA}, A: netip.MustParseAddr(answer).AsSlice(),
@@ -133,7 +150,10 @@ func TestCopiedDNSMessagesArePaired(t *testing.T) {
 			}
 			packed, _ := m.Pack()
 			return n.record(func(e *datapath.FlowEvent) {
-				e.Kind, e.Protocol, e.DNS, e.Response = datapath.FlowDNS, 17, packed, m.Response
+				e.Kind = datapath.FlowDNS
+				e.Protocol = 17
+				e.DNS = packed
+				e.Response = m.Response
 			})
 		}
 		names := func(from, to string) []string {
@@ -165,7 +185,8 @@ func TestCopiedDNSMessagesArePaired(t *testing.T) {
 }
 
 func BenchmarkRequest(b *testing.B) {
-	n, in := newNode(b), get200()
+	n := newNode(b)
+	in := get200()
 	n.cfg.Sink = func(*flow.Record) {}
 	sink := n.ProxySink(false)
 	in.Path = []byte("/cart")

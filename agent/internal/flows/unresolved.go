@@ -28,7 +28,8 @@ type unresolvedName struct {
 // checkResolved marks a local pod's query that gets NXDOMAIN for a Service of the
 // mesh. Other NXDOMAIN responses are normal: search domains cause most of them.
 func (c *Collector) checkResolved(r *flow.Record) {
-	d, q := c.names.directory, r.DNS
+	d := c.names.directory
+	q := r.DNS
 	if len(q.IPs) > 0 {
 		delete(c.unresolved, q.Query)
 	}
@@ -41,7 +42,8 @@ func (c *Collector) checkResolved(r *flow.Record) {
 	if why == "" {
 		return
 	}
-	q.Unresolved, r.Detail = name.String(), why
+	q.Unresolved = name.String()
+	r.Detail = why
 	maps.DeleteFunc(c.unresolved, func(_ string, u unresolvedName) bool { return d.now.Sub(u.last) > unresolvedFor })
 	if u, known := c.unresolved[q.Query]; known || len(c.unresolved) < maxUnresolved {
 		c.unresolved[q.Query] = unresolvedName{u.count + 1, d.now, why}

@@ -12,7 +12,8 @@ import (
 
 func TestOnlyTheMeshsNamesAreUnresolved(t *testing.T) {
 	n := newNode(t)
-	tables, name := n.cfg.Tables, func(name string) lb.Name { return lb.Name{Namespace: "shop", Name: name} }
+	tables := n.cfg.Tables
+	name := func(name string) lb.Name { return lb.Name{Namespace: "shop", Name: name} }
 	put(n, tables.Services, lb.Service{Cluster: "west", Name: name("shop"), Global: true})
 	put(n, tables.Services, lb.Service{Cluster: "east", Name: name("db"), Global: true, Headless: true})
 	put(n, tables.Backends, lb.Backend{
@@ -49,7 +50,9 @@ func TestRealIPInAnOverlappingCIDR(t *testing.T) {
 		"10.1.1.9:80": "the real IP of west/default/shop-abc; use 240.2.1.9", "10.1.1.10:80": "",
 	} {
 		n.expect(n.record(func(e *datapath.FlowEvent) {
-			e.Destination, e.DestinationIdentity, e.Service = address(to), identity.Unknown, netip.AddrPort{}
+			e.Destination = address(to)
+			e.DestinationIdentity = identity.Unknown
+			e.Service = netip.AddrPort{}
 		}).Destination.Hint, want)
 	}
 }

@@ -97,7 +97,8 @@ func (u *upstreams) choose(d *directory, r *flow.Record) (name lb.Name) {
 	var latest time.Time
 	for _, c := range candidates {
 		if at, _ := u.dialed.get(dialKey{r.Source.Identity, c}); at.After(latest) {
-			name, latest = c, at
+			name = c
+			latest = at
 		}
 	}
 	if !latest.IsZero() {
@@ -111,7 +112,8 @@ func (u *upstreams) choose(d *directory, r *flow.Record) (name lb.Name) {
 }
 
 func (u *upstreams) servicesOf(d *directory, r *flow.Record) []lb.Name {
-	t, backend := d.tables, backendOf(r)
+	t := d.tables
+	backend := backendOf(r)
 	revision := t.Targets.Revision(d.read) + t.Routes.Revision(d.read)
 	known, ok := u.backends.get(backend)
 	if ok && (known.revision == revision || d.now.Sub(known.at).Abs() < backendLifetime) {

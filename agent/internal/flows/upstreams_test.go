@@ -20,9 +20,10 @@ func TestProxyConnectionHasTheService(t *testing.T) {
 		expect := func(why, source string, client identity.Number, want string) {
 			t.Helper()
 			time.Sleep(2 * backendLifetime)
-			r, got := n.record(func(e *datapath.FlowEvent) {
+			r := n.record(func(e *datapath.FlowEvent) {
 				e.Source, e.SourceIdentity, e.Service = address(source), client, address("")
-			}), ""
+			})
+			got := ""
 			if r.Service != nil && r.Service.Upstream {
 				got = r.Service.Name.Name
 			}
@@ -53,7 +54,10 @@ func TestProxyConnectionHasTheService(t *testing.T) {
 			in.Service.Name, in.Route = "front", routing.ID{Kind: "HTTPRoute", Namespace: "default", Name: "split"}
 		})
 		expect("after a routed request", proxy, clientID, "front")
-		n.record(func(e *datapath.FlowEvent) { e.Destination, e.Redirected = e.Service, true })
+		n.record(func(e *datapath.FlowEvent) {
+			e.Destination = e.Service
+			e.Redirected = true
+		})
 		expect("after the client dialed one", proxy, clientID, "shop")
 	})
 }
@@ -64,7 +68,10 @@ func TestLateDatagramIsAReply(t *testing.T) {
 		frontend := frontendAt(serviceAt, false)
 		frontend.Protocol = l4.UDP
 		put(n, n.cfg.Tables.Frontends, frontend)
-		n.record(func(e *datapath.FlowEvent) { e.Protocol, e.Kind = 17, datapath.FlowClosed })
+		n.record(func(e *datapath.FlowEvent) {
+			e.Protocol = 17
+			e.Kind = datapath.FlowClosed
+		})
 		reply := func(e *datapath.FlowEvent) {
 			e.Protocol, e.Ingress, e.Began, e.Service, e.Added.Bytes = 17, true, e.Time, address(""), 99
 			e.Source, e.Destination, e.SourceIdentity, e.DestinationIdentity = e.Destination, e.Source, shopID, clientID

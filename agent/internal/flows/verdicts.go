@@ -51,17 +51,22 @@ type verdictKey struct {
 func (v *verdicts) refresh(now time.Time) {
 	if changed := v.policies.Changed(); !changed.Equal(v.changed) || now.Sub(v.cleared) > verdictLifetime {
 		v.known.clear()
-		v.changed, v.cleared = changed, now
+		v.changed = changed
+		v.cleared = now
 	}
 	if now.Sub(v.second) > time.Second {
-		v.second, v.spent, v.evaluated = now, 0, 0
+		v.second = now
+		v.spent = 0
+		v.evaluated = 0
 	}
 }
 
 // deciding returns the policies for a record's direction. to is its destination,
 // or a backend in place of a Service.
 func (v *verdicts) deciding(r *flow.Record, to flow.End, protocol policy.Protocol, denial policy.Denial) []flow.Policy {
-	pod, peer, direction := r.Source, to, policy.Egress
+	pod := r.Source
+	peer := to
+	direction := policy.Egress
 	if r.Direction == flow.Ingress {
 		pod, peer, direction = peer, pod, policy.Ingress
 	}
@@ -75,7 +80,8 @@ func (v *verdicts) deciding(r *flow.Record, to flow.End, protocol policy.Protoco
 	}
 	// Rules select pods by identity, so all of a workload's pods share an entry.
 	if peer.Identity > identity.MaxReserved {
-		key.Pod, key.Peer = netip.Addr{}, netip.IPv4Unspecified()
+		key.Pod = netip.Addr{}
+		key.Peer = netip.IPv4Unspecified()
 		if peer.IP.Is6() {
 			key.Peer = netip.IPv6Unspecified()
 		}
@@ -86,7 +92,8 @@ func (v *verdicts) deciding(r *flow.Record, to flow.End, protocol policy.Protoco
 	}
 	began := time.Now()
 	refs := v.policies.Deciding(s, denial, to.Names, r.Time)
-	v.spent, v.evaluated = v.spent+time.Since(began), v.evaluated+1
+	v.spent += time.Since(began)
+	v.evaluated++
 	for _, ref := range refs[:min(len(refs), maxPolicies)] {
 		named = append(named, flow.Policy(ref))
 	}

@@ -69,7 +69,8 @@ func New(cfg Config) *Gate { return &Gate{cfg: cfg, held: map[string]rejection{}
 // Admit returns nil if a pod may start unattached, and otherwise why it must
 // wait. shared is true if the caller knows of a policy from another cluster, or of a pod guard.
 func (g *Gate) Admit(ctx context.Context, namespace, name, uid string, shared bool) error {
-	id, now := namespace+"/"+name, time.Now()
+	id := namespace + "/" + name
+	now := time.Now()
 	g.mu.Lock()
 	maps.DeleteFunc(g.held, func(_ string, r rejection) bool { return now.After(r.until) })
 	earlier := g.held[id+"/"+uid].reason
@@ -89,7 +90,8 @@ func (g *Gate) Admit(ctx context.Context, namespace, name, uid string, shared bo
 	if g.cfg.Mode.Closed() {
 		pod.Selected = "the policy mode always"
 	} else if !g.cfg.Mode.Enforces() {
-		pod.Selected, shared = "", false
+		pod.Selected = ""
+		shared = false
 	}
 	reason := mustWait(pod, shared, g.cfg.Exposed())
 	if reason == nil && g.cfg.Encrypts && !pod.Essential {

@@ -43,7 +43,8 @@ func Compare(t *table.Tables, cluster string, state cilium.Handover) (*api.Hando
 		}
 	}
 	var services []lb.Service
-	global, meshServers := map[netip.Addr]bool{}, map[netip.Addr]bool{}
+	global := map[netip.Addr]bool{}
+	meshServers := map[netip.Addr]bool{}
 	for s := range t.Services.Objects(c.read) {
 		if s.Cluster == cluster && s.Name.Name == cilium.MeshService {
 			for _, b := range t.BackendsFrom(c.read, cluster, s.Name) {
@@ -99,7 +100,8 @@ func (c *comparison) isPod(a netip.AddrPort) bool {
 
 func (c *comparison) addService(s *lb.Service, backends map[lb.FrontendKey][]netip.AddrPort) {
 	out := api.HandoverService{Name: s.Name.String(), TakenOver: c.state.Covers(s.Name.String())}
-	targets, ips := slices.Collect(c.tables.EachTargetOf(c.read, s.Name)), map[netip.Addr]bool{}
+	targets := slices.Collect(c.tables.EachTargetOf(c.read, s.Name))
+	ips := map[netip.Addr]bool{}
 	rows := c.tables.Frontends
 	for _, ip := range s.ClusterIPs {
 		for _, port := range s.Ports {
@@ -107,7 +109,8 @@ func (c *comparison) addService(s *lb.Service, backends map[lb.FrontendKey][]net
 			theirs := slices.Concat(backends[key], backends[lb.FrontendKey{Address: ip, Port: port.Port}])
 			var ours []netip.AddrPort
 			if row, _, ok := rows.Get(c.read, rows.ByKey(rows.Key(lb.Frontend{FrontendKey: key}))); ok {
-				f, status := row.Object, row.Status().Kind
+				f := row.Object
+				status := row.Status().Kind
 				if status == table.Pending || status == table.Failed || (!f.Restricted && f.PolicyOnly == out.TakenOver) {
 					c.Applied = ""
 				}

@@ -21,7 +21,8 @@ func UnreachablePeers(t *table.Tables) (problems []string) {
 		}
 		pods := func(yield func(netip.Addr) bool) {
 			for row := range t.Addresses.Prefix(read, t.Addresses.ByKey(peer.Name+"/")) {
-				a, ip := &row.Object, row.Object.Prefix.Addr()
+				a := &row.Object
+				ip := row.Object.Prefix.Addr()
 				if a.Prefix.IsSingleIP() && !a.Identity.Reserved() && routing.Contains(peer.RealIPs.CIDRs, ip) && !yield(ip) {
 					return
 				}

@@ -75,7 +75,11 @@ func New(
 	tables *table.Tables, self identity.NodeName, synced <-chan struct{}, saved *Answers, log *slog.Logger,
 ) *Checks {
 	h := newChecks(tables, log)
-	h.cluster, h.node, h.synced, h.saved, h.backends = self.Cluster, self.Node, synced, saved, h.countPods
+	h.cluster = self.Cluster
+	h.node = self.Node
+	h.synced = synced
+	h.saved = saved
+	h.backends = h.countPods
 	return h
 }
 

@@ -140,7 +140,8 @@ func (p *Node) handler() http.Handler {
 		p.respond(w, health, health.Healthy)
 	})
 	mux.HandleFunc("/healthz", func(w http.ResponseWriter, _ *http.Request) {
-		health, eligible := p.health(), p.eligible()
+		health := p.health()
+		eligible := p.eligible()
 		health.NodeEligible = &eligible
 		p.respond(w, health, health.Healthy && eligible)
 	})

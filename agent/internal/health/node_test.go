@@ -19,8 +19,10 @@ import (
 
 // Load balancers get the same responses as from kube-proxy.
 func TestProxyHealth(t *testing.T) {
-	tables, synced := tabletest.New(t), make(chan struct{})
-	node, known := k8s.OwnNode{}, false
+	tables := tabletest.New(t)
+	synced := make(chan struct{})
+	node := k8s.OwnNode{}
+	known := false
 	last := ReadAnswers(filepath.Join(t.TempDir(), "agent.sock"), slog.New(slog.DiscardHandler))
 	p := &Node{tables: tables, synced: synced, saved: last, node: func() (k8s.OwnNode, bool) { return node, known }}
 	pending := table.NewRow(lb.Frontend{})
@@ -31,7 +33,11 @@ func TestProxyHealth(t *testing.T) {
 	}{
 		{"nothing is known, and nobody was here before", func() {}, 503, 503},
 		{"what a former agent left", func() { last.set(nodeKey, savedResponse{}) }, 200, 200},
-		{"all is known", func() { node.There, known = true, true; close(synced) }, 200, 200},
+		{"all is known", func() {
+			node.There = true
+			known = true
+			close(synced)
+		}, 200, 200},
 		{"the node is to be deleted", func() { node.Leaving = true }, 503, 200},
 		{"it has no Node any more", func() { node = k8s.OwnNode{} }, 503, 200},
 		{"a change waits for the kernel", func() { node.There = true; tabletest.Put(t, tables, tables.Frontends, pending.Object) }, 200, 200},

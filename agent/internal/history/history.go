@@ -166,7 +166,9 @@ func (r *Recorder) pass(read statedb.ReadTxn, now time.Time) (changes []change, 
 	for name := range r.dirty {
 		r.observeService(read, name, now)
 	}
-	r.dirty, r.meshDirty, r.tracker.starting = map[lb.Name]struct{}{}, false, false
+	r.dirty = map[lb.Name]struct{}{}
+	r.meshDirty = false
+	r.tracker.starting = false
 
 	changes, modified := r.tracker.due(now)
 	for _, c := range changes {

@@ -78,7 +78,9 @@ func (b *bed) setReachable(cluster string, reachable bool) {
 	reach := identity.Reach{Cluster: cluster, State: identity.Reachable, Since: time.Now()}
 	node := identity.Liveness{Cluster: cluster, Node: "node1", State: identity.NodeAlive}
 	if !reachable {
-		reach.State, reach.Quarantined, node.Quarantined = identity.Unreachable, true, true
+		reach.State = identity.Unreachable
+		reach.Quarantined = true
+		node.Quarantined = true
 	}
 	tabletest.Put(b.T, b.tables, b.tables.Reaches, reach)
 	tabletest.Put(b.T, b.tables, b.tables.Liveness, node)
@@ -205,7 +207,9 @@ func TestBlockedTunnelIsALostPeer(t *testing.T) {
 		probe := func(node string, lost bool) {
 			l := identity.Liveness{Cluster: "west", Node: node, State: identity.NodeAlive}
 			if lost {
-				l.Quarantined, l.Probe, l.ProbeFailed = true, identity.ProbeUnreachable, time.Now()
+				l.Quarantined = true
+				l.Probe = identity.ProbeUnreachable
+				l.ProbeFailed = time.Now()
 			}
 			tabletest.Put(t, b.tables, b.tables.Liveness, l)
 		}

@@ -25,9 +25,11 @@ type journal struct {
 }
 
 func (j *journal) add(e api.Event) {
-	list, limit := &j.others, maxOtherEvents
+	list := &j.others
+	limit := maxOtherEvents
 	if e.Service != "" {
-		list, limit = &j.services, maxServiceEvents
+		list = &j.services
+		limit = maxServiceEvents
 	}
 
 	*list = append(*list, e)

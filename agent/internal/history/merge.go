@@ -40,12 +40,14 @@ func Merge(all []Testimony, now time.Time) []api.Event {
 	var merged []*sighting
 	bySubject := map[key][]*sighting{}
 	for i := range reports {
-		report, k := &reports[i], keyOf(reports[i].event)
+		report := &reports[i]
+		k := keyOf(reports[i].event)
 		if known := findSame(bySubject[k], report); known != nil {
 			known.nodes = append(known.nodes, report.nodes...)
 			continue
 		}
-		merged, bySubject[k] = append(merged, report), append(bySubject[k], report)
+		merged = append(merged, report)
+		bySubject[k] = append(bySubject[k], report)
 	}
 
 	var kept journal

@@ -20,11 +20,14 @@ const maxVerdictDelay = 15 * time.Second
 // observeMesh examines the peers, this cluster, and its nodes. A peer's nodes are in the
 // history of that peer.
 func (r *Recorder) observeMesh(read statedb.ReadTxn, now time.Time) {
-	t, self := r.cfg.Tables, r.cfg.Self.Cluster
+	t := r.cfg.Tables
+	self := r.cfg.Self.Cluster
 	exists := map[key]bool{}
 	observe := func(k key, e api.Event) {
 		exists[k] = true
-		e.Cluster, e.Peer, e.Node = self, k.Peer, k.Node
+		e.Cluster = self
+		e.Peer = k.Peer
+		e.Node = k.Node
 		if e.Kind != "" {
 			r.tracker.observe(k, e, now)
 		}

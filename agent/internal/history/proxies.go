@@ -36,7 +36,9 @@ func (f *serviceFacts) applyProxy(to []string) {
 	for i := range f.supplies {
 		s := &f.supplies[i]
 		if slices.Contains(f.to, s.Cluster) && !slices.Contains(to, s.Cluster) {
-			s.Ready, s.why, s.evident = 0, api.LostFailing, true
+			s.Ready = 0
+			s.why = api.LostFailing
+			s.evident = true
 			f.byProxy = true
 		}
 	}
@@ -64,7 +66,8 @@ func (r *Recorder) pollProxies() {
 
 	for _, names := range []map[lb.Name][]string{before, r.proxied} {
 		for name := range names {
-			was, is := before[name], r.proxied[name]
+			was := before[name]
+			is := r.proxied[name]
 			if (was == nil) != (is == nil) || !slices.Equal(was, is) {
 				r.dirty[name] = struct{}{}
 			}

@@ -43,7 +43,8 @@ type serviceFacts struct {
 }
 
 func (r *Recorder) observeService(read statedb.ReadTxn, name lb.Name, now time.Time) {
-	t, k := r.cfg.Tables, key{Service: name.String()}
+	t := r.cfg.Tables
+	k := key{Service: name.String()}
 	own, _, declared := t.Services.Get(read, t.Services.ByKey(r.cfg.Self.Cluster+"/"+k.Service))
 	if !declared || !own.Object.Global || own.Object.InternalLocal || len(own.Object.Ports) == 0 {
 		r.tracker.forget(k)
@@ -97,7 +98,8 @@ func serviceCondition(f serviceFacts, previous condition, now time.Time) api.Eve
 	case len(e.Lost) > 0:
 		e.Kind = api.EventMoved
 	default:
-		e.Kind, e.Reason = api.EventMoved, f.reason
+		e.Kind = api.EventMoved
+		e.Reason = f.reason
 	}
 	return e
 }
@@ -108,7 +110,8 @@ func (f serviceFacts) wouldUse(index int) bool {
 	for i, s := range f.supplies {
 		candidates[i] = lb.Candidate{Cluster: s.Cluster, Local: s.Local, Ready: s.Ready, Total: s.Total}
 	}
-	candidates[index].Ready, candidates[index].Total = 1, 1
+	candidates[index].Ready = 1
+	candidates[index].Total = 1
 	return lb.Decide(f.preference, candidates).Clusters[index].Share > 0
 }
 
@@ -129,7 +132,8 @@ func (r *Recorder) factsOf(read statedb.ReadTxn, name lb.Name, view lb.ServiceVi
 
 		// Maintenance may stop the pods of a drained cluster, or its nodes.
 		if r.cfg.Tables.Drained(read, d.Cluster) {
-			s.why, s.evident = api.LostDrained, wasLost
+			s.why = api.LostDrained
+			s.evident = wasLost
 		}
 		byCluster[d.Cluster] = s
 	}
@@ -195,10 +199,12 @@ func (r *Recorder) countTargets(read statedb.ReadTxn, name lb.Name, port lb.Port
 		case s.Ready > 0:
 			s.why = ""
 		case t.Drained:
-			s.why, s.evident = api.LostDrained, true
+			s.why = api.LostDrained
+			s.evident = true
 		case t.NodeDown && (!s.evident || s.why == api.LostNotReady || s.why == api.LostDrained):
 			s.why = r.whyDown(read, identity.NodeName{Cluster: t.Cluster, Node: t.Node})
-			s.evident, s.lastResort = s.why != "", s.why == api.LostDrained
+			s.evident = s.why != ""
+			s.lastResort = s.why == api.LostDrained
 		}
 	}
 }
@@ -229,9 +235,11 @@ func (f *serviceFacts) decide(split *lb.Split) {
 	}
 
 	// A split that follows the numbers of backends also has the unready pods and the ramps.
-	preference, reason := f.preference, ""
+	preference := f.preference
+	reason := ""
 	if split != nil && split.Reason != "" {
-		preference, reason = split.Preference(lb.AffinityNone), split.Reason
+		preference = split.Preference(lb.AffinityNone)
+		reason = split.Reason
 	}
 
 	d := lb.Decide(preference, candidates)
@@ -247,7 +255,9 @@ func (f *serviceFacts) decide(split *lb.Split) {
 	}
 	for i := range f.supplies {
 		if s := &f.supplies[i]; s.lastResort {
-			f.to, f.reason, s.why = append(f.to, s.Cluster), "only drained nodes have backends", ""
+			f.to = append(f.to, s.Cluster)
+			f.reason = "only drained nodes have backends"
+			s.why = ""
 		}
 	}
 }

@@ -98,7 +98,9 @@ func (t *tracker) observe(k key, e api.Event, now time.Time) {
 
 	next := condition{Event: e}
 	if next.same(s.Current) {
-		next.At, next.Baseline, next.Late = s.Current.At, s.Current.Baseline, s.Current.Late
+		next.At = s.Current.At
+		next.Baseline = s.Current.Baseline
+		next.Late = s.Current.Late
 	} else {
 		next.Baseline = s.Recorded.Kind == "" && next.normal()
 		next.Late = t.starting && e.At.IsZero()
@@ -141,7 +143,8 @@ func (t *tracker) due(now time.Time) (changes []change, modified bool) {
 
 		switch {
 		case !s.flapping && s.paidUntil.Sub(now) > flapBurst*quietTime:
-			changes, modified = append(changes, s.beginFlapping()), true
+			changes = append(changes, s.beginFlapping())
+			modified = true
 		case stable < settleTime && stable >= 0, s.flapping && stable < quietTime && stable >= 0:
 			// It is too early. A clock that has been set back must not make it wait.
 		default:
@@ -163,18 +166,26 @@ func compareKeys(a, b key) int {
 
 func (s *subject) beginFlapping() change {
 	e := s.Current.Event
-	e.Kind, e.To, e.Lost, e.Reason = api.EventFlapping, nil, nil, ""
+	e.Kind = api.EventFlapping
+	e.To = nil
+	e.Lost = nil
+	e.Reason = ""
 
-	s.flapping, s.Recorded, s.Began, s.Announced = true, condition{Event: e}, time.Time{}, true
+	s.flapping = true
+	s.Recorded = condition{Event: e}
+	s.Began = time.Time{}
+	s.Announced = true
 	return change{Event: e, announce: e.Service != ""}
 }
 
 // settle records the current condition, and returns its event if it needs one.
 func (s *subject) settle() (change, bool) {
 	if s.flapping {
-		s.flapping, s.paidUntil = false, time.Time{}
+		s.flapping = false
+		s.paidUntil = time.Time{}
 	}
-	was, is := s.Recorded, s.Current
+	was := s.Recorded
+	is := s.Current
 	if is.same(was) {
 		return change{}, false
 	}
@@ -195,17 +206,21 @@ func (s *subject) settle() (change, bool) {
 	}
 
 	if !was.normal() && is.Service != "" {
-		c.announce, c.ByProxy = s.Announced, was.ByProxy
+		c.announce = s.Announced
+		c.ByProxy = was.ByProxy
 		if slices.Equal(was.To, is.To) {
 			// Nothing has returned: the other clusters have stopped running it.
-			c.Reason, s.Began = "no other cluster is expected to serve it any more", time.Time{}
+			c.Reason = "no other cluster is expected to serve it any more"
+			s.Began = time.Time{}
 		} else {
-			c.Kind, c.Reason = api.EventRecovered, ""
+			c.Kind = api.EventRecovered
+			c.Reason = ""
 		}
 	}
 	if !s.Began.IsZero() && !is.Late {
 		c.Lasted = max(0, int64(is.At.Sub(s.Began).Round(time.Second).Seconds()))
 	}
-	s.Began, s.Announced = time.Time{}, false
+	s.Began = time.Time{}
+	s.Announced = false
 	return c, true
 }

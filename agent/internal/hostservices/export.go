@@ -110,7 +110,10 @@ func (d declarations) oldestExport(since int64) (oldest lb.Export, found bool) {
 	cluster := d.local.Cluster
 	for _, name := range slices.Sorted(maps.Keys(d.exports)) {
 		if e := d.exports[name]; e.Since < since || (e.Since == since && name < cluster) {
-			oldest, since, cluster, found = e, e.Since, name, true
+			oldest = e
+			since = e.Since
+			cluster = name
+			found = true
 		}
 	}
 
@@ -231,7 +234,8 @@ func (d declarations) peersExportedPorts() (ports []lb.ServicePort) {
 // declareExport updates the derived Service. It needs etcd only for a change. The caller
 // must hold editing.
 func (m *Manager) declareExport(ctx context.Context, s *spec, requested bool) error {
-	d, now := m.declarations(s.name()), time.Now()
+	d := m.declarations(s.name())
+	now := time.Now()
 	if d.derived != nil && d.unexportable() != nil {
 		return m.deleteExport(ctx, s.name())
 	}

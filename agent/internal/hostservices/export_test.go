@@ -20,7 +20,8 @@ func exposeIn(t *testing.T, d declarations, fields string) (declarations, *spec)
 	}
 
 	if service := d.generate(s, nil); service != nil {
-		service.Cluster, service.ClusterIPs = "vms", []netip.Addr{netip.MustParseAddr("100.64.0.1")}
+		service.Cluster = "vms"
+		service.ClusterIPs = []netip.Addr{netip.MustParseAddr("100.64.0.1")}
 		d.local = service
 	}
 	if derived := d.derive(s, true, time.Unix(200, 0)); derived != nil {
@@ -59,13 +60,15 @@ func TestHostJoinsAPeersExport(t *testing.T) {
 	east.Ports = append(east.Ports, lb.ExportPort{Name: "cluster", Protocol: l4.TCP, Port: 1222})
 	d.exports["east"] = east
 	d.derived = d.derive(s, false, time.Now())
-	d.exports, d.partial = nil, true
+	d.exports = nil
+	d.partial = true
 	if changed := d.derive(s, false, time.Now()); changed != nil || lb.OnlyClusters(d.derived.Annotations) != "region=eu" {
 		t.Errorf("without the peer's export, %+v becomes %+v", d.derived, changed)
 	}
 
 	// The peer decides, even if its export is now the newer one.
-	east.Since, east.Headless = time.Now().Unix(), false
+	east.Since = time.Now().Unix()
+	east.Headless = false
 	d.exports = map[string]lb.Export{"east": east}
 	if changed := d.derive(s, false, time.Now()); changed == nil || changed.Headless {
 		t.Errorf("after the peer has changed the type, got %+v", changed)

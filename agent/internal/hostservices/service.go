@@ -82,7 +82,8 @@ func indexOf(ports []lb.ServicePort, protocol l4.Protocol, number uint16) int {
 // The host's port is always the user's choice, never a peer's.
 func (d declarations) resolvePort(p api.HostServicePort) (api.HostServicePort, error) {
 	mapped := p.HostPort != 0
-	p.Protocol, p.HostPort = cmp.Or(p.Protocol, l4.TCP), cmp.Or(p.HostPort, p.Port)
+	p.Protocol = cmp.Or(p.Protocol, l4.TCP)
+	p.HostPort = cmp.Or(p.HostPort, p.Port)
 	declared := d.ports()
 	if err := lb.CheckPorts([]lb.ServicePort{{Name: p.Name, Protocol: p.Protocol, Port: p.Port}}); err != nil || len(declared) == 0 {
 		return p, err
@@ -145,7 +146,8 @@ func (d declarations) generate(s *spec, unused []lb.ServicePort) *lb.Service {
 	for _, p := range s.Ports {
 		i := indexOf(ports, p.Protocol, p.Port)
 		if i < 0 {
-			i, ports = len(ports), append(ports, lb.ServicePort{Name: p.Name, Protocol: p.Protocol, Port: p.Port, TargetPort: p.HostPort})
+			i = len(ports)
+			ports = append(ports, lb.ServicePort{Name: p.Name, Protocol: p.Protocol, Port: p.Port, TargetPort: p.HostPort})
 		}
 		// Clusters merge ports by name. A route with an access control may refer to it.
 		if port := &ports[i]; hasDefaultName(*port) && port.Controls == "" {

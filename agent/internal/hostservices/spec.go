@@ -60,7 +60,8 @@ func resolve(want api.HostService, d declarations, own []netip.Addr) (*spec, err
 		return nil, err
 	}
 	s := &spec{HostService: want, Applied: d.applied(), Loopback: map[string]bool{}}
-	s.Ports, s.Export = nil, want.Export || want.Headless
+	s.Ports = nil
+	s.Export = want.Export || want.Headless
 	for _, p := range want.Ports {
 		p, err := d.resolvePort(p)
 		if err != nil {

@@ -9,7 +9,8 @@ import (
 )
 
 func TestOnlyOnLoopback(t *testing.T) {
-	ipv4, ipv6 := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("2001:db8::1")
+	ipv4 := netip.MustParseAddr("192.0.2.1")
+	ipv6 := netip.MustParseAddr("2001:db8::1")
 	nodes := map[string]identity.Node{
 		"IPv4": {Address: ipv4}, "IPv6": {Address: ipv6}, "IPv6 first": {Address: ipv6, OtherAddress: ipv4},
 	}

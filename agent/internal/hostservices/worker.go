@@ -46,7 +46,8 @@ func newWorker(m *Manager, name lb.Name) *worker {
 		State: identity.EndpointNotReady,
 	}
 	if old, ok := w.current(); ok {
-		w.ep.State, w.ep.Serves = old.State, old.Serves
+		w.ep.State = old.State
+		w.ep.Serves = old.Serves
 	}
 	w.status = api.HostServiceStatus{Endpoint: w.ep.ID(), State: w.ep.State}
 	return w
@@ -92,7 +93,8 @@ func (w *worker) serve(ctx context.Context, s *spec) api.HostServiceStatus {
 	}
 	d := w.m.declarations(w.name)
 	var families []identity.Family
-	w.ep.Labels, w.ep.Forwards = s.labels(), nil
+	w.ep.Labels = s.labels()
+	w.ep.Forwards = nil
 	for i, cidr := range cfg.Node.PodCIDRs {
 		family := identity.FamilyOf(cidr.Addr())
 		w.ep.Forwards = append(w.ep.Forwards, s.forwards(cfg.Node, family)...)
@@ -172,7 +174,8 @@ func (w *worker) checkAll(ctx context.Context, s *spec, ep identity.Endpoint, fa
 			problem = err
 		}
 	}
-	w.ep.Serves, w.ep.State = serves, identity.EndpointReady
+	w.ep.Serves = serves
+	w.ep.State = identity.EndpointReady
 	if len(serves) == 0 {
 		w.ep.State = identity.EndpointNotReady
 	}
@@ -181,7 +184,8 @@ func (w *worker) checkAll(ctx context.Context, s *spec, ep identity.Endpoint, fa
 
 // report publishes the result of a pass, and saves what it has learned.
 func (w *worker) report(s *spec, status api.HostServiceStatus) {
-	m, learned := w.m, *s
+	m := w.m
+	learned := *s
 	if d := m.declarations(w.name); d.local != nil {
 		learned.Applied = d.applied()
 	}
@@ -197,7 +201,8 @@ func (w *worker) report(s *spec, status api.HostServiceStatus) {
 	if status.State != w.status.State || status.Problem != w.status.Problem {
 		m.cfg.Log.Info("host service changed", "service", s.Service, "state", status.State, "problem", status.Problem)
 	}
-	w.status, w.pending = status, m.specs[s.Service] != s
+	w.status = status
+	w.pending = m.specs[s.Service] != s
 	if !w.pending && (learned.Applied != s.Applied || !maps.Equal(learned.Loopback, s.Loopback)) {
 		m.specs[s.Service] = &learned
 		_ = m.save(statefile.Save) // It is retried, and reported in the status.
@@ -207,12 +212,14 @@ func (w *worker) report(s *spec, status api.HostServiceStatus) {
 // drain takes the next step of a removal, and reports whether that is complete.
 func (w *worker) drain(ctx context.Context, s *spec) bool {
 	m := w.m
-	w.ep.State, w.ep.Serves = identity.EndpointTerminating, nil
+	w.ep.State = identity.EndpointTerminating
+	w.ep.Serves = nil
 	if w.withdrawn.IsZero() {
 		w.withdrawn = time.Now()
 	}
 	if ep, exists := w.current(); exists {
-		ep.State, ep.Serves = w.ep.State, nil
+		ep.State = w.ep.State
+		ep.Serves = nil
 		_, err := m.cfg.Pods.PutForwarder(ctx, ep)
 		open, failed := tunnel.ForwardedConnections(ep)
 		if time.Now().Before(s.Until) && (open > 0 || failed != nil || time.Since(w.withdrawn) < propagationDelay) {
@@ -237,7 +244,8 @@ func (w *worker) drain(ctx context.Context, s *spec) bool {
 // deleteUnusedService deletes a generated Service and an export that no other host
 // serves. A host whose server is down restores them.
 func (w *worker) deleteUnusedService(ctx context.Context, s *spec) {
-	m, cfg := w.m, w.m.cfg
+	m := w.m
+	cfg := w.m.cfg
 	m.editing.Lock()
 	defer m.editing.Unlock()
 	if m.spec(w.name) != s || !cfg.Connected() {

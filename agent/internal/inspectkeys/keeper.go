@@ -66,12 +66,16 @@ func (k *Keeper) Need(needs map[policy.Ref][]*policy.Inspection) {
 	} else if reflect.DeepEqual(needs, k.needs) {
 		return
 	}
-	k.needs, k.rules = needs, nil
+	k.needs = needs
+	k.rules = nil
 	for _, ref := range sortedRefs(needs) {
 		k.rules = append(k.rules, needs[ref]...)
 	}
 	if len(needs) == 0 {
-		k.response, k.ca, k.key, k.failure = nil, nil, nil, nil
+		k.response = nil
+		k.ca = nil
+		k.key = nil
+		k.failure = nil
 	}
 	k.notify()
 	k.Refresh()
@@ -119,9 +123,11 @@ func (k *Keeper) Run(ctx context.Context) {
 		}
 		k.fetch(ctx)
 		if s := k.Status(); s.Failure == "" && len(s.Waiting)+len(s.Problems) == 0 {
-			next, retry = time.After(refreshInterval), minBackoff
+			next = time.After(refreshInterval)
+			retry = minBackoff
 		} else {
-			next, retry = time.After(retry), min(2*retry, maxBackoff)
+			next = time.After(retry)
+			retry = min(2*retry, maxBackoff)
 		}
 	}
 }
@@ -155,9 +161,13 @@ func (k *Keeper) fetch(ctx context.Context) {
 	}
 	k.failure = err
 	if err == nil {
-		k.response, k.ca, k.key = &response, ca, key
+		k.response = &response
+		k.ca = ca
+		k.key = key
 	} else if errors.Is(err, inspection.ErrDisabled) {
-		k.response, k.ca, k.key = nil, nil, nil
+		k.response = nil
+		k.ca = nil
+		k.key = nil
 	}
 	k.notify()
 }
@@ -197,7 +207,8 @@ func (k *Keeper) Ready() bool {
 func (k *Keeper) Keys() *inspection.Keys {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	uses, issues := inspection.Uses(k.rules), len(inspection.Domains(k.rules)) > 0
+	uses := inspection.Uses(k.rules)
+	issues := len(inspection.Domains(k.rules)) > 0
 	switch {
 	case k.needs == nil:
 		return nil

@@ -159,7 +159,8 @@ func Named(name string) (_ Object, ok bool) {
 	kind, rest, _ := strings.Cut(name, "/")
 	namespace, name, qualified := strings.Cut(rest, "/")
 	if !qualified {
-		namespace, name = "default", rest
+		namespace = "default"
+		name = rest
 	}
 	for _, known := range []string{kindSecret, kindGrant} {
 		// In "secret/a", the first part is a policy's namespace.

@@ -120,7 +120,8 @@ func (k *Keeper) WatchNodes(ctx context.Context) {
 		cancel()
 		if err == nil {
 			k.mu.Lock()
-			k.listed, k.outdated = names, true
+			k.listed = names
+			k.outdated = true
 			k.mu.Unlock()
 			k.follow.Again()
 		}

@@ -34,7 +34,8 @@ type plan struct {
 // the nodes that an installation has not reached yet. They stay closed when a
 // Node is added.
 func (c cluster) plan(wasClosed bool) plan {
-	p, known := plan{nodeIPs: map[netip.Addr]netip.Addr{}}, map[string]bool{}
+	p := plan{nodeIPs: map[netip.Addr]netip.Addr{}}
+	known := map[string]bool{}
 	for _, n := range c.nodes {
 		known[n.Name] = true
 		if !n.EncryptsPods {

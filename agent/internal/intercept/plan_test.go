@@ -44,7 +44,8 @@ func TestClosedCIDRs(t *testing.T) {
 
 func TestCIDRsThatCannotBeClosed(t *testing.T) {
 	pods := twoNodes().declared
-	outside, inside := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.1.0.2")
+	outside := netip.MustParseAddr("192.0.2.1")
+	inside := netip.MustParseAddr("10.1.0.2")
 	for name, tc := range map[string]struct {
 		cidrs     []netip.Prefix
 		exclusive bool
@@ -78,7 +79,9 @@ func TestPodOutsideTheCIDRsIsRejected(t *testing.T) {
 }
 
 func TestOverlayIPsMustBeInPodCIDRs(t *testing.T) {
-	c, own, foreign := twoNodes(), netip.MustParseAddr("10.1.2.0"), netip.MustParseAddr("198.51.100.1")
+	c := twoNodes()
+	own := netip.MustParseAddr("10.1.2.0")
+	foreign := netip.MustParseAddr("198.51.100.1")
 	c.nodes[1].OverlayIPs = []netip.Addr{own, foreign, {}}
 	if got := c.plan(false).nodeIPs; len(got) != 2 || got[own] != c.nodes[1].Address {
 		t.Errorf("got %v, want only b's address and %s", got, own)

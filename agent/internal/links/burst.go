@@ -60,7 +60,8 @@ func (ls *Links) sendBurst(
 	v := burstResult{
 		delivered: make([]bool, len(sizes)), err: fmt.Errorf("%w within %s", errNoReply, timing.timeout),
 	}
-	smallest, repeat := len(sizes), len(sizes)+1 // indexes
+	smallest := len(sizes)
+	repeat := len(sizes) + 1 // indexes
 	replies := make(chan echoReply, repeat+1)
 	var nonces []uint64
 	defer func() { ls.forget(nonces...) }()
@@ -78,7 +79,8 @@ func (ls *Links) sendBurst(
 			return v
 		}
 	}
-	timer, overdue := time.NewTimer(timing.timeout), time.NewTimer(timing.overdue)
+	timer := time.NewTimer(timing.timeout)
+	overdue := time.NewTimer(timing.overdue)
 	defer timer.Stop()
 	defer overdue.Stop()
 	for v.err != nil || slices.Contains(v.delivered, false) {
@@ -90,7 +92,9 @@ func (ls *Links) sendBurst(
 					timer.Reset(timing.timeout) // the rest may be queued on a slow link
 				}
 			} else if v.err != nil {
-				v.rtt, v.err, v.repeated = a.rtt, nil, a.index == repeat
+				v.rtt = a.rtt
+				v.err = nil
+				v.repeated = a.index == repeat
 				overdue.Stop()
 				timer.Reset(timing.grace(a.rtt))
 			}

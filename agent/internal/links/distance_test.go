@@ -17,7 +17,8 @@ import (
 func randomLoss(share float64, seed uint64) func(netip.Addr, int) bool {
 	chance := rand.New(rand.NewPCG(seed, 2))
 	return func(netip.Addr, int) bool {
-		request, reply := chance.Float64(), chance.Float64()
+		request := chance.Float64()
+		reply := chance.Float64()
 		return request < share || reply < share
 	}
 }
@@ -98,7 +99,8 @@ func TestNarrowPathAtADistance(t *testing.T) {
 	var took []time.Duration
 	for seed := range uint64(40) {
 		bubble.Test(t, func(t *testing.T) {
-			mtu, path := 700+17*int(seed), &fakePath{rtt: rtt, jitter: rtt / 20, drop: randomLoss(0.05, seed)}
+			mtu := 700 + 17*int(seed)
+			path := &fakePath{rtt: rtt, jitter: rtt / 20, drop: randomLoss(0.05, seed)}
 			ls, _, recorder := openLink(tables, path)
 			defer ls.Close("west")
 			watch(t, ls, 10*time.Second)
@@ -127,10 +129,12 @@ func TestNarrowPathAtADistance(t *testing.T) {
 // holds less than one full packet. Small packets pass more often than large ones.
 func policer(seed uint64) func(netip.Addr, int) bool {
 	chance := rand.New(rand.NewPCG(seed, 3))
-	tokens, last := 0, time.Time{}
+	tokens := 0
+	last := time.Time{}
 	return func(_ netip.Addr, size int) bool {
 		if now := time.Now(); now.After(last) {
-			tokens, last = chance.IntN(1500), now
+			tokens = chance.IntN(1500)
+			last = now
 		}
 		size = max(size, 60)
 		if size > tokens {

@@ -217,7 +217,9 @@ func (l *link) awaitFirstReply(ctx context.Context) {
 		select {
 		case rtt := <-replies:
 			l.mu.Lock()
-			l.state.lastReply, l.state.rtt, l.state.window = time.Now(), rtt, nil
+			l.state.lastReply = time.Now()
+			l.state.rtt = rtt
+			l.state.window = nil
 			l.mu.Unlock()
 			return
 		case <-time.After(pause):
@@ -230,14 +232,19 @@ func (l *link) awaitFirstReply(ctx context.Context) {
 // recordAttempt records an echo that precedes the first reply. Those count as lost
 // once the link is silent.
 func (l *link) recordAttempt(node identity.Node) {
-	now, interval, rtt := time.Now(), l.interval(false), tunnels.GossipRTT(l.cfg.Tables, l.cluster)
+	now := time.Now()
+	interval := l.interval(false)
+	rtt := tunnels.GossipRTT(l.cfg.Tables, l.cluster)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := &l.state
 	if s.firstProbe.IsZero() {
 		s.firstProbe = now
 	}
-	s.lastProbe, s.node, s.interval, s.gossipRTT = now, node, interval, rtt
+	s.lastProbe = now
+	s.node = node
+	s.interval = interval
+	s.gossipRTT = rtt
 	if s.silent(now) {
 		s.window = appendWindow(s.window, echoResult{node: node.NodeName(), sent: now})
 	}
@@ -250,7 +257,8 @@ const renewAfter = 5 * time.Second
 // renewIfSilent starts new handshakes with unresponsive nodes, which may fix
 // the link and shows which port is blocked.
 func (l *link) renewIfSilent(nodes []identity.Node) {
-	now, s := time.Now(), l.snapshot()
+	now := time.Now()
+	s := l.snapshot()
 	if l.cfg.Renew == nil || !s.silent(now) {
 		l.silentSince = time.Time{}
 		return
@@ -272,7 +280,8 @@ func (l *link) renewIfSilent(nodes []identity.Node) {
 // since about the last probe. When a partition heals, gossip notices first, and a
 // renewal would discard the sessions just as they work again.
 func (ls *Links) justReturned(node identity.NodeName, rtt rttEstimate, now time.Time) bool {
-	t, txn := ls.cfg.Tables, ls.cfg.Tables.DB.ReadTxn()
+	t := ls.cfg.Tables
+	txn := ls.cfg.Tables.DB.ReadTxn()
 	recent := now.Add(-2 * rtt.probeTiming().timeout)
 	if row, _, ok := t.Reaches.Get(txn, t.Reaches.ByKey(node.Cluster)); ok && row.Object.Since.After(recent) {
 		return true
@@ -284,7 +293,8 @@ func (ls *Links) justReturned(node identity.NodeName, rtt rttEstimate, now time.
 
 // probe probes one node with a small echo and one of the largest allowed size.
 func (l *link) probe(ctx context.Context, node identity.Node) {
-	start, size := time.Now(), l.currentMTU(node)
+	start := time.Now()
+	size := l.currentMTU(node)
 	timing := l.snapshot().estimate.probeTiming()
 	v := l.sendBurst(ctx, node, l.endsOf(node), []int{size}, timing, func(rtt time.Duration) {
 		l.recordLate(start, rtt)
@@ -306,7 +316,8 @@ func (l *link) record(node identity.Node, start time.Time, v burstResult) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := &l.state
-	s.lastProbe, s.node = start, node
+	s.lastProbe = start
+	s.node = node
 	if v.err != nil || v.repeated || slices.Contains(v.delivered, false) {
 		s.active = time.Now()
 	}

@@ -64,7 +64,8 @@ type mtuRecorder struct {
 func (x *mtuRecorder) narrowed(cluster string, mtu int) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	x.mtu, x.at = append(x.mtu, mtu), time.Now()
+	x.mtu = append(x.mtu, mtu)
+	x.at = time.Now()
 }
 
 // take returns the MTUs reported since the last call, and the time of the last one.
@@ -79,7 +80,8 @@ func (x *mtuRecorder) take() ([]int, time.Time) {
 // openLink opens a link to west over a fake path with the full pod MTU of 1390
 // bytes.
 func openLink(tables *table.Tables, path *fakePath) (*Links, *link, *mtuRecorder) {
-	path.mtu, path.sent = 1390, map[netip.Addr]int{}
+	path.mtu = 1390
+	path.sent = map[netip.Addr]int{}
 	if path.rtt == 0 {
 		path.rtt = 3 * time.Millisecond
 	}
@@ -172,7 +174,8 @@ func TestJoiningLosesNothing(t *testing.T) {
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, westNode(1), westNode(2))
 	bubble.Test(t, func(t *testing.T) {
-		late, knows := westNode(2), time.Now().Add(3*time.Second)
+		late := westNode(2)
+		knows := time.Now().Add(3 * time.Second)
 		path := &fakePath{drop: func(to netip.Addr, _ int) bool {
 			return to == late.PodSide() && time.Now().Before(knows)
 		}}

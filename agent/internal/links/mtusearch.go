@@ -131,7 +131,8 @@ func (p mtuProber) largest(ctx context.Context, lower, upper int) (int, error) {
 		case i == len(sizes)-1 || sizes[i+1]-sizes[i] == 1:
 			return sizes[i], nil
 		}
-		lower, upper = sizes[i], sizes[i+1]
+		lower = sizes[i]
+		upper = sizes[i+1]
 	}
 }
 

@@ -59,7 +59,8 @@ func TestUnreachableNodeIsNotPacketLoss(t *testing.T) {
 		}
 
 		path.mu.Lock()
-		path.drop, path.mtu = nil, 1390
+		path.drop = nil
+		path.mtu = 1390
 		path.mu.Unlock()
 		time.Sleep(600 * time.Millisecond)
 		verdict("node1", time.Time{})

@@ -106,7 +106,8 @@ func (o *Own) probe(ctx context.Context, p *ownPath) {
 	replied := func(rtt time.Duration) {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		p.lastReply, p.silentSince = time.Now(), time.Time{}
+		p.lastReply = time.Now()
+		p.silentSince = time.Time{}
 		p.rtt.add(rtt)
 	}
 	o.mu.Lock()

@@ -106,7 +106,8 @@ func (o *Own) measure(ctx context.Context, name identity.NodeName) (widened bool
 	before, wasNarrow := o.narrow[name]
 	o.mu.Unlock()
 
-	node, full := row.Object, o.Links.fullMTU(row.Object)
+	node := row.Object
+	full := o.Links.fullMTU(row.Object)
 	p := o.Links.proberFor(node, minSweepTimeout)
 	if wasNarrow {
 		o.Links.unlearn(node)
@@ -162,7 +163,8 @@ func (o *Own) narrowest() (node identity.NodeName, mtu int) {
 	for name, size := range o.narrow {
 		narrower := mtu == 0 || size < mtu || (size == mtu && name.String() < node.String())
 		if size > 0 && narrower {
-			node, mtu = name, size
+			node = name
+			mtu = size
 		}
 	}
 	return node, mtu

@@ -66,8 +66,10 @@ func TestMTUFollowsThePathsWithinACluster(t *testing.T) {
 func TestLossAndSmallNodesAreNoBlackHole(t *testing.T) {
 	tables := tabletest.New(t)
 	bubble.Test(t, func(t *testing.T) {
-		path, node := &fakePath{mtu: 1290, rtt: 3 * time.Millisecond, sent: map[netip.Addr]int{}}, westNode(2)
-		path.links, node.MTU = New(Config{Tables: tables, Echo: path, MTU: 1390}), 1290
+		path := &fakePath{mtu: 1290, rtt: 3 * time.Millisecond, sent: map[netip.Addr]int{}}
+		node := westNode(2)
+		path.links = New(Config{Tables: tables, Echo: path, MTU: 1390})
+		node.MTU = 1290
 		random := rand.New(rand.NewPCG(1, 2))
 		path.drop = func(netip.Addr, int) bool { return random.IntN(2) == 0 }
 		for range 100 {

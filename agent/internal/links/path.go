@@ -20,7 +20,8 @@ func (ls *Links) Path(cluster string, gossips bool) api.Path {
 	if l == nil {
 		return api.Path{Last: -1, From: ls.cfg.Self.String()} // it has just been closed
 	}
-	s, now := l.snapshot(), time.Now()
+	s := l.snapshot()
+	now := time.Now()
 	path := api.Path{
 		Known: !s.lastReply.IsZero() || s.silent(now), Last: -1,
 		RTT: api.Milliseconds(s.rtt), Loss: s.loss(), MTU: s.mtu, From: ls.cfg.Self.String(),

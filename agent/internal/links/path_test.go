@@ -58,7 +58,9 @@ func TestNarrowedPathIsNews(t *testing.T) {
 	now := time.Now()
 	healthy := linkState{opened: now.Add(-time.Hour), lastProbe: now, lastReply: now, mtu: 1390}
 	narrow := healthy
-	narrow.mtu, narrow.limit, narrow.prevLimit = 1250, 1250, 1390
+	narrow.mtu = 1250
+	narrow.limit = 1250
+	narrow.prevLimit = 1390
 	for _, test := range []struct {
 		name  string
 		state linkState

@@ -64,13 +64,15 @@ func (l *link) currentMTU(node identity.Node) int {
 func (l *link) recordDelivered(size int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.state.mtu, l.state.belowMinMTU = max(l.state.mtu, size), false
+	l.state.mtu = max(l.state.mtu, size)
+	l.state.belowMinMTU = false
 }
 
 // lowerMTU handles the loss of an echo of the current size. If the path MTU to the
 // node is lower, it limits packets to its cluster accordingly.
 func (l *link) lowerMTU(ctx context.Context, node identity.Node, lost int) {
-	p, s := l.proberFor(node, minSweepTimeout), &l.mtuSearch
+	p := l.proberFor(node, minSweepTimeout)
+	s := &l.mtuSearch
 	delivered, err := p.delivers(ctx, lost)
 	if delivered {
 		l.recordDelivered(lost)
@@ -90,7 +92,10 @@ func (l *link) lowerMTU(ctx context.Context, node identity.Node, lost int) {
 		l.state.belowMinMTU = true
 		l.mu.Unlock()
 	case err == nil && mtu < lost:
-		s.bottleneck, s.lastRaise, s.raiseAttempts, s.backoff = node.NodeName(), now, 0, 0
+		s.bottleneck = node.NodeName()
+		s.lastRaise = now
+		s.raiseAttempts = 0
+		s.backoff = 0
 		l.setLimit(mtu)
 		return
 	}
@@ -101,11 +106,14 @@ func (l *link) lowerMTU(ctx context.Context, node identity.Node, lost int) {
 func (l *link) setLimit(mtu int) {
 	l.mu.Lock()
 	s := &l.state
-	s.prevLimit, s.limit, s.limitChanged = s.limit, mtu, time.Now()
+	s.prevLimit = s.limit
+	s.limit = mtu
+	s.limitChanged = time.Now()
 	if s.prevLimit == 0 {
 		s.prevLimit = l.mtuTo(s.node)
 	}
-	s.mtu, s.belowMinMTU = mtu, false
+	s.mtu = mtu
+	s.belowMinMTU = false
 	if mtu == 0 {
 		s.mtu = l.mtuTo(s.node)
 	}
@@ -116,7 +124,8 @@ func (l *link) setLimit(mtu int) {
 // tryRaiseMTU periodically checks whether larger packets reach the node that caused
 // the limit again.
 func (l *link) tryRaiseMTU(ctx context.Context, nodes []identity.Node) {
-	limit, now := l.snapshot().limit, time.Now()
+	limit := l.snapshot().limit
+	now := time.Now()
 	if limit == 0 || now.Sub(l.mtuSearch.lastRaise) < raiseInterval {
 		return
 	}

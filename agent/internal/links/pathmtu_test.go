@@ -172,7 +172,8 @@ func TestPacketsThatShareABuffer(t *testing.T) {
 		}
 		path := &fakePath{drop: func(_ netip.Addr, size int) bool {
 			lost := size > mtu || (size < last.size && last.size > mtu && time.Now().Equal(last.at))
-			last.size, last.at = size, time.Now()
+			last.size = size
+			last.at = time.Now()
 			return lost
 		}}
 		ls, _, recorder := openLink(tables, path)

@@ -22,7 +22,8 @@ type rttEstimate struct{ mean, variation time.Duration }
 
 func (e *rttEstimate) add(sample time.Duration) {
 	if e.mean == 0 {
-		e.mean, e.variation = sample, sample/2
+		e.mean = sample
+		e.variation = sample / 2
 		return
 	}
 	e.variation += ((sample - e.mean).Abs() - e.variation) / 4

@@ -22,13 +22,15 @@ type targetCache struct {
 // NodesToAsk returns the nodes to probe in a cluster, excluding this node. It
 // prefers reachable nodes, and the selection differs for each probing node.
 func (ls *Links) NodesToAsk(cluster string) []identity.Node {
-	c, t := &ls.targets, ls.cfg.Tables
+	c := &ls.targets
+	t := ls.cfg.Tables
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	txn := t.DB.ReadTxn()
 	if now := [2]statedb.Revision{t.Nodes.Revision(txn), t.Liveness.Revision(txn)}; now != c.revisions ||
 		c.byCluster == nil {
-		c.revisions, c.byCluster = now, map[string][]identity.Node{}
+		c.revisions = now
+		c.byCluster = map[string][]identity.Node{}
 	}
 	nodes, ok := c.byCluster[cluster]
 	if !ok {

@@ -55,7 +55,9 @@ func (l *Writer) SetGossip(nodes []identity.Liveness, clusters []identity.Reach)
 	l.update(func() {
 		// Most reports only change a cluster's RTT.
 		l.stale = l.stale || !slices.Equal(nodes, l.nodes) || !maps.Equal(accused, l.accused)
-		l.nodes, l.clusters, l.accused = nodes, clusters, accused
+		l.nodes = nodes
+		l.clusters = clusters
+		l.accused = accused
 		if l.onAccused != nil {
 			l.onAccused(pathcheck.Unwatched(l.self, nodes, accused))
 		}
@@ -64,7 +66,10 @@ func (l *Writer) SetGossip(nodes []identity.Liveness, clusters []identity.Reach)
 
 // SetVerdicts replaces the results of this node's own path checks.
 func (l *Writer) SetVerdicts(verdicts map[identity.NodeName]pathcheck.Verdict) {
-	l.update(func() { l.verdicts, l.stale = verdicts, true })
+	l.update(func() {
+		l.verdicts = verdicts
+		l.stale = true
+	})
 }
 
 // Notify sets the receiver of gossip's accusations. Call it before gossip runs.
@@ -76,7 +81,10 @@ func (l *Writer) Notify(f func(pathcheck.Accusations)) {
 
 // SetRevoked replaces the rows of revoked nodes, which override all reports.
 func (l *Writer) SetRevoked(nodes []identity.Liveness) {
-	l.update(func() { l.revoked, l.stale = nodes, true })
+	l.update(func() {
+		l.revoked = nodes
+		l.stale = true
+	})
 }
 
 // update changes the reports, and writes the tables.

@@ -97,7 +97,8 @@ func (p port) is(key string, protocol l4.Protocol) bool {
 // unserved returns the ports without a target. If there are any, it also returns a
 // target of each cluster that has one.
 func (s Service) unserved(wanted []port) (ports []port, example map[string]lb.Target) {
-	ports, example = slices.Clone(wanted), map[string]lb.Target{}
+	ports = slices.Clone(wanted)
+	example = map[string]lb.Target{}
 	for t := range s.Targets {
 		ports = slices.DeleteFunc(ports, func(p port) bool {
 			return p.is(t.Port.Port, t.Port.Protocol) && cmp.Or(p.family, t.Port.Family) == t.Port.Family

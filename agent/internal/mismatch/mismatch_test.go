@@ -27,7 +27,10 @@ func TestFind(t *testing.T) {
 		}})
 	}
 	alone := func(west api.Peer) func(*Service) {
-		return func(s *Service) { s.Declared, s.Peers = s.Declared[:1], func() []api.Peer { return []api.Peer{west} } }
+		return func(s *Service) {
+			s.Declared = s.Declared[:1]
+			s.Peers = func() []api.Peer { return []api.Peer{west} }
+		}
 	}
 	for name, c := range map[string]struct {
 		change  func(*Service)
@@ -36,9 +39,12 @@ func TestFind(t *testing.T) {
 	}{
 		"served":           {change: ready},
 		"no pods anywhere": {change: func(*Service) {}},
-		"unready pods":     {change: func(s *Service) { s.Declared[0].Unready, s.Declared[1].Shared = 1, false }},
-		"peer is down":     {change: alone(api.Peer{Name: "west", State: "not connected"})},
-		"no peer has it":   {alone(api.Peer{Name: "west", State: "connected"}), api.MismatchNotGlobal, true},
+		"unready pods": {change: func(s *Service) {
+			s.Declared[0].Unready = 1
+			s.Declared[1].Shared = false
+		}},
+		"peer is down":   {change: alone(api.Peer{Name: "west", State: "not connected"})},
+		"no peer has it": {alone(api.Peer{Name: "west", State: "connected"}), api.MismatchNotGlobal, true},
 		"import scope": {
 			alone(api.Peer{Name: "west", State: "connected", Scope: scope.Scope{Import: scope.None()}}), api.MismatchScope, true,
 		},

@@ -24,8 +24,10 @@ func (v *vouching) Vouch(d time.Duration) error {
 func (v *vouching) EndConfirmations() error { return v.Vouch(forever) }
 
 func TestAgentVouchesOnlyInFullContact(t *testing.T) {
-	told, now := &vouching{lasts: forever}, time.Now()
-	usable, connected := false, true
+	told := &vouching{lasts: forever}
+	now := time.Now()
+	usable := false
+	connected := true
 	m := &mover{
 		Datapath: told, Node: identity.Node{Cluster: "east", Name: "self", Chained: true}, contact: newContact(),
 		Synced:    func(identity.ClusterID) bool { return usable },

@@ -51,7 +51,8 @@ func TestChainedNodeAnnouncesWithinItsCluster(t *testing.T) {
 		}
 		return node
 	}
-	self, alive := add("east", "self", 1, identity.NodeAlive), add("east", "alive", 2, identity.NodeAlive)
+	self := add("east", "self", 1, identity.NodeAlive)
+	alive := add("east", "alive", 2, identity.NodeAlive)
 	down := add("east", "down", 3, identity.NodeAgentDown)
 	add("west", "down", 4, identity.NodeAgentDown)
 
@@ -62,7 +63,8 @@ func TestChainedNodeAnnouncesWithinItsCluster(t *testing.T) {
 		"after a reboot": {0, []netip.Addr{alive.PodSide(), down.PodSide()}},
 		"later":          {time.Hour, []netip.Addr{down.PodSide()}},
 	} {
-		now, sent := time.Now(), new(announcements)
+		now := time.Now()
+		sent := new(announcements)
 		m := &mover{
 			Tables: tables, Datapath: sent, Node: self, Log: slog.New(slog.DiscardHandler),
 			Synced: func(identity.ClusterID) bool { return false },

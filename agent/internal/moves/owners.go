@@ -64,7 +64,8 @@ func (n *ownerChanges) take(now time.Time, all bool) map[netip.Addr]identity.Num
 			delete(n.changes, a)
 		case all || !c.sent:
 			c.sent = true
-			due[a], n.changes[a] = c.identity, c
+			due[a] = c.identity
+			n.changes[a] = c
 		}
 	}
 	return due

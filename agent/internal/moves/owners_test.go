@@ -10,7 +10,9 @@ import (
 )
 
 func TestNews(t *testing.T) {
-	now, n, a := time.Now(), newOwnerChanges(), netip.MustParseAddr("10.0.0.7")
+	now := time.Now()
+	n := newOwnerChanges()
+	a := netip.MustParseAddr("10.0.0.7")
 	pod := func(name string, id identity.Number, created time.Time) identity.Endpoint {
 		return identity.Endpoint{
 			Namespace: "default", Name: name, Address: a, Identity: id, IfIndex: int(id), Created: created,

@@ -47,7 +47,8 @@ func (a *announcer) advance(pods Pods, kernel Kernel) error {
 		a.written = nil
 		return err
 	}
-	a.written, a.next = written, announcement{v, slices.Collect(slices.Chunk(entries, podsPerPart))}
+	a.written = written
+	a.next = announcement{v, slices.Collect(slices.Chunk(entries, podsPerPart))}
 	if len(entries) == 0 {
 		a.next.parts = [][]podEntry{nil}
 	}
@@ -72,7 +73,8 @@ func (in *inbox) add(m message) bool {
 		return false
 	}
 	if in.parts == nil || in.incomplete != m.Version {
-		in.incomplete, in.parts = m.Version, map[uint16][]podEntry{}
+		in.incomplete = m.Version
+		in.parts = map[uint16][]podEntry{}
 	}
 	in.parts[m.Part] = m.pods
 	return len(in.parts) == int(m.Parts)
@@ -80,12 +82,14 @@ func (in *inbox) add(m message) bool {
 
 // install writes the completed announcement to the kernel.
 func (in *inbox) install(from *Node, kernel Kernel) error {
-	v, parts := in.incomplete, in.parts
+	v := in.incomplete
+	parts := in.parts
 	*in = inbox{token: rand.Uint64()}
 	pods := Pods{}
 	for _, part := range parts {
 		for _, e := range part {
-			ip, id := netip.AddrFrom16(e.IP).Unmap(), identity.Number(e.Identity)
+			ip := netip.AddrFrom16(e.IP).Unmap()
+			id := identity.Number(e.Identity)
 			if !from.maySendAs(ip, id) {
 				return fmt.Errorf("the node has announced %s with identity %d, which cannot be its pod", ip, e.Identity)
 			}

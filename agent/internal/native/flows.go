@@ -43,7 +43,8 @@ type flowProbes struct {
 }
 
 func (f *flowProbes) sample(m datapath.NativeMessage) {
-	f.seen, f.spread = f.seen+1, spreadRounds
+	f.seen++
+	f.spread = spreadRounds
 	probe := flowProbe{NativeFlow: m.Flow, carrier: m.Carrier, token: rand.Uint64()}
 	if len(f.samples) < maxSamples {
 		f.samples = append(f.samples, probe)
@@ -72,7 +73,9 @@ func (f *flowProbes) next(pods netip.Prefix, targets []netip.Addr) []flowProbe {
 		}
 	}
 
-	f.samples, f.seen, f.spread = f.samples[:0], 0, max(f.spread-1, 0)
+	f.samples = f.samples[:0]
+	f.seen = 0
+	f.spread = max(f.spread-1, 0)
 	return f.unanswered
 }
 

@@ -63,7 +63,8 @@ type message struct {
 func (m message) encode() []byte {
 	out := make([]byte, datapath.NativeShort)
 	if m.Kind == kindPods {
-		out, m.Count = make([]byte, datapath.NativeLong), uint8(len(m.pods))
+		out = make([]byte, datapath.NativeLong)
+		m.Count = uint8(len(m.pods))
 		_, _ = binary.Encode(out[datapath.NativeShort:], binary.BigEndian, m.pods) // The sizes are fixed.
 	}
 	_, _ = binary.Encode(out, binary.BigEndian, m.header)

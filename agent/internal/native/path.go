@@ -45,7 +45,8 @@ func (p *path) evaluate(sent, now time.Time) (failed bool) {
 	p.clean++
 	for i, answered := range p.answered {
 		if answered.Before(sent) {
-			p.lost[i], p.clean = p.lost[i]+1, 0
+			p.lost[i]++
+			p.clean = 0
 		} else {
 			p.lost[i] = 0
 		}
@@ -57,12 +58,15 @@ func (p *path) evaluate(sent, now time.Time) (failed bool) {
 	}
 	switch age := now.Sub(p.changed); {
 	case !p.up && p.clean >= threshold && age >= p.holdDown:
-		p.up, p.changed = true, now
+		p.up = true
+		p.changed = now
 	case p.up && (filtered || slices.Max(p.lost[:]) >= threshold):
 		if age >= stableTime {
 			p.holdDown = 0
 		}
-		p.up, p.changed, p.holdDown = false, now, min(max(2*p.holdDown, firstHoldDown), longestHoldDown)
+		p.up = false
+		p.changed = now
+		p.holdDown = min(max(2*p.holdDown, firstHoldDown), longestHoldDown)
 		return true
 	}
 	return false

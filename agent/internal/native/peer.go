@@ -60,7 +60,8 @@ func (p *peer) probe(self *Node, now time.Time) (failed uint64) {
 		}
 	}
 	copy(p.rounds[1:], p.rounds[:])
-	p.rounds[0], p.announced = round{rand.Uint64(), now}, false
+	p.rounds[0] = round{rand.Uint64(), now}
+	p.announced = false
 	var hop datapath.NextHop
 	hop, p.err = p.kernel.NextHop(p.Address)
 	if p.err == nil {
@@ -144,7 +145,8 @@ func (p *peer) handleTunneled(m message, own announcement) {
 	switch sent := p.sentAt(m.Nonce); {
 	case m.Kind == kindHello:
 		p.lastHello = m.Nonce
-		p.paths[0].filteredBack, p.paths[1].filteredBack = m.Filtered[0], m.Filtered[1]
+		p.paths[0].filteredBack = m.Filtered[0]
+		p.paths[1].filteredBack = m.Filtered[1]
 		p.acknowledge(m)
 	case m.Kind == kindPods && p.inbox.add(m):
 		p.rejected = p.inbox.install(&p.Node, p.kernel)
@@ -153,7 +155,9 @@ func (p *peer) handleTunneled(m message, own announcement) {
 	case m.Kind == kindGoodbye:
 		p.suspend()
 	case m.Kind == kindAck:
-		p.acked, p.silent, p.generation = sent, 0, 0
+		p.acked = sent
+		p.silent = 0
+		p.generation = 0
 		if m.Version.Session == own.version.Session {
 			p.generation = m.Version.Generation
 		}
@@ -180,7 +184,8 @@ func (p *peer) announce(a announcement, ack message) {
 // suspend returns to the tunnel until a new hello is acknowledged.
 func (p *peer) suspend() {
 	clear(p.rounds[:])
-	p.generation, p.silent = 0, threshold
+	p.generation = 0
+	p.silent = threshold
 	p.writePath()
 }
 
@@ -213,7 +218,8 @@ func (p *peer) status() api.NodeRouting {
 	case p.generation == 0 && (p.paths[0].up || p.paths[1].up):
 		s.Reason = "it has not accepted this node's pods"
 	default:
-		s.IPv4, s.IPv6 = p.paths[0].up, p.paths[1].up
+		s.IPv4 = p.paths[0].up
+		s.IPv6 = p.paths[1].up
 		for _, side := range p.Sides {
 			if f := familyOf(side); !p.paths[f].up && s.Reason == "" {
 				s.Reason = p.paths[f].reason()

@@ -117,7 +117,8 @@ func (r *Router) Round(pods Pods, inUse func(node netip.Addr) bool, now time.Tim
 	defer r.mu.Unlock()
 	maps.DeleteFunc(pods, func(ip netip.Addr, id identity.Number) bool { return !r.self.maySendAs(ip, id) })
 	r.podsErr = r.announcer.advance(pods, r.kernel)
-	first, idle := r.turn, 0
+	first := r.turn
+	idle := 0
 	for i := range r.nodes {
 		at := (first + i) % len(r.nodes)
 		n := &r.nodes[at]
@@ -178,7 +179,9 @@ func (r *Router) Stop() {
 		p.suspend()
 		p.send(message{Kind: kindGoodbye, Nonce: p.lastHello})
 	}
-	r.nodes, r.peers, r.byCIDR = nil, nil, nil
+	r.nodes = nil
+	r.peers = nil
+	r.byCIDR = nil
 }
 
 func (r *Router) publish() {

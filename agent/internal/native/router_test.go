@@ -78,12 +78,14 @@ func (h *host) ip(i int) netip.Addr {
 
 // sendsNatively is native_find_path.
 func (h *host) sendsNatively(ip netip.Addr, to *host) bool {
-	pod, path := h.pods[ip], h.paths[to.row.Address]
+	pod := h.pods[ip]
+	path := h.paths[to.row.Address]
 	return pod.Identity == h.running[ip] && pod.Generation <= path.Generation && h.net.now.Before(path.Expires[0])
 }
 
 func (h *host) start() {
-	h.router, h.paths = New(&h.row, h, h.net.now), map[netip.Addr]datapath.NativePath{}
+	h.router = New(&h.row, h, h.net.now)
+	h.paths = map[netip.Addr]datapath.NativePath{}
 	h.setTunnels(identity.TunnelPlain)
 }
 
@@ -142,7 +144,8 @@ func (n *network) run(d time.Duration) {
 // want checks IPv4 from the first host to the second.
 func (n *network) want(native bool, reason string) {
 	n.t.Helper()
-	a, b := n.hosts[0], n.hosts[1]
+	a := n.hosts[0]
+	b := n.hosts[1]
 	all, _ := a.router.Status()
 	if got, s := a.sendsNatively(a.ip(0), b), all.To(b.row.Name); got != native || s.IPv4 != native ||
 		!strings.HasPrefix(s.Reason, reason) || (reason == "" && s.Reason != "") {
@@ -357,7 +360,8 @@ func TestIdleNodesTakeTurns(t *testing.T) {
 // Messages are lost, reordered and repeated, while pods change and agents crash.
 func TestReceiverHasTheSendersIdentity(t *testing.T) {
 	n, a, b := newNetwork(t, 2)
-	random, native := rand.New(rand.NewPCG(1, 2)), 0
+	random := rand.New(rand.NewPCG(1, 2))
+	native := 0
 	for i := range 2 * podsPerPart {
 		a.running[a.ip(i+1)] = identity.Compose(1, 300)
 	}

@@ -151,10 +151,12 @@ func (x *examination) step(ctx context.Context, n identity.Node) finding {
 // testHandshake tells the WireGuard port from the VXLAN port, on which a host
 // firewall sees the decrypted packets.
 func (x *examination) testHandshake(n identity.Node, handshake, now time.Time) finding {
-	name, wireGuard := n.NodeName(), x.net.Ports.Of(n)
+	name := n.NodeName()
+	wireGuard := x.net.Ports.Of(n)
 	vxlan := fmt.Sprintf("UDP port %d (VXLAN inside WireGuard)", x.net.VXLANPort)
 	if x.tested.IsZero() || (!x.passed.IsZero() && now.Sub(x.passed) > retestInterval) {
-		x.tested, x.passed = now, time.Time{}
+		x.tested = now
+		x.passed = time.Time{}
 	}
 	if x.passed.IsZero() && handshake.After(x.tested) {
 		x.passed = now

@@ -100,7 +100,8 @@ type failures struct {
 
 // failed returns the failures by cluster.
 func (m *Monitor) failed(txn statedb.ReadTxn) map[string]failures {
-	t, all := m.cfg.Tables, map[string]failures{}
+	t := m.cfg.Tables
+	all := map[string]failures{}
 	for row := range t.Liveness.All(txn) {
 		l := row.Object
 		if l.Probe == "" || isDown(l) {
@@ -226,7 +227,8 @@ func (m *Monitor) List(reports map[identity.NodeName][]gossip.UnreachableNodes) 
 		// Gossip's report on a whole cluster does not say which nodes still respond.
 		if u := failed[cluster].summary(failed[cluster].refuted); u.Count > 0 {
 			f, _ := m.finding(cluster)
-			u.From, u.Cause = m.cfg.Self.String(), cmp.Or(f.cause, noEvidence)
+			u.From = m.cfg.Self.String()
+			u.Cause = cmp.Or(f.cause, noEvidence)
 			list = append(list, u)
 		}
 	}

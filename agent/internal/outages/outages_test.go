@@ -114,7 +114,8 @@ var (
 )
 
 func (x fixture) set(node int, l identity.Liveness) {
-	l.Cluster, l.Node = "west", fmt.Sprint("node", node)
+	l.Cluster = "west"
+	l.Node = fmt.Sprint("node", node)
 	if l.State == "" {
 		l.State = identity.NodeAlive
 	}
@@ -199,8 +200,10 @@ func TestHealingBlamesNoPortAndKeepsSessions(t *testing.T) {
 }
 
 func TestWhichPairsAreReported(t *testing.T) {
-	dead, left := accused, lost
-	dead.State, left.State = identity.NodeDead, identity.NodeLeft
+	dead := accused
+	left := lost
+	dead.State = identity.NodeDead
+	left.State = identity.NodeLeft
 	refuted := identity.Liveness{Probe: identity.ProbeReachable, Accused: true}
 	for _, test := range []struct {
 		name   string

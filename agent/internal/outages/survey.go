@@ -56,7 +56,8 @@ func (m *Monitor) CheckCluster(ctx context.Context, cluster string) (detail, cau
 	for _, c := range sample(all) {
 		probes.Go(func() error {
 			if responds := m.responds(ctx, c.node); responds || ctx.Err() == nil {
-				c.lost, c.probed = !responds, true
+				c.lost = !responds
+				c.probed = true
 			}
 			return nil
 		})
@@ -98,7 +99,8 @@ func (m *Monitor) CheckCluster(ctx context.Context, cluster string) (detail, cau
 // candidates returns a cluster's nodes by name, and the number of those left out
 // because they are down.
 func (m *Monitor) candidates(cluster string) (all []*candidate, down int) {
-	t, txn := m.cfg.Tables, m.cfg.Tables.DB.ReadTxn()
+	t := m.cfg.Tables
+	txn := m.cfg.Tables.DB.ReadTxn()
 	for row := range t.Nodes.Prefix(txn, t.Nodes.ByKey(cluster+"/")) {
 		n := row.Object
 		switch l := m.liveness(txn, n.NodeName()); {

@@ -26,7 +26,8 @@ func newTunnel(x fixture, f *fakeNetwork, cut ...string) *fakeTunnel {
 		tunnel.cut[node] = true
 	}
 	nw := &x.cfg.Network
-	nw.CanProbe, nw.Probe = func(identity.Node) bool { return true }, tunnel.probe
+	nw.CanProbe = func(identity.Node) bool { return true }
+	nw.Probe = tunnel.probe
 	nw.Doubt = func(n identity.NodeName) { f.with(func() { tunnel.doubted = append(tunnel.doubted, n.Node) }) }
 	return tunnel
 }

@@ -68,9 +68,12 @@ func Merge(nodes []identity.Liveness, accused Accusations, verdicts map[identity
 func apply(row *identity.Liveness, v Verdict) {
 	switch {
 	case v.State == identity.ProbeReachable && row.Accused:
-		row.Probe, row.Quarantined = v.State, row.Draining
+		row.Probe = v.State
+		row.Quarantined = row.Draining
 	case v.State == identity.ProbeUnreachable, v.State == identity.ProbePending:
-		row.Probe, row.ProbeFailed, row.Quarantined = v.State, v.Since, true
+		row.Probe = v.State
+		row.ProbeFailed = v.Since
+		row.Quarantined = true
 	case row.Accused:
 		row.Probe = identity.ProbePending
 	}

@@ -24,10 +24,14 @@ func TestNodesThatHaveLeftAreVerifiedButNotAccused(t *testing.T) {
 
 func TestMerge(t *testing.T) {
 	alive := identity.Liveness{Cluster: victim.Cluster, Node: victim.Node, State: identity.NodeAlive}
-	voted, dead, drained := alive, alive, alive
+	voted := alive
+	dead := alive
+	drained := alive
 	voted.Quarantined = true
-	dead.State, dead.Quarantined = identity.NodeDead, true
-	drained.Draining, drained.Quarantined = true, true
+	dead.State = identity.NodeDead
+	dead.Quarantined = true
+	drained.Draining = true
+	drained.Quarantined = true
 	reachable := Verdict{State: identity.ProbeReachable}
 	unreachable := Verdict{State: identity.ProbeUnreachable, Since: time.Unix(1, 0)}
 	for _, c := range []struct {
@@ -47,7 +51,8 @@ func TestMerge(t *testing.T) {
 		{"drained and reachable", drained, identity.Unreachable, reachable, identity.ProbeReachable, true, true},
 		{"outdated refutation", alive, identity.Reachable, reachable, "", false, false},
 	} {
-		rows, verdicts := []identity.Liveness{c.row}, map[identity.NodeName]Verdict{}
+		rows := []identity.Liveness{c.row}
+		verdicts := map[identity.NodeName]Verdict{}
 		if c.verdict.State != "" {
 			verdicts[victim] = c.verdict
 		}

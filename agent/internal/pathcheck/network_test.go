@@ -108,7 +108,8 @@ func (n *network) start(options ...func(*Checker)) {
 				for address, a := range n.activity {
 					f(address, a)
 				}
-				n.resumeAt, n.stall = time.Now().Add(n.stall), 0
+				n.resumeAt = time.Now().Add(n.stall)
+				n.stall = 0
 			})
 			n.awaitResume(0)
 			return nil
@@ -133,7 +134,8 @@ func (n *network) start(options ...func(*Checker)) {
 func (n *network) changed(verdicts map[identity.NodeName]Verdict) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.verdicts, n.changes = verdicts, n.changes+1
+	n.verdicts = verdicts
+	n.changes++
 	for name, v := range verdicts {
 		n.failed[name] = n.failed[name] || v.State == identity.ProbeUnreachable
 	}

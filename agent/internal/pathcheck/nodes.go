@@ -49,7 +49,8 @@ func (c *Checker) updateNode(n *identity.Node, deleted bool) {
 		}
 		return
 	}
-	c.byName[name], c.byAddress[n.Address] = n, n
+	c.byName[name] = n
+	c.byAddress[n.Address] = n
 	if t != nil || c.accused[name] {
 		c.track(n)
 	}
@@ -57,7 +58,8 @@ func (c *Checker) updateNode(n *identity.Node, deleted bool) {
 
 // updateSample chooses the nodes to probe without traffic again, if that is due.
 func (c *Checker) updateSample(read statedb.ReadTxn) {
-	tables, before := c.cfg.Tables, c.sampler.chosen
+	tables := c.cfg.Tables
+	before := c.sampler.chosen
 	if !c.sampler.due(tables.Targets.Revision(read), time.Now()) {
 		return
 	}

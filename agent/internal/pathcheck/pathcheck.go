@@ -228,7 +228,8 @@ func (c *Checker) Doubt(name identity.NodeName) {
 // otherwise has it checked at once. It is true for a node that probes say nothing about.
 func (c *Checker) Verify(name identity.NodeName, since time.Time) bool {
 	c.mu.Lock()
-	n, t := c.byName[name], c.schedule.byName[name]
+	n := c.byName[name]
+	t := c.schedule.byName[name]
 	verified := n == nil || c.passive(n) || (t != nil && !t.proven.Before(since))
 	c.mu.Unlock()
 
@@ -348,7 +349,8 @@ func (c *Checker) takeVerdicts() (verdicts map[identity.NodeName]Verdict, change
 }
 
 func (c *Checker) report(verdicts map[identity.NodeName]Verdict) {
-	before, failed := c.failed, failedNodes(verdicts)
+	before := c.failed
+	failed := failedNodes(verdicts)
 	c.failed = failed
 	c.cfg.Changed(verdicts)
 	if maps.Equal(before, failed) {

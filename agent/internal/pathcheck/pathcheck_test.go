@@ -341,7 +341,8 @@ func TestSequenceNumbersWrap(t *testing.T) {
 		for before := range uint32(40) {
 			n.checker.mu.Lock()
 			target := n.checker.schedule.byName[victim]
-			target.sent, target.acked = -before, -before
+			target.sent = -before
+			target.acked = -before
 			n.checker.mu.Unlock()
 			n.setCut(victim, true)
 			n.want(victim, identity.ProbeUnreachable, 3*time.Second)

@@ -102,7 +102,8 @@ func (s *schedule) add(name identity.NodeName) *target {
 	for t.key == 0 || s.byKey[t.key] != nil {
 		t.key = s.random.Uint32()
 	}
-	s.byName[name], s.byKey[t.key] = t, t
+	s.byName[name] = t
+	s.byKey[t.key] = t
 	s.count[t.pace]++
 	return t
 }
@@ -144,7 +145,8 @@ func (s *schedule) publish(t *target, v Verdict) {
 	if v == t.published {
 		return
 	}
-	t.published, s.changed = v, true
+	t.published = v
+	s.changed = true
 	s.verdicts[t.name] = v
 	if v.State == "" {
 		delete(s.verdicts, t.name)
@@ -222,7 +224,8 @@ type probe struct {
 // tick updates the verdicts, and returns the probes that are due. Those with
 // long intervals wait for a tick with batch set, since a burst costs less CPU.
 func (s *schedule) tick(batch bool, now time.Time) (due []probe) {
-	judge, recovering := s.caughtUp(now), len(s.recovering) > 0
+	judge := s.caughtUp(now)
+	recovering := len(s.recovering) > 0
 	if recovering || !now.Before(s.nextSurvey) {
 		s.survey(now)
 	}
@@ -253,9 +256,11 @@ func (s *schedule) tick(batch bool, now time.Time) (due []probe) {
 		}
 		urgent := t.pace == paceDoubt || every <= routineInterval || recovering
 		if !now.Before(t.next) && (urgent || batch) && len(due) < probesPerTick {
-			due, served = append(due, probe{t.node, t.nonce()}), append(served, t)
+			due = append(due, probe{t.node, t.nonce()})
+			served = append(served, t)
 			t.markSent(now)
-			t.next, t.every = now.Add(s.jitter(every, t.every)), every
+			t.next = now.Add(s.jitter(every, t.every))
+			t.every = every
 			return true
 		}
 		t.onAgenda = t.next.Before(s.nextSurvey) || (t.sent != t.acked && !t.confirmed)
@@ -320,7 +325,8 @@ func (s *schedule) assess(t *target, judge bool, now time.Time) {
 			t.next = now
 		}
 	case t.inDoubt(timeout, now):
-		t.pace, t.next = paceDoubt, now
+		t.pace = paceDoubt
+		t.next = now
 	case t.accused || (!t.passive && t.traffic.inUse(now)):
 		t.pace = paceRoutine
 	case !t.passive && t.sampled:

@@ -121,29 +121,41 @@ func (t *target) overdue(n uint32, timeout time.Duration, now time.Time) bool {
 // check puts the node in doubt until it replies to a new probe.
 func (t *target) check() {
 	if !t.checking {
-		t.checking, t.checkAfter = true, t.sent
+		t.checking = true
+		t.checkAfter = t.sent
 	}
 }
 
 // setAccused records that gossip has made or withdrawn an accusation.
 func (t *target) setAccused(accused bool) {
-	t.accused, t.accusedAt, t.next = accused, t.sent, time.Time{}
+	t.accused = accused
+	t.accusedAt = t.sent
+	t.next = time.Time{}
 	t.cleared = !accused
 	if accused {
-		t.checking, t.checkAfter = true, t.sent
+		t.checking = true
+		t.checkAfter = t.sent
 	}
 }
 
 // acquit discards the evidence against the node.
 func (t *target) acquit() {
-	t.acked, t.failed, t.confirmed, t.checking = t.sent, time.Time{}, false, false
+	t.acked = t.sent
+	t.failed = time.Time{}
+	t.confirmed = false
+	t.checking = false
 }
 
 // restart discards the measurements, because the path has changed. An unreachable
 // node stays quarantined until the new path is verified.
 func (t *target) restart() {
-	t.acked, t.accusedAt, t.checkAfter = t.sent, t.sent, t.sent
-	t.rtt, t.streak, t.confirmed, t.checking = 0, 0, false, true
+	t.acked = t.sent
+	t.accusedAt = t.sent
+	t.checkAfter = t.sent
+	t.rtt = 0
+	t.streak = 0
+	t.confirmed = false
+	t.checking = true
 }
 
 // inDoubt reports whether the node needs a probe on every tick.
@@ -167,9 +179,12 @@ func (t *target) expire(timeout time.Duration, now time.Time) {
 	if t.confirmed || !t.overdue(limit, timeout, now) {
 		return
 	}
-	t.confirmed, t.streak = true, 0
+	t.confirmed = true
+	t.streak = 0
 	if t.failed.IsZero() {
-		t.failed, t.failedFirst, t.cleared = now, t.rtt == 0, false
+		t.failed = now
+		t.failedFirst = t.rtt == 0
+		t.cleared = false
 	}
 }
 
@@ -203,7 +218,9 @@ func (t *target) reply(seq uint32, resumed, now time.Time) (recovered bool) {
 	if seq-t.acked > lossyProbes && t.failed.IsZero() {
 		t.lossy = now
 	}
-	t.acked, t.confirmed, t.proven = seq, false, t.sentAt[seq%window]
+	t.acked = seq
+	t.confirmed = false
+	t.proven = t.sentAt[seq%window]
 	t.streak++
 	t.checking = t.checking && !after(seq, t.checkAfter)
 

@@ -9,7 +9,8 @@ import (
 
 func TestRepliesThatRestoreANode(t *testing.T) {
 	const rtt = 10 * time.Millisecond
-	now, node := time.Now(), &target{node: &identity.Node{}}
+	now := time.Now()
+	node := &target{node: &identity.Node{}}
 	// outage returns the number of replies that end it.
 	outage := func(accused bool) (replies int) {
 		for !node.confirmed {

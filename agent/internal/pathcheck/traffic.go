@@ -51,7 +51,8 @@ func (t *traffic) observe(a Activity, timeout time.Duration, now time.Time) bool
 		t.used = now
 	}
 	if a.Replied != t.last.Replied {
-		t.tcp.waiting, t.other.waiting = time.Time{}, time.Time{}
+		t.tcp.waiting = time.Time{}
+		t.other.waiting = time.Time{}
 	}
 	t.last = a
 	tcp := t.tcp.observe(a.SentTCP, a.Replied, timeout, longestTCPPause, now)
@@ -76,6 +77,8 @@ func (t *trigger) observe(sent, replied uint64, timeout, longest time.Duration, 
 		t.pause = 0
 	}
 	t.pause = min(max(2*t.pause, firstPause), longest)
-	t.waiting, t.covered, t.fired = time.Time{}, sent, now
+	t.waiting = time.Time{}
+	t.covered = sent
+	t.fired = now
 	return true
 }

@@ -53,7 +53,9 @@ func (p *Peers) withTrustedAliases(record peering.Peer) peering.Peer {
 	if c := p.cfg.Channels.Get(record.Name()); c != nil && !storeChanged(c.Peer(), record) {
 		known = c.Peer()
 	}
-	record.Aliases, record.AliasesSum, record.RealIPs = known.Aliases, known.AliasesSum, known.RealIPs
+	record.Aliases = known.Aliases
+	record.AliasesSum = known.AliasesSum
+	record.RealIPs = known.RealIPs
 	return record
 }
 
@@ -81,7 +83,8 @@ func (p *Peers) maintainAliases(ctx context.Context) {
 
 // updateAliases updates a peer's record with the peer's current CIDRs.
 func (p *Peers) updateAliases(ctx context.Context, c *Channel) {
-	record, state := c.Peer(), c.Follower.State()
+	record := c.Peer()
+	state := c.Follower.State()
 	key := peering.PeerKey(c.Cluster) + "/aliases"
 	switch now := state.Announced; {
 	case now == nil || state.Restored: // the record may be newer
@@ -90,7 +93,8 @@ func (p *Peers) updateAliases(ctx context.Context, c *Channel) {
 		p.cfg.Refusals.Clear(c.Cluster, key)
 	case (time.Since(c.lastAliasUpdate) >= aliasRetryDelay || !slices.Equal(c.lastAliasCIDRs, now.PodCIDRs)) &&
 		p.cfg.Channels.own.Store.Status().Connected:
-		c.lastAliasUpdate, c.lastAliasCIDRs = time.Now(), now.PodCIDRs
+		c.lastAliasUpdate = time.Now()
+		c.lastAliasCIDRs = now.PodCIDRs
 		if err := p.cfg.Peering.Settle(ctx, record, *now); err != nil && ctx.Err() == nil &&
 			p.cfg.Refusals.Add(c.Cluster, key, err) {
 			p.cfg.Log.Warn("failed to assign aliases to a peer's new CIDRs", "peer", c.Cluster, "error", err)

@@ -162,7 +162,8 @@ func (c *Certs) try(ctx context.Context, old *x509.Certificate, pair pki.Pair) e
 	if c.cfg.TryCert == nil {
 		return nil
 	}
-	err, now := c.cfg.TryCert(ctx, pair), c.cfg.Now()
+	err := c.cfg.TryCert(ctx, pair)
+	now := c.cfg.Now()
 	switch {
 	case err == nil:
 		return nil

@@ -22,13 +22,16 @@ func (w withCA) Authority(context.Context) (*pki.Authority, error) { return w.ca
 
 func TestClockThatWasAheadDoesNotLockOut(t *testing.T) {
 	const skew = 1700 * time.Hour
-	dir, start, store := t.TempDir(), time.Now(), etcd.NewMemory()
+	dir := t.TempDir()
+	start := time.Now()
+	store := etcd.NewMemory()
 	defer store.Close()
 	ca, err := pki.Ensure(dir, "east", []string{"127.0.0.1"}, start)
 	if err != nil {
 		t.Fatal(err)
 	}
-	node, etcd := start, start
+	node := start
+	etcd := start
 	c := &Certs{cfg: Config{
 		CAFile: filepath.Join(dir, "ca.crt"), CertFile: filepath.Join(dir, "agent.crt"),
 		KeyFile: filepath.Join(dir, "agent.key"), Peering: withCA{ca: ca},

@@ -281,7 +281,8 @@ func (c *Channels) StoreAt(ip netip.Addr) (cluster string, ok bool) {
 func (c *Channels) setLeft(left map[string]peering.Peer) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.left, c.known = left, true
+	c.left = left
+	c.known = true
 }
 
 // Left returns the peers that have disconnected this cluster, sorted by name.

@@ -30,7 +30,8 @@ func TestClustersThatAreFollowedNoMoreAreStale(t *testing.T) {
 }
 
 func TestAChannelSaysWhenItsStoreNeverHadAHeartbeat(t *testing.T) {
-	store, tables := etcd.NewMemory(), tabletest.New(t)
+	store := etcd.NewMemory()
+	tables := tabletest.New(t)
 	info := identity.ClusterInfo{
 		Name: "west", ID: 2, PodCIDRs: []netip.Prefix{netip.MustParsePrefix("10.2.0.0/16")},
 		ServiceCIDRs: []netip.Prefix{netip.MustParsePrefix("100.64.128.0/18")}, Version: "1",
@@ -38,7 +39,8 @@ func TestAChannelSaysWhenItsStoreNeverHadAHeartbeat(t *testing.T) {
 	if err := store.Put(t.Context(), identity.ClusterKey, identity.EncodeCluster(info)); err != nil {
 		t.Fatal(err)
 	}
-	refusals, synced := table.NewRefusals(), make(chan struct{})
+	refusals := table.NewRefusals()
+	synced := make(chan struct{})
 	c := Channel{Cluster: "west", ID: 2, Store: store, Follower: clustermesh.NewFollower(clustermesh.FollowerConfig{
 		Cluster: "west", ID: 2, Self: identity.NodeName{Cluster: "east", Node: "node1"}, Store: store, Tables: tables,
 		Refusals: refusals,

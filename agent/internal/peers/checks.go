@@ -69,7 +69,9 @@ func (p *Peers) Verify(ctx context.Context, peer peering.Peer, wait bool, report
 		}
 		start := time.Now()
 		t := runCheck(ctx, c, wait, func() time.Duration { return p.cfg.rttTo(peer.Name()) })
-		check.Took, check.Target, check.Detail = time.Since(start), t.target, t.detail
+		check.Took = time.Since(start)
+		check.Target = t.target
+		check.Detail = t.detail
 		switch {
 		case t.err != nil:
 			check.Outcome, check.Detail, check.Cause = peering.Failed, t.err.Error(), t.cause
@@ -139,7 +141,8 @@ func linkChecks(cfg Config, peer peering.Peer, wait bool) []linkCheck {
 	}
 	if peer.Path.Indirect() {
 		// WireGuard may have to start first, and then carries gossip too.
-		tunnel.needs, tunnel.retryTimeout = link, 2*checkRetryTimeout
+		tunnel.needs = link
+		tunnel.retryTimeout = 2 * checkRetryTimeout
 		data = []linkCheck{
 			tunnel,
 			{name: peering.CheckGossipTCP, try: l.inTunnel(l.gossipTCP), needs: []string{tunnel.name}},

@@ -23,7 +23,8 @@ const (
 // trackEndpoints keeps the endpoints in a peer's record up to date, until ctx is
 // done.
 func (p *Peers) trackEndpoints(ctx context.Context, c *Channel) {
-	lastQuery, backoff := time.Now(), relocateMinBackoff
+	lastQuery := time.Now()
+	backoff := relocateMinBackoff
 	var announced []string // this cluster's transit addresses, as last sent
 	var announceBackoff time.Duration
 	began := lastQuery
@@ -35,7 +36,8 @@ func (p *Peers) trackEndpoints(ctx context.Context, c *Channel) {
 		}
 		due := backoff
 		if c.Store.Status().Connected {
-			due, backoff = relocateInterval, relocateMinBackoff
+			due = relocateInterval
+			backoff = relocateMinBackoff
 		}
 		var own []string
 		if c.Peer().Transit != nil && c.Peer().State == peering.Connected {
@@ -60,8 +62,10 @@ func (p *Peers) trackEndpoints(ctx context.Context, c *Channel) {
 			p.cfg.Log.Debug("failed to query a peer's endpoints", "peer", c.Cluster, "error", err)
 			announceBackoff = min(max(2*announceBackoff, relocateMinBackoff), relocateMaxBackoff)
 		} else {
-			announced, announceBackoff = own, 0
+			announced = own
+			announceBackoff = 0
 		}
-		lastQuery, backoff = time.Now(), min(2*backoff, relocateMaxBackoff)
+		lastQuery = time.Now()
+		backoff = min(2*backoff, relocateMaxBackoff)
 	}
 }

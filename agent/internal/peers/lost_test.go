@@ -30,7 +30,8 @@ func TestStatusOfAPeerWhoseEtcdIsAwayOrHasLostEntries(t *testing.T) {
 		})
 		put(identity.ClusterKey, cluster)
 		put(identity.DrainKey("west"), identity.EncodeDrain(identity.Drain{Cluster: "west", Since: time.Now()}))
-		store, p := west.Client(), &Peers{cfg: Config{Refusals: table.NewRefusals()}}
+		store := west.Client()
+		p := &Peers{cfg: Config{Refusals: table.NewRefusals()}}
 		store.Disconnect()
 		c := &Channel{Cluster: "west", ID: 2, Store: store, Follower: clustermesh.NewFollower(clustermesh.FollowerConfig{
 			Cluster: "west", ID: 2, Store: store, Tables: tabletest.New(t), Refusals: p.cfg.Refusals,

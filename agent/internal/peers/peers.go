@@ -212,7 +212,8 @@ func (p *Peers) apply(records peering.Peers) {
 	p.protectAttached()
 	p.records, p.expiry = records, nextExpiry(records.List, time.Now())
 	p.announceScopes(records.List)
-	wanted, left := map[string]peering.Peer{}, map[string]peering.Peer{}
+	wanted := map[string]peering.Peer{}
+	left := map[string]peering.Peer{}
 	for _, record := range records.List {
 		if key := peering.PeerKey(record.Name()); records.Damaged[key] == nil {
 			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
@@ -347,7 +348,8 @@ func (p *Peers) applyScope(record peering.Peer) error {
 	if before := now.Scope.Import; before.Intersect(record.Scope.Import) != before {
 		c.importNarrowed.Store(true)
 	}
-	now.Scope, now.Labels = record.Scope, record.Labels
+	now.Scope = record.Scope
+	now.Labels = record.Labels
 	c.setPeer(now)
 	c.Follower.SetImport(now.Scope.Import)
 	return p.putRow(now)
@@ -413,7 +415,8 @@ func (c *Config) file(cluster, name string) string { return filepath.Join(c.Dir,
 func (p *Peers) writeFiles(record peering.Peer) (path func(file string) string, err error) {
 	path = func(file string) string { return p.cfg.file(record.Name(), file) }
 	// On a full disk, the saved certificate serves until a renewed one is written.
-	write, usable := statefile.Write, hasCredentials(path, record)
+	write := statefile.Write
+	usable := hasCredentials(path, record)
 	if usable {
 		write = statefile.SaveOrFlag
 	}

@@ -96,7 +96,9 @@ func peerRecord(t *testing.T, store string) peering.Peer {
 // A record is enough to watch a peer, even after a restart while the local etcd
 // is unavailable. Deleting the record removes all of the peer's state.
 func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
-	own, tables, dir := etcd.NewMemory(), tabletest.New(t), filepath.Join(t.TempDir(), "peers")
+	own := etcd.NewMemory()
+	tables := tabletest.New(t)
+	dir := filepath.Join(t.TempDir(), "peers")
 	start := func(ctx context.Context) (*Peers, *fakeAgent, chan error) {
 		agent := &fakeAgent{}
 		refusals := table.NewRefusals()
@@ -170,7 +172,9 @@ func TestPeersAreFollowedAsTheRecordsHaveThem(t *testing.T) {
 }
 
 func TestProblemOfAPeerThatCannotBeWatchedEnds(t *testing.T) {
-	own, agent, refusals := etcd.NewMemory(), &fakeAgent{}, table.NewRefusals()
+	own := etcd.NewMemory()
+	agent := &fakeAgent{}
+	refusals := table.NewRefusals()
 	defer own.Close()
 	blocked := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(blocked, nil, 0o600); err != nil {

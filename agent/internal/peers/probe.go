@@ -71,7 +71,8 @@ func (l *linkProbe) resolveNames(ctx context.Context) checkResult {
 		}
 	}
 	if t.target == "" {
-		t.skipped, t.detail = true, "not needed for IP addresses"
+		t.skipped = true
+		t.detail = "not needed for IP addresses"
 	}
 	return t
 }
@@ -192,7 +193,8 @@ func (l *linkProbe) store(ctx context.Context) checkResult {
 		}
 		return t
 	}
-	state, store := c.Follower.State(), c.Store.Status()
+	state := c.Follower.State()
+	store := c.Store.Status()
 	if !state.Synced || (state.Info == nil && !state.Lost) {
 		t.err = errors.New("it responds but has not finished syncing")
 		t.cause = "a large number of entries, or a slow network"
@@ -228,7 +230,8 @@ func (l *linkProbe) api(ctx context.Context) checkResult {
 			t.err = fmt.Errorf("no response within %s", took.Round(100*time.Millisecond))
 		}
 	default:
-		l.clockOffset, l.clockError = rtt.Skew(remote.At, start, start.Add(took)), took
+		l.clockOffset = rtt.Skew(remote.At, start, start.Add(took))
+		l.clockError = took
 		t.detail = "responded in " + took.Round(10*time.Microsecond).String()
 	}
 	return t
@@ -317,7 +320,8 @@ func (l *linkProbe) gossipUDP(ctx context.Context) checkResult {
 		to := netip.AddrPortFrom(n.Address, l.cfg.MeshPort)
 		t := checkResult{target: to.String() + "/udp"}
 		if rtt, err := l.cfg.Gossip.Probe(ctx, to); err != nil {
-			t.err, t.cause = err, fmt.Sprintf(
+			t.err = err
+			t.cause = fmt.Sprintf(
 				"UDP port %d is dropped between the clusters, or the remote agent is not running", l.cfg.MeshPort)
 		} else {
 			t.detail = "RTT " + rtt.Round(10*time.Microsecond).String()

@@ -72,7 +72,8 @@ func (l *linkProbe) echoes(
 	var t checkResult
 	// ask waits longer after a probe was queued through an outage. Fewer attempts then
 	// leave time to find the cause.
-	timeout, began := l.packetTimeout(checkTimeout/tunnelAttempts), time.Now()
+	timeout := l.packetTimeout(checkTimeout / tunnelAttempts)
+	began := time.Now()
 	for try := 0; try == 0 || (try < tunnelAttempts && time.Since(began) < tunnelAttempts*timeout); try++ {
 		n := nodes[try%len(nodes)]
 		t = checkResult{target: l.cfg.Ports.Target(n)}
@@ -101,7 +102,8 @@ func (l *linkProbe) mtu(ctx context.Context) checkResult {
 	through, lost, err := l.cfg.Links.Measure(ctx, nodes, l.packetTimeout(checkTimeout/tunnelAttempts))
 	switch {
 	case err != nil:
-		t.err, t.cause = err, "packets of all sizes are being lost"
+		t.err = err
+		t.cause = "packets of all sizes are being lost"
 	case through == 0:
 		t.err = fmt.Errorf("%d-byte packets are dropped, but small ones get through", lost)
 		t.cause = "a link between the clusters has a low MTU or drops large packets: raise its MTU"

@@ -23,7 +23,8 @@ func (e echoLinks) Ask(context.Context, identity.Node, time.Duration) (time.Dura
 func TestLateHandshakeIsNotBlamedOnAFirewall(t *testing.T) {
 	for _, err := range []error{nil, os.ErrDeadlineExceeded} {
 		l := probeOf(distantPeer{}, time.Millisecond, "")
-		l.cfg.Links, l.cfg.Ports = echoLinks{err: err}, &tunnels.Ports{VXLAN: 4789}
+		l.cfg.Links = echoLinks{err: err}
+		l.cfg.Ports = &tunnels.Ports{VXLAN: 4789}
 		got := l.afterHandshake(t.Context(), checkResult{err: os.ErrDeadlineExceeded, node: &identity.Node{}})
 		if got.err != err || strings.Contains(got.cause, "host firewall") != (err != nil) {
 			t.Errorf("the echo after the handshake returns %v: got %+v", err, got)

@@ -45,7 +45,8 @@ func (r *report) stale() bool { return time.Since(r.lastResponse) > reportMaxAge
 // refreshReports queries the peers whose last report is old, and waits briefly for the
 // responses. All queries start before the wait, which a dead peer uses up.
 func (p *Peers) refreshReports(all []*Channel) {
-	began, pending := time.Now(), map[chan struct{}]time.Duration{}
+	began := time.Now()
+	pending := map[chan struct{}]time.Duration{}
 	for _, c := range all {
 		if running, needed := p.startQuery(c); needed {
 			pending[running] = p.reportWaitFor(c)
@@ -62,7 +63,8 @@ func (p *Peers) refreshReports(all []*Channel) {
 // reportWaitFor returns how long status waits for a peer's report. It waits longer
 // for a distant peer that has not failed, if there is no recent report to show.
 func (p *Peers) reportWaitFor(c *Channel) time.Duration {
-	measured, last := p.cfg.rttTo(c.Cluster), p.lastReport(c.Peer())
+	measured := p.cfg.rttTo(c.Cluster)
+	last := p.lastReport(c.Peer())
 	if measured == 0 || !last.stale() || last.err != nil {
 		return reportWait
 	}
@@ -89,7 +91,8 @@ func (p *Peers) startQuery(c *Channel) (running chan struct{}, needed bool) {
 	if time.Since(r.queryEnd) < r.cacheTTL() || p.stopped {
 		return nil, false
 	}
-	r.running, r.queryStart = make(chan struct{}), time.Now()
+	r.running = make(chan struct{})
+	r.queryStart = time.Now()
 	p.queries.Go(func() { p.fetchReport(peer, r) })
 	return r.running, r.stale() || r.err == nil || len(r.portFailures) > 0
 }
@@ -118,7 +121,8 @@ func (p *Peers) fetchReport(peer peering.Peer, r *report) {
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r.queryEnd, r.portFailures = time.Now(), failures
+	r.queryEnd = time.Now()
+	r.portFailures = failures
 	close(r.running)
 	r.running = nil
 }
@@ -150,7 +154,8 @@ func (p *Peers) Word(cluster string) peering.Report {
 	}
 	p.recheckPorts(c)
 	status := p.describe(c, overview, false)
-	out.State, out.Problems = c.Peer().State, status.Why
+	out.State = c.Peer().State
+	out.Problems = status.Why
 	if len(status.Why) > 0 && status.Why[0] == status.Out.Problem {
 		out.Code = status.Out.Code
 	}

@@ -28,7 +28,8 @@ func withoutPortAdvice(cluster string, plane api.Plane) string {
 // inbound is inboundPath, unless the report is from a node that is cut off from this
 // one. Its view says nothing about the rest of its cluster.
 func (p *Peers) inbound(c *Channel, last report, out api.Path) api.Path {
-	in, t := p.inboundPath(c, last), p.cfg.Tables
+	in := p.inboundPath(c, last)
+	t := p.cfg.Tables
 	row, _, ok := t.Liveness.Get(t.DB.ReadTxn(), t.Liveness.ByKey(in.From))
 	if out.OK && ok && !row.Object.ProbeFailed.IsZero() && (in.OK || in.Silent()) {
 		return api.Path{Last: -1}

@@ -16,7 +16,8 @@ import (
 
 func TestReportOfACutOffNodeIsNotItsClusters(t *testing.T) {
 	tables := tabletest.New(t)
-	p, c := &Peers{cfg: Config{Tables: tables}}, &Channel{Cluster: "west"}
+	p := &Peers{cfg: Config{Tables: tables}}
+	c := &Channel{Cluster: "west"}
 	last := report{lastResponse: time.Now(), remote: peering.Report{
 		Node: identity.NodeName{Cluster: "west", Node: "node2"}, Loss: 100,
 		Problems: []string{"no reply from east/node1"}, Code: api.CodeNoReply,

@@ -54,7 +54,9 @@ func leftPeer(p peering.Peer) api.Peer {
 // describe returns a peer's status, with its problems in dependency order. If
 // includeRemote is true, it includes the peer's own report.
 func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote bool) api.Peer {
-	record, store, follower := c.Peer(), c.Store.Status(), c.Follower.State()
+	record := c.Peer()
+	store := c.Store.Status()
+	follower := c.Follower.State()
 	out := api.Peer{
 		Name: c.Cluster, ID: c.ID, Since: record.Since, Why: []string{}, StoreEndpoints: record.StoreEndpoints,
 		Endpoints:       record.Endpoints,
@@ -63,7 +65,8 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		Version: record.Cluster.Version, SyncLag: -1, Aliases: record.Aliases, IDAlias: record.IDAlias,
 		Path: cmp.Or(record.Path, identity.PathDirect), Declared: record.Declared, Scope: record.Scope,
 	}
-	out.RealCIDRs, out.SpareAliases = record.RealIPs.CIDRs, record.RealIPs.Spare
+	out.RealCIDRs = record.RealIPs.CIDRs
+	out.SpareAliases = record.RealIPs.Spare
 	out.Drained = p.cfg.Tables.Drained(p.cfg.Tables.DB.ReadTxn(), c.Cluster)
 	out.Labels = record.Labels.Map()
 	out.AnnouncedLabels = table.AnnouncedLabels(p.cfg.Tables, p.cfg.Tables.DB.ReadTxn(), c.Cluster).Map()
@@ -109,7 +112,8 @@ func (p *Peers) describe(c *Channel, overview gossip.Overview, includeRemote boo
 		out.Gossip = api.Plane{Detail: fmt.Sprintf("gossip: no node of %s is known yet", c.Cluster)}
 	}
 	if out.Out.Silent() {
-		out.Gossip.Detail, last.portFailures = withoutPortAdvice(c.Cluster, out.Gossip), nil
+		out.Gossip.Detail = withoutPortAdvice(c.Cluster, out.Gossip)
+		last.portFailures = nil
 	}
 	if !out.Gossip.OK {
 		if !last.stale() {
@@ -325,7 +329,8 @@ const staleHeartbeat = 20 * time.Second
 
 // State returns the channel's status and problems, with etcd findings first.
 func (c *Channel) State(refusals *table.Refusals, started time.Time) (api.Store, []string) {
-	store, follower := c.Store.Status(), c.Follower.State()
+	store := c.Store.Status()
+	follower := c.Follower.State()
 	s := api.Store{
 		Cluster: c.Cluster, ClusterID: c.ID, Local: c.Local, Endpoints: store.Endpoints, Connected: store.Connected,
 		Synced: follower.Synced && follower.Info != nil, LastContact: store.LastContact, LastError: store.LastError,

@@ -16,7 +16,9 @@ import (
 // The inbound path comes from the peer's recent report. Without one, it is not
 // reported as healthy.
 func TestInIsThePeersWord(t *testing.T) {
-	p, c, now := &Peers{}, &Channel{Cluster: "west"}, time.Now()
+	p := &Peers{}
+	c := &Channel{Cluster: "west"}
+	now := time.Now()
 	node := identity.NodeName{Cluster: "west", Node: "node2"}
 	for _, test := range []struct {
 		name string

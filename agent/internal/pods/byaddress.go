@@ -26,7 +26,8 @@ func (r *registry) withClaim(ep identity.Endpoint) identity.Endpoint {
 	if !r.cfg.Node.Numbered() || ep.Claimed != 0 {
 		return ep
 	}
-	t, latest := r.cfg.Tables, uint64(0)
+	t := r.cfg.Tables
+	latest := uint64(0)
 	for _, a := range ep.Addresses() {
 		for _, claim := range t.ClaimsTo(t.DB.ReadTxn(), r.cfg.Node.Cluster, a) {
 			latest = max(latest, claim.Claimed)

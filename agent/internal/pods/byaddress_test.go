@@ -30,8 +30,11 @@ func (l *calicoLink) Find(string) (datapath.PodLink, bool, error) {
 }
 
 func TestClaimsOfANumberedNode(t *testing.T) {
-	cfg, link := dualStackConfig(t, etcd.NewMemory()), &calicoLink{index: 7}
-	cfg.Node.PodCIDRs, cfg.Node.Number, cfg.Node.Families = nil, 9, []identity.Family{identity.IPv4}
+	cfg := dualStackConfig(t, etcd.NewMemory())
+	link := &calicoLink{index: 7}
+	cfg.Node.PodCIDRs = nil
+	cfg.Node.Number = 9
+	cfg.Node.Families = []identity.Family{identity.IPv4}
 	cfg.Node.Chained = true
 	tabletest.Run(t, reconciler(cfg).Run)
 	add := func(ip string) (identity.Endpoint, error) {

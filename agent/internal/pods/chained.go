@@ -69,9 +69,12 @@ func isDifferentLink(link datapath.PodLink, ep identity.Endpoint) bool {
 
 // withLink returns ep with the details of its interface.
 func withLink(ep identity.Endpoint, link datapath.PodLink) identity.Endpoint {
-	ep.IfIndex, ep.HostMAC, ep.MAC = link.IfIndex, link.HostMAC, link.MAC
+	ep.IfIndex = link.IfIndex
+	ep.HostMAC = link.HostMAC
+	ep.MAC = link.MAC
 	if ep.Chained {
-		ep.HostLink, ep.MTU = link.Name, link.MTU
+		ep.HostLink = link.Name
+		ep.MTU = link.MTU
 	}
 	return ep
 }
@@ -83,7 +86,8 @@ func setAssignedAddresses(ep *identity.Endpoint, assigned []netip.Addr) error {
 	if len(assigned) > 2 || (len(assigned) == 2 && assigned[0].Is4() == assigned[1].Is4()) {
 		return api.Invalid("addresses %s: want one address, or one IPv4 and one IPv6 address", joinAddresses(assigned))
 	}
-	ep.Chained, ep.Address = true, assigned[0]
+	ep.Chained = true
+	ep.Address = assigned[0]
 	if len(assigned) == 2 {
 		ep.Address6 = assigned[1]
 	}

@@ -45,7 +45,9 @@ func TestCNIChained(t *testing.T) { onNode(t, testCNIChained) }
 func testCNIChained(t *testing.T) {
 	n := newCNINode(t)
 	t.Setenv(pluginLinks, "") // use real interfaces
-	n.links, n.cfg.Node.Chained, n.conf = chainedLinks{}, true, `,"chained":true`
+	n.links = chainedLinks{}
+	n.cfg.Node.Chained = true
+	n.conf = `,"chained":true`
 	if err := os.WriteFile(filepath.Join(n.runtime.Path[0], "other"), []byte(otherPlugin), 0o755); err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +128,9 @@ func TestFoundPods(t *testing.T) { onNode(t, testFoundPods) }
 func testFoundPods(t *testing.T) {
 	n := newCNINode(t)
 	t.Setenv(pluginLinks, "") // use real interfaces
-	n.links, n.cfg.Node.Chained, n.conf = chainedLinks{}, true, `,"chained":true`
+	n.links = chainedLinks{}
+	n.cfg.Node.Chained = true
+	n.conf = `,"chained":true`
 	pause := discoveryDelay
 	discoveryDelay = 20 * time.Millisecond
 	t.Cleanup(func() { discoveryDelay = pause })
@@ -153,7 +157,8 @@ func testFoundPods(t *testing.T) {
 	netns := connected("before", "10.1.1.7")
 	ending := runs("ending", "10.1.1.9")
 	ending.Ending = true
-	old, lost := runs("old", "10.1.1.7"), runs("lost", "10.1.1.8")
+	old := runs("old", "10.1.1.7")
+	lost := runs("lost", "10.1.1.8")
 	n.source.run(old, lost, ending)
 	has("default/old=found-uid-old")
 	if ep, _ := n.pods.registry.get("default/old"); !ep.Chained || ep.HostLink != "before" || ep.Interface != "net1" ||

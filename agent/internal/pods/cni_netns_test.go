@@ -148,7 +148,8 @@ func reaches(t *testing.T, pod, node netip.Addr) {
 }
 
 func testCNIOnNode(t *testing.T) {
-	node4, node6 := netip.MustParseAddr("172.29.1.11"), netip.MustParseAddr("fd00:29::11")
+	node4 := netip.MustParseAddr("172.29.1.11")
+	node6 := netip.MustParseAddr("fd00:29::11")
 	shell(t, "", fmt.Sprintf("ip link set lo up; ip address add %s/32 dev lo; ip address add %s/128 dev lo nodad",
 		node4, node6))
 	n := newCNINode(t)

@@ -59,7 +59,8 @@ func runTestPlugin() int {
 	}
 	if dir := os.Getenv(pluginLinks); dir != "" {
 		links := fileLinks{dir}
-		p.Look, p.Remove = links.lookup, links.remove
+		p.Look = links.lookup
+		p.Remove = links.remove
 	}
 	return p.Run()
 }
@@ -185,7 +186,8 @@ func (f *fakePods) PodsListed() <-chan struct{} { return nil }
 func (f *fakePods) set(id, uid string, labels identity.Labels) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.labels[id], f.uids[id] = labels, uid
+	f.labels[id] = labels
+	f.uids[id] = uid
 }
 
 func (f *fakePods) PodLabels(_ context.Context, namespace, name, uid string) (identity.Labels, error) {
@@ -222,7 +224,8 @@ type cniNode struct {
 
 func newCNINode(t *testing.T) *cniNode {
 	t.Helper()
-	store, links := etcd.NewMemory(), t.TempDir()
+	store := etcd.NewMemory()
+	links := t.TempDir()
 	t.Setenv(pluginLinks, links)
 	t.Setenv(pluginTimeout, tabletest.Patience.String())
 	return &cniNode{
@@ -256,7 +259,8 @@ func (n *cniNode) start(t *testing.T) {
 		t.Fatal(err)
 	}
 	n.tables = tabletest.New(t)
-	n.cfg.Tables, n.cfg.Kubernetes = n.tables, nil
+	n.cfg.Tables = n.tables
+	n.cfg.Kubernetes = nil
 	n.cfg.Identities = identity.NewAllocator(n.store, "east", 1, "node1", n.cfg.Log)
 	if n.source != nil {
 		n.cfg.Kubernetes = n.source
@@ -472,7 +476,8 @@ func TestCNIAddAgainIsTheSameAlsoAfterARestart(t *testing.T) {
 	first := n.add(t, s)
 	same := func(when string) {
 		t.Helper()
-		got, want := n.add(t, s), first
+		got := n.add(t, s)
+		want := first
 		if !reflect.DeepEqual(got, want) || n.sandboxes() != "default/shop-1=one" {
 			t.Errorf("%s: %+v, want %+v; the agent has %s", when, got, want, n.sandboxes())
 		}
@@ -525,7 +530,8 @@ func (n *cniNode) addUntilTimeout(t *testing.T, s *libcni.RuntimeConf) error {
 func TestCNIAnotherSandboxTakesThePlace(t *testing.T) {
 	n := newCNINode(t)
 	n.start(t)
-	one, two := sandbox(t, "one", "default/shop-1", "uid-1"), sandbox(t, "two", "default/shop-1", "uid-2")
+	one := sandbox(t, "one", "default/shop-1", "uid-1")
+	two := sandbox(t, "two", "default/shop-1", "uid-2")
 	before := n.add(t, one)
 	// Recreated, as in a StatefulSet.
 	n.source.set("default/shop-1", "uid-2", identity.Labels{"app": "shop", "version": "2"})
@@ -576,7 +582,8 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 	}{
 		{func(i *cni.Interface) { i.MTU = 1280 }, ""},
 		{func(i *cni.Interface) {
-			i.Addresses, i.Gateways = append(i.Addresses, netip.MustParseAddr("192.0.2.7")), []netip.Addr{
+			i.Addresses = append(i.Addresses, netip.MustParseAddr("192.0.2.7"))
+			i.Gateways = []netip.Addr{
 				netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("fd00::1"),
 			}
 		}, ""},
@@ -587,7 +594,8 @@ func TestCNICheckSeesWhatIsNotAsItWas(t *testing.T) {
 		{func(i *cni.Interface) { i.Gateways = i.Gateways[1:] }, "has lost the default route for 10.1.1.4"},
 	} {
 		link := made
-		link.End.Addresses, link.End.Gateways = slices.Clone(made.End.Addresses), slices.Clone(made.End.Gateways)
+		link.End.Addresses = slices.Clone(made.End.Addresses)
+		link.End.Gateways = slices.Clone(made.End.Gateways)
 		test.change(&link.End)
 		if err := links.write(hostLink, link); err != nil {
 			t.Fatal(err)
@@ -672,8 +680,10 @@ func TestCNIStatus(t *testing.T) {
 func TestCNIWithoutAnAgent(t *testing.T) {
 	n := newCNINode(t)
 	n.start(t)
-	stays, goes, went := sandbox(t, "stays", "default/shop-1",
-		"uid-1"), sandbox(t, "goes", "default/goes", ""), sandbox(t, "went", "default/went", "")
+	stays := sandbox(t, "stays", "default/shop-1",
+		"uid-1")
+	goes := sandbox(t, "goes", "default/goes", "")
+	went := sandbox(t, "went", "default/went", "")
 	for _, s := range []*libcni.RuntimeConf{stays, goes, went} {
 		n.source.set("default/"+s.ContainerID, "", identity.Labels{"app": s.ContainerID})
 		n.add(t, s)

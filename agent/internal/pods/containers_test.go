@@ -37,7 +37,8 @@ func TestCNIContainers(t *testing.T) {
 	if err := n.runtime.GetStatusNetworkList(t.Context(), n.network(t)); err != nil {
 		t.Error(err)
 	}
-	bare, podman := container(t, "a"), sandbox(t, "b", "Web_1/Web_1", "")
+	bare := container(t, "a")
+	podman := sandbox(t, "b", "Web_1/Web_1", "")
 	n.add(t, bare)
 	n.add(t, podman)
 	namesake := sandbox(t, "c", "web-1/web-1", "")
@@ -72,7 +73,8 @@ func TestCNIContainers(t *testing.T) {
 	}
 
 	// A new runtime has no cache from which it would send DELs itself.
-	other, valid := n.network(t), &libcni.GCArgs{ValidAttachments: []types.GCAttachment{{ContainerID: "d", IfName: "eth0"}}}
+	other := n.network(t)
+	valid := &libcni.GCArgs{ValidAttachments: []types.GCAttachment{{ContainerID: "d", IfName: "eth0"}}}
 	other.Name = "other"
 	if err := newRuntime(t).GCNetworkList(t.Context(), other, valid); err != nil {
 		t.Fatal(err)

@@ -17,7 +17,8 @@ func TestReusedIPWaitsOnlyAfterAnotherWorkload(t *testing.T) {
 		return identity.Endpoint{Address: netip.MustParseAddr(ip), Identity: id}
 	}
 	const cart, billing = 500, 600
-	cooling, now := coolingIPs{}, time.Now()
+	cooling := coolingIPs{}
+	now := time.Now()
 	want := func(what string, ep identity.Endpoint, delay time.Duration) {
 		t.Helper()
 		if got := cooling.delay(ep, now); got != delay {
@@ -47,8 +48,11 @@ func TestReusedIPWaitsOnlyAfterAnotherWorkload(t *testing.T) {
 }
 
 func TestIPFromAnotherNodeWaits(t *testing.T) {
-	cfg, away := dualStackConfig(t, etcd.NewMemory()), false
-	cfg.Node.PodCIDRs, cfg.Node.Number, cfg.Node.Chained = nil, 9, true
+	cfg := dualStackConfig(t, etcd.NewMemory())
+	away := false
+	cfg.Node.PodCIDRs = nil
+	cfg.Node.Number = 9
+	cfg.Node.Chained = true
 	cfg.Away = func() bool { return away }
 	r := New(cfg).registry
 

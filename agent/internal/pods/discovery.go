@@ -70,7 +70,8 @@ func (d *discovery) problems() (problems []string) {
 // run connects running pods that no container runtime adds, and
 // removes them when they are gone, until ctx is done.
 func (d *discovery) run(ctx context.Context) error {
-	delay, before := discoveryDelay, map[string]bool{}
+	delay := discoveryDelay
+	before := map[string]bool{}
 	for {
 		running, changed := d.kubernetes.RunningPods()
 		if err := d.removeGone(ctx, running); err != nil {
@@ -129,7 +130,8 @@ func (r *registry) notConnected(running []k8s.RunningPod) (missing []k8s.Running
 func (d *discovery) withoutBlocked(
 	ctx context.Context, pods []k8s.RunningPod,
 ) (rest []k8s.RunningPod, blocked map[string]error) {
-	identities, blocked := d.registry.identities, map[string]error{}
+	identities := d.registry.identities
+	blocked = map[string]error{}
 	return slices.DeleteFunc(pods, func(pod k8s.RunningPod) bool {
 		if !identities.isAway() {
 			return false

@@ -28,7 +28,8 @@ func TestStaticPodStaysAttachedUnderEitherUID(t *testing.T) {
 // The pod keeps running, so nothing may say that it has left.
 func TestAFailedAttachWithdrawsNothing(t *testing.T) {
 	n := startDualStackNode(t)
-	r, pod := n.pods.registry, identity.Endpoint{
+	r := n.pods.registry
+	pod := identity.Endpoint{
 		Namespace: "default", Name: "web", UID: "1", Sandbox: identity.FoundSandbox("1"), NetNS: "/proc/self/ns/net",
 		HostLink: "veth1", Address: netip.MustParseAddr("10.1.1.200"), Labels: identity.Labels{"app": "web"},
 	}

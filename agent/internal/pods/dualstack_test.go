@@ -248,12 +248,14 @@ func TestPodsOfAnEarlierLife(t *testing.T) {
 		{"it has a tunnel address without tunnels", ip("10.1.1.3"), netip.Addr{}, "10.1.1.0/24", false, "10.1.1.3", ""},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			links, cfg := &fakeLinks{made: map[string]identity.Endpoint{}}, dualStackConfig(t, etcd.NewMemory())
+			links := &fakeLinks{made: map[string]identity.Endpoint{}}
+			cfg := dualStackConfig(t, etcd.NewMemory())
 			before := newWithLinks(cfg, links)
 			kept := identity.Endpoint{Namespace: "default", Name: "a", Labels: identity.Labels{"app": "a"},
 				Identity: identity.Compose(1, 300), HostLink: "cwa",
 				Address: test.address, Address6: test.address6}
-			before.registry.byID[kept.ID()], links.made["cwa"] = kept, kept
+			before.registry.byID[kept.ID()] = kept
+			links.made["cwa"] = kept
 			if err := before.registry.write(statefile.Write); err != nil {
 				t.Fatal(err)
 			}

@@ -53,7 +53,8 @@ func (f *failedAdds) record(ep identity.Endpoint, err error, now time.Time) {
 		failure = failedAdd{uid: ep.UID, first: now}
 	}
 
-	failure.last, failure.err = now, err
+	failure.last = now
+	failure.err = err
 	if f.byID == nil {
 		f.byID = map[string]failedAdd{}
 	}

@@ -10,7 +10,9 @@ import (
 )
 
 func TestRepeatedlyFailedAddsAreProblems(t *testing.T) {
-	adds, now, failure := new(failedAdds), time.Now(), errors.New("no mirror pod")
+	adds := new(failedAdds)
+	now := time.Now()
+	failure := errors.New("no mirror pod")
 	fail := func(pods int, uid string) {
 		for i := range pods {
 			adds.record(identity.Endpoint{Name: fmt.Sprint(i), UID: uid}, failure, now)

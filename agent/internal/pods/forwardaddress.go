@@ -43,7 +43,8 @@ func (r *registry) forwardAddresses(ep *identity.Endpoint) error {
 
 // checkExternalLimit leaves three quarters of a node's pod IPs to pods.
 func checkExternalLimit(r *registry, ep *identity.Endpoint) error {
-	limit, used := lb.MaxExternalPerNode, 0
+	limit := lb.MaxExternalPerNode
+	used := 0
 	for _, pool := range r.pools {
 		limit = min(limit, pool.size()/4)
 	}

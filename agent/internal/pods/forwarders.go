@@ -107,7 +107,8 @@ func (r *registry) createForwarder(ep identity.Endpoint) (identity.Endpoint, err
 	if err := r.forwardAddresses(&ep); err != nil {
 		return ep, err
 	}
-	ep.State, ep.Forwards = identity.EndpointNotReady, nil
+	ep.State = identity.EndpointNotReady
+	ep.Forwards = nil
 	ep.MTU, ep.HostLink, ep.Interface = r.cfg.Node.MTU, hostLink(ep.ID()), datapath.DefaultPodInterface
 	ep.NetNS = filepath.Join(r.cfg.NamespaceDir, strconv.Itoa(ep.Forwarder))
 	// The number's last owner may have left its interface.
@@ -133,7 +134,9 @@ func (r *registry) updateForwarder(want identity.Endpoint) (identity.Endpoint, e
 		return want, api.Unavailable("endpoint %s was deleted concurrently", want.ID())
 	}
 	ep := old
-	ep.State, ep.Serves, ep.Forwards = want.State, slices.Clone(want.Serves), slices.Clone(want.Forwards)
+	ep.State = want.State
+	ep.Serves = slices.Clone(want.Serves)
+	ep.Forwards = slices.Clone(want.Forwards)
 	var err error
 	if !r.forwarding[ep.ID()] || !slices.Equal(ep.Forwards, old.Forwards) {
 		if err = tunnel.SetForwarder(ep); err != nil {

@@ -49,7 +49,8 @@ func hostPortService(p k8s.RunningPod) lb.Name {
 
 // Run reconciles host ports with the running pods until ctx is done.
 func (h *hostPorts) Run(ctx context.Context) error {
-	listed, all := h.source.PodsListed(), false
+	listed := h.source.PodsListed()
+	all := false
 	for {
 		running, changed := h.source.HostPortPods()
 		unmirrored, endpointsChanged := h.unmirrored(running)
@@ -58,7 +59,8 @@ func (h *hostPorts) Run(ctx context.Context) error {
 		}
 		if all {
 			close(h.complete)
-			all, listed = false, nil
+			all = false
+			listed = nil
 		}
 		select {
 		case <-changed:

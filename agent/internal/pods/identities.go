@@ -43,7 +43,8 @@ type identitySource struct {
 // allocate returns the identity for labels, from etcd or, while that is
 // unavailable, from the tables. The timeout is shorter if that fallback exists.
 func (s *identitySource) allocate(ctx context.Context, labels identity.Labels) (identity.Number, error) {
-	timeout, t := identityTimeout, s.tables
+	timeout := identityTimeout
+	t := s.tables
 	known, isKnown := t.IdentityOf(t.DB.ReadTxn(), s.node.Cluster, labels)
 	if isKnown && s.isAway() {
 		return s.allocator.Adopt(ctx, labels, known) // a request would only time out

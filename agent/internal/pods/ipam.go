@@ -109,7 +109,8 @@ func (p addressPools) next(ep *identity.Endpoint) error {
 		addresses = append(addresses, a)
 	}
 	slices.SortFunc(addresses, netip.Addr.Compare) // IPv4 before IPv6
-	ep.Address, ep.Address6 = addresses[0], netip.Addr{}
+	ep.Address = addresses[0]
+	ep.Address6 = netip.Addr{}
 	if len(addresses) > 1 {
 		ep.Address6 = addresses[1]
 	}

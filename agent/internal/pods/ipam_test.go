@@ -57,7 +57,8 @@ func TestPodsGetAnAddressOfEachRange(t *testing.T) {
 		for r := range strings.FieldsSeq(test.ranges) {
 			ranges = append(ranges, netip.MustParsePrefix(r))
 		}
-		pools, node := newAddressPools(ranges, new(freedIPs)), identity.Node{PodCIDRs: ranges}
+		pools := newAddressPools(ranges, new(freedIPs))
+		node := identity.Node{PodCIDRs: ranges}
 		var ep identity.Endpoint
 		if err := pools.next(&ep); err != nil {
 			t.Fatal(err)

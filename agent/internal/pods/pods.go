@@ -72,7 +72,8 @@ type Pods struct {
 
 // New returns an empty Pods. Call Restore to load the persisted pods.
 func New(cfg Config) *Pods {
-	p, queue := &Pods{cfg: cfg}, newRelabelQueue()
+	p := &Pods{cfg: cfg}
+	queue := newRelabelQueue()
 	p.identities = &identitySource{
 		allocator: cfg.Identities, tables: cfg.Tables, node: cfg.Node, unavailable: cfg.Away, log: cfg.Log,
 	}

@@ -308,7 +308,8 @@ func (r *registry) waitReady(ctx context.Context, ep identity.Endpoint) error {
 // waitReconciled waits until the endpoint is programmed in the kernel, or
 // returns the reason that it cannot be.
 func (r *registry) waitReconciled(ctx context.Context, ep identity.Endpoint) error {
-	id, t := ep.ID(), r.cfg.Tables
+	id := ep.ID()
+	t := r.cfg.Tables
 	for {
 		answers := t.Endpoints.Answers()
 		row, _, changed, ok := t.Endpoints.GetWatch(t.DB.ReadTxn(), t.Endpoints.ByKey(id))

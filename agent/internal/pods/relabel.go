@@ -108,7 +108,8 @@ func (r *registry) switchIdentity(
 	former := ep.Labels
 	r.cfg.Log.Info("pod labels changed", "endpoint", ep.ID(), "labels", labels.String(), "identity", number,
 		"before", ep.Identity)
-	ep.Labels, ep.Identity = labels, number
+	ep.Labels = labels
+	ep.Identity = number
 	r.byID[ep.ID()] = ep
 	r.relabels.done(ep.ID(), labels) // before the row becomes visible
 	err := r.insertRow(ep)

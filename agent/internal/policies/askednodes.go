@@ -61,7 +61,8 @@ func (e *enforcer) askedClusters(v view) (all bool, denyEgress map[string]bool) 
 // the first address can be proven. A node on an indirect path is listed, although no packet comes from its
 // stand-in address: that tells the datapath that it understands the senders that answers name.
 func (v view) askedNodes(all bool, denyEgress map[string]bool) map[netip.Addr]datapath.AskedNode {
-	first, others := map[netip.Addr]datapath.AskedNode{}, map[netip.Addr]datapath.AskedNode{}
+	first := map[netip.Addr]datapath.AskedNode{}
+	others := map[netip.Addr]datapath.AskedNode{}
 	shared := map[netip.Addr]bool{}
 
 	for n := range withPrefix(v, v.Nodes, "") {

@@ -22,7 +22,10 @@ func TestNodesAreAskedWhileARuleDeniesPods(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		n.threePods()
 		ip := netip.MustParseAddr
-		own, peer, secondary, behindNAT := ip("172.29.1.12"), ip("172.29.2.11"), ip("198.18.1.12"), ip("198.18.1.1")
+		own := ip("172.29.1.12")
+		peer := ip("172.29.2.11")
+		secondary := ip("198.18.1.12")
+		behindNAT := ip("198.18.1.1")
 		for _, node := range []identity.Node{
 			{Cluster: "east", Name: "node2", Address: own, SecondaryIPs: []netip.Addr{secondary, behindNAT}},
 			{Cluster: "east", Name: "node3", Address: own.Next(), SecondaryIPs: []netip.Addr{behindNAT}},
@@ -56,7 +59,9 @@ func TestNodesAreAskedForPeersRules(t *testing.T) {
 		n.threePods()
 
 		ip := netip.MustParseAddr
-		own, west, north := ip("172.29.1.12"), ip("172.29.2.11"), ip("172.29.3.11")
+		own := ip("172.29.1.12")
+		west := ip("172.29.2.11")
+		north := ip("172.29.3.11")
 		put(n, n.tables.Nodes, identity.Node{Cluster: "east", Name: "node2", Address: own, Release: version.Number})
 		put(n, n.tables.Nodes, identity.Node{Cluster: "north", Name: "node1", Address: north, Release: version.Number})
 

@@ -45,13 +45,16 @@ func (all authRules) tunnels(a, b *namedEnd) bool {
 	if a.Kind != policy.Pod || b.Kind != policy.Pod || a.node == b.node {
 		return false
 	}
-	x, y := all.roleOf(a.End), all.roleOf(b.End)
+	x := all.roleOf(a.End)
+	y := all.roleOf(b.End)
 	return (x.Subject && y.Peer) || (x.Peer && y.Subject)
 }
 
 // syncAuthentication follows changes of the policies, the nodes and the identities.
 func (e *enforcer) syncAuthentication(v view) {
-	c, first, had := &e.changed, !e.authSynced, len(e.state.auth) > 0
+	c := &e.changed
+	first := !e.authSynced
+	had := len(e.state.auth) > 0
 	if !e.cfg.Node.Chained {
 		return
 	}

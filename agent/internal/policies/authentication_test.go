@@ -10,8 +10,10 @@ import (
 func TestAuthenticationTunnelsOnlyItsPods(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		encrypted := false
-		n.config.Node.Chained, n.config.EncryptInCluster = true, func(needed bool) { encrypted = needed }
-		server, other := n.pod("east", "server", "10.1.1.2"), n.pod("east", "other", "10.1.1.3")
+		n.config.Node.Chained = true
+		n.config.EncryptInCluster = func(needed bool) { encrypted = needed }
+		server := n.pod("east", "server", "10.1.1.2")
+		other := n.pod("east", "other", "10.1.1.3")
 		n.restart(server, other)
 		node := n.config.Node
 		node.ClusterTunnel = true

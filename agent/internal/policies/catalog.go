@@ -43,7 +43,8 @@ func newEntry(cluster string, d policy.Document, accepted bool) *entry {
 	for _, spec := range e.parsed.Specs {
 		addKeys(spec.Subject)
 		if spec.Nodes != nil {
-			e.kinds[policy.KindNode], e.selectsNodes = true, true
+			e.kinds[policy.KindNode] = true
+			e.selectsNodes = true
 		}
 		for _, rule := range spec.Rules {
 			if rule.DeniesHostOf != nil {
@@ -149,11 +150,13 @@ func (c *catalog) usedLabels() map[string]bool {
 // resolve updates the policies' references. Until the tables are synced, known
 // references keep their previous results. Unchanged policies keep their pointers.
 func (c *catalog) resolve(v view, synced bool) {
-	before, backends := c.references, c.remote.Backends
+	before := c.references
+	backends := c.remote.Backends
 	aliasesChanged := c.remote.readAliases(v, c.mesh)
 	aliases := c.remote.allAliases()
 	c.remote.Backends = map[string]map[netip.Addr]remoteBackend{}
-	c.references, c.byAddress = map[string][]policy.Document{}, map[lb.Name]bool{}
+	c.references = map[string][]policy.Document{}
+	c.byAddress = map[lb.Name]bool{}
 	find := func(r *policy.Reference) []policy.Document {
 		key := fmt.Sprint(r.Kind, " ", r.Select)
 		if r.OfPeers {
@@ -221,7 +224,8 @@ func (c *catalog) addRemoteBackends(
 func (c *catalog) active(v view) (all []*policy.Policy, digest policy.ID) {
 	for _, key := range slices.Sorted(maps.Keys(c.entries)) {
 		if e := c.entries[key]; e.resolved != nil && !e.ignored {
-			all, digest = append(all, e.resolved), digest+e.version
+			all = append(all, e.resolved)
+			digest += e.version
 		}
 	}
 	for _, version := range slices.Sorted(maps.Keys(c.guards)) {

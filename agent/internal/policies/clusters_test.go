@@ -34,7 +34,9 @@ func TestDenyRulesFollowWhatAPeerOmits(t *testing.T) {
 			return json.Marshal(peerResponse{Side: api.PolicySide{Allowed: true}})
 		}
 		n.restart()
-		client, web, job := n.pod("east", "client", "10.1.1.2"), n.pod("west", "web", "10.2.1.2"), n.pod("west", "job", "10.2.1.3")
+		client := n.pod("east", "client", "10.1.1.2")
+		web := n.pod("west", "web", "10.2.1.2")
+		job := n.pod("west", "job", "10.2.1.3")
 		put(n, n.tables.Nodes, westNode("node1", "172.29.2.11", version.Previous))
 		n.apply(denying("toEndpoints: [{matchLabels: {job-name: nightly}}]"))
 		n.want(client, job, true) // Without Kubernetes, no label is omitted.
@@ -62,7 +64,9 @@ func TestDenyRulesSelectPeersNodes(t *testing.T) {
 	at := func(address string) identity.Endpoint {
 		return identity.Endpoint{Name: address, Identity: identity.RemoteNode, Address: netip.MustParseAddr(address)}
 	}
-	local, first, second := at("172.29.1.11"), at("172.29.2.11"), at("172.29.2.12")
+	local := at("172.29.1.11")
+	first := at("172.29.2.11")
+	second := at("172.29.2.12")
 
 	onNode(t, func(n *testNode) {
 		client := n.pod("east", "client", "10.1.1.2")

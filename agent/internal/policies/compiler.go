@@ -36,9 +36,12 @@ type compiledSet struct {
 
 // begin starts a round. Sets that it does not use are evicted by the next one.
 func (c *compiler) begin(v view, portsChanged bool) {
-	c.v, c.previous, c.current = v, c.current, map[string]compiledSet{}
+	c.v = v
+	c.previous = c.current
+	c.current = map[string]compiledSet{}
 	if portsChanged || c.ports == nil {
-		c.ports, c.byAddress = map[string][]string{}, false
+		c.ports = map[string][]string{}
+		c.byAddress = false
 		maps.DeleteFunc(c.previous, func(_ string, cs compiledSet) bool { return cs.usesPeerPorts })
 	}
 }

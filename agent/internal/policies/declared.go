@@ -80,7 +80,9 @@ func (s *declaredStore) adopt(c durable.Copy, state standing.State) {
 
 // setTable applies a copy. An invalid document keeps its last version.
 func (s *declaredStore) setTable(c durable.Copy) error {
-	v, before, values := s.cfg.view(), s.inTable.Load(), c.Values()
+	v := s.cfg.view()
+	before := s.inTable.Load()
+	values := c.Values()
 	txn := v.DB.WriteTxn(v.Documents)
 	defer txn.Abort()
 

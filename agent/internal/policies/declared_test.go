@@ -9,7 +9,8 @@ import (
 
 func TestStaleNodeRevertsNoPolicy(t *testing.T) {
 	onNode(t, func(n *testNode) {
-		current, stale := n.config.File, filepath.Join(t.TempDir(), "policies.json")
+		current := n.config.File
+		stale := filepath.Join(t.TempDir(), "policies.json")
 		startNode := func(file string) { n.config.File = file; n.restart() }
 		startNode(stale)
 		_, err := n.declared.apply(n.Context(), acceptWest)

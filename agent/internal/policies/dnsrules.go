@@ -47,7 +47,8 @@ func (v view) resolvesThroughProxy(policies []*policy.Policy, pod policy.End, na
 		// Another rule may allow every query to a server that this one intercepts.
 		for _, query.To = range v.examplesOf(r.Peers) {
 			for _, port := range r.Ports {
-				query.Protocol, query.Port = port.Protocol, port.First
+				query.Protocol = port.Protocol
+				query.Port = port.First
 				if policy.Decide(policies, policy.Egress, &query).Allowed {
 					return true
 				}

@@ -79,13 +79,15 @@ func (p *Policies) denials(since time.Time) ([]policy.Seen, error) {
 func (f *snapshot) explainDenial(s *seenFlow) (flow api.PolicyFlow, stillDenied bool) {
 	effect := api.EffectDropped
 	if s.Denial == policy.Refused || s.Denial == policy.WouldRefuse {
-		s.Said, effect = &policy.Said{}, api.EffectRefused
+		s.Said = &policy.Said{}
+		effect = api.EffectRefused
 	}
 	if s.Denial.Audited() {
 		effect = api.EffectAudited
 	}
 	now, stillDenied := s.deniedBy(f.policies)
-	why, revisions := now, f.history.at(s.Last)
+	why := now
+	revisions := f.history.at(s.Last)
 	if len(revisions) == 0 && stillDenied {
 		why = "the policies of that time are no longer known; currently " + now
 	}
@@ -131,7 +133,9 @@ const maxDrops = 500
 // Drops returns this node's recent policy denials, newest first.
 func (p *Policies) Drops() ([]api.PolicyFlow, error) {
 	denied, err := p.denials(time.Now().Add(-historyWindow))
-	v, now, all := p.cfg.view(), p.applied.Load(), []api.PolicyFlow{}
+	v := p.cfg.view()
+	now := p.applied.Load()
+	all := []api.PolicyFlow{}
 	for _, s := range denied[:min(len(denied), maxDrops)] {
 		flow, _ := now.explainDenial(v.resolveFlow(s))
 		if !p.synced() {
@@ -151,22 +155,28 @@ const (
 
 // emitDenialEvents reports denials as Events on pods, until ctx is done.
 func (p *Policies) emitDenialEvents(ctx context.Context) {
-	emitted, perPod, since := map[policy.Sighting]bool{}, map[netip.Addr]int{}, time.Now()
+	emitted := map[policy.Sighting]bool{}
+	perPod := map[netip.Addr]int{}
+	since := time.Now()
 	for wait.Sleep(ctx, eventInterval) {
 		denied, _ := p.denials(since) // Drops reports the error.
 		slices.SortStableFunc(denied, func(a, b policy.Seen) int { return cmp.Compare(perPod[a.Pod], perPod[b.Pod]) })
-		v, left := p.cfg.view(), eventsPerInterval
+		v := p.cfg.view()
+		left := eventsPerInterval
 		for _, s := range denied[:min(len(denied), maxDrops)] {
 			if left == 0 || emitted[s.Sighting] || perPod[s.Pod] >= maxEventsPerPod {
 				continue
 			}
 			emitted[s.Sighting] = true
 			if p.emitDenialEvent(v, s) {
-				left, perPod[s.Pod] = left-1, perPod[s.Pod]+1
+				left--
+				perPod[s.Pod]++
 			}
 		}
 		if time.Since(since) > eventWindow {
-			emitted, perPod, since = map[policy.Sighting]bool{}, map[netip.Addr]int{}, time.Now()
+			emitted = map[policy.Sighting]bool{}
+			perPod = map[netip.Addr]int{}
+			since = time.Now()
 		}
 	}
 }
@@ -177,9 +187,11 @@ func (p *Policies) emitDenialEvent(v view, s policy.Seen) bool {
 		return false
 	}
 	f, stillDenied := p.applied.Load().explainDenial(v.resolveFlow(s))
-	reason, outcome := "PolicyDenied", "was "+f.Effect
+	reason := "PolicyDenied"
+	outcome := "was " + f.Effect
 	if s.Denial.Audited() {
-		reason, outcome = "PolicyWouldDeny", "would be denied"
+		reason = "PolicyWouldDeny"
+		outcome = "would be denied"
 	}
 	if namespace, name, _ := strings.Cut(pod.Endpoint, "/"); stillDenied {
 		p.cfg.Kubernetes.TellPod(namespace, name, reason, fmt.Sprintf("%s from %s to %s, %d/%s, %s: %s",

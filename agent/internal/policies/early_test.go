@@ -10,13 +10,15 @@ func TestNewPodDoesNotWaitForPeers(t *testing.T) {
 	const toWest = "egress: [{toEndpoints: [{matchLabels: {app: %s, io.cilium.k8s.policy.cluster: west}}]}]"
 	onNode(t, func(n *testNode) {
 		client := n.pod("east", "client", "10.1.1.2")
-		friend, foe := n.pod("west", "friend", "10.2.1.3"), n.pod("west", "foe", "10.2.1.4")
+		friend := n.pod("west", "friend", "10.2.1.3")
+		foe := n.pod("west", "foe", "10.2.1.4")
 		n.apply(cnp("client", fmt.Sprintf(toWest, "friend")))
 		n.apply(cnp("late", fmt.Sprintf(toWest, "foe")))
 		n.kernel.afterWrite = func() { n.want(client, friend, true); n.want(client, foe, false) }
 		n.config.Mesh = fakeMesh{westDown: true}
 		n.launch(client)
-		began, late := time.Now(), n.pod("east", "late", "10.1.1.5")
+		began := time.Now()
+		late := n.pod("east", "late", "10.1.1.5")
 		n.must(n.Admit(n.Context(), late))
 		if time.Since(began) > time.Second {
 			n.Errorf("the pod waited %v", time.Since(began))

@@ -26,7 +26,8 @@ func (v view) endOf(a *identity.Address) namedEnd {
 	}
 	p.name = a.Cluster + "/" + a.Endpoint
 	if a.Endpoint == "" {
-		p.name, p.Kind = "node/"+p.node.String(), policy.RemoteNode
+		p.name = "node/" + p.node.String()
+		p.Kind = policy.RemoteNode
 	}
 	return p
 }
@@ -56,7 +57,8 @@ func (v view) locate(text string, ipv6 bool) (namedEnd, error) {
 	if a, err := netip.ParseAddr(text); err == nil {
 		p := v.endAt(a.Unmap())
 		if node, ok := v.nodeAddresses()[p.Address]; ok && p.Kind == policy.World {
-			p.Kind, p.node = policy.RemoteNode, identity.NodeName{Cluster: v.cluster, Node: node}
+			p.Kind = policy.RemoteNode
+			p.node = identity.NodeName{Cluster: v.cluster, Node: node}
 		}
 		return p, nil
 	}
@@ -87,7 +89,8 @@ func (v view) locate(text string, ipv6 bool) (namedEnd, error) {
 			r++
 		}
 		if r >= 0 && r < rank && a.Prefix.IsSingleIP() {
-			best, rank = a, r
+			best = a
+			rank = r
 		}
 	}
 	switch _, err := policy.ParsePattern(text); {

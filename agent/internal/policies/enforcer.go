@@ -91,8 +91,10 @@ func newEnforcer(
 	if cfg.Node.Chained {
 		allowPrimaryOverlay(e.catalog.exemptions.parsed)
 	}
-	e.compiler.savedPorts, e.changed.catalog = saved.Ports, true
-	t, c := cfg.Tables, &e.changed
+	e.compiler.savedPorts = saved.Ports
+	e.changed.catalog = true
+	t := cfg.Tables
+	c := &e.changed
 	e.follow = table.NewFollow(t,
 		onChange(t.Documents, e.onDocument),
 		onChange(t.Endpoints, func(identity.Endpoint) { c.pods = true }),
@@ -104,7 +106,10 @@ func newEnforcer(
 			func(a identity.Address) {
 				c.ports, c.catalog = c.ports || e.compiler.byAddress, c.catalog || e.catalog.draining[a.Prefix.Addr()]
 			},
-			func() { c.ports, c.catalog = true, true }),
+			func() {
+				c.ports = true
+				c.catalog = true
+			}),
 		onChange(t.Peers, func(table.Peer) { c.catalog = true }),
 		table.While(t.Backends,
 			func() bool { return len(e.catalog.byAddress) > 0 },
@@ -117,7 +122,8 @@ func newEnforcer(
 		onChange(t.Services, func(lb.Service) { c.referred[policy.KindService] = true }),
 		onChange(t.Nodes, func(n identity.Node) {
 			c.clusters[n.Cluster] = true
-			c.referred[policy.KindNode], c.pods = true, c.pods || cfg.Node.Chained
+			c.referred[policy.KindNode] = true
+			c.pods = c.pods || cfg.Node.Chained
 		}),
 	)
 	if cfg.Cilium && cfg.Kubernetes != nil && cfg.Mode.Enforcement == "" {
@@ -133,10 +139,12 @@ func onChange[T any](rows table.Table[T], handle func(T)) table.Input {
 func (e *enforcer) onDocument(d policy.Document) {
 	switch c := &e.changed; {
 	case d.IsPolicy():
-		c.policies[d.Ref], c.catalog = true, true
+		c.policies[d.Ref] = true
+		c.catalog = true
 	case d.Kind == policy.KindNamespace:
 		c.clusters[d.Cluster] = true
-		c.namespaces[d.Ref], c.pods = true, c.pods || d.Cluster == e.cfg.Node.Cluster
+		c.namespaces[d.Ref] = true
+		c.pods = c.pods || d.Cluster == e.cfg.Node.Cluster
 	case d.Kind == policy.KindNode, d.Kind == policy.KindService:
 		c.referred[d.Kind] = true
 		c.pods = c.pods || (d.Kind == policy.KindNode && d.Name == e.cfg.Node.Name) // Its addresses are compiled.
@@ -154,7 +162,8 @@ func (e *enforcer) allSynced() bool {
 // readyToApply reports whether enough has been read to update the kernel. Until
 // then, the kernel keeps the previous agent's state.
 func (e *enforcer) readyToApply() bool {
-	k, waited := e.cfg.Kubernetes, time.Since(e.started) > storeSyncTimeout
+	k := e.cfg.Kubernetes
+	waited := time.Since(e.started) > storeSyncTimeout
 	if k != nil && !k.Listed() {
 		return false
 	}
@@ -176,7 +185,9 @@ func (e *enforcer) acceptsSharedPolicies() bool {
 }
 
 func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
-	v, c, first := e.cfg.view(), &e.changed, e.state.entries == nil
+	v := e.cfg.view()
+	c := &e.changed
+	first := e.state.entries == nil
 	// The listing may have arrived after this step's snapshot was taken.
 	isCurrent := func() bool {
 		latest := v.DB.ReadTxn()
@@ -194,14 +205,18 @@ func (e *enforcer) step(read statedb.ReadTxn) (time.Time, error) {
 		if err := e.saved.dropStale(); err != nil {
 			return time.Time{}, err
 		}
-		c.catalog, c.ports, e.kernel.needsGC = true, true, true
+		c.catalog = true
+		c.ports = true
+		e.kernel.needsGC = true
 	}
 	e.syncOmissions()
 	e.syncGuards(v)
 	for kind := range c.referred {
 		c.catalog = c.catalog || e.catalog.refersTo(kind)
 	}
-	began, primary, auth := time.Now(), e.state.primary, len(e.state.auth)
+	began := time.Now()
+	primary := e.state.primary
+	auth := len(e.state.auth)
 	if due := e.catalog.nextExpiry; !due.IsZero() && !began.Before(due) {
 		c.catalog = true
 	}
@@ -270,8 +285,10 @@ func (e *enforcer) readCatalog(v view, synced bool) bool {
 		k.UseLabels(e.catalog.usedLabels())
 	}
 	before := e.state
-	e.state.entries, e.state.remote = maps.Clone(e.catalog.entries), e.catalog.remote
-	e.state.guards, e.state.admitsUnmarked = e.catalog.guards, len(e.unmarked.addresses) > 0
+	e.state.entries = maps.Clone(e.catalog.entries)
+	e.state.remote = e.catalog.remote
+	e.state.guards = e.catalog.guards
+	e.state.admitsUnmarked = len(e.unmarked.addresses) > 0
 	e.state.policies, e.state.digest = e.catalog.active(v)
 	e.state.rollout = rolloutAfter(&before, &e.state)
 	return true

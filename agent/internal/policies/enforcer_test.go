@@ -185,8 +185,10 @@ var shop = lb.Name{Namespace: "default", Name: "shop"}
 
 func TestToServicesAllowsRemoteBackends(t *testing.T) {
 	onNode(t, func(n *testNode) {
-		client, local := n.pod("east", "client", "10.1.1.2"), n.pod("east", "shop", "10.1.1.3")
-		remote, lookalike := n.pod("west", "store", "10.2.1.2"), n.pod("west", "shop", "10.2.1.3")
+		client := n.pod("east", "client", "10.1.1.2")
+		local := n.pod("east", "shop", "10.1.1.3")
+		remote := n.pod("west", "store", "10.2.1.2")
+		lookalike := n.pod("west", "shop", "10.2.1.3")
 		ours := lb.Service{Cluster: "east", Name: shop, Global: true, Selector: map[string]string{"app": "shop"}}
 		theirs := lb.Service{Cluster: "west", Name: shop, Global: true, Shared: true}
 		backend := lb.Backend{Cluster: "west", Service: shop, Address: remote.Address}
@@ -221,7 +223,8 @@ func TestToServicesAllowsRemoteBackends(t *testing.T) {
 }
 
 func TestChainedScope(t *testing.T) {
-	egress, both := [2]bool{policy.Egress: true}, [2]bool{true, true}
+	egress := [2]bool{policy.Egress: true}
+	both := [2]bool{true, true}
 	denyWorld := cnp("client", "egressDeny: [{toEntities: [world]}]")
 	closed := knp("client", "policyTypes: [Ingress, Egress]")
 	for name, c := range map[string]struct {
@@ -239,7 +242,9 @@ func TestChainedScope(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			onNode(t, func(n *testNode) {
 				client := n.pod("east", "client", "10.1.1.2")
-				client.HostLink, n.config.Node.Chained, n.kernel.cilium = c.veth, true, true
+				client.HostLink = c.veth
+				n.config.Node.Chained = true
+				n.kernel.cilium = true
 				n.restart(client)
 				n.declare(acceptWest)
 				put(n, n.tables.Documents, n.parse(c.cluster, c.manifest))
@@ -256,7 +261,8 @@ func TestChainedScope(t *testing.T) {
 // Cilium's interface outlives it, and control plane nodes often have no pods.
 func TestChainedFirewallAfterCiliumIsRemoved(t *testing.T) {
 	onNode(t, func(n *testNode) {
-		n.config.Node.Chained, n.kernel.cilium = true, true
+		n.config.Node.Chained = true
+		n.kernel.cilium = true
 		n.restart()
 		n.apply("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: firewall}, spec: {nodeSelector: {}, ingress: [{}]}}")
 		if !n.kernel.subjects[datapath.NodeLink].Scope.Enforced[policy.Ingress] {

@@ -60,9 +60,13 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 	if err := errors.Join(errFrom, errTo); err != nil {
 		return s, err
 	}
-	d, subject, peer := policy.Egress, &from, &to
+	d := policy.Egress
+	subject := &from
+	peer := &to
 	if q.Direction == policy.Ingress {
-		d, subject, peer = policy.Ingress, &to, &from
+		d = policy.Ingress
+		subject = &to
+		peer = &from
 	}
 	if d == policy.Egress && q.Entry != "" {
 		return e.evaluateBackend(q, from, to), nil
@@ -79,7 +83,8 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 		}
 	}
 	if to.Kind == policy.World && e.gatewayAt(to, q.PolicyQuestion) != nil {
-		to.Kind, to.node.Cluster = policy.Gateway, e.cluster
+		to.Kind = policy.Gateway
+		to.node.Cluster = e.cluster
 	}
 	e.resolveHostAddress(subject, subject)
 	e.resolveHostAddress(peer, subject)
@@ -91,11 +96,13 @@ func (e *explainer) evaluate(q sideQuestion) (s api.PolicySide, err error) {
 	authenticated := e.authenticated(&from, &to)
 	switch {
 	case d == policy.Ingress && q.Translated:
-		from, authenticated = e.asTranslated(q, from, to), false
+		from = e.asTranslated(q, from, to)
+		authenticated = false
 	case d == policy.Ingress && q.Relay != "":
 		authenticated = e.asRelayed(&from, &to, q.Relay) && authenticated
 	case d == policy.Ingress && q.Client != "":
-		from, authenticated = e.asProxiedClient(q, from, to), false
+		from = e.asProxiedClient(q, from, to)
+		authenticated = false
 	case d == policy.Ingress && q.Proxied:
 		from.Within = e.behindProxy(&from, to.Address)
 	}
@@ -211,7 +218,8 @@ func (v view) decide(
 func describe(s *api.PolicySide, v policy.Verdict) {
 	s.Allowed, s.Why = v.Allowed, v.String()
 	if len(v.By) > 0 {
-		s.Policy, s.Rule = v.By[0].Policy.String(), v.By[0].Name
+		s.Policy = v.By[0].Policy.String()
+		s.Rule = v.By[0].Name
 	} else if len(v.Isolating) > 0 {
 		s.Policy = v.Isolating[0].String()
 	}

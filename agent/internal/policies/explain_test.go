@@ -78,7 +78,8 @@ func TestExplainClusterDNSNames(t *testing.T) {
 			{Name: lb.DerivedName(shop)},
 			{Name: lb.Name{Namespace: "default", Name: "db"}, Headless: true},
 		} {
-			s.Cluster, s.Ports = "east", []lb.ServicePort{{Protocol: l4.TCP, Port: 80}}
+			s.Cluster = "east"
+			s.Ports = []lb.ServicePort{{Protocol: l4.TCP, Port: 80}}
 			put(n, n.tables.Services, s)
 			put(n, n.tables.Backends, lb.Backend{
 				Cluster: "east", Service: s.Name, Address: friend.Address, Hostname: "db-0",

@@ -12,9 +12,12 @@ import (
 // change, so that no packet of a connection that stays allowed is dropped, and
 // after it, for the answers that the proxy matched against the old sets meanwhile.
 func (k *kernelSync) readmitter(pods []desiredSubject) func() {
-	patterns, proxiesDNS := map[int]map[policy.ID]policy.Pattern{}, false
+	patterns := map[int]map[policy.ID]policy.Pattern{}
+	proxiesDNS := false
 	for _, p := range pods {
-		old, names, changed := k.pods[p.IfIndex], map[policy.ID]policy.Pattern{}, false
+		old := k.pods[p.IfIndex]
+		names := map[policy.ID]policy.Pattern{}
+		changed := false
 		for _, s := range []*policy.Set{p.enforced, p.audited} {
 			if s != nil {
 				maps.Copy(names, s.Names)

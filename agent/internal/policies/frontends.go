@@ -77,7 +77,8 @@ func (v view) isExternalIP(f *lb.Frontend) bool {
 // nil. The cluster's own clients are balanced by their node, except at the node
 // ports of other nodes.
 func (e *explainer) frontendAt(to, from namedEnd, q api.PolicyQuestion) *lb.Frontend {
-	inside, ofNode := from.node.Cluster == e.cluster, to.Kind == policy.RemoteNode && to.node.Cluster == e.cluster
+	inside := from.node.Cluster == e.cluster
+	ofNode := to.Kind == policy.RemoteNode && to.node.Cluster == e.cluster
 	f := e.frontendWith(to.Address, q, false)
 	if f != nil && (!ofNode || e.isExternalIP(f)) {
 		if inside {

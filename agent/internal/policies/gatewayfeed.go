@@ -55,7 +55,8 @@ func (p *Policies) NewGatewayFeed() ([]table.Input, func() []policy.GatewayUpdat
 func (f *gatewayFeed) inUse() bool { return f.rules != nil && !f.rules.IsEmpty() }
 
 func (f *gatewayFeed) inputs() []table.Input {
-	t, due := f.policies.cfg.Tables, &f.due
+	t := f.policies.cfg.Tables
+	due := &f.due
 	replaced := func() <-chan struct{} { return f.policies.applied.Load().replaced }
 
 	onIdentity := func(id identity.Identity) {
@@ -82,11 +83,14 @@ func (f *gatewayFeed) inputs() []table.Input {
 }
 
 func (f *gatewayFeed) take() (updates []policy.GatewayUpdate) {
-	now, omissions := f.policies.applied.Load(), f.policies.cfg.omissions.Load()
+	now := f.policies.applied.Load()
+	omissions := f.policies.cfg.omissions.Load()
 	if now.entries == nil {
 		return nil
 	}
-	v, due, wasInUse := f.policies.cfg.view(), f.due, f.inUse()
+	v := f.policies.cfg.view()
+	due := f.due
+	wasInUse := f.inUse()
 	f.due = gatewayChanges{}
 
 	var u policy.GatewayUpdate
@@ -94,12 +98,15 @@ func (f *gatewayFeed) take() (updates []policy.GatewayUpdate) {
 		u.Rules = f.compile(v, now.policies, due.ports)
 	}
 	due.allIdentities = due.allIdentities || u.Rules != nil || omissions != f.omissions
-	f.snapshot, f.omissions = now, omissions
+	f.snapshot = now
+	f.omissions = omissions
 
 	if f.inUse() {
 		if !wasInUse {
-			f.addresses, f.nodes = map[netip.Prefix]identity.Number{}, nil
-			due.allAddresses, due.nodes = true, true
+			f.addresses = map[netip.Prefix]identity.Number{}
+			f.nodes = nil
+			due.allAddresses = true
+			due.nodes = true
 		}
 		// The addresses go first, or the first rules would take pods for external clients.
 		updates, u.Identities = f.addressUpdates(v, due), f.identityUpdates(v, due)
@@ -173,7 +180,8 @@ func (f *gatewayFeed) addressUpdates(v view, due gatewayChanges) (updates []poli
 			n, exists := f.identityOf(v, clusters, prefix)
 			switch old, sent := f.addresses[prefix]; {
 			case exists && (!sent || old != n):
-				f.addresses[prefix], u.Addresses[prefix] = n, n
+				f.addresses[prefix] = n
+				u.Addresses[prefix] = n
 			case !exists && sent:
 				delete(f.addresses, prefix)
 				u.Gone = append(u.Gone, prefix)

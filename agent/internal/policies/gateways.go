@@ -91,7 +91,8 @@ func (e *explainer) gatewayNodes(from, owner namedEnd, ipv6 bool) (nodes []named
 	}
 	name, known := e.receiver(owner)
 	if from.node.Cluster == e.cluster && from.node.Node != "" {
-		name, known = from.node.Node, true // Every node serves a virtual IP.
+		name = from.node.Node
+		known = true // Every node serves a virtual IP.
 	}
 	for n := range withPrefix(e.view, e.Nodes, e.cluster+"/") {
 		if (known && n.Name != name) || len(nodes) == maxBackends {
@@ -106,7 +107,8 @@ func (e *explainer) gatewayNodes(from, owner namedEnd, ipv6 bool) (nodes []named
 
 // byListener traces a client's traffic to a Gateway's port.
 func (e *explainer) byListener(tr trace, at match.Port) []trace {
-	q, x := &tr.leg, e.routes()
+	q := &tr.leg
+	x := e.routes()
 	host, _ := match.Hostname([]byte(cmp.Or(q.ServerName, string(q.request().Host()), q.host)))
 	if len(host) == 0 {
 		return e.byEveryRule(e.withGatewayIngress(tr, at.Number), lb.IPv4, e.listenersAt(at))
@@ -120,7 +122,8 @@ func (e *explainer) byListener(tr trace, at match.Port) []trace {
 	case l.Passthrough:
 		q.ServerName = string(host)
 	case l.Protocol != routing.TCP:
-		q.ServerName, q.origin.HTTPS = "", l.Protocol != routing.HTTP
+		q.ServerName = ""
+		q.origin.HTTPS = l.Protocol != routing.HTTP
 	}
 	isStream := l.Protocol == routing.TCP || l.Protocol == routing.TLS
 	if !isStream && q.Request != "" {

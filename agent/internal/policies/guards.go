@@ -81,7 +81,8 @@ func (e *enforcer) noteGuards(row *routing.Route, gone bool) {
 func (e *enforcer) syncGuards(v view) {
 	before := e.catalog.guards
 	if e.unmarked.update(v, len(e.guardRows) > 0, e.changed.referred[policy.KindNode]) {
-		before, e.changed.guards = nil, true
+		before = nil
+		e.changed.guards = true
 	}
 	if !e.changed.guards {
 		return
@@ -129,7 +130,8 @@ type guardReporter struct {
 }
 
 func (r *guardReporter) report(now *snapshot, v view) routing.GuardReport {
-	backends, pods := v.Backends.Revision(v.read), v.Endpoints.Revision(v.read)
+	backends := v.Backends.Revision(v.read)
+	pods := v.Endpoints.Revision(v.read)
 	if now != r.applied || backends != r.backends || pods != r.pods {
 		*r = guardReporter{now, backends, pods, now.guardReport(v)}
 	}
@@ -177,7 +179,8 @@ func (f *snapshot) whyUnguarded(v view, g *podGuard, b lb.Backend, pod *identity
 		return f.unenforced[pod.ID()].Error()
 	}
 
-	end, spec := v.pod(v.cluster, pod.Labels), &g.policy.Specs[0]
+	end := v.pod(v.cluster, pod.Labels)
+	spec := &g.policy.Specs[0]
 	switch {
 	case !spec.About(&end) || !spec.Guards[0].Covers(&end, policy.Protocols[string(g.Protocol)], b.Ports[i].Port):
 		return fmt.Sprintf("clients can connect to pod %s directly, because its identity lacks the Service's labels or port",

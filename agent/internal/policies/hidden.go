@@ -36,7 +36,8 @@ func (k *kernelSync) updatePodCIDRs(v view) {
 // sourceRange returns policy.End.Within for a client that the kernel has seen,
 // as source_is_hidden in datapath/bpf/lib/policy_conntrack.h decides.
 func (v view) sourceRange(client *policy.End) netip.Prefix {
-	a, clusters := client.Address, v.clusters()
+	a := client.Address
+	clusters := v.clusters()
 	for bits := a.BitLen(); bits > 0; bits-- {
 		prefix := netip.PrefixFrom(a, bits).Masked()
 		if prefix.Addr() != a && prefix.Addr().Next() != a {

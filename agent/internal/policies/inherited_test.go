@@ -13,8 +13,10 @@ func TestNewDenyRuleCoversAnUnlistedPeer(t *testing.T) {
 	const west = "[{toEndpoints: [{matchLabels: {app: %s, io.cilium.k8s.policy.cluster: west}}]}]"
 	const deny = "egress: [{toEntities: [all]}], egressDeny: " + west
 	onNode(t, func(n *testNode) {
-		old, late := n.pod("east", "old", "10.1.1.2"), n.pod("east", "late", "10.1.1.3")
-		api, foe := n.pod("west", "api", "10.2.1.3"), n.pod("west", "foe", "10.2.1.4")
+		old := n.pod("east", "old", "10.1.1.2")
+		late := n.pod("east", "late", "10.1.1.3")
+		api := n.pod("west", "api", "10.2.1.3")
+		foe := n.pod("west", "foe", "10.2.1.4")
 		n.apply(cnp("old", fmt.Sprintf(deny, "foe")))
 		n.kernel.afterWrite = func() { n.want(old, api, true); n.want(old, foe, false) }
 		n.config.Mesh = fakeMesh{westDown: true}
@@ -38,7 +40,8 @@ func TestNewDenyRuleCoversAnUnlistedPeer(t *testing.T) {
 
 func TestUnlistedPeerKeepsItsPodCIDRs(t *testing.T) {
 	onNode(t, func(n *testNode) {
-		shop, cidr := n.pod("east", "shop", "10.1.1.2"), netip.MustParsePrefix("10.2.1.0/24")
+		shop := n.pod("east", "shop", "10.1.1.2")
+		cidr := netip.MustParsePrefix("10.2.1.0/24")
 		put(n, n.tables.Nodes, identity.Node{Cluster: "west", ClusterID: 2, Name: "node1", PodCIDRs: []netip.Prefix{cidr}})
 		n.apply(knp("shop", "ingress: [{from: [{ipBlock: {cidr: 10.2.0.0/16}}]}]"))
 		for _, down := range []bool{true, false} { // West returns without that node.

@@ -108,7 +108,8 @@ func (k *kernelSync) apply(v view, pods []desiredSubject) {
 	}
 	k.switchPods(v, pods, k.putSets(v, sets))
 	k.requestFrontends()
-	k.needsGC, k.lastWrite = true, time.Now()
+	k.needsGC = true
+	k.lastWrite = time.Now()
 }
 
 func (k *kernelSync) putNodes(v view) {
@@ -165,13 +166,15 @@ func (k *kernelSync) putPeers(v view, sets map[policy.ID]*policy.Set) error {
 	if before != nil && maps.EqualFunc(sets, k.sets, func(_, _ *policy.Set) bool { return true }) {
 		return nil
 	}
-	peers, hasNew := map[policy.ID]policy.Peer{}, before == nil
+	peers := map[policy.ID]policy.Peer{}
+	hasNew := before == nil
 	for _, s := range sets {
 		for id, peer := range s.Peers {
 			peers[id], hasNew = peer, hasNew || !before.Has(id)
 		}
 	}
-	k.index, k.peersNeedGC = policy.NewIndex(peers), true
+	k.index = policy.NewIndex(peers)
+	k.peersNeedGC = true
 	if !hasNew {
 		return nil
 	}

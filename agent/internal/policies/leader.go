@@ -34,8 +34,10 @@ func (p *Policies) Lead(ctx context.Context) error {
 // export publishes the documents that other clusters need to etcd: namespace
 // labels and shared policies.
 func (p *Policies) export(ctx context.Context) {
-	t, prefix := p.cfg.Tables, policy.ExportPrefix(p.cfg.Node.Cluster)
-	watch, stored := p.cfg.Store.Watch(ctx, prefix), map[string][]byte{}
+	t := p.cfg.Tables
+	prefix := policy.ExportPrefix(p.cfg.Node.Cluster)
+	watch := p.cfg.Store.Watch(ctx, prefix)
+	stored := map[string][]byte{}
 	var changed <-chan struct{}
 	var retry <-chan time.Time
 	for {
@@ -65,7 +67,8 @@ func (p *Policies) export(ctx context.Context) {
 func exportOps(v view, prefix string, stored map[string][]byte) (ops []kvstore.Op) {
 	stale := maps.Clone(stored)
 	put := func(d *policy.Document) {
-		key, value := prefix+d.Path(), d.Encode()
+		key := prefix + d.Path()
+		value := d.Encode()
 		delete(stale, key)
 		if !bytes.Equal(stored[key], value) && len(value) <= batch.MaxBytes {
 			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})

@@ -26,7 +26,8 @@ func (e *enforcer) lifelineSet(node policy.End) *policy.Set {
 	}
 
 	closed := exemptions.Specs[0]
-	closed.Rules, closed.Isolates = nil, restricted
+	closed.Rules = nil
+	closed.Isolates = restricted
 	isolation := &policy.Policy{Ref: exemptions.Ref, Tier: policy.Network, Specs: []policy.Spec{closed}}
 	return policy.Compile([]*policy.Policy{exemptions, isolation}, &node, &e.compiler)
 }

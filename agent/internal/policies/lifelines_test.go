@@ -45,7 +45,8 @@ func TestNodeOverTheLimitsKeepsOnlyLifelines(t *testing.T) {
 					n.Errorf("problems: %s", got)
 				}
 
-				n.kernel.maxMatches, n.kernel.full = 0, ""
+				n.kernel.maxMatches = 0
+				n.kernel.full = ""
 				n.advance(2 * retryInterval)
 				if n.kernel.subjects[datapath.NodeLink].Set == set.ID || len(n.Problems()) > 0 {
 					n.Errorf("the node does not recover: %q", n.Problems())

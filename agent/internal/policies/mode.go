@@ -24,7 +24,9 @@ func (e *enforcer) syncMode() (known bool) {
 	if !mode.IsDefault() || !e.catalog.mode.IsDefault() {
 		e.cfg.Log.Info("using a new policy mode", "mode", mode.String(), "source", mode.Source, "problem", mode.Problem)
 	}
-	e.catalog.mode, e.catalog.isolation, e.changed.catalog = mode, nil, true
+	e.catalog.mode = mode
+	e.catalog.isolation = nil
+	e.changed.catalog = true
 	if p := mode.Isolation(e.cfg.Node.Cluster); p != nil {
 		e.catalog.isolation = &entry{parsed: p, selectsNodes: mode.Nodes}
 		if mode.Nodes {
@@ -40,7 +42,8 @@ func (e *enforcer) syncMode() (known bool) {
 // under applies a mode to a new entry.
 func (e *entry) under(mode policy.Mode) *entry {
 	if e.parsed != nil && mode.Suspends(e.document.Ref) {
-		e.parsed.Audit, e.ignored = true, mode.Enforcement == policy.EnforceNever
+		e.parsed.Audit = true
+		e.ignored = mode.Enforcement == policy.EnforceNever
 		e.selectsNodes = e.selectsNodes && !e.ignored
 	}
 	return e

@@ -45,9 +45,13 @@ func TestModeAlways(t *testing.T) {
 func TestModeAlwaysInAChain(t *testing.T) {
 	for _, cilium := range []bool{false, true} {
 		onNode(t, func(n *testNode) {
-			client, c := n.pod("east", "client", "10.1.1.2"), &n.config
-			c.Mode.Enforcement, c.Node.Chained, c.Cilium = policy.EnforceAlways, true, cilium
-			c.OptionalMarker, c.NoTransit = filepath.Join(n.TempDir(), "optional"), true
+			client := n.pod("east", "client", "10.1.1.2")
+			c := &n.config
+			c.Mode.Enforcement = policy.EnforceAlways
+			c.Node.Chained = true
+			c.Cilium = cilium
+			c.OptionalMarker = filepath.Join(n.TempDir(), "optional")
+			c.NoTransit = true
 			n.restart(client)
 			n.want(client, n.pod("west", "shop", "10.2.1.2"), false)
 			n.explains("client", "198.51.100.10", cilium)
@@ -61,7 +65,8 @@ func TestModeAlwaysInAChain(t *testing.T) {
 func TestModesThatDoNotEnforce(t *testing.T) {
 	for _, mode := range []policy.Mode{{Enforcement: policy.EnforceNever}, {Enforcement: policy.EnforceAlways, Audit: true}} {
 		onNode(t, func(n *testNode) {
-			client, ui := n.pod("east", "client", "10.1.1.2"), n.pod("east", policy.UIPolicy, "10.1.1.3")
+			client := n.pod("east", "client", "10.1.1.2")
+			ui := n.pod("east", policy.UIPolicy, "10.1.1.3")
 			n.apply(cnp("client", "egressDeny: [{toEntities: [all]}]"))
 			n.apply(knp(policy.UIPolicy, "policyTypes: [Egress]"))
 			n.config.Mode = mode

@@ -82,7 +82,8 @@ func (e *explainer) resolveHostAddress(end, subject *namedEnd) {
 		}
 	}
 	if len(owners) == 1 {
-		end.Kind, end.node = policy.RemoteNode, identity.NodeName{Cluster: e.cluster, Node: owners[0]}
+		end.Kind = policy.RemoteNode
+		end.node = identity.NodeName{Cluster: e.cluster, Node: owners[0]}
 	}
 }
 

@@ -22,7 +22,8 @@ func (e *explainer) towardPeerNode(tr trace, to namedEnd) (_ trace, _ namedEnd, 
 	if tr.from.Kind != policy.Pod || tr.from.Cluster != e.cluster {
 		return tr, to, nil
 	}
-	port, ipv6 := tr.leg.Port, to.Address.Is6()
+	port := tr.leg.Port
+	ipv6 := to.Address.Is6()
 	namespace := tr.from.Labels[identity.NamespaceLabel]
 
 	if to.Kind == policy.World {
@@ -59,7 +60,8 @@ func (v view) nodeOf(end *namedEnd) identity.Node {
 // stopsAtNode returns the end of a pod's connection to another cluster's node, unless the
 // tunnel admits it. served says whether the port is a Gateway's or an external frontend.
 func (e *explainer) stopsAtNode(tr trace, to namedEnd, served bool) (_ []trace, err error) {
-	from, port := tr.from, tr.leg.Port
+	from := tr.from
+	port := tr.leg.Port
 	tunneled := from.Kind == policy.Pod && to.Kind == policy.RemoteNode && to.identity != identity.Unknown
 	if tunneled && from.Cluster == e.cluster {
 		if way, _ := get(e.view, e.Tunnels, identity.Tunnel{Cluster: to.node.Cluster, Node: to.node.Node}); way.Unproven {
@@ -93,7 +95,8 @@ func (e *explainer) stopsAtNode(tr trace, to namedEnd, served bool) (_ []trace, 
 
 // toServer is stopsAtNode for a server of the node itself.
 func (e *explainer) toServer(tr trace, to namedEnd) (_ []trace, err error) {
-	sender, scoped := e.nodeOf(&tr.from), !e.exportTo(tr.from.Cluster).All()
+	sender := e.nodeOf(&tr.from)
+	scoped := !e.exportTo(tr.from.Cluster).All()
 	previous := version.IsPrevious(sender.Release)
 	peer, _ := get(e.view, e.Peers, table.Peer{Name: tr.from.Cluster})
 	if peer.Exempts06(sender) && !scoped && !e.cfg.JoinedHost {

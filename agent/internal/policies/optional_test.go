@@ -9,8 +9,10 @@ import (
 )
 
 func TestOptionalMarker(t *testing.T) {
-	standard, shared := &policy.Policy{}, &policy.Policy{Guest: true}
-	standard.Ref.Kind, shared.Ref.Kind = policy.KindNetworkPolicy, policy.KindNetworkPolicy
+	standard := &policy.Policy{}
+	shared := &policy.Policy{Guest: true}
+	standard.Ref.Kind = policy.KindNetworkPolicy
+	shared.Ref.Kind = policy.KindNetworkPolicy
 	path := filepath.Join(t.TempDir(), "marker")
 	for i, step := range []struct {
 		policy          *policy.Policy
@@ -18,7 +20,8 @@ func TestOptionalMarker(t *testing.T) {
 	}{{standard, true, true}, {shared, true, false}, {standard, true, true}, {standard, false, false}} {
 		step.policy.Specs = []policy.Spec{{Isolates: [2]bool{true, true}}}
 		e := &enforcer{}
-		e.cfg.OptionalMarker, e.cfg.NoTransit = path, step.noTransit
+		e.cfg.OptionalMarker = path
+		e.cfg.NoTransit = step.noTransit
 		e.state.primary, e.state.policies = otherPrimary, []*policy.Policy{step.policy}
 		e.markOptional()
 		if _, err := os.Stat(path); (err == nil) != step.want {

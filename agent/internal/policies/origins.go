@@ -17,12 +17,14 @@ func (c primaryCNI) origins(policies []*policy.Policy) (needed datapath.Origins)
 		for _, spec := range p.Specs {
 			for _, g := range spec.Guards {
 				if slices.ContainsFunc(g.Direct, func(p policy.Peer) bool { return p.Kind == policy.Pod }) {
-					needed.Peers, needed.OwnPods = true, true
+					needed.Peers = true
+					needed.OwnPods = true
 				}
 			}
 			for i := range spec.Rules {
 				r := &spec.Rules[i]
-				ingress, denies := r.Direction == policy.Ingress, r.Action == policy.Deny && !c.handles(p)
+				ingress := r.Direction == policy.Ingress
+				denies := r.Action == policy.Deny && !c.handles(p)
 				needed.Peers = needed.Peers || (ingress && (denies || selectsPods(r)))
 				needed.OwnPods = needed.OwnPods || (denies && (ingress || selectsPods(r)))
 				needed.Outsiders = needed.Outsiders || (denies && ingress && slices.ContainsFunc(r.Peers, isOutside))

@@ -36,7 +36,8 @@ func withPublicPeers(v view, exemptions *policy.Policy, ports []uint16) *policy.
 		if peer.Path != identity.PathPublic || len(ports) == 0 {
 			continue
 		}
-		more, spec := *exemptions, exemptions.Specs[0]
+		more := *exemptions
+		spec := exemptions.Specs[0]
 		spec.Rules = append(slices.Clip(spec.Rules),
 			anyAddress("rule WireGuard", policy.Ingress, policy.UDP, ports...),
 			anyAddress("rule WireGuard", policy.Egress, policy.UDP, ports...))

@@ -10,7 +10,8 @@ import (
 
 func TestFirewallAdmitsPeersBehindNAT(t *testing.T) {
 	onNode(t, func(n *testNode) {
-		n.config.WireGuardPorts, n.config.TransitPort = []uint16{51871}, 7970
+		n.config.WireGuardPorts = []uint16{51871}
+		n.config.TransitPort = 7970
 		n.restart()
 		n.apply("{apiVersion: cilium.io/v2, kind: CiliumClusterwideNetworkPolicy, metadata: {name: firewall}, spec: {nodeSelector: {}, ingress: [{}]}}")
 		want := func(protocol string, port uint16, allowed bool) {

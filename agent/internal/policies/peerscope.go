@@ -25,7 +25,8 @@ func (v view) exportTo(cluster string) scope.Namespaces {
 // scopeDenial returns why a scope denies the connection of a local pod, or "".
 // relay is sideQuestion.Relay.
 func (v view) scopeDenial(d policy.Direction, subject, other *namedEnd, relay string) string {
-	cluster, reason := other.node.Cluster, datapath.DropScopeSource
+	cluster := other.node.Cluster
+	reason := datapath.DropScopeSource
 	if d == policy.Ingress {
 		reason = datapath.DropScopeDestination
 		if relay != "" { // The tunnel's other end is the relaying node.
@@ -69,7 +70,8 @@ func (e *explainer) answerByScope(a *api.PolicyAnswer, tr trace) (denied bool) {
 			continue // The backend's ingress follows, with the node that forwards the connection.
 		}
 		if why := e.scopeDenial(policy.Egress, &from, &to, ""); why != "" {
-			a.Egress, a.Ingress = api.PolicySide{Node: from.node.String(), Why: why}, skipped
+			a.Egress = api.PolicySide{Node: from.node.String(), Why: why}
+			a.Ingress = skipped
 			return true
 		}
 		if why := e.scopeDenial(policy.Ingress, &to, &from, c.Relay); why != "" {

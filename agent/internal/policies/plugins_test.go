@@ -12,8 +12,10 @@ func TestPluginPolicyIsolatesTowardPeers(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		n.config.Node.Chained = true
 		n.restart()
-		client, local := n.pod("east", "client", "10.1.1.2"), n.pod("east", "local", "10.1.1.3")
-		friend, foe := n.pod("west", "friend", "10.2.1.2"), n.pod("west", "foe", "10.2.1.3")
+		client := n.pod("east", "client", "10.1.1.2")
+		local := n.pod("east", "local", "10.1.1.3")
+		friend := n.pod("west", "friend", "10.2.1.2")
+		foe := n.pod("west", "foe", "10.2.1.3")
 		calico := manifest.PluginTypes[0].Read("east", "", "closed", map[string]any{"selector": "app == 'client'"})
 		n.declare(calico)
 
@@ -60,7 +62,8 @@ func TestNetworkPolicyAdmitsPeersUnderAPluginPolicy(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		n.config.Node.Chained = true
 		n.restart()
-		client, friend := n.pod("east", "client", "10.1.1.2"), n.pod("west", "friend", "10.2.1.2")
+		client := n.pod("east", "client", "10.1.1.2")
+		friend := n.pod("west", "friend", "10.2.1.2")
 		n.declare(manifest.PluginTypes[0].Read("east", "", "closed", nil))
 		n.want(client, friend, false)
 

@@ -224,7 +224,8 @@ func (p *Policies) Admit(ctx context.Context, ep identity.Endpoint) error {
 		return err
 	}
 	if len(now.policies) > 0 {
-		delay, t := identityPropagationDelay, p.cfg.Tables
+		delay := identityPropagationDelay
+		t := p.cfg.Tables
 		key := t.Identities.Key(identity.Identity{Number: ep.Identity})
 		if row, _, ok := t.Identities.Get(t.DB.ReadTxn(), t.Identities.ByKey(key)); ok {
 			delay -= max(0, time.Since(row.Status().At))

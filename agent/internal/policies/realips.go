@@ -31,7 +31,8 @@ func realIPMiss(v view, policies []*policy.Policy, d policy.Direction, c policy.
 	}
 	actual := policy.Decide(policies, d, &c)
 	if d == policy.Ingress {
-		c.From.Address, c.From.Within = real, netip.Prefix{}
+		c.From.Address = real
+		c.From.Within = netip.Prefix{}
 	} else {
 		c.To.Address = real
 	}

@@ -29,7 +29,8 @@ func (v view) asRelayed(from, to *namedEnd, relayName string) (authenticated boo
 		if foreign && from.identity != identity.Unknown && from.node.Cluster != relay.node.Cluster {
 			external.Within = policy.Anywhere(to.Address)
 		}
-		from.End, from.node = external, identity.NodeName{}
+		from.End = external
+		from.node = identity.NodeName{}
 		if isNode {
 			from.End = nodeAtPort(external)
 		}
@@ -47,7 +48,9 @@ func (v view) asRelayed(from, to *namedEnd, relayName string) (authenticated boo
 // nodeAtPort returns a node that is an external client, unless a rule denies nodes.
 func nodeAtPort(external policy.End) policy.End {
 	node := external
-	node.Kind, node.External, node.Claimed = policy.RemoteNode, &external, true
+	node.Kind = policy.RemoteNode
+	node.External = &external
+	node.Claimed = true
 	return node
 }
 

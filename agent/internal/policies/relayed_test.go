@@ -23,7 +23,8 @@ func (n *testNode) withPorts() (friend identity.Endpoint) {
 	n.node("node1", "172.29.1.11")
 	n.node("node2", "172.29.1.12")
 
-	service, clusterIP := n.service(friend), netip.MustParseAddrPort("10.96.0.5:80")
+	service := n.service(friend)
+	clusterIP := netip.MustParseAddrPort("10.96.0.5:80")
 	at := func(a netip.Addr, port uint16, outside bool) lb.FrontendKey {
 		return lb.FrontendKey{Address: a, Port: port, Protocol: l4.TCP, Outside: outside}
 	}
@@ -41,7 +42,8 @@ func (n *testNode) withPorts() (friend identity.Endpoint) {
 	n.Policies.cfg.Ask = func(context.Context, string, []byte) ([]byte, error) {
 		return []byte(`{"side": {"allowed": true}}`), nil
 	}
-	node, guest := netip.MustParseAddr("172.29.2.11"), identity.Compose(2, 300)
+	node := netip.MustParseAddr("172.29.2.11")
+	guest := identity.Compose(2, 300)
 	put(n, n.tables.Peers, table.Peer{Name: "west"})
 	put(n, n.tables.Nodes, identity.Node{Cluster: "west", Name: "node1", Address: node})
 	put(n, n.tables.Identities, identity.Identity{
@@ -80,7 +82,10 @@ func TestPeersPodsAtNodePorts(t *testing.T) {
 			n.apply(cnp("friend", fmt.Sprintf("ingress: [%s], ingressDeny: [%s]", c.allow, c.deny)))
 			for port, want := range map[uint16]bool{30080: c.direct, 30081: c.proxied} {
 				q := sideQuestion{Direction: policy.Ingress}
-				q.From, q.To, q.Port, q.Protocol = "west/default/guest", "node/east/node2", port, "TCP"
+				q.From = "west/default/guest"
+				q.To = "node/east/node2"
+				q.Port = port
+				q.Protocol = "TCP"
 				if got := n.askedByWest(q); got != want {
 					n.Errorf("allowing %s and denying %s, at port %d: allowed = %v", c.allow, c.deny, port, got)
 				}
@@ -112,7 +117,10 @@ func TestExplainBlamesEgressForADenialBehindAPeersPort(t *testing.T) {
 			return []byte(`{"side": {"rule": "egressDeny[0]"}}`), nil
 		}
 		q := sideQuestion{Direction: policy.Ingress}
-		q.From, q.To, q.Port, q.Protocol = "west/default/guest", "node/east/node2", 30080, "TCP"
+		q.From = "west/default/guest"
+		q.To = "node/east/node2"
+		q.Port = 30080
+		q.Protocol = "TCP"
 		question, _ := json.Marshal(peerRequest{Side: &q})
 		response, err := n.Answer(n.Context(), "west", question)
 		if err != nil {

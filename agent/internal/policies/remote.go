@@ -96,7 +96,9 @@ func (v view) remoteBackends(
 		row, _ := get(v, v.Addresses, identity.Address{Cluster: cluster, Prefix: hostPrefix(a)})
 		return row.Identity
 	}
-	all, sharing, now := map[netip.Addr]remoteBackend{}, v.sharingClusters(name), time.Now()
+	all := map[netip.Addr]remoteBackend{}
+	sharing := v.sharingClusters(name)
+	now := time.Now()
 	for a, b := range before {
 		if b.Until.IsZero() && !mesh.Settled(b.Cluster) {
 			all[a] = b

@@ -45,7 +45,8 @@ func (e *explainer) withResolvedNames(tr trace, a netip.Addr) (trace, error) {
 // toName follows a connection to each address that the client has for a name.
 func (e *explainer) toName(tr trace, to namedEnd) (all []trace, err error) {
 	name := strings.ToLower(strings.TrimSuffix(to.name, "."))
-	tr.leg.host, tr.leg.dialedPort = name, tr.leg.Port
+	tr.leg.host = name
+	tr.leg.dialedPort = tr.leg.Port
 	tr, names, err := e.resolved(tr)
 	if err != nil {
 		return nil, err
@@ -56,7 +57,8 @@ func (e *explainer) toName(tr trace, to namedEnd) (all []trace, err error) {
 	format := "the pod has resolved %s to %s"
 	if len(addresses) == 0 {
 		all = []trace{tr.deliveredTo(to, tr.port)}
-		addresses, format = e.gatewaysServing(name, tr.leg.PolicyQuestion), "if %s resolves to %s"
+		addresses = e.gatewaysServing(name, tr.leg.PolicyQuestion)
+		format = "if %s resolves to %s"
 	}
 	for _, a := range addresses[:min(len(addresses), maxBackends)] {
 		at, err := e.locate(a.String(), tr.leg.IPv6)

@@ -8,7 +8,8 @@ import (
 )
 
 func TestOnlyPoliciesThatANodeMayLackArePending(t *testing.T) {
-	a, b := policy.Ref{Name: "a"}, policy.Ref{Name: "b"}
+	a := policy.Ref{Name: "a"}
+	b := policy.Ref{Name: "b"}
 	last := new(snapshot)
 	for _, versions := range []map[policy.Ref]policy.ID{{}, {a: 1}, {a: 1, b: 10}, {a: 1, b: 20}} {
 		now := &snapshot{entries: map[string]*entry{}}

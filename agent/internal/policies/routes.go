@@ -30,7 +30,8 @@ func (v view) index() *match.Index {
 
 // byMeshRoutes follows a connection to a Service port that is the parent of routes.
 func (e *explainer) byMeshRoutes(tr trace, f *lb.Frontend, own []netip.AddrPort) ([]trace, error) {
-	service, namespace := f.ServicePort.Service, tr.from.Labels[identity.NamespaceLabel]
+	service := f.ServicePort.Service
+	namespace := tr.from.Labels[identity.NamespaceLabel]
 	port := routing.ServicePort{Service: service, Port: f.ServicePort.Port}
 	if tr, admitted := e.pastService(tr, port); !admitted {
 		return []trace{tr}, nil
@@ -158,7 +159,8 @@ func (e *explainer) toRouteBackend(tr trace, family lb.Family, route routing.ID,
 	var targets []netip.AddrPort
 	for _, f := range []lb.Family{family, lb.IPv4, lb.IPv6} {
 		if len(targets) == 0 {
-			targets, tr.leg.IPv6 = e.inScope(tr.from, e.targets(b.Key(l4.TCP, f), "")), f == lb.IPv6
+			targets = e.inScope(tr.from, e.targets(b.Key(l4.TCP, f), ""))
+			tr.leg.IPv6 = f == lb.IPv6
 		}
 	}
 	if tr.leg.Request != "" {

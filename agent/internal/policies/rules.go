@@ -38,7 +38,8 @@ func (p *Policies) getRules(r *http.Request) (any, error) {
 // AllRules describes the policies that the node enforces now, without waiting
 // for etcd. Like the API, it omits the values of HTTP headers.
 func (p *Policies) AllRules() []api.PolicyRules {
-	all, entries := []api.PolicyRules{}, p.applied.Load().entries
+	all := []api.PolicyRules{}
+	entries := p.applied.Load().entries
 	for _, key := range slices.Sorted(maps.Keys(entries)) {
 		all = append(all, describeEntry(entries[key].document.Ref, entries[key]))
 	}

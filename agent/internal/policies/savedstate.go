@@ -147,5 +147,6 @@ func (k *savedState) save(found map[string][]policy.Document, ports map[string][
 		k.cfg.Log.Warn("failed to save the policies; until a retry succeeds, a restart waits for etcd",
 			"error", errors.Join(err, os.RemoveAll(k.cfg.File)))
 	}
-	k.stateFile, k.existed = now, true
+	k.stateFile = now
+	k.existed = true
 }

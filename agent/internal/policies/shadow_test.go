@@ -45,7 +45,9 @@ func TestWarningAboutShadowAddresses(t *testing.T) {
 		"by another policy":       {toPods, toShadow, "253.96.0.1", false},
 		"for other pods":          {toPods, "podSelector: {matchLabels: {app: db}}, " + toShadow, "253.96.0.1", true},
 	} {
-		p, others, v := resolved(tc.spec), []*policy.Policy{resolved(tc.other)}, withL7At(tc.address)
+		p := resolved(tc.spec)
+		others := []*policy.Policy{resolved(tc.other)}
+		v := withL7At(tc.address)
 		for _, primary := range []primaryCNI{noPrimary, otherPrimary} {
 			got := primary.shadowWarnings(p, others, v)
 			if (len(got) > 0) != (tc.want && primary != noPrimary) {

@@ -56,7 +56,8 @@ func newUnmarkedProxies(own []netip.Addr) unmarkedProxies {
 
 // update reports whether the addresses have changed. Nodes are read only while there are guards.
 func (u *unmarkedProxies) update(v view, used, nodesChanged bool) bool {
-	now, wasUsed := time.Now(), u.used
+	now := time.Now()
+	wasUsed := u.used
 	u.used = used
 	if !used {
 		u.due = time.Time{}

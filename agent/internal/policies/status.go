@@ -50,7 +50,8 @@ const addressCheckInterval = 2 * time.Second
 func (p *Policies) publishReports(ctx context.Context) {
 	var guards guardReporter
 	for last := ""; ctx.Err() == nil; {
-		now, keys := p.applied.Load(), p.cfg.Keys.Changed()
+		now := p.applied.Load()
+		keys := p.cfg.Keys.Changed()
 		report := nodeReport{
 			now.digest, now.listProblems(), p.hostAddresses(), p.cfg.Keys.Status(), now.mode.String(),
 			len(now.unenforced) > 0, p.hostPorts(), guards.report(now, p.cfg.view()),
@@ -173,7 +174,8 @@ func (p *Policies) statusOf(ctx context.Context, now *snapshot) (api.PolicyStatu
 }
 
 func (f *snapshot) list(v view) []api.Policy {
-	all, plain := []api.Policy{}, ""
+	all := []api.Policy{}
+	plain := ""
 	for t := range withPrefix(v, v.Tunnels, "") {
 		if t.Mode == identity.TunnelPlain && !t.Self {
 			plain = t.Cluster + "/" + t.Node

@@ -66,7 +66,10 @@ func (tr trace) newCheck(d policy.Direction, to namedEnd, port uint16) check {
 	if d == policy.Ingress {
 		c.subject = to
 	}
-	c.Direction, c.From, c.To, c.Port = d, tr.from.name, to.name, port
+	c.Direction = d
+	c.From = tr.from.name
+	c.To = to.name
+	c.Port = port
 	return c
 }
 
@@ -86,14 +89,16 @@ func (tr trace) withIngress(to namedEnd, port uint16) trace {
 func (tr trace) deliveredTo(to namedEnd, port uint16) trace {
 	if tr.behindPort != nil && (to.Kind == policy.Pod || tr.behindPort.Unnamed) {
 		c := *tr.behindPort
-		c.To, c.Port = to.name, port
+		c.To = to.name
+		c.Port = port
 		tr.checks = append(slices.Clip(tr.checks), c)
 	}
 	return tr.withEgress(to, port).withIngress(to, port).endingAt(to.name, port)
 }
 
 func (tr trace) endingAt(to string, port uint16) trace {
-	tr.to, tr.port = to, port
+	tr.to = to
+	tr.port = port
 	return tr
 }
 
@@ -136,7 +141,8 @@ func (e *explainer) toAddress(tr trace, to namedEnd) ([]trace, error) {
 
 	owner := to
 	e.resolveHostAddress(&owner, &owner)
-	g, f := e.gatewayAt(owner, q), e.frontendAt(owner, tr.from, q)
+	g := e.gatewayAt(owner, q)
+	f := e.frontendAt(owner, tr.from, q)
 	if f != nil && f.Outside && f.PolicyOnly && (f.Routed || !e.bypassesCilium(tr.from, owner)) {
 		f = nil
 	}
@@ -205,7 +211,9 @@ func (e *explainer) received(tr trace, to, owner namedEnd) (trace, error) {
 	case client.Kind == policy.Pod && e.namesPod(client):
 		if e.asksAboutBackend(client) {
 			c := tr.newCheck(policy.Egress, to, tr.port)
-			c.subject, c.From, c.Entry = client, client.name, e.cluster
+			c.subject = client
+			c.From = client.name
+			c.Entry = e.cluster
 			tr.behindPort = &c
 		}
 		tr.leg.Behind = client.name
@@ -237,7 +245,8 @@ func (e *explainer) fromOutside(tr trace, f *lb.Frontend, to, owner namedEnd) ([
 	targets := e.inScope(tr.from, e.targets(f.ServicePort, node))
 	if f.L7Target.IsValid() {
 		// The proxy hides the client's address.
-		tr.leg.Client, tr.leg.Entry = tr.from.name, e.cluster
+		tr.leg.Client = tr.from.name
+		tr.leg.Entry = e.cluster
 		if tr.behindPort != nil {
 			proxied := e.proxiedAt(f)
 			tr.behindPort.Unnamed = !e.namesProxiedBackend(proxied, e.targets(proxied.ServicePort, node))
@@ -267,7 +276,8 @@ func (e *explainer) delegated(tr trace, service lb.Name, targets []netip.AddrPor
 		return nil, err
 	}
 	local := tr.withStep("kube-proxy forwards it from the node's address")
-	local.leg.Translated, local.leg.Masqueraded = true, true
+	local.leg.Translated = true
+	local.leg.Masqueraded = true
 	for i, b := range e.distinctBackends(targets) {
 		if b.Cluster == e.cluster {
 			all[i] = local.deliveredTo(b.namedEnd, b.port)

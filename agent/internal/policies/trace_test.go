@@ -71,7 +71,9 @@ const onlyAdmin = `ingress: [{toPorts: [{ports: [{port: "8080"}], rules: {http: 
 func TestExplainFollowsMeshRoutes(t *testing.T) {
 	onNode(t, func(n *testNode) {
 		_, friend, foe := n.threePods()
-		own, other, ip := n.service(friend), n.service(foe), netip.MustParseAddr("10.96.0.5")
+		own := n.service(friend)
+		other := n.service(foe)
+		ip := netip.MustParseAddr("10.96.0.5")
 		key := lb.FrontendKey{Address: ip, Port: 80, Protocol: l4.TCP}
 		put(n, n.tables.Frontends, lb.Frontend{FrontendKey: key, ServicePort: own, L7: true, Routed: true})
 		n.route(routing.Parent{Service: routing.ServicePort{Service: own.Service, Port: "80"}}, own, other)

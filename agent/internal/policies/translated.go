@@ -84,7 +84,9 @@ func (e *explainer) toKubeProxy(tr trace, s *lb.Service, port lb.ServicePort, to
 		node = tr.from.node.Node
 	}
 	keepsSource := s.ExternalLocal && tr.from.node != identity.NodeName{Cluster: e.cluster, Node: node}
-	tr.leg.Relay, tr.leg.Translated, tr.leg.Masqueraded = e.cluster+"/"+node, true, !s.ExternalLocal
+	tr.leg.Relay = e.cluster + "/" + node
+	tr.leg.Translated = true
+	tr.leg.Masqueraded = !s.ExternalLocal
 
 	var targets []netip.AddrPort
 	for _, b := range e.BackendsFrom(e.read, e.cluster, s.Name) {
@@ -120,7 +122,8 @@ func (e *explainer) asTranslated(q sideQuestion, from, to namedEnd) namedEnd {
 		return from
 	}
 	seen.End = from.End
-	seen.Within, seen.External = policy.Anywhere(to.Address), &source
+	seen.Within = policy.Anywhere(to.Address)
+	seen.External = &source
 	return seen
 }
 

@@ -44,7 +44,9 @@ func (p *Policies) try(ctx context.Context, documents []policy.Document) ([]api.
 	if kernel := p.cfg.Kernel.View(); kernel != nil {
 		resolved, errNames = kernel.ResolvedNames()
 	}
-	v, before, changes := p.cfg.view(), policy.Enforced(now.policies), []api.PolicyFlow{}
+	v := p.cfg.view()
+	before := policy.Enforced(now.policies)
+	changes := []api.PolicyFlow{}
 	nodes := v.nodeIdentities()
 	for _, s := range slices.Concat(seen, denied) {
 		if s.Last.Before(since) || s.Denial > policy.Dropped || ctx.Err() != nil {
@@ -125,7 +127,8 @@ func (p *Policies) candidatePolicies(
 func (p *Policies) effect(policies []*policy.Policy, f *seenFlow) (effect string, side policy.Direction, why string) {
 	effect = api.EffectOpened
 	for _, d := range []policy.Direction{f.Direction, 1 - f.Direction} {
-		subject, peer := &f.from, &f.to
+		subject := &f.from
+		peer := &f.to
 		if d == policy.Ingress {
 			subject, peer = peer, subject
 		}

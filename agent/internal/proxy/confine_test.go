@@ -192,7 +192,10 @@ func TestProxiesAreConfined(t *testing.T) {
 			dir := t.TempDir()
 			feed := serveEmptyFeed(t, dir)
 			configure := func(c *Config) {
-				c.Command, c.Agent, c.Gateway, c.OTLP = []string{os.Args[0], inPod}, feed, test.gateway, test.otlp
+				c.Command = []string{os.Args[0], inPod}
+				c.Agent = feed
+				c.Gateway = test.gateway
+				c.OTLP = test.otlp
 				c.OTLPCAFile = collectorCA
 				c.env = append(c.env, "TOKEN=secret", "RES_OPTIONS=ndots:1", "NO_PROXY=*", "SSL_CERT_FILE="+privateCA,
 					"OTEL_EXPORTER_OTLP_HEADERS=a=b", "OTEL_EXPORTER_OTLP_LOGS_HEADERS=a=b",

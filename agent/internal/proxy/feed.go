@@ -155,10 +155,13 @@ func (f *Feed) run(ctx context.Context, hasState bool, send func([]state.Update)
 func (f *Feed) stream(
 	ctx context.Context, updates []state.Update, ready func() bool, send func([]state.Update) error,
 ) error {
-	c, rows, keys := f.newL7Changes(), f.newRoutingChanges(), &keyChanges{feed: f}
+	c := f.newL7Changes()
+	rows := f.newRoutingChanges()
+	keys := &keyChanges{feed: f}
 	defer rows.close()
 	var nextRTTCheck time.Time
-	round, synced := 0, false
+	round := 0
+	synced := false
 	inputs := slices.Concat(c.inputs(&updates), rows.inputs(), rows.confined.inputs(rows.queue), keys.inputs())
 	policies := func() []policy.GatewayUpdate { return nil }
 	if f.Policies != nil {
@@ -167,7 +170,8 @@ func (f *Feed) stream(
 		inputs = append(inputs, more...)
 	}
 
-	follow, ended := table.NewFollow(f.Tables, inputs...), make(chan struct{})
+	follow := table.NewFollow(f.Tables, inputs...)
+	ended := make(chan struct{})
 	defer close(ended)
 	defer f.Readers.remove(follow)
 	return follow.Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
@@ -184,10 +188,12 @@ func (f *Feed) stream(
 		if ready == nil {
 			round++
 			if !synced && (round > 1 || !rows.hasPending()) {
-				updates, synced = append(updates, state.Update{Synced: true}), true
+				updates = append(updates, state.Update{Synced: true})
+				synced = true
 			}
 		} else if ready() {
-			ready, next = nil, now // Synced follows in a round that reads the complete tables.
+			ready = nil
+			next = now // Synced follows in a round that reads the complete tables.
 		}
 		if len(updates) > 0 {
 			if err := send(updates); err != nil {
@@ -268,7 +274,8 @@ func (c *l7Changes) inputs(updates *[]state.Update) []table.Input {
 // port sends a port's configuration, if the reader needs it for an L7 frontend
 // or for a route.
 func (c *l7Changes) port(txn statedb.ReadTxn, key lb.PortKey, emit func(state.Update)) {
-	t, use := c.feed.Tables, lb.MeshBackend
+	t := c.feed.Tables
+	use := lb.MeshBackend
 	if c.feed.Gateway {
 		use = lb.GatewayBackend
 	} else if row, _, ok := t.Routes.Get(txn, t.Routes.ByKey(key.String())); ok {

@@ -137,7 +137,8 @@ func (f *feedReader) expect(t *testing.T, what string, updates ...state.Update) 
 func TestFeed(t *testing.T) {
 	tables := tabletest.New(t)
 	route := lb.Route{Port: feedPort, Number: 80, Options: lb.DefaultL7Options()}
-	target, hidden := feedTarget(feedPort, "10.1.1.5"), feedTarget(otherPort, "10.1.1.5")
+	target := feedTarget(feedPort, "10.1.1.5")
+	hidden := feedTarget(otherPort, "10.1.1.5")
 	frontend := feedFrontend(feedPort, "100.64.0.1", true)
 	tabletest.Put(t, tables, tables.Routes, route)
 	tabletest.Put(t, tables, tables.Targets, target, hidden)
@@ -202,7 +203,8 @@ func TestFeed(t *testing.T) {
 
 	pod.Identity = 65800
 	tabletest.Put(t, tables, tables.Endpoints, pod)
-	client4.Identity, client6.Identity = 65800, 65800
+	client4.Identity = 65800
+	client6.Identity = 65800
 	f.expect(t, "a pod has other labels", state.Update{Client: &client4}, state.Update{Client: &client6})
 	tabletest.Remove(t, tables, tables.Endpoints, "shop/a")
 	f.expect(t, "a pod goes", state.Update{ClientGone: &client4.Address}, state.Update{ClientGone: &client6.Address})

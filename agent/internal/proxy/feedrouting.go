@@ -105,7 +105,9 @@ func (c *routingChanges) take() (updates []state.Update) {
 	renewed, expired := c.certificateChanges()
 	// Routes go before their listeners, and listeners before their Gateway.
 	slices.Reverse(c.deletes)
-	c.due, c.puts, c.deletes = slices.Concat(renewed, c.puts, c.deletes, expired), nil, nil
+	c.due = slices.Concat(renewed, c.puts, c.deletes, expired)
+	c.puts = nil
+	c.deletes = nil
 	return updates
 }
 

@@ -18,7 +18,8 @@ type meshSecrets struct {
 // set records the secret rows of a route.
 func (m *meshSecrets) set(route routing.ID, keys []routing.Key) {
 	if m.uses == nil {
-		m.uses, m.count = map[routing.ID][]routing.Key{}, map[routing.Key]int{}
+		m.uses = map[routing.ID][]routing.Key{}
+		m.count = map[routing.Key]int{}
 	}
 	for _, key := range keys {
 		m.count[key]++
@@ -45,7 +46,8 @@ func (m *meshSecrets) take(
 	all *gatewayrows.Certificates, renewed, expired []routing.Change,
 ) (puts, deletes []routing.Change) {
 	unused := func(c routing.Change) bool { return m.count[c.Key()] == 0 }
-	puts, deletes = slices.DeleteFunc(renewed, unused), slices.DeleteFunc(expired, unused)
+	puts = slices.DeleteFunc(renewed, unused)
+	deletes = slices.DeleteFunc(expired, unused)
 	for _, key := range m.touched {
 		if m.count[key] == 0 {
 			deletes = append(deletes, routing.Change{Gone: &key})

@@ -16,7 +16,8 @@ import (
 
 func TestPodsProxyGetsOnlyTheSecretsOfItsRoutes(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		tables, store := tabletest.New(t), etcd.NewMemory()
+		tables := tabletest.New(t)
+		store := etcd.NewMemory()
 		t.Cleanup(func() { store.Close() })
 		rows := gatewayrows.New(gatewayrows.Config{Tables: tables, Store: store, Log: slog.New(slog.DiscardHandler)})
 		tabletest.Run(t, rows.Run)
@@ -24,7 +25,9 @@ func TestPodsProxyGetsOnlyTheSecretsOfItsRoutes(t *testing.T) {
 		pods := recorded(t, &Feed{Tables: tables, Certificates: rows.Certificates()})
 		localAPI := recorded(t, &Feed{Tables: tables})
 		synctest.Wait()
-		_, _, _ = gateway(), pods(), localAPI()
+		_ = gateway()
+		_ = pods()
+		_ = localAPI()
 		step := func(c routing.Change, want [3]string) {
 			t.Helper()
 			op := kvstore.Op{Kind: kvstore.OpDelete, Key: c.Key().String()}

@@ -44,7 +44,8 @@ import (
 // recorded runs a feed, and returns a function that describes what it has sent
 // since the last call.
 func recorded(t *testing.T, f *Feed) func() string {
-	f.Ready, f.RTTs = func(bool) bool { return true }, func() map[string]time.Duration { return nil }
+	f.Ready = func(bool) bool { return true }
+	f.RTTs = func() map[string]time.Duration { return nil }
 	var sent []string
 	var mu sync.Mutex // Advancing fake time orders nothing for the race detector.
 	tabletest.Run(t, func(ctx context.Context) error {
@@ -84,7 +85,8 @@ func recorded(t *testing.T, f *Feed) func() string {
 // TestRoutingFeeds follows rows from etcd to both proxies.
 func TestRoutingFeeds(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		tables, store := tabletest.New(t), etcd.NewMemory()
+		tables := tabletest.New(t)
+		store := etcd.NewMemory()
 		t.Cleanup(func() { store.Close() })
 		rows := gatewayrows.New(gatewayrows.Config{Tables: tables, Store: store, Log: slog.New(slog.DiscardHandler)})
 		deriver := services.New(tables, identity.Node{Cluster: "east", ClusterID: 1, Name: "node1"}, nil,

@@ -17,7 +17,8 @@ import (
 )
 
 func TestExternalBackendsAreOutsideTheMesh(t *testing.T) {
-	ip, cidr := netip.MustParseAddr, netip.MustParsePrefix
+	ip := netip.MustParseAddr
+	cidr := netip.MustParsePrefix
 	tables := tabletest.New(t)
 	tabletest.Put(t, tables, tables.Nodes, identity.Node{
 		Cluster: "east", Name: "a", Address: ip("192.0.2.1"), PodCIDRs: []netip.Prefix{cidr("10.1.0.0/24")},
@@ -39,7 +40,8 @@ func TestExternalBackendsAreOutsideTheMesh(t *testing.T) {
 		"198.51.100.1 198.51.100.2 127.0.0.1"
 	query := url.Values{state.Address: strings.Fields("203.0.113.77 " + inside)}
 	for ready, want := range map[bool]string{true: `["203.0.113.77"]`, false: "the mesh's addresses are not known yet"} {
-		f, w := &Feed{Tables: tables, Ready: func(bool) bool { return ready }}, httptest.NewRecorder()
+		f := &Feed{Tables: tables, Ready: func(bool) bool { return ready }}
+		w := httptest.NewRecorder()
 		f.serveOutside(w, httptest.NewRequest(http.MethodGet, state.PathOutside+"?"+query.Encode(), nil))
 		if got := strings.TrimSpace(w.Body.String()); got != want || (w.Code == http.StatusOK) != ready {
 			t.Errorf("got %d %s, want %s", w.Code, got, want)

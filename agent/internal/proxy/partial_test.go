@@ -38,7 +38,8 @@ func TestAPartialFeedUpdatesAProxyWithoutReplacingItsState(t *testing.T) {
 			})
 			return r
 		}
-		running, started := connect(true), connect(false)
+		running := connect(true)
+		started := connect(false)
 		time.Sleep(time.Minute)
 		if !running.row.Load() || running.synced.Load() || started.row.Load() || started.synced.Load() {
 			t.Errorf("without etcd, a running proxy got %v, and a new one %v", running, started)

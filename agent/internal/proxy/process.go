@@ -111,7 +111,8 @@ func (p *Proxies) start(ctx context.Context, listeners []*net.TCPListener) (*pro
 	cmd := exec.Command(p.cfg.Command[0],
 		append(slices.Clone(p.cfg.Command[1:]), p.arguments(p.number, len(listeners))...)...)
 	if _, err := os.Stat(cmd.Path); err != nil {
-		cmd.Path, cmd.Err = "/proc/self/exe", nil // The binary was deleted; use the running one.
+		cmd.Path = "/proc/self/exe"
+		cmd.Err = nil // The binary was deleted; use the running one.
 	}
 	cmd.Env = append(os.Environ(), p.cfg.env...)
 	for _, l := range listeners {
@@ -178,7 +179,9 @@ func (p *Proxies) pollStatus(ctx context.Context, proc *process) {
 		if err == nil {
 			p.lostSockets.add(proc.status.Sockets, s.Sockets)
 			p.lostQueries.add(proc.status.Queries, s.Queries)
-			proc.status, proc.lastResponse, proc.responded = s, time.Now(), true
+			proc.status = s
+			proc.lastResponse = time.Now()
+			proc.responded = true
 		}
 		delay := wait.Aligned(statusInterval)
 		if !proc.status.Synced && time.Since(proc.started) < proxyBacklogTimeout {

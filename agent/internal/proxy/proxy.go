@@ -290,7 +290,10 @@ func (p *Proxies) adopt(ctx context.Context) {
 		} else if err != nil {
 			p.log.Warn("failed to adopt a proxy that does not respond", "pid", proc.pid, "error", err)
 		} else {
-			proc.started, proc.lastResponse, proc.responded, proc.status = s.Started, time.Now(), true, s
+			proc.started = s.Started
+			proc.lastResponse = time.Now()
+			proc.responded = true
+			proc.status = s
 		}
 		p.watch(ctx, proc)
 		if err != nil || s.Draining {
@@ -352,7 +355,9 @@ func (p *Proxies) checkProcesses(ctx context.Context, now time.Time) {
 		if reason := p.reapIfDead(c); reason != "" {
 			reason = p.cfg.Group.Failed(now, reason)
 			p.log.Warn("the "+p.role.name+" has stopped; starting a new one", "pid", c.pid, "why", reason)
-			p.current, p.outdated, p.unavailableSince = nil, false, now
+			p.current = nil
+			p.outdated = false
+			p.unavailableSince = now
 			p.recordExit(c, reason, now)
 		} else if p.next == nil && !p.outdated {
 			p.supervisor.ResetIfStable(now.Sub(c.started))
@@ -368,7 +373,9 @@ func (p *Proxies) checkProcesses(ctx context.Context, now time.Time) {
 				p.retire(ctx, p.current)
 				p.outdated = false // It runs the binary on disk, whichever version that is.
 			}
-			p.current, p.next, p.lastFailure = n, nil, ""
+			p.current = n
+			p.next = nil
+			p.lastFailure = ""
 			p.upgraded = true
 			p.log.Info("the "+p.role.name+" is serving", "pid", n.pid)
 		} else if now.Sub(n.started) > p.role.syncTimeout+n.excused {

@@ -55,7 +55,8 @@ func runTestProxy(version string) error {
 	for _, ignored := range []string{"agent", "otlp", "trace-percent", "address-map-size"} {
 		flags.String(ignored, "", "")
 	}
-	admin, n := flags.String("admin", "", ""), flags.Int("listeners", 0, "")
+	admin := flags.String("admin", "", "")
+	n := flags.Int("listeners", 0, "")
 	if err := flags.Parse(os.Args[1:]); err != nil {
 		return err
 	}
@@ -378,7 +379,10 @@ func TestSlowProxyIsTakenOver(t *testing.T) {
 func TestRestartAppliesANewSampleRate(t *testing.T) {
 	dir := t.TempDir()
 	sampling := func(rate float64) func(*Config) {
-		return func(c *Config) { c.OTLP, c.TraceSampleRate = "http://127.0.0.1:4317", &rate }
+		return func(c *Config) {
+			c.OTLP = "http://127.0.0.1:4317"
+			c.TraceSampleRate = &rate
+		}
 	}
 	s := supervise(t, dir, "v1", sampling(0))
 	first := s.serving(t)
@@ -412,7 +416,9 @@ func TestUpgrade(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	stop, failed, served := make(chan struct{}), make(chan error, 1), atomic.Int64{}
+	stop := make(chan struct{})
+	failed := make(chan error, 1)
+	served := atomic.Int64{}
 	go func() {
 		defer close(failed)
 		for {

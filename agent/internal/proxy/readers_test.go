@@ -16,7 +16,8 @@ import (
 
 func TestAFlushWaitsForTheFeed(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		tables, proxies := tabletest.New(t), new(Proxies)
+		tables := tabletest.New(t)
+		proxies := new(Proxies)
 		var ready, flushed atomic.Bool
 		feed := &Feed{
 			Tables: tables, Readers: &proxies.Readers, Ready: func(bool) bool { return ready.Load() },

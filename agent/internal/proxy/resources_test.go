@@ -48,7 +48,8 @@ func TestLeakDoesNotUseUpTheProxysFiles(t *testing.T) {
 }
 
 func TestNewMemoryLimitReplacesTheProxy(t *testing.T) {
-	dir, pid := t.TempDir(), 0
+	dir := t.TempDir()
+	pid := 0
 	for _, memory := range []int64{40 << 20, 80 << 20} {
 		s := supervise(t, dir, "v1", func(c *Config) { c.Group = &companion.Group{Memory: memory} })
 		pid = s.serving(t, pid)

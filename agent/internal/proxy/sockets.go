@@ -207,7 +207,8 @@ func (a adminClient) listeners(timeout time.Duration) (_ []*net.TCPListener, err
 	if err := conn.SetDeadline(time.Now().Add(timeout)); err != nil {
 		return nil, err
 	}
-	data, oob := make([]byte, 1), make([]byte, unix.CmsgSpace(4*maxListeners))
+	data := make([]byte, 1)
+	oob := make([]byte, unix.CmsgSpace(4*maxListeners))
 	n, oobn, flags, _, err := conn.(*net.UnixConn).ReadMsgUnix(data, oob)
 	if err != nil {
 		return nil, fmt.Errorf("reading the proxy's listeners from %s: %w", conn.RemoteAddr(), err)

@@ -90,7 +90,8 @@ func TestStalledAgentKillsNoProxy(t *testing.T) {
 func longAgo() time.Time { return time.Now().Add(-24 * time.Hour) }
 
 func TestConnectionsWaitTwoSecondsForAProxy(t *testing.T) {
-	s, began := newStepped(t), longAgo()
+	s := newStepped(t)
+	began := longAgo()
 	if !s.at(began, true) || !s.at(began.Add(2*time.Second), true) {
 		t.Fatal("connections do not wait for the proxy that starts")
 	}
@@ -103,11 +104,13 @@ func TestConnectionsWaitTwoSecondsForAProxy(t *testing.T) {
 
 // A proxy exits while no service needs it. The next one gets the full 2 s.
 func TestTimeWithoutNeedOfAProxyDoesNotCount(t *testing.T) {
-	s, began := newStepped(t), longAgo()
+	s := newStepped(t)
+	began := longAgo()
 	s.at(began, true)
 	first := s.next
 	first.mu.Lock()
-	first.status.Synced, first.started = true, began
+	first.status.Synced = true
+	first.started = began
 	first.mu.Unlock()
 	s.at(began, true)
 	if s.current != first {
@@ -125,7 +128,8 @@ func TestTimeWithoutNeedOfAProxyDoesNotCount(t *testing.T) {
 }
 
 func TestPausesGrowBetweenProxiesThatFail(t *testing.T) {
-	s, now := newStepped(t), longAgo()
+	s := newStepped(t)
+	now := longAgo()
 	s.at(now, true)
 	var pauses []time.Duration
 	for range 9 {

@@ -47,7 +47,8 @@ func (v *View) Summary() (api.L7Summary, []string) {
 	for _, r := range v.Routes() {
 		services[r.Port.Service] = struct{}{}
 	}
-	pods, gateway := v.Proxies.snapshot(), v.gateway()
+	pods := v.Proxies.snapshot()
+	gateway := v.gateway()
 	s := api.L7Summary{
 		Services: len(services), PID: pods.pid(), Draining: len(pods.retiring), GatewayPID: gateway.pid(),
 		GatewayDraining: len(gateway.retiring),
@@ -165,7 +166,8 @@ func (v *View) upgrade(w http.ResponseWriter, r *http.Request) {
 
 // tap streams the requests that the proxies see, until the client disconnects.
 func (v *View) tap(w http.ResponseWriter, r *http.Request) {
-	service, sample := r.FormValue("service"), r.FormValue("sample")
+	service := r.FormValue("service")
+	sample := r.FormValue("sample")
 	namespace, name, ok := strings.Cut(service, "/")
 	if sample == "" {
 		sample = "100"

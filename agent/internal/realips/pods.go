@@ -54,7 +54,8 @@ func (k *Keeper) RoutePods(ctx context.Context) error {
 	if len(k.Inherited) == 0 && !k.awaitRealIPs(ctx) {
 		return nil
 	}
-	t, r := k.Tables, &podRoutes{
+	t := k.Tables
+	r := &podRoutes{
 		Keeper: k, rows: map[string]pod{}, users: map[pod]int{}, held: map[netip.Addr]heldPod{}, dirty: map[pod]struct{}{},
 	}
 
@@ -150,9 +151,11 @@ func (r *podRoutes) sweep(now time.Time) {
 	}
 
 	read := r.Tables.DB.ReadTxn()
-	cidrs, limits := map[identity.ClusterID][]netip.Prefix{}, map[identity.ClusterID]time.Duration{}
+	cidrs := map[identity.ClusterID][]netip.Prefix{}
+	limits := map[identity.ClusterID]time.Duration{}
 	for row := range r.Tables.Peers.All(read) {
-		cidrs[row.Object.ID], limits[row.Object.ID] = row.Object.RealIPs.CIDRs, holdTime
+		cidrs[row.Object.ID] = row.Object.RealIPs.CIDRs
+		limits[row.Object.ID] = holdTime
 	}
 	for row := range r.Tables.Nodes.All(read) {
 		if n := &row.Object; routing.Contains(cidrs[n.ClusterID], n.Address) {

@@ -86,7 +86,8 @@ func (k *Keeper) awaitRealIPs(ctx context.Context) bool {
 
 // HasPod reports whether the tables need a route that RoutePods may not have seen yet.
 func (k *Keeper) HasPod(owner identity.ClusterID, ip netip.Prefix) bool {
-	t, read := k.Tables, k.Tables.DB.ReadTxn()
+	t := k.Tables
+	read := k.Tables.DB.ReadTxn()
 	for row := range t.Peers.All(read) {
 		if peer := &row.Object; peer.ID == owner && ip.IsSingleIP() && k.Shared(peer.Name, ip.Addr()) {
 			return k.active() && len(t.ClaimsTo(read, peer.Name, ip.Addr())) > 0

@@ -161,7 +161,8 @@ func (f *Failbacks) update(read statedb.ReadTxn, now time.Time) {
 
 		if p.update(read, f.cfg.Tables) {
 			p.since = now
-			p.kernel, p.proxies = sweeps{left: kernelSweeps}, sweeps{left: 1}
+			p.kernel = sweeps{left: kernelSweeps}
+			p.proxies = sweeps{left: 1}
 			f.due[p] = struct{}{}
 		}
 		if p.selected.Cluster == "" {

@@ -66,7 +66,8 @@ func withStandby(t *testing.T, test func(b *standby)) {
 
 		time.Sleep(time.Minute)
 		b.do(func() {
-			b.sweeps, b.proxied = 0, nil
+			b.sweeps = 0
+			b.proxied = nil
 			for cluster := range clusterIDs {
 				b.open[cluster] = connection{dbAddress, dbIn(cluster)}
 			}
@@ -115,7 +116,8 @@ func (b *standby) reset(_ context.Context, selects func(lb.FrontendKey, netip.Ad
 	var open map[string]connection
 	b.do(func() {
 		b.sweeps++
-		open, err = maps.Clone(b.open), b.failure
+		open = maps.Clone(b.open)
+		err = b.failure
 	})
 	for name, c := range open {
 		if err == nil && selects(c.service, c.backend) {
@@ -220,7 +222,10 @@ func TestWhatIsAFailback(t *testing.T) {
 		"a terminating primary":    {func(b *standby) { b.target("east", func(t *lb.Target) { t.Terminating = true }) }, all},
 		"a primary on a dead node": {func(b *standby) { b.target("east", func(t *lb.Target) { t.Quarantined = true }) }, all},
 		"a drain": {func(b *standby) {
-			b.target("west", func(t *lb.Target) { t.Drained, t.Quarantined = true, true })
+			b.target("west", func(t *lb.Target) {
+				t.Drained = true
+				t.Quarantined = true
+			})
 		}, all},
 		"a drained last resort": {func(b *standby) {
 			for _, cluster := range []string{"west", "north", "east"} {
@@ -259,8 +264,10 @@ func TestWhatIsAFailback(t *testing.T) {
 
 func TestFailbackFindsRemovedBackends(t *testing.T) {
 	withStandby(t, func(b *standby) {
-		external, pod := dbTarget("west"), netip.MustParseAddrPort("172.16.0.7:5432")
-		external.Address, external.Node = netip.MustParseAddr("192.0.2.1"), ""
+		external := dbTarget("west")
+		pod := netip.MustParseAddrPort("172.16.0.7:5432")
+		external.Address = netip.MustParseAddr("192.0.2.1")
+		external.Node = ""
 		tabletest.Put(t, b.tables, b.tables.Targets, external)
 		synctest.Wait()
 		tabletest.Remove(t, b.tables, b.tables.Targets, table.TargetKey(external))
@@ -304,7 +311,12 @@ func TestFailbackWaitsUntilItIsSafe(t *testing.T) {
 						b.remove("east")
 						open = append(open, "west")
 					}
-					b.do(func() { b.unsynced, b.silent, b.kernelLags, b.failure = "", "", false, nil })
+					b.do(func() {
+						b.unsynced = ""
+						b.silent = ""
+						b.kernelLags = false
+						b.failure = nil
+					})
 					b.wantOpen(minRepeatInterval+time.Second, open...)
 					if got := b.failbacks.Problems(); recovers && len(got) > 0 {
 						b.Errorf("the problems are still %q", got)
@@ -323,7 +335,10 @@ func TestFailbackWaitsForTheProxies(t *testing.T) {
 			Port: dbPort, Options: lb.L7Options{Failover: []string{"east", "west"}, StrictFailover: true}})
 		time.Sleep(time.Minute)
 
-		b.do(func() { b.proxyLags, b.proxied = true, nil })
+		b.do(func() {
+			b.proxyLags = true
+			b.proxied = nil
+		})
 		b.target("east")
 		time.Sleep(time.Second)
 		b.do(func() { b.proxyLags = false })

@@ -118,7 +118,8 @@ func (f *Failbacks) sweepKernel(ctx context.Context, read statedb.ReadTxn, ports
 	}
 
 	// The cluster may fail again during the sweep, and its connections must then stay.
-	inStandby, spared := f.standbyConnections(read, ports), map[*strictPort]bool{}
+	inStandby := f.standbyConnections(read, ports)
+	spared := map[*strictPort]bool{}
 	sockets, external, err := f.cfg.Reset(ctx, func(key lb.FrontendKey, backend netip.AddrPort) bool {
 		if !inStandby(key, backend) {
 			return false
@@ -170,7 +171,8 @@ func (f *Failbacks) standbyConnections(read statedb.ReadTxn, ports []*strictPort
 			return false
 		}
 
-		p, cluster := frontend.port, f.cfg.Cluster
+		p := frontend.port
+		cluster := f.cfg.Cluster
 		if backend.IsValid() {
 			cluster = p.clusterOf(read, t, f.cfg.Cluster, backend)
 		}

@@ -37,7 +37,8 @@ func (f *outageFile) save(outages map[identity.NodeName]*outage, now time.Time) 
 		return nil
 	}
 	dirty := f.dirty || f.failed
-	f.dirty, f.refreshed = false, now
+	f.dirty = false
+	f.refreshed = now
 	defer func() { f.failed = err != nil }()
 	if len(outages) == 0 {
 		if err := os.Remove(f.path); !errors.Is(err, fs.ErrNotExist) {
@@ -76,8 +77,10 @@ func (f *outageFile) load(now time.Time, log *slog.Logger) (outages []outage) {
 func (r *Resets) restore(now time.Time) {
 	for _, o := range r.file.load(now, r.cfg.Log) {
 		o.Since = now.Add(-max(now.Sub(o.Since), 0)) // back to the monotonic clock
-		o.noticed, o.restored = now, true
-		r.outages[o.Node], r.changed[o.Node] = &o, struct{}{}
+		o.noticed = now
+		o.restored = true
+		r.outages[o.Node] = &o
+		r.changed[o.Node] = struct{}{}
 		r.holdUntil = now.Add(settleTime)
 	}
 }

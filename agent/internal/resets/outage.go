@@ -68,14 +68,16 @@ func (o *outage) collect(read statedb.ReadTxn, t *table.Tables, views *viewCache
 	}
 
 	o.Timeouts = append(o.Timeouts, lb.DefaultDeadTimeout)
-	longest, headless := map[netip.AddrPort]time.Duration{}, map[netip.AddrPort]bool{}
+	longest := map[netip.AddrPort]time.Duration{}
+	headless := map[netip.AddrPort]bool{}
 	for _, row := range t.TargetsAt(read, o.Node) {
 		target := row.Object
 		if target.Port.Protocol != l4.TCP {
 			continue
 		}
 		add(netip.PrefixFrom(target.Address, target.Address.BitLen()))
-		view, backend := views.of(target.Port.Service), netip.AddrPortFrom(target.Address, target.Number)
+		view := views.of(target.Port.Service)
+		backend := netip.AddrPortFrom(target.Address, target.Number)
 		timeout := view.DeadTimeout()
 		if timeout == 0 {
 			timeout = never

@@ -145,7 +145,8 @@ func (r *Resets) step(ctx context.Context, read statedb.ReadTxn, now time.Time) 
 
 // update starts and ends outages.
 func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
-	t, views := r.cfg.Tables, r.newViewCache(read)
+	t := r.cfg.Tables
+	views := r.newViewCache(read)
 	for node := range r.changed {
 		o := r.outages[node]
 		if o != nil && o.restored && now.Before(r.holdUntil) {
@@ -162,17 +163,24 @@ func (r *Resets) update(read statedb.ReadTxn, now time.Time) {
 		case o == nil && dead:
 			o = &outage{Node: node, Since: now, noticed: now, unverified: unverified}
 			o.collect(read, t, views)
-			r.outages[node], r.file.dirty = o, true
+			r.outages[node] = o
+			r.file.dirty = true
 		case o == nil:
 		case inMesh && !dead:
 			r.endOutage(o)
 		default:
 			o.interrupted = o.interrupted || (unverified && !o.unverified && !o.restored)
 			if o.interrupted && dead && row.Object.Probe == identity.ProbeUnreachable {
-				o.Since, o.noticed, o.swept, o.interrupted, r.file.dirty = now, now, 0, false, true
+				o.Since = now
+				o.noticed = now
+				o.swept = 0
+				o.interrupted = false
+				r.file.dirty = true
 			}
 			// Removing a dead node from its cluster does not help its clients.
-			o.removed, o.restored, o.unverified = !dead, false, unverified
+			o.removed = !dead
+			o.restored = false
+			o.unverified = unverified
 		}
 	}
 }

@@ -218,7 +218,10 @@ func TestEachServiceHasItsOwnTimeout(t *testing.T) {
 }
 
 func TestWhatCountsAsDead(t *testing.T) {
-	drained := func(l *identity.Liveness) { l.Draining, l.Quarantined = true, true }
+	drained := func(l *identity.Liveness) {
+		l.Draining = true
+		l.Quarantined = true
+	}
 	quarantined := func(l *identity.Liveness) { l.Quarantined = true }
 	for name, c := range map[string]struct {
 		fault func(*fixture)
@@ -320,7 +323,8 @@ func TestSuspendedAgentWaitsForGossip(t *testing.T) {
 		b.stop()
 		b.stop = func() {}
 		b.set(identity.NodeDead)
-		r, read := b.resets, b.tables.DB.ReadTxn()
+		r := b.resets
+		read := b.tables.DB.ReadTxn()
 		r.changed[victim] = struct{}{}
 		r.wakeAt = r.step(b.Context(), read, time.Now())
 		time.Sleep(time.Minute)

@@ -80,7 +80,8 @@ func (p *strictPort) update(read statedb.ReadTxn, t *table.Tables) (failback boo
 			p.add(target)
 		}
 	}
-	p.changed, p.stale = map[lb.TargetKey]struct{}{}, false
+	p.changed = map[lb.TargetKey]struct{}{}
+	p.stale = false
 
 	p.selected = p.choose()
 	return p.selected.Cluster != "" && !slices.Contains(steady, p.selected.Cluster)

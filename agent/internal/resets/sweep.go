@@ -16,7 +16,9 @@ import (
 func (r *Resets) sweep(ctx context.Context, read statedb.ReadTxn, now time.Time) {
 	var list []*outage
 	var reports []state.Outage
-	index, youngest, views := newPrefixIndex(), never, r.newViewCache(read)
+	index := newPrefixIndex()
+	youngest := never
+	views := r.newViewCache(read)
 	for _, o := range r.outages {
 		if o.unverified {
 			continue
@@ -47,7 +49,8 @@ func (r *Resets) sweep(ctx context.Context, read statedb.ReadTxn, now time.Time)
 	}
 	r.reportErrors(proxyErr, socketErr, externalErr)
 
-	bySocket, byExternal := index.count(sockets), index.count(external)
+	bySocket := index.count(sockets)
+	byExternal := index.count(external)
 	for i, o := range list {
 		r.record(o, bySocket[o], byExternal[o], proxied[i])
 		if o.removed && o.nextTimeout().IsZero() {

@@ -98,7 +98,9 @@ func (m *Monitor) record(u api.ResourceUsage, now time.Time) *history {
 		h.lost = 0
 	}
 	if u.Lost > h.counter {
-		h.lost, h.last, h.atLoss = h.lost+u.Lost-h.counter, now, u
+		h.lost = h.lost + u.Lost - h.counter
+		h.last = now
+		h.atLoss = u
 	} else if u.Heaviest != "" && u.HeaviestUsed >= h.atLoss.HeaviestUsed {
 		h.atLoss = u // a source may need some time to find the heaviest consumer
 	}

@@ -35,7 +35,8 @@ func TestProblems(t *testing.T) {
 		{"a cache", 0, usage{Used: 100, Lost: 9, BestEffort: true}, ""},
 	} {
 		reading, now = step.reading, now.Add(step.after)
-		reading.Name, reading.Capacity = "identities", 100
+		reading.Name = "identities"
+		reading.Capacity = 100
 		_, problems := m.Read(now)
 		if got := strings.Join(problems, "\n"); !strings.Contains(got, step.want) || (step.want == "" && got != "") {
 			t.Errorf("%s: got %q, want %q", step.what, got, step.want)

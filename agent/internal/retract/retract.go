@@ -60,7 +60,8 @@ type record struct {
 
 // Run keeps the file up to date and withdraws stale entries, until ctx is done.
 func Run(ctx context.Context, cfg Config) error {
-	r, started := load(cfg), time.Now()
+	r := load(cfg)
+	started := time.Now()
 	defer r.save()
 	if cfg.Rebooted {
 		r.withdrawAfterReboot(cfg.Tables.DB.ReadTxn())
@@ -113,7 +114,8 @@ func (r *record) onPublication(_ statedb.ReadTxn, p table.Publication, gone bool
 		r.forget(p.Key)
 	} else if r.entries[p.Key] != p.Value {
 		delete(r.inherited, p.Key)
-		r.entries[p.Key], r.changed = p.Value, true
+		r.entries[p.Key] = p.Value
+		r.changed = true
 	}
 	return nil
 }

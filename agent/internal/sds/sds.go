@@ -88,7 +88,9 @@ func (sub *subscription) accept(r *discoveryv3.DiscoveryRequest) error {
 		sub.started, sub.wildcard, sub.plain = true, true, !wantsValidator(r.Node)
 	}
 	if !slices.Equal(names, sub.names) {
-		sub.names, sub.wildcard, sub.version = names, false, ""
+		sub.names = names
+		sub.wildcard = false
+		sub.version = ""
 	}
 	return nil
 }
@@ -103,14 +105,16 @@ func (sub *subscription) next(x *workload.X509SVIDResponse) (*discoveryv3.Discov
 		return nil, err
 	}
 	sub.responses++
-	sub.version, sub.nonce = response.VersionInfo, strconv.Itoa(sub.responses)
+	sub.version = response.VersionInfo
+	sub.nonce = strconv.Itoa(sub.responses)
 	response.Nonce = sub.nonce
 	return response, nil
 }
 
 func (s *service) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSecretsServer) error {
 	ctx := stream.Context()
-	requests, failed := make(chan *discoveryv3.DiscoveryRequest), make(chan error, 1)
+	requests := make(chan *discoveryv3.DiscoveryRequest)
+	failed := make(chan error, 1)
 	go func() { failed <- receive(stream, requests) }() // It ends with the stream.
 	var sub subscription
 	for {
@@ -148,7 +152,8 @@ func (s *service) StreamSecrets(stream secretv3.SecretDiscoveryService_StreamSec
 }
 
 func receive(stream secretv3.SecretDiscoveryService_StreamSecretsServer, to chan<- *discoveryv3.DiscoveryRequest) error {
-	ctx, limiter := stream.Context(), rate.NewLimiter(requestsPerSecond, requestBurst)
+	ctx := stream.Context()
+	limiter := rate.NewLimiter(requestsPerSecond, requestBurst)
 	for {
 		r, err := stream.Recv()
 		if err == nil {

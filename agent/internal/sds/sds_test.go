@@ -45,7 +45,8 @@ func must[T any](value T, err error) T {
 }
 
 func newCertificate() (cert, key []byte) {
-	private, template := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader)), &x509.Certificate{}
+	private := must(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))
+	template := &x509.Certificate{}
 	return must(x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)),
 		must(x509.MarshalPKCS8PrivateKey(private))
 }
@@ -74,7 +75,8 @@ type agent struct {
 
 func newAgent(t *testing.T, x *workload.X509SVIDResponse) *agent {
 	a := &agent{current: x, changed: make(chan struct{})}
-	server, l := grpc.NewServer(grpc.WaitForHandlers(true)), must(net.Listen("tcp", "127.0.0.1:0"))
+	server := grpc.NewServer(grpc.WaitForHandlers(true))
+	l := must(net.Listen("tcp", "127.0.0.1:0"))
 	Register(server, func(context.Context) (Update, error) {
 		a.mu.Lock()
 		defer a.mu.Unlock()
@@ -92,7 +94,8 @@ func (a *agent) set(x *workload.X509SVIDResponse) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	close(a.changed)
-	a.current, a.changed = x, make(chan struct{})
+	a.current = x
+	a.changed = make(chan struct{})
 }
 
 // only returns a response's secret, after the checks that Envoy makes of it.
@@ -115,7 +118,8 @@ func holds(source *corev3.DataSource, der []byte) bool {
 
 func TestResourceNames(t *testing.T) {
 	x := newIdentity()
-	a, roots := newAgent(t, x), map[string][]byte{"east.mesh": x.Svids[0].Bundle, "west.mesh": x.FederatedBundles[west]}
+	a := newAgent(t, x)
+	roots := map[string][]byte{"east.mesh": x.Svids[0].Bundle, "west.mesh": x.FederatedBundles[west]}
 	fetch := func(node *corev3.Node, names ...string) (*discoveryv3.DiscoveryResponse, error) {
 		return a.FetchSecrets(t.Context(), &discoveryv3.DiscoveryRequest{Node: node, ResourceNames: names})
 	}
@@ -202,8 +206,10 @@ func TestWhichRequestsGetAResponse(t *testing.T) {
 	x := newIdentity()
 	peersChanged := proto.CloneOf(x)
 	peersChanged.FederatedBundles = nil
-	rotated, rejection := newIdentity(), status.New(codes.InvalidArgument, "bad key").Proto()
-	svid, both := []string{"default"}, []string{"default", "ROOTCA"}
+	rotated := newIdentity()
+	rejection := status.New(codes.InvalidArgument, "bad key").Proto()
+	svid := []string{"default"}
+	both := []string{"default", "ROOTCA"}
 	for _, step := range []struct {
 		what    string
 		request *discoveryv3.DiscoveryRequest

@@ -64,7 +64,8 @@ func respond(x *workload.X509SVIDResponse, names []string, plain bool) (*discove
 	if len(names) == 0 {
 		names = append(slices.Sorted(maps.Keys(caller.bundles)), own.SpiffeId)
 	}
-	response, sum := &discoveryv3.DiscoveryResponse{TypeUrl: secretType}, sha256.New()
+	response := &discoveryv3.DiscoveryResponse{TypeUrl: secretType}
+	sum := sha256.New()
 	for _, name := range names {
 		secret, err := caller.secret(name, plain)
 		if err != nil {

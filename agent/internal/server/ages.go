@@ -45,7 +45,8 @@ func (a *ages) update(states []string, now time.Time) []time.Time {
 	defer a.mu.Unlock()
 	gap := now.Sub(a.asked)
 
-	since, next := make([]time.Time, len(states)), make(map[string]sighting, len(states))
+	since := make([]time.Time, len(states))
+	next := make(map[string]sighting, len(states))
 	for i, state := range states {
 		first, known := a.states[state]
 		switch {
@@ -54,17 +55,20 @@ func (a *ages) update(states []string, now time.Time) []time.Time {
 		case !known:
 			first = sighting{at: now, gap: gap}
 		}
-		since[i], next[state] = first.since(now), first
+		since[i] = first.since(now)
+		next[state] = first
 	}
 
-	a.asked, a.states = now, next
+	a.asked = now
+	a.states = next
 	return since
 }
 
 // date sets Since in the problems that lack it. Messages hold changing numbers, so a problem
 // is known by its kind, and is dated only if it is the only one of that kind.
 func (a *ages) date(problems []api.Problem, now time.Time) {
-	kinds, count := make([]string, len(problems)), map[string]int{}
+	kinds := make([]string, len(problems))
+	count := map[string]int{}
 	for i, p := range problems {
 		kinds[i] = p.ID + "/" + p.Code + "/" + p.Cluster
 		count[kinds[i]]++
@@ -83,7 +87,8 @@ func (s *Server) withStateAges(peers []api.Peer) []api.Peer {
 	for i, p := range peers {
 		states[i] = p.Name + "/" + p.State
 	}
-	observed, txn := s.peerAges.update(states, time.Now()), s.read()
+	observed := s.peerAges.update(states, time.Now())
+	txn := s.read()
 
 	for i := range peers {
 		p := &peers[i]

@@ -12,8 +12,10 @@ import (
 )
 
 func TestServicesOfKubeProxyHaveTheirBackends(t *testing.T) {
-	s, name := &Server{}, lb.Name{Namespace: "shop", Name: "cart"}
-	s.Tables, s.Node = tabletest.New(t), identity.Node{Cluster: "east", Name: "node1", Chained: true}
+	s := &Server{}
+	name := lb.Name{Namespace: "shop", Name: "cart"}
+	s.Tables = tabletest.New(t)
+	s.Node = identity.Node{Cluster: "east", Name: "node1", Chained: true}
 	tabletest.Put(t, s.Tables, s.Tables.Services, lb.Service{
 		Cluster: "east", Name: name, Ports: []lb.ServicePort{{Protocol: l4.TCP, Port: 80}},
 	})

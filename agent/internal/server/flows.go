@@ -19,7 +19,8 @@ func (s *Server) flows() ([]api.Flow, []<-chan struct{}, error) {
 		e := api.FlowEnd{Identity: n}
 		if row, _, ok := s.Tables.Identities.Get(txn,
 			s.Tables.Identities.ByKey(s.Tables.Identities.Key(identity.Identity{Number: n}))); ok {
-			e.Cluster, e.Labels = row.Object.Cluster, row.Object.Labels
+			e.Cluster = row.Object.Cluster
+			e.Labels = row.Object.Labels
 		}
 		return e
 	}

@@ -57,7 +57,8 @@ func (s *Server) bpfBackends(
 			Cluster: backend.Cluster, Prefix: netip.PrefixFrom(b.Address.Addr(), b.Address.Addr().BitLen()),
 		}
 		if row, _, ok := s.Tables.Addresses.Get(txn, s.Tables.Addresses.ByKey(s.Tables.Addresses.Key(address))); ok {
-			backend.Node, backend.Endpoint = row.Object.Node, row.Object.Endpoint
+			backend.Node = row.Object.Node
+			backend.Endpoint = row.Object.Endpoint
 		}
 		out = append(out, backend)
 	}
@@ -83,7 +84,8 @@ func (s *Server) bpfAddresses() ([]api.BPFAddress, []<-chan struct{}, error) {
 		row := identity.Address{Cluster: a.Cluster, Prefix: e.Prefix}
 		if row, _, ok := s.Tables.Addresses.Get(txn,
 			s.Tables.Addresses.ByKey(s.Tables.Addresses.Key(row))); ok && !e.Blackhole {
-			a.Node, a.Endpoint = row.Object.Node, row.Object.Endpoint
+			a.Node = row.Object.Node
+			a.Endpoint = row.Object.Endpoint
 		}
 		id := identity.Identity{Number: e.Identity}
 		if row, _, ok := s.Tables.Identities.Get(txn, s.Tables.Identities.ByKey(s.Tables.Identities.Key(id))); ok {

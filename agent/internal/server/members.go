@@ -26,7 +26,8 @@ func (s *Server) membersOf(o gossip.Overview) api.Members {
 		Clusters: []identity.Reach{}, Transitions: []api.Transition{},
 	}
 	self := s.Node.NodeName()
-	m.Enabled, m.Speakers = true, o.Speakers
+	m.Enabled = true
+	m.Speakers = o.Speakers
 	m.Clusters = append(m.Clusters, o.Clusters...)
 	for _, p := range o.Pools {
 		m.Pools = append(m.Pools, pool(p, self))
@@ -73,7 +74,8 @@ func addGossipSubjects(problems []api.Problem, subjects map[string]gossip.Subjec
 			continue
 		}
 
-		p.Cluster, p.Since = subject.Cluster, subject.Since
+		p.Cluster = subject.Cluster
+		p.Since = subject.Since
 		switch {
 		case subject.AgentsOnly:
 			p.Code = api.CodeAgentDown

@@ -65,7 +65,8 @@ func countActiveBackends(txn statedb.ReadTxn, tables *table.Tables) map[serviceC
 			address = netip.Addr{}
 		}
 		if t.Address != address {
-			address, seen = t.Address, seen[:0]
+			address = t.Address
+			seen = seen[:0]
 		}
 		of := serviceCluster{name, t.Cluster}
 		if _, global := counts[of]; !global || t.Quarantined || slices.Contains(seen, t.Cluster) {

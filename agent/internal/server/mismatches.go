@@ -18,7 +18,8 @@ const maxMismatches = 5
 
 // mismatchFinder returns a function that finds the mismatch of a Service.
 func mismatchFinder(r *Rooms, txn statedb.ReadTxn) func(lb.Name, []lb.Service) *api.Mismatch {
-	t, self := r.Tables, r.Node.Cluster
+	t := r.Tables
+	self := r.Node.Cluster
 	peers := sync.OnceValue(func() []api.Peer { return r.Peers.List() })
 	onlyRemote := sync.OnceValue(func() map[string][]lb.Service {
 		byName := map[string][]lb.Service{}
@@ -89,7 +90,9 @@ var importSubject = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCom
 // addServiceMistakes adds what makes the clients of single Services fail. It only
 // degrades the node: one application must not fail an upgrade or a "status --wait".
 func addServiceMistakes(r *Rooms, txn statedb.ReadTxn, out *api.Status) {
-	services, find, count := r.Tables.Services, mismatchFinder(r, txn), 0
+	services := r.Tables.Services
+	find := mismatchFinder(r, txn)
+	count := 0
 	for row := range services.Prefix(txn, services.ByKey(r.Node.Cluster+"/")) {
 		name := row.Object.Name
 		if !row.Object.Global {

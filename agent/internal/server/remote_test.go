@@ -38,7 +38,8 @@ func TestRemoteAccess(t *testing.T) {
 	} {
 		for _, request := range tc.requests {
 			for operator, want := range map[bool]bool{false: tc.reader, true: tc.operator} {
-				parts, passed := append(strings.Fields(request), ""), false
+				parts := append(strings.Fields(request), "")
+				passed := false
 				authorize(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 					passed = true
 					if body, _ := io.ReadAll(r.Body); string(body) != parts[2] {

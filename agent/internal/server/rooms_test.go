@@ -65,7 +65,9 @@ func (noCerts) List() []api.Cert { return []api.Cert{} }
 
 // newIdleServer returns the server of a node that has just started.
 func newIdleServer(t *testing.T) *Server {
-	tables, refusals, store := tabletest.New(t), table.NewRefusals(), etcd.NewMemory()
+	tables := tabletest.New(t)
+	refusals := table.NewRefusals()
+	store := etcd.NewMemory()
 	node := identity.Node{Cluster: "east", ClusterID: 1, Name: "node1", Address: netip.MustParseAddr("172.29.1.11")}
 	own := &peers.Channel{Cluster: "east", ID: 1, Local: true, Store: store,
 		Follower: clustermesh.NewFollower(clustermesh.FollowerConfig{

@@ -21,7 +21,8 @@ func TestServeEndsAfterItsRequests(t *testing.T) {
 	if _, err := Listen(socket); err == nil || !strings.Contains(err.Error(), "another agent is using this socket") {
 		t.Errorf("a second agent took over the socket of a live one: %v", err)
 	}
-	begun, ended := make(chan struct{}), make(chan struct{})
+	begun := make(chan struct{})
+	ended := make(chan struct{})
 	mux := http.NewServeMux()
 	mux.HandleFunc("/slow", func(w http.ResponseWriter, r *http.Request) {
 		close(begun)

@@ -17,7 +17,8 @@ const sharesInterval = 2 * time.Second
 // addShares adds the clusters' shares to global Services. It returns a channel that
 // is closed when the proxies should be asked again.
 func addShares(l7 L7, tables *table.Tables, services []api.Service) <-chan struct{} {
-	stale, read := make(chan struct{}), tables.DB.ReadTxn()
+	stale := make(chan struct{})
+	read := tables.DB.ReadTxn()
 	pods := sync.OnceValue(func() map[lb.PortKey]*api.Serving {
 		time.AfterFunc(sharesInterval, func() { close(stale) })
 		return l7.Shares(false)

@@ -15,7 +15,8 @@ import (
 func TestAStrangerAtABackendsIPIsExplained(t *testing.T) {
 	s := &Server{}
 	s.Tables = tabletest.New(t)
-	tables, backend := s.Tables, tabletest.Backend("east", 1, "10.1.1.5")
+	tables := s.Tables
+	backend := tabletest.Backend("east", 1, "10.1.1.5")
 	backend.Endpoint = "default/shop-0"
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9"))
 	tabletest.Put(t, tables, tables.Addresses,

@@ -28,7 +28,8 @@ const maxPendingTime = 20 * time.Second
 func (s *Server) read() statedb.ReadTxn { return s.Tables.DB.ReadTxn() }
 
 func (s *Server) status() (api.Status, []<-chan struct{}, error) {
-	txn, overview := s.read(), s.Gossip.Overview()
+	txn := s.read()
+	overview := s.Gossip.Overview()
 	out := api.Status{
 		Problems: []string{}, Version: s.Version, Behind: s.nodesBehind(txn),
 		Cluster: s.Node.Cluster, ClusterID: s.Node.ClusterID, Node: s.Node.Name,
@@ -282,7 +283,8 @@ func countRows[T any](txn statedb.ReadTxn, rows table.Table[T], into map[string]
 // failOpenProblems describes the services that fail open because all their backends
 // would be quarantined.
 func failOpenProblems(txn statedb.ReadTxn, tables *table.Tables) (problems []api.Problem) {
-	out, clusters := map[lb.PortKey]int{}, map[lb.PortKey]string{}
+	out := map[lb.PortKey]int{}
+	clusters := map[lb.PortKey]string{}
 	for t := range tables.QuarantinedTargets(txn) {
 		// The problem follows from a cluster's outage only if all backends are on its failed nodes.
 		cluster := t.Cluster
@@ -416,7 +418,8 @@ func (s *Server) addresses() ([]api.Address, []<-chan struct{}, error) {
 
 // namePods sets the pods of a Service's backends.
 func (s *Server) namePods(service *api.Service) {
-	txn, rows := s.read(), s.Tables.Addresses
+	txn := s.read()
+	rows := s.Tables.Addresses
 	for i, b := range service.Backends {
 		key := rows.Key(identity.Address{Cluster: b.Cluster, Prefix: netip.PrefixFrom(b.Address, b.Address.BitLen())})
 		if row, _, ok := rows.Get(txn, rows.ByKey(key)); ok {

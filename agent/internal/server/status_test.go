@@ -127,7 +127,8 @@ func startDeriving(t *testing.T, tables *table.Tables) {
 }
 
 func TestBackendsNameTheirPods(t *testing.T) {
-	s, service := &Server{}, &api.Service{Name: lb.Name{Namespace: "shop", Name: "cart"}}
+	s := &Server{}
+	service := &api.Service{Name: lb.Name{Namespace: "shop", Name: "cart"}}
 	s.Tables = tabletest.New(t)
 	for i, pod := range []string{"shop/cart-1", "bank/ledger-1", ""} {
 		ip := netip.AddrFrom4([4]byte{10, 2, 0, byte(i + 1)})

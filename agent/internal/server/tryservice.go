@@ -107,7 +107,8 @@ func (s *Server) measurePaths(ctx context.Context, tries []api.Try) {
 		all.Go(func() {
 			mtu, path := s.MeasureMTU(ctx, node)
 			for _, t := range same {
-				t.MTU, t.PathMTU = mtu, path
+				t.MTU = mtu
+				t.PathMTU = path
 			}
 		})
 	}
@@ -134,10 +135,13 @@ func (s *Server) findBackends(name lb.Name, ips []string) []api.Try {
 // on each of a few nodes that only this node cannot reach, which failover would hide.
 func (s *Server) chooseBackends(name lb.Name) []api.Try {
 	type kind struct{ cluster, port string }
-	chosen, lost := map[kind]bool{}, map[identity.NodeName]bool{}
-	txn, tries := s.read(), []api.Try{}
+	chosen := map[kind]bool{}
+	lost := map[identity.NodeName]bool{}
+	txn := s.read()
+	tries := []api.Try{}
 	for t := range s.targetsOf(txn, name) {
-		k, node := kind{t.Cluster, t.Port.Port}, identity.NodeName{Cluster: t.Cluster, Node: t.Node}
+		k := kind{t.Cluster, t.Port.Port}
+		node := identity.NodeName{Cluster: t.Cluster, Node: t.Node}
 		switch {
 		case t.Port.Protocol != l4.TCP || len(tries) == maxTries:
 			continue

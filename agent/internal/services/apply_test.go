@@ -213,7 +213,8 @@ func TestAServiceHasAnAddressOfEachFamilyThatItAsksFor(t *testing.T) {
 
 func TestAServiceThatAsksForAFamilyInVain(t *testing.T) {
 	store := etcd.NewMemory()
-	single, both := newServices(t, store), newDualStackServices(t, store)
+	single := newServices(t, store)
+	both := newDualStackServices(t, store)
 	if _, err := both.Apply(t.Context(), named("other", ", clusterIPs: [192.0.2.7, 'fd00:1::7']")); err != nil {
 		t.Fatal(err)
 	}

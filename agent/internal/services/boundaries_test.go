@@ -46,7 +46,8 @@ func TestBoundaryHoldsBeforeTheLocalServiceIsRead(t *testing.T) {
 func TestAnnouncedLabelsCountOnlyForPreferences(t *testing.T) {
 	tables := tabletest.New(t)
 	b, _ := startDeriver(t, tables, nil)
-	self, west := eastNode, identity.Node{Cluster: "west", ClusterID: 2, Name: "node1"}
+	self := eastNode
+	west := identity.Node{Cluster: "west", ClusterID: 2, Name: "node1"}
 	self.Locality.Region = "eu"
 	shop := tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
 		s.Annotations = map[string]string{

@@ -175,7 +175,8 @@ func (s *Declarer) waitProgrammed(ctx context.Context, name lb.Name) {
 	for {
 		answers := s.Tables.Frontends.Answers()
 		_, changed := s.Tables.Frontends.AllWatch(s.Tables.DB.ReadTxn())
-		done, any := true, false
+		done := true
+		any := false
 		for _, row := range s.Tables.FrontendsOf(s.Tables.DB.ReadTxn(), name) {
 			any = true
 			done = done && row.Status().Kind == table.Done

@@ -52,7 +52,8 @@ func TestBalanceFollowsServicesAndBackends(t *testing.T) {
 	frontends("100.64.128.9:80/TCP 100.64.64.9:80/TCP")
 	targets(east + " " + west)
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
-		s.Global, s.Shared = false, false
+		s.Global = false
+		s.Shared = false
 	}))
 	frontends("100.64.64.9:80/TCP")
 	targets(east)

@@ -230,7 +230,8 @@ func (b *Deriver) Run(ctx context.Context) error {
 // RunOnly is Run for one service. It may precede Run, and runs no function that
 // was passed to After.
 func (b *Deriver) RunOnly(ctx context.Context, name lb.Name) error {
-	t, changed := b.tables, false
+	t := b.tables
+	changed := false
 	b.dirty[name] = struct{}{} // Run must notice if it is deleted in between.
 	return table.NewFollow(t,
 		table.Each(t.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
@@ -331,7 +332,8 @@ func (b *Deriver) syncServiceFrom(before statedb.ReadTxn, txn statedb.WriteTxn, 
 		return err
 	}
 	view.Proxied = b.views.proxied.portsOf(name) // It may have adopted some.
-	backends, have := slices.AppendSeq(b.backlog.backends[:0], t.EachBackendFrom(txn, "", name)), t.TargetsOf(before, name)
+	backends := slices.AppendSeq(b.backlog.backends[:0], t.EachBackendFrom(txn, "", name))
+	have := t.TargetsOf(before, name)
 	b.backlog.backends = backends
 	b.backlog.work += 1 + max(len(backends), len(have))
 	want, err := b.targets.putTargets(txn, view, backends, len(have) == 0)

@@ -188,7 +188,8 @@ func TestWhoGetsConnections(t *testing.T) {
 	b, _ := startDeriver(t, tables, nil)
 	at := func(ip, node string, terminating bool) lb.Backend {
 		backend := tabletest.Backend("east", 1, ip)
-		backend.Node, backend.Terminating = node, terminating
+		backend.Node = node
+		backend.Terminating = terminating
 		return backend
 	}
 	tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
@@ -246,8 +247,10 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 	random := rand.New(rand.NewPCG(5, 6))
 	tables := tabletest.New(t)
 	b, _ := startDeriver(t, tables, nil)
-	clusters, nodes := []string{"east", "west"}, []string{"node1", "node2", ""}
-	zone, zones := "a", []string{"a", "b"}
+	clusters := []string{"east", "west"}
+	nodes := []string{"node1", "node2", ""}
+	zone := "a"
+	zones := []string{"a", "b"}
 	b.SetZone(zone)
 	down := map[identity.NodeName]bool{}
 	tabletest.Put(t, tables, tables.Services,
@@ -256,10 +259,12 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 	tabletest.Put(t, tables, tables.Nodes,
 		identity.Node{Cluster: "west", ClusterID: 2, Name: "node1"},
 		identity.Node{Cluster: "west", ClusterID: 2, Name: "node2"})
-	joining, drained := false, map[string]bool{}
+	joining := false
+	drained := map[string]bool{}
 	for step := range 2000 {
 		id := 1 + random.IntN(2)
-		cluster, node := clusters[id-1], nodes[random.IntN(3)]
+		cluster := clusters[id-1]
+		node := nodes[random.IntN(3)]
 		x := tabletest.Backend(cluster, uint8(id), netip.AddrFrom4([4]byte{
 			10, byte(id), 1, byte(random.IntN(4)),
 		}).String())
@@ -291,7 +296,9 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 		default: // Derive the whole service again.
 			global := random.IntN(3) > 0
 			tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
-				s.InternalLocal, s.Global, s.Shared = random.IntN(2) == 0, global, global
+				s.InternalLocal = random.IntN(2) == 0
+				s.Global = global
+				s.Shared = global
 			}))
 		}
 		if random.IntN(3) > 0 {
@@ -305,7 +312,8 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 		isDrained := func(x lb.Target) bool {
 			return drained[x.Cluster] && !x.Port.NodeLocal && b.View(txn, x.Port.Service).Of(x.Cluster).Global
 		}
-		ready, undrained := map[lb.PortKey]bool{}, map[lb.PortKey]bool{}
+		ready := map[lb.PortKey]bool{}
+		undrained := map[lb.PortKey]bool{}
 		for row := range tables.Targets.All(txn) {
 			x := row.Object
 			ready[x.Port] = ready[x.Port] || (!x.Terminating && !isDown(x))
@@ -339,7 +347,8 @@ func TestStandingsFollowAnyHistory(t *testing.T) {
 // kubeProxyNear applies kube-proxy's topology rule to the local cluster's
 // backends, as seen from eastNode.
 func kubeProxyNear(tables *table.Tables, ready func(lb.Backend) bool, zone string) lb.Near {
-	all, some := map[lb.Near]bool{lb.SameNode: true, lb.SameZone: true}, map[lb.Near]bool{}
+	all := map[lb.Near]bool{lb.SameNode: true, lb.SameZone: true}
+	some := map[lb.Near]bool{}
 	for row := range tables.Backends.All(tables.DB.ReadTxn()) {
 		if x := row.Object; x.Cluster == "east" && ready(x) {
 			hints := x.Hints
@@ -464,8 +473,11 @@ func TestAddressListedByTwoClusters(t *testing.T) {
 // The deriver treats host ports as node ports.
 func TestServicesCannotTakeOverReservedPorts(t *testing.T) {
 	for name, claim := range map[string]func(*lb.Service){
-		"external IP": func(s *lb.Service) { s.ExternalIPs, s.Ports[0].Port = []netip.Addr{eastNode.Address}, 7967 },
-		"node port":   func(s *lb.Service) { s.Ports[0].NodePort = 7967 },
+		"external IP": func(s *lb.Service) {
+			s.ExternalIPs = []netip.Addr{eastNode.Address}
+			s.Ports[0].Port = 7967
+		},
+		"node port": func(s *lb.Service) { s.Ports[0].NodePort = 7967 },
 	} {
 		for _, port := range []uint16{7967, 7968} {
 			tables := tabletest.New(t)
@@ -474,7 +486,8 @@ func TestServicesCannotTakeOverReservedPorts(t *testing.T) {
 			tabletest.Run(t, b.Run)
 			tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", claim))
 			waitDerived(t, b)
-			frontends, rejected := tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends), port == 7967
+			frontends := tabletest.Keys(tables.DB.ReadTxn(), tables.Frontends)
+			rejected := port == 7967
 			if strings.Contains(frontends, "172.29.1.11:7967") == rejected ||
 				!strings.Contains(frontends, "100.64.64.9") || (len(b.frontends.refusals.List()) > 0) != rejected {
 				t.Errorf("%s, with port %d reserved: frontends %s; rejections %+v",

@@ -58,7 +58,8 @@ type finding struct {
 func (f *Findings) Run(ctx context.Context) error {
 	f.active, f.unreported = map[lb.Name]map[string]*finding{}, map[*finding]lb.Name{}
 	f.outages = map[lb.Name]*rate.Limiter{}
-	dirty, relabeled := map[lb.Name]struct{}{}, false
+	dirty := map[lb.Name]struct{}{}
+	relabeled := false
 	follow := table.NewFollow(f.Tables,
 		table.Each(f.Tables.Services, func(_ statedb.ReadTxn, s lb.Service, _ bool) error {
 			dirty[s.Name] = struct{}{}
@@ -144,7 +145,8 @@ func (f *Findings) update(read statedb.ReadTxn, name lb.Name, now time.Time) {
 				f.active[name] = map[string]*finding{}
 			}
 			found := &finding{reason: reason, message: message, since: now}
-			f.active[name][reason], f.unreported[found] = found, name
+			f.active[name][reason] = found
+			f.unreported[found] = name
 		case message != "" && old.message != message:
 			old.message = message
 			f.unreported[old] = name

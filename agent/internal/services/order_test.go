@@ -118,8 +118,11 @@ func TestFrontendsGoBeforeTargets(t *testing.T) {
 		Address: netip.MustParseAddr("10.96.0.1"), Port: 80, Protocol: l4.TCP,
 		ServicePort: port("renamed", "new"),
 	}
-	turned, near := renamed, port("turned", "http")
-	turned.Address, turned.ServicePort, near.Near = netip.MustParseAddr("10.96.0.2"), near, lb.SameZone
+	turned := renamed
+	near := port("turned", "http")
+	turned.Address = netip.MustParseAddr("10.96.0.2")
+	turned.ServicePort = near
+	near.Near = lb.SameZone
 	for _, f := range []lb.Frontend{renamed, turned} {
 		if _, _, err := tables.Frontends.Insert(txn, table.NewRow(f)); err != nil {
 			t.Fatal(err)

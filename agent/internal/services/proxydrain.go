@@ -92,7 +92,8 @@ func (d *proxyDrains) adopt(view *lb.ServiceView) {
 	for _, s := range view.Declared {
 		for _, ip := range s.ClusterIPs {
 			for _, p := range s.Ports {
-				direct, shadow := netip.AddrPortFrom(ip, p.Port), netip.AddrPortFrom(shadowAddress(ip), p.Port)
+				direct := netip.AddrPortFrom(ip, p.Port)
+				shadow := netip.AddrPortFrom(shadowAddress(ip), p.Port)
 				if d.inherited[direct] || d.inherited[shadow] {
 					view.Proxied = append(slices.Clip(view.Proxied), p.Port)
 				}

@@ -95,7 +95,8 @@ func (l *localRedirects) putRedirect(
 	txn statedb.WriteTxn, name lb.Name, frontends []lb.Frontend, targets []lb.Target,
 ) error {
 	for i := range frontends {
-		frontends[i].Cluster, frontends[i].ClusterID = l.node.Cluster, uint8(l.node.ClusterID)
+		frontends[i].Cluster = l.node.Cluster
+		frontends[i].ClusterID = uint8(l.node.ClusterID)
 	}
 	if err := l.frontends.syncFrontends(txn, name, lb.Resolution{Frontends: frontends}); err != nil {
 		return err

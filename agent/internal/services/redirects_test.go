@@ -22,11 +22,13 @@ func TestLocalRedirectsFollowTheirService(t *testing.T) {
 	expect := func(when string, rows int, rejection string) {
 		t.Helper()
 		waitDerived(t, b)
-		txn, rejected := tables.DB.ReadTxn(), ""
+		txn := tables.DB.ReadTxn()
+		rejected := ""
 		for _, one := range refusals.List() {
 			rejected += one.Reason
 		}
-		frontends, targets := tables.FrontendsOf(txn, r.RowName()), tables.TargetsOf(txn, r.RowName())
+		frontends := tables.FrontendsOf(txn, r.RowName())
+		targets := tables.TargetsOf(txn, r.RowName())
 		if len(frontends) != rows || len(targets) != rows || !strings.Contains(rejected, rejection) ||
 			(rejected == "") != (rejection == "") {
 			t.Fatalf("%s: %d frontends, %d targets, rejected with %q", when, len(frontends), len(targets), rejected)
@@ -39,7 +41,9 @@ func TestLocalRedirectsFollowTheirService(t *testing.T) {
 	if len(tables.FrontendsOf(tables.DB.ReadTxn(), shop.Name)) != 1 {
 		t.Error("the Service has lost its frontend, which serves while the redirect has no backends")
 	}
-	r.Service, r.Address, r.Ports = "", shop.ClusterIPs[0], port
+	r.Service = ""
+	r.Address = shop.ClusterIPs[0]
+	r.Ports = port
 	b.SetLocalRedirects([]lb.LocalRedirect{r})
 	expect("by the Service's address", 0, "belongs to Service default/shop")
 	b.SetLocalRedirects(nil)

@@ -94,7 +94,8 @@ func TestAuthorizersOfListenersAndServicesAreDerived(t *testing.T) {
 					ID: edge, Gateway: edge, Listeners: []routing.Listener{{Filters: filters}},
 				})
 			} else {
-				row.Parents[0].Service.Service.Name, row.Filters = "other", filters
+				row.Parents[0].Service.Service.Name = "other"
+				row.Filters = filters
 				tabletest.Put(t, tables, tables.GatewayRoutes, row)
 			}
 			synctest.Wait()

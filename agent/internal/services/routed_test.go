@@ -65,8 +65,10 @@ func TestRolesOutliveTheirRouteForAWhile(t *testing.T) {
 // each of two clusters.
 func udpEdge(t *testing.T, tables *table.Tables) {
 	udp := func(s *lb.Service) { s.Ports[0].Protocol = l4.UDP }
-	east, west := tabletest.Backend("east", 1, "10.1.1.2"), tabletest.Backend("west", 2, "10.2.1.2")
-	east.Ports[0].Protocol, west.Ports[0].Protocol = l4.UDP, l4.UDP
+	east := tabletest.Backend("east", 1, "10.1.1.2")
+	west := tabletest.Backend("west", 2, "10.2.1.2")
+	east.Ports[0].Protocol = l4.UDP
+	west.Ports[0].Protocol = l4.UDP
 	tabletest.Put(t, tables, tables.Services,
 		tabletest.Shop("east", 1, "100.64.64.9", udp),
 		tabletest.Shop("west", 2, "100.64.128.9", udp))
@@ -159,7 +161,8 @@ func TestUDPListenersSkipNodeIPsOfAFamilyWithoutPods(t *testing.T) {
 }
 
 func TestUDPListenersAreServedInChainedMode(t *testing.T) {
-	tables, node := tabletest.New(t), eastNode
+	tables := tabletest.New(t)
+	node := eastNode
 	node.Chained = true
 	b := New(tables, node, nil, table.NewRefusals())
 	tabletest.Run(t, b.Run)

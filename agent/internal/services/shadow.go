@@ -22,7 +22,9 @@ func withShadows(frontends []lb.Frontend) (all []lb.Frontend) {
 		if f.L7 && !f.Outside {
 			shadow := f
 			shadow.Address = shadowAddress(f.Address)
-			f.L7, f.Routed, f.L7Target = false, false, netip.AddrPortFrom(f.Address, f.Port)
+			f.L7 = false
+			f.Routed = false
+			f.L7Target = netip.AddrPortFrom(f.Address, f.Port)
 			all = append(all, shadow)
 		}
 		if f.L7Target.IsValid() {

@@ -39,7 +39,9 @@ func (b *Deriver) EnableStandIns(cidr netip.Prefix, file string) {
 	var saved map[netip.Addr]lb.Name
 	if data, err := os.ReadFile(file); err == nil && json.Unmarshal(data, &saved) == nil {
 		for ip, name := range saved {
-			s.byName[name], s.taken[ip], s.displaced[ip] = ip, true, name
+			s.byName[name] = ip
+			s.taken[ip] = true
+			s.displaced[ip] = name
 		}
 	}
 	b.standIns = s
@@ -103,7 +105,8 @@ func (s *standIns) allocate(name lb.Name) (netip.Addr, error) {
 	if err != nil {
 		return ip, err
 	}
-	s.byName[name], s.taken[ip] = ip, true
+	s.byName[name] = ip
+	s.taken[ip] = true
 	if tries > 1 {
 		s.displaced[ip] = name
 		s.save()

@@ -60,7 +60,8 @@ func (s *steering) onService(service lb.Service, gone bool) (affectsTargets bool
 		delete(s.declared, key)
 		return true
 	}
-	before, now := s.declared[key], declaration{unready: service.Unready}
+	before := s.declared[key]
+	now := declaration{unready: service.Unready}
 	service.Unready = 0
 	now.rest = maphash.Bytes(declarationSeed, lb.EncodeService(service))
 	s.declared[key] = now
@@ -97,7 +98,8 @@ func (s *steering) track(txn statedb.WriteTxn, name lb.Name, preference *lb.Pref
 			s.count(&t, 1)
 		}
 	}
-	s.services[name].preference, s.changed[name] = preference, struct{}{}
+	s.services[name].preference = preference
+	s.changed[name] = struct{}{}
 }
 
 // count adds a target if n is 1, and removes it if n is -1.
@@ -119,7 +121,9 @@ func (s *steering) count(t *lb.Target, n int) {
 // describe adds a service's state to its view.
 func (s *steering) describe(name lb.Name, view *lb.ServiceView) {
 	if service := s.services[name]; service != nil {
-		view.Counts, view.Ramps, view.Subsets = service.counts, service.ramps, service.subsets
+		view.Counts = service.counts
+		view.Ramps = service.ramps
+		view.Subsets = service.subsets
 	}
 }
 

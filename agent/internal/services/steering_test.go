@@ -18,7 +18,8 @@ func TestSpilloverAndRamp(t *testing.T) {
 		tables := tabletest.New(t)
 		declare := func(minReady string, unready uint16) {
 			tabletest.Put(t, tables, tables.Services, tabletest.Shop("east", 1, "100.64.64.9", func(s *lb.Service) {
-				s.Unready, s.Annotations = unready, map[string]string{lb.AnnotationFailover: "east,west", lb.AnnotationL7: "enabled"}
+				s.Unready = unready
+				s.Annotations = map[string]string{lb.AnnotationFailover: "east,west", lb.AnnotationL7: "enabled"}
 				if minReady != "" {
 					s.Annotations[lb.AnnotationMinReady] = minReady
 				}
@@ -28,7 +29,8 @@ func TestSpilloverAndRamp(t *testing.T) {
 			t.Helper()
 			time.Sleep(after + 100*time.Millisecond)
 			txn := tables.DB.ReadTxn()
-			split, route := slices.Collect(tables.Frontends.Objects(txn))[0].Split, slices.Collect(tables.Routes.Objects(txn))[0]
+			split := slices.Collect(tables.Frontends.Objects(txn))[0].Split
+			route := slices.Collect(tables.Routes.Objects(txn))[0]
 			if got := fmt.Sprintf("%v %v %s", split.Clusters, route.Readiness, split.Reason); got != want {
 				t.Errorf("got %q, want %q", got, want)
 			}

@@ -36,7 +36,8 @@ type backlog struct {
 
 // onBackend notes a backend that has changed.
 func (b *Deriver) onBackend(read statedb.ReadTxn, backend lb.Backend, _ bool) error {
-	name, n := backend.Service, len(b.dirtyBackends)
+	name := backend.Service
+	n := len(b.dirtyBackends)
 	if _, whole := b.dirty[name]; !whole {
 		// A service without targets is cheaper to derive as a whole.
 		if n < maxDirtyBackends && (n == 0 || b.dirtyBackends[n-1].Service == name || b.targets.hasTargets(read, name)) {

@@ -26,7 +26,8 @@ func fillMesh(tb testing.TB, tables *table.Tables, services int) {
 		}
 		for j := range 10 {
 			backend := tabletest.At(tabletest.Backend("west", 2, "10.2.0.1"), fmt.Sprint("node", (10*i+j)%900))
-			backend.Service, backend.Address = name, netip.AddrFrom4([4]byte{10, byte(2 + j), byte(i >> 8), byte(i)})
+			backend.Service = name
+			backend.Address = netip.AddrFrom4([4]byte{10, byte(2 + j), byte(i >> 8), byte(i)})
 			if _, _, err := tables.Backends.Insert(txn, table.NewRow(backend)); err != nil {
 				tb.Fatal(err)
 			}
@@ -45,7 +46,8 @@ func TestFullSyncDerivesLocalPodsFirst(t *testing.T) {
 	tabletest.Put(t, tables, tables.Backends, local)
 
 	b := New(tables, eastNode, nil, table.NewRefusals())
-	first, last := make(chan statedb.ReadTxn, 1), make(chan statedb.ReadTxn, 1)
+	first := make(chan statedb.ReadTxn, 1)
+	last := make(chan statedb.ReadTxn, 1)
 	b.follow.After(t.Context(), func() { first <- tables.DB.ReadTxn() })
 	b.After(t.Context(), func() { last <- tables.DB.ReadTxn() })
 	tabletest.Run(t, b.Run)

@@ -131,10 +131,12 @@ func equal[T comparable](a, b T) bool { return a == b }
 // replaceTargets replaces a synthetic service's targets. Their quarantine follows
 // from their sources', so they bypass putTarget.
 func (w *targetWriter) replaceTargets(txn statedb.WriteTxn, name lb.Name, targets []lb.Target) error {
-	t, want := w.tables, map[lb.TargetKey]bool{}
+	t := w.tables
+	want := map[lb.TargetKey]bool{}
 	for _, target := range targets {
 		if target.Cluster == "" {
-			target.Cluster, target.ClusterID = w.node.Cluster, uint8(w.node.ClusterID)
+			target.Cluster = w.node.Cluster
+			target.ClusterID = uint8(w.node.ClusterID)
 		}
 		want[target.TargetKey] = true
 		if _, err := table.Put(txn, t.Targets, target, equal); err != nil {

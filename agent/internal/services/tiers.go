@@ -82,12 +82,14 @@ func (w *targetWriter) putTarget(txn statedb.WriteTxn, old *table.Row[lb.Target]
 		w.tiers[target.Port] = s
 	}
 	defer w.pruneTiers(target.Port, s)
-	before, had := s.best(), old != nil
+	before := s.best()
+	had := old != nil
 	target.NodeDown = down
 	if down {
 		w.down[identity.NodeName{Cluster: target.Cluster, Node: target.Node}] = struct{}{}
 	}
-	was, is := had && hintsApply(old.Object), hintsApply(target)
+	was := had && hintsApply(old.Object)
+	is := hintsApply(target)
 	if !was || !is || old.Object.Hinted != target.Hinted || old.Object.Local != target.Local {
 		if was {
 			w.countHints(old.Object, -1)

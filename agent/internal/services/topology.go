@@ -25,7 +25,8 @@ func (v *viewer) inZone(cluster, node string) bool {
 
 // onLocality marks the services that may depend on a node's zone, if that has changed.
 func (b *Deriver) onLocality(read statedb.ReadTxn, n identity.Node, gone bool) {
-	name, localities := n.NodeName(), b.views.localities
+	name := n.NodeName()
+	localities := b.views.localities
 	before := localities[name]
 	localities[name] = n.Locality
 	if gone || n.Locality == (identity.Locality{}) {

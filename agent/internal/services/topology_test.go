@@ -30,7 +30,8 @@ func TestHintsFollowABackendThatComesDuringAStep(t *testing.T) {
 	b.dirty[east.Name] = struct{}{}
 	step()
 
-	hinted, plain := tabletest.Backend("east", 1, "10.1.1.1"), tabletest.Backend("east", 1, "10.1.1.2")
+	hinted := tabletest.Backend("east", 1, "10.1.1.1")
+	plain := tabletest.Backend("east", 1, "10.1.1.2")
 	hinted.Hints = &lb.Hints{Zones: []string{"a"}}
 	tabletest.Put(t, tables, tables.Backends, hinted, plain)
 	step(hinted)

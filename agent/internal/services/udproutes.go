@@ -61,7 +61,8 @@ func (u *udpGateways) onListeners(_ statedb.ReadTxn, l *routing.Listeners, gone 
 		delete(u.listeners, l.ID)
 	}
 	if !gone && l.Serves(routing.UDP) {
-		u.listeners[l.ID], u.dirty[l.Gateway] = l, struct{}{}
+		u.listeners[l.ID] = l
+		u.dirty[l.Gateway] = struct{}{}
 	}
 	return nil
 }
@@ -172,7 +173,8 @@ type udpWriter struct {
 // syncUDPGateway writes the frontends and targets of a Gateway's UDP ports. It
 // costs as much as their backends have targets.
 func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
-	t, name := w.tables, lb.Name{Namespace: id.Namespace, Name: udpPrefix + id.Name}
+	t := w.tables
+	name := lb.Name{Namespace: id.Namespace, Name: udpPrefix + id.Name}
 	var resolved lb.Resolution
 	var targets []lb.Target
 	var used []lb.Name
@@ -183,7 +185,8 @@ func (w *udpWriter) syncUDPGateway(txn statedb.WriteTxn, id routing.ID) error {
 	}
 	excluded := map[lb.PortKey]lb.ClusterSet{}
 	for i := range resolved.Frontends {
-		f, done := &resolved.Frontends[i], false
+		f := &resolved.Frontends[i]
+		done := false
 		f.Excluded, done = excluded[f.ServicePort]
 		if done {
 			continue

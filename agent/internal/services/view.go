@@ -71,7 +71,9 @@ func (v *viewer) fullView(txn statedb.ReadTxn, name lb.Name) lb.ServiceView {
 	view := v.sharedView(txn, name)
 	view.Labels = v.labels.effective
 	view.Near, view.Uses, view.Access = v.near, v.uses.of(name), v.uses.access[name]
-	view.Peers, view.Nearest, view.Drained = v.clusters.peers, v.clusters.nearest, v.clusters.drained
+	view.Peers = v.clusters.peers
+	view.Nearest = v.clusters.nearest
+	view.Drained = v.clusters.drained
 	if slices.ContainsFunc(view.Declared, func(s lb.Service) bool { return s.Global }) {
 		view.Unimported = v.clusters.unimported(name.Namespace)
 	}

@@ -12,7 +12,8 @@ import (
 func TestDamageFollowsTheRule(t *testing.T) {
 	for name, k := range kinds {
 		var log strings.Builder
-		path, value := filepath.Join(t.TempDir(), "file"), []int{7}
+		path := filepath.Join(t.TempDir(), "file")
+		value := []int{7}
 		load := func() (bool, error) { return Load(name, path, slog.New(slog.NewTextHandler(&log, nil)), JSON(&value)) }
 
 		if intact, err := load(); intact || err != nil {

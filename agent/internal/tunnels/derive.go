@@ -94,7 +94,8 @@ func New(tables *table.Tables, enc *Encryption) *Deriver {
 		table.Each(tables.Nodes, func(read statedb.ReadTxn, n identity.Node, _ bool) error {
 			t.dirty[n.NodeName()] = struct{}{}
 			if n.Local && (!slices.Equal(n.Aliased, t.aliased) || n.Encryption != t.published) {
-				t.aliased, t.published = n.Aliased, n.Encryption
+				t.aliased = n.Aliased
+				t.published = n.Encryption
 				return t.markAll(read)
 			}
 			return nil
@@ -154,7 +155,8 @@ func (t *Deriver) step(read statedb.ReadTxn) (wakeAt time.Time, err error) {
 	txn := t.tables.DB.WriteTxn(t.tables.Tunnels)
 	defer txn.Abort()
 	rules := t.enc.rules()
-	rules.self.Aliased, rules.self.Encryption = t.aliased, t.published
+	rules.self.Aliased = t.aliased
+	rules.self.Encryption = t.published
 	for name := range t.dirty {
 		row, _, exists := t.tables.Nodes.Get(txn, t.tables.Nodes.ByKey(name.String()))
 		if exists {
@@ -237,7 +239,8 @@ func (t *Deriver) placeAddress(row *identity.Tunnel, n identity.Node) {
 // node. For a node seen for the first time, the kernel state at the agent's
 // start shows whether it changed.
 func (t *Deriver) sinceModeChange(rules tunnelRules, n identity.Node) time.Duration {
-	name, encrypts := n.NodeName(), rules.encrypts(n)
+	name := n.NodeName()
+	encrypts := rules.encrypts(n)
 	last, known := t.modeChanges[name]
 	if !known {
 		last.encrypted = encrypts
@@ -275,7 +278,9 @@ func Moved(old, now identity.Tunnel) bool {
 	if switched || old.Path != now.Path {
 		// Each target replaces the node's addresses in place. Without its routes, even
 		// briefly, the host's packets to the node's pods would take the default route.
-		old.Address, old.RealAddress, old.AddressAliased = now.Address, now.RealAddress, now.AddressAliased
+		old.Address = now.Address
+		old.RealAddress = now.RealAddress
+		old.AddressAliased = now.AddressAliased
 	}
 	return old.Address != now.Address || old.Chained != now.Chained || old.ClusterID != now.ClusterID ||
 		!slices.Equal(old.Routed(), now.Routed()) || !slices.Equal(old.AddressAliases(), now.AddressAliases())

@@ -46,7 +46,10 @@ func only(pairs ...slotPair) func(slotPair) bool {
 }
 
 func TestWhichKeysATunnelUses(t *testing.T) {
-	old, next, theirs, both := slotPair{0, 0}, slotPair{1, 0}, slotPair{0, 1}, slotPair{1, 1}
+	old := slotPair{0, 0}
+	next := slotPair{1, 0}
+	theirs := slotPair{0, 1}
+	both := slotPair{1, 1}
 	for _, tc := range []struct {
 		name            string
 		locals, remotes []uint8
@@ -81,7 +84,9 @@ func TestHowPacketsGetToANode(t *testing.T) {
 	six.Address = netip.MustParseAddr("fd00::21")
 	narrow := tunnelNode("west", 1, 0)
 	narrow.MTU = 1300
-	all, inter, off := identity.EncryptAll, identity.EncryptInterCluster, identity.EncryptOff
+	all := identity.EncryptAll
+	inter := identity.EncryptInterCluster
+	off := identity.EncryptOff
 	for _, tc := range []struct {
 		name        string
 		mode        identity.Encryption
@@ -162,7 +167,8 @@ func tunnelRow(txn statedb.ReadTxn, tables *table.Tables, node string) identity.
 }
 
 func TestTunnelsFollowNodesKeysSessionsAndPaths(t *testing.T) {
-	tables, wg := tabletest.New(t), newFakeWireGuard(0)
+	tables := tabletest.New(t)
+	wg := newFakeWireGuard(0)
 	e := newTestEncryption(tables, wg)
 	e.Open(t.Context())
 	tunnels := New(tables, e)
@@ -209,7 +215,8 @@ func TestTunnelsFollowNodesKeysSessionsAndPaths(t *testing.T) {
 }
 
 func TestTunnelsAreClosedUntilThereIsADevice(t *testing.T) {
-	tables, wg := tabletest.New(t), newFakeWireGuard(0)
+	tables := tabletest.New(t)
+	wg := newFakeWireGuard(0)
 	e := newTestEncryption(tables, wg)
 	broken := true
 	e.cfg.Open = func(context.Context) (WireGuard, error) {
@@ -234,7 +241,8 @@ func TestTunnelsAreClosedUntilThereIsADevice(t *testing.T) {
 
 // A change to one of many nodes derives only that node's row.
 func TestOneNodesChangeLooksAtThatNodeAlone(t *testing.T) {
-	tables, wg := tabletest.New(t), newFakeWireGuard(0, 1)
+	tables := tabletest.New(t)
+	wg := newFakeWireGuard(0, 1)
 	e := newTestEncryption(tables, wg)
 	e.Open(t.Context())
 	tunnels := New(tables, e)
@@ -244,7 +252,8 @@ func TestOneNodesChangeLooksAtThatNodeAlone(t *testing.T) {
 	sessionChecks := func() (n int) {
 		done := make(chan struct{})
 		tunnels.After(t.Context(), func() {
-			n, wg.sessionChecks = wg.sessionChecks, 0
+			n = wg.sessionChecks
+			wg.sessionChecks = 0
 			close(done)
 		})
 		<-done
@@ -271,7 +280,8 @@ func (r *renewals) Renew(identity.NodeName, time.Time) { r.count++ }
 // Sessions are renewed with nodes that gossip reaches, and kept during a full
 // partition.
 func TestSessionsOutliveOutages(t *testing.T) {
-	tables, wg := tabletest.New(t), &renewals{fakeWireGuard: newFakeWireGuard(0)}
+	tables := tabletest.New(t)
+	wg := &renewals{fakeWireGuard: newFakeWireGuard(0)}
 	e := NewEncryption(Config{Tables: tables, Mode: identity.EncryptAll})
 	e.wg, e.rotator = wg, newRotator(e, wg)
 	node := identity.NodeName{Cluster: "west", Node: "node1"}
@@ -296,10 +306,12 @@ func TestSessionsOutliveOutages(t *testing.T) {
 // After encryption is turned on or off, a node is never sent packets in a mode
 // that it does not accept yet.
 func TestTheModeTurns(t *testing.T) {
-	self, both := tunnelNode("east", 1), only(slotPair{0, 0})
+	self := tunnelNode("east", 1)
+	both := only(slotPair{0, 0})
 	keyless := nodeWithMode("east", identity.EncryptAll)
 	keyless.TunnelKeys = nil
-	on, off := nodeWithMode("east", identity.EncryptAll), nodeWithMode("east", identity.EncryptOff)
+	on := nodeWithMode("east", identity.EncryptAll)
+	off := nodeWithMode("east", identity.EncryptOff)
 	for _, tc := range []struct {
 		name   string
 		mode   identity.Encryption
@@ -331,7 +343,9 @@ func TestTheModeTurns(t *testing.T) {
 func TestOnlyAChangeTurns(t *testing.T) {
 	tables := tabletest.New(t)
 	enc := newTestEncryption(tables, &fakeWireGuard{})
-	was, wasNot, closed := tunnelNode("east", 2), tunnelNode("east", 3), tunnelNode("east", 4)
+	was := tunnelNode("east", 2)
+	wasNot := tunnelNode("east", 3)
+	closed := tunnelNode("east", 4)
 	enc.cfg.Before = map[netip.Addr]identity.TunnelMode{
 		was.Address: identity.TunnelPlain, wasNot.Address: identity.TunnelWireGuard,
 	}

@@ -120,7 +120,8 @@ func (e *Encryption) Open(ctx context.Context) {
 		e.openErr = err
 		return
 	}
-	e.wg, e.openErr = wg, nil
+	e.wg = wg
+	e.openErr = nil
 	e.rotator = newRotator(e, wg)
 	e.notify()
 }
@@ -294,7 +295,9 @@ func (e *Encryption) whileNeeded(ctx context.Context, do func(context.Context)) 
 // tearDown tears down WireGuard.
 func (e *Encryption) tearDown(ctx context.Context, wg WireGuard) {
 	e.mu.Lock()
-	e.wg, e.rotator, e.openErr = nil, nil, errNotOpened
+	e.wg = nil
+	e.rotator = nil
+	e.openErr = errNotOpened
 	e.notify()
 	e.mu.Unlock()
 	e.cfg.Publish(ctx, nil)
@@ -384,7 +387,8 @@ func (e *Encryption) Retry(cluster string) {
 // isReachable reports whether neither a node nor the path to its cluster is known
 // to be down.
 func (e *Encryption) isReachable(node identity.NodeName) bool {
-	t, txn := e.cfg.Tables, e.cfg.Tables.DB.ReadTxn()
+	t := e.cfg.Tables
+	txn := e.cfg.Tables.DB.ReadTxn()
 	liveness, _, known := t.Liveness.Get(txn, t.Liveness.ByKey(node.String()))
 	if known && liveness.Object.State != identity.NodeAlive {
 		return false

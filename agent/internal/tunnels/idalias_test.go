@@ -14,10 +14,13 @@ func TestTunnelEndsAgreeWithAliasIDs(t *testing.T) {
 		rules := tunnelRules{self: self, mode: identity.EncryptAll, slots: []uint8{0}, mtu: testMTUs}
 		return rules.derive(peer, nil, transitionPeriod, 0, none)
 	}
-	east, west := tunnelNode("east", 1, 0), tunnelNode("west", 1, 0)
-	west.ClusterID, west.PodCIDRs = east.ClusterID, east.PodCIDRs
+	east := tunnelNode("east", 1, 0)
+	west := tunnelNode("west", 1, 0)
+	west.ClusterID = east.ClusterID
+	west.PodCIDRs = east.PodCIDRs
 	east.Aliased = []int{200}
-	there, back := derive(east, west, 200, 130), derive(west, east, 130, 200)
+	there := derive(east, west, 200, 130)
+	back := derive(west, east, 130, 200)
 	if there.Mode != identity.TunnelWireGuard || !there.Mesh || !back.Mesh || there.Local == there.Remote ||
 		there.Local != back.Remote || there.Remote != back.Local {
 		t.Errorf("the two ends disagree: %+v and %+v", there, back)

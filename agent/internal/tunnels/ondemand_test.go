@@ -17,7 +17,8 @@ import (
 func TestWireGuardForOthers(t *testing.T) {
 	tables := tabletest.New(t)
 	bubble.Test(t, func(t *testing.T) {
-		published, removed := 0, 0
+		published := 0
+		removed := 0
 		e := NewEncryption(Config{
 			Tables: tables, Node: tunnelNode("east", 1), Mode: identity.EncryptOff, MTU: testMTUs,
 			Log:       slog.New(slog.DiscardHandler),

@@ -27,7 +27,8 @@ func TestIndirectTunnelsAreNeverPlain(t *testing.T) {
 		{"another IP family", identity.PathTransit, func(n *identity.Node) { n.Address = netip.MustParseAddr("2001:db8::1") }, identity.TunnelClosed, 1342},
 	} {
 		n := tunnelNode("west", 1, 0)
-		n.Address, n.Encryption = rules.self.Address, identity.EncryptOff
+		n.Address = rules.self.Address
+		n.Encryption = identity.EncryptOff
 		if c.change != nil {
 			c.change(&n)
 		}

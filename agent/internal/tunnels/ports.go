@@ -123,7 +123,8 @@ func (p *Ports) TryWireGuard(ctx context.Context, n identity.Node) bool {
 	if !p.Encrypts(n) {
 		return false
 	}
-	start, timeout := time.Now(), handshakeTimeout+handshakeRTTs*GossipRTT(p.Tables, n.Cluster)
+	start := time.Now()
+	timeout := handshakeTimeout + handshakeRTTs*GossipRTT(p.Tables, n.Cluster)
 	for time.Since(start) < timeout && ctx.Err() == nil {
 		p.Renew(n.NodeName(), start)
 		select {
@@ -159,9 +160,11 @@ func (p *Ports) WhyNoSession(n identity.Node) string {
 			"give its Node an ExternalIP or set its node.publicAddress, and open %s",
 			n.NodeName(), n.Location(), p.Of(n))
 	}
-	are, open := " is dropped", "open it between all nodes, in both directions"
+	are := " is dropped"
+	open := "open it between all nodes, in both directions"
 	if len(n.TunnelKeys) > 1 {
-		are, open = " are dropped", "open them between all nodes, in both directions"
+		are = " are dropped"
+		open = "open them between all nodes, in both directions"
 	}
 	return p.sessionWith(n.NodeName()).explain(n.NodeName(), p.Of(n)+are, open)
 }
@@ -175,7 +178,8 @@ func (p *Ports) sessionWith(node identity.NodeName) (s session) {
 	if err != nil {
 		return s
 	}
-	s.known, s.problems = true, status.Problems
+	s.known = true
+	s.problems = status.Problems
 	for _, p := range status.Peers {
 		if p.Node == node {
 			s.received = s.received || p.Received > 0

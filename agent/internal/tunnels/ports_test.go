@@ -13,7 +13,8 @@ import (
 
 // A handshake after the last pod packet rules out the WireGuard port.
 func TestClosedPorts(t *testing.T) {
-	heard, node := time.Now(), tunnelNode("west", 1, 0)
+	heard := time.Now()
+	node := tunnelNode("west", 1, 0)
 	for _, test := range []struct {
 		mode      identity.Encryption
 		handshake time.Time
@@ -58,7 +59,8 @@ func TestPortsInWords(t *testing.T) {
 // The message names the port to open and, if it is known, the direction.
 func TestWhyThereIsNoSession(t *testing.T) {
 	tables := tabletest.New(t)
-	node, other := tunnelNode("west", 1, 0), identity.NodeName{Cluster: "west", Node: "node2"}
+	node := tunnelNode("west", 1, 0)
+	other := identity.NodeName{Cluster: "west", Node: "node2"}
 	var status tunnel.WireGuardStatus
 	p := Ports{Tables: tables, Mode: identity.EncryptAll}
 	why := func(want string) {

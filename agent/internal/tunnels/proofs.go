@@ -151,7 +151,8 @@ func (p *Proofs) track(ctx context.Context, n identity.Node, gone bool) {
 	if p.slots[n.ClusterID] == nil {
 		p.slots[n.ClusterID] = make(chan struct{}, proofsPerCluster)
 	}
-	slots, a := p.slots[n.ClusterID], &attempt{node: n, started: time.Now()}
+	slots := p.slots[n.ClusterID]
+	a := &attempt{node: n, started: time.Now()}
 	ctx, a.cancel = context.WithCancel(ctx)
 	p.attempts[n.NodeName()] = a
 	p.running.Go(func() { p.repeat(ctx, a, slots) })

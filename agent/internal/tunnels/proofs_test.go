@@ -137,7 +137,8 @@ func TestNodeIPTakesTheTunnelOnceProven(t *testing.T) {
 
 func TestUpgradeKeepsNodeIPsForAWhile(t *testing.T) {
 	withProofs(t, func(b *proofBed) {
-		node, server := tunnelNode("west", 1, 0), tunnelNode("west", 2, 0)
+		node := tunnelNode("west", 1, 0)
+		server := tunnelNode("west", 2, 0)
 		b.restart(map[netip.Addr]identity.ClusterID{node.Address: node.ClusterID, server.Address: server.ClusterID})
 		b.want("an inherited node", node, true)
 		b.want("an inherited server", server, true)

@@ -97,7 +97,8 @@ func newRotator(enc *Encryption, wg WireGuard) *rotator {
 			return created[a.Slot].Compare(created[b.Slot])
 		})
 		r.wanted = newest.Slot
-		r.state.step, r.state.since = stepMoving, cmp.Or(created[newest.Slot], time.Now())
+		r.state.step = stepMoving
+		r.state.since = cmp.Or(created[newest.Slot], time.Now())
 	}
 	return r
 }
@@ -210,7 +211,8 @@ func (r *rotator) advance(ctx context.Context) (rows <-chan struct{}, delay time
 func (r *rotator) recordError(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.state.problem, r.state.retryAt = "", time.Time{}
+	r.state.problem = ""
+	r.state.retryAt = time.Time{}
 	if err != nil {
 		r.enc.cfg.Log.Error("WireGuard key rotation failed; will retry", "error", err)
 		r.state.problem, r.state.retryAt = "WireGuard key rotation: "+err.Error(), time.Now().Add(rotationRetry)
@@ -323,7 +325,8 @@ func (r *rotator) oldKeyIdle(old uint8) bool {
 	store := !r.enc.cfg.Published()
 	r.mu.Lock()
 	if err != nil || store || len(lag) > 0 || received != r.state.received || r.state.idleSince.IsZero() {
-		r.state.received, r.state.idleSince = received, now
+		r.state.received = received
+		r.state.idleSince = now
 	}
 	idle := now.Sub(r.state.idleSince)
 	r.mu.Unlock()
@@ -339,7 +342,8 @@ func (r *rotator) oldKeyIdle(old uint8) bool {
 // senders returns the nodes from which a slot has received traffic since the
 // last call.
 func (r *rotator) senders(slot uint8) map[identity.NodeName]struct{} {
-	now, out := map[identity.NodeName]uint64{}, map[identity.NodeName]struct{}{}
+	now := map[identity.NodeName]uint64{}
+	out := map[identity.NodeName]struct{}{}
 	status, err := r.wg.Status()
 	if err != nil {
 		return out
@@ -383,7 +387,9 @@ func (r *rotator) recordWaiting(step string, lag map[identity.NodeName]string, s
 		}
 		next[name] = waitReason{why, since}
 	}
-	r.state.step, r.state.waiting, r.state.store = step, next, store
+	r.state.step = step
+	r.state.waiting = next
+	r.state.store = store
 	if r.state.since.IsZero() {
 		r.state.since = now
 	}

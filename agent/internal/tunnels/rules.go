@@ -86,7 +86,8 @@ func (r *tunnelRules) derive(
 	row.EncryptsPods = encrypted && row.Unrouted && n.EncryptsPods && r.mode == identity.EncryptAll
 	row.MTU = r.mtu.Plain
 	if encrypted {
-		row.MTU, row.Mode = r.mtu.Encrypted, identity.TunnelWireGuard
+		row.MTU = r.mtu.Encrypted
+		row.Mode = identity.TunnelWireGuard
 	}
 	if n.Path.Indirect() {
 		row.MTU = r.mtu.indirect(n)
@@ -98,7 +99,9 @@ func (r *tunnelRules) derive(
 	}
 	row.Why = r.closedReason(n, encrypted)
 	if row.Why != "" {
-		row.Mode, row.Local, row.Remote = identity.TunnelClosed, netip.Addr{}, netip.Addr{}
+		row.Mode = identity.TunnelClosed
+		row.Local = netip.Addr{}
+		row.Remote = netip.Addr{}
 	} else if encrypted {
 		p := chooseSlots(r.slots, slotsOf(n.TunnelKeys), r.pairOf(n, before), hasSession)
 		row.Local, row.Remote = row.LocalEnd(&r.self, p.local), row.TunnelAddress(p.remote)

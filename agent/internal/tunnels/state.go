@@ -81,7 +81,8 @@ func devicesOf(status tunnel.WireGuardStatus, keys []identity.TunnelKey) []api.W
 
 // nodeOf combines a node's tunnel row with the state of its WireGuard peers.
 func (e *Encryption) nodeOf(row *table.Row[identity.Tunnel], peers []tunnel.WireGuardPeer) api.EncryptionNode {
-	t, status := row.Object, row.Status()
+	t := row.Object
+	status := row.Status()
 	n := api.EncryptionNode{
 		Cluster: t.Cluster, Node: t.Node, Mode: t.Mode, Why: t.Why, MTU: t.MTU,
 		Status: api.RowStatus{Kind: string(status.Kind), Error: status.Error, At: status.At},
@@ -151,7 +152,8 @@ func (e *Encryption) proofProblems(txn statedb.ReadTxn, nodes []api.EncryptionNo
 			continue
 		}
 		if failing == nil {
-			first, reason = node, err
+			first = node
+			reason = err
 		}
 		failing = append(failing, n)
 	}

@@ -27,7 +27,8 @@ func encryptedNode(t *testing.T, tables *table.Tables, row identity.Tunnel, age 
 }
 
 func TestEncryptionAsItIsShown(t *testing.T) {
-	tables, wg := tabletest.New(t), newFakeWireGuard(0)
+	tables := tabletest.New(t)
+	wg := newFakeWireGuard(0)
 	e := newTestEncryption(tables, wg)
 	e.Open(t.Context())
 	rules := e.rules()

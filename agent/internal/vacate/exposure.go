@@ -72,7 +72,8 @@ func (g *Guard) awaitsCensus(read statedb.ReadTxn, cidr identity.Address) bool {
 	if cidr.Prefix.IsSingleIP() {
 		return false
 	}
-	t, node := g.cfg.Tables, identity.NodeName{Cluster: cidr.Cluster, Node: cidr.Node}
+	t := g.cfg.Tables
+	node := identity.NodeName{Cluster: cidr.Cluster, Node: cidr.Node}
 	if _, _, complete := t.Censuses.Get(read, t.Censuses.ByKey(node.String())); complete {
 		return false
 	}

@@ -275,7 +275,8 @@ func (g *Guard) Run(ctx context.Context) error {
 // release applies the waiting changes that it can, and reports whether any remain.
 func (g *Guard) release(ctx context.Context) (remain bool, _ error) {
 	g.mu.Lock()
-	due, prune := maps.Clone(g.held), g.prune
+	due := maps.Clone(g.held)
+	prune := g.prune
 	g.mu.Unlock()
 	if len(due) == 0 && prune == nil {
 		return false, nil

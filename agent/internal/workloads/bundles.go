@@ -46,7 +46,8 @@ func (s *trustStore) pollTrust(ctx context.Context) {
 		if healthy {
 			retry = minBackoff
 		} else {
-			pause, retry = min(pause, retry), min(retry*2, maxBackoff)
+			pause = min(pause, retry)
+			retry = min(retry*2, maxBackoff)
 		}
 		wait.Sleep(ctx, pause)
 	}
@@ -174,7 +175,8 @@ func (s *trustStore) watchPeer(ctx context.Context, cluster string, etcd kvstore
 		}
 		if latest != nil && pause == nil {
 			s.acceptPeerBundle(ctx, cluster, *latest)
-			latest, pause = nil, time.After(peersInterval)
+			latest = nil
+			pause = time.After(peersInterval)
 		}
 	}
 }

@@ -42,7 +42,8 @@ func (n *node) wantDomains(want ...string) {
 
 func TestForeignBundlesReplaceNoClustersAndSurviveARestart(t *testing.T) {
 	t.Parallel()
-	east, other := newNode(t, "east", time.Hour), newNode(t, "other", time.Hour)
+	east := newNode(t, "east", time.Hour)
+	other := newNode(t, "other", time.Hour)
 	f := &svid.Federation{}
 	for _, domain := range []string{"corp.example", "east.mesh", "west.mesh"} {
 		f.Foreign = append(f.Foreign, svid.ForeignDomain{Name: domain, Bundle: other.ownBundle(domain)})
@@ -70,7 +71,8 @@ func TestForeignBundlesReplaceNoClustersAndSurviveARestart(t *testing.T) {
 
 func TestPeerNeedsADeclarationForACustomTrustDomain(t *testing.T) {
 	t.Parallel()
-	east, west := newNode(t, "east", time.Hour), newNode(t, "west", time.Hour)
+	east := newNode(t, "east", time.Hour)
+	west := newNode(t, "west", time.Hour)
 	publish := func(domain string) {
 		east.check(west.etcd.Put(t.Context(), svid.BundleKey("west"), west.ownBundle(domain)))
 	}

@@ -102,9 +102,11 @@ func (s *Server) keepFiles(ctx context.Context, v *volume, written volumeFiles) 
 				written = files
 			}
 		}
-		pause, problem := time.Hour, ""
+		pause := time.Hour
+		problem := ""
 		if err != nil {
-			pause, problem = listenRetry, fmt.Sprintf("cannot update the files in the volume of pod %s/%s: %v",
+			pause = listenRetry
+			problem = fmt.Sprintf("cannot update the files in the volume of pod %s/%s: %v",
 				v.Pod.Namespace, v.Pod.Name, err)
 		}
 		s.problems.set(source, problem)
@@ -139,7 +141,8 @@ func (files volumeFiles) writeVersion(root *os.Root, version string, group *int)
 		err = errors.Join(err, root.Mkdir(dir, 0o755), root.Chmod(dir, 0o755))
 	}
 	for name, content := range files {
-		file, mode := path.Join(version, name), fs.FileMode(0o644)
+		file := path.Join(version, name)
+		mode := fs.FileMode(0o644)
 		err = errors.Join(err, root.WriteFile(file, content, 0o600))
 		if name == keyFile && group != nil {
 			mode, err = 0o640, errors.Join(err, root.Chown(file, -1, *group))

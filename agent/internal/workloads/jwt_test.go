@@ -72,7 +72,8 @@ func TestJWTSVIDNamesOnlyTheCaller(t *testing.T) {
 	t.Parallel()
 	n := newJWTNode(t, "east")
 	n.addPod("db", "127.0.0.3")
-	web, db := n.mustFetchJWT("127.0.0.2", "vault"), n.mustFetchJWT("127.0.0.3", "vault")
+	web := n.mustFetchJWT("127.0.0.2", "vault")
+	db := n.mustFetchJWT("127.0.0.3", "vault")
 	if web.ID.Path() != "/ns/shop/sa/web" || db.ID.Path() != "/ns/shop/sa/db" {
 		t.Errorf("IDs %s and %s", web.ID, db.ID)
 	}
@@ -96,7 +97,8 @@ func TestJWTSVIDNamesOnlyTheCaller(t *testing.T) {
 func TestBadJWTRequests(t *testing.T) {
 	t.Parallel()
 	n := newJWTNode(t, "east")
-	good, other := n.mustFetchJWT("127.0.0.2", "a").Marshal(), n.mustFetchJWT("127.0.0.2", "b").Marshal()
+	good := n.mustFetchJWT("127.0.0.2", "a").Marshal()
+	other := n.mustFetchJWT("127.0.0.2", "b").Marshal()
 	for name, token := range map[string]string{
 		"another audience":  other,
 		"another signature": good[:strings.LastIndex(good, ".")] + other[strings.LastIndex(other, "."):],
@@ -132,7 +134,8 @@ func TestJWTIssuanceIsLimitedPerPod(t *testing.T) {
 	n := newJWTNode(t, "east")
 	n.addPod("db", "127.0.0.3")
 	n.mustFetchJWT("127.0.0.2", "0")
-	c, last := n.client("127.0.0.2"), 0
+	c := n.client("127.0.0.2")
+	last := 0
 	for ; last < 20*podTokenBurst; last++ {
 		_, err := c.FetchJWTSVID(t.Context(), jwtsvid.Params{Audience: fmt.Sprint(last + 1)})
 		if status.Code(err) == codes.ResourceExhausted {
@@ -198,7 +201,8 @@ func TestOldJWTSVIDIsUsedOnlyInAnOutage(t *testing.T) {
 
 func TestPeersJWTSVIDsAreValidUntilDisconnect(t *testing.T) {
 	t.Parallel()
-	east, west := newJWTNode(t, "east"), newJWTNode(t, "west")
+	east := newJWTNode(t, "east")
+	west := newJWTNode(t, "west")
 	token := west.mustFetchJWT("127.0.0.2", "a").Marshal()
 	rejected := func() error {
 		if local, remote := east.verifyJWT(token, "a"); local == nil || status.Code(remote) != codes.InvalidArgument {

@@ -55,11 +55,13 @@ func TestNamespaceNamedByAPIDIdentifiesNoPod(t *testing.T) {
 }
 
 func TestMachineSocketIdentifiesTheUser(t *testing.T) {
-	n, dir := newNode(t, "east", time.Hour), t.TempDir()
+	n := newNode(t, "east", time.Hour)
+	dir := t.TempDir()
 	other := ProcessRule{UID: new(uint32(os.Geteuid() + 1)), Namespace: "ops", ServiceAccount: "other"}
 	own := ProcessRule{UID: new(uint32(os.Geteuid())), Namespace: "ops", ServiceAccount: "backup"}
 	n.stop()
-	n.cfg.Socket, n.cfg.Processes = filepath.Join(dir, "s"), []ProcessRule{other, own}
+	n.cfg.Socket = filepath.Join(dir, "s")
+	n.cfg.Processes = []ProcessRule{other, own}
 	n.start()
 	if !hasPeerPidfd() {
 		n.wantProblem("Linux 6.5")

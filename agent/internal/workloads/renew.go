@@ -70,7 +70,9 @@ func (s *certIssuer) startRenewing(p *pod) {
 func (s *certIssuer) renew(p *pod) {
 	for retry := minBackoff; p.ctx.Err() == nil; {
 		s.mu.Lock()
-		current, failed, changed := p.credential, p.failure != nil, s.mu.changed
+		current := p.credential
+		failed := p.failure != nil
+		changed := s.mu.changed
 		s.mu.Unlock()
 		if current != nil && !failed && !current.due(time.Now()) {
 			wait.SleepOrWake(p.ctx, min(time.Until(current.RenewAt), clockCheckInterval), changed)

@@ -90,7 +90,9 @@ func (s *Server) Status() api.WorkloadIdentity {
 		CARenewalError: s.trust.latest.RenewalProblem,
 		Problems:       s.problemsLocked(),
 	}
-	out.JWTIssuer, out.JWTIssued, out.JWTFailed = s.trust.latest.JWTIssuer, s.tokens.issued, s.tokens.failed
+	out.JWTIssuer = s.trust.latest.JWTIssuer
+	out.JWTIssued = s.tokens.issued
+	out.JWTFailed = s.tokens.failed
 	// Keys that the authority has not just confirmed must not be published as current.
 	if keys := s.trust.latest.Bundle.JWTKeys; len(keys) > 0 && !s.problems.has("authority") {
 		jwks, _ := svid.JWKS(keys) // They are RSA keys.

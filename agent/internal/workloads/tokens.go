@@ -79,7 +79,8 @@ func (s *tokenIssuer) token(ctx context.Context, p *pod, audiences []string) (*t
 		return nil, err
 	}
 	audiences = slices.Compact(slices.Sorted(slices.Values(audiences)))
-	tokens, key := s.tokensOf(p), fmt.Sprintf("%q", audiences)
+	tokens := s.tokensOf(p)
+	key := fmt.Sprintf("%q", audiences)
 	var patience <-chan time.Time
 	if t := s.cachedToken(tokens, key); t != nil && t.fresh(time.Now()) {
 		return t, nil

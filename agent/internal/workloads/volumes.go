@@ -76,7 +76,8 @@ func (s *Server) restoreVolumes(ctx context.Context) *volumes {
 	files, err := os.ReadDir(s.cfg.CSI.RecordDir)
 	warn(s.cfg.Log, err)
 	for _, f := range files {
-		file, v := filepath.Join(s.cfg.CSI.RecordDir, f.Name()), &volume{stop: func() {}}
+		file := filepath.Join(s.cfg.CSI.RecordDir, f.Name())
+		v := &volume{stop: func() {}}
 		if err = load(file, &v.volumeRecord); err == nil {
 			v.root, err = reopenTmpfs(v.Dir, v.Device)
 		}

@@ -161,7 +161,8 @@ func (k *kubelet) wantIdentity(dir, account string) *x509svid.SVID {
 func TestVolumesHaveTheirOwnPodsSVID(t *testing.T) {
 	testenv.Root(t)
 	k := newKubelet(t, time.Hour)
-	cart, pay := k.publish("cart", "uid-1"), k.publish("pay", "uid-2")
+	cart := k.publish("cart", "uid-1")
+	pay := k.publish("pay", "uid-2")
 	first := k.wantIdentity(cart, "cart")
 	k.wantIdentity(pay, "pay")
 	_, err := tls.LoadX509KeyPair(filepath.Join(cart, certFile), filepath.Join(cart, keyFile))
@@ -344,7 +345,8 @@ func TestPluginYieldsToAnotherDriver(t *testing.T) {
 
 func TestRegistrationProblems(t *testing.T) {
 	p := &plugin{}
-	early, late := p.problem(time.Second), p.problem(time.Hour)
+	early := p.problem(time.Second)
+	late := p.problem(time.Hour)
 	if early != "" || !strings.Contains(late, "--kubelet-dir") {
 		t.Errorf("without a kubelet: got %q at first, and %q later", early, late)
 	}

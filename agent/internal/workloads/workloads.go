@@ -117,7 +117,8 @@ func (s *Server) Run(ctx context.Context) error {
 	defer s.tasks.Wait()
 	s.trust.restoreBundles()
 	changed := s.callers.syncPods(ctx)
-	volumes, processes := s.restoreVolumes(ctx), s.holdProcesses(ctx)
+	volumes := s.restoreVolumes(ctx)
+	processes := s.holdProcesses(ctx)
 	s.certs.restoreCredentials()
 	if s.cfg.CSI.Driver != "" {
 		s.tasks.Go(volumes.run)

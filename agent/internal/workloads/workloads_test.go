@@ -76,7 +76,8 @@ func (n *node) Trust(ctx context.Context) (svid.Trust, error) {
 }
 
 func newNode(t *testing.T, cluster string, ttl time.Duration) *node {
-	n, log := &node{T: t, etcd: etcd.NewMemory()}, slog.New(slog.DiscardHandler)
+	n := &node{T: t, etcd: etcd.NewMemory()}
+	log := slog.New(slog.DiscardHandler)
 	t.Cleanup(func() { n.etcd.Close() })
 	var err error
 	n.Issuer, err = svid.NewIssuer(svid.Config{
@@ -199,7 +200,8 @@ func (w *watcher) GetX509BundleForTrustDomain(domain spiffeid.TrustDomain) (*x50
 
 func (n *node) source(ip string) *watcher {
 	var watching sync.WaitGroup
-	w, c := &watcher{}, n.client(ip)
+	w := &watcher{}
+	c := n.client(ip)
 	watching.Go(func() { _ = c.WatchX509Context(n.Context(), w) }) // It ends with the test.
 	n.Cleanup(watching.Wait)
 	n.eventually(func() error {
@@ -336,8 +338,10 @@ func TestRenewalIsAtHalfLife(t *testing.T) {
 
 func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 	t.Parallel()
-	east, west := newNode(t, "east", time.Hour), newNode(t, "west", time.Hour)
-	theirs, ours := west.mustFetch("127.0.0.2"), east.mustFetch("127.0.0.2")
+	east := newNode(t, "east", time.Hour)
+	west := newNode(t, "west", time.Hour)
+	theirs := west.mustFetch("127.0.0.2")
+	ours := east.mustFetch("127.0.0.2")
 	trusted := func() error {
 		c := east.client("127.0.0.2")
 		defer c.Close()
@@ -387,10 +391,12 @@ func TestFederationSurvivesOutagesUntilDisconnect(t *testing.T) {
 
 func TestPeerBundleUpdatesAreRateLimited(t *testing.T) {
 	t.Parallel()
-	east, west := newNode(t, "east", time.Hour), newNode(t, "west", time.Hour)
+	east := newNode(t, "east", time.Hour)
+	west := newNode(t, "west", time.Hour)
 	east.setPeers(map[string]kvstore.Store{"west": west.etcd})
 	trust, _ := west.Issuer.Trust(t.Context())
-	bundle, start := trust.Bundle, time.Now()
+	bundle := trust.Bundle
+	start := time.Now()
 	const updates = 3
 	for range updates {
 		bundle.Roots = append(bundle.Roots, bundle.Roots[0])
@@ -410,7 +416,8 @@ func TestPeerBundleUpdatesAreRateLimited(t *testing.T) {
 func TestReplacedCAIsAdoptedAtOnce(t *testing.T) {
 	t.Parallel()
 	n := newNode(t, "east", time.Hour)
-	old, source := n.mustFetch("127.0.0.2"), n.source("127.0.0.2")
+	old := n.mustFetch("127.0.0.2")
+	source := n.source("127.0.0.2")
 	n.check(n.etcd.Delete(t.Context(), kvstore.PrivatePrefix+"workload-ca"))
 	n.check(n.Sync(t.Context()))
 	n.eventually(func() error {

@@ -147,8 +147,10 @@ func (b Backups) Restore(ctx context.Context, from api.Backup, overwrite bool) (
 	if err != nil {
 		return done, fmt.Errorf("restored all but the peers; try again for those: %w", err)
 	}
-	done.Written, done.Same = done.Written+restored.Written, done.Same+restored.Same
-	done.Other, done.Notes = append(done.Other, restored.Different...), append(done.Notes, restored.Notes...)
+	done.Written += restored.Written
+	done.Same += restored.Same
+	done.Other = append(done.Other, restored.Different...)
+	done.Notes = append(done.Notes, restored.Notes...)
 	if err = b.Peering.FinishRestore(ctx); err == nil {
 		err = b.applyID(ctx, guard.ids, &done)
 	}

@@ -96,7 +96,8 @@ func (h *Holder) administer(ctx context.Context, authority *pki.Authority) (peer
 	if err != nil {
 		return nil, err
 	}
-	root.Log, root.Dial = h.cfg.Log, h.cfg.Dial
+	root.Log = h.cfg.Log
+	root.Dial = h.cfg.Dial
 	access, err := etcd.OpenAccess(ctx, root)
 	if err != nil {
 		return nil, err

@@ -31,7 +31,8 @@ func start(t *testing.T) (*api.Client, kvstore.Store, *pki.Authority) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, socket := etcd.NewMemory(), filepath.Join(dir, "admin.sock")
+	store := etcd.NewMemory()
+	socket := filepath.Join(dir, "admin.sock")
 	h := New(Config{
 		Cluster: "east", Authority: ca, Store: store, NodeCredentials: true, Log: slog.New(slog.DiscardHandler),
 		Listen: func(context.Context) (net.Listener, error) { return net.Listen("tcp", "127.0.0.1:0") },

@@ -54,14 +54,18 @@ func NewNodeAPI(cfg NodeAPIConfig) (n *NodeAPI, err error) {
 	var accounts svid.Accounts
 	switch k := cfg.Kubernetes; {
 	case k != nil:
-		server.Authenticate, server.Directory, accounts = k.Authenticate, k.Directory, k.Accounts
+		server.Authenticate = k.Authenticate
+		server.Directory = k.Directory
+		accounts = k.Accounts
 		server.Addresses = k.Addresses
 		if cfg.Holder != nil {
 			credentials = cfg.Holder.newCredentials(k.Nodes, cfg.Mirror)
 		}
 	case cfg.Holder != nil:
 		credentials = cfg.Holder.newCredentials(nil, cfg.Mirror)
-		server.TLS, server.Identify, accounts = credentials.ServerTLS(), credentials.Identify, credentials
+		server.TLS = credentials.ServerTLS()
+		server.Identify = credentials.Identify
+		accounts = credentials
 		server.Addresses = credentials.Addresses
 	default:
 		return nil, errors.New("the node API needs Kubernetes or per-node credentials to authenticate nodes")

@@ -42,7 +42,8 @@ func TestRestoreKeepsWithdrawnAccess(t *testing.T) {
 		entry, _ := store.Get(ctx, op.Key)
 		return string(entry.Value) == string(op.Value)
 	}
-	consent, allow := put(policy.KindConsent, "west", false), put(policy.KindCiliumClusterwide, "allow", false)
+	consent := put(policy.KindConsent, "west", false)
+	allow := put(policy.KindCiliumClusterwide, "allow", false)
 	change(consent, allow, put(policy.KindNamespace, "shop", false), put(policy.KindNamespace, "vault", true))
 	backup, err := client.Backup(ctx)
 	must(err)

@@ -133,7 +133,8 @@ func (b Backups) restoreIdentity(ctx context.Context, e api.BackupEntry, done *a
 	case err == nil:
 		done.Written += len(ops)
 	case errors.Is(err, kvstore.ErrConflict):
-		done.Same, err = done.Same+len(ops), nil
+		done.Same += len(ops)
+		err = nil
 	}
 	return err
 }

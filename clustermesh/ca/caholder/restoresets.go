@@ -96,7 +96,9 @@ func (r *setRestore) merge(ctx context.Context, layout durable.Layout, saved dur
 		return err
 	}
 
-	reverts, values, now := map[string][]byte{}, saved.Values(), merged.Values()
+	reverts := map[string][]byte{}
+	values := saved.Values()
+	now := merged.Values()
 	for _, key := range slices.Sorted(maps.Keys(values)) {
 		current, exists := now[key]
 		if bytes.Equal(current, values[key]) || r.revealedBy(api.BackupEntry{Key: layout.Prefix + key, Value: values[key]}) != "" {

@@ -144,7 +144,8 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	options := peering.ConnectOptions{Isolated: !bool(req.Introduce), Scope: req.Scope, Path: peering.PathChoice(req.Path)}
-	options.Via, options.Widen = req.Via, req.Widen
+	options.Via = req.Via
+	options.Widen = req.Widen
 	options.Missing = req.Missing
 	if err := options.Path.Check(); err != nil {
 		api.Answer(w, nil, api.Invalid("%w", err))
@@ -155,7 +156,8 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 			strings.Join(problems, "; ")))
 		return
 	}
-	out, began := api.NewEvents(w), time.Now()
+	out := api.NewEvents(w)
+	began := time.Now()
 	// Several clusters may be joined, but only the last event has the stage done.
 	var held *api.ConnectEvent
 	var joined []string
@@ -166,11 +168,13 @@ func (s Routes) connect(w http.ResponseWriter, r *http.Request) {
 			held = nil
 		}
 		if ev.Stage == peering.StageRenumber && s.outlivesAgents {
-			ev.Stage, ev.Notice = peering.StagePlan, true // or the client would wait for a restart
+			ev.Stage = peering.StagePlan
+			ev.Notice = true // or the client would wait for a restart
 		}
 		event := apiEvent(ev)
 		if ev.Stage == peering.StageDone {
-			held, joined = &event, append(joined, ev.Peer)
+			held = &event
+			joined = append(joined, ev.Peer)
 			return
 		}
 		out.Send(event)

@@ -32,7 +32,8 @@ func (s Routes) setPath(w http.ResponseWriter, r *http.Request) {
 		api.Answer(w, nil, api.Missing("this server cannot change paths"))
 		return
 	}
-	out, began := api.NewEvents(w), time.Now()
+	out := api.NewEvents(w)
+	began := time.Now()
 	err := s.SetPath(r.Context(), r.PathValue("name"), options, func(ev peering.Event) { out.Send(apiEvent(ev)) })
 	if err != nil {
 		out.Send(api.ConnectEvent{

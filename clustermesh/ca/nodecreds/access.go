@@ -34,7 +34,8 @@ func role(kubernetes bool) etcd.Role {
 			kvstore.Prefix, migratedPrefix, private + "gossip", private + "cluster-id", private + "policy/declared/", private + "policy/nodes/",
 		},
 	}
-	r.Read, r.Write = append(r.Read, private+"global-dns/"), append(r.Write, globaldns.PublisherKey)
+	r.Read = append(r.Read, private+"global-dns/")
+	r.Write = append(r.Write, globaldns.PublisherKey)
 	if kubernetes {
 		r.Read = append(r.Read, private+"gateway/", RevokedPrefix)
 		r.Write = append(r.Write, private+"exporter/", served.Prefix)

@@ -40,7 +40,8 @@ func allocate(node string, pools []netip.Prefix, grants []Grant) (cidrs []netip.
 			return nil, denied("%s has no free /%d: remove machines that are gone with clustermesh node forget", pool, bits)
 		}
 		cidr := netip.PrefixFrom(parts[i].Addr(), bits)
-		cidrs, taken = append(cidrs, cidr), append(taken, cidr)
+		cidrs = append(cidrs, cidr)
+		taken = append(taken, cidr)
 	}
 	return cidrs, nil
 }

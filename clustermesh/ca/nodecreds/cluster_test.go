@@ -121,7 +121,8 @@ func (c *cluster) dial(cfg etcd.Config) kvstore.Store {
 }
 
 func (c *cluster) startHolder() *cluster {
-	t, s := c.t, c.Service
+	t := c.t
+	s := c.Service
 	must(t, Prepare(t.Context(), s.Root, s.Store, c.objects != nil))
 	server, err := nodeapi.NewServer(nodeapi.ServerConfig{TLS: s.ServerTLS(), Identify: s.Identify, Admit: s.Admit, Log: quiet})
 	must(t, err)
@@ -203,9 +204,11 @@ func (c *cluster) keys(prefix string) (keys []string) {
 }
 
 func TestJoinToken(t *testing.T) {
-	ctx, c := t.Context(), newCluster(t, nil).startHolder()
+	ctx := t.Context()
+	c := newCluster(t, nil).startHolder()
 	wantError(t, "no token", c.node(1).Renew(ctx), "clustermesh node token node1")
-	replaced, token := c.token("node1"), c.token("node1")
+	replaced := c.token("node1")
+	token := c.token("node1")
 	wantError(t, "a replaced token", c.node(1).giveToken(replaced).Renew(ctx), "a newer one has replaced it")
 	wantError(t, "a truncated token", c.node(1).giveToken(token[:len(token)-3]).Renew(ctx), "not a complete join token")
 	wantError(t, "another node's token", c.node(2).giveToken(token).Renew(ctx), "is for node node1")
@@ -254,8 +257,10 @@ func TestJoinedMachinesHaveKnownAddresses(t *testing.T) {
 }
 
 func TestNodesAreConfined(t *testing.T) {
-	ctx, c := t.Context(), newCluster(t, nil).startHolder()
-	one, two := c.node(1).join(), c.node(2).join()
+	ctx := t.Context()
+	c := newCluster(t, nil).startHolder()
+	one := c.node(1).join()
+	two := c.node(2).join()
 	for _, key := range []string{"ca", "tokens/a", "workload-ca", "credentials/nodes/node1", "credentials/tokens/node2", "credentials/revoked/node1"} {
 		_, err := one.Get(ctx, private+key)
 		if err2 := one.Put(ctx, private+key, []byte("{}")); !errors.Is(err, kvstore.ErrDenied) || !errors.Is(err2, kvstore.ErrDenied) {
@@ -293,9 +298,12 @@ func TestNodesAreConfined(t *testing.T) {
 }
 
 func TestRevoke(t *testing.T) {
-	ctx, c := t.Context(), newCluster(t, nil).startHolder()
-	good, bad := c.node(1), c.node(2)
-	goodStore, badStore := good.join(), bad.join()
+	ctx := t.Context()
+	c := newCluster(t, nil).startHolder()
+	good := c.node(1)
+	bad := c.node(2)
+	goodStore := good.join()
+	badStore := bad.join()
 	// A second connection has a second lease.
 	must(t, bad.dial().Put(ctx, identity.AddressKey("east", netip.MustParseAddr("10.1.2.9")), []byte(`{"node":"node2"}`), kvstore.Leased))
 	<-badStore.Watch(ctx, kvstore.Prefix)
@@ -338,7 +346,8 @@ func TestRevoke(t *testing.T) {
 }
 
 func TestForgottenMachines(t *testing.T) {
-	ctx, c := t.Context(), newCluster(t, nil).startHolder()
+	ctx := t.Context()
+	c := newCluster(t, nil).startHolder()
 	forgotten := func(number int) *node {
 		n := c.node(number)
 		n.join()
@@ -376,10 +385,12 @@ func TestForgottenMachines(t *testing.T) {
 }
 
 func TestMigration(t *testing.T) {
-	ctx, c := t.Context(), newCluster(t, nil)
+	ctx := t.Context()
+	c := newCluster(t, nil)
 	must(t, peering.PrepareStore(ctx, c.Root, c.Authority))
 	files := etcd.Config{Endpoints: []string{c.etcd}, CAFile: c.file("ca.crt"), CertFile: c.file("agent.crt"), KeyFile: c.file("agent.key")}
-	shared, nodes := c.dial(files), []*node{c.node(1), c.node(2)}
+	shared := c.dial(files)
+	nodes := []*node{c.node(1), c.node(2)}
 	for _, n := range nodes {
 		must(t, n.publish(shared))
 		n.Issuer = Migration{n.machine, files.CAFile, files.CertFile, files.KeyFile}
@@ -444,9 +455,11 @@ func (b boundToken) Issue(ctx context.Context, r Request) (Response, error) {
 }
 
 func TestNodeObjectsLimitClaims(t *testing.T) {
-	ctx, kube := t.Context(), &objects{nodes: map[string]*NodeObject{}}
+	ctx := t.Context()
+	kube := &objects{nodes: map[string]*NodeObject{}}
 	c := newCluster(t, kube)
-	one, two := c.node(1), c.node(2)
+	one := c.node(1)
+	two := c.node(2)
 	wantError(t, "an etcd that does not confine nodes", one.Renew(ctx), "kvstore --node-credentials")
 	c.startHolder()
 	wantError(t, "no Node", one.Renew(ctx), "there is no Node")
@@ -489,7 +502,8 @@ func TestNodeObjectsLimitClaims(t *testing.T) {
 
 func TestClockThatWasAheadDoesNotLockOut(t *testing.T) {
 	const skew = 25 * 24 * time.Hour
-	ctx, c := t.Context(), newCluster(t, nil).startHolder()
+	ctx := t.Context()
+	c := newCluster(t, nil).startHolder()
 	n := c.node(1)
 	n.join()
 	usable := func(when string) {
@@ -513,7 +527,8 @@ func TestClockThatWasAheadDoesNotLockOut(t *testing.T) {
 
 	n.Now = func() time.Time { return time.Now().Add(skew) }
 	must(t, n.Renew(ctx))
-	n.Now, n.Issuer = time.Now, n.machine
+	n.Now = time.Now
+	n.Issuer = n.machine
 	if !n.due() {
 		t.Error("a certificate that is not valid yet is not due")
 	}

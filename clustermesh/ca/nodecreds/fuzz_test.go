@@ -34,7 +34,8 @@ func FuzzAuthorize(f *testing.F) {
 		f.Add(key, []byte(`{"id":65792,"labels":{"app":"web"},"at":1,"keys":[""]}`), false, false)
 	}
 	f.Fuzz(func(t *testing.T, key string, value []byte, leased, deleted bool) {
-		w, own := etcd.Write{Key: key, Value: value, Leased: leased, Delete: deleted, IfAbsent: !deleted}, nodeEntry(1)
+		w := etcd.Write{Key: key, Value: value, Leased: leased, Delete: deleted, IfAbsent: !deleted}
+		own := nodeEntry(1)
 		j := judge{Node: own.Name, Claims: claimsOf(own), cluster: "east", writes: []etcd.Write{w}, stored: stored}
 		if j.check(w) != nil {
 			return

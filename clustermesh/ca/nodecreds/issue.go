@@ -155,7 +155,8 @@ func (s *Service) fromObject(ctx context.Context, a *applicant, name, current st
 	if what := a.beyond(object.Claims); what != "" {
 		return denied("Node %s does not have the %s", name, what)
 	}
-	a.Object, a.UID = name, object.UID
+	a.Object = name
+	a.UID = object.UID
 	// After a loss of etcd's data, keeping the user saves the agent a restart.
 	if cert, err := pki.ParseCert([]byte(current)); err == nil && cert.CheckSignatureFrom(s.Authority.Cert) == nil {
 		if node, _ := pki.NodeOf(cert.Subject.CommonName); node == a.Node {

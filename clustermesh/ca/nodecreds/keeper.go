@@ -109,7 +109,8 @@ func (k *Keeper) Renew(ctx context.Context) error {
 	if err != nil && ctx.Err() == nil && !sameFailure(k.failure, err) {
 		k.Log.Warn("failed to get this node's etcd certificate; will retry", "error", err)
 	}
-	k.failure, k.changed = err, k.changed || changed
+	k.failure = err
+	k.changed = k.changed || changed
 	return err
 }
 
@@ -151,7 +152,8 @@ func (k *Keeper) renew(ctx context.Context) (changed bool, err error) {
 	if err := k.store(response); err != nil {
 		return false, fmt.Errorf("store the node's credential: %w", err)
 	}
-	k.csr, k.key = nil, nil
+	k.csr = nil
+	k.key = nil
 	k.Log.Info("got this node's etcd certificate", "user", cert.Leaf.Subject.CommonName, "expires", cert.Leaf.NotAfter)
 	return changed, nil
 }

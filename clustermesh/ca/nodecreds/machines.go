@@ -123,7 +123,8 @@ func (s *Service) fromCredential(ctx context.Context, a *applicant, c nodeapi.Cr
 		if a.token, err = s.verifyToken(ctx, c.Token); err != nil {
 			return err
 		}
-		a.User, a.namespaces = a.token.User, a.token.Namespaces
+		a.User = a.token.User
+		a.namespaces = a.token.Namespaces
 		a.Temporary = a.token.Temporary
 		return a.token.usableFor(csr)
 	case c.Cert.Subject.CommonName != pki.UserAgent:

@@ -72,7 +72,8 @@ func TestRules(t *testing.T) {
 		}
 		return all
 	}
-	used, unused := ident(65800, "used", nil), ident(65801, "unused", nil)
+	used := ident(65800, "used", nil)
+	unused := ident(65801, "unused", nil)
 	stored := keys{
 		identity.ClusterKey:                     []byte(info(func(*identity.ClusterInfo) {})),
 		key("nodes/east/node2"):                 identity.EncodeNode(nodeEntry(2)),

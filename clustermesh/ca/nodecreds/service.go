@@ -100,7 +100,8 @@ func (s *Service) Run(ctx context.Context) error {
 		expiring.Go(func() { s.expireMembers(ctx) })
 	}
 
-	revoked, mode := s.Store.Watch(ctx, RevokedPrefix), s.Store.Watch(ctx, ModeKey)
+	revoked := s.Store.Watch(ctx, RevokedPrefix)
+	mode := s.Store.Watch(ctx, ModeKey)
 	var sweepAt time.Time
 	for last := ""; ctx.Err() == nil; {
 		pause, err := s.reconcile(ctx)

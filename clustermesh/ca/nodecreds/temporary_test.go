@@ -15,7 +15,8 @@ import (
 
 func TestGroupToken(t *testing.T) {
 	var dead atomic.Value
-	ctx, c := t.Context(), newCluster(t, nil)
+	ctx := t.Context()
+	c := newCluster(t, nil)
 	c.Running = func(_ context.Context, n identity.Node) bool { return n.Name != dead.Load() }
 	c.startHolder()
 

@@ -114,9 +114,11 @@ func digest(data []byte) []byte {
 
 // checkTokenRequest returns the token's lifetime, and the terms of a group token's members.
 func checkTokenRequest(r api.JoinTokenRequest) (ttl time.Duration, terms Temporary, err error) {
-	usual, longest := defaultTokenTTL, maxTokenTTL
+	usual := defaultTokenTTL
+	longest := maxTokenTTL
 	if r.Reusable {
-		usual, longest = defaultGroupTokenTTL, maxGroupTokenTTL
+		usual = defaultGroupTokenTTL
+		longest = maxGroupTokenTTL
 		terms = Temporary{Token: r.Node, Seconds: cmp.Or(r.RemoveAfterSeconds, defaultRemoveAfter)}
 	}
 	ttl = cmp.Or(time.Duration(r.TTLSeconds)*time.Second, usual)
@@ -267,7 +269,8 @@ func (s *Service) abandon(ctx context.Context, node string) error {
 	if err != nil || record.User == "" || record.User != g.User {
 		return err
 	}
-	record.User, record.CSR = "", nil
+	record.User = ""
+	record.CSR = nil
 	s.Log.Warn("a join was rolled back, so its token is valid again", "node", node)
 	return s.Store.CompareAndSwap(ctx, tokensPrefix+node, revision, encode(record))
 }

@@ -30,7 +30,8 @@ func (s *Service) unconfirmed(ctx context.Context, revoked string) string {
 	if err != nil {
 		return fmt.Sprintf("warning: cannot check the other nodes' agents (%v): %s", err, effect)
 	}
-	silent, slots := make([]string, len(entries)), make(chan struct{}, maxProbes)
+	silent := make([]string, len(entries))
+	slots := make(chan struct{}, maxProbes)
 	var probes sync.WaitGroup
 	for i, entry := range entries {
 		if n, err := identity.DecodeNode(entry.Key, entry.Value); err == nil && n.Name != revoked {

@@ -138,7 +138,8 @@ func (e experiment) runPool(ctx context.Context, out *outcome) error {
 			return err
 		}
 		out.mu.Lock()
-		out.first, out.last = append(out.first, first), append(out.last, last)
+		out.first = append(out.first, first)
+		out.last = append(out.last, last)
 		out.mu.Unlock()
 	}
 	return nil

@@ -90,7 +90,8 @@ func firstProbes(r *rand.Rand, m poolModel, dead, interval int) []int {
 // probesBefore returns the number of probes that precede the one to a given member.
 // The other members are probed in an order that is shuffled after each round.
 func probesBefore(r *rand.Rand, others int) int {
-	next, victim := r.IntN(others), r.IntN(others)
+	next := r.IntN(others)
+	victim := r.IntN(others)
 	if victim >= next {
 		return victim - next
 	}

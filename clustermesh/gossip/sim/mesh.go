@@ -142,7 +142,8 @@ func (w mesh) killCluster(r *rand.Rand) clusterDeath {
 // step 0, because no member has answered its probes for StaleAfter. If the
 // members had not been probed for a long time, echo replies count instead.
 func (w mesh) stale(r *rand.Rand, m poolModel) int {
-	interval, after := steps(m.ProbeInterval), steps(w.timing.StaleAfter(w.clusters-1))
+	interval := steps(m.ProbeInterval)
+	after := steps(w.timing.StaleAfter(w.clusters - 1))
 	look := r.IntN(steps(idleStepInterval))
 	ago := r.IntN(interval) + interval*geometric(r, w.answered(m))
 	// Replies sent before the failure arrive after it.
@@ -162,8 +163,9 @@ func (w mesh) answered(m poolModel) float64 {
 func (w mesh) echoes() float64 {
 	m := w.speakerPool(0)
 	period := w.timing.StaleAfter(w.clusters-1) + idleStepInterval/2 + 2*time.Duration(w.meshDelay)*step
-	turn, often := w.answered(m), 0.0 // often: per answered probe
-	for n := 1.0; n <= 1000; n++ {    // with 255 clusters, terms are negligible after a few hundred
+	turn := w.answered(m)
+	often := 0.0                   // often: per answered probe
+	for n := 1.0; n <= 1000; n++ { // with 255 clusters, terms are negligible after a few hundred
 		often += math.Pow(1-turn, math.Floor(n*float64(period)/float64(m.ProbeInterval)))
 	}
 	sample := float64(min(sampleSize, w.nodes/w.clusters))

@@ -99,7 +99,8 @@ func (n *network) loses() bool {
 
 // losesRoundTrip reports whether the next packet or its response is lost.
 func (n *network) losesRoundTrip() bool {
-	there, back := n.loses(), n.loses()
+	there := n.loses()
+	back := n.loses()
 	return there || back
 }
 

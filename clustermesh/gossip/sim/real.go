@@ -60,7 +60,8 @@ func (d *deathLog) record(accused, by string) {
 	if now.Sub(d.last[accused]) > episodeGap {
 		d.episodes++
 	}
-	d.declared[accused][by], d.last[accused] = now, now
+	d.declared[accused][by] = now
+	d.last[accused] = now
 	wait.Notify(d.changed)
 }
 
@@ -118,8 +119,14 @@ func (p *pool) add(name string, profile gossip.Profile) error {
 	t := p.net.join(name)
 	c := memberlist.DefaultLANConfig()
 	profile.Apply(c)
-	c.Name, c.Label, c.Transport, c.LogOutput = name, "mesh", t, io.Discard
-	c.Events, c.Ping, c.Delegate, c.RequireNodeNames = events{name, p.log}, payloadDelegate{}, payloadDelegate{}, true
+	c.Name = name
+	c.Label = "mesh"
+	c.Transport = t
+	c.LogOutput = io.Discard
+	c.Events = events{name, p.log}
+	c.Ping = payloadDelegate{}
+	c.Delegate = payloadDelegate{}
+	c.RequireNodeNames = true
 	c.SecretKey = make([]byte, 32) // enables encryption; the value is irrelevant
 	m, err := memberlist.Create(c)
 	if err != nil {

@@ -198,7 +198,8 @@ func (o Options) simulate(ctx context.Context, row *Row) error {
 	r := rand.New(rand.NewPCG(o.Seed, uint64(row.Nodes)<<32|uint64(row.Clusters)<<16|uint64(row.Loss*10_000)))
 	w := o.mesh(row)
 	var accused, detected, everywhere, cluster []int
-	lateRefutations, missed := 0.0, 0
+	lateRefutations := 0.0
+	missed := 0
 	for range o.Trials {
 		if ctx.Err() != nil {
 			return ctx.Err()
@@ -229,7 +230,8 @@ func (o Options) simulate(ctx context.Context, row *Row) error {
 func (w mesh) costs(row *Row) {
 	m := w.pool(0, 0)
 	idle := m.idle()
-	row.PacketsPerSecond, row.BytesPerSecond = idle.packets, idle.bytes
+	row.PacketsPerSecond = idle.packets
+	row.BytesPerSecond = idle.bytes
 	row.SpeakerBytesPerSecond = idle.bytes
 	if w.clusters > 1 {
 		row.SpeakerBytesPerSecond += w.speakerPool(0).idle().bytes + w.echoes()*echoBytes

@@ -60,13 +60,18 @@ func TestModelAgreesWithRealMembers(t *testing.T) {
 // A row depends only on the seed, not on the order or the other rows.
 func TestSeedDecides(t *testing.T) {
 	o := Defaults()
-	o.Nodes, o.Clusters, o.Loss, o.Trials = []int{10, 1000}, []int{1, 3}, []float64{0, 0.05}, 20
+	o.Nodes = []int{10, 1000}
+	o.Clusters = []int{1, 3}
+	o.Loss = []float64{0, 0.05}
+	o.Trials = 20
 	all := simulated(t, o)
 	if again := simulated(t, o); !reflect.DeepEqual(all, again) {
 		t.Error("the same seed gave another result")
 	}
 	last := all[len(all)-1]
-	o.Nodes, o.Clusters, o.Loss = []int{last.Nodes}, []int{last.Clusters}, []float64{last.Loss}
+	o.Nodes = []int{last.Nodes}
+	o.Clusters = []int{last.Clusters}
+	o.Loss = []float64{last.Loss}
 	if alone := simulated(t, o); !reflect.DeepEqual(alone[0], last) {
 		t.Errorf("alone: %+v, among others: %+v", alone[0], last)
 	}
@@ -94,7 +99,10 @@ func TestBounds(t *testing.T) {
 		everywhere      float64
 	}{{9, 3, 2000}, {3000, 1, 2000}, {5000, 1, 2050}, {5000, 255, 2000}} {
 		o := Defaults()
-		o.Nodes, o.Clusters, o.Loss, o.Trials = []int{size.nodes}, []int{size.clusters}, []float64{0, 0.01}, 400
+		o.Nodes = []int{size.nodes}
+		o.Clusters = []int{size.clusters}
+		o.Loss = []float64{0, 0.01}
+		o.Trials = 400
 		for _, r := range simulated(t, o) {
 			if r.Everywhere.P99 > size.everywhere || (r.ClusterEverywhere != nil && r.ClusterEverywhere.P99 > 5000) ||
 				r.FalseQuarantinesPerDay > 1e-6 {
@@ -107,7 +115,10 @@ func TestBounds(t *testing.T) {
 // TestLargePools simulates pools that are too large to run on one machine.
 func TestLargePools(t *testing.T) {
 	o := Defaults()
-	o.Nodes, o.Clusters, o.Loss, o.Trials = []int{MaxNodes}, []int{1, MaxClusters}, []float64{0.05}, 3
+	o.Nodes = []int{MaxNodes}
+	o.Clusters = []int{1, MaxClusters}
+	o.Loss = []float64{0.05}
+	o.Trials = 3
 	for _, r := range simulated(t, o) {
 		if r.Detected.P50 < 1000 || r.Everywhere.P50 <= r.Detected.P50 {
 			t.Errorf("implausible: %+v", r)
@@ -122,12 +133,15 @@ func TestBinomial(t *testing.T) {
 		p float64
 	}{{0, 0.5}, {10, 0}, {10, 1}, {10, 0.3}, {10, 0.9}, {1000, 0.001}, {1000, 0.5}, {1_000_000, 0.25}} {
 		const draws = 4000
-		sum, squares := 0.0, 0.0
+		sum := 0.0
+		squares := 0.0
 		for range draws {
 			x := float64(binomial(r, c.n, c.p))
-			sum, squares = sum+x, squares+x*x
+			sum += x
+			squares = squares + x*x
 		}
-		mean, variance := float64(c.n)*c.p, float64(c.n)*c.p*(1-c.p)
+		mean := float64(c.n) * c.p
+		variance := float64(c.n) * c.p * (1 - c.p)
 		got := sum / draws
 		if math.Abs(got-mean) > 5*math.Sqrt(variance/draws) || !near(squares/draws-got*got, variance, 0.15) {
 			t.Errorf("%d trials of %v: mean %v, variance %v; want %v, %v",
@@ -143,7 +157,9 @@ func TestUnawareIsHowManyAreMissed(t *testing.T) {
 	row := Row{Nodes: 30, Clusters: 1, Loss: 0.5}
 	m := o.mesh(&row).pool(0, 0)
 	m.exhaust = true
-	r, missed, likely := random(), 0.0, 0.0
+	r := random()
+	missed := 0.0
+	likely := 0.0
 	const times = 3000
 	for range times {
 		c := spread(r, m, []seed{{0, 5}})
@@ -172,7 +188,8 @@ func TestCurve(t *testing.T) {
 
 func TestEachMemberIsProbedOncePerRound(t *testing.T) {
 	const others, draws = 9, 20_000
-	r, longest := random(), 0
+	r := random()
+	longest := 0
 	for range draws {
 		longest = max(longest, probesBefore(r, others))
 	}
@@ -183,16 +200,19 @@ func TestEachMemberIsProbedOncePerRound(t *testing.T) {
 
 func TestCheck(t *testing.T) {
 	for want, change := range map[string]func(*Options){
-		"2 nodes":                func(o *Options) { o.Nodes = []int{2} },
-		"1000001 nodes":          func(o *Options) { o.Nodes = []int{1_000_001} },
-		"0 clusters":             func(o *Options) { o.Clusters = []int{0} },
-		"256 clusters":           func(o *Options) { o.Clusters = []int{256} },
-		"-1 % loss":              func(o *Options) { o.Loss = []float64{-0.01} },
-		"NaN % loss":             func(o *Options) { o.Loss = []float64{math.NaN()} },
-		"0 trials":               func(o *Options) { o.Trials = 0 },
-		"round trip":             func(o *Options) { o.MeshRTT = time.Minute },
-		"retransmit":             func(o *Options) { o.Cluster.RetransmitMult = 0 },
-		"no combination":         func(o *Options) { o.Nodes, o.Clusters = []int{10}, []int{255} },
+		"2 nodes":       func(o *Options) { o.Nodes = []int{2} },
+		"1000001 nodes": func(o *Options) { o.Nodes = []int{1_000_001} },
+		"0 clusters":    func(o *Options) { o.Clusters = []int{0} },
+		"256 clusters":  func(o *Options) { o.Clusters = []int{256} },
+		"-1 % loss":     func(o *Options) { o.Loss = []float64{-0.01} },
+		"NaN % loss":    func(o *Options) { o.Loss = []float64{math.NaN()} },
+		"0 trials":      func(o *Options) { o.Trials = 0 },
+		"round trip":    func(o *Options) { o.MeshRTT = time.Minute },
+		"retransmit":    func(o *Options) { o.Cluster.RetransmitMult = 0 },
+		"no combination": func(o *Options) {
+			o.Nodes = []int{10}
+			o.Clusters = []int{255}
+		},
 		"suspicion multiplier 3": func(o *Options) { o.Cluster.SuspicionMult = 3 },
 		"probe interval 1ms":     func(o *Options) { o.Cluster.ProbeInterval = time.Millisecond },
 		"gossip interval 0s":     func(o *Options) { o.Mesh.GossipInterval = 0 },

@@ -362,7 +362,8 @@ func (s *propagation) assignPhases(members int) {
 func (s *propagation) exchange(from int) (late []int) {
 	interval := float64(s.m.pushPull()) / float64(step)
 	for range s.unknown {
-		own, chosen := s.r.Float64()*interval, s.r.ExpFloat64()*interval
+		own := s.r.Float64() * interval
+		chosen := s.r.ExpFloat64() * interval
 		late = append(late, from+int(min(own, chosen)))
 	}
 	sort.Ints(late)

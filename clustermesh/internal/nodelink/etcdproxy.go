@@ -42,7 +42,8 @@ func (a *Authenticator) DialEtcdProxy(ctx context.Context, node, endpoint string
 // serveProxy runs Server.ServeEtcdProxy until the node server stops.
 func (n *nodeServer) serveProxy(address net.Addr) {
 	ctx, cancel := context.WithCancel(context.Background())
-	n.proxied, n.stopProxy = NewQueue(address), cancel
+	n.proxied = NewQueue(address)
+	n.stopProxy = cancel
 	if n.ServeEtcdProxy == nil {
 		n.proxied.Close()
 		return
@@ -62,7 +63,8 @@ func (n *nodeServer) admitProxied(conn net.Conn, state *tls.ConnectionState) boo
 	if err != nil || (caller.Node == "" && !caller.HasCAKey) {
 		return false
 	}
-	key, limit := "proxy/"+caller.Node, maxProxyConnectionsPerNode
+	key := "proxy/" + caller.Node
+	limit := maxProxyConnectionsPerNode
 	if caller.Node == "" {
 		limit = maxProxyConnections
 	}

@@ -47,7 +47,8 @@ func (p *flowPool) get(
 ) (t *flowTarget, reused bool, err error) {
 	p.mu.Lock()
 	if p.targets == nil {
-		p.targets, p.dials = map[string]*flowTarget{}, make(chan struct{}, maxFlowDials)
+		p.targets = map[string]*flowTarget{}
+		p.dials = make(chan struct{}, maxFlowDials)
 	}
 	t = p.targets[key]
 	if t != nil && time.Since(t.since) > flowMaxAge {
@@ -90,7 +91,8 @@ func (p *flowPool) connect(t *flowTarget, timeout time.Duration, dial func(conte
 		err = fmt.Errorf("%w: no connection to its peering port within %s", ErrNoReply, timeout)
 	}
 	p.mu.Lock()
-	t.conn, t.err = l, err
+	t.conn = l
+	t.err = err
 	if timedOut {
 		p.expireIn(t, flowTimeoutMemory)
 	}

@@ -89,7 +89,8 @@ func newFirstRequests() *firstRequests { return &firstRequests{open: map[string]
 func (f *firstRequests) expect(conn *limitedConn, relayed bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	accepted, c := time.Now(), new(openConn)
+	accepted := time.Now()
+	c := new(openConn)
 	extend := func(measured time.Duration) {
 		f.mu.Lock()
 		defer f.mu.Unlock()
@@ -259,7 +260,8 @@ func (l *limitedListener) displaced(source netip.Prefix, limit int) (greedy *lim
 	most := l.by[source] + 1
 	for _, c := range silent {
 		if n := l.by[c.source]; n > most {
-			greedy, most = c, n
+			greedy = c
+			most = n
 		}
 	}
 	return greedy

@@ -68,7 +68,8 @@ func TestFewEntriesMoveBetweenOtherBackends(t *testing.T) {
 		{"one of three clusters", []Group{group(1, 1, 5), group(1, 11, 5), group(1, 21, 5)}, []Group{group(1, 11, 5), group(1, 21, 5)}, func(id uint32) bool { return id < 10 }},
 		{"one in a weighted cluster", []Group{group(9, 1, 20), group(1, 101, 5)}, []Group{group(9, 2, 19), group(1, 101, 5)}, func(id uint32) bool { return id == 1 }},
 	} {
-		before, after := Table(size, c.before), Table(size, c.after)
+		before := Table(size, c.before)
+		after := Table(size, c.after)
 		moved := 0
 		for i := range before {
 			if before[i] != after[i] && !c.gone(before[i]) {

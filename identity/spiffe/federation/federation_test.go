@@ -93,7 +93,8 @@ func (c *cluster) trust() svid.Trust { return must(c.issuer.Trust(c.Context())) 
 
 // listen serves the bundle endpoint, and returns its address.
 func (c *cluster) listen() string {
-	listener, done := must(net.Listen("tcp", "127.0.0.1:0")), make(chan error, 1)
+	listener := must(net.Listen("tcp", "127.0.0.1:0"))
+	done := make(chan error, 1)
 	go func() { done <- c.serveOn(c.Context(), listener) }()
 	c.Cleanup(func() { <-done })
 	return listener.Addr().String()
@@ -114,7 +115,8 @@ func (c *cluster) want(roots int, failure string) {
 }
 
 func TestGoSPIFFEFetchesTheBundleWithBothProfiles(t *testing.T) {
-	c, domain := newCluster(t, "prod.example.org"), spiffeid.RequireTrustDomainFromString("prod.example.org")
+	c := newCluster(t, "prod.example.org")
+	domain := spiffeid.RequireTrustDomainFromString("prod.example.org")
 	url := "https://" + c.listen()
 	auth := spiffefederation.WithSPIFFEAuth(
 		must(c.trust().Bundle.SPIFFE()), spiffeid.RequireFromPath(domain, svid.EndpointPath))
@@ -138,7 +140,8 @@ func TestGoSPIFFEFetchesTheBundleWithBothProfiles(t *testing.T) {
 		t.Error("the sequence number did not grow with a new root")
 	}
 
-	web, roots := httptest.NewTLSServer(nil), x509.NewCertPool() // It lends its certificate.
+	web := httptest.NewTLSServer(nil)
+	roots := x509.NewCertPool() // It lends its certificate.
 	defer web.Close()
 	roots.AddCert(web.Certificate())
 	c = newCluster(t, domain.Name())
@@ -149,7 +152,8 @@ func TestGoSPIFFEFetchesTheBundleWithBothProfiles(t *testing.T) {
 }
 
 func TestForeignBundleFollowsItsEndpointAndSurvivesFailures(t *testing.T) {
-	ours, theirs := newCluster(t, "east.mesh"), newCluster(t, "corp.example")
+	ours := newCluster(t, "east.mesh")
+	theirs := newCluster(t, "corp.example")
 	ours.target = theirs.listen()
 	ours.declaration.TrustDomains = []Domain{{
 		Name: "corp.example", URL: "https://spire.corp.example", Profile: ProfileSPIFFE,
@@ -188,7 +192,8 @@ func TestForeignBundleFollowsItsEndpointAndSurvivesFailures(t *testing.T) {
 }
 
 func TestBadResponsesKeepTheLastBundle(t *testing.T) {
-	ours, good := newCluster(t, "east.mesh"), must(newCluster(t, "corp.example").trust().Bundle.Document())
+	ours := newCluster(t, "east.mesh")
+	good := must(newCluster(t, "corp.example").trust().Bundle.Document())
 	var handler atomic.Pointer[http.HandlerFunc]
 	body := func(text string) http.HandlerFunc {
 		return func(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, text) }
@@ -220,7 +225,8 @@ func TestBadResponsesKeepTheLastBundle(t *testing.T) {
 }
 
 func TestStaticBundleInBothFormats(t *testing.T) {
-	ours, theirs := newCluster(t, "east.mesh"), newCluster(t, "cluster.local")
+	ours := newCluster(t, "east.mesh")
+	theirs := newCluster(t, "cluster.local")
 	ours.declaration.TrustDomains = []Domain{{Name: "cluster.local", Bundle: string(theirs.trust().Bundle.PEM())}}
 	ours.step()
 	ours.want(1, "")

@@ -65,14 +65,19 @@ func (s *State) declare(d Declaration) {
 		if e.Declared != digest(domain) {
 			if domain.URL == "" || (domain.Bundle != "" && e.Initial != digest(domain.Bundle)) {
 				bundle, _ := svid.ParseDocument(domain.Name, []byte(domain.Bundle)) // Parse has checked it.
-				e.Bundle, e.Refreshed = bundle.Encode(), time.Time{}
+				e.Bundle = bundle.Encode()
+				e.Refreshed = time.Time{}
 			}
-			e.Name, e.URL, e.Error, e.Due = domain.Name, domain.URL, "", time.Time{}
+			e.Name = domain.Name
+			e.URL = domain.URL
+			e.Error = ""
+			e.Due = time.Time{}
 			e.Declared, e.Initial = digest(domain), digest(domain.Bundle)
 		}
 		next = append(next, e)
 	}
-	s.Peers, s.Foreign = d.Peers, next
+	s.Peers = d.Peers
+	s.Foreign = next
 }
 
 func (s *State) find(name string) *entry {
@@ -111,7 +116,9 @@ func (e *entry) record(r result, now time.Time) {
 		e.Interval = min(2*cmp.Or(e.Interval, minRefresh), maxRetry)
 		return
 	}
-	e.Bundle, e.Error, e.Refreshed = r.bundle.Encode(), "", now
+	e.Bundle = r.bundle.Encode()
+	e.Error = ""
+	e.Refreshed = now
 	e.Interval, e.Due = r.interval, now.Add(r.interval)
 }
 

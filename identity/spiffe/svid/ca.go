@@ -86,7 +86,8 @@ func (p KeyPair) parse() (c *ca, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("tls.key: %w", err)
 	}
-	c.key, c.expires = pair.PrivateKey.(crypto.Signer), c.chain[0].NotAfter
+	c.key = pair.PrivateKey.(crypto.Signer)
+	c.expires = c.chain[0].NotAfter
 	for _, cert := range c.chain {
 		if cert.KeyUsage&x509.KeyUsageCertSign == 0 {
 			return nil, fmt.Errorf("tls.crt: %q lacks the key usage \"cert sign\"", cert.Subject)

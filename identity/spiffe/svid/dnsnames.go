@@ -38,7 +38,8 @@ func (i *Issuer) namesOnNode(node string) (digests map[string]uint64, omitted ma
 	if i.cfg.Names == nil || active == nil {
 		return nil, nil
 	}
-	digests, omitted = map[string]uint64{}, map[string]string{}
+	digests = map[string]uint64{}
+	omitted = map[string]string{}
 	for uid, all := range i.cfg.Names.NamesOnNode(node) {
 		names, forbidden := active.permitted(all)
 		digests[uid] = NamesDigest(names)

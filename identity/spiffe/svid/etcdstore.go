@@ -48,7 +48,8 @@ func (e *EtcdStore) load(ctx context.Context) (Stored, error) {
 	for _, entry := range entries {
 		switch entry.Key {
 		case stateKey:
-			stored.Data, stored.Version = entry.Value, strconv.FormatInt(entry.Revision, 10)
+			stored.Data = entry.Value
+			stored.Version = strconv.FormatInt(entry.Revision, 10)
 		case requestKey:
 			stored.Request = string(entry.Value)
 		}

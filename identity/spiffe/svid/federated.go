@@ -55,7 +55,8 @@ const EndpointPath = "/causeway/bundle-endpoint"
 // EndpointCertificate issues an SVID for the bundle endpoint.
 func (i *Issuer) EndpointCertificate() (*tls.Certificate, error) {
 	i.mu.Lock()
-	active, problem := i.active, i.problem
+	active := i.active
+	problem := i.problem
 	i.mu.Unlock()
 	if problem != nil {
 		return nil, problem

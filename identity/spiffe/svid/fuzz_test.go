@@ -27,7 +27,8 @@ func FuzzBundle(f *testing.F) {
 // FuzzKeys covers the issuer's stored CAs and JWT keys. A user's CA Secret has the
 // same parser.
 func FuzzKeys(f *testing.F) {
-	root, now := newTestCA(nil, newKey()), time.Unix(1_800_000_000, 0).UTC()
+	root := newTestCA(nil, newKey())
+	now := time.Unix(1_800_000_000, 0).UTC()
 	cas := state{
 		Active:  &slot{KeyPair: newTestCA(root, newKey()).under(root)},
 		Retired: []retired{{Roots: root.pem(), Until: now}},

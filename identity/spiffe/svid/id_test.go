@@ -33,7 +33,8 @@ func TestGranularityShapesIDAndCommonName(t *testing.T) {
 }
 
 func TestLongCommonNamesStayDistinct(t *testing.T) {
-	domain, seen := spiffeid.RequireTrustDomainFromString(testDomain), map[string]bool{}
+	domain := spiffeid.RequireTrustDomainFromString(testDomain)
+	seen := map[string]bool{}
 	for n := 1; n <= 253; n++ {
 		name := commonName(must(idOf(domain, Pod{Namespace: "shop", ServiceAccount: strings.Repeat("a", n)})))
 		if len(name) > 64 || seen[name] || !strings.HasPrefix(name, "east.mesh:shop:a") {
@@ -61,7 +62,8 @@ func (n fixedNames) NamesOf(_, _, _ string) ([]string, error) { return n, nil }
 func (n fixedNames) NamesOnNode(string) map[string][]string   { return map[string][]string{"uid": n} }
 
 func TestDNSNamesComeFromTheIssuerNotTheCSR(t *testing.T) {
-	issuer, want := newCluster(t, nil).issuers[0], []string{"web.shop.svc.cluster.local", "web.shop.svc"}
+	issuer := newCluster(t, nil).issuers[0]
+	want := []string{"web.shop.svc.cluster.local", "web.shop.svc"}
 	issuer.cfg.Names = fixedNames(want)
 	got := must(issuer.Sign(t.Context(), web, csrFor(newKey())))[0].DNSNames
 	if digests, _ := issuer.namesOnNode("node1"); !slices.Equal(got, want) || digests["uid"] != NamesDigest(got) {

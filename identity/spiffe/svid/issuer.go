@@ -218,8 +218,10 @@ func (i *Issuer) adopt(s *state, err error) {
 	if s == nil || s.Active == nil {
 		return
 	}
-	i.trust.Bundle.Roots, i.trust.Expires = s.roots(), s.Active.ca.expires
-	i.trust.Rotating, i.trust.Switch = s.Next != nil, time.Time{}
+	i.trust.Bundle.Roots = s.roots()
+	i.trust.Expires = s.Active.ca.expires
+	i.trust.Rotating = s.Next != nil
+	i.trust.Switch = time.Time{}
 	if s.Next != nil && !s.Next.Published.IsZero() {
 		i.trust.Switch = s.Next.Published.Add(s.Next.Delay)
 	}
@@ -268,7 +270,8 @@ func (i *Issuer) Sign(_ context.Context, pod Pod, csr []byte) ([]*x509.Certifica
 		return nil, fmt.Errorf("%w: invalid CSR: %w", ErrDenied, err)
 	}
 	i.mu.Lock()
-	active, problem := i.active, i.problem
+	active := i.active
+	problem := i.problem
 	i.mu.Unlock()
 	if problem != nil {
 		return nil, problem

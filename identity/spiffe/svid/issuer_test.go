@@ -120,7 +120,8 @@ func (c *cluster) wantReplaced(old Bundle) {
 }
 
 func TestSVIDHasOnlyThePodsID(t *testing.T) {
-	c, key := newCluster(t, nil), newKey()
+	c := newCluster(t, nil)
+	key := newKey()
 	chain := must(c.issuers[1].Sign(t.Context(), web, csrFor(key)))
 	parsed, err := x509svid.ParseRaw(Concat(chain), must(x509.MarshalPKCS8PrivateKey(key)))
 	if err != nil {
@@ -226,7 +227,9 @@ func (c *testCA) under(root *testCA) KeyPair {
 }
 
 func TestExternalCAFormats(t *testing.T) {
-	root, ec, rsaKey := newTestCA(nil, newKey()), newKey(), must(rsa.GenerateKey(rand.Reader, 2048))
+	root := newTestCA(nil, newKey())
+	ec := newKey()
+	rsaKey := must(rsa.GenerateKey(rand.Reader, 2048))
 	middle := newTestCA(root, newKey())
 	for name, pair := range map[string]KeyPair{
 		"PKCS #8":     newTestCA(root, ec).under(root),
@@ -236,7 +239,8 @@ func TestExternalCAFormats(t *testing.T) {
 			newTestCA(middle, ec).pem() + middle.pem() + root.pem(), encodePEM("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(ec))), root.pem(),
 		},
 	} {
-		c, key := newCluster(t, &pair), newKey()
+		c := newCluster(t, &pair)
+		key := newKey()
 		chain, err := c.issuers[0].Sign(t.Context(), web, csrFor(key))
 		if err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -257,7 +261,8 @@ func TestExternalRotationHasNoOutage(t *testing.T) {
 	if !must(c.sign())[1].Equal(renewed.cert) {
 		t.Error("an intermediate under the same root does not sign at once")
 	}
-	old, next := c.published(), newTestCA(nil, newKey())
+	old := c.published()
+	next := newTestCA(nil, newKey())
 	c.pair = newTestCA(next, newKey()).under(next)
 	c.pass(150 * time.Minute)
 	c.wantReplaced(old)
@@ -317,7 +322,8 @@ func TestUnusableExternalCAFailsClosed(t *testing.T) {
 		if err == nil || !strings.Contains(trust.Problem, want) || !strings.Contains(trust.Problem, "Secret ns/corporate") || len(trust.Bundle.Roots) != 1 {
 			t.Errorf("%s: Sign: %v; %d roots; problem: %s", want, err, len(trust.Bundle.Roots), trust.Problem)
 		}
-		c.pair, c.pairErr = good, nil
+		c.pair = good
+		c.pairErr = nil
 		c.sync()
 		c.pairErr = errors.New("connection refused")
 		c.sync()

@@ -113,7 +113,8 @@ func (i *Issuer) SignJWT(_ context.Context, pod Pod, audiences []string) (string
 	if err != nil {
 		return "", err
 	}
-	now, ttl := i.cfg.Now(), i.cfg.JWT.TTL
+	now := i.cfg.Now()
+	ttl := i.cfg.JWT.TTL
 	if ttl == 0 {
 		ttl = DefaultJWTTTL
 	}

@@ -114,7 +114,8 @@ func TestJWTKeyRotationBreaksNoVerifier(t *testing.T) {
 	c := newJWTCluster(t, JWTSettings{})
 	c.sync()
 	const step = 12 * time.Hour
-	first, copies := c.token(0), []map[string]crypto.PublicKey{c.published()}
+	first := c.token(0)
+	copies := []map[string]crypto.PublicKey{c.published()}
 	for range (2*jwtKeyPeriod + 3*jwtKeyRetention) / step {
 		before := c.token(0)
 		c.now = c.now.Add(step)

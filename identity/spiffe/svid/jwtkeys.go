@@ -137,7 +137,9 @@ func (s *jwtState) advance(now time.Time, published map[string]crypto.PublicKey)
 			return err
 		}
 		next.Since = time.Time{}
-		s.Active, s.Next, s.Retired = next, nil, append(s.Retired, old)
+		s.Active = next
+		s.Next = nil
+		s.Retired = append(s.Retired, old)
 	}
 	if s.Active == nil {
 		s.Active, err = generateJWTKey()

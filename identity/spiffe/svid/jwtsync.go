@@ -49,7 +49,8 @@ func (i *Issuer) addJWTTrust(t *Trust) {
 	r := &i.jwt
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	t.Bundle.JWTKeys, t.JWTIssuer = r.public, i.cfg.JWT.Issuer
+	t.Bundle.JWTKeys = r.public
+	t.JWTIssuer = i.cfg.JWT.Issuer
 	switch {
 	case r.problem != nil:
 		t.JWTProblem = "JWT-SVIDs cannot be issued: " + r.problem.Error()

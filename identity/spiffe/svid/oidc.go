@@ -69,7 +69,8 @@ func DiscoveryDocument(issuer string) []byte {
 func JWKS(keys map[string]crypto.PublicKey) ([]byte, error) {
 	set := KeySet(keys)
 	for n := range set.Keys {
-		set.Keys[n].Use, set.Keys[n].Algorithm = "sig", string(jwtAlgorithm)
+		set.Keys[n].Use = "sig"
+		set.Keys[n].Algorithm = string(jwtAlgorithm)
 	}
 	return json.Marshal(set)
 }

@@ -131,7 +131,8 @@ func (s *state) advance(w wanted) error {
 		} else if old != nil {
 			s.Next.TTL = old.TTL // Its SVIDs now depend on Next's roots.
 		}
-		s.Active, s.Next = s.Next, nil
+		s.Active = s.Next
+		s.Next = nil
 	}
 	s.Active.TTL = max(s.Active.TTL, w.ttl)
 	return nil

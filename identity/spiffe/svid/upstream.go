@@ -27,7 +27,8 @@ func (i *Issuer) upstreamCA(ctx context.Context, s *state, now time.Time) (*slot
 			err = next.ca.try(i.domain, now)
 		}
 		if err != nil {
-			next, warning = nil, fmt.Sprintf("the stored intermediate CA cannot be used: %v. %s", err, warning)
+			next = nil
+			warning = fmt.Sprintf("the stored intermediate CA cannot be used: %v. %s", err, warning)
 		}
 	}
 	i.mu.Lock()
@@ -52,7 +53,8 @@ func (e UpstreamEtcdStore) Load(ctx context.Context) (upstream.Stored, error) {
 	for _, entry := range entries {
 		switch entry.Key {
 		case upstreamKey:
-			stored.Data, stored.Version = entry.Value, fmt.Sprint(entry.Revision)
+			stored.Data = entry.Value
+			stored.Version = fmt.Sprint(entry.Revision)
 		case requestKey:
 			stored.Request = string(entry.Value)
 		}

@@ -39,7 +39,8 @@ func TestSwitchToAnUpstreamHasNoOutage(t *testing.T) {
 		t.Errorf("problem %q, renewal problem %q", trust.Problem, trust.RenewalProblem)
 	}
 	for range 2 {
-		old, root := c.published(), newTestCA(nil, newKey())
+		old := c.published()
+		root := newTestCA(nil, newKey())
 		for range 9 { // Each renewal comes before the new root's wait is over.
 			c.renewUnder(root, 3*time.Hour)
 			c.pass(20 * time.Minute)
@@ -53,7 +54,8 @@ func TestSVIDsDoNotOutliveTheIntermediate(t *testing.T) {
 	c.useUpstream()
 	c.renewUnder(newTestCA(nil, newKey()), 3*time.Hour)
 	c.pass(170 * time.Minute)
-	chain, trust := must(c.sign()), must(c.issuers[0].Trust(t.Context()))
+	chain := must(c.sign())
+	trust := must(c.issuers[0].Trust(t.Context()))
 	if !chain[0].NotAfter.Equal(chain[1].NotAfter) || !strings.Contains(trust.RenewalProblem, "expires at") {
 		t.Errorf("the SVID ends at %v and its CA at %v; warning %q", chain[0].NotAfter, chain[1].NotAfter, trust.RenewalProblem)
 	}

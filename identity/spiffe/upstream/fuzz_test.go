@@ -26,7 +26,9 @@ func FuzzSpec(f *testing.F) {
 
 // FuzzResponse checks that a CA's response is accepted only with the signed content.
 func FuzzResponse(f *testing.F) {
-	key, rootKey, template := must(newKey()), must(newKey()), caTemplate(defaultLifetime, nil)
+	key := must(newKey())
+	rootKey := must(newKey())
+	template := caTemplate(defaultLifetime, nil)
 	root := must(issue(template, template, rootKey, rootKey))
 	template.Subject.CommonName = "intermediate"
 	f.Add(must(issue(template, root, key, rootKey)).Raw, root.Raw, must(x509.MarshalECPrivateKey(key)))

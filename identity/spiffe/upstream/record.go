@@ -85,7 +85,8 @@ func (r Record) backoff(now time.Time) time.Duration {
 // Warning says why issuance will stop, or has stopped, unless someone acts. It is
 // empty while renewals succeed.
 func (r Record) Warning(now time.Time) string {
-	c, cause := r.Current, r.Attempt.Error
+	c := r.Current
+	cause := r.Attempt.Error
 	switch {
 	case c == nil && cause == "":
 		return "the upstream CA has not signed an intermediate yet"

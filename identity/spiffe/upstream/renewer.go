@@ -55,7 +55,8 @@ func (r *Renewer) Sync(ctx context.Context) error {
 	if order == "" || err != nil {
 		return err
 	}
-	started, reported := time.Now(), ""
+	started := time.Now()
+	reported := ""
 	in, err := r.obtain(ctx, func(reason string) {
 		if reason != reported && time.Since(started) > patience && r.update(ctx, func(record *Record, _ string) bool {
 			record.Attempt.Error = r.describe(reason)

@@ -49,7 +49,8 @@ func caTemplate(lifetime time.Duration, change change) *x509.Certificate {
 }
 
 func newFakeCA(parent *fakeCA, change change) *fakeCA {
-	template, key := caTemplate(maxLifetime, change), must(newKey())
+	template := caTemplate(maxLifetime, change)
+	key := must(newKey())
 	if parent == nil {
 		return &fakeCA{chain: []*x509.Certificate{must(issue(template, template, key, key))}, key: key}
 	}
@@ -72,7 +73,8 @@ func (f *fakeCA) Sign(_ context.Context, r Request) (Response, error) {
 var workloadProfile = Profile{CommonName: "test", TrustDomain: "east.mesh", Lifetime: defaultLifetime}
 
 func TestVerifyRejectsUnusableIntermediates(t *testing.T) {
-	inspection, constrained := Profile{PathLen: 1, Lifetime: time.Hour}, workloadProfile
+	inspection := Profile{PathLen: 1, Lifetime: time.Hour}
+	constrained := workloadProfile
 	constrained.Constrain = true
 	noSubCAs := func(c *x509.Certificate) { c.MaxPathLenZero = true }
 	onlyURIs := func(domain string) change {
@@ -113,7 +115,8 @@ func TestVerifyRejectsUnusableIntermediates(t *testing.T) {
 		},
 		"pinned garbage": {profile: workloadProfile, pinned: "x", wantReason: "roots.crt has 0"},
 	} {
-		ca, key := newFakeCA(nil, c.root), must(newKey())
+		ca := newFakeCA(nil, c.root)
+		key := must(newKey())
 		ca.change = c.own
 		response := must(ca.Sign(t.Context(), Request{Profile: c.profile, CSR: must(newCSR(c.profile, key))}))
 		if c.otherKey {
@@ -129,11 +132,14 @@ func TestVerifyRejectsUnusableIntermediates(t *testing.T) {
 func TestUpstreamThatSeesOnlyTheCSRIssuesACA(t *testing.T) {
 	for _, p := range []Profile{workloadProfile, {PathLen: 1}, {TrustDomain: "east.mesh", Constrain: true}} {
 		p.Lifetime = time.Hour
-		ca, key := newFakeCA(nil, nil), must(newKey())
+		ca := newFakeCA(nil, nil)
+		key := must(newKey())
 		csr := must(newCSR(p, key))
 		block, _ := pem.Decode([]byte(csr))
 		ca.change = func(c *x509.Certificate) {
-			c.IsCA, c.BasicConstraintsValid, c.KeyUsage = false, false, 0
+			c.IsCA = false
+			c.BasicConstraintsValid = false
+			c.KeyUsage = 0
 			c.ExtraExtensions = must(x509.ParseCertificateRequest(block.Bytes)).Extensions
 		}
 		in, err := verify(must(ca.Sign(t.Context(), Request{Profile: p, CSR: csr})), "", p, key, time.Now())
@@ -149,10 +155,13 @@ func TestUpstreamThatSeesOnlyTheCSRIssuesACA(t *testing.T) {
 
 func TestVerifyFindsTheRoot(t *testing.T) {
 	root := newFakeCA(nil, nil)
-	ca, key := newFakeCA(root, nil), must(newKey())
+	ca := newFakeCA(root, nil)
+	key := must(newKey())
 	request := Request{Profile: workloadProfile, CSR: must(newCSR(workloadProfile, key))}
 	certs := must(parseCerts(must(ca.Sign(t.Context(), request)).Chain))
-	own, middle, top := encodeCerts(certs[:1]), encodeCerts(certs[1:2]), encodeCerts(certs[2:])
+	own := encodeCerts(certs[:1])
+	middle := encodeCerts(certs[1:2])
+	top := encodeCerts(certs[2:])
 	for name, c := range map[string]struct{ chain, roots, pinned, wantChain, wantRoots string }{
 		"in the chain, with repeats": {own + middle + middle + top, "", "", own + middle, top},
 		"separate":                   {own + middle, top, "", own + middle, top},

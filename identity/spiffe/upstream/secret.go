@@ -17,7 +17,8 @@ func SecretCA(items map[string][]byte) (chain, key, roots string) {
 	for _, name := range []string{"ca-cert.pem", "cert-chain.pem"} {
 		for block, rest := pem.Decode(items[name]); block != nil; block, rest = pem.Decode(rest) {
 			if text := encodePEM(block.Type, block.Bytes); !seen[text] {
-				chain, seen[text] = chain+text, true
+				chain += text
+				seen[text] = true
 			}
 		}
 	}

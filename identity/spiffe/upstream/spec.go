@@ -142,7 +142,8 @@ func (s *Spec) parseIssuerRef(ref string) error {
 
 func (s *Spec) parseVault(u *url.URL, o *options) error {
 	v := &s.vault
-	v.host, v.mount = u.Host, strings.Trim(u.Path, "/")
+	v.host = u.Host
+	v.mount = strings.Trim(u.Path, "/")
 	v.auth = cmp.Or(o.take("auth", authKubernetes+"|"+authAppRole+"|"+authToken), authKubernetes)
 	v.authMount = cmp.Or(o.take("auth-mount", pathPattern), v.auth)
 	v.role, v.issuer = o.take("role", `\w[\w.-]*`), o.take("issuer", `\w[\w.-]*`)

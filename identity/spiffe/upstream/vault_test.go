@@ -23,7 +23,8 @@ type fakeVault struct {
 }
 
 func newFakeVault(t *testing.T, rejected string) *fakeVault {
-	v, ca := &fakeVault{}, newFakeCA(nil, nil)
+	v := &fakeVault{}
+	ca := newFakeCA(nil, nil)
 	v.Server = httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -144,7 +145,8 @@ func TestParse(t *testing.T) {
 
 func TestSecretLayouts(t *testing.T) {
 	certs := newFakeCA(newFakeCA(nil, nil), nil).chain
-	own, root := encodeCerts(certs[:1]), encodeCerts(certs[1:])
+	own := encodeCerts(certs[:1])
+	root := encodeCerts(certs[1:])
 	for name, texts := range map[string]map[string]string{
 		"TLS":           {"tls.crt": own + root, "tls.key": "key", "ca.crt": root},
 		"Istio":         {"ca-cert.pem": own, "cert-chain.pem": own + root, "ca-key.pem": "key", "root-cert.pem": root},

@@ -42,7 +42,8 @@ func newCSR(p Profile, key *ecdsa.PrivateKey) (string, error) {
 		KeyUsage: x509.KeyUsageDigitalSignature | x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}
 	if p.Constrain {
-		carrier.PermittedDNSDomainsCritical, carrier.PermittedURIDomains = true, []string{p.TrustDomain}
+		carrier.PermittedDNSDomainsCritical = true
+		carrier.PermittedURIDomains = []string{p.TrustDomain}
 	}
 	cert, err := issue(carrier, carrier, key, key)
 	if err != nil {

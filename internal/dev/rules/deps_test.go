@@ -50,7 +50,8 @@ func TestTransitiveImports(t *testing.T) {
 		chains := map[string]string{}
 		for line := range strings.Lines(string(out)) {
 			fields := strings.Fields(line)
-			pkg, imports := fields[0], fields[1:]
+			pkg := fields[0]
+			imports := fields[1:]
 			if under(pkg, h.prefix) {
 				chains[pkg] = pkg
 			} else if i := slices.IndexFunc(imports, func(p string) bool { return chains[p] != "" }); i >= 0 {

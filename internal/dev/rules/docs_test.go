@@ -94,7 +94,8 @@ func TestDocsLinksAndPathsExist(t *testing.T) {
 // TestTestsInDocsExist looks for the tests that the documentation names as `TestName/subtest/…`:
 // each part of a subtest's name is a string of its package's tests.
 func TestTestsInDocsExist(t *testing.T) {
-	functions, texts := map[string][]string{}, map[string]string{} // packages by function, tests' texts by package
+	functions := map[string][]string{}
+	texts := map[string]string{} // packages by function, tests' texts by package
 	err := filepath.WalkDir(".", func(file string, e fs.DirEntry, err error) error {
 		if err == nil && e.Name() == "node_modules" {
 			return filepath.SkipDir

@@ -36,7 +36,8 @@ func RealNodes(t testing.TB) {
 
 func condaProgram(t testing.TB, title string) string {
 	t.Helper()
-	name, variable := strings.ToLower(title), "CAUSEWAY_"+strings.ToUpper(title)
+	name := strings.ToLower(title)
+	variable := "CAUSEWAY_" + strings.ToUpper(title)
 	program, err := exec.LookPath(cmp.Or(os.Getenv(variable), name))
 	if err != nil {
 		unmet(t, fmt.Sprintf("%s%s: micromamba create -p DIR -c conda-forge %s; export %s=DIR/bin/%[3]s",

@@ -44,7 +44,9 @@ func FirstAfter[C, R any](
 				result, ok := try(ctx, candidates[index])
 				outcomes <- outcome{index, result, ok}
 			}()
-			next, running, headStart = next+1, running+1, time.After(delay)
+			next++
+			running++
+			headStart = time.After(delay)
 		}
 		select {
 		case <-headStart:

@@ -24,7 +24,8 @@ func TestFirst(t *testing.T) {
 		bubble.Test(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			defer cancel()
-			start, discarded := time.Now(), ""
+			start := time.Now()
+			discarded := ""
 			results, ok := First(ctx, strings.Fields(c.candidates), func(ctx context.Context, kind string) (string, bool) {
 				if kind == "hangs" || kind == "late" {
 					<-ctx.Done()

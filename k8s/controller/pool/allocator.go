@@ -199,7 +199,8 @@ func (a *Allocator) release(e *entry, unwanted func(netip.Addr) bool) {
 			return false
 		}
 		delete(a.owners, address)
-		a.released, a.freed = append(a.released[max(0, len(a.released)+1-maxReleased):], address), true
+		a.released = append(a.released[max(0, len(a.released)+1-maxReleased):], address)
+		a.freed = true
 		return true
 	})
 }

@@ -193,9 +193,11 @@ func TestDuplicateGoesToTheOldest(t *testing.T) {
 }
 
 func TestRandomHistories(t *testing.T) {
-	c, random := newCluster(t, "10.0.0.0/29 fd00::/126"), rand.New(rand.NewPCG(1, 2))
+	c := newCluster(t, "10.0.0.0/29 fd00::/126")
+	random := rand.New(rand.NewPCG(1, 2))
 	for range 2000 {
-		name, address := fmt.Sprint(random.IntN(10)), fmt.Sprint("10.0.0.", random.IntN(8))
+		name := fmt.Sprint(random.IntN(10))
+		address := fmt.Sprint("10.0.0.", random.IntN(8))
 		switch random.IntN(7) {
 		case 0:
 			c.remove(name)

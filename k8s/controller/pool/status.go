@@ -44,7 +44,8 @@ func WithAddresses(s *corev1.Service, ips []netip.Addr, now time.Time) *corev1.S
 			IP: ip.String(), IPMode: new(corev1.LoadBalancerIPModeVIP),
 		})
 	}
-	marker, message := meta.FindStatusCondition(s.Status.Conditions, ConditionAssigned), assignedMessage(ingress)
+	marker := meta.FindStatusCondition(s.Status.Conditions, ConditionAssigned)
+	message := assignedMessage(ingress)
 	if (len(ips) == 0 && marker == nil) || (len(ips) > 0 && marker != nil && marker.Message == message &&
 		assignedMessage(s.Status.LoadBalancer.Ingress) == message) {
 		return nil

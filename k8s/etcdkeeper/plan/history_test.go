@@ -93,7 +93,8 @@ func (c *cluster) hasQuorum() bool {
 
 // advance lets the scheduler and the servers act.
 func (c *cluster) advance() {
-	slots, empty := c.w.State.Slots, 0
+	slots := c.w.State.Slots
+	empty := 0
 	for _, s := range slots {
 		if c.w.Nodes[s.Node].Fitness < Leaving && c.rand.IntN(2) == 0 {
 			delete(c.stopped, s.Dir)
@@ -105,14 +106,17 @@ func (c *cluster) advance() {
 	}
 	switch {
 	case empty == len(slots):
-		c.store, c.members, c.learner = c.store+1, map[int]uint64{}, 0
+		c.store++
+		c.members = map[int]uint64{}
+		c.learner = 0
 		for _, s := range slots {
 			c.serial++
 			c.members[s.Index], *c.disk(s) = c.serial, disk{c.serial, c.store}
 		}
 		c.logf("store %d forms", c.store)
 	case c.w.State.Survivor && c.runs(slots[0]):
-		c.members, c.learner = map[int]uint64{slots[0].Index: c.disk(slots[0]).id}, 0
+		c.members = map[int]uint64{slots[0].Index: c.disk(slots[0]).id}
+		c.learner = 0
 	case c.hasQuorum() && c.learner == 0:
 		s := slots[c.rand.IntN(len(slots))]
 		if c.runs(s) && c.disk(s).id == 0 {
@@ -125,17 +129,22 @@ func (c *cluster) advance() {
 func (c *cluster) observe() {
 	c.w.Quorum = c.hasQuorum()
 	for i := range c.w.Members {
-		was, m := c.w.Members[i], Member{}
+		was := c.w.Members[i]
+		m := Member{}
 		if c.w.Quorum {
-			m.ID, m.Learner = c.members[i], c.members[i] != 0 && c.members[i] == c.learner
+			m.ID = c.members[i]
+			m.Learner = c.members[i] != 0 && c.members[i] == c.learner
 		}
 		s := c.w.State.Slot(i)
 		if s != nil && s.Node == "" {
 			m.PodNode, m.Unschedulable = was.PodNode, was.PodNode == ""
 		} else if s != nil && c.runs(*s) {
 			id := c.disk(*s).id
-			m.PodNode, m.Empty, m.Responds = s.Node, id == 0, id != 0 && id == c.members[i]
-			m.Healthy, m.Learner = m.Responds && c.w.Quorum, m.Learner || (m.Responds && id == c.learner)
+			m.PodNode = s.Node
+			m.Empty = id == 0
+			m.Responds = id != 0 && id == c.members[i]
+			m.Healthy = m.Responds && c.w.Quorum
+			m.Learner = m.Learner || (m.Responds && id == c.learner)
 		}
 		c.w.Members[i] = m
 		if !m.Healthy && s != nil {
@@ -151,7 +160,8 @@ func (c *cluster) observe() {
 func (c *cluster) step() Action {
 	c.advance()
 	c.observe()
-	step, had := Next(c.w), c.w.Quorum
+	step := Next(c.w)
+	had := c.w.Quorum
 	if step.Action == None || c.rand.IntN(5) == 0 { // The step fails.
 		return step.Action
 	}
@@ -178,13 +188,15 @@ func (c *cluster) save(step Step) {
 		c.fatalf("data is given up without need")
 	}
 	kept := func(s Slot) bool { now := step.State.Slot(s.Index); return now != nil && now.Dir == s.Dir }
-	copies, left := 0, 0
+	copies := 0
+	left := 0
 	for _, s := range c.w.State.Slots {
 		if _, exists := c.w.Nodes[s.Node]; exists && c.isVoter(s) {
 			copies, left = copies+1, left+count(kept(s))
 		}
 		if !kept(s) {
-			c.retired[s.Dir], c.w.Members[s.Index] = true, Member{}
+			c.retired[s.Dir] = true
+			c.w.Members[s.Index] = Member{}
 		}
 	}
 	if left < copies && (!step.Loss || left == 0) {
@@ -246,7 +258,8 @@ func (c *cluster) disturb(accidents bool) {
 		c.logf("%s gets fitness %d", name, n.Fitness)
 	case event == 8 && accidents:
 		n.Unreachable = !n.Unreachable
-		c.w.Nodes[name], c.accident = n, true
+		c.w.Nodes[name] = n
+		c.accident = true
 		c.logf("%s unreachable: %t", name, n.Unreachable)
 	case event == 9 && accidents:
 		delete(c.w.Nodes, name)
@@ -258,7 +271,8 @@ func (c *cluster) disturb(accidents bool) {
 // settle ends the disturbances, and expects the wanted members on fit nodes.
 func (c *cluster) settle() {
 	for name, n := range c.w.Nodes {
-		n.Unreachable, n.Fitness = false, min(n.Fitness, Outdated)
+		n.Unreachable = false
+		n.Fitness = min(n.Fitness, Outdated)
 		c.w.Nodes[name] = n
 	}
 	for range MaxSlots + 1 {

@@ -56,7 +56,8 @@ func (w World) record() Step {
 	s := w.State.clone()
 	s.Members = w.want()
 	for i := range s.Slots {
-		slot, m := &s.Slots[i], w.Members[s.Slots[i].Index]
+		slot := &s.Slots[i]
+		m := w.Members[s.Slots[i].Index]
 		if s.OnNodes && slot.Node == "" {
 			slot.Node = m.PodNode
 		}
@@ -139,8 +140,10 @@ func (w World) shrink() Step {
 	if len(slots) <= w.needed() {
 		return Step{}
 	}
-	first, last := slots[0].Index, slots[len(slots)-1].Index
-	index, reason := last, fmt.Sprintf("etcd shrinks to %s", counted(w.want()))
+	first := slots[0].Index
+	last := slots[len(slots)-1].Index
+	index := last
+	reason := fmt.Sprintf("etcd shrinks to %s", counted(w.want()))
 	if cmp.Or(
 		cmp.Compare(count(!w.voter(first)), count(!w.voter(last))),
 		cmp.Compare(count(!w.healthyVoter(first)), count(!w.healthyVoter(last))),
@@ -171,7 +174,8 @@ func (w World) shrink() Step {
 // join where it is.
 func (w World) refill() Step {
 	for _, slot := range w.State.Slots {
-		i, m := slot.Index, w.Members[slot.Index]
+		i := slot.Index
+		m := w.Members[slot.Index]
 		stuck := m.DownFor >= ReplaceAfter && (m.Unschedulable || w.Nodes[w.DataNode(i)].Unreachable)
 		if m.ID != 0 || (slot.Role == "" && (w.DataNode(i) == "" || (w.fitnessOf(i) < Leaving && !stuck))) {
 			continue
@@ -205,7 +209,8 @@ func (w World) finishJoin() Step {
 // replace removes a voter that is down and will not come back.
 func (w World) replace() Step {
 	for _, slot := range w.State.Slots {
-		i, m := slot.Index, w.Members[slot.Index]
+		i := slot.Index
+		m := w.Members[slot.Index]
 		if !w.voter(i) || m.Healthy {
 			continue
 		}
@@ -264,7 +269,9 @@ func (w World) move() Step {
 // restartFirstStart begins with one member if a first start waits in vain for all. A
 // majority without data proves that there never was a quorum.
 func (w World) restartFirstStart() Step {
-	slots, empty, stuck := w.State.Slots, 0, false
+	slots := w.State.Slots
+	empty := 0
+	stuck := false
 	for _, s := range slots {
 		m := w.Members[s.Index]
 		if s.Role != "" || w.Quorum {
@@ -310,7 +317,8 @@ func (w World) recover() Step {
 		if w.Lost(best.Index) || (len(alive) > 1 && !w.Members[best.Index].Responds) {
 			return Step{}
 		}
-		s.Slots, s.Survivor = []Slot{best}, true
+		s.Slots = []Slot{best}
+		s.Survivor = true
 		return Step{Action: Save, State: s, Loss: true, Reason: fmt.Sprintf(
 			"%d of %d members have lost their nodes or data: %s continues alone, and may lack the last writes",
 			len(voters)-len(alive), len(voters), PodName(best.Index))}
@@ -320,7 +328,8 @@ func (w World) recover() Step {
 		return Step{} // They form a new etcd by themselves.
 	}
 	w.State.Slots = nil
-	s.Slots, s.Survivor = nil, false
+	s.Slots = nil
+	s.Survivor = false
 	s.Generation++
 	s.Epoch = s.Generation
 	s.renew(0, w.bestNode(0), w.Members[0].Claim)

@@ -27,24 +27,34 @@ func world(want int, members, nodes string) World {
 		m := Member{ID: uint64(i + 1), PodNode: node}
 		switch condition {
 		case "":
-			m.Healthy, m.Responds = true, true
+			m.Healthy = true
+			m.Responds = true
 		case "learner":
-			slot.Role, m.Learner, m.Healthy, m.Responds = Learner, true, true, true
+			slot.Role = Learner
+			m.Learner = true
+			m.Healthy = true
+			m.Responds = true
 		case "removed":
 			m.ID = 0
 		case "new":
-			slot.Role, m.ID, m.Unschedulable = "", 0, node == ""
+			slot.Role = ""
+			m.ID = 0
+			m.Unschedulable = node == ""
 		case "long":
-			m.DownFor, m.LostFor = time.Hour, time.Hour
+			m.DownFor = time.Hour
+			m.LostFor = time.Hour
 		case "empty":
-			m.Empty, m.LostFor = true, time.Hour
+			m.Empty = true
+			m.LostFor = time.Hour
 		}
-		w.State.Slots, w.Members[i] = append(w.State.Slots, slot), m
+		w.State.Slots = append(w.State.Slots, slot)
+		w.Members[i] = m
 	}
 	if all, healthy := w.voters(); healthy < quorum(all) {
 		w.Quorum = false
 		for i := range w.Members {
-			w.Members[i].ID, w.Members[i].Healthy = 0, false
+			w.Members[i].ID = 0
+			w.Members[i].Healthy = false
 		}
 	}
 	return w
@@ -158,7 +168,8 @@ func TestEvictions(t *testing.T) {
 
 func TestFirstStartWithoutEnoughNodes(t *testing.T) {
 	w := world(3, "a:empty :new :new", "a")
-	w.State.Slots[0].Role, w.Members[0].LostFor = "", 0
+	w.State.Slots[0].Role = ""
+	w.Members[0].LostFor = 0
 	if got := describeStep(Next(w)); got != "wait" {
 		t.Errorf("while an autoscaler may add nodes: %s", got)
 	}

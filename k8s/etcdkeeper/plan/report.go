@@ -44,7 +44,8 @@ func Describe(w World) (r Report) {
 }
 
 func (w World) note(slot Slot) string {
-	i, m := slot.Index, w.Members[slot.Index]
+	i := slot.Index
+	m := w.Members[slot.Index]
 	node := w.DataNode(i)
 	const addNode = "add a node that can run a member"
 	_, free := w.betterNode(i)

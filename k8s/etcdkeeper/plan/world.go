@@ -165,7 +165,8 @@ func (w World) fitnessOf(index int) Fitness {
 // bestNode returns the best node that no other slot uses, or "". It spreads the
 // members over zones, but not at the price of a node that is likely to go.
 func (w World) bestNode(index int) string {
-	taken, inZone := map[string]bool{}, map[string]int{}
+	taken := map[string]bool{}
+	inZone := map[string]int{}
 	for _, s := range w.State.Slots {
 		if node := cmp.Or(w.DataNode(s.Index), w.Members[s.Index].PodNode); s.Index != index {
 			taken[node] = true
@@ -188,7 +189,8 @@ func (w World) bestNode(index int) string {
 		return Fit
 	}
 	return slices.MinFunc(free, func(a, b string) int {
-		x, y := w.Nodes[a], w.Nodes[b]
+		x := w.Nodes[a]
+		y := w.Nodes[b]
 		return cmp.Or(
 			cmp.Compare(certain(a), certain(b)),
 			cmp.Compare(slices.Index(w.Listed, a), slices.Index(w.Listed, b)),
@@ -234,7 +236,8 @@ func (w World) removable(index int) bool {
 // unavailable pod might allow it: it has the last copy of the data, or etcd has no
 // voter to spare.
 func (w World) Held(index int) bool {
-	voters, slot := 0, w.State.Slot(index)
+	voters := 0
+	slot := w.State.Slot(index)
 	for _, s := range w.State.Slots {
 		voters += count(s.Role == Voter)
 	}

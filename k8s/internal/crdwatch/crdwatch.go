@@ -38,7 +38,9 @@ func Retry[T any](ctx context.Context, client rest.Interface, name string, try f
 		return result, err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	changed, interrupted, done := make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{})
+	changed := make(chan struct{}, 1)
+	interrupted := make(chan struct{}, 1)
+	done := make(chan struct{})
 	go func() {
 		defer close(done)
 		Follow(ctx, client, name, func(*metav1.ObjectMeta) { signal(changed) }, func() { signal(interrupted) })
@@ -77,7 +79,8 @@ func Find(ctx context.Context, client rest.Interface, name string) error {
 func Follow(
 	ctx context.Context, client rest.Interface, name string, changed func(*metav1.ObjectMeta), interrupted func(),
 ) {
-	version, delay := "", firstRetry
+	version := ""
+	delay := firstRetry
 	for {
 		start := time.Now()
 		err := watchOnce(ctx, client, name, func(crd *metav1.ObjectMeta) {

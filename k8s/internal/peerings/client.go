@@ -70,7 +70,8 @@ type secret struct {
 // NewClient returns a client that reads Secrets in a namespace. It does not connect.
 func NewClient(cfg *rest.Config, namespace string, log *slog.Logger) (*Client, error) {
 	cfg = rest.CopyConfig(cfg)
-	cfg.QPS, cfg.Burst = 50, 100
+	cfg.QPS = 50
+	cfg.Burst = 100
 	core, err := k8s.CoreClient(cfg)
 	if err != nil {
 		return nil, err
@@ -213,7 +214,8 @@ func (c *Client) Origin(ctx context.Context, peer string) (o peering.Origin, err
 	if err != nil && !apierrors.IsNotFound(err) {
 		return o, fmt.Errorf("read the CRD %s: %w", CRDName, err)
 	}
-	o.Epoch, o.EpochStart = string(crd.UID), crd.CreationTimestamp.Time
+	o.Epoch = string(crd.UID)
+	o.EpochStart = crd.CreationTimestamp.Time
 	return o, nil
 }
 

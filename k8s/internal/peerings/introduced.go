@@ -72,8 +72,10 @@ func (s Spec) follows(introducer string) bool {
 // Peering allows.
 func (s Spec) acceptedBy(introducer *Peering) Spec {
 	a := introducer.Spec.AcceptIntroductions
-	s.Export, s.Import = cmp.Or(a.Export, introducer.Spec.Export), cmp.Or(a.Import, introducer.Spec.Import)
-	s.Labels, s.PodIPs = maps.Clone(s.Labels), introducer.Spec.PodIPs
+	s.Export = cmp.Or(a.Export, introducer.Spec.Export)
+	s.Import = cmp.Or(a.Import, introducer.Spec.Import)
+	s.Labels = maps.Clone(s.Labels)
+	s.PodIPs = introducer.Spec.PodIPs
 	maps.DeleteFunc(s.Labels, func(key, _ string) bool { return !slices.Contains(a.Labels, key) })
 	s.Introduced.By = introducer.Name
 	s.Introduced.Checksum = s.checksum()
@@ -143,14 +145,19 @@ func (c *Client) create(ctx context.Context, introducer *Peering, d peering.Decl
 		return err
 	}
 	p := &Peering{}
-	p.APIVersion, p.Kind, p.Name = APIVersion, Kind, d.Peer
+	p.APIVersion = APIVersion
+	p.Kind = Kind
+	p.Name = d.Peer
 	c.setOffer(&p.Spec, d)
 	p.Spec = p.Spec.acceptedBy(introducer)
 	return c.write(ctx, p)
 }
 
 func (c *Client) setOffer(s *Spec, d peering.Declaration) {
-	s.Endpoints, s.TransitEndpoints, s.Labels, s.ReplaceCA = d.Endpoints, d.TransitEndpoints, d.Labels, d.ReplaceCA
+	s.Endpoints = d.Endpoints
+	s.TransitEndpoints = d.TransitEndpoints
+	s.Labels = d.Labels
+	s.ReplaceCA = d.ReplaceCA
 	if secret, _ := c.Introductions.Unseal(d.Peer, s.Introduced.SealedSecret); !bytes.Equal(secret, d.Secret) {
 		s.Introduced.SealedSecret = c.Introductions.Seal(d.Peer, d.Secret)
 	}
@@ -202,7 +209,8 @@ func (c *Client) addIntroductions(p *Peering, status *Status) {
 		Message: "every selected cluster has a Peering",
 	}
 	if err != nil {
-		condition.Status, condition.Reason = metav1.ConditionFalse, "Incomplete"
+		condition.Status = metav1.ConditionFalse
+		condition.Reason = "Incomplete"
 		condition.Message = fmt.Sprintf("%.2000s", strings.ReplaceAll(err.Error(), "\n", "; "))
 	}
 	meta.SetStatusCondition(&status.Conditions, condition)

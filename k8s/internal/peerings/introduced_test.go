@@ -94,14 +94,16 @@ func TestIntroductionsWidenNothing(t *testing.T) {
 	want("with a trusted label", hub+"; west shop map[area:eu]", "Complete")
 
 	offers := f.offers
-	f.offers, f.err = nil, errors.New("no response")
+	f.offers = nil
+	f.err = errors.New("no response")
 	accept(&Acceptance{Export: &[]string{}})
 	want("without the introducer", hub+"; west none map[]", "no response")
 
 	edited := c.Get("west").Spec
 	edited.Export = &[]string{"docs"}
 	put("west", edited)
-	f.offers, f.err = offers, nil
+	f.offers = offers
+	f.err = nil
 	accept(&Acceptance{Clusters: "cluster=west", Labels: []string{"area"}})
 	want("after an edit", hub+"; west docs map[]", "Complete")
 }

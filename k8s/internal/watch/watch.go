@@ -69,7 +69,8 @@ func Run(ctx context.Context, k Kind, store cache.ReflectorStore) {
 // selectors, which may be empty.
 func From(client rest.Interface, resource, labels, fields string) cache.ListerWatcherWithContext {
 	return cache.NewFilteredListWatchFromClient(client, resource, metav1.NamespaceAll, func(o *metav1.ListOptions) {
-		o.LabelSelector, o.FieldSelector = labels, fields
+		o.LabelSelector = labels
+		o.FieldSelector = fields
 	})
 }
 

@@ -106,7 +106,8 @@ func TestTooManyNamesKeepTheFirst(t *testing.T) {
 
 func TestANameStaysWithItsNamespace(t *testing.T) {
 	var s store
-	owner, older := valid("a", 5, "shop.g.test,*.apps.g.test"), valid("b", 1, "shop.g.test,x.y.apps.g.test,own.g.test")
+	owner := valid("a", 5, "shop.g.test,*.apps.g.test")
+	older := valid("b", 1, "shop.g.test,x.y.apps.g.test,own.g.test")
 	s.update(owner)
 	r, _ := s.update(older, owner)
 	s.expect(t, "a *.apps.g.test", "a shop.g.test", "b own.g.test")

@@ -44,7 +44,8 @@ func (r *Registry) Update(requests []Request) (ops []kvstore.Op) {
 		return cmp.Or(a.Created.Compare(b.Created), cmp.Compare(a.Path(), b.Path()))
 	})
 	owned := r.incumbents(requests)
-	stored, granted := map[string][]byte{}, map[string]*globaldns.Declaration{}
+	stored := map[string][]byte{}
+	granted := map[string]*globaldns.Declaration{}
 	r.warnings = map[routing.ID][]string{}
 	for _, request := range requests {
 		d := r.grant(request, owned)
@@ -52,7 +53,8 @@ func (r *Registry) Update(requests []Request) (ops []kvstore.Op) {
 			continue
 		}
 		key := d.Key()
-		stored[key], granted[key] = d.Encode(), d
+		stored[key] = d.Encode()
+		granted[key] = d
 		if !bytes.Equal(stored[key], r.stored[key]) {
 			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: stored[key]})
 		}
@@ -62,7 +64,8 @@ func (r *Registry) Update(requests []Request) (ops []kvstore.Op) {
 			ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: key})
 		}
 	}
-	r.stored, r.previous = stored, granted
+	r.stored = stored
+	r.previous = granted
 	return ops
 }
 
@@ -89,7 +92,8 @@ func (o owners) of(name string) (namespace, matched string) {
 
 // incumbents returns the stored names that their namespaces still request.
 func (r *Registry) incumbents(requests []Request) owners {
-	had, owned := owners{}, owners{}
+	had := owners{}
+	owned := owners{}
 	for _, d := range r.previous {
 		for _, h := range d.Hosts {
 			had[h.Name] = ownerOf(d.ID)
@@ -110,7 +114,8 @@ func (r *Registry) grant(request Request, owned owners) *globaldns.Declaration {
 	warn := func(format string, args ...any) {
 		r.warnings[request.Source] = append(r.warnings[request.Source], fmt.Sprintf(format, args...))
 	}
-	d, before := request.Declaration, cmp.Or(r.previous[request.Key()], &globaldns.Declaration{})
+	d := request.Declaration
+	before := cmp.Or(r.previous[request.Key()], &globaldns.Declaration{})
 	if request.keepEndpoint {
 		d.Endpoint = before.Endpoint
 	}
@@ -128,7 +133,8 @@ func (r *Registry) grant(request Request, owned owners) *globaldns.Declaration {
 				h.Name, namespace, matched)
 			continue
 		}
-		owned[h.Name], d.Hosts = ownerOf(d.ID), append(d.Hosts, h)
+		owned[h.Name] = ownerOf(d.ID)
+		d.Hosts = append(d.Hosts, h)
 	}
 	if len(d.Hosts) == 0 && d.ID != globaldns.NameServerID {
 		return nil

@@ -193,10 +193,14 @@ func ownerOf(id globaldns.ID) string {
 // Request completes base with the names that are in the zones, and with the
 // settings. It also returns warnings about the other names.
 func (s Settings) Request(base Request, hosts Hosts, zones []string) (Request, []string) {
-	r, all := base, Hosts{}
-	r.Split, r.keepSplit, r.keepEndpoint = s.split, s.badSplit, s.badTarget
+	r := base
+	all := Hosts{}
+	r.Split = s.split
+	r.keepSplit = s.badSplit
+	r.keepEndpoint = s.badTarget
 	if !s.target.Empty() {
-		r.Addresses, r.Hostname = s.target.Addresses, s.target.Hostname
+		r.Addresses = s.target.Addresses
+		r.Hostname = s.target.Hostname
 	}
 	for _, name := range slices.Sorted(maps.Keys(hosts)) {
 		// With AnnotationHosts, names outside the zones are CNAMEs for those.

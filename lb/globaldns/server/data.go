@@ -53,8 +53,10 @@ func (d *data) apply(u globaldns.Update) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if u.Replace || d.records == nil {
-		d.records, d.below = map[string]*record{}, map[string]int{}
-		d.elsewhere, d.elsewhereBelow = map[string]globaldns.Elsewhere{}, map[string]int{}
+		d.records = map[string]*record{}
+		d.below = map[string]int{}
+		d.elsewhere = map[string]globaldns.Elsewhere{}
+		d.elsewhereBelow = map[string]int{}
 	}
 	if u.Settings != nil {
 		d.fed, d.settings, d.zones = true, *u.Settings, nil
@@ -74,7 +76,8 @@ func (d *data) apply(u globaldns.Update) {
 	for _, r := range u.Records {
 		if d.records[r.Name] == nil {
 			d.remove(r.Name)
-			added, start := &record{}, rand.Uint64()
+			added := &record{}
+			start := rand.Uint64()
 			added.draws[0].Store(start)
 			added.draws[1].Store(start)
 			d.records[r.Name] = added

@@ -9,7 +9,8 @@ import (
 
 // networkOf returns the network that shares a client's limits.
 func networkOf(client netip.Addr) netip.Prefix {
-	client, bits := client.Unmap().WithZone(""), 56
+	client = client.Unmap().WithZone("")
+	bits := 56
 	if client.Is4() {
 		bits = 24
 	}

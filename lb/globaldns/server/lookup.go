@@ -48,7 +48,9 @@ func (d *data) answer(q dns.Question, reply *dns.Msg) (cluster string) {
 	}
 	cluster, exists := l.run()
 	if l.othersMayKnow(exists) {
-		reply.Rcode, reply.Answer, reply.Extra = dns.RcodeServerFailure, nil, nil
+		reply.Rcode = dns.RcodeServerFailure
+		reply.Answer = nil
+		reply.Extra = nil
 		return ""
 	}
 	reply.Authoritative = true

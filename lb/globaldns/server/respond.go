@@ -43,7 +43,8 @@ func (s *server) respond(message []byte, how delivery) ([]byte, error) {
 	case query.Opcode != dns.OpcodeQuery:
 		reply.Rcode = dns.RcodeNotImplemented
 	case malformed || len(query.Question) != 1 || len(options) > 1:
-		reply.Rcode, reply.Question = dns.RcodeFormatError, nil
+		reply.Rcode = dns.RcodeFormatError
+		reply.Question = nil
 	case len(options) == 1 && options[0].Version() != 0:
 		reply.Rcode = dns.RcodeBadVers
 	case how == redirectToTCP:

@@ -32,7 +32,9 @@ type Sockets struct {
 }
 
 func (s Sockets) close() {
-	_, _, _ = s.UDP.Close(), s.TCP.Close(), s.Control.Close()
+	_ = s.UDP.Close()
+	_ = s.TCP.Close()
+	_ = s.Control.Close()
 }
 
 // server is the state of one [Serve].
@@ -136,12 +138,14 @@ func (s *server) count(update func(*globaldns.Status)) {
 func (s *server) status() globaldns.Status {
 	s.mu.Lock()
 	status := s.counts
-	status.Responses, status.Answers = maps.Clone(status.Responses), maps.Clone(status.Answers)
+	status.Responses = maps.Clone(status.Responses)
+	status.Answers = maps.Clone(status.Answers)
 	s.mu.Unlock()
 
 	s.data.mu.RLock()
 	defer s.data.mu.RUnlock()
-	status.Fed, status.Failing = s.data.fed, slices.Sorted(maps.Keys(s.data.failing))
+	status.Fed = s.data.fed
+	status.Failing = slices.Sorted(maps.Keys(s.data.failing))
 	status.Empty = s.data.fed && len(s.data.records) == 0
 	for cluster, state := range s.data.settings.Clusters {
 		if state.Alive {

@@ -178,7 +178,8 @@ func TestLookups(t *testing.T) {
 
 func TestUpdatesKeepEmptyNonTerminals(t *testing.T) {
 	s := newServer(slog.New(slog.DiscardHandler))
-	deep, sibling := recordOf("v4.deep.down"), recordOf("other.down")
+	deep := recordOf("v4.deep.down")
+	sibling := recordOf("other.down")
 	for _, step := range []struct {
 		update globaldns.Update
 		want   string
@@ -199,8 +200,11 @@ func TestUpdatesKeepEmptyNonTerminals(t *testing.T) {
 }
 
 func TestEmptyClusterDeniesNothing(t *testing.T) {
-	s, u := fedServer(), testUpdate()
-	u.Records, u.Elsewhere, u.Settings.Zones[0].Servers = nil, nil, u.Settings.Zones[0].Servers[:1]
+	s := fedServer()
+	u := testUpdate()
+	u.Records = nil
+	u.Elsewhere = nil
+	u.Settings.Zones[0].Servers = u.Settings.Zones[0].Servers[:1]
 	s.data.apply(u)
 	for query, want := range map[*dns.Msg]string{
 		question("shop."+zone, dns.TypeA): "SERVFAIL", question(zone, dns.TypeA): "SERVFAIL",
@@ -213,7 +217,8 @@ func TestEmptyClusterDeniesNothing(t *testing.T) {
 }
 
 func TestFewAnswersFollowTheWeights(t *testing.T) {
-	s, west := fedServer(), 0
+	s := fedServer()
+	west := 0
 	for range 100 {
 		s.ask(t, question("split."+zone, dns.TypeAAAA), overUDP)
 		if reply, _ := s.ask(t, question("split."+zone, dns.TypeA), overUDP); summary(reply) == "192.0.2.2" {
@@ -332,7 +337,8 @@ func TestConnectionLimit(t *testing.T) {
 
 func TestProbesMoveAnswers(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		s, update := fedServer(), testUpdate()
+		s := fedServer()
+		update := testUpdate()
 		var broken atomic.Bool
 		var dials atomic.Int64
 		ctx, stop := context.WithCancel(t.Context())
@@ -427,7 +433,8 @@ func TestServe(t *testing.T) {
 	}
 	defer conn.Close()
 	testenv.Eventually(t, "a client over its limit is sent to TCP", func() bool {
-		_, _ = conn.WriteMsg(query), conn.SetReadDeadline(time.Now().Add(20*time.Millisecond))
+		_ = conn.WriteMsg(query)
+		_ = conn.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
 		reply, err := conn.ReadMsg()
 		return err == nil && reply.Truncated && len(reply.Answer) == 0
 	})

@@ -32,9 +32,13 @@ func (p *Plan) Admit(c *Client, length int64) *balance.Port {
 	switch {
 	case p.Status != 0:
 	case p.Port == nil:
-		p.Status, p.Reason, p.Body = http.StatusServiceUnavailable, "no backend", nil
+		p.Status = http.StatusServiceUnavailable
+		p.Reason = "no backend"
+		p.Body = nil
 	case p.Exceeds(length):
-		p.Status, p.Reason, p.Body = http.StatusRequestEntityTooLarge, BodyTooLarge, nil
+		p.Status = http.StatusRequestEntityTooLarge
+		p.Reason = BodyTooLarge
+		p.Body = nil
 	}
 	if p.Port == nil {
 		return c.Port
@@ -253,12 +257,15 @@ func (p *Plan) Timeouts(port *lb.L7Options) Timeouts {
 		t.Request = *d
 	}
 	if d := p.Limits.AttemptTimeout; d != nil {
-		t.Attempt, t.Try = *d, 0
+		t.Attempt = *d
+		t.Try = 0
 	}
 	if d := p.Limits.HeaderTimeout; d > 0 {
-		t.Header, t.Try = d, 0
+		t.Header = d
+		t.Try = 0
 	}
-	t.Idle, t.Response = p.Limits.IdleTimeout, p.Limits.ResponseTimeout
+	t.Idle = p.Limits.IdleTimeout
+	t.Response = p.Limits.ResponseTimeout
 	return t
 }
 

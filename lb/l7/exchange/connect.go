@@ -51,7 +51,8 @@ func (env *Env) Connect(ctx context.Context, e *balance.Endpoint, pod state.Clie
 	}
 	conn.Close()
 	e.SetTLSError(err)
-	now, last := time.Now().UnixNano(), handshakeLogged.Load()
+	now := time.Now().UnixNano()
+	last := handshakeLogged.Load()
 	if ctx.Err() == nil && now-last > int64(handshakeLogInterval) && handshakeLogged.CompareAndSwap(last, now) {
 		env.Log.Warn("the TLS handshake with a backend failed; check its certificate and the BackendTLSPolicy",
 			"port", e.Port().Key().String(), "backend", e.Address(), "serverName", cfg.ServerName, "error", err)

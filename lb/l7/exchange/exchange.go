@@ -176,7 +176,8 @@ func DefaultLimits() Limits {
 // may be many and hostile.
 func GatewayLimits() Limits {
 	l := DefaultLimits()
-	l.Streams, l.HTTP2Memory = 256, 512<<20
+	l.Streams = 256
+	l.HTTP2Memory = 512 << 20
 	l.StallTimeout = time.Minute
 	return l
 }

@@ -189,10 +189,12 @@ func judge(e Ending, p *Progress) Judgment {
 func judgeLoss(e Ending, p *Progress, retry Retry) Judgment {
 	j := Judgment{retry, balance.Broken, ReasonLost}
 	if e == NodeLost {
-		j.Outcome, j.Reason = balance.Failure, ReasonNodeLost
+		j.Outcome = balance.Failure
+		j.Reason = ReasonNodeLost
 	}
 	if !p.Sent {
-		j.Retry, j.Outcome = RetryFree, balance.Failure
+		j.Retry = RetryFree
+		j.Outcome = balance.Failure
 	}
 	return j
 }

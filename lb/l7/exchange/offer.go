@@ -26,7 +26,8 @@ func offerOf(e *balance.Endpoint) *atomic.Pointer[offer] {
 // Offer hands an established connection to the next [Env.Connect] for e and cfg.
 // It is closed if none takes it in time, or when withdraw is called.
 func Offer(e *balance.Endpoint, cfg *tls.Config, conn net.Conn) (withdraw func()) {
-	slot, o := offerOf(e), &offer{cfg, conn}
+	slot := offerOf(e)
+	o := &offer{cfg, conn}
 	slot.Store(o)
 	expire := func() {
 		if slot.CompareAndSwap(o, nil) {
@@ -47,7 +48,8 @@ func takeOffer(e *balance.Endpoint, cfg *tls.Config) net.Conn {
 	if o == nil || o.cfg != cfg || !slot.CompareAndSwap(o, nil) {
 		return nil
 	}
-	socket, open := transport.SocketOf(o.conn), false
+	socket := transport.SocketOf(o.conn)
+	open := false
 	// Control fails only if the connection is closed.
 	_ = socket.Raw.Control(func(fd uintptr) {
 		err := socket.Peek(fd)

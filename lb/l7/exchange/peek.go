@@ -34,9 +34,11 @@ func (p *Plan) PeekBody(m Message, n int) (body []byte, whole, ok bool) {
 	n = min(n, MaxPeek)
 	switch {
 	case !awaited:
-		p.Status, p.Reason = http.StatusInternalServerError, "body unavailable"
+		p.Status = http.StatusInternalServerError
+		p.Reason = "body unavailable"
 	case p.Exceeds(r.BodyLength()):
-		p.Status, p.Reason = http.StatusRequestEntityTooLarge, BodyTooLarge
+		p.Status = http.StatusRequestEntityTooLarge
+		p.Reason = BodyTooLarge
 	default:
 		body = r.ReadAhead(p, n+1) // One more byte shows that the body goes on.
 	}

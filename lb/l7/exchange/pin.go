@@ -104,5 +104,6 @@ func (p *Pin) end() {
 	if p.conns != nil {
 		p.conns.End()
 	}
-	p.endpoint, p.conns = nil, nil
+	p.endpoint = nil
+	p.conns = nil
 }

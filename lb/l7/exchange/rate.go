@@ -22,7 +22,8 @@ type stopwatch struct {
 func (m *minRate) deadline(w *stopwatch, waiting bool, bytes int64, now time.Time) time.Time {
 	if !waiting {
 		if !w.since.IsZero() {
-			w.total, w.since = w.total+now.Sub(w.since), time.Time{}
+			w.total += now.Sub(w.since)
+			w.since = time.Time{}
 		}
 		return time.Time{}
 	}

@@ -6,7 +6,8 @@ import (
 )
 
 func TestMinRateCountsOnlyTheWaitsForTheClient(t *testing.T) {
-	m, start := minRate{perSecond: 100, grace: 5 * time.Second}, time.Unix(1000, 0)
+	m := minRate{perSecond: 100, grace: 5 * time.Second}
+	start := time.Unix(1000, 0)
 	for _, step := range []struct {
 		what     string
 		at       time.Duration

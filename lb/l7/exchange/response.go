@@ -66,7 +66,8 @@ func (p *Plan) Receive(r Response, field func(name string) []byte) (page []byte,
 // it was forwarded. p may be nil.
 func (p *Plan) Discard() {
 	if p != nil {
-		p.Response, p.received = p.Response[:len(p.Response)-p.received], 0
+		p.Response = p.Response[:len(p.Response)-p.received]
+		p.received = 0
 		p.EndCompression()
 	}
 }

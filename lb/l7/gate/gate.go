@@ -130,7 +130,8 @@ func (g *Gate) set(id policy.ID) (*policy.Set, error) {
 	}
 	for until := time.Now().Add(setWait); id != policy.ClosedSet && time.Now().Before(until); {
 		g.mu.Lock()
-		set, changed := g.sets[id], g.changed
+		set := g.sets[id]
+		changed := g.changed
 		g.mu.Unlock()
 		if set != nil {
 			return set, nil

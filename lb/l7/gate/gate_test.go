@@ -172,7 +172,8 @@ func TestResync(t *testing.T) {
 func TestAdmit(t *testing.T) {
 	dns := policy.Rule{Peers: anybody, L7: &policy.L7{DNS: []policy.Pattern{"*"}}}
 	fqdn := func(p policy.Pattern) policy.Rule { return policy.Rule{Peers: []policy.Peer{{Name: p}}} }
-	matching, other := egress(dns, fqdn("*.example")), egress(dns, fqdn("b.example"))
+	matching := egress(dns, fqdn("*.example"))
+	other := egress(dns, fqdn("b.example"))
 	for name, c := range map[string]struct {
 		enforced, audited, next *policy.Set
 		admitted, recorded      bool

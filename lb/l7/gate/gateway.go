@@ -90,7 +90,8 @@ func (p *GatewayPass) Allows(backend netip.AddrPort, r policy.Request) bool {
 		return true
 	}
 
-	permits, said := p.permitsOf(leg{policy.Egress, backend}), &policy.Said{Request: r}
+	permits := p.permitsOf(leg{policy.Egress, backend})
+	said := &policy.Said{Request: r}
 	if !permits.Enforced.Allows(said) {
 		return false
 	}

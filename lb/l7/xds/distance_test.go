@@ -29,7 +29,8 @@ func TestTimeoutsFollowLargeChangesOfTheRTT(t *testing.T) {
 		rows := rowsOf(o, step.backends)
 		rows.Distances = distances
 		c := Resources(rows)[resource.ClusterType][shopPort.String()].(*cluster.Cluster)
-		connect, health := c.GetConnectTimeout().AsDuration(), c.GetHealthChecks()[0].GetTimeout().AsDuration()
+		connect := c.GetConnectTimeout().AsDuration()
+		health := c.GetHealthChecks()[0].GetTimeout().AsDuration()
 		if connect != step.connect || health != step.health {
 			t.Errorf("%+v: the timeouts are %s and %s", step, connect, health)
 		}

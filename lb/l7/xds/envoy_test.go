@@ -69,7 +69,8 @@ func (e envoy) get(kind string, names ...string) *discovery.DiscoveryResponse {
 // and does not use the cluster until they arrive.
 func TestWarmingClustersGetTheirEndpoints(t *testing.T) {
 	m := newMesh(t)
-	east, west := startBackend(t, "east"), startBackend(t, "west")
+	east := startBackend(t, "east")
+	west := startBackend(t, "west")
 	m.set(lb.DefaultL7Options(), east)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()
@@ -79,7 +80,8 @@ func TestWarmingClustersGetTheirEndpoints(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	e, name := envoy{t, stream}, shopPort.String()
+	e := envoy{t, stream}
+	name := shopPort.String()
 	e.ask(resource.ClusterType, nil)
 	clusters := e.get(resource.ClusterType, name)
 	e.ask(resource.ClusterType, clusters)

@@ -15,10 +15,12 @@ func TestEnvoyChecksThePortThatServesTheCheck(t *testing.T) {
 		lb.HealthHTTP: {0, 8080}, lb.HealthGRPC: {9000, 0}, lb.HealthTCP: {},
 	} {
 		rows := rowsOf(lb.L7Options{Health: lb.HealthCheck{Kind: kind}}, "east")
-		route, target := rows.Routes[0], rows.Targets[0]
+		route := rows.Routes[0]
+		target := rows.Targets[0]
 		rows.Routes[0].Port.Port, rows.Targets[0].Port.Port = "http", "http"
 		route.App, route.Port.Port, target.Port.Port, target.Number = lb.AppHTTP2, "api", "api", 9000
-		rows.Routes, rows.Targets = append(rows.Routes, route), append(rows.Targets, target)
+		rows.Routes = append(rows.Routes, route)
+		rows.Targets = append(rows.Targets, target)
 		for i, r := range rows.Routes {
 			assignment := Resources(rows)[resource.EndpointType][r.Port.String()].(*endpoint.ClusterLoadAssignment)
 			got := assignment.Endpoints[0].LbEndpoints[0].GetEndpoint().GetHealthCheckConfig().GetPortValue()

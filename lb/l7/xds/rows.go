@@ -91,10 +91,12 @@ func (rows *Rows) decide(r *lb.Route, targets []lb.Target) lb.Decision {
 // withoutGaps sorts localities by priority, and numbers the priorities from 0.
 func withoutGaps(all []locality) []locality {
 	slices.SortStableFunc(all, func(a, b locality) int { return cmp.Compare(a.priority, b.priority) })
-	next, last := -1, -1
+	next := -1
+	last := -1
 	for i := range all {
 		if i == 0 || all[i].priority != last {
-			next, last = next+1, all[i].priority
+			next++
+			last = all[i].priority
 		}
 		all[i].priority = next
 	}

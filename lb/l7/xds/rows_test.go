@@ -81,20 +81,34 @@ func TestResourcesAreValid(t *testing.T) {
 	for _, change := range []func(*lb.L7Options){
 		func(*lb.L7Options) {},
 		func(o *lb.L7Options) {
-			o.Algorithm, o.Health = lb.LeastRequest, lb.HealthCheck{
+			o.Algorithm = lb.LeastRequest
+			o.Health = lb.HealthCheck{
 				Kind: lb.HealthHTTP, Path: "/", Interval: 1e9, Timeout: 1e9,
 			}
 		},
 		func(o *lb.L7Options) {
-			o.Algorithm, o.Health = lb.Random, lb.HealthCheck{Kind: lb.HealthGRPC, Interval: 1e9, Timeout: 1e9}
+			o.Algorithm = lb.Random
+			o.Health = lb.HealthCheck{Kind: lb.HealthGRPC, Interval: 1e9, Timeout: 1e9}
 		},
 		func(o *lb.L7Options) {
-			o.Algorithm, o.HashHeader, o.Health = lb.Hashed, "x-user", lb.HealthCheck{
+			o.Algorithm = lb.Hashed
+			o.HashHeader = "x-user"
+			o.Health = lb.HealthCheck{
 				Kind: lb.HealthTCP, Interval: 1e9, Timeout: 1e9,
 			}
 		},
-		func(o *lb.L7Options) { o.Algorithm, o.HashCookie, o.Timeout, o.TryTimeout = lb.Hashed, "sid", 2e9, 1e9 },
-		func(o *lb.L7Options) { o.Retries, o.RetryBudget, o.OutlierFailures, o.MaxPending = 0, 0, 0, 0 },
+		func(o *lb.L7Options) {
+			o.Algorithm = lb.Hashed
+			o.HashCookie = "sid"
+			o.Timeout = 2e9
+			o.TryTimeout = 1e9
+		},
+		func(o *lb.L7Options) {
+			o.Retries = 0
+			o.RetryBudget = 0
+			o.OutlierFailures = 0
+			o.MaxPending = 0
+		},
 	} {
 		o := lb.DefaultL7Options()
 		change(&o)

@@ -62,7 +62,8 @@ func (w *warming) OnStreamRequest(_ context.Context, id int64, r *discovery.Disc
 	}
 	e.acknowledged = e.sent
 	if e.pending {
-		e.pending, r.VersionInfo = false, ""
+		e.pending = false
+		r.VersionInfo = ""
 	}
 	return nil
 }

@@ -211,7 +211,9 @@ func TestGRPCSpreadsOverClusters(t *testing.T) {
 	for _, algorithm := range []lb.L7Algorithm{lb.RoundRobin, lb.LeastRequest, lb.Random} {
 		t.Run(string(algorithm), func(t *testing.T) {
 			m := newMesh(t)
-			a, b, c := startBackend(t, "east"), startBackend(t, "east"), startBackend(t, "west")
+			a := startBackend(t, "east")
+			b := startBackend(t, "east")
+			c := startBackend(t, "west")
 			o := lb.DefaultL7Options()
 			o.Algorithm = algorithm
 			m.set(o, a, b, c)
@@ -230,7 +232,9 @@ func TestGRPCSpreadsOverClusters(t *testing.T) {
 
 func TestGRPCFollowsWeightsAndChanges(t *testing.T) {
 	m := newMesh(t)
-	east, west, more := startBackend(t, "east"), startBackend(t, "west"), startBackend(t, "west")
+	east := startBackend(t, "east")
+	west := startBackend(t, "west")
+	more := startBackend(t, "west")
 	o := lb.DefaultL7Options()
 	o.Weights = []lb.ClusterWeight{{Cluster: "east", Weight: 90}, {Cluster: "west", Weight: 10}}
 	m.set(o, east, west, more)
@@ -257,7 +261,8 @@ func TestGRPCSendsAUserToOneBackend(t *testing.T) {
 	m := newMesh(t)
 	backends := []*backend{startBackend(t, "east"), startBackend(t, "east"), startBackend(t, "west")}
 	o := lb.DefaultL7Options()
-	o.Algorithm, o.HashHeader = lb.Hashed, "x-user"
+	o.Algorithm = lb.Hashed
+	o.HashHeader = "x-user"
 	m.set(o, backends...)
 	call := m.client("web/shop:80")
 	used := map[int]bool{}
@@ -277,7 +282,8 @@ func TestGRPCSendsAUserToOneBackend(t *testing.T) {
 
 func TestGRPCFailsOverInOrder(t *testing.T) {
 	m := newMesh(t)
-	east, west := startBackend(t, "east"), startBackend(t, "west")
+	east := startBackend(t, "east")
+	west := startBackend(t, "west")
 	o := lb.DefaultL7Options()
 	o.Failover = []string{"west", "east"}
 	m.set(o, east, west)
@@ -313,7 +319,8 @@ func (m *mesh) dial(config *tls.Config) discovery.AggregatedDiscoveryServiceClie
 
 func TestDeltaSendsOnlyWhatChanged(t *testing.T) {
 	m := newMesh(t)
-	east, west := startBackend(t, "east"), startBackend(t, "west")
+	east := startBackend(t, "east")
+	west := startBackend(t, "west")
 	m.set(lb.DefaultL7Options(), east)
 	ctx, cancel := context.WithTimeout(t.Context(), testTimeout)
 	defer cancel()

@@ -75,7 +75,8 @@ func ParseHash(text string) (Hash, error) {
 // ParseHtpasswd returns the hash of each user in lines of NAME:HASH[:COMMENT].
 // As in nginx, a user's first line counts.
 func ParseHtpasswd(text string) (map[string]string, error) {
-	hashes, number := map[string]string{}, 0
+	hashes := map[string]string{}
+	number := 0
 	for line := range strings.Lines(text) {
 		number++
 		line = strings.TrimSpace(line)

@@ -100,8 +100,18 @@ func sameEffect(a, b *Rule) bool {
 // counts, including those that are added later.
 func effectOf(r *Rule) routing.Rule {
 	effect := *r.Rule
-	effect.Name, effect.Matches, effect.Host, effect.Domains, effect.Default = "", nil, "", nil, false
-	effect.Timeout, effect.BackendTimeout, effect.IdleTimeout, effect.HeaderTimeout = nil, nil, 0, 0
-	effect.ResponseTimeout, effect.Retry, effect.Session, effect.Hash = 0, nil, nil, nil
+	effect.Name = ""
+	effect.Matches = nil
+	effect.Host = ""
+	effect.Domains = nil
+	effect.Default = false
+	effect.Timeout = nil
+	effect.BackendTimeout = nil
+	effect.IdleTimeout = 0
+	effect.HeaderTimeout = 0
+	effect.ResponseTimeout = 0
+	effect.Retry = nil
+	effect.Session = nil
+	effect.Hash = nil
 	return effect
 }

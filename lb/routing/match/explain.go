@@ -138,7 +138,8 @@ func (x *Index) candidates(host string, number uint16) []Frontend {
 
 func (x *Index) explain(f Frontend, scheme string, from Origin, r Request) Explanation {
 	e := Explanation{Gateway: f.Gateway, Listener: x.Listener(f.Port, r.Host), Path: string(r.Path), From: from}
-	l, ranges := e.Listener, routing.Sources{Allow: f.Gateway.SourceRanges}
+	l := e.Listener
+	ranges := routing.Sources{Allow: f.Gateway.SourceRanges}
 	switch {
 	case from.Address.IsValid() && !f.Internal && !ranges.Admits(from.Address):
 		e.Why = fmt.Sprintf("%s is outside the gateway's source ranges", from.Address)
@@ -156,13 +157,16 @@ func (x *Index) explain(f Frontend, scheme string, from Origin, r Request) Expla
 		r.Path = []byte("/")
 	}
 	e.From.Trace(f.Gateway, l, r.Headers)
-	r.Headers, r.Plain = forwardedHeaders{r.Headers, e.From}, !e.From.HTTPS
+	r.Headers = forwardedHeaders{r.Headers, e.From}
+	r.Plain = !e.From.HTTPS
 	found, err := x.Find(l, &r)
 	switch {
 	case err != nil:
-		e.Status, e.Why = http.StatusBadRequest, "the path is ambiguous: a backend that decodes %2F or drops ;parameters could read it as another rule's"
+		e.Status = http.StatusBadRequest
+		e.Why = "the path is ambiguous: a backend that decodes %2F or drops ;parameters could read it as another rule's"
 	case found.Entry == nil && found.ToHTTPS:
-		e.Result, e.Status = found, routing.ToHTTPS.Status
+		e.Result = found
+		e.Status = routing.ToHTTPS.Status
 		e.Why = fmt.Sprintf("no rule matches, but an Ingress has TLS for %s", r.Host)
 	case found.Entry == nil:
 		e.Why = fmt.Sprintf("no route attached to listener %s matches host %s and this request", l.Name, r.Host)

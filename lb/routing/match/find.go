@@ -66,7 +66,8 @@ func (r *Request) isGRPC() bool {
 	switch string(r.Method) {
 	case http.MethodPost:
 		// Some servers ignore its case, as HTTP requires.
-		media, want := r.Header("content-type"), []byte("application/grpc")
+		media := r.Header("content-type")
+		want := []byte("application/grpc")
 		return len(media) >= len(want) && bytes.EqualFold(media[:len(want)], want)
 	case http.MethodOptions:
 		return bytes.Contains(r.Header("access-control-request-headers"), []byte("x-grpc-web"))
@@ -90,7 +91,8 @@ func Parse(method, authority, target []byte, headers Headers) (r Request, err er
 	}
 	sent, query, _ := bytes.Cut(target, []byte("?"))
 	r.Path, err = Normalize(sent)
-	r.Query, r.Normalized = query, !bytes.Equal(r.Path, sent)
+	r.Query = query
+	r.Normalized = !bytes.Equal(r.Path, sent)
 	if r.Normalized && err == nil {
 		r.Unmerged = unmerged(sent)
 	}
@@ -240,7 +242,8 @@ func outranks(pattern, prefix *Entry) bool {
 	if order := strings.Compare(strings.TrimSuffix(pattern.Match.Path, "/"), prefix.path); order != 0 {
 		return order > 0
 	}
-	a, b := pattern.Rule.Route, prefix.Rule.Route
+	a := pattern.Rule.Route
+	b := prefix.Rule.Route
 	return compareRoutes(a, b) <= 0 || (pattern.Rule.Closed != nil && a.ID.Namespace == b.ID.Namespace)
 }
 

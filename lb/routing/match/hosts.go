@@ -48,7 +48,8 @@ func Hostname(authority []byte) (name []byte, ok bool) {
 	if len(name) > maxHost || (len(name) > 0 && (name[0] == '.' || name[len(name)-1] == '.')) {
 		return nil, false
 	}
-	inner, literal := name, len(name) > 2 && name[0] == '[' && name[len(name)-1] == ']'
+	inner := name
+	literal := len(name) > 2 && name[0] == '[' && name[len(name)-1] == ']'
 	if literal {
 		inner = name[1 : len(name)-1]
 	}

@@ -201,9 +201,11 @@ func TestHostname(t *testing.T) {
 // After any history, an index agrees with one that was given only the result.
 func TestHistoryDoesNotMatter(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
-	hosts, paths := []string{"", "a.test", "*.test"}, []string{"/", "/a", "/a/b"}
+	hosts := []string{"", "a.test", "*.test"}
+	paths := []string{"/", "/a", "/a/b"}
 	types := []routing.MatchType{routing.Exact, routing.Prefix, routing.Regex}
-	x, current := newEdge(), map[string]*routing.Route{}
+	x := newEdge()
+	current := map[string]*routing.Route{}
 	for step := range 300 {
 		name := fmt.Sprint(random.IntN(6))
 		r := route(routing.KindHTTPRoute, name, random.Int64N(2), hosts[random.IntN(3)], rule(name, path(types[random.IntN(3)], paths[random.IntN(3)])))

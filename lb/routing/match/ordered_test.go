@@ -121,7 +121,8 @@ func TestEnvoyPathEdits(t *testing.T) {
 func FuzzRepeatedSlashes(f *testing.F) {
 	to := func(port string, m routing.Match, filters ...routing.Filter) routing.Rule {
 		r := rule(port, m)
-		r.Backends, r.Filters = []routing.Backend{{Port: port}}, filters
+		r.Backends = []routing.Backend{{Port: port}}
+		r.Filters = filters
 		return r
 	}
 	strip := routing.PathEdit{Prefix: true, Value: "/"}

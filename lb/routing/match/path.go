@@ -97,7 +97,8 @@ func resolveDots(path []byte) []byte {
 		case "..":
 			out = out[:max(bytes.LastIndexByte(out, '/'), 0)]
 		default:
-			out, directory = append(append(out, '/'), segment...), false
+			out = append(append(out, '/'), segment...)
+			directory = false
 		}
 	}
 	if directory {
@@ -114,7 +115,8 @@ func looseReadings(path []byte, decodable string) (readings [][]byte, err error)
 	if !bytes.ContainsAny(path, `%\;`) {
 		return nil, nil
 	}
-	bare, decoded := dropParameters(path), decodeLoosely(path, decodable)
+	bare := dropParameters(path)
+	decoded := decodeLoosely(path, decodable)
 	for _, loose := range [...][]byte{bare, decoded, decodeLoosely(bare, decodable), dropParameters(decoded)} {
 		if bytes.Equal(loose, path) {
 			continue
@@ -153,7 +155,8 @@ func decodeLoosely(path []byte, decodable string) []byte {
 		c := path[i]
 		if c == '%' {
 			if d, ok := unescape(path[i:]); ok && strings.IndexByte(decodable, d) >= 0 {
-				c, i = d, i+2
+				c = d
+				i += 2
 			}
 		}
 		if c == '\\' {

@@ -77,7 +77,8 @@ const maxGrowth = 16 << 10
 func replaceAll(out, path []byte, pattern *regexp.Regexp, template string) ([]byte, bool) {
 	done := 0
 	for _, at := range pattern.FindAllSubmatchIndex(path, -1) {
-		out, done = append(out, path[done:at[0]]...), at[1]
+		out = append(out, path[done:at[0]]...)
+		done = at[1]
 		for i := 0; i < len(template); i++ {
 			if !isReference(template[i:]) {
 				out = append(out, template[i])

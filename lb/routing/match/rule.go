@@ -141,10 +141,12 @@ var always = regexp.MustCompile(``)
 // the rule restricts access, its requests must not reach a broader rule either,
 // so every path that it could mean is closed.
 func (e *Entry) setUnknown() {
-	e.kind, e.pattern = byPattern, never
+	e.kind = byPattern
+	e.pattern = never
 	if r := e.Rule; r.Closed != nil || r.HasFilter((*routing.Filter).Restricts) {
 		closed := &routing.Closed{Status: http.StatusInternalServerError, Reason: "unknown match type", Guards: true}
-		e.pattern, e.weight = always, math.MaxInt
+		e.pattern = always
+		e.weight = math.MaxInt
 		e.Rule = &Rule{
 			Rule:  &routing.Rule{Name: r.Name, Host: r.Host, Domains: r.Domains, Closed: closed},
 			Route: r.Route, Index: r.Index,
@@ -164,16 +166,19 @@ func (e *Entry) setGRPC(m *routing.GRPCMatch) {
 	switch {
 	case m.Service == "" && m.Method == "":
 	case m.Regex || m.Service == "":
-		service, method := strings.Trim(m.Service, "^$"), strings.Trim(m.Method, "^$")
+		service := strings.Trim(m.Service, "^$")
+		method := strings.Trim(m.Method, "^$")
 		if !m.Regex {
 			method = regexp.QuoteMeta(method)
 		}
-		e.kind, e.weight = byPattern, len(m.Service)+1
+		e.kind = byPattern
+		e.weight = len(m.Service) + 1
 		e.pattern = whole(`/(?:` + cmp.Or(service, `[^/]+`) + `)/(?:` + cmp.Or(method, `[^/]+`) + `)`)
 	case m.Method == "":
 		e.path = "/" + m.Service
 	default:
-		e.kind, e.path = byPath, "/"+m.Service+"/"+m.Method
+		e.kind = byPath
+		e.path = "/" + m.Service + "/" + m.Method
 	}
 }
 

@@ -62,7 +62,8 @@ func TestRestrictedListenerFailsClosedWithoutItsFilters(t *testing.T) {
 		all, _ := x.Explain("", &url.URL{Scheme: "http", Host: "admin"}, nil)
 		return all[0].Entry != nil
 	}
-	control, setting := routing.Filter{JWT: &routing.JWT{}}, routing.Filter{HSTS: &routing.HSTS{}}
+	control := routing.Filter{JWT: &routing.JWT{}}
+	setting := routing.Filter{HSTS: &routing.HSTS{}}
 	if !served(control, true) || !served(setting, true) || !served(setting, false) {
 		t.Error("a listener has lost its routes")
 	}

@@ -8,7 +8,8 @@ import (
 
 // The agent is woken for each answer that teaches it a name, and for no other.
 func TestOnlyNewAnswersAreUrgent(t *testing.T) {
-	b, start := NewBuffer(), time.Now()
+	b := NewBuffer()
+	start := time.Now()
 	for i, c := range []struct {
 		pod, name, ip string
 		after         time.Duration

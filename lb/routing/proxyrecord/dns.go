@@ -23,7 +23,10 @@ func (r *Record) ParseDNS(message []byte) bool {
 	}
 	r.Host = append(r.Host[:0], name...)
 	r.Method = append(r.Method[:0], dns.Type(binary.BigEndian.Uint16(message[offset:])).String()...)
-	r.Status, r.TTL, r.IPs, r.CNAMEs = -1, 0, r.IPs[:0], r.CNAMEs[:0]
+	r.Status = -1
+	r.TTL = 0
+	r.IPs = r.IPs[:0]
+	r.CNAMEs = r.CNAMEs[:0]
 	if response := message[2]&0x80 != 0; !response {
 		return true
 	}

@@ -134,7 +134,8 @@ func (r *Record) append(b []byte) []byte {
 	b = appendText(b, r.Host, maxName)
 	b = appendText(b, r.Path, maxPath)
 	b = appendText(b, r.TraceID, 32)
-	ips, cnames := r.IPs[:min(len(r.IPs), maxAnswers)], r.CNAMEs[:min(len(r.CNAMEs), maxCNAMEs)]
+	ips := r.IPs[:min(len(r.IPs), maxAnswers)]
+	cnames := r.CNAMEs[:min(len(r.CNAMEs), maxCNAMEs)]
 	b = append(b, byte(len(ips)), byte(len(cnames)))
 	for _, ip := range ips {
 		b = appendAddr(b, ip)
@@ -182,13 +183,19 @@ type decoder struct {
 const maxInterned = 1024
 
 func (d *decoder) record(r *Record, data []byte) bool {
-	d.data, d.failed = data, false
+	d.data = data
+	d.failed = false
 	head := d.take(10)
 	if d.failed {
 		return false
 	}
-	r.Protocol, r.Ingress, r.Denied, r.Sampled = Protocol(head[0]), head[1]&1 != 0, head[1]&2 != 0, head[1]&4 != 0
-	r.Audited, r.Redirected, r.TLS = head[1]&8 != 0, head[1]&16 != 0, head[1]&32 != 0
+	r.Protocol = Protocol(head[0])
+	r.Ingress = head[1]&1 != 0
+	r.Denied = head[1]&2 != 0
+	r.Sampled = head[1]&4 != 0
+	r.Audited = head[1]&8 != 0
+	r.Redirected = head[1]&16 != 0
+	r.TLS = head[1]&32 != 0
 	r.End = time.Unix(0, int64(binary.LittleEndian.Uint64(head[2:])))
 	r.Took, r.ClientIdentity = time.Duration(d.number()), uint32(d.number())
 	r.Status, r.GRPC, r.Retries = int(d.number()), int(d.number()), int(d.number())
@@ -204,7 +211,8 @@ func (d *decoder) record(r *Record, data []byte) bool {
 	if d.failed || counts[0] > maxAnswers || counts[1] > maxCNAMEs {
 		return false
 	}
-	r.IPs, r.CNAMEs = r.IPs[:0], r.CNAMEs[:0]
+	r.IPs = r.IPs[:0]
+	r.CNAMEs = r.CNAMEs[:0]
 	for range counts[0] {
 		r.IPs = append(r.IPs, d.addr())
 	}
@@ -220,7 +228,8 @@ func (d *decoder) take(n int) (taken []byte) {
 		d.failed = true
 		return nil
 	}
-	taken, d.data = d.data[:n], d.data[n:]
+	taken = d.data[:n]
+	d.data = d.data[n:]
 	return taken
 }
 

@@ -178,7 +178,8 @@ func Read(stream io.Reader, sink Sink) error {
 		} else if err != nil {
 			return err
 		}
-		size, lost := binary.LittleEndian.Uint32(head[:]), uint64(binary.LittleEndian.Uint32(head[4:]))
+		size := binary.LittleEndian.Uint32(head[:])
+		lost := uint64(binary.LittleEndian.Uint32(head[4:]))
 		if size > budget+maxRecord {
 			return fmt.Errorf("a frame has %d bytes, above the limit of %d", size, budget+maxRecord)
 		}
@@ -197,7 +198,8 @@ func Read(stream io.Reader, sink Sink) error {
 			} else {
 				lost++
 			}
-			rest, cost = rest[end:], cost+max(end, minCost)
+			rest = rest[end:]
+			cost = cost + max(end, minCost)
 		}
 		sink.Flush(lost)
 		if now := time.Now(); paid.Before(now) {

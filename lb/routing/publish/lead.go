@@ -79,7 +79,8 @@ func Lead(ctx context.Context, store kvstore.Store, cfg Config, lead func(contex
 func AwaitVacancy(ctx context.Context, store kvstore.Store, key string) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	taken, listed := false, false
+	taken := false
+	listed := false
 	for batch := range store.Watch(ctx, key) {
 		for _, event := range batch.Events {
 			if event.Key == key {

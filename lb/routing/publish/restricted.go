@@ -81,7 +81,8 @@ func latest(changes []routing.Change) []routing.Change {
 	seen := make(map[routing.Key]bool, len(changes))
 	for _, c := range slices.Backward(changes) {
 		if key := c.Key(); !seen[key] {
-			seen[key], kept = true, append(kept, c)
+			seen[key] = true
+			kept = append(kept, c)
 		}
 	}
 	slices.Reverse(kept)
@@ -207,7 +208,9 @@ func closeIfTooLarge(r *routing.Route, guards bool) {
 	closed := &routing.Closed{Status: http.StatusServiceUnavailable, Reason: "too large: split it", Guards: guards}
 	for i := range r.Rules {
 		if rule := &r.Rules[i]; len(rule.Filters) > 0 && rule.Filters[0].ServiceFilters != nil {
-			rule.Closed, rule.Filters, rule.Backends = closed, nil, nil
+			rule.Closed = closed
+			rule.Filters = nil
+			rule.Backends = nil
 		}
 	}
 }

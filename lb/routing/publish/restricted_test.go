@@ -72,7 +72,8 @@ func TestRulesThatLeadToRestrictedPortsAreMarked(t *testing.T) {
 
 func TestMarksDoNotRemoveALargeRoute(t *testing.T) {
 	vault := routing.ServicePort{Port: "http"}
-	vault.Service.Namespace, vault.Service.Name = "shop", "vault"
+	vault.Service.Namespace = "shop"
+	vault.Service.Name = "vault"
 	policy := &routing.Route{
 		ID: routing.ID{Name: "policy"}, Parents: []routing.Parent{{Service: vault}},
 		Filters: []routing.Filter{{JWT: &routing.JWT{}}},

@@ -67,7 +67,9 @@ func (t *Term) Write(changes []routing.Change) {
 	if t.started && len(changes) == 0 {
 		return
 	}
-	t.started, t.pending, t.last = true, append(t.pending, changes...), t.next
+	t.started = true
+	t.pending = append(t.pending, changes...)
+	t.last = t.next
 	wait.Notify(t.wake)
 }
 
@@ -114,8 +116,12 @@ func (t *Term) run(ctx context.Context) error {
 			return nil
 		}
 		t.mu.Lock()
-		changes, other, stored := t.pending, t.other, t.next
-		t.pending, t.other, t.next = nil, nil, make(chan struct{})
+		changes := t.pending
+		other := t.other
+		stored := t.next
+		t.pending = nil
+		t.other = nil
+		t.next = make(chan struct{})
 		t.mu.Unlock()
 
 		ops := t.encode(marker.mark(changes))
@@ -151,7 +157,8 @@ func (t *Term) encode(changes []routing.Change) []kvstore.Op {
 				// The previous version may lack an access control that this one has.
 				t.log.Error("an object is not served", "object", key.ID.String(), "error", err)
 			} else {
-				op.Kind, op.Value = kvstore.OpPut, value
+				op.Kind = kvstore.OpPut
+				op.Value = value
 			}
 		}
 		ops = append(ops, op)
@@ -190,7 +197,8 @@ func differences(existing []kvstore.Entry, desired []kvstore.Op) (ops []kvstore.
 // commit applies ops in order, in as few transactions as etcd's limits allow.
 func (t *Term) commit(ctx context.Context, ops []kvstore.Op) error {
 	for len(ops) > 0 {
-		n, size := 0, 0
+		n := 0
+		size := 0
 		for ; n < min(len(ops), maxOps); n++ {
 			size += len(ops[n].Key) + len(ops[n].Value)
 			if size > maxBytes && n > 0 {

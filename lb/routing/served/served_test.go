@@ -14,7 +14,8 @@ import (
 
 func TestRecordsFollowTheReports(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		etcd, address := etcd.NewMemory(), netip.MustParseAddr("2001:db8::9")
+		etcd := etcd.NewMemory()
+		address := netip.MustParseAddr("2001:db8::9")
 		one := []netip.Addr{address}
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
@@ -23,7 +24,8 @@ func TestRecordsFollowTheReports(t *testing.T) {
 			go r.Run(ctx)
 			return r
 		}
-		records, batches := Records{}, etcd.Watch(ctx, Prefix)
+		records := Records{}
+		batches := etcd.Watch(ctx, Prefix)
 		expect := func(when string, lacks bool) {
 			t.Helper()
 			for synctest.Wait(); ; synctest.Wait() {
@@ -39,7 +41,8 @@ func TestRecordsFollowTheReports(t *testing.T) {
 				t.Errorf("%s: the records are %v", when, records)
 			}
 		}
-		a, b := start(), start()
+		a := start()
+		b := start()
 		expect("before any agent has written", false)
 		a.Set(Report{})
 		expect("before a node serves it", true)

@@ -61,7 +61,8 @@ func attemptOf(item flowjoin.Item) *attempt {
 			return nil
 		}
 	case r != nil:
-		a, service = attempt{at: r.Time, from: r.Source, to: r.Destination, failure: r.Failure(), record: r}, r.Service
+		a = attempt{at: r.Time, from: r.Source, to: r.Destination, failure: r.Failure(), record: r}
+		service = r.Service
 	default:
 		return nil
 	}
@@ -100,7 +101,8 @@ const tcpFIN, tcpRST, tcpPSH = 0x01, 0x04, 0x08
 // gave up. Without a proxy, that is the only sign of a backend that hangs.
 func (a *attempt) waitedInVain() bool {
 	const patience = 500 * time.Millisecond
-	c, r := a.connection, a.record
+	c := a.connection
+	r := a.record
 	return c != nil && (a.failure == "" || a.failure == outcome.FailureAbandoned) && r.Flags&tcpPSH != 0 &&
 		r.Flags&(tcpFIN|tcpRST) != 0 && r.ReplyFlags&tcpPSH == 0 && c.Latest().Sub(c.Time) >= patience
 }

@@ -50,8 +50,10 @@ func record(at time.Time, from, to flow.End, kind flow.Kind) *flow.Record {
 func connection(from, to flow.End, change func(*flow.Connection)) event {
 	return func(at time.Time) flowjoin.Item {
 		r := record(at, from, to, flow.KindConnection)
-		r.Event, r.Total.ReplyPackets = flow.Closed, 3
-		r.Flags, r.ReplyFlags = tcpSYN|tcpACK|tcpPSH|tcpFIN, tcpSYN|tcpACK|tcpPSH|tcpFIN
+		r.Event = flow.Closed
+		r.Total.ReplyPackets = 3
+		r.Flags = tcpSYN | tcpACK | tcpPSH | tcpFIN
+		r.ReplyFlags = tcpSYN | tcpACK | tcpPSH | tcpFIN
 		c := flow.Connection{
 			Time: at, State: flow.StateAnswered, Protocol: "TCP", Source: from, Destination: to, Service: r.Service, Egress: r,
 		}
@@ -63,27 +65,38 @@ func connection(from, to flow.End, change func(*flow.Connection)) event {
 func fine(*flow.Connection) {}
 
 func refused(c *flow.Connection) {
-	c.Egress.Event, c.Egress.Flags, c.Egress.ReplyFlags = flow.Reset, tcpSYN, tcpRST|tcpACK
+	c.Egress.Event = flow.Reset
+	c.Egress.Flags = tcpSYN
+	c.Egress.ReplyFlags = tcpRST | tcpACK
 }
 
 func hangs(c *flow.Connection) {
-	c.Time, c.Egress.ReplyFlags = c.Time.Add(-time.Second), tcpSYN|tcpACK
+	c.Time = c.Time.Add(-time.Second)
+	c.Egress.ReplyFlags = tcpSYN | tcpACK
 }
 
 func unanswered(state flow.State) func(*flow.Connection) {
 	return func(c *flow.Connection) {
-		c.State, c.Egress.Flags, c.Egress.ReplyFlags, c.Egress.Total.ReplyPackets = state, tcpSYN, 0, 0
+		c.State = state
+		c.Egress.Flags = tcpSYN
+		c.Egress.ReplyFlags = 0
+		c.Egress.Total.ReplyPackets = 0
 	}
 }
 
 func dropped(at flow.Direction, reason, detail string) func(*flow.Connection) {
 	return func(c *flow.Connection) {
 		drop := record(c.Time, c.Source, c.Destination, flow.KindDrop)
-		drop.Verdict, drop.Direction, drop.Reason, drop.Detail = flow.Dropped, at, reason, detail
+		drop.Verdict = flow.Dropped
+		drop.Direction = at
+		drop.Reason = reason
+		drop.Detail = detail
 		if reason == "denied by policy" {
-			drop.Kind, drop.Policies = flow.KindPolicy, denyingPolicy
+			drop.Kind = flow.KindPolicy
+			drop.Policies = denyingPolicy
 		}
-		c.State, c.Drop = flow.StateDropped, drop
+		c.State = flow.StateDropped
+		c.Drop = drop
 	}
 }
 
@@ -94,7 +107,9 @@ func request(from flow.End, path string, status int, local string) event {
 		r := record(at, from, cart0, flow.KindRequest)
 		r.Request = &flow.Request{Method: "GET", Path: path, Status: status, Local: local, Latency: time.Second}
 		if local == "denied by policy" {
-			r.Verdict, r.Reason, r.Policies = flow.Dropped, local, denyingPolicy
+			r.Verdict = flow.Dropped
+			r.Reason = local
+			r.Policies = denyingPolicy
 		}
 		return flowjoin.Item{Record: r}
 	}
@@ -106,7 +121,9 @@ func lookup(name, code string) event {
 		r.DNS = (&flow.DNS{Query: name, RCode: code})
 		r.Service = nil
 		if code == "REFUSED" {
-			r.Verdict, r.Reason, r.Policies = flow.Dropped, "denied by policy", denyingPolicy
+			r.Verdict = flow.Dropped
+			r.Reason = "denied by policy"
+			r.Policies = denyingPolicy
 		}
 		return flowjoin.Item{Record: r}
 	}
@@ -146,7 +163,11 @@ func (s *scene) ongoing(events ...event) { s.every(10, 0, events...) }
 
 func (s *scene) probeFails(err, cause string, policy *api.PolicyAnswer) {
 	p := &s.Probes[0]
-	p.Error, p.Cause, p.Policy, p.MTU, p.PathMTU = err, cause, policy, 0, 0
+	p.Error = err
+	p.Cause = cause
+	p.Policy = policy
+	p.MTU = 0
+	p.PathMTU = 0
 	if cause == nodeResponding {
 		p.Code = api.CodeNodeResponds
 	}
@@ -175,14 +196,16 @@ func summary(r Report) string {
 }
 
 func TestFind(t *testing.T) {
-	ok, toOther := connection(web, cart0, fine), connection(web, cart1, fine)
+	ok := connection(web, cart0, fine)
+	toOther := connection(web, cart1, fine)
 	for _, c := range []struct {
 		name, want, text string
 		arrange          func(*scene)
 	}{
 		{"healthy", "", "", func(s *scene) { s.ongoing(ok, request(web, "/", 200, ""), request(web, "/x", 404, "")) }},
 		{"requests cut off as a load test ends", "rare backend-slow", "", func(s *scene) {
-			gone, served := request(web, "/", 0, "client gone"), request(web, "/", 200, "")
+			gone := request(web, "/", 0, "client gone")
+			served := request(web, "/", 200, "")
 			s.every(50, 1, served, served, served)
 			s.every(0, 0, gone, gone, gone, gone)
 		}},
@@ -235,7 +258,8 @@ func TestFind(t *testing.T) {
 			})
 		}},
 		{"a refusal behind kube-proxy", "failing port-closed", "", func(s *scene) {
-			s.Service, s.Probes = nil, nil
+			s.Service = nil
+			s.Probes = nil
 			clusterIP := flow.End{IP: netip.MustParseAddr("10.96.0.5"), Port: 80, Who: &flow.Who{
 				Cluster: "west", Namespace: "shop", Workload: "cart.svc", WorkloadKind: flow.ClusterIPKind,
 			}}
@@ -254,11 +278,14 @@ func TestFind(t *testing.T) {
 		}},
 		{"it listens again", "over port-closed", "", func(s *scene) { s.every(20, 10, connection(web, cart0, refused)) }},
 		{"wrong selector", "failing no-backend", "selector app=cart", func(s *scene) {
-			s.Service.Backends, s.Probes = nil, nil
+			s.Service.Backends = nil
+			s.Probes = nil
 			s.ongoing(connection(web, cart0, dropped(flow.Egress, "service has no backend", "")), request(web, "/", 503, "no backend"))
 		}},
 		{"wrong selector of a local Service", "failing no-backend", "no backend is ready in east", func(s *scene) {
-			s.Service.Backends, s.Probes, s.Service.Declared = nil, nil, s.Service.Declared[:1]
+			s.Service.Backends = nil
+			s.Probes = nil
+			s.Service.Declared = s.Service.Declared[:1]
 			s.Service.Declared[0].Global = false
 		}},
 		{"a deleted backend", "failing dropped", "", func(s *scene) {
@@ -267,7 +294,9 @@ func TestFind(t *testing.T) {
 		}},
 		{"wrong Service port", "failing wrong-port", "", func(s *scene) {
 			var f api.Frontend
-			f.Address, f.Port, f.Protocol = netip.MustParseAddr("10.96.0.1"), 80, "TCP"
+			f.Address = netip.MustParseAddr("10.96.0.1")
+			f.Port = 80
+			f.Protocol = "TCP"
 			s.Service.Frontends = append(s.Service.Frontends, f)
 			s.ongoing(connection(web, flow.End{IP: netip.MustParseAddr("10.96.0.1"), Port: 8080}, dropped(flow.Egress, "no endpoint or service at the address", "")))
 		}},
@@ -309,7 +338,8 @@ func TestFind(t *testing.T) {
 		{"no such name", "failing dns-failed", "NXDOMAIN", func(s *scene) { s.ongoing(lookup("cart.shop.svc.cluster.local.", "NXDOMAIN")) }},
 		{"blocked tunnel", "failing node-unreachable", "UDP port 51871", func(s *scene) {
 			for i := range s.Service.Backends {
-				s.Service.Backends[i].Quarantined, s.Service.Backends[i].NodeDown = true, true
+				s.Service.Backends[i].Quarantined = true
+				s.Service.Backends[i].NodeDown = true
 			}
 			s.Status.Unreachable = []api.Unreachable{{From: "east/n", Cluster: "west", Nodes: []string{"n"}}}
 			s.probeFails("i/o timeout", "east/n cannot reach its node west/n; UDP port 51871", &api.PolicyAnswer{})
@@ -352,11 +382,14 @@ func TestFind(t *testing.T) {
 		}},
 		{"bad route", "failing route-invalid", "shop/crat:80: not found", func(s *scene) {
 			s.behindGateway(api.RouteBackend{Service: "shop/crat:80", Invalid: "not found"}, now.Add(time.Hour))
-			s.Service, s.Probes, s.Gateway = nil, nil, &s.Gateways.Gateways[0]
+			s.Service = nil
+			s.Probes = nil
+			s.Gateway = &s.Gateways.Gateways[0]
 			s.ongoing(request(web, "/", 500, "invalid backend"))
 		}},
 		{"a route's parent needs no backends", "", "", func(s *scene) {
-			s.Service.Backends, s.Probes = nil, nil
+			s.Service.Backends = nil
+			s.Probes = nil
 			s.Gateways.ServiceRoutes = []api.ServiceRoute{{Service: "shop/cart:80"}}
 		}},
 		{"a denied client without flows", "failing egress-denied", "isolated", func(s *scene) {

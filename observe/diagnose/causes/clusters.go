@@ -50,7 +50,8 @@ func (d *diagnosis) failsNow(meets func(*attempt) bool) bool {
 // checkImport reports a multi-cluster service that this cluster has not imported.
 // Its backends may still accept the node's test connections.
 func (d *diagnosis) checkImport() {
-	s, self := d.Service, d.Status.Cluster
+	s := d.Service
+	self := d.Status.Cluster
 	name := lb.Name{Namespace: s.Name.Namespace, Name: lb.ImportName(s.Declared)}
 	if name.Name != "" && !d.hasFound(ImportFailed) && (lb.ServiceView{Declared: s.Declared}).Of(self) == nil {
 		d.state(ImportFailed, Failing, blocker, d.subject,

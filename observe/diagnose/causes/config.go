@@ -35,7 +35,8 @@ func (d *diagnosis) checkConfiguration() {
 }
 
 func (d *diagnosis) checkBackends() {
-	s, id := d.Service, NoBackend
+	s := d.Service
+	id := NoBackend
 	text := overview.Diagnose(s)
 	switch {
 	case text == "":
@@ -87,7 +88,8 @@ func Steps(s *api.Service, gateways api.GatewayList, probes []Probe) (steps []St
 	}
 	for i, p := range probes {
 		if step := &steps[len(steps)-len(probes)+i]; p.Inconclusive() {
-			step.OK, step.Skipped = true, true
+			step.OK = true
+			step.Skipped = true
 			step.Detail = fmt.Sprintf("%s in %s: a policy does not admit node %s; test from a client with --from",
 				p.Address, p.Cluster, p.From)
 		}
@@ -97,7 +99,8 @@ func Steps(s *api.Service, gateways api.GatewayList, probes []Probe) (steps []St
 	})
 	for i := range steps {
 		if steps[i].What == "backends" && routed && len(s.Backends)+len(s.Withheld) == 0 {
-			steps[i].OK, steps[i].Detail = true, "none of its own; routes send its requests to other Services"
+			steps[i].OK = true
+			steps[i].Detail = "none of its own; routes send its requests to other Services"
 		}
 	}
 	return steps
@@ -124,12 +127,15 @@ func (d *diagnosis) checkNetwork() {
 	if d.Service == nil || d.Status == nil {
 		return
 	}
-	clusters, nodes, explained := map[string]bool{}, map[string]bool{}, map[string]bool{}
+	clusters := map[string]bool{}
+	nodes := map[string]bool{}
+	explained := map[string]bool{}
 	for _, declared := range d.Service.Declared {
 		clusters[declared.Cluster] = true
 	}
 	for _, b := range d.Service.Backends {
-		clusters[b.Cluster], nodes[b.Cluster+"/"+b.Node] = true, true
+		clusters[b.Cluster] = true
+		nodes[b.Cluster+"/"+b.Node] = true
 	}
 	for _, u := range d.Status.Unreachable {
 		for _, name := range u.Nodes {
@@ -137,7 +143,9 @@ func (d *diagnosis) checkNetwork() {
 				f := like(NodeUnreachable, blocker, u.From+" "+node,
 					fixed(fmt.Sprintf("%s cannot reach %s, which has backends", u.From, node),
 						"see clustermesh status on "+u.From+" for the blocked port"))
-				f.target, f.live, explained[node] = d.subject, Failing, true
+				f.target = d.subject
+				f.live = Failing
+				explained[node] = true
 				d.find(f)
 			}
 		}
@@ -183,7 +191,8 @@ func (d *diagnosis) checkNetwork() {
 // checkRoutes reports the faults of the Gateway's routes and certificates, or of
 // those that lead to the Service or have it as their parent.
 func (d *diagnosis) checkRoutes() {
-	routes, relevant := map[api.ObjectRef]api.GatewayRoute{}, map[api.ObjectRef]bool{}
+	routes := map[api.ObjectRef]api.GatewayRoute{}
+	relevant := map[api.ObjectRef]bool{}
 	for _, r := range d.Gateways.Routes {
 		routes[r.ObjectRef] = r
 		relevant[r.ObjectRef] = slices.ContainsFunc(r.Backends, func(b api.RouteBackend) bool {

@@ -42,7 +42,8 @@ func (d *diagnosis) forwardProblem(a *attempt) string {
 }
 
 func (d *diagnosis) forwardDropped(a *attempt) finding {
-	node, problem := a.record.Node, d.forwardProblem(a)
+	node := a.record.Node
+	problem := d.forwardProblem(a)
 	return like(ForwardDropped, blocker, node, func(f *finding) (string, string) {
 		return fmt.Sprintf("connections from %s to %s get no reply, and %s reports: %s", f.clients(), f.target, node, problem), ""
 	})

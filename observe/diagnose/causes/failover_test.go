@@ -22,7 +22,8 @@ func servedIn(to flow.End, e event) event {
 
 func TestWhyRequestsHaveOrHaveNotMoved(t *testing.T) {
 	local := pod("east", "cart-2", "10.1.0.9", 8080)
-	bad, good := request(web, "/", 500, ""), request(web, "/", 200, "")
+	bad := request(web, "/", 500, "")
+	good := request(web, "/", 200, "")
 	impatient := request(scanner, "/", 0, "client gone")
 
 	for name, c := range map[string]struct {
@@ -81,7 +82,8 @@ func TestStalledBodiesFailAndQuietWatchesDoNot(t *testing.T) {
 		return item
 	}
 
-	watches, stalls := newScene(), newScene()
+	watches := newScene()
+	stalls := newScene()
 	watches.ongoing(request(web, "/chat", 200, "client gone"), request(web, "/chat", 499, "client gone"), served)
 	stalls.ongoing(request(web, "/chat", 200, "backend stalled"))
 	if quiet, slow := summary(Find(watches.Evidence)), summary(Find(stalls.Evidence)); quiet != "" || slow != "failing backend-slow" {

@@ -112,7 +112,8 @@ func (d *diagnosis) find(like finding) *finding {
 	f := d.byKey[like.findingKey]
 	if f == nil {
 		f = &like
-		d.byKey[f.findingKey], d.findings = f, append(d.findings, f)
+		d.byKey[f.findingKey] = f
+		d.findings = append(d.findings, f)
 	}
 	return f
 }
@@ -217,7 +218,8 @@ func (d *diagnosis) impactOf(f *finding) Impact {
 	if len(f.failures) == 0 || f.live == Failing {
 		return f.live
 	}
-	impact, byStream := Over, map[stream][]*attempt{}
+	impact := Over
+	byStream := map[stream][]*attempt{}
 	for _, a := range f.failures {
 		byStream[a.stream()] = append(byStream[a.stream()], a)
 	}
@@ -238,7 +240,8 @@ func (d *diagnosis) impactOf(f *finding) Impact {
 
 // impactOn judges the failures among all attempts of one stream.
 func (d *diagnosis) impactOn(all, failures []*attempt, recovered bool) Impact {
-	first, last := failures[0].at, failures[len(failures)-1].at
+	first := failures[0].at
+	last := failures[len(failures)-1].at
 	start := d.Now.Add(-activeWindow)
 	// Before Traffic.Since only failures are known, which would inflate their share.
 	if since := d.Traffic.Since; since.After(start) && count(all, since, d.Now) > 0 {
@@ -248,13 +251,15 @@ func (d *diagnosis) impactOn(all, failures []*attempt, recovered bool) Impact {
 	for i := 1; i < len(failures); i++ {
 		gap = max(gap, failures[i].at.Sub(failures[i-1].at))
 	}
-	quiet, later := d.Now.Sub(failures[len(failures)-1].ended()), count(all, last.Add(1), d.Now)
+	quiet := d.Now.Sub(failures[len(failures)-1].ended())
+	later := count(all, last.Add(1), d.Now)
 	share := float64(len(failures)) / float64(count(all, first, last))
 	ended := later >= flow.MinFailures && math.Pow(1-share, float64(later)) < coincidence
 	if quiet > activeWindow || ((ended || recovered) && quiet > max(minQuiet, min(gap, activeWindow/2))) {
 		return Over
 	}
-	failed, attempts := count(failures, start, d.Now), count(all, start, d.Now)
+	failed := count(failures, start, d.Now)
+	attempts := count(all, start, d.Now)
 	if first.After(start) && last.Sub(first) >= time.Second {
 		attempts = count(all, first, d.Now) // Successes before an outage do not make it smaller.
 	}

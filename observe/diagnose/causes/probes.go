@@ -68,7 +68,8 @@ func (d *diagnosis) checkProbes() {
 		}
 		found.target = d.subject
 		f := d.find(found)
-		f.probes, f.live = append(f.probes, p), Failing
+		f.probes = append(f.probes, p)
+		f.live = Failing
 	}
 }
 
@@ -103,7 +104,8 @@ type clusterPort struct {
 // findListeners returns when each port first accepted a connection. Without a
 // Service the traffic is unrelated, so a port number proves nothing.
 func (d *diagnosis) findListeners() map[clusterPort]time.Time {
-	listened, refused := map[clusterPort]time.Time{}, map[backend]bool{}
+	listened := map[clusterPort]time.Time{}
+	refused := map[backend]bool{}
 	for _, a := range d.attempts {
 		if b, _ := a.backend(); a.failure == outcome.FailureRefused {
 			refused[b] = true
@@ -163,9 +165,11 @@ func (d *diagnosis) checkClient() {
 		return
 	}
 	for _, answer := range c.Policy {
-		id, side := EgressDenied, answer.Egress
+		id := EgressDenied
+		side := answer.Egress
 		if side.Allowed {
-			id, side = IngressDenied, answer.Ingress
+			id = IngressDenied
+			side = answer.Ingress
 		}
 		if answer.Allowed || d.confirm(id) {
 			continue
@@ -190,7 +194,8 @@ func (d *diagnosis) confirm(id ID) (found bool) {
 		if f.id == id && slices.ContainsFunc(f.failures, func(a *attempt) bool {
 			return a.connection != nil && podName(a.from) == d.Client.Pod && d.Now.Sub(a.at) < 2*minQuiet
 		}) {
-			f.live, found = Failing, true
+			f.live = Failing
+			found = true
 		}
 	}
 	return found

@@ -26,7 +26,8 @@ func (d *diagnosis) ruledOut() (all []string) {
 			listening = append(listening, p.Address)
 		}
 		if p.NodeResponds() && p.Node != "" {
-			reached, tested = append(reached, node), tested+1
+			reached = append(reached, node)
+			tested++
 		}
 		if p.MTU > 0 && p.PathMTU == p.MTU {
 			fullSize = append(fullSize, node)
@@ -39,7 +40,8 @@ func (d *diagnosis) ruledOut() (all []string) {
 		NodeUnreachable, NodeDown, PacketsLost, PeerDisconnected)
 	exclude(fullSize != nil, "an MTU black hole: full-size packets reached "+list(fullSize), MTUBlackHole, MTUReduced)
 
-	connections, requests := 0, 0
+	connections := 0
+	requests := 0
 	for _, a := range d.attempts {
 		switch kind := a.stream().kind; {
 		case a.at.Before(d.Traffic.Since) || !d.Traffic.Complete:

@@ -110,13 +110,17 @@ func denial(a *attempt) finding {
 	for _, p := range a.record.Policies {
 		names = append(names, p.Kind+" "+path.Join(p.Namespace, p.Name))
 	}
-	policies, direction := cmp.Or(list(names), "a network policy"), cmp.Or(a.record.Direction, flow.Egress)
-	id, r := EgressDenied, blocker
+	policies := cmp.Or(list(names), "a network policy")
+	direction := cmp.Or(a.record.Direction, flow.Egress)
+	id := EgressDenied
+	r := blocker
 	switch {
 	case a.reason() != "" && a.reason() != "denied by policy":
-		id, policies = SourceDenied, "a list of source ranges"
+		id = SourceDenied
+		policies = "a list of source ranges"
 	case a.record.DNS != nil || a.to.Port == 53:
-		id, r = DNSDenied, independent
+		id = DNSDenied
+		r = independent
 	case direction == flow.Ingress:
 		id = IngressDenied
 	}
@@ -228,7 +232,8 @@ func (d *diagnosis) byReason(a *attempt) finding {
 		id := TLSFailed
 		// crypto/x509's error, crypto/tls's text for the alert, and a Secret's.
 		if strings.Contains(a.record.Detail, "expired") {
-			id, fix = CertificateExpired, "renew the certificate, or correct the clock"
+			id = CertificateExpired
+			fix = "renew the certificate, or correct the clock"
 		}
 		return like(id, independent, reason, describeReason(fix))
 	}
@@ -335,7 +340,8 @@ func (d *diagnosis) byConnection(a *attempt) finding {
 	case a.failure == outcome.FailureReset:
 		return d.reset()
 	case c.State == flow.StateNeverArrived, c.State == flow.StateReplyLost:
-		from, to := c.Egress.Node, a.to.Cluster+"/"+a.to.Node
+		from := c.Egress.Node
+		to := a.to.Cluster + "/" + a.to.Node
 		if c.State == flow.StateReplyLost {
 			from, to = to, from
 		}

@@ -23,7 +23,8 @@ const l7Suffix = "-l7"
 // mergedName names the Service with backends in two clusters. One for all
 // clusters would fail on every path if any cluster were unreachable.
 func (r *run) mergedName(a, b *site) string {
-	i, j := slices.Index(r.sites, a), slices.Index(r.sites, b)
+	i := slices.Index(r.sites, a)
+	j := slices.Index(r.sites, b)
 	return fmt.Sprintf("both-%d-%d", min(i, j), max(i, j))
 }
 
@@ -68,7 +69,8 @@ func (r *run) pathsOf(p pair) (paths []*path) {
 		result := Result{Check: PodToPod, From: p.from.name, To: p.to.name, Family: f, Status: Skipped}
 		result.Detail = fmt.Sprintf("pods in %s have no %s address, so no check uses %[2]s", without.name, f)
 		if len(both) == 0 {
-			result.Status, result.Fix = Failed, "the clusters need an IP family in common"
+			result.Status = Failed
+			result.Fix = "the clusters need an IP family in common"
 		}
 		r.add(result)
 	}

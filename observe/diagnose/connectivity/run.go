@@ -178,7 +178,8 @@ func (r *run) finish(ctx context.Context) error {
 		r.Progress("cleaning up")
 	}
 	// One cluster's failure must not stop the others' cleanup.
-	notes, errs := make([][]string, len(r.sites)), make([]error, len(r.sites))
+	notes := make([][]string, len(r.sites))
+	errs := make([]error, len(r.sites))
 	var all sync.WaitGroup
 	for i, s := range r.sites {
 		all.Go(func() {
@@ -254,7 +255,8 @@ func (r *run) checkPeering(ctx context.Context) (peered []pair, err error) {
 			result.Detail = strings.Join(append([]string{peer.State}, peer.Why...), ": ")
 			result.Fix = p.expand("run clustermesh troubleshoot {to} --context {from-context}")
 		default:
-			result.Status, result.Detail = Passed, "connected"
+			result.Status = Passed
+			result.Detail = "connected"
 		}
 		r.add(result)
 		switch back, mutual := (pair{p.to, p.from}).peer(); {

@@ -113,7 +113,8 @@ func (f *fake) Probe(_ context.Context, _ string, b probe.Batch) (results []prob
 		}
 		var r probe.Result
 		if f.fails != nil && f.fails(f, p) {
-			r.Error, r.Inconclusive = "injected", f.dnsDown
+			r.Error = "injected"
+			r.Inconclusive = f.dnsDown
 		}
 		results = append(results, r)
 	}
@@ -210,7 +211,8 @@ func TestThreeClusters(t *testing.T) {
 
 func TestInterruptedRunCleansUp(t *testing.T) {
 	ctx, interrupt := context.WithCancel(t.Context())
-	east, west := &fake{name: "east"}, &fake{name: "west", deploy: func(ctx context.Context) error {
+	east := &fake{name: "east"}
+	west := &fake{name: "west", deploy: func(ctx context.Context) error {
 		interrupt()
 		return ctx.Err()
 	}}

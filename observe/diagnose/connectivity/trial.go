@@ -49,7 +49,8 @@ func (r *run) begin(p *path, check, detail string) *trial {
 
 func (t *trial) skip(reason string) {
 	if t.Status == "" {
-		t.Status, t.Detail = Skipped, reason
+		t.Status = Skipped
+		t.Detail = reason
 	}
 }
 
@@ -84,7 +85,8 @@ func (r *run) execute(ctx context.Context, patience time.Duration, trials []*tri
 	tasks, ctx := errgroup.WithContext(ctx)
 	for c, steps := range batches {
 		tasks.Go(func() error {
-			batch, pod := probe.Batch{Patience: patience}, c.site.pod(c.pod).Name
+			batch := probe.Batch{Patience: patience}
+			pod := c.site.pod(c.pod).Name
 			for _, s := range steps {
 				batch.Probes = append(batch.Probes, s.Probe)
 			}
@@ -114,7 +116,8 @@ func (r *run) attempt(ctx context.Context, trials []*trial) error {
 		if len(failed) == 0 {
 			continue
 		}
-		s, pod := failed[0], t.from.pod(failed[0].pod)
+		s := failed[0]
+		pod := t.from.pod(failed[0].pod)
 		target := s.Name
 		if target == "" {
 			target = s.Address.String()

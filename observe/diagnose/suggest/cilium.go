@@ -71,11 +71,13 @@ func (p *plan) ciliumEntries(to peer, r *rule) []entry {
 		e.field = "Services"
 		e.value = object{"k8sService": object{"namespace": to.service.Namespace, "serviceName": to.service.Name}}
 	case to.kind == kindName:
-		e.field, e.value = "FQDNs", object{"matchName": to.name}
+		e.field = "FQDNs"
+		e.value = object{"matchName": to.name}
 	case to.kind == kindWorld && !r.anywhere:
 		return addressEntries(r, func(cidr string) any { return cidr })
 	default:
-		e.field, e.value = "Entities", entities[to.kind]
+		e.field = "Entities"
+		e.value = entities[to.kind]
 	}
 	return []entry{e}
 }

@@ -50,8 +50,10 @@ type edge struct {
 }
 
 func (c *Collector) addRecord(r *flow.Record) {
-	source, destination := whoOf(r.Source), whoOf(r.Destination)
-	fromSubject, toSubject := c.isSubject(source) && !viaGateway(r), c.isSubject(destination)
+	source := whoOf(r.Source)
+	destination := whoOf(r.Destination)
+	fromSubject := c.isSubject(source) && !viaGateway(r)
+	toSubject := c.isSubject(destination)
 	port, ok := portOf(r)
 	if !ok || (!fromSubject && !toSubject) {
 		return

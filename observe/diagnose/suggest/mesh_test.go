@@ -103,7 +103,9 @@ func (c call) record(at flow.Direction) *flow.Record {
 	r.Source.Port = 40000
 	r.Destination.Port, r.Protocol = c.parsePort()
 	if strings.HasPrefix(r.Protocol, "ICMP") {
-		r.ICMP, r.Source.Port, r.Destination.Port = &flow.ICMP{Type: uint8(r.Destination.Port)}, 0, 0
+		r.ICMP = &flow.ICMP{Type: uint8(r.Destination.Port)}
+		r.Source.Port = 0
+		r.Destination.Port = 0
 	}
 	recorder := map[flow.Direction]flow.End{flow.Egress: c.from, flow.Ingress: c.to}[at]
 	r.Node = recorder.Cluster + "/" + recorder.Node
@@ -118,12 +120,16 @@ func (c call) records() (all []*flow.Record) {
 	for at, end := range map[flow.Direction]flow.End{flow.Egress: c.from, flow.Ingress: c.to} {
 		add := func(kind flow.Kind, event flow.Event, verdict flow.Verdict, flags, replyFlags uint8) {
 			r := c.record(at)
-			r.Kind, r.Event, r.Verdict, r.Total.Packets = kind, event, verdict, 1
+			r.Kind = kind
+			r.Event = event
+			r.Verdict = verdict
+			r.Total.Packets = 1
 			if replyFlags != 0 {
 				r.Total.ReplyPackets, r.Time = 1, began.Add(time.Minute)
 			}
 			if r.Protocol == "TCP" {
-				r.Flags, r.ReplyFlags = flags, replyFlags
+				r.Flags = flags
+				r.ReplyFlags = replyFlags
 			}
 			all = append(all, r)
 		}
@@ -182,7 +188,8 @@ type suggested struct {
 
 func suggestFor(t *testing.T, o Options, records ...*flow.Record) suggested {
 	t.Helper()
-	o.Namespace, o.Cluster = "shop", "east"
+	o.Namespace = "shop"
+	o.Cluster = "east"
 	if o.Kind == "" {
 		o.Kind = policy.KindCilium
 	}
@@ -227,7 +234,9 @@ func policyEnd(e flow.End) policy.End {
 	end := policy.End{Kind: policy.Kind(e.Workload), Address: e.IP, Names: e.Names}
 	switch {
 	case isPod(e.Who):
-		end.Kind, end.Cluster, end.Labels = policy.Pod, e.Cluster, e.Labels
+		end.Kind = policy.Pod
+		end.Cluster = e.Cluster
+		end.Labels = e.Labels
 	case e.Identity == identity.World && e.Cluster != "":
 		end.Within = policy.Anywhere(e.IP)
 	}

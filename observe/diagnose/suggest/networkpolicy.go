@@ -8,9 +8,11 @@ func (p *plan) networkPolicySpec(s *subject) object {
 	spec := object{"podSelector": matchLabels(s.labels)}
 	var types []string
 	for _, d := range p.o.Directions {
-		kind, field := "Egress", "to"
+		kind := "Egress"
+		field := "to"
 		if d == policy.Ingress {
-			kind, field = "Ingress", "from"
+			kind = "Ingress"
+			field = "from"
 		}
 		types = append(types, kind)
 		var grants []grant

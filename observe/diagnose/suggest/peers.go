@@ -128,7 +128,8 @@ func isPod(who *flow.Who) bool {
 // peerAt returns the source or the destination of a record, as the policies of the
 // pod at its other end see it.
 func (c *Collector) peerAt(r *flow.Record, at flow.Direction) peer {
-	end, other := r.Source, r.Destination
+	end := r.Source
+	other := r.Destination
 	if at == flow.Ingress {
 		end, other = other, end
 	}

@@ -47,7 +47,8 @@ type rule struct {
 func (r *rule) addAddresses(addresses []netip.Addr, anywhere bool) {
 	r.addresses = append(r.addresses, addresses...)
 	slices.SortFunc(r.addresses, netip.Addr.Compare)
-	r.addresses, r.anywhere = slices.Compact(r.addresses), r.anywhere || anywhere
+	r.addresses = slices.Compact(r.addresses)
+	r.anywhere = r.anywhere || anywhere
 }
 
 // link is an edge as the policy of one of its ends sees it.
@@ -142,7 +143,8 @@ func (p *plan) hasBackendEdge(key edgeKey, e *edge) bool {
 // namespace gets a policy, even without one.
 func (p *plan) links(key edgeKey, e *edge) (links []link) {
 	for _, d := range []policy.Direction{policy.Ingress, policy.Egress} {
-		own, other := key.from, key.to
+		own := key.from
+		other := key.to
 		if d == policy.Ingress {
 			own, other = other, own
 		}
@@ -154,7 +156,8 @@ func (p *plan) links(key edgeKey, e *edge) (links []link) {
 		if !slices.Contains(p.o.Directions, d) || (d == policy.Ingress && other.kind == kindHost) {
 			continue
 		}
-		other.selector, other.pods = p.selectors[other.pods], nil
+		other.selector = p.selectors[other.pods]
+		other.pods = nil
 		links = append(links, link{s, d, target{other, key.port}, e})
 	}
 	return links

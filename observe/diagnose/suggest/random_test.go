@@ -22,7 +22,8 @@ func randomPod(random *rand.Rand, cluster, namespace string) flow.End {
 		"cart": {"app=cart"}, "db": {"app.kubernetes.io/name=db", "app.kubernetes.io/instance=1e3"},
 		"web": {"app=store", "role=web"}, "worker": {"app=store", "role=worker"}, "batch": {"team=no", "queue=0x1f"},
 	}
-	name, revision := pick(random, "cart", "db", "web", "worker", "batch"), random.Uint32()
+	name := pick(random, "cart", "db", "web", "worker", "batch")
+	revision := random.Uint32()
 	return pod(cluster+"/"+namespace+"/"+name, append(labels[name], fmt.Sprint("pod-template-hash=h", revision),
 		fmt.Sprint("app.kubernetes.io/version=v", revision), policy.ServiceAccountLabel+"=default")...)
 }
@@ -39,7 +40,8 @@ func randomCall(random *rand.Rand, kind string, outcomes map[string]fate) call {
 	}
 	c := call{from: other, to: own, port: pick(random, "80/TCP", "443/TCP", "443/UDP", "5000/SCTP", "8/ICMPv4")}
 	if random.IntN(2) == 0 {
-		c.from, c.to = own, other
+		c.from = own
+		c.to = other
 		if random.IntN(5) == 0 {
 			c.to = world(fmt.Sprint("203.0.113.", host), fmt.Sprintf("api%d.example.com", host))
 		}
@@ -87,7 +89,8 @@ func nextRevision(e flow.End) flow.End {
 func TestRandomTraffic(t *testing.T) {
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			random, o := rand.New(rand.NewPCG(seed, 0)), Options{Kind: bothKinds[seed%2]}
+			random := rand.New(rand.NewPCG(seed, 0))
+			o := Options{Kind: bothKinds[seed%2]}
 			var calls []call
 			for n, outcomes := 1+random.IntN(60), map[string]fate{}; len(calls) < n; {
 				calls = append(calls, randomCall(random, o.Kind, outcomes))

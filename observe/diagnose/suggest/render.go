@@ -28,7 +28,8 @@ func (p *plan) render(summary string, warnings []string) ([]byte, error) {
 	}
 	subjects := p.sortedSubjects()
 	for i, name := range policyNames(subjects) {
-		s, metadata := subjects[i], object{"name": name, "namespace": p.o.Namespace}
+		s := subjects[i]
+		metadata := object{"name": name, "namespace": p.o.Namespace}
 		if p.o.Audit {
 			metadata["annotations"] = object{policy.AuditAnnotation: "true"}
 		}
@@ -79,7 +80,8 @@ const namePrefix = "suggested-"
 // policyNames returns a DNS label for each subject, made of its labels' values.
 func policyNames(subjects []*subject) []string {
 	const maxName, maxHash = 63, len("-12345678")
-	names, uses := make([]string, len(subjects)), map[string]int{}
+	names := make([]string, len(subjects))
+	uses := map[string]int{}
 	for i, s := range subjects {
 		var words []string
 		for _, key := range slices.Concat(nameLabels, partLabels, slices.Sorted(maps.Keys(s.labels))) {
@@ -134,14 +136,16 @@ func groupGrants(grants []grant) (groups []*group) {
 	slices.SortFunc(grants, func(a, b grant) int { return cmp.Or(samePeer(a, b), comparePorts(a.port, b.port)) })
 	byPorts := map[string]*group{}
 	for len(grants) > 0 {
-		first, g := grants[0], &group{field: grants[0].field, class: grants[0].class}
+		first := grants[0]
+		g := &group{field: grants[0].field, class: grants[0].class}
 		for ; len(grants) > 0 && samePeer(first, grants[0]) == 0; grants = grants[1:] {
 			g.ports = append(g.ports, grants[0].port)
 		}
 		g.ports = slices.Compact(g.ports)
 		key := fmt.Sprint(g.field, g.class, g.ports)
 		if byPorts[key] == nil {
-			byPorts[key], groups = g, append(groups, g)
+			byPorts[key] = g
+			groups = append(groups, g)
 		}
 		byPorts[key].peers = append(byPorts[key].peers, first.value)
 	}

@@ -146,7 +146,8 @@ func chooseSelectors(all map[string]*podSet) map[*podSet]*selector {
 }
 
 func chooseInNamespace(sets []*podSet, chosen map[*podSet]*selector) {
-	workloads, selectors := map[string][]*podSet{}, map[string]*selector{}
+	workloads := map[string][]*podSet{}
+	selectors := map[string]*selector{}
 	for _, s := range sets {
 		workloads[s.workload()] = append(workloads[s.workload()], s)
 	}
@@ -158,7 +159,8 @@ func chooseInNamespace(sets []*podSet, chosen map[*podSet]*selector) {
 				s.labels = m.labels
 			}
 			s = cmp.Or(selectors[s.String()], s)
-			selectors[s.String()], chosen[m] = s, s
+			selectors[s.String()] = s
+			chosen[m] = s
 			for _, owner := range m.owners {
 				s.owners = keepLowest(s.owners, owner, maxListed+1, strings.Compare)
 			}

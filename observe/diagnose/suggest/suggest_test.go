@@ -120,7 +120,8 @@ func change(records []*flow.Record, edit func(*flow.Record)) []*flow.Record {
 
 func request(c call, at flow.Direction, q flow.Request) *flow.Record {
 	r := c.record(at)
-	r.Kind, r.Request = flow.KindRequest, &q
+	r.Kind = flow.KindRequest
+	r.Request = &q
 	if q.Local == "denied by policy" {
 		r.Verdict = flow.Dropped
 	}
@@ -148,8 +149,8 @@ func TestL7ServiceHasItsBackendsPorts(t *testing.T) {
 
 func TestGatewayRequestsComeFromTheGateway(t *testing.T) {
 	backendLeg := call{from: gateway, to: cart, port: "8080/TCP"}
-	external, internal := call{from: world("198.51.100.1"), to: cart, port: "8080/TCP"},
-		call{from: db, to: cart, port: "8080/TCP"}
+	external := call{from: world("198.51.100.1"), to: cart, port: "8080/TCP"}
+	internal := call{from: db, to: cart, port: "8080/TCP"}
 	q := flow.Request{Status: 200, Parent: "Gateway/infra/edge"}
 	requests := []*flow.Record{request(external, flow.Ingress, q), request(internal, flow.Ingress, q)}
 	check := func(s suggested) {
@@ -161,8 +162,8 @@ func TestGatewayRequestsComeFromTheGateway(t *testing.T) {
 }
 
 func TestExistingL7Rules(t *testing.T) {
-	partly, never := call{from: frontend, to: cart, port: "8080/TCP"},
-		call{from: pod("east/ops/scanner"), to: cart, port: "8080/TCP"}
+	partly := call{from: frontend, to: cart, port: "8080/TCP"}
+	never := call{from: pod("east/ops/scanner"), to: cart, port: "8080/TCP"}
 	forbidden := flow.Request{Status: 403, Local: "denied by policy"}
 	records := append(change(recordsOf(partly, never), func(r *flow.Record) {
 		if r.Direction == flow.Ingress {
@@ -211,16 +212,21 @@ func TestRedactedFlowsAreRejected(t *testing.T) {
 }
 
 func TestRepliesGetNoRules(t *testing.T) {
-	query, grpc := call{from: cart, to: db, port: "5000/UDP"}, call{from: cart, to: db, port: "50051/TCP"}
+	query := call{from: cart, to: db, port: "5000/UDP"}
+	grpc := call{from: cart, to: db, port: "50051/TCP"}
 	late := change(recordsOf(call{from: db, to: cart, port: "41000/UDP", outcome: oneWay}),
 		func(r *flow.Record) { r.Source.Port = 5000 })
 	midstream := func(c call, from uint16, flags, replyFlags uint8) *flow.Record {
 		r := c.record(flow.Ingress)
-		r.Event, r.Source.Port, r.Flags, r.ReplyFlags = flow.Updated, from, flags, replyFlags
+		r.Event = flow.Updated
+		r.Source.Port = from
+		r.Flags = flags
+		r.ReplyFlags = replyFlags
 		r.Total = flow.Counts{Packets: 1, ReplyPackets: 1}
 		return r
 	}
-	old, stray := call{from: frontend, to: db, port: "5432/TCP"}, call{from: frontend, to: db, port: "22/TCP"}
+	old := call{from: frontend, to: db, port: "5432/TCP"}
+	stray := call{from: frontend, to: db, port: "22/TCP"}
 	s := suggestFor(t, Options{}, slices.Concat(recordsOf(query, grpc, call{from: db, to: cart, port: "3/ICMPv4"}), late,
 		[]*flow.Record{
 			midstream(call{from: db, to: cart, port: "42000/TCP"}, 50051, ack, ack),
@@ -234,7 +240,9 @@ func TestRepliesGetNoRules(t *testing.T) {
 func TestNodesAreRelativeToThePod(t *testing.T) {
 	// The destination's node calls itself the host.
 	r := call{from: cart, to: onNode(identity.Host, "node2", "192.0.2.2"), port: "9100/TCP"}.record(flow.Ingress)
-	r.Event, r.Flags, r.ReplyFlags = flow.Established, syn, syn|ack
+	r.Event = flow.Established
+	r.Flags = syn
+	r.ReplyFlags = syn | ack
 	inBothFormats(t, Options{}, []*flow.Record{r}, func(s suggested) {
 		s.want(true, call{from: cart, to: onNode(identity.RemoteNode, "node2", "192.0.2.2"), port: "9100/TCP"})
 		s.want(false, call{from: cart, to: onNode(identity.Host, "node1", "192.0.2.1"), port: "9100/TCP"})
@@ -311,10 +319,13 @@ func TestPolicyNamesAreValidAndUnique(t *testing.T) {
 
 func TestObservedNamesStayText(t *testing.T) {
 	const text = "x\n---\nkind: Evil\u2028\u0085\x1b[2J\xff"
-	owner, badLabel := pod("east/shop/cart"), pod("east/web/a", "app="+text)
+	owner := pod("east/shop/cart")
+	badLabel := pod("east/web/a", "app="+text)
 	owner.Workload = text
 	drop := call{from: owner, to: service(text, text), port: "80/TCP"}.record(flow.Egress)
-	drop.Kind, drop.Verdict, drop.Reason = flow.KindDrop, flow.Dropped, text
+	drop.Kind = flow.KindDrop
+	drop.Verdict = flow.Dropped
+	drop.Reason = text
 	external := call{from: owner, to: world("203.0.113.5", text, "*.example.com", "*"), port: "443/TCP"}
 	records := append(recordsOf(external, call{from: badLabel, to: owner, port: "80/TCP"},
 		call{from: owner, to: service("shop", text), port: "80/TCP"}), drop)
@@ -350,7 +361,8 @@ func TestDirectionAndAudit(t *testing.T) {
 }
 
 func TestIncompleteRecords(t *testing.T) {
-	unlabeled, verdictOnly := pod("east/shop/new"), call{from: frontend, to: cart, port: "80/TCP"}
+	unlabeled := pod("east/shop/new")
+	verdictOnly := call{from: frontend, to: cart, port: "80/TCP"}
 	unlabeled.Labels = nil
 	records := recordsOf(call{from: unlabeled, to: kubeDNS, port: "53/UDP"})
 	c := New(Options{Namespace: "shop", Kind: policy.KindCilium})

@@ -35,7 +35,8 @@ func Read(name string, r io.Reader, yield func(flow.Item)) error {
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}
-	lines, number := bufio.NewScanner(r), 1
+	lines := bufio.NewScanner(r)
+	number := 1
 	lines.Buffer(nil, maxLine)
 	for ; lines.Scan(); number++ {
 		// Concatenated files have a BOM on other lines than the first.

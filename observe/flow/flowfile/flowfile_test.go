@@ -54,7 +54,8 @@ func describe(item flow.Item) string {
 }
 
 func TestFormats(t *testing.T) {
-	record, item := line(established), flow.Item{Record: established}
+	record := line(established)
+	item := flow.Item{Record: established}
 	lost := flow.Item{Lost: &flow.Lost{Node: "east/node1", Count: 3, Where: flow.InReader}}
 	down := flow.Item{Nodes: []flow.NodeState{{Node: "west/node1", Error: "down"}}}
 	joined := flowjoin.Item{Connection: &flowjoin.Connection{Egress: established,

@@ -168,7 +168,8 @@ func (r *reader) yieldAll(items []Item) error {
 // history returns the buffered items. It reads more records until they make up
 // Last items, or there are no more.
 func (r *reader) history(ctx context.Context) (found, notices []Item, err error) {
-	q, want := r.wire, int(min(r.wire.Last, maxRecords))
+	q := r.wire
+	want := int(min(r.wire.Last, maxRecords))
 	q.Follow = false
 	for q.Last = uint64(want) * recordsPerConnection; ; q.Last *= recordsPerConnection {
 		q.Last = min(q.Last, maxRecords)

@@ -61,11 +61,17 @@ func (m *mesh) add(at flow.Direction, port uint16, events ...flow.Event) {
 		}
 		switch event {
 		case denied:
-			r.Kind, r.Event, r.Verdict, r.Policies = flow.KindPolicy, "", flow.Dropped, []flow.Policy{{Name: "deny"}}
+			r.Kind = flow.KindPolicy
+			r.Event = ""
+			r.Verdict = flow.Dropped
+			r.Policies = []flow.Policy{{Name: "deny"}}
 		case overdue:
-			r.Event, r.Flags = flow.Updated, syn
+			r.Event = flow.Updated
+			r.Flags = syn
 		case allowed:
-			r.Kind, r.Event, r.Policies = flow.KindPolicy, "", []flow.Policy{{Name: "allow"}}
+			r.Kind = flow.KindPolicy
+			r.Event = ""
+			r.Policies = []flow.Policy{{Name: "allow"}}
 		case flow.Established, flow.Closed, flow.Updated:
 			r.Total.ReplyPackets = 1
 		}
@@ -144,7 +150,8 @@ func TestFiltersApplyToTheWholeConnection(t *testing.T) {
 		for range 100 {
 			m.add(flow.Egress, 4, flow.Updated)
 		}
-		shop, dropped := []string{"default/shop"}, []flow.Verdict{flow.Dropped}
+		shop := []string{"default/shop"}
+		dropped := []flow.Verdict{flow.Dropped}
 		include := func(f flow.Filter) Query { return Query{Include: []flow.Filter{f}} }
 		exclude := func(f flow.Filter) Query { return Query{Exclude: []flow.Filter{f}} }
 		m.want(t, include(flow.Filter{Services: shop}), "1:answered 2:dropped 3:never-arrived 1:answered 4:answered")
@@ -183,7 +190,8 @@ func TestNeverArrivedNeedsCompleteRecords(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			bubble.Test(t, func(t *testing.T) {
-				m, q := newMesh(), Query{}
+				m := newMesh()
+				q := Query{}
 				m.add(flow.Egress, 1, flow.Opened)
 				tc.change(m, &q)
 				m.want(t, q, tc.want)

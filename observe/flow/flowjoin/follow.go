@@ -46,8 +46,10 @@ func (r *reader) follow(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// The stream starts before the history is read, so that there is no gap.
-	live, items := r.wire, make(chan flow.Item, 256)
-	live.Last, live.Since = 0, time.Time{}
+	live := r.wire
+	items := make(chan flow.Item, 256)
+	live.Last = 0
+	live.Since = time.Time{}
 	started := make(chan struct{})
 	start := sync.OnceFunc(func() { close(started) })
 	var failure error
@@ -146,7 +148,8 @@ func (f *follower) due(now time.Time) (records []*flow.Record) {
 		if now.Sub(a.at) < settleTime && !(joinable(a.record) && keys[k]) {
 			return false
 		}
-		keys[k], records = keys[k] || joinable(a.record), append(records, a.record)
+		keys[k] = keys[k] || joinable(a.record)
+		records = append(records, a.record)
 		return true
 	})
 	return records

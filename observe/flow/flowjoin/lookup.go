@@ -148,7 +148,9 @@ func (r *reader) lookUp(ctx context.Context, groups []*group) error {
 
 // collect adds the records of found's keys to it.
 func (r *reader) collect(ctx context.Context, ports []uint16, found map[key][]*flow.Record) (nodeStates, error) {
-	nodes, lossy, count := nodeStates{}, map[string]bool{}, 0
+	nodes := nodeStates{}
+	lossy := map[string]bool{}
+	count := 0
 	q := flow.Query{Scope: r.wire.Scope, Include: []flow.Filter{{
 		Source: flow.EndFilter{Ports: ports}, Kinds: []flow.Kind{flow.KindConnection, flow.KindDrop, flow.KindPolicy},
 	}}}
@@ -175,7 +177,8 @@ func (r *reader) collect(ctx context.Context, ports []uint16, found map[key][]*f
 	})
 	for name := range lossy {
 		state := nodes[name]
-		state.Node, state.Complete = name, time.Time{}
+		state.Node = name
+		state.Complete = time.Time{}
 		nodes[name] = state
 	}
 	return nodes, err

@@ -114,7 +114,9 @@ func (s *selection) selected(g *group) (found []*Connection) {
 			return s.included.Match(&whole)
 		}
 		outcome := *c.Outcome()
-		outcome.Service, outcome.Policies, outcome.Overdue = c.Service, c.Policies, explained
+		outcome.Service = c.Service
+		outcome.Policies = c.Policies
+		outcome.Overdue = explained
 		if (len(s.states) == 0 || slices.Contains(s.states, c.State)) && slices.ContainsFunc(g.matched, includes) && s.allowed.Match(&outcome) {
 			found = append(found, c)
 		}

@@ -33,7 +33,9 @@ func healthyStatus() *api.Status {
 }
 
 func disconnect(s *api.Status, why ...string) {
-	s.Peers[0].State, s.Peers[0].Why, s.Peers[0].StateSince = "not connected", why, began
+	s.Peers[0].State = "not connected"
+	s.Peers[0].Why = why
+	s.Peers[0].StateSince = began
 	for _, text := range why {
 		s.AddCoded(api.Problem{ID: api.ProblemPeer, Message: text, Cluster: "west"})
 	}
@@ -45,9 +47,11 @@ func losePath(s *api.Status, nodes ...string) {
 }
 
 func powerOffWest(s *api.Status) {
-	s.Gossip.Clusters[0].State, s.Stores[1].Connected = identity.Unreachable, false
+	s.Gossip.Clusters[0].State = identity.Unreachable
+	s.Stores[1].Connected = false
 	s.Gossip.Clusters[0].Since = began
-	s.Peers[0].Control.OK, s.Peers[0].Gossip.OK = false, false
+	s.Peers[0].Control.OK = false
+	s.Peers[0].Gossip.OK = false
 	losePath(s, "node1", "node2")
 	disconnect(s, "dial tcp: i/o timeout", "no reply through the tunnel", "gossip")
 	s.AddCoded(api.Problem{ID: api.ProblemGossip, Message: "cluster west", Cluster: "west", Code: api.CodeClusterDown})
@@ -55,7 +59,8 @@ func powerOffWest(s *api.Status) {
 }
 
 func loseEtcd(s *api.Status) {
-	s.Stores[0].Connected, s.Stores[0].LastContact = false, began
+	s.Stores[0].Connected = false
+	s.Stores[0].LastContact = began
 	s.AddCoded(api.Problem{ID: api.ProblemEtcd, Message: "etcd of cluster east: connection refused", Cluster: "east"})
 }
 
@@ -70,7 +75,8 @@ func stopEtcd(s *api.Status) {
 }
 
 func killNode2(s *api.Status) {
-	s.Gossip.Nodes[1].State, s.Gossip.Nodes[1].Since = identity.NodeDead, began
+	s.Gossip.Nodes[1].State = identity.NodeDead
+	s.Gossip.Nodes[1].Since = began
 	s.AddCoded(api.Problem{ID: api.ProblemGossip, Message: "node east/node2", Cluster: "east", Code: api.CodeNodeDown})
 }
 

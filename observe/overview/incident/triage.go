@@ -67,7 +67,8 @@ func isDown(n api.NodeLiveness) bool {
 // looks like the death of everything else.
 func (t *triage) cutOff() {
 	s := t.status
-	lost, since := map[string]bool{}, time.Time{}
+	lost := map[string]bool{}
+	since := time.Time{}
 	for _, n := range s.Gossip.Nodes {
 		if n.Here || n.State == identity.NodeLeft {
 			continue
@@ -111,7 +112,8 @@ func (t *triage) cutOff() {
 
 // lostPeer finds a peer that responds to nothing, or only outside the tunnel.
 func (t *triage) lostPeer(p *api.Peer) {
-	path, reach := t.ownPath(p.Name), t.reach(p.Name)
+	path := t.ownPath(p.Name)
+	reach := t.reach(p.Name)
 	allLost := path.Count > 0 && path.Count == path.Total
 	if slices.Contains(t.lost, p.Name) || !(allLost || (reach.State == identity.Unreachable && !p.Gossip.OK)) {
 		return
@@ -136,7 +138,8 @@ func (t *triage) lostPeer(p *api.Peer) {
 	}
 	cause.Detail = cmp.Or(cause.Detail, "its nodes do not respond through the tunnel")
 
-	t.causes, t.lost = append(t.causes, cause), append(t.lost, p.Name)
+	t.causes = append(t.causes, cause)
+	t.lost = append(t.lost, p.Name)
 }
 
 // brokenPaths finds the live nodes that this node cannot reach.
@@ -176,7 +179,8 @@ func nameNodes(cluster string, names []string, count int) string {
 
 // deadNodes makes one cause of each cluster's dead nodes.
 func (t *triage) deadNodes() {
-	names, since := map[string][]string{}, map[string]time.Time{}
+	names := map[string][]string{}
+	since := map[string]time.Time{}
 	var clusters []string
 	for _, n := range t.status.Gossip.Nodes {
 		if !isDown(n) || slices.Contains(t.lost, n.Cluster) {
@@ -188,7 +192,8 @@ func (t *triage) deadNodes() {
 
 		// The latest death comes first. An older one has not caused what is new.
 		if died := deathOf(n); died.After(since[n.Cluster]) {
-			names[n.Cluster], since[n.Cluster] = slices.Insert(names[n.Cluster], 0, n.Node), died
+			names[n.Cluster] = slices.Insert(names[n.Cluster], 0, n.Node)
+			since[n.Cluster] = died
 		} else {
 			names[n.Cluster] = append(names[n.Cluster], n.Node)
 		}

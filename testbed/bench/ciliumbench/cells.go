@@ -24,7 +24,8 @@ const encrypted = host
 // order returns the sides in a round's order. Six rounds cover all permutations,
 // so no side always runs first or after the same one.
 func order(round int) [sides]side {
-	first, step := side(round)%sides, side(1+round/int(sides)%2)
+	first := side(round) % sides
+	step := side(1 + round/int(sides)%2)
 	return [sides]side{first, (first + step) % sides, (first + 2*step) % sides}
 }
 

@@ -68,9 +68,11 @@ type ciliumStatus struct {
 // check fails unless the agent uses its fast paths. It falls back to slower ones
 // when a requirement is missing.
 func (s ciliumStatus) check(o options) error {
-	routing, wantRouting := s.Routing.Nodes+" "+s.Routing.Tunnel, "Tunnel vxlan"
+	routing := s.Routing.Nodes + " " + s.Routing.Tunnel
+	wantRouting := "Tunnel vxlan"
 	if o.native {
-		routing, wantRouting = s.Routing.Nodes, "Native"
+		routing = s.Routing.Nodes
+		wantRouting = "Native"
 	}
 	for _, c := range []struct{ what, have, want string }{
 		{"host routing", s.Routing.Host, "BPF"},

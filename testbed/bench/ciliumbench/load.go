@@ -113,7 +113,8 @@ func (g *generator) handle(req request) (resp response, err error) {
 	if err := unix.SchedSetaffinity(0, &cpus); err != nil {
 		return resp, os.NewSyscallError("sched_setaffinity", err)
 	}
-	began, cpu := time.Now(), threadTime()
+	began := time.Now()
+	cpu := threadTime()
 	switch {
 	case req.Op == opServe:
 		err = g.serve(req.Workload)

@@ -45,7 +45,8 @@ func measure(ctx context.Context, o options, beds [sides]*bed, cells []cell) ([]
 	for n := range o.rounds + 1 {
 		for i, c := range cells {
 			// On one CPU, no sample includes cross-CPU wake-ups or idle time.
-			clientCPU, serverCPU := cpus[len(cpus)-1], cpus[len(cpus)-1]
+			clientCPU := cpus[len(cpus)-1]
+			serverCPU := cpus[len(cpus)-1]
 			if o.splitStream && c.workload == stream {
 				serverCPU = cpus[0]
 			}

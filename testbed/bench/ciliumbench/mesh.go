@@ -78,7 +78,8 @@ var meshGates = map[string]benchgate.Gate{
 
 // report prints a row. It fails if the ratio has regressed.
 func (f figure) report(w io.Writer) error {
-	gate, verdict := meshGates[f.name], ""
+	gate := meshGates[f.name]
+	verdict := ""
 	if !gate.Met(f.ratio) {
 		verdict = fmt.Sprint(gate.Target, " **missed**")
 	} else if gate.Target != 0 {
@@ -96,15 +97,18 @@ func (f figure) report(w io.Writer) error {
 func measureRates(ctx context.Context, o options, beds [sides]*bed) (figures []figure, err error) {
 	results, err := measure(ctx, o, beds, []cell{{stream, meshScenario}, {roundTrips, meshScenario}, {connections, meshScenario}})
 	for _, r := range results {
-		unit, scale := "k/s", 1e-3
+		unit := "k/s"
+		scale := 1e-3
 		if r.workload == stream {
-			unit, scale = "Gbit/s", 8e-9
+			unit = "Gbit/s"
+			scale = 8e-9
 		}
 		f := newFigure(string(r.workload)+", "+unit, func(s side) float64 {
 			return scale * r.median(func(x round) float64 { return x[s].rate() }).Center
 		})
 		paired := r.rateRatio(cilium)
-		f.ratio, f.note = paired.Center, fmt.Sprintf(" (%.2f–%.2f)", paired.Lo, paired.Hi)
+		f.ratio = paired.Center
+		f.note = fmt.Sprintf(" (%.2f–%.2f)", paired.Lo, paired.Hi)
 		figures = append(figures, f)
 	}
 	return figures, err

@@ -135,7 +135,8 @@ func memoryOf(cgroup string, bpf mapSizes) (u usage, err error) {
 			// A process that has just exited counts as 0.
 			anonymous, _ := readField("/proc/"+pid+"/status", "RssAnon:")
 			rss, _ := readField("/proc/"+pid+"/status", "VmRSS:")
-			u.anonymous, u.rss = u.anonymous+anonymous/1024, u.rss+rss/1024
+			u.anonymous = u.anonymous + anonymous/1024
+			u.rss = u.rss + rss/1024
 			files, _ := filepath.Glob("/proc/" + pid + "/fdinfo/*")
 			for _, fdinfo := range files {
 				bpf.add(fdinfo)

@@ -104,7 +104,8 @@ func (b *bed) apiClient(ctx context.Context, in scope) (*http.Client, string, er
 	if err := json.Unmarshal([]byte(out), &config); err != nil {
 		return nil, "", err
 	}
-	cluster, user := config.Clusters[0].Cluster, config.Users[0].User
+	cluster := config.Clusters[0].Cluster
+	user := config.Users[0].User
 	pair, err := tls.X509KeyPair(user.Cert, user.Key)
 	roots := x509.NewCertPool()
 	roots.AppendCertsFromPEM(cluster.CA)

@@ -29,7 +29,8 @@ func (b *bed) route(ctx context.Context, sc scenario) (r route, err error) {
 	from := scope{cluster, sc.namespace()}
 	to := from
 	if b.mesh {
-		from.cluster, to.cluster = east, west
+		from.cluster = east
+		to.cluster = west
 	}
 	if b.bare() {
 		// Bare nodes have no pods or Services, so clients connect to the
@@ -41,9 +42,12 @@ func (b *bed) route(ctx context.Context, sc scenario) (r route, err error) {
 			nodePort:  {world, node2, node2Public},
 			external:  {node1, world, worldAddress},
 		}[sc.path]
-		client, server, address = ends[0], ends[1], ends[2]
+		client = ends[0]
+		server = ends[1]
+		address = ends[2]
 	} else {
-		client, server = "pod/client", "pod/far"
+		client = "pod/client"
+		server = "pod/far"
 		switch sc.path {
 		case sameNode:
 			server = "pod/near"
@@ -53,9 +57,12 @@ func (b *bed) route(ctx context.Context, sc scenario) (r route, err error) {
 		case clusterIP:
 			address, err = b.get(ctx, from, "service/cluster-ip", "{.spec.clusterIP}")
 		case nodePort:
-			client, address, r.portOffset = world, node1Public, nodePortOffset
+			client = world
+			address = node1Public
+			r.portOffset = nodePortOffset
 		case external:
-			server, address = world, worldAddress
+			server = world
+			address = worldAddress
 		}
 		if err != nil {
 			return r, err

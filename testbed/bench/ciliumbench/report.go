@@ -73,7 +73,8 @@ func report(w io.Writer, results []result, o options) error {
 		if ratio.Lo < gate.Target && gate.Target <= ratio.Hi {
 			verdict += ", within noise"
 		}
-		rate, cost := r.perSide("%.1f", sample.rate, 1e-3)+" k/s", r.perSide("%.1f", sample.cost, 1e-3)+" µs"
+		rate := r.perSide("%.1f", sample.rate, 1e-3) + " k/s"
+		cost := r.perSide("%.1f", sample.cost, 1e-3) + " µs"
 		if r.workload == stream {
 			rate, cost = r.perSide("%.1f", sample.rate, 8e-9)+" Gbit/s", r.perSide("%.3f", sample.cost, 1)+" ns/B"
 		}

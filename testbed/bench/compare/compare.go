@@ -35,7 +35,9 @@ func (c comparison) run(w io.Writer, rounds int, bench benchmarker) error {
 		if err != nil {
 			return err
 		}
-		subjects, baselines, ratios = append(subjects, v[0]), append(baselines, v[1]), append(ratios, v[0]/v[1])
+		subjects = append(subjects, v[0])
+		baselines = append(baselines, v[1])
+		ratios = append(ratios, v[0]/v[1])
 		fmt.Fprintf(w, row, round+1, v[0], v[1], v[0]/v[1])
 	}
 	ratio := median(ratios)

@@ -112,7 +112,9 @@ func (a *agent) dialProxy(ctx context.Context, p kvstore.Proxy) (net.Conn, error
 
 // start starts the followers.
 func (a *agent) start() error {
-	m, refusals, claims := a.mesh, table.NewRefusals(), clustermesh.NewClaims(a.cluster.ClusterInfo)
+	m := a.mesh
+	refusals := table.NewRefusals()
+	claims := clustermesh.NewClaims(a.cluster.ClusterInfo)
 	if err := a.tables.DB.Start(); err != nil {
 		return err
 	}

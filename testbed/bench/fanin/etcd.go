@@ -59,7 +59,8 @@ func startEtcd(pki, data string) (*etcdProcess, error) {
 		return nil, err
 	}
 	p.cmd = exec.Command("/proc/self/exe")
-	p.cmd.Env, p.cmd.Stderr = append(os.Environ(), etcdEnv+"="+string(config)), os.Stderr
+	p.cmd.Env = append(os.Environ(), etcdEnv+"="+string(config))
+	p.cmd.Stderr = os.Stderr
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	out, err := p.cmd.StdoutPipe()
 	if err != nil {

@@ -116,7 +116,8 @@ func run(ctx context.Context, o options) error {
 }
 
 func report(o options, startBytes int64, first, idle, busy sample, latencies []time.Duration) error {
-	etcds, seconds := float64(o.clusters), idle.at.Sub(first.at).Seconds()
+	etcds := float64(o.clusters)
+	seconds := idle.at.Sub(first.at).Seconds()
 	idleBytes := float64(idle.wan-first.wan) / seconds
 	changeBytes := (float64(busy.wan-idle.wan) - idleBytes*busy.at.Sub(idle.at).Seconds()) / float64(o.changes)
 	watchers := (idle.watchers/etcds - float64(o.nodes)) / (etcds - 1)

@@ -99,7 +99,8 @@ func measureLoads(ctx context.Context, o options, proxies []proxy, loads []load)
 // compare prints each proxy's CPU time beside the better of haproxy and nginx. It fails if ours has regressed.
 // The rate is beside it, since a proxy can save time by leaving work to its client and backend.
 func compare(l load, proxies []proxy, all map[string][]sample) (regressed error) {
-	best, reference := all["haproxy"], "the better of haproxy and nginx"
+	best := all["haproxy"]
+	reference := "the better of haproxy and nginx"
 	if all["nginx"] == nil {
 		reference = "haproxy"
 	} else if median(all["nginx"]).CPU < median(best).CPU {

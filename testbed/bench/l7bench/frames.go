@@ -95,6 +95,7 @@ func (f *frames) give(n uint32) error {
 	if f.received < 16<<10 {
 		return nil
 	}
-	n, f.received = f.received, 0
+	n = f.received
+	f.received = 0
 	return f.WriteWindowUpdate(0, n)
 }

@@ -51,7 +51,8 @@ func measureGateways(ctx context.Context, o options) (regressed, err error) {
 	if err != nil {
 		return nil, err
 	}
-	site, recorded := sites(o.routes), recordedGateway[o.routes]
+	site := sites(o.routes)
+	recorded := recordedGateway[o.routes]
 	regressed, err = measureLoads(ctx, o, proxies, []load{
 		{"HTTP/1.1 over TLS", fmt.Sprintf("routes: %d, %d connections", o.routes, o.conns), "http1-client", "/small", byHTTP1, opener(site.http1).probe, costGate(recorded.http1, 1)},
 		{"HTTP/2 over TLS", fmt.Sprintf("routes: %d, %d connections with %d streams each", o.routes, grpcConns, grpcStreams), "http2-client", "/small", byHTTP1, opener(site.http2).probe, costGate(recorded.http2, 1)},

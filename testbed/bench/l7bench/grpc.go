@@ -97,7 +97,9 @@ func calls(target, path string, streams int, until time.Time) (took []time.Durat
 			grpcStatus = field.Value
 		}
 	})
-	request, stream, sent := grpcRequest(path), uint32(1), map[uint32]time.Time{}
+	request := grpcRequest(path)
+	stream := uint32(1)
+	sent := map[uint32]time.Time{}
 	begin := func(now time.Time) error {
 		sent[stream] = now
 		err := errors.Join(f.headers(stream, false, request), f.WriteData(stream, true, grpcMessage))
@@ -123,7 +125,8 @@ func calls(target, path string, streams int, until time.Time) (took []time.Durat
 				return took, fmt.Errorf("stream %d ended without trailers", id)
 			}
 		case *http2.HeadersFrame:
-			status, grpcStatus = "200", ""
+			status = "200"
+			grpcStatus = ""
 			if _, err := decoder.Write(frame.HeaderBlockFragment()); err != nil {
 				return took, fmt.Errorf("the header block of stream %d: %w", id, err)
 			}

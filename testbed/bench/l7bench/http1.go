@@ -23,7 +23,8 @@ func http1Answer(size int) []byte {
 func serveHTTP1(c net.Conn) error {
 	r := bufio.NewReader(c)
 	for {
-		out, first := small, true
+		out := small
+		first := true
 		for {
 			line, err := r.ReadSlice('\n')
 			if err != nil {
@@ -49,7 +50,8 @@ func (s sites) http1(target, path string) (net.Conn, session, error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	request, r := http1Request(host, path), bufio.NewReaderSize(c, 32<<10)
+	request := http1Request(host, path)
+	r := bufio.NewReaderSize(c, 32<<10)
 	return c, func(until time.Time) (took []time.Duration, err error) {
 		for sent := time.Now(); took == nil || sent.Before(until); sent = time.Now() {
 			if err := roundTrip(c, r, request); err != nil {

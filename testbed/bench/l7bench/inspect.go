@@ -46,7 +46,10 @@ func benchInspection(ctx context.Context, o options) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _, _ = origin.Process.Kill(), origin.Wait() }() // It may have ended by itself.
+	defer func() {
+		_ = origin.Process.Kill()
+		_ = origin.Wait()
+	}() // It may have ended by itself.
 	// Children inherit it.
 	if err := errors.Join(listening(ctx, tlsOrigin), unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(proxyTimerSlack), 0, 0, 0)); err != nil {
 		return err

@@ -54,7 +54,8 @@ func child(ctx context.Context, args ...string) (*exec.Cmd, error) {
 		return nil, err
 	}
 	c := exec.CommandContext(ctx, "taskset", append([]string{"-c", "1", self}, args...)...)
-	c.Stderr, c.SysProcAttr = os.Stderr, killWithParent
+	c.Stderr = os.Stderr
+	c.SysProcAttr = killWithParent
 	return c, nil
 }
 

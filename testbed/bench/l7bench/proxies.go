@@ -38,8 +38,11 @@ type command struct {
 
 // start launches the proxies that are compared without TLS and routes.
 func start(ctx context.Context, dir string, o options) (proxies []proxy, stop func(), err error) {
-	haproxy, nginx, ours := filepath.Join(dir, haproxyFile), filepath.Join(dir, nginxFile), filepath.Join(dir, oursFile)
-	flows, admin := filepath.Join(dir, "flows.ndjson"), filepath.Join(dir, "admin.sock")
+	haproxy := filepath.Join(dir, haproxyFile)
+	nginx := filepath.Join(dir, nginxFile)
+	ours := filepath.Join(dir, oursFile)
+	flows := filepath.Join(dir, "flows.ndjson")
+	admin := filepath.Join(dir, "admin.sock")
 	latency := filepath.Join(dir, "latency.ndjson")
 	latencyConf := strings.ReplaceAll(oursConf(latencyHTTP1, latencyGRPC, false), "round_robin", "least_latency")
 	self, err := os.Executable()
@@ -119,7 +122,8 @@ func launch(ctx context.Context, dir string, all []command) (proxies []proxy, st
 		if w.pid, err = run("0", w.args...); err != nil {
 			return nil, stop, fmt.Errorf("%s: %w", w.name, err)
 		}
-		proxies, ends = append(proxies, w.proxy), append(ends, w.http1)
+		proxies = append(proxies, w.proxy)
+		ends = append(ends, w.http1)
 		if w.grpc != "" {
 			ends = append(ends, w.grpc)
 		}

@@ -48,7 +48,8 @@ func (s sites) http2(target, path string) (net.Conn, session, error) {
 		{Name: ":method", Value: "GET"}, {Name: ":scheme", Value: "https"}, {Name: ":path", Value: path}, {Name: ":authority", Value: host},
 		{Name: "user-agent", Value: "bench"}, {Name: "accept", Value: "*/*"},
 	}
-	next, responses := uint32(1), newResponses(f)
+	next := uint32(1)
+	responses := newResponses(f)
 	return c, func(until time.Time) (took []time.Duration, _ error) {
 		sent := map[uint32]time.Time{}
 		begin := func(now time.Time) {

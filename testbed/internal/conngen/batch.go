@@ -164,7 +164,8 @@ func (b *batch) step(event int16, try func(fd int) error) {
 func (b *batch) fail(fd int, err error) {
 	_ = resetOnClose(fd)
 	unix.Close(fd)
-	b.fds, b.err = slices.DeleteFunc(b.fds, func(other int) bool { return other == fd }), err
+	b.fds = slices.DeleteFunc(b.fds, func(other int) bool { return other == fd })
+	b.err = err
 }
 
 func (b *batch) close() {
@@ -175,7 +176,8 @@ func (b *batch) close() {
 }
 
 func socket(udp bool, ip netip.Addr) (int, error) {
-	family, kind := unix.AF_INET, unix.SOCK_STREAM
+	family := unix.AF_INET
+	kind := unix.SOCK_STREAM
 	if ip.Is6() {
 		family = unix.AF_INET6
 	}

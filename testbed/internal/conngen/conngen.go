@@ -96,7 +96,8 @@ func (g *Generator) Run(ctx context.Context, n, parallel int, report func(outcom
 	return host.InNS(g.NetNS, func() error {
 		failingSince := make([]time.Time, len(g.Mix))
 		for ; n > 0 && ctx.Err() == nil; n -= parallel {
-			i, size := g.batches%len(g.Mix), min(n, parallel)
+			i := g.batches % len(g.Mix)
+			size := min(n, parallel)
 			g.batches++
 			passed, cause := g.runBatch(g.Mix[i], size)
 			report(g.Mix[i].name, passed, nil)
@@ -132,7 +133,8 @@ func (g *Generator) runBatch(kind Kind, size int) (passed int, cause error) {
 	defer b.close()
 	for range size {
 		g.sockets++
-		to, offset := g.To[g.sockets%len(g.To)], kind.from+g.sockets/len(g.To)%(kind.to-kind.from)
+		to := g.To[g.sockets%len(g.To)]
+		offset := kind.from + g.sockets/len(g.To)%(kind.to-kind.from)
 		b.connect(kind.udp, netip.AddrPortFrom(to.Addr(), to.Port()+uint16(offset)))
 	}
 	kind.run(&b)

@@ -35,9 +35,11 @@ func (z *zone) respond(request []byte) []byte {
 	}
 	response.SetReply(&query)
 	header := dns.RR_Header{Name: query.Question[0].Name, Rrtype: dns.TypeA, Class: dns.ClassINET, Ttl: 30}
-	first, count := 1, 1
+	first := 1
+	count := 1
 	if header.Name == changingName {
-		first, count = z.issued, 8
+		first = z.issued
+		count = 8
 		z.issued += count
 	}
 	for n := first; n < first+count; n++ {

@@ -67,7 +67,8 @@ type transmission struct {
 // admit returns the arrival time of an IP packet that is sent now, or false if
 // it is dropped. No packet arrives before an earlier one of the same protocol.
 func (p *pipe) admit(now time.Duration, size int, protocol uint8) (arrival time.Duration, ok bool) {
-	sent, last := now, &p.lastExempt
+	sent := now
+	last := &p.lastExempt
 	if p.Protocol == 0 || p.Protocol == protocol {
 		if p.random.Float64() < p.Loss {
 			p.Lost++

@@ -103,7 +103,8 @@ func TestJitterKeepsOrder(t *testing.T) {
 			}
 			latencies = append(latencies, a.at-time.Duration(i)*gap)
 		}
-		low, high := slices.Min(latencies), slices.Max(latencies)
+		low := slices.Min(latencies)
+		high := slices.Max(latencies)
 		if len(latencies) != 1000 || low < 30*ms || high > 50*ms || high < 49*ms || (gap > 20*ms && low > 31*ms) {
 			t.Errorf("%v apart, %d packets took %v to %v", gap, len(latencies), low, high)
 		}

@@ -105,7 +105,8 @@ func (t *tap) forward() error {
 	_ = unix.Setpriority(unix.PRIO_PROCESS, unix.Gettid(), priority)
 	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, uintptr(timerSlack), 0, 0, 0)
 
-	epoch, buffer := time.Now(), make([]byte, ethernetHeader+1<<16)
+	epoch := time.Now()
+	buffer := make([]byte, ethernetHeader+1<<16)
 	poll := []unix.PollFd{{Fd: int32(t.fd), Events: unix.POLLIN}}
 	for {
 		var timeout *unix.Timespec

@@ -18,7 +18,9 @@ func TestPlaceProgram(t *testing.T) {
 		}
 		return path
 	}
-	ours, everybodys, placed := program("ours", 0o755), program("everybody's", 0o777), filepath.Join(dir, "placed")
+	ours := program("ours", 0o755)
+	everybodys := program("everybody's", 0o777)
+	placed := filepath.Join(dir, "placed")
 	for _, tc := range []struct {
 		from   string
 		linked bool

@@ -14,7 +14,8 @@ import (
 var errNotHere = errors.New("the step does not apply here")
 
 func setPolicy(ctx context.Context, _ *player, n *nodeModel, c *api.Client, args []string) (err error) {
-	namespace, action := args[0], args[1]
+	namespace := args[0]
+	action := args[1]
 	switch {
 	case n.cluster.kubernetes:
 		err = errNotHere
@@ -31,7 +32,8 @@ func setPolicy(ctx context.Context, _ *player, n *nodeModel, c *api.Client, args
 }
 
 func setControl(ctx context.Context, _ *player, n *nodeModel, c *api.Client, args []string) (err error) {
-	namespace, on := args[0], args[1] == "on"
+	namespace := args[0]
+	on := args[1] == "on"
 	if on {
 		_, err = c.ApplyGatewayObjects(ctx, controlManifest(namespace), namespace)
 	} else {
@@ -52,7 +54,8 @@ func applyOther(ctx context.Context, _ *player, _ *nodeModel, c *api.Client, _ [
 // applyControlsOn applies every gateway object in one command, because a cluster that has
 // lost some takes no other change. It then deletes the controls that were not wanted.
 func (p *player) applyControlsOn(n *nodeModel) error {
-	client, manifests := p.world.Client(n.Node), otherManifest
+	client := p.world.Client(n.Node)
+	manifests := otherManifest
 	for _, namespace := range Namespaces {
 		manifests += "\n---\n" + string(controlManifest(namespace))
 	}
@@ -155,7 +158,8 @@ func editPeer(ctx context.Context, _ *player, _ *nodeModel, c *api.Client, args 
 }
 
 func setService(ctx context.Context, _ *player, n *nodeModel, c *api.Client, args []string) (err error) {
-	namespace, boundary := args[0], OpenIf(args[1] != "bounded")
+	namespace := args[0]
+	boundary := OpenIf(args[1] != "bounded")
 	if args[1] == "delete" {
 		err = c.DeleteService(ctx, namespace, "web")
 	} else {
@@ -199,7 +203,8 @@ func backUp(ctx context.Context, p *player, n *nodeModel, c *api.Client, _ []str
 
 // restore asks for nothing, unless it overwrites. Even then, peers get no more access.
 func restore(ctx context.Context, p *player, n *nodeModel, c *api.Client, args []string) error {
-	b, overwrite := p.backups[n.Cluster], args[0] == "overwrite"
+	b := p.backups[n.Cluster]
+	overwrite := args[0] == "overwrite"
 	if b == nil {
 		return errNotHere
 	}

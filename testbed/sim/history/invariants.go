@@ -38,7 +38,8 @@ func unionOf(values []Value) (all Value) {
 // checkNewest fails if a node of a settled cluster lags, and its status does not say so.
 func (p *player) checkNewest(n *nodeModel, seen Observation) error {
 	for fact, value := range seen.Facts {
-		rules, allowed := kinds[fact.Kind], n.cluster.allowed(fact, n.memory)
+		rules := kinds[fact.Kind]
+		allowed := n.cluster.allowed(fact, n.memory)
 		if slices.Contains(allowed, value) || (!rules.exact && value&^unionOf(allowed) == 0) {
 			continue
 		}
@@ -113,7 +114,8 @@ func (p *player) wrongBackends(n *nodeModel, namespace string, backends []string
 	}
 
 	for _, owner := range p.nodes {
-		pods, used := owner.pods(namespace), owner.countIn(backends)
+		pods := owner.pods(namespace)
+		used := owner.countIn(backends)
 		if used > pods || (used < pods && p.mustUse(n, owner, namespace, backends)) {
 			return fmt.Sprintf("%s has %d pods", owner.Node, pods)
 		}

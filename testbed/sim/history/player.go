@@ -144,7 +144,8 @@ func (p *player) each(f func(*nodeModel) error) error {
 }
 
 func (p *player) play(step Step) error {
-	n, op := p.nodes[step.Node], operationNamed(step.Op)
+	n := p.nodes[step.Node]
+	op := operationNamed(step.Op)
 	if op.fault != nil {
 		n.cluster.quiet = 0
 		op.fault(p, n, step.Args)

@@ -41,10 +41,13 @@ type Census struct {
 // Add counts an entry.
 func (c *Census) Add(e Entry) {
 	if c.totals == nil {
-		c.totals, c.clients = map[Destination]count{}, map[Client]count{}
-		c.seen, c.seed = make([]uint8, 1<<18), maphash.MakeSeed()
+		c.totals = map[Destination]count{}
+		c.clients = map[Client]count{}
+		c.seen = make([]uint8, 1<<18)
+		c.seed = maphash.MakeSeed()
 	}
-	active, pod := !c.Timeouts.Finished(e), c.isPod(e.Source)
+	active := !c.Timeouts.Finished(e)
+	pod := c.isPod(e.Source)
 	c.totals[Destination{}] = c.totals[Destination{}].plus(active)
 	if client := (Client{Source: e.Source}); pod || c.isFrequent(client) {
 		c.clients[client] = c.clients[client].plus(active)
@@ -114,7 +117,8 @@ func (c *Census) Busiest() (to Destination, all, active int) {
 			continue
 		}
 		if n.active > active || (n.active == active && n.all > all) {
-			to, active = d, n.active
+			to = d
+			active = n.active
 		}
 		all = max(all, n.all)
 	}
@@ -126,7 +130,9 @@ func (c *Census) Busiest() (to Destination, all, active int) {
 func (c *Census) Heaviest(to Destination) (source netip.Addr, all, active int) {
 	for client, n := range c.clients {
 		if client.To == to && n.all > all {
-			source, all, active = client.Source, n.all, n.active
+			source = client.Source
+			all = n.all
+			active = n.active
 		}
 	}
 	return source, all, active

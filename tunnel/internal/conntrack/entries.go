@@ -143,7 +143,8 @@ func parse(data []byte) (e Entry) {
 func attributes(data []byte) iter.Seq2[uint16, []byte] {
 	return func(yield func(uint16, []byte) bool) {
 		for len(data) >= unix.SizeofNlAttr {
-			size, kind := int(binary.NativeEndian.Uint16(data)), binary.NativeEndian.Uint16(data[2:])
+			size := int(binary.NativeEndian.Uint16(data))
+			kind := binary.NativeEndian.Uint16(data[2:])
 			if size < unix.SizeofNlAttr || size > len(data) ||
 				!yield(kind&nl.NLA_TYPE_MASK, data[unix.SizeofNlAttr:size]) {
 				return

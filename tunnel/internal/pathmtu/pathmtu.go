@@ -64,9 +64,15 @@ func learned(to netip.Addr) (*netlink.Route, error) {
 // isRejected sends an IP packet of size bytes with DF, regardless of the learned MTU,
 // and reports whether an ICMP error says that it was too large.
 func isRejected(to netip.AddrPort, size int, timeout time.Duration) (bool, error) {
-	headers, level, option, value := 20+8, unix.IPPROTO_IP, unix.IP_MTU_DISCOVER, unix.IP_PMTUDISC_PROBE
+	headers := 20 + 8
+	level := unix.IPPROTO_IP
+	option := unix.IP_MTU_DISCOVER
+	value := unix.IP_PMTUDISC_PROBE
 	if to.Addr().Is6() {
-		headers, level, option, value = 40+8, unix.IPPROTO_IPV6, unix.IPV6_MTU_DISCOVER, unix.IPV6_PMTUDISC_PROBE
+		headers = 40 + 8
+		level = unix.IPPROTO_IPV6
+		option = unix.IPV6_MTU_DISCOVER
+		value = unix.IPV6_PMTUDISC_PROBE
 	}
 
 	conn, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(to))

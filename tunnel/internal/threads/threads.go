@@ -36,7 +36,8 @@ func Adapt() (stop func()) {
 	if all == 1 {
 		return func() {}
 	}
-	done, stopped := make(chan struct{}), make(chan struct{})
+	done := make(chan struct{})
+	stopped := make(chan struct{})
 	go func() {
 		defer close(stopped)
 		defer runtime.GOMAXPROCS(all)
@@ -78,8 +79,11 @@ type governor struct {
 func (g *governor) step(now time.Time, used time.Duration) {
 	elapsed := float64(now.Sub(g.at))
 	load := float64(used-g.used) / elapsed
-	before, known := g.idle, g.idleKnown
-	g.at, g.used, g.idleKnown = now, used, false
+	before := g.idle
+	known := g.idleKnown
+	g.at = now
+	g.used = used
+	g.idleKnown = false
 	g.lowStreak++
 	if load >= lowLoad {
 		g.lowStreak = 0

@@ -76,9 +76,13 @@ func (b *Bind) open(port uint16) (receivers []conn.ReceiveFunc, _ uint16, _ erro
 }
 
 func listen(ipv6 bool, port uint16) (*socket, error) {
-	network, level, packetInfo := "udp4", unix.IPPROTO_IP, unix.IP_PKTINFO
+	network := "udp4"
+	level := unix.IPPROTO_IP
+	packetInfo := unix.IP_PKTINFO
 	if ipv6 {
-		network, level, packetInfo = "udp6", unix.IPPROTO_IPV6, unix.IPV6_RECVPKTINFO
+		network = "udp6"
+		level = unix.IPPROTO_IPV6
+		packetInfo = unix.IPV6_RECVPKTINFO
 	}
 	s := &socket{}
 	config := net.ListenConfig{Control: func(_, _ string, raw syscall.RawConn) error {

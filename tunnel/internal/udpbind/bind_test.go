@@ -80,7 +80,8 @@ func exchange(t *testing.T, from, to *end, at conn.Endpoint, sizes ...int) (sour
 			if next == len(want) || !bytes.Equal(to.bufs[i][:size], want[next]) {
 				t.Fatalf("packet %d of sizes %v arrived changed, with %d bytes", next, sizes, size)
 			}
-			next, source = next+1, to.from[i]
+			next++
+			source = to.from[i]
 		}
 	}
 	return source
@@ -95,7 +96,8 @@ func TestExchangesPackets(t *testing.T) {
 				} else {
 					c.Close()
 				}
-				a, b := open(t, New()), open(t, peer())
+				a := open(t, New())
+				b := open(t, peer())
 				for _, sizes := range [][]int{
 					{148},
 					{32, 1472, 1472, 96, 96, 96, 1472, 32},
@@ -104,7 +106,8 @@ func TestExchangesPackets(t *testing.T) {
 					{9000, 9000, 60000},
 				} {
 					back := exchange(t, a, b, a.endpoint(t, ip, b), sizes...)
-					got, want := exchange(t, b, a, back, sizes...).DstToString(), a.endpoint(t, ip, b).DstToString()
+					got := exchange(t, b, a, back, sizes...).DstToString()
+					want := a.endpoint(t, ip, b).DstToString()
 					if got != want {
 						t.Errorf("the response came from %s, want %s", got, want)
 					}
@@ -115,7 +118,8 @@ func TestExchangesPackets(t *testing.T) {
 }
 
 func TestRespondsFromTheAddressThatWasDialed(t *testing.T) {
-	a, b := open(t, New()), open(t, New())
+	a := open(t, New())
+	b := open(t, New())
 	for _, ip := range []string{"127.0.0.2", "127.0.0.3", "127.0.0.3"} {
 		back := exchange(t, a, b, a.endpoint(t, ip, b), 32)
 		if got := exchange(t, b, a, back, 32, 32).DstIP().String(); got != ip {
@@ -129,7 +133,8 @@ func TestRespondsFromTheAddressThatWasDialed(t *testing.T) {
 }
 
 func TestSendsWhenTheSourceAddressIsGone(t *testing.T) {
-	a, b := open(t, New()), open(t, New())
+	a := open(t, New())
+	b := open(t, New())
 	to := a.endpoint(t, "127.0.0.1", b).(*endpoint)
 	to.local = netip.MustParseAddr("192.0.2.77")
 	exchange(t, a, b, to, 1000, 1000)
@@ -140,7 +145,8 @@ func TestSendsWhenTheSourceAddressIsGone(t *testing.T) {
 
 func TestSendsWhenTheKernelRejectsSegmentation(t *testing.T) {
 	bind := New()
-	a, b := open(t, bind), open(t, New())
+	a := open(t, bind)
+	b := open(t, New())
 	// Without checksums, UDP_SEGMENT fails with EINVAL, as it does above the path MTU.
 	if err := control(bind.v4.Load().raw, func(fd int) error {
 		return unix.SetsockoptInt(fd, unix.SOL_SOCKET,
@@ -152,8 +158,10 @@ func TestSendsWhenTheKernelRejectsSegmentation(t *testing.T) {
 }
 
 func TestReceivingDoesNotAllocate(t *testing.T) {
-	a, b := open(t, New()), open(t, New())
-	to, batch := a.endpoint(t, "127.0.0.1", b), slices.Repeat([][]byte{make([]byte, 100)}, 4)
+	a := open(t, New())
+	b := open(t, New())
+	to := a.endpoint(t, "127.0.0.1", b)
+	batch := slices.Repeat([][]byte{make([]byte, 100)}, 4)
 	const runs = 20
 	for range runs + 1 {
 		if err := a.Send(batch, to); err != nil {

@@ -27,7 +27,8 @@ func (c *controlBuffer) encode(source netip.Addr, segment int) (n int) {
 	add := func(level, kind int32, size int) []byte {
 		b := c.bytes()[n:]
 		h := (*unix.Cmsghdr)(unsafe.Pointer(&b[0]))
-		h.Level, h.Type = level, kind
+		h.Level = level
+		h.Type = kind
 		h.SetLen(unix.CmsgLen(size))
 		n += unix.CmsgSpace(size)
 		return b[unix.CmsgLen(0):]

@@ -60,7 +60,8 @@ func newReceiver(s *socket) *receiver {
 func (r *receiver) receive(bufs [][]byte, sizes []int, endpoints []conn.Endpoint) (n int, _ error) {
 	r.reader.Yield()
 	if len(r.rest) == 0 && r.next == r.count {
-		r.next, r.count = 0, 0
+		r.next = 0
+		r.count = 0
 		if err := r.socket.raw.Read(r.callback); err != nil {
 			return 0, err
 		}
@@ -77,7 +78,8 @@ func (r *receiver) receive(bufs [][]byte, sizes []int, endpoints []conn.Endpoint
 			continue
 		}
 		size := min(r.segment, len(r.rest))
-		sizes[n], endpoints[n] = copy(bufs[n], r.rest[:size]), r.source
+		sizes[n] = copy(bufs[n], r.rest[:size])
+		endpoints[n] = r.source
 		r.rest = r.rest[size:]
 		n++
 	}
@@ -98,7 +100,8 @@ func (r *receiver) openNext() {
 	i := r.next
 	r.next++
 	local, segment := r.controls[i].decode(int(r.headers[i].Controllen))
-	r.rest, r.segment = r.data[i][:r.headers[i].length], segment
+	r.rest = r.data[i][:r.headers[i].length]
+	r.segment = segment
 	if segment <= 0 {
 		r.segment = len(r.rest)
 	}

@@ -36,7 +36,8 @@ func (b *Bind) Send(bufs [][]byte, to conn.Endpoint) error {
 	}
 	w := senders.Get().(*sender)
 	defer senders.Put(w)
-	gso, source := s.gso.Load(), e.SrcIP()
+	gso := s.gso.Load()
+	source := e.SrcIP()
 	for len(bufs) > 0 {
 		sent, err := w.send(s, bufs[:min(len(bufs), conn.IdealBatchSize)], e, source, gso)
 		bufs = bufs[sent:]
@@ -88,14 +89,16 @@ func (w *sender) send(s *socket, bufs [][]byte, to *endpoint, source netip.Addr,
 	nameLength := w.to.set(to)
 	w.count = 0
 	for first := 0; first < len(bufs); w.count++ {
-		n, segment := 1, 0
+		n := 1
+		segment := 0
 		if gso {
 			n = segmentable(bufs[first:])
 		}
 		if n > 1 {
 			segment = len(bufs[first])
 		}
-		h, c := &w.headers[w.count], &w.controls[w.count]
+		h := &w.headers[w.count]
+		c := &w.controls[w.count]
 		h.Msghdr = unix.Msghdr{Name: &w.to[0], Namelen: nameLength, Iov: &w.vectors[first], Control: &c.bytes()[0]}
 		h.SetIovlen(n)
 		h.SetControllen(c.encode(source, segment))
@@ -122,13 +125,15 @@ func (w *sender) sendmmsg(fd uintptr) bool {
 // have the same size, except that the last may be shorter.
 func segmentable(bufs [][]byte) int {
 	size := len(bufs[0])
-	n, total := 1, size
+	n := 1
+	total := size
 	for n < min(len(bufs), maxSegments) && len(bufs[n-1]) == size {
 		next := len(bufs[n])
 		if next == 0 || next > size || total+next > maxMessage {
 			break
 		}
-		n, total = n+1, total+next
+		n++
+		total += next
 	}
 	return n
 }

@@ -199,7 +199,9 @@ func (m *metered) Read(b []byte) (int, error) {
 }
 
 func (g *acceptor) handle(conn *tls.Conn, a *handshakeConn) {
-	h, by, rtt := g.hub, a.grant, time.Since(a.admitted)
+	h := g.hub
+	by := a.grant
+	rtt := time.Since(a.admitted)
 	request, err := readRequest(conn, rtt)
 	if err != nil {
 		return

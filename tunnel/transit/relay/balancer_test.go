@@ -112,7 +112,9 @@ func (b *balancer) delayed(write func([]byte) (int, error)) func([]byte) (int, e
 	previous := make(chan struct{})
 	close(previous)
 	return func(p []byte) (int, error) {
-		p, before, done := bytes.Clone(p), previous, make(chan struct{})
+		p = bytes.Clone(p)
+		before := previous
+		done := make(chan struct{})
 		previous = done
 		time.AfterFunc(delay, func() {
 			defer close(done)

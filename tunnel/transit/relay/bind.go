@@ -145,7 +145,10 @@ func (r *receiver) configure(cfg *transit.Config) error {
 }
 
 func (r *receiver) receive(buffers [][]byte, sizes []int, endpoints []conn.Endpoint) (int, error) {
-	r.buffers, r.sizes, r.endpoints, r.count = buffers, sizes, endpoints, 0
+	r.buffers = buffers
+	r.sizes = sizes
+	r.endpoints = endpoints
+	r.count = 0
 	for r.count == 0 {
 		if e := r.edge.Load(); e != nil && e.port.poll() == nil {
 			continue
@@ -167,7 +170,8 @@ func (r *receiver) collect(from netip.AddrPort, run wire.Run) {
 		if r.count == len(r.buffers) {
 			return
 		}
-		r.sizes[r.count], r.endpoints[r.count] = copy(r.buffers[r.count], frame[wire.HeaderSize:]), r.last
+		r.sizes[r.count] = copy(r.buffers[r.count], frame[wire.HeaderSize:])
+		r.endpoints[r.count] = r.last
 		r.count++
 	}
 }

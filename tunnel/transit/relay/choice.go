@@ -242,11 +242,16 @@ func (c *choice) retest(s sample) {
 	}
 }
 
-func (c *choice) startUDP() { c.phase, c.test = testingUDP, test{began: c.now} }
+func (c *choice) startUDP() {
+	c.phase = testingUDP
+	c.test = test{began: c.now}
+}
 
 func (c *choice) startTCP(rate float64) {
-	c.phase, c.test = testingTCP, test{began: c.now, inFlight: c.test.inFlight, recent: c.test.recent}
-	c.rate, c.baseline = rate, tally{}
+	c.phase = testingTCP
+	c.test = test{began: c.now, inFlight: c.test.inFlight, recent: c.test.recent}
+	c.rate = rate
+	c.baseline = tally{}
 }
 
 // continueTCP ends the test once an interval reaches the rate, or is no faster
@@ -265,7 +270,8 @@ func (c *choice) continueTCP(s sample) {
 	light := c.rate == lightTestRate
 	t.intervals++
 	if t.intervals == 1 && light {
-		t.segments, c.baseline = tally{}, tally{} // A faster test may have congested the path.
+		t.segments = tally{}
+		c.baseline = tally{} // A faster test may have congested the path.
 	}
 	switch carried := t.delivered >= c.rate*interval.Seconds(); {
 	case c.verdict == udpFine && !light && 2*c.history.rate() > c.rate: // The traffic has grown.
@@ -274,7 +280,9 @@ func (c *choice) continueTCP(s sample) {
 		c.tcpLoss = t.segments.loss()
 		c.startUDP()
 	case carried || (t.intervals < maxIntervals && t.delivered > 1.25*t.previous):
-		t.began, t.previous, t.delivered = c.now, t.delivered, 0
+		t.began = c.now
+		t.previous = t.delivered
+		t.delivered = 0
 	case !light && (c.cause == heavyLoss || c.verdict != udpFine):
 		c.startTCP(lightTestRate)
 	default:
@@ -337,7 +345,9 @@ func (c *choice) conclude(v verdict) {
 		}
 		*b = backoff{notBefore: c.now + doubled(firstPause, b.tries, limit), tries: b.tries + 1}
 	case v == udpFine:
-		c.returnedAt, c.backoff, c.history = c.now, [len(c.backoff)]backoff{}, history{}
+		c.returnedAt = c.now
+		c.backoff = [len(c.backoff)]backoff{}
+		c.history = history{}
 	case c.verdict == udpFine:
 		c.flaps++
 		if c.returnedAt == 0 || c.now-c.returnedAt > stableAfter {
@@ -347,16 +357,22 @@ func (c *choice) conclude(v verdict) {
 	default:
 		c.retestAt = c.now + doubled(firstPause, c.flaps+c.retests, maxRetest)
 	}
-	c.phase, c.test, c.verdict, c.troubledAt, c.history.undisturbed = watching, test{}, v, c.now, -1
+	c.phase = watching
+	c.test = test{}
+	c.verdict = v
+	c.troubledAt = c.now
+	c.history.undisturbed = -1
 }
 
 // pad returns the padding for the next tick.
 func (c *choice) pad(s sample) padding {
-	t, order := &c.test, padding{over: overUDP}
+	t := &c.test
+	order := padding{over: overUDP}
 	var rate float64
 	switch {
 	case c.phase == testingTCP:
-		order.over, rate = overTCP, 1.25*c.rate
+		order.over = overTCP
+		rate = 1.25 * c.rate
 	case c.phase == testingUDP && c.now-t.began < udpTestTime:
 		rate = c.udpTestRate()
 	default:

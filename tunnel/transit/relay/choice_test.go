@@ -57,7 +57,8 @@ func (s *simulation) step(n network) sample {
 	var padded [overTCP + 1]float64
 	padded[s.order.over] = float64(s.order.frames * s.order.size)
 	s.padded += padded[s.order.over]
-	capacity, tcpLimit := n.capacity*dt, n.capacity*dt
+	capacity := n.capacity * dt
+	tcpLimit := n.capacity * dt
 	if n.proxied && n.tcpLoss > 0 {
 		tcpLimit = min(tcpLimit, lossLimitedRate(n.tcpLoss, s.rtt)*dt)
 	}
@@ -79,7 +80,8 @@ func (s *simulation) step(n network) sample {
 	s.backlog += padded[overTCP]
 	tcpPadding := min(s.backlog, tcpLimit-pods[overTCP])
 	congestion := max(1-capacity/(passed+pods[overTCP]+tcpPadding), 0)
-	udpLoss, tcpLoss := 1-(1-congestion)*(1-n.udpLoss), 1-(1-congestion)*(1-n.tcpLoss)
+	udpLoss := 1 - (1-congestion)*(1-n.udpLoss)
+	tcpLoss := 1 - (1-congestion)*(1-n.tcpLoss)
 	if offered > 0 {
 		udpLoss = 1 - (1-udpLoss)*passed/offered
 	}
@@ -90,7 +92,8 @@ func (s *simulation) step(n network) sample {
 	if s.wantsProbes() {
 		probes += 2
 	}
-	r.udp, r.udpBytes = s.send(pods[overUDP]/maxPadding+probes, udpLoss), int64(pods[overUDP]*(1-udpLoss))
+	r.udp = s.send(pods[overUDP]/maxPadding+probes, udpLoss)
+	r.udpBytes = int64(pods[overUDP] * (1 - udpLoss))
 	if s.order.over == overUDP {
 		frames := s.send(float64(s.order.frames), udpLoss)
 		r.udpPadding = tally{frames.sent * int64(s.order.size), frames.lost * int64(s.order.size)}
@@ -99,17 +102,20 @@ func (s *simulation) step(n network) sample {
 	if n.proxied {
 		r.tcp.lost = 0
 	}
-	r.tcpBytes, r.tcpPadding = int64(pods[overTCP]), int64(tcpPadding)
+	r.tcpBytes = int64(pods[overTCP])
+	r.tcpPadding = int64(tcpPadding)
 	return r
 }
 
 // run returns the times, from its start, at which the verdict changed.
 func (s *simulation) run(n network, length time.Duration) (changes []time.Duration) {
 	for at := time.Duration(0); at < length; at += tick {
-		r, before := sample{elapsed: tick, rtt: s.rtt, udpUp: true, tcpUp: true}, s.verdict
+		r := sample{elapsed: tick, rtt: s.rtt, udpUp: true, tcpUp: true}
+		before := s.verdict
 		s.reports = append(s.reports, s.step(n))
 		if len(s.reports) > int(s.rtt/tick) {
-			r, s.reports = s.reports[0], s.reports[1:]
+			r = s.reports[0]
+			s.reports = s.reports[1:]
 		}
 		s.choice, s.order = s.next(r)
 		if s.verdict != before {
@@ -150,7 +156,10 @@ func TestBadUDPIsAvoidedUntilItRecovers(t *testing.T) {
 	}{
 		{"20% loss", lossy, udpLossy},
 		{"20% loss without traffic", lossy.with(func(n *network) { n.demand = 0 }), udpLossy},
-		{"50% loss without traffic", lossy.with(func(n *network) { n.udpLoss, n.demand = 0.5, 0 }), udpLossy},
+		{"50% loss without traffic", lossy.with(func(n *network) {
+			n.udpLoss = 0.5
+			n.demand = 0
+		}), udpLossy},
 		{"20% loss and 2% over TCP", lossy.with(func(n *network) { n.tcpLoss = 0.02 }), udpLossy},
 		{"20% loss on a slow link", lossy.with(func(n *network) { n.capacity = mbit }), udpLossy},
 		{"a policer", policed, udpPoliced},
@@ -160,7 +169,10 @@ func TestBadUDPIsAvoidedUntilItRecovers(t *testing.T) {
 		{"a policer of 10 Mbit/s", policed.with(func(n *network) { n.policer = 10 * mbit }), udpPoliced},
 	} {
 		simulate(t, c.name, func(t *testing.T, s *simulation) {
-			s.run(clean.with(func(n *network) { n.capacity, n.demand = c.capacity, 0 }), 5*time.Second)
+			s.run(clean.with(func(n *network) {
+				n.capacity = c.capacity
+				n.demand = 0
+			}), 5*time.Second)
 			within := 12*time.Second + 40*s.rtt
 			changes := s.run(c.network, 5*time.Minute)
 			if len(changes) != 1 || changes[0] > within || s.verdict != c.want {
@@ -169,7 +181,11 @@ func TestBadUDPIsAvoidedUntilItRecovers(t *testing.T) {
 			if changes := s.run(c.with(func(n *network) { n.demand = 0 }), 10*time.Minute); len(changes) > 0 {
 				t.Fatalf("without traffic, the verdict changed at %v", changes)
 			}
-			healed := c.with(func(n *network) { n.udpLoss, n.policer, n.demand = n.tcpLoss, 0, 0 })
+			healed := c.with(func(n *network) {
+				n.udpLoss = n.tcpLoss
+				n.policer = 0
+				n.demand = 0
+			})
 			if changes := s.run(healed, 3*time.Minute); len(changes) != 1 || changes[0] > maxRetest+within {
 				t.Fatalf("after the repair, the verdict changed at %v", changes)
 			}

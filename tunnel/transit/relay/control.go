@@ -27,9 +27,11 @@ type multiplex = yamux.Session
 func multiplexConfig(rtt time.Duration) *yamux.Config {
 	config := yamux.DefaultConfig()
 	// Its keepalive would close a slow link on which the ping waits behind data.
-	config.EnableKeepAlive, config.ConnectionWriteTimeout = false, stuckWrite
+	config.EnableKeepAlive = false
+	config.ConnectionWriteTimeout = stuckWrite
 	config.MaxStreamWindowSize = uint32(min(max(minStreamWindow*rtt/windowRTT, minStreamWindow), maxStreamWindow))
-	config.StreamCloseTimeout, config.LogOutput = wire.Extend(10*time.Second, rtt), io.Discard
+	config.StreamCloseTimeout = wire.Extend(10*time.Second, rtt)
+	config.LogOutput = io.Discard
 	return config
 }
 

@@ -52,7 +52,8 @@ func TestControlLinkSurvivesCongestionButNotSilence(t *testing.T) {
 		defer tasks.Wait()
 		var cut atomic.Bool
 		open := func(conn net.Conn, start func(io.ReadWriteCloser, *yamux.Config) (*multiplex, error)) *path {
-			p, watched := &path{kind: forStreams}, &watchedConn{Conn: conn}
+			p := &path{kind: forStreams}
+			watched := &watchedConn{Conn: conn}
 			p.ctx, p.cancel = context.WithCancel(t.Context())
 			context.AfterFunc(p.ctx, func() { conn.Close() })
 			p.streams, _ = start(watched, multiplexConfig(0))
@@ -60,7 +61,8 @@ func TestControlLinkSurvivesCongestionButNotSilence(t *testing.T) {
 			return p
 		}
 		a, b := slowPipe(&tasks, &cut)
-		sender, receiver := open(a, yamux.Client), open(b, yamux.Server)
+		sender := open(a, yamux.Client)
+		receiver := open(b, yamux.Server)
 		defer sender.cancel()
 		defer receiver.cancel()
 		const size = 1 << 20

@@ -105,7 +105,8 @@ func (p *peer) queryRoutes(link *path, now time.Time) {
 
 // learnRoutes keeps a hub's responses about the configured peers, and no others.
 func (p *peer) learnRoutes(link *path, routes []wire.Route) {
-	received, table := routeTable{}, routeTable{}
+	received := routeTable{}
+	table := routeTable{}
 	for _, r := range routes {
 		received[r.Cluster] = r
 	}
@@ -157,7 +158,9 @@ func (d *detour) send(h wire.Header, run wire.Run) {
 			r = rank{order: 1} // the last resort
 		}
 		if r.above(top) {
-			best, top, h.Peer = link, r, route.ID
+			best = link
+			top = r
+			h.Peer = route.ID
 		}
 	}
 	h.Kind = wire.Handover
@@ -239,7 +242,8 @@ func (p *peer) dialThrough(ctx context.Context, request wire.Request, rtt time.D
 // serveRelayed accepts a stream that a hub has passed on, if this cluster is
 // connected with its source through that hub, or has offered to be.
 func (p *peer) serveRelayed(ctx context.Context, stream net.Conn, request wire.Request) {
-	h, t := p.hub, p.hub.tables.Load()
+	h := p.hub
+	t := p.hub.tables.Load()
 	var d *detour
 	if source := t.peer(request.Cluster); source != nil {
 		d = source.detour.Load()

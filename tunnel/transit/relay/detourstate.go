@@ -75,7 +75,9 @@ func (s detourState) explain(from, via, to string) string {
 func explainDetour(status *transit.PeerStatus, self string, why detourState) {
 	switch {
 	case status.Up:
-		status.HubState, status.Reason, status.Error = transit.HubUp, transit.ReasonHub, ""
+		status.HubState = transit.HubUp
+		status.Reason = transit.ReasonHub
+		status.Error = ""
 	case why == 0:
 		status.HubState = transit.HubUnknown
 	default:

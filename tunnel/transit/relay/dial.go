@@ -112,7 +112,8 @@ func (d *dialer) run() {
 		s := d.peer.settings.Load()
 		lacking, linked := d.count()
 		if linked && !wasLinked {
-			round, lost = 0, time.Time{} // The other transit nodes are probably up too.
+			round = 0
+			lost = time.Time{} // The other transit nodes are probably up too.
 		} else if wasLinked && !linked {
 			lost = time.Now()
 		}
@@ -204,7 +205,8 @@ func (d *dialer) dialAll(attempts *sync.WaitGroup, endpoint string, proxy *trans
 }
 
 func (d *dialer) dialUDP(address netip.AddrPort, g *grant) error {
-	h, network := d.peer.hub, "udp6"
+	h := d.peer.hub
+	network := "udp6"
 	if address.Addr().Is4() {
 		network = "udp4"
 	}
@@ -233,7 +235,8 @@ func (d *dialer) dialUDP(address netip.AddrPort, g *grant) error {
 
 // dialTLS opens a link to an address, through a proxy unless that is nil.
 func (d *dialer) dialTLS(address string, proxy *transit.Proxy, g *grant) error {
-	h, began := d.peer.hub, time.Now()
+	h := d.peer.hub
+	began := time.Now()
 	ctx, cancel := context.WithTimeout(g.ctx, connectTimeout)
 	defer cancel()
 	raw, err := proxy.Dial(ctx, address)
@@ -258,7 +261,8 @@ func (d *dialer) dialTLS(address string, proxy *transit.Proxy, g *grant) error {
 		return err
 	}
 	link := newPath(d.kind, g, remote, unmapped(raw.RemoteAddr().(*net.TCPAddr).AddrPort()), true, h.drops)
-	link.handshakeRTT, link.proxied = time.Since(connected)/2, proxy != nil
+	link.handshakeRTT = time.Since(connected) / 2
+	link.proxied = proxy != nil
 	h.tasks.Go(func() { d.peer.serveTLS(link, conn, raw) })
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 func TestDialerWakesAfterALinkCameAndWentBetweenTicks(t *testing.T) {
 	ended, cancel := context.WithCancel(t.Context())
 	cancel() // run returns after one round.
-	g, p := &grant{ctx: t.Context()}, &peer{ctx: ended}
+	g := &grant{ctx: t.Context()}
+	p := &peer{ctx: ended}
 	p.settings.Store(&settings{addresses: []string{"127.0.0.1:1"}, keys: []*grant{g}})
 	p.links.Store(new([]*path))
 	d := &dialer{peer: p, kind: forStreams, changed: make(chan struct{}, 1)}

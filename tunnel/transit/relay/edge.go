@@ -103,11 +103,13 @@ func (e *edge) close() {
 
 // configure skips the transit nodes whose keys are invalid, and reports them.
 func (e *edge) configure(cfg *transit.Config) (err error) {
-	before, now := e.routes.Load(), &routes{byNumber: map[uint32]remote{}, numbers: map[remote]uint32{}}
+	before := e.routes.Load()
+	now := &routes{byNumber: map[uint32]remote{}, numbers: map[remote]uint32{}}
 	for _, p := range cfg.Peers {
 		for name, number := range p.Endpoints {
 			to := remote{p.ID, wire.IDOf(name)}
-			now.byNumber[number], now.numbers[to] = to, number
+			now.byNumber[number] = to
+			now.numbers[to] = number
 		}
 	}
 	for _, m := range cfg.Relays {
@@ -191,7 +193,8 @@ func (e *edge) trySend(slot uint8, to netip.Addr, run wire.Run) (why reason, sen
 	var best *path
 	var top rank
 	for _, u := range routes.uplinks {
-		p, c := u.path.Load(), u.reaches.Load()[dst.peer].class
+		p := u.path.Load()
+		c := u.reaches.Load()[dst.peer].class
 		if p == nil || p.closed() {
 			continue
 		}
@@ -201,7 +204,8 @@ func (e *edge) trySend(slot uint8, to netip.Addr, run wire.Run) (why reason, sen
 			r = rank{}
 		}
 		if best == nil || r.above(top) {
-			best, top = p, r
+			best = p
+			top = r
 		}
 	}
 	if best == nil || (top.class == classDown && isHandshake(run)) {
@@ -220,7 +224,8 @@ func (e *edge) handOver(h wire.Header, run wire.Run) bool {
 	for _, u := range e.routes.Load().uplinks {
 		if p := u.path.Load(); p != nil && !p.closed() && p.id != e.id {
 			if r := p.rank(h, classUDP, h.Dst); r.class != classDown && r.above(top) {
-				best, top = p, r
+				best = p
+				top = r
 			}
 		}
 	}

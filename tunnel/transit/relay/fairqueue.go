@@ -46,7 +46,8 @@ func (q *fairQueue) push(cluster uint8, r *record) (dropped []*record) {
 	defer q.mu.Unlock()
 	i := slices.IndexFunc(q.flows, func(f *flow) bool { return f.cluster == cluster })
 	if i < 0 {
-		i, q.flows = len(q.flows), append(q.flows, &flow{cluster: cluster, start: max(q.now, q.finish[cluster])})
+		i = len(q.flows)
+		q.flows = append(q.flows, &flow{cluster: cluster, start: max(q.now, q.finish[cluster])})
 	}
 	f := q.flows[i]
 	f.records, f.cost, q.cost = append(f.records, r), f.cost+costOf(r), q.cost+costOf(r)
@@ -65,7 +66,8 @@ func (q *fairQueue) pop() (r *record, more bool) {
 		return nil, false
 	}
 	f := slices.MinFunc(q.flows, func(a, b *flow) int { return cmp.Compare(a.start, b.start) })
-	r, q.now = q.take(f), f.start
+	r = q.take(f)
+	q.now = f.start
 	f.start += uint64(len(r.bytes))
 	q.finish[f.cluster] = f.start
 	if len(q.flows) > 0 {

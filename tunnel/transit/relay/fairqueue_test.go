@@ -37,9 +37,11 @@ func TestFairQueueDropsFromTheFlood(t *testing.T) {
 			t.Fatal("the quiet cluster lost a record")
 		}
 	}
-	records, bytes := 0, 0
+	records := 0
+	bytes := 0
 	for r, _ := q.pop(); r != nil; r, _ = q.pop() {
-		records, bytes = records+1, bytes+len(r.bytes)
+		records++
+		bytes += len(r.bytes)
 	}
 	if records+len(dropped) != 2*maxQueuedRecords+110 || records > maxQueuedRecords || bytes > maxQueuedBytes {
 		t.Errorf("it held %d records of %d bytes, and dropped %d", records, bytes, len(dropped))

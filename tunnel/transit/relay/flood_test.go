@@ -15,7 +15,8 @@ import (
 // newTarget returns a transit node whose peer west is stopped, and
 // west's key.
 func newTarget(t *testing.T) (target *node, west *cluster, key wire.Key) {
-	east, west := newCluster(t, "east", 1, 1, 1, true), newCluster(t, "west", 2, 1, 1, false)
+	east := newCluster(t, "east", 1, 1, 1, true)
+	west = newCluster(t, "west", 2, 1, 1, false)
 	west.nodes[0].stop()
 	join(west, east, east.nodes[0].exposed().String())
 	key = wire.LinkKey(east.peers[west].Keys[0], "west")
@@ -66,7 +67,8 @@ func TestPeerConnectsWhileAStrangerWithItsKeyIDFloods(t *testing.T) {
 	}
 	// The unauthenticated client has a ClientHello of the peer, and one made
 	// from the ID alone.
-	captured, forged := dialFrom(t, "127.0.0.1", target), dialFrom(t, "127.0.0.1", target)
+	captured := dialFrom(t, "127.0.0.1", target)
+	forged := dialFrom(t, "127.0.0.1", target)
 	must(t, open(captured, key))
 	if open(forged, wire.Key{ID: key.ID}) == nil {
 		t.Fatal("the key's ID opened a link")
@@ -89,7 +91,8 @@ func TestPeerConnectsWhileAStrangerWithItsKeyIDFloods(t *testing.T) {
 	survives := func(who, source string, handshake func(net.Conn) error) {
 		testenv.Eventually(t, who+" connects", func() bool {
 			flood()
-			began, conn := time.Now(), dialFrom(t, source, target)
+			began := time.Now()
+			conn := dialFrom(t, source, target)
 			conn.delay = flood
 			err := handshake(conn)
 			if err != nil && time.Since(began) < 4*time.Second {
@@ -198,7 +201,8 @@ func TestReplayedHellosDisplaceNoSession(t *testing.T) {
 			}
 		}
 	}
-	current, skewed := greet(t, target, recent()), greet(t, target, undated())
+	current := greet(t, target, recent())
+	skewed := greet(t, target, undated())
 	replay(captured)
 	skewed.confirm(key)
 	replay(archived)

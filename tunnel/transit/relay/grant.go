@@ -74,7 +74,8 @@ func (k *keyring) findOrCreate(ctx context.Context, key wire.Key, o owner) *gran
 
 // replace sets the grants, and revokes those that are no longer among them.
 func (k *keyring) replace(grants []*grant) {
-	before, now := k.all(), make(map[wire.KeyID]*grant, len(grants))
+	before := k.all()
+	now := make(map[wire.KeyID]*grant, len(grants))
 	for _, g := range grants {
 		now[g.key.ID] = g
 	}

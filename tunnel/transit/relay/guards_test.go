@@ -44,7 +44,8 @@ func (n *node) awaitDrops(reason string, least int) {
 func TestStrangersGetNoResponse(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
-	target, link := p.east.nodes[0], p.east.peers[p.west].Keys[0]
+	target := p.east.nodes[0]
+	link := p.east.peers[p.west].Keys[0]
 	unknownNode, err := wire.NodeKey(bytes.Repeat([]byte{1}, 32), target.client.PublicKey(), "node3")
 	must(t, err)
 	ownNode, err := wire.NodeKey(p.east.nodes[2].client.Config().PrivateKey[:], target.client.PublicKey(), "node3")
@@ -78,7 +79,9 @@ func TestStrangersGetNoResponse(t *testing.T) {
 	target.awaitDrops("malformed", 4)
 
 	// The forwarder serves only WireGuard's own ports.
-	from, to, sent := p.west.nodes[2], p.east.nodes[2], datagram(200)
+	from := p.west.nodes[2]
+	to := p.east.nodes[2]
+	sent := datagram(200)
 	exchange(t, from.client.Endpoint(to.name(), 0), sent)
 	from.awaitDrops("unauthenticated", 1)
 	if _, arrived := to.receive(0, sent, 100*time.Millisecond); arrived {
@@ -90,12 +93,14 @@ func TestReplaysAreNotRelayedAndRedirectNothing(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.awaitTransport(t, transit.UDP)
-	from, to := p.west.nodes[2], p.east.nodes[2]
+	from := p.west.nodes[2]
+	to := p.east.nodes[2]
 	var sent []byte
 	var frame captured
 	var all [][]byte
 	testenv.Eventually(t, "a relayed frame is captured", func() (found bool) {
-		sent, all = datagram(200), nil
+		sent = datagram(200)
+		all = nil
 		from.send(0, to, 0, sent)
 		if _, arrived := to.receive(0, sent, time.Second); !arrived {
 			return false
@@ -103,7 +108,8 @@ func TestReplaysAreNotRelayedAndRedirectNothing(t *testing.T) {
 		p.balancer.change(func() {
 			for _, c := range p.balancer.captured {
 				if bytes.HasSuffix(c.bytes, sent) {
-					frame, found = c, true
+					frame = c
+					found = true
 				}
 			}
 			for _, c := range p.balancer.captured {
@@ -180,7 +186,8 @@ func TestPeerCannotPoseAsAnotherOrChooseADestination(t *testing.T) {
 
 func TestGuestReachesOnlyThePeeringAPI(t *testing.T) {
 	t.Parallel()
-	c, key := newCluster(t, "east", 1, 1, 1, true), secret()
+	c := newCluster(t, "east", 1, 1, 1, true)
+	key := secret()
 	c.guests = []transit.Guest{{Key: key, Expires: time.Now().Add(time.Hour)}}
 	c.services = map[transit.Service][]string{transit.Store: {serve(t, "etcd")}, transit.PeeringAPI: {serve(t, "api")}}
 	c.configure()
@@ -197,10 +204,12 @@ func TestGuestReachesOnlyThePeeringAPI(t *testing.T) {
 
 func TestIdleConnectionsAreBoundedAndLockNobodyOut(t *testing.T) {
 	t.Parallel()
-	c, key := newCluster(t, "east", 1, 1, 1, true), secret()
+	c := newCluster(t, "east", 1, 1, 1, true)
+	key := secret()
 	c.guests = []transit.Guest{{Key: key, Expires: time.Now().Add(time.Hour)}}
 	c.configure()
-	target, check := c.nodes[0], wire.Request{Purpose: wire.ForCheck}
+	target := c.nodes[0]
+	check := wire.Request{Purpose: wire.ForCheck}
 	_, err := openLink(t, target, wire.GuestKey(key), check)
 	must(t, err)
 	var idle []net.Conn

@@ -101,7 +101,9 @@ func (h *health) probe(now time.Time) uint64 {
 	h.sent++
 	h.used.Store(false)
 	token := rand.Uint64()/size*size + h.sent%size
-	h.probes[token%size], h.last, h.waiting = probe{token, now}, now, true
+	h.probes[token%size] = probe{token, now}
+	h.last = now
+	h.waiting = true
 	return token
 }
 
@@ -115,7 +117,9 @@ func (h *health) recordResponse(now time.Time, token uint64) {
 	}
 	h.smooth(now.Sub(p.at))
 	*p = probe{}
-	h.waiting, h.missedTicks, h.needed = false, 0, max(h.needed-1, 0)
+	h.waiting = false
+	h.missedTicks = 0
+	h.needed = max(h.needed-1, 0)
 	h.lastResponse.Store(clock(now))
 	if h.needed == 0 {
 		h.up.Store(true)

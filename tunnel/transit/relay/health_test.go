@@ -26,9 +26,11 @@ func probed(h *health, now *time.Time, ticks, rtt int, lost func(i int) bool) (u
 }
 
 func TestHealth(t *testing.T) {
-	never, always := func(int) bool { return false }, func(int) bool { return true }
+	never := func(int) bool { return false }
+	always := func(int) bool { return true }
 	for _, rtt := range []int{0, 6} {
-		h, now := &health{}, time.Now()
+		h := &health{}
+		now := time.Now()
 		if up := probed(h, &now, 20, rtt, never); !up[rtt] || !up[19] {
 			t.Errorf("RTT %d: a working path is %v", rtt, up)
 		}
@@ -48,7 +50,8 @@ func TestHealth(t *testing.T) {
 }
 
 func TestGuessedResponsesDoNotCount(t *testing.T) {
-	h, now := &health{}, time.Now()
+	h := &health{}
+	now := time.Now()
 	token := h.probe(now)
 	for _, guess := range []uint64{0, token + 1, token ^ 1<<40} {
 		h.recordResponse(now, guess)
@@ -61,12 +64,17 @@ func TestGuessedResponsesDoNotCount(t *testing.T) {
 // A distant path with jitter and 5% loss in each direction stays up while idle.
 func TestDistantLossyPathStaysUp(t *testing.T) {
 	for _, overTCP := range []bool{false, true} {
-		h, now, random := &health{retransmits: overTCP}, time.Now(), rand.New(rand.NewPCG(1, 1))
-		due, last, wasUp := map[int][]uint64{}, 0, false
+		h := &health{retransmits: overTCP}
+		now := time.Now()
+		random := rand.New(rand.NewPCG(1, 1))
+		due := map[int][]uint64{}
+		last := 0
+		wasUp := false
 		for i := range int(time.Hour / tick) {
 			now = now.Add(tick)
 			if h.tick(now, idleProbe) {
-				token, at := h.probe(now), i+12+random.IntN(9) // 600 to 1,000 ms
+				token := h.probe(now)
+				at := i + 12 + random.IntN(9) // 600 to 1,000 ms
 				switch lost := random.Float64() < 0.1; {
 				case lost && !overTCP:
 					at = 0
@@ -78,7 +86,8 @@ func TestDistantLossyPathStaysUp(t *testing.T) {
 				if overTCP {
 					at = max(at, last)
 				}
-				due[at], last = append(due[at], token), at
+				due[at] = append(due[at], token)
+				last = at
 			}
 			for _, token := range due[i] {
 				h.recordResponse(now, token)

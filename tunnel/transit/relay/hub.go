@@ -130,7 +130,8 @@ func (h *hub) configure(cfg *transit.Config) error {
 		if p == nil || p.id != settings.ID {
 			p = newPeer(h, settings)
 		}
-		now.peers, now.byID[p.id] = append(now.peers, p), p
+		now.peers = append(now.peers, p)
+		now.byID[p.id] = p
 		for _, secret := range settings.Keys {
 			outside = append(outside, h.outside.findOrCreate(p.ctx, wire.LinkKey(secret, p.cluster), p))
 		}
@@ -169,7 +170,8 @@ func (h *hub) configureMembers(nodes []transit.Member, before, now *tables) (gra
 			m = &member{hub: h, id: id, key: node.Key}
 			m.grant = newGrant(h.ctx, key, m)
 		}
-		now.members[id], grants = m, append(grants, m.grant)
+		now.members[id] = m
+		grants = append(grants, m.grant)
 	}
 	return grants
 }
@@ -188,12 +190,14 @@ func (h *hub) expose() error {
 }
 
 func (h *hub) tick(now time.Time) {
-	t, changed := h.tables.Load(), false
+	t := h.tables.Load()
+	changed := false
 	reaches := make([]byte, 0, len(t.peers)*reachSize)
 	for _, p := range t.peers {
 		before := p.reach.class
 		r := p.tick(now)
-		reaches, changed = appendReach(reaches, p.id, r), changed || r.class != before
+		reaches = appendReach(reaches, p.id, r)
+		changed = changed || r.class != before
 	}
 	h.reaches.Store(&reaches)
 	if !changed && now.Sub(h.swept) < sessionTimeout {

@@ -78,12 +78,15 @@ func kernelWireGuard(t *testing.T, n, peer *node, key, peerKey wgtypes.Key, addr
 
 func TestKernelWireGuard(t *testing.T) {
 	testenv.Root(t)
-	east, west := newCluster(t, "east", 1, 1, 1, true), newCluster(t, "west", 2, 1, 1, false)
-	a, b := east.nodes[0], west.nodes[0]
+	east := newCluster(t, "east", 1, 1, 1, true)
+	west := newCluster(t, "west", 2, 1, 1, false)
+	a := east.nodes[0]
+	b := west.nodes[0]
 	join(west, east, a.exposed().String())
 	// On an emulated machine, a datagram takes longer than reaches waits.
 	testenv.Eventually(t, "the link is up", func() bool { return a.client.Up("west") && b.client.Up("east") })
-	keyA, keyB := wgtypes.Key(datagram(32)), wgtypes.Key(datagram(32))
+	keyA := wgtypes.Key(datagram(32))
+	keyB := wgtypes.Key(datagram(32))
 	server := kernelWireGuard(t, a, b, keyA, keyB, "192.0.2.1")
 	client := kernelWireGuard(t, b, a, keyB, keyA, "192.0.2.2")
 

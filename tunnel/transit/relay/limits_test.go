@@ -45,7 +45,8 @@ func TestRecentStampsAreBounded(t *testing.T) {
 }
 
 func TestLobby(t *testing.T) {
-	l, now := admissionQueue{grace: time.Second}, time.Now()
+	l := admissionQueue{grace: time.Second}
+	now := time.Now()
 	var evicted []string
 	enter := func(ip string) bool {
 		return l.enter(netip.MustParseAddr(ip), now, func() { evicted = append(evicted, ip) }) != nil

@@ -53,7 +53,8 @@ func (m *meter) record(now wire.PongBody, up bool) {
 	if m.reports && int32(now.Sent.Frames-was.Sent.Frames) <= 0 {
 		return // It was overtaken.
 	}
-	m.reports, m.last = true, now
+	m.reports = true
+	m.last = now
 	since := func(sent, received uint32) tally { return tally{int64(sent), int64(sent) - int64(received)} }
 	m.news.padding = m.news.padding.plus(
 		since(now.Sent.Padding-was.Sent.Padding, now.Received.Padding-was.Received.Padding))
@@ -70,6 +71,7 @@ func (m *meter) record(now wire.PongBody, up bool) {
 func (m *meter) take() (news delivery, reports bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	news, m.news = m.news, delivery{}
+	news = m.news
+	m.news = delivery{}
 	return news, m.reports
 }

@@ -15,7 +15,8 @@ type packer struct {
 
 // add appends a datagram, after sending the run so far if it cannot continue it.
 func (p *packer) add(e *edge, slot uint8, to netip.Addr, datagram []byte) {
-	size, length := wire.HeaderSize+len(datagram), len(p.run.Bytes)
+	size := wire.HeaderSize + len(datagram)
+	length := len(p.run.Bytes)
 	if size > maxWrite {
 		e.drops.add(dropMalformed, 1)
 		return
@@ -23,7 +24,9 @@ func (p *packer) add(e *edge, slot uint8, to netip.Addr, datagram []byte) {
 	if length == 0 || slot != p.slot || to != p.to || size > p.run.Size || length%p.run.Size != 0 ||
 		length+size > maxWrite {
 		p.flush(e)
-		p.slot, p.to, p.run.Size = slot, to, size
+		p.slot = slot
+		p.to = to
+		p.run.Size = size
 	}
 	p.run.Bytes = append(append(p.run.Bytes, make([]byte, wire.HeaderSize)...), datagram...)
 }

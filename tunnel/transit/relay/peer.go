@@ -125,7 +125,8 @@ func (p *peer) close() {
 func (p *peer) attach(link *path) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	links, s := *p.links.Load(), p.settings.Load()
+	links := *p.links.Load()
+	s := p.settings.Load()
 	p.relays.Store(int32(link.remote.Relays))
 	if len(links) >= maxLinks {
 		p.hub.drops.add(dropOverLimit, 1)
@@ -257,7 +258,8 @@ func (p *peer) bestLink(h wire.Header) (best *path) {
 			continue
 		}
 		if r := link.rank(h, p.classOf(link), h.Dst); r.above(top) {
-			best, top = link, r
+			best = link
+			top = r
 		}
 	}
 	return best
@@ -269,11 +271,13 @@ func (p *peer) tick(now time.Time) (best reach) {
 	if d := p.detour.Load(); d != nil {
 		return d.tick(now)
 	}
-	links, s := *p.links.Load(), p.settings.Load()
+	links := *p.links.Load()
+	s := p.settings.Load()
 	if p.busy.Swap(false) {
 		p.busyAt = now
 	}
-	doubt, news := slices.ContainsFunc(links, (*path).degraded), p.selectTransport(now, links)
+	doubt := slices.ContainsFunc(links, (*path).degraded)
+	news := p.selectTransport(now, links)
 	for i, link := range links {
 		if link.kind == forStreams || link.closed() {
 			continue

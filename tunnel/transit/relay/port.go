@@ -112,7 +112,9 @@ func (p *port) receive(in packet) {
 		}
 		if from != s || h != header || at != end || !h.HasDatagram() {
 			flush()
-			s, header, start = from, h, at
+			s = from
+			header = h
+			start = at
 		}
 		end = at + len(datagram)
 	}
@@ -260,9 +262,11 @@ func (p *port) freeIndex() uint32 {
 
 // add creates a session, which is removed when it closes. It needs mu.
 func (p *port) add(g *grant, hello, welcome *wire.Handshake, t tuple, dialed bool) *session {
-	own, other := welcome, hello
+	own := welcome
+	other := hello
 	if dialed {
-		own, other = hello, welcome
+		own = hello
+		other = welcome
 	}
 	s := &session{path: newPath(overUDP, g, other.Greeting(), t.remote, dialed, p.drops), port: p, tuple: t}
 	s.sealer, s.opener = wire.NewSession(g.key, hello, welcome, dialed)

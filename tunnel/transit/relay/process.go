@@ -80,11 +80,15 @@ type process struct {
 // configure starts, updates and stops the parts that cfg calls for. If one
 // fails, the others still work.
 func (p *process) configure(cfg *transit.Config) (err error) {
-	f, h := p.forwarder, p.hub
+	f := p.forwarder
+	h := p.hub
 	defer func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		p.config, p.forwarder, p.hub, p.failure = cfg, f, h, err
+		p.config = cfg
+		p.forwarder = f
+		p.hub = h
+		p.failure = err
 	}()
 	restart := cfg == nil || (f != nil && f.self != cfg.Self)
 	if h != nil && (restart || !cfg.IsRelay()) {
@@ -168,7 +172,8 @@ func (p *process) report(ctx context.Context, conn net.Conn) {
 			return
 		}
 		status := p.status(true)
-		last, at = status.Peers, now
+		last = status.Peers
+		at = now
 		if encoder.Encode(status) != nil {
 			cancel()
 		}

@@ -81,9 +81,11 @@ func TestLinksAndGuestsGoThroughAProxy(t *testing.T) {
 				return ""
 			})
 			// Without UDP, nothing looks the name up.
-			p.west.peers[p.east].Addresses, p.west.peers[p.east].Transport = []string{hiddenEndpoint}, transit.TCP
+			p.west.peers[p.east].Addresses = []string{hiddenEndpoint}
+			p.west.peers[p.east].Transport = transit.TCP
 			p.west.configure()
-			west, east := p.west.nodes[0], p.east.nodes[0]
+			west := p.west.nodes[0]
+			east := p.east.nodes[0]
 			testenv.Eventually(t, "the status blames the credentials", func() bool {
 				return strings.Contains(west.client.Status().Peer("east").Error, "rejected the user name or password")
 			})
@@ -112,7 +114,8 @@ func TestLinksAndGuestsGoThroughAProxy(t *testing.T) {
 
 func TestProxyErrorsSayWhatToDo(t *testing.T) {
 	t.Parallel()
-	plain, secure := newProxy(t, false, ""), newProxy(t, true, "")
+	plain := newProxy(t, false, "")
+	secure := newProxy(t, true, "")
 	for _, c := range []struct {
 		proxy          transit.Proxy
 		endpoint, want string

@@ -52,13 +52,15 @@ type reaches [256]reach
 func parseReaches(b []byte) *reaches {
 	var all reaches
 	for ; len(b) >= reachSize; b = b[reachSize:] {
-		r, value := &all[b[0]], binary.BigEndian.Uint16(b[2:])
+		r := &all[b[0]]
+		value := binary.BigEndian.Uint16(b[2:])
 		if b[1]&qualityFlag != 0 {
 			r.udp = quality{min(verdict(b[1]&^qualityFlag), udpPoliced), wire.Fraction(value)}
 		} else if b[1] == 0 {
 			r.why = detourState(value)
 		} else {
-			r.class, r.rtt = encodedClasses[min(int(b[1]), len(encodedClasses)-1)], time.Duration(value)*rttUnit
+			r.class = encodedClasses[min(int(b[1]), len(encodedClasses)-1)]
+			r.rtt = time.Duration(value) * rttUnit
 		}
 	}
 	return &all

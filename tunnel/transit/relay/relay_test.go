@@ -29,9 +29,13 @@ func TestDatagramsArriveFromTheSendersEndpoint(t *testing.T) {
 		for _, a := range p.west.nodes {
 			for _, b := range p.east.nodes {
 				for i, size := range []int{32, 148, 1424, 8000} {
-					from, to, slot, toSlot := a, b, uint8(i%2), uint8(i/2)
+					from := a
+					to := b
+					slot := uint8(i % 2)
+					toSlot := uint8(i / 2)
 					if size == 1424 {
-						from, to = b, a
+						from = b
+						to = a
 					}
 					testenv.Eventually(t, "a datagram arrives over "+transport, func() bool {
 						sent := datagram(size)
@@ -137,7 +141,8 @@ func TestStreamsReachOnlyConfiguredServices(t *testing.T) {
 		c.configure()
 	}
 	for _, ends := range [][2]*cluster{{p.east, p.west}, {p.west, p.east}} {
-		client, to := ends[0].nodes[2].client, ends[1]
+		client := ends[0].nodes[2].client
+		to := ends[1]
 		for want, target := range map[string]transit.Target{
 			"-etcd2": {Cluster: to.name, Service: transit.Store, Address: to.services[transit.Store][1]},
 			"-api":   {Cluster: to.name, Service: transit.PeeringAPI, Address: other},
@@ -181,7 +186,9 @@ func TestStreamsReachOnlyConfiguredServices(t *testing.T) {
 func TestGuests(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "east", 1, 1, 1, true)
-	valid, expired, endpoint := secret(), secret(), c.nodes[0].exposed().String()
+	valid := secret()
+	expired := secret()
+	endpoint := c.nodes[0].exposed().String()
 	c.guests = []transit.Guest{
 		{Key: valid, Expires: time.Now().Add(time.Hour)}, {Key: expired, Expires: time.Now().Add(-time.Second)},
 	}
@@ -213,9 +220,12 @@ func TestKeysCanBeReplacedAndRemoved(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.east.services = map[transit.Service][]string{transit.Store: {serve(t, "etcd")}}
-	east, west := p.east.peers[p.west], p.west.peers[p.east]
-	replaced, keys := time.Now(), [][]byte{secret(), east.Keys[0]}
-	east.Keys, west.Keys = keys, keys
+	east := p.east.peers[p.west]
+	west := p.west.peers[p.east]
+	replaced := time.Now()
+	keys := [][]byte{secret(), east.Keys[0]}
+	east.Keys = keys
+	west.Keys = keys
 	p.east.configure()
 	p.west.configure()
 	testenv.Eventually(t, "pod traffic has moved to the new key", func() bool {
@@ -224,7 +234,8 @@ func TestKeysCanBeReplacedAndRemoved(t *testing.T) {
 			return !l.Control && l.Since.Before(replaced)
 		})
 	})
-	east.Keys, west.Keys = keys[:1], keys[:1]
+	east.Keys = keys[:1]
+	west.Keys = keys[:1]
 	p.east.configure()
 	p.west.configure()
 	p.awaitTraffic(t)
@@ -252,7 +263,8 @@ func TestKeysCanBeReplacedAndRemoved(t *testing.T) {
 func TestBind(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
-	a, b := p.west.nodes[2], p.east.nodes[2]
+	a := p.west.nodes[2]
+	b := p.east.nodes[2]
 	bind := relay.NewBind(conn.NewDefaultBind(), a.dir, 1, slog.New(slog.DiscardHandler))
 	receivers, _, err := bind.Open(0)
 	must(t, err)
@@ -261,7 +273,8 @@ func TestBind(t *testing.T) {
 		from string
 		data []byte
 	}
-	arrivals, ended := make(chan arrival, 1024), make(chan error, 1)
+	arrivals := make(chan arrival, 1024)
+	ended := make(chan error, 1)
 	go func() {
 		buffers := make([][]byte, bind.BatchSize())
 		sizes := make([]int, bind.BatchSize())

@@ -96,7 +96,8 @@ func measure(links []*path) (s sample, candidates [overTCP + 1]*path) {
 			*best = link
 		}
 	}
-	s.udpUp, s.tcpUp = candidates[overUDP] != nil, candidates[overTCP] != nil
+	s.udpUp = candidates[overUDP] != nil
+	s.tcpUp = candidates[overTCP] != nil
 	for _, link := range candidates {
 		if link != nil {
 			s.rtt = max(s.rtt, link.roundTrip())
@@ -108,7 +109,8 @@ func measure(links []*path) (s sample, candidates [overTCP + 1]*path) {
 // combine adds the reports of the peer's hubs to this hub's own. A verdict is
 // passed on once, which reaches the other hubs of its cluster and cannot loop.
 func combine(own quality, links []*path) (announce wire.PingBody, all quality) {
-	all, passOn := own, quality{}
+	all = own
+	passOn := quality{}
 	for _, link := range links {
 		heard := link.meter.heard.Load()
 		if heard == nil || !link.working() {
@@ -130,7 +132,8 @@ func combine(own quality, links []*path) (announce wire.PingBody, all quality) {
 // rate itself does not.
 func (p *path) pad(order padding) {
 	const step = 2 * time.Millisecond
-	began, buf := time.Now(), make([]byte, wire.MaxRun)
+	began := time.Now()
+	buf := make([]byte, wire.MaxRun)
 	for sent := 0; sent < order.frames && wait.Sleep(p.ctx, step); {
 		due := min(order.frames*int(time.Since(began))/int(tick), order.frames)
 		if n := min(due-sent, len(buf)/order.size); n > 0 {

@@ -90,11 +90,14 @@ func listenUDP(agent *privileged.Agent, network, address, device string, batch i
 		return nil, errors.Join(err, conn.Close())
 	}
 	for i := range s.slots {
-		slot, h := &s.slots[i], &s.headers[i]
+		slot := &s.slots[i]
+		h := &s.headers[i]
 		slot.data = make([]byte, wire.MaxRun)
 		slot.iovec.Base = &slot.data[0]
 		slot.iovec.SetLen(len(slot.data))
-		h.Name, h.Iov, h.Control = (*byte)(unsafe.Pointer(&slot.name)), &slot.iovec, &slot.control[0]
+		h.Name = (*byte)(unsafe.Pointer(&slot.name))
+		h.Iov = &slot.iovec
+		h.Control = &slot.control[0]
 		h.SetIovlen(1)
 	}
 	return s, nil
@@ -261,7 +264,8 @@ func appendControl(b []byte, level, kind int32, data []byte) []byte {
 	start := len(b)
 	b = b[:start+unix.CmsgSpace(len(data))]
 	h := (*unix.Cmsghdr)(unsafe.Pointer(&b[start]))
-	h.Level, h.Type = level, kind
+	h.Level = level
+	h.Type = kind
 	h.SetLen(unix.CmsgLen(len(data)))
 	copy(b[start+unix.CmsgLen(0):], data)
 	return b

@@ -76,7 +76,8 @@ func (s *spoke) publish(r reach) {
 // answerQueries responds to a peer's queries. A peer without permission learns
 // nothing about the others.
 func (p *peer) answerQueries(link *path, queries []wire.RouteQuery) {
-	own, spokes := p.spoke.Load(), p.hub.tables.Load().spokes
+	own := p.spoke.Load()
+	spokes := p.hub.tables.Load().spokes
 	mark(&link.queried)
 	routes := make([]wire.Route, len(queries))
 	for i, q := range queries {
@@ -99,7 +100,8 @@ func (p *peer) answerQueries(link *path, queries []wire.RouteQuery) {
 // relayFrames passes a peer's frames on to the spoke that they name. They leave
 // as Relayed, which no transit node passes to another cluster, so they cannot loop.
 func (p *peer) relayFrames(h wire.Header, run wire.Run) {
-	from, to := p.spoke.Load(), (*spoke)(nil)
+	from := p.spoke.Load()
+	to := (*spoke)(nil)
 	if other := p.hub.tables.Load().byID[h.Peer]; other != nil && other != p {
 		to = other.spoke.Load()
 	}
@@ -108,7 +110,8 @@ func (p *peer) relayFrames(h wire.Header, run wire.Run) {
 		return
 	}
 	mark(&to.peer.busy)
-	h.Kind, h.Peer = wire.Relayed, p.id
+	h.Kind = wire.Relayed
+	h.Peer = p.id
 	if link := to.peer.bestLink(h); link == nil {
 		p.hub.drops.add(dropNoPath, run.Len())
 	} else if link.forward(h, run) {
@@ -119,8 +122,10 @@ func (p *peer) relayFrames(h wire.Header, run wire.Run) {
 
 // relayStream connects a peer's stream to the spoke that its request names.
 func (p *peer) relayStream(ctx context.Context, stream net.Conn, request wire.Request) {
-	h, spokes := p.hub, p.hub.tables.Load().spokes
-	from, to := p.spoke.Load(), spokes[wire.IDOf(request.Cluster)]
+	h := p.hub
+	spokes := p.hub.tables.Load().spokes
+	from := p.spoke.Load()
+	to := spokes[wire.IDOf(request.Cluster)]
 	if from == nil || to == nil || to == from {
 		h.drops.add(dropNotRelayed, 1)
 		state := detourNotRelayed

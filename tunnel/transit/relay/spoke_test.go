@@ -170,7 +170,8 @@ func TestHubKeepsTheSourceOfDatagrams(t *testing.T) {
 			s := newStar(t)
 			s.north.peers[s.east].Transport, s.east.peers[s.north].Transport = transport, transport
 			s.agree()
-			from, to := s.north.nodes[0], s.client()
+			from := s.north.nodes[0]
+			to := s.client()
 			testenv.Eventually(t, "a datagram arrives", func() bool {
 				sent := datagram(1400)
 				from.send(1, to, 0, sent)

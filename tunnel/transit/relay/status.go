@@ -51,8 +51,11 @@ func (e *edge) status(peers []transit.Peer) (relays []transit.RelayStatus, paths
 		relays = append(relays, status)
 	}
 	for _, peer := range peers {
-		status, best, udp := transit.PeerStatus{Cluster: peer.Cluster}, reach{}, quality{}
-		status.Hub, status.Spoke = peer.Hub, peer.Spoke
+		status := transit.PeerStatus{Cluster: peer.Cluster}
+		best := reach{}
+		udp := quality{}
+		status.Hub = peer.Hub
+		status.Spoke = peer.Spoke
 		var why detourState
 		for i, u := range uplinks {
 			r := u.reaches.Load()[peer.ID]
@@ -108,7 +111,8 @@ func (p *peer) describe(status *transit.PeerStatus) {
 		// Only a TCP link has several paths.
 		i := slices.IndexFunc(firsts, func(l *path) bool { return link.kind == overTCP && sameLink(l, link) })
 		if i < 0 {
-			i, firsts = len(firsts), append(firsts, link)
+			i = len(firsts)
+			firsts = append(firsts, link)
 			status.Links = append(status.Links, transit.LinkStatus{
 				Transport: p.classOf(link).transport(), Control: link.kind == forStreams, Remote: link.remote.Node,
 				Address: link.address.String(), Proxied: link.proxied, Dialed: link.dialed, Since: link.since,
@@ -134,7 +138,8 @@ func (p *path) addTo(s *transit.LinkStatus) {
 		return
 	}
 	if rtt := p.roundTrip(); !s.Up || rtt < s.RTT {
-		s.Up, s.RTT = true, rtt
+		s.Up = true
+		s.RTT = rtt
 	}
 	if p.kind == overTCP {
 		s.Connections++

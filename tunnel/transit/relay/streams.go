@@ -130,7 +130,8 @@ func (h *hub) splice(ctx context.Context, conn net.Conn, dial func(context.Conte
 	}
 	<-ctx.Done()
 	past := time.Unix(1, 0)
-	_, _ = conn.SetDeadline(past), other.SetDeadline(past)
+	_ = conn.SetDeadline(past)
+	_ = other.SetDeadline(past)
 	copies.Wait()
 }
 

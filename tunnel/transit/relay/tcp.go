@@ -64,9 +64,11 @@ func (c *tcpCarrier) send(h wire.Header, run wire.Run) error {
 		}
 		return nil
 	}
-	queue, size := c.signals, int64(0)
+	queue := c.signals
+	size := int64(0)
 	if h.HasDatagram() || h.Kind == wire.Padding {
-		queue, size = c.data, int64(len(run.Bytes))
+		queue = c.data
+		size = int64(len(run.Bytes))
 		if c.queued.Load() > maxQueuedBytes {
 			return errQueueFull
 		}
@@ -109,7 +111,8 @@ func (c *tcpCarrier) run() {
 
 // write waits for a record, and sends it with those that are queued behind it.
 func (c *tcpCarrier) write() error {
-	cork, batch := c.conn.NetConn().(*corkable), int(c.socket.unsent.Load())
+	cork := c.conn.NetConn().(*corkable)
+	batch := int(c.socket.unsent.Load())
 	for written := 0; written == 0 || (written < batch && c.pending()); {
 		r := c.next()
 		if r == nil {
@@ -197,6 +200,7 @@ func (c *corkable) flush() error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	_, err := c.Conn.Write(c.held)
-	c.holding, c.held = false, c.held[:0]
+	c.holding = false
+	c.held = c.held[:0]
 	return err
 }

@@ -70,7 +70,8 @@ func (s *tcpSocket) refresh(now time.Time, rtt time.Duration) (gaps uint32) {
 			int64(info.Data_segs_out - s.info.Data_segs_out), int64(info.Total_retrans - s.info.Total_retrans),
 		})
 		if info.Rcv_ooopack != s.info.Rcv_ooopack && now.Sub(s.gapped) >= rtt {
-			s.gaps, s.gapped = s.gaps+1, now
+			s.gaps++
+			s.gapped = now
 		}
 		s.info = *info
 		unsent := int64(min(max(float64(info.Pacing_rate)*unsentTime.Seconds(), minUnsent), maxUnsent))
@@ -89,6 +90,7 @@ func (s *tcpSocket) refresh(now time.Time, rtt time.Duration) (gaps uint32) {
 func (s *tcpSocket) takeSegments() (t tally) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	t, s.segments = s.segments, tally{}
+	t = s.segments
+	s.segments = tally{}
 	return t
 }

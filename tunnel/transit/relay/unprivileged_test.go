@@ -149,7 +149,8 @@ func largeBuffers(t *testing.T, pid int) (count int) {
 			value, _ := unix.GetsockoptInt(fd, unix.SOL_SOCKET, name)
 			return value
 		}
-		udp, size := option(unix.SO_PROTOCOL) == unix.IPPROTO_UDP, min(option(unix.SO_RCVBUF), option(unix.SO_SNDBUF))
+		udp := option(unix.SO_PROTOCOL) == unix.IPPROTO_UDP
+		size := min(option(unix.SO_RCVBUF), option(unix.SO_SNDBUF))
 		unix.Close(fd)
 		if udp && size < 14<<20 { // The kernel doubles the size.
 			return 0
@@ -163,8 +164,10 @@ func largeBuffers(t *testing.T, pid int) (count int) {
 func TestUnprivilegedProcess(t *testing.T) {
 	testenv.Root(t)
 	t.Parallel()
-	east, west := newCluster(t, "east", 1, 1, 1, true), newCluster(t, "west", 2, 1, 1, true)
-	a, b := east.nodes[0], west.nodes[0]
+	east := newCluster(t, "east", 1, 1, 1, true)
+	west := newCluster(t, "west", 2, 1, 1, true)
+	a := east.nodes[0]
+	b := west.nodes[0]
 	a.stop()
 	// The files start out private.
 	for path, mode := range map[string]os.FileMode{a.dir: 0o700, transit.ConfigFile(a.dir): 0o600} {
@@ -178,7 +181,8 @@ func TestUnprivilegedProcess(t *testing.T) {
 	must(t, cmd.Start())
 	exited := sync.OnceValue(cmd.Wait)
 	t.Cleanup(func() {
-		_, _ = cmd.Process.Kill(), exited()
+		_ = cmd.Process.Kill()
+		_ = exited()
 	})
 	pid := cmd.Process.Pid
 
@@ -249,7 +253,8 @@ func TestProcessDoesNotRunIfItCannotDropRoot(t *testing.T) {
 	n.stop()
 	for _, lacking := range []uintptr{unix.CAP_SETUID, unix.CAP_SETPCAP} {
 		var output bytes.Buffer
-		cmd, started := n.command(), make(chan error)
+		cmd := n.command()
+		started := make(chan error)
 		cmd.Stderr = &output
 		go func() {
 			runtime.LockOSThread() // The thread ends with the goroutine.

@@ -38,7 +38,8 @@ func TestLossyUDPMovesAllNodesToTCP(t *testing.T) {
 		return p.west.nodes[2].client.Status().Peer("east").Reason == transit.ReasonPreferred
 	})
 	p.balancer.change(func() { p.balancer.udpLoss = 0.2 })
-	from, to := p.west.nodes[2], p.east.nodes[2]
+	from := p.west.nodes[2]
+	to := p.east.nodes[2]
 	for _, ends := range [][2]*cluster{{p.west, p.east}, {p.east, p.west}} {
 		for _, n := range ends[0].nodes {
 			testenv.Eventually(t, fmt.Sprint(n.name(), " uses TCP and says why"), func() bool {
@@ -76,7 +77,8 @@ func arrivals(t *testing.T, from, to *node, count int) (arrived int) {
 			if i <= last {
 				t.Errorf("datagram %d arrived after %d", i, last)
 			}
-			arrived, last = arrived+1, i
+			arrived++
+			last = i
 		}
 	}
 	return arrived
@@ -88,7 +90,8 @@ func TestTCPLinkOutlivesItsConnections(t *testing.T) {
 		p.balancer.change(func() { p.balancer.blockUDP = true })
 		return p.balancer.address.String()
 	})
-	west, east := p.west.nodes[0], p.east.nodes[0]
+	west := p.west.nodes[0]
+	east := p.east.nodes[0]
 	complete := func() bool {
 		return west.link("east", transit.TCP, false).Connections == 4 &&
 			east.link("west", transit.TCP, false).Connections == 4 && west.link("east", transit.TCP, true).Up
@@ -133,7 +136,10 @@ func TestTransitAt800Milliseconds(t *testing.T) {
 	p := pair{east: newCluster(t, "east", 1, 1, 1, true), west: newCluster(t, "west", 2, 2, 2, false)}
 	p.east.services = map[transit.Service][]string{transit.Store: {listener.Addr().String()}}
 	p.balancer = newBalancer(t, p.east.nodes[0].exposed())
-	p.balancer.change(func() { p.balancer.delay, p.balancer.udpLoss = rtt/2, 0.05 })
+	p.balancer.change(func() {
+		p.balancer.delay = rtt / 2
+		p.balancer.udpLoss = 0.05
+	})
 	join(p.west, p.east, p.balancer.address.String())
 	for _, n := range p.west.nodes {
 		testenv.Eventually(t, "the links are up and have an RTT", func() bool {

@@ -73,7 +73,8 @@ func (o *Objects) post(r *http.Request) (results []api.GatewayObject, err error)
 		return nil, err
 	}
 
-	stored, changes := before.objects, map[string][]byte{}
+	stored := before.objects
+	changes := map[string][]byte{}
 	now := metav1.Now()
 	for _, object := range objects {
 		id := idOf(object)

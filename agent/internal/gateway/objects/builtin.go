@@ -53,7 +53,8 @@ func namespace(name string, labels map[string]string) *corev1.Namespace {
 // annotationsOf returns what the translator needs of a local Service's annotations. Those
 // of other programs, which peers never get, may protect the Ingresses in front of it.
 func annotationsOf(s lb.Service) map[string]string {
-	all, ours := map[string]string{}, s.Exported().Annotations
+	all := map[string]string{}
+	ours := s.Exported().Annotations
 	for key, value := range s.Annotations {
 		if _, isOurs := ours[key]; !isOurs {
 			all[key] = value

@@ -198,7 +198,8 @@ func (l *leader) needNamespace(name string) {
 }
 
 func (l *leader) writeStatuses(ctx context.Context) error {
-	warnings, wanted := l.translator.Warnings(), make(map[string][]byte, len(l.applied))
+	warnings := l.translator.Warnings()
+	wanted := make(map[string][]byte, len(l.applied))
 	var ops []kvstore.Op
 	for id, a := range l.applied {
 		problems := slices.Concat(a.problems, warnings[id])
@@ -213,7 +214,8 @@ func (l *leader) writeStatuses(ctx context.Context) error {
 		if l.names != nil {
 			problems = slices.Concat(problems, l.names.Warnings()[id])
 		}
-		key, value := keyOf(statusPrefix, id), encodeStatus(a.digest, problems)
+		key := keyOf(statusPrefix, id)
+		value := encodeStatus(a.digest, problems)
 		wanted[key] = value
 		if !bytes.Equal(value, l.written[key]) {
 			ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: key, Value: value})

@@ -91,7 +91,8 @@ func withStore(t *testing.T, test func(*testing.T, *etcd.Memory)) {
 
 // call returns the response to a request as text, with its status.
 func call(o *Objects, method, query, body string) string {
-	mux, w := http.NewServeMux(), httptest.NewRecorder()
+	mux := http.NewServeMux()
+	w := httptest.NewRecorder()
 	o.Handle(mux)
 	mux.ServeHTTP(w, httptest.NewRequest(method, api.PathGatewayObjects+query, strings.NewReader(body)))
 	var results []api.GatewayObject
@@ -209,7 +210,8 @@ func TestTakeoverAndDataLoss(t *testing.T) {
 
 func TestStaleAgentRevivesNoRoute(t *testing.T) {
 	withStore(t, func(t *testing.T, store *etcd.Memory) {
-		current, stale := startAgent(t, store, always), startAgent(t, store, func() bool { return false })
+		current := startAgent(t, store, always)
+		stale := startAgent(t, store, func() bool { return false })
 		etcdOf := func(a *testAgent) *etcd.Memory { synctest.Wait(); return a.cfg.Store.(*etcd.Memory) }
 		current.expect("POST", "", bothYAML, "created")
 		etcdOf(stale).Disconnect()

@@ -117,7 +117,8 @@ func (o *Objects) AwaitTranslated(ctx context.Context) bool {
 	defer cancel()
 
 	// The leader writes an object's status after its rows.
-	batches, statuses := o.cfg.Store.Watch(ctx, statusPrefix), map[string][]byte{}
+	batches := o.cfg.Store.Watch(ctx, statusPrefix)
+	statuses := map[string][]byte{}
 	for listed := false; ; {
 		v := o.current()
 		if listed && v.isTranslated(statuses) {

@@ -134,18 +134,24 @@ func (a *announcer) adopt(now time.Time) error {
 }
 
 func (a *announcer) elect(read statedb.ReadTxn, p plan, n node, settling bool, now time.Time) {
-	a.local, a.problems, a.announcements, a.report = map[lb.Name]bool{}, nil, nil, served.Report{}
+	a.local = map[lb.Name]bool{}
+	a.problems = nil
+	a.announcements = nil
+	a.report = served.Report{}
 	claims, owners := a.claims(read, n)
-	elected, held := map[netip.Addr]outcome{}, a.heldAddresses()
+	elected := map[netip.Addr]outcome{}
+	held := a.heldAddresses()
 	var members []member
 	if len(claims) > 0 {
 		members = a.members(read, settling)
 	}
 	for _, address := range slices.SortedFunc(maps.Keys(claims), netip.Addr.Compare) {
 		c := claims[address]
-		c.previous, c.known = a.elected[address].node, a.elected != nil
+		c.previous = a.elected[address].node
+		c.known = a.elected != nil
 		if held[address] != nil {
-			c.previous, c.known = a.cfg.Node.Name, true
+			c.previous = a.cfg.Node.Name
+			c.known = true
 		}
 		c.proxied = p.proxied[address]
 		o := a.decide(c, members, now)
@@ -186,7 +192,8 @@ func (a *announcer) decide(c claim, members []member, now time.Time) (o outcome)
 
 // claims merges the rows by address, which several Services may share.
 func (a *announcer) claims(read statedb.ReadTxn, n node) (map[netip.Addr]claim, map[netip.Addr]routing.ID) {
-	claims, owners := map[netip.Addr]claim{}, map[netip.Addr]routing.ID{}
+	claims := map[netip.Addr]claim{}
+	owners := map[netip.Addr]routing.ID{}
 	for row := range a.cfg.Tables.Announcements.All(read) {
 		for _, address := range row.Object.Addresses {
 			if slices.Contains(n.addresses, address) || n.isNode(address) {
@@ -212,7 +219,8 @@ func (a *announcer) claims(read statedb.ReadTxn, n node) (map[netip.Addr]claim, 
 func (a *announcer) withBackends(
 	read statedb.ReadTxn, id routing.ID, address netip.Addr, among map[string]bool,
 ) map[string]bool {
-	name, nodes := lb.Name{Namespace: id.Namespace, Name: id.Name}, map[string]bool{}
+	name := lb.Name{Namespace: id.Namespace, Name: id.Name}
+	nodes := map[string]bool{}
 	a.local[name] = true
 	for _, b := range a.cfg.Tables.BackendsFrom(read, a.cfg.Node.Cluster, name) {
 		if !b.Terminating && b.Address.Is4() == address.Is4() && (among == nil || among[b.Node]) {
@@ -223,12 +231,14 @@ func (a *announcer) withBackends(
 }
 
 func (a *announcer) members(read statedb.ReadTxn, settling bool) (all []member) {
-	t, reported := a.cfg.Tables, a.cfg.Readinesses()
+	t := a.cfg.Tables
+	reported := a.cfg.Readinesses()
 	// A node that gossip does not know yet takes nothing, unless this agent is the
 	// one that is new.
 	unknown := &gossip.Readiness{Services: gossip.ReadyToKeep, Gateways: gossip.ReadyToKeep}
 	if settling {
-		unknown.Services, unknown.Gateways = gossip.ReadyToServe, gossip.ReadyToServe
+		unknown.Services = gossip.ReadyToServe
+		unknown.Gateways = gossip.ReadyToServe
 	}
 	for row := range t.Nodes.Prefix(read, t.Nodes.ByKey(a.cfg.Node.Cluster+"/")) {
 		n := &row.Object
@@ -262,7 +272,8 @@ func (a *announcer) heldAddresses() map[netip.Addr]*advert {
 func (a *announcer) wanted(p plan, settling bool, now time.Time) (want []datapath.Announcement) {
 	all := a.heldAddresses()
 	for address, o := range a.elected {
-		held, take := all[address], o.node == a.cfg.Node.Name
+		held := all[address]
+		take := o.node == a.cfg.Node.Name
 		if take && held == nil && o.standIn {
 			take = !a.waitUntil(o.since.Add(favoriteWait), now)
 		}
@@ -288,9 +299,11 @@ func onLinks(address netip.Addr, links []datapath.Link) (all []datapath.Announce
 
 // hold writes the announcements to the kernel and schedules advertisements.
 func (a *announcer) hold(want []datapath.Announcement, now time.Time) error {
-	held, groups := map[datapath.Announcement]*advert{}, map[tunnel.LinkAddress]bool{}
+	held := map[datapath.Announcement]*advert{}
+	groups := map[tunnel.LinkAddress]bool{}
 	for _, one := range want {
-		o, ad := a.elected[one.Address], a.held[one]
+		o := a.elected[one.Address]
+		ad := a.held[one]
 		switch {
 		case ad == nil:
 			ad = &advert{due: now}

@@ -103,7 +103,8 @@ func choose(c claim, members []member, levelOf func(member) gossip.ReadinessLeve
 			rank += gossip.ReadyToServe
 		}
 		if rank > bestRank {
-			best, bestRank = best[:0], rank
+			best = best[:0]
+			bestRank = rank
 		}
 		if rank == bestRank {
 			best = append(best, m.name)

@@ -28,20 +28,36 @@ func TestElect(t *testing.T) {
 		change func(favorite, rival *member, c *claim)
 		want   string
 	}{
-		"suspect":                  {func(f, _ *member, _ *claim) { f.state = identity.NodeSuspect }, rival},
-		"left":                     {func(f, _ *member, _ *claim) { f.state = identity.NodeLeft }, rival},
-		"drained":                  {func(f, _ *member, _ *claim) { f.draining = true }, rival},
-		"all drained":              {func(f, r *member, _ *claim) { f.draining, r.draining = true, true }, favorite},
-		"agent of the owner down":  {func(f, _ *member, c *claim) { f.state, c.previous = identity.NodeAgentDown, favorite }, favorite},
+		"suspect": {func(f, _ *member, _ *claim) { f.state = identity.NodeSuspect }, rival},
+		"left":    {func(f, _ *member, _ *claim) { f.state = identity.NodeLeft }, rival},
+		"drained": {func(f, _ *member, _ *claim) { f.draining = true }, rival},
+		"all drained": {func(f, r *member, _ *claim) {
+			f.draining = true
+			r.draining = true
+		}, favorite},
+		"agent of the owner down": {func(f, _ *member, c *claim) {
+			f.state = identity.NodeAgentDown
+			c.previous = favorite
+		}, favorite},
 		"agent down before a move": {func(f, _ *member, _ *claim) { f.state = identity.NodeAgentDown }, rival},
-		"agent down, no history":   {func(f, _ *member, c *claim) { f.state, c.known = identity.NodeAgentDown, false }, favorite},
-		"on another subnet":        {func(f, _ *member, _ *claim) { f.subnets = nil }, rival},
-		"on nobody's subnet":       {func(f, r *member, _ *claim) { f.subnets, r.subnets = nil, nil }, favorite},
-		"the subnet's nodes dead":  {func(f, r *member, _ *claim) { f.subnets, r.state = nil, identity.NodeDead }, ""},
-		"backend elsewhere":        {func(_, _ *member, c *claim) { c.only = map[string]bool{rival: true} }, rival},
-		"no backend":               {func(_, _ *member, c *claim) { c.only = map[string]bool{} }, ""},
+		"agent down, no history": {func(f, _ *member, c *claim) {
+			f.state = identity.NodeAgentDown
+			c.known = false
+		}, favorite},
+		"on another subnet": {func(f, _ *member, _ *claim) { f.subnets = nil }, rival},
+		"on nobody's subnet": {func(f, r *member, _ *claim) {
+			f.subnets = nil
+			r.subnets = nil
+		}, favorite},
+		"the subnet's nodes dead": {func(f, r *member, _ *claim) {
+			f.subnets = nil
+			r.state = identity.NodeDead
+		}, ""},
+		"backend elsewhere": {func(_, _ *member, c *claim) { c.only = map[string]bool{rival: true} }, rival},
+		"no backend":        {func(_, _ *member, c *claim) { c.only = map[string]bool{} }, ""},
 	} {
-		members, one := cluster(2), claim{address: address, known: true}
+		members := cluster(2)
+		one := claim{address: address, known: true}
 		if members[0].name.Node != favorite {
 			members[0], members[1] = members[1], members[0]
 		}
@@ -53,7 +69,9 @@ func TestElect(t *testing.T) {
 }
 
 func TestDeathMovesOnlyTheDeadNodesAddresses(t *testing.T) {
-	before, after, shares := cluster(4), cluster(4), map[string]int{}
+	before := cluster(4)
+	after := cluster(4)
+	shares := map[string]int{}
 	after[0].state = identity.NodeDead
 	for a := subnet[0].Addr(); subnet[0].Contains(a); a = a.Next() {
 		was, _ := elect(claim{address: a}, before)

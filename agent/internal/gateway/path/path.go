@@ -128,7 +128,8 @@ func New(cfg Config) *Path {
 	p.published, _ = r.update(condition{
 		serving: hadProxy, listening: hadProxy, links: cfg.Gateway.Attachment().Links,
 	}, time.Now())
-	t, a := cfg.Tables, &p.announcer
+	t := cfg.Tables
+	a := &p.announcer
 	p.follow = table.NewFollow(t,
 		table.Each(t.Gateways, markStale[*routing.Gateway](a)),
 		table.Each(t.Announcements, markStale[*routing.Announcement](a)),
@@ -180,17 +181,20 @@ func (p *Path) Announcements() []api.Announcement {
 // Run reconciles until ctx is done. The kernel keeps its state afterwards.
 func (p *Path) Run(ctx context.Context) error {
 	var due time.Time
-	wasComplete, hasServices := false, false
+	wasComplete := false
+	hasServices := false
 	p.markWaiting()
 	p.report()
 	return p.follow.Run(ctx, func(statedb.ReadTxn) (time.Time, error) {
 		if now := p.cfg.Gateway.Attachment(); !reflect.DeepEqual(now, p.attachment) {
-			p.attachment, p.announcer.stale = now, true
+			p.attachment = now
+			p.announcer.stale = true
 			p.cfg.SetSubnets(ctx, now.Subnets())
 		}
 		// Check these before reading the tables, so that the snapshot is at least
 		// as new.
-		synced, restored := p.cfg.Synced(), p.cfg.Restored != nil && p.cfg.Restored()
+		synced := p.cfg.Synced()
+		restored := p.cfg.Restored != nil && p.cfg.Restored()
 		if (synced || restored) && !hasServices {
 			// This iteration's calls of onService may predate the list of Services.
 			hasServices = true
@@ -205,7 +209,8 @@ func (p *Path) Run(ctx context.Context) error {
 			return again, nil
 		}
 		if complete != wasComplete {
-			p.announcer.stale, wasComplete = true, complete
+			p.announcer.stale = true
+			wasComplete = complete
 		}
 		if p.announcer.stale || (!due.IsZero() && !time.Now().Before(due)) {
 			due = p.step(p.cfg.Tables.DB.ReadTxn(), complete, restored)
@@ -216,14 +221,16 @@ func (p *Path) Run(ctx context.Context) error {
 
 // assess updates this node's readiness, and returns when it must run again.
 func (p *Path) assess(electing bool) time.Time {
-	a, before := &p.announcer, p.readiness
+	a := &p.announcer
+	before := p.readiness
 	own, again := p.readiness.update(condition{
 		electing: electing, peersSynced: p.cfg.PeersSynced(), failed: p.failed,
 		serving: p.cfg.Serving(), listening: p.cfg.Gateway.Listening(), links: p.attachment.Links,
 		excluded: p.cfg.Excluded != nil && p.cfg.Excluded(),
 	}, time.Now())
 	if p.reelect.Swap(false) || !own.Equal(&a.own) {
-		a.own, a.stale = own, true
+		a.own = own
+		a.stale = true
 	}
 	if before.peersSynced != p.readiness.peersSynced {
 		p.markWaiting()
@@ -302,7 +309,8 @@ func (p *Path) step(read statedb.ReadTxn, complete, restored bool) (again time.T
 			p.cfg.Log.Warn(problem)
 		}
 	}
-	p.problems, p.announcements = problems, p.announcer.announcements
+	p.problems = problems
+	p.announcements = p.announcer.announcements
 	return again
 }
 
@@ -353,7 +361,8 @@ func (p *Path) reject(a netip.Addr) string {
 // sources returns the addresses that this cluster's other gateway proxies
 // connect from.
 func (p *Path) sources(read statedb.ReadTxn) map[netip.Addr]bool {
-	all, nodes := map[netip.Addr]bool{}, p.cfg.Tables.Nodes
+	all := map[netip.Addr]bool{}
+	nodes := p.cfg.Tables.Nodes
 	for row := range nodes.Prefix(read, nodes.ByKey(p.cfg.Node.Cluster+"/")) {
 		if n := &row.Object; !n.Local {
 			for _, a := range n.PodSides() {
@@ -382,7 +391,8 @@ func (p *Path) apply(want plan, complete bool) error {
 		err = errors.Join(err, p.prune(want))
 	}
 	if err == nil {
-		p.applied, p.pruned = &want, complete
+		p.applied = &want
+		p.pruned = complete
 	}
 	return err
 }

@@ -56,7 +56,8 @@ func newPlan(gateways []*routing.Gateway, n node) plan {
 		p.add(g, n)
 	}
 	slices.SortFunc(p.clusterIPs, netip.Addr.Compare)
-	p.clusterIPs, p.problems = slices.Compact(p.clusterIPs), slices.Compact(p.problems)
+	p.clusterIPs = slices.Compact(p.clusterIPs)
+	p.problems = slices.Compact(p.problems)
 	p.busy = slices.Compact(slices.Sorted(slices.Values(p.busy)))
 	p.busy = p.busy[:min(len(p.busy), maxBusyPorts)]
 	return p
@@ -72,7 +73,8 @@ func (p *plan) add(g *routing.Gateway, n node) {
 			continue
 		}
 		for _, a := range virtual {
-			p.Ports[netip.AddrPortFrom(a, port.Number)], p.proxied[a] = true, true
+			p.Ports[netip.AddrPortFrom(a, port.Number)] = true
+			p.proxied[a] = true
 		}
 		if port.NodePort != 0 && !p.isReserved(g, n, port.NodePort) {
 			p.Ports[netip.AddrPortFrom(netip.Addr{}, port.NodePort)] = true
@@ -130,7 +132,8 @@ func (p *plan) classify(g *routing.Gateway, n node) (virtual, own []netip.Addr) 
 				g.ID, a, why))
 			continue
 		}
-		virtual, p.Virtual[a] = append(virtual, a), true
+		virtual = append(virtual, a)
+		p.Virtual[a] = true
 		if slices.Contains(g.ClusterIPs, a) {
 			p.clusterIPs = append(p.clusterIPs, a)
 		}

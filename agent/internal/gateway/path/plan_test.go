@@ -20,7 +20,9 @@ func addrs(text string) (all []netip.Addr) {
 }
 
 func TestPlan(t *testing.T) {
-	own, other, etcd := addrs("192.0.2.1"), netip.MustParseAddr("192.0.2.2"), netip.MustParseAddr("192.0.2.3")
+	own := addrs("192.0.2.1")
+	other := netip.MustParseAddr("192.0.2.2")
+	etcd := netip.MustParseAddr("192.0.2.3")
 	n := node{
 		addresses: own, hostPorts: []uint16{443}, listening: map[uint16]bool{22: true}, reserved: []netip.AddrPort{
 			netip.AddrPortFrom(own[0], 7967),
@@ -28,7 +30,8 @@ func TestPlan(t *testing.T) {
 		isNode: func(a netip.Addr) bool { return a == other },
 		reject: func(a netip.Addr) string { return map[netip.Addr]string{etcd: "it is etcd's"}[a] },
 	}
-	http, ssh := routing.Port{Protocol: l4.TCP, Number: 80}, routing.Port{Protocol: l4.TCP, Number: 22}
+	http := routing.Port{Protocol: l4.TCP, Number: 80}
+	ssh := routing.Port{Protocol: l4.TCP, Number: 22}
 	for name, c := range map[string]struct {
 		gateway                 routing.Gateway
 		virtual, ports, problem string

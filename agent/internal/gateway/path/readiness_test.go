@@ -33,7 +33,8 @@ func ranked() (all []member) {
 	for rest := cluster(3); len(rest) > 0; {
 		first := favorite(claim{address: vip}, rest)
 		i := slices.IndexFunc(rest, func(m member) bool { return m.name.Node == first })
-		all, rest = append(all, rest[i]), slices.Delete(rest, i, i+1)
+		all = append(all, rest[i])
+		rest = slices.Delete(rest, i, i+1)
 	}
 	return all
 }
@@ -61,7 +62,8 @@ func TestElectByReadiness(t *testing.T) {
 		"links down":                 {reports{linkDown, offline, at(full)}, true, 0, 2},
 		"none ready":                 {reports{at(none), noProxy, linkDown}, false, 0, nobody},
 	} {
-		members, want := ranked(), ""
+		members := ranked()
+		want := ""
 		for i := range members {
 			members[i].readiness = c.reports[i]
 		}
@@ -89,18 +91,31 @@ func TestOwnReadiness(t *testing.T) {
 	}{
 		"reboot": {readiness{}, []step{
 			{"without etcd", unchanged, time.Hour, none, none},
-			{"proxy starting", func(c *condition) { c.electing, c.listening = true, true }, 0, part, none},
+			{"proxy starting", func(c *condition) {
+				c.electing = true
+				c.listening = true
+			}, 0, part, none},
 			{"proxy serving", func(c *condition) { c.serving = true }, 0, part, part},
 			{"peers read", func(c *condition) { c.peersSynced = true }, 0, full, full},
 			{"a new peer", func(c *condition) { c.peersSynced = false }, 0, full, full},
 			{"routes failing", func(c *condition) { c.failed = true }, 0, full, part},
-			{"proxy crashed", func(c *condition) { c.failed, c.serving = false, false }, time.Hour, full, full},
+			{"proxy crashed", func(c *condition) {
+				c.failed = false
+				c.serving = false
+			}, time.Hour, full, full},
 			{"proxy not back", unchanged, proxyGrace, full, none},
 			{"proxy back", func(c *condition) { c.serving = true }, 0, full, full},
-			{"proxy given up", func(c *condition) { c.serving, c.listening = false, false }, 0, full, none},
+			{"proxy given up", func(c *condition) {
+				c.serving = false
+				c.listening = false
+			}, 0, full, none},
 		}},
 		"exclusion label": {readiness{proxyUp: true, peersSynced: true}, []step{
-			{"set", func(c *condition) { c.electing, c.listening, c.excluded = true, true, true }, 0, part, part},
+			{"set", func(c *condition) {
+				c.electing = true
+				c.listening = true
+				c.excluded = true
+			}, 0, part, part},
 			{"removed", func(c *condition) { c.excluded = false }, 0, full, full},
 		}},
 		"restart": {readiness{resumed: true, proxyUp: true, peersSynced: true}, []step{
@@ -108,11 +123,19 @@ func TestOwnReadiness(t *testing.T) {
 			{"with etcd", func(c *condition) { c.electing = true }, time.Second, full, full},
 		}},
 		"restart without etcd": {readiness{resumed: true, proxyUp: true}, []step{
-			{"proxy adopted", func(c *condition) { c.listening, c.serving = true, true }, time.Hour, keep, keep},
-			{"proxy lost", func(c *condition) { c.listening, c.serving = false, false }, 0, keep, none},
+			{"proxy adopted", func(c *condition) {
+				c.listening = true
+				c.serving = true
+			}, time.Hour, keep, keep},
+			{"proxy lost", func(c *condition) {
+				c.listening = false
+				c.serving = false
+			}, 0, keep, none},
 		}},
 	} {
-		r, now, c := test.start, time.Now(), condition{}
+		r := test.start
+		now := time.Now()
+		c := condition{}
 		for _, s := range test.steps {
 			s.change(&c)
 			now = now.Add(s.after)
@@ -172,7 +195,8 @@ type second struct {
 
 func newSecond(t *testing.T) *second {
 	s := &second{t: t, others: map[string]*gossip.Readiness{}, now: time.Now()}
-	tables, self := tabletest.New(t), ranked()[1].name.Node
+	tables := tabletest.New(t)
+	self := ranked()[1].name.Node
 	for _, m := range ranked()[:2] {
 		tabletest.Put(t, tables, tables.Nodes, identity.Node{
 			Cluster: "east", Name: m.name.Node, Gateways: true, Subnets: subnet, Local: m.name.Node == self,

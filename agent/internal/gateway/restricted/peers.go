@@ -29,7 +29,8 @@ func (k *Keeper) noteWithheld(f lb.Frontend, gone bool) {
 
 // withheldBackends returns the IPs that each port must have no connection to.
 func (k *Keeper) withheldBackends() map[routing.ServicePort]map[netip.Addr]bool {
-	all, read := map[routing.ServicePort]map[netip.Addr]bool{}, k.cfg.Tables.DB.ReadTxn()
+	all := map[routing.ServicePort]map[netip.Addr]bool{}
+	read := k.cfg.Tables.DB.ReadTxn()
 	for _, f := range k.withheld {
 		port := portOf(f)
 		if all[port] != nil {
@@ -50,7 +51,8 @@ func (k *Keeper) Withheld() (problems []string) {
 	k.mu.Lock()
 	withheld := slices.Collect(maps.Values(k.withheld))
 	k.mu.Unlock()
-	t, read := k.cfg.Tables, k.cfg.Tables.DB.ReadTxn()
+	t := k.cfg.Tables
+	read := k.cfg.Tables.DB.ReadTxn()
 	for name := range servicesOf(withheld) {
 		for _, w := range table.Withheld(t, read, k.cfg.Cluster, t.ServicesNamed(read, name)) {
 			problems = append(problems, w.String())

@@ -26,7 +26,8 @@ func portOf(f lb.Frontend) routing.ServicePort {
 // Closed describes the ports that reject all connections or requests, each with its cause.
 func (k *Keeper) Closed() (problems []string) {
 	frontends, _, _ := k.snapshot()
-	causes, outage := map[routing.ServicePort]string{}, k.cfg.ProxyOutage()
+	causes := map[routing.ServicePort]string{}
+	outage := k.cfg.ProxyOutage()
 	for _, f := range frontends {
 		if f.Closed != "" {
 			causes[portOf(f)] = f.Closed

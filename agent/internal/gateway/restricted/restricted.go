@@ -212,7 +212,8 @@ func (k *Keeper) isNodePort(read statedb.ReadTxn, f lb.Frontend) bool {
 // sweep resets the connections at L4, once the kernel admits no new ones. It returns
 // when to call it again, or the zero time.
 func (k *Keeper) sweep(ctx context.Context, read statedb.ReadTxn) (again time.Time) {
-	frontends, applied := k.cfg.Tables.Frontends, false
+	frontends := k.cfg.Tables.Frontends
+	applied := false
 	for key := range k.unswept {
 		row, _, ok := frontends.Get(read, frontends.ByKey(key.String()))
 		switch {

@@ -56,7 +56,10 @@ func start(t *testing.T, cilium bool, rulesErr error) *node {
 		Publish:     func(_ context.Context, open []identity.Bypass) { n.with(func() { n.open = open }) },
 		ProxyOutage: func() string { return n.outage },
 		SetRules: func(to tunnel.Restrictions, _ bool) (_ bool, err error) {
-			n.with(func() { n.rules, err = to, n.err })
+			n.with(func() {
+				n.rules = to
+				err = n.err
+			})
 			return false, err
 		},
 		Reset: func(_ context.Context, selects func(lb.FrontendKey, netip.AddrPort) bool) (int, error) {

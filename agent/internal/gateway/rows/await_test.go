@@ -18,7 +18,8 @@ func TestOnlyANodeThatHasReadTheRowsStartsWithoutEtcd(t *testing.T) {
 		starts := func() bool {
 			store := etcd.NewMemory()
 			store.Disconnect()
-			n, done := start(t, store, file), make(chan bool, 1)
+			n := start(t, store, file)
+			done := make(chan bool, 1)
 			ctx, stop := context.WithCancel(t.Context())
 			defer stop()
 			go n.Keep(ctx)

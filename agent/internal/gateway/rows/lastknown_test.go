@@ -16,7 +16,9 @@ import (
 
 func TestLastKnownRowsAreRestoredWithoutCertificates(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		path, etcd, log := t.TempDir(), etcd.NewMemory(), slog.New(slog.DiscardHandler)
+		path := t.TempDir()
+		etcd := etcd.NewMemory()
+		log := slog.New(slog.DiscardHandler)
 		// Each run ends with its connection to etcd, like a killed agent.
 		run := func(incarnation uint64, reachable bool) *node {
 			dir, err := journal.OpenDir(path, journal.Run{Incarnation: incarnation}, incarnation-1, log)
@@ -36,7 +38,9 @@ func TestLastKnownRowsAreRestoredWithoutCertificates(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		a, b, c := route("a", routing.Parent{}), route("b", routing.Parent{}), route("c", routing.Parent{})
+		a := route("a", routing.Parent{})
+		b := route("b", routing.Parent{})
+		c := route("c", routing.Parent{})
 		n := run(1, true)
 		n.write(certificate, a, b, c)
 		n.put(routing.SyncedKey, "")

@@ -16,7 +16,8 @@ import (
 
 func TestPasswordHashesStayInMemory(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
-		path, log := t.TempDir(), slog.New(slog.DiscardHandler)
+		path := t.TempDir()
+		log := slog.New(slog.DiscardHandler)
 		dir, err := journal.OpenDir(path, journal.Run{Incarnation: 1}, 0, log)
 		if err != nil {
 			t.Fatal(err)

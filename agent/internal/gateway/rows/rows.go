@@ -225,7 +225,8 @@ func (r *Rows) put(txn statedb.WriteTxn, c routing.Change) (err error) {
 func (r *Rows) remove(txn statedb.WriteTxn, key routing.Key) error {
 	delete(r.inUse, key)
 
-	t, id := r.cfg.Tables, key.ID.String()
+	t := r.cfg.Tables
+	id := key.ID.String()
 	switch key.Table {
 	case routing.Gateways:
 		return table.Remove(txn, t.Gateways, id)

@@ -82,7 +82,8 @@ func (n *node) expect(when string, complete bool, routes, problem string) {
 	for row := range n.tables.GatewayRoutes.All(n.tables.DB.ReadTxn()) {
 		names = append(names, row.Object.ID.Name)
 	}
-	got, problems := strings.Join(names, " "), strings.Join(n.Problems(), "\n")
+	got := strings.Join(names, " ")
+	problems := strings.Join(n.Problems(), "\n")
 	if got != routes || n.Complete() != complete || !strings.Contains(problems, problem) ||
 		(problem == "" && problems != "") {
 		n.t.Fatalf("%s: routes %q, complete %v, problems %q; want %q, %v, %q",
@@ -93,7 +94,8 @@ func (n *node) expect(when string, complete bool, routes, problem string) {
 func TestLostDataDeletesNothing(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		n := start(t, etcd.NewMemory(), "")
-		a, b := route("a", routing.Parent{}), route("b", routing.Parent{})
+		a := route("a", routing.Parent{})
+		b := route("b", routing.Parent{})
 		n.write(a, b, certificate)
 		n.expect("during the first sync", false, "a b", "")
 		n.put(routing.SyncedKey, "")

@@ -70,12 +70,15 @@ func (r *Rows) Restore() error {
 // Keep saves the rows that Restore needs, until ctx is done. It does not delay
 // their use.
 func (r *Rows) Keep(ctx context.Context) error {
-	t, saved := r.cfg.Tables, map[routing.Key]routing.Change{}
-	dirty, failing := false, false
+	t := r.cfg.Tables
+	saved := map[routing.Key]routing.Change{}
+	dirty := false
+	failing := false
 	var next time.Time
 	note := func(row routing.Change, gone bool) error {
 		if _, was := saved[row.Key()]; !gone && mustSave(row) {
-			saved[row.Key()], dirty = row, true
+			saved[row.Key()] = row
+			dirty = true
 			if row.Route != nil && len(row.Route.GuardedServices()) > 0 {
 				next = time.Time{} // After a reboot without it, its ports would be open.
 			}
@@ -94,7 +97,8 @@ func (r *Rows) Keep(ctx context.Context) error {
 			r.cfg.Log.Warn("the gateway rows are not saved, so a restart would wait for etcd; will retry",
 				"file", r.cfg.File, "error", err)
 		}
-		dirty, failing = err != nil, err != nil
+		dirty = err != nil
+		failing = err != nil
 	}
 	defer save()
 	return table.NewFollow(t,

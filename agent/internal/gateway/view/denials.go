@@ -53,10 +53,12 @@ func (v View) denialOf(ctx context.Context, b api.GatewayBackend) (d denial) {
 			d.unknown = true
 		} else if len(answers) > 0 && !answers[0].Egress.Allowed {
 			denied++
-			d.why, d.byEgress = answers[0].Egress.Why, true
+			d.why = answers[0].Egress.Why
+			d.byEgress = true
 		} else if len(answers) > 0 && !answers[0].Ingress.Allowed {
 			denied++
-			d.why, d.byEgress = answers[0].Ingress.Why, false
+			d.why = answers[0].Ingress.Why
+			d.byEgress = false
 		}
 	}
 	d.all = denied > 0 && denied == len(sample)

@@ -96,7 +96,9 @@ func (v View) explain(ctx context.Context, q api.GatewayQuestion) (answers []api
 			}
 			if a.Certificates == nil {
 				a.Checks = nil
-				a.Served, a.Status, a.Outcome = false, 0, fmt.Sprintf("the TLS handshake fails, "+
+				a.Served = false
+				a.Status = 0
+				a.Outcome = fmt.Sprintf("the TLS handshake fails, "+
 					"because there is no certificate for %s", name)
 			}
 		}
@@ -139,7 +141,8 @@ func (v View) answer(read statedb.ReadTxn, e match.Explanation, p prediction) ap
 		}
 		return a
 	}
-	p.tls, p.stream = l.Protocol == routing.HTTPS, l.Protocol != routing.HTTP && l.Protocol != routing.HTTPS
+	p.tls = l.Protocol == routing.HTTPS
+	p.stream = l.Protocol != routing.HTTP && l.Protocol != routing.HTTPS
 	if len(e.Gateway.SourceRanges) > 0 && !e.From.Address.IsValid() {
 		p.dependsOn("source ranges")
 	}
@@ -200,7 +203,8 @@ func whyItWins(e *match.Entry, outranked []*match.Entry) string {
 	if len(outranked) == 0 {
 		return "it is the only rule that matches"
 	}
-	winner, second := e.Rule.Route, outranked[0].Rule.Route
+	winner := e.Rule.Route
+	second := outranked[0].Rule.Route
 	hostsOf := func(r *match.Route) (all []string) {
 		for _, p := range r.Parents {
 			all = append(all, p.Hostnames...)
@@ -236,7 +240,8 @@ func (v View) backend(read statedb.ReadTxn, x *match.Index, b routing.Backend) a
 			continue
 		}
 		key := t.Cluster + " " + t.Port.Family.String()
-		c, address := clusters[key], netip.AddrPortFrom(t.Address, t.Number)
+		c := clusters[key]
+		address := netip.AddrPortFrom(t.Address, t.Number)
 		c.Cluster, c.Family = t.Cluster, t.Port.Family.String()
 		if t.Quarantined {
 			c.Quarantined = append(c.Quarantined, address)

@@ -85,7 +85,8 @@ func (p *prediction) beforeBackends(e match.Explanation) *outcome {
 		p.dependsOn("gateway's network policies")
 	}
 
-	outer, rule := e.Listener.Filters, &routing.Rule{}
+	outer := e.Listener.Filters
+	rule := &routing.Rule{}
 	if e.Entry != nil {
 		rule = e.Entry.Rule.Rule
 	}
@@ -93,7 +94,8 @@ func (p *prediction) beforeBackends(e match.Explanation) *outcome {
 	switch f := p.responder(own); {
 	case p.stream:
 	case e.ToHTTPS:
-		outer, own = anonymous(outer, nil), []routing.Filter{{Redirect: routing.ToHTTPS}}
+		outer = anonymous(outer, nil)
+		own = []routing.Filter{{Redirect: routing.ToHTTPS}}
 	case f == nil || (!authenticates(outer) && !authenticates(own)):
 	case f.Redirect != nil && f.Redirect.ToHTTPS() && !p.from.HTTPS:
 		outer, own = anonymous(outer, nil), append(anonymous(own, f), *f)
@@ -195,7 +197,8 @@ func (p *prediction) atBackends(backends []routing.Backend, shown []api.GatewayB
 		}
 		valid += weight
 		if o := p.atBackend(b); o != nil {
-			filtered, response = filtered+weight, o
+			filtered += weight
+			response = o
 			continue
 		}
 		switch d := p.denialOf(shown[i]); {
@@ -255,7 +258,9 @@ func (p *prediction) conclude(a *api.GatewayAnswer, o *outcome) {
 	if p.perUser && !p.anonymous {
 		p.dependsOn("per-user rate limit")
 	}
-	a.Served, a.Status, a.Checks = o.served, o.status, p.checks
+	a.Served = o.served
+	a.Status = o.status
+	a.Checks = p.checks
 	if p.stream {
 		a.Status = 0
 	}

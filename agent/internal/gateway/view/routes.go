@@ -22,15 +22,18 @@ func (v View) served(read statedb.ReadTxn, r *routing.Route) *routing.Route {
 
 // routes summarizes each object, which may have several rows.
 func (v View) routes(read statedb.ReadTxn) (all []api.GatewayRoute) {
-	index, ready := map[api.ObjectRef]int{}, map[lb.PortKey]int{}
+	index := map[api.ObjectRef]int{}
+	ready := map[lb.PortKey]int{}
 	counted := map[lb.Name]bool{}
 	for row := range v.Tables.GatewayRoutes.All(read) {
-		route, ref := v.served(read, row.Object), routeRef(row.Object.ID)
+		route := v.served(read, row.Object)
+		ref := routeRef(row.Object.ID)
 		if route.OnlyFilters() || len(route.Guards) > 0 {
 			continue
 		}
 		if _, ok := index[ref]; !ok {
-			index[ref], all = len(all), append(all, api.GatewayRoute{ObjectRef: ref})
+			index[ref] = len(all)
+			all = append(all, api.GatewayRoute{ObjectRef: ref})
 		}
 		out := &all[index[ref]]
 		for _, p := range route.Parents {

@@ -13,7 +13,8 @@ import (
 
 // withScopes adds filters to the HTTP listener and to the Service shop/a.
 func withScopes(t *testing.T, ofListener, ofService []routing.Filter) View {
-	v, id := testView(t), routing.ID{Kind: routing.KindGateway, Namespace: "infra", Name: "web"}
+	v := testView(t)
+	id := routing.ID{Kind: routing.KindGateway, Namespace: "infra", Name: "web"}
 	tabletest.Put(t, v.Tables, v.Tables.GatewayListeners, &routing.Listeners{
 		ID: id, Gateway: id,
 		Listeners: []routing.Listener{{Name: "http", Protocol: routing.HTTP, Port: 80, Filters: ofListener}},
@@ -38,7 +39,8 @@ func withScopes(t *testing.T, ofListener, ofService []routing.Filter) View {
 
 func TestExplainFollowsAllScopes(t *testing.T) {
 	type filters = []routing.Filter
-	password, limit := routing.Filter{BasicAuth: &routing.BasicAuth{}}, routing.Filter{RateLimit: &routing.RateLimit{}}
+	password := routing.Filter{BasicAuth: &routing.BasicAuth{}}
+	limit := routing.Filter{RateLimit: &routing.RateLimit{}}
 	office := routing.Filter{Sources: &routing.Sources{Allow: []netip.Prefix{netip.MustParsePrefix("10.9.0.0/16")}}}
 	perUser := routing.Filter{RateLimit: &routing.RateLimit{Header: "x-user"}}
 	login := routing.Filter{BasicAuth: &routing.BasicAuth{UserHeader: "x-user"}}

@@ -92,7 +92,8 @@ func (v View) List(ctx context.Context) api.GatewayList {
 			}
 		}
 	}
-	listeners, announced := v.listeners(read), v.Announcements()
+	listeners := v.listeners(read)
+	announced := v.Announcements()
 	for row := range v.Tables.Gateways.All(read) {
 		g := row.Object
 		shown := api.Gateway{
@@ -107,7 +108,8 @@ func (v View) List(ctx context.Context) api.GatewayList {
 		})
 		for _, list := range listeners[g.ID] {
 			for _, l := range list.Listeners {
-				one, key := listenerOf(g, list.ID, l), routing.ListenerKey{Of: list.ID, Name: l.Name}
+				one := listenerOf(g, list.ID, l)
+				key := routing.ListenerKey{Of: list.ID, Name: l.Name}
 				one.Routes = slices.Compact(attached[key])
 				if terminatesTLS(l) {
 					one.Certificates = v.certificates(slices.Concat(l.Certificates, secrets[key]))
@@ -173,9 +175,12 @@ func (v View) certificates(secrets []routing.ID) (all []api.GatewayCertificate) 
 		}
 		c := api.GatewayCertificate{ObjectRef: api.ObjectRef(id)}
 		if leaf := v.Leaf(id); leaf != nil {
-			c.DNSNames, c.NotBefore, c.NotAfter = leaf.DNSNames, leaf.NotBefore, leaf.NotAfter
+			c.DNSNames = leaf.DNSNames
+			c.NotBefore = leaf.NotBefore
+			c.NotAfter = leaf.NotAfter
 		}
-		seen[id], all = true, append(all, c)
+		seen[id] = true
+		all = append(all, c)
 	}
 	return all
 }

@@ -20,7 +20,8 @@ import (
 func testView(t *testing.T) View {
 	tables := tabletest.New(t)
 	id := routing.ID{Kind: routing.KindGateway, Namespace: "infra", Name: "web"}
-	public, internal := netip.MustParseAddr("192.0.2.1"), netip.MustParseAddr("10.96.0.1")
+	public := netip.MustParseAddr("192.0.2.1")
+	internal := netip.MustParseAddr("10.96.0.1")
 	tabletest.Put(t, tables, tables.Gateways, &routing.Gateway{
 		ID: id, Addresses: []netip.Addr{public, internal}, ClusterIPs: []netip.Addr{internal},
 		Ports: []routing.Port{{Protocol: l4.TCP, Number: 80, NodePort: 30080}, {Protocol: l4.TCP, Number: 443}},

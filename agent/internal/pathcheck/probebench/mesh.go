@@ -119,7 +119,8 @@ func program(ctx context.Context, dp *datapath.Datapath, n identity.Node, backen
 		Cluster: n.Cluster, ClusterID: n.ClusterID, Node: n.Name, NodeAddress: n.Address, Prefix: n.PodCIDRs[0],
 	}
 	pod := cidr
-	pod.Prefix, pod.Identity = netip.PrefixFrom(backend, backend.BitLen()), backendIdentity
+	pod.Prefix = netip.PrefixFrom(backend, backend.BitLen())
+	pod.Identity = backendIdentity
 	return errors.Join(
 		dp.Tunnels().Update(ctx, identity.Tunnel{
 			Cluster: n.Cluster, ClusterID: n.ClusterID, Node: n.Name, Mode: identity.TunnelPlain,
@@ -152,7 +153,8 @@ func newTables(s scenario) (*table.Tables, error) {
 }
 
 func target(i int) lb.Target {
-	n, port := remoteNode(i), lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "cart"}, Protocol: l4.TCP}
+	n := remoteNode(i)
+	port := lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "cart"}, Protocol: l4.TCP}
 	return lb.Target{
 		Port: port, Address: backendAddress(i), Number: backendPort,
 		Cluster: n.Cluster, Node: n.Name,

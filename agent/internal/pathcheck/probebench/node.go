@@ -152,7 +152,8 @@ func (n *node) measure(ctx context.Context) (result, error) {
 			return result{}, err
 		}
 	}
-	seconds, cpu := time.Since(began).Seconds(), cpuTime(usage[1])-cpuTime(usage[0])
+	seconds := time.Since(began).Seconds()
+	cpu := cpuTime(usage[1]) - cpuTime(usage[0])
 	return result{Probes: float64(probes[1]-probes[0]) / seconds, CPU: 100 * cpu.Seconds() / seconds}, nil
 }
 
@@ -180,7 +181,8 @@ func (n *node) checkTraffic() error {
 	var got, want struct{ TCP, Other, Replied int }
 	switch n.Traffic {
 	case "tcp":
-		want.TCP, want.Replied = n.Nodes, n.Nodes
+		want.TCP = n.Nodes
+		want.Replied = n.Nodes
 	case "udp":
 		want.Other = n.Nodes
 	}

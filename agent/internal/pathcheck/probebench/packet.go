@@ -78,12 +78,14 @@ func (p packet) ack() packet {
 	p.reverse()
 	be.PutUint32(p[4:], uint32(backendIdentity)<<8) // the VNI
 
-	ip, tcp := p[ipAt:transportAt], p[transportAt:]
+	ip := p[ipAt:transportAt]
+	tcp := p[transportAt:]
 	be.PutUint16(ip[2:], uint16(len(ip)+len(tcp)))
 	be.PutUint16(ip[10:], 0)
 	be.PutUint16(ip[10:], checksum(ip))
 
-	seq, flags := uint32(1), tcp[13]&tcpSYN|tcpACK
+	seq := uint32(1)
+	flags := tcp[13]&tcpSYN | tcpACK
 	if flags&tcpSYN != 0 {
 		seq = 0
 	}

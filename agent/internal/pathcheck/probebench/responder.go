@@ -27,7 +27,8 @@ type responderProcess struct {
 
 // startResponder starts a responder, and connects its namespace to this one.
 func startResponder(ctx context.Context, j job) (p *responderProcess, err error) {
-	cmd, p := child(ctx, "responder", j, syscall.CLONE_NEWNET), &responderProcess{}
+	cmd := child(ctx, "responder", j, syscall.CLONE_NEWNET)
+	p = &responderProcess{}
 	if p.in, err = cmd.StdinPipe(); err != nil {
 		return nil, err
 	}

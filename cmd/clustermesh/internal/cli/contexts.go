@@ -168,7 +168,8 @@ func (e *Env) runWithHeadings(names []string, run func() error) (worst error) {
 func (e *Env) collect(names []string, f render.Format, run func() error) (worst error) {
 	output := map[string]json.RawMessage{}
 	for _, name := range names {
-		all, one := e.Out, new(bytes.Buffer)
+		all := e.Out
+		one := new(bytes.Buffer)
 		e.Out = one
 		err := e.inContext(name, run)
 		e.Out = all

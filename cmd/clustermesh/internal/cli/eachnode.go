@@ -43,7 +43,8 @@ func (e *Env) OnEachNode(cmd *cobra.Command, c *api.Client, ask func(ctx context
 		requested.Go(func() {
 			slots <- struct{}{}
 			defer func() { <-slots }()
-			at, err := c, error(nil)
+			at := c
+			err := error(nil)
 			if n.Name != status.Node {
 				if at, err = e.ClientAt(cmd, n.Cluster, n.Name); err == nil {
 					defer at.Close()

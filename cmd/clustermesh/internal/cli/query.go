@@ -99,7 +99,8 @@ func (q query) only(p Selection) query {
 	if q.Filter == nil || p == (Selection{}) {
 		return q
 	}
-	get, watch := q.Get, q.Watch
+	get := q.Get
+	watch := q.Watch
 	q.Get = func(c *api.Client, ctx context.Context) (any, error) {
 		v, err := get(c, ctx)
 		return q.Filter(v, p), err
@@ -140,7 +141,8 @@ func WatchFlag(cmd *cobra.Command, watching *bool) {
 }
 
 func (q query) run(ctx context.Context, e *Env, c *api.Client, f render.Format, watching bool) error {
-	show, rename := q.Print, ShowImports(ctx, c)
+	show := q.Print
+	rename := ShowImports(ctx, c)
 	q.Print = func(p *render.Printer, v any) {
 		p.Rename = rename
 		show(p, v)

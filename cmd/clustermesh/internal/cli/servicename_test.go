@@ -46,7 +46,8 @@ func TestANamespaceMayBeCalledServices(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	inDefault, neighbor := lb.ParseName("default/cart"), lb.ParseName("services/db")
+	inDefault := lb.ParseName("default/cart")
+	neighbor := lb.ParseName("services/db")
 	for _, c := range []struct {
 		existing []lb.Name
 		want     string

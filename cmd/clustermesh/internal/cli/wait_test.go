@@ -31,7 +31,8 @@ func TestWaitMeansTheSameWithAndWithoutTimeout(t *testing.T) {
 			t.Errorf("%q: waits for %s, want %s", line, wait, want)
 		}
 
-		on, limit := false, time.Minute
+		on := false
+		limit := time.Minute
 		cmd = new(cobra.Command)
 		WaitAndTimeoutFlags(cmd, &on, &limit, "")
 		parse(t, cmd, line)
@@ -43,7 +44,8 @@ func TestWaitMeansTheSameWithAndWithoutTimeout(t *testing.T) {
 
 func TestTimeoutLimitsAPlainWait(t *testing.T) {
 	for _, line := range []string{"--wait --timeout 5s", "--timeout 5s --wait"} {
-		on, limit := false, time.Minute
+		on := false
+		limit := time.Minute
 		cmd := new(cobra.Command)
 		WaitAndTimeoutFlags(cmd, &on, &limit, "")
 		parse(t, cmd, line)

@@ -156,7 +156,8 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 			return cfg, cli.UsageError("--global-dns-zone: %v", err)
 		}
 	}
-	cfg.Translation.Addresses, cfg.Translation.DedicatedIngress = gateway.AddressMode(f.addresses), f.ingress == "dedicated"
+	cfg.Translation.Addresses = gateway.AddressMode(f.addresses)
+	cfg.Translation.DedicatedIngress = f.ingress == "dedicated"
 	switch {
 	case cfg.Translation.Addresses != gateway.LoadBalancer && cfg.Translation.Addresses != gateway.Nodes:
 		return cfg, cli.UsageError("--gateway-addresses %q: must be loadbalancer or nodes", f.addresses)
@@ -193,7 +194,8 @@ func (f *controllerFlags) config() (cfg controller.Config, err error) {
 		return cfg, cli.UsageError(
 			"--inspection-ca-issuer and --inspection-ca-secret require --tls-inspection, and exclude each other")
 	}
-	cfg.Holder.Cluster, cfg.Holder.Namespace = cfg.TLSInspection.Cluster, f.Translation.Namespace
+	cfg.Holder.Cluster = cfg.TLSInspection.Cluster
+	cfg.Holder.Namespace = f.Translation.Namespace
 	if h := cfg.Holder; h.NodeCredentials && (h.Cluster == "" || f.nodeAPI == "" || cfg.Etcd.CAKeyFile == "") {
 		return cfg, cli.UsageError("--node-credentials requires --cluster, --node-api-address and --ca-key")
 	}

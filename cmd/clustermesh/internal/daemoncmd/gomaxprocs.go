@@ -35,7 +35,8 @@ type cpuScaler struct {
 func (p *cpuScaler) sample(load float64) int {
 	switch {
 	case load >= highLoad:
-		p.now, p.idle = p.all, 0
+		p.now = p.all
+		p.idle = 0
 	case load >= lowLoad:
 		p.idle = 0
 	default:
@@ -59,7 +60,8 @@ func adaptGOMAXPROCS(ctx context.Context) {
 		if p.now == 1 {
 			cputime.Await(ctx.Done(), sampleAfter)
 		}
-		at, used := time.Now(), cputime.Used()
+		at := time.Now()
+		used := cputime.Used()
 		if !wait.Sleep(ctx, loadInterval) {
 			return
 		}

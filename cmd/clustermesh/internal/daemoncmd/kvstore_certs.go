@@ -51,7 +51,8 @@ func (c *etcdCerts) serve(ctx context.Context, cfg etcd.ServerConfig, ready func
 		return cli.UsageError("--node-credentials needs the CA key, but %s has no %s.key", c.dir, pki.FileAuthority)
 	}
 	cfg.CAFile = filepath.Join(c.dir, pki.FileAuthority+".crt")
-	cfg.CertFile, cfg.KeyFile = filepath.Join(c.dir, pki.FileServer+".crt"), filepath.Join(c.dir, pki.FileServer+".key")
+	cfg.CertFile = filepath.Join(c.dir, pki.FileServer+".crt")
+	cfg.KeyFile = filepath.Join(c.dir, pki.FileServer+".key")
 	if ca != nil {
 		cfg.Root = func(members []string) (etcd.Config, error) { return peering.RootConfig(members, ca, c.now()) }
 	}

@@ -235,7 +235,8 @@ func (c *etcdCerts) serveHolder(ctx context.Context, addr net.Addr, ca *pki.Auth
 func (c *etcdCerts) newHolder(
 	nodeAPI net.Addr, etcd []string, ca *pki.Authority, store kvstore.Store, log *slog.Logger,
 ) *caholder.Holder {
-	ip, port := nodeAPI.(*net.TCPAddr).IP, strconv.Itoa(int(c.holder.port))
+	ip := nodeAPI.(*net.TCPAddr).IP
+	port := strconv.Itoa(int(c.holder.port))
 	name, _ := os.Hostname() // It only labels tokens and messages.
 	cfg := caholder.Config{
 		Cluster: c.cluster, Name: cmp.Or(name, "kvstore"), Authority: ca, Store: store, Endpoints: etcd,

@@ -66,7 +66,8 @@ func extractCA(e *cli.Env, b *api.Backup, dir string) error {
 	if err := atomicfile.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	cert, key := filepath.Join(dir, pki.FileAuthority+".crt"), filepath.Join(dir, pki.FileAuthority+".key")
+	cert := filepath.Join(dir, pki.FileAuthority+".crt")
+	key := filepath.Join(dir, pki.FileAuthority+".key")
 	for _, name := range []string{cert, key} {
 		if _, err := os.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
 			return fmt.Errorf("%s already exists: give --extract-ca another directory", name)

@@ -33,7 +33,8 @@ func (s *testEtcd) run(during func()) error {
 	s.Helper()
 	ctx, cancel := context.WithCancel(s.Context())
 	defer cancel()
-	ready, ended := make(chan net.Addr, 1), make(chan error, 1)
+	ready := make(chan net.Addr, 1)
+	ended := make(chan error, 1)
 	certs := &etcdCerts{dir: filepath.Join(s.dir, "pki"), cluster: "east", now: time.Now, log: &s.log}
 	go func() {
 		ended <- certs.serve(ctx, etcd.ServerConfig{
@@ -74,7 +75,8 @@ func TestKVStoreWithItsOwnCertificates(t *testing.T) {
 	ctx := t.Context()
 	agentReads := func() {
 		t.Helper()
-		agent, server := s.dial(pki.FileAgent), s.dial(pki.FileServer)
+		agent := s.dial(pki.FileAgent)
+		server := s.dial(pki.FileServer)
 		defer agent.Close()
 		defer server.Close()
 		entry, err := agent.Get(ctx, peering.AuthorityKey)
@@ -133,7 +135,8 @@ func TestKVStoreInit(t *testing.T) {
 		t.Fatal(err)
 	}
 	serving, cancel := context.WithCancel(ctx)
-	ready, ended := make(chan net.Addr, 1), make(chan error, 1)
+	ready := make(chan net.Addr, 1)
+	ended := make(chan error, 1)
 	go func() {
 		ended <- etcd.Serve(serving, etcd.ServerConfig{
 			DataDir: filepath.Join(s.dir, "data"), ListenClient: s.address, UnsafeNoFsync: true, LogLevel: "error",
@@ -168,7 +171,8 @@ func TestKVStoreInit(t *testing.T) {
 			t.Fatalf("%v: %s", err, out)
 		}
 	}
-	server, agent := s.dial(pki.FileServer), s.dial(pki.FileAgent)
+	server := s.dial(pki.FileServer)
+	agent := s.dial(pki.FileAgent)
 	defer server.Close()
 	defer agent.Close()
 	if _, err := server.Get(ctx, kvstore.Prefix+"x"); !errors.Is(err, kvstore.ErrDenied) {

@@ -160,7 +160,8 @@ func announceUninstall(ctx context.Context) error {
 
 func cleanNode(f install.NodeFiles, ifOther, dataPath bool) (remains string, err error) {
 	if ifOther && install.IsChained(f.ConfDir) {
-		f.Mode, ifOther = install.ModeChained, false
+		f.Mode = install.ModeChained
+		ifOther = false
 	}
 	given := false
 	if ifOther {

@@ -59,7 +59,8 @@ it accepts keys for TLS inspection.`,
 				return cli.UsageError("--listeners: want the number of inherited listening sockets, 1 or more")
 			}
 			trimMemory(c)
-			cfg.File, cfg.Standalone = standalone, standalone != ""
+			cfg.File = standalone
+			cfg.Standalone = standalone != ""
 			if cfg.Gateway {
 				cfg.Limits = exchange.GatewayLimits()
 				heap.Frugal()

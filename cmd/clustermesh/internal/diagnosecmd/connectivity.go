@@ -184,7 +184,8 @@ progress are not affected; telling them apart takes 20 s.`,
 			if len(names) == 0 {
 				return cli.UsageError("specify the clusters with --context or --all-contexts")
 			}
-			notes, errs := make([][]string, len(names)), make([]error, len(names))
+			notes := make([][]string, len(names))
+			errs := make([]error, len(names))
 			var all sync.WaitGroup
 			for i, c := range clusters {
 				all.Go(func() { notes[i], errs[i] = c.Cleanup(cmd.Context()) })

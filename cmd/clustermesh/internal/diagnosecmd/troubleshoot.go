@@ -166,12 +166,14 @@ func (v *checkView) event(e api.TroubleshootEvent) error {
 	}
 
 	// The full list is long, so a failure is also first. Scripts read the last line.
-	color, verdict := render.Red, verdictText(e)
+	color := render.Red
+	verdict := verdictText(e)
 	if e.OK {
 		color = render.Green
 	}
 	if e.OK && found.Failing() != nil {
-		color, verdict = render.Yellow, verdict+", but some of the traffic with it fails"
+		color = render.Yellow
+		verdict = verdict + ", but some of the traffic with it fails"
 	}
 	result := v.p.Paint(color, render.Printable(e.Peer+": "+verdict))
 

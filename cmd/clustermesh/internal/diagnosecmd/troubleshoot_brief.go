@@ -22,7 +22,8 @@ func (v *checkView) printFailure(e api.TroubleshootEvent) {
 	failed := slices.DeleteFunc(slices.Clone(checks), func(c *api.Check) bool { return c.Outcome != "failed" })
 	slices.SortStableFunc(failed, func(a, b *api.Check) int { return strings.Compare(render.Direction(a), render.Direction(b)) })
 
-	heading, said := "", e.Verdict
+	heading := ""
+	said := e.Verdict
 	for _, c := range failed {
 		if render.Direction(c) != heading {
 			heading = render.Direction(c)

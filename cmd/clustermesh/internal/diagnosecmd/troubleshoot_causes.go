@@ -63,9 +63,11 @@ func (d *diagnosis) decide() {
 	case broken >= 0:
 		d.Verdict = d.Steps[broken].Detail
 	case first != nil:
-		d.OK, d.Verdict = true, "other traffic succeeds, but "+first.Text
+		d.OK = true
+		d.Verdict = "other traffic succeeds, but " + first.Text
 	case untested:
-		d.OK, d.Verdict = true, "no fault found, but policies do not let this node test a connection"
+		d.OK = true
+		d.Verdict = "no fault found, but policies do not let this node test a connection"
 	default:
 		d.OK = true
 	}
@@ -81,7 +83,8 @@ func (ts troubleshooter) conclude(d *diagnosis, f render.Format) (err error) {
 			printDiagnosis(p, part)
 		}
 		if d.OK && !part.OK {
-			d.OK, d.Verdict = false, part.Verdict
+			d.OK = false
+			d.Verdict = part.Verdict
 		}
 	}
 	if f != render.FormatTable {
@@ -109,12 +112,15 @@ func printDiagnosis(p *render.Printer, d *diagnosis) {
 	}
 
 	for _, s := range d.Steps {
-		word, color := "ok    ", ""
+		word := "ok    "
+		color := ""
 		switch {
 		case s.Skipped:
-			word, color = "skip  ", render.Faint
+			word = "skip  "
+			color = render.Faint
 		case !s.OK:
-			word, color = "broken", render.Red
+			word = "broken"
+			color = render.Red
 		}
 		p.Printf("  %s  %-10s  %s\n", p.Paint(color, word), s.What, render.Printable(s.Detail))
 	}
@@ -275,7 +281,8 @@ func (ts troubleshooter) troubleshootGateway(cmd *cobra.Command, c *api.Client, 
 // gatewaySelection selects a gateway's requests, the connections that end at its
 // listeners, and the proxy's connections to the backends of those requests.
 func gatewaySelection(g *api.Gateway) flowSelection {
-	proxy, parent := flow.EndFilter{Identities: []uint32{uint32(identity.Ingress)}}, g.ObjectRef.String()
+	proxy := flow.EndFilter{Identities: []uint32{uint32(identity.Ingress)}}
+	parent := g.ObjectRef.String()
 	routed := func(r *flow.Record) bool { return r.Request != nil && r.Request.Parent == parent }
 	return flowSelection{
 		filters:    []flow.Filter{{Routes: []string{parent}}, {Source: proxy}},

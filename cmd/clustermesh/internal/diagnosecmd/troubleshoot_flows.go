@@ -89,7 +89,9 @@ func endsOf(item flowjoin.Item) *flow.Record {
 	var r flow.Record
 	if c := item.Connection; c != nil {
 		r = *c.Outcome()
-		r.Source, r.Destination, r.Service = c.Source, c.Destination, c.Service
+		r.Source = c.Source
+		r.Destination = c.Destination
+		r.Service = c.Service
 	} else {
 		r = *item.Record
 	}
@@ -178,7 +180,8 @@ func readFlows(ctx context.Context, o flow.Observer, s flowSelection, since time
 	}
 	var running sync.WaitGroup
 	for _, r := range reads {
-		r.query.Since, r.query.Last = since, recentLimit
+		r.query.Since = since
+		r.query.Last = recentLimit
 		running.Go(func() { r.run(ctx, o) })
 	}
 	running.Wait()
@@ -190,16 +193,19 @@ func readFlows(ctx context.Context, o flow.Observer, s flowSelection, since time
 		}
 		for _, item := range r.items {
 			if key := keyOfItem(item); !seen[key] {
-				seen[key], all = true, append(all, item)
+				seen[key] = true
+				all = append(all, item)
 			}
 		}
 	}
-	latest, failed := reads[0], reads[1]
+	latest := reads[0]
+	failed := reads[1]
 	reach := latest.query.Reach(latest.nodes)
 	recent := &recentFlows{Reach: failed.query.Reach(failed.nodes), Since: since, Lost: latest.lost}
 	for _, n := range reach.Short {
 		if !n.Started && n.Since.After(recent.Since) {
-			recent.Since, recent.sampled = n.Since, true
+			recent.Since = n.Since
+			recent.sampled = true
 		}
 	}
 	if latest.count == recentLimit && len(latest.items) > 0 {
@@ -313,7 +319,8 @@ func printRecentFlows(p *render.Printer, r *recentFlows) {
 		p.Printf("%s\n", p.Paint(render.Faint, "recent connections were not checked: "+render.Printable(r.Error)))
 		return
 	}
-	failures, heading := 0, "recent connections:"
+	failures := 0
+	heading := "recent connections:"
 	for _, f := range r.Failures {
 		failures += f.Count
 	}

@@ -45,7 +45,8 @@ func (ts troubleshooter) troubleshootService(cmd *cobra.Command, c *api.Client, 
 	for i := range services {
 		byName[services[i].Name] = &services[i]
 	}
-	named, imported := byName[lb.StoredName(of)], byName[lb.DerivedName(of)]
+	named := byName[lb.StoredName(of)]
+	imported := byName[lb.DerivedName(of)]
 	if named == nil && imported == nil {
 		return notFound(of, services)
 	}
@@ -109,7 +110,8 @@ func (ts troubleshooter) diagnoseService(cmd *cobra.Command, c *api.Client, s *a
 	e.Gateways, _ = c.Gateways(ctx)
 	here := "this node"
 	if status, err := c.Status(ctx); err == nil {
-		e.Status, here = status, status.Cluster+"/"+status.Node
+		e.Status = status
+		here = status.Cluster + "/" + status.Node
 	}
 	e.Probes = probesOf(ctx, c, here, tries)
 	d := &diagnosis{
@@ -215,7 +217,8 @@ func failedBackends(e *causes.Evidence) map[string][]netip.Addr {
 		if failure == "" || failure == outcome.FailureDenied {
 			continue
 		}
-		b, node := backendAt(e.Service, r.Destination), e.Status.Node
+		b := backendAt(e.Service, r.Destination)
+		node := e.Status.Node
 		if r.Source.Cluster == e.Status.Cluster && r.Source.Node != "" {
 			node = r.Source.Node
 		}
@@ -247,11 +250,14 @@ func backendAt(s *api.Service, e flow.End) *api.Backend {
 // name is included for its known clients.
 func serviceSelection(s *api.Service, client *causes.Client) flowSelection {
 	// A search domain may follow the cluster's, but never has a second ".svc.".
-	shown, imported := s.ShownName(), lb.ImportName(s.Declared)
+	shown := s.ShownName()
+	imported := lb.ImportName(s.Declared)
 	query := `(?i)^` + regexp.QuoteMeta(cmp.Or(imported, s.Name.Name)+"."+s.Name.Namespace) + `\.svc\.`
 	named := regexp.MustCompile(query)
 	filters := []flow.Filter{{Services: slices.Compact([]string{s.Name.String(), shown.String()})}, {Queries: []string{query}}}
-	own, ips, ports := map[netip.Addr]bool{}, map[string]bool{}, map[uint16]bool{}
+	own := map[netip.Addr]bool{}
+	ips := map[string]bool{}
+	ports := map[uint16]bool{}
 	var clusterIPs []string
 	for _, f := range s.Frontends {
 		if !f.Outside && !own[f.Address] && slices.ContainsFunc(s.Declared, func(d lb.Service) bool {
@@ -264,7 +270,8 @@ func serviceSelection(s *api.Service, client *causes.Client) flowSelection {
 		filters = append(filters, flow.Filter{Destination: flow.EndFilter{IPs: clusterIPs}})
 	}
 	for _, b := range s.Backends {
-		ips[b.Address.String()], ports[b.Number] = true, true
+		ips[b.Address.String()] = true
+		ports[b.Number] = true
 		if b.Real.IsValid() {
 			ips[b.Real.String()] = true
 		}

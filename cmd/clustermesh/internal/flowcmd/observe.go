@@ -101,7 +101,9 @@ var connectionStates = []flow.State{
 }
 
 func (o *observeOptions) query(cmd *cobra.Command, now time.Time) (q flowjoin.Query, err error) {
-	q.Scope, q.Follow, q.Last = flow.Scope(o.scope), o.follow, o.last
+	q.Scope = flow.Scope(o.scope)
+	q.Follow = o.follow
+	q.Last = o.last
 	if o.output, err = oneOf("--output", o.output, []string{"text", "json"}); err != nil {
 		return q, err
 	}

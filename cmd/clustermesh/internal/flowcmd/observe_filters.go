@@ -101,7 +101,8 @@ func (f *flowFilters) register(cmd *cobra.Command) {
 		f.negated = true
 		return nil
 	}}, "not", "", "exclude what the next filter matches")
-	not.NoOptDefVal, not.DefValue = "true", "false"
+	not.NoOptDefVal = "true"
+	not.DefValue = "false"
 	add := func(name, short, usage string, whole bool) {
 		f.names = append(f.names, "--"+name)
 		cmd.Flags().VarP(flagFunc{"string", func(value string) error { return f.set(name, value, whole) }}, name, short, usage)
@@ -128,7 +129,8 @@ func (f *flowFilters) set(name, value string, whole bool) error {
 		values = servicePatterns(values)
 	}
 	if f.negated {
-		f.exclude, f.negated = append(f.exclude, filterValues{name: values}), false
+		f.exclude = append(f.exclude, filterValues{name: values})
+		f.negated = false
 	} else {
 		f.include[name] = append(f.include[name], values...)
 	}
@@ -221,7 +223,8 @@ func (v filterValues) restrict(filters []flow.Filter, flag filterFlag, prefix st
 		return filters, nil
 	}
 	for _, f := range filters {
-		source, destination := f, f
+		source := f
+		destination := f
 		for _, side := range []struct {
 			prefix string
 			filter *flow.Filter
@@ -350,7 +353,8 @@ func (v filterValues) setRecordFields(f *flow.Filter) (err error) {
 func withDenials(filters []flow.Filter) []flow.Filter {
 	for _, f := range slices.Clone(filters) {
 		if slices.Contains(f.Kinds, flow.KindDrop) && (len(f.Verdicts) == 0 || slices.Contains(f.Verdicts, flow.Dropped)) {
-			f.Kinds, f.Verdicts = []flow.Kind{flow.KindPolicy}, []flow.Verdict{flow.Dropped}
+			f.Kinds = []flow.Kind{flow.KindPolicy}
+			f.Verdicts = []flow.Verdict{flow.Dropped}
 			filters = append(filters, f)
 		}
 	}

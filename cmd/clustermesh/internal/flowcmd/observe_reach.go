@@ -29,7 +29,8 @@ func (h *history) note(states []flow.NodeState) {
 
 // reportReach warns once if the query asked for older records than some node has.
 func (v *flowView) reportReach() error {
-	h, q := &v.history, v.history.query
+	h := &v.history
+	q := v.history.query
 	if h.reported || (q.Follow && q.Since.IsZero()) || (q.Last > 0 && uint64(v.shown) >= q.Last) {
 		return nil
 	}

@@ -131,7 +131,8 @@ func (v *flowView) line(at time.Time, route, color, outcome string) string {
 }
 
 func (v *flowView) connectionLine(c *flowjoin.Connection) string {
-	at, color := c.Time, ""
+	at := c.Time
+	color := ""
 	if c.Update {
 		at = c.Latest()
 	}
@@ -256,7 +257,8 @@ func countsText(c flow.Counts) string {
 }
 
 func (v *flowView) recordLine(r *flow.Record) string {
-	what, color := string(r.Kind), ""
+	what := string(r.Kind)
+	color := ""
 	switch {
 	case r.Request != nil:
 		what = requestText(r.Request)
@@ -283,7 +285,8 @@ func (v *flowView) recordLine(r *flow.Record) string {
 		where += "; authenticated"
 	}
 	if r.Verdict == flow.Dropped {
-		where, color = dropText(r), render.Red
+		where = dropText(r)
+		color = render.Red
 	}
 	return v.line(r.Time, routeText(r.Source, r.Destination, r.Service, r.Protocol), color, fmt.Sprintf("%s; %s at %s%s", what, r.Verdict, r.Node, where))
 }

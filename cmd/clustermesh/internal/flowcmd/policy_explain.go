@@ -107,7 +107,10 @@ func parseEnds(q *api.PolicyQuestion, args []string) error {
 	if err != nil || errPort != nil {
 		return wrong
 	}
-	q.From, q.To, q.Port, q.Protocol = strings.Trim(args[0], "[]"), to, uint16(port), strings.ToUpper(cmp.Or(protocol, "tcp"))
+	q.From = strings.Trim(args[0], "[]")
+	q.To = to
+	q.Port = uint16(port)
+	q.Protocol = strings.ToUpper(cmp.Or(protocol, "tcp"))
 	return nil
 }
 

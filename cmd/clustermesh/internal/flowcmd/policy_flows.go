@@ -32,7 +32,8 @@ func newPolicyDropsCommand(e *cli.Env) *cobra.Command {
 }
 
 func newPolicyTryCommand(e *cli.Env) *cobra.Command {
-	f, file := render.FormatTable, policyFile{}
+	f := render.FormatTable
+	file := policyFile{}
 	cmd := &cobra.Command{
 		Use:   "try -f FILE",
 		Short: "Preview the effect of policies on recent connections",
@@ -100,7 +101,8 @@ func PrintPolicyFlows(p *render.Printer, all []api.PolicyFlow) {
 		return cmp.Or(strings.Compare(reason(a), reason(b)), strings.Compare(a.From, b.From), strings.Compare(a.To, b.To))
 	})
 	for len(all) > 0 {
-		t, why := render.NewTable("FROM", "TO", "PORT", "COUNT", "LAST"), reason(all[0])
+		t := render.NewTable("FROM", "TO", "PORT", "COUNT", "LAST")
+		why := reason(all[0])
 		t.Optional("LAST")
 		for ; len(all) > 0 && reason(all[0]) == why; all = all[1:] {
 			t.Add(all[0].From, all[0].To, fmt.Sprintf("%d/%s", all[0].Port, all[0].Protocol), all[0].Count, p.Age(all[0].Last)+" ago")

@@ -200,7 +200,8 @@ func collectLiveFlows(e *cli.Env, cmd *cobra.Command, o *suggestOptions) (*sugge
 
 // observe reads the buffered records, and then watches new ones.
 func (o *suggestOptions) observe(ctx context.Context, observer flow.Observer) (*suggest.Collector, error) {
-	collector, latest := suggest.New(o.Options), o.Since
+	collector := suggest.New(o.Options)
+	latest := o.Since
 	add := func(item flow.Item) error {
 		collector.Add(item)
 		if item.Record != nil && item.Record.Time.After(latest) {
@@ -213,7 +214,8 @@ func (o *suggestOptions) observe(ctx context.Context, observer flow.Observer) (*
 		return collector, err
 	}
 	// Neither the start nor the end of the watch compares this clock with the nodes'.
-	q.Follow, q.Since = true, latest
+	q.Follow = true
+	q.Since = latest
 	if latest.IsZero() {
 		q.Since = time.Unix(0, 0)
 	}

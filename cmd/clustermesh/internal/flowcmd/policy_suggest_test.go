@@ -23,7 +23,9 @@ func TestPolicySuggestKeepsFlowsWhenWatchEnds(t *testing.T) {
 		{time.Hour, func(ctx context.Context) error { interrupt(); return ctx.Err() }, false},
 	} {
 		o := suggestOptions{duration: c.duration}
-		o.Namespace, o.Cluster, o.Kind = "shop", "east", "NetworkPolicy"
+		o.Namespace = "shop"
+		o.Cluster = "east"
+		o.Kind = "NetworkPolicy"
 		collector, err := o.observe(ctx, clitest.FakeObserver{End: c.end})
 		if err != nil {
 			t.Fatal(err)

@@ -58,7 +58,8 @@ func (c *collector) adapt() {
 	live := liveBytes()
 	usual := gcPercent(live)
 	wanted := usual
-	rate, over := c.rate.read(), settled.Swap(false)
+	rate := c.rate.read()
+	over := settled.Swap(false)
 	if before := allowance.Load(); before > 0 {
 		now := before
 		if !over {
@@ -91,9 +92,11 @@ func readMetric(name string) uint64 {
 // gcPercent returns the GC percentage for a live heap of the given size in bytes.
 func gcPercent(live uint64) int {
 	const leastHeap = 4 << 20 // Go's minimum heap size, in bytes
-	least, garbage := uint64(defaultGCPercent), uint64(minGarbage)
+	least := uint64(defaultGCPercent)
+	garbage := uint64(minGarbage)
 	if frugal.Load() {
-		least, garbage = frugalGCPercent, frugalGarbage
+		least = frugalGCPercent
+		garbage = frugalGarbage
 	}
 	if compact.Load() {
 		least = compactGCPercent

@@ -47,7 +47,8 @@ func TrimWhenIdle(ctx context.Context) {
 	defer allowance.Store(0)
 	var trimmed time.Time
 	for meter := newRateMeter(); wait.Sleep(ctx, trimInterval); {
-		wanted, usual := allowanceAt(meter.read()), gcPercent(liveBytes())
+		wanted := allowanceAt(meter.read())
+		usual := gcPercent(liveBytes())
 		if time.Since(trimmed) < trimPause || 2*idlePercent(usual, wanted) > idlePercent(usual, allowance.Load()) {
 			continue
 		}

@@ -68,9 +68,11 @@ Upgrading an agent does not require a drain.`,
 				return err
 			}
 			began := time.Now()
-			call, done := c.Drain, "out of service"
+			call := c.Drain
+			done := "out of service"
 			if undo {
-				call, done = c.Undrain, "back in service"
+				call = c.Undrain
+				done = "back in service"
 			}
 			r, err := call(cmd.Context())
 			if err != nil {

@@ -170,7 +170,8 @@ func (v *eventsView) printTable(events []api.Event) {
 	troubles := map[string]bool{}
 	t.Alarm = func(cell string) bool { return troubles[cell] }
 	for _, row := range eventRows(events, v.Summarize()) {
-		e, text := row[0], row.String()
+		e := row[0]
+		text := row.String()
 		troubles[text] = e.Trouble()
 		if v.wide {
 			t.Add(e.At.UTC().Format(time.RFC3339), p.Age(e.At), e.Cluster, e.Kind, text)
@@ -208,7 +209,8 @@ func eventRows(events []api.Event, fold bool) (rows []eventRow) {
 		row := eventRow{e}
 		if fold {
 			for _, j := range findAlike(events, i, taken) {
-				row, taken[j] = append(row, events[j]), true
+				row = append(row, events[j])
+				taken[j] = true
 			}
 		}
 		rows = append(rows, row)
@@ -302,7 +304,9 @@ func (v *eventsView) unseen(events []api.Event) (fresh []api.Event) {
 // follow polls until ctx is canceled, which is the normal way to end a watch. An agent that
 // restarts does not end it, because upgrades are what one watches.
 func (v *eventsView) follow(ctx context.Context, q api.HistoryQuery, fetch func(api.HistoryQuery) (*api.History, error)) error {
-	began, asked, failing := v.Now(), q.Since, false
+	began := v.Now()
+	asked := q.Since
+	failing := false
 	for wait.Sleep(ctx, eventsInterval) {
 		q.Since = watchWindow
 		if asked > 0 {

@@ -30,9 +30,11 @@ Keys are identified by fingerprint and never printed.`
 }
 
 func keyringCommand(e *cli.Env, action, short string, args int) *cobra.Command {
-	use, example := action, "  clustermesh keyring "+action
+	use := action
+	example := "  clustermesh keyring " + action
 	if args > 0 {
-		use, example = action+" FINGERPRINT", example+" 1f0c2a9e"
+		use = action + " FINGERPRINT"
+		example = example + " 1f0c2a9e"
 	}
 	cmd := &cobra.Command{Use: use, Short: short, Example: example, Args: cobra.ExactArgs(args)}
 	return withKeyring(e, cmd, func(cmd *cobra.Command, args []string) (api.KeyringRequest, error) {

@@ -122,7 +122,8 @@ func printCredentials(p *render.Printer, all *api.Credentials) {
 	t := render.NewTable("NODE", "USER", "ADDRESSES", "PODS", "EXPIRES", "STATE")
 	t.Optional("USER", "PODS", "ADDRESSES")
 	for _, n := range all.Nodes {
-		expires, state := "", n.State
+		expires := ""
+		state := n.State
 		if !n.Expires.IsZero() {
 			expires = n.Expires.UTC().Format(time.RFC3339)
 		}

@@ -71,10 +71,13 @@ func countServices(services []api.Event, more int) string {
 		}
 	}
 
-	total, one, several := len(services)+more, " is down", " are down"
+	total := len(services) + more
+	one := " is down"
+	several := " are down"
 	switch {
 	case down == 0:
-		one, several = " has failed over", " have failed over"
+		one = " has failed over"
+		several = " have failed over"
 	case down < total:
 		several = " are down or have failed over"
 	}
@@ -92,7 +95,8 @@ func (v verdictView) printCause(c incident.Cause) {
 
 	// A problem that is its own cause keeps its line, which scripts may match. Its age
 	// goes in front on a terminal, where the line may be wrapped.
-	title, isProblem := causeTitle(v.Printer, c), !c.Titled()
+	title := causeTitle(v.Printer, c)
+	isProblem := !c.Titled()
 	if isProblem && !v.brief {
 		title = c.Title
 	}
@@ -133,7 +137,8 @@ func idSuffix(id string) string {
 }
 
 func (v verdictView) printServices(found incident.Incident) {
-	services, more := found.Services, found.MoreServices
+	services := found.Services
+	more := found.MoreServices
 	if len(services) > 0 && len(found.Causes) > 0 {
 		v.Printf("%s:\n", countServices(services, more))
 	}
@@ -156,7 +161,8 @@ func serviceLine(p *render.Printer, e api.Event) string {
 		age = ", for " + p.Age(e.At)
 	}
 	if e.Late { // It began before the agent started.
-		age, e.Late = ", for at least "+p.Age(e.At), false
+		age = ", for at least " + p.Age(e.At)
+		e.Late = false
 	}
 
 	what, why, _ := strings.Cut(e.Describe(), ": ")

@@ -33,7 +33,8 @@ func waitHealthy(ctx context.Context, e *cli.Env, c *api.Client, wait time.Durat
 		if bounded.Err() != nil {
 			break
 		}
-		last, lastErr = s, err
+		last = s
+		lastErr = err
 		pending := ""
 		switch {
 		case isPermanent(err):

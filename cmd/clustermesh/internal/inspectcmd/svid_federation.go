@@ -67,9 +67,11 @@ func printFederatedDomains(p *render.Printer, domains []api.FederatedDomain) {
 	}
 	t := render.NewTable("FEDERATED DOMAIN", "SOURCE", "ROOTS", "REFRESHED", "ERROR")
 	for _, d := range domains {
-		source, refreshed := "static", ""
+		source := "static"
+		refreshed := ""
 		if d.URL != "" {
-			source, refreshed = d.URL, "never"
+			source = d.URL
+			refreshed = "never"
 		}
 		if !d.Refreshed.IsZero() {
 			refreshed = render.Timestamp(d.Refreshed)

@@ -227,7 +227,8 @@ func liveTop(ctx context.Context, e *cli.Env, ask sources, every time.Duration) 
 		}
 		width, height, err := term.GetSize(int(sized.Fd()))
 		if err != nil {
-			width, height = 80, 24
+			width = 80
+			height = 24
 		}
 		p.Now = e.Now()
 		lines := splitLines(screen.draw(p, views, width, height))

@@ -70,9 +70,11 @@ func (in meshIncident) draw(p *render.Printer, width, height int) {
 	if len(in.causes)+len(in.services) == 0 {
 		return
 	}
-	causes, services := len(in.causes), min(len(in.services), shownServices)
+	causes := len(in.causes)
+	services := min(len(in.services), shownServices)
 	if height > 0 {
-		causes, services = min(causes, max(1, height/8)), min(services, max(1, height/12))
+		causes = min(causes, max(1, height/8))
+		services = min(services, max(1, height/12))
 	}
 
 	for _, c := range in.causes[:causes] {

@@ -37,11 +37,13 @@ func (s *topScreen) key(k string) {
 	case k == "q":
 		s.left = true
 	case k == "\x1b", s.open != "" && k == "\r":
-		s.open, s.filter = "", ""
+		s.open = ""
+		s.filter = ""
 	case k == "\r" && s.selected < len(s.shown):
 		s.open = s.shown[s.selected]
 	case k == "/":
-		s.typing, s.filter = true, ""
+		s.typing = true
+		s.filter = ""
 	case k == "s":
 		s.byName = !s.byName
 	case k == "\x1b[A", k == "\x1bOA", k == "k":
@@ -114,12 +116,15 @@ func drawSummary(p *render.Printer, mesh *overview.Mesh, incident meshIncident, 
 		}
 	}
 	left := fmt.Sprintf("MESH  %s, %s, %s", render.Plural(len(mesh.Clusters), "cluster"), render.Plural(nodes, "node"), render.Plural(len(mesh.Services), "global service"))
-	right, color := "healthy", render.Green
+	right := "healthy"
+	color := render.Green
 	switch {
 	case problems > 0:
-		right, color = render.Plural(problems, "problem"), render.Red
+		right = render.Plural(problems, "problem")
+		color = render.Red
 	case len(incident.services) > 0:
-		right, color = "failed over", render.Yellow
+		right = "failed over"
+		color = render.Yellow
 	}
 	gap := max(3, min(width, 100)-len(left)-len(right))
 	p.Printf("%s%s%s\n\n", p.Paint(render.Bold, left), strings.Repeat(" ", gap), p.Paint(color, right))
@@ -275,7 +280,8 @@ func (s *topScreen) drawServices(p *render.Printer, mesh *overview.Mesh, width, 
 	q.Table(t)
 	rows := splitLines(all.String())
 	p.Printf("%s\n", rows[0])
-	from, room := 0, len(services)
+	from := 0
+	room := len(services)
 	if lines > 0 {
 		room = max(1, lines-3)
 		from = max(0, min(s.selected-room/2, len(services)-room))
@@ -324,7 +330,8 @@ func narrowShares(services []overview.Service, width int) *render.Table {
 	for _, s := range services {
 		var sum overview.Backends
 		for _, n := range s.Clusters {
-			sum.Serving, sum.All = sum.Serving+n.Serving, sum.All+n.All
+			sum.Serving += n.Serving
+			sum.All += n.All
 		}
 		t.Add(shorten(s.Name, width-12), outOf(sum.Serving, sum.All))
 	}
@@ -405,7 +412,8 @@ func truncateLines(text string, width int) string {
 
 func truncateLine(line string, width int) string {
 	var out strings.Builder
-	room, escape := width, false
+	room := width
+	escape := false
 	for _, r := range line {
 		switch {
 		case r == '\x1b':

@@ -59,7 +59,8 @@ func TestTopShowsProblems(t *testing.T) {
 // Without the context, the command would ask the current one, which may be the lost cluster.
 func TestTopSuggestsTheReportingContext(t *testing.T) {
 	views := clitest.TopViews()
-	views[0].Flags, views[1].Flags = []string{"--context", "first"}, []string{"--context", "second"}
+	views[0].Flags = []string{"--context", "first"}
+	views[1].Flags = []string{"--context", "second"}
 	views[1].Status.AddProblems(api.ProblemGossip, "a node is down")
 	if text := drawTop(&topScreen{}, views, 0, 0); !strings.Contains(text, "Next: clustermesh members --context second\n") {
 		t.Errorf("got\n%s", text)
@@ -67,7 +68,8 @@ func TestTopSuggestsTheReportingContext(t *testing.T) {
 }
 
 func TestTopKeys(t *testing.T) {
-	s, views := &topScreen{}, clitest.TopViews()
+	s := &topScreen{}
+	views := clitest.TopViews()
 	press := func(keys ...string) string {
 		text := drawTop(s, views, 80, 24)
 		for _, k := range keys {

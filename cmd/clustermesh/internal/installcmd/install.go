@@ -203,7 +203,8 @@ func (ins installer) install(cmd *cobra.Command, i *installFlags, upgrade bool) 
 	if !upgrade {
 		ins.WarnAboutPolicies(cmd.Context(), i.kube)
 	}
-	created, say := false, ins.reportSteps(i.f, i.dry)
+	created := false
+	say := ins.reportSteps(i.f, i.dry)
 	report := func(s install.Step) {
 		created = created || s.Did == install.Created
 		say(s)
@@ -370,7 +371,8 @@ listed. Run the command again to clean them, or to clean up after a Helm release
 			if len(nodes.ImagePullSecrets) > 0 {
 				o.ImagePullSecrets = nodes.ImagePullSecrets
 			}
-			o.CNIBinDir, o.CNIConfDir = cmp.Or(nodes.CNIBinDir, o.CNIBinDir), cmp.Or(nodes.CNIConfDir, o.CNIConfDir)
+			o.CNIBinDir = cmp.Or(nodes.CNIBinDir, o.CNIBinDir)
+			o.CNIConfDir = cmp.Or(nodes.CNIConfDir, o.CNIConfDir)
 			if !yes {
 				what := "Its pods keep the primary CNI plugin's network but lose access to other clusters."
 				if o.Mode == install.ModeCNI {

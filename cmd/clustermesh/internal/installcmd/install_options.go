@@ -25,7 +25,8 @@ type optionFlags map[string]any
 // addOptionFlags adds the flags of the stored options. A flag's type follows from
 // its field's.
 func addOptionFlags(flags *pflag.FlagSet) optionFlags {
-	values, blank := optionFlags{}, new(install.Options)
+	values := optionFlags{}
+	blank := new(install.Options)
 	for _, o := range installopt.All {
 		if o.Flag == "" || o.Field == installopt.NoField {
 			continue
@@ -123,7 +124,8 @@ func parseOption(option installopt.Option, value any, o *install.Options) (any, 
 	case "global-dns-mode":
 		value = strings.ToLower(text)
 		if value == install.GlobalDNSNodes {
-			o.GlobalDNS.Port, o.GlobalDNS.Annotations = 0, nil
+			o.GlobalDNS.Port = 0
+			o.GlobalDNS.Annotations = nil
 		}
 	case "transit":
 		switch strings.ToLower(text) {

@@ -20,7 +20,8 @@ func TestEveryFlagSetsItsOption(t *testing.T) {
 			return
 		}
 		if !slices.ContainsFunc(samples, func(text string) bool {
-			flags, o := new(pflag.FlagSet), new(install.Options)
+			flags := new(pflag.FlagSet)
+			o := new(install.Options)
 			values := addOptionFlags(flags)
 			return flags.Set(f.Name, text) == nil && values.apply(flags, o) == nil && option.IsSet(o)
 		}) {

@@ -16,7 +16,8 @@ import (
 func storedAfter(lines ...string) (string, error) {
 	o := new(install.Options)
 	for _, line := range lines {
-		cmd, i := new(cobra.Command), new(installFlags)
+		cmd := new(cobra.Command)
+		i := new(installFlags)
 		i.add(&cli.Env{}, cmd)
 		if err := cmd.ParseFlags(strings.Fields(line)); err != nil {
 			return "", err

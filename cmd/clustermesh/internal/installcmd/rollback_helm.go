@@ -34,7 +34,8 @@ func (h helmRelease) run(ctx context.Context, out any, command string, operands 
 	}
 	cmd := exec.CommandContext(ctx, "helm", append(append(args, "--", h.name), operands...)...)
 	// A Helm that is killed leaves its revision pending.
-	cmd.Cancel, cmd.WaitDelay = func() error { return cmd.Process.Signal(os.Interrupt) }, 10*time.Second
+	cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) }
+	cmd.WaitDelay = 10 * time.Second
 	var problems bytes.Buffer
 	cmd.Stderr = &problems
 	text, err := cmd.Output()

@@ -33,7 +33,8 @@ that peer.
 			Verdict: certsVerdict,
 		}.Command(e)
 	}
-	cmd, sub := show("certs"), show("show")
+	cmd := show("certs")
+	sub := show("show")
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if len(args) > 0 {
 			return cli.UsageError("unknown command %q for %q", args[0], cmd.CommandPath())

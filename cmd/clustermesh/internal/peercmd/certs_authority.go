@@ -16,7 +16,8 @@ import (
 )
 
 func newCertsAuthorityCommand(e *cli.Env) *cobra.Command {
-	dir, cluster := ".", ""
+	dir := "."
+	cluster := ""
 	cmd := &cobra.Command{
 		Use:   "authority",
 		Short: "Generate the CA for a new cluster",
@@ -29,7 +30,8 @@ a --pki directory, or "clustermesh kvstore init".`,
 		Example: "  clustermesh certs authority --cluster east --out east-pki",
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {
-			cert, key := filepath.Join(dir, pki.FileAuthority+".crt"), filepath.Join(dir, pki.FileAuthority+".key")
+			cert := filepath.Join(dir, pki.FileAuthority+".crt")
+			key := filepath.Join(dir, pki.FileAuthority+".key")
 			for _, name := range []string{cert, key} {
 				if _, err := os.Lstat(name); !errors.Is(err, fs.ErrNotExist) {
 					return fmt.Errorf("%s already exists: choose another directory with --out, or remove it if no cluster uses it", name)

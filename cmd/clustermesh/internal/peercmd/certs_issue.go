@@ -21,7 +21,8 @@ var signers = map[string]func(*api.Client, context.Context, api.XDSCertificateRe
 }
 
 func newCertsIssueCommand(e *cli.Env) *cobra.Command {
-	dir, purpose := ".", "xds"
+	dir := "."
+	purpose := "xds"
 	cmd := &cobra.Command{
 		Use:   "issue",
 		Short: "Issue a certificate for an xDS or Hubble client",

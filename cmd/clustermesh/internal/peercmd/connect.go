@@ -115,8 +115,10 @@ Exit codes:
 			}
 			defaultImport(cmd, &req.Scope, "import")
 			defaultImport(cmd, &kube.toScope, "to-import")
-			manifests.ends[0].Scope, manifests.ends[1].Scope = req.Scope, kube.toScope
-			manifests.path, manifests.via = req.Path, req.Via
+			manifests.ends[0].Scope = req.Scope
+			manifests.ends[1].Scope = kube.toScope
+			manifests.path = req.Path
+			manifests.via = req.Via
 
 			if err := kube.selectClusters(e, cmd); err != nil {
 				return err
@@ -168,11 +170,13 @@ func (cn connector) showJoin(
 ) error {
 	bounded, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	event, waiting := v.event, v.waiting
+	event := v.event
+	waiting := v.waiting
 	if v.live && cn.Summarize() {
 		phases := &phaseView{connectView: v}
 		defer phases.clearProgress()
-		event, waiting = phases.event, phases.waiting
+		event = phases.event
+		waiting = phases.waiting
 	}
 	show := event
 	event = func(e api.ConnectEvent) error {
@@ -237,7 +241,8 @@ func (v *connectView) redact(err error) error {
 }
 
 func (v *connectView) event(e api.ConnectEvent) error {
-	v.last, v.merging = e, v.merging || e.Stage == api.StageMerge
+	v.last = e
+	v.merging = v.merging || e.Stage == api.StageMerge
 	if v.f != render.FormatTable {
 		return render.Encode(v.out, v.f, e, true)
 	}

@@ -49,7 +49,8 @@ func (k *kubeConnect) selectClusters(e *cli.Env, cmd *cobra.Command) error {
 	k.Kubeconfig, _ = cmd.Flags().GetString("kubeconfig")
 	switch {
 	case len(names) == 2 && k.to == "":
-		k.Context, k.to = names[0], names[1]
+		k.Context = names[0]
+		k.to = names[1]
 	case len(names) > 2 && k.to == "":
 		return cli.UsageError("connect two clusters at a time: a third one joins the mesh through either of them")
 	case len(names) > 0:
@@ -139,7 +140,8 @@ func (cn connector) joinClusters(
 	}
 	use := func(i int) error {
 		printNotes(cn.Err, unused[i].Token)
-		req.Token, req.Scope = unused[i].Text, scopes[unused[i].joiner]
+		req.Token = unused[i].Text
+		req.Scope = scopes[unused[i].joiner]
 		last, err := cn.join(ctx, unused[i].joiner, req, timeout, f)
 		if err == nil && !last.Repaired {
 			unused = slices.Delete(unused, i, i+1)

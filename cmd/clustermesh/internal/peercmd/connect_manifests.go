@@ -57,7 +57,8 @@ func (cn connector) printPeerings(ctx context.Context, m manifestFlags, k kubeCo
 		return cli.UsageError("--dry-run only supports -o yaml")
 	}
 	for i, name := range []string{k.Context, k.to} {
-		m.ends[i].Path, m.ends[i].Via = peering.PathChoice(m.path), m.via
+		m.ends[i].Path = peering.PathChoice(m.path)
+		m.ends[i].Via = m.via
 		flags := cli.KubeFlags{Kubeconfig: k.Kubeconfig, Context: name, Namespace: k.Namespace}
 		if err := completeEnd(ctx, &m.ends[i], flags); err != nil {
 			return err
@@ -94,7 +95,8 @@ func completeEnd(ctx context.Context, end *install.PeeringEnd, k cli.KubeFlags) 
 			return err
 		}
 		if end.Via == "" {
-			end.Endpoints, end.Transit = found.Endpoints, found.Transit
+			end.Endpoints = found.Endpoints
+			end.Transit = found.Transit
 		}
 	}
 	end.Name = cmp.Or(end.Name, found.Name, k.ClusterName())

@@ -28,7 +28,8 @@ func connectByToken(
 	e *cli.Env, cmd *cobra.Command, k kubeConnect, args []string, req api.ConnectRequest, timeout time.Duration,
 	f render.Format,
 ) error {
-	ctx, cn := cmd.Context(), connector{&e.Console}
+	ctx := cmd.Context()
+	cn := connector{&e.Console}
 	e.Context = k.Context
 	c, err := tokenUser(e, cmd, k)
 	if err != nil {

@@ -110,7 +110,8 @@ func (f *joinFlags) join(cmd *cobra.Command, e *cli.Env) error {
 	if err != nil {
 		return err
 	}
-	cn, req := connector{&e.Console}, f.request
+	cn := connector{&e.Console}
+	req := f.request
 	defaultImport(cmd, &req.Scope, "import")
 	if err := peering.PathChoice(req.Path).Check(); err != nil {
 		return cli.UsageError("--path: %v", err)

@@ -33,7 +33,8 @@ Exit codes:
 		Args:              cobra.ExactArgs(2),
 		ValidArgsFunction: e.CompletePeers(),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			peer, labels := args[0], clusterlabels.ClusterLabels(args[1]).Map()
+			peer := args[0]
+			labels := clusterlabels.ClusterLabels(args[1]).Map()
 			if args[1] == "none" {
 				labels = nil
 			} else if len(labels) != 1+strings.Count(args[1], ",") {

@@ -88,11 +88,13 @@ Exit codes:
 // setPath changes a peer's path, and shows the progress as a connect does.
 func (cn connector) setPath(ctx context.Context, c *api.Client, peer string, req api.SetPathRequest, f render.Format) error {
 	v := &connectView{p: cn.Printer(), out: cn.Out, f: f, live: cn.Terminal && f == render.FormatTable}
-	event, waiting := v.event, v.waiting
+	event := v.event
+	waiting := v.waiting
 	if v.live && cn.Summarize() {
 		phases := &phaseView{connectView: v}
 		defer phases.clearProgress()
-		event, waiting = phases.event, phases.waiting
+		event = phases.event
+		waiting = phases.waiting
 	}
 	open := func(ctx context.Context) iter.Seq2[api.ConnectEvent, error] { return c.SetPath(ctx, peer, req) }
 	err := cli.Follow(ctx, open, event, waiting)

@@ -42,7 +42,9 @@ func printLinks(p *render.Printer, x *api.Peer) {
 		return
 	}
 	for _, l := range x.Transit.Links {
-		use, direction, state := "pod traffic", "from", p.Paint(render.Red, "down")
+		use := "pod traffic"
+		direction := "from"
+		state := p.Paint(render.Red, "down")
 		if l.Control {
 			use = "control"
 		}

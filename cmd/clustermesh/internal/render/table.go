@@ -90,7 +90,8 @@ func (p *Printer) rowLines(row []string, widths layout, color func(column int) s
 	}
 
 	for n := range height {
-		line, gap := "", ""
+		line := ""
+		gap := ""
 		for i, cell := range cells {
 			if widths[i] == 0 {
 				continue

@@ -180,7 +180,8 @@ func parseHostServices(data []byte) (all []api.HostService, err error) {
 		if err := yaml.UnmarshalStrict([]byte(document), &list); err != nil {
 			return nil, fmt.Errorf("want a list such as [{service: shop/db, ports: [{port: 5432}]}]: %w", err)
 		}
-		all, found = append(all, list...), found || list != nil
+		all = append(all, list...)
+		found = found || list != nil
 	}
 	if !found {
 		return nil, errors.New("the file is empty: write [] for no host services")

@@ -38,7 +38,8 @@ func newL7ListCommand(e *cli.Env) *cobra.Command {
 			t := render.NewTable("SERVICE", "FAMILY", "FRONTENDS", "PROTOCOL", "ALGORITHM", "CLUSTERS", "BACKENDS", "STATUS")
 			t.Optional("FAMILY", "FRONTENDS", "PROTOCOL", "ALGORITHM", "CLUSTERS")
 			for _, r := range l.Routes {
-				status, port := "pending", servingPort(l, r.Port)
+				status := "pending"
+				port := servingPort(l, r.Port)
 				switch {
 				case len(l.Proxies) == 0 || l.Proxies[0].Draining:
 					status = "error: no proxy, balanced at L4"
@@ -121,7 +122,8 @@ func backendsText(p *state.PortStatus) string {
 	if p == nil {
 		return ""
 	}
-	healthy, all := map[string]int{}, map[string]int{}
+	healthy := map[string]int{}
+	all := map[string]int{}
 	for _, b := range p.Backends {
 		all[b.Cluster]++
 		if !b.Unhealthy && !b.Ejected && !b.Quarantined {

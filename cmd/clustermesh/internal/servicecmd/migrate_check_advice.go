@@ -123,7 +123,8 @@ func (a migrationAdvisor) again() string { return "clustermesh migrate check" + 
 // flags returns those that the user has given, except some, and those about the output's form.
 func (a migrationAdvisor) flags(except ...string) (text string) {
 	a.cmd.Flags().Visit(func(f *pflag.Flag) {
-		name, values := "--"+f.Name, []string{f.Value.String()}
+		name := "--" + f.Name
+		values := []string{f.Value.String()}
 		if list, ok := f.Value.(pflag.SliceValue); ok {
 			values = list.GetSlice()
 		}
@@ -132,7 +133,8 @@ func (a migrationAdvisor) flags(except ...string) (text string) {
 		case slices.Contains(except, f.Name) || f.Name == "output":
 			return
 		case f.Name == "context" || f.Name == "all-contexts":
-			name, values = "--context", []string{a.context}
+			name = "--context"
+			values = []string{a.context}
 		case f.Name == "filename":
 			name = "-f"
 		case f.Value.Type() == "bool":

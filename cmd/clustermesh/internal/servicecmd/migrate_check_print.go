@@ -82,7 +82,8 @@ func (p *migrationPrinter) paragraph(label string, indent int, text string) {
 
 // commandParts splits a command where a line may end: before a flag or after a pipe, outside of quotes.
 func commandParts(command string) (parts []string) {
-	start, quoted := 0, false
+	start := 0
+	quoted := false
 	for i := 0; i < len(command); i++ {
 		switch c := command[i]; {
 		case c == '\\' && !quoted:

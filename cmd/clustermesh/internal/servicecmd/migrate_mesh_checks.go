@@ -20,7 +20,8 @@ func (c *meshCluster) changes() bool {
 
 // checkConfiguration has the objections to a step that waiting would not resolve.
 func (c *meshCluster) checkConfiguration(context.Context) error {
-	m, mesh := c.m, c.cilium.Mesh
+	m := c.m
+	mesh := c.cilium.Mesh
 	switch {
 	case !c.changes():
 		return nil
@@ -83,7 +84,9 @@ func (c *meshCluster) checkTraffic(ctx context.Context) error {
 
 func (c *meshCluster) objections() error {
 	errs := []error{c.importObjections()}
-	m, to, peers := c.m, c.m.target(c.state.Handover), c.cilium.Mesh.Peers
+	m := c.m
+	to := c.m.target(c.state.Handover)
+	peers := c.cilium.Mesh.Peers
 	for _, s := range c.report.Services {
 		// An undo may be the remedy for backends that Causeway lacks, and a takeover
 		// for a ClusterMesh that is gone.

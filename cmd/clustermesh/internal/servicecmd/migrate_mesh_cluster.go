@@ -98,7 +98,8 @@ func (c *meshCluster) survey(ctx context.Context) (behind []string, err error) {
 		}
 		return nil
 	})
-	c.report, c.nodes = combineHandovers(reports), len(reports)
+	c.report = combineHandovers(reports)
+	c.nodes = len(reports)
 	c.report.Cluster, c.report.Stage = c.status.Cluster, c.state.Stage()
 	for i, s := range c.report.Services {
 		c.report.Services[i].Import = c.importOf(s.Name)

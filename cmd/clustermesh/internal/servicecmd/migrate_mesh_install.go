@@ -89,10 +89,14 @@ func connectArgs(from, to migrate.Mesh, context string) []string {
 
 // execute shows only a command's warnings, unless it fails. Its hints do not apply to a migration.
 func (c *meshCluster) execute(ctx context.Context, args []string) error {
-	e, console := c.m.e, c.m.e.Console
+	e := c.m.e
+	console := c.m.e.Console
 	fmt.Fprintf(e.Err, "%s: clustermesh %s\n", c.context, render.Printable(strings.Join(args, " ")))
 	var out, stderr bytes.Buffer
-	e.Out, e.Err, e.Terminal, e.TerminalErr = &out, &stderr, false, false
+	e.Out = &out
+	e.Err = &stderr
+	e.Terminal = false
+	e.TerminalErr = false
 	err := c.m.execute(ctx, append(args, "--context", c.context, "--kubeconfig", c.kube().Kubeconfig, "--namespace", c.m.namespace))
 	e.Console = console
 	for line := range strings.Lines(stderr.String() + out.String()) {

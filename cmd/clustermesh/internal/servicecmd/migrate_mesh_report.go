@@ -22,7 +22,9 @@ func combineHandovers(nodes []*api.Handover) (all api.Handover) {
 			all.RealIPs = slices.Clone(n.RealIPs)
 		}
 		all.RealIPs = slices.DeleteFunc(all.RealIPs, func(peer string) bool { return !slices.Contains(n.RealIPs, peer) })
-		all.Open, all.Pinned, all.Incomplete = all.Open+n.Open, all.Pinned+n.Pinned, cmp.Or(all.Incomplete, n.Incomplete)
+		all.Open += n.Open
+		all.Pinned += n.Pinned
+		all.Incomplete = cmp.Or(all.Incomplete, n.Incomplete)
 		all.Connections = append(all.Connections, n.Connections...)
 		for _, s := range n.Services {
 			old := services[s.Name]

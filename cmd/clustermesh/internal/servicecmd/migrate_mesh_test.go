@@ -44,9 +44,18 @@ func TestMeshMigrationChecks(t *testing.T) {
 		{"all", func(c *meshCluster) {
 			c.cilium.Alongside.Findings = []migrate.Finding{{Verdict: precheck.Exposed, Subject: "shop/deny"}}
 		}, "exposed: shop/deny"},
-		{"all", func(c *meshCluster) { c.nodes, c.cilium.Mesh.Nodes = 2, 3 }, "2 of 3 nodes"},
-		{"undo", func(c *meshCluster) { c.nodes, c.cilium.Mesh.Nodes = 2, 3 }, accepted},
-		{"all", func(c *meshCluster) { c.cilium.Mesh.Encrypted, c.status.Encryption.Mode = true, "off" }, "encrypted in Cilium"},
+		{"all", func(c *meshCluster) {
+			c.nodes = 2
+			c.cilium.Mesh.Nodes = 3
+		}, "2 of 3 nodes"},
+		{"undo", func(c *meshCluster) {
+			c.nodes = 2
+			c.cilium.Mesh.Nodes = 3
+		}, accepted},
+		{"all", func(c *meshCluster) {
+			c.cilium.Mesh.Encrypted = true
+			c.status.Encryption.Mode = "off"
+		}, "encrypted in Cilium"},
 		{"finish", func(c *meshCluster) { c.cilium.Mesh.Proxies = []string{"edge"} }, "edge would lose"},
 		{"finish", func(c *meshCluster) { c.report.Incomplete = "no sock_diag" }, "no sock_diag"},
 		{"finish", func(c *meshCluster) { c.report.Open = 1 }, accepted},
@@ -61,7 +70,10 @@ func TestMeshMigrationChecks(t *testing.T) {
 		{"finish", imported(true, false, "east"), "has no export in Causeway"},
 		{"finish", imported(false, false, "west"), "has no export in Causeway"},
 		{"undo", func(c *meshCluster) { c.operator.HasMCS = true }, "does not maintain"},
-		{"undo", func(c *meshCluster) { c.operator.HasMCS, c.operator.Running = true, []string{cilium.MCSKey} }, accepted},
+		{"undo", func(c *meshCluster) {
+			c.operator.HasMCS = true
+			c.operator.Running = []string{cilium.MCSKey}
+		}, accepted},
 	} {
 		m := &meshMigration{all: tc.step == "all", undo: tc.step == "undo", finish: tc.step == "finish"}
 		if strings.Contains(tc.step, "/") {

@@ -140,7 +140,8 @@ func balancing(s api.Service, f api.Frontend) (clusters string, algorithm lb.L7A
 	clusters = string(f.Affinity)
 	proxied := f.Proxied()
 	if i := slices.IndexFunc(s.Routes, func(r lb.Route) bool { return r.Port == f.ServicePort }); i >= 0 && proxied {
-		clusters, algorithm = string(s.Routes[i].Options.Affinity), s.Routes[i].Options.Algorithm
+		clusters = string(s.Routes[i].Options.Affinity)
+		algorithm = s.Routes[i].Options.Algorithm
 	}
 	switch {
 	case f.Split != nil && f.Split.Nearest:
@@ -180,7 +181,9 @@ func declarers(s api.Service) string {
 // backendCounts counts the backends of one port by cluster, and those that get
 // new connections if not all do: "east 0 of 2 (drained), west 1 of 2 (not on node2)".
 func backendCounts(backends []api.Backend, port lb.PortKey) string {
-	count, serving, drained := map[string]int{}, map[string]int{}, map[string]bool{}
+	count := map[string]int{}
+	serving := map[string]int{}
+	drained := map[string]bool{}
 	avoided := map[string][]string{}
 	for _, b := range backends {
 		if b.Standby && b.Quarantined {

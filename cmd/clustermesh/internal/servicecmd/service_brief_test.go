@@ -38,7 +38,8 @@ func TestListOnATerminalIsBriefAndSaysWhatIsDown(t *testing.T) {
 		return out.String()
 	}
 
-	terminal, pipe := listed(80), listed(0)
+	terminal := listed(80)
+	pipe := listed(0)
 	for _, want := range []string{`cart .* done\n`, `ledger .* down\n`, `remote +100.105.0.3`, "wide adds the aliases"} {
 		if !regexp.MustCompile(want).MatchString(terminal) {
 			t.Errorf("a terminal lacks %s:\n%s", want, terminal)

@@ -8,7 +8,8 @@ import (
 )
 
 func TestWorstStatusOfAFrontend(t *testing.T) {
-	done, failed := api.RowStatus{Kind: "done"}, api.RowStatus{Kind: "error", Error: "map full"}
+	done := api.RowStatus{Kind: "done"}
+	failed := api.RowStatus{Kind: "error", Error: "map full"}
 	port := lb.PortKey{Port: "80"}
 	backend := func(s api.RowStatus) api.Backend {
 		return api.Backend{Port: port, Status: s}

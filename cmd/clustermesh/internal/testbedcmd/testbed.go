@@ -193,7 +193,8 @@ needs --kubernetes, and none, cilium and cilium-kpr need --kubernetes and --bare
 }
 
 func printUp(p *render.Printer, bed *testbed.Bed, o testbed.Options) {
-	first, dir := o.Clusters[0]+"/node1", ""
+	first := o.Clusters[0] + "/node1"
+	dir := ""
 	if bed.Dir() != testbed.DefaultDir {
 		dir = " --dir " + bed.Dir()
 	}
@@ -253,7 +254,8 @@ Exit codes:
 		Example: "  clustermesh testbed down\n  clustermesh testbed down --dir /run/mine",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			p, dir := testbedPrinter(cmd), testbedDir(cmd)
+			p := testbedPrinter(cmd)
+			dir := testbedDir(cmd)
 			there, err := testbed.Leftovers(dir)
 			if err != nil {
 				return err

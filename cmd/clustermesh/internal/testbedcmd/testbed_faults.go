@@ -127,7 +127,8 @@ would also hit the others.`,
   clustermesh testbed partition east/node1 east/node2 --port udp/7956`,
 		Args: locationArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p.A, p.B = args[0], args[1]
+			p.A = args[0]
+			p.B = args[1]
 			bed, err := openBed(cmd)
 			if err != nil {
 				return err
@@ -233,7 +234,8 @@ encryption. An IPv6 underlay adds 20 more.`,
 			return nil
 		},
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
-			p.A, p.B = args[0], args[1]
+			p.A = args[0]
+			p.B = args[1]
 			if p.Size, err = strconv.Atoi(args[2]); err != nil {
 				return cli.UsageError("invalid size %q: use a number of bytes, such as 1400", args[2])
 			}

@@ -51,7 +51,8 @@ func machineCommand(
 			if err != nil {
 				return err
 			}
-			machines, name := testbed.MachinesOf(bed), args[0]
+			machines := testbed.MachinesOf(bed)
+			name := args[0]
 			if err := do(machines, cmd.Context(), name); err != nil {
 				return showLog(cmd, err)
 			}

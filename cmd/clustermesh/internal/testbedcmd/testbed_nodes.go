@@ -103,11 +103,13 @@ drain the old one and remove it. If the drain times out, both nodes remain.`,
 			if err != nil {
 				return err
 			}
-			ctx, replace := cmd.Context(), nodes.Replace
+			ctx := cmd.Context()
+			replace := nodes.Replace
 			if drain.enabled {
 				limited, cancel := context.WithTimeout(ctx, drain.timeout)
 				defer cancel()
-				ctx, replace = limited, nodes.Roll
+				ctx = limited
+				replace = nodes.Roll
 			}
 			name, err := replace(ctx, n.Cluster, n.Node, o)
 			if err != nil && name != "" {

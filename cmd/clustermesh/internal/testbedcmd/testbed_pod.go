@@ -42,7 +42,10 @@ listening. Otherwise the pod is ready immediately.`,
 			if err != nil {
 				return cli.UsageError("%w", err)
 			}
-			spec.Cluster, spec.Node, spec.Name, spec.Command = node.Cluster, node.Node, args[1], args[2:]
+			spec.Cluster = node.Cluster
+			spec.Node = node.Node
+			spec.Name = args[1]
+			spec.Command = args[2:]
 			if spec.Labels, err = testbed.ParseLabels(labels); err != nil {
 				return cli.UsageError("--labels: %w", err)
 			}

@@ -76,7 +76,8 @@ func checkScenario(cmd *cobra.Command, o testbed.ScenarioOptions) error {
 }
 
 func runScenario(e *cli.Env, cmd *cobra.Command, o testbed.ScenarioOptions) error {
-	p, began := e.Printer(), e.Now()
+	p := e.Printer()
+	began := e.Now()
 	o.Report = func(event testbed.ScenarioEvent) { printScenarioEvent(p, event) }
 	err := testbed.RunScenario(cmd.Context(), o)
 	switch {
@@ -93,7 +94,8 @@ func printScenarioEvent(p *render.Printer, e testbed.ScenarioEvent) {
 	if !e.Done {
 		return
 	}
-	line, verdict := "", p.Paint(render.Green, "ok    ")
+	line := ""
+	verdict := p.Paint(render.Green, "ok    ")
 	if e.Line > 0 {
 		line = fmt.Sprint(e.Line)
 	}

@@ -43,7 +43,8 @@ func execute(ctx context.Context, steps []step, finished func(step, stepResult) 
 	var failures []error
 	for i, s := range steps {
 		fmt.Printf("=== [%d/%d] %s\n", i+1, len(steps), s.name)
-		began, before := time.Now(), r.report
+		began := time.Now()
+		before := r.report
 		err := r.run(ctx, s)
 		if err != nil {
 			failures = append(failures, fmt.Errorf("%s: %w", s.name, err))
@@ -163,7 +164,8 @@ var words = regexp.MustCompile(`\w{1,24}`)
 // command runs in a process group, so that a signal reaches the test binaries.
 func command(ctx context.Context, name string, args ...string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, name, args...)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGINT) }
 	cmd.WaitDelay = time.Minute

@@ -34,7 +34,8 @@ func fuzz(ctx context.Context, tests []test, args []string) error {
 	}
 	defer os.RemoveAll(temp)
 	f := fuzzer{binary: filepath.Join(temp, "fuzz.test"), cache: strings.TrimSpace(string(cache)), duration: *duration}
-	passed, failed := 0, []string{}
+	passed := 0
+	failed := []string{}
 	for _, t := range tests {
 		name := t.dir + "/" + t.name
 		if !strings.HasPrefix(t.name, "Fuzz") || !selected.MatchString(name) {
@@ -77,7 +78,8 @@ type fuzzer struct {
 func (f *fuzzer) run(ctx context.Context, t test) (output []byte, err error) {
 	command := func(name string, args ...string) ([]byte, error) {
 		cmd := exec.CommandContext(ctx, name, args...)
-		cmd.Dir, cmd.WaitDelay = t.dir, 10*time.Second
+		cmd.Dir = t.dir
+		cmd.WaitDelay = 10 * time.Second
 		cmd.Cancel = func() error { return cmd.Process.Signal(os.Interrupt) } // It stops its workers.
 		return cmd.CombinedOutput()
 	}

@@ -63,7 +63,8 @@ func classifyEndToEnd(root fs.FS, tests []test) error {
 	reading := graph.reaching(docsPath.MatchString)
 	for i, t := range tests {
 		if t.dir == e2e {
-			tests[i].measures, tests[i].readsDocs = measuring[t.name], reading[t.name]
+			tests[i].measures = measuring[t.name]
+			tests[i].readsDocs = reading[t.name]
 		}
 	}
 	return nil

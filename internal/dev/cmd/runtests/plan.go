@@ -157,7 +157,8 @@ func promisesStep(name string, all []test, mode string) step {
 	s := named(name, testenv.TierRelease, false, filter(all, func(t test) bool {
 		return t.dir == e2e && ((t.tag == "promises" && !t.policySuite()) || (t.ordinary() && t.measures))
 	}))
-	s.args, s.env = append(s.args, "-tags=promises", "-parallel=1", "-timeout=3h"), []string{mode}
+	s.args = append(s.args, "-tags=promises", "-parallel=1", "-timeout=3h")
+	s.env = []string{mode}
 	return s
 }
 

@@ -35,7 +35,8 @@ func TestSlowTestsMeetTheRaceDetectorOnlyInTheReleaseTier(t *testing.T) {
 		t.Fatal(err)
 	}
 
-	merge, release := mergeSteps(all)[0], areaSteps(all, "race")[0]
+	merge := mergeSteps(all)[0]
+	release := areaSteps(all, "race")[0]
 	for _, name := range slowWithRace {
 		same := func(one test) bool { return one.name == name && matches(concurrent, one.dir) }
 		if slices.ContainsFunc(merge.tests, same) {

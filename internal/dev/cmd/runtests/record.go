@@ -91,7 +91,8 @@ func (r *record) add(area, commit string, steps []step, result stepResult) error
 	}
 	a.Commit = commit
 	a.Steps = append(filter(a.current(steps), func(old stepResult) bool { return old.Name != result.Name }), result)
-	a.At, a.Seconds = time.Now().UTC().Truncate(time.Second), 0
+	a.At = time.Now().UTC().Truncate(time.Second)
+	a.Seconds = 0
 	for _, s := range a.Steps {
 		a.Seconds += s.Seconds
 	}

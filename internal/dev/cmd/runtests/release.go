@@ -50,7 +50,8 @@ func resume(ctx context.Context, w io.Writer, r *record, commit string, steps []
 		return nil
 	}
 	return run(ctx, left, func(s step, result stepResult) error {
-		result.Inputs, result.Delegated = s.inputs, s.delegates
+		result.Inputs = s.inputs
+		result.Delegated = s.delegates
 		return r.add(s.area, commit, filter(steps, func(other step) bool { return other.area == s.area }), result)
 	})
 }

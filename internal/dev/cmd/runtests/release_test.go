@@ -80,7 +80,8 @@ func TestReleaseRunResumes(t *testing.T) {
 func TestMeasuredTestRunsOnce(t *testing.T) {
 	plain := test{module: ".", dir: e2e, name: "TestPlain", tier: testenv.TierRelease, area: testenv.Mesh}
 	timed := plain
-	timed.name, timed.measures = "TestTimed", true
+	timed.name = "TestTimed"
+	timed.measures = true
 	r, err := loadRecord(filepath.Join(t.TempDir(), recordFile))
 	if err != nil {
 		t.Fatal(err)

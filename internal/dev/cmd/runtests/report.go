@@ -37,7 +37,8 @@ var logLine = regexp.MustCompile(`^\s+\S+\.go:\d+: (.*)`)
 // read adds the results of a step. It returns an error for the step's tests
 // that neither ran nor gave a reason of their own for skipping.
 func (r *report) read(events io.Reader, s step) error {
-	logged, done := map[string]string{}, map[string]bool{}
+	logged := map[string]string{}
+	done := map[string]bool{}
 	lines := bufio.NewScanner(events)
 	lines.Buffer(nil, 1<<24)
 	for lines.Scan() {

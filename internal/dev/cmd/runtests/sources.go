@@ -52,7 +52,8 @@ func readSources(root fs.FS, names []string) *sources {
 		if err != nil {
 			continue // Git still lists a deleted file.
 		}
-		f, dir := sourceFile{name: name, digest: sha256.Sum256(content)}, path.Dir(name)
+		f := sourceFile{name: name, digest: sha256.Sum256(content)}
+		dir := path.Dir(name)
 		if path.Ext(name) == ".go" {
 			f.importable = moduleOf(root, dir) == "." && !strings.Contains(name, "testdata/")
 			// testenv, which all tests import, builds only other modules.
@@ -92,9 +93,12 @@ func (s *sources) addImported(set map[string]bool, dirs ...string) {
 // any file, so it omits only Go code that the step does not compile, and docs
 // that it does not read.
 func (s *sources) inputs(st step) string {
-	tested, compiled, readsDocs := map[string]bool{}, map[string]bool{}, false
+	tested := map[string]bool{}
+	compiled := map[string]bool{}
+	readsDocs := false
 	for _, t := range st.tests {
-		tested[t.dir], readsDocs = true, readsDocs || t.readsDocs
+		tested[t.dir] = true
+		readsDocs = readsDocs || t.readsDocs
 	}
 	for dir := range tested {
 		s.addImported(compiled, dir)

@@ -46,7 +46,8 @@ func Start(t testing.TB) *Page {
 		chromedp.Flag("host-resolver-rules", "MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"), chromedp.Flag("no-proxy-server", true),
 		chromedp.Flag("hide-scrollbars", true),
 		chromedp.ModifyCmdFunc(func(cmd *exec.Cmd) {
-			process, cmd.SysProcAttr = cmd, &syscall.SysProcAttr{Setpgid: true}
+			process = cmd
+			cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		}))
 	allocator, stop := chromedp.NewExecAllocator(context.Background(), options...)
 	ctx, cancel := chromedp.NewContext(allocator)

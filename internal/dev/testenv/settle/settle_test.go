@@ -71,7 +71,9 @@ func TestSourceOnAnotherInterfaceWorksAfterwards(t *testing.T) {
 
 // dialFromLoopback connects from an address on lo to a closed port of a neighbor.
 func dialFromLoopback(t *testing.T) error {
-	source, nearIP, farIP := net.ParseIP("fd00::1"), net.ParseIP("2001:db8::1"), net.ParseIP("2001:db8::2")
+	source := net.ParseIP("fd00::1")
+	nearIP := net.ParseIP("2001:db8::1")
+	farIP := net.ParseIP("2001:db8::2")
 	configure := func(name string, ip net.IP) error {
 		link, err := netlink.LinkByName(name)
 		if err != nil {

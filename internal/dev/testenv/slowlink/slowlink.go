@@ -53,7 +53,10 @@ func (l *Link) Dial(ctx context.Context, dial func() (net.Conn, error)) (net.Con
 	}
 	client, near := net.Pipe()
 	open, cancel := context.WithCancel(context.Background())
-	context.AfterFunc(open, func() { _, _ = near.Close(), server.Close() })
+	context.AfterFunc(open, func() {
+		_ = near.Close()
+		_ = server.Close()
+	})
 	go l.forward(open, cancel, 0, server, near)
 	go l.forward(open, cancel, 1, near, server)
 	return &conn{client, cancel}, nil

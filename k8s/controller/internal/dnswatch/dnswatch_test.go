@@ -85,7 +85,8 @@ func TestResponses(t *testing.T) {
 	defer socket.Close()
 
 	go dns.ActivateAndServe(nil, socket, dns.HandlerFunc(func(w dns.ResponseWriter, query *dns.Msg) {
-		name, response := query.Question[0].Name, new(dns.Msg).SetReply(query)
+		name := query.Question[0].Name
+		response := new(dns.Msg).SetReply(query)
 		response.Rcode = map[string]int{"gone.test.": dns.RcodeNameError, "broken.test.": dns.RcodeServerFailure}[name]
 		for _, text := range zone[name] {
 			record, _ := dns.NewRR(text)

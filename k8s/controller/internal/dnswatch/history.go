@@ -49,18 +49,23 @@ func (h *history) record(found answer, err error, now time.Time) time.Duration {
 
 		return minPause
 	}
-	h.failures, h.Problem, h.Failing = 0, "", time.Time{}
+	h.failures = 0
+	h.Problem = ""
+	h.Failing = time.Time{}
 
 	if len(found.addresses) == 0 {
 		return h.recordNegative(found.ttl, now)
 	}
-	h.negatives, h.cachedUntil = 0, time.Time{}
+	h.negatives = 0
+	h.cachedUntil = time.Time{}
 
 	h.changes = slices.DeleteFunc(h.changes, func(at time.Time) bool { return now.Sub(at) > rotationWindow })
 	if h.Known && !slices.Equal(h.Addresses, found.addresses) {
 		h.changes = append(h.changes, now)
 	}
-	h.Known, h.Addresses, h.Rotates = true, found.addresses, len(h.changes) >= rotations
+	h.Known = true
+	h.Addresses = found.addresses
+	h.Rotates = len(h.changes) >= rotations
 	h.Fallback = found.fallback
 
 	return min(max(found.ttl, minPause), maxPause)
@@ -77,7 +82,8 @@ func (h *history) recordNegative(ttl time.Duration, now time.Time) time.Duration
 		return minPause
 	}
 
-	h.Known, h.Addresses = true, nil
+	h.Known = true
+	h.Addresses = nil
 	h.Fallback = false
 	return idlePause
 }

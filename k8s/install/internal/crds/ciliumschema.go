@@ -77,7 +77,8 @@ var (
 )
 
 func ciliumSpecSchema(maxRules int) openAPI {
-	subject, boolean := closedByCEL(selectorFields()), openAPI{"type": "boolean"}
+	subject := closedByCEL(selectorFields())
+	boolean := openAPI{"type": "boolean"}
 	spec := closedByCEL(properties{
 		"endpointSelector": subject, "nodeSelector": subject,
 		"ingress": boundedList(ciliumRuleSchema("from", allowPortsSchema()), maxRules),

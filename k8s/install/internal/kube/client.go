@@ -43,7 +43,8 @@ type API interface {
 func Open(cfg *rest.Config) (*Client, error) {
 	cfg = rest.CopyConfig(cfg)
 	cfg.UserAgent = UserAgent
-	cfg.QPS, cfg.Burst = 50, 100 // a short-lived client that sends about forty requests
+	cfg.QPS = 50
+	cfg.Burst = 100 // a short-lived client that sends about forty requests
 	cfg.Wrap(func(next http.RoundTripper) http.RoundTripper { return retryTransport{next} })
 
 	core, err := k8s.CoreClient(cfg)

@@ -49,7 +49,8 @@ func fieldDifferences(path string, before, after any) (all []string) {
 		return all
 	case string: // compare files line by line
 		if a, ok := after.(string); ok {
-			was, is := strings.Split(b, "\n"), strings.Split(a, "\n")
+			was := strings.Split(b, "\n")
+			is := strings.Split(a, "\n")
 			return []string{path + ": " + linesNotIn(was, is) + " → " + linesNotIn(is, was)}
 		}
 	}

@@ -94,7 +94,8 @@ func stopIstio(t *testing.T, name string) {
 func TestBesideIstio(t *testing.T) {
 	for _, istioFirst := range []bool{false, true} {
 		f := testNode(t, naming.ModeChained)
-		other, own := filepath.Join(f.ConfDir, "10-calico.conflist"), filepath.Join(f.ConfDir, configName)
+		other := filepath.Join(f.ConfDir, "10-calico.conflist")
+		own := filepath.Join(f.ConfDir, configName)
 		write(t, other, []byte(calico))
 		if istioFirst {
 			istio(t, f)

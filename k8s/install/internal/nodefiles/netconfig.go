@@ -25,7 +25,8 @@ var configPollInterval = 5 * time.Second // a variable for tests
 // plugin's until ctx is done. It does not recreate a missing configuration,
 // since that means it was uninstalled.
 func FollowConfig(ctx context.Context, confDir string, log *slog.Logger) {
-	f, lastError := Files{Mode: naming.ModeChained, ConfDir: confDir}, ""
+	f := Files{Mode: naming.ModeChained, ConfDir: confDir}
+	lastError := ""
 	for {
 		changed, err := f.follow()
 		switch {
@@ -235,7 +236,8 @@ func withoutOurs(fields map[string]any) (found bool) {
 	for key, value := range fields {
 		list, _ := value.([]any)
 		if key == "plugins" && len(list) > 1 && slices.ContainsFunc(list, isOurs) {
-			fields[key], found = slices.DeleteFunc(list, isOurs), true
+			fields[key] = slices.DeleteFunc(list, isOurs)
+			found = true
 		}
 		for _, inner := range list {
 			if inner, ok := inner.(map[string]any); ok {

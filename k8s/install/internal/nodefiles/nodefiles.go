@@ -163,7 +163,8 @@ func Undo(f Files) error {
 // pods, and the node would be drained as NotReady. The plugin binary is kept for
 // those pods.
 func GiveBack(f Files) (given bool, err error) {
-	first, last := filepath.Join(f.ConfDir, configName), filepath.Join(f.ConfDir, lastConfigName)
+	first := filepath.Join(f.ConfDir, configName)
+	last := filepath.Join(f.ConfDir, lastConfigName)
 	others, err := f.networks()
 	if err != nil {
 		return false, err
@@ -233,7 +234,8 @@ func sameContent(a, b string) bool {
 		return false
 	}
 	defer y.Close()
-	left, right := make([]byte, 1<<20), make([]byte, 1<<20)
+	left := make([]byte, 1<<20)
+	right := make([]byte, 1<<20)
 	for {
 		n, errX := io.ReadFull(x, left)
 		m, errY := io.ReadFull(y, right)

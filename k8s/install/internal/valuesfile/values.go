@@ -39,7 +39,8 @@ func (g Generator) sectionYAML(section string, example bool) (text string) {
 		if section == "" {
 			text += "\n"
 		}
-		key, s := name[strings.LastIndexByte(name, '.')+1:], installopt.Sections[name]
+		key := name[strings.LastIndexByte(name, '.')+1:]
+		s := installopt.Sections[name]
 		switch o := installopt.ByValue(name); {
 		case o.Value != "":
 			value := g.chartDefault(o)
@@ -79,7 +80,8 @@ func yamlComment(description string) (text string) {
 	line := "#"
 	for word := range strings.FieldsSeq(helmvalues.Reword(description) + ".") {
 		if len(line)+len(word) >= 92 {
-			text, line = text+line+"\n", "#"
+			text = text + line + "\n"
+			line = "#"
 		}
 		line += " " + word
 	}

@@ -49,7 +49,8 @@ func (l *loader) generateApplications(set *object) (all []*object) {
 		template.Data = merged(fields, tree{"apiVersion": "argoproj.io/v1alpha1", "kind": "Application"})
 
 		application := *set
-		application.node, application.problem = template, problem
+		application.node = template
+		application.problem = problem
 		all = append(all, l.bindPaths(&application, 0)...)
 	}
 	return all
@@ -116,7 +117,9 @@ func (l *loader) generateFromGit(from *file, git node) (all []parameters) {
 	}
 
 	for _, match := range included {
-		p, dir, local := parameters{}, match, l.inRepository(from, match)
+		p := parameters{}
+		dir := match
+		local := l.inRepository(from, match)
 		if slices.Contains(excluded, match) || isDir(local) != (git.Get("directories").Data != nil) {
 			continue
 		}

@@ -33,8 +33,10 @@ func (s *scope) argoReleases(o *object) (all []*release) {
 // values, and then parameters. It returns nil if the source is no chart.
 func (s *scope) argoRelease(o *object, source node) *release {
 	r := s.newRelease(o)
-	helm, path := source.Get("helm"), source.Get("path").Text()
-	url, revision := source.Get("repoURL").Text(), source.Get("targetRevision").Text()
+	helm := source.Get("helm")
+	path := source.Get("path").Text()
+	url := source.Get("repoURL").Text()
+	revision := source.Get("targetRevision").Text()
 	local := s.inRepository(o.file, path)
 
 	dir := ""

@@ -43,7 +43,8 @@ func isCiliumChart(name string) bool { return chartReference().MatchString(path.
 
 // useChart names a remote chart.
 func (r *release) useChart(name, version string) {
-	r.chartName, r.version = name, version
+	r.chartName = name
+	r.version = version
 	match := chartReference().FindStringSubmatch(path.Base(name))
 
 	switch {
@@ -187,7 +188,8 @@ func (r *release) addSubchart(dir string, dependency node) {
 	inner.useLocalChart(subchart)
 	r.values = tree{r.alias: inner.values}
 	r.version = cmp.Or(inner.version, r.version)
-	r.read, r.problems = inner.read, append(r.problems, inner.problems...)
+	r.read = inner.read
+	r.problems = append(r.problems, inner.problems...)
 	for path, origin := range inner.origins {
 		r.origins[r.alias+"."+path] = origin
 	}

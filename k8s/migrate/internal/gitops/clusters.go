@@ -68,7 +68,8 @@ func (a *anchor) owns(o *object, all []*anchor) bool {
 		ours, _ := nameAgainst(a.route, other.route)
 		path := words(o.route[min(fork, sharedPrefix(o.route, a.route)):]...)
 
-		theirIndex, ourIndex := indexOf(theirs, path), indexOf(ours, path)
+		theirIndex := indexOf(theirs, path)
+		ourIndex := indexOf(ours, path)
 		if theirIndex < ourIndex || (theirIndex == ourIndex && theirIndex < len(path) && len(theirs) > len(ours)) {
 			return false
 		}

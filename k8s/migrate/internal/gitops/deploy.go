@@ -123,7 +123,8 @@ func (d *deployment) deployedBy(o *object) (all []*object) {
 
 // deploySource returns the objects in one of an Application's sources.
 func (d *deployment) deploySource(by *object, source node) []*object {
-	path, changes := source.Get("path").Text(), source.Get("kustomize")
+	path := source.Get("path").Text()
+	changes := source.Get("kustomize")
 	if path == "" {
 		return nil
 	}

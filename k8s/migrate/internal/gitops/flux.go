@@ -75,7 +75,8 @@ func (r *release) readFluxChart(spec node) {
 		return
 	}
 
-	name, ref := template.Get("chart").Text(), template.Get("sourceRef")
+	name := template.Get("chart").Text()
+	ref := template.Get("sourceRef")
 	files := append(template.Get("valuesFile").Items(), template.Get("valuesFiles").Items()...)
 	if kind := ref.Get("kind").Text(); kind != "GitRepository" && kind != "Bucket" {
 		r.useChart(name, template.Get("version").Text())
@@ -102,8 +103,10 @@ func (r *release) readFluxChart(spec node) {
 
 // addReference merges an entry of valuesFrom.
 func (r *release) addReference(ref node) {
-	kind, name := ref.Get("kind").Text(), ref.Get("name").Text()
-	key, path := cmp.Or(ref.Get("valuesKey").Text(), "values.yaml"), ref.Get("targetPath").Text()
+	kind := ref.Get("kind").Text()
+	name := ref.Get("name").Text()
+	key := cmp.Or(ref.Get("valuesKey").Text(), "values.yaml")
+	path := ref.Get("targetPath").Text()
 	optional := ref.Get("optional").Data == true
 	if (kind != "ConfigMap" && kind != "Secret") || placeholder.In(key+path) {
 		r.fail(ref, "an entry of valuesFrom names no ConfigMap or Secret with a literal key")

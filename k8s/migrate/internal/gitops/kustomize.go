@@ -264,7 +264,8 @@ func (s *scope) helmChartsRelease(o *object) *release {
 			r.addFile(ref, beside(o.file.dir(), ref.Text()))
 		}
 	}
-	valuesFile, inline := entry.Get("valuesFile"), entry.Get("valuesInline")
+	valuesFile := entry.Get("valuesFile")
+	inline := entry.Get("valuesInline")
 	if valuesFile.Data == nil {
 		valuesFile = entry.Get("values")
 	}

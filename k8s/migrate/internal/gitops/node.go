@@ -196,13 +196,15 @@ func (n node) Source() string {
 // position returns the node's syntax and the line of its key. For a missing node, it
 // returns nil and the line of the nearest key above it.
 func (n node) position() (*yaml.Node, int) {
-	at, line := n.doc.positions(), 1
+	at := n.doc.positions()
+	line := 1
 	for _, step := range n.path {
 		key, value := stepInto(at, step)
 		if key == nil {
 			return nil, n.doc.line + line - 1
 		}
-		at, line = value, key.Line
+		at = value
+		line = key.Line
 	}
 	return at, n.doc.line + line - 1
 }

@@ -104,7 +104,8 @@ func (k overlay) commandFor(objects []*object) string {
 func (k overlay) patches(objects []*object) (all []patch) {
 	for _, field := range []string{"patchesStrategicMerge", "patches", "patchesJson6902"} {
 		for _, entry := range k.spec.Get(field).Items() {
-			text, path := entry.Get("patch"), entry.Get("path")
+			text := entry.Get("patch")
+			path := entry.Get("path")
 			switch {
 			case entry.Fields() != nil:
 			case strings.Contains(entry.Text(), ":"):
@@ -154,7 +155,8 @@ func matchesPattern(pattern, text string) bool {
 
 // targets returns the objects that a patch may select. Their labels are left to kustomize.
 func (k overlay) targets(p patch, objects []*object) (targets []*object) {
-	kind, name := p.selector("kind", "kind"), p.selector("name", "metadata.name")
+	kind := p.selector("kind", "kind")
+	name := p.selector("name", "metadata.name")
 	namespace := p.selector("namespace", "metadata.namespace")
 
 	for _, o := range objects {
@@ -189,7 +191,8 @@ func (p patch) changesRendering(kind, name string) bool {
 
 // changesCilium reports whether a patch has Cilium's values or settings.
 func (p patch) changesCilium() bool {
-	kind, name := p.selector("kind", "kind"), p.selector("name", "metadata.name")
+	kind := p.selector("kind", "kind")
+	name := p.selector("name", "metadata.name")
 	if name != "" && p.changesRendering(kind, name) {
 		return true
 	}
@@ -320,9 +323,11 @@ type patchResult struct {
 
 // runKustomize builds a kustomization whose only resource is objects.yaml.
 func runKustomize(kustomization, objects []byte) (string, error) {
-	program, verb := "kustomize", "build"
+	program := "kustomize"
+	verb := "build"
 	if _, err := exec.LookPath(program); err != nil {
-		program, verb = "kubectl", "kustomize"
+		program = "kubectl"
+		verb = "kustomize"
 	}
 	if _, err := exec.LookPath(program); err != nil {
 		return "", errors.New("neither kustomize nor kubectl is installed")

@@ -391,6 +391,7 @@ func (r *release) descend() bool {
 		}
 	}
 	r.origins = origins
-	r.prefix, r.alias = r.alias+".", ""
+	r.prefix = r.alias + "."
+	r.alias = ""
 	return enabled
 }

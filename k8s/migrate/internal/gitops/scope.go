@@ -59,7 +59,8 @@ func (s *scope) find(from *object, kind, namespace, name string) (*object, error
 
 		switch closer := sharedPrefix(from.route, o.route) - sharedPrefix(from.route, cmp.Or(best, o).route); {
 		case best == nil || closer > 0:
-			best, rival = o, nil
+			best = o
+			rival = nil
 		case closer == 0 && !reflect.DeepEqual(best.Data, o.Data):
 			rival = o
 		}
@@ -126,7 +127,9 @@ func (s *scope) substitute(n node, owner *object) node {
 		if match == nil {
 			return "", false
 		}
-		name, operator, fallback := match[1]+match[2], match[3], match[4]
+		name := match[1] + match[2]
+		operator := match[3]
+		fallback := match[4]
 
 		value, state := s.lookUp(name, owner)
 		switch {

@@ -84,7 +84,8 @@ func (r *release) setAll(set node) {
 	}
 
 	for _, item := range set.Items() {
-		name, value := item.Get("name").Text(), item.Get("value")
+		name := item.Get("name").Text()
+		value := item.Get("value")
 		switch {
 		case name == "" && strings.Contains(value.Text(), "="): // Ansible
 			r.set(value.Text(), item)
@@ -104,7 +105,8 @@ func (s *scope) openShiftRelease(o *object) *release {
 	r.add(o.Get("spec"))
 
 	if _, nested := r.values["cilium"]; nested {
-		r.form, r.alias = umbrellaChart, "cilium"
+		r.form = umbrellaChart
+		r.alias = "cilium"
 	}
 	return r.finish()
 }

@@ -52,11 +52,13 @@ func (b bgp) addAdvertisements(s session, peers []string) {
 		}
 		i := slices.IndexFunc(all, func(m merged) bool { return reflect.DeepEqual(m.spec, spec) })
 		if i < 0 {
-			i, all = len(all), append(all, merged{spec: spec})
+			i = len(all)
+			all = append(all, merged{spec: spec})
 		}
 		m := &all[i]
 		m.afis, afis = append(m.afis, r.afi), append(afis, r.afi)
-		m.communities, m.preference = append(m.communities, b.communities(r)...), max(m.preference, r.Attributes.LocalPreference)
+		m.communities = append(m.communities, b.communities(r)...)
+		m.preference = max(m.preference, r.Attributes.LocalPreference)
 	}
 	for i, m := range all {
 		if slices.ContainsFunc(afis, func(afi string) bool { return b.mayAssign(afi) && !slices.Contains(m.afis, afi) }) {

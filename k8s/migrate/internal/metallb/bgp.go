@@ -155,7 +155,8 @@ func (b bgp) addPeers(s session) (names []string) {
 		own.local.LocalASN = cmp.Or(own.local.LocalASN, s.local.LocalASN)
 		for _, p := range own.local.Peers {
 			if p.Name == s.peer.Name {
-				own.peer.LocalAddress, own.peer.LocalPort = p.LocalAddress, p.LocalPort
+				own.peer.LocalAddress = p.LocalAddress
+				own.peer.LocalPort = p.LocalPort
 			}
 		}
 		b.report(o.ID, precheck.Works, "Its BGPPeers assume that the label %s is the node's name", corev1.LabelHostname)
@@ -193,7 +194,8 @@ func (b bgp) addPeer(s session, node string) []string {
 	if s.local.LocalASN == 0 {
 		return nil
 	}
-	c, hold := s.config, cmp.Or(s.config.Timers.HoldTimeSeconds, 90)
+	c := s.config
+	hold := cmp.Or(s.config.Timers.HoldTimeSeconds, 90)
 	spec := fields{
 		"myASN": s.local.LocalASN, "peerASN": s.peer.PeerASN, "peerAddress": s.peer.PeerAddress,
 		"peerPort": c.Transport.PeerPort, "routerID": s.local.RouterID, "sourceAddress": s.peer.LocalAddress,

@@ -84,7 +84,8 @@ func (t *translation) addPool(p decoded[poolSpec]) {
 	}
 	spec := fields{"addresses": addresses, "serviceAllocation": t.allocation(p)}
 	if p.spec.Disabled {
-		spec["autoAssign"], t.needsMetalLB = new(false), true
+		spec["autoAssign"] = new(false)
+		t.needsMetalLB = true
 		t.report(p.ID, precheck.Differs, "disabled becomes autoAssign: false, under which Services can still request its IPs")
 	}
 	t.emit("v1beta1", "IPAddressPool", p.Name, spec)

@@ -118,7 +118,8 @@ func (t *translation) patchService(s corev1.Service, ownPool bool) {
 			"to share an IP only if they request it")
 	}
 
-	kind, added := idOf(s).Kind, implicitLabels(s)
+	kind := idOf(s).Kind
+	added := implicitLabels(s)
 	maps.DeleteFunc(added, func(key, _ string) bool { return !t.labelKeys[key] || kind != routing.KindService })
 	meta := withoutEmpty(fields{"annotations": withoutEmpty(annotations), "labels": added})
 	if len(meta) == 0 {

@@ -164,7 +164,8 @@ func (m *masker) insertion(i int, expression string) string {
 		column += min(width, maxColumn)
 	}
 
-	indent, hidden := strings.Repeat(" ", column), Hide(expression)
+	indent := strings.Repeat(" ", column)
+	hidden := Hide(expression)
 	if strings.HasPrefix(m.neighbor(i, -1), indent+"- ") || strings.HasPrefix(m.neighbor(i, +1), indent+"- ") {
 		return indent + "- " + hidden
 	}

@@ -242,7 +242,8 @@ func (s *Settings) AddConfig(o Origin, data map[string]any) {
 func (s *Settings) AddFlags(o Origin, args []string) {
 	o.Layer = flags
 	o.Locate = nil
-	data, last := map[string]any{}, ""
+	data := map[string]any{}
+	last := ""
 	for _, arg := range args {
 		if flag, ok := strings.CutPrefix(arg, "--"); ok {
 			last, arg, ok = strings.Cut(flag, "=")

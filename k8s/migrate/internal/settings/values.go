@@ -14,7 +14,9 @@ func (s *Settings) AddValues(o Origin, values map[string]any) { s.addSection(o, 
 
 func (s *Settings) addSection(section Origin, prefix string, values map[string]any) {
 	for _, key := range slices.Sorted(maps.Keys(values)) {
-		o, name, value := section.at(key), prefix+key, values[key]
+		o := section.at(key)
+		name := prefix + key
+		value := values[key]
 		fields, isMap := value.(map[string]any)
 		items, _ := value.([]any)
 		text, _ := value.(string)

@@ -57,13 +57,15 @@ func (t *translation) rateLimit(n *node) []routing.Filter {
 		appendAction(item) // The response has no other headers.
 		limit.ResponseHeaders = append(limit.ResponseHeaders, t.fixedHeader(item.need("header")))
 	}
-	enabled, enforced := n.get("filter_enabled").enabled(false), n.get("filter_enforced").enabled(false)
+	enabled := n.get("filter_enabled").enabled(false)
+	enforced := n.get("filter_enforced").enabled(false)
 	bucket := n.get("token_bucket")
 	if bucket == nil {
 		return nil
 	}
 	size := bucket.get("max_tokens").count(0, 0)
-	limit.Requests, limit.Burst = bucket.get("tokens_per_fill").count(1, 1), size-1
+	limit.Requests = bucket.get("tokens_per_fill").count(1, 1)
+	limit.Burst = size - 1
 	limit.Per, limit.Bucket = bucket.need("fill_interval").duration(time.Second), t.id.String()+" "+bucket.path()
 	switch each := limit.Per / time.Duration(limit.Requests); {
 	case limit.Per < minInterval:

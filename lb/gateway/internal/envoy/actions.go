@@ -32,7 +32,8 @@ func (t *translation) forward(n *node, rule *routing.Rule, s scope, selected sel
 	upgrades(n.get("upgrade_configs"))
 	timeouts(n, rule, s)
 	retry := t.retryPolicy(n.get("retry_policy"), s.retry)
-	rule.Retry, rule.HeaderTimeout = &retry.Retry, retry.perTry
+	rule.Retry = &retry.Retry
+	rule.HeaderTimeout = retry.perTry
 	rule.Hash = t.hashPolicies(n.get("hash_policy"))
 
 	switch kind, field := n.needOne("cluster", "weighted_clusters"); kind {
@@ -75,7 +76,8 @@ func (t *translation) weightedClusters(n *node, s *scope) (backends []routing.Ba
 		item.unsupported("set it on the route", "typed_per_filter_config")
 		b := t.backend(item.need("name"))
 		b.Weight, b.Filters = int32(item.need("weight").count(0, 0)), t.headerEdits(item)
-		total, edited = total+int(b.Weight), edited || len(b.Filters) > 0
+		total += int(b.Weight)
+		edited = edited || len(b.Filters) > 0
 		if name := host(item.get("host_rewrite_literal")); name != "" {
 			b.Filters = append(b.Filters, routing.Filter{Rewrite: &routing.Rewrite{Hostname: name}})
 		}
@@ -112,7 +114,8 @@ func (t *translation) mirrors(level *node, outer []routing.Filter) (filters []ro
 		if !n.get("disable_shadow_host_suffix_append").flag(false) {
 			n.approximate(`the copy's Host does not get the suffix "-shadow": set disable_shadow_host_suffix_append`)
 		}
-		numerator, denominator := 1, 1
+		numerator := 1
+		denominator := 1
 		if fraction := n.get("runtime_fraction"); fraction != nil {
 			numerator, denominator = fraction.fraction()
 		}
@@ -183,7 +186,8 @@ func (t *translation) redirect(n *node, selected selection) *routing.Redirect {
 		if err != nil || name == "" {
 			n.get("host_redirect").reject("it is not a valid Host")
 		}
-		d.Hostname, d.Port = strings.TrimSuffix(d.Hostname, ":"+port), uint16(number)
+		d.Hostname = strings.TrimSuffix(d.Hostname, ":"+port)
+		d.Port = uint16(number)
 	}
 	d.Port = cmp.Or(uint16(n.get("port_redirect").number(0, 0, 65535)), d.Port)
 	switch kind, field := n.oneOf("https_redirect", "scheme_redirect"); {

@@ -68,7 +68,8 @@ func (t *translation) grpcAuthorizer(n *node, a *routing.ExternalAuth) {
 // checkHeaders reads the headers that are added to the check request.
 func checkHeaders(t *translation, n *node, a *routing.ExternalAuth) {
 	for _, item := range n.list(maxHeaderEdits) {
-		h, field := t.header(item), item.get("value")
+		h := t.header(item)
+		field := item.get("value")
 		value, variables := expandFormat(field, h.Value)
 		switch {
 		case !variables:
@@ -89,7 +90,8 @@ func (t *translation) httpAuthorizer(n *node, a *routing.ExternalAuth) {
 	if a.PathPrefix != "" {
 		n.get("path_prefix").check(t.CheckPath(a.PathPrefix))
 	}
-	request, response := n.get("authorization_request"), n.get("authorization_response")
+	request := n.get("authorization_request")
+	response := n.get("authorization_response")
 	a.RequestHeaders = append(a.RequestHeaders, t.names(request.get("allowed_headers"))...)
 	checkHeaders(t, request.get("headers_to_add"), a)
 	response.harmless("dynamic_metadata_from_headers")
@@ -112,7 +114,8 @@ func requestBody(n *node, a *routing.ExternalAuth) {
 		return
 	}
 	// Truncating would hide from the server what it expects to check.
-	a.MaxBody, a.PartialBody = maxAuthzBody, false
+	a.MaxBody = maxAuthzBody
+	a.PartialBody = false
 	size.approximate("a request with a body of more than %d bytes gets 413", maxAuthzBody)
 }
 
@@ -144,7 +147,8 @@ func (t *translation) extAuthzPerRoute(n *node, outer []routing.Filter) ([]routi
 	}
 	if body := settings.get("with_request_body"); settings.get("disable_request_body_buffering").flag(false) {
 		body.reject("it cannot be combined with disable_request_body_buffering")
-		a.MaxBody, a.PartialBody = 0, false
+		a.MaxBody = 0
+		a.PartialBody = false
 	} else if body != nil {
 		requestBody(body, &a)
 	}

@@ -39,7 +39,10 @@ func compressor(n *node) []routing.Filter {
 		}
 	}
 	// The filter's own fields are the deprecated form of these.
-	response, common, minSize, enabled := n, n, "content_length", "runtime_enabled"
+	response := n
+	common := n
+	minSize := "content_length"
+	enabled := "runtime_enabled"
 	if direction := n.get("response_direction_config"); direction != nil {
 		response, common, minSize, enabled = direction, direction.get("common_config"), "min_content_length", "enabled"
 	}

@@ -254,7 +254,8 @@ func circuitBreakers(n *node) (requests, retries int) {
 			limits.ignored("retries are limited only by max_requests", "retry_budget")
 			retries = 0
 		}
-		connections, pending := limits.get("max_connections"), limits.get("max_pending_requests")
+		connections := limits.get("max_connections")
+		pending := limits.get("max_pending_requests")
 		// Over HTTP/1, each request either has a connection or waits for one.
 		open := min(connections.count(defaultLimit, 0)+pending.count(defaultLimit, 0), math.MaxInt32)
 		requests = max(min(requests, open), 1)

@@ -153,7 +153,8 @@ func (t *translation) buildRoutes(entries []serviceEntry) {
 		listener *node
 		frontend Port // zero if the row serves any
 	}
-	built, used := map[key]int{}, map[*node]bool{}
+	built := map[key]int{}
+	used := map[*node]bool{}
 	for _, e := range entries {
 		listener := t.listenerOf(e)
 		for _, port := range e.ports {
@@ -163,7 +164,8 @@ func (t *translation) buildRoutes(entries []serviceEntry) {
 				index, known = built[own]
 			}
 			if !known && listener != nil {
-				index, used[listener] = len(t.Routes), true
+				index = len(t.Routes)
+				used[listener] = true
 				t.addRoute(listener, port)
 				if !t.byFrontend {
 					own = key{listener: listener}
@@ -197,7 +199,8 @@ func (t *translation) buildRoutes(entries []serviceEntry) {
 }
 
 func (t *translation) addRoute(listener *node, frontend Port) {
-	t.frontend, t.byFrontend = frontend, false
+	t.frontend = frontend
+	t.byFrontend = false
 	if len(t.Routes) >= maxRows {
 		listener.reject("the object needs more than %d combinations of a listener and a port: split it", maxRows)
 		return

@@ -26,7 +26,8 @@ func ciliumExamples(t *testing.T) map[string]string {
 	if err != nil {
 		t.Fatal(err)
 	}
-	module, examples := os.DirFS(strings.TrimSpace(string(out))), map[string]string{}
+	module := os.DirFS(strings.TrimSpace(string(out)))
+	examples := map[string]string{}
 	kind := regexp.MustCompile(`(?m)^kind: "?Cilium(Clusterwide)?EnvoyConfig`)
 	for _, folder := range []string{"examples", "Documentation"} {
 		err := fs.WalkDir(module, folder, func(name string, _ fs.DirEntry, err error) error {
@@ -148,7 +149,8 @@ func trafficShifting(t *testing.T, http2 bool, o gateway.Object) *mesh {
 
 // While two requests are in progress, others get 503.
 func circuitBreaking(t *testing.T, http2 bool, o gateway.Object) *mesh {
-	arrived, release := make(chan struct{}), make(chan struct{})
+	arrived := make(chan struct{})
+	release := make(chan struct{})
 	m := serveObjects(t, http2, []service{{name: "echo-service", handlers: []http.HandlerFunc{
 		func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/slow" {

@@ -39,7 +39,8 @@ func (t *translation) httpFilters(list *node, remote bool) (filters []httpFilter
 	compressors := 0
 	for i, n := range items {
 		n.harmless("is_optional")
-		name, disabled := n.need("name").text(), n.get("disabled").flag(false)
+		name := n.need("name").text()
+		disabled := n.get("disabled").flag(false)
 		kind, config := n.get("typed_config").typed()
 		if config == nil && name == "envoy.filters.http.router" {
 			kind = routerType
@@ -58,7 +59,8 @@ func (t *translation) httpFilters(list *node, remote bool) (filters []httpFilter
 				n.approximate("it replaces the earlier compressor")
 			}
 		}
-		f.name, f.disabled = name, disabled
+		f.name = name
+		f.disabled = disabled
 		filters = append(filters, f)
 	}
 	return filters
@@ -74,25 +76,36 @@ func (t *translation) httpFilter(kind string, n *node, remote bool) (f httpFilte
 	case "grpc_stats.v3.FilterConfig", "cilium.L7Policy":
 		n.skip() // Network policies apply in any case.
 	case "cors.v3.Cors":
-		f.perRoute, f.override = corsPolicyType, t.corsPolicy
+		f.perRoute = corsPolicyType
+		f.override = t.corsPolicy
 	case "local_ratelimit.v3.LocalRateLimit":
-		f.byPath, f.perRoute = everywhere(t.rateLimit(n)...), kind
+		f.byPath = everywhere(t.rateLimit(n)...)
+		f.perRoute = kind
 		f.override = func(n *node, _ []routing.Filter) ([]routing.Filter, bool) { return t.rateLimit(n), false }
 	case "rbac.v3.RBAC":
-		f.byPath, f.perRoute = everywhere(t.rbac(n, remote)...), kind+"PerRoute"
+		f.byPath = everywhere(t.rbac(n, remote)...)
+		f.perRoute = kind + "PerRoute"
 		f.override = func(n *node, _ []routing.Filter) ([]routing.Filter, bool) {
 			return t.rbac(n.get("rbac"), remote), false
 		}
 	case "ext_authz.v3.ExtAuthz":
-		f.byPath, f.perRoute, f.override = everywhere(t.extAuthz(n)), kind+"PerRoute", t.extAuthzPerRoute
+		f.byPath = everywhere(t.extAuthz(n))
+		f.perRoute = kind + "PerRoute"
+		f.override = t.extAuthzPerRoute
 	case "jwt_authn.v3.JwtAuthentication":
 		f = t.jwtAuthn(n)
 	case "basic_auth.v3.BasicAuth":
-		f.byPath, f.perRoute, f.override = everywhere(t.basicAuth(n)), kind+"PerRoute", t.basicAuthPerRoute
+		f.byPath = everywhere(t.basicAuth(n))
+		f.perRoute = kind + "PerRoute"
+		f.override = t.basicAuthPerRoute
 	case "compressor.v3.Compressor":
-		f.byPath, f.perRoute, f.override = everywhere(compressor(n)...), kind+"PerRoute", compressorPerRoute
+		f.byPath = everywhere(compressor(n)...)
+		f.perRoute = kind + "PerRoute"
+		f.override = compressorPerRoute
 	case "buffer.v3.Buffer":
-		f.byPath, f.perRoute, f.override = everywhere(buffer(n)), kind+"PerRoute", bufferPerRoute
+		f.byPath = everywhere(buffer(n))
+		f.perRoute = kind + "PerRoute"
+		f.override = bufferPerRoute
 	default:
 		return f, false
 	}
@@ -121,7 +134,8 @@ func (t *translation) overrideFilters(filters []httpFilter, configs *node) []htt
 		found := false
 		for i := range filters {
 			if f := &filters[i]; f.name == entry.name {
-				found, f.disabled = true, disabled
+				found = true
+				f.disabled = disabled
 				if config != nil && (f.override == nil || kind != f.perRoute) {
 					entry.reject("type %.128q does not configure this filter", kind)
 				} else if config != nil {

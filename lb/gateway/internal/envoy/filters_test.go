@@ -113,7 +113,8 @@ func TestExtAuthzHeadersWithCommandOperators(t *testing.T) {
 type tierChecker struct{}
 
 func (tierChecker) Check(_ context.Context, r *authv3.CheckRequest) (*authv3.CheckResponse, error) {
-	extensions, code := r.GetAttributes().GetContextExtensions(), codes.PermissionDenied
+	extensions := r.GetAttributes().GetContextExtensions()
+	code := codes.PermissionDenied
 	headers := r.GetAttributes().GetRequest().GetHttp().GetHeaders()
 	if extensions["site"] == "shop" && headers["x-tier"] == extensions["tier"] {
 		code = codes.OK

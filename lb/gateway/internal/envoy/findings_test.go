@@ -322,7 +322,8 @@ func TestArbitraryValuesAreHandled(t *testing.T) {
 			var spec, other any
 			json.Unmarshal(envoyconfig.Fields(original).Spec, &spec)
 			json.Unmarshal(envoyconfig.Fields(original).Spec, &other)
-			slots, others := slotsIn(spec), slotsIn(other)
+			slots := slotsIn(spec)
+			others := slotsIn(other)
 			if s := slots[random.IntN(len(slots))]; random.IntN(3) == 0 {
 				s.set(others[random.IntN(len(others))].value)
 			} else {

@@ -232,7 +232,8 @@ func (s service) start(t *testing.T, frontend netip.AddrPort) []state.Update {
 		server.Config.ErrorLog = log.New(io.Discard, "", 0)
 		server.TLS = s.tls
 		if s.tls != nil {
-			server.EnableHTTP2, server.TLS.NextProtos = true, []string{"h2", "http/1.1"}
+			server.EnableHTTP2 = true
+			server.TLS.NextProtos = []string{"h2", "http/1.1"}
 			server.StartTLS()
 		} else {
 			server.Config.Protocols = new(http.Protocols)

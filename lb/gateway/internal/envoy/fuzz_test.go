@@ -19,7 +19,9 @@ func FuzzTranslate(f *testing.F) {
 		if json.Unmarshal(text, &o) != nil {
 			return
 		}
-		o.Kind, o.Namespace, o.Name = "CiliumEnvoyConfig", "default", "web"
+		o.Kind = "CiliumEnvoyConfig"
+		o.Namespace = "default"
+		o.Name = "web"
 		report, rows := translate(&o)
 		if _, err := json.Marshal(rows); err != nil || (report.Verdict == envoyconfig.Works) != (len(report.Findings) == 0) {
 			t.Errorf("it %s with the findings %v: %v", report.Verdict, report.Findings, err)

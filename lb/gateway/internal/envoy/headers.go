@@ -36,7 +36,8 @@ func (t *translation) headerEdit(add, remove *node) *routing.HeaderEdit {
 	}
 	var dollar *node
 	for _, n := range add.list(maxHeaderEdits) {
-		action, field := appendAction(n), n.need("header")
+		action := appendAction(n)
+		field := n.need("header")
 		h := t.header(field)
 		if strings.Contains(h.Value, "$") {
 			dollar = field

@@ -174,7 +174,8 @@ func tokenSources(n *node) (from []routing.TokenSource) {
 // cluster that stands for the URI's host.
 func (t *translation) remoteJWKS(n *node, p *routing.JWTProvider) {
 	n.harmless("timeout")
-	uri, name := n.need("uri"), n.need("cluster")
+	uri := n.need("uri")
+	name := n.need("cluster")
 	u, err := url.Parse(uri.text())
 	if err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || u.User != nil {
 		uri.reject("it must be an http or https URL without a user name")

@@ -104,7 +104,8 @@ func (t *translation) connectionManager(n *node, before []routing.Filter) routin
 	commonProtocolOptions(n.get("common_http_protocol_options"))
 	upgrades(n.get("upgrade_configs"))
 
-	remote, skipAppend := n.get("use_remote_address").flag(false), n.get("skip_xff_append").flag(false)
+	remote := n.get("use_remote_address").flag(false)
+	skipAppend := n.get("skip_xff_append").flag(false)
 	s := scope{
 		idleTimeout: n.get("stream_idle_timeout").duration(defaultStreamIdleTimeout),
 		anyPort:     n.get("strip_any_host_port").flag(false),

@@ -67,12 +67,17 @@ func (t *translation) matchPath(n *node) (s selection) {
 		if strings.HasSuffix(path, "/") {
 			field.reject("it must not end with /")
 		}
-		s.PathType, s.prefixPattern, tail = routing.Prefix, "^"+quoted, "(/.*)?"
+		s.PathType = routing.Prefix
+		s.prefixPattern = "^" + quoted
+		tail = "(/.*)?"
 	default:
-		s.PathType, s.prefixPattern, tail = routing.StringPrefix, "^"+quoted, ".*"
+		s.PathType = routing.StringPrefix
+		s.prefixPattern = "^" + quoted
+		tail = ".*"
 	}
 	if !sensitive {
-		s.PathType, s.Path = routing.Regex, quoted+tail
+		s.PathType = routing.Regex
+		s.Path = quoted + tail
 	}
 	return s
 }

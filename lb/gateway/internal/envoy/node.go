@@ -247,7 +247,8 @@ func (n *node) oneOf(names ...string) (name string, field *node) {
 		if other := n.get(candidate); other != nil && field != nil {
 			other.reject("it cannot be combined with %s", field.name)
 		} else if other != nil {
-			name, field = candidate, other
+			name = candidate
+			field = other
 		}
 	}
 	return name, field

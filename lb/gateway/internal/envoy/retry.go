@@ -55,7 +55,8 @@ func (t *translation) retryPolicy(n *node, outer retryPolicy) (p retryPolicy) {
 			}
 			resets = true
 		case "gateway-error":
-			p.Codes, resets = append(p.Codes, 502, 503, 504), true
+			p.Codes = append(p.Codes, 502, 503, 504)
+			resets = true
 		case "reset":
 			resets = true
 		case "retriable-4xx":

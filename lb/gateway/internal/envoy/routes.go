@@ -85,7 +85,8 @@ func (t *translation) domains(list *node, seen map[string]bool, anyPort bool) (d
 		case anyPort && domain != "*" && (strings.HasPrefix(domain, "*") || strings.Contains(domain, ":")):
 			n.reject("a port or a leading wildcard is not supported while the port is ignored in matching")
 		}
-		seen[domain], domains = true, append(domains, domain)
+		seen[domain] = true
+		domains = append(domains, domain)
 		if anyPort && !strings.HasSuffix(domain, "*") {
 			domains = append(domains, domain+":*")
 		}
@@ -191,7 +192,8 @@ func (t *translation) route(n *node, index string, s scope) (rules []routing.Rul
 		last = append(responseEdits(s.edits), routing.Filter{Respond: directResponse(action)})
 	}
 	for _, v := range parts {
-		rule.Matches, rule.Filters = []routing.Match{v.match}, slices.Concat(s.first, v.filters, last)
+		rule.Matches = []routing.Match{v.match}
+		rule.Filters = slices.Concat(s.first, v.filters, last)
 		rules = append(rules, rule)
 	}
 	return rules

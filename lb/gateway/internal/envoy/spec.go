@@ -43,7 +43,8 @@ func (t *translation) readServices(spec *node) (entries []serviceEntry) {
 			service.Namespace = t.id.Namespace
 		}
 		if service.Name != "" {
-			e.ports, t.Services = t.frontends(n, service), append(t.Services, service)
+			e.ports = t.frontends(n, service)
+			t.Services = append(t.Services, service)
 		}
 		entries = append(entries, e)
 	}

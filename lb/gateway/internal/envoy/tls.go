@@ -56,7 +56,9 @@ func (t *translation) upstreamTLS(socket *node) (tls *routing.BackendTLS, err er
 		if failure != nil {
 			field.unresolved("%v", failure)
 		}
-		tls.CAs, trusts, err = cas, true, cmp.Or(err, failure)
+		tls.CAs = cas
+		trusts = true
+		err = cmp.Or(err, failure)
 	}
 	switch names := len(tls.DNSNames)+len(tls.URIs) > 0; {
 	case names && !trusts:
@@ -65,7 +67,8 @@ func (t *translation) upstreamTLS(socket *node) (tls *routing.BackendTLS, err er
 		tls.Unverified = true
 	case n.get("auto_sni_san_validation").flag(false):
 		n.need("sni")
-		tls.DNSNames, tls.URIs = nil, nil
+		tls.DNSNames = nil
+		tls.URIs = nil
 	case !names:
 		tls.AnyName = true
 	}
@@ -98,7 +101,8 @@ func (t *translation) validationContext(n *node, tls *routing.BackendTLS) (trust
 	n.off("allow_expired_certificate")
 	n.get("trust_chain_verification").enum("VERIFY_TRUST_CHAIN")
 	for _, san := range n.get("match_typed_subject_alt_names").list(32) {
-		kind, name := san.need("san_type").enum("", "", "DNS", "URI"), t.exactName(san.need("matcher"))
+		kind := san.need("san_type").enum("", "", "DNS", "URI")
+		name := t.exactName(san.need("matcher"))
 		if kind == "URI" {
 			tls.URIs = append(tls.URIs, name)
 		} else {

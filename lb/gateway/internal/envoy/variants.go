@@ -65,7 +65,8 @@ func intersect(route, path routing.Match) (routing.Match, relation) {
 	case route.PathType == routing.Regex:
 		return route, unknown
 	case contains(route, path):
-		route.Path, route.PathType = path.Path, path.PathType
+		route.Path = path.Path
+		route.PathType = path.PathType
 		return route, narrows
 	}
 	if path.PathType == routing.Regex || !isNormal(route.Path) || !isNormal(path.Path) {

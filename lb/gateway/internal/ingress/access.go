@@ -89,8 +89,11 @@ func isURLTemplate(text string) bool { return visible(text) && routing.UnknownVa
 // auth reads the auth-url annotations. Its messages do not quote the URLs,
 // which may contain a token.
 func (t *translation) auth() *routing.Auth {
-	address, method, signIn := t.get(nginx+"auth-url"), t.get(nginx+"auth-method"), t.get(nginx+"auth-signin")
-	headers, parameter := t.get(nginx+"auth-response-headers"), t.get(nginx+"auth-signin-redirect-param")
+	address := t.get(nginx + "auth-url")
+	method := t.get(nginx + "auth-method")
+	signIn := t.get(nginx + "auth-signin")
+	headers := t.get(nginx + "auth-response-headers")
+	parameter := t.get(nginx + "auth-signin-redirect-param")
 	if !address.set() {
 		if signIn.set() {
 			t.close(signIn.key, "is set without auth-url")
@@ -188,10 +191,12 @@ func (t *translation) authFor(a *routing.Auth, host string) (*routing.Auth, *rou
 		if u.Scheme == "https" && (b.TLS == nil || (a.TLS != nil && a.TLS.CAs != "")) {
 			b.TLS = &routing.BackendTLS{Hostname: u.Hostname(), Unverified: true}
 			if a.TLS != nil {
-				b.TLS.CAs, b.TLS.Unverified = a.TLS.CAs, a.TLS.Unverified
+				b.TLS.CAs = a.TLS.CAs
+				b.TLS.Unverified = a.TLS.Unverified
 			}
 		}
-		filter.Backend, filter.TLS = &b, nil
+		filter.Backend = &b
+		filter.TLS = nil
 	}
 	return &filter, nil
 }

@@ -30,7 +30,8 @@ const (
 
 // aliases reads server-alias and from-to-www-redirect.
 func (t *translation) aliases(s *settings) (all []Alias) {
-	names, www := t.get(nginx+"server-alias"), t.flag(t.get(nginx+"from-to-www-redirect"), false, false)
+	names := t.get(nginx + "server-alias")
+	www := t.flag(t.get(nginx+"from-to-www-redirect"), false, false)
 	hosts := slices.DeleteFunc(slices.Clone(t.Hosts), func(host string) bool { return host == "" })
 	if len(hosts) == 0 || s.canary != nil || s.passthrough {
 		return nil

@@ -148,10 +148,12 @@ func (t *translation) size(a annotation) int64 {
 	if !a.set() {
 		return 0
 	}
-	digits, shift := strings.ToLower(a.value), 0
+	digits := strings.ToLower(a.value)
+	shift := 0
 	for i, unit := range []string{"k", "m", "g"} {
 		if rest, ok := strings.CutSuffix(digits, unit); ok {
-			digits, shift = rest, 10*(i+1)
+			digits = rest
+			shift = 10 * (i + 1)
 			break
 		}
 	}

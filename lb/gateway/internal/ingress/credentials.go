@@ -27,7 +27,8 @@ func (t *translation) reference(kind string, a annotation) (routing.ID, error) {
 func ParseReference(kind, namespace, text string) (routing.ID, error) {
 	id := routing.ID{Kind: kind, Namespace: namespace, Name: text}
 	if namespace, name, ok := strings.Cut(text, "/"); ok {
-		id.Namespace, id.Name = namespace, name
+		id.Namespace = namespace
+		id.Name = name
 	}
 	if len(validation.IsDNS1123Label(id.Namespace))+len(validation.IsDNS1123Subdomain(id.Name)) > 0 {
 		return id, errors.New("it must name a " + kind + " as NAME or NAMESPACE/NAME")
@@ -37,8 +38,10 @@ func ParseReference(kind, namespace, text string) (routing.ID, error) {
 
 // basicAuth reads auth-type and the annotations that go with it.
 func (t *translation) basicAuth() *routing.BasicAuth {
-	kind, secret := t.get(nginx+"auth-type"), t.get(nginx+"auth-secret")
-	layout, realm := t.get(nginx+"auth-secret-type"), t.get(nginx+"auth-realm")
+	kind := t.get(nginx + "auth-type")
+	secret := t.get(nginx + "auth-secret")
+	layout := t.get(nginx + "auth-secret-type")
+	realm := t.get(nginx + "auth-realm")
 	key, knownLayout := map[string]string{"": "auth", "auth-file": "auth", "auth-map": ""}[layout.value]
 	switch {
 	case kind.value == "" && secret.value == "":
@@ -100,9 +103,12 @@ const maxDepth = 100
 
 // clientCertificate reads the auth-tls annotations, which apply to whole hosts.
 func (t *translation) clientCertificate(s *settings) *routing.ClientCertificate {
-	secret, mode := t.get(nginx+"auth-tls-secret"), t.get(nginx+"auth-tls-verify-client")
-	subject, page := t.get(nginx+"auth-tls-match-cn"), t.get(nginx+"auth-tls-error-page")
-	depth, forward := t.get(nginx+"auth-tls-verify-depth"), t.get(nginx+"auth-tls-pass-certificate-to-upstream")
+	secret := t.get(nginx + "auth-tls-secret")
+	mode := t.get(nginx + "auth-tls-verify-client")
+	subject := t.get(nginx + "auth-tls-match-cn")
+	page := t.get(nginx + "auth-tls-error-page")
+	depth := t.get(nginx + "auth-tls-verify-depth")
+	forward := t.get(nginx + "auth-tls-pass-certificate-to-upstream")
 	reject := func(a annotation, problem string) *routing.ClientCertificate {
 		t.close(a.key, problem)
 		t.noteGuard(a.key, s)
@@ -156,7 +162,8 @@ func isHTTP(u *url.URL) bool { return u.Scheme == "http" || u.Scheme == "https" 
 
 // backendTLS reads the proxy-ssl annotations, or returns nil if there are none.
 func (t *translation) backendTLS(s *settings) *routing.BackendTLS {
-	secret, verify := t.get(nginx+"proxy-ssl-secret"), t.get(nginx+"proxy-ssl-verify")
+	secret := t.get(nginx + "proxy-ssl-secret")
+	verify := t.get(nginx + "proxy-ssl-verify")
 	name := t.get(nginx + "proxy-ssl-name")
 	tls := &routing.BackendTLS{Hostname: name.value, Unverified: verify.value == "" || !t.flag(verify, false, true)}
 	if name.value != "" && len(validation.IsDNS1123Subdomain(strings.ToLower(name.value))) > 0 {

@@ -36,19 +36,24 @@ func parseDirectives(snippet string) (all []directive, err error) {
 		case c == '}', len(words) == 0 && (c == ';' || c == '{'):
 			return nil, failed(fmt.Sprintf("has an unexpected %q", string(c)))
 		case c == ';':
-			all, words, rest = append(all, directive{name: words[0], args: words[1:]}), nil, rest[1:]
+			all = append(all, directive{name: words[0], args: words[1:]})
+			words = nil
+			rest = rest[1:]
 		case c == '{':
 			body, after, ok := cutBlock(rest)
 			if !ok {
 				return nil, failed("has a block without an end")
 			}
-			all, words, rest = append(all, directive{words[0], words[1:], true, body}), nil, after
+			all = append(all, directive{words[0], words[1:], true, body})
+			words = nil
+			rest = after
 		default:
 			word, after, err := cutWord(rest)
 			if err != nil {
 				return nil, failed(err.Error())
 			}
-			words, rest = append(words, word), after
+			words = append(words, word)
+			rest = after
 		}
 	}
 	if len(words) > 0 {
@@ -81,7 +86,8 @@ var escapes = map[byte]byte{'"': '"', '\'': '\'', '\\': '\\', 't': '\t', 'r': '\
 func cutWord(text string) (word, rest string, err error) {
 	var quote byte
 	if text[0] == '"' || text[0] == '\'' {
-		quote, text = text[0], text[1:]
+		quote = text[0]
+		text = text[1:]
 	}
 	var out []byte
 	for i := 0; i < len(text); i++ {

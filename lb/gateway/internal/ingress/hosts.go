@@ -77,9 +77,12 @@ func (r Result) Challenges() []routing.Rule {
 
 // describeHosts fills in what other Ingresses depend on. It follows the rules.
 func (t *translation) describeHosts(s *settings) {
-	hostless, shared := t.hasHostlessRule(), t.hostSettings(s)
-	t.copied, t.Shared = map[string]bool{}, map[string]HostSettings{}
-	t.guarded, t.ownBackendTLS = s.guarded() || t.closed != nil, s.backendTLS != nil
+	hostless := t.hasHostlessRule()
+	shared := t.hostSettings(s)
+	t.copied = map[string]bool{}
+	t.Shared = map[string]HostSettings{}
+	t.guarded = s.guarded() || t.closed != nil
+	t.ownBackendTLS = s.backendTLS != nil
 	for _, site := range t.sites() {
 		if site.copied {
 			t.copied[site.host] = true
@@ -105,7 +108,8 @@ func (t *translation) describeHosts(s *settings) {
 	}
 	for _, a := range t.aliased {
 		settings := t.Shared[a.Host]
-		settings.Ingress, settings.Aliases = t.id, append(settings.Aliases, a)
+		settings.Ingress = t.id
+		settings.Aliases = append(settings.Aliases, a)
 		t.Shared[a.Host] = settings
 		if t.inTLS[a.Name] {
 			t.TLSHosts = append(t.TLSHosts, a.Name)

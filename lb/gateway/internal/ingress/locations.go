@@ -76,7 +76,8 @@ func locationMatch(args []string) (routing.Match, bool) {
 func locationResponse(body string) (routing.Filter, bool) {
 	directives, err := parseDirectives(body)
 	var returned []string
-	denied, contentType := false, ""
+	denied := false
+	contentType := ""
 	for _, d := range directives {
 		switch {
 		case d.block:
@@ -98,7 +99,8 @@ func locationResponse(body string) (routing.Filter, bool) {
 	status, err := strconv.Atoi(returned[0])
 	text := returned[1]
 	if err != nil {
-		status, text = http.StatusFound, returned[0]
+		status = http.StatusFound
+		text = returned[0]
 	}
 	if slices.Contains([]int{301, 302, 303, 307, 308}, status) {
 		to := parseRedirect(text, status)
@@ -127,7 +129,8 @@ func addLocations(t *translation, site site, s *settings) {
 		rule := routing.Rule{Name: LocationRule, Host: site.host, Matches: []routing.Match{l.match}, Closed: t.closed}
 		if t.closed == nil {
 			rule.Filters = slices.Concat(t.httpsFilter(s, site.host), s.hostFilters(), []routing.Filter{l.response})
-			rule.RedirectTLSHosts, rule.HSTS = t.followsHost(s, site.host), s.hsts
+			rule.RedirectTLSHosts = t.followsHost(s, site.host)
+			rule.HSTS = s.hsts
 		}
 		t.Rules = append(t.Rules, rule)
 	}

@@ -37,7 +37,8 @@ type merge struct {
 func (r Result) Merged(neighbors Neighbors) (Result, []Warning) {
 	m := &merge{Result: r, neighbors: neighbors, others: map[string][]HostSettings{}}
 	m.ownCertificates = len(r.Certificates)
-	m.Certificates, m.TLSHosts = slices.Clip(r.Certificates), slices.Clip(r.TLSHosts)
+	m.Certificates = slices.Clip(r.Certificates)
+	m.TLSHosts = slices.Clip(r.TLSHosts)
 	m.Rules, m.Passthrough = m.inherit(r.Rules, false), m.inherit(r.Passthrough, true)
 	m.fenceHosts()
 	m.addAliases()
@@ -148,7 +149,8 @@ func (m *merge) inheritBackendTLS(rule *routing.Rule) {
 		return
 	}
 	if s, ok := m.oldest(rule.Host, func(s HostSettings) bool { return s.BackendTLS != nil }); ok {
-		b, tls := rule.Backends[0], *s.BackendTLS
+		b := rule.Backends[0]
+		tls := *s.BackendTLS
 		if s.Ingress.Namespace != m.id.Namespace {
 			// It would let this namespace connect anywhere with the other's identity.
 			tls.ClientCertificate = routing.ID{}

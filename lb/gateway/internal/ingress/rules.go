@@ -34,7 +34,8 @@ func (t *translation) sites() (sites []site) {
 	index := map[string]int{}
 	for i, rule := range t.Spec.Rules {
 		if _, known := index[rule.Host]; !known {
-			index[rule.Host], sites = len(sites), append(sites, site{host: rule.Host})
+			index[rule.Host] = len(sites)
+			sites = append(sites, site{host: rule.Host})
 		}
 		if rule.HTTP == nil {
 			continue
@@ -45,7 +46,8 @@ func (t *translation) sites() (sites []site) {
 		}
 	}
 	if _, known := index[""]; !known {
-		index[""], sites = len(sites), append(sites, site{})
+		index[""] = len(sites)
+		sites = append(sites, site{})
 	}
 	for _, a := range t.aliased {
 		index[a.Name] = -1 // It gets its host's rules instead.
@@ -123,7 +125,8 @@ func (t *translation) rules(s *settings) {
 			root := routing.Rule{Name: "app-root", Host: site.host, Matches: []routing.Match{{Path: "/", PathType: routing.Exact}}, Closed: t.closed}
 			to := &routing.Redirect{Status: http.StatusFound, Path: &routing.PathEdit{Value: s.appRoot}}
 			root.Filters = slices.Concat(t.httpsFilter(s, site.host), s.hostFilters(), []routing.Filter{{Redirect: to}})
-			root.RedirectTLSHosts, root.HSTS = t.followsHost(s, site.host), s.hsts
+			root.RedirectTLSHosts = t.followsHost(s, site.host)
+			root.HSTS = s.hsts
 			t.Rules = append(t.Rules, root)
 		}
 		addLocations(t, site, s)
@@ -249,7 +252,10 @@ func (t *translation) add(rule routing.Rule, backend networkingv1.IngressBackend
 		}
 		rule.Timeout, rule.IdleTimeout, rule.MaxBody, rule.Session = s.timeout, s.idle, s.maxBody, sessionAt(s.session, m)
 		rule.RedirectTLSHosts = t.followsHost(s, rule.Host) && !challenge.MatchString(m.Path)
-		rule.AnyHeaderNames, rule.HSTS, rule.Hash, rule.Retry = s.anyHeaderNames, s.hsts, s.hash, s.retry
+		rule.AnyHeaderNames = s.anyHeaderNames
+		rule.HSTS = s.hsts
+		rule.Hash = s.hash
+		rule.Retry = s.retry
 	}
 	t.Rules = append(t.Rules, rule)
 }
@@ -306,7 +312,8 @@ func (t *translation) passthrough(s *settings) {
 		rule := routing.Rule{Host: site.host, Closed: t.closed}
 		if t.closed == nil {
 			rule.Backends = t.backend(*backend, &settings{})
-			rule.Backends[0].HTTP2, rule.Backends[0].TLS = false, nil
+			rule.Backends[0].HTTP2 = false
+			rule.Backends[0].TLS = nil
 		}
 		t.Passthrough = append(t.Passthrough, rule)
 		if s.redirectTLS || s.redirectAll {

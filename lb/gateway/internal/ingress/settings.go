@@ -166,17 +166,21 @@ func (t *translation) timeouts(s *settings) {
 }
 
 func (t *translation) session() *routing.Session {
-	name, path := t.get(nginx+"session-cookie-name"), t.get(nginx+"session-cookie-path")
+	name := t.get(nginx + "session-cookie-name")
+	path := t.get(nginx + "session-cookie-path")
 	age := t.number(t.get(nginx+"session-cookie-max-age", nginx+"session-cookie-expires"), 0, math.MaxInt32, 0)
 	sameSite := t.oneOf(t.get(nginx+"session-cookie-samesite"), "None", "Lax", "Strict")
 	mode := t.oneOf(t.get(nginx+"affinity-mode"), "balanced", "persistent", "persistent-drainable")
-	domain, secure := t.get(nginx+"session-cookie-domain"), t.flag(t.get(nginx+"session-cookie-secure"), false, true)
+	domain := t.get(nginx + "session-cookie-domain")
+	secure := t.flag(t.get(nginx+"session-cookie-secure"), false, true)
 	moves := t.flag(t.get(nginx+"session-cookie-change-on-failure"), false, false)
 	if t.oneOf(t.get(nginx+"affinity"), "cookie") == "" {
 		return nil
 	}
 	s := &routing.Session{Cookie: "INGRESSCOOKIE", MaxAge: time.Duration(age) * time.Second, SameSite: sameSite}
-	s.Balanced, s.Secure, s.KeepOnFailure = !strings.HasPrefix(mode, "persistent"), secure, !moves
+	s.Balanced = !strings.HasPrefix(mode, "persistent")
+	s.Secure = secure
+	s.KeepOnFailure = !moves
 	if len(validation.IsDNS1123Subdomain(strings.ToLower(strings.TrimPrefix(domain.value, ".")))) == 0 {
 		s.Domain = domain.value
 	} else if domain.value != "" {
@@ -201,7 +205,8 @@ func validCookiePath(path string) bool { return validPath(path) && !strings.Cont
 const minCanaryTotal = 100
 
 func (t *translation) canary() *routing.Canary {
-	header, pattern := t.get(nginx+"canary-by-header"), t.get(nginx+"canary-by-header-pattern")
+	header := t.get(nginx + "canary-by-header")
+	pattern := t.get(nginx + "canary-by-header-pattern")
 	c := &routing.Canary{
 		Header: strings.ToLower(header.value), HeaderValue: t.get(nginx + "canary-by-header-value").value,
 		Cookie: t.get(nginx + "canary-by-cookie").value,

@@ -124,7 +124,8 @@ func (r *snippetReader) setForBackend(d directive) error {
 	if len(d.args) != 2 {
 		return errArguments
 	}
-	name, value := strings.ToLower(d.args[0]), d.args[1]
+	name := strings.ToLower(d.args[0])
+	value := d.args[1]
 	grpc := r.key == locationSnippet && strings.HasPrefix(r.settings.protocol, "GRPC")
 	switch source := r.captured[value]; {
 	case r.key == serverSnippet, grpc != (d.name == "grpc_set_header"):
@@ -168,7 +169,8 @@ func (r *snippetReader) addHeader(args []string) error {
 	if len(args) != 2 && !always {
 		return errArguments
 	}
-	name, value := strings.ToLower(args[0]), args[1]
+	name := strings.ToLower(args[0])
+	value := args[1]
 	passesCookies := name == "set-cookie" && r.settings.auth != nil &&
 		(value == "$auth_cookie" || r.captured[value] == "$upstream_http_set_cookie")
 	if value == "" || passesCookies {
@@ -216,7 +218,8 @@ func editEach(edit *routing.HeaderEdit, args []string) (first error) {
 		if strings.HasPrefix(name, "-") || strings.Contains(name, "*") {
 			return errors.New("is supported only without options and wildcards. Name each header")
 		}
-		name, value = strings.ToLower(strings.TrimSpace(name)), strings.TrimSpace(value)
+		name = strings.ToLower(strings.TrimSpace(name))
+		value = strings.TrimSpace(value)
 		setHeader(edit, name, value)
 		first = cmp.Or(first, checkHeader(name, value))
 	}

@@ -40,10 +40,12 @@ var algorithms = map[string]lb.L7Algorithm{"round_robin": lb.RoundRobin, "ewma":
 // hash reads upstream-hash-by. Fixed text in it does not change which requests
 // share an endpoint, so only the variables count.
 func (t *translation) hash() (sources []routing.HashSource) {
-	a, valid := t.get(nginx+"upstream-hash-by"), true
+	a := t.get(nginx + "upstream-hash-by")
+	valid := true
 	routing.Expand(a.value, func(name string) string {
 		source := hashSource(name)
-		sources, valid = append(sources, source), valid && source != routing.HashSource{}
+		sources = append(sources, source)
+		valid = valid && source != routing.HashSource{}
 		return ""
 	})
 	if a.value != "" && (!valid || sources == nil) {
@@ -79,7 +81,8 @@ var retriedAnyway = []string{"error", "timeout", "invalid_header", "http_502", "
 
 // retry returns a rule's own retry settings, or nil for the Service's.
 func (t *translation) retry() *routing.Retry {
-	on, tries := t.get(nginx+"proxy-next-upstream"), t.get(nginx+"proxy-next-upstream-tries")
+	on := t.get(nginx + "proxy-next-upstream")
+	tries := t.get(nginx + "proxy-next-upstream-tries")
 	if n := t.number(tries, 0, math.MaxInt32, 0); on.value == "off" || n == 1 {
 		return &routing.Retry{}
 	}
@@ -94,7 +97,8 @@ func (t *translation) retry() *routing.Retry {
 
 // mirror maps mirror-target if it sends each request unchanged to a Service.
 func (t *translation) mirror() *routing.Mirror {
-	target, body := t.get(nginx+"mirror-target"), t.get(nginx+"mirror-request-body")
+	target := t.get(nginx + "mirror-target")
+	body := t.get(nginx + "mirror-request-body")
 	if host := t.get(nginx + "mirror-host"); target.value == "" {
 		return nil
 	} else if host.value != "" {

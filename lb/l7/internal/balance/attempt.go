@@ -159,7 +159,8 @@ func (a *Attempt) credit() {
 }
 
 func (a *Attempt) judge(o Outcome) {
-	e, stage := a.endpoint, a.stage.Swap(judged)
+	e := a.endpoint
+	stage := a.stage.Swap(judged)
 	switch {
 	case stage == judged:
 		return
@@ -249,7 +250,8 @@ func (a *Attempt) report(o Outcome, late bool) (excused bool) {
 }
 
 func (a *Attempt) reportToCluster(result results.Result, late bool) (excused bool) {
-	c, port := a.endpoint.cluster.Load(), a.endpoint.port.Base()
+	c := a.endpoint.cluster.Load()
+	port := a.endpoint.port.Base()
 	if c == nil {
 		return false
 	}

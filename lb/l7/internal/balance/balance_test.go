@@ -94,7 +94,8 @@ func (b *bench) pass(d time.Duration) {
 
 func (b *bench) picks(t *testing.T, n int) (byCluster map[string]int, byEndpoint map[string]int) {
 	t.Helper()
-	byCluster, byEndpoint = map[string]int{}, map[string]int{}
+	byCluster = map[string]int{}
+	byEndpoint = map[string]int{}
 	for range n {
 		e, err := b.port().Pick(&Query{})
 		if err != nil {
@@ -264,7 +265,10 @@ func TestTried(t *testing.T) {
 
 func TestMaglevMovesLittle(t *testing.T) {
 	const n, keys = 10, 20_000
-	b := newBench(func(o *lb.L7Options) { o.Algorithm, o.HashHeader = lb.Hashed, "x-user" }).fill(n, "east")
+	b := newBench(func(o *lb.L7Options) {
+		o.Algorithm = lb.Hashed
+		o.HashHeader = "x-user"
+	}).fill(n, "east")
 	place := func(b *bench) (list []netip.AddrPort) {
 		for i := range keys {
 			e, err := b.port().Pick(&Query{Hash: Hash(fmt.Append(nil, "user", i)), Hashed: true})
@@ -277,13 +281,15 @@ func TestMaglevMovesLittle(t *testing.T) {
 	}
 	before := place(b)
 	if other := place(newBench(func(o *lb.L7Options) {
-		o.Algorithm, o.HashHeader = lb.Hashed, "x-user"
+		o.Algorithm = lb.Hashed
+		o.HashHeader = "x-user"
 	}).fill(n, "east")); !slices.Equal(before, other) {
 		t.Error("another node has another table")
 	}
 	gone := b.port().Endpoints()[3].Address()
 	b.Apply([]state.Update{{TargetGone: &target("east", 4).TargetKey}})
-	moved, of := 0, map[netip.AddrPort]int{}
+	moved := 0
+	of := map[netip.AddrPort]int{}
 	for i, a := range place(b) {
 		if a == gone {
 			t.Fatal("the removed one is chosen")
@@ -305,7 +311,9 @@ func TestMaglevMovesLittle(t *testing.T) {
 
 func TestEjection(t *testing.T) {
 	b := newBench(func(o *lb.L7Options) {
-		o.OutlierFailures, o.EjectFor, o.MaxEjected = 3, 10*time.Second, 50
+		o.OutlierFailures = 3
+		o.EjectFor = 10 * time.Second
+		o.MaxEjected = 50
 	}).fill(4, "east")
 	list := b.port().Endpoints()
 	fail := func(e *Endpoint, n int) {
@@ -402,7 +410,10 @@ func TestSlowStart(t *testing.T) {
 }
 
 func TestRetryBudget(t *testing.T) {
-	b := newBench(func(o *lb.L7Options) { o.Retries, o.RetryBudget = 2, 20 }).fill(1, "east")
+	b := newBench(func(o *lb.L7Options) {
+		o.Retries = 2
+		o.RetryBudget = 20
+	}).fill(1, "east")
 	p := b.port()
 	taken := func() (n int) {
 		for p.Retry(1) {
@@ -431,7 +442,8 @@ func TestRetryBudget(t *testing.T) {
 
 func TestWholeStatesReplace(t *testing.T) {
 	b := newBench(nil).fill(2, "east", "west")
-	port, kept := b.port(), b.port().Endpoints()[0]
+	port := b.port()
+	kept := b.port().Endpoints()[0]
 	gone := b.port().Endpoints()[3]
 	front := netip.MustParseAddrPort("100.64.0.1:80")
 	frontend := &lb.Frontend{
@@ -573,7 +585,8 @@ func TestConcurrently(t *testing.T) {
 // computed.
 func TestHealthChangesWhileSharesAreMade(t *testing.T) {
 	b := newBench(nil).fill(1, "east")
-	e, reason := b.port().Endpoints()[0], "sick"
+	e := b.port().Endpoints()[0]
+	reason := "sick"
 	done := make(chan struct{})
 	var tasks sync.WaitGroup
 	defer tasks.Wait()

@@ -11,7 +11,8 @@ import (
 func TestDrainedClusterServesOnlyIfNoOtherIsHealthy(t *testing.T) {
 	b := newBench(func(o *lb.L7Options) { o.Affinity = lb.AffinityRemote }).fill(1, "east", "west", "north")
 	west := target("west", 1)
-	west.Drained, west.Quarantined = true, true
+	west.Drained = true
+	west.Quarantined = true
 	b.Apply([]state.Update{{Target: west}})
 	if by, _ := b.picks(t, 100); !maps.Equal(by, map[string]int{"north": 100}) {
 		t.Errorf("with west drained: %v", by)

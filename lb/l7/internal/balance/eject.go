@@ -67,7 +67,8 @@ func (p *Port) tryEject(e *Endpoint, only *results.Scope) bool {
 // serviceEjection returns how long to eject e for, and counts that toward its next
 // ejection. It returns -1 if too many are ejected. mu is held.
 func (p *Port) serviceEjection(e *Endpoint, full bool) time.Duration {
-	o, all := &p.current.Load().Options, len(p.endpoints)
+	o := &p.current.Load().Options
+	all := len(p.endpoints)
 	allowed := all * o.MaxEjected / 100
 	if all >= 2 && o.MaxEjected > 0 {
 		allowed = max(1, allowed)

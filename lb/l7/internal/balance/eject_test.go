@@ -20,7 +20,9 @@ func TestDeniedClientEjectsNobody(t *testing.T) {
 		{syscall.ECONNREFUSED, true, true},
 	} {
 		b := newBench(func(o *lb.L7Options) {
-			o.OutlierFailures, o.EjectFor, o.MaxEjected = 1, time.Minute, 50
+			o.OutlierFailures = 1
+			o.EjectFor = time.Minute
+			o.MaxEjected = 50
 		}).fill(2, "east")
 		e := b.port().Endpoints()[0]
 		e.Begin()

@@ -176,7 +176,9 @@ const (
 )
 
 func (e *Endpoint) condition() condition {
-	row, unhealthy, ejected := e.row.Load(), e.unhealthy.Load() != nil, e.isEjected()
+	row := e.row.Load()
+	unhealthy := e.unhealthy.Load() != nil
+	ejected := e.isEjected()
 	switch {
 	case row.Quarantined && row.Terminating:
 		return terminating

@@ -25,7 +25,8 @@ func (p *Port) clusterResults(name string) *results.Cluster {
 
 // steer returns e, or an endpoint of another cluster if e's fails such requests.
 func (p *Port) steer(current *plan, e *Endpoint, q *Query) *Endpoint {
-	base, home := p.Base(), e.cluster.Load()
+	base := p.Base()
+	home := e.cluster.Load()
 	if !base.results.Steering() || home == nil || (q.Pinned && e == q.Only) {
 		return e
 	}

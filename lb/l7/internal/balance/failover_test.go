@@ -297,10 +297,12 @@ func TestSettingsThatKeepTraffic(t *testing.T) {
 func TestStrictOrder(t *testing.T) {
 	b := newBench(func(o *lb.L7Options) {
 		eastFirst(o)
-		o.StrictFailover, o.MaxEjected = true, 100
+		o.StrictFailover = true
+		o.MaxEjected = 100
 	}).fill(2, "east", "west")
 	p := b.port()
-	east, standby := p.Endpoints()[:2], p.Endpoints()[2]
+	east := p.Endpoints()[:2]
+	standby := p.Endpoints()[2]
 	wantOnly := func(when, cluster string, q Query) {
 		t.Helper()
 		for range 20 {
@@ -394,7 +396,8 @@ func TestManyNodesSettleAfterAFailover(t *testing.T) {
 		w := newWorld(14, 500, map[string]int{"east": 5, "west": 5}, eastFirst)
 		for _, p := range w.pods {
 			if p.cluster == "west" {
-				p.workers, p.patience = make([]time.Duration, west.workers), west.patience
+				p.workers = make([]time.Duration, west.workers)
+				p.patience = west.patience
 			}
 		}
 		w.add(caller{ip: 1, rate: 1000, timeout: 3 * time.Second})
@@ -404,7 +407,8 @@ func TestManyNodesSettleAfterAFailover(t *testing.T) {
 			var shares []float64
 			for range 12 {
 				period := w.run(5 * time.Second)
-				shares, all = append(shares, period.percentIn("east")), append(all, period...)
+				shares = append(shares, period.percentIn("east"))
+				all = append(all, period...)
 			}
 			t.Logf("%+v, %s: %v; in periods of 5 s %.1f to %.1f %%", west, phase, all, slices.Min(shares), slices.Max(shares))
 			if slices.Max(shares)-slices.Min(shares) > west.swing {
@@ -443,9 +447,13 @@ func TestWhichPathsAreAlike(t *testing.T) {
 func TestFastErrorsEarnNoMoreThanAnEvenShare(t *testing.T) {
 	for _, algorithm := range []lb.L7Algorithm{lb.LeastRequest, lb.LeastLatency} {
 		for _, f := range []fault{notFound, failsEarly, failsAtLast} {
-			w := newWorld(18, 1, map[string]int{"east": 2}, func(o *lb.L7Options) { o.Algorithm, o.OutlierFailures = algorithm, 0 })
+			w := newWorld(18, 1, map[string]int{"east": 2}, func(o *lb.L7Options) {
+				o.Algorithm = algorithm
+				o.OutlierFailures = 0
+			})
 			bad := w.pods[target("east", 1).TargetKey]
-			bad.fault, bad.share = f, 1
+			bad.fault = f
+			bad.share = 1
 			w.add(caller{ip: 1, rate: 30, work: 400 * time.Millisecond})
 
 			all := w.run(30 * time.Second)

@@ -46,8 +46,10 @@ func (p *pool) name() string { return p.ClusterShare.Cluster }
 func (f *fastest) update(port *Port, plan *plan) (starting bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	o, old := &port.Route().Options, f.pools
-	f.pools, f.fixed = nil, len(o.Weights)+len(o.Failover) > 0
+	o := &port.Route().Options
+	old := f.pools
+	f.pools = nil
+	f.fixed = len(o.Weights)+len(o.Failover) > 0
 	for _, share := range plan.decision.Clusters {
 		for _, far := range []bool{false, true} {
 			if far && (f.fixed || share.Near == lb.Anywhere) {
@@ -94,7 +96,8 @@ func (p *pool) fill(port *Port, plan *plan, share lb.ClusterShare) (starting boo
 		p.RTT = port.table.lastRTT(share.Cluster)
 	}
 	var weights []float64
-	slowStart, now := port.Route().Options.SlowStart, port.table.now()
+	slowStart := port.Route().Options.SlowStart
+	now := port.table.now()
 	for i, e := range plan.all {
 		if t := e.Target(); plan.usable[i] && t.Cluster == share.Cluster && share.Near.Includes(t.Proximity) != p.far {
 			weight := e.slowStartFraction(slowStart, now)
@@ -108,7 +111,8 @@ func (p *pool) fill(port *Port, plan *plan, share lb.ClusterShare) (starting boo
 
 // pick returns an endpoint that has not been tried, or nil if it finds none.
 func (f *fastest) pick(plan *plan, q *Query, now time.Duration) *Endpoint {
-	tried, caller := q.Tried, q.Caller
+	tried := q.Tried
+	caller := q.Caller
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for i := f.first(plan); i < len(f.pools); i++ {
@@ -177,7 +181,10 @@ const maxCandidates = 8
 func (p *pool) best(tried []*Endpoint, now time.Duration, chance *rand.Rand) (best *Endpoint) {
 	n := uint64(len(p.sequence))
 	p.next++
-	at, offset, lowest, good := p.next, chance.Uint64N(n), 0.0, 0
+	at := p.next
+	offset := chance.Uint64N(n)
+	lowest := 0.0
+	good := 0
 	for i := uint64(0); i < min(n, maxCandidates) && good < 2; i++ {
 		if i > 0 {
 			at = p.next + 1 + (offset+i)%(n-1)
@@ -189,7 +196,8 @@ func (p *pool) best(tried []*Endpoint, now time.Duration, chance *rand.Rand) (be
 		penalty := e.observed.Penalty(now)
 		cost := penalty * float64(e.active.Load()+1)
 		if best == nil || (cost < lowest && (!e.errsMore(best) || lowest >= latency.FailurePenalty)) {
-			best, lowest = e, cost
+			best = e
+			lowest = cost
 		}
 		if penalty == 1 {
 			good++
@@ -205,7 +213,8 @@ func (e *Endpoint) noteChosen() {
 		return
 	}
 
-	f, now := e.port.fastest, e.port.table.elapsed()
+	f := e.port.fastest
+	now := e.port.table.elapsed()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	e.observed.Chosen(now)

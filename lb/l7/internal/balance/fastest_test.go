@@ -119,7 +119,9 @@ func TestLeastLatencyAvoidsFaults(t *testing.T) {
 				t.Errorf("%v; want %v %% local, and at most %v %% failed", r, c.local, c.failed)
 			}
 			for _, p := range s.east {
-				p.rtt, p.service, p.status = 0, simService, 0
+				p.rtt = 0
+				p.service = simService
+				p.status = 0
 			}
 			s.run(light, 10)
 			if r := s.run(light, 1); r.local() < 95 || slices.Max(s.east[0].free) < s.now-time.Second {
@@ -179,7 +181,8 @@ func TestManyNodesSettle(t *testing.T) {
 			for range 10 {
 				shares = append(shares, s.run(phase.load, 2).local())
 			}
-			low, high := slices.Min(shares), slices.Max(shares)
+			low := slices.Min(shares)
+			high := slices.Max(shares)
 			t.Logf("RTT %v, load %v: %.1f to %.1f %% local in ten periods of 2 s", rtt, phase.load, low, high)
 			if high-low > 5 || math.Abs((low+high)/2-phase.local) > 5 {
 				t.Errorf("want the shares within 5 points of each other and of %.0f %%", phase.local)

@@ -185,7 +185,9 @@ func (w *world) set(f fault, clusters ...string) { w.setSome(f, 1, "", clusters.
 func (w *world) setSome(f fault, share float64, only string, clusters ...string) {
 	for _, p := range w.pods {
 		if slices.Contains(clusters, p.cluster) {
-			p.fault, p.share, p.only = f, share, only
+			p.fault = f
+			p.share = share
+			p.only = only
 		}
 	}
 }
@@ -238,7 +240,8 @@ func (w *world) call(c *caller) {
 	if c.ip == 0 {
 		q.Caller = q.Hash
 	}
-	q.GRPC, q.NoDeadline = c.grpc, c.noDeadline
+	q.GRPC = c.grpc
+	q.NoDeadline = c.noDeadline
 	number := strconv.Itoa(len(w.log))
 	if c.names > 0 {
 		number = strconv.Itoa(w.chance.IntN(c.names))
@@ -258,7 +261,9 @@ func (w *world) attempt(port *Port, q *Query, record *call) {
 		record.ok = false
 		return
 	}
-	pod, c, a := w.pods[e.Target().TargetKey], record.by, new(Attempt)
+	pod := w.pods[e.Target().TargetKey]
+	c := record.by
+	a := new(Attempt)
 	if record.pod == nil {
 		record.pod = pod
 	}
@@ -304,28 +309,40 @@ func (w *world) course(pod *worldPod, c *caller, f fault, trip time.Duration) co
 	r := course{headers: trip, data: trip + w.occupy(pod, c, f), sized: c.sized || f == stalls, outcome: Success}
 	switch {
 	case f == hangs:
-		r.headers, r.data = never, never
+		r.headers = never
+		r.data = never
 	case f == works && c.polls && w.chance.Float64() < c.events:
 		r.data = trip + time.Duration(w.chance.Int64N(int64(c.work)))
 		r.headers = r.data
 	case f == works && c.polls:
-		r.headers, r.data, r.end, r.quiet = never, never, cmp.Or(c.hold, never), true
+		r.headers = never
+		r.data = never
+		r.end = cmp.Or(c.hold, never)
+		r.quiet = true
 	case f == works && !c.streams && pod.workers != nil:
 		r.headers = r.data
 	case f == goesQuiet, c.watch && f == works:
-		r.data, r.quiet = never, f == works
+		r.data = never
+		r.quiet = f == works
 	case f == failsEarly:
-		r.data, r.end, r.outcome = never, trip+time.Microsecond, ServerError
+		r.data = never
+		r.end = trip + time.Microsecond
+		r.outcome = ServerError
 	case f == failsAtLast:
-		r.data, r.outcome = trip+time.Microsecond, ServerError
+		r.data = trip + time.Microsecond
+		r.outcome = ServerError
 		r.end = r.data + time.Millisecond
 	case f == stalls, f == stallsChunked:
-		r.end, r.flowsUntil = never, r.data+c.lasts/2
+		r.end = never
+		r.flowsUntil = r.data + c.lasts/2
 		return r
 	case f == breaksLate:
-		r.end, r.outcome = lateBreak, Broken
+		r.end = lateBreak
+		r.outcome = Broken
 	case f != works:
-		r.headers, r.data, r.end = never, never, trip
+		r.headers = never
+		r.data = never
+		r.end = trip
 		r.outcome = map[fault]Outcome{fails500: ServerError, fails503: Unavailable, notFound: Rejected, closes: Broken}[f]
 	}
 
@@ -342,7 +359,8 @@ func (w *world) respond(a *Attempt, record *call, r course) {
 	}
 	record.ok = r.outcome == Success && (r.end <= patience || r.quiet || c.cancels)
 	if r.end > patience {
-		r.end, r.outcome = patience, Abandoned
+		r.end = patience
+		r.outcome = Abandoned
 	}
 
 	if r.headers < r.end {

@@ -28,7 +28,8 @@ func (p *Port) Pick(q *Query) (*Endpoint, error) {
 	q.probe = nil
 	plan := p.plan.Load()
 	if plan.algorithm == lb.Hashed && !q.Hashed && p.Route().Options.HashClient {
-		q.Hash, q.Hashed = q.callerHash(), true
+		q.Hash = q.callerHash()
+		q.Hashed = true
 	}
 
 	e, err := p.pickAllowed(plan, q)

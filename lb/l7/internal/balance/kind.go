@@ -41,13 +41,17 @@ func (q *Query) path() uint64 {
 		hash = hash<<5 ^ uint64(c)
 	}
 
-	before, classes, length := hash, uint8(0), 0
+	before := hash
+	classes := uint8(0)
+	length := 0
 	endSegment := func() {
 		if classes <= decimal || (classes <= decimal|hexadecimal && length >= shortestHexID) {
 			hash = before
 		}
 		hash = (hash ^ '/') * fnvPrime
-		before, classes, length = hash, 0, 0
+		before = hash
+		classes = 0
+		length = 0
 	}
 	for _, c := range q.Request.Path() {
 		if c == '?' {

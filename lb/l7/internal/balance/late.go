@@ -20,7 +20,8 @@ const (
 // probationNeeded returns the age at which a response has outlived the recent failures,
 // or 0 if its answer is proof enough.
 func (a *Attempt) probationNeeded() time.Duration {
-	e, port := a.endpoint, a.endpoint.port.Base()
+	e := a.endpoint
+	port := a.endpoint.port.Base()
 	age := max(e.history.late.age(port.table), port.late.age(port.table))
 	if port.results.Steering() {
 		age = max(age, port.results.LateFailures(a.query.kind()))
@@ -35,7 +36,8 @@ func (a *Attempt) probationNeeded() time.Duration {
 
 // noteLateError records whether answers can be taken for successes.
 func (a *Attempt) noteLateError(o Outcome, answered bool) {
-	e, port := a.endpoint, a.endpoint.port.Base()
+	e := a.endpoint
+	port := a.endpoint.port.Base()
 	if o == Success {
 		e.history.late.clear()
 		port.late.clear()

@@ -72,17 +72,20 @@ func newPlan(r *lb.Route, all []*Endpoint, own string, near []string, now time.T
 
 // plan returns the plan without the endpoints of some clusters.
 func (in planInputs) plan(avoid results.Set) *plan {
-	r, all := in.route, in.all
+	r := in.route
+	all := in.all
 	p := &plan{algorithm: r.Options.Algorithm, all: all, inputs: in, avoided: avoid, strict: r.Options.StrictFailover}
 	p.reserve = inReserve(&r.Options, all)
 	p.markUsable()
 
 	d := divide(r, all, p.usable, in.own, in.near, in.now)
-	p.starting, p.decision = d.starting, d.Decision
+	p.starting = d.starting
+	p.decision = d.Decision
 	var weights []float64
 	for i, e := range all {
 		if d.shares[i] > 0 {
-			p.preferred, weights = append(p.preferred, e), append(weights, d.shares[i])
+			p.preferred = append(p.preferred, e)
+			weights = append(weights, d.shares[i])
 		} else if !slices.Contains(p.reserve, e.Target().Cluster) && !p.avoids(e) {
 			p.fallback = append(p.fallback, e)
 		}
@@ -127,7 +130,8 @@ func (p *plan) at(n uint64) *Endpoint { return p.preferred[p.sequence[n%uint64(l
 
 // lessBusy returns the better of two random endpoints.
 func (p *plan) lessBusy(random func() uint64) *Endpoint {
-	a, b := p.at(random()), p.at(random())
+	a := p.at(random())
+	b := p.at(random())
 	if len(p.inputs.route.Options.Weights) > 0 {
 		// The weights alone choose the cluster.
 		for tries := 0; b.cluster.Load() != a.cluster.Load(); tries++ {
@@ -208,9 +212,11 @@ func interleave(weights []float64) []uint16 {
 // each. Otherwise it uses the largest remainder method, with a minimum of 1.
 func countsOf(weights []float64) []int {
 	counts := make([]int, len(weights))
-	equal, sum := true, 0.0
+	equal := true
+	sum := 0.0
 	for i, w := range weights {
-		counts[i], sum = 1, sum+w
+		counts[i] = 1
+		sum += w
 		equal = equal && math.Abs(w-weights[0]) < 1e-9
 	}
 	if equal {

@@ -197,7 +197,8 @@ func (p *Port) tick(now time.Time) bool {
 		}
 	}
 	if p.plan.Load().starting && now.Sub(p.refreshed) >= slowStartStep {
-		p.refreshed, again = now, true
+		p.refreshed = now
+		again = true
 	}
 	return again
 }

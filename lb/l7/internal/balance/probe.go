@@ -7,7 +7,8 @@ import "causeway/lb/l7/internal/balance/internal/results"
 
 // probe returns e, or an endpoint of another cluster if the request is to be a probe.
 func (p *Port) probe(current *plan, e *Endpoint, q *Query) *Endpoint {
-	base, home := p.Base(), e.cluster.Load()
+	base := p.Base()
+	home := e.cluster.Load()
 	if home == nil || !home.WantsProbe(p.table.now) {
 		return e
 	}
@@ -40,7 +41,8 @@ func (p *Port) probe(current *plan, e *Endpoint, q *Query) *Endpoint {
 
 // endProbe gives the inquiry the outcome of the attempt, if that is a probe.
 func (a *Attempt) endProbe(o Outcome) {
-	probe, port := a.probe, a.endpoint.port.Base()
+	probe := a.probe
+	port := a.endpoint.port.Base()
 	if probe == nil {
 		return
 	}

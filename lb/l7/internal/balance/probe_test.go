@@ -29,7 +29,8 @@ func TestFreshProxyLeavesAHang(t *testing.T) {
 			} {
 				w := newWorld(50, 1, evenClusters, with(algorithms[(i+j)%len(algorithms)], setting))
 				w.set(hangs, "east")
-				c.ip, c.path = 1, path
+				c.ip = 1
+				c.path = path
 				w.add(c)
 
 				w.run(c.timeout + 5*c.work + 6*s)
@@ -75,7 +76,10 @@ func TestHangWithLittleEvidence(t *testing.T) {
 			c.before(w)
 		}
 		w.setSome(hangs, 1, "/orders", "east")
-		c.caller.ip, c.caller.path, c.caller.rate, c.caller.timeout = 1, "/orders", 15, 5*s
+		c.caller.ip = 1
+		c.caller.path = "/orders"
+		c.caller.rate = 15
+		c.caller.timeout = 5 * s
 		orders := w.add(c.caller)
 
 		w.run(c.within)
@@ -88,7 +92,10 @@ func TestHangWithLittleEvidence(t *testing.T) {
 func TestQuietWatchesCostOneProbe(t *testing.T) {
 	for _, c := range []caller{{path: "/events"}, {path: "/events/%s"}, {grpc: true}, {grpc: true, noDeadline: true}} {
 		w := newWorld(52, 1, evenClusters, eastFirst)
-		c.ip, c.rate, c.polls, c.timeout = 1, 3, true, 6*time.Second
+		c.ip = 1
+		c.rate = 3
+		c.polls = true
+		c.timeout = 6 * time.Second
 		w.add(c)
 
 		all := w.run(30 * time.Minute)

@@ -25,7 +25,9 @@ func drawWorld(t *rapid.T, preferences ...func(*lb.L7Options)) func() *world {
 
 	return func() *world {
 		return newWorld(seed, 1, pods, func(o *lb.L7Options) {
-			o.Algorithm, o.OutlierFailures, o.MaxEjected = algorithm, limit, ejected
+			o.Algorithm = algorithm
+			o.OutlierFailures = limit
+			o.MaxEjected = ejected
 			preference(o)
 		})
 	}
@@ -51,7 +53,8 @@ func TestFailingNeverRaisesAShare(t *testing.T) {
 			w.run(5 * time.Second)
 
 			first := w.pods[target(cluster, 1).TargetKey]
-			first.fault, first.share = f, rate
+			first.fault = f
+			first.share = rate
 			if whole {
 				w.setSome(f, rate, "", cluster)
 			}
@@ -92,7 +95,8 @@ func TestOneCallerNeverMovesAnother(t *testing.T) {
 		w.add(rogue)
 
 		// least_latency sends under 1 % to other clusters in any case.
-		calls, allowed := w.run(time.Minute).of(victim), 0
+		calls := w.run(time.Minute).of(victim)
+		allowed := 0
 		if w.port().Route().Options.Algorithm == lb.LeastLatency {
 			allowed = 1 + len(calls)/50
 		}

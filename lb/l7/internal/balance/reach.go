@@ -64,7 +64,9 @@ func (r *reachability) set(identity uint32, history reach) {
 // timedOut records a connect timeout, and reports whether it is evidence
 // against the backend rather than against the client.
 func (e *Endpoint) timedOut(identity uint32) bool {
-	r, o, now := e.reach, &e.port.Route().Options, e.port.table.now()
+	r := e.reach
+	o := &e.port.Route().Options
+	now := e.port.table.now()
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	history := r.clients[identity]

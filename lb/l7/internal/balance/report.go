@@ -125,7 +125,8 @@ func (f *fastest) shares(now time.Duration) (shares map[string]float64, reason s
 	defer f.mu.Unlock()
 	f.advance(now)
 	// An unused cluster keeps its window, but is no reason for the shares.
-	total, leads := 0, make([]bool, len(f.pools))
+	total := 0
+	leads := make([]bool, len(f.pools))
 	for i, p := range f.pools {
 		if p.Share > 0 {
 			leads[f.leader(i)] = true

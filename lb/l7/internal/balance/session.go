@@ -11,7 +11,8 @@ import (
 // than the address, so that trying all addresses does not reveal it, and a pod on
 // another node that reuses the address does not inherit the sessions.
 func (e *Endpoint) SessionID() uint64 {
-	t, key := e.Target(), e.port.key
+	t := e.Target()
+	key := e.port.key
 	name := strings.Join([]string{t.Cluster, t.Node, key.Service.String(), key.Port, e.realAddress().String()}, "\x00")
 	sum := sha256.Sum256([]byte(name))
 	return binary.BigEndian.Uint64(sum[:]) | 1
@@ -34,7 +35,8 @@ func (p *Port) Resume(id uint64, identity uint32, lastResort bool) *Endpoint {
 	if e == nil {
 		return nil
 	}
-	t, c := e.Target(), e.condition()
+	t := e.Target()
+	c := e.condition()
 	switch {
 	case t.NodeDown, c == nodeDown, e.outOfScopeFor(identity), plan.forbids(e):
 		return nil

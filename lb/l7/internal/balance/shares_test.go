@@ -10,7 +10,8 @@ import (
 func TestUnreadyPodsSpillAndTerminatingOnesDoNot(t *testing.T) {
 	b := newBench(func(o *lb.L7Options) { o.Affinity = lb.AffinityLocal }).fill(2, "east", "west")
 	leaving := target("east", 2)
-	leaving.Terminating, leaving.Quarantined = true, true
+	leaving.Terminating = true
+	leaving.Quarantined = true
 	b.Apply([]state.Update{{Target: leaving}})
 	if by, _ := b.picks(t, 1000); by["east"] != 1000 {
 		t.Errorf("with a terminating pod: %v", by)

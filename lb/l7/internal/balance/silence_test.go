@@ -20,7 +20,8 @@ func (b *bench) silence(places ...Place) {
 
 func TestSilenceKeepsTheRulesForClusters(t *testing.T) {
 	order := func(o *lb.L7Options) { o.Failover = []string{"west", "north", "east"} }
-	west, westNode := Place{Cluster: "west"}, Place{Cluster: "west", Node: "node1"}
+	west := Place{Cluster: "west"}
+	westNode := Place{Cluster: "west", Node: "node1"}
 	for name, tc := range map[string]struct {
 		change func(*lb.L7Options)
 		silent []Place
@@ -67,7 +68,8 @@ func TestSilentNodeWithEveryAlgorithm(t *testing.T) {
 func TestSilentEndpointIsTheLastResort(t *testing.T) {
 	b := newBench(nil).fill(2, "west")
 	b.silence(Place{Cluster: "west", Node: "node1"})
-	silent, other := b.port().Endpoints()[0], b.port().Endpoints()[1]
+	silent := b.port().Endpoints()[0]
+	other := b.port().Endpoints()[1]
 
 	for name, q := range map[string]Query{"session": {Only: silent}, "retry": {Tried: []*Endpoint{other}}} {
 		silent.lastResortUntil.Store(0)

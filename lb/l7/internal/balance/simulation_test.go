@@ -47,13 +47,15 @@ func newSimulation(nodes, pods int, rtt time.Duration, change func(*lb.L7Options
 	s := &simulation{chance: rand.New(rand.NewPCG(1, uint64(nodes))), pods: map[lb.TargetKey]*simPod{}}
 	updates := []state.Update{{Cluster: &state.Cluster{Name: "west", RTT: rtt}}}
 	for i := range 5 * pods {
-		t, p := target("east", i), &simPod{service: simService, free: make([]time.Duration, simWorkers), patience: time.Second}
+		t := target("east", i)
+		p := &simPod{service: simService, free: make([]time.Duration, simWorkers), patience: time.Second}
 		if i < pods {
 			s.east = append(s.east, p)
 		} else {
 			t, p.rtt, s.west = target("west", i), rtt, append(s.west, p)
 		}
-		s.pods[t.TargetKey], updates = p, append(updates, state.Update{Target: t})
+		s.pods[t.TargetKey] = p
+		updates = append(updates, state.Update{Target: t})
 	}
 	for range nodes {
 		b := newBench(func(o *lb.L7Options) {

@@ -158,7 +158,8 @@ func (t *Table) dropRoute(key lb.PortKey) {
 		return
 	}
 	close(s.live.gone)
-	s.route, s.live = nil, nil
+	s.route = nil
+	s.live = nil
 	t.dropIfEmpty(key, s)
 }
 

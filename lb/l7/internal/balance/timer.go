@@ -85,7 +85,8 @@ func (t *Timer) discard() {
 
 func (t *Timer) end(r latency.Result) {
 	e := t.endpoint
-	f, now := e.port.fastest, e.port.table.elapsed()
+	f := e.port.fastest
+	now := e.port.table.elapsed()
 	f.mu.Lock()
 	t.pool.End(t.attempt, &e.observed, now, r)
 	if avoided := e.observed.Avoided(); avoided != e.avoided.Load() {

@@ -25,7 +25,8 @@ func (p *Port) Variant(b *routing.Balancing) *Port {
 	p.table.mu.RLock()
 	defer p.table.mu.RUnlock()
 	v := newPort(p.table, p.Route())
-	v.variant, v.external = &variant{Balancing: b, base: p}, p.external
+	v.variant = &variant{Balancing: b, base: p}
+	v.external = p.external
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.variants = append(p.variants, v)
@@ -88,11 +89,16 @@ func (p *Port) follow(base *Port) {
 func override(r lb.Route, b *routing.Balancing) *lb.Route {
 	o := &r.Options
 	if b.Algorithm != "" {
-		o.Algorithm, o.HashHeader, o.HashCookie, o.HashClient = lb.L7Algorithm(b.Algorithm), "", "", false
+		o.Algorithm = lb.L7Algorithm(b.Algorithm)
+		o.HashHeader = ""
+		o.HashCookie = ""
+		o.HashClient = false
 	}
 	if out := b.Outliers; out != nil {
 		// These remain in use for the ejections of one client identity.
-		o.OutlierFailures, o.EjectFor, o.MaxEjected = localLimit(out), out.Base, out.MaxPercent
+		o.OutlierFailures = localLimit(out)
+		o.EjectFor = out.Base
+		o.MaxEjected = out.MaxPercent
 	}
 	return &r
 }

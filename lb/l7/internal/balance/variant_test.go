@@ -34,7 +34,8 @@ func TestConsecutiveFailuresOfARoute(t *testing.T) {
 		{o{Errors: 2, SplitLocal: true}, "LLLLLL5", "5L5"},
 		{o{LocalErrors: 1, Errors: 9}, "LLLLLLLL", "LLLLLLLLL"},
 	} {
-		tc.outliers.Base, tc.outliers.MaxPercent = time.Minute, 100
+		tc.outliers.Base = time.Minute
+		tc.outliers.MaxPercent = 100
 		base := newBench(nil).fill(2, "east").port()
 		all := base.Variant(&routing.Balancing{Outliers: &tc.outliers}).Endpoints()
 		attempts(all[0], tc.stays)
@@ -98,7 +99,8 @@ func TestVariantFollowsItsService(t *testing.T) {
 	expect("with east's health check failing", "west")
 	b.port().Endpoints()[0].SetHealthy(true, "")
 	expect("after its recovery", "east")
-	b.options.Failover, b.options.Weights = nil, []lb.ClusterWeight{{Cluster: "west", Weight: 1}}
+	b.options.Failover = nil
+	b.options.Weights = []lb.ClusterWeight{{Cluster: "west", Weight: 1}}
 	b.Apply([]state.Update{{Route: &lb.Route{Port: web, Options: b.options}}})
 	expect("with all weight on west", "west")
 	b.Apply([]state.Update{{TargetGone: &target("west", 1).TargetKey}})
@@ -148,7 +150,8 @@ func (onlyBackend) Refused(netip.AddrPort)                            {}
 
 func TestPolicyAppliesToASessionsEndpoint(t *testing.T) {
 	p := newBench(nil).fill(2, "east").port()
-	denied, allowed := p.Endpoints()[0], p.Endpoints()[1]
+	denied := p.Endpoints()[0]
+	allowed := p.Endpoints()[1]
 	if e, err := p.Pick(&Query{Only: denied, Guard: onlyBackend{allowed}}); e != allowed {
 		t.Errorf("got %v, %v; want the endpoint that policy allows", e, err)
 	}

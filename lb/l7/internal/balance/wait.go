@@ -66,12 +66,14 @@ func (s *silence) end(t *Table) {
 
 // judgeWait judges a client's departure in a stage of the attempt.
 func (a *Attempt) judgeWait(stage uint32) Wait {
-	e, q := a.endpoint, a.query
+	e := a.endpoint
+	q := a.query
 	if q.Request == nil {
 		return Hung
 	}
 
-	table, cluster := e.port.table, e.cluster.Load()
+	table := e.port.table
+	cluster := e.cluster.Load()
 	now := table.now()
 	beforeHeaders := cluster != nil && stage == waiting
 	if beforeHeaders && cluster.Hangs(now) {
@@ -86,7 +88,8 @@ func (a *Attempt) judgeWait(stage uint32) Wait {
 		ClusterAnswered: cluster != nil && cluster.Answers.Load() != a.answers,
 	}
 
-	known, keys := &e.port.Base().habits, q.habitKeys()
+	known := &e.port.Base().habits
+	keys := q.habitKeys()
 	unusual := beforeHeaders && known.HasAnswered(keys)
 	overdue, faded := known.Judge(keys, &departure)
 	if faded {

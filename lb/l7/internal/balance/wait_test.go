@@ -25,7 +25,8 @@ func TestTrafficLeavesResponsesThatNeverComplete(t *testing.T) {
 			} {
 				algorithm := algorithms[(i+j)%len(algorithms)]
 				w := newWorld(21, 1, evenClusters, with(algorithm, local))
-				c.ip, c.path = 1, path
+				c.ip = 1
+				c.path = path
 				w.add(c)
 				w.run(10 * time.Second)
 
@@ -108,7 +109,8 @@ func TestCallersThatLeaveAHealthyServiceMoveNothing(t *testing.T) {
 			} else {
 				w.answerOnce("/v1/status/ready")
 			}
-			c.ip, c.rate = 1, rate
+			c.ip = 1
+			c.rate = rate
 			leaver := w.add(c)
 
 			all := w.run(2 * time.Minute)
@@ -127,7 +129,8 @@ func TestUsersWhoCancelAtAnyTimeMoveNothing(t *testing.T) {
 		"tokens":     {timeout: 8 * s, lasts: 5 * s, pause: 100 * ms},
 	} {
 		w := newWorld(27, 1, evenClusters, eastFirst)
-		c.rate, c.cancels = 5, true
+		c.rate = 5
+		c.cancels = true
 		w.add(c)
 		w.run(40 * time.Second)
 		if all := w.run(2 * time.Minute); all.percent(all.blamed()) > 1 || all.percentIn("east") < 100 {
@@ -216,7 +219,8 @@ func TestStandbyThatQueuesGetsWhatItCanServe(t *testing.T) {
 				w := newWorld(uint64(33+i), c.nodes, map[string]int{"east": 2, "west": c.pods}, eastFirst)
 				for _, p := range w.pods {
 					if p.cluster == "west" {
-						p.workers, p.queue = make([]time.Duration, c.workers), q
+						p.workers = make([]time.Duration, c.workers)
+						p.queue = q
 					}
 				}
 				capacity := float64(c.pods*c.workers) / c.work.Seconds()
@@ -264,7 +268,8 @@ func TestStandbyWithRoomIsNotLimited(t *testing.T) {
 func TestExcessOfAQueueGoesToAThirdCluster(t *testing.T) {
 	w := newWorld(43, 1, map[string]int{"east": 2, "west": 1, "north": 1}, eastFirst)
 	west := w.pods[target("west", 1).TargetKey]
-	west.workers, west.queue = make([]time.Duration, 1), ignores
+	west.workers = make([]time.Duration, 1)
+	west.queue = ignores
 	w.add(caller{ip: 1, rate: 25, work: 100 * time.Millisecond})
 	w.run(5 * time.Second)
 	w.set(fails500, "east")

@@ -47,7 +47,8 @@ func Open(
 	ctx context.Context, env *exchange.Env, client *exchange.Client, e *balance.Endpoint, cfg *tls.Config,
 	r exchange.Request,
 ) (net.Conn, error) {
-	pod, p := client.Toward(e.Port()), poolOf(e)
+	pod := client.Toward(e.Port())
+	p := poolOf(e)
 	kind := connKind{identity: pod.Tag(), protocol: exchange.HTTP2, tls: cfg}
 	if pin := client.Pin(); pin != nil {
 		p = exchange.PinnedConns[*pool](pin, e, pod.Tag(), newPrivatePool)

@@ -18,7 +18,8 @@ import (
 // A client's disconnect reaches its backend.
 func TestClientsThatLeave(t *testing.T) {
 	inBoth(t, func(t *testing.T, http2 bool, app lb.AppProtocol) {
-		asked, told := make(chan struct{}), make(chan struct{})
+		asked := make(chan struct{})
+		told := make(chan struct{})
 		p := start(t, app, nil, serve(t, !http2, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path == "/stream" {
 				io.WriteString(w, "event\n")
@@ -268,8 +269,12 @@ func TestConnectionsAreSharedWithinAnIdentity(t *testing.T) {
 }
 
 func TestOverflow(t *testing.T) {
-	asked, finish := make(chan struct{}), make(chan struct{})
-	p := start(t, lb.AppHTTP1, func(s *setup) { s.options.MaxConnections, s.options.MaxPending = 1, 1 },
+	asked := make(chan struct{})
+	finish := make(chan struct{})
+	p := start(t, lb.AppHTTP1, func(s *setup) {
+		s.options.MaxConnections = 1
+		s.options.MaxPending = 1
+	},
 		serve(t, false, func(http.ResponseWriter, *http.Request) { asked <- struct{}{}; <-finish }))
 	c := p.client(true)
 	statuses := make(chan int)

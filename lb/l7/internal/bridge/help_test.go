@@ -50,7 +50,10 @@ func (p *proxy) Begin(*balance.Port, exchange.Protocol) {}
 
 func (p *proxy) End(r *exchange.Record) {
 	kept := *r // Its slices are valid only during the call.
-	kept.Method, kept.Path, kept.Host, kept.TraceParent = slices.Clone(r.Method), nil, nil, nil
+	kept.Method = slices.Clone(r.Method)
+	kept.Path = nil
+	kept.Host = nil
+	kept.TraceParent = nil
 	p.ended <- kept
 	p.onEnd()
 }

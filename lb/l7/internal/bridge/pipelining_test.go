@@ -44,7 +44,8 @@ func getRequest(path string) string { return "GET " + path + " HTTP/1.1\r\nHost:
 func TestPipeliningAtEverySplit(t *testing.T) {
 	p := start(t, lb.AppHTTP2, nil, serve(t, true, slowEcho))
 	rest := "POST /b HTTP/1.1\r\nHost: a\r\nContent-Length: 2\r\n\r\nhi" + getRequest("/slow") + getRequest("/c")
-	conns, readers := make([]*net.TCPConn, len(rest)+1), make([]*bufio.Reader, len(rest)+1)
+	conns := make([]*net.TCPConn, len(rest)+1)
+	readers := make([]*bufio.Reader, len(rest)+1)
 	for i := range conns {
 		conns[i], readers[i] = p.sendRaw(getRequest("/a") + rest[:i])
 		expectBodies(t, readers[i], "/a")

@@ -174,7 +174,8 @@ func (p *pool) dial(
 	if err != nil {
 		return nil, err
 	}
-	socket, pingAfter := newPrefaceConn(raw), env.Limits.UpstreamSilence
+	socket := newPrefaceConn(raw)
+	pingAfter := env.Limits.UpstreamSilence
 	socket.acks = env.Silence.Follow(raw, balance.Path{Endpoint: e, Identity: pod.Identity})
 	if kind.protocol == exchange.GRPC {
 		pingAfter = grpcPingInterval

@@ -59,7 +59,8 @@ func TestConnectionIsFreeBeforeItsResponseEnds(t *testing.T) {
 			resume := sync.OnceFunc(func() { close(resumed) })
 			defer resume()
 			p := start(t, lb.AppHTTP1, func(s *setup) {
-				s.options.MaxConnections, s.options.MaxPending = 1, 0
+				s.options.MaxConnections = 1
+				s.options.MaxPending = 0
 				s.onEnd = func() {
 					if ended.Add(1) > 1 {
 						resume()
@@ -72,7 +73,8 @@ func TestConnectionIsFreeBeforeItsResponseEnds(t *testing.T) {
 					resume()
 				}
 			}))
-			s, first := p.session(credentials), make(chan string, 1)
+			s := p.session(credentials)
+			first := make(chan string, 1)
 			go func() { first <- s.peer("/", nil) }()
 			p.record()
 			if got, want := s.peer("/", nil), testenv.Receive(t, "the first response", first); got != want {

@@ -125,7 +125,8 @@ func TestContinue(t *testing.T) {
 		io.Copy(w, r.Body)
 	}))
 	for path, want := range map[string]string{"/refuse": "413 false false", "/take": "200 true true"} {
-		continued, hinted := false, false
+		continued := false
+		hinted := false
 		trace := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{
 			Got100Continue: func() { continued = true },
 			Got1xxResponse: func(status int, fields textproto.MIMEHeader) error {

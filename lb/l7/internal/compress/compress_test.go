@@ -73,7 +73,8 @@ func TestEncodersAreLimited(t *testing.T) {
 // The documented limit on memory depends on this.
 func TestEncoderMemory(t *testing.T) {
 	const limit = 5 << 18
-	piece, random := make([]byte, 72<<10), rand.NewChaCha8([32]byte{})
+	piece := make([]byte, 72<<10)
+	random := rand.NewChaCha8([32]byte{})
 	heap := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()
@@ -82,7 +83,8 @@ func TestEncoderMemory(t *testing.T) {
 		return int64(m.HeapAlloc)
 	}
 	for encoding := range pools {
-		before, e := heap(), New(encoding)
+		before := heap()
+		e := New(encoding)
 		for round := range 16 {
 			random.Read(piece)
 			for i := range piece {

@@ -13,7 +13,8 @@ func Negotiate(offered []string, accept string) (best string) {
 	top := 0.0
 	for _, encoding := range offered {
 		if q := weight(accept, encoding); q > top && pools[encoding] != nil {
-			best, top = encoding, q
+			best = encoding
+			top = q
 		}
 	}
 	if weight(accept, "identity") > top {

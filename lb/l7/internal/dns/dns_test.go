@@ -37,7 +37,8 @@ func packed(t testing.TB, names []string, records ...string) []byte {
 		if err != nil {
 			t.Fatal(err)
 		}
-		m.Response, m.Answer = true, append(m.Answer, record)
+		m.Response = true
+		m.Answer = append(m.Answer, record)
 	}
 	wire, err := m.Pack()
 	if err != nil {

@@ -19,7 +19,8 @@ import (
 func rejection(v verdict, query *dns.Msg, name string) []byte {
 	response := new(dns.Msg).SetRcode(query, dns.RcodeRefused)
 	if fromSearchList(v, name) {
-		response.Rcode, response.RecursionAvailable = dns.RcodeNameError, true
+		response.Rcode = dns.RcodeNameError
+		response.RecursionAvailable = true
 	}
 	packed, _ := response.Pack() // Without a response the client times out.
 	return packed

@@ -19,7 +19,8 @@ func (p *Proxy) ServeTCP(ctx context.Context, conn net.Conn, from netip.AddrPort
 		return
 	}
 	defer onward.Close()
-	client, server := &dns.Conn{Conn: conn}, &dns.Conn{Conn: onward}
+	client := &dns.Conn{Conn: conn}
+	server := &dns.Conn{Conn: onward}
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)

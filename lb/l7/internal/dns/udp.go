@@ -71,7 +71,8 @@ func shareAndFreeBind(_, _ string, raw syscall.RawConn) (err error) {
 // read passes a socket's queries to workers, and starts one if none is idle.
 // Reusing them saves growing a new goroutine's stack several times per query.
 func (p *Proxy) read(ctx context.Context, socket *net.UDPConn, at netip.Addr) {
-	requests, idle := make(chan *request), make(chan struct{}, maxIdleWorkers)
+	requests := make(chan *request)
+	idle := make(chan struct{}, maxIdleWorkers)
 	defer close(requests)
 	work := func(r *request) {
 		for more := true; more; {

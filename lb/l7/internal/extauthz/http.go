@@ -101,7 +101,8 @@ func copyHeaders(
 		}
 		op := first(name)
 		for _, value := range from[key] {
-			edits, op = append(edits, exchange.Edit{Op: op, Name: name, Value: value}), exchange.Add
+			edits = append(edits, exchange.Edit{Op: op, Name: name, Value: value})
+			op = exchange.Add
 		}
 	}
 	return edits

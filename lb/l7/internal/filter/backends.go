@@ -56,7 +56,8 @@ func hasState(b *routing.Backend) bool { return b.Balancing != nil || b.External
 func (s *backendStates) set(id routing.ID, route *routing.Route, table *balance.Table) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	old, kept := s.byRoute[id], map[stateKey]*backendState{}
+	old := s.byRoute[id]
+	kept := map[stateKey]*backendState{}
 	if route != nil {
 		for b := range route.Backends() {
 			if key := stateKeyOf(b); hasState(b) && kept[key] == nil {
@@ -161,7 +162,8 @@ func (r *rule) prepareBackend(i int) {
 	r.blocks = true // for DNS
 	if b.TLS != nil && b.TLS.Hostname == "" {
 		// Servers outside tend to select their certificate by SNI.
-		spec, tls := *b.Backend, *b.TLS
+		spec := *b.Backend
+		tls := *b.TLS
 		tls.Hostname, _, _ = net.SplitHostPort(b.External)
 		spec.TLS, b.Backend = &tls, &spec
 	}

@@ -33,7 +33,8 @@ func (r *rule) chooseBackend(req *request, candidate *match.Rule) (b *backend) {
 		}
 		b = chosen.next()
 		if b != nil && len(r.Hash) > 0 && b.mayHash() {
-			req.plan.Hash, req.plan.Hashed = hashOf(req, r.Hash), true
+			req.plan.Hash = hashOf(req, r.Hash)
+			req.plan.Hashed = true
 		}
 	}
 	if chosen != r {
@@ -101,7 +102,8 @@ func hashOf(r *request, sources []routing.HashSource) (hash uint64) {
 	for i := range sources {
 		if value := hashInput(r, &sources[i]); value != nil {
 			// The rotation keeps equal inputs from canceling each other.
-			hash, found = bits.RotateLeft64(hash, 1)^balance.Hash(value), true
+			hash = bits.RotateLeft64(hash, 1) ^ balance.Hash(value)
+			found = true
 		}
 		if found && sources[i].Terminal {
 			break

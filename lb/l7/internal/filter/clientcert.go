@@ -75,7 +75,8 @@ func (t *listenerTLS) askingFor(plain *tls.Config, cas string) *tls.Config {
 
 // namesOf returns the CAs to name in a CertificateRequest, or nil for any.
 func namesOf(cas string) *x509.CertPool {
-	pool, size := x509.NewCertPool(), 0
+	pool := x509.NewCertPool()
+	size := 0
 	for block, rest := pem.Decode([]byte(cas)); block != nil; block, rest = pem.Decode(rest) {
 		if c, err := x509.ParseCertificate(block.Bytes); err == nil {
 			pool.AddCert(c)
@@ -160,7 +161,8 @@ func (t *trust) apply(r *request) {
 }
 
 func (t *trust) reject(r *request, result certificateResult) {
-	status, reason := http.StatusForbidden, certificateRejected
+	status := http.StatusForbidden
+	reason := certificateRejected
 	if result == certificateMissing {
 		reason = certificateRequired
 	}

@@ -122,7 +122,8 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 	var rule *rule
 	blocks := r.pipeline.outer != nil && r.pipeline.outer.blocks
 	if found.Entry != nil {
-		rule, r.entry = prepared(found.Entry.Rule), found.Entry
+		rule = prepared(found.Entry.Rule)
+		r.entry = found.Entry
 		blocks = r.pipeline.lookAhead(r, rule, found.Canary) || blocks
 	}
 	switch {
@@ -143,7 +144,10 @@ func (c *Conn) route(ctx context.Context, mayBlock bool, m exchange.Message, pla
 	c.f.cfg.Observer.Annotate(m, plan)
 }
 
-func (r *request) respond(status int, reason string) { r.plan.Status, r.plan.Reason = status, reason }
+func (r *request) respond(status int, reason string) {
+	r.plan.Status = status
+	r.plan.Reason = reason
+}
 
 func (r *request) parse() bool {
 	var err error

@@ -155,7 +155,8 @@ func (q *quota) exceedsOpen(r *request, s *step) (reason string) {
 
 // holdStream counts a TCP or TLS connection, which is also one request in progress.
 func (c *Conn) holdStream(s *step) bool {
-	l, address := s.ConnectionLimit, c.client.Address.Addr()
+	l := s.ConnectionLimit
+	address := c.client.Address.Addr()
 	if routing.Contains(l.Exempt, address) {
 		return true
 	}

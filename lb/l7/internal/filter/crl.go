@@ -78,7 +78,8 @@ func statusIn(
 			return revoked, time.Time{}
 		}
 		if l.next.IsZero() || now.Before(l.next) {
-			status, next = notRevoked, l.next
+			status = notRevoked
+			next = l.next
 		}
 	}
 	return status, next

@@ -7,7 +7,8 @@ import (
 )
 
 func TestDistinguishedName(t *testing.T) {
-	email, common := asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 9, 1}, asn1.ObjectIdentifier{2, 5, 4, 3}
+	email := asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 9, 1}
+	common := asn1.ObjectIdentifier{2, 5, 4, 3}
 	for want, name := range map[string]pkix.RDNSequence{
 		"emailAddress=a@b,CN=a": {{{Type: common, Value: "a"}}, {{Type: email, Value: "a@b"}}},
 		// A value must neither pass for another attribute nor break a header.

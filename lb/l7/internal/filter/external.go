@@ -79,7 +79,8 @@ func (n *Names) resolve(
 	}
 	outside, failed := n.Outside(ctx, all)
 	if failed != nil {
-		outside, err = known, fmt.Errorf("new addresses are not used until the agent has checked them: %w", failed)
+		outside = known
+		err = fmt.Errorf("new addresses are not used until the agent has checked them: %w", failed)
 	} else if len(outside) < len(all) {
 		err = errors.New("an address is inside the mesh: name its Service as NAME.NAMESPACE.svc instead")
 	}
@@ -112,7 +113,8 @@ func newExternalName(b *routing.Backend, table *balance.Table) *externalName {
 // current returns the port once its addresses are recent enough, or ctx has ended.
 func (x *externalName) current(ctx context.Context, f *Filters) *balance.Port {
 	x.mu.Lock()
-	age, empty := time.Since(x.tried), len(x.port.Endpoints()) == 0
+	age := time.Since(x.tried)
+	empty := len(x.port.Endpoints()) == 0
 	if x.running == nil && (age >= refreshAfter || (empty && age >= retryAfter)) {
 		x.running = make(chan struct{})
 		go x.refresh(f)

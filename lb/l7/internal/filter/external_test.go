@@ -92,7 +92,8 @@ func TestExternalNameCache(t *testing.T) {
 
 func TestBackendStateIsFreedWithItsRoute(t *testing.T) {
 	var states backendStates
-	table, id := balance.NewTable(), routing.ID{Name: "web"}
+	table := balance.NewTable()
+	id := routing.ID{Name: "web"}
 	row := &routing.Route{Rules: []routing.Rule{{Backends: []routing.Backend{
 		{External: "api.example:443", Balancing: &routing.Balancing{MaxRequests: 1}},
 	}}}}

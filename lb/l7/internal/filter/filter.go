@@ -71,7 +71,8 @@ func New(ctx context.Context, cfg Config) *Filters {
 	f := &Filters{Index: match.NewIndex(), cfg: cfg, ctx: ctx, rows: map[routing.Key]int{}}
 	f.secretUses = map[routing.Key][]routing.Key{}
 	f.keySets.uses = map[routing.Key][]keyUse{}
-	f.side.dial, f.warnings.Interval = cfg.Dial, time.Second
+	f.side.dial = cfg.Dial
+	f.warnings.Interval = time.Second
 	f.Names = Names{Lookup: lookupHost, NodeLocal: isNodeLocal}
 	context.AfterFunc(ctx, f.side.close)
 	return f

@@ -56,7 +56,8 @@ func (f *Filters) ServerConfig() *tls.Config {
 			(l.Protocol == routing.TLS && f.Index.FindStream(l, name) == nil) {
 			return &tls.Config{SessionTicketsDisabled: true}, nil
 		}
-		c.tls.listener, c.tls.name = l, name
+		c.tls.listener = l
+		c.tls.name = name
 		cfg, asks := f.handshakeConfig(l, name)
 		if asks {
 			c.tls.verdicts = new(verdicts)
@@ -97,7 +98,8 @@ func (f *Filters) listenerConfig(l *match.Listener) *tls.Config {
 		cfg.NextProtos = []string{"h2", "http/1.1"}
 	}
 	if l.ClientCAs != "" {
-		cfg.ClientCAs, cfg.ClientAuth = poolOf(l.ClientCAs), tls.RequireAndVerifyClientCert
+		cfg.ClientCAs = poolOf(l.ClientCAs)
+		cfg.ClientAuth = tls.RequireAndVerifyClientCert
 		// A ticket from another listener must not stand in for a certificate.
 		cfg.SessionTicketsDisabled = true
 		if l.InsecureFallback {

@@ -28,7 +28,8 @@ import (
 
 // FuzzJWT signs its header and claims, to get past the signature check.
 func FuzzJWT(f *testing.F) {
-	key, encode := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), base64.RawURLEncoding.EncodeToString
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	encode := base64.RawURLEncoding.EncodeToString
 	providers := newProviders(&routing.JWT{Providers: []routing.JWTProvider{{
 		Issuer: "login", Audiences: []string{"shop"}, Require: map[string][]string{"realm.roles": {"staff"}},
 		Keys: `{"keys":[{"kty":"OKP","crv":"Ed25519","x":"` + encode(key[ed25519.SeedSize:]) + `"}]}`,
@@ -75,7 +76,8 @@ func FuzzBasicAuthAndSession(f *testing.F) {
 }
 
 func FuzzNamesAndCRLs(f *testing.F) {
-	key, now := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), time.Unix(1_800_000_000, 0)
+	key := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
+	now := time.Unix(1_800_000_000, 0)
 	ca := &x509.Certificate{KeyUsage: x509.KeyUsageCRLSign, SubjectKeyId: []byte{1}, PublicKey: key.Public()}
 	ca.RawSubject, _ = asn1.Marshal(pkix.Name{CommonName: "#Jür, a ", Organization: []string{"a", "b"}}.ToRDNSequence())
 	client := &x509.Certificate{SerialNumber: big.NewInt(7)}
@@ -132,7 +134,8 @@ func FuzzCookiesAndTokens(f *testing.F) {
 		if !httpguts.ValidHeaderFieldValue(value) {
 			return // The HTTP parsers reject it.
 		}
-		m, r := oneHeader{value: value}, &request{}
+		m := oneHeader{value: value}
+		r := &request{}
 		r.Headers, r.message, r.Query = m, m, []byte(value)
 		expect := func(from routing.TokenSource, token string) {
 			// A JWT needs no escaping.

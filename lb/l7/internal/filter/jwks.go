@@ -94,9 +94,11 @@ type keyFetch func() ([]jose.JSONWebKey, error)
 // fetch is due, and may fail to leave that to another caller.
 func (s *keySet) get(ctx context.Context, missing bool, prepare func() (keyFetch, error)) []jose.JSONWebKey {
 	s.mu.Lock()
-	keys, pause := s.current(), keysPause
+	keys := s.current()
+	pause := keysPause
 	if keys == nil {
-		missing, pause = true, keysRetry
+		missing = true
+		pause = keysRetry
 	}
 	if s.running == nil && time.Since(s.tried) >= pause && (missing || time.Since(s.fetched) >= keysRefresh) {
 		if fetch, err := prepare(); err != nil {
@@ -134,7 +136,8 @@ func (s *keySet) run(fetch keyFetch) {
 	defer s.mu.Unlock()
 	s.tried = time.Now()
 	if err == nil {
-		s.keys, s.fetched = keys, s.tried
+		s.keys = keys
+		s.fetched = s.tried
 	}
 	s.failure = fetchFailure{err, s.tried}
 	close(s.running)
@@ -150,7 +153,8 @@ func (p *provider) fetchedKeys(r *request, missing bool) []jose.JSONWebKey {
 // prepareFetch returns a fetch that does not depend on the client, because all
 // clients share its result: it has the node's identity, and outlives the request.
 func (p *provider) prepareFetch(r *request) (keyFetch, error) {
-	f, timeout := r.conn.f, r.conn.authTimeout(p.backend)
+	f := r.conn.f
+	timeout := r.conn.authTimeout(p.backend)
 	var send func(*http.Request) (*http.Response, error)
 	switch {
 	case p.backend != nil:
@@ -160,7 +164,9 @@ func (p *provider) prepareFetch(r *request) (keyFetch, error) {
 			return nil, unreachable(p.backend)
 		}
 		node := f.cfg.Table.Self().HostIdentity
-		to.client, to.identity, to.guard = state.Client{Identity: node}, node, nil
+		to.client = state.Client{Identity: node}
+		to.identity = node
+		to.guard = nil
 		send = func(request *http.Request) (*http.Response, error) { return f.side.send(to, request) }
 	case p.TLS != nil:
 		send = func(request *http.Request) (*http.Response, error) {

@@ -65,7 +65,8 @@ func newProviders(config *routing.JWT) []provider {
 	all := make([]provider, len(config.Providers))
 	for i := range all {
 		p := &all[i]
-		p.JWTProvider, p.from = &config.Providers[i], config.Providers[i].From
+		p.JWTProvider = &config.Providers[i]
+		p.from = config.Providers[i].From
 		if len(p.from) == 0 {
 			p.from = []routing.TokenSource{{Header: "authorization", Prefix: "Bearer "}}
 		}
@@ -128,15 +129,18 @@ func (j *jwtAuth) apply(r *request) {
 
 // rejectToken responds as RFC 6750, 3 describes. err is nil without a token.
 func rejectToken(r *request, err error) {
-	status, code := http.StatusUnauthorized, "invalid_token"
+	status := http.StatusUnauthorized
+	code := "invalid_token"
 	switch {
 	case errors.Is(err, errNoKeys):
 		r.respond(http.StatusServiceUnavailable, errNoKeys.Error())
 		return
 	case errors.Is(err, errTooManyTokens):
-		status, code = http.StatusBadRequest, "invalid_request"
+		status = http.StatusBadRequest
+		code = "invalid_request"
 	case errors.Is(err, errTokenClaims):
-		status, code = http.StatusForbidden, "insufficient_scope"
+		status = http.StatusForbidden
+		code = "insufficient_scope"
 	}
 	challenge := "Bearer realm=" + quoted(string(r.Host))
 	if err != nil {

@@ -48,7 +48,8 @@ func (all *steps) mirror(r *request) {
 }
 
 func copyTo(r *request, to destination) {
-	host, target := r.plan.Host, r.plan.Path
+	host := r.plan.Host
+	target := r.plan.Path
 	if len(host) == 0 {
 		host = r.Authority
 	}
@@ -85,7 +86,9 @@ func (m *mirrored) charge(n int) bool {
 
 func (m *mirrored) release() {
 	m.f.side.mirrored.Add(-m.charged)
-	m.body, m.charged, m.done = nil, 0, true
+	m.body = nil
+	m.charged = 0
+	m.done = true
 }
 
 func (m *mirrored) Body(p []byte) {
@@ -119,7 +122,8 @@ func (m *mirrored) send() {
 	defer cancel()
 	request := m.request.WithContext(ctx)
 	// With a body, even an empty one, the request is sent only once.
-	request.Body, request.ContentLength = http.NoBody, int64(len(m.body))
+	request.Body = http.NoBody
+	request.ContentLength = int64(len(m.body))
 	if len(m.body) > 0 {
 		request.Body = io.NopCloser(bytes.NewReader(m.body))
 	}

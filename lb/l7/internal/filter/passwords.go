@@ -105,7 +105,8 @@ func (p *passwords) verify(ctx context.Context, s *userSet, client netip.Addr, u
 
 func (p *passwords) queuesOf(client netip.Addr) [2]chan struct{} {
 	p.once.Do(func() {
-		p.seed, p.cpus = maphash.MakeSeed(), make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
+		p.seed = maphash.MakeSeed()
+		p.cpus = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
 		for range hashLanes {
 			p.lanes = append(p.lanes, make(chan struct{}, 1))
 		}

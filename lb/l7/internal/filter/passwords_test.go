@@ -16,7 +16,8 @@ const passWord = "{SHA}2oguq15ANCGsJCWKX31fllwpyEk="
 func TestBusyCPUsDelayOnlyUnverifiedPasswords(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		var p passwords
-		id, client := routing.ID{Name: "staff"}, netip.MustParseAddr("192.0.2.1")
+		id := routing.ID{Name: "staff"}
+		client := netip.MustParseAddr("192.0.2.1")
 		check := func(when, user, password, want string) {
 			t.Helper()
 			began := time.Now()

@@ -38,7 +38,8 @@ func (s *restrictions) apply(c routing.Change) {
 		return
 	}
 	if s.byRoute == nil {
-		s.byRoute, s.ports = map[routing.ID][]routing.ServicePort{}, map[routing.ServicePort]int{}
+		s.byRoute = map[routing.ID][]routing.ServicePort{}
+		s.ports = map[routing.ServicePort]int{}
 	}
 	s.byRoute[key.ID] = ports
 	for _, p := range ports {

@@ -72,7 +72,8 @@ func (r *request) redirect(d *routing.Redirect) {
 	}
 	location := d.URL
 	if location == "" {
-		path, ok := bytes.Clone(r.Path), true
+		path := bytes.Clone(r.Path)
+		ok := true
 		if d.Path != nil {
 			path, ok = r.editPath(nil, d.Path)
 			if !ok {

@@ -144,7 +144,8 @@ func (p *pipeline) runOuter(r *request) bool {
 func (p *pipeline) runFor(r *request, b *backend, addressed *steps) bool {
 	target := r.conn.targetSteps(b)
 	if len(b.steps.settings) > 0 || target != p.target {
-		p.target, p.backend = target, &b.steps
+		p.target = target
+		p.backend = &b.steps
 		p.applySettings(r)
 	}
 	if !p.run(r, &b.steps) {
@@ -164,7 +165,8 @@ func (r *request) adoptRewrites() bool {
 	if len(r.plan.Host) == 0 && len(r.plan.Path) == 0 {
 		return true
 	}
-	host, path := r.Authority, r.message.Path()
+	host := r.Authority
+	path := r.message.Path()
 	if len(r.plan.Host) > 0 {
 		host = bytes.Clone(r.plan.Host)
 	}

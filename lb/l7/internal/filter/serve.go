@@ -70,7 +70,8 @@ func (r *rule) isClosed(req *request) bool {
 // serveUnmatched completes the plan of a request that no rule serves. The plan
 // has its status or its port, which stands unless an outer filter responds.
 func (p *pipeline) serveUnmatched(r *request, toHTTPS bool) {
-	status, reason := r.plan.Status, r.plan.Reason
+	status := r.plan.Status
+	reason := r.plan.Reason
 	r.respond(0, "")
 	p.applySettings(r)
 	switch {

@@ -44,7 +44,10 @@ func (r *rule) chooseInSession(req *request, canary *rule) (*rule, *backend) {
 		}
 		v.backend = chosen.at(v.seed)
 	}
-	req.plan.Hash, req.plan.Hashed, req.plan.Prefer, req.plan.Served = v.seed, true, v.endpoint, v.served
+	req.plan.Hash = v.seed
+	req.plan.Hashed = true
+	req.plan.Prefer = v.endpoint
+	req.plan.Served = v.served
 	return chosen, v.backend
 }
 
@@ -82,7 +85,8 @@ func (v *visit) resume(r *request, only *rule) (found *rule) {
 		}
 		v.resumed = v.endpoint != nil || (port != nil && p.endpoint == 0 && port.Serves())
 		if v.resumed {
-			found, v.backend = owner, b
+			found = owner
+			v.backend = b
 		} else {
 			v.pruned = true
 		}

@@ -78,7 +78,8 @@ func (b *backend) destination(r *request, sent exchange.Protocol) (d destination
 	protocol := b.protocol(r, d.port, sent)
 	d.client, d.guard = c.client.Who(), c.client.Guard
 	d.client.Checked = r.checksSide(b, d.port)
-	d.identity, d.http2 = d.client.Tag(), protocol == lb.AppHTTP2
+	d.identity = d.client.Tag()
+	d.http2 = protocol == lb.AppHTTP2
 	if b.TLS != nil {
 		d.tls = c.f.tlsFor(b, r.clientCertificate(), protocol)
 	}
@@ -92,7 +93,8 @@ func (r *request) checksSide(b *backend, port *balance.Port) bool {
 		return true
 	}
 
-	dialed, to := r.conn.client.Port, port.Key()
+	dialed := r.conn.client.Port
+	to := port.Key()
 	if dialed == nil || !dialed.Route().Authenticated || dialed.Key().Service.Namespace != to.Service.Namespace {
 		return false
 	}
@@ -163,7 +165,8 @@ func (s *sideClient) send(d destination, request *http.Request) (*http.Response,
 		if err == nil || once || request.Context().Err() != nil || len(query.Tried) == 2 {
 			return response, err
 		}
-		failed, query.Tried = err, append(query.Tried, e)
+		failed = err
+		query.Tried = append(query.Tried, e)
 	}
 }
 

@@ -69,7 +69,8 @@ func (all *steps) add(owner *routing.ID, filters []routing.Filter) {
 			rest = append(rest, s)
 		}
 	}
-	all.list, all.settings = slices.Concat(all.list, first, rest), append(settings, all.settings...)
+	all.list = slices.Concat(all.list, first, rest)
+	all.settings = append(settings, all.settings...)
 	all.orderUserLimits()
 }
 
@@ -88,14 +89,16 @@ func prepareStep(s *step) {
 	case s.Mirror != nil:
 		s.backend = &backend{Backend: &s.Mirror.Backend}
 	case s.ExternalAuth != nil:
-		s.blocks, s.backend = true, &backend{Backend: &s.ExternalAuth.Backend}
+		s.blocks = true
+		s.backend = &backend{Backend: &s.ExternalAuth.Backend}
 		s.externalAuth = &externalAuth{s.ExternalAuth, s.owner, s.backend, extauthz.New(s.ExternalAuth)}
 	case s.BasicAuth != nil:
 		s.blocks = true
 	case s.JWT != nil:
 		s.blocks, s.jwt = true, &jwtAuth{newProviders(s.JWT), s.JWT.Optional, s.JWT.PassPreflights}
 	case s.Auth != nil:
-		s.blocks, s.forwardAuth = true, &forwardAuth{Auth: s.Auth, owner: s.owner}
+		s.blocks = true
+		s.forwardAuth = &forwardAuth{Auth: s.Auth, owner: s.owner}
 		if s.Auth.Backend != nil {
 			s.backend = &backend{Backend: s.Auth.Backend}
 			s.forwardAuth.backend = s.backend
@@ -151,7 +154,8 @@ func (p *pipeline) run(r *request, all *steps) bool {
 		}
 	}
 	if !p.anonymous {
-		p.passedOuter, p.passedTarget = p.passedOuter || all == p.outer, all == p.target
+		p.passedOuter = p.passedOuter || all == p.outer
+		p.passedTarget = all == p.target
 	}
 	return true
 }

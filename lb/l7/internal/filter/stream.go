@@ -28,7 +28,8 @@ type Stream struct {
 // Stream chooses the backend of a connection to a TCP or TLS listener.
 func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 	f := c.f
-	found, g := f.Index.FindStream(l, serverName), f.Index.Gateway(c.port.Gateway)
+	found := f.Index.FindStream(l, serverName)
+	g := f.Index.Gateway(c.port.Gateway)
 	if found == nil || g == nil {
 		return Stream{Reason: "no route", Route: f.cfg.Observer.Route(c.port.Gateway, routing.ID{}, "")}
 	}
@@ -48,7 +49,8 @@ func (c *Conn) Stream(l *match.Listener, serverName []byte) Stream {
 		} else {
 			s.Reason = c.rejectsStream(&b.steps, f.serviceSteps(b.ServicePort))
 			if s.Reason == "" {
-				s.Port, s.Reason = c.portOf(f.ctx, b, true), "no backend"
+				s.Port = c.portOf(f.ctx, b, true)
+				s.Reason = "no backend"
 				if b.TLS != nil && !l.Passthrough {
 					s.TLS = f.tlsFor(b, g.ClientCertificate, lb.AppTCP)
 				}
@@ -109,7 +111,8 @@ func (s *Stream) Watch(abort func()) (stop func()) {
 // isAdmitted checks a stream against the current rows. Removing its listener or its
 // route does not end it.
 func (s *Stream) isAdmitted() bool {
-	c, index := s.conn, s.conn.f.Index
+	c := s.conn
+	index := s.conn.f.Index
 	if g := index.Gateway(c.port.Gateway); g != nil && !c.Admits(g) {
 		return false
 	}

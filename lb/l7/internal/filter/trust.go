@@ -91,7 +91,8 @@ func (t *trust) check(chain []*x509.Certificate, now time.Time) (result certific
 // counts, because one path ends at an intermediate if that is among the CAs.
 func (t *trust) validUntil(paths [][]*x509.Certificate, now time.Time) (until time.Time, ok bool) {
 	for _, path := range paths {
-		expiry, usable := path[0].NotAfter, t.Depth == nil || len(path)-2 <= *t.Depth
+		expiry := path[0].NotAfter
+		usable := t.Depth == nil || len(path)-2 <= *t.Depth
 		for i, issuer := range path[1:] {
 			expiry = earlier(expiry, issuer.NotAfter)
 			switch status, next := statusIn(t.crls, path[i], issuer, now); status {
@@ -106,7 +107,8 @@ func (t *trust) validUntil(paths [][]*x509.Certificate, now time.Time) (until ti
 			}
 		}
 		if usable && !ok {
-			until, ok = expiry, true
+			until = expiry
+			ok = true
 		}
 	}
 	return until, ok

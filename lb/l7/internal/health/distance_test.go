@@ -17,8 +17,10 @@ import (
 func TestDistantBackendPassesTheDefaultCheck(t *testing.T) {
 	bubble.Test(t, func(t *testing.T) {
 		check := route(lb.HealthCheck{Kind: lb.HealthTCP})
-		check.Route.Options.Health.Interval, check.Route.Options.Health.Timeout = 2*time.Second, time.Second
-		near, far := target("10.1.0.1:80"), target("10.2.0.1:80")
+		check.Route.Options.Health.Interval = 2 * time.Second
+		check.Route.Options.Health.Timeout = time.Second
+		near := target("10.1.0.1:80")
+		far := target("10.2.0.1:80")
 		far.Cluster = "west"
 		table := balance.NewTable()
 		rows := []state.Update{{Reset: true}, check, {Target: near}, {Target: far}, {Synced: true}}

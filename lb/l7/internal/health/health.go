@@ -103,7 +103,9 @@ func (r *runner) begin(ctx context.Context, p *balance.Port) {
 
 // watch checks one endpoint until it is removed or its route disables checks.
 func (r *runner) watch(ctx context.Context, d *pod, p *probe) (unwanted bool) {
-	e, failures, ever := p.endpoint, 0, false
+	e := p.endpoint
+	failures := 0
+	ever := false
 	for {
 		check := e.Port().Route().Options.Health
 		if check.Kind == lb.HealthNone {
@@ -116,7 +118,8 @@ func (r *runner) watch(ctx context.Context, d *pod, p *probe) (unwanted bool) {
 		}
 		failures++
 		if err == nil || follows {
-			failures, ever = 0, true
+			failures = 0
+			ever = true
 		}
 		if failures == 0 || failures >= unhealthyThreshold || !ever {
 			r.report(d, p, check, err)

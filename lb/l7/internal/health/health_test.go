@@ -30,7 +30,8 @@ var web = lb.PortKey{Service: lb.Name{Namespace: "shop", Name: "web"}, Port: "ht
 
 func route(check lb.HealthCheck) state.Update {
 	options := lb.DefaultL7Options()
-	check.Interval, check.Timeout = 10*time.Millisecond, 2*time.Second
+	check.Interval = 10 * time.Millisecond
+	check.Timeout = 2 * time.Second
 	if check.Kind != lb.HealthNone {
 		options.Health = check
 	}
@@ -154,7 +155,8 @@ func TestGRPC(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, says := grpc.NewServer(), grpchealth.NewServer()
+	server := grpc.NewServer()
+	says := grpchealth.NewServer()
 	healthpb.RegisterHealthServer(server, says)
 	go server.Serve(l)
 	defer server.Stop()

@@ -88,7 +88,8 @@ func (r *runner) join(e *balance.Endpoint) (d *pod, p *probe, leave func()) {
 	if r.pods[key] == nil {
 		r.pods[key] = new(pod)
 	}
-	d, p = r.pods[key], &probe{endpoint: e}
+	d = r.pods[key]
+	p = &probe{endpoint: e}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.probes = append(d.probes, p)
@@ -106,7 +107,8 @@ func (r *runner) join(e *balance.Endpoint) (d *pod, p *probe, leave func()) {
 func (r *runner) report(d *pod, p *probe, check lb.HealthCheck, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	p.check, p.err = check, err
+	p.check = check
+	p.err = err
 	if check.Kind == lb.HealthNone {
 		p.endpoint.SetHealthy(true, "")
 		return

@@ -25,7 +25,8 @@ func servePort(t *testing.T, kind string) (address string, setHealthy func(bool)
 		if err != nil {
 			t.Fatal(err)
 		}
-		server, health := grpc.NewServer(), grpchealth.NewServer()
+		server := grpc.NewServer()
+		health := grpchealth.NewServer()
 		health.Shutdown()
 		healthpb.RegisterHealthServer(server, health)
 		go server.Serve(l)
@@ -54,7 +55,8 @@ func servePort(t *testing.T, kind string) (address string, setHealthy func(bool)
 }
 
 func addPort(table *balance.Table, check lb.HealthCheck, app lb.AppProtocol, address string) *balance.Endpoint {
-	r, backend := route(check), target(address)
+	r := route(check)
+	backend := target(address)
 	r.Route.App, r.Route.Port.Port, backend.Port.Port = app, "other", "other"
 	table.Apply([]state.Update{r, {Target: backend}})
 	return table.Ports()[1].Endpoints()[0]

@@ -20,7 +20,8 @@ func (x *transfer) forwardInterim(u *upstream) error {
 	continued := x.continued // by an earlier attempt
 	for n := 0; x.resp.status < 200 && x.resp.status != http.StatusSwitchingProtocols; n++ {
 		if now := time.Now(); now.Sub(window) >= time.Second {
-			window, n = now, 0
+			window = now
+			n = 0
 		}
 		if n == maxInterim {
 			return badStatus
@@ -62,7 +63,9 @@ func (x *transfer) forwardResponse(e *balance.Endpoint, u *upstream) balance.Out
 	// has only half-closed. Its kernel's reaction tells them apart.
 	outcome := x.sendResponse(e, u)
 	if x.record.Local == "client gone" || (x.record.Local == "" && x.c.rejectsData()) {
-		x.record.Status, x.record.Local, x.record.Out = 0, "client gone", 0
+		x.record.Status = 0
+		x.record.Local = "client gone"
+		x.record.Out = 0
 		outcome = x.outcomeOf(exchange.ClientGone)
 	}
 	return outcome

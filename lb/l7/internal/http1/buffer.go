@@ -42,13 +42,15 @@ const headroom = 512
 // another pass through the TCP stack, and wake the client twice.
 func takeResponseBuffer() *buffer {
 	b := takeFrom(&responseBuffers, responseBuffer+bodyBuffer)
-	b.r, b.w = headroom, headroom
+	b.r = headroom
+	b.w = headroom
 	return b
 }
 
 func takeFrom(pool *sync.Pool, size int) *buffer {
 	if b, ok := pool.Get().(*buffer); ok {
-		b.r, b.w = 0, 0
+		b.r = 0
+		b.w = 0
 		return b
 	}
 	return &buffer{b: make([]byte, size), pool: pool}

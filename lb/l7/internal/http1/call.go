@@ -98,7 +98,8 @@ func (c *Call) Ask(request []byte, head bool, sent func()) error {
 // Next reads the headers of the response that follows a 1xx.
 func (c *Call) Next() error {
 	if now := time.Now(); now.Sub(c.interimSince) >= time.Second {
-		c.interimSince, c.interimCount = now, 0
+		c.interimSince = now
+		c.interimCount = 0
 	}
 	c.interimCount++
 	if c.interimCount == maxInterim {
@@ -158,7 +159,8 @@ func (c *Call) Body() (part []byte, done bool) {
 func (c *Call) Release() {
 	c.x.resp.releaseBuffer()
 	c.body.release()
-	c.body, c.part = nil, nil
+	c.body = nil
+	c.part = nil
 }
 
 // Read waits for more of the body. Release has been called.
@@ -184,7 +186,8 @@ func (c *Call) readBody(fd uintptr) bool {
 		err = errClosedEarly
 	case err == nil:
 		taken, kept, p := x.resp.take(c.body.b[:n])
-		c.part, x.resp.surplus = c.body.b[:kept], taken < n
+		c.part = c.body.b[:kept]
+		x.resp.surplus = taken < n
 		if p != nil {
 			err = p
 		}
@@ -213,7 +216,8 @@ func (c *Call) ChallengeWait() time.Duration {
 // complete. reuse requires that no deadline was set, and that the request was
 // written completely or not at all.
 func (c *Call) Detach(reuse bool) {
-	x, u := &c.x, c.u
+	x := &c.x
+	u := c.u
 	c.u = nil
 	if unused := u.x == nil; unused {
 		u.x = x
@@ -236,7 +240,10 @@ func (c *Call) Close(reuse bool) {
 	}
 	c.Release()
 	c.x.clear()
-	c.c.env, c.e, c.readErr, c.interimSince = nil, nil, nil, time.Time{}
+	c.c.env = nil
+	c.e = nil
+	c.readErr = nil
+	c.interimSince = time.Time{}
 	calls.Put(c)
 }
 

@@ -105,9 +105,11 @@ func (c *chunked) next(b byte) *protocolError {
 		case b == '\r' && c.digits > 0:
 			c.state = chunkSizeLF
 		case b == ';' && c.digits > 0:
-			c.state, c.extra = chunkExtension, 0
+			c.state = chunkExtension
+			c.extra = 0
 		case (b == ' ' || b == '\t') && c.digits > 0 && c.allowSpace:
-			c.state, c.extra = chunkSpace, 0
+			c.state = chunkSpace
+			c.extra = 0
 		default:
 			return badChunk
 		}
@@ -150,7 +152,8 @@ func (c *chunked) next(b byte) *protocolError {
 		if b != '\n' {
 			return badChunk
 		}
-		c.state, c.digits = chunkSize, 0
+		c.state = chunkSize
+		c.digits = 0
 	case chunkTrailer:
 		return c.nextOfTrailer(b)
 	}

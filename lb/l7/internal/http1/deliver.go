@@ -26,7 +26,8 @@ func (x *transfer) receive(e *balance.Endpoint) {
 	if !x.plan.Inspects() {
 		return
 	}
-	d, h := &x.delivery, &x.resp
+	d := &x.delivery
+	h := &x.resp
 	d.page, d.replaced = x.plan.Receive(exchange.Response{
 		Endpoint: e, Status: h.status, Length: h.length, Head: string(x.req.method) == http.MethodHead,
 	}, h.joined)
@@ -55,7 +56,8 @@ func (x *transfer) deliverHead(part []byte) error {
 // deliver sends the next part of the body. last is set if that ends it.
 func (x *transfer) deliver(part []byte, last bool) error {
 	if x.plan.Compresses() {
-		x.out.r, x.out.w = 0, 0
+		x.out.r = 0
+		x.out.w = 0
 		x.addCompressed(part, last)
 		part = x.out.bytes()
 	}

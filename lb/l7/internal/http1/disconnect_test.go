@@ -18,7 +18,8 @@ import (
 
 // A backend sees its client disconnect as promptly as without a proxy.
 func TestClientLeaves(t *testing.T) {
-	begun, left := make(chan struct{}, 10), make(chan struct{}, 10)
+	begun := make(chan struct{}, 10)
+	left := make(chan struct{}, 10)
 	backend := web(t, func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, r.Body)
 		if r.URL.Path == "/stream" {
@@ -62,7 +63,8 @@ func TestClientLeaves(t *testing.T) {
 
 // A client's reset closes the backend connection, even if the backend ignores EOF.
 func TestClientIsReset(t *testing.T) {
-	begun, left := make(chan struct{}, 1), make(chan struct{}, 1)
+	begun := make(chan struct{}, 1)
+	left := make(chan struct{}, 1)
 	p := start(t, nil, listen(t, func(c net.Conn) {
 		c.Read(make([]byte, 4096))
 		begun <- struct{}{}
@@ -112,7 +114,8 @@ func TestRequestIsNotSentAfterItsClientGaveUp(t *testing.T) {
 			io.WriteString(c, "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok")
 		}))
 
-		dial, closed := p.env.Dial, make(chan struct{})
+		dial := p.env.Dial
+		closed := make(chan struct{})
 		p.env.Dial = func(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
 			<-time.After(slowConnect) // the network's delay
 			<-closed
@@ -150,11 +153,13 @@ func TestRecordOfASlowResponse(t *testing.T) {
 		}
 		defer c.Close()
 		io.WriteString(c, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
-		status, local := http.StatusOK, ""
+		status := http.StatusOK
+		local := ""
 		c.(*net.TCPConn).CloseWrite()
 		if leaves {
 			c.Close()
-			status, local = 0, "client gone"
+			status = 0
+			local = "client gone"
 		}
 		if r := p.records.wait(t, 1)[0]; r.Status != status || r.Local != local {
 			t.Errorf("leaves %t: status %d and reason %q, want %d and %q", leaves, r.Status, r.Local, status, local)

@@ -47,7 +47,8 @@ func (p *finProbe) mayBeWaiting(client *link) bool {
 	case !p.inBody:
 		client.Raw.Control(func(fd uintptr) {
 			n, _ := client.Send(fd, []byte("H")) // The next sweep sees a reset, or tries again.
-			p.ahead, p.probed = n == 1, n == 1
+			p.ahead = n == 1
+			p.probed = n == 1
 		})
 	case p.finAt.IsZero():
 		p.finAt = time.Now()

@@ -257,7 +257,9 @@ func (h *head) parseResponse(raw []byte, maxFields int) *protocolError {
 		return p
 	}
 	h.reset(repairResponse(raw))
-	h.size, h.isResponse, h.repaired = len(raw), true, true
+	h.size = len(raw)
+	h.isResponse = true
+	h.repaired = true
 	return h.parseResponseFields(maxFields)
 }
 
@@ -288,7 +290,8 @@ func (h *head) parseResponseFields(maxFields int) *protocolError {
 // parseFields parses from lineEnd on. The head ends with an empty line, so that
 // every loop ends at a CR.
 func (h *head) parseFields(maxFields int) *protocolError {
-	b, at := h.raw, h.lineEnd
+	b := h.raw
+	at := h.lineEnd
 	for b[at] != '\r' {
 		f := field{start: at}
 		for isToken[b[at]] || (h.repaired && b[at] == ' ' && at > f.start) {
@@ -422,7 +425,8 @@ func (h *head) connection(value []byte) *protocolError {
 	for len(value) > 0 {
 		option := value
 		if i := bytes.IndexByte(value, ','); i >= 0 {
-			option, value = value[:i], value[i+1:]
+			option = value[:i]
+			value = value[i+1:]
 		} else {
 			value = nil
 		}
@@ -481,7 +485,8 @@ func hasOption(list, option []byte) bool {
 	for len(list) > 0 {
 		o := list
 		if i := bytes.IndexByte(list, ','); i >= 0 {
-			o, list = list[:i], list[i+1:]
+			o = list[:i]
+			list = list[i+1:]
 		} else {
 			list = nil
 		}
@@ -530,13 +535,16 @@ func (h *head) splitAbsolute() *protocolError {
 	end := bytes.IndexAny(rest, "/?")
 	switch {
 	case end < 0 && string(h.method) == "OPTIONS":
-		h.authority, h.target = rest, starTarget
+		h.authority = rest
+		h.target = starTarget
 	case end < 0:
-		h.authority, h.target = rest, rootTarget
+		h.authority = rest
+		h.target = rootTarget
 	case rest[end] == '?':
 		h.authority, h.target = rest[:end], append([]byte("/"), rest[end:]...)
 	default:
-		h.authority, h.target = rest[:end], rest[end:]
+		h.authority = rest[:end]
+		h.target = rest[end:]
 	}
 	return nil
 }
@@ -580,7 +588,8 @@ func (h *head) cookie(name string) []byte {
 		for pairs := h.raw[f.value:f.valueEnd]; len(pairs) > 0; {
 			pair := pairs
 			if j := bytes.IndexByte(pairs, ';'); j >= 0 {
-				pair, pairs = pairs[:j], pairs[j+1:]
+				pair = pairs[:j]
+				pairs = pairs[j+1:]
 			} else {
 				pairs = nil
 			}

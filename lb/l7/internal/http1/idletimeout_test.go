@@ -64,14 +64,18 @@ func TestQuiet(t *testing.T) {
 	})
 	proxyWith := func(idle time.Duration) *proxy {
 		return start(t, func(s *settings) {
-			s.options.IdleTimeout, s.limits.IdleTimeout = idle, short
+			s.options.IdleTimeout = idle
+			s.limits.IdleTimeout = short
 		}, echoing)
 	}
-	byDefault, bounded := proxyWith(0), proxyWith(short)
-	defaultSocket, defaultStream := byDefault.open(t, socket), byDefault.open(t, stream)
+	byDefault := proxyWith(0)
+	bounded := proxyWith(short)
+	defaultSocket := byDefault.open(t, socket)
+	defaultStream := byDefault.open(t, stream)
 	// These start last, so once they are closed, the others have been idle for
 	// longer.
-	boundedSocket, boundedStream := bounded.open(t, socket), bounded.open(t, stream)
+	boundedSocket := bounded.open(t, socket)
+	boundedStream := bounded.open(t, stream)
 	boundedSocket.expectClosed()
 	boundedStream.expectClosed()
 	defaultSocket.expectOpen("a WebSocket without the annotation")

@@ -29,7 +29,8 @@ func (a awaited) ReadAhead(p *exchange.Plan, n int) []byte {
 	if !a.complete && a.received() < int64(n) {
 		a.aheadErr = a.x.readAhead(int64(n))
 		if a.aheadErr != nil {
-			p.Status, p.Reason = a.aheadErr.status, a.aheadErr.text
+			p.Status = a.aheadErr.status
+			p.Reason = a.aheadErr.text
 			return nil
 		}
 	}
@@ -53,7 +54,8 @@ func (r *request) received() int64 {
 // readAhead reads from the client until the request has n bytes of its body, or all
 // of it. An incomplete request is served outside the read callback, so it may block.
 func (x *transfer) readAhead(n int64) (failed *protocolError) {
-	c, r := x.c, &x.req
+	c := x.c
+	r := &x.req
 	defer c.arm(time.Time{}, scopeBackend)
 	defer x.plan.AwaitUpload(false, 0)
 	if r.ahead == nil {
@@ -94,7 +96,8 @@ func (x *transfer) readAhead(n int64) (failed *protocolError) {
 
 // addAhead adds bytes from the client to the body, as far as they belong to it.
 func (x *transfer) addAhead(p []byte) (err *protocolError) {
-	r, n := &x.req, 0
+	r := &x.req
+	n := 0
 	if r.chunked {
 		if n, err = r.coding.feed(p); err != nil {
 			return err
@@ -104,7 +107,8 @@ func (x *transfer) addAhead(p []byte) (err *protocolError) {
 		n = int(min(int64(len(p)), r.length-r.received()))
 		r.complete = r.received()+int64(n) == r.length
 	}
-	r.ahead, x.pipelined = append(r.ahead, p[:n]...), append(x.pipelined, p[n:]...)
+	r.ahead = append(r.ahead, p[:n]...)
+	x.pipelined = append(x.pipelined, p[n:]...)
 	if len(r.ahead) > maxAhead || x.plan.Exceeds(r.received()) {
 		return bodyTooLarge
 	}

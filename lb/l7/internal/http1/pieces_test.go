@@ -112,7 +112,9 @@ func TestHash(t *testing.T) {
 			return func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, n) }
 		}
 		p := start(t, func(s *settings) {
-			s.options.Algorithm, s.options.HashHeader, s.options.HashCookie = lb.Hashed, test.header, test.cookie
+			s.options.Algorithm = lb.Hashed
+			s.options.HashHeader = test.header
+			s.options.HashCookie = test.cookie
 		}, web(t, name("a")), web(t, name("b")), web(t, name("c")))
 		all := map[string]bool{}
 		for user := range 50 {

@@ -27,7 +27,8 @@ func (p *privateConns) End() {
 	for _, u := range p.idle {
 		u.close()
 	}
-	p.idle, p.ended = nil, true
+	p.idle = nil
+	p.ended = true
 }
 
 // take returns the oldest idle connection, or nil. Consecutive requests thus use

@@ -57,7 +57,8 @@ func (x *transfer) replayable() bool {
 // rewind stops the upload of a failed attempt, whose backend connection is closed,
 // and appends the bytes it read to the request. It fails if the body is malformed.
 func (x *transfer) rewind() *protocolError {
-	up, c := x.up, x.c
+	up := x.up
+	c := x.c
 	if up == nil {
 		return nil
 	}

@@ -93,7 +93,8 @@ func (r *request) hash(q *balance.Query, port *balance.Port) {
 		value = r.cookie(cookie)
 	}
 	if value != nil {
-		q.Hash, q.Hashed = balance.Hash(value), true
+		q.Hash = balance.Hash(value)
+		q.Hashed = true
 	}
 }
 
@@ -130,7 +131,8 @@ func (r *request) encode(client *exchange.Client, toHTTP2 bool) *buffer {
 	if r.authority != nil {
 		out = out.addString("Host: ").add(r.authority).addString("\r\n")
 	}
-	proto, forwards := false, client.Server == nil
+	proto := false
+	forwards := client.Server == nil
 	out = r.addFields(out, func(f *field) bool {
 		proto = proto || (f.kind == forwardedProto && !f.drop)
 		return f.drop || (f.kind == forwardedFor && forwards) || (f.kind == hostField && r.authority != nil)

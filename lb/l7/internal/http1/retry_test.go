@@ -59,7 +59,10 @@ func TestRetries(t *testing.T) {
 		{"silent POST", silent, "POST", 2, 504},
 	} {
 		// Both backends get the first of two requests once.
-		p := start(t, func(s *settings) { s.options.Retries, s.options.TryTimeout = test.retries, 2*time.Second },
+		p := start(t, func(s *settings) {
+			s.options.Retries = test.retries
+			s.options.TryTimeout = 2 * time.Second
+		},
 			test.bad(t), web(t, echo))
 		h := client(t)
 		var got []int
@@ -186,7 +189,10 @@ func TestConnectionsAreKept(t *testing.T) {
 func TestConnectionLimit(t *testing.T) {
 	release := make(chan struct{})
 	var atOnce, limit atomic.Int32
-	p := start(t, func(s *settings) { s.options.MaxConnections, s.options.MaxPending = 2, 3 },
+	p := start(t, func(s *settings) {
+		s.options.MaxConnections = 2
+		s.options.MaxPending = 3
+	},
 		web(t, func(w http.ResponseWriter, r *http.Request) {
 			n := atOnce.Add(1)
 			defer atOnce.Add(-1)
@@ -283,7 +289,8 @@ func TestEnd(t *testing.T) {
 		here <- struct{}{}
 		io.Copy(io.Discard, c)
 	}))
-	idle, waiting := p.dial(t), p.dial(t)
+	idle := p.dial(t)
+	waiting := p.dial(t)
 	io.WriteString(waiting, "GET / HTTP/1.1\r\nHost: a\r\n\r\n")
 	<-here
 	p.cancel()

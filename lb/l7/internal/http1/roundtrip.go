@@ -27,7 +27,10 @@ var (
 // roundTrip sends the available part of a request, and reads the response headers
 // into x.resp.
 func (u *upstream) roundTrip(x *transfer, request []byte) error {
-	u.x, u.request, u.sent, u.err = x, request, 0, nil
+	u.x = x
+	u.request = request
+	u.sent = 0
+	u.err = nil
 	u.phase = phaseSend
 	u.acks.Sent()
 	return u.run()

@@ -32,17 +32,20 @@ func (x *transfer) route() {
 		p.Complete(c.ctx, awaited{&x.req, x})
 	}
 	if err := x.req.aheadErr; err != nil && p.Status == 0 {
-		p.Status, p.Reason = err.status, err.text // The body cannot be forwarded.
+		p.Status = err.status
+		p.Reason = err.text // The body cannot be forwarded.
 	}
 	if x.req.chunked && p.Status == 0 && p.ScreensTrailers() {
 		// The trailers may have come with the headers, before there was a plan.
 		x.req.coding.screen = p
 		if x.req.coding.done() && !validTrailer(x.req.coding.trailer, p) {
-			p.Status, p.Reason = badTrailer.status, badTrailer.text
+			p.Status = badTrailer.status
+			p.Reason = badTrailer.text
 			p.EndMirrors(false)
 		}
 	}
-	x.record.Port, x.record.Route = p.Admit(c.client, max(x.req.length, x.req.coding.data)), p.Route
+	x.record.Port = p.Admit(c.client, max(x.req.length, x.req.coding.data))
+	x.record.Route = p.Route
 	x.query, x.toHTTP2 = p.Query(c.client, &x.req), p.Speaks(lb.AppHTTP2)
 	if len(p.Mirrors) > 0 {
 		x.req.startMirrors(p)

@@ -72,7 +72,8 @@ func (c *conn) serve() (idle bool) {
 // readable is the read callback. It returns true when the connection ends or
 // the request must be served outside the callback.
 func (c *conn) readable(fd uintptr) bool {
-	c.idle, c.fd = false, fd
+	c.idle = false
+	c.fd = fd
 	defer func() { c.fd = noFD }()
 	shortRead := false // The last read was short.
 	for {
@@ -215,7 +216,10 @@ func (c *conn) observe(r *exchange.Record) {
 func (c *conn) reject(p *protocolError) {
 	x := c.x
 	c.env.Observer.Begin(c.client.Port, exchange.HTTP1)
-	x.record.Protocol, x.record.Client, x.record.Port, x.record.GRPC = exchange.HTTP1, c.client, c.client.Port, -1
+	x.record.Protocol = exchange.HTTP1
+	x.record.Client = c.client
+	x.record.Port = c.client.Port
+	x.record.GRPC = -1
 	c.closing = true
 	x.fail(p.status, p.text)
 	c.observe(&x.record)
@@ -288,7 +292,8 @@ func (c *conn) readUntil(at time.Time) {
 // response does not look complete. The close comes later, because a socket
 // cannot be closed in its own read callback.
 func (c *conn) abort() {
-	c.closing, c.aborting = true, true
+	c.closing = true
+	c.aborting = true
 	c.resetOnClose()
 }
 

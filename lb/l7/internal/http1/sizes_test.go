@@ -53,7 +53,8 @@ func TestHeadIsJoinedWithTheBody(t *testing.T) {
 	const want = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nbody"
 	for _, room := range []int{0, len(want) - len(head+body) - 1, len(want) - len(head+body), headroom} {
 		x := &transfer{c: &conn{closing: true}, resp: response{buf: takeResponseBuffer()}}
-		x.resp.buf.r, x.resp.buf.w = room, room
+		x.resp.buf.r = room
+		x.resp.buf.w = room
 		x.resp.buf = x.resp.buf.addString(head + body)
 		if p := x.resp.parseResponse(x.resp.buf.bytes()[:len(head)], 10); p != nil {
 			t.Fatal(p)

@@ -117,7 +117,9 @@ func (c *conn) checkDeadline(now int64) {
 
 // awaitBody starts or stops the wait for more of the request's body.
 func (x *transfer) awaitBody(waiting bool) {
-	c, at, received := x.c, noDeadline, x.req.coding.data
+	c := x.c
+	at := noDeadline
+	received := x.req.coding.data
 	if !x.req.chunked {
 		received = x.req.length - x.up.remaining
 	}

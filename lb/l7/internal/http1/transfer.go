@@ -66,15 +66,26 @@ func (x *transfer) clear() {
 	if x.plan != nil {
 		x.plan.Reset()
 	}
-	c, in, req, ans, fieldSeq, spare := x.c, x.req.in, x.req.head, x.resp.head, x.req.fieldSeq, x.spare
+	c := x.c
+	in := x.req.in
+	req := x.req.head
+	ans := x.resp.head
+	fieldSeq := x.req.fieldSeq
+	spare := x.spare
 	*x = transfer{}
-	x.c, x.req.in, x.req.head, x.resp.head, x.req.fieldSeq, x.spare = c, in, req, ans, fieldSeq, spare
+	x.c = c
+	x.req.in = in
+	x.req.head = req
+	x.resp.head = ans
+	x.req.fieldSeq = fieldSeq
+	x.spare = spare
 }
 
 func (x *transfer) release() {
 	x.clear()
 	x.req.in.release()
-	x.req.in, x.c = nil, nil
+	x.req.in = nil
+	x.c = nil
 	transfers.Put(x)
 }
 
@@ -95,9 +106,15 @@ func (c *conn) exchange() {
 
 // initRecord initializes the record and the query from the request's headers.
 func (x *transfer) initRecord() {
-	r, h := &x.record, &x.req
-	r.Protocol, r.Client, r.GRPC = exchange.HTTP1, x.c.client, -1
-	r.Method, r.Path, r.Host, r.TraceParent = h.method, h.target, h.host, h.trace
+	r := &x.record
+	h := &x.req
+	r.Protocol = exchange.HTTP1
+	r.Client = x.c.client
+	r.GRPC = -1
+	r.Method = h.method
+	r.Path = h.target
+	r.Host = h.host
+	r.TraceParent = h.trace
 	if x.c.client.Router != nil {
 		x.route()
 	} else {
@@ -111,11 +128,13 @@ func (x *transfer) initRecord() {
 // run sends the request to a backend, retries where allowed, and forwards the
 // response.
 func (x *transfer) run() {
-	c, port := x.c, x.record.Port
+	c := x.c
+	port := x.record.Port
 	options := &port.Route().Options
 	timeouts := x.plan.Timeouts(options)
 	x.deadlines.request = after(x.record.Began, timeouts.Request)
-	x.deadlines.try, x.deadlines.idle = cmp.Or(timeouts.Idle, timeouts.Try), cmp.Or(timeouts.Idle, options.IdleTimeout)
+	x.deadlines.try = cmp.Or(timeouts.Idle, timeouts.Try)
+	x.deadlines.idle = cmp.Or(timeouts.Idle, options.IdleTimeout)
 	x.deadlines.header = timeouts.Header
 	x.deadlines.limitResponse(timeouts.Response, x.req.complete)
 	fresh := false
@@ -225,7 +244,8 @@ func (x *transfer) end() {
 	switch {
 	case c.closing:
 	case x.req.in.len() == 0:
-		x.req.in.r, x.req.in.w = 0, 0
+		x.req.in.r = 0
+		x.req.in.w = 0
 	default:
 		c.unparsed = true
 		x.record.Began = time.Now()

@@ -20,7 +20,8 @@ func TestBackendBreaksOff(t *testing.T) {
 		"to its end":    {"HTTP/1.1 200 OK\r\n\r\n", true}, // A FIN would make it look complete.
 	} {
 		t.Run(name, func(t *testing.T) {
-			sent, read := test.head+strings.Repeat("x", 1000), make(chan struct{})
+			sent := test.head + strings.Repeat("x", 1000)
+			read := make(chan struct{})
 			p := start(t, nil, listen(t, func(c net.Conn) {
 				c.Read(make([]byte, 4096))
 				io.WriteString(c, sent)

@@ -16,10 +16,13 @@ func (x *transfer) switchProtocols(u *upstream) balance.Outcome {
 	// From here on, the copy forwards the client's FIN, after its data.
 	c.setUpstream(u)
 	u.leavePool()
-	c.closing, c.aborting = true, true // At the end, both sides have closed or must see a reset.
+	c.closing = true
+	c.aborting = true // At the end, both sides have closed or must see a reset.
 	x.record.Status = x.resp.status
 	first := x.resp.buf.bytes()[x.resp.size:]
-	x.deadlines.request, x.deadlines.attempt, x.deadlines.response = time.Time{}, time.Time{}, nil // Request timeouts no longer apply.
+	x.deadlines.request = time.Time{}
+	x.deadlines.attempt = time.Time{}
+	x.deadlines.response = nil // Request timeouts no longer apply.
 	x.armBody(scopeBoth)
 	x.writeResponse(first)
 	before := x.req.in.bytes()[x.req.taken:]

@@ -91,7 +91,8 @@ func (x *transfer) upload(u *upstream) {
 
 // uploadMore copies the available body, and reports whether the upload is over.
 func (x *transfer) uploadMore(fd uintptr, u *upstream) bool {
-	up, c := x.up, x.c
+	up := x.up
+	c := x.c
 	b := takeBuffer(bodyBuffer)
 	defer b.release()
 	for {
@@ -158,7 +159,8 @@ func (x *transfer) finishUpload() {
 		return
 	}
 	at := x.deadlines.forResponse()
-	d, to := c.deadline.Load(), noDeadline
+	d := c.deadline.Load()
+	to := noDeadline
 	if !at.IsZero() {
 		to = at.UnixNano()&^3 | int64(scopeBackend)
 	}

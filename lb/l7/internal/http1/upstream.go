@@ -82,7 +82,8 @@ func (d *dialer) within(until time.Time) (context.Context, context.CancelFunc) {
 // connect returns a pooled connection to an endpoint, or a new one if there is
 // none or fresh is set. until limits the wait unless it is zero.
 func (d *dialer) connect(e *balance.Endpoint, fresh bool, until time.Time) (*upstream, error) {
-	p, key := poolOf(e), d.key(e)
+	p := poolOf(e)
+	key := d.key(e)
 	options := &e.Port().Route().Options
 	p.mu.Lock()
 	var u *upstream
@@ -231,8 +232,11 @@ func (u *upstream) returnToPool(e *balance.Endpoint, now time.Time, idle time.Du
 	if u.x.resp.keepAliveParams != nil {
 		u.idleTimeout = u.x.resp.idleTimeout
 	}
-	u.x, u.request, u.err = nil, nil, nil
-	u.reused, u.idleSince = true, now
+	u.x = nil
+	u.request = nil
+	u.err = nil
+	u.reused = true
+	u.idleSince = now
 	select {
 	case <-e.Removed():
 		u.close()

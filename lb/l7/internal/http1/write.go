@@ -20,7 +20,8 @@ func (x *transfer) writeRequest() {
 // addFields copies the fields for which leftOut is false, with one copy per
 // contiguous run.
 func (h *head) addFields(out *buffer, leftOut func(*field) bool) *buffer {
-	from, to := h.lineEnd, h.lineEnd
+	from := h.lineEnd
+	to := h.lineEnd
 	for i := range h.fields {
 		f := &h.fields[i]
 		if !leftOut(f) {
@@ -30,7 +31,8 @@ func (h *head) addFields(out *buffer, leftOut func(*field) bool) *buffer {
 		if from < to {
 			out = out.add(h.raw[from:to])
 		}
-		from, to = f.end, f.end
+		from = f.end
+		to = f.end
 	}
 	if from < to {
 		out = out.add(h.raw[from:to])
@@ -82,7 +84,8 @@ func (x *transfer) fail(status int, reason string) {
 // respond sends a response of the proxy's own.
 func (x *transfer) respond(status int, reason string, body []byte) {
 	c := x.c
-	x.record.Status, x.record.Local = status, reason
+	x.record.Status = status
+	x.record.Local = reason
 	if !x.req.complete || x.req.closing || x.req.minor == 0 || c.shouldClose() {
 		c.closing = true
 	}

@@ -73,7 +73,8 @@ func (c *client) shed(b *batch, streams []*stream, memory int) {
 // enforceMemoryLimit closes the connections that hold the most, until all
 // together are within Limits.HTTP2Memory. It reorders clients.
 func enforceMemoryLimit(clients []*client) {
-	totals, exceeded := map[*exchange.Limits]int{}, false
+	totals := map[*exchange.Limits]int{}
+	exceeded := false
 	for _, c := range clients {
 		if c.memory > 0 && c.limits.HTTP2Memory > 0 {
 			totals[c.limits] += c.memory
@@ -102,9 +103,11 @@ const hedgedCancels = 4
 func (c *client) countReset(b *batch) *connError {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now, rate := time.Now(), float64(c.limits.Resets)
+	now := time.Now()
+	rate := float64(c.limits.Resets)
 	c.resets = 1 + max(0, c.resets-rate*now.Sub(c.lastReset).Seconds()-float64(c.completed*hedgedCancels))
-	c.lastReset, c.completed = now, 0
+	c.lastReset = now
+	c.completed = 0
 	if rate == 0 || c.resets <= rate+float64(c.allowed) || c.goAwayStage == 2 {
 		return nil
 	}

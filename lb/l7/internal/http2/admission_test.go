@@ -136,7 +136,10 @@ func TestConnectionMemoryIsBounded(t *testing.T) {
 
 // Requests that wait for a dial neither overflow nor blame the backend.
 func TestRequestsWaitingForDial(t *testing.T) {
-	p := newProxy(t, func(o *lb.L7Options, _ *exchange.Limits) { o.MaxPending, o.Timeout = 2, 100*time.Millisecond },
+	p := newProxy(t, func(o *lb.L7Options, _ *exchange.Limits) {
+		o.MaxPending = 2
+		o.Timeout = 100 * time.Millisecond
+	},
 		listen(t).Addr().String(), listen(t).Addr().String())
 	p.env.Dial = func(context.Context, *balance.Endpoint, state.Client) (net.Conn, error) {
 		<-t.Context().Done()
@@ -170,7 +173,8 @@ func TestChannelIsNotReadyAfterLastBackend(t *testing.T) {
 // A server whose listen queue is full drops SYNs for a while.
 func TestOnlyBackendIsRedialed(t *testing.T) {
 	p := newProxy(t, nil, echoServer(t, nil))
-	dial, dials := p.env.Dial, 0
+	dial := p.env.Dial
+	dials := 0
 	p.env.Dial = func(ctx context.Context, e *balance.Endpoint, pod state.Client) (net.Conn, error) {
 		dials++
 		if dials < 3 {

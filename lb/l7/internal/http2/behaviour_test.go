@@ -201,7 +201,8 @@ func (p *fixture) client() *grpc.ClientConn {
 }
 
 func unary(ctx context.Context, c *grpc.ClientConn, say string) (by string, err error) {
-	out, header := new(wrapperspb.StringValue), metadata.MD{}
+	out := new(wrapperspb.StringValue)
+	header := metadata.MD{}
 	if err := c.Invoke(ctx, "/test.Echo/Unary", wrapperspb.String(say), out, grpc.Header(&header)); err != nil {
 		return "", err
 	}
@@ -273,7 +274,8 @@ func testBidirectionalStreams(t *testing.T) {
 }
 
 func testRetries(t *testing.T) {
-	sick, well := newEcho(t), newEcho(t)
+	sick := newEcho(t)
+	well := newEcho(t)
 	sick.fail.Store(status.New(codes.Unavailable, "not now"))
 	p := newFixture(t, func(o *lb.L7Options) { o.OutlierFailures = 0; o.RetryBudget = 100; o.RetryUnavailable = true },
 		sick.address, well.address, port.Reserve(t))

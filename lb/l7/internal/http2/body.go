@@ -12,7 +12,10 @@ type requestBody struct {
 	backlog *blockBuffer
 }
 
-func (b *requestBody) init() { b.buf, b.replayable = b.inline[:0], true }
+func (b *requestBody) init() {
+	b.buf = b.inline[:0]
+	b.replayable = true
+}
 
 // add appends data. If that would exceed limit, it first discards the sent bytes.
 func (b *requestBody) add(data []byte, limit int) {
@@ -52,7 +55,8 @@ func (b *requestBody) advance(n int) {
 
 func (b *requestBody) discardSent() {
 	n := copy(b.buf, b.unsent())
-	b.buf, b.sent = b.buf[:n], 0
+	b.buf = b.buf[:n]
+	b.sent = 0
 }
 
 // trim frees the buffer if it is empty.
@@ -74,5 +78,6 @@ func (b *requestBody) release() {
 	if b.backlog != nil {
 		b.backlog.clear()
 	}
-	b.buf, b.backlog = nil, nil
+	b.buf = nil
+	b.backlog = nil
 }

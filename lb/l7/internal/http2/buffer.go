@@ -34,13 +34,15 @@ func (h *blockBuffer) first() []byte {
 
 // drop discards the first n bytes, at most len(h.first()).
 func (h *blockBuffer) drop(n int) {
-	h.begin, h.size = h.begin+n, h.size-n
+	h.begin += n
+	h.size -= n
 	if h.begin < maxFrame && h.size > 0 {
 		return
 	}
 	blocks.Put(h.blocks[0])
 	h.blocks[0] = nil
-	h.blocks, h.begin = h.blocks[1:], 0
+	h.blocks = h.blocks[1:]
+	h.begin = 0
 	if h.size == 0 {
 		h.blocks = nil
 	}

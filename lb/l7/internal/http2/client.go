@@ -85,7 +85,8 @@ func newClient(ctx context.Context, env *exchange.Env, x *exchange.Client) *clie
 	if env.Limits.HTTP2Memory > 0 {
 		c.maxBlockBytes = 2 * env.Limits.HeaderBytes
 	}
-	c.preread, x.Read = x.Read, nil
+	c.preread = x.Read
+	x.Read = nil
 	return c
 }
 
@@ -151,7 +152,9 @@ func (c *client) headers(b *batch, id uint32, last bool, fields []hpack.HeaderFi
 		return c.refuse(b, id, codeRefused)
 	}
 	s, route := c.newStream(fields)
-	s.id, s.clientEnd, s.req.headerSize = id, last, c.listSize
+	s.id = id
+	s.clientEnd = last
+	s.req.headerSize = c.listSize
 	defer s.mu.Unlock()
 	s.done = true // until admitted, for stale references from its previous use
 	if !s.req.parse() && !tooLarge {
@@ -287,7 +290,8 @@ func (c *client) data(b *batch, id uint32, last bool, data []byte, padding int) 
 	if last && s.committed && s.bodyReceived < s.req.length {
 		// The client has seen a response and abandoned the upload, as curl
 		// does. The backend must not take the partial body as complete.
-		s.uploadAbandoned, last = true, false
+		s.uploadAbandoned = true
+		last = false
 	}
 	switch {
 	case s.clientEnd: // even if the response has just ended

@@ -145,17 +145,27 @@ func (o *output) Write(p []byte) (int, error) {
 var readPool = sync.Pool{New: func() any { return new([readBytes]byte) }}
 
 func (c *conn) init(conn net.Conn, e connHandler, limits *exchange.Limits) {
-	c.socket, c.handler, c.limits = conn, e, limits
-	c.headerBytes, c.headerFields, c.maxBlockFrames = limits.HeaderBytes, limits.HeaderFields, maxRequestFrames
+	c.socket = conn
+	c.handler = e
+	c.limits = limits
+	c.headerBytes = limits.HeaderBytes
+	c.headerFields = limits.HeaderFields
+	c.maxBlockFrames = maxRequestFrames
 	c.io = transport.SocketOf(conn)
-	c.readFunc, c.writeFunc = c.readReady, c.writeReady
+	c.readFunc = c.readReady
+	c.writeFunc = c.writeReady
 	c.recvWindow = connWindow
-	c.window, c.initialWindow, c.frameSize, c.peerMaxStreams = defaultWindow, defaultWindow, maxFrame, defaultStreams
+	c.window = defaultWindow
+	c.initialWindow = defaultWindow
+	c.frameSize = maxFrame
+	c.peerMaxStreams = defaultStreams
 	c.streams = map[uint32]*stream{}
-	c.enc, c.tableSize = newEncoder(&c.out), maxTableSize
+	c.enc = newEncoder(&c.out)
+	c.tableSize = maxTableSize
 	c.dec = hpack.NewDecoder(maxTableSize, c.emit)
 	c.settingsSent = time.Now()
-	c.overheadSince, c.idleSince = c.settingsSent, c.settingsSent
+	c.overheadSince = c.settingsSent
+	c.idleSince = c.settingsSent
 }
 
 // withRTT extends the timeout for a peer's reaction by the time that the socket's
@@ -180,7 +190,8 @@ func (c *conn) run() error {
 	var b batch
 	defer c.releaseBuffer()
 	for {
-		c.gotPing, c.gotMessage = false, false
+		c.gotPing = false
+		c.gotMessage = false
 		f := c.consume(&b)
 		if c.gotPing && !c.gotMessage {
 			b.add(c)
@@ -219,7 +230,8 @@ func (c *conn) lastSeen() uint32 {
 // fill reads once. If no partial frame is pending, it waits without a buffer.
 func (c *conn) fill() error {
 	if c.r == c.w {
-		c.r, c.w = 0, 0
+		c.r = 0
+		c.w = 0
 		c.releaseBuffer()
 	} else if c.r > 0 {
 		copy(c.buf, c.buf[c.r:c.w])
@@ -228,7 +240,8 @@ func (c *conn) fill() error {
 	if len(c.preread) > 0 {
 		c.needBuffer()
 		n := copy(c.buf[c.w:], c.preread)
-		c.preread, c.w = c.preread[n:], c.w+n
+		c.preread = c.preread[n:]
+		c.w += n
 		if len(c.preread) == 0 {
 			c.preread = nil
 		}
@@ -260,7 +273,8 @@ func (c *conn) needBuffer() {
 func (c *conn) releaseBuffer() {
 	if c.pooled != nil && c.r == c.w {
 		readPool.Put(c.pooled)
-		c.pooled, c.buf = nil, nil
+		c.pooled = nil
+		c.buf = nil
 	}
 }
 
@@ -271,7 +285,8 @@ func (c *conn) readReady(fd uintptr) bool {
 		c.releaseBuffer()
 		return false
 	}
-	c.w, c.readErr = c.w+n, err
+	c.w += n
+	c.readErr = err
 	return true
 }
 
@@ -364,7 +379,8 @@ func (c *conn) hasOutput() bool { return len(c.out.buf) > 0 && (!c.dead || c.clo
 // takeOutput removes and returns the pending output. c.mu must be held.
 func (c *conn) takeOutput() []byte {
 	taken := c.out.buf
-	c.out.buf, c.spare = c.spare[:0], nil
+	c.out.buf = c.spare[:0]
+	c.spare = nil
 	c.bytesWritten += int64(len(taken))
 	return taken
 }
@@ -397,7 +413,9 @@ func (c *conn) writeSome(p []byte) (int, error) {
 	if c.io.Raw == nil {
 		return 0, transport.ErrAgain
 	}
-	c.writing, c.wrote, c.writeErr = p, 0, nil
+	c.writing = p
+	c.wrote = 0
+	c.writeErr = nil
 	if err := c.io.Raw.Write(c.writeFunc); err != nil {
 		return c.wrote, err
 	}
@@ -458,7 +476,8 @@ func (c *conn) closeNow() {
 func (c *conn) resume(b *batch) {
 	c.mu.Lock()
 	list := c.blocked
-	c.blocked, c.headersBlocked = nil, false
+	c.blocked = nil
+	c.headersBlocked = false
 	c.mu.Unlock()
 	for s := range list {
 		s.mu.Lock()
@@ -540,7 +559,8 @@ func (c *conn) sendData(s *stream, id uint32, data []byte, window *int64, last b
 		*window -= int64(n)
 		c.window -= int64(n)
 		c.messages++
-		data, sent = data[n:], sent+n
+		data = data[n:]
+		sent += n
 	}
 	return sent
 }

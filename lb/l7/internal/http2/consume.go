@@ -144,7 +144,8 @@ func (c *conn) countOverhead() *connError {
 	c.overheadFrames++
 	if c.overheadFrames > maxOverhead {
 		if now := time.Now(); now.Sub(c.overheadSince) > overheadInterval {
-			c.overheadSince, c.overheadFrames = now, 0
+			c.overheadSince = now
+			c.overheadFrames = 0
 		} else {
 			return &connError{codeEnhanceYourCalm, "too many frames that make no progress"}
 		}
@@ -171,7 +172,8 @@ func (c *conn) onData(b *batch, flags byte, id uint32, p []byte) *connError {
 	if c.recvUnacked >= connUpdate {
 		n := c.recvUnacked
 		c.queueControlFrame(b, func(o []byte) []byte { return appendWindow(o, 0, n) })
-		c.recvWindow, c.recvUnacked = c.recvWindow+n, 0
+		c.recvWindow += n
+		c.recvUnacked = 0
 	}
 	data, f := unpad(flags, p)
 	if f != nil {
@@ -205,7 +207,10 @@ func (c *conn) onHeaders(b *batch, flags byte, id uint32, p []byte) *connError {
 		}
 		p = p[5:]
 	}
-	c.blockID, c.blockLast, c.blockFrameCount, c.block = id, flags&flagEndStream != 0, 0, c.block[:0]
+	c.blockID = id
+	c.blockLast = flags&flagEndStream != 0
+	c.blockFrameCount = 0
+	c.block = c.block[:0]
 	return c.addBlock(b, p, flags&flagEndHeaders != 0)
 }
 
@@ -238,7 +243,9 @@ func (c *conn) addBlock(b *batch, p []byte, whole bool) *connError {
 	c.gotMessage = true
 	id := c.blockID
 	c.blockID = 0
-	c.fields, c.listSize, c.tooLarge = c.fields[:0], 0, false
+	c.fields = c.fields[:0]
+	c.listSize = 0
+	c.tooLarge = false
 	c.dec.SetEmitEnabled(true)
 	_, err := c.dec.Write(c.block)
 	if err == nil {
@@ -284,7 +291,8 @@ func (c *conn) onSettings(b *batch, flags byte, id uint32, p []byte) *connError 
 	c.gotSettings = true
 	window := c.initialWindow // Only the reader changes it.
 	for ; len(p) > 0; p = p[6:] {
-		name, v := binary.BigEndian.Uint16(p), binary.BigEndian.Uint32(p[2:])
+		name := binary.BigEndian.Uint16(p)
+		v := binary.BigEndian.Uint32(p[2:])
 		if name == settingWindow {
 			window = int64(v)
 		}
@@ -378,7 +386,8 @@ func (c *conn) onWindow(b *batch, id uint32, p []byte) *connError {
 	}
 	c.mu.Lock()
 	c.window += n
-	over, resume := c.window > maxWindow, len(c.blocked) > 0
+	over := c.window > maxWindow
+	resume := len(c.blocked) > 0
 	c.mu.Unlock()
 	if over {
 		return &connError{codeFlow, "the connection's window overflows"}

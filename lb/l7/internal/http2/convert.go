@@ -39,13 +39,15 @@ func (r *relay) appendHead(out []byte) []byte {
 		out = s.c.x.Frontend.AppendTo(out)
 	}
 	out = append(out, "\r\n"...)
-	cookies, announced := false, false
+	cookies := false
+	announced := false
 	for i := range s.req.fields {
 		switch f := &s.req.fields[i]; {
 		case f.Name[0] == ':', f.Name == "content-length", f.Name == "host":
 		case f.Name == "cookie":
 			if !cookies {
-				out, cookies = appendCookies(out, s.req.fields[i:]), true
+				out = appendCookies(out, s.req.fields[i:])
+				cookies = true
 			}
 		case f.Name == "te":
 			out = append(out, "TE: trailers\r\nConnection: TE\r\n"...)
@@ -80,7 +82,8 @@ func appendCookies(out []byte, fields []hpack.HeaderField) []byte {
 	before := "Cookie: "
 	for i := range fields {
 		if fields[i].Name == "cookie" {
-			out, before = append(append(out, before...), fields[i].Value...), "; "
+			out = append(append(out, before...), fields[i].Value...)
+			before = "; "
 		}
 	}
 	return append(out, "\r\n"...)

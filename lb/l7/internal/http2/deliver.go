@@ -15,7 +15,8 @@ import (
 // receive shows the plan the backend's final headers. It reports whether it has
 // responded with an error page. last means that the backend sends no body.
 func (s *stream) receive(b *batch, fields []hpack.HeaderField, length int64, last bool) (replaced bool) {
-	p, head := s.plan(), s.req.method == "HEAD"
+	p := s.plan()
+	head := s.req.method == "HEAD"
 	if last && !head {
 		length = 0
 	}
@@ -36,7 +37,8 @@ func (s *stream) receive(b *batch, fields []hpack.HeaderField, length int64, las
 		s.releaseIfRequestSent(b)
 	}
 	s.resetUpstream(b, codeCancel)
-	s.downHead, s.downEnd = slices.Clone(edit(fields, p.Response)), true
+	s.downHead = slices.Clone(edit(fields, p.Response))
+	s.downEnd = true
 	s.pumpDown(b, page)
 	return true
 }
@@ -69,6 +71,7 @@ func (s *stream) consumed(n int) int {
 	case s.down.size > 0:
 		return 0
 	}
-	n, r.uncredited = r.uncredited, 0
+	n = r.uncredited
+	r.uncredited = 0
 	return n
 }

@@ -12,7 +12,8 @@ import (
 func TestEncoderWritesWhatHpackDoes(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	var ours, theirs output
-	short, plain := newEncoder(&ours), hpack.NewEncoder(&theirs)
+	short := newEncoder(&ours)
+	plain := hpack.NewEncoder(&theirs)
 	for i := range 20_000 {
 		if random.IntN(200) == 0 {
 			size := uint32(maxTableSize - i/5)
@@ -24,7 +25,8 @@ func TestEncoderWritesWhatHpackDoes(t *testing.T) {
 			Value:     strings.Repeat("/", int(random.ExpFloat64()*6)),
 			Sensitive: random.IntN(20) == 0,
 		}
-		ours.buf, theirs.buf = nil, nil
+		ours.buf = nil
+		theirs.buf = nil
 		short.write(&f)
 		if err := plain.WriteField(f); err != nil || !bytes.Equal(ours.buf, theirs.buf) {
 			t.Fatalf("field %d, %v, is written as %x, want %x (%v)", i, f, ours.buf, theirs.buf, err)

@@ -99,7 +99,8 @@ func cookieValue(header, name string) (string, bool) {
 
 // parseResponse parses response headers. status is 0 if they are malformed.
 func parseResponse(fields []hpack.HeaderField) (status int, length int64, grpc int) {
-	length, grpc = -1, -1
+	length = -1
+	grpc = -1
 	for i := range fields {
 		f := &fields[i]
 		if f.Name != "" && f.Name[0] == ':' {

@@ -57,7 +57,8 @@ type proxy struct {
 type toHTTP1 struct{ port *balance.Port }
 
 func (r toHTTP1) Route(_ exchange.Message, plan *exchange.Plan) {
-	plan.Port, plan.App = r.port, lb.AppHTTP1
+	plan.Port = r.port
+	plan.App = lb.AppHTTP1
 }
 
 func newProxy(t testing.TB, change func(*lb.L7Options, *exchange.Limits), backends ...string) *proxy {

@@ -20,7 +20,8 @@ import (
 func TestLargeFieldsEndTheirStreamAlone(t *testing.T) {
 	large := strings.Repeat("~", 100<<10) // HPACK cannot compress it.
 	t.Run("of a backend", func(t *testing.T) {
-		first, open := uint32(0), make(chan struct{})
+		first := uint32(0)
+		open := make(chan struct{})
 		p := newProxy(t, nil, scriptedBackend(t, func(r *raw, id uint32) {
 			if first == 0 {
 				first = id

@@ -20,7 +20,8 @@ import (
 // quarantine takes the first backend out of service.
 func (p *proxy) quarantine(terminating bool) {
 	target := *p.table.Ports()[0].Endpoints()[0].Target()
-	target.Quarantined, target.Terminating = true, terminating
+	target.Quarantined = true
+	target.Terminating = terminating
 	p.table.Apply([]state.Update{{Target: &target}})
 }
 

@@ -36,7 +36,8 @@ func TestPlaceIsFreeWhenItsAnswerEnds(t *testing.T) {
 			}
 			left := requests
 			r.until("all answers", func(f http2.Frame) bool {
-				id, over := f.Header().StreamID, false
+				id := f.Header().StreamID
+				over := false
 				switch f := f.(type) {
 				case *http2.MetaHeadersFrame:
 					over = c.whole && f.StreamEnded()

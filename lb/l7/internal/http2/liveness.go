@@ -38,9 +38,11 @@ func (u *upstream) noteMessage() {
 // checkLiveness probes a silent backend, and abandons the connection if it does not
 // respond. next is the next stream ID, and hasStreams is set if streams are open.
 func (u *upstream) checkLiveness(b *batch, now time.Time, next uint32, hasStreams, retired bool) {
-	p, silence := &u.liveness, u.limits.UpstreamSilence
+	p := &u.liveness
+	silence := u.limits.UpstreamSilence
 	if u.gotData.Swap(false) {
-		p.silentSince, p.probeSent = time.Time{}, time.Time{}
+		p.silentSince = time.Time{}
+		p.probeSent = time.Time{}
 	}
 	// Streams that ended without a response count too.
 	if p.silentSince.IsZero() && (hasStreams || next != p.next) {
@@ -48,7 +50,9 @@ func (u *upstream) checkLiveness(b *batch, now time.Time, next uint32, hasStream
 	}
 	p.next = next
 	if q, r := u.pool.e.Target().Quarantined, closed(u.pool.e.Removed()); q != p.quarantined || r != p.removed {
-		p.quarantined, p.removed, p.probeWanted = q, r, true
+		p.quarantined = q
+		p.removed = r
+		p.probeWanted = true
 	}
 	switch {
 	case p.silentSince.IsZero():
@@ -64,7 +68,9 @@ func (u *upstream) checkLiveness(b *batch, now time.Time, next uint32, hasStream
 		}
 		if p.pings == 0 || (p.pings < maxPings && next != p.nextAtPing) || now.Sub(p.pingSent) > pingInterval {
 			p.pings++
-			p.probeSent, p.pingSent, p.nextAtPing = now, now, next
+			p.probeSent = now
+			p.pingSent = now
+			p.nextAtPing = next
 			u.queueControlFrame(b, func(o []byte) []byte { return appendPing(o, false, []byte("are you?")) })
 		} else if p.probeWanted {
 			// An empty SETTINGS frame must be acknowledged too (RFC 9113, 6.5.3),

@@ -16,16 +16,19 @@ func (m *messageTracker) track(data []byte) {
 	for len(data) > 0 {
 		if m.size == 0 {
 			n := copy(m.head[m.received:], data)
-			m.received, data = m.received+n, data[n:]
+			m.received += n
+			data = data[n:]
 			if m.received < messagePrefixLen {
 				return
 			}
 			m.size = messagePrefixLen + int(binary.BigEndian.Uint32(m.head[1:]))
 		}
 		n := min(m.size-m.received, len(data))
-		m.received, data = m.received+n, data[n:]
+		m.received += n
+		data = data[n:]
 		if m.received == m.size {
-			m.received, m.size = 0, 0
+			m.received = 0
+			m.size = 0
 		}
 	}
 }
@@ -60,7 +63,8 @@ func (c *client) closeIfAllTruncated() bool {
 		last = max(last, id)
 	}
 	if !c.closing {
-		c.goAwayStage, c.closing = 2, true
+		c.goAwayStage = 2
+		c.closing = true
 		c.out.buf = appendGoAway(c.out.buf, last, codeNone, "")
 	}
 	return true

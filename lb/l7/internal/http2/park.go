@@ -56,17 +56,24 @@ func (c *client) tryPark(err error) parkResult {
 	}
 	// Keep little more than the HPACK decoder's table.
 	c.releaseBlock()
-	c.fields, c.out.buf, c.spare, c.streams, c.enc = nil, nil, nil, nil, nil
-	c.spareStreams, c.parked = nil, true
+	c.fields = nil
+	c.out.buf = nil
+	c.spare = nil
+	c.streams = nil
+	c.enc = nil
+	c.spareStreams = nil
+	c.parked = true
 	return connParked
 }
 
 // unpark restores an idle client's state when it sends data again.
 func (c *client) unpark(x *exchange.Client) {
-	c.preread, x.Read = x.Read, nil
+	c.preread = x.Read
+	x.Read = nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.parked, c.parking = false, false
+	c.parked = false
+	c.parking = false
 	if c.goAwayStage == 0 {
 		c.lastTransition = time.Now()
 	}

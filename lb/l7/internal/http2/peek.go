@@ -38,10 +38,12 @@ func (a *awaited) ReadAhead(p *exchange.Plan, n int) []byte {
 		select {
 		case <-a.arrived:
 		case <-time.After(time.Until(deadline)):
-			p.Status, p.Reason = http.StatusRequestTimeout, exchange.BodyTimeout
+			p.Status = http.StatusRequestTimeout
+			p.Reason = exchange.BodyTimeout
 			return nil
 		case <-a.ctx.Done():
-			p.Status, p.Reason = http.StatusBadRequest, "client gone"
+			p.Status = http.StatusBadRequest
+			p.Reason = "client gone"
 			return nil
 		}
 	}
@@ -52,7 +54,8 @@ func (a *awaited) ReadAhead(p *exchange.Plan, n int) []byte {
 func (a *awaited) poll(n int) (body []byte, received int, done bool) {
 	var b batch
 	defer b.flush()
-	s, c := a.s, a.s.c
+	s := a.s
+	c := a.s.c
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	received = len(s.body.buf)
@@ -73,7 +76,8 @@ func (a *awaited) poll(n int) (body []byte, received int, done bool) {
 	}
 	// The window may be smaller than n, or partly spent on padding.
 	if short := n - received - (streamWindow(c.limits) - s.upOutstanding); short > 0 {
-		s.upOutstanding, s.upOwed = s.upOutstanding-short, max(s.upOwed-short, 0)
+		s.upOutstanding -= short
+		s.upOwed = max(s.upOwed-short, 0)
 		c.queueControlFrame(&b, func(o []byte) []byte { return appendWindow(o, s.id, short) })
 	}
 	return nil, received, false

@@ -59,9 +59,11 @@ func TestAnswersTakePingsWithThem(t *testing.T) {
 					break
 				}
 				if x.Header().Type == http2.FramePing {
-					ponged, had = true, had+1
+					ponged = true
+					had++
 				} else if x.Header().StreamID == id {
-					answered, had = true, had+1
+					answered = true
+					had++
 				}
 			}
 		}

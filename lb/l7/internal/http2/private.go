@@ -23,7 +23,9 @@ func (s *stream) pin() {
 
 // poolFor returns the connections to e that the stream may use.
 func (s *stream) poolFor(e *balance.Endpoint) *pool {
-	pod, env, cfg := s.c.x.Toward(e.Port()), s.c.env, s.plan().BackendTLS()
+	pod := s.c.x.Toward(e.Port())
+	env := s.c.env
+	cfg := s.plan().BackendTLS()
 	if !s.req.private {
 		if s.c.x.Server == nil {
 			// Many clients use the pool, so it must not depend on the first one's

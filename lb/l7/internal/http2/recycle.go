@@ -21,10 +21,12 @@ func (c *client) newStream(fields []hpack.HeaderField) (*stream, *route) {
 			some [12]hpack.HeaderField // More would need a larger size class.
 		})
 		both.mu.Lock()
-		both.c, both.req.fields = c, append(both.some[:0], fields...)
+		both.c = c
+		both.req.fields = append(both.some[:0], fields...)
 		return &both.stream, nil
 	}
-	s, r := c.takeSpare(), routes.Get().(*route)
+	s := c.takeSpare()
+	r := routes.Get().(*route)
 	s.mu.Lock()
 	s.streamState = streamState{c: c, req: request{fields: append(r.fields[:0], fields...), oneHost: true}}
 	return s, r

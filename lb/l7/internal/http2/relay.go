@@ -43,7 +43,8 @@ func (s *stream) startRelay(e *balance.Endpoint) {
 		r.to.Pin = s.c.pin.Load()
 	}
 	r.progress.L = &s.mu
-	s.relay, s.responseLength = r, -1
+	s.relay = r
+	s.responseLength = -1
 	workers.run(r)
 }
 
@@ -109,7 +110,8 @@ func (b *batch) flushTogether() {
 	}
 	c := b.conns[0]
 	c.mu.Lock()
-	joined, yield := c.yielded, len(c.streams) > 1
+	joined := c.yielded
+	yield := len(c.streams) > 1
 	c.yielded = joined || yield
 	c.mu.Unlock()
 	if joined {
@@ -128,11 +130,13 @@ func (b *batch) flushTogether() {
 // exchange sends the request and passes the response on. It reports whether
 // nothing was sent.
 func (r *relay) exchange(w *scratch, call *http1.Call) (unused bool) {
-	s, b := r.s, &w.batch
+	s := r.s
+	b := &w.batch
 	if !r.lock() {
 		return true
 	}
-	r.conn, r.started = call.Conn(), true
+	r.conn = call.Conn()
+	r.started = true
 	w.request = r.appendBody(b, r.appendHead(w.request[:0]))
 	sent := noop
 	if !s.upEnd {
@@ -185,10 +189,12 @@ func (r *relay) forwardInterim(w *scratch, call *http1.Call) bool {
 // forwardResponse forwards the response data read so far, including the headers
 // the first time. It reports whether the attempt continues.
 func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) bool {
-	s, b := r.s, &w.batch
+	s := r.s
+	b := &w.batch
 	part, done := call.Body()
 	trailers := trailersOf(call, done)
-	fields, size := w.fields, 0
+	fields := w.fields
+	size := 0
 	if first {
 		fields, size = w.responseFields(call)
 	}
@@ -212,7 +218,8 @@ func (r *relay) forwardResponse(w *scratch, call *http1.Call, first bool) bool {
 		}
 	}
 	s.responseReceived += int64(len(part))
-	s.downEnd, s.downTrailers = done, trailers
+	s.downEnd = done
+	s.downTrailers = trailers
 	s.noteTrailers(trailers)
 	if len(part) > 0 || done {
 		s.deliver(b, part)

@@ -38,7 +38,8 @@ type request struct {
 // 9113, 8.3.1).
 func (r *request) parse() bool {
 	r.length = -1
-	r.forwarded, r.hasProto = -1, false
+	r.forwarded = -1
+	r.hasProto = false
 	pseudo := 0
 	for i := range r.fields {
 		f := &r.fields[i]
@@ -165,14 +166,16 @@ func (r *request) hash(q *balance.Query, port *balance.Port) {
 	}
 	if header != "" {
 		if v := q.Request.Field(header); v != nil {
-			q.Hash, q.Hashed = balance.Hash(v), true
+			q.Hash = balance.Hash(v)
+			q.Hashed = true
 		}
 		return
 	}
 	for i := range r.fields {
 		if f := &r.fields[i]; f.Name == "cookie" {
 			if v, ok := cookieValue(f.Value, cookie); ok {
-				q.Hash, q.Hashed = balance.Hash(bytesOf(v)), true
+				q.Hash = balance.Hash(bytesOf(v))
+				q.Hashed = true
 				return
 			}
 		}
@@ -193,7 +196,8 @@ func (r *request) addForwarded(client string) {
 
 // rewrite applies the plan to the request's headers.
 func (r *request) rewrite(p *exchange.Plan) {
-	host, path := r.authority, r.path
+	host := r.authority
+	path := r.path
 	switch {
 	case len(p.Host) > 0:
 		host = string(p.Host)

@@ -65,18 +65,21 @@ func (s *stream) handleResponseHeaders(b *batch, fields []hpack.HeaderField, siz
 	}
 	s.responseLength = length
 	s.timers.tryDeadline = time.Time{}
-	s.record.Status, s.record.GRPC = status, grpc
+	s.record.Status = status
+	s.record.GRPC = grpc
 	if !last {
 		s.record.GRPC = -1
 	}
-	s.committed, s.body.replayable = true, false
+	s.committed = true
+	s.body.replayable = false
 	s.body.discardSent()
 	if s.plan().Inspects() && s.receive(b, fields, declared, last) {
 		return
 	}
 	fields = edit(fields, s.plan().ResponseEdits())
 	if s.largeHeaders {
-		s.downHead, s.downEnd = slices.Clone(fields), last
+		s.downHead = slices.Clone(fields)
+		s.downEnd = last
 		if last {
 			s.releaseIfRequestSent(b)
 		}

@@ -90,7 +90,8 @@ func (s *stream) retry(b *batch, delay time.Duration) {
 	s.record.Retries++
 	delay = max(delay, s.redial.Backoff())
 	if delay > 0 {
-		s.timers.retryAt, s.timers.tryDeadline = time.Since(s.record.Began)+delay, time.Time{}
+		s.timers.retryAt = time.Since(s.record.Began) + delay
+		s.timers.tryDeadline = time.Time{}
 	} else {
 		s.dispatch(b)
 	}

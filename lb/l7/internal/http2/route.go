@@ -33,8 +33,10 @@ var routes = sync.Pool{New: func() any { return new(route) }}
 func (r *route) release() {
 	r.plan.EndMirrors(false)
 	r.plan.Reset()
-	r.timeouts, r.attemptDeadline = exchange.Timeouts{}, time.Time{}
-	r.compressed, r.uncredited = false, 0
+	r.timeouts = exchange.Timeouts{}
+	r.attemptDeadline = time.Time{}
+	r.compressed = false
+	r.uncredited = 0
 	clear(r.fields[:])
 	routes.Put(r)
 }
@@ -77,10 +79,12 @@ func (s *stream) beginRouted(b *batch, r *route) {
 
 // applyPlan carries out a complete plan.
 func (s *stream) applyPlan(b *batch, r *route) {
-	c, p := s.c, &r.plan
+	c := s.c
+	p := &r.plan
 	s.route = r
 	port := p.Admit(c.x, max(s.req.length, s.bodyReceived))
-	s.record.Port, s.record.Route = port, p.Route
+	s.record.Port = port
+	s.record.Route = p.Route
 	c.env.Observer.Begin(port, s.record.Protocol)
 	if p.Status != http.StatusRequestEntityTooLarge {
 		s.mirror(s.body.buf)

@@ -22,7 +22,8 @@ func (s *stream) stalled(now time.Time) bool {
 	}
 	forBody := !s.committed && !s.clientEnd && s.body.sent == len(s.body.buf)
 	forWindow := s.committed && (s.down.size > 0 || s.downHead != nil || s.downEnd)
-	age, bytes := max(now.Sub(s.record.Began), 1), s.bodyReceived+s.record.Out
+	age := max(now.Sub(s.record.Began), 1)
+	bytes := s.bodyReceived + s.record.Out
 	switch {
 	case s.tooSlow(forBody, forWindow, now):
 		return true
@@ -45,7 +46,8 @@ func (s *stream) tooSlow(forBody, forWindow bool, now time.Time) bool {
 	}
 	// A client that expects 100 Continue is waiting for the backend at first.
 	forBody = forBody && (s.bodyReceived > 0 || !exchange.ExpectsContinue(&s.req))
-	upload, download := p.AwaitUpload(forBody, s.bodyReceived), p.AwaitDownload(forWindow, s.record.Out)
+	upload := p.AwaitUpload(forBody, s.bodyReceived)
+	download := p.AwaitDownload(forWindow, s.record.Out)
 	return (forBody && now.After(upload)) || (forWindow && now.After(download))
 }
 

@@ -132,7 +132,8 @@ func (s *stream) begin(b *batch, route *route, tooLarge bool) {
 func (s *stream) prepare(timeout time.Duration) {
 	s.record.Port.Arrived()
 	s.query.Arrived = s.record.Began
-	s.query.GRPC, s.query.NoDeadline = s.req.grpc, s.req.grpc && s.req.timeout == 0
+	s.query.GRPC = s.req.grpc
+	s.query.NoDeadline = s.req.grpc && s.req.timeout == 0
 	s.req.hash(&s.query, s.record.Port)
 	s.pin()
 	if d := shorter(s.req.timeout, timeout); d > 0 {
@@ -160,7 +161,8 @@ func (s *stream) dispatch(b *batch) {
 			s.fail(b, f)
 			return
 		}
-		s.endpoint, s.record.Endpoint = e, e
+		s.endpoint = e
+		s.record.Endpoint = e
 		s.watchNode = !e.Target().Quarantined
 		s.outcome = balance.Neutral
 		s.attempt.Start(e, &s.query)
@@ -187,10 +189,18 @@ func (s *stream) endAttempt(b *batch, o balance.Outcome) {
 	s.c.mu.Lock()
 	s.extra.release(s.c)
 	s.c.mu.Unlock()
-	s.up, s.upID, s.body.sent, s.upEnd, s.upWindow = nil, 0, 0, false, 0
+	s.up = nil
+	s.upID = 0
+	s.body.sent = 0
+	s.upEnd = false
+	s.upWindow = 0
 	s.down.clear()
-	s.downEnd, s.downOutstanding, s.downOwed = false, 0, 0
-	s.responseReceived, s.responseLength, s.extra.updated = 0, -1, 0
+	s.downEnd = false
+	s.downOutstanding = 0
+	s.downOwed = 0
+	s.responseReceived = 0
+	s.responseLength = -1
+	s.extra.updated = 0
 	s.record.GRPC = -1
 }
 
@@ -240,7 +250,9 @@ func (s *stream) pumpUp(b *batch) {
 // sendUp sends the next part of the request, and reports whether another one
 // can follow at once.
 func (s *stream) sendUp(b *batch) (more bool) {
-	u, rest, backlog := s.up, s.body.unsent(), s.body.backlog != nil
+	u := s.up
+	rest := s.body.unsent()
+	backlog := s.body.backlog != nil
 	ends := s.clientEnd && !backlog
 	u.mu.Lock()
 	n := u.sendData(s, s.upID, rest, &s.upWindow, ends && s.req.trailers == nil)
@@ -272,7 +284,8 @@ func (s *stream) creditClient(b *batch, n int, forwarded bool) {
 		}
 		return
 	}
-	base, now := streamWindow(s.c.limits), time.Duration(0)
+	base := streamWindow(s.c.limits)
+	now := time.Duration(0)
 	if forwarded {
 		now = s.timers.lastProgress.Sub(s.record.Began)
 		if s.upExtra.updated == 0 {
@@ -285,7 +298,8 @@ func (s *stream) creditClient(b *batch, n int, forwarded bool) {
 		return
 	}
 	owed := s.upOwed
-	s.upOutstanding, s.upOwed = s.upOutstanding-owed, 0
+	s.upOutstanding -= owed
+	s.upOwed = 0
 	if forwarded {
 		rtt := time.Duration(s.c.rtt.Load())
 		want := s.upExtra.target(base, rtt, now)
@@ -371,8 +385,10 @@ func (s *stream) creditBackend(b *batch, n int) {
 	if !s.extra.updateDue(streamWindow(s.c.limits), s.downOwed) {
 		return
 	}
-	owed, id := s.downOwed, s.upID
-	s.downOutstanding, s.downOwed = s.downOutstanding-owed, 0
+	owed := s.downOwed
+	id := s.upID
+	s.downOutstanding -= owed
+	s.downOwed = 0
 	rtt := time.Duration(s.up.rtt.Load())
 	want := s.extra.target(streamWindow(s.c.limits), rtt, s.timers.lastProgress.Sub(s.record.Began))
 	owed += s.extra.resize(s.c, rtt, want, owed, s.responseReceived > 0)
@@ -421,13 +437,15 @@ func (s *stream) finish(b *batch) {
 	s.req.fields = nil
 	if s.route != nil {
 		s.route.release()
-		s.route, s.query.Request = nil, nil
+		s.route = nil
+		s.query.Request = nil
 	}
 }
 
 // noteWait makes the record say what the client's departure has meant.
 func (s *stream) noteWait() {
-	r, wait := &s.record, s.attempt.Wait()
+	r := &s.record
+	wait := s.attempt.Wait()
 
 	// A deadline is how some clients leave. The server knows it too, and may notice it first.
 	expired := s.req.timeout > 0 && r.GRPC == timedOut.grpc && (r.Local == "" || r.Took >= s.req.timeout)
@@ -451,7 +469,8 @@ func (s *stream) clientGone(b *batch, why string) {
 	case s.truncated && s.record.Local == "":
 		// Its backend was lost first, and another of that backend's streams
 		// closed the connection.
-		ending, why = exchange.Lost, connectionLost.text
+		ending = exchange.Lost
+		why = connectionLost.text
 		s.record.GRPC = connectionLost.grpc
 	case why != clientLeft:
 		ending = exchange.ClientStalled // The proxy has ended it for the client's behavior.
@@ -508,10 +527,13 @@ func (s *stream) respond(b *batch, f *failure, body []byte) {
 	fields := f.fields(s.req.grpc, s.plan().ResponseEdits(), body)
 	s.record.Status = f.status
 	if s.req.grpc {
-		s.record.Status, s.record.GRPC = 200, f.grpc
+		s.record.Status = 200
+		s.record.GRPC = f.grpc
 	}
 	s.down.clear()
-	s.committed, s.downEnd, s.downTrailers = true, true, nil
+	s.committed = true
+	s.downEnd = true
+	s.downTrailers = nil
 	last := s.req.grpc || s.req.method == "HEAD" || len(body) == 0
 	c.mu.Lock()
 	c.sendHeaders(s.id, fields, last)

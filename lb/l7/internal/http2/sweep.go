@@ -64,7 +64,8 @@ func (w *sweeper) run() {
 	for now := range ticker.C {
 		clear(clients)
 		clear(upstreams)
-		clients, upstreams = clients[:0], upstreams[:0]
+		clients = clients[:0]
+		upstreams = upstreams[:0]
 		w.mu.Lock()
 		if len(w.clients)+len(w.upstreams) == 0 {
 			w.running = false
@@ -148,7 +149,8 @@ func (c *client) sweep(b *batch, now time.Time) {
 	if dead {
 		c.closeNow()
 	}
-	memory, keepalive := 0, c.keepalive.Swap(false)
+	memory := 0
+	keepalive := c.keepalive.Swap(false)
 	for _, s := range list {
 		s.mu.Lock()
 		if !s.done {
@@ -171,7 +173,8 @@ func (c *client) sweep(b *batch, now time.Time) {
 // startDrain sends the first GOAWAY, unless that has been done. c.mu must be held.
 func (c *client) startDrain(b *batch, now time.Time) {
 	if c.goAwayStage == 0 {
-		c.goAwayStage, c.lastTransition = 1, now
+		c.goAwayStage = 1
+		c.lastTransition = now
 		c.out.buf = appendPing(appendGoAway(c.out.buf, lastStreamID, codeNone, ""), false, drainPing[:])
 		b.add(&c.conn)
 	}
@@ -278,7 +281,9 @@ func (u *upstream) sweep(b *batch, now time.Time) {
 	if len(u.out.buf) > 0 {
 		b.add(&u.conn)
 	}
-	retired, next, hasStreams := u.retired, u.nextID, len(u.streams) > 0
+	retired := u.retired
+	next := u.nextID
+	hasStreams := len(u.streams) > 0
 	idle := len(u.streams) == 0 && u.limits.UpstreamIdle > 0 && now.Sub(u.idleSince) > u.limits.UpstreamIdle
 	u.mu.Unlock()
 	if u.limits.UpstreamSilence > 0 {

@@ -23,7 +23,8 @@ func (s *stream) beginTranslated() *failure {
 	case !s.req.routable():
 		return badRequest
 	}
-	s.translated, s.req.oneHost = true, true
+	s.translated = true
+	s.req.oneHost = true
 	s.expectsContinue = !s.clientEnd && exchange.ExpectsContinue(&s.req)
 	s.timers.lastProgress = s.record.Began
 	return nil

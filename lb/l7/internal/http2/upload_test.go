@@ -78,7 +78,10 @@ func TestDistantClientsMaySendMore(t *testing.T) {
 
 			u := &uploader{raw: newRaw(p), conn: defaultWindow, stream: defaultWindow}
 			u.request(1, false)
-			sum, random, part, sent := crc32.NewIEEE(), rand.NewChaCha8([32]byte{}), make([]byte, maxFrame), 0
+			sum := crc32.NewIEEE()
+			random := rand.NewChaCha8([32]byte{})
+			part := make([]byte, maxFrame)
+			sent := 0
 			fill := func() {
 				for n := 0; min(u.conn, u.stream) > 0; u.conn, u.stream, sent = u.conn-n, u.stream-n, sent+n {
 					n = min(u.conn, u.stream, maxFrame)

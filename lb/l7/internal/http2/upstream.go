@@ -63,7 +63,8 @@ func poolsOf(e *balance.Endpoint) *sync.Map {
 }
 
 func poolOf(e *balance.Endpoint, pod state.Client, env *exchange.Env, cfg *tls.Config) *pool {
-	all, key := poolsOf(e), poolKey{pod.Tag(), env, cfg}
+	all := poolsOf(e)
+	key := poolKey{pod.Tag(), env, cfg}
 	if p, ok := all.Load(key); ok {
 		return p.(*pool)
 	}
@@ -157,7 +158,8 @@ func (p *pool) dial() {
 	u.acks = p.env.Silence.Follow(conn, balance.Path{Endpoint: p.e, Identity: p.pod.Identity})
 	u.out.buf = append(u.out.buf, Preface...)
 	settings := []uint32{settingPush, 0, settingWindow, uint32(streamWindow(u.limits))}
-	u.headerBytes, u.headerFields = u.limits.AnswerHeaderBytes, u.limits.AnswerHeaderFields
+	u.headerBytes = u.limits.AnswerHeaderBytes
+	u.headerFields = u.limits.AnswerHeaderFields
 	u.maxBlockFrames = maxResponseFrames
 	if n := u.headerBytes; n > 0 {
 		settings = append(settings, settingHeaderList, uint32(n))
@@ -218,7 +220,10 @@ func (u *upstream) begin(b *batch, s *stream) bool {
 	u.nextID += 2
 	u.lastID = id
 	u.streams[id] = s
-	s.up, s.upID, s.upWindow, s.body.sent = u, id, u.initialWindow, 0
+	s.up = u
+	s.upID = id
+	s.upWindow = u.initialWindow
+	s.body.sent = 0
 	s.upOffset = u.bytesWritten + int64(len(u.out.buf))
 	s.responseLength = -1
 	last := s.clientEnd && len(s.body.buf) == 0 && s.req.trailers == nil
@@ -277,7 +282,8 @@ func (p *pool) remove(u *upstream) {
 // the pool once that limit is above 0.
 func (u *upstream) settingsApplied(b *batch) {
 	u.mu.Lock()
-	streams, retired := min(u.peerMaxStreams, maxStreams), u.retired
+	streams := min(u.peerMaxStreams, maxStreams)
+	retired := u.retired
 	u.mu.Unlock()
 	if streams == 0 || retired {
 		return

@@ -78,7 +78,8 @@ func (w *extraWindow) resize(c *client, rtt time.Duration, size, owed int, start
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A stream may take half of the remainder, so that shares converge.
-	others, all := c.extraWindow-w.size, int(extraTotal.Load())-w.size
+	others := c.extraWindow - w.size
+	all := int(extraTotal.Load()) - w.size
 	size = min(size, (maxExtraPerClient-others)/2, (maxExtraTotal-all)/2)
 	if !started {
 		// Streams without any response data leave half for those that need it.
@@ -139,7 +140,8 @@ func (w *uploadWindow) resize(c *client, rtt time.Duration, size, owed int) int 
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	others, all := c.uploadWindow-w.size, int(uploadTotal.Load())-w.size
+	others := c.uploadWindow - w.size
+	all := int(uploadTotal.Load()) - w.size
 	size = min(size, (maxExtraPerClient-others)/2, (maxUploadTotal-all)/2)
 	change := max(size, w.size-owed, 0) - w.size
 	w.add(c, change)

@@ -23,13 +23,15 @@ func TestFarBackendsMaySendMore(t *testing.T) {
 	backend := scriptedBackend(t, func(r *raw, id uint32) {
 		r.WriteSettingsAck()
 		r.respond(id, false, ":status", "200")
-		conn, stream := backendWindow, defaultWindow
+		conn := backendWindow
+		stream := defaultWindow
 		for stream < enough {
 			if n := min(conn, stream, maxFrame); n > 0 && first {
 				if r.WriteData(id, false, make([]byte, n)) != nil {
 					return
 				}
-				conn, stream = conn-n, stream-n
+				conn -= n
+				stream -= n
 				continue
 			}
 			f, err := r.ReadFrame()
@@ -90,9 +92,11 @@ func TestWindowsStayWithinTheirBounds(t *testing.T) {
 			s.extra.resize(s.c, time.Second, maxExtraPerStream, windowUpdateThreshold, true)
 		}
 	}
-	all, least := 0, maxExtraPerStream
+	all := 0
+	least := maxExtraPerStream
 	for _, s := range streams {
-		all, least = all+s.extra.size, min(least, s.extra.size)
+		all += s.extra.size
+		least = min(least, s.extra.size)
 	}
 	if all > maxExtraTotal || least < 256<<10 {
 		t.Errorf("%d MiB are held of %d, the least is %d", all>>20, maxExtraTotal>>20, least)

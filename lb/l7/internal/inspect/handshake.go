@@ -102,7 +102,9 @@ func (h *Handshake) Client(protocol string) (cfg *tls.Config, err error) {
 		if h.own.pool == nil {
 			return nil, fmt.Errorf("%w: %s has no CA", ErrUnavailable, h.rule.Terminate)
 		}
-		cfg.ClientAuth, cfg.ClientCAs, s.clientCA = tls.RequireAndVerifyClientCert, h.own.pool, h.rule.Terminate
+		cfg.ClientAuth = tls.RequireAndVerifyClientCert
+		cfg.ClientCAs = h.own.pool
+		s.clientCA = h.rule.Terminate
 	}
 	if h.Origin != nil {
 		s.first = originConfig(h.origin, h.Origin.ServerName, s.protocols)

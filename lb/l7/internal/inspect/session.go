@@ -91,7 +91,8 @@ type keyView struct {
 }
 
 func (s *Session) keyView() *keyView {
-	view, set := s.view.Load(), s.keys.current.Load()
+	view := s.view.Load()
+	set := s.keys.current.Load()
 	if view == nil || view.set != set {
 		view = &keyView{set, s.clientCA}
 		s.view.Store(view)
@@ -121,10 +122,12 @@ func (s *Session) Route(r exchange.Message, plan *exchange.Plan) {
 }
 
 func (s *Session) route(r exchange.Message, plan *exchange.Plan) {
-	traffic, server := s.traffic(r), s.client.Server.Address()
+	traffic := s.traffic(r)
+	server := s.client.Server.Address()
 	rewrite, allowed := s.Decide(server, &traffic)
 	if !allowed && s.misdirected(server, r) {
-		plan.Status, plan.Reason = http.StatusMisdirectedRequest, "misdirected request"
+		plan.Status = http.StatusMisdirectedRequest
+		plan.Reason = "misdirected request"
 		return
 	}
 	if !allowed {
@@ -142,7 +145,8 @@ func (s *Session) route(r exchange.Message, plan *exchange.Plan) {
 	case err != nil:
 		plan.Status, plan.Reason = http.StatusBadRequest, err.Error()
 	default:
-		plan.Port, plan.App = s.client.Port, s.app
+		plan.Port = s.client.Port
+		plan.App = s.app
 		s.edit(plan, rewrite.Mismatches)
 	}
 }

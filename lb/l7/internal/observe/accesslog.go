@@ -68,7 +68,9 @@ func (o *Observer) accessEntry(r *exchange.Record) accessEntry {
 		e.Gateway = t.Parent
 	}
 	if f, ok := r.Route.(*Forwarded); ok {
-		e.UserAgent, e.Referrer, e.RequestID = f.userAgent, f.referrer, f.requestID
+		e.UserAgent = f.userAgent
+		e.Referrer = f.referrer
+		e.RequestID = f.requestID
 		if f.Client.IsValid() {
 			e.Client = f.Client
 		}

@@ -266,7 +266,8 @@ func quantile(counts *[buckets]uint64, q float64) float64 {
 	if all == 0 {
 		return 0
 	}
-	rank, seen := uint64(q*float64(all)), uint64(0)
+	rank := uint64(q * float64(all))
+	seen := uint64(0)
 	for b, n := range counts {
 		seen += n
 		if seen > rank {

@@ -85,7 +85,8 @@ func (s *sums) add(d *prometheus.Desc, value float64, labels ...string) {
 
 func (s *sums) addPort(p *portCounters) {
 	key := p.port.Key()
-	service, port := key.Service.String(), key.Port
+	service := key.Service.String()
+	port := key.Port
 	s.add(inFlightDesc, float64(p.requests.Load()), service, port)
 	s.add(failuresDesc, float64(p.failures.Load()), service, port)
 	s.add(tcpOpenDesc, float64(p.tcp.Load()), service, port)
@@ -148,7 +149,8 @@ func (s *sums) send(to chan<- prometheus.Metric) {
 		to <- prometheus.MustNewConstMetric(k.desc, kind, v, strings.Split(k.labels, "\x00")...)
 	}
 	for labels, took := range s.latency {
-		shown, all := map[float64]uint64{}, uint64(0)
+		shown := map[float64]uint64{}
+		all := uint64(0)
 		for b, n := range took.counts {
 			all += n
 			if b%4 == 3 && b >= firstExported && b <= lastExported {

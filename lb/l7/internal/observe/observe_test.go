@@ -66,17 +66,29 @@ func (o *Observer) observe(r *exchange.Record) {
 func metrics(o *Observer) string {
 	registry := prometheus.NewPedanticRegistry()
 	registry.MustRegister(o)
-	w, r := httptest.NewRecorder(), httptest.NewRequest("GET", "/", nil)
+	w := httptest.NewRecorder()
+	r := httptest.NewRequest("GET", "/", nil)
 	r.Header.Set("Accept", "application/openmetrics-text")
 	promhttp.HandlerFor(registry, promhttp.HandlerOpts{EnableOpenMetrics: true}).ServeHTTP(w, r)
 	return w.Body.String()
 }
 
 func TestMetrics(t *testing.T) {
-	o, b := observer(t, Config{}), table()
-	o.observe(request(o, b, func(r *exchange.Record) { r.TraceParent, r.Retries = []byte(sampledParent), 1 }))
-	o.observe(request(o, b, func(r *exchange.Record) { r.Protocol, r.GRPC = exchange.GRPC, 14 }))
-	o.observe(request(o, b, func(r *exchange.Record) { r.Endpoint, r.Status, r.Local = nil, 503, "no backend" }))
+	o := observer(t, Config{})
+	b := table()
+	o.observe(request(o, b, func(r *exchange.Record) {
+		r.TraceParent = []byte(sampledParent)
+		r.Retries = 1
+	}))
+	o.observe(request(o, b, func(r *exchange.Record) {
+		r.Protocol = exchange.GRPC
+		r.GRPC = 14
+	}))
+	o.observe(request(o, b, func(r *exchange.Record) {
+		r.Endpoint = nil
+		r.Status = 503
+		r.Local = "no backend"
+	}))
 	o.observe(request(o, b, func(r *exchange.Record) { r.Protocol = exchange.TCP }))
 	text := metrics(o)
 	for _, want := range []string{
@@ -100,9 +112,13 @@ func TestMetrics(t *testing.T) {
 }
 
 func TestLabelsAreBounded(t *testing.T) {
-	o, b := observer(t, Config{}), table()
+	o := observer(t, Config{})
+	b := table()
 	for status := 100; status < 2000; status++ {
-		o.observe(request(o, b, func(r *exchange.Record) { r.Status, r.Local = status, fmt.Sprint("reason ", status) }))
+		o.observe(request(o, b, func(r *exchange.Record) {
+			r.Status = status
+			r.Local = fmt.Sprint("reason ", status)
+		}))
 	}
 	text := metrics(o)
 	if n := strings.Count(text, "causeway_l7_requests_total{"); n != maxCodes+1 {
@@ -117,7 +133,8 @@ func TestLabelsAreBounded(t *testing.T) {
 }
 
 func TestQuantiles(t *testing.T) {
-	o, b := observer(t, Config{}), table()
+	o := observer(t, Config{})
+	b := table()
 	for i := range 1000 {
 		o.observe(request(o, b, func(r *exchange.Record) { r.Took = time.Duration(i+1) * time.Millisecond }))
 	}
@@ -126,7 +143,8 @@ func TestQuantiles(t *testing.T) {
 		t.Errorf("p50 %v, p99 %v of %d", s.P50MS, s.P99MS, s.Sample)
 	}
 	for took := time.Microsecond; took < time.Hour; took = took*5/4 + time.Microsecond {
-		at, us := bucket(took), float64(took/time.Microsecond)
+		at := bucket(took)
+		us := float64(took / time.Microsecond)
 		if at < buckets-1 && (us >= bound(at) || (at > 0 && us < bound(at-1))) {
 			t.Fatalf("%v is in the bucket up to %v µs", took, bound(at))
 		}
@@ -136,7 +154,9 @@ func TestQuantiles(t *testing.T) {
 func TestAccessLog(t *testing.T) {
 	var out bytes.Buffer
 	log := slog.New(slog.NewJSONHandler(&out, nil))
-	none, half, b := observer(t, Config{Log: log}), observer(t, Config{Log: log, AccessLog: 50}), table()
+	none := observer(t, Config{Log: log})
+	half := observer(t, Config{Log: log, AccessLog: 50})
+	b := table()
 	none.observe(request(none, b, nil))
 	if out.Len() > 0 {
 		t.Errorf("without a percentage there is %s", out.String())
@@ -153,8 +173,10 @@ func TestAccessLog(t *testing.T) {
 }
 
 func TestTapDropsWhatIsNotRead(t *testing.T) {
-	o, b := observer(t, Config{}), table()
-	tap, other := o.Tap(key.Service, 100), o.Tap(lb.Name{Name: "x"}, 100)
+	o := observer(t, Config{})
+	b := table()
+	tap := o.Tap(key.Service, 100)
+	other := o.Tap(lb.Name{Name: "x"}, 100)
 	for range tapQueue + 10 {
 		o.observe(request(o, b, nil))
 	}
@@ -169,7 +191,8 @@ func TestTapDropsWhatIsNotRead(t *testing.T) {
 }
 
 func TestSpans(t *testing.T) {
-	o, b := observer(t, Config{}), table()
+	o := observer(t, Config{})
+	b := table()
 	spans := tracetest.NewInMemoryExporter()
 	o.tracing = tracingTo(sdk.WithSyncer(spans), Config{})
 	o.observe(request(o, b, nil)) // Requests without a parent are sampled at 0 %.
@@ -208,7 +231,8 @@ func TestTraceID(t *testing.T) {
 
 // A request that is not logged, tapped or traced does not allocate.
 func TestHotPath(t *testing.T) {
-	o, b := observer(t, Config{}), table()
+	o := observer(t, Config{})
+	b := table()
 	r := request(o, b, nil)
 	if n := testing.AllocsPerRun(1000, func() { o.observe(r) }); n > 0 {
 		t.Errorf("a request allocates %v times", n)
@@ -232,14 +256,24 @@ func TestFailuresAreCountedAndTraced(t *testing.T) {
 		code   string
 		failed bool
 	}{
-		"404":       {func(r *exchange.Record) { r.Status = 404 }, "404", false},
-		"NOT_FOUND": {func(r *exchange.Record) { r.Protocol, r.GRPC = exchange.GRPC, 5 }, "grpc:5", false},
-		"INTERNAL":  {func(r *exchange.Record) { r.Protocol, r.GRPC = exchange.GRPC, 13 }, "grpc:13", true},
+		"404": {func(r *exchange.Record) { r.Status = 404 }, "404", false},
+		"NOT_FOUND": {func(r *exchange.Record) {
+			r.Protocol = exchange.GRPC
+			r.GRPC = 5
+		}, "grpc:5", false},
+		"INTERNAL": {func(r *exchange.Record) {
+			r.Protocol = exchange.GRPC
+			r.GRPC = 13
+		}, "grpc:13", true},
 		"truncated": {func(r *exchange.Record) { r.Local = "backend closed early" }, "cut", true},
-		"abandoned": {func(r *exchange.Record) { r.Status, r.Local = 0, "client gone" }, "cut", true},
+		"abandoned": {func(r *exchange.Record) {
+			r.Status = 0
+			r.Local = "client gone"
+		}, "cut", true},
 	} {
 		for _, gateway := range []bool{false, true} {
-			o, spans := observer(t, Config{Gateway: gateway}), tracetest.NewSpanRecorder()
+			o := observer(t, Config{Gateway: gateway})
+			spans := tracetest.NewSpanRecorder()
 			o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100})
 			o.observe(request(o, table(), c.change))
 			series := `causeway_l7_failures_total{port="80",service="shop/web"} `
@@ -258,20 +292,27 @@ func TestFailuresAreCountedAndTraced(t *testing.T) {
 }
 
 func TestWebSocketHasNoLatency(t *testing.T) {
-	o, b := observer(t, Config{}), table()
+	o := observer(t, Config{})
+	b := table()
 	o.observe(request(o, b, nil))
-	o.observe(request(o, b, func(r *exchange.Record) { r.Status, r.Took = 101, 20*time.Second }))
+	o.observe(request(o, b, func(r *exchange.Record) {
+		r.Status = 101
+		r.Took = 20 * time.Second
+	}))
 	if s := o.Stats(b.Ports()[0]); s.Requests != 2 || s.P99MS > 4 {
 		t.Errorf("%d requests with a p99 of %v ms", s.Requests, s.P99MS)
 	}
 }
 
 func TestSpanAttributes(t *testing.T) {
-	o, b, spans := observer(t, Config{}), table(), tracetest.NewSpanRecorder()
+	o := observer(t, Config{})
+	b := table()
+	spans := tracetest.NewSpanRecorder()
 	b.Apply([]state.Update{{Self: &state.Self{Cluster: "west", Node: "n1"}}})
 	o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100, Table: b})
 	o.observe(request(o, b, func(r *exchange.Record) {
-		r.Host, r.Client.Pod = []byte("web:8080"), state.Client{Endpoint: "shop/cli-1", Workload: "Deployment/cli"}
+		r.Host = []byte("web:8080")
+		r.Client.Pod = state.Client{Endpoint: "shop/cli-1", Workload: "Deployment/cli"}
 	}))
 	got := map[string]any{}
 	for _, a := range spans.Ended()[0].Attributes() {

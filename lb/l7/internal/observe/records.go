@@ -47,7 +47,8 @@ func (o *Observer) addRecord(r *exchange.Record) {
 		out.Backend = r.Endpoint.Address()
 	}
 	if route, client := routeOf(r); route != nil {
-		out.Parent, out.Route = route.parent, route.route
+		out.Parent = route.parent
+		out.Route = route.route
 		if client.IsValid() {
 			out.Client = netip.AddrPortFrom(client, 0)
 		}
@@ -87,12 +88,20 @@ func (o *Observer) serviceOf(r *exchange.Record) lb.Name {
 
 // setOriginal replaces the addresses of a policy's redirect with the real ones.
 func setOriginal(out *proxyrecord.Record, s *policy.Sighting) {
-	out.Redirected, out.Ingress = true, s.Direction == policy.Ingress
-	out.Service, out.Frontend = lb.Name{}, netip.AddrPort{}
-	client, server, identity := s.Pod, s.Peer, s.PodIdentity
+	out.Redirected = true
+	out.Ingress = s.Direction == policy.Ingress
+	out.Service = lb.Name{}
+	out.Frontend = netip.AddrPort{}
+	client := s.Pod
+	server := s.Peer
+	identity := s.PodIdentity
 	if out.Ingress {
-		client, server, identity = s.Peer, s.Pod, s.PeerIdentity
+		client = s.Peer
+		server = s.Pod
+		identity = s.PeerIdentity
 	}
-	out.Client, out.Backend, out.ClientIdentity = netip.AddrPortFrom(client, 0), netip.AddrPortFrom(server,
-		s.Port), uint32(identity)
+	out.Client = netip.AddrPortFrom(client, 0)
+	out.Backend = netip.AddrPortFrom(server,
+		s.Port)
+	out.ClientIdentity = uint32(identity)
 }

@@ -41,7 +41,8 @@ func recording(t *testing.T) (o *Observer, drain func() recorded) {
 
 func TestRecordsLeadToTraces(t *testing.T) {
 	o, drain := recording(t)
-	b, spans := table(), tracetest.NewSpanRecorder()
+	b := table()
+	spans := tracetest.NewSpanRecorder()
 	o.observe(request(o, b, nil))
 	o.observe(request(o, b, func(r *exchange.Record) { r.Protocol = exchange.TCP })) // left to the datapath
 	o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100})
@@ -62,8 +63,9 @@ func TestRecordsLeadToTraces(t *testing.T) {
 func TestCredentialsReachNoLogTapOrSpan(t *testing.T) {
 	for _, target := range []string{"/a?secret", "/a;jsessionid=secret", "/a#secret"} {
 		var log bytes.Buffer
-		o, spans := observer(t,
-			Config{AccessLog: 100, Log: slog.New(slog.NewTextHandler(&log, nil))}), tracetest.NewSpanRecorder()
+		o := observer(t,
+			Config{AccessLog: 100, Log: slog.New(slog.NewTextHandler(&log, nil))})
+		spans := tracetest.NewSpanRecorder()
 		o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: 100})
 		tap := o.Tap(key.Service, 100)
 		o.observe(request(o, table(), func(r *exchange.Record) {

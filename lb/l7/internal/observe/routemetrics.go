@@ -113,7 +113,9 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 		return true
 	})
 	for _, r := range o.routes.all() {
-		c, parent, route := r.snapshot(), label(r.parent), label(r.route)
+		c := r.snapshot()
+		parent := label(r.parent)
+		route := label(r.route)
 		for _, result := range c.results {
 			counter(d.requests, result.count, parent, route, r.rule, result.cluster, result.code.String())
 		}
@@ -125,7 +127,8 @@ func (o *Observer) collectRoutes(to chan<- prometheus.Metric) {
 		counter(d.retries, c.retries, parent, route, r.rule)
 		counter(d.in, c.in, parent, route, r.rule)
 		counter(d.out, c.out, parent, route, r.rule)
-		buckets, all := map[float64]uint64{}, uint64(0)
+		buckets := map[float64]uint64{}
+		all := uint64(0)
 		for i, n := range c.latency {
 			all += n
 			if i < len(routeBounds) {

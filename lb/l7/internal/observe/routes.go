@@ -83,7 +83,8 @@ type routeSet struct {
 
 // Route returns the counters of a rule, which survive changes of its route.
 func (o *Observer) Route(parent, route routing.ID, rule string) *Route {
-	s, key := &o.routes, ruleKey{parent, rule}
+	s := &o.routes
+	key := ruleKey{parent, rule}
 	s.mu.RLock()
 	r := s.byRoute[route][key]
 	s.mu.RUnlock()
@@ -217,6 +218,7 @@ func (c *Route) snapshot() routeCounts {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	counts := c.routeCounts
-	counts.results, counts.exemplars = slices.Clone(counts.results), slices.Clone(counts.exemplars)
+	counts.results = slices.Clone(counts.results)
+	counts.exemplars = slices.Clone(counts.exemplars)
 	return counts
 }

@@ -119,7 +119,8 @@ func (t *tracing) span(r *exchange.Record, failure outcome.Failure) (started []b
 // attributes returns a span's attributes, named by OpenTelemetry's semantic
 // conventions.
 func attributes(r *exchange.Record) []attribute.KeyValue {
-	key, scheme := r.Port.Key(), "http"
+	key := r.Port.Key()
+	scheme := "http"
 	if terminatesTLS(r.Client) {
 		scheme = "https"
 	}

@@ -37,12 +37,14 @@ func TestSpansReachACollector(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, fake := grpc.NewServer(), &fakeCollector{names: make(chan string, 10)}
+	server := grpc.NewServer()
+	fake := &fakeCollector{names: make(chan string, 10)}
 	collector.RegisterTraceServiceServer(server, fake)
 	go server.Serve(l)
 	defer server.Stop()
 
-	o, b := observer(t, Config{OTLP: l.Addr().String(), TracePercent: 100}), table()
+	o := observer(t, Config{OTLP: l.Addr().String(), TracePercent: 100})
+	b := table()
 	o.observe(request(o, b, func(r *exchange.Record) {
 		r.Protocol, r.GRPC, r.Path = exchange.GRPC, 0, []byte("/pkg.Service/Call")
 	}))
@@ -70,7 +72,8 @@ func TestGatewayExemplars(t *testing.T) {
 		{0, "", false},
 		{100, strings.TrimSuffix(sampledParent, "1") + "0", false},
 	} {
-		o, spans := observer(t, Config{Gateway: true}), tracetest.NewSpanRecorder()
+		o := observer(t, Config{Gateway: true})
+		spans := tracetest.NewSpanRecorder()
 		o.tracing = tracingTo(sdk.WithSpanProcessor(spans), Config{TracePercent: tc.percent})
 		o.observe(request(o, table(), func(r *exchange.Record) { r.TraceParent = []byte(tc.parent) }))
 		text := metrics(o)

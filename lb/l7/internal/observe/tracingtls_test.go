@@ -18,10 +18,12 @@ import (
 )
 
 func TestSpansReachACollectorWithAPrivateCA(t *testing.T) {
-	handler, fake := grpc.NewServer(), &fakeCollector{names: make(chan string, 10)}
+	handler := grpc.NewServer()
+	fake := &fakeCollector{names: make(chan string, 10)}
 	collector.RegisterTraceServiceServer(handler, fake)
 	server := httptest.NewUnstartedServer(handler)
-	server.EnableHTTP2, server.Config.ErrorLog = true, log.New(io.Discard, "", 0)
+	server.EnableHTTP2 = true
+	server.Config.ErrorLog = log.New(io.Discard, "", 0)
 	server.StartTLS()
 	defer server.Close()
 

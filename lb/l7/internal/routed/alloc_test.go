@@ -18,10 +18,13 @@ func TestHTTP1RequestsDoNotAllocate(t *testing.T) {
 	r.addTarget(web, l.Addr().String())
 	r.plan(func(p *exchange.Plan) {
 		p.Path = append(p.Path, "/new"...)
-		p.Request, p.Response = append(p.Request, edits[0]), append(p.Response, edits[0])
+		p.Request = append(p.Request, edits[0])
+		p.Response = append(p.Response, edits[0])
 	})
-	request, response := []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n"), []byte("HTTP/1.1 204 No Content\r\n\r\n")
-	client, buffer := r.connect(), make([]byte, 1000)
+	request := []byte("GET / HTTP/1.1\r\nHost: a\r\n\r\n")
+	response := []byte("HTTP/1.1 204 No Content\r\n\r\n")
+	client := r.connect()
+	buffer := make([]byte, 1000)
 	var backend net.Conn
 	// The average is rounded down, which hides the connection's own allocations.
 	allocations := testing.AllocsPerRun(500, func() {

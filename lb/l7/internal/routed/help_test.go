@@ -211,7 +211,9 @@ func (r *rig) End(record *exchange.Record) {
 
 // Route sends a request to the backends, unless the test's function changes that.
 func (r *rig) Route(m exchange.Message, p *exchange.Plan) {
-	p.Port, p.App, p.TLS = r.port, lb.AppHTTP1, r.backendTLS
+	p.Port = r.port
+	p.App = lb.AppHTTP1
+	p.TLS = r.backendTLS
 	if r.backend.http2 {
 		p.App = lb.AppHTTP2
 	}

@@ -51,7 +51,8 @@ func TestAPeekedBodyIsForwardedWhole(t *testing.T) {
 					r.request("POST", "/unsized", unsized(strings.NewReader(text[:size]))),
 					r.request("POST", "/continue", strings.NewReader(text[:size]), "Expect", "100-continue"),
 				} {
-					got, what := r.do(request), fmt.Sprint(n, " of ", size, " bytes to ", request.URL.Path)
+					got := r.do(request)
+					what := fmt.Sprint(n, " of ", size, " bytes to ", request.URL.Path)
 					r.equal(what, got, "200 "+text[:size])
 					r.equal(what, got.Header.Get("Peeked"), describePeek(text[:min(n, size)], size <= n))
 					r.equal(what, r.record().In, fmt.Sprint(size))
@@ -126,7 +127,8 @@ func TestOnEndRunsOnceOnEveryPath(t *testing.T) {
 			p.OnEnd(func() { open.Add(-1) })
 			switch string(m.Path()) {
 			case "/local":
-				p.Status, p.Reason = http.StatusForbidden, "local"
+				p.Status = http.StatusForbidden
+				p.Reason = "local"
 			case "/peek":
 				p.Await = func(_ context.Context, m exchange.Message, p *exchange.Plan) {
 					waiting <- struct{}{}
@@ -152,8 +154,11 @@ func TestOnEndRunsOnceOnEveryPath(t *testing.T) {
 func TestALocalResponseCanCloseTheConnection(t *testing.T) {
 	forPairs(t, func(p pair) bool { return p.backend == hop{} }, func(r *rig) {
 		r.plan(func(p *exchange.Plan) {
-			p.Status, p.Reason, p.Close = http.StatusOK, "local", true
-			p.Body, p.ContentType = []byte("{}"), "application/json"
+			p.Status = http.StatusOK
+			p.Reason = "local"
+			p.Close = true
+			p.Body = []byte("{}")
+			p.ContentType = "application/json"
 		})
 		for range 2 {
 			got := r.get("/")

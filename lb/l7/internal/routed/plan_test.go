@@ -56,8 +56,11 @@ func TestRewritesAndEdits(t *testing.T) {
 			}
 			seen <- fmt.Sprintf("%s %s %s %s %s %t", m.Method(), m.Host(), m.Path(), m.Field("x-keep"), set,
 				m.Field("x-empty") != nil)
-			p.Host, p.Path = append(p.Host, "inner.test"...), append(p.Path, "/new%2F?q=2"...)
-			p.Request, p.Response, p.Route = append(p.Request, edits...), append(p.Response, edits...), "the route"
+			p.Host = append(p.Host, "inner.test"...)
+			p.Path = append(p.Path, "/new%2F?q=2"...)
+			p.Request = append(p.Request, edits...)
+			p.Response = append(p.Response, edits...)
+			p.Route = "the route"
 		})
 		for range 2 {
 			got := r.get("/old?q=1", append(unedited[:len(unedited):len(unedited)], "Cookie", "a=1; b=2",
@@ -92,8 +95,11 @@ func TestLocalResponses(t *testing.T) {
 			{"GET", exchange.Plan{Port: r.port, Response: location}, `503 "no backend\n" [11] "text/plain" [https://shop.test/]`, "14"},
 		} {
 			r.plan(func(p *exchange.Plan) {
-				p.Port, p.App = test.plan.Port, lb.AppUnknown
-				p.Status, p.Reason, p.Body = test.plan.Status, test.plan.Reason, test.plan.Body
+				p.Port = test.plan.Port
+				p.App = lb.AppUnknown
+				p.Status = test.plan.Status
+				p.Reason = test.plan.Reason
+				p.Body = test.plan.Body
 				p.Response = append(p.Response, test.plan.Response...)
 			})
 			got := r.do(r.request(test.method, "/", nil))
@@ -145,7 +151,10 @@ func TestHashSelectsTheBackend(t *testing.T) {
 		}
 		used := map[string]bool{}
 		for hash := range uint64(30) {
-			r.plan(func(p *exchange.Plan) { p.Hash, p.Hashed = hash, true })
+			r.plan(func(p *exchange.Plan) {
+				p.Hash = hash
+				p.Hashed = true
+			})
 			first := r.get("/")
 			r.equal("the same hash", r.get("/"), first.String())
 			used[first.text] = true
@@ -210,7 +219,9 @@ func TestMirrorsGetTheBodyOnce(t *testing.T) {
 func TestAwaitDelaysOnlyItsRequest(t *testing.T) {
 	forPairs(t, func(p pair) bool { return !p.backend.tls }, func(r *rig) {
 		r.addBackend(echo)
-		waiting, proceed, mirrored := make(chan bool), make(chan bool), make(chan string, 1)
+		waiting := make(chan bool)
+		proceed := make(chan bool)
+		mirrored := make(chan string, 1)
 		r.route(func(m exchange.Message, p *exchange.Plan) {
 			if string(m.Path()) != "/slow" {
 				return
@@ -270,7 +281,10 @@ func TestOneConnectionReachesEveryKindOfBackend(t *testing.T) {
 			r.table.Apply([]state.Update{{RouteGone: &key}, {RouteGone: &web}})
 		}
 		r.eventually("the connection is idle", func() bool { return r.parked.Load() > 0 })
-		r.plan(func(p *exchange.Plan) { p.Status, p.Reason = 404, "no route" })
+		r.plan(func(p *exchange.Plan) {
+			p.Status = 404
+			p.Reason = "no route"
+		})
 		r.equal("response", r.get("/"), "404 no route\n")
 		r.equal("client connections", r.accepted.Load(), "1")
 	})
@@ -282,8 +296,10 @@ func TestBackendTLSFailures(t *testing.T) {
 		server.ClientAuth = tls.RequireAnyClientCert
 		r.addServer(web, r.backend, server, respondWith("hello"))
 		r.equal("a good configuration", r.get("/"), "200 hello")
-		wrongName, noCertificate := r.backend.config(), r.backend.config()
-		wrongName.ServerName, noCertificate.Certificates = "other.test", nil
+		wrongName := r.backend.config()
+		noCertificate := r.backend.config()
+		wrongName.ServerName = "other.test"
+		noCertificate.Certificates = nil
 		r.plan(func(p *exchange.Plan) { p.TLS = wrongName })
 		r.equal("a wrong name", r.get("/"), "503 backend TLS failed\n")
 		r.plan(func(p *exchange.Plan) { p.TLS = noCertificate })

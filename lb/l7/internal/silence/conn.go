@@ -160,7 +160,8 @@ func (w *Watch) checkConns(now time.Duration) {
 // check reports whether a connection still waits for an acknowledgment.
 func (w *Watch) check(c *Conn, since, now time.Duration) (waits bool) {
 	if since != c.checked {
-		c.checked, c.recheck = since, 0
+		c.checked = since
+		c.recheck = 0
 		c.stuckAt.Store(0)
 	}
 	if now-since < ackWait || now < c.recheck {

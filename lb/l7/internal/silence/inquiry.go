@@ -201,11 +201,13 @@ func (w *Watch) publish() {
 
 // report logs a change. A client can cause any number of them for single paths.
 func (w *Watch) report(q *inquiry, what string) {
-	subject, level := "a node ", slog.LevelInfo
+	subject := "a node "
+	level := slog.LevelInfo
 	if q.isCluster() {
 		subject = "a cluster "
 	} else if q.isPath() {
-		subject, level = "a backend ", slog.LevelDebug
+		subject = "a backend "
+		level = slog.LevelDebug
 	}
 
 	at := q.cause.Place()

@@ -130,7 +130,8 @@ func (w *Watch) readProbe(p probe, now time.Duration) (over bool) {
 
 	p.node.hear(now)
 	if info.Total_retrans == 0 {
-		p.node.measured, p.node.measuredAt = time.Duration(info.Rtt)*time.Microsecond, now
+		p.node.measured = time.Duration(info.Rtt) * time.Microsecond
+		p.node.measuredAt = now
 	}
 	w.addWitness(p.node, p.path)
 	if q := w.inquiries[p.path.Place()]; q != nil {

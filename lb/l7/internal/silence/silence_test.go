@@ -43,7 +43,8 @@ func newBed(t *testing.T, pods ...string) *bed {
 	}
 	for _, name := range pods {
 		b.pods[name] = blackhole.Listen(t)
-		at, parts := b.pods[name].AddrPort(), strings.Split(name, "/")
+		at := b.pods[name].AddrPort()
+		parts := strings.Split(name, "/")
 		key := lb.TargetKey{Port: web, Address: at.Addr(), Number: at.Port()}
 		updates = append(updates, state.Update{Target: &lb.Target{TargetKey: key, Cluster: parts[0], Node: parts[1]}})
 	}
@@ -63,7 +64,8 @@ func (b *bed) openProbe(p balance.Path) (int, error) {
 }
 
 func (b *bed) path(pod string, identity uint32) balance.Path {
-	all, at := b.table.Ports()[0].Endpoints(), b.pods[pod].AddrPort()
+	all := b.table.Ports()[0].Endpoints()
+	at := b.pods[pod].AddrPort()
 	i := slices.IndexFunc(all, func(e *balance.Endpoint) bool { return e.Address() == at })
 	return balance.Path{Endpoint: all[i], Identity: identity}
 }

@@ -66,7 +66,8 @@ func (n *node) rtt(path balance.Path, now time.Duration) time.Duration {
 }
 
 func (w *Watch) nodeOf(path balance.Path) *node {
-	target, self := path.Endpoint.Target(), w.table.Self()
+	target := path.Endpoint.Target()
+	self := w.table.Self()
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -131,7 +132,8 @@ func inService(p balance.Path) bool { return exists(p) && !p.Endpoint.Target().N
 // witnesses returns other paths that should answer if an inquiry's node or cluster is alive.
 // Those of a cluster are each on a different node.
 func (w *Watch) witnesses(q *inquiry) (paths []balance.Path) {
-	self, cause := w.table.Self(), q.cause.Place()
+	self := w.table.Self()
+	cause := q.cause.Place()
 	add := func(p balance.Path) {
 		at := p.Place()
 		repeats := func(other balance.Path) bool {

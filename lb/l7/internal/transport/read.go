@@ -38,7 +38,8 @@ func (in *input) fill(fd uintptr) (drained bool, err error) {
 		inputBuffers.Put(b)
 		return true, err
 	}
-	in.buffer, in.rest = b, b[:n]
+	in.buffer = b
+	in.rest = b[:n]
 	return n < len(b), nil
 }
 
@@ -68,7 +69,8 @@ func (in *input) take(p []byte) (n int) {
 		if in.buffer != nil {
 			inputBuffers.Put(in.buffer)
 		}
-		in.buffer, in.rest = nil, nil
+		in.buffer = nil
+		in.rest = nil
 	}
 	return n
 }
@@ -117,7 +119,9 @@ func (c *Conn) receive(fd uintptr, p []byte) (int, error) {
 func (c *Conn) decrypt(fd uintptr, p []byte) (n int, err error) {
 	in := &c.in
 	if in.peeked && len(p) > 0 {
-		p[0], n, in.peeked = in.one[0], 1, false
+		p[0] = in.one[0]
+		n = 1
+		in.peeked = false
 	}
 	for drained, empty := false, false; n < len(p) && in.err == nil; {
 		got := 0

@@ -101,6 +101,8 @@ func (c *Conn) endRenegotiation() {
 		r.stop()
 		c.writing.Lock()
 		defer c.writing.Unlock()
-		r.resume, r.stop, r.yield = nil, nil, nil
+		r.resume = nil
+		r.stop = nil
+		r.yield = nil
 	}
 }

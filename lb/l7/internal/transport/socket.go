@@ -24,7 +24,8 @@ type Socket struct {
 func SocketOf(conn net.Conn) (s Socket) {
 	switch c := conn.(type) {
 	case *Conn:
-		s.Raw, s.tls = c.raw, c
+		s.Raw = c.raw
+		s.tls = c
 	case syscall.Conn:
 		s.Raw, _ = c.SyscallConn()
 	}

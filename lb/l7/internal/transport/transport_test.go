@@ -55,7 +55,8 @@ func connect(t *testing.T, version uint16) (*Conn, *tls.Conn, *held) {
 		c.SetDeadline(time.Now().Add(30 * time.Second))
 		t.Cleanup(func() { c.Close() })
 	}
-	client, done := tls.Client(wire, cfg), make(chan error)
+	client := tls.Client(wire, cfg)
+	done := make(chan error)
 	go func() { done <- client.Handshake() }()
 	first := make([]byte, 3)
 	must(io.ReadFull(tcp, first))
@@ -69,7 +70,8 @@ func connect(t *testing.T, version uint16) (*Conn, *tls.Conn, *held) {
 func TestRecordsMayBeSplitAnywhere(t *testing.T) {
 	for _, version := range []uint16{tls.VersionTLS12, tls.VersionTLS13} {
 		server, client, wire := connect(t, version)
-		s, p := SocketOf(server), make([]byte, 4)
+		s := SocketOf(server)
+		p := make([]byte, 4)
 		wire.hold = true
 		for split := 0; ; split++ {
 			io.WriteString(client, "hello, ")
@@ -102,7 +104,8 @@ func TestRecordsMayBeSplitAnywhere(t *testing.T) {
 
 func TestSendDoesNotBlockOnAFullSocket(t *testing.T) {
 	server, client, _ := connect(t, tls.VersionTLS13)
-	s, part := SocketOf(server), make([]byte, 100_000)
+	s := SocketOf(server)
+	part := make([]byte, 100_000)
 	rand.Read(part)
 	var want []byte
 	for err := error(nil); err != ErrAgain; {

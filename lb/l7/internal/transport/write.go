@@ -48,7 +48,8 @@ func (c *Conn) flush(fd uintptr) (progress bool, err error) {
 	for {
 		if c.sending == nil {
 			c.queuing.Lock()
-			c.sending, c.queued = c.queued, nil
+			c.sending = c.queued
+			c.queued = nil
 			c.queuing.Unlock()
 		}
 		r := c.sending
@@ -63,9 +64,11 @@ func (c *Conn) flush(fd uintptr) (progress bool, err error) {
 		if r.sent < len(r.bytes) {
 			return true, ErrAgain
 		}
-		r.bytes, r.sent = r.bytes[:0], 0
+		r.bytes = r.bytes[:0]
+		r.sent = 0
 		recordBuffers.Put(r)
-		progress, c.sending = true, nil
+		progress = true
+		c.sending = nil
 	}
 }
 

@@ -100,7 +100,8 @@ func (t transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	var rejected *api.Error
 	switch {
 	case errors.As(err, &rejected):
-		status, body = rejected.Status, api.Error{Message: "the agent responded " + http.StatusText(rejected.Status)}
+		status = rejected.Status
+		body = api.Error{Message: "the agent responded " + http.StatusText(rejected.Status)}
 	case err != nil: // It is notReadable's, or about the connection.
 		status, body = api.StatusOf(err), api.Error{Message: err.Error()}
 	}

@@ -30,7 +30,8 @@ func TestEveryFieldIsClassified(t *testing.T) {
 			t.Errorf("%v is reachable through shown fields: add it to classes in fields.go", typ)
 			return
 		}
-		shown, hidden := strings.Fields(c.shown), strings.Fields(c.hidden)
+		shown := strings.Fields(c.shown)
+		hidden := strings.Fields(c.hidden)
 		var names []string
 		for field := range typ.Fields() {
 			names = append(names, field.Name)

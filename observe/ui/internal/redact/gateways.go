@@ -68,7 +68,8 @@ func (v View) addListener(to []api.GatewayListener, l api.GatewayListener, own b
 		return o.Name == hiddenText && o.Protocol == l.Protocol && o.Port == l.Port
 	})
 	if i < 0 {
-		i, to = len(to), append(to, api.GatewayListener{Name: hiddenText, Protocol: l.Protocol, Port: l.Port})
+		i = len(to)
+		to = append(to, api.GatewayListener{Name: hiddenText, Protocol: l.Protocol, Port: l.Port})
 	}
 	for _, r := range l.Routes {
 		if !slices.Contains(to[i].Routes, r) {

@@ -13,7 +13,8 @@ import (
 
 func TestMistakesNameNoOtherNamespace(t *testing.T) {
 	const text = "west has vault/cart"
-	v, m := To([]string{"shop"}), &api.Mismatch{ID: api.MismatchNamespace, Message: text, Failing: true}
+	v := To([]string{"shop"})
+	m := &api.Mismatch{ID: api.MismatchNamespace, Message: text, Failing: true}
 	seen, err := json.Marshal([]any{
 		v.Services(&api.ServiceSummary{
 			Global: []api.GlobalService{{Name: "shop/cart", Problem: text, Mismatch: m}},

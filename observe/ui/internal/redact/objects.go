@@ -94,7 +94,8 @@ func hideNamesake(m *api.Mismatch) bool {
 	if m == nil || m.ID != api.MismatchNamespace {
 		return false
 	}
-	m.ID, m.Message = api.MismatchNotGlobal, "no backend is ready, and no peer declares it as global in this namespace"
+	m.ID = api.MismatchNotGlobal
+	m.Message = "no backend is ready, and no peer declares it as global in this namespace"
 	return true
 }
 
@@ -148,7 +149,8 @@ func (v View) Answers(from []api.PolicyAnswer) []api.PolicyAnswer {
 			side.Node, _, _ = strings.Cut(side.Node, "/")
 			_, name, _ := strings.Cut(side.Policy, " ")
 			if !v.owns(name) {
-				side.Policy, side.Rule = "", ""
+				side.Policy = ""
+				side.Rule = ""
 			}
 			side.Why = strings.TrimSpace(side.Policy + " " + side.Rule)
 			if side.Why == "" {

@@ -123,7 +123,8 @@ func (s selection) last(ctx context.Context, n uint64) (notices, records []flow.
 	q := s.wire
 	q.Follow = false
 	for q.Last = n; ; q.Last = 0 {
-		notices, records = nil, nil
+		notices = nil
+		records = nil
 		read, err := s.run(ctx, q, func(item flow.Item) error {
 			if item.Record == nil {
 				notices = append(notices, item)
@@ -203,7 +204,11 @@ func (v View) safe(from flow.Filter) (f flow.Filter, own bool) {
 
 // involving restricts a filter to records with an end or a Service in the namespaces.
 func involving(f flow.Filter, namespaces []string) []flow.Filter {
-	source, destination, service := f, f, f
-	source.Source.Pods, destination.Destination.Pods, service.Services = namespaces, namespaces, namespaces
+	source := f
+	destination := f
+	service := f
+	source.Source.Pods = namespaces
+	destination.Destination.Pods = namespaces
+	service.Services = namespaces
 	return []flow.Filter{source, destination, service}
 }

@@ -27,7 +27,8 @@ func (v View) hides(e flow.End) bool {
 
 // Record returns what the user sees of a record, or nil.
 func (v View) Record(from *flow.Record) *flow.Record {
-	ownSource, ownDestination := v.Has(whoOf(from.Source).Namespace), v.Has(whoOf(from.Destination).Namespace)
+	ownSource := v.Has(whoOf(from.Source).Namespace)
+	ownDestination := v.Has(whoOf(from.Destination).Namespace)
 	ownService := from.Service != nil && v.Has(from.Service.Namespace)
 	ownRoute := from.Request != nil && (v.ownsID(from.Request.Parent) || v.ownsID(from.Request.Route))
 	if !ownSource && !ownDestination && !ownService && !ownRoute {
@@ -39,7 +40,8 @@ func (v View) Record(from *flow.Record) *flow.Record {
 	r.Sequence = maphash.Comparable(sequenceSeed, r.Sequence) >> 11
 	if (r.Direction != flow.Ingress && v.hides(from.Source)) || (r.Direction != flow.Egress && v.hides(from.Destination)) {
 		cluster, _, _ := strings.Cut(r.Node, "/")
-		r.Node, r.Detail = cluster+"/"+hiddenText, ""
+		r.Node = cluster + "/" + hiddenText
+		r.Detail = ""
 	}
 	// elsewhere is set if another namespace serves the traffic.
 	elsewhere := v.hides(from.Destination) || (r.Service != nil && !ownService && !ownDestination)
@@ -52,7 +54,8 @@ func (v View) Record(from *flow.Record) *flow.Record {
 	}
 	if q := r.Request; q != nil {
 		if elsewhere {
-			q.Host, q.Path = "", ""
+			q.Host = ""
+			q.Path = ""
 		}
 		if v.hidesName(q.Host, true) || (from.Service != nil && !ownService) {
 			q.Host = ""
@@ -147,7 +150,8 @@ func (v View) Graph(from flow.Graph) flow.Graph {
 			g.Edges[i].Egress.Add(e.Egress)
 			g.Edges[i].Ingress.Add(e.Ingress)
 		} else {
-			index[e.EdgeKey], g.Edges = len(g.Edges), append(g.Edges, e)
+			index[e.EdgeKey] = len(g.Edges)
+			g.Edges = append(g.Edges, e)
 		}
 	}
 	// The agent's order is that of the hidden names.

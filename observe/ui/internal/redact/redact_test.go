@@ -41,7 +41,9 @@ func pod(namespace, name string) flow.End {
 		Labels: map[string]string{"team": namespace}, Names: []string{name + "." + namespace + ".svc.cluster.local"},
 	}}
 	if namespace == "secret" {
-		e.IP, e.Identity, e.Real = netip.MustParseAddr("10.66.0.1"), 66666, netip.MustParseAddr("10.66.0.2")
+		e.IP = netip.MustParseAddr("10.66.0.1")
+		e.Identity = 66666
+		e.Real = netip.MustParseAddr("10.66.0.2")
 	}
 	return e
 }
@@ -52,7 +54,8 @@ func world(names ...string) flow.End {
 
 func record(from, to flow.End, direction flow.Direction) *flow.Record {
 	r := &flow.Record{Kind: flow.KindConnection, Verdict: flow.Forwarded, Protocol: "TCP", Source: from, Destination: to}
-	r.Direction, r.Node = direction, "east/"+from.Node
+	r.Direction = direction
+	r.Node = "east/" + from.Node
 	if direction == flow.Ingress {
 		r.Node = "east/" + to.Node
 	}
@@ -60,7 +63,8 @@ func record(from, to flow.End, direction flow.Direction) *flow.Record {
 }
 
 func TestRecords(t *testing.T) {
-	own, other := pod("shop", "cart"), pod("secret", "db")
+	own := pod("shop", "cart")
+	other := pod("secret", "db")
 	with := func(r *flow.Record, change func(*flow.Record)) *flow.Record { change(r); return r }
 	query := func(from, to flow.End, name, rcode string) *flow.Record {
 		return with(record(from, to, flow.Egress), func(r *flow.Record) {
@@ -80,7 +84,8 @@ func TestRecords(t *testing.T) {
 			record(flow.End{IP: other.IP, Identity: other.Identity, Who: &flow.Who{Node: "secret"}}, own, flow.Egress), Others,
 		},
 		"denied at the other end": {with(record(own, other, flow.Ingress), func(r *flow.Record) {
-			r.Verdict, r.Detail = flow.Dropped, "Secret secret/tls has expired"
+			r.Verdict = flow.Dropped
+			r.Detail = "Secret secret/tls has expired"
 			r.Policies = []flow.Policy{{Namespace: "secret", Name: "db"}, {Name: "isolate-secret"}}
 		}), `"verdict":"dropped"`},
 		"denied here": {with(record(other, own, flow.Ingress), func(r *flow.Record) {
@@ -144,7 +149,8 @@ func storeOf(hiddenRecords int) *flow.Store {
 	}
 	for i, to := range []flow.End{pod("shop", "db"), pod("shop", "db"), pod("secret", "db"), pod("secret", "db")} {
 		r := record(pod("shop", "cart"), to, flow.Ingress)
-		r.Source.Port, r.Policies = uint16(i+1), []flow.Policy{{Namespace: to.Namespace, Name: "deny"}}
+		r.Source.Port = uint16(i + 1)
+		r.Policies = []flow.Policy{{Namespace: to.Namespace, Name: "deny"}}
 		r.Service = &flow.Service{Name: lb.Name{Namespace: to.Namespace, Name: "db"}}
 		add(r)
 		for range hiddenRecords {
@@ -288,7 +294,8 @@ func TestServicesAndPolicies(t *testing.T) {
 }
 
 func TestGateways(t *testing.T) {
-	own, other := api.ObjectRef{Kind: "HTTPRoute", Namespace: "shop", Name: "cart"}, api.ObjectRef{Namespace: "secret"}
+	own := api.ObjectRef{Kind: "HTTPRoute", Namespace: "shop", Name: "cart"}
+	other := api.ObjectRef{Namespace: "secret"}
 	gateway := func(namespace, name string, routes ...api.ObjectRef) api.Gateway {
 		return api.Gateway{Kind: "Gateway", Namespace: namespace, Name: name, Listeners: []api.GatewayListener{
 			{Name: name, Hostname: name, Port: 443, Routes: routes, Certificates: []api.GatewayCertificate{{ObjectRef: other}}},

@@ -42,7 +42,9 @@ func (m *Map) placeLabels(g grid, columns []column, crossings []*crossing) {
 
 		for _, c := range slotted {
 			if c.slot.height == labelPitch {
-				c.link.LabelX, c.link.LabelY, c.link.Labeled = right, c.slot.y, true
+				c.link.LabelX = right
+				c.link.LabelY = c.slot.y
+				c.link.Labeled = true
 			}
 		}
 	}
@@ -51,7 +53,9 @@ func (m *Map) placeLabels(g grid, columns []column, crossings []*crossing) {
 // chooseSlots returns the crossings that get a slot, by gap. Links with failures have
 // the first choice or, in a crowded map, the only one.
 func (m *Map) chooseSlots(g grid, crossings []*crossing) map[int][]*crossing {
-	byGap, used, labels := map[int][]*crossing{}, map[int]int{}, map[flow.Vertex]int{}
+	byGap := map[int][]*crossing{}
+	used := map[int]int{}
+	labels := map[flow.Vertex]int{}
 	take := func(c *crossing, height int) bool {
 		if c.slot != nil || used[c.gap]+height > m.Height {
 			return false

@@ -62,7 +62,8 @@ func TestCrossingLinksAreLabeledAtTheirArrowheads(t *testing.T) {
 }
 
 func TestLabelsOfRandomGraphsDoNotCollide(t *testing.T) {
-	r, labels := rand.New(rand.NewPCG(9, 10)), 0
+	r := rand.New(rand.NewPCG(9, 10))
+	labels := 0
 	for workloads := 1; workloads < 120; workloads++ {
 		edges := randomEdges(r, workloads, 3, 1+r.IntN(4*workloads))
 		for i := range edges {

@@ -114,7 +114,8 @@ func (m *Map) placeColumns(g grid, cards map[flow.Vertex]*Card) (columns []colum
 	for _, c := range columns {
 		spare -= c.w
 	}
-	gap, x := min(max(spare/max(len(columns)-1, 1), g.gapX), maxGap), lanePadding
+	gap := min(max(spare/max(len(columns)-1, 1), g.gapX), maxGap)
+	x := lanePadding
 	for i := range columns {
 		columns[i].x, x = x, x+columns[i].w+gap
 		m.Width = x - gap + lanePadding
@@ -127,7 +128,8 @@ func (m *Map) placeColumns(g grid, cards map[flow.Vertex]*Card) (columns []colum
 	}
 
 	for _, c := range m.Cards {
-		c.X, c.W = columns[c.column].x, columns[c.column].w
+		c.X = columns[c.column].x
+		c.W = columns[c.column].w
 	}
 	for i := range m.Lanes {
 		m.Lanes[i].W = m.Width
@@ -160,7 +162,8 @@ func (c *Card) frame() string {
 func span(cards []*Card) (first, last int) {
 	first = cards[0].column
 	for _, c := range cards {
-		first, last = min(first, c.column), max(last, c.column)
+		first = min(first, c.column)
+		last = max(last, c.column)
 	}
 	return first, last
 }
@@ -168,7 +171,8 @@ func span(cards []*Card) (first, last int) {
 // pack fills columns in the order of calls, so that most links still point right.
 // A frame that does not fit into the rest of a column begins a new one.
 func pack(lane []*Card) {
-	rows, next := max(3, (len(lane)+packedColumns-1)/packedColumns), 0
+	rows := max(3, (len(lane)+packedColumns-1)/packedColumns)
+	next := 0
 	for _, block := range blocks(lane) {
 		if next%rows+len(block) > rows {
 			next = (next + rows - 1) / rows * rows
@@ -186,15 +190,20 @@ func pack(lane []*Card) {
 // addLane stacks frames and then the other cards, each as high as its columns
 // allow. It returns the cards of the frames that it adds.
 func (m *Map) addLane(g grid, cluster string, cards []*Card) (frames [][]*Card) {
-	top, pitch := m.Height+laneHeader, g.cardH+g.gapY
+	top := m.Height + laneHeader
+	pitch := g.cardH + g.gapY
 	// used has the height that is taken in each column.
-	used, framed, height := map[int]int{}, map[int]bool{}, 0
+	used := map[int]int{}
+	framed := map[int]bool{}
+	height := 0
 	for _, block := range blocks(cards) {
 		if block[0].frame() == "" {
 			continue
 		}
 		first, last := span(block)
-		y, counts, rows := 0, map[int]int{}, 0
+		y := 0
+		counts := map[int]int{}
+		rows := 0
 		for i := first; i <= last; i++ {
 			y = max(y, used[i])
 		}
@@ -204,19 +213,22 @@ func (m *Map) addLane(g grid, cluster string, cards []*Card) (frames [][]*Card) 
 		}
 		placed := map[int]int{}
 		for _, c := range block {
-			c.Y, c.H = top+y+frameHeader+(rows-counts[c.column])*pitch/2+placed[c.column]*pitch, g.cardH
+			c.Y = top + y + frameHeader + (rows-counts[c.column])*pitch/2 + placed[c.column]*pitch
+			c.H = g.cardH
 			placed[c.column]++
 		}
 		h := frameHeader + rows*pitch - g.gapY + framePadding
 		for i := first; i <= last; i++ {
-			used[i], framed[i] = y+h+g.gapY, true
+			used[i] = y + h + g.gapY
+			framed[i] = true
 		}
 		m.Frames = append(m.Frames, Frame{cluster, block[0].frame(), Box{Y: top + y, H: h}})
 		frames = append(frames, block)
 	}
 	for _, c := range cards {
 		if c.frame() == "" {
-			c.Y, c.H = top+used[c.column], g.cardH
+			c.Y = top + used[c.column]
+			c.H = g.cardH
 			used[c.column] += pitch
 		}
 		height = max(height, used[c.column])
@@ -227,14 +239,16 @@ func (m *Map) addLane(g grid, cluster string, cards []*Card) (frames [][]*Card) 
 		}
 	}
 	lane := Lane{cluster, Box{Y: m.Height, H: laneHeader + height}}
-	m.Lanes, m.Height = append(m.Lanes, lane), m.Height+lane.H+laneGap
+	m.Lanes = append(m.Lanes, lane)
+	m.Height = m.Height + lane.H + laneGap
 	return frames
 }
 
 // layers returns each name's call depth, and an order that puts callees near
 // their callers.
 func layers(cards []*Card, links []*Link) (depth, order map[name]int) {
-	callees, callers := map[name][]name{}, map[name][]name{}
+	callees := map[name][]name{}
+	callers := map[name][]name{}
 	for _, l := range links {
 		if from, to := nameOf(l.From), nameOf(l.To); from != to && !slices.Contains(callees[from], to) {
 			callees[from], callers[to] = append(callees[from], to), append(callers[to], from)
@@ -247,13 +261,15 @@ func layers(cards []*Card, links []*Link) (depth, order map[name]int) {
 	names = slices.Compact(names)
 	depth = depths(names, callees, callers)
 
-	position, byDepth := map[name]float64{}, map[int][]name{}
+	position := map[name]float64{}
+	byDepth := map[int][]name{}
 	for _, n := range names {
 		byDepth[depth[n]] = append(byDepth[depth[n]], n)
 	}
 	order = map[name]int{}
 	for _, d := range slices.Sorted(maps.Keys(byDepth)) {
-		layer, center := byDepth[d], map[name]float64{}
+		layer := byDepth[d]
+		center := map[name]float64{}
 		for _, n := range layer {
 			for _, caller := range callers[n] {
 				center[n] += position[caller] / float64(len(callers[n]))
@@ -261,7 +277,8 @@ func layers(cards []*Card, links []*Link) (depth, order map[name]int) {
 		}
 		slices.SortStableFunc(layer, func(a, b name) int { return cmp.Compare(center[a], center[b]) })
 		for i, n := range layer {
-			position[n], order[n] = float64(i)-float64(len(layer)-1)/2, len(order)
+			position[n] = float64(i) - float64(len(layer)-1)/2
+			order[n] = len(order)
 		}
 	}
 	return depth, order
@@ -280,7 +297,8 @@ func depths(names []name, callees, callers map[name][]name) map[name]int {
 		for _, callee := range callees[n] {
 			visit(callee)
 		}
-		index[n], sorted = len(sorted), append(sorted, n)
+		index[n] = len(sorted)
+		sorted = append(sorted, n)
 	}
 	for _, roots := range []bool{true, false} {
 		for _, n := range names {

@@ -53,12 +53,15 @@ func (m *Map) crossings(columns []column, cards map[flow.Vertex]*Card) (all []*c
 	starts, ends := m.anchors(cards)
 	passages := m.passages(columns)
 	for _, l := range m.Links {
-		from, to := cards[l.From].column, cards[l.To].column
-		a, b := starts[l], ends[l]
+		from := cards[l.From].column
+		to := cards[l.To].column
+		a := starts[l]
+		b := ends[l]
 		step := cmp.Compare(to, from)
 		for i := from + step; i != to; i += step {
 			y := passages[i].take(a.y, b.y)
-			in, out := point{columns[i].x, y}, point{columns[i].x + columns[i].w, y}
+			in := point{columns[i].x, y}
+			out := point{columns[i].x + columns[i].w, y}
 			if step < 0 {
 				in, out = out, in
 			}
@@ -72,7 +75,8 @@ func (m *Map) crossings(columns []column, cards map[flow.Vertex]*Card) (all []*c
 
 // path returns the path data from a to b, in a map of a height.
 func (c *crossing) path(height int) string {
-	a, b := c.a, c.b
+	a := c.a
+	b := c.b
 	switch {
 	case c.slot == nil && c.arc:
 		x := a.x + minBulge + (maxBulge-minBulge)*distance(a.y, b.y)/height
@@ -81,7 +85,8 @@ func (c *crossing) path(height int) string {
 		return curve(a, b)
 	}
 
-	in, out := point{c.slot.right - LabelWidth, c.slot.y}, point{c.slot.right, c.slot.y}
+	in := point{c.slot.right - LabelWidth, c.slot.y}
+	out := point{c.slot.right, c.slot.y}
 	switch {
 	case c.arc: // It turns under its label.
 		out.x -= LabelHeight
@@ -119,12 +124,14 @@ func (m *Map) passages(columns []column) []passage {
 
 // take returns the height at which a link crosses on its way between two heights.
 func (p passage) take(from, to int) int {
-	best, lowest := 0, math.MaxInt
+	best := 0
+	lowest := math.MaxInt
 	for track, links := range p {
 		y := track * trackGap
 		// Of the tracks that are no detour, the one that bends the link least is best.
 		if cost := distance(y, from)*9/8 + distance(y, to) + links*sharingCost; links >= 0 && cost < lowest {
-			best, lowest = track, cost
+			best = track
+			lowest = cost
 		}
 	}
 	p[best]++
@@ -145,14 +152,17 @@ func (m *Map) anchors(cards map[flow.Vertex]*Card) (starts, ends map[*Link]point
 	starts, ends = map[*Link]point{}, map[*Link]point{}
 	bySide := map[side][]anchor{}
 	for _, l := range m.Links {
-		from, to := cards[l.From], cards[l.To]
-		start, end := side{from, to.column >= from.column}, side{to, to.column <= from.column}
+		from := cards[l.From]
+		to := cards[l.To]
+		start := side{from, to.column >= from.column}
+		end := side{to, to.column <= from.column}
 		bySide[start] = append(bySide[start], anchor{l, starts, to.Y})
 		bySide[end] = append(bySide[end], anchor{l, ends, from.Y})
 	}
 	for s, anchors := range bySide {
 		slices.SortStableFunc(anchors, func(a, b anchor) int { return a.otherY - b.otherY })
-		x, gaps := s.X, len(anchors)-1
+		x := s.X
+		gaps := len(anchors) - 1
 		if s.right {
 			x += s.W
 		}

@@ -155,14 +155,16 @@ func Compare(a, b flow.Vertex) int {
 func Build(edges []flow.Edge, f Filter) *Map {
 	matches := map[flow.Vertex]bool{}
 	edges = slices.DeleteFunc(slices.Clone(edges), func(e flow.Edge) bool {
-		from, to := f.matches(e.From), f.matches(e.To)
+		from := f.matches(e.From)
+		to := f.matches(e.To)
 		if from || to {
 			matches[e.From], matches[e.To] = from, to
 		}
 		return !from && !to
 	})
 	group := grouping(matches, f)
-	m, cards := &Map{Links: Links(edges, group)}, map[flow.Vertex]*Card{}
+	m := &Map{Links: Links(edges, group)}
+	cards := map[flow.Vertex]*Card{}
 	for v, match := range matches {
 		key := group(v)
 		if cards[key] == nil {
@@ -204,7 +206,9 @@ func Contains(card, v flow.Vertex) bool {
 // grouping collapses namespaces if there are too many workloads: first those
 // that only provide context, then all but the selected namespace.
 func grouping(matches map[flow.Vertex]bool, f Filter) func(flow.Vertex) flow.Vertex {
-	workloads, matching, hosts := 0, 0, 0
+	workloads := 0
+	matching := 0
+	hosts := 0
 	for v, match := range matches {
 		if v.Host != "" {
 			hosts++

@@ -125,7 +125,8 @@ func TestFramesHoldOnlyTheirNamespace(t *testing.T) {
 
 func TestLinksHaveTheirOwnTracks(t *testing.T) {
 	m := Build(edgesOf("e/a>e/m e/b>e/m e/c>e/m e/m>e/z e/a>e/z e/b>e/z e/c>e/z"), Filter{})
-	middle, tracks := positions(m)["e/m"], map[int]bool{}
+	middle := positions(m)["e/m"]
+	tracks := map[int]bool{}
 	for _, l := range m.Links {
 		if before, _, passes := strings.Cut(l.Path, "H"); passes {
 			y, _ := strconv.Atoi(before[strings.LastIndexByte(before, ' ')+1:])

@@ -81,7 +81,8 @@ func (a *Agent) enqueue(r request) {
 func (a *Agent) takePending() (requests []request) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	requests, a.pending = a.pending, nil
+	requests = a.pending
+	a.pending = nil
 	return requests
 }
 

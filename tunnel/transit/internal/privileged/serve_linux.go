@@ -27,7 +27,8 @@ func Serve(ctx context.Context, dir string, allowed []netip.AddrPort) error {
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	for request, control := make([]byte, 2), make([]byte, unix.CmsgSpace(4)); ; {
 		n, controlSize, _, _, err := conn.(*net.UnixConn).ReadMsgUnix(request, control)
-		fds, failure := receivedFDs(control[:max(controlSize, 0)]), error(unix.EINVAL)
+		fds := receivedFDs(control[:max(controlSize, 0)])
+		failure := error(unix.EINVAL)
 		switch {
 		case len(fds) != 1:
 		case n == len(bbrRequest):
@@ -94,7 +95,8 @@ func handleRequest(fd int, port uint16, allowed []netip.AddrPort) error {
 func EnlargeBuffers(fd int) (err error) {
 	for forced, capped := range map[int]int{unix.SO_RCVBUFFORCE: unix.SO_RCVBUF, unix.SO_SNDBUFFORCE: unix.SO_SNDBUF} {
 		if failed := unix.SetsockoptInt(fd, unix.SOL_SOCKET, forced, bufferSize); failed != nil {
-			_, err = unix.SetsockoptInt(fd, unix.SOL_SOCKET, capped, bufferSize), failed
+			_ = unix.SetsockoptInt(fd, unix.SOL_SOCKET, capped, bufferSize)
+			err = failed
 		}
 	}
 	return err

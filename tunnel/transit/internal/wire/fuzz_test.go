@@ -11,7 +11,8 @@ func FuzzPayloads(f *testing.F) {
 	f.Add(Encode(PongBody{}))
 	f.Add([]byte(testKey.Proof(Stamp{1})))
 	f.Fuzz(func(t *testing.T, payload []byte) {
-		routes, queries := DecodeRoutes(payload), DecodeQueries(payload)
+		routes := DecodeRoutes(payload)
+		queries := DecodeQueries(payload)
 		if len(routes)+len(queries) > MaxRoutes || !slices.Equal(DecodeRoutes(EncodeRoutes(routes)), routes) ||
 			!slices.Equal(DecodeQueries(EncodeQueries(queries)), queries) {
 			t.Errorf("too long, or no round trip: %v, %v", routes, queries)

@@ -115,7 +115,9 @@ func (h *Handshake) Greeting() Greeting {
 // NewSession returns one end of the session that two handshake messages create.
 func NewSession(key Key, hello, welcome *Handshake, dialer bool) (*Sealer, *Opener) {
 	salt := slices.Concat(hello[:], welcome[:])
-	out, in, index := "dialer", "listener", welcome.Index()
+	out := "dialer"
+	in := "listener"
+	index := welcome.Index()
 	if !dialer {
 		out, in, index = in, out, hello.Index()
 	}

@@ -35,7 +35,8 @@ func ReadRecord(r io.Reader, buf []byte) (Header, Run, error) {
 	if _, err := io.ReadFull(r, buf[:recordPrefix]); err != nil {
 		return Header{}, Run{}, err
 	}
-	length, size := int(binary.BigEndian.Uint16(buf)), int(binary.BigEndian.Uint16(buf[2:]))
+	length := int(binary.BigEndian.Uint16(buf))
+	size := int(binary.BigEndian.Uint16(buf[2:]))
 	if size < HeaderSize || size > length || (length%size != 0 && length%size < HeaderSize) {
 		return Header{}, Run{}, errRecord
 	}

@@ -8,7 +8,8 @@ import (
 func TestRoutes(t *testing.T) {
 	queries := []RouteQuery{{Cluster: IDOf("west"), Busy: true}, {Cluster: IDOf("north")}}
 	routes := slices.Repeat([]Route{{Cluster: IDOf("west"), ID: 7, State: RouteUDP, RTT: 2500}}, MaxRoutes)
-	asked, answered := EncodeQueries(queries), EncodeRoutes(routes)
+	asked := EncodeQueries(queries)
+	answered := EncodeRoutes(routes)
 	if !slices.Equal(DecodeQueries(asked), queries) || !slices.Equal(DecodeRoutes(answered), routes) {
 		t.Error("decoding does not reverse encoding")
 	}

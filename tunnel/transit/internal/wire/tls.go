@@ -40,11 +40,13 @@ func KeyIDOf(serverName string) (id KeyID, ok bool) {
 // has no external pre-shared keys, so both ends derive two Ed25519 keys from k,
 // and each pins the other's.
 func (k Key) TLS(dialer bool) (*tls.Config, error) {
-	ownSeed, otherSeed := k.derive("tls dialer"), k.derive("tls listener")
+	ownSeed := k.derive("tls dialer")
+	otherSeed := k.derive("tls listener")
 	if !dialer {
 		ownSeed, otherSeed = otherSeed, ownSeed
 	}
-	own, other := ed25519.NewKeyFromSeed(ownSeed[:]), ed25519.NewKeyFromSeed(otherSeed[:]).Public().(ed25519.PublicKey)
+	own := ed25519.NewKeyFromSeed(ownSeed[:])
+	other := ed25519.NewKeyFromSeed(otherSeed[:]).Public().(ed25519.PublicKey)
 	template := &x509.Certificate{SerialNumber: big.NewInt(1)}
 	cert, err := x509.CreateCertificate(nil, template, template, own.Public(), own)
 	if err != nil {

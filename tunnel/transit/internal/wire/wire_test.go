@@ -12,7 +12,8 @@ var testKey = LinkKey([]byte("secret"), "west")
 // fixedSession returns the same session every time, so that a fuzzer's corpus
 // stays meaningful.
 func fixedSession() (*Sealer, *Opener) {
-	hello, welcome := &Handshake{byte(Hello)}, &Handshake{byte(Welcome)}
+	hello := &Handshake{byte(Hello)}
+	welcome := &Handshake{byte(Welcome)}
 	sealer, _ := NewSession(testKey, hello, welcome, true)
 	_, opener := NewSession(testKey, hello, welcome, false)
 	return sealer, opener
@@ -72,8 +73,10 @@ func TestCorruptedHandshakeDoesNotDisplaceTheOriginal(t *testing.T) {
 			t.Errorf("%d bytes: the original: %v", size, err)
 		}
 	}
-	oldHello, oldWelcome := *hello, *welcome
-	oldHello[atFlags], oldWelcome[atFlags] = 0, 0
+	oldHello := *hello
+	oldWelcome := *welcome
+	oldHello[atFlags] = 0
+	oldWelcome[atFlags] = 0
 	if oldHello.Verify(testKey, nil) || oldWelcome.Verify(testKey, hello) {
 		t.Error("a handshake is accepted after its flags were cleared")
 	}
@@ -125,7 +128,8 @@ func FuzzRecord(f *testing.F) {
 	f.Add(AppendRecord(nil, Header{Kind: Data, Dst: 9}, Run{make([]byte, 260), 100}))
 	f.Add(AppendRecord(nil, Header{Kind: Ping}, Single([]byte("12345678"))))
 	f.Add([]byte{0, 50, 0, 0})
-	buf, again := make([]byte, MaxRun), make([]byte, MaxRun)
+	buf := make([]byte, MaxRun)
+	again := make([]byte, MaxRun)
 	f.Fuzz(func(t *testing.T, stream []byte) {
 		h, run, err := ReadRecord(bytes.NewReader(stream), buf)
 		if err != nil {

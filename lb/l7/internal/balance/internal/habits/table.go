@@ -202,7 +202,8 @@ func (l lineage) decisive(ph phase) (h habit, level int) {
 		case candidate.score < 0 && h.score == 0:
 			return candidate, i
 		case suggests(candidate, i) && h.score == 0:
-			h, level = candidate, i
+			h = candidate
+			level = i
 		}
 	}
 	return h, level

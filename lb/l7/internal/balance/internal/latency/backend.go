@@ -47,10 +47,14 @@ func (b *Backend) Penalty(now time.Duration) float64 {
 
 // Chosen records that the backend gets a request. If that tests whether it has
 // recovered, no other follows before the response.
-func (b *Backend) Chosen(now time.Duration) { b.until, b.missed = now+b.hold, 0 }
+func (b *Backend) Chosen(now time.Duration) {
+	b.until = now + b.hold
+	b.missed = 0
+}
 
 func (b *Backend) observe(now, took time.Duration, cluster *estimate, failed bool) {
-	typical, began := cluster.typical, now-took
+	typical := cluster.typical
+	began := now - took
 	switch slow := slowFactor*typical + minGain; {
 	case failed:
 		b.penalty = FailurePenalty

@@ -139,14 +139,17 @@ func (c *Cluster) End(a Attempt, b *Backend, now time.Duration, r Result) {
 		return // Otherwise the client has given up, and the latency is at least this.
 	}
 	c.unanswered = 0
-	failed, known := r >= Failed, b.Avoided()
+	failed := r >= Failed
+	known := b.Avoided()
 	b.observe(now, took, &c.estimate, failed)
 	if known && b.Avoided() && c.normal {
 		return // The fault is this backend's, and not the cluster's.
 	}
 	c.normal = !b.Avoided()
 	if now-c.updated >= probeInterval {
-		c.failures, c.rejections, c.samples = c.failures/4, c.rejections/4, min(c.samples, 1)
+		c.failures = c.failures / 4
+		c.rejections = c.rejections / 4
+		c.samples = min(c.samples, 1)
 	}
 	c.failures, c.rejections = blend(c.failures, failed), blend(c.rejections, r == Rejected)
 	previous := c.last
@@ -204,7 +207,8 @@ func (c *Cluster) tolerance() (limit time.Duration, ok bool) {
 		if other.failures > c.failures+0.15 || other.rejections > c.rejections+0.4 {
 			continue
 		}
-		expected, noise := other.mean, 2*c.noise
+		expected := other.mean
+		noise := 2 * c.noise
 		switch {
 		case other.samples == 0:
 			expected = other.RTT + max(0, c.lowest-c.RTT)
@@ -214,7 +218,8 @@ func (c *Cluster) tolerance() (limit time.Duration, ok bool) {
 		// The distance is certain, but backends' speeds differ a little.
 		expected += max(minGain, noise, (expected-other.RTT)/8)
 		if !ok || expected < limit {
-			limit, ok = expected, true
+			limit = expected
+			ok = true
 		}
 	}
 	return limit, ok

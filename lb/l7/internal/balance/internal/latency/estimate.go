@@ -23,12 +23,16 @@ type estimate struct {
 func (e *estimate) add(took time.Duration) {
 	e.samples = min(e.samples+1, 4*settled)
 	if e.samples == 1 {
-		e.last, e.mean, e.lowest, e.typical = took, took, took, took
+		e.last = took
+		e.mean = took
+		e.lowest = took
+		e.typical = took
 		return
 	}
 	e.noise += ((took - e.last).Abs() - e.noise) / time.Duration(e.samples-1)
 	e.mean += (took - e.mean) / time.Duration(min(e.samples, settled))
-	e.last, e.lowest = took, min(e.lowest, e.mean)
+	e.last = took
+	e.lowest = min(e.lowest, e.mean)
 	if e.samples <= settled {
 		e.lowest = e.mean
 	}

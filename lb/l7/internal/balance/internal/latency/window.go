@@ -43,9 +43,12 @@ func (w *window) shrink(now time.Duration, a Attempt, factor float64) {
 	size := float64(max(1, a.waiting))
 	switch {
 	case w.size == 0:
-		w.size, w.shrunk, w.resume = size*factor, now, now
+		w.size = size * factor
+		w.shrunk = now
+		w.resume = now
 	case a.Began >= w.shrunk:
-		w.size, w.shrunk = min(w.size, size)*factor, now
+		w.size = min(w.size, size) * factor
+		w.shrunk = now
 	}
 }
 

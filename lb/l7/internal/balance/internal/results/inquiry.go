@@ -161,7 +161,8 @@ func (c *Cluster) StartProbe(call Candidate, now time.Time, elsewhere func(avoid
 // Answered records the probe's success. If that shows a hang, it returns the answered
 // probes, and when the silence began.
 func (p *Probe) Answered(now time.Time) (proof []*Probe, since time.Time) {
-	c, q := p.home, &p.home.inquiry
+	c := p.home
+	q := &p.home.inquiry
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	defer c.schedule()
@@ -177,7 +178,8 @@ func (p *Probe) Answered(now time.Time) (proof []*Probe, since time.Time) {
 		return nil, since
 	}
 
-	proof, since = q.run.answered, q.run.since
+	proof = q.run.answered
+	since = q.run.since
 	q.run = silentRun{}
 	q.hangsAt, q.hangsUntil = c.Answers.Load(), now.Add(hangTime)
 	return proof, since

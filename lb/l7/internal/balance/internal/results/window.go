@@ -158,7 +158,8 @@ func (w *window) isOverloaded() bool {
 
 // close begins the limit, with the size at which the cluster's rate meets the target.
 func (w *window) close(now time.Time) {
-	w.closed, w.refused = now, now
+	w.closed = now
+	w.refused = now
 	w.level = minLevel
 	w.size = max(w.rate*w.target().Seconds(), minWindow)
 	w.first = w.size
