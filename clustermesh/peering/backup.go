@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"causeway/internal/intent"
+	"causeway/internal/validate"
 )
 
 // BackupIntents returns the decisions about all current and former peers.
@@ -40,7 +41,7 @@ func (b PeerBackup) Check() (err error) {
 		err = errors.Join(err, invalid)
 	}
 	for _, peer := range b.Skipped {
-		err = errors.Join(err, checkClusterName(peer))
+		err = errors.Join(err, validate.Name("cluster", peer))
 	}
 	return err
 }

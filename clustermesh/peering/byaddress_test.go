@@ -62,7 +62,7 @@ func TestMessagesCarryFewPodRanges(t *testing.T) {
 			info, _ = info.WithPodAddress(netip.AddrFrom4([4]byte{10, byte(i), 0, 9}))
 		}
 		m := clusterMessage(info)
-		if got, err := m.info(); err != nil || !slices.Equal(got.PodCIDRs, info.PodCIDRs[:min(n, 16)]) {
+		if got, err := parseCluster(m); err != nil || !slices.Equal(got.PodCIDRs, info.PodCIDRs[:min(n, 16)]) {
 			t.Errorf("%d ranges arrive as %v: %v", n, got.PodCIDRs, err)
 		}
 	}

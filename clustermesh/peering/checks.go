@@ -33,6 +33,12 @@ func (n *network) proberOf(cluster string) prober {
 	return prober{n, cluster, n.rttTo(cluster), n.estimateOf(cluster).Add}
 }
 
+// proberOfStranger is for a cluster that has chosen its own name, so its RTT is not
+// stored under that.
+func (n *network) proberOfStranger(cluster string, rtt time.Duration) prober {
+	return prober{n, cluster, rtt, func(time.Duration) {}}
+}
+
 func (p prober) probe(endpoint string, config *tls.Config, report func(Check)) probe {
 	return probe{p, p.network.Self.Cluster, endpoint, config, report}
 }
@@ -93,7 +99,7 @@ func (p probe) finish(name string, r endpointcheck.Result) error {
 		Name: name, From: p.from, To: p.to, Target: p.endpoint + "/tcp", Outcome: OK, Detail: r.Detail, Took: r.Took,
 	}
 	if r.Err != nil {
-		c.Outcome, c.Detail, c.Cause = Failed, sanitize(r.Err.Error()), causeOf(name, r)
+		c.Outcome, c.Detail, c.Cause = Failed, nodelink.Sanitize(r.Err.Error()), causeOf(name, r)
 		c.Code = CheckCode(r.Err)
 		p.report(c)
 		return &checkError{c, r.Err}

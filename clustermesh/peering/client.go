@@ -149,17 +149,17 @@ func (c *peerClient) requestReport(ctx context.Context, peer Peer) (report Repor
 // either would fail the whole status.
 func parseReport(cluster string, r *ReportResponse) Report {
 	report := Report{
-		Node: identity.NodeName{Cluster: cluster, Node: sanitize(r.GetNode())},
+		Node: identity.NodeName{Cluster: cluster, Node: nodelink.Sanitize(r.GetNode())},
 		RTT:  max(0, time.Duration(r.GetRtt())), Last: max(0, time.Duration(r.GetLast())),
-		MTU: int(min(1<<16, max(0, r.GetMtu()))), State: State(sanitize(r.GetState())),
+		MTU: int(min(1<<16, max(0, r.GetMtu()))), State: State(nodelink.Sanitize(r.GetState())),
 	}
 	for _, key := range r.GetGossipKeys()[:min(len(r.GetGossipKeys()), maxRingKeys)] {
-		report.GossipKeys = append(report.GossipKeys, sanitize(key))
+		report.GossipKeys = append(report.GossipKeys, nodelink.Sanitize(key))
 	}
 	for _, problem := range r.GetProblems()[:min(len(r.GetProblems()), 16)] {
-		report.Problems = append(report.Problems, sanitize(problem))
+		report.Problems = append(report.Problems, nodelink.Sanitize(problem))
 	}
-	report.Code = sanitize(r.GetCode())
+	report.Code = nodelink.Sanitize(r.GetCode())
 	if at := time.UnixMilli(r.GetAt()).UTC(); 0 < at.Year() && at.Year() < 3000 {
 		report.At = at
 	}
@@ -189,9 +189,9 @@ func (c *peerClient) remoteVerify(ctx context.Context, l *link, wait bool, repor
 		case err != nil:
 			return err
 		case event.GetCheck() != nil:
-			report(event.GetCheck().check(l.Cluster, c.Self.Cluster))
+			report(parseCheck(event.GetCheck(), l.Cluster, c.Self.Cluster))
 		case event.GetFailure() != "":
-			return fmt.Errorf("as seen from cluster %s: %s", l.Cluster, sanitize(event.GetFailure()))
+			return fmt.Errorf("as seen from cluster %s: %s", l.Cluster, nodelink.Sanitize(event.GetFailure()))
 		default:
 			return nil
 		}

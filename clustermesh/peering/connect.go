@@ -261,7 +261,7 @@ func (c *connect) preflight(ctx context.Context) (err error) {
 	if err := c.agreeOnHub(ctx); err != nil {
 		return err
 	}
-	if err := c.connector.records.agreeOnTerms(ctx, c); err != nil {
+	if err := c.agreeOnTerms(ctx); err != nil {
 		return err
 	}
 	if now := c.local.Now(); now.After(c.token.Expires) {

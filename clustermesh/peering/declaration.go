@@ -11,9 +11,12 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
+	"causeway/internal/ports"
 	"causeway/internal/scope"
+	"causeway/internal/validate"
 	"causeway/tunnel/transit"
 )
 
@@ -115,12 +118,12 @@ type Standing struct {
 }
 
 func standing(reason, format string, args ...any) *Standing {
-	return &Standing{Reason: reason, Message: sanitize(fmt.Sprintf(format, args...))}
+	return &Standing{Reason: reason, Message: nodelink.Sanitize(fmt.Sprintf(format, args...))}
 }
 
 // Check returns why the cluster named self cannot use d, or nil.
 func (d Declaration) Check(self string) *Standing {
-	if err := errors.Join(d.Unknown, checkClusterName(d.Peer), checkOptionalEndpoints(d.endpoints()),
+	if err := errors.Join(d.Unknown, validate.Name("cluster", d.Peer), checkOptionalEndpoints(d.endpoints()),
 		checkOptionalEndpoints(d.transit()), d.Path.Check(), checkScope(d.Scope)); err != nil {
 		return standing(ReasonInvalidSpec, "%s", err)
 	}
@@ -149,7 +152,7 @@ func (d Declaration) Check(self string) *Standing {
 	return nil
 }
 
-func (d Declaration) endpoints() []string { return withPort(d.Endpoints, DefaultPort) }
+func (d Declaration) endpoints() []string { return withPort(d.Endpoints, ports.Peering) }
 
 func (d Declaration) transit() []string { return withPort(d.TransitEndpoints, transit.DefaultPort) }
 

@@ -37,7 +37,7 @@ func (s *Service) EditScope(ctx context.Context, peer string, edit func(*scope.S
 
 // scopeAfter returns the scope that a declaration asks of a peer with earlier limits.
 // An omitted import must not replace an earlier list with the export, which may be wider.
-func (d Declaration) scopeAfter(earlier scope.Scope) scope.Scope {
+func scopeAfter(d Declaration, earlier scope.Scope) scope.Scope {
 	if d.ImportOmitted && !earlier.Import.All() {
 		return scope.Scope{Export: d.Scope.Export}
 	}
@@ -45,12 +45,12 @@ func (d Declaration) scopeAfter(earlier scope.Scope) scope.Scope {
 }
 
 // scopeToConnect returns the scope that a declaration asks for in a new connection.
-func (r *recordStore) scopeToConnect(ctx context.Context, d Declaration) (scope.Scope, error) {
+func scopeToConnect(ctx context.Context, r *recordStore, d Declaration) (scope.Scope, error) {
 	earlier, err := r.current(ctx, d.Peer)
 	if err != nil {
 		return scope.Scope{}, err
 	}
-	return d.scopeAfter(earlier.Scope()), nil
+	return scopeAfter(d, earlier.Scope()), nil
 }
 
 // applyScope gives a connected peer the scope of its declaration.
@@ -65,7 +65,7 @@ func (r *Reconciler) applyScope(ctx context.Context, t *declarationState, p Peer
 	// A Peering must not lift by omission a limit that it has adopted or inherited.
 	to := t.Scope
 	if !mark.Scoped {
-		to = t.scopeAfter(p.Scope).Or(p.Scope)
+		to = scopeAfter(t.Declaration, p.Scope).Or(p.Scope)
 	}
 	if p.Scope != to {
 		if err := r.h.SetScope(ctx, t.Peer, to); err != nil {

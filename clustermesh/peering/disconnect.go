@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"causeway/internal/intent"
+	"causeway/internal/validate"
 	"causeway/internal/wait/rtt"
 )
 
@@ -43,7 +44,7 @@ type disconnector struct {
 
 func (d *disconnector) disconnect(ctx context.Context, name string, force bool) (Disconnected, error) {
 	done := Disconnected{Cluster: name}
-	if err := checkClusterName(name); err != nil {
+	if err := validate.Name("cluster", name); err != nil {
 		return done, err
 	}
 	p, found, err := d.records.get(ctx, name)

@@ -7,6 +7,7 @@ import (
 	"net"
 	"slices"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
@@ -25,14 +26,14 @@ func (c *connect) rollBack(ctx context.Context, why error) {
 	if len(c.undo) == 0 {
 		return
 	}
-	c.info(StageUndo, "rolling back after a failure: %s", sanitize(why.Error()))
+	c.info(StageUndo, "rolling back after a failure: %s", nodelink.Sanitize(why.Error()))
 	for _, v := range slices.Backward(c.undo) {
 		// Each step has its own timeout, so that an unresponsive peer does not
 		// prevent cleaning up the local etcd.
 		ctx, cancel := c.withTimeout(context.WithoutCancel(ctx), rollbackTimeout, 3*rtt.Request)
 		if err := v(ctx); err != nil {
 			c.local.Log.Warn("failed to fully roll back a failed connect", "cluster", c.token.Cluster, "error", err)
-			c.info(StageUndo, "%s", sanitize(err.Error()))
+			c.info(StageUndo, "%s", nodelink.Sanitize(err.Error()))
 		}
 		cancel()
 	}
@@ -180,7 +181,7 @@ func (c *connect) buildRecord(resp *JoinResponse, key []byte, user string) error
 		Restricted: c.issuer.restricted, Access: c.local.newAccess(),
 	}
 	c.terms.apply(&c.peer)
-	c.peer.setPath(c.own.path, c.issuer, c.linkKey)
+	c.peer.setRoute(c.issuer.route(c.own.path, c.linkKey))
 	return nil
 }
 

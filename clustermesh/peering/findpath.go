@@ -108,7 +108,7 @@ func (c *connect) conflictsOn(ctx context.Context, path PathChoice, resp *LookRe
 	}
 	all = append(conflicts(own, c.issuer), aliasConflicts...)
 	for _, conflict := range resp.GetConflicts()[:min(len(resp.GetConflicts()), 64)] {
-		if sentence := sanitize(conflict); !slices.Contains(all, sentence) {
+		if sentence := nodelink.Sanitize(conflict); !slices.Contains(all, sentence) {
 			all = append(all, sentence)
 		}
 	}
@@ -250,7 +250,7 @@ func (t *trial) reportProbes(resp *LookResponse, report func(Check)) error {
 	var failed *checkError
 	reached := false
 	for _, m := range resp.GetProbes()[:min(len(resp.GetProbes()), 3*maxEndpoints)] {
-		check := m.check(t.token.Cluster, t.network.Self.Cluster)
+		check := parseCheck(m, t.token.Cluster, t.network.Self.Cluster)
 		report(check)
 		if check.Outcome == Failed && failed == nil {
 			failed = &checkError{check, nil}
@@ -270,7 +270,7 @@ func (t *trial) reportProbes(resp *LookResponse, report func(Check)) error {
 // planPath reports the chosen path, and why better ones were rejected.
 func (c *connect) planPath() {
 	for _, why := range c.rejected {
-		c.info(StagePlan, "rejected path %s", sanitize(why.Error()))
+		c.info(StagePlan, "rejected path %s", nodelink.Sanitize(why.Error()))
 	}
 	ours := c.own.info.Name
 	theirs := c.issuer.info.Name
@@ -361,7 +361,7 @@ func (c *connect) linkKeyMessage() *TransitKey {
 	if !c.own.path.byTransit() {
 		return nil
 	}
-	return c.linkKey.message()
+	return transitKeyOf(c.linkKey)
 }
 
 // linkTimeout bounds the start of the transit processes and their first link.

@@ -60,7 +60,7 @@ func (c *peerClient) dialFlows(ctx context.Context, p Peer, options ...grpc.Dial
 	}
 	l, err := c.reachNodeOf(ctx, p, options...)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %s", nodelink.ErrNoReply, sanitize(err.Error()))
+		return nil, fmt.Errorf("%w: %s", nodelink.ErrNoReply, nodelink.Sanitize(err.Error()))
 	}
 	return l.Conn, nil
 }

@@ -17,6 +17,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/clusterlabels"
 	"causeway/internal/scope"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
 )
 
@@ -30,8 +31,6 @@ const (
 	// nodeTimeout limits one request to a node, and maxNodeCalls the concurrent ones.
 	nodeTimeout  = 3 * time.Second
 	maxNodeCalls = 64
-	// maxNamed limits the nodes in a message.
-	maxNamed = 10
 
 	// maxWitnesses is the number of nodes that are asked for the cluster's members.
 	maxWitnesses = 3
@@ -39,6 +38,9 @@ const (
 	agentSilent  = "its agent does not respond"
 	unregistered = "it is running, but is not registered in etcd"
 )
+
+// maxNamed limits the nodes or clusters that a message names.
+const maxNamed = 10
 
 var errNodeUnreachable = errors.New("the node is unreachable")
 
@@ -73,7 +75,7 @@ func (p *Peer) Applied() (a Applied) {
 }
 
 // lag returns how a differs from want, or "".
-func (a Applied) lag(want Applied) string {
+func lag(a, want Applied) string {
 	switch {
 	case a.Connection != "" && want.Connection == "":
 		return "it still serves the peer"
@@ -90,7 +92,7 @@ func (a Applied) lag(want Applied) string {
 	case want.Change != "" && a.Change != want.Change:
 		return "it has not received the path change"
 	}
-	return sanitize(a.Pending)
+	return nodelink.Sanitize(a.Pending)
 }
 
 // nodeReport is the response to methodReport.
@@ -125,7 +127,7 @@ func (f Followed) Err() error {
 // AwaitNodes waits up to 10 s until all nodes have applied a peer's current record, or
 // its removal. It needs the CA key.
 func (d *Decisions) AwaitNodes(ctx context.Context, peer string) (Followed, error) {
-	if err := checkClusterName(peer); err != nil {
+	if err := validate.Name("cluster", peer); err != nil {
 		return Followed{}, err
 	}
 	p, _, err := d.records.get(ctx, peer)
@@ -193,7 +195,7 @@ func (n *nodePoller) runningNodes(
 			continue
 		}
 		asked++
-		err := n.call(ctx, node, methodMembers, nil, each(func(name string) { running[sanitize(name)] = true }))
+		err := n.call(ctx, node, methodMembers, nil, each(func(name string) { running[nodelink.Sanitize(name)] = true }))
 		if err != nil {
 			n.Log.Debug("failed to ask a node for the cluster's members", "node", node.Name, "error", err)
 		}
@@ -216,8 +218,8 @@ func laggingNodes(nodes []identity.Node, responses map[string]*Applied, want App
 		switch a, responded := responses[node.Name]; {
 		case !responded && !dead[node.Name]:
 			lagging[node.Name] = agentSilent
-		case responded && a.lag(want) != "":
-			lagging[node.Name] = a.lag(want)
+		case responded && lag(*a, want) != "":
+			lagging[node.Name] = lag(*a, want)
 		}
 	}
 	return lagging

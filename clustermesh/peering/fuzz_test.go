@@ -79,7 +79,7 @@ func (h *handlers) reset() {
 	must(h.t, h.Store.Put(ctx, tokenKey(tokenID), encodeTokenRecord(record)))
 	must(h.t, h.Store.Put(ctx, PeerKey("north"), EncodePeer(h.peer)))
 	h.users = map[string]string{h.peer.User: kvstore.Prefix}
-	h.tokens.failures = failureLimiter{}
+	*h.tokens = tokenStore{Env: &h.Env} // This forgets the rejected tokens.
 }
 
 // contents lists the entries and users of the store, to detect writes.

@@ -204,7 +204,7 @@ func (h *Holder) Connect(ctx context.Context, token string, o ConnectOptions, re
 	}
 	if len(d.Problems) > 0 {
 		return fmt.Errorf("this cluster must be healthy before it can connect to another: %s",
-			sanitize(strings.Join(d.Problems, "; ")))
+			nodelink.Sanitize(strings.Join(d.Problems, "; ")))
 	}
 	if err := o.Path.Check(); err != nil {
 		return err

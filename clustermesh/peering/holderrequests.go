@@ -18,6 +18,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
@@ -29,7 +30,7 @@ import (
 func (h *Holder) holderMethods() localServer {
 	forPeer := func(name string, do func(context.Context, Peer) error) localMethod {
 		return method(func(ctx context.Context, cluster string, _ func(any)) error {
-			if err := checkClusterName(cluster); err != nil {
+			if err := validate.Name("cluster", cluster); err != nil {
 				return err
 			}
 			p, found, err := h.records.get(ctx, cluster)
@@ -215,9 +216,6 @@ func (h *Holder) restoreCopy(ctx context.Context, p Peer) error {
 }
 
 const (
-	// nodeServerUser is the common name of the certificates for xDS and Hubble
-	// servers on nodes. It is not an etcd user.
-	nodeServerUser     = "node-server"
 	nodeServerValidity = 7 * 24 * time.Hour
 	// HubbleServerName is in every node's certificate, for clients that connect
 	// through a load balancer or a port-forward.
@@ -225,6 +223,10 @@ const (
 	// HubbleRelayNames are the server names that clients of hubble-relay expect.
 	HubbleRelayNames = "*.hubble-relay.cilium.io"
 )
+
+// nodeServerUser is the common name of the certificates for xDS and Hubble
+// servers on nodes. It is not an etcd user.
+const nodeServerUser = "node-server"
 
 // signServer signs for the address that the node connects from, loopback and
 // Hubble's names. Any other host could be etcd's.

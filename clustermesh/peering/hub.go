@@ -13,6 +13,7 @@ import (
 
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
+	"causeway/internal/validate"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
 	"causeway/tunnel/transit"
@@ -50,7 +51,7 @@ func checkVia(hub, peer string, path PathChoice) error {
 	case !path.allows(ChooseTransit):
 		return fmt.Errorf("the path %.40s cannot be forced through a hub: set it on the connections with the hub", path)
 	}
-	if err := checkClusterName(hub); err != nil {
+	if err := validate.Name("cluster", hub); err != nil {
 		return fmt.Errorf("hub: %w", err)
 	}
 	return nil
@@ -109,18 +110,15 @@ func (l *localCluster) checkTakeover(ctx context.Context, own side, name string,
 // takeoverError is a rejection by checkTakeover, as opposed to a local failure.
 type takeoverError struct{ error }
 
-// setHub makes a new token valid through a hub only.
-func (t *Token) setHub(ctx context.Context, local *localCluster, hub string) error {
+// checkOwnHub returns why a new token cannot name a hub, or nil.
+func (l *localCluster) checkOwnHub(ctx context.Context, hub string) error {
 	if err := checkVia(hub, "", ""); err != nil {
 		return err
 	}
-	own, err := local.side(ctx)
+	own, err := l.side(ctx)
 	if err != nil {
 		return err
 	}
-	t.Hub = hub
-	t.Endpoints = nil
-	t.Transit = nil
 	return checkHub(own, hub)
 }
 
@@ -160,9 +158,10 @@ func (n *network) dialHub(ctx context.Context, hub, cluster string) (net.Conn, e
 }
 
 // hubError is a failure to open a stream through a hub. Its text has the fix.
-type hubError struct{ error }
+type hubError struct{ err error }
 
-func (e *hubError) Unwrap() error { return e.error }
+func (e *hubError) Error() string { return e.err.Error() }
+func (e *hubError) Unwrap() error { return e.err }
 
 // dialHub is dial for a token that has a hub.
 func (c *issuerConn) dialHub(ctx context.Context, own side, report func(Check)) error {

@@ -3,6 +3,8 @@ package peering
 import (
 	"context"
 	"fmt"
+
+	"causeway/internal/validate"
 )
 
 // Relays reports whether this cluster is a hub for the peer. byDefault applies to
@@ -20,7 +22,7 @@ func (p *Peer) Relays(byDefault bool) bool {
 // SetRelay lets a peer reach the other allowed peers through this cluster, or stops
 // that. A denial also holds for later connections. It needs the CA key.
 func (s *Service) SetRelay(ctx context.Context, peer string, allow bool) error {
-	if err := checkClusterName(peer); err != nil {
+	if err := validate.Name("cluster", peer); err != nil {
 		return err
 	}
 	if _, err := s.role.authority(ctx); err != nil {
@@ -87,7 +89,7 @@ func (r *Reconciler) applyRelay(ctx context.Context, d Declaration, p Peer) erro
 
 // denyBeforeConnect stores a declaration's denial, so that the configuration's default
 // never applies to the new connection.
-func (r *recordStore) denyBeforeConnect(ctx context.Context, d Declaration) error {
+func denyBeforeConnect(ctx context.Context, r *recordStore, d Declaration) error {
 	if d.Relay == nil || *d.Relay {
 		return nil
 	}

@@ -130,9 +130,9 @@ func (s idSpace) message() *UsedIDs {
 	return m
 }
 
-// space returns the IDs of the joiner that sent the message.
-func (m *UsedIDs) space(joiner side) (idSpace, error) {
-	s := idSpace{name: joiner.info.Name, own: []identity.ClusterID{joiner.info.ID}}
+// parseIDs returns the IDs of the joiner that sent the message.
+func parseIDs(m *UsedIDs, joiner identity.ClusterInfo) (idSpace, error) {
+	s := idSpace{name: joiner.Name, own: []identity.ClusterID{joiner.ID}}
 	if all := slices.Concat(m.GetAliases(), m.GetPeers()); m == nil || len(all) > 2*maxPeers || slices.Contains(all, 0) {
 		return s, errors.New("the list of cluster IDs in use is invalid")
 	}
@@ -150,7 +150,7 @@ func (m *UsedIDs) space(joiner side) (idSpace, error) {
 func (v *server) chooseIDs(
 	ctx context.Context, local *localCluster, joiner side, used *UsedIDs, p *Peer, resp *JoinResponse,
 ) error {
-	theirs, err := used.space(joiner)
+	theirs, err := parseIDs(used, joiner.info)
 	if err != nil {
 		return reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}

@@ -41,7 +41,7 @@ func (c *cluster) part(other *cluster) {
 func (c *cluster) losePeer(peer string) {
 	ctx := c.t.Context()
 	from := mustGet[snapshot](c.t)(c.records.read(ctx, peer))
-	must(c.t, c.records.revoke(ctx, grantOf(from.record).user))
+	must(c.t, c.records.revoke(ctx, from.record.User))
 	must(c.t, c.Store.Txn(ctx, nil, []kvstore.Op{
 		{Kind: kvstore.OpDelete, Key: PeerKey(peer)}, {Kind: kvstore.OpDelete, Key: intentPrefix + peer},
 		{Kind: kvstore.OpPut, Key: newStoreKey, Value: []byte("{}")},

@@ -60,10 +60,10 @@ func (m *memory) load(saved []byte) error {
 
 // inherit adds an earlier process's records. Like any other copy, one outlasts etcd's
 // only while its intent is active.
-func (m *memory) inherit(records []Peer) {
+func (m *memory) inherit(applied []Peer) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, p := range records {
+	for _, p := range applied {
 		if p.State == Connected && len(m.copies[p.Name()]) > 0 {
 			m.latest[p.Name()] = p
 		}

@@ -12,6 +12,7 @@ import (
 	"causeway/identity/pki"
 	"causeway/internal/codec"
 	"causeway/internal/intent"
+	"causeway/internal/validate"
 	"causeway/kvstore"
 	"causeway/kvstore/etcd"
 )
@@ -22,7 +23,7 @@ const intentPrefix = HoldersPrefix + "intent/"
 
 func decodeIntent(value []byte) (i storedIntent, err error) {
 	if err = codec.Unmarshal(value, &i); err == nil {
-		err = errors.Join(checkClusterName(i.Peer), checkScope(i.Scope()))
+		err = errors.Join(validate.Name("cluster", i.Peer), checkScope(i.Scope()))
 	}
 	if err != nil {
 		return storedIntent{}, fmt.Errorf("the decisions about a peer are invalid: %w", err)
@@ -110,7 +111,7 @@ func (r *recordStore) writes(ca *pki.Authority, from, to peerState) (ops []kvsto
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpDelete, Key: PeerKey(to.Peer)})
 	default:
 		p := *to.record
-		r.keys.seal(&p)
+		r.seal(&p)
 		ops = append(ops, kvstore.Op{Kind: kvstore.OpPut, Key: PeerKey(to.Peer), Value: EncodePeer(p)})
 	}
 	return ops
@@ -118,7 +119,7 @@ func (r *recordStore) writes(ca *pki.Authority, from, to peerState) (ops []kvsto
 
 // commit replaces a snapshot, or returns [kvstore.ErrConflict] if that is outdated.
 func (r *recordStore) commit(ctx context.Context, from snapshot, to peerState, more ...kvstore.Op) error {
-	ca, err := r.keys.authority(ctx)
+	ca, err := r.authority(ctx)
 	if err != nil {
 		return err
 	}

@@ -19,13 +19,15 @@ import (
 const (
 	// repairDelay lets both watches deliver a transaction before they are compared.
 	repairDelay = 50 * time.Millisecond
-	repairRetry = 2 * time.Second
 	// repairInterval is how soon the intents are sealed again after a change of the CA.
 	repairInterval = time.Minute
 	// intentPatience is how long the first list waits for the intents, which tell a
 	// lost record from a deleted one, and a current record from a stale one.
 	intentPatience = 10 * time.Second
 )
+
+// repairRetry is the pause after a failure to write decisions back.
+const repairRetry = 2 * time.Second
 
 // Decisions keeps the scopes, disconnects and hub consent of current and former peers
 // in force. It is part of a [Service].
@@ -82,7 +84,7 @@ type accessWatch struct {
 }
 
 func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
-	records := WatchPeers(ctx, w.Store)
+	peers := WatchPeers(ctx, w.Store)
 	intents := w.Store.Watch(ctx, intentPrefix)
 	var events []kvstore.Event
 	var latest Peers
@@ -90,7 +92,7 @@ func (w *accessWatch) deliver(ctx context.Context, lists chan<- Peers) {
 	var patience <-chan time.Time
 	for listed, first := false, true; ; {
 		select {
-		case list, open := <-records:
+		case list, open := <-peers:
 			if !open {
 				return
 			}

@@ -8,8 +8,10 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/validate"
 	"causeway/internal/wait/rtt"
 )
 
@@ -65,7 +67,7 @@ func (by *introduction) connectPeers(ctx context.Context, peers []knownPeer, loc
 			cancel()
 		}
 		if err != nil {
-			by.report(Event{Stage: StageUndo, Peer: name, Text: sanitize(err.Error())})
+			by.report(Event{Stage: StageUndo, Peer: name, Text: nodelink.Sanitize(err.Error())})
 			failed = append(failed, name)
 			errs = append(errs, fmt.Errorf("%s: %w", name, err))
 		}
@@ -106,7 +108,7 @@ func (by *introduction) connectIntroduced(ctx context.Context, k knownPeer) erro
 	if refusalCode(err) != Refusal_NOT_INTRODUCED {
 		return err
 	}
-	text := sanitize(fmt.Sprintf("not connected with %s: %s", k.info.Name, err))
+	text := nodelink.Sanitize(fmt.Sprintf("not connected with %s: %s", k.info.Name, err))
 	by.report(Event{Stage: StagePreflight, Peer: k.info.Name, Text: text, Notice: true})
 	return nil
 }
@@ -169,7 +171,7 @@ func (v *server) authorizeIntroduction(ctx context.Context, name string) (_, _ P
 	if err != nil {
 		return Peer{}, Peer{}, err
 	}
-	if err := checkClusterName(name); err != nil {
+	if err := validate.Name("cluster", name); err != nil {
 		return Peer{}, Peer{}, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
 	to, found, err := v.records.get(ctx, name)
@@ -238,7 +240,7 @@ func (v *server) Invite(ctx context.Context, req *InviteRequest) (*InviteRespons
 	if err != nil {
 		return nil, err
 	}
-	if err := checkClusterName(req.GetCluster()); err != nil {
+	if err := validate.Name("cluster", req.GetCluster()); err != nil {
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", err)
 	}
 	if !caller.introduces() || req.GetCluster() == v.Self.Cluster ||
@@ -250,7 +252,7 @@ func (v *server) Invite(ctx context.Context, req *InviteRequest) (*InviteRespons
 	if err != nil {
 		return nil, v.localFailure(err)
 	}
-	t, err := v.tokens.create(ctx, local, TokenOptions{TTL: introductionTTL}, req.GetCluster())
+	t, err := local.createToken(ctx, v.tokens, TokenOptions{TTL: introductionTTL}, req.GetCluster())
 	if err != nil {
 		return nil, v.localFailure(err)
 	}

@@ -83,7 +83,7 @@ func (v *server) authenticateJoiner(
 	ctx context.Context, c *Credential, m *Side,
 ) (t presentedToken, local *localCluster, joiner, issuer side, err error) {
 	if m.GetProtocol() != Protocol {
-		name := sanitize(m.GetCluster().GetName())
+		name := nodelink.Sanitize(m.GetCluster().GetName())
 		return t, local, joiner, issuer, reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s",
 			protocolConflict(name, m.GetProtocol(), v.Self.Cluster, Protocol))
 	}
@@ -93,7 +93,7 @@ func (v *server) authenticateJoiner(
 	if joiner, err = parseSide(m); err != nil {
 		return t, local, joiner, issuer, reject(codes.InvalidArgument, Refusal_UNKNOWN,
 			"invalid cluster information: %s",
-			sanitize(err.Error()))
+			nodelink.Sanitize(err.Error()))
 	}
 	if t.ForAuthority != nil && string(t.ForAuthority) != string(joiner.authority[:]) {
 		return t, local, joiner, issuer, reject(codes.PermissionDenied, Refusal_TOKEN,
@@ -171,8 +171,7 @@ func (v *server) Look(ctx context.Context, req *LookRequest) (*LookResponse, err
 
 // probeJoiner tries to reach the joiner's etcd or transit port from here.
 func (v *server) probeJoiner(ctx context.Context, joiner side) (results []*CheckResult) {
-	// The joiner chooses its name, so its RTT is not stored under that.
-	p := prober{v.network, joiner.info.Name, nodelink.CallerRTT(ctx), func(time.Duration) {}}
+	p := v.network.proberOfStranger(joiner.info.Name, nodelink.CallerRTT(ctx))
 	ctx, cancel := context.WithTimeout(ctx, rtt.Timeout(joinerProbeTimeout, p.rtt, joinerProbeTrips))
 	defer cancel()
 	report := func(c Check) { results = append(results, checkMessage(c)) }
@@ -208,7 +207,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	p, err := v.joinerRecord(local, joiner, req.GetCertificate(), key)
 	if err != nil {
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN,
-			"the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, sanitize(err.Error()))
+			"the certificate issued for cluster %s is invalid: %s", v.Self.Cluster, nodelink.Sanitize(err.Error()))
 	}
 	p.Isolated = t.Isolated || req.GetIsolated()
 	t.terms.apply(&p)
@@ -219,7 +218,7 @@ func (v *server) Join(ctx context.Context, req *JoinRequest) (*JoinResponse, err
 	if err != nil {
 		return nil, err
 	}
-	p.setPath(joiner.path, joiner, linkKey)
+	p.setRoute(joiner.route(joiner.path, linkKey))
 	resp := &JoinResponse{Keys: local.Ring().Keys}
 	if joiner.leads {
 		resp.Keys = req.GetKeys()
@@ -328,18 +327,18 @@ func (v *server) admit(
 // a concurrent join.
 func (v *server) joinFailed(ctx context.Context, req *JoinRequest, cluster string, err error) error {
 	if errors.Is(err, errBadRequest) {
-		return reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
+		return reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", nodelink.Sanitize(err.Error()))
 	}
 	if errors.Is(err, errIDTaken) {
 		return reject(codes.Aborted, Refusal_LOOK_AGAIN, "%s", errIDTaken)
 	}
 	if conflict, ok := errors.AsType[aliasError](err); ok {
-		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", sanitize(conflict.Error()))
+		return reject(codes.FailedPrecondition, Refusal_CONFLICT, "%s", nodelink.Sanitize(conflict.Error()))
 	}
 	if errors.Is(err, etcd.ErrUnsafe) {
 		v.Log.Error("cannot admit another cluster", "cluster", cluster, "error", err)
 		return reject(codes.FailedPrecondition, Refusal_UNKNOWN,
-			"it cannot accept peers until its etcd is upgraded: %s", sanitize(err.Error()))
+			"it cannot accept peers until its etcd is upgraded: %s", nodelink.Sanitize(err.Error()))
 	}
 	if !errors.Is(err, kvstore.ErrConflict) {
 		return v.localFailure(err)

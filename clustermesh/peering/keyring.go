@@ -27,9 +27,10 @@ const (
 	// keyringTimeout bounds one step of a rotation in a cluster and in the peers that
 	// it passes the step to.
 	keyringTimeout = 15 * time.Second
-	// maxRingKeys is gossip's limit on the keyring.
-	maxRingKeys = 8
 )
+
+// maxRingKeys is gossip's limit on the keyring.
+const maxRingKeys = 8
 
 // rotation is the value of rotationKey.
 type rotation struct {
@@ -64,12 +65,12 @@ func (h *Holder) rotateIfDue(ctx context.Context) []CutOffResult {
 		h.Log.Info("rotated the gossip keys")
 		return []CutOffResult{{Done: true, Detail: "rotated the gossip keys in all clusters"}}
 	}
-	if readable && r.Problem != sanitize(err.Error()) {
-		r.Problem = sanitize(err.Error())
+	if readable && r.Problem != nodelink.Sanitize(err.Error()) {
+		r.Problem = nodelink.Sanitize(err.Error())
 		h.Log.Warn("failed to rotate the gossip keys; will retry", "error", err)
 		_ = h.Store.CompareAndSwap(ctx, rotationKey, entry.Revision, encode(r)) // only for status
 	}
-	return []CutOffResult{{Detail: "the node can read gossip until a retry succeeds: " + sanitize(err.Error())}}
+	return []CutOffResult{{Detail: "the node can read gossip until a retry succeeds: " + nodelink.Sanitize(err.Error())}}
 }
 
 // Keyring takes part in a peer's rotation.

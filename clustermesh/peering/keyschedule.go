@@ -8,19 +8,16 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/codec"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
 
 const (
-	// keyExpiryKey says when the gossip keys must be replaced.
-	keyExpiryKey = HoldersPrefix + "key-expiry"
 	// keyLifetime keeps 2,000 nodes at 20 packets per second below the 2^32 messages
 	// that NIST SP 800-38D allows an AES-GCM key with random nonces.
 	keyLifetime = 24 * time.Hour
-	// exposedKeyLifetime lets one rotation cover a series of disconnects.
-	exposedKeyLifetime = 10 * time.Second
 	// keyScheduleDelay is how long a process runs before it schedules a rotation. A new
 	// cluster's keys are replaced anyway when it connects or is restored.
 	keyScheduleDelay = 10 * time.Minute
@@ -29,6 +26,12 @@ const (
 	// keyClaim is how long other processes leave an attempt to the one that began it.
 	keyClaim = keyChangeTimeout + 2*keyringTimeout
 )
+
+// exposedKeyLifetime lets one rotation cover a series of disconnects.
+const exposedKeyLifetime = 10 * time.Second
+
+// keyExpiryKey says when the gossip keys must be replaced.
+const keyExpiryKey = HoldersPrefix + "key-expiry"
 
 // keyExpiry is the value of keyExpiryKey.
 type keyExpiry struct {
@@ -50,7 +53,7 @@ func exposedKeys(now time.Time) []byte {
 }
 
 // needsWork also holds if the clock was ahead when the record was written.
-func (e keyExpiry) needsWork(now time.Time) bool {
+func needsWork(e keyExpiry, now time.Time) bool {
 	if !e.Retry.IsZero() {
 		return !now.Before(e.Retry) || e.Retry.Sub(now) > 2*keyClaim
 	}
@@ -92,7 +95,7 @@ func (k *keyRotator) run(ctx context.Context, watched *holderDirectory) error {
 	for began := k.Now(); wait.Sleep(ctx, time.Second/2+rand.N(time.Second)); {
 		k.ensureSealSecret(ctx, watched)
 		e := watched.expiry.Load()
-		if (e == nil && k.Now().Sub(began) > keyScheduleDelay) || (e != nil && e.needsWork(k.Now())) {
+		if (e == nil && k.Now().Sub(began) > keyScheduleDelay) || (e != nil && needsWork(*e, k.Now())) {
 			if err := k.expire(ctx); err != nil {
 				k.Log.Debug("failed to update the expiry of the gossip keys", "error", err)
 			}
@@ -111,7 +114,7 @@ func (k *keyRotator) expire(ctx context.Context) error {
 	e := keyExpiry{Due: now.Add(keyLifetime)}
 	_ = codec.Unmarshal(entry.Value, &e) // a missing or damaged record starts a new schedule
 	ring, _, err := k.rings.readRing(ctx)
-	if err != nil || !e.needsWork(now) {
+	if err != nil || !needsWork(e, now) {
 		return err
 	}
 	held := fingerprintsOf(ring.Keys)
@@ -148,9 +151,9 @@ func (k *keyRotator) attempt(ctx context.Context, e keyExpiry, revision int64) e
 	} else {
 		pause := min(max(k.Now().Sub(e.Due)/8, minUpkeepRetry), maxUpkeepRetry)
 		e.Retry = k.Now().Add(pause).UTC()
-		if ctx.Err() == nil && e.Problem != sanitize(err.Error()) {
+		if ctx.Err() == nil && e.Problem != nodelink.Sanitize(err.Error()) {
 			k.Log.Warn("failed to rotate the gossip keys; will retry", "error", err)
-			e.Problem = sanitize(err.Error())
+			e.Problem = nodelink.Sanitize(err.Error())
 		}
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)

@@ -6,12 +6,13 @@ import (
 
 	"causeway/internal/clusterlabels"
 	"causeway/internal/intent"
+	"causeway/internal/validate"
 )
 
 // SetLabels replaces the labels that this cluster assigns to a connected peer. The
 // peer takes no part. It needs the CA key.
 func (d *Decisions) SetLabels(ctx context.Context, peer string, labels clusterlabels.ClusterLabels) error {
-	if err := checkClusterName(peer); err != nil {
+	if err := validate.Name("cluster", peer); err != nil {
 		return err
 	}
 	p, found, err := d.records.get(ctx, peer)

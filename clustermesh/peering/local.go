@@ -168,9 +168,9 @@ func callLocal(ctx context.Context, l *nodelink.Conn, method string, request any
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case status.Code(err) == codes.Aborted:
-		return errors.New(sanitize(status.Convert(err).Message()))
+		return errors.New(nodelink.Sanitize(status.Convert(err).Message()))
 	}
-	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), sanitize(status.Convert(err).Message()))
+	return fmt.Errorf("call %q at %s: %s", method, l.TLS.RemoteAddr(), nodelink.Sanitize(status.Convert(err).Message()))
 }
 
 // into decodes a response into v.

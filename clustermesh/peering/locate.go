@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/validate"
 	"causeway/internal/wait/hedge"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
@@ -42,7 +44,7 @@ func (v *server) Locate(ctx context.Context, req *LocateRequest) (*LocateRespons
 		timeout := v.network.timeout(p.Name(), joinTimeout, maintenanceTrips)
 		if err := v.coalescer.do(ctx, "moved "+p.Name(), timeout, relocate); err != nil {
 			return nil, reject(codes.Unavailable, Refusal_UNKNOWN, "it could not query the new transit addresses: %s",
-				sanitize(err.Error()))
+				nodelink.Sanitize(err.Error()))
 		}
 	}
 	v.followMove(ctx, p.Peer, req.GetEndpoints())
@@ -72,7 +74,7 @@ func (v *server) followMove(ctx context.Context, p Peer, announced []string) {
 
 // locateOther returns another peer's transit addresses, if the caller may know of it.
 func (v *server) locateOther(ctx context.Context, caller Peer, name string) *LocateResponse {
-	if checkClusterName(name) != nil {
+	if validate.Name("cluster", name) != nil {
 		return &LocateResponse{}
 	}
 	other, found, _ := v.records.get(ctx, name)

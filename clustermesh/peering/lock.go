@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/kvstore"
 )
 
@@ -43,7 +44,7 @@ func lockConnecting(ctx context.Context, cfg *Config) (*connectLock, error) {
 
 func lockHeldError(other lockOwner, now time.Time) error {
 	return fmt.Errorf("node %s has been running a connect for %s: wait for it to finish",
-		sanitize(other.Node), now.Sub(other.At).Abs().Round(time.Second))
+		nodelink.Sanitize(other.Node), now.Sub(other.At).Abs().Round(time.Second))
 }
 
 // refresh acquires or renews the lock.

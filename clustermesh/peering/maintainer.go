@@ -65,3 +65,7 @@ func (m *recordMaintainer) handleRejection(ctx context.Context, p Peer, result e
 		m.Log.Warn("failed to record that a peer disconnected this cluster", "cluster", p.Name(), "error", err)
 	}
 }
+
+func (m *recordMaintainer) restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error) {
+	return m.records.restoreIntent(ctx, i)
+}

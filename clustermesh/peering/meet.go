@@ -10,6 +10,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+
+	"causeway/clustermesh/internal/nodelink"
 )
 
 // A cluster that only dials out must be the one that uses a token. These calls let
@@ -82,7 +84,7 @@ func (h pathsServer) MeetPeers(req *MeetPeersRequest, stream meetStream) error {
 	return h.meet(stream, connects, func(ctx context.Context, by *introduction, lock *connectLock) error {
 		var peers []knownPeer
 		for _, m := range req.GetPeers()[:min(len(req.GetPeers()), maxPeers)] {
-			k, err := m.known()
+			k, err := parseKnown(m)
 			if err != nil {
 				return err
 			}
@@ -122,7 +124,7 @@ func receiveMeet(events grpc.ServerStreamingClient[MeetEvent], err error, show f
 		var e *MeetEvent
 		e, err = events.Recv()
 		if err == nil && n < maxMeetEvents {
-			show(sanitize(e.GetText()))
+			show(nodelink.Sanitize(e.GetText()))
 		}
 	}
 	if errors.Is(err, io.EOF) {
@@ -140,7 +142,7 @@ func (by *introduction) relayed(cluster string) func(string) {
 
 // invite asks a peer of the introducer to connect to this cluster.
 func (by *introduction) invite(ctx context.Context, name string) error {
-	t, err := by.tokens.create(ctx, by.local, TokenOptions{TTL: introductionTTL, Widen: by.widen}, name)
+	t, err := by.local.createToken(ctx, by.tokens, TokenOptions{TTL: introductionTTL, Widen: by.widen}, name)
 	if err != nil {
 		return err
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
 )
 
@@ -66,7 +68,7 @@ func (c *connect) prepareMerge(ctx context.Context) error {
 			return c.lock.refresh(ctx)
 		}
 		if !told && isBusy(err) {
-			c.info(StageMerge, "waiting: %s", sanitize(err.Error()))
+			c.info(StageMerge, "waiting: %s", nodelink.Sanitize(err.Error()))
 		}
 		// A random pause separates merges that each got some of the locks.
 		pause := 50*time.Millisecond + mathrand.N(min(time.Second/2+time.Since(began), 5*time.Second))
@@ -201,7 +203,7 @@ func (m *merger) connectPairs(ctx context.Context, key string, all mesh, lock *c
 	}
 	var failed, waiting error
 	for i, next := range r.Pairs {
-		if waits := all.blocks(r.Peer, next); waits != nil {
+		if waits := blocks(all, r.Peer, next); waits != nil {
 			waiting = waits
 			continue
 		}
@@ -214,7 +216,7 @@ func (m *merger) connectPairs(ctx context.Context, key string, all mesh, lock *c
 		}
 		if err := m.connectPair(ctx, r.Peer, next, all, p); err != nil {
 			err = fmt.Errorf("%s: %w", next, err)
-			p.report(Event{Stage: StageMerge, Peer: r.Peer, Text: sanitize(err.Error())})
+			p.report(Event{Stage: StageMerge, Peer: r.Peer, Text: nodelink.Sanitize(err.Error())})
 			if failed == nil {
 				failed = err
 			}
@@ -238,7 +240,7 @@ func (m *merger) connectPairs(ctx context.Context, key string, all mesh, lock *c
 }
 
 // blocks returns why a pair of the merge with peer cannot be tried now, or nil.
-func (m mesh) blocks(peer string, p pair) error {
+func blocks(m mesh, peer string, p pair) error {
 	for _, name := range []string{peer, p.From, p.To} {
 		if c, _ := m.find(name); c.unreachable != "" {
 			return errUnreachable(c)
@@ -308,7 +310,7 @@ func (m *merger) connectPair(ctx context.Context, peer string, next pair, all me
 
 // introduceVia makes another peer the introducer, if it may be one.
 func (by *introduction) introduceVia(ctx context.Context, name string) {
-	if checkClusterName(name) != nil {
+	if validate.Name("cluster", name) != nil {
 		return
 	}
 	if p, found, _ := by.records.get(ctx, name); found && mayIntroduce(by.peer, p.Peer) {

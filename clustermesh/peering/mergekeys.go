@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/wait/rtt"
 )
 
@@ -101,7 +102,7 @@ func (m *merger) switchKeys(
 	}
 	m.Log.Info("switching to the gossip keys of another mesh", "cluster", peer)
 	if err := m.retire(ctx, ring, [][][]byte{slices.Concat(keys, old), keys}); err != nil {
-		return sanitize(err.Error()), ctx.Err()
+		return nodelink.Sanitize(err.Error()), ctx.Err()
 	}
 	return "", nil
 }
@@ -171,9 +172,7 @@ func (s mergesServer) ShareKeys(ctx context.Context, req *ShareKeysRequest) (*Sh
 	}
 	// The token stays valid, so that an interrupted connect can be repeated, but only
 	// for the cluster that knows the keys.
-	t.For = joiner.info.Name
-	t.ForAuthority = joiner.authority[:]
-	if err := v.Store.CompareAndSwap(ctx, tokenKey(t.ID), t.revision, encodeTokenRecord(t.TokenRecord)); err != nil {
+	if err := v.tokens.reserve(ctx, t.foundToken, joiner.info.Name, joiner.authority); err != nil {
 		return nil, v.localFailure(err)
 	}
 	v.Log.Info("sharing gossip keys with another mesh", "cluster", joiner.info.Name, "token", t.ID)
@@ -212,7 +211,7 @@ func (c *connect) shareKeys() (pending string, err error) {
 	}
 	resp, err := NewMergesClient(c.link.GRPC).ShareKeys(ctx, req)
 	if err != nil || len(req.Keys) > 0 {
-		return sanitize(resp.GetPending()), fromPeer(c.token.Cluster, err)
+		return nodelink.Sanitize(resp.GetPending()), fromPeer(c.token.Cluster, err)
 	}
 	if err := checkKeys(resp.GetKeys()); err != nil {
 		return "", fmt.Errorf("cluster %s: %w", c.token.Cluster, err)

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/codec"
 	"causeway/internal/wait"
 	"causeway/kvstore"
@@ -85,9 +86,9 @@ func (p *pendingMerges) list() (keys []string, records map[string]mergeRecord) {
 
 // MergeProblems returns one sentence for each unfinished merge that this cluster runs.
 func (s *Service) MergeProblems() (all []string) {
-	keys, records := s.holders.merges.list()
+	keys, pending := s.holders.merges.list()
 	for _, key := range keys {
-		r := records[key]
+		r := pending[key]
 		var rest string
 		switch {
 		case key != mergeKeysKey:
@@ -100,7 +101,7 @@ func (s *Service) MergeProblems() (all []string) {
 		if r.Problem != "" {
 			rest += "; the last attempt failed and is retried: " + r.Problem
 		}
-		all = append(all, sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
+		all = append(all, nodelink.Sanitize(fmt.Sprintf("the merge with the mesh of %s is unfinished since %s: %s",
 			r.Peer, formatTime(r.Since), rest)))
 	}
 	return all
@@ -150,7 +151,7 @@ func (m *merger) postpone(ctx context.Context, key string, why error, pause time
 	// On failure, the record is retried when its claim expires.
 	_ = m.update(ctx, key, func(r *mergeRecord) {
 		if !isBusy(why) || r.Problem == "" {
-			r.Problem = sanitize(why.Error())
+			r.Problem = nodelink.Sanitize(why.Error())
 		}
 		r.Retry = m.Now().Add(pause).UTC()
 	})
@@ -222,8 +223,8 @@ func (m *merger) resumePairs(ctx context.Context, key string, r mergeRecord, all
 	if k, found := all[0].side.peer(r.Peer); found && k.state == Joining && !k.replaceable {
 		return busyError{fmt.Errorf("the connect with cluster %s has not finished", r.Peer)}
 	}
-	if len(r.Pairs) > 0 && !slices.ContainsFunc(r.Pairs, func(p pair) bool { return all.blocks(r.Peer, p) == nil }) {
-		return all.blocks(r.Peer, r.Pairs[0])
+	if len(r.Pairs) > 0 && !slices.ContainsFunc(r.Pairs, func(p pair) bool { return blocks(all, r.Peer, p) == nil }) {
+		return blocks(all, r.Peer, r.Pairs[0])
 	}
 	lock, err := lockConnecting(ctx, m.Config)
 	if err != nil {

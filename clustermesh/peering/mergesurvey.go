@@ -11,8 +11,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
+	"causeway/internal/validate"
 	"causeway/internal/version"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
@@ -30,9 +32,10 @@ const (
 	maxSurveyHold = 5 * time.Minute
 	// maxMembers limits the clusters that one peer may report.
 	maxMembers = 4 * maxPeers
-	// maxRingSkew is gossip's limit on how far in the future keys may be dated.
-	maxRingSkew = 30 * time.Minute
 )
+
+// maxRingSkew is gossip's limit on how far in the future keys may be dated.
+const maxRingSkew = 30 * time.Minute
 
 // member is a cluster that a survey has found. Its fields are as in [Member].
 type member struct {
@@ -46,18 +49,18 @@ type member struct {
 }
 
 func parseMember(m *Member) (member, error) {
-	if checkClusterName(m.GetName()) != nil || len(m.GetAuthority()) != len(pki.Fingerprint{}) {
+	if validate.Name("cluster", m.GetName()) != nil || len(m.GetAuthority()) != len(pki.Fingerprint{}) {
 		return member{}, errors.New("invalid cluster name or CA fingerprint")
 	}
 	found := member{
-		name: m.GetName(), authority: pki.Fingerprint(m.GetAuthority()), unreachable: sanitize(m.GetUnreachable()),
+		name: m.GetName(), authority: pki.Fingerprint(m.GetAuthority()), unreachable: nodelink.Sanitize(m.GetUnreachable()),
 		ring: m.GetRing(), ringAt: m.GetRingAt(),
 	}
 	if err := checkRingTime(found.ringAt); err != nil {
 		return member{}, fmt.Errorf("cluster %s: %w", found.name, err)
 	}
 	for _, conflict := range m.GetConflicts()[:min(len(m.GetConflicts()), 16)] {
-		found.conflicts = append(found.conflicts, sanitize(conflict))
+		found.conflicts = append(found.conflicts, nodelink.Sanitize(conflict))
 	}
 	if m.GetSide() != nil {
 		s, err := parseSide(m.GetSide())
@@ -261,7 +264,7 @@ func (m *merger) describeMember(ctx context.Context, req *SurveyRequest) (*Membe
 	}
 	var newcomers []identity.ClusterInfo
 	for _, c := range req.GetNewcomers() {
-		info, err := c.info()
+		info, err := parseCluster(c)
 		if err != nil {
 			return nil, err
 		}
@@ -343,7 +346,7 @@ func (m *merger) surveyPeer(
 		if call.Err() != nil {
 			err = fmt.Errorf("no response within %s", timeout.Round(time.Second))
 		}
-		result <- found(&Member{Name: p.Name(), Authority: authority[:], Unreachable: sanitize(err.Error())})
+		result <- found(&Member{Name: p.Name(), Authority: authority[:], Unreachable: nodelink.Sanitize(err.Error())})
 	}
 }
 
@@ -441,7 +444,7 @@ func shownTo(scoped bool, text string) string {
 	if scoped && text != "" {
 		return "a cluster of its mesh is busy or does not respond: try again, or see clustermesh status there"
 	}
-	return sanitize(text)
+	return nodelink.Sanitize(text)
 }
 
 // lock takes the merge lock, unless id is empty. first is false if the same merge

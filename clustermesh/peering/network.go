@@ -18,17 +18,30 @@ import (
 // network opens this process's connections to other clusters and nodes, and probes
 // their endpoints (checks.go).
 type network struct {
-	*Config
+	*Env
 	// dial opens a TCP connection. Tests of untrusted input disable it.
 	dial func(ctx context.Context, network, address string) (net.Conn, error)
 	// dialGuest opens a stream to the peering API behind a transit port.
 	dialGuest func(ctx context.Context, endpoint string, key []byte) (net.Conn, error)
-	// dialTransit is that of the role.
+	// dialTransit opens a stream to a service of a transit peer.
 	dialTransit func(ctx context.Context, cluster, service, address string) (net.Conn, error)
 	// estimates holds an *rtt.Estimate for each cluster.
 	estimates sync.Map
-	// describe is that of the role.
-	describe func(ctx context.Context) (*localCluster, error)
+	// probedRTT, if not nil, returns the RTT of the node's probes of a peer, or 0.
+	probedRTT func(cluster string) time.Duration
+	// proxy returns the HTTP proxy for transit ports, or nil.
+	proxy func(context.Context) (*transit.Proxy, error)
+}
+
+// newNetwork returns a network that has no access to transit nodes yet.
+func newNetwork(
+	env *Env,
+	dial func(ctx context.Context, network, address string) (net.Conn, error),
+	proxy func(context.Context) (*transit.Proxy, error),
+) *network {
+	n := &network{Env: env, dial: dial, proxy: proxy}
+	n.dialGuest = n.openGuest
+	return n
 }
 
 func (n *network) dialTCP(ctx context.Context, address string) (net.Conn, error) {

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 )
 
@@ -108,7 +109,7 @@ func (n *nodePoller) collectNetworks(ctx context.Context, nodes []identity.Node,
 func (n *nodePoller) networksOf(ctx context.Context, node identity.Node, call networksCall) (all []Network) {
 	add := func(network Network) {
 		if overlapsAny(network.Range, call.Within) && len(all) < maxNodeNetworks {
-			network.Use = sanitize(network.Use)
+			network.Use = nodelink.Sanitize(network.Use)
 			all = append(all, network)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/connlimit"
+	"causeway/internal/validate"
 	"causeway/internal/wait/rtt"
 )
 
@@ -138,10 +139,10 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 	if !found {
 		return reject(codes.NotFound, Refusal_UNKNOWN, "it has no Peering for this cluster")
 	}
-	if err := h.records.denyBeforeConnect(ctx, d); err != nil {
+	if err := denyBeforeConnect(ctx, h.records, d); err != nil {
 		return h.api.localFailure(err)
 	}
-	limits, err := h.records.scopeToConnect(ctx, d)
+	limits, err := scopeToConnect(ctx, h.records, d)
 	if err != nil {
 		return h.api.localFailure(err)
 	}
@@ -149,7 +150,7 @@ func (p pairingServer) Pair(req *PairRequest, stream grpc.ServerStreamingServer[
 		TTL: pairConnectTimeout, Isolated: true, Scope: limits, Via: d.Via, authority: string(req.GetAuthority()),
 		aliasPodIPs: d.PodIPs == PodIPsAlias,
 	}
-	token, err := h.tokens.create(ctx, local, options, req.GetCluster())
+	token, err := local.createToken(ctx, h.tokens, options, req.GetCluster())
 	if err != nil {
 		return h.api.localFailure(err)
 	}
@@ -170,7 +171,7 @@ func (h *Holder) authenticatePair(ctx context.Context, req *PairRequest) (*PairR
 	if err := h.tokens.failures.allowed(source, h.Now()); err != nil {
 		return nil, reject(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
 	}
-	if checkClusterName(req.GetCluster()) != nil || len(req.GetAuthority()) != len(pki.Fingerprint{}) {
+	if validate.Name("cluster", req.GetCluster()) != nil || len(req.GetAuthority()) != len(pki.Fingerprint{}) {
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster name or CA fingerprint")
 	}
 	d, found := h.Declarations.Lookup(ctx, req.GetCluster())

@@ -61,12 +61,17 @@ func (p *Peer) route() Route {
 	return Route{p.Path, p.StoreEndpoints, p.Endpoints, p.StoreNames, p.Transit}
 }
 
-func (p Peer) withRoute(r Route) Peer {
+// setRoute points the record at a route.
+func (p *Peer) setRoute(r Route) {
 	p.Path = r.Path
 	p.Transit = r.Transit
 	p.StoreEndpoints = r.StoreEndpoints
 	p.Endpoints = r.Endpoints
 	p.StoreNames = r.StoreNames
+}
+
+func (p Peer) withRoute(r Route) Peer {
+	p.setRoute(r)
 	return p
 }
 
@@ -119,15 +124,13 @@ func (p *Peer) Link(now time.Time) *Transit {
 	return p.Transit
 }
 
-// withChange returns the record with a prepared change to a path. key is used only
-// if the path needs a new transit link.
-func (p Peer) withChange(change PathChange, to PathChoice, peer side, key LinkKey) Peer {
-	var target Peer
-	target.setPath(to, peer, key)
+// withChange returns the record with a prepared change to a route. An existing transit
+// link keeps its keys.
+func (p Peer) withChange(change PathChange, target Route) Peer {
 	if p.Transit != nil && target.Transit != nil {
 		target.Transit.Keys = p.Transit.Keys
 	}
-	change.Phase, change.Other = PhasePrepared, target.route()
+	change.Phase, change.Other = PhasePrepared, target
 	p.Change = &change
 	return p
 }

@@ -116,7 +116,7 @@ func (e Exposure) message() *Reachability {
 	return m
 }
 
-func (m *Reachability) exposure() (Exposure, error) {
+func parseExposure(m *Reachability) (Exposure, error) {
 	e := Exposure{
 		LocalStore: m.GetLocalStore(), PublicStore: m.GetPublicStore(), PublicEndpoints: m.GetPublicEndpoints(),
 		Transit:     m.GetTransit(),
@@ -163,19 +163,17 @@ func orElse(list, fallback []string) []string {
 	return fallback
 }
 
-// setPath points a record at a cluster. key is used on the transit path only.
-func (p *Peer) setPath(choice PathChoice, to side, key LinkKey) {
-	to = to.on(choice.path())
-	p.Path = choice.path()
-	p.Transit = nil
-	p.StoreEndpoints = to.store
-	p.Endpoints = to.endpoints
-	p.StoreNames = to.storeNames
+// route returns the fields of a record that lead to the side. key is used on the
+// transit path only.
+func (s side) route(choice PathChoice, key LinkKey) Route {
+	s = s.on(choice.path())
+	r := Route{Path: choice.path(), StoreEndpoints: s.store, Endpoints: s.endpoints, StoreNames: s.storeNames}
 	if choice.byTransit() {
-		p.Transit = &Transit{
-			Addresses: to.exposure.Transit, Keys: []LinkKey{key}, Transport: choice.transport(), Hub: to.hub,
+		r.Transit = &Transit{
+			Addresses: s.exposure.Transit, Keys: []LinkKey{key}, Transport: choice.transport(), Hub: s.hub,
 		}
 	}
+	return r
 }
 
 // pathObstacle returns why two clusters cannot even try an indirect path, or "".

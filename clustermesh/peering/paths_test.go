@@ -432,7 +432,7 @@ func TestRevocationReplacesTheLinkKey(t *testing.T) {
 	// Every node has the certificate, which alone must not change the key.
 	err := west.node.client.call(t.Context(), here, func(l *link) error {
 		_, err := NewPathsClient(l.GRPC).Rekey(t.Context(), &RekeyRequest{
-			Step: RekeyRequest_ONLY, Key: newLinkKey(here.Transit.Keys).message(),
+			Step: RekeyRequest_ONLY, Key: transitKeyOf(newLinkKey(here.Transit.Keys)),
 		})
 		return err
 	})

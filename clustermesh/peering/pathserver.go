@@ -32,7 +32,7 @@ func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*Reroute
 	}
 	if err != nil {
 		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
-			sanitize(err.Error()))
+			nodelink.Sanitize(err.Error()))
 	}
 	key, err := linkKeyOf(joiner.path, req.GetLinkKey())
 	if err != nil {
@@ -61,7 +61,7 @@ func (h pathsServer) Reroute(ctx context.Context, req *RerouteRequest) (*Reroute
 
 // writePath changes a record's path, and its aliases to match.
 func (l *localCluster) writePath(ctx context.Context, p *storedPeer, path PathChoice, to side, key LinkKey) error {
-	p.setPath(path, to, key)
+	p.setRoute(to.route(path, key))
 	return l.writeWithAliases(ctx, &p.Peer, to, []kvstore.Condition{{Key: PeerKey(p.Name()), Revision: p.revision}})
 }
 
@@ -102,5 +102,5 @@ func (v *server) adoptJoinerKeys(ctx context.Context, local *localCluster, joine
 		err = errors.Join(err, v.records.markLeft(ctx, p))
 	}
 	return reject(codes.FailedPrecondition, Refusal_UNKNOWN, "it cannot switch to the gossip keys of %s's mesh: %s",
-		joiner, sanitize(err.Error()))
+		joiner, nodelink.Sanitize(err.Error()))
 }

@@ -273,7 +273,7 @@ type Administrator interface {
 // Config configures peering on a node. Its functions may be called concurrently
 // and at any time.
 type Config struct {
-	Self identity.NodeName
+	Env
 	// Mesh is the mesh name. Tokens from other meshes are rejected.
 	Mesh string
 	// Cluster returns the local cluster's description.
@@ -288,7 +288,6 @@ type Config struct {
 	Reached func(within []netip.Prefix) []Network
 	// Requires lists the capabilities that a peer must have.
 	Requires []string
-	Store    kvstore.Store
 	// StoreEndpoints lists the local etcd endpoints advertised to peers.
 	// Address is this node's peering API address. Endpoints lists the API
 	// addresses of the cluster's live nodes, this node first.
@@ -359,10 +358,18 @@ type Config struct {
 	Node *NodeConfig
 	// TransitChanged, if not nil, is called when [Service.TransitGuests] changes.
 	TransitChanged func()
-	// Now returns the current time. The default is time.Now.
-	Now func() time.Time
-	Log *slog.Logger
 }
 
 // ErrLeft means that a peer has disconnected this cluster.
 var ErrLeft = errors.New("peer left")
+
+// Env is what all parts of a process have in common. They share one by pointer, so its
+// owner may complete it until they run.
+type Env struct {
+	Self identity.NodeName
+	// Store is the local etcd.
+	Store kvstore.Store
+	// Now returns the current time. The default is time.Now.
+	Now func() time.Time
+	Log *slog.Logger
+}

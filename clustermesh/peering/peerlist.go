@@ -12,6 +12,7 @@ import (
 
 	"causeway/identity/pki"
 	"causeway/internal/intent"
+	"causeway/internal/validate"
 	"causeway/kvstore"
 )
 
@@ -74,8 +75,8 @@ func (l *PeerList) sync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	records := &recordStore{Config: &Config{Store: l.Store, Now: time.Now}}
-	intents, err := records.intents(ctx)
+	store := &recordStore{Env: &Env{Store: l.Store, Now: time.Now}}
+	intents, err := store.intents(ctx)
 	if err != nil {
 		return err
 	}
@@ -83,7 +84,7 @@ func (l *PeerList) sync(ctx context.Context) error {
 	ca := l.Authority.Fingerprint().String()
 	current, missing := comparePeers(l.decode(data, ca), intents)
 	for _, peer := range missing {
-		if err := records.markLost(ctx, l.Authority, peer); err != nil {
+		if err := store.markLost(ctx, l.Authority, peer); err != nil {
 			return err
 		}
 	}
@@ -110,7 +111,7 @@ func (l *PeerList) decode(data []byte, ca string) []string {
 	if saved.CA != ca {
 		return nil
 	}
-	return slices.DeleteFunc(saved.Peers, func(name string) bool { return checkClusterName(name) != nil })
+	return slices.DeleteFunc(saved.Peers, func(name string) bool { return validate.Name("cluster", name) != nil })
 }
 
 // comparePeers returns the next list, and the saved peers that etcd knows nothing of. A

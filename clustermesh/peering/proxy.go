@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"time"
 
 	"causeway/internal/wait/rtt"
 	"causeway/tunnel/transit"
@@ -17,19 +18,33 @@ func (c *Config) transitProxy() *transit.Proxy {
 	return c.TransitProxy()
 }
 
-// proxyFor returns the HTTP proxy through which a transit port is dialed, or nil.
-// A CA holder uses its agents' setting.
-func (n *network) proxyFor(ctx context.Context, endpoint string) (*transit.Proxy, error) {
-	local, err := n.describe(ctx)
+// transitProxyOf returns the HTTP proxy that the cluster's agents use, or nil. A CA
+// holder has no setting of its own.
+func transitProxyOf(ctx context.Context, node nodeAccess) (*transit.Proxy, error) {
+	local, err := node.describe(ctx)
 	if errors.Is(err, errNoAgent) {
 		return nil, nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return nil, err
 	}
-	if proxy := local.transitProxy(); proxy.Covers(endpoint) {
-		return proxy, nil
+	return local.transitProxy(), nil
+}
+
+func (c *Config) probedRTT(peer string) time.Duration {
+	if c.ProbedRTT == nil {
+		return 0
 	}
-	return nil, nil
+	return c.ProbedRTT(peer)
+}
+
+// proxyFor returns the HTTP proxy through which a transit port is dialed, or nil.
+func (n *network) proxyFor(ctx context.Context, endpoint string) (*transit.Proxy, error) {
+	proxy, err := n.proxy(ctx)
+	if err != nil || !proxy.Covers(endpoint) {
+		return nil, err
+	}
+	return proxy, nil
 }
 
 // openGuest is the default for dialGuest.

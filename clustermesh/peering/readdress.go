@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/wait/rtt"
 )
 
@@ -110,7 +111,7 @@ func (r readdresser) checkTokenLimits(ctx context.Context) error {
 
 	for _, conflict := range resp.GetConflicts() {
 		if strings.HasPrefix(conflict, tokenCannotChange) {
-			return errors.New(sanitize(conflict))
+			return errors.New(nodelink.Sanitize(conflict))
 		}
 	}
 

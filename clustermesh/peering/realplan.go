@@ -163,17 +163,17 @@ func (p *addressPlan) assign(peer Peer, now identity.ClusterInfo) (a allocation,
 
 // prepare makes a peer's pods work at the addresses of a mode too. It returns the
 // reasons for the CIDRs that cannot.
-func (p *addressPlan) prepare(peer *Peer, o PodIPOptions) (rejected []string, _ error) {
+func (p *addressPlan) prepare(peer *Peer, mode PodIPs, force bool) (rejected []string, _ error) {
 	real := &peer.RealIPs
 	now := peer.Cluster
 	p.recognizeRoutes(*peer, now)
 
 	if len(real.Dual(peer.Aliases, now)) == 0 {
-		real.WasReal = o.Mode == PodIPsAlias && len(real.CIDRs) > 0
+		real.WasReal = mode == PodIPsAlias && len(real.CIDRs) > 0
 	}
-	if o.Mode == PodIPsAlias {
+	if mode == PodIPsAlias {
 		after := *peer
-		after.prefer(PodIPsAlias)
+		prefer(&after, PodIPsAlias)
 		all, err := p.choose(after, now)
 		real.Spare, _ = real.Partition(slices.DeleteFunc(all, func(a identity.Alias) bool {
 			return slices.Contains(peer.Aliases, a)
@@ -183,7 +183,7 @@ func (p *addressPlan) prepare(peer *Peer, o PodIPOptions) (rejected []string, _ 
 	if why := realIPsObstacle(p.self, now); why != "" {
 		return nil, fmt.Errorf("cannot use real pod IPs: %s", why)
 	}
-	added, rejected := p.acceptable(real.Outside(now.KnownPodCIDRs()), *peer, now, o.Force)
+	added, rejected := p.acceptable(real.Outside(now.KnownPodCIDRs()), *peer, now, force)
 	real.CIDRs = slices.Concat(real.CIDRs, added)
 	if len(real.CIDRs) == 0 {
 		return nil, fmt.Errorf("cannot use real pod IPs: %s", strings.Join(rejected, "; "))
@@ -192,7 +192,7 @@ func (p *addressPlan) prepare(peer *Peer, o PodIPOptions) (rejected []string, _ 
 }
 
 // prefer makes Services, DNS and new connections use the addresses of a mode.
-func (p *Peer) prefer(mode PodIPs) {
+func prefer(p *Peer, mode PodIPs) {
 	p.Aliases = slices.Concat(p.Aliases, p.RealIPs.Spare)
 	p.RealIPs.Spare = nil
 	p.RealIPs.Preferred = mode == PodIPsReal
@@ -202,7 +202,7 @@ func (p *Peer) prefer(mode PodIPs) {
 }
 
 // finishSwitch removes the addresses that are not preferred.
-func (p *Peer) finishSwitch() {
+func finishSwitch(p *Peer) {
 	p.RealIPs.Spare = nil
 	p.RealIPs.WasReal = false
 	if !p.RealIPs.Preferred {

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/version"
 )
@@ -196,7 +197,7 @@ func (r *Reconciler) check(ctx context.Context, t *declarationState, p Peer) {
 		}
 	}
 	if err := r.applyRelay(ctx, t.Declaration, p); err != nil {
-		t.last.Reason, t.last.Message = ReasonPending, sanitize("cannot apply spec.relay: "+err.Error())
+		t.last.Reason, t.last.Message = ReasonPending, nodelink.Sanitize("cannot apply spec.relay: "+err.Error())
 		return
 	}
 	if scopeErr == nil {
@@ -316,12 +317,12 @@ func (r *Reconciler) join(ctx context.Context, t *declarationState) {
 			}}
 			return nil
 		}
-		failure = r.h.records.denyBeforeConnect(ctx, t.Declaration)
+		failure = denyBeforeConnect(ctx, r.h.records, t.Declaration)
 		if failure != nil {
 			return nil
 		}
 		options := ConnectOptions{Isolated: true, Path: path, Via: t.Via, declared: true}
-		options.Scope, failure = r.h.records.scopeToConnect(ctx, t.Declaration)
+		options.Scope, failure = scopeToConnect(ctx, r.h.records, t.Declaration)
 		if failure != nil {
 			return nil
 		}

@@ -11,6 +11,7 @@ import (
 	"causeway/identity"
 	"causeway/internal/intent"
 	"causeway/internal/scope"
+	"causeway/internal/validate"
 )
 
 // What a new connection inherits from the decisions about an earlier one.
@@ -100,19 +101,19 @@ func (t terms) checkIntroduction(self string, liftDisconnect bool) error {
 }
 
 // agreeOnTerms sets the joiner's limits, and says how they differ from the earlier ones.
-func (r *recordStore) agreeOnTerms(ctx context.Context, c *connect) error {
+func (c *connect) agreeOnTerms(ctx context.Context) error {
 	peer := c.token.Cluster
-	earlier, err := r.current(ctx, peer)
+	earlier, err := c.connector.records.current(ctx, peer)
 	if err != nil {
 		return err
 	}
-	if err := r.checkRoom(ctx, earlier, !c.requested); err != nil {
+	if err := c.connector.records.checkRoom(ctx, earlier, !c.requested); err != nil {
 		return err
 	}
 	c.terms = termsFor(earlier, c.scope, c.widen && c.requested)
 	c.terms.aliasPodIPs = c.aliasPodIPs
 	c.isolated = c.isolated || c.terms.isolated
-	if err := r.checkEnforceable(ctx, c.terms.scope); err != nil {
+	if err := c.connector.records.checkEnforceable(ctx, c.terms.scope); err != nil {
 		return err
 	}
 	switch t := c.terms; {
@@ -202,7 +203,7 @@ func (d *Decisions) TokenNotes(ctx context.Context, o TokenOptions) (notes []str
 // Forget lifts all decisions about a disconnected cluster, so that it connects like a
 // new one. It describes those that there were, if any. It needs the CA key.
 func (d *Decisions) Forget(ctx context.Context, peer string) (lifted string, err error) {
-	if err := checkClusterName(peer); err != nil {
+	if err := validate.Name("cluster", peer); err != nil {
 		return "", err
 	}
 	err = d.records.decide(ctx, peer, func(state *peerState) error {

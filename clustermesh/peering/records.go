@@ -18,13 +18,19 @@ import (
 	"causeway/kvstore"
 )
 
-// Record keys. Only the cluster's own agents can read them.
-const (
-	AuthorityKey = kvstore.PrivatePrefix + "ca"
-	RingKey      = kvstore.PrivatePrefix + "gossip"
-	tokensPrefix = kvstore.PrivatePrefix + "tokens/"
-	PeersPrefix  = kvstore.PrivatePrefix + "peers/"
-)
+// Only the cluster's own agents can read keys under kvstore.PrivatePrefix.
+
+// AuthorityKey has the cluster's CA, with its private key.
+const AuthorityKey = kvstore.PrivatePrefix + "ca"
+
+// RingKey has a [StoredRing].
+const RingKey = kvstore.PrivatePrefix + "gossip"
+
+// tokensPrefix has the record of each token.
+const tokensPrefix = kvstore.PrivatePrefix + "tokens/"
+
+// PeersPrefix has the record of each peer.
+const PeersPrefix = kvstore.PrivatePrefix + "peers/"
 
 // PeerKey returns the etcd key of a peer's record.
 func PeerKey(cluster string) string { return PeersPrefix + cluster }

@@ -66,7 +66,7 @@ func TestPeerIsRefused(t *testing.T) {
 			t.Errorf("the error shows a key: %v", err)
 		}
 	}
-	_, err := DecodePeer(AuthorityKey, EncodePeer(samplePeer(t)))
+	_, err := DecodePeer(kvstore.PrivatePrefix+"ca", EncodePeer(samplePeer(t)))
 	wantError(t, err, "does not begin with")
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"causeway/identity/pki"
 	"causeway/internal/intent"
 	"causeway/kvstore"
 )
@@ -12,8 +13,13 @@ import (
 // recordStore reads and writes the peer records in the local etcd, and the etcd
 // users that they name.
 type recordStore struct {
-	*Config
-	keys keySource
+	*Env
+	// authority returns the cluster's CA with its key.
+	authority func(context.Context) (*pki.Authority, error)
+	// seal sets a record's Seal, if agents' copies of it must be verifiable.
+	seal func(*Peer)
+	// openAdmin connects to the local etcd as root.
+	openAdmin func(context.Context, *pki.Authority) (Administrator, error)
 }
 
 // storedPeer is a record with its revision, for compare-and-swap.
@@ -50,7 +56,7 @@ func (r *recordStore) swap(ctx context.Context, p storedPeer) error {
 	if to.record != nil && !to.Lost { // A lost one is a copy that decide has yet to check.
 		to.upgrade(r.Now())
 	}
-	r.keys.seal(&p.Peer)
+	r.seal(&p.Peer)
 	to.replace(p.Peer)
 	if to.Scope() != p.Scope || relayText(to.Relay.Value) != relayText(p.Relay) {
 		to.storedIntent = from.storedIntent // or the difference would look like a decision
@@ -139,11 +145,11 @@ func (r *recordStore) markLeft(ctx context.Context, p storedPeer) error {
 
 // administer calls do with root access to the local etcd.
 func (r *recordStore) administer(ctx context.Context, do func(Administrator) error) error {
-	authority, err := r.keys.authority(ctx)
+	authority, err := r.authority(ctx)
 	if err != nil {
 		return err
 	}
-	access, err := r.Administer(ctx, authority)
+	access, err := r.openAdmin(ctx, authority)
 	if err != nil {
 		return fmt.Errorf("administer the local etcd: %w", err)
 	}

@@ -90,12 +90,9 @@ func fromPeer(cluster string, err error) error {
 	s := status.Convert(err)
 	return &remoteError{
 		cluster: cluster, reason: reasonOf(err), refusal: refusalCode(err),
-		code: s.Code(), message: sanitize(s.Message()),
+		code: s.Code(), message: nodelink.Sanitize(s.Message()),
 	}
 }
-
-// sanitize turns text from another cluster into one printable line.
-func sanitize(text string) string { return nodelink.Sanitize(text) }
 
 func reasonIn(err error) Refusal_Reason {
 	if e, ok := errors.AsType[*remoteError](err); ok {

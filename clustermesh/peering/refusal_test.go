@@ -120,11 +120,11 @@ func TestTokensAreForgotten(t *testing.T) {
 	if _, err := east.connect(text, ConnectOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	records, err := west.Tokens(t.Context())
-	if err != nil || len(records) != 1 || records[0].UsedBy != "east" || records[0].Node != "node1" {
-		t.Fatalf("%+v, %v", records, err)
+	listed, err := west.Tokens(t.Context())
+	if err != nil || len(listed) != 1 || listed[0].UsedBy != "east" || listed[0].Node != "node1" {
+		t.Fatalf("%+v, %v", listed, err)
 	}
-	stored, err := west.Store.Get(t.Context(), tokenKey(records[0].ID))
+	stored, err := west.Store.Get(t.Context(), tokenKey(listed[0].ID))
 	must(t, err)
 	token, err := ParseToken(text)
 	must(t, err)
@@ -132,8 +132,8 @@ func TestTokensAreForgotten(t *testing.T) {
 		t.Error("the record holds the secret")
 	}
 	west.clock.set(2 * time.Hour)
-	if records, err := west.Tokens(t.Context()); err != nil || len(records) != 0 {
-		t.Errorf("after two hours: %+v, %v", records, err)
+	if listed, err := west.Tokens(t.Context()); err != nil || len(listed) != 0 {
+		t.Errorf("after two hours: %+v, %v", listed, err)
 	}
 	west.token(TokenOptions{})
 	if entries, err := west.Store.List(t.Context(), tokensPrefix); err != nil || len(entries) != 1 {

@@ -36,7 +36,7 @@ func newLinkKey(after []LinkKey) LinkKey {
 	}
 }
 
-func (k LinkKey) message() *TransitKey { return &TransitKey{Id: k.ID, Key: k.Key} }
+func transitKeyOf(k LinkKey) *TransitKey { return &TransitKey{Id: k.ID, Key: k.Key} }
 
 // linkKeyOf returns the key of a request, which needs one only for transit.
 func linkKeyOf(path PathChoice, m *TransitKey) (LinkKey, error) {
@@ -68,7 +68,7 @@ func rekeyed(keys []LinkKey, step RekeyRequest_Step, key LinkKey) []LinkKey {
 	return slices.Insert(others, 0, used)
 }
 
-func (r *recordStore) applyRekey(ctx context.Context, p Peer, step RekeyRequest_Step, key LinkKey) error {
+func applyRekey(ctx context.Context, r *recordStore, p Peer, step RekeyRequest_Step, key LinkKey) error {
 	return r.update(ctx, p, func(p *Peer) {
 		if p.Transit != nil {
 			p.Transit.Keys = rekeyed(p.Transit.Keys, step, key)
@@ -93,7 +93,7 @@ func (h pathsServer) Rekey(ctx context.Context, req *RekeyRequest) (*RekeyRespon
 		return nil, reject(codes.FailedPrecondition, Refusal_UNKNOWN,
 			"the step is unknown, or the connection does not use transit nodes")
 	}
-	if err := h.v.records.applyRekey(ctx, p.Peer, req.GetStep(), key); err != nil {
+	if err := applyRekey(ctx, h.v.records, p.Peer, req.GetStep(), key); err != nil {
 		return nil, h.v.localFailure(err)
 	}
 	return &RekeyResponse{}, nil
@@ -109,7 +109,7 @@ func (h *Holder) rekey(ctx context.Context, p Peer) error {
 		}
 		err := h.client.requestRekey(ctx, p, step, key)
 		if err == nil {
-			err = h.records.applyRekey(ctx, p, step, key)
+			err = applyRekey(ctx, h.records, p, step, key)
 		}
 		if err != nil {
 			return fmt.Errorf("replace the link key: %w", err)
@@ -125,7 +125,7 @@ func (c *peerClient) requestRekey(ctx context.Context, p Peer, step RekeyRequest
 	defer cancel()
 	for {
 		err := c.call(ctx, p, func(l *link) error {
-			_, err := NewPathsClient(l.GRPC).Rekey(ctx, &RekeyRequest{Step: step, Key: key.message()})
+			_, err := NewPathsClient(l.GRPC).Rekey(ctx, &RekeyRequest{Step: step, Key: transitKeyOf(key)})
 			return err
 		})
 		if code := codeOf(err); err == nil || (code != codes.OK && code != codes.Unavailable) ||

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"causeway/identity/pki"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 	"causeway/kvstore"
@@ -54,7 +55,7 @@ type renewalFailure struct {
 
 // renew implements [Service.Renew].
 func (r *renewer) renew(ctx context.Context, name string) error {
-	if err := checkClusterName(name); err != nil {
+	if err := validate.Name("cluster", name); err != nil {
 		return err
 	}
 	return r.attempt(ctx, name, nil)

@@ -13,7 +13,8 @@ import (
 	"causeway/kvstore"
 )
 
-// restore implements [Service.Restore].
+// restore recreates records and their users from a node's copy. Existing records and
+// newer decisions remain.
 func (r *recordStore) restore(ctx context.Context, peers []Peer) error {
 	for _, p := range peers {
 		err := r.decide(ctx, p.Name(), func(s *peerState) error {
@@ -39,12 +40,12 @@ func (r *recordStore) restore(ctx context.Context, peers []Peer) error {
 }
 
 // restoreIntent merges a node's copy into etcd, if this cluster's CA has sealed it.
-func (m *recordMaintainer) restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error) {
-	ca, err := m.records.keys.authority(ctx)
+func (r *recordStore) restoreIntent(ctx context.Context, i storedIntent) (accepted bool, err error) {
+	ca, err := r.authority(ctx)
 	if err != nil || !hmac.Equal([]byte(i.Seal), []byte(intentSeal(ca, i.Intent))) {
 		return false, err
 	}
-	return true, m.records.decide(ctx, i.Peer, func(s *peerState) error {
+	return true, r.decide(ctx, i.Peer, func(s *peerState) error {
 		s.merge(i.Intent)
 		return nil
 	})
@@ -62,7 +63,7 @@ const (
 
 var endOfNewStore = []kvstore.Op{{Kind: kvstore.OpDelete, Key: newStoreKey}, {Kind: kvstore.OpDelete, Key: restoredKey}}
 
-// finishRestore implements [Service.FinishRestore].
+// finishRestore records that a backup has been restored.
 func (r *recordStore) finishRestore(ctx context.Context) error {
 	if isNew, err := r.exists(ctx, newStoreKey); !isNew {
 		return err

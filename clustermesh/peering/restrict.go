@@ -9,6 +9,7 @@ import (
 
 	"google.golang.org/grpc/codes"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity/pki"
 	"causeway/internal/wait/rtt"
 )
@@ -48,12 +49,12 @@ func (c controlServer) Restrict(ctx context.Context, req *RestrictRequest) (*Res
 	var cert []byte
 	switch {
 	case len(req.GetRequest()) > 0:
-		cert, err = v.records.replaceUser(ctx, p, req.GetRequest())
+		cert, err = v.records.replaceUser(ctx, p, req.GetRequest(), joinTimeout)
 	case !p.Restricted:
 		err = v.records.update(ctx, p.Peer, func(p *Peer) { p.Restricted = true })
 	}
 	if errors.Is(err, errBadRequest) {
-		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
+		return nil, reject(codes.InvalidArgument, Refusal_UNKNOWN, "%s", nodelink.Sanitize(err.Error()))
 	}
 	if err != nil {
 		return nil, v.localFailure(err)
@@ -63,8 +64,10 @@ func (c controlServer) Restrict(ctx context.Context, req *RestrictRequest) (*Res
 
 // replaceUser gives a peer a new user. The old one goes first, so that a failure
 // never leaves a user that no record names.
-func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []byte) (cert []byte, err error) {
-	authority, err := r.keys.authority(ctx)
+func (r *recordStore) replaceUser(
+	ctx context.Context, p storedPeer, request []byte, timeout time.Duration,
+) (cert []byte, err error) {
+	authority, err := r.authority(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -81,7 +84,7 @@ func (r *recordStore) replaceUser(ctx context.Context, p storedPeer, request []b
 	p.User = user
 	p.UserExpires = leaf.NotAfter
 	p.Restricted = true
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), joinTimeout)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), timeout)
 	defer cancel()
 	err = r.administer(ctx, func(access Administrator) error {
 		if err := access.Revoke(ctx, old); err != nil {

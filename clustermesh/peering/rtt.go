@@ -8,7 +8,7 @@ import (
 	"causeway/internal/wait/rtt"
 )
 
-// The timeouts in this package are those for a nearby cluster. Each call to another
+// Callers' timeouts are those for a nearby cluster. Each call to another
 // cluster adds time for its round trips.
 
 // estimateOf returns the RTT that this process's TLS handshakes with a cluster have
@@ -21,8 +21,8 @@ func (n *network) estimateOf(cluster string) *rtt.Estimate {
 // rttTo returns the RTT to a cluster, or 0 if it is unknown. It prefers the agent's
 // probes, because the last handshake may be old.
 func (n *network) rttTo(cluster string) time.Duration {
-	if n.ProbedRTT != nil {
-		if probed := n.ProbedRTT(cluster); probed > 0 {
+	if n.probedRTT != nil {
+		if probed := n.probedRTT(cluster); probed > 0 {
 			return probed
 		}
 	}

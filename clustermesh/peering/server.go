@@ -164,7 +164,7 @@ func (v *server) Verify(req *VerifyRequest, stream grpc.ServerStreamingServer[Ve
 	defer sending.Unlock()
 	last := &VerifyEvent{}
 	if failed != nil {
-		last.Failure = sanitize(failed.Error())
+		last.Failure = nodelink.Sanitize(failed.Error())
 	}
 	return stream.Send(last)
 }

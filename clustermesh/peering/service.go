@@ -15,6 +15,7 @@ import (
 	"causeway/identity"
 	"causeway/identity/pki"
 	"causeway/kvstore/etcd"
+	"causeway/tunnel/transit"
 )
 
 // Service serves the peering API on a node and runs locally requested peering
@@ -71,8 +72,8 @@ func newService(cfg Config, r role) *Service {
 
 	s := &Service{Config: cfg, role: r}
 	c := &s.Config // callers may still set fields before Run
-	s.network = &network{Config: c, dial: cfg.Dial, describe: r.describe}
-	s.network.dialGuest = s.network.openGuest
+	s.network = newNetwork(&c.Env, cfg.Dial, func(ctx context.Context) (*transit.Proxy, error) { return transitProxyOf(ctx, r) })
+	s.network.probedRTT = c.probedRTT
 	s.network.dialTransit = r.dialTransit
 	s.auth = &nodelink.Authenticator{
 		Self: c.Self, Credentials: r.credentials, LookupNode: r.lookupNode,
@@ -82,11 +83,14 @@ func newService(cfg Config, r role) *Service {
 	s.holders = &holderDirectory{Config: c}
 	s.Keys = GossipKeys{role: r, holders: s.holders}
 	s.holderClient = newHolderClient(c, s.network, s.auth, s.holders)
-	s.records = &recordStore{Config: c, keys: r}
+	s.records = &recordStore{
+		Env: &c.Env, authority: r.authority, seal: r.seal,
+		openAdmin: func(ctx context.Context, ca *pki.Authority) (Administrator, error) { return c.Administer(ctx, ca) },
+	}
 	s.nodes = &nodePoller{Config: c, auth: s.auth, network: s.network}
 	s.Decisions = &Decisions{Config: c, role: r, records: s.records, nodes: s.nodes, memory: newMemory()}
 	s.Decisions.collect = s.nodes.collectIntents
-	s.tokens = &tokenStore{Config: c, keys: r}
+	s.tokens = &tokenStore{Env: &c.Env}
 	s.client = &peerClient{
 		Config: c, network: s.network, auth: s.auth, keys: r, node: r, handleRejection: r.handleRejection,
 	}
@@ -166,7 +170,7 @@ func (s *Service) CreateToken(ctx context.Context, o TokenOptions) (Token, error
 	if err != nil {
 		return Token{}, err
 	}
-	return s.tokens.create(ctx, local, o, "")
+	return local.createToken(ctx, s.tokens, o, "")
 }
 
 // Tokens lists the token records. Used and expired tokens are retained for a

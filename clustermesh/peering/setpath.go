@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/internal/wait/rtt"
 )
@@ -35,7 +36,7 @@ type PathOptions struct {
 // progress. It returns nil only after verifying the new path in both directions.
 // Otherwise both clusters return to the old path, even if this process dies.
 func (s *Service) SetPath(ctx context.Context, name string, o PathOptions, report func(Event)) error {
-	if err := errors.Join(checkClusterName(name), o.Path.Check()); err != nil {
+	if err := errors.Join(validate.Name("cluster", name), o.Path.Check()); err != nil {
 		return err
 	}
 	if _, err := s.role.authority(ctx); err != nil {
@@ -184,7 +185,7 @@ func (c *pathSwitch) applyDeclarations(theirs PathChoice) error {
 	path, ok := o.Path.narrowed(theirs)
 	if !ok || path.Check() != nil || (o.declaration == nil && !theirs.allows(o.Path)) {
 		return fmt.Errorf("the Peering %s in cluster %s has spec.path %.40s: change or remove it",
-			c.Self.Cluster, c.peer.Name(), sanitize(string(theirs)))
+			c.Self.Cluster, c.peer.Name(), nodelink.Sanitize(string(theirs)))
 	}
 	o.Path = path
 	if o.declaration != nil {
@@ -214,7 +215,7 @@ func (c *pathSwitch) run(ctx context.Context) error {
 			break
 		}
 		if c.options.Path.auto() {
-			text := sanitize(fmt.Sprintf("rejected path %s: %s", to, err))
+			text := nodelink.Sanitize(fmt.Sprintf("rejected path %s: %s", to, err))
 			c.report(Event{Stage: StagePlan, Text: text, Notice: true})
 		}
 	}
@@ -296,13 +297,13 @@ func (c *pathSwitch) prepare(ctx context.Context, id string, to PathChoice) (Pee
 		if p.Choice() != from {
 			return p, errors.New("another command has just changed the path: try again")
 		}
-		return p.withChange(change, to, c.other, key), checkChangeable(p, c.Now())
+		return p.withChange(change, c.other.route(to, key)), checkChangeable(p, c.Now())
 	})
 	if err != nil {
 		return c.peer, err
 	}
 	req := &PathStepRequest{
-		Step: PathStepRequest_PREPARE, Id: id, Side: c.own.pathMessage(to), From: string(from), LinkKey: key.message(),
+		Step: PathStepRequest_PREPARE, Id: id, Side: c.own.pathMessage(to), From: string(from), LinkKey: transitKeyOf(key),
 	}
 	return p, c.onLink(ctx, c.peer, func(l *link) error {
 		return c.stepAndVerify(ctx, l, req, StagePreflight, func() (Peer, error) { return p, nil })
@@ -479,7 +480,7 @@ func (c *pathSwitch) rollBack(ctx context.Context, p Peer, id string) {
 	// The record may have the change even if the write that adds it has failed.
 	_, err := c.modifyChange(ctx, p, id, func(p Peer) Peer { return p.finished(false) })
 	if err != nil && !errors.Is(err, errChangeEnded) {
-		c.info(StageUndo, "the agents will end the change themselves: %s", sanitize(err.Error()))
+		c.info(StageUndo, "the agents will end the change themselves: %s", nodelink.Sanitize(err.Error()))
 	}
 	both.Wait()
 }

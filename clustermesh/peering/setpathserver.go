@@ -9,6 +9,8 @@ import (
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+
+	"causeway/clustermesh/internal/nodelink"
 )
 
 // pathChangeServer is the responder's part of a path change. It does not rely on the
@@ -81,7 +83,7 @@ func (h pathChangeServer) prepare(p Peer, req *PathStepRequest, stream stepStrea
 	}
 	if err = errors.Join(err, from.Check()); err != nil {
 		return p, reject(codes.InvalidArgument, Refusal_UNKNOWN, "invalid cluster information: %s",
-			sanitize(err.Error()))
+			nodelink.Sanitize(err.Error()))
 	}
 	key, err := linkKeyOf(peer.path, req.GetLinkKey())
 	if err != nil {
@@ -109,7 +111,7 @@ func (h pathChangeServer) prepare(p Peer, req *PathStepRequest, stream stepStrea
 			rejection = errors.New("its record has another path, as after restoring an old backup: " +
 				"disconnect and connect again")
 		}
-		return p.withChange(change, peer.path, peer, key), rejection
+		return p.withChange(change, peer.route(peer.path, key)), rejection
 	})
 	if rejection != nil {
 		return p, reject(codes.Aborted, Refusal_CONFLICT, "%s", rejection)
@@ -144,7 +146,7 @@ func (h pathChangeServer) verify(p Peer, rtt time.Duration, next PathPhase, stre
 	send(&PathStepEvent{Started: true})
 	err := h.paths.verify(ctx, p, rtt, func(c Check) { send(&PathStepEvent{Check: checkMessage(c)}) })
 	if err != nil {
-		return p, reject(codes.FailedPrecondition, Refusal_UNKNOWN, "%s", sanitize(err.Error()))
+		return p, reject(codes.FailedPrecondition, Refusal_UNKNOWN, "%s", nodelink.Sanitize(err.Error()))
 	}
 	if p, err = h.paths.advance(ctx, p, p.Change.Phase, next, p.Change.Expires); err != nil {
 		return p, h.failure(err)

@@ -110,7 +110,7 @@ func (c *pathChanger) settle(ctx context.Context, p Peer) error {
 	if err != nil {
 		return errors.Join(err, c.settleAlone(ctx, p))
 	}
-	c.Log.Info("settling an interrupted path change", "peer", p.Name(), "theirs", sanitize(state.GetPath()))
+	c.Log.Info("settling an interrupted path change", "peer", p.Name(), "theirs", nodelink.Sanitize(state.GetPath()))
 	return c.follow(ctx, p, state)
 }
 
@@ -183,7 +183,7 @@ func (c *pathChanger) step(
 			started()
 			started = nil
 		case event.GetCheck() != nil && report != nil:
-			report(event.GetCheck().check(l.Cluster, c.Self.Cluster))
+			report(parseCheck(event.GetCheck(), l.Cluster, c.Self.Cluster))
 		case event.GetState() != nil && started != nil:
 			return nil, fmt.Errorf("cluster %s ended a step without starting it", l.Cluster)
 		case event.GetState() != nil:

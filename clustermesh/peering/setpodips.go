@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"causeway/identity"
+	"causeway/internal/validate"
 	"causeway/internal/wait"
 	"causeway/kvstore"
 )
@@ -56,7 +57,7 @@ func (d *Decisions) SetPodIPs(ctx context.Context, peer string, o PodIPOptions) 
 	if o.Mode != PodIPsReal && o.Mode != PodIPsAlias {
 		return PodIPResult{}, fmt.Errorf("pod IPs %.40q: want real or alias", o.Mode)
 	}
-	if err := checkClusterName(peer); err != nil {
+	if err := validate.Name("cluster", peer); err != nil {
 		return PodIPResult{}, err
 	}
 	local, err := d.role.describe(ctx)
@@ -149,15 +150,15 @@ func (s *podIPSwitch) plan(ctx context.Context, p Peer, steps int) (Peer, error)
 	if err != nil {
 		return p, err
 	}
-	rejected, err := plan.prepare(&p, s.PodIPOptions)
+	rejected, err := plan.prepare(&p, s.Mode, s.Force)
 	if err != nil {
 		return p, err
 	}
 	if steps > 1 {
-		p.prefer(s.Mode)
+		prefer(&p, s.Mode)
 	}
 	if steps > 2 {
-		p.finishSwitch()
+		finishSwitch(&p)
 	}
 	p.setAliases(p.Aliases)
 	s.result = PodIPResult{Cluster: s.Self.Cluster, Aliases: podAliases(p.Aliases, p.Cluster), Warnings: rejected}

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/internal/endpointcheck"
 	"causeway/internal/wait"
 	"causeway/internal/wait/hedge"
@@ -86,12 +87,12 @@ func (h *storeHosts) servedByEtcd(ctx context.Context, endpoints []string) ([]st
 	covered := known()
 	if len(covered) == 0 && (silent || !connected.Load()) {
 		return nil, fmt.Errorf("no etcd member completed a TLS handshake, so the endpoints %s cannot be verified: "+
-			"check that etcd runs, and try again", sanitize(strings.Join(endpoints, ", ")))
+			"check that etcd runs, and try again", nodelink.Sanitize(strings.Join(endpoints, ", ")))
 	}
 	if len(covered) == 0 {
 		return nil, fmt.Errorf("etcd's certificate covers none of the endpoints %s: add their hosts to it, "+
 			"or change peering.storeEndpoints",
-			sanitize(strings.Join(endpoints, ", ")))
+			nodelink.Sanitize(strings.Join(endpoints, ", ")))
 	}
 	return covered, nil
 }

@@ -104,7 +104,7 @@ func (c *agentClient) dialTransit(ctx context.Context, cluster, service, address
 		c.directory.mu.Lock()
 		c.directory.last = "" // another agent may have a link
 		c.directory.mu.Unlock()
-		return nil, errors.New(sanitize(status.Convert(err).Message()))
+		return nil, errors.New(nodelink.Sanitize(status.Convert(err).Message()))
 	}
 	near, far := net.Pipe()
 	go func() { // until the caller closes its end

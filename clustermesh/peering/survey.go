@@ -33,11 +33,9 @@ func SurveyIssuer(ctx context.Context, t Token, cluster string, proxy *transit.P
 		Self: identity.NodeName{Cluster: cluster}, Now: time.Now, TransitProxy: func() *transit.Proxy { return proxy },
 	}
 	local := &localCluster{Config: cfg}
-	n := &network{
-		Config: cfg, dial: etcd.NewDialer().DialContext,
-		describe: func(context.Context) (*localCluster, error) { return local, nil },
-	}
-	n.dialGuest = n.openGuest
+	n := newNetwork(&cfg.Env, etcd.NewDialer().DialContext, func(context.Context) (*transit.Proxy, error) {
+		return proxy, nil
+	})
 	own, err := placeholderSide(t.Mesh, cluster)
 	if err != nil {
 		return Issuer{}, err

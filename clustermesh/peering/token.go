@@ -32,11 +32,13 @@ const hubTokenPrefix = "cm2."
 
 const (
 	maxToken     = 2 << 10 // characters
-	maxEndpoints = 8
-	secretSize   = 32 // bytes
-	idSize       = 8  // bytes
-	checksumSize = 4  // bytes; detects typos, not forgery
+	secretSize   = 32      // bytes
+	idSize       = 8       // bytes
+	checksumSize = 4       // bytes; detects typos, not forgery
 )
+
+// maxEndpoints limits each list of endpoints in a token, a record or a message.
+const maxEndpoints = 8
 
 // Token is a single-use credential that lets one cluster join another. It
 // grants nothing once it has been used or has expired.
@@ -209,7 +211,7 @@ func decodeToken(body []byte, hasHub bool) (Token, error) {
 	}
 	var hub string
 	if hasHub {
-		if len(e.Endpoints) != 1 || checkClusterName(e.Endpoints[0]) != nil {
+		if len(e.Endpoints) != 1 || validate.Name("cluster", e.Endpoints[0]) != nil {
 			return Token{}, errNewToken // This leaves room for other uses of the version.
 		}
 		hub = e.Endpoints[0]
@@ -238,13 +240,12 @@ func checkMesh(mesh string) error {
 	return nil
 }
 
-var (
-	meshName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9._+-]{1,64}$`) })
-	// hostName matches the names that resolvers accept, a superset of RFC 1123.
-	hostName = sync.OnceValue(func() *regexp.Regexp {
-		return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}$`)
-	})
-)
+var meshName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9._+-]{1,64}$`) })
+
+// hostName matches the names that resolvers accept, a superset of RFC 1123.
+var hostName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}$`)
+})
 
 // checkEndpoints requires 1 to maxEndpoints endpoints of the form host:port.
 func checkEndpoints(endpoints []string) error {

@@ -7,15 +7,16 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/netip"
 	"slices"
 	"time"
 
 	"google.golang.org/grpc/codes"
 
 	"causeway/clustermesh/internal/nodelink"
+	"causeway/identity/pki"
 	"causeway/internal/connlimit"
 	"causeway/internal/scope"
-	"causeway/internal/validate"
 	"causeway/kvstore"
 )
 
@@ -54,33 +55,44 @@ type TokenOptions struct {
 // tokenStore creates and checks join tokens, and the transit guests that go with
 // them (guests.go).
 type tokenStore struct {
-	*Config
-	keys     keySource
+	*Env
 	failures failureLimiter
 }
 
-// create creates a token for the cluster named only, or for any cluster if
-// only is empty.
-func (s *tokenStore) create(ctx context.Context, local *localCluster, o TokenOptions, only string) (Token, error) {
-	authority, err := s.keys.authority(ctx)
+// createToken creates a token for the cluster named only, or for any cluster if only is
+// empty.
+func (l *localCluster) createToken(ctx context.Context, store *tokenStore, o TokenOptions, only string) (Token, error) {
+	authority, err := l.keys.authority(ctx)
 	if err != nil {
 		return Token{}, err
 	}
+	t := newToken()
+	t.Mesh = l.Mesh
+	t.Cluster = l.Self.Cluster
+	t.Authority = authority.Fingerprint()
+
+	if o.Via == "" {
+		exposure := l.ownExposure(ctx)
+		t.setEndpoints(l.ownEndpoints(), exposure.PublicEndpoints, exposure.Transit)
+		return store.create(ctx, t, o, only)
+	}
+
+	if err := l.checkOwnHub(ctx, o.Via); err != nil {
+		return Token{}, err
+	}
+	t.Hub = o.Via
+	o.Isolated = true
+	return store.create(ctx, t, o, only)
+}
+
+// create stores the record of a new token, and returns the token with its expiry. It is
+// valid for the cluster named only, or for any cluster if only is empty.
+func (s *tokenStore) create(ctx context.Context, t Token, o TokenOptions, only string) (Token, error) {
 	if err := s.prune(ctx); err != nil {
 		return Token{}, err
 	}
-	t := newToken()
 	now := s.Now()
-	t.Mesh, t.Cluster, t.Authority = local.Mesh, s.Self.Cluster, authority.Fingerprint()
 	t.Expires = now.Add(o.TTL).Truncate(time.Second).UTC()
-	exposure := local.ownExposure(ctx)
-	t.setEndpoints(local.ownEndpoints(), exposure.PublicEndpoints, exposure.Transit)
-	if o.Via != "" {
-		if err := t.setHub(ctx, local, o.Via); err != nil {
-			return Token{}, err
-		}
-		o.Isolated = true
-	}
 	if _, err := ParseToken(t.String()); err != nil {
 		return Token{}, fmt.Errorf(
 			"create a token: %w: set peering.endpoints to addresses that other clusters can reach", err)
@@ -190,7 +202,7 @@ func (r TokenRecord) retainedUntil() time.Time {
 	return r.Expires.Add(tokenRetention)
 }
 
-// list implements [Service.Tokens].
+// list returns the records that are still retained, oldest first.
 func (s *tokenStore) list(ctx context.Context) (records []TokenRecord, err error) {
 	entries, err := s.Store.List(ctx, tokensPrefix)
 	if err != nil {
@@ -233,10 +245,15 @@ func (s *tokenStore) delete(ctx context.Context, id string) error {
 	return nil
 }
 
-// presentedToken is the record of a token that a client has presented.
-type presentedToken struct {
+// foundToken is the record of a token that a client has presented.
+type foundToken struct {
 	TokenRecord
 	revision int64
+}
+
+// presentedToken is a joiner's valid token.
+type presentedToken struct {
+	foundToken
 	// terms is set by authenticateJoiner.
 	terms terms
 }
@@ -244,33 +261,60 @@ type presentedToken struct {
 // authenticateToken validates a client's token. Its error is suitable as the response.
 func (v *server) authenticateToken(ctx context.Context, c *Credential, cluster string) (presentedToken, error) {
 	source := connlimit.SourceOf(nodelink.RemoteAddr(ctx))
-	if err := v.tokens.failures.allowed(source, v.Now()); err != nil {
-		// Not logged: the earlier failures were, and these are unbounded.
+	found, invalid, err := v.tokens.authenticate(ctx, source, c.GetId(), c.GetSecret(), cluster)
+	switch {
+	case errors.Is(err, errTooManyFailures):
 		return presentedToken{}, reject(codes.ResourceExhausted, Refusal_TOKEN, "%s", err)
-	}
-	p, invalid, err := v.tokens.findToken(ctx, c)
-	if err != nil {
+	case err != nil:
 		return presentedToken{}, v.localFailure(err)
+	case invalid != "":
+		return presentedToken{}, reject(codes.PermissionDenied, Refusal_TOKEN, "%s", invalid)
+	}
+	return presentedToken{foundToken: found}, nil
+}
+
+// authenticate returns the record of a token that a cluster presents from source, or the
+// reason that the token is invalid. An error is [errTooManyFailures], or a failure of
+// the local etcd.
+func (s *tokenStore) authenticate(
+	ctx context.Context, source netip.Prefix, id string, secret []byte, cluster string,
+) (p foundToken, invalid string, err error) {
+	if err := s.failures.allowed(source, s.Now()); err != nil {
+		// Not logged: the earlier failures were, and these are unbounded.
+		return foundToken{}, "", err
+	}
+
+	p, invalid, err = s.findToken(ctx, id, secret)
+	if err != nil {
+		return foundToken{}, "", err
 	}
 	if invalid == "" && p.For != "" && p.For != cluster {
 		invalid = fmt.Sprintf("the token is only valid for cluster %s", p.For)
 	}
 	if invalid == "" {
-		return p, nil
+		return p, "", nil
 	}
-	v.tokens.failures.fail(source, v.Now())
-	v.Log.Warn("rejected a token", "id", sanitize(c.GetId()), "from", source, "why", invalid)
-	return presentedToken{}, reject(codes.PermissionDenied, Refusal_TOKEN, "%s", invalid)
+
+	s.failures.fail(source, s.Now())
+	s.Log.Warn("rejected a token", "id", nodelink.Sanitize(id), "from", source, "why", invalid)
+	return foundToken{}, invalid, nil
+}
+
+// reserve makes a token valid only for one cluster and its CA.
+func (s *tokenStore) reserve(ctx context.Context, p foundToken, cluster string, ca pki.Fingerprint) error {
+	p.For = cluster
+	p.ForAuthority = ca[:]
+	return s.Store.CompareAndSwap(ctx, tokenKey(p.ID), p.revision, encodeTokenRecord(p.TokenRecord))
 }
 
 // findToken returns a token's record, or the reason that the token is invalid.
 // An error is a failure of the local etcd.
-func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presentedToken, invalid string, err error) {
+func (s *tokenStore) findToken(ctx context.Context, id string, secret []byte) (p foundToken, invalid string, err error) {
 	const unknown = "unknown token: it was deleted, or created by another cluster; create a new one"
-	if checkID(c.GetId()) != nil || len(c.GetSecret()) != secretSize {
+	if checkID(id) != nil || len(secret) != secretSize {
 		return p, unknown, nil
 	}
-	entry, err := s.Store.Get(ctx, tokenKey(c.GetId()))
+	entry, err := s.Store.Get(ctx, tokenKey(id))
 	if errors.Is(err, kvstore.ErrNotFound) {
 		return p, unknown, nil
 	}
@@ -281,7 +325,7 @@ func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presentedT
 	if err != nil {
 		return p, "", err
 	}
-	sum := sha256.Sum256(c.GetSecret())
+	sum := sha256.Sum256(secret)
 	switch now := s.Now(); {
 	case subtle.ConstantTimeCompare(sum[:], r.Secret) != 1:
 		return p, unknown, nil // do not reveal that a guessed ID exists
@@ -293,11 +337,11 @@ func (s *tokenStore) findToken(ctx context.Context, c *Credential) (p presentedT
 		return p, fmt.Sprintf("the token expired %s ago, at %s: create a new one",
 			now.Sub(r.Expires).Round(time.Second), formatTime(r.Expires)), nil
 	}
-	return presentedToken{TokenRecord: r, revision: entry.Revision}, "", nil
+	return foundToken{TokenRecord: r, revision: entry.Revision}, "", nil
 }
 
 // usedBy returns the conditional write that marks a token as used.
-func (p presentedToken) usedBy(cluster string, now time.Time) (kvstore.Condition, kvstore.Op) {
+func (p foundToken) usedBy(cluster string, now time.Time) (kvstore.Condition, kvstore.Op) {
 	p.UsedBy = cluster
 	p.UsedAt = now
 	key := tokenKey(p.ID)
@@ -305,6 +349,3 @@ func (p presentedToken) usedBy(cluster string, now time.Time) (kvstore.Condition
 		Kind: kvstore.OpPut, Key: key, Value: encodeTokenRecord(p.TokenRecord),
 	}
 }
-
-// checkClusterName validates an untrusted name that becomes part of a key.
-func checkClusterName(name string) error { return validate.Name("cluster", name) }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"causeway/clustermesh/gossip"
+	"causeway/clustermesh/internal/nodelink"
 	"causeway/identity"
 	"causeway/identity/pki"
 )
@@ -35,7 +36,7 @@ func clusterMessage(c identity.ClusterInfo) *Cluster {
 	return m
 }
 
-func (m *Cluster) info() (c identity.ClusterInfo, err error) {
+func parseCluster(m *Cluster) (c identity.ClusterInfo, err error) {
 	if m.GetId() > 255 {
 		return c, fmt.Errorf("cluster ID %d is not 1 to 255", m.GetId())
 	}
@@ -80,8 +81,8 @@ func (k knownPeer) message() *Known {
 	}
 }
 
-func (m *Known) known() (k knownPeer, err error) {
-	if k.info, err = m.GetCluster().info(); err != nil {
+func parseKnown(m *Known) (k knownPeer, err error) {
+	if k.info, err = parseCluster(m.GetCluster()); err != nil {
 		return k, err
 	}
 	if len(m.GetAuthority()) != len(k.authority) {
@@ -128,10 +129,10 @@ func parseSide(m *Side) (s side, err error) {
 	if err := s.path.Check(); err != nil {
 		return s, err
 	}
-	if s.exposure, err = m.GetReachability().exposure(); err != nil {
+	if s.exposure, err = parseExposure(m.GetReachability()); err != nil {
 		return s, fmt.Errorf("its addresses: %w", err)
 	}
-	if s.info, err = m.GetCluster().info(); err != nil {
+	if s.info, err = parseCluster(m.GetCluster()); err != nil {
 		return s, err
 	}
 	if err := checkMesh(s.mesh); err != nil {
@@ -152,10 +153,10 @@ func parseSide(m *Side) (s side, err error) {
 		return s, errors.New("it lists too many peers or requirements")
 	}
 	for i, capability := range s.requires {
-		s.requires[i] = sanitize(capability)
+		s.requires[i] = nodelink.Sanitize(capability)
 	}
 	for _, p := range m.GetPeers() {
-		k, err := p.known()
+		k, err := parseKnown(p)
 		if err != nil {
 			return s, fmt.Errorf("one of its peers: %w", err)
 		}
@@ -189,18 +190,18 @@ func checkKeys(keys [][]byte) error {
 
 func checkMessage(c Check) *CheckResult {
 	return &CheckResult{
-		Name: c.Name, From: c.From, To: c.To, Target: sanitize(c.Target), Outcome: string(c.Outcome),
-		Detail: sanitize(c.Detail), Cause: sanitize(c.Cause), Took: int64(c.Took),
+		Name: c.Name, From: c.From, To: c.To, Target: nodelink.Sanitize(c.Target), Outcome: string(c.Outcome),
+		Detail: nodelink.Sanitize(c.Detail), Cause: nodelink.Sanitize(c.Cause), Took: int64(c.Took),
 	}
 }
 
-// check converts a peer's check result. It sets From and To itself, regardless
+// parseCheck converts a peer's check result. It sets From and To itself, regardless
 // of the message.
-func (m *CheckResult) check(by, toward string) Check {
+func parseCheck(m *CheckResult, by, toward string) Check {
 	c := Check{
-		Name: sanitize(m.GetName()), From: by, To: toward, Target: sanitize(m.GetTarget()),
-		Detail:  sanitize(m.GetDetail()),
-		Cause:   sanitize(m.GetCause()),
+		Name: nodelink.Sanitize(m.GetName()), From: by, To: toward, Target: nodelink.Sanitize(m.GetTarget()),
+		Detail:  nodelink.Sanitize(m.GetDetail()),
+		Cause:   nodelink.Sanitize(m.GetCause()),
 		Outcome: Failed, Took: max(0, time.Duration(m.GetTook())),
 	}
 	if o := Outcome(m.GetOutcome()); o == OK || o == Skipped {

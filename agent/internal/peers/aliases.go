@@ -30,8 +30,8 @@ func AliasedBefore(dir string) ([]int, error) {
 }
 
 // aliasedIDs returns the sorted IDs of the peers whose pods have aliases.
-func aliasedIDs(records []peering.Peer) (ids []int) {
-	for _, r := range records {
+func aliasedIDs(stored []peering.Peer) (ids []int) {
+	for _, r := range stored {
 		if r.State != peering.Left && r.CheckAliases() == nil && r.HasPodAliases() {
 			ids = append(ids, int(r.Cluster.ID))
 		}

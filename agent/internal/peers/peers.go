@@ -79,17 +79,17 @@ const (
 
 // Restore starts watching the peers persisted on disk.
 func (p *Peers) Restore() error {
-	records, err := loadRecords(p.cfg.Dir, p.cfg.Log)
+	stored, err := loadRecords(p.cfg.Dir, p.cfg.Log)
 	outdated := func(record peering.Peer) bool { return statefile.Outdated(p.cfg.file(record.Name(), peerRecordFile)) }
-	if statefile.Outdated(p.cfg.file(intentDir, intentFile)) || slices.ContainsFunc(records, outdated) {
+	if statefile.Outdated(p.cfg.file(intentDir, intentFile)) || slices.ContainsFunc(stored, outdated) {
 		// Until the records are known, the kernel keeps the previous agent's peers and scopes.
 		p.cfg.Log.Warn("the saved peers may have missed a scope or a disconnect, so they wait for etcd")
-		p.outdated.Store(len(records) > 0)
+		p.outdated.Store(len(stored) > 0)
 		return err
 	}
 
-	if records != nil {
-		p.apply(peering.Peers{List: records})
+	if stored != nil {
+		p.apply(peering.Peers{List: stored})
 	}
 	return err
 }
@@ -111,18 +111,18 @@ func loadRecords(dir string, log *slog.Logger) ([]peering.Peer, error) {
 	if err != nil {
 		return nil, fmt.Errorf("peers: %w", err)
 	}
-	records := []peering.Peer{}
+	stored := []peering.Peer{}
 	for _, d := range dirs {
 		// A directory without a record is partly written or removed.
 		_, _ = statefile.Load("peers/CLUSTER/record.json", filepath.Join(dir, d.Name(), peerRecordFile), log, func(data []byte) error {
 			record, err := peering.DecodePeer(peering.PeerKey(d.Name()), data)
 			if err == nil {
-				records = append(records, record)
+				stored = append(stored, record)
 			}
 			return err
 		})
 	}
-	return records, nil
+	return stored, nil
 }
 
 // Run watches the peer records until ctx is done, then closes the channels and
@@ -200,22 +200,22 @@ func (p *Peers) reportDamaged(before, now map[string]error) {
 }
 
 // apply updates the channels to match the records.
-func (p *Peers) apply(records peering.Peers) {
+func (p *Peers) apply(stored peering.Peers) {
 	for _, old := range p.records.List {
 		key := peering.PeerKey(old.Name())
-		if records.Damaged[key] == nil && !slices.ContainsFunc(records.List, func(now peering.Peer) bool {
+		if stored.Damaged[key] == nil && !slices.ContainsFunc(stored.List, func(now peering.Peer) bool {
 			return now.Name() == old.Name()
 		}) {
 			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
 		}
 	}
 	p.protectAttached()
-	p.records, p.expiry = records, nextExpiry(records.List, time.Now())
-	p.announceScopes(records.List)
+	p.records, p.expiry = stored, nextExpiry(stored.List, time.Now())
+	p.announceScopes(stored.List)
 	wanted := map[string]peering.Peer{}
 	left := map[string]peering.Peer{}
-	for _, record := range records.List {
-		if key := peering.PeerKey(record.Name()); records.Damaged[key] == nil {
+	for _, record := range stored.List {
+		if key := peering.PeerKey(record.Name()); stored.Damaged[key] == nil {
 			p.cfg.Refusals.Clear(p.cfg.Self.Cluster, key)
 		}
 		if record.State == peering.Left {

@@ -28,12 +28,12 @@ const (
 // It rewrites the Services, which belong to no node. Identities get new numbers
 // when they are next needed.
 func Renumber(ctx context.Context, store kvstore.Store, name string, id identity.ClusterID) error {
-	records, err := store.List(ctx, peering.PeersPrefix)
+	stored, err := store.List(ctx, peering.PeersPrefix)
 	if err != nil {
 		return err
 	}
 	var peers []string
-	for _, e := range records {
+	for _, e := range stored {
 		if p, err := peering.DecodePeer(e.Key, e.Value); err == nil && p.State != peering.Left {
 			peers = append(peers, p.Name())
 		}

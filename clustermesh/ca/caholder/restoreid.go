@@ -65,8 +65,8 @@ func (b Backups) planID(ctx context.Context, from api.Backup, peers []peering.Pe
 
 // compareConnections returns the peers whose connections in etcd are not in the
 // backup, and the backup's other peers.
-func compareConnections(records []kvstore.Entry, saved []peering.Peer) (later, needed []string) {
-	for _, e := range records {
+func compareConnections(stored []kvstore.Entry, saved []peering.Peer) (later, needed []string) {
+	for _, e := range stored {
 		p, err := peering.DecodePeer(e.Key, e.Value)
 		same := func(s peering.Peer) bool { return s.Connection() == p.Connection() }
 		if err == nil && p.State != peering.Left && !slices.ContainsFunc(saved, same) {
